@@ -16,6 +16,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/internal/redis/sentinel"
 	"github.com/honestlimit/ratelimit/internal/rlqs"
+	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -156,18 +157,18 @@ type policiesPage struct {
 
 type domainPage struct {
 	policy.DomainStatus
-	AgeSeconds float64      `json:"age_seconds"`
-	Policies   []policyText `json:"policies"`
+	AgeSeconds float64               `json:"age_seconds"`
+	Policies   []describe.PolicyText `json:"policies"`
 }
 
 func (s *service) policiesPage() policiesPage {
 	page, set := policiesPage{Status: s.policies.Status(), Domains: []domainPage{}}, s.policies.Current()
 	for _, d := range page.Status.Domains {
-		domain := domainPage{DomainStatus: d, Policies: []policyText{}}
+		domain := domainPage{DomainStatus: d, Policies: []describe.PolicyText{}}
 		if current := set.Domain(d.Name); current != nil {
 			domain.AgeSeconds = time.Since(d.LoadedAt).Seconds()
 			for _, p := range current.Policies() {
-				domain.Policies = append(domain.Policies, describe(p))
+				domain.Policies = append(domain.Policies, describe.Policy(p))
 			}
 		}
 		page.Domains = append(page.Domains, domain)

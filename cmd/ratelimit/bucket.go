@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -42,7 +43,7 @@ func (c *bucketCmd) Run(s *streams) error {
 	if c.Redis == "" {
 		err = errors.New("--redis: is missing")
 	}
-	descriptor, descriptorErr := c.descriptor()
+	descriptor, descriptorErr := describe.ParseDescriptor(c.Entries)
 	if err := errors.Join(err, descriptorErr); err != nil {
 		return &usageError{command: "bucket", err: err}
 	}
@@ -53,7 +54,7 @@ func (c *bucketCmd) Run(s *streams) error {
 	p := domain.Match(descriptor)
 	switch {
 	case p == nil:
-		return errUnmatched
+		return describe.ErrUnmatched
 	case len(p.Limits) == 0:
 		return fmt.Errorf("%s admits every request, so it has no buckets", p.Endpoint.ID)
 	}
@@ -94,7 +95,7 @@ func (s store) writeLimits(out *streams, p *policy.Policy, bucket limit.Charge) 
 		if now > 0 {
 			oldest = l.Window() - r.ResetAfter // which is when it no longer counts
 		}
-		fmt.Fprintf(table, "LIMIT\tRUNNING\tOLDEST\n%s\t%d\t%v\n", describeLimit(l), now, oldest.Round(time.Millisecond))
+		fmt.Fprintf(table, "LIMIT\tRUNNING\tOLDEST\n%s\t%d\t%v\n", describe.Limit(l), now, oldest.Round(time.Millisecond))
 		return table.Flush()
 	}
 	fmt.Fprintln(table, "LIMIT\tLEFT\tOWED\tMORE IN")
@@ -104,7 +105,7 @@ func (s store) writeLimits(out *streams, p *policy.Policy, bucket limit.Charge) 
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(table, "%s\t%d of %d\t%d\t%v\n", describeLimit(l), max(r.Remaining, 0), l.Tokens(), max(-r.Remaining, 0),
+		fmt.Fprintf(table, "%s\t%d of %d\t%d\t%v\n", describe.Limit(l), max(r.Remaining, 0), l.Tokens(), max(-r.Remaining, 0),
 			r.ResetAfter.Round(time.Millisecond))
 	}
 	return table.Flush()

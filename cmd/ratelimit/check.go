@@ -6,6 +6,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -33,7 +34,7 @@ func (c *checkCmd) Run(s *streams) error {
 	fmt.Fprintln(table, "DOMAIN\tENDPOINT\tDESCRIPTOR\tLIMIT\tWITHOUT REDIS\tCOST\tVERSION\tWHERE")
 	for _, name := range set.Domains() {
 		for _, p := range set.Domain(name).Policies() {
-			t := describe(p)
+			t := describe.Policy(p)
 			fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\t%d\t%s:%d\n", name, t.EndpointID, t.Descriptor, t.Limit,
 				t.WithoutRedis, cmp.Or(t.Cost, "any"), t.Version, t.File, t.Line)
 		}

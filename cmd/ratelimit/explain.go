@@ -1,12 +1,10 @@
 package main
 
 import (
-	"errors"
 	"fmt"
-	"io"
 	"strings"
-	"text/tabwriter"
 
+	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -30,11 +28,9 @@ the nearest misses come first. Exit code 1 if none governs it: such requests pas
 The bucket's key holds a hash, so it can be looked up in Redis and in the log without anyone learning who it is.`
 }
 
-var errUnmatched = errors.New("no policy governs this descriptor: its requests pass, and are counted as unmatched")
-
 // Run explains the descriptor.
 func (c *explainCmd) Run(s *streams) error {
-	descriptor, err := c.descriptor()
+	descriptor, err := describe.ParseDescriptor(c.Entries)
 	if err != nil {
 		return &usageError{command: "explain", err: err}
 	}
@@ -43,11 +39,11 @@ func (c *explainCmd) Run(s *streams) error {
 		return err
 	}
 	e := domain.Explain(descriptor)
-	if err := writeExplanation(s.out, domain, e, descriptor); err != nil {
+	if err := describe.WriteExplanation(s.out, domain, e, descriptor); err != nil {
 		return err
 	}
 	if e.Policy == nil {
-		return errUnmatched
+		return describe.ErrUnmatched
 	}
 	return nil
 }
@@ -64,53 +60,4 @@ func (c *descriptorFlags) load() (*policy.Domain, error) {
 			c.Domain, strings.Join(set.Domains(), ", "))
 	}
 	return domain, nil
-}
-
-func (c *descriptorFlags) descriptor() ([]policy.Entry, error) {
-	var descriptor []policy.Entry
-	var errs []error
-	for _, text := range c.Entries {
-		key, value, ok := strings.Cut(text, "=")
-		if !ok || key == "" {
-			errs = append(errs, fmt.Errorf("%q must be of the form KEY=VALUE", text))
-		}
-		descriptor = append(descriptor, policy.Entry{Key: key, Value: value})
-	}
-	return descriptor, errors.Join(errs...)
-}
-
-func writeExplanation(out io.Writer, d *policy.Domain, e policy.Explanation, descriptor []policy.Entry) error {
-	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	if p := e.Policy; p != nil {
-		text := describe(p)
-		fmt.Fprintf(table, "governed by\t%s (%s:%d)\n", text.EndpointID, text.File, text.Line)
-		fmt.Fprintf(table, "descriptor\t%s\n", text.Descriptor)
-		fmt.Fprintf(table, "limit\t%s\n", text.Limit)
-		fmt.Fprintf(table, "bucket\t%s\n", p.BucketKey(descriptor))
-		if p.Running != nil {
-			fmt.Fprintf(table, "\t%s\n", p.Running.BucketKey(descriptor))
-		}
-		if keys := d.ShardBy(); len(keys) > 0 {
-			slot := "shared with all buckets that agree in " + strings.Join(keys, ", ")
-			if why := p.OwnSlot(); why != "" {
-				slot = "of its own: " + why
-			}
-			fmt.Fprintf(table, "Cluster slot\t%s\n", slot)
-		}
-		if text.Cost != "" {
-			fmt.Fprintf(table, "cost in tokens\t%s\n", text.Cost)
-		}
-		fmt.Fprintf(table, "without Redis\t%s\n", text.WithoutRedis)
-	}
-	for i, m := range e.Misses {
-		title := ""
-		if i == 0 {
-			title = "not by"
-		}
-		fmt.Fprintf(table, "%s\t%s (%s:%d): %s\n", title, m.Policy.Endpoint.ID, m.Policy.File, m.Policy.Line, m.Why)
-	}
-	if e.Omitted > 0 {
-		fmt.Fprintf(table, "\tand %d more that match less\n", e.Omitted)
-	}
-	return table.Flush()
 }

@@ -12,7 +12,7 @@
 //	dropin.go    what is different in place of envoyproxy/ratelimit
 //	released.go  names of older versions that still work
 //
-// The others are the commands they are named after, but for describe.go, which puts policies into words.
+// The others are the commands they are named after.
 package main
 
 import (

@@ -2,7 +2,6 @@ package main
 
 import (
 	"encoding/json"
-	"fmt"
 	"os"
 	"strings"
 	"time"
@@ -10,8 +9,6 @@ import (
 	"github.com/honestlimit/ratelimit/internal/memstore"
 	"github.com/honestlimit/ratelimit/internal/redis/cluster"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
-	"github.com/honestlimit/ratelimit/pkg/limit"
-	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 // This file has the flags, variables and fields of commit 9bc9875 (1 December 2026) that have another name today, or
@@ -55,29 +52,6 @@ func acceptOldNames(args []string) []string {
 // oldServeFlags are flags of serve that have no effect but a warning.
 type oldServeFlags struct {
 	RedisInfoInterval time.Duration `hidden:""`
-}
-
-// oldPolicyText are fields of /policies.
-type oldPolicyText struct {
-	Algorithm string `json:"algorithm,omitempty"`
-	MinCost   int64  `json:"min_cost"`
-	MaxCost   int64  `json:"max_cost"`
-}
-
-func describeOld(p *policy.Policy) oldPolicyText {
-	text := oldPolicyText{MinCost: p.MinCost, MaxCost: maxCost(p)}
-	if len(p.Limits) > 0 && p.Limits[0] != limit.None {
-		text.Algorithm = p.Limits[0].Algorithm.String()
-	}
-	return text
-}
-
-// storeAway is a field of the log.
-func (t policyText) storeAway() string {
-	if t.Fallback == "" {
-		return t.FailMode
-	}
-	return fmt.Sprintf("%s at %s per process", t.FailMode, t.Fallback)
 }
 
 // oldRedis adds the old fields of a Redis server to those of today. What is no longer counted is 0.

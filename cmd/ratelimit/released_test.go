@@ -50,6 +50,11 @@ func TestServe_StartsWithTheFlagsOfOlderVersions(t *testing.T) {
 		t.Errorf("/state does not have one connection:\n%s", body)
 	}
 	_, body := s.get(t, "/policies")
+	type oldPolicyText struct {
+		Algorithm string `json:"algorithm"`
+		MinCost   int64  `json:"min_cost"`
+		MaxCost   int64  `json:"max_cost"`
+	}
 	var page struct {
 		Domains []struct{ Policies []oldPolicyText }
 	}

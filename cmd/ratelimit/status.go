@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/internal/tools/drill"
 	"github.com/honestlimit/ratelimit/internal/tools/drill/page"
@@ -56,7 +57,7 @@ type domainRows struct {
 }
 
 type endpointRow struct {
-	policyText
+	describe.PolicyText
 	LastMinute telemetry.Counts
 }
 
@@ -128,13 +129,13 @@ func (s *service) explain(q question) string {
 	if set == nil || set.Domain(q.Domain) == nil {
 		return "This domain is not configured: all its requests pass."
 	}
-	var flags descriptorFlags
+	var entries []string
 	for _, line := range strings.Split(q.Descriptor, "\n") {
 		if line = strings.TrimSpace(line); line != "" {
-			flags.Entries = append(flags.Entries, line)
+			entries = append(entries, line)
 		}
 	}
-	descriptor, err := flags.descriptor()
+	descriptor, err := describe.ParseDescriptor(entries)
 	if err != nil {
 		return err.Error()
 	}
@@ -142,8 +143,8 @@ func (s *service) explain(q question) string {
 	domain := set.Domain(q.Domain)
 	explanation := domain.Explain(descriptor)
 	if explanation.Policy == nil {
-		fmt.Fprintln(&out, errUnmatched)
+		fmt.Fprintln(&out, describe.ErrUnmatched)
 	}
-	_ = writeExplanation(&out, domain, explanation, descriptor) // a strings.Builder does not fail
+	_ = describe.WriteExplanation(&out, domain, explanation, descriptor) // a strings.Builder does not fail
 	return out.String()
 }

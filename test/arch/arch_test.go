@@ -47,11 +47,12 @@ var allowedImports = map[string][]string{
 		"pkg/limit", "pkg/policy", "pkg/failure", "pkg/rls", "internal/memstore", "internal/redis/redisstore",
 		"internal/redis/sentinel", "internal/redis/cluster", "internal/compare", "internal/rlqs",
 	},
+	"internal/server/describe": {"pkg/limit", "pkg/policy"},
 	"cmd/ratelimit": {
 		"pkg/limit", "pkg/policy", "pkg/failure", "pkg/emergency", "pkg/rls", "internal/memstore",
 		"internal/redis/redisconn", "internal/redis/redisstore", "internal/redis/sentinel", "internal/redis/cluster", "internal/telemetry",
 		"internal/tools/load", "internal/tools/preflight", "internal/tools/drill", "internal/tools/drill/page", "internal/compare",
-		"internal/dropin", "internal/tools/report", "internal/tools/lint", "internal/rlqs",
+		"internal/dropin", "internal/tools/report", "internal/tools/lint", "internal/rlqs", "internal/server/describe",
 	},
 }
 

@@ -1,15 +1,19 @@
-package main
+// Package describe puts policies into words, for the admin port, the log and the command line.
+package describe
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"strings"
+	"text/tabwriter"
 
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// policyText is a policy in words, as /policies, the log, check and explain show it.
-type policyText struct {
+// PolicyText is a policy in words, as /policies, the log, check and explain show it.
+type PolicyText struct {
 	EndpointID string `json:"endpoint_id"`
 	Descriptor string `json:"descriptor"`
 	Limit      string `json:"limit"`
@@ -26,8 +30,9 @@ type policyText struct {
 	oldPolicyText
 }
 
-func describe(p *policy.Policy) policyText {
-	text := policyText{
+// Policy says what p matches and enforces.
+func Policy(p *policy.Policy) PolicyText {
+	text := PolicyText{
 		EndpointID: p.Endpoint.ID, Descriptor: p.Pattern.String(), Limit: describeLimits(p), Shadow: p.Shadow,
 		Replaces: p.Replaces, Version: p.Version, File: p.File, Line: p.Line, WithoutRedis: "nothing changes",
 		oldPolicyText: describeOld(p),
@@ -86,7 +91,8 @@ func maxCost(p *policy.Policy) int64 {
 	return most
 }
 
-func describeLimit(l limit.Limit) string {
+// Limit says what l allows.
+func Limit(l limit.Limit) string {
 	switch {
 	case l.Tokens() == 0:
 		return "denies everything"
@@ -107,14 +113,14 @@ func describeLimit(l limit.Limit) string {
 func describeLimits(p *policy.Policy) string {
 	var parts []string
 	for i, l := range p.Limits {
-		text := describeLimit(l)
+		text := Limit(l)
 		if name := p.Endpoint.LimitNames[i]; len(p.Limits) > 1 && name != l.String() {
 			text = fmt.Sprintf("%s (%s)", text, name)
 		}
 		parts = append(parts, text)
 	}
 	if p.Running != nil {
-		parts = append(parts, describeLimit(p.Running.Limits[0]))
+		parts = append(parts, Limit(p.Running.Limits[0]))
 	}
 	if len(parts) == 0 {
 		parts = []string{"admits everything"}
@@ -130,4 +136,81 @@ func describeLimits(p *policy.Policy) string {
 		text += " (shadow: denies nothing)"
 	}
 	return text
+}
+
+// ErrUnmatched says what happens to a descriptor that no policy matches.
+var ErrUnmatched = errors.New("no policy governs this descriptor: its requests pass, and are counted as unmatched")
+
+// ParseDescriptor reads entries of the form KEY=VALUE, and reports every one that is invalid.
+func ParseDescriptor(entries []string) ([]policy.Entry, error) {
+	var descriptor []policy.Entry
+	var errs []error
+	for _, text := range entries {
+		key, value, ok := strings.Cut(text, "=")
+		if !ok || key == "" {
+			errs = append(errs, fmt.Errorf("%q must be of the form KEY=VALUE", text))
+		}
+		descriptor = append(descriptor, policy.Entry{Key: key, Value: value})
+	}
+	return descriptor, errors.Join(errs...)
+}
+
+// WriteExplanation writes which policy matches a descriptor, and why the others do not.
+func WriteExplanation(out io.Writer, d *policy.Domain, e policy.Explanation, descriptor []policy.Entry) error {
+	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	if p := e.Policy; p != nil {
+		text := Policy(p)
+		fmt.Fprintf(table, "governed by\t%s (%s:%d)\n", text.EndpointID, text.File, text.Line)
+		fmt.Fprintf(table, "descriptor\t%s\n", text.Descriptor)
+		fmt.Fprintf(table, "limit\t%s\n", text.Limit)
+		fmt.Fprintf(table, "bucket\t%s\n", p.BucketKey(descriptor))
+		if p.Running != nil {
+			fmt.Fprintf(table, "\t%s\n", p.Running.BucketKey(descriptor))
+		}
+		if keys := d.ShardBy(); len(keys) > 0 {
+			slot := "shared with all buckets that agree in " + strings.Join(keys, ", ")
+			if why := p.OwnSlot(); why != "" {
+				slot = "of its own: " + why
+			}
+			fmt.Fprintf(table, "Cluster slot\t%s\n", slot)
+		}
+		if text.Cost != "" {
+			fmt.Fprintf(table, "cost in tokens\t%s\n", text.Cost)
+		}
+		fmt.Fprintf(table, "without Redis\t%s\n", text.WithoutRedis)
+	}
+	for i, m := range e.Misses {
+		title := ""
+		if i == 0 {
+			title = "not by"
+		}
+		fmt.Fprintf(table, "%s\t%s (%s:%d): %s\n", title, m.Policy.Endpoint.ID, m.Policy.File, m.Policy.Line, m.Why)
+	}
+	if e.Omitted > 0 {
+		fmt.Fprintf(table, "\tand %d more that match less\n", e.Omitted)
+	}
+	return table.Flush()
+}
+
+// oldPolicyText are fields of /policies that commit 9bc9875 had. They can go with version 1.0.
+type oldPolicyText struct {
+	Algorithm string `json:"algorithm,omitempty"`
+	MinCost   int64  `json:"min_cost"`
+	MaxCost   int64  `json:"max_cost"`
+}
+
+func describeOld(p *policy.Policy) oldPolicyText {
+	text := oldPolicyText{MinCost: p.MinCost, MaxCost: maxCost(p)}
+	if len(p.Limits) > 0 && p.Limits[0] != limit.None {
+		text.Algorithm = p.Limits[0].Algorithm.String()
+	}
+	return text
+}
+
+// StoreAway is a field of the log that is kept for the same reason as oldPolicyText.
+func (t PolicyText) StoreAway() string {
+	if t.Fallback == "" {
+		return t.FailMode
+	}
+	return fmt.Sprintf("%s at %s per process", t.FailMode, t.Fallback)
 }
