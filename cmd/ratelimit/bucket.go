@@ -38,8 +38,8 @@ notices within a second.
 }
 
 // Run shows the bucket, or makes it new.
-func (c *bucketCmd) Run(s *streams) error {
-	redis, err := c.deployment()
+func (c *bucketCmd) Run(s *streams, env environment) error {
+	redis, err := c.deployment(env)
 	if c.Redis == "" {
 		err = errors.New("--redis: is missing")
 	}

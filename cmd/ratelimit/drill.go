@@ -67,7 +67,7 @@ fault: SENTINEL FAILOVER skips the detection, the vote and the lost connections.
 }
 
 // Run runs the drills one after the other and prints a report of each.
-func (c *drillCmd) Run(s *streams) error {
+func (c *drillCmd) Run(s *streams, env environment) error {
 	// SIGPIPE: stop the servers also when the reader of the output has exited.
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGPIPE)
 	defer stop()
@@ -84,9 +84,9 @@ func (c *drillCmd) Run(s *streams) error {
 	var reports []*drill.Report
 	var err error
 	if c.Attach {
-		reports, err = c.attach(ctx, s.err, text)
+		reports, err = c.attach(ctx, env, s.err, text)
 	} else {
-		reports, err = c.run(ctx, s.err, text)
+		reports, err = c.run(ctx, env, s.err, text)
 	}
 	if len(reports) == 0 {
 		return err
@@ -135,12 +135,14 @@ func writeFile(out io.Writer, path string, write func(io.Writer) error) error {
 }
 
 // run breaks servers that it starts itself.
-func (c *drillCmd) run(ctx context.Context, progress, text io.Writer) (reports []*drill.Report, err error) {
+func (c *drillCmd) run(
+	ctx context.Context, env environment, progress, text io.Writer,
+) (reports []*drill.Report, err error) {
 	program, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("drill: %w", err)
 	}
-	drills, err := c.drills()
+	drills, err := c.drills(env)
 	cfg := drill.Config{
 		Program: program, Server: c.RedisServer,
 		Rate: float64(c.Rate), Budget: c.Budget, Margin: c.Margin, DecideWithin: c.DecideWithin,
@@ -170,12 +172,12 @@ func (c *drillCmd) run(ctx context.Context, progress, text io.Writer) (reports [
 }
 
 // drills returns those that CATEGORY, --variant and --every name.
-func (c *drillCmd) drills() ([]drill.Drill, error) {
+func (c *drillCmd) drills(env environment) ([]drill.Drill, error) {
 	for _, f := range []struct {
 		flag  string
 		given bool
 	}{
-		{"--redis", c.Redis != os.Getenv("RATELIMIT_REDIS")}, // the variable may be there for the service
+		{"--redis", c.Redis != env.get("RATELIMIT_REDIS")}, // the variable may be there for the service
 		{"--service", c.Service != ""},
 		{"--admin", c.Admin != ""},
 		{"--domain", c.Domain != ""},
@@ -214,8 +216,8 @@ func (c *drillCmd) drills() ([]drill.Drill, error) {
 }
 
 // attach watches a deployment that is there already.
-func (c *drillCmd) attach(ctx context.Context, progress, text io.Writer) ([]*drill.Report, error) {
-	cfg, err := c.attachConfig(progress)
+func (c *drillCmd) attach(ctx context.Context, env environment, progress, text io.Writer) ([]*drill.Report, error) {
+	cfg, err := c.attachConfig(env, progress)
 	if err != nil {
 		return nil, &usageError{command: "drill", err: err}
 	}
@@ -230,7 +232,7 @@ func (c *drillCmd) attach(ctx context.Context, progress, text io.Writer) ([]*dri
 	return []*drill.Report{report}, errors.Join(err, page.Text(text, report))
 }
 
-func (c *drillCmd) attachConfig(progress io.Writer) (drill.AttachConfig, error) {
+func (c *drillCmd) attachConfig(env environment, progress io.Writer) (drill.AttachConfig, error) {
 	err := errors.Join(
 		refuse(c.Category != "" || c.Variant != "" || c.Every,
 			"--attach: breaks nothing, and takes no category or variant; use --inject"),
@@ -240,7 +242,7 @@ func (c *drillCmd) attachConfig(progress io.Writer) (drill.AttachConfig, error) 
 		refuse(c.Service == "" && (c.Domain != "" || len(c.Ask) > 0), "--domain, --ask: need --service"),
 	)
 	asked, askErr := descriptors(c.Ask)
-	redis, redisErr := c.deployment()
+	redis, redisErr := c.deployment(env)
 	cfg := drill.AttachConfig{
 		Master: redis.url.Master, Addresses: redis.url.Addresses,
 		Data: redis.redis, Sentinels: redis.sentinels, NAT: redis.nat,

@@ -1,35 +1,51 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"net/http"
 	"os"
+
+	"github.com/alecthomas/kong"
 
 	"github.com/honestlimit/ratelimit/internal/dropin"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 	"github.com/honestlimit/ratelimit/pkg/rls"
 )
 
+// environment holds variables of this service that were translated from those of envoyproxy/ratelimit. They take
+// precedence over the variables of the process, and flags take precedence over both. It is nil outside drop-in mode.
+type environment map[string]string
+
+// get is os.Getenv with the translated variables.
+func (e environment) get(name string) string { return cmp.Or(e[name], os.Getenv(name)) }
+
+// resolve is a kong.ResolverFunc. Kong calls it for each flag that is not on the command line.
+func (e environment) resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any, error) {
+	for _, name := range flag.Envs {
+		if value, ok := e[name]; ok {
+			return value, nil
+		}
+	}
+	return nil, nil
+}
+
 // readPeer has the flags say what the environment of envoyproxy/ratelimit says, if it is set. Without a command of this
 // program, the service runs in its place. Other commands find Redis, the limits and the service where it would.
-func (c *serveCmd) readPeer(command string) error {
+func (c *serveCmd) readPeer(parser *kong.Kong, command string) (environment, error) {
 	if command == "serve" || !dropin.IsMeant(os.Environ()) {
-		return nil
+		return nil, nil
 	}
 	peer, err := dropin.ReadEnvironment(os.Environ())
 	if command == "" {
 		if err != nil {
-			return err
+			return nil, err
 		}
 		c.peer = peer
 	}
-	for name, value := range peer.Env {
-		if err := os.Setenv(name, value); err != nil {
-			return err
-		}
-	}
-	return nil
+	env := environment(peer.Env)
+	return env, kong.Resolvers(kong.ResolverFunc(env.resolve)).Apply(parser)
 }
 
 // limitFiles is how tools read limits: policy files, or those of envoyproxy/ratelimit as its variables want them read.

@@ -278,3 +278,21 @@ func TestServe_HasOrNamesEverythingOfThePeer(t *testing.T) {
 		}
 	}
 }
+
+func TestTools_PreferFlagsThenVariablesOfThePeer(t *testing.T) {
+	t.Setenv("RUNTIME_ROOT", t.TempDir())
+	t.Setenv("REDIS_URL", lab.NewServer(t, lab.Config{Password: "s3cret"}).Addr())
+	t.Setenv("REDIS_AUTH", "s3cret")
+	t.Setenv("RATELIMIT_REDIS", "redis://"+deadAddress(t))
+	t.Setenv("RATELIMIT_REDIS_PASSWORD", "wrong")
+	t.Setenv("RATELIMIT_REDIS_KEY_PREFIX", "own-")
+	for _, c := range []struct{ variable, flag, want string }{
+		{"", "", "own-rl:"}, {"peer-", "", "peer-rl:"}, {"peer-", "--redis-key-prefix=flag-", "flag-rl:"},
+	} {
+		t.Setenv("CACHE_KEY_PREFIX", c.variable)
+		args := strings.Fields("bucket --domain mesh endpoint_id=pdftalk.ingest tenant=a " + c.flag)
+		if got := ratelimit(t, append(args, "--policies", policyFile(t, mesh))...); got.code != 0 || !strings.HasPrefix(got.out, c.want) {
+			t.Errorf("exit code %d, stdout %q, stderr %q, want a key that starts with %s", got.code, got.out, got.errOut, c.want)
+		}
+	}
+}

@@ -91,7 +91,8 @@ func run(args []string, stdout, stderr io.Writer) int {
 	}
 	args = acceptOldNames(args)
 	command := commandOf(parser, args)
-	if err := c.Serve.readPeer(command); err != nil {
+	env, err := c.Serve.readPeer(parser, command)
+	if err != nil {
 		return fail(stderr, exitUsage, fmt.Sprintf("The environment is that of envoyproxy/ratelimit, but:\n%v", err))
 	}
 	if command == "" && (c.Serve.peer != nil || len(args) == 0 && os.Getenv("RATELIMIT_POLICIES") != "") {
@@ -104,7 +105,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 	if err != nil {
 		return fail(stderr, exitUsage, fmt.Sprintf("ratelimit: %v\nTry: ratelimit --help", err))
 	}
-	err = ctx.Run()
+	err = ctx.Run(env)
 	var usage *usageError
 	switch {
 	case err == nil:

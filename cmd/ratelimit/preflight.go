@@ -71,8 +71,8 @@ FLUSHCONFIG, SCRIPT LOAD, and a bucket rl:preflight:... that expires within a se
 }
 
 // Run prints the report. It fails if the report does.
-func (c *preflightCmd) Run(s *streams) error {
-	cfg, err := c.config()
+func (c *preflightCmd) Run(s *streams, env environment) error {
+	cfg, err := c.config(env)
 	if err != nil {
 		return &usageError{command: "preflight", err: err}
 	}
@@ -85,7 +85,7 @@ func (c *preflightCmd) Run(s *streams) error {
 	return c.print(s.out, found, found.Results)
 }
 
-func (c *preflightCmd) config() (preflight.Config, error) {
+func (c *preflightCmd) config(env environment) (preflight.Config, error) {
 	if c.Redis == "" {
 		return preflight.Config{}, errors.New("--redis: is missing")
 	}
@@ -97,8 +97,8 @@ func (c *preflightCmd) config() (preflight.Config, error) {
 		between("--calls", c.Calls, 1, 1_000_000),
 		between("--decisions", c.Decisions, 0, 1e9),
 	)
-	redis, redisErr := c.deployment()
-	admin, adminErr := loginFlags{Username: c.AdminUsername, PasswordFile: c.AdminPasswordFile}.access("admin")
+	redis, redisErr := c.deployment(env)
+	admin, adminErr := loginFlags{Username: c.AdminUsername, PasswordFile: c.AdminPasswordFile}.access(env, "admin")
 	return preflight.Config{
 		URL: c.Redis, Data: redis.redis, Sentinels: redis.sentinels, Admin: admin, NAT: redis.nat, KeyPrefix: redis.keyPrefix,
 		Budget: c.Budget, Decisions: c.Decisions, Outage: c.Outage, Timeout: c.Timeout, Calls: c.Calls,

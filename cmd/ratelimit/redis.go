@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
@@ -33,9 +32,9 @@ type loginFlags struct {
 }
 
 // access returns the login, with the password from the variable or the file. Server is "redis", "sentinel" or "admin".
-func (f loginFlags) access(server string) (redisconn.Access, error) {
+func (f loginFlags) access(env environment, server string) (redisconn.Access, error) {
 	variable := "RATELIMIT_" + strings.ToUpper(server) + "_PASSWORD"
-	password := os.Getenv(variable)
+	password := env.get(variable)
 	if password != "" && f.PasswordFile != "" {
 		return redisconn.Access{}, fmt.Errorf("--%s-password-file and %s are both given", server, variable)
 	}
@@ -59,7 +58,7 @@ type deployment struct {
 }
 
 // deployment reads the flags, and reports every one that makes no sense by its name.
-func (f *redisFlags) deployment() (deployment, error) {
+func (f *redisFlags) deployment(env environment) (deployment, error) {
 	d := deployment{nat: map[string]string{}, keyPrefix: f.RedisKeyPrefix}
 	if f.Redis == "" {
 		if f.RedisLogin != (loginFlags{}) || f.SentinelLogin != (loginFlags{}) || len(f.RedisNAT) > 0 ||
@@ -82,9 +81,9 @@ func (f *redisFlags) deployment() (deployment, error) {
 		return d, fmt.Errorf("--redis-key-prefix: must have no braces, and at most %d bytes", maxKeyPrefix)
 	}
 	var redisErr, sentinelErr error
-	d.redis, redisErr = f.RedisLogin.access("redis")
+	d.redis, redisErr = f.RedisLogin.access(env, "redis")
 	d.redis = d.url.Login(d.redis)
-	d.sentinels, sentinelErr = f.SentinelLogin.access("sentinel")
+	d.sentinels, sentinelErr = f.SentinelLogin.access(env, "sentinel")
 	for _, pair := range f.RedisNAT {
 		from, to, _ := strings.Cut(pair, "=")
 		_, _, fromErr := net.SplitHostPort(from)

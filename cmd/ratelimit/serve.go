@@ -74,8 +74,8 @@ SIGHUP loads the policies again. SIGTERM and SIGINT finish the requests and stop
 }
 
 // Run serves until a signal stops it.
-func (c *serveCmd) Run(*streams) error {
-	redis, err := c.deployment()
+func (c *serveCmd) Run(env environment) error {
+	redis, err := c.deployment(env)
 	if err := errors.Join(err, c.validate()); err != nil {
 		return &usageError{command: "serve", err: err}
 	}
@@ -104,6 +104,20 @@ func (c *serveCmd) Run(*streams) error {
 	signal.Notify(stop, syscall.SIGTERM, syscall.SIGINT)
 	signal.Notify(reload, syscall.SIGHUP)
 	return svc.run(stop, reload)
+}
+
+// traces reads the variables that turn tracing on.
+func (c *serveCmd) traces() TracesConfig {
+	if c.peer != nil && c.peer.Tracing != nil {
+		t := c.peer.Tracing
+		return TracesConfig{
+			Exporter: "otlp", Protocol: t.Protocol, SamplingRate: &t.SamplingRate, Resource: t.Resource,
+		}
+	}
+	return TracesConfig{
+		Exporter: os.Getenv("OTEL_TRACES_EXPORTER"),
+		Protocol: cmp.Or(os.Getenv("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"), os.Getenv("OTEL_EXPORTER_OTLP_PROTOCOL")),
+	}
 }
 
 // logger returns the log, which net/http and gRPC use as well. They would write to standard error themselves.

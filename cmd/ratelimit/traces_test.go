@@ -1,11 +1,17 @@
 package main
 
 import (
+	"io"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/honestlimit/ratelimit/internal/lab"
 )
 
 // OpenTelemetry gives up an export after ten seconds. Neither requests nor the stop wait for that.
@@ -57,5 +63,28 @@ func TestServe_StartsWithoutTracesThatItCannotSend(t *testing.T) {
 			}
 			mustDecide(t, dial(t, s.GRPC, nil), "resumint.tailor", tenant, "ALLOWED")
 		})
+	}
+}
+
+func TestServe_PrefersTheTracingVariablesOfThePeer(t *testing.T) {
+	var exported atomic.Value
+	collector := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if body, err := io.ReadAll(r.Body); err == nil {
+			exported.Store(string(body))
+		}
+	}))
+	t.Cleanup(collector.Close)
+	s, _ := startWithEveryKey(t, "USE_STATSD=false", "OTEL_EXPORTER_OTLP_ENDPOINT="+collector.URL, "OTEL_BSP_SCHEDULE_DELAY=10",
+		"TRACING_ENABLED=true", "TRACING_SERVICE_NAME=peer-name", "TRACING_SERVICE_NAMESPACE=peer,namespace",
+		"OTEL_TRACES_EXPORTER=none", "OTEL_TRACES_SAMPLER=always_off", "OTEL_EXPORTER_OTLP_TRACES_PROTOCOL=grpc",
+		"OTEL_SERVICE_NAME=overridden", "OTEL_RESOURCE_ATTRIBUTES=,zone=zone-1,service.namespace=overridden")
+	if _, err := ask(t.Context(), dial(t, s.GRPC, nil), "elsewhere", tenant); err != nil {
+		t.Fatal(err)
+	}
+	lab.Eventually(t, "a span is exported", func() bool { return exported.Load() != nil })
+	for text, want := range map[string]bool{"peer-name": true, "peer,namespace": true, "zone-1": true, "overridden": false} {
+		if got := strings.Contains(exported.Load().(string), text); got != want {
+			t.Errorf("the export contains %q: %v, want %v", text, got, want)
+		}
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"net"
-	"net/url"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -29,6 +28,8 @@ type Settings struct {
 	NearLimitRatio float32
 	// Statsd is set if the metrics are sent there as well.
 	Statsd *Statsd
+	// Tracing is set if TRACING_ENABLED is true.
+	Tracing *Tracing
 	// LimitHeaders and UpstreamHeaders are for rls.Config.
 	LimitHeaders, UpstreamHeaders [3]string
 	// RequestMetadata is for rls.Config.
@@ -40,6 +41,16 @@ type Settings struct {
 	AwaitConfiguration bool
 	// Unused are variables that do nothing here.
 	Unused []Unused
+}
+
+// Tracing is what the TRACING_ variables say. They take precedence over the variables of OpenTelemetry.
+type Tracing struct {
+	// Protocol is http/protobuf or grpc.
+	Protocol string
+	// SamplingRate is the fraction of calls without a parent span that are traced, from 0 to 1.
+	SamplingRate float64
+	// Resource has the attributes that identify the service, such as service.name.
+	Resource map[string]string
 }
 
 // Port is an address, and the variable that it comes from.
@@ -105,7 +116,7 @@ func ReadEnvironment(environ []string) (*Settings, error) {
 	if e.bool("USE_PROMETHEUS", false) {
 		s.Ports = append(s.Ports, Port{"PROMETHEUS_ADDR", e.text("PROMETHEUS_ADDR", ":9090")})
 	}
-	s.NearLimitRatio = e.ratio("NEAR_LIMIT_RATIO", "0.8")
+	s.NearLimitRatio = float32(e.ratio("NEAR_LIMIT_RATIO", "0.8"))
 	if e.bool("USE_STATSD", true) && !e.bool("DISABLE_STATS", false) {
 		interval, err := time.ParseDuration(e.text("STATS_FLUSH_INTERVAL", "10s"))
 		if err != nil || interval <= 0 {
@@ -122,7 +133,7 @@ func ReadEnvironment(environ []string) (*Settings, error) {
 	s.UpstreamHeaders = e.headers("LIMIT_REQUEST_HEADERS_ENABLED", "LIMIT_REQUEST_")
 	s.RequestMetadata = e.bool("RESPONSE_DYNAMIC_METADATA", false)
 	e.readLog(s.Env)
-	e.readTracing(s.Env)
+	s.Tracing = e.tracing()
 	e.readTLS(s.Env)
 	e.readRedis(s.Env)
 	e.readSource(s)
@@ -148,12 +159,12 @@ func (e *environment) bool(name string, otherwise bool) bool {
 	return value
 }
 
-func (e *environment) ratio(name, otherwise string) float32 {
-	ratio, err := strconv.ParseFloat(e.text(name, otherwise), 32)
+func (e *environment) ratio(name, otherwise string) float64 {
+	ratio, err := strconv.ParseFloat(e.text(name, otherwise), 64)
 	if err != nil || ratio < 0 || ratio > 1 {
 		e.wrong(name, "is no number from 0 to 1")
 	}
-	return float32(ratio)
+	return ratio
 }
 
 // address reads two variables, whose names end in HOST and PORT.
@@ -230,29 +241,23 @@ func (e *environment) readLog(env map[string]string) {
 	env["RATELIMIT_LOG_FORMAT"] = formats[strings.ToLower(e.text("LOG_FORMAT", ""))]
 }
 
-// readTracing translates into the variables of OpenTelemetry. The others of those are the same in both services.
-func (e *environment) readTracing(env map[string]string) {
+// tracing reads the TRACING_ variables. Those of OpenTelemetry are the same in both services.
+func (e *environment) tracing() *Tracing {
 	if !e.bool("TRACING_ENABLED", false) {
-		return
+		return nil
 	}
-	env["OTEL_TRACES_EXPORTER"] = "otlp"
 	protocols := map[string]string{"http": "http/protobuf", "grpc": "grpc"}
 	protocol := protocols[e.text("TRACING_EXPORTER_PROTOCOL", "http")]
-	if env["OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"] = protocol; protocol == "" {
+	if protocol == "" {
 		e.wrong("TRACING_EXPORTER_PROTOCOL", "is neither http nor grpc")
 	}
-	env["OTEL_TRACES_SAMPLER"] = "parentbased_traceidratio"
-	env["OTEL_TRACES_SAMPLER_ARG"] = fmt.Sprint(e.ratio("TRACING_SAMPLING_RATE", "1"))
-	env["OTEL_SERVICE_NAME"] = e.text("TRACING_SERVICE_NAME", "RateLimit")
-	resource := []string{e.text("OTEL_RESOURCE_ATTRIBUTES", "")}
-	for _, a := range [...][2]string{
-		{"service.namespace", "TRACING_SERVICE_NAMESPACE"}, {"service.instance.id", "TRACING_SERVICE_INSTANCE_ID"},
-	} {
-		if value := e.text(a[1], ""); value != "" {
-			resource = append(resource, a[0]+"="+url.PathEscape(value))
-		}
+	resource := map[string]string{
+		"service.name":        strings.TrimSpace(e.text("TRACING_SERVICE_NAME", "RateLimit")),
+		"service.namespace":   e.text("TRACING_SERVICE_NAMESPACE", ""),
+		"service.instance.id": e.text("TRACING_SERVICE_INSTANCE_ID", ""),
 	}
-	env["OTEL_RESOURCE_ATTRIBUTES"] = strings.Trim(strings.Join(resource, ","), ",")
+	maps.DeleteFunc(resource, func(_, value string) bool { return value == "" })
+	return &Tracing{Protocol: protocol, SamplingRate: e.ratio("TRACING_SAMPLING_RATE", "1"), Resource: resource}
 }
 
 func (e *environment) readTLS(env map[string]string) {

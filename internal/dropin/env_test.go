@@ -1,7 +1,6 @@
 package dropin
 
 import (
-	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -133,17 +132,15 @@ func TestReadEnvironment_Translates(t *testing.T) {
 }
 
 func TestReadEnvironment_TranslatesTracing(t *testing.T) {
-	for environ, want := range map[string]map[string]string{
-		"TRACING_ENABLED=false TRACING_SERVICE_NAME=a OTEL_EXPORTER_OTLP_ENDPOINT=http://c": {},
+	for environ, want := range map[string]*Tracing{
+		"TRACING_ENABLED=false TRACING_SERVICE_NAME=a OTEL_EXPORTER_OTLP_ENDPOINT=http://c": nil,
 		"TRACING_ENABLED=true": {
-			"OTEL_TRACES_EXPORTER": "otlp", "OTEL_EXPORTER_OTLP_TRACES_PROTOCOL": "http/protobuf", "OTEL_SERVICE_NAME": "RateLimit",
-			"OTEL_TRACES_SAMPLER": "parentbased_traceidratio", "OTEL_TRACES_SAMPLER_ARG": "1",
+			Protocol: "http/protobuf", SamplingRate: 1, Resource: map[string]string{"service.name": "RateLimit"},
 		},
 		"TRACING_ENABLED=true TRACING_SERVICE_NAME=envoy-ratelimit TRACING_SERVICE_NAMESPACE=a,b TRACING_SERVICE_INSTANCE_ID=pod-1 " +
 			"TRACING_SAMPLING_RATE=0.05 TRACING_EXPORTER_PROTOCOL=grpc OTEL_RESOURCE_ATTRIBUTES=zone=1": {
-			"OTEL_TRACES_EXPORTER": "otlp", "OTEL_EXPORTER_OTLP_TRACES_PROTOCOL": "grpc", "OTEL_SERVICE_NAME": "envoy-ratelimit",
-			"OTEL_TRACES_SAMPLER": "parentbased_traceidratio", "OTEL_TRACES_SAMPLER_ARG": "0.05",
-			"OTEL_RESOURCE_ATTRIBUTES": "zone=1,service.namespace=a%2Cb,service.instance.id=pod-1",
+			Protocol: "grpc", SamplingRate: 0.05,
+			Resource: map[string]string{"service.name": "envoy-ratelimit", "service.namespace": "a,b", "service.instance.id": "pod-1"},
 		},
 	} {
 		got, err := ReadEnvironment(strings.Fields(environ))
@@ -151,8 +148,7 @@ func TestReadEnvironment_TranslatesTracing(t *testing.T) {
 			t.Errorf("%s: %v", environ, err)
 			continue
 		}
-		maps.DeleteFunc(got.Env, func(name, _ string) bool { return !strings.HasPrefix(name, "OTEL_") })
-		if diff := cmp.Diff(want, got.Env); diff != "" || len(got.Unused) > 0 {
+		if diff := cmp.Diff(want, got.Tracing); diff != "" || len(got.Unused) > 0 {
 			t.Errorf("%s: unused %v, (-want +got):\n%s", environ, got.Unused, diff)
 		}
 	}
