@@ -1,19 +1,14 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"text/tabwriter"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/rs/zerolog"
-
+	"github.com/honestlimit/ratelimit/internal/server"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
-	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -58,7 +53,9 @@ func (c *bucketCmd) Run(s *streams, env environment) error {
 	case len(p.Limits) == 0:
 		return fmt.Errorf("%s admits every request, so it has no buckets", p.Endpoint.ID)
 	}
-	store, stop, err := openAlone(redis)
+	store, stop, err := server.OpenStore(server.StoreConfig{
+		Redis: redis, Connections: 1, Budget: time.Second, NoCache: true, Breaker: failure.BreakerConfig{NoEarlyEnd: true},
+	})
 	if err != nil {
 		return fmt.Errorf("--redis: %w", err)
 	}
@@ -70,24 +67,24 @@ func (c *bucketCmd) Run(s *streams, env environment) error {
 		bucket := limit.Charge{Key: p.BucketKey(descriptor), Limits: p.Limits, Endpoint: &p.Endpoint}
 		if c.Reset {
 			bucket.Cost = -2 * limit.MaxTokens // more than a bucket can lack and owe, and the end of all that runs
-			if _, err := store.decide(bucket); err != nil {
+			if _, err := decide(store, bucket); err != nil {
 				return err
 			}
 		}
-		fmt.Fprintf(s.out, "%s%s\n", redis.keyPrefix, bucket.Key)
-		if err := store.writeLimits(s, p, bucket); err != nil {
+		fmt.Fprintf(s.out, "%s%s\n", redis.KeyPrefix, bucket.Key)
+		if err := writeLimits(store, s, p, bucket); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s store) writeLimits(out *streams, p *policy.Policy, bucket limit.Charge) error {
+func writeLimits(s server.Store, out *streams, p *policy.Policy, bucket limit.Charge) error {
 	table := tabwriter.NewWriter(out.out, 0, 0, 2, ' ', 0)
 	bucket.Cost = 0
 	if p.IsRunning() {
 		l := p.Limits[0]
-		r, err := s.decide(bucket)
+		r, err := decide(s, bucket)
 		if err != nil {
 			return err
 		}
@@ -101,7 +98,7 @@ func (s store) writeLimits(out *streams, p *policy.Policy, bucket limit.Charge) 
 	fmt.Fprintln(table, "LIMIT\tLEFT\tOWED\tMORE IN")
 	for i, l := range p.Limits {
 		bucket.Limits = only(p.Limits, i)
-		r, err := s.decide(bucket)
+		r, err := decide(s, bucket)
 		if err != nil {
 			return err
 		}
@@ -122,26 +119,8 @@ func only(limits []limit.Limit, i int) []limit.Limit {
 	return limits
 }
 
-// openAlone opens the store of a service that answers no requests.
-func openAlone(redis deployment) (opened store, stop func(), err error) {
-	log, registry := zerolog.Nop(), prometheus.NewRegistry()
-	s := &service{
-		flags: &serveCmd{RedisConnections: 1, Budget: time.Second}, log: log, registry: registry,
-		events: telemetry.NewEvents(log, registry),
-	}
-	if opened, err = s.openStore(redis); err != nil {
-		return store{}, nil, err
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	var workers sync.WaitGroup
-	for _, run := range s.background {
-		workers.Go(func() { run(ctx) })
-	}
-	return opened, func() { cancel(); workers.Wait() }, nil
-}
-
 // decide has the store decide one charge. It waits until the store is connected. A cost of 0 changes nothing.
-func (s store) decide(c limit.Charge) (limit.Result, error) {
+func decide(s server.Store, c limit.Charge) (limit.Result, error) {
 	const timeout, pause = 5 * time.Second, 20 * time.Millisecond
 	for start := time.Now(); ; time.Sleep(pause) {
 		done := make(chan struct{})
@@ -153,16 +132,7 @@ func (s store) decide(c limit.Charge) (limit.Result, error) {
 		case call.Cause() == failure.CauseNone:
 			return call.Results[0], nil
 		case time.Since(start) > timeout:
-			return limit.Result{}, fmt.Errorf("%s cannot be asked: %s", s.name, s.lastError(call.Cause()))
+			return limit.Result{}, fmt.Errorf("%s cannot be asked: %s", s.Name, s.LastError(call.Cause()))
 		}
 	}
-}
-
-// lastError says what is wrong with Redis, at least the cause.
-func (s store) lastError(cause failure.Cause) string {
-	var page statePage
-	if s.state(&page); page.Redis != nil && page.Redis.LastError.Text != "" {
-		return page.Redis.LastError.Text
-	}
-	return cause.String()
 }

@@ -62,7 +62,7 @@ policies:
 }
 
 // awaitCompared waits until ratelimit_compared_total has these values, and 0 for the other results.
-func (s *server) awaitCompared(t *testing.T, want map[string]int) {
+func (s *service) awaitCompared(t *testing.T, want map[string]int) {
 	t.Helper()
 	s.await(t, "the comparison", func(context.Context) error {
 		got := map[string]int{}

@@ -244,8 +244,8 @@ func (c *drillCmd) attachConfig(env environment, progress io.Writer) (drill.Atta
 	asked, askErr := descriptors(c.Ask)
 	redis, redisErr := c.deployment(env)
 	cfg := drill.AttachConfig{
-		Master: redis.url.Master, Addresses: redis.url.Addresses,
-		Data: redis.redis, Sentinels: redis.sentinels, NAT: redis.nat,
+		Master: redis.URL.Master, Addresses: redis.URL.Addresses,
+		Data: redis.Data, Sentinels: redis.Sentinels, NAT: redis.NAT,
 		Service: c.Service, Admin: c.Admin, Domain: c.Domain, Descriptors: asked, Rate: float64(c.Rate),
 		Budget: c.Budget, Margin: c.Margin, Before: c.Before, Duration: c.Duration,
 		OnProgress: func(line string) { fmt.Fprintln(progress, "  "+line) },

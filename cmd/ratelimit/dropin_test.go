@@ -20,7 +20,7 @@ import (
 )
 
 // startPeer starts the program as envoyproxy/ratelimit is started.
-func startPeer(t *testing.T, env ...string) (s *server, http string) {
+func startPeer(t *testing.T, env ...string) (s *service, http string) {
 	t.Helper()
 	s, http = launchPeer(t, env...)
 	s.await(t, "the probe to succeed", lab.HTTPOK("http://"+http+"/healthcheck"))
@@ -28,7 +28,7 @@ func startPeer(t *testing.T, env ...string) (s *server, http string) {
 }
 
 // launchPeer is startPeer without waiting until the service is ready.
-func launchPeer(t *testing.T, env ...string) (s *server, http string) {
+func launchPeer(t *testing.T, env ...string) (s *service, http string) {
 	t.Helper()
 	addrs, err := lab.FreeAddresses(4)
 	if err != nil {
@@ -50,7 +50,7 @@ func launchPeer(t *testing.T, env ...string) (s *server, http string) {
 			t.Error(err)
 		}
 	})
-	return &server{&lab.Service{Process: p, GRPC: addrs[1], Admin: addrs[3]}}, addrs[0]
+	return &service{&lab.Service{Process: p, GRPC: addrs[1], Admin: addrs[3]}}, addrs[0]
 }
 
 func TestServe_TakesThePlaceOfThePeer(t *testing.T) {
@@ -206,7 +206,7 @@ descriptors:
 `
 
 // startWithEveryKey returns a function that asks about a key. More are further fields of the descriptor, in JSON.
-func startWithEveryKey(t *testing.T, env ...string) (*server, func(key, more string) *ratelimitv3.RateLimitResponse) {
+func startWithEveryKey(t *testing.T, env ...string) (*service, func(key, more string) *ratelimitv3.RateLimitResponse) {
 	t.Helper()
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "config.yaml"), []byte(everyKey), 0o600); err != nil {

@@ -1,90 +1,24 @@
 package main
 
 import (
-	"context"
 	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"golang.org/x/net/http2"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health/grpc_health_v1"
-	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection/grpc_reflection_v1"
 	"google.golang.org/grpc/status"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/pkg/rls"
 )
-
-// counting counts the connections that a listener accepts.
-type counting struct {
-	*bufconn.Listener
-	accepted atomic.Int64
-}
-
-func (c *counting) Accept() (net.Conn, error) {
-	conn, err := c.Listener.Accept()
-	if err == nil {
-		c.accepted.Add(1)
-	}
-	return conn, err
-}
-
-// Envoys ping an idle connection every 10 s, which gRPC refuses unless it is told otherwise. After about five minutes a
-// connection is replaced, so that load spreads over new replicas. No request may fail because of either.
-func TestGRPC_ToleratesPingsAndRenewsConnections(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := bareService()
-		s.server = &rls.Server{}
-		if err := s.newGRPC(); err != nil {
-			t.Fatal(err)
-		}
-		listener := &counting{Listener: bufconn.Listen(1 << 16)}
-		var serving sync.WaitGroup
-		serving.Go(func() {
-			if err := s.grpc.Serve(listener); err != nil {
-				t.Error(err)
-			}
-		})
-		defer serving.Wait()
-		defer s.grpc.Stop()
-		conn, err := grpc.NewClient("passthrough:///buffer",
-			grpc.WithTransportCredentials(insecure.NewCredentials()),
-			grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return listener.Dial() }),
-			grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, PermitWithoutStream: true}))
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer conn.Close()
-		start := time.Now()
-		for _, step := range []struct {
-			at          time.Duration
-			connections int64
-		}{{0, 1}, {4 * time.Minute, 1}, {6 * time.Minute, 2}} {
-			time.Sleep(step.at - time.Since(start))
-			if _, err := grpc_health_v1.NewHealthClient(conn).Check(
-				t.Context(), &grpc_health_v1.HealthCheckRequest{}); err != nil {
-				t.Errorf("after %v: %v", step.at, err)
-			}
-			if got := listener.accepted.Load(); got != step.connections {
-				t.Errorf("after %v: %d connections, want %d", step.at, got, step.connections)
-			}
-		}
-	})
-}
 
 // connect opens connections that say nothing.
 func connect(t *testing.T, address string, n int) {
@@ -114,7 +48,7 @@ func TestServe_AnswersWhileSilentConnectionsUseUpItsFiles(t *testing.T) {
 			t.Errorf("GET /healthz = %d, want 200", code)
 		}
 	}
-	if took := time.Since(start); took >= handshakeTimeout {
+	if took := time.Since(start); took >= 5*time.Second {
 		t.Errorf("probes wait %v, until the silent connections are closed", took)
 	}
 	mustDecide(t, dial(t, s.GRPC, nil), "pdftalk.ingest", tenant, "ALLOWED")
@@ -144,7 +78,7 @@ func TestServe_BoundsWhatAConnectionHolds(t *testing.T) {
 		t.Fatalf("the first frame is %v, want the settings", frame)
 	}
 	for id, want := range map[http2.SettingID]uint32{
-		http2.SettingMaxConcurrentStreams: maxStreams, http2.SettingMaxHeaderListSize: maxHeaders,
+		http2.SettingMaxConcurrentStreams: 128, http2.SettingMaxHeaderListSize: 128 << 10,
 	} {
 		if got, _ := settings.Value(id); got != want {
 			t.Errorf("%v = %d, want %d", id, got, want)

@@ -97,13 +97,13 @@ func ratelimit(t *testing.T, args ...string) result {
 	return result{cmd.ProcessState.ExitCode(), out.String(), errOut.String()}
 }
 
-// server is a running serve.
-type server struct{ *lab.Service }
+// service is a running serve.
+type service struct{ *lab.Service }
 
 // startServe starts serve on free ports, unless flags say otherwise, and waits until it is ready.
-func startServe(t *testing.T, env []string, flags ...string) *server {
+func startServe(t *testing.T, env []string, flags ...string) *service {
 	t.Helper()
-	s := &server{lab.NewService(t, lab.ServiceConfig{
+	s := &service{lab.NewService(t, lab.ServiceConfig{
 		Program: os.Args[0], Env: append(env, program()...), Flags: append([]string{"--log-level", "debug"}, flags...),
 	})}
 	t.Cleanup(func() {
@@ -114,7 +114,7 @@ func startServe(t *testing.T, env []string, flags ...string) *server {
 	return s
 }
 
-func (s *server) awaitLog(t *testing.T, fields map[string]any) map[string]any {
+func (s *service) awaitLog(t *testing.T, fields map[string]any) map[string]any {
 	t.Helper()
 	var found []map[string]any
 	s.await(t, fmt.Sprintf("a line with %v", fields), func(context.Context) error {
@@ -127,7 +127,7 @@ func (s *server) awaitLog(t *testing.T, fields map[string]any) map[string]any {
 }
 
 // awaitMetric waits until a metric without labels is at least as high.
-func (s *server) awaitMetric(t *testing.T, name string, least float64) {
+func (s *service) awaitMetric(t *testing.T, name string, least float64) {
 	t.Helper()
 	s.await(t, name, func(context.Context) error {
 		_, text := s.get(t, "/metrics")
@@ -141,7 +141,7 @@ func (s *server) awaitMetric(t *testing.T, name string, least float64) {
 	})
 }
 
-func (s *server) await(t *testing.T, what string, check func(context.Context) error) {
+func (s *service) await(t *testing.T, what string, check func(context.Context) error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
@@ -151,7 +151,7 @@ func (s *server) await(t *testing.T, what string, check func(context.Context) er
 }
 
 // exited waits until the server has ended, and checks its exit code.
-func (s *server) exited(t *testing.T) {
+func (s *service) exited(t *testing.T) {
 	t.Helper()
 	select {
 	case <-s.Done():
@@ -164,7 +164,7 @@ func (s *server) exited(t *testing.T) {
 }
 
 // get fetches a page of the admin port.
-func (s *server) get(t *testing.T, path string) (code int, body string) {
+func (s *service) get(t *testing.T, path string) (code int, body string) {
 	t.Helper()
 	return fetch(t, http.MethodGet, "http://"+s.Admin+path, "")
 }

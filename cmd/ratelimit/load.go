@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -20,6 +19,7 @@ import (
 
 	"github.com/mattn/go-isatty"
 
+	"github.com/honestlimit/ratelimit/internal/server"
 	"github.com/honestlimit/ratelimit/internal/tools/load"
 )
 
@@ -176,7 +176,7 @@ func (f *tlsFlags) config() (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: f.TLSServerName}
 	var errs []error
 	if f.TLSCA != "" {
-		authorities, err := readAuthorities("--tls-ca", f.TLSCA)
+		authorities, err := server.ReadAuthorities("--tls-ca", f.TLSCA)
 		config.RootCAs, errs = authorities, append(errs, err)
 	}
 	if f.TLSCert != "" || f.TLSKey != "" {
@@ -187,19 +187,6 @@ func (f *tlsFlags) config() (*tls.Config, error) {
 		config.Certificates = []tls.Certificate{pair}
 	}
 	return config, errors.Join(errs...)
-}
-
-// readAuthorities reads a file of certificates. The flag is for the error.
-func readAuthorities(flag, path string) (*x509.CertPool, error) {
-	pem, err := os.ReadFile(path)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", flag, err)
-	}
-	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("%s: %s holds no PEM certificate", flag, path)
-	}
-	return pool, nil
 }
 
 // faultFlags break something during the run.

@@ -1,15 +1,10 @@
 // Command ratelimit is a rate limit service for Envoy, with the tools to operate it. This package reads flags and
-// connects the parts; what they do is in pkg and internal. The way from the command line to a running service:
+// the environment; the service itself is internal/server. The way from the command line to a running service:
 //
 //	main.go      finds the command
-//	serve.go     the flags of serve, and what they need to make sense
-//	service.go   connects the parts; starts and stops them
-//	store.go     where buckets are kept, which redis.go reads from the flags
-//	grpc.go      the port for Envoy
-//	admin.go     the port for operators, with the page of status.go
-//	traces.go    sends traces
-//	listen.go    opens the ports
-//	dropin.go    what is different in place of envoyproxy/ratelimit
+//	serve.go     turns the flags of serve into a server.Config, and handles signals
+//	redis.go     the flags that say where Redis is
+//	dropin.go    sets flags from the variables of envoyproxy/ratelimit
 //	released.go  names of older versions that still work
 //
 // The others are the commands they are named after.

@@ -100,7 +100,7 @@ func (c *preflightCmd) config(env environment) (preflight.Config, error) {
 	redis, redisErr := c.deployment(env)
 	admin, adminErr := loginFlags{Username: c.AdminUsername, PasswordFile: c.AdminPasswordFile}.access(env, "admin")
 	return preflight.Config{
-		URL: c.Redis, Data: redis.redis, Sentinels: redis.sentinels, Admin: admin, NAT: redis.nat, KeyPrefix: redis.keyPrefix,
+		URL: c.Redis, Data: redis.Data, Sentinels: redis.Sentinels, Admin: admin, NAT: redis.NAT, KeyPrefix: redis.KeyPrefix,
 		Budget: c.Budget, Decisions: c.Decisions, Outage: c.Outage, Timeout: c.Timeout, Calls: c.Calls,
 	}, errors.Join(redisErr, adminErr, err)
 }

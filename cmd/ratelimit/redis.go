@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+	"github.com/honestlimit/ratelimit/internal/server"
 )
 
 // redisFlags say where Redis is and how to log in. Every command that talks to Redis has them.
@@ -47,19 +48,9 @@ func (f loginFlags) access(env environment, server string) (redisconn.Access, er
 
 const maxKeyPrefix = 100
 
-// deployment is what the flags say of Redis.
-type deployment struct {
-	// url is the zero value if there is none, and the limits are kept in this process.
-	url redisconn.URL
-	// redis and sentinels are the logins, nat maps announced addresses to those that are dialed.
-	redis, sentinels redisconn.Access
-	nat              map[string]string
-	keyPrefix        string
-}
-
 // deployment reads the flags, and reports every one that makes no sense by its name.
-func (f *redisFlags) deployment(env environment) (deployment, error) {
-	d := deployment{nat: map[string]string{}, keyPrefix: f.RedisKeyPrefix}
+func (f *redisFlags) deployment(env environment) (server.Deployment, error) {
+	d := server.Deployment{NAT: map[string]string{}, KeyPrefix: f.RedisKeyPrefix}
 	if f.Redis == "" {
 		if f.RedisLogin != (loginFlags{}) || f.SentinelLogin != (loginFlags{}) || len(f.RedisNAT) > 0 ||
 			f.RedisKeyPrefix != "" {
@@ -68,22 +59,22 @@ func (f *redisFlags) deployment(env environment) (deployment, error) {
 		return d, nil
 	}
 	var err error
-	d.url, err = redisconn.ParseURL(f.Redis)
+	d.URL, err = redisconn.ParseURL(f.Redis)
 	switch {
 	case err != nil:
 		return d, fmt.Errorf("--redis: %w", err)
-	case d.url.Password != "":
+	case d.URL.Password != "":
 		return d, errors.New("--redis: holds a password, which everybody on this machine can read: use " +
 			"--redis-password-file or RATELIMIT_REDIS_PASSWORD")
-	case d.url.Topology != redisconn.Sentinel && f.SentinelLogin != (loginFlags{}):
+	case d.URL.Topology != redisconn.Sentinel && f.SentinelLogin != (loginFlags{}):
 		return d, errors.New("--sentinel-...: these flags are for a sentinel:// URL in --redis")
-	case strings.ContainsAny(d.keyPrefix, "{}") || len(d.keyPrefix) > maxKeyPrefix:
+	case strings.ContainsAny(d.KeyPrefix, "{}") || len(d.KeyPrefix) > maxKeyPrefix:
 		return d, fmt.Errorf("--redis-key-prefix: must have no braces, and at most %d bytes", maxKeyPrefix)
 	}
 	var redisErr, sentinelErr error
-	d.redis, redisErr = f.RedisLogin.access(env, "redis")
-	d.redis = d.url.Login(d.redis)
-	d.sentinels, sentinelErr = f.SentinelLogin.access(env, "sentinel")
+	d.Data, redisErr = f.RedisLogin.access(env, "redis")
+	d.Data = d.URL.Login(d.Data)
+	d.Sentinels, sentinelErr = f.SentinelLogin.access(env, "sentinel")
 	for _, pair := range f.RedisNAT {
 		from, to, _ := strings.Cut(pair, "=")
 		_, _, fromErr := net.SplitHostPort(from)
@@ -91,7 +82,7 @@ func (f *redisFlags) deployment(env environment) (deployment, error) {
 		if fromErr != nil || toErr != nil {
 			err = errors.Join(err, fmt.Errorf("--redis-nat: %q is not announced:port=dialed:port", pair))
 		}
-		d.nat[from] = to
+		d.NAT[from] = to
 	}
-	return d, errors.Join(redisErr, sentinelErr, err, d.redis.Validate(), d.sentinels.Validate())
+	return d, errors.Join(redisErr, sentinelErr, err, d.Data.Validate(), d.Sentinels.Validate())
 }

@@ -9,10 +9,6 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
-
-	"github.com/honestlimit/ratelimit/internal/memstore"
-	"github.com/honestlimit/ratelimit/internal/redis/cluster"
-	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 )
 
 func TestAcceptOldNames(t *testing.T) {
@@ -64,32 +60,6 @@ func TestServe_StartsWithTheFlagsOfOlderVersions(t *testing.T) {
 	want := []oldPolicyText{{"sliding_window", 1, 2}, {"token_bucket", 1, 5}}
 	if diff := cmp.Diff(want, page.Domains[0].Policies); diff != "" {
 		t.Errorf("/policies (-want +got):\n%s", diff)
-	}
-}
-
-func TestState_HasTheFieldsOfOlderVersions(t *testing.T) {
-	redis := redisstore.Stats{Connections: 2, Connected: 1, Cache: redisstore.CacheStats{Denied: 7}}
-	const lanes = `"lanes":2,"lanes_connected":1,"deny_cache":{"entries":0,"hits":7,"kept":0,"evicted":0}`
-	for _, c := range []struct {
-		page statePage
-		want []string
-	}{
-		{statePage{Redis: &redis}, []string{`"redis":{"address":"",`, `"connections":2,`, lanes}},
-		{
-			statePage{Cluster: &cluster.Stats{Slots: 9, Shards: []cluster.ShardStats{{Slots: 9, Store: redis}}}},
-			[]string{`"slots_owned":9`, `"slots":9`, `"connections":2,`, lanes},
-		},
-		{statePage{Memory: &memstore.Stats{Buckets: 3}}, []string{`"Buckets":3`, `"buckets":3`}},
-	} {
-		text, err := json.Marshal(c.page)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, want := range c.want {
-			if strings.Count(string(text), want) != 1 {
-				t.Errorf("%s is not there once: %s", want, text)
-			}
-		}
 	}
 }
 

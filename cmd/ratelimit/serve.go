@@ -2,12 +2,17 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"log"
+	"net"
+	"net/netip"
 	"os"
 	"os/signal"
+	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -16,7 +21,9 @@ import (
 	"google.golang.org/grpc/grpclog"
 
 	"github.com/honestlimit/ratelimit/internal/dropin"
+	"github.com/honestlimit/ratelimit/internal/server"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 type serveCmd struct {
@@ -88,33 +95,74 @@ func (c *serveCmd) Run(env environment) error {
 	if _, err := memlimit.Set(memlimit.WithRatio(0.9)); err != nil {
 		logger.Debug().Err(err).Msg("the container has no known memory limit")
 	}
-	svc, err := newService(c, redis, logger)
+	srv, err := server.New(c.config(redis, logger, out))
 	if err != nil {
 		return err
 	}
+	return serve(srv, logger)
+}
+
+// serve runs the server, and passes signals on to it.
+func serve(srv *server.Server, logger zerolog.Logger) error {
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	running, cancel := context.WithCancel(context.Background())
+	defer cancel()
 	if os.Getenv("GOGC") == "" {
-		svc.background = append(svc.background, paceCollector)
+		workers.Go(func() { paceCollector(running) })
 	}
-	if svc.traces != nil {
-		defer svc.traces.Close(time.Second)
-	}
-	telemetry.WatchLog(svc.registry, out)
-	// Separate channels: a signal that finds its channel full is lost, and a reload may take seconds.
+	// Separate channels: a signal that finds its channel full is lost.
 	stop, reload := make(chan os.Signal, 2), make(chan os.Signal, 1)
 	signal.Notify(stop, syscall.SIGTERM, syscall.SIGINT)
 	signal.Notify(reload, syscall.SIGHUP)
-	return svc.run(stop, reload)
+	serving, drain := context.WithCancel(running)
+	defer drain()
+	stopped := make(chan error)
+	workers.Go(func() { stopped <- srv.Run(serving) })
+	for {
+		select {
+		case err := <-stopped:
+			return err
+		case <-reload:
+			srv.Reload()
+		case got := <-stop:
+			if serving.Err() != nil {
+				srv.SkipDrain()
+				continue
+			}
+			logger.Info().Stringer("signal", got).Msg("stopping")
+			drain()
+		}
+	}
+}
+
+// config translates the flags.
+func (c *serveCmd) config(redis server.Deployment, logger zerolog.Logger, out *telemetry.LogWriter) server.Config {
+	return server.Config{
+		Policies: c.Policies, Shadow: c.Shadow, DenyOverLimit: c.Deny == "over_limit", Compare: c.Compare, DropIn: c.peer,
+		Store: server.StoreConfig{
+			Redis: redis, Connections: c.RedisConnections, Budget: c.Budget, NoCache: !c.BucketCache,
+			Breaker: failure.BreakerConfig{
+				Failures: c.BreakerFailures, Quarantine: c.BreakerQuarantine,
+				EarlyEnd: c.BreakerEarlyEndAfter, NoEarlyEnd: !c.BreakerEarlyEnd,
+			},
+		},
+		GRPC: c.GRPC, Admin: c.Admin, AdminNames: c.AdminName,
+		GRPCCert: c.GRPCCert, GRPCKey: c.GRPCKey, GRPCClientCA: c.GRPCClientCA,
+		MaxInFlight: c.MaxInFlight, DrainDelay: c.DrainDelay, ShutdownTimeout: c.ShutdownTimeout,
+		Log: logger, LogWriter: out, Warnings: c.warnings(), Traces: c.traces(), Build: build(),
+	}
 }
 
 // traces reads the variables that turn tracing on.
-func (c *serveCmd) traces() TracesConfig {
+func (c *serveCmd) traces() server.TracesConfig {
 	if c.peer != nil && c.peer.Tracing != nil {
 		t := c.peer.Tracing
-		return TracesConfig{
+		return server.TracesConfig{
 			Exporter: "otlp", Protocol: t.Protocol, SamplingRate: &t.SamplingRate, Resource: t.Resource,
 		}
 	}
-	return TracesConfig{
+	return server.TracesConfig{
 		Exporter: os.Getenv("OTEL_TRACES_EXPORTER"),
 		Protocol: cmp.Or(os.Getenv("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"), os.Getenv("OTEL_EXPORTER_OTLP_PROTOCOL")),
 	}
@@ -163,19 +211,13 @@ func between[T cmp.Ordered](flag string, value, low, high T) error {
 	return nil
 }
 
-// deniesNothing is what --shadow means.
-const deniesNothing = "no request is denied"
-
-// warning is something that works, but perhaps not as intended.
-type warning struct{ flag, text string }
-
-func (c *serveCmd) warnings() (list []warning) {
+func (c *serveCmd) warnings() (list []server.Warning) {
 	warn := func(applies bool, flag, text string) {
 		if applies {
-			list = append(list, warning{flag, text})
+			list = append(list, server.Warning{Flag: flag, Text: text})
 		}
 	}
-	warn(c.Shadow, "--shadow", deniesNothing)
+	warn(c.Shadow, "--shadow", server.DeniesNothing)
 	warn(c.Redis == "", "--redis",
 		"limits are kept in this process: every replica has its own, and a restart forgets them")
 	// The timeout that the documentation gives Envoy's filter, 50 ms, fits the default budget.
@@ -189,4 +231,14 @@ func (c *serveCmd) warnings() (list []warning) {
 		"Envoy needs no certificate: anyone who reaches the address can use up every limit")
 	warn(isPublic(c.Admin), "--admin", "the admin port has no login: anyone who reaches it sees every policy")
 	return list
+}
+
+// isPublic tells whether other machines may reach address, as far as the address itself says.
+func isPublic(address string) bool {
+	host, _, err := net.SplitHostPort(address)
+	if err != nil || host == "localhost" || strings.HasPrefix(address, server.UnixPrefix) {
+		return false
+	}
+	ip, err := netip.ParseAddr(host)
+	return err != nil || !ip.IsLoopback()
 }

@@ -81,7 +81,7 @@ func TestServeCmd_Warnings(t *testing.T) {
 		flags := quiet
 		c.change(&flags)
 		got := flags.warnings()
-		if c.flag == "" && len(got) > 0 || c.flag != "" && (len(got) != 1 || got[0].flag != c.flag) {
+		if c.flag == "" && len(got) > 0 || c.flag != "" && (len(got) != 1 || got[0].Flag != c.flag) {
 			t.Errorf("%s: warnings are %v, want %q", name, got, c.flag)
 		}
 	}
@@ -91,7 +91,7 @@ func TestServeCmd_Warnings(t *testing.T) {
 const tenant = "tenant-Zx81"
 
 // search looks for identities and secrets in everything that the service says.
-func (s *server) search(t *testing.T, secrets ...string) {
+func (s *service) search(t *testing.T, secrets ...string) {
 	t.Helper()
 	told := map[string]string{"the log": s.Log()}
 	for _, page := range []string{"/", "/metrics", "/policies", "/state"} {

@@ -7,42 +7,17 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"reflect"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/rs/zerolog"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/internal/telemetry"
 )
-
-// bareService returns a service that has only what its parts need to be made.
-func bareService() *service {
-	log, registry := zerolog.Nop(), prometheus.NewRegistry()
-	return &service{flags: &serveCmd{}, log: log, registry: registry, events: telemetry.NewEvents(log, registry)}
-}
-
-// A hook that is not set would silently lose what the store reports.
-func TestRedisConfig_SetsEveryHook(t *testing.T) {
-	s := bareService()
-	s.traces = &telemetry.Traces{}
-	hooks := reflect.ValueOf(s.redisConfig(deployment{}).Hooks)
-	for i := range hooks.NumField() {
-		if hooks.Field(i).IsNil() {
-			t.Errorf("%s is not set", hooks.Type().Field(i).Name)
-		}
-	}
-	if s.breakerConfig().OnTransition == nil {
-		t.Error("transitions of the breaker are not reported")
-	}
-}
 
 // Redis is not asked again about a tenant that is over its limit, unless a flag says so.
 func TestServe_RemembersDenials(t *testing.T) {

@@ -48,11 +48,16 @@ var allowedImports = map[string][]string{
 		"internal/redis/sentinel", "internal/redis/cluster", "internal/compare", "internal/rlqs",
 	},
 	"internal/server/describe": {"pkg/limit", "pkg/policy"},
-	"cmd/ratelimit": {
+	"internal/server": {
 		"pkg/limit", "pkg/policy", "pkg/failure", "pkg/emergency", "pkg/rls", "internal/memstore",
 		"internal/redis/redisconn", "internal/redis/redisstore", "internal/redis/sentinel", "internal/redis/cluster", "internal/telemetry",
-		"internal/tools/load", "internal/tools/preflight", "internal/tools/drill", "internal/tools/drill/page", "internal/compare",
-		"internal/dropin", "internal/tools/report", "internal/tools/lint", "internal/rlqs", "internal/server/describe",
+		"internal/tools/drill", "internal/tools/drill/page", "internal/compare", "internal/dropin", "internal/rlqs",
+		"internal/server/describe",
+	},
+	"cmd/ratelimit": {
+		"pkg/limit", "pkg/policy", "pkg/failure", "internal/server", "internal/server/describe", "internal/redis/redisconn",
+		"internal/telemetry", "internal/dropin", "internal/tools/load", "internal/tools/preflight", "internal/tools/drill",
+		"internal/tools/drill/page", "internal/tools/report", "internal/tools/lint",
 	},
 }
 
@@ -62,14 +67,14 @@ var allowedLibraries = map[string][]string{
 		"internal/redis/redisconn", "internal/redis/redisstore", "internal/redis/cluster", "internal/lab", "internal/tools/preflight",
 		"internal/tools/drill",
 	},
-	"github.com/prometheus/client_golang/": {"internal/telemetry", "internal/dropin", "cmd/ratelimit"},
-	"github.com/rs/zerolog":                {"internal/telemetry", "cmd/ratelimit"},
-	"go.opentelemetry.io/":                 {"internal/telemetry", "cmd/ratelimit"},
+	"github.com/prometheus/client_golang/": {"internal/telemetry", "internal/dropin", "internal/server"},
+	"github.com/rs/zerolog":                {"internal/telemetry", "internal/server", "cmd/ratelimit"},
+	"go.opentelemetry.io/":                 {"internal/telemetry", "internal/server"},
 	"google.golang.org/grpc": {
-		"pkg/rls", "internal/telemetry", "internal/tools/load", "internal/compare", "internal/dropin", "internal/rlqs", "cmd/ratelimit",
+		"pkg/rls", "internal/telemetry", "internal/tools/load", "internal/compare", "internal/dropin", "internal/rlqs", "internal/server", "cmd/ratelimit",
 	},
 	"github.com/envoyproxy/go-control-plane": {
-		"pkg/rls", "internal/tools/load", "internal/tools/lint", "internal/compare", "internal/dropin", "internal/rlqs", "cmd/ratelimit",
+		"pkg/rls", "internal/tools/load", "internal/tools/lint", "internal/compare", "internal/dropin", "internal/rlqs", "internal/server",
 	},
 	"go.yaml.in/yaml/":           {"pkg/policy", "internal/tools/lint", "internal/dropin"},
 	"github.com/HdrHistogram/":   {"internal/tools/load"},

@@ -1,11 +1,10 @@
-package main
+package server
 
 import (
 	"errors"
 	"fmt"
 	"io/fs"
 	"net"
-	"net/netip"
 	"os"
 	"strings"
 	"syscall"
@@ -16,13 +15,13 @@ import (
 )
 
 // listen opens all listeners, or none. The first for HTTP is that of --admin.
-func (s *service) listen() (grpc net.Listener, http []net.Listener, err error) {
-	if grpc, err = listen("--grpc", s.flags.GRPC); err != nil {
+func (s *Server) listen() (grpc net.Listener, http []net.Listener, err error) {
+	if grpc, err = listen("--grpc", s.cfg.GRPC); err != nil {
 		return nil, nil, err
 	}
-	ports := []dropin.Port{{Variable: "--admin", Address: s.flags.Admin}}
-	if s.flags.peer != nil {
-		ports = append(ports, s.flags.peer.Ports...)
+	ports := []dropin.Port{{Variable: "--admin", Address: s.cfg.Admin}}
+	if s.cfg.DropIn != nil {
+		ports = append(ports, s.cfg.DropIn.Ports...)
 	}
 	for _, p := range ports {
 		l, err := listen(p.Variable, p.Address)
@@ -38,13 +37,13 @@ func (s *service) listen() (grpc net.Listener, http []net.Listener, err error) {
 	return netutil.LimitListener(grpc, maxFiles()/4*3), http, nil
 }
 
-// unixPrefix marks an address that is the path of a unix socket.
-const unixPrefix = "unix:"
+// UnixPrefix marks an address that is the path of a unix socket.
+const UnixPrefix = "unix:"
 
 // listen opens address, host:port or unix:PATH. The flag is for the error.
 func listen(flag, address string) (net.Listener, error) {
 	network := "tcp"
-	if path, ok := strings.CutPrefix(address, unixPrefix); ok {
+	if path, ok := strings.CutPrefix(address, UnixPrefix); ok {
 		network, address = "unix", path
 		if err := removeStaleSocket(path); err != nil {
 			return nil, fmt.Errorf("%s: %w", flag, err)
@@ -109,14 +108,4 @@ func (l *newestListener) Accept() (net.Conn, error) {
 	l.open[l.next] = conn
 	l.next = (l.next + 1) % len(l.open)
 	return conn, nil
-}
-
-// isPublic tells whether other machines may reach address, as far as the address itself says.
-func isPublic(address string) bool {
-	host, _, err := net.SplitHostPort(address)
-	if err != nil || host == "localhost" || strings.HasPrefix(address, unixPrefix) {
-		return false
-	}
-	ip, err := netip.ParseAddr(host)
-	return err != nil || !ip.IsLoopback()
 }

@@ -1,4 +1,4 @@
-package main
+package server
 
 import (
 	"bytes"
@@ -65,7 +65,7 @@ type endpointRow struct {
 type question struct{ Domain, Descriptor, Answer string }
 
 // showStatus answers with the status page.
-func (s *service) showStatus(w http.ResponseWriter, r *http.Request) {
+func (s *Server) showStatus(w http.ResponseWriter, r *http.Request) {
 	t, err := statusTemplate()
 	var out bytes.Buffer
 	data := s.status(question{Domain: r.FormValue("domain"), Descriptor: r.FormValue("descriptor")})
@@ -87,11 +87,11 @@ func (s *service) showStatus(w http.ResponseWriter, r *http.Request) {
 	_, _ = out.WriteTo(w) // a client that hung up needs no answer
 }
 
-func (s *service) status(q question) statusPage {
+func (s *Server) status(q question) statusPage {
 	recent, policies := s.history.Recent(), s.policiesPage()
 	host, _ := os.Hostname() // without it the page says less
 	p := statusPage{
-		Nonce: rand.Text(), Now: time.Now().UTC(), Host: host, Version: build().Version, State: s.statePage(recent),
+		Nonce: rand.Text(), Now: time.Now().UTC(), Host: host, Version: s.cfg.Build.Version, State: s.statePage(recent),
 		Decisions: timeline(recent), Faults: policies.LastError, Question: q,
 	}
 	if q.Descriptor != "" {
@@ -124,7 +124,7 @@ func timeline(recent telemetry.Recent) *drill.Report {
 }
 
 // explain answers as the command explain does.
-func (s *service) explain(q question) string {
+func (s *Server) explain(q question) string {
 	set := s.Current()
 	if set == nil || set.Domain(q.Domain) == nil {
 		return "This domain is not configured: all its requests pass."

@@ -1,12 +1,23 @@
-package main
+// Package server connects policies, store and guard to a rate limit service, and serves its gRPC and admin ports.
+//
+//	config.go    the settings
+//	server.go    connects the parts; starts and stops them
+//	store.go     where buckets are kept
+//	grpc.go      the port for Envoy
+//	admin.go     the port for operators, with the page of status.go
+//	traces.go    sends traces
+//	listen.go    opens the ports
+//	dropin.go    what is different in drop-in mode
+//	released.go  fields of older versions that are still shown
+package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
-	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,9 +38,9 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/rls"
 )
 
-// service is a running `ratelimit serve`.
-type service struct {
-	flags    *serveCmd
+// Server is a running `ratelimit serve`.
+type Server struct {
+	cfg      Config
 	log      zerolog.Logger
 	registry *prometheus.Registry
 	events   *telemetry.Events
@@ -37,7 +48,7 @@ type service struct {
 
 	policies   *policy.Source
 	configured chan struct{} // closed when there are policies
-	store      store
+	store      Store
 	guard      *failure.Guard
 	server     *rls.Server
 	quotas     *rlqs.Server
@@ -49,26 +60,35 @@ type service struct {
 	drain  context.CancelFunc // ends the streams that would otherwise delay a stop
 	admin  *http.Server
 	ready  atomic.Bool
+
+	reload, skipDrain chan struct{} // each holds at most one pending request
 }
 
-// newService connects the parts and loads the policies. It does not listen yet. A request will pass
+// New connects the parts and loads the policies. It does not listen yet. A request will pass
 //
 //	grpc.Server → rls.Server → telemetry.Decisions → failure.Guard → the store
-func newService(flags *serveCmd, redis deployment, log zerolog.Logger) (*service, error) {
-	registry := prometheus.NewRegistry()
-	s := &service{
-		flags: flags, log: log, registry: registry, events: telemetry.NewEvents(log, registry),
-		configured: make(chan struct{}),
+func New(cfg Config) (*Server, error) {
+	cfg.Store.Budget = cmp.Or(cfg.Store.Budget, failure.DefaultBudget)
+	cfg.ShutdownTimeout = cmp.Or(cfg.ShutdownTimeout, 10*time.Second)
+	log, registry := cfg.Log, prometheus.NewRegistry()
+	s := &Server{
+		cfg: cfg, log: log, registry: registry, events: telemetry.NewEvents(log, registry),
+		configured: make(chan struct{}), reload: make(chan struct{}, 1), skipDrain: make(chan struct{}, 1),
 	}
-	telemetry.WatchProcess(s.registry, build())
+	telemetry.WatchProcess(s.registry, cfg.Build)
+	if cfg.LogWriter != nil {
+		telemetry.WatchLog(s.registry, cfg.LogWriter)
+	}
 	var err error
-	s.traces, err = openTraces(flags.traces(), build().Version, log)
+	s.traces, err = openTraces(cfg.Traces, cfg.Build.Version, log)
 	if err != nil { // the variables may be there for other programs
 		log.Warn().Str("error", err.Error()).Msg("no traces are sent")
 	}
-	if s.store, err = s.openStore(redis); err != nil {
+	builder := storeBuilder{cfg: cfg.Store, log: log, registry: registry, events: s.events, traces: s.traces}
+	if s.store, err = builder.open(); err != nil {
 		return nil, fmt.Errorf("--redis: %w", err)
 	}
+	s.background = builder.background
 	limiter := emergency.New()
 	decider, parts, err := s.newDecider(limiter)
 	if err != nil {
@@ -77,17 +97,17 @@ func newService(flags *serveCmd, redis deployment, log zerolog.Logger) (*service
 	if err := s.loadPolicies(parts); err != nil {
 		return nil, err
 	}
-	config := rls.Config{DenyOverLimit: flags.Deny == "over_limit", Shadow: flags.Shadow}
-	if flags.peer != nil {
-		config.LimitHeaders, config.RequestMetadata = flags.peer.LimitHeaders, flags.peer.RequestMetadata
-		config.UpstreamHeaders, config.ShowShadow = flags.peer.UpstreamHeaders, true
+	config := rls.Config{DenyOverLimit: cfg.DenyOverLimit, Shadow: cfg.Shadow}
+	if cfg.DropIn != nil {
+		config.LimitHeaders, config.RequestMetadata = cfg.DropIn.LimitHeaders, cfg.DropIn.RequestMetadata
+		config.UpstreamHeaders, config.ShowShadow = cfg.DropIn.UpstreamHeaders, true
 	}
 	if s.server, err = rls.New(s, decider, config); err != nil {
 		return nil, err
 	}
 	telemetry.WatchRequests(s.registry, s.server.Stats)
 	s.quotas = rlqs.New(rlqs.Config{
-		Policies: s.Current, Store: s.store.Store, Breaker: s.store.breaker, Emergency: limiter, Shadow: flags.Shadow,
+		Policies: s.Current, Store: s.store.Store, Breaker: s.store.breaker, Emergency: limiter, Shadow: cfg.Shadow,
 		Unmatched: s.server.CountUnmatched, Warn: s.events.QuotaProblem, Panicked: s.events.Panicked,
 	})
 	telemetry.WatchQuotas(s.registry, s.quotas.Stats)
@@ -100,9 +120,9 @@ func newService(flags *serveCmd, redis deployment, log zerolog.Logger) (*service
 type configurable interface{ Configure([]*limit.Endpoint) }
 
 // newDecider makes what decides requests by the store, or without it, and counts them.
-func (s *service) newDecider(limiter *emergency.Limiter) (decider rls.Decider, parts []configurable, err error) {
+func (s *Server) newDecider(limiter *emergency.Limiter) (decider rls.Decider, parts []configurable, err error) {
 	s.guard, err = failure.NewGuard(s.store.Store, s.store.breaker, limiter, failure.GuardConfig{
-		Budget: s.flags.Budget, MaxInFlight: s.flags.MaxInFlight,
+		Budget: s.cfg.Store.Budget, MaxInFlight: s.cfg.MaxInFlight,
 	})
 	if err != nil {
 		return nil, nil, err
@@ -112,7 +132,7 @@ func (s *service) newDecider(limiter *emergency.Limiter) (decider rls.Decider, p
 	decisions.Traced = s.traces != nil
 	s.history = telemetry.NewHistory(decisions)
 	s.background = append(s.background, s.guard.Run, s.history.Run)
-	if s.flags.peer == nil {
+	if s.cfg.DropIn == nil {
 		return decisions, []configurable{limiter, decisions}, nil
 	}
 	hits := s.peerMetrics(decisions)
@@ -120,7 +140,7 @@ func (s *service) newDecider(limiter *emergency.Limiter) (decider rls.Decider, p
 }
 
 // Current implements rls.Policies.
-func (s *service) Current() *policy.Set {
+func (s *Server) Current() *policy.Set {
 	select {
 	case <-s.configured:
 		return s.policies.Current()
@@ -130,7 +150,7 @@ func (s *service) Current() *policy.Set {
 }
 
 // loadPolicies loads the policies for the first time.
-func (s *service) loadPolicies(parts []configurable) error {
+func (s *Server) loadPolicies(parts []configurable) error {
 	configure := func() {
 		var endpoints []*limit.Endpoint
 		set := s.policies.Current()
@@ -149,8 +169,8 @@ func (s *service) loadPolicies(parts []configurable) error {
 	}
 	var err error
 	where := "--policies"
-	if s.flags.peer == nil {
-		s.policies, err = policy.NewSource(s.flags.Policies, reloaded)
+	if s.cfg.DropIn == nil {
+		s.policies, err = policy.NewSource(s.cfg.Policies, reloaded)
 	} else {
 		where = "RUNTIME_ROOT, RUNTIME_SUBDIRECTORY"
 		err = s.openPeerSource(reloaded)
@@ -159,7 +179,7 @@ func (s *service) loadPolicies(parts []configurable) error {
 		return fmt.Errorf("%s: %w", where, err)
 	}
 	telemetry.WatchPolicies(s.registry, s.policies.Status)
-	if s.flags.followsControlPlane() {
+	if s.cfg.followsControlPlane() {
 		return nil
 	}
 	if err := s.policies.Load(); err != nil {
@@ -173,18 +193,22 @@ func (s *service) loadPolicies(parts []configurable) error {
 	return nil
 }
 
-// run serves until a signal to stop, or until a listener fails. When it returns, only a load of policies may still be
-// running: that can take seconds, and nothing is lost if the process ends meanwhile.
-func (s *service) run(stop, reload <-chan os.Signal) error {
+// Run serves until ctx ends or a listener fails, and then shuts down gracefully. It may be called once. When it
+// returns, only a load of policies may still be running: that can take seconds, and nothing is lost if the process
+// ends meanwhile.
+func (s *Server) Run(ctx context.Context) error {
+	if s.traces != nil {
+		defer s.traces.Close(time.Second)
+	}
 	grpcListener, httpListeners, err := s.listen()
 	if err != nil {
 		return err
 	}
-	background, cancel := context.WithCancel(context.Background())
+	background, cancel := context.WithCancel(context.WithoutCancel(ctx)) // The store must work during the drain.
 	defer cancel()
-	if !s.flags.followsControlPlane() {
+	if !s.cfg.followsControlPlane() {
 		go s.policies.Watch(background)
-		go s.reloadOn(background, reload)
+		go s.runReloads(background)
 	}
 	var workers sync.WaitGroup
 	defer workers.Wait()
@@ -206,7 +230,7 @@ func (s *service) run(stop, reload <-chan os.Signal) error {
 		})
 	}
 	configured := s.configured
-	if s.flags.peer == nil || !s.flags.peer.AwaitConfiguration {
+	if s.cfg.DropIn == nil || !s.cfg.DropIn.AwaitConfiguration {
 		configured = nil
 		s.setReady(true)
 	}
@@ -219,19 +243,33 @@ func (s *service) run(stop, reload <-chan os.Signal) error {
 			continue
 		case err = <-failed:
 			s.log.Error().Err(err).Msg("a listener failed")
-		case got := <-stop:
-			s.log.Info().Stringer("signal", got).Msg("stopping")
+			defer context.AfterFunc(ctx, s.SkipDrain)() // The server is already stopping.
+		case <-ctx.Done():
 		}
-		s.stop(stop)
+		s.stop()
 		return err
 	}
 }
 
-// reloadOn loads the policies again at each signal. Signals that arrive during a load cause one more.
-func (s *service) reloadOn(ctx context.Context, reload <-chan os.Signal) {
+// Reload has Run load the policy files again, and does not wait for that. Calls during a load cause one more.
+func (s *Server) Reload() { notify(s.reload) }
+
+// SkipDrain cuts the graceful shutdown short: Run waits neither for the drain delay nor for requests in flight.
+func (s *Server) SkipDrain() { notify(s.skipDrain) }
+
+// notify sends on c unless a notification is already pending.
+func notify(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// runReloads does the loads that Reload asks for.
+func (s *Server) runReloads(ctx context.Context) {
 	for {
 		select {
-		case <-reload:
+		case <-s.reload:
 			s.policies.Reload()
 		case <-ctx.Done():
 			return
@@ -240,7 +278,7 @@ func (s *service) reloadOn(ctx context.Context, reload <-chan os.Signal) {
 }
 
 // setReady tells /readyz and the gRPC health checks whether Envoy should send requests.
-func (s *service) setReady(ready bool) {
+func (s *Server) setReady(ready bool) {
 	s.ready.Store(ready)
 	status := grpc_health_v1.HealthCheckResponse_NOT_SERVING
 	if ready {
@@ -253,24 +291,24 @@ func (s *service) setReady(ready bool) {
 }
 
 // stop ends the service without losing a request: health checks fail first, requests are answered until every Envoy has
-// noticed, those in flight are finished, and the admin port closes last. Another signal cuts this short.
-func (s *service) stop(signals <-chan os.Signal) {
+// noticed, those in flight are finished, and the admin port closes last. SkipDrain cuts this short.
+func (s *Server) stop() {
 	hurry, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	go func() {
 		select {
-		case <-signals:
+		case <-s.skipDrain:
 			cancel()
 		case <-hurry.Done():
 		}
 	}()
 	s.setReady(false)
-	s.log.Info().Stringer("delay", s.flags.DrainDelay).Msg("draining")
+	s.log.Info().Stringer("delay", s.cfg.DrainDelay).Msg("draining")
 	select {
-	case <-time.After(s.flags.DrainDelay):
+	case <-time.After(s.cfg.DrainDelay):
 	case <-hurry.Done():
 	}
-	limit, cancelLimit := context.WithTimeout(hurry, s.flags.ShutdownTimeout)
+	limit, cancelLimit := context.WithTimeout(hurry, s.cfg.ShutdownTimeout)
 	defer cancelLimit()
 	cutOff := context.AfterFunc(limit, func() {
 		s.log.Warn().Msg("requests in flight are cut off")
@@ -289,15 +327,19 @@ func (s *service) stop(signals <-chan os.Signal) {
 const announcedPolicies = 50
 
 // announce logs what is served, the policies, and what may not be as intended.
-func (s *service) announce(grpc, admin net.Addr) {
+func (s *Server) announce(grpc, admin net.Addr) {
+	deny := "grpc_error"
+	if s.cfg.DenyOverLimit {
+		deny = "over_limit"
+	}
 	s.log.Info().
-		Str("version", build().Version).
+		Str("version", s.cfg.Build.Version).
 		Stringer("grpc", grpc).
 		Stringer("admin", admin).
-		Str("store", s.store.name).
-		Stringer("budget", s.flags.Budget).
-		Str("deny", s.flags.Deny).
-		Str("policies", s.flags.Policies).
+		Str("store", s.store.Name).
+		Stringer("budget", s.cfg.Store.Budget).
+		Str("deny", deny).
+		Str("policies", s.cfg.Policies).
 		Msg("serving")
 	announced := 0
 	set := s.policies.Current()
@@ -318,10 +360,10 @@ func (s *service) announce(grpc, admin net.Addr) {
 				Msg("policy")
 		}
 	}
-	if s.flags.peer != nil {
+	if s.cfg.DropIn != nil {
 		s.announceDifferences()
 	}
-	for _, w := range s.flags.warnings() {
-		s.log.Warn().Str("flag", w.flag).Msg(w.text)
+	for _, w := range s.cfg.Warnings {
+		s.log.Warn().Str("flag", w.Flag).Msg(w.Text)
 	}
 }

@@ -1,8 +1,9 @@
-package main
+package server
 
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"os"
 	"sync"
@@ -50,7 +51,7 @@ const (
 )
 
 // newGRPC makes the server for Envoy.
-func (s *service) newGRPC() error {
+func (s *Server) newGRPC() error {
 	interceptors, err := s.interceptors()
 	if err != nil {
 		return err
@@ -74,8 +75,8 @@ func (s *service) newGRPC() error {
 			Time: pingAfter, Timeout: pingTimeout,
 		}),
 	}
-	if s.flags.GRPCCert != "" {
-		certs := &certificates{flags: s.flags}
+	if s.cfg.GRPCCert != "" {
+		certs := &certificates{cfg: &s.cfg}
 		if err := certs.load(); err != nil {
 			return err
 		}
@@ -100,15 +101,15 @@ func (s *service) newGRPC() error {
 }
 
 // interceptors see each call before rls.Server does, and its answer.
-func (s *service) interceptors() ([]grpc.UnaryServerInterceptor, error) {
+func (s *Server) interceptors() ([]grpc.UnaryServerInterceptor, error) {
 	list := []grpc.UnaryServerInterceptor{telemetry.NewRPCs(s.registry).Unary}
 	if s.traces != nil {
 		list = append(list, s.traces.Unary)
 	}
-	if s.flags.Compare == "" {
+	if s.cfg.Compare == "" {
 		return list, nil
 	}
-	comparison, err := compare.New(s.flags.Compare, s.events.Differed)
+	comparison, err := compare.New(s.cfg.Compare, s.events.Differed)
 	if err != nil {
 		return nil, fmt.Errorf("--compare: %w", err)
 	}
@@ -137,7 +138,7 @@ func (b boundedStream) Context() context.Context { return b.ctx }
 
 // certificates are the files of --grpc-cert, --grpc-key and --grpc-client-ca. They are read again when one has changed.
 type certificates struct {
-	flags *serveCmd
+	cfg *Config
 
 	mu       sync.Mutex
 	modified [3]time.Time
@@ -158,7 +159,7 @@ func (c *certificates) current() (*tls.Config, error) {
 
 // lastModified returns when each file changed; the zero time for one that is not there.
 func (c *certificates) lastModified() (times [3]time.Time) {
-	for i, path := range [...]string{c.flags.GRPCCert, c.flags.GRPCKey, c.flags.GRPCClientCA} {
+	for i, path := range [...]string{c.cfg.GRPCCert, c.cfg.GRPCKey, c.cfg.GRPCClientCA} {
 		if info, err := os.Stat(path); err == nil {
 			times[i] = info.ModTime()
 		}
@@ -168,7 +169,7 @@ func (c *certificates) lastModified() (times [3]time.Time) {
 
 func (c *certificates) load() error {
 	c.modified = c.lastModified()
-	pair, err := tls.LoadX509KeyPair(c.flags.GRPCCert, c.flags.GRPCKey)
+	pair, err := tls.LoadX509KeyPair(c.cfg.GRPCCert, c.cfg.GRPCKey)
 	if err != nil {
 		return fmt.Errorf("--grpc-cert, --grpc-key: %w", err)
 	}
@@ -176,12 +177,25 @@ func (c *certificates) load() error {
 	config := &tls.Config{
 		MinVersion: tls.VersionTLS12, NextProtos: []string{"h2"}, Certificates: []tls.Certificate{pair},
 	}
-	if c.flags.GRPCClientCA != "" {
-		if config.ClientCAs, err = readAuthorities("--grpc-client-ca", c.flags.GRPCClientCA); err != nil {
+	if c.cfg.GRPCClientCA != "" {
+		if config.ClientCAs, err = ReadAuthorities("--grpc-client-ca", c.cfg.GRPCClientCA); err != nil {
 			return err
 		}
 		config.ClientAuth = tls.RequireAndVerifyClientCert
 	}
 	c.config = config
 	return nil
+}
+
+// ReadAuthorities reads a file of certificates. The flag is for the error.
+func ReadAuthorities(flag, path string) (*x509.CertPool, error) {
+	pem, err := os.ReadFile(path)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", flag, err)
+	}
+	pool := x509.NewCertPool()
+	if !pool.AppendCertsFromPEM(pem) {
+		return nil, fmt.Errorf("%s: %s holds no PEM certificate", flag, path)
+	}
+	return pool, nil
 }

@@ -1,6 +1,7 @@
-package main
+package server
 
 import (
+	"encoding/json"
 	"net"
 	"net/http"
 	"net/netip"
@@ -24,7 +25,7 @@ import (
 )
 
 // newAdmin makes the HTTP server for operators. It changes nothing and shows no identity and no credential.
-func (s *service) newAdmin() {
+func (s *Server) newAdmin() {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { answer(w, http.StatusOK, "alive") })
 	// It does not depend on Redis: the service is made to answer without it.
@@ -62,14 +63,16 @@ func answer(w http.ResponseWriter, code int, text string) {
 
 func answerJSON(w http.ResponseWriter, page any) {
 	w.Header().Set("Content-Type", "application/json")
-	_ = printJSON(w, page) // as above
+	enc := json.NewEncoder(w)
+	enc.SetIndent("", "  ")
+	_ = enc.Encode(page) // as above
 }
 
 // onlyOwnNames refuses requests for a host name that is not the service's. A web page can have its own name resolve to
 // the admin port (DNS rebinding), and would then read it through its visitor's browser.
-func (s *service) onlyOwnNames(next http.HandlerFunc) http.Handler {
+func (s *Server) onlyOwnNames(next http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !s.flags.isOwnName(r.Host) {
+		if !s.cfg.isOwnName(r.Host) {
 			answer(w, http.StatusMisdirectedRequest,
 				"Unknown host name. Use the IP address of the service, or start it with --admin-name.")
 			return
@@ -81,7 +84,7 @@ func (s *service) onlyOwnNames(next http.HandlerFunc) http.Handler {
 // isOwnName tells whether the Host header names this service: by an IP address, by a name that the public DNS does not
 // have, so that an attacker cannot point it elsewhere, or by one that the operator has given. Names in Kubernetes are
 // not public: ratelimit, ratelimit.monitoring, ratelimit.monitoring.svc.cluster.local.
-func (c *serveCmd) isOwnName(host string) bool {
+func (c *Config) isOwnName(host string) bool {
 	name := hostOf(host)
 	if _, err := netip.ParseAddr(name); err == nil {
 		return true
@@ -89,7 +92,7 @@ func (c *serveCmd) isOwnName(host string) bool {
 	if suffix, public := publicsuffix.PublicSuffix(name); !public && !strings.Contains(suffix, ".") {
 		return true
 	}
-	return slices.ContainsFunc(append(c.AdminName, c.Admin), func(own string) bool { return hostOf(own) == name })
+	return slices.ContainsFunc(append(c.AdminNames, c.Admin), func(own string) bool { return hostOf(own) == name })
 }
 
 // hostOf returns the host of host or host:port in a form that can be compared.
@@ -116,9 +119,9 @@ type statePage struct {
 	Memory    *memstore.Stats       `json:"memory,omitempty"`
 }
 
-func (s *service) statePage(recent telemetry.Recent) statePage {
+func (s *Server) statePage(recent telemetry.Recent) statePage {
 	page := statePage{
-		Serving: s.ready.Load(), Store: s.store.name, InFlight: s.guard.InFlight(), Requests: s.server.Stats(),
+		Serving: s.ready.Load(), Store: s.store.Name, InFlight: s.guard.InFlight(), Requests: s.server.Stats(),
 		Late: s.guard.Late(), Quotas: s.quotas.Stats(),
 	}
 	s.store.state(&page)
@@ -129,8 +132,8 @@ func (s *service) statePage(recent telemetry.Recent) statePage {
 			Enforced: "no", Text: "no policies are loaded yet: every request gets an error",
 			Why: "The control plane has not sent any.",
 		}
-	case s.flags.Shadow:
-		page.Limits = telemetry.Enforcement{Enforced: "no", Text: deniesNothing, Why: "The service runs with --shadow."}
+	case s.cfg.Shadow:
+		page.Limits = telemetry.Enforcement{Enforced: "no", Text: DeniesNothing, Why: "The service runs with --shadow."}
 	}
 	return page
 }
@@ -161,7 +164,7 @@ type domainPage struct {
 	Policies   []describe.PolicyText `json:"policies"`
 }
 
-func (s *service) policiesPage() policiesPage {
+func (s *Server) policiesPage() policiesPage {
 	page, set := policiesPage{Status: s.policies.Status(), Domains: []domainPage{}}, s.policies.Current()
 	for _, d := range page.Status.Domains {
 		domain := domainPage{DomainStatus: d, Policies: []describe.PolicyText{}}

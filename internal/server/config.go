@@ -1,0 +1,88 @@
+package server
+
+import (
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/honestlimit/ratelimit/internal/dropin"
+	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+	"github.com/honestlimit/ratelimit/internal/telemetry"
+	"github.com/honestlimit/ratelimit/pkg/failure"
+)
+
+// Config says what a Server does. Errors and log lines name each setting by its flag of `ratelimit serve`.
+type Config struct {
+	// Policies is a policy file or a directory of them. With xDS it is only the name that is shown. Required.
+	Policies string
+	// Shadow decides, charges and logs, but denies no request. Default false.
+	Shadow bool
+	// DenyOverLimit answers OVER_LIMIT when a request is denied because Redis did not decide. Default: a gRPC error.
+	DenyOverLimit bool
+	// Compare is the host:port of a rate limit service to mirror each request to. Default: none.
+	Compare string
+	// DropIn makes the server a drop-in replacement for envoyproxy/ratelimit. The caller translates its Env and Tracing
+	// into the other fields. Default: off.
+	DropIn *dropin.Settings
+
+	// Store says where the buckets are kept. Default: in this process.
+	Store StoreConfig
+	// MaxInFlight is how many requests may wait for the store. Default 16384.
+	MaxInFlight int
+
+	// GRPC and Admin are the addresses for Envoy and for operators, host:port or unix:PATH. As with net.Listen, the
+	// default is a free port on all interfaces.
+	GRPC, Admin string
+	// AdminNames are public host names of the admin port. Default: only IP addresses and private names are answered.
+	AdminNames []string
+	// GRPCCert and GRPCKey are PEM files that turn TLS on for Envoy, and GRPCClientCA turns mTLS on. Default: plain text.
+	GRPCCert, GRPCKey, GRPCClientCA string
+
+	// DrainDelay is how long a stopping server keeps answering while its health checks fail. Default 0.
+	DrainDelay time.Duration
+	// ShutdownTimeout is how long requests may take to finish after that. Default 10 s.
+	ShutdownTimeout time.Duration
+
+	// Log receives the log. Default: nothing is logged.
+	Log zerolog.Logger
+	// LogWriter is the writer behind Log, for the metric of dropped lines. Default: no such metric.
+	LogWriter *telemetry.LogWriter
+	// Warnings are logged when the server starts to listen. Default: none.
+	Warnings []Warning
+	// Traces says how traces are sent. Default: not at all.
+	Traces TracesConfig
+	// Build is the version that the log, the metrics, the traces and the status page show. Default: empty.
+	Build telemetry.Build
+}
+
+// Warning is a setting that works, but perhaps not as intended.
+type Warning struct{ Flag, Text string }
+
+// DeniesNothing is what Config.Shadow means.
+const DeniesNothing = "no request is denied"
+
+// StoreConfig says where the buckets are kept, and how Redis is used.
+type StoreConfig struct {
+	// Redis is the deployment to use. Default: none, the buckets are kept in this process.
+	Redis Deployment
+	// Connections is the number of connections to each Redis server. Default 2.
+	Connections int
+	// Budget is the longest time that a request waits for Redis. Default 20 ms.
+	Budget time.Duration
+	// NoCache sends every request to Redis. Default: hot keys are decided from the bucket cache.
+	NoCache bool
+	// Breaker configures the circuit breaker, with the defaults of its type. The store sets Budget and OnTransition.
+	Breaker failure.BreakerConfig
+}
+
+// Deployment says where Redis is and how to log in.
+type Deployment struct {
+	// URL is the zero value if there is no Redis.
+	URL redisconn.URL
+	// Data and Sentinels are the logins to Redis and to its Sentinels. Default: no login and no TLS.
+	Data, Sentinels redisconn.Access
+	// NAT maps announced addresses to those that are dialed, both host:port. Default: none.
+	NAT map[string]string
+	// KeyPrefix is put before every key. Default: none.
+	KeyPrefix string
+}

@@ -1,0 +1,98 @@
+package server
+
+import (
+	"context"
+	"io"
+	"net/http"
+
+	"github.com/honestlimit/ratelimit/internal/dropin"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+	"github.com/honestlimit/ratelimit/pkg/rls"
+)
+
+// announceDifferences logs what envoyproxy/ratelimit would do and this service does not. They are warnings, because
+// that is the usual LOG_LEVEL there.
+func (s *Server) announceDifferences() {
+	for _, u := range s.cfg.DropIn.Unused {
+		s.log.Warn().Strs("variables", u.Variables).Str("instead", u.Instead).Msg("variables without effect")
+	}
+	s.log.Warn().Any("instead", dropin.Replaced).Msg("metrics and pages of envoyproxy/ratelimit that are others here")
+}
+
+// followsControlPlane tells whether the policies come from a control plane, and not from files.
+func (c *Config) followsControlPlane() bool { return c.DropIn != nil && c.DropIn.ControlPlane != nil }
+
+// openPeerSource makes the source of policies for the configuration of envoyproxy/ratelimit.
+func (s *Server) openPeerSource(reloaded func(policy.Status)) (err error) {
+	peer := s.cfg.DropIn
+	installed := func(now policy.Status) {
+		reloaded(now)
+		if peer.ControlPlane == nil && len(s.policies.Current().Domains()) == 0 {
+			return // the files have not arrived yet
+		}
+		select {
+		case <-s.configured:
+		default:
+			close(s.configured)
+		}
+	}
+	if peer.ControlPlane == nil {
+		s.policies, err = policy.NewSourceAs(peer.Files, s.cfg.Policies, installed)
+		return err
+	}
+	s.policies, err = policy.NewSourceAs(nil, s.cfg.Policies, installed)
+	options := peer.Files.Options
+	if err == nil && peer.Files.OverlayPath != "" {
+		options.Overlay, err = dropin.ReadOverlay(peer.Files.OverlayPath)
+	}
+	subscription := dropin.NewSubscription(peer.ControlPlane, options, s.policies.Install, s.events.ControlPlane)
+	s.background = append(s.background, subscription.Run)
+	return err
+}
+
+// awaitsFiles tells whether there are no files yet, and the service is to wait for them.
+func (s *Server) awaitsFiles() bool {
+	if s.cfg.DropIn == nil || !s.cfg.DropIn.AwaitConfiguration {
+		return false
+	}
+	_, err := s.cfg.DropIn.Files.Files(s.cfg.Policies)
+	return err != nil
+}
+
+// peerMetrics counts what next decides as envoyproxy/ratelimit does.
+func (s *Server) peerMetrics(next rls.Decider) *dropin.Metrics {
+	peer := s.cfg.DropIn
+	m := dropin.NewMetrics(next, peer.NearLimitRatio)
+	s.registry.MustRegister(m)
+	if peer.Statsd != nil {
+		s.background = append(s.background, func(ctx context.Context) { m.SendTo(ctx, *peer.Statsd, s.events.Statsd) })
+	}
+	return m
+}
+
+// withPeerPages adds the pages of envoyproxy/ratelimit to those of the admin port.
+func (s *Server) withPeerPages(mux *http.ServeMux) http.Handler {
+	peer := s.cfg.DropIn
+	if peer == nil {
+		return mux
+	}
+	for _, probe := range [...]string{"/healthcheck", "/ready"} {
+		mux.HandleFunc(probe, func(w http.ResponseWriter, _ *http.Request) {
+			if !s.ready.Load() {
+				w.WriteHeader(http.StatusInternalServerError)
+				return
+			}
+			_, _ = io.WriteString(w, "OK") // a client that hung up needs no answer
+		})
+	}
+	mux.HandleFunc("/json", dropin.JSON(s.server))
+	mux.Handle("/rlconfig", s.onlyOwnNames(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, dropin.Rules(s.policies.Current()))
+	}))
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == peer.MetricsPath {
+			r.URL.Path = "/metrics"
+		}
+		mux.ServeHTTP(w, r)
+	})
+}
