@@ -20,14 +20,19 @@ import (
 const takeLua = `
 local v = {}
 for i, text in ipairs(ARGV) do v[i] = tonumber(text) end
-local a, l, now, cost, always = by_number(v[1]), {capacity = v[2], refill = v[3], period = v[4]}, v[5], v[6], v[7]
-local s = a.new()
-if s.admitted then s.admitted = {unpack(v, 8)} else s.at, s.level, s.rest = v[8], v[9], v[10] end
-a.advance(l, s, now)
-local wait = cost < 0 and 0 or a.wait(l, s, now, a == running and 1 or max(cost, 1))
-if wait == 0 or always == 1 then charge(a, l, s, now, cost) end
-local state = s.admitted or {s.at, s.level, s.rest}
-return {wait, a.remaining(l, s), a.until_next(l, s, now), min(a.until_full(l, s, now), FOREVER), unpack(state)}`
+local algorithm, cost, is_list = v[1], v[6], v[1] ~= 1 and v[1] ~= 3
+local function form(numbers) return is_list and ('>I7I5'):rep(numbers / 2) or '>I7i7I7' end
+local stored = pack('B' .. form(#v - 7), algorithm, _G.unpack(v, 8))
+local function take(force)
+  return (is_list and admissions or algorithm == 1 and token_bucket or fixed_window)(v[5], pack('>H', #stored) .. stored, 1,
+    algorithm, v[2], v[3], v[4], cost < 0 and -1 or algorithm >= 4 and 1 or math.max(cost, 1), cost, force, 0)
+end
+local _, _, wait = take(false)
+local state, offset, _, remaining, until_next, until_full = take(v[7] == 1)
+assert(offset == #stored + 3 and unpack('>H', state) == #state - 2 and state:byte(3) == algorithm)
+local outcome = {wait, remaining, until_next, until_full, unpack(form((#state - 3) / 6), state, 4)}
+table.remove(outcome) -- the position behind the last number
+return outcome`
 
 // outcome is what one step leads to, as whole numbers: the wait for the cost (-1 for never), the remaining tokens, the
 // times until there is one more and until the bucket is full, and the numbers of the state.
@@ -233,7 +238,7 @@ func sameAlgorithm(random *rand.Rand, algorithm limit.Algorithm) limit.Limit {
 			return limit.Limit{Algorithm: algorithm, Capacity: 1 + random.Int64N(6), Period: magnitude(random, 1, limit.MaxPeriod)}
 		}
 		if algorithm != limit.TokenBucket {
-			l.Capacity = magnitude(random, 1, limit.MaxTokens)
+			l.Capacity = magnitude(random, 1, limit.MaxCapacity)
 			l.Period = magnitude(random, 1, limit.MaxPeriod)
 			if random.IntN(4) == 0 { // whole weeks begin on a Monday
 				l.Period = int64(1+random.IntN(52)) * 7 * 24 * 3600 * limit.Micro
@@ -243,10 +248,10 @@ func sameAlgorithm(random *rand.Rand, algorithm limit.Algorithm) limit.Limit {
 			}
 			l.Calendar.Shift = uint8(random.IntN(max(1, len(l.Starts()))))
 		} else {
-			l = limit.NewTokenBucket(magnitude(random, limit.Micro, limit.MaxTokens*limit.Micro), randomRate(random))
+			l = limit.NewTokenBucket(magnitude(random, limit.Micro, limit.MaxCapacity*limit.Micro), randomRate(random))
 		}
 		if random.IntN(8) == 0 {
-			l.Capacity = limit.MaxTokens
+			l.Capacity = limit.MaxCapacity
 			if algorithm == limit.TokenBucket {
 				l.Capacity *= limit.Micro
 			}
@@ -295,9 +300,9 @@ func randomCost(random *rand.Rand, l limit.Limit) int64 {
 	case 1:
 		return 1
 	case 2:
-		return min(limit.MaxTokens, l.Tokens()+random.Int64N(2)) // the last that fits, the first that never does
+		return min(limit.MaxCapacity, l.Tokens()+random.Int64N(2)) // the last that fits, the first that never does
 	case 3:
-		return 1 + random.Int64N(limit.MaxTokens)
+		return 1 + random.Int64N(limit.MaxCapacity)
 	default:
 		return 1 + random.Int64N(l.Tokens())
 	}

@@ -65,16 +65,16 @@ func read(t *testing.T, reply string, requests ...[]limit.Charge) (all [][]limit
 
 // model is what the script must do, in Go.
 type model struct {
-	states map[string][]scripts.Stored
+	states map[string][]limit.LabeledState
 	ttl    map[string]int64
 }
 
-// state returns the state of a limit of a bucket, and whether there is one of its algorithm.
-func (m model) state(key string, at int, l limit.Limit) (limit.State, bool) {
-	if s := m.states[key]; at < len(s) && s[at].Algorithm == l.Algorithm {
-		return s[at].State, true
+// stored returns what scripts.ReadBucket must find in a bucket.
+func (m model) stored(key string) (all []scripts.Stored) {
+	for _, s := range m.states[key] {
+		all = append(all, scripts.Stored{Algorithm: limit.Algorithm(s.Label.Kind % 8), State: s.State})
 	}
-	return limit.State{}, false
+	return all
 }
 
 func (m model) decide(charges []limit.Charge, now int64) (results []limit.Result) {
@@ -86,9 +86,8 @@ func (m model) decide(charges []limit.Charge, now int64) (results []limit.Result
 	for i, c := range charges {
 		fits[i], inAdvance[i] = true, c.Ahead > 0
 		for at, l := range c.Limits {
-			s, _ := m.state(c.Key, at, l)
-			s = l.Advance(s, now)
-			wait := l.Wait(s, now, c.Need())
+			s := l.Advance(c.Inherit(m.states[c.Key])[at].State, now)
+			wait := l.Wait(s, now, c.Demand(at).Need)
 			inAdvance[i] = inAdvance[i] && allowsAhead(l, s, now, c)
 			waits[i], fits[i] = append(waits[i], wait), fits[i] && wait == 0
 		}
@@ -96,26 +95,27 @@ func (m model) decide(charges []limit.Charge, now int64) (results []limit.Result
 	}
 	for i, c := range charges {
 		inAdvance[i] = inAdvance[i] && admitted && fits[i] && c.Cost != 0
-		charged, stepped := c.Cost != 0 && c.IsCharged(admitted, fits[i]), false
-		var states []scripts.Stored
+		changed := false
+		var states []limit.LabeledState
 		var results1 []limit.Result
 		var ttl int64
 		for at, l := range c.Limits {
-			s, known := m.state(c.Key, at, l)
-			stepped = stepped || known && steppedBack(l, s, now)
+			s, d := c.Inherit(m.states[c.Key])[at].State, c.Demand(at)
+			charged := d.Amount != 0 && d.When.Applies(admitted, fits[i])
+			changed = changed || charged || steppedBack(l, s, now)
 			s = l.Advance(s, now)
 			if charged && c.ChargedAt > 0 {
-				s = giveBack(l, s, now, c)
+				s = giveBack(l, s, now, limit.Charge{Cost: d.Amount, ChargedAt: c.ChargedAt})
 			} else if charged {
-				s = l.Charge(s, now, c.Cost)
+				s = l.Charge(s, now, d.Amount)
 				if !fits[i] {
-					waits[i][at] = l.Wait(s, now, c.Need())
+					waits[i][at] = l.Wait(s, now, d.Need)
 				}
 			}
 			if inAdvance[i] {
 				s = chargeAhead(l, s, now, c.Ahead)
 			}
-			states = append(states, scripts.Stored{Algorithm: l.Algorithm, State: s})
+			states = append(states, limit.LabeledState{State: s, Label: c.Label(at)})
 			ttl = max(ttl, 1, (l.UntilFull(s, now)+999)/1000)
 			r := l.Report(s, now, waits[i][at])
 			r.Limit = at
@@ -125,7 +125,7 @@ func (m model) decide(charges []limit.Charge, now int64) (results []limit.Result
 			}
 			results1 = append(results1, r)
 		}
-		if charged || stepped {
+		if changed {
 			m.states[c.Key], m.ttl[c.Key] = states, ttl
 		}
 		tightest := results1[0]
@@ -159,7 +159,7 @@ func allowsAhead(l limit.Limit, s limit.State, now int64, c limit.Charge) bool {
 	case limit.SlidingWindow:
 		return l.Period >= 8*aheadMicros
 	default:
-		return s.At+l.Period-now >= aheadMicros
+		return l.UntilFull(l.Charge(s, now, 1), now) >= aheadMicros
 	}
 }
 
@@ -179,7 +179,15 @@ func chargeAhead(l limit.Limit, s limit.State, now, tokens int64) limit.State {
 // giveBack gives back what was charged in advance, unless the bucket or the window is not the same any more.
 func giveBack(l limit.Limit, s limit.State, now int64, c limit.Charge) limit.State {
 	switch l.Algorithm {
-	case limit.TokenBucket: // it regains them soon
+	case limit.TokenBucket: // less what it has regained since, rounded up
+		gain := new(big.Int).Mul(big.NewInt(max(0, now-c.ChargedAt)), big.NewInt(l.Refill))
+		gain.Div(gain.Add(gain, big.NewInt(l.Period-1)), big.NewInt(l.Period))
+		if back := -c.Cost * limit.Micro; gain.Cmp(big.NewInt(back)) < 0 {
+			s.Level += back - gain.Int64()
+		}
+		if s.Level >= l.Capacity {
+			s.Level, s.Rest = l.Capacity, 0
+		}
 		return s
 	case limit.FixedWindow, limit.Running, limit.Sum: // Nothing runs in advance.
 		if s.At > c.ChargedAt {
@@ -214,8 +222,8 @@ func TestDecide_FollowsTheModel(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := model{map[string][]scripts.Stored{}, map[string]int64{}}
-	limits := map[string][]limit.Limit{}
+	want := model{map[string][]limit.LabeledState{}, map[string]int64{}}
+	limits, endpoints := map[string][]limit.Limit{}, map[string]*limit.Endpoint{}
 	pipe := client.Pipeline()
 	var replies []*redis.StringCmd
 	var sent [][][]limit.Charge
@@ -231,15 +239,20 @@ func TestDecide_FollowsTheModel(t *testing.T) {
 				if l, ok := limits[key]; !ok || len(requests) == 0 && random.IntN(10) == 0 {
 					limits[key] = nil
 					for range 1 + max(0, random.IntN(5)-2) {
-						limits[key] = append(limits[key], randomLimit(random))
+						next := randomLimit(random)
+						if next.CountsRequests = random.IntN(10) == 0; ok && random.IntN(4) == 0 {
+							next = l[random.IntN(len(l))]
+						}
+						limits[key] = append(limits[key], next)
 					}
+					endpoints[key] = &limit.Endpoint{LimitNames: strings.Fields(fmt.Sprint(random.Perm(5)))[1:]}
 				} else if len(requests) == 0 {
 					now = randomClock(random, now, l[0])
 				}
 				c := charge(key, limits[key][0], smallCost(random.IntN(20), limits[key][0]))
-				c.Limits, c.Shadow = limits[key], random.IntN(6) == 0
+				c.Limits, c.Endpoint, c.Shadow, c.Op, c.Requests = limits[key], endpoints[key], random.IntN(6) == 0, limit.Spend, 1
 				c.Charging = limit.Charging(max(0, random.IntN(7)-3))
-				if random.IntN(3) == 0 {
+				if random.IntN(2) == 0 && !limit.CountsRequests(c.Limits) {
 					c.Ahead = 1 + random.Int64N(min(scripts.MaxAhead, 1+limits[key][0].Tokens()/10))
 				}
 				charges = append(charges, c)
@@ -251,9 +264,8 @@ func TestDecide_FollowsTheModel(t *testing.T) {
 				if back.ChargedAt > 0 { // half of what was charged in advance
 					back.Cost, back.Charging = (back.Ahead+1)/2, limit.IfAdmitted
 				}
-				back.Ahead = 0
-				back.Cost, back.Limits, made = -back.Cost, limits[back.Key], slices.Delete(made, n, n+1)
-				charges = []limit.Charge{back}
+				back.Limits, back.Endpoint, made = limits[back.Key], endpoints[back.Key], slices.Delete(made, n, n+1)
+				charges = []limit.Charge{back.Inverse()}
 				refunded++
 			case random.IntN(5) == 0:
 				charges = append([]limit.Charge{{Key: asked}}, charges...)
@@ -301,8 +313,8 @@ func TestDecide_FollowsTheModel(t *testing.T) {
 		t.Errorf("%d denied, %d charged, %d refunded, %d charges of several limits, %d charged in advance: not all is covered",
 			denied, charged, refunded, several, inAdvance)
 	}
-	for key, states := range want.states {
-		if diff := cmp.Diff(states, storedAll(t, client, key), cmpopts.EquateEmpty()); diff != "" {
+	for key := range want.states {
+		if diff := cmp.Diff(want.stored(key), storedAll(t, client, key), cmpopts.EquateEmpty()); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", key, diff)
 		}
 		if got, _ := client.Get(ctx, key+":px").Int64(); got != want.ttl[key] {
@@ -538,18 +550,17 @@ func TestDecide_AnUnknownValueIsUnreadable(t *testing.T) {
 	}
 }
 
-// Most requests here take the short way of decide.lua, and the others meet their buckets in the same batch. Values and
-// lifetimes are compared after each batch.
-func TestDecide_TheShortWayFollowsTheModel(t *testing.T) {
+// Values and lifetimes are compared after each batch. Only a bucket whose limit was changed needs to be converted.
+func TestDecide_OrdinaryTrafficFollowsTheModel(t *testing.T) {
 	const batches = 3000
 	ctx, random := t.Context(), seeded(t)
 	client := lab.NewServer(t, lab.Config{}).Client()
-	counting := strings.Replace(scripts.Decide(), "function long_way()", "function long_way() call('INCR', 'long')", 1)
+	counting := strings.Replace(scripts.Decide(), "local function old_bucket", "redis.call('INCR', 'converted') local function old_bucket", 1)
 	sha, err := client.ScriptLoad(ctx, storetest.ClockInArgument+counting).Result()
 	if err != nil {
 		t.Fatal(err)
 	}
-	want, now := model{map[string][]scripts.Stored{}, map[string]int64{}}, int64(1<<50)
+	want, now := model{map[string][]limit.LabeledState{}, map[string]int64{}}, int64(1<<50)
 	var limits [3]limit.Limit
 	for batch := range batches {
 		for i := range limits {
@@ -578,7 +589,8 @@ func TestDecide_TheShortWayFollowsTheModel(t *testing.T) {
 			t.Fatal(err)
 		}
 		diff := cmp.Diff(results, read(t, reply, requests...))
-		for key, states := range want.states {
+		for key := range want.states {
+			states := want.stored(key)
 			lifetime, _ := client.Get(ctx, key+":px").Int64()
 			if got := storedAll(t, client, key); fmt.Sprint(got) != fmt.Sprint(states) || lifetime != want.ttl[key] {
 				diff += fmt.Sprintf("-%v for %d ms\n+%v for %d ms\n", states, want.ttl[key], got, lifetime)
@@ -588,8 +600,8 @@ func TestDecide_TheShortWayFollowsTheModel(t *testing.T) {
 			t.Fatalf("batch %d: %+v differs (-go +lua):\n%s", batch, requests, diff)
 		}
 	}
-	if long, _ := client.Get(ctx, "long").Int(); long < batches/50 || long > batches*9/10 {
-		t.Errorf("%d of %d batches needed the long way: one of the ways is not covered", long, batches)
+	if n, _ := client.Get(ctx, "converted").Int(); n < batches/100 || n > batches/2 {
+		t.Errorf("%d buckets were converted in %d batches, want some, and only after a change", n, batches)
 	}
 }
 

@@ -1,337 +1,250 @@
--- The algorithms of pkg/limit/bucket.go: the same functions on the same integers, with the same results to the last
--- microsecond. A Lua number is a double, which is exact up to 2^53, so every value here stays an integer below that.
--- Times are in microseconds since the epoch, l is a limit with the fields of limit.Limit, and s is the state of a bucket.
--- The functions change s in place.
+-- The algorithms of pkg/limit/bucket.go, with the same results to the last microsecond. A Lua number is a double, which is
+-- exact up to 2^53, so every value here is an integer below that. Times are in microseconds since the epoch.
+--
+-- Redis creates every function and upvalue anew for each call of the script. So each algorithm is a single function, constants
+-- are literals, and (a - a % b) / b stands for floor(a / b). All algorithms take the same arguments:
+--
+--   now                       the time
+--   value, offset             the stored state is at this offset of value; the value is false for a new bucket
+--   algorithm, capacity,      the fields of limit.Limit; a fixed window has its calendar, 16 * Months + Shift, as refill
+--   refill, period
+--   need, amount              those of limit.Demand; the amount is charged if the need is met
+--   force                     charge the amount in any case, and return the wait as it is afterwards
+--   prefetch                  if positive, so many tokens are charged in advance as well; if negative, the amount returns
+--                             tokens that were prefetched at the time -prefetch
+--
+-- and return:
+--
+--   state, offset             the new state, and where the next stored one begins
+--   wait                      as limit.Limit.Wait returns it
+--   remaining, until_next,    as the functions of these names in Go return them
+--   until_full
+--   stepped_back              whether the clock has stepped back since the state was stored
+--   prefetched                whether the limit allowed the prefetch
+--
+-- A state is its length in two bytes, the number of the algorithm, and then either at, level and rest of limit.State, or a
+-- time and a number for each admission.
+--
+-- Prefetched tokens are used within 50 ms (limit.AheadTime), and are granted only while 16 times as many are left.
+-- docs/decisions/0005-bucket-cache.md explains why they never admit too much.
 
-local MICRO = 1000000
-local MAX_TOKENS = 1000000000
-local FOREVER = 4503599627370496 -- 2^52
-local NEVER = -1
+local pack, unpack = struct.pack, struct.unpack
 
-local floor, ceil, min, max, remove = math.floor, math.ceil, math.min, math.max, table.remove
-
--- Tokens can be charged in advance, for requests that come within AHEAD_TIME, if the limit allows it (allows_ahead) and at
--- least AHEAD_SHARE times as many are left. No more is admitted in any time than without this: a sliding window counts them
--- as of the end of that time, and a token bucket leaves room for what it regains until then, which must be at most one part
--- in AHEAD_PART of what it holds.
-local AHEAD_TIME, AHEAD_SHARE, AHEAD_PART = 50000, 16, 8
-
--- (a*b+c)/d by doubling and adding over the bits of a, for products that a double cannot hold.
-local function muldiv_long(a, b, c, d)
-  local b_quotient = floor(b / d)
-  local b_remainder = b - b_quotient * d
-  local q, r = 0, 0
-  local bit = FOREVER
+-- Quotient and remainder of (a * b + c) / d. The quotient is at most 2^52.
+local function muldiv(a, b, c, d)
+  local product = a * b + c
+  if product < 2 ^ 52 then
+    local r = product % d
+    return (product - r) / d, r
+  end
+  -- A double cannot hold the product, so double and add over the bits of a.
+  local b_remainder, c_remainder = b % d, c % d
+  local b_quotient, q, r, bit = (b - b_remainder) / d, 0, 0, 2 ^ 52
   while bit >= 1 do
     q, r = q * 2, r * 2
     if r >= d then q, r = q + 1, r - d end
     if a >= bit then
-      a = a - bit
-      q, r = q + b_quotient, r + b_remainder
+      a, q, r = a - bit, q + b_quotient, r + b_remainder
       if r >= d then q, r = q + 1, r - d end
     end
-    if q >= FOREVER then return FOREVER, 0 end
+    if q >= 2 ^ 52 then return 2 ^ 52, 0 end
     bit = bit / 2
   end
-  local c_quotient = floor(c / d)
-  q, r = q + c_quotient, r + (c - c_quotient * d)
+  q, r = q + (c - c_remainder) / d, r + c_remainder
   if r >= d then q, r = q + 1, r - d end
-  if q >= FOREVER then return FOREVER, 0 end
+  if q >= 2 ^ 52 then return 2 ^ 52, 0 end
   return q, r
 end
 
--- Quotient and remainder of (a*b+c)/d; the quotient is at most 2^52.
-local function muldiv(a, b, c, d)
-  local product = a * b + c
-  if product >= FOREVER then return muldiv_long(a, b, c, d) end
-  local q = floor(product / d)
-  return q, product - q * d
+-- The part of an amount that can be charged without exceeding the largest debt.
+local function within_debt(amount, remaining, tokens)
+  return math.max(0, math.min(amount, remaining + math.min(10 * tokens, 1e9)))
 end
 
--- A token bucket has the state at, level, rest (see limit.State).
-local token_bucket = {}
-
-function token_bucket.new() return {algorithm = 1, at = 0, level = 0, rest = 0} end
-
--- advance returns whether the clock has stepped back since the state was stored.
-function token_bucket.advance(l, s, now)
-  local at, rest, capacity = s.at, s.rest, l.capacity
-  s.at = now
-  if at == 0 then
-    s.level, s.rest = capacity, 0
-    return false
+-- Capacity and level are in microtokens.
+local function token_bucket(now, value, offset, _, capacity, refill, period, need, amount, force, prefetch)
+  local at, level, rest, prefetched = 0, capacity, 0, false
+  if value then
+    local gain
+    at, level, rest = unpack('>I7i7I7', value, offset + 3)
+    gain, rest = muldiv(now > at and now - at or 0, refill, rest < period and rest or 0, period)
+    level = level + gain
+    if at == 0 or level >= capacity then level, rest = capacity, 0 end
   end
-  if rest >= l.period then rest = 0 end
-  local gain, left = muldiv(max(0, now - at), l.refill, rest, l.period)
-  if gain >= capacity - s.level then
-    s.level, s.rest = capacity, 0
-  else
-    s.level, s.rest = s.level + gain, left
+
+  local missing = need < 0 and 0 or need * 1e6 - level
+  if amount < 0 then
+    amount = -amount * 1e6
+    -- Without the prefetch the bucket may have overflowed meanwhile, by at most what it has regained.
+    if prefetch < 0 then amount = math.max(0, amount - muldiv(math.max(0, now + prefetch), refill, period - 1, period)) end
+    level = level + amount
+    if level >= capacity then level, rest = capacity, 0 end
+  elseif amount > 0 and (missing <= 0 or force) then
+    if amount * 1e6 > level then amount = within_debt(amount, math.floor(level / 1e6), math.floor(capacity / 1e6)) end
+    level = level - amount * 1e6
+    if force then missing = missing + amount * 1e6 end
+    if prefetch > 0 and level >= 16e6 * prefetch then
+      local regained = muldiv(50e3, refill, 0, period) + 1 -- while the tokens are used; the bucket leaves room for that
+      prefetched = regained * 8 <= capacity and muldiv(1e6, refill, 0, period) >= prefetch * 1e6
+      if level > capacity - regained then level, rest = capacity - regained, 0 end
+      level = level - prefetch * 1e6
+    end
   end
-  return at > now
+
+  -- The time until n more microtokens are there is muldiv(n - 1, period, round_up, refill).
+  local whole, round_up, wait, until_next, until_full = level - level % 1e6, period - rest + refill - 1, 0, 0, 0
+  if missing > 0 then wait = need * 1e6 > capacity and -1 or muldiv(missing - 1, period, round_up, refill) end
+  if level < capacity then
+    local next_level = whole > 0 and whole + 1e6 or 1e6
+    until_full = muldiv(capacity - level - 1, period, round_up, refill)
+    until_next = next_level < capacity and muldiv(next_level - level - 1, period, round_up, refill) or until_full
+  end
+  return pack('>I3I7i7I7', 22 * 256 + 1, now, level, rest), offset + 24, wait, whole / 1e6, until_next, until_full, at > now,
+    prefetched
 end
 
-local function until_level(l, s, level)
-  local missing = level - s.level
-  if missing <= 0 then return 0 end
-  return (muldiv(missing - 1, l.period, l.period - s.rest + l.refill - 1, l.refill))
+-- At is the start of the window, level the tokens charged in it, and rest its end if it has a calendar.
+local function fixed_window(now, value, offset, _, capacity, calendar, period, need, amount, force, prefetch)
+  local at, level, rest, prefetched = 0, 0, 0, false
+  if value then at, level, rest = unpack('>I7i7I7', value, offset + 3) end
+
+  local start = now - (period % 604800e6 == 0 and now + 259200e6 or now) % period -- Weeks begin on Monday.
+  if start < 1 then start = 1 end
+  local ends, continues = start + period, at >= start
+  if calendar > 0 then
+    local shift, first = calendar % 16, nil
+    local months = (calendar - shift) / 16
+    if months == 0 then
+      first = now - (now + period + 259200e6 - shift * 86400e6) % period
+      ends = first + period
+    else
+      -- Month 0 is January 1970. Years are counted from March, so that a leap day ends one.
+      local function month_start(month)
+        local since_march = (month - 2) % 12
+        local year, days = 1970 + (month - 2 - since_march) / 12, 153 * since_march + 2
+        local leap_days = (year - year % 4) / 4 - (year - year % 100) / 100 + (year - year % 400) / 400
+        return (365 * year + leap_days + (days - days % 5) / 5 - 719468) * 86400e6
+      end
+      local month = (now - now % 2629746e6) / 2629746e6 -- by their mean length, which is off by one at most
+      month = month - (month - shift) % months
+      first, ends = month_start(month), month_start(month + months)
+      if now < first then first, ends = month_start(month - months), first
+      elseif now >= ends then first, ends = ends, month_start(month + 2 * months) end
+    end
+    continues = at >= first and at > 0 or rest >= ends or rest == 0 and continues
+    if first > start then start = first end
+  end
+  if not continues then level = 0 end
+
+  local fits = need < 0 or level + need <= capacity
+  if amount < 0 then
+    if prefetch >= 0 or -prefetch >= start then level = math.max(0, level + amount) end
+  elseif amount > 0 and (fits or force) then
+    level = level + (level + amount > capacity and within_debt(amount, capacity - level, capacity) or amount)
+    if force then fits = level + need <= capacity end
+    if prefetch > 0 and capacity - level >= 16 * prefetch and ends - now >= 50e3 then
+      level, prefetched = level + prefetch, true
+    end
+  end
+
+  local wait, until_full = fits and 0 or need > capacity and -1 or ends - now, level == 0 and 0 or ends - now
+  return pack('>I3I7i7I7', 22 * 256 + 3, start, level, calendar > 0 and ends or 0), offset + 24, wait, capacity - level,
+    until_full, until_full, at > start, prefetched
 end
 
-function token_bucket.tokens(l) return floor(l.capacity / MICRO) end
-
-function token_bucket.wait(l, s, now, tokens)
-  if tokens > floor(l.capacity / MICRO) then return NEVER end
-  return until_level(l, s, tokens * MICRO)
-end
-
-function token_bucket.charge(l, s, now, cost)
-  s.level = s.level - cost * MICRO
-  if s.level >= l.capacity then s.level, s.rest = l.capacity, 0 end
-end
-
--- regained is what a token bucket regains while requests use what was charged in advance.
-local function regained(l) return (muldiv(AHEAD_TIME, l.refill, 0, l.period)) + 1 end
-
-function token_bucket.allows_ahead(l, s, now, cost)
-  return regained(l) * AHEAD_PART <= l.capacity and muldiv(MICRO, l.refill, 0, l.period) >= cost * MICRO
-end
-
-function token_bucket.charge_ahead(l, s, now, cost)
-  local most = l.capacity - regained(l)
-  if s.level > most then s.level, s.rest = most, 0 end
-  s.level = s.level - cost * MICRO
-end
-
--- Nothing is given back, because the bucket may have been full meanwhile. It regains the tokens within a second.
-function token_bucket.give_back() end
-
-function token_bucket.remaining(l, s) return floor(s.level / MICRO) end
-
-function token_bucket.until_next(l, s)
-  return until_level(l, s, min(l.capacity, (floor(max(0, s.level) / MICRO) + 1) * MICRO))
-end
-
-function token_bucket.until_full(l, s) return until_level(l, s, l.capacity) end
-
--- A sliding window has the state admitted: a time, a number of tokens, the next time and so on, oldest first.
-local sliding_window = {}
-local WINDOW_PARTS = 20
-
-function sliding_window.new() return {algorithm = 2, admitted = {}} end
-
-function sliding_window.advance(l, s, now)
-  local a, n = s.admitted, #s.admitted
-  if n == 0 then return false end
-  local stepped_back = a[n - 1] > now + AHEAD_TIME
+-- The algorithms whose state is a list of admissions, oldest first, each of which counts for one period. Its number is an
+-- amount of tokens in a sliding window (2), a slot ID in a concurrency limit (4), and a limit.Term in a sum (5).
+local function admissions(now, value, offset, algorithm, capacity, _, period, need, amount, force, prefetch)
+  -- The time of an admission is at a[i] and its number at a[i + 1], for every other i from first to last. Those before changed
+  -- are as stored.
+  local count = value and (unpack('>H', value, offset) - 1) / 12 or 0
+  local a = count > 0 and {unpack(('>I7I5'):rep(count), value, offset + 3)} or {0, 0}
+  local first, last, changed, prefetched = 1, 2 * count - 1, 2 * count + 1, false
+  local stepped_back = count > 0 and a[last] > now + 50e3
   if stepped_back then
-    for i = 1, n, 2 do a[i] = min(a[i], now) end
+    for i = 1, last, 2 do a[i] = math.min(a[i], now) end
+    changed = 1
   end
-  local over = 0
-  while over < n and a[over + 1] + l.period <= now do over = over + 2 end
-  if over > 0 then
-    for i = 1, n do a[i] = a[i + over] end
-  end
-  return stepped_back
-end
+  while first <= last and a[first] + period <= now do first = first + 2 end
 
-function sliding_window.tokens(l) return l.capacity end
-
-function sliding_window.wait(l, s, now, tokens)
-  if tokens > l.capacity then return NEVER end
-  local a, room = s.admitted, l.capacity - tokens
-  for i = #a, 2, -2 do
-    room = room - a[i]
-    if room < 0 then return a[i - 1] + l.period - now end
-  end
-  return 0
-end
-
--- give takes a cost that is given back off the admission at i, and off older ones if that has less.
-local function give(a, i, cost)
-  while i > 0 and cost < 0 do
-    local given = min(-cost, a[i])
-    cost, a[i] = cost + given, a[i] - given
-    if a[i] == 0 then remove(a, i); remove(a, i - 1) end
-    i = i - 2
-  end
-end
-
-function sliding_window.charge(l, s, now, cost)
-  local a, n = s.admitted, #s.admitted
-  if cost < 0 then return give(a, n, cost) end
-  if n > 0 then now = max(now, a[n - 1]) end -- it may have been charged in advance
-  if n > 2 and (now - a[n - 3]) * WINDOW_PARTS < l.period then
-    a[n - 1], a[n] = now, a[n] + cost
+  local remaining, fits = capacity, nil
+  if algorithm == 2 then
+    for i = first + 1, last + 1, 2 do remaining = remaining - a[i] end
+    fits = need < 0 or need <= remaining
+    if amount < 0 then
+      local from = last -- A refund comes off the latest admissions, and prefetched tokens off the one that has them.
+      if prefetch < 0 then
+        while from > first and a[from - 2] >= 50e3 - prefetch do from = from - 2 end
+        if from >= first and a[from] < 50e3 - prefetch then from = -1 end
+      end
+      for i = from, first, -2 do
+        local given = math.min(-amount, a[i + 1])
+        amount, remaining, a[i + 1], changed = amount + given, remaining + given, a[i + 1] - given, math.min(changed, i)
+        if a[i + 1] > 0 then break end
+        for k = i, last - 1 do a[k] = a[k + 2] end
+        last = last - 2
+      end
+    elseif amount > 0 and (fits or force) then
+      if amount > remaining then amount = within_debt(amount, remaining, capacity) end
+      local at = now
+      while amount > 0 do -- once for the amount, and once more for the prefetch
+        remaining = remaining - amount
+        if first <= last and a[last] > at then at = a[last] end
+        if first < last and (at - a[last - 2]) * 20 < period then amount = amount + a[last + 1] else last = last + 2 end
+        a[last], a[last + 1], amount = at, amount, 0
+        if last < changed then changed = last end
+        if prefetch > 0 and not prefetched and remaining >= 16 * prefetch and period >= 400e3 then
+          at, amount, prefetched = now + 50e3, prefetch, true
+        end
+      end
+    end
   else
-    a[n + 1], a[n + 2] = now, cost
-  end
-end
-
-function sliding_window.allows_ahead(l) return l.period >= AHEAD_TIME * AHEAD_PART end
-
-function sliding_window.charge_ahead(l, s, now, cost) sliding_window.charge(l, s, now + AHEAD_TIME, cost) end
-
-function sliding_window.give_back(l, s, now, cost, charged_at)
-  local a = s.admitted
-  local i = #a
-  while i > 2 and a[i - 3] >= charged_at + AHEAD_TIME do i = i - 2 end
-  if i > 0 and a[i - 1] >= charged_at + AHEAD_TIME then give(a, i, cost) end
-end
-
-function sliding_window.remaining(l, s)
-  local a, left = s.admitted, l.capacity
-  for i = 2, #a, 2 do left = left - a[i] end
-  return left
-end
-
-function sliding_window.until_next(l, s, now)
-  local a = s.admitted
-  if #a == 0 then return 0 end
-  if sliding_window.remaining(l, s) < 0 then return sliding_window.wait(l, s, now, 1) end
-  return a[1] + l.period - now
-end
-
-function sliding_window.until_full(l, s, now)
-  local a = s.admitted
-  if #a == 0 then return 0 end
-  return a[#a - 1] + l.period - now
-end
-
--- A fixed window has the state at, the start of the window, and level, the tokens charged in it. Its limit has the
--- limit.Calendar in place of refill.
-local fixed_window = {}
-local DAY, WEEK, SINCE_MONDAY, MEAN_MONTH = 86400e6, 604800e6, 259200e6, 2629746e6
-
-function fixed_window.new() return {algorithm = 3, at = 0, level = 0, rest = 0} end
-
--- The time at which a month begins, where 0 is January 1970. Years are counted from March, so that a leap day ends one.
-local function month_start(month)
-  local year = 1970 + floor((month - 2) / 12)
-  local leap_days = floor(year / 4) - floor(year / 100) + floor(year / 400)
-  return (365 * year + leap_days + floor((153 * ((month - 2) % 12) + 2) / 5) - 719468) * DAY
-end
-
--- The start and the end of the window in which a time lies. The calendar is 16 times Months, and Shift.
-local function around(calendar, period, at)
-  local months, shift = floor(calendar / 16), calendar % 16
-  if months == 0 then
-    local passed = at % period
-    if period % WEEK == 0 then passed = (at + period + SINCE_MONDAY - shift * DAY) % period end
-    return max(1, at - passed), at - passed + period
-  end
-  local month = floor(at / MEAN_MONTH) + 1
-  while month_start(month) > at do month = month - 1 end
-  month = month - (month - shift) % months
-  return max(1, month_start(month)), month_start(month + months)
-end
-
-function fixed_window.advance(l, s, now)
-  local at, rest, plain = s.at, s.rest, around(0, l.period, now)
-  local goes_on = at >= plain
-  s.at, s.rest, s.ends = plain, 0, plain + l.period
-  if l.refill > 0 then
-    local start, ends = around(l.refill, l.period, now)
-    s.at, s.rest, s.ends, goes_on = max(start, plain), ends, ends, at >= start or rest >= ends or rest == 0 and goes_on
-  end
-  if not goes_on then s.level = 0 end
-  return at > s.at
-end
-
-function fixed_window.tokens(l) return l.capacity end
-
-function fixed_window.wait(l, s, now, tokens)
-  if tokens > l.capacity then return NEVER end
-  if s.level + tokens <= l.capacity then return 0 end
-  return s.ends - now
-end
-
-function fixed_window.charge(l, s, now, cost) s.level = max(0, s.level + cost) end
-
-function fixed_window.allows_ahead(l, s, now) return s.ends - now >= AHEAD_TIME end
-
-fixed_window.charge_ahead = fixed_window.charge
-
-function fixed_window.give_back(l, s, now, cost, charged_at)
-  if charged_at >= s.at then fixed_window.charge(l, s, now, cost) end
-end
-
-function fixed_window.remaining(l, s) return l.capacity - s.level end
-
-function fixed_window.until_full(l, s, now)
-  if s.level == 0 then return 0 end
-  return s.ends - now
-end
-
-fixed_window.until_next = fixed_window.until_full
-
-local algorithms = {token_bucket, sliding_window, fixed_window} -- by their numbers in limit.Algorithm
-
--- A limit on how many requests run at once has the state of a sliding window, with the number of a request in place of
--- tokens. The cost is that number, negative at the end of the request. One above MAX_TOKENS ends all requests.
--- Few calls have such a limit, so its functions are only made for those: Redis makes them anew for each call.
-local running
-
-local function by_number(number)
-  if number < 4 or running then return algorithms[number] end
-  running = {
-    advance = sliding_window.advance, until_full = sliding_window.until_full,
-  }
-
-  function running.new() return {algorithm = 4, admitted = {}} end
-
-  function running.tokens(l) return l.capacity end
-
-  function running.wait(l, s, now, tokens)
-    if tokens > l.capacity then return NEVER end
-    local over = #s.admitted / 2 + tokens - l.capacity
-    if over <= 0 then return 0 end
-    return s.admitted[2 * over - 1] + l.period - now
-  end
-
-  function running.charge(l, s, now, request)
-    local a = s.admitted
-    for i = #a, 2, -2 do
-      if a[i] == request or a[i] == -request or request < -MAX_TOKENS then remove(a, i); remove(a, i - 1) end
+    fits = need < 0 or algorithm == 5 or need <= capacity - (last - first + 2) / 2
+    if amount ~= 0 and (fits or force) then
+      -- Remove the numbers from low to high: this slot, the term of this replica, or all for a number that no slot has.
+      local low, high = amount, amount
+      if amount < -1e9 then low, high = 0, 2 ^ 40
+      elseif amount < 0 then low, high = -amount, -amount
+      elseif algorithm == 5 then low, high = amount - amount % 2 ^ 20, amount - amount % 2 ^ 20 + 2 ^ 20 - 1 end
+      for i = last, first, -2 do
+        if a[i + 1] >= low and a[i + 1] <= high then
+          for k = i, last - 1 do a[k] = a[k + 2] end
+          last, changed = last - 2, i < changed and i or changed
+        end
+      end
+      if amount > 0 then
+        a[last + 2], a[last + 3] = first <= last and a[last] > now and a[last] or now, amount
+        last = last + 2
+      end
     end
-    if request > 0 then a[#a + 1], a[#a + 2] = max(now, a[#a - 1] or 0), request end
-  end
-
-  function running.remaining(l, s) return l.capacity - #s.admitted / 2 end
-
-  function running.until_next(l, s, now)
-    if #s.admitted == 0 then return 0 end
-    return s.admitted[1] + l.period - now
-  end
-
-  -- A sum has a limit.Term for each replica in place of the number of a request.
-  local sum, TERM = {advance = running.advance, until_full = running.until_full, until_next = running.until_next}, 2 ^ 20
-
-  function sum.new() return {algorithm = 5, admitted = {}} end
-
-  function sum.wait() return 0 end
-
-  function sum.charge(l, s, now, term)
-    local a = s.admitted
-    for i = #a, 2, -2 do
-      if floor(a[i] / TERM) == floor(term / TERM) then remove(a, i); remove(a, i - 1) end
+    if algorithm == 4 then
+      remaining = capacity - (last - first + 2) / 2
+    else
+      for i = first + 1, last + 1, 2 do remaining = remaining - a[i] % 2 ^ 20 end
     end
-    running.charge(l, s, now, term)
+  end
+  if force and algorithm ~= 5 then fits = need < 0 or need <= remaining end
+
+  local wait, until_next, until_full = 0, 0, 0
+  if first <= last then until_next, until_full = a[first] + period - now, a[last] + period - now end
+  if not fits or remaining < 0 then -- Let the oldest admissions expire until there is enough.
+    local left = remaining
+    for i = first, last, 2 do
+      if left < 1 and algorithm == 2 then until_next = a[i] + period - now end
+      if left < need and not fits then wait = a[i] + period - now end
+      left = left + (algorithm == 2 and a[i + 1] or 1)
+    end
+    if need > capacity then wait = -1 end
   end
 
-  function sum.remaining(l, s)
-    local a, left = s.admitted, l.capacity
-    for i = 2, #a, 2 do left = left - a[i] % TERM end
-    return left
+  if changed < first then changed = first end
+  local header = ((last - first + 2) * 6 + 1) * 256 + algorithm
+  local kept, state = changed > first and value:sub(offset + 6 * first - 3, offset + 6 * changed - 4) or '', nil
+  if changed == last then
+    state = pack('>I3c0I7I5', header, kept, a[last], a[last + 1])
+  else
+    state = pack('>I3c0' .. ('I7I5'):rep((last - changed + 2) / 2), header, kept, _G.unpack(a, changed, last + 1))
   end
-
-  algorithms[4], algorithms[5] = running, sum
-  return algorithms[number]
+  return state, offset + 3 + 12 * count, wait, remaining, until_next, until_full, stepped_back, prefetched
 end
 
--- Takes cost, also what does not fit, up to the debt that a bucket may have. A negative cost is given back.
-local DEBT_FACTOR = 10
-
-local function charge(a, l, s, now, cost)
-  if cost > 0 and s.algorithm < 4 then cost = max(0, min(cost, a.remaining(l, s) + min(DEBT_FACTOR * a.tokens(l), MAX_TOKENS))) end
-  if cost ~= 0 then a.charge(l, s, now, cost) end
-end

@@ -6,6 +6,7 @@ import (
 	_ "embed"
 	"encoding/binary"
 	"encoding/hex"
+	"math"
 	"regexp"
 	"strings"
 	"sync"
@@ -23,8 +24,8 @@ var (
 	//go:embed old_buckets.lua
 	oldBuckets string
 
-	//go:embed request.lua
-	request string
+	//go:embed convert.lua
+	convert string
 
 	//go:embed decide.lua
 	decide string
@@ -37,7 +38,7 @@ func Decide() string { return assembled() }
 
 // assembled makes the script once, without comments: a Cluster may have hundreds of shards, each with its own store.
 var assembled = sync.OnceValue(func() string {
-	code := regexp.MustCompile(`-- scripts.go puts .*`).ReplaceAllLiteralString(decide, Algorithms+oldBuckets+request)
+	code := Algorithms + regexp.MustCompile(`-- scripts.go puts .*`).ReplaceAllLiteralString(decide, oldBuckets+convert)
 	return regexp.MustCompile(`(?m)^ *(--.*\n)?| *--.*$`).ReplaceAllString(code, "")
 })
 
@@ -75,57 +76,74 @@ const (
 	Malformed
 )
 
-// Flags of a limit, as in request.lua.
+// Flags of a bucket, as in decide.lua.
 const (
-	sameBucket = 1 << iota
-	always
-	whereDenied
-	noVote
-	allFlags
+	flagLast = 1 << iota
+	flagDenied
+	flagNoVote
+	flagReset
+)
+
+// The labels of a bucket, as decide.lua describes them.
+const (
+	labelsPrefix = "\xff\xff\x02"
+	labelSize    = 12
 )
 
 // MaxAhead is the largest limit.Charge.Ahead.
 const MaxAhead = 1_000_000
 
-// AppendRequest appends the charges of one request, with up to 65,535 limits, to the argument of the script. Their keys
-// go to KEYS in the same order. If isDenied is true, another server has denied the request already: the script says
-// what it would decide, and charges only what is charged always.
+// AppendRequest appends the charges of one request, each with up to 99 limits, to the argument of the script. Their
+// keys go to KEYS in the same order. If isDenied is true, another server has denied the request already: the script
+// says what it would decide, and charges only what is charged always.
 func AppendRequest(packed []byte, charges []limit.Charge, isDenied bool) []byte {
-	start := len(packed)
-	packed = append(packed, 0, 0, 0)
-	if isDenied {
-		packed[start+2] = 1
-	}
-	count := 0
 	for i := range charges {
 		c := &charges[i]
-		flags := uint32(c.Ahead) * allFlags
-		switch {
-		case c.IsCharged(false, true):
-			flags |= always
-		case c.Always():
-			flags |= whereDenied
+		var flags byte
+		if i == len(charges)-1 {
+			flags |= flagLast
+		}
+		if isDenied {
+			flags |= flagDenied
 		}
 		if !c.Votes() {
-			flags |= noVote
+			flags |= flagNoVote
 		}
-		need := c.Need()
-		if c.Cost < 0 && c.ChargedAt > 0 {
-			need = c.ChargedAt
+		if c.Operation() == limit.Reset {
+			flags |= flagReset
 		}
-		for _, l := range c.Limits {
-			packed = append(packed, byte(flags>>16), byte(flags>>8), byte(flags))
-			packed = appendNumber(packed, need)
-			packed = append(appendNumber(packed, c.Amount()), byte(l.Algorithm))
-			packed = appendNumber(packed, l.Capacity)
-			packed = appendNumber(packed, l.Refill+16*int64(l.Calendar.Months)+int64(l.Calendar.Shift)) // never both
-			packed = appendNumber(packed, l.Period)
-			flags |= sameBucket
+		prefetch := c.Ahead
+		if c.Returns() {
+			prefetch = -c.ChargedAt
 		}
-		count += len(c.Limits)
+		packed = appendLabels(appendDoubles(append(packed, flags), prefetch), c)
+		for at, l := range c.Limits {
+			d, calendar := c.Demand(at), 16*int64(l.Calendar.Months)+int64(l.Calendar.Shift)
+			packed = append(packed, byte(l.Algorithm)+8*byte(d.When))
+			packed = appendDoubles(packed, l.Capacity, l.Refill+calendar, l.Period, d.Need, d.Amount) // never both
+		}
 	}
-	binary.BigEndian.PutUint16(packed[start:], uint16(count))
 	return packed
+}
+
+// appendLabels appends the text with which the value of the bucket ends, with its length before it.
+func appendLabels(b []byte, c *limit.Charge) []byte {
+	b = binary.LittleEndian.AppendUint16(b, uint16(len(labelsPrefix)+labelSize*len(c.Limits)))
+	b = append(b, labelsPrefix...)
+	for i := range c.Limits {
+		label := c.Label(i)
+		b = binary.BigEndian.AppendUint64(b, uint64(label.Size)<<8|uint64(label.Kind))
+		b = binary.BigEndian.AppendUint32(b, label.Name)
+	}
+	return b
+}
+
+// appendDoubles appends numbers in the form that Lua reads fastest.
+func appendDoubles(b []byte, numbers ...int64) []byte {
+	for _, n := range numbers {
+		b = binary.LittleEndian.AppendUint64(b, math.Float64bits(float64(n)))
+	}
+	return b
 }
 
 // ReadResults reads the results of the next request, which made these charges, from the script's reply, and returns
@@ -160,9 +178,7 @@ func ReadResults(reply string, charges []limit.Charge, results []limit.Result) (
 			case unreadable:
 				reading = Unreadable
 			}
-			if at == 0 || r.Tighter(results[i]) {
-				results[i] = r
-			}
+			charges[i].Merge(&results[i], r)
 		}
 	}
 	return reply, reading
@@ -187,6 +203,9 @@ func ReadBucket(value string) []Stored {
 	for rest := value[1:]; rest != ""; {
 		if len(rest) < 2 {
 			return nil
+		}
+		if strings.HasPrefix(rest, labelsPrefix) {
+			break
 		}
 		size := int(rest[0])<<8 | int(rest[1])
 		if len(rest) < 2+size {
@@ -223,11 +242,7 @@ func readState(value string) (s Stored, ok bool) {
 	}
 }
 
-// appendNumber appends seven bytes, big endian: numbers of the script stay below 2^55.
-func appendNumber(b []byte, n int64) []byte {
-	return append(b, byte(n>>48), byte(n>>40), byte(n>>32), byte(n>>24), byte(n>>16), byte(n>>8), byte(n))
-}
-
+// readNumber reads seven bytes, big endian.
 func readNumber(s string) int64 {
 	return int64(s[0])<<48 | int64(s[1])<<40 | int64(s[2])<<32 | int64(s[3])<<24 |
 		int64(s[4])<<16 | int64(s[5])<<8 | int64(s[6])

@@ -103,13 +103,17 @@ func (s *Store) Decide(charges []limit.Charge, results []limit.Result) {
 	for i := range charges {
 		c := &charges[i]
 		b := s.buckets[c.Key]
+		var stored []limit.LabeledState
+		if b != nil && b.full > now && c.Operation() != limit.Reset {
+			stored = c.Inherit(b.states)
+		}
 		for at, l := range c.Limits {
 			p := pending{bucket: b}
-			if b != nil && b.full > now && at < len(b.states) && b.states[at].algorithm == l.Algorithm {
-				p.state = b.states[at].State
+			if stored != nil {
+				p.state = stored[at].State
 			}
 			p.state = l.Advance(p.state, now)
-			p.wait = l.Wait(p.state, now, c.Need())
+			p.wait = l.Wait(p.state, now, c.Demand(at).Need)
 			admitted = admitted && (p.wait == 0 || !c.Votes())
 			work = append(work, p)
 		}
@@ -120,22 +124,21 @@ func (s *Store) Decide(charges []limit.Charge, results []limit.Result) {
 		limits := rest[:len(c.Limits)]
 		rest = rest[len(c.Limits):]
 		fits := !slices.ContainsFunc(limits, func(p pending) bool { return p.wait != 0 })
-		if c.Cost != 0 && c.IsCharged(admitted, fits) {
-			for at, l := range c.Limits {
-				p := &limits[at]
-				p.state = l.Charge(p.state, now, c.Amount())
+		changed := c.Operation() == limit.Reset
+		for at, l := range c.Limits {
+			p := &limits[at]
+			if d := c.Demand(at); d.Amount != 0 && d.When.Applies(admitted, fits) {
+				p.state, changed = l.Charge(p.state, now, d.Amount), true
 				if !fits {
-					p.wait = l.Wait(p.state, now, c.Need()) // it has become longer
+					p.wait = l.Wait(p.state, now, d.Need) // it has become longer
 				}
 			}
-			s.write(work, limits, c, now)
-		}
-		for at, l := range c.Limits {
-			r := l.Report(limits[at].state, now, limits[at].wait)
+			r := l.Report(p.state, now, p.wait)
 			r.Limit = at
-			if at == 0 || r.Tighter(results[i]) {
-				results[i] = r
-			}
+			c.Merge(&results[i], r)
+		}
+		if changed {
+			s.write(work, limits, c, now)
 		}
 	}
 }
@@ -155,7 +158,7 @@ func (s *Store) write(work, limits []pending, c *limit.Charge, now int64) {
 	}
 	b.states, b.full = b.states[:0], 0
 	for at, l := range c.Limits {
-		b.states = append(b.states, state{limits[at].state, l.Algorithm})
+		b.states = append(b.states, limit.LabeledState{State: limits[at].state, Label: c.Label(at)})
 		full := now + (l.UntilFull(limits[at].state, now)+milli-1)/milli*milli // to the next millisecond, as in Redis
 		b.full = max(b.full, full)
 	}
@@ -197,15 +200,10 @@ func (s *Store) makeRoom(now int64, work []pending) {
 // bucket is one kept bucket.
 type bucket struct {
 	key    string
-	states []state  // one for each limit
-	first  [1]state // where states are, if there is one
-	full   int64    // when it is full again and can be forgotten, in microseconds since the epoch
-	place  int32    // in the queue
-}
-
-type state struct {
-	limit.State
-	algorithm limit.Algorithm
+	states []limit.LabeledState  // one for each limit
+	first  [1]limit.LabeledState // where states are, if there is one
+	full   int64                 // when it is full again and can be forgotten, in microseconds since the epoch
+	place  int32                 // in the queue
 }
 
 // queue is a heap (see container/heap) of buckets by the time at which they are full again.

@@ -49,6 +49,10 @@ func Run(t *testing.T, newStore func(t *testing.T) failure.Store) {
 		{"a token bucket refills", (*suite).refills},
 		{"a sliding window slides", (*suite).slides},
 		{"a changed limit keeps its bucket", (*suite).changedLimit},
+		{"usage follows the name of a limit", (*suite).namedLimits},
+		{"a limit counts requests beside one that counts cost", (*suite).requestsBesideCost},
+		{"a reset forgets usage, debt and slots", (*suite).reset},
+		{"the largest limits", (*suite).largestLimits},
 		{"another algorithm starts anew", (*suite).changedAlgorithm},
 		{"large numbers", (*suite).largeNumbers},
 		{"many buckets in one request", (*suite).manyBuckets},
@@ -406,11 +410,14 @@ func (s *suite) polls(what string, yes func() bool) {
 func (s *suite) changedLimit() {
 	s.take(s.charge("tokens", tokens(10, day), 4))
 	s.want(s.take(s.charge("tokens", tokens(20, day), 1)),
-		limit.Result{Allowed: true, Remaining: 5, ResetAfter: day})
-	s.want(s.take(s.charge("tokens", tokens(3, day), 1)), // what is above the new capacity is lost
-		limit.Result{Allowed: true, Remaining: 2, ResetAfter: day})
-	s.want(s.take(s.charge("tokens", tokens(3, 10*day), 0)),
+		limit.Result{Allowed: true, Remaining: 15, ResetAfter: day})
+	s.want(s.take(s.charge("tokens", tokens(3, day), 1)), denied(-2, 3*day))
+	s.want(s.take(s.charge("tokens", tokens(7, 10*day), 0)),
 		limit.Result{Allowed: true, Remaining: 2, ResetAfter: 10 * day})
+	s.take(s.charge("tokens", tokens(20, day), 15))
+	s.want(s.take(s.charge("tokens", tokens(1, day), 1)), denied(-10, 11*day))
+	s.take(s.charge("tokens", tokens(1, day), -2)) // A refund under a lower limit cancels no other debt.
+	s.want(s.take(s.charge("tokens", tokens(20, day), 0)), limit.Result{Allowed: true, Remaining: 2, ResetAfter: day})
 
 	s.take(s.charge("window", limit.NewSlidingWindow(10, day), 4))
 	s.want(s.take(s.charge("window", limit.NewSlidingWindow(20, day), 1)),

@@ -45,20 +45,20 @@ type Result struct {
 }
 
 // Tighter tells whether r means more to a request than o: a denial means more than an admission, and so does the longer
-// of two denials and the admission that leaves less.
+// of two denials and the admission that leaves less or, if both leave the same, takes longer to have more.
 func (r Result) Tighter(o Result) bool {
 	switch {
 	case r.Allowed != o.Allowed:
 		return o.Allowed
 	case r.Allowed:
-		return r.Remaining < o.Remaining
+		return r.Remaining < o.Remaining || r.Remaining == o.Remaining && r.ResetAfter > o.ResetAfter
 	default:
 		return o.RetryAfter != Never && (r.RetryAfter == Never || r.RetryAfter > o.RetryAfter)
 	}
 }
 
 // algorithm is one way to count. Times are in microseconds since the epoch; every State but that of advance is one that
-// advance returned for the same now. To add an algorithm, write these functions here and in scripts/limit.lua.
+// advance returned for the same now. scripts/limit.lua has each algorithm as one function.
 type algorithm interface {
 	// advance returns the state as it stands at now. If the clock has stepped back, the bucket keeps what it holds and
 	// counts from now.
@@ -95,15 +95,15 @@ func (l Limit) Wait(s State, now, need int64) int64 {
 	}
 }
 
-// debtFactor bounds what a bucket can owe: so many times its capacity, and at most MaxTokens.
-const debtFactor = 10
+// maxDebt is the most that a bucket can owe, in tokens.
+func (l Limit) maxDebt() int64 { return min(10*l.Tokens(), MaxTokens) }
 
 // Charge takes cost from s, also what does not fit, up to the debt that a bucket may have. A negative cost is given
 // back, up to a full bucket. For a running request the cost is its number (see Charge.Amount).
 func (l Limit) Charge(s State, now, cost int64) State {
 	a := algorithms[l.Algorithm]
 	if cost > 0 && l.Algorithm != Running && l.Algorithm != Sum {
-		cost = max(0, min(cost, a.remaining(l, s)+min(debtFactor*l.Tokens(), MaxTokens)))
+		cost = max(0, min(cost, a.remaining(l, s)+l.maxDebt()))
 	}
 	if cost == 0 {
 		return s
@@ -394,7 +394,7 @@ func (sum) remaining(l Limit, s State) int64 {
 // forever is the largest number of microseconds that is computed (see Forever).
 const forever = 1 << 52
 
-// mulDiv returns the quotient and remainder of (a*b+c)/d for operands below 2^52, through a 128-bit product. A
+// mulDiv returns the quotient and remainder of (a*b+c)/d for operands below 2^53, through a 128-bit product. A
 // quotient of 2^52 or more saturates to 2^52 with remainder 0.
 func mulDiv(a, b, c, d int64) (quotient, remainder int64) {
 	hi, lo := bits.Mul64(uint64(a), uint64(b))

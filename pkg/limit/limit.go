@@ -1,8 +1,9 @@
-// Package limit decides whether one bucket admits a cost. This file has the types that describe limits and charges,
-// bucket.go the algorithms (token bucket, sliding window and fixed window) as pure functions of state, time and cost.
+// Package limit decides whether one bucket admits a cost. This file has the types that describe limits, charge.go the
+// operations on a bucket, bucket.go the algorithms as pure functions of state, time and cost, and label.go what
+// happens to stored states when a policy is edited.
 //
 // The package reads no clock, and it knows no store, no wire format and no configuration file. All arithmetic is on
-// integers below 2^52, because scripts/limit.lua computes the same numbers in Redis, where every number is a double.
+// integers below 2^53, because scripts/limit.lua computes the same numbers in Redis, where every number is a double.
 package limit
 
 import (
@@ -17,7 +18,9 @@ const Micro = 1_000_000
 
 // Bounds of what a Limit may say. They keep every product of the algorithms inside exact integer range.
 const (
-	// MaxTokens is the largest capacity, and so the largest cost, in tokens.
+	// MaxCapacity is the largest capacity, and so the largest cost, in tokens. Envoy's protocol has 32 bits for it.
+	MaxCapacity = 1<<32 - 1
+	// MaxTokens is the largest debt, in tokens, and the largest hits_addend that Envoy sends with a descriptor.
 	MaxTokens = 1_000_000_000
 	// MaxRunning is the largest number of requests that a limit can let run at once. A bucket remembers each of them.
 	MaxRunning = 1000
@@ -88,6 +91,8 @@ type Limit struct {
 	Period int64
 	// Calendar says when a fixed window begins. Other limits have none.
 	Calendar Calendar
+	// CountsRequests makes the limit count Charge.Requests instead of Charge.Cost.
+	CountsRequests bool
 }
 
 // None is a limit that denies everything.
@@ -114,12 +119,12 @@ func (l Limit) Validate() error {
 	switch l.Algorithm {
 	case TokenBucket:
 		return errors.Join(
-			within("capacity", l.Capacity, Micro, MaxTokens*Micro, "microtokens"),
+			within("capacity", l.Capacity, Micro, MaxCapacity*Micro, "microtokens"),
 			Rate{Micro: l.Refill, Period: l.Period}.Validate(),
 		)
 	case SlidingWindow, FixedWindow, Sum:
 		return errors.Join(
-			within("limit", l.Capacity, 0, MaxTokens, "tokens"),
+			within("limit", l.Capacity, 0, MaxCapacity, "tokens"),
 			within("window", l.Period, 1, MaxPeriod, "microseconds"),
 			l.validateCalendar(),
 		)
@@ -135,6 +140,8 @@ func (l Limit) Validate() error {
 
 // Ignored returns what takes the place of l if a store is to tell only of the other limits of a bucket, for a cost of
 // 0. It admits a billion tokens, and is of another algorithm, so that what the bucket holds for l is not looked at.
+//
+// Deprecated: Use Bucket.Read, which also works beside larger limits.
 func (l Limit) Ignored() Limit {
 	if l.Algorithm == FixedWindow {
 		return NewSlidingWindow(MaxTokens, time.Second)
@@ -298,104 +305,4 @@ type Endpoint struct {
 	// LimitNames has the names of the policy's limits, in order. They come from the configuration as well. A limit can
 	// have an empty name, which clients do not see then.
 	LimitNames []string
-}
-
-// Charging says what the cost of a request does to a bucket.
-type Charging uint8
-
-// When costs are charged.
-const (
-	// IfAdmitted: a request whose cost fits is admitted and charged, any other is not charged.
-	IfAdmitted Charging = iota
-	// Always: a request whose cost fits is admitted, and every request is charged. A client that does not stop asking
-	// stays shut out.
-	Always
-	// AfterResponse: a request is admitted while anything is left, and every cost is charged. It is for costs that are
-	// known only after the response: such a request costs 0 when it comes, and its cost is reported afterwards.
-	AfterResponse
-	// WhereDenied is like Always, but a request that is denied is charged only to the buckets that have no room for it.
-	WhereDenied
-)
-
-// String names the charging as a policy file does.
-func (c Charging) String() string {
-	return [...]string{
-		IfAdmitted: "if_admitted", Always: "always", AfterResponse: "after_response", WhereDenied: "where_denied",
-	}[c]
-}
-
-// Charge asks one bucket for a cost. The charges of one request have distinct keys.
-type Charge struct {
-	// Key names the bucket. It has hashes and configured names, but no identity.
-	Key string
-	// Limits are what the bucket is held to. All of them must admit. There are none if the policy admits every request;
-	// no store is asked then.
-	Limits []Limit
-	// Cost is in tokens; 0 asks whether one more would fit, without charging. A negative cost is given back, up to a full
-	// bucket.
-	Cost int64
-	// MaxCost is the most that one request may cost, 0 if only the limits bound it.
-	MaxCost int64
-	// Charging says when the cost is charged.
-	Charging Charging
-	// Shadow: what this bucket says is reported, and does not count for the request.
-	Shadow bool
-	// Quota: the request is denied by its buckets with a quota only if all of them deny.
-	Quota bool
-	// QuotaGroup joins buckets with a quota: if one of a group denies, the whole group does. A bucket without a group is
-	// one by itself.
-	QuotaGroup string
-	// Ahead is how many tokens Redis charges in advance as well, for requests that come within AheadTime. Only
-	// internal/redis/redisstore sets it.
-	Ahead int64
-	// ChargedAt is the Result.ChargedAt of tokens that were charged in advance, if they are given back.
-	ChargedAt int64
-	// Request is the number of the request if the limit is Running, and 0 otherwise. Whoever gives back with the same
-	// number gives back what that request has taken, and nothing if it has taken nothing or has given it back already.
-	Request int64
-	// Endpoint is the endpoint whose policy makes this charge.
-	Endpoint *Endpoint
-}
-
-// Amount is what Limit.Charge takes: the cost, or the number of the request, which is negative at its end.
-func (c *Charge) Amount() int64 {
-	if c.Request != 0 {
-		return c.Cost * c.Request
-	}
-	return c.Cost
-}
-
-// Need is the number of tokens that must be left for the request to be admitted. It is negative for what is given back,
-// which is never denied.
-func (c *Charge) Need() int64 {
-	switch {
-	case c.Cost < 0:
-		return -1
-	case c.Charging == AfterResponse:
-		return 1
-	case c.Charging == Always || c.Charging == WhereDenied:
-		return c.Cost
-	default:
-		return max(c.Cost, 1)
-	}
-}
-
-// Votes tells whether this bucket alone can deny the request.
-func (c *Charge) Votes() bool { return !c.Shadow && !c.Quota }
-
-// Always tells whether the cost is charged even if this bucket denies the request: what is reported after the response
-// has been used already, and what is given back was not.
-func (c *Charge) Always() bool { return c.Charging != IfAdmitted || c.Cost < 0 }
-
-// IsCharged tells whether the cost is charged, by whether the request is admitted and whether this bucket has room for
-// it.
-func (c *Charge) IsCharged(admitted, fits bool) bool {
-	switch {
-	case fits && admitted:
-		return true
-	case fits && c.Charging == WhereDenied:
-		return c.Cost < 0
-	default:
-		return c.Always()
-	}
 }

@@ -1,0 +1,75 @@
+package storetest
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// bucket returns the test's only bucket with these limits, whose names are divided by spaces.
+func (s *suite) bucket(names string, limits ...limit.Limit) limit.Bucket {
+	return limit.Bucket{Key: s.prefix, Limits: limits, Endpoint: &limit.Endpoint{LimitNames: strings.Fields(names)}}
+}
+
+// wantLeft reads each limit of a bucket.
+func (s *suite) wantLeft(b limit.Bucket, want ...int64) {
+	s.Helper()
+	var got []int64
+	for i := range b.Limits {
+		got = append(got, s.take(b.Read(i))[0].Remaining)
+	}
+	if !slices.Equal(got, want) {
+		s.Errorf("%v have %v left, want %v", b.Endpoint.LimitNames, got, want)
+	}
+}
+
+func (s *suite) namedLimits() {
+	daily, weekly := limit.NewSlidingWindow(10, day), limit.NewSlidingWindow(100, 7*day)
+	s.take(s.bucket("only", weekly).Spend(1, 4, limit.IfAdmitted))
+	both := s.bucket("daily weekly", daily, weekly)
+	s.take(both.Spend(1, 1, limit.IfAdmitted))
+	s.wantLeft(both, 9, 95)
+	s.wantLeft(s.bucket("weekly", daily), 5)
+	s.wantLeft(s.bucket("rate weekly daily", tokens(3, day), weekly, daily), 3, 95, 9)
+	s.wantLeft(s.bucket("renamed daily", limit.NewSlidingWindow(50, 2*day), daily), 45, 9)
+}
+
+func (s *suite) requestsBesideCost() {
+	rate := tokens(2, day)
+	rate.CountsRequests = true
+	b := s.bucket("budget rate", limit.NewSlidingWindow(1000, day), rate)
+	s.take(b.Spend(1, 0, limit.AfterResponse))
+	s.take(b.Report(500))
+	s.take(b.Refund(100))
+	s.wantLeft(b, 600, 1)
+	second := b.Spend(1, 50, limit.IfAdmitted)
+	s.take(second)
+	s.want(s.take(b.Spend(1, 0, limit.AfterResponse)), limit.Result{Limit: 1, RetryAfter: day, ResetAfter: day})
+	s.wantLeft(b, 550, 0)
+	s.take(second.Inverse())
+	s.wantLeft(b, 600, 1)
+}
+
+func (s *suite) reset() {
+	b := s.bucket("a b", tokens(5, day), limit.NewSlidingWindow(7, day))
+	s.take(b.Report(20))
+	s.wantLeft(b, -15, -13)
+	s.take(b.Reset())
+	s.wantLeft(b, 5, 7)
+
+	slots := s.bucket("running", limit.Limit{Algorithm: limit.Running, Capacity: 2, Period: day.Microseconds()})
+	s.take(slots.Acquire(limit.MaxSlot))
+	s.wantLeft(slots, 1)
+	s.take(slots.Reset())
+	s.wantLeft(slots, 2)
+}
+
+func (s *suite) largestLimits() {
+	const most = 4_294_967_295
+	b := s.bucket("a b c", tokens(most, day), limit.NewSlidingWindow(most, day), limit.NewFixedWindow(most, 366*day))
+	s.take(b.Spend(1, most-1, limit.IfAdmitted))
+	s.wantLeft(b, 1, 1, 1)
+	s.take(b.Report(most))
+	s.wantLeft(b, -limit.MaxTokens, -limit.MaxTokens, -limit.MaxTokens)
+}
