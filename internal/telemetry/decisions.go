@@ -110,7 +110,7 @@ func (d *Decisions) countOrdinary(charges []limit.Charge, results []limit.Result
 		case !results[i].Allowed:
 			c.denied.Inc()
 			e := charges[i].Endpoint
-			if len(e.LimitNames) > 1 || charges[i].Request != 0 && e.LimitNames[0] != e.ID { // The latter stands beside others.
+			if len(e.LimitNames) > 1 || charges[i].IsSlot() && e.LimitNames[0] != e.ID { // The latter stands beside others.
 				d.limitDenials.WithLabelValues(e.Domain, e.ID, e.LimitNames[results[i].Limit]).Inc()
 			}
 		case decided.Allowed:
@@ -120,7 +120,7 @@ func (d *Decisions) countOrdinary(charges []limit.Charge, results []limit.Result
 			}
 		}
 		isCharged := charges[i].IsCharged(decided.Allowed, results[i].Allowed)
-		if cost := charges[i].Cost; cost > 0 && charges[i].Request == 0 && isCharged {
+		if cost := charges[i].Cost; cost > 0 && !charges[i].IsSlot() && isCharged {
 			c.tokens.Add(float64(cost))
 		}
 		if i != decided.Governing {
@@ -161,7 +161,14 @@ func (d *Decisions) countOther(charges []limit.Charge, decided failure.Decision)
 
 // isNearLimit tells whether less than a fifth of the limit was left before the charge.
 func isNearLimit(c *limit.Charge, r limit.Result) bool {
-	return r.Limit < len(c.Limits) && 5*(r.Remaining+c.Cost) < c.Limits[r.Limit].Tokens()
+	if r.Limit >= len(c.Limits) {
+		return false
+	}
+	l, charged := &c.Limits[r.Limit], c.Cost
+	if l.CountsRequests {
+		charged = c.Requests
+	}
+	return 5*(r.Remaining+charged) < l.Tokens()
 }
 
 func (d *Decisions) countRecent(c endpointCounters, decided failure.Decision) {
@@ -249,7 +256,7 @@ func (d *Decisions) logDecision(c *limit.Charge, decided failure.Decision, messa
 		Stringer("answer", decided.Answer()).
 		Str("bucket", bucketHash(c.Key)).
 		Int64("cost", c.Cost)
-	if c.Request != 0 { // else endpoint_id and cost tell enough
+	if c.IsSlot() { // else endpoint_id and cost tell enough
 		line = line.Stringer("limit", c.Limits[0])
 	}
 	if why := decided.Cause.Meaning(); why != "" {

@@ -66,11 +66,14 @@ func (l *Limiter) Configure(endpoints []*limit.Endpoint) {
 //
 // A cost above the capacity of a bucket counts as the capacity. A cost of 0 counts as 1, because requests that cost
 // nothing would otherwise be unlimited while the store is away, and so does usage that is reported after the response.
-// An endpoint that is not configured is denied.
+// A refund takes nothing. An endpoint that is not configured is denied.
 func (l *Limiter) Take(charges []limit.Charge) (retryAfter time.Duration, denied int, ok bool) {
 	own, indexes := ownLimits(charges)
+	results := make([]limit.Result, len(own))
 	if len(own) > 0 {
-		if d := l.decide(own); !d.Allowed {
+		l.memory.Decide(own, results)
+		if d := failure.Summarize(own, results); !d.Allowed {
+			l.undo(own, results)
 			return d.RetryAfter, indexes[d.Governing], false
 		}
 	}
@@ -78,8 +81,8 @@ func (l *Limiter) Take(charges []limit.Charge) (retryAfter time.Duration, denied
 	if retryAfter, denied = longestWait(buckets, charges, now); retryAfter == 0 {
 		retryAfter, denied, ok = pay(buckets, charges, now)
 	}
-	if !ok && len(own) > 0 {
-		l.memory.Decide(own, make([]limit.Result, len(own)))
+	if !ok {
+		l.undo(own, results)
 	}
 	return retryAfter, denied, ok
 }
@@ -89,12 +92,16 @@ func ownLimits(charges []limit.Charge) (own []limit.Charge, indexes []int) {
 	for i, c := range charges {
 		if hasOwnLimits(c.Endpoint) {
 			c.Shadow = false // whoever asks with a charge in shadow mode wants to know what it would do
-			if c.Request != 0 {
+			if c.IsSlot() {
 				// Envoy may tell the end of a request to another replica than the one that admitted it. So the end of any
 				// request makes room for one here: otherwise most places would stay taken for the time of the limit.
 				l := c.Limits[0]
 				l.Algorithm = limit.SlidingWindow
-				c.Limits, c.Request = []limit.Limit{l}, 0
+				op := limit.Spend
+				if c.Returns() {
+					op = limit.Refund
+				}
+				c.Op, c.Limits, c.Request = op, []limit.Limit{l}, 0
 			}
 			own, indexes = append(own, c), append(indexes, i)
 		}
@@ -106,18 +113,16 @@ func hasOwnLimits(e *limit.Endpoint) bool {
 	return e.FailMode == limit.FailOpen && e.Fallback == limit.Rate{}
 }
 
-// decide has the buckets in memory decide. Then it turns own into the charges that give back what was taken.
-func (l *Limiter) decide(own []limit.Charge) failure.Decision {
-	results := make([]limit.Result, len(own))
-	l.memory.Decide(own, results)
-	d := failure.Summarize(own, results)
+// undo returns what the buckets in memory have charged for a request that a quota or a fallback rate then denied.
+func (l *Limiter) undo(own []limit.Charge, results []limit.Result) {
+	if failure.Vetoed(own, results) {
+		return
+	}
 	for i := range own {
-		own[i].Cost = -own[i].Cost
-		if !results[i].Allowed { // such as one of two quotas
-			own[i].Cost = 0
+		if c, ok := own[i].Conditional(); ok && results[i].Allowed {
+			l.memory.Decide([]limit.Charge{c.Inverse()}, make([]limit.Result, 1))
 		}
 	}
-	return d
 }
 
 // pay takes all charges. Another request may have been faster since longestWait, so that one of them no longer fits:
@@ -172,7 +177,7 @@ func demand(buckets map[name]*bucket, charges []limit.Charge, i int) (b *bucket,
 		}
 	}
 	for j := i; j < len(charges); j++ {
-		if same(charges[j].Endpoint, e) && !hasOwnLimits(charges[j].Endpoint) {
+		if same(charges[j].Endpoint, e) && !hasOwnLimits(charges[j].Endpoint) && !charges[j].Returns() {
 			cost += max(charges[j].Need(), 1)
 		}
 	}

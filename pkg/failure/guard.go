@@ -52,6 +52,7 @@ type Guard struct {
 	inFlight  atomic.Int64
 	calls     sync.Pool // of *Call
 	late      late
+	waiters   slotWaiters
 }
 
 // NewGuard returns a guard in front of store. breaker may be nil for a store that cannot fail.
@@ -65,6 +66,7 @@ func NewGuard(store Store, breaker *Breaker, emergency Emergency, cfg GuardConfi
 	cfg.Budget = cmp.Or(cfg.Budget, DefaultBudget)
 	cfg.MaxInFlight = cmp.Or(cfg.MaxInFlight, 16384)
 	g := &Guard{store: store, breaker: breaker, emergency: emergency, cfg: cfg}
+	g.waiters.count = map[string]int64{}
 	g.late.wake = make(chan struct{}, 1)
 	g.calls.New = func() any {
 		c := &Call{done: make(chan struct{}, 1), release: g.release, timer: time.NewTimer(time.Hour)}
@@ -80,80 +82,78 @@ func (g *Guard) InFlight() int { return int(g.inFlight.Load()) }
 // Decide decides the charges of one request, which have distinct keys, all or nothing. It always returns within the
 // budget, and fills results, of the same length, if the decision's cause is CauseNone. It panics only if the store did.
 //
-// Charges in shadow mode are decided and made like all others, but they deny nothing.
+// Charges in shadow mode are decided and made like all others, but they never change the decision.
 func (g *Guard) Decide(ctx context.Context, charges []limit.Charge, results []limit.Result) Decision {
 	if len(charges[0].Limits) == 0 {
 		return Decision{Reason: Allowed, Cause: CauseExempt, Allowed: true}
 	}
+	var began time.Time // only needed for further calls about slots
 	for i := range charges {
-		if cause := impossible(&charges[i]); cause != CauseNone && charges[i].Votes() {
-			return Decision{Reason: RateLimited, Cause: cause, Governing: i}
-		}
-	}
-	cause := g.askStore(ctx, charges, results)
-	for i := range charges {
-		c := &charges[i]
-		if c.Request != 0 && c.Cost < 0 && c.Endpoint.FailMode == limit.FailOpen && cause == CauseNone {
+		switch c := &charges[i]; {
+		case c.Operation() == limit.Acquire:
+			began = time.Now()
+		case c.Operation() == limit.Release && c.Endpoint.FailMode == limit.FailOpen:
 			g.emergency.Take(charges[i : i+1]) // It may have admitted the request that has ended.
 		}
 	}
-	d := g.decide(charges, results, cause)
-	if d.Allowed || !slices.ContainsFunc(charges, func(c limit.Charge) bool { return c.Shadow }) {
-		return d
-	}
-	return g.decideWithoutShadows(charges, results, cause, d)
-}
-
-// decide makes a decision of what the store said, or of what kept it from that.
-func (g *Guard) decide(charges []limit.Charge, results []limit.Result, cause Cause) Decision {
-	if cause != CauseNone {
-		return g.decideWithoutStore(charges, cause)
-	}
-	return Summarize(charges, results)
-}
-
-// decideWithoutShadows decides a request again that is denied if the policies in shadow mode count.
-func (g *Guard) decideWithoutShadows(
-	charges []limit.Charge, results []limit.Result, cause Cause, shadow Decision,
-) Decision {
-	var enforced []limit.Charge
-	var theirs []limit.Result
-	var indexes []int
 	for i := range charges {
-		if !charges[i].Shadow {
-			enforced, theirs, indexes = append(enforced, charges[i]), append(theirs, results[i]), append(indexes, i)
+		if cause := impossible(&charges[i]); cause != CauseNone && charges[i].Votes() {
+			g.settle(ctx, charges)
+			return Decision{Reason: RateLimited, Cause: cause, Governing: i}
 		}
 	}
-	d := Decision{Reason: Allowed, Cause: cause, Allowed: true}
-	if len(enforced) > 0 {
-		d = g.decide(enforced, theirs, cause)
-		d.Governing = indexes[d.Governing]
-	} else if cause != CauseNone {
-		d.Reason = ReasonWithoutStore(cause, limit.FailOpen)
+	if cause := g.askStore(ctx, charges, results); cause != CauseNone {
+		return g.decideWithoutStore(charges, cause)
 	}
-	if d.Allowed {
-		d.ShadowReason, d.ShadowGoverning = shadow.Reason, shadow.Governing
+	d := summarize(charges, results, false)
+	if !d.Allowed && !began.IsZero() {
+		d = g.resolveSlots(ctx, began, charges, results)
+	}
+	if d.Allowed && slices.ContainsFunc(charges, isShadow) {
+		d.noteShadow(Summarize(charges, results))
 	}
 	return d
+}
+
+func isShadow(c limit.Charge) bool { return c.Shadow }
+
+// noteShadow records what would have been decided if the policies in shadow mode were enforced.
+func (d *Decision) noteShadow(shadow Decision) {
+	if !shadow.Allowed {
+		d.ShadowReason, d.ShadowGoverning = shadow.Reason, shadow.Governing
+	}
+}
+
+// settle makes the usage reports, refunds and releases of a call that is denied without asking the store. They concern
+// a request that was admitted earlier.
+func (g *Guard) settle(ctx context.Context, charges []limit.Charge) {
+	var due []limit.Charge
+	for i := range charges {
+		if c := &charges[i]; (c.Returns() || c.Operation() == limit.Report) && impossible(c) == CauseNone {
+			due = append(due, *c)
+		}
+	}
+	if due != nil {
+		g.askStore(ctx, due, make([]limit.Result, len(due)))
+	}
 }
 
 var nothing = []limit.Limit{limit.None}
 
 // impossible returns why a charge can never be admitted, whatever the store says, and CauseNone if it can.
 func impossible(c *limit.Charge) Cause {
-	need := c.Need()
-	if need < 0 {
+	if c.Returns() {
 		return CauseNone
 	}
-	for _, l := range c.Limits {
+	for i, l := range c.Limits {
 		switch tokens := l.Tokens(); {
 		case tokens == 0:
 			return CauseBlocked
-		case need > tokens && !c.Always():
+		case !c.Always() && c.Demand(i).Need > tokens:
 			return CauseCostAboveMax
 		}
 	}
-	if c.MaxCost > 0 && need > c.MaxCost {
+	if c.MaxCost > 0 && c.Need() > c.MaxCost {
 		return CauseCostAboveMax
 	}
 	return CauseNone
@@ -194,7 +194,8 @@ func (g *Guard) call(ctx context.Context, charges []limit.Charge, results []limi
 	c.Charges = append(c.Charges[:0], charges...)
 	for i := range c.Charges {
 		if ch := &c.Charges[i]; !ch.Votes() && impossible(ch) != CauseNone {
-			ch.Limits, ch.Charging = nothing, limit.IfAdmitted // the store knows no MaxCost
+			// The store knows no MaxCost. This charge is denied and changes nothing.
+			ch.Op, ch.Limits, ch.Charging, ch.Request = limit.Spend, nothing, limit.IfAdmitted, 0
 		}
 	}
 	c.Results = append(c.Results[:0], results...)
@@ -254,8 +255,37 @@ func (g *Guard) release(c *Call) {
 	g.calls.Put(c)
 }
 
-// decideWithoutStore decides by the decision table.
+// decideWithoutStore decides by the decision table. Charges in shadow mode are decided apart from the others, so that
+// they cannot affect them.
 func (g *Guard) decideWithoutStore(charges []limit.Charge, cause Cause) Decision {
+	if !slices.ContainsFunc(charges, func(c limit.Charge) bool { return c.Shadow || c.Operation() == limit.Release }) {
+		return g.byFailMode(charges, cause)
+	}
+	decide := func(shadow bool) Decision {
+		var some []limit.Charge
+		var indexes []int
+		for i, c := range charges {
+			isDone := c.Operation() == limit.Release && c.Endpoint.FailMode == limit.FailOpen // by Decide
+			if c.Shadow == shadow && !isDone {
+				some, indexes = append(some, c), append(indexes, i)
+			}
+		}
+		if some == nil {
+			return Decision{Reason: ReasonWithoutStore(cause, limit.FailOpen), Cause: cause, Allowed: true}
+		}
+		d := g.byFailMode(some, cause)
+		d.Governing = indexes[d.Governing]
+		return d
+	}
+	d := decide(false)
+	if d.Allowed {
+		d.noteShadow(decide(true))
+	}
+	return d
+}
+
+// byFailMode denies the charges if one fails closed, and otherwise asks the emergency limiter.
+func (g *Guard) byFailMode(charges []limit.Charge, cause Cause) Decision {
 	for i := range charges {
 		if charges[i].Endpoint.FailMode != limit.FailOpen {
 			return Decision{Reason: ReasonWithoutStore(cause, limit.FailClosed), Cause: cause, Governing: i}
@@ -264,9 +294,12 @@ func (g *Guard) decideWithoutStore(charges []limit.Charge, cause Cause) Decision
 	if cause == CauseCanceled { // nobody hears the answer, so the emergency limiter is not charged
 		return Decision{Reason: EmergencyLocalLimit, Cause: cause}
 	}
+	if i := impossibleQuotas(charges); i >= 0 {
+		return Decision{Reason: RateLimited, Cause: impossible(&charges[i]), Governing: i}
+	}
 	retryAfter, denied, ok := g.emergency.Take(charges)
 	if !ok {
-		if charges[denied].Request != 0 {
+		if charges[denied].IsSlot() {
 			retryAfter = 0
 		}
 		return Decision{Reason: EmergencyLocalLimit, Cause: cause, RetryAfter: retryAfter, Governing: denied}
@@ -274,41 +307,16 @@ func (g *Guard) decideWithoutStore(charges []limit.Charge, cause Cause) Decision
 	return Decision{Reason: ReasonWithoutStore(cause, limit.FailOpen), Cause: cause, Allowed: true}
 }
 
-// Summarize makes one decision of what a store said about each bucket. One that denies denies the request, and the
-// caller must wait for the one that takes longest. What quotas say counts only if one of each limit.Charge.QuotaGroup
-// denies.
-func Summarize(charges []limit.Charge, results []limit.Result) Decision {
-	hasQuota := false
-	var exhausted map[string]bool // groups of quotas
+// impossibleQuotas returns the index of a quota if none of the quotas can ever admit the request, and otherwise -1.
+func impossibleQuotas(charges []limit.Charge) int {
+	found := -1
 	for i := range charges {
-		if group := charges[i].QuotaGroup; group != "" && !results[i].Allowed {
-			if exhausted == nil {
-				exhausted = map[string]bool{}
+		if charges[i].Quota {
+			if impossible(&charges[i]) == CauseNone {
+				return -1
 			}
-			exhausted[group] = true
+			found = i
 		}
 	}
-	for i := range charges {
-		if charges[i].Request != 0 {
-			results[i].RetryAfter, results[i].ResetAfter = 0, 0 // Another request can end at any moment.
-		}
-		hasQuota = hasQuota || charges[i].Quota && results[i].Allowed && !exhausted[charges[i].QuotaGroup]
-	}
-	governing := -1
-	for i := range results {
-		if hasQuota && charges[i].Quota && !results[i].Allowed {
-			continue
-		}
-		if governing < 0 || results[i].Tighter(results[governing]) {
-			governing = i
-		}
-	}
-	switch r := results[governing]; {
-	case r.Allowed:
-		return Decision{Reason: Allowed, Allowed: true, Governing: governing}
-	case r.RetryAfter == limit.Never:
-		return Decision{Reason: RateLimited, Cause: CauseCostAboveMax, Governing: governing}
-	default:
-		return Decision{Reason: RateLimited, RetryAfter: r.RetryAfter, Governing: governing}
-	}
+	return found
 }

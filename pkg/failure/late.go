@@ -59,11 +59,10 @@ func (g *Guard) Late() LateStats {
 func (l *late) keep(charges []limit.Charge, cause Cause) {
 	for i := range charges {
 		switch c := charges[i]; {
-		case c.Request != 0 && (c.Cost < 0 && cause != CauseNone || c.Cost > 0 && cause.MayBeCharged()):
-			c.Cost = -1
-			l.add(lateCharge{c, time.Now().Add(c.Limits[0].Window())})
+		case c.Operation() == limit.Release && cause != CauseNone, c.Operation() == limit.Acquire && cause.MayBeCharged():
+			l.add(lateCharge{c.Bucket().Release(c.Request), time.Now().Add(c.Limits[0].Window())})
 		case c.Charging == limit.AfterResponse && c.Cost > 0 && cause != CauseNone:
-			l.add(lateCharge{c, time.Now().Add(lateTime)})
+			l.add(lateCharge{c.Bucket().Report(c.Cost), time.Now().Add(lateTime)})
 		}
 	}
 }

@@ -38,7 +38,8 @@ type part struct {
 	indexes  []int // of its charges in the whole call
 	shard    *shard
 	permit   failure.Permit
-	known    bool // to deny, without being asked
+	enforced bool // some charge is not in shadow mode
+	known    bool // its results, without being asked
 	charged  bool
 	refunded bool
 }
@@ -105,6 +106,7 @@ func (f *splitCall) add(indexes []int) {
 	charges := make([]limit.Charge, len(indexes))
 	for i, at := range indexes {
 		charges[i] = f.call.Charges[at]
+		p.enforced = p.enforced || !charges[i].Shadow
 	}
 	p.Call = failure.NewPart(charges, f.call.Deadline, func(*failure.Call) { f.answered(p) })
 	p.Context = f.call.Context
@@ -122,13 +124,19 @@ func (f *splitCall) admit(r *routes) (refused failure.Cause) {
 		switch {
 		case p.shard == nil:
 			refused = failure.CauseClusterDown
-		case slices.ContainsFunc(f.parts[:i], func(other *part) bool { return other.shard == p.shard }):
+		case slices.ContainsFunc(f.parts[:i], func(other *part) bool { return other.shard == p.shard && !other.known }):
 		default:
 			p.permit, refused = p.shard.breaker.Allow()
 		}
+		if refused != failure.CauseNone && f.skip(p) {
+			p.known, refused = true, failure.CauseNone
+			f.waiting--
+		}
 		if refused != failure.CauseNone {
 			for _, admitted := range f.parts[:i] {
-				admitted.shard.breaker.Done(admitted.permit, failure.CauseCanceled)
+				if !admitted.known {
+					admitted.shard.breaker.Done(admitted.permit, failure.CauseCanceled)
+				}
 			}
 			return refused
 		}
@@ -140,7 +148,7 @@ func (f *splitCall) admit(r *routes) (refused failure.Cause) {
 // other parts are told so.
 func (f *splitCall) checkDenials() {
 	for _, p := range f.parts {
-		if p.shard.store.Denies(p.Charges, p.Results) {
+		if !p.known && p.shard.store.Denies(p.Charges, p.Results) {
 			p.known, f.denied = true, f.denied || p.denies()
 			f.waiting--
 		}
@@ -156,8 +164,10 @@ func (f *splitCall) answered(p *part) {
 	p.shard.breaker.Done(p.permit, evidence(p.Call))
 	f.mu.Lock()
 	f.waiting--
-	isFirstFailure := cause != failure.CauseNone && !f.failed
+	isSkipped := cause != failure.CauseNone && p.Bug() == nil && f.skip(p)
+	isFirstFailure := cause != failure.CauseNone && !isSkipped && !f.failed
 	switch {
+	case isSkipped:
 	case cause != failure.CauseNone:
 		f.failed = true
 	case p.denies():
@@ -188,13 +198,18 @@ func (f *splitCall) answered(p *part) {
 }
 
 // denies tells whether a bucket of p alone denies the request.
-func (p *part) denies() bool {
-	for i := range p.Results {
-		if !p.Results[i].Allowed && p.Charges[i].Votes() {
-			return true
-		}
+func (p *part) denies() bool { return failure.Vetoed(p.Charges, p.Results) }
+
+// skip passes over a part that cannot be decided, if it has only shadow policies and another part has an enforced one.
+// Its shard counts the failure.
+func (f *splitCall) skip(p *part) bool {
+	if p.enforced || !slices.ContainsFunc(f.parts, func(other *part) bool { return other.enforced }) {
+		return false
 	}
-	return false
+	for i := range p.Results {
+		p.Results[i] = limit.Result{Allowed: true, Remaining: p.Charges[i].Limits[0].Tokens()}
+	}
+	return true
 }
 
 // finish puts the answers of all parts together.
@@ -202,8 +217,11 @@ func (f *splitCall) finish() {
 	for _, p := range f.parts {
 		for i, at := range p.indexes {
 			r, charge := p.Results[i], &p.Charges[i]
-			if p.refunded && r.Allowed && !charge.IsCharged(false, true) { // report the bucket as if it had never been charged
-				if r.Remaining += charge.Cost; r.Remaining == charge.Limits[r.Limit].Tokens() {
+			if back, ok := charge.Conditional(); ok && p.refunded && r.Allowed { // report it as if it had never been charged
+				if charge.Limits[r.Limit].CountsRequests {
+					back.Cost = back.Requests
+				}
+				if r.Remaining += back.Cost; r.Remaining == charge.Limits[r.Limit].Tokens() {
 					r.ResetAfter = 0
 				}
 			}
@@ -219,9 +237,12 @@ func (f *splitCall) finish() {
 func (s *Store) refund(p *part, hasFailed bool) {
 	charges := make([]limit.Charge, 0, len(p.Charges))
 	for i, c := range p.Charges {
-		if c.Cost > 0 && p.Results[i].Allowed && (hasFailed || !c.IsCharged(false, true)) {
-			c.Cost = -c.Cost
-			charges = append(charges, c)
+		back, ok := c.Conditional()
+		if hasFailed && c.Cost > 0 {
+			back, ok = c, true
+		}
+		if ok && p.Results[i].Allowed {
+			charges = append(charges, back.Inverse())
 		}
 	}
 	if len(charges) == 0 {

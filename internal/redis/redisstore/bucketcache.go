@@ -26,8 +26,8 @@ const (
 //
 //   - A bucket that has denied a request goes on denying for as long as Redis has said, which is believed for a second.
 //   - Of a busy bucket that is far from its limits, Redis charges the tokens of the next requests in advance. They are
-//     admitted from memory for limit.AheadTime, and what is left then is given back to windows. Before they run out,
-//     one request is sent to Redis for the next ones, so that the others need not wait.
+//     admitted from memory for limit.AheadTime, and what is left then is given back. Before they run out, one request
+//     is sent to Redis for the next ones, so that the others need not wait.
 //
 // So Redis has charged for every request that is admitted. Requests and workers use the cache without locks: a race
 // between them costs at most a question to Redis or a few unused tokens.
@@ -55,11 +55,13 @@ type place struct {
 type knownBucket struct {
 	key          string
 	limits       []limit.Limit
+	endpoint     *limit.Endpoint
 	slot         uint16 // in a Cluster
 	asked, until time.Duration
 	need         int64 // what was denied, if that is the result
 	result       limit.Result
 	left         atomic.Int64                // of the tokens that were charged in advance
+	inRedis      atomic.Int64                // what Redis last said is left besides those
 	renewed      atomic.Bool                 // a request was sent for the next ones while some were left
 	before       atomic.Pointer[knownBucket] // has older tokens, which are used first
 }
@@ -149,9 +151,9 @@ func (k *knownBucket) has(cost int64, now time.Duration) bool {
 // answer fills r and returns true if Redis would say the same of ch, and would change nothing that matters.
 func (k *knownBucket) answer(ch *limit.Charge, r *limit.Result) bool {
 	*r = k.result
-	isCharged := ch.Cost != 0 && ch.Always()
+	isCharged := ch.Always() && (ch.Cost != 0 || ch.Charging != limit.AfterResponse && limit.CountsRequests(ch.Limits))
 	switch {
-	case !slices.Equal(k.limits, ch.Limits):
+	case !isCacheable(ch) || !k.hasLimitsOf(ch):
 		return false
 	case r.Allowed:
 		return ch.Cost > 0 && k.take(ch.Cost, r)
@@ -159,6 +161,27 @@ func (k *knownBucket) answer(ch *limit.Charge, r *limit.Result) bool {
 		isCharged = isCharged && r.Remaining > 0 // a fixed window with nothing left stays shut until it ends
 	}
 	return !isCharged && k.need == ch.Need()
+}
+
+// isCacheable tells whether ch is the check of a request, or a usage report that is decided like one.
+func isCacheable(ch *limit.Charge) bool {
+	if limit.CountsRequests(ch.Limits) {
+		return ch.Operation() == limit.Spend && ch.Requests == 1
+	}
+	return ch.Operation() == limit.Spend || ch.Operation() == limit.Report
+}
+
+// hasLimitsOf tells whether the policy is unchanged. Usage follows the names of the limits, so those count too.
+func (k *knownBucket) hasLimitsOf(ch *limit.Charge) bool {
+	a, b := k.endpoint, ch.Endpoint
+	return slices.Equal(k.limits, ch.Limits) &&
+		(a == b || a != nil && b != nil && slices.Equal(a.LimitNames, b.LimitNames))
+}
+
+// affects tells whether Redis might decide ch otherwise if it had the prefetched tokens back. Half of what is left is a
+// margin for other requests.
+func (k *knownBucket) affects(ch *limit.Charge) bool {
+	return k.result.Allowed && (ch.Returns() || !k.hasLimitsOf(ch) || max(ch.Cost, k.result.Ahead) > k.inRedis.Load()/2)
 }
 
 // take takes cost from the tokens that were charged in advance, if so many are left.
@@ -174,7 +197,7 @@ func (k *knownBucket) take(cost int64, r *limit.Result) bool {
 
 // ahead must be called with the charges of each request that is about to be sent. If all of its buckets are busy, Redis
 // is to charge in advance what this process is likely to need of them. What is left from the last time and cannot be
-// used must be given back first, by the calls that are returned.
+// used, or is needed for this request, must be given back first, by the calls that are returned.
 func (c *bucketCache) ahead(charges []limit.Charge) (refunds []*failure.Call) {
 	if c.size == 0 {
 		return nil
@@ -185,6 +208,9 @@ func (c *bucketCache) ahead(charges []limit.Charge) (refunds []*failure.Call) {
 		areBusy = areBusy && charges[i].Ahead > 0
 	}
 	for i := range charges {
+		if k := c.find(charges[i].Key); k != nil && k.affects(&charges[i]) {
+			refunds = append(refunds, c.evict(k)...)
+		}
 		if !areBusy { // Such a request is not answered from memory.
 			charges[i].Ahead = 0
 			continue
@@ -192,7 +218,7 @@ func (c *bucketCache) ahead(charges []limit.Charge) (refunds []*failure.Call) {
 		p := c.place(charges[i].Key)
 		p.asked.Store(int64(now + busyGap/2)) // so that no other request does the same until there is an answer
 		if k := c.find(charges[i].Key); k == nil || !k.has(charges[i].Cost, now) {
-			refunds = append(refunds, c.refund(p.bucket.Swap(nil))...)
+			refunds = append(refunds, c.evict(p.bucket.Swap(nil))...)
 		}
 	}
 	return refunds
@@ -201,7 +227,8 @@ func (c *bucketCache) ahead(charges []limit.Charge) (refunds []*failure.Call) {
 // demand is how many tokens of a bucket to charge in advance, 0 if the bucket is not busy.
 func (c *bucketCache) demand(ch *limit.Charge, now time.Duration) int64 {
 	// It is not known what the next request costs, or when a running one ends.
-	if ch.Cost <= 0 || ch.Charging == limit.AfterResponse || ch.Request != 0 {
+	if ch.Operation() != limit.Spend || ch.Cost == 0 || ch.Charging == limit.AfterResponse ||
+		limit.CountsRequests(ch.Limits) {
 		return 0
 	}
 	p, used := c.place(ch.Key), ch.Cost
@@ -223,7 +250,7 @@ func (c *bucketCache) demand(ch *limit.Charge, now time.Duration) int64 {
 	if used == 0 || in < 0 {
 		return 0
 	}
-	// About half of what is expected is nearly always used. A token bucket takes nothing back.
+	// About half of what is expected is nearly always used. A token bucket takes back only a part.
 	return min(1+used*int64(limit.AheadTime/2)/int64(max(in, time.Millisecond)), scripts.MaxAhead)
 }
 
@@ -236,29 +263,36 @@ func (c *bucketCache) learn(charges []limit.Charge, results []limit.Result, slot
 		ch, r := &charges[i], results[i]
 		p, life := c.place(ch.Key), min(r.RetryAfter, denialLife)
 		switch {
-		case ch.Request != 0: // A request can end at any moment, also at another replica.
+		case ch.IsSlot(): // A request can end at any moment, also at another replica.
 			continue
 		case r.Ahead > 0:
 			life = limit.AheadTime
 			p.asked.Store(int64(asked))
-		case r.Allowed:
+		case r.Allowed || !isCacheable(ch):
 			if known := c.find(ch.Key); known != nil && !known.result.Allowed {
 				p.bucket.CompareAndSwap(known, nil) // The bucket was charged, so the next denial will last longer.
+			} else if known != nil {
+				known.inRedis.Store(r.Remaining)
 			}
 			continue
 		case r.RetryAfter <= 0 || r.RetryAfter >= limit.Forever:
+			if known := c.find(ch.Key); known != nil && !known.result.Allowed && ch.Always() {
+				p.bucket.CompareAndSwap(known, nil)
+			}
 			continue // such a time does not count down
 		}
 		k := &knownBucket{
-			key: ch.Key, limits: ch.Limits, slot: slot, asked: asked, until: asked + life, need: ch.Need(), result: r,
+			key: ch.Key, limits: ch.Limits, endpoint: ch.Endpoint, slot: slot, asked: asked, until: asked + life,
+			need: ch.Need(), result: r,
 		}
 		k.left.Store(r.Ahead)
+		k.inRedis.Store(r.Remaining - r.Ahead)
 		old := p.bucket.Swap(k)
 		if old != nil && old.key == k.key && r.Ahead > 0 && c.counts(old.asked) && old.has(1, asked) {
-			old.before.Store(nil)
+			c.giveBack(c.refund(old.before.Swap(nil)))
 			k.before.Store(old)
 		} else {
-			c.giveBack(c.refund(old))
+			c.giveBack(c.evict(old))
 		}
 		if r.Ahead > 0 { // The next request gives back what is left. If none comes, it is given back while that counts.
 			time.AfterFunc(k.until+limit.AheadTime/2-c.now(), func() { c.giveBack(c.refund(k)) })
@@ -266,13 +300,21 @@ func (c *bucketCache) learn(charges []limit.Charge, results []limit.Result, slot
 	}
 }
 
+// evict is refund for all prefetched tokens of a bucket, the older ones included.
+func (c *bucketCache) evict(k *knownBucket) []*failure.Call {
+	if k == nil {
+		return nil
+	}
+	return append(c.refund(k.before.Load()), c.refund(k)...)
+}
+
 // refund returns the call that gives back what is left of the tokens that were charged in advance, if any are.
 func (c *bucketCache) refund(k *knownBucket) []*failure.Call {
 	if k == nil || !c.counts(k.asked) {
 		return nil
 	}
-	charge := limit.Charge{Key: k.key, Limits: k.limits, Cost: -k.left.Swap(0), ChargedAt: k.result.ChargedAt}
-	if charge.Cost == 0 {
+	charge := limit.Bucket{Key: k.key, Limits: k.limits, Endpoint: k.endpoint}.Refund(k.left.Swap(0))
+	if charge.ChargedAt = k.result.ChargedAt; charge.Cost == 0 {
 		return nil
 	}
 	call := failure.NewPart([]limit.Charge{charge}, time.Now().Add(limit.AheadTime), func(*failure.Call) {})
