@@ -3,15 +3,14 @@ package main
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"text/tabwriter"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/server"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
-	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 type bucketCmd struct {
@@ -46,12 +45,16 @@ func (c *bucketCmd) Run(s *streams, env environment) error {
 	if err != nil {
 		return err
 	}
-	p := domain.Match(descriptor)
+	matches := evaluator.Lookup(domain, descriptor)
+	var buckets []limit.Bucket
+	for _, m := range matches {
+		buckets = append(buckets, m.Buckets()...)
+	}
 	switch {
-	case p == nil:
+	case len(matches) == 0:
 		return describe.ErrUnmatched
-	case len(p.Limits) == 0:
-		return fmt.Errorf("%s admits every request, so it has no buckets", p.Endpoint.ID)
+	case len(buckets) == 0:
+		return fmt.Errorf("%s admits every request, so it has no buckets", matches[0].Policy.Endpoint.ID)
 	}
 	store, stop, err := server.OpenStore(server.StoreConfig{
 		Redis: redis, Connections: 1, Budget: time.Second, NoCache: true, Breaker: failure.BreakerConfig{NoEarlyEnd: true},
@@ -60,31 +63,24 @@ func (c *bucketCmd) Run(s *streams, env environment) error {
 		return fmt.Errorf("--redis: %w", err)
 	}
 	defer stop()
-	for _, p := range [...]*policy.Policy{p, p.Running} {
-		if p == nil {
-			continue
-		}
-		bucket := limit.Charge{Key: p.BucketKey(descriptor), Limits: p.Limits, Endpoint: &p.Endpoint}
+	for _, bucket := range buckets {
 		if c.Reset {
-			bucket.Cost = -2 * limit.MaxTokens // more than a bucket can lack and owe, and the end of all that runs
-			if _, err := decide(store, bucket); err != nil {
+			if _, err := decide(store, bucket.Reset()); err != nil {
 				return err
 			}
 		}
 		fmt.Fprintf(s.out, "%s%s\n", redis.KeyPrefix, bucket.Key)
-		if err := writeLimits(store, s, p, bucket); err != nil {
+		if err := writeLimits(store, s, bucket); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func writeLimits(s server.Store, out *streams, p *policy.Policy, bucket limit.Charge) error {
+func writeLimits(s server.Store, out *streams, bucket limit.Bucket) error {
 	table := tabwriter.NewWriter(out.out, 0, 0, 2, ' ', 0)
-	bucket.Cost = 0
-	if p.IsRunning() {
-		l := p.Limits[0]
-		r, err := decide(s, bucket)
+	if l := bucket.Limits[0]; l.Algorithm == limit.Running {
+		r, err := decide(s, bucket.Read(0))
 		if err != nil {
 			return err
 		}
@@ -96,9 +92,8 @@ func writeLimits(s server.Store, out *streams, p *policy.Policy, bucket limit.Ch
 		return table.Flush()
 	}
 	fmt.Fprintln(table, "LIMIT\tLEFT\tOWED\tMORE IN")
-	for i, l := range p.Limits {
-		bucket.Limits = only(p.Limits, i)
-		r, err := decide(s, bucket)
+	for i, l := range bucket.Limits {
+		r, err := decide(s, bucket.Read(i))
 		if err != nil {
 			return err
 		}
@@ -108,24 +103,12 @@ func writeLimits(s server.Store, out *streams, p *policy.Policy, bucket limit.Ch
 	return table.Flush()
 }
 
-// only returns limits with which a store tells about limit i.
-func only(limits []limit.Limit, i int) []limit.Limit {
-	limits = slices.Clone(limits)
-	for j, l := range limits {
-		if j != i {
-			limits[j] = l.Ignored()
-		}
-	}
-	return limits
-}
-
-// decide has the store decide one charge. It waits until the store is connected. A cost of 0 changes nothing.
+// decide has the store decide one charge. It waits until the store is connected.
 func decide(s server.Store, c limit.Charge) (limit.Result, error) {
 	const timeout, pause = 5 * time.Second, 20 * time.Millisecond
 	for start := time.Now(); ; time.Sleep(pause) {
 		done := make(chan struct{})
 		call := failure.NewPart([]limit.Charge{c}, time.Now().Add(time.Second), func(*failure.Call) { close(done) })
-		call.Route.Denied = true
 		s.Submit(call)
 		<-done
 		switch {

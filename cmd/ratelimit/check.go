@@ -18,7 +18,7 @@ type checkCmd struct {
 func (checkCmd) Help() string {
 	return `Reads the files as serve does and shows what they enforce. If anything is wrong it ends with exit code 1 and
 prints every mistake: its position, what is wrong and what would be right. Check all files of a domain together, or
-their directory. Files of envoyproxy/ratelimit can be checked as well.
+their directory. Files of envoyproxy/ratelimit can be checked as well. Warnings do not change the exit code.
 
   ratelimit check policies/
   ratelimit check policies/*.yaml && git commit`
@@ -44,6 +44,9 @@ func (c *checkCmd) Run(s *streams) error {
 	}
 	for _, name := range set.Domains() {
 		d := set.Domain(name)
+		for _, w := range d.Warnings() {
+			fmt.Fprintf(s.out, "warning: %v\n", w)
+		}
 		if len(d.ShardBy()) == 0 {
 			continue
 		}

@@ -3,6 +3,7 @@ package dropin
 import (
 	"bytes"
 	"os"
+	"slices"
 
 	"go.yaml.in/yaml/v3"
 
@@ -24,9 +25,10 @@ type Outage struct {
 	Fallback     limit.Rate // zero for none
 }
 
-func (o Overlay) find(domain, rule string) (limit.FailMode, limit.Rate) {
+// find looks a rule up by its names: as it is written, and as the metrics have it.
+func (o Overlay) find(domain string, names ...string) (limit.FailMode, limit.Rate) {
 	for _, e := range o {
-		if e.Domain.Accepts(domain) && e.Rule.Accepts(rule) {
+		if e.Domain.Accepts(domain) && slices.ContainsFunc(names, e.Rule.Accepts) {
 			return e.FailMode, e.Fallback
 		}
 	}

@@ -309,7 +309,7 @@ func (c *compiler) compile() *policy.Domain {
 	policies := make([]*policy.Policy, len(c.rules))
 	for i, r := range c.rules {
 		p := &policy.Policy{
-			Endpoint: c.endpoint(r.alias(nil, false)), Charging: limit.Always, Shadow: r.ShadowMode,
+			Endpoint: c.endpoint(r), Charging: limit.Always, Shadow: r.ShadowMode,
 			Quota: r.QuotaMode || c.QuotaMode, Metadata: r.metadata, Version: 1, Pattern: r.pattern, File: r.file, Line: r.Line,
 		}
 		p.Endpoint.ID = ids[i]
@@ -325,11 +325,12 @@ func (c *compiler) compile() *policy.Domain {
 			}
 			if !l.Unlimited {
 				p.Limits, p.Endpoint.LimitNames = []limit.Limit{l.limit(c.Calendars)}, []string{l.Name}
+				p.Mirror = r.mirror(p)
 			}
 		}
 		r.policy, policies[i] = p, p
 	}
-	all := &rules{level: c.root, domain: c.domain, override: c.endpoint(""), calendars: c.Calendars}
+	all := &rules{level: c.root, domain: c.domain, override: c.endpoint(nil), calendars: c.Calendars}
 	all.override.ID = policy.OverrideID
 	domain := policy.NewDomain(c.domain, policies, all)
 	for _, r := range c.rules {
@@ -356,7 +357,7 @@ func (l *RateLimit) limit(calendars map[int64]limit.Calendar) limit.Limit {
 	}
 	return limit.Limit{
 		Algorithm: limit.FixedWindow,
-		Capacity:  min(int64(l.RequestsPerUnit), limit.MaxTokens),
+		Capacity:  int64(l.RequestsPerUnit),
 		Period:    l.period(),
 		Calendar:  calendars[l.period()],
 	}
@@ -370,32 +371,69 @@ func (l *RateLimit) period() int64 {
 	return unitSeconds[strings.ToLower(l.Unit)] * limit.Micro
 }
 
-func (c *compiler) endpoint(alias string) limit.Endpoint {
+// endpoint returns the endpoint of a rule without its id, or with nil that of descriptors that have no rule.
+func (c *compiler) endpoint(r *rule) limit.Endpoint {
+	alias, written := "", ""
+	if r != nil {
+		alias = r.alias(nil, false)
+	}
+	for a := r; a != nil; a = a.above {
+		written = "." + joined(a.Key, a.Value) + written
+	}
 	e := limit.Endpoint{Domain: c.domain, Alias: c.domain + alias}
-	e.FailMode, e.Fallback = c.Overlay.find(c.domain, strings.TrimPrefix(alias, "."))
+	e.FailMode, e.Fallback = c.Overlay.find(c.domain, strings.TrimPrefix(written, "."), strings.TrimPrefix(alias, "."))
 	return e
+}
+
+// mirroredPeriod is the shortest window whose counters have mirrors. A mirror doubles the work of Redis, and a shorter
+// window soon begins again anyway.
+const mirroredPeriod = 3600 * limit.Micro
+
+// mirror returns the policy.Policy.Mirror of the rule's policy p, nil if it needs none.
+//
+// In envoyproxy/ratelimit a counter belongs to the descriptor, whichever rule matches it. Here its key has the id of
+// the rule, which older replicas and imported policies rely on. So the counter is also kept under the key of a rule
+// that has the same keys without values, which no edit of the rules changes.
+func (r *rule) mirror(p *policy.Policy) *policy.Policy {
+	m := &policy.Policy{Endpoint: limit.Endpoint{Domain: p.Endpoint.Domain, ID: r.id(false)}, Version: p.Version}
+	isOwnKey := m.Endpoint.ID == p.Endpoint.ID
+	for a := r; a != nil; a = a.above {
+		if a.ShareThreshold { // There too, this counter belongs to the rule.
+			return nil
+		}
+		isOwnKey = isOwnKey && (a.Value == "" || a.Value == a.Key)
+		anyValue, _ := policy.NewMatcher(a.Key, "*", false) // Only a backslash can be wrong.
+		m.Pattern = slices.Insert(m.Pattern, 0, anyValue)
+	}
+	if isOwnKey || r.Limit.period() < mirroredPeriod {
+		return nil
+	}
+	return m
+}
+
+// id makes an endpoint id of the keys of the rule, and of its values if wanted.
+func (r *rule) id(withValues bool) (id string) {
+	const most = 100
+	for a := r; a != nil; a = a.above {
+		part := "." + idText(a.Key)
+		if withValues && a.Value != "" && a.Value != a.Key { // Envoy Gateway writes both alike
+			part += "_" + idText(a.Value)
+		}
+		id = part + id
+	}
+	if id = id[1:]; len(id) > most { // the beginning tells the route, the end the condition
+		id = id[:most/2] + ".." + id[len(id)-most/2:]
+	}
+	return id
 }
 
 // endpointIDs makes an id for each rule of its keys and values. Where that is the same for several rules, or nothing
 // is left, it gets a hash as well. An id does not depend on the order of the rules, because counters go by it.
 func (c *compiler) endpointIDs() []string {
-	const most = 100
 	ids, count := make([]string, len(c.rules)), map[string]int{}
 	for i, r := range c.rules {
-		id := ""
-		for a := r; a != nil; a = a.above {
-			part := "." + idText(a.Key)
-			if a.Value != "" && a.Value != a.Key { // Envoy Gateway writes both alike
-				part += "_" + idText(a.Value)
-			}
-			id = part + id
-		}
-		id = id[1:]
-		if len(id) > most { // the beginning tells the route, the end the condition
-			id = id[:most/2] + ".." + id[len(id)-most/2:]
-		}
-		ids[i] = id
-		count[id]++
+		ids[i] = r.id(true)
+		count[ids[i]]++
 	}
 	for i, r := range c.rules {
 		if count[ids[i]] > 1 || ids[i] == "" {

@@ -109,7 +109,7 @@ descriptors:
 	if p := of("user=root"); len(p.Limits) > 0 || len(p.Replaces) != 2 {
 		t.Errorf("an unlimited rule that replaces two others has the limits %v and replaces %v", p.Limits, p.Replaces)
 	}
-	week := limit.NewFixedWindow(limit.MaxTokens, 7*24*3600e9)
+	week := limit.NewFixedWindow(limit.MaxCapacity, 7*24*3600e9)
 	if p := of("user=x"); p.Limits[0] != week || !p.Shadow || p.Charging != limit.Always || p.Endpoint.LimitNames[0] != "total" {
 		t.Errorf("got %+v", p)
 	}

@@ -3,11 +3,11 @@ package rlqs
 import (
 	"math"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/quota"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -22,15 +22,16 @@ var demands = []limit.Limit{
 
 // bucket is a bucket of the store, as far as the Envoys of this replica use it.
 type bucket struct {
-	server    *Server
-	name, key string
-	policy    *policy.Policy
-	shadow    bool
-	pace      quota.Pace
-	paced     bool
-	longer    []limit.Limit // with which the store tells of the limits that are not paced; nil if all are
-	term      int64         // names this replica among the demands
-	users     atomic.Int64  // holders, and those that are about to be
+	server *Server
+	name   string
+	stored limit.Bucket
+	policy *policy.Policy
+	shadow bool
+	pace   quota.Pace
+	paced  bool
+	longer []int        // indexes of the limits that are not paced
+	term   int64        // names this replica among the demands
+	users  atomic.Int64 // holders, and those that are about to be
 
 	mu      sync.Mutex
 	holders map[*holder]bool
@@ -42,18 +43,16 @@ type bucket struct {
 	used    int64         // with shares, and not charged yet
 }
 
-func newBucket(s *Server, name, key string, p *policy.Policy) *bucket {
+func newBucket(s *Server, name string, m evaluator.Match) *bucket {
+	p := m.Policy
 	b := &bucket{
-		server: s, name: name, key: key, policy: p, shadow: p.Shadow || s.cfg.Shadow, holders: map[*holder]bool{},
-		term: 1 + rand.Int64N(limit.MaxTerm), part: 1, free: math.MaxInt64,
+		server: s, name: name, stored: m.Tokens, policy: p, shadow: p.Shadow || s.cfg.Shadow,
+		holders: map[*holder]bool{}, term: 1 + rand.Int64N(limit.MaxTerm), part: 1, free: math.MaxInt64,
 	}
 	b.pace, b.paced = quota.PaceOf(p.Limits)
-	limits := slices.Clone(p.Limits)
-	for i, l := range limits {
-		if quota.IsPaced(l) {
-			limits[i] = l.Ignored()
-		} else {
-			b.longer = limits
+	for i, l := range p.Limits {
+		if !quota.IsPaced(l) {
+			b.longer = append(b.longer, i)
 		}
 	}
 	return b
@@ -128,15 +127,19 @@ func (b *bucket) assign(h *holder, a assignment, now time.Time) {
 
 // ask has the store decide a charge, and returns false if it cannot.
 func (b *bucket) ask(c limit.Charge) (r limit.Result, ok bool) {
-	c.Endpoint = &b.policy.Endpoint
 	r, b.cause = b.server.charge(c)
 	return r, b.cause == failure.CauseNone
 }
 
-// charge charges the bucket in the store, and tells whether that was done.
+// charge charges the bucket in the store for so many requests, each of which costs 1, and tells whether that was done.
+// A negative number takes a charge back.
 func (b *bucket) charge(cost int64, charging limit.Charging) bool {
-	cost = min(cost, limit.MaxTokens)
-	r, ok := b.ask(limit.Charge{Key: b.key, Limits: b.policy.Limits, Cost: cost, Charging: charging})
+	n := min(max(cost, -cost), limit.MaxCapacity)
+	c := b.stored.Spend(n, n, charging)
+	if cost < 0 {
+		c = c.Inverse()
+	}
+	r, ok := b.ask(c)
 	if ok && !b.paced {
 		b.free, b.freeAt = r.Remaining, time.Now()
 	}
@@ -197,7 +200,7 @@ func (b *bucket) leaseWithoutStore(h *holder, r quota.Report) {
 		step = max(1, e.Fallback.Micro/e.Fallback.Period) // It would count a larger cost as what it gives in a second.
 	}
 	for step = min(step, want-h.tokens); step > 0; step = min(step, want-h.tokens) {
-		c := limit.Charge{Key: b.key, Limits: b.policy.Limits, Cost: step, Endpoint: e}
+		c := b.stored.Spend(step, step, limit.IfAdmitted)
 		if _, _, ok := b.server.cfg.Emergency.Take([]limit.Charge{c}); ok {
 			h.tokens += step
 		} else {
@@ -224,14 +227,15 @@ func (b *bucket) beginShares(u usage) {
 func (b *bucket) exchange(demand float64) bool {
 	const whole, least = 1000, 10 // Demand is counted in thousandths of the rate.
 	own := int64(min(least+whole*demand/b.pace.Rate, limit.MaxTerm))
-	r, ok := b.ask(limit.Charge{Key: b.key + ":demand", Limits: demands, Cost: 1, Request: limit.Term(b.term, own)})
+	sum := limit.Bucket{Key: b.stored.Key + ":demand", Limits: demands, Endpoint: b.stored.Endpoint}
+	r, ok := b.ask(sum.Publish(b.term, own))
 	if !ok {
 		return false
 	}
 	b.part = float64(own) / float64(max(own, limit.MaxTokens-r.Remaining))
 	if b.longer == nil {
 		b.free = math.MaxInt64
-	} else if r, ok = b.ask(limit.Charge{Key: b.key, Limits: b.longer}); ok {
+	} else if r, ok = b.ask(b.stored.Read(b.longer...)); ok {
 		b.free = r.Remaining
 	}
 	return ok

@@ -13,6 +13,7 @@ package rlqs
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"maps"
 	"runtime/debug"
@@ -21,6 +22,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/quota"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -103,13 +105,15 @@ func (s *Server) inParallel(n int, f func(i int)) {
 }
 
 // bucket returns the bucket of a descriptor, and counts one more user of it. A policy that has changed has others.
-func (s *Server) bucket(p *policy.Policy, descriptor []policy.Entry) *bucket {
-	key := p.BucketKey(descriptor)
-	name := fmt.Sprintf("%s %d %d %d %t", key, p.Limits, p.Endpoint.FailMode, p.Endpoint.Fallback, p.Shadow)
+func (s *Server) bucket(m evaluator.Match) *bucket {
+	e := &m.Policy.Endpoint
+	settings := fmt.Appendf(nil, "%#v %q %d %d %t", m.Tokens.Limits, e.LimitNames, e.FailMode, e.Fallback, m.Policy.Shadow)
+	hash := sha256.Sum256(settings)
+	name := m.Tokens.Key + string(hash[:16])
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.buckets[name] == nil {
-		s.buckets[name] = newBucket(s, name, key, p)
+		s.buckets[name] = newBucket(s, name, m)
 	}
 	s.buckets[name].users.Add(1)
 	return s.buckets[name]

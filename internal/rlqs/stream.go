@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/quota"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -68,6 +69,8 @@ type holder struct {
 	endpoint *limit.Endpoint // nil if no policy governs it; set under the lock of the stream
 	bucket   *bucket         // nil if its assignment is fixed
 	fixed    assignment
+	shadow   *holder // counts for the shadow policy that runs beside this one, nil if none does
+	silent   bool    // this is such a holder, whose assignments are not sent
 	problem  string
 	reported time.Time
 	asked    time.Time // when it last reported a request
@@ -262,7 +265,10 @@ func (st *stream) sweep(now time.Time) {
 }
 
 func (st *stream) remove(holders []*holder) {
-	st.server.inParallel(len(holders), func(i int) { holders[i].bucket.leave(holders[i]) })
+	st.server.inParallel(len(holders), func(i int) {
+		holders[i].bucket.leave(holders[i])
+		holders[i].dropShadow()
+	})
 	st.server.holders.Add(-int64(len(holders)))
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -299,6 +305,14 @@ func (h *holder) report(domain *policy.Domain, u usage, now time.Time) {
 		h.renewAt = time.Time{}
 		h.stream.mu.Unlock()
 	}
+	h.answer(u, now)
+	if h.shadow != nil {
+		u.Denied = 0 // The enforced policy has denied these.
+		h.shadow.answer(u, now)
+	}
+}
+
+func (h *holder) answer(u usage, now time.Time) {
 	if h.bucket != nil {
 		h.bucket.report(h, u)
 		return
@@ -308,28 +322,51 @@ func (h *holder) report(domain *policy.Domain, u usage, now time.Time) {
 	h.assign(h.fixed, now)
 }
 
-// match finds the policy, and with it the bucket or a fixed assignment.
+// match finds the policies.
 func (h *holder) match(domain *policy.Domain) {
-	s, entries := h.stream.server, new(parser).entries([]byte(h.id))
-	var p *policy.Policy
+	entries := new(parser).entries([]byte(h.id))
+	var matches []evaluator.Match
+	if h.domain = domain; domain != nil {
+		matches = evaluator.LookupUnordered(domain, entries)
+	}
+	if matches == nil {
+		h.stream.server.cfg.Unmatched(h.stream.domain, domain != nil, entries)
+		matches = []evaluator.Match{{}}
+	}
+	h.follow(matches[0])
+	if len(matches) == 1 {
+		h.dropShadow()
+		return
+	}
+	if h.shadow == nil {
+		h.shadow = &holder{stream: h.stream, id: h.id, silent: true}
+	}
+	h.shadow.follow(matches[1])
+}
+
+func (h *holder) dropShadow() {
+	if h.shadow != nil {
+		h.shadow.bucket.leave(h.shadow)
+		h.shadow = nil
+	}
+}
+
+// follow takes the bucket of a match, or a fixed assignment. If the match has no policy, all requests pass.
+func (h *holder) follow(m evaluator.Match) {
+	s, p := h.stream.server, m.Policy
 	var next *bucket
 	var endpoint *limit.Endpoint
-	if domain != nil {
-		p, entries = domain.MatchUnordered(entries)
-	}
-	h.domain, h.problem, h.fixed = domain, "", assignment{lifetime: lifetime, allowAll: true}
-	if p == nil {
-		s.cfg.Unmatched(h.stream.domain, domain != nil, entries)
-	} else {
+	h.problem, h.fixed = "", assignment{lifetime: lifetime, allowAll: true}
+	if p != nil {
 		endpoint = &p.Endpoint
 		if field := p.NeedsQuestions(); field != "" {
 			h.problem = fmt.Sprintf("Policy %s of domain %s has %s, which a quota cannot follow, so its requests are refused. "+
 				"Remove that, or use the ratelimit filter for this route.", endpoint.ID, endpoint.Domain, field)
 		}
-		if h.problem != "" || slices.ContainsFunc(p.Limits, func(l limit.Limit) bool { return l.Tokens() == 0 }) {
+		if h.problem != "" || m.Blocks() {
 			h.fixed.allowAll = p.Shadow || s.cfg.Shadow
 		} else if len(p.Limits) > 0 {
-			next = s.bucket(p, entries)
+			next = s.bucket(m)
 		}
 	}
 	if next != nil && next == h.bucket {
@@ -353,7 +390,7 @@ func (h *holder) isDue(now time.Time) bool {
 func (h *holder) assign(a assignment, now time.Time) {
 	h.stream.mu.Lock()
 	defer h.stream.mu.Unlock()
-	if a != h.assigned || !now.Before(h.renewAt) {
+	if !h.silent && (a != h.assigned || !now.Before(h.renewAt)) {
 		h.stream.post(h.id, a)
 		a.fill = false
 		h.assigned, h.renewAt = a, now.Add(a.lifetime/4)

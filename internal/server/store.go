@@ -61,6 +61,12 @@ type storeBuilder struct {
 
 // open makes the store. Nothing is connected before it runs.
 func (b *storeBuilder) open() (Store, error) {
+	store, err := b.openTopology()
+	store.Store = failure.Mirrored{Store: store.Store}
+	return store, err
+}
+
+func (b *storeBuilder) openTopology() (Store, error) {
 	switch redis := b.cfg.Redis; redis.URL.Topology {
 	case redisconn.Cluster:
 		return b.openCluster(redis)

@@ -58,9 +58,8 @@ func readDocument(file string, root *yaml.Node) document {
 	return d
 }
 
-// policy reads one policy. To add a field to policies, add it to Policy, read it here, and describe it in
-// docs/policies.md. Nothing else has to know it: a field that is read here is no unknown one, and what a Policy says
-// is part of its version.
+// policy reads one policy. To add a field to policies, see docs/architecture.md. A field that is read here is no
+// unknown one, and what a Policy says is part of its version.
 func (r *reader) policy(n *yaml.Node, domain string) *Policy {
 	m, ok := r.mapping(n, "a policy", "{endpoint_id: ..., descriptor: [...], token_bucket: {...}, fail_mode: ...}")
 	if !ok {
@@ -207,6 +206,8 @@ func (m *mapping) limits(p *Policy) bool {
 					continue
 				}
 				l := one.limit(one.only(oneLimit, bucket, sliding, fixed))
+				counts := one.choice("counts", "cost", "requests")
+				l.CountsRequests, p.hasCounts = counts == "requests" && l != limit.None, p.hasCounts || counts != ""
 				name := cmp.Or(one.boundedText("name", maxIDLength), l.String())
 				if slices.Contains(p.Endpoint.LimitNames, name) {
 					m.fault(n, "two limits of this policy are called %s: give one of them another name", quote(name))
@@ -244,6 +245,7 @@ func (m *mapping) running(p *Policy) {
 		one.done()
 	}
 	if len(p.Limits) > 0 {
+		r.Quota, r.QuotaBy = false, nil // A free slot is no alternative to an exhausted quota.
 		p.Running = &r
 		return
 	}
@@ -293,11 +295,11 @@ func (r *reader) tokenBucket(n *yaml.Node) limit.Limit {
 	rate := m.rate("rate", "refill_rate_micro_per_sec")
 	var capacity int64
 	if m.only(oneSpelling, "burst", "capacity_micro") == "capacity_micro" {
-		capacity = m.integer("capacity_micro", limit.Micro, limit.MaxTokens*limit.Micro, 0)
+		capacity = m.integer("capacity_micro", limit.Micro, limit.MaxCapacity*limit.Micro, 0)
 	} else {
 		// Microtokens per microsecond are tokens per second.
 		oneSecond := max(1, (rate.Micro+rate.Period-1)/max(1, rate.Period))
-		capacity = m.integer("burst", 1, limit.MaxTokens, oneSecond) * limit.Micro
+		capacity = m.integer("burst", 1, limit.MaxCapacity, oneSecond) * limit.Micro
 	}
 	switch {
 	case rate.Period == 0 || capacity == 0:
@@ -330,7 +332,7 @@ func (r *reader) window(n *yaml.Node, algorithm string) limit.Limit {
 	}
 	defer m.done()
 	m.require("limit", "the number of tokens that a window admits")
-	tokens := m.integer("limit", 0, limit.MaxTokens, 0)
+	tokens := m.integer("limit", 0, limit.MaxCapacity, 0)
 	const human, exact = "window", "window_size_micro"
 	var l limit.Limit
 	switch m.only(oneSpelling, human, exact) {
@@ -403,16 +405,16 @@ func (m *mapping) charging() limit.Charging {
 func (m *mapping) costs(p *Policy) (low, high int64) {
 	if p.Charging == limit.AfterResponse {
 		m.refuse("would charge a request before its usage is known: remove it, or charge: after_response", "min_cost")
-		return 0, m.integer("max_cost", 1, limit.MaxTokens, 0)
+		return 0, m.integer("max_cost", 1, limit.MaxCapacity, 0)
 	}
-	capacity := int64(limit.MaxTokens)
+	capacity := int64(limit.MaxCapacity)
 	for _, l := range p.Limits {
-		if l.Period > 0 { // else it is faulty
+		if l.Period > 0 && !l.CountsRequests { // A limit without a period is faulty.
 			capacity = min(capacity, l.Tokens())
 		}
 	}
-	low = m.integer("min_cost", 0, limit.MaxTokens, 1)
-	high = m.integer("max_cost", 1, limit.MaxTokens, 0)
+	low = m.integer("min_cost", 0, limit.MaxCapacity, 1)
+	high = m.integer("max_cost", 1, limit.MaxCapacity, 0)
 	switch {
 	case high > capacity:
 		m.fault(m.get("max_cost"), "max_cost is %d, but the limit never admits more than %d", high, capacity)

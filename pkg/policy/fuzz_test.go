@@ -80,7 +80,7 @@ func checkFaults(t *testing.T, content []byte, err error) {
 
 func checkPolicy(t *testing.T, d *Domain, p *Policy) {
 	t.Helper()
-	capacity := int64(limit.MaxTokens)
+	capacity := int64(limit.MaxCapacity)
 	for _, l := range p.Limits {
 		if err := l.Validate(); err != nil {
 			t.Error(err)
@@ -88,7 +88,7 @@ func checkPolicy(t *testing.T, d *Domain, p *Policy) {
 		capacity = min(capacity, l.Tokens())
 	}
 	if p.Charging == limit.AfterResponse {
-		capacity = limit.MaxTokens
+		capacity = limit.MaxCapacity
 	}
 	fallback := p.Endpoint.Fallback
 	switch p.Endpoint.FailMode {

@@ -14,12 +14,26 @@ import (
 // its pattern has as many entries, with the same keys in the same order, and accepts every value. If several do, the
 // first entry at which they differ decides: an exact value wins over a glob, a glob over any value, and of two globs
 // the one with the longer text before its first star (see glob.rank). The order in the files has no influence. Match
-// allocates nothing.
+// allocates nothing. It returns a shadow policy only if no enforced one matches.
 //
 // A domain of NewDomain has rules of its own instead.
-func (d *Domain) Match(descriptor []Entry) *Policy { return d.rules.Match(descriptor) }
+func (d *Domain) Match(descriptor []Entry) *Policy {
+	active, shadow := d.Select(descriptor)
+	return cmp.Or(active, shadow)
+}
 
-// Override returns the policy for a descriptor that brings a limit of its own: the one that governs it, or one made
+// Select returns the policy that matches a descriptor as if there were no shadow policies, and the most specific shadow
+// policy unless that is less specific than the first. Either can be nil. In a domain of NewDomain, the rules choose one
+// active policy, which may itself be in shadow mode.
+func (d *Domain) Select(descriptor []Entry) (active, shadow *Policy) {
+	active, shadow = d.rules.Match(descriptor), d.shadows.match(descriptor)
+	if active != nil && shadow != nil && active.Pattern.compare(shadow.Pattern) < 0 {
+		return active, nil
+	}
+	return active, shadow
+}
+
+// Override returns the policy for a descriptor that brings a limit of its own: the active one, or one made
 // for it. The first of its limits says how to count, and the descriptor how much.
 func (d *Domain) Override(descriptor []Entry) *Policy { return d.rules.Override(descriptor) }
 
@@ -347,6 +361,8 @@ func (v *values) node(m Matcher) *node {
 type Explanation struct {
 	// Policy is what Match returns, nil for none.
 	Policy *Policy
+	// Shadow is the shadow policy that runs beside Policy, nil for none.
+	Shadow *Policy
 	// Misses are other policies of the domain, the nearest first.
 	Misses []Miss
 	// Omitted is the number of policies that are further away than those in Misses.
@@ -366,9 +382,16 @@ type Miss struct {
 // so it is for people and not for requests.
 func (d *Domain) Explain(descriptor []Entry) Explanation {
 	const most = 20
-	e := Explanation{Policy: d.Match(descriptor)}
+	var e Explanation
+	if e.Policy, e.Shadow = d.Select(descriptor); e.Policy == nil {
+		e.Policy, e.Shadow = e.Shadow, nil
+	}
 	for _, p := range d.policies {
-		if p != e.Policy {
+		switch {
+		case p == e.Policy || p == e.Shadow:
+		case p.Shadow && e.Shadow != nil:
+			e.Misses = append(e.Misses, miss(p, e.Shadow, descriptor))
+		default:
 			e.Misses = append(e.Misses, miss(p, e.Policy, descriptor))
 		}
 	}

@@ -6,6 +6,7 @@
 //	match.go      which policy governs a descriptor, and why no other does
 //	unordered.go  the same for the buckets of Envoy's quota filter
 //	bucketkey.go  the names of buckets in Redis
+//	warnings.go   valid policies that may not count as their author expects
 //	source.go     finds the files, and reads them again when they change
 //
 // docs/policies.md describes the files for those who write them.
@@ -41,6 +42,9 @@ type Policy struct {
 	// Running is the policy for how many requests run at once, if this one has other limits as well. It has buckets of its
 	// own. Otherwise it is nil.
 	Running *Policy
+	// Mirror names second copies of the buckets, by its Pattern, Endpoint and Version. Policies of NewDomain with equal
+	// mirrors take over each other's counts. It is nil for policy files.
+	Mirror *Policy
 	// Charging says when the cost of a request is charged.
 	Charging limit.Charging
 	// Shadow: the policy is tried out. It decides, charges and counts, but it denies nothing.
@@ -67,12 +71,35 @@ type Policy struct {
 
 	id, descriptor position   // where the file has these fields
 	replaces       []position // where it has each of Replaces
+	hasCounts      bool       // some limit says what it counts
 	bucket         bucketKey  // how the buckets are named
 }
 
 // IsRunning tells whether p only limits how many requests run at once.
 func (p *Policy) IsRunning() bool {
 	return len(p.Limits) == 1 && p.Limits[0].Algorithm == limit.Running
+}
+
+// LargestCost is the most that one request can be charged, in tokens. It is 0 if nothing bounds that.
+func (p *Policy) LargestCost() int64 {
+	if p.MaxCost != 0 || p.Charging == limit.AfterResponse {
+		return p.MaxCost
+	}
+	var sizes []int64
+	for _, l := range p.Limits {
+		if !l.CountsRequests {
+			sizes = append(sizes, l.Tokens())
+		}
+	}
+	if sizes == nil {
+		return 0
+	}
+	return slices.Min(sizes)
+}
+
+// NeedsEnd tells whether p must tell requests from usage reports, which only a slot ID does for certain.
+func (p *Policy) NeedsEnd() bool {
+	return p.Charging == limit.AfterResponse && (p.Running != nil || limit.CountsRequests(p.Limits))
 }
 
 // EncodeMetadata returns the fields as an encoded google.protobuf.Struct, nil if there are none.
@@ -119,7 +146,8 @@ type Domain struct {
 	shardBy  []string
 	policies []*Policy // by endpoint id
 	rules    Rules
-	orders   map[string][][]string // by some keys, sorted: the orders in which patterns have them
+	shadows  node                 // the shadow policies of a policy file, which rules does not have
+	orders   map[string][]Pattern // by some keys, sorted: one pattern for each order in which they occur
 }
 
 // Rules say which policy of a domain governs a descriptor.
@@ -143,12 +171,16 @@ func NewDomain(name string, policies []*Policy, rules Rules) *Domain {
 	return d
 }
 
-// newDomain compiles policies whose ids and patterns are distinct.
+// newDomain compiles policies whose ids are distinct. Only a shadow and an enforced policy may share a pattern.
 func newDomain(name string, shardBy []string, policies []*Policy) *Domain {
 	d := compileDomain(name, shardBy, policies, shardBy)
 	root := &tree{domain: name}
 	for _, p := range policies {
-		root.insert(p)
+		if p.Shadow {
+			d.shadows.insert(p)
+		} else {
+			root.insert(p)
+		}
 	}
 	d.rules = root
 	return d
@@ -163,9 +195,12 @@ func compileDomain(name string, shardBy []string, policies []*Policy, salt []str
 	for _, p := range policies {
 		says := *p // what the policy says, wherever and however it is written
 		says.File, says.Line, says.id, says.descriptor, says.replaces = "", 0, position{}, position{}, nil
-		says.bucket, says.Running = bucketKey{}, nil
+		says.bucket, says.Running, says.Mirror, says.hasCounts = bucketKey{}, nil, nil, false
 		fmt.Fprintf(hash, "%#v\n", says)
 		p.bucket = newBucketKey(p, shardBy)
+		if m := p.Mirror; m != nil {
+			m.bucket = newBucketKey(m, shardBy)
+		}
 		if r := p.Running; r != nil {
 			fmt.Fprintf(hash, "%#v\n", r.Limits)
 			r.bucket = newBucketKey(r, shardBy)

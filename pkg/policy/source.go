@@ -150,7 +150,7 @@ func duplicates(policies []*Policy) (faults Faults) {
 		if p.Pattern == nil {
 			continue
 		}
-		identity := p.Pattern.identity()
+		identity := fmt.Sprint(p.Pattern.identity(), p.Shadow) // A shadow policy runs beside an enforced one.
 		if first := patterns[identity]; first != nil {
 			faults = append(faults, p.descriptor.fault(p.File, "no request can reach this policy: "+
 				"%q at %s:%d has the same descriptor, remove or change one", first.Endpoint.ID, first.File, first.descriptor.line))

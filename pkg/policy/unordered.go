@@ -12,21 +12,56 @@ import (
 // returns them in the order of the policy, which BucketKey needs. If policies with different orders accept them, the
 // keys decide in alphabetical order which is more specific.
 func (d *Domain) MatchUnordered(entries []Entry) (best *Policy, descriptor []Entry) {
-	keys, values := make([]string, len(entries)), make(map[string]string, len(entries))
+	switch active, shadow := d.SelectUnordered(entries); {
+	case active != nil:
+		return active, active.Pattern.Order(entries)
+	case shadow != nil:
+		return shadow, shadow.Pattern.Order(entries)
+	}
+	return nil, entries
+}
+
+// SelectUnordered is Select for entries without an order, as MatchUnordered describes it.
+func (d *Domain) SelectUnordered(entries []Entry) (active, shadow *Policy) {
+	keys := make([]string, len(entries))
 	for i, e := range entries {
-		keys[i], values[e.Key] = e.Key, e.Value
+		keys[i] = e.Key
 	}
-	descriptor = entries
+	beats := func(p, other *Policy) bool {
+		return p != nil && (other == nil || p.Pattern.Sorted().compare(other.Pattern.Sorted()) < 0)
+	}
 	for _, order := range d.orders[keySet(keys)] {
-		ordered := make([]Entry, len(order))
-		for i, key := range order {
-			ordered[i] = Entry{Key: key, Value: values[key]}
+		a, s := d.Select(order.Order(entries))
+		if beats(a, active) {
+			active = a
 		}
-		if p := d.Match(ordered); p != nil && (best == nil || p.Pattern.Sorted().compare(best.Pattern.Sorted()) < 0) {
-			best, descriptor = p, ordered
+		if beats(s, shadow) {
+			shadow = s
 		}
 	}
-	return best, descriptor
+	if beats(active, shadow) {
+		return active, nil
+	}
+	return active, shadow
+}
+
+// Order returns entries in the order of the keys of p.
+func (p Pattern) Order(entries []Entry) []Entry {
+	ordered := make([]Entry, len(p))
+	for i, m := range p {
+		ordered[i] = Entry{Key: m.key, Value: ValueOf(entries, m.key)}
+	}
+	return ordered
+}
+
+// ValueOf returns the value of the first entry with a key, "" if there is none.
+func ValueOf(entries []Entry, key string) string {
+	for _, e := range entries {
+		if e.Key == key {
+			return e.Value
+		}
+	}
+	return ""
 }
 
 // Sorted returns the pattern in the order of its keys.
@@ -36,16 +71,18 @@ func (p Pattern) Sorted() Pattern {
 
 func keySet(keys []string) string { return fmt.Sprintf("%q", slices.Sorted(slices.Values(keys))) }
 
-func keyOrders(policies []*Policy) map[string][][]string {
-	orders := map[string][][]string{}
+func keyOrders(policies []*Policy) map[string][]Pattern {
+	orders := map[string][]Pattern{}
 	for _, p := range policies {
 		keys := make([]string, len(p.Pattern))
 		for i, m := range p.Pattern {
 			keys[i] = m.key
 		}
 		set := keySet(keys)
-		if !slices.ContainsFunc(orders[set], func(known []string) bool { return slices.Equal(known, keys) }) {
-			orders[set] = append(orders[set], keys)
+		if !slices.ContainsFunc(orders[set], func(known Pattern) bool {
+			return slices.EqualFunc(known, keys, func(m Matcher, key string) bool { return m.key == key })
+		}) {
+			orders[set] = append(orders[set], p.Pattern)
 		}
 	}
 	return orders

@@ -2,6 +2,7 @@ package rls
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -26,6 +27,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -33,45 +35,36 @@ import (
 
 // The tests of this file compare the messages that are read and written by hand with those of the generated code.
 
-// parsedDescriptor is what parseDescriptor must get right.
-type parsedDescriptor struct {
-	Hits     int64 // up to one more than any limit admits, negative if they are given back
-	Override override
-	Entries  []policy.Entry
-}
-
 // parseByHand reads a request as a Server does.
-func parseByHand(raw []byte) (domain string, all []parsedDescriptor, err error) {
+func parseByHand(raw []byte) (domain string, all []evaluator.Descriptor, err error) {
 	r := &request{encoded: string(raw)}
 	if err := r.parse(); err != nil {
 		return "", nil, err
 	}
-	for _, d := range r.descriptors {
-		hits, o, err := r.parseDescriptor(d.encoded)
+	for i := range r.Len() {
+		d, err := r.At(i)
 		if err != nil {
 			return "", nil, err
 		}
-		all = append(all, parsedDescriptor{hits, o, slices.Clone(r.entries)})
+		d.Entries = slices.Clone(d.Entries)
+		all = append(all, d)
 	}
 	return r.domain, all, nil
 }
 
 // parseGenerated reads a valid request by the generated code.
-func parseGenerated(in *ratelimitv3.RateLimitRequest) (all []parsedDescriptor) {
+func parseGenerated(in *ratelimitv3.RateLimitRequest) (all []evaluator.Descriptor) {
 	for _, d := range in.GetDescriptors() {
 		hits := uint64(max(in.GetHitsAddend(), 1))
 		if d.GetHitsAddend() != nil {
 			hits = d.GetHitsAddend().GetValue()
 		}
-		p := parsedDescriptor{Hits: int64(min(hits, limit.MaxTokens+1))}
-		if d.GetIsNegativeHits() {
-			p.Hits = -p.Hits
-		}
+		p := evaluator.Descriptor{Hits: hits, Negative: d.GetIsNegativeHits()}
 		if o := d.GetLimit(); o != nil {
-			p.Override = override{
+			p.Override = (&override{
 				set: true, requests: o.GetRequestsPerUnit(), unit: o.GetUnit(),
 				hasMultiplier: o.GetUnitMultiplier() != nil, multiplier: uint64(o.GetUnitMultiplier().GetValue()),
-			}
+			}).decoded()
 		}
 		for _, e := range d.GetEntries()[:min(len(d.GetEntries()), policy.MaxEntries+1)] {
 			p.Entries = append(p.Entries, policy.Entry{Key: e.GetKey(), Value: e.GetValue()})
@@ -114,7 +107,7 @@ func FuzzRequest_ParsesLikeGeneratedCode(f *testing.F) {
 		if err != nil {
 			return
 		}
-		diff := cmp.Diff(parseGenerated(in), got, cmp.AllowUnexported(override{}), cmpopts.EquateEmpty())
+		diff := cmp.Diff(parseGenerated(in), got, cmp.Comparer(func(a, b error) bool { return fmt.Sprint(a) == fmt.Sprint(b) }), cmpopts.EquateEmpty())
 		if diff != "" || domain != in.GetDomain() {
 			t.Fatalf("%x parses otherwise than by generated code (-generated +by hand):\n%s", raw, diff)
 		}
@@ -159,68 +152,61 @@ func TestRequest_RespondsLikeGeneratedCode(t *testing.T) {
 		limit.NewTokenBucket(limit.MaxTokens*limit.Micro, limit.Rate{Micro: limit.Micro, Period: limit.MaxPeriod}),
 		limit.NewSlidingWindow(5, 24*time.Hour),
 	}
+	somePolicy := func() *policy.Policy {
+		return &policy.Policy{Endpoint: limit.Endpoint{ID: strings.Repeat("e", 1+random.IntN(200))}, Version: random.Uint32()}
+	}
+	someUsage := func() evaluator.Usage {
+		if random.IntN(3) == 0 {
+			return evaluator.Usage{}
+		}
+		return evaluator.Usage{
+			Limit: &limits[random.IntN(len(limits))], Name: somePolicy().Endpoint.ID, Public: random.IntN(5) > 0,
+			Remaining: random.Int64N(1 << random.IntN(40)), Reset: time.Duration(random.Int64N(1 << random.IntN(60))),
+		}
+	}
 	for range 1000 {
 		r := s.newRequest()
-		for range random.IntN(4) {
-			p := &policy.Policy{
-				Endpoint: limit.Endpoint{ID: strings.Repeat("e", 1+random.IntN(200))}, Version: random.Uint32(),
-			}
-			r.policies = append(r.policies, p)
-			p.Endpoint.LimitNames = []string{"first", p.Endpoint.ID}
-			r.charges = append(r.charges, limit.Charge{
-				Limits:   []limit.Limit{limits[random.IntN(len(limits))], limits[random.IntN(len(limits))]},
-				Endpoint: &p.Endpoint, Shadow: random.IntN(5) == 0,
-			})
-			r.results = append(r.results, limit.Result{
-				Limit: random.IntN(2), Allowed: random.IntN(2) == 0, Remaining: random.Int64N(1 << random.IntN(40)),
-				ResetAfter: time.Duration(random.Int64N(1 << random.IntN(60))),
-			})
-		}
-		for range 1 + random.IntN(5) {
-			r.descriptors = append(r.descriptors, descriptor{charge: random.IntN(len(r.charges)+1) - 1})
-		}
-		d := failure.Decision{
+		v := &evaluator.Verdict{Decision: failure.Decision{
 			Reason:  failure.Reasons[random.IntN(len(failure.Reasons))],
 			Cause:   failure.Causes()[random.IntN(len(failure.Causes()))],
 			Allowed: random.IntN(2) == 0, RetryAfter: time.Duration(random.IntN(3)) * 1500 * time.Millisecond,
+		}}
+		for range 1 + random.IntN(5) {
+			v.Statuses = append(v.Statuses, evaluator.Status{Denied: random.IntN(2) == 0, Usage: someUsage()})
 		}
-		if n := len(r.charges); n > 0 {
-			d.Governing = random.IntN(n)
+		if random.IntN(4) > 0 {
+			v.Policy, v.Usage = somePolicy(), someUsage()
 			if random.IntN(3) == 0 {
-				d.ShadowReason, d.ShadowGoverning = failure.FailClosed, random.IntN(n)
+				v.Decision.ShadowReason, v.ShadowPolicy = failure.FailClosed, somePolicy()
 			}
 		}
-		if random.IntN(2) == 0 {
-			d.Cause = failure.CauseNone
-		}
-		r.respond(d)
+		r.respond(v)
 		got := &ratelimitv3.RateLimitResponse{}
 		if err := proto.Unmarshal(r.response, got); err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(r.generated(d), got, protocmp.Transform()); diff != "" {
-			t.Fatalf("the answer to %+v differs (-generated +by hand):\n%s", d, diff)
+		if diff := cmp.Diff(generated(v), got, protocmp.Transform()); diff != "" {
+			t.Fatalf("the answer to %+v differs (-generated +by hand):\n%s", v, diff)
 		}
 		r.free()
 	}
 }
 
-// generated is the answer to d.
-func (r *request) generated(d failure.Decision) *ratelimitv3.RateLimitResponse {
+// generated is the answer to v.
+func generated(v *evaluator.Verdict) *ratelimitv3.RateLimitResponse {
+	d := v.Decision
 	fields := map[string]any{
 		metadataDecision: d.Reason.String(), metadataCause: d.Cause.String(), metadataDegraded: d.Degraded(),
 	}
-	if len(r.charges) > 0 {
-		fields[metadataEndpoint] = r.policies[d.Governing].Endpoint.ID
-		fields[metadataVersion] = r.policies[d.Governing].Version
-		if d.Cause == failure.CauseNone {
-			fields[metadataRemaining] = r.results[d.Governing].Remaining
-			fields[metadataLimit] = r.policies[d.Governing].Endpoint.LimitNames[r.results[d.Governing].Limit]
+	if v.Policy != nil {
+		fields[metadataEndpoint], fields[metadataVersion] = v.Policy.Endpoint.ID, v.Policy.Version
+		if v.Usage.Limit != nil {
+			fields[metadataRemaining], fields[metadataLimit] = v.Usage.Remaining, v.Usage.Name
 		}
 	}
 	if d.ShadowReason != 0 {
 		fields[metadataShadow] = d.ShadowReason.String()
-		fields[metadataTried] = r.policies[d.ShadowGoverning].Endpoint.ID
+		fields[metadataTried] = v.ShadowPolicy.Endpoint.ID
 	}
 	metadata, err := structpb.NewStruct(fields)
 	if err != nil {
@@ -229,8 +215,8 @@ func (r *request) generated(d failure.Decision) *ratelimitv3.RateLimitResponse {
 	out := &ratelimitv3.RateLimitResponse{
 		OverallCode: ratelimitv3.RateLimitResponse_OK, DynamicMetadata: metadata,
 	}
-	for _, in := range r.descriptors {
-		out.Statuses = append(out.Statuses, r.generatedStatus(in.charge, d))
+	for _, in := range v.Statuses {
+		out.Statuses = append(out.Statuses, generatedStatus(in))
 	}
 	if d.Answer() == failure.OK {
 		return out
@@ -245,34 +231,22 @@ func (r *request) generated(d failure.Decision) *ratelimitv3.RateLimitResponse {
 	return out
 }
 
-func (r *request) generatedStatus(charge int, d failure.Decision) *ratelimitv3.RateLimitResponse_DescriptorStatus {
+func generatedStatus(s evaluator.Status) *ratelimitv3.RateLimitResponse_DescriptorStatus {
 	st := &ratelimitv3.RateLimitResponse_DescriptorStatus{Code: ratelimitv3.RateLimitResponse_OK}
-	switch {
-	case charge == noCharge || r.charges[charge].Shadow:
-	case d.Cause == failure.CauseNone:
-		result := r.results[charge]
-		if !result.Allowed {
-			st.Code = ratelimitv3.RateLimitResponse_OVER_LIMIT
-		}
-		st.CurrentLimit = r.generatedLimit(charge)
-		st.LimitRemaining = uint32(min(max(result.Remaining, 0), math.MaxUint32))
-		st.DurationUntilReset = &durationpb.Duration{Seconds: ceilSeconds(result.ResetAfter)}
-		if d.RetryAfter > 0 {
-			st.DurationUntilReset.Seconds = ceilSeconds(d.RetryAfter)
-		}
-	case !d.Allowed && charge == d.Governing:
+	if s.Denied {
 		st.Code = ratelimitv3.RateLimitResponse_OVER_LIMIT
+	}
+	if s.Usage.Public {
+		st.CurrentLimit = generatedLimit(s.Usage.Limit, s.Usage.Name)
+		st.LimitRemaining = uint32(min(s.Usage.Remaining, math.MaxUint32))
+		st.DurationUntilReset = &durationpb.Duration{Seconds: ceilSeconds(s.Usage.Reset)}
 	}
 	return st
 }
 
 // generatedLimit knows the limits of the test.
-func (r *request) generatedLimit(charge int) *ratelimitv3.RateLimitResponse_RateLimit {
-	at := r.results[charge].Limit
-	l := r.charges[charge].Limits[at]
-	shown := &ratelimitv3.RateLimitResponse_RateLimit{
-		Name: r.policies[charge].Endpoint.LimitNames[at], RequestsPerUnit: uint32(l.Tokens()),
-	}
+func generatedLimit(l *limit.Limit, name string) *ratelimitv3.RateLimitResponse_RateLimit {
+	shown := &ratelimitv3.RateLimitResponse_RateLimit{Name: name, RequestsPerUnit: uint32(l.Tokens())}
 	switch l.Window() {
 	case 90 * time.Second:
 		shown.Unit, shown.UnitMultiplier = ratelimitv3.RateLimitResponse_RateLimit_SECOND, wrapperspb.UInt32(90)

@@ -78,8 +78,8 @@ func InShadow(out any) (descriptors []int) {
 	if !ok {
 		return nil
 	}
-	for i, d := range r.descriptors {
-		if d.charge != noCharge && r.charges[d.charge].Shadow {
+	for i, s := range r.evaluation.Statuses {
+		if s.Shadow {
 			descriptors = append(descriptors, i)
 		}
 	}

@@ -8,13 +8,13 @@ import (
 	"slices"
 	"strconv"
 	"time"
-	"unicode/utf8"
 
 	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -85,46 +85,39 @@ const (
 	valueStruct  = 5
 )
 
-// respond encodes the answer to decision d.
-func (r *request) respond(d failure.Decision) {
-	code := codeOK
+// respond encodes a verdict.
+func (r *request) respond(v *evaluator.Verdict) {
+	d, code := v.Decision, codeOK
 	if d.Answer() != failure.OK {
 		code = codeOverLimit
 	}
-	b := r.appendLimitHeaders(r.beginResponse(code, d), d, responseHeaders, &r.server.cfg.LimitHeaders)
-	b = r.appendLimitHeaders(b, d, responseUpstreamHeaders, &r.server.cfg.UpstreamHeaders)
+	b := appendLimitHeaders(r.beginResponse(code, d), &v.Usage, responseHeaders, &r.server.cfg.LimitHeaders)
+	b = appendLimitHeaders(b, &v.Usage, responseUpstreamHeaders, &r.server.cfg.UpstreamHeaders)
 	// There is one status for each descriptor, in order: Envoy aligns them by index.
-	for i := range r.descriptors {
+	for i := range v.Statuses {
 		b = begin(b, responseStatuses)
 		start := len(b)
-		b = r.appendStatus(b, r.descriptors[i].charge, d)
-		if r.descriptors[i].exempt { // Clients that are not Envoy take 0 for a limit that is used up.
-			b = appendVarint(b, statusRemaining, math.MaxUint32)
-		}
-		b = end(b, start)
+		b = end(appendStatus(b, &v.Statuses[i]), start)
 	}
 	b = begin(b, responseMetadata)
 	start := len(b)
 	b = appendDecision(b, d)
-	if len(r.charges) > 0 {
-		p := r.policies[d.Governing]
+	if p := v.Policy; p != nil {
 		b = appendTextField(b, metadataEndpoint, p.Endpoint.ID)
 		b = appendNumberField(b, metadataVersion, float64(p.Version))
-		if d.Cause == failure.CauseNone {
-			result := &r.results[d.Governing]
-			b = appendNumberField(b, metadataRemaining, float64(max(result.Remaining, 0)))
-			b = appendTextField(b, metadataLimit, cmp.Or(p.Endpoint.LimitNames[result.Limit], p.Endpoint.ID))
+		if v.Usage.Limit != nil {
+			b = appendNumberField(b, metadataRemaining, float64(v.Usage.Remaining))
+			b = appendTextField(b, metadataLimit, cmp.Or(v.Usage.Name, p.Endpoint.ID))
 		}
 	}
 	if d.ShadowReason != 0 {
 		b = appendTextField(b, metadataShadow, d.ShadowReason.String())
-		b = appendTextField(b, metadataTried, r.policies[d.ShadowGoverning].Endpoint.ID)
+		b = appendTextField(b, metadataTried, v.ShadowPolicy.Endpoint.ID)
 	}
 	if r.server.cfg.RequestMetadata {
 		b = r.appendRequest(b)
 	}
-	b = r.appendPassedBackends(b, d)
-	r.response = end(r.appendPolicyMetadata(b, d), start)
+	r.response = end(appendPolicyMetadata(appendPassedBackends(b, v.OpenGroups), v), start)
 }
 
 // respondInvalid encodes the answer to a request that cannot be decided because of err.
@@ -155,14 +148,13 @@ func (r *request) beginResponse(code uint64, d failure.Decision) []byte {
 }
 
 // appendLimitHeaders appends the headers that tell of the limit to a field, if there are names and numbers for them.
-func (r *request) appendLimitHeaders(b []byte, d failure.Decision, field protowire.Number, names *[3]string) []byte {
-	if names[0] == "" || len(r.charges) == 0 || d.Cause != failure.CauseNone || r.isHidden(d.Governing) {
+func appendLimitHeaders(b []byte, u *evaluator.Usage, field protowire.Number, names *[3]string) []byte {
+	if names[0] == "" || !u.Public {
 		return b
 	}
-	result := &r.results[d.Governing]
-	b = appendHeader(b, field, names[0], strconv.FormatInt(r.charges[d.Governing].Limits[result.Limit].Tokens(), 10))
-	b = appendHeader(b, field, names[1], strconv.FormatInt(max(result.Remaining, 0), 10))
-	return appendHeader(b, field, names[2], strconv.FormatInt(ceilSeconds(result.ResetAfter), 10))
+	b = appendHeader(b, field, names[0], strconv.FormatInt(u.Limit.Tokens(), 10))
+	b = appendHeader(b, field, names[1], strconv.FormatInt(u.Remaining, 10))
+	return appendHeader(b, field, names[2], strconv.FormatInt(ceilSeconds(u.Reset), 10))
 }
 
 // appendRequest appends what Config.RequestMetadata asks for. A request with texts that are not UTF-8 is left out,
@@ -198,37 +190,14 @@ func (r *request) appendRequest(b []byte) []byte {
 	return append(b, encoded...)
 }
 
-// appendPassedBackends appends what the descriptors have for the keys of policy.Policy.QuotaBy, except for groups in
-// which a quota is exhausted. Envoy can then choose a backend that has room.
-func (r *request) appendPassedBackends(b []byte, d failure.Decision) []byte {
-	first := slices.IndexFunc(r.charges, func(c limit.Charge) bool { return c.QuotaGroup != "" })
-	if first < 0 {
+// appendPassedBackends appends the groups of quotas that have room.
+func appendPassedBackends(b []byte, groups []map[string]any) []byte {
+	if len(groups) == 0 {
 		return b
 	}
-	by, done := r.policies[first].QuotaBy, map[string]bool{}
-	for i := range r.charges {
-		if !r.admitted(i, d) {
-			done[r.charges[i].QuotaGroup] = true
-		}
-	}
-	var passed []any
-	for i := range r.descriptors {
-		if _, _, err := r.parseDescriptor(r.descriptors[i].encoded); err != nil {
-			continue // It has been parsed before.
-		}
-		group, charge := r.quotaGroup(by), r.descriptors[i].charge
-		if group == "" || done[group] || !utf8.ValidString(group) || charge != noCharge && !r.admitted(charge, d) {
-			continue
-		}
-		done[group] = true
-		values := map[string]any{}
-		for _, key := range by {
-			values[key] = r.valueOf(key)
-		}
-		passed = append(passed, values)
-	}
-	if len(passed) == 0 {
-		return b
+	passed := make([]any, len(groups))
+	for i, values := range groups {
+		passed[i] = values
 	}
 	field, err := policy.EncodeMetadata(map[string]any{metadataPassed: passed})
 	if err != nil {
@@ -239,47 +208,41 @@ func (r *request) appendPassedBackends(b []byte, d failure.Decision) []byte {
 
 // appendPolicyMetadata appends the metadata of all policies that admit the request. If several have a field, that of
 // the first holds: it is written last, and replaces the others when the message is read. Mappings are merged.
-func (r *request) appendPolicyMetadata(b []byte, d failure.Decision) []byte {
-	size, nested := 0, 0
-	for i, p := range r.policies {
-		if r.admitted(i, d) {
-			size += len(p.Metadata)
-			if bytes.IndexByte(p.Metadata, tag(valueStruct, protowire.BytesType)) >= 0 { // There may be a mapping in it.
-				nested++
-			}
+func appendPolicyMetadata(b []byte, v *evaluator.Verdict) []byte {
+	parts, nested := v.Metadata, 0
+	for _, m := range parts {
+		if bytes.IndexByte(m, tag(valueStruct, protowire.BytesType)) >= 0 { // There may be a mapping in it.
+			nested++
 		}
 	}
-	var merged []byte
 	if nested > 1 {
-		if merged = r.mergeMetadata(d); merged != nil {
-			size = len(merged)
-		}
+		parts = [][]byte{mergeMetadata(parts)}
 	}
 	var running []byte
-	if r.running != 0 && d.Allowed {
-		running = appendNumberField(nil, metadataRunning, float64(r.running))
-		size += len(running)
+	if v.SlotID != 0 {
+		running = appendNumberField(make([]byte, 0, 32), metadataRunning, float64(v.SlotID))
+	}
+	size := len(running)
+	for _, m := range parts {
+		size += len(m)
 	}
 	if size == 0 {
 		return b
 	}
 	b = append(beginField(b, metadataPolicies, 1+protowire.SizeBytes(size)), tag(valueStruct, protowire.BytesType))
 	b = protowire.AppendVarint(b, uint64(size))
-	b = append(b, merged...)
-	for i, p := range slices.Backward(r.policies) {
-		if merged == nil && r.admitted(i, d) {
-			b = append(b, p.Metadata...)
-		}
+	for _, m := range slices.Backward(parts) {
+		b = append(b, m...)
 	}
 	return append(b, running...)
 }
 
-// mergeMetadata returns the metadata of all policies that admit the request, with their mappings merged.
-func (r *request) mergeMetadata(d failure.Decision) []byte {
+// mergeMetadata returns the metadata of several policies as one, with their mappings merged.
+func mergeMetadata(parts [][]byte) []byte {
 	all := &structpb.Struct{}
-	for i, p := range r.policies {
+	for _, m := range parts {
 		var one structpb.Struct
-		if r.admitted(i, d) && proto.Unmarshal(p.Metadata, &one) == nil {
+		if proto.Unmarshal(m, &one) == nil {
 			merge(all, &one)
 		}
 	}
@@ -305,50 +268,26 @@ func merge(into, from *structpb.Struct) {
 	}
 }
 
-// admitted tells whether a charge had room for the request, or denies nothing.
-func (r *request) admitted(charge int, d failure.Decision) bool {
-	switch {
-	case r.charges[charge].Shadow:
-		return true
-	case d.Cause == failure.CauseNone:
-		return r.results[charge].Allowed
-	default:
-		return d.Allowed || charge != d.Governing
-	}
-}
-
-// mayRun tells whether the policy of a charge lets another request run, if it limits that beside other things.
-func (r *request) mayRun(charge int, d failure.Decision) bool {
-	i := slices.Index(r.policies, r.policies[charge].Running)
-	return i < 0 || r.admitted(i, d)
-}
-
-// isHidden tells whether clients see no numbers of a charge. Those of running requests would look like a limit by time.
-func (r *request) isHidden(charge int) bool {
-	return r.charges[charge].Shadow && !r.server.cfg.ShowShadow || r.policies[charge].IsRunning()
-}
-
-// appendStatus appends the status of a descriptor. It has numbers if the store gave some. When the request must wait,
-// every status says for how long: Envoy shows the reset of one of them, and it must not contradict Retry-After.
-func (r *request) appendStatus(b []byte, charge int, d failure.Decision) []byte {
-	code := codeOK
-	if charge != noCharge && (!r.admitted(charge, d) || !r.mayRun(charge, d)) {
+// appendStatus appends the status of a descriptor.
+func appendStatus(b []byte, s *evaluator.Status) []byte {
+	code, u := codeOK, &s.Usage
+	if s.Denied {
 		code = codeOverLimit
 	}
 	b = appendVarint(b, statusCode, code)
-	if charge == noCharge || d.Cause != failure.CauseNone || r.isHidden(charge) {
+	if s.Exempt { // Clients that are not Envoy take 0 for a limit that is used up.
+		return appendVarint(b, statusRemaining, math.MaxUint32)
+	}
+	if !u.Public {
 		return b
 	}
-	result := &r.results[charge]
 	b = begin(b, statusCurrentLimit)
 	start := len(b)
-	c := &r.charges[charge]
-	b = end(appendCurrentLimit(b, c.Limits[result.Limit], c.Endpoint.LimitNames[result.Limit]), start)
-	b = appendVarint(b, statusRemaining, uint64(min(max(result.Remaining, 0), math.MaxUint32)))
+	b = end(appendCurrentLimit(b, *u.Limit, u.Name), start)
+	b = appendVarint(b, statusRemaining, uint64(min(u.Remaining, math.MaxUint32)))
 	b = begin(b, statusReset)
 	start = len(b)
-	reset := cmp.Or(d.RetryAfter, result.ResetAfter)
-	return end(appendVarint(b, durationSeconds, uint64(ceilSeconds(reset))), start) // whole ones: Envoy drops fractions
+	return end(appendVarint(b, durationSeconds, uint64(ceilSeconds(u.Reset))), start) // whole ones: Envoy drops fractions
 }
 
 // units are the units of an answer, the longest first, in the seconds that Envoy counts for them.

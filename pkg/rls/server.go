@@ -1,7 +1,7 @@
 // Package rls implements Envoy's rate limit protocol, envoy.service.ratelimit.v3.
 //
-// A Server turns the descriptors of a ShouldRateLimit request into charges (request.go), has a Decider decide them, and
-// turns the decision into an answer (response.go). It accepts what a real Envoy sends, even where the protocol's own
+// A Server decodes a ShouldRateLimit request (request.go), has it evaluated against the policies by way of a Decider,
+// and encodes the verdict (response.go). It accepts what a real Envoy sends, even where the protocol's own
 // validation rules forbid it: empty values, descriptors without entries, repeated keys.
 package rls
 
@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -60,7 +61,7 @@ type Config struct {
 // Server answers ShouldRateLimit. It is safe for concurrent use.
 type Server struct {
 	policies  Policies
-	decider   Decider
+	evaluator evaluator.Evaluator
 	cfg       Config
 	undecided undecided
 	requests  sync.Pool // of *request
@@ -73,7 +74,10 @@ func New(policies Policies, decider Decider, cfg Config) (*Server, error) {
 	if policies == nil || decider == nil {
 		return nil, errors.New("rls: New needs policies and a decider")
 	}
-	s := &Server{policies: policies, decider: decider, cfg: cfg}
+	s := &Server{policies: policies, cfg: cfg}
+	s.evaluator = evaluator.Evaluator{
+		Decide: decider.Decide, Unmatched: s.CountUnmatched, Shadow: cfg.Shadow, ShowShadow: cfg.ShowShadow,
+	}
 	s.requests.New = func() any { return &request{server: s} }
 	return s, nil
 }
@@ -109,7 +113,7 @@ func (r *request) answer(ctx context.Context) error {
 	}
 	err := r.parse()
 	if err == nil {
-		err = r.match(set)
+		err = r.server.evaluator.Evaluate(ctx, set, r.domain, r, &r.evaluation)
 	}
 	if err != nil {
 		// An error would let the request pass where Envoy's filter has failure_mode_deny: false, which is the default.
@@ -117,16 +121,13 @@ func (r *request) answer(ctx context.Context) error {
 		r.respondInvalid(err)
 		return nil
 	}
-	d := failure.Decision{Reason: failure.Allowed, Cause: failure.CauseUnmatched, Allowed: true}
-	if len(r.charges) > 0 {
-		d = r.server.decider.Decide(ctx, r.charges, r.results)
-	}
-	if d.Answer() == failure.Unavailable && !r.server.cfg.DenyOverLimit {
+	v := &r.evaluation.Verdict
+	if d := v.Decision; d.Answer() == failure.Unavailable && !r.server.cfg.DenyOverLimit {
 		// The text ends in Envoy's debug log: it names the reason, never the identity.
 		return status.Errorf(codes.FailedPrecondition,
 			"%v: the store cannot decide (%v) and endpoint %s is denied without it",
-			d.Reason, d.Cause, r.charges[d.Governing].Endpoint.ID)
+			d.Reason, d.Cause, v.Policy.Endpoint.ID)
 	}
-	r.respond(d)
+	r.respond(v)
 	return nil
 }

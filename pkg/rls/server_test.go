@@ -440,7 +440,7 @@ func TestServer_SaysWhatOneRequestMayCost(t *testing.T) {
 	}{
 		"max_cost":                  {ask(peek(5)), 5, 4},
 		"two of the same bucket":    {ask(peek(2), peek(3)), 5, 4},
-		"more than fits an integer": {ask(peek(1 << 63)), limit.MaxTokens + 1, 4},
+		"more than fits an integer": {ask(peek(1 << 63)), limit.MaxCapacity + 1, 4},
 		"no max_cost":               {ask(costing(tailor("acme"), 7)), 7, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -526,8 +526,8 @@ func TestServer_HonoursOverrides(t *testing.T) {
 			limit.NewSlidingWindow(9, 365*day), ratelimitv3.RateLimitResponse_RateLimit_YEAR,
 		},
 		{
-			"more than a limit can be", overriding(tailor("a"), 4_294_967_295, typev3.RateLimitUnit_SECOND, nil),
-			limit.NewTokenBucket(limit.MaxTokens*limit.Micro, limit.Rate{Micro: limit.MaxRate * limit.Micro, Period: limit.Micro}),
+			"faster than a rate can be", overriding(tailor("a"), 4_294_000_000, typev3.RateLimitUnit_SECOND, nil),
+			limit.NewTokenBucket(4_294_000_000*limit.Micro, limit.Rate{Micro: limit.MaxRate * limit.Micro, Period: limit.Micro}),
 			ratelimitv3.RateLimitResponse_RateLimit_SECOND,
 		},
 	}

@@ -21,7 +21,8 @@ var allowedImports = map[string][]string{
 	"pkg/policy":                {"pkg/limit"},
 	"pkg/emergency":             {"pkg/limit", "pkg/failure", "internal/memstore"},
 	"pkg/failure":               {"pkg/limit"},
-	"pkg/rls":                   {"pkg/limit", "pkg/policy", "pkg/failure"},
+	"internal/evaluator":        {"pkg/limit", "pkg/policy", "pkg/failure"},
+	"pkg/rls":                   {"internal/evaluator", "pkg/limit", "pkg/policy", "pkg/failure"},
 	"scripts":                   {"pkg/limit"},
 	"envoy":                     {},
 	"internal/memstore":         {"pkg/limit", "pkg/failure"},
@@ -31,7 +32,7 @@ var allowedImports = map[string][]string{
 	"internal/redis/cluster":    {"pkg/limit", "pkg/failure", "internal/redis/redisconn", "internal/redis/redisstore"},
 	"internal/tools/load":       {},
 	"internal/quota":            {"pkg/limit"},
-	"internal/rlqs":             {"pkg/limit", "pkg/policy", "pkg/failure", "internal/quota"},
+	"internal/rlqs":             {"pkg/limit", "pkg/policy", "pkg/failure", "internal/quota", "internal/evaluator"},
 	"internal/compare":          {"pkg/rls"},
 	"internal/dropin":           {"pkg/limit", "pkg/policy", "pkg/failure", "pkg/rls", "internal/redis/redisconn"},
 	"internal/tools/report":     {},
@@ -47,7 +48,7 @@ var allowedImports = map[string][]string{
 		"pkg/limit", "pkg/policy", "pkg/failure", "pkg/rls", "internal/memstore", "internal/redis/redisstore",
 		"internal/redis/sentinel", "internal/redis/cluster", "internal/compare", "internal/rlqs",
 	},
-	"internal/server/describe": {"pkg/limit", "pkg/policy"},
+	"internal/server/describe": {"pkg/limit", "pkg/policy", "internal/evaluator"},
 	"internal/server": {
 		"pkg/limit", "pkg/policy", "pkg/failure", "pkg/emergency", "pkg/rls", "internal/memstore",
 		"internal/redis/redisconn", "internal/redis/redisstore", "internal/redis/sentinel", "internal/redis/cluster", "internal/telemetry",
@@ -57,7 +58,7 @@ var allowedImports = map[string][]string{
 	"cmd/ratelimit": {
 		"pkg/limit", "pkg/policy", "pkg/failure", "internal/server", "internal/server/describe", "internal/redis/redisconn",
 		"internal/telemetry", "internal/dropin", "internal/tools/load", "internal/tools/preflight", "internal/tools/drill",
-		"internal/tools/drill/page", "internal/tools/report", "internal/tools/lint",
+		"internal/tools/drill/page", "internal/tools/report", "internal/tools/lint", "internal/evaluator",
 	},
 }
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -61,11 +62,14 @@ func Policy(p *policy.Policy) PolicyText {
 
 // describeCost says what one request is charged, in tokens.
 func describeCost(p *policy.Policy) string {
-	most := maxCost(p)
+	most := p.LargestCost()
 	if p.IsRunning() {
 		return "1 while it runs"
 	}
 	text := fmt.Sprintf("%d to %d", p.MinCost, most)
+	if most == 0 && limit.CountsRequests(p.Limits) {
+		text = "any"
+	}
 	switch {
 	case p.Charging == limit.Always:
 		text += ", also if denied"
@@ -79,23 +83,14 @@ func describeCost(p *policy.Policy) string {
 	return text
 }
 
-// maxCost is the most that one request can be charged, in tokens; 0 if nothing bounds it.
-func maxCost(p *policy.Policy) int64 {
-	if p.MaxCost != 0 || p.Charging == limit.AfterResponse || len(p.Limits) == 0 {
-		return p.MaxCost
-	}
-	most := p.Limits[0].Tokens()
-	for _, l := range p.Limits {
-		most = min(most, l.Tokens())
-	}
-	return most
-}
-
 // Limit says what l allows.
 func Limit(l limit.Limit) string {
 	switch {
 	case l.Tokens() == 0:
 		return "denies everything"
+	case l.CountsRequests:
+		l.CountsRequests = false
+		return Limit(l) + ", counting requests"
 	case l.Algorithm == limit.Running:
 		return fmt.Sprintf("%v, counted for %s at most", l, limit.FormatPeriod(l.Period))
 	case l.Algorithm == limit.SlidingWindow:
@@ -158,14 +153,17 @@ func ParseDescriptor(entries []string) ([]policy.Entry, error) {
 // WriteExplanation writes which policy matches a descriptor, and why the others do not.
 func WriteExplanation(out io.Writer, d *policy.Domain, e policy.Explanation, descriptor []policy.Entry) error {
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	if p := e.Policy; p != nil {
-		text := Policy(p)
-		fmt.Fprintf(table, "governed by\t%s (%s:%d)\n", text.EndpointID, text.File, text.Line)
+	for i, m := range evaluator.Lookup(d, descriptor) {
+		p, text := m.Policy, Policy(m.Policy)
+		fmt.Fprintf(table, "%s\t%s (%s:%d)\n", [...]string{"governed by", "shadow policy"}[i], text.EndpointID, text.File, text.Line)
 		fmt.Fprintf(table, "descriptor\t%s\n", text.Descriptor)
 		fmt.Fprintf(table, "limit\t%s\n", text.Limit)
-		fmt.Fprintf(table, "bucket\t%s\n", p.BucketKey(descriptor))
-		if p.Running != nil {
-			fmt.Fprintf(table, "\t%s\n", p.Running.BucketKey(descriptor))
+		title := "bucket"
+		for _, key := range [...]string{m.Tokens.Key, m.Tokens.MirrorKey, m.Slots.Key} {
+			if key != "" {
+				fmt.Fprintf(table, "%s\t%s\n", title, key)
+				title = ""
+			}
 		}
 		if keys := d.ShardBy(); len(keys) > 0 {
 			slot := "shared with all buckets that agree in " + strings.Join(keys, ", ")
@@ -200,7 +198,7 @@ type oldPolicyText struct {
 }
 
 func describeOld(p *policy.Policy) oldPolicyText {
-	text := oldPolicyText{MinCost: p.MinCost, MaxCost: maxCost(p)}
+	text := oldPolicyText{MinCost: p.MinCost, MaxCost: p.LargestCost()}
 	if len(p.Limits) > 0 && p.Limits[0] != limit.None {
 		text.Algorithm = p.Limits[0].Algorithm.String()
 	}

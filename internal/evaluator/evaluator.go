@@ -1,0 +1,316 @@
+// Package evaluator turns the descriptors of a call into operations on buckets, and their results into one verdict.
+//
+// It is the only place that knows how the features of policies combine:
+//
+//	match.go      which policies and buckets a descriptor has; RLQS and the commands bucket and explain begin here too
+//	evaluator.go  what a call means for each bucket: a request, a usage report, a refund or the release of a slot
+//	verdict.go    what the caller is told
+//
+// It knows no wire format and no store. test/model holds it against docs/policies.md.
+package evaluator
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+
+	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// Descriptor is one descriptor of a call, as Envoy sends it.
+type Descriptor struct {
+	Entries []policy.Entry
+	// Hits is hits_addend, or 1 if there is none, and Negative is is_negative_hits.
+	Hits     uint64
+	Negative bool
+	Override Override
+}
+
+// Descriptors are the descriptors of a call. They are decoded on demand, so that a large call takes little memory.
+type Descriptors interface {
+	Len() int
+	// At returns descriptor i. Its entries are valid until the next call.
+	At(i int) (Descriptor, error)
+}
+
+// Evaluator evaluates calls. It is safe for concurrent use.
+type Evaluator struct {
+	// Decide has the operations of a call decided, as failure.Guard.Decide does.
+	Decide func(ctx context.Context, charges []limit.Charge, results []limit.Result) failure.Decision
+	// Unmatched is told of each descriptor without a policy. Configured tells whether the domain is.
+	Unmatched func(domain string, configured bool, entries []policy.Entry)
+	// Shadow puts every policy into shadow mode.
+	Shadow bool
+	// ShowShadow shows clients the numbers of policies in shadow mode.
+	ShowShadow bool
+}
+
+// none stands for an index where there is none.
+const none = -1
+
+// maxHits is more than any limit admits.
+const maxHits = limit.MaxCapacity + 1
+
+// Evaluation is the verdict on one call, and the memory to reach it. After Reset it serves the next call.
+type Evaluation struct {
+	Verdict
+
+	uses    []use
+	byKey   map[string]int // indexes of uses, if there are many
+	shown   []int          // for each descriptor, the use that its status shows
+	charges []limit.Charge
+	owners  []int // for each charge, its use
+	results []limit.Result
+
+	ended    int64 // the slot ID that the call sends back, 0 if it has none
+	acquired int64 // the slot ID of this request, 0 if it acquires none
+	needsEnd bool  // see policy.Policy.NeedsEnd
+}
+
+// use is what all descriptors of a call that have the same policy and buckets ask together.
+type use struct {
+	Match
+	key      string
+	group    string // see limit.Charge.QuotaGroup
+	replaced bool
+
+	spends, refunds bool  // a descriptor has a cost, or a refund
+	reports         bool  // a cost is above 1, which Envoy sends by default
+	cost            int64 // the costs less the refunds
+	release         int64 // the slot ID to release, 0 for none
+
+	tokens, slots int // indexes of the charges
+}
+
+// Reset drops all that e knows of a call, and keeps its memory.
+func (e *Evaluation) Reset() {
+	*e = Evaluation{
+		Verdict: Verdict{Statuses: emptied(e.Statuses), Metadata: emptied(e.Metadata)},
+		uses:    emptied(e.uses), shown: e.shown[:0], charges: emptied(e.charges), owners: e.owners[:0],
+		results: emptied(e.results),
+	}
+}
+
+func emptied[T any](s []T) []T {
+	clear(s)
+	return s[:0]
+}
+
+// Evaluate decides a call and fills e, which must be new or reset. It returns an error if the call is invalid. Nothing
+// is charged then. Errors never quote a value, because values are identities.
+func (ev *Evaluator) Evaluate(
+	ctx context.Context, set *policy.Set, domain string, descriptors Descriptors, e *Evaluation,
+) error {
+	policies := set.Domain(domain)
+	for i := range descriptors.Len() {
+		d, err := descriptors.At(i)
+		if err == nil {
+			err = e.add(policies, domain, &d)
+		}
+		if err != nil {
+			return fmt.Errorf("descriptors[%d]: %w", i, err)
+		}
+		if e.shown[i] == none {
+			ev.Unmatched(domain, policies != nil, d.Entries)
+		}
+	}
+	e.replace()
+	for i := range e.uses {
+		e.plan(i, ev.Shadow)
+	}
+	if i := e.exempt(true); len(e.charges) == 0 && i != none {
+		e.charges, e.owners = append(e.charges, limit.Charge{Endpoint: &e.uses[i].Policy.Endpoint}), append(e.owners, i)
+	}
+	e.Decision = failure.Decision{Reason: failure.Allowed, Cause: failure.CauseUnmatched, Allowed: true}
+	if len(e.charges) > 0 {
+		e.results = slices.Grow(e.results, len(e.charges))[:len(e.charges)]
+		e.Decision = ev.Decide(ctx, e.charges, e.results)
+	}
+	e.conclude(descriptors, ev.ShowShadow)
+	return nil
+}
+
+// add looks a descriptor up, and adds its hits to the uses of its policies.
+func (e *Evaluation) add(policies *policy.Domain, domain string, d *Descriptor) error {
+	var room [2]Match
+	matches, err := appendMatches(room[:0], policies, domain, d)
+	if err != nil {
+		return err
+	}
+	hits, shown := int64(min(d.Hits, maxHits)), none
+	if d.Negative && isSlotID(hits) {
+		e.ended = max(e.ended, hits)
+	}
+	for i := range matches {
+		at := e.useOf(&matches[i], d.Entries)
+		e.uses[at].add(hits, d.Negative)
+		if i == 0 {
+			shown = at
+		}
+	}
+	e.shown = append(e.shown, shown)
+	return nil
+}
+
+func isSlotID(hits int64) bool { return hits >= limit.NoSlot && hits <= limit.MaxSlot }
+
+// add takes the hits of one descriptor.
+func (u *use) add(hits int64, negative bool) {
+	p := u.Policy
+	bounded := min(hits, cmp.Or(p.MaxCost, maxHits))
+	switch {
+	case !negative && p.Charging == limit.AfterResponse:
+		u.spends, u.reports, u.cost = true, u.reports || hits > 1, u.cost+bounded
+	case !negative:
+		u.spends, u.cost = true, u.cost+max(hits, p.MinCost)
+	case isSlotID(hits):
+		u.release = hits
+	case u.Slots.Key == "":
+		u.refunds, u.cost = true, u.cost-bounded
+	case !isSlotID(u.release) && hits <= limit.MaxTokens:
+		// Release a62d1ed gives out any number as a slot ID, which is why policies with slots take no refunds.
+		u.release = max(u.release, hits)
+	}
+}
+
+// useOf returns the index of the use of a match. If there is none, it adds one.
+func (e *Evaluation) useOf(m *Match, entries []policy.Entry) int {
+	key := cmp.Or(m.Tokens.Key, m.Slots.Key, m.Policy.Endpoint.ID)
+	i := e.find(key)
+	if i == none {
+		e.uses = append(e.uses, use{
+			Match: *m, key: key, group: quotaGroup(entries, m.Policy.QuotaBy), tokens: none, slots: none,
+		})
+		return len(e.uses) - 1
+	}
+	u := &e.uses[i]
+	u.Tokens.Limits, u.Slots.Limits = stricter(u.Tokens.Limits, m.Tokens.Limits), stricter(u.Slots.Limits, m.Slots.Limits)
+	return i
+}
+
+func (e *Evaluation) find(key string) int {
+	if len(e.uses) <= 32 { // Nearly all calls have one or two.
+		for i := range e.uses {
+			if e.uses[i].key == key {
+				return i
+			}
+		}
+		return none
+	}
+	if e.byKey == nil {
+		e.byKey = map[string]int{}
+	}
+	for i := len(e.byKey); i < len(e.uses); i++ {
+		e.byKey[e.uses[i].key] = i
+	}
+	if i, ok := e.byKey[key]; ok {
+		return i
+	}
+	return none
+}
+
+// stricter chooses between the limits that two descriptors bring for one bucket, which differ only in the first.
+func stricter(a, b []limit.Limit) []limit.Limit {
+	if len(a) > 0 && cmp.Or(cmp.Compare(b[0].Tokens(), a[0].Tokens()), cmp.Compare(a[0].Window(), b[0].Window())) < 0 {
+		return b
+	}
+	return a
+}
+
+// quotaGroup returns the values that entries have for these keys as one text, "" if there are none.
+func quotaGroup(entries []policy.Entry, by []string) (group string) {
+	for _, key := range by {
+		if value := policy.ValueOf(entries, key); value != "" {
+			group += key + "=" + value + "\x00"
+		}
+	}
+	return group
+}
+
+// replace marks the uses of policies that another one replaces. A dry run replaces only other dry runs.
+func (e *Evaluation) replace() {
+	if !slices.ContainsFunc(e.uses, func(u use) bool { return len(u.Policy.Replaces) > 0 }) {
+		return
+	}
+	byActive := map[string]bool{} // by the id of a replaced policy
+	for i := range e.uses {
+		for _, id := range e.uses[i].Policy.Replaces {
+			byActive[id] = byActive[id] || !e.uses[i].DryRun
+		}
+	}
+	for i := range e.uses {
+		u := &e.uses[i]
+		active, named := byActive[u.Policy.Endpoint.ID]
+		u.replaced = active || named && u.DryRun
+	}
+}
+
+// plan chooses the operations of use i.
+func (e *Evaluation) plan(i int, allShadow bool) {
+	u := &e.uses[i]
+	p, cost := u.Policy, max(-maxHits, min(u.cost, maxHits))
+	isReport := p.Charging == limit.AfterResponse && (u.reports || e.ended != 0 || !p.NeedsEnd() && cost > 0)
+	isRequest := u.spends && !isReport && !u.replaced
+	e.needsEnd = e.needsEnd || isRequest && p.NeedsEnd()
+
+	switch {
+	case u.Slots.Key == "":
+	case u.release != 0: // A replaced policy releases too, because the policies may have changed since the request.
+		if u.release != limit.NoSlot {
+			u.slots = e.push(i, u.Slots.Release(u.release), allShadow)
+		}
+	case isRequest && e.ended == 0:
+		if e.acquired == 0 {
+			e.acquired = limit.NoSlot + 1 + rand.Int64N(limit.MaxSlot-limit.NoSlot)
+		}
+		u.slots = e.push(i, u.Slots.Acquire(e.acquired), allShadow)
+	}
+
+	switch {
+	case u.Tokens.Key == "" || u.replaced:
+	case u.refunds && (!u.spends || cost < 0):
+		if u.Blocks() {
+			cost = 0 // A write would drop the usage of the limits that the policy had before it was blocked.
+		}
+		u.tokens = e.push(i, u.Tokens.Refund(-cost), allShadow)
+	case isRequest:
+		u.tokens = e.push(i, u.Tokens.Spend(1, cost, p.Charging), allShadow)
+	case u.spends:
+		u.tokens = e.push(i, u.Tokens.Report(cost), allShadow)
+	}
+}
+
+// push adds an operation of use i, and returns its index.
+func (e *Evaluation) push(i int, c limit.Charge, allShadow bool) int {
+	u := &e.uses[i]
+	c.Shadow = u.Policy.Shadow || allShadow
+	if c.IsSlot() && u.Policy.Running != nil {
+		// Overrides with different windows have different buckets for tokens, but the same slots.
+		for at := range e.charges {
+			if e.charges[at].Key == c.Key {
+				return at
+			}
+		}
+	} else {
+		c.MaxCost, c.Quota, c.QuotaGroup = u.Policy.MaxCost, u.Policy.Quota, u.group
+	}
+	e.charges, e.owners = append(e.charges, c), append(e.owners, i)
+	return len(e.charges) - 1
+}
+
+// exempt returns the last use of a policy that admits everything, or none. A dry run counts only if wanted, and if there
+// is no other.
+func (e *Evaluation) exempt(orDryRun bool) int {
+	found := none
+	for i := range e.uses {
+		u := &e.uses[i]
+		if len(u.Policy.Limits) == 0 && !u.replaced && (!u.DryRun || orDryRun && found == none) {
+			found = i
+		}
+	}
+	return found
+}

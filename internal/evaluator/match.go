@@ -1,0 +1,149 @@
+package evaluator
+
+import (
+	"slices"
+
+	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// Match is a policy that applies to a descriptor, and the buckets that the descriptor has in it.
+type Match struct {
+	Policy *policy.Policy
+	// DryRun is true for a shadow policy that was selected apart from the active one. It must not affect any answer.
+	DryRun bool
+	// Tokens has the rate limits and Slots the concurrency limit. The key is empty if the policy has no such limit.
+	Tokens, Slots limit.Bucket
+}
+
+// Buckets returns those of Tokens and Slots that the policy has.
+func (m *Match) Buckets() []limit.Bucket {
+	return slices.DeleteFunc([]limit.Bucket{m.Tokens, m.Slots}, func(b limit.Bucket) bool { return b.Key == "" })
+}
+
+// Blocks tells whether a limit is 0, so that every request is denied.
+func (m *Match) Blocks() bool {
+	return slices.ContainsFunc(m.Tokens.Limits, func(l limit.Limit) bool { return l.Tokens() == 0 })
+}
+
+// Lookup returns the matches of a descriptor: the active policy, and then the shadow policy, as far as there are any.
+func Lookup(domain *policy.Domain, entries []policy.Entry) []Match {
+	matches, _ := appendMatches(nil, domain, domain.Name(), &Descriptor{Entries: entries}) // Only an override can fail.
+	return matches
+}
+
+// LookupUnordered is Lookup for entries without an order, such as those of an RLQS bucket.
+func LookupUnordered(domain *policy.Domain, entries []policy.Entry) (matches []Match) {
+	active, shadow := domain.SelectUnordered(entries)
+	for _, p := range [...]*policy.Policy{active, shadow} {
+		if p != nil {
+			matches = append(matches, newMatch(p, p == shadow, p.Pattern.Order(entries)))
+		}
+	}
+	return matches
+}
+
+// appendMatches is Lookup with the override of the descriptor. The domain is nil if name is not configured.
+func appendMatches(matches []Match, domain *policy.Domain, name string, d *Descriptor) ([]Match, error) {
+	var active, shadow *policy.Policy
+	if domain != nil {
+		active, shadow = domain.Select(d.Entries)
+	}
+	switch {
+	case !d.Override.Set:
+	case domain == nil:
+		active = policy.ForOverride(name, false, d.Entries)
+	default:
+		active = domain.Override(d.Entries)
+	}
+	for _, p := range [...]*policy.Policy{active, shadow} {
+		if p == nil {
+			continue
+		}
+		m := newMatch(p, p == shadow, d.Entries)
+		if d.Override.Set {
+			if err := m.override(d); err != nil && !m.DryRun {
+				return nil, err
+			}
+		}
+		matches = append(matches, m)
+	}
+	return matches, nil
+}
+
+func newMatch(p *policy.Policy, dryRun bool, entries []policy.Entry) Match {
+	bucket := func(p *policy.Policy) limit.Bucket {
+		return limit.Bucket{Key: p.BucketKey(entries), Limits: p.Limits, Endpoint: &p.Endpoint}
+	}
+	m := Match{Policy: p, DryRun: dryRun}
+	switch {
+	case p.IsRunning():
+		m.Slots = bucket(p)
+	case p.Running != nil:
+		m.Tokens, m.Slots = bucket(p), bucket(p.Running)
+	case len(p.Limits) > 0:
+		m.Tokens = bucket(p)
+	}
+	if p.Mirror != nil {
+		if key := p.Mirror.BucketKey(entries); key != m.Tokens.Key {
+			m.Tokens.MirrorKey = key
+		}
+	}
+	return m
+}
+
+// Override is a rate limit override: a limit that Envoy sends with a descriptor. It takes the place of the policy's
+// first limit, with the same algorithm and in the same bucket, unless it is a window of another length.
+type Override struct {
+	// Set tells whether there is one.
+	Set bool
+	// Requests are admitted in so many Seconds.
+	Requests, Seconds int64
+	// Invalid says why there are no Seconds. That is an error only for a policy that needs them.
+	Invalid error
+}
+
+// override applies the override of d.
+func (m *Match) override(d *Descriptor) error {
+	o, p := &d.Override, m.Policy
+	switch {
+	case len(p.Limits) == 0 || p.Limits[0] == limit.None:
+		return nil
+	case p.IsRunning():
+		if l := p.Limits[0]; !d.Negative {
+			l.Capacity = min(o.Requests, limit.MaxRunning)
+			m.Slots.Limits = []limit.Limit{l}
+		}
+		return nil
+	case o.Invalid != nil:
+		return o.Invalid
+	}
+	first := p.Limits[0]
+	l := o.limit(first)
+	if l.Algorithm != limit.TokenBucket && l.Period != first.Period {
+		// The shorter window would forget what the longer one has counted.
+		suffix := ":" + limit.FormatPeriod(l.Period)
+		l.Calendar = p.Calendars[l.Period]
+		if m.Tokens.Key += suffix; m.Tokens.MirrorKey != "" {
+			m.Tokens.MirrorKey += suffix
+		}
+	}
+	m.Tokens.Limits = slices.Clone(p.Limits)
+	m.Tokens.Limits[0] = l
+	return nil
+}
+
+// limit returns l with the numbers of the override. A token bucket regains at most limit.MaxRate.
+func (o *Override) limit(l limit.Limit) limit.Limit {
+	period := o.Seconds * limit.Micro
+	switch {
+	case o.Requests == 0:
+		return limit.None
+	case l.Algorithm == limit.TokenBucket:
+		rate := limit.Rate{Micro: min(o.Requests, limit.MaxRate*o.Seconds) * limit.Micro, Period: period}.Reduced()
+		l.Capacity, l.Refill, l.Period = o.Requests*limit.Micro, rate.Micro, rate.Period
+	default:
+		l.Capacity, l.Period = o.Requests, period
+	}
+	return l
+}
