@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 // Resolver says where the master is. It is asked before every dial, by several goroutines at once, beside the requests.
@@ -141,7 +142,7 @@ func (s *Store) takeOver(ctx context.Context, o *opener, current *master, target
 	c, err := o.open(ctx, current, target)
 	if err != nil {
 		if ctx.Err() == nil {
-			s.dialFailed(target.Address, err, time.Since(start))
+			s.cfg.Hooks.Dialed(time.Since(start), s.dialFailed(target.Address, err))
 		}
 		return err
 	}
@@ -181,11 +182,12 @@ func (s *Store) suspectMaster() {
 	}
 }
 
-// dialFailed tells everybody but the breaker that a connection could not be opened.
-func (s *Store) dialFailed(address string, err error, took time.Duration) {
+// dialFailed records for the back-off and for Stats that a connection could not be opened. It returns the cause.
+func (s *Store) dialFailed(address string, err error) failure.Cause {
+	cause := s.classify(err)
 	s.backoff.failed(address)
-	s.noteError(s.classify(err), err)
-	s.cfg.Hooks.Dialed(took, s.classify(err))
+	s.noteError(cause, err)
+	return cause
 }
 
 // backoff spaces the dials of all workers to an address that does not work. Each address has a state of its own, so

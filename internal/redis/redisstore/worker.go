@@ -105,8 +105,9 @@ func (w *connWorker) connect(ctx context.Context) bool {
 		return w.master.isAt(w.address, conn.remote)
 	}
 	if attempt.Err() == nil {
-		s.dialFailed(w.address, err, time.Since(start))
-		w.notConnected(s.classify(err))
+		cause := s.dialFailed(w.address, err)
+		w.notConnected(cause) // Calls must have the cause by the time the metrics show it.
+		s.cfg.Hooks.Dialed(time.Since(start), cause)
 		s.suspectMaster()
 	}
 	return false
