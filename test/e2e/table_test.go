@@ -194,6 +194,13 @@ func (m *mesh) testRow(t *testing.T, r row, st faultyStore, flags ...string) {
 	}
 	denied := s.denials()
 	check(t, "fail_closed", unavailable(pdftalk, r.closed, r.cause), m.watch(t, pdftalk))
+	if r.cause == "deadline" {
+		// Connections that hang for two budgets are closed, and the cause becomes io_timeout. The first request has used
+		// half of that time, so the fault starts again for the second.
+		st.repair()
+		m.awaitAllowed(t, resumint)
+		st.fail()
+	}
 	check(t, "fail_open", admittedWithoutStore(resumint, r.open, r.cause), m.watch(t, resumint))
 	// What is admitted is no denial, whatever the reason; of denials the log shows a sample, and the first one always.
 	want := []denial{{pdftalk.id, r.closed, r.cause, "unavailable"}}
