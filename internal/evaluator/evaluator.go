@@ -253,7 +253,7 @@ func (e *Evaluation) replace() {
 func (e *Evaluation) plan(i int, allShadow bool) {
 	u := &e.uses[i]
 	p, cost := u.Policy, max(-maxHits, min(u.cost, maxHits))
-	isReport := p.Charging == limit.AfterResponse && (u.reports || e.ended != 0 || !p.NeedsEnd() && cost > 0)
+	isReport := p.Charging == limit.AfterResponse && (u.reports || e.ended != 0)
 	isRequest := u.spends && !isReport && !u.replaced
 	e.needsEnd = e.needsEnd || isRequest && p.NeedsEnd()
 

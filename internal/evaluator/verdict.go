@@ -59,8 +59,9 @@ func (e *Evaluation) conclude(descriptors Descriptors, showShadow bool) {
 	if d.ShadowReason != 0 {
 		e.ShadowPolicy = e.uses[e.owners[d.ShadowGoverning]].Policy
 	}
+	exhaustedFor := e.exhaustedFor()
 	for _, at := range e.shown {
-		e.Statuses = append(e.Statuses, e.status(at, showShadow))
+		e.Statuses = append(e.Statuses, e.status(at, exhaustedFor, showShadow))
 	}
 	for i := range e.uses {
 		if u := &e.uses[i]; u.Policy.Metadata != nil && !u.replaced && !u.DryRun && e.admits(u) {
@@ -80,7 +81,17 @@ func (e *Evaluation) conclude(descriptors Descriptors, showShadow bool) {
 	}
 }
 
-func (e *Evaluation) status(at int, showShadow bool) Status {
+// exhaustedFor returns how long it takes until every limit that an allowed request has used up has a token again.
+func (e *Evaluation) exhaustedFor() (longest time.Duration) {
+	for i, r := range e.results {
+		if e.Decision.Allowed && r.Remaining <= 0 && e.charges[i].Votes() {
+			longest = max(longest, r.ResetAfter)
+		}
+	}
+	return longest
+}
+
+func (e *Evaluation) status(at int, exhaustedFor time.Duration, showShadow bool) Status {
 	if at == none || e.uses[at].replaced {
 		return Status{}
 	}
@@ -96,9 +107,8 @@ func (e *Evaluation) status(at int, showShadow bool) Status {
 	s.Shadow, s.Usage = e.charges[charge].Shadow, e.usage(charge, showShadow)
 	// Envoy shows the reset of the first status with the least remaining. That must contradict neither Retry-After nor
 	// another limit that has just run out as well.
-	if e.Decision.Allowed && s.Usage.Remaining == 0 && e.charges[charge].Votes() &&
-		e.charges[e.Decision.Governing].Votes() {
-		s.Usage.Reset = max(s.Usage.Reset, e.Usage.Reset)
+	if s.Usage.Remaining == 0 && e.charges[charge].Votes() {
+		s.Usage.Reset = max(s.Usage.Reset, exhaustedFor)
 	}
 	s.Usage.Reset = cmp.Or(e.Decision.RetryAfter, s.Usage.Reset)
 	return s

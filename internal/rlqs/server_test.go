@@ -140,6 +140,17 @@ func TestServer_OnlyCountsInShadowMode(t *testing.T) {
 	}
 }
 
+func TestServer_AShadowPolicyCountsBesideTheEnforcedOne(t *testing.T) {
+	const trial = `}, {endpoint_id: trial, descriptor: [{key: tenant, value: acme}, {key: endpoint_id, value: search}],
+		fixed_window: {limit: 400, window: 1d}, fail_mode: fail_closed, shadow: true`
+	simulate(t, daily+"fail_closed"+trial, 1, 1, func(m *mesh) {
+		m.within("admitted", sum(m.run(120, 20)), 1000, 1001)
+		m.within("would be refused", int(m.replicas[0].Stats().Counts[rlqs.Count{
+			Domain: "mesh", EndpointID: "trial", What: rlqs.ShadowRefused, Reason: failure.RateLimited,
+		}]), 599, 601)
+	})
+}
+
 func TestServer_BoundsTheBucketsOfAnEnvoy(t *testing.T) {
 	simulate(t, daily+"fail_open", 1, 1, func(m *mesh) {
 		e := m.envoys[0]

@@ -51,7 +51,8 @@ func (r Result) Tighter(o Result) bool {
 	case r.Allowed != o.Allowed:
 		return o.Allowed
 	case r.Allowed:
-		return r.Remaining < o.Remaining || r.Remaining == o.Remaining && r.ResetAfter > o.ResetAfter
+		left, other := max(r.Remaining, 0), max(o.Remaining, 0) // Clients see no debt.
+		return left < other || left == other && r.ResetAfter > o.ResetAfter
 	default:
 		return o.RetryAfter != Never && (r.RetryAfter == Never || r.RetryAfter > o.RetryAfter)
 	}

@@ -41,6 +41,11 @@ type replica struct{ *lab.Service }
 // start runs a version with the Redis at url. Without a program, it is that of this checkout.
 func start(t *testing.T, program, url string) replica {
 	t.Helper()
+	return startWith(t, program, url, policies)
+}
+
+func startWith(t *testing.T, program, url, policies string) replica {
+	t.Helper()
 	r := replica{lab.NewService(t, lab.ServiceConfig{
 		Program: program, Policies: policies, Flags: []string{"--redis", url, "--budget", "400ms", "--log-format", "json"},
 	})}
@@ -227,5 +232,29 @@ func TestReplicas_ShareSentinelsThroughAFailover(t *testing.T) {
 		r.new.awaitDecision(t)
 		r.useRest(t)
 		r.keepBusy(t)
+	}
+}
+
+// Format 4 adds labels to the states of a bucket. Older replicas must read past them, and what they have stored without
+// labels must survive an edit of the limits.
+func TestReplicas_ShareSeveralLimitsAndKeepThemThroughAnEdit(t *testing.T) {
+	t.Parallel()
+	const rate, quota = "{token_bucket: {rate: 1/day, burst: 5000}}", "{name: quota, sliding_window: {limit: 1200, window: 30d}}"
+	url := lab.NewServer(t, lab.Config{}).URL()
+	with := func(program, limits string) replica {
+		return startWith(t, program, url,
+			policies+"  - {endpoint_id: several, descriptor: [{key: several}], fail_mode: fail_closed, limits: ["+limits+"]}")
+	}
+	latest, edited := with("", rate+", "+quota), with("", quota)
+	for _, r := range releases[slices.IndexFunc(releases, func(o release) bool { return o.name == newForm }):] {
+		old := with(r.program, rate+", "+quota)
+		for _, replica := range []replica{latest, old, latest, old} {
+			if n := replica.ask(t, "several", r.name, 2); n != 2 {
+				t.Errorf("%s: %d of 2 requests were admitted", r.name, n)
+			}
+		}
+		if n := edited.ask(t, "several", r.name, 6); n != 4 {
+			t.Errorf("%s: %d requests were admitted after 8 of 12, want 4", r.name, n)
+		}
 	}
 }

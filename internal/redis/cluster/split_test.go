@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -16,6 +15,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/scripts"
 )
 
 // held answers only when release is closed.
@@ -186,6 +186,24 @@ func TestStore_ABreakerPerShard(t *testing.T) {
 	}
 	if diff := cmp.Diff(map[failure.State]int{failure.Open: 1, failure.Closed: 1}, states); diff != "" {
 		t.Errorf("breakers (-want +got):\n%s", diff)
+	}
+}
+
+func TestStore_AShadowBucketOnABrokenShardFailsNoRequest(t *testing.T) {
+	f := startFakes(t, 2)
+	cfg := quick(f.addresses()...)
+	cfg.Breaker.NoEarlyEnd = true
+	r := run(t, cfg).serving()
+	shadow, enforced := one(f.key(0, 1)), one(f.key(1, 1))
+	shadow.Shadow = true
+	f.answer(0, fails("OOM command not allowed"))
+	if got := r.take(shadow, enforced); !got[1].Allowed {
+		t.Errorf("while the shard fails: %+v", got)
+	}
+	breaks(t, f, r)
+	f.answer(1, func([]string) string { return denies() })
+	if got := r.take(shadow, enforced); got[1].Allowed {
+		t.Errorf("while its breaker is open: %+v", got)
 	}
 }
 
@@ -484,8 +502,8 @@ func TestStore_NothingIsExecutedTwice(t *testing.T) {
 	crossed := r.submit(charge(first, yearly(10), 1), charge(second, yearly(10), 1))
 	admin := nodeOf(t, set, 0).Client()
 	lab.Eventually(t, "both were executed", func() bool {
-		raw := admin.Get(t.Context(), "rl:v1:"+first).Val() // algorithm, time, and seven bytes of what is left
-		return len(raw) == 22 && binary.BigEndian.Uint32([]byte(raw[11:15])) == 8*limit.Micro
+		stored := scripts.ReadBucket(admin.Get(t.Context(), "rl:v1:"+first).Val())
+		return len(stored) == 1 && stored[0].State.Level == 8*limit.Micro
 	})
 	lab.Eventually(t, "the other slot has answered", func() bool { return r.Stats().Store.InFlight == 2 })
 	cut.Cut()

@@ -494,7 +494,7 @@ func TestBucketCache_AsksBeforeTokensRunOut(t *testing.T) {
 			}
 			asked := redisstore.Question(cache)
 			time.AfterFunc(2*time.Millisecond, func() {
-				redisstore.Learn(cache, charges, []limit.Result{{Allowed: true, Ahead: charges[0].Ahead}}, 0, asked)
+				redisstore.Learn(cache, charges, []limit.Result{{Allowed: true, Remaining: 95_000, Ahead: charges[0].Ahead}}, 0, asked)
 			})
 		}
 		if waited > 0 {

@@ -148,6 +148,7 @@ func (s *shared) use() {
 	if old.Algorithm == limit.TokenBucket && s.limit.Algorithm == limit.TokenBucket { // It may have regained at the old rate or at the new one.
 		const quiet = 400_000 // microseconds without a request, at most
 		s.want.At = now - quiet
+		s.want.Level = max(s.want.Level+s.limit.Capacity-old.Capacity, -10*s.limit.Capacity) // What was spent stays spent.
 		for _, l := range []limit.Limit{old, s.limit} {
 			s.wasted += 1 + l.Refill*quiet/l.Period/limit.Micro
 		}
@@ -222,7 +223,7 @@ func (p *process) send(charges ...limit.Charge) {
 	for _, c := range charges {
 		reply, _ = scripts.ReadResults(reply, []limit.Charge{c}, results)
 		switch r := results[0]; {
-		case c.Cost < 0 && p.limit.Algorithm == limit.TokenBucket: // takes nothing back
+		case c.Cost < 0 && p.limit.Algorithm == limit.TokenBucket: // may take nothing back
 			p.waste(-c.Cost)
 		case c.Cost < 0 || !r.Allowed:
 		case isLost:
