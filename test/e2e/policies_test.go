@@ -122,7 +122,10 @@ type running struct {
 	calls   float64 // that Envoy must have made by now
 	// tellsEnd: Envoy tells the service when a request has ended that was admitted.
 	tellsEnd bool
-	stay     []io.Closer // responses that have no end yet
+	// tellsDenied: it also does so for a denied request, because a budget returns a slot ID with a denial.
+	tellsDenied bool
+	stay        []io.Closer // responses that have no end yet
+	header      http.Header // of the last response
 }
 
 // get makes a request, and waits until Envoy has reported what the response used.
@@ -150,16 +153,17 @@ func (r *running) get(t *testing.T, a ask) int {
 	if a.stays {
 		req.Header.Set("x-stays", "yes")
 	}
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := http.DefaultTransport.RoundTrip(req) // This follows no redirect.
 	if err != nil {
 		t.Fatal(err)
 	}
+	r.header = resp.Header
 	r.calls++
 	reports := r.tellsEnd || strings.Contains(a.headers, "-used-") || strings.Contains(a.headers, "-unread-")
 	switch {
 	case a.stays:
 		r.stay = append(r.stay, resp.Body)
-	case resp.StatusCode == http.StatusOK && reports:
+	case resp.StatusCode == http.StatusOK && reports || r.tellsDenied:
 		r.calls++
 	}
 	if !a.stays {
@@ -203,15 +207,7 @@ func runExample(t *testing.T, policies, rateLimits string, flags ...string) *run
 // headers of the request.
 func runEnvoy(t *testing.T, policies, config string, flags ...string) *running {
 	t.Helper()
-	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		for name, values := range r.Header {
-			w.Header()[name] = values
-		}
-		if r.Header.Get("x-stays") != "" {
-			_ = http.NewResponseController(w).Flush() // the test notices if no answer comes
-			<-r.Context().Done()
-		}
-	}))
+	backend := httptest.NewServer(http.HandlerFunc(echo))
 	t.Cleanup(backend.Close)
 	service := lab.NewService(t, lab.ServiceConfig{Policies: policies, Flags: flags})
 	addrs, err := lab.FreeAddresses(2)
@@ -224,7 +220,27 @@ func runEnvoy(t *testing.T, policies, config string, flags ...string) *running {
 	path := filepath.Join(t.TempDir(), "envoy.yaml")
 	writeFile(t, path, config)
 	lab.NewEnvoy(t, lab.EnvoyConfig{Config: path, Admin: addrs[1]})
-	return &running{url: "http://" + addrs[0], service: service, tellsEnd: strings.Contains(config, ":metadata:running)")}
+	tellsEnd := strings.Contains(config, ":metadata:running)")
+	return &running{
+		url: "http://" + addrs[0], service: service,
+		tellsEnd: tellsEnd, tellsDenied: tellsEnd && strings.Contains(policies, "after_response"),
+	}
+}
+
+// echo answers with the headers of the request. It redirects /moved, and holds a request with x-stays until its client
+// hangs up.
+func echo(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Path == "/moved" {
+		http.Redirect(w, r, "http://"+r.Host+"/", http.StatusFound)
+		return
+	}
+	for name, values := range r.Header {
+		w.Header()[name] = values
+	}
+	if r.Header.Get("x-stays") != "" {
+		_ = http.NewResponseController(w).Flush() // the test notices if no answer comes
+		<-r.Context().Done()
+	}
 }
 
 // withAddresses moves a configuration that has the ports 10000 for Envoy, 8081 for the service and 8080 for a backend.
