@@ -289,6 +289,11 @@ func TestLint_FindingsAreTrue(t *testing.T) {
 		for _, m := range all {
 			tried[m.check] = true
 		}
+		for _, c := range countingCases() {
+			if c.finding != "" {
+				tried[c.finding] = true
+			}
+		}
 		if diff := gocmp.Diff(documented, tried); diff != "" {
 			t.Errorf("checks in docs/lint.md (-) and those tried here (+):\n%s", diff)
 		}

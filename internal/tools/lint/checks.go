@@ -22,6 +22,9 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
+const slotIDEntry = "rate limit with the same actions, apply_on_stream_done: true, and hits_addend: " +
+	`{format: "%DYNAMIC_METADATA(envoy.filters.http.ratelimit:metadata:running)%", is_negative_hits: true}`
+
 // remedies say what to do about what a check finds.
 var remedies = map[string]string{
 	"unknown-field": "correct its name or its indentation. Fields that are newer than Envoy 1.40 are not known here",
@@ -34,9 +37,15 @@ var remedies = map[string]string{
 		"policy for what is sent then",
 	"version": "run Envoy 1.40 or newer, or take the cost from metadata. Check /config_dump of the running Envoy to see " +
 		"its version",
-	"metadata": "put the filter that writes it, such as jwt_authn, in front of the ratelimit filter",
-	"running": "give the route a second rate limit with the same actions, apply_on_stream_done: true, and hits_addend: " +
-		`{format: "%DYNAMIC_METADATA(envoy.filters.http.ratelimit:metadata:running)%", is_negative_hits: true}`,
+	"metadata":        "put the filter that writes it, such as jwt_authn, in front of the ratelimit filter",
+	"running":         "give the route a second " + slotIDEntry,
+	"unmarked-report": "give the route another " + slotIDEntry,
+	"refund-ignored":  "move running to a policy with a descriptor of its own, and send no refund to that one",
+	"refund-window":   "use charge: after_response, and report what was used in place of the refund",
+	"counts":          "write counts: requests on a request rate, or counts: cost to confirm",
+	"early-cost":      "set hits_addend: {number: 0} before the response, and report the whole cost after it",
+	"replaces": "send the replacing descriptor again, with apply_on_stream_done: true and " +
+		"hits_addend: {number: 0, is_negative_hits: true}",
 	"forgeable": "use what a client cannot choose: a claim of a validated token, remote_address with " +
 		"use_remote_address: true, or a generic_key for each route",
 	"timeout": "set timeout to more than twice that, in the filter itself and not under grpc_service. 0.05s suits the " +
@@ -133,6 +142,7 @@ func (l *linter) route(r *route) {
 			l.forgeable(r, q, d)
 		}
 		l.running(r, q)
+		l.costs(r, q)
 		l.withoutAnswer(r, q)
 		l.retries(r, q)
 		l.cluster(r, q.config.GetRateLimitService().GetGrpcService())
@@ -256,7 +266,7 @@ func (l *linter) running(r *route, q question) {
 
 // keepsRunning says why the filter does not tell a policy that a request has ended, "" if it does.
 func (q question) keepsRunning(domain *policy.Domain, p *policy.Policy) (why string) {
-	number := "%DYNAMIC_METADATA(" + q.answers() + ":metadata:running)%"
+	number := q.slotID()
 	why = "nothing is given back at the end of a request"
 	for _, d := range q.descriptors {
 		if !d.late || !slices.Contains(governing(domain, d.entries), p) {

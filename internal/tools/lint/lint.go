@@ -6,10 +6,11 @@
 //	route.go       follows a route to the ratelimit filters that ask about its requests
 //	descriptor.go  what a filter sends about a request, and which policies govern that
 //	checks.go      the checks
+//	cost.go        those of costs, usage reports and refunds, which test/e2e/counting_test.go proves
 //	quota.go       those of the rate_limit_quota filter, which test/quotas proves
 //
 // A check reports only what the configuration shows for certain. docs/lint.md explains each of them to users, and
-// test/e2e/lint_test.go proves each of them with a real Envoy.
+// test/e2e proves each of them with a real Envoy.
 package lint
 
 import (
