@@ -65,7 +65,8 @@ const importHead = `# These limits are those of envoyproxy/ratelimit, and go on 
 `
 
 // Import writes domains that Files has compiled as policy files, one document for each. Comments tell where another
-// policy governs a request now, because in policy files the most specific one does, wherever it stands.
+// policy governs a request now, because in policy files the most specific one does, wherever it stands, and
+// a shadow policy switches no enforced one off.
 func Import(theirs *policy.Set) (string, error) {
 	b := bytes.NewBufferString(importHead)
 	encoder := yaml.NewEncoder(b)
@@ -167,14 +168,41 @@ func differences(policies []*policy.Policy, theirs, ours *policy.Domain) map[int
 			if before != "" {
 				governed = "were governed by " + before
 			}
-			text := make([]string, len(descriptor))
-			for i, e := range descriptor {
-				text[i] = e.Key + "=" + e.Value
-			}
-			found[i] = fmt.Sprintf("Requests like %s %s. Now this policy governs them.", strings.Join(text, ", "), governed)
+			found[i] = fmt.Sprintf("Requests like %s %s. Now this policy governs them.", show(descriptor), governed)
+		}
+		if p.Shadow {
+			found[i] = strings.TrimSpace(found[i] + shadowDifferences(p, policies, theirs, ours))
 		}
 	}
 	return found
+}
+
+// shadowDifferences names the enforced policies that the shadow_mode rule p switched off, which a shadow policy does
+// not. Each sentence begins with a newline.
+func shadowDifferences(p *policy.Policy, policies []*policy.Policy, theirs, ours *policy.Domain) (text string) {
+	for _, descriptor := range samples(p, policies) {
+		active, _ := ours.Select(descriptor)
+		if active != nil && idOf(theirs.Match(descriptor)) == p.Endpoint.ID {
+			text = fmt.Sprintf("\nRequests like %s matched only this shadow_mode rule. Now %s is enforced for them.",
+				show(descriptor), active.Endpoint.ID)
+			break
+		}
+	}
+	for _, other := range policies {
+		if !other.Shadow && len(other.Limits) > 0 && slices.Contains(p.Replaces, other.Endpoint.ID) {
+			text += fmt.Sprintf("\nThis shadow_mode rule replaced %s. Now that is enforced: a shadow policy replaces only "+
+				"shadow policies.", other.Endpoint.ID)
+		}
+	}
+	return text
+}
+
+func show(descriptor []policy.Entry) string {
+	text := make([]string, len(descriptor))
+	for i, e := range descriptor {
+		text[i] = e.Key + "=" + e.Value
+	}
+	return strings.Join(text, ", ")
 }
 
 func idOf(p *policy.Policy) string {

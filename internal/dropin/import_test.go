@@ -42,13 +42,14 @@ func TestImport_KeepsLimitsAndCounters(t *testing.T) {
 		"  # Requests like path=/api/v1/x were governed by path_api-any. Now this policy governs them.\n  - endpoint_id: path_api-v1-any\n",
 		"  # Requests like path=/api/x, method=x had no limit. Now this policy governs them.\n  - endpoint_id: path.method\n",
 		"  # The star in the key host* is only a star here: write a policy for each key.\n",
+		"  # This shadow_mode rule replaced files_anyx. Now that is enforced: a shadow policy replaces only shadow policies.\n  - endpoint_id: free\n",
 	} {
 		if !strings.Contains(text, comment) {
 			t.Errorf("there is no comment\n%s", comment)
 		}
 	}
-	if n := strings.Count(text, "  # "); n != 3 {
-		t.Errorf("%d policies have a comment, want 3:\n%s", n, text)
+	if n := strings.Count(text, "  # "); n != 4 {
+		t.Errorf("%d policies have a comment, want 4:\n%s", n, text)
 	}
 }
 
@@ -79,5 +80,22 @@ func TestImport_KeepsTheCalendar(t *testing.T) {
 	text, err := Import(theirs)
 	if err != nil || !strings.Contains(text, "window: 7d, starts: thursday}") || !strings.Contains(text, "window: 1mo}") {
 		t.Errorf("%v:\n%s", err, text)
+	}
+}
+
+func TestImport_SaysWhatAShadowRuleNoLongerDisplaces(t *testing.T) {
+	set, err := policy.LoadAs(Files{}, write(t, "mesh.yaml", `domain: mesh
+descriptors:
+  - {key: tenant, rate_limit: {unit: day, requests_per_unit: 1}}
+  - {key: tenant, value: acme, shadow_mode: true, rate_limit: {unit: day, requests_per_unit: 2, name: trial}}
+  - {key: user, shadow_mode: true, rate_limit: {unit: day, requests_per_unit: 3, replaces: [{name: trial}]}}
+  - {key: user, value: ann, rate_limit: {unit: day, requests_per_unit: 4}}
+`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	const want = "  # Requests like tenant=acme matched only this shadow_mode rule. Now tenant is enforced for them.\n  - endpoint_id: tenant_acme\n"
+	if text, err := Import(set); err != nil || !strings.Contains(text, want) || strings.Count(text, "  # ") != 1 {
+		t.Errorf("want only the comment\n%sgot %v:\n%s", want, err, text)
 	}
 }
