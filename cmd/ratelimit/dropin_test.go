@@ -296,3 +296,92 @@ func TestTools_PreferFlagsThenVariablesOfThePeer(t *testing.T) {
 		}
 	}
 }
+
+// writeRules atomically replaces the rules of the domain shop below a RUNTIME_ROOT.
+func writeRules(t *testing.T, root string, rules ...string) {
+	t.Helper()
+	if err := os.MkdirAll(filepath.Join(root, "config"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	next := policyFile(t, "{domain: shop, descriptors: ["+strings.Join(rules, ", ")+"]}")
+	if err := os.Rename(next, filepath.Join(root, "config", "shop.yaml")); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func yearly(key, value string, limit uint32) string {
+	return fmt.Sprintf("{key: %s, value: %q, rate_limit: {unit: year, requests_per_unit: %d}}", key, value, limit)
+}
+
+// spend charges one descriptor of the domain shop.
+func (s *service) spend(t *testing.T, key, value string, cost uint32) *ratelimitv3.RateLimitResponse {
+	t.Helper()
+	got, err := ratelimitv3.NewRateLimitServiceClient(dial(t, s.GRPC, nil)).ShouldRateLimit(t.Context(), &ratelimitv3.RateLimitRequest{
+		Domain: "shop", HitsAddend: cost,
+		Descriptors: []*commonv3.RateLimitDescriptor{{Entries: []*commonv3.RateLimitDescriptor_Entry{{Key: key, Value: value}}}},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return got
+}
+
+func TestDropIn_CountersSurviveEditsOfTheRules(t *testing.T) {
+	root := t.TempDir()
+	base := []string{yearly("tenant", "", 100), yearly("path", "/export", 100), yearly("url", "/export/", 100)}
+	writeRules(t, root, base...)
+	s, _ := startPeer(t, "RUNTIME_ROOT="+root, "REDIS_URL="+lab.NewServer(t, lab.Config{}).Addr(), "USE_PROMETHEUS=true", "RATELIMIT_BUDGET=2s")
+	type left struct {
+		key, value string
+		want       uint32 // after a cost of 10
+	}
+	for i, step := range []struct {
+		added []string
+		left  []left
+	}{
+		{nil, []left{{"tenant", "acme", 90}, {"path", "/export", 90}, {"url", "/export/", 90}}},
+		{
+			[]string{yearly("tenant", "acme", 150), yearly("path", "/export/", 50), yearly("url", "/export", 50)},
+			[]left{{"tenant", "acme", 130}, {"path", "/export", 80}, {"path", "/export/", 40}, {"url", "/export", 40}, {"url", "/export/", 80}},
+		},
+		{nil, []left{{"tenant", "acme", 70}, {"path", "/export", 70}, {"url", "/export/", 70}}},
+	} {
+		writeRules(t, root, append(step.added, base...)...)
+		lab.Eventually(t, "the rules to be active", func() bool {
+			_, rules := s.get(t, "/rlconfig")
+			return strings.Count(rules, "\n") == len(base)+len(step.added)
+		})
+		for _, l := range step.left {
+			if got := s.spend(t, l.key, l.value, 10).GetStatuses()[0].GetLimitRemaining(); got != l.want {
+				t.Errorf("after %d edits, %s=%s has %d left, want %d", i, l.key, l.value, got, l.want)
+			}
+		}
+	}
+}
+
+func TestDropIn_EnforcesALimitAboveABillion(t *testing.T) {
+	root := t.TempDir()
+	writeRules(t, root, yearly("team", "", 4e9))
+	s, _ := startPeer(t, "RUNTIME_ROOT="+root, "REDIS_URL="+lab.NewServer(t, lab.Config{}).Addr(), "RATELIMIT_BUDGET=2s")
+	for _, c := range []struct {
+		cost, left uint32
+		code       string
+	}{{1e9, 3e9, "OK"}, {3e9, 0, "OK"}, {1, 0, "OVER_LIMIT"}} {
+		if got := s.spend(t, "team", "a", c.cost).GetStatuses()[0]; got.GetCode().String() != c.code || got.GetLimitRemaining() != c.left {
+			t.Errorf("a cost of %d is answered %v, want %s with %d left", c.cost, got, c.code, c.left)
+		}
+	}
+}
+
+func TestDropIn_OverlayAcceptsBothSpellings(t *testing.T) {
+	root, redis := t.TempDir(), lab.NewServer(t, lab.Config{})
+	redis.Kill()
+	writeRules(t, root, yearly("host", "a.example", 9), yearly("host", "b.example", 9), yearly("host", "c.example", 9))
+	overlay := policyFile(t, "[{rule: host_a.example, fail_mode: fail_closed}, {rule: host_b_example, fail_mode: fail_closed}]")
+	s, _ := startPeer(t, "RUNTIME_ROOT="+root, "REDIS_URL="+redis.Addr(), "RATELIMIT_OVERLAY="+overlay, "SANITIZE_DESCRIPTOR_METRIC_DOTS=true")
+	for host, want := range map[string]string{"a.example": "OVER_LIMIT", "b.example": "OVER_LIMIT", "c.example": "OK"} {
+		if got := s.spend(t, "host", host, 1).GetOverallCode().String(); got != want {
+			t.Errorf("without Redis, %s is answered %s, want %s", host, got, want)
+		}
+	}
+}

@@ -232,3 +232,33 @@ func TestRules_HaveIDsThatDoNotDependOnTheirOrder(t *testing.T) {
 		t.Errorf("got %v", one)
 	}
 }
+
+func TestRules_MirrorLongWindowsOfRulesWithValues(t *testing.T) {
+	d := entries("tenant=acme")
+	match := func(fields, unit string) *policy.Policy {
+		return compile(t, "{domain: mesh, descriptors: [{key: tenant, "+fields+"rate_limit: {unit: "+unit+", requests_per_unit: 1}}]}").Match(d)
+	}
+	common := match("", "hour").BucketKey(d)
+	for _, c := range []struct{ fields, unit, want string }{
+		{"value: acme, ", "hour", common},
+		{"value: a*, ", "hour", common},
+		{"value: acme, ", "minute", ""},
+		{"value: a*, share_threshold: true, ", "hour", ""},
+		{"", "hour", ""},
+	} {
+		got := ""
+		if m := match(c.fields, c.unit).Mirror; m != nil {
+			got = m.BucketKey(d)
+		}
+		if got != c.want {
+			t.Errorf("%sunit: %s has the mirror %q, want %q", c.fields, c.unit, got, c.want)
+		}
+	}
+}
+
+func TestRules_KeepTheLargestLimit(t *testing.T) {
+	domain := compile(t, "{domain: mesh, descriptors: [{key: team, rate_limit: {unit: month, requests_per_unit: 4294967295}}]}")
+	if got := domain.Match(entries("team=a")).Limits[0].Capacity; got != 4294967295 {
+		t.Errorf("the limit is %d, want 4294967295", got)
+	}
+}

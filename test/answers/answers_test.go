@@ -24,10 +24,6 @@ var intended = map[string]struct{ answer, reason string }{
 		"OVER_LIMIT cost_above_max | OVER_LIMIT", "a huge number of hits does not lower the counter",
 	},
 	"edge | ten=wrapped hits=0": {"OVER_LIMIT | OVER_LIMIT 0 of 10/YEAR", "a huge number of hits was charged"},
-	"edge hits=4294967295 | most=x": {
-		"OVER_LIMIT cost_above_max | OVER_LIMIT", "no limit is above a billion, which is more than anybody uses",
-	},
-	"edge | most=x": {"OVER_LIMIT | OVER_LIMIT 0 of 1000000000/YEAR", "no limit is above a billion"},
 	"edge | ten=beside": {
 		"OK | OK 9 of 10/YEAR", "a request that a limit of 0 refused was charged to no other limit",
 	},
