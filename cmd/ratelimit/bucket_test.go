@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -73,6 +74,33 @@ func TestRunning_IsShown(t *testing.T) {
 		mustDecide(t, conn, "pdftalk.ingest", tenant, reason)
 	}
 	s.awaitLog(t, map[string]any{"message": "request denied", "limit": "3 running at once"})
+}
+
+func TestShadow_IsShownBesideTheEnforcedPolicy(t *testing.T) {
+	redis, policies := lab.NewServer(t, lab.Config{}), policyFile(t, mesh+`  - endpoint_id: trial
+    descriptor: [{key: endpoint_id, value: pdftalk.ingest}, {key: tenant, value: acme}]
+    sliding_window: {limit: 1, window: 1h}
+    fail_mode: fail_closed
+    shadow: true
+`)
+	conn := dial(t, startServe(t, nil, "--policies", policies, "--redis", redis.URL(), "--budget", "2s").GRPC, nil)
+	for _, want := range []string{"ALLOWED", "ALLOWED", "RATE_LIMITED"} {
+		mustDecide(t, conn, "pdftalk.ingest", "acme", want)
+	}
+	descriptor := []string{"--policies", policies, "--domain", "mesh", "endpoint_id=pdftalk.ingest", "tenant=acme"}
+	bucket := append([]string{"bucket", "--redis", redis.URL()}, descriptor...)
+	for _, c := range []struct {
+		args []string
+		want string
+	}{
+		{append([]string{"explain"}, descriptor...), "governed by +pdftalk.ingest .*:pdftalk.ingest:1.*shadow policy +trial .*:trial:1"},
+		{bucket, ":pdftalk.ingest:1.*0 of 2.*:trial:1.*0 of 1"},
+		{append(bucket, "--reset"), ":pdftalk.ingest:1.*2 of 2.*:trial:1.*1 of 1"},
+	} {
+		if got := ratelimit(t, c.args...); got.code != 0 || !regexp.MustCompile("(?s)"+c.want).MatchString(got.out) {
+			t.Errorf("%s does not say %q:\n%s%s", c.args[0], c.want, got.out, got.errOut)
+		}
+	}
 }
 
 // showsBucket tells whether the command finds a bucket from which one of two tokens was taken.

@@ -180,3 +180,22 @@ descriptors:
 		}
 	}
 }
+
+func TestCheck_WarnsOfInexactCounting(t *testing.T) {
+	const budget = "charge: after_response, limits: [{fixed_window: {limit: 9, window: 1d}}, {token_bucket: {rate: 1/s}"
+	for fields, want := range map[string]string{
+		budget + "}]":                                           "none counts requests",
+		budget + ", counts: requests}]":                         "does not mark usage reports",
+		budget + ", counts: cost}]":                             "",
+		"fixed_window: {limit: 9, window: 1d}":                  "credited to the next window",
+		"fixed_window: {limit: 9, window: 1d}, max_cost: 1":     "",
+		"sliding_window: {limit: 900000000, window: 1d}":        "taken for slot IDs",
+		"sliding_window: {limit: 899999999, window: 1d}":        "",
+		"token_bucket: {rate: 1/s}, replaces: [pdftalk.ingest]": "replaces applies to one call",
+	} {
+		got := ratelimit(t, "check", policyFile(t, mesh+"  - {endpoint_id: chat, descriptor: [{key: user}], fail_mode: fail_closed, "+fields+"}\n"))
+		if got.code != 0 || strings.Count(got.out, "warning: ") != min(len(want), 1) || !strings.Contains(got.out, want) {
+			t.Errorf("%s: exit code %d, want 0 and the warning %q:\n%s%s", fields, got.code, want, got.out, got.errOut)
+		}
+	}
+}
