@@ -106,8 +106,8 @@ func TestReload(t *testing.T) {
 
 	writeFile(t, filepath.Join(dir, "mesh.yaml"), larger)
 	second := s.awaitVersion(t, "mesh", first)
-	// The bucket is the same one, and has the room that it had.
-	m.checkLimit(t, tenant, limits{`6, 6;w=360;name="resumint.tailor"`, "1", "60"})
+	// The bucket is the same one, so 2 of its 6 tokens are spent now.
+	m.checkLimit(t, tenant, limits{`6, 6;w=360;name="resumint.tailor"`, "4", "60"})
 	s.awaitLog(t, line{"message": "policies reloaded", "domain": "mesh", "outcome": "installed", "version": second})
 
 	before := s.domain(t, "others").Version
@@ -115,7 +115,7 @@ func TestReload(t *testing.T) {
 	writeFile(t, filepath.Join(dir, "others.yaml"), strings.Replace(others, "burst: 10", "burst: 20", 1))
 	s.awaitVersion(t, "others", before)
 	m.checkStale(t, second, "mesh.yaml:11:40: ")
-	m.checkLimit(t, tenant, limits{`6, 6;w=360;name="resumint.tailor"`, "0", "60"})
+	m.checkLimit(t, tenant, limits{`6, 6;w=360;name="resumint.tailor"`, "3", "60"})
 
 	writeFile(t, filepath.Join(dir, "mesh.yaml"), versioned)
 	s.awaitVersion(t, "mesh", second)
@@ -211,7 +211,7 @@ func TestReload_ConfigMap(t *testing.T) {
 	start := time.Now()
 	swap("..2026_02", map[string]string{"mesh.yaml": larger})
 	second := s.awaitVersion(t, "mesh", first)
-	m.checkLimit(t, tenant, limits{`6, 6;w=360;name="resumint.tailor"`, "1", "60"})
+	m.checkLimit(t, tenant, limits{`6, 6;w=360;name="resumint.tailor"`, "4", "60"})
 
 	swap("..2026_03", map[string]string{"mesh.yaml": strings.Replace(complete, "burst: 3", "burst: -3", 1)})
 	lab.Eventually(t, "the bad swap to be told of", func() bool { return s.policies(t).LastError != "" })
