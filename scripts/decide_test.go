@@ -102,7 +102,7 @@ func (m model) decide(charges []limit.Charge, now int64) (results []limit.Result
 		for at, l := range c.Limits {
 			s, d := c.Inherit(m.states[c.Key])[at].State, c.Demand(at)
 			charged := d.Amount != 0 && d.When.Applies(admitted, fits[i])
-			changed = changed || charged || steppedBack(l, s, now)
+			changed = changed || charged || steppedBack(s, now)
 			s = l.Advance(s, now)
 			if charged && c.ChargedAt > 0 {
 				s = giveBack(l, s, now, limit.Charge{Cost: d.Amount, ChargedAt: c.ChargedAt})
@@ -205,10 +205,7 @@ func giveBack(l limit.Limit, s limit.State, now int64, c limit.Charge) limit.Sta
 }
 
 // steppedBack tells whether the clock has stepped back since the state was stored.
-func steppedBack(l limit.Limit, s limit.State, now int64) bool {
-	if l.Algorithm == limit.FixedWindow {
-		return s.At > l.Advance(s, now).At
-	}
+func steppedBack(s limit.State, now int64) bool {
 	return s.At > now || len(s.Admitted) > 0 && s.Admitted[len(s.Admitted)-1].At > now+aheadMicros
 }
 

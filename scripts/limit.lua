@@ -149,7 +149,7 @@ local function fixed_window(now, value, offset, _, capacity, calendar, period, n
 
   local wait, until_full = fits and 0 or need > capacity and -1 or ends - now, level == 0 and 0 or ends - now
   return pack('>I3I7i7I7', 22 * 256 + 3, start, level, calendar > 0 and ends or 0), offset + 24, wait, capacity - level,
-    until_full, until_full, at > start, prefetched
+    until_full, until_full, at > now, prefetched
 end
 
 -- The algorithms whose state is a list of admissions, oldest first, each of which counts for one period. Its number is an

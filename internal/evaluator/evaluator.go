@@ -147,7 +147,7 @@ func (e *Evaluation) add(policies *policy.Domain, domain string, d *Descriptor) 
 	}
 	for i := range matches {
 		at := e.useOf(&matches[i], d.Entries)
-		e.uses[at].add(hits, d.Negative)
+		e.uses[at].add(&matches[i], hits, d.Negative)
 		if i == 0 {
 			shown = at
 		}
@@ -158,38 +158,39 @@ func (e *Evaluation) add(policies *policy.Domain, domain string, d *Descriptor) 
 
 func isSlotID(hits int64) bool { return hits >= limit.NoSlot && hits <= limit.MaxSlot }
 
-// add takes the hits of one descriptor.
-func (u *use) add(hits int64, negative bool) {
+// add takes the hits of one descriptor, and its limits if they are stricter.
+func (u *use) add(m *Match, hits int64, negative bool) {
+	if negative && (isSlotID(hits) || u.Slots.Key != "") {
+		// Release a62d1ed gives out any number as a slot ID, which is why policies with slots take no refunds.
+		if hits <= limit.MaxTokens {
+			u.release = max(u.release, hits)
+		}
+		return
+	}
+	if isFirst := !u.spends && !u.refunds; isFirst || isStricter(m.Tokens, u.Tokens) || isStricter(m.Slots, u.Slots) {
+		u.Tokens, u.Slots = m.Tokens, m.Slots
+	}
 	p := u.Policy
 	bounded := min(hits, cmp.Or(p.MaxCost, maxHits))
 	switch {
-	case !negative && p.Charging == limit.AfterResponse:
-		u.spends, u.reports, u.cost = true, u.reports || hits > 1, u.cost+bounded
-	case !negative:
-		u.spends, u.cost = true, u.cost+max(hits, p.MinCost)
-	case isSlotID(hits):
-		u.release = hits
-	case u.Slots.Key == "":
+	case negative:
 		u.refunds, u.cost = true, u.cost-bounded
-	case !isSlotID(u.release) && hits <= limit.MaxTokens:
-		// Release a62d1ed gives out any number as a slot ID, which is why policies with slots take no refunds.
-		u.release = max(u.release, hits)
+	case p.Charging == limit.AfterResponse:
+		u.spends, u.reports, u.cost = true, u.reports || hits > 1, u.cost+bounded
+	default:
+		u.spends, u.cost = true, u.cost+max(hits, p.MinCost)
 	}
 }
 
 // useOf returns the index of the use of a match. If there is none, it adds one.
 func (e *Evaluation) useOf(m *Match, entries []policy.Entry) int {
 	key := cmp.Or(m.Tokens.Key, m.Slots.Key, m.Policy.Endpoint.ID)
-	i := e.find(key)
-	if i == none {
-		e.uses = append(e.uses, use{
-			Match: *m, key: key, group: quotaGroup(entries, m.Policy.QuotaBy), tokens: none, slots: none,
-		})
-		return len(e.uses) - 1
+	if i := e.find(key); i != none {
+		return i
 	}
-	u := &e.uses[i]
-	u.Tokens.Limits, u.Slots.Limits = stricter(u.Tokens.Limits, m.Tokens.Limits), stricter(u.Slots.Limits, m.Slots.Limits)
-	return i
+	group := quotaGroup(entries, m.Policy.QuotaBy)
+	e.uses = append(e.uses, use{Match: *m, key: key, group: group, tokens: none, slots: none})
+	return len(e.uses) - 1
 }
 
 func (e *Evaluation) find(key string) int {
@@ -213,12 +214,13 @@ func (e *Evaluation) find(key string) int {
 	return none
 }
 
-// stricter chooses between the limits that two descriptors bring for one bucket, which differ only in the first.
-func stricter(a, b []limit.Limit) []limit.Limit {
-	if len(a) > 0 && cmp.Or(cmp.Compare(b[0].Tokens(), a[0].Tokens()), cmp.Compare(a[0].Window(), b[0].Window())) < 0 {
-		return b
+// isStricter compares the limits that two descriptors bring for one bucket, which differ only in the first.
+func isStricter(bucket, other limit.Bucket) bool {
+	if len(bucket.Limits) == 0 {
+		return false
 	}
-	return a
+	a, b := bucket.Limits[0], other.Limits[0]
+	return cmp.Or(cmp.Compare(a.Tokens(), b.Tokens()), cmp.Compare(b.Window(), a.Window())) < 0
 }
 
 // quotaGroup returns the values that entries have for these keys as one text, "" if there are none.
@@ -260,8 +262,8 @@ func (e *Evaluation) plan(i int, allShadow bool) {
 	switch {
 	case u.Slots.Key == "":
 	case u.release != 0: // A replaced policy releases too, because the policies may have changed since the request.
-		if u.release != limit.NoSlot {
-			u.slots = e.push(i, u.Slots.Release(u.release), allShadow)
+		if id := cmp.Or(e.ended, u.release); id != limit.NoSlot {
+			u.slots = e.push(i, u.Slots.Release(id), allShadow)
 		}
 	case isRequest && e.ended == 0:
 		if e.acquired == 0 {

@@ -120,7 +120,7 @@ func (m *Match) override(d *Descriptor) error {
 	}
 	first := p.Limits[0]
 	l := o.limit(first)
-	if l.Algorithm != limit.TokenBucket && l.Period != first.Period {
+	if l != limit.None && l.Algorithm != limit.TokenBucket && l.Period != first.Period {
 		// The shorter window would forget what the longer one has counted.
 		suffix := ":" + limit.FormatPeriod(l.Period)
 		l.Calendar = p.Calendars[l.Period]

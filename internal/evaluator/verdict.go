@@ -92,7 +92,7 @@ func (e *Evaluation) exhaustedFor() (longest time.Duration) {
 }
 
 func (e *Evaluation) status(at int, exhaustedFor time.Duration, showShadow bool) Status {
-	if at == none || e.uses[at].replaced {
+	if at == none {
 		return Status{}
 	}
 	u := &e.uses[at]
@@ -101,7 +101,7 @@ func (e *Evaluation) status(at int, exhaustedFor time.Duration, showShadow bool)
 	if charge == none {
 		charge = u.slots
 	}
-	if charge == none {
+	if charge == none || u.replaced {
 		return s
 	}
 	s.Shadow, s.Usage = e.charges[charge].Shadow, e.usage(charge, showShadow)

@@ -194,8 +194,9 @@ func (g *Guard) call(ctx context.Context, charges []limit.Charge, results []limi
 	c.Charges = append(c.Charges[:0], charges...)
 	for i := range c.Charges {
 		if ch := &c.Charges[i]; !ch.Votes() && impossible(ch) != CauseNone {
-			// The store knows no MaxCost. This charge is denied and changes nothing.
+			// The store knows no MaxCost. This charge is denied, and does not touch the real bucket.
 			ch.Op, ch.Limits, ch.Charging, ch.Request = limit.Spend, nothing, limit.IfAdmitted, 0
+			ch.Key, ch.MirrorKey = ch.Key+":none", ""
 		}
 	}
 	c.Results = append(c.Results[:0], results...)

@@ -12,6 +12,9 @@ import (
 // intended are requests that this service answers differently on purpose. same has the differences that are found all
 // over.
 var intended = map[string]struct{ answer, reason string }{
+	"d37 | ab=x ab=y | a=y": {
+		"OK | OK 4294967295 | OK 4294967295 # d37 <nil> [map[entries:[ab=x ab=y]] map[entries:[a=y]]] map[deep:map[three:8] two:8]", lostMetadata,
+	},
 	" | ten=x": {"OVER_LIMIT", "most Envoys let a request pass if the answer is an error"},
 	"edge":     {"OVER_LIMIT", "most Envoys let a request pass if the answer is an error"},
 	"unknown | ten=x limit=0/YEAR": {
