@@ -24,7 +24,7 @@ local algorithm, cost, is_list = v[1], v[6], v[1] ~= 1 and v[1] ~= 3
 local function form(numbers) return is_list and ('>I7I5'):rep(numbers / 2) or '>I7i7I7' end
 local stored = pack('B' .. form(#v - 7), algorithm, _G.unpack(v, 8))
 local function take(force)
-  return (is_list and admissions or algorithm == 1 and token_bucket or fixed_window)(v[5], pack('>H', #stored) .. stored, 1,
+  return (is_list and admissions or algorithm == 1 and token_bucket or fixed_window)('', '', v[5], pack('>H', #stored) .. stored, 1,
     algorithm, v[2], v[3], v[4], cost < 0 and -1 or algorithm >= 4 and 1 or math.max(cost, 1), cost, force, 0)
 end
 local _, _, wait = take(false)

@@ -34,7 +34,7 @@ local limits = {}
 for i = 1, (#labels - 3) / 12 do
   local l = {}
   l.size, l.kind, l.name = unpack(LABEL, labels, 12 * i - 8)
-  l.capacity, l.refill, l.period, l.need = unpack('<dddd', packed, position + 41 * i - 40)
+  l.capacity, l.refill, l.period, l.need = unpack('<dddd', packed, position + 42 * i - 40)
   l.algorithm, limits[i] = l.kind % 8, l
 end
 
@@ -75,4 +75,4 @@ for _, l in ipairs(limits) do
   end
   converted = converted .. pack('>H', #text) .. text
 end
-return converted
+return converted .. labels

@@ -198,6 +198,9 @@ func giveBack(l limit.Limit, s limit.State, now int64, c limit.Charge) limit.Sta
 		if n == 0 {
 			return s
 		}
+		for n < len(s.Admitted) && s.Admitted[n].At == s.Admitted[n-1].At {
+			n++
+		}
 		older := l.Charge(limit.State{Admitted: s.Admitted[:n]}, now, c.Cost)
 		return limit.State{Admitted: slices.Concat(older.Admitted, s.Admitted[n:])}
 	}

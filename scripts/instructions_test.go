@@ -19,62 +19,82 @@ import (
 // BenchmarkDecide_Instructions counts what redis-server executes for a decision, which does not depend on what else the
 // machine does. It fails if an ordinary bucket has become more expensive than its bound.
 func BenchmarkDecide_Instructions(b *testing.B) {
-	const buckets, decisions = 1024, 4096
-	bucket := limit.NewTokenBucket(100*limit.Micro, limit.Rate{Micro: limit.Micro, Period: 3600 * limit.Micro})
-	fixed, sliding := limit.NewFixedWindow(100, 24*time.Hour), limit.NewSlidingWindow(100, time.Hour)
-	for _, limits := range [][]limit.Limit{{bucket}, {fixed}, {sliding}, {bucket, fixed}} {
-		for _, c := range []struct{ batch, most int }{{1, 80_000}, {32, 40_000}} {
-			decide := func(n int) func(*redis.Client) error {
-				return func(client *redis.Client) error {
-					sha, err := client.ScriptLoad(b.Context(), scripts.Decide()).Result()
-					for i := 0; i < n && err == nil; i += c.batch {
-						var requests [][]limit.Charge
-						for k := range c.batch {
-							key := fmt.Sprintf("rl:v1:{%022d}:search:1", (i+k)%buckets*1_000_003)
-							requests = append(requests, []limit.Charge{{Key: key, Limits: limits, Cost: 1}})
-						}
-						err = client.Do(b.Context(), decideArgs(sha, requests...)...).Err()
+	const buckets, rounds = 1024, 3
+	rate := limit.NewTokenBucket(100*limit.Micro, limit.Rate{Micro: limit.Micro, Period: 3600 * limit.Micro})
+	daily, sliding := limit.NewFixedWindow(100, 24*time.Hour), limit.NewSlidingWindow(100, time.Hour)
+	running := []limit.Limit{{Algorithm: limit.Running, Capacity: 4, Period: 600 * limit.Micro}}
+	client, instructions := startCounted(b)
+	sha := client.ScriptLoad(b.Context(), scripts.Decide()).Val()
+	for _, c := range []struct {
+		name           string
+		limits, slots  []limit.Limit
+		cost           int64
+		alone, inBatch int
+	}{
+		{"token bucket", []limit.Limit{rate}, nil, 1, 82_000, 43_000},
+		{"fixed window", []limit.Limit{daily}, nil, 1, 80_000, 40_000},
+		{"sliding window", []limit.Limit{sliding}, nil, 1, 87_000, 47_000},
+		{"monthly window", []limit.Limit{limit.NewCalendarWindow(100, 1)}, nil, 1, 120_000, 65_000},
+		{"rate and daily quota", []limit.Limit{rate, daily}, nil, 1, 120_000, 65_000},
+		{"denied by rate and quota", []limit.Limit{rate, daily}, nil, 60, 120_000, 65_000},
+		{"window and running", []limit.Limit{sliding}, running, 1, 143_000, 99_000},
+	} {
+		for _, size := range []struct{ batch, most int }{{1, c.alone}, {32, c.inBatch}} {
+			b.Run(fmt.Sprintf("%s/batch=%d", c.name, size.batch), func(b *testing.B) {
+				client.FlushAll(b.Context())
+				for i := 0; i < (1+rounds)*buckets; i += size.batch {
+					if i == buckets { // The first round creates the buckets.
+						instructions()
 					}
-					return err
+					var requests [][]limit.Charge
+					for k := range size.batch {
+						key := fmt.Sprintf("rl:v1:{%022d}:search:1", (i+k)%buckets*1_000_003)
+						charges := []limit.Charge{limit.Bucket{Key: key, Limits: c.limits}.Spend(1, c.cost, limit.IfAdmitted)}
+						if c.slots != nil {
+							charges = append(charges, limit.Bucket{Key: key + ":running", Limits: c.slots}.Acquire(limit.MaxSlot-int64(i+k)))
+						}
+						requests = append(requests, charges)
+					}
+					if err := client.Do(b.Context(), decideArgs(sha, requests...)...).Err(); err != nil {
+						b.Fatal(err)
+					}
 				}
-			}
-			b.Run(fmt.Sprintf("%v/limits=%d/batch=%d", limits[0].Algorithm, len(limits), c.batch), func(b *testing.B) {
-				each := (instructions(b, decide(buckets+decisions)) - instructions(b, decide(buckets))) / decisions
+				each := instructions() / (rounds * buckets)
 				b.ReportMetric(float64(each), "instructions/decision")
 				b.ReportMetric(0, "ns/op")
-				if len(limits) == 1 && each > c.most*102/100 { // Runs differ by up to 2 %.
-					b.Errorf("%d instructions for a decision, want %d at most", each, c.most)
+				if each > size.most*102/100 { // Runs differ by up to 2 %.
+					b.Errorf("%d instructions for a decision, want %d at most", each, size.most)
 				}
 			})
 		}
 	}
 }
 
-// instructions returns how many a new server executes from its start to its end, with this work in between.
-func instructions(b *testing.B, work func(*redis.Client) error) int {
+// startCounted starts a server under callgrind. Instructions returns how many it has executed since the last call.
+func startCounted(b *testing.B) (client *redis.Client, instructions func() int) {
 	socket := b.TempDir() + "/s"
 	server, err := lab.Start(lab.Command{Path: "valgrind", Args: []string{
-		"--tool=callgrind", "--callgrind-out-file=" + socket + ".out",
+		"--tool=callgrind", "--callgrind-out-file=" + socket + ".out", "--dump-before=echoCommand",
 		"redis-server", "--port", "0", "--unixsocket", socket, "--save", "", "--hz", "1",
 	}})
 	if err != nil {
 		b.Fatal(err)
 	}
-	defer func() { _ = server.Kill() }() // It has ended already, unless the work has failed.
-	client := redis.NewClient(&redis.Options{Network: "unix", Addr: socket, ReadTimeout: time.Minute, MaxRetries: -1})
-	defer client.Close()
+	client = redis.NewClient(&redis.Options{Network: "unix", Addr: socket, ReadTimeout: time.Minute, MaxRetries: -1})
+	b.Cleanup(func() { _, _ = client.Close(), server.Kill() })
 	if err := server.AwaitReady(b.Context(), func(context.Context) error { _, err := os.Stat(socket); return err }); err != nil {
 		b.Fatal(err)
 	}
-	if err := work(client); err != nil {
-		b.Fatal(err)
+	dumps := 0
+	return client, func() int {
+		client.Echo(b.Context(), "dump")
+		dumps++
+		dump, err := os.ReadFile(fmt.Sprint(socket, ".out.", dumps))
+		total := regexp.MustCompile(`(?m)^totals: (\d+)`).FindSubmatch(dump)
+		if total == nil {
+			b.Fatal(err, server.Log())
+		}
+		n, _ := strconv.Atoi(string(total[1]))
+		return n
 	}
-	client.ShutdownNoSave(b.Context())
-	<-server.Done()
-	collected := regexp.MustCompile(`Collected : (\d+)`).FindStringSubmatch(server.Log())
-	if collected == nil {
-		b.Fatal(server.Log())
-	}
-	n, _ := strconv.Atoi(collected[1])
-	return n
 }

@@ -4,6 +4,7 @@
 -- Redis creates every function and upvalue anew for each call of the script. So each algorithm is a single function, constants
 -- are literals, and (a - a % b) / b stands for floor(a / b). All algorithms take the same arguments:
 --
+--   before, after             texts to put around the new state; after is empty, or all that follows the stored one
 --   now                       the time
 --   value, offset             the stored state is at this offset of value; the value is false for a new bucket
 --   algorithm, capacity,      the fields of limit.Limit; a fixed window has its calendar, 16 * Months + Shift, as refill
@@ -15,7 +16,7 @@
 --
 -- and return:
 --
---   state, offset             the new state, and where the next stored one begins
+--   state, offset             the new state between the two texts, and where the next stored one begins
 --   wait                      as limit.Limit.Wait returns it
 --   remaining, until_next,    as the functions of these names in Go return them
 --   until_full
@@ -62,7 +63,7 @@ local function within_debt(amount, remaining, tokens)
 end
 
 -- Capacity and level are in microtokens.
-local function token_bucket(now, value, offset, _, capacity, refill, period, need, amount, force, prefetch)
+local function token_bucket(before, after, now, value, offset, _, capacity, refill, period, need, amount, force, prefetch)
   local at, level, rest, prefetched = 0, capacity, 0, false
   if value then
     local gain
@@ -99,12 +100,12 @@ local function token_bucket(now, value, offset, _, capacity, refill, period, nee
     until_full = muldiv(capacity - level - 1, period, round_up, refill)
     until_next = next_level < capacity and muldiv(next_level - level - 1, period, round_up, refill) or until_full
   end
-  return pack('>I3I7i7I7', 22 * 256 + 1, now, level, rest), offset + 24, wait, whole / 1e6, until_next, until_full, at > now,
-    prefetched
+  return pack('>c0I3I7i7I7c0', before, 22 * 256 + 1, now, level, rest, after), offset + 24, wait, whole / 1e6, until_next,
+    until_full, at > now, prefetched
 end
 
 -- At is the start of the window, level the tokens charged in it, and rest its end if it has a calendar.
-local function fixed_window(now, value, offset, _, capacity, calendar, period, need, amount, force, prefetch)
+local function fixed_window(before, after, now, value, offset, _, capacity, calendar, period, need, amount, force, prefetch)
   local at, level, rest, prefetched = 0, 0, 0, false
   if value then at, level, rest = unpack('>I7i7I7', value, offset + 3) end
 
@@ -148,17 +149,18 @@ local function fixed_window(now, value, offset, _, capacity, calendar, period, n
   end
 
   local wait, until_full = fits and 0 or need > capacity and -1 or ends - now, level == 0 and 0 or ends - now
-  return pack('>I3I7i7I7', 22 * 256 + 3, start, level, calendar > 0 and ends or 0), offset + 24, wait, capacity - level,
-    until_full, until_full, at > now, prefetched
+  return pack('>c0I3I7i7I7c0', before, 22 * 256 + 3, start, level, calendar > 0 and ends or 0, after), offset + 24, wait,
+    capacity - level, until_full, until_full, at > now, prefetched
 end
 
 -- The algorithms whose state is a list of admissions, oldest first, each of which counts for one period. Its number is an
 -- amount of tokens in a sliding window (2), a slot ID in a concurrency limit (4), and a limit.Term in a sum (5).
-local function admissions(now, value, offset, algorithm, capacity, _, period, need, amount, force, prefetch)
+local function admissions(before, after, now, value, offset, algorithm, capacity, _, period, need, amount, force, prefetch)
   -- The time of an admission is at a[i] and its number at a[i + 1], for every other i from first to last. Those before changed
   -- are as stored.
-  local count = value and (unpack('>H', value, offset) - 1) / 12 or 0
-  local a = count > 0 and {unpack(('>I7I5'):rep(count), value, offset + 3)} or {0, 0}
+  local count = value and (after ~= '' and #value - #after - offset - 2 or unpack('>H', value, offset) - 1) / 12 or 0
+  local form = count == 1 and '>I7I5' or count == 2 and '>I7I5I7I5' or ('>I7I5'):rep(count)
+  local a = count > 0 and {unpack(form, value, offset + 3)} or {0, 0}
   local first, last, changed, prefetched = 1, 2 * count - 1, 2 * count + 1, false
   local stepped_back = count > 0 and a[last] > now + 50e3
   if stepped_back then
@@ -175,6 +177,7 @@ local function admissions(now, value, offset, algorithm, capacity, _, period, ne
       local from = last -- A refund comes off the latest admissions, and prefetched tokens off the one that has them.
       if prefetch < 0 then
         while from > first and a[from - 2] >= 50e3 - prefetch do from = from - 2 end
+        while from < last and a[from + 2] == a[from] do from = from + 2 end
         if from >= first and a[from] < 50e3 - prefetch then from = -1 end
       end
       for i = from, first, -2 do
@@ -241,9 +244,9 @@ local function admissions(now, value, offset, algorithm, capacity, _, period, ne
   local header = ((last - first + 2) * 6 + 1) * 256 + algorithm
   local kept, state = changed > first and value:sub(offset + 6 * first - 3, offset + 6 * changed - 4) or '', nil
   if changed == last then
-    state = pack('>I3c0I7I5', header, kept, a[last], a[last + 1])
+    state = pack('>c0I3c0I7I5c0', before, header, kept, a[last], a[last + 1], after)
   else
-    state = pack('>I3c0' .. ('I7I5'):rep((last - changed + 2) / 2), header, kept, _G.unpack(a, changed, last + 1))
+    state = pack('>c0I3c0' .. ('I7I5'):rep((last - changed + 2) / 2), before, header, kept, _G.unpack(a, changed, last + 1)) .. after
   end
   return state, offset + 3 + 12 * count, wait, remaining, until_next, until_full, stepped_back, prefetched
 end

@@ -41,12 +41,12 @@ local function old_bucket(raw)
   end
 
   -- The next two functions are like those of limit.lua, but their state is the whole value.
-  local function old_token_bucket(now, _, _, ...)
+  local function old_token_bucket(_, _, now, _, _, ...)
     local function downgrade(state, ...) return encode(unpack('>I7i7I7', state, 4)), ... end
-    return downgrade(token_bucket(now, '\0\22' .. old.upgrade(), 1, ...))
+    return downgrade(token_bucket('', '', now, '\0\22' .. old.upgrade(), 1, ...))
   end
 
-  local function old_sliding_window(now, _, _, _, capacity, _, period, need, amount, force, prefetch)
+  local function old_sliding_window(_, _, now, _, _, _, capacity, _, period, need, amount, force, prefetch)
     local at, level, rest, elapsed = at, level, rest, now - at
     if elapsed >= 2 * period then at, level, rest = now, 0, 0
     elseif elapsed >= period then at, level, rest = at + period, 0, level

@@ -119,7 +119,7 @@ func AppendRequest(packed []byte, charges []limit.Charge, isDenied bool) []byte 
 		packed = appendLabels(appendDoubles(append(packed, flags), prefetch), c)
 		for at, l := range c.Limits {
 			d, calendar := c.Demand(at), 16*int64(l.Calendar.Months)+int64(l.Calendar.Shift)
-			packed = append(packed, byte(l.Algorithm)+8*byte(d.When))
+			packed = append(packed, byte(d.When), byte(l.Algorithm))
 			packed = appendDoubles(packed, l.Capacity, l.Refill+calendar, l.Period, d.Need, d.Amount) // never both
 		}
 	}
