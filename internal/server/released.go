@@ -3,9 +3,9 @@ package server
 import (
 	"encoding/json"
 
-	"github.com/honestlimit/ratelimit/internal/memstore"
 	"github.com/honestlimit/ratelimit/internal/redis/cluster"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
+	"github.com/honestlimit/ratelimit/pkg/memstore"
 )
 
 // This file has the fields of /state of commit 9bc9875 (1 December 2026) that have another name today, or none. They

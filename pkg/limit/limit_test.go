@@ -344,7 +344,7 @@ func TestLimit_Validate(t *testing.T) {
 		"a million a second":      {bucket(1, perSecond(1_000_000)), true},
 		"more than that":          {bucket(1, perSecond(1_000_001)), false},
 		"a billion tokens":        {bucket(1_000_000_000, perSecond(1)), true},
-		"more than 32 bits":     {bucket(1<<32, perSecond(1)), false},
+		"more than 32 bits":       {bucket(1<<32, perSecond(1)), false},
 		"less than a token":       {limit.NewTokenBucket(limit.Micro-1, perSecond(1)), false},
 		"no rate":                 {bucket(1, limit.Rate{}), false},
 		"window of a microsecond": {limit.NewSlidingWindow(1, time.Microsecond), true},

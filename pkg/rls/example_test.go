@@ -9,15 +9,29 @@ import (
 	commonv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/common/ratelimit/v3"
 	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 
-	"github.com/honestlimit/ratelimit/internal/memstore"
 	"github.com/honestlimit/ratelimit/pkg/emergency"
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/pkg/memstore"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 	"github.com/honestlimit/ratelimit/pkg/rls"
 )
 
+const examplePolicies = `
+domain: mesh
+policies:
+  - endpoint_id: resumint.tailor
+    descriptor: [{key: endpoint_id, value: resumint.tailor}, {key: tenant}]
+    token_bucket: {rate: 100/s, burst: 200}
+    fail_mode: fail_open
+`
+
+// static has policies that never change. A policy.Source reloads them from files.
+type static struct{ set *policy.Set }
+
+func (s static) Current() *policy.Set { return s.set }
+
 func ExampleNew() {
-	set, err := policy.Parse("mesh.yaml", []byte(mesh))
+	set, err := policy.Parse("mesh.yaml", []byte(examplePolicies))
 	if err != nil {
 		panic(err)
 	}
@@ -29,7 +43,7 @@ func ExampleNew() {
 	if err != nil {
 		panic(err)
 	}
-	service, err := rls.New(fixed{set}, guard, rls.Config{})
+	service, err := rls.New(static{set}, guard, rls.Config{})
 	if err != nil {
 		panic(err)
 	}

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/memstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/memstore"
 )
 
 func ExampleNew() {
