@@ -2,6 +2,7 @@ package redisconn
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -59,6 +60,10 @@ type Target struct {
 	DB int
 	// TLS is nil for plain text.
 	TLS *tls.Config
+	// Dialer opens the socket. It is set by tests only. Default: a net.Dialer.
+	Dialer interface {
+		DialContext(ctx context.Context, network, address string) (net.Conn, error)
+	}
 }
 
 // FileError is why a file with a password or a certificate cannot be used.

@@ -32,7 +32,10 @@ func Dial(ctx context.Context, t Target) (*Conn, error) {
 
 // dial opens a connection to the address of t, which is no name.
 func (t Target) dial(ctx context.Context) (*Conn, error) {
-	conn, err := new(net.Dialer).DialContext(ctx, t.network(), t.Address)
+	if t.Dialer == nil {
+		t.Dialer = new(net.Dialer)
+	}
+	conn, err := t.Dialer.DialContext(ctx, t.network(), t.Address)
 	if err != nil {
 		return nil, err
 	}
