@@ -1,0 +1,137 @@
+package model
+
+import (
+	"slices"
+	"time"
+)
+
+// The bounds of "Accuracy of the bucket cache", and what makes a key hot (docs/decisions/0005).
+const (
+	prefetchShare = 16
+	prefetchUse   = 50 * time.Millisecond
+	prefetchHold  = 75 * time.Millisecond
+	prefetchLoss  = 125 * time.Millisecond
+	denialLife    = time.Second
+	hotLookups    = 8
+	hotGap        = 2 * prefetchUse
+)
+
+// cache tracks what the bucket caches of the replicas may hold. Its methods do nothing if it is nil.
+type cache struct {
+	recent []lookup // of the last second
+	// Keys can share a place in a cache, so the lookups of all keys count towards making one hot.
+	streak [2]int
+	last   [2]time.Time
+}
+
+type lookup struct {
+	call  call
+	claim claim
+}
+
+func (h *cache) remember(k call, c claim) {
+	if h == nil {
+		return
+	}
+	if k.now.Sub(h.last[k.replica]) > hotGap {
+		h.streak[k.replica] = 0
+	}
+	h.streak[k.replica]++
+	if c.isSlot() && !c.fits {
+		h.streak[k.replica] += hotLookups // The request was retried.
+	}
+	h.last[k.replica] = k.now
+	h.recent = append(slices.DeleteFunc(h.recent, func(l lookup) bool {
+		isOwnRefund := !c.asks && !l.claim.fits && l.claim.name == c.name && l.call.replica == k.replica
+		return k.now.Sub(l.call.now) >= denialLife || isOwnRefund
+	}), lookup{k, c})
+}
+
+// prefetch notes how many tokens the replica may have prefetched with c, and what that may have cost the bucket.
+func (h *cache) prefetch(k call, c *claim) {
+	if h == nil || c.after.most == nil || c.isSlot() || !c.asks || c.charge == afterResponse ||
+		h.streak[k.replica]+len(k.items) < hotLookups || k.now.Sub(h.last[k.replica]) > hotGap {
+		return
+	}
+	c.prefetched = 1 << 60
+	for _, u := range c.after.least {
+		c.prefetched = min(c.prefetched, max(0, u.left()/prefetchShare))
+	}
+	for i, u := range c.after.most {
+		if c.prefetched > 0 && u.algorithm == tokenBucket {
+			c.after.most[i] = u.spend(u.regained(prefetchLoss))
+		} else if c.prefetched > 0 && u.algorithm == slidingWindow {
+			c.after.most[i] = u.postpone(k.now.Add(prefetchUse))
+		}
+	}
+}
+
+// mayLoseUsage tells whether usage can be lost when the other replica returns prefetched tokens: because it does so
+// under other limits than those of c, or because c is a refund that has filled the bucket already.
+func (h *cache) mayLoseUsage(k call, c claim) bool {
+	fills := c.cost < 0 && slices.ContainsFunc(c.after.least, func(u usage) bool { return u.left() == u.size })
+	return h != nil && slices.ContainsFunc(h.recent, func(l lookup) bool {
+		return l.claim.name == c.name && l.claim.prefetched > 0 && l.call.replica != k.replica &&
+			k.now.Sub(l.call.now) <= prefetchHold && (fills || !slices.Equal(l.claim.held, c.held))
+	})
+}
+
+// widen widens a reading by the tokens that may be prefetched.
+func (h *cache) widen(k call, c *claim, r *reading, most usage) {
+	if h == nil {
+		return
+	}
+	var held [2]int64
+	isShared := false
+	held[k.replica] = c.prefetched
+	for i := range h.recent {
+		if l := &h.recent[i]; l.claim.name == c.name && k.now.Sub(l.call.now) <= prefetchHold {
+			held[l.call.replica] = max(held[l.call.replica], l.claim.prefetched)
+			isShared = isShared || l.call.replica != k.replica
+		}
+	}
+	if held == [2]int64{} {
+		return
+	}
+	r.left, r.next = span[int64]{r.left.low - held[0] - held[1], r.left.high + held[0] + held[1]}, times{0, never}
+	unavailable := held[1-k.replica]
+	if isShared {
+		unavailable += held[k.replica] // The replica cannot know that the request needs its own.
+	}
+	r.wait.high = most.charge(unavailable, 0).postpone(k.now.Add(prefetchUse)).wait(c.need(r.limit))
+	for i := range h.recent {
+		l := &h.recent[i]
+		if l.claim.name != c.name || l.call.replica != k.replica || k.now.Sub(l.call.now) >= prefetchUse ||
+			l.claim.prefetched < max(c.cost, 1) || !slices.Equal(l.claim.held, c.held) {
+			continue
+		}
+		// The replica may answer from the tokens and the numbers that it got then.
+		j, off := slices.Index(c.held, r.limit), 2*(held[0]+held[1])
+		r.left.low = min(r.left.low, l.claim.after.most[j].left()-off)
+		r.left.high = max(r.left.high, l.claim.after.least[j].left())
+		r.wait.low = 0
+	}
+}
+
+// repeated returns c as a repetition of the replica's denials of the last second, if there were any.
+func (h *cache) repeated(k call, c claim) []claim {
+	if h == nil || c.isSlot() || !c.asks {
+		return nil
+	}
+	for i := range h.recent {
+		old, age := &h.recent[i].claim, k.now.Sub(h.recent[i].call.now)
+		if old.name != c.name || old.fits || old.cached || h.recent[i].call.replica != k.replica || age >= denialLife ||
+			!slices.EqualFunc(old.held, c.held, func(a, b limit) bool { return a == b && old.need(a) == c.need(b) }) ||
+			!slices.ContainsFunc(old.readings, func(r reading) bool { return r.wait.high > age && r.wait.low != never }) {
+			continue
+		}
+		for j, r := range old.readings {
+			if r.wait = (times{r.wait.low - age, r.wait.high - age}); !c.cached {
+				c.readings = append(c.readings, r)
+			}
+			c.readings[j].left, c.readings[j].wait = c.readings[j].left.with(r.left), c.readings[j].wait.with(r.wait)
+		}
+		c.cached = true
+	}
+	return filter([]claim{c}, func(c claim) bool { return c.cached })
+}

@@ -1,0 +1,430 @@
+// Package model is a reference model of docs/policies.md. Its tests compare the service with it on generated histories.
+//
+// The model imports nothing of the service and makes no attempt to be fast:
+//
+//	policy.go  policy files, and which policy matches a descriptor
+//	usage.go   the algorithms, and what an edit does to a bucket
+//	model.go   which buckets a call charges
+//	answer.go  what Envoy is told
+//	cache.go   the documented inaccuracy of the bucket cache
+//
+// Where the documentation gives only bounds, the model keeps the least and the most that a bucket can have used, and
+// accepts any answer between them. Most of the time the two are equal.
+//
+// For a longer run, or other histories:
+//
+//	go test ./test/model -run TestGenerated -v -timeout 1h -steps 1000000 -seed 5000
+package model
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math/big"
+	"slices"
+	"time"
+)
+
+// action is what Envoy means by a descriptor.
+type action string
+
+const (
+	request action = "request"
+	report  action = "report"
+	refund  action = "refund"
+	release action = "release"
+)
+
+// item is one descriptor of a call.
+type item struct {
+	action   action
+	entries  []entry
+	amount   int64
+	override limit // size and period, or zero if Envoy sends no limit
+}
+
+// call is one call of Envoy, at the start or at the end of a request.
+type call struct {
+	now     time.Time
+	replica int
+	request int
+	ended   bool
+	items   []item
+}
+
+func hasSlotID(items []item) bool {
+	return slices.ContainsFunc(items, func(it item) bool { return it.action == release })
+}
+
+type model struct {
+	file     file
+	buckets  map[string]state
+	acquired map[int]bool // the requests that were allowed under a concurrency limit
+	cache    *cache       // nil if it is off
+}
+
+// state is what the model knows of a bucket.
+type state struct {
+	least, most bucket
+	// unknown: the bounds allowed a call to be charged or not, and its answer did not show which. Any usage is accepted.
+	unknown bool
+}
+
+// claim is what a call asks of one bucket.
+type claim struct {
+	policy
+	name     string
+	held     []limit // the limits of the policy, with an override applied
+	items    []int   // the indexes of its descriptors
+	group    string  // of quotas
+	cost     int64   // negative for a refund
+	requests int64   // 1 for a request, -1 for a release, else 0
+	asks     bool    // It is a request or a report, and so can be denied.
+
+	before, after state
+	fits          bool
+	readings      []reading
+	prefetched    int64 // at most
+	cached        bool  // The readings are those of an earlier denial.
+}
+
+func (c *claim) isSlot() bool { return c.held[0].algorithm == running }
+
+// votes tells whether c alone can deny a request.
+func (c *claim) votes() bool { return !c.shadow && !c.quota }
+
+// need is how many tokens of l must be left.
+func (c *claim) need(l limit) int64 {
+	switch {
+	case !c.asks || l.countsRequests() && c.requests < 1:
+		return -1 << 60
+	case l.countsRequests() || c.charge == afterResponse:
+		return 1
+	case c.charge == ifAdmitted:
+		return max(c.cost, 1)
+	}
+	return c.cost
+}
+
+// impossible tells whether c is denied whatever its bucket holds.
+func (c *claim) impossible() bool {
+	return slices.ContainsFunc(c.held, func(l limit) bool {
+		return l.size == 0 || c.charge == ifAdmitted && c.need(l) > l.size
+	}) || c.charge != afterResponse && c.maxCost > 0 && c.cost > c.maxCost
+}
+
+// policies returns the policies that count for each descriptor.
+func (m *model) policies(items []item) (matched [][]policy) {
+	for _, it := range items {
+		found := m.file.match(it.entries)
+		if it.override.period > 0 && (len(found) == 0 || found[0].shadow) {
+			found = slices.Insert(found, 0, policy{id: "(override)", limits: []limit{{algorithm: slidingWindow}}})
+		}
+		matched = append(matched, found)
+	}
+	for _, by := range slices.Concat(matched...) {
+		for i := range matched {
+			matched[i] = slices.DeleteFunc(matched[i], func(p policy) bool {
+				return p.id == by.replaces && (p.shadow || !by.shadow) && items[i].action != release
+			})
+		}
+	}
+	return matched
+}
+
+// claims returns one claim for each bucket of a call.
+func (m *model) claims(items []item) (claims []*claim) {
+	// The protocol does not tell requests from usage reports, so the documentation defines which is which.
+	matched, isReport := m.policies(items), map[string]bool{}
+	for i, it := range items {
+		for _, p := range matched[i] {
+			if p.charge == afterResponse && (hasSlotID(items) || it.amount > 1 && it.action != refund) {
+				isReport[p.claim(it).name] = true
+			}
+		}
+	}
+	for i, it := range items {
+		for _, p := range matched[i] {
+			c := p.claim(it)
+			for _, c := range c.split(it, isReport[c.name], hasSlotID(items)) {
+				j := slices.IndexFunc(claims, func(o *claim) bool { return o.name == c.name })
+				if j < 0 {
+					c.items, claims = []int{i}, append(claims, &c)
+					continue
+				}
+				o := claims[j]
+				o.items, o.cost, o.asks = append(o.items, i), o.cost+c.cost, o.asks || c.asks
+				o.requests = cmp.Or(min(c.requests, 0), o.requests, c.requests)
+				if a, b := c.held[0], o.held[0]; a.size < b.size || a.size == b.size && a.fillTime() > b.fillTime() {
+					o.held = c.held
+				}
+			}
+		}
+	}
+	for _, c := range claims {
+		if c.cost = min(c.cost, 1<<32); c.cost < 0 || c.requests < 0 {
+			c.asks, c.requests = false, min(c.requests, 0)
+		}
+	}
+	// A refund is lost while a limit is 0.
+	return filter(claims, func(c *claim) bool { return c.asks || !c.impossible() })
+}
+
+func (l limit) fillTime() float64 {
+	return float64(l.size) * l.period.Seconds() / float64(max(l.rate, 1))
+}
+
+// claim returns the claim of a descriptor on the tokens of p, without any amounts.
+func (p policy) claim(it item) claim {
+	p.charge = cmp.Or(p.charge, ifAdmitted)
+	c := claim{policy: p, name: p.bucketName(it.entries), held: p.active()}
+	for _, e := range it.entries {
+		if e.key == p.quotaBy {
+			c.group = e.key + "=" + e.value
+		}
+	}
+	if it.override.period > 0 && len(p.limits) > 0 && !c.held[0].isFinal() {
+		c.apply(it.override)
+	}
+	return c
+}
+
+// isFinal tells whether l is the same as "always: deny", which no override lifts.
+func (l limit) isFinal() bool {
+	return l.size == 0 &&
+		(l.algorithm == tokenBucket || l.algorithm == fixedWindow && l.period == time.Second)
+}
+
+// split returns what a descriptor asks of the policy: a concurrency slot, tokens, both or nothing.
+func (c claim) split(it item, isReport, hasSlotID bool) (claims []claim) {
+	c.asks, c.cost = it.action == request || it.action == report, min(it.amount, cmp.Or(c.maxCost, it.amount))
+	switch {
+	case it.action == release:
+		c.requests = -1
+	case it.action == refund && c.running.size > 0 && it.amount > 0 && it.amount <= 1e9:
+		c.requests = -1 // This releases nothing unless the call has a slot ID, but it rewrites the bucket.
+	case it.action == refund:
+		c.cost = -c.cost
+	case c.charge != afterResponse:
+		c.requests, c.cost = 1, max(it.amount, *cmp.Or(c.minCost, new(int64(1))))
+	case !isReport:
+		c.requests = 1
+	}
+	if c.running.size > 0 && (c.requests < 0 || c.requests > 0 && !hasSlotID) {
+		slot := c
+		slot.name, slot.held, slot.charge, slot.cost = c.bucketName(it.entries)+" running", []limit{c.running}, ifAdmitted, 0
+		if len(c.held) > 0 {
+			slot.quota = false
+		} else if it.override.period > 0 && c.asks {
+			slot.held[0].size = min(it.override.size, 1000)
+		}
+		claims = append(claims, slot)
+	}
+	if len(c.held) == 0 || it.action == release || it.action == refund && c.running.size > 0 {
+		return claims
+	}
+	return append(claims, c)
+}
+
+// apply puts the limit that Envoy sends in the place of the first one.
+func (c *claim) apply(override limit) {
+	l := &c.held[0]
+	if l.algorithm == tokenBucket {
+		l.rate = min(override.size, override.period.Microseconds())
+	} else if l.period != override.period {
+		l.months, l.starts = 0, ""
+		if override.size > 0 {
+			c.name += " per " + override.window()
+		}
+	}
+	l.size, l.period = override.size, override.period
+}
+
+// check compares the answer to a call with the documentation, and charges the call. It tells whether the model knew
+// the usage of all buckets exactly.
+func (m *model) check(k call, got answer) (exact bool, err error) {
+	claims := m.claims(k.items)
+	if !k.ended {
+		m.acquired[k.request] = got.allowed && slices.ContainsFunc(claims, (*claim).isSlot)
+	} else if hasSlotID(k.items) && !m.acquired[k.request] {
+		claims = filter(claims, func(c *claim) bool { return !c.isSlot() }) // There is nothing to release.
+	}
+	agrees := func(settled []claim) error { return got.agrees(k, settled, m.policies(k.items)) }
+	if slices.ContainsFunc(claims, func(c *claim) bool { return c.votes() && c.impossible() }) {
+		claims = filter(claims, func(c *claim) bool { return c.requests < 1 }) // Such a request is charged nowhere.
+		agrees = func([]claim) error { return got.isBlocked() }
+	}
+	if got.took > 0 && (got.took > 8*time.Millisecond || !slices.ContainsFunc(claims, (*claim).isSlot)) {
+		return false, errors.New("only a request that lacks a slot may wait, for 8 ms at most")
+	}
+	if got.took > 0 && got.allowed {
+		k.now = k.now.Add(got.took) // A slot has become free meanwhile.
+		for _, c := range claims {
+			if !c.votes() || c.charge == always || c.charge == afterResponse || c.cost == 0 && !c.isSlot() {
+				m.buckets[c.name] = state{unknown: true} // Any of the attempts may have decided it.
+			}
+		}
+	}
+	return m.decide(k, claims, agrees)
+}
+
+// decide tries each outcome that the bounds of the buckets allow, and keeps the one that agrees with the answer.
+func (m *model) decide(k call, claims []*claim, agrees func([]claim) error) (exact bool, err error) {
+	outcomes := [][]claim{nil}
+	for _, c := range claims {
+		s := m.buckets[c.name]
+		c.before = state{s.least.under(c, k.now, false), s.most.under(c, k.now, true), s.unknown}
+		c.roundAfterNewRate(s.most)
+		var longer [][]claim
+		for _, option := range m.options(k, *c) {
+			for _, o := range outcomes {
+				longer = append(longer, append(slices.Clone(o), option))
+			}
+		}
+		outcomes = longer
+	}
+	var agreeing [][]claim
+	for _, o := range outcomes {
+		m.settle(k, o)
+		if e := agrees(o); e != nil {
+			err = cmp.Or(err, fmt.Errorf("%w%s", e, describe(o)))
+		} else {
+			agreeing = append(agreeing, o)
+		}
+	}
+	if len(agreeing) == 0 {
+		return false, err
+	}
+	exact = len(outcomes) == 1
+	for i, c := range agreeing[0] {
+		if c.after.most != nil {
+			m.buckets[c.name] = c.after
+		}
+		if c.after.most != nil && m.cache.mayLoseUsage(k, c) {
+			m.buckets[c.name] = state{unknown: true}
+		}
+		for _, o := range agreeing {
+			m.cache.remember(k, o[i])
+			if (o[i].after.most == nil) != (c.after.most == nil) || !slices.EqualFunc(o[i].after.most, c.after.most,
+				func(a, b usage) bool { return a.left() == b.left() }) {
+				m.buckets[c.name] = state{unknown: true}
+			}
+		}
+		exact = exact && !slices.ContainsFunc(c.readings, func(r reading) bool { return r.left.low != r.left.high })
+	}
+	return exact, nil
+}
+
+// roundAfterNewRate allows a token bucket to be off by a millionth of a token, its unit, when its rate has changed.
+func (c *claim) roundAfterNewRate(old bucket) {
+	if slices.EqualFunc(old, c.held, func(u usage, l limit) bool { return u.limit == l }) {
+		return
+	}
+	for i, u := range c.before.most {
+		if u.algorithm == tokenBucket && slices.ContainsFunc(old, func(o usage) bool { return !o.spent.IsInt() }) {
+			c.before.least[i], c.before.most[i] = c.before.least[i].spend(big.NewRat(-1, 1e6)), u.spend(big.NewRat(1, 1e6))
+		}
+	}
+}
+
+// options returns c with each result that the bounds of its bucket allow. Usually there is one.
+func (m *model) options(k call, c claim) (options []claim) {
+	if c.impossible() {
+		return []claim{c}
+	}
+	readings := m.read(k, &c, c.before)
+	if slices.ContainsFunc(readings, func(r reading) bool { return r.wait.high > 0 }) {
+		options = append(options, c)
+	}
+	options = append(options, m.cache.repeated(k, c)...)
+	if c.fits = !slices.ContainsFunc(readings, func(r reading) bool { return r.wait.low > 0 }); c.fits {
+		options = append(options, c)
+	}
+	return options
+}
+
+// allows tells whether all limits have room, and one group of quotas if there are any.
+func allows(claims []claim) bool {
+	hasQuota, hasRoom := false, false
+	for _, c := range claims {
+		if !c.quota && !c.fits {
+			return false
+		}
+		if c.quota {
+			hasQuota = true
+			hasRoom = hasRoom || !slices.ContainsFunc(c.groupIn(claims), func(o claim) bool { return !o.fits })
+		}
+	}
+	return hasRoom || !hasQuota
+}
+
+func (c *claim) groupIn(claims []claim) []claim {
+	return filter(claims, func(o claim) bool { return o.name == c.name || o.quota && c.group != "" && o.group == c.group })
+}
+
+func enforced(claims []claim) []claim { return filter(claims, func(c claim) bool { return !c.shadow }) }
+
+func filter[T any](all []T, keep func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(all), func(v T) bool { return !keep(v) })
+}
+
+// settle charges the claims of a call, and reads their buckets afterwards.
+func (m *model) settle(k call, claims []claim) {
+	passes := !slices.ContainsFunc(claims, func(c claim) bool { return c.votes() && !c.fits })
+	allowed := allows(enforced(claims))
+	for i := range claims {
+		c := &claims[i]
+		isFixedWindow := len(c.held) == 1 && c.held[0].algorithm == fixedWindow
+		if c.impossible() || c.cached && isFixedWindow && c.charge != afterResponse {
+			continue
+		}
+		s := state{slices.Clone(c.before.least), slices.Clone(c.before.most), c.before.unknown}
+		for j, l := range c.held {
+			if n := c.amount(l, passes, allowed); n != 0 {
+				if n > 0 || !c.isSlot() || hasSlotID(k.items) {
+					s.charge(j, n, k.request)
+				}
+				c.after = s
+			}
+		}
+		if passes && c.fits {
+			m.cache.prefetch(k, c)
+		}
+		if !c.cached {
+			c.readings = m.read(k, c, s)
+		}
+	}
+}
+
+// amount is what l is charged. Passes tells whether all limits but quotas have room, allowed is the answer.
+func (c *claim) amount(l limit, passes, allowed bool) int64 {
+	n := c.cost
+	if l.countsRequests() {
+		n = c.requests
+	}
+	switch {
+	case n > 0 && c.isSlot() && !allowed:
+		return 0
+	case n < 0, passes && c.fits, c.charge == always, c.charge == whereDenied && !c.fits,
+		c.charge == afterResponse && !l.countsRequests():
+		return n
+	}
+	return 0
+}
+
+// charge charges limit i, up to the largest debt.
+func (s state) charge(i int, tokens int64, request int) {
+	least, most := s.least[i], s.most[i]
+	low, high := max(0, least.left()+least.maxDebt()), max(0, most.left()+most.maxDebt())
+	if least.algorithm == slidingWindow {
+		low, high = high, low // The fuller a window is now, the less of this charge it counts later.
+	}
+	s.least[i], s.most[i] = least.charge(min(tokens, low), request), most.charge(min(tokens, high), request)
+	if least.algorithm == slidingWindow && tokens > 0 {
+		s.most[i] = s.most[i].postpone(most.now)
+	}
+	if least.algorithm == tokenBucket && tokens > high && least.spent.Cmp(most.spent) != 0 {
+		// Only whole tokens are charged, so the bucket can have any fraction of one.
+		s.least[i], s.most[i] = s.least[i].spend(whole(-1)), s.most[i].spend(whole(1))
+	}
+}

@@ -1,0 +1,175 @@
+package model
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// The algorithms and the values of charge, as a policy file spells them.
+const (
+	tokenBucket   = "token_bucket"
+	slidingWindow = "sliding_window"
+	fixedWindow   = "fixed_window"
+	running       = "running"
+
+	ifAdmitted    = "if_admitted"
+	always        = "always"
+	afterResponse = "after_response"
+	whereDenied   = "where_denied"
+)
+
+const day = 24 * time.Hour
+
+// file is a policy file. Here and below, a zero value is a field that the file leaves out.
+type file struct {
+	shardBy  string
+	policies []policy
+}
+
+type policy struct {
+	id         string
+	descriptor []entry
+	limits     []limit
+	list       bool // The limits are written under "limits".
+	running    limit
+	always     string
+	failOpen   bool
+	fallback   int64 // per second
+	micro      bool  // The fallback rate is written in millionths.
+	version    int64
+	charge     string
+	minCost    *int64
+	maxCost    int64
+	shadow     bool
+	quota      bool
+	quotaBy    string
+	replaces   string
+	metadata   bool // The policy has the metadata {first: <id>, all: {<id>: true}}.
+}
+
+type entry struct {
+	key, value string
+	shared     bool
+}
+
+type limit struct {
+	algorithm string
+	size      int64         // limit or burst
+	rate      int64         // tokens per period
+	period    time.Duration // also window and for_at_most
+	months    int
+	starts    string
+	name      string
+	counts    string
+	micro     bool // The numbers are written in millionths where that is exact.
+}
+
+func (l limit) countsRequests() bool { return l.counts == "requests" || l.algorithm == running }
+
+// active returns the limits of p with their defaults filled in.
+func (p policy) active() []limit {
+	if p.always == "deny" {
+		return []limit{{algorithm: fixedWindow, period: time.Second, name: p.id}}
+	}
+	limits := slices.Clone(p.limits)
+	for i := range limits {
+		l := &limits[i]
+		l.micro, l.counts = false, cmp.Or(l.counts, "cost")
+		numbers := fmt.Sprint(l.size, "/", l.window())
+		if l.algorithm == tokenBucket {
+			numbers = fmt.Sprint(l.rate, "/", strings.TrimPrefix(l.window(), "1"))
+			seconds := int64(l.period / time.Second)
+			if l.size == 0 || l.rate == 0 {
+				l.size = (l.rate + seconds - 1) / seconds
+			}
+		}
+		if l.name = cmp.Or(l.name, numbers); !p.list {
+			l.name = p.id
+		}
+	}
+	return limits
+}
+
+// window spells the period of l.
+func (l limit) window() string {
+	if l.months > 0 {
+		return fmt.Sprint(l.months, "mo")
+	}
+	for i, unit := range []time.Duration{day, time.Hour, time.Minute, time.Second} {
+		if l.period%unit == 0 {
+			return fmt.Sprint(int64(l.period/unit), []string{"d", "h", "min", "s"}[i])
+		}
+	}
+	return l.period.String()
+}
+
+// around returns the fixed window that contains now.
+func (l limit) around(now time.Time) (start, end time.Time) {
+	if l.months > 0 {
+		first := map[string]time.Month{"": time.January, "february": time.February}[l.starts]
+		start = time.Date(now.UTC().Year()-1, first, 1, 0, 0, 0, 0, time.UTC)
+		for !start.AddDate(0, l.months, 0).After(now) {
+			start = start.AddDate(0, l.months, 0)
+		}
+		return start, start.AddDate(0, l.months, 0)
+	}
+	origin := time.Unix(0, 0) // This was a Thursday.
+	if l.period == 7*day {
+		origin = origin.Add(map[string]time.Duration{"": 4 * day, "sunday": 3 * day}[l.starts])
+	}
+	start = now.Add(-(now.Sub(origin) % l.period))
+	return start, start.Add(l.period)
+}
+
+// match returns the enforced policy of a descriptor and the shadow policy that runs beside it, as far as they exist.
+func (f file) match(descriptor []entry) (matched []policy) {
+	var best []int
+	for _, shadow := range []bool{false, true} {
+		var found []policy
+		for _, p := range f.policies {
+			if rank := p.rank(descriptor); p.shadow == shadow && rank != nil && slices.Compare(rank, best) >= 0 {
+				best, found = rank, []policy{p}
+			}
+		}
+		matched = append(matched, found...)
+	}
+	return matched
+}
+
+// rank tells how specific each entry of p is. It is nil if p does not match. Values have at most one wildcard here.
+func (p policy) rank(descriptor []entry) (rank []int) {
+	if len(descriptor) != len(p.descriptor) {
+		return nil
+	}
+	for i, e := range p.descriptor {
+		before, after, wildcard := strings.Cut(e.value, "*")
+		rest, begins := strings.CutPrefix(descriptor[i].value, before)
+		switch {
+		case e.key != descriptor[i].key:
+			return nil
+		case e.value == "":
+			rank = append(rank, 0)
+		case wildcard && begins && strings.HasSuffix(rest, after):
+			rank = append(rank, 1+len(before))
+		case e.value == descriptor[i].value:
+			rank = append(rank, 1000)
+		default:
+			return nil
+		}
+	}
+	return rank
+}
+
+// bucketName is equal for the descriptors that share a bucket of p.
+func (p policy) bucketName(descriptor []entry) string {
+	name := fmt.Sprint(p.id, " v", max(p.version, 1))
+	for i, e := range descriptor {
+		if p.descriptor == nil || !p.descriptor[i].shared {
+			name += " " + e.key + "=" + e.value
+		}
+	}
+	return name
+}

@@ -1,0 +1,181 @@
+package model
+
+import (
+	"math/big"
+	"slices"
+	"time"
+)
+
+// never is the wait for more tokens than a limit holds. forever is the longest other wait, about 142 years.
+const (
+	forever = (1 << 52) * time.Microsecond
+	never   = forever + time.Hour
+)
+
+// event is a charge that still counts.
+type event struct {
+	at      time.Time
+	from    time.Time // A window counts the tokens from this time, which is at or a little later.
+	tokens  int64
+	request int // the holder of a concurrency slot
+}
+
+// usage is what has been spent of one limit at one time. Its methods return changed copies.
+type usage struct {
+	limit
+	now    time.Time
+	events []event  // of a window or a concurrency limit, oldest first
+	spent  *big.Rat // of a token bucket
+}
+
+func whole(n int64) *big.Rat { return new(big.Rat).SetInt64(n) }
+
+func ceil(r *big.Rat) int64 {
+	n := new(big.Int).Neg(r.Num())
+	if n.Div(n, r.Denom()); !n.IsInt64() {
+		return 1 << 62
+	}
+	return -n.Int64()
+}
+
+// regained is what a token bucket regains in d.
+func (l limit) regained(d time.Duration) *big.Rat {
+	r := big.NewRat(int64(d), int64(l.period))
+	return r.Mul(r, whole(l.rate))
+}
+
+func (l limit) maxDebt() int64 { return min(10*l.size, 1e9) }
+
+// under returns the usage at a later time, under a limit that may have been edited.
+func (u usage) under(l limit, now time.Time, cutDebt, most bool) usage {
+	next := usage{limit: l, now: now, spent: u.spent}
+	switch l.algorithm {
+	case tokenBucket:
+		if deepest := whole(l.size + l.maxDebt()); cutDebt && l.size != u.size && next.spent.Cmp(deepest) > 0 {
+			next.spent = deepest
+		}
+		return next.spend(l.regained(u.now.Sub(now)))
+	case fixedWindow:
+		began, _ := u.around(u.now)
+		isOtherCalendar := (l.months+u.months > 0 || l.starts+u.starts != "") && l.window()+l.starts != u.window()+u.starts
+		if start, _ := l.around(now); !began.Before(start) || most && isOtherCalendar {
+			next.events = u.events
+		}
+	default:
+		next.events = slices.DeleteFunc(slices.Clone(u.events), func(e event) bool { return now.Sub(e.from) >= l.period })
+	}
+	return next
+}
+
+func (u usage) spend(tokens *big.Rat) usage {
+	if u.spent = new(big.Rat).Add(u.spent, tokens); u.spent.Sign() < 0 {
+		u.spent = whole(0)
+	}
+	return u
+}
+
+// left is the number of whole tokens left. It is negative for a debt.
+func (u usage) left() int64 {
+	if u.algorithm == tokenBucket {
+		return u.size - ceil(u.spent)
+	}
+	left := u.size
+	for _, e := range u.events {
+		left -= e.tokens
+	}
+	return left
+}
+
+// wait is the time until so many tokens are left.
+func (u usage) wait(tokens int64) time.Duration {
+	left := u.left()
+	switch {
+	case tokens <= left:
+		return 0
+	case tokens > u.size:
+		return never
+	case u.algorithm == tokenBucket:
+		missing := new(big.Rat).Sub(u.spent, whole(u.size-tokens))
+		micros := ceil(missing.Quo(missing, u.regained(time.Microsecond)))
+		return time.Duration(min(micros, forever.Microseconds())) * time.Microsecond
+	case u.algorithm == fixedWindow:
+		_, end := u.around(u.now)
+		return end.Sub(u.now)
+	}
+	for i := 0; ; i++ {
+		if left += u.events[i].tokens; left >= tokens {
+			return u.events[i].from.Add(u.period).Sub(u.now)
+		}
+	}
+}
+
+// charge spends tokens. A negative number is a refund, which is taken off the latest usage.
+func (u usage) charge(tokens int64, request int) usage {
+	if u.algorithm == tokenBucket {
+		return u.spend(whole(tokens))
+	}
+	u.events = slices.Clone(u.events)
+	if tokens > 0 {
+		u.events = append(u.events, event{at: u.now, from: u.now, tokens: tokens, request: request})
+	}
+	for i := len(u.events) - 1; i >= 0 && tokens < 0; i-- {
+		if e := &u.events[i]; u.algorithm != running || e.request == request {
+			back := min(-tokens, e.tokens)
+			e.tokens, tokens = e.tokens-back, tokens+back
+		}
+	}
+	return u
+}
+
+// postpone has a sliding window count the events of the last 5 % of its length from a later time.
+func (u usage) postpone(to time.Time) usage {
+	u.events = slices.Clone(u.events)
+	for _, e := range u.events {
+		if e.from.After(to) {
+			to = e.from // Tokens were prefetched a moment ago.
+		}
+	}
+	for i, e := range u.events {
+		if u.now.Sub(e.at) <= u.period/20+to.Sub(u.now) && e.from.Before(to) {
+			u.events[i].from = to
+		}
+	}
+	return u
+}
+
+// bucket is the usage of each limit of a policy.
+type bucket []usage
+
+// under returns the bucket at a later time, by the rules of "Editing limits". Most chooses the upper bound.
+func (b bucket) under(c *claim, now time.Time, most bool) bucket {
+	old, limits := slices.Clone(b), c.held
+	if !slices.ContainsFunc(old, func(u usage) bool {
+		return now.Sub(u.now).Truncate(time.Millisecond) < u.wait(u.size)
+	}) {
+		old = nil // The bucket has expired.
+	}
+	next := make(bucket, len(limits))
+	for _, follows := range []func(a, b limit) bool{
+		func(a, b limit) bool { return a.name == b.name },
+		func(a, b limit) bool {
+			return a.algorithm == tokenBucket && a.size == b.size || a.algorithm != tokenBucket && a.period == b.period
+		},
+		func(_, _ limit) bool { return true },
+	} {
+		for i, l := range limits {
+			j := slices.IndexFunc(old, func(u usage) bool {
+				return u.algorithm == l.algorithm && u.countsRequests() == l.countsRequests() && follows(u.limit, l)
+			})
+			if j >= 0 && next[i].spent == nil {
+				next[i] = old[j].under(l, now, c.need(l) >= 0, most)
+				old = slices.Delete(old, j, j+1)
+			}
+		}
+	}
+	for i, l := range limits {
+		if next[i].spent == nil {
+			next[i] = usage{limit: l, now: now, spent: whole(0)}
+		}
+	}
+	return next
+}
