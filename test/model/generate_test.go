@@ -1,0 +1,327 @@
+package model
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+)
+
+const maxLimit = 1<<32 - 1
+
+var ids = []string{"p", "q", "r", "s"}
+
+// fields writes names and values in YAML's flow style, without the zero values.
+func fields(pairs ...any) string {
+	var written []string
+	for pair := range slices.Chunk(pairs, 2) {
+		if !slices.Contains([]any{"", "[]", `""`, false, int64(0)}, pair[1]) {
+			written = append(written, fmt.Sprint(pair[0], ": ", pair[1]))
+		}
+	}
+	return strings.Join(written, ", ")
+}
+
+func (f file) yaml() string {
+	text := "{" + fields("domain", "model", "shard_by", "["+f.shardBy+"]") + ", policies: ["
+	for _, p := range f.policies {
+		text += "\n  " + p.yaml() + ","
+	}
+	return text + "]}"
+}
+
+func (p policy) yaml() string {
+	var entries, limits []string
+	for _, e := range p.descriptor {
+		entries = append(entries, "{"+fields("key", e.key, "value", `"`+e.value+`"`, "shared", e.shared)+"}")
+	}
+	all := []any{"endpoint_id", p.id, "descriptor", "[" + strings.Join(entries, ", ") + "]", "always", p.always}
+	add := func(wanted bool, name string, value any) {
+		if wanted {
+			all = append(all, name, value)
+		}
+	}
+	for _, l := range p.limits {
+		limits = append(limits, "{"+fields("name", l.name, l.algorithm, l.yaml(), "counts", l.counts)+"}")
+		add(!p.list, l.algorithm, l.yaml())
+	}
+	add(p.list, "limits", "["+strings.Join(limits, ", ")+"]")
+	add(p.running.size > 0, running, p.running.yaml())
+	add(p.always == "", "fail_mode", map[bool]string{false: "fail_closed", true: "fail_open"}[p.failOpen])
+	add(p.fallback > 0 && !p.micro, "fallback_rate_per_process", fmt.Sprint(p.fallback, "/s"))
+	add(p.micro, "fallback_rate_per_process_micro", p.fallback*1e6)
+	add(p.metadata, "metadata", fmt.Sprintf("{first: %s, all: {%[1]s: true}}", p.id))
+	if p.minCost != nil {
+		add(true, "min_cost", fmt.Sprint(*p.minCost))
+	}
+	return "{" + fields(append(all, "policy_version", p.version, "charge", p.charge, "max_cost", p.maxCost, "shadow", p.shadow,
+		"quota", p.quota, "quota_by", "["+p.quotaBy+"]", "replaces", "["+p.replaces+"]")...) + "}"
+}
+
+func (l limit) yaml() string {
+	all := []any{"limit", fmt.Sprint(l.size), "window", l.window(), "starts", l.starts}
+	switch {
+	case l.algorithm == running:
+		all[2] = "for_at_most"
+	case l.algorithm == tokenBucket:
+		all = []any{"rate", fmt.Sprint(l.rate, "/", l.window()), "burst", l.size}
+		if l.micro {
+			all[2], all[3] = "capacity_micro", l.size*1e6
+		}
+		if l.micro && l.period == time.Second && l.rate > 0 {
+			all[0], all[1] = "refill_rate_micro_per_sec", l.rate*1e6
+		}
+	case l.micro && l.months == 0:
+		all[2], all[3] = "window_size_micro", l.period.Microseconds()
+	}
+	return "{" + fields(all...) + "}"
+}
+
+func (f file) isValid() bool {
+	_, err := parse(f.yaml())
+	return err == nil
+}
+
+func (f file) clone() *file {
+	f.policies = slices.Clone(f.policies)
+	for i := range f.policies {
+		f.policies[i].limits = slices.Clone(f.policies[i].limits)
+	}
+	return &f
+}
+
+// remove removes policies, and their IDs from replaces.
+func (f *file) remove(unwanted func(policy) bool) {
+	f.policies = slices.DeleteFunc(f.policies, unwanted)
+	for i, p := range f.policies {
+		if !slices.ContainsFunc(f.policies, func(o policy) bool { return o.id == p.replaces }) {
+			f.policies[i].replaces = ""
+		}
+	}
+}
+
+// generator draws from few values, so that descriptors share buckets and limits run out. The parser decides which of
+// its files are valid.
+type generator struct {
+	*rand.Rand
+	patterns map[string][]entry // by endpoint ID
+	roomy    bool               // All limits are large enough for prefetching.
+}
+
+func pick[T any](g generator, from ...T) T { return from[g.IntN(len(from))] }
+
+// oneIn returns one of the values once in n times, and otherwise the zero value.
+func oneIn[T any](g generator, n int, from ...T) (value T) {
+	if g.IntN(n) == 0 {
+		return pick(g, from...)
+	}
+	return value
+}
+
+func (g generator) size() int64 {
+	switch n := g.IntN(40); {
+	case n == 0:
+		return 0
+	case n < 4:
+		return pick[int64](g, 2_000_000, 1e9, maxLimit)
+	case n < 10 || g.roomy:
+		return pick[int64](g, 100, 500, 1000, 5000)
+	}
+	return pick[int64](g, 1, 2, 3, 5, 10, 20)
+}
+
+func (g generator) limit(algorithm string) limit {
+	l := limit{algorithm: algorithm, size: g.size(), micro: oneIn(g, 5, true)}
+	l.period = pick(g, time.Second, time.Second, time.Minute, time.Hour, day)
+	switch {
+	case algorithm == tokenBucket:
+		l.rate, l.size = min(g.size(), 1e6), pick(g, 0, l.size, l.size, l.size)
+	case algorithm == fixedWindow && oneIn(g, 6, true):
+		l.period, l.starts = 7*day, oneIn(g, 2, "sunday")
+	case algorithm == fixedWindow && oneIn(g, 5, true):
+		if l.months = pick(g, 1, 3); l.months > 1 {
+			l.starts = oneIn(g, 2, "february")
+		}
+		l.period = time.Duration(l.months) * 30 * day
+	case oneIn(g, 4, true):
+		l.period = pick(g, 250*time.Millisecond, 7*time.Second, 90*time.Second)
+	}
+	return l
+}
+
+func (g generator) listed() limit {
+	l := g.limit(pick(g, tokenBucket, slidingWindow, fixedWindow))
+	l.name, l.counts = oneIn(g, 2, "one", "two", "three"), oneIn(g, 3, "cost", "requests", "requests")
+	return l
+}
+
+func (g generator) pattern() (pattern []entry) {
+	for _, key := range pick(g, []string{"tenant"}, []string{"tenant"}, []string{"model"}, []string{"model", "tenant"}) {
+		e := entry{key: key, value: oneIn(g, 2, "ab", "a*", "*b")}
+		e.shared = e.value != "ab" && oneIn(g, 5, true)
+		pattern = append(pattern, e)
+	}
+	return pattern
+}
+
+func (g generator) policy(id string) policy {
+	p := policy{
+		id: id, descriptor: g.patterns[id], version: oneIn[int64](g, 5, 1, 2), shadow: oneIn(g, 5, true),
+		quota: oneIn(g, 3, true), replaces: oneIn(g, 4, ids...), metadata: oneIn(g, 3, true), always: oneIn(g, 10, "admit", "admit", "deny"),
+	}
+	if p.quota {
+		p.quotaBy = oneIn(g, 2, p.descriptor...).key
+	}
+	if p.always != "" {
+		return p
+	}
+	p.failOpen = oneIn(g, 2, true)
+	if oneIn(g, 3, true) {
+		p.running = limit{algorithm: running, size: pick[int64](g, 1, 2, 3, 10), period: pick(g, time.Second, time.Minute, day)}
+		if oneIn(g, 3, true) {
+			return p
+		}
+	}
+	p.limits = []limit{g.limit(pick(g, tokenBucket, slidingWindow, fixedWindow))}
+	if p.list = oneIn(g, 2, true); p.list {
+		p.limits = []limit{g.listed(), g.listed(), g.listed()}[:pick(g, 1, 2, 2, 3)]
+	}
+	if p.failOpen {
+		p.fallback, p.micro = oneIn[int64](g, 2, 1, 5), oneIn(g, 2, true)
+	}
+	p.charge, p.maxCost = oneIn(g, 2, ifAdmitted, always, afterResponse, afterResponse, whereDenied), oneIn[int64](g, 4, 1, 3, 50)
+	if p.charge != afterResponse {
+		p.minCost = oneIn(g, 3, new(int64(0)), new(int64(0)), new(int64(2)))
+	}
+	return p
+}
+
+// change returns f after a change that leaves it valid, or f itself if a few attempts find none.
+func change(f *file, edit func(*file)) *file {
+	for i := 0; i < 4 || len(f.policies) == 0; i++ {
+		next := f.clone()
+		if edit(next); next.isValid() {
+			return next
+		}
+	}
+	return f
+}
+
+func (g generator) add(f *file) {
+	id := pick(g, ids...)
+	f.policies = append(filter(f.policies, func(p policy) bool { return p.id != id }), g.policy(id))
+}
+
+func (g generator) edit(f *file) {
+	p := &f.policies[g.IntN(len(f.policies))]
+	if len(p.limits) == 0 {
+		*p = g.policy(p.id)
+		return
+	}
+	i, id := g.IntN(len(p.limits)), p.id
+	l, other := &p.limits[i], g.limit(p.limits[i].algorithm)
+	other.name, other.counts = l.name, l.counts
+	pick(g,
+		func() { g.add(f) },
+		func() { f.remove(func(o policy) bool { return o.id == id }) },
+		func() { q := g.policy(id); q.limits, q.list = p.limits, p.list; *p = q },
+		func() { p.shadow = !p.shadow },
+		func() { p.list, p.limits = true, slices.Insert(p.limits, g.IntN(len(p.limits)+1), g.listed()) },
+		func() { p.limits = slices.Delete(p.limits, i, i+1) },
+		func() { slices.Reverse(p.limits) },
+		func() { l.size = other.size },
+		func() { other.size = l.size; *l = other },
+		func() { *l = other },
+		func() { p.list, *l = true, g.listed() },
+		func() { p.list, l.name = true, g.listed().name },
+		func() { p.list, l.counts = true, g.listed().counts },
+	)()
+}
+
+// route returns the descriptors of one of Envoy's routes.
+func (g generator) route(f *file) (items []item) {
+	for range pick(g, 1, 1, 2, 2, 3) {
+		it := item{action: request, amount: 1}
+		for _, e := range pick(g, f.policies...).descriptor {
+			it.entries = append(it.entries, entry{key: e.key, value: pick(g, "ab", "ab", "ab", "ab", "ac", "cb")})
+		}
+		if oneIn(g, 10, true) {
+			it.override = limit{size: g.size(), period: pick(g, time.Second, time.Minute, time.Hour, day)}
+		}
+		items = append(items, it)
+	}
+	return items
+}
+
+// end returns the stream-done call of a request: a report or a refund for some descriptors, and usually the releases.
+func (g generator) end(f *file, start call) step {
+	k := call{request: start.request, replica: g.IntN(2), ended: true}
+	for _, it := range start.items {
+		it.action, it.amount = oneIn(g, 2, refund), pick(g, 0, 0, 1, 1, 2, 3, 7, g.size())
+		if slices.ContainsFunc(f.match(it.entries), func(p policy) bool { return p.charge == afterResponse }) && g.IntN(8) > 0 {
+			it.action = report
+		}
+		if it.action != "" {
+			k.items = append(k.items, it)
+		}
+		if g.IntN(8) > 0 {
+			k.items = append(k.items, item{action: release, entries: it.entries, override: it.override})
+		}
+	}
+	g.Shuffle(len(k.items), func(i, j int) { k.items[i], k.items[j] = k.items[j], k.items[i] })
+	return step{call: k}
+}
+
+func (g generator) pause() step {
+	unit := pick(g, time.Millisecond, 10*time.Millisecond, 50*time.Millisecond, 250*time.Millisecond, time.Second, time.Second,
+		pick(g, 20*time.Second, time.Minute), pick(g, time.Hour, day, 10*day))
+	return step{pause: pick(g, unit, unit-time.Microsecond, time.Duration(g.Int64N(3*unit.Microseconds()))*time.Microsecond)}
+}
+
+// generate returns the history of a seed, which has about 100 steps.
+func generate(seed uint64) history {
+	g := generator{Rand: rand.New(rand.NewPCG(seed, 0)), patterns: map[string][]entry{}}
+	g.roomy = oneIn(g, 4, true)
+	for _, id := range ids {
+		g.patterns[id] = g.pattern()
+	}
+	f := &file{}
+	for range 1 + g.IntN(5) {
+		f = change(f, g.add)
+	}
+	f = change(f, func(f *file) { f.shardBy = oneIn(g, 4, "tenant") })
+	h, routes := history{{load: f}, g.pause()}, [][]item{g.route(f), g.route(f), g.route(f)}
+	var open []call
+	start := func(route []item, replica int, costs ...int64) {
+		k := call{request: len(h), replica: replica, items: slices.Clone(route)}
+		for i := range k.items {
+			k.items[i].amount = pick(g, costs...)
+		}
+		h, open = append(h, step{call: k}), append(open, k)
+	}
+	for len(h) < 100 {
+		route, replica := pick(g, routes...), g.IntN(2)
+		switch n := g.IntN(100); {
+		case n < 5:
+			f = change(f, g.edit)
+			h = append(h, step{load: f})
+		case n < 25:
+			h = append(h, g.pause())
+		case n < 55 && len(open) > 0:
+			i := pick(g, len(open)-1, g.IntN(len(open)))
+			h = append(h, g.end(f, open[i]))
+			open = slices.Delete(open, i, i+1)
+		case n == 99 || n > 94 && g.roomy:
+			for range 8 + g.IntN(8) {
+				if start(route, replica, 1); oneIn(g, 4, true) {
+					h = append(h, step{pause: pick(g, time.Millisecond, 10*time.Millisecond)})
+				}
+			}
+			start(route, pick(g, replica, replica, 1-replica), whatIsLeft, whatIsLeft, 1)
+		default:
+			start(route, replica, 0, 0, 1, 1, 1, 1, 1, 2, 3, pick(g, whatIsLeft, g.size()))
+		}
+	}
+	return h
+}
