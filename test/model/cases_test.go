@@ -1,0 +1,145 @@
+package model
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"time"
+)
+
+// TestShortHistories has combinations of features that are easy to get wrong. Each states its decisions, + for allowed
+// and - for denied, which checks the model as well as the service.
+func TestShortHistories(t *testing.T) {
+	tenant, other := []entry{{key: "tenant", value: "ab"}}, []entry{{key: "model", value: "ab"}}
+	load := func(policies ...policy) history {
+		for i := range policies {
+			p := &policies[i]
+			if p.id, p.list = ids[i], len(p.limits) > 1 || p.list; p.descriptor == nil {
+				p.descriptor = []entry{{key: "tenant"}}
+			}
+		}
+		return history{{load: &file{policies: policies}}}
+	}
+	do := func(a action, amount int64) item { return item{action: a, entries: tenant, amount: amount} }
+	start := func(items ...item) history { return history{{call: call{items: items}}} }
+	end := func(items ...item) history { return history{{call: call{items: items, ended: true}}} } // of the latest request
+	pause := func(d time.Duration) history { return history{{pause: d}} }
+	repeat := func(n int, parts ...history) history { return slices.Repeat(slices.Concat(parts...), n) }
+	window := func(n int64, period time.Duration) limit {
+		return limit{algorithm: fixedWindow, size: n, period: period}
+	}
+	daily := func(n int64) []limit { return []limit{window(n, day)} }
+	bucket := func(n int64) []limit { return []limit{{algorithm: tokenBucket, size: n, rate: n, period: day}} }
+	slots := func(n int64) limit { return limit{algorithm: running, size: n, period: time.Hour} }
+	monthly := limit{name: "monthly", algorithm: fixedWindow, size: 1, months: 1, period: 30 * day}
+	one, free, released := do(request, 1), do(request, 0), do(release, 0)
+	oneOther := item{action: request, entries: other, amount: 1}
+
+	cases := []struct {
+		name, want string
+		parts      []history
+	}{
+		{"a quota holds beside running", "++-", []history{
+			load(policy{limits: daily(2), running: slots(5), quota: true}), repeat(3, start(one), end(released)),
+		}},
+		{"a request that a quota denies holds no slot", "+-+", []history{
+			load(policy{running: slots(1)}, policy{descriptor: other, limits: daily(1), quota: true}), start(oneOther), start(one, oneOther), start(one),
+		}},
+		{"a slot ID is no refund", "++-", []history{
+			load(policy{limits: daily(2)}, policy{descriptor: other, running: slots(5)}), repeat(3, start(one, oneOther), end(released)),
+		}},
+		{"a report of 0 takes no slot", "+++", []history{
+			load(policy{limits: daily(100), running: slots(2), charge: afterResponse}), repeat(3, start(free), end(do(report, 0), released)),
+		}},
+		{"a budget takes a slot at the default cost", "++-", []history{
+			load(policy{limits: daily(100), running: slots(2), charge: afterResponse}), repeat(3, start(one)),
+		}},
+		{"a refund of 0 changes nothing", "++-", []history{
+			load(policy{limits: daily(2)}), repeat(3, start(one), end(do(refund, 0))),
+		}},
+		{"a more specific shadow policy leaves the limit on", "+-", []history{
+			load(policy{limits: daily(1)}, policy{descriptor: tenant, limits: daily(5), shadow: true}), repeat(2, start(one)),
+		}},
+		{"a shadow policy replaces no enforced one", "+-", []history{
+			load(policy{limits: daily(1)}, policy{descriptor: other, limits: daily(5), shadow: true, replaces: "p"}), repeat(2, start(one, oneOther)),
+		}},
+		{"usage is kept when a limit is inserted", "+-", []history{
+			load(policy{limits: []limit{monthly}, list: true}), start(one), load(policy{limits: append(bucket(9), monthly)}), start(one),
+		}},
+		{"usage is kept when a limit is removed", "+-", []history{
+			load(policy{limits: append(bucket(9), monthly)}), start(one), load(policy{limits: []limit{monthly}, list: true}), start(one),
+		}},
+		{"a raised token bucket keeps what was spent", "+-+-", []history{
+			load(policy{limits: bucket(3)}), start(do(request, 3)), start(one), load(policy{limits: bucket(1000)}), start(do(request, 997)), start(one),
+		}},
+		{"a cost that exactly fits passes after a burst", "+++++++++-", []history{
+			load(policy{limits: daily(1000)}), repeat(8, start(one)), start(do(request, 992)), start(one),
+		}},
+		{"a sequential client always gets the only slot", "+++", []history{
+			load(policy{running: slots(1)}), repeat(3, start(one), end(released)),
+		}},
+		{"reset names the longer of two exhausted limits", "+-", []history{
+			load(policy{limits: []limit{window(1, time.Second), window(1, day)}}), repeat(2, start(one)),
+		}},
+		{"a late refund is taken off the next window up to max_cost", "++++-", []history{
+			load(policy{limits: daily(100), maxCost: 50}), start(do(request, 50)), pause(day), repeat(2, start(do(request, 50))),
+			end(do(refund, 100)), start(do(request, 50)), start(one),
+		}},
+		{"a request rate beside a budget counts requests", "++-", []history{
+			load(policy{limits: append(daily(1000), limit{algorithm: tokenBucket, rate: 2, period: time.Second, counts: "requests"}), charge: afterResponse}),
+			repeat(3, start(free), end(do(report, 100), released)),
+		}},
+		{"a shadow policy runs beside one with the same descriptor", "++-", []history{
+			load(policy{limits: daily(2)}, policy{limits: daily(1), shadow: true}), repeat(3, start(one)),
+		}},
+		{"a cost above a whole quota leaves its usage alone", "+--", []history{
+			load(policy{limits: append(bucket(1), window(9, time.Second/4)), quota: true}), pause(time.Second / 2), start(one), start(do(request, 2)), start(one),
+		}},
+		{"a limit can be 4294967295", "++++-", []history{
+			load(policy{limits: daily(maxLimit)}), repeat(5, start(do(request, 1e9))),
+		}},
+	}
+	eachStore(t, func(t *testing.T, s setup) {
+		for _, c := range cases {
+			t.Run(c.name, func(t *testing.T) {
+				h, latest := slices.Concat(c.parts...), 0
+				for i := range h {
+					if len(h[i].items) > 0 && !h[i].ended {
+						latest++
+					}
+					h[i].request = latest
+				}
+				r, got := s.play(t, h, true), ""
+				for _, a := range r.answers {
+					got += map[bool]string{true: "+", false: "-"}[a.allowed]
+				}
+				if r.err != nil || got != c.want {
+					t.Errorf("got %s, want %s:\n%v", got, c.want, r)
+				}
+			})
+		}
+	})
+}
+
+// The calls of a history never overlap, so this case is played by hand.
+func TestRequest_WaitsForAReleaseThatItOvertook(t *testing.T) {
+	tenant := []entry{{key: "tenant", value: "ab"}}
+	f := file{policies: []policy{{id: "p", descriptor: tenant, running: limit{algorithm: running, size: 1, period: day}}}}
+	start := call{items: []item{{action: request, entries: tenant, amount: 1}}}
+	end := call{items: []item{{action: release, entries: tenant}}, replica: 1}
+	eachStore(t, func(t *testing.T, s setup) {
+		for delay, want := range map[time.Duration]bool{time.Millisecond: true, 7 * time.Millisecond: true, 9 * time.Millisecond: false} {
+			var second answer
+			s.serve(t, func(ctx context.Context, svc *service) {
+				svc.policies = must(parse(f.yaml()))
+				first := svc.send(ctx, start, 0)
+				time.AfterFunc(delay, func() { svc.send(ctx, end, first.slotID) })
+				second = svc.send(ctx, start, 0)
+				time.Sleep(time.Second)
+			})
+			if second.allowed != want {
+				t.Errorf("with a release that is %v late: got %+v, want allowed: %v", delay, second, want)
+			}
+		}
+	})
+}
