@@ -41,7 +41,7 @@ type command struct {
 // calls at hand, and costs the connection, whose state is unknown then.
 func (w *connWorker) roundTrip() (lost failure.Cause) {
 	s := w.store
-	w.calls = s.queue.gather(w.calls[:0], s.cfg.maxBatch, min(maxGather, s.cfg.Budget/20), s.inFlight.Load() > 0)
+	w.calls = s.queue.take(w.calls[:0], s.cfg.maxBatch)
 	w.entries = w.entries[:0]
 	for _, call := range w.calls {
 		w.entries = append(w.entries, entry{call: call})

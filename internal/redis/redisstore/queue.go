@@ -3,7 +3,6 @@ package redisstore
 import (
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/honestlimit/ratelimit/pkg/failure"
 )
@@ -12,8 +11,6 @@ import (
 type queue struct {
 	// wake has a token while there may be calls that no worker has been woken for.
 	wake chan struct{}
-	// enough has a token when a worker need not gather any longer.
-	enough chan struct{}
 
 	refusing atomic.Uint32 // the failure.Cause of every push, CauseNone while the queue is open; written under mu
 
@@ -22,14 +19,10 @@ type queue struct {
 	head   int
 	count  int
 	closed bool
-
-	gathering bool      // a worker waits for more calls, and takes all that come
-	taken     int       // calls in the last batch
-	takenAt   time.Time // and when it was made
 }
 
 func newQueue(size int) *queue {
-	return &queue{wake: make(chan struct{}, 1), enough: make(chan struct{}, 1), ring: make([]*failure.Call, size)}
+	return &queue{wake: make(chan struct{}, 1), ring: make([]*failure.Call, size)}
 }
 
 // push queues c, or returns why it does not.
@@ -44,45 +37,14 @@ func (q *queue) push(c *failure.Call) failure.Cause {
 	}
 	q.ring[(q.head+q.count)%len(q.ring)] = c
 	q.count++
-	if !q.gathering {
-		q.signal()
-	} else if q.count == goodBatch {
-		notify(q.enough)
-	}
+	q.signal()
 	return failure.CauseNone
-}
-
-// gather is take for a round trip, which costs Redis several times as much as a call in it. So while calls overlap, it
-// waits for more of them, until gap has passed since the last batch. A call that comes alone never waits. Busy tells
-// whether a round trip is under way.
-func (q *queue) gather(into []*failure.Call, n int, gap time.Duration, busy bool) []*failure.Call {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.gathering || q.count == 0 {
-		return into
-	}
-	if wait := gap - time.Since(q.takenAt); wait > 0 && q.count < goodBatch && (busy || q.taken > 1 || q.count > 1) {
-		q.gathering = true
-		q.mu.Unlock()
-		select {
-		case <-q.enough:
-		case <-time.After(wait):
-		}
-		q.mu.Lock()
-		q.gathering = false
-	}
-	q.taken, q.takenAt = q.count, time.Now()
-	return q.takeLocked(into, n)
 }
 
 // take appends up to n calls to into, the oldest first, and wakes another worker if any are left.
 func (q *queue) take(into []*failure.Call, n int) []*failure.Call {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.takeLocked(into, n)
-}
-
-func (q *queue) takeLocked(into []*failure.Call, n int) []*failure.Call {
 	for n = min(n, q.count); n > 0; n-- {
 		into = append(into, q.ring[q.head])
 		q.ring[q.head] = nil
@@ -132,11 +94,9 @@ func (q *queue) len() int {
 	return q.count
 }
 
-func (q *queue) signal() { notify(q.wake) }
-
-func notify(c chan<- struct{}) {
+func (q *queue) signal() {
 	select {
-	case c <- struct{}{}:
+	case q.wake <- struct{}{}:
 	default:
 	}
 }

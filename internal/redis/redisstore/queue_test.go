@@ -8,26 +8,16 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
-func TestQueue_GathersOnlyWhileCallsOverlap(t *testing.T) {
+func TestQueue_ABatchIsWhatHasArrivedAndWaitsForNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const gap, soon = time.Millisecond, time.Microsecond
-		q := newQueue(queueSize)
-		for i, c := range []struct {
-			busy   bool
-			follow int // calls that come soon after the first
-			waits  time.Duration
-		}{
-			{false, 0, 0}, {false, 0, 0}, {true, 2, gap}, {false, goodBatch - 1, soon}, {false, 0, gap}, {false, 0, 0},
-		} {
-			q.push(&failure.Call{})
-			time.AfterFunc(soon, func() {
-				for range c.follow {
-					q.push(&failure.Call{})
-				}
-			})
-			start := time.Now()
-			if n := len(q.gather(nil, maxBatch, gap, c.busy)); n != 1+c.follow || time.Since(start) != c.waits {
-				t.Errorf("batch %d has %d calls after %v, want %d after %v", i, n, time.Since(start), 1+c.follow, c.waits)
+		q, start := newQueue(queueSize), time.Now()
+		for _, c := range []struct{ arrived, batch int }{{1, 1}, {3, 3}, {2, 2}, {maxBatch + 5, maxBatch}, {0, 5}} {
+			for range c.arrived {
+				q.push(&failure.Call{})
+			}
+			<-q.wake
+			if n := len(q.take(nil, maxBatch)); n != c.batch || time.Since(start) != 0 {
+				t.Errorf("a batch has %d calls after %v, want %d immediately", n, time.Since(start), c.batch)
 			}
 		}
 	})
