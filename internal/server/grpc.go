@@ -50,21 +50,12 @@ const (
 	pingTimeout = 15 * time.Second
 )
 
-// newGRPC makes the server for Envoy.
-func (s *Server) newGRPC() error {
-	interceptors, err := s.interceptors()
-	if err != nil {
-		return err
-	}
-	recovery := &rls.RecoveryInterceptor{OnPanic: s.events.Panicked}
-	draining, drain := context.WithCancel(context.Background())
-	s.drain = drain
-	options := []grpc.ServerOption{
+// GRPCOptions returns the options of the gRPC server, except for interceptors and TLS.
+func GRPCOptions() []grpc.ServerOption {
+	return []grpc.ServerOption{
 		rls.ServerCodec(),
 		// Requests that find a free worker need no goroutine, whose stack would have to grow first.
 		grpc.NumStreamWorkers(128),
-		grpc.ChainUnaryInterceptor(append(interceptors, recovery.Unary)...),
-		grpc.ChainStreamInterceptor(recovery.Stream, endWith(draining)),
 		grpc.MaxRecvMsgSize(maxMessage),
 		grpc.MaxConcurrentStreams(maxStreams),
 		grpc.MaxHeaderListSize(maxHeaders),
@@ -75,6 +66,21 @@ func (s *Server) newGRPC() error {
 			Time: pingAfter, Timeout: pingTimeout,
 		}),
 	}
+}
+
+// newGRPC makes the server for Envoy.
+func (s *Server) newGRPC() error {
+	interceptors, err := s.interceptors()
+	if err != nil {
+		return err
+	}
+	recovery := &rls.RecoveryInterceptor{OnPanic: s.events.Panicked}
+	draining, drain := context.WithCancel(context.Background())
+	s.drain = drain
+	options := append(GRPCOptions(),
+		grpc.ChainUnaryInterceptor(append(interceptors, recovery.Unary)...),
+		grpc.ChainStreamInterceptor(recovery.Stream, endWith(draining)),
+	)
 	if s.cfg.GRPCCert != "" {
 		certs := &certificates{cfg: &s.cfg}
 		if err := certs.load(); err != nil {
