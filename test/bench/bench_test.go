@@ -13,11 +13,15 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 )
 
-func TestFigures_RatioComparesWithinARound(t *testing.T) {
-	// The machine became twice as fast between the rounds; the ratio of the medians would be 1.
-	a, b := figures{"x": {10, 20, 7}}, figures{"x": {20, 40, 0}}
-	if got := a.ratio(b, "x"); got != 0.5 {
-		t.Errorf("ratio = %v, want 0.5", got)
+func TestRows_RatiosUseTheBetterPeerAndMarkLosses(t *testing.T) {
+	r := &rows{by: map[string]figures{
+		ours.name:      {perSecond: {30, 40, 90}, p50: {3, 3, 3}, redisCPU: {0, 0, 0}},
+		plainPeer.name: {perSecond: {10, 10, 10}, p50: {1, 2, 3}, redisCPU: {0, 0, 0}},
+		tunedPeer.name: {perSecond: {20, 10, 30}, p50: {4, 4, 4}, redisCPU: {0, 0, 0}},
+	}}
+	want := []string{"2.00 (1.50–4.00)", "**1.50 (1.00–3.00), worse**", "-"}
+	if diff := cmp.Diff(want, r.ratios([]string{perSecond, p50, redisCPU})[1:]); diff != "" {
+		t.Errorf("ratios (-want +got):\n%s", diff)
 	}
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,8 +21,10 @@ import (
 // Columns of the tables.
 const (
 	perSecond  = "requests/s"
-	serviceCPU = "CPU of the service a request, µs"
-	redisCPU   = "CPU of Redis a request, µs"
+	serviceCPU = "service CPU, µs/request"
+	redisCPU   = "Redis CPU, µs/request"
+	allowed    = "allowed/s"
+	mean       = "mean, µs"
 	p50        = "p50, ms"
 	p99        = "p99, ms"
 	worst      = "worst, ms"
@@ -31,10 +34,10 @@ const (
 
 // run sends requests straight to a service, without Envoy: 64 at a time unless cfg has a rate.
 func (b *bench) run(ctx context.Context, s *subject, cfg load.Config) (load.Report, error) {
-	cfg.Target, cfg.Domain, cfg.Duration, cfg.PIDs = s.addr, "bench", max(b.duration, cfg.Duration), s.pids()
+	cfg.Target, cfg.Domain, cfg.Duration, cfg.PIDs = s.addr, "bench", cmp.Or(cfg.Duration, b.duration), s.pids()
 	cfg.Drain = 2 * time.Second
 	if cfg.Descriptors == nil {
-		cfg.Descriptors = descriptor("bench", "t"+load.KeyPlaceholder)
+		cfg.Descriptors = oneLimit.descriptors(s.kind)
 	}
 	report, err := load.Run(ctx, cfg)
 	if err != nil {
@@ -60,6 +63,7 @@ func (b *bench) once(ctx context.Context, k kind, cfg load.Config) (load.Report,
 // record adds what the tables show of a report.
 func record(f figures, r load.Report) {
 	f.add(perSecond, r.All.RequestsPerSecond)
+	f.add(allowed, float64(r.All.Admitted)/r.All.Seconds)
 	f.add(p50, 1e3*r.All.Latency.P50)
 	f.add(p99, 1e3*r.All.Latency.P99)
 	f.add(worst, 1e3*r.All.Latency.Max)
@@ -70,54 +74,83 @@ func record(f figures, r load.Report) {
 	}
 }
 
-// compare measures each service once a round, each round in another order.
-func (b *bench) compare(ctx context.Context, cfg load.Config) (*rows, error) {
-	kinds, out := b.kinds(), &rows{}
+// inTurns starts the services and fills their keys. Then it measures each once a round, each round in another order.
+func (b *bench) inTurns(ctx context.Context, kinds []kind, w workload, measure func(*subject) error) (err error) {
+	var subjects []*subject
+	defer func() {
+		for _, s := range subjects {
+			err = errors.Join(err, s.stop())
+		}
+	}()
 	for _, k := range kinds {
-		out.row(k.name)
-	}
-	for round := range b.rounds {
-		for i := range kinds {
-			k := kinds[(i+round)%len(kinds)]
-			report, err := b.once(ctx, k, cfg)
-			if err != nil {
-				return nil, err
-			}
-			record(out.row(k.name), report)
+		s, err := b.start(ctx, k)
+		if err != nil {
+			return err
+		}
+		subjects = append(subjects, s)
+		if _, err := b.run(ctx, s, load.Config{Descriptors: w.descriptors(k), Keys: w.keys}); err != nil {
+			return err
 		}
 	}
-	return out, nil
+	for round := range b.rounds {
+		for i := range subjects {
+			if err := measure(subjects[(i+round)%len(subjects)]); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
-// cost loads every service as much as it takes.
-func (b *bench) cost(ctx context.Context) (string, error) {
-	text := ""
-	for _, keys := range []int{1, 1000, 100_000} {
-		r, err := b.compare(ctx, load.Config{Keys: keys, Warmup: 500 * time.Millisecond})
+// compare returns a table for each workload and each rate. Rate 0 is saturation.
+func (b *bench) compare(
+	ctx context.Context, kinds []kind, workloads []workload, rates []float64, columns ...string,
+) (string, error) {
+	var texts []string
+	for _, w := range workloads {
+		tables := make([]rows, len(rates))
+		err := b.inTurns(ctx, kinds, w, func(s *subject) error {
+			for i, rate := range rates {
+				report, err := b.run(ctx, s, load.Config{
+					Descriptors: w.descriptors(s.kind), Keys: w.keys, Rate: rate, Warmup: b.duration / 10,
+				})
+				if err != nil {
+					return err
+				}
+				record(tables[i].row(s.name), report)
+			}
+			return nil
+		})
 		if err != nil {
 			return "", err
 		}
-		text += fmt.Sprintf("64 requests at a time, number of buckets: %d\n\n%s\n", keys,
-			r.table(perSecond, serviceCPU, redisCPU, p99, decided))
-		text += fmt.Sprintf("Through Redis: %.2f times the requests/s of the constant answer and %.2f times its CPU.",
-			r.row(ours.name).ratio(r.row(constant.name), perSecond), r.row(ours.name).ratio(r.row(constant.name), serviceCPU))
-		if b.peer.command != "" {
-			text += fmt.Sprintf(" %.2f times the requests/s of %s, %.2f times its CPU and %.2f times its CPU in Redis.",
-				r.row(ours.name).ratio(r.row(b.peer.name), perSecond), b.peer.name,
-				r.row(ours.name).ratio(r.row(b.peer.name), serviceCPU), r.row(ours.name).ratio(r.row(b.peer.name), redisCPU))
+		for i, rate := range rates {
+			at := "saturation"
+			if rate > 0 {
+				at = digits(rate) + " requests/s"
+			}
+			texts = append(texts, fmt.Sprintf("%s, at %s:\n\n%s", w.name, at, tables[i].table(columns...)))
 		}
-		text += "\n\n"
 	}
-	return text, nil
+	return strings.Join(texts, "\n"), nil
 }
 
-// latency offers every service the same load, which none of them finds difficult.
+// latency offers every service the same load, well below saturation.
 func (b *bench) latency(ctx context.Context) (string, error) {
-	r, err := b.compare(ctx, load.Config{Rate: 5000, Keys: 1000, Warmup: 500 * time.Millisecond})
-	if err != nil {
-		return "", err
-	}
-	return r.table(p50, p99, worst, serviceCPU, redisCPU, decided), nil
+	return b.compare(ctx, b.withPeers(constant, ours), []workload{oneLimit, dailyQuota}, []float64{1000, 5000},
+		p50, p99, serviceCPU, redisCPU, decided)
+}
+
+// throughput saturates every service.
+func (b *bench) throughput(ctx context.Context) (string, error) {
+	return b.compare(ctx, b.withPeers(constant, inMemory, ours), []workload{oneLimit, dailyQuota}, []float64{0},
+		perSecond, p99, serviceCPU, redisCPU, decided)
+}
+
+// hotKey measures the best case of the bucket cache.
+func (b *bench) hotKey(ctx context.Context) (string, error) {
+	return b.compare(ctx, b.withPeers(ours), []workload{oneHotKey}, []float64{0},
+		perSecond, p99, serviceCPU, redisCPU, decided)
 }
 
 // outage shows what callers see while Redis is frozen or dead. All requests are fail_closed.
@@ -125,8 +158,8 @@ func (b *bench) outage(ctx context.Context) (string, error) {
 	r := &rows{}
 	answers := map[string]string{}
 	kinds := []kind{ours}
-	if b.peer.command != "" {
-		kinds = append(kinds, b.peer.kind())
+	if b.peer != "" {
+		kinds = append(kinds, plainPeer)
 	}
 	for range b.rounds {
 		for _, k := range kinds {
@@ -166,20 +199,21 @@ func (b *bench) outageRun(ctx context.Context, k kind, harm func(*lab.Node) erro
 		return load.Report{}, err
 	}
 	defer func() { err = errors.Join(err, s.stop()) }()
-	if _, err := b.run(ctx, s, load.Config{Keys: 1000}); err != nil { // opens connections
+	if _, err := b.run(ctx, s, load.Config{Keys: manyKeys, Duration: b.duration / 5}); err != nil { // opens connections
 		return load.Report{}, err
 	}
 	if err := harm(s.redis.Data()); err != nil {
 		return load.Report{}, err
 	}
-	return b.run(ctx, s, load.Config{Keys: 1000})
+	// The deadline stands for the timeout of Envoy's filter. Nothing else bounds the peer's wait for Redis.
+	return b.run(ctx, s, load.Config{Keys: manyKeys, Timeout: 50 * time.Millisecond})
 }
 
 // picture draws docs/outage.png, the first thing that readers of README see: how long requests wait while Redis stands
 // still for five seconds.
 func (b *bench) picture(ctx context.Context, kinds []kind) error {
 	const step = 100 * time.Millisecond // a point is the longest wait of the requests that arrived in it
-	p := pages.NewPlot("", "seconds; Redis stands still from 2 to 7", "longest wait, ms")
+	p := pages.NewPlot("", "seconds; Redis hangs from 2 to 7; calls have no deadline", "longest wait, ms")
 	p.Y.Scale, p.Y.Tick.Marker = plot.LogScale{}, plot.LogTicks{Prec: -1}
 	for i, k := range kinds {
 		var mu sync.Mutex
@@ -222,7 +256,7 @@ func (b *bench) freeze(ctx context.Context) (string, error) {
 	f := r.row("100 ms without Redis")
 	for range b.rounds {
 		report, err := b.once(ctx, ours, load.Config{
-			Rate: rate, Keys: 1000, Warmup: time.Second, Duration: 2 * time.Second,
+			Rate: rate, Keys: manyKeys, Warmup: time.Second, Duration: 2 * time.Second,
 			Fault: &load.Fault{At: 500 * time.Millisecond, For: 100 * time.Millisecond},
 		})
 		if err == nil && report.Fault == nil {
@@ -244,18 +278,7 @@ func (b *bench) freeze(ctx context.Context) (string, error) {
 
 // flood sends as many requests as possible to a bucket that admits 100 a second.
 func (b *bench) flood(ctx context.Context) (string, error) {
-	r := &rows{}
-	without := ours
-	without.name, without.flags = "with --no-bucket-cache", []string{"--no-bucket-cache"}
-	for range b.rounds {
-		for _, k := range []kind{ours, without} {
-			report, err := b.once(ctx, k, load.Config{Descriptors: descriptor("flood", "acme"), Warmup: 500 * time.Millisecond})
-			if err != nil {
-				return "", err
-			}
-			record(r.row(k.name), report)
-			r.row(k.name).add("admitted/s", float64(report.All.Admitted)/report.All.Seconds)
-		}
-	}
-	return r.table("admitted/s", perSecond, serviceCPU, redisCPU, p99), nil
+	without := kind{name: "with --no-bucket-cache", redis: true, settings: []string{"--no-bucket-cache"}}
+	return b.compare(ctx, []kind{ours, without}, []workload{overLimit}, []float64{0},
+		allowed, perSecond, p99, serviceCPU, redisCPU)
 }

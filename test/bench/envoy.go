@@ -5,6 +5,7 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"os"
@@ -26,55 +27,32 @@ var envoyConfig string
 
 // throughEnvoy measures what a user of Envoy feels, one request at a time and 16 at a time.
 func (b *bench) throughEnvoy(ctx context.Context) (string, error) {
-	const noFilter = "no rate limit"
-	text := ""
-	tables := map[int]*rows{1: {}, 16: {}}
-	kinds := b.kinds()
-	for round := range b.rounds {
-		for i := range kinds {
-			s, err := b.start(ctx, kinds[(i+round)%len(kinds)])
-			if err != nil {
-				return "", err
-			}
-			err = b.behindEnvoy(ctx, s, func(url string, unlimited bool) error {
-				for parallel, table := range tables {
-					name := s.name
-					if unlimited {
-						name = noFilter
-					}
-					if err := b.requests(ctx, s, url, parallel, table.row(name)); err != nil {
-						return err
-					}
+	parallel := []int{1, 16}
+	tables := make([]rows, len(parallel))
+	err := b.inTurns(ctx, b.withPeers(constant, ours), oneLimit, func(s *subject) error {
+		return b.behindEnvoy(ctx, s, func(url string) (err error) {
+			for i, n := range parallel {
+				if s.name == constant.name { // Once a round is enough.
+					err = errors.Join(err, b.requests(ctx, s, url+"/free", n, tables[i].row("no rate limit")))
 				}
-				return nil
-			})
-			if err = errors.Join(err, s.stop()); err != nil {
-				return "", err
+				err = errors.Join(err, b.requests(ctx, s, url+"/limited", n, tables[i].row(s.name)))
 			}
-		}
+			return err
+		})
+	})
+	if err != nil {
+		return "", err
 	}
-	for _, parallel := range []int{1, 16} {
-		r := tables[parallel]
-		r.names = []string{noFilter}
-		for _, k := range kinds {
-			r.names = append(r.names, k.name)
-		}
-		text += fmt.Sprintf("%d at a time:\n\n%s\n", parallel, r.table("mean, µs", perSecond, serviceCPU, redisCPU))
+	var texts []string
+	for i, n := range parallel {
+		texts = append(texts, fmt.Sprintf("%s, %d at a time:\n\n%s", oneLimit.name, n,
+			tables[i].table(mean, perSecond, serviceCPU, redisCPU, decided)))
 	}
-	text += fmt.Sprintf("16 at a time: with Redis, %.2f times the requests/s of this service in memory.\n",
-		tables[16].row(ours.name).ratio(tables[16].row(inMemory.name), perSecond))
-	if b.peer.command != "" {
-		mine, theirs := tables[16].row(ours.name), tables[16].row(b.peer.name)
-		text += fmt.Sprintf("That is %.2f times the requests/s of %s, %.2f times its CPU in Redis.\n",
-			mine.ratio(theirs, perSecond), b.peer.name, mine.ratio(theirs, redisCPU))
-	}
-	return text, nil
+	return strings.Join(texts, "\n"), nil
 }
 
-// behindEnvoy starts an Envoy that asks s and calls measure with the URL of each of its two paths.
-func (b *bench) behindEnvoy(
-	ctx context.Context, s *subject, measure func(url string, unlimited bool) error,
-) (err error) {
+// behindEnvoy starts an Envoy that calls s, and passes its URL to measure.
+func (b *bench) behindEnvoy(ctx context.Context, s *subject, measure func(url string) error) (err error) {
 	addrs, err := lab.FreeAddresses(3)
 	if err != nil {
 		return err
@@ -100,29 +78,36 @@ func (b *bench) behindEnvoy(
 		return err
 	}
 	defer func() { err = errors.Join(err, envoy.Stop()) }()
-	return errors.Join(measure("http://"+addrs[0]+"/free", true), measure("http://"+addrs[0]+"/limited", false))
+	return measure("http://" + addrs[0])
 }
 
 // requests sends HTTP requests, so many at a time, and adds what they took.
 func (b *bench) requests(ctx context.Context, s *subject, url string, parallel int, f figures) error {
 	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: parallel}}
 	defer client.CloseIdleConnections()
-	if _, err := lab.Get(ctx, client, url); err != nil { // opens connections
+	get := func(ctx context.Context) error {
+		_, err := lab.Get(ctx, client, fmt.Sprintf("%s?tenant=t%d", url, rand.IntN(manyKeys)))
+		return err
+	}
+	opening, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	if err := lab.Await(opening, s.name+" to answer through Envoy", get); err != nil {
 		return err
 	}
 	before, err := cpuTimes(s)
 	if err != nil {
 		return err
 	}
-	var count, took atomic.Int64
-	errs := make([]error, parallel)
+	var count, succeeded, took atomic.Int64
 	began := time.Now()
 	var wg sync.WaitGroup
-	for i := range parallel {
+	for range parallel {
 		wg.Go(func() {
-			for errs[i] == nil && time.Since(began) < b.duration {
+			for ctx.Err() == nil && time.Since(began) < b.duration {
 				start := time.Now()
-				_, errs[i] = lab.Get(ctx, client, url)
+				if get(ctx) == nil {
+					succeeded.Add(1)
+				}
 				took.Add(int64(time.Since(start)))
 				count.Add(1)
 			}
@@ -131,14 +116,15 @@ func (b *bench) requests(ctx context.Context, s *subject, url string, parallel i
 	wg.Wait()
 	seconds, n := time.Since(began).Seconds(), float64(count.Load())
 	after, err := cpuTimes(s)
-	if err = errors.Join(append(errs, err)...); err != nil {
+	if err = errors.Join(ctx.Err(), err); err != nil {
 		return fmt.Errorf("%s: %w", s.name, err)
 	}
-	f.add("mean, µs", float64(took.Load())/n/1e3)
+	f.add(mean, float64(took.Load())/n/1e3)
 	f.add(perSecond, n/seconds)
 	if strings.HasSuffix(url, "/free") {
 		return nil
 	}
+	f.add(decided, 100*float64(succeeded.Load())/n)
 	for i, column := range []string{serviceCPU, redisCPU}[:len(after)] {
 		f.add(column, float64((after[i]-before[i]).Microseconds())/n)
 	}

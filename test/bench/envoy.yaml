@@ -26,8 +26,8 @@ static_resources:
                               "@type": type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimitPerRoute
                               rate_limits:
                                 - actions:
-                                    - generic_key: {descriptor_key: endpoint_id, descriptor_value: bench}
-                                    - generic_key: {descriptor_key: tenant, descriptor_value: acme}
+                                    - generic_key: {descriptor_key: endpoint_id, descriptor_value: one}
+                                    - query_parameters: {descriptor_key: tenant, query_parameter_name: tenant}
                 http_filters:
                   - name: envoy.filters.http.ratelimit
                     typed_config:

@@ -24,16 +24,32 @@ func median(values []float64) float64 {
 	return (sorted[(n-1)/2] + sorted[n/2]) / 2
 }
 
-// ratio is the median of a column divided by the same column of another row, round by round: what changed on the
-// machine between two rounds changed both.
-func (f figures) ratio(other figures, column string) float64 {
-	var list []float64
-	for i := range min(len(f[column]), len(other[column])) {
-		if other[column][i] > 0 {
-			list = append(list, f[column][i]/other[column][i])
+// shown is the median of a column, rounded as in the table.
+func (f figures) shown(column string) float64 {
+	v, _ := strconv.ParseFloat(digits(median(f[column])), 64)
+	return v
+}
+
+// beats reports whether the table shows a better value for f than for other.
+func (f figures) beats(other figures, column string) bool {
+	if column == perSecond || column == decided {
+		return f.shown(column) > other.shown(column)
+	}
+	return f.shown(column) < other.shown(column)
+}
+
+// ratio divides two cells of the table, and adds the lowest and highest ratio within a round.
+func (f figures) ratio(other figures, column string) string {
+	if other.shown(column) == 0 {
+		return "-"
+	}
+	var rounds []float64
+	for i, v := range other[column] {
+		if v > 0 {
+			rounds = append(rounds, f[column][i]/v)
 		}
 	}
-	return median(list)
+	return fmt.Sprintf("%.2f (%.2f–%.2f)", f.shown(column)/other.shown(column), slices.Min(rounds), slices.Max(rounds))
 }
 
 // rows are the figures of everything that is compared, in the order of the table.
@@ -52,7 +68,7 @@ func (r *rows) row(name string) figures {
 	return r.by[name]
 }
 
-// table shows medians. A column that a row lacks is a dash.
+// table shows medians, and ratios if the peer has rows. A column that a row lacks is a dash.
 func (r *rows) table(columns ...string) string {
 	t := pages.NewTable(append([]string{""}, columns...)...)
 	for _, name := range r.names {
@@ -66,7 +82,27 @@ func (r *rows) table(columns ...string) string {
 		}
 		t.Row(cells...)
 	}
+	if r.by[tunedPeer.name] != nil {
+		t.Row(r.ratios(columns)...)
+	}
 	return t.String()
+}
+
+// ratios compares our service with the setting of the peer that is better in each column, and marks where we lose.
+func (r *rows) ratios(columns []string) []string {
+	cells := []string{"ratio to the better peer setting"}
+	for _, c := range columns {
+		mine, best := r.by[ours.name], r.by[plainPeer.name]
+		if tuned := r.by[tunedPeer.name]; tuned.beats(best, c) {
+			best = tuned
+		}
+		cell := mine.ratio(best, c)
+		if best.beats(mine, c) {
+			cell = "**" + cell + ", worse**"
+		}
+		cells = append(cells, cell)
+	}
+	return cells
 }
 
 // digits writes three significant digits, and whole numbers from 100 on.

@@ -5,8 +5,8 @@
 //	bench constant ADDR    answers every request with a constant; the other services are compared with this one
 //
 // Load generator, service and Redis share this machine. So services are measured in turns, round after round, and only
-// ratios within a round say something about a service. PEER in the environment adds another rate limit service:
-// docs/performance.md shows how.
+// ratios say something about a service. PEER in the environment is the path of an envoyproxy/ratelimit binary to
+// compare with.
 package main
 
 import (
@@ -17,6 +17,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"syscall"
@@ -32,7 +33,7 @@ type bench struct {
 	binary   string // the ratelimit program
 	rounds   int
 	duration time.Duration // of each measurement
-	peer     peer
+	peer     string        // the envoyproxy/ratelimit binary, or empty
 }
 
 // sections are the parts of docs/performance.md that are measured. Each returns its text.
@@ -40,9 +41,10 @@ var sections = []struct {
 	name    string
 	measure func(*bench, context.Context) (string, error)
 }{
-	{"envoy", (*bench).throughEnvoy},
-	{"cost", (*bench).cost},
 	{"latency", (*bench).latency},
+	{"throughput", (*bench).throughput},
+	{"envoy", (*bench).throughEnvoy},
+	{"hotkey", (*bench).hotKey},
 	{"outage", (*bench).outage},
 	{"freeze", (*bench).freeze},
 	{"flood", (*bench).flood},
@@ -61,11 +63,12 @@ func run(ctx context.Context, args []string) error {
 	if len(args) == 2 && args[0] == "constant" {
 		return serveConstant(ctx, args[1])
 	}
+	debug.SetGCPercent(800) // As in `ratelimit load`, this leaves more CPU to the measured service.
 	var names []string
 	for _, s := range sections {
 		names = append(names, s.name)
 	}
-	b := &bench{peer: peerFromEnvironment()}
+	b := &bench{peer: os.Getenv("PEER")}
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	flags.StringVar(&b.binary, "binary", ".cache/bin/ratelimit", "the ratelimit program to measure")
 	flags.IntVar(&b.rounds, "rounds", 5, "how often everything is measured; figures are medians")

@@ -1,29 +1,37 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"os"
 	"os/exec"
-	"regexp"
-	"strings"
+	"path/filepath"
+	"runtime/debug"
 	"time"
 
 	rls "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 	"google.golang.org/grpc"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/internal/server"
 	"github.com/honestlimit/ratelimit/internal/tools/load"
 )
 
-// policies has a limit that no measurement reaches. The limit of the second policy is exceeded on purpose.
+// policies has limits that no measurement reaches, except for flood.
 const policies = `domain: bench
 policies:
-  - endpoint_id: bench
-    descriptor: [{key: endpoint_id, value: bench}, {key: tenant}]
+  - endpoint_id: one
+    descriptor: [{key: endpoint_id, value: one}, {key: tenant}]
+    fixed_window: {limit: 6000, window: 1min}
+    fail_mode: fail_closed
+  - endpoint_id: daily
+    descriptor: [{key: endpoint_id, value: daily}, {key: tenant}]
+    limits: [{token_bucket: {rate: 100/s}}, {fixed_window: {limit: 1000000, window: 1d}}]
+    fail_mode: fail_closed
+  - endpoint_id: hot
+    descriptor: [{key: endpoint_id, value: hot}, {key: tenant}]
     fixed_window: {limit: 1000000000, window: 1h}
     fail_mode: fail_closed
   - endpoint_id: flood
@@ -32,26 +40,70 @@ policies:
     fail_mode: fail_closed
 `
 
-// kind is a service to measure.
-type kind struct {
-	name  string
-	redis bool     // it keeps its limits there
-	flags []string // of our own service
+// peerConfig has the corresponding limits for envoyproxy/ratelimit.
+const peerConfig = `domain: bench
+descriptors:
+  - key: endpoint_id
+    value: one
+    descriptors: [{key: tenant, rate_limit: {unit: minute, requests_per_unit: 6000}}]
+  - key: endpoint_id
+    value: daily
+    descriptors: [{key: tenant, rate_limit: {unit: day, requests_per_unit: 1000000}}]
+  - key: endpoint_id
+    value: hot
+    descriptors: [{key: tenant, rate_limit: {unit: hour, requests_per_unit: 1000000000}}]
+`
+
+// manyKeys is so large that no key is hot, and every request goes to Redis.
+const manyKeys = 10_000
+
+// workload is a policy and the number of keys that requests are spread over.
+type workload struct {
+	name, endpoint string
+	keys           int
 }
 
 var (
-	constant = kind{name: "constant answer"}
-	inMemory = kind{name: "this service, in memory"}
-	ours     = kind{name: "this service, Redis", redis: true}
+	oneLimit   = workload{"One limit, 10,000 keys", "one", manyKeys}
+	dailyQuota = workload{"A rate and a daily quota, 10,000 keys", "daily", manyKeys}
+	oneHotKey  = workload{"One limit, one hot key", "hot", 1}
+	overLimit  = workload{"One hot key over its limit", "flood", 1}
 )
 
-// kinds are what most sections compare.
-func (b *bench) kinds() []kind {
-	list := []kind{constant, inMemory, ours}
-	if b.peer.command != "" {
-		list = append(list, b.peer.kind())
+// descriptors returns those of a request to k. The peer needs one for each limit.
+func (w workload) descriptors(k kind) [][]load.Entry {
+	const tenant = "t" + load.KeyPlaceholder
+	if k.peer && w == dailyQuota {
+		return append(descriptor(oneLimit.endpoint, tenant), descriptor(w.endpoint, tenant)...)
 	}
-	return list
+	return descriptor(w.endpoint, tenant)
+}
+
+// kind is a service to measure.
+type kind struct {
+	name     string
+	redis    bool     // it keeps its limits there
+	peer     bool     // it is envoyproxy/ratelimit
+	settings []string // flags of our service, or environment variables of the peer
+}
+
+var (
+	constant  = kind{name: "constant answer"}
+	inMemory  = kind{name: "this service, in memory"}
+	ours      = kind{name: "this service, Redis", redis: true}
+	plainPeer = kind{name: "envoyproxy/ratelimit", redis: true, peer: true}
+	tunedPeer = kind{
+		name: "envoyproxy/ratelimit, tuned", redis: true, peer: true,
+		settings: []string{"REDIS_PIPELINE_WINDOW=150us", "REDIS_POOL_SIZE=2", "GOGC=400"},
+	}
+)
+
+// withPeers adds both settings of the peer, if there is one.
+func (b *bench) withPeers(kinds ...kind) []kind {
+	if b.peer == "" {
+		return kinds
+	}
+	return append(kinds, plainPeer, tunedPeer)
 }
 
 // subject is a running service with its Redis.
@@ -89,11 +141,11 @@ func (b *bench) start(ctx context.Context, k kind) (_ *subject, err error) {
 			return nil, err
 		}
 	}
-	switch k.name {
-	case constant.name:
+	switch {
+	case k.name == constant.name:
 		err = s.startConstant()
-	case b.peer.name:
-		err = s.startPeer(b.peer.command)
+	case k.peer:
+		err = b.startPeer(s)
 	default:
 		err = b.startService(ctx, s)
 	}
@@ -103,7 +155,7 @@ func (b *bench) start(ctx context.Context, k kind) (_ *subject, err error) {
 	return s, lab.Await(ctx, k.name+" to decide", func(ctx context.Context) error {
 		report, err := load.Run(ctx, load.Config{
 			Target: s.addr, Connections: 1, Streams: 1, Requests: 1, Timeout: time.Second,
-			Domain: "bench", Descriptors: descriptor("bench", "first"),
+			Domain: "bench", Descriptors: descriptor(oneLimit.endpoint, "first"),
 		})
 		if err == nil && (report.All.Admitted != 1 || report.All.Degraded != 0) {
 			err = fmt.Errorf("it answers %+v", report.All.Answers)
@@ -117,7 +169,7 @@ func (b *bench) startService(ctx context.Context, s *subject) error {
 	if err != nil {
 		return err
 	}
-	flags := append([]string{"--log-level", "error"}, s.flags...)
+	flags := append([]string{"--log-level", "error"}, s.settings...)
 	if s.redis != nil {
 		flags = append(flags, "--redis", s.redis.URL())
 	}
@@ -163,7 +215,7 @@ func descriptor(endpoint, tenant string) [][]load.Entry {
 	return [][]load.Entry{{{Key: "endpoint_id", Value: endpoint}, {Key: "tenant", Value: tenant}}}
 }
 
-// constantServer is a gRPC server with default options that decides nothing.
+// constantServer allows every request.
 type constantServer struct {
 	rls.UnimplementedRateLimitServiceServer
 }
@@ -178,49 +230,33 @@ func serveConstant(ctx context.Context, addr string) error {
 	if err != nil {
 		return err
 	}
-	server := grpc.NewServer()
-	rls.RegisterRateLimitServiceServer(server, constantServer{})
-	defer context.AfterFunc(ctx, server.Stop)()
-	return server.Serve(listener)
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(400) // paceCollector in cmd/ratelimit sets this for a small heap.
+	}
+	srv := grpc.NewServer(server.GRPCOptions()...)
+	rls.RegisterRateLimitServiceServer(srv, constantServer{})
+	defer context.AfterFunc(ctx, srv.Stop)()
+	return srv.Serve(listener)
 }
 
-// peer is another rate limit service.
-type peer struct {
-	name string
-	// command starts it, with placeholders for addresses: see startPeer. Empty if there is none.
-	command string
-}
-
-func peerFromEnvironment() peer {
-	return peer{name: cmp.Or(os.Getenv("PEER_NAME"), "the peer"), command: os.Getenv("PEER")}
-}
-
-func (p peer) kind() kind { return kind{name: p.name, redis: true} }
-
-var placeholder = regexp.MustCompile(`\{[a-z0-9_]+\}`)
-
-// startPeer replaces {grpc_port} and {redis}, and each {port_NAME} with a free port.
-func (s *subject) startPeer(command string) error {
-	_, port, err := net.SplitHostPort(s.addr)
+func (b *bench) startPeer(s *subject) error {
+	dir := filepath.Join(b.dir, "peer", "config")
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	if err := os.WriteFile(filepath.Join(dir, "bench.yaml"), []byte(peerConfig), 0o600); err != nil {
+		return err
+	}
+	host, port, err := net.SplitHostPort(s.addr)
 	if err != nil {
 		return err
 	}
-	values := map[string]string{"{grpc_port}": port, "{redis}": s.redis.Data().Addr()}
-	for _, name := range placeholder.FindAllString(command, -1) {
-		if _, known := values[name]; known {
-			continue
-		}
-		if !strings.HasPrefix(name, "{port_") {
-			return fmt.Errorf("PEER: %s is none of {grpc_port} {redis} {port_NAME}", name)
-		}
-		free, err := lab.FreeAddresses(1)
-		if err != nil {
-			return err
-		}
-		_, values[name], _ = net.SplitHostPort(free[0])
-	}
-	command = placeholder.ReplaceAllStringFunc(command, func(name string) string { return values[name] })
-	// With exec, the process that is measured is the service and not a shell.
-	s.server, err = lab.Start(lab.Command{Name: s.name, Path: "sh", Args: []string{"-c", "exec " + command}})
+	env := append([]string{
+		"GRPC_HOST=" + host, "GRPC_PORT=" + port, "HOST=" + host, "PORT=0", "DEBUG_HOST=" + host, "DEBUG_PORT=0",
+		"REDIS_SOCKET_TYPE=tcp", "REDIS_URL=" + s.redis.Data().Addr(), "REDIS_TIMEOUT=20ms",
+		"RUNTIME_ROOT=" + b.dir, "RUNTIME_SUBDIRECTORY=peer", "RUNTIME_WATCH_ROOT=false",
+		"USE_STATSD=false", "DISABLE_STATS=true", "LOG_LEVEL=error",
+	}, s.settings...)
+	s.server, err = lab.Start(lab.Command{Name: s.name, Path: "env", Args: append(env, b.peer)})
 	return err
 }
