@@ -40,14 +40,12 @@ func (f figures) beats(other figures, column string) bool {
 
 // ratio divides two cells of the table, and adds the lowest and highest ratio within a round.
 func (f figures) ratio(other figures, column string) string {
-	if other.shown(column) == 0 {
+	if slices.Contains(other[column], 0) { // A short round can use less than one clock tick of CPU.
 		return "-"
 	}
 	var rounds []float64
 	for i, v := range other[column] {
-		if v > 0 {
-			rounds = append(rounds, f[column][i]/v)
-		}
+		rounds = append(rounds, f[column][i]/v)
 	}
 	return fmt.Sprintf("%.2f (%.2f–%.2f)", f.shown(column)/other.shown(column), slices.Min(rounds), slices.Max(rounds))
 }
