@@ -22,10 +22,11 @@ type Decisions struct {
 	next rls.Decider
 	log  zerolog.Logger
 
-	total, requests, tokens     *prometheus.CounterVec
-	nearLimit                   *prometheus.CounterVec
-	limitDenials, shadowDenials *prometheus.CounterVec
-	emergency, emergencyTokens  *prometheus.CounterVec
+	table                       *seriesTable
+	total, requests, tokens     *family
+	nearLimit                   *family
+	limitDenials, shadowDenials *family
+	emergency, emergencyTokens  *family
 	latency                     [failure.Unavailable + 1]prometheus.Observer // by answer
 	inFlight                    prometheus.Gauge
 	endpoints                   atomic.Pointer[map[endpointName]endpointCounters]
@@ -41,9 +42,9 @@ type endpointName struct{ domain, id string }
 
 // endpointCounters has the counters of one endpoint that ordinary requests need, so that no labels are looked up.
 type endpointCounters struct {
-	allowed, limited        prometheus.Counter // decisions
-	charged, denied, tokens prometheus.Counter
-	nearLimit               prometheus.Counter
+	allowed, limited        *series // decisions
+	charged, denied, tokens *series
+	nearLimit               *series
 	recent                  *recentCounters
 }
 
@@ -52,13 +53,15 @@ type recentCounters struct{ total, denied, withoutRedis atomic.Int64 }
 
 // NewDecisions returns a Decisions that asks next, counts in reg and writes a sample of the denials to log.
 func NewDecisions(reg prometheus.Registerer, log zerolog.Logger, next rls.Decider) *Decisions {
+	table := new(seriesTable)
 	d := &Decisions{
-		next: next, log: log, inFlight: decisionsInFlight.gaugeVec(reg).WithLabelValues(),
-		total: decisionsTotal.counterVec(reg), requests: policyRequestsTotal.counterVec(reg),
-		tokens: policyTokensTotal.counterVec(reg), emergency: emergencyTotal.counterVec(reg),
-		emergencyTokens: emergencyTokensTotal.counterVec(reg), shadowDenials: shadowDenialsTotal.counterVec(reg),
-		limitDenials: limitDenialsTotal.counterVec(reg), nearLimit: policyNearLimitTotal.counterVec(reg),
+		next: next, log: log, table: table, inFlight: decisionsInFlight.gaugeVec(reg).WithLabelValues(),
+		total: table.add(decisionsTotal), requests: table.add(policyRequestsTotal),
+		tokens: table.add(policyTokensTotal), emergency: table.add(emergencyTotal),
+		emergencyTokens: table.add(emergencyTokensTotal), shadowDenials: table.add(shadowDenialsTotal),
+		limitDenials: table.add(limitDenialsTotal), nearLimit: table.add(policyNearLimitTotal),
 	}
+	reg.MustRegister(table)
 	latency := decisionSeconds.histogramVec(reg)
 	for _, a := range [...]failure.Answer{failure.OK, failure.OverLimit, failure.Unavailable} {
 		d.latency[a] = latency.WithLabelValues(a.String())
@@ -91,7 +94,7 @@ func (d *Decisions) Decide(
 		d.logDecision(&charges[decided.Governing], decided, "request denied")
 	case decided.ShadowReason != 0:
 		c := &charges[decided.ShadowGoverning]
-		d.shadowDenials.WithLabelValues(c.Endpoint.Domain, c.Endpoint.ID, decided.ShadowReason.String()).Inc()
+		d.shadowDenials.with(c.Endpoint.Domain, c.Endpoint.ID, decided.ShadowReason.String()).Add(1)
 		tried := decided
 		tried.Reason = decided.ShadowReason
 		d.logDecision(c, tried, "request would have been denied without shadow mode")
@@ -108,29 +111,29 @@ func (d *Decisions) countOrdinary(charges []limit.Charge, results []limit.Result
 		switch {
 		case !results[i].Allowed && charges[i].Shadow:
 		case !results[i].Allowed:
-			c.denied.Inc()
+			c.denied.Add(1)
 			e := charges[i].Endpoint
 			if len(e.LimitNames) > 1 || charges[i].IsSlot() && e.LimitNames[0] != e.ID { // The latter stands beside others.
-				d.limitDenials.WithLabelValues(e.Domain, e.ID, e.LimitNames[results[i].Limit]).Inc()
+				d.limitDenials.with(e.Domain, e.ID, e.LimitNames[results[i].Limit]).Add(1)
 			}
 		case decided.Allowed:
-			c.charged.Inc()
+			c.charged.Add(1)
 			if isNearLimit(&charges[i], results[i]) {
-				c.nearLimit.Inc()
+				c.nearLimit.Add(1)
 			}
 		}
 		isCharged := charges[i].IsCharged(decided.Allowed, results[i].Allowed)
 		if cost := charges[i].Cost; cost > 0 && !charges[i].IsSlot() && isCharged {
-			c.tokens.Add(float64(cost))
+			c.tokens.Add(uint64(cost))
 		}
 		if i != decided.Governing {
 			continue
 		}
 		d.countRecent(c, decided)
 		if decided.Allowed {
-			c.allowed.Inc()
+			c.allowed.Add(1)
 		} else {
-			c.limited.Inc()
+			c.limited.Add(1)
 		}
 	}
 }
@@ -138,23 +141,23 @@ func (d *Decisions) countOrdinary(charges []limit.Charge, results []limit.Result
 // countOther counts what was decided without the store.
 func (d *Decisions) countOther(charges []limit.Charge, decided failure.Decision) {
 	governing := charges[decided.Governing].Endpoint
-	d.decisions(governing, decided).Inc()
+	d.decisions(governing, decided).Add(1)
 	c := d.countersOf(governing)
 	d.countRecent(c, decided)
 	switch {
 	case decided.Cause == failure.CauseCostAboveMax || decided.Cause == failure.CauseBlocked:
-		c.denied.Inc()
+		c.denied.Add(1)
 	case decided.Cause == failure.CauseCanceled, decided.Cause == failure.CauseExempt: // no limiter was asked
 	case decided.Reason == failure.EmergencyLocalLimit:
-		d.emergency.WithLabelValues(governing.Domain, governing.ID, "denied").Inc()
+		d.emergency.with(governing.Domain, governing.ID, "denied").Add(1)
 	case decided.Allowed:
 		for i := range charges {
 			e := charges[i].Endpoint
 			if charges[i].Shadow {
 				continue
 			}
-			d.emergency.WithLabelValues(e.Domain, e.ID, "admitted").Inc()
-			d.emergencyTokens.WithLabelValues(e.Domain, e.ID).Add(float64(max(charges[i].Cost, 0)))
+			d.emergency.with(e.Domain, e.ID, "admitted").Add(1)
+			d.emergencyTokens.with(e.Domain, e.ID).Add(uint64(max(charges[i].Cost, 0)))
 		}
 	}
 }
@@ -193,27 +196,22 @@ func (d *Decisions) Configure(endpoints []*limit.Endpoint) {
 			c.recent = old.recent
 		}
 		now[name] = c
-		d.shadowDenials.WithLabelValues(e.Domain, e.ID, failure.RateLimited.String())
+		d.shadowDenials.with(e.Domain, e.ID, failure.RateLimited.String())
 		if len(e.LimitNames) > 1 {
 			for _, name := range e.LimitNames {
-				d.limitDenials.WithLabelValues(e.Domain, e.ID, name)
+				d.limitDenials.with(e.Domain, e.ID, name)
 			}
 		}
 		if e.FailMode == limit.FailOpen {
-			d.emergency.WithLabelValues(e.Domain, e.ID, "admitted")
-			d.emergency.WithLabelValues(e.Domain, e.ID, "denied")
-			d.emergencyTokens.WithLabelValues(e.Domain, e.ID)
+			d.emergency.with(e.Domain, e.ID, "admitted")
+			d.emergency.with(e.Domain, e.ID, "denied")
+			d.emergencyTokens.with(e.Domain, e.ID)
 		}
 	}
 	d.endpoints.Store(&now)
 	for name := range before {
-		if _, still := now[name]; still {
-			continue
-		}
-		for _, v := range [...]*prometheus.CounterVec{
-			d.total, d.requests, d.tokens, d.nearLimit, d.emergency, d.emergencyTokens, d.limitDenials, d.shadowDenials,
-		} {
-			v.DeletePartialMatch(prometheus.Labels{"domain": name.domain, "endpoint_id": name.id})
+		if _, still := now[name]; !still {
+			d.table.endpoints.Delete(name)
 		}
 	}
 }
@@ -229,17 +227,17 @@ func (d *Decisions) newCounters(e *limit.Endpoint) endpointCounters {
 	return endpointCounters{
 		allowed: d.decisions(e, failure.Decision{Reason: failure.Allowed, Allowed: true}),
 		limited: d.decisions(e, failure.Decision{Reason: failure.RateLimited}),
-		charged: d.requests.WithLabelValues(e.Domain, e.ID, "charged"),
-		denied:  d.requests.WithLabelValues(e.Domain, e.ID, "denied"),
-		tokens:  d.tokens.WithLabelValues(e.Domain, e.ID),
+		charged: d.requests.with(e.Domain, e.ID, "charged"),
+		denied:  d.requests.with(e.Domain, e.ID, "denied"),
+		tokens:  d.tokens.with(e.Domain, e.ID),
 		recent:  new(recentCounters),
 
-		nearLimit: d.nearLimit.WithLabelValues(e.Domain, e.ID),
+		nearLimit: d.nearLimit.with(e.Domain, e.ID),
 	}
 }
 
-func (d *Decisions) decisions(e *limit.Endpoint, decided failure.Decision) prometheus.Counter {
-	return d.total.WithLabelValues(
+func (d *Decisions) decisions(e *limit.Endpoint, decided failure.Decision) *series {
+	return d.total.with(
 		e.Domain, e.ID, decided.Reason.String(), decided.Cause.String(), decided.Answer().String())
 }
 
