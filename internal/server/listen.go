@@ -6,10 +6,11 @@ import (
 	"io/fs"
 	"net"
 	"os"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
-
-	"golang.org/x/net/netutil"
+	"time"
 
 	"github.com/honestlimit/ratelimit/internal/dropin"
 )
@@ -31,10 +32,10 @@ func (s *Server) listen() (grpc net.Listener, http []net.Listener, err error) {
 			}
 			return nil, nil, err
 		}
-		http = append(http, &newestListener{Listener: l, open: make([]net.Conn, min(maxFiles()/16, 1024))})
+		http = append(http, keepNewest(l, min(maxFiles()/16, 1024)))
 	}
 	// The rest is kept for HTTP, Redis and policy files, also while a client opens connections without end.
-	return netutil.LimitListener(grpc, maxFiles()/4*3), http, nil
+	return &cappedListener{Listener: grpc, limit: maxFiles() / 4 * 3}, http, nil
 }
 
 // UnixPrefix marks an address that is the path of a unix socket.
@@ -88,12 +89,60 @@ func maxFiles() int {
 	return int(min(files.Cur, 1<<20))
 }
 
+// cappedListener stops accepting while limit connections are open. It does not wrap them, because gRPC releases the
+// read buffer of an idle connection only if its type is from package net. It therefore has to poll for closed ones.
+type cappedListener struct {
+	net.Listener
+	limit  int
+	closed atomic.Bool
+
+	accepted []syscall.RawConn // may include closed connections
+	sweepAt  int               // length of accepted at which those are removed
+}
+
+// capPoll is how often a cappedListener at its limit looks for closed connections.
+const capPoll = 100 * time.Millisecond
+
+// Accept implements net.Listener. Only one goroutine may call it.
+func (l *cappedListener) Accept() (net.Conn, error) {
+	for len(l.accepted) >= l.sweepAt && !l.closed.Load() {
+		if len(l.accepted) >= l.limit {
+			time.Sleep(capPoll)
+		}
+		l.accepted = slices.DeleteFunc(l.accepted, func(c syscall.RawConn) bool {
+			return c.Control(func(uintptr) {}) != nil
+		})
+		l.sweepAt = min(2*len(l.accepted)+1, l.limit)
+	}
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	raw, err := conn.(syscall.Conn).SyscallConn()
+	if err != nil {
+		conn.Close()
+		return nil, err
+	}
+	l.accepted = append(l.accepted, raw)
+	return conn, nil
+}
+
+// Close implements net.Listener.
+func (l *cappedListener) Close() error {
+	defer l.closed.Store(true)
+	return l.Listener.Close()
+}
+
 // newestListener keeps only the newest connections open: each new one closes the oldest. So a probe is answered however
 // many others connect and say nothing.
 type newestListener struct {
 	net.Listener
 	open []net.Conn
 	next int
+}
+
+func keepNewest(l net.Listener, connections int) net.Listener {
+	return &newestListener{Listener: l, open: make([]net.Conn, connections)}
 }
 
 // Accept implements net.Listener. Only one goroutine may call it.
