@@ -69,6 +69,9 @@ type StoreConfig struct {
 	Connections int
 	// Budget is the longest time that a request waits for Redis. Default 20 ms.
 	Budget time.Duration
+	// BucketBytes bounds the buckets in this process: those of the embedded store or, with Redis, those of the fallback
+	// limiter. Default: 1,000,000 and 200,000 buckets of any size.
+	BucketBytes int64
 	// NoCache sends every request to Redis. Default: hot keys are decided from the bucket cache.
 	NoCache bool
 	// Breaker configures the circuit breaker, with the defaults of its type. The store sets Budget and OnTransition.

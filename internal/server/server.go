@@ -89,7 +89,7 @@ func New(cfg Config) (*Server, error) {
 		return nil, fmt.Errorf("--redis: %w", err)
 	}
 	s.background = builder.background
-	limiter := emergency.New()
+	limiter := emergency.NewSized(cfg.Store.BucketBytes)
 	decider, parts, err := s.newDecider(limiter)
 	if err != nil {
 		return nil, err

@@ -81,7 +81,7 @@ func (b *storeBuilder) openTopology() (Store, error) {
 }
 
 func (b *storeBuilder) openMemory() (Store, error) {
-	memory, err := memstore.New(memstore.Config{})
+	memory, err := memstore.New(memstore.Config{MaxBytes: b.cfg.BucketBytes})
 	if err != nil {
 		return Store{}, err
 	}

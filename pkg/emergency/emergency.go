@@ -32,10 +32,18 @@ type Limiter struct {
 }
 
 // New returns a limiter that knows no endpoint, and so admits nothing.
-func New() *Limiter {
-	memory, err := memstore.New(memstore.Config{MaxBuckets: maxBuckets})
+func New() *Limiter { return NewSized(0) }
+
+// NewSized is like New, but bounds the buckets of endpoints without a fallback rate at about maxBytes of heap. If
+// maxBytes is not positive, the bound is 200,000 buckets.
+func NewSized(maxBytes int64) *Limiter {
+	cfg := memstore.Config{MaxBuckets: maxBuckets}
+	if maxBytes > 0 {
+		cfg = memstore.Config{MaxBytes: maxBytes}
+	}
+	memory, err := memstore.New(cfg)
 	if err != nil {
-		panic(err) // the configuration is a constant
+		panic(err) // both configurations are valid
 	}
 	l := &Limiter{start: time.Now(), memory: memory}
 	l.buckets.Store(&map[name]*bucket{})

@@ -6,9 +6,11 @@ import (
 	"cmp"
 	"container/heap"
 	"errors"
+	"math"
 	"slices"
 	"sync"
 	"time"
+	"unsafe"
 
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -24,8 +26,10 @@ const sweepEach = 4
 // Config tunes a Store. Zero values mean the defaults.
 type Config struct {
 	// MaxBuckets is how many buckets are kept at most. Beyond it a new bucket replaces the one that would be full again
-	// first. Default DefaultMaxBuckets.
+	// first. Default DefaultMaxBuckets, or no bound if MaxBytes is set.
 	MaxBuckets int
+	// MaxBytes bounds the estimated heap size of all buckets in the same way. Default: no bound.
+	MaxBytes int64
 }
 
 // Validate reports every setting that is out of range.
@@ -33,17 +37,22 @@ func (c Config) Validate() error {
 	if c.MaxBuckets < 0 {
 		return errors.New("memstore: max buckets must be > 0")
 	}
+	if c.MaxBytes < 0 {
+		return errors.New("memstore: max bytes must be > 0")
+	}
 	return nil
 }
 
 // Store is a failure.Store that decides at once and never fails. It is safe for concurrent use.
 type Store struct {
-	start time.Time
-	most  int
+	start    time.Time
+	most     int
+	maxBytes int64
 
 	mu      sync.Mutex
 	buckets map[string]*bucket
 	queue   queue
+	bytes   int64 // the sum of the sizes of the buckets
 	stats   Stats
 }
 
@@ -63,7 +72,12 @@ func New(cfg Config) (*Store, error) {
 		return nil, err
 	}
 	most := cmp.Or(cfg.MaxBuckets, DefaultMaxBuckets)
-	return &Store{start: time.Now(), most: most, buckets: map[string]*bucket{}}, nil
+	if cfg.MaxBytes > 0 {
+		most = cmp.Or(cfg.MaxBuckets, math.MaxInt32)
+	}
+	return &Store{
+		start: time.Now(), most: most, maxBytes: cmp.Or(cfg.MaxBytes, math.MaxInt64), buckets: map[string]*bucket{},
+	}, nil
 }
 
 // Submit decides c before it returns.
@@ -149,12 +163,16 @@ func (s *Store) write(work, limits []pending, c *limit.Charge, now int64) {
 	b := limits[0].bucket
 	isNew := b == nil
 	if isNew {
-		s.makeRoom(now, work)
+		s.makeRoom(now, work, 1)
 		b = &bucket{key: c.Key}
 		b.states = b.first[:0]
 		for i := range limits {
 			limits[i].bucket = b
 		}
+	}
+	clear(b.states) // This releases the admissions of limits that were removed.
+	if cap(b.states) < len(c.Limits) {
+		b.states = make([]limit.LabeledState, len(c.Limits))
 	}
 	b.states, b.full = b.states[:0], 0
 	for at, l := range c.Limits {
@@ -168,15 +186,21 @@ func (s *Store) write(work, limits []pending, c *limit.Charge, now int64) {
 	} else {
 		heap.Fix(&s.queue, int(b.place))
 	}
+	size := b.estimateSize()
+	s.bytes += int64(size - b.size)
+	b.size = size
+	if s.bytes > s.maxBytes { // An existing bucket can grow, too.
+		s.makeRoom(now, work, 0)
+	}
 }
 
-// makeRoom removes a few buckets that are full again, and if there is still no room for another one, the bucket that
+// makeRoom removes a few buckets that are full again, and if there is still no room for extra more, the buckets that
 // would be full first. It spares the buckets of the request at hand, even if that leaves too many.
-func (s *Store) makeRoom(now int64, work []pending) {
+func (s *Store) makeRoom(now int64, work []pending, extra int) {
 	var spared []*bucket
-	for removed := 0; len(s.queue) > 0 && removed < sweepEach; {
+	for removed := 0; len(s.queue) > 0 && (removed < sweepEach || s.bytes > s.maxBytes); {
 		b := s.queue[0]
-		if b.full > now && len(s.buckets) < s.most {
+		if b.full > now && len(s.buckets)+extra <= s.most && s.bytes <= s.maxBytes {
 			break
 		}
 		heap.Pop(&s.queue)
@@ -185,6 +209,7 @@ func (s *Store) makeRoom(now int64, work []pending) {
 			continue
 		}
 		delete(s.buckets, b.key)
+		s.bytes -= int64(b.size)
 		if b.full > now {
 			s.stats.Evicted++
 			continue
@@ -204,6 +229,20 @@ type bucket struct {
 	first  [1]limit.LabeledState // where states are, if there is one
 	full   int64                 // when it is full again and can be forgotten, in microseconds since the epoch
 	place  int32                 // in the queue
+	size   int32                 // in bytes, as counted in Store.bytes
+}
+
+// estimateSize returns the bytes of heap that b uses.
+func (b *bucket) estimateSize() int32 {
+	const overhead = 96 // entries in the map and the queue, their spare capacity, and rounding by the allocator
+	size := overhead + int(unsafe.Sizeof(*b)) + len(b.key)
+	if cap(b.states) > len(b.first) {
+		size += cap(b.states) * int(unsafe.Sizeof(b.first))
+	}
+	for i := range b.states {
+		size += cap(b.states[i].Admitted) * int(unsafe.Sizeof(limit.Admission{}))
+	}
+	return int32(size)
 }
 
 // queue is a heap (see container/heap) of buckets by the time at which they are full again.
