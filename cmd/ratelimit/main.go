@@ -55,7 +55,7 @@ type cli struct {
 	Preflight preflightCmd `cmd:"" help:"Check a Redis deployment before launch."`
 	Drill     drillCmd     `cmd:"" help:"Break Redis on purpose, and report what happens to requests."`
 	Load      loadCmd      `cmd:"" help:"Measure a rate limit service under load."`
-	Version   versionCmd   `cmd:"" help:"Show the version."`
+	Version   versionCmd   `cmd:"" help:"Show the version (also --version)."`
 }
 
 // streams are where a command writes.
@@ -83,6 +83,10 @@ func run(args []string, stdout, stderr io.Writer) int {
 	parser, err := newParser(&c, &streams{out: stdout, err: stderr}, func(int) { helped = true })
 	if err != nil {
 		return fail(stderr, exitFault, err.Error())
+	}
+	// This is not a flag of the parser, which would also read it from RATELIMIT_VERSION.
+	if len(args) > 0 && args[0] == "--version" {
+		args = append([]string{"version"}, args[1:]...)
 	}
 	args = acceptOldNames(args)
 	command := commandOf(parser, args)

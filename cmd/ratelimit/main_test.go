@@ -71,6 +71,27 @@ func TestVersion_SaysWhatWasBuilt(t *testing.T) {
 	}
 }
 
+func TestVersion_IsAlsoAFlag(t *testing.T) {
+	if got, want := ratelimit(t, "--version"), ratelimit(t, "version"); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+func TestPprof_ServesOnlyProfilesOnItsOwnPort(t *testing.T) {
+	s := startServe(t, nil, "--policies", policyFile(t, mesh), "--pprof", "127.0.0.1:0")
+	address := s.awaitLog(t, map[string]any{"message": "profiling is enabled"})["pprof"]
+	for page, want := range map[string]int{
+		"heap": 200, "goroutine": 200, "profile?seconds=1": 200, "cmdline": 404, "goroutine?debug=2": 404,
+	} {
+		if code, _ := fetch(t, "GET", fmt.Sprintf("http://%s/debug/pprof/%s", address, page), ""); code != want {
+			t.Errorf("%s: status %d, want %d", page, code, want)
+		}
+	}
+	if code, _ := s.get(t, "/debug/pprof/heap"); code != 404 {
+		t.Errorf("admin port: status %d, want 404", code)
+	}
+}
+
 var update = flag.Bool("update", false, "write docs/configuration.md anew")
 
 const (

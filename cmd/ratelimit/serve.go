@@ -31,6 +31,7 @@ type serveCmd struct {
 	GRPC      string   `name:"grpc" default:"127.0.0.1:8081" help:"Address for Envoy, host:port or unix:PATH."`
 	Admin     string   `default:"127.0.0.1:9090" help:"Address of the status page (/), /metrics, /healthz, /readyz, /policies and /state, host:port or unix:PATH."`
 	AdminName []string `placeholder:"NAME" help:"Public host name of the admin port. IP addresses and private names such as localhost are always answered. May be repeated."`
+	Pprof     string   `placeholder:"ADDRESS" help:"Address for Go profiles (/debug/pprof/), host:port or unix:PATH. Off by default."`
 
 	redisFlags
 	RedisConnections int  `group:"Redis" default:"2" help:"Connections to each Redis, from 1 to 16. More than 4 gain nothing."`
@@ -148,7 +149,7 @@ func (c *serveCmd) config(redis server.Deployment, logger zerolog.Logger, out *t
 				EarlyEnd: c.BreakerEarlyEndAfter, NoEarlyEnd: !c.BreakerEarlyEnd,
 			},
 		},
-		GRPC: c.GRPC, Admin: c.Admin, AdminNames: c.AdminName,
+		GRPC: c.GRPC, Admin: c.Admin, AdminNames: c.AdminName, Pprof: c.Pprof,
 		GRPCCert: c.GRPCCert, GRPCKey: c.GRPCKey, GRPCClientCA: c.GRPCClientCA,
 		MaxInFlight: c.MaxInFlight, DrainDelay: c.DrainDelay, ShutdownTimeout: c.ShutdownTimeout,
 		Log: logger, LogWriter: out, Warnings: c.warnings(), Traces: c.traces(), Build: build(),
@@ -231,6 +232,7 @@ func (c *serveCmd) warnings() (list []server.Warning) {
 	warn(isPublic(c.GRPC) && c.GRPCCert != "" && c.GRPCClientCA == "", "--grpc-client-ca",
 		"Envoy needs no certificate: anyone who reaches the address can use up every limit")
 	warn(isPublic(c.Admin), "--admin", "the admin port has no login: anyone who reaches it sees every policy")
+	warn(isPublic(c.Pprof), "--pprof", "profiles need no login: anyone who reaches them can slow the service down")
 	return list
 }
 

@@ -33,6 +33,8 @@ type Config struct {
 	// GRPC and Admin are the addresses for Envoy and for operators, host:port or unix:PATH. As with net.Listen, the
 	// default is a free port on all interfaces.
 	GRPC, Admin string
+	// Pprof is the address for Go profiles, host:port or unix:PATH. Default: none are served.
+	Pprof string
 	// AdminNames are public host names of the admin port. Default: only IP addresses and private names are answered.
 	AdminNames []string
 	// GRPCCert and GRPCKey are PEM files that turn TLS on for Envoy, and GRPCClientCA turns mTLS on. Default: plain text.

@@ -5,6 +5,7 @@
 //	store.go     where buckets are kept
 //	grpc.go      the port for Envoy
 //	admin.go     the port for operators, with the page of status.go
+//	pprof.go     the optional port for profiles
 //	traces.go    sends traces
 //	listen.go    opens the ports
 //	dropin.go    what is different in drop-in mode
@@ -200,6 +201,16 @@ func (s *Server) Run(ctx context.Context) error {
 	if s.traces != nil {
 		defer s.traces.Close(time.Second)
 	}
+	stopPprof, err := s.startPprof()
+	if err != nil {
+		return err
+	}
+	defer stopPprof()
+	return s.serve(ctx)
+}
+
+// serve runs the gRPC and admin ports and the background work.
+func (s *Server) serve(ctx context.Context) error {
 	grpcListener, httpListeners, err := s.listen()
 	if err != nil {
 		return err
