@@ -4,14 +4,19 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime/debug"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/rs/zerolog"
+
+	"github.com/honestlimit/ratelimit/internal/server"
 )
 
 func TestHelp_Teaches(t *testing.T) {
@@ -164,4 +169,14 @@ func code(s string) string {
 		return ""
 	}
 	return "`" + s + "`"
+}
+
+func TestConfig_DerivesBucketBytesFromTheMemoryLimit(t *testing.T) {
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
+	for limit, want := range map[int64]int64{3 << 30: 1 << 30, math.MaxInt64: 0} {
+		debug.SetMemoryLimit(limit)
+		if got := new(serveCmd).config(server.Deployment{}, zerolog.Nop(), nil).Store.BucketBytes; got != want {
+			t.Errorf("limit %d: %d bytes, want %d", limit, got, want)
+		}
+	}
 }

@@ -359,3 +359,20 @@ func ExampleLimiter() {
 	// true
 	// false
 }
+
+func TestNewSized_EvictsBeyondItsSize(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := &limit.Endpoint{ID: "a", FailMode: limit.FailOpen}
+		limits := []limit.Limit{limit.NewSlidingWindow(1, time.Hour)}
+		for size, evicts := range map[int64]bool{0: false, 1 << 20: false, 1 << 10: true} {
+			l, allowed := emergency.NewSized(size), false
+			for i := range 101 {
+				_, _, allowed = l.Take([]limit.Charge{{Key: fmt.Sprint("k", i%100), Endpoint: e, Limits: limits, Cost: 1}})
+				time.Sleep(time.Second)
+			}
+			if allowed != evicts {
+				t.Errorf("%d bytes: the first client is allowed again: %v, want %v", size, allowed, evicts)
+			}
+		}
+	})
+}

@@ -2,6 +2,7 @@ package memstore_test
 
 import (
 	"fmt"
+	"runtime"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -240,4 +241,39 @@ func BenchmarkStore_Submit(b *testing.B) {
 			i++
 		}
 	})
+}
+
+func liveHeap() int64 {
+	var m runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc)
+}
+
+func TestStore_StaysWithinMaxBytes(t *testing.T) {
+	const maxBytes = 1 << 20
+	sliding := limit.NewSlidingWindow(1000, time.Hour)
+	for name, c := range map[string]struct {
+		limits       []limit.Limit
+		keys, rounds int
+	}{
+		"one limit":       {[]limit.Limit{perSecond(10)}, 20_000, 1},
+		"several limits":  {[]limit.Limit{perSecond(10), perSecond(20), sliding}, 20_000, 1},
+		"growing windows": {[]limit.Limit{sliding}, 2500, 30},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s, before := newStore(t, memstore.Config{MaxBytes: maxBytes}), liveHeap()
+				for range c.rounds {
+					for i := range c.keys {
+						s.Decide([]limit.Charge{{Key: fmt.Sprintf("%060d", i), Limits: c.limits, Cost: 1}}, make([]limit.Result, 1))
+					}
+					time.Sleep(2 * time.Minute)
+				}
+				if used, stats := liveHeap()-before, s.Stats(); used > maxBytes*11/10 || used < maxBytes/2 || stats.Evicted == 0 {
+					t.Errorf("%d bytes with %+v, want about %d and evictions", used, stats, maxBytes)
+				}
+			})
+		})
+	}
 }
