@@ -56,6 +56,9 @@ func GRPCOptions() []grpc.ServerOption {
 		rls.ServerCodec(),
 		// Requests that find a free worker need no goroutine, whose stack would have to grow first.
 		grpc.NumStreamWorkers(128),
+		// With fixed flow control windows, gRPC sends no pings to estimate the bandwidth.
+		grpc.StaticStreamWindowSize(64 << 10),
+		grpc.StaticConnWindowSize(maxMessage),
 		grpc.MaxRecvMsgSize(maxMessage),
 		grpc.MaxConcurrentStreams(maxStreams),
 		grpc.MaxHeaderListSize(maxHeaders),
@@ -86,7 +89,8 @@ func (s *Server) newGRPC() error {
 		if err := certs.load(); err != nil {
 			return err
 		}
-		options = append(options, grpc.Creds(credentials.NewTLS(&tls.Config{
+		// TLS has a read buffer of its own. That of gRPC would take 32 KiB more for each connection, also an idle one.
+		options = append(options, grpc.ReadBufferSize(0), grpc.Creds(credentials.NewTLS(&tls.Config{
 			MinVersion: tls.VersionTLS12, NextProtos: []string{"h2"},
 			GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
 				config, err := certs.current()

@@ -2,6 +2,7 @@ package redisstore
 
 import (
 	"cmp"
+	"runtime"
 	"slices"
 	"time"
 
@@ -41,6 +42,9 @@ type command struct {
 // calls at hand, and costs the connection, whose state is unknown then.
 func (w *connWorker) roundTrip() (lost failure.Cause) {
 	s := w.store
+	if s.inFlight.Load() > 0 {
+		runtime.Gosched() // Redis is busy with another batch, so let the requests that are ready to run join this one.
+	}
 	w.calls = s.queue.take(w.calls[:0], s.cfg.maxBatch)
 	w.entries = w.entries[:0]
 	for _, call := range w.calls {
