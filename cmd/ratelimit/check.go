@@ -35,8 +35,8 @@ func (c *checkCmd) Run(s *streams) error {
 	for _, name := range set.Domains() {
 		for _, p := range set.Domain(name).Policies() {
 			t := describe.Policy(p)
-			fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\t%d\t%s:%d\n", name, t.EndpointID, t.Descriptor, t.Limit,
-				t.WithoutRedis, cmp.Or(t.Cost, "any"), t.Version, t.File, t.Line)
+			fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\t%d\t%s:%d\n", name, t.EndpointID, cmp.Or(t.Match, t.Descriptor),
+				t.Limit, t.WithoutRedis, cmp.Or(t.Cost, "any"), t.Version, t.File, t.Line)
 		}
 	}
 	if err := table.Flush(); err != nil {

@@ -77,6 +77,7 @@ type use struct {
 	key      string
 	group    string // see limit.Charge.QuotaGroup
 	replaced bool
+	entries  []policy.Entry // the descriptor, if Envoy needs it again at the end of the stream
 
 	spends, refunds bool  // a descriptor has a cost, or a refund
 	reports         bool  // a cost is above 1, which Envoy sends by default
@@ -89,7 +90,7 @@ type use struct {
 // Reset drops all that e knows of a call, and keeps its memory.
 func (e *Evaluation) Reset() {
 	*e = Evaluation{
-		Verdict: Verdict{Statuses: emptied(e.Statuses), Metadata: emptied(e.Metadata)},
+		Verdict: Verdict{Statuses: emptied(e.Statuses), Metadata: emptied(e.Metadata), Charged: emptied(e.Charged)},
 		uses:    emptied(e.uses), shown: e.shown[:0], charges: emptied(e.charges), owners: e.owners[:0],
 		results: emptied(e.results),
 	}
@@ -114,12 +115,16 @@ func (ev *Evaluator) Evaluate(
 		if err != nil {
 			return fmt.Errorf("descriptors[%d]: %w", i, err)
 		}
-		if e.shown[i] == none {
+		if e.shown[i] == none && (policies == nil || policies.Routed(d.Entries) == nil) {
 			ev.Unmatched(domain, policies != nil, d.Entries)
 		}
 	}
 	e.replace()
 	for i := range e.uses {
+		if u := &e.uses[i]; u.Missing != nil && !u.replaced && !u.DryRun {
+			return fmt.Errorf("a request for %s has no %v: make sure that it is set, or change if_missing",
+				u.Policy.Endpoint.ID, u.Missing)
+		}
 		e.plan(i, ev.Shadow)
 	}
 	if i := e.exempt(true); len(e.charges) == 0 && i != none {
@@ -188,8 +193,11 @@ func (e *Evaluation) useOf(m *Match, entries []policy.Entry) int {
 	if i := e.find(key); i != none {
 		return i
 	}
-	group := quotaGroup(entries, m.Policy.QuotaBy)
-	e.uses = append(e.uses, use{Match: *m, key: key, group: group, tokens: none, slots: none})
+	u := use{Match: *m, key: key, group: quotaGroup(entries, m.Policy.QuotaBy), tokens: none, slots: none}
+	if r := m.route; r != nil && (m.Slots.Key != "" || r.Cost.IsReported() || r.Cost.RefundHeader != "") {
+		u.entries = slices.Clone(entries)
+	}
+	e.uses = append(e.uses, u)
 	return len(e.uses) - 1
 }
 

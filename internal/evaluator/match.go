@@ -14,6 +14,10 @@ type Match struct {
 	DryRun bool
 	// Tokens has the rate limits and Slots the concurrency limit. The key is empty if the policy has no such limit.
 	Tokens, Slots limit.Bucket
+	// Missing is a key of per that the request lacks, and for which it is denied.
+	Missing *policy.Key
+
+	route *policy.Route // from which the descriptor is derived, if it is
 }
 
 // Buckets returns those of Tokens and Slots that the policy has.
@@ -27,6 +31,7 @@ func (m *Match) Blocks() bool {
 }
 
 // Lookup returns the matches of a descriptor: the active policy, and then the shadow policy, as far as there are any.
+// It normalizes the entries of a derived descriptor in place.
 func Lookup(domain *policy.Domain, entries []policy.Entry) []Match {
 	matches, _ := appendMatches(nil, domain, domain.Name(), &Descriptor{Entries: entries}) // Only an override can fail.
 	return matches
@@ -46,7 +51,15 @@ func LookupUnordered(domain *policy.Domain, entries []policy.Entry) (matches []M
 // appendMatches is Lookup with the override of the descriptor. The domain is nil if name is not configured.
 func appendMatches(matches []Match, domain *policy.Domain, name string, d *Descriptor) ([]Match, error) {
 	var active, shadow *policy.Policy
+	var route *policy.Route
+	var missing *policy.Key
 	if domain != nil {
+		if p := domain.Routed(d.Entries); p != nil {
+			route, missing = p.Route, p.Route.Normalize(d.Entries)
+			if missing != nil && (missing.IfMissing == policy.MissingSkip || p.Shadow || len(p.Limits) == 0) {
+				return matches, nil
+			}
+		}
 		active, shadow = domain.Select(d.Entries)
 	}
 	switch {
@@ -61,6 +74,7 @@ func appendMatches(matches []Match, domain *policy.Domain, name string, d *Descr
 			continue
 		}
 		m := newMatch(p, p == shadow, d.Entries)
+		m.route, m.Missing = route, missing
 		if d.Override.Set {
 			if err := m.override(d); err != nil && !m.DryRun {
 				return nil, err

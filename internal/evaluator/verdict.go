@@ -25,6 +25,8 @@ type Verdict struct {
 	SlotID int64
 	// Metadata has the policy.Policy.Metadata of each policy that admits the request, in the order of the descriptors.
 	Metadata [][]byte
+	// Charged has the derived descriptors of an allowed request that Envoy sends again at the end of the stream.
+	Charged [][]policy.Entry
 	// OpenGroups has the values of policy.Policy.QuotaBy for each group of quotas with room.
 	OpenGroups []map[string]any
 }
@@ -64,7 +66,11 @@ func (e *Evaluation) conclude(descriptors Descriptors, showShadow bool) {
 		e.Statuses = append(e.Statuses, e.status(at, exhaustedFor, showShadow))
 	}
 	for i := range e.uses {
-		if u := &e.uses[i]; u.Policy.Metadata != nil && !u.replaced && !u.DryRun && e.admits(u) {
+		u := &e.uses[i]
+		if u.entries != nil && d.Allowed && u.spends && !u.replaced && (e.admits(u) || u.slots != none) {
+			e.Charged = append(e.Charged, u.entries)
+		}
+		if u.Policy.Metadata != nil && !u.replaced && !u.DryRun && e.admits(u) {
 			e.Metadata = append(e.Metadata, u.Policy.Metadata)
 		}
 	}

@@ -67,10 +67,12 @@ func (r *reader) policy(n *yaml.Node, domain string) *Policy {
 	}
 	p := &Policy{File: r.file, Line: n.Line}
 	p.Endpoint.Domain, p.Endpoint.ID = domain, m.endpointID()
-	p.Pattern = m.pattern()
+	m.requests(p)
 	if m.limits(p) {
 		p.Endpoint.FailMode, p.Endpoint.Fallback = m.failMode()
-		p.Charging = m.charging()
+		if p.Charging = m.charging(); p.Route != nil {
+			p.Charging = m.routedCharging(p.Route.Cost, p.Charging)
+		}
 		p.MinCost, p.MaxCost = m.costs(p)
 	}
 	p.Shadow, p.Quota = m.flag("shadow"), m.flag("quota")
@@ -79,7 +81,7 @@ func (r *reader) policy(n *yaml.Node, domain string) *Policy {
 	p.Metadata = m.metadata()
 	p.Version = uint32(m.integer("policy_version", 1, 1<<32-1, 1))
 	m.running(p)
-	p.id, p.descriptor = positionOf(m.fields["endpoint_id"].value), positionOf(m.fields["descriptor"].key)
+	p.id, p.descriptor = positionOf(m.fields["endpoint_id"].value), positionOf(cmp.Or(m.fields["descriptor"].key, n))
 	m.done()
 	return p
 }
@@ -126,7 +128,7 @@ func (m *mapping) endpointID() string {
 
 // pattern reads the descriptor. It is nil if any entry is faulty.
 func (m *mapping) pattern() Pattern {
-	m.require("descriptor", "the entries, in order, of the descriptors that it governs")
+	m.require("descriptor", "the entries, in order, of the descriptors that it governs, or else match and per")
 	nodes := m.list("descriptor", "entry", MaxEntries)
 	p := make(Pattern, 0, len(nodes))
 	for _, n := range nodes {
@@ -250,7 +252,7 @@ func (m *mapping) running(p *Policy) {
 		return
 	}
 	m.refuse("means nothing beside running alone: remove it, or add the limit that it belongs to",
-		"charge", "min_cost", "max_cost", "fallback_rate_per_process", "fallback_rate_per_process_micro")
+		"charge", "cost", "min_cost", "max_cost", "fallback_rate_per_process", "fallback_rate_per_process_micro")
 	r.Endpoint.LimitNames, r.Metadata, r.Replaces = []string{p.Endpoint.ID}, p.Metadata, p.Replaces
 	*p = r
 }
@@ -264,7 +266,8 @@ func (m *mapping) always(p *Policy) {
 	}
 	p.Endpoint.FailMode = limit.FailClosed
 	m.refuse("means nothing beside always, which holds whatever happens: remove it",
-		"fail_mode", "fallback_rate_per_process", "fallback_rate_per_process_micro", "charge", "min_cost", "max_cost")
+		"fail_mode", "fallback_rate_per_process", "fallback_rate_per_process_micro", "charge", "cost", "min_cost",
+		"max_cost")
 }
 
 // limit reads the limit in the field that was chosen. It is zero if that is missing or faulty.

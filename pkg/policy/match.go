@@ -382,6 +382,10 @@ type Miss struct {
 // so it is for people and not for requests.
 func (d *Domain) Explain(descriptor []Entry) Explanation {
 	const most = 20
+	if p := d.Routed(descriptor); p != nil {
+		descriptor = slices.Clone(descriptor)
+		p.Route.Normalize(descriptor)
+	}
 	var e Explanation
 	if e.Policy, e.Shadow = d.Select(descriptor); e.Policy == nil {
 		e.Policy, e.Shadow = e.Shadow, nil

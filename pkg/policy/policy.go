@@ -2,6 +2,7 @@
 //
 //	policy.go     what is in force: sets, domains and policies
 //	file.go       what a policy file can say; to add a field, begin there
+//	route.go      match, per and cost, from which a descriptor is derived
 //	yaml.go       reads YAML strictly and reports each mistake at its position
 //	match.go      which policy governs a descriptor, and why no other does
 //	unordered.go  the same for the buckets of Envoy's quota filter
@@ -65,6 +66,8 @@ type Policy struct {
 	MinCost, MaxCost int64
 	// Pattern says which descriptors the policy governs.
 	Pattern Pattern
+	// Route is what Pattern is derived from, nil if the policy has a descriptor.
+	Route *Route
 	// File and Line tell where the policy begins.
 	File string
 	Line int
@@ -144,7 +147,8 @@ type Domain struct {
 	version  string
 	loadedAt time.Time
 	shardBy  []string
-	policies []*Policy // by endpoint id
+	policies []*Policy          // by endpoint id
+	routed   map[string]*Policy // those with a Route, by endpoint id
 	rules    Rules
 	shadows  node                 // the shadow policies of a policy file, which rules does not have
 	orders   map[string][]Pattern // by some keys, sorted: one pattern for each order in which they occur
@@ -175,7 +179,11 @@ func NewDomain(name string, policies []*Policy, rules Rules) *Domain {
 func newDomain(name string, shardBy []string, policies []*Policy) *Domain {
 	d := compileDomain(name, shardBy, policies, shardBy)
 	root := &tree{domain: name}
+	d.routed = map[string]*Policy{}
 	for _, p := range policies {
+		if p.Route != nil {
+			d.routed[p.Endpoint.ID] = p
+		}
 		if p.Shadow {
 			d.shadows.insert(p)
 		} else {
@@ -195,8 +203,8 @@ func compileDomain(name string, shardBy []string, policies []*Policy, salt []str
 	for _, p := range policies {
 		says := *p // what the policy says, wherever and however it is written
 		says.File, says.Line, says.id, says.descriptor, says.replaces = "", 0, position{}, position{}, nil
-		says.bucket, says.Running, says.Mirror, says.hasCounts = bucketKey{}, nil, nil, false
-		fmt.Fprintf(hash, "%#v\n", says)
+		says.bucket, says.Running, says.Mirror, says.Route, says.hasCounts = bucketKey{}, nil, nil, nil, false
+		fmt.Fprintf(hash, "%#v %#v\n", says, p.Route)
 		p.bucket = newBucketKey(p, shardBy)
 		if m := p.Mirror; m != nil {
 			m.bucket = newBucketKey(m, shardBy)

@@ -94,6 +94,8 @@ func (p *Policy) NeedsQuestions() string {
 	// A fixed window that refuses stays shut until it ends, whether or not refused requests are charged.
 	isOneWindow := len(p.Limits) == 1 && p.Limits[0].Algorithm == limit.FixedWindow
 	switch {
+	case p.Route != nil:
+		return "match or per"
 	case p.Running != nil || p.IsRunning():
 		return running
 	case p.Charging == limit.AfterResponse, p.Charging != limit.IfAdmitted && len(p.Limits) > 0 && !isOneWindow:

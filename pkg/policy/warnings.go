@@ -18,7 +18,7 @@ var warnings = [...]struct {
 			"or counts: cost to confirm",
 	},
 	{
-		(*Policy).NeedsEnd,
+		func(p *Policy) bool { return p.NeedsEnd() && p.Route == nil },
 		"Envoy does not mark usage reports, so a cost above 1 is taken for one and is not counted as a request. " +
 			"Send a cost of 0 before the response, and the slot ID after it (ratelimit lint checks both)",
 	},
@@ -37,7 +37,7 @@ var warnings = [...]struct {
 			"Set max_cost below that",
 	},
 	{
-		func(p *Policy) bool { return len(p.Replaces) > 0 && !p.Shadow },
+		func(p *Policy) bool { return len(p.Replaces) > 0 && !p.Shadow && p.Route == nil },
 		"replaces applies to one call. If Envoy sends refunds or usage reports, send this policy's descriptor with them",
 	},
 }
@@ -50,7 +50,8 @@ func (p *Policy) MayCountCostByMistake() bool {
 
 // takesRefunds tells whether p charges before the response, and accepts refunds after it.
 func (p *Policy) takesRefunds() bool {
-	return p.Running == nil && !p.IsRunning() && p.Charging != limit.AfterResponse
+	return p.Running == nil && !p.IsRunning() && p.Charging != limit.AfterResponse &&
+		(p.Route == nil || p.Route.Cost.RefundHeader != "")
 }
 
 // Warnings returns what the author of a valid policy file should know. Each warning is given once, at the first policy

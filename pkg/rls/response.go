@@ -44,6 +44,8 @@ const (
 	metadataPolicies  = "metadata" // what the policies say themselves
 	// metadataPassed has the groups of quotas that have room. Envoy's load balancing policy host_allowlist reads it.
 	metadataPassed = "passedBackends"
+	// metadataCharged has the entries of derived descriptors, by endpoint id and key.
+	metadataCharged = "charged"
 	// metadataRunning is below metadataPolicies. Envoy gives back this number when the request ends.
 	metadataRunning = "running"
 )
@@ -117,6 +119,7 @@ func (r *request) respond(v *evaluator.Verdict) {
 	if r.server.cfg.RequestMetadata {
 		b = r.appendRequest(b)
 	}
+	b = appendCharged(b, v.Charged)
 	r.response = end(appendPolicyMetadata(appendPassedBackends(b, v.OpenGroups), v), start)
 }
 
@@ -190,6 +193,28 @@ func (r *request) appendRequest(b []byte) []byte {
 	return append(b, encoded...)
 }
 
+// appendCharged appends the descriptors that Envoy sends again at the end of the stream.
+func appendCharged(b []byte, descriptors [][]policy.Entry) []byte {
+	if len(descriptors) == 0 {
+		return b
+	}
+	all := make([]byte, 0, 256)
+	for _, entries := range descriptors {
+		fields := make([]byte, 0, 256)
+		for _, e := range entries {
+			fields = appendTextField(fields, e.Key, e.Value)
+		}
+		all = append(beginStructField(all, entries[0].Value, len(fields)), fields...)
+	}
+	return append(beginStructField(b, metadataCharged, len(all)), all...)
+}
+
+// beginStructField appends all of a Struct's field that is itself a Struct, except for the size bytes of its fields.
+func beginStructField(b []byte, key string, size int) []byte {
+	b = append(beginField(b, key, 1+protowire.SizeBytes(size)), tag(valueStruct, protowire.BytesType))
+	return protowire.AppendVarint(b, uint64(size))
+}
+
 // appendPassedBackends appends the groups of quotas that have room.
 func appendPassedBackends(b []byte, groups []map[string]any) []byte {
 	if len(groups) == 0 {
@@ -229,8 +254,7 @@ func appendPolicyMetadata(b []byte, v *evaluator.Verdict) []byte {
 	if size == 0 {
 		return b
 	}
-	b = append(beginField(b, metadataPolicies, 1+protowire.SizeBytes(size)), tag(valueStruct, protowire.BytesType))
-	b = protowire.AppendVarint(b, uint64(size))
+	b = beginStructField(b, metadataPolicies, size)
 	for _, m := range slices.Backward(parts) {
 		b = append(b, m...)
 	}

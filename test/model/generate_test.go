@@ -2,6 +2,7 @@ package model
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -41,6 +42,10 @@ func (p policy) yaml() string {
 		if wanted {
 			all = append(all, name, value)
 		}
+	}
+	if r := p.route; r != nil {
+		all[2], all[3] = "per", "{tenant: {"+r.source+", "+fields("if_missing", r.ifMissing)+"}}"
+		all = append(all, "match", r.match, "cost", r.cost)
 	}
 	for _, l := range p.limits {
 		limits = append(limits, "{"+fields("name", l.name, l.algorithm, l.yaml(), "counts", l.counts)+"}")
@@ -165,7 +170,29 @@ func (g generator) pattern() (pattern []entry) {
 	return pattern
 }
 
+// policy returns a policy whose descriptor is written or derived.
 func (g generator) policy(id string) policy {
+	p := g.written(id)
+	if p.descriptor[0].key != "endpoint_id" {
+		return p
+	}
+	p.route = &route{
+		match:     pick(g, "", "{path: /a, hosts: [a.test]}", "{path_prefix: /a, methods: [GET], headers: {x: y}}"),
+		source:    pick(g, "header: x", "jwt_claim: sub", "client_address: true", "client_address: true", "mtls_identity: true"),
+		ifMissing: pick(g, "", "deny", "share", "skip"),
+	}
+	if p.quotaBy != "" {
+		p.quotaBy = "endpoint_id"
+	}
+	if p.charge == afterResponse {
+		p.route.cost = pick(g, "{response_header: x}", "{response_metadata: 'a:b'}")
+	} else if len(p.limits) > 0 {
+		p.route.cost = pick(g, "", "{header: x}", "{refund_header: x}")
+	}
+	return p
+}
+
+func (g generator) written(id string) policy {
 	p := policy{
 		id: id, descriptor: g.patterns[id], version: oneIn[int64](g, 5, 1, 2), shadow: oneIn(g, 5, true),
 		quota: oneIn(g, 3, true), replaces: oneIn(g, 4, ids...), metadata: oneIn(g, 3, true), always: oneIn(g, 10, "admit", "admit", "deny"),
@@ -243,7 +270,14 @@ func (g generator) edit(f *file) {
 func (g generator) route(f *file) (items []item) {
 	for range pick(g, 1, 1, 2, 2, 3) {
 		it := item{action: request, amount: 1}
-		for _, e := range pick(g, f.policies...).descriptor {
+		p := pick(g, f.policies...)
+		if p.route != nil {
+			value := pick(g, append(slices.Sorted(maps.Keys(clients)), "")...)
+			it.entries = []entry{p.descriptor[0], {key: "tenant", value: value}}
+			items = append(items, it)
+			continue
+		}
+		for _, e := range p.descriptor {
 			it.entries = append(it.entries, entry{key: e.key, value: pick(g, "ab", "ab", "ab", "ab", "ac", "cb")})
 		}
 		if oneIn(g, 10, true) {
@@ -284,7 +318,9 @@ func generate(seed uint64) history {
 	g := generator{Rand: rand.New(rand.NewPCG(seed, 0)), patterns: map[string][]entry{}}
 	g.roomy = oneIn(g, 4, true)
 	for _, id := range ids {
-		g.patterns[id] = g.pattern()
+		if g.patterns[id] = g.pattern(); oneIn(g, 4, true) {
+			g.patterns[id] = []entry{{key: "endpoint_id", value: id}, {key: "tenant"}}
+		}
 	}
 	f := &file{}
 	for range 1 + g.IntN(5) {

@@ -120,7 +120,7 @@ func (m *model) policies(items []item) (matched [][]policy) {
 		if it.override.period > 0 && (len(found) == 0 || found[0].shadow) {
 			found = slices.Insert(found, 0, policy{id: "(override)", limits: []limit{{algorithm: slidingWindow}}})
 		}
-		matched = append(matched, found)
+		matched = append(matched, filter(found, func(p policy) bool { return p.ifMissing(it.entries) != "skip" }))
 	}
 	for _, by := range slices.Concat(matched...) {
 		for i := range matched {
@@ -243,6 +243,15 @@ func (c *claim) apply(override limit) {
 // check compares the answer to a call with the documentation, and charges the call. It tells whether the model knew
 // the usage of all buckets exactly.
 func (m *model) check(k call, got answer) (exact bool, err error) {
+	unreplaced := slices.Clone(k.items)
+	for i := range unreplaced {
+		unreplaced[i].action = request
+	}
+	for i, matched := range m.policies(unreplaced) {
+		if len(matched) > 0 && matched[0].ifMissing(k.items[i].entries) == "deny" {
+			return true, got.isBlocked()
+		}
+	}
 	claims := m.claims(k.items)
 	if !k.ended {
 		m.acquired[k.request] = got.allowed && slices.ContainsFunc(claims, (*claim).isSlot)

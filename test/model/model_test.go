@@ -122,10 +122,12 @@ func eachMapping(name string, value any, visit func(name string, mapping map[str
 			eachMapping(name, element, visit)
 		}
 	case map[string]any:
-		if name == "metadata" {
+		if name == "metadata" || name == "headers" { // The author chooses their keys, and those of per.
 			return
 		}
-		visit(name, v)
+		if name != "per" {
+			visit(name, v)
+		}
 		for field, inner := range v {
 			eachMapping(field, inner, visit)
 		}
@@ -195,10 +197,11 @@ func TestGenerator_WritesEveryValidPairOfFields(t *testing.T) {
 	invalid := [][2]string{
 		{kinds, kinds},
 		{charges, charges},
+		{"descriptor key value shared", "match per cost"},
 		{fallbacks, fallbacks},
 		{"fail_mode=fail_closed", "fail_mode=fail_open " + fallbacks},
 		{"charge=after_response", "min_cost"},
-		{"always=admit always=deny", "running fail_mode=fail_open fail_mode=fail_closed min_cost max_cost " + charges + " " + fallbacks},
+		{"always=admit always=deny", "running fail_mode=fail_open fail_mode=fail_closed cost min_cost max_cost " + charges + " " + fallbacks},
 		{"name counts=cost counts=requests", strings.Replace(kinds, "limits", "", 1)},
 	}
 	seen, all := map[[2]string]bool{}, map[string]bool{}

@@ -32,6 +32,7 @@ type file struct {
 type policy struct {
 	id         string
 	descriptor []entry
+	route      *route // If there is one, the descriptor is derived from it.
 	limits     []limit
 	list       bool // The limits are written under "limits".
 	running    limit
@@ -48,6 +49,27 @@ type policy struct {
 	quotaBy    string
 	replaces   string
 	metadata   bool // The policy has the metadata {first: <id>, all: {<id>: true}}.
+}
+
+// route has the fields match, per and cost. Per has the one key tenant. Envoy applies match and finds the cost, so they
+// are only text here, and test/generate checks them.
+type route struct{ match, source, ifMissing, cost string }
+
+// clients are addresses, and the client that each of them stands for.
+var clients = map[string]string{
+	"2001:db8::1": "2001:db8::/64", "[2001:db8::2]:80": "2001:db8::/64", "2001:db8:0:1::1": "2001:db8:0:1::/64",
+	"192.0.2.1": "192.0.2.1", "::ffff:192.0.2.1": "192.0.2.1",
+}
+
+// ifMissing tells what p does with a descriptor that lacks its key: "deny", "skip", or "" if it counts it.
+func (p policy) ifMissing(descriptor []entry) string {
+	switch {
+	case p.route == nil || descriptor[1].value != "" || p.route.ifMissing == "share":
+		return ""
+	case p.shadow || p.always == "admit":
+		return "skip"
+	}
+	return cmp.Or(p.route.ifMissing, "deny")
 }
 
 type entry struct {
@@ -167,6 +189,9 @@ func (p policy) rank(descriptor []entry) (rank []int) {
 func (p policy) bucketName(descriptor []entry) string {
 	name := fmt.Sprint(p.id, " v", max(p.version, 1))
 	for i, e := range descriptor {
+		if p.route != nil && strings.HasPrefix(p.route.source, "client_address") {
+			e.value = cmp.Or(clients[e.value], e.value)
+		}
 		if p.descriptor == nil || !p.descriptor[i].shared {
 			name += " " + e.key + "=" + e.value
 		}

@@ -17,6 +17,7 @@ import (
 type PolicyText struct {
 	EndpointID string `json:"endpoint_id"`
 	Descriptor string `json:"descriptor"`
+	Match      string `json:"match,omitempty"`
 	Limit      string `json:"limit"`
 	Cost       string `json:"cost,omitempty"`
 	FailMode   string `json:"fail_mode,omitempty"`
@@ -37,6 +38,12 @@ func Policy(p *policy.Policy) PolicyText {
 		EndpointID: p.Endpoint.ID, Descriptor: p.Pattern.String(), Limit: describeLimits(p), Shadow: p.Shadow,
 		Replaces: p.Replaces, Version: p.Version, File: p.File, Line: p.Line, WithoutRedis: "nothing changes",
 		oldPolicyText: describeOld(p),
+	}
+	if r := p.Route; r != nil {
+		text.Match = r.String()
+		for _, k := range r.Keys {
+			text.Match += ", per " + k.String()
+		}
 	}
 	if len(p.Limits) == 0 || p.Limits[0] == limit.None {
 		return text // whatever a request costs, and whether or not Redis is there
@@ -157,6 +164,13 @@ func WriteExplanation(out io.Writer, d *policy.Domain, e policy.Explanation, des
 		p, text := m.Policy, Policy(m.Policy)
 		fmt.Fprintf(table, "%s\t%s (%s:%d)\n", [...]string{"governed by", "shadow policy"}[i], text.EndpointID, text.File, text.Line)
 		fmt.Fprintf(table, "descriptor\t%s\n", text.Descriptor)
+		if text.Match != "" {
+			fmt.Fprintf(table, "match\t%s\n", text.Match)
+		}
+		if m.Missing != nil {
+			fmt.Fprintf(table, "denied\tthe request has no %v\n", m.Missing)
+			break
+		}
 		fmt.Fprintf(table, "limit\t%s\n", text.Limit)
 		title := "bucket"
 		for _, key := range [...]string{m.Tokens.Key, m.Tokens.MirrorKey, m.Slots.Key} {
