@@ -2,19 +2,29 @@ package main
 
 import (
 	"fmt"
+	"net/http"
 	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-type explainCmd struct{ descriptorFlags }
+type explainCmd struct {
+	descriptorFlags
+	requestFlags
+}
+
+// domainFlags name the policies of one domain.
+type domainFlags struct {
+	Policies string `required:"" placeholder:"PATH" help:"Policy file, or directory of *.yaml and *.yml files."`
+	Domain   string `placeholder:"NAME" help:"Domain that Envoy's filter asks for. Needed if the policies have several."`
+}
 
 // descriptorFlags name a descriptor, and the policies to look it up in.
 type descriptorFlags struct {
-	Policies string   `required:"" placeholder:"PATH" help:"Policy file, or directory of *.yaml and *.yml files."`
-	Domain   string   `required:"" placeholder:"NAME" help:"Domain that Envoy's filter asks for."`
-	Entries  []string `arg:"" name:"KEY=VALUE" help:"The descriptor's entries, in the order of Envoy's actions."`
+	domainFlags
+
+	Entries []string `arg:"" name:"KEY=VALUE" help:"The descriptor's entries, in the order of Envoy's actions."`
 }
 
 // Help implements kong.HelpProvider.
@@ -25,18 +35,29 @@ the nearest misses come first. Exit code 1 if none governs it: such requests pas
   ratelimit explain --policies policies/ --domain mesh endpoint_id=resumint.tailor tenant=acme
   ratelimit explain --policies policies/ --domain mesh path=/api/v1/users 'note=a value may hold = and spaces'
 
+For policies with match and per, give a method and a URL instead:
+
+  ratelimit explain --policies policies/ POST https://api.example.com/ocr -H 'x-tenant: acme'
+
 The bucket's key holds a hash, so it can be looked up in Redis and in the log without anyone learning who it is.`
 }
 
 // Run explains the descriptor.
 func (c *explainCmd) Run(s *streams) error {
 	descriptor, err := describe.ParseDescriptor(c.Entries)
+	var request *http.Request
+	if isRequest(c.Entries) {
+		request, err = c.request(c.Entries[0], c.Entries[1])
+	}
 	if err != nil {
 		return &usageError{command: "explain", err: err}
 	}
 	domain, err := c.load()
 	if err != nil {
 		return err
+	}
+	if request != nil {
+		return c.explainRequest(s, domain, request)
 	}
 	e := domain.Explain(descriptor)
 	if err := describe.WriteExplanation(s.out, domain, e, descriptor); err != nil {
@@ -49,10 +70,16 @@ func (c *explainCmd) Run(s *streams) error {
 }
 
 // load returns the domain.
-func (c *descriptorFlags) load() (*policy.Domain, error) {
+func (c *domainFlags) load() (*policy.Domain, error) {
 	set, err := policy.LoadAs(limitFiles(), c.Policies)
 	if err != nil {
 		return nil, err
+	}
+	if names := set.Domains(); c.Domain == "" {
+		if len(names) != 1 {
+			return nil, fmt.Errorf("--domain: is missing, want one of %s", strings.Join(names, ", "))
+		}
+		return set.Domain(names[0]), nil
 	}
 	domain := set.Domain(c.Domain)
 	if domain == nil {

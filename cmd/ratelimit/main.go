@@ -44,12 +44,13 @@ Start with:
   ratelimit serve --policies policies/ --redis redis://127.0.0.1:6379`
 
 type cli struct {
-	Serve   serveCmd   `cmd:"" help:"Answer Envoy's rate limit requests."`
-	Health  healthCmd  `cmd:"" help:"Ask a running service whether it is ready."`
-	Check   checkCmd   `cmd:"" help:"Check policy files and show what they enforce."`
-	Explain explainCmd `cmd:"" help:"Show which policy applies to a descriptor, and why the others do not."`
-	Import  importCmd  `cmd:"" help:"Turn limits of envoyproxy/ratelimit into policies."`
-	Bucket  bucketCmd  `cmd:"" help:"Show what is left of a limit in Redis, or reset it."`
+	Serve    serveCmd    `cmd:"" help:"Answer Envoy's rate limit requests."`
+	Health   healthCmd   `cmd:"" help:"Ask a running service whether it is ready."`
+	Check    checkCmd    `cmd:"" help:"Check policy files and show what they enforce."`
+	Explain  explainCmd  `cmd:"" help:"Show which policy applies to a request or descriptor, and why the others do not."`
+	Generate generateCmd `cmd:"" help:"Generate the Envoy or Istio configuration that enforces the policies."`
+	Import   importCmd   `cmd:"" help:"Turn limits of envoyproxy/ratelimit into policies."`
+	Bucket   bucketCmd   `cmd:"" help:"Show what is left of a limit in Redis, or reset it."`
 
 	Lint      lintCmd      `cmd:"" help:"Find requests that an Envoy configuration would not count."`
 	Preflight preflightCmd `cmd:"" help:"Check a Redis deployment before launch."`

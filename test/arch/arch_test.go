@@ -35,6 +35,7 @@ var allowedImports = map[string][]string{
 	"internal/rlqs":             {"pkg/limit", "pkg/policy", "pkg/failure", "internal/quota", "internal/evaluator"},
 	"internal/compare":          {"pkg/rls"},
 	"internal/dropin":           {"pkg/limit", "pkg/policy", "pkg/failure", "pkg/rls", "internal/redis/redisconn"},
+	"internal/tools/generate":   {"pkg/limit", "pkg/policy"},
 	"internal/tools/report":     {},
 	"internal/tools/lint":       {"pkg/limit", "pkg/policy", "pkg/failure", "internal/tools/report"},
 	"internal/tools/preflight":  {"pkg/limit", "pkg/failure", "scripts", "internal/redis/redisconn", "internal/tools/report"},
@@ -58,7 +59,7 @@ var allowedImports = map[string][]string{
 	"cmd/ratelimit": {
 		"pkg/limit", "pkg/policy", "pkg/failure", "internal/server", "internal/server/describe", "internal/redis/redisconn",
 		"internal/telemetry", "internal/dropin", "internal/tools/load", "internal/tools/preflight", "internal/tools/drill",
-		"internal/tools/drill/page", "internal/tools/report", "internal/tools/lint", "internal/evaluator",
+		"internal/tools/drill/page", "internal/tools/report", "internal/tools/lint", "internal/evaluator", "internal/tools/generate",
 	},
 }
 

@@ -1,0 +1,69 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"regexp"
+	"strconv"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/tools/generate"
+)
+
+type generateCmd struct {
+	Envoy generateEnvoyCmd `cmd:"" help:"Print the Envoy filters and cluster that enforce the policies."`
+}
+
+// generateFlags are common to all targets.
+type generateFlags struct {
+	domainFlags
+
+	Timeout time.Duration `env:"-" default:"50ms" help:"How long Envoy waits for the service. It must exceed the service's --budget."`
+}
+
+// run prints what write makes of the policies, and then the warnings. The service is HOST:PORT, and envoy a minor
+// version.
+func (f *generateFlags) run(
+	s *streams, service string, envoy int, write func(*generate.Generator) (string, error),
+) error {
+	host, portText, _ := net.SplitHostPort(service)
+	port, err := strconv.ParseUint(portText, 10, 16)
+	switch {
+	case err != nil || port == 0 || !regexp.MustCompile(`^[\w.:-]+$`).MatchString(host):
+		return &usageError{command: "generate", err: fmt.Errorf("--service: %q must be HOST:PORT", service)}
+	case f.Timeout < time.Millisecond:
+		return &usageError{command: "generate", err: errors.New("--timeout: must be at least 1ms")}
+	}
+	domain, err := f.load()
+	if err != nil {
+		return err
+	}
+	g, err := generate.New(domain, generate.Config{Host: host, Port: int(port), Envoy: envoy, Timeout: f.Timeout})
+	if err != nil {
+		return err
+	}
+	text, err := write(g)
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprint(s.out, text)
+	for _, w := range g.Warnings {
+		fmt.Fprintln(s.err, "warning:", w)
+	}
+	return err
+}
+
+// minorVersion is a flag like 1.38 or 1.38.3.
+type minorVersion int
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (v *minorVersion) UnmarshalText(text []byte) error {
+	parts := regexp.MustCompile(`^v?1\.([1-9]\d{0,2})(\.\d+)?$`).FindSubmatch(text)
+	if parts == nil {
+		return fmt.Errorf("%q must be a version like 1.38", text)
+	}
+	minor, err := strconv.Atoi(string(parts[1]))
+	*v = minorVersion(minor)
+	return err
+}
