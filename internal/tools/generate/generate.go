@@ -4,6 +4,7 @@
 //	match.go     match as Envoy's header matchers, and the same for a single request
 //	filters.go   the HTTP filters, the settings of the connection manager, and the cluster
 //	envoy.go     those as a fragment, or inserted into a file
+//	istio.go     those as EnvoyFilter resources
 //
 // Configuration is written as YAML text. Text from a policy gets there only through quote, celString and literal, or
 // after package policy has restricted it to letters, digits and ".:_-".
@@ -89,9 +90,8 @@ func New(domain *policy.Domain, cfg Config) (*Generator, error) {
 }
 
 func (c Config) needs(minor int) string {
-	const istioBehind = 8
 	return fmt.Sprintf("needs Envoy 1.%d (Istio 1.%d) or newer, but the target is Envoy 1.%d (Istio 1.%d)",
-		minor, minor-istioBehind, c.Envoy, c.Envoy-istioBehind)
+		minor, minor-IstioBehind, c.Envoy, c.Envoy-IstioBehind)
 }
 
 func (g *Generator) warn(format string, args ...any) {
