@@ -16,21 +16,28 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 )
 
-// Each directory of deploy/ that connects an Envoy does what its README says, with the policies of the Helm chart.
+// Each directory of deploy/ that connects an Envoy does what its README says, with the policies of the Helm chart
+// unless it has its own.
 func TestDeploy(t *testing.T) {
 	var chart struct{ Policies string }
 	readYAML(t, "helm/ratelimit/values.yaml", &chart)
+	own, err := os.ReadFile("../../deploy/istio/policies.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	released := istioPatches(t, "../test/e2e/testdata/istio-released.yaml")[istio.EnvoyFilter_HTTP_FILTER][0]
 	for name, c := range map[string]struct {
-		config      string
-		unavailable int // the status of a refusal for want of Redis or of the service
+		policies, config string
+		unavailable      int // the status of a refusal for want of Redis or of the service
 	}{
-		"envoy":   {envoyConfig(t), http.StatusServiceUnavailable},
-		"istio":   {istioConfig(t), http.StatusServiceUnavailable},
-		"contour": {contourConfig(t), http.StatusInternalServerError},
+		"envoy":          {chart.Policies, envoyConfig(t), http.StatusServiceUnavailable},
+		"istio":          {string(own), istioConfig(t), http.StatusServiceUnavailable},
+		"released istio": {chart.Policies, withFilter(t, released), http.StatusServiceUnavailable},
+		"contour":        {chart.Policies, contourConfig(t), http.StatusInternalServerError},
 	} {
 		t.Run(name, func(t *testing.T) {
 			redis := lab.NewServer(t, lab.Config{})
-			e := runEnvoy(t, chart.Policies, c.config, "--redis", redis.URL())
+			e := runEnvoy(t, c.policies, c.config, "--redis", redis.URL())
 			e.awaitStatus(t, "acme", http.StatusOK)
 			e.awaitStatus(t, "acme", http.StatusTooManyRequests)
 			e.awaitStatus(t, "", http.StatusOK)
@@ -112,10 +119,41 @@ func withFilter(t *testing.T, filter any) string {
 	return own.ReplaceAllString(envoyConfig(t), "- "+line+"$1")
 }
 
+// istioConfig is that Envoy with the patches of deploy/istio. test/istio has a real istiod apply them.
 func istioConfig(t *testing.T) string {
 	t.Helper()
+	flow := func(value any) string {
+		text, err := json.Marshal(value)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return strings.NewReplacer(
+			"ratelimit.ratelimit.svc.cluster.local", "127.0.0.1", `"port_value":`, " port_value: ",
+		).Replace(string(text))
+	}
+	const line = "\n          "
+	patches := istioPatches(t, "istio/ratelimit.yaml")
+	var manager strings.Builder
+	for name, value := range patches[istio.EnvoyFilter_NETWORK_FILTER][0]["typed_config"].(map[string]any) {
+		if name != "@type" {
+			manager.WriteString(name + ": " + flow(value) + line)
+		}
+	}
+	manager.WriteString("http_filters:" + line)
+	for _, filter := range patches[istio.EnvoyFilter_HTTP_FILTER] {
+		manager.WriteString("- " + flow(filter) + line)
+	}
+	const router = "- name: envoy.filters.http.router"
+	config := regexp.MustCompile(`(?s)http_filters:.*`+router).
+		ReplaceAllLiteralString(envoyConfig(t), manager.String()+router)
+	return config + "  - " + flow(patches[istio.EnvoyFilter_CLUSTER][0]) + "\n"
+}
+
+// istioPatches returns the values of the patches of an EnvoyFilter, by what they apply to.
+func istioPatches(t *testing.T, name string) map[istio.EnvoyFilter_ApplyTo][]map[string]any {
+	t.Helper()
 	var object struct{ Spec any }
-	readYAML(t, "istio/ratelimit.yaml", &object)
+	readYAML(t, name, &object)
 	text, err := json.Marshal(object.Spec)
 	if err != nil {
 		t.Fatal(err)
@@ -124,7 +162,11 @@ func istioConfig(t *testing.T) string {
 	if err := protojson.Unmarshal(text, &spec); err != nil {
 		t.Fatal(err)
 	}
-	return withFilter(t, spec.ConfigPatches[0].Patch.Value.AsMap())
+	patches := map[istio.EnvoyFilter_ApplyTo][]map[string]any{}
+	for _, p := range spec.ConfigPatches {
+		patches[p.ApplyTo] = append(patches[p.ApplyTo], p.Patch.Value.AsMap())
+	}
+	return patches
 }
 
 // contourConfig has the filter that Contour makes of its settings.

@@ -1,0 +1,13 @@
+# The service loads this file, and ratelimit.yaml is generated from it. README.md has both commands.
+domain: mesh
+policies:
+  - endpoint_id: per_address
+    per: {address: client_address}
+    token_bucket: {rate: 50/s, burst: 100}
+    fail_mode: fail_open                   # Without Redis, each replica allows 50 per second for all clients together.
+    fallback_rate_per_process: 50/s
+  - endpoint_id: per_tenant
+    # A client can choose this header. Behind a RequestAuthentication, use {jwt_claim: sub} instead.
+    per: {tenant: {header: x-tenant, if_missing: skip}}
+    token_bucket: {rate: 10/s, burst: 20}
+    fail_mode: fail_closed                 # Without Redis: 503.
