@@ -4,6 +4,7 @@ GO            ?= go
 GOLANGCI_LINT := github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0
 APIDIFF       := golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f
 ENVOY_GATEWAY := github.com/envoyproxy/gateway/cmd/envoy-gateway@v1.9.1
+ISTIOD        := istio.io/istio/pilot/cmd/pilot-discovery@v0.0.0-20260827124520-eed52ebb66ad
 KUBE_ROUTER   := github.com/cloudnativelabs/kube-router/v2/cmd/kube-router@v2.1.0
 VERSION       ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 IMAGE         ?= ratelimit:$(VERSION)
@@ -12,15 +13,15 @@ FUZZTIME      ?= 20s
 BIN  := .cache/bin
 # Packages whose tests drive whole programs. The race detector does not see into those, and it takes minutes to build for
 # it what these tests import. Only these two have concurrent code of their own to test.
-# test/gateway and test/kubernetes have targets of their own: an Envoy Gateway takes ten minutes to build.
+# test/gateway, test/istio and test/kubernetes have targets of their own: Envoy Gateway and istiod each take ten minutes to build.
 RACING = ./test/drill ./test/trial
-WHOLE  = $(shell $(GO) list ./envoy/... ./test/... | grep -v -e /test/gateway -e /test/kubernetes $(RACING:./%=-e /%))
+WHOLE  = $(shell $(GO) list ./envoy/... ./test/... | grep -v -e /test/gateway -e /test/istio -e /test/kubernetes $(RACING:./%=-e /%))
 PARTS  = $(shell $(GO) list ./... | grep -v -e /envoy -e /test/)
 # Packages with tests that count allocations.
 COUNTS = $(sort $(dir $(shell grep -rl --include='*_test.go' 'func Test.*Allocat' ./*/)))
 
 .DEFAULT_GOAL := help
-.PHONY: help run quick test check build lint vet tidy api fmt docs gateway kubernetes bench matrix microbench fuzz image compose release clean
+.PHONY: help run quick test check build lint vet tidy api fmt docs gateway istio kubernetes bench matrix microbench fuzz image compose release clean
 
 help: ## Show this list
 	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | awk -F'\t' '{printf "  make %-10s %s\n", $$1, $$2}'
@@ -63,7 +64,7 @@ api: $(BIN)/apidiff
 fmt: $(BIN)/golangci-lint ## Format the code
 	$(BIN)/golangci-lint fmt ./...
 
-docs: $(BIN)/helm ## Write what is generated: tables in docs/, and deploy/kubernetes from the Helm chart
+docs: $(BIN)/helm ## Write what is generated: tables in docs/, deploy/istio, and deploy/kubernetes from the Helm chart
 	$(GO) test ./cmd/ratelimit ./internal/telemetry ./pkg/failure ./test/deploy -run 'Reference|Catalogue|Causes|Table|Manifests' -update
 
 # Rebuilt when the Makefile, and so perhaps the pinned version, changes. It takes a minute or two, once.
@@ -88,6 +89,15 @@ gateway: $(BIN)/envoy-gateway ## Run the tests under a real Envoy Gateway, which
 # Not rebuilt when the Makefile changes: remove it after a change of its version.
 $(BIN)/envoy-gateway:
 	GOBIN=$(abspath $(BIN)) $(GO) install $(ENVOY_GATEWAY)
+
+# ISTIO_FLAGS='-v -run Istio/Both' runs only some.
+istio: $(BIN)/pilot-discovery ## Run the generated resources under a real istiod, which is built once, in ten minutes
+	scripts/needs.sh redis-server ip iptables
+	$(GO) test -count 1 $(ISTIO_FLAGS) ./test/istio
+
+# Istio 1.31. Not rebuilt when the Makefile changes: remove it after a change of its version.
+$(BIN)/pilot-discovery:
+	CGO_ENABLED=0 GOBIN=$(abspath $(BIN)) $(GO) install -tags vtprotobuf,disable_pgv $(ISTIOD)
 
 # KUBERNETES_FLAGS='-run /EnvoyGateway' runs only some. CONTRIBUTING.md says how to get a shell in the cluster.
 kubernetes: build $(BIN)/helm $(BIN)/envoy-gateway $(BIN)/kube-router ## Try the chart and Envoy Gateway in a real Kubernetes; needs root

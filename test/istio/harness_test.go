@@ -1,0 +1,290 @@
+package istio_test
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/standin"
+)
+
+const (
+	istiod = "../../.cache/bin/pilot-discovery"
+	// These variables have the paths of the binaries, and are set only inside the namespaces.
+	serviceVariable, envoyVariable = "ISTIO_TEST_SERVICE", "ISTIO_TEST_ENVOY"
+)
+
+// TestMain is also the application in the pod shop, which answers with the headers that it got.
+func TestMain(m *testing.M) {
+	if len(os.Args) == 2 && os.Args[1] == "application" {
+		log.Fatal(http.ListenAndServe(":8080", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			_ = r.Header.Write(w)
+			if r.URL.Query().Has("hold") {
+				_ = http.NewResponseController(w).Flush()
+				<-r.Context().Done()
+			}
+		})))
+	}
+	os.Exit(m.Run())
+}
+
+// runInside runs this test binary in the namespaces of network.sh.
+func runInside(t *testing.T) {
+	t.Helper()
+	if _, err := os.Stat(istiod); err != nil {
+		t.Fatalf("%v: `make istio` builds it, and runs this test", err)
+	}
+	service, err := lab.BuildService()
+	check(t, err)
+	envoy, err := lab.EnvoyProgram(t.Context())
+	check(t, err)
+	cmd := exec.CommandContext(t.Context(), "./network.sh", os.Args...)
+	cmd.Env = append(os.Environ(), serviceVariable+"="+service, envoyVariable+"="+envoy)
+	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+	check(t, cmd.Run())
+}
+
+// pod is a network namespace of network.sh.
+type pod struct{ name, ip, namespace, account, label string }
+
+var (
+	gateway = pod{
+		"gateway", "192.0.2.10", "istio-system", "istio-ingressgateway-service-account", "istio: ingressgateway",
+	}
+	shop     = pod{"shop", "192.0.2.20", "shop", "default", "app: shop"}
+	replicas = []pod{
+		{"ratelimit-1", "192.0.2.31", "ratelimit", "default", "app: ratelimit"},
+		{"ratelimit-2", "192.0.2.32", "ratelimit", "default", "app: ratelimit"},
+	}
+)
+
+// enter returns the arguments of nsenter that run a command in the pod.
+func (p pod) enter(command ...string) []string {
+	return append([]string{"--net=/run/netns/" + p.name}, command...)
+}
+
+// admin returns a page of the admin port of the pod's Envoy.
+func (p pod) admin(t *testing.T, path string) string {
+	t.Helper()
+	page, err := lab.Get(t.Context(), http.DefaultClient, "http://"+p.ip+":15000"+path)
+	check(t, err)
+	return string(page)
+}
+
+// setup is what differs between scenarios.
+type setup struct {
+	policies        string // the file
+	flags           string // of generate istio
+	mode            string // of the mesh's PeerAuthentication
+	serviceSidecars bool
+	enforcing       []pod
+}
+
+// mesh is a running istiod, a gateway, an application with a sidecar, two replicas of the service, and Redis.
+type mesh struct {
+	setup
+
+	ca       *tls.Certificate
+	issuer   *standin.Issuer
+	services []*lab.Process
+}
+
+func start(t *testing.T, s setup) *mesh {
+	t.Helper()
+	issuer, err := standin.OpenIssuer(t.TempDir())
+	check(t, err)
+	m, service := &mesh{setup: s, ca: certificate(t, nil, "", ""), issuer: issuer}, os.Getenv(serviceVariable)
+	// The timeouts are long because the machine may be busy.
+	generated := output(t, service, strings.Fields("generate istio --timeout 3s --policies "+s.policies+" "+s.flags)...)
+	startIstiod(t, generated+"---\n"+fill(t, "testdata/mesh.yaml",
+		"$MODE", s.mode, "$ISSUER", standin.IssuerName, "$JWKS", string(issuer.KeySet)))
+	run(t, lab.Listens("192.0.2.1:6379"), lab.Command{
+		Path: "redis-server", Args: []string{"--bind", "192.0.2.1", "--protected-mode", "no", "--save", ""},
+	})
+	for _, p := range replicas {
+		m.services = append(m.services, run(t, lab.HTTPOK("http://"+p.ip+":9090/readyz"), lab.Command{
+			Name: p.name, Path: "nsenter", Drop: "RATELIMIT_", Args: p.enter(service, "serve", "--policies", s.policies,
+				"--grpc=:8081", "--admin=:9090", "--redis=redis://192.0.2.1:6379", "--budget=1s", "--drain-delay=0s"),
+		}))
+		if s.serviceSidecars {
+			m.startSidecar(t, p, "8081")
+		}
+	}
+	run(t, lab.Listens(shop.ip+":8080"), lab.Command{Path: "nsenter", Args: shop.enter(os.Args[0], "application")})
+	m.startSidecar(t, shop, "8080")
+	m.startProxy(t, gateway, "router")
+	m.awaitHealthy(t, 2)
+	return m
+}
+
+func startIstiod(t *testing.T, resources string) {
+	t.Helper()
+	api := httptest.NewServer(http.HandlerFunc(emptyKubernetes))
+	t.Cleanup(api.Close)
+	kubeconfig := file(t, fmt.Sprintf(`{apiVersion: v1, kind: Config, current-context: c,
+  clusters: [{name: c, cluster: {server: %q}}], contexts: [{name: c, context: {cluster: c}}]}`, api.URL))
+	run(t, lab.HTTPOK("http://127.0.0.1:15014/ready"), lab.Command{
+		Path: istiod, Drop: "KUBERNETES_",
+		Args: []string{
+			"discovery", "--kubeconfig", kubeconfig, "--configDir", filepath.Dir(file(t, resources)),
+			"--meshConfig", file(t, "rootNamespace: istio-system\nenablePrometheusMerge: false\n"),
+			"--grpcAddr=192.0.2.1:15010", "--httpAddr=127.0.0.1:15014", "--httpsAddr=", "--secureGRPCAddr=",
+			"--monitoringAddr=", "--ctrlz_port=0", "--log_output_level=default:warn",
+		},
+		// The last two leave out filters that only Istio's build of Envoy has.
+		Env: strings.Fields(`CLOUD_PLATFORM=none PILOT_CERT_PROVIDER=none POD_NAMESPACE=istio-system
+			VALIDATION_WEBHOOK_CONFIG_NAME= INJECTION_WEBHOOK_CONFIG_NAME= ENABLE_CA_SERVER=false INJECT_ENABLED=false
+			ENABLE_LEADER_ELECTION=false KUBE_FEATURE_WatchListClient=false PILOT_FILTER_GATEWAY_CLUSTER_CONFIG=true
+			PILOT_ENABLE_METADATA_EXCHANGE=false PILOT_ENABLE_ALPN_FILTER=false`),
+	})
+}
+
+// startSidecar redirects a port of the pod to its Envoy, as istio-init does.
+func (m *mesh) startSidecar(t *testing.T, p pod, port string) {
+	t.Helper()
+	rule := " PREROUTING -t nat -p tcp --dport " + port + " -j REDIRECT --to-ports 15006"
+	output(t, "nsenter", p.enter(strings.Fields("iptables -A"+rule)...)...)
+	t.Cleanup(func() { output(t, "nsenter", p.enter(strings.Fields("iptables -D"+rule)...)...) })
+	m.startProxy(t, p, "sidecar")
+}
+
+func (m *mesh) startProxy(t *testing.T, p pod, kind string) {
+	t.Helper()
+	startAgent(t, m.ca, p)
+	bootstrap := fill(t, "testdata/bootstrap.yaml",
+		"$KIND", kind, "$IP", p.ip, "$NAME", p.name, "$NS", p.namespace, "$LABEL", p.label)
+	run(t, lab.HTTPOK("http://"+p.ip+":15000/ready"), lab.Command{
+		Name: "the Envoy of " + p.name, Path: "nsenter", Args: p.enter(os.Getenv(envoyVariable),
+			"-c", file(t, bootstrap), "--concurrency", "1", "--disable-hot-restart", "--log-level", "warn",
+			"--skip-deprecated-logs"),
+	})
+	if rejected := p.admin(t, "/stats?usedonly&filter=update_rejected"); rejected != "" {
+		t.Fatalf("%s rejected its configuration: %s", p.name, rejected)
+	}
+}
+
+// awaitHealthy waits until the enforcing proxies use n replicas.
+func (m *mesh) awaitHealthy(t *testing.T, n int) {
+	t.Helper()
+	for _, p := range m.enforcing {
+		lab.Eventually(t, fmt.Sprintf("%d healthy replicas in %s", n, p.name), func() bool {
+			return strings.HasSuffix(p.admin(t, "/stats?filter=generated.membership_healthy"), fmt.Sprintf(": %d\n", n))
+		})
+	}
+}
+
+// run starts a process that ends with the test, and waits until it is ready.
+func run(t *testing.T, ready func(context.Context) error, c lab.Command) *lab.Process {
+	t.Helper()
+	p, err := lab.Start(c)
+	check(t, err)
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("the log of %s ends with:\n%s", p.Name(), p.Tail())
+		}
+		check(t, p.Kill())
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), lab.Timeout)
+	defer cancel()
+	check(t, p.AwaitReady(ctx, ready))
+	return p
+}
+
+func output(t *testing.T, name string, args ...string) string {
+	t.Helper()
+	var stderr strings.Builder
+	cmd := exec.Command(name, args...)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s%s", cmd, err, out, &stderr)
+	}
+	return string(out)
+}
+
+// file writes a YAML file into a directory of its own, and returns its path.
+func file(t *testing.T, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "file.yaml")
+	check(t, os.WriteFile(path, []byte("# Written by a test.\n"+text), 0o600))
+	return path
+}
+
+// fill returns the text of a file with replacements.
+func fill(t *testing.T, path string, oldnew ...string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	check(t, err)
+	return strings.NewReplacer(oldnew...).Replace(string(text))
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// caller sends requests to a pod. With a certificate it connects as the sidecar of another pod would.
+type caller struct {
+	to   pod
+	from string // its address; the default is 192.0.2.1
+	cert *tls.Certificate
+}
+
+// open sends a request with headers like "name: value".
+func (c caller) open(t *testing.T, path string, headers ...string) *http.Response {
+	t.Helper()
+	dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(c.from)}}
+	transport := &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}
+	if c.cert != nil {
+		transport.DialContext = (&tls.Dialer{NetDialer: dialer, Config: &tls.Config{
+			Certificates: []tls.Certificate{*c.cert}, NextProtos: []string{"istio-http/1.1", "http/1.1"},
+			InsecureSkipVerify: true, // The certificate of a pod has no hostname.
+		}}).DialContext
+	}
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+c.to.ip+":8080"+path, nil)
+	check(t, err)
+	for _, h := range headers {
+		name, value, _ := strings.Cut(h, ": ")
+		req.Header.Set(name, value)
+	}
+	resp, err := (&http.Client{Transport: transport, Timeout: 10 * time.Second}).Do(req)
+	check(t, err)
+	return resp
+}
+
+// get is open that reads the whole response.
+func (c caller) get(t *testing.T, path string, headers ...string) (status int, header http.Header, body string) {
+	t.Helper()
+	resp := c.open(t, path, headers...)
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	check(t, err)
+	return resp.StatusCode, resp.Header, string(text)
+}
+
+// expect sends one request for each status in want, which is like "200 429".
+func (c caller) expect(t *testing.T, want, path string, headers ...string) {
+	t.Helper()
+	var got []string
+	for range strings.Fields(want) {
+		status, _, _ := c.get(t, path, headers...)
+		got = append(got, fmt.Sprint(status))
+	}
+	if strings.Join(got, " ") != want {
+		t.Errorf("%s%s with %.50q: got %v, want [%s]", c.to.name, path, headers, got, want)
+	}
+}
