@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
@@ -61,6 +62,11 @@ func (f *requestFlags) descriptor(p *policy.Policy, request *http.Request) []pol
 
 // explainRequest shows each policy that covers a request, and why the others do not.
 func (f *requestFlags) explainRequest(s *streams, domain *policy.Domain, request *http.Request) error {
+	hasPath := func(p *policy.Policy) bool { return p.Route != nil && p.Route.Path != "" }
+	path := strings.ToLower(cmp.Or(request.URL.RawPath, request.URL.EscapedPath()))
+	if (strings.Contains(path, "%2f") || strings.Contains(path, "%5c")) && slices.ContainsFunc(domain.Policies(), hasPath) {
+		return errors.New("the path has an escaped slash: Envoy rejects the request with 400")
+	}
 	var descriptors [][]policy.Entry
 	var replaced, misses []string
 	for _, p := range domain.Policies() {

@@ -297,7 +297,9 @@ func (r *reader) key(n *yaml.Node) (k Key) {
 	name := m.only("a key has one source", sources...)
 	switch k.Source = KeySource(name); k.Source {
 	case FromHeader:
-		k.Field = m.headerName(name)
+		if k.Field = m.headerName(name); k.Field == "host" {
+			m.fault(n, "host is no header to Envoy: write a policy with match.hosts for each host")
+		}
 	case FromClaim:
 		k.Field = m.formed(m.get(name), name, lineForm)
 	default:

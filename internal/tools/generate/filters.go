@@ -164,8 +164,10 @@ func (c *chain) valueOf(k policy.Key) (cel string) {
 			for _, step := range []string{"envoy.filters.http.jwt_authn", payload, k.Field} {
 				has, claim = append(has, celString(step)+" in "+claim), claim+"["+celString(step)+"]"
 			}
-			// Envoy would print a number with six digits, and so give different tenants one bucket.
-			cel += fmt.Sprintf("%s ? (type(%s) == string ? %[2]s : type(%[2]s) == double ? int(%[2]s) : '') : ",
+			// Envoy would print a number with six digits, and so give different tenants one bucket. From 2^53 on, it has
+			// lost digits already. An overflow in int would drop the descriptor.
+			cel += fmt.Sprintf("%s ? (type(%s) == string ? %[2]s : "+
+				"type(%[2]s) == double && %[2]s * %[2]s < 8.1e31 ? int(%[2]s) : '') : ",
 				strings.Join(has, " && "), claim)
 		}
 	}
@@ -181,19 +183,32 @@ func expression(key, cel string) string {
     text: %s`, extensions, quote(key), quote(cel))
 }
 
-// cost returns the hits_addend before the response. Envoy drops a descriptor whose cost is no number up to a billion.
+// cost returns the hits_addend before the response.
 func cost(r *rule) string {
 	switch c := r.Route.Cost; {
 	case c.IsReported():
 		return "\nhits_addend: {number: 0}"
 	case c.Header != "":
-		value := "request.headers[" + celString(c.Header) + "]"
-		return "\nhits_addend:\n  format: " + quote(fmt.Sprintf(
-			"%%CEL(%s in request.headers && %s.matches('^[0-9]+$') ? (size(%[2]s) < 10 ? %[2]s : '1000000000') : '1')%%",
-			celString(c.Header), value))
+		return headerCost(c.Header, 0, 0) // The service applies the bounds.
 	default:
 		return ""
 	}
+}
+
+// headerCost returns the hits_addend for a request header, with bounds unless they are 0. Envoy drops a descriptor
+// whose cost is no number up to a billion. A backend may read any number from "+5", "1e3" or a repeated header, so
+// everything but digits costs that billion.
+func headerCost(name string, minCost, maxCost int64) string {
+	value := "request.headers[" + celString(name) + "]"
+	isValid := value + ".matches('^[0-9]{1,9}$')"
+	if maxCost > 0 {
+		isValid += fmt.Sprintf(" && int(%s) <= %d", value, maxCost)
+	}
+	if minCost > 0 {
+		value = fmt.Sprintf("(int(%s) < %d ? '%[2]d' : %[1]s)", value, minCost)
+	}
+	return "\nhits_addend:\n  format: " + quote(fmt.Sprintf(
+		"%%CEL(%s in request.headers ? (%s ? %s : '1000000000') : '%d')%%", celString(name), isValid, value, max(1, minCost)))
 }
 
 // atStreamEnd returns the entries for usage reports, refunds and releases. They repeat the descriptor that the service
@@ -290,10 +305,14 @@ func (c *chain) failOpen(rules []*rule) string {
 			values += `, {key: replaced, value: "false"}`
 		}
 		limits, isOwn := fallback(r)
-		if isOwn {
-			actions = append(actions, c.keys(r)...)
-			for _, k := range r.Route.Keys {
-				values += ", {key: " + quote(k.Name) + "}"
+		for _, k := range r.Route.Keys {
+			if k.IfMissing == policy.MissingSkip {
+				actions = append(actions, expression("skipped", "("+c.valueOf(k)+") in ['']"))
+				values += `, {key: skipped, value: "false"}`
+			}
+			if isOwn {
+				more, keys := c.fallbackKey(k)
+				actions, values = append(actions, more...), values+", "+keys
 			}
 		}
 		for i, l := range limits {
@@ -301,8 +320,8 @@ func (c *chain) failOpen(rules []*rule) string {
 			if i > 0 {
 				id += "/" + strconv.Itoa(1+i)
 			}
-			if isOwn && !l.CountsRequests && r.Route.Cost.Header != "" {
-				addend = cost(r)
+			if isOwn && !l.CountsRequests {
+				addend = fallbackCost(r)
 			}
 			for _, condition := range c.conditionsOf(r) {
 				entries = append(entries, "actions:"+list(append(selects(id, condition), actions...))+addend)
@@ -320,9 +339,34 @@ rate_limits:%s
 descriptors:%s`, list(entries), list(descriptors)))
 }
 
+// fallbackKey returns the actions for a key that no service normalizes, and the entries that match any of their values.
+func (c *chain) fallbackKey(k policy.Key) (actions []string, entries string) {
+	if k.Source != policy.FromClientAddress || c.directAddress {
+		return []string{expression(k.Name, c.valueOf(k))}, "{key: " + quote(k.Name) + "}"
+	}
+	// In CEL, the address has a port, which is 0 if it comes from x-forwarded-for. All IPv4-mapped ones are in one /64.
+	return []string{
+		"masked_remote_address: {v4_prefix_mask_len: 32, v6_prefix_mask_len: 64}",
+		expression("mapped", "source.port == 0 && source.address.startsWith('[::ffff:') ? source.address : ''"),
+	}, "{key: masked_remote_address}, {key: mapped}"
+}
+
+// fallbackCost returns the hits_addend with the bounds that the service would apply.
+func fallbackCost(r *rule) string {
+	switch {
+	case r.Route.Cost.Header != "":
+		return headerCost(r.Route.Cost.Header, r.MinCost, r.MaxCost)
+	case r.MinCost > 1:
+		return fmt.Sprintf("\nhits_addend: {number: %d}", r.MinCost)
+	default:
+		return ""
+	}
+}
+
 // fallback returns the limits of a rule without the service, and whether they are its own, with a bucket for each key.
 func fallback(r *rule) (limits []limit.Limit, isOwn bool) {
-	if rate := r.Endpoint.Fallback; rate.Period > 0 {
+	isZero := func(l limit.Limit) bool { return l.Tokens() == 0 }
+	if rate := r.Endpoint.Fallback; rate.Period > 0 && !slices.ContainsFunc(r.Limits, isZero) {
 		return []limit.Limit{limit.NewTokenBucket(max(1, rate.Micro/rate.Period)*limit.Micro, rate)}, false
 	}
 	if r.IsRunning() { // Envoy cannot count concurrent requests, so it allows as many per second.
@@ -333,7 +377,10 @@ func fallback(r *rule) (limits []limit.Limit, isOwn bool) {
 
 // tokenBucket writes a limit as a TokenBucket of Envoy, whose interval is at least 50 ms.
 func tokenBucket(l limit.Limit) string {
-	tokens, interval := max(1, l.Tokens()), l.Window()
+	if l.Tokens() == 0 {
+		return "{max_tokens: 0, fill_interval: 1s}"
+	}
+	tokens, interval := l.Tokens(), l.Window()
 	for ; interval < 50*time.Millisecond; interval *= 10 {
 		tokens = min(10*tokens, limit.MaxCapacity)
 	}
@@ -374,7 +421,7 @@ func (g *Generator) serviceCluster() string {
 	}
 	return fmt.Sprintf(`name: %s
 type: %s
-connect_timeout: 1s
+connect_timeout: %[7]s
 load_assignment:
   cluster_name: %[1]s
   endpoints:
@@ -383,16 +430,17 @@ load_assignment:
 typed_extension_protocol_options:
   envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
     "@type": %supstreams.http.v3.HttpProtocolOptions
-    explicit_http_config: {http2_protocol_options: {connection_keepalive: {interval: 10s, timeout: 2s}}}
+    explicit_http_config: {http2_protocol_options: {connection_keepalive: {interval: 10s, timeout: %[8]s}}}
 health_checks:
-- timeout: %s
+- timeout: %[6]s
   interval: 1s
   no_traffic_interval: 1s
   unhealthy_threshold: 2
   healthy_threshold: 1
   grpc_health_check: {authority: ratelimit}
 common_lb_config: {healthy_panic_threshold: {value: 0}}`,
-		Name, discovery, quote(g.cfg.Host), g.cfg.Port, extensions, seconds(max(g.cfg.Timeout, time.Second/2)))
+		Name, discovery, quote(g.cfg.Host), g.cfg.Port, extensions, seconds(max(g.cfg.Timeout, time.Second/2)),
+		seconds(max(g.cfg.Timeout, time.Second)), seconds(max(g.cfg.Timeout, 2*time.Second)))
 }
 
 // list writes a YAML block sequence that follows a key.

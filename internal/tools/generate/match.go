@@ -1,13 +1,16 @@
 package generate
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"regexp"
 	"regexp/syntax"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -56,7 +59,7 @@ func conditions(p *policy.Policy) ([]condition, error) {
 	}
 	choices := [][]matcher{hostMatchers(r.Hosts), paths, methodMatchers(r.Methods)}
 	for _, h := range r.Headers {
-		choices = append(choices, []matcher{{header: h.Key, kind: exact, text: h.Value}})
+		choices = append(choices, []matcher{headerMatcher(h, len(p.Limits) == 0 || len(p.Replaces) > 0)})
 	}
 	all := []condition{nil}
 	for _, choice := range choices {
@@ -71,6 +74,19 @@ func conditions(p *policy.Policy) ([]condition, error) {
 		}
 	}
 	return all, nil
+}
+
+// headerMatcher also accepts a value among others, unless the policy lifts a limit. Envoy joins the values of a
+// repeated header with commas, whereas a backend usually reads one of them.
+func headerMatcher(h policy.Entry, liftsLimit bool) matcher {
+	switch expression := `(?:\C*,)?` + regexp.QuoteMeta(h.Value) + `(?:,\C*)?`; {
+	case liftsLimit:
+		return matcher{header: h.Key, kind: exact, text: h.Value}
+	case isSmall(expression):
+		return matcher{header: h.Key, kind: regex, text: expression}
+	default:
+		return matcher{header: h.Key, kind: contains, text: h.Value}
+	}
 }
 
 // hostMatchers accept the hosts in any case, with a final dot and with a port.
@@ -140,21 +156,24 @@ func literal(path string) (expression string) {
 	return expression
 }
 
+// methodMatchers ignore case, because HTTP/2 lets "post" through and some backends take it for POST.
 func methodMatchers(methods []string) (all []matcher) {
-	if expression := strings.Join(methods, "|"); len(methods) > 1 && isSmall(expression) {
+	if expression := "(?i)" + strings.Join(methods, "|"); len(methods) > 1 && isSmall(expression) {
 		return []matcher{{header: ":method", kind: regex, text: expression}}
 	}
 	for _, method := range methods {
-		all = append(all, matcher{header: ":method", kind: exact, text: method})
+		all = append(all, matcher{header: ":method", kind: exact, text: method, ignoreCase: true})
 	}
 	return all
 }
 
 // inGo translates an expression of RE2 for package regexp, which has no \C for any byte.
-func inGo(expression string) string { return strings.ReplaceAll(expression, `\C`, `(?s:.)`) }
+func inGo(expression string) string {
+	return strings.NewReplacer(`\\`, `\\`, `\C`, `(?s:.)`).Replace(expression)
+}
 
 // isSmall tells whether Envoy accepts a regular expression, whose RE2 program may have 100 instructions by default. RE2
-// needs up to three more than Go for k and s, which also have a case outside ASCII.
+// needs up to three more than Go for k and s, which also have a case outside ASCII, and one for each byte.
 func isSmall(expression string) bool {
 	parsed, err := syntax.Parse(inGo(expression), syntax.Perl)
 	if err != nil {
@@ -162,7 +181,8 @@ func isSmall(expression string) bool {
 	}
 	program, err := syntax.Compile(parsed.Simplify())
 	lower := strings.ToLower(expression)
-	return err == nil && len(program.Inst)+3*(strings.Count(lower, "k")+strings.Count(lower, "s")) <= 90
+	size := len(expression) - utf8.RuneCountInString(expression)
+	return err == nil && size+len(program.Inst)+3*(strings.Count(lower, "k")+strings.Count(lower, "s")) <= 90
 }
 
 // Mismatch tells why the generated filter does not apply a policy with a Route to a request. It names the header that
@@ -209,11 +229,24 @@ func (m matcher) accepts(request *http.Request) bool {
 	}
 }
 
-var slashes = regexp.MustCompile(`/+`)
+var (
+	slashes    = regexp.MustCompile(`/+`)
+	escapes    = regexp.MustCompile(`%[[:xdigit:]]{2}|[^\w.~/;*` + reserved + `-]`)
+	unreserved = regexp.MustCompile(`^[\w.~-]$`)
+)
 
 // normalized is the path of a request after Envoy's normalize_path and merge_slashes.
 func normalized(request *http.Request) string {
-	u := *request.URL
-	u.RawPath, u.Path = "", strings.ReplaceAll(u.Path, `\`, "/")
-	return slashes.ReplaceAllString("/"+u.ResolveReference(&u).EscapedPath(), "/")
+	path := strings.ReplaceAll(cmp.Or(request.URL.RawPath, request.URL.EscapedPath()), `\`, "/")
+	path = escapes.ReplaceAllStringFunc(path, func(text string) string {
+		switch decoded, _ := url.PathUnescape(text); {
+		case unreserved.MatchString(decoded):
+			return decoded
+		case text[0] == '%':
+			return text
+		default:
+			return url.PathEscape(text)
+		}
+	})
+	return slashes.ReplaceAllString("/"+new(url.URL).ResolveReference(&url.URL{Path: path}).Path, "/")
 }
