@@ -1,0 +1,224 @@
+// Package generate_test runs the output of `ratelimit generate envoy --into` in a real Envoy, with the service and Redis.
+package generate_test
+
+import (
+	"bufio"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/standin"
+)
+
+// stack is testdata/envoy.yaml with everything behind it. It is a client of the listener "proxied".
+type stack struct {
+	client
+	edge     client
+	policies string // the path
+	config   string // what was generated
+	service  *lab.Service
+	redis    *lab.Server
+	issuer   *standin.Issuer
+}
+
+// must is for steps of the set-up that fail only on a broken machine.
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+// start runs a policy file. The listener "edge" trusts the certificates.
+func start(t *testing.T, policies string, trusted ...tls.Certificate) *stack {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("needs Envoy and Redis")
+	}
+	dir, addrs, certificates := t.TempDir(), must(lab.FreeAddresses(3)), lab.NewCertificates(t)
+	write := func(name, text string) string {
+		path := filepath.Join(dir, name)
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return path
+	}
+	s := &stack{
+		client: client{t: t, addr: addrs[0]}, edge: client{t: t, addr: addrs[1], tls: certificates.ClientConfig(t)},
+		policies: write("policies.yaml", policies), redis: lab.NewServer(t, lab.Config{}),
+		issuer: must(standin.OpenIssuer(dir)),
+	}
+	s.service = lab.NewService(t, lab.ServiceConfig{Flags: []string{
+		"--policies", s.policies, "--redis", s.redis.URL(), "--budget", "10s", "--no-bucket-cache",
+	}})
+	cas := must(os.ReadFile(certificates.CAFile))
+	for _, c := range trusted {
+		cas = append(cas, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Certificate[0]})...)
+	}
+	write("clients.pem", string(cas))
+	server := httptest.NewServer(http.HandlerFunc(backend))
+	t.Cleanup(server.Close)
+
+	port := func(addr string) string { return addr[strings.LastIndex(addr, ":")+1:] }
+	base := strings.NewReplacer(
+		"$PROXIED", port(addrs[0]), "$EDGE", port(addrs[1]), "$ADMIN", port(addrs[2]), "$BACKEND", port(server.URL),
+		"$DIR", dir, "$CERT", certificates.ServerCertFile, "$KEY", certificates.ServerKeyFile,
+		"$TYPE", "type.googleapis.com/envoy.extensions",
+	).Replace(string(must(os.ReadFile("testdata/envoy.yaml"))))
+	config, stderr, err := s.run("generate", "envoy", "--service", s.service.GRPC, "--timeout", "30s",
+		"--into", write("base.yaml", base))
+	if err != nil {
+		t.Fatalf("generate: %v\n%s", err, stderr)
+	}
+	s.config = config
+	lab.NewEnvoy(t, lab.EnvoyConfig{Config: write("envoy.yaml", config), Admin: addrs[2]})
+	return s
+}
+
+// run runs a command on the policies.
+func (s *stack) run(args ...string) (stdout, stderr string, err error) {
+	var out, errs strings.Builder
+	cmd := exec.CommandContext(s.t.Context(), must(lab.BuildService()), append(args, "--policies", s.policies)...)
+	cmd.Stdout, cmd.Stderr = &out, &errs
+	err = cmd.Run()
+	return out.String(), errs.String(), err
+}
+
+func (s *stack) killService() {
+	s.t.Helper()
+	if err := s.service.Kill(); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+// bearer returns the header with a valid JWT that has a claim.
+func (s *stack) bearer(claim string, value any) string {
+	return "authorization: Bearer " + must(s.issuer.Sign(map[string]any{"iss": standin.IssuerName, claim: value}))
+}
+
+// backend echoes x-used. It keeps WebSockets and the responses to x-hold open until the client leaves.
+func backend(w http.ResponseWriter, r *http.Request) {
+	w.Header()["X-Used"] = r.Header["X-Used"]
+	switch control := http.NewResponseController(w); {
+	case r.Header.Get("Upgrade") != "":
+		if conn, _, err := control.Hijack(); err == nil {
+			defer conn.Close()
+			fmt.Fprint(conn, "HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n")
+			_, _ = io.Copy(io.Discard, conn)
+		}
+	case r.Header.Get("X-Hold") != "":
+		_ = control.Flush()
+		<-r.Context().Done()
+	}
+}
+
+func selfSigned(template *x509.Certificate) tls.Certificate {
+	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	template.NotBefore, template.NotAfter = time.Now().Add(-time.Hour), time.Now().Add(time.Hour)
+	der := must(x509.CreateCertificate(rand.Reader, template, template, key.Public(), key))
+	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
+}
+
+// client sends requests byte for byte, each on a new connection.
+type client struct {
+	t    *testing.T
+	addr string
+	tls  *tls.Config
+}
+
+func (c client) presenting(certificates ...tls.Certificate) client {
+	c.tls = c.tls.Clone()
+	c.tls.Certificates = certificates
+	return c
+}
+
+// split reads a request like "/path" or "POST host/path".
+func split(request string) (method, host, path string) {
+	method, target, ok := strings.Cut(request, " ")
+	if !ok {
+		method, target = http.MethodGet, request
+	}
+	if host, path, _ = strings.Cut(target, "/"); host == "" {
+		host = "localhost"
+	}
+	return method, host, "/" + path
+}
+
+// reply is a response whose connection stays open until Close or the end of the test.
+type reply struct {
+	io.Closer
+	status int
+	header http.Header
+	body   io.Reader
+}
+
+// String is the status, and for an allowed request that the service has counted also what is left, as in "200 9".
+func (r reply) String() string {
+	if left := r.header.Get("X-Ratelimit-Remaining"); left != "" && r.status < http.StatusBadRequest {
+		return fmt.Sprint(r.status, " ", left)
+	}
+	return fmt.Sprint(r.status)
+}
+
+func (c client) send(request string, headers ...string) reply {
+	c.t.Helper()
+	conn := must(net.Dial("tcp", c.addr))
+	if c.tls != nil {
+		c.tls.ServerName = "localhost"
+		conn = tls.Client(conn, c.tls)
+	}
+	c.t.Cleanup(func() { conn.Close() })
+	_ = conn.SetDeadline(time.Now().Add(lab.Timeout))
+	method, host, path := split(request)
+	fmt.Fprintf(conn, "%s %s HTTP/1.1\r\n%s\r\n\r\n", method, path, strings.Join(append(headers, "host: "+host), "\r\n"))
+	response, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil {
+		c.t.Fatalf("%q %q: %v", request, headers, err)
+	}
+	return reply{Closer: conn, status: response.StatusCode, header: response.Header, body: response.Body}
+}
+
+// want sends a request once for each of the replies, like "200 1, 200 0, 429". It returns the last one.
+func (c client) want(replies, request string, headers ...string) (last reply) {
+	c.t.Helper()
+	var got []string
+	for range strings.SplitSeq(replies, ", ") {
+		last = c.send(request, headers...)
+		got = append(got, last.String())
+	}
+	if got := strings.Join(got, ", "); got != replies {
+		c.t.Errorf("%q %.80q: got %s, want %s", request, headers, got, replies)
+	}
+	return last
+}
+
+// await repeats a request until it gets a reply, because Envoy reports the end of a stream asynchronously.
+func (c client) await(want, request string, headers ...string) {
+	c.t.Helper()
+	lab.Eventually(c.t, fmt.Sprintf("%s for %q %q", want, request, headers), func() bool {
+		r := c.send(request, headers...)
+		defer r.Close()
+		return r.String() == want
+	})
+}
+
+// policyFile returns the text of a file in testdata.
+func policyFile(name string) string {
+	text := must(os.ReadFile(filepath.Join("testdata", name)))
+	return strings.ReplaceAll(string(text), "$HOSTILE", fmt.Sprintf("%q", hostile))
+}

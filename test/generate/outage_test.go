@@ -1,0 +1,105 @@
+package generate_test
+
+import (
+	"io"
+	"strings"
+	"testing"
+)
+
+func (c client) wantUnavailable(request string, headers ...string) {
+	c.t.Helper()
+	r := c.want("503", request, headers...)
+	kind, body := r.header.Get("Content-Type"), strings.TrimSpace(string(must(io.ReadAll(r.body))))
+	if kind != "application/json" || body != `{"detail":"rate limiter unavailable"}` {
+		c.t.Errorf("%s: got %s %q, want the JSON 503", request, kind, body)
+	}
+}
+
+// wantUntouched checks the requests below a path that Envoy answers itself, and one that no policy covers.
+func (c client) wantUntouched(path string) {
+	c.t.Helper()
+	c.want("301, 301, 301", path+"/redirect")
+	c.want("204, 204, 204", path+"/direct")
+	c.want("404, 404, 404", path, "x-no-route: yes")
+	c.want("200, 200, 200", "/uncovered")
+}
+
+func TestFailureModeDenyMakesThe503IfAllPoliciesFailClosed(t *testing.T) {
+	s := start(t, policyFile("closed.yaml"))
+	if !strings.Contains(s.config, "failure_mode_deny: true") || strings.Contains(s.config, "RBAC") {
+		t.Errorf("want failure_mode_deny and no rbac filter:\n%s", s.config)
+	}
+	s.wantUntouched("/closed")
+	s.want("200 9", "/closed")
+	for _, kill := range []func(){s.redis.Kill, s.killService} {
+		kill()
+		s.wantUnavailable("/closed")
+		s.edge.wantUnavailable("/closed", webSocket)
+		s.wantUntouched("/closed")
+	}
+}
+
+func TestEachPolicyKeepsItsFailMode(t *testing.T) {
+	s := start(t, policyFile("outage.yaml"))
+	always := func() {
+		t.Helper()
+		for _, path := range []string{"/closed", "/open"} {
+			s.wantUntouched(path)
+			s.want("200, 200, 200", path, "x-probe: yes")
+		}
+		s.want("200", "/closed/healthz?full")
+		s.want("200, 200", "/shadow")
+		s.want("429", "/zero")
+		s.want("429", "/zero-rate")
+	}
+	always()
+	s.want("200 9", "/closed")
+	s.want("200 8", "/closed/HEALTHZ")    // An exemption has one spelling.
+	s.want("200 9, 200 8", "/rate", acme) // Envoy's fallback would allow one.
+
+	s.redis.Kill()
+	s.wantUnavailable("/closed")
+	s.want("200, 200, 429", "/open", acme) // Without Redis, the service does not say what is left.
+	always()
+
+	s.killService()
+	s.wantUnavailable("/closed")
+	s.wantUnavailable("/closed/healthz/..")
+	s.edge.wantUnavailable("/closed", webSocket)
+	always()
+	fallbackKeys(s)
+	fallbackLimits(s)
+}
+
+func fallbackKeys(s *stack) {
+	for _, header := range []string{acme, other, "x-tenant: \xff", "x-no-tenant: yes"} {
+		s.want("200, 200, 429", "/open", header)
+	}
+	s.edge.want("101, 101, 429", "/open", "x-tenant: socket", webSocket)
+	s.want("200, 429", "/claim", s.bearer("org", 12345671))
+	s.want("200, 429", "/claim", s.bearer("org", 12345672))
+	s.want("200, 429", "/claim-skip", s.bearer("org", 1))
+	s.want("200, 429", "/claim-skip", s.bearer("org", "acme"))
+	s.want("200, 200", "/claim-skip")
+	s.want("200, 429", "/address")
+	for _, address := range []string{
+		"192.0.2.1", "192.0.2.2", "::ffff:192.0.2.3", "::ffff:192.0.2.4", "2001:db8:1::1", "2001:db8:2::1",
+	} {
+		s.want("200, 429", "/address", from+address)
+	}
+	s.want("429", "/address", from+"2001:db8:1::2")
+	s.edge.want("200", "/address", from+"192.0.2.4")
+	s.edge.want("429", "/address", from+"192.0.2.5")
+}
+
+func fallbackLimits(s *stack) {
+	s.want("200, 429", "/rate", acme)
+	s.want("429", "/rate", other)
+	s.want("200", "/fast")
+	s.want("200, 200, 200, 429", "/several", acme, "x-pages: 2")
+	s.want("200, 429", "/several", other, "x-pages: 6")
+	s.want("429", "/cost", acme, "x-pages: 7")
+	s.want("429", "/cost", acme, "x-pages: +5")
+	s.want("200, 200, 429", "/cost", acme, "x-pages: 0")
+	s.want("200, 200, 429", "/cost", other)
+}
