@@ -64,7 +64,8 @@ func (f *requestFlags) descriptor(p *policy.Policy, request *http.Request) []pol
 func (f *requestFlags) explainRequest(s *streams, domain *policy.Domain, request *http.Request) error {
 	hasPath := func(p *policy.Policy) bool { return p.Route != nil && p.Route.Path != "" }
 	path := strings.ToLower(cmp.Or(request.URL.RawPath, request.URL.EscapedPath()))
-	if (strings.Contains(path, "%2f") || strings.Contains(path, "%5c")) && slices.ContainsFunc(domain.Policies(), hasPath) {
+	hasEscapedSlash := strings.Contains(path, "%2f") || strings.Contains(path, "%5c")
+	if hasEscapedSlash && slices.ContainsFunc(domain.Policies(), hasPath) {
 		return errors.New("the path has an escaped slash: Envoy rejects the request with 400")
 	}
 	var descriptors [][]policy.Entry

@@ -1,4 +1,4 @@
-// Package generate_test runs the output of `ratelimit generate envoy --into` in a real Envoy, with the service and Redis.
+// Package generate_test runs the output of `ratelimit generate envoy --into` with a real Envoy, service and Redis.
 package generate_test
 
 import (

@@ -30,6 +30,7 @@ var matchCases = []matchCase{
 	{"prefix", "path_prefix: /ocr", []string{
 		"/ocr", "/ocr/", "/ocr/a", "/OCR", "//ocr", "/x/../ocr", "/./ocr", "/x/%2e%2E/ocr", "/%6fcr", "/%4Fcr", "/ocr?a=/..",
 		"/ocr;a", `/x\..\ocr`, "/../ocr", "/ocr/%ff", "/ocr?%ff", "/ocr//..", "/ocr\nx-other: \xff",
+		"/x/..;/ocr", "/.;a/ocr",
 	}},
 	{"exact", "path: /a-b/c_d.e~", []string{"/a-b/c_d.e~", "/a-b//c_d.e~/", "/a%2db/c%5Fd%2ee%7e", "/a-b/c_d.e~/?x"}},
 	{"root", "path: /, hosts: [root.test]", []string{"root.test/", "root.test//", "root.test/?a", "root.test/a/.."}},
@@ -52,6 +53,7 @@ var matchCases = []matchCase{
 		"/", "/ocrx", "/x/ocr", "/?/ocr", "/ocr/..", "/ocr%3Bx", "/ocr%3f", "/%256fcr", "/a-b/c_dxe~", "/a-b/c_d.e~/x",
 		"root.test/a", "/v1:aa'", "apixtest/", "api.test.x/", "xapi.test/", "wild.test/", "PUT /m", "/\nx-plan: freer",
 		"/\nx-plan: FREE", "/\nx-text: a",
+		"/a-b;x/c_d.e~", // Servlet containers drop this path parameter, but Envoy does not.
 	}},
 }
 

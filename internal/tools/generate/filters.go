@@ -320,7 +320,9 @@ func (c *chain) failOpen(rules []*rule) string {
 			if i > 0 {
 				id += "/" + strconv.Itoa(1+i)
 			}
-			if isOwn && !l.CountsRequests {
+			if l.Tokens() == 0 { // Before 1.39, Envoy rejects an empty bucket.
+				l, addend = limit.NewFixedWindow(1, time.Second), "\nhits_addend: {number: 2} # never fits"
+			} else if isOwn && !l.CountsRequests {
 				addend = fallbackCost(r)
 			}
 			for _, condition := range c.conditionsOf(r) {
@@ -377,9 +379,6 @@ func fallback(r *rule) (limits []limit.Limit, isOwn bool) {
 
 // tokenBucket writes a limit as a TokenBucket of Envoy, whose interval is at least 50 ms.
 func tokenBucket(l limit.Limit) string {
-	if l.Tokens() == 0 {
-		return "{max_tokens: 0, fill_interval: 1s}"
-	}
 	tokens, interval := l.Tokens(), l.Window()
 	for ; interval < 50*time.Millisecond; interval *= 10 {
 		tokens = min(10*tokens, limit.MaxCapacity)

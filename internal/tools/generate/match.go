@@ -230,6 +230,7 @@ func (m matcher) accepts(request *http.Request) bool {
 }
 
 var (
+	dotParams  = regexp.MustCompile(`(/\.\.?);[^/]*`) // Envoy drops these since 1.39.
 	slashes    = regexp.MustCompile(`/+`)
 	escapes    = regexp.MustCompile(`%[[:xdigit:]]{2}|[^\w.~/;*` + reserved + `-]`)
 	unreserved = regexp.MustCompile(`^[\w.~-]$`)
@@ -238,7 +239,7 @@ var (
 // normalized is the path of a request after Envoy's normalize_path and merge_slashes.
 func normalized(request *http.Request) string {
 	path := strings.ReplaceAll(cmp.Or(request.URL.RawPath, request.URL.EscapedPath()), `\`, "/")
-	path = escapes.ReplaceAllStringFunc(path, func(text string) string {
+	path = escapes.ReplaceAllStringFunc(dotParams.ReplaceAllString(path, "$1"), func(text string) string {
 		switch decoded, _ := url.PathUnescape(text); {
 		case unreserved.MatchString(decoded):
 			return decoded
