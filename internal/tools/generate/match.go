@@ -109,8 +109,8 @@ func hostMatchers(hosts []string) (all []matcher) {
 	return all
 }
 
-// pathMatchers accept whole segments of a normalized path. A limit covers every spelling that a backend may take for the
-// path. An exemption covers only the one that is written.
+// pathMatchers accept whole segments of a normalized path. A limit covers every spelling that a backend may take for
+// the path. An exemption covers only the one that is written.
 func pathMatchers(r *policy.Route, isExemption bool) (all []matcher, err error) {
 	if r.Path == "" {
 		return nil, nil
