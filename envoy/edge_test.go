@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -59,11 +60,15 @@ func newEdge(t *testing.T) *edge {
 	}
 	e.bearer = "Bearer " + issue(t, e.issuer, "acme", time.Hour)
 	config := filepath.Join(dir, "envoy.yaml")
-	write(t, config, render(t, envoy.Config{
+	text := render(t, envoy.Config{
 		Listen: addrs[0], Admin: addrs[1], RateLimit: addrs[2],
 		PDFTalk: serve(t, e.pdftalk), Resumint: serve(t, e.resumint),
 		KeySet: filepath.Join(dir, standin.KeySetFile),
-	}))
+	})
+	write(t, config, strings.Replace(text, "  routes:\n", `  routes:
+              - {match: {path: /old}, redirect: {path_redirect: /healthz}}
+              - {match: {path: /healthz}, direct_response: {status: 200}}
+`, 1))
 	e.stopService = e.service.serve(t, addrs[2])
 	t.Cleanup(e.stopService)
 	lab.NewEnvoy(t, lab.EnvoyConfig{Config: config, Admin: addrs[1]})
@@ -229,7 +234,7 @@ func testIdentity(t *testing.T, e *edge) {
 			Issuer: standin.IssuerName, Audience: jwt.Audience{"other"}, Subject: "acme",
 			Expiry: jwt.NewNumericDate(time.Now().Add(time.Hour)),
 		}), 401, "", ""},
-		{"a token of nobody", "Bearer " + issue(t, e.issuer, "", time.Hour), 200, "anonymous", ""},
+		{"a token of nobody", "Bearer " + issue(t, e.issuer, "", time.Hour), 401, "", ""},
 		{"junk", "Bearer junk", 401, "", ""},
 	}
 	for _, c := range cases {
@@ -294,6 +299,8 @@ func testPaths(t *testing.T, e *edge) {
 		{"/PDFTalk/ingest", 200, pdftalk},
 		{"/about", 200, fallback},
 		{"/ABOUT", 200, fallback},
+		{"/healthz", 200, nil},
+		{"/old", 200, nil}, // The client follows the redirect.
 		{"/pdftalker", 404, nil},
 		{"/", 404, nil},
 	}

@@ -124,10 +124,12 @@ static_resources:
                   issuer: https://issuer.trial.invalid
                   audiences: [mesh]
                   require_expiration: true
+                  # The subject is the tenant, so a token without one is invalid.
+                  subjects: {safe_regex: {regex: "(?s).+"}}
                   # Only this header: a token in the query would end up in logs.
                   from_headers: [{name: authorization, value_prefix: "Bearer "}]
                   local_jwks: {filename: /etc/envoy/keys/jwks.json}
-                  payload_in_metadata: jwt_payload
+                  payload_in_metadata: payload
                   # Tells the backends who is calling. The filter removes a header of this name that a client has sent.
                   claim_to_headers: [{header_name: x-tenant, claim_name: sub}]
               rules:
@@ -218,6 +220,14 @@ static_resources:
                                 filter: envoy.filters.http.ratelimit
                                 path: [{key: decision}]
                                 value: {present_match: true}
+                        # Envoy does not call the service for redirects and direct responses: !has(xds.cluster_name).
+                        not_proxied:
+                          permissions: [{any: true}]
+                          principals: [{any: true}]
+                          condition:
+                            call_expr:
+                              function: "!_"
+                              args: [{select_expr: {operand: {ident_expr: {name: xds}}, field: cluster_name, test_only: true}}]
               routes:
               # PDFTalk reads scanned pages, which is expensive. It fails closed, and pages are counted, not requests.
               - name: pdftalk
@@ -240,12 +250,10 @@ static_resources:
                     rate_limits:
                     - actions: &ingest
                       - generic_key: {descriptor_key: endpoint_id, descriptor_value: pdftalk.ingest}
+                      # No default_value: with a wrong path or a numeric claim, all tenants would silently share it.
                       - metadata: &tenant
                           descriptor_key: tenant
-                          metadata_key: {key: envoy.filters.http.jwt_authn, path: [{key: jwt_payload}, {key: sub}]}
-                          # For tokens without a subject, which share a bucket. Without it, Envoy would drop the
-                          # descriptor.
-                          default_value: anonymous
+                          metadata_key: {key: envoy.filters.http.jwt_authn, path: [{key: payload}, {key: sub}]}
                       hits_addend: {format: "%REQ(x-pages)%"}
                     # [9] The service gives a number to each request that it admits, and gets it back at the end. A request
                     # that it refused has none, and Envoy then sends nothing.

@@ -21,7 +21,7 @@ static_resources:
               enable_x_ratelimit_headers: DRAFT_VERSION_03
               rate_limit_service:
                 transport_api_version: V3
-                grpc_service: {envoy_grpc: {cluster_name: ratelimit}}
+                grpc_service: {envoy_grpc: {cluster_name: ratelimit, authority: ratelimit}}
               rate_limits:
               - actions: [{remote_address: {}}]
               # Set this header where you authenticate your callers, and remove it from what they send. A request

@@ -52,7 +52,7 @@ static_resources:
               failure_mode_deny: true
               status_on_error: {code: ServiceUnavailable}
               enable_x_ratelimit_headers: DRAFT_VERSION_03
-              rate_limit_service: {transport_api_version: V3, grpc_service: {envoy_grpc: {cluster_name: ratelimit}}}
+              rate_limit_service: {transport_api_version: V3, grpc_service: {envoy_grpc: {cluster_name: ratelimit, authority: ratelimit}}}
               rate_limits:
               - actions: &ingest
                 - generic_key: {descriptor_key: endpoint_id, descriptor_value: pdftalk.ingest}
@@ -67,7 +67,7 @@ static_resources:
             typed_config:
               "@type": type.googleapis.com/envoy.extensions.filters.http.rate_limit_quota.v3.RateLimitQuotaFilterConfig
               domain: mesh
-              rlqs_server: {envoy_grpc: {cluster_name: ratelimit}}
+              rlqs_server: {envoy_grpc: {cluster_name: ratelimit, authority: ratelimit}}
               bucket_matchers:
                 on_no_match:
                   action:
@@ -112,6 +112,14 @@ static_resources:
                         metadata_matcher: {filter: envoy.filters.http.ratelimit, path: [{key: decision}], value: {present_match: true}}
                     - sourced_metadata:
                         metadata_matcher: {filter: envoy.extensions.http_filters.rate_limit_quota.bucket, path: [{key: tenant}], value: {present_match: true}}
+                  # Envoy does not call the service for redirects and direct responses: !has(xds.cluster_name).
+                  not_proxied:
+                    permissions: [{any: true}]
+                    principals: [{any: true}]
+                    condition:
+                      call_expr:
+                        function: "!_"
+                        args: [{select_expr: {operand: {ident_expr: {name: xds}}, field: cluster_name, test_only: true}}]
           - name: envoy.filters.http.router
             typed_config: {"@type": type.googleapis.com/envoy.extensions.filters.http.router.v3.Router}
 

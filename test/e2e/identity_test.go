@@ -17,9 +17,6 @@ import (
 	"github.com/honestlimit/ratelimit/test/standin"
 )
 
-// anonymous is the tenant of tokens that name no subject.
-const anonymous = "anonymous"
-
 // claimant is a client who says who it is in some way.
 type claimant struct {
 	name    string
@@ -57,7 +54,7 @@ func TestIdentity(t *testing.T) {
 			}
 		})
 	}
-	if spent[acme] < 2 || spent[anonymous] < 2 {
+	if spent[acme] < 2 {
 		t.Errorf("charges = %v: no bucket was charged twice", spent)
 	}
 }
@@ -69,7 +66,7 @@ func (m *mesh) honest(t *testing.T, when, tenant string) []claimant {
 	t.Helper()
 	return []claimant{
 		{when + ": a good token", m.as(t, tenant), tenant, tenant},
-		{when + ": a token without a subject", m.signed(t, m.issuer, without(claims("", in(time.Hour)), "sub")), anonymous, ""},
+		{when + ": a token without a subject", m.signed(t, m.issuer, without(claims("", in(time.Hour)), "sub")), "", ""},
 	}
 }
 
@@ -107,7 +104,7 @@ func (m *mesh) forged(t *testing.T, tenant, rival string) []claimant {
 		{"signed with the public key", bearing(m.forgeHMAC(rival, in(time.Hour))), "", ""},
 		{"junk", bearing("junk"), "", ""},
 		{"a bearer of nothing", bearing(""), "", ""},
-		{"subject empty", m.signed(t, m.issuer, with(claims("", in(time.Hour)), "sub", "")), anonymous, ""},
+		{"subject empty", m.signed(t, m.issuer, with(claims("", in(time.Hour)), "sub", "")), "", ""},
 		{"subject is a list", m.signed(t, m.issuer, with(claims("", in(time.Hour)), "sub", []string{tenant})), "", ""},
 	}
 	for i := range list {
