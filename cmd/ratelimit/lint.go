@@ -12,7 +12,7 @@ type lintCmd struct {
 	Budget   time.Duration `default:"20ms" help:"The --budget of the service."`
 	reportFlags
 
-	Files []string `arg:"" name:"FILE" help:"Envoy's bootstrap, /config_dump, an Istio EnvoyFilter, or what egctl config envoy-proxy prints. Several files are checked as one configuration."`
+	Files []string `arg:"" name:"FILE" help:"Envoy's bootstrap, /config_dump, a ConfigMap, an Istio EnvoyFilter, or the output of ratelimit generate or egctl config envoy-proxy. Several files are checked as one configuration."`
 }
 
 // Help implements kong.HelpProvider.

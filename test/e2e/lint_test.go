@@ -103,7 +103,7 @@ func mistakes(ratelimitFilter string) []mistake {
 	strict := `{"@type": ` + httpFilters + `ratelimit.v3.RateLimitPerRoute, rate_limits: [{actions: [{generic_key: {descriptor_key: endpoint_id, descriptor_value: strict}}]}]}`
 	off := `{"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}`
 	open := strings.NewReplacer("http.ratelimit\n", "http.ratelimit.open\n", failsOpen.from, failsOpen.to, "pdftalk.ingest", "resumint.tailor").Replace(ratelimitFilter)
-	retry := func(on string) string { return "cluster_name: ratelimit}, retry_policy: {retry_on: " + on }
+	retry := func(on string) string { return "authority: ratelimit}, retry_policy: {retry_on: " + on }
 	oneRuns := edit{"always: deny", "running: {limit: 1, for_at_most: 1h}, fail_mode: fail_closed"}
 	atTheEnd := func(hits string) edit {
 		return edit{lastLine, lastLine + "              - actions: [{generic_key: {descriptor_key: endpoint_id, descriptor_value: pdftalk.ingest}}, {remote_address: {}}]\n" +
@@ -195,7 +195,7 @@ func mistakes(ratelimitFilter string) []mistake {
 			check: "no-fallback", name: "no local limit", service: gone, both: []edit{limitOf(9, "fail_open"), failsOpen}, good: []edit{{behind, local + behind}},
 			steps: []lintStep{{bad: 200, good: 200}, {bad: 200, good: 429}},
 		},
-		{check: "cluster", name: "a misspelt name", bad: []edit{{"envoy_grpc: {cluster_name: ratelimit}", "envoy_grpc: {cluster_name: ratelimits}"}}, steps: []lintStep{{bad: 503, good: 429}}},
+		{check: "cluster", name: "a misspelt name", bad: []edit{{"envoy_grpc: {cluster_name: ratelimit,", "envoy_grpc: {cluster_name: ratelimits,"}}, steps: []lintStep{{bad: 503, good: 429}}},
 		{check: "cluster", name: "HTTP/1.1", bad: []edit{{"{http2_protocol_options: {}}", "{http_protocol_options: {}}"}}, steps: []lintStep{{bad: 503, good: 429}}},
 		{
 			check: "health-check", name: "HTTP", steps: []lintStep{{bad: 503, good: 429}},
@@ -211,9 +211,67 @@ func mistakes(ratelimitFilter string) []mistake {
 		},
 		{
 			check: "retries", name: "a slow moment", service: behindDelay,
-			both: []edit{limitOf(2, "fail_closed"), {"timeout: " + longTimeout, "timeout: 2s"}, {"cluster_name: ratelimit}", retry("RETRY_ON, num_retries: 1, retry_back_off: {base_interval: 0.001s, max_interval: 0.2s}}")}},
+			both: []edit{limitOf(2, "fail_closed"), {"timeout: " + longTimeout, "timeout: 2s"}, {"authority: ratelimit}", retry("RETRY_ON, num_retries: 1, retry_back_off: {base_interval: 0.001s, max_interval: 0.2s}}")}},
 			bad:  []edit{{"RETRY_ON", "5xx"}}, good: []edit{{"RETRY_ON", `"connect-failure,refused-stream"`}},
 			steps: []lintStep{{delay: time.Second, bad: 503, good: 503}, {bad: 429, good: 200}},
+		},
+	}
+}
+
+// bypasses are errors that depend on the rest of the listener or the route.
+func bypasses() []mistake {
+	const endpoint = "generic_key: {descriptor_key: endpoint_id, descriptor_value: pdftalk.ingest}"
+	manager := func(field string) edit { return edit{inFront, "          " + field + "\n" + inFront} }
+	normalized := manager("normalize_path: true\n          merge_slashes: true\n          path_with_escaped_slashes_action: REJECT_REQUEST")
+	matching := func(header, m string) edit {
+		return edit{endpoint, `header_value_match: {descriptor_key: endpoint_id, descriptor_value: pdftalk.ingest, headers: [{name: "` + header + `", string_match: {` + m + "}}]}"}
+	}
+	login := matching(":path", `safe_regex: {regex: "(?i)/login/?([?;].*)?"}`)
+	noLimits := edit{"              - actions:\n                - " + endpoint + "\n" + lastLine, ""}
+	const costsTwo = "rate_limits: [{actions: [{" + endpoint + "}, {remote_address: {}}], hits_addend: {number: 2}}]"
+	const byPages = "request_headers: {header_name: x-pages, descriptor_key: remote_address}"
+	const release = "\n              - {actions: [{" + endpoint + "}, {" + byPages + "}], apply_on_stream_done: true, hits_addend: {" +
+		`format: "%DYNAMIC_METADATA(envoy.filters.http.ratelimit:metadata:running)%", is_negative_hits: true}}`
+	const guard = `          - {name: guard, typed_config: {"@type": ` + httpFilters + "rbac.v3.RBAC, rules: {action: DENY, policies: {undecided: {permissions: [{any: true}], " +
+		"principals: [{not_id: {sourced_metadata: {metadata_matcher: {filter: envoy.filters.http.ratelimit, path: [{key: decision}], value: {present_match: true}}}}}]}}}}}\n"
+	return []mistake{
+		{
+			check: "spelling", name: "a query", both: []edit{normalized}, bad: []edit{matching(":path", "exact: /login")}, good: []edit{login},
+			steps: []lintStep{{path: "/login", bad: 429, good: 429}, {path: "/login?a=1", bad: 200, good: 429}},
+		},
+		{
+			check: "spelling", name: "no normalization", both: []edit{login}, good: []edit{normalized},
+			steps: []lintStep{{path: "//login", bad: 200, good: 429}, {path: "/x/../login", bad: 200, good: 429}},
+		},
+		{
+			check: "spelling", name: "a port", both: []edit{matching(":authority", "exact: a.example, ignore_case: true")},
+			good: []edit{manager("strip_any_host_port: true")}, steps: []lintStep{{header: "host: a.example:443", bad: 200, good: 429}},
+		},
+		{
+			check: "ipv6", name: "no prefix", good: []edit{{"masked_remote_address: {}", "masked_remote_address: {v6_prefix_mask_len: 64}"}},
+			both:  []edit{limitOf(1, "fail_closed"), manager("xff_num_trusted_hops: 1"), {"key: remote_", "key: masked_remote_"}, {"- remote_", "- masked_remote_"}},
+			steps: []lintStep{{header: "x-forwarded-for: 2001:db8::1", bad: 200, good: 200}, {header: "x-forwarded-for: 2001:db8::2", bad: 200, good: 429}},
+		},
+		{
+			check: "upgrade", name: "only the router", good: []edit{manager("upgrade_configs: [{upgrade_type: custom}]")},
+			bad:   []edit{manager(`upgrade_configs: [{upgrade_type: custom, filters: [{name: router, typed_config: {"@type": ` + httpFilters + "router.v3.Router}}]}]")},
+			steps: []lintStep{{header: "upgrade: custom", bad: 200, good: 429}},
+		},
+		{
+			check: "route-cost", name: "a fixed cost", both: []edit{limitOf(2, "fail_closed"), noLimits},
+			bad:   []edit{{"route: {cluster: pdftalk}", "route: {cluster: pdftalk, " + costsTwo + "}"}},
+			good:  []edit{perRoute("envoy.filters.http.ratelimit", `{"@type": `+httpFilters+"ratelimit.v3.RateLimitPerRoute, "+costsTwo+"}")},
+			steps: []lintStep{{bad: 200, good: 200}, {bad: 200, good: 429}},
+		},
+		{
+			check: "stream-done", name: "a removed header", bad: []edit{{"route: {", "request_headers_to_remove: [x-pages], route: {"}},
+			both:  []edit{{"always: deny", "running: {limit: 1, for_at_most: 1h}, fail_mode: fail_closed"}, {inFront, inFront + setsPages}, {"remote_address: {}", byPages + release}},
+			steps: []lintStep{{bad: 200, good: 200}, {bad: 429, good: 200, ends: true}},
+		},
+		{
+			check: "redirect", name: "a direct response", steps: []lintStep{{path: "/healthz", bad: 403, good: 200}},
+			both: []edit{{behind, guard + behind}, {"routes: [", "routes: [{match: {path: /healthz}, direct_response: {status: 200}}, "}},
+			good: []edit{{"permissions:", "condition: {select_expr: {operand: {ident_expr: {name: xds}}, field: cluster_name, test_only: true}}, permissions:"}},
 		},
 	}
 }
@@ -226,6 +284,7 @@ func TestLint_FindingsAreTrue(t *testing.T) {
 		policies: t.TempDir(), backend: listen(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})),
 	}
 	all := mistakes(regexp.MustCompile(`(?s)          - name: envoy\.filters\.http\.ratelimit\n.*?remote_address: {}\n`).FindString(trial.text))
+	all = append(all, bypasses()...)
 	addrs, err := lab.FreeAddresses(4 + 2*len(all))
 	if err != nil {
 		t.Fatal(err)
@@ -281,7 +340,7 @@ func TestLint_FindingsAreTrue(t *testing.T) {
 			t.Fatal(err)
 		}
 		documented, tried := map[string]bool{}, map[string]bool{"unknown-field": true} // in the next test
-		for _, row := range regexp.MustCompile("(?m)^\\| `([a-z-]+)` \\|").FindAllStringSubmatch(string(page), -1) {
+		for _, row := range regexp.MustCompile("(?m)^\\| `([a-z0-9-]+)` \\|").FindAllStringSubmatch(string(page), -1) {
 			if !strings.HasPrefix(row[1], "quota-") { // test/quotas tries those
 				documented[row[1]] = true
 			}
@@ -385,6 +444,10 @@ func (s lintStep) get(t *testing.T, edge string) int {
 	}
 	if name, value, found := strings.Cut(s.header, ": "); found {
 		req.Header.Set(name, value)
+	}
+	req.Host = req.Header.Get("host")
+	if req.Header.Get("upgrade") != "" {
+		req.Header.Set("connection", "upgrade")
 	}
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {

@@ -23,9 +23,12 @@ import (
 )
 
 const slotIDEntry = "rate limit with the same actions, apply_on_stream_done: true, and hits_addend: " +
-	`{format: "%DYNAMIC_METADATA(envoy.filters.http.ratelimit:metadata:running)%", is_negative_hits: true}`
+	`{format: "%DYNAMIC_METADATA(envoy.filters.http.ratelimit:metadata:running)%", is_negative_hits: true}. ` +
+	"Put both " + whereCostsWork
 
-// remedies say what to do about what a check finds.
+const whereCostsWork = "into rate_limits of the filter, or of a RateLimitPerRoute in typed_per_filter_config"
+
+// remedies say what to do about what a check finds. A key like "cluster/type" is for one finding of a check.
 var remedies = map[string]string{
 	"unknown-field": "correct its name or its indentation. Fields that are newer than Envoy 1.40 are not known here",
 	"routes":        "save /config_dump of the running Envoy, and check that",
@@ -37,13 +40,29 @@ var remedies = map[string]string{
 		"policy for what is sent then",
 	"version": "run Envoy 1.40 or newer, or take the cost from metadata. Check /config_dump of the running Envoy to see " +
 		"its version",
-	"metadata":        "put the filter that writes it, such as jwt_authn, in front of the ratelimit filter",
-	"running":         "give the route a second " + slotIDEntry,
-	"unmarked-report": "give the route another " + slotIDEntry,
-	"refund-ignored":  "move running to a policy with a descriptor of its own, and send no refund to that one",
-	"refund-window":   "use charge: after_response, and report what was used in place of the refund",
-	"counts":          "write counts: requests on a request rate, or counts: cost to confirm",
-	"early-cost":      "set hits_addend: {number: 0} before the response, and report the whole cost after it",
+	"metadata": "put the filter that writes it, such as jwt_authn, in front of the ratelimit filter. " +
+		"For a claim, begin the path with the provider's payload_in_metadata, which is payload in Istio",
+	"metadata/claim": "use per with jwt_claim in the policy, and ratelimit generate. Or use claim_to_headers of " +
+		"jwt_authn, and deny requests without the claim",
+	"route-cost": "move the rate limits " + whereCostsWork,
+	"stream-done": "use match and per in the policy, and ratelimit generate. Or take the value from metadata, or from " +
+		"a header that the route keeps",
+	"spelling": `use a safe_regex like (?i)/login/?([?;].*)? or (?i)api\.example\.com\.?(:.*)?`,
+	"spelling/normalize": "set normalize_path: true, merge_slashes: true and " +
+		"path_with_escaped_slashes_action: REJECT_REQUEST",
+	"spelling/port":     "set strip_any_host_port: true and strip_trailing_host_dot: true",
+	"ipv6":              "use masked_remote_address with v6_prefix_mask_len: 64, or per with client_address",
+	"upgrade":           "remove filters from upgrade_configs, or repeat the ratelimit filter and its guards there",
+	"redirect":          "disable that filter on this route, or test has(xds.cluster_name), as [6] in envoy/envoy.yaml",
+	"cluster/type":      "add a STRICT_DNS cluster for the service, or in Istio use a Service that is not headless",
+	"cluster/authority": "set authority: ratelimit beside cluster_name",
+	"fail-mode/unknown": "pass --policies",
+	"running":           "add a second " + slotIDEntry,
+	"unmarked-report":   "add another " + slotIDEntry,
+	"refund-ignored":    "move running to a policy with a descriptor of its own, and send no refund to that one",
+	"refund-window":     "set max_cost, or use charge: after_response and report the usage in place of a refund",
+	"counts":            "write counts: requests on a request rate, or counts: cost to confirm",
+	"early-cost":        "set hits_addend: {number: 0} before the response, and report the whole cost after it",
 	"replaces": "send the replacing descriptor again, with apply_on_stream_done: true and " +
 		"hits_addend: {number: 0, is_negative_hits: true}",
 	"forgeable": "use what a client cannot choose: a claim of a validated token, remote_address with " +
@@ -86,36 +105,62 @@ func (l *linter) warn(check, where, reason string) { l.add(report.Warn, check, w
 func (l *linter) fail(check, where, reason string) { l.add(report.Fail, check, where, reason) }
 
 func (l *linter) add(s report.Status, check, where, reason string) {
+	name, _, _ := strings.Cut(check, "/")
 	l.results.Add(report.Result{
-		Check: check, Status: s, Where: []string{where}, Reason: reason, Remedy: remedies[check],
+		Check: name, Status: s, Where: []string{where}, Reason: reason, Remedy: remedies[check],
 	})
 }
 
 // run follows every route. It returns false if there is no ratelimit filter.
 func (l *linter) run() (found bool) {
 	for _, listener := range l.listeners {
-		if !slices.ContainsFunc(listener.manager.GetHttpFilters(), isRateLimit) {
-			continue
-		}
-		found = true
-		routes, known := l.follow(listener)
-		if !known {
-			l.add(report.Skip, "routes", listener.name, "a control plane sends its routes, so they are not in these files")
-		}
-		l.checked += len(routes)
-		unlimited := slices.DeleteFunc(slices.Clone(routes), (*route).isLimited)
-		if listener.partial && len(unlimited) < len(routes) {
-			unlimited = nil // It is on purpose that the patches are for some routes only.
-		}
-		for _, r := range unlimited {
-			l.warn("no-limit", r.name, "the filter has nothing to ask about these requests, so they pass without a limit")
-		}
-		for _, r := range routes {
-			l.route(r)
-		}
+		found = l.listener(listener) || found
 	}
 	l.unusedPolicies()
 	return found
+}
+
+// listener checks the routes of a listener. It returns false if that has no ratelimit filter.
+func (l *linter) listener(listener *listener) bool {
+	filters := listener.manager.GetHttpFilters()
+	l.discover(filters)
+	if slices.ContainsFunc(filters, awaitsRateLimit) {
+		l.add(report.Skip, "routes", listener.name, "its ratelimit filter comes by ECDS, and is not in these files")
+		l.partial = true
+		return true
+	}
+	if !slices.ContainsFunc(filters, isRateLimit) {
+		return false
+	}
+	routes, unproxied, known := l.follow(listener)
+	if !known {
+		l.add(report.Skip, "routes", listener.name, "a control plane sends its routes, so they are not in these files")
+	}
+	l.checked += len(routes)
+	unlimited := slices.DeleteFunc(slices.Clone(routes), (*route).isLimited)
+	if listener.partial && len(unlimited) < len(routes) {
+		unlimited = nil // It is on purpose that the patches are for some routes only.
+	}
+	for _, r := range unlimited {
+		l.warn("no-limit", r.name, "the filter has nothing to ask about these requests, so they pass without a limit")
+	}
+	for _, r := range routes {
+		l.route(r)
+	}
+	for _, r := range unproxied {
+		l.unproxied(r)
+	}
+	l.catchAll(routes)
+	l.upgrades(listener, routes)
+	return true
+}
+
+// policies returns those that can match a descriptor, none if they are not known.
+func (l *linter) policies(q question, d descriptor) []*policy.Policy {
+	if l.set == nil {
+		return nil
+	}
+	return governing(l.set.Domain(q.domain), d.entries)
 }
 
 func isRateLimit(f *hcmv3.HttpFilter) bool {
@@ -140,6 +185,10 @@ func (l *linter) route(r *route) {
 			l.version(r, d)
 			l.governed(r, q, d)
 			l.forgeable(r, q, d)
+			l.identities(r, q, d)
+			l.spellings(r, q, d)
+			l.routeCost(r, d)
+			l.streamDone(r, q, d)
 		}
 		l.running(r, q)
 		l.costs(r, q)
@@ -179,9 +228,9 @@ func (l *linter) dropped(r *route, q question, d descriptor) {
 	for _, what := range d.lacks {
 		switch {
 		case perClient:
-		case counted || r.metered():
+		case counted || r.metered(matchedHeaders(d.source)...):
 			l.warn("dropped", r.name, "a request without "+what+" is counted only by a limit that all clients share")
-		case !q.refusesUndecided: // Otherwise it is refused.
+		case !d.guarded: // Otherwise it is refused.
 			l.fail("dropped", r.name, "a request without "+what+
 				" is not counted: Envoy drops the descriptor, and does not ask the service")
 		}
@@ -212,8 +261,13 @@ func (l *linter) governed(r *route, q question, d descriptor) {
 		for _, p := range found {
 			l.sent[p] = true
 		}
+		// All filters of a stage send the rate limits of the route, and a policy in one of their domains is enough.
+		elsewhere := func(other question) bool {
+			return slices.ContainsFunc(other.descriptors, func(o descriptor) bool { return o.source == d.source }) &&
+				len(governing(l.set.Domain(other.domain), entries)) > 0
+		}
 		switch {
-		case len(found) > 0 || d.limited:
+		case len(found) > 0 || d.limited || slices.ContainsFunc(r.questions, elsewhere):
 		case d.source.GetLimit() != nil:
 			l.warn("no-policy", r.name, fmt.Sprintf("no policy of domain %s governs %s: requests pass without a limit if the "+
 				"metadata %s has none for them", q.domain, show(entries),
@@ -235,8 +289,11 @@ func (l *linter) forgeable(r *route, q question, d descriptor) {
 		return
 	}
 	for i, e := range d.entries {
+		if e.header != "" && l.isDerived(q, d) {
+			continue // The policy names the header, and ratelimit generate warns about it.
+		}
 		own := func(p *policy.Policy) bool { return !p.Pattern[i].Shared() }
-		if e.chosen != "" && (l.set == nil || slices.ContainsFunc(governing(l.set.Domain(q.domain), d.entries), own)) {
+		if e.chosen != "" && (l.set == nil || slices.ContainsFunc(l.policies(q, d), own)) {
 			l.warn("forgeable", r.name, "a client avoids its limit by changing "+e.chosen+": another value, another bucket")
 		}
 	}
@@ -286,16 +343,18 @@ func (q question) keepsRunning(domain *policy.Domain, p *policy.Policy) (why str
 
 // unusedPolicies finds policies that limit nothing. It needs to know everything that is sent.
 func (l *linter) unusedPolicies() {
-	if l.set == nil || l.partial || slices.ContainsFunc(l.listeners, func(l *listener) bool { return l.partial }) {
+	if l.set == nil || l.partial {
 		return
 	}
+	// Patches and fragments may lack the rate limits of routes, but a generated filter has all of its own.
+	partial := slices.ContainsFunc(l.listeners, func(l *listener) bool { return l.partial })
 	for _, name := range l.set.Domains() {
 		all := l.set.Domain(name).Policies()
 		if !slices.ContainsFunc(all, func(p *policy.Policy) bool { return l.sent[p] }) {
 			continue // The domain is for another Envoy.
 		}
 		for _, p := range all {
-			if !l.sent[p] {
+			if !l.sent[p] && (!partial || p.Route != nil) {
 				l.warn("unused-policy", fmt.Sprintf("%s (%s:%d)", p.Endpoint.ID, p.File, p.Line),
 					"no route sends the descriptor of this policy, so it limits nothing")
 			}
@@ -314,27 +373,41 @@ func (l *linter) withoutAnswer(r *route, q question) {
 		l.fail("timeout", filter, fmt.Sprintf("Envoy waits %v for an answer, but the service may take %v: "+
 			"its decisions are lost when Redis is slow", timeout, l.budget))
 	}
-	if q.denies() || q.refusesUndecided {
+	if q.denies() {
 		return
 	}
-	if id := l.failsClosed(q); id != "" {
-		l.fail("fail-mode", filter, "policy "+id+" fails closed, but Envoy lets its requests pass when the service refuses "+
-			"them for want of Redis, or does not answer")
-	} else if !r.metered() {
-		l.warn("no-fallback", r.name, "while the service does not answer, these requests pass without a limit")
+	onlyLate := !slices.ContainsFunc(q.descriptors, func(d descriptor) bool { return !d.late })
+	unguarded := slices.DeleteFunc(slices.Clone(q.descriptors), func(d descriptor) bool {
+		return d.guarded || d.late && (!onlyLate || q.refusesUndecided)
+	})
+	for _, d := range unguarded {
+		if id := l.failing(q, d, limit.FailClosed); id != "" {
+			l.fail("fail-mode", filter, "policy "+id+" fails closed, but Envoy lets its requests pass when the service "+
+				"refuses them for want of Redis, or does not answer")
+			return
+		}
+	}
+	for _, d := range unguarded {
+		switch derived := l.isDerived(q, d); {
+		case r.metered(matchedHeaders(d.source)...):
+		case derived && l.set == nil:
+			l.add(report.Skip, "fail-mode/unknown", filter, "while the service does not answer, nothing limits "+
+				d.entries[0].value+", which is right only for an exemption or in shadow mode")
+		case !derived || l.failing(q, d, limit.FailOpen) != "":
+			l.warn("no-fallback", r.name, "while the service does not answer, these requests pass without a limit")
+		}
 	}
 }
 
-// failsClosed names a policy that governs some of the requests and fails closed.
-func (l *linter) failsClosed(q question) (id string) {
-	if l.set == nil {
-		return ""
-	}
-	for _, d := range q.descriptors {
-		for _, p := range governing(l.set.Domain(q.domain), d.entries) {
-			if p.Endpoint.FailMode == limit.FailClosed && len(p.Limits) > 0 && !p.Shadow {
-				return p.Endpoint.ID
-			}
+// failing names an enforced policy with a fail mode that can match a descriptor.
+func (l *linter) failing(q question, d descriptor, mode limit.FailMode) (id string) {
+	derived := l.isDerived(q, d)
+	for _, p := range l.policies(q, d) {
+		if derived && p.Route == nil && slices.Contains(p.Limits, limit.None) {
+			continue // Envoy cannot tell the requests of a denylist entry from the others.
+		}
+		if p.Endpoint.FailMode == mode && len(p.Limits) > 0 && !p.Shadow {
+			return p.Endpoint.ID
 		}
 	}
 	return ""
@@ -372,6 +445,14 @@ func (l *linter) retries(r *route, q question) {
 func (l *linter) cluster(r *route, service *corev3.GrpcService) {
 	name := service.GetEnvoyGrpc().GetClusterName()
 	where, c := "cluster "+name, l.clusters[name]
+	mayUseSidecar := c == nil || c.GetTransportSocket() != nil || len(c.GetTransportSocketMatches()) > 0
+	if strings.Contains(name, "|") && service.GetEnvoyGrpc().GetAuthority() == "" && mayUseSidecar {
+		l.warn("cluster/authority", where, "its name is sent as :authority, where it is invalid: if the service has a "+
+			"sidecar, every call fails")
+	}
+	if c.GetType() == clusterv3.Cluster_ORIGINAL_DST {
+		l.fail("cluster/type", where, "it is ORIGINAL_DST, and the filter's calls have no original destination: all fail")
+	}
 	if c == nil {
 		if name != "" && !l.partial && !r.listener.partial {
 			l.fail("cluster", where, "there is no such cluster, so Envoy cannot ask the service")

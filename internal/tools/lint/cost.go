@@ -2,6 +2,9 @@ package lint
 
 import (
 	"slices"
+	"strings"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -29,6 +32,60 @@ func (l *linter) costs(r *route, q question) {
 	}
 }
 
+// routeCost finds costs in places where Envoy does not read them.
+func (l *linter) routeCost(r *route, d descriptor) {
+	onRoute := slices.Contains(r.action.GetRateLimits(), d.source) || slices.Contains(r.host.GetRateLimits(), d.source)
+	if onRoute && d.source.GetHitsAddend() != nil {
+		l.fail("route-cost", r.name, "Envoy ignores hits_addend in the rate_limits of a route or virtual host, "+
+			"so each call costs 1")
+	}
+}
+
+// streamDone finds descriptors that are different when the stream ends, because Envoy builds them anew.
+func (l *linter) streamDone(r *route, q question, d descriptor) {
+	if !d.late {
+		return
+	}
+	const misses = ", so the release, refund or usage report misses its bucket"
+	if d.charged && len(l.policies(q, d)) > 0 && !l.isDerived(q, d) {
+		l.fail("stream-done", r.name, "the service returns the metadata charged only for policies with match or per"+misses)
+	}
+	var headers []string
+	for _, e := range d.entries {
+		headers = append(headers, e.header)
+	}
+	for _, h := range matchedHeaders(d.source) {
+		headers = append(headers, h.GetName())
+	}
+	if i := slices.IndexFunc(headers, r.changes); i >= 0 {
+		l.fail("stream-done", r.name, "the route removes or rewrites "+headers[i]+" before the stream ends"+misses)
+	}
+}
+
+// changes tells whether the router changes a header of the request.
+func (r *route) changes(header string) bool {
+	switch a := r.action; header {
+	case pathHeader:
+		return a.GetPrefixRewrite()+a.GetPathRewrite() != "" || a.GetRegexRewrite() != nil || a.GetPathRewritePolicy() != nil
+	case hostHeader:
+		return a.GetHostRewriteSpecifier() != nil && (a.GetAutoHostRewrite() == nil || a.GetAutoHostRewrite().GetValue())
+	}
+	changed := slices.Concat(r.source.GetRequestHeadersToRemove(), r.host.GetRequestHeadersToRemove(),
+		r.table.GetRequestHeadersToRemove())
+	added := slices.Concat(r.source.GetRequestHeadersToAdd(), r.host.GetRequestHeadersToAdd(),
+		r.table.GetRequestHeadersToAdd())
+	for _, c := range r.action.GetWeightedClusters().GetClusters() {
+		changed, added = append(changed, c.GetRequestHeadersToRemove()...), append(added, c.GetRequestHeadersToAdd()...)
+	}
+	for _, h := range added {
+		if a := h.GetAppendAction(); a == corev3.HeaderValueOption_OVERWRITE_IF_EXISTS ||
+			a == corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD {
+			changed = append(changed, h.GetHeader().GetKey())
+		}
+	}
+	return slices.ContainsFunc(changed, func(name string) bool { return strings.EqualFold(name, header) })
+}
+
 // refund finds refunds that are ignored, or credited to another window.
 func (l *linter) refund(r *route, m match) {
 	isFixedWindow := func(w limit.Limit) bool {
@@ -38,7 +95,7 @@ func (l *linter) refund(r *route, m match) {
 	case m.isFree():
 	case p.Running != nil || p.IsRunning():
 		l.warn("refund-ignored", r.name, "policy "+p.Endpoint.ID+" has a concurrency limit (running), so it ignores refunds")
-	case m.late && slices.ContainsFunc(p.Limits, isFixedWindow):
+	case m.late && p.MaxCost == 0 && slices.ContainsFunc(p.Limits, isFixedWindow):
 		l.warn("refund-window", r.name, "a refund that arrives after a fixed window of policy "+p.Endpoint.ID+
 			" has ended is credited to the next window, which then allows more than its limit")
 	}
@@ -63,7 +120,7 @@ func (l *linter) usage(r *route, q question, m match) {
 
 // replaced finds refunds and usage reports for a policy that is replaced only in the call before the response.
 func (l *linter) replaced(r *route, m match, all []match) {
-	if !m.late || m.isFree() || len(m.policy.Limits) == 0 {
+	if !m.late || m.charged || m.isFree() || len(m.policy.Limits) == 0 {
 		return
 	}
 	for _, by := range all {

@@ -8,6 +8,7 @@ import (
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	exprv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/rate_limit_descriptors/expr/v3"
 	jwtclaimv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/rate_limit_descriptors/jwt_claim/v3"
 
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -26,6 +27,10 @@ type descriptor struct {
 	late bool
 	// limited: it always brings a limit of its own, and needs no policy. One from metadata can be missing.
 	limited bool
+	// guarded: a filter behind denies its requests if the service did not decide them.
+	guarded bool
+	// charged: it repeats the descriptor that the service has returned in the metadata "charged".
+	charged bool
 	source  *routev3.RateLimit
 }
 
@@ -37,6 +42,12 @@ type entry struct {
 	optional bool
 	// chosen names what a client can change to get another value.
 	chosen string
+	// header, claim and cel are the request header, the JWT claim and the expression that the value comes from.
+	header, claim, cel string
+	// fallback is the value if the claim is no string.
+	fallback string
+	// fullIPv6 and hasPort: the value is a client address with more than its /64, or with its port.
+	fullIPv6, hasPort bool
 }
 
 // unknown is the value of an entry that depends on the request.
@@ -68,12 +79,15 @@ func (r *route) entry(d *descriptor, a *routev3.RateLimit_Action, filters []*hcm
 	case *routev3.RateLimit_Action_DestinationCluster_:
 		e.key, e.value = "destination_cluster", cmp.Or(r.action.GetCluster(), unknown)
 	case *routev3.RateLimit_Action_RemoteAddress_:
-		e.key, e.chosen = "remote_address", r.listener.forgeableAddress()
+		e.key, e.chosen, e.fullIPv6 = "remote_address", r.listener.forgeableAddress(), r.listener.ipv6
 	case *routev3.RateLimit_Action_MaskedRemoteAddress_:
 		e.key, e.chosen = "masked_remote_address", r.listener.forgeableAddress()
+		if bits := a.MaskedRemoteAddress.GetV6PrefixMaskLen(); bits == nil || bits.GetValue() > 64 {
+			e.fullIPv6 = r.listener.ipv6 || r.listener.manager.GetXffNumTrustedHops() > 0
+		}
 	case *routev3.RateLimit_Action_RequestHeaders_:
 		e.key = a.RequestHeaders.GetDescriptorKey()
-		r.fromHeader(d, &e, a.RequestHeaders, filters)
+		r.fromHeader(d, &e, a.RequestHeaders.GetHeaderName(), a.RequestHeaders.GetSkipIfAbsent(), filters)
 	case *routev3.RateLimit_Action_QueryParameters_:
 		e.key = cmp.Or(a.QueryParameters.GetDescriptorKey(), "query_param")
 		if name := a.QueryParameters.GetQueryParameterName(); !r.handled(filters, name) {
@@ -96,13 +110,16 @@ func (r *route) entry(d *descriptor, a *routev3.RateLimit_Action, filters []*hcm
 		e.key, e.value = cmp.Or(m.GetDescriptorKey(), "remote_address_match"), fixed(m.GetDescriptorValue())
 		d.conditional = true
 	case *routev3.RateLimit_Action_Extension:
-		claim := &jwtclaimv3.Descriptor{}
-		if a.Extension.GetTypedConfig().UnmarshalTo(claim) != nil {
+		claim, expression := &jwtclaimv3.Descriptor{}, &exprv3.Descriptor{}
+		switch config := a.Extension.GetTypedConfig(); {
+		case config.UnmarshalTo(claim) == nil:
+			e.key = claim.GetDescriptorKey()
+			r.fromClaim(d, &e, claim, filters)
+		case config.UnmarshalTo(expression) == nil:
+			r.fromExpression(d, &e, expression, filters)
+		default:
 			d.conditional = true
-			break
 		}
-		e.key = claim.GetDescriptorKey()
-		r.fromClaim(d, &e, claim, filters)
 	default:
 		d.conditional = true
 	}
@@ -143,35 +160,49 @@ func (d *descriptor) needs(e *entry, what string, skip bool) {
 // alwaysThere has headers that every request has, because HTTP demands them or Envoy sets them.
 var alwaysThere = regexp.MustCompile(`^(:.*|host|x-forwarded-(for|proto)|x-request-id|x-envoy-.*)$`)
 
-func (r *route) fromHeader(
-	d *descriptor, e *entry, a *routev3.RateLimit_Action_RequestHeaders, filters []*hcmv3.HttpFilter,
-) {
-	name := strings.ToLower(a.GetHeaderName())
+func (r *route) fromHeader(d *descriptor, e *entry, name string, skip bool, filters []*hcmv3.HttpFilter) {
+	name = strings.ToLower(name)
+	e.header = name
 	switch {
-	case name == ":path":
+	case name == pathHeader:
 		e.chosen = "the query string, which is a part of :path"
 	case r.handled(filters, name):
+		if !r.listener.mesh && !r.handled(slices.DeleteFunc(slices.Clone(filters), allowsMissingJWT), name) {
+			d.needs(e, "a JWT", skip)
+		}
 	case name == "x-forwarded-for":
 		e.chosen = "the header x-forwarded-for, to which proxies only add"
 	case alwaysThere.MatchString(name):
 	default:
-		d.needs(e, "the header "+name, a.GetSkipIfAbsent())
+		d.needs(e, "the header "+name, skip)
 		if r.listener.isEdge() {
 			e.chosen = "the header " + name
 		}
 	}
 }
 
-// optional are filters that let requests pass for which they write no metadata.
-var optional = regexp.MustCompile(`(?i)allow_?missing|header_to_metadata`)
-
 func (r *route) fromMetadata(
 	d *descriptor, e *entry, a *routev3.RateLimit_Action_MetaData, filters []*hcmv3.HttpFilter,
 ) {
-	if a.GetSource() != routev3.RateLimit_Action_MetaData_DYNAMIC || r.listener.partial {
+	if a.GetSource() != routev3.RateLimit_Action_MetaData_DYNAMIC {
 		return
 	}
 	namespace := a.GetMetadataKey().GetKey() // By default the name of a filter, such as envoy.filters.http.jwt_authn.
+	switch path := a.GetMetadataKey().GetPath(); {
+	case d.late && len(path) == 3 && path[0].GetKey() == "charged":
+		if d.charged = true; path[2].GetKey() == policy.RouteKey {
+			e.value = path[1].GetKey()
+		}
+	case namespace == jwtFilter && len(path) > 1:
+		e.claim, e.fallback = path[len(path)-1].GetKey(), a.GetDefaultValue()
+		if !r.writesPayload(filters, path[0].GetKey()) {
+			d.unwritten = namespace + ":" + path[0].GetKey()
+			return
+		}
+	}
+	if r.listener.partial {
+		return
+	}
 	filter := namespace[strings.LastIndexByte(namespace, '.')+1:]
 	writes := func(f *hcmv3.HttpFilter) bool {
 		return strings.Contains(typeOf(f), "."+filter+".") || r.handled([]*hcmv3.HttpFilter{f}, namespace)
@@ -180,7 +211,8 @@ func (r *route) fromMetadata(
 	switch {
 	case i < 0:
 		d.unwritten = namespace
-	case a.GetDefaultValue() == "" && optional.MatchString(typeOf(filters[i])):
+	case a.GetDefaultValue() != "":
+	case allowsMissingJWT(filters[i]) || strings.Contains(typeOf(filters[i]), "header_to_metadata"):
 		d.needs(e, "metadata of "+namespace, a.GetSkipIfAbsent())
 	}
 }
@@ -194,7 +226,7 @@ func (l *listener) isEdge() bool {
 // use_remote_address Envoy believes the header.
 func (l *listener) forgeableAddress() string {
 	m := l.manager
-	if l.mesh || m.GetUseRemoteAddress().GetValue() || m.GetXffNumTrustedHops() > 0 ||
+	if l.mesh && !l.inbound || m.GetUseRemoteAddress().GetValue() || m.GetXffNumTrustedHops() > 0 ||
 		len(m.GetOriginalIpDetectionExtensions()) > 0 {
 		return ""
 	}

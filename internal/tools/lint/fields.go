@@ -3,11 +3,12 @@ package lint
 import (
 	"bytes"
 	"fmt"
-	"path/filepath"
+	"slices"
 	"strings"
 
 	bootstrapv3 "github.com/envoyproxy/go-control-plane/envoy/config/bootstrap/v3"
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
@@ -23,13 +24,9 @@ func (l *linter) unknownFields(file string, content []byte) {
 	if bytes.Contains(content, []byte("envoy.admin.v3.")) {
 		return // It is a dump, so Envoy has taken it.
 	}
-	decoder := yaml.NewDecoder(bytes.NewReader(content))
-	for {
-		var document yaml.Node
-		if decoder.Decode(&document) != nil {
-			return
-		}
-		l.fields(filepath.Base(file), &document, nil)
+	all, _ := documents(content) // Errors were reported when the file was read.
+	for _, document := range all {
+		l.fields(file, document, nil)
 	}
 }
 
@@ -58,6 +55,13 @@ func (l *linter) fields(file string, n *yaml.Node, message protoreflect.MessageD
 	switch {
 	case message == nil && (member(n, "static_resources").Kind != 0 || member(n, "staticResources").Kind != 0):
 		message = (&bootstrapv3.Bootstrap{}).ProtoReflect().Descriptor()
+	case message == nil && text(n, "kind") == "ConfigMap":
+		for pair := range slices.Chunk(member(n, "data").Content, 2) {
+			if content := pair[len(pair)-1].Value; embedded.MatchString(content) {
+				l.unknownFields(file+":"+pair[0].Value, []byte(content))
+			}
+		}
+		return
 	case message == nil && text(n, "applyTo") != "": // a patch of an EnvoyFilter
 		if patched := patchable[text(n, "applyTo")]; patched != nil {
 			l.fields(file, member(member(n, "patch"), "value"), patched.ProtoReflect().Descriptor())
@@ -66,6 +70,11 @@ func (l *linter) fields(file string, n *yaml.Node, message protoreflect.MessageD
 	case message != nil && message.ParentFile().Package() == "google.protobuf":
 		return // It has a form of its own, such as a Struct.
 	}
+	l.members(file, n, message)
+}
+
+// members checks the keys and values of a mapping.
+func (l *linter) members(file string, n *yaml.Node, message protoreflect.MessageDescriptor) {
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		key, value := n.Content[i], n.Content[i+1]
 		if value.Kind == yaml.AliasNode {
@@ -75,11 +84,7 @@ func (l *linter) fields(file string, n *yaml.Node, message protoreflect.MessageD
 			l.fields(file, value, message)
 			continue
 		}
-		field := message.Fields().ByTextName(key.Value)
-		if field == nil {
-			field = message.Fields().ByJSONName(key.Value)
-		}
-		switch {
+		switch field := fieldOf(message, key.Value); {
 		case key.Value == "@type":
 		case field == nil:
 			l.fail("unknown-field", fmt.Sprintf("%s:%d", file, key.Line), fmt.Sprintf(
@@ -99,6 +104,7 @@ var patchable = map[string]proto.Message{
 	"BOOTSTRAP": &bootstrapv3.Bootstrap{}, "CLUSTER": &clusterv3.Cluster{}, "HTTP_FILTER": &hcmv3.HttpFilter{},
 	"HTTP_ROUTE": &routev3.Route{}, "LISTENER": &listenerv3.Listener{}, "NETWORK_FILTER": &listenerv3.Filter{},
 	"ROUTE_CONFIGURATION": &routev3.RouteConfiguration{}, "VIRTUAL_HOST": &routev3.VirtualHost{},
+	"EXTENSION_CONFIG": &corev3.TypedExtensionConfig{},
 }
 
 // messageOf returns nil if the type is not linked into this program.

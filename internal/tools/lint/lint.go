@@ -3,9 +3,14 @@
 //
 //	fields.go      finds fields that Envoy does not know
 //	read.go        finds listeners, routes and clusters in the forms that Envoy, Istio and Envoy Gateway write
+//	decode.go      reads YAML as leniently as Envoy and Istio do
+//	istio.go       applies the patches of EnvoyFilters
 //	route.go       follows a route to the ratelimit filters that ask about its requests
 //	descriptor.go  what a filter sends about a request, and which policies govern that
 //	checks.go      the checks
+//	identity.go    those of JWT claims and client addresses
+//	bypass.go      those of other spellings of a path or host, and of upgrades
+//	guard.go       those of the filters that act on requests without a decision
 //	cost.go        those of costs, usage reports and refunds, which test/e2e/counting_test.go proves
 //	quota.go       those of the rate_limit_quota filter, which test/quotas proves
 //
@@ -20,11 +25,13 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/honestlimit/ratelimit/internal/tools/report"
 	"github.com/honestlimit/ratelimit/pkg/failure"
@@ -55,8 +62,11 @@ type Report struct {
 // Run checks a configuration. It returns an error if that cannot be read, or has no ratelimit filter.
 func Run(cfg Config) (Report, error) {
 	l := &linter{
-		config: config{routes: map[string]*routev3.RouteConfiguration{}, clusters: map[string]*clusterv3.Cluster{}},
-		set:    cfg.Policies, budget: cmp.Or(cfg.Budget, failure.DefaultBudget), sent: map[*policy.Policy]bool{},
+		config: config{
+			routes: map[string]*routev3.RouteConfiguration{}, clusters: map[string]*clusterv3.Cluster{},
+			extensions: map[string]*anypb.Any{},
+		},
+		set: cfg.Policies, budget: cmp.Or(cfg.Budget, failure.DefaultBudget), sent: map[*policy.Policy]bool{},
 	}
 	for _, file := range cfg.Files {
 		content, err := os.ReadFile(file)
@@ -66,7 +76,7 @@ func Run(cfg Config) (Report, error) {
 		if err := l.read(content); err != nil {
 			return Report{}, fmt.Errorf("lint: %s: %w", file, err)
 		}
-		l.unknownFields(file, content)
+		l.unknownFields(filepath.Base(file), content)
 	}
 	if err := l.assemblePatches(); err != nil {
 		return Report{}, fmt.Errorf("lint: %w", err)

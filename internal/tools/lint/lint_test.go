@@ -172,10 +172,12 @@ func TestRun_ReadsWhatControlPlanesWrite(t *testing.T) {
 		}},
 		"with limits for one host, in the same file": {[]string{envoyFilter + virtualHostPatch}, map[string][]string{
 			"timeout": {"filter envoy.filters.http.ratelimit of GATEWAY"},
+			"cluster": {"cluster outbound|8081||ratelimit.limits.svc.cluster.local"}, // It has no authority.
 			"dropped": {"virtual host shop.example:80 of GATEWAY"},
 		}},
 		"with limits for one host, in another": {[]string{virtualHostPatch, envoyFilter}, map[string][]string{
 			"timeout": {"filter envoy.filters.http.ratelimit of GATEWAY"},
+			"cluster": {"cluster outbound|8081||ratelimit.limits.svc.cluster.local"}, // It has no authority.
 			"dropped": {"virtual host shop.example:80 of GATEWAY"},
 		}},
 		"a dump of Envoy Gateway": {[]string{gatewayDump}, map[string][]string{
@@ -438,16 +440,8 @@ func TestRun_KnowsNewerActions(t *testing.T) {
 // perUser has one policy, with a bucket for each user.
 func perUser(t *testing.T) *policy.Set {
 	t.Helper()
-	file := filepath.Join(t.TempDir(), "policies.yaml")
 	const text = "domain: mesh\npolicies: [{endpoint_id: a, descriptor: [{key: user}], token_bucket: {rate: 1/s}, fail_mode: fail_closed}]\n"
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	set, err := policy.Load(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return set
+	return load(t, text)
 }
 
 func TestRun_NamesWhatItCannotRead(t *testing.T) {

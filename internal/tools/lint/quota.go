@@ -10,7 +10,6 @@ import (
 
 	xdsv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
-	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	quotav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rate_limit_quota/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
@@ -146,7 +145,7 @@ func (q quotaFilter) input(e entry, input *anypb.Any, conditions string) {
 	var parameter matcherv3.HttpRequestQueryParamMatchInput
 	switch kind := input.GetTypeUrl() + string(input.GetValue()); { // see typeOf
 	case input.UnmarshalTo(&header) == nil:
-		q.route.fromHeader(&d, &e, &routev3.RateLimit_Action_RequestHeaders{HeaderName: header.GetHeaderName()}, q.before)
+		q.route.fromHeader(&d, &e, header.GetHeaderName(), false, q.before)
 	case input.UnmarshalTo(&parameter) == nil:
 		e.chosen = "the query parameter " + parameter.GetQueryParam()
 		d.lacks = []string{e.chosen}

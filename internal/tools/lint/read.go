@@ -1,13 +1,12 @@
 package lint
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -16,18 +15,16 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
-	"go.yaml.in/yaml/v3"
-	"google.golang.org/protobuf/encoding/protojson"
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/known/anypb"
 )
 
 // config is an Envoy configuration, as far as rate limits depend on it.
 type config struct {
-	listeners []*listener
-	routes    map[string]*routev3.RouteConfiguration // those that listeners name
-	clusters  map[string]*clusterv3.Cluster
-	patches   []patch
+	listeners  []*listener
+	routes     map[string]*routev3.RouteConfiguration // those that listeners name
+	clusters   map[string]*clusterv3.Cluster
+	patches    []*patch
+	extensions map[string]*anypb.Any // configurations of filters that use ECDS
 	// partial: there are clusters that the files do not show, because a control plane sends them.
 	partial bool
 	// minor is the number after "1." of the oldest Envoy whose dump was read, 0 if there was none.
@@ -40,7 +37,11 @@ type listener struct {
 	manager *hcmv3.HttpConnectionManager
 	// mesh: a service mesh made the listener, and decides whose headers it trusts.
 	mesh bool
-	// partial: only the patches for the listener are known. There are more filters and routes.
+	// inbound: it is that of a sidecar, whose callers are other workloads.
+	inbound bool
+	// ipv6: it has an IPv6 address.
+	ipv6 bool
+	// partial: only patches or a fragment of the listener are known. There are more filters and routes.
 	partial bool
 }
 
@@ -50,20 +51,19 @@ func (c *config) read(content []byte) error {
 	if json.Unmarshal(content, &document) == nil { // The dump of a large mesh is long, and this is much faster than YAML.
 		return c.collect(document)
 	}
-	decoder := yaml.NewDecoder(bytes.NewReader(content))
-	for {
+	all, err := documents(content)
+	for _, n := range all {
 		var document any
-		err := decoder.Decode(&document)
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err == nil {
-			err = c.collect(document)
-		}
-		if err != nil {
+		if err := n.Decode(&document); err != nil {
 			return err
 		}
+		if m, _ := document.(map[string]any); m["http_filters"] != nil {
+			err = errors.Join(err, c.addFragment(m))
+		} else {
+			err = errors.Join(err, c.collect(document))
+		}
 	}
+	return err
 }
 
 // collect looks for the parts of a configuration at any depth. A bootstrap has static_resources. In /config_dump, and
@@ -73,10 +73,18 @@ func (c *config) collect(v any) error {
 		return each(list, c.collect)
 	}
 	m, _ := v.(map[string]any)
-	if m["kind"] == "EnvoyFilter" {
+	switch m["kind"] {
+	case "EnvoyFilter":
 		return c.addPatches(m)
+	case "ConfigMap":
+		return c.addConfigMap(m)
 	}
 	switch m["@type"] {
+	case "type.googleapis.com/envoy.config.core.v3.TypedExtensionConfig":
+		extension := &corev3.TypedExtensionConfig{}
+		err := envoyDialect.decode(m, extension)
+		c.extensions[extension.GetName()] = extension.GetTypedConfig()
+		return err
 	case "type.googleapis.com/envoy.config.listener.v3.Listener":
 		return c.addListener(m)
 	case "type.googleapis.com/envoy.config.cluster.v3.Cluster":
@@ -92,8 +100,7 @@ func (c *config) collect(v any) error {
 		switch strings.ToLower(strings.ReplaceAll(name, "_", "")) { // egctl writes staticResources
 		case "staticresources":
 			static, _ := m[name].(map[string]any)
-			listeners, _ := static["listeners"].([]any)
-			clusters, _ := static["clusters"].([]any)
+			listeners, clusters := listOf(static["listeners"]), listOf(static["clusters"])
 			err = errors.Join(each(listeners, c.addListener), each(clusters, c.addCluster))
 		case "dynamicresources":
 			c.partial = true
@@ -119,8 +126,12 @@ func each(list []any, do func(any) error) error {
 
 func (c *config) addListener(v any) error {
 	l := &listenerv3.Listener{}
-	if err := decode(v, l); err != nil {
+	if err := envoyDialect.decode(v, l); err != nil {
 		return err
+	}
+	addresses := l.GetAddress().GetSocketAddress().GetAddress()
+	for _, more := range l.GetAdditionalAddresses() {
+		addresses += " " + more.GetAddress().GetSocketAddress().GetAddress()
 	}
 	for _, chain := range append(l.GetFilterChains(), l.GetDefaultFilterChain()) {
 		for _, f := range chain.GetFilters() {
@@ -132,6 +143,7 @@ func (c *config) addListener(v any) error {
 			c.listeners = append(c.listeners, &listener{
 				name:    "listener " + cmp.Or(l.GetName(), fmt.Sprintf("%s:%d", a.GetAddress(), a.GetPortValue())),
 				manager: m, mesh: l.GetTrafficDirection() != corev3.TrafficDirection_UNSPECIFIED,
+				inbound: l.GetTrafficDirection() == corev3.TrafficDirection_INBOUND, ipv6: strings.Contains(addresses, ":"),
 			})
 		}
 	}
@@ -140,14 +152,14 @@ func (c *config) addListener(v any) error {
 
 func (c *config) addCluster(v any) error {
 	cluster := &clusterv3.Cluster{}
-	err := decode(v, cluster)
+	err := envoyDialect.decode(v, cluster)
 	c.clusters[cluster.GetName()] = cluster
 	return err
 }
 
 func (c *config) addRoutes(v any) error {
 	routes := &routev3.RouteConfiguration{}
-	err := decode(v, routes)
+	err := envoyDialect.decode(v, routes)
 	c.routes[routes.GetName()] = routes
 	return err
 }
@@ -157,7 +169,7 @@ func (c *config) addVersion(v any) error {
 		return nil
 	}
 	node := &corev3.Node{}
-	err := decode(v, node)
+	err := envoyDialect.decode(v, node)
 	minor := node.GetUserAgentBuildVersion().GetVersion().GetMinorNumber()
 	if c.minor == 0 || minor > 0 && minor < c.minor {
 		c.minor = minor
@@ -165,172 +177,46 @@ func (c *config) addVersion(v any) error {
 	return err
 }
 
-// decode reads a part of a configuration.
-func decode(v any, m proto.Message) error {
-	text, err := json.Marshal(knownTypes(v))
-	if err == nil {
-		err = protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(text, m)
+// addFragment reads fields of a connection manager with clusters beside them, as ratelimit generate envoy prints them.
+func (c *config) addFragment(fields map[string]any) error {
+	m := &hcmv3.HttpConnectionManager{}
+	err := envoyDialect.decode(fields, m)
+	if m.RouteSpecifier == nil {
+		routes := withOtherRoutes(&routev3.RouteConfiguration{})
+		m.RouteSpecifier = &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: routes}
 	}
-	if err != nil {
-		fields, _ := v.(map[string]any)
-		name, _ := fields["name"].(string)
-		return fmt.Errorf("%s %q: %w", m.ProtoReflect().Descriptor().Name(), name, err)
+	c.listeners = append(c.listeners, &listener{name: "the fragment", manager: m, partial: true})
+	return errors.Join(err, each(listOf(fields["clusters"]), c.addCluster))
+}
+
+// embedded tells the files of Envoy in a ConfigMap from others.
+var embedded = regexp.MustCompile(`(?m)(^|\{)\s*"?static_?[rR]esources"?:|type\.googleapis\.com/envoy\.config\.`)
+
+func (c *config) addConfigMap(resource map[string]any) error {
+	data, _ := resource["data"].(map[string]any)
+	for _, name := range slices.Sorted(maps.Keys(data)) {
+		if content, _ := data[name].(string); embedded.MatchString(content) {
+			if err := c.read([]byte(content)); err != nil {
+				return fmt.Errorf("%s in a ConfigMap: %w", name, err)
+			}
+		}
 	}
 	return nil
 }
 
-// knownTypes turns the configuration of filters that this package does not look into to a Struct, because protojson
-// refuses types that are not linked into the program. What such a configuration mentions can still be searched.
-func knownTypes(v any) any {
-	switch v := v.(type) {
-	case []any:
-		known := make([]any, len(v))
-		for i := range v {
-			known[i] = knownTypes(v[i])
+// discover gives the filters that use ECDS their configuration, if the files have it.
+func (c *config) discover(filters []*hcmv3.HttpFilter) {
+	for _, f := range filters {
+		source := f.GetConfigDiscovery()
+		if config := cmp.Or(c.extensions[f.GetName()], source.GetDefaultConfig()); source != nil && config != nil {
+			f.ConfigType = &hcmv3.HttpFilter_TypedConfig{TypedConfig: config}
 		}
-		return known
-	case map[string]any:
-		if value, ok := v["value"].(map[string]any); ok && strings.HasSuffix(fmt.Sprint(v["@type"]), ".TypedStruct") {
-			value = maps.Clone(value) // Examples of Istio write filters like this.
-			value["@type"], v = v["type_url"], value
-		}
-		if url, ok := v["@type"].(string); ok {
-			if _, err := protoregistry.GlobalTypes.FindMessageByURL(url); err != nil {
-				return map[string]any{"@type": "type.googleapis.com/google.protobuf.Struct", "value": v}
-			}
-		}
-		known := make(map[string]any, len(v))
-		for name := range v {
-			known[name] = knownTypes(v[name])
-		}
-		return known
-	default:
-		return v
 	}
 }
 
-// patch is one of the patches of an Istio EnvoyFilter.
-type patch struct {
-	ApplyTo string
-	Match   struct {
-		Context            string
-		RouteConfiguration struct {
-			Vhost struct {
-				Name  string
-				Route struct{ Name string }
-			}
-		}
-	}
-	Patch struct{ Value map[string]any }
-}
-
-func (c *config) addPatches(envoyFilter map[string]any) error {
-	text, err := json.Marshal(envoyFilter)
-	if err != nil {
-		return err
-	}
-	var f struct {
-		Spec struct{ ConfigPatches []patch }
-	}
-	err = json.Unmarshal(text, &f)
-	c.patches = append(c.patches, f.Spec.ConfigPatches...)
-	return err
-}
-
-const anyContext = "ANY"
-
-// assemblePatches makes a listener for each context, with the filters and routes that the patches add there.
-func (c *config) assemblePatches() error {
-	var contexts []string
-	for i := range c.patches {
-		p := &c.patches[i]
-		p.Match.Context = cmp.Or(p.Match.Context, anyContext)
-		if p.Match.Context != anyContext && !slices.Contains(contexts, p.Match.Context) {
-			contexts = append(contexts, p.Match.Context)
-		}
-	}
-	if len(c.patches) > 0 && contexts == nil {
-		contexts = []string{anyContext}
-	}
-	for _, context := range contexts {
-		l := &listener{name: context, manager: &hcmv3.HttpConnectionManager{}, mesh: true, partial: true}
-		routes := &routev3.RouteConfiguration{}
-		for _, p := range c.patches {
-			if p.Match.Context != context && p.Match.Context != anyContext || p.Patch.Value == nil {
-				continue
-			}
-			if err := c.apply(p, l.manager, routes); err != nil {
-				return err
-			}
-		}
-		l.manager.RouteSpecifier = &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: withOtherRoutes(routes)}
-		c.listeners = append(c.listeners, l)
-	}
-	return nil
-}
-
-func (c *config) apply(p patch, m *hcmv3.HttpConnectionManager, routes *routev3.RouteConfiguration) error {
-	value := p.Patch.Value
-	switch p.ApplyTo {
-	case "CLUSTER":
-		return c.addCluster(value)
-	case "HTTP_FILTER":
-		f := &hcmv3.HttpFilter{}
-		m.HttpFilters = append(m.HttpFilters, f)
-		return decode(value, f)
-	case "ROUTE_CONFIGURATION":
-		return decodeInto(value, routes)
-	case "VIRTUAL_HOST":
-		return decodeInto(value, hostOf(routes, p))
-	case "HTTP_ROUTE":
-		r := &routev3.Route{}
-		if err := decode(value, r); err != nil {
-			return err
-		}
-		r.Name = p.Match.RouteConfiguration.Vhost.Route.Name
-		if r.Action == nil {
-			r.Action = &routev3.Route_Route{Route: &routev3.RouteAction{}}
-		}
-		host := hostOf(routes, p)
-		host.Routes = append(host.Routes, r)
-	}
-	return nil
-}
-
-// decodeInto merges a part into m, as Istio does.
-func decodeInto[M proto.Message](v any, m M) error {
-	part := m.ProtoReflect().New().Interface()
-	err := decode(v, part)
-	proto.Merge(m, part)
-	return err
-}
-
-// hostOf returns the virtual host that p applies to. The one without a name stands for all.
-func hostOf(routes *routev3.RouteConfiguration, p patch) *routev3.VirtualHost {
-	name := p.Match.RouteConfiguration.Vhost.Name
-	for _, h := range routes.GetVirtualHosts() {
-		if h.GetName() == name {
-			return h
-		}
-	}
-	h := &routev3.VirtualHost{Name: name}
-	routes.VirtualHosts = append(routes.VirtualHosts, h)
-	return h
-}
-
-// withOtherRoutes adds to every virtual host what applies to all of them, and a route that stands for those that no
-// patch names.
-func withOtherRoutes(routes *routev3.RouteConfiguration) *routev3.RouteConfiguration {
-	all := hostOf(routes, patch{})
-	for i, h := range routes.GetVirtualHosts() {
-		if h != all {
-			merged := proto.CloneOf(all)
-			proto.Merge(merged, h)
-			routes.VirtualHosts[i] = merged
-		}
-	}
-	for _, h := range routes.GetVirtualHosts() {
-		h.Routes = append(h.Routes, &routev3.Route{Action: &routev3.Route_Route{Route: &routev3.RouteAction{}}})
-	}
-	return routes
+// awaitsRateLimit tells whether f is a ratelimit filter whose configuration comes by ECDS.
+func awaitsRateLimit(f *hcmv3.HttpFilter) bool {
+	return slices.ContainsFunc(f.GetConfigDiscovery().GetTypeUrls(), func(url string) bool {
+		return strings.HasSuffix(url, ".ratelimit.v3.RateLimit") || strings.HasSuffix(url, ".RateLimitQuotaFilterConfig")
+	})
 }

@@ -9,19 +9,25 @@ import (
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	localv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/local_ratelimit/v3"
 	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ratelimit/v3"
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// route is a route to a backend, with the filters that its requests pass on the way.
+// route is a route with the filters that its requests pass on the way.
 type route struct {
 	listener *listener
 	name     string
 	host     *routev3.VirtualHost
-	action   *routev3.RouteAction
+	table    *routev3.RouteConfiguration
+	source   *routev3.Route
+	action   *routev3.RouteAction // nil for a redirect or a direct response
 	// levels are the configurations of filters of the route, its virtual host and its route configuration.
 	levels  [3]map[string]*anypb.Any
 	filters []*hcmv3.HttpFilter // those that are switched on
+	// rbac and local are the configurations of those among them that can be guards.
+	rbac  map[*hcmv3.HttpFilter]*rbacv3.RBAC
+	local []*localv3.LocalRateLimit
 	// questions has one element for each ratelimit filter.
 	questions []question
 }
@@ -63,29 +69,37 @@ func (q question) always() (counted, perClient bool) {
 	return counted, perClient
 }
 
-// follow returns the routes of a listener that lead to a backend. Envoy does not limit redirects and direct responses.
-// known is false if the routes are not in the files.
-func (c *config) follow(l *listener) (routes []*route, known bool) {
+// follow returns the routes of a listener that lead to a backend, and its redirects and direct responses, which Envoy
+// does not limit. known is false if the routes are not in the files.
+func (c *config) follow(l *listener) (routes, unproxied []*route, known bool) {
 	found := l.manager.GetRouteConfig()
 	if found == nil {
 		found = c.routes[l.manager.GetRds().GetRouteConfigName()]
 	}
 	for _, host := range found.GetVirtualHosts() {
 		for _, r := range host.GetRoutes() {
-			if r.GetRoute() == nil {
-				continue
-			}
 			followed := &route{
 				listener: l, name: nameOf(found, host, r) + " of " + l.name, host: host, action: r.GetRoute(),
+				table: found, source: r,
 				levels: [3]map[string]*anypb.Any{
 					r.GetTypedPerFilterConfig(), host.GetTypedPerFilterConfig(), found.GetTypedPerFilterConfig(),
 				},
 			}
 			followed.ask()
-			routes = append(routes, followed)
+			if followed.action == nil {
+				unproxied = append(unproxied, followed)
+			} else {
+				routes = append(routes, followed)
+			}
 		}
 	}
-	return routes, found != nil
+	return routes, unproxied, found != nil
+}
+
+// path returns a path that the route matches.
+func (r *route) path() string {
+	m := r.source.GetMatch()
+	return cmp.Or(m.GetPrefix(), m.GetPath(), m.GetPathSeparatedPrefix(), regexSample(m.GetSafeRegex()), "/")
 }
 
 func nameOf(all *routev3.RouteConfiguration, host *routev3.VirtualHost, r *routev3.Route) string {
@@ -121,11 +135,13 @@ func (r *route) own(filter string) (config *anypb.Any, disabled bool) {
 
 // ask finds the filters that are switched on, and what the ratelimit filters among them ask.
 func (r *route) ask() {
+	r.rbac = map[*hcmv3.HttpFilter]*rbacv3.RBAC{}
 	for _, f := range r.listener.manager.GetHttpFilters() {
 		if own, disabled := r.own(f.GetName()); !disabled && (own != nil || !f.GetDisabled()) {
-			r.filters = append(r.filters, f)
+			r.filters, r.rbac[f] = append(r.filters, f), rbacOf(r.inForce(f))
 		}
 	}
+	r.local = r.localLimits()
 	for i, f := range r.filters {
 		q := question{filter: f.GetName(), config: &ratelimitv3.RateLimit{}}
 		if f.GetTypedConfig().UnmarshalTo(q.config) != nil {
@@ -139,18 +155,16 @@ func (r *route) ask() {
 		}
 		q.domain = cmp.Or(perRoute.GetDomain(), q.config.GetDomain())
 		for _, limit := range limits {
-			q.descriptors = append(q.descriptors, r.descriptor(limit, r.filters[:i]))
+			d := r.descriptor(limit, r.filters[:i])
+			if d.late && d.unwritten == q.answers() {
+				d.unwritten = "" // The filter has written it before the response.
+			}
+			d.guarded = !d.late && r.refusesWithout(q.answers(), r.filters[i+1:], matchedHeaders(limit)...)
+			q.descriptors = append(q.descriptors, d)
 		}
 		q.refusesUndecided = r.refusesWithout(q.answers(), r.filters[i+1:])
 		r.questions = append(r.questions, q)
 	}
-}
-
-// refusesWithout tells whether one of the filters can refuse requests that lack this metadata.
-func (r *route) refusesWithout(metadata string, filters []*hcmv3.HttpFilter) bool {
-	return slices.ContainsFunc(filters, func(f *hcmv3.HttpFilter) bool {
-		return refusing.MatchString(typeOf(f)) && strings.Contains(string(r.inForce(f).GetValue()), metadata)
-	})
 }
 
 // inForce returns the configuration of a filter: that of the route if it has one.
@@ -185,17 +199,6 @@ func (r *route) rateLimits(f *ratelimitv3.RateLimit, own *ratelimitv3.RateLimitP
 	return slices.DeleteFunc(limits, func(l *routev3.RateLimit) bool { return l.GetStage().GetValue() != f.GetStage() })
 }
 
-// metered tells whether Envoy itself limits the route, with a local_ratelimit filter that is in force. Without
-// filter_enabled and filter_enforced it is not.
-func (r *route) metered() bool {
-	return slices.ContainsFunc(r.filters, func(f *hcmv3.HttpFilter) bool {
-		local := &localv3.LocalRateLimit{}
-		return r.inForce(f).UnmarshalTo(local) == nil && local.GetTokenBucket() != nil &&
-			local.GetFilterEnabled().GetDefaultValue().GetNumerator() > 0 &&
-			local.GetFilterEnforced().GetDefaultValue().GetNumerator() > 0
-	})
-}
-
 // mentions tells whether a text is in the configuration of a filter, or in that of the route for it.
 func (r *route) mentions(f *hcmv3.HttpFilter, text string) bool {
 	own, _ := r.own(f.GetName())
@@ -222,7 +225,8 @@ func (r *route) handled(filters []*hcmv3.HttpFilter, name string) bool {
 }
 
 // typeOf returns the type of a filter. If this package does not know it, that is the type and all the rest: see
-// knownTypes.
+// dialect.typed.
 func typeOf(f *hcmv3.HttpFilter) string {
-	return f.GetTypedConfig().GetTypeUrl() + string(f.GetTypedConfig().GetValue())
+	return f.GetTypedConfig().GetTypeUrl() + string(f.GetTypedConfig().GetValue()) +
+		strings.Join(f.GetConfigDiscovery().GetTypeUrls(), " ")
 }
