@@ -67,8 +67,27 @@ type Evaluation struct {
 	results []limit.Result
 
 	ended    int64 // the slot ID that the call sends back, 0 if it has none
-	acquired int64 // the slot ID of this request, 0 if it acquires none
-	needsEnd bool  // see policy.Policy.NeedsEnd
+	acquired int64 // the even slot ID of this request, 0 if it acquires none
+	// Who needs a slot ID back: any policy if the request is allowed, and those with NeedsEnd if it is denied.
+	ifAllowed, ifDenied audience
+}
+
+// audience says which policies need a slot ID back. An ID that only dry runs need is odd, and enforced policies do not
+// take it for the end of a stream: they would not have seen it without the dry runs.
+type audience struct{ dryRun, active bool }
+
+func (a *audience) add(u *use) { a.dryRun, a.active = a.dryRun || u.DryRun, a.active || !u.DryRun }
+
+// id returns the slot ID for the audience from an even one, 0 if no policy needs it.
+func (a audience) id(even int64) int64 {
+	switch {
+	case a.active:
+		return even
+	case a.dryRun:
+		return even + 1
+	default:
+		return 0
+	}
 }
 
 // use is what all descriptors of a call that have the same policy and buckets ask together.
@@ -126,6 +145,11 @@ func (ev *Evaluator) Evaluate(
 				u.Policy.Endpoint.ID, u.Missing)
 		}
 		e.plan(i, ev.Shadow)
+	}
+	for i := range e.charges {
+		if c := &e.charges[i]; c.Op == limit.Acquire {
+			c.Request = e.ifAllowed.id(e.acquired) // The audience is known only now.
+		}
 	}
 	if i := e.exempt(true); len(e.charges) == 0 && i != none {
 		e.charges, e.owners = append(e.charges, limit.Charge{Endpoint: &e.uses[i].Policy.Endpoint}), append(e.owners, i)
@@ -263,19 +287,24 @@ func (e *Evaluation) replace() {
 func (e *Evaluation) plan(i int, allShadow bool) {
 	u := &e.uses[i]
 	p, cost := u.Policy, max(-maxHits, min(u.cost, maxHits))
-	isReport := p.Charging == limit.AfterResponse && (u.reports || e.ended != 0)
+	hasEnded := e.ended != 0 && (u.DryRun || e.ended%2 == 0)
+	isReport := p.Charging == limit.AfterResponse && (u.reports || hasEnded)
 	isRequest := u.spends && !isReport && !u.replaced
-	e.needsEnd = e.needsEnd || isRequest && p.NeedsEnd()
+	if isRequest && p.NeedsEnd() {
+		e.ifAllowed.add(u)
+		e.ifDenied.add(u)
+	}
 
 	switch {
 	case u.Slots.Key == "":
 	case u.release != 0: // A replaced policy releases too, because the policies may have changed since the request.
-		if id := cmp.Or(e.ended, u.release); id != limit.NoSlot {
+		if id := cmp.Or(e.ended, u.release); id&^1 != limit.NoSlot {
 			u.slots = e.push(i, u.Slots.Release(id), allShadow)
+			e.charges[u.slots].Unsure = !hasEnded
 		}
-	case isRequest && e.ended == 0:
-		if e.acquired == 0 {
-			e.acquired = limit.NoSlot + 1 + rand.Int64N(limit.MaxSlot-limit.NoSlot)
+	case isRequest && !hasEnded:
+		if e.ifAllowed.add(u); e.acquired == 0 {
+			e.acquired = limit.NoSlot + 2 + 2*rand.Int64N((limit.MaxSlot-limit.NoSlot)/2)
 		}
 		u.slots = e.push(i, u.Slots.Acquire(e.acquired), allShadow)
 	}
@@ -312,8 +341,8 @@ func (e *Evaluation) push(i int, c limit.Charge, allShadow bool) int {
 	return len(e.charges) - 1
 }
 
-// exempt returns the last use of a policy that admits everything, or none. A dry run counts only if wanted, and if there
-// is no other.
+// exempt returns the last use of a policy that admits everything, or none. A dry run counts only if wanted, and if
+// there is no other.
 func (e *Evaluation) exempt(orDryRun bool) int {
 	found := none
 	for i := range e.uses {

@@ -74,11 +74,8 @@ func (e *Evaluation) conclude(descriptors Descriptors, showShadow bool) {
 			e.Metadata = append(e.Metadata, u.Policy.Metadata)
 		}
 	}
-	switch {
-	case d.Allowed && e.acquired != 0:
-		e.SlotID = e.acquired
-	case e.needsEnd:
-		e.SlotID = limit.NoSlot
+	if e.SlotID = e.ifDenied.id(limit.NoSlot); d.Allowed {
+		e.SlotID = e.ifAllowed.id(cmp.Or(e.acquired, limit.NoSlot))
 	}
 	e.OpenGroups = e.openGroups(descriptors)
 	if i := e.exempt(false); i != none && e.uses[e.owners[d.Governing]].DryRun { // Only dry runs were charged.

@@ -92,7 +92,7 @@ func (g *Guard) Decide(ctx context.Context, charges []limit.Charge, results []li
 		switch c := &charges[i]; {
 		case c.Operation() == limit.Acquire:
 			began = time.Now()
-		case c.Operation() == limit.Release && c.Endpoint.FailMode == limit.FailOpen:
+		case c.Operation() == limit.Release && c.Endpoint.FailMode == limit.FailOpen && !c.Unsure:
 			g.emergency.Take(charges[i : i+1]) // It may have admitted the request that has ended.
 		}
 	}

@@ -37,7 +37,7 @@ func (o Operation) String() string {
 const (
 	// NoSlot is the ID of a request that holds no slot. It only marks the call at the end of that request.
 	NoSlot = 900_000_000
-	// MaxSlot is the largest slot ID. The smallest follows NoSlot.
+	// MaxSlot is the largest slot ID. The smallest is NoSlot.
 	MaxSlot = MaxTokens - 1
 )
 
@@ -158,6 +158,8 @@ type Charge struct {
 	Shadow bool
 	// Quota: the request is denied by its buckets with a quota only if all of them deny.
 	Quota bool
+	// Unsure marks a Release whose ID may never have held a slot. The fallback limiter cannot check IDs, and ignores it.
+	Unsure bool
 	// QuotaGroup joins buckets with a quota: if one of a group denies, the whole group does. A bucket without a group is
 	// one by itself.
 	QuotaGroup string

@@ -116,7 +116,7 @@ func (r run) String() (text string) {
 
 // play plays a history as Envoy would. If compare is set, the model checks each answer.
 func (s setup) play(t *testing.T, h history, compare bool) (r run) {
-	m := model{buckets: map[string]state{}, acquired: map[int]bool{}}
+	m := model{buckets: map[string]state{}, acquired: map[int]bool{}, marked: map[int]bool{}}
 	if s.cache {
 		m.cache = &cache{}
 	}
@@ -165,7 +165,7 @@ func (s setup) play(t *testing.T, h history, compare bool) (r run) {
 // leftFor returns the largest cost that certainly fits.
 func (m *model) leftFor(it item, now time.Time) int64 {
 	left := int64(maxLimit)
-	for _, c := range m.claims([]item{it}) {
+	for _, c := range m.claims([]item{it}, false) {
 		for _, u := range m.buckets[c.name].most.under(c, now, true) {
 			if !u.countsRequests() {
 				left = min(left, max(u.left(), 0))

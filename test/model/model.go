@@ -60,6 +60,7 @@ type model struct {
 	file     file
 	buckets  map[string]state
 	acquired map[int]bool // the requests that were allowed under a concurrency limit
+	marked   map[int]bool // the requests whose slot ID an enforced policy needs
 	cache    *cache       // nil if it is off
 }
 
@@ -133,12 +134,13 @@ func (m *model) policies(items []item) (matched [][]policy) {
 }
 
 // claims returns one claim for each bucket of a call.
-func (m *model) claims(items []item) (claims []*claim) {
+func (m *model) claims(items []item, marked bool) (claims []*claim) {
+	hasEnded := func(p policy) bool { return hasSlotID(items) && (marked || p.shadow) }
 	// The protocol does not tell requests from usage reports, so the documentation defines which is which.
 	matched, isReport := m.policies(items), map[string]bool{}
 	for i, it := range items {
 		for _, p := range matched[i] {
-			if p.charge == afterResponse && (hasSlotID(items) || it.amount > 1 && it.action != refund) {
+			if p.charge == afterResponse && (hasEnded(p) || it.amount > 1 && it.action != refund) {
 				isReport[p.claim(it).name] = true
 			}
 		}
@@ -146,7 +148,7 @@ func (m *model) claims(items []item) (claims []*claim) {
 	for i, it := range items {
 		for _, p := range matched[i] {
 			c := p.claim(it)
-			for _, c := range c.split(it, isReport[c.name], hasSlotID(items)) {
+			for _, c := range c.split(it, isReport[c.name], hasEnded(p)) {
 				j := slices.IndexFunc(claims, func(o *claim) bool { return o.name == c.name })
 				if j < 0 {
 					c.items, claims = []int{i}, append(claims, &c)
@@ -252,11 +254,16 @@ func (m *model) check(k call, got answer) (exact bool, err error) {
 			return true, got.isBlocked()
 		}
 	}
-	claims := m.claims(k.items)
+	claims := m.claims(k.items, m.marked[k.request])
 	if !k.ended {
+		requests := filter(claims, func(c *claim) bool { return !c.shadow && c.requests > 0 })
+		m.marked[k.request] = slices.ContainsFunc(requests, func(c *claim) bool {
+			counts := slices.ContainsFunc(c.active(), func(l limit) bool { return l.countsRequests() && !l.isFinal() })
+			return c.isSlot() && got.allowed || c.charge == afterResponse && (counts || c.running.size > 0)
+		})
 		m.acquired[k.request] = got.allowed && slices.ContainsFunc(claims, (*claim).isSlot)
 	} else if hasSlotID(k.items) && !m.acquired[k.request] {
-		claims = filter(claims, func(c *claim) bool { return !c.isSlot() }) // There is nothing to release.
+		claims = filter(claims, func(c *claim) bool { return c.requests >= 0 }) // There is nothing to release.
 	}
 	agrees := func(settled []claim) error { return got.agrees(k, settled, m.policies(k.items)) }
 	if slices.ContainsFunc(claims, func(c *claim) bool { return c.votes() && c.impossible() }) {

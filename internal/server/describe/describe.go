@@ -162,7 +162,8 @@ func WriteExplanation(out io.Writer, d *policy.Domain, e policy.Explanation, des
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	for i, m := range evaluator.Lookup(d, descriptor) {
 		p, text := m.Policy, Policy(m.Policy)
-		fmt.Fprintf(table, "%s\t%s (%s:%d)\n", [...]string{"governed by", "shadow policy"}[i], text.EndpointID, text.File, text.Line)
+		fmt.Fprintf(table, "%s\t%s (%s:%d)\n", [...]string{"governed by", "shadow policy"}[i],
+			text.EndpointID, text.File, text.Line)
 		fmt.Fprintf(table, "descriptor\t%s\n", text.Descriptor)
 		if text.Match != "" {
 			fmt.Fprintf(table, "match\t%s\n", text.Match)
