@@ -126,6 +126,13 @@ func start(t *testing.T, s setup) *mesh {
 	m.startSidecar(t, shop, "8080")
 	m.startProxy(t, gateway, "router")
 	m.awaitHealthy(t, 2)
+	t.Run("Lint", func(t *testing.T) {
+		args := []string{"lint", "--strict", "--policies", s.policies}
+		for _, p := range s.enforcing {
+			args = append(args, file(t, p.admin(t, "/config_dump")))
+		}
+		output(t, service, args...)
+	})
 	return m
 }
 
@@ -133,8 +140,11 @@ func startIstiod(t *testing.T, resources string) {
 	t.Helper()
 	api := httptest.NewServer(http.HandlerFunc(emptyKubernetes))
 	t.Cleanup(api.Close)
-	kubeconfig := file(t, fmt.Sprintf(`{apiVersion: v1, kind: Config, current-context: c,
-  clusters: [{name: c, cluster: {server: %q}}], contexts: [{name: c, context: {cluster: c}}]}`, api.URL))
+	kubeconfig := file(t, fmt.Sprintf(`apiVersion: v1
+kind: Config
+current-context: c
+clusters: [{name: c, cluster: {server: %q}}]
+contexts: [{name: c, context: {cluster: c}}]`, api.URL))
 	run(t, lab.HTTPOK("http://127.0.0.1:15014/ready"), lab.Command{
 		Path: istiod, Drop: "KUBERNETES_",
 		Args: []string{
@@ -218,7 +228,7 @@ func output(t *testing.T, name string, args ...string) string {
 func file(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "file.yaml")
-	check(t, os.WriteFile(path, []byte("# Written by a test.\n"+text), 0o600))
+	check(t, os.WriteFile(path, []byte(text), 0o600))
 	return path
 }
 
