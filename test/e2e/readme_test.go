@@ -64,19 +64,22 @@ func checkFirstLimit(t *testing.T, policy, config string) {
 	t.Helper()
 	config = strings.Replace(config, "timeout: 0.05s", "timeout: "+longTimeout, 1)
 	e := runEnvoy(t, policy, config, "--redis", lab.NewServer(t, lab.Config{}).URL(), "--budget", "300ms")
+	status := func() int { // e.get counts the service's calls, which include the cluster's health checks.
+		resp, err := http.Get(e.url + "/ocr")
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp.Body.Close()
+		return resp.StatusCode
+	}
 	var got []int
 	for range 6 {
-		got = append(got, e.get(t, ask{path: "/ocr"}))
+		got = append(got, status())
 	}
 	if err := e.service.Stop(); err != nil {
 		t.Fatal(err)
 	}
-	resp, err := http.Get(e.url + "/ocr")
-	if err != nil {
-		t.Fatal(err)
-	}
-	resp.Body.Close()
-	got = append(got, resp.StatusCode)
+	got = append(got, status())
 	if diff := cmp.Diff([]int{200, 200, 200, 200, 200, 429, 503}, got); diff != "" {
 		t.Errorf("status of six requests, and of one without the service (-want +got):\n%s", diff)
 	}
