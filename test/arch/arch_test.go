@@ -78,7 +78,7 @@ var allowedLibraries = map[string][]string{
 	"github.com/envoyproxy/go-control-plane": {
 		"pkg/rls", "internal/tools/load", "internal/tools/lint", "internal/compare", "internal/dropin", "internal/rlqs", "internal/server",
 	},
-	"go.yaml.in/yaml/":           {"pkg/policy", "internal/tools/lint", "internal/dropin"},
+	"go.yaml.in/yaml/":           {"internal/tools/generate", "pkg/policy", "internal/tools/lint", "internal/dropin"},
 	"github.com/HdrHistogram/":   {"internal/tools/load"},
 	"github.com/KimMachineGun/":  {"cmd/ratelimit"},
 	"github.com/alecthomas/kong": {"cmd/ratelimit"},
