@@ -44,7 +44,7 @@ local function fits(pass, i, l, j, s)
   if s.claimed or s.algorithm ~= l.algorithm or (s.kind or s.algorithm) ~= l.kind then return false end
   if pass == 1 then return s.name == l.name or not s.kind and i == j and #stored == #limits end
   if pass == 2 then
-    return s.size == l.size or not s.kind and l.algorithm == 3 and (unpack('>I7', s.text, 16) > 0) == (l.refill > 0)
+    return s.size == l.size or not s.kind and l.algorithm == 3 and (unpack('>I7', s.text, 16) > 0) == (l.refill ~= 0)
   end
   return true
 end

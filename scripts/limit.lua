@@ -7,7 +7,7 @@
 --   before, after             texts to put around the new state; after is empty, or all that follows the stored one
 --   now                       the time
 --   value, offset             the stored state is at this offset of value; the value is false for a new bucket
---   algorithm, capacity,      the fields of limit.Limit; a fixed window has its calendar, 16 * Months + Shift, as refill
+--   algorithm, capacity,      the fields of limit.Limit; a fixed window has calendarOf (scripts.go) as refill
 --   refill, period
 --   need, amount              those of limit.Demand; the amount is charged if the need is met
 --   force                     charge the amount in any case, and return the wait as it is afterwards
@@ -111,11 +111,22 @@ local function fixed_window(before, after, now, value, offset, _, capacity, cale
 
   local start = now - (period % 604800e6 == 0 and now + 259200e6 or now) % period -- Weeks begin on Monday.
   if start < 1 then start = 1 end
-  local ends, continues = start + period, at >= start
-  if calendar > 0 then
+  local ends, continues = start + period, at >= start or rest > now and rest - at <= period + 7200e6
+  if calendar ~= 0 then
     local shift, first = calendar % 16, nil
     local months = (calendar - shift) / 16
-    if months == 0 then
+    if calendar < 0 then -- Redis knows no time zones, so calendarOf in scripts.go has computed two windows.
+      local boundary = math.floor(-calendar / 2 ^ 20) * 900e6
+      if now < boundary then
+        first, ends = boundary - period - (math.floor(-calendar / 1024) % 1024 - 512) * 900e6, boundary
+      else
+        first, ends = boundary, boundary + period + (-calendar % 1024 - 512) * 900e6
+      end
+      if now < first or now >= ends then -- The clocks are far apart.
+        first = now - (now - (now < first and first or ends)) % period
+        ends = first + period
+      end
+    elseif months == 0 then
       first = now - (now + period + 259200e6 - shift * 86400e6) % period
       ends = first + period
     else
@@ -132,7 +143,7 @@ local function fixed_window(before, after, now, value, offset, _, capacity, cale
       if now < first then first, ends = month_start(month - months), first
       elseif now >= ends then first, ends = ends, month_start(month + 2 * months) end
     end
-    continues = at >= first and at > 0 or rest >= ends or rest == 0 and continues
+    continues = at >= first and at > 0 or rest > now or rest == 0 and continues
     if first > start then start = first end
   end
   if not continues then level = 0 end
@@ -149,7 +160,7 @@ local function fixed_window(before, after, now, value, offset, _, capacity, cale
   end
 
   local wait, until_full = fits and 0 or need > capacity and -1 or ends - now, level == 0 and 0 or ends - now
-  return pack('>c0I3I7i7I7c0', before, 22 * 256 + 3, start, level, calendar > 0 and ends or 0, after), offset + 24, wait,
+  return pack('>c0I3I7i7I7c0', before, 22 * 256 + 3, start, level, calendar ~= 0 and ends or 0, after), offset + 24, wait,
     capacity - level, until_full, until_full, at > now, prefetched
 end
 

@@ -118,12 +118,26 @@ func AppendRequest(packed []byte, charges []limit.Charge, isDenied bool) []byte 
 		}
 		packed = appendLabels(appendDoubles(append(packed, flags), prefetch), c)
 		for at, l := range c.Limits {
-			d, calendar := c.Demand(at), 16*int64(l.Calendar.Months)+int64(l.Calendar.Shift)
+			d, calendar := c.Demand(at), calendarOf(&l)
 			packed = append(packed, byte(d.When), byte(l.Algorithm))
 			packed = appendDoubles(packed, l.Capacity, l.Refill+calendar, l.Period, d.Need, d.Amount) // never both
 		}
 	}
 	return packed
+}
+
+// calendarOf encodes a calendar as 16 * Months + Shift. With a time zone or a start day, it is instead the negative of
+// three numbers in quarters of an hour: the boundary between two windows that is nearest to now, and in ten bits each
+// how much longer than the period those windows are, plus 512. The clock of Redis then chooses between the two.
+func calendarOf(l *limit.Limit) int64 {
+	const quarter = 900 * limit.Micro
+	if c := &l.Calendar; c.Zone == "" && c.DayShift == 0 {
+		return 16*int64(c.Months) + int64(c.Shift)
+	}
+	start, boundary := l.Around(time.Now().UnixMicro() - l.Period/2)
+	_, end := l.Around(boundary)
+	excess := func(length int64) int64 { return min(max((length-l.Period)/quarter+512, 0), 1023) }
+	return -(boundary/quarter<<20 | excess(boundary-start)<<10 | excess(end-boundary))
 }
 
 // appendLabels appends the text with which the value of the bucket ends, with its length before it.

@@ -292,17 +292,21 @@ func (slidingWindow) untilFull(l Limit, s State, now int64) int64 {
 	return s.Admitted[len(s.Admitted)-1].At + l.Period - now
 }
 
+// zoneSlack is how much longer than its period daylight saving time can make a window.
+const zoneSlack = 2 * 3600 * Micro
+
 // fixedWindow admits up to Capacity tokens in each Period of the clock, and all of them again in the next one.
 type fixedWindow struct{}
 
 // advance keeps the state of a window with a Calendar such that replicas that lack the calendar, because they are
-// older, share its count. Otherwise each would take the window of the other for one that is over.
+// older, share its count. Otherwise each would take the window of the other for one that is over. A count
+// whose own window has not ended is also kept when the calendar changes.
 func (fixedWindow) advance(l Limit, s State, now int64) State {
 	plain, _ := Calendar{}.around(l.Period, now)
-	next, goesOn := State{At: plain}, s.At >= plain
+	next, goesOn := State{At: plain}, s.At >= plain || s.Rest > now && s.Rest-s.At <= l.Period+zoneSlack
 	if l.Calendar != (Calendar{}) {
 		start, end := l.Calendar.around(l.Period, now)
-		next, goesOn = State{At: max(start, plain), Rest: end}, s.At >= start || s.Rest >= end || s.Rest == 0 && goesOn
+		next, goesOn = State{At: max(start, plain), Rest: end}, s.At >= start || s.Rest > now || s.Rest == 0 && goesOn
 	}
 	if goesOn {
 		next.Level = s.Level

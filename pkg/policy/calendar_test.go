@@ -10,9 +10,9 @@ import (
 
 func TestParse_ReadsWindowsOfTheCalendar(t *testing.T) {
 	for text, want := range map[string]string{
-		"fixed_window: {limit: 1, window: 1mo}":                 "{Months:1 Shift:0}",
-		"fixed_window: {limit: 1, window: 12mo, starts: april}": "{Months:12 Shift:3}",
-		"fixed_window: {limit: 1, window: 2w, starts: sunday}":  "{Months:0 Shift:6}",
+		"fixed_window: {limit: 1, window: 1mo}":                 "{Months:1 Shift:0 DayShift:0 Zone:}",
+		"fixed_window: {limit: 1, window: 12mo, starts: april}": "{Months:12 Shift:3 DayShift:0 Zone:}",
+		"fixed_window: {limit: 1, window: 2w, starts: sunday}":  "{Months:0 Shift:6 DayShift:0 Zone:}",
 		"fixed_window: {limit: 1, window: 1w, starts: sundy}":   "sunday",
 		"fixed_window: {limit: 1, window: 1d, starts: sunday}":  "needs a fixed_window of whole weeks",
 		"fixed_window: {limit: 1, window: 5mo}":                 "want a part of the year",
