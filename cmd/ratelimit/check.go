@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"text/tabwriter"
+	"time"
 
 	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -44,6 +45,9 @@ func (c *checkCmd) Run(s *streams) error {
 	}
 	for _, name := range set.Domains() {
 		d := set.Domain(name)
+		if all, expired := d.CountOverrides(time.Now()); all > 0 {
+			fmt.Fprintf(s.out, "%s has %d overrides, of which %d have expired.\n", name, all, expired)
+		}
 		for _, w := range d.Warnings() {
 			fmt.Fprintf(s.out, "warning: %v\n", w)
 		}

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -63,7 +64,7 @@ func (c *explainCmd) Run(s *streams) error {
 	if err := describe.WriteExplanation(s.out, domain, e, descriptor); err != nil {
 		return err
 	}
-	if e.Policy == nil {
+	if len(evaluator.Lookup(domain, descriptor)) == 0 {
 		return describe.ErrUnmatched
 	}
 	return nil

@@ -91,7 +91,8 @@ func (f *requestFlags) explainRequest(s *streams, domain *policy.Domain, request
 		}
 	}
 	for _, entries := range descriptors {
-		if id := domain.Match(entries).Endpoint.ID; slices.Contains(replaced, id) {
+		m := evaluator.Lookup(domain, entries)[0]
+		if id := m.Policy.Endpoint.ID; slices.Contains(replaced, id) && m.Always == "" {
 			misses = append(misses, id+": another policy replaces it")
 			continue
 		}

@@ -103,7 +103,7 @@ type use struct {
 	cost            int64 // the costs less the refunds
 	release         int64 // the slot ID to release, 0 for none
 
-	tokens, slots int // indexes of the charges
+	tokens, slots, denial int // indexes of the charges
 }
 
 // Reset drops all that e knows of a call, and keeps its memory.
@@ -139,8 +139,9 @@ func (ev *Evaluator) Evaluate(
 		}
 	}
 	e.replace()
+	e.allowlist()
 	for i := range e.uses {
-		if u := &e.uses[i]; u.Missing != nil && !u.replaced && !u.DryRun {
+		if u := &e.uses[i]; u.Missing != nil && !u.isSkipped() && !u.DryRun {
 			return fmt.Errorf("a request for %s has no %v: make sure that it is set, or change if_missing",
 				u.Policy.Endpoint.ID, u.Missing)
 		}
@@ -189,6 +190,11 @@ func isSlotID(hits int64) bool { return hits >= limit.NoSlot && hits <= limit.Ma
 
 // add takes the hits of one descriptor, and its limits if they are stricter.
 func (u *use) add(m *Match, hits int64, negative bool) {
+	if u.admitsCall = u.admitsCall || m.admitsCall; u.Always != m.Always && max(u.Always, m.Always) == policy.Admit {
+		u.Always = "" // An allowlisted value does not exempt another that shares its bucket.
+	} else {
+		u.Always = max(u.Always, m.Always)
+	}
 	if negative && (isSlotID(hits) || u.Slots.Key != "") {
 		// Release a62d1ed gives out any number as a slot ID, which is why policies with slots take no refunds.
 		if hits <= limit.MaxTokens {
@@ -217,7 +223,7 @@ func (e *Evaluation) useOf(m *Match, entries []policy.Entry) int {
 	if i := e.find(key); i != none {
 		return i
 	}
-	u := use{Match: *m, key: key, group: quotaGroup(entries, m.Policy.QuotaBy), tokens: none, slots: none}
+	u := use{Match: *m, key: key, group: quotaGroup(entries, m.Policy.QuotaBy), tokens: none, slots: none, denial: none}
 	if r := m.route; r != nil && (m.Slots.Key != "" || r.Cost.IsReported() || r.Cost.RefundHeader != "") {
 		u.entries = slices.Clone(entries)
 	}
@@ -246,13 +252,11 @@ func (e *Evaluation) find(key string) int {
 	return none
 }
 
-// isStricter compares the limits that two descriptors bring for one bucket, which differ only in the first.
+// isStricter compares the limits that two descriptors bring for one bucket. The first that differ decide.
 func isStricter(bucket, other limit.Bucket) bool {
-	if len(bucket.Limits) == 0 {
-		return false
-	}
-	a, b := bucket.Limits[0], other.Limits[0]
-	return cmp.Or(cmp.Compare(a.Tokens(), b.Tokens()), cmp.Compare(b.Window(), a.Window())) < 0
+	return slices.CompareFunc(bucket.Limits, other.Limits, func(a, b limit.Limit) int {
+		return cmp.Or(cmp.Compare(a.Tokens(), b.Tokens()), cmp.Compare(b.Window(), a.Window()))
+	}) < 0
 }
 
 // quotaGroup returns the values that entries have for these keys as one text, "" if there are none.
@@ -283,16 +287,48 @@ func (e *Evaluation) replace() {
 	}
 }
 
+// allowlist extends an allowlist without a policy to all uses that do not deny.
+func (e *Evaluation) allowlist() {
+	admitsCall := false
+	for i := range e.uses {
+		admitsCall = admitsCall || e.uses[i].admitsCall
+	}
+	for i := range e.uses {
+		if u := &e.uses[i]; u.Always == policy.Admit || admitsCall && u.Always == "" {
+			if u.Always = policy.Admit; u.Blocks() {
+				u.Always = ""
+			}
+		}
+	}
+}
+
+// isSkipped tells whether the policy does not count for this call.
+func (u *use) isSkipped() bool { return u.replaced || u.Always == policy.Admit }
+
+// isExempt tells whether the policy admits the request without counting it.
+func (u *use) isExempt() bool {
+	return u.Always == policy.Admit || u.Always == "" && len(u.Policy.Limits) == 0
+}
+
+var noTokens = []limit.Limit{limit.None}
+
 // plan chooses the operations of use i.
 func (e *Evaluation) plan(i int, allShadow bool) {
 	u := &e.uses[i]
 	p, cost := u.Policy, max(-maxHits, min(u.cost, maxHits))
 	hasEnded := e.ended != 0 && (u.DryRun || e.ended%2 == 0)
 	isReport := p.Charging == limit.AfterResponse && (u.reports || hasEnded)
-	isRequest := u.spends && !isReport && !u.replaced
+	isRequest := u.spends && !isReport && !u.isSkipped()
 	if isRequest && p.NeedsEnd() {
 		e.ifAllowed.add(u)
 		e.ifDenied.add(u)
+	}
+
+	if u.Always == policy.Deny && u.spends {
+		// This is denied without asking the store. Its key names the bucket in logs and top lists.
+		denial := limit.Bucket{Key: u.key + ":denied", Limits: noTokens, Endpoint: &p.Endpoint}
+		isRequest, u.denial = false, e.push(i, denial.Spend(1, 1, limit.IfAdmitted), allShadow)
+		e.charges[u.denial].Quota, e.charges[u.denial].QuotaGroup = false, ""
 	}
 
 	switch {
@@ -310,7 +346,7 @@ func (e *Evaluation) plan(i int, allShadow bool) {
 	}
 
 	switch {
-	case u.Tokens.Key == "" || u.replaced:
+	case u.Tokens.Key == "" || u.isSkipped():
 	case u.refunds && (!u.spends || cost < 0):
 		if u.Blocks() {
 			cost = 0 // A write would drop the usage of the limits that the policy had before it was blocked.
@@ -318,7 +354,7 @@ func (e *Evaluation) plan(i int, allShadow bool) {
 		u.tokens = e.push(i, u.Tokens.Refund(-cost), allShadow)
 	case isRequest:
 		u.tokens = e.push(i, u.Tokens.Spend(1, cost, p.Charging), allShadow)
-	case u.spends:
+	case u.spends && isReport:
 		u.tokens = e.push(i, u.Tokens.Report(cost), allShadow)
 	}
 }
@@ -347,7 +383,7 @@ func (e *Evaluation) exempt(orDryRun bool) int {
 	found := none
 	for i := range e.uses {
 		u := &e.uses[i]
-		if len(u.Policy.Limits) == 0 && !u.replaced && (!u.DryRun || orDryRun && found == none) {
+		if u.isExempt() && !u.replaced && (!u.DryRun || orDryRun && found == none) {
 			found = i
 		}
 	}

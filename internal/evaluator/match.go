@@ -16,8 +16,11 @@ type Match struct {
 	Tokens, Slots limit.Bucket
 	// Missing is a key of per that the request lacks, and for which it is denied.
 	Missing *policy.Key
+	// Always is the fixed answer of an allowlist or a denylist, which takes the place of the limits.
+	Always policy.Always
 
-	route *policy.Route // from which the descriptor is derived, if it is
+	admitsCall bool          // an allowlist exempts the whole call
+	route      *policy.Route // from which the descriptor is derived, if it is
 }
 
 // Buckets returns those of Tokens and Slots that the policy has.
@@ -31,51 +34,62 @@ func (m *Match) Blocks() bool {
 }
 
 // Lookup returns the matches of a descriptor: the active policy, and then the shadow policy, as far as there are any.
-// It normalizes the entries of a derived descriptor in place.
 func Lookup(domain *policy.Domain, entries []policy.Entry) []Match {
-	matches, _ := appendMatches(nil, domain, domain.Name(), &Descriptor{Entries: entries}) // Only an override can fail.
+	matches, _ := LookupDescriptor(domain, domain.Name(), Descriptor{Entries: entries}) // Only an Override can fail.
 	return matches
+}
+
+// LookupDescriptor is Lookup with the limit that Envoy sends. The domain is nil if name is not configured.
+func LookupDescriptor(domain *policy.Domain, name string, d Descriptor) ([]Match, error) {
+	d.Entries = slices.Clone(d.Entries)
+	return appendMatches(nil, domain, name, &d)
 }
 
 // LookupUnordered is Lookup for entries without an order, such as those of an RLQS bucket.
 func LookupUnordered(domain *policy.Domain, entries []policy.Entry) (matches []Match) {
 	active, shadow := domain.SelectUnordered(entries)
-	for _, p := range [...]*policy.Policy{active, shadow} {
+	overrides := domain.Overrides(nil, entries)
+	for _, p := range [...]*policy.Policy{orListed(active, domain.Name(), overrides), shadow} {
 		if p != nil {
-			matches = append(matches, newMatch(p, p == shadow, p.Pattern.Order(entries)))
+			m := newMatch(p, p == shadow, p.Pattern.Order(entries))
+			m.apply(overrides)
+			matches = append(matches, m)
 		}
 	}
 	return matches
 }
 
-// appendMatches is Lookup with the override of the descriptor. The domain is nil if name is not configured.
+// appendMatches appends what LookupDescriptor returns. It normalizes the entries of a derived descriptor in place.
 func appendMatches(matches []Match, domain *policy.Domain, name string, d *Descriptor) ([]Match, error) {
 	var active, shadow *policy.Policy
 	var route *policy.Route
 	var missing *policy.Key
+	var overrides []*policy.Override
+	isSkipped := false
 	if domain != nil {
+		overrides = domain.Overrides(make([]*policy.Override, 0, 4), d.Entries) // These see the whole IPv6 address.
 		if p := domain.Routed(d.Entries); p != nil {
 			route, missing = p.Route, p.Route.Normalize(d.Entries)
-			if missing != nil && (missing.IfMissing == policy.MissingSkip || p.Shadow || len(p.Limits) == 0) {
-				return matches, nil
-			}
+			isSkipped = missing != nil && (missing.IfMissing == policy.MissingSkip || p.Shadow || len(p.Limits) == 0)
 		}
 		active, shadow = domain.Select(d.Entries)
 	}
 	switch {
+	case isSkipped:
+		active, shadow, route, missing = nil, nil, nil, nil
 	case !d.Override.Set:
 	case domain == nil:
 		active = policy.ForOverride(name, false, d.Entries)
 	default:
 		active = domain.Override(d.Entries)
 	}
-	for _, p := range [...]*policy.Policy{active, shadow} {
+	for _, p := range [...]*policy.Policy{orListed(active, name, overrides), shadow} {
 		if p == nil {
 			continue
 		}
 		m := newMatch(p, p == shadow, d.Entries)
 		m.route, m.Missing = route, missing
-		if d.Override.Set {
+		if m.apply(overrides); d.Override.Set {
 			if err := m.override(d); err != nil && !m.DryRun {
 				return nil, err
 			}
@@ -83,6 +97,39 @@ func appendMatches(matches []Match, domain *policy.Domain, name string, d *Descr
 		matches = append(matches, m)
 	}
 	return matches, nil
+}
+
+// orListed returns the active policy. A descriptor that has none, but is on an allowlist or a denylist, gets one
+// without limits to carry that answer.
+func orListed(active *policy.Policy, domain string, overrides []*policy.Override) *policy.Policy {
+	if active == nil && slices.ContainsFunc(overrides, func(o *policy.Override) bool { return o.Policy == nil }) {
+		active = policy.ForOverride(domain, true, nil)
+		active.Limits = nil
+	}
+	return active
+}
+
+// apply applies those of the policy files' overrides that concern m.
+func (m *Match) apply(overrides []*policy.Override) {
+	isCopy := false
+	for _, o := range overrides {
+		switch {
+		case o.Policy == nil:
+			m.Always, m.admitsCall = max(m.Always, o.Always), m.admitsCall || o.Always == policy.Admit
+		case o.Policy != m.Policy:
+		case o.Always != "":
+			m.Always = max(m.Always, o.Always)
+		default:
+			if !isCopy {
+				m.Tokens.Limits, m.Slots.Limits, isCopy = slices.Clone(m.Tokens.Limits), slices.Clone(m.Slots.Limits), true
+			}
+			o.Apply(m.Tokens.Limits)
+			o.Apply(m.Slots.Limits)
+		}
+	}
+	if m.Always == policy.Admit && m.Blocks() {
+		m.Always = ""
+	}
 }
 
 func newMatch(p *policy.Policy, dryRun bool, entries []policy.Entry) Match {
@@ -121,7 +168,7 @@ type Override struct {
 func (m *Match) override(d *Descriptor) error {
 	o, p := &d.Override, m.Policy
 	switch {
-	case len(p.Limits) == 0 || p.Limits[0] == limit.None:
+	case len(p.Limits) == 0 || !p.IsRunning() && m.Tokens.Limits[0] == limit.None:
 		return nil
 	case p.IsRunning():
 		if l := p.Limits[0]; !d.Negative {
@@ -132,7 +179,7 @@ func (m *Match) override(d *Descriptor) error {
 	case o.Invalid != nil:
 		return o.Invalid
 	}
-	first := p.Limits[0]
+	first := m.Tokens.Limits[0]
 	l := o.limit(first)
 	if l != limit.None && l.Algorithm != limit.TokenBucket && l.Period != first.Period {
 		// The shorter window would forget what the longer one has counted.
@@ -142,7 +189,7 @@ func (m *Match) override(d *Descriptor) error {
 			m.Tokens.MirrorKey += suffix
 		}
 	}
-	m.Tokens.Limits = slices.Clone(p.Limits)
+	m.Tokens.Limits = slices.Clone(m.Tokens.Limits)
 	m.Tokens.Limits[0] = l
 	return nil
 }

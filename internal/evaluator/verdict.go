@@ -67,7 +67,7 @@ func (e *Evaluation) conclude(descriptors Descriptors, showShadow bool) {
 	}
 	for i := range e.uses {
 		u := &e.uses[i]
-		if u.entries != nil && d.Allowed && u.spends && !u.replaced && (e.admits(u) || u.slots != none) {
+		if u.entries != nil && d.Allowed && u.spends && !u.isSkipped() && (e.admits(u) || u.slots != none) {
 			e.Charged = append(e.Charged, u.entries)
 		}
 		if u.Policy.Metadata != nil && !u.replaced && !u.DryRun && e.admits(u) {
@@ -99,7 +99,7 @@ func (e *Evaluation) status(at int, exhaustedFor time.Duration, showShadow bool)
 		return Status{}
 	}
 	u := &e.uses[at]
-	s := Status{Denied: !e.admits(u), Exempt: len(u.Policy.Limits) == 0 && !u.DryRun}
+	s := Status{Denied: !e.admits(u), Exempt: u.isExempt() && !u.DryRun}
 	charge := u.tokens
 	if charge == none {
 		charge = u.slots
@@ -118,7 +118,7 @@ func (e *Evaluation) status(at int, exhaustedFor time.Duration, showShadow bool)
 }
 
 func (e *Evaluation) usage(charge int, showShadow bool) Usage {
-	if e.Decision.Cause != failure.CauseNone {
+	if e.Decision.Cause != failure.CauseNone || e.uses[e.owners[charge]].denial == charge {
 		return Usage{}
 	}
 	c, r := &e.charges[charge], &e.results[charge]
@@ -140,7 +140,7 @@ func (e *Evaluation) admits(u *use) bool {
 			return e.Decision.Allowed || charge != e.Decision.Governing
 		}
 	}
-	return hasRoom(u.tokens) && hasRoom(u.slots)
+	return hasRoom(u.tokens) && hasRoom(u.slots) && hasRoom(u.denial)
 }
 
 // openGroups returns what the descriptors have for the keys of policy.Policy.QuotaBy, except for groups in which a

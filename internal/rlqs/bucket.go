@@ -49,8 +49,8 @@ func newBucket(s *Server, name string, m evaluator.Match) *bucket {
 		server: s, name: name, stored: m.Tokens, policy: p, shadow: p.Shadow || s.cfg.Shadow,
 		holders: map[*holder]bool{}, term: 1 + rand.Int64N(limit.MaxTerm), part: 1, free: math.MaxInt64,
 	}
-	b.pace, b.paced = quota.PaceOf(p.Limits)
-	for i, l := range p.Limits {
+	b.pace, b.paced = quota.PaceOf(b.stored.Limits)
+	for i, l := range b.stored.Limits {
 		if !quota.IsPaced(l) {
 			b.longer = append(b.longer, i)
 		}
@@ -175,7 +175,7 @@ func (b *bucket) settle(h *holder, r quota.Report) bool {
 		h.charged += debt
 	}
 	for range 3 { // Others may have taken tokens since the store said what is free.
-		more := quota.Lease(b.policy.Limits, b.free, h.charged, r.Asked(), len(b.holders)) - h.charged
+		more := quota.Lease(b.stored.Limits, b.free, h.charged, r.Asked(), len(b.holders)) - h.charged
 		// What is given back is gone even without an answer, because it must never be given back twice.
 		if more == 0 || b.charge(more, limit.IfAdmitted) || more < 0 && b.cause.MayBeCharged() {
 			h.charged += more
@@ -194,7 +194,7 @@ func (b *bucket) leaseWithoutStore(h *holder, r quota.Report) {
 	if h.reason = failure.ReasonWithoutStore(b.cause, e.FailMode); e.FailMode != limit.FailOpen {
 		return
 	}
-	want := quota.Lease(b.policy.Limits, limit.MaxTokens, h.tokens, r.Asked(), len(b.holders))
+	want := quota.Lease(b.stored.Limits, limit.MaxTokens, h.tokens, r.Asked(), len(b.holders))
 	step := want
 	if e.Fallback.Period > 0 {
 		step = max(1, e.Fallback.Micro/e.Fallback.Period) // It would count a larger cost as what it gives in a second.

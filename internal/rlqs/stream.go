@@ -66,6 +66,7 @@ type holder struct {
 	stream   *stream
 	id       string
 	domain   *policy.Domain  // the version in which it was looked up
+	expired  int             // how many overrides of that had expired then
 	endpoint *limit.Endpoint // nil if no policy governs it; set under the lock of the stream
 	bucket   *bucket         // nil if its assignment is fixed
 	fixed    assignment
@@ -294,7 +295,12 @@ func (st *stream) post(id string, a assignment) {
 
 // report takes what Envoy says of the bucket, and answers it.
 func (h *holder) report(domain *policy.Domain, u usage, now time.Time) {
-	if h.reported.IsZero() || domain != h.domain {
+	expired := 0
+	if domain != nil {
+		_, expired = domain.CountOverrides(now)
+	}
+	if h.reported.IsZero() || domain != h.domain || expired != h.expired {
+		h.expired = expired
 		h.match(domain)
 	}
 	if h.reported = now; u.Asked() > 0 {
@@ -359,13 +365,13 @@ func (h *holder) follow(m evaluator.Match) {
 	h.problem, h.fixed = "", assignment{lifetime: lifetime, allowAll: true}
 	if p != nil {
 		endpoint = &p.Endpoint
-		if field := p.NeedsQuestions(); field != "" {
+		if field := p.NeedsQuestions(); field != "" && m.Always == "" {
 			h.problem = fmt.Sprintf("Policy %s of domain %s has %s, which a quota cannot follow, so its requests are refused. "+
 				"Remove that, or use the ratelimit filter for this route.", endpoint.ID, endpoint.Domain, field)
 		}
-		if h.problem != "" || m.Blocks() {
+		if h.problem != "" || m.Blocks() || m.Always == policy.Deny {
 			h.fixed.allowAll = p.Shadow || s.cfg.Shadow
-		} else if len(p.Limits) > 0 {
+		} else if len(p.Limits) > 0 && m.Always != policy.Admit {
 			next = s.bucket(m)
 		}
 	}

@@ -3,6 +3,7 @@
 //	policy.go     what is in force: sets, domains and policies
 //	file.go       what a policy file can say; to add a field, begin there
 //	route.go      match, per and cost, from which a descriptor is derived
+//	override.go   other numbers or fixed answers for some descriptors; override_file.go reads them
 //	yaml.go       reads YAML strictly and reports each mistake at its position
 //	match.go      which policy governs a descriptor, and why no other does
 //	unordered.go  the same for the buckets of Envoy's quota filter
@@ -143,15 +144,17 @@ func ForOverride(domain string, configured bool, descriptor []Entry) *Policy {
 
 // Domain has the policies of one domain. It is immutable.
 type Domain struct {
-	name     string
-	version  string
-	loadedAt time.Time
-	shardBy  []string
-	policies []*Policy          // by endpoint id
-	routed   map[string]*Policy // those with a Route, by endpoint id
-	rules    Rules
-	shadows  node                 // the shadow policies of a policy file, which rules does not have
-	orders   map[string][]Pattern // by some keys, sorted: one pattern for each order in which they occur
+	name      string
+	version   string
+	loadedAt  time.Time
+	shardBy   []string
+	policies  []*Policy          // by endpoint id
+	routed    map[string]*Policy // those with a Route, by endpoint id
+	files     []string           // that it was read from, if it is of the Own format
+	overrides overrides
+	rules     Rules
+	shadows   node                 // the shadow policies of a policy file, which rules does not have
+	orders    map[string][]Pattern // by some keys, sorted: one pattern for each order in which they occur
 }
 
 // Rules say which policy of a domain governs a descriptor.

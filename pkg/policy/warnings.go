@@ -3,6 +3,7 @@ package policy
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
@@ -54,8 +55,8 @@ func (p *Policy) takesRefunds() bool {
 		(p.Route == nil || p.Route.Cost.RefundHeader != "")
 }
 
-// Warnings returns what the author of a valid policy file should know. Each warning is given once, at the first policy
-// that it applies to. A domain of NewDomain has none, because the remedies are fields of policy files.
+// Warnings returns what the author of a valid policy file should know. A warning about the protocol is given once,
+// at the first policy that it applies to. A domain of NewDomain has none: the remedies are fields of policy files.
 func (d *Domain) Warnings() (found Faults) {
 	if _, isFile := d.rules.(*tree); !isFile {
 		return nil
@@ -70,6 +71,76 @@ func (d *Domain) Warnings() (found Faults) {
 			others = fmt.Sprintf(" and %d more", len(affected)-1)
 		}
 		found = append(found, Fault{File: p.File, Line: p.Line, Text: p.Endpoint.ID + others + ": " + w.text})
+	}
+	return slices.Concat(found, d.weakDenials(), d.idleRanges(), d.splitPlans())
+}
+
+// weakDenials finds policies that deny everything, but can lose to another.
+func (d *Domain) weakDenials() (found Faults) {
+	denies := func(p *Policy) bool {
+		return slices.ContainsFunc(p.Limits, func(l limit.Limit) bool { return l.Tokens() == 0 })
+	}
+	others := slices.DeleteFunc(d.Policies(), func(p *Policy) bool { return p.Shadow || denies(p) })
+	for _, p := range d.policies {
+		if p.Shadow || !denies(p) {
+			continue
+		}
+		if i := slices.IndexFunc(others, func(other *Policy) bool { return other.lifts(p) }); i >= 0 {
+			found = append(found, Fault{File: p.File, Line: p.Line, Text: fmt.Sprintf(
+				"%s can lose to %s. An override with always: deny always wins", p.Endpoint.ID, others[i].Endpoint.ID)})
+		}
+	}
+	return found
+}
+
+// lifts tells whether p can allow a request that a deny policy matches.
+func (p *Policy) lifts(deny *Policy) bool {
+	return p.Quota && deny.Quota || slices.Contains(p.Replaces, deny.Endpoint.ID) ||
+		slices.EqualFunc(p.Pattern, deny.Pattern, Matcher.overlaps) && p.Pattern.compare(deny.Pattern) < 0
+}
+
+// overlaps tells whether some entry is accepted by both.
+func (m Matcher) overlaps(o Matcher) bool {
+	switch a, b := m.glob, o.glob; {
+	case m.key != o.key:
+		return false
+	case m.kind == exactValue:
+		return o.Accepts(m.text)
+	case o.kind == exactValue:
+		return m.Accepts(o.text)
+	default:
+		return (strings.HasPrefix(a.prefix, b.prefix) || strings.HasPrefix(b.prefix, a.prefix)) &&
+			(strings.HasSuffix(a.suffix, b.suffix) || strings.HasSuffix(b.suffix, a.suffix))
+	}
+}
+
+// idleRanges finds CIDR ranges in descriptors, where they are compared as text. Only Envoy's action
+// masked_remote_address sends such a text.
+func (d *Domain) idleRanges() (found Faults) {
+	for _, p := range d.policies {
+		if slices.ContainsFunc(p.Pattern, func(m Matcher) bool {
+			return m.key != "masked_remote_address" && rangeForm.MatchString(m.text)
+		}) {
+			found = append(found, Fault{File: p.File, Line: p.Line, Text: p.Endpoint.ID +
+				": a CIDR range in a descriptor is compared as text, and matches no address. Put it into an override"})
+		}
+	}
+	return found
+}
+
+// splitPlans finds policies whose overrides go by a key like plan, which is also part of the bucket's name.
+func (d *Domain) splitPlans() (found Faults) {
+	seen := map[*Policy]bool{}
+	for _, o := range d.overrides.all {
+		if p := o.Policy; o.patches != nil && !seen[p] {
+			seen[p] = true
+			keys := slices.DeleteFunc(slices.Clone(p.Pattern), func(m Matcher) bool { return !m.hasBuckets() })
+			i := slices.IndexFunc(keys, func(m Matcher) bool { return m.key == "plan" || m.key == "tier" })
+			if i >= 0 && len(keys) > 1 {
+				found = append(found, Fault{File: p.File, Line: p.Line, Text: fmt.Sprintf(
+					"%s: a customer whose %s changes gets a new bucket. Add shared: true to that key", p.Endpoint.ID, keys[i].key)})
+			}
+		}
 	}
 	return found
 }

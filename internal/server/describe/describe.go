@@ -2,11 +2,13 @@
 package describe
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"strings"
 	"text/tabwriter"
+	"time"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -98,6 +100,14 @@ func Limit(l limit.Limit) string {
 	case l.CountsRequests:
 		l.CountsRequests = false
 		return Limit(l) + ", counting requests"
+	case l.Calendar.Zone != "":
+		zone := l.Calendar.Zone
+		l.Calendar.Zone = ""
+		return Limit(l) + " in " + zone
+	case l.Calendar.DayShift > 0:
+		day := l.Calendar.DayShift + 1
+		l.Calendar.DayShift = 0
+		return fmt.Sprintf("%s, starting on day %d", Limit(l), day)
 	case l.Algorithm == limit.Running:
 		return fmt.Sprintf("%v, counted for %s at most", l, limit.FormatPeriod(l.Period))
 	case l.Algorithm == limit.SlidingWindow:
@@ -161,12 +171,19 @@ func ParseDescriptor(entries []string) ([]policy.Entry, error) {
 func WriteExplanation(out io.Writer, d *policy.Domain, e policy.Explanation, descriptor []policy.Entry) error {
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	for i, m := range evaluator.Lookup(d, descriptor) {
-		p, text := m.Policy, Policy(m.Policy)
+		if m.Policy.Endpoint.ID == policy.OverrideID {
+			writeOverrides(table, d, &m, descriptor)
+			continue
+		}
+		p, text := m.Policy, Policy(overridden(&m))
 		fmt.Fprintf(table, "%s\t%s (%s:%d)\n", [...]string{"governed by", "shadow policy"}[i],
 			text.EndpointID, text.File, text.Line)
 		fmt.Fprintf(table, "descriptor\t%s\n", text.Descriptor)
 		if text.Match != "" {
 			fmt.Fprintf(table, "match\t%s\n", text.Match)
+		}
+		if writeOverrides(table, d, &m, descriptor); m.Always != "" {
+			continue
 		}
 		if m.Missing != nil {
 			fmt.Fprintf(table, "denied\tthe request has no %v\n", m.Missing)
@@ -203,6 +220,41 @@ func WriteExplanation(out io.Writer, d *policy.Domain, e policy.Explanation, des
 		fmt.Fprintf(table, "\tand %d more that match less\n", e.Omitted)
 	}
 	return table.Flush()
+}
+
+// overridden returns the policy of a match with the numbers that its overrides leave.
+func overridden(m *evaluator.Match) *policy.Policy {
+	p := *m.Policy
+	if p.IsRunning() {
+		p.Limits = m.Slots.Limits
+		return &p
+	}
+	if p.Limits = m.Tokens.Limits; p.Running != nil {
+		p.Running = &policy.Policy{Limits: m.Slots.Limits}
+	}
+	return &p
+}
+
+// writeOverrides lists the overrides of a match by their positions, because their values are identities.
+func writeOverrides(table io.Writer, d *policy.Domain, m *evaluator.Match, descriptor []policy.Entry) {
+	for _, o := range d.Overrides(nil, descriptor) {
+		text := "sets numbers, over those of earlier overrides"
+		switch {
+		case o.Policy == nil:
+			text = fmt.Sprintf("always %s, for the whole request", o.Always)
+		case o.Policy != m.Policy:
+			continue
+		case o.Always != "":
+			text = fmt.Sprintf("always %s", o.Always)
+		}
+		if !o.Until.IsZero() {
+			text += ", until " + o.Until.Format(time.RFC3339)
+		}
+		if o.Always != m.Always {
+			text += fmt.Sprintf(" (%s wins)", cmp.Or(m.Always, policy.Deny))
+		}
+		fmt.Fprintf(table, "override\t%s:%d: %s\n", o.File, o.Line, text)
+	}
 }
 
 // oldPolicyText are fields of /policies that commit 9bc9875 had. They can go with version 1.0.
