@@ -32,6 +32,7 @@ type serveCmd struct {
 	Admin     string   `default:"127.0.0.1:9090" help:"Address of the status page (/), /metrics, /healthz, /readyz, /policies and /state, host:port or unix:PATH."`
 	AdminName []string `placeholder:"NAME" help:"Public host name of the admin port. IP addresses and private names such as localhost are always answered. May be repeated."`
 	Pprof     string   `placeholder:"ADDRESS" help:"Address for Go profiles (/debug/pprof/), host:port or unix:PATH. Off by default."`
+	Top       bool     `help:"Track the top consumers and the most denied buckets of each policy, by hash, for the status page, /top and ratelimit top."`
 
 	redisFlags
 	RedisConnections int  `group:"Redis" default:"2" help:"Connections to each Redis, from 1 to 16. More than 4 gain nothing."`
@@ -149,7 +150,7 @@ func (c *serveCmd) config(redis server.Deployment, logger zerolog.Logger, out *t
 				EarlyEnd: c.BreakerEarlyEndAfter, NoEarlyEnd: !c.BreakerEarlyEnd,
 			},
 		},
-		GRPC: c.GRPC, Admin: c.Admin, AdminNames: c.AdminName, Pprof: c.Pprof,
+		GRPC: c.GRPC, Admin: c.Admin, AdminNames: c.AdminName, Pprof: c.Pprof, Top: c.Top,
 		GRPCCert: c.GRPCCert, GRPCKey: c.GRPCKey, GRPCClientCA: c.GRPCClientCA,
 		MaxInFlight: c.MaxInFlight, DrainDelay: c.DrainDelay, ShutdownTimeout: c.ShutdownTimeout,
 		Log: logger, LogWriter: out, Warnings: c.warnings(), Traces: c.traces(), Build: build(),

@@ -44,6 +44,7 @@ func (s *Server) newAdmin() {
 	mux.Handle("GET /state", s.onlyOwnNames(func(w http.ResponseWriter, _ *http.Request) {
 		answerJSON(w, s.statePage(s.history.Recent()))
 	}))
+	mux.Handle("GET /top", s.onlyOwnNames(s.showTop))
 	mux.Handle("GET /{$}", s.onlyOwnNames(s.showStatus))
 	s.admin = &http.Server{
 		Handler:           s.withPeerPages(mux),

@@ -51,6 +51,8 @@ type Config struct {
 	LogWriter *telemetry.LogWriter
 	// Warnings are logged when the server starts to listen. Default: none.
 	Warnings []Warning
+	// Top tracks the top consumers and the most denied buckets of each policy. Default false.
+	Top bool
 	// Traces says how traces are sent. Default: not at all.
 	Traces TracesConfig
 	// Build is the version that the log, the metrics, the traces and the status page show. Default: empty.

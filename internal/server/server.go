@@ -32,6 +32,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/rlqs"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
+	"github.com/honestlimit/ratelimit/internal/top"
 	"github.com/honestlimit/ratelimit/pkg/emergency"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -46,6 +47,7 @@ type Server struct {
 	registry *prometheus.Registry
 	events   *telemetry.Events
 	traces   *telemetry.Traces // nil unless tracing is on
+	top      *top.Tracker      // nil without Config.Top
 
 	policies   *policy.Source
 	configured chan struct{} // closed when there are policies
@@ -131,6 +133,10 @@ func (s *Server) newDecider(limiter *emergency.Limiter) (decider rls.Decider, pa
 	telemetry.WatchLate(s.registry, s.guard.Late)
 	decisions := telemetry.NewDecisions(s.registry, s.log, s.guard)
 	decisions.Traced = s.traces != nil
+	if s.cfg.Top {
+		s.top = top.New(time.Now())
+		decisions.Top = s.top
+	}
 	s.history = telemetry.NewHistory(decisions)
 	s.background = append(s.background, s.guard.Run, s.history.Run)
 	if s.cfg.DropIn == nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/internal/tools/drill"
 	"github.com/honestlimit/ratelimit/internal/tools/drill/page"
+	"github.com/honestlimit/ratelimit/internal/top"
 )
 
 //go:embed status.gohtml
@@ -63,6 +64,15 @@ type endpointRow struct {
 
 // question is a descriptor to explain, one entry a line.
 type question struct{ Domain, Descriptor, Answer string }
+
+// showTop answers with the top lists of this replica.
+func (s *Server) showTop(w http.ResponseWriter, _ *http.Request) {
+	if s.top == nil {
+		answer(w, http.StatusNotFound, "Top consumers are not tracked. Start the service with --top.")
+		return
+	}
+	answerJSON(w, s.top.Report(time.Now(), top.MaxBuckets))
+}
 
 // showStatus answers with the status page.
 func (s *Server) showStatus(w http.ResponseWriter, r *http.Request) {

@@ -2,13 +2,13 @@ package telemetry
 
 import (
 	"context"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/honestlimit/ratelimit/internal/top"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/rls"
@@ -18,6 +18,8 @@ import (
 type Decisions struct {
 	// Traced tells that requests have spans, in which decisions are then described. It must be set before the first one.
 	Traced bool
+	// Top counts by bucket, unless it is nil. It must be set before the first request.
+	Top *top.Tracker
 
 	next rls.Decider
 	log  zerolog.Logger
@@ -48,8 +50,8 @@ type endpointCounters struct {
 	recent                  *recentCounters
 }
 
-// recentCounters count the decisions of one endpoint for a History.
-type recentCounters struct{ total, denied, withoutRedis atomic.Int64 }
+// recentCounters count the requests of one endpoint for a History.
+type recentCounters struct{ total, denied, shadowDenied, withoutRedis atomic.Int64 }
 
 // NewDecisions returns a Decisions that asks next, counts in reg and writes a sample of the denials to log.
 func NewDecisions(reg prometheus.Registerer, log zerolog.Logger, next rls.Decider) *Decisions {
@@ -89,6 +91,7 @@ func (d *Decisions) Decide(
 	} else {
 		d.countOther(charges, decided)
 	}
+	d.countRecent(start, charges, results, decided)
 	switch {
 	case !decided.Allowed:
 		d.logDecision(&charges[decided.Governing], decided, "request denied")
@@ -129,7 +132,6 @@ func (d *Decisions) countOrdinary(charges []limit.Charge, results []limit.Result
 		if i != decided.Governing {
 			continue
 		}
-		d.countRecent(c, decided)
 		if decided.Allowed {
 			c.allowed.Add(1)
 		} else {
@@ -143,7 +145,6 @@ func (d *Decisions) countOther(charges []limit.Charge, decided failure.Decision)
 	governing := charges[decided.Governing].Endpoint
 	d.decisions(governing, decided).Add(1)
 	c := d.countersOf(governing)
-	d.countRecent(c, decided)
 	switch {
 	case decided.Cause == failure.CauseCostAboveMax || decided.Cause == failure.CauseBlocked:
 		c.denied.Add(1)
@@ -174,15 +175,72 @@ func isNearLimit(c *limit.Charge, r limit.Result) bool {
 	return 5*(r.Remaining+charged) < l.Tokens()
 }
 
-func (d *Decisions) countRecent(c endpointCounters, decided failure.Decision) {
+// countRecent counts a call for the History and the top lists, in every policy that it applies to.
+func (d *Decisions) countRecent(
+	now time.Time, charges []limit.Charge, results []limit.Result, decided failure.Decision,
+) {
 	d.reasons[decided.Reason].Add(1)
-	c.recent.total.Add(1)
-	if !decided.Allowed {
-		c.recent.denied.Add(1)
-	}
 	if decided.Degraded() {
-		c.recent.withoutRedis.Add(1)
 		d.causes[decided.Cause].Add(1)
+	}
+	for i := range charges {
+		c, denial := &charges[i], denialBy(i, charges, results, decided)
+		if c.Returns() {
+			continue
+		}
+		// A policy with a concurrency limit beside rate limits has two charges in a row, which count as one request.
+		if c.IsSlot() && i+1 < len(charges) && charges[i+1].Endpoint.ID == c.Endpoint.ID && !charges[i+1].IsSlot() {
+			if denial != 0 && denialBy(i+1, charges, results, decided) == 0 {
+				d.countDenial(now, c, denial)
+			}
+			continue
+		}
+		if c.Op != limit.Report { // The request was counted when it began.
+			recent := d.countersOf(c.Endpoint).recent
+			recent.total.Add(1)
+			if decided.Degraded() {
+				recent.withoutRedis.Add(1)
+			}
+			if denial != 0 {
+				d.countDenial(now, c, denial)
+			}
+		}
+		fits := denial == 0 && (decided.Cause != failure.CauseNone || results[i].Allowed)
+		if c.Cost > 0 && c.IsCharged(decided.Allowed, fits) {
+			d.countTop(now, c, top.Charged, c.Cost)
+		}
+	}
+}
+
+// denialBy returns why charge i denied the request, or would have without shadow mode, and 0 if it did not.
+func denialBy(i int, charges []limit.Charge, results []limit.Result, decided failure.Decision) failure.Reason {
+	reason, governing := decided.Reason, decided.Governing
+	if charges[i].Shadow {
+		reason, governing = decided.ShadowReason, decided.ShadowGoverning
+	}
+	// A shadow denial is of a request that was allowed, as in the metrics.
+	isFull := decided.Cause == failure.CauseNone && !results[i].Allowed
+	if decided.Allowed == charges[i].Shadow && (i == governing || isFull) {
+		return reason
+	}
+	return 0
+}
+
+func (d *Decisions) countDenial(now time.Time, c *limit.Charge, reason failure.Reason) {
+	recent := d.countersOf(c.Endpoint).recent
+	counter, kind := &recent.denied, top.Denied
+	if c.Shadow {
+		counter, kind = &recent.shadowDenied, top.ShadowDenied
+	}
+	counter.Add(1)
+	if reason == failure.RateLimited || reason == failure.EmergencyLocalLimit { // A 503 says nothing about the client.
+		d.countTop(now, c, kind, 1)
+	}
+}
+
+func (d *Decisions) countTop(now time.Time, c *limit.Charge, kind top.Kind, n int64) {
+	if d.Top != nil {
+		d.Top.Add(now, top.Name{Domain: c.Endpoint.Domain, EndpointID: c.Endpoint.ID, Kind: kind}, c.Key, n)
 	}
 }
 
@@ -252,7 +310,7 @@ func (d *Decisions) logDecision(c *limit.Charge, decided failure.Decision, messa
 		Stringer("reason", decided.Reason).
 		Stringer("cause", decided.Cause).
 		Stringer("answer", decided.Answer()).
-		Str("bucket", bucketHash(c.Key)).
+		Str("bucket", top.Hash(c.Key)).
 		Int64("cost", c.Cost)
 	if c.IsSlot() { // else endpoint_id and cost tell enough
 		line = line.Stringer("limit", c.Limits[0])
@@ -267,13 +325,4 @@ func (d *Decisions) logDecision(c *limit.Charge, decided failure.Decision, messa
 		line = line.Int("suppressed", suppressed)
 	}
 	line.Msg(message)
-}
-
-// bucketHash is the hashed part of a bucket's key, rl:v1:{<hash>}<more>:<endpoint_id>:<policy_version>: enough to tell
-// callers apart, and nothing that says who they are. There is more only with shard_by.
-func bucketHash(key string) string {
-	_, rest, _ := strings.Cut(key, "{")
-	hash, rest, _ := strings.Cut(rest, "}")
-	more, _, _ := strings.Cut(rest, ":")
-	return hash + more
 }

@@ -34,7 +34,7 @@ type snapshot struct {
 }
 
 // Counts are numbers of requests.
-type Counts struct{ Total, Denied, WithoutRedis int64 }
+type Counts struct{ Total, Denied, ShadowDenied, WithoutRedis int64 }
 
 // Recent is what a History knows.
 type Recent struct {
@@ -86,7 +86,7 @@ func (d *Decisions) snapshot() snapshot {
 	}
 	for name, c := range endpoints {
 		if n := c.recent.total.Load(); n > 0 {
-			s.endpoints[name] = Counts{n, c.recent.denied.Load(), c.recent.withoutRedis.Load()}
+			s.endpoints[name] = Counts{n, c.recent.denied.Load(), c.recent.shadowDenied.Load(), c.recent.withoutRedis.Load()}
 		}
 	}
 	return s
@@ -117,12 +117,15 @@ func (h *History) Recent() Recent {
 	return r
 }
 
-// LastMinute returns the requests that an endpoint decided in about the last minute.
+// LastMinute returns the requests that a policy applied to in about the last minute.
 func (r Recent) LastMinute(domain, endpointID string) Counts {
 	name := endpointName{domain, endpointID}
 	now, before := r.now[name], r.minuteAgo[name]
 	if now.Total < before.Total { // The endpoint was removed, and added again.
 		before = Counts{}
 	}
-	return Counts{now.Total - before.Total, now.Denied - before.Denied, now.WithoutRedis - before.WithoutRedis}
+	return Counts{
+		now.Total - before.Total, now.Denied - before.Denied, now.ShadowDenied - before.ShadowDenied,
+		now.WithoutRedis - before.WithoutRedis,
+	}
 }

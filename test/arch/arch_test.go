@@ -45,21 +45,23 @@ var allowedImports = map[string][]string{
 	"internal/tools/drill/page": {"pkg/failure", "internal/tools/drill"},
 	"internal/lab":              {"deploy/redis", "internal/redis/redisconn"},
 	"deploy/redis":              {},
+	"internal/top":              {},
 	"internal/telemetry": {
 		"pkg/limit", "pkg/policy", "pkg/failure", "pkg/rls", "pkg/memstore", "internal/redis/redisstore",
-		"internal/redis/sentinel", "internal/redis/cluster", "internal/compare", "internal/rlqs",
+		"internal/redis/sentinel", "internal/redis/cluster", "internal/compare", "internal/rlqs", "internal/top",
 	},
 	"internal/server/describe": {"pkg/limit", "pkg/policy", "internal/evaluator"},
 	"internal/server": {
 		"pkg/limit", "pkg/policy", "pkg/failure", "pkg/emergency", "pkg/rls", "pkg/memstore",
 		"internal/redis/redisconn", "internal/redis/redisstore", "internal/redis/sentinel", "internal/redis/cluster", "internal/telemetry",
 		"internal/tools/drill", "internal/tools/drill/page", "internal/compare", "internal/dropin", "internal/rlqs",
-		"internal/server/describe",
+		"internal/server/describe", "internal/top",
 	},
 	"cmd/ratelimit": {
 		"pkg/limit", "pkg/policy", "pkg/failure", "internal/server", "internal/server/describe", "internal/redis/redisconn",
 		"internal/telemetry", "internal/dropin", "internal/tools/load", "internal/tools/preflight", "internal/tools/drill",
 		"internal/tools/drill/page", "internal/tools/report", "internal/tools/lint", "internal/evaluator", "internal/tools/generate",
+		"internal/top",
 	},
 }
 
