@@ -202,8 +202,11 @@ func (u *use) add(m *Match, hits int64, negative bool) {
 		}
 		return
 	}
-	if isFirst := !u.spends && !u.refunds; isFirst || isStricter(m.Tokens, u.Tokens) || isStricter(m.Slots, u.Slots) {
+	if isFirst := !u.spends && !u.refunds; isFirst {
 		u.Tokens, u.Slots = m.Tokens, m.Slots
+	} else {
+		u.Tokens.Limits = stricter(u.Tokens.Limits, m.Tokens.Limits)
+		u.Slots.Limits = stricter(u.Slots.Limits, m.Slots.Limits)
 	}
 	p := u.Policy
 	bounded := min(hits, cmp.Or(p.MaxCost, maxHits))
@@ -252,11 +255,15 @@ func (e *Evaluation) find(key string) int {
 	return none
 }
 
-// isStricter compares the limits that two descriptors bring for one bucket. The first that differ decide.
-func isStricter(bucket, other limit.Bucket) bool {
-	return slices.CompareFunc(bucket.Limits, other.Limits, func(a, b limit.Limit) int {
-		return cmp.Or(cmp.Compare(a.Tokens(), b.Tokens()), cmp.Compare(b.Window(), a.Window()))
-	}) < 0
+// stricter returns the stricter of each limit that two descriptors bring for one bucket. It changes neither list.
+func stricter(limits, others []limit.Limit) []limit.Limit {
+	for i, l := range limits[:min(len(limits), len(others))] {
+		if o := others[i]; cmp.Or(cmp.Compare(o.Tokens(), l.Tokens()), cmp.Compare(l.Window(), o.Window())) < 0 {
+			limits = slices.Clone(limits)
+			limits[i] = o
+		}
+	}
+	return limits
 }
 
 // quotaGroup returns the values that entries have for these keys as one text, "" if there are none.
@@ -367,6 +374,7 @@ func (e *Evaluation) push(i int, c limit.Charge, allShadow bool) int {
 		// Overrides with different windows have different buckets for tokens, but the same slots.
 		for at := range e.charges {
 			if e.charges[at].Key == c.Key {
+				e.charges[at].Limits = stricter(e.charges[at].Limits, c.Limits)
 				return at
 			}
 		}

@@ -30,7 +30,8 @@ func (m *Match) Buckets() []limit.Bucket {
 
 // Blocks tells whether a limit is 0, so that every request is denied.
 func (m *Match) Blocks() bool {
-	return slices.ContainsFunc(m.Tokens.Limits, func(l limit.Limit) bool { return l.Tokens() == 0 })
+	isZero := func(l limit.Limit) bool { return l.Tokens() == 0 }
+	return slices.ContainsFunc(m.Tokens.Limits, isZero) || slices.ContainsFunc(m.Slots.Limits, isZero)
 }
 
 // Lookup returns the matches of a descriptor: the active policy, and then the shadow policy, as far as there are any.
@@ -42,7 +43,8 @@ func Lookup(domain *policy.Domain, entries []policy.Entry) []Match {
 // LookupDescriptor is Lookup with the limit that Envoy sends. The domain is nil if name is not configured.
 func LookupDescriptor(domain *policy.Domain, name string, d Descriptor) ([]Match, error) {
 	d.Entries = slices.Clone(d.Entries)
-	return appendMatches(nil, domain, name, &d)
+	matches, err := appendMatches(nil, domain, name, &d)
+	return keepBlocks(matches), err
 }
 
 // LookupUnordered is Lookup for entries without an order, such as those of an RLQS bucket.
@@ -56,7 +58,7 @@ func LookupUnordered(domain *policy.Domain, entries []policy.Entry) (matches []M
 			matches = append(matches, m)
 		}
 	}
-	return matches
+	return keepBlocks(matches)
 }
 
 // appendMatches appends what LookupDescriptor returns. It normalizes the entries of a derived descriptor in place.
@@ -127,9 +129,16 @@ func (m *Match) apply(overrides []*policy.Override) {
 			o.Apply(m.Slots.Limits)
 		}
 	}
-	if m.Always == policy.Admit && m.Blocks() {
-		m.Always = ""
+}
+
+// keepBlocks takes back the allowlists of matches that have a limit of 0.
+func keepBlocks(matches []Match) []Match {
+	for i := range matches {
+		if m := &matches[i]; m.Always == policy.Admit && m.Blocks() {
+			m.Always = ""
+		}
 	}
+	return matches
 }
 
 func newMatch(p *policy.Policy, dryRun bool, entries []policy.Entry) Match {

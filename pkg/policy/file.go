@@ -30,11 +30,14 @@ const (
 
 // document is what one YAML document says about a domain.
 type document struct {
-	file     string
-	domain   string // "" if the document does not tell
-	shardBy  shardBy
-	policies []*Policy
-	faults   Faults
+	file      string
+	domain    string // "" if the document does not tell
+	shardBy   shardBy
+	policies  []*Policy
+	overrides []*yaml.Node
+	// anyDomain is true for a document that has only overrides, for the only domain that there is.
+	anyDomain bool
+	faults    Faults
 }
 
 // readDocument reads a YAML document. A faulty field is zero, and the rest is read all the same, so that all faults
@@ -43,15 +46,21 @@ func readDocument(file string, root *yaml.Node) document {
 	r := &reader{file: file}
 	d := document{file: file}
 	if m, ok := r.mapping(root, "a policy file", "{domain: mesh, policies: [...]}"); ok {
-		m.require("domain", "the name by which Envoy's filter asks")
+		_, hasOverrides := m.fields["overrides"]
+		if d.anyDomain = hasOverrides && len(m.fields) == 1; !d.anyDomain {
+			m.require("domain", "the name by which Envoy's filter asks")
+		}
 		d.domain = m.boundedText("domain", maxDomainLength)
 		d.shardBy = m.shardBy()
-		m.require("policies", "a list of at least one policy")
+		if !hasOverrides {
+			m.require("policies", "a list of at least one policy")
+		}
 		for _, n := range m.list("policies", "policy", maxValues) {
 			if p := r.policy(n, d.domain); p != nil {
 				d.policies = append(d.policies, p)
 			}
 		}
+		d.overrides = m.overrideList()
 		m.done()
 	}
 	d.faults = r.result()
@@ -259,8 +268,7 @@ func (m *mapping) running(p *Policy) {
 
 // always reads the answer of a policy that needs no limit.
 func (m *mapping) always(p *Policy) {
-	const admit, deny = "admit", "deny"
-	if m.choice("always", admit, deny) == deny {
+	if Always(m.choice("always", string(Admit), string(Deny))) == Deny {
 		p.Limits, p.Endpoint.LimitNames = []limit.Limit{limit.None}, []string{p.Endpoint.ID}
 		p.MinCost = 1
 	}
@@ -300,9 +308,7 @@ func (r *reader) tokenBucket(n *yaml.Node) limit.Limit {
 	if m.only(oneSpelling, "burst", "capacity_micro") == "capacity_micro" {
 		capacity = m.integer("capacity_micro", limit.Micro, limit.MaxCapacity*limit.Micro, 0)
 	} else {
-		// Microtokens per microsecond are tokens per second.
-		oneSecond := max(1, (rate.Micro+rate.Period-1)/max(1, rate.Period))
-		capacity = m.integer("burst", 1, limit.MaxCapacity, oneSecond) * limit.Micro
+		capacity = m.integer("burst", 1, limit.MaxCapacity, oneSecondOf(rate)) * limit.Micro
 	}
 	switch {
 	case rate.Period == 0 || capacity == 0:
@@ -312,6 +318,11 @@ func (r *reader) tokenBucket(n *yaml.Node) limit.Limit {
 	default:
 		return limit.NewTokenBucket(capacity, rate)
 	}
+}
+
+// oneSecondOf is the default burst. Microtokens per microsecond are tokens per second.
+func oneSecondOf(rate limit.Rate) int64 {
+	return max(1, (rate.Micro+rate.Period-1)/max(1, rate.Period))
 }
 
 // rate reads a rate from the field human, like 10/s, or from the field exact, in microtokens a second.
@@ -357,7 +368,26 @@ func (r *reader) window(n *yaml.Node, algorithm string) limit.Limit {
 	} else if m.fields["starts"].key != nil {
 		m.refuse("needs a fixed_window of whole weeks or of several months: remove it", "starts")
 	}
+	zone, startDay := m.billingPeriod(l)
+	l.Calendar.Zone, l.Calendar.DayShift = zone, max(1, startDay)-1
 	return l
+}
+
+// billingPeriod reads time_zone and start_day of a window. Each is zero if it is absent.
+func (m *mapping) billingPeriod(l limit.Limit) (zone string, startDay uint8) {
+	if l.Algorithm == limit.FixedWindow && l.Period%day == 0 {
+		if zone = m.text("time_zone"); m.has("time_zone") && !limit.IsZone(zone) {
+			m.fault(m.get("time_zone"), "time_zone is %s, want an IANA name like Europe/Berlin", quote(zone))
+		}
+	} else if m.fields["time_zone"].key != nil {
+		m.refuse("needs a fixed_window of whole days, weeks or months: remove it", "time_zone")
+	}
+	if l.Calendar.Months > 0 {
+		startDay = uint8(m.integer("start_day", 1, 31, 0))
+	} else if m.fields["start_day"].key != nil {
+		m.refuse("needs a fixed_window of months, like 1mo: remove it", "start_day")
+	}
+	return zone, startDay
 }
 
 // parseWindow reads the length of a window: a duration, or months of the calendar.

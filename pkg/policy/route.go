@@ -79,6 +79,8 @@ type Key struct {
 	// Field is the name of the header or claim.
 	Field     string
 	IfMissing IfMissing
+	// Shared keeps the key out of the bucket's name. It is then only for overrides.
+	Shared bool
 }
 
 // String names the source, as in "header x-tenant".
@@ -214,7 +216,7 @@ func (m *mapping) requests(p *Policy) {
 	}
 	p.Route, p.Pattern = r, Pattern{{key: RouteKey, kind: exactValue, text: p.Endpoint.ID}}
 	for _, k := range r.Keys {
-		p.Pattern = append(p.Pattern, Matcher{key: k.Name, kind: anyValue})
+		p.Pattern = append(p.Pattern, Matcher{key: k.Name, kind: anyValue, shared: k.Shared})
 	}
 }
 
@@ -308,6 +310,7 @@ func (r *reader) key(n *yaml.Node) (k Key) {
 		}
 	}
 	k.IfMissing = IfMissing(m.choice("if_missing", string(MissingDeny), string(MissingShare), string(MissingSkip)))
+	k.Shared = m.flag("shared")
 	m.done()
 	return k
 }

@@ -91,16 +91,12 @@ func (ownFormat) Files(dir string) (names []string, err error) {
 // Compile puts the documents of each domain together. Duplicates are reported in the later one of two files.
 func (ownFormat) Compile(files []File) Loaded {
 	c := Loaded{Domains: map[string]*Domain{}, Faults: map[string]Faults{}}
-	parts := map[string][]document{}
+	var all []document
 	for _, f := range files {
 		documents, unclear := parseFile(f)
-		c.Unclear = append(c.Unclear, unclear...)
-		for _, d := range documents {
-			if d.domain != "" {
-				parts[d.domain] = append(parts[d.domain], d)
-			}
-		}
+		all, c.Unclear = append(all, documents...), append(c.Unclear, unclear...)
 	}
+	parts := byDomain(all)
 	for name, documents := range parts {
 		var policies []*Policy
 		var faults Faults
@@ -113,9 +109,49 @@ func (ownFormat) Compile(files []File) Loaded {
 			c.Faults[name] = faults.sorted()
 			continue
 		}
-		c.Domains[name] = newDomain(name, shardBy, policies)
+		d := newDomain(name, shardBy, policies)
+		if faults = d.readOverrides(documents); len(policies) == 0 {
+			faults = Faults{{File: documents[0].file, Text: "overrides need the policies of their domain: " +
+				"check its name, and load all of its files together"}}
+		}
+		if len(faults) > 0 {
+			c.Faults[name] = faults.sorted()
+			continue
+		}
+		for _, doc := range documents {
+			d.files = append(d.files, doc.file)
+		}
+		c.Domains[name] = d
 	}
 	return c
+}
+
+// byDomain groups documents. Overrides without a domain belong to the only one. If there are several, that is a fault
+// of each, so that none loses its overrides in a reload.
+func byDomain(all []document) map[string][]document {
+	parts := map[string][]document{}
+	for _, d := range all {
+		if d.domain != "" {
+			parts[d.domain] = nil
+		}
+	}
+	for _, d := range all {
+		switch {
+		case d.domain != "":
+			parts[d.domain] = append(parts[d.domain], d)
+		case !d.anyDomain:
+		case len(parts) == 0:
+			return map[string][]document{OtherDomain: {d}}
+		default:
+			for name := range parts {
+				if len(parts) > 1 {
+					d.faults = Faults{{File: d.file, Line: 1, Text: "overrides need a domain, such as " + quote(name)}}
+				}
+				parts[name] = append(parts[name], d)
+			}
+		}
+	}
+	return parts
 }
 
 // parseFile returns what a file says, and the faults because of which it is not known what else it says.
@@ -127,7 +163,7 @@ func parseFile(f File) (documents []document, unclear Faults) {
 		documents = append(documents, readDocument(f.Name, root))
 	})
 	for _, d := range documents {
-		if d.domain == "" {
+		if d.domain == "" && !d.anyDomain {
 			unclear = append(unclear, d.faults...)
 		}
 	}
@@ -535,12 +571,14 @@ func (l *Loaded) settle(name string, old *Domain) (*Domain, Outcome) {
 	}
 }
 
-// mayLose tells whether a file about which it is unclear what it says may have a part of old: if a policy came from
+// mayLose tells whether a file about which it is unclear what it says may have a part of old: if any of it came from
 // there, or if next, which is nil if no file mentions the domain, lacks an endpoint.
 func (l *Loaded) mayLose(old, next *Domain) bool {
-	return next == nil || slices.ContainsFunc(old.policies, func(p *Policy) bool {
-		return !next.has(p.Endpoint.ID) || slices.ContainsFunc(l.Unclear, func(f Fault) bool { return f.File == p.File })
-	})
+	isUnclear := func(file string) bool {
+		return slices.ContainsFunc(l.Unclear, func(f Fault) bool { return f.File == file })
+	}
+	return next == nil || slices.ContainsFunc(old.files, isUnclear) ||
+		slices.ContainsFunc(old.policies, func(p *Policy) bool { return !next.has(p.Endpoint.ID) || isUnclear(p.File) })
 }
 
 // checkInterval is how often Watch looks at the files.

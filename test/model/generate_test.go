@@ -9,8 +9,6 @@ import (
 	"time"
 )
 
-const maxLimit = 1<<32 - 1
-
 var ids = []string{"p", "q", "r", "s"}
 
 // fields writes names and values in YAML's flow style, without the zero values.
@@ -29,6 +27,12 @@ func (f file) yaml() string {
 	for _, p := range f.policies {
 		text += "\n  " + p.yaml() + ","
 	}
+	if len(f.overrides) > 0 {
+		text += "], overrides: ["
+	}
+	for _, o := range f.overrides {
+		text += "\n  " + o.yaml() + ","
+	}
 	return text + "]}"
 }
 
@@ -44,7 +48,7 @@ func (p policy) yaml() string {
 		}
 	}
 	if r := p.route; r != nil {
-		all[2], all[3] = "per", "{tenant: {"+r.source+", "+fields("if_missing", r.ifMissing)+"}}"
+		all[2], all[3] = "per", "{tenant: {"+r.source+", "+fields("if_missing", r.ifMissing, "shared", p.descriptor[1].shared)+"}}"
 		all = append(all, "match", r.match, "cost", r.cost)
 	}
 	for _, l := range p.limits {
@@ -65,7 +69,7 @@ func (p policy) yaml() string {
 }
 
 func (l limit) yaml() string {
-	all := []any{"limit", fmt.Sprint(l.size), "window", l.window(), "starts", l.starts}
+	all := []any{"limit", fmt.Sprint(l.size), "window", l.window(), "starts", l.starts, "start_day", l.startDay, "time_zone", l.zone}
 	switch {
 	case l.algorithm == running:
 		all[2] = "for_at_most"
@@ -89,7 +93,7 @@ func (f file) isValid() bool {
 }
 
 func (f file) clone() *file {
-	f.policies = slices.Clone(f.policies)
+	f.policies, f.overrides = slices.Clone(f.policies), slices.Clone(f.overrides)
 	for i := range f.policies {
 		f.policies[i].limits = slices.Clone(f.policies[i].limits)
 	}
@@ -112,6 +116,8 @@ type generator struct {
 	*rand.Rand
 	patterns map[string][]entry // by endpoint ID
 	roomy    bool               // All limits are large enough for prefetching.
+	billing  bool               // Most limits follow the calendar, and pauses are long.
+	zone     string             // of most limits that have one
 }
 
 func pick[T any](g generator, from ...T) T { return from[g.IntN(len(from))] }
@@ -139,12 +145,15 @@ func (g generator) size() int64 {
 func (g generator) limit(algorithm string) limit {
 	l := limit{algorithm: algorithm, size: g.size(), micro: oneIn(g, 5, true)}
 	l.period = pick(g, time.Second, time.Second, time.Minute, time.Hour, day)
+	if g.billing {
+		l.period = day
+	}
 	switch {
 	case algorithm == tokenBucket:
 		l.rate, l.size = min(g.size(), 1e6), pick(g, 0, l.size, l.size, l.size)
 	case algorithm == fixedWindow && oneIn(g, 6, true):
 		l.period, l.starts = 7*day, oneIn(g, 2, "sunday")
-	case algorithm == fixedWindow && oneIn(g, 5, true):
+	case algorithm == fixedWindow && (oneIn(g, 5, true) || g.billing && oneIn(g, 3, true)):
 		if l.months = pick(g, 1, 3); l.months > 1 {
 			l.starts = oneIn(g, 2, "february")
 		}
@@ -152,11 +161,19 @@ func (g generator) limit(algorithm string) limit {
 	case oneIn(g, 4, true):
 		l.period = pick(g, 250*time.Millisecond, 7*time.Second, 90*time.Second)
 	}
+	l.zone, l.startDay = g.billingPeriod(l)
 	return l
 }
 
+func (g generator) algorithm() string {
+	if g.billing && g.IntN(4) > 0 {
+		return fixedWindow
+	}
+	return pick(g, tokenBucket, slidingWindow, fixedWindow)
+}
+
 func (g generator) listed() limit {
-	l := g.limit(pick(g, tokenBucket, slidingWindow, fixedWindow))
+	l := g.limit(g.algorithm())
 	l.name, l.counts = oneIn(g, 2, "one", "two", "three"), oneIn(g, 3, "cost", "requests", "requests")
 	return l
 }
@@ -210,7 +227,7 @@ func (g generator) written(id string) policy {
 			return p
 		}
 	}
-	p.limits = []limit{g.limit(pick(g, tokenBucket, slidingWindow, fixedWindow))}
+	p.limits = []limit{g.limit(g.algorithm())}
 	if p.list = oneIn(g, 2, true); p.list {
 		p.limits = []limit{g.listed(), g.listed(), g.listed()}[:pick(g, 1, 2, 2, 3)]
 	}
@@ -228,7 +245,8 @@ func (g generator) written(id string) policy {
 func change(f *file, edit func(*file)) *file {
 	for i := 0; i < 4 || len(f.policies) == 0; i++ {
 		next := f.clone()
-		if edit(next); next.isValid() {
+		edit(next)
+		if next.prune(); next.isValid() {
 			return next
 		}
 	}
@@ -260,6 +278,7 @@ func (g generator) edit(f *file) {
 		func() { l.size = other.size },
 		func() { other.size = l.size; *l = other },
 		func() { *l = other },
+		func() { l.zone, l.startDay = g.billingPeriod(*l) },
 		func() { p.list, *l = true, g.listed() },
 		func() { p.list, l.name = true, g.listed().name },
 		func() { p.list, l.counts = true, g.listed().counts },
@@ -310,16 +329,29 @@ func (g generator) end(f *file, start call) step {
 func (g generator) pause() step {
 	unit := pick(g, time.Millisecond, 10*time.Millisecond, 50*time.Millisecond, 250*time.Millisecond, time.Second, time.Second,
 		pick(g, 20*time.Second, time.Minute), pick(g, time.Hour, day, 10*day))
+	if g.billing {
+		unit = pick(g, unit, time.Hour, 6*time.Hour, 12*time.Hour)
+	}
 	return step{pause: pick(g, unit, unit-time.Microsecond, time.Duration(g.Int64N(3*unit.Microseconds()))*time.Microsecond)}
+}
+
+// firstPause leads a history of billing periods to the day before a clock change or the end of a short month.
+func (g generator) firstPause() step {
+	if !g.billing {
+		return g.pause()
+	}
+	date := pick(g, append([]string{pick(g, "02-29", "04-30")}, clockChanges[g.zone]...)...)
+	return step{pause: must(time.Parse(time.DateOnly, "2000-"+date)).Sub(history{}.end()) - day}
 }
 
 // generate returns the history of a seed, which has about 100 steps.
 func generate(seed uint64) history {
 	g := generator{Rand: rand.New(rand.NewPCG(seed, 0)), patterns: map[string][]entry{}}
-	g.roomy = oneIn(g, 4, true)
+	g.roomy, g.billing, g.zone = oneIn(g, 4, true), oneIn(g, 6, true), pick(g, slices.Sorted(maps.Keys(clockChanges))...)
+	overrides := oneIn(g, 2, 1, 2, 4, 6)
 	for _, id := range ids {
 		if g.patterns[id] = g.pattern(); oneIn(g, 4, true) {
-			g.patterns[id] = []entry{{key: "endpoint_id", value: id}, {key: "tenant"}}
+			g.patterns[id] = []entry{{key: "endpoint_id", value: id}, {key: "tenant", shared: oneIn(g, 4, true)}}
 		}
 	}
 	f := &file{}
@@ -327,7 +359,12 @@ func generate(seed uint64) history {
 		f = change(f, g.add)
 	}
 	f = change(f, func(f *file) { f.shardBy = oneIn(g, 4, "tenant") })
-	h, routes := history{{load: f}, g.pause()}, [][]item{g.route(f), g.route(f), g.route(f)}
+	h := history{{}, g.firstPause()}
+	for range overrides {
+		f = change(f, func(f *file) { f.overrides = append(f.overrides, g.override(f, h.end())) })
+	}
+	h[0].load = f
+	routes := [][]item{g.route(f), g.route(f), g.route(f)}
 	var open []call
 	start := func(route []item, replica int, costs ...int64) {
 		k := call{request: len(h), replica: replica, items: slices.Clone(route)}
@@ -341,6 +378,9 @@ func generate(seed uint64) history {
 		switch n := g.IntN(100); {
 		case n < 5:
 			f = change(f, g.edit)
+			h = append(h, step{load: f})
+		case n < 9 && overrides > 0:
+			f = change(f, func(f *file) { g.editOverrides(f, h.end()) })
 			h = append(h, step{load: f})
 		case n < 25:
 			h = append(h, g.pause())

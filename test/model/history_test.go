@@ -20,6 +20,15 @@ import (
 // history begins with a step that loads a file, at 2000-01-01 00:00:01 UTC.
 type history []step
 
+// end returns the time after the last pause.
+func (h history) end() time.Time {
+	now := time.Date(2000, 1, 1, 0, 0, 1, 0, time.UTC)
+	for _, s := range h {
+		now = now.Add(s.pause)
+	}
+	return now
+}
+
 // step is a reload, a pause or a call.
 type step struct {
 	load  *file
@@ -131,6 +140,7 @@ func (s setup) play(t *testing.T, h history, compare bool) (r run) {
 			}
 			time.Sleep(st.pause)
 			synctest.Wait()
+			m.now = time.Now()
 			// Envoy leaves out a descriptor whose hits_addend is not in the metadata.
 			st.items = filter(st.items, func(it item) bool { return it.action != release || slotIDs[st.request] != 0 })
 			for i, it := range st.items {
@@ -203,6 +213,13 @@ func shrink(h history, fails func(history) bool) history {
 				}))
 			}
 		}
+		for _, s := range filter(h, func(s step) bool { return s.load != nil }) {
+			for _, unwanted := range s.load.overrides {
+				try(h.withFiles(func(f *file) {
+					f.overrides = filter(f.overrides, func(o override) bool { return o.yaml() != unwanted.yaml() })
+				}))
+			}
+		}
 		for i := range h {
 			for j := len(h[i].items) - 1; j >= 0; j-- {
 				for _, simplify := range simplerCall {
@@ -253,6 +270,7 @@ func (h history) withFiles(edit func(*file)) history {
 		if s.load != nil {
 			h[i].load = s.load.clone()
 			edit(h[i].load)
+			h[i].load.prune()
 		}
 	}
 	return h

@@ -1,12 +1,14 @@
-// Package model is a reference model of docs/policies.md. Its tests compare the service with it on generated histories.
+// Package model is a reference model of docs/policies.md and docs/overrides.md. Its tests compare the service with it
+// on generated histories.
 //
 // The model imports nothing of the service and makes no attempt to be fast:
 //
-//	policy.go  policy files, and which policy matches a descriptor
-//	usage.go   the algorithms, and what an edit does to a bucket
-//	model.go   which buckets a call charges
-//	answer.go  what Envoy is told
-//	cache.go   the documented inaccuracy of the bucket cache
+//	policy.go    policy files, and which policy matches a descriptor
+//	override.go  other numbers, allowlists and denylists
+//	usage.go     the algorithms, and what an edit does to a bucket
+//	model.go     which buckets a call charges
+//	answer.go    what Envoy is told
+//	cache.go     the documented inaccuracy of the bucket cache
 //
 // Where the documentation gives only bounds, the model keeps the least and the most that a bucket can have used, and
 // accepts any answer between them. Most of the time the two are equal.
@@ -58,6 +60,7 @@ func hasSlotID(items []item) bool {
 
 type model struct {
 	file     file
+	now      time.Time // at the start of the call
 	buckets  map[string]state
 	acquired map[int]bool // the requests that were allowed under a concurrency limit
 	marked   map[int]bool // the requests whose slot ID an enforced policy needs
@@ -75,12 +78,13 @@ type state struct {
 type claim struct {
 	policy
 	name     string
-	held     []limit // the limits of the policy, with an override applied
+	held     []limit // the limits of the policy, with overrides applied
 	items    []int   // the indexes of its descriptors
 	group    string  // of quotas
 	cost     int64   // negative for a refund
 	requests int64   // 1 for a request, -1 for a release, else 0
 	asks     bool    // It is a request or a report, and so can be denied.
+	denied   bool    // It is on a denylist.
 
 	before, after state
 	fits          bool
@@ -111,17 +115,22 @@ func (c *claim) need(l limit) int64 {
 func (c *claim) impossible() bool {
 	return slices.ContainsFunc(c.held, func(l limit) bool {
 		return l.size == 0 || c.charge == ifAdmitted && c.need(l) > l.size
-	}) || c.charge != afterResponse && c.maxCost > 0 && c.cost > c.maxCost
+	}) || c.charge != afterResponse && c.maxCost > 0 && c.cost > c.maxCost || c.denied && c.requests > 0
+}
+
+// match returns the policies of a descriptor.
+func (m *model) match(it item) []policy {
+	found := m.file.match(it.entries)
+	if it.override.period > 0 && (len(found) == 0 || found[0].shadow) {
+		found = slices.Insert(found, 0, policy{id: "(override)", limits: []limit{{algorithm: slidingWindow}}})
+	}
+	return filter(found, func(p policy) bool { return p.ifMissing(it.entries) != "skip" })
 }
 
 // policies returns the policies that count for each descriptor.
 func (m *model) policies(items []item) (matched [][]policy) {
 	for _, it := range items {
-		found := m.file.match(it.entries)
-		if it.override.period > 0 && (len(found) == 0 || found[0].shadow) {
-			found = slices.Insert(found, 0, policy{id: "(override)", limits: []limit{{algorithm: slidingWindow}}})
-		}
-		matched = append(matched, filter(found, func(p policy) bool { return p.ifMissing(it.entries) != "skip" }))
+		matched = append(matched, m.match(it))
 	}
 	for _, by := range slices.Concat(matched...) {
 		for i := range matched {
@@ -141,14 +150,18 @@ func (m *model) claims(items []item, marked bool) (claims []*claim) {
 	for i, it := range items {
 		for _, p := range matched[i] {
 			if p.charge == afterResponse && (hasEnded(p) || it.amount > 1 && it.action != refund) {
-				isReport[p.claim(it).name] = true
+				isReport[m.claim(p, it).name] = true
 			}
 		}
 	}
 	for i, it := range items {
 		for _, p := range matched[i] {
-			c := p.claim(it)
+			c, listed := m.claim(p, it), m.listed(p, it, items)
+			c.denied = listed == "deny"
 			for _, c := range c.split(it, isReport[c.name], hasEnded(p)) {
+				if c.requests >= 0 && (listed == "admit" || c.denied && c.isSlot()) {
+					continue
+				}
 				j := slices.IndexFunc(claims, func(o *claim) bool { return o.name == c.name })
 				if j < 0 {
 					c.items, claims = []int{i}, append(claims, &c)
@@ -157,8 +170,10 @@ func (m *model) claims(items []item, marked bool) (claims []*claim) {
 				o := claims[j]
 				o.items, o.cost, o.asks = append(o.items, i), o.cost+c.cost, o.asks || c.asks
 				o.requests = cmp.Or(min(c.requests, 0), o.requests, c.requests)
-				if a, b := c.held[0], o.held[0]; a.size < b.size || a.size == b.size && a.fillTime() > b.fillTime() {
-					o.held = c.held
+				for at, a := range c.held {
+					if b := o.held[at]; a.size < b.size || a.size == b.size && a.fillTime() > b.fillTime() {
+						o.held[at] = a
+					}
 				}
 			}
 		}
@@ -169,7 +184,7 @@ func (m *model) claims(items []item, marked bool) (claims []*claim) {
 		}
 	}
 	// A refund is lost while a limit is 0.
-	return filter(claims, func(c *claim) bool { return c.asks || !c.impossible() })
+	return append(filter(claims, func(c *claim) bool { return c.asks || !c.impossible() }), m.denials(items)...)
 }
 
 func (l limit) fillTime() float64 {
@@ -177,12 +192,17 @@ func (l limit) fillTime() float64 {
 }
 
 // claim returns the claim of a descriptor on the tokens of p, without any amounts.
-func (p policy) claim(it item) claim {
+func (m *model) claim(p policy, it item) claim {
 	p.charge = cmp.Or(p.charge, ifAdmitted)
 	c := claim{policy: p, name: p.bucketName(it.entries), held: p.active()}
 	for _, e := range it.entries {
 		if e.key == p.quotaBy {
 			c.group = e.key + "=" + e.value
+		}
+	}
+	for _, o := range m.overridesOf(p.id, it) {
+		for _, n := range o.limits {
+			c.set(n)
 		}
 	}
 	if it.override.period > 0 && len(p.limits) > 0 && !c.held[0].isFinal() {
@@ -234,7 +254,7 @@ func (c *claim) apply(override limit) {
 	if l.algorithm == tokenBucket {
 		l.rate = min(override.size, override.period.Microseconds())
 	} else if l.period != override.period {
-		l.months, l.starts = 0, ""
+		l.months, l.starts, l.startDay, l.zone = 0, "", 0, ""
 		if override.size > 0 {
 			c.name += " per " + override.window()
 		}
@@ -250,7 +270,8 @@ func (m *model) check(k call, got answer) (exact bool, err error) {
 		unreplaced[i].action = request
 	}
 	for i, matched := range m.policies(unreplaced) {
-		if len(matched) > 0 && matched[0].ifMissing(k.items[i].entries) == "deny" {
+		if len(matched) > 0 && matched[0].ifMissing(k.items[i].entries) == "deny" &&
+			m.listed(matched[0], k.items[i], k.items) != "admit" {
 			return true, got.isBlocked()
 		}
 	}

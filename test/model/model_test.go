@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"go/build"
+	"maps"
 	"reflect"
 	"regexp"
 	"runtime/debug"
@@ -91,7 +92,8 @@ func TestShadowPolicies_ChangeNoAnswer(t *testing.T) {
 				without := s.play(t, h.withFiles(func(f *file) {
 					f.remove(func(p policy) bool { return p.shadow })
 					f.shardBy = ""
-					f.policies = append(f.policies, policy{id: "unused", descriptor: []entry{{key: "unused"}}, always: "admit"})
+					keys := []entry{{key: "unused"}, {key: "tenant"}, {key: "model"}} // Overrides can name only known keys.
+					f.policies = append(f.policies, policy{id: "unused", descriptor: keys, always: "admit"})
 				}), false)
 				for i, got := range with.answers {
 					want := without.answers[i]
@@ -122,13 +124,16 @@ func eachMapping(name string, value any, visit func(name string, mapping map[str
 			eachMapping(name, element, visit)
 		}
 	case map[string]any:
-		if name == "metadata" || name == "headers" { // The author chooses their keys, and those of per.
+		if name == "metadata" || name == "headers" || name == "when" { // The author chooses their keys, and those of per.
 			return
 		}
 		if name != "per" {
 			visit(name, v)
 		}
 		for field, inner := range v {
+			if byName, ok := inner.(map[string]any); ok && name == "overrides" && field == "limits" {
+				field, inner = "numbers", slices.Collect(maps.Values(byName))
+			}
 			eachMapping(field, inner, visit)
 		}
 	}

@@ -21,12 +21,16 @@ const (
 	whereDenied   = "where_denied"
 )
 
-const day = 24 * time.Hour
+const (
+	day      = 24 * time.Hour
+	maxLimit = 1<<32 - 1
+)
 
 // file is a policy file. Here and below, a zero value is a field that the file leaves out.
 type file struct {
-	shardBy  string
-	policies []policy
+	shardBy   string
+	policies  []policy
+	overrides []override
 }
 
 type policy struct {
@@ -84,6 +88,8 @@ type limit struct {
 	period    time.Duration // also window and for_at_most
 	months    int
 	starts    string
+	startDay  int64
+	zone      string
 	name      string
 	counts    string
 	micro     bool // The numbers are written in millionths where that is exact.
@@ -130,13 +136,36 @@ func (l limit) window() string {
 
 // around returns the fixed window that contains now.
 func (l limit) around(now time.Time) (start, end time.Time) {
+	if l.zone == "" {
+		return l.aroundInUTC(now)
+	}
+	zone, _ := time.LoadLocation(l.zone)
+	date := func(t time.Time) time.Time {
+		y, m, d := t.In(zone).Date()
+		return time.Date(y, m, d, 0, 0, 0, 0, time.UTC)
+	}
+	begin := func(of time.Time) time.Time {
+		t := of.Add(-day)
+		for date(t).Before(of) {
+			t = t.Add(15 * time.Minute)
+		}
+		return t
+	}
+	start, end = l.aroundInUTC(date(now))
+	return begin(start), begin(end)
+}
+
+func (l limit) aroundInUTC(now time.Time) (start, end time.Time) {
 	if l.months > 0 {
 		first := map[string]time.Month{"": time.January, "february": time.February}[l.starts]
 		start = time.Date(now.UTC().Year()-1, first, 1, 0, 0, 0, 0, time.UTC)
-		for !start.AddDate(0, l.months, 0).After(now) {
+		onStartDay := func(month time.Time) time.Time {
+			return month.AddDate(0, 0, min(max(int(l.startDay), 1), month.AddDate(0, 1, -1).Day())-1)
+		}
+		for !onStartDay(start.AddDate(0, l.months, 0)).After(now) {
 			start = start.AddDate(0, l.months, 0)
 		}
-		return start, start.AddDate(0, l.months, 0)
+		return onStartDay(start), onStartDay(start.AddDate(0, l.months, 0))
 	}
 	origin := time.Unix(0, 0) // This was a Thursday.
 	if l.period == 7*day {

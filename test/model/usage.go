@@ -56,9 +56,11 @@ func (u usage) under(l limit, now time.Time, cutDebt, most bool) usage {
 		}
 		return next.spend(l.regained(u.now.Sub(now)))
 	case fixedWindow:
-		began, _ := u.around(u.now)
-		isOtherCalendar := (l.months+u.months > 0 || l.starts+u.starts != "") && l.window()+l.starts != u.window()+u.starts
-		if start, _ := l.around(now); !began.Before(start) || most && isOtherCalendar {
+		began, ends := u.around(u.now)
+		isSameWindow := l.window()+l.starts == u.window()+u.starts
+		isOtherCalendar := (l.months+u.months > 0 || l.starts+u.starts+l.zone+u.zone != "") && !isSameWindow
+		isCarried := isSameWindow && now.Before(ends) // The time zone and the start day may have changed.
+		if start, _ := l.around(now); !began.Before(start) || isCarried || most && isOtherCalendar {
 			next.events = u.events
 		}
 	default:

@@ -1,0 +1,129 @@
+package model
+
+import (
+	"cmp"
+	"math/big"
+	"net/netip"
+	"slices"
+	"time"
+)
+
+// override is an entry of overrides in a policy file. The limit that Envoy sends is part of an item.
+type override struct {
+	policy string
+	when   map[string][]string
+	limits []numbers
+	always string
+	until  time.Time
+	short  bool // Values, numbers and dates are written in their short form where they have one.
+}
+
+// numbers are what an override sets of the limit with the same name.
+type numbers struct {
+	limit
+	hasMain bool // It sets the rate of a token bucket, or the size of another limit. Both can be 0.
+}
+
+func (o override) matches(descriptor []entry, now time.Time) bool {
+	for key, values := range o.when {
+		if !slices.ContainsFunc(descriptor, func(e entry) bool {
+			return e.key == key && slices.ContainsFunc(values, e.isIn)
+		}) {
+			return false
+		}
+	}
+	return o.until.IsZero() || now.Before(o.until)
+}
+
+// isIn tells whether e has a value of when: the same text, the same address, or an address in the range.
+func (e entry) isIn(value string) bool {
+	address, _ := netip.ParseAddr(e.value)
+	if withPort, err := netip.ParseAddrPort(e.value); err == nil {
+		address = withPort.Addr()
+	}
+	addresses, _ := netip.ParsePrefix(value)
+	return e.value == value || address.Unmap().String() == value || addresses.Contains(address.Unmap())
+}
+
+// overridesOf returns the overrides that name a policy, or none if id is empty, and match a descriptor.
+func (m *model) overridesOf(id string, it item) []override {
+	return filter(m.file.overrides, func(o override) bool { return o.policy == id && o.matches(it.entries, m.now) })
+}
+
+// lists tells whether one of overridesOf has this fixed answer.
+func (m *model) lists(answer, id string, it item) bool {
+	return slices.ContainsFunc(m.overridesOf(id, it), func(o override) bool { return o.always == answer })
+}
+
+// listed returns "admit", "deny" or "" for the bucket that a descriptor of a call has in p.
+func (m *model) listed(p policy, of item, items []item) string {
+	if !slices.ContainsFunc(m.file.overrides, func(o override) bool { return o.always != "" }) {
+		return ""
+	}
+	admitsCall, admitsAll, isZero := false, true, false
+	for _, it := range items {
+		admitsCall = admitsCall || m.lists("admit", "", it)
+		if !slices.ContainsFunc(m.match(it), func(o policy) bool { return o.id == p.id }) {
+			continue
+		}
+		c := m.claim(p, it)
+		if c.name != m.claim(p, of).name {
+			continue
+		}
+		if m.lists("deny", p.id, it) || m.lists("deny", "", it) {
+			return "deny"
+		}
+		admitsAll = admitsAll && m.lists("admit", p.id, it)
+		for _, c := range c.split(it, false, false) {
+			isZero = isZero || slices.ContainsFunc(c.held, func(l limit) bool { return l.size == 0 })
+		}
+	}
+	if (admitsCall || admitsAll) && !isZero {
+		return "admit"
+	}
+	return ""
+}
+
+// denials returns a claim that never fits for each denylist that a call is on, also those of replaced policies.
+func (m *model) denials(items []item) (claims []*claim) {
+	for _, it := range filter(items, func(it item) bool { return it.action == request || it.action == report }) {
+		for _, p := range append(m.match(it), policy{}) {
+			if m.lists("deny", p.id, it) {
+				p = policy{always: "deny", shadow: p.shadow}
+				claims = append(claims, &claim{policy: p, name: "denylist", held: p.active(), requests: 1, asks: true})
+			}
+		}
+	}
+	return claims
+}
+
+// set puts the numbers of an override into the limits of c.
+func (c *claim) set(n numbers) {
+	if n.name == running {
+		c.running.size = n.size
+		return
+	}
+	i := slices.IndexFunc(c.held, func(l limit) bool { return l.name == n.name })
+	l := &c.held[i]
+	l.zone, l.startDay = cmp.Or(n.zone, l.zone), cmp.Or(n.startDay, l.startDay)
+	switch {
+	case l.algorithm == tokenBucket:
+		if n.hasMain {
+			l.rate, l.period, l.size = n.rate, n.period, c.active()[i].burstFor(n.limit)
+		}
+		if l.rate > 0 {
+			l.size = cmp.Or(n.size, l.size)
+		}
+	case n.hasMain:
+		l.size = n.size
+	}
+}
+
+// burstFor returns the burst that the token bucket l of a policy has with the rate of other.
+func (l limit) burstFor(other limit) int64 {
+	before, after := l.regained(time.Second), other.regained(time.Second)
+	if l.size == ceil(before) {
+		return ceil(after)
+	}
+	return min(ceil(after.Mul(after, new(big.Rat).Quo(whole(l.size), before))), maxLimit)
+}
