@@ -88,6 +88,9 @@ descriptors:
 	if code, body := fetch(t, http.MethodGet, "http://"+port+"/ready", ""); code != http.StatusOK || body != "OK" {
 		t.Errorf("/ready answers %d %s, want 200 OK", code, body)
 	}
+	if code, body := fetch(t, http.MethodPost, "http://"+s.Admin+"/json", "{}"); code != http.StatusNotFound {
+		t.Errorf("/json answers %d %s on the metrics port, want 404", code, body)
+	}
 	if code, body := fetch(t, http.MethodPost, "http://"+port+"/json", `{"domain`); code != http.StatusBadRequest {
 		t.Errorf("/json answers %d %s to half a request, want 400", code, body)
 	}

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"io"
+	"net"
 	"net/http"
 
 	"github.com/honestlimit/ratelimit/internal/dropin"
@@ -70,6 +71,16 @@ func (s *Server) peerMetrics(next rls.Decider) *dropin.Metrics {
 	return m
 }
 
+// mayChargeKey is the context key that is true for requests that arrived on PORT.
+type mayChargeKey struct{}
+
+// chargeOnlyOn restricts /json to one listener. The metrics and debug ports are often open to more clients.
+func (s *Server) chargeOnlyOn(port net.Listener) {
+	s.admin.BaseContext = func(l net.Listener) context.Context {
+		return context.WithValue(context.Background(), mayChargeKey{}, l == port)
+	}
+}
+
 // withPeerPages adds the pages of envoyproxy/ratelimit to those of the admin port.
 func (s *Server) withPeerPages(mux *http.ServeMux) http.Handler {
 	peer := s.cfg.DropIn
@@ -85,7 +96,14 @@ func (s *Server) withPeerPages(mux *http.ServeMux) http.Handler {
 			_, _ = io.WriteString(w, "OK") // a client that hung up needs no answer
 		})
 	}
-	mux.HandleFunc("/json", dropin.JSON(s.server))
+	decide := dropin.JSON(s.server)
+	mux.HandleFunc("/json", func(w http.ResponseWriter, r *http.Request) {
+		if mayCharge, _ := r.Context().Value(mayChargeKey{}).(bool); !mayCharge {
+			answer(w, http.StatusNotFound, "/json is served only on PORT.")
+			return
+		}
+		decide(w, r)
+	})
 	mux.Handle("/rlconfig", s.onlyOwnNames(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, dropin.Rules(s.policies.Current()))
 	}))
