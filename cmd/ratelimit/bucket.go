@@ -1,14 +1,18 @@
 package main
 
 import (
+	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"text/tabwriter"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/server"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
+	"github.com/honestlimit/ratelimit/internal/usage"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
@@ -17,7 +21,9 @@ type bucketCmd struct {
 	redisFlags
 	descriptorFlags
 
-	Reset bool `env:"-" help:"Make the bucket new: full, and without debt."`
+	Limit string `env:"-" placeholder:"RATE" help:"The limit that Envoy sends with the descriptor, like 100/h."`
+	JSON  bool   `name:"json" env:"-" help:"Print JSON, as the HTTP API does for one descriptor."`
+	Reset bool   `env:"-" help:"Make the bucket new: full, and without debt."`
 }
 
 // Help implements kong.HelpProvider.
@@ -28,7 +34,8 @@ With --reset it makes the bucket new, for example for a customer who was locked 
 notices within a second.
 
   ratelimit bucket --policies policies/ --redis redis://redis:6379 --domain mesh endpoint_id=search api_key=k1
-  ratelimit bucket --policies policies/ --redis redis://redis:6379 --domain mesh endpoint_id=search api_key=k1 --reset`
+  ratelimit bucket --policies policies/ --redis redis://redis:6379 --domain mesh endpoint_id=search api_key=k1 --reset
+  ratelimit bucket --policies policies/ --redis redis://redis:6379 --domain mesh api_key=k1 --limit 100/h --json`
 }
 
 // Run shows the bucket, or makes it new.
@@ -38,84 +45,98 @@ func (c *bucketCmd) Run(s *streams, env environment) error {
 		err = errors.New("--redis: is missing")
 	}
 	descriptor, descriptorErr := describe.ParseDescriptor(c.Entries)
-	if err := errors.Join(err, descriptorErr); err != nil {
+	override, limitErr := usage.ParseLimit(c.Limit)
+	if limitErr != nil {
+		limitErr = fmt.Errorf("--limit: %w", limitErr)
+	}
+	if err := errors.Join(err, descriptorErr, limitErr); err != nil {
 		return &usageError{command: "bucket", err: err}
 	}
 	domain, err := c.load()
 	if err != nil {
 		return err
 	}
-	matches := evaluator.Lookup(domain, descriptor)
-	var buckets []limit.Bucket
-	for _, m := range matches {
-		buckets = append(buckets, m.Buckets()...)
+	matches, err := evaluator.LookupDescriptor(domain, domain.Name(),
+		evaluator.Descriptor{Entries: descriptor, Override: override})
+	if err != nil {
+		return err
 	}
-	switch {
-	case len(matches) == 0:
+	if len(matches) == 0 {
 		return describe.ErrUnmatched
-	case len(buckets) == 0:
-		return fmt.Errorf("%s admits every request, so it has no buckets", matches[0].Policy.Endpoint.ID)
 	}
+	if m := matches[0]; len(matches) == 1 && len(m.Buckets()) == 0 && m.Always == "" && !c.JSON {
+		return fmt.Errorf("%s admits every request, so it has no buckets", m.Policy.Endpoint.ID)
+	}
+	found, err := c.read(redis, matches)
+	if err != nil {
+		return err
+	}
+	if c.JSON {
+		encoder := json.NewEncoder(s.out)
+		encoder.SetIndent("", "  ")
+		return encoder.Encode(found)
+	}
+	return writeUsage(s.out, redis.KeyPrefix, found)
+}
+
+// read returns the usage, after the reset if one is wanted. It waits until the store is connected.
+func (c *bucketCmd) read(redis server.Deployment, matches []evaluator.Match) (usage.Descriptor, error) {
 	store, stop, err := server.OpenStore(server.StoreConfig{
 		Redis: redis, Connections: 1, Budget: time.Second, NoCache: true, Breaker: failure.BreakerConfig{NoEarlyEnd: true},
 	})
 	if err != nil {
-		return fmt.Errorf("--redis: %w", err)
+		return usage.Descriptor{}, fmt.Errorf("--redis: %w", err)
 	}
 	defer stop()
-	for _, bucket := range buckets {
-		if c.Reset {
-			if _, err := decide(store, bucket.Reset()); err != nil {
-				return err
+	var resets []limit.Charge
+	if c.Reset {
+		for _, m := range matches {
+			for _, bucket := range m.Buckets() {
+				resets = append(resets, bucket.Reset())
 			}
 		}
-		fmt.Fprintf(s.out, "%s%s\n", redis.KeyPrefix, bucket.Key)
-		if err := writeLimits(store, s, bucket); err != nil {
-			return err
+	}
+	const timeout, pause = 5 * time.Second, 20 * time.Millisecond
+	reader := usage.Reader{Store: store, Timeout: timeout}
+	for start := time.Now(); ; time.Sleep(pause) {
+		var found []usage.Descriptor
+		_, cause := reader.Submit(context.Background(), resets)
+		if cause == failure.CauseNone {
+			resets = nil
+			found, cause = reader.Read(context.Background(), matches)
+		}
+		switch {
+		case cause == failure.CauseNone:
+			return found[0], nil
+		case time.Since(start) > timeout:
+			return usage.Descriptor{}, fmt.Errorf("%s cannot be asked: %s", store.Name, store.LastError(cause))
 		}
 	}
-	return nil
 }
 
-func writeLimits(s server.Store, out *streams, bucket limit.Bucket) error {
-	table := tabwriter.NewWriter(out.out, 0, 0, 2, ' ', 0)
-	if l := bucket.Limits[0]; l.Algorithm == limit.Running {
-		r, err := decide(s, bucket.Read(0))
-		if err != nil {
-			return err
+// writeUsage prints the key and a table for each bucket.
+func writeUsage(out io.Writer, keyPrefix string, found usage.Descriptor) error {
+	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	for _, p := range found.Policies {
+		for i, l := range p.Limits {
+			if l.Definition.Algorithm == limit.Running {
+				running, oldest := l.Limit-l.Remaining+l.Debt, time.Duration(0)
+				if running > 0 {
+					oldest = l.Definition.Window() - l.Reset // which is when it no longer counts
+				}
+				fmt.Fprintf(table, "%s%s\nLIMIT\tRUNNING\tOLDEST\n%s\t%d\t%v\n", keyPrefix, l.Key,
+					describe.Limit(l.Definition), running, oldest.Round(time.Millisecond))
+				continue
+			}
+			if i == 0 {
+				fmt.Fprintf(table, "%s%s\nLIMIT\tLEFT\tOWED\tMORE IN\n", keyPrefix, l.Key)
+			}
+			fmt.Fprintf(table, "%s\t%d of %d\t%d\t%v\n", describe.Limit(l.Definition), l.Remaining, l.Limit, l.Debt,
+				l.Reset.Round(time.Millisecond))
 		}
-		now, oldest := l.Capacity-r.Remaining, time.Duration(0)
-		if now > 0 {
-			oldest = l.Window() - r.ResetAfter // which is when it no longer counts
+		if p.Always != "" {
+			fmt.Fprintf(table, "%s: always %s, regardless of usage\n", p.ID, p.Always)
 		}
-		fmt.Fprintf(table, "LIMIT\tRUNNING\tOLDEST\n%s\t%d\t%v\n", describe.Limit(l), now, oldest.Round(time.Millisecond))
-		return table.Flush()
-	}
-	fmt.Fprintln(table, "LIMIT\tLEFT\tOWED\tMORE IN")
-	for i, l := range bucket.Limits {
-		r, err := decide(s, bucket.Read(i))
-		if err != nil {
-			return err
-		}
-		fmt.Fprintf(table, "%s\t%d of %d\t%d\t%v\n", describe.Limit(l), max(r.Remaining, 0), l.Tokens(), max(-r.Remaining, 0),
-			r.ResetAfter.Round(time.Millisecond))
 	}
 	return table.Flush()
-}
-
-// decide has the store decide one charge. It waits until the store is connected.
-func decide(s server.Store, c limit.Charge) (limit.Result, error) {
-	const timeout, pause = 5 * time.Second, 20 * time.Millisecond
-	for start := time.Now(); ; time.Sleep(pause) {
-		done := make(chan struct{})
-		call := failure.NewPart([]limit.Charge{c}, time.Now().Add(time.Second), func(*failure.Call) { close(done) })
-		s.Submit(call)
-		<-done
-		switch {
-		case call.Cause() == failure.CauseNone:
-			return call.Results[0], nil
-		case time.Since(start) > timeout:
-			return limit.Result{}, fmt.Errorf("%s cannot be asked: %s", s.Name, s.LastError(call.Cause()))
-		}
-	}
 }

@@ -33,6 +33,8 @@ var allowedImports = map[string][]string{
 	"internal/tools/load":       {},
 	"internal/quota":            {"pkg/limit"},
 	"internal/rlqs":             {"pkg/limit", "pkg/policy", "pkg/failure", "internal/quota", "internal/evaluator"},
+	"internal/usage":            {"pkg/limit", "pkg/policy", "pkg/failure", "internal/evaluator"},
+	"internal/httpapi":          {"pkg/limit", "pkg/policy", "pkg/failure", "internal/evaluator", "internal/usage"},
 	"internal/compare":          {"pkg/rls"},
 	"internal/dropin":           {"pkg/limit", "pkg/policy", "pkg/failure", "pkg/rls", "internal/redis/redisconn"},
 	"internal/tools/generate":   {"pkg/limit", "pkg/policy"},
@@ -52,12 +54,14 @@ var allowedImports = map[string][]string{
 	},
 	"internal/server/describe": {"pkg/limit", "pkg/policy", "internal/evaluator"},
 	"internal/server": {
+		"internal/evaluator", "internal/httpapi", "internal/usage",
 		"pkg/limit", "pkg/policy", "pkg/failure", "pkg/emergency", "pkg/rls", "pkg/memstore",
 		"internal/redis/redisconn", "internal/redis/redisstore", "internal/redis/sentinel", "internal/redis/cluster", "internal/telemetry",
 		"internal/tools/drill", "internal/tools/drill/page", "internal/compare", "internal/dropin", "internal/rlqs",
 		"internal/server/describe", "internal/top",
 	},
 	"cmd/ratelimit": {
+		"internal/usage",
 		"pkg/limit", "pkg/policy", "pkg/failure", "internal/server", "internal/server/describe", "internal/redis/redisconn",
 		"internal/telemetry", "internal/dropin", "internal/tools/load", "internal/tools/preflight", "internal/tools/drill",
 		"internal/tools/drill/page", "internal/tools/report", "internal/tools/lint", "internal/evaluator", "internal/tools/generate",
