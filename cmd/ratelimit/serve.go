@@ -53,6 +53,9 @@ type serveCmd struct {
 	GRPCKey      string `name:"grpc-key" group:"TLS for Envoy" placeholder:"FILE" help:"PEM key of the certificate."`
 	GRPCClientCA string `name:"grpc-client-ca" group:"TLS for Envoy" placeholder:"FILE" help:"PEM certificates of the authorities that must have signed Envoy's client certificate (mutual TLS)."`
 
+	HTTP          string `name:"http" group:"HTTP API" placeholder:"ADDRESS" help:"Address of the HTTP API, which checks requests and reads usage, host:port or unix:PATH. It uses the TLS and mTLS settings of the gRPC port. Off by default."`
+	HTTPTokenFile string `name:"http-token-file" group:"HTTP API" placeholder:"FILE" help:"Bearer tokens that the HTTP API accepts, one on each line. Changes apply immediately."`
+
 	DrainDelay      time.Duration `group:"Stopping and logging" default:"5s" help:"After SIGTERM, how long to go on answering while health checks fail, so that Envoy can move away."`
 	ShutdownTimeout time.Duration `group:"Stopping and logging" default:"10s" help:"How long requests may take to finish after that."`
 	LogFormat       string        `group:"Stopping and logging" enum:"auto,json,console" default:"auto" help:"json, console, or auto: console on a terminal and json elsewhere."`
@@ -151,6 +154,7 @@ func (c *serveCmd) config(redis server.Deployment, logger zerolog.Logger, out *t
 			},
 		},
 		GRPC: c.GRPC, Admin: c.Admin, AdminNames: c.AdminName, Pprof: c.Pprof, Top: c.Top,
+		HTTP: c.HTTP, HTTPTokenFile: c.HTTPTokenFile,
 		GRPCCert: c.GRPCCert, GRPCKey: c.GRPCKey, GRPCClientCA: c.GRPCClientCA,
 		MaxInFlight: c.MaxInFlight, DrainDelay: c.DrainDelay, ShutdownTimeout: c.ShutdownTimeout,
 		Log: logger, LogWriter: out, Warnings: c.warnings(), Traces: c.traces(), Build: build(),
@@ -195,6 +199,7 @@ func (c *serveCmd) validate() error {
 		between("--drain-delay", c.DrainDelay, 0, longest),
 		between("--shutdown-timeout", c.ShutdownTimeout, time.Millisecond, longest),
 		refuse((c.GRPCCert == "") != (c.GRPCKey == ""), "--grpc-cert, --grpc-key: one of them is missing"),
+		refuse(c.HTTPTokenFile != "" && c.HTTP == "", "--http-token-file: needs --http"),
 		refuse(c.GRPCClientCA != "" && c.GRPCCert+c.GRPCKey == "", "--grpc-client-ca: needs --grpc-cert and --grpc-key"),
 	)
 }
@@ -232,6 +237,10 @@ func (c *serveCmd) warnings() (list []server.Warning) {
 		"anyone who reaches this address can use up every limit: use --grpc-cert, --grpc-key and --grpc-client-ca")
 	warn(isPublic(c.GRPC) && c.GRPCCert != "" && c.GRPCClientCA == "", "--grpc-client-ca",
 		"Envoy needs no certificate: anyone who reaches the address can use up every limit")
+	warn(isPublic(c.HTTP) && c.HTTPTokenFile+c.GRPCClientCA == "", "--http",
+		"anyone who reaches this address can read, charge and refund every limit: use --http-token-file or mTLS")
+	warn(isPublic(c.HTTP) && c.HTTPTokenFile != "" && c.GRPCCert == "", "--http-token-file",
+		"bearer tokens are sent in plain text: use --grpc-cert and --grpc-key")
 	warn(isPublic(c.Admin), "--admin", "the admin port has no login: anyone who reaches it sees every policy")
 	warn(isPublic(c.Pprof), "--pprof", "profiles need no login: anyone who reaches them can slow the service down")
 	return list

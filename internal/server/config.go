@@ -33,6 +33,10 @@ type Config struct {
 	// GRPC and Admin are the addresses for Envoy and for operators, host:port or unix:PATH. As with net.Listen, the
 	// default is a free port on all interfaces.
 	GRPC, Admin string
+	// HTTP is the address of the HTTP API, host:port or unix:PATH. It has the TLS settings of GRPC. Default: off.
+	HTTP string
+	// HTTPTokenFile has the bearer tokens that the HTTP API accepts. Default: it needs none.
+	HTTPTokenFile string
 	// Pprof is the address for Go profiles, host:port or unix:PATH. Default: none are served.
 	Pprof string
 	// AdminNames are public host names of the admin port. Default: only IP addresses and private names are answered.

@@ -84,22 +84,13 @@ func (s *Server) newGRPC() error {
 		grpc.ChainUnaryInterceptor(append(interceptors, recovery.Unary)...),
 		grpc.ChainStreamInterceptor(recovery.Stream, endWith(draining)),
 	)
-	if s.cfg.GRPCCert != "" {
-		certs := &certificates{cfg: &s.cfg}
-		if err := certs.load(); err != nil {
-			return err
-		}
+	config, err := s.tlsConfig("h2")
+	if err != nil {
+		return err
+	}
+	if config != nil {
 		// TLS has a read buffer of its own. That of gRPC would take 32 KiB more for each connection, also an idle one.
-		options = append(options, grpc.ReadBufferSize(0), grpc.Creds(credentials.NewTLS(&tls.Config{
-			MinVersion: tls.VersionTLS12, NextProtos: []string{"h2"},
-			GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
-				config, err := certs.current()
-				if err != nil {
-					s.log.Error().Err(err).Msg("new certificates cannot be used, the old ones stay")
-				}
-				return config, nil
-			},
-		})))
+		options = append(options, grpc.ReadBufferSize(0), grpc.Creds(credentials.NewTLS(config)))
 	}
 	s.grpc, s.health = grpc.NewServer(options...), health.NewServer()
 	rls.Register(s.grpc, s.server)
@@ -146,9 +137,31 @@ type boundedStream struct {
 
 func (b boundedStream) Context() context.Context { return b.ctx }
 
+// tlsConfig returns the TLS settings of a port that speaks this ALPN protocol, or nil for plain text.
+func (s *Server) tlsConfig(protocol string) (*tls.Config, error) {
+	if s.cfg.GRPCCert == "" {
+		return nil, nil
+	}
+	certs := &certificates{cfg: &s.cfg, protocol: protocol}
+	if err := certs.load(); err != nil {
+		return nil, err
+	}
+	return &tls.Config{
+		MinVersion: tls.VersionTLS12, NextProtos: []string{protocol},
+		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
+			config, err := certs.current()
+			if err != nil {
+				s.log.Error().Err(err).Msg("new certificates cannot be used, the old ones stay")
+			}
+			return config, nil
+		},
+	}, nil
+}
+
 // certificates are the files of --grpc-cert, --grpc-key and --grpc-client-ca. They are read again when one has changed.
 type certificates struct {
-	cfg *Config
+	cfg      *Config
+	protocol string
 
 	mu       sync.Mutex
 	modified [3]time.Time
@@ -185,7 +198,7 @@ func (c *certificates) load() error {
 	}
 	// Envoy uses TLS 1.2 for its upstreams unless it is told otherwise.
 	config := &tls.Config{
-		MinVersion: tls.VersionTLS12, NextProtos: []string{"h2"}, Certificates: []tls.Certificate{pair},
+		MinVersion: tls.VersionTLS12, NextProtos: []string{c.protocol}, Certificates: []tls.Certificate{pair},
 	}
 	if c.cfg.GRPCClientCA != "" {
 		if config.ClientCAs, err = ReadAuthorities("--grpc-client-ca", c.cfg.GRPCClientCA); err != nil {

@@ -38,7 +38,7 @@ func (s *Server) listen() (grpc net.Listener, http []net.Listener, err error) {
 		}
 	}
 	// The rest is kept for HTTP, Redis and policy files, also while a client opens connections without end.
-	return &cappedListener{Listener: grpc, limit: maxFiles() / 4 * 3}, http, nil
+	return &cappedListener{Listener: grpc, limit: maxFiles()/4*3 - s.cfg.apiConnections()}, http, nil
 }
 
 // UnixPrefix marks an address that is the path of a unix socket.

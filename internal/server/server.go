@@ -5,6 +5,7 @@
 //	store.go     where buckets are kept
 //	grpc.go      the port for Envoy
 //	admin.go     the port for operators, with the page of status.go
+//	httpapi.go   the optional port for applications
 //	pprof.go     the optional port for profiles
 //	traces.go    sends traces
 //	listen.go    opens the ports
@@ -62,6 +63,7 @@ type Server struct {
 	health *health.Server
 	drain  context.CancelFunc // ends the streams that would otherwise delay a stop
 	admin  *http.Server
+	api    *http.Server // nil unless the HTTP API is on
 	ready  atomic.Bool
 
 	reload, skipDrain chan struct{} // each holds at most one pending request
@@ -116,6 +118,9 @@ func New(cfg Config) (*Server, error) {
 	telemetry.WatchQuotas(s.registry, s.quotas.Stats)
 	s.background = append(s.background, s.quotas.Run)
 	s.newAdmin()
+	if err := s.newAPI(decider); err != nil {
+		return nil, err
+	}
 	return s, s.newGRPC()
 }
 
@@ -212,11 +217,17 @@ func (s *Server) Run(ctx context.Context) error {
 		return err
 	}
 	defer stopPprof()
-	return s.serve(ctx)
+	apiFailed := make(chan error, 1)
+	stopAPI, err := s.startAPI(apiFailed)
+	if err != nil {
+		return err
+	}
+	defer stopAPI()
+	return s.serve(ctx, apiFailed)
 }
 
 // serve runs the gRPC and admin ports and the background work.
-func (s *Server) serve(ctx context.Context) error {
+func (s *Server) serve(ctx context.Context, apiFailed <-chan error) error {
 	grpcListener, httpListeners, err := s.listen()
 	if err != nil {
 		return err
@@ -259,9 +270,12 @@ func (s *Server) serve(ctx context.Context) error {
 			s.setReady(true)
 			continue
 		case err = <-failed:
+		case err = <-apiFailed:
+		case <-ctx.Done():
+		}
+		if err != nil {
 			s.log.Error().Err(err).Msg("a listener failed")
 			defer context.AfterFunc(ctx, s.SkipDrain)() // The server is already stopping.
-		case <-ctx.Done():
 		}
 		s.stop()
 		return err
@@ -332,7 +346,10 @@ func (s *Server) stop() {
 		s.grpc.Stop()
 	})
 	s.drain()
+	var api sync.WaitGroup
+	api.Go(func() { s.drainAPI(limit) })
 	s.grpc.GracefulStop()
+	api.Wait()
 	cutOff()
 	if err := s.admin.Close(); err != nil {
 		s.log.Error().Err(err).Msg("closing the admin port")

@@ -64,6 +64,9 @@ func (s *Server) CountUnmatched(domain string, configured bool, entries []policy
 	s.undecided.countUnmatched(domain, configured, entries)
 }
 
+// CountInvalid adds an invalid request that came by another protocol to the Stats. The error must quote no identity.
+func (s *Server) CountInvalid(err error) { s.undecided.countInvalid(err) }
+
 func (u *undecided) countInvalid(err error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -1,0 +1,94 @@
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/internal/httpapi"
+	"github.com/honestlimit/ratelimit/internal/usage"
+	"github.com/honestlimit/ratelimit/pkg/rls"
+)
+
+// newAPI makes the server of the HTTP API, if that is on. It decides by the same decider as RLS.
+func (s *Server) newAPI(decider rls.Decider) error {
+	if s.cfg.HTTP == "" {
+		return nil
+	}
+	handler, err := httpapi.New(httpapi.Config{
+		Policies: s.Current,
+		Evaluator: evaluator.Evaluator{
+			Decide: decider.Decide, Unmatched: s.server.CountUnmatched, Shadow: s.cfg.Shadow, ShowShadow: s.cfg.DropIn != nil,
+		},
+		Usage:     usage.Reader{Store: s.store.Store, Breaker: s.store.breaker, Timeout: s.cfg.Store.Budget},
+		TokenFile: s.cfg.HTTPTokenFile, Invalid: s.server.CountInvalid, Panicked: s.events.Panicked,
+		TokenFileFailed: func(err error) {
+			s.log.Error().Err(err).Msg("the HTTP API answers 503 until its token file is usable")
+		},
+	})
+	if err != nil {
+		return fmt.Errorf("--http-token-file: %w", err)
+	}
+	s.api = &http.Server{
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if !s.ready.Load() { // While this replica drains, clients reconnect and so reach another.
+				w.Header().Set("Connection", "close")
+			}
+			handler.ServeHTTP(w, r)
+		}),
+		ReadHeaderTimeout: handshakeTimeout,
+		ReadTimeout:       10 * time.Second,
+		WriteTimeout:      30 * time.Second,
+		IdleTimeout:       time.Minute,
+		MaxHeaderBytes:    16 << 10,
+		ErrorLog:          log.New(io.Discard, "", 0), // It would log the client's address for each failed handshake.
+	}
+	// With HTTP/1.1 only, the bound on connections is also one on concurrent requests.
+	s.api.TLSConfig, err = s.tlsConfig("http/1.1")
+	return err
+}
+
+// apiConnections is how many connections the HTTP API may have open.
+func (c *Config) apiConnections() int {
+	if c.HTTP == "" {
+		return 0
+	}
+	return min(maxFiles()/8, 1024)
+}
+
+// startAPI serves the HTTP API, if that is on, until stop is called. An error of the listener is sent to failed.
+func (s *Server) startAPI(failed chan<- error) (stop func(), err error) {
+	if s.api == nil {
+		return func() {}, nil
+	}
+	l, err := listen("--http", s.cfg.HTTP)
+	if err != nil {
+		return nil, err
+	}
+	l = &cappedListener{Listener: l, limit: s.cfg.apiConnections()}
+	if s.api.TLSConfig != nil {
+		l = tls.NewListener(l, s.api.TLSConfig)
+	}
+	s.log.Info().Stringer("http", l.Addr()).Msg("serving the HTTP API")
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		if err := s.api.Serve(l); !errors.Is(err, http.ErrServerClosed) {
+			failed <- fmt.Errorf("--http: %w", err)
+		}
+	}()
+	return func() { s.api.Close(); <-done }, nil
+}
+
+// drainAPI lets the requests in flight finish, and cuts them off when ctx ends.
+func (s *Server) drainAPI(ctx context.Context) {
+	if s.api != nil && s.api.Shutdown(ctx) != nil {
+		s.api.Close()
+	}
+}
