@@ -3,6 +3,7 @@ package rlqs_test
 import (
 	"context"
 	"io"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -57,10 +58,11 @@ func simulate(t *testing.T, fields string, replicas, envoys int, play func(*mesh
 	})
 }
 
-func (m *mesh) load(fields string) {
+func (m *mesh) load(fields string, overrides ...string) {
 	set, err := policy.Parse("mesh.yaml", []byte(`{domain: mesh, policies: [
   {endpoint_id: search, descriptor: [{key: tenant, value: "a*"}, {key: endpoint_id, value: search}], `+fields+`},
-  {endpoint_id: blocked, descriptor: [{key: endpoint_id, value: search}, {key: tenant, value: abuser}], always: deny}]}`))
+  {endpoint_id: blocked, descriptor: [{key: endpoint_id, value: search}, {key: tenant, value: abuser}], always: deny}],
+  overrides: [`+strings.Join(overrides, ",")+`]}`))
 	if err != nil {
 		m.Fatal(err)
 	}

@@ -151,6 +151,20 @@ func TestServer_AShadowPolicyCountsBesideTheEnforcedOne(t *testing.T) {
 	})
 }
 
+func TestServer_FollowsOverridesUntilTheyExpire(t *testing.T) {
+	for override, want := range map[string][2]int{
+		"policy: search, limits: {search: 200}": {200, 800}, "always: deny": {0, 1000}, "always: admit": {1200, 1000},
+	} {
+		simulate(t, daily+"fail_closed", 1, 1, func(m *mesh) {
+			until := time.Now().Add(65 * time.Second).Format(time.RFC3339)
+			m.load(daily+"fail_closed", "{when: {tenant: acme}, until: '"+until+"', "+override+"}")
+			m.within(override, sum(m.run(60, 20)), want[0], want[0]+1) // The first request of a bucket always passes.
+			m.run(15)
+			m.within("after "+override, sum(m.run(120, 20)), want[1], want[1])
+		})
+	}
+}
+
 func TestServer_BoundsTheBucketsOfAnEnvoy(t *testing.T) {
 	simulate(t, daily+"fail_open", 1, 1, func(m *mesh) {
 		e := m.envoys[0]

@@ -488,6 +488,7 @@ func syntaxFault(name string, content []byte, err string) Fault {
 		line++
 	case strings.HasPrefix(text, "unknown anchor '"):
 		line, _ = lineAndColumn(content, max(0, bytes.Index(content, []byte("*"+strings.Split(text, "'")[1]))))
+		text = "unknown anchor: put a value that begins with * in quotes" // The name may be an identity.
 	}
 	lines := bytes.Split(content, []byte("\n"))
 	line = min(max(line, 1), len(lines))

@@ -310,7 +310,7 @@ func (c *chain) failOpen(rules []*rule) string {
 				actions = append(actions, expression("skipped", "("+c.valueOf(k)+") in ['']"))
 				values += `, {key: skipped, value: "false"}`
 			}
-			if isOwn {
+			if isOwn && !k.Shared {
 				more, keys := c.fallbackKey(k)
 				actions, values = append(actions, more...), values+", "+keys
 			}
