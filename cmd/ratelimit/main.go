@@ -51,6 +51,7 @@ type cli struct {
 	Generate generateCmd `cmd:"" help:"Generate the Envoy or Istio configuration that enforces the policies."`
 	Import   importCmd   `cmd:"" help:"Turn limits of envoyproxy/ratelimit into policies."`
 	Bucket   bucketCmd   `cmd:"" help:"Show what is left of a limit in Redis, or reset it."`
+	Top      topCmd      `cmd:"" help:"Show the top consumers and the most denied clients of running replicas."`
 
 	Lint      lintCmd      `cmd:"" help:"Find requests that an Envoy configuration would not count."`
 	Preflight preflightCmd `cmd:"" help:"Check a Redis deployment before launch."`

@@ -34,6 +34,21 @@ type Bucket struct {
 	Descriptor string `json:"descriptor,omitempty"`
 }
 
+// Reliable returns the buckets whose numbers are known within a factor of two. The others may be in the list only
+// because they were seen last.
+func (l List) Reliable() []Bucket {
+	return slices.DeleteFunc(slices.Clone(l.Buckets), func(b Bucket) bool { return 2*b.Count < b.AtMost })
+}
+
+// Largest is the most that any one bucket can have.
+func (l List) Largest() int64 {
+	largest := l.OthersAtMost
+	for _, b := range l.Buckets {
+		largest = max(largest, b.AtMost)
+	}
+	return largest
+}
+
 // Merge adds up reports, and keeps at most n buckets in each list. The lists are sorted by name.
 func Merge(reports []Report, n int) Report {
 	merged, parts := Report{Lists: []List{}}, map[Name][]List{}

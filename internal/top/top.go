@@ -79,7 +79,7 @@ func New(now time.Time) *Tracker {
 
 // Add counts n, which must be positive, for the bucket with this key.
 func (t *Tracker) Add(now time.Time, name Name, key string, n int64) {
-	hash := Hash(key)
+	hash := cmp.Or(Hash(key), "none") // A denylist also denies descriptors that have no bucket.
 	id := maphash.String(t.seed, hash)
 	t.mu.Lock()
 	defer t.mu.Unlock()
