@@ -113,6 +113,22 @@ func TestStatusPage_ExplainsADescriptor(t *testing.T) {
 	}
 }
 
+func TestStatusPage_ShowsANormalDay(t *testing.T) {
+	s := startServe(t, nil, "--policies", policyFile(t, mesh), "--top", "--budget=10s")
+	conn := dial(t, s.GRPC, nil)
+	for i := range 1250 { // The first 252 requests are of one tenant, who is allowed two.
+		if _, err := ask(t.Context(), conn, "pdftalk.ingest", fmt.Sprint("t", max(i, 251))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, want := range []string{">1,250<", `"share">20%</span> 250<`, "pdftalk.ingest: most denied"} {
+		lab.Eventually(t, "the page shows "+want, func() bool {
+			_, page := s.get(t, "/")
+			return strings.Contains(page, want)
+		})
+	}
+}
+
 func TestStatusPage_StaysSmall(t *testing.T) {
 	var policies strings.Builder
 	policies.WriteString("domain: big\npolicies:\n")

@@ -29,6 +29,9 @@ var statusTemplate = sync.OnceValues(func() (*template.Template, error) { return
 // maxRows is how many endpoints of a domain the status page shows. /policies has all.
 const maxRows = 100
 
+// The page shows topRows buckets of the topLists largest lists of each kind. /top has all.
+const topLists, topRows = 6, 5
+
 // statusPage is what the page at / of the admin port shows.
 type statusPage struct {
 	Nonce     string // allows the page's own style and script, and nothing else
@@ -40,10 +43,32 @@ type statusPage struct {
 	Faults    string // of the newest policy files
 	Domains   []domainRows
 	Question  question
+	Top       *top.Report // nil without Config.Top
+	MoreTop   int         // lists that are left out
 }
 
 // Ago is how long ago t was.
 func (p statusPage) Ago(t time.Time) time.Duration { return p.Now.Sub(t).Round(time.Second) }
+
+// Clock is the time of day of t, with the date unless that is today.
+func (p statusPage) Clock(t time.Time) string {
+	return strings.TrimPrefix(t.UTC().Format(time.DateTime), p.Now.Format(time.DateOnly)+" ") + " UTC"
+}
+
+// Int converts a count for the template function grouped.
+func (statusPage) Int(n int64) int { return int(n) }
+
+// Share is n as a percentage of total. It never rounds to none or to all.
+func (statusPage) Share(n, total int64) string {
+	switch percent := 100 * float64(n) / float64(max(total, n, 1)); {
+	case percent > 0 && percent < 1:
+		return "<1%"
+	case percent > 99 && percent < 100:
+		return ">99%"
+	default:
+		return fmt.Sprintf("%.0f%%", percent)
+	}
+}
 
 // Unmatched tells whether descriptors have matched no policy within the last minute.
 func (p statusPage) Unmatched() bool {
@@ -104,6 +129,11 @@ func (s *Server) status(q question) statusPage {
 		Nonce: rand.Text(), Now: time.Now().UTC(), Host: host, Version: s.cfg.Build.Version, State: s.statePage(recent),
 		Decisions: timeline(recent), Faults: policies.LastError, Question: q,
 	}
+	if s.top != nil {
+		p.Top = new(s.top.Report(p.Now, topRows))
+		shown := largestLists(p.Top.Lists)
+		p.Top.Lists, p.MoreTop = shown, len(p.Top.Lists)-len(shown)
+	}
 	if q.Descriptor != "" {
 		p.Question.Answer = s.explain(q)
 	}
@@ -123,10 +153,24 @@ func (s *Server) status(q question) statusPage {
 	return p
 }
 
+// largestLists returns the lists for the page: denials first, and the largest of each kind first.
+func largestLists(lists []top.List) (shown []top.List) {
+	for _, kind := range [...]top.Kind{top.Denied, top.ShadowDenied, top.Charged} {
+		same := slices.DeleteFunc(slices.Clone(lists), func(l top.List) bool { return l.Kind != kind })
+		slices.SortStableFunc(same, func(a, b top.List) int { return cmp.Compare(b.Total, a.Total) })
+		shown = append(shown, same[:min(len(same), topLists)]...)
+	}
+	return shown
+}
+
 // timeline returns the decisions of the last 15 minutes, or of fewer after a start, in the form that drills have.
 func timeline(recent telemetry.Recent) *drill.Report {
 	const step = drill.Time(telemetry.HistoryStep)
 	r := &drill.Report{Length: max(drill.Time(len(recent.Steps))*step, drill.Time(time.Minute))}
+	r.Started = cmp.Or(recent.Ended, time.Now()).Add(-time.Duration(r.Length))
+	if len(recent.Steps) == 1 { // The plot takes the length of a step from the first two.
+		r.Slots = append(r.Slots, drill.Slot{At: r.Length - 2*step})
+	}
 	for i, reasons := range recent.Steps {
 		r.Slots = append(r.Slots, drill.Slot{At: r.Length - drill.Time(len(recent.Steps)-i)*step, Reasons: reasons})
 	}

@@ -40,6 +40,8 @@ type Counts struct{ Total, Denied, ShadowDenied, WithoutRedis int64 }
 type Recent struct {
 	// Steps has the decisions by reason, for each HistoryStep, the oldest first.
 	Steps []map[string]int
+	// Ended is the end of the last step, and zero if there is none.
+	Ended time.Time
 
 	began          time.Time                // when the last step did
 	causes         [failure.NumCauses]int64 // of the decisions of the last step that were made without Redis
@@ -106,7 +108,7 @@ func (h *History) Recent() Recent {
 			}
 		}
 		r.Steps = append(r.Steps, step)
-		r.began = snapshots[i-1].at
+		r.began, r.Ended = snapshots[i-1].at, snapshots[i].at
 		for c := range r.causes {
 			r.causes[c] = snapshots[i].causes[c] - snapshots[i-1].causes[c]
 		}

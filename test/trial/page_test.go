@@ -82,7 +82,10 @@ func TestPage_ExplainsThatRedisIsGone(t *testing.T) {
 // The page can be read on a phone and in the dark.
 func TestPage_FitsTheScreen(t *testing.T) {
 	s := newTrial(t, false, new(buffer))
+	s.traffic(t)
 	b := newBrowser(t)
+	run(b, chromedp.Navigate("http://"+s.Addresses.Admin))
+	b.shows("this replica only", "resumint.tailor: top consumers", "time (UTC)")
 	look := func(width int64, scheme string) (overflow int, background string) {
 		run(b, chromedp.EmulateViewport(width, 800))
 		_, err := chromedp.Call(b.tab, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{

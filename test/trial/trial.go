@@ -134,7 +134,7 @@ func (t *trial) startBackend(name, addr string) error {
 }
 
 func (t *trial) startService(ctx context.Context) (err error) {
-	flags := []string{"--policies", t.Policies, "--log-format", "console"}
+	flags := []string{"--policies", t.Policies, "--log-format", "console", "--top"}
 	if t.Redis {
 		t.redis, err = lab.StartStandalone(ctx, lab.Config{Dir: filepath.Join(t.Dir, "redis"), Addr: t.Addresses.Redis})
 		if err != nil {

@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/honestlimit/ratelimit/internal/tools/drill"
 )
@@ -66,7 +67,7 @@ func drawTimeline(r *drill.Report, width int) template.HTML {
 			y += stripPitch
 		}
 	}
-	t.axis(min(r.Marks.Fault, r.Length).Seconds(), 1, "seconds from the fault")
+	t.axis(min(r.Marks.Fault, r.Length).Seconds(), "seconds from the fault")
 	t.marks()
 	if width > hoverFromWide {
 		t.hover()
@@ -81,7 +82,7 @@ func drawDecisions(r *drill.Report, width int) template.HTML {
 	t.addf(`<svg viewBox="0 %.0f %d %.0f" role="img" aria-label="decisions over time">`, decideTop-8, width,
 		t.height-decideTop+8)
 	t.decisions()
-	t.axis(r.Length.Seconds(), 60, "minutes from now")
+	t.clockAxis()
 	t.addf("</svg>")
 	return template.HTML(t.String())
 }
@@ -120,7 +121,7 @@ func (t *timeline) decisions() {
 	scale := (decideBase - decideTop) / (math.Ceil(most/step) * step)
 	for v := 0.0; v*scale <= decideBase-decideTop+0.1; v += step {
 		t.line("grid", left, decideBase-v*scale, t.right, decideBase-v*scale)
-		t.text(left-8, decideBase-v*scale+4, "tick", "end", fmt.Sprint(v))
+		t.text(left-8, decideBase-v*scale+4, "tick", "end", fmt.Sprintf("%.7g", v))
 	}
 	t.yAxis(decideTop, decideBase, "decisions a second")
 	base := make([]float64, len(slots))
@@ -202,18 +203,34 @@ func (t *timeline) strip(y float64, name string, spans []drill.Span) {
 	}
 }
 
-// axis counts time in units of so many seconds from the moment zero.
-func (t *timeline) axis(zero, unit float64, name string) {
+// axis counts seconds from the moment zero.
+func (t *timeline) axis(zero float64, name string) {
 	y := t.height - axisHeight + 4
 	length := t.report.Length.Seconds()
-	step := niceStep(length/unit, (t.right-left)/60)
-	for n := math.Ceil(-zero / unit / step); n*step*unit+zero <= length; n++ {
-		x := t.x(drill.Time((n*step*unit + zero) * 1e9))
+	step := niceStep(length, (t.right-left)/60)
+	for n := math.Ceil(-zero / step); n*step+zero <= length; n++ {
+		x := t.x(drill.Time((n*step + zero) * 1e9))
 		t.line("axis", x, y, x, y+5)
 		t.text(x, y+18, "tick", "middle", fmt.Sprintf("%.3g", n*step+0)) // + 0 makes -0 a 0
 	}
 	t.line("axis", left, y, t.right, y)
 	t.text((left+t.right)/2, y+32, "", "middle", name)
+}
+
+// clockAxis shows the time of day.
+func (t *timeline) clockAxis() {
+	y, start, length := t.height-axisHeight+4, t.report.Started.UTC(), time.Duration(t.report.Length)
+	step, layout := 15*time.Second, time.TimeOnly
+	if length > time.Minute {
+		step, layout = time.Duration(max(1, niceStep(length.Minutes(), (t.right-left)/60)))*time.Minute, "15:04"
+	}
+	for at := start.Truncate(step).Add(step); at.Sub(start) <= length; at = at.Add(step) {
+		x := t.x(drill.Time(at.Sub(start)))
+		t.line("axis", x, y, x, y+5)
+		t.text(min(x, t.right-12), y+18, "tick", "middle", at.Format(layout))
+	}
+	t.line("axis", left, y, t.right, y)
+	t.text((left+t.right)/2, y+32, "", "middle", "time (UTC)")
 }
 
 // marks are lines through everything. Labels that would meet are moved apart and joined to their lines.
