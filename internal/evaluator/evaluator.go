@@ -190,6 +190,7 @@ func isSlotID(hits int64) bool { return hits >= limit.NoSlot && hits <= limit.Ma
 
 // add takes the hits of one descriptor, and its limits if they are stricter.
 func (u *use) add(m *Match, hits int64, negative bool) {
+	u.Missing = cmp.Or(u.Missing, m.Missing)
 	if u.admitsCall = u.admitsCall || m.admitsCall; u.Always != m.Always && max(u.Always, m.Always) == policy.Admit {
 		u.Always = "" // An allowlisted value does not exempt another that shares its bucket.
 	} else {

@@ -177,7 +177,7 @@ type Override struct {
 func (m *Match) override(d *Descriptor) error {
 	o, p := &d.Override, m.Policy
 	switch {
-	case len(p.Limits) == 0 || !p.IsRunning() && m.Tokens.Limits[0] == limit.None:
+	case len(p.Limits) == 0 || !p.IsRunning() && isFinal(m.Tokens.Limits[0]):
 		return nil
 	case p.IsRunning():
 		if l := p.Limits[0]; !d.Negative {
@@ -201,6 +201,12 @@ func (m *Match) override(d *Descriptor) error {
 	m.Tokens.Limits = slices.Clone(m.Tokens.Limits)
 	m.Tokens.Limits[0] = l
 	return nil
+}
+
+// isFinal tells whether l is the same as "always: deny", whatever it counts.
+func isFinal(l limit.Limit) bool {
+	l.CountsRequests = false
+	return l == limit.None
 }
 
 // limit returns l with the numbers of the override. A token bucket regains at most limit.MaxRate.

@@ -34,6 +34,17 @@ func TestShortHistories(t *testing.T) {
 	monthly := limit{name: "monthly", algorithm: fixedWindow, size: 1, months: 1, period: 30 * day}
 	one, free, released := do(request, 1), do(request, 0), do(release, 0)
 	oneOther := item{action: request, entries: other, amount: 1}
+	overridden := func(p policy, changes ...limit) history {
+		h := load(p)
+		for _, l := range changes {
+			l.name = "p"
+			h[0].load.overrides = append(h[0].load.overrides, override{policy: "p", when: map[string][]string{"tenant": {"ab"}}, limits: []numbers{{l, true}}})
+		}
+		return h
+	}
+	routed := func(value string) item {
+		return item{action: request, amount: 1, entries: []entry{{key: "endpoint_id", value: "p"}, {key: "tenant", value: value}}}
+	}
 
 	cases := []struct {
 		name, want string
@@ -94,6 +105,25 @@ func TestShortHistories(t *testing.T) {
 		}},
 		{"a cost above a whole quota leaves its usage alone", "+--", []history{
 			load(policy{limits: append(bucket(1), window(9, time.Second/4)), quota: true}), pause(time.Second / 2), start(one), start(do(request, 2)), start(one),
+		}},
+		{"the last override wins and keeps the usage", "+-+-", []history{
+			load(policy{limits: daily(1)}), repeat(2, start(one)), overridden(policy{limits: daily(1)}, window(9, day), window(2, day)), repeat(2, start(one)),
+		}},
+		{"a new start day keeps the usage, and 31 is the end of February", "+-+-+", []history{
+			load(policy{limits: []limit{monthly}}), start(one), overridden(policy{limits: []limit{monthly}}, limit{size: 1, startDay: 31}), start(one),
+			pause(31 * day), start(one), pause(27 * day), start(one), pause(day), start(one),
+		}},
+		{"a day has 23 hours when daylight saving time begins", "+-+", []history{
+			overridden(policy{limits: daily(1)}, limit{size: 1, zone: "Europe/Berlin"}), pause(85*day - time.Hour), start(one),
+			pause(23*time.Hour - 2*time.Second), start(one), pause(time.Second), start(one),
+		}},
+		{"a shared key is missing in the second descriptor", "-", []history{
+			load(policy{limits: daily(9), route: &route{source: "header: x"}, descriptor: []entry{{key: "endpoint_id", value: "p"}, {key: "tenant", shared: true}}}),
+			start(routed("ab"), routed("")),
+		}},
+		{"Envoy does not lift an override to 0 requests a second", "-", []history{
+			overridden(policy{list: true, limits: []limit{{name: "p", algorithm: fixedWindow, size: 1, period: time.Second, counts: "requests"}}}, limit{}),
+			start(item{action: request, entries: tenant, amount: 1, override: window(5, time.Second)}),
 		}},
 		{"a limit can be 4294967295", "++++-", []history{
 			load(policy{limits: daily(maxLimit)}), repeat(5, start(do(request, 1e9))),
