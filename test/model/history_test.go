@@ -246,7 +246,11 @@ var simplerPolicy = []func(*policy){
 	func(p *policy) { p.fallback = 0 },
 	func(p *policy) { p.running = limit{} },
 	func(p *policy) { p.version = 0 },
-	func(p *policy) { p.charge = "" },
+	func(p *policy) {
+		if p.route == nil || p.charge != afterResponse { // A cost from the response implies this charge.
+			p.charge = ""
+		}
+	},
 	func(p *policy) { p.minCost = nil },
 	func(p *policy) { p.maxCost = 0 },
 	func(p *policy) { p.shadow = false },

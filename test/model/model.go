@@ -425,6 +425,9 @@ func (m *model) settle(k call, claims []claim) {
 			}
 		}
 		if passes && c.fits {
+			if c.isSlot() && c.requests > 0 {
+				c.after = s // If the quotas refuse the request, its slot is taken and released, which rewrites the bucket.
+			}
 			m.cache.prefetch(k, c)
 		}
 		if !c.cached {
