@@ -20,6 +20,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -178,6 +179,7 @@ func (s *Server) loadPolicies(parts []configurable) error {
 	reloaded := func(now policy.Status) {
 		configure()
 		s.events.Reloaded(now)
+		s.releaseParserMemory()
 	}
 	var err error
 	where := "--policies"
@@ -201,8 +203,21 @@ func (s *Server) loadPolicies(parts []configurable) error {
 		return fmt.Errorf("%s: the service does not start with faulty policies:\n%w", where, err)
 	}
 	configure()
+	s.releaseParserMemory()
 	close(s.configured)
 	return nil
+}
+
+// releaseParserMemory returns memory to the system after many overrides were read. Their YAML takes ten times as much
+// as they do.
+func (s *Server) releaseParserMemory() {
+	set := s.policies.Current()
+	for _, name := range set.Domains() {
+		if all, _ := set.Domain(name).CountOverrides(time.Now()); all > 1000 {
+			debug.FreeOSMemory()
+			return
+		}
+	}
 }
 
 // Run serves until ctx ends or a listener fails, and then shuts down gracefully. It may be called once. When it
