@@ -1,5 +1,5 @@
 # The service loads this file, and ratelimit.yaml is generated from it. README.md has both commands.
-domain: mesh
+domain: istio
 policies:
   - endpoint_id: per_address
     per: {address: client_address}

@@ -71,7 +71,7 @@ spec:
         name: ratelimit.generated # Generated from the policies: do not edit.
         typed_config:
           "@type": type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit
-          domain: "mesh"
+          domain: "istio"
           timeout: 0.05s
           failure_mode_deny: false # The filters below apply each policy's fail_mode.
           enable_x_ratelimit_headers: DRAFT_VERSION_03

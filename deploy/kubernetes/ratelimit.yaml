@@ -66,6 +66,20 @@ data:
         descriptor: [{key: tenant}]
         token_bucket: {rate: 10/s, burst: 20}
         fail_mode: fail_closed               # without Redis: 503
+    ---
+    # The same limits for deploy/istio/ratelimit.yaml, as in deploy/istio/policies.yaml.
+    domain: istio
+    policies:
+      - endpoint_id: per_address
+        per: {address: client_address}
+        token_bucket: {rate: 50/s, burst: 100}
+        fail_mode: fail_open                   # Without Redis, each replica allows 50 per second for all clients together.
+        fallback_rate_per_process: 50/s
+      - endpoint_id: per_tenant
+        # A client can choose this header. Behind a RequestAuthentication, use {jwt_claim: sub} instead.
+        per: {tenant: {header: x-tenant, if_missing: skip}}
+        token_bucket: {rate: 10/s, burst: 20}
+        fail_mode: fail_closed                 # Without Redis: 503.
     
 
 ---
@@ -467,7 +481,7 @@ spec:
     metadata:
       labels: {app: ratelimit}
       # New policies get new replicas, which is faster than Kubernetes updates their file. With a mistake, the old ones stay.
-      annotations: {checksum/policies: "7551c5200eb210951cfd848da01b1d99aad067ed02b0e68a917f04eec2901848"}
+      annotations: {checksum/policies: "3bdefc7924c3a0ac912fcefe22ca870641249e9b33ea0f39fcddd0709f34efeb"}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false            # variables RATELIMIT_... are flags of the service

@@ -30,10 +30,11 @@ func TestDeploy(t *testing.T) {
 		policies, config string
 		unavailable      int // the status of a refusal for want of Redis or of the service
 	}{
-		"envoy":          {chart.Policies, envoyConfig(t), http.StatusServiceUnavailable},
-		"istio":          {string(own), istioConfig(t), http.StatusServiceUnavailable},
-		"released istio": {chart.Policies, withFilter(t, released), http.StatusServiceUnavailable},
-		"contour":        {chart.Policies, contourConfig(t), http.StatusInternalServerError},
+		"envoy":                {chart.Policies, envoyConfig(t), http.StatusServiceUnavailable},
+		"istio":                {string(own), istioConfig(t), http.StatusServiceUnavailable},
+		"istio with the chart": {chart.Policies, istioConfig(t), http.StatusServiceUnavailable},
+		"released istio":       {chart.Policies, withFilter(t, released), http.StatusServiceUnavailable},
+		"contour":              {chart.Policies, contourConfig(t), http.StatusInternalServerError},
 	} {
 		t.Run(name, func(t *testing.T) {
 			redis := lab.NewServer(t, lab.Config{})

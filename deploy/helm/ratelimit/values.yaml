@@ -14,6 +14,20 @@ policies: |
       descriptor: [{key: tenant}]
       token_bucket: {rate: 10/s, burst: 20}
       fail_mode: fail_closed               # without Redis: 503
+  ---
+  # The same limits for deploy/istio/ratelimit.yaml, as in deploy/istio/policies.yaml.
+  domain: istio
+  policies:
+    - endpoint_id: per_address
+      per: {address: client_address}
+      token_bucket: {rate: 50/s, burst: 100}
+      fail_mode: fail_open                   # Without Redis, each replica allows 50 per second for all clients together.
+      fallback_rate_per_process: 50/s
+    - endpoint_id: per_tenant
+      # A client can choose this header. Behind a RequestAuthentication, use {jwt_claim: sub} instead.
+      per: {tenant: {header: x-tenant, if_missing: skip}}
+      token_bucket: {rate: 10/s, burst: 20}
+      fail_mode: fail_closed                 # Without Redis: 503.
 
 # Which pods may ask the service, as "from" of a NetworkPolicy. Name your Envoys: a pod that can ask can use up every limit.
 clients: [{namespaceSelector: {}}]
