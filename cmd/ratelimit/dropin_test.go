@@ -266,7 +266,13 @@ func TestServe_HasOrNamesEverythingOfThePeer(t *testing.T) {
 		"#":      func(string) bool { return true },
 		"key":    func(name string) bool { return strings.Contains(everyKey, name+":") },
 		"metric": func(name string) bool { return strings.Contains(metrics, "_rate_limit_"+name+"{") },
-		"page":   func(name string) bool { code, _ := s.get(t, name); return code != http.StatusNotFound },
+		"page": func(name string) bool {
+			if name == "/json" { // It is only on PORT.
+				return len(ask("week", "").GetStatuses()) == 1
+			}
+			code, _ := s.get(t, name)
+			return code != http.StatusNotFound
+		},
 	}
 	list, err := os.ReadFile("../../internal/dropin/testdata/names.txt")
 	if err != nil {

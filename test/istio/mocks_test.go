@@ -87,8 +87,8 @@ func startAgent(t *testing.T, ca *tls.Certificate, p pod) {
 	}})
 	listener, err := net.Listen("unix", "/run/"+p.name+".sds")
 	check(t, err)
-	done := make(chan error)
-	go func() { done <- server.Serve(listener) }()
+	done := make(chan struct{})
+	go func() { defer close(done); _ = server.Serve(listener) }() // A failure shows as a proxy that is not ready.
 	t.Cleanup(func() {
 		server.Stop()
 		<-done
