@@ -22,24 +22,62 @@ func (r Report) Asked() int64 { return r.Allowed + r.Denied }
 // few is a burst that an ordinary client can send, such as the requests of one page.
 const few = 10
 
-// Lease returns how many tokens an Envoy should hold until its next report. Free is what the bucket has, held what this
-// Envoy has not used, and envoys how many are known to hold some.
-//
-// An Envoy leaves at least half to the others, unless it needs more. It holds little of a large limit, because what it
-// holds is lost if the service crashes.
-func Lease(limits []limit.Limit, free, held, asked int64, envoys int) int64 {
+// tokensPerEnvoy is how many tokens a leased limit needs for each Envoy, so that every Envoy can hold some while a
+// client has used half of them.
+const tokensPerEnvoy = 4
+
+// Demand is what the size of a lease depends on.
+type Demand struct {
+	Asked  int64         // requests in the Envoy's last report
+	Idle   time.Duration // since it last reported a request
+	Envoys int           // that hold the bucket at this replica
+}
+
+func capacityOf(limits []limit.Limit) int64 {
 	capacity := int64(limit.MaxTokens)
 	for _, l := range limits {
 		capacity = min(capacity, l.Tokens())
 	}
-	idle := max(1, min(max(few, capacity/20), capacity/int64(1+envoys)))
-	free += held
-	fair := free / int64(max(2, envoys/2))
-	if envoys == 1 || free >= capacity {
-		fair = (free + 1) / 2 // Otherwise the last token would wait until a request has been refused.
+	return capacity
+}
+
+// IsTooSmall tells whether leases of these limits cannot serve so many Envoys.
+func IsTooSmall(limits []limit.Limit, envoys int) bool {
+	return envoys > 1 && capacityOf(limits) < tokensPerEnvoy*int64(envoys)
+}
+
+// LongTermRate returns the requests per second that all limits allow on average.
+func LongTermRate(limits []limit.Limit) float64 {
+	rate := float64(limit.MaxRate)
+	for _, l := range limits {
+		rate = min(rate, paceOf(l).Rate)
 	}
-	lease := max(0, min(max(idle, 2*asked), max(fair, asked), free))
-	if held < lease && held >= max(few, 2*asked, lease/2) {
+	return rate
+}
+
+// Lease returns how many tokens an Envoy should hold until its next report. Free is what the bucket has, and held what
+// this Envoy has not used.
+//
+// An Envoy leaves at least half to the others, unless it needs more. All Envoys together hold little of a large limit,
+// because what they hold is lost if the service crashes.
+func Lease(limits []limit.Limit, free, held int64, d Demand) int64 {
+	capacity, envoys := capacityOf(limits), int64(d.Envoys)
+	spare := int64(few)
+	if d.Idle < time.Minute {
+		spare = max(few, capacity/20/envoys)
+	}
+	spare = max(1, min(spare, capacity/(tokensPerEnvoy*envoys-2)))
+	free += held
+	fair := free / max(2, envoys/2)
+	if free >= max(2, capacity/8) {
+		fair = max(1, fair)
+	}
+	if envoys == 1 || free >= capacity {
+		fair = (free + 1) / 2 // Otherwise the last token would wait until a request has been denied.
+	}
+	need := d.Asked + (d.Asked+3)/4 // The reports of a steady client differ a little.
+	lease := max(0, min(max(spare, 2*d.Asked), max(fair, need), free))
+	if held < lease && held >= max(few, 2*d.Asked, lease/2) {
 		return held // That is enough, and costs neither a charge nor a message.
 	}
 	return lease

@@ -18,6 +18,8 @@ const (
 	reserveTime = 4
 	// maxDebt is in seconds of the rate, so that one absurd report does not shut a client out for long.
 	maxDebt = 30
+	// minBurst is the smallest token bucket that reaches its rate in Envoy.
+	minBurst = 2
 )
 
 // Pace is a rate in requests a second, and how many may come at once.
@@ -56,6 +58,9 @@ func PaceOf(limits []limit.Limit) (p Pace, paced bool) {
 //
 // Their rates never add up to more than the replica's part, so the limit holds if no further assignment comes. Each
 // token that an Envoy gets beside its rate is one that somebody has not used, or a debt that lowers the rates.
+//
+// Envoy rounds its tokens down whenever its token bucket changes. So fractions of tokens are collected in the reserve
+// and handed out whole, and a small change of a rate waits for the Envoy's next report.
 type Shares struct {
 	pace    Pace
 	part    float64 // of the pace, from 0 to 1; the rest is that of other replicas
@@ -63,6 +68,7 @@ type Shares struct {
 	reserve float64 // unused tokens that no Envoy has; negative for a debt
 	held    float64 // the sum of Share.held
 	rates   float64 // the sum of Share.Rate
+	interim float64 // the sum of Share.interim
 	at      time.Time
 	divided time.Time
 	emptied time.Time // when the last Envoy was forgotten
@@ -72,32 +78,55 @@ type Shares struct {
 
 // Share is the token bucket of one Envoy.
 type Share struct {
-	// Pace is what Envoy has to be told. A rate of 0 and a burst of 0 deny everything.
+	// Pace is its part of the limit. A burst of 0 denies everything.
 	Pace
-	// Changed tells that Divide has changed the pace. Fill tells that Envoy has to start with a full bucket, instead of
-	// keeping its tokens. The caller resets both.
-	Changed, Fill bool
-	// From is when Envoy may be told. Until then it goes on with what another replica has given it.
-	From time.Time
+	// Changed tells that Assignment has something new.
+	Changed bool
 
-	held     float64 // the tokens that it was given at its last report
+	from    time.Time // when Rate starts to apply
+	joining bool      // that time has not come
+	interim float64   // the rate until then
+
+	fill     bool // the next assignment has to fill the bucket
+	full     bool // no request was reported since it was filled
+	due      bool // it has reported since the rates were last divided
+	last     Report
+	credit   float64 // the tokens that it was given without cover, which are a debt once they are used
+	held     float64 // the tokens that it was given from the reserve
 	gained   float64 // by its rate, from that report until at
 	at       time.Time
 	reported time.Time
 	asked    float64 // requests since reported
-	measured float64 // requests a second, between the last two reports
+	measured float64 // requests a second, in the last reports
 	expected float64 // and from now on
 	gone     bool
 }
 
-// NewShares returns the shares of a replica that has a part of the pace. If another replica had them before, it may
-// have handed out the reserve already.
-func NewShares(pace Pace, part float64, takenOver bool, now time.Time) *Shares {
+// Assignment returns what Envoy has to be told, and whether it starts with a full bucket. It resets Changed.
+func (e *Share) Assignment() (p Pace, fill bool) {
+	p, fill = Pace{e.CurrentRate(), e.Burst}, e.fill
+	e.Changed, e.fill = false, false
+	return p, fill
+}
+
+// CurrentRate is the rate that Envoy is assigned. It differs from Rate for a few seconds after a reconnect.
+func (e *Share) CurrentRate() float64 {
+	if e.joining {
+		return e.interim
+	}
+	return e.Rate
+}
+
+// NewShares returns the shares of a replica that has a part of the pace, given the first report as for Join. If another
+// replica had them before, it may have handed out the reserve already.
+func NewShares(pace Pace, part float64, r Report, elapsed time.Duration, now time.Time) *Shares {
 	s := &Shares{pace: pace, part: part, left: math.Inf(1), at: now}
-	if takenOver {
-		s.from = now.Add(Handover)
-	} else {
+	if elapsed == 0 {
 		s.reserve = s.most()
+		return s
+	}
+	if s.from = now.Add(Handover); r.Denied == 0 {
+		s.reserve = pace.Burst
 	}
 	return s
 }
@@ -126,53 +155,68 @@ func (s *Shares) Set(part, left float64, now time.Time) {
 // that the report covers.
 func (s *Shares) Join(r Report, elapsed time.Duration, now time.Time) *Share {
 	s.advance(now)
-	e := &Share{at: now, reported: now, From: now, Changed: true}
+	e := &Share{at: now, reported: now, from: now, Changed: true, due: true, last: r}
 	if elapsed > 0 {
-		e.From, e.measured = now.Add(Handover), float64(r.Asked())/max(elapsed, Interval).Seconds()
+		e.from, e.measured = now.Add(Handover), float64(r.Asked())/max(elapsed, Interval).Seconds()
 		if now.Before(s.from) {
-			e.From = s.from
+			e.from = s.from
 		}
+		e.joining, e.interim = true, s.interimRate(r, elapsed)
+		s.interim += e.interim
 	} else {
 		s.reserve -= float64(r.Allowed)
 		e.measured = max(s.Demand(), s.rate()) / float64(max(1, len(s.all))) // like the others, until it is known
 	}
 	e.expected, s.all = e.measured, append(s.all, e)
-	s.give(e, now)
+	s.give(e)
 	return e
+}
+
+// interimRate is the rate of an Envoy that has reconnected, until the other Envoys have reported and its old share is
+// free. It cannot wait for that, because it may have no assignment at all. It continues at the rate that it reports,
+// with headroom if it has denied nothing.
+func (s *Shares) interimRate(r Report, elapsed time.Duration) float64 {
+	free := max(0, min(s.pace.Rate, s.left/(2*Interval).Seconds())-s.interim)
+	rate := float64(r.Allowed) / min(elapsed+time.Second, max(elapsed, Interval)).Seconds()
+	if r.Denied == 0 {
+		rate = 1.25*rate + free/float64(4+len(s.all)*len(s.all))
+	}
+	return min(rate, free)
 }
 
 // Report takes what an Envoy has done, and gives it tokens of the reserve.
 func (s *Shares) Report(e *Share, r Report, now time.Time) {
 	s.advance(now)
-	fraction := 0.0                 // of a token, which stays in Envoy
-	if !e.reported.Before(e.From) { // Otherwise some of it was on the assignment of another replica.
-		unused := e.Allowance(now) - float64(r.Allowed)
-		_, fraction = math.Modf(max(0, unused))
-		s.reserve += unused - fraction
-		s.reserve = max(s.reserve, -s.pace.Burst-maxDebt*s.pace.Rate)
+	unused := e.held + e.gain(now) - float64(r.Allowed)
+	if e.reported.Before(e.from) { // The interim rate was not taken from this replica's part.
+		unused = min(unused, e.held)
 	}
+	s.reserve = max(s.reserve+unused, -s.pace.Burst-maxDebt*s.pace.Rate-float64((1+minBurst)*len(s.all)))
 	s.held -= e.held
-	e.held, e.gained, e.at = 0, fraction, now
+	e.held, e.credit, e.gained, e.at = 0, 0, 0, now
+	e.last, e.due, e.full = r, true, e.full && r.Asked() == 0
 	s.advance(now)
-	e.measure(r, now)
-	s.give(e, now)
+	e.measure(r, few/s.pace.Rate, now)
+	s.give(e)
 }
 
-// Allowance is the most that the Envoy can have admitted since its last report.
-func (e *Share) Allowance(now time.Time) float64 {
-	return e.held + e.gained + e.Rate*now.Sub(e.at).Seconds()
+// Allowance is what the Envoy has been given since its last report.
+func (e *Share) Allowance(now time.Time) float64 { return e.held + e.credit + e.gain(now) }
+
+func (e *Share) gain(now time.Time) float64 {
+	return e.gained + e.CurrentRate()*now.Sub(e.at).Seconds()
 }
 
 // measure estimates the demand. A change beyond chance has happened at some time since the last report, so it is
-// larger than the mean shows.
-func (e *Share) measure(r Report, now time.Time) {
+// larger than the mean shows. One report says little about a slow rate, so the mean covers at least horizon seconds.
+func (e *Share) measure(r Report, horizon float64, now time.Time) {
 	const chance, larger = 2, 8 // in standard deviations, and times
 	e.asked += float64(r.Asked())
 	seconds := now.Sub(e.reported).Seconds()
 	if seconds < 0.5 {
 		return
 	}
-	mean := e.asked / seconds
+	mean := e.measured + (e.asked/seconds-e.measured)*min(1, seconds/horizon)
 	e.expected = mean
 	if change := mean - e.measured; seconds > 4.5 && math.Abs(change) > chance*math.Sqrt((mean+e.measured)/seconds) {
 		e.expected = max(0, mean+larger*change)
@@ -180,18 +224,30 @@ func (e *Share) measure(r Report, now time.Time) {
 	e.measured, e.asked, e.reported = mean, 0, now
 }
 
-// give fills the bucket of an Envoy that has just reported, if the reserve allows it.
-func (s *Shares) give(e *Share, now time.Time) {
-	if now.Before(e.From) {
-		return
+// give fills the bucket of an Envoy that has just reported, if the reserve allows it. An Envoy that has denied nothing
+// gets a small bucket on credit while there is no debt, so a limit can have fewer tokens than Envoys.
+func (s *Shares) give(e *Share) {
+	least := s.leastBurst(e)
+	tokens := math.Floor(min(s.reserve, s.pace.Burst, max(least, s.most()/float64(1+len(s.all)))))
+	if e.full && tokens < 2*e.Burst {
+		tokens = min(tokens, e.Burst) // Envoy logs every assignment, so leave an idle bucket as it is.
 	}
-	tokens := math.Floor(min(s.reserve, s.pace.Burst, max(1, s.most()/float64(1+len(s.all)))))
-	if least := max(1, s.leastBurst(e)); tokens < least {
+	switch denies := e.last.Denied > 0; {
+	case s.left < 1:
+		e.Burst, e.full = 0, false
+		return
+	case !denies && tokens <= least && s.reserve > -1:
+		tokens, e.credit = least, least
+	case tokens >= least && (!denies || !e.joining):
+		e.held, s.reserve, s.held = tokens, s.reserve-tokens, s.held+tokens
+	default:
 		e.Burst = min(e.Burst, least) // It keeps the same fraction of that.
+		if e.interim > 0 {
+			e.Burst = least
+		}
 		return
 	}
-	e.Burst, e.held, e.Fill = tokens, tokens, true
-	s.reserve, s.held = s.reserve-tokens, s.held+tokens
+	e.Burst, e.fill, e.full = tokens, !e.full, true
 }
 
 // Leave takes note that an Envoy no longer reports here. Its share stays taken until it can have got another.
@@ -231,38 +287,59 @@ func (s *Shares) Divide(now time.Time) bool {
 		}
 		return e.expected + (rate-expected)*(e.measured+idle)/measured
 	}
-	// Envoy copies all of its buckets for each message, so a small change waits for the answer to its next report.
-	small := 1.25
-	if len(s.all) <= few {
-		small = 1
-	}
 	isOver := s.rates > rate*1.001
 	for _, e := range s.all {
-		if to := target(e); !e.gone && (to*small < e.Rate || to < e.Rate && isOver) {
+		if to := target(e); to < e.Rate && s.isWorthSending(e, to, isOver) {
 			s.setRate(e, to, now)
 		}
 	}
 	for _, e := range s.all {
-		to, hasReported := min(target(e), e.Rate+rate-s.rates), now.Sub(e.reported) < Exchange
-		if !e.gone && (to > e.Rate*small || to > e.Rate && hasReported) {
+		if to := min(target(e), e.Rate+rate-s.rates); to > e.Rate && s.isWorthSending(e, to, false) {
 			s.setRate(e, to, now)
 		}
-		if s.left < 1 {
-			e.Burst, e.Changed = 0, true
+		if e.joining && !now.Before(e.from) {
+			s.endInterim(e, now)
+		}
+		if e.due = false; s.left < 1 {
+			e.Burst, e.full, e.Changed = 0, false, true
 		}
 	}
 	return true
 }
 
+// isWorthSending tells whether an Envoy should get a new rate now. Each change costs it up to a token, a log line and a
+// copy of all its buckets. IsOver tells that the rates add up to too much.
+func (s *Shares) isWorthSending(e *Share, rate float64, isOver bool) bool {
+	isLarge, isBusy := max(rate, e.Rate) > 1.25*min(rate, e.Rate), e.last.Asked() > 0
+	switch {
+	case e.gone || e.joining:
+		return !e.gone
+	case e.due:
+		return isOver || isLarge || isBusy
+	default:
+		return math.Abs(rate-e.Rate)*Interval.Seconds() >= 1 && (isOver || isLarge || isBusy && len(s.all) <= few)
+	}
+}
+
+func (s *Shares) endInterim(e *Share, now time.Time) {
+	s.interim -= e.interim
+	e.gained, e.at = e.gain(now), now
+	e.joining, e.interim = false, 0
+	s.setRate(e, e.Rate, now)
+}
+
 func (s *Shares) setRate(e *Share, rate float64, now time.Time) {
 	s.rates += rate - e.Rate
-	e.gained, e.at, e.Rate, e.Changed = e.Allowance(now)-e.held, now, rate, true
-	e.Burst = max(e.Burst, s.leastBurst(e)) // What Envoy gains by that becomes a debt at its next report.
+	e.gained, e.at, e.Rate, e.Changed = e.gain(now), now, rate, true
+	// A bucket that denied everything would start full, so one with a very low rate waits for tokens from the reserve.
+	if e.Burst > 0 || e.CurrentRate()*Interval.Seconds() >= 1 {
+		e.Burst = max(e.Burst, s.leastBurst(e)) // What Envoy gains by that becomes a debt at its next report.
+	}
 }
 
 // leastBurst is the size of a token bucket that reaches its rate although requests do not come evenly.
 func (s *Shares) leastBurst(e *Share) float64 {
-	return math.Floor(min(s.pace.Burst, math.Ceil(e.Rate/4+min(1, e.Rate))))
+	return math.Floor(min(s.pace.Burst, minBurst+e.CurrentRate()/4))
 }
 
 // forget removes the Envoys that have left, and expects nothing of those that have stopped reporting.
@@ -275,6 +352,7 @@ func (s *Shares) forget(now time.Time) {
 		if !e.gone || silent < Handover {
 			return false
 		}
+		s.interim -= e.interim
 		s.rates, s.held, s.emptied = s.rates-e.Rate, s.held-e.held, now
 		return true
 	})

@@ -41,6 +41,9 @@ type bucket struct {
 	shares  *quota.Shares // nil while Envoys get leases
 	part    float64       // of this replica
 	used    int64         // with shares, and not charged yet
+
+	regained   float64 // tokens that forgive has not used yet
+	regainedAt time.Time
 }
 
 func newBucket(s *Server, name string, m evaluator.Match) *bucket {
@@ -72,7 +75,7 @@ func (b *bucket) report(h *holder, u usage) {
 		b.beginShares(u)
 	}
 	if b.shares == nil {
-		b.lease(h, u.Report, !known)
+		b.lease(h, u, !known)
 		return
 	}
 	now := time.Now()
@@ -82,6 +85,10 @@ func (b *bucket) report(h *holder, u usage) {
 	}
 	if h.share == nil {
 		h.share = b.shares.Join(u.Report, u.elapsed, now)
+		if u.elapsed > 0 && b.cause != failure.CauseNone && b.mayCountAlone() {
+			// Replicas cannot exchange their parts now, so an Envoy that reconnects brings its rate along.
+			b.part = min(1, b.part+h.share.CurrentRate()/b.pace.Rate)
+		}
 	} else {
 		b.shares.Report(h.share, u.Report, now)
 	}
@@ -93,15 +100,15 @@ func (b *bucket) report(h *holder, u usage) {
 func (b *bucket) pretend(h *holder, r quota.Report) quota.Report {
 	allowance := h.tokens
 	if h.share != nil {
-		allowance = int64(math.Ceil(h.share.Allowance(time.Now())))
+		allowance = int64(h.share.Allowance(time.Now()))
 	}
 	over := max(0, r.Allowed-allowance)
 	b.server.add(countOf(h.endpoint, ShadowRefused, failure.RateLimited), over)
 	return quota.Report{Allowed: r.Allowed - over, Denied: r.Denied + over}
 }
 
-// leave gives back all of a lease. What the Envoy uses of it until its next report is charged by the replica that gets
-// that.
+// leave refunds the rest of a lease, or deposits it during shutdown. What the Envoy uses of it until its next report is
+// charged by the replica that gets that report.
 func (b *bucket) leave(h *holder) {
 	if b == nil {
 		return
@@ -110,12 +117,15 @@ func (b *bucket) leave(h *holder) {
 	defer b.mu.Unlock()
 	defer b.users.Add(-1)
 	delete(b.holders, h)
-	if h.share != nil {
+	switch {
+	case h.share != nil:
 		h.share.Leave()
-	} else if h.charged != 0 {
+	case h.charged > 0 && b.server.draining.Load():
+		b.deposit(h)
+	case h.charged != 0:
 		b.charge(-h.charged, limit.Always)
 	}
-	h.share, h.tokens, h.charged, h.reason = nil, 0, 0, 0
+	h.share, h.tokens, h.charged, h.reason, h.saved, h.toSave = nil, 0, 0, 0, 0, 0
 }
 
 func (b *bucket) assign(h *holder, a assignment, now time.Time) {
@@ -146,81 +156,24 @@ func (b *bucket) charge(cost int64, charging limit.Charging) bool {
 	return ok && (r.Allowed || charging == limit.Always)
 }
 
-// lease gives an Envoy tokens that have been charged before. It charges only the difference to what the Envoy has left.
-func (b *bucket) lease(h *holder, r quota.Report, isNew bool) {
-	has := max(0, h.tokens-r.Allowed)
-	h.tokens, h.charged = has, h.charged-r.Allowed
-	if !b.paced && b.settle(h, r) {
-		h.tokens, h.reason = max(0, h.charged), 0
-	} else {
-		b.leaseWithoutStore(h, r)
-	}
-	b.server.add(countOf(h.endpoint, Leased, 0), h.tokens-has)
-	a, now := assignment{lifetime: lifetime, tokens: uint32(h.tokens), fill: h.tokens > 0}, time.Now()
-	if b.policy.Endpoint.FailMode == limit.FailOpen {
-		a.lifetime = openLifetime
-	}
-	if isNew || h.tokens != has || h.tokens == 0 || h.isDue(now) { // Otherwise Envoy has these tokens already.
-		b.assign(h, a, now)
-	}
-}
-
-// settle makes h.charged what the Envoy should hold. It returns false if the store is away.
-func (b *bucket) settle(h *holder, r quota.Report) bool {
-	debt := max(0, -h.charged) // requests that have passed without a lease
-	if debt > 0 || b.cause != failure.CauseNone || time.Since(b.freeAt) > quota.Exchange {
-		if !b.charge(debt, limit.Always) {
-			return false
-		}
-		h.charged += debt
-	}
-	for range 3 { // Others may have taken tokens since the store said what is free.
-		more := quota.Lease(b.stored.Limits, b.free, h.charged, r.Asked(), len(b.holders)) - h.charged
-		// What is given back is gone even without an answer, because it must never be given back twice.
-		if more == 0 || b.charge(more, limit.IfAdmitted) || more < 0 && b.cause.MayBeCharged() {
-			h.charged += more
-			return true
-		}
-		if b.cause != failure.CauseNone {
-			return false
-		}
-	}
-	return true
-}
-
-// leaseWithoutStore leaves an Envoy what it has. If the endpoint fails open, the emergency limiter adds to that.
-func (b *bucket) leaseWithoutStore(h *holder, r quota.Report) {
-	e := &b.policy.Endpoint
-	if h.reason = failure.ReasonWithoutStore(b.cause, e.FailMode); e.FailMode != limit.FailOpen {
-		return
-	}
-	want := quota.Lease(b.stored.Limits, limit.MaxTokens, h.tokens, r.Asked(), len(b.holders))
-	step := want
-	if e.Fallback.Period > 0 {
-		step = max(1, e.Fallback.Micro/e.Fallback.Period) // It would count a larger cost as what it gives in a second.
-	}
-	for step = min(step, want-h.tokens); step > 0; step = min(step, want-h.tokens) {
-		c := b.stored.Spend(step, step, limit.IfAdmitted)
-		if _, _, ok := b.server.cfg.Emergency.Take([]limit.Charge{c}); ok {
-			h.tokens += step
-		} else {
-			step /= 2
-		}
-	}
-}
-
 // beginShares finds out which part is that of this replica. Without the store, it has all if it is to count alone.
 // Only the emergency limiter can keep a fallback rate or a longer limit then, so those get leases.
 func (b *bucket) beginShares(u usage) {
-	e, demand := &b.policy.Endpoint, b.pace.Rate
+	demand := b.pace.Rate
 	if u.elapsed > 0 {
 		demand = float64(u.Asked()) / quota.Interval.Seconds()
 	}
-	if b.exchange(demand) || e.FailMode == limit.FailOpen && e.Fallback.Period == 0 && b.longer == nil {
+	if b.exchange(demand) || b.mayCountAlone() {
 		now := time.Now()
-		b.shares = quota.NewShares(b.pace, b.part, u.elapsed > 0, now)
+		b.shares = quota.NewShares(b.pace, b.part, u.Report, u.elapsed, now)
 		b.shares.Set(b.part, float64(b.free), now)
 	}
+}
+
+// mayCountAlone tells whether each replica may use the whole pace while the store is unavailable.
+func (b *bucket) mayCountAlone() bool {
+	e := &b.policy.Endpoint
+	return e.FailMode == limit.FailOpen && e.Fallback.Period == 0 && b.longer == nil
 }
 
 // exchange tells the other replicas the demand here, and learns theirs, and what is left of limits that are not paced.
@@ -250,6 +203,11 @@ func (b *bucket) tick() {
 	if cost := (b.used + 2) / 3; cost > 0 && (b.charge(cost, limit.Always) || b.longer == nil) {
 		b.used, b.free = b.used-cost, b.free-cost
 	}
+	if b.cause != failure.CauseNone && b.policy.Endpoint.FailMode == limit.FailOpen {
+		if b.used -= b.forgive(b.used); b.shares == nil {
+			b.save()
+		}
+	}
 	if b.shares == nil || b.shares.IsOver(time.Now()) {
 		if b.used == 0 || b.cause != failure.CauseNone {
 			b.server.forget(b)
@@ -273,8 +231,6 @@ func (b *bucket) divide(now time.Time) {
 }
 
 func (b *bucket) assignShare(h *holder, now time.Time) {
-	if e := h.share; e != nil && !now.Before(e.From) {
-		b.assign(h, assignment{lifetime: lifetime, tokens: uint32(e.Burst), perHour: perHour(e.Rate), fill: e.Fill}, now)
-		e.Changed, e.Fill = false, false
-	}
+	p, fill := h.share.Assignment()
+	b.assign(h, assignment{lifetime: lifetime, tokens: uint32(p.Burst), perHour: perHour(p.Rate), fill: fill}, now)
 }

@@ -11,11 +11,11 @@ import (
 	"time"
 
 	rlqsv3 "github.com/envoyproxy/go-control-plane/envoy/service/rate_limit_quota/v3"
-	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/rlqs"
 	"github.com/honestlimit/ratelimit/pkg/emergency"
 	"github.com/honestlimit/ratelimit/pkg/failure"
@@ -34,6 +34,7 @@ type mesh struct {
 	replicas  []*replica
 	envoys    []*envoy
 	steps     int
+	turn      int // counts the requests of steady
 }
 
 const stepsPerSecond, stepsPerReport = 20, 100
@@ -85,8 +86,8 @@ func (m *mesh) step() {
 	synctest.Wait()
 	m.steps++
 	for _, e := range m.envoys {
-		if m.steps%stepsPerReport == e.phase {
-			e.report(e.buckets)
+		if m.steps%stepsPerReport == e.phase && (e.conn != nil || len(e.buckets) > 0) {
+			e.report(e.buckets, true)
 		}
 	}
 }
@@ -137,6 +138,17 @@ func (m *mesh) newReplica() *replica {
 	return r
 }
 
+// stop shuts a replica down gracefully.
+func (m *mesh) stop(replica int) {
+	m.replicas[replica].Drain()
+	for _, e := range m.envoys {
+		if e.replica == replica {
+			e.move(replica)
+		}
+	}
+	m.replicas[replica].kill()
+}
+
 // Submit implements failure.Store. A replica that was killed gives nothing back.
 func (r *replica) Submit(c *failure.Call) {
 	if r.mesh.away.Load() || r.ctx.Err() != nil {
@@ -154,16 +166,13 @@ type envoy struct {
 
 	mu      sync.Mutex
 	buckets map[string]*tokens // by tenant
+	logged  int                // Envoy logs a line for each token bucket that it is sent.
 }
 
 type tokens struct {
-	level, most, rate   float64
-	at, until, reported time.Time
-	allowed, denied     uint64
-}
-
-func (b *tokens) advance() {
-	b.level, b.at = min(b.most, b.level+b.rate*time.Since(b.at).Seconds()), time.Now()
+	lab.QuotaBucket
+	reported        time.Time
+	allowed, denied uint64
 }
 
 // send sends requests one after the other, and returns how many were admitted.
@@ -178,20 +187,17 @@ func (e *envoy) send(tenant string, n int) (admitted int) {
 		e.buckets[tenant] = b
 		e.mu.Unlock()
 		time.Sleep(time.Duration(len(e.buckets)) * 20 * time.Microsecond) // The answer comes before the next request.
-		e.report(map[string]*tokens{tenant: b})
+		e.report(map[string]*tokens{tenant: b}, e.conn == nil)
 		return 1 + e.send(tenant, n-1)
 	}
 	defer e.mu.Unlock()
-	if admitted = n; time.Now().Before(b.until) {
-		b.advance()
-		admitted = min(n, int(b.level))
-		b.level -= float64(admitted)
-	}
+	admitted = b.Take(n, time.Now())
 	b.allowed, b.denied = b.allowed+uint64(admitted), b.denied+uint64(n-admitted)
 	return admitted
 }
 
-func (e *envoy) report(buckets map[string]*tokens) {
+// report drops the counts if there is no stream. Only the first and the periodic reports may open one.
+func (e *envoy) report(buckets map[string]*tokens, mayConnect bool) {
 	reports := &rlqsv3.RateLimitQuotaUsageReports{Domain: "mesh"}
 	e.mu.Lock()
 	for tenant, b := range buckets {
@@ -203,7 +209,9 @@ func (e *envoy) report(buckets map[string]*tokens) {
 	}
 	e.mu.Unlock()
 	message, _ := proto.Marshal(reports)
-	e.write(message)
+	if mayConnect || e.conn.ctx.Err() == nil {
+		e.write(message)
+	}
 }
 
 func (e *envoy) write(message []byte) {
@@ -262,14 +270,8 @@ func (c *connection) Send(response *rlqsv3.RateLimitQuotaResponse) error {
 			delete(c.envoy.buckets, tenant)
 			continue
 		}
-		fraction := 1.0
-		if b.advance(); b.most > 0 {
-			fraction = b.level / b.most
-		}
-		b.most, b.rate = float64(next.GetMaxTokens()), float64(next.GetTokensPerFill().GetValue())/float64(max(1, next.GetFillInterval().GetSeconds()))
-		b.level, b.until = fraction*b.most, time.Now().Add(a.GetAssignmentTimeToLive().AsDuration())
-		if next == nil && a.GetRateLimitStrategy().GetBlanketRule() == typev3.RateLimitStrategy_ALLOW_ALL {
-			b.until = time.Time{}
+		if b.Assign(a, time.Now()); next != nil {
+			c.envoy.logged++
 		}
 	}
 	return nil

@@ -4,6 +4,7 @@
 //	server.go  the server, and its way to the store
 //	stream.go  one Envoy: its buckets, their bounds, and what it has to be told
 //	bucket.go  one bucket of a policy, for all Envoys of this replica; package quota divides it
+//	lease.go   leases: from the store, from the fallback limiter, and across a restart
 //	wire.go    the messages, in the forms that Envoy follows
 //	stats.go   what people and metrics see
 //
@@ -51,9 +52,10 @@ type Config struct {
 
 // Server assigns quotas. It is safe for concurrent use.
 type Server struct {
-	cfg     Config
-	calls   chan struct{} // has an element for each call that waits for the store
-	holders atomic.Int64  // of all streams
+	cfg      Config
+	calls    chan struct{} // has an element for each call that waits for the store
+	holders  atomic.Int64  // of all streams
+	draining atomic.Bool
 
 	mu       sync.Mutex
 	buckets  map[string]*bucket
@@ -84,6 +86,9 @@ func (s *Server) Run(ctx context.Context) {
 		s.inParallel(len(buckets), func(i int) { buckets[i].tick() })
 	}
 }
+
+// Drain announces that the replica shuts down. Call it before the streams end, so that their leases stay charged.
+func (s *Server) Drain() { s.draining.Store(true) }
 
 // inParallel calls f with 0 to n-1, so that the calls to the store share round trips.
 func (s *Server) inParallel(n int, f func(i int)) {

@@ -73,11 +73,11 @@ func TestServer_FollowsTheFailModeWithoutTheStore(t *testing.T) {
 	}{
 		{daily + "fail_closed", 1, 1, failure.FailClosed},
 		{daily + "fail_open", 1000, 1001, failure.EmergencyLocalLimit},
-		{daily + "fail_open, fallback_rate_per_process: 5/s", 60, 305, failure.EmergencyLocalLimit},
+		{daily + "fail_open, fallback_rate_per_process: 5/s", 255, 305, failure.EmergencyLocalLimit},
 		{"limits: [{token_bucket: {rate: 500/s}}, {fixed_window: {limit: 1000, window: 1d}}], fail_mode: fail_open", 1000, 1001, failure.EmergencyLocalLimit},
 		{rate + "fail_closed", 1, 1, failure.FailClosed},
 		{rate + "fail_open", 2900, 3300, failure.EmergencyLocalLimit},
-		{rate + "fail_open, fallback_rate_per_process: 5/s", 60, 305, failure.EmergencyLocalLimit},
+		{rate + "fail_open, fallback_rate_per_process: 5/s", 255, 305, failure.EmergencyLocalLimit},
 	} {
 		simulate(t, c.fields, 1, 1, func(m *mesh) {
 			m.away.Store(true)

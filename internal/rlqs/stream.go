@@ -80,6 +80,8 @@ type holder struct {
 	share   *quota.Share
 	tokens  int64          // that are left of its lease
 	charged int64          // in the store and not yet used; negative if more was used
+	saved   int64          // from the fallback limiter, for its next lease
+	toSave  int64          // the most that is saved
 	reason  failure.Reason // of an assignment that was made without the store, else 0
 
 	// These are under the lock of the stream.
@@ -314,6 +316,7 @@ func (h *holder) report(domain *policy.Domain, u usage, now time.Time) {
 	h.answer(u, now)
 	if h.shadow != nil {
 		u.Denied = 0 // The enforced policy has denied these.
+		h.shadow.reported, h.shadow.asked = h.reported, h.asked
 		h.shadow.answer(u, now)
 	}
 }

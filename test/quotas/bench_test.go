@@ -114,7 +114,7 @@ func BenchmarkManyEnvoys(b *testing.B) {
 			b.Cleanup(clients.Wait)
 			for _, envoys := range []int{200, 300} {
 				for tick := time.Tick(quota.Interval / 100); running < envoys; running++ {
-					clients.Go(func() { pretend(b, service.GRPC) })
+					clients.Go(func() { pretend(b, service.GRPC, 1000) })
 					<-tick
 				}
 				time.Sleep(2 * quota.Interval)
@@ -131,6 +131,24 @@ func BenchmarkManyEnvoys(b *testing.B) {
 	}
 }
 
+// Each client has its own connection and one bucket.
+func BenchmarkMostStreams(b *testing.B) {
+	policies, _ := example(b)
+	service := serve(b, policies, lab.NewServer(b, lab.Config{}))
+	var clients sync.WaitGroup
+	b.Cleanup(clients.Wait)
+	for _, envoys := range []int{2500, 5000} {
+		tick := time.Tick(quota.Interval / 2500)
+		for range 2500 {
+			clients.Go(func() { pretend(b, service.GRPC, 1) })
+			<-tick
+		}
+		time.Sleep(4 * quota.Interval)
+		b.ReportMetric(metric(b, service, "process_resident_memory_bytes")/(1<<20), fmt.Sprint("MiB/", envoys))
+	}
+	b.ReportMetric(float64(stats(b, service).Envoys), "streams")
+}
+
 func metric(b *testing.B, s *lab.Service, form string) (sum float64) {
 	for _, line := range regexp.MustCompile(`(?m)^`+form+` (\S+)`).FindAllStringSubmatch(page(b, s, "/metrics"), -1) {
 		value, _ := strconv.ParseFloat(line[1], 64)
@@ -140,7 +158,7 @@ func metric(b *testing.B, s *lab.Service, form string) (sum float64) {
 }
 
 // pretend reports four requests for each bucket on average, until the benchmark ends.
-func pretend(b *testing.B, service string) {
+func pretend(b *testing.B, service string, buckets int) {
 	conn, err := grpc.NewClient(service, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		b.Error(err)
@@ -159,7 +177,7 @@ func pretend(b *testing.B, service string) {
 	}()
 	for tick, elapsed := time.Tick(quota.Interval), time.Duration(0); ; elapsed = quota.Interval {
 		reports := &rlqsv3.RateLimitQuotaUsageReports{Domain: "mesh"}
-		for i := range 1000 {
+		for i := range buckets {
 			reports.BucketQuotaUsages = append(reports.BucketQuotaUsages, &rlqsv3.RateLimitQuotaUsageReports_BucketQuotaUsage{
 				BucketId:    &rlqsv3.BucketId{Bucket: map[string]string{"endpoint_id": "search", "tenant": fmt.Sprint("tenant", i)}},
 				TimeElapsed: durationpb.New(elapsed), NumRequestsAllowed: 1 + rand.Uint64N(7),
