@@ -28,9 +28,10 @@ const tokensPerEnvoy = 4
 
 // Demand is what the size of a lease depends on.
 type Demand struct {
-	Asked  int64         // requests in the Envoy's last report
-	Idle   time.Duration // since it last reported a request
-	Envoys int           // that hold the bucket at this replica
+	Asked    int64         // requests in the Envoy's last report
+	Idle     time.Duration // since it last reported a request
+	Envoys   int           // that hold the bucket at this replica
+	Takeover bool          // more Envoys are about to come from a replica that has shut down
 }
 
 func capacityOf(limits []limit.Limit) int64 {
@@ -67,6 +68,9 @@ func Lease(limits []limit.Limit, free, held int64, d Demand) int64 {
 		spare = max(few, capacity/20/envoys)
 	}
 	spare = max(1, min(spare, capacity/(tokensPerEnvoy*envoys-2)))
+	if d.Takeover {
+		spare = min(spare, max(2, capacity/50))
+	}
 	free += held
 	fair := free / max(2, envoys/2)
 	if free >= max(2, capacity/8) {

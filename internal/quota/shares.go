@@ -225,7 +225,8 @@ func (e *Share) measure(r Report, horizon float64, now time.Time) {
 }
 
 // give fills the bucket of an Envoy that has just reported, if the reserve allows it. An Envoy that has denied nothing
-// gets a small bucket on credit while there is no debt, so a limit can have fewer tokens than Envoys.
+// gets a small bucket on credit if there is no debt or it has just reconnected. So a limit can have fewer tokens than
+// Envoys.
 func (s *Shares) give(e *Share) {
 	least := s.leastBurst(e)
 	tokens := math.Floor(min(s.reserve, s.pace.Burst, max(least, s.most()/float64(1+len(s.all)))))
@@ -236,7 +237,7 @@ func (s *Shares) give(e *Share) {
 	case s.left < 1:
 		e.Burst, e.full = 0, false
 		return
-	case !denies && tokens <= least && s.reserve > -1:
+	case !denies && tokens <= least && (s.reserve > -1 || e.joining && e.Burst == 0):
 		tokens, e.credit = least, least
 	case tokens >= least && (!denies || !e.joining):
 		e.held, s.reserve, s.held = tokens, s.reserve-tokens, s.held+tokens

@@ -9,7 +9,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/quota"
 )
 
-var seeds = flag.Uint64("seeds", 48, "number of meshes in TestServer_HoldsBothBounds")
+var seeds = flag.Uint64("seeds", 24, "number of meshes in TestServer_HoldsBothBounds")
 
 // steady sends evenly spaced requests to the first envoys in turn. It calls each, if not nil, before every second.
 func (m *mesh) steady(seconds int, rate float64, envoys int, each func(second int)) (allowed []int, sent int) {
@@ -36,7 +36,11 @@ func TestServer_HoldsBothBounds(t *testing.T) {
 		"token_bucket: {rate: 1/s, burst: 2}", "sliding_window: {limit: 20, window: 10s}", "token_bucket: {rate: 10/s}",
 		"fixed_window: {limit: 50, window: 1s}", "token_bucket: {rate: 300/s}", "token_bucket: {rate: 10000/s}",
 	}
+	all := []uint64{178, 200, 423, 572, 680} // In these, a restart or an outage comes at a bad moment.
 	for seed := range *seeds {
+		all = append(all, seed)
+	}
+	for _, seed := range all {
 		random, fields := rand.New(rand.NewPCG(seed, 34)), limits[int(seed)%len(limits)]
 		replicas, envoys := 1+random.IntN(3), []int{1, 2, 3, 10, 30, 100}[random.IntN(6)]
 		failsOpen := int(seed)/len(limits)%2 == 0
@@ -67,7 +71,6 @@ func TestServer_HoldsBothBounds(t *testing.T) {
 			m.steady(30, rate/2, used, nil)
 			m.steady(30, rate/2, busy, nil)
 			allowed, sent := m.steady(300, rate/2, busy, faults(300, failsOpen))
-			m.Log(allowed)
 			m.within(fmt.Sprint(name, ", ", busy, " busy, at half the limit"), sum(allowed), sent*99/100, sent)
 
 			allowed, _ = m.steady(120, 3*rate+float64(used+capacity/20), used, faults(120, true))

@@ -44,6 +44,7 @@ type bucket struct {
 
 	regained   float64 // tokens that forgive has not used yet
 	regainedAt time.Time
+	claimedAt  time.Time // when a deposit was last claimed
 }
 
 func newBucket(s *Server, name string, m evaluator.Match) *bucket {

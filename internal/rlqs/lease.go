@@ -17,6 +17,7 @@ func (b *bucket) lease(h *holder, u usage, isNew bool) {
 		h.charged += b.claim(now.Add(-u.elapsed))
 	}
 	d := quota.Demand{Asked: u.Asked(), Idle: now.Sub(h.asked), Envoys: len(b.holders)}
+	d.Takeover = isNew && now.Sub(b.claimedAt) < quota.Handover
 	if !b.paced && b.settle(h, d) {
 		h.tokens, h.reason, h.saved, h.toSave = max(0, h.charged), 0, 0, 0
 	} else {
@@ -143,7 +144,7 @@ func (b *bucket) claim(reported time.Time) (tokens int64) {
 			continue
 		}
 		if got, ok := b.ask(claimed.Spend(r.Remaining, r.Remaining, limit.IfAdmitted)); ok && got.Allowed {
-			tokens += r.Remaining
+			tokens, b.claimedAt = tokens+r.Remaining, time.Now()
 		}
 	}
 	return tokens

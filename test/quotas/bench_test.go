@@ -134,7 +134,10 @@ func BenchmarkManyEnvoys(b *testing.B) {
 // Each client has its own connection and one bucket.
 func BenchmarkMostStreams(b *testing.B) {
 	policies, _ := example(b)
-	service := serve(b, policies, lab.NewServer(b, lab.Config{}))
+	service := lab.NewService(b, lab.ServiceConfig{
+		Policies: policies, Flags: []string{"--redis", lab.NewServer(b, lab.Config{}).URL()},
+		Env: []string{"GOMEMLIMIT=230MiB"}, // The service sets this under the chart's limit of 256 MiB.
+	})
 	var clients sync.WaitGroup
 	b.Cleanup(clients.Wait)
 	for _, envoys := range []int{2500, 5000} {
