@@ -3,38 +3,40 @@ package lab
 import (
 	"math"
 	"time"
-
-	rlqsv3 "github.com/envoyproxy/go-control-plane/envoy/service/rate_limit_quota/v3"
-	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 )
+
+// QuotaAssignment is an RLQS assignment. With a Size of 0 it is a blanket rule.
+type QuotaAssignment struct {
+	Size, PerFill uint32
+	FillSeconds   int64
+	AllowAll      bool
+	TTL           time.Duration
+}
 
 // QuotaBucket simulates a bucket of Envoy's rate_limit_quota filter. The zero value has no assignment, and allows all
 // requests. test/quotas compares it with a real Envoy.
 type QuotaBucket struct {
-	config    *typev3.TokenBucket // nil under a blanket rule
+	config    QuotaAssignment
 	level     float64
 	at, until time.Time
 }
 
 func (b *QuotaBucket) advance(now time.Time) {
-	rate := float64(b.config.GetTokensPerFill().GetValue()) / float64(max(1, b.config.GetFillInterval().GetSeconds()))
-	b.level, b.at = min(float64(b.config.GetMaxTokens()), b.level+rate*now.Sub(b.at).Seconds()), now
+	rate := float64(b.config.PerFill) / float64(max(1, b.config.FillSeconds))
+	b.level, b.at = min(float64(b.config.Size), b.level+rate*now.Sub(b.at).Seconds()), now
 }
 
 // Assign applies an assignment. A token bucket that replaces a different one is as full as that was, rounded down to
 // whole tokens. A change of the fill interval alone is ignored.
-func (b *QuotaBucket) Assign(a *rlqsv3.RateLimitQuotaResponse_BucketAction_QuotaAssignmentAction, now time.Time) {
+func (b *QuotaBucket) Assign(a QuotaAssignment, now time.Time) {
 	b.advance(now)
-	old, next := b.config, a.GetRateLimitStrategy().GetTokenBucket()
-	switch size := float64(next.GetMaxTokens()); {
-	case old == nil || !now.Before(b.until):
-		b.config, b.level = next, size
-	case old.GetMaxTokens() != next.GetMaxTokens(),
-		old.GetTokensPerFill().GetValue() != next.GetTokensPerFill().GetValue():
-		b.config, b.level = next, math.Floor(size*(b.level/float64(old.GetMaxTokens())))
+	switch old := b.config; {
+	case old.Size == 0 || !now.Before(b.until):
+		b.config, b.level = a, float64(a.Size)
+	case old.Size != a.Size || old.PerFill != a.PerFill:
+		b.config, b.level = a, math.Floor(float64(a.Size)*(b.level/float64(old.Size)))
 	}
-	b.until = now.Add(a.GetAssignmentTimeToLive().AsDuration())
-	if next == nil && a.GetRateLimitStrategy().GetBlanketRule() == typev3.RateLimitStrategy_ALLOW_ALL {
+	if b.until = now.Add(a.TTL); a.AllowAll {
 		b.until = time.Time{}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	rlqsv3 "github.com/envoyproxy/go-control-plane/envoy/service/rate_limit_quota/v3"
+	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -130,7 +131,7 @@ func (m *mesh) newReplica() *replica {
 	limiter.Configure([]*limit.Endpoint{&m.policy().Endpoint})
 	r.ctx, r.kill = context.WithCancel(m.Context())
 	r.Server = rlqs.New(rlqs.Config{
-		Policies: m.set.Load, Store: r, Emergency: limiter, Warn: func(string) {},
+		Policies: m.set.Load, Store: r, Emergency: limiter, Warn: func(string) {}, MemoryLimit: 8 << 20,
 		Unmatched: func(string, bool, []policy.Entry) { m.unmatched.Add(1) },
 		Panicked:  func(v any, stack []byte) { m.Errorf("%v\n%s", v, stack) },
 	})
@@ -270,7 +271,12 @@ func (c *connection) Send(response *rlqsv3.RateLimitQuotaResponse) error {
 			delete(c.envoy.buckets, tenant)
 			continue
 		}
-		if b.Assign(a, time.Now()); next != nil {
+		b.Assign(lab.QuotaAssignment{
+			Size: next.GetMaxTokens(), PerFill: next.GetTokensPerFill().GetValue(), FillSeconds: next.GetFillInterval().GetSeconds(),
+			AllowAll: next == nil && a.GetRateLimitStrategy().GetBlanketRule() == typev3.RateLimitStrategy_ALLOW_ALL,
+			TTL:      a.GetAssignmentTimeToLive().AsDuration(),
+		}, time.Now())
+		if next != nil {
 			c.envoy.logged++
 		}
 	}

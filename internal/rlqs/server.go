@@ -33,7 +33,10 @@ import (
 // maxCalls is how many calls wait for the store at once. Its queue is also that of requests that ask.
 const maxCalls = 64
 
-// Config has the parts of the service that a Server uses. All are required but Breaker.
+// streamMemory is how many bytes to plan for each stream and its connection, with room for garbage.
+const streamMemory = 80 << 10
+
+// Config has the parts of the service that a Server uses. All are required but Breaker and MemoryLimit.
 type Config struct {
 	// Policies returns those in force, nil while there are none.
 	Policies func() *policy.Set
@@ -43,6 +46,8 @@ type Config struct {
 	Emergency failure.Emergency
 	// Shadow has every policy tried out and none enforced.
 	Shadow bool
+	// MemoryLimit is that of the process in bytes, or 0. It is used only for a warning.
+	MemoryLimit int64
 	// Unmatched is told of each bucket that no policy governs.
 	Unmatched func(domain string, configured bool, entries []policy.Entry)
 	// Warn is told of a problem when it is new. Panicked is told of a bug that was recovered.
@@ -82,7 +87,11 @@ func (s *Server) Run(ctx context.Context) {
 		}
 		s.mu.Lock()
 		buckets := slices.Collect(maps.Values(s.buckets))
+		streams := int64(len(s.streams))
 		s.mu.Unlock()
+		if s.cfg.MemoryLimit > 0 && streams*streamMemory > s.cfg.MemoryLimit {
+			s.problem("This replica serves too many Envoys for its memory limit. Raise the limit, or run more replicas.")
+		}
 		s.inParallel(len(buckets), func(i int) { buckets[i].tick() })
 	}
 }

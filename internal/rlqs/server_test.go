@@ -182,6 +182,15 @@ func TestServer_BoundsTheBucketsOfAnEnvoy(t *testing.T) {
 	})
 }
 
+func TestServer_ReportsTooManyEnvoysForItsMemory(t *testing.T) {
+	simulate(t, fast, 1, 110, func(m *mesh) {
+		m.steady(3, 100, 100, nil)
+		m.within("problems with 100 Envoys", len(m.replicas[0].Stats().Problems), 0, 0)
+		m.steady(3, 110, 110, nil)
+		m.hasProblem("memory limit")
+	})
+}
+
 // Whatever one Envoy sends, the server does not panic, and its answers can be read.
 func FuzzServer(f *testing.F) {
 	const id = "\x0a\x26\x0a\x15\x0a\x0bendpoint_id\x12\x06search\x0a\x0d\x0a\x06tenant\x12\x03a"

@@ -113,7 +113,8 @@ func New(cfg Config) (*Server, error) {
 	}
 	telemetry.WatchRequests(s.registry, s.server.Stats)
 	s.quotas = rlqs.New(rlqs.Config{
-		Policies: s.Current, Store: s.store.Store, Breaker: s.store.breaker, Emergency: limiter, Shadow: cfg.Shadow,
+		MemoryLimit: debug.SetMemoryLimit(-1),
+		Policies:    s.Current, Store: s.store.Store, Breaker: s.store.breaker, Emergency: limiter, Shadow: cfg.Shadow,
 		Unmatched: s.server.CountUnmatched, Warn: s.events.QuotaProblem, Panicked: s.events.Panicked,
 	})
 	telemetry.WatchQuotas(s.registry, s.quotas.Stats)

@@ -56,7 +56,7 @@ func TestSimulatedEnvoy_AllowsWhatEnvoyAllows(t *testing.T) {
 		return fmt.Sprintf(`"tokenBucket": {"maxTokens": %d, "tokensPerFill": %d, "fillInterval": "%ds"}`, size, perFill, seconds)
 	}
 	// Each message also toggles the marker bucket, which shows when Envoy has applied it.
-	assign := func(strategy string) *rlqsv3.RateLimitQuotaResponse_BucketAction_QuotaAssignmentAction {
+	assign := func(strategy string) lab.QuotaAssignment {
 		const action = `{"bucketId": {"bucket": {"endpoint_id": "search", "tenant": %q}},
 			"quotaAssignmentAction": {"assignmentTimeToLive": "3600s", "rateLimitStrategy": {%s}}}`
 		marker = 1 - marker
@@ -69,7 +69,11 @@ func TestSimulatedEnvoy_AllowsWhatEnvoyAllows(t *testing.T) {
 			t.Fatal(err)
 		}
 		lab.Eventually(t, "the assignment to apply", func() bool { return e.send("marker", 1) == marker })
-		return response.GetBucketAction()[0].GetQuotaAssignmentAction()
+		next := response.GetBucketAction()[0].GetQuotaAssignmentAction().GetRateLimitStrategy().GetTokenBucket()
+		return lab.QuotaAssignment{
+			Size: next.GetMaxTokens(), PerFill: next.GetTokensPerFill().GetValue(), FillSeconds: next.GetFillInterval().GetSeconds(),
+			AllowAll: strategy == rules[1], TTL: time.Hour,
+		}
 	}
 
 	// These buckets refill too slowly for timing to matter.
