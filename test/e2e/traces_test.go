@@ -146,8 +146,12 @@ func TestTraces(t *testing.T) {
 			if protocol == "off" {
 				return
 			}
-			request := c.find(func(s span) bool { return string(s.SpanId) == string(asked.ParentSpanId) })
-			if asked.service != "envoy" || request.Span == nil || hex.EncodeToString(request.ParentSpanId) != client {
+			var request span
+			lab.Eventually(t, "the span of the request, which ends later", func() bool {
+				request = c.find(func(s span) bool { return string(s.SpanId) == string(asked.ParentSpanId) })
+				return request.Span != nil
+			})
+			if asked.service != "envoy" || hex.EncodeToString(request.ParentSpanId) != client {
 				t.Fatalf("Envoy asks in %v, and that belongs to %v", asked, request)
 			}
 			var decided, trip span
