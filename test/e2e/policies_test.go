@@ -23,15 +23,15 @@ type ask struct {
 	ended     bool // all that stay end first
 }
 
-// examples are the questions of docs/policies.md, with requests that show the answer. The limits are lowered first.
+// examples are the sections of docs/policies.md, with requests that show the behavior. The limits are lowered first.
 var examples = map[string]struct {
 	lower []string // pairs: text of the policy, and what replaces it
 	asks  []ask
 }{
-	"10 a second and 1,000 a day?": {[]string{"rate: 10/s", "rate: 2/h, burst: 2", "limit: 1000", "limit: 3"}, []ask{
+	"Multiple limits per key": {[]string{"rate: 10/s", "rate: 2/h, burst: 2", "limit: 1000", "limit: 3"}, []ask{
 		{key: "a", want: 200}, {key: "a", want: 200}, {key: "a", want: 429}, {key: "b", want: 200},
 	}},
-	"LLM tokens, or another cost that is known only afterwards?": {[]string{"limit: 2000000, window: 1d", "limit: 21, window: 366d"}, []ask{
+	"LLM token budgets": {[]string{"limit: 2000000, window: 1d", "limit: 21, window: 366d"}, []ask{
 		{key: "a", headers: "x-used-tokens: 10", want: 200},
 		{key: "a", headers: "x-used-tokens: 10", want: 200},
 		{key: "a", headers: "x-used-tokens: 10", want: 200},
@@ -39,15 +39,15 @@ var examples = map[string]struct {
 		{key: "b", headers: "x-used-tokens: 1000000", want: 200},
 		{key: "b", headers: "x-used-tokens: 10", want: 429},
 	}},
-	"Give back what was not used?": {[]string{"limit: 1000", "limit: 10"}, []ask{
+	"Refunds": {[]string{"limit: 1000", "limit: 10"}, []ask{
 		{key: "a", headers: "x-pages: 8\nx-unread-pages: 5", want: 200},
 		{key: "a", headers: "x-pages: 7\nx-unread-pages: 0", want: 200},
 		{key: "a", headers: "x-pages: 1\nx-unread-pages: 0", want: 429},
 	}},
-	"Try a limit before it is enforced?": {[]string{"limit: 100", "limit: 1"}, []ask{
+	"Shadow mode": {[]string{"limit: 100", "limit: 1"}, []ask{
 		{key: "a", want: 200}, {key: "a", want: 200}, {key: "a", want: 200},
 	}},
-	"Let somebody pass?": {[]string{"limit: 100", "limit: 1"}, []ask{
+	"Exemptions": {[]string{"limit: 100", "limit: 1"}, []ask{
 		{key: "a", want: 200},
 		{key: "a", want: 429},
 		{path: "/healthz", key: "a", want: 200},
@@ -55,7 +55,7 @@ var examples = map[string]struct {
 		{path: "/healthz", want: 200},
 		{key: "a", want: 429},
 	}},
-	"Two quotas, of which one is enough?": {[]string{"limit: 1000", "limit: 1", "limit: 5000", "limit: 3"}, []ask{
+	"Quota mode": {[]string{"limit: 1000", "limit: 1", "limit: 5000", "limit: 3"}, []ask{
 		{key: "a", headers: "x-partner: p", want: 200},
 		{key: "a", headers: "x-partner: p", want: 200},
 		{key: "a", headers: "x-partner: p", want: 200},
@@ -63,7 +63,7 @@ var examples = map[string]struct {
 		{key: "b", headers: "x-partner: p", want: 200},
 		{key: "b", headers: "x-partner: p", want: 429},
 	}},
-	"Three at once?": {nil, []ask{
+	"Concurrency limits": {nil, []ask{
 		{key: "a", stays: true, want: 200},
 		{key: "a", stays: true, want: 200},
 		{key: "a", stays: true, want: 200},
@@ -72,7 +72,7 @@ var examples = map[string]struct {
 		{key: "a", want: 429},
 		{key: "a", ended: true, want: 200},
 	}},
-	"Block one tenant?": {nil, []ask{{key: "a", want: 200}, {key: "acme", want: 429}, {key: "a", want: 200}}},
+	"Blocking a client": {nil, []ask{{key: "a", want: 200}, {key: "acme", want: 429}, {key: "a", want: 200}}},
 }
 
 // Every example of docs/policies.md that has an Envoy configuration does what the page says.
