@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -231,7 +232,8 @@ var ratePeriods = [...]struct {
 	seconds int64
 }{{"s", 1}, {"min", 60}, {"h", 3600}, {"d", 24 * 3600}, {"y", 365 * 24 * 3600}}
 
-// String writes r in the shortest unit in which it is a whole number of tokens, like 50/s, and otherwise as it is.
+// String writes r in the shortest unit in which it is a whole number of tokens, like 50/s. If there is none, it
+// uses another period, like 100/w or 5/7s.
 func (r Rate) String() string {
 	for _, u := range ratePeriods {
 		// A microtoken per microsecond is a token per second.
@@ -239,7 +241,35 @@ func (r Rate) String() string {
 			return fmt.Sprintf("%d/%s", tokens, u.name)
 		}
 	}
+	if text := r.roundest(); text != "" && r.Period%Micro != 0 {
+		return text
+	}
 	return fmt.Sprintf("%s/%s", FormatTokens(r.Micro), FormatPeriod(r.Period))
+}
+
+// roundest writes r as whole tokens per multiple of a unit, with the fewest significant digits. It returns "" if no
+// period up to MaxPeriod gives whole tokens.
+func (r Rate) roundest() (text string) {
+	r = r.Reduced()
+	fewest := 0
+	for _, u := range [...]struct {
+		name    string
+		seconds int64
+	}{{"w", 7 * 24 * 3600}, {"d", 24 * 3600}, {"h", 3600}, {"min", 60}, {"s", 1}} {
+		g := gcd(r.Period, u.seconds)
+		tokens, _ := mulDiv(r.Micro, u.seconds, 0, g)
+		if r.Period/g > MaxPeriod/Micro/u.seconds || tokens >= forever {
+			continue
+		}
+		count, multiple := strconv.FormatInt(tokens, 10), ""
+		if r.Period > g {
+			multiple = strconv.FormatInt(r.Period/g, 10)
+		}
+		if digits := len(strings.TrimRight(count, "0")) + len(multiple); text == "" || digits <= fewest {
+			text, fewest = count+"/"+multiple+u.name, digits
+		}
+	}
+	return text
 }
 
 // FormatTokens writes a number of microtokens in tokens.
