@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math/big"
 	"regexp"
 	"slices"
 	"strconv"
@@ -48,7 +49,7 @@ func readDocument(file string, root *yaml.Node) document {
 	if m, ok := r.mapping(root, "a policy file", "{domain: mesh, policies: [...]}"); ok {
 		_, hasOverrides := m.fields["overrides"]
 		if d.anyDomain = hasOverrides && len(m.fields) == 1; !d.anyDomain {
-			m.require("domain", "the name by which Envoy's filter asks")
+			m.require("domain", "the domain configured in Envoy's rate limit filter")
 		}
 		d.domain = m.boundedText("domain", maxDomainLength)
 		d.shardBy = m.shardBy()
@@ -98,7 +99,7 @@ func (r *reader) policy(n *yaml.Node, domain string) *Policy {
 // boundedText reads a text of 1 to most bytes.
 func (m *mapping) boundedText(name string, most int) string {
 	text := m.text(name)
-	if n := m.get(name); n != nil && n.ShortTag() == "!!str" && (text == "" || len(text) > most) {
+	if n := m.get(name); n != nil && isText(n) && (text == "" || len(text) > most) {
 		m.fault(n, "%s has %d bytes, want from 1 to %d", name, len(text), most)
 		return ""
 	}
@@ -117,7 +118,7 @@ func (m *mapping) metadata() (encoded []byte) {
 		encoded, err = EncodeMetadata(fields)
 	}
 	if err != nil || fields == nil {
-		m.fault(n, "metadata is %v, want keys with texts, numbers, true, false, or lists or mappings of those", described{n})
+		m.fault(n, "metadata is %v, want a mapping of strings, numbers, booleans, lists or mappings", described{n})
 	}
 	return encoded
 }
@@ -137,7 +138,7 @@ func (m *mapping) endpointID() string {
 
 // pattern reads the descriptor. It is nil if any entry is faulty.
 func (m *mapping) pattern() Pattern {
-	m.require("descriptor", "the entries, in order, of the descriptors that it governs, or else match and per")
+	m.require("descriptor", "the descriptor entries to match, in order (or use match and per)")
 	nodes := m.list("descriptor", "entry", MaxEntries)
 	p := make(Pattern, 0, len(nodes))
 	for _, n := range nodes {
@@ -153,7 +154,7 @@ func (m *mapping) pattern() Pattern {
 
 // matcher reads an entry of a descriptor.
 func (r *reader) matcher(n *yaml.Node) (e Matcher, ok bool) {
-	before := len(r.faults) + r.more
+	before := r.count()
 	m, ok := r.mapping(n, "an entry", "{key: tenant}")
 	if !ok {
 		return Matcher{}, false
@@ -163,7 +164,7 @@ func (r *reader) matcher(n *yaml.Node) (e Matcher, ok bool) {
 	switch value := m.get("value"); {
 	case value == nil:
 	case value.Kind == yaml.ScalarNode && value.ShortTag() == "!!null":
-		r.fault(value, `value is nothing: leave the key out for any value, or write "" for the empty one`)
+		r.fault(value, `value is null: omit it to match any value, or write "" to match the empty string`)
 	default:
 		text := m.text("value")
 		if len(text) > maxValueLength {
@@ -179,7 +180,7 @@ func (r *reader) matcher(n *yaml.Node) (e Matcher, ok bool) {
 		r.fault(m.fields["shared"].key, "shared needs a wildcard, all of whose values share one bucket: leave it out")
 	}
 	m.done()
-	return e, len(r.faults)+r.more == before
+	return e, r.count() == before
 }
 
 // oneSpelling is why a field cannot be given in both of its forms.
@@ -212,7 +213,7 @@ func (m *mapping) limits(p *Policy) bool {
 		for _, n := range m.list(several, "limit", maxLimits) {
 			if one, ok := m.mapping(n, "a limit", "{fixed_window: {limit: 1000, window: 1d}}"); ok {
 				if one.fields[running].key != nil {
-					one.refuse("belongs beside limits, not into the list: move it there", running)
+					one.refuse("is a field of the policy: move it out of the limits list", running)
 					one.done()
 					continue
 				}
@@ -221,7 +222,7 @@ func (m *mapping) limits(p *Policy) bool {
 				l.CountsRequests, p.hasCounts = counts == "requests" && l != limit.None, p.hasCounts || counts != ""
 				name := cmp.Or(one.boundedText("name", maxIDLength), l.String())
 				if slices.Contains(p.Endpoint.LimitNames, name) {
-					m.fault(n, "two limits of this policy are called %s: give one of them another name", quote(name))
+					m.fault(n, "two limits of this policy are named %s: rename one of them", quote(name))
 				}
 				p.Limits, p.Endpoint.LimitNames = append(p.Limits, l), append(p.Endpoint.LimitNames, name)
 				one.done()
@@ -241,14 +242,14 @@ func (m *mapping) running(p *Policy) {
 		return
 	}
 	if m.has("always") {
-		m.refuse("means nothing beside always: remove one of them", running)
+		m.refuse("has no effect with always: remove one of them", running)
 	}
 	r := *p
 	r.Endpoint.Fallback, r.Metadata, r.Replaces, r.Charging, r.MinCost, r.MaxCost = limit.Rate{}, nil, nil, 0, 1, 1
 	r.Endpoint.LimitNames = []string{running}
 	if one, ok := m.mapping(n, running, "{limit: 3, for_at_most: 10min}"); ok {
-		one.require("limit", "how many requests may run at once")
-		one.require("for_at_most", "a time longer than any request takes, like 10min")
+		one.require("limit", "the maximum number of concurrent requests")
+		one.require("for_at_most", "the TTL of a concurrency slot, longer than any request takes, like 10min")
 		r.Limits = []limit.Limit{{
 			Algorithm: limit.Running, Capacity: one.integer("limit", 1, limit.MaxRunning, 0),
 			Period: quantity(one, "for_at_most", parseDuration),
@@ -260,7 +261,7 @@ func (m *mapping) running(p *Policy) {
 		p.Running = &r
 		return
 	}
-	m.refuse("means nothing beside running alone: remove it, or add the limit that it belongs to",
+	m.refuse("has no effect on a concurrency limit (running): remove it, or add a rate limit",
 		"charge", "cost", "min_cost", "max_cost", "fallback_rate_per_process", "fallback_rate_per_process_micro")
 	r.Endpoint.LimitNames, r.Metadata, r.Replaces = []string{p.Endpoint.ID}, p.Metadata, p.Replaces
 	*p = r
@@ -273,7 +274,7 @@ func (m *mapping) always(p *Policy) {
 		p.MinCost = 1
 	}
 	p.Endpoint.FailMode = limit.FailClosed
-	m.refuse("means nothing beside always, which holds whatever happens: remove it",
+	m.refuse("has no effect with always: remove it",
 		"fail_mode", "fallback_rate_per_process", "fallback_rate_per_process_micro", "charge", "cost", "min_cost",
 		"max_cost")
 }
@@ -345,7 +346,7 @@ func (r *reader) window(n *yaml.Node, algorithm string) limit.Limit {
 		return limit.Limit{}
 	}
 	defer m.done()
-	m.require("limit", "the number of tokens that a window admits")
+	m.require("limit", "the number of tokens allowed per window")
 	tokens := m.integer("limit", 0, limit.MaxCapacity, 0)
 	const human, exact = "window", "window_size_micro"
 	var l limit.Limit
@@ -392,12 +393,12 @@ func (m *mapping) billingPeriod(l limit.Limit) (zone string, startDay uint8) {
 
 // parseWindow reads the length of a window: a duration, or months of the calendar.
 func parseWindow(s string) (l limit.Limit, err error) {
-	count, isMonths := strings.CutSuffix(s, "mo")
-	if !isMonths {
+	count := monthsForm.FindStringSubmatch(s)
+	if count == nil {
 		l.Period, err = parseDuration(s)
 		return l, err
 	}
-	months, err := strconv.ParseUint(count, 10, 8)
+	months, err := strconv.ParseUint(cmp.Or(count[1], "1"), 10, 8)
 	if l = limit.NewCalendarWindow(0, uint8(months)); err != nil || l.Validate() != nil {
 		return limit.Limit{}, errors.New("want a part of the year: 1mo, 2mo, 3mo, 4mo, 6mo or 12mo")
 	}
@@ -408,17 +409,17 @@ func parseWindow(s string) (l limit.Limit, err error) {
 // the product.
 func (m *mapping) failMode() (mode limit.FailMode, fallback limit.Rate) {
 	const human, exact = "fallback_rate_per_process", "fallback_rate_per_process_micro"
-	m.require("fail_mode", "fail_open or fail_closed, what becomes of requests while the store is away")
+	m.require("fail_mode", "fail_open or fail_closed, to allow or deny requests while Redis is unavailable")
 	fallback = m.rate(human, exact)
 	if fallback.Period > 0 && fallback.Micro == 0 {
-		m.fault(m.get(human), "%s is 0, which admits nothing: write fail_mode: fail_closed instead", human)
+		m.fault(m.get(human), "%s is 0, which denies every request: write fail_mode: fail_closed instead", human)
 	}
 	switch m.choice("fail_mode", limit.FailOpen.String(), limit.FailClosed.String()) {
 	case limit.FailOpen.String():
 		mode = limit.FailOpen
 	case limit.FailClosed.String():
 		mode = limit.FailClosed
-		m.refuse("contradicts fail_closed, which admits nothing: remove one of them", human, exact)
+		m.refuse("contradicts fail_closed, which denies every request: remove one of them", human, exact)
 	}
 	return mode, fallback
 }
@@ -450,11 +451,11 @@ func (m *mapping) costs(p *Policy) (low, high int64) {
 	high = m.integer("max_cost", 1, limit.MaxCapacity, 0)
 	switch {
 	case high > capacity:
-		m.fault(m.get("max_cost"), "max_cost is %d, but the limit never admits more than %d", high, capacity)
+		m.fault(m.get("max_cost"), "max_cost is %d, but the limit allows at most %d", high, capacity)
 	case low > high && high > 0:
 		m.fault(m.get("min_cost"), "min_cost is %d, above max_cost, which is %d", low, high)
 	case low > capacity && capacity > 0:
-		m.fault(m.get("min_cost"), "min_cost is %d, but the limit never admits more than %d", low, capacity)
+		m.fault(m.get("min_cost"), "min_cost is %d, but the limit allows at most %d", low, capacity)
 	}
 	return low, high
 }
@@ -462,7 +463,7 @@ func (m *mapping) costs(p *Policy) (low, high int64) {
 // quotaBy reads which quotas belong together.
 func (m *mapping) quotaBy(p *Policy) {
 	if !p.Quota {
-		m.refuse("means nothing without quota: true: add that, or remove it", "quota_by")
+		m.refuse("has no effect without quota: true: add that, or remove it", "quota_by")
 	}
 	for _, n := range m.list("quota_by", "key", MaxEntries) {
 		if key, ok := m.textOf(n, "a key of quota_by"); ok {
@@ -511,14 +512,14 @@ func (m *mapping) shardBy() shardBy {
 
 // The units of time, in microseconds. A year has 365 days.
 var units = map[string]int64{
-	"us": 1, "µs": 1,
-	"ms": 1_000,
-	"s":  second, "sec": second, "second": second,
+	"us": 1, "µs": 1, "microsecond": 1,
+	"ms": 1_000, "millisecond": 1_000,
+	"s": second, "sec": second, "second": second,
 	"m": 60 * second, "min": 60 * second, "minute": 60 * second,
-	"h": 3600 * second, "hour": 3600 * second,
+	"h": 3600 * second, "hr": 3600 * second, "hour": 3600 * second,
 	"d": day, "day": day,
-	"w": 7 * day, "week": 7 * day,
-	"y": 365 * day, "year": 365 * day,
+	"w": 7 * day, "wk": 7 * day, "week": 7 * day,
+	"y": 365 * day, "yr": 365 * day, "year": 365 * day,
 }
 
 const (
@@ -527,21 +528,32 @@ const (
 )
 
 var (
-	errRate     = errors.New("want a number of tokens per time, like 10/s, 0.5/s, 3/min, 1/day or 100/10s")
-	errDuration = errors.New("want a whole number with a unit (us, ms, s, min, h, d, w, y), like 250ms, 60s or 7d")
+	errRate     = errors.New("want a rate like 10/s, 0.5/s, 100 per minute, 1/day or 100/10s")
+	errDuration = errors.New("want a duration like 250ms, 60s, 1h30m or 7d (units: us, ms, s, min, h, d, w, y)")
+	errMonths   = errors.New("months differ in length: write days, like 30d, or use a fixed_window with window: 1mo")
+	errCapitalM = errors.New("the unit M is ambiguous: write min for minutes or mo for months")
 )
 
-// ParseRate reads a rate like 10/s, 0.5/s, 3/min or 100/10s. It is exact: there is no rounding.
+var (
+	rateForm   = regexp.MustCompile(`(?i)^([\d.]+)(?: */ *| +per +)(.+)$`)
+	monthsForm = regexp.MustCompile(`(?i)^(?:(\d+) *)?(?:mo|month)s?$`)
+	// termForm is the first term of a duration, like the 1h of 1h30m.
+	termForm = regexp.MustCompile(`^(\d{1,20}(?:\.\d{1,9})?) *(\pL+) *`)
+)
+
+// ParseRate reads a rate like 10/s, 0.5/s, 100 per minute or 100/10s. It is exact: there is no rounding.
 func ParseRate(s string) (limit.Rate, error) {
 	const decimals, maxDigits = 6, 12 // microtokens, and no rate within bounds needs more digits
-	count, per, _ := strings.Cut(s, "/")
-	whole, fraction, point := strings.Cut(count, ".")
-	period, known := units[per]
-	if !known {
-		var err error
-		if period, err = parseDuration(per); err != nil {
-			return limit.Rate{}, errRate
-		}
+	parts := rateForm.FindStringSubmatch(s)
+	if parts == nil {
+		return limit.Rate{}, errRate
+	}
+	whole, fraction, point := strings.Cut(parts[1], ".")
+	period, err := parseDuration(parts[2])
+	if errors.Is(err, errDuration) {
+		return limit.Rate{}, errRate
+	} else if err != nil {
+		return limit.Rate{}, err
 	}
 	if !isDigits(whole, maxDigits) || point && !isDigits(fraction, decimals) {
 		return limit.Rate{}, errRate
@@ -560,18 +572,47 @@ func ParseRate(s string) (limit.Rate, error) {
 	return rate, nil
 }
 
-// parseDuration reads a duration of 1 to limit.MaxPeriod microseconds.
+// parseDuration reads a duration of 1 to limit.MaxPeriod microseconds, like 90s, 1.5h, 1h30m, 2 days or minute. The
+// units must be in descending order.
 func parseDuration(s string) (int64, error) {
-	unit := strings.TrimLeft(s, "0123456789")
-	n, err := strconv.ParseInt(strings.TrimSuffix(s, unit), 10, 64)
-	micros, known := units[unit]
-	if err != nil || !known {
-		return 0, errDuration
+	if micros, err := parseUnit(s); !errors.Is(err, errDuration) || s == "" {
+		return micros, err
 	}
-	if n < 1 || n > limit.MaxPeriod/micros {
-		return 0, fmt.Errorf("want from 1us to %dd", limit.MaxPeriod/day)
+	var sum big.Rat
+	for previous := int64(limit.MaxPeriod); s != ""; {
+		term := termForm.FindStringSubmatch(s)
+		if term == nil {
+			return 0, errDuration
+		}
+		micros, err := parseUnit(term[2])
+		count, ok := new(big.Rat).SetString(term[1])
+		if err != nil || !ok || micros >= previous {
+			return 0, cmp.Or(err, errDuration)
+		}
+		sum.Add(&sum, count.Mul(count, big.NewRat(micros, 1)))
+		s, previous = s[len(term[0]):], micros
 	}
-	return n * micros, nil
+	if !sum.IsInt() || sum.Sign() == 0 || sum.Cmp(big.NewRat(limit.MaxPeriod, 1)) > 0 {
+		return 0, fmt.Errorf("want a duration from 1us to %dd, in whole microseconds", limit.MaxPeriod/day)
+	}
+	return sum.Num().Int64(), nil
+}
+
+// parseUnit returns the microseconds of a unit in any case, singular or plural.
+func parseUnit(s string) (int64, error) {
+	name := strings.ToLower(s)
+	if len(name) > 2 && units[name] == 0 && !strings.HasSuffix(name, "ss") {
+		name = strings.TrimSuffix(name, "s")
+	}
+	switch {
+	case s == "M":
+		return 0, errCapitalM
+	case units[name] > 0:
+		return units[name], nil
+	case monthsForm.MatchString(s):
+		return 0, errMonths
+	}
+	return 0, errDuration
 }
 
 // isDigits tells whether s consists of 1 to most ASCII digits.

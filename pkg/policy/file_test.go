@@ -328,7 +328,6 @@ func TestParse_faults(t *testing.T) {
 		{"too large", strings.Repeat("#", 8<<20) + "\n"},
 		{"no domain", strings.TrimPrefix(onePolicy(), "domain: mesh\n")},
 		{"an empty domain", strings.Replace(onePolicy(), "mesh", `""`, 1)},
-		{"a number as domain", strings.Replace(onePolicy(), "mesh", "404", 1)},
 		{"no policies", "domain: mesh\n"},
 		{"empty policies", "domain: mesh\npolicies: []\n"},
 		{"shard_by is text", strings.Replace(onePolicy(), "policies:", "shard_by: k\npolicies:", 1)},
@@ -351,7 +350,18 @@ func TestParse_faults(t *testing.T) {
 				strings.Replace(shardedFile("[l, k]", "[{key: k}, {key: l}]"), "p0", "p1", 1),
 		},
 		{"an alias", "domain: &a mesh\npolicies: *a\n"},
-		{"a merge key", onePolicy("<<: {min_cost: 1}")},
+		{"a merge key without a mapping", onePolicy("<<: 1")},
+		{"two merge keys", onePolicy("<<: {min_cost: 1}\n    <<: {max_cost: 1}")},
+		{"a duplicate key in a merged mapping", onePolicy("<<: {min_cost: 1, min_cost: 2}")},
+		{"a recursive merge", onePolicy("metadata: &a {<<: *a}")},
+		{"an error in an anchored value", meshFile("&a [{key: ''}]", "*a", "*a")},
+		{"a wildcard without quotes", onePolicy("descriptor: [{key: k, value: *.example.com}]")},
+		{"yes as a boolean", onePolicy("shadow: yes")},
+		{"a number as a keyword", onePolicy("fail_mode: 1")},
+		{"a rate per month", onePolicy("token_bucket: {rate: 5 per month}")},
+		{"minutes or months", onePolicy("fixed_window: {limit: 1, window: 1M}")},
+		{"a fraction of a microsecond", onePolicy("fixed_window: {limit: 1, window: 1.5us}")},
+		{"a compound window too long", onePolicy("fixed_window: {limit: 1, window: 366d1s}")},
 		{"a mapping as key", onePolicy("? {a: b}\n    : c")},
 		{"a tagged text", onePolicy("endpoint_id: !id x")},
 		{"a long endpoint_id", onePolicy("endpoint_id: " + strings.Repeat("x", 129))},
@@ -361,8 +371,6 @@ func TestParse_faults(t *testing.T) {
 		{"an entry that is text", onePolicy("descriptor: [k]")},
 		{"an empty key", onePolicy("descriptor: [{key: ''}]")},
 		{"a value left empty", onePolicy("descriptor: [{key: k, value: }]")},
-		{"a boolean value", onePolicy("descriptor: [{key: k, value: true}]")},
-		{"a date as a value", onePolicy("descriptor: [{key: k, value: 2026-11-30}]")},
 		{"a long value", onePolicy("descriptor: [{key: k, value: " + strings.Repeat("v", 4097) + "}]")},
 		{"a lone backslash", onePolicy(`descriptor: [{key: k, value: 'a\'}]`)},
 		{"shared is no boolean", onePolicy("descriptor: [{key: k, shared: 1}]")},
@@ -420,7 +428,7 @@ func TestParse_faults(t *testing.T) {
 		{"both windows", onePolicy("sliding_window: {limit: 1, window: 1s, window_size_micro: 1000000}")},
 		{"a window without a unit", onePolicy("sliding_window: {limit: 1, window: 60}")},
 		{"a window of nothing", onePolicy("sliding_window: {limit: 1, window: 0s}")},
-		{"a compound window", onePolicy("sliding_window: {limit: 1, window: 1h30m}")},
+		{"units out of order", onePolicy("sliding_window: {limit: 1, window: 1m30d}")},
 		{"a window too long", onePolicy("sliding_window: {limit: 1, window_size_micro: 31622400000001}")},
 		{"no fail_mode", strings.Replace(onePolicy(), "    fail_mode: fail_closed\n", "", 1)},
 		{"an empty fail_mode", onePolicy("fail_mode: ''")},
@@ -473,7 +481,7 @@ func TestParse_boundsTheNumberOfFaults(t *testing.T) {
 	if !errors.As(err, &faults) || len(faults) != 101 {
 		t.Fatalf("Parse = %d faults, want 101", len(faults))
 	}
-	if got, want := faults[100].Text, "and 400 more faults"; got != want {
+	if got, want := faults[100].Text, "and 400 more errors"; got != want {
 		t.Errorf("last fault = %q, want %q", got, want)
 	}
 }
@@ -489,8 +497,8 @@ func TestParse_boundsTheNumberOfValues(t *testing.T) {
 	content = "domain: &a mesh\npolicies: [" + strings.Repeat("*a,", 400_000) + "]\n"
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	if _, err := policy.Parse("f.yaml", []byte(content)); !strings.Contains(err.Error(), "an alias, which is not accepted") {
-		t.Errorf("Parse = %.200v, want that no aliases are accepted", err)
+	if _, err := policy.Parse("f.yaml", []byte(content)); !strings.Contains(err.Error(), `a policy is "mesh"`) {
+		t.Errorf("Parse = %.200v, want an error about the expanded value", err)
 	}
 	runtime.ReadMemStats(&after)
 	if took := (after.TotalAlloc - before.TotalAlloc) >> 20; took > 250 {

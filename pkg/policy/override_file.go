@@ -103,7 +103,7 @@ func (r overrideReader) override(n *yaml.Node) (o *Override, id string) {
 	case chosen == "limits":
 		o.patches = r.patches(m.get(chosen), o.Policy)
 	case !m.has("always"):
-		m.require("limits", "new numbers by the name of the limit, or else always")
+		m.require("limits", "the new values by limit name (or use always)")
 	}
 	if until := m.get("until"); until != nil {
 		var err error
@@ -149,7 +149,7 @@ func (r overrideReader) conditions(n *yaml.Node, p *Policy) (all []condition) {
 			case isRange && text[0] != '[' && strings.Count(text, ":") != 1: // With a port, it is exact text.
 				text = addresses.String()
 			case rangeForm.MatchString(text):
-				r.fault(value, "this is no valid CIDR range: want a whole address, a slash and a prefix length")
+				r.fault(value, "invalid CIDR range: want a full address, a slash and a prefix length")
 			}
 			c.values = append(c.values, text)
 		}
@@ -171,7 +171,7 @@ func (r overrideReader) patches(n *yaml.Node, p *Policy) (all []patch) {
 	for _, name := range m.names() {
 		switch i := slices.Index(names, name); {
 		case len(names) == 0:
-			r.fault(n, "%s admits every request, so it has no limit to change", p.Endpoint.ID)
+			r.fault(n, "%s allows every request, so it has no limit to change", p.Endpoint.ID)
 		case i < 0:
 			r.fault(m.fields[name].key, "%s has no limit %s: %s", p.Endpoint.ID, quote(name), suggest(name, names))
 		case i == len(p.Limits) || p.IsRunning():

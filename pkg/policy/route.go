@@ -249,7 +249,7 @@ func (m *mapping) headers() (all []Entry) {
 		for _, name := range headers.names() {
 			f := headers.fields[name]
 			if strings.EqualFold(name, "host") {
-				m.fault(f.key, "host is no header to Envoy: use hosts")
+				m.fault(f.key, "Envoy does not expose host as a header: use hosts")
 			}
 			all = append(all, Entry{strings.ToLower(m.formed(f.key, "a header", nameForm)), m.formed(f.value, name, lineForm)})
 		}
@@ -287,7 +287,7 @@ func (m *mapping) keys() (keys []Key) {
 }
 
 func (r *reader) key(n *yaml.Node) (k Key) {
-	if source := KeySource(n.Value); source == FromClientAddress || source == FromMTLS {
+	if source := KeySource(keyword(n.Value)); source == FromClientAddress || source == FromMTLS {
 		return Key{Source: source}
 	}
 	const examples = "{header: x-tenant} or {jwt_claim: sub}, or else client_address or mtls_identity"
@@ -300,7 +300,7 @@ func (r *reader) key(n *yaml.Node) (k Key) {
 	switch k.Source = KeySource(name); k.Source {
 	case FromHeader:
 		if k.Field = m.headerName(name); k.Field == "host" {
-			m.fault(n, "host is no header to Envoy: write a policy with match.hosts for each host")
+			m.fault(n, "Envoy does not expose host as a header: write a policy with match.hosts for each host")
 		}
 	case FromClaim:
 		k.Field = m.formed(m.get(name), name, lineForm)

@@ -170,9 +170,9 @@ func TestLoad_faults(t *testing.T) {
 				write(t, dir, "b.yaml", "")
 				write(t, dir, "c.yaml", domainFile("other", "c", -1))
 			},
-			`DIR/a.yaml:5:26: rate is "-2/s": want a number of tokens per time, like 10/s, 0.5/s, 3/min, 1/day or 100/10s
+			`DIR/a.yaml:5:26: rate is "-2/s": want a rate like 10/s, 0.5/s, 100 per minute, 1/day or 100/10s
 DIR/b.yaml: the file is empty, want a domain and its policies
-DIR/c.yaml:5:26: rate is "-1/s": want a number of tokens per time, like 10/s, 0.5/s, 3/min, 1/day or 100/10s`,
+DIR/c.yaml:5:26: rate is "-1/s": want a rate like 10/s, 0.5/s, 100 per minute, 1/day or 100/10s`,
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -90,9 +90,10 @@ const maxFaults = 100
 
 // reader collects what is wrong in one document.
 type reader struct {
-	file   string
-	faults Faults
-	more   int // faults beyond maxFaults
+	file     string
+	faults   Faults
+	more     int // faults beyond maxFaults
+	repeated int // faults that equal an earlier one
 }
 
 func (r *reader) fault(at *yaml.Node, format string, args ...any) {
@@ -100,14 +101,24 @@ func (r *reader) fault(at *yaml.Node, format string, args ...any) {
 		r.more++
 		return
 	}
-	r.faults = append(r.faults, positionOf(at).fault(r.file, format, args...))
+	// An anchored value is read once for each alias.
+	if f := positionOf(at).fault(r.file, format, args...); slices.Contains(r.faults, f) {
+		r.repeated++
+	} else {
+		r.faults = append(r.faults, f)
+	}
+}
+
+// count returns the number of errors so far, reported or not.
+func (r *reader) count() int {
+	return len(r.faults) + r.more + r.repeated
 }
 
 func (r *reader) result() Faults {
 	faults := r.faults.sorted()
 	if r.more > 0 {
 		last := faults[len(faults)-1]
-		last.Text = fmt.Sprintf("and %d more faults", r.more)
+		last.Text = fmt.Sprintf("and %d more errors", r.more)
 		faults = append(faults, last)
 	}
 	return faults
@@ -136,9 +147,7 @@ func (r *reader) mapping(n *yaml.Node, name, example string) (m *mapping, ok boo
 		key := n.Content[i]
 		switch earlier, found := m.fields[key.Value]; {
 		case key.Kind != yaml.ScalarNode:
-			r.fault(key, "%s has %v as a key, want text", name, described{key})
-		case key.Value == "<<" && key.Style == 0:
-			r.fault(key, "merge keys are not accepted: write the fields out")
+			r.fault(key, "%s has %v as a key, want a string", name, described{key})
 		case found:
 			r.fault(key, "duplicate key %q: it is also on line %d, keep one", key.Value, earlier.key.Line)
 		default:
@@ -221,25 +230,33 @@ func (m *mapping) text(name string) string {
 // choice reads one of the known words, "" if there is none or it is wrong.
 func (m *mapping) choice(name string, known ...string) string {
 	text := m.text(name)
-	if slices.Contains(known, text) {
-		return text
+	if slices.Contains(known, keyword(text)) {
+		return keyword(text)
 	}
-	if n := m.get(name); n != nil && n.ShortTag() == "!!str" {
-		m.fault(n, "%s is %s: %s", name, quote(text), suggest(text, known))
+	if n := m.get(name); n != nil && isText(n) {
+		m.fault(n, "%s is %s: %s", name, quote(text), suggest(keyword(text), known))
 	}
 	return ""
 }
 
-// textOf reads n, which name is for messages, as a text. A number or a date without quotes is refused, because YAML may
-// not mean what its author reads.
+// keyword returns the canonical spelling of a word like FAIL_OPEN or fail-open.
+func keyword(text string) string { return strings.ReplaceAll(strings.ToLower(text), "-", "_") }
+
+// isText tells whether n can be read as a string. Numbers, booleans and dates count as they are written: 007 is "007".
+func isText(n *yaml.Node) bool {
+	return n.Kind == yaml.ScalarNode &&
+		slices.Contains([]string{"!!str", "!!int", "!!float", "!!bool", "!!timestamp"}, n.ShortTag())
+}
+
+// textOf reads n as a string. The name is for messages.
 func (r *reader) textOf(n *yaml.Node, name string) (string, bool) {
-	if n.Kind == yaml.ScalarNode && n.ShortTag() == "!!str" {
+	if isText(n) {
 		return n.Value, true
 	}
 	if n.Kind == yaml.ScalarNode && n.Value != "" && n.Style&yaml.TaggedStyle == 0 {
-		r.fault(n, "%s is %v, want text: put it in quotes, %q", name, described{n}, clip(n.Value))
+		r.fault(n, "%s is %v, want a string: put it in quotes, %q", name, described{n}, clip(n.Value))
 	} else {
-		r.fault(n, "%s is %v, want text", name, described{n})
+		r.fault(n, "%s is %v, want a string", name, described{n})
 	}
 	return "", false
 }
@@ -250,6 +267,9 @@ func (m *mapping) integer(name string, low, high, absent int64) int64 {
 	if n == nil {
 		return absent
 	}
+	if n.ShortTag() == "!!str" && isDigits(n.Value, len(n.Value)) { // Templates often put numbers in quotes.
+		n = &yaml.Node{Kind: yaml.ScalarNode, Value: n.Value, Line: n.Line, Column: n.Column}
+	}
 	// A number too large for YAML's integers is a float to it. For its author it is out of range, and not a fraction.
 	huge := n.ShortTag() == "!!float" && strings.Trim(n.Value, "-+_0123456789") == ""
 	if n.Kind != yaml.ScalarNode || n.ShortTag() != "!!int" && !huge {
@@ -257,7 +277,7 @@ func (m *mapping) integer(name string, low, high, absent int64) int64 {
 		return 0
 	}
 	if len(n.Value) > 1 && n.Value[0] == '0' && n.Value[1] >= '0' && n.Value[1] <= '9' {
-		m.fault(n, "%s is %s, which YAML reads as octal: leave the leading zero out", name, clip(n.Value))
+		m.fault(n, "%s is %s, which YAML reads as octal: remove the leading zero", name, clip(n.Value))
 		return 0
 	}
 	var v int64
@@ -274,10 +294,11 @@ func (m *mapping) flag(name string) bool {
 	if n == nil {
 		return false
 	}
-	if n.Kind != yaml.ScalarNode || n.ShortTag() != "!!bool" || n.Value != "true" && n.Value != "false" {
+	word := keyword(n.Value)
+	if !isText(n) || word != "true" && word != "false" {
 		m.fault(n, "%s is %v, want true or false", name, described{n})
 	}
-	return n.Value == "true"
+	return word == "true"
 }
 
 // list reads a list of 1 to most elements, which of names for messages.
@@ -327,15 +348,13 @@ func (n described) String() string {
 			return "an empty list"
 		}
 		return "a list"
-	case yaml.AliasNode:
-		return "an alias, which is not accepted"
-	case yaml.ScalarNode, yaml.DocumentNode:
+	case yaml.ScalarNode, yaml.DocumentNode, yaml.AliasNode:
 	}
 	switch tag := n.ShortTag(); tag {
 	case "!!str":
 		return quote(n.Value)
 	case "!!null":
-		return "nothing"
+		return "null"
 	case "!!int", "!!float", "!!bool", "!!timestamp":
 		return clip(n.Value)
 	default:
@@ -414,7 +433,7 @@ func CheckYAML(name string, content []byte) Faults {
 	if faults := checkText(name, content); faults != nil {
 		return faults
 	}
-	return decodeDocuments(name, content, func(*yaml.Node) {})
+	return decodeRaw(name, content, func(*yaml.Node) {})
 }
 
 // checkText reports content that cannot be a policy file, whatever it says.
@@ -450,9 +469,23 @@ func lineAndColumn(content []byte, at int) (line, column int) {
 	return 1 + bytes.Count(content[:at], []byte("\n")), 1 + utf8.RuneCount(content[begin:at])
 }
 
-// decodeDocuments calls document with the root of each YAML document that is not empty. It returns a fault if the
-// content is no YAML from some point on.
+// decodeDocuments calls document with the root of each YAML document that is not empty, with aliases and merge keys
+// expanded. It returns a fault if the content is invalid YAML from some point on.
 func decodeDocuments(name string, content []byte, document func(root *yaml.Node)) Faults {
+	e := expander{reader: reader{file: name}, anchors: map[*yaml.Node]anchor{}}
+	syntax := decodeRaw(name, content, func(root *yaml.Node) {
+		if e.faults != nil {
+			return
+		}
+		if e.expand(root, inRoot); e.faults == nil {
+			document(root)
+		}
+	})
+	return append(e.faults, syntax...)
+}
+
+// decodeRaw is decodeDocuments without the expansion.
+func decodeRaw(name string, content []byte, document func(root *yaml.Node)) Faults {
 	decoder := yaml.NewDecoder(bytes.NewReader(content))
 	for {
 		var n yaml.Node
@@ -483,12 +516,15 @@ func syntaxFault(name string, content []byte, err string) Fault {
 	switch {
 	case text == "did not find expected key" || text == "did not find expected '-' indicator":
 		line = firstBrokenLine(content, text)
-		text += ": this line is not indented like those before it, or is not of their kind"
+		text += ": check the indentation of this line, and do not mix list items with keys"
+	case text == "did not find expected alphabetic or numeric character":
+		text = "invalid alias or anchor: put a value that begins with * or & in quotes"
 	case strings.HasPrefix(text, "did not find expected"):
 		line++
 	case strings.HasPrefix(text, "unknown anchor '"):
 		line, _ = lineAndColumn(content, max(0, bytes.Index(content, []byte("*"+strings.Split(text, "'")[1]))))
-		text = "unknown anchor: put a value that begins with * in quotes" // The name may be an identity.
+		// The name is left out because it may be an identity.
+		text = "unknown anchor: define it first, or put a value that begins with * in quotes"
 	}
 	lines := bytes.Split(content, []byte("\n"))
 	line = min(max(line, 1), len(lines))
