@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 // opener opens connections for one goroutine. Each step of an attempt may take Timing.Timeout, so that a server that
@@ -111,17 +112,37 @@ func (o *opener) stop() {
 func (s *Store) open(
 	ctx context.Context, from *master, target redisconn.Target, timeout time.Duration,
 ) (*connection, error) {
+	start := time.Now()
 	lookup, cancel := context.WithTimeout(ctx, timeout)
 	addresses, err := s.addresses(lookup, from, target.Address)
 	cancel()
 	if err != nil {
 		return nil, err
 	}
-	return redisconn.First(ctx, addresses, func(ctx context.Context, address string) (*connection, error) {
-		target := target
-		target.Address = address
-		return open(ctx, target, s, timeout)
-	})
+	for dials := 1; ; dials++ {
+		conn, err := redisconn.First(ctx, addresses, func(ctx context.Context, address string) (*connection, error) {
+			target := target
+			target.Address = address
+			return open(ctx, target, s, timeout)
+		})
+		if !s.mayBeBalanced(err) || dials == balancedDials || time.Since(start) >= timeout {
+			return conn, err
+		}
+	}
+}
+
+// balancedDials is how many connections in a row may reach a replica before the back-off applies. With a random choice
+// among three servers, 16 dials miss the master once in 650 attempts.
+const balancedDials = 16
+
+// mayBeBalanced tells whether a dial reached a replica at an address where the next one may reach the master, such as
+// a Kubernetes Service that selects all Redis pods. Sentinels and Clusters name individual servers.
+func (s *Store) mayBeBalanced(err error) bool {
+	if _, moves := s.resolver.(Mover); moves || s.cfg.Redirect != nil {
+		return false
+	}
+	cause := CauseOf(err)
+	return cause == failure.CauseReadOnly || cause == failure.CauseMasterDown
 }
 
 // addresses returns the addresses of the server's name. That of the current master comes first, and alone while it
