@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
+	"slices"
 	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
@@ -12,10 +14,10 @@ import (
 
 // redisFlags say where Redis is and how to log in. Every command that talks to Redis has them.
 type redisFlags struct {
-	Redis          string     `group:"Redis" placeholder:"URL" help:"redis://host:port/db, rediss:// for TLS, unix:///path, sentinel://host:port,host:port/master or cluster://host:port,host:port."`
+	Redis          string     `group:"Redis" placeholder:"URL" help:"redis://host:port/db, rediss:// for TLS, unix:///path, sentinel://host:port,host:port/master or cluster://host:port,host:port. In RATELIMIT_REDIS, the URL may include user:password@."`
 	RedisLogin     loginFlags `embed:"" prefix:"redis-" group:"Redis" set:"password=RATELIMIT_REDIS_PASSWORD"`
 	RedisNAT       []string   `name:"redis-nat" group:"Redis" placeholder:"FROM=TO" help:"Dial TO where Sentinels or the Cluster announce FROM; both are host:port. May be repeated."`
-	RedisKeyPrefix string     `group:"Redis" placeholder:"TEXT" help:"Text before every key, so that two installations can share a Redis. The ACL must allow <TEXT>rl:*."`
+	RedisKeyPrefix string     `group:"Redis" placeholder:"TEXT" help:"Prefix for every key, so that two installations can share a Redis. The ACL must allow <TEXT>rl:*."`
 	SentinelLogin  loginFlags `embed:"" prefix:"sentinel-" group:"Sentinels" set:"password=RATELIMIT_SENTINEL_PASSWORD"`
 }
 
@@ -26,9 +28,9 @@ type loginFlags struct {
 	PasswordFile string `placeholder:"FILE" help:"File with the password, read for every new connection. Or set ${password}."`
 	UserInFile   bool   `hidden:"" help:"The password file can hold user:password."`
 	TLS          bool   `name:"tls" help:"Use TLS."`
-	CA           string `name:"ca" placeholder:"FILE" help:"PEM certificates of the authorities to trust, instead of the system's."`
-	AnyName      bool   `help:"Accept a certificate for another host name, as long as a trusted authority signed it."`
-	Cert         string `placeholder:"FILE" help:"PEM client certificate."`
+	CA           string `name:"ca" placeholder:"FILE" help:"PEM CA certificates to trust, instead of the system's."`
+	AnyName      bool   `help:"Accept a certificate for another host name, as long as a trusted CA signed it."`
+	Cert         string `placeholder:"FILE" help:"PEM client certificate for mTLS."`
 	Key          string `placeholder:"FILE" help:"PEM key of the client certificate."`
 }
 
@@ -44,6 +46,12 @@ func (f loginFlags) access(env environment, server string) (redisconn.Access, er
 		UserInFile: f.UserInFile,
 		TLS:        f.TLS, AnyName: f.AnyName, CAFile: f.CA, CertFile: f.Cert, KeyFile: f.Key,
 	}, nil
+}
+
+// fromEnvironment tells whether the URL came from its variable and is not visible in the process list as well.
+func fromEnvironment(env environment, url string) bool {
+	return url == env.get("RATELIMIT_REDIS") &&
+		!slices.ContainsFunc(os.Args, func(arg string) bool { return strings.HasSuffix(arg, url) })
 }
 
 const maxKeyPrefix = 100
@@ -63,9 +71,9 @@ func (f *redisFlags) deployment(env environment) (server.Deployment, error) {
 	switch {
 	case err != nil:
 		return d, fmt.Errorf("--redis: %w", err)
-	case d.URL.Password != "":
+	case d.URL.Password != "" && !fromEnvironment(env, f.Redis):
 		return d, errors.New("--redis: holds a password, which everybody on this machine can read: use " +
-			"--redis-password-file or RATELIMIT_REDIS_PASSWORD")
+			"--redis-password-file or RATELIMIT_REDIS_PASSWORD, or pass the URL only in RATELIMIT_REDIS")
 	case d.URL.Topology != redisconn.Sentinel && f.SentinelLogin != (loginFlags{}):
 		return d, errors.New("--sentinel-...: these flags are for a sentinel:// URL in --redis")
 	case strings.ContainsAny(d.KeyPrefix, "{}") || len(d.KeyPrefix) > maxKeyPrefix:

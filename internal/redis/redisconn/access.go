@@ -74,13 +74,13 @@ func (e FileError) Unwrap() error { return e.error }
 
 // Target reads the files of a for a connection to the address, which is host:port or the path of a socket.
 func (a Access) Target(address string) (Target, error) {
-	t := Target{Address: address, Username: a.Username, Password: a.Password, DB: a.DB}
+	t := Target{Address: address, Username: a.Username, Password: Secret(trimText(string(a.Password))), DB: a.DB}
 	if a.PasswordFile != "" {
 		password, err := os.ReadFile(a.PasswordFile)
 		if err != nil {
 			return Target{}, FileError{fmt.Errorf("password file: %w", err)}
 		}
-		t.Password = Secret(strings.TrimRight(string(password), "\r\n"))
+		t.Password = Secret(trimText(string(password)))
 		if user, secret, found := strings.Cut(string(t.Password), ":"); found && a.UserInFile {
 			t.Username, t.Password = user, Secret(secret)
 		}
@@ -101,6 +101,12 @@ func (a Access) Target(address string) (Target, error) {
 		t.TLS.VerifyConnection = verifySigner(t.TLS.RootCAs)
 	}
 	return t, nil
+}
+
+// trimText removes the byte order mark and the final line ending that editors and echo add. Variables have them too
+// when they are filled from a file, as with a Kubernetes Secret. Spaces stay, because a password may contain them.
+func trimText(s string) string {
+	return strings.TrimRight(strings.TrimPrefix(s, "\ufeff"), "\r\n")
 }
 
 // verifySigner returns a function for tls.Config.VerifyConnection that wants a certificate of the authorities.
