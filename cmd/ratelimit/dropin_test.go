@@ -121,7 +121,7 @@ func TestServe_StartsWithoutAControlPlane(t *testing.T) {
 	if _, page := s.get(t, "/?domain=mesh&descriptor=a%3Db"); !strings.Contains(page, "No policies are loaded yet: every request gets an error") {
 		t.Errorf("the status page is\n%s", page)
 	}
-	s.awaitLog(t, map[string]any{"message": "the control plane is away, limits stay as they are"})
+	s.awaitLog(t, map[string]any{"message": "xDS management server unavailable, limits unchanged"})
 }
 
 func TestServe_WaitsForFiles(t *testing.T) {

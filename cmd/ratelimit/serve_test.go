@@ -258,7 +258,7 @@ func TestServe_ReloadsOnSIGHUP(t *testing.T) {
 	}
 	replace(strings.ReplaceAll(mesh, "limit: 2", "limit: none"))
 	s.awaitLog(t, map[string]any{
-		"level": "error", "message": "policies refused, the last good ones stay in force", "domain": "mesh",
+		"level": "error", "message": "policies rejected, the last valid ones stay active", "domain": "mesh",
 	})
 	if _, body := s.get(t, "/policies"); !strings.Contains(body, "last_error") || !strings.Contains(body, "2 in any 1h") {
 		t.Errorf("/policies = %s, want the old policies and the fault", body)

@@ -287,7 +287,7 @@ func TestServe_SaysWhyAClusterIsOfNoUse(t *testing.T) {
 			node := lab.NewFake(t, func([]string) string { return c.reply + "\r\n" })
 			s := startServe(t, []string{"RATELIMIT_REDIS_PASSWORD=hunter2"}, "--policies", policyFile(t, mesh),
 				"--redis", "cluster://"+node.Addr(), "--redis-username", "svc")
-			line := s.awaitLog(t, map[string]any{"message": "no node of the Cluster tells who owns the slots"})
+			line := s.awaitLog(t, map[string]any{"message": "no Cluster node returned the slot map"})
 			if got := fmt.Sprint(line["error"]); !strings.Contains(got, c.logged) || !strings.Contains(got, node.Addr()) {
 				t.Errorf("error %q, want one that names %s and %q", got, node.Addr(), c.logged)
 			}

@@ -102,7 +102,7 @@ func (d *Decisions) Decide(
 		tried.Reason = decided.ShadowReason
 		d.logDecision(c, tried, "request would have been denied without shadow mode")
 	case decided.Cause == failure.CauseWrongType, decided.Cause == failure.CauseStalled: // no breaker opens and tells
-		d.logDecision(&charges[decided.Governing], decided, "request admitted without Redis")
+		d.logDecision(&charges[decided.Governing], decided, "request allowed without Redis")
 	}
 	return decided
 }

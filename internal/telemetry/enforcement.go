@@ -58,7 +58,7 @@ func Enforced(servers []cluster.ShardStats, recent Recent) Enforcement {
 	case down > 0 && down == len(servers):
 		e.Enforced, e.Text = "no", away
 	case down > 0:
-		e.Enforced, e.Text = "partly", fmt.Sprintf("masters that do not decide: %d of %d. "+
+		e.Enforced, e.Text = "partly", fmt.Sprintf("unavailable masters: %d of %d. "+
 			"For their buckets, each endpoint follows its fail mode", down, len(servers))
 	case recent.began.Before(healthySince), without*100 <= total && cause != failure.CauseWrongType:
 		e.Since = healthySince // What was decided without Redis were single requests, or it was before Redis came back.

@@ -51,10 +51,10 @@ func (e *Events) moved(t failure.Transition) {
 // TopologyChanged logs who owns the slots of a Cluster, or why that is not known (cluster.Config.OnTopology).
 func (e *Events) TopologyChanged(r cluster.TopologyReport) {
 	if r.Err != nil {
-		e.log.Warn().Str("error", r.Err.Error()).Msg("no node of the Cluster tells who owns the slots")
+		e.log.Warn().Str("error", r.Err.Error()).Msg("no Cluster node returned the slot map")
 		return
 	}
-	e.log.Info().Int("moved", r.Moved).Int("owned", r.Owned).Msg("slots of the Cluster have owners")
+	e.log.Info().Int("moved", r.Moved).Int("owned", r.Owned).Msg("Cluster slot map updated")
 }
 
 // Sharded logs that the buckets of a request are decided slot by slot, because the server wants that
@@ -75,9 +75,9 @@ func (e *Events) Reloaded(s policy.Status) {
 		case policy.Unchanged:
 			line = e.log.Debug()
 		case policy.Kept:
-			line, message = e.log.Error(), "policies refused, the last good ones stay in force"
+			line, message = e.log.Error(), "policies rejected, the last valid ones stay active"
 		case policy.Rejected:
-			line, message = e.log.Error(), "policies refused, the domain has none"
+			line, message = e.log.Error(), "policies rejected, the domain has none"
 		case policy.Installed, policy.Removed:
 		}
 		line.Str("domain", d.Name).Stringer("outcome", d.Outcome).Str("version", d.Version).Msg(message)
@@ -87,24 +87,24 @@ func (e *Events) Reloaded(s policy.Status) {
 // ControlPlane logs why a call of the control plane ended, or that it is answered again (dropin.NewSubscription).
 func (e *Events) ControlPlane(err error) {
 	if err != nil {
-		e.log.Warn().Str("error", err.Error()).Msg("the control plane is away, limits stay as they are")
+		e.log.Warn().Str("error", err.Error()).Msg("xDS management server unavailable, limits unchanged")
 		return
 	}
-	e.log.Info().Msg("the control plane has answered")
+	e.log.Info().Msg("xDS management server responded")
 }
 
 // Statsd logs why metrics cannot be sent to statsd, or that they are again (dropin.Metrics.SendTo).
 func (e *Events) Statsd(err error) {
 	if err != nil {
-		e.log.Warn().Str("error", err.Error()).Msg("statsd does not take the metrics: if there is none, set USE_STATSD=false")
+		e.log.Warn().Str("error", err.Error()).Msg("cannot send metrics to statsd: if there is none, set USE_STATSD=false")
 		return
 	}
-	e.log.Info().Msg("statsd takes the metrics again")
+	e.log.Info().Msg("sending metrics to statsd again")
 }
 
 // QuotaProblem logs why an Envoy does not get a quota (rlqs.Config.Warn).
 func (e *Events) QuotaProblem(problem string) {
-	e.log.Warn().Str("why", problem).Msg("a quota cannot be given")
+	e.log.Warn().Str("why", problem).Msg("RLQS assignment failed")
 }
 
 // Differed logs a request about which a second service disagrees (compare.New).

@@ -117,7 +117,7 @@ func TestEnforced_TellsWhatRedisDoes(t *testing.T) {
 		}},
 		"a part of a Cluster": {[]cluster.ShardStats{good, bad, good}, telemetry.Enforcement{
 			Enforced: "partly", Since: at, Cause: failure.CauseReset, Why: failure.CauseReset.Meaning(), Runbook: telemetry.Runbook,
-			Text: "masters that do not decide: 1 of 3. For their buckets, each endpoint follows its fail mode",
+			Text: "unavailable masters: 1 of 3. For their buckets, each endpoint follows its fail mode",
 		}},
 	} {
 		if diff := cmp.Diff(c.want, telemetry.Enforced(c.servers, telemetry.Recent{})); diff != "" {

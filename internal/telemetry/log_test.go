@@ -129,7 +129,7 @@ func TestEvents_LogsReloads(t *testing.T) {
 		{"level": "error", "message": "policy fault", "fault": "mesh.yaml:3:5: rate must be > 0"},
 		{"level": "info", "message": reloaded, "domain": "edge", "outcome": "installed", "version": "aa"},
 		{
-			"level": "error", "message": "policies refused, the last good ones stay in force",
+			"level": "error", "message": "policies rejected, the last valid ones stay active",
 			"domain": "mesh", "outcome": "kept", "version": "bb",
 		},
 		{"level": "debug", "message": reloaded, "domain": "same", "outcome": "unchanged", "version": "cc"},

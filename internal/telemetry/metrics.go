@@ -36,7 +36,7 @@ var (
 		"Requests denied by policies with several limits, by the name of the limit that denied for the longest time.",
 		"domain", "endpoint_id", "limit")
 	shadowDenialsTotal = counter("ratelimit_shadow_denials_total",
-		"Requests that were admitted, but would have been denied if the policies in shadow mode were enforced, by the "+
+		"Requests that were allowed, but would have been denied if the policies in shadow mode were enforced, by the "+
 			"endpoint that would have denied them and the reason.",
 		"domain", "endpoint_id", "reason")
 	policyTokensTotal = counter("ratelimit_policy_tokens_total", "Tokens that each policy charged.",
@@ -56,7 +56,7 @@ var (
 		"Requests that the fallback limiter of a fail_open endpoint decided, by result (admitted, denied).",
 		"domain", "endpoint_id", "result")
 	emergencyTokensTotal = counter("ratelimit_emergency_tokens_total",
-		"Cost, in tokens, of the requests that the fallback limiter admitted. Redis never counted them.",
+		"Cost, in tokens, of the requests that the fallback limiter allowed. Redis never counted them.",
 		"domain", "endpoint_id")
 
 	lateChargesTotal = counter("ratelimit_late_charges_total",
@@ -65,18 +65,18 @@ var (
 		"result")
 
 	quotaRequestsTotal = counter("ratelimit_quota_requests_total",
-		"Requests that Envoys with quotas have reported, by result (admitted, refused, and shadow_refused for those "+
+		"Requests that RLQS clients have reported, by result (admitted, refused, and shadow_refused for those "+
 			"admitted only because of shadow mode) and one of the eight reasons.",
 		"domain", "endpoint_id", "result", "reason")
 	quotaLeasedTotal = counter("ratelimit_quota_leased_tokens_total", "Tokens that were added to the leases of Envoys.",
 		"domain", "endpoint_id")
 	quotaRate = gauge("ratelimit_quota_assigned_rate",
-		"Requests a second that Envoys may admit by their shares, of all buckets together.", "domain", "endpoint_id")
+		"Requests per second assigned to RLQS clients, summed over all buckets.", "domain", "endpoint_id")
 	quotaBuckets = gauge("ratelimit_quota_buckets",
-		"Buckets with a quota, counted for each Envoy.", "domain", "endpoint_id")
-	quotaEnvoys   = gauge("ratelimit_quota_envoys", "Envoys that get quotas, counted for each domain.")
+		"Buckets with an RLQS assignment, counted for each Envoy.", "domain", "endpoint_id")
+	quotaEnvoys   = gauge("ratelimit_quota_envoys", "Envoys that use RLQS, counted for each domain.")
 	quotaProblems = gauge("ratelimit_quota_problems",
-		"Reasons for which quotas could not be given in the last minute. The log and the status page name them.")
+		"Reasons why RLQS assignments failed in the last minute. The log and the status page name them.")
 
 	comparedTotal = counter("ratelimit_compared_total",
 		"With --compare, requests by what the second service answered: the same (same), a limit of other size "+
@@ -112,14 +112,14 @@ var (
 	storeInFlight         = gauge("ratelimit_store_in_flight", "Decisions that were sent to Redis and have no answer yet.")
 
 	bucketCacheTotal = counter("ratelimit_bucket_cache_total",
-		"Requests that were answered without asking Redis: admitted with tokens that it had charged in advance, or denied "+
+		"Requests that were answered without calling Redis: admitted with prefetched tokens, or denied "+
 			"because it had just denied the bucket.",
 		"result")
 
 	sentinelEventsTotal = counter("ratelimit_sentinel_events_total",
 		"Events that Sentinels announced, by name. Each Sentinel announces the same event, and each time counts.", "event")
 	sentinelsKnown     = gauge("ratelimit_sentinels_known", "Sentinels that are configured or were discovered.")
-	sentinelsReachable = gauge("ratelimit_sentinels_reachable", "Sentinels that answered the last question.")
+	sentinelsReachable = gauge("ratelimit_sentinels_reachable", "Sentinels that answered the last query.")
 	sentinelsAgreeing  = gauge("ratelimit_sentinels_agreeing",
 		"Sentinels that answer and name the master that this process uses.")
 	sentinelQuorum = gauge("ratelimit_sentinel_quorum_ok",
@@ -160,7 +160,7 @@ var (
 		"Requests whose buckets were in several slots, and so were not decided in one step. shard_by avoids them.")
 	clusterRefundsTotal = counter("ratelimit_cluster_refunds_total",
 		"Refunds of what one slot had charged when another one denied the request: done, or lost, so that the bucket "+
-			"admits too little until it has refilled.",
+			"allows too little until it has refilled.",
 		"result")
 
 	memoryBuckets      = gauge("ratelimit_memory_buckets", "Buckets in the memory of this process.")
@@ -173,13 +173,13 @@ var (
 		"Loads of the policy files, by what became of each domain (unchanged, installed, kept, rejected).",
 		"domain", "outcome")
 	policyLastLoadFailed = gauge("ratelimit_policy_last_load_failed",
-		"1 while the newest policy files have a mistake anywhere, else 0. /policies on the admin port shows it.")
+		"1 while the newest policy files have a validation error, else 0. /policies on the admin port shows it.")
 	policyInfo = gauge("ratelimit_policy_info",
 		"1 for the version of each domain's policies: the beginning of a hash of what they say.", "domain", "version")
-	policyCount      = gauge("ratelimit_policies", "Policies in force.", "domain")
+	policyCount      = gauge("ratelimit_policies", "Active policies.", "domain")
 	policyAgeSeconds = gauge("ratelimit_policy_age_seconds", "Time since the domain's policies were loaded.", "domain")
 	policyStale      = gauge("ratelimit_policy_stale",
-		"1 while the newest files of the domain are refused and older policies are in force, else 0.", "domain")
+		"1 while the newest files of the domain are rejected and older policies are active, else 0.", "domain")
 
 	logDroppedTotal = counter("ratelimit_log_dropped_total",
 		"Log lines that were lost because whatever reads standard error is too slow or gone.")

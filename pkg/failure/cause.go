@@ -145,15 +145,15 @@ func (c Cause) String() string {
 func (c Cause) Meaning() string {
 	switch c {
 	case CauseDeadline, CauseQueueFull, CauseDropped, CauseOverload, CauseIOTimeout:
-		return "Redis does not answer in time. It is frozen, or held up by a slow command, a full disk or swapping."
+		return "Redis does not answer in time. It hangs, or is blocked by a slow command, a full disk or swapping."
 	case CauseNotConnected, CauseDial, CauseReset, CauseClosed:
 		return "Redis cannot be reached. It is not running, its address is wrong, or a firewall is in between."
 	case CauseReadOnly, CauseMasterDown:
-		return "The server is a replica. A failover is under way, or the address is wrong."
+		return "Redis is a read-only replica. A failover is in progress, or the address is not the primary endpoint."
 	case CauseLoading:
-		return "Redis has just started and loads its data."
+		return "Redis has just started and is loading its dataset."
 	case CauseClusterDown, CauseMoved, CauseTryAgain:
-		return "The Cluster does not serve some of its slots. A master is gone, or slots are being moved."
+		return "The Cluster does not serve some of its slots. A master is down, or slots are migrating."
 	case CauseNoReplicas:
 		return "Redis refuses writes because it has too few replicas (min-replicas-to-write)."
 	case CauseOOM:
@@ -161,32 +161,32 @@ func (c Cause) Meaning() string {
 	case CauseMisconf:
 		return "Redis refuses writes because its last snapshot failed. The disk may be full."
 	case CauseBusy:
-		return "Redis runs a script that does not end."
+		return "Redis is blocked by a long-running script."
 	case CauseAuth:
-		return "Redis refuses the login. The password or the account has changed."
+		return "Redis authentication failed. The password or the ACL user is wrong or missing."
 	case CauseNoPerm:
-		return "Redis forbids a command. The account lacks a permission."
+		return "Redis forbids a command. The ACL user lacks a permission."
 	case CauseMaxClients:
-		return "Redis has no room for another connection (maxclients)."
+		return "Redis has reached its connection limit (maxclients)."
 	case CauseProtocol, CauseScript, CauseNoScript, CauseOther:
 		return "Redis answers with an unexpected error, which /state shows."
 	case CauseCertificate:
-		return "The certificate of Redis is refused. It has expired, is for another name, or its authority is not trusted."
+		return "The Redis TLS certificate is invalid. It has expired, is for another hostname, or its CA is not trusted."
 	case CauseClientCertificate:
-		return "Redis refuses the certificate of this service, or wants one (--redis-cert, --redis-key)."
+		return "Redis rejects the mTLS client certificate, or requires one (--redis-cert, --redis-key)."
 	case CauseCredentials:
 		return "A file with the password or a certificate for Redis cannot be read."
 	case CauseUnknownHost:
-		return "The name of Redis cannot be looked up. It is misspelt, or the name server does not answer."
+		return "The Redis hostname cannot be resolved. It is misspelled, or DNS is unavailable."
 	case CauseProtected:
 		return "Redis only accepts clients on its own machine, because it has no password (protected mode)."
 	case CauseSharded:
 		return "Redis is a Cluster, and was given as one server. Write cluster:// in place of redis://."
 	case CauseWrongType:
-		return "The key of a bucket holds something else. Another program wrote it, or a newer version of this service. " +
+		return "A Redis key holds an unrecognized value. Another client wrote it, or a newer version of this service. " +
 			"/state names the key."
 	case CauseStalled:
-		return "This service itself stands still for parts of a second. Give it more CPU, or raise its CPU limit."
+		return "The service is CPU-starved or throttled. Raise its CPU request or limit."
 	default:
 		return ""
 	}

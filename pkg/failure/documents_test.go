@@ -71,7 +71,7 @@ func markdownTable() string {
 	own := fmt.Sprintf("200 `%v` or 429 `%v`", failure.Allowed, failure.RateLimited)
 	fmt.Fprintf(&b, "| %v | %s | %s |\n", failure.Success, own, own)
 	for _, row := range failure.Table {
-		fmt.Fprintf(&b, "| %v | emergency limiter: 200 `%v` or 429 `%v` | 503 `%v` |\n",
+		fmt.Fprintf(&b, "| %v | fallback limiter: 200 `%v` or 429 `%v` | 503 `%v` |\n",
 			row.Outcome, row.FailOpen, failure.EmergencyLocalLimit, row.FailClosed)
 	}
 	return b.String()

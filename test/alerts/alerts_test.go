@@ -251,7 +251,8 @@ func leadsSomewhere(t *testing.T, link string) {
 	}
 	file, anchor, _ := strings.Cut(path, "#")
 	heading := "\n## " + strings.ReplaceAll(anchor, "-", " ") + "\n"
-	if text := strings.ToLower(read(t, file)); anchor != "" && !strings.Contains(text, heading) {
+	text := strings.ToLower(read(t, file))
+	if anchor != "" && !strings.Contains(text, heading) && !strings.Contains(text, `<a id="`+anchor+`">`) {
 		t.Errorf("%s has no heading for %s", file, link)
 	}
 }

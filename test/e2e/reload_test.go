@@ -160,7 +160,7 @@ func (m *mesh) checkStale(t *testing.T, version, position string) {
 	if got.sum("ratelimit_policy_loads_total", `domain="mesh"`, `outcome="kept"`) < 1 {
 		t.Error("no load was counted as one that kept the old version")
 	}
-	m.service.awaitLog(t, line{"level": "error", "message": "policies refused, the last good ones stay in force", "domain": "mesh"})
+	m.service.awaitLog(t, line{"level": "error", "message": "policies rejected, the last valid ones stay active", "domain": "mesh"})
 	if l := m.service.awaitLog(t, line{"level": "error", "message": "policy fault"}); !strings.Contains(l["fault"].(string), position) {
 		t.Errorf("the log says %v, want the position %s", l, position)
 	}

@@ -19,7 +19,7 @@ func TestCauses(t *testing.T) {
 		name, says string
 		trouble    func(t *testing.T) *service
 	}{
-		{"the certificate of Redis has expired", "The certificate of Redis is refused.", func(t *testing.T) *service {
+		{"the certificate of Redis has expired", "The Redis TLS certificate is invalid.", func(t *testing.T) *service {
 			certs := lab.NewCertificates(t)
 			server := lab.NewServer(t, lab.Config{TLS: certs})
 			certs.ExpireServer(t)
@@ -27,7 +27,7 @@ func TestCauses(t *testing.T) {
 			return serve(t, "--redis", server.URL(), "--redis-ca", certs.CAFile,
 				"--redis-cert", certs.ClientCertFile, "--redis-key", certs.ClientKeyFile)
 		}},
-		{"Redis wants a certificate", "Redis refuses the certificate of this service", func(t *testing.T) *service {
+		{"Redis wants a certificate", "Redis rejects the mTLS client certificate", func(t *testing.T) *service {
 			certs := lab.NewCertificates(t)
 			server := lab.NewServer(t, lab.Config{TLS: certs})
 			return serve(t, "--redis", server.URL(), "--redis-ca", certs.CAFile)
@@ -45,14 +45,14 @@ func TestCauses(t *testing.T) {
 			do(t, server, "client kill type normal")
 			return s
 		}},
-		{"nobody knows the name of Redis", "The name of Redis cannot be looked up.", func(t *testing.T) *service {
+		{"nobody knows the name of Redis", "The Redis hostname cannot be resolved.", func(t *testing.T) *service {
 			return serve(t, "--redis", "redis://nobody.test:6379")
 		}},
 		{"Redis is in protected mode", "(protected mode)", func(t *testing.T) *service {
 			server := lab.NewServer(t, lab.Config{RedisLines: []string{"bind 127.0.0.1 10.9.0.1"}})
 			return serve(t, "--redis", strings.Replace(server.URL(), "127.0.0.1", "10.9.0.1", 1))
 		}},
-		{"a key holds something else", "The key of a bucket holds something else.", func(t *testing.T) *service {
+		{"a key holds something else", "A Redis key holds an unrecognized value.", func(t *testing.T) *service {
 			server := lab.NewServer(t, lab.Config{})
 			s := serve(t, "--redis", server.URL())
 			s.mustDecide(t)
@@ -76,7 +76,7 @@ func TestCauses(t *testing.T) {
 			s.await(t, `"enforced": "no"`, "/state")
 			return s
 		}},
-		{"the service gets too little CPU", "This service itself stands still", func(t *testing.T) *service {
+		{"the service gets too little CPU", "The service is CPU-starved or throttled", func(t *testing.T) *service {
 			redis := lab.NewProxy(t, "tcp", lab.NewServer(t, lab.Config{}).Addr())
 			s := serve(t, "--redis", "redis://"+redis.Addr(), "--budget", "40ms")
 			s.await(t, `"enforced": "yes"`, "/state")

@@ -22,8 +22,8 @@ import (
 var (
 	errLoad    = errors.New("the script cannot be loaded")
 	errReplica = errors.New("the server is not a master")
-	errSlow    = errors.New("the server answers more slowly than the budget")
-	errShape   = errors.New("a reply that is not one of the script's")
+	errSlow    = errors.New("the server's latency exceeds the Redis timeout (--budget)")
+	errShape   = errors.New("unexpected reply from the script")
 	errUsed    = errors.New("the connection is lost")
 	errResolve = errors.New("no address to connect to")
 )
@@ -178,8 +178,8 @@ func (s *Store) wrongType(charges []limit.Charge) error {
 	for i := range charges {
 		keys = append(keys, s.cfg.KeyPrefix+charges[i].Key)
 	}
-	return fmt.Errorf("a key is no bucket, or one of a newer version (TYPE tells what it is, DEL makes it new): %s",
-		strings.Join(keys, " or "))
+	return fmt.Errorf("key holds an unrecognized value, possibly written by a newer version "+
+		"(inspect it with TYPE, reset it with DEL): %s", strings.Join(keys, " or "))
 }
 
 // isReply tells whether the server answered with an error, which leaves the connection in order.
