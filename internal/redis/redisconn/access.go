@@ -10,6 +10,8 @@ import (
 	"net"
 	"os"
 	"strings"
+
+	"github.com/redis/go-redis/v9"
 )
 
 // Access is what a server demands of its clients: an account and TLS. The zero value is no account and plain text.
@@ -56,6 +58,9 @@ type Target struct {
 	// Username and Password are empty if the server asks for none.
 	Username string
 	Password Secret
+	// Untrimmed is the password as it was given, if a byte order mark or a line ending was removed from it. It is tried
+	// when Password is rejected, because the server may have been configured from the same bytes.
+	Untrimmed Secret
 	// DB is the number of the database.
 	DB int
 	// TLS is nil for plain text.
@@ -74,7 +79,10 @@ func (e FileError) Unwrap() error { return e.error }
 
 // Target reads the files of a for a connection to the address, which is host:port or the path of a socket.
 func (a Access) Target(address string) (Target, error) {
-	t := Target{Address: address, Username: a.Username, Password: Secret(trimText(string(a.Password))), DB: a.DB}
+	t := Target{Address: address, Username: a.Username, Password: a.Password, DB: a.DB}
+	if trimmed := Secret(trimText(string(a.Password))); trimmed != a.Password && trimmed != "" {
+		t.Password, t.Untrimmed = trimmed, a.Password
+	}
 	if a.PasswordFile != "" {
 		password, err := os.ReadFile(a.PasswordFile)
 		if err != nil {
@@ -83,6 +91,8 @@ func (a Access) Target(address string) (Target, error) {
 		t.Password = Secret(trimText(string(password)))
 		if user, secret, found := strings.Cut(string(t.Password), ":"); found && a.UserInFile {
 			t.Username, t.Password = user, Secret(secret)
+		} else if strings.HasPrefix(string(password), byteOrderMark) && t.Password != "" {
+			t.Untrimmed = byteOrderMark + t.Password
 		}
 	}
 	if !a.TLS {
@@ -103,10 +113,29 @@ func (a Access) Target(address string) (Target, error) {
 	return t, nil
 }
 
+// Authenticate logs in with AUTH, which send must execute on a new connection. It sends nothing without a password.
+func (t Target) Authenticate(send func(command []string) error) error {
+	if t.Password == "" {
+		return nil
+	}
+	command := []string{"AUTH"}
+	if t.Username != "" {
+		command = append(command, t.Username)
+	}
+	err := send(append(command, string(t.Password)))
+	if _, rejected := errors.AsType[redis.Error](err); rejected && t.Untrimmed != "" &&
+		send(append(command, string(t.Untrimmed))) == nil {
+		return nil
+	}
+	return err
+}
+
+const byteOrderMark = "\ufeff"
+
 // trimText removes the byte order mark and the final line ending that editors and echo add. Variables have them too
 // when they are filled from a file, as with a Kubernetes Secret. Spaces stay, because a password may contain them.
 func trimText(s string) string {
-	return strings.TrimRight(strings.TrimPrefix(s, "\ufeff"), "\r\n")
+	return strings.TrimRight(strings.TrimPrefix(s, byteOrderMark), "\r\n")
 }
 
 // verifySigner returns a function for tls.Config.VerifyConnection that wants a certificate of the authorities.

@@ -133,3 +133,22 @@ func TestStore_FullServer(t *testing.T) {
 	do(t, admin, "config", "set", "maxclients", 10)
 	r.heals()
 }
+
+// A Secret made with echo ends in a newline, which the server's password may or may not include.
+func TestStore_PasswordWithFinalNewline(t *testing.T) {
+	server := lab.NewServer(t, lab.Config{})
+	for password, want := range map[string]failure.Cause{
+		"s3cret": failure.CauseNone, "s3cret\n": failure.CauseNone, "other": failure.CauseAuth,
+	} {
+		do(t, server.Client(), "flushall")
+		do(t, server.Client(), "acl", "setuser", "u", "reset", "on", ">"+password, "~*", "+@all")
+		access := redisconn.Access{Username: "u", Password: "s3cret\n"}
+		r := run(t, standalone(t, "redis://"+server.Addr()+"/2", access), quick())
+		r.fails(want)
+		r.stop()
+		keyspace := server.Client().Info(t.Context(), "keyspace").Val()
+		if strings.Contains(keyspace, "db2:") != (want == failure.CauseNone) {
+			t.Errorf("with the password %q, the keyspace is %q", password, keyspace)
+		}
+	}
+}

@@ -179,15 +179,13 @@ func (c *sentinelConn) connect(ctx context.Context) (*connection, error) {
 	}
 	conn := &connection{Conn: dialed, r: bufio.NewReader(dialed), patience: c.w.timing.patience()}
 	conn.release = context.AfterFunc(ctx, func() { _ = dialed.Close() })
-	login := []string{"AUTH", target.Username, string(target.Password)}
-	if target.Username == "" {
-		login = []string{"AUTH", string(target.Password)}
-	}
-	if target.Password != "" {
-		if _, err := conn.do(login); err != nil {
-			conn.close()
-			return nil, fmt.Errorf("login: %w", err)
-		}
+	err = target.Authenticate(func(command []string) error {
+		_, err := conn.do(command)
+		return err
+	})
+	if err != nil {
+		conn.close()
+		return nil, fmt.Errorf("login: %w", err)
 	}
 	return conn, nil
 }
