@@ -1,4 +1,4 @@
-# The rate limit service that a QuotaPolicy of Envoy AI Gateway needs, and that its charts do not have. Set REDIS_URL, then:
+# The rate limit service that a QuotaPolicy of Envoy AI Gateway needs, and that its charts do not have. Set the image and REDIS_URL, then:
 #
 #   kubectl apply -f ratelimit.yaml
 #
@@ -20,7 +20,8 @@ spec:
       securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
       containers:
       - name: ratelimit
-        image: ghcr.io/honestlimit/ratelimit:0.1.0
+        # This image is not published. Replace it with your own: see "Build the image" in the project's README.md.
+        image: ghcr.io/honestlimit/ratelimit:0.2.0
         env:
         - {name: REDIS_URL, value: "redis.redis-system.svc.cluster.local:6379"}
         - {name: CONFIG_TYPE, value: GRPC_XDS_SOTW}

@@ -1,7 +1,8 @@
 # Values for the Helm chart of Envoy Gateway: it then starts this rate limit service in place of its own.
 global:
   images:
-    ratelimit: {image: "ghcr.io/honestlimit/ratelimit:0.1.0"}
+    # This image is not published. Replace it with your own: see "Build the image" in the project's README.md.
+    ratelimit: {image: "ghcr.io/honestlimit/ratelimit:0.2.0"}
 config:
   envoyGateway:
     rateLimit:

@@ -60,7 +60,7 @@ data:
       - endpoint_id: address                 # of each client
         descriptor: [{key: remote_address}]
         token_bucket: {rate: 50/s, burst: 100}
-        fail_mode: fail_open                 # without Redis, each replica admits 50 a second for all clients together
+        fail_mode: fail_open                 # without Redis, each replica allows 50 per second for all clients together
         fallback_rate_per_process: 50/s
       - endpoint_id: tenant                  # counted as well, if Envoy sends a tenant
         descriptor: [{key: tenant}]
@@ -479,9 +479,9 @@ spec:
   strategy: {rollingUpdate: {maxUnavailable: 0, maxSurge: 100%}}
   template:
     metadata:
-      labels: {app: ratelimit}
+      labels: {"app":"ratelimit"}
       # New policies get new replicas, which is faster than Kubernetes updates their file. With a mistake, the old ones stay.
-      annotations: {checksum/policies: "3bdefc7924c3a0ac912fcefe22ca870641249e9b33ea0f39fcddd0709f34efeb"}
+      annotations: {"checksum/policies":"fe50f348ea30a1486f1982c686fc2fd6e7277d3535a7ad18b401735983909c53"}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false            # variables RATELIMIT_... are flags of the service
@@ -497,7 +497,8 @@ spec:
         labelSelector: {matchLabels: {app: ratelimit}}
       containers:
       - name: ratelimit
-        image: ghcr.io/honestlimit/ratelimit:0.1.0
+        # This image is not published. Replace it with your own: see "Build the image" in the project's README.md.
+        image: ghcr.io/honestlimit/ratelimit:0.2.0
         args:
         - serve
         - --policies=/etc/ratelimit
@@ -545,7 +546,8 @@ spec:
   minReadySeconds: 12
   selector: {matchLabels: {app: ratelimit-redis}}
   template:
-    metadata: {labels: {app: ratelimit-redis}}
+    metadata:
+      labels: {"app":"ratelimit-redis"}
     spec:
       automountServiceAccountToken: false
       securityContext:
@@ -576,7 +578,7 @@ spec:
         ports: [{name: redis, containerPort: 6379}]
         readinessProbe: {exec: {command: [sh, /deploy/redis/pod.sh, probe-redis]}, periodSeconds: 5, timeoutSeconds: 5}
         lifecycle: {preStop: {exec: {command: [sh, /deploy/redis/pod.sh, stop-redis]}}}
-        resources: {requests: {cpu: 100m, memory: 64Mi}, limits: {memory: 1Gi}}
+        resources: {"limits":{"memory":"1Gi"},"requests":{"cpu":"100m","memory":"64Mi"}}
         securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
         volumeMounts:
         - {name: configuration, mountPath: /deploy/redis}
@@ -592,7 +594,7 @@ spec:
         ports: [{name: sentinel, containerPort: 26379}]
         readinessProbe: {exec: {command: [sh, /deploy/redis/pod.sh, probe-sentinel]}, periodSeconds: 5, timeoutSeconds: 5}
         lifecycle: {preStop: {exec: {command: [sh, /deploy/redis/pod.sh, stop-sentinel]}}}
-        resources: {requests: {cpu: 100m, memory: 64Mi}, limits: {memory: 1Gi}}
+        resources: {"limits":{"memory":"1Gi"},"requests":{"cpu":"100m","memory":"64Mi"}}
         securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
         volumeMounts:
         - {name: configuration, mountPath: /deploy/redis}

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: ratelimit
-description: A rate limit service for Envoy that still decides when Redis cannot
+description: A global rate limit service for Envoy that keeps limiting while Redis is down
 type: application
-version: 0.1.0
-appVersion: 0.1.0
+version: 0.2.0
+appVersion: 0.2.0

@@ -1,14 +1,14 @@
 # Everything that can be set. For anything else, patch the manifests: helm install --post-renderer, or deploy/kubernetes.
 
 # The limits. docs/policies.md has all that a policy can say. To use a file of yours: --set-file policies=FILE.
-# A replica does not start with mistakes in it: `ratelimit check FILE` finds them first.
+# A replica does not start with an invalid file: validate it with `ratelimit check FILE`.
 policies: |
   domain: mesh
   policies:
     - endpoint_id: address                 # of each client
       descriptor: [{key: remote_address}]
       token_bucket: {rate: 50/s, burst: 100}
-      fail_mode: fail_open                 # without Redis, each replica admits 50 a second for all clients together
+      fail_mode: fail_open                 # without Redis, each replica allows 50 per second for all clients together
       fallback_rate_per_process: 50/s
     - endpoint_id: tenant                  # counted as well, if Envoy sends a tenant
       descriptor: [{key: tenant}]
@@ -29,11 +29,40 @@ policies: |
       token_bucket: {rate: 10/s, burst: 20}
       fail_mode: fail_closed                 # Without Redis: 503.
 
-# Which pods may ask the service, as "from" of a NetworkPolicy. Name your Envoys: a pod that can ask can use up every limit.
+# More policy files, from your own ConfigMaps in the same namespace. The listed keys are loaded in addition to "policies",
+# and hot reloaded a minute or two after a change:
+#   policyConfigMaps: [{name: team-a, keys: [policies.yaml]}]
+policyConfigMaps: []
+
+# The pods that may call the service, as "from" of a NetworkPolicy. Restrict it to your Envoys: any caller can use up any limit.
 clients: [{namespaceSelector: {}}]
 
-replicas: 2
-image: ""                                  # ghcr.io/honestlimit/ratelimit, in the version of this chart
+# The HTTP API (docs/http-api.md). To require bearer tokens, pass --http-token-file with "flags" and "secrets".
+http:
+  enabled: false
+  port: 8082
+  clients: []                              # empty: the same as "clients"
+
+# Set this to your own image: see "Build the image" in the project's README.md. The default, ghcr.io/honestlimit/ratelimit
+# in the version of this chart, is not published.
+image: ""
+imagePullPolicy: ""
+imagePullSecrets: []                       # such as [{name: my-registry}]; also used for Redis
+
+replicas: 2                                # ignored with autoscaling
+# Needs the Metrics Server. While Redis is down, each replica allows its own fallback_rate_per_process.
+autoscaling:
+  enabled: false
+  minReplicas: 2
+  maxReplicas: 6
+  targetCPUUtilizationPercentage: 70       # of resources.requests.cpu
+
+podLabels: {}                              # any but "app", which the chart's selectors use
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []
+affinity: {}
+priorityClassName: ""
 resources:
   requests: {cpu: 100m, memory: 64Mi}
   limits: {memory: 256Mi}                  # none for CPU: a replica that is throttled decides too late
@@ -47,6 +76,22 @@ redis:
   # the passwords each time.
   image: redis:8-alpine
   passwords: ""
+  # The volume of each Redis pod. Kubernetes does not allow changing these two after the installation.
+  storageClass: ""                         # empty: the cluster's default
+  storageSize: 1Gi
+  resources:
+    requests: {cpu: 100m, memory: 64Mi}
+    limits: {memory: 1Gi}                  # keep it well above Redis's maxmemory of 512 MB
+  sentinelResources:
+    requests: {cpu: 100m, memory: 64Mi}
+    limits: {memory: 1Gi}
+  # For the Redis pods, which do not inherit the service's settings.
+  podLabels: {}
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  priorityClassName: ""
 
 # More flags of the service (docs/configuration.md), and Secrets whose files they need. Each is in /secrets/NAME:
 #   secrets: [my-redis]

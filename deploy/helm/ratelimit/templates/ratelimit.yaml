@@ -1,22 +1,32 @@
 {{- $name := .Release.Name }}
 {{- $redis := printf "%s-redis" $name }}
+{{- /* With "helm upgrade --reuse-values", values that the installed chart lacks have no defaults. */}}
+{{- $http := .Values.http | default dict }}
+{{- $httpPort := $http.port | default 8082 }}
+{{- $autoscaling := .Values.autoscaling | default dict }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ $name }}
   labels: {app: {{ $name }}}
 spec:
+  {{- if not $autoscaling.enabled }}
   replicas: {{ .Values.replicas }}
+  {{- end }}
   selector: {matchLabels: {app: {{ $name }}}}
   # Envoy looks the replicas up every five seconds. It must know the new ones before the old ones go.
   minReadySeconds: 10
   strategy: {rollingUpdate: {maxUnavailable: 0, maxSurge: 100%}}
   template:
     metadata:
-      labels: {app: {{ $name }}}
+      labels: {{ merge (dict "app" $name) (.Values.podLabels | default dict) | toJson }}
       # New policies get new replicas, which is faster than Kubernetes updates their file. With a mistake, the old ones stay.
-      annotations: {checksum/policies: {{ sha256sum .Values.policies | quote }}}
+      annotations: {{ merge (dict "checksum/policies" (sha256sum .Values.policies)) (.Values.podAnnotations | default dict) | toJson }}
     spec:
+      {{- with .Values.imagePullSecrets }}
+      imagePullSecrets: {{ toJson . }}
+      {{- end }}
+      {{- include "ratelimit.scheduling" .Values }}
       automountServiceAccountToken: false
       enableServiceLinks: false            # variables RATELIMIT_... are flags of the service
       securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
@@ -29,12 +39,21 @@ spec:
       {{- end }}
       containers:
       - name: ratelimit
+        {{- if not .Values.image }}
+        # This image is not published. Replace it with your own: see "Build the image" in the project's README.md.
+        {{- end }}
         image: {{ .Values.image | default (printf "ghcr.io/honestlimit/ratelimit:%s" .Chart.AppVersion) }}
+        {{- with .Values.imagePullPolicy }}
+        imagePullPolicy: {{ . }}
+        {{- end }}
         args:
         - serve
         - --policies=/etc/ratelimit
         - --grpc=:8081
         - --admin=:9090
+        {{- if $http.enabled }}
+        - --http=:{{ $httpPort }}
+        {{- end }}
         {{- if .Values.redis.url }}
         - --redis={{ .Values.redis.url }}
         {{- else }}
@@ -54,6 +73,9 @@ spec:
         ports:
         - {name: grpc, containerPort: 8081}
         - {name: admin, containerPort: 9090}
+        {{- if $http.enabled }}
+        - {name: http, containerPort: {{ $httpPort }}}
+        {{- end }}
         # Neither needs Redis: the service decides without it.
         readinessProbe: {httpGet: {path: /readyz, port: admin}, periodSeconds: 5}
         livenessProbe: {httpGet: {path: /healthz, port: admin}}
@@ -71,7 +93,23 @@ spec:
         - {name: {{ . }}, mountPath: /secrets/{{ . }}}
         {{- end }}
       volumes:
+      {{- if .Values.policyConfigMaps }}
+      # File names begin with the ConfigMap's name, because Kubernetes silently keeps only one of two files with the same name.
+      - name: policies
+        projected:
+          sources:
+          - configMap: {name: {{ $name }}}
+          {{- range $map := .Values.policyConfigMaps }}
+          - configMap:
+              name: {{ quote $map.name }}
+              items:
+              {{- range $map.keys }}
+              - {key: {{ quote . }}, path: {{ printf "%s_%s" $map.name . | quote }}}
+              {{- end }}
+          {{- end }}
+      {{- else }}
       - {name: policies, configMap: {name: {{ $name }}}}
+      {{- end }}
       {{- if not .Values.redis.url }}
       - name: passwords
         secret:
@@ -105,6 +143,9 @@ spec:
   ports:
   - {name: grpc, port: 8081}
   - {name: admin, port: 9090}
+  {{- if $http.enabled }}
+  - {name: http, port: {{ $httpPort }}}
+  {{- end }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -123,6 +164,26 @@ spec:
   ingress:
   - ports: [{port: grpc}]
     from: {{ toJson .Values.clients }}
+  {{- if $http.enabled }}
+  - ports: [{port: http}]
+    from: {{ toJson ($http.clients | default .Values.clients) }}
+  {{- end }}
   # Prometheus. The admin port has no login.
   - ports: [{port: admin}]
     from: [{namespaceSelector: {}, podSelector: {matchLabels: {app.kubernetes.io/name: prometheus}}}]
+{{- if $autoscaling.enabled }}
+---
+apiVersion: autoscaling/v2
+kind: HorizontalPodAutoscaler
+metadata:
+  name: {{ $name }}
+spec:
+  scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: {{ $name }}}
+  minReplicas: {{ $autoscaling.minReplicas | default 2 }}
+  maxReplicas: {{ $autoscaling.maxReplicas | default 6 }}
+  metrics:
+  - type: Resource
+    resource:
+      name: cpu
+      target: {type: Utilization, averageUtilization: {{ $autoscaling.targetCPUUtilizationPercentage | default 70 }}}
+{{- end }}

@@ -16,8 +16,16 @@ spec:
   minReadySeconds: 12
   selector: {matchLabels: {app: {{ $name }}}}
   template:
-    metadata: {labels: {app: {{ $name }}}}
+    metadata:
+      labels: {{ merge (dict "app" $name) (.Values.redis.podLabels | default dict) | toJson }}
+      {{- with .Values.redis.podAnnotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
     spec:
+      {{- with .Values.imagePullSecrets }}
+      imagePullSecrets: {{ toJson . }}
+      {{- end }}
+      {{- include "ratelimit.scheduling" .Values.redis }}
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
@@ -48,7 +56,11 @@ spec:
         ports: [{name: {{ $kind }}, containerPort: {{ $port }}}]
         readinessProbe: {exec: {command: [sh, /deploy/redis/pod.sh, probe-{{ $kind }}]}, periodSeconds: 5, timeoutSeconds: 5}
         lifecycle: {preStop: {exec: {command: [sh, /deploy/redis/pod.sh, stop-{{ $kind }}]}}}
+        {{- with get $.Values.redis (eq $kind "redis" | ternary "resources" "sentinelResources") }}
+        resources: {{ toJson . }}
+        {{- else }}
         resources: {requests: {cpu: 100m, memory: 64Mi}, limits: {memory: 1Gi}}
+        {{- end }}
         securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
         volumeMounts:
         - {name: configuration, mountPath: /deploy/redis}
@@ -64,7 +76,10 @@ spec:
   - metadata: {name: state}
     spec:
       accessModes: [ReadWriteOnce]
-      resources: {requests: {storage: 1Gi}}
+      {{- with .Values.redis.storageClass }}
+      storageClassName: {{ quote . }}
+      {{- end }}
+      resources: {requests: {storage: {{ .Values.redis.storageSize | default "1Gi" }}}}
 ---
 apiVersion: v1
 kind: ConfigMap
