@@ -3,6 +3,7 @@
 GO            ?= go
 GOLANGCI_LINT := github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0
 APIDIFF       := golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f
+ACTIONLINT    := github.com/rhysd/actionlint/cmd/actionlint@v1.7.7
 ENVOY_GATEWAY := github.com/envoyproxy/gateway/cmd/envoy-gateway@v1.9.1
 ISTIOD        := istio.io/istio/pilot/cmd/pilot-discovery@v0.0.0-20260827124520-eed52ebb66ad
 KUBE_ROUTER   := github.com/cloudnativelabs/kube-router/v2/cmd/kube-router@v2.1.0
@@ -15,16 +16,18 @@ BIN  := .cache/bin
 # it what these tests import. Only these two have concurrent code of their own to test.
 # test/gateway, test/istio and test/kubernetes have targets of their own: Envoy Gateway and istiod each take ten minutes to build.
 RACING = ./test/drill ./test/trial
-WHOLE  = $(shell $(GO) list ./envoy/... ./test/... | grep -v -e /test/gateway -e /test/istio -e /test/kubernetes $(RACING:./%=-e /%))
+# These take seconds and need only Redis and Envoy, so `make test` runs them. `make test-all` runs RACING and WHOLE.
+LIGHT  = ./envoy/... ./test/answers/... ./test/arch/... ./test/generate/...
+WHOLE  = $(filter-out $(shell $(GO) list $(LIGHT) $(RACING) ./test/gateway ./test/istio ./test/kubernetes),$(shell $(GO) list ./test/...))
 PARTS  = $(shell $(GO) list ./... | grep -v -e /envoy -e /test/)
 # Packages with tests that count allocations.
 COUNTS = $(sort $(dir $(shell grep -rl --include='*_test.go' 'func Test.*Allocat' ./*/)))
 
 .DEFAULT_GOAL := help
-.PHONY: help run quick test check build lint vet tidy api fmt docs gateway istio kubernetes bench matrix microbench fuzz image compose release clean
+.PHONY: help run quick test test-all check build lint vet tidy api workflows fmt docs gateway istio kubernetes bench matrix microbench fuzz image compose release clean
 
 help: ## Show this list
-	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | awk -F'\t' '{printf "  make %-10s %s\n", $$1, $$2}'
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | awk -F'\t' '{printf "  make %-10s %s\n", $$1, $$2}'
 
 run: build ## Try it: service, Envoy and backends on this machine; REDIS=1 keeps the limits in Redis, QUOTAS=1 shows quotas
 	@scripts/envoy.sh >/dev/null
@@ -37,16 +40,20 @@ build: ## Build the service into .cache/bin
 quick: ## Run the tests for daily work, in about a minute; those that need Redis only if it is installed
 	$(GO) test -short $(PARTS)
 
-test: $(BIN)/helm ## Run every test, on real Envoy, Redis and docker-compose; installs what is missing if it may
-	scripts/needs.sh gcc curl redis-server redis-cli ip promtool chromium dockerd docker-compose
+test: ## Run the main tests, on real Redis and Envoy; needs Go, a C compiler, Python and Redis, and no root
+	scripts/needs.sh gcc redis-server redis-cli
 	scripts/envoy.sh
 	$(GO) test -race -shuffle=on $(PARTS)
 	$(GO) test -run Allocat $(COUNTS) # the race detector allocates, so these tests are built without it
+	$(GO) test -shuffle=on $(LIGHT)
+
+test-all: test $(BIN)/helm ## Run those, then the slow ones and those that need Docker, Helm, Prometheus, Chromium or namespaces
+	scripts/needs.sh curl ip promtool chromium dockerd docker-compose
 	scripts/fuzz.sh 1s blind
 	$(GO) test -shuffle=on -timeout 15m $(WHOLE)
 	$(GO) test -race -shuffle=on -timeout 15m -p 1 -parallel 1 $(RACING) # they measure times, which others would lengthen
 
-check: vet lint tidy api ## Vet, lint, formatting, tidy go.mod, Go packages compatible with the last release
+check: vet lint tidy api workflows ## Vet, lint, formatting, tidy go.mod, Go packages compatible with the last release, GitHub workflows
 
 vet:
 	$(GO) vet ./...
@@ -61,6 +68,9 @@ tidy:
 api: $(BIN)/apidiff
 	scripts/api.sh $(BIN)/apidiff
 
+workflows: $(BIN)/actionlint
+	$(BIN)/actionlint .github/workflows/*.yaml
+
 fmt: $(BIN)/golangci-lint ## Format the code
 	$(BIN)/golangci-lint fmt ./...
 
@@ -74,6 +84,10 @@ $(BIN)/golangci-lint: Makefile
 
 $(BIN)/apidiff: Makefile
 	GOBIN=$(abspath $(BIN)) $(GO) install $(APIDIFF)
+	@touch $@
+
+$(BIN)/actionlint: Makefile
+	GOBIN=$(abspath $(BIN)) $(GO) install $(ACTIONLINT)
 	@touch $@
 
 # For the tests of the Helm chart, and for releases.

@@ -6,15 +6,20 @@ set -eu
 cd "$(dirname "$0")/.."
 version=$(sed -n 's/^version: //p' deploy/helm/ratelimit/Chart.yaml)
 image=ghcr.io/honestlimit/ratelimit:$version
-[ "$1" = "v$version" ] || echo "release.sh: $1 is not the tag v$version, so this is only a trial" >&2
-if ! grep -q "^## \[$version\] - 20" CHANGELOG.md || grep -rE 'honestlimit/ratelimit:[0-9]' deploy docs | grep -v "$image"; then
-	echo "release.sh: CHANGELOG.md has no version $version, or the files above name another image" >&2
+if [ "$1" != "v$version" ]; then
+	echo "release.sh: $1 is not the tag v$version, so this is only a trial" >&2
+elif ! grep -q "^## \[$version\] - 20" CHANGELOG.md; then
+	echo "release.sh: CHANGELOG.md has no dated version $version" >&2
+	exit 1
+fi
+if grep -rE 'honestlimit/ratelimit:[0-9]' deploy docs | grep -v "$image"; then
+	echo "release.sh: the files above name another image than $image" >&2
 	exit 1
 fi
 
 out=$PWD/.cache/release
 work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+trap 'chmod -R u+w "$work" || true; rm -rf "$work"' EXIT # Image layers have read-only directories.
 rm -rf "$out"
 mkdir -p "$out"
 buildah() { command buildah --root "$work/images" --runroot "$work/run" --storage-driver vfs "$@"; }

@@ -1,0 +1,35 @@
+# Publishes the image and a GitHub release when a version tag is pushed. CONTRIBUTING.md has the steps before that.
+name: Release
+
+on:
+  push:
+    tags: ["v[0-9]*"]
+
+permissions:
+  contents: write
+  packages: write
+
+jobs:
+  release:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with: {fetch-depth: 0, persist-credentials: false}
+      - name: Check that the tag is the chart's version
+        run: |
+          grep -Fx "version: ${GITHUB_REF_NAME#v}" deploy/helm/ratelimit/Chart.yaml
+          grep -Fx "appVersion: ${GITHUB_REF_NAME#v}" deploy/helm/ratelimit/Chart.yaml
+      - uses: actions/setup-go@v5
+        with: {go-version-file: go.mod, cache: false}
+      - run: sudo scripts/needs.sh buildah skopeo redis-server redis-cli
+      - run: make test
+      - run: make release VERSION="$GITHUB_REF_NAME"
+      - name: Publish
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          echo "$GH_TOKEN" | skopeo login ghcr.io --username "$GITHUB_ACTOR" --password-stdin
+          skopeo copy --all dir:.cache/release/image "docker://ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}"
+          gh release create "$GITHUB_REF_NAME" --verify-tag --notes "See CHANGELOG.md." \
+            .cache/release/{ratelimit*,sbom.json,checksums.txt}
