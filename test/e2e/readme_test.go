@@ -1,6 +1,7 @@
 package e2e_test
 
 import (
+	"context"
 	"net/http"
 	"os"
 	"os/exec"
@@ -33,27 +34,104 @@ func readmeBlocks(t *testing.T) [2]string {
 	return [2]string(codeBlocks(t, "docs/envoy-by-hand.md", "yaml"))
 }
 
-// The commands of README and "Getting started" generate a configuration that does what they say.
+// The commands of README and "Getting started" print what the guide shows. Only ports and timeouts differ.
+// test/kubernetes runs README's commands for the image and the chart.
 func TestReadme_FirstLimit(t *testing.T) {
-	const guide = "docs/getting-started.md"
-	program, err := lab.BuildService()
+	const page = "docs/getting-started.md"
+	readme, guide := codeBlocks(t, "README.md", "sh"), codeBlocks(t, page, "sh")
+	servers := strings.Split(guide[1], "\n")
+	for name, serve := range map[string]string{"GettingStarted": servers[1], "README": readme[2]} {
+		t.Run(name, func(t *testing.T) {
+			sh := newGuideShell(t)
+			sh.run(t, "mkdir policies")
+			writeFile(t, filepath.Join(sh.dir, "policies/first.yaml"), codeBlocks(t, "README.md", "yaml")[0])
+			writeFile(t, filepath.Join(sh.dir, "envoy.yaml"), sh.ports.Replace(codeBlocks(t, page, "yaml")[0]))
+			sh.run(t, readme[0]+guide[0])
+			sh.run(t, "sed -i 's/timeout: 0.05s/timeout: "+longTimeout+"/' envoy.limited.yaml")
+			sh.env = append(sh.env, "RATELIMIT_BUDGET=300ms")
+
+			prepare, backend, _ := strings.Cut(servers[0], " && ")
+			sh.run(t, prepare)
+			sh.start(t, backend, "http://127.0.0.1:8080/")
+			service := sh.start(t, serve, "http://127.0.0.1:9090/readyz")
+			sh.start(t, servers[2]+" --disable-hot-restart", "http://127.0.0.1:10000/")
+			if diff := cmp.Diff(codeBlocks(t, page, "text")[0], sh.run(t, guide[2])); diff != "" {
+				t.Errorf("output (-documented +got):\n%s", diff)
+			}
+			if err := service.Stop(); err != nil {
+				t.Fatal(err)
+			}
+			if got := sh.run(t, guide[2]); got != strings.Repeat("503\n", 6) {
+				t.Errorf("without the service, want 503, got:\n%s", got)
+			}
+			sh.run(t, "curl --fail http://127.0.0.1:10000/")
+		})
+	}
+}
+
+// guideShell runs documented commands in a temporary directory, with free ports instead of the documented ones.
+type guideShell struct {
+	dir   string
+	env   []string
+	ports *strings.Replacer
+}
+
+func newGuideShell(t *testing.T) *guideShell {
+	t.Helper()
+	service, err := lab.BuildService()
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir, policy := t.TempDir(), codeBlocks(t, "README.md", "yaml")[0]
-	writeFile(t, filepath.Join(dir, "first.yaml"), policy)
-	writeFile(t, filepath.Join(dir, "envoy.yaml"), codeBlocks(t, guide, "yaml")[0])
-	shell := exec.CommandContext(t.Context(), "sh", "-ec",
-		"mkdir policies; mv first.yaml policies\n"+codeBlocks(t, "README.md", "sh")[0]+codeBlocks(t, guide, "sh")[0])
-	shell.Dir, shell.Env = dir, []string{"PATH=" + filepath.Dir(program) + ":" + os.Getenv("PATH")}
-	if out, err := shell.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	config, err := os.ReadFile(filepath.Join(dir, "envoy.limited.yaml"))
+	envoy, err := lab.EnvoyProgram(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkFirstLimit(t, policy, string(config))
+	pairs := []string{"redis://127.0.0.1:6379", lab.NewServer(t, lab.Config{}).URL()}
+	addrs, err := lab.FreeAddresses(4)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, port := range []string{"8081", "9090", "8080", "10000"} {
+		pairs = append(pairs, port, strings.TrimPrefix(addrs[i], "127.0.0.1:"))
+	}
+	return &guideShell{dir: t.TempDir(), ports: strings.NewReplacer(pairs...), env: []string{
+		"PATH=" + filepath.Dir(service) + ":" + filepath.Dir(envoy) + ":" + os.Getenv("PATH"),
+		"RATELIMIT_GRPC=" + addrs[0], "RATELIMIT_ADMIN=" + addrs[1],
+	}}
+}
+
+func (s *guideShell) run(t *testing.T, script string) string {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), "sh", "-ec", s.ports.Replace(script))
+	cmd.Dir, cmd.Env = s.dir, s.env
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s", script, err, out)
+	}
+	return string(out)
+}
+
+// start runs a server until the test ends, and waits until the URL answers.
+func (s *guideShell) start(t *testing.T, command, url string) *lab.Process {
+	t.Helper()
+	p, err := lab.Start(lab.Command{
+		Name: command, Path: "sh", Env: s.env, Drop: "RATELIMIT_",
+		Args: []string{"-ec", `cd "$0"; exec ` + s.ports.Replace(command), s.dir},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := p.Stop(); err != nil {
+			t.Error(err)
+		}
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), lab.Timeout)
+	defer cancel()
+	if err := p.AwaitReady(ctx, lab.HTTPOK(s.ports.Replace(url))); err != nil {
+		t.Fatal(err)
+	}
+	return p
 }
 
 func TestReadme_FirstLimitByHand(t *testing.T) {

@@ -45,7 +45,7 @@ func chart(t *testing.T) {
 	s.scene(t, "NetworkPolicies", both(0), s.networkPolicies)
 	s.scene(t, "ChangePolicy", both(0), func(t *testing.T) {
 		s.run(t, `sed s/blocked-before/blocked-now/ test/kubernetes/testdata/values.yaml |
-			helm upgrade ratelimit deploy/helm/ratelimit --namespace $NS --values -`)
+			helm upgrade ratelimit deploy/helm/ratelimit --namespace $NS --set image=$IMAGE --values -`)
 		start := time.Now()
 		s.awaitStatus(t, named("blocked-now"), http.StatusTooManyRequests)
 		t.Logf("in force after %v", time.Since(start).Round(time.Second))
@@ -78,7 +78,8 @@ func (s *site) upgrade(t *testing.T) {
 			--set image=test.invalid/ratelimit:released`+values)
 		s.startEnvoy(t)
 	})
-	s.scene(t, "Upgrade", both(failover), s.failingOver(`helm upgrade ratelimit deploy/helm/ratelimit --namespace $NS`+values))
+	s.scene(t, "Upgrade", both(failover), s.failingOver(
+		`helm upgrade ratelimit deploy/helm/ratelimit --namespace $NS --set image=$IMAGE`+values))
 	s.scene(t, "RollService", both(0), s.keepingCounts(`k rollout restart deployment/ratelimit`))
 	// The next master can be the next pod that is replaced.
 	s.scene(t, "RollRedis", both(3*handover), s.keepingCounts(`k rollout restart statefulset/ratelimit-redis`))

@@ -8,6 +8,7 @@ self=$(realpath "$0")
 cache=${self%/test/*}/.cache/kubernetes
 . "$cache/env.sh"
 export KUBECONFIG=/run/cluster/kubeconfig
+export IMAGE=test.invalid/ratelimit:checkout # prepare.sh builds it, and the documented commands install it
 control=10.77.0.100
 
 # start PROGRAM...: runs it in the background, with a log of its own.

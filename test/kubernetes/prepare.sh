@@ -67,6 +67,18 @@ standin() {
 standin pause test.invalid/pause:1 '["sleep", "1000000"]'
 standin redis docker.io/library/redis:8-alpine '[]' "$cache"/conda/bin/redis-{server,cli}
 standin envoy test.invalid/envoy:1 '["envoy-gateway"]' "$envoy" .cache/bin/envoy-gateway
-# As scripts/release.sh builds it.
-image ratelimit "ghcr.io/honestlimit/ratelimit:$(sed -n 's/^version: //p' deploy/helm/ratelimit/Chart.yaml)" --target ratelimit-prebuilt .
+
+# README's commands build the service's image. Here buildah stands in for Docker, and the nodes import the image instead of
+# pulling it from a registry.
+docker() {
+	case "$1 $2" in
+	"build --tag") image ratelimit "${@:3}" ;;
+	"push $IMAGE") mv "$cache/images/ratelimit.tar" "$cache/images/pushed.tar" ;;
+	*) echo "prepare.sh: no stand-in for: docker $*" >&2 && return 1 ;;
+	esac
+}
+IMAGE=test.invalid/ratelimit:checkout # as in cluster.sh
+rm -f "$cache/images/pushed.tar"
+eval "$(awk '/^```/ {if (block ~ /docker build/) {print block; exit}; block = ""; next} {block = block $0 "\n"}' README.md)"
+[ -e "$cache/images/pushed.tar" ] || { echo "prepare.sh: the commands in README.md pushed no image" >&2 && exit 1; }
 image released test.invalid/ratelimit:released --target ratelimit-prebuilt "$cache/released"
