@@ -21,16 +21,16 @@ type bucketCmd struct {
 	redisFlags
 	descriptorFlags
 
-	Limit string `env:"-" placeholder:"RATE" help:"The limit that Envoy sends with the descriptor, like 100/h."`
+	Limit string `env:"-" placeholder:"RATE" help:"The rate limit override that Envoy sends with the descriptor, like 100/h."`
 	JSON  bool   `name:"json" env:"-" help:"Print JSON, as the HTTP API does for one descriptor."`
-	Reset bool   `env:"-" help:"Make the bucket new: full, and without debt."`
+	Reset bool   `env:"-" help:"Reset the bucket to full and clear its debt."`
 }
 
 // Help implements kong.HelpProvider.
 func (bucketCmd) Help() string {
 	return `Shows the bucket that a descriptor charges: for each limit what is left, what is owed, and when there is more.
-If requests are limited that run at once, it shows how many run, and for how long the oldest has.
-With --reset it makes the bucket new, for example for a customer who was locked out by a mistake. A running service
+For a concurrency limit, it shows the number of requests in flight and the age of the oldest.
+--reset refills the bucket, for example for a customer who was locked out by accident. A running service
 notices within a second.
 
   ratelimit bucket --policies policies/ --redis redis://redis:6379 --domain mesh endpoint_id=search api_key=k1
@@ -52,7 +52,7 @@ func (c *bucketCmd) Run(s *streams, env environment) error {
 	if err := errors.Join(err, descriptorErr, limitErr); err != nil {
 		return &usageError{command: "bucket", err: err}
 	}
-	domain, err := c.load()
+	domain, err := c.load(s)
 	if err != nil {
 		return err
 	}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/server/describe"
-	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 type checkCmd struct {
@@ -18,7 +17,7 @@ type checkCmd struct {
 // Help implements kong.HelpProvider.
 func (checkCmd) Help() string {
 	return `Reads the files as serve does and shows what they enforce. If anything is wrong it ends with exit code 1 and
-prints every mistake: its position, what is wrong and what would be right. Check all files of a domain together, or
+prints every error: its position, what is wrong and what would be right. Check all files of a domain together, or
 their directory. Files of envoyproxy/ratelimit can be checked as well. Warnings do not change the exit code.
 
   ratelimit check policies/
@@ -27,7 +26,7 @@ their directory. Files of envoyproxy/ratelimit can be checked as well. Warnings 
 
 // Run prints a table of the policies, or every mistake.
 func (c *checkCmd) Run(s *streams) error {
-	set, err := policy.LoadAs(limitFiles(), c.Files...)
+	set, err := loadLimits(s, limitFiles(), c.Files)
 	if err != nil {
 		return err
 	}

@@ -35,7 +35,7 @@ type drillCmd struct {
 	Margin       time.Duration `env:"-" group:"What must hold" default:"50ms" help:"How much later than the budget an answer may arrive, beyond the delays of this machine."`
 	DecideWithin time.Duration `env:"-" group:"What must hold" default:"150ms" help:"How soon after +switch-master the new master must decide."`
 
-	RedisServer     string        `env:"-" group:"The Redis that is started" placeholder:"PATH" help:"Program to run (redis-server)."`
+	RedisServer     string        `env:"-" group:"The Redis that is started" placeholder:"PATH" help:"Binary to run (redis-server)."`
 	DownAfter       time.Duration `env:"-" group:"The Redis that is started" default:"2s" help:"down-after-milliseconds of the Sentinels, or node timeout of the Cluster."`
 	FailoverTimeout time.Duration `env:"-" group:"The Redis that is started" default:"3s" help:"failover-timeout of the Sentinels."`
 	FastSentinels   bool          `env:"-" group:"The Redis that is started" help:"Have the Sentinels check their nodes every second and not every ten, so that a drill ends sooner."`
@@ -44,7 +44,7 @@ type drillCmd struct {
 	Service  string        `env:"-" group:"Your own deployment" placeholder:"ADDR" help:"gRPC address of a service to send requests to; needs --domain and --ask."`
 	Admin    string        `env:"-" group:"Your own deployment" placeholder:"ADDR" help:"Admin address of the service, to report its master, breaker and decisions in flight."`
 	Domain   string        `env:"-" group:"Your own deployment" placeholder:"NAME" help:"Domain of the requests."`
-	Ask      []string      `env:"-" group:"Your own deployment" placeholder:"KEY=VALUE" help:"Entry of their descriptor; repeat it for more. Use a bucket that always admits and that nobody else needs."`
+	Ask      []string      `env:"-" group:"Your own deployment" placeholder:"KEY=VALUE" help:"Entry of their descriptor; repeat it for more. Use a bucket that always allows requests and that nobody else needs."`
 	Duration time.Duration `env:"-" group:"Your own deployment" placeholder:"TIME" help:"How long to watch (until Ctrl-C)."`
 	Inject   string        `env:"-" group:"Your own deployment" placeholder:"COMMAND" help:"Shell command that breaks something, run after --before."`
 	redisFlags

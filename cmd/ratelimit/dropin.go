@@ -2,11 +2,13 @@ package main
 
 import (
 	"cmp"
+	"fmt"
 	"os"
 
 	"github.com/alecthomas/kong"
 
 	"github.com/honestlimit/ratelimit/internal/dropin"
+	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 // environment holds variables of this service that were translated from those of envoyproxy/ratelimit. They take
@@ -46,5 +48,18 @@ func (c *serveCmd) readPeer(parser *kong.Kong, command string) (environment, err
 // limitFiles is how tools read limits: policy files, or those of envoyproxy/ratelimit as its variables want them read.
 func limitFiles() dropin.Either {
 	peer, _ := dropin.ReadEnvironment(os.Environ()) // What is wrong with other variables does not concern a tool.
-	return dropin.Either{Options: peer.Files.Options}
+	peer.Files.Beside = peer.Files.Beside && dropin.IsMeant(os.Environ())
+	return dropin.Either{DropIn: peer.Files}
+}
+
+// loadLimits loads files for a tool, and prints the warnings that the service would log.
+func loadLimits(s *streams, format policy.Format, paths []string) (*policy.Set, error) {
+	set, err := policy.LoadAs(format, paths...)
+	if err != nil {
+		return nil, err
+	}
+	for _, w := range set.Warnings() {
+		fmt.Fprintln(s.err, "warning:", w)
+	}
+	return set, nil
 }

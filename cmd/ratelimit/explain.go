@@ -17,8 +17,8 @@ type explainCmd struct {
 
 // domainFlags name the policies of one domain.
 type domainFlags struct {
-	Policies string `required:"" placeholder:"PATH" help:"Policy file, or directory of *.yaml and *.yml files."`
-	Domain   string `placeholder:"NAME" help:"Domain that Envoy's filter asks for. Needed if the policies have several."`
+	Policies []string `sep:"none" required:"" placeholder:"PATH" help:"Policy file, or directory of *.yaml and *.yml files. Repeatable."`
+	Domain   string   `placeholder:"NAME" help:"Domain that Envoy's filter sends. Needed if the policies have several."`
 }
 
 // descriptorFlags name a descriptor, and the policies to look it up in.
@@ -30,8 +30,8 @@ type descriptorFlags struct {
 
 // Help implements kong.HelpProvider.
 func (explainCmd) Help() string {
-	return `Shows which policy governs a descriptor, which bucket it charges, and why the other policies do not govern it;
-the nearest misses come first. Exit code 1 if none governs it: such requests pass, and are counted as unmatched.
+	return `Shows which policy matches a descriptor, which bucket it charges, and why the other policies do not;
+the nearest misses come first. Exit code 1 if none matches: such requests are allowed, and are counted as unmatched.
 
   ratelimit explain --policies policies/ --domain mesh endpoint_id=resumint.tailor tenant=acme
   ratelimit explain --policies policies/ --domain mesh path=/api/v1/users 'note=a value may hold = and spaces'
@@ -53,7 +53,7 @@ func (c *explainCmd) Run(s *streams) error {
 	if err != nil {
 		return &usageError{command: "explain", err: err}
 	}
-	domain, err := c.load()
+	domain, err := c.load(s)
 	if err != nil {
 		return err
 	}
@@ -71,8 +71,8 @@ func (c *explainCmd) Run(s *streams) error {
 }
 
 // load returns the domain.
-func (c *domainFlags) load() (*policy.Domain, error) {
-	set, err := policy.LoadAs(limitFiles(), c.Policies)
+func (c *domainFlags) load(s *streams) (*policy.Domain, error) {
+	set, err := loadLimits(s, limitFiles(), c.Policies)
 	if err != nil {
 		return nil, err
 	}

@@ -36,7 +36,7 @@ func (f *generateFlags) run(
 	case f.Timeout < time.Millisecond:
 		return &usageError{command: "generate", err: errors.New("--timeout: must be at least 1ms")}
 	}
-	domain, err := f.load()
+	domain, err := f.load(s)
 	if err != nil {
 		return err
 	}

@@ -14,15 +14,15 @@ import (
 
 type healthCmd struct {
 	GRPC    string        `name:"grpc" default:"127.0.0.1:8081" placeholder:"ADDR" help:"host:port or unix:PATH of the service (${default})."`
-	Cert    string        `placeholder:"FILE" help:"PEM certificate to show to a service with --grpc-client-ca. Implies --tls."`
+	Cert    string        `placeholder:"FILE" help:"PEM client certificate (mTLS) for a service with --grpc-client-ca. Implies --tls."`
 	Key     string        `placeholder:"FILE" help:"PEM key of --cert."`
-	TLS     bool          `name:"tls" help:"Speak TLS, to a service with --grpc-cert. Its certificate is not verified: nothing is told that the health service would not tell anyone."`
+	TLS     bool          `name:"tls" help:"Use TLS, for a service with --grpc-cert. Its certificate is not verified, because a health check carries no secrets."`
 	Timeout time.Duration `default:"1s" placeholder:"TIME" help:"How long to wait for the answer (${default})."`
 }
 
 // Help implements kong.HelpProvider.
 func (healthCmd) Help() string {
-	return `Asks a running service over gRPC, as Envoy's health check does: exit code 0 if it serves and 1 if not, for the
+	return `Calls a running service over gRPC, as Envoy's health check does: exit code 0 if it serves and 1 if not, for the
 health check of a container. A service that drains does not serve.`
 }
 

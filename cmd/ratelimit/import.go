@@ -4,7 +4,6 @@ import (
 	"io"
 
 	"github.com/honestlimit/ratelimit/internal/dropin"
-	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 type importCmd struct {
@@ -21,7 +20,7 @@ also reads those files as they are: see docs/envoyproxy-ratelimit.md.
 
 // Run prints the policies.
 func (c *importCmd) Run(s *streams) error {
-	set, err := policy.LoadAs(dropin.Files{Options: limitFiles().Options}, c.Files...)
+	set, err := loadLimits(s, limitFiles().DropIn, c.Files)
 	if err != nil {
 		return err
 	}

@@ -1,14 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/tools/lint"
-	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 type lintCmd struct {
-	Policies string        `placeholder:"PATH" help:"The --policies of the service, or files of envoyproxy/ratelimit. Without them, only Envoy's side is checked."`
+	Policies []string      `sep:"none" placeholder:"PATH" help:"The --policies of the service, or files of envoyproxy/ratelimit. Without them, only Envoy's side is checked. Repeatable."`
 	Budget   time.Duration `default:"20ms" help:"The --budget of the service."`
 	reportFlags
 
@@ -17,10 +17,10 @@ type lintCmd struct {
 
 // Help implements kong.HelpProvider.
 func (lintCmd) Help() string {
-	return `Finds what in an Envoy configuration would let requests pass without being counted, or refuse them for no good
+	return `Finds what in an Envoy configuration would let requests pass without being counted, or deny them for no good
 reason. Each finding says what happens to requests and what to do about it; docs/lint.md lists them all.
 
-Exit code 0 if nothing failed, 1 if something did or a file cannot be read, 2 if a flag makes no sense.
+Exit code 0 if nothing failed, 1 if something did or a file cannot be read, 2 if a flag is invalid.
 
   ratelimit lint --policies policies/ envoy.yaml
   curl -s localhost:9901/config_dump | ratelimit lint --policies policies/ /dev/stdin`
@@ -32,9 +32,9 @@ func (c *lintCmd) Run(s *streams) error {
 		return &usageError{command: "lint", err: err}
 	}
 	cfg := lint.Config{Files: c.Files, Budget: c.Budget}
-	if c.Policies != "" {
+	if cmp.Or(c.Policies...) != "" {
 		var err error
-		if cfg.Policies, err = policy.LoadAs(limitFiles(), c.Policies); err != nil {
+		if cfg.Policies, err = loadLimits(s, limitFiles(), c.Policies); err != nil {
 			return err
 		}
 	}

@@ -35,11 +35,11 @@ type loadCmd struct {
 
 	Rate        rateFlag      `env:"-" placeholder:"N/s" help:"Send at this rate, however slow the answers are, for example 10000/s. By default each stream sends its next request when it has its answer."`
 	Connections int           `env:"-" default:"4" help:"Connections to open."`
-	Streams     int           `env:"-" placeholder:"N" help:"Most requests in flight on each connection (16, with --rate 64)."`
+	Streams     int           `env:"-" placeholder:"N" help:"Maximum concurrent requests on each connection (16, with --rate 64)."`
 	Backlog     int           `env:"-" placeholder:"N" help:"With --rate: most requests that wait for a stream; more are counted but not sent (10 s of them)."`
 	Duration    time.Duration `env:"-" placeholder:"TIME" help:"How long to send, after the warm-up (10s, unless --requests is given)."`
 	Requests    int64         `env:"-" placeholder:"N" help:"How many requests to send, after the warm-up."`
-	Ramp        time.Duration `env:"-" placeholder:"TIME" help:"Time in which the load rises, from the start."`
+	Ramp        time.Duration `env:"-" placeholder:"TIME" help:"Ramp-up time of the load, from the start."`
 	Warmup      time.Duration `env:"-" placeholder:"TIME" help:"Time at the start that is not reported."`
 	Timeout     time.Duration `env:"-" placeholder:"TIME" help:"gRPC deadline of each request (none)."`
 
@@ -47,7 +47,7 @@ type loadCmd struct {
 	tlsFlags   `group:"TLS"`
 
 	PID   []int      `env:"-" name:"pid" group:"Report" placeholder:"PID" help:"Report the CPU time of these processes for each request."`
-	Limit *limitFlag `env:"-" group:"Report" placeholder:"LIMIT" help:"The limit on every key, like 100/s,burst=200: report what was admitted beyond it."`
+	Limit *limitFlag `env:"-" group:"Report" placeholder:"LIMIT" help:"The limit on every key, like 100/s,burst=200: report what was allowed beyond it."`
 	JSON  bool       `env:"-" name:"json" group:"Report" help:"Print the report as JSON."`
 }
 
@@ -60,7 +60,7 @@ charged with every request that had to wait.
 How fast is it? Over 1,000 tenants, with the CPU time of the service:
   ratelimit load --domain mesh --keys 1000 --pid $(pgrep -x ratelimit) endpoint_id=resumint.tailor tenant=t{key}
 
-How long do answers take at 5,000 a second, and does the limit hold?
+How long do answers take at 5,000 per second, and does the limit hold?
   ratelimit load --domain mesh --rate 5000/s --duration 30s --warmup 2s --limit 100/s,burst=200 \
       endpoint_id=resumint.tailor tenant=acme
 
@@ -161,8 +161,8 @@ func progressText(p load.Progress) string {
 
 // tlsFlags are for a target that speaks TLS.
 type tlsFlags struct {
-	TLS           bool   `env:"-" name:"tls" help:"Use TLS and trust the system's authorities. The other --tls flags imply it."`
-	TLSCA         string `env:"-" name:"tls-ca" type:"path" placeholder:"FILE" help:"PEM certificates of the authorities to trust instead."`
+	TLS           bool   `env:"-" name:"tls" help:"Use TLS and trust the system's CAs. The other --tls flags imply it."`
+	TLSCA         string `env:"-" name:"tls-ca" type:"path" placeholder:"FILE" help:"PEM certificates of the CAs to trust instead."`
 	TLSCert       string `env:"-" name:"tls-cert" type:"path" placeholder:"FILE" help:"PEM client certificate."`
 	TLSKey        string `env:"-" name:"tls-key" type:"path" placeholder:"FILE" help:"PEM key of the client certificate."`
 	TLSServerName string `env:"-" name:"tls-server-name" placeholder:"NAME" help:"Name in the service's certificate, if it is not that of --target."`
@@ -192,7 +192,7 @@ func (f *tlsFlags) config() (*tls.Config, error) {
 // faultFlags break something during the run.
 type faultFlags struct {
 	Fault    string        `env:"-" placeholder:"COMMAND" help:"Shell command that breaks something. Without --fault-for the fault lasts as long as it runs."`
-	FaultEnd string        `env:"-" placeholder:"COMMAND" help:"Shell command that mends it, also if the run is cut short."`
+	FaultEnd string        `env:"-" placeholder:"COMMAND" help:"Shell command that repairs it, also if the run is cut short."`
 	FaultAt  time.Duration `env:"-" default:"5s" help:"When to break it, after the warm-up."`
 	FaultFor time.Duration `env:"-" placeholder:"TIME" help:"How long it stays broken."`
 	Freeze   []int         `env:"-" placeholder:"PID" help:"Freeze these processes (SIGSTOP) for --fault-for."`

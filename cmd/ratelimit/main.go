@@ -35,27 +35,28 @@ const (
 
 const description = `A rate limit service for Envoy that keeps answering while Redis is slow or down.
 
-Every request is answered within 20 ms. When Redis cannot decide in time, the policy of the endpoint does: fail_closed
-denies the request with a 503, fail_open admits it at a small rate.
+A request waits at most 20 ms for Redis (--budget). After that, the policy's fail mode decides: fail_closed denies the
+request with a 503, and fail_open enforces the policy's limits in the memory of each service replica, or its
+fallback_rate_per_process if it has one.
 
 Start with:
-  ratelimit check policies/                  # what would be enforced, or every mistake
+  ratelimit check policies/                  # what would be enforced, or every error
   ratelimit serve --policies policies/       # limits kept in this process
   ratelimit serve --policies policies/ --redis redis://127.0.0.1:6379`
 
 type cli struct {
-	Serve    serveCmd    `cmd:"" help:"Answer Envoy's rate limit requests."`
-	Health   healthCmd   `cmd:"" help:"Ask a running service whether it is ready."`
-	Check    checkCmd    `cmd:"" help:"Check policy files and show what they enforce."`
+	Serve    serveCmd    `cmd:"" help:"Serve Envoy's global rate limit APIs (RLS and RLQS)."`
+	Health   healthCmd   `cmd:"" help:"Check whether a running service is ready."`
+	Check    checkCmd    `cmd:"" help:"Validate policy files and show what they enforce."`
 	Explain  explainCmd  `cmd:"" help:"Show which policy applies to a request or descriptor, and why the others do not."`
 	Generate generateCmd `cmd:"" help:"Generate the Envoy or Istio configuration that enforces the policies."`
-	Import   importCmd   `cmd:"" help:"Turn limits of envoyproxy/ratelimit into policies."`
+	Import   importCmd   `cmd:"" help:"Convert an envoyproxy/ratelimit configuration to policies."`
 	Bucket   bucketCmd   `cmd:"" help:"Show what is left of a limit in Redis, or reset it."`
 	Top      topCmd      `cmd:"" help:"Show the top consumers and the most denied clients of running replicas."`
 
 	Lint      lintCmd      `cmd:"" help:"Find requests that an Envoy configuration would not count."`
 	Preflight preflightCmd `cmd:"" help:"Check a Redis deployment before launch."`
-	Drill     drillCmd     `cmd:"" help:"Break Redis on purpose, and report what happens to requests."`
+	Drill     drillCmd     `cmd:"" help:"Inject a Redis failure and report what happens to requests."`
 	Load      loadCmd      `cmd:"" help:"Measure a rate limit service under load."`
 	Version   versionCmd   `cmd:"" help:"Show the version (also --version)."`
 }

@@ -21,8 +21,8 @@ type preflightCmd struct {
 	AdminPasswordFile string `group:"Administrator" placeholder:"FILE" help:"File with the password. Or set RATELIMIT_ADMIN_PASSWORD."`
 
 	Budget    time.Duration `default:"20ms" help:"The --budget of the service."`
-	Decisions float64       `env:"-" placeholder:"N" help:"Decisions a second that are expected at the peak; by default as many as Redis takes now."`
-	Outage    time.Duration `env:"-" default:"1m" help:"How long a replica may be away and still catch up."`
+	Decisions float64       `env:"-" placeholder:"N" help:"Expected peak throughput in decisions per second; by default the current load of Redis."`
+	Outage    time.Duration `env:"-" default:"1m" help:"How long a Redis replica may be disconnected and still catch up."`
 	Timeout   time.Duration `env:"-" default:"3s" help:"How long to wait for a connection, and for each answer."`
 	Calls     int           `env:"-" default:"500" help:"Script calls to measure."`
 
@@ -62,7 +62,7 @@ func (preflightCmd) Help() string {
 permissions, clocks, certificates, memory, and how long a decision takes. Each check prints pass, warn, fail or skip,
 with the reason and the remedy; docs/preflight.md lists them all.
 
-Exit code 0 if nothing failed, 1 if something did, 2 if a flag makes no sense. Nothing is changed except by SENTINEL
+Exit code 0 if nothing failed, 1 if something did, 2 if a flag is invalid. Nothing is changed except by SENTINEL
 FLUSHCONFIG, SCRIPT LOAD, and a bucket rl:preflight:... that expires within a second.
 
   ratelimit preflight --redis sentinel://s1,s2,s3/mymaster --redis-username ratelimit --redis-password-file redis.pw \

@@ -27,7 +27,7 @@ import (
 )
 
 type serveCmd struct {
-	Policies  string   `required:"" placeholder:"PATH" help:"Policy file, or directory of *.yaml and *.yml files. Changes are loaded at once."`
+	Policies  []string `sep:"none" required:"" placeholder:"PATH" help:"Policy file, or directory of *.yaml and *.yml files. Changes are hot-reloaded. Repeatable."`
 	GRPC      string   `name:"grpc" default:"127.0.0.1:8081" help:"Address for Envoy, host:port or unix:PATH."`
 	Admin     string   `default:"127.0.0.1:9090" help:"Address of the status page (/), /metrics, /healthz, /readyz, /policies and /state, host:port or unix:PATH."`
 	AdminName []string `placeholder:"NAME" help:"Public host name of the admin port. IP addresses and private names such as localhost are always answered. May be repeated."`
@@ -36,27 +36,27 @@ type serveCmd struct {
 
 	redisFlags
 	RedisConnections int  `group:"Redis" default:"2" help:"Connections to each Redis, from 1 to 16. More than 4 gain nothing."`
-	BucketCache      bool `group:"Redis" default:"true" negatable:"" help:"Do not ask Redis about every request of a busy bucket: tokens are charged in advance, and denials hold for up to a second (on)."`
+	BucketCache      bool `group:"Redis" default:"true" negatable:"" help:"Reduce Redis calls for hot keys: prefetch tokens, and cache denials for up to a second (on)."`
 
-	Compare string `placeholder:"HOST:PORT" help:"Ask this rate limit service the same as well, after each answer, and count and log where the two disagree."`
-	Shadow  bool   `help:"Try the policies out: decide, charge, count and log, but never deny."`
+	Compare string `placeholder:"HOST:PORT" help:"Mirror each request asynchronously to this rate limit service, and count and log mismatches."`
+	Shadow  bool   `help:"Shadow mode (dry run): decide, charge, count and log, but never deny."`
 
-	Budget               time.Duration `group:"While Redis is slow or down" default:"20ms" help:"Longest time a request waits for Redis. The timeout of Envoy's ratelimit filter must be well above it."`
-	Deny                 string        `group:"While Redis is slow or down" enum:"grpc_error,over_limit" default:"grpc_error" help:"How requests are denied then: grpc_error (Envoy's failure_mode_deny makes a 503 of it) or over_limit (a local reply mapper must)."`
-	MaxInFlight          int           `group:"While Redis is slow or down" default:"16384" help:"Most requests that wait for Redis. More are decided as if Redis had timed out."`
-	BreakerFailures      int           `group:"While Redis is slow or down" default:"5" help:"Failures of Redis in a row that open the circuit breaker. Requests are then decided without Redis."`
+	Budget               time.Duration `group:"While Redis is slow or down" default:"20ms" help:"Redis timeout: the longest time a request waits for Redis. The timeout of Envoy's ratelimit filter must be well above it."`
+	Deny                 string        `group:"While Redis is slow or down" enum:"grpc_error,over_limit" default:"grpc_error" help:"How fail_closed denies requests: grpc_error (Envoy's failure_mode_deny makes a 503 of it) or over_limit (a local reply mapper must)."`
+	MaxInFlight          int           `group:"While Redis is slow or down" default:"16384" help:"Maximum number of requests that wait for Redis. More are decided as if Redis had timed out."`
+	BreakerFailures      int           `group:"While Redis is slow or down" default:"5" help:"Consecutive Redis failures that open the circuit breaker. Requests are then decided without Redis."`
 	BreakerQuarantine    time.Duration `group:"While Redis is slow or down" default:"30s" help:"Longest time until the open breaker tries Redis again."`
-	BreakerEarlyEnd      bool          `group:"While Redis is slow or down" default:"true" negatable:"" help:"Use Redis again as soon as a check off the request path succeeds (on)."`
-	BreakerEarlyEndAfter time.Duration `group:"While Redis is slow or down" default:"500ms" help:"Shortest time until then. It doubles while Redis keeps failing."`
+	BreakerEarlyEnd      bool          `group:"While Redis is slow or down" default:"true" negatable:"" help:"Use Redis again as soon as a background health check succeeds (on)."`
+	BreakerEarlyEndAfter time.Duration `group:"While Redis is slow or down" default:"500ms" help:"Minimum time that the breaker stays open. It doubles while Redis keeps failing."`
 
-	GRPCCert     string `name:"grpc-cert" group:"TLS for Envoy" placeholder:"FILE" help:"PEM certificate. Envoy must offer ALPN h2 (alpn_protocols in its UpstreamTlsContext). Changed files are used at once."`
+	GRPCCert     string `name:"grpc-cert" group:"TLS for Envoy" placeholder:"FILE" help:"PEM certificate. Envoy must offer ALPN h2 (alpn_protocols in its UpstreamTlsContext). Changed files are hot-reloaded."`
 	GRPCKey      string `name:"grpc-key" group:"TLS for Envoy" placeholder:"FILE" help:"PEM key of the certificate."`
-	GRPCClientCA string `name:"grpc-client-ca" group:"TLS for Envoy" placeholder:"FILE" help:"PEM certificates of the authorities that must have signed Envoy's client certificate (mutual TLS)."`
+	GRPCClientCA string `name:"grpc-client-ca" group:"TLS for Envoy" placeholder:"FILE" help:"PEM certificates of the CAs that verify Envoy's client certificate (mTLS)."`
 
 	HTTP          string `name:"http" group:"HTTP API" placeholder:"ADDRESS" help:"Address of the HTTP API, which checks requests and reads usage, host:port or unix:PATH. It uses the TLS and mTLS settings of the gRPC port. Off by default."`
 	HTTPTokenFile string `name:"http-token-file" group:"HTTP API" placeholder:"FILE" help:"Bearer tokens that the HTTP API accepts, one on each line. Changes apply immediately."`
 
-	DrainDelay      time.Duration `group:"Stopping and logging" default:"5s" help:"After SIGTERM, how long to go on answering while health checks fail, so that Envoy can move away."`
+	DrainDelay      time.Duration `group:"Stopping and logging" default:"5s" help:"Graceful shutdown: how long to keep serving after SIGTERM while health checks fail, so that Envoy can move away."`
 	ShutdownTimeout time.Duration `group:"Stopping and logging" default:"10s" help:"How long requests may take to finish after that."`
 	LogFormat       string        `group:"Stopping and logging" enum:"auto,json,console" default:"auto" help:"json, console, or auto: console on a terminal and json elsewhere."`
 	LogLevel        string        `group:"Stopping and logging" enum:"debug,info,warn,error" default:"info" help:"debug, info, warn or error."`
@@ -68,7 +68,7 @@ type serveCmd struct {
 
 // Help implements kong.HelpProvider.
 func (serveCmd) Help() string {
-	return `The service starts whether or not Redis is there. Without --redis it keeps the limits in its own memory.
+	return `The service starts even if Redis is unavailable. Without --redis it keeps the limits in its own memory.
 
   # For a trial or a single replica.
   ratelimit serve --policies policies/
@@ -76,13 +76,13 @@ func (serveCmd) Help() string {
   # Limits shared by all replicas. Envoy's filter needs a timeout above the budget, for example 50ms.
   RATELIMIT_REDIS_PASSWORD=... ratelimit serve --policies policies/ --redis redis://redis:6379 --grpc 0.0.0.0:8081
 
-  # Mutual TLS with Envoy, and a password file that may change.
+  # mTLS with Envoy, and a password file that may change.
   ratelimit serve --policies policies/ --redis rediss://redis:6380 --redis-ca ca.pem --redis-password-file pw \
       --grpc 0.0.0.0:8081 --grpc-cert tls.crt --grpc-key tls.key --grpc-client-ca ca.pem
 
 Each flag can be set in the environment: --grpc-cert is RATELIMIT_GRPC_CERT. Times are written 20ms, 1.5s or 2m.
 
-SIGHUP loads the policies again. SIGTERM and SIGINT finish the requests and stop; a second one stops at once.`
+SIGHUP reloads the policies. SIGTERM and SIGINT start a graceful shutdown; a second signal stops immediately.`
 }
 
 // Run serves until a signal stops it.
@@ -143,8 +143,13 @@ func serve(srv *server.Server, logger zerolog.Logger) error {
 
 // config translates the flags.
 func (c *serveCmd) config(redis server.Deployment, logger zerolog.Logger, out *telemetry.LogWriter) server.Config {
+	first, more := "", c.Policies
+	if len(more) > 0 {
+		first, more = more[0], more[1:]
+	}
 	return server.Config{
-		Policies: c.Policies, Shadow: c.Shadow, DenyOverLimit: c.Deny == "over_limit", Compare: c.Compare, DropIn: c.peer,
+		Policies: first, MorePolicies: more,
+		Shadow: c.Shadow, DenyOverLimit: c.Deny == "over_limit", Compare: c.Compare, DropIn: c.peer,
 		Store: server.StoreConfig{
 			Redis: redis, Connections: c.RedisConnections, Budget: c.Budget, NoCache: !c.BucketCache,
 			BucketBytes: bucketBytes(),
@@ -241,8 +246,9 @@ func (c *serveCmd) warnings() (list []server.Warning) {
 		"anyone who reaches this address can read, charge and refund every limit: use --http-token-file or mTLS")
 	warn(isPublic(c.HTTP) && c.HTTPTokenFile != "" && c.GRPCCert == "", "--http-token-file",
 		"bearer tokens are sent in plain text: use --grpc-cert and --grpc-key")
-	warn(isPublic(c.Admin), "--admin", "the admin port has no login: anyone who reaches it sees every policy")
-	warn(isPublic(c.Pprof), "--pprof", "profiles need no login: anyone who reaches them can slow the service down")
+	warn(isPublic(c.Admin), "--admin", "the admin port has no authentication: anyone who reaches it sees every policy")
+	warn(isPublic(c.Pprof), "--pprof",
+		"profiles need no authentication: anyone who reaches them can slow the service down")
 	return list
 }
 

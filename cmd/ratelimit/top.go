@@ -27,7 +27,7 @@ type topCmd struct {
 	Replicas []string `arg:"" name:"ADMIN" help:"Admin address of each replica: host:port, unix:PATH or a URL."`
 
 	Names    string        `placeholder:"FILE" help:"Clients to show by name, one per line. Needs --policies."`
-	Policies string        `placeholder:"PATH" help:"Policy file or directory that the replicas run with."`
+	Policies []string      `sep:"none" placeholder:"PATH" help:"Policy file or directory that the replicas run with. Repeatable."`
 	Policy   string        `env:"-" placeholder:"ID" help:"Show only this policy."`
 	Rows     int           `short:"n" default:"10" help:"Buckets in each list."`
 	JSON     bool          `name:"json" help:"Print JSON."`
@@ -57,7 +57,7 @@ type topResult struct {
 func (c *topCmd) Run(s *streams) error {
 	if err := errors.Join(
 		between("--rows", c.Rows, 1, top.MaxBuckets), between("--timeout", c.Timeout, time.Millisecond, time.Hour),
-		refuse(c.Names != "" && c.Policies == "", "--names: needs --policies"),
+		refuse(c.Names != "" && cmp.Or(c.Policies...) == "", "--names: needs --policies"),
 	); err != nil {
 		return &usageError{command: "top", err: err}
 	}
@@ -69,7 +69,7 @@ func (c *topCmd) Run(s *streams) error {
 		return c.Policy != "" && l.EndpointID != c.Policy
 	})
 	if c.Names != "" {
-		if err := c.resolve(result.Lists); err != nil {
+		if err := c.resolve(s, result.Lists); err != nil {
 			return errors.Join(unreachable, err)
 		}
 	}
@@ -161,12 +161,12 @@ func (r *topResult) write(out io.Writer) error {
 }
 
 // resolve sets the descriptor of each bucket that belongs to a client in the file.
-func (c *topCmd) resolve(lists []top.List) error {
+func (c *topCmd) resolve(s *streams, lists []top.List) error {
 	clients, err := readClients(c.Names)
 	if err != nil {
 		return fmt.Errorf("--names: %w", err)
 	}
-	set, err := policy.LoadAs(limitFiles(), c.Policies)
+	set, err := loadLimits(s, limitFiles(), c.Policies)
 	if err != nil {
 		return err
 	}

@@ -109,6 +109,9 @@ type wholeNumber uint32
 func (w *wholeNumber) UnmarshalYAML(n *yaml.Node) error {
 	if err := n.Decode((*uint32)(w)); err != nil || n.ShortTag() != "!!int" {
 		text := fmt.Sprintf("line %d: cannot unmarshal %s `%s` into uint32", n.Line, n.ShortTag(), n.Value)
+		if _, err := strconv.ParseUint(n.Value, 10, 32); err == nil && n.ShortTag() == "!!str" {
+			text = fmt.Sprintf("line %d: %q is a string: write the number without quotes", n.Line, n.Value)
+		}
 		return &yaml.TypeError{Errors: []string{text}}
 	}
 	return nil

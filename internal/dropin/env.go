@@ -86,7 +86,7 @@ func ReadEnvironment(environ []string) (*Settings, error) {
 	e := &environment{values: map[string]string{}}
 	for _, variable := range environ {
 		if name, value, _ := strings.Cut(variable, "="); value != "" {
-			e.values[name] = value
+			e.values[name] = strings.TrimPrefix(value, "\ufeff") // A Secret made from a file can begin with a BOM.
 		}
 	}
 	s := &Settings{
@@ -125,7 +125,7 @@ func ReadEnvironment(environ []string) (*Settings, error) {
 		s.Statsd = &Statsd{
 			Protocol: e.text("STATSD_PROTOCOL", "tcp"), Address: e.address("STATSD_", "localhost", "8125"), Interval: interval,
 		}
-		if s.Statsd.Protocol != "tcp" && s.Statsd.Protocol != "udp" {
+		if !slices.Contains([]string{"tcp", "tcp4", "tcp6", "udp", "udp4", "udp6"}, s.Statsd.Protocol) {
 			e.wrong("STATSD_PROTOCOL", "is neither tcp nor udp")
 		}
 	}

@@ -232,3 +232,12 @@ func TestReadEnvironment_ChangesAllRules(t *testing.T) {
 		t.Errorf("quota mode is %v, charged is %v, want true and where_denied", p.Quota, p.Charging)
 	}
 }
+
+func TestEnvironment_AcceptsABOMAndAnIPVersionForStatsd(t *testing.T) {
+	s, err := ReadEnvironment([]string{
+		"REDIS_SOCKET_TYPE=tcp", "REDIS_URL=127.0.0.1:6379", "USE_STATSD=true", "STATSD_PROTOCOL=\ufeffudp4",
+	})
+	if err != nil || s.Statsd.Protocol != "udp4" {
+		t.Errorf("got %+v, %v", s.Statsd, err)
+	}
+}

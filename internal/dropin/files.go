@@ -1,6 +1,7 @@
 package dropin
 
 import (
+	"bytes"
 	"errors"
 	"io/fs"
 	"os"
@@ -30,15 +31,7 @@ type Files struct {
 // begin with a dot are left out, because a Kubernetes ConfigMap has every file twice, the second time in such a
 // directory.
 func (f Files) Files(dir string) (names []string, err error) {
-	if f.Beside {
-		parent, name := filepath.Split(filepath.Clean(dir))
-		entries, _ := os.ReadDir(filepath.Clean(parent)) // without it there is no directory either
-		for _, e := range entries {
-			if path := filepath.Join(parent, e.Name()); strings.HasPrefix(e.Name(), name+".") && isRead(path) {
-				names = append(names, path)
-			}
-		}
-	}
+	names, _ = f.beside(dir)
 	root := dir + "/." // also if dir is a symbolic link
 	err = filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
 		switch {
@@ -72,6 +65,40 @@ func (f Files) Files(dir string) (names []string, err error) {
 	return names, nil
 }
 
+// beside divides the files beside dir into those with limits and others, such as config.env. Without the directory, a
+// YAML file is read whatever it holds, so that its errors are reported.
+func (f Files) beside(dir string) (names []string, skipped policy.Faults) {
+	if !f.Beside {
+		return nil, nil
+	}
+	_, noDirectory := os.Stat(dir)
+	parent, name := filepath.Split(filepath.Clean(dir))
+	entries, _ := os.ReadDir(filepath.Clean(parent)) // without it there is no directory either
+	for _, e := range entries {
+		path, ext := filepath.Join(parent, e.Name()), filepath.Ext(e.Name())
+		if !strings.HasPrefix(e.Name(), name+".") || !isRead(path) {
+			continue
+		}
+		isYAML := ext == ".yaml" || ext == ".yml"
+		if isYAML && noDirectory != nil || (isYAML || ext == ".json") && hasLimits(path) {
+			names = append(names, path)
+		} else {
+			skipped = append(skipped, policy.Fault{
+				File: path, Text: "the file is not read: it is not a readable *.yaml, *.yml or *.json file with a domain",
+			})
+		}
+	}
+	return names, skipped
+}
+
+func hasLimits(path string) bool { return policy.LooksLikeLimits(policy.ReadFile(path).Content) }
+
+// Skipped implements policy.Skipper.
+func (f Files) Skipped(dir string) policy.Faults {
+	_, skipped := f.beside(dir)
+	return skipped
+}
+
 // backupForm finds the name of the file in that of its backup, as editors and sed -i.bak write them.
 var backupForm = regexp.MustCompile(`^#?(.+\.ya?ml)\W.*$|^(.+)(?:~|\.bak|\.orig)$`)
 
@@ -94,41 +121,77 @@ func isBackup(path string) bool {
 
 // Compile makes policies of the files. While the overlay has a mistake, no domain changes.
 func (f Files) Compile(files []policy.File) policy.Loaded {
-	var parts []Domain
 	var faults policy.Faults
+	if i := slices.IndexFunc(files, f.isOverlay); i >= 0 {
+		faults = f.setOverlay(files[i])
+	} else if f.OverlayPath != "" { // The paths were files, so Files has not listed it.
+		faults = f.setOverlay(policy.ReadFile(f.OverlayPath))
+	}
+	files, skipped := policy.Unpack(slices.DeleteFunc(slices.Clone(files), f.isOverlay))
+	var parts []Domain
 	for _, file := range files {
-		if file.Name == f.OverlayPath {
-			f.Overlay, faults = parseOverlay(file)
-		} else {
-			parts = append(parts, ParseFile(file)...)
-		}
+		parts = append(parts, ParseFile(file)...)
 	}
-	if faults != nil {
-		for i := range parts {
-			parts[i].Faults = append(parts[i].Faults, faults...)
-		}
+	for i := range parts {
+		parts[i].Faults = append(parts[i].Faults, faults...)
 	}
-	return Compile(parts, f.Options)
+	loaded := Compile(parts, f.Options)
+	loaded.Warnings = append(loaded.Warnings, skipped...)
+	return loaded
 }
 
-// Either reads policy files, and also configurations of envoyproxy/ratelimit. It is a policy.Format for tools that
-// are given one or the other.
-type Either struct{ Options }
+func (f Files) isOverlay(file policy.File) bool {
+	a, errA := filepath.Abs(file.Name)
+	b, errB := filepath.Abs(f.OverlayPath)
+	return f.OverlayPath != "" && (file.Name == f.OverlayPath || errA == nil && errB == nil && a == b)
+}
+
+// Either reads policy files, and also configurations of envoyproxy/ratelimit, each as the service does. It is a
+// policy.Format for tools that are given one or the other.
+type Either struct{ DropIn Files }
+
+// formatOf decides by the YAML files directly in dir, or without any by all files below it.
+func (e Either) formatOf(dir string) policy.Format {
+	names, err := policy.Own.Files(dir)
+	if err != nil {
+		names, _ = e.DropIn.Files(dir) // Without names, policy.Own reports the error.
+	}
+	if slices.ContainsFunc(names, func(name string) bool { return isDropIn(policy.ReadFile(name)) }) {
+		return e.DropIn
+	}
+	return policy.Own
+}
 
 // Files implements policy.Format.
-func (Either) Files(dir string) ([]string, error) { return policy.Own.Files(dir) }
+func (e Either) Files(dir string) ([]string, error) { return e.formatOf(dir).Files(dir) }
+
+// Skipped implements policy.Skipper.
+func (e Either) Skipped(dir string) policy.Faults {
+	if skipper, ok := e.formatOf(dir).(policy.Skipper); ok {
+		return skipper.Skipped(dir)
+	}
+	return nil
+}
 
 // Compile implements policy.Format.
 func (e Either) Compile(files []policy.File) policy.Loaded {
-	isTheirs := func(f policy.File) bool {
-		var first struct{ Descriptors yaml.Node }
-		err := yaml.Unmarshal(f.Content, &first)
-		return err == nil && !first.Descriptors.IsZero() || hasDescriptors.Match(f.Content)
-	}
-	if slices.ContainsFunc(files, isTheirs) {
-		return Files{Options: e.Options}.Compile(files)
+	if slices.ContainsFunc(files, isDropIn) {
+		return e.DropIn.Compile(files)
 	}
 	return policy.Own.Compile(files)
+}
+
+// isDropIn tells whether a file has the format of envoyproxy/ratelimit. It parses nothing beyond the size limits.
+func isDropIn(file policy.File) bool {
+	if !bytes.Contains(file.Content, []byte("descriptors")) {
+		return false
+	}
+	files, _ := policy.Unpack([]policy.File{file})
+	return slices.ContainsFunc(files, func(f policy.File) bool {
+		var first struct{ Descriptors yaml.Node }
+		return hasDescriptors.Match(f.Content) || policy.CheckYAML(f.Name, f.Content) == nil &&
+			yaml.Unmarshal(f.Content, &first) == nil && !first.Descriptors.IsZero()
+	})
 }
 
 // hasDescriptors finds what a policy file cannot have, also in a file that is not YAML and in a later document.

@@ -31,6 +31,7 @@ type (
 		Charge     string            `yaml:",omitempty"`
 		MinCost    *int              `yaml:"min_cost,omitempty"`
 		FailMode   string            `yaml:"fail_mode,omitempty"`
+		Fallback   string            `yaml:"fallback_rate_per_process,omitempty"`
 		Shadow     bool              `yaml:",omitempty"`
 		Quota      bool              `yaml:",omitempty"`
 		QuotaBy    []string          `yaml:"quota_by,omitempty,flow"`
@@ -146,6 +147,9 @@ func written(p *policy.Policy) policyEntry {
 		e.Window = &w
 	}
 	e.Charge, e.MinCost, e.FailMode = p.Charging.String(), new(int), p.Endpoint.FailMode.String()
+	if p.Endpoint.Fallback.Micro > 0 {
+		e.Fallback = p.Endpoint.Fallback.String()
+	}
 	return e
 }
 

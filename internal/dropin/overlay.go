@@ -2,7 +2,7 @@ package dropin
 
 import (
 	"bytes"
-	"os"
+	"cmp"
 	"slices"
 
 	"go.yaml.in/yaml/v3"
@@ -23,16 +23,31 @@ type Outage struct {
 	Domain, Rule policy.Matcher
 	FailMode     limit.FailMode
 	Fallback     limit.Rate // zero for none
+	// File and Line are where the entry is.
+	File string
+	Line int
 }
 
-// find looks a rule up by its names: as it is written, and as the metrics have it.
-func (o Overlay) find(domain string, names ...string) (limit.FailMode, limit.Rate) {
-	for _, e := range o {
+// find looks a rule up by its names: as it is written, and as the metrics have it. It marks the entry in used.
+func (o Overlay) find(used []bool, domain string, names ...string) (limit.FailMode, limit.Rate) {
+	for i, e := range o {
 		if e.Domain.Accepts(domain) && slices.ContainsFunc(names, e.Rule.Accepts) {
+			used[i] = true
 			return e.FailMode, e.Fallback
 		}
 	}
 	return limit.FailOpen, limit.Rate{}
+}
+
+// unused returns a warning for each entry that find has not marked.
+func (o Overlay) unused(used []bool) (warnings policy.Faults) {
+	for i, e := range o {
+		if !used[i] {
+			warnings = append(warnings, policy.Fault{File: e.File, Line: e.Line, Text: "the overlay entry has no effect: " +
+				"it matches no rule, or only rules that an earlier entry matches"})
+		}
+	}
+	return warnings
 }
 
 // ReadOverlay reads a file like this one:
@@ -42,16 +57,28 @@ func (o Overlay) find(domain string, names ...string) (limit.FailMode, limit.Rat
 //     fail_mode: fail_closed
 //   - fail_mode: fail_open
 //     fallback_rate_per_process: 50/s
-func ReadOverlay(path string) (Overlay, error) {
-	content, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
+func (o *Options) ReadOverlay(path string) error {
+	if faults := o.setOverlay(policy.ReadFile(path)); faults != nil {
+		return faults
 	}
-	overlay, faults := parseOverlay(policy.File{Name: path, Content: content})
-	if faults != nil {
-		return nil, faults
+	return nil
+}
+
+func (o *Options) setOverlay(f policy.File) (faults policy.Faults) {
+	if o.Overlay, faults = parseOverlay(f); faults != nil {
+		return faults
 	}
-	return overlay, nil
+	o.OverlayWarnings = nil
+	decoder := yaml.NewDecoder(bytes.NewReader(f.Content))
+	var n yaml.Node
+	for i := 0; decoder.Decode(&n) == nil; i++ {
+		if root := n.Content[0]; i > 0 && root.ShortTag() != "!!null" {
+			o.OverlayWarnings = append(o.OverlayWarnings, policy.Fault{
+				File: f.Name, Line: root.Line, Text: "only the first YAML document of the overlay is read: remove the ---",
+			})
+		}
+	}
+	return nil
 }
 
 func parseOverlay(f policy.File) (overlay Overlay, faults policy.Faults) {
@@ -70,7 +97,7 @@ func parseOverlay(f policy.File) (overlay Overlay, faults policy.Faults) {
 		faults = append(faults, policy.Fault{File: f.Name, Line: line, Text: text})
 	}
 	for _, e := range entries {
-		o := Outage{FailMode: limit.FailClosed}
+		o := Outage{FailMode: limit.FailClosed, File: f.Name, Line: cmp.Or(e.Rule.line, e.Domain.line, e.FailMode.line)}
 		for _, m := range []struct {
 			text    located
 			matcher *policy.Matcher

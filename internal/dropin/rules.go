@@ -16,6 +16,8 @@ import (
 type Options struct {
 	// Overlay says what happens while Redis is away.
 	Overlay Overlay
+	// OverlayWarnings name the parts of its file that were not read.
+	OverlayWarnings policy.Faults
 	// QuotaMode gives every rule quota_mode.
 	QuotaMode bool
 	// SpareDenied: a request that is denied is charged only to the limits that deny it.
@@ -39,6 +41,7 @@ const maxFaults = 100
 func Compile(parts []Domain, o Options) policy.Loaded {
 	loaded := policy.Loaded{Domains: map[string]*policy.Domain{}, Faults: map[string]policy.Faults{}}
 	compilers := map[string]*compiler{}
+	used := make([]bool, len(o.Overlay))
 	for _, part := range parts {
 		if part.Name == "" {
 			loaded.Unclear = append(loaded.Unclear, part.Faults...)
@@ -46,7 +49,7 @@ func Compile(parts []Domain, o Options) policy.Loaded {
 		}
 		c := compilers[part.Name]
 		if c == nil {
-			c = &compiler{Options: o, domain: part.Name}
+			c = &compiler{Options: o, domain: part.Name, used: used}
 			compilers[part.Name] = c
 		}
 		c.file, c.faults = part.File, append(c.faults, part.Faults...)
@@ -62,6 +65,9 @@ func Compile(parts []Domain, o Options) policy.Loaded {
 		} else {
 			loaded.Domains[name] = c.compile()
 		}
+	}
+	if len(loaded.Faults)+len(loaded.Unclear) == 0 { // Otherwise some rules are unknown.
+		loaded.Warnings = append(o.Overlay.unused(used), o.OverlayWarnings...)
 	}
 	return loaded
 }
@@ -205,6 +211,7 @@ type compiler struct {
 	root   level
 	rules  []*rule // those that become policies, in the order of the configuration
 	file   string  // that is being read
+	used   []bool  // for each entry of the overlay, shared by all domains
 	faults policy.Faults
 }
 
@@ -381,7 +388,8 @@ func (c *compiler) endpoint(r *rule) limit.Endpoint {
 		written = "." + joined(a.Key, a.Value) + written
 	}
 	e := limit.Endpoint{Domain: c.domain, Alias: c.domain + alias}
-	e.FailMode, e.Fallback = c.Overlay.find(c.domain, strings.TrimPrefix(written, "."), strings.TrimPrefix(alias, "."))
+	written, alias = strings.TrimPrefix(written, "."), strings.TrimPrefix(alias, ".")
+	e.FailMode, e.Fallback = c.Overlay.find(c.used, c.domain, written, alias, statisticsName(alias))
 	return e
 }
 

@@ -5,12 +5,13 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"strings"
 	"time"
 )
 
 // Statsd is a server that collects statistics.
 type Statsd struct {
-	// Protocol is tcp or udp.
+	// Protocol is tcp or udp, optionally followed by 4 or 6.
 	Protocol string
 	Address  string
 	Interval time.Duration
@@ -63,7 +64,7 @@ func (m *Metrics) send(s Statsd) error {
 		return err
 	}
 	most := len(lines)
-	if s.Protocol == "udp" {
+	if strings.HasPrefix(s.Protocol, "udp") {
 		most = maxDatagram
 	}
 	for len(lines) > 0 {

@@ -15,6 +15,8 @@ import (
 type Config struct {
 	// Policies is a policy file or a directory of them. With xDS it is only the name that is shown. Required.
 	Policies string
+	// MorePolicies are further files or directories. Drop-in mode has none.
+	MorePolicies []string
 	// Shadow decides, charges and logs, but denies no request. Default false.
 	Shadow bool
 	// DenyOverLimit answers OVER_LIMIT when a request is denied because Redis did not decide. Default: a gRPC error.

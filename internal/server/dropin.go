@@ -44,7 +44,7 @@ func (s *Server) openPeerSource(reloaded func(policy.Status)) (err error) {
 	s.policies, err = policy.NewSourceAs(nil, s.cfg.Policies, installed)
 	options := peer.Files.Options
 	if err == nil && peer.Files.OverlayPath != "" {
-		options.Overlay, err = dropin.ReadOverlay(peer.Files.OverlayPath)
+		err = options.ReadOverlay(peer.Files.OverlayPath)
 	}
 	subscription := dropin.NewSubscription(peer.ControlPlane, options, s.policies.Install, s.events.ControlPlane)
 	s.background = append(s.background, subscription.Run)

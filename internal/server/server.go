@@ -21,6 +21,7 @@ import (
 	"net"
 	"net/http"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -165,9 +166,16 @@ func (s *Server) Current() *policy.Set {
 
 // loadPolicies loads the policies for the first time.
 func (s *Server) loadPolicies(parts []configurable) error {
+	var warned policy.Faults
 	configure := func() {
 		var endpoints []*limit.Endpoint
 		set := s.policies.Current()
+		for _, w := range set.Warnings() {
+			if !slices.Contains(warned, w) {
+				s.log.Warn().Str("warning", w.Error()).Msg("part of the configuration has no effect")
+			}
+		}
+		warned = set.Warnings()
 		for _, name := range set.Domains() {
 			for _, p := range set.Domain(name).Policies() {
 				endpoints = append(endpoints, &p.Endpoint)
@@ -185,7 +193,7 @@ func (s *Server) loadPolicies(parts []configurable) error {
 	var err error
 	where := "--policies"
 	if s.cfg.DropIn == nil {
-		s.policies, err = policy.NewSource(s.cfg.Policies, reloaded)
+		s.policies, err = policy.NewSourceOf(policy.Own, append([]string{s.cfg.Policies}, s.cfg.MorePolicies...), reloaded)
 	} else {
 		where = "RUNTIME_ROOT, RUNTIME_SUBDIRECTORY"
 		err = s.openPeerSource(reloaded)
@@ -390,7 +398,7 @@ func (s *Server) announce(grpc, admin net.Addr) {
 		Str("store", s.store.Name).
 		Stringer("budget", s.cfg.Store.Budget).
 		Str("deny", deny).
-		Str("policies", s.cfg.Policies).
+		Str("policies", s.policies.Status().Path).
 		Msg("serving")
 	announced := 0
 	set := s.policies.Current()

@@ -250,8 +250,9 @@ func (d *Domain) has(id string) bool {
 
 // Set has all domains at one moment. It is immutable; the zero value has no domain.
 type Set struct {
-	domains map[string]*Domain
-	version string
+	domains  map[string]*Domain
+	version  string
+	warnings Faults
 }
 
 func newSet(domains map[string]*Domain) *Set {
@@ -269,6 +270,9 @@ func (s *Set) Domain(name string) *Domain { return s.domains[name] }
 
 // Domains returns the names of all domains in order.
 func (s *Set) Domains() []string { return slices.Sorted(maps.Keys(s.domains)) }
+
+// Warnings name the input that has no effect, such as files that were skipped.
+func (s *Set) Warnings() Faults { return s.warnings }
 
 // Version is a hash of what all policies say.
 func (s *Set) Version() string { return s.version }

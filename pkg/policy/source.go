@@ -26,12 +26,15 @@ func Load(paths ...string) (*Set, error) { return LoadAs(Own, paths...) }
 
 // LoadAs is Load for files that are written in another way.
 func LoadAs(format Format, paths ...string) (*Set, error) {
-	var files []File
-	for _, path := range paths {
-		found, _ := readFiles(format, path)
-		files = append(files, found...)
-	}
-	return format.Compile(files).set()
+	loaded, _ := load(format, paths)
+	return loaded.set()
+}
+
+func load(format Format, paths []string) (Loaded, snapshot) {
+	files, seen := readFiles(format, paths)
+	loaded := format.Compile(files)
+	loaded.Warnings = slices.Concat(seen.skipped, loaded.Warnings)
+	return loaded, seen
 }
 
 // Parse reads the content of one policy file; name is what faults call it. An error is of type Faults.
@@ -45,6 +48,12 @@ type Format interface {
 	Files(dir string) ([]string, error)
 	// Compile makes domains of what all files say together.
 	Compile(files []File) Loaded
+}
+
+// Skipper is implemented by a Format that does not read everything in a directory.
+type Skipper interface {
+	// Skipped returns a warning for each name that Files leaves out although it may hold policies.
+	Skipped(dir string) Faults
 }
 
 // File is a file as it was read.
@@ -63,6 +72,8 @@ type Loaded struct {
 	Faults map[string]Faults
 	// Unclear are the faults because of which it is not known what else the files say, or about which domain.
 	Unclear Faults
+	// Warnings name input that has no effect. They do not fail a load.
+	Warnings Faults
 }
 
 // Own is the format of docs/policies.md.
@@ -88,9 +99,32 @@ func (ownFormat) Files(dir string) (names []string, err error) {
 	return names, err
 }
 
+// Skipped implements Skipper. JSON files are not read, because a schema or an export among the policies would keep the
+// service from starting.
+func (o ownFormat) Skipped(dir string) (skipped Faults) {
+	entries, _ := os.ReadDir(dir) // Files reports the error.
+	for _, e := range entries {
+		name, ext := filepath.Join(dir, e.Name()), filepath.Ext(e.Name())
+		if strings.HasPrefix(e.Name(), ".") {
+			continue
+		}
+		if info, err := os.Stat(name); err == nil && info.IsDir() {
+			if below, _ := o.Files(name); len(below) > 0 {
+				skipped = append(skipped, Fault{File: name, Text: "subdirectories are not read: pass it as another path"})
+			}
+		} else if lower := strings.ToLower(ext); lower == ".json" || lower != ext && (lower == ".yaml" || lower == ".yml") {
+			skipped = append(skipped, Fault{
+				File: name, Text: "the file is not read: rename it to *.yaml, or pass it as another path",
+			})
+		}
+	}
+	return skipped
+}
+
 // Compile puts the documents of each domain together. Duplicates are reported in the later one of two files.
 func (ownFormat) Compile(files []File) Loaded {
 	c := Loaded{Domains: map[string]*Domain{}, Faults: map[string]Faults{}}
+	files, c.Warnings = Unpack(files)
 	var all []document
 	for _, f := range files {
 		documents, unclear := parseFile(f)
@@ -265,33 +299,37 @@ func (l Loaded) set() (*Set, error) {
 	if faults := l.all(); len(faults) > 0 {
 		return nil, faults
 	}
-	return newSet(l.Domains), nil
+	set := newSet(l.Domains)
+	set.warnings = l.Warnings
+	return set, nil
 }
 
-// readFiles reads all files of path as they were at one moment, so that a policy that moves from one file to another
+// readFiles reads all files of paths as they were at one moment, so that a policy that moves from one file to another
 // is neither missed nor seen twice.
-func readFiles(format Format, path string) ([]File, snapshot) {
+func readFiles(format Format, paths []string) ([]File, snapshot) {
 	const attempts = 3
-	seen := look(format, path)
+	seen := look(format, paths)
 	for range attempts {
-		if seen.faults != nil {
-			return []File{{Name: path, Unread: seen.faults}}, seen
+		var files []File
+		for _, f := range seen.faults {
+			files = append(files, File{Name: f.File, Unread: Faults{f}})
 		}
-		files := make([]File, len(seen.names))
-		for i, name := range seen.names {
-			files[i] = readFile(name)
+		for _, name := range seen.names {
+			files = append(files, ReadFile(name))
 		}
-		again := look(format, path)
+		again := look(format, paths)
 		if again.equal(seen) {
 			return files, seen
 		}
 		seen = again
 	}
+	path := strings.Join(paths, ", ")
 	changing := Faults{{File: path, Text: "the files keep changing while they are read"}}
 	return []File{{Name: path, Unread: changing}}, snapshot{}
 }
 
-func readFile(name string) File {
+// ReadFile reads a regular file. It stops just beyond the size limit, which CheckYAML then reports.
+func ReadFile(name string) File {
 	content, err := readRegular(name)
 	if err != nil {
 		return File{Name: name, Unread: systemFault(name, err)}
@@ -326,37 +364,64 @@ func systemFault(name string, err error) Faults {
 
 // snapshot is what the files of a path look like from outside.
 type snapshot struct {
-	names  []string
-	infos  []fs.FileInfo // nil for a file that cannot be looked at
-	faults Faults        // why there are no names
+	names   []string
+	infos   []fs.FileInfo // nil for a file that cannot be looked at
+	faults  Faults        // why a path has no names
+	skipped Faults
 }
 
-func look(format Format, path string) (s snapshot) {
-	info, err := os.Stat(path)
-	names := []string{path}
-	if err != nil || info.IsDir() { // a format can have files for a directory that does not exist
-		names, err = format.Files(path)
-	}
-	if errors.As(err, &s.faults) {
-		return s
-	}
-	if err != nil {
-		s.faults = systemFault(path, err)
-		return s
-	}
-	for _, name := range names {
-		info, err := os.Stat(name)
-		if err != nil {
-			info = nil
+// look lists the files of all paths. A file that several paths include is listed once.
+func look(format Format, paths []string) (s snapshot) {
+	listed := map[string]bool{}
+	for _, path := range paths {
+		for _, name := range s.list(format, path) {
+			if listed[absolute(name)] {
+				continue
+			}
+			listed[absolute(name)] = true
+			info, err := os.Stat(name)
+			if err != nil {
+				info = nil
+			}
+			s.names, s.infos = append(s.names, name), append(s.infos, info)
 		}
-		s.names, s.infos = append(s.names, name), append(s.infos, info)
+		listed[absolute(path)] = true
 	}
+	s.skipped = slices.DeleteFunc(s.skipped, func(f Fault) bool { return listed[absolute(f.File)] })
 	return s
+}
+
+// list returns the files of one path, and records its faults and warnings.
+func (s *snapshot) list(format Format, path string) []string {
+	if info, err := os.Stat(path); err == nil && !info.IsDir() {
+		return []string{path}
+	}
+	names, err := format.Files(path) // a format can have files for a directory that does not exist
+	if err != nil {
+		var faults Faults
+		if !errors.As(err, &faults) {
+			faults = systemFault(path, err)
+		}
+		s.faults = append(s.faults, faults...)
+		return nil
+	}
+	if skipper, ok := format.(Skipper); ok {
+		s.skipped = append(s.skipped, skipper.Skipped(path)...)
+	}
+	return names
+}
+
+func absolute(path string) string {
+	if abs, err := filepath.Abs(path); err == nil {
+		return abs
+	}
+	return path
 }
 
 // equal tells whether the files are the same and have not changed.
 func (s snapshot) equal(o snapshot) bool {
 	return s.faults.Error() == o.faults.Error() && slices.Equal(s.names, o.names) &&
+		s.skipped.Error() == o.skipped.Error() &&
 		slices.EqualFunc(s.infos, o.infos, func(a, b fs.FileInfo) bool {
 			if a == nil || b == nil {
 				return a == nil && b == nil
@@ -367,7 +432,7 @@ func (s snapshot) equal(o snapshot) bool {
 
 // Source has the policies of a path, and reads them again when they change. It is safe for concurrent use.
 type Source struct {
-	path     string
+	paths    []string
 	format   Format
 	onReload func(Status)
 	current  atomic.Pointer[Set]
@@ -448,13 +513,19 @@ func NewSource(path string, onReload func(Status)) (*Source, error) {
 // NewSourceAs is NewSource for files that are written in another way. Format can be nil if the policies come from
 // elsewhere, and are given to Install. Path tells people where then.
 func NewSourceAs(format Format, path string, onReload func(Status)) (*Source, error) {
-	if path == "" {
+	return NewSourceOf(format, []string{path}, onReload)
+}
+
+// NewSourceOf is NewSourceAs for several paths, whose files belong together as if they were in one directory.
+func NewSourceOf(format Format, paths []string, onReload func(Status)) (*Source, error) {
+	if len(paths) == 0 || slices.Contains(paths, "") {
 		return nil, errors.New("policy: path is empty")
 	}
 	if onReload == nil {
 		onReload = func(Status) {}
 	}
-	s := &Source{path: path, format: format, onReload: onReload, status: Status{Path: path}}
+	s := &Source{paths: slices.Clone(paths), format: format, onReload: onReload}
+	s.status.Path = strings.Join(paths, ", ")
 	s.current.Store(newSet(nil))
 	return s, nil
 }
@@ -474,8 +545,7 @@ func (s *Source) Status() Status {
 func (s *Source) Load() error {
 	s.loading.Lock()
 	defer s.loading.Unlock()
-	files, seen := readFiles(s.format, s.path)
-	c := s.format.Compile(files)
+	c, seen := load(s.format, s.paths)
 	if faults := c.all(); len(faults) > 0 {
 		return faults
 	}
@@ -490,8 +560,7 @@ func (s *Source) Load() error {
 func (s *Source) Reload() Status {
 	s.loading.Lock()
 	defer s.loading.Unlock()
-	files, seen := readFiles(s.format, s.path)
-	status := s.install(s.format.Compile(files), seen)
+	status := s.install(load(s.format, s.paths))
 	s.onReload(status)
 	return status
 }
@@ -511,7 +580,7 @@ func (s *Source) install(c Loaded, seen snapshot) Status {
 	names := slices.AppendSeq(slices.AppendSeq(old.Domains(), maps.Keys(c.Domains)), maps.Keys(c.Faults))
 	slices.Sort(names)
 	before := s.Status()
-	status := Status{Path: s.path, CheckedAt: now, ChangedAt: before.ChangedAt, LastError: c.all().Error()}
+	status := Status{Path: before.Path, CheckedAt: now, ChangedAt: before.ChangedAt, LastError: c.all().Error()}
 	for _, name := range slices.Compact(names) {
 		domain, outcome := c.settle(name, old.Domain(name))
 		d := DomainStatus{Name: name, Outcome: outcome, Loads: map[Outcome]uint64{outcome: 1}}
@@ -535,6 +604,7 @@ func (s *Source) install(c Loaded, seen snapshot) Status {
 		status.Domains = append(status.Domains, d)
 	}
 	set := newSet(next)
+	set.warnings = c.Warnings
 	status.Version = set.version
 	s.current.Store(set)
 	s.mu.Lock()
@@ -575,7 +645,9 @@ func (l *Loaded) settle(name string, old *Domain) (*Domain, Outcome) {
 // there, or if next, which is nil if no file mentions the domain, lacks an endpoint.
 func (l *Loaded) mayLose(old, next *Domain) bool {
 	isUnclear := func(file string) bool {
-		return slices.ContainsFunc(l.Unclear, func(f Fault) bool { return f.File == file })
+		return slices.ContainsFunc(l.Unclear, func(f Fault) bool {
+			return f.File == file || filepath.Clean(f.File) == filepath.Dir(file)
+		})
 	}
 	return next == nil || slices.ContainsFunc(old.files, isUnclear) ||
 		slices.ContainsFunc(old.policies, func(p *Policy) bool { return !next.has(p.Endpoint.ID) || isUnclear(p.File) })
@@ -600,7 +672,7 @@ func (s *Source) Watch(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		now := look(s.format, s.path)
+		now := look(s.format, s.paths)
 		s.mu.Lock()
 		changed, retry := !now.equal(s.read), s.retry
 		s.mu.Unlock()

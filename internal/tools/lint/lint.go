@@ -24,7 +24,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -69,7 +68,7 @@ func Run(cfg Config) (Report, error) {
 		set: cfg.Policies, budget: cmp.Or(cfg.Budget, failure.DefaultBudget), sent: map[*policy.Policy]bool{},
 	}
 	for _, file := range cfg.Files {
-		content, err := os.ReadFile(file)
+		content, err := readBounded(file)
 		if err != nil {
 			return Report{}, fmt.Errorf("lint: %w", err)
 		}

@@ -5,7 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -43,6 +45,27 @@ type listener struct {
 	ipv6 bool
 	// partial: only patches or a fragment of the listener are known. There are more filters and routes.
 	partial bool
+}
+
+// Size limits of a file. JSON may be larger, because the dump of a mesh is, and parsing it takes less memory.
+const (
+	maxJSON = 128 << 20
+	maxYAML = 8 << 20
+)
+
+// readBounded reads a file or a pipe, and rejects it if it exceeds the size limit.
+func readBounded(name string) ([]byte, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	content, err := io.ReadAll(io.LimitReader(f, maxJSON+1))
+	if len(content) > maxJSON || len(content) > maxYAML && !json.Valid(content) {
+		return nil, fmt.Errorf("%s: the file is larger than %d MiB of YAML or %d MiB of JSON: split it",
+			name, maxYAML>>20, maxJSON>>20)
+	}
+	return content, err
 }
 
 // read adds what a file says. It can hold several YAML documents.

@@ -1,0 +1,155 @@
+package policy
+
+import (
+	"bytes"
+	"regexp"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// topLevelKey finds a top-level key of either file format, also in text with a syntax error.
+var topLevelKey = regexp.MustCompile(
+	`(?m)(^\x{FEFF}?|[{,]\s*)["']?(domain|descriptors|policies|overrides)["']?\s*:`)
+
+// LooksLikeLimits tells whether content is meant as a policy file or as a file of envoyproxy/ratelimit, valid or not.
+func LooksLikeLimits(content []byte) bool { return topLevelKey.Match(content) }
+
+// Unpack replaces each Kubernetes manifest by the files in its ConfigMaps. They keep the name of the manifest and are
+// padded, so that a position in them is the position in the manifest. The warnings name what was skipped.
+func Unpack(files []File) (unpacked []File, warnings Faults) {
+	for _, f := range files {
+		m := manifest{name: f.Name}
+		if f.Unread == nil && bytes.Contains(f.Content, []byte("ConfigMap")) && checkText(f.Name, f.Content) == nil {
+			m.lines = strings.Split(string(f.Content), "\n")
+			syntax := decodeDocuments(f.Name, f.Content, m.resource)
+			m.faults = append(m.faults, syntax...)
+		}
+		switch {
+		case !m.hasConfigMap:
+			unpacked = append(unpacked, f)
+			continue
+		case m.size > maxUnpacked:
+			m.faults = Faults{{File: f.Name, Text: "the ConfigMaps have too many keys for one manifest: split it"}}
+		case m.faults == nil && m.files == nil:
+			m.faults = Faults{{File: f.Name, Text: "no ConfigMap in this manifest has a file with a domain under data"}}
+		}
+		if m.faults != nil {
+			m.files = []File{{Name: f.Name, Unread: m.faults}}
+		}
+		unpacked, warnings = append(unpacked, m.files...), append(warnings, m.warnings...)
+	}
+	return unpacked, warnings
+}
+
+// maxUnpacked bounds the padding, which grows with the number of keys times the number of lines.
+const maxUnpacked = 4 * maxFileSize
+
+// manifest collects the files in the ConfigMaps of one YAML file.
+type manifest struct {
+	name             string
+	lines            []string
+	hasConfigMap     bool
+	files            []File
+	size             int // of files, in bytes
+	faults, warnings Faults
+}
+
+// child returns the value of a key in a mapping, or an empty node.
+func child(n *yaml.Node, key string) *yaml.Node {
+	for i := 0; n.Kind == yaml.MappingNode && i+1 < len(n.Content); i += 2 {
+		if n.Content[i].Value == key {
+			return n.Content[i+1]
+		}
+	}
+	return &yaml.Node{}
+}
+
+func (m *manifest) resource(n *yaml.Node) {
+	skip := func(at *yaml.Node, what, why string) {
+		m.warnings = append(m.warnings, positionOf(at).fault(m.name, "%s is not read: %s", quote(what), why))
+	}
+	switch kind := child(n, "kind").Value; kind {
+	case "":
+		m.faults = append(m.faults, positionOf(n).fault(m.name,
+			"this document is not a Kubernetes resource: move it into the ConfigMap or into a separate file"))
+	case "List":
+		for _, item := range child(n, "items").Content {
+			m.resource(item)
+		}
+	case "ConfigMap":
+		m.hasConfigMap = true
+		if binary := child(n, "binaryData"); len(binary.Content) > 0 {
+			skip(binary, "binaryData", "put limits under data")
+		}
+		data := child(n, "data").Content
+		for i := 0; i+1 < len(data); i += 2 {
+			switch key, value := data[i], data[i+1]; {
+			case value.Kind != yaml.ScalarNode:
+				m.faults = append(m.faults, positionOf(key).fault(m.name,
+					"a value in a ConfigMap must be a string: write | after the key"))
+			case !LooksLikeLimits([]byte(value.Value)):
+				skip(key, key.Value, "it has no domain")
+			case value.Style&yaml.LiteralStyle != 0:
+				m.addBlock(value)
+			default:
+				m.addString(value)
+			}
+		}
+	default:
+		skip(n, kind, "only ConfigMaps hold limits")
+	}
+}
+
+// add adds a file whose text begins on the given line.
+func (m *manifest) add(line int, text string) {
+	if m.size += line + len(text); m.size <= maxUnpacked {
+		m.files = append(m.files, File{Name: m.name, Content: []byte(strings.Repeat("\n", line-1) + text)})
+	}
+}
+
+var documentMarker = regexp.MustCompile(`^(---|\.\.\.)(\s|$)|^%`)
+
+// addBlock adds a literal block. Lines keep their indentation, except those that YAML requires in the first column.
+func (m *manifest) addBlock(n *yaml.Node) {
+	lines := strings.Split(n.Value, "\n")
+	for i, line := range lines {
+		if n.Line+i >= len(m.lines) || line == "" || documentMarker.MatchString(line) {
+			continue
+		}
+		if original := strings.TrimSuffix(m.lines[n.Line+i], "\r"); strings.HasSuffix(original, line) {
+			lines[i] = original
+		}
+	}
+	m.add(n.Line+1, strings.Join(lines, "\n"))
+}
+
+// addString adds a quoted string, whose lines are not lines of the manifest. All of it is put on its first line.
+func (m *manifest) addString(n *yaml.Node) {
+	syntax := decodeDocuments(m.name, []byte(n.Value), func(root *yaml.Node) {
+		toOneLine(root)
+		text, err := yaml.Marshal(root)
+		if err != nil {
+			m.faults = append(m.faults, positionOf(n).fault(m.name, "%v", err))
+		}
+		m.add(n.Line, string(text))
+	})
+	for _, f := range syntax {
+		m.faults = append(m.faults, positionOf(n).fault(m.name, "line %d of this string: %s", f.Line, f.Text))
+	}
+}
+
+func toOneLine(n *yaml.Node) {
+	n.HeadComment, n.LineComment, n.FootComment = "", "", ""
+	switch {
+	case n.Kind != yaml.ScalarNode:
+		n.Style = yaml.FlowStyle
+	case n.ShortTag() == "!!null":
+		n.Value = "null"
+	case strings.Contains(n.Value, "\n"):
+		n.Style = yaml.DoubleQuotedStyle
+	}
+	for _, c := range n.Content {
+		toOneLine(c)
+	}
+}
