@@ -13,7 +13,7 @@
 #   [6] refuse what the service did not decide      rbac.decided
 #   [7] what clients read in a refusal              local_reply_config
 #   [8] where the service is                        cluster "ratelimit"
-#   [9] how many requests run at once               apply_on_stream_done: tells the service that one has ended
+#   [9] concurrency limit                           apply_on_stream_done: releases the slot of a request
 #
 # How [5] and [6] find such requests: every answer of the service puts `decision` into the dynamic metadata, which no client
 # can set. If it is missing, the service was down, or Envoy has dropped a descriptor and did not ask.

@@ -65,7 +65,7 @@ func (c *bucketCmd) Run(s *streams, env environment) error {
 		return describe.ErrUnmatched
 	}
 	if m := matches[0]; len(matches) == 1 && len(m.Buckets()) == 0 && m.Always == "" && !c.JSON {
-		return fmt.Errorf("%s admits every request, so it has no buckets", m.Policy.Endpoint.ID)
+		return fmt.Errorf("%s allows every request, so it has no buckets", m.Policy.Endpoint.ID)
 	}
 	found, err := c.read(redis, matches)
 	if err != nil {
@@ -109,7 +109,7 @@ func (c *bucketCmd) read(redis server.Deployment, matches []evaluator.Match) (us
 		case cause == failure.CauseNone:
 			return found[0], nil
 		case time.Since(start) > timeout:
-			return usage.Descriptor{}, fmt.Errorf("%s cannot be asked: %s", store.Name, store.LastError(cause))
+			return usage.Descriptor{}, fmt.Errorf("%s cannot be queried: %s", store.Name, store.LastError(cause))
 		}
 	}
 }

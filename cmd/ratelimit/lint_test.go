@@ -35,7 +35,7 @@ descriptors:
 		want string // in the output or on stderr
 	}{
 		"all well":                      {[]string{"--strict", "--policies", policies, "../../envoy/envoy.yaml"}, 0, "0 warn, 0 fail; routes checked: 3\n"},
-		"files of envoyproxy/ratelimit": {[]string{"--policies", peers, "../../envoy/envoy.yaml"}, 1, "governs endpoint_id=resumint.tailor tenant=*"},
+		"files of envoyproxy/ratelimit": {[]string{"--policies", peers, "../../envoy/envoy.yaml"}, 1, "matches endpoint_id=resumint.tailor tenant=*"},
 		"a warning":                     {[]string{slow}, 0, "WARN  retries"},
 		"a warning that counts":         {[]string{"--strict", slow}, 1, "--strict"},
 		"a failure":                     {[]string{"--policies", policies, misspelt}, 1, "endpoint_id=resumint.taylor"},

@@ -39,9 +39,9 @@ func TestPreflight_ExitsByTheWorst(t *testing.T) {
 	}{
 		{"all well", withAdmin, 0, []string{"standalone, 1 server", "pass  acl", "0 warn, 0 fail, 0 skip"}},
 		{"all well, and no warning to mind", append([]string{"--strict"}, withAdmin...), 0, nil},
-		{"no admin", account, 0, []string{"skip  persistence", "not permitted: the service's account may not send SLOWLOG GET"}},
+		{"no admin", account, 0, []string{"skip  persistence", "not permitted: the service's ACL user may not send SLOWLOG GET"}},
 		{"nobody is there", []string{"--redis", "redis://127.0.0.1:1"}, 1, []string{"FAIL  reachable", "-> "}},
-		{"we are not let in", []string{"--redis", server.URL(), "--redis-username", "ratelimit", "--redis-password-file", admin}, 1, []string{"does not let the service's account in: WRONGPASS"}},
+		{"we are not let in", []string{"--redis", server.URL(), "--redis-username", "ratelimit", "--redis-password-file", admin}, 1, []string{"does not let the service's ACL user in: WRONGPASS"}},
 	} {
 		got := examine(t, c.args...)
 		if got.code != c.code {

@@ -104,7 +104,7 @@ func TestStatusPage_ExplainsADescriptor(t *testing.T) {
 	s := startServe(t, nil, "--policies", policyFile(t, mesh))
 	for descriptor, want := range map[string]string{
 		"endpoint_id=resumint.tailor\r\ntenant=acme\r\n": "resumint.tailor (/",
-		"endpoint_id=elsewhere":                          "no policy governs this descriptor",
+		"endpoint_id=elsewhere":                          "no policy matches this descriptor",
 		"endpoint_id":                                    "must be of the form KEY=VALUE",
 	} {
 		if _, page := s.get(t, "/?"+url.Values{"domain": {"mesh"}, "descriptor": {descriptor}}.Encode()); !strings.Contains(page, want) {

@@ -6,4 +6,4 @@ metadata:
 spec:
   protocol: h2c
   services: [{name: ratelimit, port: 8081}]
-  timeoutPolicy: {response: 50ms}          # longer than the 20 ms that the service may take
+  timeoutPolicy: {response: 50ms}          # longer than the 20 ms that the service may wait for Redis

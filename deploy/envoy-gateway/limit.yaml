@@ -12,7 +12,7 @@ spec:
       - clientSelectors: [{headers: [{name: x-tenant, type: Distinct}]}]
         limit: {requests: 10, unit: Second}
 ---
-# Envoy Gateway lets a request pass if it has no such header, and if the service is gone. This refuses it (403) on the
+# Envoy Gateway lets a request pass if it has no such header, and if the service is down. This denies it (403) on the
 # HTTPRoute "api": a filter looks for the metadata that the service adds to each request that it has decided.
 apiVersion: gateway.envoyproxy.io/v1alpha1
 kind: EnvoyPatchPolicy

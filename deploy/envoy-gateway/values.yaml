@@ -6,6 +6,6 @@ global:
 config:
   envoyGateway:
     rateLimit:
-      timeout: 50ms                        # longer than the 20 ms that the service may take
+      timeout: 50ms                        # longer than the 20 ms that the service may wait for Redis
       backend: {type: Redis, redis: {url: "redis.redis.svc.cluster.local:6379"}}
     extensionApis: {enableEnvoyPatchPolicy: true} # for the second half of limit.yaml

@@ -15,7 +15,7 @@ static_resources:
             typed_config:
               "@type": type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit
               domain: mesh
-              timeout: 0.05s               # longer than the 20 ms that the service may take
+              timeout: 0.05s               # longer than the 20 ms that the service may wait for Redis
               failure_mode_deny: true      # no answer from the service: refuse the request
               status_on_error: {code: ServiceUnavailable}
               enable_x_ratelimit_headers: DRAFT_VERSION_03

@@ -1,4 +1,4 @@
-# Both protocols in one Envoy, for the policies in envoy/policies. PDFTalk asks about each request, because pages are its
+# Both protocols in one Envoy, for the policies in envoy/policies. PDFTalk uses RLS, one call per request, because pages are its
 # cost. Resumint has a quota, so Envoy decides by itself. docs/quotas.md explains it, and `make run QUOTAS=1` runs it.
 admin:
   address: {socket_address: {address: 127.0.0.1, port_value: 9901}}
@@ -83,11 +83,11 @@ static_resources:
                               name: tenant
                               typed_config: {"@type": type.googleapis.com/envoy.type.matcher.v3.HttpRequestHeaderMatchInput, header_name: x-tenant}
                       deny_response_settings: {response_headers_to_add: [{header: {key: retry-after, value: "1"}}]}
-                      # For each tenant, if the service is gone until its assignment ends.
+                      # For each tenant, if the service is down until its assignment ends.
                       expired_assignment_behavior:
                         expired_assignment_behavior_timeout: 31536000s
                         fallback_rate_limit: {token_bucket: {max_tokens: 2, tokens_per_fill: 2, fill_interval: 1s}}
-          # A tenant that is new while the service is gone has no assignment. This bounds all tenants of this Envoy together,
+          # A tenant that is new while the service is down has no assignment. This bounds all tenants of this Envoy together,
           # at all times: set it to what Resumint bears.
           - name: meter
             disabled: true
@@ -98,7 +98,7 @@ static_resources:
               filter_enforced: {default_value: {numerator: 100}}
               token_bucket: {max_tokens: 500, tokens_per_fill: 500, fill_interval: 1s}
 
-          # Both filters let a request pass that lacks a value, such as a token without a tenant. This refuses it (403), and
+          # Both filters let a request pass that lacks a value, such as a token without a tenant. This denies it (403), and
           # also every request of a route that has no limit.
           - name: proof
             typed_config:

@@ -138,7 +138,7 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }}: one round trip to Redis in a hundred takes half of the budget or more"
+          summary: "{{ $labels.instance }}: the p99 latency of Redis is at least half of the Redis timeout"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#requests-are-decided-without-redis
 
       - alert: RatelimitPoliciesStale
@@ -146,7 +146,7 @@ groups:
         for: 1m
         labels: {severity: ticket}
         annotations:
-          summary: "The newest policies of {{ $labels.domain }} were refused; older ones are in force"
+          summary: "The newest policies of {{ $labels.domain }} were rejected; the previous ones stay active"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
 
       - alert: RatelimitUnmatched
@@ -154,7 +154,7 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.domain }}: {{ $value | humanize }} requests a second match no policy, and are not limited"
+          summary: "{{ $labels.domain }}: {{ $value | humanize }} requests per second match no policy, and are not limited"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
 
       - alert: RatelimitNearlyUsedUp

@@ -82,7 +82,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, domain: mesh}
             exp_annotations:
-              summary: "mesh: 2 requests a second match no policy, and are not limited"
+              summary: "mesh: 2 requests per second match no policy, and are not limited"
               runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
       - eval_time: 40m
         alertname: RatelimitUnmatched
@@ -390,7 +390,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: a}
             exp_annotations:
-              summary: "a: one round trip to Redis in a hundred takes half of the budget or more"
+              summary: "a: the p99 latency of Redis is at least half of the Redis timeout"
               runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#requests-are-decided-without-redis
   - name: round trips are fast
     interval: 10s
@@ -421,7 +421,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, domain: mesh}
             exp_annotations:
-              summary: "The newest policies of mesh were refused; older ones are in force"
+              summary: "The newest policies of mesh were rejected; the previous ones stay active"
               runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
       - eval_time: 1m
         alertname: RatelimitBug

@@ -2,7 +2,7 @@
 # person with curl reaches them. `ratelimit check FILE` says what a file would enforce.
 domain: mesh
 policies:
-  # PDFTalk reads scanned pages, which is expensive: 20 pages a minute and 3 documents at once for each tenant, and none
+  # PDFTalk reads scanned pages, which is expensive: 20 pages per minute and 3 concurrent requests per tenant, and none
   # that is not counted. Envoy sends the number of pages as the cost of a request, and tells when a request has ended. If
   # it cannot, because it has died, the request counts for 10 minutes.
   - endpoint_id: pdftalk.ingest
@@ -14,8 +14,8 @@ policies:
     fail_mode: fail_closed
     policy_version: 1
 
-  # Resumint tailors résumés while a person waits: 5 a second for each tenant, 10 at once. Without Redis, each process
-  # admits 2 a second for all tenants together. envoy.yaml has the same limit for when the service does not answer either.
+  # Resumint tailors résumés while a person waits: 5 per second per tenant, with a burst of 10. Without Redis, each process
+  # allows 2 per second for all tenants together. envoy.yaml has the same limit for when the service does not answer either.
   - endpoint_id: resumint.tailor
     descriptor:
       - {key: endpoint_id, value: resumint.tailor}

@@ -122,7 +122,7 @@ func ParseFile(f policy.File) (parts []Domain) {
 	if faults := append(f.Unread, policy.CheckYAML(f.Name, f.Content)...); faults != nil {
 		return []Domain{{File: f.Name, Faults: faults}}
 	}
-	needsDomain := policy.Faults{{File: f.Name, Text: "the file needs a domain, the name by which Envoy's filter asks"}}
+	needsDomain := policy.Faults{{File: f.Name, Text: "the file needs a domain, the name that Envoy's filter sends"}}
 	decoder := yaml.NewDecoder(bytes.NewReader(f.Content))
 	for more := true; more; {
 		var y yamlDomain

@@ -64,15 +64,15 @@ descriptors:
 		"a.yaml:7: want true or false, not `maybe`\n" +
 		"a.yaml:1: a descriptor needs a key, that of an entry in Envoy's requests\n" +
 		"a.yaml:8: \"b\" is also at a.yaml:7: keep one\n" +
-		"a.yaml:9: share_threshold needs a value with a star, so that several values can share the limit: remove it\n" +
+		"a.yaml:9: share_threshold needs a wildcard value, so that several values can share the limit: remove it\n" +
 		"a.yaml:9: the limit has a unit and is unlimited: remove one of them\n" +
 		"a.yaml:10: the limit replaces itself: remove \"n\" from replaces, or give the limit another name\n" +
 		"a.yaml:11: replaces has an entry without a name"
 	if diff := cmp.Diff(want, l.Faults["mesh"].Error()); diff != "" {
 		t.Error(diff)
 	}
-	want = "b.yaml: the file needs a domain, the name by which Envoy's filter asks\n" +
-		"empty.yaml: the file needs a domain, the name by which Envoy's filter asks\n" +
+	want = "b.yaml: the file needs a domain, the name that Envoy's filter sends\n" +
+		"empty.yaml: the file needs a domain, the name that Envoy's filter sends\n" +
 		"c.yaml:1:1: not YAML: did not find expected node content"
 	if diff := cmp.Diff(want, l.Unclear.Error()); diff != "" {
 		t.Error(diff)

@@ -160,7 +160,7 @@ func differences(policies []*policy.Policy, theirs, ours *policy.Domain) map[int
 	for i, p := range policies {
 		for _, e := range p.Pattern {
 			if strings.Contains(e.Key(), "*") {
-				found[i] = fmt.Sprintf("The star in the key %s is only a star here: write a policy for each key.", e.Key())
+				found[i] = fmt.Sprintf("The * in the key %s is no wildcard here: write a policy for each key.", e.Key())
 			}
 		}
 		for _, descriptor := range samples(p, policies) {
@@ -170,9 +170,9 @@ func differences(policies []*policy.Policy, theirs, ours *policy.Domain) map[int
 			}
 			governed := "had no limit"
 			if before != "" {
-				governed = "were governed by " + before
+				governed = "matched " + before
 			}
-			found[i] = fmt.Sprintf("Requests like %s %s. Now this policy governs them.", show(descriptor), governed)
+			found[i] = fmt.Sprintf("Requests like %s %s. Now they match this policy.", show(descriptor), governed)
 		}
 		if p.Shadow {
 			found[i] = strings.TrimSpace(found[i] + shadowDifferences(p, policies, theirs, ours))

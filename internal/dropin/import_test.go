@@ -39,9 +39,9 @@ func TestImport_KeepsLimitsAndCounters(t *testing.T) {
 		}
 	}
 	for _, comment := range []string{
-		"  # Requests like path=/api/v1/x were governed by path_api-any. Now this policy governs them.\n  - endpoint_id: path_api-v1-any\n",
-		"  # Requests like path=/api/x, method=x had no limit. Now this policy governs them.\n  - endpoint_id: path.method\n",
-		"  # The star in the key host* is only a star here: write a policy for each key.\n",
+		"  # Requests like path=/api/v1/x matched path_api-any. Now they match this policy.\n  - endpoint_id: path_api-v1-any\n",
+		"  # Requests like path=/api/x, method=x had no limit. Now they match this policy.\n  - endpoint_id: path.method\n",
+		"  # The * in the key host* is no wildcard here: write a policy for each key.\n",
 		"  # This shadow_mode rule replaced files_anyx. Now that is enforced: a shadow policy replaces only shadow policies.\n  - endpoint_id: free\n",
 	} {
 		if !strings.Contains(text, comment) {

@@ -31,9 +31,9 @@ var metrics = [metricCount]struct{ name, help string }{
 	totalHits:    {"total_hits", "Hits."},
 	overLimit:    {"over_limit", "Hits above the limit, also in shadow mode."},
 	nearLimit:    {"near_limit", "Hits above NEAR_LIMIT_RATIO of the limit, and not above the limit."},
-	withinLimit:  {"within_limit", "Hits that were admitted."},
+	withinLimit:  {"within_limit", "Hits that were allowed."},
 	shadowMode:   {"shadow_mode", "Hits above the limit that passed because of shadow mode."},
-	negativeHits: {"total_negative_hits", "Hits that were given back."},
+	negativeHits: {"total_negative_hits", "Hits that were refunded."},
 }
 
 var descriptions = func() (d [metricCount]*prometheus.Desc) {

@@ -67,7 +67,7 @@ var instead = []struct {
 	{[]string{"LOCAL_CACHE_SIZE_IN_BYTES", "EXPIRATION_JITTER_MAX_SECONDS"}, "this needs no setting"},
 	{[]string{"MEMCACHE_"}, "limits are kept in Redis"},
 	{[]string{"GRPC_MAX_CONNECTION_AGE"}, "Envoy's connections are renewed every five minutes"},
-	{[]string{"GRPC_MAX_CONCURRENT_STREAMS"}, "the number of requests at once has a limit that fits Envoy"},
+	{[]string{"GRPC_MAX_CONCURRENT_STREAMS"}, "the limit of concurrent requests is fixed, and fits Envoy"},
 	{[]string{"GRPC_SERVER_TLS_CA_CERT"}, "Envoy needs no certificate, unless GRPC_CLIENT_TLS_CACERT is set"},
 	{
 		[]string{"XDS_CLIENT_", "CONFIG_GRPC_XDS_SERVER_CONNECT_RETRY_INTERVAL"},

@@ -262,7 +262,7 @@ func (c *compiler) add(l *level, above *rule, list []Descriptor) {
 // check reports fields of d that make no sense.
 func (c *compiler) check(d *Descriptor) {
 	if d.ShareThreshold && !strings.Contains(d.Key+d.Value, "*") {
-		c.fault(d, "share_threshold needs a value with a star, so that several values can share the limit: remove it")
+		c.fault(d, "share_threshold needs a wildcard value, so that several values can share the limit: remove it")
 	}
 	l := d.Limit
 	if l == nil {

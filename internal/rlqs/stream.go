@@ -225,7 +225,7 @@ func (st *stream) holder(u usage, now time.Time) *holder {
 	fits := len(u.id) <= maxID && len(st.holders) < maxBuckets && st.size < maxIDs && s.holders.Load() < maxHolders
 	if !fits {
 		s.count(nil, u.Report, 0)
-		s.problem("There are too many buckets, or ids are too long, so requests are refused. Let Envoy ask instead, or " +
+		s.problem("There are too many buckets, or ids are too long, so requests are denied. Use RLS instead, or " +
 			chosenByClients)
 	}
 	st.mu.Lock()
@@ -369,7 +369,7 @@ func (h *holder) follow(m evaluator.Match) {
 	if p != nil {
 		endpoint = &p.Endpoint
 		if field := p.NeedsQuestions(); field != "" && m.Always == "" {
-			h.problem = fmt.Sprintf("Policy %s of domain %s has %s, which a quota cannot follow, so its requests are refused. "+
+			h.problem = fmt.Sprintf("Policy %s of domain %s has %s, which RLQS does not support, so its requests are denied. "+
 				"Remove that, or use the ratelimit filter for this route.", endpoint.ID, endpoint.Domain, field)
 		}
 		if h.problem != "" || m.Blocks() || m.Always == policy.Deny {

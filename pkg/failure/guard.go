@@ -58,7 +58,7 @@ type Guard struct {
 // NewGuard returns a guard in front of store. breaker may be nil for a store that cannot fail.
 func NewGuard(store Store, breaker *Breaker, emergency Emergency, cfg GuardConfig) (*Guard, error) {
 	if store == nil || emergency == nil {
-		return nil, errors.New("failure: a guard needs a store and an emergency limiter")
+		return nil, errors.New("failure: a guard needs a store and a fallback limiter")
 	}
 	if cfg.Budget < 0 || cfg.MaxInFlight < 0 {
 		return nil, errors.New("failure: budget and in-flight cap must be > 0")

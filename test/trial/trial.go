@@ -255,21 +255,21 @@ func (t *trial) examples() ([]example, error) {
 	}
 	if t.Quotas != "" {
 		return []example{
-			{"PDFTalk asks about each request: 200 with x-ratelimit headers", pages(acme)},
-			{"Resumint has a quota: about ten times 200, and then mostly 429. The status page shows the share", tailor(20)},
+			{"PDFTalk uses RLS, one call per request: 200 with x-ratelimit headers", pages(acme)},
+			{"Resumint uses RLQS: about ten times 200, and then mostly 429. The status page shows the share", tailor(20)},
 			{store + " stops answering. PDFTalk fails closed: 503", fmt.Sprintf("kill -STOP %d; %s", pid, pages(globex))},
-			{"Envoy goes on limiting Resumint as before", "sleep 2; " + tailor(20)},
+			{"Envoy keeps limiting Resumint as before", "sleep 2; " + tailor(20)},
 			{store + " answers again: 200", fmt.Sprintf("kill -CONT %d; sleep 3; %s", pid, pages(globex))},
 		}, nil
 	}
 	return []example{
-		{"The tenant acme may read 20 pages a minute: 200, 200, and the third time 429 with retry-after", pages(acme)},
+		{"The tenant acme may read 20 pages per minute: 200, 200, and the third time 429 with retry-after", pages(acme)},
 		{"globex has a limit of its own: 200", pages(globex)},
 		{
-			"PDFTalk reads 3 documents of a tenant at once, and refuses the fourth: 429, and after 3 seconds 200 200 200",
+			"PDFTalk allows 3 concurrent requests per tenant, and denies the fourth: 429, and after 3 seconds 200 200 200",
 			fmt.Sprintf("(for i in 1 2 3 4; do %s '%s/pdftalk/ingest?takes=3s' -H @%s & done; wait; echo)", status, url, globex),
 		},
-		{"Resumint admits 10 requests of acme at once: ten times 200, and then mostly 429", tailor(20)},
+		{"Resumint allows acme a burst of 10 requests: ten times 200, and then mostly 429", tailor(20)},
 		{store + " stops answering. PDFTalk fails closed: 503", fmt.Sprintf("kill -STOP %d; %s", pid, pages(globex))},
 		{"Resumint fails open, at a lower rate: a few 200, then 429", tailor(12)},
 		{

@@ -40,7 +40,7 @@ type Access struct {
 func (a Access) Validate() error {
 	var errs []error
 	if !a.TLS && cmp.Or(a.CAFile, a.CertFile, a.KeyFile) != "" {
-		errs = append(errs, errors.New("certificates are given, but TLS is not asked for (rediss:// or TLS)"))
+		errs = append(errs, errors.New("certificates are given, but TLS is not enabled (rediss:// or TLS)"))
 	}
 	if (a.CertFile == "") != (a.KeyFile == "") {
 		errs = append(errs, errors.New("a client certificate needs both its certificate and its key"))

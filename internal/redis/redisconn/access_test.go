@@ -15,7 +15,7 @@ import (
 
 func TestAccess_ValidateReportsEveryContradiction(t *testing.T) {
 	err := redisconn.Access{CAFile: "ca", CertFile: "cert", Password: "hunter2", PasswordFile: "file"}.Validate()
-	for _, want := range []string{"TLS is not asked for", "both its certificate and its key", "not both"} {
+	for _, want := range []string{"TLS is not enabled", "both its certificate and its key", "not both"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("error %v does not say %q", err, want)
 		}

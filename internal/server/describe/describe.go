@@ -151,7 +151,7 @@ func describeLimits(p *policy.Policy) string {
 }
 
 // ErrUnmatched says what happens to a descriptor that no policy matches.
-var ErrUnmatched = errors.New("no policy governs this descriptor: its requests pass, and are counted as unmatched")
+var ErrUnmatched = errors.New("no policy matches this descriptor: its requests pass, and are counted as unmatched")
 
 // ParseDescriptor reads entries of the form KEY=VALUE, and reports every one that is invalid.
 func ParseDescriptor(entries []string) ([]policy.Entry, error) {

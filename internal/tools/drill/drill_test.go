@@ -87,7 +87,7 @@ func TestPolicies_EnforceTheStreams(t *testing.T) {
 			}
 			p := set.Domain(domain).Match(descriptor)
 			if p == nil {
-				t.Fatalf("no policy governs %s", s.Name)
+				t.Fatalf("no policy matches %s", s.Name)
 			}
 			if p.Endpoint.ID != s.Name || p.Endpoint.FailMode.String() != s.FailMode {
 				t.Errorf("%s is governed by %s, %v", s.Name, p.Endpoint.ID, p.Endpoint.FailMode)

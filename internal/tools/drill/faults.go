@@ -226,7 +226,7 @@ var faults = []Fault{
 	},
 	{
 		Name: "password", Title: "the password is wrong", On: Topologies, Outcome: Outage, Ends: "the old password is back",
-		Does:  "The account of the service gets another password, and its connections are closed.",
+		Does:  "The ACL user of the service gets another password, and its connections are closed.",
 		steps: []step{inject(wrongPassword), lasting, mend(rightPassword)},
 	},
 	{
@@ -311,12 +311,12 @@ var faults = []Fault{
 	},
 	{
 		Name: "migrate", Title: "a slot moves", On: []Topology{Cluster}, Outcome: Unnoticed, Command: "cluster/migrate",
-		Does:  "The slot of a busy bucket moves to another master, and is half moved for 2 s (ASK, then MOVED).",
+		Does:  "The slot of a hot key moves to another master, and is half moved for 2 s (ASK, then MOVED).",
 		steps: []step{inject(beginToMoveSlot), wait(2 * time.Second), mend(finishToMoveSlot)},
 	},
 	{
 		Name: "reshard", Title: "200 slots move", On: []Topology{Cluster}, Outcome: Unnoticed, Command: "cluster/reshard",
-		Does:  "200 slots move to another master, one after the other, those of the busy buckets among them.",
+		Does:  "200 slots move to another master, one after the other, those of the hot keys among them.",
 		steps: []step{inject(moveSlots), mend(note("they have moved"))},
 	},
 }

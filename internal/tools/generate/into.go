@@ -107,7 +107,7 @@ func (c *chain) intoFilters(filters *yaml.Node, inserted map[*yaml.Node]string) 
 		switch {
 		case !isOfType(f, "ratelimit.v3.RateLimit"):
 		case getText(config, "domain") == c.domain:
-			return fmt.Errorf("the filter %s asks for the domain %q already: remove it, or requests may count twice",
+			return fmt.Errorf("the filter %s uses the domain %q already: remove it, or requests may count twice",
 				getText(f, "name"), c.domain)
 		case cmp.Or(getText(config, "metadata_namespace"), answers) == answers && !c.deniesOnError():
 			return fmt.Errorf("a decision of the filter %s would be taken for one of the generated filter: "+

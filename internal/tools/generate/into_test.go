@@ -120,7 +120,7 @@ func TestInto_SaysWhyItCannotEditAFile(t *testing.T) {
 		{byPath, usersFile + "---\na: b", "", "several YAML documents"},
 		{byPath, usersFile, "public nope", `name or port "nope"`},
 		{byClaim, usersFile, "", "listener second: jwt_claim needs a jwt_authn filter"},
-		{byPath, withFilter("mesh"), "", "the filter old asks for the domain"},
+		{byPath, withFilter("mesh"), "", "the filter old uses the domain"},
 		{"match: {}, fail_mode: fail_open", withFilter("other"), "", "metadata_namespace"},
 		{byPath, strings.Replace(usersFile, "[{name: router}]", "*filters, use_remote_address: true", 1), "", "shared by a YAML alias"},
 		{

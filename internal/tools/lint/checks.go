@@ -81,9 +81,9 @@ var remedies = map[string]string{
 	"quota-crash":       "use a blanket_rule in no_assignment_behavior, and a local_ratelimit filter behind this one",
 	"quota-fallback": "give expired_assignment_behavior a long timeout, and a fallback_rate_limit that is DENY_ALL or " +
 		"a token_bucket with a fill_interval of whole seconds",
-	"quota-trial": "remove it, and let the server admit everything: shadow: true in the policy",
+	"quota-trial": "remove it, and let the server allow everything: shadow: true in the policy",
 	"quota-id":    "build the id of fixed values, headers or filter state. claim_to_headers of jwt_authn makes a header",
-	"quota-dropped": "match on the value and give on_no_match a bucket, or refuse requests without one, as the filter " +
+	"quota-dropped": "match on the value and give on_no_match a bucket, or deny requests without one, as the filter " +
 		"proof in deploy/envoy/quotas.yaml does",
 	"quota-buckets": "use what a client cannot choose, such as a claim of a validated token, or use the ratelimit filter",
 	"quota-policy":  "remove that from the policy, or use the ratelimit filter for this route",
@@ -142,7 +142,7 @@ func (l *linter) listener(listener *listener) bool {
 		unlimited = nil // It is on purpose that the patches are for some routes only.
 	}
 	for _, r := range unlimited {
-		l.warn("no-limit", r.name, "the filter has nothing to ask about these requests, so they pass without a limit")
+		l.warn("no-limit", r.name, "the filter has no descriptor for these requests, so they pass without a limit")
 	}
 	for _, r := range routes {
 		l.route(r)
@@ -232,7 +232,7 @@ func (l *linter) dropped(r *route, q question, d descriptor) {
 			l.warn("dropped", r.name, "a request without "+what+" is counted only by a limit that all clients share")
 		case !d.guarded: // Otherwise it is refused.
 			l.fail("dropped", r.name, "a request without "+what+
-				" is not counted: Envoy drops the descriptor, and does not ask the service")
+				" is not counted: Envoy drops the descriptor, and does not call the service")
 		}
 	}
 }
@@ -269,7 +269,7 @@ func (l *linter) governed(r *route, q question, d descriptor) {
 		switch {
 		case len(found) > 0 || d.limited || slices.ContainsFunc(r.questions, elsewhere):
 		case d.source.GetLimit() != nil:
-			l.warn("no-policy", r.name, fmt.Sprintf("no policy of domain %s governs %s: requests pass without a limit if the "+
+			l.warn("no-policy", r.name, fmt.Sprintf("no policy of domain %s matches %s: requests pass without a limit if the "+
 				"metadata %s has none for them", q.domain, show(entries),
 				d.source.GetLimit().GetDynamicMetadata().GetMetadataKey().GetKey()))
 		default:
@@ -279,7 +279,7 @@ func (l *linter) governed(r *route, q question, d descriptor) {
 }
 
 func (l *linter) noPolicy(where, domain string, entries []entry) {
-	l.fail("no-policy", where, fmt.Sprintf("no policy of domain %s governs %s: these requests pass without a limit",
+	l.fail("no-policy", where, fmt.Sprintf("no policy of domain %s matches %s: these requests pass without a limit",
 		domain, show(entries)))
 }
 
@@ -313,8 +313,8 @@ func (l *linter) running(r *route, q question) {
 			}
 			found[p] = true
 			if why := q.keepsRunning(domain, p); why != "" {
-				l.fail("running", r.name, fmt.Sprintf("%s, so each request counts as running for %s, even if it ends at once: "+
-					"policy %s admits %d in that time", why, limit.FormatPeriod(limits.Limits[0].Period), p.Endpoint.ID,
+				l.fail("running", r.name, fmt.Sprintf("%s, so each request counts as running for %s, even if it ends sooner: "+
+					"policy %s allows %d in that time", why, limit.FormatPeriod(limits.Limits[0].Period), p.Endpoint.ID,
 					limits.Limits[0].Capacity))
 			}
 		}
@@ -324,14 +324,14 @@ func (l *linter) running(r *route, q question) {
 // keepsRunning says why the filter does not tell a policy that a request has ended, "" if it does.
 func (q question) keepsRunning(domain *policy.Domain, p *policy.Policy) (why string) {
 	number := q.slotID()
-	why = "nothing is given back at the end of a request"
+	why = "no slot is released at the end of a request"
 	for _, d := range q.descriptors {
 		if !d.late || !slices.Contains(governing(domain, d.entries), p) {
 			continue
 		}
 		switch hits := d.source.GetHitsAddend(); {
 		case hits.GetFormat() != number:
-			why = "what is given back at the end of a request is not " + number
+			why = "what Envoy sends at the end of a request is not " + number
 		case !hits.GetIsNegativeHits():
 			why = "is_negative_hits is missing at the end of a request"
 		default:
@@ -383,7 +383,7 @@ func (l *linter) withoutAnswer(r *route, q question) {
 	for _, d := range unguarded {
 		if id := l.failing(q, d, limit.FailClosed); id != "" {
 			l.fail("fail-mode", filter, "policy "+id+" fails closed, but Envoy lets its requests pass when the service "+
-				"refuses them for want of Redis, or does not answer")
+				"denies them because Redis is down, or does not answer")
 			return
 		}
 	}
@@ -426,7 +426,7 @@ func (l *linter) twoFilters(r *route, a, b question) {
 	}
 	if len(a.descriptors) > 0 && a.denies() != b.denies() {
 		l.warn("two-filters", r.name, a.filter+" and "+b.filter+
-			" both ask: while the service is gone, one of them refuses what the other is meant to let pass")
+			" both call the service: while it is down, one of them denies what the other is meant to allow")
 	}
 }
 
@@ -436,7 +436,7 @@ func (l *linter) retries(r *route, q question) {
 		case "", "connect-failure", "refused-stream", "reset-before-request":
 		default:
 			l.warn("retries", "filter "+q.filter+" of "+r.listener.name,
-				"if an answer is late or lost, Envoy asks again, and the request is charged twice")
+				"if an answer is late or lost, Envoy retries, and the request is charged twice")
 		}
 	}
 }
@@ -455,12 +455,12 @@ func (l *linter) cluster(r *route, service *corev3.GrpcService) {
 	}
 	if c == nil {
 		if name != "" && !l.partial && !r.listener.partial {
-			l.fail("cluster", where, "there is no such cluster, so Envoy cannot ask the service")
+			l.fail("cluster", where, "there is no such cluster, so Envoy cannot call the service")
 		}
 		return
 	}
 	if !speaksHTTP2(c) {
-		l.fail("cluster", where, "it does not use HTTP/2, which gRPC needs, so no question reaches the service")
+		l.fail("cluster", where, "it does not use HTTP/2, which gRPC needs, so no call reaches the service")
 	}
 	// With the default threshold of 50 %, Envoy goes on asking replicas that it takes for dead if there are no others.
 	panics := c.GetCommonLbConfig().GetHealthyPanicThreshold()
@@ -469,14 +469,14 @@ func (l *linter) cluster(r *route, service *corev3.GrpcService) {
 	case sick && goesOn:
 		l.warn("health-check", where, "the service cannot pass this check, so Envoy does not know which replicas are dead")
 	case sick:
-		l.fail("health-check", where, "the service cannot pass this check, so Envoy takes it for dead and never asks")
+		l.fail("health-check", where, "the service cannot pass this check, so Envoy marks it unhealthy and never calls it")
 	case slices.ContainsFunc(c.GetHealthChecks(), waitsForTraffic):
 		l.warn("health-check", where, "until the first request, Envoy checks only every 60s (no_traffic_interval), so it "+
-			"can ask a replica that has stopped")
+			"can call a replica that has stopped")
 	}
 	if c.GetOutlierDetection().GetMaxEjectionPercent().GetValue() >= 100 && !goesOn {
 		l.warn("outlier-detection", where,
-			"five late answers in a row shut a replica out for 30s, and that can happen to all of them at once")
+			"five late answers in a row eject a replica for 30s, and that can happen to all of them together")
 	}
 }
 

@@ -88,7 +88,7 @@ func (l *linter) members(file string, n *yaml.Node, message protoreflect.Message
 		case key.Value == "@type":
 		case field == nil:
 			l.fail("unknown-field", fmt.Sprintf("%s:%d", file, key.Line), fmt.Sprintf(
-				"%s has no field %q: Envoy refuses the file, and Istio leaves the field out", message.Name(), key.Value))
+				"%s has no field %q: Envoy rejects the file, and Istio leaves the field out", message.Name(), key.Value))
 		case field.IsMap():
 			for j := 1; j < len(value.Content); j += 2 {
 				l.fields(file, value.Content[j], field.MapValue().Message())

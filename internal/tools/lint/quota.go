@@ -46,7 +46,7 @@ func (l *linter) quotas(r *route) {
 			before: r.filters[:i], guarded: r.refusesWithout(bucketMetadata, r.filters[i+1:]),
 		}
 		if isPartial(config.GetFilterEnabled()) || isPartial(config.GetFilterEnforced()) {
-			l.fail("quota-trial", q.where, "Envoy ignores filter_enabled and filter_enforced, and refuses requests as usual")
+			l.fail("quota-trial", q.where, "Envoy ignores filter_enabled and filter_enforced, and denies requests as usual")
 		}
 		if config.GetBucketMatchers().GetOnNoMatch() == nil && !q.guarded {
 			l.warn("quota-dropped", q.where, "a request that fits no matcher passes without a limit")
@@ -80,7 +80,7 @@ func (q quotaFilter) matcher(m *xdsv3.Matcher, conditions string) {
 
 func (q quotaFilter) onMatch(m *xdsv3.Matcher_OnMatch, conditions string) {
 	if m.GetKeepMatching() {
-		q.fail("quota-trial", q.where, "keep_matching is meant as a preview, but Envoy refuses requests by that bucket")
+		q.fail("quota-trial", q.where, "keep_matching is meant as a preview, but Envoy denies requests by that bucket")
 	}
 	if m.GetMatcher() != nil {
 		q.matcher(m.GetMatcher(), conditions)
@@ -107,7 +107,7 @@ func (q quotaFilter) fallbacks(b *quotav3.RateLimitQuotaBucketSettings) {
 	case later != nil && expired.GetExpiredAssignmentBehaviorTimeout().AsDuration() < time.Second:
 		q.fail("quota-fallback", q.where, "expired_assignment_behavior does nothing without its timeout")
 	case later.GetTokenBucket() == nil && !denies(later) && !denies(first) && !q.route.metered():
-		q.warn("quota-fallback", q.where, "if the service is gone until an assignment ends, nothing limits the bucket")
+		q.warn("quota-fallback", q.where, "if the service is down until an assignment ends, nothing limits the bucket")
 	}
 }
 
@@ -174,8 +174,8 @@ func (q quotaFilter) policies(entries []entry) {
 			}
 			q.sent[p], found = true, true
 			if field := p.NeedsQuestions(); field != "" {
-				q.fail("quota-policy", q.where, fmt.Sprintf("policy %s has %s, which a quota cannot follow: its requests "+
-					"are refused", p.Endpoint.ID, field))
+				q.fail("quota-policy", q.where, fmt.Sprintf("policy %s has %s, which RLQS does not support: its requests "+
+					"are denied", p.Endpoint.ID, field))
 			}
 		}
 	}

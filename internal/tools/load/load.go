@@ -167,7 +167,7 @@ func (c Config) Validate() error {
 func (c Config) validateContent() error {
 	faults := []error{
 		check(c.Domain != "", "--domain", "is missing: the domain that the service's policies are for"),
-		check(len(c.Descriptors) > 0, "KEY=VALUE", "are missing: say what to ask, like tenant=acme"),
+		check(len(c.Descriptors) > 0, "KEY=VALUE", "are missing: give a descriptor, like tenant=acme"),
 		within("--keys", c.Keys, 1, maxKeys),
 		check(c.Dist.valid(), "--dist", fmt.Sprintf("%v is none of hot, uniform, zipf", c.Dist)),
 	}

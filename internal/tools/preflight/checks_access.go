@@ -113,7 +113,7 @@ func (c *conn) askPermissions(ctx context.Context, user string, commands []comma
 			err = noDryRun
 		default:
 			p.unknown = "this server does not answer ACL DRYRUN, and dangerous commands are not tried: look at the " +
-				"permissions of the service's account"
+				"permissions of the service's ACL user"
 		}
 		if err != nil && errorReply(err) == "" {
 			p.unknown = err.Error()
@@ -125,7 +125,7 @@ func (c *conn) askPermissions(ctx context.Context, user string, commands []comma
 var accessChecks = []check{
 	{
 		id: "acl", setups: everySetup,
-		remedy: "give the account the permissions in deploy/redis/*.acl, on every node: Redis does not replicate them",
+		remedy: "give the ACL user the permissions in deploy/redis/*.acl, on every node: Redis does not replicate them",
 		run: func(d *deployment, f *findings) {
 			for _, s := range up(d.servers()) {
 				for _, p := range s.permissions {
@@ -134,11 +134,11 @@ var accessChecks = []check{
 					case p.unknown != "":
 						f.skip(s.address, p.command+": "+p.unknown)
 					case p.allowed:
-						f.pass("the service's account may send everything that it needs")
+						f.pass("the service's ACL user may send everything that it needs")
 					case p.need == useful:
-						f.warn(s.address, "the service's account may not send %s, which the service can do without", p.command)
+						f.warn(s.address, "the service's ACL user may not send %s, which the service can do without", p.command)
 					default:
-						f.fail(s.address, "the service's account may not send %s", p.command)
+						f.fail(s.address, "the service's ACL user may not send %s", p.command)
 					}
 				}
 			}
@@ -146,7 +146,7 @@ var accessChecks = []check{
 	},
 	{
 		id: "acl-excess", setups: everySetup,
-		remedy: "limit the account to deploy/redis/*.acl: whoever steals its password can empty or reconfigure the server",
+		remedy: "limit the ACL user to deploy/redis/*.acl: whoever steals its password can empty or reconfigure the server",
 		run: func(d *deployment, f *findings) {
 			for _, s := range up(d.servers()) {
 				var allowed []string
@@ -160,11 +160,11 @@ var accessChecks = []check{
 				}
 				switch {
 				case len(allowed) > 0:
-					f.warn(s.address, "the service's account may also send %s", strings.Join(allowed, ", "))
+					f.warn(s.address, "the service's ACL user may also send %s", strings.Join(allowed, ", "))
 				case unknown != "":
 					f.skip(s.address, unknown)
 				case len(s.permissions) > 0:
-					f.pass("the service's account may send nothing that it does not need")
+					f.pass("the service's ACL user may send nothing that it does not need")
 				}
 			}
 		},
@@ -183,17 +183,17 @@ var accessChecks = []check{
 	},
 	{
 		id: "accounts", setups: redundant,
-		remedy: "make one account for each, as in deploy/redis/*.acl: sentinel auth-user, masteruser, --redis-username, " +
+		remedy: "make one ACL user for each, as in deploy/redis/*.acl: sentinel auth-user, masteruser, --redis-username, " +
 			"--sentinel-username. Then one leak does not open everything, and each password can be changed alone",
 		run: func(d *deployment, f *findings) {
 			for _, n := range f.answered(d.nodes, "CLIENT LIST") {
 				if slices.Contains(n.users["sentinel"], d.account) {
-					f.warn(n.address, "Sentinels log in with the service's account %q", d.account)
+					f.warn(n.address, "Sentinels log in with the service's ACL user %q", d.account)
 				}
 				if n.config["masteruser"] == d.account || slices.Contains(n.users["replica"], d.account) {
-					f.warn(n.address, "replicas log in with the service's account %q", d.account)
+					f.warn(n.address, "replicas log in with the service's ACL user %q", d.account)
 				}
-				f.pass("nobody else logs in with the service's account")
+				f.pass("nobody else logs in with the service's ACL user")
 			}
 			if d.samePassword {
 				f.warn("", "the service has the same password on data nodes and on Sentinels")
@@ -202,14 +202,14 @@ var accessChecks = []check{
 	},
 	{
 		id: "script", setups: everySetup,
-		remedy: "allow +script|load +evalsha +time, or have another account load the script after every start of a server",
+		remedy: "allow +script|load +evalsha +time, or have another user load the script after every start of a server",
 		run: func(d *deployment, f *findings) {
 			for _, n := range up(d.nodes) {
 				switch {
 				case n.script.run != "":
 					f.fail(n.address, "%s", n.script.run)
 				case n.script.load != "":
-					f.pass("another account has loaded it, because the service's may not: %s", n.script.load)
+					f.pass("another ACL user has loaded it, because the service's may not: %s", n.script.load)
 				default:
 					f.pass("loaded and run on %s", count(len(up(d.nodes)), "server"))
 				}

@@ -28,7 +28,7 @@ var clusterChecks = []check{
 			}
 			for _, n := range f.answered(d.nodes, "CLUSTER NODES", "CLUSTER INFO") {
 				if state := n.clusterInfo["cluster_state"]; state != "ok" {
-					f.fail(n.address, "cluster_state is %s: it refuses every decision (CLUSTERDOWN)", state)
+					f.fail(n.address, "cluster_state is %s: it rejects every decision (CLUSTERDOWN)", state)
 				}
 				f.pass("all %d have a master", redisconn.Slots)
 			}

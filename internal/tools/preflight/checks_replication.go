@@ -40,7 +40,7 @@ var replicationChecks = []check{
 			for _, g := range groups {
 				switch {
 				case g.master == nil:
-					f.fail(g.address, "the master cannot be asked")
+					f.fail(g.address, "the master cannot be queried")
 				case g.master.role == "" && g.master.info["role"] == "":
 					f.skip(g.address, g.master.unknown["ROLE"])
 				case !g.master.isMaster():
@@ -97,7 +97,7 @@ var replicationChecks = []check{
 	{
 		id: "replication-lag", setups: redundant,
 		remedy: "find what slows down the replica or its network. A failover to it forgets the charges that it lacks, so " +
-			"they are admitted a second time",
+			"they are allowed a second time",
 		run: func(d *deployment, f *findings) {
 			for _, g := range d.groups() {
 				if g.master == nil {
@@ -217,11 +217,11 @@ func checkMinReplicas(d *deployment, f *findings, n *server, healthy int64) {
 	switch {
 	case (demanded == 0 || lag == 0) && d.setup == redisconn.Sentinel:
 		f.warn(n.address, "writes without replicas: a master that a network fault cuts off goes on deciding, and every "+
-			"limit is admitted a second time")
+			"limit is allowed a second time")
 	case demanded == 0 || lag == 0:
 		f.pass("0: a master that loses the majority of a Cluster stops by itself")
 	case demanded > healthy:
-		f.fail(n.address, "%s and there are %d: as a master it refuses every decision (NOREPLICAS)", demands, healthy)
+		f.fail(n.address, "%s and there are %d: as a master it rejects every decision (NOREPLICAS)", demands, healthy)
 	case demanded == healthy:
 		f.warn(n.address, "%s and there are no more: the loss of one stops every decision", demands)
 	case lag < maxLagLow:
@@ -292,7 +292,7 @@ func checkElection(d *deployment, f *findings) {
 		if known < all && len(s.master) > 0 && s.unknown["SENTINEL REPLICAS"] == "" {
 			r := f.warn(s.address, "knows %d of %s, and can promote only those", known, count(all, "replica"))
 			r.Remedy = "wait 10 s, which is how often a Sentinel asks the master for its replicas. If that does not help, " +
-				"let the Sentinel's account at the master send INFO"
+				"let the Sentinel's ACL user at the master send INFO"
 		}
 	}
 	sentinels := slices.DeleteFunc(up(d.sentinels), func(s *server) bool { return len(s.replicas) == 0 })

@@ -28,7 +28,7 @@ var sentinelChecks = []check{
 				if knows := 1 + int(s.master.Int("num-other-sentinels")); knows < total {
 					r := f.warn(s.address, "knows %s, itself included, but there are %d", count(knows, "Sentinel"), total)
 					r.Remedy = "let it reach the master and the other Sentinels. They find each other through the channel " +
-						"__sentinel__:hello of the master, which their accounts must be allowed to use"
+						"__sentinel__:hello of the master, which their ACL users must be allowed to use"
 				}
 				f.pass("%d", total)
 			}

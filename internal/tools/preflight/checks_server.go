@@ -25,7 +25,7 @@ const (
 var networkChecks = []check{
 	{
 		id: "reachable", setups: everySetup,
-		remedy: "start the server, open the network path, or create the service's account there. If the server has another " +
+		remedy: "start the server, open the network path, or create the service's ACL user. If the server has another " +
 			"address from here: --redis-nat. If it is gone for good: SENTINEL RESET NAME or CLUSTER FORGET",
 		run: func(d *deployment, f *findings) {
 			for _, s := range d.servers() {
@@ -43,10 +43,10 @@ var networkChecks = []check{
 	},
 	{
 		id: "admin", setups: everySetup,
-		remedy: "create the account on that server, or correct its password",
+		remedy: "create the ACL user on that server, or correct its password",
 		run: func(d *deployment, f *findings) {
 			if !d.cfg.hasAdmin() {
-				f.skip("", "no --admin-username, so checks that the service's own accounts may not make are skipped")
+				f.skip("", "no --admin-username, so checks that the service's ACL users may not make are skipped")
 				return
 			}
 			for _, s := range up(d.servers()) {
@@ -223,9 +223,9 @@ func checkSetup(d *deployment, f *findings) {
 			r := f.fail(n.address, "is no node of a Cluster")
 			r.Remedy = "write redis:// in place of cluster://, or rediss:// for --redis-tls"
 		case n.redirects:
-			f.fail(n.address, "is a node of a Cluster, and refuses the buckets of other nodes (MOVED)")
+			f.fail(n.address, "is a node of a Cluster, and rejects the buckets of other nodes (MOVED)")
 		case n.crossSlot && isNode:
-			f.warn(n.address, "is a Cluster with one master: when it gets another one, it refuses the buckets that move there")
+			f.warn(n.address, "is a Cluster with one master: when it gets another one, it rejects the buckets that move there")
 		case n.crossSlot:
 			f.pass("the keys are divided among servers behind one address, so requests are split by slot")
 		case d.discovery():
@@ -300,7 +300,7 @@ var memoryChecks = []check{
 				case saves && n.info["rdb_last_bgsave_status"] == "err":
 					f.fail(n.address, "the last snapshot failed")
 				case saves && n.config["stop-writes-on-bgsave-error"] == "yes":
-					r := f.warn(n.address, "takes snapshots, and refuses every decision (MISCONF) after one has failed")
+					r := f.warn(n.address, "takes snapshots, and rejects every decision (MISCONF) after one has failed")
 					r.Remedy = `CONFIG SET save "", or stop-writes-on-bgsave-error no, and the same in redis.conf`
 				}
 				switch {

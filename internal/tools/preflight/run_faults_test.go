@@ -204,7 +204,7 @@ var sentinelFaults = []fault{
 		"a replica does not know our account", "redis-1",
 		"acl setuser ratelimit off", "acl setuser ratelimit on",
 		status{"reachable": report.Fail, "replicas": report.Warn, "min-replicas": report.Warn},
-		"reachable", "WRONGPASS", "create the service's account",
+		"reachable", "WRONGPASS", "create the service's ACL user",
 	},
 	{
 		"a data node lets anybody in", "redis-1",

@@ -119,9 +119,9 @@ func TestRun_FindsEachFaultUnderSentinels(t *testing.T) {
 			}
 		}
 		want := map[string][]string{
-			"the service's account may not send TIME":                       {replica.Addr()},
-			"the service's account may not send SET of rl:*":                {replica.Addr()},
-			"the service's account may not send PSUBSCRIBE to all channels": {sentinel.Addr()},
+			"the service's ACL user may not send TIME":                       {replica.Addr()},
+			"the service's ACL user may not send SET of rl:*":                {replica.Addr()},
+			"the service's ACL user may not send PSUBSCRIBE to all channels": {sentinel.Addr()},
 		}
 		if diff := cmp.Diff(want, found); diff != "" {
 			t.Errorf("(-want +got):\n%s", diff)

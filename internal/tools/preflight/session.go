@@ -85,7 +85,7 @@ func (s *session) do(ctx context.Context, command string, args ...any) (any, err
 	case errors.As(err, &errorReply):
 		return nil, &replyError{account: s.account, command: command, reply: errorReply.Error()}
 	case ctx.Err() != nil:
-		s.dead = errors.New("was not asked everything: the run took too long")
+		s.dead = errors.New("was not fully checked: the run took too long")
 	default:
 		s.dead = fmt.Errorf("does not answer %s: %w", command, plain(err))
 	}

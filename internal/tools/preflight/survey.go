@@ -240,7 +240,7 @@ func (s *survey) connect(ctx context.Context, srv *server) *conn {
 		srv.err = err.Error()
 		return nil
 	}
-	c := &conn{server: srv, service: newSession(target, "the service's account", s.cfg.Timeout)}
+	c := &conn{server: srv, service: newSession(target, "the service's ACL user", s.cfg.Timeout)}
 	c.admin = c.service
 	if s.cfg.hasAdmin() && srv.adminErr == "" {
 		if target, err = s.target(srv, asAdmin); err == nil {
@@ -303,7 +303,7 @@ func (s *survey) askNode(ctx context.Context, n *server) {
 	c.askPermissions(ctx, cmp.Or(s.cfg.Data.Username, "default"), s.nodeCommands())
 	s.askSlowCommands(ctx, c)
 	if n.info.Int("connected_clients") > 2000 {
-		n.unknown["CLIENT LIST"] = "not asked for more than 2000 connections, which would slow the server down"
+		n.unknown["CLIENT LIST"] = "not queried with more than 2000 connections, which would slow the server down"
 	} else {
 		n.users = parseClients(c.askText(ctx, "CLIENT LIST"))
 	}
