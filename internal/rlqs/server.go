@@ -90,7 +90,7 @@ func (s *Server) Run(ctx context.Context) {
 		streams := int64(len(s.streams))
 		s.mu.Unlock()
 		if s.cfg.MemoryLimit > 0 && streams*streamMemory > s.cfg.MemoryLimit {
-			s.problem("This replica serves too many Envoys for its memory limit. Raise the limit, or run more replicas.")
+			s.problem("This replica may have too many Envoys for its memory limit. Raise the limit, or run more replicas.")
 		}
 		s.inParallel(len(buckets), func(i int) { buckets[i].tick() })
 	}

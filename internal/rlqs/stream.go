@@ -51,14 +51,15 @@ type stream struct {
 	server  *Server
 	address string
 	domain  string
-	size    int           // of the ids of the holders
-	swept   time.Time     // when idle buckets were last given up
-	wake    chan struct{} // has an element when there is something to send
+	size    int       // of the ids of the holders
+	swept   time.Time // when idle buckets were last given up
+	flush   func()    // sends the outbox, and ends the stream if that fails
 
 	mu      sync.Mutex
 	holders map[string]*holder // by id; only the stream's own goroutine changes it
 	outbox  map[string]assignment
-	unsent  int // bytes of the ids in outbox
+	unsent  int  // bytes of the ids in outbox
+	sending bool // flush is running
 }
 
 // holder is a bucket of an Envoy.
@@ -91,9 +92,7 @@ type holder struct {
 
 // StreamRateLimitQuotas serves one Envoy until it goes, or the context of the stream ends.
 func (s *Server) StreamRateLimitQuotas(conn connection) error {
-	st := &stream{
-		server: s, wake: make(chan struct{}, 1), holders: map[string]*holder{}, outbox: map[string]assignment{},
-	}
+	st := &stream{server: s, holders: map[string]*holder{}, outbox: map[string]assignment{}}
 	if p, ok := peer.FromContext(conn.Context()); ok {
 		st.address = p.Addr.String()
 	}
@@ -107,7 +106,11 @@ func (s *Server) StreamRateLimitQuotas(conn connection) error {
 	// Only returning from here makes gRPC end a receive or a send that waits, so these two cannot be waited for.
 	messages := make(chan []byte)
 	go func() { end(st.receive(ctx, conn, messages)) }()
-	go func() { end(st.send(ctx, conn)) }()
+	st.flush = func() {
+		if err := st.send(ctx, conn); err != nil {
+			end(err)
+		}
+	}
 	for {
 		select {
 		case message := <-messages:
@@ -158,29 +161,26 @@ func (st *stream) receive(ctx context.Context, conn connection, messages chan<- 
 }
 
 // send sends all that has gathered in one message. The more buckets Envoy has to copy for each, the longer it pauses.
+// It returns when the outbox is empty, so that an idle stream needs no stack for it.
 func (st *stream) send(ctx context.Context, conn connection) error {
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-st.wake:
-		}
+	for ctx.Err() == nil {
 		st.mu.Lock()
 		outbox, pause := st.outbox, time.Duration(len(st.holders))*20*time.Microsecond
-		st.outbox, st.unsent = map[string]assignment{}, 0
+		st.outbox, st.unsent, st.sending = map[string]assignment{}, 0, len(outbox) > 0
 		st.mu.Unlock()
 		response := &rlqsv3.RateLimitQuotaResponse{}
 		for id, a := range outbox {
 			response.BucketAction = a.appendActions(response.BucketAction, id)
 		}
 		if len(outbox) == 0 {
-			continue
+			break
 		}
 		if err := conn.Send(response); err != nil {
 			return err
 		}
 		time.Sleep(pause)
 	}
+	return nil
 }
 
 const chosenByClients = "make buckets only of values that a client cannot choose: ratelimit lint finds others."
@@ -289,9 +289,9 @@ func (st *stream) post(id string, a assignment) {
 	}
 	a.fill = a.fill || waiting.fill
 	st.outbox[id] = a
-	select {
-	case st.wake <- struct{}{}:
-	default:
+	if !st.sending {
+		st.sending = true
+		go st.flush()
 	}
 }
 
