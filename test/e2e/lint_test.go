@@ -244,8 +244,15 @@ func bypasses() []mistake {
 			steps: []lintStep{{path: "//login", bad: 200, good: 429}, {path: "/x/../login", bad: 200, good: 429}},
 		},
 		{
-			check: "spelling", name: "a port", both: []edit{matching(":authority", "exact: a.example, ignore_case: true")},
-			good: []edit{manager("strip_any_host_port: true")}, steps: []lintStep{{header: "host: a.example:443", bad: 200, good: 429}},
+			check: "spelling", name: "a port", bad: []edit{manager("strip_trailing_host_dot: true")},
+			both:  []edit{matching(":authority", "exact: a.example, ignore_case: true")},
+			good:  []edit{manager("strip_any_host_port: true"), manager("strip_trailing_host_dot: true")},
+			steps: []lintStep{{header: "host: a.example:443", bad: 200, good: 429}},
+		},
+		{
+			check: "spelling", name: "a final dot", good: []edit{manager("strip_trailing_host_dot: true")},
+			both:  []edit{matching(":authority", "exact: a.example, ignore_case: true"), manager("strip_any_host_port: true")},
+			steps: []lintStep{{header: "host: a.example.", bad: 200, good: 429}},
 		},
 		{
 			check: "ipv6", name: "no prefix", good: []edit{{"masked_remote_address: {}", "masked_remote_address: {v6_prefix_mask_len: 64}"}},

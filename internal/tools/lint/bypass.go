@@ -46,6 +46,9 @@ func (l *linter) spellings(r *route, q question, d descriptor) {
 			if !r.listener.manager.GetStripAnyHostPort() && !strings.Contains(value, ":") {
 				others = append(others, value+":443")
 			}
+			if !r.listener.manager.GetStripTrailingHostDot() && !strings.Contains(value, ":") {
+				others = append(others, strings.TrimSuffix(value, ".")+".")
+			}
 		}
 		if i := slices.IndexFunc(others, func(other string) bool { return !q.sends(d, h.GetName(), other) }); i >= 0 {
 			l.warn("spelling", r.name, "the limit for "+value+" does not count requests for "+others[i])
@@ -91,7 +94,6 @@ func (l *linter) catchAll(routes []*route) {
 	for _, r := range routes {
 		byCluster[r.action.GetCluster()] = append(byCluster[r.action.GetCluster()], r)
 	}
-	anyPort := func(domain string) bool { return strings.HasSuffix(domain, "*") }
 	for _, r := range routes {
 		for _, other := range byCluster[r.action.GetCluster()] {
 			m := other.source.GetMatch()
@@ -101,13 +103,26 @@ func (l *linter) catchAll(routes []*route) {
 				if prefix != r.path() {
 					l.normalization(r.listener)
 				}
-			case slices.Contains(other.host.GetDomains(), "*") && !slices.ContainsFunc(r.host.GetDomains(), anyPort) &&
-				!r.listener.manager.GetStripAnyHostPort() && !r.table.GetIgnorePortInHostMatching():
-				l.warn("spelling/port", r.name, "a request with a port in its host reaches the same backend through "+
-					"virtual host "+other.host.GetName()+", without this limit")
+			case slices.Contains(other.host.GetDomains(), "*") && r.missedHost() != "":
+				l.warn("spelling/port", r.name, "a request with "+r.missedHost()+" in its host reaches the same backend "+
+					"through virtual host "+other.host.GetName()+", without this limit")
 			}
 		}
 	}
+}
+
+// missedHost names a spelling of the host that the route's virtual host does not match, or returns "".
+func (r *route) missedHost() string {
+	hasDomain := func(suffix string) bool {
+		return slices.ContainsFunc(r.host.GetDomains(), func(d string) bool { return strings.HasSuffix(d, suffix) })
+	}
+	switch m := r.listener.manager; {
+	case !hasDomain("*") && !m.GetStripAnyHostPort() && !r.table.GetIgnorePortInHostMatching():
+		return "a port"
+	case !hasDomain(".") && !m.GetStripTrailingHostDot() && (!hasDomain("*") || hasDomain(":*")):
+		return "a final dot"
+	}
+	return ""
 }
 
 // limitsMoreThan tells whether r sends a descriptor that the other route does not.
