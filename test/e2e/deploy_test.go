@@ -40,6 +40,9 @@ func TestDeploy(t *testing.T) {
 			redis := lab.NewServer(t, lab.Config{})
 			e := runEnvoy(t, c.policies, c.config, "--redis", redis.URL())
 			e.awaitStatus(t, "acme", http.StatusOK)
+			if name == "envoy" || name == "istio" || name == "contour" {
+				e.awaitGuideOutput(t, name)
+			}
 			e.awaitStatus(t, "acme", http.StatusTooManyRequests)
 			e.awaitStatus(t, "", http.StatusOK)
 			e.awaitStatus(t, "", http.StatusTooManyRequests)
@@ -68,8 +71,30 @@ func (r *running) awaitStatus(t *testing.T, tenant string, status int) {
 	})
 }
 
+// awaitGuideOutput waits until the first request of a new tenant gets the output that a guide in deploy/ shows.
+func (r *running) awaitGuideOutput(t *testing.T, dir string) {
+	t.Helper()
+	guide, err := os.ReadFile("../../deploy/" + dir + "/README.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	tenant := 0
+	lab.Eventually(t, "the output of the guide", func() bool {
+		tenant++
+		resp := r.response(t, fmt.Sprint("new", tenant))
+		return strings.Contains(string(guide),
+			fmt.Sprintf("%s %s\nx-ratelimit-remaining: %s\n", resp.Proto, resp.Status, resp.Header.Get("x-ratelimit-remaining")))
+	})
+}
+
 // status is that of one request.
 func (r *running) status(t *testing.T, tenant string) int {
+	t.Helper()
+	return r.response(t, tenant).StatusCode
+}
+
+// response is that of one request, without its body.
+func (r *running) response(t *testing.T, tenant string) *http.Response {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, r.url, nil)
 	if err != nil {
@@ -83,7 +108,7 @@ func (r *running) status(t *testing.T, tenant string) int {
 		t.Fatal(err)
 	}
 	resp.Body.Close()
-	return resp.StatusCode
+	return resp
 }
 
 func readYAML(t *testing.T, name string, into any) {
@@ -177,6 +202,7 @@ func contourConfig(t *testing.T) string {
 		Service struct {
 			Domain   string
 			FailOpen bool `yaml:"failOpen"`
+			Headers  bool `yaml:"enableXRateLimitHeaders"`
 			Default  struct {
 				Descriptors []struct{ Entries []map[string]any }
 			} `yaml:"defaultGlobalRateLimitPolicy"`
@@ -199,6 +225,8 @@ func contourConfig(t *testing.T) string {
 		"timeout":           "0.05s",
 		"failure_mode_deny": !file.Service.FailOpen,
 		"rate_limits":       limits,
+
+		"enable_x_ratelimit_headers": map[bool]string{true: "DRAFT_VERSION_03", false: "OFF"}[file.Service.Headers],
 		"rate_limit_service": map[string]any{
 			"transport_api_version": "V3", "grpc_service": map[string]any{"envoy_grpc": map[string]any{"cluster_name": "ratelimit"}},
 		},

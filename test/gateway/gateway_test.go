@@ -295,6 +295,14 @@ spec:
 			return nil
 		})
 	}
+	await(t, "the output of the guide", func() error {
+		first := request{path: "/api", user: fmt.Sprint(time.Now().UnixNano())}.send(t)
+		output := fmt.Sprintf("%d OK\nx-ratelimit-remaining: %s\n", first.status, first.remaining)
+		if !strings.Contains(read(t, "../../deploy/envoy-gateway/README.md"), output) {
+			return fmt.Errorf("the guide does not show %q", output)
+		}
+		return nil
+	})
 	if err := g.service.Stop(); err != nil {
 		t.Fatal(err)
 	}
