@@ -33,7 +33,7 @@ func TestCheck_FindsEveryMistakeAtOnce(t *testing.T) {
 	path := policyFile(t, `domain: mesh
 policies:
   - endpoint_id: Bad Name
-    descriptor: [{key: a, value: 1}]
+    descriptor: [{key: a, value: [1]}]
     token_bucket: {rate: 10, burst: 0}
     fail_mode: maybe
     policy_version: 0

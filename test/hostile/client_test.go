@@ -257,7 +257,7 @@ func (v *victim) mustStop(t *testing.T) {
 func TestSignals_Flood(t *testing.T) {
 	t.Parallel()
 	var many strings.Builder
-	many.WriteString(policies)
+	many.WriteString(policies[:strings.Index(policies, "  - endpoint_id")])
 	for i := range 20000 {
 		many.WriteString(strings.NewReplacer("honest", "e"+strconv.Itoa(i), "client", "k"+strconv.Itoa(i)).Replace(
 			policies[strings.Index(policies, "  - endpoint_id"):]))

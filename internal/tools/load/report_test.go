@@ -122,5 +122,5 @@ func ExampleRun() {
 	fmt.Println(err)
 	// Output:
 	// --domain: is missing: the domain that the service's policies are for
-	// KEY=VALUE: are missing: say what to ask, like tenant=acme
+	// KEY=VALUE: are missing: give a descriptor, like tenant=acme
 }

@@ -299,7 +299,7 @@ var faults = []fault{
 		healthySentinel, setConfig("min-replicas-to-write", "2"), "min-replicas", report.Warn, "the loss of one", nil,
 	},
 	{"more than there are", healthySentinel, setConfig("min-replicas-to-write",
-		"3"), "min-replicas", report.Fail, "refuses every", nil},
+		"3"), "min-replicas", report.Fail, "rejects every", nil},
 	{"an impatient master", healthySentinel, setConfig("min-replicas-max-lag",
 		"1"), "min-replicas", report.Warn, "once a second", nil},
 	{"a long split", healthySentinel, setConfig("min-replicas-max-lag", "11"), "min-replicas", report.Warn, "11 s", nil},

@@ -186,13 +186,13 @@ var sentinelFaults = []fault{
 		"an account that sees other keys", "redis-1",
 		"acl setuser ratelimit ~*", "acl setuser ratelimit resetkeys ~rl:*",
 		status{"acl-excess": report.Warn},
-		"acl-excess", "GET of any key", "limit the account",
+		"acl-excess", "GET of any key", "limit the ACL user",
 	},
 	{
 		"an account that may empty the server", "redis-0",
 		"acl setuser ratelimit +flushall", "acl setuser ratelimit -flushall",
 		status{"acl-excess": report.Warn},
-		"acl-excess", "FLUSHALL", "limit the account",
+		"acl-excess", "FLUSHALL", "limit the ACL user",
 	},
 	{
 		"an account that cannot use the script", "redis-0",
