@@ -60,7 +60,9 @@ func (u usage) under(l limit, now time.Time, cutDebt, most bool) usage {
 		isSameWindow := l.window()+l.starts == u.window()+u.starts
 		isOtherCalendar := (l.months+u.months > 0 || l.starts+u.starts+l.zone+u.zone != "") && !isSameWindow
 		isCarried := isSameWindow && now.Before(ends) // The time zone and the start day may have changed.
-		if start, _ := l.around(now); !began.Before(start) || isCarried || most && isOtherCalendar {
+		start, _ := l.around(now)
+		wasChargedWithin := isSameWindow && !u.now.Before(start)
+		if !began.Before(start) || isCarried || most && (isOtherCalendar || wasChargedWithin) {
 			next.events = u.events
 		}
 	default:
