@@ -78,6 +78,7 @@ type use struct {
 	key      string
 	group    string // see limit.Charge.QuotaGroup
 	replaced bool
+	active   bool           // it would be part of the call without the dry runs, too
 	entries  []policy.Entry // the descriptor, if Envoy needs it again at the end of the stream
 
 	spends, refunds bool  // a descriptor has a cost, or a refund
@@ -158,6 +159,9 @@ func (e *Evaluation) add(policies *policy.Domain, domain string, d *Descriptor) 
 		e.ended = max(e.ended, hits)
 	}
 	for i := range matches {
+		if m := &matches[i]; d.Negative && m.Always == policy.Deny && len(m.Policy.Limits) == 0 {
+			m.Always = "" // Refunds are never denied, and unrelated descriptors share a use that has no bucket.
+		}
 		at := e.useOf(&matches[i], d.Entries)
 		e.uses[at].add(&matches[i], hits, d.Negative)
 		if i == 0 {
@@ -172,7 +176,8 @@ func isSlotID(hits int64) bool { return hits >= limit.NoSlot && hits <= limit.Ma
 
 // add takes the hits of one descriptor, and its limits if they are stricter.
 func (u *use) add(m *Match, hits int64, negative bool) {
-	u.Missing = cmp.Or(u.Missing, m.Missing)
+	isForDryRun := m.DryRun || negative && isSlotID(hits) && hits%2 == 1 // See audience.
+	u.Missing, u.active = cmp.Or(u.Missing, m.Missing), u.active || !isForDryRun
 	if u.admitsCall = u.admitsCall || m.admitsCall; u.Always != m.Always && max(u.Always, m.Always) == policy.Admit {
 		u.Always = "" // An allowlisted value does not exempt another that shares its bucket.
 	} else {
@@ -267,7 +272,7 @@ func (e *Evaluation) replace() {
 	byActive := map[string]bool{} // by the id of a replaced policy
 	for i := range e.uses {
 		for _, id := range e.uses[i].Policy.Replaces {
-			byActive[id] = byActive[id] || !e.uses[i].DryRun
+			byActive[id] = byActive[id] || e.uses[i].active
 		}
 	}
 	for i := range e.uses {

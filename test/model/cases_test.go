@@ -42,6 +42,12 @@ func TestShortHistories(t *testing.T) {
 		}
 		return h
 	}
+	listed := func(h history) history {
+		h[0].load.overrides = []override{
+			{when: map[string][]string{"model": {"ab"}}, always: "admit"}, {when: map[string][]string{"tenant": {"ab"}}, always: "deny"},
+		}
+		return h
+	}
 	routed := func(value string) item {
 		return item{action: request, amount: 1, entries: []entry{{key: "endpoint_id", value: "p"}, {key: "tenant", value: value}}}
 	}
@@ -124,6 +130,13 @@ func TestShortHistories(t *testing.T) {
 		{"Envoy does not lift an override to 0 requests a second", "-", []history{
 			overridden(policy{list: true, limits: []limit{{name: "p", algorithm: fixedWindow, size: 1, period: time.Second, counts: "requests"}}}, limit{}),
 			start(item{action: request, entries: tenant, amount: 1, override: window(5, time.Second)}),
+		}},
+		{"a slot ID that only a shadow policy needs replaces no enforced one", "+-", []history{
+			load(policy{limits: daily(5), charge: afterResponse, descriptor: []entry{{key: "model"}}}, policy{limits: daily(9), replaces: "p"}, policy{running: slots(1), shadow: true}),
+			start(one), end(released, item{action: report, entries: other, amount: 5}), start(oneOther),
+		}},
+		{"a refund of a denylisted client does not deny another descriptor", "+", []history{
+			listed(load(policy{limits: daily(9), descriptor: []entry{{key: "tenant"}, {key: "model"}}})), start(oneOther, do(refund, 1)),
 		}},
 		{"a limit can be 4294967295", "++++-", []history{
 			load(policy{limits: daily(maxLimit)}), repeat(5, start(do(request, 1e9))),

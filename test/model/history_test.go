@@ -175,7 +175,7 @@ func (s setup) play(t *testing.T, h history, compare bool) (r run) {
 // leftFor returns the largest cost that certainly fits.
 func (m *model) leftFor(it item, now time.Time) int64 {
 	left := int64(maxLimit)
-	for _, c := range m.claims([]item{it}, false) {
+	for _, c := range m.claims([]item{it}) {
 		for _, u := range m.buckets[c.name].most.under(c, now, true) {
 			if !u.countsRequests() {
 				left = min(left, max(u.left(), 0))

@@ -64,6 +64,7 @@ type model struct {
 	buckets  map[string]state
 	acquired map[int]bool // the requests that were allowed under a concurrency limit
 	marked   map[int]bool // the requests whose slot ID an enforced policy needs
+	isMarked bool         // the request of the call is one of those
 	cache    *cache       // nil if it is off
 }
 
@@ -132,7 +133,14 @@ func (m *model) policies(items []item) (matched [][]policy) {
 	for _, it := range items {
 		matched = append(matched, m.match(it))
 	}
-	for _, by := range slices.Concat(matched...) {
+	var all []policy
+	for i, it := range items {
+		for _, p := range matched[i] {
+			p.shadow = p.shadow || it.action == release && !m.isMarked // Only shadow policies made Envoy send this.
+			all = append(all, p)
+		}
+	}
+	for _, by := range all {
 		for i := range matched {
 			matched[i] = slices.DeleteFunc(matched[i], func(p policy) bool {
 				return p.id == by.replaces && (p.shadow || !by.shadow) && items[i].action != release
@@ -143,8 +151,8 @@ func (m *model) policies(items []item) (matched [][]policy) {
 }
 
 // claims returns one claim for each bucket of a call.
-func (m *model) claims(items []item, marked bool) (claims []*claim) {
-	hasEnded := func(p policy) bool { return hasSlotID(items) && (marked || p.shadow) }
+func (m *model) claims(items []item) (claims []*claim) {
+	hasEnded := func(p policy) bool { return hasSlotID(items) && (m.isMarked || p.shadow) }
 	// The protocol does not tell requests from usage reports, so the documentation defines which is which.
 	matched, isReport := m.policies(items), map[string]bool{}
 	for i, it := range items {
@@ -265,6 +273,7 @@ func (c *claim) apply(override limit) {
 // check compares the answer to a call with the documentation, and charges the call. It tells whether the model knew
 // the usage of all buckets exactly.
 func (m *model) check(k call, got answer) (exact bool, err error) {
+	m.isMarked = m.marked[k.request]
 	unreplaced := slices.Clone(k.items)
 	for i := range unreplaced {
 		unreplaced[i].action = request
@@ -275,7 +284,7 @@ func (m *model) check(k call, got answer) (exact bool, err error) {
 			return true, got.isBlocked()
 		}
 	}
-	claims := m.claims(k.items, m.marked[k.request])
+	claims := m.claims(k.items)
 	if !k.ended {
 		requests := filter(claims, func(c *claim) bool { return !c.shadow && c.requests > 0 })
 		m.marked[k.request] = slices.ContainsFunc(requests, func(c *claim) bool {
