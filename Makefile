@@ -2,7 +2,6 @@
 
 GO            ?= go
 GOLANGCI_LINT := github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0
-APIDIFF       := golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f
 ACTIONLINT    := github.com/rhysd/actionlint/cmd/actionlint@v1.7.7
 ENVOY_GATEWAY := github.com/envoyproxy/gateway/cmd/envoy-gateway@v1.9.1
 ISTIOD        := istio.io/istio/pilot/cmd/pilot-discovery@v0.0.0-20260827124520-eed52ebb66ad
@@ -53,7 +52,7 @@ test-all: test $(BIN)/helm ## Run those, then the slow ones and those that need 
 	$(GO) test -shuffle=on -timeout 15m $(WHOLE)
 	$(GO) test -race -shuffle=on -timeout 15m -p 1 -parallel 1 $(RACING) # they measure times, which others would lengthen
 
-check: vet lint tidy api workflows ## Vet, lint, formatting, tidy go.mod, Go packages compatible with the last release, GitHub workflows
+check: vet lint tidy api workflows ## Vet, lint, formatting, tidy go.mod, the exported Go API unchanged, GitHub workflows
 
 vet:
 	$(GO) vet ./...
@@ -65,8 +64,8 @@ tidy:
 	$(GO) mod tidy -diff
 	$(GO) mod verify
 
-api: $(BIN)/apidiff
-	scripts/api.sh $(BIN)/apidiff
+api:
+	$(GO) test ./test/arch -run PublicAPI
 
 workflows: $(BIN)/actionlint
 	$(BIN)/actionlint .github/workflows/*.yaml
@@ -80,10 +79,6 @@ docs: $(BIN)/helm ## Write what is generated: tables in docs/, deploy/istio, and
 # Rebuilt when the Makefile, and so perhaps the pinned version, changes. It takes a minute or two, once.
 $(BIN)/golangci-lint: Makefile
 	GOBIN=$(abspath $(BIN)) $(GO) install $(GOLANGCI_LINT)
-	@touch $@
-
-$(BIN)/apidiff: Makefile
-	GOBIN=$(abspath $(BIN)) $(GO) install $(APIDIFF)
 	@touch $@
 
 $(BIN)/actionlint: Makefile
