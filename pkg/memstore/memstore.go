@@ -12,7 +12,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 

@@ -17,7 +17,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/internal/failure"
 )
 
 // TestMain runs the tests, and then checks that they have asserted the whole decision table.

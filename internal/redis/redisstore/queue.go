@@ -4,7 +4,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/internal/failure"
 )
 
 // queue holds the calls that wait for a connection. Its lock is never held while anything waits.

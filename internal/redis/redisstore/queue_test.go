@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/internal/failure"
 )
 
 func TestQueue_ABatchIsWhatHasArrivedAndWaitsForNothing(t *testing.T) {

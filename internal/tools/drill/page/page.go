@@ -13,8 +13,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/tools/drill"
-	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 //go:embed parts.gohtml
