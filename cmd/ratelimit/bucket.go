@@ -64,7 +64,7 @@ func (c *bucketCmd) Run(s *streams, env environment) error {
 	if len(matches) == 0 {
 		return describe.ErrUnmatched
 	}
-	if m := matches[0]; len(matches) == 1 && len(m.Buckets()) == 0 && m.Always == "" && !c.JSON {
+	if m := matches[0]; len(matches) == 1 && len(m.Buckets()) == 0 && m.Listed() == "" && !c.JSON {
 		return fmt.Errorf("%s allows every request, so it has no buckets", m.Policy.Endpoint.ID)
 	}
 	found, err := c.read(redis, matches)
@@ -80,7 +80,7 @@ func (c *bucketCmd) Run(s *streams, env environment) error {
 }
 
 // read returns the usage, after the reset if one is wanted. It waits until the store is connected.
-func (c *bucketCmd) read(redis server.Deployment, matches []evaluator.Match) (usage.Descriptor, error) {
+func (c *bucketCmd) read(redis server.Deployment, matches []evaluator.Rule) (usage.Descriptor, error) {
 	store, stop, err := server.OpenStore(server.StoreConfig{
 		Redis: redis, Connections: 1, Budget: time.Second, NoCache: true, Breaker: failure.BreakerConfig{NoEarlyEnd: true},
 	})

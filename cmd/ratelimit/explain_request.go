@@ -92,7 +92,7 @@ func (f *requestFlags) explainRequest(s *streams, domain *policy.Domain, request
 	}
 	for _, entries := range descriptors {
 		m := evaluator.Lookup(domain, entries)[0]
-		if id := m.Policy.Endpoint.ID; slices.Contains(replaced, id) && m.Always == "" {
+		if id := m.Policy.Endpoint.ID; slices.Contains(replaced, id) && m.Listed() == "" {
 			misses = append(misses, id+": another policy replaces it")
 			continue
 		}

@@ -11,9 +11,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
-	"github.com/honestlimit/ratelimit/pkg/rls"
 )
 
 // The metrics. A hit is what one request costs, so they count hits and not requests.
@@ -46,10 +46,10 @@ var descriptions = func() (d [metricCount]*prometheus.Desc) {
 // maxRequested is how many names with values of requests have counters of their own.
 const maxRequested = 10_000
 
-// Metrics is a Decider that has another one decide, and counts hits as envoyproxy/ratelimit does, for dashboards that
+// Metrics is an Executor that has another one decide, and counts hits as envoyproxy/ratelimit does, for dashboards that
 // exist. It is a prometheus.Collector.
 type Metrics struct {
-	next rls.Decider
+	next evaluator.Executor
 	near float32
 
 	// configured has the counters of all rules there ever were, by their Endpoint.Alias.
@@ -64,7 +64,7 @@ type hits struct {
 }
 
 // NewMetrics returns a Metrics that asks next. Near is Settings.NearLimitRatio.
-func NewMetrics(next rls.Decider, near float32) *Metrics {
+func NewMetrics(next evaluator.Executor, near float32) *Metrics {
 	m := &Metrics{next: next, near: near, requested: map[string]*hits{}}
 	m.configured.Store(&map[string]*hits{})
 	return m
@@ -81,12 +81,12 @@ func (m *Metrics) Configure(endpoints []*limit.Endpoint) {
 	m.configured.Store(&now)
 }
 
-// Decide implements rls.Decider.
-func (m *Metrics) Decide(ctx context.Context, charges []limit.Charge, results []limit.Result) failure.Decision {
-	decided := m.next.Decide(ctx, charges, results)
-	for i := range charges {
-		if len(charges[i].Limits) > 0 {
-			m.count(&charges[i], &results[i], decided.Cause)
+// Execute implements evaluator.Executor.
+func (m *Metrics) Execute(ctx context.Context, plan *evaluator.Plan) failure.Decision {
+	decided := m.next.Execute(ctx, plan)
+	for _, op := range plan.Operations {
+		if len(op.Limits) > 0 {
+			m.count(&op.Charge, &op.Result, decided.Cause)
 		}
 	}
 	return decided

@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/common/expfmt"
 
+	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
@@ -21,14 +22,14 @@ import (
 // counter decides as one bucket with a limit does that charges every request.
 type counter struct{ used int64 }
 
-func (b *counter) Decide(_ context.Context, charges []limit.Charge, results []limit.Result) failure.Decision {
-	c := &charges[0]
+func (b *counter) Execute(_ context.Context, p *evaluator.Plan) failure.Decision {
+	c := p.Operations[0]
 	if c.Limits[0] == limit.None {
 		return failure.Decision{Reason: failure.RateLimited, Cause: failure.CauseBlocked}
 	}
 	b.used += c.Cost
 	left := c.Limits[0].Tokens() - b.used
-	results[0] = limit.Result{Allowed: left >= 0, Remaining: left}
+	c.Result = limit.Result{Allowed: left >= 0, Remaining: left}
 	return failure.Decision{Cause: failure.CauseNone, Allowed: left >= 0}
 }
 
@@ -73,7 +74,7 @@ func TestMetrics_CountHitsLikeThePeer(t *testing.T) {
 		m := NewMetrics(&counter{}, 0.8)
 		for _, cost := range c.costs {
 			c.charge.Cost, c.charge.Endpoint = cost, &limit.Endpoint{Alias: "d.k"}
-			m.Decide(t.Context(), []limit.Charge{c.charge}, make([]limit.Result, 1))
+			(&evaluator.Evaluator{Executor: m}).Decide(t.Context(), []limit.Charge{c.charge}, make([]limit.Result, 1))
 		}
 		got := strings.ReplaceAll(strings.Join(metricsOf(t, m), ", "), `{domain="d",key1="k",key2=""}`, "")
 		if got != c.want {
@@ -85,7 +86,7 @@ func TestMetrics_CountHitsLikeThePeer(t *testing.T) {
 func TestMetrics_HaveTheLabelsOfThePeer(t *testing.T) {
 	m := NewMetrics(&counter{}, 0.8)
 	ask := func(alias string) {
-		m.Decide(t.Context(), []limit.Charge{{
+		(&evaluator.Evaluator{Executor: m}).Decide(t.Context(), []limit.Charge{{
 			Cost: 1, Endpoint: &limit.Endpoint{Alias: alias}, Limits: []limit.Limit{limit.None},
 		}}, make([]limit.Result, 1))
 	}
@@ -117,7 +118,7 @@ func TestMetrics_GoToStatsd(t *testing.T) {
 	m := NewMetrics(&counter{}, 0.8)
 	ask := func() {
 		charge := limit.Charge{Cost: 1, Endpoint: &limit.Endpoint{Alias: "d.k_a:b\n.ip_10.0.0.1"}, Limits: []limit.Limit{limit.None}}
-		m.Decide(t.Context(), []limit.Charge{charge}, make([]limit.Result, 1))
+		(&evaluator.Evaluator{Executor: m}).Decide(t.Context(), []limit.Charge{charge}, make([]limit.Result, 1))
 	}
 	received := func() string {
 		conn, err := listener.Accept()
@@ -167,7 +168,7 @@ func TestMetrics_GoToStatsdInDatagrams(t *testing.T) {
 			alias += strings.Repeat("x", maxDatagram)
 		}
 		charge := limit.Charge{Cost: 1, Endpoint: &limit.Endpoint{Alias: alias}, Limits: []limit.Limit{limit.None}}
-		m.Decide(t.Context(), []limit.Charge{charge}, make([]limit.Result, 1))
+		(&evaluator.Evaluator{Executor: m}).Decide(t.Context(), []limit.Charge{charge}, make([]limit.Result, 1))
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel() // so that it sends once

@@ -1,95 +1,188 @@
 package evaluator
 
 import (
-	"cmp"
-	"math/rand/v2"
+	"slices"
 
+	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-var noTokens = []limit.Limit{limit.None}
+// Operation is one thing that a call does to one bucket, and its result.
+type Operation struct {
+	limit.Charge
+	// Fixed is set if the result does not depend on the bucket, so that the store is not asked. It is CauseExempt,
+	// CauseBlocked or CauseCostAboveMax.
+	Fixed failure.Cause
+	// Result is valid if the cause of the decision is CauseNone.
+	Result limit.Result
 
-// plan chooses the operations of use i.
-func (e *Evaluation) plan(i int, allShadow bool) {
-	u := &e.uses[i]
-	p, cost := u.Policy, max(-maxHits, min(u.cost, maxHits))
-	hasEnded := e.ended != 0 && (u.DryRun || e.ended%2 == 0)
-	isReport := p.Charging == limit.AfterResponse && (u.reports || hasEnded)
-	isRequest := u.spends && !isReport && !u.isSkipped()
-	if isRequest && p.NeedsEnd() {
-		e.ifAllowed.add(u)
-		e.ifDenied.add(u)
+	// isUnverified marks a release whose ID may never have held a slot. The fallback limiter cannot check IDs.
+	isUnverified bool
+	claim        *claim
+}
+
+// Plan has the operations of one call. Those that go to the store have distinct keys.
+type Plan struct {
+	Operations []*Operation
+
+	slot int64 // the ID under which the request takes its slots, 0 if it takes none
+	// The policies that have to recognize the end of the request, if it is allowed and if it is denied.
+	ifAllowed, ifDenied audience
+
+	batch batch // memory for the executor
+}
+
+// audience says which policies need the call at the end of a request. The wider one is the larger value.
+type audience uint8
+
+const (
+	noPolicy audience = iota
+	shadowPolicies
+	enforcedPolicies
+)
+
+func (p *Plan) reset() { *p = Plan{Operations: recycled(p.Operations), batch: p.batch.emptied()} }
+
+// build plans the operations of all claims. With allShadow, none of them can deny the request.
+func (p *Plan) build(claims []*claim, allShadow bool) {
+	p.prepareEnd(claims)
+	for _, c := range claims {
+		p.planDenial(c)
+		p.planSlots(c)
+		p.planTokens(c)
 	}
-
-	if u.Always == policy.Deny && u.spends {
-		// This is denied without asking the store. Its key names the bucket in logs and top lists.
-		denial := limit.Bucket{Key: u.key + ":denied", Limits: noTokens, Endpoint: &p.Endpoint}
-		isRequest, u.denial = false, e.push(i, denial.Spend(1, 1, limit.IfAdmitted), allShadow)
-		e.charges[u.denial].Quota, e.charges[u.denial].QuotaGroup = false, ""
+	for _, op := range p.Operations {
+		op.Shadow = op.claim.Policy.Shadow || allShadow
 	}
-
-	switch {
-	case u.Slots.Key == "":
-	case u.release != 0: // A replaced policy releases too, because the policies may have changed since the request.
-		if id := cmp.Or(e.ended, u.release); id&^1 != limit.NoSlot {
-			u.slots = e.push(i, u.Slots.Release(id), allShadow)
-			e.charges[u.slots].Unsure = !hasEnded
-		}
-	case isRequest && !hasEnded:
-		if e.ifAllowed.add(u); e.acquired == 0 {
-			e.acquired = limit.NoSlot + 2 + 2*rand.Int64N((limit.MaxSlot-limit.NoSlot)/2)
-		}
-		u.slots = e.push(i, u.Slots.Acquire(e.acquired), allShadow)
+	if len(p.Operations) > 0 {
+		return
 	}
-
-	switch {
-	case u.Tokens.Key == "" || u.isSkipped():
-	case u.refunds && (!u.spends || cost < 0):
-		if u.Blocks() {
-			cost = 0 // A write would drop the usage of the limits that the policy had before it was blocked.
-		}
-		u.tokens = e.push(i, u.Tokens.Refund(-cost), allShadow)
-	case isRequest:
-		u.tokens = e.push(i, u.Tokens.Spend(1, cost, p.Charging), allShadow)
-	case u.spends && isReport:
-		u.tokens = e.push(i, u.Tokens.Report(cost), allShadow)
+	if c := exemption(claims); c != nil {
+		p.add(c, limit.Charge{Endpoint: &c.Policy.Endpoint}).Fixed = failure.CauseExempt
 	}
 }
 
-// push adds an operation of use i, and returns its index.
-func (e *Evaluation) push(i int, c limit.Charge, allShadow bool) int {
-	u := &e.uses[i]
-	c.Shadow = u.Policy.Shadow || allShadow
-	if c.IsSlot() && u.Policy.Running != nil {
-		// Overrides with different windows have different buckets for tokens, but the same slots.
-		for at := range e.charges {
-			if e.charges[at].Key == c.Key {
-				e.charges[at].Limits = stricter(e.charges[at].Limits, c.Limits)
-				return at
-			}
+// prepareEnd finds out which policies need the end of the request, and chooses its slot ID.
+func (p *Plan) prepareEnd(claims []*claim) {
+	for _, c := range claims {
+		wants := enforcedPolicies
+		if c.DryRun {
+			wants = shadowPolicies
 		}
-	} else {
-		c.MaxCost, c.Quota, c.QuotaGroup = u.Policy.MaxCost, u.Policy.Quota, u.group
+		if c.isRequest() && c.Policy.NeedsEnd() {
+			p.ifAllowed, p.ifDenied = max(p.ifAllowed, wants), max(p.ifDenied, wants)
+		}
+		if c.takesSlot() {
+			p.ifAllowed = max(p.ifAllowed, wants)
+		}
 	}
-	e.charges, e.owners = append(e.charges, c), append(e.owners, i)
-	return len(e.charges) - 1
+	if slices.ContainsFunc(claims, (*claim).takesSlot) {
+		p.slot = newSlot(p.ifAllowed)
+	}
 }
 
-// audience says which policies need a slot ID back. An ID that only dry runs need is odd, and enforced policies do not
-// take it for the end of a stream: they would not have seen it without the dry runs.
-type audience struct{ dryRun, active bool }
+// isRequest tells whether the policy counts a new request. A usage report for the same bucket shows that it is none.
+func (c *claim) isRequest() bool { return c.request.isSet() && !c.report.isSet() && c.counts() }
 
-func (a *audience) add(u *use) { a.dryRun, a.active = a.dryRun || u.DryRun, a.active || !u.DryRun }
+func (c *claim) isDenylisted() bool { return c.Listed() == policy.Deny }
 
-// id returns the slot ID for the audience from an even one, 0 if no policy needs it.
-func (a audience) id(even int64) int64 {
-	switch {
-	case a.active:
-		return even
-	case a.dryRun:
-		return even + 1
-	default:
-		return 0
+func (c *claim) takesSlot() bool {
+	isRunning := c.isRequest() && !c.request.isOver && !c.release.isSet()
+	return c.hasSlots() && isRunning && !c.isDenylisted()
+}
+
+// planDenial denies what is on a denylist. Neither replaces nor another quota lifts that.
+func (p *Plan) planDenial(c *claim) {
+	if !c.isDenylisted() || !c.spends() {
+		return
 	}
+	// The key names the bucket in logs and top lists.
+	c.denial = p.add(c, limit.Bucket{Key: c.key, Endpoint: &c.Policy.Endpoint}.Spend(1, 1, limit.IfAdmitted))
+	c.denial.fix(failure.CauseBlocked)
+}
+
+func (p *Plan) planSlots(c *claim) {
+	switch {
+	case c.takesSlot():
+		c.slots = p.addSlots(c, c.Slots.Acquire(p.slot))
+	case c.hasSlots() && c.release.slot != 0:
+		// A policy that does not count releases too, because the policies may have changed since the request.
+		c.slots = p.addSlots(c, c.Slots.Release(c.release.slot))
+		c.slots.isUnverified = c.release.mayBeRefund || c.release.forShadow && !c.DryRun
+	}
+}
+
+func (p *Plan) addSlots(c *claim, charge limit.Charge) *Operation {
+	if !c.hasTokens() {
+		return p.addLimited(c, charge)
+	}
+	// Rate limit overrides with different windows have different buckets for tokens, but the same slots.
+	for _, op := range p.Operations {
+		if op.Key == charge.Key {
+			op.Limits = stricter(op.Limits, charge.Limits)
+			return op
+		}
+	}
+	return p.add(c, charge) // A free slot is no alternative to an exhausted quota, so this is never one.
+}
+
+func (p *Plan) planTokens(c *claim) {
+	if !c.hasTokens() || !c.counts() {
+		return
+	}
+	spent, refunded := c.request.tokens+c.report.tokens, c.refund.tokens
+	switch {
+	case c.refund.isSet() && (!c.spends() || refunded > spent):
+		tokens := min(refunded-spent, maxTokens)
+		if c.hasZeroLimit() {
+			tokens = 0 // A write would drop the usage of the limits that the policy had before it was blocked.
+		}
+		c.tokens = p.addLimited(c, c.Tokens.Refund(tokens))
+	case c.report.isSet():
+		c.tokens = p.addLimited(c, c.Tokens.Report(min(spent-refunded, maxTokens)))
+	case c.request.isSet() && !c.isDenylisted():
+		c.tokens = p.addLimited(c, c.Tokens.Spend(1, min(spent-refunded, maxTokens), c.Policy.Charging))
+	}
+}
+
+// addLimited adds an operation on the main bucket of a policy, to which quota and max_cost apply.
+func (p *Plan) addLimited(c *claim, charge limit.Charge) *Operation {
+	charge.Quota, charge.QuotaGroup = c.Policy.Quota, c.group
+	op := p.add(c, charge)
+	op.fix(neverFits(&op.Charge, c.Policy.MaxCost))
+	return op
+}
+
+func (p *Plan) add(c *claim, charge limit.Charge) *Operation {
+	op := grow(&p.Operations)
+	op.Charge, op.claim = charge, c
+	return op
+}
+
+// fix denies an operation without the store, unless the cause is CauseNone.
+func (op *Operation) fix(cause failure.Cause) {
+	if cause != failure.CauseNone {
+		op.Fixed, op.Result = cause, limit.Result{RetryAfter: limit.Never}
+	}
+}
+
+// neverFits returns why a charge is denied whatever its bucket holds, and CauseNone if it is not. A maxCost of 0 is no
+// bound.
+func neverFits(c *limit.Charge, maxCost int64) failure.Cause {
+	if c.Returns() {
+		return failure.CauseNone
+	}
+	for i, l := range c.Limits {
+		if l.Tokens() == 0 {
+			return failure.CauseBlocked
+		}
+		if !c.Always() && c.Demand(i).Need > l.Tokens() {
+			return failure.CauseCostAboveMax
+		}
+	}
+	if maxCost > 0 && c.Need() > maxCost {
+		return failure.CauseCostAboveMax
+	}
+	return failure.CauseNone
 }

@@ -21,8 +21,9 @@ type Verdict struct {
 	ShadowPolicy *policy.Policy
 	// Statuses has one entry for each descriptor.
 	Statuses []Status
-	// SlotID is what Envoy sends back when the request ends, 0 for nothing.
-	SlotID int64
+	// SlotID is what Envoy sends back when the request ends, 0 for nothing. HoldsSlot tells whether that releases any.
+	SlotID    int64
+	HoldsSlot bool
 	// Metadata has the policy.Policy.Metadata of each policy that admits the request, in the order of the descriptors.
 	Metadata [][]byte
 	// Charged has the derived descriptors of an allowed request that Envoy sends again at the end of the stream.
@@ -53,113 +54,133 @@ type Usage struct {
 }
 
 // conclude fills the verdict from the decision and the results.
-func (e *Evaluation) conclude(descriptors Descriptors, showShadow bool) {
-	d := e.Decision
-	if len(e.charges) > 0 {
-		e.Policy, e.Usage = e.uses[e.owners[d.Governing]].Policy, e.usage(d.Governing, showShadow)
-	}
-	if d.ShadowReason != 0 {
-		e.ShadowPolicy = e.uses[e.owners[d.ShadowGoverning]].Policy
-	}
+func (e *Evaluation) conclude(showShadow bool) {
+	e.nameGoverning(showShadow)
 	exhaustedFor := e.exhaustedFor()
-	for _, at := range e.shown {
-		e.Statuses = append(e.Statuses, e.status(at, exhaustedFor, showShadow))
+	for _, c := range e.shown {
+		e.Statuses = append(e.Statuses, e.status(c, exhaustedFor, showShadow))
 	}
-	for i := range e.uses {
-		u := &e.uses[i]
-		if u.entries != nil && d.Allowed && u.spends && !u.isSkipped() && (e.admits(u) || u.slots != none) {
-			e.Charged = append(e.Charged, u.entries)
+	for _, c := range e.claims.all {
+		if c.entries != nil && e.wasCharged(c) {
+			e.Charged = append(e.Charged, c.entries)
 		}
-		if u.Policy.Metadata != nil && !u.replaced && !u.DryRun && e.admits(u) {
-			e.Metadata = append(e.Metadata, u.Policy.Metadata)
+		if c.Policy.Metadata != nil && !c.isReplaced && !c.DryRun && e.allows(c) {
+			e.Metadata = append(e.Metadata, c.Policy.Metadata)
 		}
 	}
-	if e.SlotID = e.ifDenied.id(limit.NoSlot); d.Allowed {
-		e.SlotID = e.ifAllowed.id(cmp.Or(e.acquired, limit.NoSlot))
+	switch {
+	case !e.Decision.Allowed:
+		e.SlotID = endMarker(e.plan.ifDenied)
+	case e.plan.slot != 0:
+		e.SlotID, e.HoldsSlot = e.plan.slot, true
+	default:
+		e.SlotID = endMarker(e.plan.ifAllowed)
 	}
-	e.OpenGroups = e.openGroups(descriptors)
-	if i := e.exempt(false); i != none && e.uses[e.owners[d.Governing]].DryRun { // Only dry runs were charged.
-		e.Policy, e.Usage = e.uses[i].Policy, Usage{}
-		e.Decision.Reason, e.Decision.Cause = failure.Allowed, failure.CauseExempt
+	e.hideDryRuns()
+}
+
+// nameGoverning finds the policies that the decision refers to.
+func (e *Evaluation) nameGoverning(showShadow bool) {
+	ops := e.plan.Operations
+	if len(ops) == 0 {
+		return
 	}
+	governing := ops[e.Decision.Governing]
+	e.Policy, e.Usage = governing.claim.Policy, e.usage(governing, showShadow)
+	if e.Decision.ShadowReason != 0 {
+		e.ShadowPolicy = ops[e.Decision.ShadowGoverning].claim.Policy
+	}
+}
+
+// hideDryRuns makes an exempt request look the same whether or not shadow policies were charged for it.
+func (e *Evaluation) hideDryRuns() {
+	exempt := exemption(e.claims.all)
+	if exempt == nil || exempt.DryRun || !e.plan.Operations[e.Decision.Governing].claim.DryRun {
+		return
+	}
+	e.Policy, e.Usage = exempt.Policy, Usage{}
+	e.Decision.Reason, e.Decision.Cause = failure.Allowed, failure.CauseExempt
 }
 
 // exhaustedFor returns how long it takes until every limit that an allowed request has used up has a token again.
 func (e *Evaluation) exhaustedFor() (longest time.Duration) {
-	for i, r := range e.results {
-		if e.Decision.Allowed && r.Remaining <= 0 && e.charges[i].Votes() {
-			longest = max(longest, r.ResetAfter)
+	for _, op := range e.plan.Operations {
+		if e.Decision.Allowed && op.Result.Remaining <= 0 && op.Votes() {
+			longest = max(longest, op.Result.ResetAfter)
 		}
 	}
 	return longest
 }
 
-func (e *Evaluation) status(at int, exhaustedFor time.Duration, showShadow bool) Status {
-	if at == none {
+// status describes the claim of a descriptor, which is nil if it has no policy.
+func (e *Evaluation) status(c *claim, exhaustedFor time.Duration, showShadow bool) Status {
+	if c == nil {
 		return Status{}
 	}
-	u := &e.uses[at]
-	s := Status{Denied: !e.admits(u), Exempt: u.isExempt() && !u.DryRun}
-	charge := u.tokens
-	if charge == none {
-		charge = u.slots
-	}
-	if charge == none || u.replaced {
+	s := Status{Denied: !e.allows(c), Exempt: c.Action() == Exempt && !c.DryRun}
+	op := cmp.Or(c.tokens, c.slots)
+	if op == nil || c.isReplaced {
 		return s
 	}
-	s.Shadow, s.Usage = e.charges[charge].Shadow, e.usage(charge, showShadow)
+	s.Shadow, s.Usage = op.Shadow, e.usage(op, showShadow)
 	// Envoy shows the reset of the first status with the least remaining. That must contradict neither Retry-After nor
 	// another limit that has just run out as well.
-	if s.Usage.Remaining == 0 && e.charges[charge].Votes() {
+	if s.Usage.Remaining == 0 && op.Votes() {
 		s.Usage.Reset = max(s.Usage.Reset, exhaustedFor)
 	}
 	s.Usage.Reset = cmp.Or(e.Decision.RetryAfter, s.Usage.Reset)
 	return s
 }
 
-func (e *Evaluation) usage(charge int, showShadow bool) Usage {
-	if e.Decision.Cause != failure.CauseNone || e.uses[e.owners[charge]].denial == charge {
+func (e *Evaluation) usage(op *Operation, showShadow bool) Usage {
+	if e.Decision.Cause != failure.CauseNone || len(op.Limits) == 0 {
 		return Usage{}
 	}
-	c, r := &e.charges[charge], &e.results[charge]
+	r := &op.Result
 	return Usage{
-		Limit: &c.Limits[r.Limit], Name: c.Endpoint.LimitNames[r.Limit], Remaining: max(r.Remaining, 0),
-		Reset: r.ResetAfter, Public: !c.IsSlot() && (showShadow || !c.Shadow),
+		Limit: &op.Limits[r.Limit], Name: op.Endpoint.LimitNames[r.Limit], Remaining: max(r.Remaining, 0),
+		Reset: r.ResetAfter, Public: !op.IsSlot() && (showShadow || !op.Shadow),
 	}
 }
 
-// admits tells whether the buckets of a use had room for the request, or deny nothing.
-func (e *Evaluation) admits(u *use) bool {
-	hasRoom := func(charge int) bool {
-		switch {
-		case charge == none || e.charges[charge].Shadow:
-			return true
-		case e.Decision.Cause == failure.CauseNone:
-			return e.results[charge].Allowed
-		default:
-			return e.Decision.Allowed || charge != e.Decision.Governing
-		}
+// allows tells whether the buckets of a claim had room for the request, or deny nothing.
+func (e *Evaluation) allows(c *claim) bool {
+	return e.hasRoom(c.tokens) && e.hasRoom(c.slots) && e.hasRoom(c.denial)
+}
+
+func (e *Evaluation) hasRoom(op *Operation) bool {
+	switch {
+	case op == nil || op.Shadow:
+		return true
+	case e.Decision.Cause == failure.CauseNone:
+		return op.Result.Allowed
+	default: // There are no results, so only the operation that denied is known.
+		return e.Decision.Allowed || op != e.plan.Operations[e.Decision.Governing]
 	}
-	return hasRoom(u.tokens) && hasRoom(u.slots) && hasRoom(u.denial)
+}
+
+// wasCharged tells whether an allowed request has left something in the buckets of a claim.
+func (e *Evaluation) wasCharged(c *claim) bool {
+	return e.Decision.Allowed && c.spends() && c.counts() && (e.allows(c) || c.slots != nil)
 }
 
 // openGroups returns what the descriptors have for the keys of policy.Policy.QuotaBy, except for groups in which a
 // quota is exhausted. Envoy can then choose a backend that has room.
-func (e *Evaluation) openGroups(descriptors Descriptors) (open []map[string]any) {
-	first := slices.IndexFunc(e.uses, func(u use) bool {
-		return u.group != "" && !u.DryRun && max(u.tokens, u.slots) != none
+func (e *Evaluation) openGroups(list HitsList) (open []map[string]any) {
+	first := slices.IndexFunc(e.claims.all, func(c *claim) bool {
+		return c.group != "" && !c.DryRun && cmp.Or(c.tokens, c.slots) != nil
 	})
-	if first == none {
+	if first < 0 {
 		return nil
 	}
-	by, done := e.uses[first].Policy.QuotaBy, map[string]bool{}
-	for i := range e.uses {
-		if u := &e.uses[i]; !e.admits(u) {
-			done[u.group] = true
+	by, done := e.claims.all[first].Policy.QuotaBy, map[string]bool{}
+	for _, c := range e.claims.all {
+		if !e.allows(c) {
+			done[c.group] = true
 		}
 	}
 	for i, status := range e.Statuses {
-		d, _ := descriptors.At(i) // It was decoded before.
+		d, _ := list.At(i) // It was decoded before.
 		group := quotaGroup(d.Entries, by)
 		if group == "" || done[group] || !utf8.ValidString(group) || status.Denied {
 			continue

@@ -1,18 +1,17 @@
-// Package failure decides requests within a time budget, whatever the store does.
+// Package failure bounds the time that a request waits for the store, and says what happens if the store fails.
 //
-// Guard.Decide decides a request. The Breaker says whether the store may be asked at all. If it may, the store has the
-// budget to answer. What goes wrong has a Cause, and the decision table says what becomes of the request then. A Redis
-// timeout, for example, is CauseDeadline: if the endpoint fails closed, the Reason is FailClosed and the Answer
-// Unavailable, a 503.
+// Guard.Ask asks the store, if the Breaker allows that. The store has the budget to answer. What goes wrong has a
+// Cause, and Guard.ByFailMode looks it up in the decision table. A Redis timeout, for example, is CauseDeadline: if the
+// endpoint fails closed, the Reason is FailClosed and the Answer Unavailable, a 503.
 //
-// The package knows no Redis and no gRPC. All types are safe for concurrent use unless they say otherwise.
+// The package knows no policies, no Redis and no gRPC. All types are safe for concurrent use unless they say otherwise.
+// pkg/failure has aliases of all but Guard, so a field or method that is added to one of those becomes public.
 package failure
 
 import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -23,8 +22,8 @@ import (
 // DefaultBudget is the time that the store has for one request.
 const DefaultBudget = 20 * time.Millisecond
 
-// callerMargin is how long before the caller's own deadline the decision is ready.
-const callerMargin = 2 * time.Millisecond
+// CallerMargin is how long before the caller's own deadline the decision is ready.
+const CallerMargin = 2 * time.Millisecond
 
 // Emergency limits fail_open endpoints while the store is away; emergency.Limiter does.
 //
@@ -43,7 +42,7 @@ type GuardConfig struct {
 	MaxInFlight int
 }
 
-// Guard decides requests.
+// Guard stands between requests and a store.
 type Guard struct {
 	store     Store
 	breaker   *Breaker
@@ -52,7 +51,6 @@ type Guard struct {
 	inFlight  atomic.Int64
 	calls     sync.Pool // of *Call
 	late      late
-	waiters   slotWaiters
 }
 
 // NewGuard returns a guard in front of store. breaker may be nil for a store that cannot fail.
@@ -66,7 +64,6 @@ func NewGuard(store Store, breaker *Breaker, emergency Emergency, cfg GuardConfi
 	cfg.Budget = cmp.Or(cfg.Budget, DefaultBudget)
 	cfg.MaxInFlight = cmp.Or(cfg.MaxInFlight, 16384)
 	g := &Guard{store: store, breaker: breaker, emergency: emergency, cfg: cfg}
-	g.waiters.count = map[string]int64{}
 	g.late.wake = make(chan struct{}, 1)
 	g.calls.New = func() any {
 		c := &Call{done: make(chan struct{}, 1), release: g.release, timer: time.NewTimer(time.Hour)}
@@ -79,88 +76,13 @@ func NewGuard(store Store, breaker *Breaker, emergency Emergency, cfg GuardConfi
 // InFlight is the number of requests that wait for the store now.
 func (g *Guard) InFlight() int { return int(g.inFlight.Load()) }
 
-// Decide decides the charges of one request, which have distinct keys, all or nothing. It always returns within the
-// budget, and fills results, of the same length, if the decision's cause is CauseNone. It panics only if the store did.
-//
-// Charges in shadow mode are decided and made like all others, but they never change the decision.
-func (g *Guard) Decide(ctx context.Context, charges []limit.Charge, results []limit.Result) Decision {
-	if len(charges[0].Limits) == 0 {
-		return Decision{Reason: Allowed, Cause: CauseExempt, Allowed: true}
-	}
-	var began time.Time // only needed for further calls about slots
-	for i := range charges {
-		switch c := &charges[i]; {
-		case c.Operation() == limit.Acquire:
-			began = time.Now()
-		case c.Operation() == limit.Release && c.Endpoint.FailMode == limit.FailOpen && !c.Unsure:
-			g.emergency.Take(charges[i : i+1]) // It may have admitted the request that has ended.
-		}
-	}
-	for i := range charges {
-		if cause := impossible(&charges[i]); cause != CauseNone && charges[i].Votes() {
-			g.settle(ctx, charges)
-			return Decision{Reason: RateLimited, Cause: cause, Governing: i}
-		}
-	}
-	if cause := g.askStore(ctx, charges, results); cause != CauseNone {
-		return g.decideWithoutStore(charges, cause)
-	}
-	d := summarize(charges, results, false)
-	if !d.Allowed && !began.IsZero() {
-		d = g.resolveSlots(ctx, began, charges, results)
-	}
-	if d.Allowed && slices.ContainsFunc(charges, isShadow) {
-		d.noteShadow(Summarize(charges, results))
-	}
-	return d
-}
+// Budget is the longest that the store may hold up one request.
+func (g *Guard) Budget() time.Duration { return g.cfg.Budget }
 
-func isShadow(c limit.Charge) bool { return c.Shadow }
-
-// noteShadow records what would have been decided if the policies in shadow mode were enforced.
-func (d *Decision) noteShadow(shadow Decision) {
-	if !shadow.Allowed {
-		d.ShadowReason, d.ShadowGoverning = shadow.Reason, shadow.Governing
-	}
-}
-
-// settle makes the usage reports, refunds and releases of a call that is denied without asking the store. They concern
-// a request that was admitted earlier.
-func (g *Guard) settle(ctx context.Context, charges []limit.Charge) {
-	var due []limit.Charge
-	for i := range charges {
-		if c := &charges[i]; (c.Returns() || c.Operation() == limit.Report) && impossible(c) == CauseNone {
-			due = append(due, *c)
-		}
-	}
-	if due != nil {
-		g.askStore(ctx, due, make([]limit.Result, len(due)))
-	}
-}
-
-var nothing = []limit.Limit{limit.None}
-
-// impossible returns why a charge can never be admitted, whatever the store says, and CauseNone if it can.
-func impossible(c *limit.Charge) Cause {
-	if c.Returns() {
-		return CauseNone
-	}
-	for i, l := range c.Limits {
-		switch tokens := l.Tokens(); {
-		case tokens == 0:
-			return CauseBlocked
-		case !c.Always() && c.Demand(i).Need > tokens:
-			return CauseCostAboveMax
-		}
-	}
-	if c.MaxCost > 0 && c.Need() > c.MaxCost {
-		return CauseCostAboveMax
-	}
-	return CauseNone
-}
-
-// askStore has the store decide, and returns what kept it from that; CauseNone if nothing did.
-func (g *Guard) askStore(ctx context.Context, charges []limit.Charge, results []limit.Result) Cause {
+// Ask has the store decide charges with distinct keys, all or nothing. It returns within the budget, with what kept the
+// store from deciding. If that is CauseNone, it has filled results, of the same length. It panics only if the store
+// did.
+func (g *Guard) Ask(ctx context.Context, charges []limit.Charge, results []limit.Result) Cause {
 	if g.breaker == nil {
 		return g.call(ctx, charges, results)
 	}
@@ -184,7 +106,7 @@ func (g *Guard) call(ctx context.Context, charges []limit.Charge, results []limi
 	now := time.Now()
 	wait := g.cfg.Budget - g.cfg.Budget/20 // the rest is for everything but waiting
 	if deadline, ok := ctx.Deadline(); ok {
-		wait = min(wait, deadline.Sub(now)-callerMargin)
+		wait = min(wait, deadline.Sub(now)-CallerMargin)
 	}
 	if wait <= 0 {
 		g.late.keep(charges, CauseDropped)
@@ -192,13 +114,6 @@ func (g *Guard) call(ctx context.Context, charges []limit.Charge, results []limi
 	}
 	c := g.calls.Get().(*Call)
 	c.Charges = append(c.Charges[:0], charges...)
-	for i := range c.Charges {
-		if ch := &c.Charges[i]; !ch.Votes() && impossible(ch) != CauseNone {
-			// The store knows no MaxCost. This charge is denied, and does not touch the real bucket.
-			ch.Op, ch.Limits, ch.Charging, ch.Request = limit.Spend, nothing, limit.IfAdmitted, 0
-			ch.Key, ch.MirrorKey = ch.Key+":none", ""
-		}
-	}
 	c.Results = append(c.Results[:0], results...)
 	c.Deadline, c.Context = now.Add(wait), ctx
 	g.store.Submit(c)
@@ -256,68 +171,26 @@ func (g *Guard) release(c *Call) {
 	g.calls.Put(c)
 }
 
-// decideWithoutStore decides by the decision table. Charges in shadow mode are decided apart from the others, so that
-// they cannot affect them.
-func (g *Guard) decideWithoutStore(charges []limit.Charge, cause Cause) Decision {
-	if !slices.ContainsFunc(charges, func(c limit.Charge) bool { return c.Shadow || c.Operation() == limit.Release }) {
-		return g.byFailMode(charges, cause)
-	}
-	decide := func(shadow bool) Decision {
-		var some []limit.Charge
-		var indexes []int
-		for i, c := range charges {
-			isDone := c.Operation() == limit.Release && c.Endpoint.FailMode == limit.FailOpen // by Decide
-			if c.Shadow == shadow && !isDone {
-				some, indexes = append(some, c), append(indexes, i)
-			}
-		}
-		if some == nil {
-			return Decision{Reason: ReasonWithoutStore(cause, limit.FailOpen), Cause: cause, Allowed: true}
-		}
-		d := g.byFailMode(some, cause)
-		d.Governing = indexes[d.Governing]
-		return d
-	}
-	d := decide(false)
-	if d.Allowed {
-		d.noteShadow(decide(true))
-	}
-	return d
-}
-
-// byFailMode denies the charges if one fails closed, and otherwise asks the emergency limiter.
-func (g *Guard) byFailMode(charges []limit.Charge, cause Cause) Decision {
+// ByFailMode decides charges by the decision table, after Ask has returned a cause. It denies them if one fails closed,
+// and otherwise asks the fallback limiter.
+func (g *Guard) ByFailMode(charges []limit.Charge, cause Cause) Decision {
 	for i := range charges {
 		if charges[i].Endpoint.FailMode != limit.FailOpen {
 			return Decision{Reason: ReasonWithoutStore(cause, limit.FailClosed), Cause: cause, Governing: i}
 		}
 	}
-	if cause == CauseCanceled { // nobody hears the answer, so the emergency limiter is not charged
+	allowed := Decision{Reason: ReasonWithoutStore(cause, limit.FailOpen), Cause: cause, Allowed: true}
+	if len(charges) == 0 {
+		return allowed
+	}
+	if cause == CauseCanceled { // The caller has gone, so the fallback limiter is not charged.
 		return Decision{Reason: EmergencyLocalLimit, Cause: cause}
 	}
-	if i := impossibleQuotas(charges); i >= 0 {
-		return Decision{Reason: RateLimited, Cause: impossible(&charges[i]), Governing: i}
-	}
-	retryAfter, denied, ok := g.emergency.Take(charges)
-	if !ok {
-		if charges[denied].IsSlot() {
-			retryAfter = 0
-		}
+	if retryAfter, denied, ok := g.emergency.Take(charges); !ok {
 		return Decision{Reason: EmergencyLocalLimit, Cause: cause, RetryAfter: retryAfter, Governing: denied}
 	}
-	return Decision{Reason: ReasonWithoutStore(cause, limit.FailOpen), Cause: cause, Allowed: true}
+	return allowed
 }
 
-// impossibleQuotas returns the index of a quota if none of the quotas can ever admit the request, and otherwise -1.
-func impossibleQuotas(charges []limit.Charge) int {
-	found := -1
-	for i := range charges {
-		if charges[i].Quota {
-			if impossible(&charges[i]) == CauseNone {
-				return -1
-			}
-			found = i
-		}
-	}
-	return found
-}
+// TellFallback makes a charge in the fallback limiter, whether or not the store is available.
+func (g *Guard) TellFallback(c limit.Charge) { g.emergency.Take([]limit.Charge{c}) }

@@ -150,3 +150,14 @@ func (c *Call) complete(cause Cause) {
 func (c *Call) abandon() bool {
 	return c.state.CompareAndSwap(callPending, callAbandoned)
 }
+
+// Vetoed tells whether a bucket has denied that alone can deny the request. If none has, the store has charged the
+// request, even if its quotas deny it.
+func Vetoed(charges []limit.Charge, results []limit.Result) bool {
+	for i := range charges {
+		if !results[i].Allowed && charges[i].Votes() {
+			return true
+		}
+	}
+	return false
+}

@@ -67,7 +67,7 @@ func run(t *testing.T, test func(*fixture)) {
 		guard := must(failure.NewGuard(f, nil, emergency.New(), failure.GuardConfig{}))
 		f.Handler = must(New(Config{
 			Policies:  func() *policy.Set { return set },
-			Evaluator: evaluator.Evaluator{Decide: guard.Decide, Unmatched: func(string, bool, []policy.Entry) {}},
+			Evaluator: evaluator.Evaluator{Executor: evaluator.NewRunner(guard), Unmatched: func(string, bool, []policy.Entry) {}},
 			Usage:     usage.Reader{Store: f, Timeout: failure.DefaultBudget},
 			Invalid:   func(error) {},
 			Panicked:  func(value any, stack []byte) { t.Errorf("%v\n%s", value, stack) },
@@ -181,7 +181,7 @@ func TestRejectedRequests_ChargeNothing(t *testing.T) {
 		f.post("report", body("api", `"cost":2`), 400, "after_response")
 		f.post("report", body("chat"), 400, "cost")
 		f.post("refund", body("chat", `"cost":2`), 400, "concurrency")
-		f.post("refund", body("api", `"cost":900000002`), 400, "below")
+		f.post("refund", body("api"), 400, "cost")
 		f.post("release", body("chat"), 400, "slot_id")
 		f.post("release", withSlot(3, body("api")), 400, "slot_id")
 		f.header.Set("Origin", "https://example.com")

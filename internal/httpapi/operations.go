@@ -46,7 +46,7 @@ func (h *Handler) check(ctx context.Context, r *request) (response, error) {
 	if r.SlotID != 0 {
 		return response{}, errSlotID
 	}
-	var c call
+	var items []evaluator.Item
 	for i := range r.Descriptors {
 		d, cost := &r.Descriptors[i], uint64(1)
 		isReported := len(d.matches) > 0 && d.matches[0].Policy.Charging == limit.AfterResponse
@@ -56,13 +56,12 @@ func (h *Handler) check(ctx context.Context, r *request) (response, error) {
 			cost = 0
 		}
 		if isReported && cost > 1 && d.active() != nil {
-			// The evaluator would take this for a usage report, which bypasses request and concurrency limits.
 			return response{}, fmt.Errorf("descriptors[%d]: with charge: after_response, send the cost to /v1/report", i)
 		}
-		c.add(d, cost, false)
+		items = append(items, d.wanting(evaluator.Request(cost)))
 	}
 	var e evaluator.Evaluation
-	if err := h.cfg.Evaluator.Evaluate(ctx, r.set, r.Domain, &c, &e); err != nil {
+	if err := h.cfg.Evaluator.Evaluate(ctx, r.set, r.Domain, items, &e); err != nil {
 		return response{}, err
 	}
 	body := newVerdict(&e.Verdict, r)
@@ -84,7 +83,7 @@ func newVerdict(v *evaluator.Verdict, r *request) verdict {
 	if v.Policy != nil {
 		out.Policy = v.Policy.Endpoint.ID
 	}
-	if v.SlotID > limit.NoSlot+1 { // The first two IDs hold no slot.
+	if v.HoldsSlot {
 		out.SlotID = v.SlotID
 	}
 	for i, s := range v.Statuses {
@@ -102,21 +101,21 @@ func newVerdict(v *evaluator.Verdict, r *request) verdict {
 
 // report charges what a request has used, and releases its slot if there is a slot ID.
 func (h *Handler) report(ctx context.Context, r *request) (response, error) {
-	var c call
+	var items []evaluator.Item
 	for i := range r.Descriptors {
 		d := &r.Descriptors[i]
 		if d.Cost == nil {
 			return response{}, fmt.Errorf("descriptors[%d]: cost is missing", i)
 		}
-		if m := d.active(); m != nil && !m.Blocks() && m.Policy.Charging != limit.AfterResponse {
+		if m := d.active(); m != nil && m.Action() != evaluator.Block && m.Policy.Charging != limit.AfterResponse {
 			return response{}, fmt.Errorf("descriptors[%d]: only a policy with charge: after_response takes reports", i)
 		}
-		c.add(d, uint64(*d.Cost), false)
-		if len(d.matches) > 0 { // Without a slot ID, a cost of 0 or 1 would count as a request.
-			c.add(d, cmp.Or(r.SlotID, limit.NoSlot), true)
+		items = append(items, d.wanting(evaluator.Report(uint64(*d.Cost))))
+		if r.SlotID != 0 && len(d.matches) > 0 {
+			items = append(items, d.wanting(r.release))
 		}
 	}
-	return h.settle(ctx, r, c, response{code: http.StatusAccepted})
+	return h.settle(ctx, r, items, response{code: http.StatusAccepted})
 }
 
 // refund returns tokens.
@@ -124,18 +123,18 @@ func (h *Handler) refund(ctx context.Context, r *request) (response, error) {
 	if r.SlotID != 0 {
 		return response{}, errSlotID
 	}
-	var c call
+	var items []evaluator.Item
 	for i := range r.Descriptors {
 		d := &r.Descriptors[i]
-		if d.Cost == nil || *d.Cost >= limit.NoSlot {
-			return response{}, fmt.Errorf("descriptors[%d]: a refund needs a cost below %d", i, limit.NoSlot)
+		if d.Cost == nil {
+			return response{}, fmt.Errorf("descriptors[%d]: cost is missing", i)
 		}
 		if m := d.active(); m != nil && m.Slots.Key != "" {
 			return response{}, fmt.Errorf("descriptors[%d]: a policy with a concurrency limit takes no refunds", i)
 		}
-		c.add(d, uint64(*d.Cost), true)
+		items = append(items, d.wanting(evaluator.Refund(uint64(*d.Cost))))
 	}
-	return h.settle(ctx, r, c, errorResponse(http.StatusServiceUnavailable, "Redis did not confirm the refund"))
+	return h.settle(ctx, r, items, errorResponse(http.StatusServiceUnavailable, "Redis did not confirm the refund"))
 }
 
 // release frees the concurrency slots of a request.
@@ -143,17 +142,19 @@ func (h *Handler) release(ctx context.Context, r *request) (response, error) {
 	if r.SlotID == 0 {
 		return response{}, errors.New("slot_id is missing")
 	}
-	var c call
+	var items []evaluator.Item
 	for i := range r.Descriptors {
-		c.add(&r.Descriptors[i], r.SlotID, true)
+		items = append(items, r.Descriptors[i].wanting(r.release))
 	}
-	return h.settle(ctx, r, c, response{code: http.StatusAccepted})
+	return h.settle(ctx, r, items, response{code: http.StatusAccepted})
 }
 
 // settle evaluates a call about a request that has ended. It completes even if the client does not wait for it.
-func (h *Handler) settle(ctx context.Context, r *request, c call, withoutStore response) (response, error) {
+func (h *Handler) settle(
+	ctx context.Context, r *request, items []evaluator.Item, withoutStore response,
+) (response, error) {
 	var e evaluator.Evaluation
-	if err := h.cfg.Evaluator.Evaluate(context.WithoutCancel(ctx), r.set, r.Domain, &c, &e); err != nil {
+	if err := h.cfg.Evaluator.Evaluate(context.WithoutCancel(ctx), r.set, r.Domain, items, &e); err != nil {
 		return response{}, err
 	}
 	if e.Decision.Degraded() {
@@ -167,7 +168,7 @@ func (h *Handler) usage(ctx context.Context, r *request) (response, error) {
 	if r.SlotID != 0 {
 		return response{}, errSlotID
 	}
-	matches := make([][]evaluator.Match, len(r.Descriptors))
+	matches := make([][]evaluator.Rule, len(r.Descriptors))
 	for i := range r.Descriptors {
 		matches[i] = r.Descriptors[i].matches
 	}

@@ -12,7 +12,6 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/usage"
-	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -29,7 +28,8 @@ type request struct {
 	Descriptors []descriptor `json:"descriptors"`
 	SlotID      uint64       `json:"slot_id"`
 
-	set *policy.Set // in which the descriptors were looked up
+	set     *policy.Set      // in which the descriptors were looked up
+	release evaluator.Intent // of SlotID
 }
 
 type descriptor struct {
@@ -37,8 +37,8 @@ type descriptor struct {
 	Cost    *uint32 `json:"cost"`
 	Limit   string  `json:"limit"`
 
-	parsed  evaluator.Descriptor // without hits
-	matches []evaluator.Match
+	parsed  evaluator.Descriptor
+	matches []evaluator.Rule
 }
 
 type entry struct {
@@ -57,7 +57,9 @@ func readRequest(body io.Reader, set *policy.Set) (*request, error) {
 		return nil, errors.New("domain is missing")
 	case len(r.Descriptors) == 0 || len(r.Descriptors) > maxDescriptors:
 		return nil, fmt.Errorf("descriptors must have from 1 to %d items", maxDescriptors)
-	case r.SlotID != 0 && (r.SlotID < limit.NoSlot || r.SlotID > limit.MaxSlot):
+	}
+	var isSlotID bool
+	if r.release, isSlotID = evaluator.Release(r.SlotID); r.SlotID != 0 && !isSlotID {
 		return nil, errors.New("slot_id must be a number that /v1/check has returned")
 	}
 	for i := range r.Descriptors {
@@ -108,23 +110,16 @@ func (d *descriptor) lookUp(set *policy.Set, domain string) (err error) {
 
 // active returns the match of the active policy if that has limits, and otherwise nil. Only this one can make a request
 // invalid, because a dry run must not affect any answer.
-func (d *descriptor) active() *evaluator.Match {
+func (d *descriptor) active() *evaluator.Rule {
 	if len(d.matches) == 0 || d.matches[0].DryRun || len(d.matches[0].Buckets()) == 0 {
 		return nil
 	}
 	return &d.matches[0]
 }
 
-// call is the RLS call that Envoy would make for an operation. It implements evaluator.Descriptors.
-type call []evaluator.Descriptor
-
-func (c *call) add(d *descriptor, hits uint64, negative bool) {
-	*c = append(*c, evaluator.Descriptor{
-		Entries: slices.Clone(d.parsed.Entries), // The evaluator normalizes them in place.
-		Hits:    hits, Negative: negative, Override: d.parsed.Override,
-	})
+// wanting returns the item that asks something of the descriptor.
+func (d *descriptor) wanting(intent evaluator.Intent) evaluator.Item {
+	item := evaluator.Item{Descriptor: d.parsed, Intent: intent}
+	item.Entries = slices.Clone(item.Entries) // The evaluator normalizes them in place.
+	return item
 }
-
-func (c *call) Len() int { return len(*c) }
-
-func (c *call) At(i int) (evaluator.Descriptor, error) { return (*c)[i], nil }

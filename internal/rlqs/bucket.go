@@ -47,7 +47,7 @@ type bucket struct {
 	claimedAt  time.Time // when a deposit was last claimed
 }
 
-func newBucket(s *Server, name string, m evaluator.Match) *bucket {
+func newBucket(s *Server, name string, m evaluator.Rule) *bucket {
 	p := m.Policy
 	b := &bucket{
 		server: s, name: name, stored: m.Tokens, policy: p, shadow: p.Shadow || s.cfg.Shadow,

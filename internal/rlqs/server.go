@@ -119,7 +119,7 @@ func (s *Server) inParallel(n int, f func(i int)) {
 }
 
 // bucket returns the bucket of a descriptor, and counts one more user of it. A policy that has changed has others.
-func (s *Server) bucket(m evaluator.Match) *bucket {
+func (s *Server) bucket(m evaluator.Rule) *bucket {
 	e := &m.Policy.Endpoint
 	settings := fmt.Appendf(nil, "%#v %q %d %d %t", m.Tokens.Limits, e.LimitNames, e.FailMode, e.Fallback, m.Policy.Shadow)
 	hash := sha256.Sum256(settings)

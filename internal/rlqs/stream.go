@@ -334,13 +334,13 @@ func (h *holder) answer(u usage, now time.Time) {
 // match finds the policies.
 func (h *holder) match(domain *policy.Domain) {
 	entries := new(parser).entries([]byte(h.id))
-	var matches []evaluator.Match
+	var matches []evaluator.Rule
 	if h.domain = domain; domain != nil {
 		matches = evaluator.LookupUnordered(domain, entries)
 	}
 	if matches == nil {
 		h.stream.server.cfg.Unmatched(h.stream.domain, domain != nil, entries)
-		matches = []evaluator.Match{{}}
+		matches = []evaluator.Rule{{}}
 	}
 	h.follow(matches[0])
 	if len(matches) == 1 {
@@ -361,20 +361,20 @@ func (h *holder) dropShadow() {
 }
 
 // follow takes the bucket of a match, or a fixed assignment. If the match has no policy, all requests pass.
-func (h *holder) follow(m evaluator.Match) {
+func (h *holder) follow(m evaluator.Rule) {
 	s, p := h.stream.server, m.Policy
 	var next *bucket
 	var endpoint *limit.Endpoint
 	h.problem, h.fixed = "", assignment{lifetime: lifetime, allowAll: true}
 	if p != nil {
 		endpoint = &p.Endpoint
-		if field := p.NeedsQuestions(); field != "" && m.Always == "" {
+		if field := p.NeedsQuestions(); field != "" && m.Listed() == "" {
 			h.problem = fmt.Sprintf("Policy %s of domain %s has %s, which RLQS does not support, so its requests are denied. "+
 				"Remove that, or use the ratelimit filter for this route.", endpoint.ID, endpoint.Domain, field)
 		}
-		if h.problem != "" || m.Blocks() || m.Always == policy.Deny {
+		if h.problem != "" || m.Action() == evaluator.Block {
 			h.fixed.allowAll = p.Shadow || s.cfg.Shadow
-		} else if len(p.Limits) > 0 && m.Always != policy.Admit {
+		} else if m.Action() == evaluator.Enforce {
 			next = s.bucket(m)
 		}
 	}

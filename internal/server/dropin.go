@@ -7,8 +7,8 @@ import (
 	"net/http"
 
 	"github.com/honestlimit/ratelimit/internal/dropin"
+	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/pkg/policy"
-	"github.com/honestlimit/ratelimit/pkg/rls"
 )
 
 // announceDifferences logs what envoyproxy/ratelimit would do and this service does not. They are warnings, because
@@ -61,7 +61,7 @@ func (s *Server) awaitsFiles() bool {
 }
 
 // peerMetrics counts what next decides as envoyproxy/ratelimit does.
-func (s *Server) peerMetrics(next rls.Decider) *dropin.Metrics {
+func (s *Server) peerMetrics(next evaluator.Executor) *dropin.Metrics {
 	peer := s.cfg.DropIn
 	m := dropin.NewMetrics(next, peer.NearLimitRatio)
 	s.registry.MustRegister(m)

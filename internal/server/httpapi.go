@@ -13,18 +13,17 @@ import (
 	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/httpapi"
 	"github.com/honestlimit/ratelimit/internal/usage"
-	"github.com/honestlimit/ratelimit/pkg/rls"
 )
 
-// newAPI makes the server of the HTTP API, if that is on. It decides by the same decider as RLS.
-func (s *Server) newAPI(decider rls.Decider) error {
+// newAPI makes the server of the HTTP API, if that is on. It decides by the same executor as RLS.
+func (s *Server) newAPI(executor evaluator.Executor) error {
 	if s.cfg.HTTP == "" {
 		return nil
 	}
 	handler, err := httpapi.New(httpapi.Config{
 		Policies: s.Current,
 		Evaluator: evaluator.Evaluator{
-			Decide: decider.Decide, Unmatched: s.server.CountUnmatched, Shadow: s.cfg.Shadow, ShowShadow: s.cfg.DropIn != nil,
+			Executor: executor, Unmatched: s.server.CountUnmatched, Shadow: s.cfg.Shadow, ShowShadow: s.cfg.DropIn != nil,
 		},
 		Usage:     usage.Reader{Store: s.store.Store, Breaker: s.store.breaker, Timeout: s.cfg.Store.Budget},
 		TokenFile: s.cfg.HTTPTokenFile, Invalid: s.server.CountInvalid, Panicked: s.events.Panicked,

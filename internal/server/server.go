@@ -32,6 +32,7 @@ import (
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/rlqs"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
@@ -73,7 +74,7 @@ type Server struct {
 
 // New connects the parts and loads the policies. It does not listen yet. A request will pass
 //
-//	grpc.Server → rls.Server → telemetry.Decisions → failure.Guard → the store
+//	grpc.Server → rls.Server → evaluator.Evaluator → telemetry.Decisions → evaluator.Runner → failure.Guard → the store
 func New(cfg Config) (*Server, error) {
 	cfg.Store.Budget = cmp.Or(cfg.Store.Budget, failure.DefaultBudget)
 	cfg.ShutdownTimeout = cmp.Or(cfg.ShutdownTimeout, 10*time.Second)
@@ -97,7 +98,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	s.background = builder.background
 	limiter := emergency.NewSized(cfg.Store.BucketBytes)
-	decider, parts, err := s.newDecider(limiter)
+	executor, parts, err := s.newExecutor(limiter)
 	if err != nil {
 		return nil, err
 	}
@@ -109,7 +110,7 @@ func New(cfg Config) (*Server, error) {
 		config.LimitHeaders, config.RequestMetadata = cfg.DropIn.LimitHeaders, cfg.DropIn.RequestMetadata
 		config.UpstreamHeaders, config.ShowShadow = cfg.DropIn.UpstreamHeaders, true
 	}
-	if s.server, err = rls.New(s, decider, config); err != nil {
+	if s.server, err = rls.New(s, &evaluator.Evaluator{Executor: executor}, config); err != nil {
 		return nil, err
 	}
 	telemetry.WatchRequests(s.registry, s.server.Stats)
@@ -121,7 +122,7 @@ func New(cfg Config) (*Server, error) {
 	telemetry.WatchQuotas(s.registry, s.quotas.Stats)
 	s.background = append(s.background, s.quotas.Run)
 	s.newAdmin()
-	if err := s.newAPI(decider); err != nil {
+	if err := s.newAPI(executor); err != nil {
 		return nil, err
 	}
 	return s, s.newGRPC()
@@ -130,8 +131,8 @@ func New(cfg Config) (*Server, error) {
 // configurable is a part that is told which endpoints there are, at the start and after every reload.
 type configurable interface{ Configure([]*limit.Endpoint) }
 
-// newDecider makes what decides requests by the store, or without it, and counts them.
-func (s *Server) newDecider(limiter *emergency.Limiter) (decider rls.Decider, parts []configurable, err error) {
+// newExecutor makes what decides requests by the store, or without it, and counts them.
+func (s *Server) newExecutor(limiter *emergency.Limiter) (_ evaluator.Executor, parts []configurable, err error) {
 	s.guard, err = failure.NewGuard(s.store.Store, s.store.breaker, limiter, failure.GuardConfig{
 		Budget: s.cfg.Store.Budget, MaxInFlight: s.cfg.MaxInFlight,
 	})
@@ -139,7 +140,7 @@ func (s *Server) newDecider(limiter *emergency.Limiter) (decider rls.Decider, pa
 		return nil, nil, err
 	}
 	telemetry.WatchLate(s.registry, s.guard.Late)
-	decisions := telemetry.NewDecisions(s.registry, s.log, s.guard)
+	decisions := telemetry.NewDecisions(s.registry, s.log, evaluator.NewRunner(s.guard))
 	decisions.Traced = s.traces != nil
 	if s.cfg.Top {
 		s.top = top.New(time.Now())

@@ -79,7 +79,7 @@ func everything(t *testing.T) *prometheus.Registry {
 	endpoints := []*limit.Endpoint{tailor(), ingest()}
 	d := newDecisions(reg, deciding{Reason: failure.Allowed, Allowed: true})
 	d.Configure(endpoints)
-	d.Decide(t.Context(), []limit.Charge{charge(tailor())}, []limit.Result{{Allowed: true}})
+	execute(t.Context(), d, []limit.Charge{charge(tailor())}, []limit.Result{{Allowed: true}})
 	telemetry.WatchRequests(reg, func() rls.Stats { return rls.Stats{Unmatched: map[string]uint64{"mesh": 1}} })
 	breaker, err := failure.NewBreaker(failure.BreakerConfig{})
 	if err != nil {

@@ -8,20 +8,20 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/top"
 	"github.com/honestlimit/ratelimit/pkg/limit"
-	"github.com/honestlimit/ratelimit/pkg/rls"
 )
 
-// Decisions is a Decider that has another one decide, and counts, times and logs what that decides.
+// Decisions is an Executor that has another one decide, and counts, times and logs what that decides.
 type Decisions struct {
 	// Traced tells that requests have spans, in which decisions are then described. It must be set before the first one.
 	Traced bool
 	// Top counts by bucket, unless it is nil. It must be set before the first request.
 	Top *top.Tracker
 
-	next rls.Decider
+	next evaluator.Executor
 	log  zerolog.Logger
 
 	table                       *seriesTable
@@ -54,7 +54,7 @@ type endpointCounters struct {
 type recentCounters struct{ total, denied, shadowDenied, withoutRedis atomic.Int64 }
 
 // NewDecisions returns a Decisions that asks next, counts in reg and writes a sample of the denials to log.
-func NewDecisions(reg prometheus.Registerer, log zerolog.Logger, next rls.Decider) *Decisions {
+func NewDecisions(reg prometheus.Registerer, log zerolog.Logger, next evaluator.Executor) *Decisions {
 	table := new(seriesTable)
 	d := &Decisions{
 		next: next, log: log, table: table, inFlight: decisionsInFlight.gaugeVec(reg).WithLabelValues(),
@@ -72,61 +72,59 @@ func NewDecisions(reg prometheus.Registerer, log zerolog.Logger, next rls.Decide
 	return d
 }
 
-// Decide implements rls.Decider.
-func (d *Decisions) Decide(
-	ctx context.Context, charges []limit.Charge, results []limit.Result,
-) failure.Decision {
+// Execute implements evaluator.Executor.
+func (d *Decisions) Execute(ctx context.Context, plan *evaluator.Plan) failure.Decision {
 	d.inFlight.Inc()
 	defer d.inFlight.Dec() // also if next panics
 	start := time.Now()
-	decided := d.next.Decide(ctx, charges, results)
+	decided, ops := d.next.Execute(ctx, plan), plan.Operations
 	latency, seconds := d.latency[decided.Answer()], time.Since(start).Seconds()
 	if d.Traced {
-		observeTraced(ctx, latency, seconds, charges[decided.Governing].Endpoint, decided)
+		observeTraced(ctx, latency, seconds, ops[decided.Governing].Endpoint, decided)
 	} else {
 		latency.Observe(seconds)
 	}
 	if decided.Cause == failure.CauseNone {
-		d.countOrdinary(charges, results, decided)
+		d.countOrdinary(ops, decided)
 	} else {
-		d.countOther(charges, decided)
+		d.countOther(ops, decided)
 	}
-	d.countRecent(start, charges, results, decided)
+	d.countRecent(start, ops, decided)
 	switch {
 	case !decided.Allowed:
-		d.logDecision(&charges[decided.Governing], decided, "request denied")
+		d.logDecision(ops[decided.Governing], decided, "request denied")
 	case decided.ShadowReason != 0:
-		c := &charges[decided.ShadowGoverning]
+		c := ops[decided.ShadowGoverning]
 		d.shadowDenials.with(c.Endpoint.Domain, c.Endpoint.ID, decided.ShadowReason.String()).Add(1)
 		tried := decided
 		tried.Reason = decided.ShadowReason
 		d.logDecision(c, tried, "request would have been denied without shadow mode")
 	case decided.Cause == failure.CauseWrongType, decided.Cause == failure.CauseStalled: // no breaker opens and tells
-		d.logDecision(&charges[decided.Governing], decided, "request allowed without Redis")
+		d.logDecision(ops[decided.Governing], decided, "request allowed without Redis")
 	}
 	return decided
 }
 
 // countOrdinary counts what the store decided.
-func (d *Decisions) countOrdinary(charges []limit.Charge, results []limit.Result, decided failure.Decision) {
-	for i := range charges {
-		c := d.countersOf(charges[i].Endpoint)
+func (d *Decisions) countOrdinary(ops []*evaluator.Operation, decided failure.Decision) {
+	for i := range ops {
+		c := d.countersOf(ops[i].Endpoint)
 		switch {
-		case !results[i].Allowed && charges[i].Shadow:
-		case !results[i].Allowed:
+		case !ops[i].Result.Allowed && ops[i].Shadow:
+		case !ops[i].Result.Allowed:
 			c.denied.Add(1)
-			e := charges[i].Endpoint
-			if len(e.LimitNames) > 1 || charges[i].IsSlot() && e.LimitNames[0] != e.ID { // The latter stands beside others.
-				d.limitDenials.with(e.Domain, e.ID, e.LimitNames[results[i].Limit]).Add(1)
+			e := ops[i].Endpoint
+			if len(e.LimitNames) > 1 || ops[i].IsSlot() && e.LimitNames[0] != e.ID { // The latter stands beside others.
+				d.limitDenials.with(e.Domain, e.ID, e.LimitNames[ops[i].Result.Limit]).Add(1)
 			}
 		case decided.Allowed:
 			c.charged.Add(1)
-			if isNearLimit(&charges[i], results[i]) {
+			if isNearLimit(ops[i]) {
 				c.nearLimit.Add(1)
 			}
 		}
-		isCharged := charges[i].IsCharged(decided.Allowed, results[i].Allowed)
-		if cost := charges[i].Cost; cost > 0 && !charges[i].IsSlot() && isCharged {
+		isCharged := ops[i].IsCharged(decided.Allowed, ops[i].Result.Allowed)
+		if cost := ops[i].Cost; cost > 0 && !ops[i].IsSlot() && isCharged {
 			c.tokens.Add(uint64(cost))
 		}
 		if i != decided.Governing {
@@ -141,8 +139,8 @@ func (d *Decisions) countOrdinary(charges []limit.Charge, results []limit.Result
 }
 
 // countOther counts what was decided without the store.
-func (d *Decisions) countOther(charges []limit.Charge, decided failure.Decision) {
-	governing := charges[decided.Governing].Endpoint
+func (d *Decisions) countOther(ops []*evaluator.Operation, decided failure.Decision) {
+	governing := ops[decided.Governing].Endpoint
 	d.decisions(governing, decided).Add(1)
 	c := d.countersOf(governing)
 	switch {
@@ -152,19 +150,20 @@ func (d *Decisions) countOther(charges []limit.Charge, decided failure.Decision)
 	case decided.Reason == failure.EmergencyLocalLimit:
 		d.emergency.with(governing.Domain, governing.ID, "denied").Add(1)
 	case decided.Allowed:
-		for i := range charges {
-			e := charges[i].Endpoint
-			if charges[i].Shadow {
+		for i := range ops {
+			e := ops[i].Endpoint
+			if ops[i].Shadow {
 				continue
 			}
 			d.emergency.with(e.Domain, e.ID, "admitted").Add(1)
-			d.emergencyTokens.with(e.Domain, e.ID).Add(uint64(max(charges[i].Cost, 0)))
+			d.emergencyTokens.with(e.Domain, e.ID).Add(uint64(max(ops[i].Cost, 0)))
 		}
 	}
 }
 
 // isNearLimit tells whether less than a fifth of the limit was left before the charge.
-func isNearLimit(c *limit.Charge, r limit.Result) bool {
+func isNearLimit(c *evaluator.Operation) bool {
+	r := &c.Result
 	if r.Limit >= len(c.Limits) {
 		return false
 	}
@@ -176,21 +175,19 @@ func isNearLimit(c *limit.Charge, r limit.Result) bool {
 }
 
 // countRecent counts a call for the History and the top lists, in every policy that it applies to.
-func (d *Decisions) countRecent(
-	now time.Time, charges []limit.Charge, results []limit.Result, decided failure.Decision,
-) {
+func (d *Decisions) countRecent(now time.Time, ops []*evaluator.Operation, decided failure.Decision) {
 	d.reasons[decided.Reason].Add(1)
 	if decided.Degraded() {
 		d.causes[decided.Cause].Add(1)
 	}
-	for i := range charges {
-		c, denial := &charges[i], denialBy(i, charges, results, decided)
+	for i := range ops {
+		c, denial := ops[i], denialBy(i, ops, decided)
 		if c.Returns() {
 			continue
 		}
 		// A policy with a concurrency limit beside rate limits has two charges in a row, which count as one request.
-		if c.IsSlot() && i+1 < len(charges) && charges[i+1].Endpoint.ID == c.Endpoint.ID && !charges[i+1].IsSlot() {
-			if denial != 0 && denialBy(i+1, charges, results, decided) == 0 {
+		if c.IsSlot() && i+1 < len(ops) && ops[i+1].Endpoint.ID == c.Endpoint.ID && !ops[i+1].IsSlot() {
+			if denial != 0 && denialBy(i+1, ops, decided) == 0 {
 				d.countDenial(now, c, denial)
 			}
 			continue
@@ -205,7 +202,7 @@ func (d *Decisions) countRecent(
 				d.countDenial(now, c, denial)
 			}
 		}
-		fits := denial == 0 && (decided.Cause != failure.CauseNone || results[i].Allowed)
+		fits := denial == 0 && (decided.Cause != failure.CauseNone || ops[i].Result.Allowed)
 		if c.Cost > 0 && c.IsCharged(decided.Allowed, fits) {
 			d.countTop(now, c, top.Charged, c.Cost)
 		}
@@ -213,20 +210,20 @@ func (d *Decisions) countRecent(
 }
 
 // denialBy returns why charge i denied the request, or would have without shadow mode, and 0 if it did not.
-func denialBy(i int, charges []limit.Charge, results []limit.Result, decided failure.Decision) failure.Reason {
+func denialBy(i int, ops []*evaluator.Operation, decided failure.Decision) failure.Reason {
 	reason, governing := decided.Reason, decided.Governing
-	if charges[i].Shadow {
+	if ops[i].Shadow {
 		reason, governing = decided.ShadowReason, decided.ShadowGoverning
 	}
 	// A shadow denial is of a request that was allowed, as in the metrics.
-	isFull := decided.Cause == failure.CauseNone && !results[i].Allowed
-	if decided.Allowed == charges[i].Shadow && (i == governing || isFull) {
+	isFull := decided.Cause == failure.CauseNone && !ops[i].Result.Allowed
+	if decided.Allowed == ops[i].Shadow && (i == governing || isFull) {
 		return reason
 	}
 	return 0
 }
 
-func (d *Decisions) countDenial(now time.Time, c *limit.Charge, reason failure.Reason) {
+func (d *Decisions) countDenial(now time.Time, c *evaluator.Operation, reason failure.Reason) {
 	recent := d.countersOf(c.Endpoint).recent
 	counter, kind := &recent.denied, top.Denied
 	if c.Shadow {
@@ -238,7 +235,7 @@ func (d *Decisions) countDenial(now time.Time, c *limit.Charge, reason failure.R
 	}
 }
 
-func (d *Decisions) countTop(now time.Time, c *limit.Charge, kind top.Kind, n int64) {
+func (d *Decisions) countTop(now time.Time, c *evaluator.Operation, kind top.Kind, n int64) {
 	if d.Top != nil {
 		d.Top.Add(now, top.Name{Domain: c.Endpoint.Domain, EndpointID: c.Endpoint.ID, Kind: kind}, c.Key, n)
 	}
@@ -299,7 +296,7 @@ func (d *Decisions) decisions(e *limit.Endpoint, decided failure.Decision) *seri
 		e.Domain, e.ID, decided.Reason.String(), decided.Cause.String(), decided.Answer().String())
 }
 
-func (d *Decisions) logDecision(c *limit.Charge, decided failure.Decision, message string) {
+func (d *Decisions) logDecision(c *evaluator.Operation, decided failure.Decision, message string) {
 	suppressed, ok := d.samples[decided.Reason].take(time.Now())
 	if !ok {
 		return

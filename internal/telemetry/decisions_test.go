@@ -12,13 +12,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/pkg/limit"
-	"github.com/honestlimit/ratelimit/pkg/rls"
 )
 
-func newDecisions(reg prometheus.Registerer, next rls.Decider) *telemetry.Decisions {
+func newDecisions(reg prometheus.Registerer, next evaluator.Executor) *telemetry.Decisions {
 	return telemetry.NewDecisions(reg, zerolog.Nop(), next)
 }
 
@@ -68,7 +68,7 @@ func TestDecisions_CountsByTheGoverningEndpoint(t *testing.T) {
 				if configured {
 					d.Configure([]*limit.Endpoint{tailor(), ingest()})
 				}
-				if got := d.Decide(t.Context(), charges, results); got != c.decide {
+				if got := execute(t.Context(), d, charges, results); got != c.decide {
 					t.Errorf("Decide() = %+v, want %+v", got, c.decide)
 				}
 				want(t, reg, map[string]float64{
@@ -98,7 +98,7 @@ func TestDecisions_AreNotInFlightAfterAPanic(t *testing.T) {
 				t.Error("the panic was swallowed")
 			}
 		}()
-		d.Decide(t.Context(), []limit.Charge{charge(tailor())}, []limit.Result{{Allowed: true}})
+		execute(t.Context(), d, []limit.Charge{charge(tailor())}, []limit.Result{{Allowed: true}})
 	}()
 	want(t, reg, map[string]float64{"ratelimit_decisions_in_flight": 0})
 }
@@ -133,7 +133,7 @@ func TestDecisions_CountWhatEachPolicyChargedAndDenied(t *testing.T) {
 			reg := prometheus.NewRegistry()
 			d := newDecisions(reg, deciding(c.decided))
 			d.Configure([]*limit.Endpoint{tailor(), ingest()})
-			d.Decide(t.Context(), []limit.Charge{charge(tailor()), charge(ingest())}, c.results)
+			execute(t.Context(), d, []limit.Charge{charge(tailor()), charge(ingest())}, c.results)
 			want(t, reg, c.want)
 		})
 	}
@@ -143,7 +143,7 @@ func TestDecisions_KnowOnlyConfiguredNames(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	d := newDecisions(reg, deciding{Reason: failure.RedisTimeout, Cause: failure.CauseDeadline, Allowed: true})
 	d.Configure([]*limit.Endpoint{tailor(), ingest()})
-	d.Decide(t.Context(), []limit.Charge{charge(tailor())}, []limit.Result{{Allowed: true}})
+	execute(t.Context(), d, []limit.Charge{charge(tailor())}, []limit.Result{{Allowed: true}})
 	allowed, timeout := decidedSeries("resumint.tailor", "ok", "none", "ALLOWED"),
 		decidedSeries("resumint.tailor", "ok", "deadline", "REDIS_TIMEOUT")
 	want(t, reg, map[string]float64{allowed: 0, timeout: 1})
@@ -181,7 +181,7 @@ func TestDecisions_CountWhomTheEmergencyLimiterAdmittedAndDenied(t *testing.T) {
 		reg := prometheus.NewRegistry()
 		d := newDecisions(reg, deciding(c.decided))
 		d.Configure([]*limit.Endpoint{tailor(), other, ingest()})
-		d.Decide(t.Context(), charges, nil)
+		execute(t.Context(), d, charges, nil)
 		want(t, reg, c.want)
 		want(t, reg, map[string]float64{
 			`ratelimit_emergency_tokens_total{domain="mesh",endpoint_id="pdftalk.ingest"}`: -1,
@@ -213,7 +213,7 @@ func log(t *testing.T, decided failure.Decision, charges ...limit.Charge) []map[
 	t.Helper()
 	var buf bytes.Buffer
 	d := telemetry.NewDecisions(prometheus.NewRegistry(), jsonLog(&buf), deciding(decided))
-	d.Decide(t.Context(), charges, make([]limit.Result, len(charges)))
+	execute(t.Context(), d, charges, make([]limit.Result, len(charges)))
 	return logged(t, &buf)
 }
 
@@ -285,7 +285,7 @@ func TestDecisions_LogASampleOfDenials(t *testing.T) {
 			time.Sleep(s.after)
 			for range s.denials {
 				next.Reason = s.reason
-				d.Decide(t.Context(), charges, results)
+				execute(t.Context(), d, charges, results)
 			}
 			lines := logged(t, &buf)
 			if len(lines) != s.lines {
@@ -304,7 +304,7 @@ func BenchmarkDecisions_Decide(b *testing.B) {
 	charges := []limit.Charge{charge(tailor())}
 	b.ReportAllocs()
 	for b.Loop() {
-		d.Decide(b.Context(), charges, nil)
+		execute(b.Context(), d, charges, nil)
 	}
 }
 
@@ -314,7 +314,7 @@ func TestDecisions_CountWhatIsNearItsLimit(t *testing.T) {
 		d := newDecisions(reg, deciding{Reason: failure.Allowed, Allowed: true})
 		c := charge(tailor())
 		c.Cost, c.Limits = 1, []limit.Limit{{Algorithm: limit.SlidingWindow, Capacity: 100, Period: limit.Micro}}
-		d.Decide(t.Context(), []limit.Charge{c}, []limit.Result{{Allowed: true, Remaining: before - 1}})
+		execute(t.Context(), d, []limit.Charge{c}, []limit.Result{{Allowed: true, Remaining: before - 1}})
 		want(t, reg, map[string]float64{
 			`ratelimit_policy_near_limit_total{domain="mesh",endpoint_id="resumint.tailor"}`: wanted,
 		})
@@ -328,7 +328,7 @@ func TestDecisions_NameTheLimitOnRunningRequests(t *testing.T) {
 	running.Limits = []limit.Limit{{Algorithm: limit.Running, Capacity: 3, Period: limit.Micro}}
 	d := newDecisions(reg, deciding(failure.Decision{Reason: failure.RateLimited}))
 	d.Configure([]*limit.Endpoint{tailor()})
-	d.Decide(t.Context(), []limit.Charge{running}, make([]limit.Result, 1))
+	execute(t.Context(), d, []limit.Charge{running}, make([]limit.Result, 1))
 	want(t, reg, map[string]float64{
 		`ratelimit_limit_denials_total{domain="mesh",endpoint_id="resumint.tailor",limit="running"}`: 1,
 		`ratelimit_policy_tokens_total{domain="mesh",endpoint_id="resumint.tailor"}`:                 0,

@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 
+	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
@@ -66,10 +67,23 @@ func want(tb testing.TB, reg prometheus.Gatherer, wanted map[string]float64) {
 	}
 }
 
-// deciding is a decider that always decides the same, or panics if that is not a decision.
+// execute has d execute a plan whose operations have their results already.
+func execute(ctx context.Context, d evaluator.Executor, charges []limit.Charge, results []limit.Result) failure.Decision {
+	var plan evaluator.Plan
+	for i, c := range charges {
+		op := &evaluator.Operation{Charge: c}
+		if results != nil {
+			op.Result = results[i]
+		}
+		plan.Operations = append(plan.Operations, op)
+	}
+	return d.Execute(ctx, &plan)
+}
+
+// deciding is an executor that always decides the same, or panics if that is not a decision.
 type deciding failure.Decision
 
-func (d deciding) Decide(context.Context, []limit.Charge, []limit.Result) failure.Decision {
+func (d deciding) Execute(context.Context, *evaluator.Plan) failure.Decision {
 	if d.Reason == 0 {
 		panic("a bug")
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/redis/cluster"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
@@ -20,7 +21,7 @@ import (
 // script is a decider that decides as it is told.
 type script struct{ next failure.Decision }
 
-func (s *script) Decide(context.Context, []limit.Charge, []limit.Result) failure.Decision {
+func (s *script) Execute(context.Context, *evaluator.Plan) failure.Decision {
 	return s.next
 }
 
@@ -44,7 +45,7 @@ func historyTest(t *testing.T, f func(h *telemetry.History, decide func(n int, a
 		f(h, func(n int, as failure.Decision) {
 			s.next = as
 			for range n {
-				d.Decide(t.Context(), []limit.Charge{charge(ingest())}, []limit.Result{{Allowed: as.Allowed}})
+				execute(t.Context(), d, []limit.Charge{charge(ingest())}, []limit.Result{{Allowed: as.Allowed}})
 			}
 		})
 	})

@@ -40,7 +40,7 @@ func TestDecisions_CountEveryPolicyOfARequestOnce(t *testing.T) {
 				results[i].Allowed = room[i]
 			}
 			s.next = as
-			d.Decide(t.Context(), charges, results)
+			execute(t.Context(), d, charges, results)
 		}
 		request := []limit.Charge{
 			both.Acquire(1), both.Spend(1, 5, limit.IfAdmitted), wide.Spend(1, 1, limit.IfAdmitted), tried.Spend(1, 1, limit.IfAdmitted),
@@ -98,7 +98,7 @@ func BenchmarkTop(b *testing.B) {
 				charges, results, before := []limit.Charge{{Op: limit.Spend, Cost: 1}}, []limit.Result{{Allowed: true}}, cpu()
 				for i := 0; b.Loop(); i++ {
 					charges[0].Key, charges[0].Endpoint = keys[i%len(keys)], endpoints[i%policies]
-					d.Decide(b.Context(), charges, results)
+					execute(b.Context(), d, charges, results)
 				}
 				b.ReportMetric(float64(cpu()-before)/float64(b.N), "cpu-ns/op")
 			})

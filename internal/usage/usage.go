@@ -58,7 +58,7 @@ type Reader struct {
 }
 
 // Read returns the usage for the matches of each descriptor, or the cause for which the store did not answer.
-func (r Reader) Read(ctx context.Context, descriptors ...[]evaluator.Match) ([]Descriptor, failure.Cause) {
+func (r Reader) Read(ctx context.Context, descriptors ...[]evaluator.Rule) ([]Descriptor, failure.Cause) {
 	var reads []limit.Charge
 	for _, matches := range descriptors {
 		for _, m := range matches {
@@ -85,8 +85,8 @@ func (r Reader) Read(ctx context.Context, descriptors ...[]evaluator.Match) ([]D
 }
 
 // newPolicy describes a match. Results begins with one result for each of its limits.
-func newPolicy(m *evaluator.Match, results []limit.Result) Policy {
-	p := Policy{ID: m.Policy.Endpoint.ID, Shadow: m.Policy.Shadow, Always: m.Always, Limits: []Limit{}}
+func newPolicy(m *evaluator.Rule, results []limit.Result) Policy {
+	p := Policy{ID: m.Policy.Endpoint.ID, Shadow: m.Policy.Shadow, Limits: []Limit{}}
 	for _, b := range m.Buckets() {
 		for i, l := range b.Limits {
 			r := results[len(p.Limits)]
@@ -97,11 +97,12 @@ func newPolicy(m *evaluator.Match, results []limit.Result) Policy {
 			})
 		}
 	}
-	switch {
-	case m.Blocks():
+	switch m.Action() {
+	case evaluator.Block:
 		p.Always = policy.Deny
-	case len(p.Limits) == 0:
-		p.Always = cmp.Or(p.Always, policy.Admit)
+	case evaluator.Exempt:
+		p.Always = policy.Admit
+	case evaluator.Enforce:
 	}
 	return p
 }

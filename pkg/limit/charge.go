@@ -141,7 +141,7 @@ type Charge struct {
 	Op Operation
 	// Key names the bucket. It has hashes and configured names, but no identity.
 	Key string
-	// MirrorKey names a second copy of the bucket, if there is one: see failure.Mirrored.
+	// MirrorKey names the second copy that drop-in mode keeps of some buckets. Other stores ignore it.
 	MirrorKey string
 	// Limits are what the bucket is held to. All of them must admit. There are none if the policy admits every request;
 	// no store is asked then.
@@ -150,7 +150,9 @@ type Charge struct {
 	Cost int64
 	// Requests takes the place of Cost for limits that count requests.
 	Requests int64
-	// MaxCost is the most that one request may cost, 0 if only the limits bound it.
+	// MaxCost is the most that one request may cost, 0 if only the limits bound it. No store reads it.
+	//
+	// Deprecated: Deny such a request before you make its charges.
 	MaxCost int64
 	// Charging says when the cost is charged.
 	Charging Charging
@@ -159,14 +161,17 @@ type Charge struct {
 	// Quota: the request is denied by its buckets with a quota only if all of them deny.
 	Quota bool
 	// Unsure marks a Release whose ID may never have held a slot. The fallback limiter cannot check IDs, and ignores it.
+	// No store reads it.
+	//
+	// Deprecated: Release only IDs that were given out.
 	Unsure bool
 	// QuotaGroup joins buckets with a quota: if one of a group denies, the whole group does. A bucket without a group is
 	// one by itself.
 	QuotaGroup string
-	// Ahead is how many tokens Redis charges in advance as well, for requests that come within AheadTime. Only
-	// internal/redis/redisstore sets it.
+	// Ahead is how many tokens Redis prefetches with a Spend, for requests that come within AheadTime, or how many of
+	// them a Refund returns. Only internal/redis/redisstore sets it.
 	Ahead int64
-	// ChargedAt is the Result.ChargedAt of tokens that were charged in advance, if they are given back.
+	// ChargedAt is the Result.ChargedAt of the tokens that a Refund returns, 0 if that is not known.
 	ChargedAt int64
 	// Request is the slot ID of Acquire and Release, and the Term of Publish.
 	Request int64

@@ -36,7 +36,7 @@ import (
 // The tests of this file compare the messages that are read and written by hand with those of the generated code.
 
 // parseByHand reads a request as a Server does.
-func parseByHand(raw []byte) (domain string, all []evaluator.Descriptor, err error) {
+func parseByHand(raw []byte) (domain string, all []evaluator.Hits, err error) {
 	r := &request{encoded: string(raw)}
 	if err := r.parse(); err != nil {
 		return "", nil, err
@@ -53,13 +53,13 @@ func parseByHand(raw []byte) (domain string, all []evaluator.Descriptor, err err
 }
 
 // parseGenerated reads a valid request by the generated code.
-func parseGenerated(in *ratelimitv3.RateLimitRequest) (all []evaluator.Descriptor) {
+func parseGenerated(in *ratelimitv3.RateLimitRequest) (all []evaluator.Hits) {
 	for _, d := range in.GetDescriptors() {
 		hits := uint64(max(in.GetHitsAddend(), 1))
 		if d.GetHitsAddend() != nil {
 			hits = d.GetHitsAddend().GetValue()
 		}
-		p := evaluator.Descriptor{Hits: hits, Negative: d.GetIsNegativeHits()}
+		p := evaluator.Hits{Addend: hits, Negative: d.GetIsNegativeHits()}
 		if o := d.GetLimit(); o != nil {
 			p.Override = (&override{
 				set: true, requests: o.GetRequestsPerUnit(), unit: o.GetUnit(),

@@ -17,7 +17,7 @@ import (
 const maxDescriptors = 2048
 
 // request is one call of ShouldRateLimit, with the memory that it needs: requests are used again. It implements
-// evaluator.Descriptors.
+// evaluator.HitsList.
 type request struct {
 	server      *Server
 	encoded     string // the RateLimitRequest as it came
@@ -108,7 +108,7 @@ func (r *request) parse() error {
 func (r *request) Len() int { return len(r.descriptors) }
 
 // At decodes descriptor i.
-func (r *request) At(i int) (evaluator.Descriptor, error) {
+func (r *request) At(i int) (evaluator.Hits, error) {
 	r.entries = r.entries[:0]
 	var o override
 	addend, hasHits, negative := r.hits, false, false
@@ -132,9 +132,10 @@ func (r *request) At(i int) (evaluator.Descriptor, error) {
 		}
 	}
 	if m.broken {
-		return evaluator.Descriptor{}, errBroken
+		return evaluator.Hits{}, errBroken
 	}
-	return evaluator.Descriptor{Entries: r.entries, Hits: addend, Negative: negative, Override: o.decoded()}, nil
+	d := evaluator.Descriptor{Entries: r.entries, Override: o.decoded()}
+	return evaluator.Hits{Descriptor: d, Addend: addend, Negative: negative}, nil
 }
 
 func parseEntry(encoded string, broken *bool) (e policy.Entry) {

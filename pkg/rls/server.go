@@ -75,9 +75,12 @@ func New(policies Policies, decider Decider, cfg Config) (*Server, error) {
 		return nil, errors.New("rls: New needs policies and a decider")
 	}
 	s := &Server{policies: policies, cfg: cfg}
-	s.evaluator = evaluator.Evaluator{
-		Decide: decider.Decide, Unmatched: s.CountUnmatched, Shadow: cfg.Shadow, ShowShadow: cfg.ShowShadow,
+	if own, ok := decider.(*evaluator.Evaluator); ok { // The service needs no translation to charges and back.
+		s.evaluator = *own
+	} else {
+		s.evaluator.Executor = evaluator.DecideFunc(decider.Decide)
 	}
+	s.evaluator.Unmatched, s.evaluator.Shadow, s.evaluator.ShowShadow = s.CountUnmatched, cfg.Shadow, cfg.ShowShadow
 	s.requests.New = func() any { return &request{server: s} }
 	return s, nil
 }
@@ -113,7 +116,7 @@ func (r *request) answer(ctx context.Context) error {
 	}
 	err := r.parse()
 	if err == nil {
-		err = r.server.evaluator.Evaluate(ctx, set, r.domain, r, &r.evaluation)
+		err = r.server.evaluator.EvaluateHits(ctx, set, r.domain, r, &r.evaluation)
 	}
 	if err != nil {
 		// An error would let the request pass where Envoy's filter has failure_mode_deny: false, which is the default.

@@ -19,9 +19,9 @@ const module = "github.com/honestlimit/ratelimit/"
 var allowedImports = map[string][]string{
 	"pkg/limit":                 {},
 	"pkg/policy":                {"pkg/limit"},
-	"pkg/emergency":             {"pkg/limit", "internal/failure", "pkg/memstore"},
+	"pkg/emergency":             {"internal/evaluator", "pkg/limit", "internal/failure", "pkg/memstore"},
 	"internal/failure":          {"pkg/limit"},
-	"pkg/failure":               {"internal/failure", "pkg/limit"},
+	"pkg/failure":               {"internal/evaluator", "internal/failure", "pkg/limit"},
 	"internal/evaluator":        {"pkg/limit", "pkg/policy", "internal/failure"},
 	"pkg/rls":                   {"internal/evaluator", "pkg/limit", "pkg/policy", "internal/failure"},
 	"scripts":                   {"pkg/limit"},
@@ -37,7 +37,7 @@ var allowedImports = map[string][]string{
 	"internal/usage":            {"pkg/limit", "pkg/policy", "internal/failure", "internal/evaluator"},
 	"internal/httpapi":          {"pkg/limit", "pkg/policy", "internal/failure", "internal/evaluator", "internal/usage"},
 	"internal/compare":          {"pkg/rls"},
-	"internal/dropin":           {"pkg/limit", "pkg/policy", "internal/failure", "pkg/rls", "internal/redis/redisconn"},
+	"internal/dropin":           {"pkg/limit", "pkg/policy", "internal/failure", "internal/evaluator", "pkg/rls", "internal/redis/redisconn"},
 	"internal/tools/generate":   {"pkg/limit", "pkg/policy"},
 	"internal/tools/report":     {},
 	"internal/tools/lint":       {"pkg/limit", "pkg/policy", "internal/failure", "internal/tools/report"},
@@ -51,7 +51,7 @@ var allowedImports = map[string][]string{
 	"internal/top":              {},
 	"internal/telemetry": {
 		"pkg/limit", "pkg/policy", "internal/failure", "pkg/rls", "pkg/memstore", "internal/redis/redisstore",
-		"internal/redis/sentinel", "internal/redis/cluster", "internal/compare", "internal/rlqs", "internal/top",
+		"internal/redis/sentinel", "internal/redis/cluster", "internal/compare", "internal/rlqs", "internal/top", "internal/evaluator",
 	},
 	"internal/server/describe": {"pkg/limit", "pkg/policy", "internal/evaluator"},
 	"internal/server": {

@@ -182,7 +182,7 @@ func WriteExplanation(out io.Writer, d *policy.Domain, e policy.Explanation, des
 		if text.Match != "" {
 			fmt.Fprintf(table, "match\t%s\n", text.Match)
 		}
-		if writeOverrides(table, d, &m, descriptor); m.Always != "" {
+		if writeOverrides(table, d, &m, descriptor); m.Listed() != "" {
 			continue
 		}
 		if m.Missing != nil {
@@ -223,7 +223,7 @@ func WriteExplanation(out io.Writer, d *policy.Domain, e policy.Explanation, des
 }
 
 // overridden returns the policy of a match with the numbers that its overrides leave.
-func overridden(m *evaluator.Match) *policy.Policy {
+func overridden(m *evaluator.Rule) *policy.Policy {
 	p := *m.Policy
 	if p.IsRunning() {
 		p.Limits = m.Slots.Limits
@@ -236,7 +236,7 @@ func overridden(m *evaluator.Match) *policy.Policy {
 }
 
 // writeOverrides lists the overrides of a match by their positions, because their values are identities.
-func writeOverrides(table io.Writer, d *policy.Domain, m *evaluator.Match, descriptor []policy.Entry) {
+func writeOverrides(table io.Writer, d *policy.Domain, m *evaluator.Rule, descriptor []policy.Entry) {
 	for _, o := range d.Overrides(nil, descriptor) {
 		text := "sets numbers, over those of earlier overrides"
 		switch {
@@ -250,8 +250,8 @@ func writeOverrides(table io.Writer, d *policy.Domain, m *evaluator.Match, descr
 		if !o.Until.IsZero() {
 			text += ", until " + o.Until.Format(time.RFC3339)
 		}
-		if o.Always != m.Always {
-			text += fmt.Sprintf(" (%s wins)", cmp.Or(m.Always, policy.Deny))
+		if o.Always != m.Listed() {
+			text += fmt.Sprintf(" (%s wins)", cmp.Or(m.Listed(), policy.Deny))
 		}
 		fmt.Fprintf(table, "override\t%s:%d: %s\n", o.File, o.Line, text)
 	}

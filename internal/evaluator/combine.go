@@ -1,0 +1,112 @@
+package evaluator
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// The results of a call combine by three rules:
+//
+//   - An ordinary bucket that denies denies the request. The caller has to wait for the one that takes longest.
+//   - Quotas are alternatives. They deny only if each limit.Charge.QuotaGroup has one that denies, and then the group
+//     that has room first counts. A quota without a group is a group by itself.
+//   - Shadow policies never change the decision. It only notes what they would have decided.
+
+// combine returns the decision for operations that have their results.
+func combine(ops []*Operation) failure.Decision {
+	d := tally(ops, isEnforced)
+	if d.Allowed && slices.ContainsFunc(ops, isShadow) {
+		withShadows := tally(ops, isAny)
+		noteShadow(&d, withShadows)
+		if !slices.ContainsFunc(ops, isEnforced) {
+			d.Governing = withShadows.Governing
+		}
+	}
+	return d
+}
+
+func isEnforced(op *Operation) bool { return !op.Shadow }
+
+func isShadow(op *Operation) bool { return op.Shadow }
+
+func isAny(*Operation) bool { return true }
+
+// noteShadow records what would have been decided if the shadow policies were enforced.
+func noteShadow(d *failure.Decision, shadow failure.Decision) {
+	if !shadow.Allowed {
+		d.ShadowReason, d.ShadowGoverning = shadow.Reason, shadow.Governing
+	}
+}
+
+// tally decides by the tightest result among the operations that count.
+func tally(ops []*Operation, counts func(*Operation) bool) failure.Decision {
+	d := failure.Decision{Reason: failure.Allowed, Allowed: true}
+	quota := bestQuota(ops, counts)
+	var tightest *Operation
+	for i, op := range ops {
+		hasAlternative := op.Quota && !op.Result.Allowed && op != quota
+		if counts(op) && !hasAlternative && (tightest == nil || op.Result.Tighter(tightest.Result)) {
+			tightest, d.Governing = op, i
+		}
+	}
+	if tightest == nil || tightest.Result.Allowed {
+		return d
+	}
+	d.Reason, d.Allowed = failure.RateLimited, false
+	if tightest.Result.RetryAfter == limit.Never {
+		d.Cause = cmp.Or(tightest.Fixed, failure.CauseCostAboveMax)
+	} else {
+		d.RetryAfter = tightest.Result.RetryAfter
+	}
+	return d
+}
+
+// bestQuota returns the tightest quota of the group that is furthest from denying, nil if there is no quota.
+func bestQuota(ops []*Operation, counts func(*Operation) bool) (best *Operation) {
+	tightest := map[string]*Operation{} // by group
+	for _, op := range ops {
+		if op.Quota && op.QuotaGroup != "" && counts(op) {
+			if known := tightest[op.QuotaGroup]; known == nil || op.Result.Tighter(known.Result) {
+				tightest[op.QuotaGroup] = op
+			}
+		}
+	}
+	for _, op := range ops {
+		if !op.Quota || !counts(op) {
+			continue
+		}
+		speaksForGroup := op.QuotaGroup == "" || tightest[op.QuotaGroup] == op
+		if speaksForGroup && (best == nil || best.Result.Tighter(op.Result)) {
+			best = op
+		}
+	}
+	return best
+}
+
+// certainDenial looks for an operation that denies the request whatever the buckets hold: an ordinary one with a fixed
+// result, or such a quota if no group of quotas can allow the request.
+func certainDenial(ops []*Operation, counts func(*Operation) bool) (index int, found bool) {
+	if !slices.ContainsFunc(ops, func(op *Operation) bool { return counts(op) && !op.needsStore() }) {
+		return 0, false
+	}
+	hasAlternative := slices.ContainsFunc(ops, func(op *Operation) bool {
+		return counts(op) && op.Quota && !isHopeless(op, ops, counts)
+	})
+	index = slices.IndexFunc(ops, func(op *Operation) bool {
+		return counts(op) && !op.needsStore() && (!op.Quota || !hasAlternative)
+	})
+	return index, index >= 0
+}
+
+// isHopeless tells whether op, or another quota of its group, can never allow the request.
+func isHopeless(op *Operation, ops []*Operation, counts func(*Operation) bool) bool {
+	if op.QuotaGroup == "" {
+		return !op.needsStore()
+	}
+	return slices.ContainsFunc(ops, func(other *Operation) bool {
+		return !other.needsStore() && other.QuotaGroup == op.QuotaGroup && counts(other)
+	})
+}

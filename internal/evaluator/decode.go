@@ -1,0 +1,188 @@
+package evaluator
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math/rand/v2"
+
+	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// Intent is what a caller wants of the policies of one descriptor. The zero value wants nothing.
+type Intent struct {
+	kind   intentKind
+	tokens int64 // the cost, the usage or the refund
+	slot   int64 // to release, 0 if the request has held none
+
+	// isOver marks a request that is counted when it has ended already, so it takes no slot.
+	isOver bool
+	// forShadow marks a release that Envoy sends only because a shadow policy has asked for it.
+	forShadow bool
+	// mayBeRefund marks a release whose number is a slot ID only if release a62d1ed has given it out.
+	mayBeRefund bool
+}
+
+type intentKind uint8
+
+const (
+	request intentKind = 1 + iota
+	report
+	refund
+	release
+)
+
+// maxTokens is more than any limit allows.
+const maxTokens = limit.MaxCapacity + 1
+
+// Request asks whether a request may pass, and charges its cost.
+func Request(cost uint64) Intent { return Intent{kind: request, tokens: int64(min(cost, maxTokens))} }
+
+// Report charges what a request has used. Only a policy with charge: after_response takes it.
+func Report(usage uint64) Intent { return Intent{kind: report, tokens: int64(min(usage, maxTokens))} }
+
+// Refund returns tokens that a request was charged and has not used.
+func Refund(tokens uint64) Intent { return Intent{kind: refund, tokens: int64(min(tokens, maxTokens))} }
+
+// Release frees the concurrency slots of the request whose Verdict had this SlotID. It returns false if the number is
+// no slot ID.
+func Release(number uint64) (Intent, bool) {
+	id := slotID(min(number, maxTokens))
+	return Intent{kind: release, slot: id.slot(), forShadow: id.isForShadow()}, id.isValid()
+}
+
+// The rest of this file is the protocol of descriptors with hits_addend, which has one number and its sign for all four
+// intents. Nothing else in the service knows what these numbers mean:
+//
+//	hits                     policy                  intent
+//	positive                 charges before          request
+//	0 or 1                   after_response          request, or report if the call has a slot ID
+//	above 1                  after_response          report
+//	negative, a slot ID      any                     release
+//	negative, anything else  has concurrency slots   release, because a62d1ed gives out any number as a slot ID
+//	negative, anything else  has none                refund
+
+// Hits is a descriptor as Envoy sends it.
+type Hits struct {
+	Descriptor
+	// Addend is hits_addend, or 1 if there is none, and Negative is is_negative_hits.
+	Addend   uint64
+	Negative bool
+}
+
+// HitsList has the descriptors of a call. They are decoded on demand, so that a large call takes little memory.
+type HitsList interface {
+	Len() int
+	// At returns descriptor i. Its entries are valid until the next call.
+	At(i int) (Hits, error)
+}
+
+// EvaluateHits is Evaluate for a call whose intents have to be decoded.
+func (ev *Evaluator) EvaluateHits(
+	ctx context.Context, set *policy.Set, domain string, list HitsList, e *Evaluation,
+) error {
+	ended := endedRequest(list)
+	for i := range list.Len() {
+		hits, err := list.At(i)
+		if err == nil {
+			err = ev.add(e, set, domain, hits.Descriptor, func(r *Rule) Intent { return hits.intent(r, ended) })
+		}
+		if err != nil {
+			return fmt.Errorf("descriptors[%d]: %w", i, err)
+		}
+	}
+	if err := ev.decide(ctx, e); err != nil {
+		return err
+	}
+	e.OpenGroups = e.openGroups(list)
+	return nil
+}
+
+// endedRequest returns the slot ID that a call sends back, and 0 if it has none. Only a call at the end of a stream has
+// one.
+func endedRequest(list HitsList) (id slotID) {
+	for i := range list.Len() {
+		if hits, err := list.At(i); err == nil {
+			id = max(id, hits.slotID())
+		}
+	}
+	return id
+}
+
+// slotID returns the slot ID that h sends back, and 0 if it is something else.
+func (h *Hits) slotID() slotID {
+	if id := slotID(min(h.Addend, maxTokens)); h.Negative && id.isValid() {
+		return id
+	}
+	return 0
+}
+
+// intent decodes h for one of its rules. Ended is the slot ID of the call.
+func (h *Hits) intent(r *Rule, ended slotID) Intent {
+	if h.Negative {
+		return h.negativeIntent(r, ended)
+	}
+	isOver := ended.marksEndFor(r)
+	if r.Policy.Charging == limit.AfterResponse && (h.Addend > 1 || isOver) {
+		return Report(h.Addend)
+	}
+	intent := Request(h.Addend)
+	intent.isOver = isOver
+	return intent
+}
+
+func (h *Hits) negativeIntent(r *Rule, ended slotID) Intent {
+	switch {
+	case h.slotID() != 0:
+		return Intent{kind: release, slot: ended.slot(), forShadow: h.slotID().isForShadow()}
+	case !r.hasSlots():
+		return Refund(h.Addend)
+	case h.Addend == 0 || h.Addend > limit.MaxTokens: // No release has given out such an ID.
+		return Intent{}
+	default:
+		return Intent{kind: release, slot: cmp.Or(ended, slotID(h.Addend)).slot(), mayBeRefund: !ended.marksEndFor(r)}
+	}
+}
+
+// slotID is the number that Envoy gets with an answer, and sends back as negative hits when the stream ends. It lies
+// between limit.NoSlot and limit.MaxSlot. The first two only mark that call, and hold no slot. An ID is odd if only
+// shadow policies have asked for it.
+type slotID int64
+
+func (id slotID) isValid() bool { return id >= limit.NoSlot && id <= limit.MaxSlot }
+
+func (id slotID) isForShadow() bool { return id%2 == 1 }
+
+// slot returns what names the slot in its bucket, and 0 if the ID holds none.
+func (id slotID) slot() int64 {
+	if id == limit.NoSlot || id == limit.NoSlot+1 {
+		return 0
+	}
+	return int64(id)
+}
+
+// marksEndFor tells whether a rule may conclude from the ID that the stream has ended. An enforced rule ignores an ID
+// that it would not have seen without the shadow policies.
+func (id slotID) marksEndFor(r *Rule) bool { return id != 0 && (r.DryRun || !id.isForShadow()) }
+
+// newSlot returns the ID of a request that takes slots.
+func newSlot(wanted audience) int64 {
+	const pairs = (limit.MaxSlot - limit.NoSlot) / 2
+	return wanted.mark(limit.NoSlot + 2 + 2*rand.Int64N(pairs))
+}
+
+// endMarker returns the ID of a request that holds no slot, and 0 if no policy needs to recognize its end.
+func endMarker(wanted audience) int64 {
+	if wanted == noPolicy {
+		return 0
+	}
+	return wanted.mark(limit.NoSlot)
+}
+
+func (a audience) mark(even int64) int64 {
+	if a == shadowPolicies {
+		return even + 1
+	}
+	return even
+}

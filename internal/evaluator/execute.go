@@ -1,0 +1,155 @@
+package evaluator
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// Executor gets the results of a plan's operations, of which there is at least one, and returns the decision.
+type Executor interface {
+	Execute(ctx context.Context, p *Plan) failure.Decision
+}
+
+// Runner is the Executor that asks a store, through its guard. It is safe for concurrent use.
+type Runner struct {
+	guard   *failure.Guard
+	waiters slotWaiters
+}
+
+// NewRunner returns a Runner.
+func NewRunner(guard *failure.Guard) *Runner {
+	return &Runner{guard: guard, waiters: slotWaiters{count: map[string]int64{}}}
+}
+
+// Execute implements Executor. It returns within the guard's timeout, and panics only if the store did.
+func (r *Runner) Execute(ctx context.Context, p *Plan) failure.Decision {
+	ops := p.Operations
+	if ops[0].Fixed == failure.CauseExempt {
+		return failure.Decision{Reason: failure.Allowed, Cause: failure.CauseExempt, Allowed: true}
+	}
+	var began time.Time
+	takesSlots := slices.ContainsFunc(ops, (*Operation).acquires)
+	if takesSlots {
+		began = time.Now()
+	}
+	for _, op := range ops {
+		if op.releasesInFallback() && !op.isUnverified {
+			r.guard.TellFallback(op.Charge) // The fallback limiter may have allowed the request that has ended.
+		}
+	}
+
+	if i := slices.IndexFunc(ops, (*Operation).isFixedVeto); i >= 0 {
+		r.ask(ctx, p, (*Operation).settles)
+		return failure.Decision{Reason: failure.RateLimited, Cause: ops[i].Fixed, Governing: i}
+	}
+	if cause := r.ask(ctx, p, (*Operation).needsStore); cause != failure.CauseNone {
+		return r.decideWithoutStore(p, cause)
+	}
+	d := combine(ops)
+	if !d.Allowed && takesSlots {
+		d = r.resolveSlots(ctx, began, p)
+	}
+	return d
+}
+
+func (op *Operation) needsStore() bool { return op.Fixed == failure.CauseNone }
+
+// isFixedVeto tells whether op denies the request, whatever any bucket holds.
+func (op *Operation) isFixedVeto() bool { return !op.needsStore() && op.Votes() }
+
+// settles tells whether op concerns a request that was allowed earlier, so that it is due even if the call is denied.
+func (op *Operation) settles() bool {
+	return op.needsStore() && (op.Returns() || op.Operation() == limit.Report)
+}
+
+func (op *Operation) acquires() bool { return op.Operation() == limit.Acquire }
+
+func (op *Operation) releasesInFallback() bool {
+	return op.Operation() == limit.Release && op.Endpoint.FailMode == limit.FailOpen
+}
+
+// ask has the store decide the chosen operations, and returns what kept it from that.
+func (r *Runner) ask(ctx context.Context, p *Plan, chosen func(*Operation) bool) failure.Cause {
+	b := p.choose(chosen)
+	if len(b.charges) == 0 {
+		return failure.CauseNone
+	}
+	cause := r.guard.Ask(ctx, b.charges, b.results)
+	if cause == failure.CauseNone {
+		b.keepResults()
+	}
+	return cause
+}
+
+// decideWithoutStore decides by the decision table. Shadow policies are decided apart from the others, so that they
+// cannot affect them.
+func (r *Runner) decideWithoutStore(p *Plan, cause failure.Cause) failure.Decision {
+	d := r.byFailMode(p, cause, isEnforced)
+	if d.Allowed && slices.ContainsFunc(p.Operations, isShadow) {
+		noteShadow(&d, r.byFailMode(p, cause, isShadow))
+	}
+	return d
+}
+
+// byFailMode decides some of the operations without the store.
+func (r *Runner) byFailMode(p *Plan, cause failure.Cause, counts func(*Operation) bool) failure.Decision {
+	ops := p.Operations
+	if i, found := certainDenial(ops, counts); found {
+		return failure.Decision{Reason: failure.RateLimited, Cause: ops[i].Fixed, Governing: i}
+	}
+	b := p.choose(func(op *Operation) bool {
+		return counts(op) && !op.releasesInFallback() && !isHopeless(op, ops, counts)
+	})
+	d := r.guard.ByFailMode(b.charges, cause)
+	if len(b.operations) > 0 {
+		d.Governing = slices.Index(ops, b.operations[d.Governing])
+	}
+	if ops[d.Governing].IsSlot() {
+		d.RetryAfter = 0 // Another request can end at any moment.
+	}
+	return d
+}
+
+// batch is some operations of a plan, in the form that the guard takes.
+type batch struct {
+	operations []*Operation
+	charges    []limit.Charge
+	results    []limit.Result
+}
+
+// choose returns the batch of the chosen operations. It is valid until the next call.
+func (p *Plan) choose(chosen func(*Operation) bool) *batch {
+	p.batch = p.batch.emptied()
+	for _, op := range p.Operations {
+		if chosen(op) {
+			p.batch.add(op, op.Charge)
+		}
+	}
+	return &p.batch
+}
+
+func (b *batch) add(op *Operation, c limit.Charge) {
+	b.operations, b.charges, b.results = append(b.operations, op), append(b.charges, c), append(b.results, limit.Result{})
+}
+
+// keepResults gives the operations their results.
+func (b *batch) keepResults() {
+	for i, op := range b.operations {
+		op.setResult(b.results[i])
+	}
+}
+
+func (op *Operation) setResult(r limit.Result) {
+	if op.IsSlot() {
+		r.RetryAfter, r.ResetAfter = 0, 0 // Another request can end at any moment.
+	}
+	op.Result = r
+}
+
+func (b *batch) emptied() batch {
+	return batch{operations: emptied(b.operations), charges: emptied(b.charges), results: b.results[:0]}
+}

@@ -1,0 +1,251 @@
+package evaluator
+
+import (
+	"slices"
+
+	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// A descriptor becomes rules in this order. The first four steps are in this file, the others in claim.go.
+//
+//  1. The keys of a derived descriptor are normalized. if_missing: skip ends here.
+//  2. The enforced policy and the shadow policy are selected, each as if the other did not exist.
+//  3. The overrides of the policy files change numbers, or put the descriptor on an allowlist or a denylist.
+//  4. A limit that Envoy sends replaces the first one.
+//  5. Rules with the same bucket are merged, and the stricter one wins.
+//  6. replaces removes policies from the call.
+//  7. An allowlist that names no policy is extended to the whole call.
+//
+// Rule.Action then says what holds.
+
+// Descriptor says which requests are meant.
+type Descriptor struct {
+	// Entries are normalized in place if they are derived from match and per.
+	Entries  []policy.Entry
+	Override Override
+}
+
+// Rule is a policy as it holds for one descriptor.
+type Rule struct {
+	Policy *policy.Policy
+	// DryRun is true for a shadow policy that was selected apart from the enforced one. It must not affect any answer.
+	DryRun bool
+	// Tokens has the rate limits and Slots the concurrency limit. The key is empty if the policy has no such limit.
+	Tokens, Slots limit.Bucket
+	// Missing is a key of per that the request lacks, and for which it is denied.
+	Missing *policy.Key
+
+	listing     listing
+	exemptsCall bool          // The descriptor is on an allowlist that names no policy.
+	route       *policy.Route // from which the descriptor is derived, if it is
+}
+
+// listing says whether an override has put a descriptor on a list. The stricter value is the larger one.
+type listing uint8
+
+const (
+	allowlisted listing = 1 + iota
+	unlisted
+	denylisted
+)
+
+// Action is what a rule does to a request.
+type Action uint8
+
+// The actions.
+const (
+	// Enforce asks the buckets.
+	Enforce Action = 1 + iota
+	// Exempt allows the request, and counts it nowhere.
+	Exempt
+	// Block denies the request, whatever its buckets hold.
+	Block
+)
+
+// String names the action.
+func (a Action) String() string {
+	return [...]string{Enforce: "enforce", Exempt: "exempt", Block: "block"}[a]
+}
+
+// Action returns what r does. A denylist and a limit of 0 win over an allowlist.
+func (r *Rule) Action() Action {
+	switch {
+	case r.listing == denylisted, r.hasZeroLimit():
+		return Block
+	case r.listing == allowlisted, !r.hasTokens() && !r.hasSlots():
+		return Exempt
+	default:
+		return Enforce
+	}
+}
+
+// Listed returns the answer of the allowlist or denylist that decides r, and "" if none does.
+func (r *Rule) Listed() policy.Always {
+	switch {
+	case r.listing == denylisted:
+		return policy.Deny
+	case r.listing == allowlisted && r.Action() == Exempt:
+		return policy.Admit
+	default:
+		return ""
+	}
+}
+
+// Buckets returns those of Tokens and Slots that the policy has.
+func (r *Rule) Buckets() []limit.Bucket {
+	return slices.DeleteFunc([]limit.Bucket{r.Tokens, r.Slots}, func(b limit.Bucket) bool { return b.Key == "" })
+}
+
+func (r *Rule) hasTokens() bool { return r.Tokens.Key != "" }
+
+func (r *Rule) hasSlots() bool { return r.Slots.Key != "" }
+
+func (r *Rule) hasZeroLimit() bool { return hasZero(r.Tokens.Limits) || hasZero(r.Slots.Limits) }
+
+func hasZero(limits []limit.Limit) bool {
+	return slices.ContainsFunc(limits, func(l limit.Limit) bool { return l.Tokens() == 0 })
+}
+
+// Lookup returns the rules of a descriptor: the enforced one, and then the dry run, as far as there are any.
+func Lookup(domain *policy.Domain, entries []policy.Entry) []Rule {
+	rules, _ := LookupDescriptor(domain, domain.Name(), Descriptor{Entries: entries}) // Only an Override can fail.
+	return rules
+}
+
+// LookupDescriptor is Lookup with the limit that Envoy sends. The domain is nil if name is not configured.
+func LookupDescriptor(domain *policy.Domain, name string, d Descriptor) ([]Rule, error) {
+	d.Entries = slices.Clone(d.Entries)
+	return new(resolver).resolve(domain, name, d)
+}
+
+// LookupUnordered is Lookup for entries without an order, such as those of an RLQS bucket.
+func LookupUnordered(domain *policy.Domain, entries []policy.Entry) (rules []Rule) {
+	s := selection{overrides: domain.Overrides(nil, entries)}
+	s.enforced, s.shadow = domain.SelectUnordered(entries)
+	for _, p := range s.policies(domain.Name()) {
+		if p != nil {
+			rules = append(rules, s.rule(p, p.Pattern.Order(entries)))
+		}
+	}
+	return rules
+}
+
+// resolver is the memory to resolve one descriptor at a time.
+type resolver struct {
+	rules     [2]Rule
+	overrides [4]*policy.Override
+}
+
+// resolve returns the rules of a descriptor, which are valid until the next call. The domain is nil if name is not
+// configured.
+func (room *resolver) resolve(domain *policy.Domain, name string, d Descriptor) ([]Rule, error) {
+	var s selection
+	if domain != nil {
+		s = selectPolicies(domain, d, room.overrides[:0])
+	} else if d.Override.Set {
+		s.enforced = policy.ForOverride(name, false, d.Entries)
+	}
+	rules := room.rules[:0]
+	for _, p := range s.policies(name) {
+		if p == nil {
+			continue
+		}
+		r := s.rule(p, d.Entries)
+		if err := d.Override.apply(&r); err != nil && !r.DryRun {
+			return nil, err
+		}
+		rules = append(rules, r)
+	}
+	return rules, nil
+}
+
+// selection is what the policy files say about a descriptor.
+type selection struct {
+	enforced, shadow *policy.Policy
+	overrides        []*policy.Override
+	route            *policy.Route
+	missing          *policy.Key
+}
+
+// selectPolicies looks a descriptor up. It uses the memory of room for the overrides.
+func selectPolicies(domain *policy.Domain, d Descriptor, room []*policy.Override) selection {
+	s := selection{overrides: domain.Overrides(room, d.Entries)} // These see the whole IPv6 address.
+	if p := domain.Routed(d.Entries); p != nil {
+		missing := p.Route.Normalize(d.Entries)
+		if missing != nil && !deniesWithout(p, missing) {
+			return s
+		}
+		s.route, s.missing = p.Route, missing
+	}
+	s.enforced, s.shadow = domain.Select(d.Entries)
+	if d.Override.Set {
+		s.enforced = domain.Override(d.Entries)
+	}
+	return s
+}
+
+// deniesWithout tells whether p denies a request that lacks a key. Otherwise p does not apply to it.
+func deniesWithout(p *policy.Policy, key *policy.Key) bool {
+	return key.IfMissing != policy.MissingSkip && !p.Shadow && len(p.Limits) > 0
+}
+
+// policies returns the enforced policy and the shadow policy. Either can be nil. A descriptor that is on a list for the
+// whole call needs a rule even if no policy matches it, so it gets a policy without limits.
+func (s *selection) policies(domain string) [2]*policy.Policy {
+	isForCall := func(o *policy.Override) bool { return o.Policy == nil }
+	if s.enforced == nil && slices.ContainsFunc(s.overrides, isForCall) {
+		unlimited := policy.ForOverride(domain, true, nil)
+		unlimited.Limits = nil
+		return [...]*policy.Policy{unlimited, s.shadow}
+	}
+	return [...]*policy.Policy{s.enforced, s.shadow}
+}
+
+// rule returns the rule of a selected policy, with the overrides of the policy files applied.
+func (s *selection) rule(p *policy.Policy, entries []policy.Entry) Rule {
+	r := Rule{Policy: p, DryRun: p == s.shadow, Missing: s.missing, listing: unlisted, route: s.route}
+	switch {
+	case p.IsRunning():
+		r.Slots = bucketOf(p, entries)
+	case p.Running != nil:
+		r.Tokens, r.Slots = bucketOf(p, entries), bucketOf(p.Running, entries)
+	case len(p.Limits) > 0:
+		r.Tokens = bucketOf(p, entries)
+	}
+	for _, o := range s.overrides {
+		if o.Policy == nil || o.Policy == p {
+			r.apply(o)
+		}
+	}
+	return r
+}
+
+func bucketOf(p *policy.Policy, entries []policy.Entry) limit.Bucket {
+	b := limit.Bucket{Key: p.BucketKey(entries), Limits: p.Limits, Endpoint: &p.Endpoint}
+	if p.Mirror != nil {
+		if key := p.Mirror.BucketKey(entries); key != b.Key {
+			b.MirrorKey = key
+		}
+	}
+	return b
+}
+
+// apply applies an override of the policy files.
+func (r *Rule) apply(o *policy.Override) {
+	switch o.Always {
+	case policy.Deny:
+		r.listing = denylisted
+	case policy.Admit:
+		if r.listing != denylisted {
+			r.listing = allowlisted
+		}
+		if o.Policy == nil {
+			r.exemptsCall = true
+		}
+	default:
+		r.Tokens.Limits, r.Slots.Limits = slices.Clone(r.Tokens.Limits), slices.Clone(r.Slots.Limits)
+		o.Apply(r.Tokens.Limits)
+		o.Apply(r.Slots.Limits)
+	}
+}
