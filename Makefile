@@ -45,6 +45,7 @@ test: ## Run the main tests, on real Redis and Envoy; needs Go, a C compiler, Py
 	$(GO) test -race -shuffle=on $(PARTS)
 	$(GO) test -run Allocat $(COUNTS) # the race detector allocates, so these tests are built without it
 	$(GO) test -shuffle=on $(LIGHT)
+	$(GO) test ./test/model -run 'TestGeneratedHistories|TestShadow' -steps 4000 # test-all plays more
 
 test-all: test $(BIN)/helm ## Run those, then the slow ones and those that need Docker, Helm, Prometheus, Chromium or namespaces
 	scripts/needs.sh curl ip promtool chromium dockerd docker-compose

@@ -95,7 +95,7 @@ func TestShadowPolicies_ChangeNoAnswer(t *testing.T) {
 					keys := []entry{{key: "unused"}, {key: "tenant"}, {key: "model"}} // Overrides can name only known keys.
 					f.policies = append(f.policies, policy{id: "unused", descriptor: keys, always: "admit"})
 				}), false)
-				for i, got := range with.answers {
+				for i, got := range with.answers[:requestsBeforeException(with, without)] {
 					want := without.answers[i]
 					if got.shadowDenied, got.slotID, want.slotID = false, 0, 0; !reflect.DeepEqual(got, want) {
 						with.err = fmt.Errorf("with shadow policies: %+v\nwithout them:         %+v", got, want)
@@ -106,6 +106,27 @@ func TestShadowPolicies_ChangeNoAnswer(t *testing.T) {
 			})
 		})
 	}
+}
+
+// requestsBeforeException returns how many requests start before the one case in which shadow policies matter. An
+// enforced budget with a concurrency limit takes a report of 0 or 1 for a request, and gives it a slot, unless a slot ID
+// comes with it. If only a shadow policy has asked for that ID, the budget therefore has one free slot more.
+func requestsBeforeException(with, without run) (requests int) {
+	var f *file
+	for i, s := range with.steps {
+		f = cmp.Or(s.load, f)
+		takesSlot := func(it item) bool {
+			return it.action == report && it.amount <= 1 &&
+				slices.ContainsFunc(f.match(it.entries), func(p policy) bool { return !p.shadow && p.running.size > 0 })
+		}
+		if hasSlotID(s.items) && !hasSlotID(without.steps[i].items) && slices.ContainsFunc(s.items, takesSlot) {
+			break
+		}
+		if len(s.items) > 0 && !s.ended {
+			requests++
+		}
+	}
+	return requests
 }
 
 func TestModel_ImportsOnlyTheStandardLibrary(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
@@ -77,7 +78,7 @@ func (s setup) serve(t *testing.T, use func(context.Context, *service)) {
 				store = own
 			}
 			guard := must(failure.NewGuard(store, nil, emergency.New(), failure.GuardConfig{}))
-			svc.replicas[i] = must(rls.New(svc, guard, rls.Config{}))
+			svc.replicas[i] = must(rls.New(svc, &evaluator.Evaluator{Executor: evaluator.NewRunner(guard)}, rls.Config{}))
 		}
 		time.Sleep(time.Second) // The stores connect meanwhile.
 		use(t.Context(), svc)
