@@ -2,7 +2,6 @@ package failure
 
 import (
 	"context"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -16,41 +15,6 @@ import (
 // as it likes, and must not touch it afterwards.
 type Store interface {
 	Submit(c *Call)
-}
-
-// Mirrored is a Store that also applies each charge to its limit.Charge.MirrorKey. The tighter of the two results
-// counts, so usage is kept for as long as one of the two keys stays the same.
-type Mirrored struct{ Store }
-
-// Submit implements Store.
-func (m Mirrored) Submit(c *Call) {
-	charges := slices.Clip(c.Charges)
-	for i := range c.Charges {
-		if key := c.Charges[i].MirrorKey; key != "" {
-			charges = append(charges, c.Charges[i])
-			charges[len(charges)-1].Key = key
-		}
-	}
-	if len(charges) == len(c.Charges) {
-		m.Store.Submit(c)
-		return
-	}
-	both := NewPart(charges, c.Deadline, func(both *Call) {
-		mirrors := both.Results[copy(c.Results, both.Results):]
-		for i := range c.Charges {
-			if c.Charges[i].MirrorKey == "" {
-				continue
-			}
-			if mirrors[0].Tighter(c.Results[i]) {
-				c.Results[i] = mirrors[0]
-			}
-			mirrors = mirrors[1:]
-		}
-		c.panicked = both.panicked
-		c.complete(both.cause)
-	})
-	both.Context, both.Route = c.Context, c.Route
-	m.Store.Submit(both)
 }
 
 // Call is one request on its way through a store. The Guard may stop waiting for it at any time. The store does not

@@ -7,7 +7,11 @@ import (
 	"net/http"
 
 	"github.com/honestlimit/ratelimit/internal/dropin"
+	"github.com/honestlimit/ratelimit/internal/dropin/mirror"
 	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -58,6 +62,16 @@ func (s *Server) awaitsFiles() bool {
 	}
 	_, err := s.cfg.DropIn.Files.Files(s.cfg.Policies)
 	return err != nil
+}
+
+// withSecondKeys returns a store that also applies each charge to the second key of its counter.
+func (s *Server) withSecondKeys(next failure.Store) failure.Store {
+	if s.cfg.Store.Redis.URL.Topology != redisconn.Cluster {
+		return mirror.Store{Next: next}
+	}
+	store := &mirror.ClusterStore{Next: next}
+	telemetry.WatchSecondKeys(s.registry, store.Stats)
+	return store
 }
 
 // peerMetrics counts what next decides as envoyproxy/ratelimit does.

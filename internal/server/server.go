@@ -96,6 +96,9 @@ func New(cfg Config) (*Server, error) {
 	if s.store, err = builder.open(); err != nil {
 		return nil, fmt.Errorf("--redis: %w", err)
 	}
+	if cfg.DropIn != nil {
+		s.store.Store = s.withSecondKeys(s.store.Store)
+	}
 	s.background = builder.background
 	limiter := emergency.NewSized(cfg.Store.BucketBytes)
 	executor, parts, err := s.newExecutor(limiter)

@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/honestlimit/ratelimit/internal/dropin/mirror"
 	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/redis/cluster"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
@@ -25,12 +26,16 @@ type Store struct {
 }
 
 // OpenStore opens a store without a server, a log or metrics. It connects in the background, until stop is called.
+//
+// A command may have read drop-in rules, so the store applies second keys. It fails if one is unavailable, because a
+// reset must reach both keys.
 func OpenStore(cfg StoreConfig) (store Store, stop func(), err error) {
 	log, registry := zerolog.Nop(), prometheus.NewRegistry()
 	b := storeBuilder{cfg: cfg, log: log, registry: registry, events: telemetry.NewEvents(log, registry)}
 	if store, err = b.open(); err != nil {
 		return Store{}, nil, err
 	}
+	store.Store = mirror.Store{Next: store.Store}
 	ctx, cancel := context.WithCancel(context.Background())
 	var workers sync.WaitGroup
 	for _, run := range b.background {
@@ -61,12 +66,6 @@ type storeBuilder struct {
 
 // open makes the store. Nothing is connected before it runs.
 func (b *storeBuilder) open() (Store, error) {
-	store, err := b.openTopology()
-	store.Store = failure.Mirrored{Store: store.Store}
-	return store, err
-}
-
-func (b *storeBuilder) openTopology() (Store, error) {
 	switch redis := b.cfg.Redis; redis.URL.Topology {
 	case redisconn.Cluster:
 		return b.openCluster(redis)

@@ -20,6 +20,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/honestlimit/ratelimit/internal/compare"
+	"github.com/honestlimit/ratelimit/internal/dropin/mirror"
 	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/redis/cluster"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
@@ -109,6 +110,7 @@ func everything(t *testing.T) *prometheus.Registry {
 		}
 	})
 	telemetry.WatchLate(reg, func() failure.LateStats { return failure.LateStats{} })
+	telemetry.WatchSecondKeys(reg, func() mirror.Stats { return mirror.Stats{} })
 	telemetry.WatchComparison(reg, func() map[compare.Result]uint64 { return map[compare.Result]uint64{compare.Same: 1} })
 	telemetry.NewRPCs(reg)
 	telemetry.WatchProcess(reg, telemetry.Build{Version: "v", Revision: "r", GoVersion: "g"})

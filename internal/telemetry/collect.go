@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/honestlimit/ratelimit/internal/compare"
+	"github.com/honestlimit/ratelimit/internal/dropin/mirror"
 	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/redis/cluster"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
@@ -170,6 +171,15 @@ func WatchLate(reg prometheus.Registerer, stats func() failure.LateStats) {
 		now := stats()
 		emit(lateChargesTotal, float64(now.Made), "made")
 		emit(lateChargesTotal, float64(now.Lost), "lost")
+	}))
+}
+
+// WatchSecondKeys shows what (*mirror.ClusterStore).Stats returns.
+func WatchSecondKeys(reg prometheus.Registerer, stats func() mirror.Stats) {
+	reg.MustRegister(collector(func(emit emit) {
+		now := stats()
+		emit(secondKeyFailuresTotal, float64(now.Skipped), "charge")
+		emit(secondKeyFailuresTotal, float64(now.RefundsLost), "refund")
 	}))
 }
 

@@ -162,6 +162,10 @@ var (
 		"Refunds of what one slot had charged when another one denied the request: done, or lost, so that the bucket "+
 			"allows too little until it has refilled.",
 		"result")
+	secondKeyFailuresTotal = counter("ratelimit_second_key_failures_total",
+		"Failures around the second keys of drop-in mode in a Cluster, by operation: charge (the key was unavailable, "+
+			"and the request was decided without it) and refund (a request that was not allowed stays counted).",
+		"operation")
 
 	memoryBuckets      = gauge("ratelimit_memory_buckets", "Buckets in the memory of this process.")
 	memoryDroppedTotal = counter("ratelimit_memory_dropped_total",
