@@ -8,7 +8,10 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -322,17 +325,51 @@ func yearly(key, value string, limit uint32) string {
 	return fmt.Sprintf("{key: %s, value: %q, rate_limit: {unit: year, requests_per_unit: %d}}", key, value, limit)
 }
 
-// spend charges one descriptor of the domain shop.
-func (s *service) spend(t *testing.T, key, value string, cost uint32) *ratelimitv3.RateLimitResponse {
+// below puts rules below one that has no limit.
+func below(key, value string, rules ...string) string {
+	return fmt.Sprintf("{key: %s, value: %q, descriptors: [%s]}", key, value, strings.Join(rules, ", "))
+}
+
+// shopRequest has one descriptor of the domain shop, written like "path=/ tenant=acme".
+func shopRequest(entries string, cost uint32) *ratelimitv3.RateLimitRequest {
+	d := &commonv3.RateLimitDescriptor{}
+	for entry := range strings.FieldsSeq(entries) {
+		key, value, _ := strings.Cut(entry, "=")
+		d.Entries = append(d.Entries, &commonv3.RateLimitDescriptor_Entry{Key: key, Value: value})
+	}
+	return &ratelimitv3.RateLimitRequest{Domain: "shop", HitsAddend: cost, Descriptors: []*commonv3.RateLimitDescriptor{d}}
+}
+
+// spend sends a shopRequest.
+func (s *service) spend(t *testing.T, entries string, cost uint32) *ratelimitv3.RateLimitResponse {
 	t.Helper()
-	got, err := ratelimitv3.NewRateLimitServiceClient(dial(t, s.GRPC, nil)).ShouldRateLimit(t.Context(), &ratelimitv3.RateLimitRequest{
-		Domain: "shop", HitsAddend: cost,
-		Descriptors: []*commonv3.RateLimitDescriptor{{Entries: []*commonv3.RateLimitDescriptor_Entry{{Key: key, Value: value}}}},
-	})
+	got, err := ratelimitv3.NewRateLimitServiceClient(dial(t, s.GRPC, nil)).ShouldRateLimit(t.Context(), shopRequest(entries, cost))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return got
+}
+
+// editRules replaces the rules, and waits until they are active. Some limit must change.
+func (s *service) editRules(t *testing.T, root string, rules ...string) {
+	t.Helper()
+	_, before := s.get(t, "/rlconfig")
+	writeRules(t, root, rules...)
+	lab.Eventually(t, "the rules to be active", func() bool {
+		_, now := s.get(t, "/rlconfig")
+		return now != before
+	})
+}
+
+// startOnCluster starts drop-in mode on three masters, and waits until it is connected to all. Every rule fails closed.
+func startOnCluster(t *testing.T, root string) (*service, *lab.Cluster) {
+	t.Helper()
+	set := lab.NewCluster(t, lab.Config{Replicas: lab.None, NodeTimeout: lab.Timeout})
+	s, _ := startPeer(t, "RUNTIME_ROOT="+root, "REDIS_TYPE=cluster", "REDIS_URL="+strings.TrimPrefix(set.URL(), "cluster://"),
+		"USE_PROMETHEUS=true", "RATELIMIT_BUDGET=4s", "RATELIMIT_REDIS_CONNECTIONS=1",
+		"RATELIMIT_OVERLAY="+policyFile(t, "[{fail_mode: fail_closed}]"))
+	s.awaitMetric(t, "ratelimit_store_connections_ready", 3)
+	return s, set
 }
 
 func TestDropIn_CountersSurviveEditsOfTheRules(t *testing.T) {
@@ -361,10 +398,100 @@ func TestDropIn_CountersSurviveEditsOfTheRules(t *testing.T) {
 			return strings.Count(rules, "\n") == len(base)+len(step.added)
 		})
 		for _, l := range step.left {
-			if got := s.spend(t, l.key, l.value, 10).GetStatuses()[0].GetLimitRemaining(); got != l.want {
+			if got := s.spend(t, l.key+"="+l.value, 10).GetStatuses()[0].GetLimitRemaining(); got != l.want {
 				t.Errorf("after %d edits, %s=%s has %d left, want %d", i, l.key, l.value, got, l.want)
 			}
 		}
+	}
+}
+
+// Envoy Gateway writes rules whose value equals their key.
+func TestDropIn_CountersSurviveEditsAroundAValueThatEqualsItsKey(t *testing.T) {
+	root, everyTenant := t.TempDir(), yearly("tenant", "", 100)
+	writeRules(t, root, below("api", "api", everyTenant), yearly("route", "route", 100))
+	s, _ := startOnCluster(t, root)
+	for i, step := range []struct {
+		rules         []string
+		tenant, route uint32 // what is left after a cost of 10
+	}{
+		{nil, 90, 90},
+		{[]string{below("api", "api", everyTenant, yearly("tenant", "acme", 150)), yearly("route", "", 200)}, 130, 180},
+		{[]string{below("api", "", everyTenant), yearly("route", "r*", 300)}, 70, 270},
+		{[]string{below("api", "api", everyTenant), yearly("route", "route", 100)}, 60, 60},
+	} {
+		if step.rules != nil {
+			s.editRules(t, root, step.rules...)
+		}
+		for entries, want := range map[string]uint32{"api=api tenant=acme": step.tenant, "route=route": step.route} {
+			if got := s.spend(t, entries, 10).GetStatuses()[0].GetLimitRemaining(); got != want {
+				t.Errorf("after %d edits, %s has %d left, want %d", i, entries, got, want)
+			}
+		}
+	}
+}
+
+// Both rules keep the counter of a tenant in the same slot. Only the yearly one has a second key.
+func TestDropIn_SecondKeysFailNoRequestWhenAMasterIsLost(t *testing.T) {
+	for name, lose := range map[string]func(*lab.Node) error{"down": (*lab.Node).Kill, "hangs": (*lab.Node).Freeze} {
+		t.Run(name, func(t *testing.T) {
+			const tenants = 60
+			root := t.TempDir()
+			writeRules(t, root, below("path", "long", yearly("tenant", "", 100)),
+				below("path", "short", "{key: tenant, rate_limit: {unit: minute, requests_per_unit: 100}}"))
+			s, set := startOnCluster(t, root)
+			client := ratelimitv3.NewRateLimitServiceClient(dial(t, s.GRPC, nil))
+			// The requests are concurrent, so that the first ones are sent before the circuit breaker opens.
+			allowed := func(path string) (allowed [tenants]bool) {
+				var requests sync.WaitGroup
+				for i := range allowed {
+					requests.Go(func() {
+						got, err := client.ShouldRateLimit(t.Context(), shopRequest(fmt.Sprintf("path=%s tenant=t%d", path, i), 1))
+						allowed[i] = err == nil && decision(got) == "ALLOWED"
+					})
+				}
+				requests.Wait()
+				return allowed
+			}
+			if err := lose(set.Data()[0]); err != nil {
+				t.Fatal(err)
+			}
+			first, later, want := allowed("long"), allowed("long"), allowed("short")
+			if !slices.Contains(want[:], true) || !slices.Contains(want[:], false) {
+				t.Fatalf("the lost master must concern some tenants, but without a second key these are allowed: %v", want)
+			}
+			for i := range want {
+				if first[i] != want[i] || later[i] != want[i] {
+					t.Errorf("t%d is allowed: %v at first and %v later, but %v without a second key", i, first[i], later[i], want[i])
+				}
+			}
+			s.awaitMetric(t, `ratelimit_second_key_failures_total{operation="charge"}`, 1)
+		})
+	}
+}
+
+// After an edit, only the second key has the usage.
+func TestDropIn_BucketAndHTTPAPIUseTheSecondKey(t *testing.T) {
+	root, redis := t.TempDir(), lab.NewServer(t, lab.Config{})
+	writeRules(t, root, yearly("tenant", "", 100))
+	s, _ := startPeer(t, "RUNTIME_ROOT="+root, "REDIS_URL="+redis.Addr(), "USE_PROMETHEUS=true", "RATELIMIT_BUDGET=5s",
+		"RATELIMIT_HTTP=127.0.0.1:0", "LOG_LEVEL=info")
+	api := s.awaitLog(t, map[string]any{"message": "serving the HTTP API"})["http"].(string)
+	s.awaitMetric(t, "ratelimit_store_connections_ready", 1)
+	s.spend(t, "tenant=acme", 90)
+	s.editRules(t, root, yearly("tenant", "acme", 150))
+
+	_, usage := fetch(t, http.MethodPost, "http://"+api+"/v1/usage",
+		`{"domain": "shop", "descriptors": [{"entries": [{"key": "tenant", "value": "acme"}]}]}`)
+	if !regexp.MustCompile(`"remaining": ?60,`).MatchString(usage) {
+		t.Errorf("/v1/usage answers %s, want that 60 remain", usage)
+	}
+	bucket := []string{"bucket", "--policies", filepath.Join(root, "config"), "--redis", redis.URL(), "tenant=acme"}
+	if got := ratelimit(t, bucket...); !strings.Contains(got.out, " 60 of 150") {
+		t.Errorf("ratelimit bucket prints %q, %q, want 60 of 150", got.out, got.errOut)
+	}
+	ratelimit(t, append(bucket, "--reset")...)
+	if got := s.spend(t, "tenant=acme", 1).GetStatuses()[0].GetLimitRemaining(); got != 149 {
+		t.Errorf("after a reset and a request, %d are left, want 149", got)
 	}
 }
 
@@ -376,7 +503,7 @@ func TestDropIn_EnforcesALimitAboveABillion(t *testing.T) {
 		cost, left uint32
 		code       string
 	}{{1e9, 3e9, "OK"}, {3e9, 0, "OK"}, {1, 0, "OVER_LIMIT"}} {
-		if got := s.spend(t, "team", "a", c.cost).GetStatuses()[0]; got.GetCode().String() != c.code || got.GetLimitRemaining() != c.left {
+		if got := s.spend(t, "team=a", c.cost).GetStatuses()[0]; got.GetCode().String() != c.code || got.GetLimitRemaining() != c.left {
 			t.Errorf("a cost of %d is answered %v, want %s with %d left", c.cost, got, c.code, c.left)
 		}
 	}
@@ -389,7 +516,7 @@ func TestDropIn_OverlayAcceptsBothSpellings(t *testing.T) {
 	overlay := policyFile(t, "[{rule: host_a.example, fail_mode: fail_closed}, {rule: host_b_example, fail_mode: fail_closed}]")
 	s, _ := startPeer(t, "RUNTIME_ROOT="+root, "REDIS_URL="+redis.Addr(), "RATELIMIT_OVERLAY="+overlay, "SANITIZE_DESCRIPTOR_METRIC_DOTS=true")
 	for host, want := range map[string]string{"a.example": "OVER_LIMIT", "b.example": "OVER_LIMIT", "c.example": "OK"} {
-		if got := s.spend(t, "host", host, 1).GetOverallCode().String(); got != want {
+		if got := s.spend(t, "host="+host, 1).GetOverallCode().String(); got != want {
 			t.Errorf("without Redis, %s is answered %s, want %s", host, got, want)
 		}
 	}

@@ -409,7 +409,7 @@ func (r *rule) mirror(p *policy.Policy) *policy.Policy {
 		if a.ShareThreshold { // There too, this counter belongs to the rule.
 			return nil
 		}
-		isOwnKey = isOwnKey && (a.Value == "" || a.Value == a.Key)
+		isOwnKey = isOwnKey && a.Value == "" // Equal ids are not enough: the own key's hash omits exact values.
 		anyValue, _ := policy.NewMatcher(a.Key, "*", false) // Only a backslash can be wrong.
 		m.Pattern = slices.Insert(m.Pattern, 0, anyValue)
 	}

@@ -1,10 +1,12 @@
 package dropin
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/honestlimit/ratelimit/internal/dropin/mirror"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -246,12 +248,34 @@ func TestRules_MirrorLongWindowsOfRulesWithValues(t *testing.T) {
 		{"value: a*, share_threshold: true, ", "hour", ""},
 		{"", "hour", ""},
 	} {
-		got := ""
-		if m := match(c.fields, c.unit).Mirror; m != nil {
-			got = m.BucketKey(d)
-		}
-		if got != c.want {
+		p := match(c.fields, c.unit)
+		if got := mirror.Key(p, d, p.BucketKey(d)); got != c.want {
 			t.Errorf("%sunit: %s has the mirror %q, want %q", c.fields, c.unit, got, c.want)
+		}
+	}
+}
+
+// Whichever rule matches a descriptor, one of its keys is that of the rule without values.
+func TestRules_ShareOneKeyForEachDescriptor(t *testing.T) {
+	rule := func(api, tenant string) string {
+		return fmt.Sprintf("{key: api, value: %q, descriptors: [{key: tenant, value: %q, rate_limit: {unit: day, requests_per_unit: 1}}]}", api, tenant)
+	}
+	for _, descriptor := range []string{"api=api tenant=acme", "api=api tenant=tenant", "api=API tenant=-", "api=v1 tenant=tenant"} {
+		d := entries(descriptor)
+		common := compile(t, "{domain: mesh, descriptors: ["+rule("", "")+"]}").Match(d).BucketKey(d)
+		for _, api := range []string{"", "*", d[0].Value, d[0].Value + "*"} {
+			for _, tenant := range []string{"", "*", d[1].Value, d[1].Value + "*"} {
+				lists := []string{rule(api, tenant)}
+				if api != "" {
+					lists = append(lists, rule(api, tenant)+", "+rule("", "")) // Their ids can collide.
+				}
+				for _, list := range lists {
+					p := compile(t, "{domain: mesh, descriptors: ["+list+"]}").Match(d)
+					if own := p.BucketKey(d); own != common && mirror.Key(p, d, own) != common {
+						t.Errorf("%s is not counted under %s by %s", descriptor, common, list)
+					}
+				}
+			}
 		}
 	}
 }
