@@ -14,17 +14,16 @@ import (
 	"sync"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/chart"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
-	"github.com/honestlimit/ratelimit/internal/tools/drill"
-	"github.com/honestlimit/ratelimit/internal/tools/drill/page"
 	"github.com/honestlimit/ratelimit/internal/top"
 )
 
 //go:embed status.gohtml
 var statusSource string
 
-var statusTemplate = sync.OnceValues(func() (*template.Template, error) { return page.Parse(statusSource) })
+var statusTemplate = sync.OnceValues(func() (*template.Template, error) { return chart.Parse(statusSource, nil) })
 
 // maxRows is how many endpoints of a domain the status page shows. /policies has all.
 const maxRows = 100
@@ -39,7 +38,7 @@ type statusPage struct {
 	Host      string
 	Version   string
 	State     statePage
-	Decisions *drill.Report
+	Decisions chart.Decisions
 	Faults    string // of the newest policy files
 	Domains   []domainRows
 	Question  question
@@ -163,18 +162,15 @@ func largestLists(lists []top.List) (shown []top.List) {
 	return shown
 }
 
-// timeline returns the decisions of the last 15 minutes, or of fewer after a start, in the form that drills have.
-func timeline(recent telemetry.Recent) *drill.Report {
-	const step = drill.Time(telemetry.HistoryStep)
-	r := &drill.Report{Length: max(drill.Time(len(recent.Steps))*step, drill.Time(time.Minute))}
-	r.Started = cmp.Or(recent.Ended, time.Now()).Add(-time.Duration(r.Length))
-	if len(recent.Steps) == 1 { // The plot takes the length of a step from the first two.
-		r.Slots = append(r.Slots, drill.Slot{At: r.Length - 2*step})
-	}
+// timeline returns the decisions of the last 15 minutes, or of fewer after a start.
+func timeline(recent telemetry.Recent) chart.Decisions {
+	const step = telemetry.HistoryStep
+	d := chart.Decisions{Step: step, Length: max(time.Duration(len(recent.Steps))*step, time.Minute)}
+	d.Start = cmp.Or(recent.Ended, time.Now()).Add(-d.Length)
 	for i, reasons := range recent.Steps {
-		r.Slots = append(r.Slots, drill.Slot{At: r.Length - drill.Time(len(recent.Steps)-i)*step, Reasons: reasons})
+		d.Bars = append(d.Bars, chart.Bar{At: d.Length - time.Duration(len(recent.Steps)-i)*step, Reasons: reasons})
 	}
-	return r
+	return d
 }
 
 // explain answers as the command explain does.

@@ -25,6 +25,7 @@ var allowedImports = map[string][]string{
 	},
 	"deploy/redis":              {},
 	"envoy":                     {},
+	"internal/chart":            {"internal/failure"},
 	"internal/compare":          {"pkg/rls"},
 	"internal/dropin":           {"internal/evaluator", "internal/failure", "internal/redis/redisconn", "pkg/limit", "pkg/policy"},
 	"internal/dropin/mirror":    {"internal/failure", "pkg/limit", "pkg/policy"},
@@ -39,11 +40,11 @@ var allowedImports = map[string][]string{
 	"internal/redis/sentinel":   {"internal/redis/redisconn"},
 	"internal/rlqs":             {"internal/evaluator", "internal/failure", "internal/quota", "pkg/limit", "pkg/policy"},
 	"internal/server": {
-		"internal/compare", "internal/dropin", "internal/dropin/mirror", "internal/evaluator", "internal/failure",
-		"internal/httpapi", "internal/redis/cluster", "internal/redis/redisconn", "internal/redis/redisstore",
-		"internal/redis/sentinel", "internal/rlqs", "internal/server/describe", "internal/telemetry",
-		"internal/tools/drill", "internal/tools/drill/page", "internal/top", "internal/usage", "pkg/emergency",
-		"pkg/limit", "pkg/memstore", "pkg/policy", "pkg/rls",
+		"internal/chart", "internal/compare", "internal/dropin", "internal/dropin/mirror", "internal/evaluator",
+		"internal/failure", "internal/httpapi", "internal/redis/cluster", "internal/redis/redisconn",
+		"internal/redis/redisstore", "internal/redis/sentinel", "internal/rlqs", "internal/server/describe",
+		"internal/telemetry", "internal/top", "internal/usage", "pkg/emergency", "pkg/limit", "pkg/memstore",
+		"pkg/policy", "pkg/rls",
 	},
 	"internal/server/describe": {"internal/evaluator", "pkg/limit", "pkg/policy"},
 	"internal/telemetry": {
@@ -54,7 +55,7 @@ var allowedImports = map[string][]string{
 	"internal/tools/drill": {
 		"internal/failure", "internal/lab", "internal/redis/redisconn", "internal/tools/load", "pkg/policy", "scripts",
 	},
-	"internal/tools/drill/page": {"internal/failure", "internal/tools/drill"},
+	"internal/tools/drill/page": {"internal/chart", "internal/tools/drill"},
 	"internal/tools/generate":   {"pkg/limit", "pkg/policy"},
 	"internal/tools/lint":       {"internal/failure", "internal/tools/report", "pkg/limit", "pkg/policy"},
 	"internal/tools/load":       {},

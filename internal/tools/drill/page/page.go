@@ -9,44 +9,26 @@ import (
 	"fmt"
 	"html/template"
 	"io"
-	"maps"
-	"slices"
 	"strings"
+	"time"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/internal/chart"
 	"github.com/honestlimit/ratelimit/internal/tools/drill"
 )
-
-//go:embed parts.gohtml
-var parts string
 
 //go:embed page.gohtml
 var source string
 
-// Parse returns the template of a page. It can use the functions below, and the templates "style", for the contents of
-// the style element, and "decisions", which draws the slots of a report that ends now.
-func Parse(text string) (*template.Template, error) {
-	t, err := template.New("page").Funcs(template.FuncMap{
-		"name": name, "passFail": passFail, "grouped": grouped, "reasons": reasons, "class": class, "from": fromFault,
-		"capital": capital, "over": over, "telling": worthTelling, "timeline": drawTimeline, "decisions": drawDecisions,
-		"stages": stages,
-		"bar":    drawStages, "failed": failures, "lower": strings.ToLower,
+// HTML writes one page that shows all reports.
+func HTML(w io.Writer, reports []*drill.Report) error {
+	t, err := chart.Parse(source, template.FuncMap{
+		"name": name, "passFail": passFail, "reasons": reasons, "from": fromFault, "over": over, "telling": worthTelling,
+		"timeline": drawTimeline, "decisions": decisions, "stages": stages, "bar": drawStages, "failed": failures,
+		"lower":    strings.ToLower,
 		"anchor":   func(r *drill.Report) string { return strings.ReplaceAll(name(r), " / ", "-") },
 		"happened": func(t drill.Time) bool { return t != drill.Never },
 		"percent":  func(n, of int) string { return fmt.Sprintf("%.3g %%", 100*float64(n)/float64(of)) },
-	}).Parse(parts)
-	if err == nil {
-		t, err = t.Parse(text)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("page: %w", err)
-	}
-	return t, nil
-}
-
-// HTML writes one page that shows all reports.
-func HTML(w io.Writer, reports []*drill.Report) error {
-	t, err := Parse(source)
+	})
 	if err != nil {
 		return err
 	}
@@ -67,42 +49,17 @@ func fromFault(r *drill.Report, at drill.Time) string {
 	return fmt.Sprintf("%+.3f s", at.Seconds())
 }
 
-// reasons are those that came back, in the order of the decision table. What is not in it comes last.
-func reasons(r *drill.Report) []string {
-	came := map[string]bool{}
+// decisions returns what the chart of a report shows.
+func decisions(r *drill.Report) chart.Decisions {
+	d := chart.Decisions{Start: r.Started, Length: time.Duration(r.Length), Step: time.Duration(drill.SlotLength)}
 	for _, s := range r.Slots {
-		for reason := range s.Reasons {
-			came[reason] = true
-		}
+		d.Bars = append(d.Bars, chart.Bar{At: time.Duration(s.At), Reasons: s.Reasons})
 	}
-	var list []string
-	for _, reason := range append(known(), drill.DeniedWithoutReason) {
-		if came[reason] {
-			list = append(list, reason)
-		}
-		delete(came, reason)
-	}
-	return append(list, slices.Sorted(maps.Keys(came))...)
+	return d
 }
 
-func known() []string {
-	var list []string
-	for _, r := range failure.Reasons {
-		list = append(list, r.String())
-	}
-	return list
-}
-
-// class is the style of a reason; a reason outside the table stands out.
-func class(reason string) string {
-	if i := slices.Index(known(), reason); i >= 0 {
-		return fmt.Sprintf("r%d", i)
-	}
-	if reason == drill.DeniedWithoutReason {
-		return "r2"
-	}
-	return "outside"
-}
+// reasons are those that came back, in the order of the chart.
+func reasons(r *drill.Report) []string { return decisions(r).Reasons() }
 
 // over is by how much all limits together were exceeded.
 func over(r *drill.Report) string {
@@ -130,23 +87,6 @@ func passFail(passed bool) string {
 		return "PASS"
 	}
 	return "FAIL"
-}
-
-// grouped writes 1234567 as 1,234,567.
-func grouped(n int) string {
-	s := fmt.Sprint(n)
-	for i := len(s) - 3; i > 0; i -= 3 {
-		s = s[:i] + "," + s[i:]
-	}
-	return s
-}
-
-// capital begins a sentence.
-func capital(s string) string {
-	if s == "" {
-		return s
-	}
-	return strings.ToUpper(s[:1]) + s[1:]
 }
 
 // worthTelling picks the events that a reader of a failover looks for.

@@ -6,13 +6,15 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"github.com/honestlimit/ratelimit/internal/chart"
 	"github.com/honestlimit/ratelimit/internal/tools/drill"
 )
 
 // Text writes one report for a terminal.
 func Text(w io.Writer, r *drill.Report) error {
 	var t text
-	t.linef("%s  %s\n%s %s, %.1f s.\n", passFail(r.Passed), name(r), r.Title, capital(r.Topology), r.Length.Seconds())
+	t.linef("%s  %s\n%s %s, %.1f s.\n", passFail(r.Passed), name(r), r.Title, chart.Capital(r.Topology),
+		r.Length.Seconds())
 	for _, m := range r.Marks.List() {
 		if m.At != drill.Never {
 			t.linef("  %s\t%s\t%s", m.Short, fromFault(r, m.At), m.Long)
@@ -36,11 +38,11 @@ func Text(w io.Writer, r *drill.Report) error {
 		var counts []string
 		for _, reason := range reasons(r) {
 			if n := p.Reasons[reason]; n > 0 {
-				counts = append(counts, fmt.Sprintf("%s %s", reason, grouped(n)))
+				counts = append(counts, fmt.Sprintf("%s %s", reason, chart.Grouped(n)))
 			}
 		}
-		t.linef("  %s\t%.2f\t%s\t%v\t%v\t%v\t%s", p.Name, p.Length.Seconds(), grouped(p.Requests), p.P50, p.P99, p.Worst,
-			strings.Join(counts, ", "))
+		t.linef("  %s\t%.2f\t%s\t%v\t%v\t%v\t%s", p.Name, p.Length.Seconds(), chart.Grouped(p.Requests), p.P50, p.P99,
+			p.Worst, strings.Join(counts, ", "))
 	}
 	t.linef("")
 	for _, v := range r.Votes {
