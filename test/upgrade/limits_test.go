@@ -92,7 +92,7 @@ type turn struct {
 
 // turns are for each limit a bucket that the old version begins, and one that the new version begins.
 func (r rollout) turns() []turn {
-	old := slices.IndexFunc(releases, func(o release) bool { return o.name == newForm }) > slices.Index(releases, r.release)
+	old := !slices.Contains(since(newForm), r.release)
 	var turns []turn
 	for _, limit := range []string{"quota", "tokens"} {
 		turns = append(turns,
@@ -246,7 +246,7 @@ func TestReplicas_ShareSeveralLimitsAndKeepThemThroughAnEdit(t *testing.T) {
 			policies+"  - {endpoint_id: several, descriptor: [{key: several}], fail_mode: fail_closed, limits: ["+limits+"]}")
 	}
 	latest, edited := with("", rate+", "+quota), with("", quota)
-	for _, r := range releases[slices.IndexFunc(releases, func(o release) bool { return o.name == newForm }):] {
+	for _, r := range since(newForm) {
 		old := with(r.program, rate+", "+quota)
 		for _, replica := range []replica{latest, old, latest, old} {
 			if n := replica.ask(t, "several", r.name, 2); n != 2 {

@@ -43,6 +43,7 @@ func TestDrill_ReportsWhatItDid(t *testing.T) {
 	drill := []string{
 		"drill", "master-crash", "--variant", "kill", "--json", "-", "--rate", "100/s", "--before", "1s", "--outage", "1s",
 		"--down-after", "1s", "--evidence", t.TempDir(),
+		"--keep", // Otherwise only a drill that fails, as on a busy machine, has the field evidence.
 	}
 	now := output(t, program, drill...)
 	for _, r := range releases {

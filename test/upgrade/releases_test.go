@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -27,6 +28,11 @@ type release struct {
 
 // releases are set by TestMain.
 var releases []release
+
+// since returns the release with this name and all later ones.
+func since(name string) []release {
+	return releases[slices.IndexFunc(releases, func(r release) bool { return r.name == name }):]
+}
 
 func TestMain(m *testing.M) {
 	flag.Parse()
