@@ -409,7 +409,8 @@ func (r *rule) mirror(p *policy.Policy) *policy.Policy {
 		if a.ShareThreshold { // There too, this counter belongs to the rule.
 			return nil
 		}
-		isOwnKey = isOwnKey && a.Value == "" // Equal ids are not enough: the own key's hash omits exact values.
+		// Equal ids are not enough. The id omits a value that equals its key, but then the hashes differ.
+		isOwnKey = isOwnKey && a.Value == ""
 		anyValue, _ := policy.NewMatcher(a.Key, "*", false) // Only a backslash can be wrong.
 		m.Pattern = slices.Insert(m.Pattern, 0, anyValue)
 	}

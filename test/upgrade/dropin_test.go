@@ -54,7 +54,9 @@ func startDropIn(t *testing.T, program string, set *lab.Cluster, rules string) d
 // send returns what is left after a descriptor with these further fields.
 func (d dropIn) send(t *testing.T, path, tenant, fields string) int {
 	t.Helper()
-	var answer struct{ Statuses []struct{ LimitRemaining int } }
+	var answer struct {
+		Statuses []struct{ LimitRemaining int }
+	}
 	post(t, "http://"+string(d)+"/json", fmt.Sprintf(`{"domain": "shop", "descriptors": [{%s,
 		"entries": [{"key": "path", "value": %q}, {"key": "tenant", "value": %q}]}]}`, fields, path, tenant), &answer)
 	return answer.Statuses[0].LimitRemaining
@@ -93,9 +95,9 @@ func TestDropIn_SharesCountersWithReleases(t *testing.T) {
 			play(path, "override", step{old, monthly, 490}, step{latest, monthly, 480}, step{old, monthly, 470})
 
 			// A release that does not write the second key cannot refund it. The changelog says so.
-			left := 80
-			if hasSecondKey := slices.Contains(since(format4), r) && (path == "a" || r.name != format4); hasSecondKey {
-				left = 90
+			left := 90
+			if lacksSecondKey := r.name == "a62d1ed" || r.name == format4 && path == "path"; lacksSecondKey {
+				left = 80
 			}
 			play(path, "old refund", step{latest, spend, 90}, step{old, refund, 100}, step{latest, spend, left})
 		}

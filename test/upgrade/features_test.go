@@ -166,7 +166,12 @@ overrides:
 			tenant, limit string
 			want          int // of 8 requests that cost 10
 		}{
-			{"plain", "", 3}, {"raised", "", 5}, {"shifted", "", 3}, {"expired", "", 3}, {"friend", "", 8}, {"abuser", "", 0},
+			{"plain", "", 3},
+			{"raised", "", 5},
+			{"shifted", "", 3},
+			{"expired", "", 3},
+			{"friend", "", 8},
+			{"abuser", "", 0},
 			{"plain", "50/month", 5}, // Another window has another bucket.
 		} {
 			allowed := 0
