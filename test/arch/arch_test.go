@@ -37,6 +37,7 @@ var allowedImports = map[string][]string{
 	"internal/redis/cluster":    {"internal/failure", "internal/redis/redisconn", "internal/redis/redisstore", "pkg/limit"},
 	"internal/redis/redisconn":  {},
 	"internal/redis/redisstore": {"internal/failure", "internal/redis/redisconn", "pkg/limit", "scripts"},
+	"internal/redis/releases":   {"internal/failure", "internal/redis/redisconn", "pkg/limit"},
 	"internal/redis/sentinel":   {"internal/redis/redisconn"},
 	"internal/rlqs":             {"internal/evaluator", "internal/failure", "internal/quota", "pkg/limit", "pkg/policy"},
 	"internal/server": {

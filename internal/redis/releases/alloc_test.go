@@ -1,0 +1,21 @@
+//go:build !race
+
+package releases
+
+import (
+	"testing"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+func TestRepeater_AllocatesNothingWithoutARelease(t *testing.T) {
+	r := New(func(*failure.Call) {})
+	for _, charge := range []limit.Charge{{Key: "tokens", Cost: 1}, slots.Acquire(1)} {
+		call := failure.NewCall([]limit.Charge{charge}, time.Time{})
+		if n := testing.AllocsPerRun(100, func() { r.Submit(call) }); n != 0 {
+			t.Errorf("%v: %v allocations, want 0", charge.Operation(), n)
+		}
+	}
+}
