@@ -103,12 +103,16 @@ func (b *storeBuilder) openRedis(name string, resolver redisstore.Resolver, wher
 	if err != nil {
 		return Store{}, err
 	}
-	redis = redisstore.New(resolver, breaker, b.redisConfig(where))
+	var splitter *cluster.Splitter
+	redisConfig := b.redisConfig(where)
+	redisConfig.MayHaveLostWrites = func() { splitter.RepeatReleases() }
+	redis = redisstore.New(resolver, breaker, redisConfig)
+	splitter = cluster.NewSplitter(redis, b.events.Sharded)
 	telemetry.WatchStore(b.registry, redis.Stats)
 	telemetry.WatchBreaker(b.registry, breaker)
-	b.background = append(b.background, breaker.Run, redis.Run)
+	b.background = append(b.background, breaker.Run, redis.Run, splitter.Run)
 	return Store{
-		Store: cluster.NewSplitter(redis, b.events.Sharded), Name: name, breaker: breaker,
+		Store: splitter, Name: name, breaker: breaker,
 		state: func(page *statePage) {
 			page.Redis, page.Breaker = new(redis.Stats()), new(breaker.Snapshot())
 		},

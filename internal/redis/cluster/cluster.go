@@ -6,7 +6,8 @@
 // charged is given back if one of them denies.
 //
 // When a node answers that it does not own a slot any more, the call is sent on to the node that it names. A call that
-// may have been executed is never sent again. The topology is found out in the background; no request waits for it.
+// may have been executed is never sent again, except for releases (package releases). The topology is found out in the
+// background; no request waits for it.
 package cluster
 
 import (
@@ -23,6 +24,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
+	"github.com/honestlimit/ratelimit/internal/redis/releases"
 )
 
 const (
@@ -48,7 +50,7 @@ type Config struct {
 	Access redisconn.Access
 	// NAT maps announced addresses to those that reach the nodes.
 	NAT map[string]string
-	// Store configures the store of each shard. Its Redirect must be nil.
+	// Store configures the store of each shard. Its Redirect must be nil, and its MayHaveLostWrites is replaced.
 	Store redisstore.Config
 	// Breaker configures the breaker of each shard.
 	Breaker failure.BreakerConfig
@@ -98,6 +100,7 @@ type Store struct {
 	migrating slotSet                // slots that have lately been seen to move from one node to another
 	refunding atomic.Int64           // refunds under way
 	proofKeys sync.Map               // string by slot
+	releases  *releases.Repeater     // in front of route
 	counts    counts
 	doubt     chan struct{} // has a token if the topology is to be asked for soon
 
@@ -121,6 +124,8 @@ func New(cfg Config) (*Store, error) {
 		cfg.OnTopology = func(TopologyReport) {}
 	}
 	s := &Store{cfg: cfg, timing: defaultTiming, doubt: make(chan struct{}, 1), topology: &topology{}}
+	s.releases = releases.New(s.route)
+	s.cfg.Store.MayHaveLostWrites = s.releases.Repeat
 	s.refusal.Store(uint32(failure.CauseNotConnected))
 	return s, nil
 }
@@ -131,6 +136,7 @@ func (s *Store) Run(ctx context.Context) {
 	s.mu.Lock()
 	s.running = ctx
 	s.mu.Unlock()
+	s.workers.Go(func() { s.releases.Run(ctx) })
 	s.watch(ctx)
 	s.mu.Lock()
 	s.refusal.Store(uint32(failure.CauseClosed))
@@ -141,7 +147,9 @@ func (s *Store) Run(ctx context.Context) {
 }
 
 // Submit has the shards decide c that own its buckets.
-func (s *Store) Submit(c *failure.Call) {
+func (s *Store) Submit(c *failure.Call) { s.releases.Submit(c) }
+
+func (s *Store) route(c *failure.Call) {
 	r := s.routes.Load()
 	if r == nil {
 		c.Fail(failure.Cause(s.refusal.Load()))

@@ -1,11 +1,13 @@
 package cluster
 
 import (
+	"context"
 	"fmt"
 	"sync"
 
 	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
+	"github.com/honestlimit/ratelimit/internal/redis/releases"
 )
 
 // Splitter is a failure.Store in front of one server. Some providers divide the keys of what looks like one server
@@ -30,15 +32,25 @@ func NewSplitter(server *redisstore.Store, sharded func()) *Splitter {
 		all.owners[slot] = 1
 	}
 	slots.routes.Store(all)
-	return &Splitter{server: server, slots: slots, sharded: sync.OnceFunc(sharded)}
+	s := &Splitter{server: server, slots: slots, sharded: sync.OnceFunc(sharded)}
+	slots.releases = releases.New(s.route)
+	return s
 }
 
+// Run repeats releases until ctx ends.
+func (s *Splitter) Run(ctx context.Context) { s.slots.releases.Run(ctx) }
+
+// RepeatReleases is for the server's redisstore.Config.MayHaveLostWrites.
+func (s *Splitter) RepeatReleases() { s.slots.releases.Repeat() }
+
 // Submit has the server decide c.
-func (s *Splitter) Submit(c *failure.Call) {
+func (s *Splitter) Submit(c *failure.Call) { s.slots.releases.Submit(c) }
+
+func (s *Splitter) route(c *failure.Call) {
 	if !s.server.Sharded() {
 		s.server.Submit(c)
 		return
 	}
 	s.sharded()
-	s.slots.Submit(c)
+	s.slots.route(c)
 }

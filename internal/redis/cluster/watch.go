@@ -161,6 +161,9 @@ func (s *Store) install(views []view) (report TopologyReport, err error) {
 			report.Owned++
 		}
 	}
+	if report.Moved > 0 {
+		s.releases.Repeat()
+	}
 	return report, nil
 }
 

@@ -79,7 +79,7 @@ func (w *connWorker) roundTrip() (lost failure.Cause) {
 // loadAndRetry brings back a script that the server has lost, and sends the calls that met that once more.
 func (w *connWorker) loadAndRetry() (lost failure.Cause) {
 	s := w.store
-	err := w.conn.load()
+	err := w.conn.reload()
 	cause := s.classify(err)
 	s.cfg.Hooks.ScriptLoaded(cause)
 	if err != nil {

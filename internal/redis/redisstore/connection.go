@@ -141,6 +141,12 @@ func (c *connection) load() error {
 	return fmt.Errorf("%w: %w", errLoad, err)
 }
 
+// reload loads a script that the server has lost. A proxy may have kept the connection open while it changed servers.
+func (c *connection) reload() error {
+	c.store.cfg.MayHaveLostWrites()
+	return c.load()
+}
+
 // ping asks whether the server is alive, ready and a master. PING fails on a server that loads its data, may not write
 // after a failed snapshot, or is busy with a script.
 func (c *connection) ping() error {
@@ -206,7 +212,7 @@ func (c *connection) answersInTime(ctx context.Context) error {
 func (c *connection) prove(ctx context.Context) error {
 	err := c.answersInTime(ctx)
 	if CauseOf(err) == failure.CauseNoScript {
-		if err = c.load(); err == nil {
+		if err = c.reload(); err == nil {
 			err = c.answersInTime(ctx)
 		}
 	}

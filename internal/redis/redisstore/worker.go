@@ -56,7 +56,9 @@ func (w *connWorker) connectAndServe(ctx context.Context) {
 	}
 	s.cache.forgetAll() // the server may be another one, or empty
 	s.cfg.Hooks.Dialed(time.Since(w.conn.opened), failure.CauseNone)
+	s.cfg.MayHaveLostWrites()
 	lost := w.serve(ctx)
+	s.cfg.MayHaveLostWrites()
 	if lost == failure.CauseNone {
 		return // Another master took over. If a connection to it is ready, this worker stays in use.
 	}
