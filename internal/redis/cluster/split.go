@@ -20,7 +20,8 @@ const (
 //
 // It is admitted if all parts admit. If one denies, the others give back what they have charged, unless that is charged
 // always, and the call is answered as if it had never been charged. If one fails, the call fails at once. Whether the
-// part that failed was charged is unknown, and it is not given back: in doubt, less is admitted.
+// part that failed was charged is unknown, and its tokens are not given back: in doubt, less is admitted. Its
+// concurrency slots are released, which does no harm if they were never acquired.
 type splitCall struct {
 	store *Store
 	call  *failure.Call
@@ -40,7 +41,9 @@ type part struct {
 	permit   failure.Permit
 	enforced bool // some charge is not in shadow mode
 	known    bool // its results, without being asked
+	skipped  bool // it could not be decided, and the call goes on without it
 	charged  bool
+	unsure   bool // it has failed, but may have been charged
 	refunded bool
 }
 
@@ -163,7 +166,7 @@ func (f *splitCall) answered(p *part) {
 	cause := p.Cause()
 	p.shard.breaker.Done(p.permit, evidence(p.Call))
 	f.mu.Lock()
-	f.waiting--
+	p.unsure = cause != failure.CauseNone && cause.MayBeCharged()
 	isSkipped := cause != failure.CauseNone && p.Bug() == nil && f.skip(p)
 	isFirstFailure := cause != failure.CauseNone && !isSkipped && !f.failed
 	switch {
@@ -175,18 +178,26 @@ func (f *splitCall) answered(p *part) {
 	default:
 		p.charged = !p.Route.Denied
 	}
-	isComplete, hasFailed := f.waiting == 0 && !f.failed, f.failed
+	hasFailed := f.failed
 	var refunds []*part
 	for _, other := range f.parts {
-		if (f.denied || f.failed) && other.charged && !other.refunded {
+		if (f.denied || f.failed) && (other.charged || other.unsure) && !other.refunded {
 			other.refunded = true
 			refunds = append(refunds, other)
 		}
 	}
 	f.mu.Unlock()
 	for _, other := range refunds {
-		f.store.refund(other, hasFailed)
+		f.store.releaseSlots(other)
+		if other.charged {
+			f.store.refund(other, hasFailed)
+		}
 	}
+	// The call must not end before its releases are sent, because the caller may then acquire the same slots again.
+	f.mu.Lock()
+	f.waiting--
+	isComplete := f.waiting == 0 && !f.failed
+	f.mu.Unlock()
 	switch {
 	case isFirstFailure && p.Bug() != nil:
 		f.call.Panic(p.Bug())
@@ -206,6 +217,7 @@ func (f *splitCall) skip(p *part) bool {
 	if p.enforced || !slices.ContainsFunc(f.parts, func(other *part) bool { return other.enforced }) {
 		return false
 	}
+	p.skipped = true
 	for i := range p.Results {
 		p.Results[i] = limit.Result{Allowed: true, Remaining: p.Charges[i].Limits[0].Tokens()}
 	}
@@ -217,7 +229,11 @@ func (f *splitCall) finish() {
 	for _, p := range f.parts {
 		for i, at := range p.indexes {
 			r, charge := p.Results[i], &p.Charges[i]
-			if back, ok := charge.Conditional(); ok && p.refunded && r.Allowed { // report it as if it had never been charged
+			if p.skipped && charge.Operation() == limit.Release { // The caller takes it for done.
+				f.store.releases.Release(charge)
+			}
+			isTakenBack := p.charged && p.refunded && r.Allowed
+			if back, ok := charge.Conditional(); ok && isTakenBack { // report it as if it had never been charged
 				if charge.Limits[r.Limit].CountsRequests {
 					back.Cost = back.Requests
 				}
@@ -231,9 +247,18 @@ func (f *splitCall) finish() {
 	f.call.Finish()
 }
 
-// refund gives back what a part was charged, up to full buckets. The request does not wait for it, and it is not tried
-// again: a bucket whose refund is lost admits too little until it has refilled. What is charged always is given back
-// only if the call has failed, because the caller then makes that charge again.
+// releaseSlots frees the concurrency slots that a part has acquired, or may have. The request does not wait for that.
+func (s *Store) releaseSlots(p *part) {
+	for i := range p.Charges {
+		if c := &p.Charges[i]; c.Operation() == limit.Acquire && (p.unsure || p.Results[i].Allowed) {
+			s.releases.Release(c)
+		}
+	}
+}
+
+// refund gives back the tokens that a part was charged, up to full buckets. The request does not wait for it, and it is
+// not tried again: a bucket whose refund is lost admits too little until it has refilled. What is charged always is
+// given back only if the call has failed, because the caller then makes that charge again.
 func (s *Store) refund(p *part, hasFailed bool) {
 	charges := make([]limit.Charge, 0, len(p.Charges))
 	for i, c := range p.Charges {
@@ -241,7 +266,7 @@ func (s *Store) refund(p *part, hasFailed bool) {
 		if hasFailed && c.Cost > 0 {
 			back, ok = c, true
 		}
-		if ok && p.Results[i].Allowed {
+		if ok && p.Results[i].Allowed && !c.IsSlot() {
 			charges = append(charges, back.Inverse())
 		}
 	}
