@@ -67,9 +67,10 @@ func (l *late) keep(charges []limit.Charge, cause Cause) {
 	}
 }
 
-// MayBeCharged tells whether the store may have made the charges of a call that ended so.
+// MayBeCharged tells whether the store may have made the charges of a call that ended so. This process closes
+// a connection with calls in flight when it leaves a master, so that includes CauseClosed.
 func (c Cause) MayBeCharged() bool {
-	return c == CauseNone || c == CauseIOTimeout || c == CauseReset || c == CauseProtocol
+	return c == CauseNone || c == CauseIOTimeout || c == CauseReset || c == CauseClosed || c == CauseProtocol
 }
 
 func (l *late) add(c lateCharge) {

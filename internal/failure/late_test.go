@@ -124,6 +124,7 @@ func TestGuard_EndsRunningRequestsLater(t *testing.T) {
 	}{
 		"admitted too late":      {1, (*failure.Call).Finish, 1},
 		"no answer":              {1, func(c *failure.Call) { c.Fail(failure.CauseReset) }, 1},
+		"the master was left":    {1, func(c *failure.Call) { c.Fail(failure.CauseClosed) }, 1},
 		"refused":                {1, func(c *failure.Call) { c.Fail(failure.CauseReadOnly) }, 0},
 		"the end was told":       {-1, (*failure.Call).Finish, 0},
 		"the end was not told":   {-1, func(c *failure.Call) { c.Fail(failure.CauseReadOnly) }, 1},
