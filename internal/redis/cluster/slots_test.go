@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"time"
 
@@ -20,12 +21,16 @@ type twoMasters struct {
 
 const slotID = limit.NoSlot + 2
 
+func oneSlot(key string) limit.Bucket {
+	running := limit.Limit{Algorithm: limit.Running, Capacity: 1, Period: time.Hour.Microseconds()}
+	return limit.Bucket{Key: "rl:v1:" + key, Limits: []limit.Limit{running}, Endpoint: endpoint}
+}
+
 func startTwoMasters(t *testing.T) *twoMasters {
 	set := sharedCluster(t)
 	m := &twoMasters{slotNode: nodeOf(t, set, 0), tokenNode: nodeOf(t, set, Slots-1)}
 	m.slotProxy, m.tokenProxy = lab.NewProxy(t, "tcp", m.slotNode.Addr()), lab.NewProxy(t, "tcp", m.tokenNode.Addr())
-	running := limit.Limit{Algorithm: limit.Running, Capacity: 1, Period: time.Hour.Microseconds()}
-	m.slots = limit.Bucket{Key: "rl:v1:" + keyIn(0, 5000, 1), Limits: []limit.Limit{running}, Endpoint: endpoint}
+	m.slots = oneSlot(keyIn(0, 5000, 1))
 	m.tokens = limit.Bucket{Key: "rl:v1:" + keyIn(12000, Slots-1, 1), Limits: []limit.Limit{yearly(1)}, Endpoint: endpoint}
 	cfg := quick(addresses(set)...)
 	cfg.NAT = map[string]string{m.slotNode.Addr(): m.slotProxy.Addr(), m.tokenNode.Addr(): m.tokenProxy.Addr()}
@@ -125,17 +130,16 @@ func TestSplit_RepeatsAShadowReleaseThatWasSkipped(t *testing.T) {
 	m.awaitSlot(false)
 }
 
-func TestSplit_ARequestKeepsTheSlotOfItsSecondAttempt(t *testing.T) {
-	m := startTwoMasters(t)
-	m.take(m.spend())
-	for id := range int64(50) {
-		acquire := m.slots.Acquire(slotID + 2*id)
-		m.take(acquire, m.spend())
-		m.take(acquire)
-		m.releases.Repeat()
-		if left := m.take(m.slots.Read(0))[0].Remaining; left != 0 {
-			t.Fatalf("request %d has lost its slot", id)
-		}
-		m.take(acquire.Inverse())
-	}
+// No connection begins or ends here: the new owner was connected before, and the old one stays a master.
+func TestStore_RepeatsReleasesAtTheNewOwnerOfAHashSlot(t *testing.T) {
+	f := startFakes(t, 2)
+	f.late = lab.NewFake(t, lab.Healthy(func(args []string) string { return f.say(2, args) })).Addr()
+	cfg := quick(f.addresses()...)
+	cfg.poll = 20 * time.Millisecond
+	r, key := run(t, cfg).serving(), f.key(0, 1)
+	r.take(oneSlot(key).Release(slotID))
+	f.mu.Lock()
+	f.promoted = true
+	f.mu.Unlock()
+	lab.Eventually(t, "the new owner gets the release", func() bool { return slices.Contains(f.log(), "2: "+key) })
 }
