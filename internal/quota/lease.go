@@ -31,7 +31,8 @@ type Demand struct {
 	Asked    int64         // requests in the Envoy's last report
 	Idle     time.Duration // since it last reported a request
 	Envoys   int           // that hold the bucket at this replica
-	Takeover bool          // more Envoys are about to come from a replica that has shut down
+	Takeover bool          // more Envoys may be about to reconnect, as after the shutdown of a replica
+	Previous int64         // the Envoy's own lease on its previous stream, 0 if that is unknown
 }
 
 func capacityOf(limits []limit.Limit) int64 {
@@ -69,7 +70,7 @@ func Lease(limits []limit.Limit, free, held int64, d Demand) int64 {
 	}
 	spare = max(1, min(spare, capacity/(tokensPerEnvoy*envoys-2)))
 	if d.Takeover {
-		spare = min(spare, max(2, capacity/50))
+		spare = min(spare, max(2, capacity/50, d.Previous))
 	}
 	free += held
 	fair := free / max(2, envoys/2)

@@ -46,6 +46,11 @@ func TestServer_HoldsBothBounds(t *testing.T) {
 		failsOpen := int(seed)/len(limits)%2 == 0
 		fields += map[bool]string{true: ", fail_mode: fail_open", false: ", fail_mode: fail_closed"}[failsOpen]
 		play := func(m *mesh) {
+			if sendAddresses := int(seed)/(2*len(limits))%2 == 0; !sendAddresses {
+				for _, e := range m.envoys {
+					e.address = ""
+				}
+			}
 			l := m.policy().Limits
 			pace, paced := quota.PaceOf(l)
 			rate, capacity, used := quota.LongTermRate(l), int(l[0].Tokens()), envoys

@@ -45,6 +45,7 @@ type bucket struct {
 	regained   float64 // tokens that forgive has not used yet
 	regainedAt time.Time
 	claimedAt  time.Time // when a deposit was last claimed
+	deposits   []deposit
 }
 
 func newBucket(s *Server, name string, m evaluator.Rule) *bucket {
@@ -108,8 +109,7 @@ func (b *bucket) pretend(h *holder, r quota.Report) quota.Report {
 	return quota.Report{Allowed: r.Allowed - over, Denied: r.Denied + over}
 }
 
-// leave refunds the rest of a lease, or deposits it during shutdown. What the Envoy uses of it until its next report is
-// charged by the replica that gets that report.
+// leave refunds the rest of a lease. If the stream has ended, the Envoy cannot be told, so the lease is deposited.
 func (b *bucket) leave(h *holder) {
 	if b == nil {
 		return
@@ -121,7 +121,7 @@ func (b *bucket) leave(h *holder) {
 	switch {
 	case h.share != nil:
 		h.share.Leave()
-	case h.charged > 0 && b.server.draining.Load():
+	case h.charged > 0 && h.stream.ended:
 		b.deposit(h)
 	case h.charged != 0:
 		b.charge(-h.charged, limit.Always)
@@ -199,6 +199,7 @@ func (b *bucket) exchange(demand float64) bool {
 func (b *bucket) tick() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.refundUnclaimed()
 	// A report has the requests of five seconds. Charged at once, they would shut out the Envoys that ask. A paced limit
 	// has long forgotten them when the store is back from an outage.
 	if cost := (b.used + 2) / 3; cost > 0 && (b.charge(cost, limit.Always) || b.longer == nil) {
@@ -210,7 +211,7 @@ func (b *bucket) tick() {
 		}
 	}
 	if b.shares == nil || b.shares.IsOver(time.Now()) {
-		if b.used == 0 || b.cause != failure.CauseNone {
+		if len(b.deposits) == 0 && (b.used == 0 || b.cause != failure.CauseNone) {
 			b.server.forget(b)
 		}
 		return

@@ -2,6 +2,7 @@ package rlqs_test
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"strings"
 	"sync"
@@ -13,6 +14,7 @@ import (
 	rlqsv3 "github.com/envoyproxy/go-control-plane/envoy/service/rate_limit_quota/v3"
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -53,6 +55,7 @@ func simulate(t *testing.T, fields string, replicas, envoys int, play func(*mesh
 		for i := range envoys {
 			m.envoys = append(m.envoys, &envoy{
 				mesh: m, replica: i % replicas, phase: i * stepsPerReport / envoys, buckets: map[string]*tokens{},
+				address: fmt.Sprintf("10.0.%d.%d", i/256, i%256),
 			})
 		}
 		t.Cleanup(func() { time.Sleep(time.Second) }) // Streams end their pauses.
@@ -141,7 +144,6 @@ func (m *mesh) newReplica() *replica {
 
 // stop shuts a replica down gracefully.
 func (m *mesh) stop(replica int) {
-	m.replicas[replica].Drain()
 	for _, e := range m.envoys {
 		if e.replica == replica {
 			e.move(replica)
@@ -163,6 +165,7 @@ func (r *replica) Submit(c *failure.Call) {
 type envoy struct {
 	mesh           *mesh
 	replica, phase int
+	address        string // in x-forwarded-for; empty if it sends none
 	conn           *connection
 
 	mu      sync.Mutex
@@ -222,6 +225,9 @@ func (e *envoy) write(message []byte) {
 			return
 		}
 		conn.ctx, conn.end = context.WithCancel(r.ctx)
+		if e.address != "" {
+			conn.ctx = metadata.NewIncomingContext(conn.ctx, metadata.Pairs("x-forwarded-for", e.address))
+		}
 		go func() { _ = r.StreamRateLimitQuotas(conn); conn.end() }()
 		e.conn = conn
 	}

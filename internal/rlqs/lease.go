@@ -13,10 +13,11 @@ import (
 func (b *bucket) lease(h *holder, u usage, isNew bool) {
 	has, now, e := max(0, h.tokens-u.Allowed), time.Now(), &b.policy.Endpoint
 	h.tokens, h.charged = has, h.charged-u.Allowed
-	if isNew && u.elapsed > 0 && !b.paced {
-		h.charged += b.claim(now.Add(-u.elapsed))
-	}
 	d := quota.Demand{Asked: u.Asked(), Idle: now.Sub(h.asked), Envoys: len(b.holders)}
+	if isNew && u.elapsed > 0 && !b.paced {
+		own, shared := b.claim(h.stream.envoy, now.Add(-u.elapsed))
+		h.charged, d.Previous = h.charged+own+shared, own
+	}
 	d.Takeover = isNew && now.Sub(b.claimedAt) < quota.Handover
 	if !b.paced && b.settle(h, d) {
 		h.tokens, h.reason, h.saved, h.toSave = max(0, h.charged), 0, 0, 0
@@ -106,46 +107,4 @@ func (b *bucket) forgive(debt int64) int64 {
 	n := max(0, min(debt, int64(b.regained)))
 	b.regained, b.regainedAt = b.regained-float64(n), now
 	return n
-}
-
-// A replica that shuts down must not refund its leases: if no other replica runs, Envoy spends them and drops the
-// reports. It deposits them in the store, under the time of the last report. A report says when the previous one was
-// made, so the next replica finds the deposit only if no report was dropped in between.
-
-// depositSlot is the resolution of that time. It covers Envoy's rounding, and clocks that differ by half a second.
-const depositSlot = 2 * time.Second
-
-// counter returns a short-lived counter for the leases that were last reported at about the given time.
-func (b *bucket) counter(name string, reported time.Time, capacity int64) limit.Bucket {
-	return limit.Bucket{
-		Key:      fmt.Sprintf("%s:%s:%d", b.stored.Key, name, reported.Truncate(depositSlot).Unix()),
-		Limits:   []limit.Limit{limit.NewSlidingWindow(capacity, time.Minute)},
-		Endpoint: b.stored.Endpoint,
-	}
-}
-
-// deposit offers the rest of a lease to the replica that gets the Envoy's next report.
-func (b *bucket) deposit(h *holder) {
-	c, n := b.counter("deposited", h.reported, limit.MaxTokens), min(h.charged, limit.MaxTokens)
-	b.ask(c.Spend(n, n, limit.IfAdmitted))
-}
-
-// claim takes the deposits for the time of a report, and returns their tokens. Claims are counted against a limit of
-// what was deposited, so two replicas cannot get the same token.
-func (b *bucket) claim(reported time.Time) (tokens int64) {
-	for _, at := range []time.Time{reported.Add(-depositSlot * 3 / 4), reported.Add(depositSlot / 4)} {
-		deposited := b.counter("deposited", at, limit.MaxTokens)
-		r, ok := b.ask(deposited.Read(0))
-		if !ok || r.Remaining >= limit.MaxTokens {
-			continue
-		}
-		claimed := b.counter("claimed", at, limit.MaxTokens-r.Remaining)
-		if r, ok = b.ask(claimed.Read(0)); !ok || r.Remaining <= 0 {
-			continue
-		}
-		if got, ok := b.ask(claimed.Spend(r.Remaining, r.Remaining, limit.IfAdmitted)); ok && got.Allowed {
-			tokens, b.claimedAt = tokens+r.Remaining, time.Now()
-		}
-	}
-	return tokens
 }

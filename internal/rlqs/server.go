@@ -1,12 +1,13 @@
 // Package rlqs implements Envoy's Rate Limit Quota Service: Envoy decides by itself, with a part of a limit that it is
 // assigned, and reports what it did.
 //
-//	server.go  the server, and its way to the store
-//	stream.go  one Envoy: its buckets, their bounds, and what it has to be told
-//	bucket.go  one bucket of a policy, for all Envoys of this replica; package quota divides it
-//	lease.go   leases: from the store, from the fallback limiter, and across a restart
-//	wire.go    the messages, in the forms that Envoy follows
-//	stats.go   what people and metrics see
+//	server.go   the server, and its way to the store
+//	stream.go   one Envoy: its buckets, their bounds, and what it has to be told
+//	bucket.go   one bucket of a policy, for all Envoys of this replica; package quota divides it
+//	lease.go    leases: from the store, and from the fallback limiter
+//	deposit.go  how a lease passes from one stream to the next
+//	wire.go     the messages, in the forms that Envoy follows
+//	stats.go    what people and metrics see
 //
 // No request waits for anything here, so a bucket stays locked while the store is asked about it. The lock of a bucket
 // is taken before that of a stream or of the server, and those two are never held while anything waits.
@@ -57,10 +58,9 @@ type Config struct {
 
 // Server assigns quotas. It is safe for concurrent use.
 type Server struct {
-	cfg      Config
-	calls    chan struct{} // has an element for each call that waits for the store
-	holders  atomic.Int64  // of all streams
-	draining atomic.Bool
+	cfg     Config
+	calls   chan struct{} // has an element for each call that waits for the store
+	holders atomic.Int64  // of all streams
 
 	mu       sync.Mutex
 	buckets  map[string]*bucket
@@ -95,9 +95,6 @@ func (s *Server) Run(ctx context.Context) {
 		s.inParallel(len(buckets), func(i int) { buckets[i].tick() })
 	}
 }
-
-// Drain announces that the replica shuts down. Call it before the streams end, so that their leases stay charged.
-func (s *Server) Drain() { s.draining.Store(true) }
 
 // inParallel calls f with 0 to n-1, so that the calls to the store share round trips.
 func (s *Server) inParallel(n int, f func(i int)) {

@@ -50,6 +50,8 @@ type connection = rlqsv3.RateLimitQuotaService_StreamRateLimitQuotasServer
 type stream struct {
 	server  *Server
 	address string
+	envoy   envoyID
+	ended   bool
 	domain  string
 	size    int       // of the ids of the holders
 	swept   time.Time // when idle buckets were last given up
@@ -92,7 +94,9 @@ type holder struct {
 
 // StreamRateLimitQuotas serves one Envoy until it goes, or the context of the stream ends.
 func (s *Server) StreamRateLimitQuotas(conn connection) error {
-	st := &stream{server: s, holders: map[string]*holder{}, outbox: map[string]assignment{}}
+	st := &stream{
+		server: s, envoy: envoyOf(conn.Context()), holders: map[string]*holder{}, outbox: map[string]assignment{},
+	}
 	if p, ok := peer.FromContext(conn.Context()); ok {
 		st.address = p.Addr.String()
 	}
@@ -137,6 +141,7 @@ func (st *stream) open() bool {
 }
 
 func (st *stream) close() {
+	st.ended = true
 	st.remove(slices.Collect(maps.Values(st.holders)))
 	st.server.mu.Lock()
 	defer st.server.mu.Unlock()

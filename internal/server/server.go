@@ -373,7 +373,6 @@ func (s *Server) stop() {
 		s.log.Warn().Msg("requests in flight are cut off")
 		s.grpc.Stop()
 	})
-	s.quotas.Drain()
 	s.drain()
 	var api sync.WaitGroup
 	api.Go(func() { s.drainAPI(limit) })

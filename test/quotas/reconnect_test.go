@@ -1,0 +1,39 @@
+package quotas_test
+
+import (
+	"regexp"
+	"testing"
+
+	"github.com/honestlimit/ratelimit/internal/lab"
+)
+
+// The simulation assumes that Envoy sends its address, and the same one on each stream.
+func TestLeases_AreDepositedUnderTheAddressOfTheirEnvoy(t *testing.T) {
+	t.Parallel()
+	policies, filter := example(t, theLimit, "sliding_window: {limit: 60, window: 1d}", "fail_open", "fail_closed")
+	redis := lab.NewServer(t, lab.Config{})
+	service, admin := serve(t, policies, redis), redis.Client()
+	balancer := lab.NewProxy(t, "tcp", service.GRPC)
+	startEnvoy(t, filter, balancer.Addr()).send("globex", 1)
+	deposits := map[string]bool{}
+	for streams := 1; streams <= 2; streams++ {
+		lab.Eventually(t, "Envoy has a lease", func() bool {
+			assigned := stats(t, service).Assigned
+			return len(assigned) == 1 && assigned[0].Tokens > 0
+		})
+		balancer.Cut()
+		lab.Eventually(t, "the lease is deposited", func() bool {
+			for _, key := range admin.Keys(t.Context(), "*:deposited:*").Val() {
+				deposits[key] = true
+			}
+			return len(deposits) == streams
+		})
+	}
+	envoys := map[string]bool{}
+	for key := range deposits {
+		envoys[regexp.MustCompile(`:deposited:[0-9a-f]+:`).FindString(key)] = true
+	}
+	if len(envoys) != 1 || envoys[""] {
+		t.Errorf("the deposits are %v, want the same hash of an address in both", deposits)
+	}
+}
