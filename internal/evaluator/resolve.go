@@ -3,6 +3,7 @@ package evaluator
 import (
 	"slices"
 
+	"github.com/honestlimit/ratelimit/internal/dropin/mirror"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -222,13 +223,8 @@ func (s *selection) rule(p *policy.Policy, entries []policy.Entry) Rule {
 }
 
 func bucketOf(p *policy.Policy, entries []policy.Entry) limit.Bucket {
-	b := limit.Bucket{Key: p.BucketKey(entries), Limits: p.Limits, Endpoint: &p.Endpoint}
-	if p.Mirror != nil {
-		if key := p.Mirror.BucketKey(entries); key != b.Key {
-			b.MirrorKey = key
-		}
-	}
-	return b
+	key := p.BucketKey(entries)
+	return limit.Bucket{Key: key, MirrorKey: mirror.Key(p, entries, key), Limits: p.Limits, Endpoint: &p.Endpoint}
 }
 
 // apply applies an override of the policy files.
