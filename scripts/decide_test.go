@@ -720,3 +720,50 @@ func TestDecide_ARequestOfManyBuckets(t *testing.T) {
 		t.Errorf("the next request says %+v, want it admitted with 8 left", r)
 	}
 }
+
+// The service checks a connection in this way. Some providers reject a script call without keys.
+func TestDecide_AKeyWithoutAnArgumentDecidesNothing(t *testing.T) {
+	client := lab.NewServer(t, lab.Config{}).Client()
+	client.LPush(t.Context(), "list", "x")
+	before := snapshot(t, client)
+	for _, key := range []string{"missing", "list"} {
+		if reply, err := client.Eval(t.Context(), scripts.Decide(), []string{key}).Text(); reply != "" || err != nil {
+			t.Errorf("with the key %s: %q, %v; want an empty reply", key, reply, err)
+		}
+	}
+	if diff := cmp.Diff(before, snapshot(t, client)); diff != "" {
+		t.Errorf("the script wrote (-before +after):\n%s", diff)
+	}
+}
+
+// No admission that expires makes room in such a window.
+func TestDecide_ASlidingWindowLoweredToZeroKeepsItsAdmissions(t *testing.T) {
+	r := startReleases(t)
+	want, now := model{map[string][]limit.LabeledState{}, map[string]int64{}}, int64(1<<50)
+	open := limit.Bucket{Key: "k", Limits: []limit.Limit{limit.NewSlidingWindow(10, time.Hour)}}
+	closed := limit.Bucket{Key: "k", Limits: []limit.Limit{limit.NewSlidingWindow(0, time.Hour)}}
+	for i, step := range []struct {
+		charge limit.Charge
+		left   int64
+	}{
+		{open.Spend(1, 3, limit.IfAdmitted), 7},
+		{open.Spend(1, 4, limit.IfAdmitted), 3},
+		{closed.Spend(1, 1, limit.IfAdmitted), -7},
+		{closed.Spend(1, 0, limit.Always), -7},
+		{closed.Report(5), -7},
+		{closed.Refund(2), -5},
+		{closed.Read(0), -5},
+		{open.Read(0), 5},
+	} {
+		now += 300 * limit.Micro
+		charges := []limit.Charge{step.charge}
+		reply, err := r.client.Do(t.Context(), append(decideArgs(r.todaySHA, charges), now)...).Text()
+		if err != nil {
+			t.Fatalf("step %d: %v", i, err)
+		}
+		got := read(t, reply, charges)[0]
+		if diff := cmp.Diff(want.decide(charges, now), got); diff != "" || got[0].Remaining != step.left {
+			t.Errorf("step %d leaves %d, want %d (-go +lua):\n%s", i, got[0].Remaining, step.left, diff)
+		}
+	}
+}
