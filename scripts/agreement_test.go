@@ -15,23 +15,30 @@ import (
 	"github.com/honestlimit/ratelimit/scripts"
 )
 
-// takeLua decides like limit.Limit.Take, with the functions of limit.lua. Its arguments are the limit, the time, the
-// cost, whether that is charged always, and the numbers of the state; its reply is an outcome.
+// takeLua decides like limit.Limit.Take, with limit.lua. Its arguments are the limit as the script gets it, the time,
+// whether the cost is charged always, and the numbers of the state; its reply is an outcome.
 const takeLua = `
-local v = {}
-for i, text in ipairs(ARGV) do v[i] = tonumber(text) end
-local algorithm, cost, is_list = v[1], v[6], v[1] ~= 1 and v[1] ~= 3
-local function form(numbers) return is_list and ('>I7I5'):rep(numbers / 2) or '>I7i7I7' end
-local stored = pack('B' .. form(#v - 7), algorithm, _G.unpack(v, 8))
+local pack, unpack = struct.pack, struct.unpack
+--#include arithmetic.lua
+local now, is_always, algorithm = tonumber(ARGV[2]), ARGV[3] == '1', ARGV[1]:byte()
+local is_log = algorithm ~= TOKEN_BUCKET and algorithm ~= FIXED_WINDOW
+local function format(numbers) return is_log and (ADMISSION_FORMAT):rep(numbers / 2) or NUMBERS_FORMAT end
+local stored = pack('B' .. format(#ARGV - 3), algorithm, _G.unpack(ARGV, 4))
+local value = pack(LENGTH_FORMAT, #stored) .. stored
+
 local function take(force)
-  return (is_list and admissions or algorithm == 1 and token_bucket or fixed_window)('', '', v[5], pack('>H', #stored) .. stored, 1,
-    algorithm, v[2], v[3], v[4], cost < 0 and -1 or algorithm >= 4 and 1 or math.max(cost, 1), cost, force, 0)
+  local _, _, action, check, capacity, refill, period, need, amount, calendar = unpack(LIMIT_FORMAT, ARGV[1])
+  local offset, prefetch, charged_at, to_old_format = 1, 0, 0, nil
+  --#include limit.lua
+  assert(offset == #value + 1 and unpack(LENGTH_FORMAT, state) == #state - 2 and state:byte(3) == algorithm)
+  wait = has_room and 0 or check == CHECK_NEVER_FITS and -1 or wait
+  local outcome = {wait, remaining, until_next, until_full, unpack(format((#state - 3) / 6), state, 4)}
+  table.remove(outcome) -- the position behind the last number
+  return outcome
 end
-local _, _, wait = take(false)
-local state, offset, _, remaining, until_next, until_full = take(v[7] == 1)
-assert(offset == #stored + 3 and unpack('>H', state) == #state - 2 and state:byte(3) == algorithm)
-local outcome = {wait, remaining, until_next, until_full, unpack(form((#state - 3) / 6), state, 4)}
-table.remove(outcome) -- the position behind the last number
+
+local outcome = take(is_always)
+outcome[1] = take(false)[1]
 return outcome`
 
 // outcome is what one step leads to, as whole numbers: the wait for the cost (-1 for never), the remaining tokens, the
@@ -47,14 +54,8 @@ type step struct {
 }
 
 func (s step) args() []any {
-	l := s.limit
-	always := 0
-	if s.always {
-		always = 1
-	}
-	calendar := 16*int64(l.Calendar.Months) + int64(l.Calendar.Shift)
-	all := []any{uint8(l.Algorithm), l.Capacity, l.Refill + calendar, l.Period, s.now, s.cost, always}
-	for _, n := range numbers(l.Algorithm, s.state) {
+	all := []any{scripts.AppendLimit(nil, s.charge(), 0), s.now, s.always}
+	for _, n := range numbers(s.limit.Algorithm, s.state) {
 		all = append(all, n)
 	}
 	return all
@@ -71,14 +72,19 @@ func numbers(a limit.Algorithm, s limit.State) []int64 {
 	return all
 }
 
-func (s step) inGo() (limit.State, outcome) {
-	charge := limit.Charge{Cost: s.cost}
+func (s step) charge() *limit.Charge {
+	c := &limit.Charge{Limits: []limit.Limit{s.limit}, Cost: s.cost}
 	if s.limit.Algorithm >= limit.Running {
-		charge = limit.Charge{Cost: 1, Request: s.cost}
+		c.Cost, c.Request = 1, s.cost
 		if s.cost < 0 {
-			charge = limit.Charge{Cost: -1, Request: -s.cost}
+			c.Cost, c.Request = -1, -s.cost
 		}
 	}
+	return c
+}
+
+func (s step) inGo() (limit.State, outcome) {
+	charge := s.charge()
 	state := s.limit.Advance(s.state, s.now)
 	ready := s.limit.Wait(state, s.now, charge.Need())
 	if ready == 0 {
@@ -158,7 +164,7 @@ func TestLimit_LuaAgreesWithGo(t *testing.T) {
 func inLua(t *testing.T, client *redis.Client, steps []step) []outcome {
 	t.Helper()
 	ctx := t.Context()
-	sha, err := client.ScriptLoad(ctx, scripts.Algorithms+takeLua).Result()
+	sha, err := client.ScriptLoad(ctx, scripts.Assemble(takeLua)).Result()
 	if err != nil {
 		t.Fatal(err)
 	}

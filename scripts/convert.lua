@@ -1,78 +1,141 @@
--- The body of convert in decide.lua: limit.Charge.Inherit, and the formats that have no labels. In formats 2 and 3, the value
--- is one state without its length, or a zero byte and the states in the order of the limits.
+-- Converts a value that was written under other limits, or in an older format. This is limit.Charge.Inherit.
+--
+-- bucket.lua describes format 4. Formats 2 and 3 have no labels: the value is one state without its length, or VALUE_PREFIX
+-- and the states in the order of the limits. Format 1 is in old_buckets.lua.
+--
+-- Reads: now, argument
+-- Defines: convert
 
-local LABEL, NUMBERS = '>I7BI4', '>BI7i7I7'
-local MAX_SIZE = {[2] = 1200, [4] = 12001, [5] = 12001} -- of a state with admissions, by algorithm
+--#include old_buckets.lua
 
-local stored = {{text = value}}
-if value:byte(1) == 0 then
-  local offset = 2
-  stored = {}
-  while offset < #value do
-    local size = unpack('>H', value, offset)
-    if size == 65535 then
-      if #value ~= offset + 2 + 12 * #stored then return end
-      for i, s in ipairs(stored) do s.size, s.kind, s.name = unpack(LABEL, value, offset + 12 * i - 9) end
-      break
-    end
-    stored[#stored + 1], offset = {text = value:sub(offset + 2, offset + 1 + size)}, offset + 2 + size
+-- Splits a value into its states. Each has its text without the length, and its label if there is one. It returns nil if the
+-- value is malformed.
+local function split(value)
+  if value:sub(1, #VALUE_PREFIX) ~= VALUE_PREFIX then return {{text = value}} end
+
+  local states, offset = {}, FIRST_STATE_OFFSET
+  while offset < #value and unpack(LENGTH_FORMAT, value, offset) ~= LENGTH_OF_LABELS do
+    local first = offset + LENGTH_SIZE
+    offset = first + unpack(LENGTH_FORMAT, value, offset)
+    states[#states + 1] = {text = value:sub(first, offset - 1)}
   end
-  if #stored == 0 then return end
-end
-for _, s in ipairs(stored) do
-  local algorithm, size = s.text:byte(1), #s.text
-  if size == 22 and (algorithm == 1 or algorithm == 3) or size % 12 == 1 and size <= (MAX_SIZE[algorithm] or 0) then
-    s.algorithm = algorithm
-  else
-    s.old = old_bucket(s.text)
-    if not s.old then return end
-    s.algorithm = s.old.algorithm
-  end
-end
+  if #states == 0 then return nil end
 
-local limits = {}
-for i = 1, (#labels - 3) / 12 do
-  local l = {}
-  l.size, l.kind, l.name = unpack(LABEL, labels, 12 * i - 8)
-  l.capacity, l.refill, l.period, l.need = unpack('<dddd', packed, position + 42 * i - 40)
-  l.algorithm, limits[i] = l.kind % 8, l
-end
-
--- A state without a label has its position in place of a name. In place of a size, a fixed window tells whether it has a
--- calendar.
-local function fits(pass, i, l, j, s)
-  if s.claimed or s.algorithm ~= l.algorithm or (s.kind or s.algorithm) ~= l.kind then return false end
-  if pass == 1 then return s.name == l.name or not s.kind and i == j and #stored == #limits end
-  if pass == 2 then
-    return s.size == l.size or not s.kind and l.algorithm == 3 and (unpack('>I7', s.text, 16) > 0) == (l.refill ~= 0)
-  end
-  return true
-end
-
-for pass = 1, 3 do
-  for i, l in ipairs(limits) do
-    for j, s in ipairs(stored) do
-      if not l.state and fits(pass, i, l, j, s) then l.state, s.claimed = s, true end
+  local labels = value:sub(offset)
+  if #labels >= LENGTH_SIZE then
+    if #labels ~= #LABELS_PREFIX + LABEL_SIZE * #states then return nil end
+    local label_offset = #LABELS_PREFIX + 1
+    for _, state in ipairs(states) do
+      state.size, state.kind, state.name, label_offset = unpack(LABEL_FORMAT, labels, label_offset)
     end
   end
+  return states
 end
 
-local converted = '\0'
-for _, l in ipairs(limits) do
-  local s, text = l.state, nil
-  if not s then
-    text = MAX_SIZE[l.algorithm] and pack('B', l.algorithm) or pack(NUMBERS, l.algorithm, 0, 0, 0)
-  elseif s.old then
-    if #limits == 1 and s.old.keeps_format(l.period) then return value, s.old.algorithm_function end
-    text = s.old.upgrade(l.period)
-  elseif l.algorithm == 1 and s.size and s.size ~= l.capacity then
-    local _, at, level, rest = unpack(NUMBERS, s.text)
-    level = level + l.capacity - s.size
-    if l.need >= 0 then level = math.max(level, -1e6 * within_debt(1e9, 0, math.floor(l.capacity / 1e6))) end
-    text = pack(NUMBERS, 1, at, level, rest)
-  else
-    text = s.text
-  end
-  converted = converted .. pack('>H', #text) .. text
+-- Tells whether a text is a state of format 2, 3 or 4.
+local function is_state(text)
+  local algorithm, is_log = text:byte(), #text % ADMISSION_SIZE == ALGORITHM_SIZE
+  if algorithm == TOKEN_BUCKET or algorithm == FIXED_WINDOW then return #text == NUMBERS_STATE_SIZE end
+  if algorithm == SLIDING_WINDOW then return is_log and #text <= MAX_SLIDING_WINDOW_SIZE end
+  if algorithm == RUNNING or algorithm == SUM then return is_log and #text <= MAX_RUNNING_SIZE end
+  return false
 end
-return converted .. labels
+
+-- Returns the states of a value with their algorithms, or nil if the value is not a bucket.
+local function read_states(value)
+  local states = split(value)
+  if not states then return nil end
+  for _, state in ipairs(states) do
+    if is_state(state.text) then
+      state.algorithm = state.text:byte()
+    else
+      state.old = old_bucket(state.text)
+      if not state.old then return nil end
+      state.algorithm = state.old.algorithm
+    end
+  end
+  return states
+end
+
+-- Returns the limits that begin at a position of the argument, with their labels.
+local function read_limits(labels, count, position)
+  local limits, label_offset = {}, #LABELS_PREFIX + 1
+  for i = 1, count do
+    local limit, _ = {}, nil
+    limit.size, limit.kind, limit.name, label_offset = unpack(LABEL_FORMAT, labels, label_offset)
+    limit.algorithm, _, _, limit.check, limit.capacity, _, limit.period, _, _, limit.calendar, position =
+      unpack(LIMIT_FORMAT, argument, position)
+    limits[i] = limit
+  end
+  return limits
+end
+
+-- Gives each limit one of the states of its kind: the one with its name, or else the first of its size, or else the first.
+local function assign(limits, states)
+  local function has_same_name(limit, state, is_same_place)
+    if state.kind then return state.name == limit.name end
+    return is_same_place and #states == #limits -- A state without a label has only its place.
+  end
+
+  local function has_same_size(limit, state)
+    if state.kind then return state.size == limit.size end
+    if limit.algorithm ~= FIXED_WINDOW then return false end
+    -- Without a label, a fixed window still shows whether it has a calendar.
+    local _, _, calendar_end = unpack(NUMBERS_FORMAT, state.text, ALGORITHM_SIZE + 1)
+    return (calendar_end == NO_CALENDAR_END) == (limit.calendar == NO_CALENDAR)
+  end
+
+  local function is_any() return true end
+
+  for _, matches in ipairs({has_same_name, has_same_size, is_any}) do
+    for i, limit in ipairs(limits) do
+      for j, state in ipairs(states) do
+        local is_free = not limit.state and not state.is_assigned
+        local is_same_kind = state.algorithm == limit.algorithm and (state.kind or state.algorithm) == limit.kind
+        if is_free and is_same_kind and matches(limit, state, i == j) then limit.state, state.is_assigned = state, true end
+      end
+    end
+  end
+end
+
+-- Keeps what was spent of a token bucket whose capacity has changed, up to the largest debt. A refund cancels no debt in this
+-- way: Envoy may have sent a higher limit with the request, and none with the refund.
+local function resize(limit, state)
+  local at, level, rest = unpack(NUMBERS_FORMAT, state.text, ALGORITHM_SIZE + 1)
+  level = level + limit.capacity - state.size
+  if limit.check ~= CHECK_NOTHING then
+    local max_debt = within_debt(MAX_DEBT, 0, math.floor(limit.capacity / MICRO))
+    level = math.max(level, -max_debt * MICRO)
+  end
+  return pack(NUMBERS_STATE_FORMAT, NUMBERS_STATE_SIZE, TOKEN_BUCKET, at, level, rest)
+end
+
+-- Returns the state with which a limit continues, as it is stored.
+local function inherit(limit)
+  local state = limit.state
+  if not state then
+    if limit.algorithm == TOKEN_BUCKET or limit.algorithm == FIXED_WINDOW then
+      return pack(NUMBERS_STATE_FORMAT, NUMBERS_STATE_SIZE, limit.algorithm, NEVER_WRITTEN, 0, 0)
+    end
+    return pack(STATE_HEADER_FORMAT, ALGORITHM_SIZE, limit.algorithm)
+  end
+  if state.old then return upgrade_old_bucket(state.old, limit.period) end
+  if limit.algorithm == TOKEN_BUCKET and state.size and state.size ~= limit.capacity then return resize(limit, state) end
+  return pack(LENGTH_FORMAT, #state.text) .. state.text
+end
+
+-- Returns a value with one state for each of the limits that begin at a position of the argument, or nil if the value is not a
+-- bucket. If the bucket keeps format 1, the second result is the function that turns its new state into a value.
+local function convert(value, labels, limit_count, position)
+  local states = read_states(value)
+  if not states then return nil end
+  local limits = read_limits(labels, limit_count, position)
+  assign(limits, states)
+
+  local old = #limits == 1 and limits[1].state and limits[1].state.old
+  if old and keeps_old_format(old, limits[1].period) then return VALUE_PREFIX .. old_numbers(old), encode_old_bucket end
+
+  local converted = VALUE_PREFIX
+  for _, limit in ipairs(limits) do converted = converted .. inherit(limit) end
+  return converted
+end

@@ -201,7 +201,7 @@ func Healthy(decide Answer) Answer {
 	}
 }
 
-// Decided is the script's reply about one bucket, as decide.lua documents it.
+// Decided is the script's reply about one bucket, as scripts/reply.go documents it.
 func Decided(code byte, remaining, wait int64) string {
 	reply := []byte{code}
 	for _, n := range []int64{remaining, wait} {

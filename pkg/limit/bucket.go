@@ -59,7 +59,7 @@ func (r Result) Tighter(o Result) bool {
 }
 
 // algorithm is one way to count. Times are in microseconds since the epoch; every State but that of advance is one that
-// advance returned for the same now. scripts/limit.lua has each algorithm as one function.
+// advance returned for the same now. Each algorithm has a Lua file of its own in scripts.
 type algorithm interface {
 	// advance returns the state as it stands at now. If the clock has stepped back, the bucket keeps what it holds and
 	// counts from now.

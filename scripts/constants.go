@@ -1,0 +1,142 @@
+package scripts
+
+import (
+	"time"
+
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// Times in the script are in microseconds.
+const (
+	second       = float64(time.Second / time.Microsecond)
+	day          = 24 * 3600 * second
+	prefetchTime = float64(limit.AheadTime / time.Microsecond)
+)
+
+// prefetchTimesPerLimit is how many times limit.AheadTime must fit into a sliding window, or into the time in which a
+// token bucket fills, for a prefetch to be granted.
+const prefetchTimesPerLimit = 8
+
+// luaNumbers are the numbers that the Lua files use by name. Where pkg/limit has the same number without exporting it,
+// the tests that compare Go with Lua keep the two equal.
+var luaNumbers = map[string]float64{
+	// Time, and the Gregorian calendar.
+	"MILLISECOND":                  second / 1000,
+	"SECOND":                       second,
+	"DAY":                          day,
+	"WEEK":                         7 * day,
+	"MEAN_MONTH":                   365.2425 * day / 12,
+	"FOREVER":                      float64(limit.Forever / time.Microsecond), // 2^52
+	"MONDAY_TO_EPOCH":              3 * day,                                   // The epoch was a Thursday.
+	"ZONE_SLACK":                   2 * 3600 * second,                         // as in pkg/limit
+	"MARCH":                        2,                                         // January is 0.
+	"MONTHS_PER_YEAR":              12,
+	"DAYS_PER_YEAR":                365,
+	"EPOCH_YEAR":                   1970,
+	"DAYS_FROM_YEAR_ZERO_TO_EPOCH": 719_468, // from March 1
+
+	// The algorithms.
+	"TOKEN_BUCKET":    float64(limit.TokenBucket),
+	"SLIDING_WINDOW":  float64(limit.SlidingWindow),
+	"FIXED_WINDOW":    float64(limit.FixedWindow),
+	"RUNNING":         float64(limit.Running),
+	"SUM":             float64(limit.Sum),
+	"MICRO":           limit.Micro,
+	"MAX_DEBT":        limit.MaxTokens,
+	"MAX_DEBT_FACTOR": 10, // A limit owes at most so many times its capacity.
+	"WINDOW_PARTS":    20, // A sliding window joins the admissions of one such part of its period.
+	"TERM_BASE":       limit.MaxTerm + 1,
+
+	// Prefetching.
+	"PREFETCH_TIME":            prefetchTime,
+	"PREFETCH_RESERVE":         16, // So many times the prefetched tokens must be left.
+	"PREFETCH_TIMES_PER_LIMIT": prefetchTimesPerLimit,
+	"MIN_PREFETCH_WINDOW":      prefetchTimesPerLimit * prefetchTime,
+
+	// The argument: see argument.go.
+	"ROLE_AND_PLACE_SIZE":      2,
+	"LIMIT_COUNT_OFFSET":       1, // in bucketFormat
+	"ROLE_VOTES":               roleVotes,
+	"ROLE_DENIES":              roleDenies,
+	"PLACE_LAST":               placeLast,
+	"OPERATION_RESET":          operationReset,
+	"CHARGE_IF_ADMITTED":       float64(limit.IfAdmitted),
+	"CHARGE_WHERE_DENIED":      float64(limit.WhereDenied),
+	"ACTION_NONE":              actionNone,
+	"ACTION_SPEND":             actionSpend,
+	"ACTION_REFUND":            actionRefund,
+	"ACTION_RETURN_PREFETCHED": actionReturnPrefetched,
+	"ACTION_CLEAR":             actionClear,
+	"CHECK_NOTHING":            checkNothing,
+	"CHECK_NEVER_FITS":         checkNeverFits,
+	"CALENDAR_WEEKS":           calendarWeeks,
+	"CALENDAR_MONTHS":          calendarMonths,
+
+	// The verdicts on a request: see decide.lua.
+	"REQUEST_ALLOWED":    1,
+	"REQUEST_DENIED":     2,
+	"REQUEST_UNREADABLE": 3,
+
+	// The outcomes of the trial of a bucket: see bucket.lua.
+	"OUTCOME_ROOM":                 1,
+	"OUTCOME_ROOM_BUT_NO_PREFETCH": 2,
+	"OUTCOME_NO_ROOM":              3,
+	"OUTCOME_NO_ROOM_BUT_CHANGED":  4,
+	"OUTCOME_UNREADABLE":           5,
+
+	// The reply: see reply.go.
+	"RESULT_DENIED":     resultDenied,
+	"RESULT_ALLOWED":    resultAllowed,
+	"RESULT_NEVER_FITS": resultNeverFits,
+	"RESULT_UNREADABLE": resultUnreadable,
+	"RESULT_PREFETCHED": resultPrefetched,
+
+	// Stored values: see bucket.lua and stored.go. Offsets count from 1, and sizes are in bytes.
+	"FIRST_STATE_OFFSET":      float64(len(valuePrefix) + 1),
+	"LENGTH_SIZE":             lengthSize,
+	"ALGORITHM_SIZE":          algorithmSize,
+	"STATE_HEADER_SIZE":       lengthSize + algorithmSize,
+	"NUMBERS_STATE_SIZE":      numbersStateSize,
+	"TIME_SIZE":               timeSize,
+	"ADMISSION_SIZE":          admissionSize,
+	"MAX_SLIDING_WINDOW_SIZE": 100 * admissionSize, // far more than a window has
+	"MAX_RUNNING_SIZE":        algorithmSize + limit.MaxRunning*admissionSize,
+	"LABEL_SIZE":              labelSize,
+	"LENGTH_OF_LABELS":        0xffff, // what labelsPrefix has where a state has its length
+	"NEVER_WRITTEN":           0,      // the time in the state of an unused limit
+	"NO_CALENDAR_END":         0,
+
+	// Format 1: see old_buckets.lua.
+	"OLD_SMALL_SIZE":      15,
+	"OLD_SMALL_MAX_LEVEL": 1<<40 - 1,
+	"OLD_SMALL_MAX_REST":  1<<16 - 1,
+	"OLD_WIDE_SIZE":       22,
+	"OLD_WIDE_MARK":       128,
+}
+
+// luaStrings are the strings that the Lua files use by name. Formats are those of Redis's struct library.
+var luaStrings = map[string]string{
+	// The argument and the reply.
+	"BUCKET_FORMAT":      bucketFormat,
+	"LIMIT_FORMAT":       limitFormat,
+	"WEEKS_FORMAT":       weeksFormat,
+	"MONTHS_FORMAT":      monthsFormat,
+	"TWO_WINDOWS_FORMAT": twoWindowsFormat,
+	"NO_CALENDAR":        "",
+	"RESULT_FORMAT":      resultFormat,
+
+	// Stored values.
+	"VALUE_PREFIX":          valuePrefix,
+	"LABELS_PREFIX":         labelsPrefix,
+	"LABEL_FORMAT":          ">I7BI4", // size, kind, name
+	"LENGTH_FORMAT":         ">H",
+	"NUMBERS_FORMAT":        ">I7i7I7",   // the three numbers of a token bucket or a fixed window
+	"NUMBERS_STATE_FORMAT":  ">HBI7i7I7", // length, algorithm, the three numbers
+	"STATE_HEADER_FORMAT":   ">HB",       // length, algorithm
+	"ADMISSION_FORMAT":      ">I7I5",     // time, number
+	"TWO_ADMISSIONS_FORMAT": ">I7I5I7I5",
+	"TIME_FORMAT":           ">I7",
+	"NUMBER_FORMAT":         ">I5",
+	"OLD_SMALL_FORMAT":      ">BI7I5I2", // algorithm, at, level, rest
+	"OLD_WIDE_FORMAT":       ">BI7I7I7",
+}

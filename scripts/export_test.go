@@ -1,0 +1,7 @@
+package scripts
+
+// What the tests need to run single files of the script.
+var (
+	Assemble    = assemble
+	AppendLimit = appendLimit
+)

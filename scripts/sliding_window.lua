@@ -1,0 +1,79 @@
+-- A sliding window allows up to capacity tokens in any span of one period. The number of an admission is its tokens.
+--
+-- Tokens that were spent within a short time are joined into one admission at the end of that time, which bounds the log. They
+-- count for up to 1/WINDOW_PARTS of the period too long, and never too short.
+--
+-- Reads and sets what limit.lua and admissions.lua list.
+
+remaining = capacity
+for i = 1, #log, ADMISSION_SIZE do
+  local _, tokens = unpack(ADMISSION_FORMAT, log, i)
+  remaining = remaining - tokens
+end
+
+has_room = check == CHECK_NOTHING or need <= remaining
+
+if action == ACTION_SPEND then
+  if amount > remaining then amount = within_debt(amount, remaining, capacity) end
+  if amount > 0 and (has_room or force) then
+    prefetched = prefetch > 0 and remaining - amount >= PREFETCH_RESERVE * prefetch and period >= MIN_PREFETCH_WINDOW
+
+    -- Add the amount, and then the prefetched tokens, which count from the last moment at which they can be used.
+    local at, tokens = now, amount
+    for _ = 1, prefetched and 2 or 1 do
+      if newest_at and newest_at > at then at = newest_at end
+      remaining = remaining - tokens
+      if #log >= 2 * ADMISSION_SIZE then
+        local second_newest_at, _, _, newest_tokens = unpack(TWO_ADMISSIONS_FORMAT, log, #log - 2 * ADMISSION_SIZE + 1)
+        local joins_newest = (at - second_newest_at) * WINDOW_PARTS < period
+        if joins_newest then log, tokens = log:sub(1, #log - ADMISSION_SIZE), newest_tokens + tokens end
+      end
+      log, oldest_at, newest_at = log .. pack(ADMISSION_FORMAT, at, tokens), oldest_at or at, at
+      at, tokens = now + PREFETCH_TIME, prefetch
+    end
+    if force then has_room = check == CHECK_NOTHING or need <= remaining end
+  end
+
+elseif action ~= ACTION_NONE then
+  -- Takes as much of the amount as possible off the admission at offset i. One without tokens is removed.
+  local function take_off(i)
+    local at, tokens = unpack(ADMISSION_FORMAT, log, i)
+    local returned = math.min(amount, tokens)
+    local admission = returned < tokens and pack(ADMISSION_FORMAT, at, tokens - returned) or ''
+    log = log:sub(1, i - 1) .. admission .. log:sub(i + ADMISSION_SIZE)
+    amount, remaining = amount - returned, remaining + returned
+  end
+
+  -- A refund comes off the newest admissions. Prefetched tokens come off the admission that holds them, and then older ones.
+  local newest = #log - ADMISSION_SIZE + 1
+  local from = newest
+  if action == ACTION_RETURN_PREFETCHED then
+    -- They are in the oldest admission that is late enough, or in the newest of several with that time.
+    local holder_at
+    from = nil
+    for i = newest, 1, -ADMISSION_SIZE do
+      local at = unpack(TIME_FORMAT, log, i)
+      if at < charged_at + PREFETCH_TIME then break end
+      if at ~= holder_at then from, holder_at = i, at end
+    end
+  end
+  while from and from >= 1 and amount > 0 do
+    take_off(from)
+    from = from - ADMISSION_SIZE
+  end
+
+  oldest_at, newest_at = nil, nil
+  if log ~= '' then oldest_at, newest_at = unpack(TIME_FORMAT, log), unpack(TIME_FORMAT, log, #log - ADMISSION_SIZE + 1) end
+end
+
+-- Let the oldest admissions expire until there is room for the request, and until a debt is paid and one token is left.
+if not has_room or remaining < 0 then
+  local left = remaining
+  for i = 1, #log, ADMISSION_SIZE do
+    if left >= need and left >= 1 then break end
+    local at, tokens = unpack(ADMISSION_FORMAT, log, i)
+    if left < need then wait = at + period - now end
+    if left < 1 then until_next = at + period - now end
+    left = left + tokens
+  end
+end
