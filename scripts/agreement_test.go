@@ -138,6 +138,8 @@ func TestLimit_LuaAgreesWithGo(t *testing.T) {
 			calendar := s.limit.Calendar
 			if random.IntN(10) == 0 { // a replica that does not know of it
 				s.limit.Calendar = limit.Calendar{}
+			} else if random.IntN(10) == 0 { // another billing period of the same length
+				s.limit.Calendar.Shift = uint8(random.IntN(max(1, len(s.limit.Starts()))))
 			}
 			state, out := s.inGo()
 			steps, want = append(steps, s), append(want, out)
@@ -153,7 +155,7 @@ func TestLimit_LuaAgreesWithGo(t *testing.T) {
 	for _, kind := range []string{
 		"admitted", "denied", "never", "asked", "saturated", "stepped back", "changed limit", "fraction kept", "given back",
 		"full again", "several admissions", "admissions joined", "admissions over", "in debt", "deepest debt", "next window", "running",
-		"ended", "months", "shifted",
+		"ended", "months", "shifted", "old window goes on",
 	} {
 		if seen[kind] < 20 {
 			t.Errorf("the walks met %q %d times: they do not cover it (%v)", kind, seen[kind], seen)
@@ -206,6 +208,7 @@ func count(seen map[string]int, s step, after limit.State, out outcome) {
 		"ended":              s.limit.Algorithm == limit.Running && s.cost < 0 && now < before,
 		"months":             s.limit.Calendar.Months > 0,
 		"shifted":            s.limit.Calendar.Shift > 0,
+		"old window goes on": s.limit.Algorithm == limit.FixedWindow && after.Rest != s.limit.Advance(limit.State{}, s.now).Rest,
 		"in debt":            out[1] < 0,
 		"deepest debt":       out[1] <= -min(limit.MaxTokens, 10*s.limit.Tokens()),
 		"next window":        s.limit.Algorithm == limit.FixedWindow && s.state.At > 0 && after.At > s.state.At,

@@ -3,8 +3,8 @@
 -- Its state is three numbers: at, the start of the window; used, the tokens spent in it; and calendar_end, the end of the window
 -- if it has a calendar, or else NO_CALENDAR_END.
 --
--- The plain window is the one that the limit would have without its calendar. Older service replicas know only that one, and
--- keep a count whose at lies in it. So at is never before the start of the plain window.
+-- When the calendar has changed, a count stays in its own window until that ends or tokens are spent. A denial stores nothing,
+-- so the stored window is the only one whose end a denied request can rely on.
 --
 -- Reads and sets what limit.lua lists, and reads calendar.
 
@@ -12,42 +12,56 @@ local at, used, calendar_end = NEVER_WRITTEN, 0, NO_CALENDAR_END
 if value then at, used, calendar_end, offset = unpack(NUMBERS_FORMAT, value, offset + STATE_HEADER_SIZE) end
 stepped_back = at > now
 
+-- The plain window is the one that the limit would have without its calendar.
 local plain_start = now - now % period
 if period % WEEK == 0 then plain_start = now - (now + MONDAY_TO_EPOCH) % period end
 if plain_start <= NEVER_WRITTEN then plain_start = NEVER_WRITTEN + 1 end
 
--- Move the state into the current window. A count whose own window has not ended is kept when the calendar changes.
-local keeps_count = at >= plain_start or calendar_end > now and calendar_end - at <= period + ZONE_SLACK
-local window_end
-if calendar == NO_CALENDAR then
-  window_end = plain_start + period
-  at, calendar_end = plain_start, NO_CALENDAR_END
-else
-  local window_start
+-- Find the current window, and the at and calendar_end with which it is stored. Older service replicas lack the calendar, and
+-- keep a count only if its at lies in the plain window.
+local window_start, window_end, current_at, current_calendar_end = plain_start, plain_start + period, plain_start, NO_CALENDAR_END
+if calendar ~= NO_CALENDAR then
   --#include calendar.lua
-  local began_within = at ~= NEVER_WRITTEN and at >= window_start
-  keeps_count = began_within or calendar_end > now or calendar_end == NO_CALENDAR_END and keeps_count
-  at, calendar_end = window_start > plain_start and window_start or plain_start, window_end
+  if window_start > plain_start then current_at = window_start end
+  current_calendar_end = window_end
 end
-if not keeps_count then used = 0 end
+
+-- The stored window goes on, or its count is taken into the current window, or it is dropped.
+local began_within = at >= window_start and at ~= NEVER_WRITTEN
+local goes_on
+if calendar_end == NO_CALENDAR_END then
+  local lies_within = began_within and at + period <= window_end
+  goes_on = at == plain_start and not lies_within
+elseif now < calendar_end then
+  -- The count of a much longer window would lock the bucket for several windows of this limit.
+  local longest_kept = calendar == NO_CALENDAR and period + ZONE_SLACK or 2 * period
+  goes_on = not stepped_back and calendar_end - at <= longest_kept
+else
+  used = 0
+end
+if not goes_on then
+  if not began_within then used = 0 end
+  at, calendar_end = current_at, current_calendar_end
+end
 
 has_room = check == CHECK_NOTHING or used + need <= capacity
 
 if action == ACTION_SPEND then
-  if has_room or force then
-    if used + amount > capacity then amount = within_debt(amount, capacity - used, capacity) end
-    used = used + amount
+  if used + amount > capacity then amount = within_debt(amount, capacity - used, capacity) end
+  if amount > 0 and (has_room or force) then
+    at, used, calendar_end = current_at, used + amount, current_calendar_end
     if force then has_room = check == CHECK_NOTHING or used + need <= capacity end
-  end
 
-  if prefetch > 0 and has_room and capacity - used >= PREFETCH_RESERVE * prefetch and window_end - now >= PREFETCH_TIME then
-    used, prefetched = used + prefetch, true
+    if prefetch > 0 and capacity - used >= PREFETCH_RESERVE * prefetch and window_end - now >= PREFETCH_TIME then
+      used, prefetched = used + prefetch, true
+    end
   end
 elseif action == ACTION_REFUND or action == ACTION_RETURN_PREFETCHED and charged_at >= at then
   used = math.max(0, used - amount)
 end
 
-remaining, wait = capacity - used, window_end - now
+remaining = capacity - used
+wait = (calendar_end == NO_CALENDAR_END and at + period or calendar_end) - now
 until_full = used > 0 and wait or 0
 until_next = until_full
 

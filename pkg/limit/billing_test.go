@@ -69,3 +69,72 @@ func TestFixedWindow_AnotherBillingPeriodKeepsTheCount(t *testing.T) {
 		}
 	}
 }
+
+// billingPeriods returns fixed windows of 10 tokens.
+func billingPeriods() (all []limit.Limit) {
+	const day = 24 * time.Hour
+	for length, calendars := range map[time.Duration][]limit.Calendar{
+		day:       {{}, {Zone: "Asia/Tokyo"}, {Zone: "America/Denver"}, {Zone: "Atlantic/Azores"}},
+		7 * day:   {{}, {Shift: 6}, {Shift: 2, Zone: "Europe/Berlin"}},
+		30 * day:  {{}, {Months: 1}, {Months: 1, DayShift: 14}, {Months: 1, DayShift: 30, Zone: "Asia/Tokyo"}},
+		90 * day:  {{Months: 3}, {Months: 3, Shift: 1, DayShift: 9}},
+		365 * day: {{Months: 12}, {Months: 12, Shift: 3}},
+	} {
+		for _, c := range calendars {
+			l := limit.NewFixedWindow(10, length)
+			l.Calendar = c
+			all = append(all, l)
+		}
+	}
+	return all
+}
+
+// A denial writes nothing, so every request here sees the state of the last charge.
+func TestFixedWindow_RetryAfterIsTrueAfterAnEdit(t *testing.T) {
+	all := billingPeriods()
+	for at := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC); at.Year() == 2027; at = at.Add(23 * time.Hour) {
+		now := at.UnixMicro()
+		for _, from := range all {
+			exhausted, _ := from.Take(limit.State{}, now, 10)
+			expires := now + from.UntilFull(exhausted, now)
+			for _, to := range all {
+				_, told := to.Take(exhausted, now, 1)
+				if told.Allowed {
+					if from.Period == to.Period && to.Calendar != (limit.Calendar{}) {
+						t.Fatalf("%v, from %+v to %+v: the usage was reset", at, from, to)
+					}
+					continue
+				}
+				then := now + told.RetryAfter.Microseconds()
+				_, before := to.Take(exhausted, then-1, 1)
+				_, after := to.Take(exhausted, then, 1)
+				if before.RetryAfter != time.Microsecond || !after.Allowed {
+					t.Fatalf("%v, from %+v to %+v: told %v, but got %+v just before and %+v then", at, from, to, told.RetryAfter, before, after)
+				}
+				if from.Calendar != (limit.Calendar{}) && then > expires {
+					t.Fatalf("%v, from %+v to %+v: told %v, but the bucket expires before that", at, from, to, told.RetryAfter)
+				}
+				if told.RetryAfter > 2*to.Window() {
+					t.Fatalf("%v, from %+v to %+v: locked for %v", at, from, to, told.RetryAfter)
+				}
+			}
+		}
+	}
+}
+
+func TestFixedWindow_ACountMovesToTheNewBillingPeriodWhenItIsCharged(t *testing.T) {
+	before, after := limit.NewCalendarWindow(10, 1), limit.NewCalendarWindow(10, 1)
+	after.Calendar.DayShift = 14
+	now := midnight(t, "2027-01-12")
+	used, _ := before.Take(limit.State{}, now, 7)
+	for _, c := range []struct {
+		cost, left int64
+		ends       string
+	}{{0, 3, "2027-02-01"}, {4, 3, "2027-02-01"}, {-1, 4, "2027-02-01"}, {1, 2, "2027-01-15"}} {
+		state, r := after.Take(used, now, c.cost)
+		end := now + r.ResetAfter.Microseconds()
+		if _, then := after.Take(state, end, 0); r.Remaining != c.left || end != midnight(t, c.ends) || then.Remaining != 10 {
+			t.Errorf("a cost of %d: %+v, and %+v at the reset; want %d left until %s", c.cost, r, then, c.left, c.ends)
+		}
+	}
+}

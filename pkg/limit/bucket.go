@@ -298,20 +298,52 @@ const zoneSlack = 2 * 3600 * Micro
 // fixedWindow admits up to Capacity tokens in each Period of the clock, and all of them again in the next one.
 type fixedWindow struct{}
 
-// advance keeps the state of a window with a Calendar such that replicas that lack the calendar, because they are
-// older, share its count. Otherwise each would take the window of the other for one that is over. A count
-// whose own window has not ended is also kept when the calendar changes.
-func (fixedWindow) advance(l Limit, s State, now int64) State {
-	plain, _ := Calendar{}.around(l.Period, now)
-	next, goesOn := State{At: plain}, s.At >= plain || s.Rest > now && s.Rest-s.At <= l.Period+zoneSlack
-	if l.Calendar != (Calendar{}) {
-		start, end := l.Calendar.around(l.Period, now)
-		next, goesOn = State{At: max(start, plain), Rest: end}, s.At >= start || s.Rest > now || s.Rest == 0 && goesOn
+// advance leaves a count in its own window when the Calendar has changed, until that window ends or charge moves it.
+// A denial stores nothing, so the stored window is the only one whose end a denied request can rely on.
+func (w fixedWindow) advance(l Limit, s State, now int64) State {
+	hadCalendar := s.Rest != 0
+	if hadCalendar && now >= s.Rest {
+		s = State{}
+	} else if hadCalendar && s.At <= now && s.Rest-s.At <= w.longestKept(l) {
+		return s
 	}
-	if goesOn {
+	next, start := w.current(l, now)
+	beganWithin := s.At >= start
+	if isPlainWindow := !hadCalendar && s.At == w.plainStart(l, now); isPlainWindow {
+		if liesWithin := beganWithin && s.At+l.Period <= w.end(l, next); !liesWithin {
+			return s // The limit has got a Calendar since.
+		}
+	}
+	if beganWithin {
 		next.Level = s.Level
 	}
 	return next
+}
+
+// longestKept is the length of the longest window of another Calendar that goes on under l. The count of a longer one
+// would lock the bucket for several windows of l.
+func (fixedWindow) longestKept(l Limit) int64 {
+	if l.Calendar == (Calendar{}) {
+		return l.Period + zoneSlack
+	}
+	return 2 * l.Period
+}
+
+// current returns the unused state of the window in which now lies, and the start of that window. Older replicas lack
+// the Calendar, and keep a count only if its At is not before plainStart, so At can be later than the start.
+func (w fixedWindow) current(l Limit, now int64) (s State, start int64) {
+	plain := w.plainStart(l, now)
+	if l.Calendar == (Calendar{}) {
+		return State{At: plain}, plain
+	}
+	start, end := l.Around(now)
+	return State{At: max(start, plain), Rest: end}, start
+}
+
+// plainStart is the start of the window that l would have without its Calendar.
+func (fixedWindow) plainStart(l Limit, now int64) int64 {
+	start, _ := Calendar{}.around(l.Period, now)
+	return start
 }
 
 func (w fixedWindow) wait(l Limit, s State, now, tokens int64) int64 {
@@ -323,8 +355,13 @@ func (w fixedWindow) wait(l Limit, s State, now, tokens int64) int64 {
 
 func (fixedWindow) end(l Limit, s State) int64 { return cmp.Or(s.Rest, s.At+l.Period) }
 
-func (fixedWindow) charge(_ Limit, s State, _, cost int64) State {
-	s.Level = max(0, s.Level+cost)
+// charge moves the count into the current window if it spends tokens.
+func (w fixedWindow) charge(l Limit, s State, now, cost int64) State {
+	level := max(0, s.Level+cost)
+	if cost > 0 {
+		s, _ = w.current(l, now)
+	}
+	s.Level = level
 	return s
 }
 

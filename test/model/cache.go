@@ -98,7 +98,7 @@ func (h *cache) widen(k call, c *claim, r *reading, most usage) {
 	if isShared {
 		unavailable += held[k.replica] // The replica cannot know that the request needs its own.
 	}
-	r.wait.high = most.charge(unavailable, 0).postpone(k.now.Add(prefetchUse)).wait(c.need(r.limit))
+	r.wait.high = most.add(unavailable, 0).postpone(k.now.Add(prefetchUse)).wait(c.need(r.limit))
 	for i := range h.recent {
 		l := &h.recent[i]
 		if l.claim.name != c.name || l.call.replica != k.replica || k.now.Sub(l.call.now) >= prefetchUse ||

@@ -119,6 +119,18 @@ func TestShortHistories(t *testing.T) {
 			load(policy{limits: []limit{monthly}}), start(one), overridden(policy{limits: []limit{monthly}}, limit{size: 1, startDay: 31}), start(one),
 			pause(31 * day), start(one), pause(27 * day), start(one), pause(day), start(one),
 		}},
+		{"an exhausted month ends when it would have, whatever the new start day", "+---+-+", []history{
+			load(policy{limits: []limit{monthly}}), start(one), overridden(policy{limits: []limit{monthly}}, limit{size: 1, startDay: 15}), start(one),
+			pause(14 * day), start(one), pause(17*day - 2*time.Second), start(one), pause(time.Second), repeat(2, start(one)), pause(14 * day), start(one),
+		}},
+		{"a charge moves the usage into the new billing period", "++-+", []history{
+			load(policy{limits: []limit{monthly}}), start(one), overridden(policy{limits: []limit{monthly}}, limit{size: 2, startDay: 15}), repeat(2, start(one)),
+			pause(14 * day), start(one),
+		}},
+		{"an exhausted day ends in its time zone when the override has ended", "+--+", []history{
+			overridden(policy{limits: daily(1)}, limit{size: 1, zone: "Europe/Berlin"}), pause(23 * time.Hour), start(one),
+			load(policy{limits: daily(1)}), start(one), pause(time.Hour), start(one), pause(23 * time.Hour), start(one),
+		}},
 		{"a day has 23 hours when daylight saving time begins", "+-+", []history{
 			overridden(policy{limits: daily(1)}, limit{size: 1, zone: "Europe/Berlin"}), pause(85*day - time.Hour), start(one),
 			pause(23*time.Hour - 2*time.Second), start(one), pause(time.Second), start(one),

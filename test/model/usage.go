@@ -26,6 +26,50 @@ type usage struct {
 	now    time.Time
 	events []event  // of a window or a concurrency limit, oldest first
 	spent  *big.Rat // of a token bucket
+	held   holder   // of a fixed window
+}
+
+// holder is the fixed window that holds a count. After an edit, that can be a window of the old limit.
+type holder struct {
+	of          limit
+	began, ends time.Time
+	isVague     bool // The documentation leaves open which window it is. Ends is the earliest or the latest possible.
+}
+
+func (l limit) holderAt(now time.Time) holder {
+	began, ends := l.around(now)
+	return holder{of: l, began: began, ends: ends}
+}
+
+func (l limit) hasCalendar() bool { return l.months > 0 || l.starts != "" || l.zone != "" }
+
+// under returns the window that holds the count at a later time, and whether the count is kept, by the rules of
+// "Billing periods" and "Editing limits". Most chooses the upper bound.
+func (h holder) under(l limit, now time.Time, most bool) (next holder, isKept bool) {
+	next = l.holderAt(now)
+	beganWithin, hasEnded := !h.began.Before(next.began), !now.Before(h.ends)
+	switch {
+	case !h.isVague && !h.of.hasCalendar() && !l.hasCalendar():
+		return next, beganWithin
+	case !h.isVague && h.of.window() == l.window():
+		if liesWithin := beganWithin && !h.ends.After(next.ends); liesWithin && !h.of.hasCalendar() {
+			return next, true
+		}
+		if hasEnded {
+			return next, false
+		}
+		return h, true
+	case most:
+		next.isVague, next.ends = true, slices.MaxFunc([]time.Time{h.ends, next.ends, now.Add(l.period)}, time.Time.Compare)
+		return next, true
+	case !h.isVague && !h.of.hasCalendar() && beganWithin:
+		next.isVague = true
+		return next, true
+	case beganWithin && !hasEnded:
+		next.isVague, next.ends = true, slices.MinFunc([]time.Time{h.ends, next.ends}, time.Time.Compare)
+		return next, true
+	}
+	return next, false
 }
 
 func whole(n int64) *big.Rat { return new(big.Rat).SetInt64(n) }
@@ -56,13 +100,8 @@ func (u usage) under(l limit, now time.Time, cutDebt, most bool) usage {
 		}
 		return next.spend(l.regained(u.now.Sub(now)))
 	case fixedWindow:
-		began, ends := u.around(u.now)
-		isSameWindow := l.window()+l.starts == u.window()+u.starts
-		isOtherCalendar := (l.months+u.months > 0 || l.starts+u.starts+l.zone+u.zone != "") && !isSameWindow
-		isCarried := isSameWindow && now.Before(ends) // The time zone and the start day may have changed.
-		start, _ := l.around(now)
-		wasChargedWithin := isSameWindow && !u.now.Before(start)
-		if !began.Before(start) || isCarried || most && (isOtherCalendar || wasChargedWithin) {
+		var isKept bool
+		if next.held, isKept = u.held.under(l, now, most); isKept {
 			next.events = u.events
 		}
 	default:
@@ -103,8 +142,7 @@ func (u usage) wait(tokens int64) time.Duration {
 		micros := ceil(missing.Quo(missing, u.regained(time.Microsecond)))
 		return time.Duration(min(micros, forever.Microseconds())) * time.Microsecond
 	case u.algorithm == fixedWindow:
-		_, end := u.around(u.now)
-		return end.Sub(u.now)
+		return u.held.ends.Sub(u.now)
 	}
 	for i := 0; ; i++ {
 		if left += u.events[i].tokens; left >= tokens {
@@ -115,6 +153,14 @@ func (u usage) wait(tokens int64) time.Duration {
 
 // charge spends tokens. A negative number is a refund, which is taken off the latest usage.
 func (u usage) charge(tokens int64, request int) usage {
+	if u.algorithm == fixedWindow && tokens > 0 {
+		u.held = u.holderAt(u.now)
+	}
+	return u.add(tokens, request)
+}
+
+// add is charge, but leaves the count of a fixed window in the window that holds it.
+func (u usage) add(tokens int64, request int) usage {
 	if u.algorithm == tokenBucket {
 		return u.spend(whole(tokens))
 	}
@@ -179,6 +225,9 @@ func (b bucket) under(c *claim, now time.Time, most bool) bucket {
 	for i, l := range limits {
 		if next[i].spent == nil {
 			next[i] = usage{limit: l, now: now, spent: whole(0)}
+			if l.algorithm == fixedWindow {
+				next[i].held = l.holderAt(now)
+			}
 		}
 	}
 	return next
