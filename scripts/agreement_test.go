@@ -1,6 +1,7 @@
 package scripts_test
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"os"
 	"strconv"
@@ -11,24 +12,25 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/internal/refund"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/scripts"
 )
 
 // takeLua decides like limit.Limit.Take, with limit.lua. Its arguments are the limit as the script gets it, the time,
-// whether the cost is charged always, and the numbers of the state; its reply is an outcome.
+// whether the cost is charged always, when a refund was charged, and the numbers of the state. It replies an outcome.
 const takeLua = `
 local pack, unpack = struct.pack, struct.unpack
 --#include arithmetic.lua
 local now, is_always, algorithm = tonumber(ARGV[2]), ARGV[3] == '1', ARGV[1]:byte()
 local is_log = algorithm ~= TOKEN_BUCKET and algorithm ~= FIXED_WINDOW
 local function format(numbers) return is_log and (ADMISSION_FORMAT):rep(numbers / 2) or NUMBERS_FORMAT end
-local stored = pack('B' .. format(#ARGV - 3), algorithm, _G.unpack(ARGV, 4))
+local stored = pack('B' .. format(#ARGV - 4), algorithm, _G.unpack(ARGV, 5))
 local value = pack(LENGTH_FORMAT, #stored) .. stored
 
 local function take(force)
   local _, _, action, check, capacity, refill, period, need, amount, calendar = unpack(LIMIT_FORMAT, ARGV[1])
-  local offset, prefetch, charged_at, to_old_format = 1, 0, 0, nil
+  local offset, prefetch, charged_at, to_old_format = 1, 0, tonumber(ARGV[4]), nil
   --#include limit.lua
   assert(offset == #value + 1 and unpack(LENGTH_FORMAT, state) == #state - 2 and state:byte(3) == algorithm)
   wait = has_room and 0 or check == CHECK_NEVER_FITS and -1 or wait
@@ -51,10 +53,12 @@ type step struct {
 	now    int64
 	cost   int64 // negative: it is given back; the number of a request if the limit is Running
 	always bool  // charge the cost even if it does not fit
+
+	chargedAt int64 // of a timed refund
 }
 
 func (s step) args() []any {
-	all := []any{scripts.AppendLimit(nil, s.charge(), 0), s.now, s.always}
+	all := []any{scripts.AppendLimit(nil, s.charge(), 0), s.now, s.always, s.chargedAt}
 	for _, n := range numbers(s.limit.Algorithm, s.state) {
 		all = append(all, n)
 	}
@@ -73,7 +77,7 @@ func numbers(a limit.Algorithm, s limit.State) []int64 {
 }
 
 func (s step) charge() *limit.Charge {
-	c := &limit.Charge{Limits: []limit.Limit{s.limit}, Cost: s.cost}
+	c := &limit.Charge{Limits: []limit.Limit{s.limit}, Cost: s.cost, ChargedAt: s.chargedAt}
 	if s.limit.Algorithm >= limit.Running {
 		c.Cost, c.Request = 1, s.cost
 		if s.cost < 0 {
@@ -87,7 +91,9 @@ func (s step) inGo() (limit.State, outcome) {
 	charge := s.charge()
 	state := s.limit.Advance(s.state, s.now)
 	ready := s.limit.Wait(state, s.now, charge.Need())
-	if ready == 0 {
+	if refund.IsTimed(charge) {
+		state = refund.Timed(s.limit, state, s.now, -s.cost, s.chargedAt)
+	} else if ready == 0 {
 		state = s.limit.Charge(state, s.now, charge.Amount())
 	}
 	r := s.limit.Report(state, s.now, ready)
@@ -131,6 +137,14 @@ func TestLimit_LuaAgreesWithGo(t *testing.T) {
 			if s.limit.Algorithm == limit.Sum {
 				s.cost = limit.Term(limit.MaxTerm-random.Int64N(4), random.Int64N(limit.MaxTerm+1))
 			}
+			s.chargedAt = 0
+			if s.limit.Algorithm < limit.Running && s.cost > 0 && len(steps) > 0 && random.IntN(5) == 0 {
+				s.cost, s.chargedAt = -s.cost, nearACharge(random, steps, s)
+				if log := s.state.Admitted; len(log) > 0 && random.IntN(5) == 0 { // The charge just leaves the window.
+					s.chargedAt = max(1, log[0].At-1)
+					s.now = s.chargedAt + s.limit.Period - random.Int64N(2)
+				}
+			}
 			s.always = random.IntN(4) == 0
 			if random.IntN(25) == 0 {
 				s.limit = sameAlgorithm(random, s.limit.Algorithm)
@@ -156,6 +170,8 @@ func TestLimit_LuaAgreesWithGo(t *testing.T) {
 		"admitted", "denied", "never", "asked", "saturated", "stepped back", "changed limit", "fraction kept", "given back",
 		"full again", "several admissions", "admissions joined", "admissions over", "in debt", "deepest debt", "next window", "running",
 		"ended", "months", "shifted", "old window goes on",
+		"timed refund taken by token_bucket", "timed refund taken by fixed_window", "timed refund taken by sliding_window",
+		"timed refund ignored by fixed_window", "timed refund ignored by sliding_window", "timed refund off an older admission",
 	} {
 		if seen[kind] < 20 {
 			t.Errorf("the walks met %q %d times: they do not cover it (%v)", kind, seen[kind], seen)
@@ -190,6 +206,13 @@ func inLua(t *testing.T, client *redis.Client, steps []step) []outcome {
 func count(seen map[string]int, s step, after limit.State, out outcome) {
 	tokens, wait, full := s.limit.Algorithm == limit.TokenBucket, out[0], out[3]
 	before, now := len(s.state.Admitted), len(after.Admitted)
+	if advanced := s.limit.Advance(s.state, s.now); s.chargedAt != 0 && s.limit.UntilFull(advanced, s.now) > 0 {
+		isTaken := out[1] > s.limit.Report(advanced, s.now, 0).Remaining
+		seen[fmt.Sprintf("timed refund %s by %v", map[bool]string{true: "taken", false: "ignored"}[isTaken], s.limit.Algorithm)]++
+		if isTaken && now > 0 && after.Admitted[now-1] == advanced.Admitted[len(advanced.Admitted)-1] {
+			seen["timed refund off an older admission"]++
+		}
+	}
 	for kind, met := range map[string]bool{
 		"admitted":           wait == 0 && s.cost > 0,
 		"given back":         s.cost < 0 && full > 0,
@@ -300,6 +323,18 @@ func randomClock(random *rand.Rand, now int64, l limit.Limit) int64 {
 		now += magnitude(random, 0, l.Period)
 	}
 	return min(max(now, 1), 1<<51)
+}
+
+// nearACharge returns the time of one of the latest steps, or one at which a timed refund just applies or just does not.
+func nearACharge(random *rand.Rand, steps []step, s step) int64 {
+	at := steps[len(steps)-1-random.IntN(min(len(steps), 4))].now
+	start, end := s.limit.Around(s.now)
+	joined := at - s.limit.Period/refund.WindowParts
+	edges := []int64{at, start, end, s.now - s.limit.Period, joined, joined - aheadMicros}
+	if random.IntN(2) == 0 {
+		at = edges[random.IntN(len(edges))] + random.Int64N(3) - 1
+	}
+	return max(1, at)
 }
 
 func randomCost(random *rand.Rand, l limit.Limit) int64 {

@@ -61,7 +61,7 @@ for _ = 1, limit_count do
 
   local limit_reply
   if prefetched then
-    limit_reply = pack(RESULT_FORMAT, RESULT_PREFETCHED, remaining, until_next) .. pack(TIME_FORMAT, now)
+    limit_reply = pack(RESULT_FORMAT, RESULT_PREFETCHED, remaining, until_next)
   elseif has_room then
     limit_reply, all_prefetched = pack(RESULT_FORMAT, RESULT_ALLOWED, remaining, until_next), false
   elseif check == CHECK_NEVER_FITS then

@@ -3,19 +3,15 @@ package scripts
 import (
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/refund"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
 // Times in the script are in microseconds.
 const (
-	second       = float64(time.Second / time.Microsecond)
-	day          = 24 * 3600 * second
-	prefetchTime = float64(limit.AheadTime / time.Microsecond)
+	second = float64(time.Second / time.Microsecond)
+	day    = 24 * 3600 * second
 )
-
-// prefetchTimesPerLimit is how many times limit.AheadTime must fit into a sliding window, or into the time in which a
-// token bucket fills, for a prefetch to be granted.
-const prefetchTimesPerLimit = 8
 
 // luaNumbers are the numbers that the Lua files use by name. Where pkg/limit has the same number without exporting it,
 // the tests that compare Go with Lua keep the two equal.
@@ -44,18 +40,17 @@ var luaNumbers = map[string]float64{
 	"MICRO":           limit.Micro,
 	"MAX_DEBT":        limit.MaxTokens,
 	"MAX_DEBT_FACTOR": 10, // A limit owes at most so many times its capacity.
-	"WINDOW_PARTS":    20, // A sliding window joins the admissions of one such part of its period.
+	"WINDOW_PARTS":    refund.WindowParts,
 	"TERM_BASE":       limit.MaxTerm + 1,
 
 	// Prefetching.
-	"PREFETCH_TIME":            prefetchTime,
-	"PREFETCH_RESERVE":         16, // So many times the prefetched tokens must be left.
-	"PREFETCH_TIMES_PER_LIMIT": prefetchTimesPerLimit,
-	"MIN_PREFETCH_WINDOW":      prefetchTimesPerLimit * prefetchTime,
+	"PREFETCH_TIME":           float64(limit.AheadTime / time.Microsecond),
+	"PREFETCH_RESERVE":        16, // So many times the prefetched tokens must be left.
+	"PREFETCH_TIMES_PER_FILL": 8,  // A token bucket must take so many times PREFETCH_TIME to fill.
+	"MIN_PREFETCH_WINDOW":     float64(refund.MinPrefetchWindow / time.Microsecond),
 
 	// The argument: see argument.go.
 	"ROLE_AND_PLACE_SIZE":      2,
-	"LIMIT_COUNT_OFFSET":       1, // in bucketFormat
 	"ROLE_VOTES":               roleVotes,
 	"ROLE_DENIES":              roleDenies,
 	"PLACE_LAST":               placeLast,
@@ -65,6 +60,7 @@ var luaNumbers = map[string]float64{
 	"ACTION_NONE":              actionNone,
 	"ACTION_SPEND":             actionSpend,
 	"ACTION_REFUND":            actionRefund,
+	"ACTION_TIMED_REFUND":      actionTimedRefund,
 	"ACTION_RETURN_PREFETCHED": actionReturnPrefetched,
 	"ACTION_CLEAR":             actionClear,
 	"CHECK_NOTHING":            checkNothing,
@@ -85,6 +81,7 @@ var luaNumbers = map[string]float64{
 	"OUTCOME_UNREADABLE":           5,
 
 	// The reply: see reply.go.
+	"RESULT_SIZE":       resultSize,
 	"RESULT_DENIED":     resultDenied,
 	"RESULT_ALLOWED":    resultAllowed,
 	"RESULT_NEVER_FITS": resultNeverFits,

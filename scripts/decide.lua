@@ -11,7 +11,10 @@
 --       limit.lua                      one limit
 --         token_bucket.lua
 --         fixed_window.lua, calendar.lua
---         admissions.lua               what sliding_window.lua, running.lua and sum.lua share
+--         admissions.lua               what the next three algorithms share
+--           sliding_window.lua, sliding_window_refund.lua
+--           running.lua
+--           sum.lua
 --         old_sliding_window.lua
 --     settle.lua                       buckets that have waited for the verdict on their request
 --
@@ -97,5 +100,5 @@ for key, ttl in next, ttls do
   redis.call('SET', key, values[key], 'PX', ttl_text)
 end
 
-if #replies == 1 then return replies[1] end
-return table.concat(replies)
+local results = #keys == 1 and replies[1] or table.concat(replies)
+return results .. pack(TIME_FORMAT, now)

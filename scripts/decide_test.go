@@ -13,6 +13,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/internal/refund"
 	"github.com/honestlimit/ratelimit/internal/storetest"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/scripts"
@@ -84,7 +85,7 @@ func (m model) decide(charges []limit.Charge, now int64) (results []limit.Result
 	}
 	waits, fits, inAdvance := make([][]int64, len(charges)), make([]bool, len(charges)), make([]bool, len(charges))
 	for i, c := range charges {
-		fits[i], inAdvance[i] = true, c.Ahead > 0
+		fits[i], inAdvance[i] = true, c.Ahead > 0 && !c.Returns()
 		for at, l := range c.Limits {
 			s := l.Advance(c.Inherit(m.states[c.Key])[at].State, now)
 			wait := l.Wait(s, now, c.Demand(at).Need)
@@ -104,7 +105,9 @@ func (m model) decide(charges []limit.Charge, now int64) (results []limit.Result
 			charged := d.Amount != 0 && d.When.Applies(admitted, fits[i])
 			changed = changed || charged || steppedBack(s, now)
 			s = l.Advance(s, now)
-			if charged && c.ChargedAt > 0 {
+			if charged && c.ChargedAt > 0 && c.Ahead == 0 {
+				s = refund.Timed(l, s, now, -d.Amount, c.ChargedAt)
+			} else if charged && c.ChargedAt > 0 {
 				s = giveBack(l, s, now, limit.Charge{Cost: d.Amount, ChargedAt: c.ChargedAt})
 			} else if charged {
 				s = l.Charge(s, now, d.Amount)
@@ -118,9 +121,9 @@ func (m model) decide(charges []limit.Charge, now int64) (results []limit.Result
 			states = append(states, limit.LabeledState{State: s, Label: c.Label(at)})
 			ttl = max(ttl, 1, (l.UntilFull(s, now)+999)/1000)
 			r := l.Report(s, now, waits[i][at])
-			r.Limit = at
+			r.Limit, r.ChargedAt = at, now
 			if inAdvance[i] {
-				r.Ahead, r.ChargedAt = c.Ahead, now
+				r.Ahead = c.Ahead
 				r.Remaining += r.Ahead
 			}
 			results1 = append(results1, r)
@@ -229,7 +232,7 @@ func TestDecide_FollowsTheModel(t *testing.T) {
 	var sent [][][]limit.Charge
 	var wanted [][][]limit.Result
 	var made []limit.Charge // what was admitted, and may be taken back
-	now, denied, charged, refunded, several, inAdvance := int64(1<<50), 0, 0, 0, 0, 0
+	now, denied, charged, refunded, timed, several, inAdvance := int64(1<<50), 0, 0, 0, 0, 0, 0
 	for range batches {
 		var requests [][]limit.Charge
 		for range 1 + random.IntN(5) {
@@ -260,12 +263,16 @@ func TestDecide_FollowsTheModel(t *testing.T) {
 			switch {
 			case len(made) > 0 && random.IntN(3) == 0:
 				n := random.IntN(len(made))
-				back := made[n]
-				if back.ChargedAt > 0 { // half of what was charged in advance
-					back.Cost, back.Charging = (back.Ahead+1)/2, limit.IfAdmitted
+				back := made[n].Inverse()
+				if prefetched := made[n].Ahead; prefetched > 0 { // half of what was charged in advance
+					back.Cost, back.Ahead, back.Charging = -(prefetched+1)/2, prefetched, limit.IfAdmitted
+				} else if random.IntN(2) == 0 {
+					back.ChargedAt = 0
+				} else {
+					timed++
 				}
 				back.Limits, back.Endpoint, made = limits[back.Key], endpoints[back.Key], slices.Delete(made, n, n+1)
-				charges = []limit.Charge{back.Inverse()}
+				charges = []limit.Charge{back}
 				refunded++
 			case random.IntN(5) == 0:
 				charges = append([]limit.Charge{{Key: asked}}, charges...)
@@ -288,7 +295,7 @@ func TestDecide_FollowsTheModel(t *testing.T) {
 				charged++
 				for i, c := range charges {
 					if c.Cost > 0 {
-						c.ChargedAt = r[i].ChargedAt
+						c.Ahead, c.ChargedAt = r[i].Ahead, r[i].ChargedAt
 						made = append(made, c)
 					}
 					if len(c.Limits) > 1 {
@@ -309,9 +316,9 @@ func TestDecide_FollowsTheModel(t *testing.T) {
 			t.Fatalf("batch %d: %+v differs (-go +lua):\n%s", i, sent[i], diff)
 		}
 	}
-	if min(denied, charged, refunded, several, inAdvance) < batches/10 {
-		t.Errorf("%d denied, %d charged, %d refunded, %d charges of several limits, %d charged in advance: not all is covered",
-			denied, charged, refunded, several, inAdvance)
+	if min(denied, charged, refunded, timed, several, inAdvance) < batches/10 {
+		t.Errorf("%d denied, %d charged, %d refunded, %d with their time, %d charges of several limits, %d charged in advance: not all is covered",
+			denied, charged, refunded, timed, several, inAdvance)
 	}
 	for key := range want.states {
 		if diff := cmp.Diff(want.stored(key), storedAll(t, client, key), cmpopts.EquateEmpty()); diff != "" {
@@ -688,9 +695,11 @@ func TestDecide_AnUnreadableKeyFailsOnlyItsOwnRequest(t *testing.T) {
 func TestReadResults_RefusesWhatTheScriptNeverSays(t *testing.T) {
 	one := []limit.Charge{charge("k", minutely, 1)}
 	good := raw(t, lab.NewServer(t, lab.Config{}).Client(), one)
+	result := good[:len(good)-7] // without the time
 	for name, reply := range map[string]string{
 		"nothing":                "",
-		"cut short":              good[:len(good)-1],
+		"cut short":              result[:len(result)-1],
+		"only the time":          good[len(result):],
 		"an unknown code":        "\x05" + good[1:],
 		"a wait beyond for ever": good[:8] + "\xff" + good[9:],
 	} {
@@ -698,8 +707,13 @@ func TestReadResults_RefusesWhatTheScriptNeverSays(t *testing.T) {
 			t.Errorf("%s reads as %v, want malformed", name, got)
 		}
 	}
-	if rest, got := scripts.ReadResults(good+"x", one, make([]limit.Result, 1)); got != scripts.Decided || rest != "x" {
-		t.Errorf("a good reply reads as %v, followed by %q", got, rest)
+	if rest, got := scripts.ReadResults(result+"x", one, make([]limit.Result, 1)); got != scripts.Decided || rest != "x" {
+		t.Errorf("a good result reads as %v, followed by %q", got, rest)
+	}
+	for _, reply := range []string{good + "x", good[:len(good)-1], result + good} {
+		if rest, _ := scripts.ReadResults(reply, one, make([]limit.Result, 1)); rest != reply[len(result):] {
+			t.Errorf("%x is more than the reply to one request, but only %x is left", reply, rest)
+		}
 	}
 }
 

@@ -56,8 +56,15 @@ if action == ACTION_SPEND then
       used, prefetched = used + prefetch, true
     end
   end
-elseif action == ACTION_REFUND or action == ACTION_RETURN_PREFETCHED and charged_at >= at then
-  used = math.max(0, used - amount)
+elseif action ~= ACTION_NONE then
+  -- Tokens that were charged in another window do not come off this one.
+  local applies = true
+  if action == ACTION_TIMED_REFUND then
+    applies = charged_at >= window_start and charged_at < window_end
+  elseif action == ACTION_RETURN_PREFETCHED then
+    applies = charged_at >= at
+  end
+  if applies then used = math.max(0, used - amount) end
 end
 
 remaining = capacity - used

@@ -31,13 +31,13 @@ func BenchmarkDecide_Instructions(b *testing.B) {
 		cost           int64
 		alone, inBatch int
 	}{
-		{"token bucket", []limit.Limit{rate}, nil, 1, 79_000, 45_000},
-		{"fixed window", []limit.Limit{daily}, nil, 1, 75_000, 43_000},
-		{"sliding window", []limit.Limit{sliding}, nil, 1, 86_000, 51_000},
-		{"monthly window", []limit.Limit{limit.NewCalendarWindow(100, 1)}, nil, 1, 82_000, 50_000},
-		{"rate and daily quota", []limit.Limit{rate, daily}, nil, 1, 95_000, 61_000},
-		{"denied by rate and quota", []limit.Limit{rate, daily}, nil, 60, 77_000, 47_000},
-		{"window and running", []limit.Limit{sliding}, running, 1, 151_000, 109_000},
+		{"token bucket", []limit.Limit{rate}, nil, 1, 81_000, 46_000},
+		{"fixed window", []limit.Limit{daily}, nil, 1, 79_000, 44_000},
+		{"sliding window", []limit.Limit{sliding}, nil, 1, 90_000, 52_000},
+		{"monthly window", []limit.Limit{limit.NewCalendarWindow(100, 1)}, nil, 1, 86_000, 50_000},
+		{"rate and daily quota", []limit.Limit{rate, daily}, nil, 1, 101_000, 62_000},
+		{"denied by rate and quota", []limit.Limit{rate, daily}, nil, 60, 83_000, 51_000},
+		{"window and running", []limit.Limit{sliding}, running, 1, 155_000, 110_000},
 	} {
 		for _, size := range []struct{ batch, most int }{{1, c.alone}, {32, c.inBatch}} {
 			b.Run(fmt.Sprintf("%s/batch=%d", c.name, size.batch), func(b *testing.B) {

@@ -9,7 +9,7 @@
 --   action, amount             what to do to the limit, and with how many tokens
 --   force                      spend even without room, and tell whether there is room afterwards
 --   prefetch                   how many tokens to spend in advance as well, if the limit is far from being reached
---   charged_at                 when the tokens of ACTION_RETURN_PREFETCHED were prefetched
+--   charged_at                 when the tokens of ACTION_TIMED_REFUND or ACTION_RETURN_PREFETCHED were charged
 --
 -- It moves offset to the next stored state, and sets the variables below.
 --

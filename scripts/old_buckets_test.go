@@ -100,7 +100,7 @@ func TestOldBuckets_AreSharedWithTheirRelease(t *testing.T) {
 		}
 		for i := range steps {
 			want, got := results[i][0](), results[i][1]()
-			got.ResetAfter = 0 // The old release told when the bucket is full.
+			got.ResetAfter, got.ChargedAt = 0, 0 // The old release told when the bucket is full, and not its time.
 			if want != got {
 				t.Fatalf("step %d of %+v: %+v, want %+v as by the old release", i, l, got, want)
 			}
@@ -213,6 +213,27 @@ func TestOldBuckets_ASlidingWindowTakesTheNewForm(t *testing.T) {
 		}
 		if value := r.client.Get(t.Context(), key).Val(); (scripts.ReadBucket(value) != nil) != c.isNew {
 			t.Errorf("%+v: the value is %x", c, value)
+		}
+	}
+}
+
+func TestOldBuckets_ATimedRefundComesOffTheWindowOfItsCharge(t *testing.T) {
+	r := startReleases(t)
+	const start, hour = 20_000 * day, day / 24
+	const now = start + hour + hour/2 // Half of the previous window still counts.
+	l := limit.Limit{Algorithm: limit.SlidingWindow, Capacity: 100, Period: hour}
+	for chargedAt, want := range map[int64]int64{now - hour: 50, now - hour + 1: 55, start + hour: 60} {
+		key := fmt.Sprint(chargedAt)
+		r.ask(r.client, true, key, l, start, 40)()
+		r.ask(r.client, true, key, l, start+hour, 30)()
+		charges := []limit.Charge{charge(key, l, -10)}
+		charges[0].ChargedAt = chargedAt
+		reply, err := r.client.Do(t.Context(), append(decideArgs(r.todaySHA, charges), now)...).Text()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := read(t, reply, charges)[0][0].Remaining; got != want {
+			t.Errorf("charged %d µs ago: %d are left, want %d", now-chargedAt, got, want)
 		}
 	}
 }

@@ -36,6 +36,8 @@ if action == ACTION_SPEND and (has_room or force) then
 elseif action == ACTION_REFUND then
   local from_current = math.min(amount, current)
   current, previous = current - from_current, math.max(0, previous - (amount - from_current))
+elseif action == ACTION_TIMED_REFUND and charged_at + period > now then
+  if charged_at >= at then current = math.max(0, current - amount) else previous = math.max(0, previous - amount) end
 end
 
 remaining = tokens_left()

@@ -6,8 +6,8 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
-// The reply of the script is one string with a result for each limit of each bucket, in order. A result is a code, the
-// remaining tokens and limit.Result.ResetAfter. With resultPrefetched the time of the charge follows.
+// The reply of the script is one string with a result for each limit of each bucket, in order, and then the time of
+// Redis. A result is a code, the remaining tokens and limit.Result.ResetAfter.
 const (
 	resultFormat = ">Bi7I7"
 	resultSize   = 1 + 2*7
@@ -36,32 +36,30 @@ const (
 )
 
 // ReadResults reads the results of the next request, which made these charges, from the script's reply, and returns
-// what follows it.
+// the reply to the requests that follow. That is empty after the last one.
 func ReadResults(reply string, charges []limit.Charge, results []limit.Result) (rest string, reading Reading) {
+	unread, now := cutTime(reply)
 	reading = Decided
 	for i := range charges {
 		for at := range charges[i].Limits {
-			if len(reply) < resultSize {
+			if len(unread) < resultSize {
 				return "", Malformed
 			}
-			code, remaining, wait := reply[0], readSigned(reply[1:]), readNumber(reply[8:])
-			reply = reply[resultSize:]
+			code, remaining, wait := unread[0], readSigned(unread[1:]), readNumber(unread[8:])
+			unread, reply = unread[resultSize:], reply[resultSize:]
 			if code > resultPrefetched || wait > int64(limit.Forever/time.Microsecond) {
 				return "", Malformed
 			}
-			r := limit.Result{Limit: at, Remaining: remaining, ResetAfter: time.Duration(wait) * time.Microsecond}
+			r := limit.Result{Limit: at, Remaining: remaining, ChargedAt: now}
+			r.ResetAfter = time.Duration(wait) * time.Microsecond
 			switch code {
 			case resultDenied:
 				r.RetryAfter = r.ResetAfter
 			case resultAllowed:
 				r.Allowed = true
 			case resultPrefetched:
-				if len(reply) < timeSize {
-					return "", Malformed
-				}
-				r.Allowed, r.Ahead, r.ChargedAt = true, charges[i].Ahead, readNumber(reply)
+				r.Allowed, r.Ahead = true, charges[i].Ahead
 				r.Remaining += r.Ahead
-				reply = reply[timeSize:]
 			case resultNeverFits:
 				r.RetryAfter = limit.Never
 			case resultUnreadable:
@@ -70,5 +68,18 @@ func ReadResults(reply string, charges []limit.Charge, results []limit.Result) (
 			charges[i].Merge(&results[i], r)
 		}
 	}
+	if unread == "" {
+		return "", reading
+	}
 	return reply, reading
+}
+
+// cutTime returns the results of a reply, and the time that follows them. It is 0 if there is none, as in the reply of
+// a stand-in for Redis.
+func cutTime(reply string) (results string, now int64) {
+	if len(reply)%resultSize != timeSize {
+		return reply, 0
+	}
+	end := len(reply) - timeSize
+	return reply[:end], readNumber(reply[end:])
 }

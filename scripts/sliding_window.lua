@@ -35,35 +35,7 @@ if action == ACTION_SPEND then
   end
 
 elseif action ~= ACTION_NONE then
-  -- Takes as much of the amount as possible off the admission at offset i. One without tokens is removed.
-  local function take_off(i)
-    local at, tokens = unpack(ADMISSION_FORMAT, log, i)
-    local returned = math.min(amount, tokens)
-    local admission = returned < tokens and pack(ADMISSION_FORMAT, at, tokens - returned) or ''
-    log = log:sub(1, i - 1) .. admission .. log:sub(i + ADMISSION_SIZE)
-    amount, remaining = amount - returned, remaining + returned
-  end
-
-  -- A refund comes off the newest admissions. Prefetched tokens come off the admission that holds them, and then older ones.
-  local newest = #log - ADMISSION_SIZE + 1
-  local from = newest
-  if action == ACTION_RETURN_PREFETCHED then
-    -- They are in the oldest admission that is late enough, or in the newest of several with that time.
-    local holder_at
-    from = nil
-    for i = newest, 1, -ADMISSION_SIZE do
-      local at = unpack(TIME_FORMAT, log, i)
-      if at < charged_at + PREFETCH_TIME then break end
-      if at ~= holder_at then from, holder_at = i, at end
-    end
-  end
-  while from and from >= 1 and amount > 0 do
-    take_off(from)
-    from = from - ADMISSION_SIZE
-  end
-
-  oldest_at, newest_at = nil, nil
-  if log ~= '' then oldest_at, newest_at = unpack(TIME_FORMAT, log), unpack(TIME_FORMAT, log, #log - ADMISSION_SIZE + 1) end
+  --#include sliding_window_refund.lua
 end
 
 -- Let the oldest admissions expire until there is room for the request, and until a debt is paid and one token is left.

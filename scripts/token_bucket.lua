@@ -34,12 +34,12 @@ if action == ACTION_SPEND then
     -- The bucket must leave room for what it regains while the prefetched tokens are used, or a burst would be too large.
     local regained = muldiv(PREFETCH_TIME, refill, 0, period) + 1
     local refill_per_second = muldiv(SECOND, refill, 0, period)
-    if regained * PREFETCH_TIMES_PER_LIMIT <= capacity and prefetch * MICRO <= refill_per_second then
+    if regained * PREFETCH_TIMES_PER_FILL <= capacity and prefetch * MICRO <= refill_per_second then
       if level > capacity - regained then level, rest = capacity - regained, 0 end
       level, prefetched = level - prefetch * MICRO, true
     end
   end
-elseif action ~= ACTION_NONE then
+elseif action ~= ACTION_NONE then -- A refund counts in full, whenever its request was charged.
   local returned = amount * MICRO
   if action == ACTION_RETURN_PREFETCHED then
     -- Without the prefetch the bucket may have overflowed meanwhile, by at most what it has regained, rounded up.

@@ -3,6 +3,7 @@ package storetest
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
@@ -49,6 +50,46 @@ func (s *suite) requestsBesideCost() {
 	s.wantLeft(b, 550, 0)
 	s.take(second.Inverse())
 	s.wantLeft(b, 600, 1)
+}
+
+func timedRefund(b limit.Bucket, tokens, chargedAt int64) limit.Charge {
+	c := b.Refund(tokens)
+	c.ChargedAt = chargedAt
+	return c
+}
+
+func (s *suite) timedRefund() {
+	const year = 366 * day
+	rate := limit.NewFixedWindow(5, year)
+	rate.CountsRequests = true
+	sliding, fixed := limit.NewSlidingWindow(100, day), limit.NewFixedWindow(100, year)
+	b := s.bucket("tokens sliding fixed rate", tokens(100, day), sliding, fixed, rate)
+	chargedAt := s.take(b.Spend(1, 50, limit.IfAdmitted))[0].ChargedAt
+	windowStart, _ := rate.Around(chargedAt)
+
+	s.take(timedRefund(b, 10, chargedAt))
+	s.wantLeft(b, 60, 60, 60, 4)
+	s.take(timedRefund(b, 5, min(windowStart-1, chargedAt-day.Microseconds()))) // before both windows
+	s.wantLeft(b, 65, 60, 60, 4)
+	s.take(b.Refund(5))
+	s.wantLeft(b, 70, 65, 65, 4)
+	s.take(timedRefund(b, 1000, chargedAt))
+	s.wantLeft(b, 100, 100, 100, 4)
+}
+
+// timedRefundSparesLaterUsage looks at when the window has more again: with the oldest admission that it still has.
+func (s *suite) timedRefundSparesLaterUsage() {
+	b := s.bucket("window", limit.NewSlidingWindow(100, day))
+	first := s.take(b.Spend(1, 10, limit.IfAdmitted))[0].ChargedAt
+	s.polls("the clock of the store moves on", func() bool { return s.take(b.Read(0))[0].ChargedAt > first })
+	second := s.take(b.Spend(1, 20, limit.IfAdmitted))[0].ChargedAt
+
+	s.take(timedRefund(b, 10, first-(2*time.Hour).Microseconds())) // Nothing was charged then.
+	s.wantLeft(b, 70)
+	r := s.take(timedRefund(b, 10, first))[0]
+	if oldest := r.ChargedAt + (r.ResetAfter - day).Microseconds(); r.Remaining != 80 || oldest != second {
+		s.Errorf("after the refund of the first of two charges, at %d and %d: %+v", first, second, r)
+	}
 }
 
 func (s *suite) reset() {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -43,6 +44,8 @@ func Run(t *testing.T, newStore func(t *testing.T) failure.Store) {
 		{"several buckets are charged together or not at all", (*suite).severalBuckets},
 		{"cost 0 asks without charging", (*suite).costZero},
 		{"a negative cost is given back", (*suite).negativeCost},
+		{"each limit decides whether it takes a timed refund", (*suite).timedRefund},
+		{"a timed refund spares later usage", (*suite).timedRefundSparesLaterUsage},
 		{"cost above the capacity is never admitted", (*suite).costAboveCapacity},
 		{"a denied charge changes nothing", (*suite).deniedChangesNothing},
 		{"distinct keys are independent", (*suite).distinctKeys},
@@ -82,7 +85,7 @@ func (s *suite) charge(key string, l limit.Limit, cost int64) limit.Charge {
 	return limit.Charge{Key: s.prefix + key, Limits: []limit.Limit{l}, Cost: cost, Endpoint: endpoint}
 }
 
-// take decides charges and returns their results.
+// take decides charges and returns their results. It checks that each has the time of its decision.
 func (s *suite) take(charges ...limit.Charge) []limit.Result {
 	s.Helper()
 	c := failure.NewCall(charges, time.Now().Add(testTimeout))
@@ -90,6 +93,11 @@ func (s *suite) take(charges ...limit.Charge) []limit.Result {
 	s.await(c)
 	if c.Cause() != failure.CauseNone {
 		s.Fatalf("the store failed: %v", c.Cause())
+	}
+	for _, r := range c.Results {
+		if time.Since(time.UnixMicro(r.ChargedAt)).Abs() > slack {
+			s.Errorf("ChargedAt is not the time of the decision: %+v", r)
+		}
 	}
 	return c.Results
 }
@@ -110,11 +118,11 @@ func (s *suite) await(c *failure.Call) {
 	}
 }
 
-// want compares results up to the time that has passed since.
+// want compares results up to the time that has passed since. Take has checked ChargedAt.
 func (s *suite) want(got []limit.Result, want ...limit.Result) {
 	s.Helper()
 	near := cmp.Comparer(func(a, b time.Duration) bool { return a == b || a > 0 && b > 0 && (a-b).Abs() <= slack })
-	if diff := cmp.Diff(want, got, near); diff != "" {
+	if diff := cmp.Diff(want, got, near, cmpopts.IgnoreFields(limit.Result{}, "ChargedAt")); diff != "" {
 		s.Errorf("results differ (-want +got):\n%s", diff)
 	}
 }

@@ -39,9 +39,12 @@ type Result struct {
 	// ResetAfter is how long it takes until the bucket has more for the client than now: RetryAfter when the charge was
 	// denied and can be admitted later, else the time until one more token is there, and 0 for a full bucket.
 	ResetAfter time.Duration
-	// Ahead is how many tokens were charged in advance (see Charge). They count as remaining. ChargedAt is when that was,
-	// in microseconds by the clock of Redis.
-	Ahead, ChargedAt int64
+	// Ahead is how many tokens were charged in advance (see Charge). They count as remaining.
+	Ahead int64
+	// ChargedAt is when the store decided, in microseconds since the epoch by its own clock. A refund that has it as
+	// Charge.ChargedAt comes off this charge, and not off later usage. For a request that was allowed from prefetched
+	// tokens, it is the last moment at which those can be used.
+	ChargedAt int64
 }
 
 // Tighter tells whether r means more to a request than o: a denial means more than an admission, and so does the longer

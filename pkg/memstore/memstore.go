@@ -13,6 +13,7 @@ import (
 	"unsafe"
 
 	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/internal/refund"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -142,19 +143,27 @@ func (s *Store) Decide(charges []limit.Charge, results []limit.Result) {
 		for at, l := range c.Limits {
 			p := &limits[at]
 			if d := c.Demand(at); d.Amount != 0 && d.When.Applies(admitted, fits) {
-				p.state, changed = l.Charge(p.state, now, d.Amount), true
+				p.state, changed = charge(c, l, p.state, now, d.Amount), true
 				if !fits {
 					p.wait = l.Wait(p.state, now, d.Need) // it has become longer
 				}
 			}
 			r := l.Report(p.state, now, p.wait)
-			r.Limit = at
+			r.Limit, r.ChargedAt = at, now
 			c.Merge(&results[i], r)
 		}
 		if changed {
 			s.write(work, limits, c, now)
 		}
 	}
+}
+
+// charge returns the state of a limit of c after it was charged an amount, which is negative for a refund.
+func charge(c *limit.Charge, l limit.Limit, s limit.State, now, amount int64) limit.State {
+	if amount < 0 && refund.IsTimed(c) {
+		return refund.Timed(l, s, now, -amount, c.ChargedAt)
+	}
+	return l.Charge(s, now, amount)
 }
 
 // write keeps the new states of a charge.

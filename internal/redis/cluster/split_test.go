@@ -399,9 +399,10 @@ func TestStore_WhatIsKnownToDenyChargesNobody(t *testing.T) {
 	r.take(empty)
 	denies := r.take(empty)
 	for range 20 {
-		want := []limit.Result{{Allowed: true, Remaining: 100}, denies[0]}
+		got := r.take(full, empty)
+		want := []limit.Result{{Allowed: true, Remaining: 100, ChargedAt: got[0].ChargedAt}, denies[0]}
 		near := cmp.Comparer(func(a, b time.Duration) bool { return (a - b).Abs() < time.Minute })
-		if diff := cmp.Diff(want, r.take(full, empty), near); diff != "" {
+		if diff := cmp.Diff(want, got, near); diff != "" {
 			t.Fatalf("results (-want +got):\n%s", diff)
 		}
 	}

@@ -191,7 +191,9 @@ func (k *knownBucket) take(cost int64, r *limit.Result) bool {
 		left = k.left.Load()
 	}
 	r.Remaining -= r.Ahead - (left - cost)
-	r.Ahead, r.ChargedAt = 0, 0
+	// A sliding window counts prefetched tokens from the end of limit.AheadTime, and a fixed window lasts until then. So
+	// a refund finds them in both by the last microsecond before that.
+	r.Ahead, r.ChargedAt = 0, r.ChargedAt+limit.AheadTime.Microseconds()-1
 	return left >= cost
 }
 
@@ -204,15 +206,16 @@ func (c *bucketCache) ahead(charges []limit.Charge) (refunds []*failure.Call) {
 	}
 	now, areBusy := c.now(), true
 	for i := range charges {
-		charges[i].Ahead = c.demand(&charges[i], now)
-		areBusy = areBusy && charges[i].Ahead > 0
+		demand := c.demand(&charges[i], now)
+		setPrefetch(&charges[i], demand)
+		areBusy = areBusy && demand > 0
 	}
 	for i := range charges {
 		if k := c.find(charges[i].Key); k != nil && k.affects(&charges[i]) {
 			refunds = append(refunds, c.evict(k)...)
 		}
 		if !areBusy { // Such a request is not answered from memory.
-			charges[i].Ahead = 0
+			setPrefetch(&charges[i], 0)
 			continue
 		}
 		p := c.place(charges[i].Key)
@@ -222,6 +225,14 @@ func (c *bucketCache) ahead(charges []limit.Charge) (refunds []*failure.Call) {
 		}
 	}
 	return refunds
+}
+
+// setPrefetch sets how many tokens to prefetch with a charge. It leaves a refund alone, whose Ahead tells the return of
+// prefetched tokens from the refund of a request.
+func setPrefetch(ch *limit.Charge, tokens int64) {
+	if !ch.Returns() {
+		ch.Ahead = tokens
+	}
 }
 
 // demand is how many tokens of a bucket to charge in advance, 0 if the bucket is not busy.
@@ -313,10 +324,12 @@ func (c *bucketCache) refund(k *knownBucket) []*failure.Call {
 	if k == nil || !c.counts(k.asked) {
 		return nil
 	}
-	charge := limit.Bucket{Key: k.key, Limits: k.limits, Endpoint: k.endpoint}.Refund(k.left.Swap(0))
-	if charge.ChargedAt = k.result.ChargedAt; charge.Cost == 0 {
+	unused := k.left.Swap(0)
+	if unused == 0 {
 		return nil
 	}
+	charge := limit.Bucket{Key: k.key, Limits: k.limits, Endpoint: k.endpoint}.Refund(unused)
+	charge.Ahead, charge.ChargedAt = k.result.Ahead, k.result.ChargedAt
 	call := failure.NewPart([]limit.Charge{charge}, time.Now().Add(limit.AheadTime), func(*failure.Call) {})
 	call.Route.Slot = k.slot
 	return []*failure.Call{call}

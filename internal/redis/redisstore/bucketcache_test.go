@@ -11,8 +11,12 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
+	"github.com/honestlimit/ratelimit/internal/refund"
+	"github.com/honestlimit/ratelimit/internal/storetest"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/scripts"
 )
 
 // model is a store that decides by pkg/limit, at the time of the bubble it lives in.
@@ -499,6 +503,62 @@ func TestBucketCache_AsksBeforeTokensRunOut(t *testing.T) {
 		}
 		if waited > 0 {
 			t.Errorf("%d requests waited for tokens that another one had asked for", waited)
+		}
+	})
+}
+
+// The prefetch is the last that the fixed window grants, and the sliding window has an admission just before it.
+func TestBucketCache_ARequestFromPrefetchedTokensCanBeRefunded(t *testing.T) {
+	client := lab.NewServer(t, lab.Config{}).Client()
+	b := limit.Bucket{Key: "k", Limits: []limit.Limit{limit.NewSlidingWindow(1000, 400*time.Millisecond), limit.NewFixedWindow(1000, time.Second)}}
+	const windowEnd = 1_800_000_000 * limit.Micro
+	decide := func(before time.Duration, charge limit.Charge) limit.Result {
+		charges, results := []limit.Charge{charge}, make([]limit.Result, 1)
+		reply, err := client.Eval(t.Context(), storetest.ClockInArgument+scripts.Decide(), []string{b.Key},
+			scripts.AppendRequest(nil, charges, false), windowEnd-before.Microseconds()).Text()
+		if _, reading := scripts.ReadResults(reply, charges, results); reading != scripts.Decided {
+			t.Fatal(reading, err)
+		}
+		return results[0]
+	}
+	prefetch := b.Spend(1, 3, limit.IfAdmitted)
+	prefetch.Ahead = 10
+	prefetched := decide(limit.AheadTime, prefetch)
+
+	fromMemory := make([]limit.Result, 1)
+	synctest.Test(t, func(t *testing.T) {
+		cache := newCache(8)
+		redisstore.Learn(cache, []limit.Charge{prefetch}, []limit.Result{prefetched}, 0, redisstore.Question(cache))
+		if !redisstore.Answer(cache, []limit.Charge{b.Spend(1, 4, limit.IfAdmitted)}, fromMemory, true) {
+			t.Fatalf("no answer from the tokens of %+v", prefetched)
+		}
+	})
+	timed := b.Refund(4)
+	timed.ChargedAt = fromMemory[0].ChargedAt
+	decide(limit.AheadTime/2, timed)
+
+	stored := scripts.ReadBucket(client.Get(t.Context(), b.Key).Val())
+	want := []limit.Admission{{At: prefetched.ChargedAt, Tokens: 3}, {At: windowEnd, Tokens: 6}}
+	if diff := cmp.Diff(want, stored[0].State.Admitted); diff != "" {
+		t.Errorf("the sliding window (-want +got):\n%s", diff)
+	}
+	if got := stored[1].State.Level; got != 9 {
+		t.Errorf("the fixed window counts %d tokens, want 9", got)
+	}
+}
+
+// A token bucket would take the refund of a request in full, which could enlarge a burst.
+func TestBucketCache_UnusedTokensAreNotReturnedLikeARefund(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		returned := make(chan limit.Charge, 1)
+		cache := redisstore.NewBucketCache(8, func(unused limit.Charge) { returned <- unused })
+		charges := []limit.Charge{{Key: "k", Limits: []limit.Limit{second(1000)}, Cost: 1}}
+		results := []limit.Result{{Allowed: true, Remaining: 999, Ahead: 10, ChargedAt: 12345}}
+		redisstore.Learn(cache, charges, results, 0, redisstore.Question(cache))
+		charges[0] = <-returned
+		redisstore.Ahead(cache, charges) // Every call passes this on its way to Redis.
+		if c := &charges[0]; !refund.ReturnsPrefetched(c) || c.Cost != -10 || c.ChargedAt != 12345 {
+			t.Errorf("the unused tokens are returned by %+v", c)
 		}
 	})
 }
