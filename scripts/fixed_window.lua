@@ -3,7 +3,7 @@
 -- Its state is three numbers: at, the start of the window; used, the tokens spent in it; and calendar_end, the end of the window
 -- if it has a calendar, or else NO_CALENDAR_END.
 --
--- When the calendar has changed, a count stays in its own window until that ends or tokens are spent. A denial stores nothing,
+-- When the calendar has changed, a count stays in its own window until that ends or a cost is charged. A denial stores nothing,
 -- so the stored window is the only one whose end a denied request can rely on.
 --
 -- Reads and sets what limit.lua lists, and reads calendar.
@@ -47,8 +47,8 @@ end
 has_room = check == CHECK_NOTHING or used + need <= capacity
 
 if action == ACTION_SPEND then
-  if used + amount > capacity then amount = within_debt(amount, capacity - used, capacity) end
-  if amount > 0 and (has_room or force) then
+  if has_room or force then
+    if used + amount > capacity then amount = within_debt(amount, capacity - used, capacity) end
     at, used, calendar_end = current_at, used + amount, current_calendar_end
     if force then has_room = check == CHECK_NOTHING or used + need <= capacity end
 

@@ -137,4 +137,9 @@ func TestFixedWindow_ACountMovesToTheNewBillingPeriodWhenItIsCharged(t *testing.
 			t.Errorf("a cost of %d: %+v, and %+v at the reset; want %d left until %s", c.cost, r, then, c.left, c.ends)
 		}
 	}
+	deepestDebt := before.Charge(used, now, limit.MaxTokens)
+	state := after.Charge(after.Advance(deepestDebt, now), now, 1)
+	if end := now + after.UntilFull(state, now); end != midnight(t, "2027-01-15") {
+		t.Errorf("a cost on top of the largest debt leaves it until %v", time.UnixMicro(end).UTC())
+	}
 }

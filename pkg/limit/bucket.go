@@ -106,6 +106,9 @@ func (l Limit) maxDebt() int64 { return min(10*l.Tokens(), MaxTokens) }
 // back, up to a full bucket. For a running request the cost is its number (see Charge.Amount).
 func (l Limit) Charge(s State, now, cost int64) State {
 	a := algorithms[l.Algorithm]
+	if cost > 0 && l.Algorithm == FixedWindow {
+		s = fixedWindow{}.move(l, s, now)
+	}
 	if cost > 0 && l.Algorithm != Running && l.Algorithm != Sum {
 		cost = max(0, min(cost, a.remaining(l, s)+l.maxDebt()))
 	}
@@ -301,7 +304,7 @@ const zoneSlack = 2 * 3600 * Micro
 // fixedWindow admits up to Capacity tokens in each Period of the clock, and all of them again in the next one.
 type fixedWindow struct{}
 
-// advance leaves a count in its own window when the Calendar has changed, until that window ends or charge moves it.
+// advance leaves a count in its own window when the Calendar has changed, until that window ends or a cost is charged.
 // A denial stores nothing, so the stored window is the only one whose end a denied request can rely on.
 func (w fixedWindow) advance(l Limit, s State, now int64) State {
 	hadCalendar := s.Rest != 0
@@ -358,13 +361,15 @@ func (w fixedWindow) wait(l Limit, s State, now, tokens int64) int64 {
 
 func (fixedWindow) end(l Limit, s State) int64 { return cmp.Or(s.Rest, s.At+l.Period) }
 
-// charge moves the count into the current window if it spends tokens.
-func (w fixedWindow) charge(l Limit, s State, now, cost int64) State {
-	level := max(0, s.Level+cost)
-	if cost > 0 {
-		s, _ = w.current(l, now)
-	}
-	s.Level = level
+// move carries the count into the current window, if it is still in one of another Calendar.
+func (w fixedWindow) move(l Limit, s State, now int64) State {
+	next, _ := w.current(l, now)
+	next.Level = s.Level
+	return next
+}
+
+func (fixedWindow) charge(_ Limit, s State, _, cost int64) State {
+	s.Level = max(0, s.Level+cost)
 	return s
 }
 

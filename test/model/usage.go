@@ -153,7 +153,7 @@ func (u usage) wait(tokens int64) time.Duration {
 
 // charge spends tokens. A negative number is a refund, which is taken off the latest usage.
 func (u usage) charge(tokens int64, request int) usage {
-	if u.algorithm == fixedWindow && tokens > 0 {
+	if u.algorithm == fixedWindow && tokens >= 0 { // 0 is a cost that was cut off at the largest debt.
 		u.held = u.holderAt(u.now)
 	}
 	return u.add(tokens, request)
