@@ -42,6 +42,7 @@ var allowedImports = map[string][]string{
 	"internal/redis/redisstore": {"internal/failure", "internal/redis/redisconn", "pkg/limit", "scripts"},
 	"internal/redis/releases":   {"internal/failure", "internal/redis/redisconn", "pkg/limit"},
 	"internal/redis/sentinel":   {"internal/redis/redisconn"},
+	"internal/refund":           {"pkg/limit"},
 	"internal/rlqs":             {"internal/evaluator", "internal/failure", "internal/quota", "pkg/limit", "pkg/policy"},
 	"internal/server": {
 		"internal/chart", "internal/compare", "internal/dropin", "internal/dropin/mirror", "internal/evaluator",
@@ -70,10 +71,10 @@ var allowedImports = map[string][]string{
 	"pkg/emergency":             {"internal/evaluator", "internal/failure", "pkg/limit", "pkg/memstore"},
 	"pkg/failure":               {"internal/dropin/mirror", "internal/evaluator", "internal/failure", "pkg/limit"},
 	"pkg/limit":                 {},
-	"pkg/memstore":              {"internal/failure", "pkg/limit"},
+	"pkg/memstore":              {"internal/failure", "internal/refund", "pkg/limit"},
 	"pkg/policy":                {"pkg/limit"},
 	"pkg/rls":                   {"internal/evaluator", "internal/failure", "pkg/limit", "pkg/policy"},
-	"scripts":                   {"pkg/limit"},
+	"scripts":                   {"internal/refund", "pkg/limit"},
 }
 
 // allowedLibraries lists which packages may import a library that the others do not need.
