@@ -12,6 +12,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -91,6 +92,9 @@ func (r *reader) policy(n *yaml.Node, domain string) *Policy {
 	p.Metadata = m.metadata()
 	p.Version = uint32(m.integer("policy_version", 1, 1<<32-1, 1))
 	m.running(p)
+	if s := match.SpecOf(p); s != nil {
+		s.IsExemption = len(p.Limits) == 0
+	}
 	p.id, p.descriptor = positionOf(m.fields["endpoint_id"].value), positionOf(cmp.Or(m.fields["descriptor"].key, n))
 	m.done()
 	return p

@@ -12,6 +12,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -54,8 +55,22 @@ func (d *Domain) readOverrides(documents []document) (faults Faults) {
 	}
 	if faults == nil {
 		d.overrides, d.version = indexOverrides(all), short(hash.Sum(nil))
+		match.IndexOf(d).List(keysForWholeCall(all))
 	}
 	return faults
+}
+
+// keysForWholeCall returns the keys of the overrides that name no policy.
+func keysForWholeCall(all []*Override) map[string]bool {
+	keys := map[string]bool{}
+	for _, o := range all {
+		for _, c := range o.when {
+			if o.Policy == nil {
+				keys[c.key] = true
+			}
+		}
+	}
+	return keys
 }
 
 // overrideReader reads overrides. Its faults reach the log and the admin port, so they quote nothing that may be a

@@ -2,7 +2,7 @@
 //
 //	policy.go     what is in force: sets, domains and policies
 //	file.go       what a policy file can say; to add a field, begin there
-//	route.go      match, per and cost, from which a descriptor is derived
+//	route.go      match, per and cost, from which a descriptor is derived; route_file.go reads them
 //	override.go   other numbers or fixed answers for some descriptors; override_file.go reads them
 //	yaml.go       reads YAML strictly and reports each mistake at its position
 //	match.go      which policy governs a descriptor, and why no other does
@@ -26,6 +26,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -73,11 +74,19 @@ type Policy struct {
 	File string
 	Line int
 
+	spec // of a policy with a Route; see match.SpecOf
+
 	id, descriptor position   // where the file has these fields
 	replaces       []position // where it has each of Replaces
 	hasCounts      bool       // some limit says what it counts
 	bucket         bucketKey  // how the buckets are named
 }
+
+// These names make the embedded fields unexported.
+type (
+	spec  = match.Attached[match.Spec]
+	index = match.Attached[match.Index]
+)
 
 // IsRunning tells whether p only limits how many requests run at once.
 func (p *Policy) IsRunning() bool {
@@ -144,6 +153,8 @@ func ForOverride(domain string, configured bool, descriptor []Entry) *Policy {
 
 // Domain has the policies of one domain. It is immutable.
 type Domain struct {
+	index // of the policies with a Route; see match.IndexOf
+
 	name      string
 	version   string
 	loadedAt  time.Time
@@ -183,9 +194,10 @@ func newDomain(name string, shardBy []string, policies []*Policy) *Domain {
 	d := compileDomain(name, shardBy, policies, shardBy)
 	root := &tree{domain: name}
 	d.routed = map[string]*Policy{}
+	var specs []*match.Spec
 	for _, p := range policies {
 		if p.Route != nil {
-			d.routed[p.Endpoint.ID] = p
+			d.routed[p.Endpoint.ID], specs = p, append(specs, match.SpecOf(p))
 		}
 		if p.Shadow {
 			d.shadows.insert(p)
@@ -193,7 +205,7 @@ func newDomain(name string, shardBy []string, policies []*Policy) *Domain {
 			root.insert(p)
 		}
 	}
-	d.rules = root
+	d.rules, d.index = root, match.Attach(match.NewIndex(specs, func(id string) any { return d.find(id) }))
 	return d
 }
 
@@ -207,7 +219,8 @@ func compileDomain(name string, shardBy []string, policies []*Policy, salt []str
 		says := *p // what the policy says, wherever and however it is written
 		says.File, says.Line, says.id, says.descriptor, says.replaces = "", 0, position{}, position{}, nil
 		says.bucket, says.Running, says.Mirror, says.Route, says.hasCounts = bucketKey{}, nil, nil, nil, false
-		fmt.Fprintf(hash, "%#v %#v\n", says, p.Route)
+		says.spec = spec{}
+		fmt.Fprintf(hash, "%#v %#v %#v\n", says, p.Route, match.SpecOf(p))
 		p.bucket = newBucketKey(p, shardBy)
 		if m := p.Mirror; m != nil {
 			m.bucket = newBucketKey(m, shardBy)
@@ -240,12 +253,15 @@ func (d *Domain) Policies() []*Policy { return slices.Clone(d.policies) }
 // There are none if every bucket has a slot of its own.
 func (d *Domain) ShardBy() []string { return slices.Clone(d.shardBy) }
 
-// has tells whether there is a policy with that endpoint id.
-func (d *Domain) has(id string) bool {
-	_, found := slices.BinarySearchFunc(d.policies, id, func(p *Policy, id string) int {
+// find returns the policy with that endpoint id, nil if there is none.
+func (d *Domain) find(id string) *Policy {
+	i, found := slices.BinarySearchFunc(d.policies, id, func(p *Policy, id string) int {
 		return cmp.Compare(p.Endpoint.ID, id)
 	})
-	return found
+	if !found {
+		return nil
+	}
+	return d.policies[i]
 }
 
 // Set has all domains at one moment. It is immutable; the zero value has no domain.

@@ -45,6 +45,8 @@ func TestInvalidRoutesAreRejected(t *testing.T) {
 		{"per: {a: {header: }}", "header"},
 		{"per: {a: }", "per"},
 		{"per: {a: {header: a, if_missing: allow}}", "share"},
+		{"per: {a: {jwt_claim: sub}}, before_auth: true", "known only after authentication"},
+		{"descriptor: [{key: a}], before_auth: true", "the position of your filter"},
 		{"cost: {header: a, response_header: b}", "one source"},
 		{"cost: {response_header: a)%}", "a name of letters"},
 		{"cost: {response_metadata: tokens}", "namespace:key"},

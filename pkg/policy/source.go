@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/match"
 )
 
 // Load reads the policies of files, and of all *.yaml and *.yml files in directories. What several paths hold belongs
@@ -231,25 +233,30 @@ func duplicates(policies []*Policy) (faults Faults) {
 	return faults
 }
 
-// unknownReplaced reports endpoint ids in replaces that no policy has, and policies that replace themselves.
+// unknownReplaced reports endpoint ids in replaces that no policy has, and policies that cannot be replaced.
 func unknownReplaced(policies []*Policy) (faults Faults) {
-	ids := map[string]bool{}
+	ids := map[string]*Policy{}
 	for _, p := range policies {
-		ids[p.Endpoint.ID] = true
+		ids[p.Endpoint.ID] = p
 	}
 	for _, p := range policies {
 		for i, id := range p.Replaces {
 			switch {
 			case id == p.Endpoint.ID:
 				faults = append(faults, p.replaces[i].fault(p.File, "replaces names its own policy: remove it"))
-			case !ids[id]:
+			case ids[id] == nil:
 				faults = append(faults, p.replaces[i].fault(p.File, "replaces names %s, but no policy of this domain has that "+
 					"endpoint_id: %s", quote(id), suggest(id, slices.Sorted(maps.Keys(ids)))))
+			case ids[id].isBeforeAuth() && p.Route != nil && !p.isBeforeAuth():
+				faults = append(faults, p.replaces[i].fault(p.File, "%s is decided before authentication, and so before "+
+					"this policy could replace it: add before_auth: true here", quote(id)))
 			}
 		}
 	}
 	return faults
 }
+
+func (p *Policy) isBeforeAuth() bool { return p.Route != nil && match.SpecOf(p).BeforeAuth }
 
 // commonShardBy returns the shard_by of a domain. All documents that have one must agree, and its keys must be in
 // some descriptor.
@@ -650,7 +657,7 @@ func (l *Loaded) mayLose(old, next *Domain) bool {
 		})
 	}
 	return next == nil || slices.ContainsFunc(old.files, isUnclear) ||
-		slices.ContainsFunc(old.policies, func(p *Policy) bool { return !next.has(p.Endpoint.ID) || isUnclear(p.File) })
+		slices.ContainsFunc(old.policies, func(p *Policy) bool { return next.find(p.Endpoint.ID) == nil || isUnclear(p.File) })
 }
 
 // checkInterval is how often Watch looks at the files.

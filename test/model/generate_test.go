@@ -49,7 +49,7 @@ func (p policy) yaml() string {
 	}
 	if r := p.route; r != nil {
 		all[2], all[3] = "per", "{tenant: {"+r.source+", "+fields("if_missing", r.ifMissing, "shared", p.descriptor[1].shared)+"}}"
-		all = append(all, "match", r.match, "cost", r.cost)
+		all = append(all, "match", r.match, "cost", r.cost, "before_auth", r.beforeAuth)
 	}
 	for _, l := range p.limits {
 		limits = append(limits, "{"+fields("name", l.name, l.algorithm, l.yaml(), "counts", l.counts)+"}")
@@ -198,6 +198,7 @@ func (g generator) policy(id string) policy {
 		source:    pick(g, "header: x", "jwt_claim: sub", "client_address: true", "client_address: true", "mtls_identity: true"),
 		ifMissing: pick(g, "", "deny", "share", "skip"),
 	}
+	p.route.beforeAuth = "false"
 	if p.quotaBy != "" {
 		p.quotaBy = "endpoint_id"
 	}

@@ -223,7 +223,7 @@ func TestGenerator_WritesEveryValidPairOfFields(t *testing.T) {
 	invalid := [][2]string{
 		{kinds, kinds},
 		{charges, charges},
-		{"descriptor key value shared", "match per cost"},
+		{"descriptor key value shared", "match per cost before_auth"},
 		{fallbacks, fallbacks},
 		{"fail_mode=fail_closed", "fail_mode=fail_open " + fallbacks},
 		{"charge=after_response", "min_cost"},

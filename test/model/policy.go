@@ -57,7 +57,11 @@ type policy struct {
 
 // route has the fields match, per and cost. Per has the one key tenant. Envoy applies match and finds the cost, so they
 // are only text here, and test/generate checks them.
-type route struct{ match, source, ifMissing, cost string }
+type route struct {
+	match, source, ifMissing, cost string
+	// beforeAuth is written out if it is set. A proxy that sends derived descriptors has one stage, so it has no effect.
+	beforeAuth string
+}
 
 // clients are addresses, and the client that each of them stands for.
 var clients = map[string]string{

@@ -2,7 +2,7 @@
 - {domain: d, shard_by: [k], policies: [{endpoint_id: a, descriptor: [{key: k}], always: deny}]}
 - {descriptor: [{key: k, value: "*", shared: true}], always: admit, shadow: true, metadata: {}, policy_version: 1}
 - {descriptor: [{key: k}], always: deny, quota: true, quota_by: [k]}
-- {match: {hosts: [a], methods: [GET], headers: {a: b}, path: /a}, always: deny}
+- {match: {hosts: [a], methods: [GET], headers: {a: b}, path: /a}, always: deny, before_auth: true}
 - {match: {path_prefix: /a}, running: {limit: 1, for_at_most: 1s}, fail_mode: fail_open}
 - {per: {a: {header: a, if_missing: skip, shared: true}, b: {jwt_claim: a}}, always: deny}
 - {per: {a: {client_address: true}, b: {mtls_identity: true}, c: client_address}, always: deny}

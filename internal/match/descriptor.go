@@ -1,0 +1,172 @@
+package match
+
+import (
+	"strconv"
+	"strings"
+)
+
+// The keys of the request descriptor, which docs/reference/request-descriptor.md specifies. Proxies that were generated
+// by any released version send them, so their meaning cannot change.
+const (
+	// KeyRequest is the key of the first entry. Its value is the Stage.
+	KeyRequest = "ratelimit.request"
+	// KeyReceipt is the key of the first entry in the call at the end of a request. Its value is the receipt.
+	KeyReceipt = "ratelimit.receipt"
+
+	KeyMethod = "method"
+	KeyHost   = "host"
+	KeyPath   = "path"
+	KeyClient = string(ClientAddress)
+	// KeyPreflight is present if the request has the header access-control-request-method.
+	KeyPreflight = "preflight"
+	// KeyRedirects is present if Envoy follows a redirect of the backend.
+	KeyRedirects = "redirects"
+	// KeyEarly has the mark of the early stage, if that has decided the request.
+	KeyEarly = "early"
+	// KeyPart has the Part, if the proxy shares the policies with another.
+	KeyPart = "part"
+	// KeyOnError is present if the filter turns a gRPC error into a 503.
+	KeyOnError = "on_error"
+	// KeyGenerated has the hash of the policies that the proxy was generated for.
+	KeyGenerated = "generated"
+	// KeyAtEnd lists the attributes that the call at the end has, between spaces.
+	KeyAtEnd = "at_end"
+
+	// KeyStatus has the response status in the call at the end, 0 if there was no response.
+	KeyStatus = "status"
+)
+
+// An attribute can have more entries than the one with its value.
+const (
+	// FirstValue has the first value of a header. Envoy joins repeated headers with commas, so only this tells them
+	// from one value with a comma.
+	FirstValue Source = "first"
+	// SentHeader and SentFirstValue have a header as the client sent it, before any filter could remove it.
+	SentHeader     Source = "sent"
+	SentFirstValue Source = "sent_first"
+	// Millionths has response metadata that is a number, which Envoy would print with only six digits.
+	Millionths Source = "millionths"
+)
+
+// Key returns the key of the entry that has the attribute.
+func (a Attribute) Key() string {
+	if a.Field == "" {
+		return string(a.Source)
+	}
+	return string(a.Source) + "." + a.Field
+}
+
+// ParseKey is the inverse of Attribute.Key.
+func ParseKey(key string) Attribute {
+	source, field, _ := strings.Cut(key, ".")
+	return Attribute{Source(source), field}
+}
+
+// As returns another entry about the same field.
+func (a Attribute) As(source Source) Attribute { return Attribute{source, a.Field} }
+
+// Stage says where in the filter chain a request is described.
+type Stage string
+
+// The stages.
+const (
+	// Early is ahead of the authentication filters.
+	Early Stage = "early"
+	// Late is directly before the router.
+	Late Stage = "late"
+)
+
+// PrivateHeader begins the names of the request headers by which the generated filters and the service talk to each
+// other. The filters remove them from what the client sends, and from what the backend gets.
+const PrivateHeader = "x-ratelimit-own-"
+
+// MarkHeader is the request header by which the service marks a request that it has decided in a stage.
+func (s Stage) MarkHeader() string {
+	if s == Early {
+		return PrivateHeader + "early"
+	}
+	return PrivateHeader + "late"
+}
+
+// The marks. Decided can be followed by a space and the number of tokens that are left.
+const (
+	Decided = "decided"
+	// Refused has the proxy answer 503.
+	Refused = "refused"
+)
+
+// The keys of the dynamic metadata from which the proxy sets the x-ratelimit headers of the response. A receipt is
+// under the name of its stage.
+const (
+	MetadataLimit     = "header_limit"
+	MetadataRemaining = "header_remaining"
+	MetadataReset     = "header_reset"
+)
+
+// Part says which policies a proxy enforces, if a request passes a gateway and then a sidecar.
+type Part string
+
+// The parts. Without one, the proxy enforces all policies.
+const (
+	// AtEdge has all policies but those that are keyed by mtls_identity.
+	AtEdge Part = "edge"
+	// BehindEdge has the others.
+	BehindEdge Part = "identity"
+)
+
+// Has tells whether a policy belongs to p.
+func (p Part) Has(s *Spec) bool {
+	switch p {
+	case AtEdge:
+		return !s.HasKey(MTLSIdentity)
+	case BehindEdge:
+		return s.HasKey(MTLSIdentity)
+	default:
+		return true
+	}
+}
+
+// Set takes one entry of the descriptor. An unknown key is kept as an attribute that no policy reads.
+func (r *Request) Set(key, value string) {
+	switch key {
+	case KeyRequest:
+		r.Stage = Stage(value)
+	case KeyMethod:
+		r.Method = value
+	case KeyHost:
+		r.Host = value
+	case KeyPath:
+		r.Path = value
+	case KeyClient:
+		r.Client = value
+	case KeyPreflight:
+		r.asksForMethod = true
+	case KeyRedirects:
+		r.IsRedirected = value != "0"
+	case KeyEarly:
+		r.earlyMark = value
+	case KeyPart:
+		r.Part = Part(value)
+	case KeyOnError:
+		r.DeniesOnError = true
+	case KeyGenerated:
+		r.Generated = value
+	case KeyAtEnd:
+		r.atEnd = value
+	default:
+		r.entries = append(r.entries, entry{ParseKey(key), value})
+	}
+}
+
+// WasDecidedEarly tells whether the early stage has decided the request.
+func (r *Request) WasDecidedEarly() bool { return r.earlyMark != "" }
+
+// RemainingEarly returns the tokens that were left of the tightest limit in the early stage, if it had any.
+func (r *Request) RemainingEarly() (tokens int64, ok bool) {
+	text, ok := strings.CutPrefix(r.earlyMark, Decided+" ")
+	if !ok {
+		return 0, false
+	}
+	tokens, err := strconv.ParseInt(text, 10, 64)
+	return tokens, err == nil
+}

@@ -1,0 +1,177 @@
+// Package match finds the policies that cover an HTTP request, and the values of their keys.
+//
+//	spec.go        what a policy says with match, per and cost
+//	descriptor.go  the descriptor in which a proxy describes a request
+//	request.go     the attributes of that request
+//	path.go        the readings of a path, and path patterns
+//	index.go       which policies cover a request
+//	keys.go        the derived descriptors of a match
+//
+// A client chooses how it spells a request, and backends read spellings differently. So a limit applies if it covers
+// any reading of the request, and lifts other limits only if it covers all of them.
+//
+// The package knows no limits and no files. pkg/policy makes the specs.
+package match
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Spec is what one policy says about HTTP requests. It is immutable.
+type Spec struct {
+	// ID is the endpoint_id.
+	ID string
+	// Alternatives is never empty. The first that holds applies.
+	Alternatives []Alternative
+	// Keys are sorted by name, as in the derived descriptor.
+	Keys []Key
+	Cost Cost
+	// BeforeAuth decides the policy ahead of the authentication filters. SaysBeforeAuth tells whether the file has
+	// that field at all.
+	BeforeAuth, SaysBeforeAuth bool
+	// IsExemption is true for a policy without limits. It matches a path only in the case in which it is written.
+	IsExemption bool
+}
+
+// Alternative is one mapping of match. All of its fields must hold, and the zero value covers every request.
+type Alternative struct {
+	// Hosts are in lower case, and may begin with "*.".
+	Hosts []string
+	Path  Path
+	// Methods are in upper case.
+	Methods    []string
+	Conditions []Condition
+}
+
+// Condition holds if an attribute has one of the values.
+type Condition struct {
+	Attribute
+	Values []string
+}
+
+// Key is one entry of per.
+type Key struct {
+	Name string
+	Attribute
+}
+
+// Cost says what a request costs. With the zero value, that is 1.
+type Cost struct {
+	// Header is the request header with the cost.
+	Header Attribute
+	// Usage has what the request has used, and Refund what it has not. Both are known only after the response.
+	Usage, Refund Attribute
+}
+
+// IsReported tells whether the cost is known only after the response.
+func (c *Cost) IsReported() bool { return c.Usage.IsSet() }
+
+// Source is a kind of attribute, as the request descriptor spells it.
+type Source string
+
+// The sources of a request.
+const (
+	ClientAddress Source = "client_address"
+	Header        Source = "header"
+	Claim         Source = "jwt_claim"
+	MTLSIdentity  Source = "mtls_identity"
+)
+
+// The sources of a response.
+const (
+	ResponseHeader   Source = "response_header"
+	ResponseMetadata Source = "response_metadata"
+)
+
+// Attribute is something that a proxy can tell about a request or its response. The zero value is none.
+type Attribute struct {
+	Source Source
+	// Field is the name of the header or claim. It is empty for a source that has only one value.
+	Field string
+}
+
+// IsSet tells whether a is an attribute.
+func (a Attribute) IsSet() bool { return a.Source != "" }
+
+// String names the attribute for people, as in "header x-tenant".
+func (a Attribute) String() string { return strings.TrimSpace(string(a.Source) + " " + a.Field) }
+
+// IsOfResponse tells whether a is known only when the request ends.
+func (a Attribute) IsOfResponse() bool {
+	return a.Source == ResponseHeader || a.Source == ResponseMetadata
+}
+
+// IsAlwaysSent tells whether every request descriptor has a, whatever policies it was generated for.
+func (a Attribute) IsAlwaysSent() bool { return a.Source == ClientAddress }
+
+// Attributes returns what a proxy has to send for s, beyond what it always sends.
+func (s *Spec) Attributes() []Attribute {
+	all := []Attribute{s.Cost.Header, s.Cost.Usage, s.Cost.Refund}
+	for _, k := range s.Keys {
+		all = append(all, k.Attribute)
+	}
+	for _, a := range s.Alternatives {
+		for _, c := range a.Conditions {
+			all = append(all, c.Attribute)
+		}
+	}
+	return Sorted(slices.DeleteFunc(all, func(a Attribute) bool { return !a.IsSet() || a.IsAlwaysSent() }))
+}
+
+// Sorted sorts attributes, and removes duplicates.
+func Sorted(all []Attribute) []Attribute {
+	slices.SortFunc(all, func(a, b Attribute) int {
+		return cmp.Or(cmp.Compare(a.Source, b.Source), cmp.Compare(a.Field, b.Field))
+	})
+	return slices.Compact(all)
+}
+
+// HasKey tells whether a key of s has this source.
+func (s *Spec) HasKey(source Source) bool {
+	return slices.ContainsFunc(s.Keys, func(k Key) bool { return k.Source == source })
+}
+
+// String shows which requests s covers, as in "POST api.example.com /ocr/** x-plan="free"".
+func (s *Spec) String() string {
+	texts := make([]string, len(s.Alternatives))
+	for i := range s.Alternatives {
+		texts[i] = s.Alternatives[i].String()
+	}
+	return strings.Join(texts, " or ")
+}
+
+// String shows which requests a covers.
+func (a *Alternative) String() string {
+	parts := []string{strings.Join(a.Methods, ","), strings.Join(a.Hosts, ","), a.Path.String()}
+	for _, c := range a.Conditions {
+		parts = append(parts, c.String())
+	}
+	return cmp.Or(strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), " "), "all requests")
+}
+
+// String shows the condition, as in x-plan="free".
+func (c Condition) String() string {
+	values := make([]string, len(c.Values))
+	for i, v := range c.Values {
+		values[i] = strconv.Quote(v)
+	}
+	return c.Field + "=" + strings.Join(values, "|")
+}
+
+// Attached lets policy.Policy carry a Spec, and policy.Domain an Index, although their exported API is frozen. They
+// embed it under an unexported name, so that only SpecOf and IndexOf can read it.
+type Attached[T any] struct{ value *T }
+
+// Attach returns the field that carries a value.
+func Attach[T any](value *T) Attached[T] { return Attached[T]{value} }
+
+func (a *Attached[T]) attached() *T { return a.value }
+
+// SpecOf returns the spec of a *policy.Policy, nil if it has a descriptor instead.
+func SpecOf(policy interface{ attached() *Spec }) *Spec { return policy.attached() }
+
+// IndexOf returns the index of a *policy.Domain, nil if it is not from a policy file.
+func IndexOf(domain interface{ attached() *Index }) *Index { return domain.attached() }
