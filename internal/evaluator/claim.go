@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -24,6 +25,13 @@ type claim struct {
 	isReal bool
 	// isReplaced is true if another policy of the call replaces this one.
 	isReplaced bool
+
+	// isDescribed is true if the claim comes from a request that the service has matched.
+	isDescribed bool
+	// isUnsent is true if the proxy does not send an attribute that the policy needs.
+	isUnsent bool
+	// cost says how such a request is settled at its end. It is nil if that is not the job of this call.
+	cost *match.Cost
 
 	// The operations that the plan has for the claim. Each can be nil.
 	tokens, slots, denial *Operation
@@ -98,6 +106,7 @@ func (c *claim) addRule(r *Rule, intent Intent) {
 	c.listing = max(c.listing, r.listing)
 	c.Missing = cmp.Or(c.Missing, r.Missing)
 	c.exemptsCall = c.exemptsCall || r.exemptsCall
+	c.liftsNothing = c.liftsNothing || r.liftsNothing
 	c.isReal = c.isReal || !r.DryRun && !intent.forShadow
 
 	switch {
@@ -173,6 +182,9 @@ func (cs *claims) markReplaced() {
 	}
 	byAny, byReal := map[string]bool{}, map[string]bool{}
 	for _, c := range cs.all {
+		if c.liftsNothing {
+			continue
+		}
 		for _, id := range c.Policy.Replaces {
 			byAny[id] = true
 			byReal[id] = byReal[id] || c.isReal
@@ -185,7 +197,7 @@ func (cs *claims) markReplaced() {
 }
 
 func (cs *claims) extendAllowlist() {
-	if !slices.ContainsFunc(cs.all, func(c *claim) bool { return c.exemptsCall }) {
+	if !slices.ContainsFunc(cs.all, func(c *claim) bool { return c.exemptsCall && !c.liftsNothing }) {
 		return
 	}
 	for _, c := range cs.all {

@@ -89,14 +89,14 @@ func bestQuota(ops []*Operation, counts func(*Operation) bool) (best *Operation)
 // certainDenial looks for an operation that denies the request whatever the buckets hold: an ordinary one with a fixed
 // result, or such a quota if no group of quotas can allow the request.
 func certainDenial(ops []*Operation, counts func(*Operation) bool) (index int, found bool) {
-	if !slices.ContainsFunc(ops, func(op *Operation) bool { return counts(op) && !op.needsStore() }) {
+	if !slices.ContainsFunc(ops, func(op *Operation) bool { return counts(op) && op.neverFits() }) {
 		return 0, false
 	}
 	hasAlternative := slices.ContainsFunc(ops, func(op *Operation) bool {
 		return counts(op) && op.Quota && !isHopeless(op, ops, counts)
 	})
 	index = slices.IndexFunc(ops, func(op *Operation) bool {
-		return counts(op) && !op.needsStore() && (!op.Quota || !hasAlternative)
+		return counts(op) && op.neverFits() && (!op.Quota || !hasAlternative)
 	})
 	return index, index >= 0
 }
@@ -104,9 +104,9 @@ func certainDenial(ops []*Operation, counts func(*Operation) bool) (index int, f
 // isHopeless tells whether op, or another quota of its group, can never allow the request.
 func isHopeless(op *Operation, ops []*Operation, counts func(*Operation) bool) bool {
 	if op.QuotaGroup == "" {
-		return !op.needsStore()
+		return op.neverFits()
 	}
 	return slices.ContainsFunc(ops, func(other *Operation) bool {
-		return !other.needsStore() && other.QuotaGroup == op.QuotaGroup && counts(other)
+		return other.neverFits() && other.QuotaGroup == op.QuotaGroup && counts(other)
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -15,6 +16,8 @@ type Intent struct {
 	kind   intentKind
 	tokens int64 // the cost, the usage or the refund
 	slot   int64 // to release, 0 if the request has held none
+	// chargedAt is when the store has charged the tokens of a refund, 0 if that is not known.
+	chargedAt int64
 
 	// isOver marks a request that is counted when it has ended already, so it takes no slot.
 	isOver bool
@@ -86,17 +89,49 @@ func (ev *Evaluator) EvaluateHits(
 	for i := range list.Len() {
 		hits, err := list.At(i)
 		if err == nil {
-			err = ev.add(e, set, domain, hits.Descriptor, func(r *Rule) Intent { return hits.intent(r, ended) })
+			err = ev.addHits(e, set, domain, &hits, ended)
 		}
 		if err != nil {
 			return fmt.Errorf("descriptors[%d]: %w", i, err)
 		}
 	}
-	if err := ev.decide(ctx, e); err != nil {
+	if e.Request.Stage != "" {
+		if err := ev.addRequest(e, set, domain); err != nil {
+			return err
+		}
+	}
+	if err := ev.decide(ctx, set, domain, e); err != nil {
 		return err
 	}
 	e.OpenGroups = e.openGroups(list)
 	return nil
+}
+
+// addHits adds one descriptor. Its first key tells whether it describes a request, or the end of one.
+func (ev *Evaluator) addHits(e *Evaluation, set *policy.Set, domain string, hits *Hits, ended slotID) error {
+	var first policy.Entry
+	if len(hits.Entries) > 0 {
+		first = hits.Entries[0]
+	}
+	switch first.Key {
+	case match.KeyRequest:
+		e.shown = append(e.shown, shown{isRequest: true})
+		describe(&e.Request, hits.Entries)
+		return nil
+	case match.KeyReceipt:
+		e.shown = append(e.shown, shown{})
+		e.ending.Reset()
+		describe(&e.ending, hits.Entries[1:])
+		return e.addReceipt(set, domain, first.Value, &e.ending)
+	default:
+		return ev.add(e, set, domain, hits.Descriptor, func(r *Rule) Intent { return hits.intent(r, ended) })
+	}
+}
+
+func describe(r *match.Request, entries []policy.Entry) {
+	for _, entry := range entries {
+		r.Set(entry.Key, entry.Value)
+	}
 }
 
 // endedRequest returns the slot ID that a call sends back, and 0 if it has none. Only a call at the end of a stream has

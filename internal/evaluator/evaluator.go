@@ -3,6 +3,7 @@
 // A call passes these files in this order:
 //
 //	decode.go   Envoy's hits become intents: request, report, refund or release
+//	request.go  a request that the proxy describes becomes derived descriptors (settle.go has the call at its end)
 //	resolve.go  a descriptor becomes rules: enforce, exempt or block (override.go has the limit that Envoy can send)
 //	claim.go    the rules of all descriptors become one claim for each bucket
 //	plan.go     a claim becomes operations on its buckets
@@ -19,6 +20,8 @@ import (
 	"fmt"
 
 	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/receipt"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -28,6 +31,9 @@ type Evaluator struct {
 	Executor Executor
 	// Unmatched is told of each descriptor without a policy. Configured tells whether the domain is.
 	Unmatched func(domain string, configured bool, entries []policy.Entry)
+	// Observe is told of each call that was decided, unless it is nil. The domain is nil if it is not configured. It must
+	// not keep the evaluation.
+	Observe func(ctx context.Context, domain *policy.Domain, e *Evaluation)
 	// Shadow puts every policy into shadow mode.
 	Shadow bool
 	// ShowShadow shows clients the numbers of policies in shadow mode.
@@ -37,17 +43,40 @@ type Evaluator struct {
 // Evaluation is the verdict on one call, and the memory to reach it. After Reset it serves the next call.
 type Evaluation struct {
 	Verdict
+	// Request is the HTTP request that the call describes. Its Stage is empty if there is none.
+	Request match.Request
+	// HasDerived is true if the caller has sent the descriptor of a policy with match or per, instead of describing the
+	// request. An edit of match does not reach such a caller.
+	HasDerived bool
+
+	ending  match.Request  // what the call at the end of a request says
+	derived []policy.Entry // the descriptor that is being resolved
+	receipt receipt.Receipt
+	// With explains, described has a copy of each derived descriptor.
+	explains  bool
+	described [][]policy.Entry
 
 	resolver resolver
 	claims   claims
-	// shown has for each descriptor the claim that its status describes, nil if it has no policy.
-	shown []*claim
-	plan  Plan
+	shown    []shown // one for each descriptor
+	plan     Plan
+}
+
+// shown says what the status of a descriptor is about: the request that it describes, a claim, or nothing.
+type shown struct {
+	isRequest bool
+	claim     *claim
 }
 
 // Reset drops all that e knows of a call, and keeps its memory.
 func (e *Evaluation) Reset() {
-	e.Verdict = Verdict{Statuses: emptied(e.Statuses), Metadata: emptied(e.Metadata), Charged: emptied(e.Charged)}
+	e.Verdict = Verdict{
+		Statuses: emptied(e.Statuses), Metadata: emptied(e.Metadata), Charged: emptied(e.Charged),
+		Unsent: emptied(e.Unsent), Ends: emptied(e.Ends),
+	}
+	e.Request.Reset()
+	e.ending.Reset()
+	e.HasDerived, e.derived, e.receipt = false, emptied(e.derived), receipt.Receipt{Lines: emptied(e.receipt.Lines)}
 	e.resolver, e.shown = resolver{}, emptied(e.shown)
 	e.claims.reset()
 	e.plan.reset()
@@ -67,7 +96,7 @@ func (ev *Evaluator) Evaluate(ctx context.Context, set *policy.Set, domain strin
 			return fmt.Errorf("descriptors[%d]: %w", i, err)
 		}
 	}
-	return ev.decide(ctx, e)
+	return ev.decide(ctx, set, domain, e)
 }
 
 // add resolves a descriptor, and adds its intent to the claim of each of its rules.
@@ -79,24 +108,25 @@ func (ev *Evaluator) add(
 	if err != nil {
 		return err
 	}
-	var shown *claim
+	var first *claim
 	for i := range rules {
 		c := e.claims.add(&rules[i], intentFor(&rules[i]), d.Entries)
-		if shown == nil {
-			shown = c
+		if first == nil {
+			first = c
 		}
 	}
-	e.shown = append(e.shown, shown)
+	e.shown = append(e.shown, shown{claim: first})
 
-	isSkipped := domain != nil && domain.Routed(d.Entries) != nil // by if_missing
-	if shown == nil && !isSkipped {
+	if domain != nil && domain.Routed(d.Entries) != nil {
+		e.HasDerived = true // It has a policy, even if if_missing skips that.
+	} else if first == nil {
 		ev.Unmatched(name, domain != nil, d.Entries)
 	}
 	return nil
 }
 
 // decide runs the stages that need all descriptors of the call.
-func (ev *Evaluator) decide(ctx context.Context, e *Evaluation) error {
+func (ev *Evaluator) decide(ctx context.Context, set *policy.Set, domain string, e *Evaluation) error {
 	if err := e.claims.finish(); err != nil {
 		return err
 	}
@@ -106,6 +136,10 @@ func (ev *Evaluator) decide(ctx context.Context, e *Evaluation) error {
 		e.Decision = ev.Executor.Execute(ctx, &e.plan)
 	}
 	e.conclude(ev.ShowShadow)
+	e.issueReceipt()
+	if ev.Observe != nil {
+		ev.Observe(ctx, set.Domain(domain), e)
+	}
 	return nil
 }
 

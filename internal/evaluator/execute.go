@@ -46,6 +46,11 @@ func (r *Runner) Execute(ctx context.Context, p *Plan) failure.Decision {
 		r.ask(ctx, p, (*Operation).settles)
 		return failure.Decision{Reason: failure.RateLimited, Cause: ops[i].Fixed, Governing: i}
 	}
+	if slices.ContainsFunc(ops, (*Operation).isUnsent) {
+		if d := r.decideUnsent(p); !d.Allowed {
+			return d
+		}
+	}
 	if cause := r.ask(ctx, p, (*Operation).needsStore); cause != failure.CauseNone {
 		return r.decideWithoutStore(p, cause)
 	}
@@ -58,8 +63,13 @@ func (r *Runner) Execute(ctx context.Context, p *Plan) failure.Decision {
 
 func (op *Operation) needsStore() bool { return op.Fixed == failure.CauseNone }
 
+func (op *Operation) isUnsent() bool { return op.Fixed == failure.CauseInvalid }
+
+// neverFits tells whether op is denied whatever its bucket holds.
+func (op *Operation) neverFits() bool { return !op.needsStore() && !op.Result.Allowed }
+
 // isFixedVeto tells whether op denies the request, whatever any bucket holds.
-func (op *Operation) isFixedVeto() bool { return !op.needsStore() && op.Votes() }
+func (op *Operation) isFixedVeto() bool { return op.neverFits() && op.Votes() }
 
 // settles tells whether op concerns a request that was allowed earlier, so that it is due even if the call is denied.
 func (op *Operation) settles() bool {
@@ -85,6 +95,11 @@ func (r *Runner) ask(ctx context.Context, p *Plan, chosen func(*Operation) bool)
 	return cause
 }
 
+// decideUnsent applies the fail mode of the policies that cannot count the request, as if the store were down for them.
+func (r *Runner) decideUnsent(p *Plan) failure.Decision {
+	return r.askFailMode(p, failure.CauseInvalid, func(op *Operation) bool { return op.isUnsent() && isEnforced(op) })
+}
+
 // decideWithoutStore decides by the decision table. Shadow policies are decided apart from the others, so that they
 // cannot affect them.
 func (r *Runner) decideWithoutStore(p *Plan, cause failure.Cause) failure.Decision {
@@ -101,9 +116,13 @@ func (r *Runner) byFailMode(p *Plan, cause failure.Cause, counts func(*Operation
 	if i, found := certainDenial(ops, counts); found {
 		return failure.Decision{Reason: failure.RateLimited, Cause: ops[i].Fixed, Governing: i}
 	}
-	b := p.choose(func(op *Operation) bool {
-		return counts(op) && !op.releasesInFallback() && !isHopeless(op, ops, counts)
+	return r.askFailMode(p, cause, func(op *Operation) bool {
+		return counts(op) && !op.isUnsent() && !op.releasesInFallback() && !isHopeless(op, ops, counts)
 	})
+}
+
+func (r *Runner) askFailMode(p *Plan, cause failure.Cause, chosen func(*Operation) bool) failure.Decision {
+	ops, b := p.Operations, p.choose(chosen)
 	d := r.guard.ByFailMode(b.charges, cause)
 	if len(b.operations) > 0 {
 		d.Governing = slices.Index(ops, b.operations[d.Governing])

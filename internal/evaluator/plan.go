@@ -12,7 +12,7 @@ import (
 type Operation struct {
 	limit.Charge
 	// Fixed is set if the result does not depend on the bucket, so that the store is not asked. It is CauseExempt,
-	// CauseBlocked or CauseCostAboveMax.
+	// CauseBlocked or CauseCostAboveMax, or CauseInvalid if the proxy has not sent what it takes to count the request.
 	Fixed failure.Cause
 	// Result is valid if the cause of the decision is CauseNone.
 	Result limit.Result
@@ -54,6 +54,9 @@ func (p *Plan) build(claims []*claim, allShadow bool) {
 	}
 	for _, op := range p.Operations {
 		op.Shadow = op.claim.Policy.Shadow || allShadow
+		if op.claim.isUnsent && op.needsStore() {
+			op.Fixed, op.Result = failure.CauseInvalid, limit.Result{Allowed: true, Remaining: limit.MaxCapacity}
+		}
 	}
 	if len(p.Operations) > 0 {
 		return
@@ -70,7 +73,7 @@ func (p *Plan) prepareEnd(claims []*claim) {
 		if c.DryRun {
 			wants = shadowPolicies
 		}
-		if c.isRequest() && c.Policy.NeedsEnd() {
+		if c.isRequest() && c.Policy.NeedsEnd() && !c.isDescribed {
 			p.ifAllowed, p.ifDenied = max(p.ifAllowed, wants), max(p.ifDenied, wants)
 		}
 		if c.takesSlot() {
@@ -139,6 +142,7 @@ func (p *Plan) planTokens(c *claim) {
 			tokens = 0 // A write would drop the usage of the limits that the policy had before it was blocked.
 		}
 		c.tokens = p.addLimited(c, c.Tokens.Refund(tokens))
+		c.tokens.ChargedAt = c.refund.chargedAt
 	case c.report.isSet():
 		c.tokens = p.addLimited(c, c.Tokens.Report(min(spent-refunded, maxTokens)))
 	case c.request.isSet() && !c.isDenylisted():

@@ -33,6 +33,8 @@ func (op *Operation) exported() limit.Charge {
 	c.Unsure = op.isUnverified
 	switch {
 	case op.claim == nil || op.Fixed == failure.CauseExempt: // Evaluator.Decide has left it as it came.
+	case op.isUnsent() && op.Endpoint.FailMode == limit.FailClosed: // A charge cannot ask for a 503.
+		c.Limits = []limit.Limit{limit.None}
 	case op == op.claim.denial:
 		c.Key, c.Limits = c.Key+":denied", []limit.Limit{limit.None} // The keys of a call must be distinct.
 	case !op.IsSlot() || !op.claim.hasTokens():

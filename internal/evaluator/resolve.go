@@ -40,6 +40,8 @@ type Rule struct {
 	listing     listing
 	exemptsCall bool          // The descriptor is on an allowlist that names no policy.
 	route       *policy.Route // from which the descriptor is derived, if it is
+	// liftsNothing is true if the policy may not cover the request after all, so that it must not lift other limits.
+	liftsNothing bool
 }
 
 // listing says whether an override has put a descriptor on a list. The stricter value is the larger one.
@@ -196,11 +198,15 @@ func deniesWithout(p *policy.Policy, key *policy.Key) bool {
 func (s *selection) policies(domain string) [2]*policy.Policy {
 	isForCall := func(o *policy.Override) bool { return o.Policy == nil }
 	if s.enforced == nil && slices.ContainsFunc(s.overrides, isForCall) {
-		unlimited := policy.ForOverride(domain, true, nil)
-		unlimited.Limits = nil
-		return [...]*policy.Policy{unlimited, s.shadow}
+		return [...]*policy.Policy{unlimited(domain), s.shadow}
 	}
 	return [...]*policy.Policy{s.enforced, s.shadow}
+}
+
+func unlimited(domain string) *policy.Policy {
+	p := policy.ForOverride(domain, true, nil)
+	p.Limits = nil
+	return p
 }
 
 // rule returns the rule of a selected policy, with the overrides of the policy files applied.

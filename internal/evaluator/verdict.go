@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -30,6 +31,27 @@ type Verdict struct {
 	Charged [][]policy.Entry
 	// OpenGroups has the values of policy.Policy.QuotaBy for each group of quotas with room.
 	OpenGroups []map[string]any
+
+	// Tightest is the status of a described request: that of the policy that denies it, or has the least left.
+	Tightest Status
+	// Receipt is what the caller sends back when a described request ends, "" for nothing.
+	Receipt string
+	// Unsent has the policies that could not count a described request, because the proxy was generated without them.
+	Unsent []Unsent
+	// Ends has the policies that expected a usage report from this call.
+	Ends []End
+}
+
+// Unsent is a policy, and an attribute that it needs and the proxy does not send.
+type Unsent struct {
+	Policy    *policy.Policy
+	Attribute match.Attribute
+}
+
+// End is the end of a request in a policy that charges after the response.
+type End struct {
+	Policy   *policy.Policy
+	HasUsage bool
 }
 
 // Status is the verdict on one descriptor.
@@ -57,8 +79,13 @@ type Usage struct {
 func (e *Evaluation) conclude(showShadow bool) {
 	e.nameGoverning(showShadow)
 	exhaustedFor := e.exhaustedFor()
-	for _, c := range e.shown {
-		e.Statuses = append(e.Statuses, e.status(c, exhaustedFor, showShadow))
+	e.Tightest = e.tightest(exhaustedFor, showShadow)
+	for _, s := range e.shown {
+		if s.isRequest {
+			e.Statuses = append(e.Statuses, e.Tightest)
+		} else {
+			e.Statuses = append(e.Statuses, e.status(s.claim, exhaustedFor, showShadow))
+		}
 	}
 	for _, c := range e.claims.all {
 		if c.entries != nil && e.wasCharged(c) {
@@ -69,6 +96,7 @@ func (e *Evaluation) conclude(showShadow bool) {
 		}
 	}
 	switch {
+	case !slices.ContainsFunc(e.claims.all, func(c *claim) bool { return !c.isDescribed }): // The receipt has the slot.
 	case !e.Decision.Allowed:
 		e.SlotID = endMarker(e.plan.ifDenied)
 	case e.plan.slot != 0:
@@ -112,6 +140,24 @@ func (e *Evaluation) exhaustedFor() (longest time.Duration) {
 	return longest
 }
 
+// tightest returns the status of a described request.
+func (e *Evaluation) tightest(exhaustedFor time.Duration, showShadow bool) (tightest Status) {
+	for _, c := range e.claims.all {
+		if !c.isDescribed {
+			continue
+		}
+		s := e.status(c, exhaustedFor, showShadow)
+		if s.Denied && !e.Decision.Allowed && e.plan.Operations[e.Decision.Governing].claim == c {
+			return s
+		}
+		hasLess := !tightest.Usage.Public || s.Usage.Remaining < tightest.Usage.Remaining
+		if s.Usage.Public && hasLess && !s.Denied {
+			tightest = s
+		}
+	}
+	return tightest
+}
+
 // status describes the claim of a descriptor, which is nil if it has no policy.
 func (e *Evaluation) status(c *claim, exhaustedFor time.Duration, showShadow bool) Status {
 	if c == nil {
@@ -133,7 +179,7 @@ func (e *Evaluation) status(c *claim, exhaustedFor time.Duration, showShadow boo
 }
 
 func (e *Evaluation) usage(op *Operation, showShadow bool) Usage {
-	if e.Decision.Cause != failure.CauseNone || len(op.Limits) == 0 {
+	if e.Decision.Cause != failure.CauseNone || len(op.Limits) == 0 || op.isUnsent() {
 		return Usage{}
 	}
 	r := &op.Result

@@ -90,7 +90,7 @@ const (
 // respond encodes a verdict.
 func (r *request) respond(v *evaluator.Verdict) {
 	d, code := v.Decision, codeOK
-	if d.Answer() != failure.OK {
+	if d.Answer() == failure.OverLimit || d.Answer() == failure.Unavailable && !r.hasGuard() {
 		code = codeOverLimit
 	}
 	b := appendLimitHeaders(r.beginResponse(code, d), &v.Usage, responseHeaders, &r.server.cfg.LimitHeaders)
@@ -103,7 +103,12 @@ func (r *request) respond(v *evaluator.Verdict) {
 	}
 	b = begin(b, responseMetadata)
 	start := len(b)
-	b = appendDecision(b, d)
+	if !r.addsNothing(d) {
+		b = appendDecision(b, d)
+	}
+	if r.isStaged() {
+		b = r.appendStaged(b, v)
+	}
 	if p := v.Policy; p != nil {
 		b = appendTextField(b, metadataEndpoint, p.Endpoint.ID)
 		b = appendNumberField(b, metadataVersion, float64(p.Version))
@@ -140,6 +145,9 @@ func (r *request) respondInvalid(err error) {
 // response if the code were OK.
 func (r *request) beginResponse(code uint64, d failure.Decision) []byte {
 	b := appendVarint(r.response[:0], responseCode, code)
+	if code == codeOK && r.isStaged() {
+		return r.appendMark(b, d)
+	}
 	if code == codeOK {
 		return b
 	}
@@ -378,6 +386,12 @@ func appendHeader(b []byte, field protowire.Number, key, value string) []byte {
 // appendTextField appends a field of a google.protobuf.Struct.
 func appendTextField(b []byte, key, text string) []byte {
 	return appendText(beginField(b, key, 1+protowire.SizeBytes(len(text))), valueString, text)
+}
+
+// appendBytesField is appendTextField for text that is not a string yet.
+func appendBytesField(b []byte, key string, text []byte) []byte {
+	b = append(beginField(b, key, 1+protowire.SizeBytes(len(text))), tag(valueString, protowire.BytesType))
+	return protowire.AppendBytes(b, text)
 }
 
 // appendNumberField appends a field of a google.protobuf.Struct.

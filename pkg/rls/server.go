@@ -108,6 +108,14 @@ func (s *Server) ShouldRateLimit(
 	return out, err
 }
 
+// deniesByError tells whether a gRPC error is the way to ask this caller for a 503.
+func (r *request) deniesByError() bool {
+	if r.isStaged() {
+		return !r.hasGuard()
+	}
+	return !r.server.cfg.DenyOverLimit
+}
+
 // answer decides the encoded request and encodes the answer.
 func (r *request) answer(ctx context.Context) error {
 	set := r.server.policies.Current()
@@ -125,7 +133,7 @@ func (r *request) answer(ctx context.Context) error {
 		return nil
 	}
 	v := &r.evaluation.Verdict
-	if d := v.Decision; d.Answer() == failure.Unavailable && !r.server.cfg.DenyOverLimit {
+	if d := v.Decision; d.Answer() == failure.Unavailable && r.deniesByError() {
 		// The text ends in Envoy's debug log: it names the reason, never the identity.
 		return status.Errorf(codes.FailedPrecondition,
 			"%v: the store cannot decide (%v) and endpoint %s is denied without it",

@@ -1,0 +1,200 @@
+package evaluator
+
+import (
+	"context"
+	"slices"
+
+	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// EvaluateRequest is Evaluate for the HTTP request that the caller has described in e.Request.
+func (ev *Evaluator) EvaluateRequest(ctx context.Context, set *policy.Set, domain string, e *Evaluation) error {
+	if err := ev.addRequest(e, set, domain); err != nil {
+		return err
+	}
+	return ev.decide(ctx, set, domain, e)
+}
+
+// addRequest matches e.Request. Each match gives a derived descriptor, which is resolved like any other.
+func (ev *Evaluator) addRequest(e *Evaluation, set *policy.Set, name string) error {
+	domain := set.Domain(name)
+	if domain == nil {
+		ev.Unmatched(name, false, []policy.Entry{{Key: match.KeyRequest}})
+		return nil
+	}
+	return e.matchRequest(domain)
+}
+
+func (e *Evaluation) matchRequest(domain *policy.Domain) error {
+	matches, err := match.IndexOf(domain).Match(&e.Request)
+	if err != nil {
+		return err
+	}
+	for i := range matches {
+		if err := e.addMatch(domain, &matches[i]); err != nil {
+			return err
+		}
+	}
+	e.addLists(domain)
+	return nil
+}
+
+// duty is what a call has to do for a policy that covers its request. A request can cause several calls: in two stages,
+// at a gateway and a sidecar, and again after an internal redirect. Only one of them counts it.
+type duty uint8
+
+const (
+	// count decides the request.
+	count duty = 1 + iota
+	// follow charges nothing now, but settles the request at its end.
+	follow
+	// lift only applies the policy's replaces, and its allowlists.
+	lift
+	// ignore does nothing.
+	ignore
+)
+
+func dutyFor(s *match.Spec, r *match.Request) duty {
+	switch {
+	case r.Stage == match.Early && !s.BeforeAuth:
+		return ignore
+	case !r.Part.Has(s) && r.Part == match.AtEdge: // The identity here is not the one that the policy means.
+		return ignore
+	case !r.Part.Has(s), s.BeforeAuth && r.WasDecidedEarly():
+		return lift
+	case r.IsRedirected:
+		return follow
+	default:
+		return count
+	}
+}
+
+// addMatch adds a claim for each combination of the keys.
+func (e *Evaluation) addMatch(domain *policy.Domain, m *match.Match) error {
+	duty := dutyFor(m.Spec, &e.Request)
+	if duty == ignore || m.IsExemption && !m.IsSure {
+		return nil
+	}
+	combinations, err := m.Combinations(&e.Request)
+	if err != nil {
+		return err
+	}
+	isSure := m.IsSure && combinations.Len() == 1 && !m.Unsent.IsSet()
+	for i := range combinations.Len() {
+		e.derived = append(e.derived[:0], policy.Entry{Key: policy.RouteKey, Value: m.ID})
+		for k, key := range m.Keys {
+			e.derived = append(e.derived, policy.Entry{Key: key.Name, Value: combinations.Value(i, k)})
+		}
+		lacksKey := slices.ContainsFunc(e.derived, func(e policy.Entry) bool { return e.Value == "" })
+		if lacksKey && e.Request.IsPreflight() {
+			continue
+		}
+		if e.explains {
+			e.described = append(e.described, slices.Clone(e.derived))
+		}
+		rules, _ := e.resolver.resolve(domain, domain.Name(), Descriptor{Entries: e.derived}) // Only an Override can fail.
+		for j := range rules {
+			rules[j].liftsNothing = !isSure
+			e.addDerived(&rules[j], m, duty)
+		}
+	}
+	return nil
+}
+
+// addDerived adds the claim of a rule that a match has led to.
+func (e *Evaluation) addDerived(r *Rule, m *match.Match, duty duty) {
+	r.route = nil // The receipt takes the place of the descriptor at the end of the stream.
+	if duty != count {
+		r.Missing = nil
+	}
+	isUnsent := m.Unsent.IsSet() && duty != lift
+	if isUnsent {
+		e.Unsent = append(e.Unsent, Unsent{Policy: r.Policy, Attribute: m.Unsent})
+		if !hasFailMode(r.Policy) {
+			return
+		}
+	}
+	var intent Intent
+	switch {
+	case duty == count && isUnsent: // Its usage cannot be charged later, so the request costs at least 1.
+		intent = Request(max(1, m.Price(&e.Request)))
+	case duty == count:
+		intent = Request(m.Price(&e.Request))
+	}
+	c := e.claims.add(r, intent, e.derived)
+	c.isUnsent, c.isDescribed = isUnsent, true
+	if duty != lift && !isUnsent {
+		c.cost = &m.Cost
+	}
+}
+
+// hasFailMode is false for a policy with always, and for one that denies nothing.
+func hasFailMode(p *policy.Policy) bool {
+	return len(p.Limits) > 0 && p.Limits[0] != limit.None && !p.Shadow
+}
+
+// addLists applies the overrides that name no policy, so that they also hold on routes whose policies have other keys.
+// A client can choose most values, so only its address can put the whole request on an allowlist in this way.
+func (e *Evaluation) addLists(domain *policy.Domain) {
+	keys := match.IndexOf(domain).Listed()
+	if len(keys) == 0 || e.Request.IsRedirected {
+		return
+	}
+	var r Rule
+	switch {
+	case e.isListed(domain, keys, policy.Deny):
+		r.listing = denylisted
+	case len(e.claims.all) > 0 && e.isListed(domain, keys, policy.Admit):
+		r.listing, r.exemptsCall = allowlisted, true
+	default:
+		return
+	}
+	r.Policy = unlimited(domain.Name())
+	e.claims.add(&r, Request(1), nil).isDescribed = true
+}
+
+func (e *Evaluation) isListed(domain *policy.Domain, keys []match.Key, answer policy.Always) bool {
+	e.derived = e.derived[:0]
+	for _, k := range keys {
+		if answer == policy.Admit && k.Source != match.ClientAddress {
+			continue
+		}
+		for _, value := range e.Request.Values(k) {
+			e.derived = append(e.derived, policy.Entry{Key: k.Name, Value: value})
+		}
+	}
+	return slices.ContainsFunc(domain.Overrides(e.resolver.overrides[:0], e.derived), func(o *policy.Override) bool {
+		return o.Policy == nil && o.Always == answer
+	})
+}
+
+// Explanation is how the policies of a domain apply to a request.
+type Explanation struct {
+	// Descriptors are the derived descriptors, as the keys of the request give them.
+	Descriptors [][]policy.Entry
+	// Replaced has the endpoint ids of the policies that another one replaces.
+	Replaced []string
+	// Listed is the answer of an allowlist or a denylist for the whole request, if it is on one.
+	Listed policy.Always
+}
+
+// Explain matches e.Request as a call would, and charges nothing.
+func (e *Evaluation) Explain(domain *policy.Domain) (Explanation, error) {
+	e.explains = true
+	if err := e.matchRequest(domain); err != nil {
+		return Explanation{}, err
+	}
+	e.claims.markReplaced()
+	x := Explanation{Descriptors: e.described}
+	for _, c := range e.claims.all {
+		if c.isReplaced && !c.isDenylisted() {
+			x.Replaced = append(x.Replaced, c.Policy.Endpoint.ID)
+		}
+		if c.Policy.Endpoint.ID == policy.OverrideID {
+			x.Listed = c.Listed()
+		}
+	}
+	return x, nil
+}

@@ -1,0 +1,178 @@
+package evaluator
+
+import (
+	"context"
+	"slices"
+
+	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/receipt"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// An allowed request that holds a slot, or whose cost is known only afterwards, gets a receipt. When the request ends,
+// the receipt takes the place of matching and resolving: it names the buckets, and says what to do to them.
+
+// issueReceipt gives the verdict a receipt if the request needs a call at its end.
+func (e *Evaluation) issueReceipt() {
+	if !e.Decision.Allowed {
+		return
+	}
+	for _, c := range e.claims.all {
+		if line := e.receiptLine(c); line.NeedsEnd() {
+			e.receipt.Lines = append(e.receipt.Lines, line)
+		}
+	}
+	if len(e.receipt.Lines) > 0 {
+		e.receipt.Slot = e.plan.slot
+		e.Receipt = e.receipt.String()
+	}
+}
+
+func (e *Evaluation) receiptLine(c *claim) (line receipt.Line) {
+	if !c.isDescribed || !c.counts() {
+		return line
+	}
+	if c.slots != nil {
+		line.Slots = receiptBucket(c.Slots, c.Slots.Limits)
+	}
+	p := c.Policy
+	if c.cost != nil && c.hasTokens() {
+		line.Charged, line.ChargedAt = e.charged(c.tokens)
+		if p.Charging == limit.AfterResponse {
+			line.Usage = c.cost.Usage
+		} else if line.ChargedAt != 0 {
+			line.Refund = c.cost.Refund
+		}
+	}
+	if line.Usage.IsSet() || line.Refund.IsSet() {
+		line.Tokens = receiptBucket(c.Tokens, p.Limits)
+	}
+	line.Policy, line.Version, line.FailMode, line.MaxCost = p.Endpoint.ID, p.Version, p.Endpoint.FailMode, p.MaxCost
+	return line
+}
+
+// charged returns what an operation of an allowed request has cost, and when the store has charged it. The time is 0 if
+// the store has not.
+func (e *Evaluation) charged(op *Operation) (tokens, at int64) {
+	if op == nil || !op.needsStore() {
+		return 0, 0
+	}
+	if e.Decision.Cause != failure.CauseNone {
+		return op.Cost, 0
+	}
+	if !op.IsCharged(true, op.Result.Allowed) {
+		return 0, 0
+	}
+	return op.Cost, op.Result.ChargedAt
+}
+
+// receiptBucket describes a bucket whose policy has these limits before any override.
+func receiptBucket(b limit.Bucket, written []limit.Limit) receipt.Bucket {
+	limits := make([]receipt.Limit, len(b.Limits))
+	for i, l := range b.Limits {
+		limits[i] = receipt.Limit{Limit: l, Name: b.Endpoint.LimitNames[i], IsOverridden: l != written[i]}
+	}
+	return receipt.Bucket{Key: b.Key, Limits: limits}
+}
+
+// Ending is what is known of a request when it ends.
+type Ending interface {
+	// Reported returns the number that the response has for an attribute, in millionths.
+	Reported(a match.Attribute) (millionths uint64, ok bool)
+}
+
+// EvaluateReceipt is Evaluate for the end of a request that has got a receipt.
+func (ev *Evaluator) EvaluateReceipt(
+	ctx context.Context, set *policy.Set, domain, text string, end Ending, e *Evaluation,
+) error {
+	if err := e.addReceipt(set, domain, text, end); err != nil {
+		return err
+	}
+	return ev.decide(ctx, set, domain, e)
+}
+
+func (e *Evaluation) addReceipt(set *policy.Set, name, text string, end Ending) error {
+	r, err := receipt.Parse(text)
+	if err != nil {
+		return err
+	}
+	for i := range r.Lines {
+		line := &r.Lines[i]
+		rule := ruleOf(line, set.Domain(name))
+		if rule.hasSlots() {
+			e.claims.add(&rule, Intent{kind: release, slot: r.Slot}, nil)
+		}
+		if intent := e.settlement(line, rule.Policy, end); intent.isSet() {
+			e.claims.add(&rule, intent, nil)
+		}
+	}
+	return nil
+}
+
+// settlement returns what the end of a request does to the tokens of a line. Usage is rounded up, and a refund down.
+func (e *Evaluation) settlement(line *receipt.Line, p *policy.Policy, end Ending) Intent {
+	switch {
+	case line.Usage.IsSet():
+		millionths, ok := end.Reported(line.Usage)
+		e.Ends = append(e.Ends, End{Policy: p, HasUsage: ok})
+		if tokens := (millionths + limit.Micro - 1) / limit.Micro; tokens > 0 {
+			return Report(tokens)
+		}
+	case line.Refund.IsSet():
+		millionths, _ := end.Reported(line.Refund)
+		if tokens := min(millionths/limit.Micro, uint64(line.Charged)); tokens > 0 {
+			intent := Refund(tokens)
+			intent.chargedAt = line.ChargedAt
+			return intent
+		}
+	}
+	return Intent{}
+}
+
+// ruleOf returns the rule that has charged a line. The domain is nil if it is not configured.
+func ruleOf(line *receipt.Line, domain *policy.Domain) Rule {
+	var current *policy.Policy
+	if domain != nil {
+		current, _ = match.IndexOf(domain).Policy(line.Policy).(*policy.Policy)
+	}
+	// The policy has only what settling needs, so that an edit since the request changes none of its terms.
+	p := &policy.Policy{Charging: limit.AfterResponse, MaxCost: line.MaxCost}
+	p.Endpoint = limit.Endpoint{Domain: policy.OtherDomain, ID: policy.OverrideID, FailMode: line.FailMode}
+	if current != nil {
+		p.Endpoint, p.Shadow = current.Endpoint, current.Shadow
+	}
+	r := Rule{Policy: p, listing: unlisted}
+	r.Tokens, r.Slots = bucketIn(line.Tokens, p.Endpoint), bucketIn(line.Slots, p.Endpoint)
+	r.Slots.Endpoint.Fallback = limit.Rate{} // The fallback limiter counts slots by their own limit.
+	if r.hasTokens() && current != nil && current.Version == line.Version && hasRateLimits(current) {
+		r.Tokens.Limits, r.Tokens.Endpoint = currentLimits(current, line.Tokens.Limits), &current.Endpoint
+	}
+	return r
+}
+
+func hasRateLimits(p *policy.Policy) bool { return len(p.Limits) > 0 && !p.IsRunning() }
+
+// bucketIn returns a bucket as the receipt has it.
+func bucketIn(b receipt.Bucket, e limit.Endpoint) limit.Bucket {
+	bucket := limit.Bucket{Key: b.Key, Endpoint: &e}
+	e.LimitNames = nil
+	for _, l := range b.Limits {
+		bucket.Limits, e.LimitNames = append(bucket.Limits, l.Limit), append(e.LimitNames, l.Name)
+	}
+	return bucket
+}
+
+// currentLimits returns the limits that a policy has now, with the overrides that the request had. Writing the bucket
+// with the limits of the receipt would drop the usage of a limit that was added since.
+func currentLimits(p *policy.Policy, then []receipt.Limit) []limit.Limit {
+	limits := slices.Clone(p.Limits)
+	for _, l := range then {
+		i := slices.Index(p.Endpoint.LimitNames, l.Name)
+		if l.IsOverridden && i >= 0 && l.Algorithm == limits[i].Algorithm {
+			limits[i] = l.Limit
+		}
+	}
+	return limits
+}
