@@ -51,6 +51,7 @@ test-all: test $(BIN)/helm ## Run those, then the slow ones and those that need 
 	scripts/needs.sh curl ip promtool chromium dockerd docker-compose
 	scripts/fuzz.sh 1s blind
 	$(GO) test -shuffle=on -timeout 15m $(WHOLE)
+	ENVOY=$$(scripts/envoy.sh 1.36.4) $(GO) test -count 1 ./test/generate # the oldest that generate supports
 	$(GO) test -race -shuffle=on -timeout 15m -p 1 -parallel 1 $(RACING) # they measure times, which others would lengthen
 
 check: vet lint tidy api workflows ## Vet, lint, formatting, tidy go.mod, the exported Go API unchanged, GitHub workflows

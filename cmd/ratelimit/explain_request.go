@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
-	"github.com/honestlimit/ratelimit/internal/tools/generate"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -48,64 +48,65 @@ func (f *requestFlags) request(method, url string) (*http.Request, error) {
 	return request, nil
 }
 
-// descriptor returns what the generated filter sends about a request that p covers.
-func (f *requestFlags) descriptor(p *policy.Policy, request *http.Request) []policy.Entry {
-	entries := []policy.Entry{{Key: policy.RouteKey, Value: p.Endpoint.ID}}
-	for _, k := range p.Route.Keys {
-		entries = append(entries, policy.Entry{Key: k.Name, Value: map[policy.KeySource]string{
-			policy.FromHeader: strings.Join(request.Header.Values(k.Field), ","), policy.FromClaim: f.Claim[k.Field],
-			policy.FromClientAddress: f.ClientAddress, policy.FromMTLS: f.MTLSIdentity,
-		}[k.Source]})
+// describe gives r what the generated filter would send about a request.
+func (f *requestFlags) describe(r *match.Request, request *http.Request) {
+	r.Method, r.Host, r.Path = request.Method, request.Host, cmp.Or(request.URL.RawPath, request.URL.EscapedPath(), "/")
+	r.Client, r.IsComplete = f.ClientAddress, true
+	r.SetHeaders(request.Header)
+	r.Set(string(match.MTLSIdentity), f.MTLSIdentity)
+	for name, value := range f.Claim {
+		r.Set(match.Attribute{Source: match.Claim, Field: name}.Key(), value)
 	}
-	return entries
 }
 
 // explainRequest shows each policy that covers a request, and why the others do not.
 func (f *requestFlags) explainRequest(s *streams, domain *policy.Domain, request *http.Request) error {
-	hasPath := func(p *policy.Policy) bool { return p.Route != nil && p.Route.Path != "" }
-	path := strings.ToLower(cmp.Or(request.URL.RawPath, request.URL.EscapedPath()))
-	hasEscapedSlash := strings.Contains(path, "%2f") || strings.Contains(path, "%5c")
-	if hasEscapedSlash && slices.ContainsFunc(domain.Policies(), hasPath) {
-		return errors.New("the path has an escaped slash: Envoy rejects the request with 400")
+	var e evaluator.Evaluation
+	f.describe(&e.Request, request)
+	x, err := e.Explain(domain)
+	if err != nil {
+		return fmt.Errorf("the request is denied: %w", err)
 	}
-	var descriptors [][]policy.Entry
-	var replaced, misses []string
-	for _, p := range domain.Policies() {
-		if p.Route == nil {
+	isExplained := map[string]bool{}
+	for _, entries := range x.Descriptors {
+		id, rules := entries[0].Value, evaluator.Lookup(domain, entries)
+		if len(rules) == 0 || slices.Contains(x.Replaced, rules[0].Policy.Endpoint.ID) {
 			continue
 		}
-		header, err := generate.Mismatch(p, request)
-		if err != nil {
-			return fmt.Errorf("%s: %w", p.Endpoint.ID, err)
-		}
-		entries := f.descriptor(p, request)
-		switch matches := evaluator.Lookup(domain, entries); {
-		case header != "":
-			misses = append(misses, fmt.Sprintf("%s: %s does not match %v", p.Endpoint.ID, header, p.Route))
-		case len(matches) == 0:
-			misses = append(misses, fmt.Sprintf("%s: the request has no %v", p.Endpoint.ID, p.Route.Normalize(entries)))
-		default:
-			if descriptors = append(descriptors, entries); !matches[0].DryRun {
-				replaced = append(replaced, matches[0].Policy.Replaces...)
-			}
-		}
-	}
-	for _, entries := range descriptors {
-		m := evaluator.Lookup(domain, entries)[0]
-		if id := m.Policy.Endpoint.ID; slices.Contains(replaced, id) && m.Listed() == "" {
-			misses = append(misses, id+": another policy replaces it")
-			continue
-		}
+		isExplained[id] = true
 		if err := describe.WriteExplanation(s.out, domain, policy.Explanation{}, entries); err != nil {
 			return err
 		}
 		fmt.Fprintln(s.out)
 	}
-	for _, miss := range misses {
-		fmt.Fprintln(s.out, "not by", miss)
+	if x.Listed != "" {
+		fmt.Fprintf(s.out, "an override says always %s, for the whole request\n", x.Listed)
 	}
-	if descriptors == nil {
+	for _, p := range domain.Policies() {
+		if p.Route != nil && !isExplained[p.Endpoint.ID] {
+			fmt.Fprintf(s.out, "not by %s: %s\n", p.Endpoint.ID, whyNot(p, domain, &e.Request, x))
+		}
+	}
+	if len(isExplained) == 0 && x.Listed == "" {
 		return errors.New("no policy with match or per covers this request: it passes without a limit")
 	}
 	return nil
+}
+
+// whyNot says why a policy with match or per does not apply to a request.
+func whyNot(p *policy.Policy, domain *policy.Domain, r *match.Request, x evaluator.Explanation) string {
+	spec := match.SpecOf(p)
+	i := slices.IndexFunc(x.Descriptors, func(d []policy.Entry) bool { return d[0].Value == spec.ID })
+	switch differs := spec.Mismatch(r); {
+	case i >= 0 && len(evaluator.Lookup(domain, x.Descriptors[i])) > 0:
+		return "another policy replaces it"
+	case i >= 0:
+		return fmt.Sprintf("the request has no %v", p.Route.Normalize(x.Descriptors[i]))
+	case differs != "":
+		return fmt.Sprintf("%s does not match %v", differs, spec)
+	case spec.IsExemption:
+		return "an exemption holds only for a request that cannot be read in another way"
+	default:
+		return "a CORS preflight does not have its key"
+	}
 }

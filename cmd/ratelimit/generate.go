@@ -21,6 +21,7 @@ type generateFlags struct {
 	domainFlags
 
 	Timeout time.Duration `env:"-" default:"50ms" help:"How long Envoy waits for the service. It must exceed the service's --budget."`
+	Send    *string       `env:"-" enum:"all,matching" placeholder:"all|matching" help:"Call the service for all requests, or only for those that a policy may cover. With matching, a new path needs generating again. Default: matching for sidecars, otherwise all."`
 }
 
 // run prints what write makes of the policies, and then the warnings. The service is HOST:PORT, and envoy a minor
@@ -40,7 +41,11 @@ func (f *generateFlags) run(
 	if err != nil {
 		return err
 	}
-	g, err := generate.New(domain, generate.Config{Host: host, Port: int(port), Envoy: envoy, Timeout: f.Timeout})
+	cfg := generate.Config{Host: host, Port: int(port), Envoy: envoy, Timeout: f.Timeout}
+	if f.Send != nil {
+		cfg.Send = generate.Send(*f.Send)
+	}
+	g, err := generate.New(domain, cfg)
 	if err != nil {
 		return err
 	}

@@ -20,8 +20,9 @@ type generateEnvoyCmd struct {
 
 // Help implements kong.HelpProvider.
 func (generateEnvoyCmd) Help() string {
-	return `Generates the filters and the cluster for policies with match, per and cost. Run it again when the policies
-change, and roll out the policies first. Redirect the output to another file than that of --into.
+	return `Generates the filters and the cluster for policies with match, per and cost. The service matches the
+requests, so most edits of the policies need only a hot reload. The status page says when a proxy needs generating
+again. Redirect the output to another file than that of --into.
 
   ratelimit generate envoy --policies policies/ --service ratelimit:8081 --into envoy.yaml > envoy.limited.yaml`
 }

@@ -18,10 +18,11 @@ const module = "github.com/honestlimit/ratelimit/"
 // docs/architecture.md.
 var allowedImports = map[string][]string{
 	"cmd/ratelimit": {
-		"internal/dropin", "internal/evaluator", "internal/failure", "internal/redis/redisconn", "internal/server",
-		"internal/server/describe", "internal/telemetry", "internal/tools/drill", "internal/tools/drill/page",
-		"internal/tools/generate", "internal/tools/lint", "internal/tools/load", "internal/tools/preflight",
-		"internal/tools/report", "internal/top", "internal/usage", "pkg/limit", "pkg/policy",
+		"internal/dropin", "internal/evaluator", "internal/failure", "internal/match", "internal/redis/redisconn",
+		"internal/server", "internal/server/describe", "internal/telemetry", "internal/tools/drill",
+		"internal/tools/drill/page", "internal/tools/generate", "internal/tools/lint", "internal/tools/load",
+		"internal/tools/preflight", "internal/tools/report", "internal/top", "internal/usage", "pkg/limit",
+		"pkg/policy",
 	},
 	"deploy/redis":           {},
 	"envoy":                  {},
@@ -29,11 +30,14 @@ var allowedImports = map[string][]string{
 	"internal/compare":       {"pkg/rls"},
 	"internal/dropin":        {"internal/evaluator", "internal/failure", "internal/redis/redisconn", "pkg/limit", "pkg/policy"},
 	"internal/dropin/mirror": {"internal/failure", "pkg/limit", "pkg/policy"},
-	"internal/evaluator":     {"internal/dropin/mirror", "internal/failure", "pkg/limit", "pkg/policy"},
+	"internal/evaluator":     {"internal/dropin/mirror", "internal/failure", "internal/match", "internal/receipt", "pkg/limit", "pkg/policy"},
 	"internal/failure":       {"pkg/limit"},
 	"internal/httpapi":       {"internal/evaluator", "internal/failure", "internal/usage", "pkg/limit", "pkg/policy"},
 	"internal/lab":           {"deploy/redis", "internal/redis/redisconn"},
+	"internal/match":         {},
+	"internal/proxies":       {"internal/match", "pkg/limit", "pkg/policy"},
 	"internal/quota":         {"pkg/limit"},
+	"internal/receipt":       {"internal/match", "pkg/limit"},
 	"internal/redis/cluster": {
 		"internal/failure", "internal/redis/redisconn", "internal/redis/redisstore", "internal/redis/releases",
 		"pkg/limit",
@@ -51,7 +55,7 @@ var allowedImports = map[string][]string{
 		"internal/telemetry", "internal/top", "internal/usage", "pkg/emergency", "pkg/limit", "pkg/memstore",
 		"pkg/policy", "pkg/rls",
 	},
-	"internal/server/describe": {"internal/evaluator", "pkg/limit", "pkg/policy"},
+	"internal/server/describe": {"internal/evaluator", "internal/match", "pkg/limit", "pkg/policy"},
 	"internal/telemetry": {
 		"internal/compare", "internal/dropin/mirror", "internal/evaluator", "internal/failure",
 		"internal/redis/cluster", "internal/redis/redisstore", "internal/redis/sentinel", "internal/rlqs",
@@ -61,7 +65,7 @@ var allowedImports = map[string][]string{
 		"internal/failure", "internal/lab", "internal/redis/redisconn", "internal/tools/load", "pkg/policy", "scripts",
 	},
 	"internal/tools/drill/page": {"internal/chart", "internal/tools/drill"},
-	"internal/tools/generate":   {"pkg/limit", "pkg/policy"},
+	"internal/tools/generate":   {"internal/match", "internal/proxies", "pkg/limit", "pkg/policy"},
 	"internal/tools/lint":       {"internal/failure", "internal/tools/report", "pkg/limit", "pkg/policy"},
 	"internal/tools/load":       {},
 	"internal/tools/preflight":  {"internal/failure", "internal/redis/redisconn", "internal/tools/report", "pkg/limit", "scripts"},
@@ -72,8 +76,8 @@ var allowedImports = map[string][]string{
 	"pkg/failure":               {"internal/dropin/mirror", "internal/evaluator", "internal/failure", "pkg/limit"},
 	"pkg/limit":                 {},
 	"pkg/memstore":              {"internal/failure", "internal/refund", "pkg/limit"},
-	"pkg/policy":                {"pkg/limit"},
-	"pkg/rls":                   {"internal/evaluator", "internal/failure", "pkg/limit", "pkg/policy"},
+	"pkg/policy":                {"internal/match", "pkg/limit"},
+	"pkg/rls":                   {"internal/evaluator", "internal/failure", "internal/match", "pkg/limit", "pkg/policy"},
 	"scripts":                   {"internal/refund", "pkg/limit"},
 }
 

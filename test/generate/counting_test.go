@@ -4,13 +4,11 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"net/http"
 	"net/url"
 	"regexp"
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/standin"
 )
 
@@ -80,7 +78,7 @@ func addressKeys(s *stack) {
 	s.want("200 9", "/address", from+"::ffff:192.0.2.2")
 	s.want("200 7", "/address", from+"192.0.2.3, 192.0.2.1")
 	s.want("200 9, 200 8", "/address")
-	s.edge.want("200 7", "/address", from+"192.0.2.4", "x-ratelimit-peer-address: 192.0.2.4")
+	s.edge.want("200 7", "/address", from+"192.0.2.4", "x-ratelimit-own-client: 192.0.2.4")
 }
 
 func costHeaders(s *stack) {
@@ -101,8 +99,7 @@ func costHeaders(s *stack) {
 func shadowMode(s *stack) {
 	s.want("200, 200, 200", "/shadow", acme)
 	s.want("200", "/shadow")
-	metrics := must(lab.Get(s.t.Context(), http.DefaultClient, "http://"+s.service.Admin+"/metrics"))
-	if !regexp.MustCompile(`ratelimit_shadow_denials_total\{.*"shadow".*\} 2\n`).Match(metrics) {
+	if !regexp.MustCompile(`ratelimit_shadow_denials_total\{.*"shadow".*\} 2\n`).MatchString(s.admin("/metrics")) {
 		s.t.Error("the metrics do not have two shadow denials")
 	}
 }
@@ -116,11 +113,11 @@ func TestTheMTLSIdentityIsTheURIOrTheDNSNameOrTheSubject(t *testing.T) {
 		certificate("1", uri("/a"), "a.test"), certificate("2", uri("/a")), certificate("3", uri("/b"), "a.test"),
 		certificate("4", nil, "a.test"), certificate("5", nil, "a.test"), certificate("6", nil), certificate("7", nil),
 	}
-	s := start(t, policyFile("keys.yaml"), callers...)
+	s := setup{trusted: callers}.start(t, policyFile("keys.yaml"))
 	for i, want := range []string{"200 9", "200 8", "200 9", "200 9", "200 8", "200 9, 200 8", "200 9"} {
 		s.edge.presenting(callers[i]).want(want, "/mtls")
 	}
-	forged := []string{"x-forwarded-client-cert: URI=spiffe://mesh/a", "x-ratelimit-peer-identity: spiffe://mesh/a"}
+	forged := []string{"x-forwarded-client-cert: URI=spiffe://mesh/a", "x-ratelimit-own-part: identity"}
 	s.edge.presenting().want("429", "/mtls", forged...)
 	s.want("429", "/mtls", forged...)
 }

@@ -9,14 +9,19 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -44,8 +49,20 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// start runs a policy file. The listener "edge" trusts the certificates.
-func start(t *testing.T, policies string, trusted ...tls.Certificate) *stack {
+// setup is what a test changes about the stack.
+type setup struct {
+	flags   []string          // of generate
+	filters string            // HTTP filters that go first in the listener "proxied", as the items of a YAML list
+	trusted []tls.Certificate // by the listener "edge"
+}
+
+// start runs a policy file.
+func start(t *testing.T, policies string) *stack {
+	t.Helper()
+	return setup{}.start(t, policies)
+}
+
+func (o setup) start(t *testing.T, policies string) *stack {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("needs Envoy and Redis")
@@ -67,7 +84,7 @@ func start(t *testing.T, policies string, trusted ...tls.Certificate) *stack {
 		"--policies", s.policies, "--redis", s.redis.URL(), "--budget", "10s", "--no-bucket-cache",
 	}})
 	cas := must(os.ReadFile(certificates.CAFile))
-	for _, c := range trusted {
+	for _, c := range o.trusted {
 		cas = append(cas, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Certificate[0]})...)
 	}
 	write("clients.pem", string(cas))
@@ -79,9 +96,11 @@ func start(t *testing.T, policies string, trusted ...tls.Certificate) *stack {
 		"$PROXIED", port(addrs[0]), "$EDGE", port(addrs[1]), "$ADMIN", port(addrs[2]), "$BACKEND", port(server.URL),
 		"$DIR", dir, "$CERT", certificates.ServerCertFile, "$KEY", certificates.ServerKeyFile,
 		"$TYPE", "type.googleapis.com/envoy.extensions",
-	).Replace(string(must(os.ReadFile("testdata/envoy.yaml"))))
-	config, stderr, err := s.run("generate", "envoy", "--service", s.service.GRPC, "--timeout", "30s",
-		"--into", write("base.yaml", base))
+	).Replace(strings.Replace(string(must(os.ReadFile("testdata/envoy.yaml"))), "# $FILTERS",
+		strings.ReplaceAll(strings.TrimSpace(o.filters), "\n", "\n          "), 1))
+	config, stderr, err := s.run(append([]string{
+		"generate", "envoy", "--service", s.service.GRPC, "--timeout", "30s", "--into", write("base.yaml", base),
+	}, o.flags...)...)
 	if err != nil {
 		t.Fatalf("generate: %v\n%s", err, stderr)
 	}
@@ -99,6 +118,28 @@ func (s *stack) run(args ...string) (stdout, stderr string, err error) {
 	return out.String(), errs.String(), err
 }
 
+// reload replaces the policies, and waits until the service has them.
+func (s *stack) reload(policies string) {
+	s.t.Helper()
+	before := s.admin("/policies")
+	if err := errors.Join(os.WriteFile(s.policies+".new", []byte(policies), 0o600), os.Rename(s.policies+".new", s.policies)); err != nil {
+		s.t.Fatal(err)
+	}
+	version := regexp.MustCompile(`"version": *"\w+"`)
+	lab.Eventually(s.t, "a reload", func() bool { return version.FindString(s.admin("/policies")) != version.FindString(before) })
+}
+
+// admin returns a page of the admin port.
+func (s *stack) admin(path string) string {
+	return string(must(lab.Get(s.t.Context(), http.DefaultClient, "http://"+s.service.Admin+path)))
+}
+
+// awaitMetric waits for a line of the metrics that matches a regular expression.
+func (s *stack) awaitMetric(line string) {
+	s.t.Helper()
+	lab.Eventually(s.t, line, func() bool { return regexp.MustCompile(line + "\n").MatchString(s.admin("/metrics")) })
+}
+
 func (s *stack) killService() {
 	s.t.Helper()
 	if err := s.service.Kill(); err != nil {
@@ -111,10 +152,18 @@ func (s *stack) bearer(claim string, value any) string {
 	return "authorization: Bearer " + must(s.issuer.Sign(map[string]any{"iss": standin.IssuerName, claim: value}))
 }
 
-// backend echoes x-used. It keeps WebSockets and the responses to x-hold open until the client leaves.
+// backend echoes x-used and x-ratelimit-remaining, tells what it has got in x-got, and answers with the status in
+// x-status. It keeps WebSockets and the responses to x-hold open until the client leaves.
 func backend(w http.ResponseWriter, r *http.Request) {
-	w.Header()["X-Used"] = r.Header["X-Used"]
+	w.Header()["X-Used"], w.Header()["X-Ratelimit-Remaining"] = r.Header["X-Used"], r.Header["X-Ratelimit-Remaining"]
+	w.Header().Set("X-Got", fmt.Sprint(r.RequestURI, " ", slices.Sorted(maps.Keys(r.Header))))
+	if status, err := strconv.Atoi(r.Header.Get("X-Status")); err == nil {
+		w.WriteHeader(status)
+	}
 	switch control := http.NewResponseController(w); {
+	case strings.HasSuffix(r.URL.Path, "/moved"):
+		w.Header().Del("X-Used")
+		http.Redirect(w, r, "http://localhost"+strings.TrimSuffix(r.URL.Path, "/moved"), http.StatusFound)
 	case r.Header.Get("Upgrade") != "":
 		if conn, _, err := control.Hijack(); err == nil {
 			defer conn.Close()

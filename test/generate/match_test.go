@@ -3,6 +3,7 @@ package generate_test
 import (
 	"cmp"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"regexp"
 	"strings"
@@ -30,9 +31,9 @@ var matchCases = []matchCase{
 	{"prefix", "path_prefix: /ocr", []string{
 		"/ocr", "/ocr/", "/ocr/a", "/OCR", "//ocr", "/x/../ocr", "/./ocr", "/x/%2e%2E/ocr", "/%6fcr", "/%4Fcr", "/ocr?a=/..",
 		"/ocr;a", `/x\..\ocr`, "/../ocr", "/ocr/%ff", "/ocr?%ff", "/ocr//..", "/ocr\nx-other: \xff",
-		"/x/..;/ocr", "/.;a/ocr",
+		"/x/..;/ocr", "/.;a/ocr", "/ocr/..", "/ocr%3Bx", "/%256fcr", "/ocr%2fa", "/x%5C..%5Cocr", "/x%2Fy/../ocr",
 	}},
-	{"exact", "path: /a-b/c_d.e~", []string{"/a-b/c_d.e~", "/a-b//c_d.e~/", "/a%2db/c%5Fd%2ee%7e", "/a-b/c_d.e~/?x"}},
+	{"exact", "path: /a-b/c_d.e~", []string{"/a-b/c_d.e~", "/a-b//c_d.e~/", "/a%2db/c%5Fd%2ee%7e", "/a-b/c_d.e~/?x", "/a-b;x/c_d.e~"}},
 	{"root", "path: /, hosts: [root.test]", []string{"root.test/", "root.test//", "root.test/?a", "root.test/a/.."}},
 	{"reserved", `path: "/v1:a+('$)"`, []string{"/v1:a+('$)", "/v1%3Aa%2b%28%27%24%29"}},
 	{"encoded", "path: /caf%C3%A9%20x", []string{"/caf%C3%A9%20x", "/caf%c3%a9%20x"}},
@@ -50,10 +51,9 @@ var matchCases = []matchCase{
 		"a." + strings.ToUpper(long+".:80/"+long) + "/?a\nx-long: a\nx-long: " + long,
 	}},
 	{"", "", []string{
-		"/", "/ocrx", "/x/ocr", "/?/ocr", "/ocr/..", "/ocr%3Bx", "/ocr%3f", "/%256fcr", "/a-b/c_dxe~", "/a-b/c_d.e~/x",
+		"/", "/ocrx", "/x/ocr", "/?/ocr", "/projects/group%2Fname", "/bucket/a//b", "/a-b/c_dxe~", "/a-b/c_d.e~/x",
 		"root.test/a", "/v1:aa'", "apixtest/", "api.test.x/", "xapi.test/", "wild.test/", "PUT /m", "/\nx-plan: freer",
 		"/\nx-plan: FREE", "/\nx-text: a",
-		"/a-b;x/c_d.e~", // Servlet containers drop this path parameter, but Envoy does not.
 	}},
 }
 
@@ -77,9 +77,9 @@ func TestEverySpellingIsCountedOnceAndExplainAgrees(t *testing.T) {
 			}
 		}
 	}
-	for _, path := range []string{"/ocr%2fa", "/x%5C..%5Cocr"} {
-		if s.want("400", path); !strings.Contains(s.explain(path), "400") {
-			t.Errorf("explain does not say that Envoy rejects %s", path)
+	for _, path := range []string{"/projects/group%2Fname", "/bucket/a//b", "/x/../y"} {
+		if got := s.send(path).header.Get("X-Got"); !strings.HasPrefix(got, path+" ") || strings.Contains(got, "Ratelimit") {
+			t.Errorf("%s reaches the backend as %s", path, got)
 		}
 	}
 
@@ -92,6 +92,68 @@ func TestEverySpellingIsCountedOnceAndExplainAgrees(t *testing.T) {
 			}
 			s.want(want, lines[0], lines[1:]...)
 		}
+	}
+}
+
+// The service matches in Go, and the guards and the selection match in Envoy. Whatever the service counts must get a
+// call, and a 503 without the service.
+func TestGuardsCoverEveryGeneratedPathThatTheServiceCounts(t *testing.T) {
+	policies := "domain: mesh\npolicies:\n" + matching("a", "path_prefix: /ocr", "fail_closed") +
+		matching("b", "path: /v1/log.in", "fail_closed") + matching("c", "path_prefix: /v1/caf%C3%A9, methods: [GET]", "fail_closed")
+	policies = strings.ReplaceAll(policies, "limit: 100", "limit: 100000")
+	words := []string{"ocr", "v1", "log.in", "caf%C3%A9", "x", "OCR", "ocrx", "a%20b"}
+	oddWords := []string{"", ".", "..", "..", "%2e", "%2E%2e", ".%2e", "%6fcr", "%256fcr", "log%2ein", "ocr;a", "..;", ";", "%2%65%2%65", "%252e%252e"}
+	oddSlashes := []string{"%2f", "%5C", `\`, "//", "%252f"}
+	random := rand.New(rand.NewPCG(1, 2))
+	var paths []string
+	isPlain := map[string]bool{}
+	for i := range 1500 {
+		path := ""
+		for range 1 + random.IntN(4) {
+			slash, word := "/", words[random.IntN(len(words))]
+			if i%4 > 0 && random.IntN(3) == 0 {
+				word = oddWords[random.IntN(len(oddWords))]
+			}
+			if i%4 > 0 && path != "" && random.IntN(6) == 0 {
+				slash = oddSlashes[random.IntN(len(oddSlashes))]
+			}
+			path += slash + word
+		}
+		paths, isPlain[path] = append(paths, path), isPlain[path] || i%4 == 0
+	}
+
+	all, selective := start(t, policies), setup{flags: []string{"--send", "matching"}}.start(t, policies)
+	status := func(s *stack, path string) (int, string) {
+		r := s.send(path)
+		defer r.Close()
+		return r.status, r.header.Get("X-Policy")
+	}
+	counted := map[string]bool{}
+	for _, path := range paths {
+		_, id := status(all, path)
+		if _, selected := status(selective, path); selected != id {
+			t.Errorf("%s is counted by %q, but with --send matching by %q", path, id, selected)
+		}
+		counted[path] = id != ""
+	}
+	all.killService()
+	selective.killService()
+	odd := 0
+	for _, path := range paths {
+		for _, s := range []*stack{all, selective} {
+			switch got, _ := status(s, path); {
+			case counted[path] && got != http.StatusServiceUnavailable:
+				t.Errorf("%s has a policy that fails closed, and gets %d without the service", path, got)
+			case !counted[path] && isPlain[path] && got != http.StatusOK:
+				t.Errorf("%s has no policy, and gets %d without the service", path, got)
+			}
+		}
+		if counted[path] && !isPlain[path] {
+			odd++
+		}
+	}
+	if odd < 200 {
+		t.Errorf("only %d odd spellings were counted, so the test shows little", odd)
 	}
 }
 
@@ -155,5 +217,9 @@ func TestTextsOfEveryLengthLoadAndMatch(t *testing.T) {
 	s := start(t, policies)
 	for _, request := range requests {
 		s.want("200 99", request[0], request[1:]...)
+	}
+	s.killService()
+	for _, request := range requests {
+		s.want("503", request[0], request[1:]...)
 	}
 }

@@ -1,6 +1,7 @@
 package generate_test
 
 import (
+	"fmt"
 	"io"
 	"strings"
 	"testing"
@@ -24,8 +25,8 @@ func (c client) wantUntouched(path string) {
 	c.want("200, 200, 200", "/uncovered")
 }
 
-func TestFailureModeDenyMakesThe503IfAllPoliciesFailClosed(t *testing.T) {
-	s := start(t, policyFile("closed.yaml"))
+func TestFailureModeDenyMakesThe503IfAllThatIsAskedAboutFailsClosed(t *testing.T) {
+	s := setup{flags: []string{"--send", "matching"}}.start(t, policyFile("closed.yaml"))
 	if !strings.Contains(s.config, "failure_mode_deny: true") || strings.Contains(s.config, "RBAC") {
 		t.Errorf("want failure_mode_deny and no rbac filter:\n%s", s.config)
 	}
@@ -34,9 +35,46 @@ func TestFailureModeDenyMakesThe503IfAllPoliciesFailClosed(t *testing.T) {
 	for _, kill := range []func(){s.redis.Kill, s.killService} {
 		kill()
 		s.wantUnavailable("/closed")
+		s.wantUnavailable("//closed")
 		s.edge.wantUnavailable("/closed", webSocket)
 		s.wantUntouched("/closed")
+		s.want("200", "/closedx")
 	}
+}
+
+func TestAUserKeepsTheirFailModeBesideAPolicyForGuests(t *testing.T) {
+	for _, key := range []string{"header: x-user", "jwt_claim: sub"} {
+		s := start(t, `domain: mesh
+policies:
+- {endpoint_id: user, per: {id: {`+key+`, if_missing: skip}}, replaces: [guest], sliding_window: {limit: 3, window: 1h}, fail_mode: fail_open}
+- {endpoint_id: guest, per: {client: client_address}, sliding_window: {limit: 1, window: 1h}, fail_mode: fail_closed}`)
+		s.killService()
+		s.want("200, 200, 200, 429", "/claim", "x-user: ann", s.bearer("sub", "ann"))
+		s.wantUnavailable("/claim")
+	}
+}
+
+func TestManyPoliciesShareFallbackBucketsAndNoneIsUnmetered(t *testing.T) {
+	policies := "domain: mesh\npolicies:\n"
+	for i := range 200 {
+		policies += fmt.Sprintf("- {endpoint_id: p%d, match: {path_prefix: /api/s%[1]d, methods: [%s]}, per: {client: client_address}, "+
+			"sliding_window: {limit: %d, window: 1d}, fail_mode: %s}\n", i, []string{"GET", "POST"}[i/2%2], 2+i/100, []string{"fail_open", "fail_closed"}[i%2])
+	}
+	s := start(t, policies)
+	s.killService()
+	for i := range 200 {
+		method, other := []string{"GET", "POST"}[i/2%2], []string{"POST", "GET"}[i/2%2]
+		path, client := fmt.Sprintf(" /api/s%d/x", i), fmt.Sprintf("%s10.0.0.%d", from, i)
+		s.want("200", other+path, client)
+		if i%2 == 1 {
+			s.want("503", method+path, client)
+			continue
+		}
+		s.want("200, 200", method+path, client)
+		s.send(method+path, client) // Some share the bucket of a stricter policy.
+		s.want("429", method+path, client)
+	}
+	s.want("200, 200, 200, 200", "/api/s200")
 }
 
 func TestEachPolicyKeepsItsFailMode(t *testing.T) {
@@ -75,6 +113,8 @@ func fallbackKeys(s *stack) {
 	for _, header := range []string{acme, other, "x-tenant: \xff", "x-no-tenant: yes"} {
 		s.want("200, 200, 429", "/open", header)
 	}
+	s.want("200, 200", "/open", acme, "x-tenant: 1")
+	s.want("429", "/open", "x-tenant: 2", acme)
 	s.edge.want("101, 101, 429", "/open", "x-tenant: socket", webSocket)
 	s.want("200, 429", "/claim", s.bearer("org", 12345671))
 	s.want("200, 429", "/claim", s.bearer("org", 12345672))

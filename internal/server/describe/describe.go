@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -42,9 +43,13 @@ func Policy(p *policy.Policy) PolicyText {
 		oldPolicyText: describeOld(p),
 	}
 	if r := p.Route; r != nil {
-		text.Match = r.String()
+		spec := match.SpecOf(p)
+		text.Match = spec.String()
 		for _, k := range r.Keys {
 			text.Match += ", per " + k.String()
+		}
+		if spec.BeforeAuth {
+			text.Match += ", before authentication"
 		}
 	}
 	if len(p.Limits) == 0 || p.Limits[0] == limit.None {

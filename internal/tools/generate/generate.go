@@ -1,13 +1,20 @@
-// Package generate writes the configuration of Envoy and Istio that enforces policies with match, per and cost.
+// Package generate writes the proxy configuration that enforces policies with match, per and cost.
 //
-//	generate.go  which policies are enforced, and what they need of Envoy
-//	match.go     match as Envoy's header matchers, and the same for a single request
-//	filters.go   the HTTP filters, the settings of the connection manager, and the cluster
-//	envoy.go     those as a fragment, or inserted into a file
-//	istio.go     those as EnvoyFilter resources
+// The filters describe each request to the service, which matches it. Only the guards, which act while the service is
+// down, are compiled from the policies.
 //
-// Configuration is written as YAML text. Text from a policy gets there only through quote, celString and literal, or
-// after package policy has restricted it to letters, digits and ".:_-".
+//	generate.go    which policies are enforced, and what they need of Envoy
+//	filters.go     the HTTP filters and the reply mapper: the one description that all targets share
+//	attributes.go  how each attribute of a request gets out of Envoy
+//	guards.go      the guard that denies what fails closed, and which requests a guard covers
+//	fallback.go    the guard that limits what fails open
+//	condition.go   conditions on headers, in the forms that those filters take
+//	cluster.go     the cluster of the service
+//	envoy.go       all that as a fragment; into.go inserts it into a file
+//	istio.go       all that as EnvoyFilter resources
+//
+// Configuration is written as YAML text. Text from a policy gets there only through quote and celString, or after
+// package policy has restricted it to letters, digits and ".:_-".
 package generate
 
 import (
@@ -17,6 +24,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -28,6 +37,20 @@ const (
 	NewestEnvoy = 40
 )
 
+// maxAttributes keeps the request descriptor within policy.MaxEntries. A header takes up to four entries.
+const maxAttributes = 60
+
+// Send says which requests a proxy asks the service about. With the zero value, the target chooses.
+type Send string
+
+// The choices.
+const (
+	// SendAll asks about every request, so that any new policy holds without generating again.
+	SendAll Send = "all"
+	// SendMatching asks only about requests that a policy may cover.
+	SendMatching Send = "matching"
+)
+
 // Config says for which proxy and service the configuration is.
 type Config struct {
 	// Host and Port are where the proxy reaches the gRPC port of the service.
@@ -37,6 +60,8 @@ type Config struct {
 	Envoy int
 	// Timeout is how long Envoy waits for the service. Default 50 ms.
 	Timeout time.Duration
+	// Send defaults to SendMatching for sidecars, and to SendAll for other proxies.
+	Send Send
 }
 
 // Generator writes the configuration for one domain.
@@ -45,53 +70,44 @@ type Generator struct {
 	Warnings []string
 
 	cfg    Config
-	domain string
+	domain *policy.Domain
+	hash   string
 	rules  []*rule
 }
 
-// rule is a policy with a Route.
+// rule is a policy with match, per or cost.
 type rule struct {
 	*policy.Policy
-	conditions []condition // no request meets two of them
-	releases   bool        // some policy that matches its descriptor needs the slot ID
-	replacedBy []*rule     // whenever those match
+	spec *match.Spec
 }
 
 // New checks that Envoy can enforce the policies of a domain.
 func New(domain *policy.Domain, cfg Config) (*Generator, error) {
 	cfg.Envoy, cfg.Timeout = cmp.Or(cfg.Envoy, NewestEnvoy), cmp.Or(cfg.Timeout, 50*time.Millisecond)
 	if cfg.Envoy < oldestEnvoy {
-		return nil, fmt.Errorf("the generated filter %s", cfg.needs(oldestEnvoy))
+		return nil, fmt.Errorf("the generated filter needs Envoy 1.%d (Istio 1.%d) or newer, but the target is "+
+			"Envoy 1.%d (Istio 1.%d)", oldestEnvoy, oldestEnvoy-IstioBehind, cfg.Envoy, cfg.Envoy-IstioBehind)
 	}
-	g, all := &Generator{cfg: cfg, domain: domain.Name()}, domain.Policies()
-	unreached := slices.DeleteFunc(slices.Clone(all), func(p *policy.Policy) bool { return p.Route != nil })
-	written := slices.Clone(unreached)
-	var errs []error
-	for _, p := range all {
-		if p.Route == nil {
-			continue
-		}
-		r := &rule{Policy: p, releases: needsSlotID(p)}
-		g.rules, unreached = append(g.rules, r), slices.DeleteFunc(unreached, r.reaches)
-		if err := g.prepare(r, written); err != nil {
-			errs = append(errs, fmt.Errorf("%s:%d: %s: %w", p.File, p.Line, p.Endpoint.ID, err))
-		}
+	g := &Generator{cfg: cfg, domain: domain, hash: proxies.Hash(domain)}
+	for _, p := range proxies.Matched(domain) {
+		g.rules = append(g.rules, &rule{Policy: p, spec: match.SpecOf(p)})
 	}
 	if len(g.rules) == 0 {
-		return nil, fmt.Errorf("no policy of domain %q has match or per: write them in place of descriptor", g.domain)
+		return nil, fmt.Errorf("no policy of domain %q has match or per: write them in place of descriptor", domain.Name())
 	}
-	for _, p := range unreached {
-		g.warn("%s:%d: %s has a descriptor that the generated filter does not send", p.File, p.Line, p.Endpoint.ID)
+	attributes := attributesOf(g.rules)
+	if len(attributes) > maxAttributes {
+		return nil, fmt.Errorf("the policies read %d headers, claims and the like, but a proxy can send %d: "+
+			"split them into domains", len(attributes), maxAttributes)
 	}
 	for _, r := range g.rules {
-		r.replacedBy = slices.DeleteFunc(slices.Clone(g.rules), func(by *rule) bool { return !by.alwaysReplaces(r) })
+		for _, k := range r.spec.Keys {
+			if k.Source == match.Header {
+				g.warn("a client can choose the header %s: set it in a trusted proxy or filter, or use jwt_claim", k.Field)
+			}
+		}
 	}
-	return g, errors.Join(errs...)
-}
-
-func (c Config) needs(minor int) string {
-	return fmt.Sprintf("needs Envoy 1.%d (Istio 1.%d) or newer, but the target is Envoy 1.%d (Istio 1.%d)",
-		minor, minor-IstioBehind, c.Envoy, c.Envoy-IstioBehind)
+	return g, g.checkDescriptors()
 }
 
 func (g *Generator) warn(format string, args ...any) {
@@ -100,58 +116,52 @@ func (g *Generator) warn(format string, args ...any) {
 	}
 }
 
-func needsSlotID(p *policy.Policy) bool { return p.IsRunning() || p.Running != nil || p.NeedsEnd() }
+// checkDescriptors looks at the policies with a written descriptor. One can refine a derived descriptor, for example
+// for a single tenant.
+func (g *Generator) checkDescriptors() error {
+	var errs []error
+	for _, p := range g.domain.Policies() {
+		if p.Route != nil {
+			continue
+		}
+		i := slices.IndexFunc(g.rules, func(r *rule) bool { return r.isRefinedBy(p) })
+		if i < 0 {
+			g.warn("%s:%d: %s has a descriptor that the generated filter does not send", p.File, p.Line, p.Endpoint.ID)
+		} else if r := g.rules[i]; r.conflictsWith(p) {
+			errs = append(errs, fmt.Errorf("%s:%d: %s: %s matches some of the same requests, and Envoy cannot tell which: "+
+				"give both a limit, and the same fail_mode, shadow and charge", r.File, r.Line, r.Endpoint.ID, p.Endpoint.ID))
+		}
+	}
+	return errors.Join(errs...)
+}
 
-// reaches tells whether a policy with a written descriptor can match that of r, such as one for a single tenant.
-func (r *rule) reaches(p *policy.Policy) bool {
+func (r *rule) isRefinedBy(p *policy.Policy) bool {
 	return slices.EqualFunc(r.Pattern, p.Pattern, func(a, b policy.Matcher) bool { return a.Key() == b.Key() }) &&
 		p.Pattern[0].Value() == r.Endpoint.ID
 }
 
-// prepare completes a rule, and returns why Envoy cannot enforce it.
-func (g *Generator) prepare(r *rule, written []*policy.Policy) (err error) {
-	cost := r.Route.Cost
-	for _, p := range written {
-		if !r.reaches(p) || len(p.Limits) == 0 || p.Limits[0] == limit.None {
-			continue
-		}
-		r.releases = r.releases || needsSlotID(p)
-		if cost.IsReported() != (p.Charging == limit.AfterResponse) ||
-			!p.Shadow && (!r.limits() || p.Endpoint.FailMode != r.Endpoint.FailMode) {
-			return fmt.Errorf("%s matches some of the same requests, and Envoy cannot tell which: "+
-				"give both a limit, and the same fail_mode, shadow and charge", p.Endpoint.ID)
-		}
+// conflictsWith tells whether a policy that refines r needs other guards or other attributes than r.
+func (r *rule) conflictsWith(p *policy.Policy) bool {
+	if len(p.Limits) == 0 || p.Limits[0] == limit.None {
+		return false
 	}
-	for _, k := range r.Route.Keys {
-		if k.Source == policy.FromHeader {
-			g.warn("a client can choose the header %s: set it in a trusted proxy or filter, or use jwt_claim", k.Field)
-		}
-	}
-	isFixed := func(l limit.Limit) bool { return l.Algorithm == limit.FixedWindow && !l.CountsRequests }
-	switch {
-	case g.cfg.Envoy < 40 && cmp.Or(cost.ResponseHeader, cost.RefundHeader) != "":
-		return fmt.Errorf("a cost from a response header %s", g.cfg.needs(40))
-	case g.cfg.Envoy < 38 && r.releases:
-		return fmt.Errorf("running, or counts: requests beside reported usage, %s", g.cfg.needs(38))
-	case cost.RefundHeader != "" && r.MaxCost == 0 && slices.ContainsFunc(r.Limits, isFixed):
-		return errors.New("a refund can arrive in the next fixed window: set max_cost to bound that")
-	}
-	r.conditions, err = conditions(r.Policy)
-	return err
+	isChargedAlike := r.spec.Cost.IsReported() == (p.Charging == limit.AfterResponse)
+	return !isChargedAlike || !p.Shadow && !r.fails(p.Endpoint.FailMode)
 }
 
-// limits tells whether r can deny a request.
-func (r *rule) limits() bool { return len(r.Limits) > 0 && !r.Shadow }
-
-func (r *rule) fails(mode limit.FailMode) bool { return r.limits() && r.Endpoint.FailMode == mode }
-
-func (r *rule) uses(source policy.KeySource) bool {
-	return slices.ContainsFunc(r.Route.Keys, func(k policy.Key) bool { return k.Source == source })
+// fails tells whether r can deny a request, and has this fail mode.
+func (r *rule) fails(mode limit.FailMode) bool {
+	return len(r.Limits) > 0 && !r.Shadow && r.Endpoint.FailMode == mode
 }
 
-// alwaysReplaces tells whether the match of r alone shows that it replaces another rule. Without the service, Envoy
-// does not look for missing keys.
-func (r *rule) alwaysReplaces(other *rule) bool {
-	maySkip := func(k policy.Key) bool { return k.IfMissing == policy.MissingSkip || len(r.Limits) == 0 }
-	return !r.Shadow && slices.Contains(r.Replaces, other.Endpoint.ID) && !slices.ContainsFunc(r.Route.Keys, maySkip)
+func attributesOf(rules []*rule) (all []match.Attribute) {
+	for _, r := range rules {
+		all = append(all, r.spec.Attributes()...)
+	}
+	return match.Sorted(all)
+}
+
+// filtered returns the elements that keep accepts.
+func filtered[T any](all []T, keep func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(all), func(element T) bool { return !keep(element) })
 }

@@ -31,32 +31,35 @@ func fragmentFor(t *testing.T, envoy int, policies ...string) (string, error) {
 	return g.Envoy(), nil
 }
 
-func TestAMissingFeatureNamesItsVersion(t *testing.T) {
-	for _, c := range []struct {
-		fields string
-		since  int
-	}{
-		{"cost: {header: a}", 36},
-		{`cost: {response_metadata: "a:b"}`, 36},
-		{"match: {}, running: {limit: 1, for_at_most: 1s}", 38},
-		{"cost: {response_header: a}", 40},
-		{"cost: {refund_header: a}, max_cost: 5", 40},
+func TestEveryFeatureWorksWithTheOldestEnvoy(t *testing.T) {
+	for _, fields := range []string{
+		"cost: {header: a}", `cost: {response_metadata: "a:b"}`, "match: {}, running: {limit: 1, for_at_most: 1s}",
+		"cost: {response_header: a}", "cost: {refund_header: a}",
 	} {
-		if _, err := fragmentFor(t, c.since, hourly+c.fields); err != nil {
-			t.Errorf("%s: %v", c.fields, err)
+		if _, err := fragmentFor(t, 36, hourly+fields); err != nil {
+			t.Errorf("%s: %v", fields, err)
 		}
-		want := fmt.Sprintf("needs Envoy 1.%d (Istio 1.%d)", c.since, c.since-8)
-		if _, err := fragmentFor(t, c.since-1, hourly+c.fields); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: got %v, want %q", c.fields, err, want)
+		const want = "needs Envoy 1.36 (Istio 1.28)"
+		if _, err := fragmentFor(t, 35, hourly+fields); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", fields, err, want)
 		}
+	}
+}
+
+func TestAThousandPoliciesTakeLessThan100kB(t *testing.T) {
+	var policies []string
+	for i := range 1000 {
+		policies = append(policies, fmt.Sprintf("match: {path_prefix: /api%d/service%d, methods: [GET, POST]}, per: {tenant: {header: x-tenant}}, "+
+			"token_bucket: {rate: %d/s}, fail_mode: %s", i%40, i, 10+i, []string{"fail_open", "fail_closed"}[i%2]))
+	}
+	if text, err := fragmentFor(t, 0, policies...); err != nil || len(text) > 100_000 {
+		t.Errorf("%d bytes, %v", len(text), err)
 	}
 }
 
 func TestPoliciesThatEnvoyCannotEnforceAreRejected(t *testing.T) {
 	for want, policies := range map[string][]string{
 		"has match or per": {hourly + "descriptor: [{key: a}]"},
-		"set max_cost":     {hourly + "cost: {refund_header: a}"},
-		"path is too long": {hourly + "match: {path: /@" + strings.Repeat("a", 100) + "}"},
 		"the same fail_mode": {
 			hourly + "per: {a: client_address}",
 			"descriptor: [{key: endpoint_id, value: p0}, {key: a, value: b}], token_bucket: {rate: 1/s}, fail_mode: fail_closed",

@@ -10,7 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/honestlimit/ratelimit/pkg/policy"
+	"github.com/honestlimit/ratelimit/internal/match"
 )
 
 // Into returns a configuration of Envoy with the generated parts inserted, in place of those of an earlier run. It
@@ -67,9 +67,11 @@ func managers(listener *yaml.Node) (found []*yaml.Node) {
 // intoManager edits one HttpConnectionManager. Inserted has what was put into each list of filters so far.
 func (g *Generator) intoManager(manager *yaml.Node, inserted map[*yaml.Node]string) error {
 	c := g.newChain()
-	c.directAddress = !strings.EqualFold(getText(manager, "use_remote_address"), "true") &&
-		get(manager, "original_ip_detection_extensions") == nil
-	if c.directAddress && c.uses(policy.FromClientAddress) {
+	if !strings.EqualFold(getText(manager, "use_remote_address"), "true") &&
+		get(manager, "original_ip_detection_extensions") == nil {
+		c.address = directAddress
+	}
+	if c.address == directAddress && c.uses(match.ClientAddress) {
 		g.warn("client_address is that of the connection. Behind a proxy, set use_remote_address: true and " +
 			"xff_num_trusted_hops, and generate again")
 	}
@@ -84,7 +86,6 @@ func (g *Generator) intoManager(manager *yaml.Node, inserted map[*yaml.Node]stri
 			return err
 		}
 	}
-	c.intoSettings(manager)
 	replies := ensure(manager, "local_reply_config", yaml.MappingNode)
 	if replies.Kind != yaml.MappingNode {
 		return errors.New("local_reply_config must be a mapping")
@@ -106,27 +107,27 @@ func (c *chain) intoFilters(filters *yaml.Node, inserted map[*yaml.Node]string) 
 		config := get(f, "typed_config")
 		switch {
 		case !isOfType(f, "ratelimit.v3.RateLimit"):
-		case getText(config, "domain") == c.domain:
+		case getText(config, "domain") == c.domain.Name():
 			return fmt.Errorf("the filter %s uses the domain %q already: remove it, or requests may count twice",
-				getText(f, "name"), c.domain)
-		case cmp.Or(getText(config, "metadata_namespace"), answers) == answers && !c.deniesOnError():
-			return fmt.Errorf("a decision of the filter %s would be taken for one of the generated filter: "+
-				"give it a metadata_namespace, which needs Envoy 1.39", getText(f, "name"))
+				getText(f, "name"), c.domain.Name())
 		}
-		if isOfType(f, "JwtAuthentication") && c.uses(policy.FromClaim) {
+		if isOfType(f, "JwtAuthentication") && c.uses(match.Claim) {
 			c.notePayloads(get(config, "providers"))
 		}
 	}
-	if c.uses(policy.FromClaim) && len(c.payloads) == 0 {
+	if c.uses(match.Claim) && len(c.payloads) == 0 {
 		return errors.New("jwt_claim needs a jwt_authn filter with a provider, in http_filters and in the filters of " +
 			"upgrade_configs: add one, or choose other listeners with --listener")
 	}
-	generated := list(c.filters())
+	c.isConsumed = func(string) bool { return len(own) > 1 }
+	f := c.filters()
+	generated := fmt.Sprint(f)
 	if earlier, ok := inserted[filters]; ok && earlier != generated {
 		return errors.New("http_filters is shared by a YAML alias with a listener of other settings: write it out")
 	}
 	inserted[filters] = generated
-	filters.Content = slices.Insert(own, len(own)-1, parseGenerated(generated).Content...)
+	filters.Content = slices.Insert(own, len(own)-1, parseGenerated(list(f.last)).Content...)
+	filters.Content = slices.Insert(filters.Content, 0, parseGenerated(list(slices.Concat(f.first, f.early))).Content...)
 	return nil
 }
 
@@ -138,18 +139,6 @@ func (c *chain) notePayloads(providers *yaml.Node) {
 			if key.Value = cmp.Or(key.Value, "payload"); !slices.Contains(c.payloads, key.Value) {
 				c.payloads = append(c.payloads, key.Value)
 			}
-		}
-	}
-}
-
-// intoSettings makes the manager normalize paths. Unescaping slashes is as safe as rejecting them, so that is kept.
-func (c *chain) intoSettings(manager *yaml.Node) {
-	for line := range strings.Lines(c.pathSettings()) {
-		name, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
-		if old := getText(manager, name); !strings.EqualFold(old, value) && !strings.HasPrefix(old, "UNESCAPE_") {
-			n := ensure(manager, name, yaml.ScalarNode)
-			n.Kind, n.Tag, n.Style, n.Value, n.Content = yaml.ScalarNode, "", 0, value, nil
-			c.warn("%s is now %s, for all routes of a listener: other spellings of a path would miss its policy", name, value)
 		}
 	}
 }
@@ -172,7 +161,7 @@ func (c *chain) checkResponseHeaders(manager *yaml.Node) (err error) {
 
 // intoClusters adds the cluster of the service. A transport_socket that the user has added to it for TLS stays.
 func (g *Generator) intoClusters(clusters *yaml.Node) {
-	cluster := parseGenerated(g.serviceCluster())
+	cluster := parseGenerated(g.newChain().serviceCluster())
 	i := slices.IndexFunc(clusters.Content, func(n *yaml.Node) bool { return getText(n, "name") == Name })
 	if i < 0 {
 		clusters.Content = slices.Insert(clusters.Content, 0, cluster)

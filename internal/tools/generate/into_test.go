@@ -89,7 +89,7 @@ func TestInto_KeepsCommentsAndIsIdempotent(t *testing.T) {
 				t.Errorf("%s: %q is lost", name, kept)
 			}
 		}
-		if json.Valid([]byte(file)) != json.Valid([]byte(once)) || strings.Count(once, "merge_slashes") != 2 {
+		if json.Valid([]byte(file)) != json.Valid([]byte(once)) || strings.Count(once, "body_format_override") != 2 {
 			t.Errorf("%s: want both listeners edited, in the same format:\n%s", name, once)
 		}
 	}
@@ -121,7 +121,6 @@ func TestInto_SaysWhyItCannotEditAFile(t *testing.T) {
 		{byPath, usersFile, "public nope", `name or port "nope"`},
 		{byClaim, usersFile, "", "listener second: jwt_claim needs a jwt_authn filter"},
 		{byPath, withFilter("mesh"), "", "the filter old uses the domain"},
-		{"match: {}, fail_mode: fail_open", withFilter("other"), "", "metadata_namespace"},
 		{byPath, strings.Replace(usersFile, "[{name: router}]", "*filters, use_remote_address: true", 1), "", "shared by a YAML alias"},
 		{
 			byPath + ", cost: {response_header: x-used}",

@@ -27,8 +27,9 @@ static_resources:
                 route: {cluster: backend, prefix_rewrite: /other, host_rewrite_literal: other.test, timeout: 0s}
                 request_headers_to_remove: [x-tenant]
               - match: {prefix: /, headers: [{name: x-no-route, present_match: false}]}
-                route: {cluster: backend, timeout: 0s}
+                route: {cluster: backend, timeout: 0s, internal_redirect_policy: {}}
           http_filters:
+          # $FILTERS
           - name: jwt
             typed_config:
               "@type": $TYPE.filters.http.jwt_authn.v3.JwtAuthentication
@@ -36,6 +37,7 @@ static_resources:
                 issuer:
                   local_jwks: {filename: $DIR/jwks.json}
               rules:
+              - {match: {prefix: /private}, requires: {provider_name: issuer}}
               - match: {prefix: /claim}
                 requires: {requires_any: {requirements: [{provider_name: issuer}, {allow_missing_or_failed: {}}]}}
           - name: usage

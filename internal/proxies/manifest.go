@@ -1,0 +1,225 @@
+// Package proxies tells whether a proxy can enforce the current policies.
+//
+// The service matches requests, so most edits of the policies reach every proxy by a hot reload. A proxy still has
+// three things from the moment at which it was generated: the attributes that it sends, the requests that it asks
+// about, and its rules for an outage of the service. Its Manifest says what those are.
+package proxies
+
+import (
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// The gRPC metadata of a proxy's health checks.
+const (
+	// ManifestHeader has Manifest.String.
+	ManifestHeader = "x-ratelimit-generated"
+	// NameHeader has the host name of the proxy.
+	NameHeader = "x-ratelimit-proxy"
+)
+
+// Manifest says what a proxy was generated for.
+type Manifest struct {
+	Domain string `json:"domain"`
+	// Hash is that of the function Hash. The proxy also sends it with each call.
+	Hash string `json:"hash"`
+	// Outage is a hash of what the outage rules depend on.
+	Outage string `json:"outage"`
+	// Attributes are those that the proxy sends beyond the fixed ones, by their match.Attribute.Key.
+	Attributes []string `json:"attributes,omitempty"`
+	// Part is set if the proxy leaves some policies to another.
+	Part match.Part `json:"part,omitempty"`
+	// Early is nil if the proxy has no stage before authentication. Late is always there.
+	Early *Selection `json:"early,omitempty"`
+	Late  Selection  `json:"late"`
+}
+
+// Selection says which requests a stage asks about: all, or those with one of the hosts or one of the paths.
+type Selection struct {
+	All bool `json:"all,omitempty"`
+	// Hosts are as in match.Alternative.
+	Hosts []string `json:"hosts,omitempty"`
+	// Paths and Prefixes are in lower case.
+	Paths    []string `json:"paths,omitempty"`
+	Prefixes []string `json:"prefixes,omitempty"`
+}
+
+// String encodes the manifest for a header, without any character that means something in Envoy's format strings.
+func (m *Manifest) String() string {
+	text, _ := json.Marshal(m) // It has only strings, booleans and lists.
+	return base64.RawURLEncoding.EncodeToString(text)
+}
+
+// ParseManifest is the inverse of Manifest.String.
+func ParseManifest(text string) (*Manifest, error) {
+	var m Manifest
+	raw, err := base64.RawURLEncoding.DecodeString(text)
+	if err != nil || json.Unmarshal(raw, &m) != nil || m.Domain == "" {
+		return nil, errors.New(ManifestHeader + " is not as ratelimit generate has written it")
+	}
+	return &m, nil
+}
+
+// Matched returns the policies of a domain that have match, per or cost.
+func Matched(d *policy.Domain) []*policy.Policy {
+	return slices.DeleteFunc(d.Policies(), func(p *policy.Policy) bool { return match.SpecOf(p) == nil })
+}
+
+// Hash returns a hash of all that the configuration of a proxy depends on in the policies. A proxy that sends it is
+// current. One that sends another may be so too, which only its Manifest tells.
+func Hash(d *policy.Domain) string {
+	hash := sha256.New()
+	fmt.Fprintln(hash, OutageHash(d))
+	for _, p := range Matched(d) {
+		s := match.SpecOf(p)
+		fmt.Fprintf(hash, "%#v %v %v %v\n", s.Alternatives, s.Attributes(), s.BeforeAuth, NeedsCall(p))
+	}
+	return short(hash.Sum(nil))
+}
+
+// OutageHash returns a hash of what a proxy does while the service is down.
+func OutageHash(d *policy.Domain) string {
+	hash := sha256.New()
+	for _, p := range Matched(d) {
+		if p.Shadow || len(p.Limits) == 0 && len(p.Replaces) == 0 {
+			continue
+		}
+		s := match.SpecOf(p)
+		fmt.Fprintf(hash, "%q %#v %#v %v %q", s.ID, s.Alternatives, p.Route.Keys, s.BeforeAuth, p.Replaces)
+		fmt.Fprintln(hash, len(p.Limits) > 0, p.Endpoint.FailMode)
+		if p.Endpoint.FailMode == limit.FailOpen {
+			fmt.Fprintf(hash, "%#v %#v %#v %d %d\n", p.Limits, p.Endpoint.Fallback, s.Cost, p.MinCost, p.MaxCost)
+		}
+	}
+	return short(hash.Sum(nil))
+}
+
+func short(hash []byte) string { return hex.EncodeToString(hash[:5]) }
+
+// NeedsCall tells whether a request needs a call because p covers it. An exemption matters only beside another policy.
+func NeedsCall(p *policy.Policy) bool { return len(p.Limits) > 0 || p.Metadata != nil }
+
+// Gap is a policy that a proxy cannot enforce.
+type Gap struct {
+	Policy string `json:"policy"`
+	// Why completes the sentence "The proxy ...". It has words from the policies, and none from the proxy.
+	Why string `json:"why"`
+}
+
+// Report compares a proxy with the current policies. The zero value means that it is current.
+type Report struct {
+	Gaps []Gap
+	// HasOldOutageRules is true if the proxy would follow older policies while the service is down.
+	HasOldOutageRules bool
+}
+
+// Compare holds the manifest against the policies of its domain.
+func (m *Manifest) Compare(d *policy.Domain) (r Report) {
+	r.HasOldOutageRules = m.Outage != OutageHash(d)
+	for _, p := range Matched(d) {
+		if why := m.gap(p); why != "" {
+			r.Gaps = append(r.Gaps, Gap{Policy: p.Endpoint.ID, Why: why})
+		}
+	}
+	return r
+}
+
+func (m *Manifest) gap(p *policy.Policy) (why string) {
+	s := match.SpecOf(p)
+	if !m.Part.Has(s) {
+		return ""
+	}
+	for _, a := range s.Attributes() {
+		if !slices.Contains(m.Attributes, a.Key()) {
+			return "does not send " + a.String()
+		}
+	}
+	switch {
+	case !NeedsCall(p):
+		return ""
+	case s.BeforeAuth && m.Early == nil:
+		return "has no filter before authentication"
+	case s.BeforeAuth && !m.Early.covers(s), !s.BeforeAuth && !m.Late.covers(s):
+		return "does not call the service for " + s.String()
+	default:
+		return ""
+	}
+}
+
+// covers tells whether the stage asks about every request that a spec covers.
+func (s *Selection) covers(spec *match.Spec) bool {
+	for i := range spec.Alternatives {
+		if a := &spec.Alternatives[i]; !s.All && !s.coversPath(&a.Path) && !s.coversHosts(a.Hosts) {
+			return false
+		}
+	}
+	return true
+}
+
+func (s *Selection) coversPath(p *match.Path) bool {
+	text, isPrefix := p.Literal()
+	if !isPrefix && slices.Contains(s.Paths, text) {
+		return true
+	}
+	return slices.ContainsFunc(s.Prefixes, func(prefix string) bool { return strings.HasPrefix(text+"/", prefix+"/") })
+}
+
+func (s *Selection) coversHosts(hosts []string) bool {
+	for _, host := range hosts {
+		if !slices.ContainsFunc(s.Hosts, func(pattern string) bool { return match.CoversHost(pattern, host) }) {
+			return false
+		}
+	}
+	return len(hosts) > 0
+}
+
+// maxSelected bounds the hosts and the paths of a selection, which Envoy tests for every request.
+const maxSelected = 64
+
+// Select returns a short selection that covers the specs. The more there are, the wider it is.
+func Select(specs []*match.Spec) Selection {
+	for depth := 16; depth > 0; depth-- {
+		if s := selectSegments(specs, depth); len(s.Hosts) <= maxSelected && len(s.Paths)+len(s.Prefixes) <= maxSelected {
+			return s
+		}
+	}
+	return Selection{All: true}
+}
+
+// selectSegments selects each alternative by at most so many segments of its path, or else by its hosts.
+func selectSegments(specs []*match.Spec, depth int) (s Selection) {
+	for _, spec := range specs {
+		for i := range spec.Alternatives {
+			a := &spec.Alternatives[i]
+			text, isPrefix := a.Path.Literal()
+			if segments := strings.Split(text, "/"); len(segments) > 1+depth {
+				text, isPrefix = strings.Join(segments[:1+depth], "/"), true
+			}
+			switch {
+			case text == "" && a.Hosts == nil:
+				return Selection{All: true}
+			case text == "":
+				s.Hosts = append(s.Hosts, a.Hosts...)
+			case isPrefix:
+				s.Prefixes = append(s.Prefixes, text)
+			default:
+				s.Paths = append(s.Paths, text)
+			}
+		}
+	}
+	for _, list := range [...]*[]string{&s.Hosts, &s.Paths, &s.Prefixes} {
+		slices.Sort(*list)
+		*list = slices.Compact(*list)
+	}
+	return s
+}

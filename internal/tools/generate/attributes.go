@@ -1,0 +1,164 @@
+package generate
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/honestlimit/ratelimit/internal/match"
+)
+
+// notes is the namespace of the dynamic metadata that the generated filters write.
+const notes = Name
+
+func constant(key, value string) string {
+	return fmt.Sprintf("generic_key: {descriptor_key: %s, descriptor_value: %s}", key, quote(value))
+}
+
+// fromHeader returns the action that sends the first value of a header, if there is one.
+func fromHeader(key, header string) string {
+	return fmt.Sprintf("request_headers: {descriptor_key: %s, header_name: %s, skip_if_absent: true}", key, quote(header))
+}
+
+// fromMetadata returns the action that sends text from dynamic metadata.
+func fromMetadata(key, namespace string, path []string, more string) string {
+	steps := make([]string, len(path))
+	for i, step := range path {
+		steps[i] = "{key: " + quote(step) + "}"
+	}
+	return fmt.Sprintf("metadata: {descriptor_key: %s, metadata_key: {key: %s, path: [%s]}%s}",
+		quote(key), quote(namespace), strings.Join(steps, ", "), more)
+}
+
+const ifPresent = ", skip_if_absent: true"
+
+// expression returns the action that sends the value of a CEL expression. Unlike the others it sends an empty value
+// too, by which the service tells a request without an attribute from a proxy that does not know of it.
+func expression(key, cel string) string {
+	return fmt.Sprintf(`extension:
+  name: expr
+  typed_config:
+    "@type": %srate_limit_descriptors.expr.v3.Descriptor
+    descriptor_key: %s
+    text: %s`, extensions, quote(key), quote(cel))
+}
+
+// actionsFor returns the actions that send an attribute.
+func (s *stage) actionsFor(a match.Attribute) []string {
+	switch a.Source {
+	case match.Header:
+		actions := []string{
+			expression(a.Key(), headerValue(a.Field, "''")), fromHeader(a.As(match.FirstValue).Key(), a.Field),
+		}
+		if s.isConsumed(a.Field) {
+			for _, noted := range []match.Attribute{a.As(match.SentHeader), a.As(match.SentFirstValue)} {
+				actions = append(actions, fromHeader(noted.Key(), noteFor(noted)))
+			}
+		}
+		return actions
+	case match.ResponseHeader:
+		return []string{fromMetadata(a.Key(), notes, []string{a.Key()}, ifPresent)}
+	case match.ResponseMetadata:
+		path := strings.Split(a.Field, ":")
+		number, exists := metadataValue(path)
+		millionths := fmt.Sprintf("%s && type(%s) == double && %[2]s >= 0.0 ? "+
+			"int((%[2]s < 1e12 ? %[2]s : 1e12) * 1e6 + 0.5) : ''",
+			exists, number)
+		return []string{
+			fromMetadata(a.Key(), path[0], path[1:], ifPresent), expression(a.As(match.Millionths).Key(), millionths),
+		}
+	default:
+		return []string{expression(a.Key(), s.valueOf(a))}
+	}
+}
+
+// noteFor returns the private header that has an attribute.
+func noteFor(a match.Attribute) string {
+	return match.PrivateHeader + strings.ReplaceAll(string(a.Source), "_", "-") + "." + a.Field
+}
+
+// notedHeaders returns the mutations that note the headers which a filter may remove.
+func (c *chain) notedHeaders() (mutations []string) {
+	for _, a := range attributesOf(c.rules) {
+		if a.Source == match.Header && c.isConsumed(a.Field) {
+			mutations = append(mutations,
+				noteHeader(noteFor(a.As(match.SentHeader)), "%CEL("+headerValue(a.Field, "''")+")%"),
+				noteHeader(noteFor(a.As(match.SentFirstValue)), "%REQ("+a.Field+")%"))
+		}
+	}
+	return mutations
+}
+
+// responseReaders returns the filter that keeps response headers for the call at the end, if any is needed.
+func (c *chain) responseReaders() []string {
+	var rules []string
+	for _, a := range attributesOf(c.rules) {
+		if a.Source == match.ResponseHeader {
+			rules = append(rules, fmt.Sprintf("{header: %s, on_header_present: {metadata_namespace: %s, key: %s}}",
+				quote(a.Field), notes, quote(a.Key())))
+		}
+	}
+	if rules == nil {
+		return nil
+	}
+	return []string{filter(".response", "Keeps these headers of the response for the call at its end.",
+		"header_to_metadata.v3.Config", "response_rules:"+list(rules))}
+}
+
+// valueOf returns the CEL expression for an attribute of the request. Its value is empty if the request has none.
+func (c *chain) valueOf(a match.Attribute) string {
+	switch a.Source {
+	case match.Header:
+		if c.isConsumed(a.Field) {
+			return headerValue(a.Field, headerValue(noteFor(a.As(match.SentHeader)), "''"))
+		}
+		return headerValue(a.Field, "''")
+	case match.ClientAddress:
+		return headerValue(clientHeader, "''")
+	case match.MTLSIdentity:
+		return identityValue()
+	default:
+		return c.claimValue(a.Field)
+	}
+}
+
+// headerValue has all values of a repeated header, between commas.
+func headerValue(name, otherwise string) string {
+	return fmt.Sprintf("%s in request.headers ? request.headers[%[1]s] : %s", celString(name), otherwise)
+}
+
+func identityValue() (cel string) {
+	for _, field := range []string{"uri_san", "dns_san", "subject"} {
+		cel += fmt.Sprintf("has(connection.%s_peer_certificate) ? connection.%[1]s_peer_certificate : ", field)
+	}
+	return cel + "''"
+}
+
+func (c *chain) claimValue(name string) (cel string) {
+	for _, payload := range c.payloads {
+		cel += scalarIfExists([]string{"envoy.filters.http.jwt_authn", payload, name})
+	}
+	return cel + "''"
+}
+
+// scalarIfExists begins a conditional expression whose value is the text or the integer at a path of dynamic metadata.
+// Envoy would print a number with six digits, and so give different tenants one bucket. From 2^53 on, it has lost
+// digits already. An overflow in int would drop the descriptor.
+func scalarIfExists(path []string) string {
+	value, exists := metadataValue(path)
+	return fmt.Sprintf("%s ? (type(%s) == string ? %[2]s : "+
+		"type(%[2]s) == double && %[2]s * %[2]s < 8.1e31 ? int(%[2]s) : '') : ", exists, value)
+}
+
+// metadataValue returns the expression for a path of dynamic metadata, and the one that tells whether it exists. An
+// error in either would drop the descriptor, and let the request pass without a call.
+func metadataValue(path []string) (value, exists string) {
+	value = "metadata.filter_metadata"
+	var tests []string
+	for i, step := range path {
+		if i > 1 {
+			tests = append(tests, "type("+value+") == map")
+		}
+		tests, value = append(tests, celString(step)+" in "+value), value+"["+celString(step)+"]"
+	}
+	return value, strings.Join(tests, " && ")
+}

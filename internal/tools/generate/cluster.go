@@ -1,0 +1,45 @@
+package generate
+
+import (
+	"fmt"
+	"net/netip"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/proxies"
+)
+
+// serviceCluster returns the cluster of the service. It uses no replica that is down, and does not wait if all are.
+// Its health checks tell the service what the proxy was generated for, also while there is no traffic.
+func (c *chain) serviceCluster() string {
+	discovery := "STRICT_DNS\ndns_lookup_family: V4_PREFERRED"
+	if _, err := netip.ParseAddr(c.cfg.Host); err == nil {
+		discovery = "STATIC"
+	}
+	return fmt.Sprintf(`name: %s
+type: %s
+connect_timeout: %[7]s
+load_assignment:
+  cluster_name: %[1]s
+  endpoints:
+  - lb_endpoints:
+    - endpoint: {address: {socket_address: {address: %[3]s, port_value: %d}}}
+typed_extension_protocol_options:
+  envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
+    "@type": %supstreams.http.v3.HttpProtocolOptions
+    explicit_http_config: {http2_protocol_options: {connection_keepalive: {interval: 10s, timeout: %[8]s}}}
+health_checks:
+- timeout: %[6]s
+  interval: 1s
+  no_traffic_interval: 1s
+  unhealthy_threshold: 2
+  healthy_threshold: 1
+  grpc_health_check:
+    authority: ratelimit
+    initial_metadata:
+    - header: {key: %[9]s, value: "%%HOSTNAME%%"}
+    - header: {key: %s, value: %s}
+common_lb_config: {healthy_panic_threshold: {value: 0}}`,
+		Name, discovery, quote(c.cfg.Host), c.cfg.Port, extensions, seconds(max(c.cfg.Timeout, time.Second/2)),
+		seconds(max(c.cfg.Timeout, time.Second)), seconds(max(c.cfg.Timeout, 2*time.Second)),
+		proxies.NameHeader, proxies.ManifestHeader, c.manifest())
+}

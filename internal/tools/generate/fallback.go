@@ -1,0 +1,207 @@
+package generate
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// Envoy tests each entry of the fallback for every request. Up to maxOwnBuckets policies that costs nothing measurable.
+// Beyond that, policies with the same keys are divided into at most sharedBuckets groups.
+const (
+	maxOwnBuckets = 50
+	sharedBuckets = 8
+)
+
+// bucket is a token bucket in Envoy that limits the requests of some rules while the service is down.
+type bucket struct {
+	id    string
+	rules []*rule
+	limit limit.Limit
+	keys  []match.Key
+	cost  string // the hits_addend, "" for 1
+}
+
+// failOpen returns the filter that limits the requests of some rules which the service has not decided.
+func (s *stage) failOpen(rules []*rule) string {
+	var entries, descriptors []string
+	for _, b := range s.buckets(rules) {
+		entry, descriptor := s.bucketConfig(b)
+		entries, descriptors = append(entries, entry...), append(descriptors, descriptor)
+	}
+	return filter(s.suffix()+".fail_open", "Limits these requests in this Envoy if the service gave no decision.",
+		"local_ratelimit.v3.LocalRateLimit", fmt.Sprintf(`stat_prefix: ratelimit_fallback
+filter_enabled: {default_value: {numerator: 100}}
+filter_enforced: {default_value: {numerator: 100}}
+rate_limited_as_resource_exhausted: true
+max_dynamic_descriptors: 10000
+rate_limits:%s
+descriptors:%s`, list(entries), list(descriptors)))
+}
+
+// buckets returns a bucket for each limit of the rules, or fewer if there are many.
+func (s *stage) buckets(rules []*rule) (all []*bucket) {
+	for _, r := range rules {
+		limits, isOwn := fallback(r)
+		for i, l := range limits {
+			b := &bucket{id: r.Endpoint.ID, rules: []*rule{r}, limit: l}
+			if i > 0 {
+				b.id += "/" + strconv.Itoa(1+i)
+			}
+			for k, key := range r.spec.Keys {
+				if isOwn && !r.Route.Keys[k].Shared {
+					b.keys = append(b.keys, key)
+				}
+			}
+			if l.Tokens() == 0 { // Before 1.39, Envoy rejects an empty bucket.
+				b.limit, b.cost = limit.NewFixedWindow(1, time.Second), "\nhits_addend: {number: 2} # never fits"
+			} else if isOwn && !l.CountsRequests {
+				b.cost = fallbackCost(r)
+			}
+			all = append(all, b)
+		}
+	}
+	if len(rules) <= maxOwnBuckets {
+		return all
+	}
+	s.warn("more than %d policies fail open, so while the service is down several share the bucket of the strictest",
+		maxOwnBuckets)
+	return shared(all)
+}
+
+// shared merges buckets with the same keys and the same cost. Neighbours by rate share the lowest rate and the smallest
+// burst among them, so no policy gets more than its own limit.
+func shared(all []*bucket) (fewer []*bucket) {
+	type kind struct{ buckets []*bucket }
+	kinds := make([]*kind, len(all))
+	for i, b := range all {
+		kinds[i] = &kind{[]*bucket{b}}
+	}
+	identity := func(k *kind) any {
+		attributes := make([]match.Attribute, len(k.buckets[0].keys))
+		for i, key := range k.buckets[0].keys {
+			attributes[i] = key.Attribute
+		}
+		return []any{match.Sorted(attributes), k.buckets[0].cost}
+	}
+	for _, k := range merged(kinds, identity, func(into, k *kind) { into.buckets = append(into.buckets, k.buckets...) }) {
+		slices.SortStableFunc(k.buckets, func(a, b *bucket) int { return cmp.Compare(a.perSecond(), b.perSecond()) })
+		for group := range slices.Chunk(k.buckets, (len(k.buckets)+sharedBuckets-1)/sharedBuckets) {
+			fewer = append(fewer, strictest(group))
+		}
+	}
+	return fewer
+}
+
+func (b *bucket) perSecond() float64 { return float64(b.limit.Tokens()) / b.limit.Window().Seconds() }
+
+// strictest returns one bucket for several, of which the first has the lowest rate.
+func strictest(group []*bucket) *bucket {
+	one := *group[0]
+	burst := one.limit.Tokens()
+	for _, b := range group[1:] {
+		burst = min(burst, b.limit.Tokens())
+		if !slices.Contains(one.rules, b.rules[0]) {
+			one.rules = append(one.rules, b.rules[0])
+		}
+	}
+	window := time.Duration(float64(one.limit.Window()) * float64(burst) / float64(one.limit.Tokens()))
+	one.limit = limit.NewFixedWindow(burst, max(window, time.Microsecond))
+	return &one
+}
+
+// bucketConfig returns the entries of rate_limits that charge a bucket, and its entry of descriptors.
+func (s *stage) bucketConfig(b *bucket) (entries []string, descriptor string) {
+	undecided := condition{{absent(s.name.MarkHeader())}, {absent(redirectsHeader)}}
+	var selections [][]string
+	longest := 0
+	for _, c := range s.covered(b.rules) {
+		actions := slices.Concat(undecided, c).actions(policy.RouteKey, b.id)
+		selections, longest = append(selections, actions), max(longest, len(actions))
+	}
+	values := slices.Repeat([]string{fmt.Sprintf("{key: %s, value: %s}", policy.RouteKey, quote(b.id))}, longest)
+	values = append(values, `{key: proxied, value: "true"}`)
+	rest := []string{expression("proxied", "has(xds.cluster_name)")}
+	for _, k := range b.keys {
+		actions, keys := s.fallbackKey(k)
+		rest, values = append(rest, actions...), append(values, keys)
+	}
+	for _, actions := range selections { // To reach one bucket, all descriptors need the same number of entries.
+		padding := slices.Repeat([]string{constant(policy.RouteKey, b.id)}, longest-len(actions))
+		entries = append(entries, "actions:"+list(slices.Concat(actions, padding, rest))+b.cost)
+	}
+	return entries, fmt.Sprintf("entries: [%s]\ntoken_bucket: %s", strings.Join(values, ", "), tokenBucket(b.limit))
+}
+
+// fallbackKey returns the actions for a key that no service normalizes, and the entries that match any of their values.
+func (s *stage) fallbackKey(k match.Key) (actions []string, entries string) {
+	value := s.valueOf(k.Attribute)
+	switch {
+	case k.Source == match.Header: // A repeated header must not give a new bucket.
+		value = fmt.Sprintf("(%s).contains(',') ? ',' : (%[1]s)", value)
+	case k.Source == match.ClientAddress && s.address == remoteAddress:
+		// In CEL, the address has a port, which is 0 if it comes from x-forwarded-for. All IPv4-mapped ones are in one /64.
+		return []string{
+			"masked_remote_address: {v4_prefix_mask_len: 32, v6_prefix_mask_len: 64}",
+			expression("mapped", "source.port == 0 && source.address.startsWith('[::ffff:') ? source.address : ''"),
+		}, "{key: masked_remote_address}, {key: mapped}"
+	}
+	return []string{expression(k.Name, value)}, "{key: " + quote(k.Name) + "}"
+}
+
+// headerCost returns the hits_addend for a request header, with bounds unless they are 0. Envoy drops a descriptor
+// whose cost is no number up to a billion. A backend may read any number from "+5", "1e3" or a repeated header, so
+// everything but digits costs that billion.
+func headerCost(name string, minCost, maxCost int64) string {
+	value := "request.headers[" + celString(name) + "]"
+	isValid := value + ".matches('^[0-9]{1,9}$')"
+	if maxCost > 0 {
+		isValid += fmt.Sprintf(" && int(%s) <= %d", value, maxCost)
+	}
+	if minCost > 0 {
+		value = fmt.Sprintf("(int(%s) < %d ? '%[2]d' : %[1]s)", value, minCost)
+	}
+	return "\nhits_addend:\n  format: " + quote(fmt.Sprintf(
+		"%%CEL(%s in request.headers ? (%s ? %s : '1000000000') : '%d')%%", celString(name), isValid, value, max(1, minCost)))
+}
+
+// fallbackCost returns the hits_addend with the bounds that the service would apply.
+func fallbackCost(r *rule) string {
+	switch {
+	case r.Route.Cost.Header != "":
+		return headerCost(r.Route.Cost.Header, r.MinCost, r.MaxCost)
+	case r.MinCost > 1:
+		return fmt.Sprintf("\nhits_addend: {number: %d}", r.MinCost)
+	default:
+		return ""
+	}
+}
+
+// fallback returns the limits of a rule without the service, and whether they are its own, with a bucket for each key.
+func fallback(r *rule) (limits []limit.Limit, isOwn bool) {
+	isZero := func(l limit.Limit) bool { return l.Tokens() == 0 }
+	if rate := r.Endpoint.Fallback; rate.Period > 0 && !slices.ContainsFunc(r.Limits, isZero) {
+		return []limit.Limit{limit.NewTokenBucket(max(1, rate.Micro/rate.Period)*limit.Micro, rate)}, false
+	}
+	if r.IsRunning() { // Envoy cannot count concurrent requests, so it allows as many per second.
+		return []limit.Limit{limit.NewFixedWindow(r.Limits[0].Capacity, time.Second)}, true
+	}
+	return r.Limits, true
+}
+
+// tokenBucket writes a limit as a TokenBucket of Envoy, whose interval is at least 50 ms.
+func tokenBucket(l limit.Limit) string {
+	tokens, interval := l.Tokens(), l.Window()
+	for ; interval < 50*time.Millisecond; interval *= 10 {
+		tokens = min(10*tokens, limit.MaxCapacity)
+	}
+	return fmt.Sprintf("{max_tokens: %d, tokens_per_fill: %d, fill_interval: %s}",
+		l.Tokens(), tokens, seconds((interval + time.Millisecond - 1).Truncate(time.Millisecond)))
+}

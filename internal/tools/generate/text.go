@@ -1,0 +1,43 @@
+package generate
+
+import (
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// list writes a YAML block sequence that follows a key.
+func list[T any](items []T) string {
+	var text strings.Builder
+	for _, item := range items {
+		text.WriteString("\n- " + indent(fmt.Sprint(item)))
+	}
+	return text.String()
+}
+
+// indent indents all lines but the first.
+func indent(text string) string { return strings.ReplaceAll(text, "\n", "\n  ") }
+
+// quote writes text as a YAML string. The escapes of Go are also those of YAML.
+func quote(text string) string { return strconv.Quote(text) }
+
+var unsafeInCEL = regexp.MustCompile(`[^\w.:/-]`)
+
+// celString writes text as a CEL string without any character that means something to CEL or to a format string.
+func celString(text string) string {
+	return "'" + unsafeInCEL.ReplaceAllStringFunc(text, func(c string) string {
+		return fmt.Sprintf(`\U%08x`, []rune(c)[0])
+	}) + "'"
+}
+
+func celList(texts []string) string {
+	quoted := make([]string, len(texts))
+	for i, text := range texts {
+		quoted[i] = celString(text)
+	}
+	return "[" + strings.Join(quoted, ", ") + "]"
+}
+
+func seconds(d time.Duration) string { return strconv.FormatFloat(d.Seconds(), 'f', -1, 64) + "s" }
