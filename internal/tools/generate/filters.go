@@ -328,8 +328,8 @@ func (c *chain) manifest() *proxies.Manifest {
 func (c *chain) mapper() string {
 	var causes []string
 	for _, s := range c.stages() {
-		if s.deniesOnError() {
-			causes = append(causes, "response.code_details == 'rate_limiter_error'")
+		if s.deniesOnError() { // The error of another ratelimit filter has the same details, and by default the status 500.
+			causes = append(causes, "response.code_details == 'rate_limiter_error' && response.code == 503")
 		} else {
 			causes = append(causes, "response.code_details.startsWith('rbac_access_denied_matched_policy["+Name+"')")
 		}
