@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
+
+	"github.com/alecthomas/kong"
 
 	"github.com/honestlimit/ratelimit/internal/tools/generate"
 )
@@ -13,9 +16,23 @@ type generateEnvoyCmd struct {
 	generateFlags
 
 	Service      string       `env:"-" required:"" placeholder:"HOST:PORT" help:"Where Envoy reaches the gRPC port of the service."`
-	Into         string       `env:"-" placeholder:"FILE" help:"Print this Envoy configuration with the generated parts inserted. The file is not changed."`
+	Into         string       `env:"-" placeholder:"FILE" help:"Print this bootstrap, LDS or CDS file with the generated parts inserted. The file is not changed."`
 	Listener     []string     `env:"-" placeholder:"NAME" help:"With --into, edit only the listeners with these names or ports."`
+	Remove       removeFlag   `env:"-" help:"With --into, print the file without the generated parts. Needs neither --policies nor --service."`
 	EnvoyVersion minorVersion `env:"-" default:"1.40" help:"Oldest version of Envoy that gets the configuration."`
+}
+
+// removeFlag is --remove.
+type removeFlag bool
+
+// BeforeApply is the hook by which kong lets a flag that is given make the required ones optional.
+func (removeFlag) BeforeApply(ctx *kong.Context, given *kong.Path) error {
+	if isOn, _ := ctx.FlagValue(given.Flag).(removeFlag); isOn {
+		for _, flag := range ctx.Flags() {
+			flag.Required = false
+		}
+	}
+	return nil
 }
 
 // Help implements kong.HelpProvider.
@@ -24,37 +41,72 @@ func (generateEnvoyCmd) Help() string {
 requests, so most edits of the policies need only a hot reload. The status page says when a proxy needs generating
 again. Redirect the output to another file than that of --into.
 
-  ratelimit generate envoy --policies policies/ --service ratelimit:8081 --into envoy.yaml > envoy.limited.yaml`
+  ratelimit generate envoy --policies policies/ --service ratelimit:8081 --into envoy.yaml > envoy.limited.yaml
+  ratelimit generate envoy --remove --into envoy.limited.yaml > envoy.yaml`
 }
 
 // Run prints the configuration.
 func (c *generateEnvoyCmd) Run(s *streams) error {
-	if c.Into == "" && len(c.Listener) > 0 {
+	switch {
+	case c.Into == "" && len(c.Listener) > 0:
 		return &usageError{command: "generate envoy", err: errors.New("--listener: needs --into")}
+	case c.Into == "" && bool(c.Remove):
+		return &usageError{command: "generate envoy", err: errors.New("--remove: needs --into")}
+	case bool(c.Remove):
+		return c.remove(s)
+	default:
+		return c.run(s, c.Service, int(c.EnvoyVersion), c.write)
 	}
-	return c.run(s, c.Service, int(c.EnvoyVersion), c.write)
 }
 
 func (c *generateEnvoyCmd) write(g *generate.Generator) (string, error) {
-	const maxSize = 16 << 20
 	if c.Into == "" {
 		return g.Envoy(), nil
 	}
-	file, err := os.Open(c.Into)
+	content, err := c.read()
 	if err != nil {
-		return "", fmt.Errorf("--into: %w", err)
-	}
-	defer file.Close()
-	content, err := io.ReadAll(io.LimitReader(file, maxSize+1))
-	if err != nil {
-		return "", fmt.Errorf("--into: %w", err)
-	}
-	if len(content) > maxSize {
-		return "", fmt.Errorf("%s is larger than %d MiB: leave out --into, and paste the output", c.Into, maxSize>>20)
+		return "", err
 	}
 	text, err := g.Into(content, c.Listener)
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", c.Into, err)
 	}
 	return text, nil
+}
+
+func (c *generateEnvoyCmd) remove(s *streams) error {
+	content, err := c.read()
+	if err != nil {
+		return err
+	}
+	text, warnings, err := generate.Remove(content, c.Domain, c.Listener)
+	if err != nil {
+		return fmt.Errorf("%s: %w", c.Into, err)
+	}
+	_, err = fmt.Fprint(s.out, text)
+	for _, w := range warnings {
+		fmt.Fprintln(s.err, "warning:", w)
+	}
+	return err
+}
+
+// read returns the file of --into. As for Envoy, its name says whether it is JSON with more than the standard allows.
+func (c *generateEnvoyCmd) read() ([]byte, error) {
+	const maxSize = 16 << 20
+	file, err := os.Open(c.Into)
+	if err != nil {
+		return nil, fmt.Errorf("--into: %w", err)
+	}
+	defer file.Close()
+	content, err := io.ReadAll(io.LimitReader(file, maxSize+1))
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("--into: %w", err)
+	case len(content) > maxSize:
+		return nil, fmt.Errorf("%s is larger than %d MiB: leave out --into, and paste the output", c.Into, maxSize>>20)
+	case filepath.Ext(c.Into) == ".json":
+		return generate.StandardJSON(content), nil
+	default:
+		return content, nil
+	}
 }

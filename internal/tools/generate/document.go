@@ -5,12 +5,38 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
-	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
 )
+
+// document is a user's YAML or JSON file. It has no aliases, so an edit changes only the place where it is made.
+type document struct {
+	node   *yaml.Node // has the comments around root
+	root   *yaml.Node
+	isJSON bool
+}
+
+// readDocument parses a user's file, which must be one YAML or JSON mapping.
+func readDocument(content []byte) (d *document, err error) {
+	content = bytes.TrimPrefix(content, []byte("\ufeff"))
+	d = &document{isJSON: json.Valid(content)}
+	if d.isJSON {
+		d.node, err = readJSON(content)
+	} else {
+		d.node, err = readYAML(content)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if len(d.node.Content) == 0 || d.node.Content[0].Kind != yaml.MappingNode {
+		return nil, errors.New("want a configuration of Envoy, with static_resources or resources")
+	}
+	d.root = d.node.Content[0]
+	return d, nil
+}
 
 // blankLine stands for an empty line while a file is edited, because the YAML library keeps only comments.
 const blankLine = "#" + Name + ".blank"
@@ -20,53 +46,82 @@ var (
 	markedLines = regexp.MustCompile(`(?m)^ *` + blankLine + `$`)
 )
 
-// readDocument parses a user's file, which must be one YAML or JSON mapping.
-func readDocument(content []byte) (*yaml.Node, error) {
+func readYAML(content []byte) (*yaml.Node, error) {
 	content = bytes.ReplaceAll(content, []byte("\r\n"), []byte("\n"))
-	var plain, marked yaml.Node
-	var data, markedData, next any
-	decoder := yaml.NewDecoder(bytes.NewReader(content))
-	if err := decoder.Decode(&plain); err != nil && !errors.Is(err, io.EOF) {
+	plain, err := parseYAML(string(content))
+	if err != nil {
 		return nil, err
 	}
-	if len(plain.Content) == 0 || plain.Content[0].Kind != yaml.MappingNode {
-		return nil, errors.New("want a configuration of Envoy, with static_resources")
+	// Inside a multi-line text, the mark would change the data. Such a file loses its other empty lines instead.
+	marked, err := parseYAML(blankLines.ReplaceAllString(string(content), "\n$1"+blankLine+"\n$1$2"))
+	if err == nil && sameData(plain, marked) {
+		return marked, nil
 	}
-	if err := plain.Decode(&data); err != nil { // This rejects duplicate keys, and aliases that expand without bound.
+	return plain, nil
+}
+
+// longSlash stands for the escape \/, which Envoy knows and the YAML library does not.
+const longSlash = `\U0000002f`
+
+func parseYAML(text string) (*yaml.Node, error) {
+	decoder := yaml.NewDecoder(strings.NewReader(strings.NewReplacer(`\\`, `\\`, `\/`, longSlash).Replace(text)))
+	var first yaml.Node
+	if err := decoder.Decode(&first); err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
+	var next any
 	for err := decoder.Decode(&next); !errors.Is(err, io.EOF); err = decoder.Decode(&next) {
 		if err != nil || next != nil {
 			return nil, errors.New("the file has several YAML documents, of which Envoy reads only the first: split it")
 		}
 	}
-	// Inside a multi-line text, the mark would change the data. Such a file loses its other empty lines instead.
-	content = blankLines.ReplaceAll(content, []byte("\n$1"+blankLine+"\n$1$2"))
-	if yaml.Unmarshal(content, &marked) == nil && marked.Decode(&markedData) == nil &&
-		reflect.DeepEqual(data, markedData) {
-		return &marked, nil
-	}
-	return &plain, nil
+	walk(&first, func(n *yaml.Node) { // Outside double quotes, it was no escape.
+		for _, text := range []*string{&n.Value, &n.HeadComment, &n.LineComment, &n.FootComment} {
+			*text = strings.ReplaceAll(*text, longSlash, `\/`)
+		}
+	})
+	return &first, expandAliases(&first)
 }
 
-func writeDocument(document *yaml.Node, asJSON bool) (string, error) {
-	var out strings.Builder
-	if asJSON {
-		var data any
-		if err := document.Decode(&data); err != nil {
-			return "", err
-		}
-		encoder := json.NewEncoder(&out)
-		encoder.SetEscapeHTML(false)
-		encoder.SetIndent("", "  ")
-		err := encoder.Encode(data)
-		return out.String(), err
+// text returns the document in the format that it had. It cannot be edited afterwards.
+func (d *document) text() (string, error) {
+	if d.isJSON {
+		return writeJSON(d.root)
 	}
+	unfold(d.node)
+	restoreAliases(d.node, map[string]*yaml.Node{})
+	keepScalars(d.node, false)
+	var out strings.Builder
 	encoder := yaml.NewEncoder(&out)
 	encoder.SetIndent(2)
 	encoder.CompactSeqIndent()
-	err := errors.Join(encoder.Encode(document), encoder.Close())
+	err := errors.Join(encoder.Encode(d.node), encoder.Close())
 	return markedLines.ReplaceAllString(out.String(), ""), err
+}
+
+// unfold writes what contains generated nodes in block style, so that those stay readable.
+func unfold(n *yaml.Node) (isGenerated bool) {
+	for _, child := range n.Content {
+		isGenerated = unfold(child) || isGenerated
+	}
+	if isGenerated {
+		n.Style &^= yaml.FlowStyle
+	}
+	return isGenerated || hasOurName(n)
+}
+
+// keepScalars avoids the styles in which the YAML library changes a value: it adds lines to folded text, and writes an
+// omitted value in flow style as an empty string.
+func keepScalars(n *yaml.Node, isInFlow bool) {
+	if n.Style&yaml.FoldedStyle != 0 && strings.Contains(n.Value, "\n") {
+		n.Style = n.Style&^yaml.FoldedStyle | yaml.LiteralStyle
+	}
+	if isInFlow && isNull(n) && n.Value == "" {
+		n.Value = "null"
+	}
+	for _, child := range n.Content {
+		keepScalars(child, isInFlow || n.Style&yaml.FlowStyle != 0)
+	}
 }
 
 // parseGenerated parses YAML that this package has written.
@@ -78,77 +133,148 @@ func parseGenerated(text string) *yaml.Node {
 	return document.Content[0]
 }
 
-func resolved(n *yaml.Node) *yaml.Node {
-	if n != nil && n.Kind == yaml.AliasNode {
-		return n.Alias
+func isOurs(name string) bool { return name == Name || strings.HasPrefix(name, Name+".") }
+
+func hasOurName(n *yaml.Node) bool { return isOurs(getText(n, "name")) }
+
+func isNull(n *yaml.Node) bool { return n == nil || n.Tag == "!!null" }
+
+// ignoreTag marks a key that Envoy does not read. Users keep anchors under such keys.
+const ignoreTag = "!ignore"
+
+// indexOf returns the index of a field's value in the content of a mapping. Envoy also accepts names in camel case.
+func indexOf(mapping *yaml.Node, name string) (i int, found bool) {
+	if mapping == nil || mapping.Kind != yaml.MappingNode {
+		return 0, false
+	}
+	camelCase := strings.ReplaceAll(name, "_", "")
+	for i := 0; i < len(mapping.Content); i += 2 {
+		if key := mapping.Content[i]; key.Tag != ignoreTag && (key.Value == name || strings.EqualFold(key.Value, camelCase)) {
+			return i + 1, true
+		}
+	}
+	return 0, false
+}
+
+// get follows fields. It returns nil if one is missing or null.
+func get(n *yaml.Node, path ...string) *yaml.Node {
+	for _, name := range path {
+		i, found := indexOf(n, name)
+		if !found {
+			return nil
+		}
+		n = n.Content[i]
+	}
+	if isNull(n) {
+		return nil
 	}
 	return n
 }
 
-// get follows fields, which Envoy also accepts in camel case. It returns nil if one is missing.
-func get(n *yaml.Node, path ...string) *yaml.Node {
-	if n = resolved(n); n == nil || len(path) == 0 {
-		return n
-	}
-	for i := 0; n.Kind == yaml.MappingNode && i < len(n.Content); i += 2 {
-		if key := n.Content[i].Value; key == path[0] || strings.EqualFold(key, strings.ReplaceAll(path[0], "_", "")) {
-			return get(n.Content[i+1], path[1:]...)
-		}
-	}
-	return nil
-}
-
 func getText(n *yaml.Node, path ...string) string {
-	if n = get(n, path...); n == nil || n.Tag == "!!null" {
+	if n = get(n, path...); n == nil {
 		return ""
 	}
 	return n.Value
 }
 
-// items returns the elements of a list. Envoy takes a single value for a list of one.
-func items(n *yaml.Node) []*yaml.Node {
-	switch {
-	case n == nil || n.Tag == "!!null":
+// isTrue reads a boolean as Envoy does.
+func isTrue(n *yaml.Node, path ...string) bool {
+	if wrapped := get(get(n, path...), "value"); wrapped != nil {
+		return isTrue(wrapped)
+	}
+	return slices.Contains([]string{"true", "yes", "y", "on"}, strings.ToLower(getText(n, path...)))
+}
+
+// items returns the elements of a list. Envoy takes a single value for a list of one, and flattens nested lists.
+func items(n *yaml.Node) (all []*yaml.Node) {
+	if isNull(n) {
 		return nil
-	case n.Kind == yaml.SequenceNode:
-		return n.Content
-	default:
+	}
+	if n.Kind != yaml.SequenceNode {
 		return []*yaml.Node{n}
+	}
+	for _, element := range n.Content {
+		all = append(all, items(element)...)
+	}
+	return all
+}
+
+// set gives a field of a mapping a value.
+func set(mapping *yaml.Node, name string, value *yaml.Node) {
+	if i, found := indexOf(mapping, name); found {
+		mapping.Content[i] = value
+	} else {
+		mapping.Content = append(mapping.Content, &yaml.Node{Kind: yaml.ScalarNode, Value: name}, value)
 	}
 }
 
-// ensure returns a field of a mapping as a node of a kind. If it is missing, it is added.
-func ensure(mapping *yaml.Node, name string, kind yaml.Kind) *yaml.Node {
-	n := get(mapping, name)
-	switch {
-	case n == nil:
-		n = &yaml.Node{Kind: kind}
-		mapping.Content = append(mapping.Content, &yaml.Node{Kind: yaml.ScalarNode, Value: name}, n)
-	case n.Tag == "!!null":
-		n.Kind, n.Tag, n.Value = kind, "", ""
-	case kind == yaml.SequenceNode && n.Kind != kind:
-		*n = yaml.Node{Kind: kind, Content: []*yaml.Node{new(*n)}}
+func unset(mapping *yaml.Node, name string) {
+	if i, found := indexOf(mapping, name); found {
+		mapping.Content = slices.Delete(mapping.Content, i-1, i+1)
 	}
+}
+
+// unsetIfEmpty removes a field that is an empty mapping or list.
+func unsetIfEmpty(mapping *yaml.Node, name string) {
+	if n := get(mapping, name); n != nil && len(n.Content) == 0 {
+		unset(mapping, name)
+	}
+}
+
+// ensureMapping returns a field that must be a mapping. If it is missing, it is added.
+func ensureMapping(parent *yaml.Node, name string) (*yaml.Node, error) {
+	if get(parent, name) == nil {
+		set(parent, name, &yaml.Node{Kind: yaml.MappingNode})
+	}
+	if n := get(parent, name); n.Kind == yaml.MappingNode {
+		return n, nil
+	}
+	return nil, errors.New(name + " must be a mapping")
+}
+
+// ensureList returns a field of a mapping as a list whose content is its items. If it is missing, it is added.
+func ensureList(mapping *yaml.Node, name string) *yaml.Node {
+	n := get(mapping, name)
+	elements := items(n)
+	if n == nil || n.Kind != yaml.SequenceNode {
+		n = &yaml.Node{Kind: yaml.SequenceNode}
+		set(mapping, name, n)
+	}
+	n.Content = elements
 	return n
 }
 
-// walk calls visit with n and all nodes below it, the children first. It does not follow aliases.
+// walk calls visit with n and all nodes below it, the children first.
 func walk(n *yaml.Node, visit func(*yaml.Node)) {
+	if n == nil {
+		return
+	}
 	for _, child := range n.Content {
 		walk(child, visit)
 	}
 	visit(n)
 }
 
-// unfold writes what contains generated nodes in block style, so that those stay readable.
-func unfold(n *yaml.Node) (isGenerated bool) {
-	for _, child := range n.Content {
-		isGenerated = unfold(child) || isGenerated
-	}
-	if isGenerated {
-		n.Style &^= yaml.FlowStyle
-	}
-	return isGenerated || n.Kind == yaml.MappingNode && isOurs(getText(n, "name"))
+// findAll returns the items of all fields with a name, at any depth.
+func findAll(n *yaml.Node, name string) (found []*yaml.Node) {
+	walk(n, func(n *yaml.Node) { found = append(found, items(get(n, name))...) })
+	return found
 }
 
-func isOurs(name string) bool { return name == Name || strings.HasPrefix(name, Name+".") }
+// unpack returns the type URL and the fields of a typed_config, which may be a TypedStruct.
+func unpack(config *yaml.Node) (typeURL string, fields *yaml.Node) {
+	if typeURL = getText(config, "@type"); strings.HasSuffix(typeURL, ".TypedStruct") {
+		return getText(config, "type_url"), get(config, "value")
+	}
+	return typeURL, config
+}
+
+// configOf returns the fields of an extension if its type has this name, and otherwise nil.
+func configOf(extension *yaml.Node, typeName string) *yaml.Node {
+	typeURL, fields := unpack(get(extension, "typed_config"))
+	if !strings.HasSuffix(typeURL, "."+typeName) {
+		return nil
+	}
+	return fields
+}

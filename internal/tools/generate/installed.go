@@ -1,0 +1,151 @@
+package generate
+
+import (
+	"slices"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/proxies"
+)
+
+// installation is what a run of generate has put into one list of HTTP filters.
+type installation struct {
+	domain string
+	// hash is that of the policies. It is empty in filters that have one descriptor for each policy.
+	hash string
+	// isSelective is true if a stage asks only about some requests.
+	isSelective bool
+	hasFallback bool
+}
+
+func (m *manager) installations() (all []installation) {
+	for _, filters := range m.filterLists() {
+		var in installation
+		for _, f := range filtered(items(filters), hasOurName) {
+			in.hasFallback = in.hasFallback || configOf(f, "LocalRateLimit") != nil
+			if config := configOf(f, "RateLimit"); config != nil {
+				in.domain = getText(config, "domain")
+				in.isSelective = in.isSelective || findAll(config, "header_value_match") != nil
+				for _, action := range findAll(config, "generic_key") {
+					if getText(action, "descriptor_key") == match.KeyGenerated {
+						in.hash = getText(action, "descriptor_value")
+					}
+				}
+			}
+		}
+		if in.domain != "" {
+			all = append(all, in)
+		}
+	}
+	return all
+}
+
+func installationsOf(listeners ...*listener) (all []installation) {
+	for _, l := range listeners {
+		for _, m := range l.managers {
+			all = append(all, m.installations()...)
+		}
+	}
+	return all
+}
+
+func hasDomain(all []installation, domain string) bool {
+	return slices.ContainsFunc(all, func(in installation) bool { return in.domain == domain })
+}
+
+// uninstall removes the generated filters and mappers.
+func (m *manager) uninstall() {
+	for _, filters := range append(m.editFilterLists(), ensureList(m.filterChain, "filters")) {
+		filters.Content = slices.DeleteFunc(filters.Content, hasOurName)
+	}
+	if replies := get(m.config, "local_reply_config"); slices.ContainsFunc(items(get(replies, "mappers")), isOurMapper) {
+		mappers := ensureList(replies, "mappers")
+		mappers.Content = slices.DeleteFunc(mappers.Content, isOurMapper)
+	}
+}
+
+// uninstall removes what was generated for a domain, or for any if that is "", with the fields that had nothing else.
+func (l *listener) uninstall(domain string) {
+	for _, m := range l.managers {
+		if installed := m.installations(); hasDomain(installed, domain) || domain == "" && installed != nil {
+			m.uninstall()
+			unsetIfEmpty(get(m.config, "local_reply_config"), "mappers")
+			unsetIfEmpty(m.config, "local_reply_config")
+		}
+	}
+}
+
+// isInUse tells whether a listener of the file has the filters that a manifest describes.
+func (f *envoyFile) isInUse(m *proxies.Manifest) bool {
+	isSelective := !m.Late.All || m.Early != nil && !m.Early.All
+	return slices.ContainsFunc(installationsOf(f.listeners...), func(in installation) bool {
+		return in.domain == m.Domain && in.hash == m.Hash && in.isSelective == isSelective
+	})
+}
+
+// healthHeaders returns the list of headers in the health check of the generated cluster.
+func healthHeaders(cluster *yaml.Node) *yaml.Node {
+	for _, check := range findAll(cluster, "grpc_health_check") {
+		if check.Kind == yaml.MappingNode {
+			return ensureList(check, "initial_metadata")
+		}
+	}
+	return &yaml.Node{Kind: yaml.SequenceNode}
+}
+
+// manifestIn returns the manifest in one of those headers, nil if it has none.
+func manifestIn(header *yaml.Node) *proxies.Manifest {
+	if getText(header, "header", "key") != proxies.ManifestHeader {
+		return nil
+	}
+	m, _ := proxies.ParseManifest(getText(header, "header", "value"))
+	return m
+}
+
+// intoClusters adds the cluster of the service. A transport_socket that the user has added to it for TLS stays, and so
+// do the manifests of listeners that this run has not edited.
+func (g *Generator) intoClusters(f *envoyFile) error {
+	c := g.newChain()
+	cluster, old := parseGenerated(c.serviceCluster()), f.cluster(Name)
+	if f.kind == cdsFile {
+		cluster = parseGenerated("\"@type\": type.googleapis.com/envoy.config.cluster.v3.Cluster\n" + c.serviceCluster())
+	}
+	if old == nil {
+		clusters, err := f.editClusters()
+		if err == nil {
+			clusters.Content = slices.Insert(clusters.Content, 0, cluster)
+		}
+		return err
+	}
+	if tls := get(old, "transport_socket"); tls != nil {
+		set(cluster, "transport_socket", tls)
+	}
+	kept := filtered(healthHeaders(old).Content, func(header *yaml.Node) bool {
+		m := manifestIn(header)
+		if m == nil || m.String() == c.manifest().String() {
+			return false
+		}
+		return f.isInUse(m) || f.lacksListeners() && m.Domain != g.domain.Name()
+	})
+	if len(kept) > 0 && !slices.Equal(endpointsOf(old), endpointsOf(cluster)) {
+		g.warn("all listeners share the cluster %s, so those of earlier runs now call this --service too", Name)
+	}
+	headers := healthHeaders(cluster)
+	headers.Content = append(headers.Content, kept...)
+	cluster.HeadComment = old.HeadComment
+	*old = *cluster
+	return nil
+}
+
+// editClusters returns the list of clusters, for a caller that changes its content.
+func (f *envoyFile) editClusters() (*yaml.Node, error) {
+	if f.kind == cdsFile {
+		return ensureList(f.root, "resources"), nil
+	}
+	static, err := ensureMapping(f.root, "static_resources")
+	if err != nil {
+		return nil, err
+	}
+	return ensureList(static, "clusters"), nil
+}

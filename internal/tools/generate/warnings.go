@@ -1,0 +1,119 @@
+package generate
+
+import (
+	"slices"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/match"
+)
+
+// warnOfOtherProtocols names a listener with traffic that HTTP filters cannot see, here or in another listener.
+func (g *Generator) warnOfOtherProtocols(t *topology, l *listener) {
+	switch {
+	case len(t.proxiesTo[l]) > 0:
+	case l.managers == nil:
+		g.warn("%v is not edited: it has no HttpConnectionManager", l)
+	case l.otherChains != nil:
+		g.warn("%v has a filter chain that is not edited: it has no HttpConnectionManager", l)
+	}
+}
+
+// warnOfReplaced looks at what an earlier run has put into a listener that is about to be edited.
+func (g *Generator) warnOfReplaced(l *listener) {
+	for _, m := range l.managers {
+		for _, in := range m.installations() {
+			if in.domain != g.domain.Name() {
+				g.warn("%v had the filters of the domain %q, which are replaced: to keep them, choose others with --listener",
+					l, in.domain)
+			}
+			if in.hash == "" && isTrue(m.config, "merge_slashes") {
+				g.warn("%v no longer needs normalize_path, merge_slashes and path_with_escaped_slashes_action for its limits: "+
+					"remove them if an earlier version of this command has set them", l)
+			}
+		}
+	}
+}
+
+// warnOfAuthentication names the policies that stand on the wrong side of the first filter that may authenticate.
+// Effects are those of that filter and the later ones.
+func (c *chain) warnOfAuthentication(l *listener, first *yaml.Node, effects *headerEffects) {
+	name := getText(first, "name")
+	isClaim := func(a match.Attribute) bool { return a.Source == match.Claim }
+	for _, r := range c.rules {
+		attributes := r.spec.Attributes()
+		limitsAddresses := len(r.Limits) > 0 && r.spec.HasKey(match.ClientAddress)
+		if limitsAddresses && !r.spec.SaysBeforeAuth && !slices.ContainsFunc(attributes, isClaim) {
+			c.warn("%s:%d: %s does not count requests that the filter %s rejects, such as wrong passwords: "+
+				"write before_auth: true to count them, or before_auth: false", r.File, r.Line, r.Endpoint.ID, name)
+		}
+		for _, a := range attributes {
+			if r.spec.BeforeAuth && a.Source == match.Header && slices.Contains(effects.set, a.Field) {
+				c.warn("%s:%d: %s is decided before the filter %s of %v, so it reads what the client has sent in %s: "+
+					"remove before_auth", r.File, r.Line, r.Endpoint.ID, name, l, a.Field)
+			}
+		}
+	}
+}
+
+// warnOfChaining looks for other listeners that count the requests of an edited one.
+func (g *Generator) warnOfChaining(t *topology, l *listener, isUsersChoice bool) {
+	for _, outer := range t.inFrontOf(l) {
+		if hasDomain(installationsOf(outer), g.domain.Name()) {
+			g.warn("requests that %v passes to %v count twice: choose one of them with --listener", outer, l)
+			return
+		}
+	}
+	if !isUsersChoice && t.mayBeInner(l) {
+		g.warn("if another HTTP listener passes requests to %v, they count twice: choose the listeners with --listener", l)
+	}
+}
+
+// warnOfAddress tells if the clients of an edited listener may all have the address of a proxy.
+func (g *Generator) warnOfAddress(t *topology, l *listener) {
+	if !g.newChain().uses(match.ClientAddress) || l.readsPROXY() {
+		return
+	}
+	for _, m := range l.managers {
+		switch tunnels := t.callers(t.proxiesTo, l); {
+		case m.trustsProxies():
+		case len(tunnels) > 0:
+			g.warn("behind the tcp_proxy of %v, all clients of %v have one client_address: "+
+				"pass it on with the PROXY protocol, and generate again", tunnels[0], l)
+		case addressFormat(l, m) == directAddress || t.isInner(l):
+			g.warn("client_address is that of the connection. Behind a proxy, set use_remote_address: true and " +
+				"xff_num_trusted_hops, and generate again")
+		}
+	}
+}
+
+// warnOfFile tells what is left to do after a file was edited.
+func (g *Generator) warnOfFile(f *envoyFile) {
+	fallbacks := 0
+	for _, l := range f.listeners {
+		for _, in := range installationsOf(l) {
+			if in.domain == g.domain.Name() && in.hash != g.hash {
+				g.warn("%v keeps the filters of an earlier run: add it with --listener", l)
+			}
+			if in.domain == g.domain.Name() && in.hasFallback && l.routedClusters() != nil {
+				fallbacks++
+			}
+		}
+	}
+	if fallbacks > 1 {
+		g.warn("while the service is down, this Envoy allows up to %d times each fail_open limit: "+
+			"its filter chains and upgrade_configs cannot share buckets", fallbacks)
+	}
+	switch {
+	case f.kind == ldsFile:
+		g.warn("these listeners need the cluster %s: run this command with --into and the CDS file or the bootstrap, "+
+			"without --listener, and deploy that first", Name)
+	case f.kind == cdsFile:
+		g.warn("this file has only the cluster: run this command with --into and the file that has the listeners")
+	case f.ldsPath() != "":
+		g.warn("the listeners in %s are not edited: run this command with --into %[1]s", f.ldsPath())
+	case f.discovers("lds"):
+		g.warn("the listeners from the xDS management server (LDS or ADS) are not edited: " +
+			"run this command without --into, and give the filters and the mapper to that server")
+	}
+}
