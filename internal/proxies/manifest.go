@@ -3,6 +3,10 @@
 // The service matches requests, so most edits of the policies reach every proxy by a hot reload. A proxy still has
 // three things from the moment at which it was generated: the attributes that it sends, the requests that it asks
 // about, and its rules for an outage of the service. Its Manifest says what those are.
+//
+//	manifest.go  what a proxy was generated for, and how that compares with the policies
+//	tracker.go   records the health checks and calls of running proxies
+//	status.go    tells from those which proxies are stale
 package proxies
 
 import (
@@ -60,14 +64,29 @@ func (m *Manifest) String() string {
 	return base64.RawURLEncoding.EncodeToString(text)
 }
 
+const (
+	// maxManifestBytes is the longest header value that Envoy accepts in its configuration.
+	maxManifestBytes = 16 << 10
+	// maxItems bounds the work of Compare. A generated manifest has less than a third of it.
+	maxItems = 1024
+)
+
 // ParseManifest is the inverse of Manifest.String.
 func ParseManifest(text string) (*Manifest, error) {
 	var m Manifest
 	raw, err := base64.RawURLEncoding.DecodeString(text)
-	if err != nil || json.Unmarshal(raw, &m) != nil || m.Domain == "" {
+	if err != nil || json.Unmarshal(raw, &m) != nil || m.Domain == "" ||
+		len(m.Attributes)+m.Early.len()+m.Late.len() > maxItems {
 		return nil, errors.New(ManifestHeader + " is not as ratelimit generate has written it")
 	}
 	return &m, nil
+}
+
+func (s *Selection) len() int {
+	if s == nil {
+		return 0
+	}
+	return len(s.Hosts) + len(s.Paths) + len(s.Prefixes)
 }
 
 // Matched returns the policies of a domain that have match, per or cost.
@@ -141,7 +160,7 @@ func (m *Manifest) gap(p *policy.Policy) (why string) {
 	}
 	for _, a := range s.Attributes() {
 		if !slices.Contains(m.Attributes, a.Key()) {
-			return "does not send " + a.String()
+			return doesNotSend(a)
 		}
 	}
 	switch {
@@ -155,6 +174,8 @@ func (m *Manifest) gap(p *policy.Policy) (why string) {
 		return ""
 	}
 }
+
+func doesNotSend(a match.Attribute) string { return "does not send " + a.String() }
 
 // covers tells whether the stage asks about every request that a spec covers.
 func (s *Selection) covers(spec *match.Spec) bool {
@@ -171,7 +192,10 @@ func (s *Selection) coversPath(p *match.Path) bool {
 	if !isPrefix && slices.Contains(s.Paths, text) {
 		return true
 	}
-	return slices.ContainsFunc(s.Prefixes, func(prefix string) bool { return strings.HasPrefix(text+"/", prefix+"/") })
+	return slices.ContainsFunc(s.Prefixes, func(prefix string) bool {
+		rest, ok := strings.CutPrefix(text, prefix)
+		return ok && (rest == "" || rest[0] == '/')
+	})
 }
 
 func (s *Selection) coversHosts(hosts []string) bool {

@@ -35,7 +35,7 @@ var allowedImports = map[string][]string{
 	"internal/httpapi":       {"internal/evaluator", "internal/failure", "internal/usage", "pkg/limit", "pkg/policy"},
 	"internal/lab":           {"deploy/redis", "internal/redis/redisconn"},
 	"internal/match":         {},
-	"internal/proxies":       {"internal/match", "pkg/limit", "pkg/policy"},
+	"internal/proxies":       {"internal/evaluator", "internal/match", "pkg/limit", "pkg/policy"},
 	"internal/quota":         {"pkg/limit"},
 	"internal/receipt":       {"internal/match", "pkg/limit"},
 	"internal/redis/cluster": {
@@ -50,14 +50,14 @@ var allowedImports = map[string][]string{
 	"internal/rlqs":             {"internal/evaluator", "internal/failure", "internal/quota", "pkg/limit", "pkg/policy"},
 	"internal/server": {
 		"internal/chart", "internal/compare", "internal/dropin", "internal/dropin/mirror", "internal/evaluator",
-		"internal/failure", "internal/httpapi", "internal/redis/cluster", "internal/redis/redisconn",
+		"internal/failure", "internal/httpapi", "internal/proxies", "internal/redis/cluster", "internal/redis/redisconn",
 		"internal/redis/redisstore", "internal/redis/sentinel", "internal/rlqs", "internal/server/describe",
 		"internal/telemetry", "internal/top", "internal/usage", "pkg/emergency", "pkg/limit", "pkg/memstore",
 		"pkg/policy", "pkg/rls",
 	},
 	"internal/server/describe": {"internal/evaluator", "internal/match", "pkg/limit", "pkg/policy"},
 	"internal/telemetry": {
-		"internal/compare", "internal/dropin/mirror", "internal/evaluator", "internal/failure",
+		"internal/compare", "internal/dropin/mirror", "internal/evaluator", "internal/failure", "internal/proxies",
 		"internal/redis/cluster", "internal/redis/redisstore", "internal/redis/sentinel", "internal/rlqs",
 		"internal/top", "pkg/limit", "pkg/memstore", "pkg/policy", "pkg/rls",
 	},
