@@ -9,9 +9,12 @@ import (
 
 	commonv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/common/ratelimit/v3"
 	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
+	"google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/internal/proxies"
 )
 
 // What a browser does with the page is tested in test/trial.
@@ -97,6 +100,32 @@ func TestStatusPage_IsSafe(t *testing.T) {
 		if _, page := s.get(t, "/?"+query.Encode()); strings.Contains(page, "<script>") {
 			t.Errorf("the answer to %v is not escaped:\n%s", query, page)
 		}
+	}
+}
+
+func TestStatusPage_ShowsTheTextOfAProxyAsText(t *testing.T) {
+	s := startServe(t, nil, "--policies", policyFile(t, mesh))
+	const markup = `"><script>alert(1)</script>`
+	manifest := &proxies.Manifest{Domain: markup + "\n\x1b" + strings.Repeat("x", 9000)}
+	ctx := metadata.AppendToOutgoingContext(t.Context(),
+		proxies.NameHeader, markup+strings.Repeat("x", 9000), proxies.ManifestHeader, manifest.String())
+	health := grpc_health_v1.NewHealthClient(dial(t, s.GRPC, nil))
+	var page string
+	lab.Eventually(t, "the page and the log show the proxy", func() bool {
+		got, err := health.Check(ctx, &grpc_health_v1.HealthCheckRequest{})
+		if got.GetStatus() != grpc_health_v1.HealthCheckResponse_SERVING {
+			t.Fatalf("the health check is answered %v, %v", got, err)
+		}
+		_, page = s.get(t, "/")
+		return strings.Count(page, "alert(1)") == 2 && strings.Contains(s.Log(), "alert(1)")
+	})
+	_, state := s.get(t, "/state")
+	if all := page + state + s.Log(); strings.Contains(page, "<script>") || strings.Contains(all, "u001b") ||
+		strings.Contains(all, strings.Repeat("x", 101)) {
+		t.Errorf("the text is not escaped, or not shortened:\n%s", all)
+	}
+	if _, metrics := s.get(t, "/metrics"); strings.Contains(metrics, "alert(1)") {
+		t.Errorf("the text is in a label:\n%s", metrics)
 	}
 }
 

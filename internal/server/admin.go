@@ -13,6 +13,7 @@ import (
 	"golang.org/x/net/publicsuffix"
 
 	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/internal/redis/cluster"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/internal/redis/sentinel"
@@ -111,6 +112,7 @@ type statePage struct {
 	Store     string                `json:"store"`
 	InFlight  int                   `json:"decisions_in_flight"`
 	Requests  rls.Stats             `json:"requests"`
+	Proxies   proxies.Status        `json:"proxies"`
 	Late      failure.LateStats     `json:"late_charges"`
 	Quotas    rlqs.Stats            `json:"quotas"`
 	Redis     *redisstore.Stats     `json:"redis,omitempty"`
@@ -123,10 +125,10 @@ type statePage struct {
 func (s *Server) statePage(recent telemetry.Recent) statePage {
 	page := statePage{
 		Serving: s.ready.Load(), Store: s.store.Name, InFlight: s.guard.InFlight(), Requests: s.server.Stats(),
-		Late: s.guard.Late(), Quotas: s.quotas.Stats(),
+		Late: s.guard.Late(), Quotas: s.quotas.Stats(), Proxies: s.proxies.Status(),
 	}
 	s.store.state(&page)
-	page.Limits = telemetry.Enforced(page.Servers(), recent)
+	page.Limits = telemetry.Enforced(page.Servers(), recent).Considering(page.Proxies)
 	switch {
 	case s.Current() == nil:
 		page.Limits = telemetry.Enforcement{

@@ -4,6 +4,7 @@
 //	server.go    connects the parts; starts and stops them
 //	store.go     where buckets are kept
 //	grpc.go      the port for Envoy
+//	proxies.go   what health checks and calls tell of the proxies
 //	admin.go     the port for operators, with the page of status.go
 //	httpapi.go   the optional port for applications
 //	pprof.go     the optional port for profiles
@@ -34,6 +35,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/internal/rlqs"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
@@ -60,6 +62,8 @@ type Server struct {
 	server     *rls.Server
 	quotas     *rlqs.Server
 	history    *telemetry.History
+	proxies    *proxies.Tracker
+	proxyLog   *telemetry.ProxyLog
 	background []func(context.Context) // what runs until the service stops
 
 	grpc   *grpc.Server
@@ -105,6 +109,7 @@ func New(cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
+	s.trackProxies()
 	if err := s.loadPolicies(parts); err != nil {
 		return nil, err
 	}
@@ -113,7 +118,7 @@ func New(cfg Config) (*Server, error) {
 		config.LimitHeaders, config.RequestMetadata = cfg.DropIn.LimitHeaders, cfg.DropIn.RequestMetadata
 		config.UpstreamHeaders, config.ShowShadow = cfg.DropIn.UpstreamHeaders, true
 	}
-	if s.server, err = rls.New(s, &evaluator.Evaluator{Executor: executor}, config); err != nil {
+	if s.server, err = rls.New(s, &evaluator.Evaluator{Executor: executor, Observe: s.observe}, config); err != nil {
 		return nil, err
 	}
 	telemetry.WatchRequests(s.registry, s.server.Stats)
@@ -192,6 +197,7 @@ func (s *Server) loadPolicies(parts []configurable) error {
 	reloaded := func(now policy.Status) {
 		configure()
 		s.events.Reloaded(now)
+		s.proxyLog.Update()
 		s.releaseParserMemory()
 	}
 	var err error
@@ -216,6 +222,7 @@ func (s *Server) loadPolicies(parts []configurable) error {
 		return fmt.Errorf("%s: the service does not start with faulty policies:\n%w", where, err)
 	}
 	configure()
+	s.proxyLog.Update()
 	s.releaseParserMemory()
 	close(s.configured)
 	return nil

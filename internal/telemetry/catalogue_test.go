@@ -22,6 +22,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/compare"
 	"github.com/honestlimit/ratelimit/internal/dropin/mirror"
 	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/internal/redis/cluster"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/internal/redis/sentinel"
@@ -112,6 +113,7 @@ func everything(t *testing.T) *prometheus.Registry {
 	telemetry.WatchLate(reg, func() failure.LateStats { return failure.LateStats{} })
 	telemetry.WatchSecondKeys(reg, func() mirror.Stats { return mirror.Stats{} })
 	telemetry.WatchComparison(reg, func() map[compare.Result]uint64 { return map[compare.Result]uint64{compare.Same: 1} })
+	telemetry.WatchProxies(reg, proxies.NewTracker(func() *policy.Set { return &policy.Set{} }).Status)
 	telemetry.NewRPCs(reg)
 	telemetry.WatchProcess(reg, telemetry.Build{Version: "v", Revision: "r", GoVersion: "g"})
 	return reg

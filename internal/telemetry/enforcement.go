@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/internal/redis/cluster"
 )
 
@@ -72,6 +73,19 @@ func Enforced(servers []cluster.ShardStats, recent Recent) Enforcement {
 	}
 	e.Why, e.Runbook = e.Cause.Meaning(), Runbook
 	return e
+}
+
+// Considering also judges by the proxies. What is wrong with Redis comes first.
+func (e Enforcement) Considering(status proxies.Status) Enforcement {
+	count := status.MissingLimits()
+	if count == 0 || e.Enforced != "yes" {
+		return e
+	}
+	text := "1 proxy cannot enforce all policies"
+	if count > 1 {
+		text = fmt.Sprintf("%d proxies cannot enforce all policies", count)
+	}
+	return Enforcement{Enforced: "partly", Text: text, Why: "The configuration of Envoy was generated for other policies."}
 }
 
 // last counts the requests of the last step, all and those decided without Redis, and tells why most of these were.

@@ -185,6 +185,11 @@ var (
 	policyStale      = gauge("ratelimit_policy_stale",
 		"1 while the newest files of the domain are rejected and older policies are active, else 0.", "domain")
 
+	proxyCount = gauge("ratelimit_proxies",
+		"Proxies that enforce policies with match, by state: current, cannot_enforce and unknown_domain (limits are not "+
+			"enforced), or old_outage_rules, derived_descriptors and unverified (notices). /state names them.",
+		"domain", "state")
+
 	logDroppedTotal = counter("ratelimit_log_dropped_total",
 		"Log lines that were lost because whatever reads standard error is too slow or gone.")
 	buildInfo = gauge("ratelimit_build_info", "1. The labels say what was built.", "version", "revision", "go_version")

@@ -1,0 +1,55 @@
+package server
+
+import (
+	"context"
+	"net"
+	"net/netip"
+
+	"google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+
+	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/internal/proxies"
+	"github.com/honestlimit/ratelimit/internal/telemetry"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// trackProxies makes the parts that tell which proxies are stale.
+func (s *Server) trackProxies() {
+	s.proxies = proxies.NewTracker(func() *policy.Set { return s.policies.Current() })
+	s.proxyLog = telemetry.NewProxyLog(s.log, s.proxies.Status)
+	telemetry.WatchProxies(s.registry, s.proxies.Status)
+	s.background = append(s.background, s.proxyLog.Run)
+}
+
+// observe is told of each RLS call that was decided.
+func (s *Server) observe(ctx context.Context, domain *policy.Domain, e *evaluator.Evaluation) {
+	s.proxies.Called(peerAddress(ctx), domain, e)
+}
+
+// trackingHealth is a health service that tells a tracker what generated clusters send with their checks.
+type trackingHealth struct {
+	grpc_health_v1.HealthServer
+	tracker *proxies.Tracker
+}
+
+// Check implements grpc_health_v1.HealthServer.
+func (h trackingHealth) Check(
+	ctx context.Context, in *grpc_health_v1.HealthCheckRequest,
+) (*grpc_health_v1.HealthCheckResponse, error) {
+	h.tracker.Checked(peerAddress(ctx), metadata.ValueFromIncomingContext(ctx, proxies.NameHeader),
+		metadata.ValueFromIncomingContext(ctx, proxies.ManifestHeader))
+	return h.HealthServer.Check(ctx, in)
+}
+
+// peerAddress returns the IP address of a gRPC client, and the zero value for a Unix socket. Envoy's health checks and
+// calls use different connections, so only this is the same for both.
+func peerAddress(ctx context.Context) netip.Addr {
+	if p, ok := peer.FromContext(ctx); ok {
+		if tcp, ok := p.Addr.(*net.TCPAddr); ok {
+			return tcp.AddrPort().Addr().Unmap()
+		}
+	}
+	return netip.Addr{}
+}
