@@ -149,6 +149,15 @@ groups:
           summary: "The newest policies of {{ $labels.domain }} were rejected; the previous ones stay active"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
 
+      # Every replica sees the same proxies. The delay leaves time to apply a policy and the configuration for it.
+      - alert: RatelimitProxyCannotEnforce
+        expr: max by (domain) (ratelimit_proxies{state=~"cannot_enforce|unknown_domain"}) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.domain }}: {{ $value }} proxies cannot enforce all policies. Run ratelimit generate again"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/stale-proxies.md
+
       - alert: RatelimitUnmatched
         expr: sum by (domain) (rate(ratelimit_unmatched_total[5m])) > 0
         for: 5m

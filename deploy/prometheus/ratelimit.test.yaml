@@ -436,3 +436,31 @@ tests:
       - eval_time: 12m
         alertname: RatelimitBug
         exp_alerts: []
+  - name: proxies are stale, briefly, harmlessly and for good
+    interval: 1m
+    input_series:
+      - series: 'ratelimit_proxies{instance="a",domain="brief",state="cannot_enforce"}'
+        values: '0 3x3 0x10'
+      - series: 'ratelimit_proxies{instance="a",domain="harmless",state="old_outage_rules"}'
+        values: '3x15'
+      - series: 'ratelimit_proxies{instance="a",domain="mesh",state="cannot_enforce"}'
+        values: '0 3x14'
+      - series: 'ratelimit_proxies{instance="b",domain="mesh",state="cannot_enforce"}'
+        values: '0 3x14'
+      - series: 'ratelimit_proxies{instance="a",domain="other",state="unknown_domain"}'
+        values: '0 2x14'
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: RatelimitProxyCannotEnforce
+        exp_alerts: []
+      - eval_time: 7m
+        alertname: RatelimitProxyCannotEnforce
+        exp_alerts:
+          - exp_labels: {severity: ticket, domain: mesh}
+            exp_annotations:
+              summary: "mesh: 3 proxies cannot enforce all policies. Run ratelimit generate again"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/stale-proxies.md
+          - exp_labels: {severity: ticket, domain: other}
+            exp_annotations:
+              summary: "other: 2 proxies cannot enforce all policies. Run ratelimit generate again"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/stale-proxies.md
