@@ -213,11 +213,17 @@ const maxSelected = 64
 // Select returns a short selection that covers the specs. The more there are, the wider it is.
 func Select(specs []*match.Spec) Selection {
 	for depth := 16; depth > 0; depth-- {
-		if s := selectSegments(specs, depth); len(s.Hosts) <= maxSelected && len(s.Paths)+len(s.Prefixes) <= maxSelected {
+		if s := selectSegments(specs, depth); s.isShort() {
 			return s
 		}
 	}
 	return Selection{All: true}
+}
+
+// isShort tells whether s is quick to test, and leaves room in the manifest for another stage and the attributes.
+func (s *Selection) isShort() bool {
+	text, _ := json.Marshal(s) // It has only strings, a boolean and lists.
+	return len(s.Hosts) <= maxSelected && len(s.Paths)+len(s.Prefixes) <= maxSelected && len(text) <= maxManifestBytes/5
 }
 
 // selectSegments selects each alternative by at most so many segments of its path, or else by its hosts.
