@@ -120,12 +120,14 @@ type statePage struct {
 	Sentinels *sentinel.Stats       `json:"sentinels,omitempty"`
 	Cluster   *cluster.Stats        `json:"cluster,omitempty"`
 	Memory    *memstore.Stats       `json:"memory,omitempty"`
+
+	Uncharged []telemetry.UnchargedBudget `json:"uncharged_budgets"`
 }
 
 func (s *Server) statePage(recent telemetry.Recent) statePage {
 	page := statePage{
 		Serving: s.ready.Load(), Store: s.store.Name, InFlight: s.guard.InFlight(), Requests: s.server.Stats(),
-		Late: s.guard.Late(), Quotas: s.quotas.Stats(), Proxies: s.proxies.Status(),
+		Late: s.guard.Late(), Quotas: s.quotas.Stats(), Proxies: s.proxies.Status(), Uncharged: s.budgets.Uncharged(),
 	}
 	s.store.state(&page)
 	page.Limits = telemetry.Enforced(page.Servers(), recent).Considering(page.Proxies)

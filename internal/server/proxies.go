@@ -26,6 +26,7 @@ func (s *Server) trackProxies() {
 // observe is told of each RLS call that was decided.
 func (s *Server) observe(ctx context.Context, domain *policy.Domain, e *evaluator.Evaluation) {
 	s.proxies.Called(peerAddress(ctx), domain, e)
+	s.budgets.Count(e.Ends)
 }
 
 // trackingHealth is a health service that tells a tracker what generated clusters send with their checks.

@@ -62,6 +62,7 @@ type Server struct {
 	server     *rls.Server
 	quotas     *rlqs.Server
 	history    *telemetry.History
+	budgets    *telemetry.Budgets
 	proxies    *proxies.Tracker
 	proxyLog   *telemetry.ProxyLog
 	background []func(context.Context) // what runs until the service stops
@@ -85,6 +86,7 @@ func New(cfg Config) (*Server, error) {
 	log, registry := cfg.Log, prometheus.NewRegistry()
 	s := &Server{
 		cfg: cfg, log: log, registry: registry, events: telemetry.NewEvents(log, registry),
+		budgets:    telemetry.NewBudgets(registry, log),
 		configured: make(chan struct{}), reload: make(chan struct{}, 1), skipDrain: make(chan struct{}, 1),
 	}
 	telemetry.WatchProcess(s.registry, cfg.Build)
@@ -193,6 +195,7 @@ func (s *Server) loadPolicies(parts []configurable) error {
 		for _, part := range parts {
 			part.Configure(endpoints)
 		}
+		s.budgets.Configure(set)
 	}
 	reloaded := func(now policy.Status) {
 		configure()

@@ -114,6 +114,7 @@ func everything(t *testing.T) *prometheus.Registry {
 	telemetry.WatchSecondKeys(reg, func() mirror.Stats { return mirror.Stats{} })
 	telemetry.WatchComparison(reg, func() map[compare.Result]uint64 { return map[compare.Result]uint64{compare.Same: 1} })
 	telemetry.WatchProxies(reg, proxies.NewTracker(func() *policy.Set { return &policy.Set{} }).Status)
+	telemetry.NewBudgets(reg, zerolog.Nop()).Configure(loadMesh(t, chat))
 	telemetry.NewRPCs(reg)
 	telemetry.WatchProcess(reg, telemetry.Build{Version: "v", Revision: "r", GoVersion: "g"})
 	return reg

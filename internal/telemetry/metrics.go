@@ -43,6 +43,10 @@ var (
 		"domain", "endpoint_id")
 	policyNearLimitTotal = counter("ratelimit_policy_near_limit_total",
 		"Requests that each policy charged although less than a fifth of its limit was left.", "domain", "endpoint_id")
+	policyEndsTotal = counter("ratelimit_policy_ends_total",
+		"Requests that have ended in a policy whose cost is in the response, by whether that had it (reported, missing). "+
+			"Only the filters of ratelimit generate report an end without usage.",
+		"domain", "endpoint_id", "usage")
 	unmatchedTotal = counter("ratelimit_unmatched_total",
 		"Descriptors that matched no policy, and so were not limited, by domain; \"other\" is every domain that is not "+
 			"configured. /state on the admin port shows the keys of the last ones.",

@@ -57,7 +57,7 @@ var allowedImports = map[string][]string{
 	},
 	"internal/server/describe": {"internal/evaluator", "internal/match", "pkg/limit", "pkg/policy"},
 	"internal/telemetry": {
-		"internal/compare", "internal/dropin/mirror", "internal/evaluator", "internal/failure", "internal/proxies",
+		"internal/compare", "internal/dropin/mirror", "internal/evaluator", "internal/failure", "internal/match", "internal/proxies",
 		"internal/redis/cluster", "internal/redis/redisstore", "internal/redis/sentinel", "internal/rlqs",
 		"internal/top", "pkg/limit", "pkg/memstore", "pkg/policy", "pkg/rls",
 	},

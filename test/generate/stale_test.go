@@ -186,3 +186,26 @@ func TestAProxyThatSendsDerivedDescriptorsGetsANotice(t *testing.T) {
 	s.awaitProxies("mesh", "derived_descriptors", 1)
 	s.awaitLine(map[string]any{"level": "warn", "state": "derived_descriptors"})
 }
+
+func TestABudgetThatGetsNoUsageIsVisible(t *testing.T) {
+	t.Parallel()
+	budget := func(id, key string) string {
+		return "endpoint_id: " + id + ", " + perTenant + "cost: {response_metadata: 'llm:" + key + "'}, " + daily(9000)
+	}
+	s := start(t, file(budget("right", "tokens"), budget("misspelt", "total_tokens"),
+		"endpoint_id: large, descriptor: [{key: endpoint_id, value: misspelt}, {key: tenant, value: large}], charge: after_response, "+daily(9000)))
+	for range 20 {
+		s.send("/", acme, "x-used: 60")
+	}
+	s.send("/", "x-tenant: large", "x-used: 60")
+	s.awaitMetric(`ratelimit_policy_ends_total\{domain="mesh",endpoint_id="misspelt",usage="missing"\} 20`)
+	s.awaitMetric(`ratelimit_policy_ends_total\{domain="mesh",endpoint_id="large",usage="missing"\} 1`)
+	s.awaitMetric(`ratelimit_policy_ends_total\{domain="mesh",endpoint_id="right",usage="reported"\} 21`)
+	if line := s.awaitLine(map[string]any{"level": "warn", "source": "response_metadata llm:total_tokens"}); !strings.Contains(line, "misspelt") {
+		t.Errorf("the log does not name the policy: %s", line)
+	}
+	const notice = "The last 20 requests have ended without <code>response_metadata llm:total_tokens</code>"
+	if page, state := s.admin("/"), s.admin("/state"); !strings.Contains(page, notice) || !strings.Contains(state, `"misspelt"`) || strings.Contains(state, `"right"`) {
+		t.Errorf("the budget is not shown:\n%s\n%s", page, state)
+	}
+}
