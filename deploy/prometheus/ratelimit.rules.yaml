@@ -158,6 +158,17 @@ groups:
           summary: "{{ $labels.domain }}: {{ $value }} proxies cannot enforce all policies. Run ratelimit generate again"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/stale-proxies.md
 
+      # Canceled streams and errors have no usage either, so one request with usage in an hour is enough.
+      - alert: RatelimitBudgetNotCharged
+        expr: |
+          sum by (domain, endpoint_id) (increase(ratelimit_policy_ends_total{usage="missing"}[1h])) >= 20
+          unless sum by (domain, endpoint_id) (increase(ratelimit_policy_ends_total{usage="reported"}[1h])) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.endpoint_id }}: its requests end without usage, so its budget is not charged"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
+
       - alert: RatelimitUnmatched
         expr: sum by (domain) (rate(ratelimit_unmatched_total[5m])) > 0
         for: 5m

@@ -464,3 +464,31 @@ tests:
             exp_annotations:
               summary: "other: 2 proxies cannot enforce all policies. Run ratelimit generate again"
               runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/stale-proxies.md
+  - name: a budget gets no usage, and others have canceled streams or an outage of their backend
+    interval: 1m
+    input_series:
+      - series: 'ratelimit_policy_ends_total{instance="a",domain="mesh",endpoint_id="misspelt",usage="missing"}'
+        values: '0+5x60'
+      - series: 'ratelimit_policy_ends_total{instance="a",domain="mesh",endpoint_id="misspelt",usage="reported"}'
+        values: '0x60'
+      - series: 'ratelimit_policy_ends_total{instance="a",domain="mesh",endpoint_id="few",usage="missing"}'
+        values: '0+1x10 10x49'
+      - series: 'ratelimit_policy_ends_total{instance="a",domain="mesh",endpoint_id="few",usage="reported"}'
+        values: '0x60'
+      - series: 'ratelimit_policy_ends_total{instance="a",domain="mesh",endpoint_id="outage",usage="missing"}'
+        values: '0x10 0+100x49'
+      - series: 'ratelimit_policy_ends_total{instance="a",domain="mesh",endpoint_id="outage",usage="reported"}'
+        values: '0x60'
+      - series: 'ratelimit_policy_ends_total{instance="b",domain="mesh",endpoint_id="outage",usage="reported"}'
+        values: '0+5x10 50x49'
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: RatelimitBudgetNotCharged
+        exp_alerts: []
+      - eval_time: 45m
+        alertname: RatelimitBudgetNotCharged
+        exp_alerts:
+          - exp_labels: {severity: ticket, domain: mesh, endpoint_id: misspelt}
+            exp_annotations:
+              summary: "misspelt: its requests end without usage, so its budget is not charged"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
