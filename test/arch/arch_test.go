@@ -66,7 +66,7 @@ var allowedImports = map[string][]string{
 	},
 	"internal/tools/drill/page": {"internal/chart", "internal/tools/drill"},
 	"internal/tools/generate":   {"internal/match", "internal/proxies", "pkg/limit", "pkg/policy"},
-	"internal/tools/lint":       {"internal/failure", "internal/tools/report", "pkg/limit", "pkg/policy"},
+	"internal/tools/lint":       {"internal/failure", "internal/match", "internal/proxies", "internal/tools/report", "pkg/limit", "pkg/policy"},
 	"internal/tools/load":       {},
 	"internal/tools/preflight":  {"internal/failure", "internal/redis/redisconn", "internal/tools/report", "pkg/limit", "scripts"},
 	"internal/tools/report":     {},

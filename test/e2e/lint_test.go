@@ -308,7 +308,7 @@ func TestLint_FindingsAreTrue(t *testing.T) {
 		}
 	}
 	lab.NewService(t, lab.ServiceConfig{GRPC: live, Flags: []string{"--policies", trial.policies}})
-	lab.NewService(t, lab.ServiceConfig{GRPC: noRedis, Flags: []string{"--policies", trial.policies, "--redis", "redis://127.0.0.1:1"}})
+	lab.NewService(t, lab.ServiceConfig{GRPC: noRedis, Flags: []string{"--policies", trial.policies, "--redis", "redis://" + addrs[3]}})
 	file := filepath.Join(t.TempDir(), "envoy.yaml")
 	trial.write(t, file, admin)
 	lab.NewEnvoy(t, lab.EnvoyConfig{Config: file, Admin: admin})
@@ -346,7 +346,7 @@ func TestLint_FindingsAreTrue(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		documented, tried := map[string]bool{}, map[string]bool{"unknown-field": true} // in the next test
+		documented, tried := map[string]bool{}, map[string]bool{"unknown-field": true, "generated": true, "manifest": true, "stale": true} // in the next tests
 		for _, row := range regexp.MustCompile("(?m)^\\| `([a-z0-9-]+)` \\|").FindAllStringSubmatch(string(page), -1) {
 			if !strings.HasPrefix(row[1], "quota-") { // test/quotas tries those
 				documented[row[1]] = true
@@ -364,6 +364,100 @@ func TestLint_FindingsAreTrue(t *testing.T) {
 			t.Errorf("checks in docs/lint.md (-) and those tried here (+):\n%s", diff)
 		}
 	})
+}
+
+// What lint finds in generated filters is true, and it finds the same in the file and in the dump of the running Envoy.
+func TestLint_FindingsInGeneratedFiltersAreTrue(t *testing.T) {
+	const policies = `domain: mesh
+policies:
+- {endpoint_id: ocr, match: {path: /ocr, methods: [GET]}, always: deny}
+`
+	const off = `{"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}`
+	backend := listen(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	for _, c := range []struct {
+		check          string
+		policy, filter edit // after generate
+		path           string
+		status         int
+		state          string // of the proxy, as the service sees it
+	}{
+		{path: "/ocr", status: 429, state: "current"},
+		{check: "stale", policy: edit{"/ocr", "/v2/ocr"}, path: "/v2/ocr", status: 200, state: "cannot_enforce"},
+		{check: "generated", filter: edit{"route: {cluster: backend}", "route: {cluster: backend}, typed_per_filter_config: {ratelimit.generated.note: " + off + "}"}, path: "/ocr", status: 200, state: "current"},
+		{check: "manifest", filter: edit{"x-ratelimit-generated", "x-other"}, path: "/ocr", status: 429},
+	} {
+		t.Run(cmp.Or(c.check, "nothing"), func(t *testing.T) {
+			addrs, err := lab.FreeAddresses(3)
+			if err != nil {
+				t.Fatal(err)
+			}
+			edge, admin, grpc, dir := addrs[0], addrs[1], addrs[2], t.TempDir()
+			policyFile, file, dump := filepath.Join(dir, "policies.yaml"), filepath.Join(dir, "envoy.yaml"), filepath.Join(dir, "dump.json")
+			writeFile(t, policyFile, policies)
+			config := generatedFor(t, policyFile, grpc, fmt.Sprintf(unlimited, socketAddress(admin), socketAddress(edge), socketAddress(backend)))
+			if c.filter != (edit{}) {
+				config = c.filter.apply(t, config, "")
+			}
+			if c.policy != (edit{}) {
+				writeFile(t, policyFile, c.policy.apply(t, policies, ""))
+			}
+			writeFile(t, file, config)
+			service := lab.NewService(t, lab.ServiceConfig{GRPC: grpc, Flags: []string{"--policies", policyFile}})
+			lab.NewEnvoy(t, lab.EnvoyConfig{Config: file, Admin: admin})
+
+			found := findings(t, policyFile, file)
+			if c.check == "" && len(found) > 0 || c.check != "" && (len(found) == 0 || found[0].Check != c.check) {
+				t.Errorf("lint finds %+v", found)
+			}
+			writeFile(t, dump, fetch(t, "http://"+admin+"/config_dump"))
+			if diff := gocmp.Diff(found, findings(t, policyFile, dump)); diff != "" {
+				t.Errorf("findings in the file (-) and in the dump (+):\n%s", diff)
+			}
+			if got := (lintStep{path: c.path}).get(t, edge); got != c.status {
+				t.Errorf("%s is answered %d, want %d", c.path, got, c.status)
+			}
+			lab.Eventually(t, "the service to see the proxy as "+cmp.Or(c.state, "nothing"), func() bool {
+				seen := regexp.MustCompile(`ratelimit_proxies\{.*state="(\w+)"\} 1`).FindStringSubmatch(fetch(t, "http://"+service.Admin+"/metrics"))
+				return seen == nil && c.state == "" || seen != nil && seen[1] == c.state
+			})
+		})
+	}
+}
+
+// unlimited is a configuration without rate limits, for the addresses of the admin port, the listener and the backend.
+const unlimited = `admin: {address: {socket_address: %s}}
+static_resources:
+  listeners:
+  - name: edge
+    address: {socket_address: %s}
+    filter_chains:
+    - filters:
+      - name: http
+        typed_config:
+          "@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
+          stat_prefix: edge
+          route_config: {virtual_hosts: [{name: all, domains: ["*"], routes: [{match: {prefix: /}, route: {cluster: backend}}]}]}
+          http_filters:
+          - {name: router, typed_config: {"@type": ` + httpFilters + `router.v3.Router}}
+  clusters:
+  - {name: backend, load_assignment: {cluster_name: backend, endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: %s}}}]}]}}
+`
+
+// generatedFor returns a configuration with filters that ask only about the requests of the policies.
+func generatedFor(t *testing.T, policies, service, config string) string {
+	t.Helper()
+	program, err := lab.BuildService()
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(t.TempDir(), "envoy.yaml")
+	writeFile(t, file, config)
+	out, err := exec.CommandContext(t.Context(), program, "generate", "envoy", "--policies", policies, "--service", service,
+		"--timeout", "30s", "--send", "matching", "--into", file).Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(out)
 }
 
 // Envoy refuses a file in which lint finds an unknown field, and takes the same without it.

@@ -10,6 +10,7 @@ import (
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ratelimit/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
@@ -17,6 +18,7 @@ import (
 	rlsv3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/internal/tools/report"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -27,6 +29,8 @@ const slotIDEntry = "rate limit with the same actions, apply_on_stream_done: tru
 	"Put both " + whereCostsWork
 
 const whereCostsWork = "into rate_limits of the filter, or of a RateLimitPerRoute in typed_per_filter_config"
+
+const restore = "run ratelimit generate again, and leave its filters as they are"
 
 // remedies say what to do about what a check finds. A key like "cluster/type" is for one finding of a check.
 var remedies = map[string]string{
@@ -53,7 +57,14 @@ var remedies = map[string]string{
 	"spelling/port":     "set strip_any_host_port: true and strip_trailing_host_dot: true",
 	"ipv6":              "use masked_remote_address with v6_prefix_mask_len: 64, or per with client_address",
 	"upgrade":           "remove filters from upgrade_configs, or repeat the ratelimit filter and its guards there",
-	"redirect":          "disable that filter on this route, or test has(xds.cluster_name), as [6] in envoy/envoy.yaml",
+	"redirect":          "disable that filter on this route, or test has(xds.cluster_name), as ratelimit generate does",
+	"redirect/guard":    restore,
+	"fail-mode/guard":   restore,
+	"no-fallback/guard": restore,
+	"generated":         restore,
+	"generated/order":   "restore the order of the filters that ratelimit generate prints",
+	"manifest":          "apply the filters and the cluster of the same run of ratelimit generate",
+	"stale":             proxies.Regenerate,
 	"cluster/type":      "add a STRICT_DNS cluster for the service, or in Istio use a Service that is not headless",
 	"cluster/authority": "set authority: ratelimit beside cluster_name",
 	"fail-mode/unknown": "pass --policies",
@@ -70,7 +81,7 @@ var remedies = map[string]string{
 	"timeout": "set timeout to more than twice that, in the filter itself and not under grpc_service. 0.05s suits the " +
 		"default budget",
 	"fail-mode":   "set failure_mode_deny: true and status_on_error: {code: ServiceUnavailable}",
-	"no-fallback": "add a local_ratelimit filter, as [5] in envoy/envoy.yaml, or set failure_mode_deny: true",
+	"no-fallback": "add a local_ratelimit filter, as ratelimit generate does, or set failure_mode_deny: true",
 	"two-filters": "disable one of them on this route, or give each a stage of its own",
 	"retries":     "set retry_on: connect-failure,refused-stream",
 	"cluster": "correct cluster_name, or set explicit_http_config: {http2_protocol_options: {}} in the " +
@@ -83,8 +94,8 @@ var remedies = map[string]string{
 		"a token_bucket with a fill_interval of whole seconds",
 	"quota-trial": "remove it, and let the server allow everything: shadow: true in the policy",
 	"quota-id":    "build the id of fixed values, headers or filter state. claim_to_headers of jwt_authn makes a header",
-	"quota-dropped": "match on the value and give on_no_match a bucket, or deny requests without one, as the filter " +
-		"proof in deploy/envoy/quotas.yaml does",
+	"quota-dropped": "match on the value and give on_no_match a bucket, or deny requests without one: an rbac filter " +
+		"behind this one can require the metadata envoy.extensions.http_filters.rate_limit_quota.bucket",
 	"quota-buckets": "use what a client cannot choose, such as a claim of a validated token, or use the ratelimit filter",
 	"quota-policy":  "remove that from the policy, or use the ratelimit filter for this route",
 }
@@ -97,6 +108,11 @@ type linter struct {
 	sent    map[*policy.Policy]bool // policies that govern something
 	checked int                     // routes
 	results report.Results
+
+	// These keep work that would be the same for many routes or listeners.
+	compared map[generation]map[limit.FailMode]string
+	hashes   map[*policy.Domain]string
+	reports  map[*proxies.Manifest]proxies.Report
 }
 
 // warn and fail report what happens to requests.
@@ -130,11 +146,17 @@ func (l *linter) listener(listener *listener) bool {
 		return true
 	}
 	if !slices.ContainsFunc(filters, isRateLimit) {
+		l.withoutStage(listener)
 		return false
 	}
 	routes, unproxied, known := l.follow(listener)
 	if !known {
 		l.add(report.Skip, "routes", listener.name, "a control plane sends its routes, so they are not in these files")
+		if slices.ContainsFunc(filters, isGenerated) { // Those are the same for all routes.
+			anyRoute := &route{listener: listener, name: listener.name, action: &routev3.RouteAction{}}
+			anyRoute.ask()
+			l.route(anyRoute)
+		}
 	}
 	l.checked += len(routes)
 	unlimited := slices.DeleteFunc(slices.Clone(routes), (*route).isLimited)
@@ -170,14 +192,17 @@ func isRateLimit(f *hcmv3.HttpFilter) bool {
 // isLimited tells whether something limits the requests of a route, or the ratelimit filters are off on purpose.
 func (r *route) isLimited() bool {
 	return len(r.questions) == 0 || r.metered() || slices.ContainsFunc(r.filters, isQuota) ||
-		slices.ContainsFunc(r.questions, func(q question) bool { return len(q.descriptors) > 0 || q.refusesUndecided })
+		slices.ContainsFunc(r.questions, func(q question) bool { return q.asks() || q.refusesUndecided })
 }
+
+func (q question) asks() bool { return len(q.descriptors) > 0 || q.request != nil }
 
 func (l *linter) route(r *route) {
 	l.filterNames(r)
 	l.quotas(r)
+	l.generated(r)
 	for i, q := range r.questions {
-		if len(q.descriptors) == 0 {
+		if !q.asks() {
 			continue
 		}
 		for _, d := range q.descriptors {
@@ -190,6 +215,7 @@ func (l *linter) route(r *route) {
 			l.routeCost(r, d)
 			l.streamDone(r, q, d)
 		}
+		l.compiledStale(r, q)
 		l.running(r, q)
 		l.costs(r, q)
 		l.withoutAnswer(r, q)
@@ -406,7 +432,7 @@ func (l *linter) failing(q question, d descriptor, mode limit.FailMode) (id stri
 		if derived && p.Route == nil && slices.Contains(p.Limits, limit.None) {
 			continue // Envoy cannot tell the requests of a denylist entry from the others.
 		}
-		if p.Endpoint.FailMode == mode && len(p.Limits) > 0 && !p.Shadow {
+		if p.Endpoint.FailMode == mode && isEnforced(p) {
 			return p.Endpoint.ID
 		}
 	}
@@ -424,7 +450,7 @@ func (l *linter) twoFilters(r *route, a, b question) {
 			}
 		}
 	}
-	if len(a.descriptors) > 0 && a.denies() != b.denies() {
+	if len(a.descriptors) > 0 && len(b.descriptors) > 0 && a.denies() != b.denies() {
 		l.warn("two-filters", r.name, a.filter+" and "+b.filter+
 			" both call the service: while it is down, one of them denies what the other is meant to allow")
 	}

@@ -15,7 +15,7 @@ func (l *linter) costs(r *route, q question) {
 	if l.set == nil || l.set.Domain(q.domain) == nil {
 		return
 	}
-	var all []match
+	var all []pairing
 	for _, d := range q.descriptors {
 		all = append(all, matches(l.set.Domain(q.domain), d)...)
 	}
@@ -87,7 +87,7 @@ func (r *route) changes(header string) bool {
 }
 
 // refund finds refunds that are ignored, or credited to another window.
-func (l *linter) refund(r *route, m match) {
+func (l *linter) refund(r *route, m pairing) {
 	isFixedWindow := func(w limit.Limit) bool {
 		return w.Algorithm == limit.FixedWindow && w.Capacity > 0 && !w.CountsRequests
 	}
@@ -102,7 +102,7 @@ func (l *linter) refund(r *route, m match) {
 }
 
 // usage finds requests that count as usage reports, and the reverse.
-func (l *linter) usage(r *route, q question, m match) {
+func (l *linter) usage(r *route, q question, m pairing) {
 	id := m.policy.Endpoint.ID
 	if m.policy.MayCountCostByMistake() {
 		l.warn("counts", r.name, "all limits of policy "+id+" count the reported usage, and none counts requests")
@@ -119,7 +119,7 @@ func (l *linter) usage(r *route, q question, m match) {
 }
 
 // replaced finds refunds and usage reports for a policy that is replaced only in the call before the response.
-func (l *linter) replaced(r *route, m match, all []match) {
+func (l *linter) replaced(r *route, m pairing, all []pairing) {
 	if !m.late || m.charged || m.isFree() || len(m.policy.Limits) == 0 {
 		return
 	}
@@ -127,22 +127,22 @@ func (l *linter) replaced(r *route, m match, all []match) {
 		if !slices.Contains(by.policy.Replaces, m.policy.Endpoint.ID) || by.dryRun && !m.dryRun {
 			continue
 		}
-		if !slices.ContainsFunc(all, func(o match) bool { return o.late && o.policy == by.policy }) {
+		if !slices.ContainsFunc(all, func(o pairing) bool { return o.late && o.policy == by.policy }) {
 			l.warn("replaces", r.name, "policy "+by.policy.Endpoint.ID+" replaces "+m.policy.Endpoint.ID+
 				" only before the response: refunds and usage reports still reach the replaced policy")
 		}
 	}
 }
 
-// match is a descriptor and a policy that the service selects for some of its values.
-type match struct {
+// pairing is a descriptor and a policy that the service selects for some of its values.
+type pairing struct {
 	descriptor
 	policy *policy.Policy
 	dryRun bool // The policy is in shadow mode, and replaces no enforced one.
 }
 
 // matches is like governing, but leaves out policies that always lose to a more specific one.
-func matches(domain *policy.Domain, d descriptor) (found []match) {
+func matches(domain *policy.Domain, d descriptor) (found []pairing) {
 	for _, entries := range d.variants() {
 		for _, p := range governing(domain, entries) {
 			sample := make([]policy.Entry, len(entries))
@@ -153,7 +153,7 @@ func matches(domain *policy.Domain, d descriptor) (found []match) {
 				}
 			}
 			if active, shadow := domain.Select(sample); p == shadow || active != nil && active.Endpoint.ID == p.Endpoint.ID {
-				found = append(found, match{descriptor: d, policy: p, dryRun: p == shadow})
+				found = append(found, pairing{descriptor: d, policy: p, dryRun: p == shadow})
 			}
 		}
 	}

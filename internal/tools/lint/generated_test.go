@@ -2,8 +2,11 @@ package lint_test
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
+
+	"go.yaml.in/yaml/v3"
 
 	"github.com/honestlimit/ratelimit/internal/tools/generate"
 	"github.com/honestlimit/ratelimit/internal/tools/report"
@@ -28,6 +31,11 @@ policies:
    cost: {response_header: x-used}, fixed_window: {limit: 99, window: 1h}, running: {limit: 3, for_at_most: 1min}, fail_mode: fail_closed}
 - {endpoint_id: print, match: {path: /}, cost: {header: x-pages, refund_header: x-unused}, max_cost: 5,
    fixed_window: {limit: 99, window: 1h}, fail_mode: fail_open}
+`
+	twoStages = bothModes + `- {endpoint_id: login, match: {path: /login}, before_auth: true, per: {client: client_address},
+   token_bucket: {rate: 1/s}, fail_mode: fail_open}
+- {endpoint_id: chat, match: {path: /chat}, per: {user: {header: x-user, if_missing: skip}}, cost: {response_header: x-used},
+   fixed_window: {limit: 99, window: 1h}, fail_mode: fail_closed}
 `
 )
 
@@ -63,6 +71,8 @@ func TestRun_AcceptsGeneratedFiles(t *testing.T) {
 		"shadow mode":  edited(t, bothModes, "fail_mode", "shadow: true, fail_mode"),
 		"only headers": edited(t, bothModes, "client_address", "{header: x-client}"),
 		"all features": edited(t, allFeatures, "LONG", strings.Repeat("long", 25)),
+		"two stages":   twoStages,
+		"both closed":  edited(t, twoStages, "fail_open", "fail_closed"),
 	} {
 		set := load(t, policies)
 		for kind, file := range generated(t, set) {
@@ -76,23 +86,177 @@ func TestRun_AcceptsGeneratedFiles(t *testing.T) {
 	}
 }
 
+// rearranged returns a file in which change has edited each list of filters, or of patches that add them. It gets the
+// position of the filter whose name ends with a suffix.
+func rearranged(t *testing.T, file, suffix string, change func(list []any, i int) []any) (changed string) {
+	t.Helper()
+	isNamed := func(v any) bool {
+		m, _ := v.(map[string]any)
+		if patch, ok := m["patch"].(map[string]any); ok {
+			m, _ = patch["value"].(map[string]any)
+		}
+		return m["name"] == generate.Name+suffix && m["typed_config"] != nil
+	}
+	isFound := false
+	var walk func(v any) any
+	walk = func(v any) any {
+		switch v := v.(type) {
+		case map[string]any:
+			for key := range v {
+				v[key] = walk(v[key])
+			}
+		case []any:
+			for i := range v {
+				v[i] = walk(v[i])
+			}
+			if i := slices.IndexFunc(v, isNamed); i >= 0 {
+				isFound = true
+				return change(v, i)
+			}
+		}
+		return v
+	}
+	for document := range strings.SplitSeq(file, "\n---\n") {
+		var v any
+		if err := yaml.Unmarshal([]byte(document), &v); err != nil {
+			t.Fatal(err)
+		}
+		text, err := yaml.Marshal(walk(v))
+		if err != nil {
+			t.Fatal(err)
+		}
+		changed += "---\n" + string(text)
+	}
+	if !isFound {
+		t.Fatalf("there is no filter %s%s", generate.Name, suffix)
+	}
+	return changed
+}
+
+func remove(list []any, i int) []any { return slices.Delete(list, i, i+1) }
+
+// moveBy moves a filter towards the router, or away from it.
+func moveBy(steps int) func(list []any, i int) []any {
+	return func(list []any, i int) []any {
+		moved := list[i]
+		return slices.Insert(remove(list, i), i+steps, moved)
+	}
+}
+
+func TestRun_FindsEachGeneratedFilterThatWasRemoved(t *testing.T) {
+	set := load(t, twoStages)
+	for kind, file := range generated(t, set) {
+		for suffix, want := range map[string]string{
+			".note": "generated", ".early": "generated manifest stale", ".early.fail_closed": "fail-mode", ".early.fail_open": "no-fallback",
+			".keys": "generated", "": "generated", ".fail_closed": "fail-mode", ".fail_open": "no-fallback", ".response": "generated",
+			".cleanup": "generated",
+		} {
+			got, err := run(t, set, rearranged(t, file, suffix, remove))
+			for check := range strings.FieldsSeq(want) {
+				if err != nil || found(got)[check] == nil {
+					t.Errorf("%s without %q: %s finds nothing: %v %+v", kind, suffix, check, err, got.Results)
+				}
+			}
+		}
+	}
+	set = load(t, "{domain: mesh, policies: [{endpoint_id: a, per: {client: client_address}, token_bucket: {rate: 1/s}, fail_mode: fail_closed}]}")
+	for kind, file := range generated(t, set) {
+		finds(t, kind+", without its only stage", set, rearranged(t, file, "", remove), "generated")
+		finds(t, kind+", without failure_mode_deny", set, edited(t, file, "failure_mode_deny: true", "failure_mode_deny: false"), "fail-mode")
+	}
+}
+
+func TestRun_FindsGeneratedFiltersThatWereMoved(t *testing.T) {
+	set := load(t, twoStages)
+	files := generated(t, set)
+	finds(t, "nothing", set, rearranged(t, files["edge"], "", moveBy(0)), "")
+	for _, kind := range []string{"edge", "istio"} {
+		finds(t, kind+", a guard ahead of its filter", set, rearranged(t, files[kind], ".fail_closed", moveBy(-1)), "fail-mode generated")
+		finds(t, kind+", the cleanup ahead of a guard", set, rearranged(t, files[kind], ".cleanup", moveBy(-2)), "generated")
+	}
+	finds(t, "the note behind the first stage", set, rearranged(t, files["edge"], ".note", moveBy(1)), "generated")
+	insert := func(kind string) func(list []any, i int) []any {
+		return func(list []any, i int) []any {
+			config := map[string]any{"@type": "type.googleapis.com/envoy.extensions.filters.http." + kind}
+			return slices.Insert(list, i, any(map[string]any{"name": "own", "typed_config": config}))
+		}
+	}
+	finds(t, "a script ahead of the note", set, rearranged(t, files["edge"], ".note", insert("lua.v3.Lua")), "generated")
+	finds(t, "cors ahead of the note", set, rearranged(t, files["edge"], ".note", insert("cors.v3.Cors")), "")
+	for _, suffix := range []string{".early", ".cleanup"} {
+		finds(t, "authentication ahead of "+suffix, set, rearranged(t, files["edge"], suffix, insert("basic_auth.v3.BasicAuth")), "generated")
+	}
+	finds(t, "a stage twice", set, rearranged(t, files["edge"], ".fail_closed", func(list []any, i int) []any {
+		return slices.Insert(list, i+2, list[i-1], list[i], list[i+1])
+	}), "two-filters")
+}
+
 func TestRun_FindsDamageToGeneratedFiles(t *testing.T) {
 	set := load(t, bothModes)
 	files := generated(t, set)
 	for kind, file := range files {
 		finds(t, kind+", renamed", set, edited(t, file, generate.Name, "mine"), "")
-		finds(t, kind+", no rbac", set, edited(t, file, "rbac.v3.RBAC", "other.Filter"), "fail-mode")
 		finds(t, kind+", rbac only logs", set, edited(t, file, "DENY", "LOG"), "fail-mode")
-		finds(t, kind+", no fallback", set, edited(t, file, "local_ratelimit.v3.", "other."), "no-fallback")
 		finds(t, kind+", no fallback or policies", nil, edited(t, file, "local_ratelimit.v3.", "other."), "fail-mode")
-		finds(t, kind+", no fallback bucket", set, edited(t, file, "{key: decision, value", "{key: other, value"), "no-fallback")
-		finds(t, kind+", no release", set, edited(t, file, "metadata:running", "metadata:other"), "refund-ignored running")
-		finds(t, kind+", a new policy", load(t, bothModes+"- {endpoint_id: new, match: {path: /new}, always: deny}"), file, "unused-policy")
-		finds(t, kind+", changed policies", load(t, edited(t, bothModes, "5/s}, fail_mode: fail_open", "5/s}, fail_mode: fail_closed")), file, "fail-mode")
+		finds(t, kind+", no fallback bucket", set, edited(t, file, "{key: proxied, value", "{key: other, value"), "no-fallback")
+		finds(t, kind+", forgeable notes", set, edited(t, file, "prefix: x-ratelimit-own-", "prefix: x-other-"), "generated")
+		finds(t, kind+", a short timeout", set, edited(t, file, "timeout: 0.05s", "timeout: 0.02s"), "timeout")
+		finds(t, kind+", no manifest", set, edited(t, file, "x-ratelimit-generated", "x-other"), "manifest")
+		finds(t, kind+", an attribute less", set, edited(t, file, "header.x-tenant", "header.x-other"), "manifest stale")
 	}
-	root := load(t, edited(t, bothModes, "path_prefix: /ocr, methods: [POST]", "path: /", "5/s}, fail_mode: fail_open", "5/s}, fail_mode: fail_closed"))
-	finds(t, "a guard for / covers no other path", root, edited(t, generated(t, root)["edge"], "local_ratelimit.v3.", "other."), "no-fallback")
-	finds(t, "no normalization", set, edited(t, files["edge"], "merge_slashes: true", "merge_slashes: false"), "spelling")
-	finds(t, "no test for a cluster", set, edited(t, files["edge"], "xds.cluster_name", "xds.node"), "redirect")
-	finds(t, "no payload", set, edited(t, files["edge"], "payload_in_metadata: payload", "forward: true"), "metadata")
+	edge := files["edge"]
+	finds(t, "no test for a cluster", set, edited(t, edge, "field: cluster_name", "field: node"), "redirect")
+	finds(t, "no payload", set, edited(t, edge, "payload_in_metadata: payload", "forward: true"), "metadata")
+	finds(t, "no receipt", set, edited(t, edge, "ratelimit.receipt", "other"), "generated no-fallback no-policy")
+	const off = `typed_per_filter_config: {ratelimit.generated: {"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}}, `
+	finds(t, "guards without their filter on a route", set, edited(t, edge, "{match: {prefix: /}", "{"+off+"match: {prefix: /}"), "generated")
+	finds(t, "routes from RDS", load(t, edited(t, bothModes, "x-tenant", "x-org")), "rds: {route_config_name: a}\n"+files["fragment"], "routes stale")
+}
+
+func TestRun_ComparesGeneratedFilesWithThePolicies(t *testing.T) {
+	files := generated(t, load(t, bothModes))
+	for name, c := range map[string]struct {
+		from, to string
+		want     report.Status
+		reason   string
+	}{
+		"a limit that fails closed": {"limit: 9", "limit: 5", report.Pass, ""},
+		"a refinement": {"policies:", "policies:\n- {endpoint_id: bad, descriptor: [{key: endpoint_id, value: search}, {key: org, value: a}], always: deny}", report.Pass, ""},
+		"a path":      {"/ocr", "/v2/ocr", report.Warn, "follows older policies"},
+		"a fail mode": {"fail_closed", "fail_open", report.Warn, "follows older policies"},
+		"a header":    {"x-tenant", "x-org", report.Fail, "policy ocr is not enforced: the proxy does not send header x-org"},
+		"before_auth": {"endpoint_id: all,", "endpoint_id: all, before_auth: true,", report.Fail, "has no filter before authentication"},
+		"the domain":  {"domain: mesh", "domain: other", report.Fail, "no policies of domain mesh"},
+	} {
+		for kind, file := range files {
+			got, err := run(t, load(t, edited(t, bothModes, c.from, c.to)), file)
+			if err != nil || got.Worst != c.want || c.reason != "" && !strings.Contains(got.Results[0].Reason, c.reason) {
+				t.Errorf("%s, %s: %v %+v", name, kind, err, got.Results)
+			}
+		}
+	}
+	finds(t, "a descriptor that nothing sends", load(t, bothModes+"- {endpoint_id: b, descriptor: [{key: b}], always: deny}"), files["edge"], "unused-policy")
+}
+
+// Gateways ask about all requests, and sidecars only about those of the policies. Their clusters have the same name.
+func TestRun_JudgesEachProxyOfAMeshByItsOwnManifest(t *testing.T) {
+	const ocr = "{domain: mesh, policies: [{endpoint_id: ocr, match: {path: /ocr}, always: deny}]}"
+	file := generated(t, load(t, ocr))["istio"]
+	got, err := run(t, load(t, edited(t, ocr, "/ocr", "/v2/ocr")), file)
+	if r := got.Results; err != nil || len(r) != 2 || r[0].Status != report.Fail || !slices.Equal(r[0].Where, []string{"SIDECAR_INBOUND"}) ||
+		r[1].Status != report.Warn || !slices.Equal(r[1].Where, []string{"GATEWAY"}) {
+		t.Errorf("%v %+v", err, r)
+	}
+}
+
+func TestRun_FindsFiltersAndAClusterOfDifferentRuns(t *testing.T) {
+	old, now := load(t, bothModes), load(t, edited(t, bothModes, "x-tenant", "x-org"))
+	filters, _, _ := strings.Cut(generated(t, old)["fragment"], "\nclusters:")
+	_, cluster, _ := strings.Cut(generated(t, now)["fragment"], "\nclusters:")
+	file := filters + "\nclusters:" + cluster
+	finds(t, "without policies", nil, file, "manifest")
+	finds(t, "with those of the filters", old, file, "manifest")
+	if got, err := run(t, now, file); err != nil || got.Worst != report.Fail {
+		t.Errorf("with the policies of the cluster: %v %+v", err, got.Results)
+	}
 }

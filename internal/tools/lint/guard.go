@@ -116,8 +116,8 @@ func (r *route) refusesWithout(metadata string, filters []*hcmv3.HttpFilter, hea
 }
 
 // localLimits returns the enforced local_ratelimit filters, which are those with filter_enabled and filter_enforced.
-func (r *route) localLimits() (all []*localv3.LocalRateLimit) {
-	for _, f := range r.filters {
+func (r *route) localLimits(filters []*hcmv3.HttpFilter) (all []*localv3.LocalRateLimit) {
+	for _, f := range filters {
 		if local := new(localv3.LocalRateLimit); r.inForce(f).UnmarshalTo(local) == nil &&
 			local.GetFilterEnabled().GetDefaultValue().GetNumerator() > 0 &&
 			local.GetFilterEnforced().GetDefaultValue().GetNumerator() > 0 {
@@ -151,22 +151,24 @@ func hasBucket(local *localv3.LocalRateLimit, entries []entry) bool {
 	return false
 }
 
+const notAsked = "Envoy does not call the service for redirects and direct responses, so "
+
 // unproxied finds guards that act on a redirect or a direct response, for which Envoy never calls the service.
 func (l *linter) unproxied(r *route) {
-	const never = "Envoy does not call the service for redirects and direct responses, so "
+	l.unproxiedGuards(r)
 	for _, f := range r.listener.manager.GetHttpFilters() {
 		q := question{config: &ratelimitv3.RateLimit{}}
 		if f.GetTypedConfig().UnmarshalTo(q.config) != nil {
 			continue
 		}
 		if r.refusesWithout(q.answers(), r.filters) {
-			l.fail("redirect", r.name, never+"the rbac rule that requires a decision denies them")
+			l.fail("redirect", r.name, notAsked+"the rbac rule that requires a decision denies them")
 		}
 		for _, local := range r.local {
 			for _, limit := range local.GetRateLimits() {
 				if mentionedIn(limit, q.answers()) && !mentionedIn(limit, "cluster_name") &&
 					r.requests(nil).match(matchedHeaders(limit)...) {
-					l.warn("redirect", r.name, never+"the fallback limit applies to them at all times")
+					l.warn("redirect", r.name, notAsked+"the fallback limit applies to them at all times")
 				}
 			}
 		}

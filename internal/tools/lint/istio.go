@@ -44,6 +44,7 @@ type patch struct {
 				Filter                       struct{ SubFilter struct{ Name string } }
 			}
 		}
+		Cluster            struct{ Name string }
 		RouteConfiguration struct {
 			Vhost struct {
 				Name  string
@@ -123,6 +124,7 @@ func (c *config) addPatches(resource map[string]any) error {
 			if p.inserts() {
 				c.clusters[value.GetName()] = value
 			}
+			c.addManifests(cmp.Or(value.GetName(), p.Match.Cluster.Name), value)
 		case *corev3.TypedExtensionConfig:
 			c.extensions[value.GetName()] = value.GetTypedConfig()
 		default:
@@ -160,14 +162,14 @@ func comparePatches(a, b *patch) int {
 	return order
 }
 
-// chains returns the scopes that have a ratelimit filter, narrowed to those whose routes are patched.
+// chains returns the scopes that have a ratelimit filter or a generated one, narrowed to those whose routes are patched.
 func (c *config) chains() map[string]scope {
 	all := map[string]scope{}
 	for _, limiter := range c.patches {
-		if !limiter.addsLimiter() {
+		f, _ := limiter.value.(*hcmv3.HttpFilter)
+		if !limiter.addsLimiter() && !isGenerated(f) {
 			continue
 		}
-		f, _ := limiter.value.(*hcmv3.HttpFilter)
 		narrowed := false
 		for _, p := range c.patches {
 			isRouting := p.ApplyTo == "VIRTUAL_HOST" || strings.Contains(p.ApplyTo, "ROUTE")
@@ -189,10 +191,11 @@ func (p *patch) anchor() string { return p.Match.Listener.FilterChain.Filter.Sub
 func (c *config) applies(p *patch, s scope) bool {
 	host, _, _ := strings.Cut(p.Match.RouteConfiguration.Vhost.Name, ":")
 	hasOwnChain := func(other *patch) bool { return other.addsLimiter() && other.scope["sni"] == host }
+	f, _ := p.value.(*hcmv3.HttpFilter)
 	switch {
 	case host != "" && s["sni"] != "" && s["sni"] != host && slices.ContainsFunc(c.patches, hasOwnChain):
 		return false
-	case p.addsLimiter() || p.ApplyTo == "HTTP_FILTER" && !p.inserts():
+	case p.addsLimiter() || isGenerated(f) || p.ApplyTo == "HTTP_FILTER" && !p.inserts():
 		return p.scope.contains(s)
 	default:
 		return p.scope.overlaps(s)

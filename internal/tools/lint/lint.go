@@ -12,6 +12,8 @@
 //	bypass.go      those of other spellings of a path or host, and of upgrades
 //	guard.go       those of the filters that act on requests without a decision
 //	cost.go        those of costs, usage reports and refunds, which test/e2e/counting_test.go proves
+//	generated.go   those of the filters of ratelimit generate
+//	stale.go       compares these with the policies, and released.go those that an older version has generated
 //	quota.go       those of the rate_limit_quota filter, which test/quotas proves
 //
 // A check reports only what the configuration shows for certain. docs/lint.md explains each of them to users, and
@@ -33,7 +35,9 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/internal/tools/report"
+	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -63,9 +67,12 @@ func Run(cfg Config) (Report, error) {
 	l := &linter{
 		config: config{
 			routes: map[string]*routev3.RouteConfiguration{}, clusters: map[string]*clusterv3.Cluster{},
-			extensions: map[string]*anypb.Any{},
+			extensions: map[string]*anypb.Any{}, manifests: map[string][]*proxies.Manifest{},
+			private: map[*anypb.Any]private{},
 		},
 		set: cfg.Policies, budget: cmp.Or(cfg.Budget, failure.DefaultBudget), sent: map[*policy.Policy]bool{},
+		compared: map[generation]map[limit.FailMode]string{}, hashes: map[*policy.Domain]string{},
+		reports: map[*proxies.Manifest]proxies.Report{},
 	}
 	for _, file := range cfg.Files {
 		content, err := readBounded(file)

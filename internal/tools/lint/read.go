@@ -18,6 +18,8 @@ import (
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/honestlimit/ratelimit/internal/proxies"
 )
 
 // config is an Envoy configuration, as far as rate limits depend on it.
@@ -26,7 +28,9 @@ type config struct {
 	routes     map[string]*routev3.RouteConfiguration // those that listeners name
 	clusters   map[string]*clusterv3.Cluster
 	patches    []*patch
-	extensions map[string]*anypb.Any // configurations of filters that use ECDS
+	extensions map[string]*anypb.Any          // configurations of filters that use ECDS
+	manifests  map[string][]*proxies.Manifest // by the name of their cluster
+	private    map[*anypb.Any]private
 	// partial: there are clusters that the files do not show, because a control plane sends them.
 	partial bool
 	// minor is the number after "1." of the oldest Envoy whose dump was read, 0 if there was none.
@@ -177,6 +181,7 @@ func (c *config) addCluster(v any) error {
 	cluster := &clusterv3.Cluster{}
 	err := envoyDialect.decode(v, cluster)
 	c.clusters[cluster.GetName()] = cluster
+	c.addManifests(cluster.GetName(), cluster)
 	return err
 }
 

@@ -12,6 +12,8 @@ import (
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/honestlimit/ratelimit/internal/match"
 )
 
 // route is a route with the filters that its requests pass on the way.
@@ -38,6 +40,11 @@ type question struct {
 	config      *ratelimitv3.RateLimit
 	domain      string
 	descriptors []descriptor
+	// request describes the request to the service, and receipt reports its end. They are nil if the filter does not
+	// send them, and are not among the descriptors.
+	request, receipt *descriptor
+	// position is that of the filter in route.filters.
+	position int
 	// refusesUndecided: a filter behind refuses requests that the service did not decide.
 	refusesUndecided bool
 }
@@ -141,9 +148,9 @@ func (r *route) ask() {
 			r.filters, r.rbac[f] = append(r.filters, f), rbacOf(r.inForce(f))
 		}
 	}
-	r.local = r.localLimits()
+	r.local = r.localLimits(r.filters)
 	for i, f := range r.filters {
-		q := question{filter: f.GetName(), config: &ratelimitv3.RateLimit{}}
+		q := question{filter: f.GetName(), config: &ratelimitv3.RateLimit{}, position: i}
 		if f.GetTypedConfig().UnmarshalTo(q.config) != nil {
 			continue
 		}
@@ -160,10 +167,21 @@ func (r *route) ask() {
 				d.unwritten = "" // The filter has written it before the response.
 			}
 			d.guarded = !d.late && r.refusesWithout(q.answers(), r.filters[i+1:], matchedHeaders(limit)...)
-			q.descriptors = append(q.descriptors, d)
+			q.add(d)
 		}
 		q.refusesUndecided = r.refusesWithout(q.answers(), r.filters[i+1:])
 		r.questions = append(r.questions, q)
+	}
+}
+
+func (q *question) add(d descriptor) {
+	switch {
+	case len(d.entries) > 0 && d.entries[0].key == match.KeyRequest:
+		q.request = &d
+	case len(d.entries) > 0 && d.entries[0].key == match.KeyReceipt:
+		q.receipt = &d
+	default:
+		q.descriptors = append(q.descriptors, d)
 	}
 }
 

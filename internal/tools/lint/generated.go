@@ -1,0 +1,278 @@
+package lint
+
+import (
+	"cmp"
+	"regexp"
+	"slices"
+	"strings"
+
+	rbacconfigv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	localv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/local_ratelimit/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/tools/report"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// The filters of ratelimit generate describe each request to the service. They depend on each other through private
+// headers, by which they are recognized here, whatever their names are.
+
+// stage is a ratelimit filter that describes requests.
+type stage struct {
+	question
+	name match.Stage
+	// behind are the filters up to the next stage, among which its guards are.
+	behind []*hcmv3.HttpFilter
+}
+
+// stages returns those of a route, in their order.
+func (r *route) stages() (all []stage) {
+	end := len(r.filters)
+	for _, q := range slices.Backward(r.questions) {
+		if q.request != nil {
+			all = append(all, stage{q, match.Stage(q.request.entries[0].value), r.filters[q.position+1 : end]})
+			end = q.position
+		}
+	}
+	slices.Reverse(all)
+	return all
+}
+
+// valueOf returns the value of an entry, "" if there is none.
+func (d *descriptor) valueOf(key string) string {
+	if i := slices.IndexFunc(d.entries, func(e entry) bool { return e.key == key }); i >= 0 {
+		return d.entries[i].value
+	}
+	return ""
+}
+
+// generated checks the generated filters of a route.
+func (l *linter) generated(r *route) {
+	where := r.listener.name
+	if len(r.filters) < len(r.listener.manager.GetHttpFilters()) {
+		where = r.name // It switches some filters off.
+	}
+	l.privateHeaders(r, where)
+	stages := r.stages()
+	for i, s := range stages {
+		for _, other := range stages[:i] {
+			if other.domain == s.domain && other.name == s.name {
+				l.fail("two-filters", where, other.filter+" and "+s.filter+" both describe each request, so it is charged twice")
+			}
+		}
+		isLate := func(other stage) bool { return other.domain == s.domain && other.name == match.Late }
+		if s.name == match.Early && !slices.ContainsFunc(stages, isLate) {
+			l.fail("generated", where, "the filter behind "+s.filter+" is missing, so only policies with before_auth count")
+		}
+		if s.request.unwritten != "" {
+			l.fail("metadata", r.name, "no filter in front of "+s.filter+" writes the metadata "+s.request.unwritten+
+				", so every request lacks its claims")
+		}
+		l.placement(r, s, where)
+		l.end(r, s, where)
+		l.guards(r, s, where, l.stale(r.listener, s, stages))
+	}
+}
+
+// private is what the configuration of a filter says about the private headers.
+type private struct {
+	names []string
+	// hasPrefix is true if it names all of them by their prefix, as a filter does that removes them.
+	hasPrefix bool
+}
+
+var privateHeader = regexp.MustCompile(match.PrivateHeader + `[\w.-]*`)
+
+// privateIn reads a configuration once, because it can be long and is the same for most routes.
+func (c *config) privateIn(typed *anypb.Any) private {
+	p, isRead := c.private[typed]
+	if !isRead && strings.Contains(string(typed.GetValue()), match.PrivateHeader) {
+		text, _ := protojson.Marshal(typed) // Types that are not linked in have become Structs.
+		p.names = slices.Compact(slices.Sorted(slices.Values(privateHeader.FindAllString(string(text), -1))))
+		if p.hasPrefix = slices.Contains(p.names, match.PrivateHeader); p.hasPrefix {
+			p.names = p.names[1:]
+		}
+	}
+	c.private[typed] = p
+	return p
+}
+
+var (
+	mutating = regexp.MustCompile(`filters\.http\.header_mutation\.`)
+	limiting = regexp.MustCompile(`^type\.googleapis\.com/envoy\.extensions\.filters\.http\.(rbac|(local_)?ratelimit)\.`)
+	// rewriting are filters that can change the method, host or path of a request.
+	rewriting = regexp.MustCompile(`filters\.http\.(grpc_json_transcoder|lua)\.|` + programs.String())
+	// authenticating are filters that refuse a request for its credentials, or tell who has sent it.
+	authenticating = regexp.MustCompile(`filters\.http\.(api_key_auth|basic_auth|ext_authz|jwt_authn|oauth2)\.`)
+)
+
+// isGenerated tells whether a filter has to do with the private headers.
+func isGenerated(f *hcmv3.HttpFilter) bool { return strings.Contains(typeOf(f), match.PrivateHeader) }
+
+// privateHeaders follows those through the filters of a route. A generated filter that was removed or moved shows as
+// one that reads a header which is not there.
+func (l *linter) privateHeaders(r *route, where string) {
+	set, isClean, stages := map[string]bool{}, false, r.stages()
+	for i, f := range r.filters {
+		p := l.privateIn(r.inForce(f))
+		switch {
+		case len(p.names) == 0 && !p.hasPrefix:
+		case limiting.MatchString(f.GetTypedConfig().GetTypeUrl()):
+			if lacks := slices.IndexFunc(p.names, func(name string) bool { return !set[name] }); lacks >= 0 {
+				l.fail("generated", where, f.GetName()+" reads the header "+p.names[lacks]+", which no filter in front of it "+
+					"sets: a generated filter was removed, moved or disabled")
+			} else if !isClean {
+				l.fail("generated", where, "no filter removes a client's "+match.PrivateHeader+"* headers, "+
+					"so the client chooses what is counted")
+			}
+		case mutating.MatchString(typeOf(f)):
+			if p.hasPrefix {
+				clear(set)
+			}
+			if !isClean && len(p.names) > 0 {
+				l.notedLate(r.filters[:i], f, where)
+			}
+			isClean = isClean || p.hasPrefix
+			for _, name := range p.names {
+				set[name] = true
+			}
+		}
+		for _, s := range stages {
+			if s.position == i {
+				set[s.name.MarkHeader()] = true // The service sets it.
+			}
+		}
+	}
+	if len(set) > 0 && isClean {
+		l.warn("generated", where, "no filter removes the "+match.PrivateHeader+"* headers, so they reach the backend")
+	}
+}
+
+// notedLate finds a filter that can change a request before it is noted.
+func (l *linter) notedLate(ahead []*hcmv3.HttpFilter, note *hcmv3.HttpFilter, where string) {
+	if i := slices.IndexFunc(ahead, func(f *hcmv3.HttpFilter) bool { return rewriting.MatchString(typeOf(f)) }); i >= 0 {
+		l.warn("generated/order", where, ahead[i].GetName()+" is in front of "+note.GetName()+
+			": if it changes the path or host of a request, that misses its policies")
+	}
+}
+
+// placement finds a stage on the wrong side of authentication.
+func (l *linter) placement(r *route, s stage, where string) {
+	authenticates := func(f *hcmv3.HttpFilter) bool {
+		return f.GetName() == jwtFilter || authenticating.MatchString(typeOf(f))
+	}
+	ahead, behind := r.filters[:s.position], r.filters[s.position+1:]
+	if i := slices.IndexFunc(ahead, authenticates); i >= 0 && s.name == match.Early {
+		l.fail("generated/order", where, s.filter+" is behind "+ahead[i].GetName()+
+			", so policies with before_auth do not count what that rejects")
+	}
+	if i := slices.IndexFunc(behind, authenticates); i >= 0 && s.name == match.Late {
+		l.warn("generated/order", where, s.filter+" is in front of "+behind[i].GetName()+
+			", so it counts requests by headers that are not verified yet")
+	}
+}
+
+// end finds what keeps the end of a request from the service.
+func (l *linter) end(r *route, s stage, where string) {
+	if s.receipt == nil {
+		if s.request.valueOf(match.KeyGenerated) != "" {
+			l.fail("generated", where, s.filter+" does not report the end of a request: no slot is released, "+
+				"and no usage is charged")
+		}
+		return
+	}
+	for _, e := range s.receipt.entries {
+		keeps := func(f *hcmv3.HttpFilter) bool { return !isRateLimit(f) && r.mentions(f, e.key) }
+		if a := match.ParseKey(e.key); a.Source == match.ResponseHeader && !slices.ContainsFunc(r.filters, keeps) {
+			l.fail("generated", where, "no filter keeps the response header "+a.Field+" for "+s.filter+
+				", so its usage or refund is lost")
+		}
+	}
+}
+
+// guards finds fail modes that Envoy does not apply. Modes are those of the policies that the guards were generated
+// for, nil if that is not known.
+func (l *linter) guards(r *route, s stage, where string, modes map[limit.FailMode]string) {
+	hasMark := s.name == match.Early || s.name == match.Late
+	if s.request.valueOf(match.KeyOnError) != "" || !hasMark {
+		if !s.denies() {
+			l.fail("fail-mode", "filter "+s.filter+" of "+r.listener.name, "the service denies a request with an error "+
+				"if Redis is down, but Envoy lets it pass then, and when the service does not answer")
+		}
+		return
+	}
+	refused, undecided := r.denials(s.behind, s.name)
+	if refused == nil {
+		l.fail("fail-mode/guard", where, "no rbac guard follows "+s.filter+", so requests that fail closed pass "+
+			"while Redis or the service is down")
+	} else if id := modes[limit.FailClosed]; id != "" && undecided == nil && !s.denies() {
+		l.fail("fail-mode/guard", where, "policy "+id+" fails closed, but its requests pass while the service is down")
+	}
+	switch id := modes[limit.FailOpen]; {
+	case s.denies() || r.hasFallback(s):
+	case id != "":
+		l.warn("no-fallback/guard", where, "policy "+id+" fails open, and no local_ratelimit guard behind "+s.filter+
+			" limits its requests while the service is down")
+	case l.set == nil:
+		l.add(report.Skip, "fail-mode/unknown", where, "no local_ratelimit guard follows "+s.filter+
+			", which is right only if no policy fails open")
+	}
+}
+
+// denials returns the rbac policies of some filters that deny what the service has refused in a stage, and what it has
+// not decided.
+func (r *route) denials(filters []*hcmv3.HttpFilter, name match.Stage) (refused, undecided *rbacconfigv3.Policy) {
+	for _, f := range filters {
+		rules := r.rbac[f].GetRules()
+		if rules.GetAction() != rbacconfigv3.RBAC_DENY {
+			continue
+		}
+		for _, p := range rules.GetPolicies() {
+			for _, permission := range p.GetPermissions() {
+				switch h := permission.GetHeader(); {
+				case h.GetName() != name.MarkHeader():
+				case h.GetStringMatch().GetExact() == match.Refused:
+					refused = p
+				default:
+					undecided = p
+				}
+			}
+		}
+	}
+	return refused, undecided
+}
+
+// hasFallback tells whether a local_ratelimit filter acts if a stage has no decision, with a bucket for each entry.
+func (r *route) hasFallback(s stage) bool {
+	return slices.ContainsFunc(r.localLimits(s.behind), func(local *localv3.LocalRateLimit) bool {
+		lacksBucket := func(l *routev3.RateLimit) bool { return !hasBucket(local, r.descriptor(l, nil).entries) }
+		return mentionedIn(local, s.name.MarkHeader()) && !slices.ContainsFunc(local.GetRateLimits(), lacksBucket)
+	})
+}
+
+// unproxiedGuards finds generated guards that act on a redirect or a direct response.
+func (l *linter) unproxiedGuards(r *route) {
+	for _, s := range r.stages() {
+		if _, undecided := r.denials(s.behind, s.name); undecided != nil && !mentionedIn(undecided, "cluster_name") {
+			l.warn("redirect/guard", r.name, notAsked+"the guard behind "+s.filter+" denies them wherever a policy fails closed")
+		}
+	}
+}
+
+// withoutStage checks a listener that has generated filters, but none that calls the service. In a mesh, the sidecars
+// of the service itself are like that.
+func (l *linter) withoutStage(listener *listener) {
+	filters := listener.manager.GetHttpFilters()
+	i := slices.IndexFunc(filters, func(f *hcmv3.HttpFilter) bool {
+		isNote := mutating.MatchString(typeOf(f)) && !listener.inbound
+		return isGenerated(f) && (isNote || limiting.MatchString(typeOf(f)))
+	})
+	if i >= 0 {
+		l.fail("generated", listener.name, "it has "+cmp.Or(filters[i].GetName(), "a generated filter")+
+			", but no ratelimit filter, so its requests are not counted")
+	}
+}
