@@ -255,6 +255,18 @@ func bypasses() []mistake {
 			steps: []lintStep{{header: "host: a.example.", bad: 200, good: 429}},
 		},
 		{
+			check: "spelling", name: "a host as a value", steps: []lintStep{{header: "host: A.example", bad: 200, good: 429}},
+			bad: []edit{{"{key: remote_address}", "{key: host, value: a.example}"}, {"remote_address: {}", `request_headers: {header_name: ":authority", descriptor_key: host}`}},
+		},
+		{
+			check: "dropped", name: "beside a limit for each method", good: []edit{{"descriptor_key: api_key}", "descriptor_key: api_key, skip_if_absent: true}"}, morePolicies("{endpoint_id: anonymous, descriptor: [{key: endpoint_id, value: pdftalk.ingest}], always: deny}")},
+			both: []edit{
+				manager("xff_num_trusted_hops: 1"), {"{key: remote_address}", "{key: api_key}"},
+				{"remote_address: {}", "request_headers: {header_name: x-api-key, descriptor_key: api_key}\n" + `              - actions: [{request_headers: {header_name: ":method", descriptor_key: method}}]`},
+				morePolicies("{endpoint_id: method, descriptor: [{key: method}], sliding_window: {limit: 99, window: 1h}, fail_mode: fail_closed}"),
+			},
+		},
+		{
 			check: "ipv6", name: "no prefix", good: []edit{{"masked_remote_address: {}", "masked_remote_address: {v6_prefix_mask_len: 64}"}},
 			both:  []edit{limitOf(1, "fail_closed"), manager("xff_num_trusted_hops: 1"), {"key: remote_", "key: masked_remote_"}, {"- remote_", "- masked_remote_"}},
 			steps: []lintStep{{header: "x-forwarded-for: 2001:db8::1", bad: 200, good: 200}, {header: "x-forwarded-for: 2001:db8::2", bad: 200, good: 429}},

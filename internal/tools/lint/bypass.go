@@ -27,6 +27,7 @@ func (l *linter) spellings(r *route, q question, d descriptor) {
 	if found := l.policies(q, d); d.late || len(found) > 0 && !slices.ContainsFunc(found, limits) {
 		return // An exemption is meant to be narrow.
 	}
+	l.hostKey(r, q, d)
 	for _, h := range matchedHeaders(d.source) {
 		value := sample(stringMatcher(h))
 		if h.GetInvertMatch() || value == "" || !accepts(stringMatcher(h), value) {
@@ -55,6 +56,27 @@ func (l *linter) spellings(r *route, q question, d descriptor) {
 		}
 	}
 }
+
+// hostKey finds a host among the values of a descriptor. Envoy sends it in the case in which the client wrote it.
+func (l *linter) hostKey(r *route, q question, d descriptor) {
+	for i, e := range d.entries {
+		isHost := e.header == hostHeader || e.header == "host"
+		if !isHost || strings.Contains(e.cel, "lowerAscii") || r.lowersHost(q) {
+			continue
+		}
+		dependsOnIt := func(p *policy.Policy) bool {
+			m := p.Pattern[i]
+			return len(p.Limits) > 0 && (!m.Shared() || !m.Accepts("Another.Spelling"))
+		}
+		if slices.ContainsFunc(l.policies(q, d), dependsOnIt) {
+			l.warn("spelling/host", r.name, "the host is the value of "+e.key+", so a client avoids the limit by writing it "+
+				"in upper case")
+		}
+	}
+}
+
+// lowersHost tells whether a filter in front may bring the host into one form.
+func (r *route) lowersHost(q question) bool { return r.handled(r.filters[:q.position], hostHeader) }
 
 // sends tells whether one of the rate limits with the entries of d accepts a value of a header.
 func (q question) sends(d descriptor, header, value string) bool {

@@ -54,6 +54,7 @@ var remedies = map[string]string{
 	"spelling": `use a safe_regex like (?i)/login/?([?;].*)? or (?i)api\.example\.com\.?(:.*)?`,
 	"spelling/normalize": "set normalize_path: true, merge_slashes: true and " +
 		"path_with_escaped_slashes_action: REJECT_REQUEST",
+	"spelling/host":     "use match with hosts in the policy, and ratelimit generate. Or a generic_key for each virtual host",
 	"spelling/port":     "set strip_any_host_port: true and strip_trailing_host_dot: true",
 	"ipv6":              "use masked_remote_address with v6_prefix_mask_len: 64, or per with client_address",
 	"upgrade":           "remove filters from upgrade_configs, or repeat the ratelimit filter and its guards there",

@@ -40,6 +40,8 @@ type entry struct {
 	value string // unknown if it depends on the request
 	// optional: a request can leave something out, so that the entry is missing.
 	optional bool
+	// isNoClient: the value depends on the request, but does not tell who has sent it, such as its host.
+	isNoClient bool
 	// chosen names what a client can change to get another value.
 	chosen string
 	// header, claim and cel are the request header, the JWT claim and the expression that the value comes from.
@@ -75,9 +77,9 @@ func (r *route) entry(d *descriptor, a *routev3.RateLimit_Action, filters []*hcm
 	case *routev3.RateLimit_Action_GenericKey_:
 		e.key, e.value = cmp.Or(a.GenericKey.GetDescriptorKey(), "generic_key"), fixed(a.GenericKey.GetDescriptorValue())
 	case *routev3.RateLimit_Action_SourceCluster_:
-		e.key = "source_cluster"
+		e.key, e.isNoClient = "source_cluster", true
 	case *routev3.RateLimit_Action_DestinationCluster_:
-		e.key, e.value = "destination_cluster", cmp.Or(r.action.GetCluster(), unknown)
+		e.key, e.value, e.isNoClient = "destination_cluster", cmp.Or(r.action.GetCluster(), unknown), true
 	case *routev3.RateLimit_Action_RemoteAddress_:
 		e.key, e.chosen, e.fullIPv6 = "remote_address", r.listener.forgeableAddress(), r.listener.ipv6
 	case *routev3.RateLimit_Action_MaskedRemoteAddress_:
@@ -160,9 +162,12 @@ func (d *descriptor) needs(e *entry, what string, skip bool) {
 // alwaysThere has headers that every request has, because HTTP demands them or Envoy sets them.
 var alwaysThere = regexp.MustCompile(`^(:.*|host|x-forwarded-(for|proto)|x-request-id|x-envoy-.*)$`)
 
+// namingNoClient has those among them that say what is requested and how.
+var namingNoClient = regexp.MustCompile(`^(:.*|host|x-forwarded-proto|x-request-id|x-envoy-original-.*)$`)
+
 func (r *route) fromHeader(d *descriptor, e *entry, name string, skip bool, filters []*hcmv3.HttpFilter) {
 	name = strings.ToLower(name)
-	e.header = name
+	e.header, e.isNoClient = name, namingNoClient.MatchString(name)
 	switch {
 	case name == pathHeader:
 		e.chosen = "the query string, which is a part of :path"
@@ -185,6 +190,7 @@ func (r *route) fromMetadata(
 	d *descriptor, e *entry, a *routev3.RateLimit_Action_MetaData, filters []*hcmv3.HttpFilter,
 ) {
 	if a.GetSource() != routev3.RateLimit_Action_MetaData_DYNAMIC {
+		e.isNoClient = true // It is that of the route.
 		return
 	}
 	namespace := a.GetMetadataKey().GetKey() // By default the name of a filter, such as envoy.filters.http.jwt_authn.

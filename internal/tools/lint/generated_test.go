@@ -221,12 +221,12 @@ func TestRun_ComparesGeneratedFilesWithThePolicies(t *testing.T) {
 		reason   string
 	}{
 		"a limit that fails closed": {"limit: 9", "limit: 5", report.Pass, ""},
-		"a refinement": {"policies:", "policies:\n- {endpoint_id: bad, descriptor: [{key: endpoint_id, value: search}, {key: org, value: a}], always: deny}", report.Pass, ""},
-		"a path":      {"/ocr", "/v2/ocr", report.Warn, "follows older policies"},
-		"a fail mode": {"fail_closed", "fail_open", report.Warn, "follows older policies"},
-		"a header":    {"x-tenant", "x-org", report.Fail, "policy ocr is not enforced: the proxy does not send header x-org"},
-		"before_auth": {"endpoint_id: all,", "endpoint_id: all, before_auth: true,", report.Fail, "has no filter before authentication"},
-		"the domain":  {"domain: mesh", "domain: other", report.Fail, "no policies of domain mesh"},
+		"a refinement":              {"policies:", "policies:\n- {endpoint_id: bad, descriptor: [{key: endpoint_id, value: search}, {key: org, value: a}], always: deny}", report.Pass, ""},
+		"a path":                    {"/ocr", "/v2/ocr", report.Warn, "follows older policies"},
+		"a fail mode":               {"fail_closed", "fail_open", report.Warn, "follows older policies"},
+		"a header":                  {"x-tenant", "x-org", report.Fail, "policy ocr is not enforced: the proxy does not send header x-org"},
+		"before_auth":               {"endpoint_id: all,", "endpoint_id: all, before_auth: true,", report.Fail, "has no filter before authentication"},
+		"the domain":                {"domain: mesh", "domain: other", report.Fail, "no policies of domain mesh"},
 	} {
 		for kind, file := range files {
 			got, err := run(t, load(t, edited(t, bothModes, c.from, c.to)), file)

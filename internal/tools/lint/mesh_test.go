@@ -188,6 +188,18 @@ func TestRun_FindsBypasses(t *testing.T) {
 	}
 }
 
+func TestRun_TakesOnlyALimitForEachClientForOne(t *testing.T) {
+	header := func(name string) string { return `{request_headers: {header_name: "` + name + `", descriptor_key: k}}` }
+	for action, want := range map[string]string{
+		byAddress: "", header("x-envoy-external-address"): "",
+		header(":authority"): "dropped forgeable", header("host"): "dropped forgeable", header(":method"): "dropped forgeable",
+		header("x-request-id"): "dropped forgeable", header("x-forwarded-proto"): "dropped forgeable", "{source_cluster: {}}": "dropped forgeable",
+		"{metadata: {descriptor_key: k, source: ROUTE_ENTRY, default_value: a, metadata_key: {key: a}}}": "dropped forgeable",
+	} {
+		finds(t, action, nil, edited(t, sound, byAddress, action+"]}, {actions: ["+byPlan), want)
+	}
+}
+
 func TestRun_AcceptsRefundsThatMaxCostBounds(t *testing.T) {
 	file := edited(t, sound, "rate_limits: [", "rate_limits: [{actions: ["+byAddress+"], apply_on_stream_done: true, hits_addend: {number: 1, is_negative_hits: true}}, ")
 	for more, want := range map[string]string{"": "refund-window", ", max_cost: 2": ""} {

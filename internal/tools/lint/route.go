@@ -70,8 +70,9 @@ func (q question) always() (counted, perClient bool) {
 			continue
 		}
 		counted = true
-		perClient = perClient || slices.ContainsFunc(d.entries, func(e entry) bool { return e.value == unknown }) &&
-			!slices.ContainsFunc(d.entries, func(e entry) bool { return e.chosen != "" })
+		namesClient := slices.ContainsFunc(d.entries, func(e entry) bool { return e.value == unknown && !e.isNoClient })
+		isAvoidable := slices.ContainsFunc(d.entries, func(e entry) bool { return e.chosen != "" })
+		perClient = perClient || namesClient && !isAvoidable
 	}
 	return counted, perClient
 }
