@@ -333,7 +333,9 @@ func (s *survey) status() Status {
 	for i := range status.Stale {
 		g := &status.Stale[i]
 		all := members[g.key]
-		slices.SortFunc(all, func(a, b Proxy) int { return cmp.Or(cmp.Compare(a.Name, b.Name), a.Address.Compare(b.Address)) })
+		slices.SortFunc(all, func(a, b Proxy) int {
+			return cmp.Or(cmp.Compare(a.Name, b.Name), a.Address.Compare(b.Address))
+		})
 		g.Count, g.Proxies = len(all), all[:min(len(all), maxProxiesShown)]
 		if i >= maxGroupsShown {
 			status.MoreStale += g.Count

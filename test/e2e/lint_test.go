@@ -261,7 +261,8 @@ func bypasses() []mistake {
 		{
 			check: "dropped", name: "beside a limit for each method", good: []edit{{"descriptor_key: api_key}", "descriptor_key: api_key, skip_if_absent: true}"}, morePolicies("{endpoint_id: anonymous, descriptor: [{key: endpoint_id, value: pdftalk.ingest}], always: deny}")},
 			both: []edit{
-				manager("xff_num_trusted_hops: 1"), {"{key: remote_address}", "{key: api_key}"},
+				manager("xff_num_trusted_hops: 1"),
+				{"{key: remote_address}", "{key: api_key}"},
 				{"remote_address: {}", "request_headers: {header_name: x-api-key, descriptor_key: api_key}\n" + `              - actions: [{request_headers: {header_name: ":method", descriptor_key: method}}]`},
 				morePolicies("{endpoint_id: method, descriptor: [{key: method}], sliding_window: {limit: 99, window: 1h}, fail_mode: fail_closed}"),
 			},

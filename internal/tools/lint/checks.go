@@ -34,12 +34,14 @@ const restore = "run ratelimit generate again, and leave its filters as they are
 
 // remedies say what to do about what a check finds. A key like "cluster/type" is for one finding of a check.
 var remedies = map[string]string{
-	"unknown-field": "correct its name or its indentation. Fields that are newer than Envoy 1.40 are not known here",
-	"routes":        "save /config_dump of the running Envoy, and check that",
-	"no-limit":      "give the route rate_limits, or its virtual host a default. If it needs none, disable the filter",
-	"filter-name":   "use the name that the filter has in http_filters",
-	"no-policy":     "correct the domain, a key or a value, or write a policy. ratelimit explain shows the nearest ones",
-	"unused-policy": "send its descriptor, or correct it. If another Envoy does, check both configurations together",
+	"unknown-field":   "correct its name or its indentation. Fields that are newer than Envoy 1.40 are not known here",
+	"routes":          "save /config_dump of the running Envoy, and check that",
+	"routes/file":     "check that file together with this one",
+	"routes/inactive": "look for the listener's error_state in the dump, or for the resource that it waits for",
+	"no-limit":        "give the route rate_limits, or its virtual host a default. If it needs none, disable the filter",
+	"filter-name":     "use the name that the filter has in http_filters",
+	"no-policy":       "correct the domain, a key or a value, or write a policy. ratelimit explain shows the nearest ones",
+	"unused-policy":   "send its descriptor, or correct it. If another Envoy does, check both configurations together",
 	"dropped": "have a filter in front set it. Or use skip_if_absent, or default_value with metadata, and write a " +
 		"policy for what is sent then",
 	"version": "run Envoy 1.40 or newer, or take the cost from metadata. Check /config_dump of the running Envoy to see " +
@@ -54,7 +56,7 @@ var remedies = map[string]string{
 	"spelling": `use a safe_regex like (?i)/login/?([?;].*)? or (?i)api\.example\.com\.?(:.*)?`,
 	"spelling/normalize": "set normalize_path: true, merge_slashes: true and " +
 		"path_with_escaped_slashes_action: REJECT_REQUEST",
-	"spelling/host":     "use match with hosts in the policy, and ratelimit generate. Or a generic_key for each virtual host",
+	"spelling/host":     "use match with hosts in the policy, and ratelimit generate. Or a generic_key for each host",
 	"spelling/port":     "set strip_any_host_port: true and strip_trailing_host_dot: true",
 	"ipv6":              "use masked_remote_address with v6_prefix_mask_len: 64, or per with client_address",
 	"upgrade":           "remove filters from upgrade_configs, or repeat the ratelimit filter and its guards there",

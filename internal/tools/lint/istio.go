@@ -162,7 +162,7 @@ func comparePatches(a, b *patch) int {
 	return order
 }
 
-// chains returns the scopes that have a ratelimit filter or a generated one, narrowed to those whose routes are patched.
+// chains returns the scopes with a ratelimit filter or a generated one, narrowed to those whose routes are patched.
 func (c *config) chains() map[string]scope {
 	all := map[string]scope{}
 	for _, limiter := range c.patches {

@@ -4,6 +4,7 @@
 //	fields.go      finds fields that Envoy does not know
 //	read.go        finds listeners, routes and clusters in the forms that Envoy, Istio and Envoy Gateway write
 //	decode.go      reads YAML as leniently as Envoy and Istio do
+//	lds.go         names the listeners from LDS that the files do not have
 //	istio.go       applies the patches of EnvoyFilters
 //	route.go       follows a route to the ratelimit filters that ask about its requests
 //	descriptor.go  what a filter sends about a request, and which policies govern that
@@ -28,11 +29,8 @@ import (
 	"io"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
-
-	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
-	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
-	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/proxies"
@@ -65,12 +63,8 @@ type Report struct {
 // Run checks a configuration. It returns an error if that cannot be read, or has no ratelimit filter.
 func Run(cfg Config) (Report, error) {
 	l := &linter{
-		config: config{
-			routes: map[string]*routev3.RouteConfiguration{}, clusters: map[string]*clusterv3.Cluster{},
-			extensions: map[string]*anypb.Any{}, manifests: map[string][]*proxies.Manifest{},
-			private: map[*anypb.Any]private{},
-		},
-		set: cfg.Policies, budget: cmp.Or(cfg.Budget, failure.DefaultBudget), sent: map[*policy.Policy]bool{},
+		config: newConfig(),
+		set:    cfg.Policies, budget: cmp.Or(cfg.Budget, failure.DefaultBudget), sent: map[*policy.Policy]bool{},
 		compared: map[generation]map[limit.FailMode]string{}, hashes: map[*policy.Domain]string{},
 		reports: map[*proxies.Manifest]proxies.Report{},
 	}
@@ -87,9 +81,15 @@ func Run(cfg Config) (Report, error) {
 	if err := l.assemblePatches(); err != nil {
 		return Report{}, fmt.Errorf("lint: %w", err)
 	}
-	if !l.run() && len(l.results) == 0 { // An unknown field can be why there is no filter.
-		return Report{}, errors.New("lint: there is no HTTP listener with a ratelimit filter, so nothing is limited. " +
-			"If the filter is in another file, check the files together")
+	isEmpty := !l.run() && len(l.results) == 0 // An unknown field can be why there is no filter.
+	l.unchecked()
+	if isEmpty {
+		text := "lint: there is no HTTP listener with a ratelimit filter, so nothing is limited. " +
+			"If the filter is in another file, check the files together"
+		for _, r := range l.results {
+			text += "\n" + strings.Join(r.Where, ", ") + ": " + r.Reason
+		}
+		return Report{}, errors.New(text)
 	}
 	slices.SortStableFunc(l.results, func(a, b report.Result) int { return cmp.Compare(b.Status, a.Status) })
 	return Report{Schema: 1, Routes: l.checked, Worst: l.results.Worst(), Results: l.results}, nil

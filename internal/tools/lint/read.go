@@ -31,10 +31,18 @@ type config struct {
 	extensions map[string]*anypb.Any          // configurations of filters that use ECDS
 	manifests  map[string][]*proxies.Manifest // by the name of their cluster
 	private    map[*anypb.Any]private
+	lds        discovered
 	// partial: there are clusters that the files do not show, because a control plane sends them.
 	partial bool
 	// minor is the number after "1." of the oldest Envoy whose dump was read, 0 if there was none.
 	minor uint32
+}
+
+func newConfig() config {
+	return config{
+		routes: map[string]*routev3.RouteConfiguration{}, clusters: map[string]*clusterv3.Cluster{},
+		extensions: map[string]*anypb.Any{}, manifests: map[string][]*proxies.Manifest{}, private: map[*anypb.Any]private{},
+	}
 }
 
 // listener is a listener for HTTP.
@@ -113,6 +121,7 @@ func (c *config) collect(v any) error {
 		c.extensions[extension.GetName()] = extension.GetTypedConfig()
 		return err
 	case "type.googleapis.com/envoy.config.listener.v3.Listener":
+		c.lds.hasListeners = true
 		return c.addListener(m)
 	case "type.googleapis.com/envoy.config.cluster.v3.Cluster":
 		return c.addCluster(m)
@@ -131,6 +140,10 @@ func (c *config) collect(v any) error {
 			err = errors.Join(each(listeners, c.addListener), each(clusters, c.addCluster))
 		case "dynamicresources":
 			c.partial = true
+			err = c.lds.addSource(m[name])
+		case "dynamiclisteners":
+			c.lds.addInactive(m[name])
+			err = c.collect(m[name])
 		case "warmingstate", "drainingstate", "errorstate", "dynamicwarmingclusters": // These are not in force.
 		default:
 			err = c.collect(m[name])

@@ -87,7 +87,7 @@ func (c *compiled) gap(d *policy.Domain) string {
 	}
 	for i, k := range c.spec.Keys {
 		if !reads(c.before[0].entries[1+i], k.Attribute) {
-			return "does not take " + k.Name + " from " + k.Attribute.String()
+			return "does not take " + k.Name + " from " + k.String()
 		}
 	}
 	for _, p := range c.probes() {
