@@ -168,23 +168,24 @@ func (m *Manifest) gap(p *policy.Policy) (why string) {
 		return ""
 	case s.BeforeAuth && m.Early == nil:
 		return "has no filter before authentication"
-	case s.BeforeAuth && !m.Early.covers(s), !s.BeforeAuth && !m.Late.covers(s):
-		return "does not call the service for " + s.String()
+	case s.BeforeAuth:
+		return m.Early.gap(s)
 	default:
-		return ""
+		return m.Late.gap(s)
 	}
 }
 
 func doesNotSend(a match.Attribute) string { return "does not send " + a.String() }
 
-// covers tells whether the stage asks about every request that a spec covers.
-func (s *Selection) covers(spec *match.Spec) bool {
+// gap names requests of a spec that the stage does not ask about. It leaves out the values of headers, which can be
+// credentials and must not reach the log.
+func (s *Selection) gap(spec *match.Spec) (why string) {
 	for i := range spec.Alternatives {
 		if a := &spec.Alternatives[i]; !s.All && !s.coversPath(&a.Path) && !s.coversHosts(a.Hosts) {
-			return false
+			return "does not call the service for " + (&match.Alternative{Hosts: a.Hosts, Path: a.Path}).String()
 		}
 	}
-	return true
+	return ""
 }
 
 func (s *Selection) coversPath(p *match.Path) bool {

@@ -18,3 +18,11 @@ func TestSelect_KeepsTheManifestWithinAHeaderOfEnvoy(t *testing.T) {
 		t.Errorf("the manifest has %d bytes, the selection %+v, and the gaps %v", size, m.Late, gaps)
 	}
 }
+
+func TestCompare_NamesNoValueOfAHeader(t *testing.T) {
+	const key = "endpoint_id: key, match: {path: /a, headers: {x-api-key: secret}}"
+	gaps := sidecar(load(t, key)).Compare(load(t, strings.Replace(key, "/a", "/b", 1)).Domain("mesh")).Gaps
+	if got := fmt.Sprint(gaps); got != "[{key does not call the service for /b}]" {
+		t.Errorf("the gaps are %s", got)
+	}
+}
