@@ -2,7 +2,9 @@ package e2e_test
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"regexp"
@@ -28,13 +30,14 @@ func TestDeploy(t *testing.T) {
 	released := istioPatches(t, "../test/e2e/testdata/istio-released.yaml")[istio.EnvoyFilter_HTTP_FILTER][0]
 	for name, c := range map[string]struct {
 		policies, config string
-		unavailable      int // the status of a refusal for want of Redis or of the service
+		unavailable      int  // the status of a refusal for want of Redis or of the service
+		hasFallback      bool // Envoy limits what fails open while the service is down.
 	}{
-		"envoy":                {chart.Policies, envoyConfig(t), http.StatusServiceUnavailable},
-		"istio":                {string(own), istioConfig(t), http.StatusServiceUnavailable},
-		"istio with the chart": {chart.Policies, istioConfig(t), http.StatusServiceUnavailable},
-		"released istio":       {chart.Policies, withFilter(t, released), http.StatusServiceUnavailable},
-		"contour":              {chart.Policies, contourConfig(t), http.StatusInternalServerError},
+		"envoy":                {chart.Policies, envoyConfig(t), http.StatusServiceUnavailable, false},
+		"istio":                {string(own), istioConfig(t), http.StatusServiceUnavailable, true},
+		"istio with the chart": {chart.Policies, istioConfig(t), http.StatusServiceUnavailable, true},
+		"released istio":       {chart.Policies, withFilter(t, released), http.StatusServiceUnavailable, false},
+		"contour":              {chart.Policies, contourConfig(t), http.StatusInternalServerError, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			redis := lab.NewServer(t, lab.Config{})
@@ -52,7 +55,13 @@ func TestDeploy(t *testing.T) {
 			if err := e.service.Stop(); err != nil {
 				t.Fatal(err)
 			}
-			e.awaitStatus(t, "", c.unavailable)
+			e.awaitStatus(t, "globex", c.unavailable)
+			if !c.hasFallback {
+				e.awaitStatus(t, "", c.unavailable)
+				return
+			}
+			e.awaitStatus(t, "", http.StatusOK)
+			e.awaitStatus(t, "", http.StatusTooManyRequests)
 		})
 	}
 }
@@ -175,24 +184,34 @@ func istioConfig(t *testing.T) string {
 	return config + "  - " + flow(patches[istio.EnvoyFilter_CLUSTER][0]) + "\n"
 }
 
-// istioPatches returns the values of the patches of an EnvoyFilter, by what they apply to.
+// istioPatches returns the values of the patches of the EnvoyFilters in a file, by what they apply to.
 func istioPatches(t *testing.T, name string) map[istio.EnvoyFilter_ApplyTo][]map[string]any {
 	t.Helper()
-	var object struct{ Spec any }
-	readYAML(t, name, &object)
-	text, err := json.Marshal(object.Spec)
+	file, err := os.Open("../../deploy/" + name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var spec istio.EnvoyFilter
-	if err := protojson.Unmarshal(text, &spec); err != nil {
-		t.Fatal(err)
-	}
+	defer file.Close()
 	patches := map[istio.EnvoyFilter_ApplyTo][]map[string]any{}
-	for _, p := range spec.ConfigPatches {
-		patches[p.ApplyTo] = append(patches[p.ApplyTo], p.Patch.Value.AsMap())
+	for documents := yaml.NewDecoder(file); ; {
+		var object struct{ Spec any }
+		if err := documents.Decode(&object); errors.Is(err, io.EOF) {
+			return patches
+		} else if err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		text, err := json.Marshal(object.Spec)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var spec istio.EnvoyFilter
+		if err := protojson.Unmarshal(text, &spec); err != nil {
+			t.Fatal(err)
+		}
+		for _, p := range spec.ConfigPatches {
+			patches[p.ApplyTo] = append(patches[p.ApplyTo], p.Patch.Value.AsMap())
+		}
 	}
-	return patches
 }
 
 // contourConfig has the filter that Contour makes of its settings.
