@@ -1,6 +1,7 @@
 package istio_test
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -23,13 +24,16 @@ import (
 const (
 	istiod = "../../.cache/bin/pilot-discovery"
 	// These variables have the paths of the binaries, and are set only inside the namespaces.
-	serviceVariable, envoyVariable = "ISTIO_TEST_SERVICE", "ISTIO_TEST_ENVOY"
+	serviceVariable, envoyVariable, oldestVariable = "ISTIO_TEST_SERVICE", "ISTIO_TEST_ENVOY", "ISTIO_TEST_OLDEST_ENVOY"
 )
 
-// TestMain is also the application in the pod shop, which answers with the headers that it got.
+// TestMain is also the application in the pod shop, which answers with the path and the headers that it got. It
+// reports the usage that the request names.
 func TestMain(m *testing.M) {
 	if len(os.Args) == 2 && os.Args[1] == "application" {
 		log.Fatal(http.ListenAndServe(":8080", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.Header()["X-Used"] = r.Header["X-Used"]
+			fmt.Fprintln(w, r.RequestURI)
 			_ = r.Header.Write(w)
 			if r.URL.Query().Has("hold") {
 				_ = http.NewResponseController(w).Flush()
@@ -50,8 +54,9 @@ func runInside(t *testing.T) {
 	check(t, err)
 	envoy, err := lab.EnvoyProgram(t.Context())
 	check(t, err)
+	oldest := strings.TrimSpace(output(t, "env", "ENVOY=", "../../scripts/envoy.sh", "1.36.4"))
 	cmd := exec.CommandContext(t.Context(), "./network.sh", os.Args...)
-	cmd.Env = append(os.Environ(), serviceVariable+"="+service, envoyVariable+"="+envoy)
+	cmd.Env = append(os.Environ(), serviceVariable+"="+service, envoyVariable+"="+envoy, oldestVariable+"="+oldest)
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	check(t, cmd.Run())
 }
@@ -83,11 +88,25 @@ func (p pod) admin(t *testing.T, path string) string {
 	return string(page)
 }
 
+// calls returns how often the pod's Envoy has called the service, without health checks.
+func (p pod) calls(t *testing.T) string {
+	t.Helper()
+	_, count, found := strings.Cut(p.admin(t, "/stats?filter=^cluster.ratelimit.generated.upstream_rq_total$"), ": ")
+	if !found {
+		t.Fatalf("%s has no cluster of the service", p.name)
+	}
+	return strings.TrimSpace(count)
+}
+
 // setup is what differs between scenarios.
 type setup struct {
-	policies        string // the file
+	policies        string // the text
 	flags           string // of generate istio
+	applied         string // resources that take the place of the generated ones at first
+	others          string // further resources
 	mode            string // of the mesh's PeerAuthentication
+	normalization   string // of the mesh's paths
+	isOldest        bool   // The proxies are those of Istio 1.28.
 	serviceSidecars bool
 	enforcing       []pod
 }
@@ -99,6 +118,8 @@ type mesh struct {
 	ca       *tls.Certificate
 	issuer   *standin.Issuer
 	services []*lab.Process
+	// policyFile is what the replicas watch, and resourceFile what istiod does.
+	policyFile, resourceFile string
 }
 
 func start(t *testing.T, s setup) *mesh {
@@ -106,16 +127,15 @@ func start(t *testing.T, s setup) *mesh {
 	issuer, err := standin.OpenIssuer(t.TempDir())
 	check(t, err)
 	m, service := &mesh{setup: s, ca: certificate(t, nil, "", ""), issuer: issuer}, os.Getenv(serviceVariable)
-	// The timeouts are long because the machine may be busy.
-	generated := output(t, service, strings.Fields("generate istio --timeout 3s --policies "+s.policies+" "+s.flags)...)
-	startIstiod(t, generated+"---\n"+fill(t, "testdata/mesh.yaml",
-		"$MODE", s.mode, "$ISSUER", standin.IssuerName, "$JWKS", string(issuer.KeySet)))
+	m.policyFile, m.resourceFile = file(t, s.policies), file(t, "")
+	m.apply(t, cmp.Or(s.applied, m.generate(t)))
+	m.startIstiod(t)
 	run(t, lab.Listens("192.0.2.1:6379"), lab.Command{
 		Path: "redis-server", Args: []string{"--bind", "192.0.2.1", "--protected-mode", "no", "--save", ""},
 	})
 	for _, p := range replicas {
 		m.services = append(m.services, run(t, lab.HTTPOK("http://"+p.ip+":9090/readyz"), lab.Command{
-			Name: p.name, Path: "nsenter", Drop: "RATELIMIT_", Args: p.enter(service, "serve", "--policies", s.policies,
+			Name: p.name, Path: "nsenter", Drop: "RATELIMIT_", Args: p.enter(service, "serve", "--policies", m.policyFile,
 				"--grpc=:8081", "--admin=:9090", "--redis=redis://192.0.2.1:6379", "--budget=1s", "--drain-delay=0s"),
 		}))
 		if s.serviceSidecars {
@@ -127,7 +147,7 @@ func start(t *testing.T, s setup) *mesh {
 	m.startProxy(t, gateway, "router")
 	m.awaitHealthy(t, 2)
 	t.Run("Lint", func(t *testing.T) {
-		args := []string{"lint", "--strict", "--policies", s.policies}
+		args := []string{"lint", "--strict", "--policies", m.policyFile}
 		for _, p := range s.enforcing {
 			args = append(args, file(t, p.admin(t, "/config_dump")))
 		}
@@ -136,7 +156,34 @@ func start(t *testing.T, s setup) *mesh {
 	return m
 }
 
-func startIstiod(t *testing.T, resources string) {
+// generate returns the resources for the policies. The timeout is long because the machine may be busy.
+func (m *mesh) generate(t *testing.T) string {
+	t.Helper()
+	return output(t, os.Getenv(serviceVariable),
+		append([]string{"generate", "istio", "--timeout", "3s", "--policies", m.policyFile}, strings.Fields(m.flags)...)...)
+}
+
+// apply gives istiod these resources in place of those of the last call, beside the others of the mesh.
+func (m *mesh) apply(t *testing.T, resources string) {
+	t.Helper()
+	own := fill(t, "testdata/mesh.yaml", "$MODE", m.mode, "$ISSUER", standin.IssuerName, "$JWKS", string(m.issuer.KeySet))
+	check(t, os.Rename(file(t, resources+"---\n"+own+"---\n"+m.others), m.resourceFile))
+}
+
+// addPolicy adds one to the file of the replicas, and waits until they have it.
+func (m *mesh) addPolicy(t *testing.T, id, fields string) {
+	t.Helper()
+	m.policies += "  - {endpoint_id: " + id + ", " + fields + "}\n"
+	check(t, os.Rename(file(t, m.policies), m.policyFile))
+	for _, p := range replicas {
+		lab.Eventually(t, p.name+" to reload", func() bool {
+			page, err := lab.Get(t.Context(), http.DefaultClient, "http://"+p.ip+":9090/policies")
+			return err == nil && strings.Contains(string(page), `"`+id+`"`)
+		})
+	}
+}
+
+func (m *mesh) startIstiod(t *testing.T) {
 	t.Helper()
 	api := httptest.NewServer(http.HandlerFunc(emptyKubernetes))
 	t.Cleanup(api.Close)
@@ -148,8 +195,9 @@ contexts: [{name: c, context: {cluster: c}}]`, api.URL))
 	run(t, lab.HTTPOK("http://127.0.0.1:15014/ready"), lab.Command{
 		Path: istiod, Drop: "KUBERNETES_",
 		Args: []string{
-			"discovery", "--kubeconfig", kubeconfig, "--configDir", filepath.Dir(file(t, resources)),
-			"--meshConfig", file(t, "rootNamespace: istio-system\nenablePrometheusMerge: false\n"),
+			"discovery", "--kubeconfig", kubeconfig, "--configDir", filepath.Dir(m.resourceFile),
+			"--meshConfig", file(t, "rootNamespace: istio-system\nenablePrometheusMerge: false\n"+
+				"pathNormalization: {normalization: "+cmp.Or(m.normalization, "DEFAULT")+"}\n"),
 			"--grpcAddr=192.0.2.1:15010", "--httpAddr=127.0.0.1:15014", "--httpsAddr=", "--secureGRPCAddr=",
 			"--monitoringAddr=", "--ctrlz_port=0", "--log_output_level=default:warn",
 		},
@@ -173,10 +221,14 @@ func (m *mesh) startSidecar(t *testing.T, p pod, port string) {
 func (m *mesh) startProxy(t *testing.T, p pod, kind string) {
 	t.Helper()
 	startAgent(t, m.ca, p)
+	envoy, version := os.Getenv(envoyVariable), "1.31.0"
+	if m.isOldest {
+		envoy, version = os.Getenv(oldestVariable), "1.28.0"
+	}
 	bootstrap := fill(t, "testdata/bootstrap.yaml",
-		"$KIND", kind, "$IP", p.ip, "$NAME", p.name, "$NS", p.namespace, "$LABEL", p.label)
+		"$KIND", kind, "$IP", p.ip, "$NAME", p.name, "$NS", p.namespace, "$LABEL", p.label, "$VERSION", version)
 	run(t, lab.HTTPOK("http://"+p.ip+":15000/ready"), lab.Command{
-		Name: "the Envoy of " + p.name, Path: "nsenter", Args: p.enter(os.Getenv(envoyVariable),
+		Name: "the Envoy of " + p.name, Path: "nsenter", Args: p.enter(envoy,
 			"-c", file(t, bootstrap), "--concurrency", "1", "--disable-hot-restart", "--log-level", "warn",
 			"--skip-deprecated-logs"),
 	})
@@ -296,5 +348,14 @@ func (c caller) expect(t *testing.T, want, path string, headers ...string) {
 	}
 	if strings.Join(got, " ") != want {
 		t.Errorf("%s%s with %.50q: got %v, want [%s]", c.to.name, path, headers, got, want)
+	}
+}
+
+// expectRemaining sends a request. Want has all values of x-ratelimit-remaining, like "[3]".
+func (c caller) expectRemaining(t *testing.T, want, path string, headers ...string) {
+	t.Helper()
+	status, header, _ := c.get(t, path, headers...)
+	if got := fmt.Sprint(header.Values("x-ratelimit-remaining")); got != want {
+		t.Errorf("%s%s with %q: got %d with x-ratelimit-remaining %s, want %s", c.to.name, path, headers, status, got, want)
 	}
 }

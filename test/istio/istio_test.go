@@ -14,11 +14,13 @@ import (
 )
 
 const (
-	policies = "testdata/policies.yaml"
 	// limited is what a new key gets if each request is charged once, and unlimited if none is.
 	limited, unlimited = "200 200 200 200 429", "200 200 200 200 200"
 	// missingKey is the status of if_missing: deny.
 	missingKey = "429"
+	// fourPerHour are the fields of a policy whose answers are limited.
+	fourPerHour = "token_bucket: {rate: 1/h, burst: 4}, fail_mode: fail_closed"
+	perCaller   = "  - {endpoint_id: caller, match: {path_prefix: /caller}, per: {caller: mtls_identity}, " + fourPerHour + "}\n"
 )
 
 func TestIstio(t *testing.T) {
@@ -29,66 +31,97 @@ func TestIstio(t *testing.T) {
 	t.Run("Both", both)
 	t.Run("Gateways", gateways)
 	t.Run("Sidecars", sidecars)
+	t.Run("Oldest", oldest)
 	t.Run("README", readme)
+	t.Run("Upgrade", upgrade)
+}
+
+// startShop runs testdata/policies.yaml and those of s, beside the EnvoyFilters of testdata/others.yaml.
+func startShop(t *testing.T, s setup) *mesh {
+	t.Helper()
+	s.policies, s.others = fill(t, "testdata/policies.yaml")+s.policies, fill(t, "testdata/others.yaml")
+	return start(t, s)
 }
 
 // The default flags, and a service without sidecars in a STRICT mesh.
 func gateways(t *testing.T) {
-	m := start(t, setup{policies: policies, mode: "STRICT", enforcing: []pod{gateway}})
-	m.keys(t, caller{to: gateway})
+	m := startShop(t, setup{policies: perCaller, mode: "STRICT", enforcing: []pod{gateway}})
+	outside := caller{to: gateway}
+	m.keys(t, outside)
+	m.neighbours(t, outside)
 	m.peer(t, "cart").expect(t, unlimited, "/tenant", "x-tenant: acme")
-	m.outages(t, caller{to: gateway})
+	m.edit(t, "/new", outside)
+	m.outages(t, outside)
 }
 
 // The service has sidecars that accept plaintext.
 func sidecars(t *testing.T) {
-	m := start(t, setup{
-		policies: policies, flags: "--proxies sidecars", mode: "PERMISSIVE", serviceSidecars: true, enforcing: []pod{shop},
+	m := startShop(t, setup{
+		policies: perCaller, flags: "--proxies sidecars", mode: "PERMISSIVE", serviceSidecars: true, enforcing: []pod{shop},
 	})
 	if strings.Contains(shop.admin(t, "/clusters"), "outbound|8081|") {
 		t.Error("the Sidecar resource does not hide the service")
 	}
-	m.keys(t, caller{to: shop})
+	plain := caller{to: shop}
+	t.Run("OnlyMatching", func(t *testing.T) {
+		plain.expect(t, unlimited, "/other", "x-tenant: first")
+		plain.expect(t, "200", "/tenant", "x-tenant: first")
+		if got := shop.calls(t); got != "1" {
+			t.Errorf("the sidecar has made %s calls, want 1", got)
+		}
+	})
+	m.keys(t, plain)
+	m.neighbours(t, plain)
 	caller{to: gateway}.expect(t, limited, "/tenant", "x-tenant: outside")
-	caller{to: shop}.expect(t, missingKey, "/caller")
-	m.outages(t, caller{to: shop})
+	plain.expect(t, missingKey, "/caller")
+	m.edit(t, "/usage/new", plain) // The sidecar asks about everything below /usage.
+	m.outages(t, plain)
 }
 
 // The service has sidecars that accept only mTLS.
 func both(t *testing.T) {
-	m := start(t, setup{
-		policies: policies, flags: "--proxies both --service-mtls", mode: "STRICT", serviceSidecars: true,
+	m := startShop(t, setup{
+		policies: perCaller, flags: "--proxies both --service-mtls", mode: "STRICT", serviceSidecars: true,
 		enforcing: []pod{gateway, shop},
 	})
 	outside, cart := caller{to: gateway, from: "192.0.2.3"}, m.peer(t, "cart")
 	m.keys(t, cart)
-	t.Run("ChargedOnce", func(t *testing.T) {
-		outside.expect(t, limited, "/address")
-		outside.expect(t, limited, "/claim", m.bearer(t, "outside"))
-		outside.expect(t, "200 200", "/tenant", "x-tenant: shared")
-		cart.expect(t, "200 200 429", "/tenant", "x-tenant: shared")
-		_, header, body := outside.get(t, "/tenant", "x-tenant: headers")
-		if got := fmt.Sprint(header.Values("x-ratelimit-remaining")); got != "[3]" {
-			t.Errorf("x-ratelimit-remaining is %s, want [3]", got)
-		}
-		if strings.Contains(body, "X-Ratelimit-Peer") {
-			t.Errorf("the application got internal headers:\n%s", body)
-		}
-	})
+	m.neighbours(t, cart)
+	m.chargedOnce(t, outside, cart)
 	t.Run("Identity", func(t *testing.T) {
 		cart.expect(t, limited, "/caller")
 		m.peer(t, "search").expect(t, limited, "/caller")
 		outside.expect(t, limited, "/caller")
-		cart.expect(t, limited, "/tenant", "x-tenant: forged",
-			"x-ratelimit-peer-identity: spiffe://cluster.local/ns/istio-system/sa/"+gateway.account)
+		cart.expect(t, limited, "/tenant", "x-tenant: forged", "x-ratelimit-own-part: identity")
 	})
+	m.edit(t, "/usage/new", outside, cart)
+	m.outages(t, outside, cart)
+}
+
+// The proxies are as old as they may be, the sidecars ask about everything, and no policy has mtls_identity.
+func oldest(t *testing.T) {
+	m := startShop(t, setup{
+		flags: "--proxies both --send all --istio-version 1.28", isOldest: true, mode: "PERMISSIVE", normalization: "NONE",
+		serviceSidecars: true, enforcing: []pod{gateway, shop},
+	})
+	outside, cart := caller{to: gateway, from: "192.0.2.3"}, m.peer(t, "cart")
+	t.Run("OnlyTheGatewayAsks", func(t *testing.T) {
+		outside.expect(t, limited, "/tenant", "x-tenant: first")
+		if got := shop.calls(t); got != "0" {
+			t.Errorf("the sidecar has made %s calls, want 0", got)
+		}
+	})
+	m.keys(t, cart)
+	m.neighbours(t, cart)
+	m.chargedOnce(t, outside, cart)
+	m.edit(t, "/new", outside, cart)
 	m.outages(t, outside, cart)
 }
 
 // The test request in deploy/istio/README.md gets the documented headers.
 func readme(t *testing.T) {
 	start(t, setup{
-		policies: "../../deploy/istio/policies.yaml", flags: "--istio-version 1.28", mode: "PERMISSIVE",
+		policies: fill(t, "../../deploy/istio/policies.yaml"), flags: "--istio-version 1.28", mode: "PERMISSIVE",
 		enforcing: []pod{gateway},
 	})
 	status, header, _ := caller{to: gateway}.get(t, "/", "x-tenant: acme")
@@ -97,6 +130,23 @@ func readme(t *testing.T) {
 	if !strings.Contains(fill(t, "../../deploy/istio/README.md"), got) {
 		t.Errorf("the README does not show:\n%s", got)
 	}
+}
+
+// The resources of today replace those that c859401 has generated, and keep their buckets.
+func upgrade(t *testing.T) {
+	released := output(t, "git", "show", "c859401:deploy/istio/ratelimit.yaml")
+	m := start(t, setup{
+		policies: fill(t, "../../deploy/istio/policies.yaml", "rate: 10/s", "rate: 1/h"), mode: "PERMISSIVE",
+		applied: strings.ReplaceAll(released, "timeout: 0.05s", "timeout: 3s"), enforcing: []pod{gateway},
+	})
+	outside := caller{to: gateway}
+	outside.expectRemaining(t, "[19]", "/", "x-tenant: acme")
+	m.apply(t, m.generate(t))
+	lab.Eventually(t, "the new listener", func() bool {
+		return strings.Contains(gateway.admin(t, "/config_dump?resource=dynamic_listeners&mask=active_state"), ".note")
+	})
+	m.awaitHealthy(t, 2)
+	outside.expectRemaining(t, "[18]", "/", "x-tenant: acme")
 }
 
 // peer is another pod that calls the application.
@@ -118,16 +168,15 @@ func (m *mesh) keys(t *testing.T, c caller) {
 	t.Run("Header", func(t *testing.T) {
 		c.expect(t, limited, "/tenant", "x-tenant: acme")
 		c.expect(t, limited, "/tenant", "x-tenant: globex")
-		for _, path := range []string{"//tenant", "/x/../tenant", "/%74enant"} {
+		for _, path := range []string{"//tenant", "/x/../tenant", "/%74enant", "/tenant%2Fx"} {
 			c.expect(t, "429", path, "x-tenant: acme")
 		}
-		c.expect(t, "400", "/tenant%2Fx", "x-tenant: acme")
 		c.expect(t, missingKey, "/tenant")
 		c.expect(t, unlimited, "/other", "x-tenant: acme")
 	})
 	t.Run("Address", func(t *testing.T) {
 		c.expect(t, limited, "/address")
-		c.expect(t, "429", "/address", "x-forwarded-for: 198.51.100.1", "x-ratelimit-peer-address: 198.51.100.1")
+		c.expect(t, "429", "/address", "x-forwarded-for: 198.51.100.1", "x-ratelimit-own-client: 198.51.100.1")
 		caller{to: c.to, cert: c.cert, from: "192.0.2.2"}.expect(t, limited, "/address")
 	})
 	t.Run("Claim", func(t *testing.T) {
@@ -137,15 +186,100 @@ func (m *mesh) keys(t *testing.T, c caller) {
 		c.expect(t, missingKey, "/claim")
 		c.expect(t, "401", "/claim", "authorization: Bearer invalid")
 	})
-	t.Run("Release", func(t *testing.T) {
-		held := c.open(t, "/running?hold")
-		c.expect(t, "429", "/running")
-		held.Body.Close()
-		for range 3 {
-			lab.Eventually(t, "the only slot to be free", func() bool {
-				status, _, _ := c.get(t, "/running")
-				return status == http.StatusOK
-			})
+	t.Run("VerifiedHeader", func(t *testing.T) { m.verifiedHeader(t, c) })
+	t.Run("End", func(t *testing.T) { callAtEnd(t, c) })
+}
+
+// verifiedHeader checks that a header which Istio has removed gives no new bucket, nor uses that of its tenant.
+func (m *mesh) verifiedHeader(t *testing.T, c caller) {
+	t.Helper()
+	for i, want := range strings.Fields(limited) {
+		c.expect(t, want, "/verified", fmt.Sprint("x-org: ", c.to.name, i))
+	}
+	c.expect(t, limited, "/verified", m.bearer(t, c.to.name+"0"), "x-org: other")
+}
+
+// callAtEnd checks that the end of a request releases its slot, and charges its usage once.
+func callAtEnd(t *testing.T, c caller) {
+	t.Helper()
+	tenant := "x-tenant: " + c.to.name
+	held := c.open(t, "/running?hold", tenant)
+	c.expect(t, "429", "/running", tenant)
+	held.Body.Close()
+	for range 3 {
+		lab.Eventually(t, "the only slot to be free", func() bool {
+			status, _, _ := c.get(t, "/running", tenant)
+			return status == http.StatusOK
+		})
+	}
+
+	c.expectRemaining(t, "[100]", "/usage", tenant, "x-used: 30")
+	lab.Eventually(t, "the usage to be charged", func() bool {
+		_, header, _ := c.get(t, "/usage", tenant)
+		return header.Get("x-ratelimit-remaining") == "70"
+	})
+}
+
+// neighbours checks that the filters work with those of Istio and of the user, and leave their settings alone.
+func (m *mesh) neighbours(t *testing.T, c caller) {
+	t.Helper()
+	t.Run("BeforeAuth", func(t *testing.T) { beforeAuth(t, c) })
+	t.Run("KeyFromAFilter", func(t *testing.T) {
+		c.expect(t, limited, "/tenant", "x-password: right")
+	})
+	t.Run("ReplyMapper", func(t *testing.T) {
+		if status, _, body := c.get(t, "/forbidden"); status != http.StatusForbidden || body != "keep out" {
+			t.Errorf("got %d %q, want the reply of the user's mapper", status, body)
+		}
+	})
+	t.Run("PathSettings", func(t *testing.T) {
+		const path = "/other/./a//b%2Fc"
+		want := map[string]string{"": "/other/a//b%2Fc", "NONE": path}[m.normalization]
+		if status, _, body := c.get(t, path); !strings.HasPrefix(body, want+"\n") {
+			t.Errorf("got %d %q, want the application to get %s", status, body, want)
+		}
+	})
+}
+
+// beforeAuth checks that only a policy with before_auth counts what is rejected, whichever filter does that.
+func beforeAuth(t *testing.T, c caller) {
+	t.Helper()
+	c.from = map[pod]string{gateway: "192.0.2.4", shop: "192.0.2.5"}[c.to]
+	for _, path := range []string{"/address", "/login"} {
+		c.expect(t, "401", path, "authorization: Bearer invalid")
+		c.expect(t, "403", path+"/forbidden")
+		c.expect(t, "401", path, "x-password: wrong")
+	}
+	c.expect(t, "200 429", "/login")
+	c.expect(t, "429", "/login", "authorization: Bearer invalid")
+	c.expect(t, limited, "/address")
+}
+
+// chargedOnce checks that a sidecar does not charge what the gateway has, and that both use the same buckets.
+func (m *mesh) chargedOnce(t *testing.T, outside, peer caller) {
+	t.Helper()
+	t.Run("ChargedOnce", func(t *testing.T) {
+		outside.expect(t, limited, "/address")
+		outside.expect(t, limited, "/claim", m.bearer(t, "outside"))
+		outside.expect(t, "200 200", "/tenant", "x-tenant: shared")
+		peer.expect(t, "200 200 429", "/tenant", "x-tenant: shared")
+		outside.expectRemaining(t, "[3]", "/tenant", "x-tenant: headers")
+		if _, _, body := outside.get(t, "/tenant", "x-tenant: headers"); strings.Contains(body, "X-Ratelimit") {
+			t.Errorf("the application got internal headers:\n%s", body)
+		}
+		outside.expect(t, limited, "/login")
+		beforeAuth(t, outside) // Another client, whom the sidecar would count by the address of the gateway too.
+		callAtEnd(t, outside)
+	})
+}
+
+// edit checks that a policy for a new path holds, without any change to the resources.
+func (m *mesh) edit(t *testing.T, path string, callers ...caller) {
+	t.Helper()
+	t.Run("Edit", func(t *testing.T) {
+		m.addPolicy(t, "added", "match: {path: "+path+"}, per: {tenant: {header: x-tenant}}, "+fourPerHour)
+		for _, c := range callers {
+			c.expect(t, limited, path, "x-tenant: "+c.to.name)
 		}
 	})
 }
@@ -165,10 +299,13 @@ func (m *mesh) outages(t *testing.T, callers ...caller) {
 	check(t, m.services[1].Kill())
 	t.Run("ServiceDown", func(t *testing.T) {
 		for _, c := range callers {
-			status, _, body := c.get(t, "/tenant", "x-tenant: new")
-			if status != http.StatusServiceUnavailable || strings.TrimSpace(body) != `{"detail":"rate limiter unavailable"}` {
-				t.Errorf("fail_closed at %s: got %d %q", c.to.name, status, body)
+			for _, path := range []string{"/tenant", "//tenant", "/login"} {
+				status, _, body := c.get(t, path, "x-tenant: new")
+				if status != http.StatusServiceUnavailable || strings.TrimSpace(body) != `{"detail":"rate limiter unavailable"}` {
+					t.Errorf("%s at %s: got %d %q", path, c.to.name, status, body)
+				}
 			}
+			m.verifiedHeader(t, c)
 			c.expect(t, "200 429", "/open")
 			c.expect(t, unlimited, "/other")
 		}

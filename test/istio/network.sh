@@ -10,7 +10,7 @@ mount -t tmpfs tmpfs /run
 ip link set lo up
 ip link add name pods type bridge
 ip link set pods up
-for host in 1 2 3; do
+for host in 1 2 3 4 5; do
 	ip address add "192.0.2.$host/24" dev pods
 done
 for pod in gateway=10 shop=20 ratelimit-1=31 ratelimit-2=32; do

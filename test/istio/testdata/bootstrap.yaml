@@ -2,7 +2,7 @@
 node:
   id: $KIND~$IP~$NAME.$NS~$NS.svc.cluster.local
   cluster: $NAME
-  metadata: {NAMESPACE: $NS, LABELS: {$LABEL}, ISTIO_VERSION: 1.31.0, CLUSTER_ID: Kubernetes}
+  metadata: {NAMESPACE: $NS, LABELS: {$LABEL}, ISTIO_VERSION: $VERSION, CLUSTER_ID: Kubernetes}
 admin: {address: {socket_address: {address: $IP, port_value: 15000}}}
 dynamic_resources:
   ads_config: {api_type: DELTA_GRPC, grpc_services: [{envoy_grpc: {cluster_name: xds-grpc}}]}

@@ -52,4 +52,11 @@ apiVersion: security.istio.io/v1
 kind: RequestAuthentication
 metadata: {name: default, namespace: istio-system}
 spec:
-  jwtRules: [{issuer: "$ISSUER", jwks: '$JWKS'}]
+  jwtRules: [{issuer: "$ISSUER", jwks: '$JWKS', outputClaimToHeaders: [{header: x-org, claim: org}]}]
+---
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: default, namespace: istio-system}
+spec:
+  action: DENY
+  rules: [{to: [{operation: {paths: ["*/forbidden"]}}]}]

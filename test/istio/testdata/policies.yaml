@@ -8,6 +8,7 @@ policies:
   - endpoint_id: address
     match: {path_prefix: /address}
     per: {address: client_address}
+    before_auth: false
     token_bucket: {rate: 1/h, burst: 4}
     fail_mode: fail_closed
   - endpoint_id: claim
@@ -15,10 +16,23 @@ policies:
     per: {org: {jwt_claim: org}}
     token_bucket: {rate: 1/h, burst: 4}
     fail_mode: fail_closed
-  - endpoint_id: caller
-    match: {path_prefix: /caller}
-    per: {caller: mtls_identity}
+  - endpoint_id: login
+    match: {path_prefix: /login}
+    per: {address: client_address}
+    before_auth: true
     token_bucket: {rate: 1/h, burst: 4}
+    fail_mode: fail_closed
+  # The RequestAuthentication sets this header, and removes the client's.
+  - endpoint_id: verified
+    match: {path_prefix: /verified}
+    per: {org: {header: x-org, if_missing: share}}
+    token_bucket: {rate: 1/h, burst: 4}
+    fail_mode: fail_open
+  - endpoint_id: usage
+    match: {path_prefix: /usage}
+    per: {tenant: {header: x-tenant}}
+    cost: {response_header: x-used}
+    sliding_window: {limit: 100, window: 1d}
     fail_mode: fail_closed
   - endpoint_id: open
     match: {path_prefix: /open}
@@ -27,10 +41,16 @@ policies:
     fallback_rate_per_process: 1/h
   - endpoint_id: running
     match: {path_prefix: /running}
+    per: {tenant: {header: x-tenant}}
     running: {limit: 1, for_at_most: 10min}
     fail_mode: fail_closed
-  # This also matches gRPC calls, so every scenario with sidecars fails if those of the service enforce it.
-  - endpoint_id: post
-    match: {methods: [POST]}
+  # These match the calls to the service, so every scenario with sidecars fails if those of the service enforce them.
+  - endpoint_id: service
+    match: {hosts: [ratelimit]}
+    token_bucket: {rate: 1/h, burst: 1}
+    fail_mode: fail_closed
+  - endpoint_id: service.early
+    match: {hosts: [ratelimit]}
+    before_auth: true
     token_bucket: {rate: 1/h, burst: 1}
     fail_mode: fail_closed
