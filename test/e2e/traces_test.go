@@ -240,7 +240,8 @@ func TestTraces_OfATimeout(t *testing.T) {
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", c.url)
 	t.Setenv("OTEL_TRACES_EXPORTER", "otlp")
 	t.Setenv("OTEL_BSP_SCHEDULE_DELAY", "20")
-	e := runEnvoy(t, readmeBlocks(t)[0], readmeBlocks(t)[1], "--redis", redis.URL(), "--budget", "45ms")
+	config := strings.Replace(readmeBlocks(t)[1], "timeout: 0.05s", "timeout: 10s", 1) // Envoy must not give up first.
+	e := runEnvoy(t, readmeBlocks(t)[0], config, "--redis", redis.URL(), "--budget", "45ms")
 	e.get(t, ask{})
 	redis.Freeze()
 	e.get(t, ask{})
