@@ -10,38 +10,197 @@ import (
 	"testing"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/standin"
 )
+
+const generatedPolicies = "testdata/generated.yaml"
+
+// proxy is the URL of an Envoy with a generated configuration.
+type proxy string
+
+// site is what the proxies of a test share.
+type site struct {
+	policies, grpc, redis string
+	keys                  string // the directory of the issuer
+	issuer                *standin.Issuer
+}
+
+func newSite(t *testing.T, policies string) *site {
+	t.Helper()
+	addrs, err := lab.FreeAddresses(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &site{policies: policies, grpc: addrs[0], redis: lab.NewServer(t, lab.Config{}).URL(), keys: t.TempDir()}
+	if s.issuer, err = standin.OpenIssuer(s.keys); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// serve runs a version of the service. Without a program, it is that of this checkout.
+func (s *site) serve(t *testing.T, program string) *lab.Service {
+	t.Helper()
+	return lab.NewService(t, lab.ServiceConfig{
+		Program: program, GRPC: s.grpc, Flags: []string{"--policies", s.policies, "--redis", s.redis, "--budget", "10s"},
+	})
+}
+
+// startProxy runs an Envoy with what a version generates. Without a program, it is that of this checkout.
+func (s *site) startProxy(t *testing.T, program string) proxy {
+	t.Helper()
+	addrs, err := lab.FreeAddresses(2)
+	if err == nil && program == "" {
+		program, err = lab.BuildService()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	edge, admin := addrs[0], addrs[1]
+	echo := httptest.NewServer(http.HandlerFunc(echoTokens))
+	t.Cleanup(echo.Close)
+	base := strings.NewReplacer(
+		"$EDGE", socketAddress(edge), "$ADMIN", socketAddress(admin), "$BACKEND", socketAddress(echo.Listener.Addr().String()),
+		"$JWKS", filepath.Join(s.keys, standin.KeySetFile),
+	).Replace(read(t, "test/upgrade/testdata/envoy.yaml"))
+	generated := output(t, program, "generate", "envoy", "--policies", s.policies, "--service", s.grpc, "--timeout", "30s",
+		"--envoy-version", "1.40", "--into", write(t, "base.yaml", base))
+	lab.NewEnvoy(t, lab.EnvoyConfig{Config: write(t, "envoy.yaml", string(generated)), Admin: admin})
+	return proxy("http://" + edge)
+}
+
+// open sends a request with headers like "name: value".
+func (p proxy) open(t *testing.T, path string, headers ...string) *http.Response {
+	t.Helper()
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, string(p)+path, http.NoBody)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, h := range headers {
+		name, value, _ := strings.Cut(h, ": ")
+		req.Header.Add(name, value)
+	}
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return resp
+}
+
+// ask returns the status and what is left, like "200 9".
+func (p proxy) ask(t *testing.T, path string, headers ...string) string {
+	t.Helper()
+	resp := p.open(t, path, headers...)
+	defer resp.Body.Close()
+	return strings.TrimSpace(fmt.Sprint(resp.StatusCode, " ", resp.Header.Get("X-Ratelimit-Remaining")))
+}
+
+func (p proxy) want(t *testing.T, want, path string, headers ...string) {
+	t.Helper()
+	if got := p.ask(t, path, headers...); got != want {
+		t.Errorf("%s with %.60q: got %q, want %q", path, headers, got, want)
+	}
+}
+
+// await repeats a request until it gets an answer, because Envoy reports the end of a stream after the response.
+func (p proxy) await(t *testing.T, want, path string, headers ...string) {
+	t.Helper()
+	lab.Eventually(t, fmt.Sprintf("%q for %s with %q", want, path, headers), func() bool {
+		return p.ask(t, path, headers...) == want
+	})
+}
 
 // Envoy keeps the configuration that a release has generated while the service is upgraded, and rolled back.
 func TestGeneratedConfiguration_WorksWithBothVersions(t *testing.T) {
 	t.Parallel()
 	for _, r := range since(format4) {
-		const policies = "testdata/generated.yaml"
-		addrs, err := lab.FreeAddresses(3)
-		if err != nil {
-			t.Fatal(err)
-		}
-		edge, admin, grpc := addrs[0], addrs[1], addrs[2]
-		echo := httptest.NewServer(http.HandlerFunc(echoTokens))
-		t.Cleanup(echo.Close)
-		base := strings.NewReplacer(
-			"$EDGE", socketAddress(edge), "$ADMIN", socketAddress(admin), "$BACKEND", socketAddress(echo.Listener.Addr().String()),
-		).Replace(read(t, "test/upgrade/testdata/envoy.yaml"))
-		generated := output(t, r.program, "generate", "envoy", "--policies", policies, "--service", grpc, "--timeout", "30s",
-			"--envoy-version", "1.40", "--into", write(t, "base.yaml", base))
-		lab.NewEnvoy(t, lab.EnvoyConfig{Config: write(t, "envoy.yaml", string(generated)), Admin: admin})
-
-		url := lab.NewServer(t, lab.Config{}).URL()
+		s := newSite(t, generatedPolicies)
+		edge := s.startProxy(t, r.program)
 		for i, program := range []string{r.program, "", r.program} {
-			s := lab.NewService(t, lab.ServiceConfig{
-				Program: program, GRPC: grpc, Flags: []string{"--policies", policies, "--redis", url, "--budget", "10s"},
-			})
-			useGenerated(t, "http://"+edge, i)
-			if err := s.Stop(); err != nil {
+			service := s.serve(t, program)
+			useGenerated(t, edge, i)
+			if err := service.Stop(); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
+}
+
+// While the proxies are replaced one by one, a client has the same buckets behind each.
+func TestGeneratedConfiguration_SharesItsBucketsWithThatOfToday(t *testing.T) {
+	t.Parallel()
+	for _, r := range since(format4) {
+		s := newSite(t, generatedPolicies)
+		s.serve(t, "")
+		old, latest := s.startProxy(t, r.program), s.startProxy(t, "")
+		t.Run(r.name+"/keys", func(t *testing.T) { s.shareKeys(t, old, latest) })
+		for tenant, p := range map[string][2]proxy{"old first": {old, latest}, "new first": {latest, old}} {
+			first, second, key := p[0], p[1], "x-tenant: "+tenant
+			t.Run(r.name+"/slots/"+tenant, func(t *testing.T) {
+				held := first.open(t, "/running", key)
+				second.want(t, "429", "/running", key)
+				held.Body.Close()
+				second.await(t, "200", "/running", key)
+			})
+			t.Run(r.name+"/usage/"+tenant, func(t *testing.T) {
+				first.want(t, "200 100", "/reported", key, "x-tokens: 60")
+				second.await(t, "200 40", "/reported", key, "x-tokens: 0")
+			})
+			t.Run(r.name+"/refunds/"+tenant, func(t *testing.T) {
+				first.want(t, "200 0", "/refunded", key, "x-pages: 100", "x-tokens: 40")
+				second.await(t, "200 0", "/refunded", key, "x-pages: 40", "x-tokens: 0")
+			})
+		}
+	}
+}
+
+func (s *site) shareKeys(t *testing.T, old, latest proxy) {
+	t.Helper()
+	const from = "x-forwarded-for: "
+	bearer := func(claim string, value any) string {
+		token, err := s.issuer.Sign(map[string]any{claim: value})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return "authorization: Bearer " + token
+	}
+	for _, c := range []struct {
+		path    string
+		headers []string
+		limit   int
+	}{
+		{"/pages", []string{"x-tenant: acme"}, 100},
+		{"/pages", []string{"x-tenant: CN=Zoë,O=shop"}, 100},
+		{"/pages", []string{"x-tenant: large"}, 1000},
+		{"/claim", []string{bearer("org", "acme")}, 100},
+		{"/claim", []string{bearer("org", 12345671)}, 100},
+		{"/claim", []string{bearer("sub", "without an org")}, 100},
+		{"/address", nil, 100},
+		{"/address", []string{from + "192.0.2.1"}, 100},
+		{"/address", []string{from + "::ffff:192.0.2.2"}, 100},
+		{"/address", []string{from + "2001:db8::1"}, 100},
+		{"/pair", []string{"x-tenant: acme", from + "192.0.2.1"}, 100},
+		{"/pair", []string{from + "192.0.2.1"}, 100},
+		{"/open", nil, 100},
+	} {
+		for i, p := range []proxy{old, latest, old} {
+			p.want(t, fmt.Sprint("200 ", c.limit-1-i), c.path, c.headers...)
+		}
+	}
+	latest.want(t, "429", "/pages", "x-tenant: blocked")
+}
+
+// A release that cannot read the request descriptor counts nothing. This is why the service is upgraded first.
+func TestConfigurationOfToday_TakesAnOlderServiceForOneThatIsDown(t *testing.T) {
+	t.Parallel()
+	old := since(format4)[0].program
+	s := newSite(t, generatedPolicies)
+	s.serve(t, old)
+	edge := s.startProxy(t, "")
+	edge.want(t, "503", "/pages", "x-tenant: acme")
+	edge.want(t, "200", "/open")
+	edge.want(t, "429", "/open")
+	edge.want(t, "200", "/other")
 }
 
 // echoTokens reports the tokens that the request names. It keeps responses for /running open until the client leaves.
@@ -53,30 +212,15 @@ func echoTokens(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// useGenerated uses each policy of testdata/generated.yaml. It has been called for so many earlier versions.
-func useGenerated(t *testing.T, edge string, earlier int) {
+// useGenerated uses the policies per tenant of testdata/generated.yaml. It has been called for so many earlier versions.
+func useGenerated(t *testing.T, edge proxy, earlier int) {
 	t.Helper()
-	open := func(path, tenant, pages, tokens string) *http.Response {
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, edge+path, http.NoBody)
-		if err != nil {
-			t.Fatal(err)
-		}
-		req.Header = http.Header{"X-Tenant": {tenant}, "X-Pages": {pages}, "X-Tokens": {tokens}}
-		resp, err := http.DefaultClient.Do(req)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return resp
-	}
-	// ask returns the status and what is left, like "200 9".
 	ask := func(path, tenant, pages, tokens string) string {
-		resp := open(path, tenant, pages, tokens)
-		defer resp.Body.Close()
-		return strings.TrimSpace(fmt.Sprint(resp.StatusCode, " ", resp.Header.Get("X-Ratelimit-Remaining")))
+		return edge.ask(t, path, "x-tenant: "+tenant, "x-pages: "+pages, "x-tokens: "+tokens)
 	}
 	tenant := fmt.Sprint("tenant-", earlier)
 	lab.Eventually(t, "Envoy to ask the service", func() bool { return strings.HasPrefix(ask("/pages", tenant, "1", "0"), "200") })
-	running := open("/running", tenant, "1", "0")
+	running := edge.open(t, "/running", "x-tenant: "+tenant)
 	for _, c := range []struct{ path, tenant, pages, tokens, want string }{
 		{"/pages", "acme", "30", "0", fmt.Sprint("200 ", 70-30*earlier)},
 		{"/pages", "large", "30", "0", fmt.Sprint("200 ", 970-30*earlier)},
