@@ -203,6 +203,17 @@ func TestConfigurationOfToday_TakesAnOlderServiceForOneThatIsDown(t *testing.T) 
 	edge.want(t, "200", "/other")
 }
 
+// The older service answers OK, so failure_mode_deny alone would let every request pass uncounted.
+func TestConfigurationOfToday_FailsClosedOnEveryRequestWithAnOlderService(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, write(t, "policies.yaml", `domain: shop
+policies: [{endpoint_id: all, per: {client: client_address}, sliding_window: {limit: 1, window: 1d}, fail_mode: fail_closed}]`))
+	s.serve(t, since(format4)[0].program)
+	edge := s.startProxy(t, "")
+	edge.want(t, "503", "/")
+	edge.want(t, "503", "/")
+}
+
 // echoTokens reports the tokens that the request names. It keeps responses for /running open until the client leaves.
 func echoTokens(w http.ResponseWriter, r *http.Request) {
 	w.Header()["X-Tokens"] = r.Header["X-Tokens"]
