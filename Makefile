@@ -118,8 +118,9 @@ kubernetes: build $(BIN)/helm $(BIN)/envoy-gateway $(BIN)/kube-router ## Try the
 $(BIN)/kube-router:
 	GOBIN=$(abspath $(BIN)) $(GO) install $(KUBE_ROUTER)
 
-# PEER=/path/to/ratelimit measures envoyproxy/ratelimit in the same rounds. BENCH_FLAGS='-only latency' measures less.
-bench: build ## Measure latency, throughput and outages (12 minutes) into docs/performance.md
+# PEER=/path/to/ratelimit measures envoyproxy/ratelimit in the same rounds, and RELEASE=/path/to/ratelimit an earlier release.
+# BENCH_FLAGS='-only latency' measures less.
+bench: build ## Measure latency, throughput and outages (17 minutes) into docs/performance.md
 	scripts/needs.sh redis-server
 	@$(GO) build -o $(BIN)/bench ./test/bench && exec $(BIN)/bench $(BENCH_FLAGS)
 

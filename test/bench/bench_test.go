@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -20,7 +21,7 @@ func TestRows_RatiosUseTheBetterPeerAndMarkLosses(t *testing.T) {
 		tunedPeer.name: {perSecond: {20, 10, 30}, p50: {4, 4, 4}, redisCPU: {0, 0, 0}},
 	}}
 	want := []string{"2.00 (1.50–4.00)", "**1.50 (1.00–3.00), worse**", "-"}
-	if diff := cmp.Diff(want, r.ratios([]string{perSecond, p50, redisCPU})[1:]); diff != "" {
+	if diff := cmp.Diff(want, r.ratios(toPeer, []string{perSecond, p50, redisCPU})[1:]); diff != "" {
 		t.Errorf("ratios (-want +got):\n%s", diff)
 	}
 }
@@ -60,14 +61,16 @@ func TestBench_WritesThePage(t *testing.T) {
 	for _, s := range sections {
 		names = append(names, s.name)
 	}
-	b := &bench{root: root, binary: binary, rounds: 1, duration: 100 * time.Millisecond}
+	b := &bench{root: root, binary: binary, release: binary, rounds: 1, duration: 100 * time.Millisecond}
 	if err := b.measure(t.Context(), names); err != nil {
 		t.Fatal(err)
 	}
 	if text, err = os.ReadFile(page); err != nil {
 		t.Fatal(err)
 	}
-	if strings.Contains(string(text), "nothing\n") || !strings.Contains(string(text), "| this service, Redis |") {
+	rows := []string{ours.name, toRelease.title, "ratio of 1,000 policies to hand-written"}
+	isMissing := func(row string) bool { return !strings.Contains(string(text), "| "+row+" |") }
+	if strings.Contains(string(text), "nothing\n") || slices.ContainsFunc(rows, isMissing) {
 		t.Errorf("the page is\n%s", text)
 	}
 	if _, err := os.Stat(filepath.Join(root, "docs", "outage.png")); err != nil {

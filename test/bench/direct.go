@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -21,6 +22,7 @@ import (
 // Columns of the tables.
 const (
 	perSecond  = "requests/s"
+	envoyCPU   = "Envoy CPU, µs/request"
 	serviceCPU = "service CPU, µs/request"
 	redisCPU   = "Redis CPU, µs/request"
 	allowed    = "allowed/s"
@@ -34,7 +36,10 @@ const (
 
 // run sends requests straight to a service, without Envoy: 64 at a time unless cfg has a rate.
 func (b *bench) run(ctx context.Context, s *subject, cfg load.Config) (load.Report, error) {
-	cfg.Target, cfg.Domain, cfg.Duration, cfg.PIDs = s.addr, "bench", cmp.Or(cfg.Duration, b.duration), s.pids()
+	cfg.Target, cfg.Domain, cfg.Duration = s.addr, "bench", cmp.Or(cfg.Duration, b.duration)
+	for _, p := range s.processes() {
+		cfg.PIDs = append(cfg.PIDs, p.pid)
+	}
 	cfg.Drain = 2 * time.Second
 	if cfg.Descriptors == nil {
 		cfg.Descriptors = oneLimit.descriptors(s.kind)
@@ -74,7 +79,8 @@ func record(f figures, r load.Report) {
 	}
 }
 
-// inTurns starts the services and fills their keys. Then it measures each once a round, each round in another order.
+// inTurns starts the services and fills their keys. Then it measures each once a round. The first round is in the order
+// of the table, and the others are shuffled.
 func (b *bench) inTurns(ctx context.Context, kinds []kind, w workload, measure func(*subject) error) (err error) {
 	var subjects []*subject
 	defer func() {
@@ -92,12 +98,13 @@ func (b *bench) inTurns(ctx context.Context, kinds []kind, w workload, measure f
 			return err
 		}
 	}
-	for round := range b.rounds {
-		for i := range subjects {
-			if err := measure(subjects[(i+round)%len(subjects)]); err != nil {
+	for range b.rounds {
+		for _, s := range subjects {
+			if err := measure(s); err != nil {
 				return err
 			}
 		}
+		rand.Shuffle(len(subjects), func(i, j int) { subjects[i], subjects[j] = subjects[j], subjects[i] })
 	}
 	return nil
 }
@@ -108,7 +115,7 @@ func (b *bench) compare(
 ) (string, error) {
 	var texts []string
 	for _, w := range workloads {
-		tables := make([]rows, len(rates))
+		tables := newTables(len(rates), toPeer, toRelease)
 		err := b.inTurns(ctx, kinds, w, func(s *subject) error {
 			for i, rate := range rates {
 				report, err := b.run(ctx, s, load.Config{
@@ -145,6 +152,18 @@ func (b *bench) latency(ctx context.Context) (string, error) {
 func (b *bench) throughput(ctx context.Context) (string, error) {
 	return b.compare(ctx, b.withPeers(constant, inMemory, ours), []workload{oneLimit, dailyQuota}, []float64{0},
 		perSecond, p99, serviceCPU, redisCPU, decided)
+}
+
+// againstRelease compares latency and throughput with those of an earlier release.
+func (b *bench) againstRelease(ctx context.Context) (string, error) {
+	kinds, version := []kind{ours}, ""
+	if b.release != "" {
+		kinds = append(kinds, earlier)
+		version = fmt.Sprintf("\nThe earlier release is `%s`.\n", pages.FirstLine(b.release, "--version"))
+	}
+	text, err := b.compare(ctx, kinds, []workload{oneLimit, dailyQuota}, []float64{1000, 5000, 0},
+		perSecond, p50, p99, serviceCPU, redisCPU, decided)
+	return text + version, err
 }
 
 // hotKey measures the best case of the bucket cache.

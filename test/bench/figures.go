@@ -52,8 +52,25 @@ func (f figures) ratio(other figures, column string) string {
 
 // rows are the figures of everything that is compared, in the order of the table.
 type rows struct {
-	names []string
-	by    map[string]figures
+	names       []string
+	by          map[string]figures
+	comparisons []comparison
+}
+
+// comparison is a row of ratios. Each divides one row by that of the others which is the best in the column.
+type comparison struct {
+	title  string
+	mine   kind
+	others []kind
+}
+
+var (
+	toPeer    = comparison{"ratio to the better peer setting", ours, []kind{plainPeer, tunedPeer}}
+	toRelease = comparison{"ratio to the earlier release", ours, []kind{earlier}}
+)
+
+func newTables(n int, comparisons ...comparison) []rows {
+	return slices.Repeat([]rows{{comparisons: comparisons}}, n)
 }
 
 func (r *rows) row(name string) figures {
@@ -66,7 +83,7 @@ func (r *rows) row(name string) figures {
 	return r.by[name]
 }
 
-// table shows medians, and ratios if the peer has rows. A column that a row lacks is a dash.
+// table shows medians, and the comparisons whose rows were measured. A column that a row lacks is a dash.
 func (r *rows) table(columns ...string) string {
 	t := pages.NewTable(append([]string{""}, columns...)...)
 	for _, name := range r.names {
@@ -80,19 +97,23 @@ func (r *rows) table(columns ...string) string {
 		}
 		t.Row(cells...)
 	}
-	if r.by[tunedPeer.name] != nil {
-		t.Row(r.ratios(columns)...)
+	for _, c := range r.comparisons {
+		if r.by[c.others[0].name] != nil {
+			t.Row(r.ratios(c, columns)...)
+		}
 	}
 	return t.String()
 }
 
-// ratios compares our service with the setting of the peer that is better in each column, and marks where we lose.
-func (r *rows) ratios(columns []string) []string {
-	cells := []string{"ratio to the better peer setting"}
+// ratios returns the cells of a comparison, and marks where we lose.
+func (r *rows) ratios(of comparison, columns []string) []string {
+	cells := []string{of.title}
 	for _, c := range columns {
-		mine, best := r.by[ours.name], r.by[plainPeer.name]
-		if tuned := r.by[tunedPeer.name]; tuned.beats(best, c) {
-			best = tuned
+		mine, best := r.by[of.mine.name], r.by[of.others[0].name]
+		for _, k := range of.others[1:] {
+			if other := r.by[k.name]; other.beats(best, c) {
+				best = other
+			}
 		}
 		cell := mine.ratio(best, c)
 		if best.beats(mine, c) {

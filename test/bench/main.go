@@ -6,7 +6,7 @@
 //
 // Load generator, service and Redis share this machine. So services are measured in turns, round after round, and only
 // ratios say something about a service. PEER in the environment is the path of an envoyproxy/ratelimit binary to
-// compare with.
+// compare with, and RELEASE that of an earlier release of this service.
 package main
 
 import (
@@ -34,6 +34,7 @@ type bench struct {
 	rounds   int
 	duration time.Duration // of each measurement
 	peer     string        // the envoyproxy/ratelimit binary, or empty
+	release  string        // the binary of an earlier release, or empty
 }
 
 // sections are the parts of docs/performance.md that are measured. Each returns its text.
@@ -44,6 +45,10 @@ var sections = []struct {
 	{"latency", (*bench).latency},
 	{"throughput", (*bench).throughput},
 	{"envoy", (*bench).throughEnvoy},
+	{"generated", (*bench).generated},
+	{"size", (*bench).size},
+	{"peer", (*bench).generatedAgainstPeer},
+	{"release", (*bench).againstRelease},
 	{"hotkey", (*bench).hotKey},
 	{"outage", (*bench).outage},
 	{"freeze", (*bench).freeze},
@@ -68,7 +73,7 @@ func run(ctx context.Context, args []string) error {
 	for _, s := range sections {
 		names = append(names, s.name)
 	}
-	b := &bench{peer: os.Getenv("PEER")}
+	b := &bench{peer: os.Getenv("PEER"), release: os.Getenv("RELEASE")}
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	flags.StringVar(&b.binary, "binary", ".cache/bin/ratelimit", "the ratelimit program to measure")
 	flags.IntVar(&b.rounds, "rounds", 5, "how often everything is measured; figures are medians")
@@ -114,6 +119,7 @@ func (b *bench) measure(ctx context.Context, asked []string) (err error) {
 		}
 		text = fmt.Sprintf("%s\n*%s; %d rounds of %v; %s.*\n", text, machine(), b.rounds, b.duration,
 			time.Now().Format(time.DateOnly))
+		fmt.Println(text)
 		if err := replaceBlock(filepath.Join(b.root, "docs", "performance.md"), s.name, text); err != nil {
 			return err
 		}

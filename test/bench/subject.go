@@ -84,6 +84,8 @@ type kind struct {
 	name     string
 	redis    bool     // it keeps its limits there
 	peer     bool     // it is envoyproxy/ratelimit
+	released bool     // it is an earlier release of our service
+	matched  int      // its policies with match, for which Envoy's configuration is generated
 	settings []string // flags of our service, or environment variables of the peer
 }
 
@@ -91,6 +93,7 @@ var (
 	constant  = kind{name: "constant answer"}
 	inMemory  = kind{name: "this service, in memory"}
 	ours      = kind{name: "this service, Redis", redis: true}
+	earlier   = kind{name: "earlier release, Redis", redis: true, released: true}
 	plainPeer = kind{name: "envoyproxy/ratelimit", redis: true, peer: true}
 	tunedPeer = kind{
 		name: "envoyproxy/ratelimit, tuned", redis: true, peer: true,
@@ -173,8 +176,12 @@ func (b *bench) startService(ctx context.Context, s *subject) error {
 	if s.redis != nil {
 		flags = append(flags, "--redis", s.redis.URL())
 	}
+	program := b.binary
+	if s.released {
+		program = b.release
+	}
 	service, err := lab.StartService(ctx, lab.ServiceConfig{
-		Program: b.binary, GRPC: s.addr, Admin: s.admin, Policies: policies, Dir: dir, Flags: flags,
+		Program: program, GRPC: s.addr, Admin: s.admin, Policies: s.policies(), Dir: dir, Flags: flags,
 	})
 	if err == nil {
 		s.server = service.Process
@@ -190,11 +197,17 @@ func (s *subject) startConstant() error {
 	return err
 }
 
-// pids are the processes whose CPU time is measured: the service, and its Redis if it runs.
-func (s *subject) pids() []int {
-	list := []int{s.server.PID()}
+// process is one whose CPU time is measured, and the column for that.
+type process struct {
+	column string
+	pid    int
+}
+
+// processes returns the service, and its Redis if it runs.
+func (s *subject) processes() []process {
+	list := []process{{serviceCPU, s.server.PID()}}
 	if s.redis != nil && s.redis.Data().Running() {
-		list = append(list, s.redis.Data().PID())
+		list = append(list, process{redisCPU, s.redis.Data().PID()})
 	}
 	return list
 }
