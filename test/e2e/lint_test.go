@@ -596,7 +596,8 @@ func lintExample(t *testing.T, policies, config string) {
 	dir := t.TempDir()
 	writeFile(t, filepath.Join(dir, "policies.yaml"), policies)
 	file := filepath.Join(dir, "envoy.conf")
-	writeFile(t, file, strings.Replace(config, inFront, inFront+"          - {name: edge, typed_config: {\"@type\": "+httpFilters+"ext_authz.v3.ExtAuthz}}\n", 1))
+	ahead := inFront + regexp.MustCompile(`(?m)^.*ratelimit\.generated\.note.*\n`).FindString(config) // That one stays first.
+	writeFile(t, file, strings.Replace(config, ahead, ahead+"          - {name: edge, typed_config: {\"@type\": "+httpFilters+"ext_authz.v3.ExtAuthz}}\n", 1))
 	unknown := func(r report.Result) bool { return r.Status == report.Skip } // such as the version of Envoy
 	if found := slices.DeleteFunc(findings(t, dir, file), unknown); len(found) > 0 {
 		t.Errorf("lint finds in this example: %+v", found)
