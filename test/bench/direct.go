@@ -161,9 +161,13 @@ func (b *bench) againstRelease(ctx context.Context) (string, error) {
 		kinds = append(kinds, earlier)
 		version = fmt.Sprintf("\nThe earlier release is `%s`.\n", pages.FirstLine(b.release, "--version"))
 	}
-	text, err := b.compare(ctx, kinds, []workload{oneLimit, dailyQuota}, []float64{1000, 5000, 0},
-		perSecond, p50, p99, serviceCPU, redisCPU, decided)
-	return text + version, err
+	workloads := []workload{oneLimit, dailyQuota}
+	latency, err := b.compare(ctx, kinds, workloads, []float64{1000, 5000}, p50, p99, serviceCPU, redisCPU, decided)
+	if err != nil {
+		return "", err
+	}
+	throughput, err := b.compare(ctx, kinds, workloads, []float64{0}, perSecond, p99, serviceCPU, redisCPU, decided)
+	return latency + "\n" + throughput + version, err
 }
 
 // hotKey measures the best case of the bucket cache.
