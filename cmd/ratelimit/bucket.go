@@ -94,6 +94,9 @@ func (c *bucketCmd) read(redis server.Deployment, matches []evaluator.Rule) (usa
 			for _, bucket := range m.Buckets() {
 				resets = append(resets, bucket.Reset())
 			}
+			if block := m.Block(); block.Key != "" {
+				resets = append(resets, block.Reset())
+			}
 		}
 	}
 	const timeout, pause = 5 * time.Second, 20 * time.Millisecond
@@ -133,6 +136,10 @@ func writeUsage(out io.Writer, keyPrefix string, found usage.Descriptor) error {
 			}
 			fmt.Fprintf(table, "%s\t%d of %d\t%d\t%v\n", describe.Limit(l.Definition), l.Remaining, l.Limit, l.Debt,
 				l.Reset.Round(time.Millisecond))
+		}
+		if p.BlockedSeconds > 0 {
+			left := time.Duration(p.BlockedSeconds) * time.Second
+			fmt.Fprintf(table, "%s: blocked for another %v. --reset ends that\n", p.ID, left)
 		}
 		if p.Always != "" {
 			fmt.Fprintf(table, "%s: always %s, regardless of usage\n", p.ID, p.Always)

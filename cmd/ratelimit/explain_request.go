@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -17,7 +18,8 @@ import (
 // requestFlags describe an HTTP request beyond its method and URL.
 type requestFlags struct {
 	Header        []string          `env:"-" short:"H" sep:"none" placeholder:"'NAME: VALUE'" help:"Header of the request. Repeatable."`
-	Claim         map[string]string `env:"-" mapsep:"none" placeholder:"NAME=VALUE" help:"Claim of the request's JWT. Repeatable."`
+	Claim         map[string]string `env:"-" mapsep:"none" placeholder:"NAME=VALUE" help:"Claim of the request's JWT, like org.id=acme or roles=[\"admin\"]. Repeatable."`
+	Metadata      map[string]string `env:"-" mapsep:"none" placeholder:"NAMESPACE:KEY=VALUE" help:"Dynamic metadata of the request. Repeatable."`
 	ClientAddress string            `env:"-" default:"192.0.2.1" help:"IP address of the client."`
 	MTLSIdentity  string            `env:"-" name:"mtls-identity" placeholder:"URI" help:"Identity in the client's certificate."`
 }
@@ -54,9 +56,36 @@ func (f *requestFlags) describe(r *match.Request, request *http.Request) {
 	r.Client, r.IsComplete = f.ClientAddress, true
 	r.SetHeaders(request.Header)
 	r.Set(string(match.MTLSIdentity), f.MTLSIdentity)
-	for name, value := range f.Claim {
-		r.Set(match.Attribute{Source: match.Claim, Field: name}.Key(), value)
+	for name, value := range f.Metadata {
+		r.Set(match.Attribute{Source: match.Metadata, Field: name}.Key(), value)
 	}
+	r.SetClaims(f.claims())
+	if query := request.URL.RawQuery; query != "" {
+		r.Path += "?" + query
+	}
+}
+
+// claims returns the payload of the JWT. A name with dots stands both at the top and nested, so that it is found
+// however a policy writes it.
+func (f *requestFlags) claims() map[string]any {
+	payload := map[string]any{}
+	for name, text := range f.Claim {
+		var value any = text
+		if list := []any{}; json.Unmarshal([]byte(text), &list) == nil && strings.HasPrefix(text, "[") {
+			value = list
+		}
+		object, names := payload, strings.Split(name, ".")
+		for _, step := range names[:len(names)-1] {
+			inner, ok := object[step].(map[string]any)
+			if !ok {
+				inner = map[string]any{}
+			}
+			object[step] = inner
+			object = inner
+		}
+		payload[name], object[names[len(names)-1]] = value, value
+	}
+	return payload
 }
 
 // explainRequest shows each policy that covers a request, and why the others do not.
@@ -103,7 +132,7 @@ func whyNot(p *policy.Policy, domain *policy.Domain, r *match.Request, x evaluat
 	case i >= 0:
 		return fmt.Sprintf("the request has no %v", p.Route.Normalize(x.Descriptors[i]))
 	case differs != "":
-		return fmt.Sprintf("%s does not match %v", differs, spec)
+		return differs
 	case spec.IsExemption:
 		return "an exemption holds only for a request that cannot be read in another way"
 	default:

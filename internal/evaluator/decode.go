@@ -19,6 +19,11 @@ type Intent struct {
 	// chargedAt is when the store has charged the tokens of a refund, 0 if that is not known.
 	chargedAt int64
 
+	// estimateInFallback is what the fallback limiter has charged for a request whose usage is now reported.
+	estimateInFallback int64
+
+	// isEstimate marks the cost of a request whose usage is reported later. Unlike usage, it has to fit.
+	isEstimate bool
 	// isOver marks a request that is counted when it has ended already, so it takes no slot.
 	isOver bool
 	// forShadow marks a release that Envoy sends only because a shadow policy has asked for it.

@@ -8,6 +8,7 @@
 //	claim.go    the rules of all descriptors become one claim for each bucket
 //	plan.go     a claim becomes operations on its buckets
 //	execute.go  the store, or the decision table, gives their results (slots.go retries for a concurrency slot)
+//	block.go    the first denial starts the block of block_for
 //	combine.go  the results give one decision
 //	verdict.go  the decision becomes what the caller is told
 //

@@ -27,6 +27,28 @@ func NewRunner(guard *failure.Guard) *Runner {
 
 // Execute implements Executor. It returns within the guard's timeout, and panics only if the store did.
 func (r *Runner) Execute(ctx context.Context, p *Plan) failure.Decision {
+	for _, c := range p.inFallback {
+		r.guard.TellFallback(c)
+	}
+	if p.checks == 0 {
+		return r.execute(ctx, p)
+	}
+	deadline := time.Now().Add(r.guard.Budget())
+	return p.applyBlocks(r.execute(ctx, p), func(c limit.Charge, inFallback bool) (limit.Result, bool) {
+		charges, results := []limit.Charge{c}, make([]limit.Result, 1)
+		if inFallback {
+			d := r.guard.ByFailMode(charges, failure.CauseNone)
+			return limit.Result{Allowed: d.Allowed, RetryAfter: d.RetryAfter}, true
+		}
+		// The block must also start if the client does not wait for its denial.
+		ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline)
+		defer cancel()
+		cause := r.guard.Ask(ctx, charges, results)
+		return results[0], cause == failure.CauseNone
+	})
+}
+
+func (r *Runner) execute(ctx context.Context, p *Plan) failure.Decision {
 	ops := p.Operations
 	if ops[0].Fixed == failure.CauseExempt {
 		return failure.Decision{Reason: failure.Allowed, Cause: failure.CauseExempt, Allowed: true}

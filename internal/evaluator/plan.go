@@ -30,6 +30,10 @@ type Plan struct {
 	// The policies that have to recognize the end of the request, if it is allowed and if it is denied.
 	ifAllowed, ifDenied audience
 
+	checks int // how many operations at the end check a block
+	// inFallback are charges for the fallback limiter alone.
+	inFallback []limit.Charge
+
 	batch batch // memory for the executor
 }
 
@@ -58,6 +62,7 @@ func (p *Plan) build(claims []*claim, allShadow bool) {
 			op.Fixed, op.Result = failure.CauseInvalid, limit.Result{Allowed: true, Remaining: limit.MaxCapacity}
 		}
 	}
+	p.planBlocks(claims)
 	if len(p.Operations) > 0 {
 		return
 	}
@@ -145,8 +150,15 @@ func (p *Plan) planTokens(c *claim) {
 		c.tokens.ChargedAt = c.refund.chargedAt
 	case c.report.isSet():
 		c.tokens = p.addLimited(c, c.Tokens.Report(min(spent-refunded, maxTokens)))
+		if estimate := c.report.estimateInFallback; estimate > 0 {
+			p.inFallback = append(p.inFallback, c.Tokens.Refund(estimate))
+		}
 	case c.request.isSet() && !c.isDenylisted():
-		c.tokens = p.addLimited(c, c.Tokens.Spend(1, min(spent-refunded, maxTokens), c.Policy.Charging))
+		charging := c.Policy.Charging
+		if c.request.isEstimate {
+			charging = limit.IfAdmitted
+		}
+		c.tokens = p.addLimited(c, c.Tokens.Spend(1, min(spent-refunded, maxTokens), charging))
 	}
 }
 

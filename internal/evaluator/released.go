@@ -25,7 +25,13 @@ func (decide DecideFunc) Execute(ctx context.Context, p *Plan) failure.Decision 
 	for i, op := range p.Operations {
 		op.Result = p.batch.results[i]
 	}
-	return d
+	if p.checks == 0 {
+		return d
+	}
+	return p.applyBlocks(d, func(c limit.Charge, _ bool) (limit.Result, bool) {
+		started := decide(ctx, []limit.Charge{c}, make([]limit.Result, 1))
+		return limit.Result{Allowed: started.Allowed, RetryAfter: started.RetryAfter}, started.Answer() != failure.Unavailable
+	})
 }
 
 func (op *Operation) exported() limit.Charge {
@@ -37,7 +43,7 @@ func (op *Operation) exported() limit.Charge {
 		c.Limits = []limit.Limit{limit.None}
 	case op == op.claim.denial:
 		c.Key, c.Limits = c.Key+":denied", []limit.Limit{limit.None} // The keys of a call must be distinct.
-	case !op.IsSlot() || !op.claim.hasTokens():
+	case op == op.claim.tokens || !op.claim.hasTokens():
 		c.MaxCost = op.claim.Policy.MaxCost
 	}
 	return c

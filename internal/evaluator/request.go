@@ -123,6 +123,7 @@ func (e *Evaluation) addDerived(r *Rule, m *match.Match, duty duty) {
 	case duty == count:
 		intent = Request(m.Price(&e.Request))
 	}
+	intent.isEstimate = m.Cost.Estimate > 0
 	c := e.claims.add(r, intent, e.derived)
 	c.isUnsent, c.isDescribed = isUnsent, true
 	if duty != lift && !isUnsent {

@@ -1,6 +1,7 @@
 package evaluator
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -59,7 +60,7 @@ func (e *Evaluation) charged(op *Operation) (tokens, at int64) {
 	if op == nil || !op.needsStore() {
 		return 0, 0
 	}
-	if e.Decision.Cause != failure.CauseNone {
+	if e.Decision.Cause != failure.CauseNone { // The fallback limiter has charged it.
 		return op.Cost, 0
 	}
 	if !op.IsCharged(true, op.Result.Allowed) {
@@ -77,10 +78,12 @@ func receiptBucket(b limit.Bucket, written []limit.Limit) receipt.Bucket {
 	return receipt.Bucket{Key: b.Key, Limits: limits}
 }
 
-// Ending is what is known of a request when it ends.
+// Ending is what is known of a request when it ends. A *match.Request with the entries of that call is one.
 type Ending interface {
-	// Reported returns the number that the response has for an attribute, in millionths.
-	Reported(a match.Attribute) (millionths uint64, ok bool)
+	// Used returns the tokens that the request has used, and false if that is not known.
+	Used(u *match.Usage) (tokens uint64, ok bool)
+	// Unused returns the tokens that the request has not used.
+	Unused(a match.Attribute) uint64
 }
 
 // EvaluateReceipt is Evaluate for the end of a request that has got a receipt.
@@ -111,24 +114,38 @@ func (e *Evaluation) addReceipt(set *policy.Set, name, text string, end Ending) 
 	return nil
 }
 
-// settlement returns what the end of a request does to the tokens of a line. Usage is rounded up, and a refund down.
+// settlement returns what the end of a request does to the tokens of a line.
 func (e *Evaluation) settlement(line *receipt.Line, p *policy.Policy, end Ending) Intent {
 	switch {
 	case line.Usage.IsSet():
-		millionths, ok := end.Reported(line.Usage)
-		e.Ends = append(e.Ends, End{Policy: p, HasUsage: ok})
-		if tokens := (millionths + limit.Micro - 1) / limit.Micro; tokens > 0 {
-			return Report(tokens)
+		used, hasUsage := end.Used(&line.Usage)
+		e.Ends = append(e.Ends, End{Policy: p, HasUsage: hasUsage})
+		if !hasUsage {
+			used = uint64(line.Charged) // The estimate stays.
 		}
+		return difference(line, min(used, uint64(cmp.Or(line.MaxCost, maxTokens))))
 	case line.Refund.IsSet():
-		millionths, _ := end.Reported(line.Refund)
-		if tokens := min(millionths/limit.Micro, uint64(line.Charged)); tokens > 0 {
-			intent := Refund(tokens)
-			intent.chargedAt = line.ChargedAt
-			return intent
-		}
+		charged := uint64(line.Charged)
+		return difference(line, charged-min(end.Unused(line.Refund), charged))
+	default:
+		return Intent{}
 	}
-	return Intent{}
+}
+
+// difference returns the intent after which a request has cost what it has used.
+func difference(line *receipt.Line, used uint64) (intent Intent) {
+	charged := uint64(line.Charged)
+	switch {
+	case line.ChargedAt == 0 && used+charged > 0: // The store has charged nothing yet.
+		intent = Report(used)
+		intent.estimateInFallback = line.Charged
+	case used > charged:
+		intent = Report(used - charged)
+	case used < charged:
+		intent = Refund(charged - used)
+		intent.chargedAt = line.ChargedAt
+	}
+	return intent
 }
 
 // ruleOf returns the rule that has charged a line. The domain is nil if it is not configured.
@@ -138,7 +155,7 @@ func ruleOf(line *receipt.Line, domain *policy.Domain) Rule {
 		current, _ = match.IndexOf(domain).Policy(line.Policy).(*policy.Policy)
 	}
 	// The policy has only what settling needs, so that an edit since the request changes none of its terms.
-	p := &policy.Policy{Charging: limit.AfterResponse, MaxCost: line.MaxCost}
+	p := &policy.Policy{Charging: limit.AfterResponse}
 	p.Endpoint = limit.Endpoint{Domain: policy.OtherDomain, ID: policy.OverrideID, FailMode: line.FailMode}
 	if current != nil {
 		p.Endpoint, p.Shadow = current.Endpoint, current.Shadow

@@ -6,6 +6,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -183,9 +184,10 @@ func (e *Evaluation) usage(op *Operation, showShadow bool) Usage {
 		return Usage{}
 	}
 	r := &op.Result
+	isHidden := op.IsSlot() || op.Shadow && !showShadow || denial.Of(op.claim.Policy).HidesNumbers
 	return Usage{
 		Limit: &op.Limits[r.Limit], Name: op.Endpoint.LimitNames[r.Limit], Remaining: max(r.Remaining, 0),
-		Reset: r.ResetAfter, Public: !op.IsSlot() && (showShadow || !op.Shadow),
+		Reset: r.ResetAfter, Public: !isHidden,
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 // made twice.
 //
 // The end of a running request is kept as well, for as long as the request counts. It makes no difference if that is
-// told twice.
+// told twice. A refund is kept if it knows when its request was charged, and has certainly not been made.
 const (
 	lateTime     = 10 * time.Second
 	lateInterval = 100 * time.Millisecond // between two attempts
@@ -63,6 +63,8 @@ func (l *late) keep(charges []limit.Charge, cause Cause) {
 			l.add(lateCharge{c.Bucket().Release(c.Request), time.Now().Add(c.Limits[0].Window())})
 		case c.Charging == limit.AfterResponse && c.Cost > 0 && cause != CauseNone:
 			l.add(lateCharge{c.Bucket().Report(c.Cost), time.Now().Add(lateTime)})
+		case c.Operation() == limit.Refund && c.ChargedAt != 0 && !cause.MayBeCharged():
+			l.add(lateCharge{c, time.Now().Add(lateTime)})
 		}
 	}
 }
@@ -126,13 +128,19 @@ func (g *Guard) makeLate() {
 	}
 	for _, c := range g.late.take(n) {
 		g.store.Submit(NewPart([]limit.Charge{c.Charge}, time.Now().Add(g.cfg.Budget), func(call *Call) {
-			if call.Cause() != CauseNone {
+			cause := call.Cause()
+			mustNotRepeat := c.Operation() == limit.Refund && cause.MayBeCharged()
+			if cause != CauseNone && !mustNotRepeat {
 				g.late.add(c)
 				return
 			}
 			g.late.mu.Lock()
 			defer g.late.mu.Unlock()
-			g.late.stats.Made++
+			if cause == CauseNone {
+				g.late.stats.Made++
+			} else {
+				g.late.stats.Lost++
+			}
 		}))
 	}
 }

@@ -167,6 +167,7 @@ components:
         shadow: {type: boolean}
         always: {type: string, enum: [admit, deny], description: Requests get this answer regardless of usage.}
         limits: {type: array, items: {$ref: "#/components/schemas/LimitUsage"}}
+        blocked_seconds: {type: integer, minimum: 1, description: How long block_for still denies requests.}
     LimitUsage:
       type: object
       required: [name, algorithm, limit, remaining, debt, reset_seconds]

@@ -14,7 +14,7 @@ const (
 	KeyReceipt = "ratelimit.receipt"
 
 	KeyMethod = "method"
-	KeyHost   = "host"
+	KeyHost   = string(Host)
 	KeyPath   = "path"
 	KeyClient = string(ClientAddress)
 	// KeyPreflight is present if the request has the header access-control-request-method.
@@ -44,9 +44,12 @@ const (
 	// SentHeader and SentFirstValue have a header as the client sent it, before any filter could remove it.
 	SentHeader     Source = "sent"
 	SentFirstValue Source = "sent_first"
-	// Millionths has response metadata that is a number, which Envoy would print with only six digits.
-	Millionths Source = "millionths"
+	// Billionths has response metadata that is a number, which Envoy would print with only six digits.
+	Billionths Source = "billionths"
 )
+
+// TooLong is the value of a query parameter or a cookie that Envoy could not send, because it has more than 8 KiB.
+const TooLong = "!"
 
 // Key returns the key of the entry that has the attribute.
 func (a Attribute) Key() string {

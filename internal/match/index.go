@@ -20,6 +20,7 @@ type Index struct {
 // node has the specs whose paths lead to it.
 type node struct {
 	next  map[string]*node // by segment, in lower case
+	any   *node            // for a segment with a parameter
 	specs []candidate
 }
 
@@ -38,14 +39,26 @@ func NewIndex(specs []*Spec, find func(id string) any) *Index {
 			for _, host := range hosts {
 				n := child(x.byHost, strings.TrimPrefix(host, "*"))
 				for _, segment := range a.Path.segments {
-					n = child(n.next, string(appendLower(nil, segment)))
+					n = n.below(segment)
 				}
 				n.specs = append(n.specs, candidate(i))
 			}
-			x.hasPaths = x.hasPaths || a.Path.IsSet()
 		}
+		hasPath := func(a Alternative) bool { return a.Path.IsSet() }
+		x.hasPaths = x.hasPaths || slices.ContainsFunc(s.Alternatives, hasPath) || slices.ContainsFunc(s.Except, hasPath)
 	}
 	return x
+}
+
+// below returns the node behind a segment. If there is none, it makes one.
+func (n *node) below(s segment) *node {
+	if s.parameter == "" {
+		return child(n.next, string(appendLower(nil, s.before)))
+	}
+	if n.any == nil {
+		n.any = &node{next: map[string]*node{}}
+	}
+	return n.any
 }
 
 func child(nodes map[string]*node, name string) *node {
@@ -66,8 +79,8 @@ func (x *Index) Policy(id string) any {
 // Match is a spec that covers a request.
 type Match struct {
 	*Spec
-	// Alternative is the first one that holds.
-	Alternative *Alternative
+	// Alternatives has those that hold, up to the first that surely does. Nearly always that is one.
+	Alternatives []*Alternative
 	// IsSure is false if the spec covers only some readings of the request. It must not lift another limit then.
 	IsSure bool
 	// Unsent is an attribute that the spec needs and the proxy does not send, if there is one.
@@ -82,7 +95,7 @@ func (x *Index) Match(r *Request) ([]Match, error) {
 	if err := x.findCandidates(r); err != nil {
 		return nil, err
 	}
-	r.matches = r.matches[:0]
+	r.matches, r.holding = r.matches[:0], r.holding[:0]
 	for _, i := range r.candidates {
 		if m, ok := x.specs[i].match(r); ok {
 			r.matches = append(r.matches, m)
@@ -125,35 +138,51 @@ func (n *node) collect(r *Request) {
 
 func (n *node) collectBelow(r *Request, path string) {
 	segment, rest, ok := nextSegment(path)
-	if !ok || len(n.next) == 0 {
+	if !ok || len(n.next) == 0 && n.any == nil {
 		return
 	}
 	var room [64]byte
-	if next := n.next[string(appendLower(room[:0], segment))]; next != nil {
-		r.candidates = append(r.candidates, next.specs...)
-		next.collectBelow(r, rest)
+	for _, next := range [...]*node{n.next[string(appendLower(room[:0], segment))], n.any} {
+		if next != nil {
+			r.candidates = append(r.candidates, next.specs...)
+			next.collectBelow(r, rest)
+		}
 	}
 }
 
-// match tests all alternatives of s.
+// match tests the alternatives of s, and then its exceptions.
 func (s *Spec) match(r *Request) (m Match, ok bool) {
-	m.Spec = s
-	for i := range s.Alternatives {
-		a := &s.Alternatives[i]
-		holds, _ := a.holds(r, s.IsExemption)
-		if holds != never && m.Alternative == nil {
-			m.Alternative = a
+	start := len(r.holding)
+	for i := 0; i < len(s.Alternatives) && !m.IsSure; i++ {
+		holds, _ := s.Alternatives[i].holds(r, s.IsExemption)
+		if holds != never {
+			r.holding = append(r.holding, &s.Alternatives[i])
 		}
-		if holds == surely {
-			m.IsSure = true
-			break
-		}
+		m.IsSure = holds == surely
 	}
-	if m.Alternative == nil {
+	m.Spec, m.Alternatives = s, r.holding[start:]
+	if len(m.Alternatives) == 0 {
 		return m, false
+	}
+	switch s.isExcepted(r) {
+	case surely:
+		return m, false
+	case possibly:
+		m.IsSure = false
+	case never:
 	}
 	m.Unsent = m.unsent(r)
 	return m, true
+}
+
+// isExcepted tells how sure it is that except covers the request. An exception to a limit lifts it, so its path must be
+// as it is written.
+func (s *Spec) isExcepted(r *Request) (holds certainty) {
+	for i := range s.Except {
+		one, _ := s.Except[i].holds(r, !s.IsExemption)
+		holds = max(holds, one)
+	}
+	return holds
 }
 
 // holds tells how sure it is that a covers the request. If it does not, it names the first field that differs.
@@ -173,16 +202,23 @@ func (a *Alternative) holds(r *Request, asWritten bool) (holds certainty, differ
 	}
 	for i := range a.Conditions {
 		if holds = min(holds, a.Conditions[i].holds(r)); holds == never {
-			return never, a.Conditions[i].Field
+			return never, a.Conditions[i].Attribute.String()
 		}
 	}
 	return holds, ""
 }
 
 func (m *Match) unsent(r *Request) Attribute {
-	for _, c := range m.Alternative.Conditions {
-		if !m.IsSure && !r.tellsOf(c.Attribute) {
-			return c.Attribute
+	if !m.IsSure {
+		for _, a := range m.Alternatives {
+			if unsent := a.unsent(r); unsent.IsSet() {
+				return unsent
+			}
+		}
+		for i := range m.Except {
+			if holds, _ := m.Except[i].holds(r, !m.IsExemption); holds != never && m.Except[i].unsent(r).IsSet() {
+				return m.Except[i].unsent(r)
+			}
 		}
 	}
 	for _, k := range m.Keys {
@@ -190,7 +226,7 @@ func (m *Match) unsent(r *Request) Attribute {
 			return k.Attribute
 		}
 	}
-	for _, a := range [...]Attribute{m.Cost.Header, m.Cost.Usage, m.Cost.Refund} {
+	for _, a := range [...]Attribute{m.Cost.Header, m.Cost.Usage.Attribute, m.Cost.Refund} {
 		if !r.tellsOf(a) {
 			return a
 		}
@@ -198,9 +234,30 @@ func (m *Match) unsent(r *Request) Attribute {
 	return Attribute{}
 }
 
-// Mismatch says in what a request differs from the first alternative of a spec that does not cover it. Index.Match must
-// have been called with the request.
+func (a *Alternative) unsent(r *Request) Attribute {
+	for _, c := range a.Conditions {
+		if !r.tellsOf(c.Attribute) {
+			return c.Attribute
+		}
+	}
+	return Attribute{}
+}
+
+// Mismatch says why a spec does not cover a request, and is empty if it may. Index.Match must have been called with the
+// request.
 func (s *Spec) Mismatch(r *Request) string {
-	_, differs := s.Alternatives[0].holds(r, s.IsExemption)
-	return differs
+	var differences []string
+	for i := range s.Alternatives {
+		if holds, differs := s.Alternatives[i].holds(r, s.IsExemption); holds == never {
+			differences = append(differences, differs+" does not match "+s.Alternatives[i].String())
+		}
+	}
+	switch {
+	case len(differences) == len(s.Alternatives):
+		return strings.Join(differences, ", and ")
+	case s.isExcepted(r) == surely:
+		return "except covers the request: " + describe(s.Except)
+	default:
+		return ""
+	}
 }

@@ -89,6 +89,41 @@ func TestHostsMethodsAndHeaders(t *testing.T) {
 	})
 }
 
+func TestTemplates(t *testing.T) {
+	wantMatches(t, "match: [{path: '/users/{id}/export'}, {path_prefix: '/v1/models/{model}:generate'}]", map[string]string{
+		"/users/7/export": "surely", "/USERS/7/export/": "surely", "/v1/models/a.b%3Agenerate/x": "surely", "/users/a%2Fb/export": "possibly",
+		"/users//export": "never", "/users/7/8/export": "never", "/v1/models/:generate": "never", "/v1/models/a:generates": "never",
+	})
+}
+
+func TestWildcards(t *testing.T) {
+	wantMatches(t, `match: {headers: {a: {wildcard: 'ab*b*\*c'}}}`, map[string]string{
+		"/\na: abb*c": "surely", "/\na: ab-b-*c": "surely", "/\na: abb*c\na: x": "possibly",
+		"/\na: ab*c": "never", "/\na: abbxc": "never", "/\na: xabb*c": "never",
+	})
+	// A backtracking matcher would not finish this.
+	wantMatches(t, "match: {headers: {a: {wildcard: '"+strings.Repeat("*a", 100)+"*b'}}}", map[string]string{
+		"/\na: " + strings.Repeat("a", 60_000): "never",
+	})
+}
+
+func TestExcept_LiftsOnlyWhatItSurelyCovers(t *testing.T) {
+	wantMatches(t, "match: {path_prefix: /api}, except: [{path_prefix: /api/public}, {query: {a: b}}]", map[string]string{
+		"/api/x": "surely", "/api/PUBLIC": "surely", "/api/public/a": "never", "/api?a=b": "never",
+		"/api/public/../x": "possibly", "/api?a=b&a=c": "possibly",
+	})
+}
+
+func TestPrice_IsTheHighestOfTheAlternativesThatMayApply(t *testing.T) {
+	x := indexOf(t, "match: [{path_prefix: /cheap, cost: 1}, {path_prefix: /dear, cost: 9}, {}], cost: 3")
+	for text, want := range map[string]uint64{"/cheap": 1, "/dear": 9, "/": 3, "/cheap/../dear": 9} {
+		r := request(text)
+		if matches, _ := x.Match(r); matches[0].Price(r) != want {
+			t.Errorf("%s costs %d, want %d", text, matches[0].Price(r), want)
+		}
+	}
+}
+
 func TestAPathWithTooManyReadingsIsAnError(t *testing.T) {
 	x := indexOf(t, "match: {path: /a}")
 	if _, err := x.Match(request("/" + strings.Repeat("x/;a%2f/%2e%2e\\%252525252f..//", 2000))); err == nil {
@@ -140,14 +175,14 @@ func TestARepeatedKeyGivesEachCombination(t *testing.T) {
 	}
 }
 
-func TestReported(t *testing.T) {
+func TestUsed_ScalesAndThenRoundsUp(t *testing.T) {
 	header := match.Attribute{Source: match.ResponseHeader, Field: "x-used"}
 	for text, want := range map[string]any{
-		"7": 7_000_000, " 0.07 ": 70_000, "0": 0, "1e3": 1_000_000_000, "1e300": 1_000_000_000_000_000_000,
+		"7": 700, " 0.07 ": 7, "0.071": 8, "0.00000004": 1, "0": 0, "1e3": 100_000, "1e300": 900_000_000_000,
 		"": false, "-1": false, "NaN": false, "Inf": false, "0x10": false, "1,5": false, "7 tokens": false,
 	} {
 		var got any
-		got, ok := request("/\n" + header.Key() + "=" + text).Reported(header)
+		got, ok := request("/\n" + header.Key() + "=" + text).Used(&match.Usage{Attribute: header, Times: 100_000_000})
 		if !ok {
 			got = false
 		}

@@ -1,9 +1,9 @@
 package match
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 )
 
@@ -19,7 +19,10 @@ func (m *Match) Combinations(r *Request) (Combinations, error) {
 	r.values, r.keyValues = r.values[:0], r.keyValues[:0]
 	count := 1
 	for _, k := range m.Keys {
-		values := r.valuesOf(k.Attribute)
+		if r.isTooLong(k.Attribute) {
+			return Combinations{}, fmt.Errorf("a request for %s has more than 8 KiB for %v", m.ID, k.Attribute)
+		}
+		values := r.valuesOf(k.Attribute, m.Alternatives)
 		r.keyValues = append(r.keyValues, values)
 		if count *= len(values); count > maxCombinations {
 			return Combinations{}, fmt.Errorf("a request for %s has too many different values for %v", m.ID, k.Attribute)
@@ -45,24 +48,54 @@ func (c Combinations) Value(combination, key int) string {
 	return c.values[key][combination%len(c.values[key])]
 }
 
-// valuesOf returns the distinct values of a key, of which there is at least one.
-func (r *Request) valuesOf(a Attribute) []string {
+// valuesOf returns the distinct values of a key, of which there is at least one. A path parameter is read by the
+// alternatives.
+func (r *Request) valuesOf(a Attribute, alternatives []*Alternative) []string {
 	start := len(r.values)
 	switch {
 	case !r.tellsOf(a): // The address is the best that there is to tell clients apart.
 		r.values = append(r.values, "(unsent) "+r.Client)
-	case a.Source == Header:
-		r.values = r.header(a).appendValues(r.values)
+	case a.Source == PathParam:
+		for _, alternative := range alternatives {
+			for _, path := range r.readings {
+				if alternative.Path.covers(path, false) {
+					r.values = append(r.values, alternative.Path.parameter(a.Field, path))
+				}
+			}
+		}
 	default:
-		text, _ := r.Lookup(a)
-		r.values = append(r.values, text)
+		r.values = r.appendValues(r.values, a)
+	}
+	if len(r.values) == start {
+		r.values = append(r.values, "")
 	}
 	values := r.values[start:]
+	for i, value := range values {
+		values[i] = a.Source.Canonical(value)
+	}
 	slices.Sort(values)
 	if values = slices.Compact(values); len(values) > 1 && values[0] == "" {
 		return values[1:]
 	}
 	return values
+}
+
+// Canonical returns the one spelling of a value of this source under which it is a key. Two values that some backends
+// take for the same share a bucket.
+func (s Source) Canonical(value string) string {
+	switch s {
+	case Host:
+		return hostname(value)
+	case Query:
+		return strings.ReplaceAll(value, " ", "+") // A key in base64 may arrive with either.
+	case PathParam:
+		value = strings.ToLower(unescape(value, anyByte))
+		if number := strings.TrimPrefix(value, "+"); number != "" && isDigits(number) {
+			return cmp.Or(strings.TrimLeft(number, "0"), "0")
+		}
+	default:
+	}
+	return value
 }
 
 // List notes the names of the keys that allowlists and denylists for the whole request have. It must be called before
@@ -91,51 +124,5 @@ func (r *Request) Values(k Key) []string {
 		return nil
 	}
 	r.values = r.values[:0]
-	return r.valuesOf(k.Attribute)
-}
-
-// unreadableCost is the cost of a request whose header has anything but digits. A backend may read any number from
-// "+5", "1e3" or a repeated header.
-const unreadableCost = 1_000_000_000
-
-// Price returns what the request costs before its response.
-func (m *Match) Price(r *Request) uint64 {
-	if m.Cost.IsReported() {
-		return 0
-	}
-	if !m.Cost.Header.IsSet() {
-		return 1
-	}
-	h := r.header(m.Cost.Header)
-	if !h.isPresent {
-		return 1
-	}
-	if h.joined == "" || len(h.joined) > 9 || strings.Trim(h.joined, "0123456789") != "" {
-		return unreadableCost
-	}
-	cost, _ := strconv.ParseUint(h.joined, 10, 32)
-	return cost
-}
-
-// million is the unit of reported numbers.
-const million = 1_000_000
-
-// Reported returns the number that the call at the end of a request has for an attribute of the response, in
-// millionths. It returns false if there is none, or it is no number from 0 up.
-func (r *Request) Reported(a Attribute) (millionths uint64, ok bool) {
-	const most = 1e12 // far above any limit
-	text, _ := r.Lookup(a.As(Millionths))
-	if n, err := strconv.ParseUint(text, 10, 64); err == nil && a.Source == ResponseMetadata {
-		return min(n, most*million), true
-	}
-	text, _ = r.Lookup(a)
-	text = strings.TrimSpace(text)
-	if strings.Trim(text, "0123456789.eE+-") != "" { // ParseFloat also reads Inf, NaN and hexadecimal numbers.
-		return 0, false
-	}
-	n, err := strconv.ParseFloat(text, 64)
-	if err != nil || n < 0 {
-		return 0, false
-	}
-	return uint64(min(n, most)*million + 0.5), true
+	return r.valuesOf(k.Attribute, nil)
 }

@@ -13,15 +13,34 @@ type Path struct {
 	Text     string
 	IsPrefix bool
 
-	segments []string // decoded
+	segments []segment
 }
 
-// NewPath returns the pattern for a clean path that begins with a slash.
+// segment is text, or a parameter with text before and after it. The text is decoded.
+type segment struct{ before, parameter, after string }
+
+// NewPath returns the pattern for a clean path that begins with a slash. Each segment can have one {parameter}.
 func NewPath(text string, isPrefix bool) Path {
 	if text == "" || isPrefix && text == "/" {
 		return Path{}
 	}
-	return Path{Text: text, IsPrefix: isPrefix, segments: strings.Split(decodeText(text[1:]), "/")}
+	p := Path{Text: text, IsPrefix: isPrefix}
+	for written := range strings.SplitSeq(text[1:], "/") {
+		before, rest, _ := strings.Cut(written, "{")
+		parameter, after, _ := strings.Cut(rest, "}")
+		p.segments = append(p.segments, segment{decodeText(before), parameter, decodeText(after)})
+	}
+	return p
+}
+
+// Parameters returns the names of the parameters, in order.
+func (p *Path) Parameters() (names []string) {
+	for _, s := range p.segments {
+		if s.parameter != "" {
+			names = append(names, s.parameter)
+		}
+	}
+	return names
 }
 
 // IsSet tells whether p restricts the path.
@@ -36,8 +55,11 @@ func (p *Path) String() string {
 }
 
 // Literal returns a path or prefix in lower case that covers all that p covers, and that a proxy can compare as plain
-// text. It is empty for all paths.
+// text. It ends before the first parameter, and is empty for all paths.
 func (p *Path) Literal() (text string, isPrefix bool) {
+	if before, _, isTemplate := strings.Cut(p.Text, "{"); isTemplate {
+		return strings.ToLower(before[:strings.LastIndexByte(before, '/')]), true
+	}
 	return strings.ToLower(p.Text), p.IsPrefix || !p.IsSet()
 }
 
@@ -52,26 +74,39 @@ func (p *Path) holds(readings []string, asWritten bool) certainty {
 			covered++
 		}
 	}
-	switch covered {
-	case 0:
-		return never
-	case len(readings):
-		return surely
-	default:
-		return possibly
-	}
+	return certaintyOf(covered, len(readings))
 }
 
 // covers tells whether p covers one reading. Unless asWritten is set, it accepts any case and a final slash.
 func (p *Path) covers(path string, asWritten bool) bool {
-	for _, want := range p.segments {
-		segment, rest, ok := nextSegment(path)
-		if !ok || segment != want && (asWritten || !equalFold(segment, want)) {
+	for i := range p.segments {
+		text, rest, ok := nextSegment(path)
+		if !ok || !p.segments[i].covers(text, asWritten) {
 			return false
 		}
 		path = rest
 	}
 	return p.IsPrefix || path == "" || path == "/" && !asWritten
+}
+
+func (s *segment) covers(text string, asWritten bool) bool {
+	equal := func(a, b string) bool { return a == b || !asWritten && equalFold(a, b) }
+	if s.parameter == "" {
+		return equal(text, s.before)
+	}
+	end := len(text) - len(s.after)
+	return end > len(s.before) && equal(text[:len(s.before)], s.before) && equal(text[end:], s.after)
+}
+
+// parameter returns the value of a parameter in a reading that p covers.
+func (p *Path) parameter(name, path string) string {
+	for _, s := range p.segments {
+		var text string
+		if text, path, _ = nextSegment(path); s.parameter == name {
+			return text[len(s.before) : len(text)-len(s.after)]
+		}
+	}
+	return ""
 }
 
 // nextSegment cuts the first segment off a path. The rest is empty, or begins with a slash.
@@ -116,7 +151,7 @@ func appendLower(b []byte, text string) []byte {
 var normalizations = [...]func(string) string{
 	func(path string) string { return unescape(path, func(c byte) bool { return c == '.' }) },
 	func(path string) string { return unescape(path, func(c byte) bool { return c == '/' || c == '\\' }) },
-	func(path string) string { return decodeText(unescape(path, func(byte) bool { return true })) },
+	func(path string) string { return decodeText(unescape(path, anyByte)) },
 	func(path string) string { return strings.ReplaceAll(path, `\`, "/") },
 	dropParameters,
 	mergeSlashes,
@@ -161,6 +196,8 @@ func isAmbiguous(path string) bool {
 func decodeText(path string) string {
 	return unescape(path, func(c byte) bool { return strings.IndexByte(`/\;.%`, c) < 0 })
 }
+
+func anyByte(byte) bool { return true }
 
 // unescape decodes the escapes of the chosen bytes. It leaves malformed ones alone.
 func unescape(text string, isChosen func(byte) bool) string {

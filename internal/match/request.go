@@ -2,7 +2,6 @@ package match
 
 import (
 	"net/http"
-	"slices"
 	"strings"
 )
 
@@ -27,6 +26,7 @@ type Request struct {
 	earlyMark     string
 	atEnd         string
 	entries       []entry
+	claims        map[string]any
 
 	memory
 }
@@ -41,6 +41,7 @@ type memory struct {
 	readings   []string // of the path
 	candidates []candidate
 	matches    []Match
+	holding    []*Alternative // of all matches
 	values     []string
 	keyValues  [][]string
 }
@@ -49,7 +50,7 @@ type memory struct {
 func (r *Request) Reset() {
 	*r = Request{entries: emptied(r.entries), memory: memory{
 		readings: emptied(r.readings), candidates: emptied(r.candidates), matches: emptied(r.matches),
-		values: emptied(r.values), keyValues: emptied(r.keyValues),
+		holding: emptied(r.holding), values: emptied(r.values), keyValues: emptied(r.keyValues),
 	}}
 }
 
@@ -78,20 +79,30 @@ func (r *Request) IsPreflight() bool { return r.asksForMethod && r.Method == htt
 
 // Lookup returns the text of an entry, and whether the descriptor has it.
 func (r *Request) Lookup(a Attribute) (text string, found bool) {
-	if a.Source == ClientAddress {
+	switch {
+	case a.Source == ClientAddress:
 		return r.Client, true
+	case a.Source == Host:
+		return hostname(r.Host), true
+	case a.Source == Query && strings.Contains(r.Path, "?"): // A proxy that cannot pick a parameter sends them all.
+		return r.Path[strings.Index(r.Path, "?"):], true
+	case a.Source == Claim && r.claims != nil:
+		return scalarText(r.claim(a.Field)), true
 	}
 	for i := range r.entries {
 		if e := &r.entries[i]; e.Attribute == a {
 			return e.value, true
 		}
 	}
+	if a.Source == Cookie { // The same goes for cookies.
+		return r.Lookup(Attribute{Header, "cookie"})
+	}
 	return "", false
 }
 
 // tellsOf tells whether the proxy would have sent an attribute if the request had it.
 func (r *Request) tellsOf(a Attribute) bool {
-	if r.IsComplete || !a.IsSet() {
+	if r.IsComplete || !a.IsSet() || a.IsAlwaysSent() {
 		return true
 	}
 	if !a.IsOfResponse() {
@@ -147,44 +158,53 @@ func (h header) appendValues(values []string) []string {
 	return append(values, others)
 }
 
-// certainty says how sure it is that a condition holds for a request. The surer value is the larger one.
-type certainty uint8
-
-const (
-	never certainty = iota
-	// possibly: it holds for some reading of the request.
-	possibly
-	// surely: it holds for every reading.
-	surely
-)
-
-// holds tells how sure it is that the request meets a condition.
-func (c *Condition) holds(r *Request) certainty {
-	if !r.tellsOf(c.Attribute) {
-		return possibly
-	}
-	h := r.header(c.Attribute)
-	switch {
-	case slices.Contains(c.Values, h.joined) && !h.wasRemoved:
-		return surely
-	case slices.ContainsFunc(c.Values, func(value string) bool { return hasElement(h.joined, value) }):
-		return possibly
+// appendValues appends each value that the request has for an attribute other than a path parameter, in no particular
+// order. A missing value is empty or left out.
+func (r *Request) appendValues(values []string, a Attribute) []string {
+	text, _ := r.Lookup(a)
+	switch a.Source {
+	case Header:
+		return r.header(a).appendValues(values)
+	case Query:
+		return appendParameters(values, text, a.Field)
+	case Cookie:
+		return appendCookies(values, text, a.Field)
+	case ClaimValues:
+		return r.appendClaimValues(values, a)
 	default:
-		return never
+		return append(values, text)
 	}
 }
 
-// hasElement tells whether a value stands in a list, between commas or its ends.
-func hasElement(list, value string) bool {
-	for {
-		if rest, ok := strings.CutPrefix(list, value); ok && (rest == "" || rest[0] == ',') {
-			return true
-		}
-		var hasMore bool
-		if _, list, hasMore = strings.Cut(list, ","); !hasMore {
-			return false
+func (r *Request) isTooLong(a Attribute) bool {
+	if a.Source != Query && a.Source != Cookie {
+		return false
+	}
+	text, _ := r.Lookup(a)
+	return text == TooLong
+}
+
+// appendParameters appends the decoded values of a parameter in the query of a request target.
+func appendParameters(values []string, target, name string) []string {
+	decode := func(text string) string { return unescape(strings.ReplaceAll(text, "+", " "), anyByte) }
+	if start := strings.IndexAny(target, "?&"); start >= 0 {
+		for parameter := range strings.SplitSeq(target[start+1:], "&") {
+			if key, value, _ := strings.Cut(parameter, "="); decode(key) == name {
+				values = append(values, decode(value))
+			}
 		}
 	}
+	return values
+}
+
+// appendCookies appends the values of a cookie in a cookie header, without quotes and escapes.
+func appendCookies(values []string, header, name string) []string {
+	for cookie := range strings.FieldsFuncSeq(header, func(c rune) bool { return c == ';' || c == ',' }) {
+		if key, value, _ := strings.Cut(cookie, "="); strings.TrimSpace(key) == name {
+			values = append(values, unescape(strings.Trim(value, "\" \t"), anyByte))
+		}
+	}
+	return values
 }
 
 // hostname returns a host in lower case, without its port and its final dot.

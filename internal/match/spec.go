@@ -4,8 +4,10 @@
 //	descriptor.go  the descriptor in which a proxy describes a request
 //	request.go     the attributes of that request
 //	path.go        the readings of a path, and path patterns
+//	condition.go   conditions on other attributes; claims.go has those of a JWT
 //	index.go       which policies cover a request
 //	keys.go        the derived descriptors of a match
+//	cost.go        what a request costs, before and after its response
 //
 // A client chooses how it spells a request, and backends read spellings differently. So a limit applies if it covers
 // any reading of the request, and lifts other limits only if it covers all of them.
@@ -16,7 +18,6 @@ package match
 import (
 	"cmp"
 	"slices"
-	"strconv"
 	"strings"
 )
 
@@ -26,6 +27,8 @@ type Spec struct {
 	ID string
 	// Alternatives is never empty. The first that holds applies.
 	Alternatives []Alternative
+	// Except has the requests that the policy does not cover after all.
+	Except []Alternative
 	// Keys are sorted by name, as in the derived descriptor.
 	Keys []Key
 	Cost Cost
@@ -44,12 +47,8 @@ type Alternative struct {
 	// Methods are in upper case.
 	Methods    []string
 	Conditions []Condition
-}
-
-// Condition holds if an attribute has one of the values.
-type Condition struct {
-	Attribute
-	Values []string
+	// Cost takes the place of the policy's cost, unless it is 0.
+	Cost int64
 }
 
 // Key is one entry of per.
@@ -57,17 +56,6 @@ type Key struct {
 	Name string
 	Attribute
 }
-
-// Cost says what a request costs. With the zero value, that is 1.
-type Cost struct {
-	// Header is the request header with the cost.
-	Header Attribute
-	// Usage has what the request has used, and Refund what it has not. Both are known only after the response.
-	Usage, Refund Attribute
-}
-
-// IsReported tells whether the cost is known only after the response.
-func (c *Cost) IsReported() bool { return c.Usage.IsSet() }
 
 // Source is a kind of attribute, as the request descriptor spells it.
 type Source string
@@ -78,6 +66,13 @@ const (
 	Header        Source = "header"
 	Claim         Source = "jwt_claim"
 	MTLSIdentity  Source = "mtls_identity"
+	Host          Source = "host"
+	PathParam     Source = "path_param"
+	Query         Source = "query"
+	Cookie        Source = "cookie"
+	Metadata      Source = "metadata"
+	// ClaimValues is a claim as JSON, so that it can be a list. Conditions read it, and keys read Claim.
+	ClaimValues Source = "jwt_claims"
 )
 
 // The sources of a response.
@@ -89,7 +84,7 @@ const (
 // Attribute is something that a proxy can tell about a request or its response. The zero value is none.
 type Attribute struct {
 	Source Source
-	// Field is the name of the header or claim. It is empty for a source that has only one value.
+	// Field is the name of the header, claim, parameter or cookie. It is empty for a source that has only one value.
 	Field string
 }
 
@@ -97,7 +92,17 @@ type Attribute struct {
 func (a Attribute) IsSet() bool { return a.Source != "" }
 
 // String names the attribute for people, as in "header x-tenant".
-func (a Attribute) String() string { return strings.TrimSpace(string(a.Source) + " " + a.Field) }
+func (a Attribute) String() string {
+	if a.Source == ClaimValues {
+		a.Source = Claim
+	}
+	return strings.TrimSpace(string(a.Source) + " " + a.Field)
+}
+
+// NeedsAuth tells whether a is known only behind the authentication filters.
+func (a Attribute) NeedsAuth() bool {
+	return a.Source == Claim || a.Source == ClaimValues || a.Source == Metadata
+}
 
 // IsOfResponse tells whether a is known only when the request ends.
 func (a Attribute) IsOfResponse() bool {
@@ -105,15 +110,17 @@ func (a Attribute) IsOfResponse() bool {
 }
 
 // IsAlwaysSent tells whether every request descriptor has a, whatever policies it was generated for.
-func (a Attribute) IsAlwaysSent() bool { return a.Source == ClientAddress }
+func (a Attribute) IsAlwaysSent() bool {
+	return a.Source == ClientAddress || a.Source == Host || a.Source == PathParam
+}
 
 // Attributes returns what a proxy has to send for s, beyond what it always sends.
 func (s *Spec) Attributes() []Attribute {
-	all := []Attribute{s.Cost.Header, s.Cost.Usage, s.Cost.Refund}
+	all := []Attribute{s.Cost.Header, s.Cost.Usage.Attribute, s.Cost.Refund}
 	for _, k := range s.Keys {
 		all = append(all, k.Attribute)
 	}
-	for _, a := range s.Alternatives {
+	for _, a := range slices.Concat(s.Alternatives, s.Except) {
 		for _, c := range a.Conditions {
 			all = append(all, c.Attribute)
 		}
@@ -136,9 +143,16 @@ func (s *Spec) HasKey(source Source) bool {
 
 // String shows which requests s covers, as in "POST api.example.com /ocr/** x-plan="free"".
 func (s *Spec) String() string {
-	texts := make([]string, len(s.Alternatives))
-	for i := range s.Alternatives {
-		texts[i] = s.Alternatives[i].String()
+	if s.Except == nil {
+		return describe(s.Alternatives)
+	}
+	return describe(s.Alternatives) + ", except " + describe(s.Except)
+}
+
+func describe(alternatives []Alternative) string {
+	texts := make([]string, len(alternatives))
+	for i := range alternatives {
+		texts[i] = alternatives[i].String()
 	}
 	return strings.Join(texts, " or ")
 }
@@ -150,15 +164,6 @@ func (a *Alternative) String() string {
 		parts = append(parts, c.String())
 	}
 	return cmp.Or(strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), " "), "all requests")
-}
-
-// String shows the condition, as in x-plan="free".
-func (c Condition) String() string {
-	values := make([]string, len(c.Values))
-	for i, v := range c.Values {
-		values[i] = strconv.Quote(v)
-	}
-	return c.Field + "=" + strings.Join(values, "|")
 }
 
 // Attached lets policy.Policy carry a Spec, and policy.Domain an Index, although their exported API is frozen. They

@@ -114,7 +114,8 @@ func OutageHash(d *policy.Domain) string {
 			continue
 		}
 		s := match.SpecOf(p)
-		fmt.Fprintf(hash, "%q %#v %#v %v %q", s.ID, s.Alternatives, p.Route.Keys, s.BeforeAuth, p.Replaces)
+		fmt.Fprintf(hash, "%q %#v %#v %#v %#v ", s.ID, s.Alternatives, s.Except, s.Keys, p.Route.Keys)
+		fmt.Fprintf(hash, "%v %q ", s.BeforeAuth, p.Replaces)
 		fmt.Fprintln(hash, len(p.Limits) > 0, p.Endpoint.FailMode)
 		if p.Endpoint.FailMode == limit.FailOpen {
 			fmt.Fprintf(hash, "%#v %#v %#v %d %d\n", p.Limits, p.Endpoint.Fallback, s.Cost, p.MinCost, p.MaxCost)

@@ -32,7 +32,8 @@ type Line struct {
 	// Tokens is the bucket of the rate limits, and Slots that of the concurrency limit. Either can have no key.
 	Tokens, Slots Bucket
 	// Usage and Refund say where the response has these numbers. At most one is set.
-	Usage, Refund match.Attribute
+	Usage  match.Usage
+	Refund match.Attribute
 	// Charged is what the request has cost so far. ChargedAt is when the store has charged that, by its own clock, and 0
 	// if the request was allowed without the store.
 	Charged, ChargedAt int64
@@ -98,6 +99,11 @@ func (w *writer) line(l *Line) {
 	w.bucket(l.Tokens)
 	w.bucket(l.Slots)
 	w.text(l.Usage.Key())
+	w.number(l.Usage.Times)
+	w.number(int64(len(l.Usage.Statuses)))
+	for _, status := range l.Usage.Statuses {
+		w.number(status)
+	}
 	w.text(l.Refund.Key())
 	w.number(l.Charged)
 	w.number(l.ChargedAt)
@@ -126,9 +132,10 @@ var ErrInvalid = errors.New("the receipt is not one that this service has issued
 
 // Bounds of what a policy file can say.
 const (
-	maxLimits = 8
-	maxNumber = 1 << 53
-	keyPrefix = "rl:v1:{"
+	maxLimits   = 8
+	maxStatuses = 100
+	maxNumber   = 1 << 53
+	keyPrefix   = "rl:v1:{"
 )
 
 // Parse reads a receipt. Whatever it accepts is safe to send to a store.
@@ -208,7 +215,11 @@ func (r *reader) line() (l Line) {
 	l.MaxCost = r.number(limit.MaxCapacity)
 	l.Tokens = r.bucket()
 	l.Slots = r.bucket()
-	l.Usage = match.ParseKey(r.text())
+	l.Usage.Attribute = match.ParseKey(r.text())
+	l.Usage.Times = r.number(limit.Micro * limit.Micro)
+	for range r.number(maxStatuses) {
+		l.Usage.Statuses = append(l.Usage.Statuses, r.number(maxNumber))
+	}
 	l.Refund = match.ParseKey(r.text())
 	l.Charged = r.number(limit.MaxCapacity + 1)
 	l.ChargedAt = r.number(maxNumber)

@@ -29,6 +29,8 @@ type Policy struct {
 	Always policy.Always `json:"always,omitempty"`
 	// Limits has the rate limits in the order of the policy, and then the concurrency limit.
 	Limits []Limit `json:"limits"`
+	// BlockedSeconds is how long block_for still denies the descriptor, rounded up.
+	BlockedSeconds int64 `json:"blocked_seconds,omitempty"`
 }
 
 // Limit is the usage of one limit, in tokens or concurrency slots.
@@ -67,6 +69,9 @@ func (r Reader) Read(ctx context.Context, descriptors ...[]evaluator.Rule) ([]De
 					reads = append(reads, b.Read(i))
 				}
 			}
+			if block := m.Block(); block.Key != "" {
+				reads = append(reads, block.Read(0))
+			}
 		}
 	}
 	results, cause := r.Submit(ctx, reads)
@@ -78,7 +83,11 @@ func (r Reader) Read(ctx context.Context, descriptors ...[]evaluator.Rule) ([]De
 		all[i].Policies = make([]Policy, len(matches))
 		for j := range matches {
 			p := newPolicy(&matches[j], results)
-			all[i].Policies[j], results = p, results[len(p.Limits):]
+			results = results[len(p.Limits):]
+			if matches[j].Block().Key != "" {
+				p.BlockedSeconds, results = Seconds(results[0].RetryAfter), results[1:]
+			}
+			all[i].Policies[j] = p
 		}
 	}
 	return all, failure.CauseNone

@@ -82,7 +82,7 @@ func (r *reader) policy(n *yaml.Node, domain string) *Policy {
 	if m.limits(p) {
 		p.Endpoint.FailMode, p.Endpoint.Fallback = m.failMode()
 		if p.Charging = m.charging(); p.Route != nil {
-			p.Charging = m.routedCharging(p.Route.Cost, p.Charging)
+			p.Charging = m.routedCharging(&match.SpecOf(p).Cost, p.Charging)
 		}
 		p.MinCost, p.MaxCost = m.costs(p)
 	}
@@ -91,10 +91,12 @@ func (r *reader) policy(n *yaml.Node, domain string) *Policy {
 	m.replacements(p)
 	p.Metadata = m.metadata()
 	p.Version = uint32(m.integer("policy_version", 1, 1<<32-1, 1))
-	m.running(p)
 	if s := match.SpecOf(p); s != nil {
-		s.IsExemption = len(p.Limits) == 0
+		m.checkFixedCosts(p)
+		s.IsExemption = len(p.Limits) == 0 && !m.has(running)
 	}
+	m.running(p)
+	m.onDenial(p)
 	p.id, p.descriptor = positionOf(m.fields["endpoint_id"].value), positionOf(cmp.Or(m.fields["descriptor"].key, n))
 	m.done()
 	return p

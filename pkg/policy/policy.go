@@ -2,7 +2,8 @@
 //
 //	policy.go     what is in force: sets, domains and policies
 //	file.go       what a policy file can say; to add a field, begin there
-//	route.go      match, per and cost, from which a descriptor is derived; route_file.go reads them
+//	route.go      match, per and cost, from which a descriptor is derived; route_file.go reads them,
+//	              with match_file.go, key_file.go and cost_file.go. denial_file.go reads block_for and response
 //	override.go   other numbers or fixed answers for some descriptors; override_file.go reads them
 //	yaml.go       reads YAML strictly and reports each mistake at its position
 //	match.go      which policy governs a descriptor, and why no other does
@@ -26,6 +27,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
@@ -74,7 +76,8 @@ type Policy struct {
 	File string
 	Line int
 
-	spec // of a policy with a Route; see match.SpecOf
+	spec     // of a policy with a Route; see match.SpecOf
+	onDenial // see denial.Of
 
 	id, descriptor position   // where the file has these fields
 	replaces       []position // where it has each of Replaces
@@ -84,8 +87,9 @@ type Policy struct {
 
 // These names make the embedded fields unexported.
 type (
-	spec  = match.Attached[match.Spec]
-	index = match.Attached[match.Index]
+	spec     = match.Attached[match.Spec]
+	onDenial = denial.Attached
+	index    = match.Attached[match.Index]
 )
 
 // IsRunning tells whether p only limits how many requests run at once.
@@ -219,8 +223,8 @@ func compileDomain(name string, shardBy []string, policies []*Policy, salt []str
 		says := *p // what the policy says, wherever and however it is written
 		says.File, says.Line, says.id, says.descriptor, says.replaces = "", 0, position{}, position{}, nil
 		says.bucket, says.Running, says.Mirror, says.Route, says.hasCounts = bucketKey{}, nil, nil, nil, false
-		says.spec = spec{}
-		fmt.Fprintf(hash, "%#v %#v %#v\n", says, p.Route, match.SpecOf(p))
+		says.spec, says.onDenial = spec{}, onDenial{}
+		fmt.Fprintf(hash, "%#v %#v %#v %#v\n", says, p.Route, match.SpecOf(p), denial.Of(p))
 		p.bucket = newBucketKey(p, shardBy)
 		if m := p.Mirror; m != nil {
 			m.bucket = newBucketKey(m, shardBy)

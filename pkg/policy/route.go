@@ -17,6 +17,9 @@ const MissingValue = "(missing)"
 
 // Route has the fields match, per and cost of a policy: which HTTP requests it covers, and where Envoy finds their keys
 // and costs. The descriptor of the policy is derived from it: RouteKey, and then the Keys.
+//
+// Its fields have what is written in their form. They lack lists of alternatives, except, and conditions and costs
+// that they have no place for, so they are not enough to tell whether the policy covers a request.
 type Route struct {
 	// Hosts are in lower case, and may begin with "*.". No host matches two of them. None means all.
 	Hosts []string

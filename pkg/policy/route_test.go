@@ -47,6 +47,30 @@ func TestInvalidRoutesAreRejected(t *testing.T) {
 		{"per: {a: {header: a, if_missing: allow}}", "share"},
 		{"per: {a: {jwt_claim: sub}}, before_auth: true", "known only after authentication"},
 		{"descriptor: [{key: a}], before_auth: true", "the position of your filter"},
+		{"match: {claims: {a: b}}, before_auth: true", "jwt_claim a is known only after"},
+		{"per: {a: {metadata: 'a:b'}}, before_auth: true", "known only after"},
+		{"match: {path: '/{a}{b}'}", "at most one {name}"},
+		{"match: {path: '/{a}/{a}'}", "rename one"},
+		{"match: [{path: '/{id}'}, {path: /b}], per: {a: {path_param: id}}", "needs {id} in the path of every alternative"},
+		{"match: []", "at least one mapping"},
+		{"except: {}", "would cover no request"},
+		{"except: {path: /a, cost: 2}", `unknown key "cost"`},
+		{"match: {claims: {org: {id: 7}}}", "write its names with dots"},
+		{"match: {client_address: '10.0.0.1:80'}", "CIDR range"},
+		{"match: {client_address: [10.0.0.0/33]}", "CIDR range"},
+		{"match: {headers: {x-ratelimit-own-path: a}}", "use another header"},
+		{"cost: 2", "allows at most 1"},
+		{"match: {cost: 2}", "allows at most 1"},
+		{"cost: 0", "want from 1"},
+		{"cost: {response_status: [401], estimate: 2}", "allows at most 1"},
+		{"cost: {response_status: [4xx]}", "from 100 to 599"},
+		{"cost: {response_status: 401, times: 2}", "scales the number"},
+		{"cost: {response_header: a, times: 0}", "from 0.000001"},
+		{"cost: {header: a, estimate: 1}", "write cost as a number"},
+		{"match: {cost: 1}, cost: {response_header: a}", "remove one of them"},
+		{"match: {}, block_for: 1h, quota: true", "another quota"},
+		{"match: {}, block_for: forever", "want a duration"},
+		{"match: {}, response: {body: {error: a}}", "single quotes"},
 		{"cost: {header: a, response_header: b}", "one source"},
 		{"cost: {response_header: a)%}", "a name of letters"},
 		{"cost: {response_metadata: tokens}", "namespace:key"},
@@ -87,6 +111,24 @@ func TestNormalizeIsIdempotent(t *testing.T) {
 			if missing := r.Normalize(descriptor); missing != nil || descriptor[1].Value != want {
 				t.Errorf("%q: got %q and the missing key %v, want %q", value, descriptor[1].Value, missing, want)
 			}
+		}
+	}
+}
+
+func TestPatternsThatAreTakenLiterallyGetAWarningWithTheRightSpelling(t *testing.T) {
+	for fields, want := range map[string]string{
+		"match: {path: '/users/:id/export'}":        `"/users/{id}/export"`,
+		"match: {path_prefix: /shop.v1.}":           `"/shop.v1.{rest}"`,
+		"match: {headers: {user-agent: '*bot*'}}":   `{wildcard: "*bot*"}`,
+		"except: {claims: {role: [a, '*']}}":        `{wildcard: "*"}`,
+		"match: {path: '/v1/a:b', headers: {a: b}}": "",
+	} {
+		set, err := policy.Parse("p.yaml", []byte("{domain: d, policies: [{endpoint_id: e, always: deny, "+fields+"}]}"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := set.Domain("d").Warnings().Error(); !strings.Contains(got, want) || (got == "") != (want == "") {
+			t.Errorf("%s: got %q, want %q", fields, got, want)
 		}
 	}
 }

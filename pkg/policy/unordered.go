@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -102,6 +103,10 @@ func (p *Policy) NeedsQuestions() string {
 		return "charge: " + p.Charging.String()
 	case p.MinCost > 1 || p.MaxCost > 1:
 		return "min_cost or max_cost"
+	case denial.Of(p).Block != nil:
+		return "block_for"
+	case denial.Of(p).Body != "":
+		return "response"
 	case p.Quota:
 		return "quota: true"
 	case len(p.Replaces) > 0:

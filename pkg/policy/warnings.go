@@ -2,9 +2,11 @@ package policy
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -49,10 +51,9 @@ func (p *Policy) MayCountCostByMistake() bool {
 	return p.Charging == limit.AfterResponse && len(p.Limits) > 1 && !p.hasCounts
 }
 
-// takesRefunds tells whether p charges before the response, and accepts refunds after it.
+// takesRefunds tells whether p charges before the response, and accepts refunds without a receipt after it.
 func (p *Policy) takesRefunds() bool {
-	return p.Running == nil && !p.IsRunning() && p.Charging != limit.AfterResponse &&
-		(p.Route == nil || p.Route.Cost.RefundHeader != "")
+	return p.Running == nil && !p.IsRunning() && p.Charging != limit.AfterResponse && p.Route == nil
 }
 
 // Warnings returns what the author of a valid policy file should know. A warning about the protocol is given once,
@@ -72,7 +73,46 @@ func (d *Domain) Warnings() (found Faults) {
 		}
 		found = append(found, Fault{File: p.File, Line: p.Line, Text: p.Endpoint.ID + others + ": " + w.text})
 	}
-	return slices.Concat(found, d.weakDenials(), d.idleRanges(), d.splitPlans())
+	return slices.Concat(found, d.weakDenials(), d.idleRanges(), d.splitPlans(), d.literalPatterns())
+}
+
+// routeParameter is a path parameter as many web frameworks write it.
+var routeParameter = regexp.MustCompile(`/:(\w+)`)
+
+// literalPatterns finds what an author may mean as a pattern in match or except, where it is compared as text.
+func (d *Domain) literalPatterns() (found Faults) {
+	for _, p := range d.policies {
+		s := match.SpecOf(p)
+		if s == nil {
+			continue
+		}
+		for _, a := range slices.Concat(s.Alternatives, s.Except) {
+			for _, text := range literalsIn(&a) {
+				found = append(found, Fault{File: p.File, Line: p.Line, Text: p.Endpoint.ID + ": " + text})
+			}
+		}
+	}
+	return found
+}
+
+func literalsIn(a *match.Alternative) (texts []string) {
+	switch path := a.Path.Text; {
+	case routeParameter.MatchString(path):
+		texts = append(texts, fmt.Sprintf("%s is compared as text. For a parameter, write %q",
+			path, routeParameter.ReplaceAllString(path, "/{$1}")))
+	case a.Path.IsPrefix && strings.ContainsAny(path[len(path)-1:], ".:-_"):
+		texts = append(texts, fmt.Sprintf("path_prefix %s matches only whole segments. For all that begin so, write %q",
+			path, path+"{rest}"))
+	}
+	for _, c := range a.Conditions {
+		for _, value := range c.Values {
+			if strings.Contains(value, "*") && value != "*/*" { // That is a value of the header accept.
+				texts = append(texts, fmt.Sprintf("the * in the value of %v is compared as text. "+
+					"For a wildcard, write {wildcard: %s}", c.Attribute, quote(value)))
+			}
+		}
+	}
+	return texts
 }
 
 // weakDenials finds policies that deny everything, but can lose to another.

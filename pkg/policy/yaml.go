@@ -267,22 +267,27 @@ func (m *mapping) integer(name string, low, high, absent int64) int64 {
 	if n == nil {
 		return absent
 	}
+	return m.integerOf(n, name, low, high)
+}
+
+// integerOf reads n as a whole number from low to high. The name is for messages.
+func (r *reader) integerOf(n *yaml.Node, name string, low, high int64) int64 {
 	if n.ShortTag() == "!!str" && isDigits(n.Value, len(n.Value)) { // Templates often put numbers in quotes.
 		n = &yaml.Node{Kind: yaml.ScalarNode, Value: n.Value, Line: n.Line, Column: n.Column}
 	}
 	// A number too large for YAML's integers is a float to it. For its author it is out of range, and not a fraction.
 	huge := n.ShortTag() == "!!float" && strings.Trim(n.Value, "-+_0123456789") == ""
 	if n.Kind != yaml.ScalarNode || n.ShortTag() != "!!int" && !huge {
-		m.fault(n, "%s is %v, want a whole number from %d to %d", name, described{n}, low, high)
+		r.fault(n, "%s is %v, want a whole number from %d to %d", name, described{n}, low, high)
 		return 0
 	}
 	if len(n.Value) > 1 && n.Value[0] == '0' && n.Value[1] >= '0' && n.Value[1] <= '9' {
-		m.fault(n, "%s is %s, which YAML reads as octal: remove the leading zero", name, clip(n.Value))
+		r.fault(n, "%s is %s, which YAML reads as octal: remove the leading zero", name, clip(n.Value))
 		return 0
 	}
 	var v int64
 	if err := n.Decode(&v); err != nil || v < low || v > high {
-		m.fault(n, "%s is %s, want from %d to %d", name, clip(n.Value), low, high)
+		r.fault(n, "%s is %s, want from %d to %d", name, clip(n.Value), low, high)
 		return 0
 	}
 	return v

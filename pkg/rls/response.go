@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -61,6 +62,7 @@ const (
 	responseStatuses        = 2
 	responseHeaders         = 3
 	responseUpstreamHeaders = 4
+	responseBody            = 5
 	responseMetadata        = 6
 
 	headerKey   = 1
@@ -95,6 +97,9 @@ func (r *request) respond(v *evaluator.Verdict) {
 	}
 	b := appendLimitHeaders(r.beginResponse(code, d), &v.Usage, responseHeaders, &r.server.cfg.LimitHeaders)
 	b = appendLimitHeaders(b, &v.Usage, responseUpstreamHeaders, &r.server.cfg.UpstreamHeaders)
+	if d.Answer() == failure.OverLimit && v.Policy != nil {
+		b = appendBody(b, denial.Of(v.Policy))
+	}
 	// There is one status for each descriptor, in order: Envoy aligns them by index.
 	for i := range v.Statuses {
 		b = begin(b, responseStatuses)
@@ -126,6 +131,14 @@ func (r *request) respond(v *evaluator.Verdict) {
 	}
 	b = appendCharged(b, v.Charged)
 	r.response = end(appendPolicyMetadata(appendPassedBackends(b, v.OpenGroups), v), start)
+}
+
+// appendBody appends the body of a 429, if its policy has one.
+func appendBody(b []byte, o *denial.Options) []byte {
+	if o.Body == "" {
+		return b
+	}
+	return appendText(appendHeader(b, responseHeaders, "content-type", o.ContentType), responseBody, o.Body)
 }
 
 // respondInvalid encodes the answer to a request that cannot be decided because of err.

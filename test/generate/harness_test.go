@@ -8,6 +8,7 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -54,6 +55,7 @@ type setup struct {
 	flags   []string          // of generate
 	filters string            // HTTP filters that go first in the listener "proxied", as the items of a YAML list
 	trusted []tls.Certificate // by the listener "edge"
+	tap     io.Writer         // gets all that Envoy sends to the service
 }
 
 // start runs a policy file.
@@ -99,7 +101,7 @@ func (o setup) start(t *testing.T, policies string) *stack {
 	).Replace(strings.Replace(string(must(os.ReadFile("testdata/envoy.yaml"))), "# $FILTERS",
 		strings.ReplaceAll(strings.TrimSpace(o.filters), "\n", "\n          "), 1))
 	config, stderr, err := s.run(append([]string{
-		"generate", "envoy", "--service", s.service.GRPC, "--timeout", "30s", "--into", write("base.yaml", base),
+		"generate", "envoy", "--service", tapped(t, s.service.GRPC, o.tap), "--timeout", "30s", "--into", write("base.yaml", base),
 	}, o.flags...)...)
 	if err != nil {
 		t.Fatalf("generate: %v\n%s", err, stderr)
@@ -107,6 +109,24 @@ func (o setup) start(t *testing.T, policies string) *stack {
 	s.config = config
 	lab.NewEnvoy(t, lab.EnvoyConfig{Config: write("envoy.yaml", config), Admin: addrs[2]})
 	return s
+}
+
+// tapped returns an address that leads to another, and copies what clients send to tap, unless that is nil.
+func tapped(t *testing.T, address string, tap io.Writer) string {
+	if tap == nil {
+		return address
+	}
+	listener := must(net.Listen("tcp", "127.0.0.1:0"))
+	t.Cleanup(func() { listener.Close() })
+	go func() {
+		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
+			if server, err := net.Dial("tcp", address); err == nil {
+				go func() { _, _ = io.Copy(server, io.TeeReader(client, tap)); server.Close() }()
+				go func() { _, _ = io.Copy(client, server); client.Close() }()
+			}
+		}
+	}()
+	return listener.Addr().String()
 }
 
 // run runs a command on the policies.
@@ -150,6 +170,40 @@ func (s *stack) killService() {
 // bearer returns the header with a valid JWT that has a claim.
 func (s *stack) bearer(claim string, value any) string {
 	return "authorization: Bearer " + must(s.issuer.Sign(map[string]any{"iss": standin.IssuerName, claim: value}))
+}
+
+// withClaims turns lines like `org id 7` into a JWT with such nested claims. Lines with ": " or a final ":" are headers.
+func (s *stack) withClaims(lines []string) (headers []string) {
+	claims := map[string]any{"iss": standin.IssuerName}
+	for _, line := range lines {
+		if strings.Contains(line+" ", ": ") {
+			headers = append(headers, line)
+			continue
+		}
+		object, words := claims, strings.Fields(line)
+		for _, name := range words[:len(words)-2] {
+			inner := map[string]any{}
+			object[name] = inner
+			object = inner
+		}
+		object[words[len(words)-2]] = json.RawMessage(words[len(words)-1])
+	}
+	if len(claims) > 1 {
+		headers = append(headers, "authorization: Bearer "+must(s.issuer.Sign(claims)))
+	}
+	return headers
+}
+
+// grpcStatus makes a gRPC call, and returns the status in the headers of its response.
+func (s *stack) grpcStatus(path string) string {
+	transport := &http.Transport{Protocols: new(http.Protocols)}
+	transport.Protocols.SetUnencryptedHTTP2(true)
+	defer transport.CloseIdleConnections()
+	r := must(http.NewRequestWithContext(s.t.Context(), http.MethodPost, "http://"+s.addr+path, nil))
+	r.Header.Set("Content-Type", "application/grpc")
+	response := must(transport.RoundTrip(r))
+	response.Body.Close()
+	return response.Header.Get("Grpc-Status")
 }
 
 // backend echoes x-used and x-ratelimit-remaining, tells what it has got in x-got, and answers with the status in

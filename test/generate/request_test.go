@@ -2,7 +2,6 @@ package generate_test
 
 import (
 	"fmt"
-	"net/http"
 	"strings"
 	"testing"
 )
@@ -156,17 +155,10 @@ func TestListsHoldOnEveryRoute(t *testing.T) {
 
 func TestGRPCClientsGetResourceExhaustedOverALimit(t *testing.T) {
 	s := start(t, file("endpoint_id: open, match: {path_prefix: /a.Open}, "+daily(1)+", fail_mode: fail_open", "endpoint_id: closed, match: {path_prefix: /a.Closed}, "+daily(1)))
-	transport := &http.Transport{Protocols: new(http.Protocols)}
-	transport.Protocols.SetUnencryptedHTTP2(true)
-	defer transport.CloseIdleConnections()
 	want := func(path string, statuses ...string) {
 		t.Helper()
 		for _, want := range statuses {
-			r := must(http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+s.addr+path, nil))
-			r.Header.Set("Content-Type", "application/grpc")
-			response := must(transport.RoundTrip(r))
-			response.Body.Close()
-			if got := response.Header.Get("Grpc-Status"); got != want {
+			if got := s.grpcStatus(path); got != want {
 				t.Errorf("%s: grpc-status %q, want %q", path, got, want)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -80,6 +81,9 @@ func describeCost(p *policy.Policy) string {
 	if p.IsRunning() {
 		return "1 while it runs"
 	}
+	if text := describeStatedCost(match.SpecOf(p)); text != "" {
+		return text
+	}
 	text := fmt.Sprintf("%d to %d", p.MinCost, most)
 	if most == 0 && limit.CountsRequests(p.Limits) {
 		text = "any"
@@ -93,6 +97,32 @@ func describeCost(p *policy.Policy) string {
 		text = "reported after the response"
 	case p.Charging == limit.AfterResponse:
 		text = fmt.Sprintf("reported after the response, up to %d", most)
+	}
+	return text
+}
+
+// describeStatedCost says what a request costs if the policy states numbers for that. It is empty otherwise.
+func describeStatedCost(s *match.Spec) (text string) {
+	if s == nil {
+		return ""
+	}
+	switch c := &s.Cost; {
+	case c.Usage.Statuses != nil:
+		text = "1 for the status " + strings.Trim(strings.ReplaceAll(fmt.Sprint(c.Usage.Statuses), " ", " or "), "[]")
+	case c.Usage.Times > 0:
+		text = fmt.Sprintf("%v times %s", c.Usage.Attribute, limit.FormatTokens(c.Usage.Times))
+	case c.Estimate > 0:
+		text = c.Usage.String()
+	case c.Fixed > 0:
+		text = fmt.Sprint(c.Fixed)
+	}
+	if s.Cost.Estimate > 0 {
+		return fmt.Sprintf("%s, and %d until the response", text, s.Cost.Estimate)
+	}
+	for _, a := range s.Alternatives {
+		if a.Cost > 0 {
+			text = fmt.Sprintf("%s; %d for %v", cmp.Or(text, s.Cost.Header.String(), "1"), a.Cost, &a)
+		}
 	}
 	return text
 }
@@ -143,6 +173,9 @@ func describeLimits(p *policy.Policy) string {
 		parts = []string{"admits everything"}
 	}
 	text := strings.Join(parts, " and ")
+	if block := denial.Of(p).Block; block != nil {
+		text += ", then blocked for " + limit.FormatPeriod(block[0].Period)
+	}
 	if len(p.Replaces) > 0 {
 		text += ", instead of " + strings.Join(p.Replaces, ", ")
 	}
@@ -196,7 +229,7 @@ func WriteExplanation(out io.Writer, d *policy.Domain, e policy.Explanation, des
 		}
 		fmt.Fprintf(table, "limit\t%s\n", text.Limit)
 		title := "bucket"
-		for _, key := range [...]string{m.Tokens.Key, m.Tokens.MirrorKey, m.Slots.Key} {
+		for _, key := range [...]string{m.Tokens.Key, m.Tokens.MirrorKey, m.Slots.Key, m.Block().Key} {
 			if key != "" {
 				fmt.Fprintf(table, "%s\t%s\n", title, key)
 				title = ""
@@ -211,6 +244,12 @@ func WriteExplanation(out io.Writer, d *policy.Domain, e policy.Explanation, des
 		}
 		if text.Cost != "" {
 			fmt.Fprintf(table, "cost in tokens\t%s\n", text.Cost)
+		}
+		if o := denial.Of(p); o.Body != "" {
+			fmt.Fprintf(table, "body of the 429\t%q (%s)\n", o.Body, o.ContentType)
+		}
+		if denial.Of(p).HidesNumbers {
+			fmt.Fprintln(table, "x-ratelimit headers\tnone")
 		}
 		fmt.Fprintf(table, "without Redis\t%s\n", text.WithoutRedis)
 	}

@@ -60,11 +60,10 @@ func (s *stage) actionsFor(a match.Attribute) []string {
 	case match.ResponseMetadata:
 		path := strings.Split(a.Field, ":")
 		number, exists := metadataValue(path)
-		millionths := fmt.Sprintf("%s && type(%s) == double && %[2]s >= 0.0 ? "+
-			"int((%[2]s < 1e12 ? %[2]s : 1e12) * 1e6 + 0.5) : ''",
-			exists, number)
+		billionths := fmt.Sprintf("%s && type(%s) == double && %[2]s >= 0.0 ? "+
+			"int((%[2]s < %[3]d.0 ? %[2]s : %[3]d.0) * 1e9 + 0.5) : ''", exists, number, match.MaxReported)
 		return []string{
-			fromMetadata(a.Key(), path[0], path[1:], ifPresent), expression(a.As(match.Millionths).Key(), millionths),
+			fromMetadata(a.Key(), path[0], path[1:], ifPresent), expression(a.As(match.Billionths).Key(), billionths),
 		}
 	default:
 		return []string{expression(a.Key(), s.valueOf(a))}
@@ -116,8 +115,16 @@ func (c *chain) valueOf(a match.Attribute) string {
 		return headerValue(clientHeader, "''")
 	case match.MTLSIdentity:
 		return identityValue()
+	case match.Host:
+		return headerValue(hostHeader, "''")
+	case match.Query, match.Cookie:
+		return pickedValue(a)
+	case match.Metadata:
+		return scalarIfExists(strings.Split(a.Field, ":")) + "''"
+	case match.ClaimValues:
+		return fmt.Sprintf("%s in filter_state ? filter_state[%[1]s] : ''", celString(stateFor(a)))
 	default:
-		return c.claimValue(a.Field)
+		return c.claimValue(a.Field, scalarIfExists)
 	}
 }
 
@@ -133,11 +140,41 @@ func identityValue() (cel string) {
 	return cel + "''"
 }
 
-func (c *chain) claimValue(name string) (cel string) {
+// claimValue returns the expression for a claim, made of what ifExists returns for each place where it can be.
+func (c *chain) claimValue(field string, ifExists func(path []string) string) (cel string) {
 	for _, payload := range c.payloads {
-		cel += scalarIfExists([]string{"envoy.filters.http.jwt_authn", payload, name})
+		for _, path := range match.ClaimPaths(field) {
+			cel += ifExists(append([]string{"envoy.filters.http.jwt_authn", payload}, path...))
+		}
 	}
 	return cel + "''"
+}
+
+// wholeClaim returns the expression for a claim of any type.
+func (c *chain) wholeClaim(field string) string {
+	return c.claimValue(field, func(path []string) string {
+		value, exists := metadataValue(path)
+		return exists + " ? " + value + " : "
+	})
+}
+
+func stateFor(a match.Attribute) string { return Name + "." + a.Key() }
+
+// claimReaders returns the filter that writes the claims of conditions as JSON, if there are any. An expression in a
+// descriptor cannot print a list.
+func (c *chain) claimReaders() []string {
+	var objects []string
+	for _, a := range attributesOf(c.rules) {
+		if a.Source == match.ClaimValues {
+			objects = append(objects, fmt.Sprintf("object_key: %s\nfactory_key: envoy.string\n"+
+				"format_string: {json_format: {value: %s}}", quote(stateFor(a)), quote("%TYPED_CEL("+c.wholeClaim(a.Field)+")%")))
+		}
+	}
+	if objects == nil {
+		return nil
+	}
+	return []string{filter(".claims", "Writes these claims as JSON.", "set_filter_state.v3.Config",
+		"on_request_headers:"+list(objects))}
 }
 
 // scalarIfExists begins a conditional expression whose value is the text or the integer at a path of dynamic metadata.

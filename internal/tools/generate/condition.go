@@ -203,7 +203,14 @@ func methodTests(methods []string) clause {
 	})
 }
 
-// pathPattern is a path, or a prefix of whole segments.
+var parameterForm = regexp.MustCompile(`\\\{\w+\\\}`)
+
+// templateExpression returns the regular expression for the plain spellings of a path, which may have parameters.
+func templateExpression(path string) string {
+	return parameterForm.ReplaceAllLiteralString(regexp.QuoteMeta(path), `[!-.0-~]+`)
+}
+
+// pathPattern is a path, or a prefix of whole segments. It may have parameters.
 type pathPattern struct {
 	text     string
 	isPrefix bool
@@ -217,13 +224,16 @@ func plainTests(paths []pathPattern) (tests clause) {
 		some = slices.Compact(some)
 		expressions := make([]string, len(some))
 		for i, p := range some {
-			expressions[i] = regexp.QuoteMeta(p.text)
+			expressions[i] = templateExpression(p.text)
 		}
 		after, below := "/?", exact
 		if isPrefix {
 			after, below = `(?:/\C*)?`, prefix
 		}
 		tests = append(tests, packed(pathHeader, "(?i)", expressions, after, func(i int) clause {
+			if literal, _, isTemplate := strings.Cut(some[i].text, "{"); isTemplate {
+				return clause{{header: pathHeader, kind: prefix, text: literal, ignoreCase: true}}
+			}
 			return clause{
 				{header: pathHeader, kind: exact, text: some[i].text, ignoreCase: true},
 				{header: pathHeader, kind: below, text: some[i].text + "/", ignoreCase: true},

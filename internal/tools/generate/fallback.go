@@ -27,6 +27,8 @@ type bucket struct {
 	limit limit.Limit
 	keys  []match.Key
 	cost  string // the hits_addend, "" for 1
+	// countsCost tells whether the cost of an alternative takes the place of that.
+	countsCost bool
 }
 
 // failOpen returns the filter that limits the requests of some rules which the service has not decided.
@@ -63,7 +65,7 @@ func (s *stage) buckets(rules []*rule) (all []*bucket) {
 			if l.Tokens() == 0 { // Before 1.39, Envoy rejects an empty bucket.
 				b.limit, b.cost = limit.NewFixedWindow(1, time.Second), "\nhits_addend: {number: 2} # never fits"
 			} else if isOwn && !l.CountsRequests {
-				b.cost = fallbackCost(r)
+				b.cost, b.countsCost = fallbackCost(r), true
 			}
 			all = append(all, b)
 		}
@@ -89,7 +91,7 @@ func shared(all []*bucket) (fewer []*bucket) {
 		for i, key := range k.buckets[0].keys {
 			attributes[i] = key.Attribute
 		}
-		return []any{match.Sorted(attributes), k.buckets[0].cost}
+		return []any{match.Sorted(attributes), k.buckets[0].cost, k.buckets[0].countsCost}
 	}
 	for _, k := range merged(kinds, identity, func(into, k *kind) { into.buckets = append(into.buckets, k.buckets...) }) {
 		slices.SortStableFunc(k.buckets, func(a, b *bucket) int { return cmp.Compare(a.perSecond(), b.perSecond()) })
@@ -120,40 +122,41 @@ func strictest(group []*bucket) *bucket {
 // bucketConfig returns the entries of rate_limits that charge a bucket, and its entry of descriptors.
 func (s *stage) bucketConfig(b *bucket) (entries []string, descriptor string) {
 	undecided := condition{{absent(s.name.MarkHeader())}, {absent(redirectsHeader)}}
-	var selections [][]string
-	longest := 0
-	for _, c := range s.covered(b.rules) {
-		actions := slices.Concat(undecided, c).actions(policy.RouteKey, b.id)
-		selections, longest = append(selections, actions), max(longest, len(actions))
+	covered, longest := s.covered(b.rules), 0
+	selection := func(c *coverage) []string {
+		return slices.Concat(undecided, c.condition()).actions(policy.RouteKey, b.id)
+	}
+	for _, c := range covered {
+		longest = max(longest, len(selection(c)))
 	}
 	values := slices.Repeat([]string{fmt.Sprintf("{key: %s, value: %s}", policy.RouteKey, quote(b.id))}, longest)
 	values = append(values, `{key: proxied, value: "true"}`)
 	rest := []string{expression("proxied", "has(xds.cluster_name)")}
 	for _, k := range b.keys {
-		actions, keys := s.fallbackKey(k)
+		actions, keys := s.fallbackKey(b.rules[0], k)
 		rest, values = append(rest, actions...), append(values, keys)
 	}
-	for _, actions := range selections { // To reach one bucket, all descriptors need the same number of entries.
+	for _, c := range covered { // To reach one bucket, all descriptors need the same number of entries.
+		actions, cost := selection(c), b.cost
+		if c.cost > 0 && b.countsCost {
+			cost = fixedCost(max(c.cost, b.rules[0].MinCost))
+		}
 		padding := slices.Repeat([]string{constant(policy.RouteKey, b.id)}, longest-len(actions))
-		entries = append(entries, "actions:"+list(slices.Concat(actions, padding, rest))+b.cost)
+		entries = append(entries, "actions:"+list(slices.Concat(actions, padding, rest))+cost)
 	}
 	return entries, fmt.Sprintf("entries: [%s]\ntoken_bucket: %s", strings.Join(values, ", "), tokenBucket(b.limit))
 }
 
 // fallbackKey returns the actions for a key that no service normalizes, and the entries that match any of their values.
-func (s *stage) fallbackKey(k match.Key) (actions []string, entries string) {
-	value := s.valueOf(k.Attribute)
-	switch {
-	case k.Source == match.Header: // A repeated header must not give a new bucket.
-		value = fmt.Sprintf("(%s).contains(',') ? ',' : (%[1]s)", value)
-	case k.Source == match.ClientAddress && s.address == remoteAddress:
+func (s *stage) fallbackKey(r *rule, k match.Key) (actions []string, entries string) {
+	if k.Source == match.ClientAddress && s.address == remoteAddress {
 		// In CEL, the address has a port, which is 0 if it comes from x-forwarded-for. All IPv4-mapped ones are in one /64.
 		return []string{
 			"masked_remote_address: {v4_prefix_mask_len: 32, v6_prefix_mask_len: 64}",
 			expression("mapped", "source.port == 0 && source.address.startsWith('[::ffff:') ? source.address : ''"),
 		}, "{key: masked_remote_address}, {key: mapped}"
 	}
-	return []string{expression(k.Name, value)}, "{key: " + quote(k.Name) + "}"
+	return []string{expression(k.Name, s.fallbackValue(r, k.Attribute))}, "{key: " + quote(k.Name) + "}"
 }
 
 // headerCost returns the hits_addend for a request header, with bounds unless they are 0. Envoy drops a descriptor
@@ -177,11 +180,16 @@ func fallbackCost(r *rule) string {
 	switch {
 	case r.Route.Cost.Header != "":
 		return headerCost(r.Route.Cost.Header, r.MinCost, r.MaxCost)
-	case r.MinCost > 1:
-		return fmt.Sprintf("\nhits_addend: {number: %d}", r.MinCost)
-	default:
+	default: // Envoy cannot settle an estimate, so that is the cost.
+		return fixedCost(max(r.MinCost, r.spec.Cost.Fixed, r.spec.Cost.Estimate))
+	}
+}
+
+func fixedCost(tokens int64) string {
+	if tokens <= 1 {
 		return ""
 	}
+	return fmt.Sprintf("\nhits_addend: {number: %d}", min(tokens, limit.MaxTokens))
 }
 
 // fallback returns the limits of a rule without the service, and whether they are its own, with a bucket for each key.

@@ -74,9 +74,11 @@ func (g *Generator) isConsumedByUnknownFilters(header string) bool {
 
 // uses tells whether a policy reads a source.
 func (c *chain) uses(source match.Source) bool {
+	isFrom := func(a match.Attribute) bool {
+		return a.Source == source || source == match.Claim && a.Source == match.ClaimValues
+	}
 	return slices.ContainsFunc(c.rules, func(r *rule) bool {
-		return r.spec.HasKey(source) ||
-			slices.ContainsFunc(r.spec.Attributes(), func(a match.Attribute) bool { return a.Source == source })
+		return r.spec.HasKey(source) || slices.ContainsFunc(r.spec.Attributes(), isFrom)
 	})
 }
 
@@ -89,12 +91,12 @@ type filters struct {
 }
 
 func (c *chain) filters() (f filters) {
-	f.first = []string{c.note()}
+	f.first = append([]string{c.note()}, c.pickers()...)
 	for _, s := range c.stages() {
 		if s.name == match.Early {
 			f.early = s.filters()
 		} else {
-			f.last = s.filters()
+			f.last = append(c.claimReaders(), s.filters()...)
 		}
 	}
 	f.last = append(f.last, c.responseReaders()...)
@@ -157,6 +159,7 @@ type stage struct {
 	// Envoy makes no call for a request that has no route yet.
 	guarded   []*rule
 	selection proxies.Selection
+	facts     []string // see fact
 }
 
 func (c *chain) stages() (all []*stage) {
@@ -192,15 +195,16 @@ func (s *stage) suffix() string {
 }
 
 func (s *stage) filters() []string {
-	all := append(s.presenceNotes(), s.rateLimit())
 	if s.deniesOnError() {
-		return all
+		return []string{s.rateLimit()}
 	}
-	all = append(all, s.failClosed())
+	s.facts = nil // The guards add those that they test.
+	guards := []string{s.failClosed()}
 	if open := s.failing(limit.FailOpen); len(open) > 0 {
-		all = append(all, s.failOpen(open))
+		guards = append(guards, s.failOpen(open))
 	}
-	return all
+	noted := s.factNotes()
+	return slices.Concat([]string{s.rateLimit()}, noted, guards)
 }
 
 func (s *stage) failing(mode limit.FailMode) []*rule {
@@ -260,7 +264,7 @@ func (s *stage) requestActions() []string {
 		switch {
 		case a.IsOfResponse():
 			atEnd = append(atEnd, a.Key())
-		case s.name == match.Late || a.Source != match.Claim:
+		case s.name == match.Late || !a.NeedsAuth():
 			actions = append(actions, s.actionsFor(a)...)
 		}
 	}

@@ -6,7 +6,9 @@
 //	generate.go    which policies are enforced, and what they need of Envoy
 //	filters.go     the HTTP filters and the reply mapper: the one description that all targets share
 //	attributes.go  how each attribute of a request gets out of Envoy
+//	pick.go        the same for query parameters and cookies
 //	guards.go      the guard that denies what fails closed, and which requests a guard covers
+//	facts.go       the conditions of a policy as such a guard can test them
 //	fallback.go    the guard that limits what fails open
 //	condition.go   conditions on headers, in the forms that those filters take
 //	cluster.go     the cluster of the service
@@ -102,8 +104,12 @@ func New(domain *policy.Domain, cfg Config) (*Generator, error) {
 	}
 	for _, r := range g.rules {
 		for _, k := range r.spec.Keys {
-			if k.Source == match.Header {
+			switch k.Source {
+			case match.Header:
 				g.warn("a client can choose the header %s: set it in a trusted proxy or filter, or use jwt_claim", k.Field)
+			case match.Query, match.Cookie:
+				g.warn("a client can choose its %v: have the backend verify it, and also limit each client_address", k.Attribute)
+			default:
 			}
 		}
 	}

@@ -2,9 +2,8 @@ package generate
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
-	"strconv"
+	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -43,7 +42,7 @@ func (s *stage) deniesOnError() bool {
 // coversAll tells whether an alternative covers every request with a host, which may be "" for any, and a path.
 func coversAll(a *match.Alternative, host string, path pathPattern) bool {
 	text, isPrefix := a.Path.Literal()
-	coversPath := !a.Path.IsSet() || path == pathPattern{text, isPrefix}
+	coversPath := !a.Path.IsSet() || path == pathPattern{text, isPrefix} && a.Path.Parameters() == nil
 	return coversPath && (a.Hosts == nil || slices.Contains(a.Hosts, host)) && a.Methods == nil && a.Conditions == nil
 }
 
@@ -55,7 +54,7 @@ func (s *stage) failClosed() string {
 		Name, test{header: mark, kind: exact, text: match.Refused})
 	var principals []string
 	for _, c := range s.covered(s.failing(limit.FailClosed)) {
-		principals = append(principals, c.principal())
+		principals = append(principals, c.condition().principal())
 	}
 	if principals != nil { // Envoy tests the permissions first, so the paths belong into the principals.
 		policies += fmt.Sprintf(`
@@ -74,32 +73,53 @@ type coverage struct {
 	hosts []string      // nil for all
 	paths []pathPattern // nil for all
 	rest  condition
+	cost  int64 // of the alternative, 0 if it has none
 }
 
-// covered returns conditions of which a request meets one if one of the rules covers it. It merges those that differ
-// only in their paths or hosts, which keeps the configuration small.
-func (s *stage) covered(rules []*rule) (conditions []condition) {
-	var all []*coverage
+func coverageOf(a *match.Alternative) *coverage {
+	c := &coverage{hosts: a.Hosts, cost: a.Cost}
+	if a.Path.IsSet() {
+		c.paths = []pathPattern{{strings.ToLower(a.Path.Text), a.Path.IsPrefix}}
+	}
+	return c
+}
+
+func (c *coverage) condition() condition {
+	whole := slices.Clone(c.rest)
+	if c.hosts != nil {
+		whole = append(whole, hostTests(slices.Compact(slices.Sorted(slices.Values(c.hosts)))))
+	}
+	if c.paths != nil {
+		whole = append(whole, anySpelling(c.paths)...)
+	}
+	return whole
+}
+
+// covered returns the requests that some rules cover. It merges what differs only in paths or hosts, which keeps the
+// configuration small.
+func (s *stage) covered(rules []*rule) (all []*coverage) {
 	for _, r := range rules {
 		for i := range r.spec.Alternatives {
-			all = append(all, s.coverageOf(r, &r.spec.Alternatives[i]))
+			c := coverageOf(&r.spec.Alternatives[i])
+			c.rest = slices.Concat(s.isOurs(r), s.possiblyMeets(&r.spec.Alternatives[i]), s.exceptions(r))
+			all = append(all, c)
 		}
 	}
-	all = merged(all, func(c *coverage) any { return []any{c.hosts, c.rest, c.paths == nil} },
+	all = merged(all, func(c *coverage) any { return []any{c.hosts, c.rest, c.cost, c.paths == nil} },
 		func(into, c *coverage) { into.paths = append(into.paths, c.paths...) })
-	all = merged(all, func(c *coverage) any { return []any{c.paths, c.rest, c.hosts == nil} },
+	return merged(all, func(c *coverage) any { return []any{c.paths, c.rest, c.cost, c.hosts == nil} },
 		func(into, c *coverage) { into.hosts = slices.Concat(into.hosts, c.hosts) })
-	for _, c := range all {
-		whole := slices.Clone(c.rest)
-		if c.hosts != nil {
-			whole = append(whole, hostTests(slices.Compact(slices.Sorted(slices.Values(c.hosts)))))
-		}
-		if c.paths != nil {
-			whole = append(whole, anySpelling(c.paths)...)
-		}
-		conditions = append(conditions, whole)
+}
+
+// isOurs returns the condition that neither the early stage nor a gateway has decided a rule for the request.
+func (s *stage) isOurs(r *rule) (c condition) {
+	if s.name == match.Late && r.spec.BeforeAuth {
+		c = append(c, clause{absent(match.Early.MarkHeader())})
 	}
-	return conditions
+	if len(s.gateways) > 0 && !match.BehindEdge.Has(r.spec) {
+		c = append(c, clause{absent(partHeader)})
+	}
+	return c
 }
 
 // merged merges each element into the first that has the same key.
@@ -116,124 +136,108 @@ func merged[T any](all []*T, key func(*T) any, merge func(into, from *T)) (kept 
 	return kept
 }
 
-func (s *stage) coverageOf(r *rule, a *match.Alternative) *coverage {
-	c := &coverage{hosts: a.Hosts}
-	if text, isPrefix := a.Path.Literal(); text != "" {
-		c.paths = []pathPattern{{text, isPrefix}}
-	}
-	if s.name == match.Late && r.spec.BeforeAuth {
-		c.rest = append(c.rest, clause{absent(match.Early.MarkHeader())})
-	}
-	if len(s.gateways) > 0 && !match.BehindEdge.Has(r.spec) {
-		c.rest = append(c.rest, clause{absent(partHeader)})
-	}
-	if a.Methods != nil {
-		c.rest = append(c.rest, methodTests(a.Methods))
-	}
-	for _, condition := range a.Conditions {
-		c.rest = append(c.rest, s.possiblyHolds(condition))
-	}
-	c.rest = append(c.rest, s.exceptions(r)...)
-	return c
-}
-
-// possiblyHolds also accepts a value among others, and one that a filter has removed.
-func (s *stage) possiblyHolds(c match.Condition) (tests clause) {
-	headers := []string{c.Field}
-	if s.isConsumed(c.Field) {
-		headers = append(headers, noteFor(c.As(match.SentHeader)))
-	}
-	expressions := make([]string, len(c.Values))
-	for i, value := range c.Values {
-		expressions[i] = regexp.QuoteMeta(value)
-	}
-	for _, header := range headers {
-		tests = append(tests, packed(header, `(?:\C*,)?`, expressions, `(?:,\C*)?`, func(i int) clause {
-			return clause{{header: header, kind: contains, text: c.Values[i]}}
-		})...)
-	}
-	return tests
-}
+// maxExceptionClauses bounds what one exception adds to a guard. The opposite of a condition can be much longer.
+const maxExceptionClauses = 256
 
 // exceptions returns what a request has to meet for a rule to apply, besides its match: it has the keys without which
-// the rule is skipped, and no other rule replaces it.
+// the rule is skipped, except does not cover it, and no other rule replaces it.
 func (s *stage) exceptions(r *rule) condition {
 	c := s.hasKeys(r)
+	unless := func(exception condition) {
+		clauses := 1
+		for _, tests := range exception {
+			clauses = min(clauses*len(tests), maxExceptionClauses+1)
+		}
+		if clauses > maxExceptionClauses {
+			s.warn("an exception to %s is too long for Envoy, so it does not hold while the service is down", r.Endpoint.ID)
+		} else if clauses > 0 {
+			c = append(c, exception.not()...)
+		}
+	}
+	for i := range r.spec.Except {
+		unless(s.surelyCovers(&r.spec.Except[i], true))
+	}
 	for _, by := range s.guarded {
 		if by.Shadow || !slices.Contains(by.Replaces, r.Endpoint.ID) {
 			continue
 		}
+		applies := s.hasKeys(by)
+		for i := range by.spec.Except {
+			applies = append(applies, s.possiblyCovers(&by.spec.Except[i]).not()...)
+		}
 		for i := range by.spec.Alternatives {
-			c = append(c, append(surelyCovers(&by.spec.Alternatives[i], by.spec.IsExemption), s.hasKeys(by)...).not()...)
+			unless(append(s.surelyCovers(&by.spec.Alternatives[i], by.spec.IsExemption), applies...))
 		}
 	}
 	return c
 }
 
-// surelyCovers returns a condition that only requests meet which an alternative covers in every reading.
-func surelyCovers(a *match.Alternative, asWritten bool) (c condition) {
+// possiblyCovers returns a condition that every request meets which an alternative covers in some reading.
+func (s *stage) possiblyCovers(a *match.Alternative) condition {
+	c := coverageOf(a)
+	c.rest = s.possiblyMeets(a)
+	return c.condition()
+}
+
+// possiblyMeets is possiblyCovers without the hosts and the path.
+func (s *stage) possiblyMeets(a *match.Alternative) (c condition) {
+	if a.Methods != nil {
+		c = append(c, methodTests(a.Methods))
+	}
+	for i := range a.Conditions {
+		c = append(c, s.possiblyHolds(&a.Conditions[i]))
+	}
+	return c
+}
+
+// surelyCovers returns a condition that only requests meet which an alternative covers in every reading. It has an
+// empty clause if Envoy cannot be sure of any.
+func (s *stage) surelyCovers(a *match.Alternative, asWritten bool) (c condition) {
 	if a.Hosts != nil {
 		c = append(c, hostTests(a.Hosts))
 	}
 	if a.Methods != nil {
 		c = append(c, methodTests(a.Methods))
 	}
-	for _, condition := range a.Conditions {
-		var tests clause
-		for _, value := range condition.Values {
-			tests = append(tests, test{header: condition.Field, kind: exact, text: value})
-		}
-		c = append(c, tests)
+	for i := range a.Conditions {
+		c = append(c, s.surelyHolds(&a.Conditions[i]))
 	}
-	if p := &a.Path; p.IsSet() {
-		tests := clause{{header: pathHeader, kind: exact, text: p.Text, ignoreCase: !asWritten}}
-		if p.IsPrefix {
-			tests = append(tests, test{header: pathHeader, kind: prefix, text: p.Text + "/", ignoreCase: !asWritten})
-			c = append(c, clause{isPlain})
-		}
-		c = append(c, tests)
+	if !a.Path.IsSet() {
+		return c
 	}
-	return c
+	p, isTemplate := &a.Path, len(a.Path.Parameters()) > 0
+	if p.IsPrefix || isTemplate {
+		c = append(c, clause{isPlain})
+	}
+	if isTemplate {
+		return append(c, templateTests(p, asWritten))
+	}
+	tests := clause{{header: pathHeader, kind: exact, text: p.Text, ignoreCase: !asWritten}}
+	if p.IsPrefix {
+		tests = append(tests, test{header: pathHeader, kind: prefix, text: p.Text + "/", ignoreCase: !asWritten})
+	}
+	return append(c, tests)
 }
 
-// skipping returns the keys without which a rule does not apply.
-func (r *rule) skipping() (keys []match.Attribute) {
-	for i, k := range r.Route.Keys {
-		isSkipped := k.IfMissing == policy.MissingSkip || k.IfMissing == policy.MissingDeny && len(r.Limits) == 0
-		if a := r.spec.Keys[i].Attribute; isSkipped && a.Source != match.ClientAddress {
-			keys = append(keys, a)
-		}
+// templateTests accept a plain path with parameters. There are none if that is too long for Envoy.
+func templateTests(p *match.Path, asWritten bool) clause {
+	before, after := "(?i)", ""
+	if asWritten {
+		before = ""
 	}
-	return keys
+	if p.IsPrefix {
+		after = `(?:/\C*)?`
+	}
+	return packed(pathHeader, before, []string{templateExpression(p.Text)}, after, func(int) clause { return nil })
 }
 
 // hasKeys returns the condition that a request has the keys without which a rule does not apply.
 func (s *stage) hasKeys(r *rule) (c condition) {
-	for _, a := range r.skipping() {
-		c = append(c, clause{present(s.presenceHeader(a))})
-	}
-	return c
-}
-
-// presenceHeader returns the private header that is present if the request has a value for an attribute.
-func (s *stage) presenceHeader(a match.Attribute) string {
-	return match.PrivateHeader + "has-" + string(s.name) + "-" + strconv.Itoa(slices.Index(attributesOf(s.guarded), a))
-}
-
-// presenceNotes returns the filter that sets those headers, if the guards need any.
-func (s *stage) presenceNotes() []string {
-	var keys []match.Attribute
-	for _, r := range s.guarded {
-		if !r.Shadow {
-			keys = append(keys, r.skipping()...)
+	for i, k := range r.Route.Keys {
+		isSkipped := k.IfMissing == policy.MissingSkip || k.IfMissing == policy.MissingDeny && len(r.Limits) == 0
+		if a := r.spec.Keys[i].Attribute; isSkipped && !a.IsAlwaysSent() {
+			c = append(c, clause{s.holds("!((" + s.valueOf(a) + ") in [''])")})
 		}
 	}
-	if keys == nil || s.deniesOnError() {
-		return nil
-	}
-	var mutations []string
-	for _, a := range match.Sorted(keys) {
-		mutations = append(mutations, noteHeader(s.presenceHeader(a), "%CEL(("+s.valueOf(a)+") in [''] ? '' : 'yes')%"))
-	}
-	return []string{mutation(s.suffix()+".keys", "Tells the guards which optional keys the request has.", mutations, nil)}
+	return c
 }

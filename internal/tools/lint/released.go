@@ -82,7 +82,7 @@ func (c *compiled) gap(d *policy.Domain) string {
 		return "does not send its descriptor"
 	case c.spec.BeforeAuth:
 		return "has no filter before authentication"
-	case c.cost() != [...]match.Attribute{c.spec.Cost.Header, c.spec.Cost.Usage, c.spec.Cost.Refund}:
+	case c.cost() != [...]match.Attribute{c.spec.Cost.Header, c.spec.Cost.Usage.Attribute, c.spec.Cost.Refund}:
 		return "takes its cost from elsewhere"
 	}
 	for i, k := range c.spec.Keys {

@@ -3,6 +3,14 @@
 - {descriptor: [{key: k, value: "*", shared: true}], always: admit, shadow: true, metadata: {}, policy_version: 1}
 - {descriptor: [{key: k}], always: deny, quota: true, quota_by: [k]}
 - {match: {hosts: [a], methods: [GET], headers: {a: b}, path: /a}, always: deny, before_auth: true}
+- {match: [{query: {a: [b, {wildcard: "*c"}]}, claims: {a: b}, client_address: [10.0.0.0/8]}], always: deny}
+- {except: {hosts: [a], methods: [GET], headers: {a: b}, path: "/a/{b}", client_address: "::1"}, always: deny}
+- {except: [{path_prefix: /a, query: {a: b}, claims: {a: b}}], always: deny, response: {body: a, headers: false}}
+- {match: {path: "/{a}"}, per: {a: {path_param: a}}, always: deny}
+- {per: {a: {query: a}, b: {cookie: a}, c: {metadata: "a:b"}, d: {host: true}, e: {jwt_claim: [a]}}, always: deny}
+- {match: {cost: 1}, cost: 1, fixed_window: {limit: 4294967295, window: 1s}, fail_mode: fail_open, block_for: 1h}
+- {cost: {response_status: [401], estimate: 1}, fixed_window: {limit: 4294967295, window: 1s}, fail_mode: fail_open}
+- {cost: {response_header: a, times: 1}, fixed_window: {limit: 1, window: 1s}, fail_mode: fail_open}
 - {match: {path_prefix: /a}, running: {limit: 1, for_at_most: 1s}, fail_mode: fail_open}
 - {per: {a: {header: a, if_missing: skip, shared: true}, b: {jwt_claim: a}}, always: deny}
 - {per: {a: {client_address: true}, b: {mtls_identity: true}, c: client_address}, always: deny}

@@ -1,0 +1,98 @@
+package match
+
+import (
+	"encoding/json"
+	"math"
+	"strconv"
+	"strings"
+)
+
+// The Field of a claim is a name as the policy file has it, or a JSON pointer (RFC 6901) if it begins with a slash.
+
+// ClaimField returns the Field for a name like org.id.
+func ClaimField(name string) string {
+	if strings.HasPrefix(name, "/") {
+		return ClaimPointer([]string{name})
+	}
+	return name
+}
+
+// ClaimPointer returns the Field for the claim that a list of names leads to.
+func ClaimPointer(names []string) (field string) {
+	for _, name := range names {
+		field += "/" + strings.NewReplacer("~", "~0", "/", "~1").Replace(name)
+	}
+	return field
+}
+
+// ClaimPaths returns where the claim with a Field can be in the payload of a JWT. The first path that exists counts.
+func ClaimPaths(field string) [][]string {
+	if pointer, ok := strings.CutPrefix(field, "/"); ok {
+		names := strings.Split(pointer, "/")
+		for i, name := range names {
+			names[i] = strings.NewReplacer("~1", "/", "~0", "~").Replace(name)
+		}
+		return [][]string{names}
+	}
+	if strings.Contains(field, ".") {
+		return [][]string{{field}, strings.Split(field, ".")}
+	}
+	return [][]string{{field}}
+}
+
+// SetClaims gives the request the payload of a verified JWT, as package json decodes it. It is for a caller that is no
+// proxy.
+func (r *Request) SetClaims(claims map[string]any) { r.claims = claims }
+
+// claim returns the value of a claim from SetClaims, nil if there is none.
+func (r *Request) claim(field string) any {
+	for _, path := range ClaimPaths(field) {
+		value, exists := any(r.claims), true
+		for _, name := range path {
+			object, _ := value.(map[string]any)
+			value, exists = object[name]
+		}
+		if exists {
+			return value
+		}
+	}
+	return nil
+}
+
+// scalarText returns a claim as a key, like the generated filter: text, or an integer that a float64 holds exactly.
+func scalarText(value any) string {
+	switch v := value.(type) {
+	case string:
+		return v
+	case float64:
+		if math.Abs(v) < 9e15 {
+			return strconv.FormatInt(int64(v), 10)
+		}
+	}
+	return ""
+}
+
+// appendClaimValues appends the elements of a claim that is a list, or else its one value.
+func (r *Request) appendClaimValues(values []string, a Attribute) []string {
+	var sent struct{ Value any }
+	if r.claims != nil {
+		sent.Value = r.claim(a.Field)
+	} else if text, _ := r.Lookup(a); json.Unmarshal([]byte(text), &sent) != nil {
+		return values
+	}
+	elements, isList := sent.Value.([]any)
+	if !isList {
+		elements = []any{sent.Value}
+	}
+	for _, element := range elements {
+		switch v := element.(type) {
+		case string:
+			values = append(values, v)
+		case bool:
+			values = append(values, strconv.FormatBool(v))
+		case float64:
+			values = append(values, strconv.FormatFloat(v, 'f', -1, 64))
+		}
+	}
+	return values
+}

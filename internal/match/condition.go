@@ -1,0 +1,143 @@
+package match
+
+import (
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Condition holds if an attribute has one of the values, fits one of the wildcards, or lies in one of the ranges.
+type Condition struct {
+	Attribute
+	Values    []string
+	Wildcards []Wildcard
+	Ranges    []Range
+}
+
+// Wildcard has the texts between the stars of a pattern. There are at least two, and any can be empty.
+type Wildcard []string
+
+// Range is a range of IP addresses.
+type Range struct{ netip.Prefix }
+
+// GoString is the same in every process, unlike the fields of a netip.Prefix. Hashes of policies rely on that.
+func (r Range) GoString() string { return r.String() }
+
+// String shows the condition, as in x-plan="free" or query format="pdf"|"ps".
+func (c Condition) String() string {
+	var values []string
+	for _, v := range c.Values {
+		values = append(values, strconv.Quote(v))
+	}
+	for _, w := range c.Wildcards {
+		values = append(values, "like "+strconv.Quote(strings.Join(w, "*")))
+	}
+	for _, r := range c.Ranges {
+		values = append(values, r.String())
+	}
+	name := c.Attribute.String()
+	if c.Source == Header {
+		name = c.Field
+	}
+	return name + "=" + strings.Join(values, "|")
+}
+
+// certainty says how sure it is that a condition holds for a request. The surer value is the larger one.
+type certainty uint8
+
+const (
+	never certainty = iota
+	// possibly: it holds for some reading of the request.
+	possibly
+	// surely: it holds for every reading.
+	surely
+)
+
+// certaintyOf returns the certainty of something that holds for so many of all readings.
+func certaintyOf(holding, all int) certainty {
+	switch holding {
+	case 0:
+		return never
+	case all:
+		return surely
+	default:
+		return possibly
+	}
+}
+
+// holds tells how sure it is that the request meets a condition.
+func (c *Condition) holds(r *Request) certainty {
+	if !r.tellsOf(c.Attribute) || r.isTooLong(c.Attribute) {
+		return possibly
+	}
+	if c.Source == ClientAddress {
+		return c.holdsForAddress(r.Client)
+	}
+	r.values = r.appendValues(r.values[:0], c.Attribute)
+	accepted := 0
+	for _, value := range r.values {
+		if c.accepts(value) {
+			accepted++
+		}
+	}
+	holds := certaintyOf(accepted, len(r.values))
+	switch {
+	case c.Source == ClaimValues && accepted > 0: // A list has all of its elements.
+		return surely
+	case c.Source == Header:
+		return c.holdsForHeader(r.header(c.Attribute), holds)
+	default:
+		return holds
+	}
+}
+
+// holdsForHeader corrects what the values of a header say. Envoy folds some repeated headers into one value, and a
+// filter may have removed a header because the client must not set it.
+func (c *Condition) holdsForHeader(h header, byValues certainty) certainty {
+	if slices.ContainsFunc(c.Values, func(value string) bool { return hasElement(h.joined, value) }) {
+		byValues = max(byValues, possibly)
+	}
+	if h.wasRemoved {
+		return min(byValues, possibly)
+	}
+	return byValues
+}
+
+func (c *Condition) holdsForAddress(text string) certainty {
+	address, _ := netip.ParseAddr(text)
+	if slices.ContainsFunc(c.Ranges, func(r Range) bool { return r.Contains(address.WithZone("").Unmap()) }) {
+		return surely
+	}
+	return never
+}
+
+func (c *Condition) accepts(value string) bool {
+	return value != "" &&
+		(slices.Contains(c.Values, value) || slices.ContainsFunc(c.Wildcards, func(w Wildcard) bool { return w.fits(value) }))
+}
+
+// fits takes linear time. The first occurrence of each text between stars is good enough, because a star follows it.
+func (w Wildcard) fits(value string) bool {
+	value, ok := strings.CutPrefix(value, w[0])
+	for _, text := range w[1 : len(w)-1] {
+		if !ok {
+			return false
+		}
+		_, value, ok = strings.Cut(value, text)
+	}
+	return ok && strings.HasSuffix(value, w[len(w)-1])
+}
+
+// hasElement tells whether a value stands in a list, between commas or its ends.
+func hasElement(list, value string) bool {
+	for {
+		if rest, ok := strings.CutPrefix(list, value); ok && (rest == "" || rest[0] == ',') {
+			return true
+		}
+		var hasMore bool
+		if _, list, hasMore = strings.Cut(list, ","); !hasMore {
+			return false
+		}
+	}
+}

@@ -1,0 +1,130 @@
+package generate
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// The query and the cookies have secrets that the service has no need for. So a filter picks the named ones with
+// regular expressions, and only those leave Envoy. Each is picked as often as the request has it, with its name, as it
+// was sent.
+
+// needlessEscape is the escape of a letter, a digit or one of "-._". Only a client that hides a name writes one.
+const needlessEscape = `%(?i:2[de]|3\d|5f|[46][1-9a-f]|[57][\da])`
+
+// picking returns the header that has an attribute, and the expression whose matches cover that header. Group 1 has
+// what is picked, and group 2 only its value.
+func picking(a match.Attribute) (header, expression string) {
+	if a.Source == match.Cookie {
+		return "cookie", `((?:^|[;,])[ \t]*` + regexp.QuoteMeta(a.Field) + `[ \t]*=([^;,]*))|[;,]?[^;,]*`
+	}
+	name := strings.NewReplacer(`\[`, `(?:\[|%5[Bb])`, `\]`, `(?:\]|%5[Dd])`).Replace(regexp.QuoteMeta(a.Field))
+	return ":path", `^[^?]*|([?&](?:` + name + `|[!-%'-<>-~]*` + needlessEscape + `[!-%'-<>-~]*)=([^&]*))|[?&][^&]*`
+}
+
+// pickedValue returns the expression for what was picked. Envoy drops a value of 8 KiB or more, which must not look
+// like a request without one.
+func pickedValue(a match.Attribute) string {
+	header, _ := picking(a)
+	value, exists := metadataValue([]string{notes, a.Key()})
+	whole := "(" + headerValue(header, "''") + ")"
+	mayHaveIt := fmt.Sprintf("%s.contains(%s)", whole, celString(a.Field))
+	if a.Source == match.Query { // The name may be percent-encoded.
+		mayHaveIt += fmt.Sprintf(" || %s.contains('\\u0025')", whole)
+	}
+	return fmt.Sprintf("%s ? %s : size(%s) >= 8192 && (%s) ? %s : ''",
+		exists, value, whole, mayHaveIt, celString(match.TooLong))
+}
+
+func pickRule(header, expression, substitution, key string) string {
+	return fmt.Sprintf(`header: %s
+on_header_present:
+  metadata_namespace: %s
+  key: %s
+  regex_value_rewrite: {pattern: {regex: %s}, substitution: %s}`,
+		quote(header), notes, quote(key), quote(expression), quote(substitution))
+}
+
+// pickers returns the filter that picks query parameters and cookies, if any policy has them. For the fallback it also
+// picks the bare values of keys, and path parameters.
+func (c *chain) pickers() []string {
+	var rules []string
+	add := func(rule string) {
+		if !slices.Contains(rules, rule) {
+			rules = append(rules, rule)
+		}
+	}
+	for _, a := range attributesOf(c.rules) {
+		if a.Source == match.Query || a.Source == match.Cookie {
+			header, expression := picking(a)
+			add(pickRule(header, expression, `\1`, a.Key()))
+		}
+	}
+	for _, r := range filtered(c.rules, func(r *rule) bool { return r.fails(limit.FailOpen) }) {
+		for _, k := range r.spec.Keys {
+			switch k.Source {
+			case match.Query, match.Cookie:
+				header, expression := picking(k.Attribute)
+				add(pickRule(header, expression, `\2`, bareKey(k.Attribute)))
+			case match.PathParam:
+				for _, expression := range r.parameterExpressions(k.Field) {
+					add(pickRule(pathHeader, expression, `\1`, expression))
+				}
+			default:
+			}
+		}
+	}
+	if rules == nil {
+		return nil
+	}
+	return []string{filter(".pick", "Picks these parameters and cookies.", "header_to_metadata.v3.Config",
+		"request_rules:"+list(rules))}
+}
+
+func bareKey(a match.Attribute) string { return "value_of." + a.Key() }
+
+// parameterExpressions returns for each alternative of r the regular expression that finds a path parameter, if the
+// client has written it in the one spelling that the service would give it. An expression that is too long is left out.
+func (r *rule) parameterExpressions(name string) (expressions []string) {
+	const canonical = `([1-9a-z][0-9a-z._~-]*)`
+	for _, a := range r.spec.Alternatives {
+		before, after, _ := strings.Cut(a.Path.Text, "{"+name+"}")
+		before, after = templateExpression(before), templateExpression(after)
+		expression := "^(?i:" + before + ")" + canonical + "(?i:" + after + `)(?:/\C*)?$`
+		if isSmall(expression) {
+			expressions = append(expressions, expression)
+		}
+	}
+	return expressions
+}
+
+// fallbackValue returns the expression for a key while no service normalizes it. A value with several spellings would
+// give a client several buckets, so its address stands in for such a value.
+func (s *stage) fallbackValue(r *rule, a match.Attribute) string {
+	address := "(" + headerValue(clientHeader, "''") + ")"
+	ifPlain := func(value, isPlain string) string { return fmt.Sprintf("%s ? %s : ", isPlain, value) }
+	switch value := "(" + s.valueOf(a) + ")"; a.Source {
+	case match.Header:
+		return ifPlain(value, "!"+value+".contains(',')") + address
+	case match.Host:
+		return ifPlain(value, value+".matches("+celString(`^[a-z0-9._-]*[a-z0-9]$`)+")") + address
+	case match.Query, match.Cookie:
+		bare, exists := metadataValue([]string{notes, bareKey(a)})
+		isPlain := value + ".matches(" + celString(`^[?&;]? ?[\w.\[\]-]+=[\w.~=/-]+$`) + ")"
+		return ifPlain("''", value+" == ''") + ifPlain(bare, exists+" && "+isPlain) + address
+	case match.PathParam:
+		var cel string
+		for _, expression := range r.parameterExpressions(a.Field) {
+			found, exists := metadataValue([]string{notes, expression})
+			cel += ifPlain(found, exists+" && !"+found+".startsWith('/')") // Without a match, Envoy keeps the whole path.
+		}
+		return cel + address
+	default:
+		return value
+	}
+}

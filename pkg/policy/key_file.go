@@ -1,0 +1,91 @@
+package policy
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/match"
+)
+
+// The sources of a key. Those without a field can stand alone, as in {client: client_address}.
+var (
+	plainSources = []match.Source{match.ClientAddress, match.MTLSIdentity, match.Host}
+	keySources   = []string{
+		string(match.Header), string(match.Claim), string(match.ClientAddress), string(match.MTLSIdentity),
+		string(match.Host), string(match.PathParam), string(match.Query), string(match.Cookie), string(match.Metadata),
+	}
+)
+
+// keys reads per. The alternatives of s must have been read.
+func (m *mapping) keys(r *Route, s *match.Spec) {
+	per, ok := m.child("per", "{tenant: {header: x-tenant}}")
+	if !ok {
+		return
+	}
+	for i, name := range per.names() {
+		f := per.fields[name]
+		if name == RouteKey || i == 16 {
+			m.fault(f.key, "per can have up to 16 keys, and none that is called %s", RouteKey)
+		}
+		k, attribute := m.key(f.value)
+		k.Name, k.IfMissing = m.formed(f.key, "a key of per", nameForm), cmp.Or(k.IfMissing, MissingDeny)
+		k.Source, k.Field = KeySource(attribute.Source), cmp.Or(k.Field, attribute.Field)
+		lacksIt := func(a match.Alternative) bool { return !slices.Contains(a.Path.Parameters(), attribute.Field) }
+		if attribute.Source == match.PathParam && attribute.Field != "" && slices.ContainsFunc(s.Alternatives, lacksIt) {
+			m.fault(f.value, "path_param needs {%s} in the path of every alternative of match: add it, "+
+				"or move the other alternatives to a policy of their own", clip(attribute.Field))
+		}
+		r.Keys, s.Keys = append(r.Keys, k), append(s.Keys, match.Key{Name: k.Name, Attribute: attribute})
+	}
+}
+
+// key reads one key. Its Field is set only if people should see another than that of the attribute.
+func (r *reader) key(n *yaml.Node) (k Key, a match.Attribute) {
+	if source := match.Source(keyword(n.Value)); slices.Contains(plainSources, source) {
+		return k, match.Attribute{Source: source}
+	}
+	const examples = "{header: x-tenant} or {jwt_claim: sub}, or else host, client_address or mtls_identity"
+	m, ok := r.mapping(n, "a key of per", examples)
+	if !ok {
+		return k, a
+	}
+	name := m.only("a key has one source", keySources...)
+	switch a.Source = match.Source(name); a.Source {
+	case match.Header:
+		a = m.header(m.get(name))
+	case match.Claim:
+		k.Field, a.Field = m.claim(name)
+	case match.Query:
+		a = m.parameter(m.get(name))
+	case match.Cookie:
+		a.Field = m.formed(m.get(name), name, cookieForm)
+	case match.PathParam:
+		a.Field = m.formed(m.get(name), name, nameForm)
+	case match.Metadata:
+		a.Field = m.formed(m.get(name), name, metadataForm)
+	default:
+		if name != "" && !m.flag(name) || !slices.ContainsFunc(keySources, m.has) {
+			m.fault(n, "a key of per needs a source, like %s", examples)
+		}
+	}
+	k.IfMissing = IfMissing(m.choice("if_missing", string(MissingDeny), string(MissingShare), string(MissingSkip)))
+	k.Shared = m.flag("shared")
+	m.done()
+	return k, a
+}
+
+// claim reads the name of a claim, or the list of names that leads to it. It returns that for people, and as a field.
+func (m *mapping) claim(name string) (text, field string) {
+	if m.get(name).Kind != yaml.SequenceNode {
+		text = m.formed(m.get(name), name, lineForm)
+		return text, match.ClaimField(text)
+	}
+	var names []string
+	for _, n := range m.list(name, "name", 8) {
+		names = append(names, m.formed(n, name, lineForm))
+	}
+	return strings.Join(names, "."), match.ClaimPointer(names)
+}

@@ -1,0 +1,163 @@
+package policy
+
+import (
+	"path"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// Bounds of match and except.
+const (
+	maxAlternatives = 64
+	maxAccepted     = 1024 // values of one condition
+)
+
+// elements returns the elements of a list with at least one, or else the one value that a field has.
+func (m *mapping) elements(name, of string, most int) []*yaml.Node {
+	switch n := m.get(name); {
+	case n == nil:
+		return nil
+	case n.Kind == yaml.SequenceNode:
+		return m.list(name, of, most)
+	default:
+		return []*yaml.Node{n}
+	}
+}
+
+// alternatives reads match or except: a mapping, or a list of them.
+func (m *mapping) alternatives(name string) (all []match.Alternative) {
+	for _, n := range m.elements(name, "mapping", maxAlternatives) {
+		fields, ok := m.mapping(n, name, "{path_prefix: /ocr, methods: [POST]}")
+		if !ok {
+			continue
+		}
+		a := match.Alternative{Hosts: fields.hosts(), Methods: fields.methods()}
+		a.Conditions = fields.conditions("headers", "{x-plan: free}", fields.header)
+		a.Path = fields.path()
+		a.Conditions = slices.Concat(a.Conditions, fields.conditions("query", "{format: pdf}", fields.parameter),
+			fields.conditions("claims", "{realm_access.roles: admin}", fields.claimValues), fields.addresses())
+		if name == "match" {
+			a.Cost = fields.integer("cost", 1, limit.MaxCapacity, 0)
+		} else if len(fields.fields) == 0 {
+			m.fault(n, "except is empty, so the policy would cover no request: add a condition, or remove it")
+		}
+		fields.done()
+		all = append(all, a)
+	}
+	return all
+}
+
+func (m *mapping) hosts() []string {
+	var all []string
+	for _, n := range m.list("hosts", "host", 64) {
+		all = append(all, strings.TrimSuffix(strings.ToLower(m.formed(n, "a host", hostForm)), "."))
+	}
+	return slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(all))), func(host string) bool {
+		return slices.ContainsFunc(all, func(other string) bool {
+			suffix, isWildcard := strings.CutPrefix(other, "*")
+			return isWildcard && other != host && strings.HasSuffix(host, suffix)
+		})
+	})
+}
+
+func (m *mapping) methods() (all []string) {
+	for _, n := range m.list("methods", "method", 12) {
+		all = append(all, strings.ToUpper(m.formed(n, "a method", methodForm)))
+	}
+	if slices.Contains(all, "GET") { // Most servers do the same work for HEAD.
+		all = append(all, "HEAD")
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+func (m *mapping) path() match.Path {
+	name := m.only("keep one, or write a list of two alternatives", "path", "path_prefix")
+	if name == "" {
+		return match.Path{}
+	}
+	p := match.NewPath(path.Clean("/"+m.formed(m.get(name), name, pathForm)), name == "path_prefix")
+	if names := slices.Sorted(slices.Values(p.Parameters())); len(slices.Compact(names)) < len(p.Parameters()) {
+		m.fault(m.get(name), "%s has two parameters with the same name: rename one", name)
+	}
+	return p
+}
+
+func (r *reader) header(n *yaml.Node) match.Attribute {
+	name := strings.ToLower(r.formed(n, "a header", nameForm))
+	switch {
+	case name == "host":
+		r.fault(n, "Envoy does not expose host as a header: use hosts in match.hosts, or the key host")
+	case strings.HasPrefix(name, match.PrivateHeader):
+		r.fault(n, "the generated filters keep %s* to themselves: use another header", match.PrivateHeader)
+	}
+	return match.Attribute{Source: match.Header, Field: name}
+}
+
+func (r *reader) parameter(n *yaml.Node) match.Attribute {
+	return match.Attribute{Source: match.Query, Field: r.formed(n, "a query parameter", parameterForm)}
+}
+
+func (r *reader) claimValues(n *yaml.Node) match.Attribute {
+	return match.Attribute{Source: match.ClaimValues, Field: match.ClaimField(r.formed(n, "a claim", lineForm))}
+}
+
+// conditions reads a mapping of names to the values that they may have. Attribute reads a name.
+func (m *mapping) conditions(field, example string, attribute func(*yaml.Node) match.Attribute) []match.Condition {
+	byName, ok := m.child(field, example)
+	if !ok {
+		return nil
+	}
+	var all []match.Condition
+	for _, name := range byName.names() {
+		c := match.Condition{Attribute: attribute(byName.fields[name].key)}
+		for _, n := range byName.elements(name, "value", maxAccepted) {
+			if n.Kind == yaml.MappingNode {
+				m.wildcard(&c, n)
+			} else {
+				c.Values = append(c.Values, m.formed(n, name, lineForm))
+			}
+		}
+		all = append(all, c)
+	}
+	return all
+}
+
+// wildcard adds a value like {wildcard: "*bot*"} to a condition.
+func (r *reader) wildcard(c *match.Condition, n *yaml.Node) {
+	m, _ := r.mapping(n, "a value", "")
+	defer m.done()
+	m.require("wildcard", `a pattern like "*bot*". For a nested claim, write its names with dots, like org.id`)
+	switch parts, err := split(m.formed(m.get("wildcard"), "wildcard", lineForm)); {
+	case err != nil:
+		m.fault(m.get("wildcard"), "wildcard is %v: %v", described{m.get("wildcard")}, err)
+	case len(parts) == 1:
+		c.Values = append(c.Values, parts[0])
+	default:
+		c.Wildcards = append(c.Wildcards, parts)
+	}
+}
+
+// addresses reads client_address: addresses and CIDR ranges.
+func (m *mapping) addresses() []match.Condition {
+	const name = "client_address"
+	c := match.Condition{Attribute: match.Attribute{Source: match.ClientAddress}}
+	for _, n := range m.elements(name, "address", maxAccepted) {
+		text, isText := m.textOf(n, name)
+		hasPort := strings.HasPrefix(text, "[") || strings.Count(text, ":") == 1
+		if addresses, ok := parseRange(text); ok && !hasPort {
+			c.Ranges = append(c.Ranges, match.Range{Prefix: addresses})
+		} else if isText {
+			m.fault(n, "%s is %s, want an IP address or a CIDR range like 10.0.0.0/8, or a list of them", name, quote(text))
+		}
+	}
+	if c.Ranges == nil {
+		return nil
+	}
+	return []match.Condition{c}
+}

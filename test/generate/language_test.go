@@ -1,0 +1,289 @@
+package generate_test
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/honestlimit/ratelimit/internal/lab"
+)
+
+const failOpen = ", fail_mode: fail_open"
+
+// inEveryState runs check with everything up, then without Redis, and then without the service. Each of the three
+// counts for itself, so a policy that fails open starts anew each time.
+func inEveryState(s *stack, check func(hasService bool)) {
+	check(true)
+	s.redis.Kill()
+	check(true)
+	s.killService()
+	check(false)
+}
+
+// statuses is like want, but compares only the statuses.
+func (c client) statuses(want, request string, headers ...string) (last reply) {
+	c.t.Helper()
+	var got []string
+	for range strings.FieldsSeq(want) {
+		last = c.send(request, headers...)
+		got = append(got, strconv.Itoa(last.status))
+	}
+	if got := strings.Join(got, " "); got != want {
+		c.t.Errorf("%q %.80q: got %s, want %s", request, headers, got, want)
+	}
+	return last
+}
+
+func TestConditionsSelectTheSameRequestsInEveryState(t *testing.T) {
+	cases := []struct {
+		match        string
+		covered, not []string // the rest of the path, and headers on further lines
+	}{
+		{"query: {format: [pdf, ps]}", []string{"?format=pdf", "?a=b&format=ps&c", "?format=x&format=pdf", "?f%6Frmat=p%64f"}, []string{"", "?format=pdfx", "?xformat=pdf", "?format"}},
+		{`query: {"filter[id]": {wildcard: "a*"}}`, []string{"?filter[id]=ab", "?filter%5Bid%5d=a"}, []string{"?filter[id]=ba"}},
+		{`headers: {user-agent: [curl, {wildcard: "*bot*"}]}`, []string{"\nuser-agent: curl", "\nuser-agent: a bot/1"}, []string{"", "\nuser-agent: robert"}},
+		{`headers: {x-a: {wildcard: "*"}}`, []string{"\nx-a: 1"}, []string{"", "\nx-a:"}},
+		{`headers: {x-a: "*"}`, []string{"\nx-a: *"}, []string{"\nx-a: 1"}},
+		{"client_address: [10.16.0.0/12, 192.0.2.7, 2001:db8:5::/48]", []string{"\n" + from + "10.31.0.1", "\n" + from + "::ffff:192.0.2.7", "\n" + from + "2001:db8:5::9"}, []string{"", "\n" + from + "10.32.0.1", "\n" + from + "192.0.2.70", "\n" + from + "2001:db8:50::1"}},
+		{"claims: {realm.roles: [admin, 7]}", []string{"\nrealm roles [\"user\",\"admin\"]", "\nrealm roles \"admin\"", "\nrealm roles 7", "\nrealm.roles \"admin\""}, []string{"", "\nrealm roles [\"admins\"]", "\nrealm \"admin\"", "\nrealm roles {\"admin\":1}"}},
+		{`claims: {"https://a.test/plan": {wildcard: "free*"}, verified: true}`, []string{"\nhttps://a.test/plan \"free-1\"\nverified true"}, []string{"\nhttps://a.test/plan \"pro\"\nverified true", "\nhttps://a.test/plan \"free\"\nverified false"}},
+	}
+	var policies []string
+	for i, c := range cases {
+		policies = append(policies,
+			fmt.Sprintf("endpoint_id: match%d, match: {path: /claim/match%[1]d, %s}, %s%s", i, c.match, daily(0), failOpen),
+			fmt.Sprintf("endpoint_id: except%d, match: {path: /claim/except%[1]d}, except: {%s}, %s%s", i, c.match, daily(0), failOpen))
+	}
+	s := start(t, file(policies...))
+	send := func(want, path, rest string) {
+		t.Helper()
+		lines := strings.Split(rest, "\n")
+		s.statuses(want, path+lines[0], s.withClaims(lines[1:])...)
+	}
+	inEveryState(s, func(hasService bool) {
+		for i, c := range cases {
+			for _, rest := range c.covered {
+				send("429", fmt.Sprint("/claim/match", i), rest)
+				isAmbiguous := strings.Contains(rest, "format=x") || strings.Contains(rest, "%") && !hasService
+				send(map[bool]string{false: "200", true: "429"}[isAmbiguous], fmt.Sprint("/claim/except", i), rest)
+			}
+			for _, rest := range c.not {
+				send("200", fmt.Sprint("/claim/match", i), rest)
+				send("429", fmt.Sprint("/claim/except", i), rest)
+			}
+		}
+	})
+}
+
+func TestKeysGiveTheSameBucketsInEveryState(t *testing.T) {
+	cases := []struct {
+		key, match    string
+		first, second string   // two clients
+		spellings     []string // of the first
+	}{
+		{"{path_param: id}", "[{path: '/0/users/{id}/export'}, {path_prefix: '/0/v2/u-{id}:get'}]", "/0/users/ab7/export", "/0/users/8/export", []string{"/0/users/AB7/export", "/0/users/%61b7/export/", "/0/users/ab7;x/export", "/0/v2/u-ab7:get/x", "/0/users/x/../ab7/export"}},
+		{"{path_param: id}", "{path: '/1/{id}'}", "/1/7", "/1/70", []string{"/1/007", "/1/+7"}},
+		{"{query: api_key}", "{path: /2}", "/2?api_key=k1", "/2?api_key=k2", []string{"/2?a=1&api_key=k1&b", "/2?api_key=%6b1", "/2?api_key=new&api%5Fkey=k1", "/2?api_key=k1&api_key=new"}},
+		{"{cookie: sid}", "{path: /3}", "/3\ncookie: sid=s1", "/3\ncookie: a=b; sid=s2", []string{"/3\ncookie: xsid=1; sid=s1; c=d", "/3\ncookie: sid=\"s1\"", "/3\ncookie: sid=%731", "/3\ncookie: sid=new\ncookie: sid=s1"}},
+		{"host", "{path: /4}", "a.test/4", "b.test/4", []string{"A.test/4", "a.test.:80/4"}},
+		{"{metadata: 'auth:user:id'}", "{path: /5}", "/5\nx-user: ann", "/5\nx-user: bob", nil},
+		{"{jwt_claim: org.id}", "{path: /claim/6}", "/claim/6\norg id 12345671", "/claim/6\norg id 12345672", []string{"/claim/6\norg.id \"12345671\"\norg id 5"}},
+		{"{jwt_claim: [org, id]}", "{path: /claim/7}", "/claim/7\norg id \"a\"", "/claim/7\norg id \"b\"", []string{"/claim/7\norg.id \"new\"\norg id \"a\""}},
+	}
+	var policies []string
+	for i, c := range cases {
+		policies = append(policies, fmt.Sprintf("endpoint_id: p%d, match: %s, per: {k: %s}, %s%s", i, c.match, c.key, daily(1), failOpen))
+	}
+	s := setup{filters: `
+- name: auth
+  typed_config:
+    "@type": $TYPE.filters.http.lua.v3.Lua
+    default_source_code:
+      inline_string: |
+        function envoy_on_request(h)
+          h:streamInfo():dynamicMetadata():set("auth", "user", {id = h:headers():get("x-user") or ""})
+        end`}.start(t, file(policies...))
+	send := func(text string) int {
+		lines := strings.Split(text, "\n")
+		return s.send(lines[0], s.withClaims(lines[1:])...).status
+	}
+	inEveryState(s, func(hasService bool) {
+		for _, c := range cases {
+			if got := fmt.Sprint(send(c.first), send(c.first), send(c.second), send(c.second)); got != "200 429 200 429" {
+				t.Errorf("%s, with the service %v: two clients get %s", c.key, hasService, got)
+			}
+			allowed := 0
+			for _, text := range c.spellings {
+				if send(text) != http.StatusTooManyRequests {
+					allowed++
+				}
+			}
+			// Envoy cannot normalize, so all odd spellings from one address share one more bucket.
+			if allowed > 1 || allowed > 0 && hasService {
+				t.Errorf("%s, with the service %v: %d other spellings pass", c.key, hasService, allowed)
+			}
+		}
+	})
+}
+
+func TestAPaddedKeyIsNotTakenForAMissingOne(t *testing.T) {
+	s := start(t, file(
+		"endpoint_id: query, match: {path: /query}, per: {k: {query: key, if_missing: skip}}, "+daily(9),
+		"endpoint_id: cookie, match: {path: /cookie}, per: {k: {cookie: sid, if_missing: skip}}, "+daily(9),
+		"endpoint_id: pdf, match: {path: /pdf, query: {key: pdf}}, "+daily(0)))
+	padding := strings.Repeat("x", 9000)
+	s.want("429", "/query?key=a&key="+padding)
+	s.want("429", "/pdf?key=pdf&key="+padding)
+	s.want("429", "/cookie", "cookie: sid=a; sid="+padding)
+	s.want("200 8", "/query?key=a&other="+padding)
+	s.want("200 8", "/cookie", "cookie: sid=a; other="+padding)
+	s.want("200", "/cookie", "cookie: other="+padding)
+}
+
+func TestOnlyTheNamedParameterAndCookieLeaveEnvoy(t *testing.T) {
+	sent := must(os.Create(filepath.Join(t.TempDir(), "sent")))
+	defer sent.Close()
+	s := setup{tap: sent}.start(t, file("endpoint_id: api, per: {a: {query: key}, b: {cookie: sid}}, "+daily(9)))
+	s.want("200 8", "/a?token=secret&key=named1&xkey=secret&a%5Bb%5D=secret&secret", "cookie: a=secret; sid=named2; xsid=secret", "cookie: secret")
+	text := string(must(os.ReadFile(sent.Name())))
+	if strings.Contains(text, "secret") || !strings.Contains(text, "named1") || !strings.Contains(text, "named2") {
+		t.Errorf("Envoy has sent %q", text)
+	}
+}
+
+func TestFixedCostsHoldInEveryState(t *testing.T) {
+	s := start(t, file("endpoint_id: api, match: [{path: /export, methods: [POST], cost: 5}, {path_prefix: /files}], cost: 2, "+daily(9)+failOpen))
+	inEveryState(s, func(bool) {
+		s.statuses("200 429", "POST /export")
+		s.statuses("200 200 429", "/files/a")
+		s.statuses("200", "/export")
+	})
+}
+
+const login = "endpoint_id: login, match: {path: /login}, before_auth: true, " + perAddress +
+	"cost: {response_status: [401, 403], estimate: 1}, sliding_window: {limit: 5, window: 10min}"
+
+func TestOf100ParallelWrongPasswords5AreChecked(t *testing.T) {
+	s := start(t, file(login+", block_for: 1h, response: {headers: false}"))
+	for i := range 8 { // Right ones are free.
+		if r := s.want("200", "/login"); r.header.Get("X-Ratelimit-Limit") != "" {
+			t.Errorf("the numbers show: %v", r.header)
+		}
+		s.awaitMetric(fmt.Sprint(`ratelimit_decisions_total{answer="ok".*"login".*} `, 2*(i+1)))
+	}
+	var checked atomic.Int64
+	var clients sync.WaitGroup
+	for range 100 {
+		clients.Go(func() {
+			if s.send("/login", "x-status: 401").status == http.StatusUnauthorized {
+				checked.Add(1)
+			}
+		})
+	}
+	clients.Wait()
+	if checked.Load() != 5 {
+		t.Errorf("%d wrong passwords are checked, want 5", checked.Load())
+	}
+
+	r := s.want("429", "/login")
+	if wait := must(strconv.Atoi(r.header.Get("Retry-After"))); wait < 3000 || wait > 3600 || r.header.Get("X-Ratelimit-Remaining") != "" {
+		t.Errorf("got %v, want a retry-after of up to an hour and no numbers", r.header)
+	}
+	s.want("401", "/login", "x-status: 401", from+"192.0.2.1")
+
+	bucket := []string{"bucket", "--redis", s.redis.URL(), "endpoint_id=login", "client=127.0.0.1"}
+	if out, _, err := s.run(bucket...); !strings.Contains(out, "login: blocked for another") || err != nil {
+		t.Errorf("bucket says %s, %v", out, err)
+	}
+	if out, _, err := s.run(append(bucket, "--reset")...); strings.Contains(out, "blocked") || err != nil {
+		t.Errorf("bucket --reset says %s, %v", out, err)
+	}
+	s.want("200", "/login")
+
+	s.redis.Kill()
+	s.wantUnavailable("/login")
+	s.killService()
+	s.wantUnavailable("/login")
+}
+
+func TestALoginThatFailsOpenIsProtectedWithoutRedisAndWithoutTheService(t *testing.T) {
+	s := start(t, file(login+", block_for: 1h"+failOpen))
+	s.redis.Kill()
+	for i := range 8 {
+		s.want("200", "/login")
+		s.awaitMetric(fmt.Sprint(`ratelimit_emergency_total{.*"login".*"admitted".*} `, 2*(i+1)))
+	}
+	for i := range 5 {
+		s.want("403", "/login", "x-status: 403")
+		s.awaitMetric(fmt.Sprint(`ratelimit_emergency_total{.*"login".*"admitted".*} `, 16+2*(i+1)))
+	}
+	if r := s.want("429, 429", "/login"); must(strconv.Atoi(r.header.Get("Retry-After"))) < 3000 {
+		t.Errorf("got %v, want to be blocked for an hour", r.header)
+	}
+	s.killService()
+	s.statuses("200 200 200 200 200 429", "/login")
+}
+
+func TestAFailedGRPCLoginCounts(t *testing.T) {
+	s := start(t, file("endpoint_id: login, match: {path_prefix: /private}, before_auth: true, cost: {response_status: 401, estimate: 1}, "+daily(2)))
+	for _, want := range []string{"16", "16", "8"} {
+		if got := s.grpcStatus("/private/Login"); got != want {
+			t.Errorf("grpc-status %q, want %q", got, want)
+		}
+	}
+	s.awaitMetric(`ratelimit_policy_tokens_total{.*} 2`)
+	s.want("429", "/private")
+}
+
+func TestAnEstimateIsSettled(t *testing.T) {
+	for _, source := range []string{"response_header: x-used", "response_metadata: 'llm:tokens'"} {
+		s := start(t, file("endpoint_id: chat, cost: {"+source+", times: 100, estimate: 20}, fixed_window: {limit: 200, window: 12mo}"+failOpen))
+		wantLeft := func(want int) {
+			t.Helper()
+			lab.Eventually(t, fmt.Sprint(want, " left"), func() bool {
+				out, _, _ := s.run("bucket", "--redis", s.redis.URL(), "endpoint_id=chat")
+				return strings.Contains(out, fmt.Sprintf(" %d of 200", want))
+			})
+		}
+		s.want("200 180", "/", "x-used: 0.75")
+		wantLeft(125)
+		s.want("200 105", "/", "x-used: 0.071")
+		wantLeft(117)
+		s.want("200 97", "/", "x-used: 0")
+		wantLeft(117)
+		for _, left := range []int{97, 77, 57, 37, 17} { // Streams that are cancelled, and so report nothing.
+			s.want(fmt.Sprint("200 ", left), "/", "x-hold: yes").Close()
+		}
+		s.want("429", "/")
+		s.killService()
+		s.statuses(strings.Repeat("200 ", 10)+"429", "/")
+	}
+}
+
+func TestA429HasTheBodyOfItsPolicy(t *testing.T) {
+	const json, text = `{"error": "100% used: %REQ(x)%"}`, "Slow down, <b>please</b>."
+	s := start(t, file(
+		"endpoint_id: json, match: {path: /json}, response: {body: '"+json+"'}, "+daily(1)+failOpen,
+		"endpoint_id: text, match: {path: /text}, response: {body: '"+text+"'}, always: deny"))
+	check := func() {
+		s.statuses("200", "/json")
+		for path, want := range map[string]string{"/json": "application/json " + json, "/text": "text/plain; charset=utf-8 " + text} {
+			r := s.want("429", path)
+			if got := strings.Join(r.header.Values("Content-Type"), ",") + " " + string(must(io.ReadAll(r.body))); got != want {
+				t.Errorf("got %s, want %s", got, want)
+			}
+		}
+	}
+	check()
+	s.redis.Kill()
+	check()
+	s.killService() // Envoy's own 429 has no such body.
+	s.statuses("200 429", "/json")
+}
