@@ -199,14 +199,16 @@ func TestInto_ChainedListenersChargeOnce(t *testing.T) {
 }
 
 func TestInto_AListenerWithoutClientAddressesIsStillLimited(t *testing.T) {
-	s := newSite(t, file("endpoint_id: all, "+perAddress+daily(2)+", fail_mode: fail_open"))
-	s.serve(bootstrapOf(staticCluster("internal", "{envoy_internal_address: {server_listener_name: internal}}", ""),
-		httpListener{route: "cluster: internal"},
-		httpListener{fields: "name: internal, internal_listener: {},", manager: "use_remote_address: true,"},
-	), "--listener", "internal")
-	s.want("200 1, 200 0, 429", "/")
-	s.killService()
-	s.want("200, 200, 429", "/")
+	for _, manager := range []string{"use_remote_address: true,", "use_remote_address: true, xff_num_trusted_hops: 3,"} {
+		s := newSite(t, file("endpoint_id: all, "+perAddress+daily(2)+", fail_mode: fail_open"))
+		s.serve(bootstrapOf(staticCluster("internal", "{envoy_internal_address: {server_listener_name: internal}}", ""),
+			httpListener{route: "cluster: internal"},
+			httpListener{fields: "name: internal, internal_listener: {},", manager: manager},
+		), "--listener", "internal")
+		s.want("200 1, 200 0, 429", "/")
+		s.killService()
+		s.want("200, 200, 429", "/")
+	}
 }
 
 func TestInto_TheAdminInterfaceAndTheServiceStayReachable(t *testing.T) {

@@ -149,7 +149,8 @@ func (s *stage) bucketConfig(b *bucket) (entries []string, descriptor string) {
 
 // fallbackKey returns the actions for a key that no service normalizes, and the entries that match any of their values.
 func (s *stage) fallbackKey(r *rule, k match.Key) (actions []string, entries string) {
-	if k.Source == match.ClientAddress && s.address == remoteAddress {
+	// Envoy drops a descriptor with masked_remote_address if the request has no IP address.
+	if k.Source == match.ClientAddress && s.address == remoteAddress && !s.mayLackIP {
 		// In CEL, the address has a port, which is 0 if it comes from x-forwarded-for. All IPv4-mapped ones are in one /64.
 		return []string{
 			"masked_remote_address: {v4_prefix_mask_len: 32, v6_prefix_mask_len: 64}",

@@ -46,6 +46,8 @@ type chain struct {
 	send  Send
 	// address is the format of the client's address.
 	address string
+	// mayLackIP is true on a pipe or an internal listener, where only a header can give a request an IP address.
+	mayLackIP bool
 	// payloads are the values of payload_in_metadata in the jwt_authn filter.
 	payloads []string
 	// isConsumed tells whether a filter may remove a header that the client has to send, such as a credential. The

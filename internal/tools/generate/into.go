@@ -98,17 +98,20 @@ typed_config:
 
 // addressFormat returns the format of a client address that the client cannot forge.
 func addressFormat(l *listener, m *manager) string {
-	// Without an IP address, the fallback would drop the descriptor for remoteAddress, and limit nothing.
-	at := l.addresses()[0]
-	hasIP := at.pipe == "" && at.internal == "" || l.readsPROXY()
 	switch {
-	case m.trustsProxies() || isTrue(m.config, "use_remote_address") && hasIP:
+	case m.trustsProxies() || isTrue(m.config, "use_remote_address") && l.hasIP():
 		return remoteAddress
 	case l.readsPROXY():
 		return proxiedAddress
 	default:
 		return directAddress
 	}
+}
+
+// hasIP tells whether each connection has an IP address.
+func (l *listener) hasIP() bool {
+	at := l.addresses()[0]
+	return at.pipe == "" && at.internal == "" || l.readsPROXY()
 }
 
 // trustsProxies tells whether the user has set a header from which the manager takes the client's address.
@@ -121,7 +124,7 @@ func (m *manager) trustsProxies() bool {
 func (g *Generator) intoManager(l *listener, m *manager) error {
 	m.uninstall()
 	c := g.newChain()
-	c.address = addressFormat(l, m)
+	c.address, c.mayLackIP = addressFormat(l, m), !l.hasIP()
 	if c.address == proxiedAddress {
 		network := ensureList(m.filterChain, "filters")
 		network.Content = slices.Insert(network.Content, 0, parseGenerated(notePROXYClient))

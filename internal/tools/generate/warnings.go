@@ -39,11 +39,10 @@ func (g *Generator) warnOfReplaced(l *listener) {
 // Effects are those of that filter and the later ones.
 func (c *chain) warnOfAuthentication(l *listener, first *yaml.Node, effects *headerEffects) {
 	name := getText(first, "name")
-	isClaim := func(a match.Attribute) bool { return a.Source == match.Claim }
 	for _, r := range c.rules {
 		attributes := r.spec.Attributes()
 		limitsAddresses := len(r.Limits) > 0 && r.spec.HasKey(match.ClientAddress)
-		if limitsAddresses && !r.spec.SaysBeforeAuth && !slices.ContainsFunc(attributes, isClaim) {
+		if limitsAddresses && !r.spec.SaysBeforeAuth && !slices.ContainsFunc(attributes, match.Attribute.NeedsAuth) {
 			c.warn("%s:%d: %s does not count requests that the filter %s rejects, such as wrong passwords: "+
 				"write before_auth: true to count them, or before_auth: false", r.File, r.Line, r.Endpoint.ID, name)
 		}
