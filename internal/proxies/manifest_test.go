@@ -2,8 +2,12 @@ package proxies
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 func TestSelect_KeepsTheManifestWithinAHeaderOfEnvoy(t *testing.T) {
@@ -24,5 +28,23 @@ func TestCompare_NamesNoValueOfAHeader(t *testing.T) {
 	gaps := sidecar(load(t, key)).Compare(load(t, strings.Replace(key, "/a", "/b", 1)).Domain("mesh")).Gaps
 	if got := fmt.Sprint(gaps); got != "[{key does not call the service for /b}]" {
 		t.Errorf("the gaps are %s", got)
+	}
+}
+
+// Running proxies send these hashes. If a change of a struct changes them, an upgrade makes every proxy look stale.
+func TestHash_StaysAsItWasReleased(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "policies.yaml")
+	const policies = `{domain: mesh, policies: [{endpoint_id: a, fail_mode: fail_open, token_bucket: {rate: 1/s},
+  match: {path: "/a/{b}", headers: {c: {wildcard: "d*"}}}, except: {client_address: 10.0.0.0/8},
+  per: {e: {header: f}}, cost: {response_header: g, estimate: 1}}]}`
+	if err := os.WriteFile(file, []byte(policies), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	set, err := policy.Load(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := Hash(set.Domain("mesh"))+" "+OutageHash(set.Domain("mesh")), "8586ce6853 0ad9545c26"; got != want {
+		t.Errorf("the hashes are %s, want %s", got, want)
 	}
 }

@@ -73,6 +73,7 @@ func (l *linter) generated(r *route) {
 				", so every request lacks its claims")
 		}
 		l.placement(r, s, where)
+		l.readers(r, s, where)
 		l.end(r, s, where)
 		l.guards(r, s, where, l.stale(r.listener, s, stages))
 	}
@@ -173,6 +174,20 @@ func (l *linter) placement(r *route, s stage, where string) {
 	if i := slices.IndexFunc(behind, authenticates); i >= 0 && s.name == match.Late {
 		l.warn("generated/order", where, s.filter+" is in front of "+behind[i].GetName()+
 			", so it counts requests by headers that are not verified yet")
+	}
+}
+
+// readers finds attributes that a filter in front of a stage has to read for it, and that none does.
+func (l *linter) readers(r *route, s stage, where string) {
+	for _, e := range s.request.entries {
+		a := match.ParseKey(e.key)
+		needsReader := a.Source == match.Query || a.Source == match.Cookie || a.Source == match.ClaimValues
+		isReader := func(f *hcmv3.HttpFilter) bool {
+			return r.mentions(f, e.key) && !limiting.MatchString(typeOf(f)) && !mutating.MatchString(typeOf(f))
+		}
+		if needsReader && !slices.ContainsFunc(r.filters[:s.position], isReader) {
+			l.fail("generated", where, "no filter reads the "+a.String()+" for "+s.filter+", so every request lacks it")
+		}
 	}
 }
 

@@ -37,6 +37,14 @@ policies:
 - {endpoint_id: chat, match: {path: /chat}, per: {user: {header: x-user, if_missing: skip}}, cost: {response_header: x-used},
    fixed_window: {limit: 99, window: 1h}, fail_mode: fail_closed}
 `
+	language = bothModes + `- {endpoint_id: exports, match: [{path: "/users/{id}/export", cost: 5}, {path_prefix: "/users/{id}/files", query: {format: pdf}}],
+   except: [{claims: {realm.roles: admin}}, {client_address: 10.0.0.0/8}], per: {user: {path_param: id}},
+   sliding_window: {limit: 100, window: 1h}, fail_mode: fail_open}
+- {endpoint_id: login, match: {path: /login, headers: {user-agent: {wildcard: "*bot*"}}}, before_auth: true, per: {client: client_address},
+   cost: {response_status: [401], estimate: 1}, sliding_window: {limit: 5, window: 1h}, block_for: 1h, fail_mode: fail_closed}
+- {endpoint_id: keys, per: {a: {query: key}, b: {cookie: sid}, c: host, d: {metadata: "auth:user"}, e: {jwt_claim: org.id}},
+   cost: {response_metadata: "llm:tokens", times: 100, estimate: 20}, fixed_window: {limit: 99, window: 1h}, fail_mode: fail_open}
+`
 )
 
 // generated returns all kinds of output. The user's file has what hand-written limits get wrong.
@@ -72,6 +80,7 @@ func TestRun_AcceptsGeneratedFiles(t *testing.T) {
 		"only headers": edited(t, bothModes, "client_address", "{header: x-client}"),
 		"all features": edited(t, allFeatures, "LONG", strings.Repeat("long", 25)),
 		"two stages":   twoStages,
+		"language":     language,
 		"both closed":  edited(t, twoStages, "fail_open", "fail_closed"),
 	} {
 		set := load(t, policies)
@@ -148,7 +157,7 @@ func TestRun_FindsEachGeneratedFilterThatWasRemoved(t *testing.T) {
 	for kind, file := range generated(t, set) {
 		for suffix, want := range map[string]string{
 			".note": "generated", ".early": "generated manifest stale", ".early.fail_closed": "fail-mode", ".early.fail_open": "no-fallback",
-			".keys": "generated", "": "generated", ".fail_closed": "fail-mode", ".fail_open": "no-fallback", ".response": "generated",
+			".facts": "generated", "": "generated", ".fail_closed": "fail-mode", ".fail_open": "no-fallback", ".response": "generated",
 			".cleanup": "generated",
 		} {
 			got, err := run(t, set, rearranged(t, file, suffix, remove))
@@ -157,6 +166,12 @@ func TestRun_FindsEachGeneratedFilterThatWasRemoved(t *testing.T) {
 					t.Errorf("%s without %q: %s finds nothing: %v %+v", kind, suffix, check, err, got.Results)
 				}
 			}
+		}
+	}
+	set = load(t, language)
+	for kind, file := range generated(t, set) {
+		for _, suffix := range []string{".pick", ".claims"} {
+			finds(t, kind+", without "+suffix, set, rearranged(t, file, suffix, remove), "generated")
 		}
 	}
 	set = load(t, "{domain: mesh, policies: [{endpoint_id: a, per: {client: client_address}, token_bucket: {rate: 1/s}, fail_mode: fail_closed}]}")
@@ -171,7 +186,7 @@ func TestRun_FindsGeneratedFiltersThatWereMoved(t *testing.T) {
 	files := generated(t, set)
 	finds(t, "nothing", set, rearranged(t, files["edge"], "", moveBy(0)), "")
 	for _, kind := range []string{"edge", "istio"} {
-		finds(t, kind+", a guard ahead of its filter", set, rearranged(t, files[kind], ".fail_closed", moveBy(-1)), "fail-mode generated")
+		finds(t, kind+", a guard ahead of its filter", set, rearranged(t, files[kind], ".fail_closed", moveBy(-2)), "fail-mode generated")
 		finds(t, kind+", the cleanup ahead of a guard", set, rearranged(t, files[kind], ".cleanup", moveBy(-2)), "generated")
 	}
 	finds(t, "the note behind the first stage", set, rearranged(t, files["edge"], ".note", moveBy(1)), "generated")
@@ -187,7 +202,7 @@ func TestRun_FindsGeneratedFiltersThatWereMoved(t *testing.T) {
 		finds(t, "authentication ahead of "+suffix, set, rearranged(t, files["edge"], suffix, insert("basic_auth.v3.BasicAuth")), "generated")
 	}
 	finds(t, "a stage twice", set, rearranged(t, files["edge"], ".fail_closed", func(list []any, i int) []any {
-		return slices.Insert(list, i+2, list[i-1], list[i], list[i+1])
+		return slices.Insert(list, i+2, list[i-2], list[i-1], list[i], list[i+1])
 	}), "two-filters")
 }
 
