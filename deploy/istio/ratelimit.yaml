@@ -71,7 +71,7 @@ spec:
             authority: ratelimit
             initial_metadata:
             - header: {key: x-ratelimit-proxy, value: "%HOSTNAME%"}
-            - header: {key: x-ratelimit-generated, value: eyJkb21haW4iOiJpc3RpbyIsImhhc2giOiJmNDcxZjlhMmE5Iiwib3V0YWdlIjoiOTUxOTkzZDIxYiIsImF0dHJpYnV0ZXMiOlsiaGVhZGVyLngtdGVuYW50Il0sImxhdGUiOnsiYWxsIjp0cnVlfX0}
+            - header: {key: x-ratelimit-generated, value: eyJkb21haW4iOiJpc3RpbyIsImhhc2giOiJiOGEwNGVmZDVlIiwib3V0YWdlIjoiNGU5ZmIxM2ZiOSIsImF0dHJpYnV0ZXMiOlsiaGVhZGVyLngtdGVuYW50Il0sImxhdGUiOnsiYWxsIjp0cnVlfX0}
         common_lb_config: {healthy_panic_threshold: {value: 0}}
   - applyTo: HTTP_FILTER
     match:
@@ -109,23 +109,6 @@ spec:
     patch:
       operation: INSERT_BEFORE
       value:
-        name: ratelimit.generated.keys # Tells the guards which optional keys the request has.
-        typed_config:
-          "@type": type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
-          mutations:
-            request_mutations:
-            - append: {header: {key: x-ratelimit-own-has-late-0, value: "%CEL(('x-tenant' in request.headers ? request.headers['x-tenant'] : '') in [''] ? '' : 'yes')%"}}
-  - applyTo: HTTP_FILTER
-    match:
-      context: GATEWAY
-      listener:
-        filterChain:
-          filter:
-            name: envoy.filters.network.http_connection_manager
-            subFilter: {name: envoy.filters.http.router}
-    patch:
-      operation: INSERT_BEFORE
-      value:
         name: ratelimit.generated # Describes the request to the service.
         typed_config:
           "@type": type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit
@@ -139,7 +122,7 @@ spec:
           rate_limits:
           - actions:
             - generic_key: {descriptor_key: ratelimit.request, descriptor_value: "late"}
-            - generic_key: {descriptor_key: generated, descriptor_value: "f471f9a2a9"}
+            - generic_key: {descriptor_key: generated, descriptor_value: "b8a04efd5e"}
             - request_headers: {descriptor_key: method, header_name: "x-ratelimit-own-method", skip_if_absent: true}
             - request_headers: {descriptor_key: host, header_name: "x-ratelimit-own-host", skip_if_absent: true}
             - request_headers: {descriptor_key: path, header_name: "x-ratelimit-own-path", skip_if_absent: true}
@@ -173,6 +156,23 @@ spec:
     patch:
       operation: INSERT_BEFORE
       value:
+        name: ratelimit.generated.facts # Tells the guards what they cannot test themselves.
+        typed_config:
+          "@type": type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
+          mutations:
+            request_mutations:
+            - append: {header: {key: x-ratelimit-own-late-0, value: "%CEL('x-ratelimit-own-late' in request.headers ? '' : (!(('x-tenant' in request.headers ? request.headers['x-tenant'] : '') in ['']) ? 'yes' : ''))%"}}
+  - applyTo: HTTP_FILTER
+    match:
+      context: GATEWAY
+      listener:
+        filterChain:
+          filter:
+            name: envoy.filters.network.http_connection_manager
+            subFilter: {name: envoy.filters.http.router}
+    patch:
+      operation: INSERT_BEFORE
+      value:
         name: ratelimit.generated.fail_closed # Makes the 503 of the policies that fail closed.
         typed_config:
           "@type": type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC
@@ -186,7 +186,7 @@ spec:
               ratelimit.generated.undecided:
                 permissions: [{header: {name: "x-ratelimit-own-late", present_match: false}}]
                 principals:
-                - header: {name: "x-ratelimit-own-has-late-0", present_match: true}
+                - header: {name: "x-ratelimit-own-late-0", present_match: true}
                 condition: {select_expr: {operand: {ident_expr: {name: xds}}, field: cluster_name, test_only: true}}
   - applyTo: HTTP_FILTER
     match:

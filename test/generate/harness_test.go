@@ -37,6 +37,7 @@ type stack struct {
 	edge     client
 	policies string // the path
 	config   string // what was generated
+	envoy    string // the address of its admin interface
 	service  *lab.Service
 	redis    *lab.Server
 	issuer   *standin.Issuer
@@ -106,7 +107,7 @@ func (o setup) start(t *testing.T, policies string) *stack {
 	if err != nil {
 		t.Fatalf("generate: %v\n%s", err, stderr)
 	}
-	s.config = config
+	s.config, s.envoy = config, addrs[2]
 	lab.NewEnvoy(t, lab.EnvoyConfig{Config: write("envoy.yaml", config), Admin: addrs[2]})
 	return s
 }

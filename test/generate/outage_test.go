@@ -3,8 +3,12 @@ package generate_test
 import (
 	"fmt"
 	"io"
+	"net/http"
+	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/honestlimit/ratelimit/internal/lab"
 )
 
 func (c client) wantUnavailable(request string, headers ...string) {
@@ -27,8 +31,8 @@ func (c client) wantUntouched(path string) {
 
 func TestFailureModeDenyMakesThe503IfAllThatIsAskedAboutFailsClosed(t *testing.T) {
 	s := setup{flags: []string{"--send", "matching"}}.start(t, policyFile("closed.yaml"))
-	if !strings.Contains(s.config, "failure_mode_deny: true") || strings.Contains(s.config, "RBAC") {
-		t.Errorf("want failure_mode_deny and no rbac filter:\n%s", s.config)
+	if !strings.Contains(s.config, "failure_mode_deny: true") {
+		t.Errorf("want failure_mode_deny:\n%s", s.config)
 	}
 	s.wantUntouched("/closed")
 	s.want("200 9", "/closed")
@@ -40,6 +44,27 @@ func TestFailureModeDenyMakesThe503IfAllThatIsAskedAboutFailsClosed(t *testing.T
 		s.wantUntouched("/closed")
 		s.want("200", "/closedx")
 	}
+	stats := string(must(lab.Get(t.Context(), http.DefaultClient, "http://"+s.envoy+"/stats?filter=rbac.*denied$")))
+	if !strings.Contains(stats, "denied: 0") || regexp.MustCompile(`denied: [1-9]`).MatchString(stats) {
+		t.Errorf("the rbac filter must have made none of these responses:\n%s", stats)
+	}
+}
+
+func TestManyPoliciesWithTheirOwnHostAndPathKeepTheirFailModes(t *testing.T) {
+	policies := "domain: mesh\npolicies:\n"
+	for i := range 120 {
+		policies += fmt.Sprintf("- {endpoint_id: p%d, match: {hosts: [t%[1]d.test], path_prefix: /s%[1]d}, per: {client: client_address}, "+
+			"sliding_window: {limit: 1, window: 1d}, fail_mode: %s}\n", i, []string{"fail_open", "fail_closed"}[i%2])
+	}
+	s := start(t, policies)
+	s.killService()
+	for i := range 120 {
+		client := fmt.Sprintf("%s10.0.0.%d", from, i)
+		s.want("200, 200", fmt.Sprintf("t%d.test/s%d", i, i+1), client)
+		s.want("200, 200", fmt.Sprintf("t%d.test:80/x/s%[1]d", i), client)
+		s.want([]string{"200, 429", "503"}[i%2], fmt.Sprintf("T%d.test.:80/S%[1]d/x", i), client)
+	}
+	s.want("503", "t1.test/x/../s1")
 }
 
 func TestAUserKeepsTheirFailModeBesideAPolicyForGuests(t *testing.T) {

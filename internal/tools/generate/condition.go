@@ -176,11 +176,15 @@ func isSmall(expression string) bool {
 	return size <= 90
 }
 
+func hostExpression(host string) string {
+	return strings.ReplaceAll(regexp.QuoteMeta(host), `\*`, `\C*`)
+}
+
 // hostTests accept the hosts in any case, with a final dot and with a port.
 func hostTests(hosts []string) clause {
 	expressions := make([]string, len(hosts))
 	for i, host := range hosts {
-		expressions[i] = strings.ReplaceAll(regexp.QuoteMeta(host), `\*`, `\C*`)
+		expressions[i] = hostExpression(host)
 	}
 	return packed(hostHeader, "(?i)", expressions, `\.?(?::\C*)?`, func(i int) (tests clause) {
 		name, isWildcard := strings.CutPrefix(hosts[i], "*")
@@ -216,6 +220,14 @@ type pathPattern struct {
 	isPrefix bool
 }
 
+// ending returns the regular expression for what may follow the text.
+func (p pathPattern) ending() string {
+	if p.isPrefix {
+		return `(?:/\C*)?`
+	}
+	return "/?"
+}
+
 // plainTests accept the paths as they are written, in any case and with a final slash.
 func plainTests(paths []pathPattern) (tests clause) {
 	for _, isPrefix := range []bool{true, false} {
@@ -226,9 +238,9 @@ func plainTests(paths []pathPattern) (tests clause) {
 		for i, p := range some {
 			expressions[i] = templateExpression(p.text)
 		}
-		after, below := "/?", exact
+		after, below := pathPattern{isPrefix: isPrefix}.ending(), exact
 		if isPrefix {
-			after, below = `(?:/\C*)?`, prefix
+			below = prefix
 		}
 		tests = append(tests, packed(pathHeader, "(?i)", expressions, after, func(i int) clause {
 			if literal, _, isTemplate := strings.Cut(some[i].text, "{"); isTemplate {

@@ -16,10 +16,15 @@ import (
 
 // fact returns the private header that has the value of a CEL expression, unless that is empty.
 func (s *stage) fact(cel string) (header string) {
-	if !slices.Contains(s.facts, cel) {
-		s.facts = append(s.facts, cel)
+	return s.formatted(fmt.Sprintf("%%CEL(%s in request.headers ? '' : (%s))%%", celString(s.name.MarkHeader()), cel))
+}
+
+// formatted returns the private header that has the value of a format string.
+func (s *stage) formatted(format string) (header string) {
+	if !slices.Contains(s.facts, format) {
+		s.facts = append(s.facts, format)
 	}
-	return s.factHeader(slices.Index(s.facts, cel))
+	return s.factHeader(slices.Index(s.facts, format))
 }
 
 func (s *stage) factHeader(i int) string { return fmt.Sprintf("%s-%d", s.name.MarkHeader(), i) }
@@ -30,9 +35,8 @@ func (s *stage) holds(cel string) test { return present(s.fact(cel + " ? 'yes' :
 // factNotes returns the filter that evaluates the facts, if there are any.
 func (s *stage) factNotes() []string {
 	var mutations []string
-	for i, cel := range s.facts {
-		mutations = append(mutations, noteHeader(s.factHeader(i),
-			fmt.Sprintf("%%CEL(%s in request.headers ? '' : (%s))%%", celString(s.name.MarkHeader()), cel)))
+	for i, format := range s.facts {
+		mutations = append(mutations, noteHeader(s.factHeader(i), format))
 	}
 	if mutations == nil {
 		return nil

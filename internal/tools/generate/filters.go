@@ -197,12 +197,10 @@ func (s *stage) suffix() string {
 }
 
 func (s *stage) filters() []string {
-	if s.deniesOnError() {
-		return []string{s.rateLimit()}
-	}
 	s.facts = nil // The guards add those that they test.
+	// This guard stays beside failure_mode_deny, for an OK from a service that is too old to know the descriptor.
 	guards := []string{s.failClosed()}
-	if open := s.failing(limit.FailOpen); len(open) > 0 {
+	if open := s.failing(limit.FailOpen); len(open) > 0 && !s.deniesOnError() {
 		guards = append(guards, s.failOpen(open))
 	}
 	noted := s.factNotes()
@@ -332,13 +330,10 @@ func (c *chain) manifest() *proxies.Manifest {
 
 // mapper returns the local reply mapper that makes the JSON 503.
 func (c *chain) mapper() string {
-	var causes []string
-	for _, s := range c.stages() {
-		if s.deniesOnError() { // The error of another ratelimit filter has the same details, and by default the status 500.
-			causes = append(causes, "response.code_details == 'rate_limiter_error' && response.code == 503")
-		} else {
-			causes = append(causes, "response.code_details.startsWith('rbac_access_denied_matched_policy["+Name+"')")
-		}
+	cause := "response.code_details.startsWith('rbac_access_denied_matched_policy[" + Name + "')"
+	if slices.ContainsFunc(c.stages(), (*stage).deniesOnError) {
+		// The error of another ratelimit filter has the same details, and by default the status 500.
+		cause += " || response.code_details == 'rate_limiter_error' && response.code == 503"
 	}
 	return fmt.Sprintf(`filter:
   extension_filter:
@@ -348,5 +343,5 @@ func (c *chain) mapper() string {
       expression: %s
 status_code: 503
 body_format_override: {json_format: {detail: rate limiter unavailable}}`,
-		Name, extensions, quote(strings.Join(slices.Compact(causes), " || ")))
+		Name, extensions, quote(cause))
 }

@@ -57,6 +57,17 @@ func TestAThousandPoliciesTakeLessThan100kB(t *testing.T) {
 	}
 }
 
+func TestAThousandPoliciesWithTheirOwnHostAndPathFitKubectlApply(t *testing.T) {
+	var policies []string
+	for i := range 1000 {
+		policies = append(policies, fmt.Sprintf("match: {hosts: [t%d.example.com], path_prefix: /api/s%[1]d}, per: {client: client_address}, "+
+			"token_bucket: {rate: %d/s}, fail_mode: %s", i, 10+i, []string{"fail_open", "fail_closed"}[i%2]))
+	}
+	if text, err := fragmentFor(t, 0, policies...); err != nil || len(text) > 200_000 {
+		t.Errorf("%d bytes, %v", len(text), err)
+	}
+}
+
 func TestPoliciesThatEnvoyCannotEnforceAreRejected(t *testing.T) {
 	for want, policies := range map[string][]string{
 		"has match or per": {hourly + "descriptor: [{key: a}]"},

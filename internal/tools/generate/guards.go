@@ -14,8 +14,8 @@ import (
 // almost nothing while the service is up. They cover at least the requests that the service would, and an exemption
 // lifts at most what it would there.
 
-// deniesOnError tells whether every request that the stage asks about fails closed, so that failure_mode_deny can take
-// the place of the guards.
+// deniesOnError tells whether every request that the stage asks about fails closed, so that failure_mode_deny can make
+// the 503.
 func (s *stage) deniesOnError() bool {
 	if len(s.gateways) > 0 && s.uses(match.MTLSIdentity) {
 		return false
@@ -107,8 +107,46 @@ func (s *stage) covered(rules []*rule) (all []*coverage) {
 	}
 	all = merged(all, func(c *coverage) any { return []any{c.hosts, c.rest, c.cost, c.paths == nil} },
 		func(into, c *coverage) { into.paths = append(into.paths, c.paths...) })
-	return merged(all, func(c *coverage) any { return []any{c.paths, c.rest, c.cost, c.hosts == nil} },
+	all = merged(all, func(c *coverage) any { return []any{c.paths, c.rest, c.cost, c.hosts == nil} },
 		func(into, c *coverage) { into.hosts = slices.Concat(into.hosts, c.hosts) })
+	return s.paired(all)
+}
+
+// maxUnpaired bounds the coverages with hosts and paths of their own, each of which takes 1.6 kB.
+const maxUnpaired = 50
+
+// paired merges those if there are more, by testing the host and the path as one text. Every path that is not plain is
+// then covered, on any host.
+func (s *stage) paired(all []*coverage) []*coverage {
+	pairs := filtered(all, func(c *coverage) bool { return c.urlExpressions() != nil })
+	if len(pairs) <= maxUnpaired {
+		return all
+	}
+	all = filtered(all, func(c *coverage) bool { return c.urlExpressions() == nil })
+	urls := map[*coverage][]string{}
+	groups := merged(pairs, func(c *coverage) any { return []any{c.rest, c.cost} },
+		func(into, c *coverage) { urls[into] = append(urls[into], c.urlExpressions()...) })
+	header := s.formatted("%REQ(" + hostHeader + ")%%REQ(" + pathHeader + ")%")
+	for _, c := range groups {
+		tests := packed(header, "(?i)", append(urls[c], c.urlExpressions()...), "", nil)
+		all = append(all, &coverage{rest: slices.Concat(c.rest, condition{append(tests, isPlain.not())}), cost: c.cost})
+	}
+	return all
+}
+
+// urlExpressions returns a regular expression for each host with each plain path. It returns none unless c has both,
+// and all are small.
+func (c *coverage) urlExpressions() (all []string) {
+	for _, host := range c.hosts {
+		for _, p := range c.paths {
+			expression := hostExpression(host) + `\.?(?::[!-.0-~]*)?` + templateExpression(p.text) + p.ending()
+			if !isSmall("(?i)(?:" + expression + ")") {
+				return nil
+			}
+			all = append(all, expression)
+		}
+	}
+	return all
 }
 
 // isOurs returns the condition that neither the early stage nor a gateway has decided a rule for the request.
