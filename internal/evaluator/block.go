@@ -53,7 +53,10 @@ func (p *Plan) applyBlocks(d failure.Decision, start starter) failure.Decision {
 			}
 			if wait > 0 {
 				wait = max(wait, tokens.Result.RetryAfter)
-				tokens.Result = limit.Result{Limit: tokens.Result.Limit, RetryAfter: wait, ResetAfter: wait}
+				tokens.hadRoom = tokens.Result.Allowed
+				tokens.Result = limit.Result{
+					Limit: tokens.Result.Limit, RetryAfter: wait, ResetAfter: wait, ChargedAt: tokens.Result.ChargedAt,
+				}
 			}
 		}
 		return combine(p.Operations)

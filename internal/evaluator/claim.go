@@ -138,10 +138,14 @@ func (c *claim) addIntent(intent Intent) {
 	capped := min(intent.tokens, cmp.Or(p.MaxCost, maxTokens))
 	switch intent.kind {
 	case request:
-		if p.Charging != limit.AfterResponse {
+		if intent.charging(p) != limit.AfterResponse {
 			capped = max(intent.tokens, p.MinCost)
 		}
-		c.request = intent.withTokens(c.request.tokens + capped)
+		if intent.price == nil {
+			c.request = intent.withTokens(c.request.tokens + capped)
+		} else { // A described request is charged once, even if several values of its keys lead to this bucket.
+			c.request = intent.withTokens(max(c.request.tokens, capped))
+		}
 	case report:
 		if p.Charging == limit.AfterResponse {
 			c.report = intent.withTokens(c.report.tokens + capped)

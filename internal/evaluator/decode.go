@@ -22,8 +22,9 @@ type Intent struct {
 	// estimateInFallback is what the fallback limiter has charged for a request whose usage is now reported.
 	estimateInFallback int64
 
-	// isEstimate marks the cost of a request whose usage is reported later. Unlike usage, it has to fit.
-	isEstimate bool
+	// price is the cost field by which a described request has got its tokens. It is nil for any other intent.
+	price *match.Cost
+
 	// isOver marks a request that is counted when it has ended already, so it takes no slot.
 	isOver bool
 	// forShadow marks a release that Envoy sends only because a shadow policy has asked for it.
@@ -52,6 +53,22 @@ func Report(usage uint64) Intent { return Intent{kind: report, tokens: int64(min
 
 // Refund returns tokens that a request was charged and has not used.
 func Refund(tokens uint64) Intent { return Intent{kind: refund, tokens: int64(min(tokens, maxTokens))} }
+
+// charging returns when a request is charged in p. A more specific policy may not share the charge of the one that has
+// matched a described request, so the cost of that one decides whether it is after the response. An estimate has to
+// fit, unlike usage.
+func (i Intent) charging(p *policy.Policy) limit.Charging {
+	switch {
+	case i.price == nil:
+		return p.Charging
+	case i.price.IsReported() && i.price.Estimate == 0:
+		return limit.AfterResponse
+	case i.price.IsReported(), p.Charging == limit.AfterResponse:
+		return limit.IfAdmitted
+	default:
+		return p.Charging
+	}
+}
 
 // Release frees the concurrency slots of the request whose Verdict had this SlotID. It returns false if the number is
 // no slot ID.

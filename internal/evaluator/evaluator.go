@@ -136,8 +136,8 @@ func (ev *Evaluator) decide(ctx context.Context, set *policy.Set, domain string,
 	if len(e.plan.Operations) > 0 {
 		e.Decision = ev.Executor.Execute(ctx, &e.plan)
 	}
+	e.issueReceipt() // This needs the cause as the store has given it, which conclude can change.
 	e.conclude(ev.ShowShadow)
-	e.issueReceipt()
 	if ev.Observe != nil {
 		ev.Observe(ctx, set.Domain(domain), e)
 	}

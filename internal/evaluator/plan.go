@@ -19,7 +19,9 @@ type Operation struct {
 
 	// isUnverified marks a release whose ID may never have held a slot. The fallback limiter cannot check IDs.
 	isUnverified bool
-	claim        *claim
+	// hadRoom is true if only a block has made Result a denial. The store charges a shadow policy even then.
+	hadRoom bool
+	claim   *claim
 }
 
 // Plan has the operations of one call. Those that go to the store have distinct keys.
@@ -154,11 +156,7 @@ func (p *Plan) planTokens(c *claim) {
 			p.inFallback = append(p.inFallback, c.Tokens.Refund(estimate))
 		}
 	case c.request.isSet() && !c.isDenylisted():
-		charging := c.Policy.Charging
-		if c.request.isEstimate {
-			charging = limit.IfAdmitted
-		}
-		c.tokens = p.addLimited(c, c.Tokens.Spend(1, min(spent-refunded, maxTokens), charging))
+		c.tokens = p.addLimited(c, c.Tokens.Spend(1, min(spent-refunded, maxTokens), c.request.charging(c.Policy)))
 	}
 }
 

@@ -29,7 +29,7 @@ func (ev *Evaluator) addRequest(e *Evaluation, set *policy.Set, name string) err
 
 func (e *Evaluation) matchRequest(domain *policy.Domain) error {
 	matches, err := match.IndexOf(domain).Match(&e.Request)
-	if err != nil {
+	if err != nil && slices.ContainsFunc(domain.Policies(), enforcesPath) {
 		return err
 	}
 	for i := range matches {
@@ -39,6 +39,12 @@ func (e *Evaluation) matchRequest(domain *policy.Domain) error {
 	}
 	e.addLists(domain)
 	return nil
+}
+
+// enforcesPath tells whether p is a reason to deny a path that cannot be read.
+func enforcesPath(p *policy.Policy) bool {
+	s := match.SpecOf(p)
+	return s != nil && s.HasPath() && !p.Shadow
 }
 
 // duty is what a call has to do for a policy that covers its request. A request can cause several calls: in two stages,
@@ -79,6 +85,9 @@ func (e *Evaluation) addMatch(domain *policy.Domain, m *match.Match) error {
 	}
 	combinations, err := m.Combinations(&e.Request)
 	if err != nil {
+		if p, _ := match.IndexOf(domain).Policy(m.ID).(*policy.Policy); p.Shadow {
+			return nil
+		}
 		return err
 	}
 	isSure := m.IsSure && combinations.Len() == 1 && !m.Unsent.IsSet()
@@ -123,7 +132,7 @@ func (e *Evaluation) addDerived(r *Rule, m *match.Match, duty duty) {
 	case duty == count:
 		intent = Request(m.Price(&e.Request))
 	}
-	intent.isEstimate = m.Cost.Estimate > 0
+	intent.price = &m.Cost
 	c := e.claims.add(r, intent, e.derived)
 	c.isUnsent, c.isDescribed = isUnsent, true
 	if duty != lift && !isUnsent {

@@ -41,9 +41,10 @@ func (e *Evaluation) receiptLine(c *claim) (line receipt.Line) {
 	p := c.Policy
 	if c.cost != nil && c.hasTokens() {
 		line.Charged, line.ChargedAt = e.charged(c.tokens)
-		if p.Charging == limit.AfterResponse {
+		if e.hasRoom(c.tokens) { // Otherwise it is an exhausted quota, and another one pays for the request.
 			line.Usage = c.cost.Usage
-		} else if line.ChargedAt != 0 {
+		}
+		if line.ChargedAt != 0 {
 			line.Refund = c.cost.Refund
 		}
 	}
@@ -63,7 +64,7 @@ func (e *Evaluation) charged(op *Operation) (tokens, at int64) {
 	if e.Decision.Cause != failure.CauseNone { // The fallback limiter has charged it.
 		return op.Cost, 0
 	}
-	if !op.IsCharged(true, op.Result.Allowed) {
+	if !op.IsCharged(true, op.Result.Allowed || op.hadRoom) {
 		return 0, 0
 	}
 	return op.Cost, op.Result.ChargedAt
@@ -163,8 +164,14 @@ func ruleOf(line *receipt.Line, domain *policy.Domain) Rule {
 	r := Rule{Policy: p, listing: unlisted}
 	r.Tokens, r.Slots = bucketIn(line.Tokens, p.Endpoint), bucketIn(line.Slots, p.Endpoint)
 	r.Slots.Endpoint.Fallback = limit.Rate{} // The fallback limiter counts slots by their own limit.
-	if r.hasTokens() && current != nil && current.Version == line.Version && hasRateLimits(current) {
+	if current == nil || current.Version != line.Version {
+		return r
+	}
+	if r.hasTokens() && hasRateLimits(current) {
 		r.Tokens.Limits, r.Tokens.Endpoint = currentLimits(current, line.Tokens.Limits), &current.Endpoint
+	}
+	if running := cmp.Or(current.Running, current); r.hasSlots() && running.IsRunning() {
+		r.Slots.Limits = running.Limits // An earlier for_at_most could drop the slots of other requests.
 	}
 	return r
 }
@@ -187,8 +194,15 @@ func currentLimits(p *policy.Policy, then []receipt.Limit) []limit.Limit {
 	limits := slices.Clone(p.Limits)
 	for _, l := range then {
 		i := slices.Index(p.Endpoint.LimitNames, l.Name)
-		if l.IsOverridden && i >= 0 && l.Algorithm == limits[i].Algorithm {
+		if !l.IsOverridden || i < 0 || l.Algorithm != limits[i].Algorithm || l.CountsRequests != limits[i].CountsRequests {
+			continue
+		}
+		// No override changes the length of a window, so another length is an edit.
+		hasSameWindow := l.Period == limits[i].Period && l.Calendar.Months == limits[i].Calendar.Months
+		if l.Algorithm == limit.TokenBucket || hasSameWindow {
 			limits[i] = l.Limit
+		} else {
+			limits[i].Capacity = l.Capacity
 		}
 	}
 	return limits

@@ -69,6 +69,95 @@ func TestEnds_GiveTheseOperations(t *testing.T) {
 	}
 }
 
+// played returns whether each request is allowed, and what it leaves. "end N ..." is the call with the receipt of the Nth request.
+func played(t *testing.T, steps ...string) (answers []string) {
+	synctest.Test(t, func(t *testing.T) {
+		store, _ := memstore.New(memstore.Config{})
+		ev := newEvaluator(t, store)
+		var set *policy.Set
+		var receipts []string
+		for _, step := range steps {
+			switch verb, rest, _ := strings.Cut(step, " "); verb {
+			case "load":
+				var err error
+				if set, err = policy.Parse("p.yaml", []byte("{domain: shop, "+rest+"}")); err != nil {
+					t.Fatal(err)
+				}
+			case "wait":
+				pause, _ := time.ParseDuration(rest)
+				time.Sleep(pause)
+			case "end":
+				if receipt := receipts[rest[0]-'1']; receipt != "" {
+					mustEvaluate(t, ev, set, call("ratelimit.receipt="+receipt+rest[1:]))
+				}
+			default:
+				e := mustEvaluate(t, ev, set, call(described+" "+rest))
+				receipts, answers = append(receipts, e.Receipt), append(answers, fmt.Sprint(e.Decision.Allowed, e.Usage.Remaining))
+			}
+		}
+	})
+	return answers
+}
+
+func TestDescribedRequests_AreChargedWhatTheyUse(t *testing.T) {
+	load := func(policies ...string) string {
+		for i := range policies {
+			if !strings.Contains(policies[i], "always") {
+				policies[i] += ", fail_mode: fail_open"
+			}
+			policies[i] = fmt.Sprintf("{endpoint_id: p%d, %s}", i, policies[i])
+		}
+		return "load policies: [" + strings.Join(policies, ", ") + "]"
+	}
+	const (
+		keyed     = "per: {ip: client_address}, "
+		budget    = keyed + "cost: {response_header: x}, "
+		estimated = keyed + "cost: {response_header: x, estimate: 60}, "
+		minutely  = "sliding_window: {limit: 100, window: 1min}"
+		specific  = "descriptor: [{key: endpoint_id, value: p0}, {key: ip, value: 192.0.2.1}], "
+		raised    = ", overrides: [{policy: p0, when: {ip: 192.0.2.1}, limits: {p0: 200}}]"
+	)
+	for name, c := range map[string]struct {
+		steps []string
+		want  string // of the last request
+	}{
+		"once for all values of a shared key": {[]string{
+			load("per: {plan: {query: q, shared: true}}, " + hourly), "get query.q=?q=a&q=b",
+		}, "true 99"},
+		"not in a quota that was exhausted": {[]string{
+			load(budget+"quota: true, "+minutely, budget+"quota: true, fixed_window: {limit: 150, window: 1h}"),
+			"get", "end 1 response_header.x=100", "wait 30s", "get", "end 2 response_header.x=100", "wait 30s", "get",
+		}, "true 100"},
+		"in a more specific policy without charge": {[]string{
+			load(budget+hourly, specific+hourly), "get", "end 1 response_header.x=30", "get",
+		}, "true 70"},
+		"in a more specific policy with after_response": {[]string{
+			load(keyed+"cost: {header: x-pages, refund_header: x}, "+hourly, specific+"charge: after_response, "+hourly),
+			"get", "end 1 response_header.x=5", "get",
+		}, "true 89"},
+		"in a shadow policy that is blocked": {[]string{
+			load(estimated + "shadow: true, block_for: 1h, " + minutely), "get", "get", "wait 1m", "get", "end 3 response_header.x=10",
+			load(estimated + minutely), "get",
+		}, "true 30"},
+		"in a shadow policy beside an exemption": {[]string{
+			load(estimated+"shadow: true, "+hourly, "match: {}, always: admit"), "get", "end 1 response_header.x=10",
+			load(estimated + hourly), "get",
+		}, "true 30"},
+		"under an override and a longer window": {[]string{
+			load(budget+minutely) + raised, "get", load(budget+"sliding_window: {limit: 100, window: 1h}") + raised,
+			"get", "end 2 response_header.x=50", "wait 2m", "end 1 response_header.x=20", "get",
+		}, "true 130"},
+		"a slot under a longer for_at_most": {[]string{
+			load(keyed + "running: {limit: 5, for_at_most: 1s}"), "get", load(keyed + "running: {limit: 5, for_at_most: 1h}"),
+			"get", "wait 1m", "end 1", "get",
+		}, "true 3"},
+	} {
+		if got := played(t, c.steps...); got[len(got)-1] != c.want {
+			t.Errorf("%s: got %q, want %q last", name, got, c.want)
+		}
+	}
+}
+
 func TestARefund_NeverLandsInTheNextWindow(t *testing.T) {
 	for pause, want := range map[time.Duration]int64{59 * time.Minute: 84, 61 * time.Minute: 76} {
 		synctest.Test(t, func(t *testing.T) {

@@ -44,8 +44,7 @@ func NewIndex(specs []*Spec, find func(id string) any) *Index {
 				n.specs = append(n.specs, candidate(i))
 			}
 		}
-		hasPath := func(a Alternative) bool { return a.Path.IsSet() }
-		x.hasPaths = x.hasPaths || slices.ContainsFunc(s.Alternatives, hasPath) || slices.ContainsFunc(s.Except, hasPath)
+		x.hasPaths = x.hasPaths || s.HasPath()
 	}
 	return x
 }
@@ -88,20 +87,19 @@ type Match struct {
 }
 
 // Match returns the specs that cover a request. They are valid until r is reset. A nil index has none.
+// If the path has too many readings, it returns an error, and the specs that cover the request whatever its path is.
 func (x *Index) Match(r *Request) ([]Match, error) {
 	if x == nil {
 		return nil, nil
 	}
-	if err := x.findCandidates(r); err != nil {
-		return nil, err
-	}
+	err := x.findCandidates(r)
 	r.matches, r.holding = r.matches[:0], r.holding[:0]
 	for _, i := range r.candidates {
 		if m, ok := x.specs[i].match(r); ok {
 			r.matches = append(r.matches, m)
 		}
 	}
-	return r.matches, nil
+	return r.matches, err
 }
 
 // findCandidates finds each spec whose host and path may cover the request.
@@ -110,7 +108,7 @@ func (x *Index) findCandidates(r *Request) (err error) {
 	if !x.hasPaths {
 		r.readings = append(r.readings, r.Path)
 	} else if r.readings, err = appendReadings(r.readings, r.Path); err != nil {
-		return err
+		r.readings = r.readings[:0]
 	}
 	x.byHost[""].collect(r)
 	const longestName = 1024 // of a pattern
@@ -122,7 +120,7 @@ func (x *Index) findCandidates(r *Request) (err error) {
 	}
 	slices.Sort(r.candidates)
 	r.candidates = slices.Compact(r.candidates)
-	return nil
+	return err
 }
 
 // collect adds the specs along each reading of the path.

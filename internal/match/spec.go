@@ -141,6 +141,12 @@ func (s *Spec) HasKey(source Source) bool {
 	return slices.ContainsFunc(s.Keys, func(k Key) bool { return k.Source == source })
 }
 
+// HasPath tells whether match or except has a path.
+func (s *Spec) HasPath() bool {
+	hasPath := func(a Alternative) bool { return a.Path.IsSet() }
+	return slices.ContainsFunc(s.Alternatives, hasPath) || slices.ContainsFunc(s.Except, hasPath)
+}
+
 // String shows which requests s covers, as in "POST api.example.com /ocr/** x-plan="free"".
 func (s *Spec) String() string {
 	if s.Except == nil {
