@@ -45,7 +45,8 @@ test: ## Run the main tests, on real Redis and Envoy; needs Go, a C compiler, Py
 	$(GO) test -race -shuffle=on $(PARTS)
 	$(GO) test -run Allocat $(COUNTS) # the race detector allocates, so these tests are built without it
 	$(GO) test -shuffle=on $(LIGHT)
-	$(GO) test ./test/model -run 'TestGeneratedHistories|TestShadow' -steps 4000 # test-all plays more
+	$(GO) test ./test/model -run 'TestGeneratedHistories/redis|TestGeneratedHistories/cache|TestShadow|TestShort' -steps 4000
+	$(GO) test ./test/model -run TestGeneratedHistories/embedded -steps 30000 # test-all plays more on Redis
 
 test-all: test $(BIN)/helm ## Run those, then the slow ones and those that need Docker, Helm, Prometheus, Chromium or namespaces
 	scripts/needs.sh curl ip promtool chromium dockerd docker-compose

@@ -10,15 +10,19 @@ import (
 
 // answer is what the service tells Envoy. Times are in seconds, except for took.
 type answer struct {
-	allowed      bool
-	took         time.Duration
-	failed       string // the gRPC error
-	retryAfter   int64
-	statuses     []status
-	shadowDenied bool
-	slotID       int64
-	first        string   // the policy whose metadata holds
-	all          []string // the policies whose metadata was merged, sorted
+	allowed           bool
+	took              time.Duration
+	failed            string // the gRPC error
+	retryAfter        int64
+	statuses          []status
+	shadowDenied      bool
+	slotID            int64
+	first             string   // the policy whose metadata holds
+	all               []string // the policies whose metadata was merged, sorted
+	body, contentType string
+	// These are for a described request. Mark is the header by which the late stage learns of the early one.
+	receipt, mark string
+	headers       *status // nil if the stage sets no x-ratelimit headers
 }
 
 type status struct {
@@ -33,6 +37,8 @@ type span[T ~int64] struct{ low, high T }
 func (s span[T]) has(n T) bool { return s.low <= n && n <= s.high }
 
 func (s span[T]) with(o span[T]) span[T] { return span[T]{min(s.low, o.low), max(s.high, o.high)} }
+
+func (s span[T]) longer(o span[T]) span[T] { return span[T]{max(s.low, o.low), max(s.high, o.high)} }
 
 func (s span[T]) String() string {
 	if s.low == s.high {
@@ -74,19 +80,42 @@ func (m *model) read(k call, c *claim, s state) (readings []reading) {
 	return readings
 }
 
-// isBlocked checks the answer to a request for which no waiting helps.
-func (a answer) isBlocked() error {
+// wait is the time until c fits. It is 0 for a slot, which can become free at any moment.
+func (c *claim) wait() (wait times) {
+	switch {
+	case c.fits || c.isSlot():
+	case c.impossible():
+		return times{never, never}
+	default:
+		for _, r := range c.readings {
+			wait = wait.longer(r.wait)
+		}
+	}
+	return wait
+}
+
+// left is what the tightest limit of c has left, without any debt.
+func (c *claim) left() span[int64] {
+	left := span[int64]{maxLimit, maxLimit}
+	for _, r := range c.readings {
+		left = span[int64]{min(left.low, r.left.low), min(left.high, r.left.high)}
+	}
+	return left.longer(span[int64]{})
+}
+
+// isBlocked checks the answer to a request for which no waiting helps, because of one of these claims.
+func (a answer) isBlocked(deniers ...claim) error {
 	if a.allowed || a.retryAfter != 0 || a.failed != "" {
 		return errors.New("want a denial without retry-after")
 	}
-	return nil
+	return a.bodyAgrees(deniers)
 }
 
-// agrees checks an answer against settled claims and the policies of each descriptor.
-func (a answer) agrees(k call, all []claim, policies [][]policy) error {
+// agrees checks an answer against settled claims, the policies of each descriptor, and the headers of an earlier stage.
+func (a answer) agrees(k call, all []claim, policies [][]policy, earlier *status) error {
 	claims := enforced(all)
 	switch {
-	case a.failed != "" || len(a.statuses) != len(k.items):
+	case a.failed != "" || len(a.statuses) != len(k.items) && k.http == nil:
 		return errors.New("want a status for each descriptor")
 	case k.ended && slices.ContainsFunc(claims, func(c claim) bool { return c.asks }):
 		return nil // Envoy ignores the answer to a report.
@@ -96,13 +125,29 @@ func (a answer) agrees(k call, all []claim, policies [][]policy) error {
 		return nil
 	}
 	wait := retryAfter(claims)
-	if wait.high == never && a.isBlocked() == nil {
+	if wait.high == never && a.isBlocked(a.deniers(claims)...) == nil {
 		return nil
 	}
 	if !seconds(wait).has(a.retryAfter) {
 		return fmt.Errorf("want retry-after: %v", seconds(wait))
 	}
-	var longest times // of the limits that this request has exhausted
+	if err := a.bodyAgrees(a.deniers(claims)); err != nil {
+		return err
+	}
+	if k.http != nil && !a.headersAgree(claims, earlier) {
+		return fmt.Errorf("the x-ratelimit headers are wrong: %+v, after %+v", a.headers, earlier)
+	}
+	for i, s := range a.statuses {
+		own := filter(claims, func(c claim) bool { return slices.Contains(c.items, i) })
+		if k.http == nil && !s.agrees(own, a.retryAfter, a.exhaustedFor(claims)) {
+			return fmt.Errorf("status %d is wrong", i)
+		}
+	}
+	return a.metadataAgrees(all, policies)
+}
+
+// exhaustedFor is the time until all limits that an allowed request has exhausted have a token again.
+func (a answer) exhaustedFor(claims []claim) (longest times) {
 	for _, c := range filter(claims, func(c claim) bool { return a.allowed && !c.quota && !c.isSlot() }) {
 		for _, r := range c.readings {
 			if r.left.high <= 0 {
@@ -113,26 +158,14 @@ func (a answer) agrees(k call, all []claim, policies [][]policy) error {
 			}
 		}
 	}
-	for i, s := range a.statuses {
-		if !s.agrees(filter(claims, func(c claim) bool { return slices.Contains(c.items, i) }), a.retryAfter, longest) {
-			return fmt.Errorf("status %d is wrong", i)
-		}
-	}
-	return a.metadataAgrees(all, policies)
+	return longest
 }
 
 // retryAfter is the time until all limits and one group of quotas have room.
 func retryAfter(claims []claim) times {
 	longest := func(claims []claim) (wait times) {
 		for _, c := range claims {
-			if c.impossible() && !c.isSlot() {
-				return times{never, never}
-			}
-			for _, r := range c.readings {
-				if !c.fits && !c.isSlot() {
-					wait = times{max(wait.low, r.wait.low), max(wait.high, r.wait.high)}
-				}
-			}
+			wait = wait.longer(c.wait())
 		}
 		return wait
 	}
@@ -144,19 +177,23 @@ func retryAfter(claims []claim) times {
 		}
 	}
 	limits := longest(filter(claims, func(c claim) bool { return !c.quota }))
-	return times{max(limits.low, first.low), max(limits.high, first.high)}
+	return limits.longer(first)
 }
 
-// agrees checks that s has the numbers of the limit that denies for longest, or of the one with the least left.
+// agrees checks the status of a descriptor with these claims.
 func (s status) agrees(claims []claim, retryAfter int64, longest times) bool {
 	if s.allowed == slices.ContainsFunc(claims, func(c claim) bool { return !c.fits }) {
 		return false
 	}
-	i := slices.IndexFunc(claims, func(c claim) bool { return !c.isSlot() })
+	i := slices.IndexFunc(claims, func(c claim) bool { return c.showsNumbers() })
 	if i < 0 {
 		return s.limit == ""
 	}
-	c := claims[i]
+	return s.describes(claims[i], retryAfter, longest)
+}
+
+// describes tells whether s has the numbers of the limit of c that denies for longest, or that has the least left.
+func (s status) describes(c claim, retryAfter int64, longest times) bool {
 	return c.impossible() || slices.ContainsFunc(c.readings, func(r reading) bool {
 		reset := seconds(r.next)
 		if retryAfter > 0 {
@@ -172,7 +209,8 @@ func (s status) agrees(claims []claim, retryAfter int64, longest times) bool {
 			}
 			return max(o.left.high, 0) < r.left.low || o.left.high <= 0 && o.next.low > r.next.high
 		}
-		return s.limit == r.name && s.size == r.size && s.left >= r.left.low && s.left <= max(r.left.high, 0) &&
+		isNamed := s.limit == r.name || s.limit == "" && c.described != nil && !r.hasWholeSeconds()
+		return isNamed && s.size == r.size && s.left >= r.left.low && s.left <= max(r.left.high, 0) &&
 			reset.has(s.reset) && !slices.ContainsFunc(c.readings, isTighter)
 	})
 }
@@ -180,7 +218,8 @@ func (s status) agrees(claims []claim, retryAfter int64, longest times) bool {
 func (a answer) metadataAgrees(claims []claim, policies [][]policy) error {
 	for _, c := range claims {
 		isBudget := c.charge == afterResponse && (c.running.size > 0 || slices.ContainsFunc(c.held, limit.countsRequests))
-		if c.requests > 0 && !c.impossible() && (isBudget || c.isSlot() && c.fits && a.allowed) && a.slotID == 0 {
+		needsID := c.requests > 0 && !c.impossible() && (isBudget || c.isSlot() && c.fits && a.allowed)
+		if needsID && c.described == nil && a.slotID == 0 {
 			return errors.New("want a slot ID")
 		}
 	}

@@ -48,9 +48,9 @@ func (h *cache) remember(k call, c claim) {
 }
 
 // prefetch notes how many tokens the replica may have prefetched with c, and what that may have cost the bucket.
-func (h *cache) prefetch(k call, c *claim) {
+func (h *cache) prefetch(k call, c *claim, lookups int) {
 	if h == nil || c.after.most == nil || c.isSlot() || !c.asks || c.charge == afterResponse ||
-		h.streak[k.replica]+len(k.items) < hotLookups || k.now.Sub(h.last[k.replica]) > hotGap {
+		h.streak[k.replica]+max(len(k.items), lookups) < hotLookups || k.now.Sub(h.last[k.replica]) > hotGap {
 		return
 	}
 	c.prefetched = 1 << 60

@@ -1,14 +1,45 @@
 package model
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"testing"
 	"time"
 )
 
-// TestShortHistories has combinations of features that are easy to get wrong. Each states its decisions, + for allowed
-// and - for denied, which checks the model as well as the service.
+// shortHistory states its decisions, + for allowed and - for denied, which checks the model as well as the service.
+type shortHistory struct {
+	name, want string
+	parts      []history
+}
+
+// playCases plays short histories. An end belongs to the latest request, unless it names another by its number.
+func playCases(t *testing.T, cases []shortHistory) {
+	eachStore(t, func(t *testing.T, s setup) {
+		for _, c := range cases {
+			t.Run(c.name, func(t *testing.T) {
+				h, latest := slices.Concat(c.parts...), 0
+				for i := range h {
+					followsEarly := h[i].stage == late && h[i-1].stage == early && !h[i-1].ended
+					if !h[i].isEmpty() && !h[i].ended && !followsEarly {
+						latest++
+					}
+					h[i].request = cmp.Or(h[i].request, latest)
+				}
+				r, got := s.play(t, h, true), ""
+				for _, a := range r.answers {
+					got += map[bool]string{true: "+", false: "-"}[a.allowed]
+				}
+				if r.err != nil || got != c.want {
+					t.Errorf("got %s, want %s:\n%v", got, c.want, r)
+				}
+			})
+		}
+	})
+}
+
+// TestShortHistories has combinations of features that are easy to get wrong.
 func TestShortHistories(t *testing.T) {
 	tenant, other := []entry{{key: "tenant", value: "ab"}}, []entry{{key: "model", value: "ab"}}
 	load := func(policies ...policy) history {
@@ -52,10 +83,7 @@ func TestShortHistories(t *testing.T) {
 		return item{action: request, amount: 1, entries: []entry{{key: "endpoint_id", value: "p"}, {key: "tenant", value: value}}}
 	}
 
-	cases := []struct {
-		name, want string
-		parts      []history
-	}{
+	cases := []shortHistory{
 		{"a quota holds beside running", "++-", []history{
 			load(policy{limits: daily(2), running: slots(5), quota: true}), repeat(3, start(one), end(released)),
 		}},
@@ -136,7 +164,7 @@ func TestShortHistories(t *testing.T) {
 			pause(23*time.Hour - 2*time.Second), start(one), pause(time.Second), start(one),
 		}},
 		{"a shared key is missing in the second descriptor", "-", []history{
-			load(policy{limits: daily(9), route: &route{source: "header: x"}, descriptor: []entry{{key: "endpoint_id", value: "p"}, {key: "tenant", shared: true}}}),
+			load(policy{limits: daily(9), route: &route{keys: []key{{source: headerA, name: "tenant"}}}, descriptor: []entry{{key: "endpoint_id", value: "p"}, {key: "tenant", shared: true}}}),
 			start(routed("ab"), routed("")),
 		}},
 		{"Envoy does not lift an override to 0 requests a second", "-", []history{
@@ -154,26 +182,7 @@ func TestShortHistories(t *testing.T) {
 			load(policy{limits: daily(maxLimit)}), repeat(5, start(do(request, 1e9))),
 		}},
 	}
-	eachStore(t, func(t *testing.T, s setup) {
-		for _, c := range cases {
-			t.Run(c.name, func(t *testing.T) {
-				h, latest := slices.Concat(c.parts...), 0
-				for i := range h {
-					if len(h[i].items) > 0 && !h[i].ended {
-						latest++
-					}
-					h[i].request = latest
-				}
-				r, got := s.play(t, h, true), ""
-				for _, a := range r.answers {
-					got += map[bool]string{true: "+", false: "-"}[a.allowed]
-				}
-				if r.err != nil || got != c.want {
-					t.Errorf("got %s, want %s:\n%v", got, c.want, r)
-				}
-			})
-		}
-	})
+	playCases(t, cases)
 }
 
 // The calls of a history never overlap, so this case is played by hand.
@@ -187,9 +196,9 @@ func TestRequest_WaitsForAReleaseThatItOvertook(t *testing.T) {
 			var second answer
 			s.serve(t, func(ctx context.Context, svc *service) {
 				svc.policies = must(parse(f.yaml()))
-				first := svc.send(ctx, start, 0)
-				time.AfterFunc(delay, func() { svc.send(ctx, end, first.slotID) })
-				second = svc.send(ctx, start, 0)
+				first := svc.send(ctx, start, answer{})
+				time.AfterFunc(delay, func() { svc.send(ctx, end, first) })
+				second = svc.send(ctx, start, answer{})
 				time.Sleep(time.Second)
 			})
 			if second.allowed != want {

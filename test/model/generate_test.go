@@ -48,8 +48,7 @@ func (p policy) yaml() string {
 		}
 	}
 	if r := p.route; r != nil {
-		all[2], all[3] = "per", "{tenant: {"+r.source+", "+fields("if_missing", r.ifMissing, "shared", p.descriptor[1].shared)+"}}"
-		all = append(all, "match", r.match, "cost", r.cost, "before_auth", r.beforeAuth)
+		all = slices.Replace(all, 2, 4, r.fields(p.descriptor)...)
 	}
 	for _, l := range p.limits {
 		limits = append(limits, "{"+fields("name", l.name, l.algorithm, l.yaml(), "counts", l.counts)+"}")
@@ -61,6 +60,8 @@ func (p policy) yaml() string {
 	add(p.fallback > 0 && !p.micro, "fallback_rate_per_process", fmt.Sprint(p.fallback, "/s"))
 	add(p.micro, "fallback_rate_per_process_micro", p.fallback*1e6)
 	add(p.metadata, "metadata", fmt.Sprintf("{first: %s, all: {%[1]s: true}}", p.id))
+	add(p.blockFor > 0, "block_for", limit{period: p.blockFor}.window())
+	add(p.body != "" || p.headers != "", "response", "{"+fields("body", fmt.Sprintf("%q", p.body), "headers", p.headers)+"}")
 	if p.minCost != nil {
 		add(true, "min_cost", fmt.Sprint(*p.minCost))
 	}
@@ -96,6 +97,9 @@ func (f file) clone() *file {
 	f.policies, f.overrides = slices.Clone(f.policies), slices.Clone(f.overrides)
 	for i := range f.policies {
 		f.policies[i].limits = slices.Clone(f.policies[i].limits)
+		if r := f.policies[i].route; r != nil {
+			f.policies[i].route = new(*r)
+		}
 	}
 	return &f
 }
@@ -114,10 +118,12 @@ func (f *file) remove(unwanted func(policy) bool) {
 // its files are valid.
 type generator struct {
 	*rand.Rand
-	patterns map[string][]entry // by endpoint ID
-	roomy    bool               // All limits are large enough for prefetching.
-	billing  bool               // Most limits follow the calendar, and pauses are long.
-	zone     string             // of most limits that have one
+	patterns  map[string][]entry // by endpoint ID
+	roomy     bool               // All limits are large enough for prefetching.
+	billing   bool               // Most limits follow the calendar, and pauses are long.
+	describes bool               // Most policies have match or per, and Envoy describes most requests.
+	sources   []source           // that most keys and conditions read, and most requests vary
+	zone      string             // of most limits that have one
 }
 
 func pick[T any](g generator, from ...T) T { return from[g.IntN(len(from))] }
@@ -178,6 +184,10 @@ func (g generator) listed() limit {
 	return l
 }
 
+func (g generator) slots() limit {
+	return limit{algorithm: running, size: pick[int64](g, 1, 2, 3, 10), period: pick(g, time.Second, time.Minute, day)}
+}
+
 func (g generator) pattern() (pattern []entry) {
 	for _, key := range pick(g, []string{"tenant"}, []string{"tenant"}, []string{"model"}, []string{"model", "tenant"}) {
 		e := entry{key: key, value: oneIn(g, 2, "ab", "a*", "*b")}
@@ -187,25 +197,36 @@ func (g generator) pattern() (pattern []entry) {
 	return pattern
 }
 
+// drawPatterns gives each endpoint ID a descriptor: a written one, a derived one, or a more specific one than that.
+func (g generator) drawPatterns() {
+	var derived [][]entry
+	for _, id := range ids {
+		switch {
+		case len(derived) > 0 && oneIn(g, 5, true):
+			specific := slices.Clone(pick(g, derived...))
+			if last := &specific[len(specific)-1]; last.value == "" {
+				last.value, last.shared = pick(g, "ab", "ab", "a*", "192.0.2.1", "(missing)"), false
+			}
+			g.patterns[id] = specific
+		case g.describes || oneIn(g, 4, true):
+			g.patterns[id] = []entry{{key: "endpoint_id", value: id}}
+			for _, name := range pick(g, nil, []string{"tenant"}, []string{"tenant"}, []string{"tenant"}, []string{"model", "tenant"}) {
+				g.patterns[id] = append(g.patterns[id], entry{key: name, shared: oneIn(g, 5, true)})
+			}
+			derived = append(derived, g.patterns[id])
+		default:
+			g.patterns[id] = g.pattern()
+		}
+	}
+}
+
 // policy returns a policy whose descriptor is written or derived.
 func (g generator) policy(id string) policy {
 	p := g.written(id)
-	if p.descriptor[0].key != "endpoint_id" {
-		return p
-	}
-	p.route = &route{
-		match:     pick(g, "", "{path: /a, hosts: [a.test]}", "{path_prefix: /a, methods: [GET], headers: {x: y}}"),
-		source:    pick(g, "header: x", "jwt_claim: sub", "client_address: true", "client_address: true", "mtls_identity: true"),
-		ifMissing: pick(g, "", "deny", "share", "skip"),
-	}
-	p.route.beforeAuth = "false"
-	if p.quotaBy != "" {
-		p.quotaBy = "endpoint_id"
-	}
-	if p.charge == afterResponse {
-		p.route.cost = pick(g, "{response_header: x}", "{response_metadata: 'a:b'}")
-	} else if len(p.limits) > 0 {
-		p.route.cost = pick(g, "", "{header: x}", "{refund_header: x}")
+	if p.descriptor[0].value == id {
+		if p.route = g.route(p); p.route.cost.isReported() {
+			p.charge = oneIn(g, 2, afterResponse) // The cost implies it.
+		}
 	}
 	return p
 }
@@ -218,12 +239,15 @@ func (g generator) written(id string) policy {
 	if p.quota {
 		p.quotaBy = oneIn(g, 2, p.descriptor...).key
 	}
+	if p.always != "admit" {
+		p.body, p.headers = oneIn(g, 3, `{"by": "`+id+`"}`, "denied by "+id), oneIn(g, 5, "false", "false", "true")
+	}
 	if p.always != "" {
 		return p
 	}
 	p.failOpen = oneIn(g, 2, true)
 	if oneIn(g, 3, true) {
-		p.running = limit{algorithm: running, size: pick[int64](g, 1, 2, 3, 10), period: pick(g, time.Second, time.Minute, day)}
+		p.running = g.slots()
 		if oneIn(g, 3, true) {
 			return p
 		}
@@ -236,6 +260,12 @@ func (g generator) written(id string) policy {
 		p.fallback, p.micro = oneIn[int64](g, 2, 1, 5), oneIn(g, 2, true)
 	}
 	p.charge, p.maxCost = oneIn(g, 2, ifAdmitted, always, afterResponse, afterResponse, whereDenied), oneIn[int64](g, 4, 1, 3, 50)
+	if g.describes && oneIn(g, 4, true) {
+		p.charge = afterResponse
+	}
+	if !p.quota {
+		p.blockFor = oneIn(g, 3, 500*time.Millisecond, 5*time.Second, time.Hour)
+	}
 	if p.charge != afterResponse {
 		p.minCost = oneIn(g, 3, new(int64(0)), new(int64(0)), new(int64(2)))
 	}
@@ -273,6 +303,9 @@ func (g generator) edit(f *file) {
 		func() { f.remove(func(o policy) bool { return o.id == id }) },
 		func() { q := g.policy(id); q.limits, q.list = p.limits, p.list; *p = q },
 		func() { p.shadow = !p.shadow },
+		func() { p.route = g.policy(id).route },
+		func() { p.blockFor = pick(g, 0, time.Second, time.Minute) },
+		func() { p.running = g.slots() },
 		func() { p.list, p.limits = true, slices.Insert(p.limits, g.IntN(len(p.limits)+1), g.listed()) },
 		func() { p.limits = slices.Delete(p.limits, i, i+1) },
 		func() { slices.Reverse(p.limits) },
@@ -286,14 +319,17 @@ func (g generator) edit(f *file) {
 	)()
 }
 
-// route returns the descriptors of one of Envoy's routes.
-func (g generator) route(f *file) (items []item) {
+// descriptors returns those of one of Envoy's routes.
+func (g generator) descriptors(f *file) (items []item) {
 	for range pick(g, 1, 1, 2, 2, 3) {
 		it := item{action: request, amount: 1}
 		p := pick(g, f.policies...)
-		if p.route != nil {
-			value := pick(g, append(slices.Sorted(maps.Keys(clients)), "")...)
-			it.entries = []entry{p.descriptor[0], {key: "tenant", value: value}}
+		if p.descriptor[0].key == "endpoint_id" {
+			it.entries = []entry{p.descriptor[0]}
+			for _, e := range p.descriptor[1:] {
+				value := pick(g, append(slices.Sorted(maps.Keys(clients)), "", "ab", "ab", "ab")...)
+				it.entries = append(it.entries, entry{key: e.key, value: value})
+			}
 			items = append(items, it)
 			continue
 		}
@@ -309,8 +345,13 @@ func (g generator) route(f *file) (items []item) {
 }
 
 // end returns the stream-done call of a request: a report or a refund for some descriptors, and usually the releases.
+// For a described request, it is the call with the receipt of one stage.
 func (g generator) end(f *file, start call) step {
 	k := call{request: start.request, replica: g.IntN(2), ended: true}
+	if start.http != nil {
+		k.stage, k.response = start.stage, g.response()
+		return step{call: k}
+	}
 	for _, it := range start.items {
 		it.action, it.amount = oneIn(g, 2, refund), pick(g, 0, 0, 1, 1, 2, 3, 7, g.size())
 		if slices.ContainsFunc(f.match(it.entries), func(p policy) bool { return p.charge == afterResponse }) && g.IntN(8) > 0 {
@@ -350,14 +391,18 @@ func generate(seed uint64) history {
 	g := generator{Rand: rand.New(rand.NewPCG(seed, 0)), patterns: map[string][]entry{}}
 	g.roomy, g.billing, g.zone = oneIn(g, 4, true), oneIn(g, 6, true), pick(g, slices.Sorted(maps.Keys(clockChanges))...)
 	overrides := oneIn(g, 2, 1, 2, 4, 6)
-	for _, id := range ids {
-		if g.patterns[id] = g.pattern(); oneIn(g, 4, true) {
-			g.patterns[id] = []entry{{key: "endpoint_id", value: id}, {key: "tenant", shared: oneIn(g, 4, true)}}
-		}
-	}
+	g.describes = seed%2 == 0
+	g.sources = []source{pick(g, headerA, headerA, parameter), pick(g, sources...)}
+	g.drawPatterns()
 	f := &file{}
 	for range 1 + g.IntN(5) {
 		f = change(f, g.add)
+	}
+	for g.describes && len(f.policies) < 3 && g.IntN(8) > 0 { // Most of them cover only some requests.
+		f = change(f, g.add)
+	}
+	if oneIn(g, 4, true) {
+		f = change(f, func(f *file) { f.policies[0].replaces = pick(g, f.policies...).id })
 	}
 	f = change(f, func(f *file) { f.shardBy = oneIn(g, 4, "tenant") })
 	h := history{{}, g.firstPause()}
@@ -365,9 +410,16 @@ func generate(seed uint64) history {
 		f = change(f, func(f *file) { f.overrides = append(f.overrides, g.override(f, h.end())) })
 	}
 	h[0].load = f
-	routes := [][]item{g.route(f), g.route(f), g.route(f)}
+	routes := [][]item{g.descriptors(f), g.descriptors(f), g.descriptors(f)}
+	usual := g.usualRequest()
 	var open []call
 	start := func(route []item, replica int, costs ...int64) {
+		if g.describes && g.IntN(8) > 0 {
+			for _, k := range g.stages(f, call{request: len(h), replica: replica, http: g.varied(usual)}) {
+				h, open = append(h, step{call: k}), append(open, k)
+			}
+			return
+		}
 		k := call{request: len(h), replica: replica, items: slices.Clone(route)}
 		for i := range k.items {
 			k.items[i].amount = pick(g, costs...)
@@ -387,6 +439,9 @@ func generate(seed uint64) history {
 			h = append(h, g.pause())
 		case n < 55 && len(open) > 0:
 			i := pick(g, len(open)-1, g.IntN(len(open)))
+			if g.describes { // Only allowed requests have a receipt, and the first ones are allowed most often.
+				i = pick(g, i, 0)
+			}
 			h = append(h, g.end(f, open[i]))
 			open = slices.Delete(open, i, i+1)
 		case n == 99 || n > 94 && g.roomy:

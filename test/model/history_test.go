@@ -43,10 +43,15 @@ func (s step) String() string {
 	switch {
 	case s.load != nil:
 		return "load " + strings.ReplaceAll(s.load.yaml(), "\n", "\n     ")
-	case len(s.items) == 0:
+	case s.isEmpty():
 		return fmt.Sprint("wait ", s.pause)
 	}
 	text := fmt.Sprintf("#%d %s at replica %d:", s.request, map[bool]string{false: "starts", true: "ends"}[s.ended], s.replica)
+	if s.http != nil {
+		text += fmt.Sprintf(" %s %v", s.stage, s.http)
+	} else if s.response != nil {
+		text += fmt.Sprintf(" %s %+v", s.stage, *s.response)
+	}
 	for _, it := range s.items {
 		text += " [" + string(it.action)
 		if it.action != release {
@@ -63,16 +68,19 @@ func (s step) String() string {
 	return text
 }
 
-// send makes the call that Envoy makes for k.
-func (s *service) send(ctx context.Context, k call, slotID int64) answer {
+// send makes the call that Envoy makes for k. Earlier is the answer to the start of the request, or to its early stage.
+func (s *service) send(ctx context.Context, k call, earlier answer) answer {
 	in := &ratelimitv3.RateLimitRequest{Domain: "model"}
+	if k.stage != "" {
+		k.items = []item{{action: request, amount: 1, entries: generatedEntries(k, earlier)}}
+	}
 	for _, it := range k.items {
 		d := &commonv3.RateLimitDescriptor{IsNegativeHits: it.action == refund || it.action == release}
 		for _, e := range it.entries {
 			d.Entries = append(d.Entries, &commonv3.RateLimitDescriptor_Entry{Key: e.key, Value: e.value})
 		}
 		if it.action == release {
-			it.amount = slotID
+			it.amount = earlier.slotID
 		}
 		if it.action != request || it.amount != 1 {
 			d.HitsAddend = wrapperspb.UInt64(uint64(it.amount))
@@ -94,11 +102,18 @@ func (s *service) send(ctx context.Context, k call, slotID int64) answer {
 		slotID: int64(metadata["running"].GetNumberValue()), first: metadata["first"].GetStringValue(),
 		all: slices.Sorted(maps.Keys(metadata["all"].GetStructValue().GetFields())),
 	}
-	for _, h := range out.GetResponseHeadersToAdd() {
-		if h.GetKey() == "retry-after" {
+	a.body, a.receipt, a.headers = string(out.GetRawBody()), fields[string(k.stage)].GetStringValue(), limitHeaders(fields)
+	for _, h := range slices.Concat(out.GetResponseHeadersToAdd(), out.GetRequestHeadersToAdd()) {
+		switch h.GetKey() {
+		case "retry-after":
 			a.retryAfter = must(strconv.ParseInt(h.GetValue(), 10, 64))
+		case "content-type":
+			a.contentType = h.GetValue()
+		case "x-ratelimit-own-" + string(k.stage):
+			a.mark = h.GetValue()
 		}
 	}
+	a.allowed = a.allowed && a.mark != "refused" // A guard makes the 503.
 	for _, s := range out.GetStatuses() {
 		a.statuses = append(a.statuses, status{
 			allowed: s.GetCode() == ratelimitv3.RateLimitResponse_OK, limit: s.GetCurrentLimit().GetName(),
@@ -118,19 +133,21 @@ type run struct {
 
 func (r run) String() (text string) {
 	for _, s := range r.steps {
-		text += s.String() + "\n"
+		if s.load != nil || s.pause > 0 || !s.isEmpty() {
+			text += s.String() + "\n"
+		}
 	}
 	return text + fmt.Sprint(r.err)
 }
 
 // play plays a history as Envoy would. If compare is set, the model checks each answer.
 func (s setup) play(t *testing.T, h history, compare bool) (r run) {
-	m := model{buckets: map[string]state{}, acquired: map[int]bool{}, marked: map[int]bool{}}
+	m := model{buckets: map[string]state{}, acquired: map[int]bool{}, marked: map[int]bool{}, dues: map[pass][]due{}, headers: map[int]*status{}}
 	if s.cache {
 		m.cache = &cache{}
 	}
 	s.serve(t, func(ctx context.Context, svc *service) {
-		slotIDs := map[int]int64{}
+		answers := map[pass]answer{}
 		for _, st := range h {
 			if st.load != nil {
 				m.file = *st.load
@@ -141,20 +158,27 @@ func (s setup) play(t *testing.T, h history, compare bool) (r run) {
 			time.Sleep(st.pause)
 			synctest.Wait()
 			m.now = time.Now()
+			earlier, wasAsked := answers[pass{st.request, st.stage}]
+			if st.http != nil {
+				earlier, wasAsked = answers[pass{st.request, early}]
+			}
+			if st.http != nil && wasAsked && !earlier.allowed || st.response != nil && earlier.receipt == "" {
+				st.call = call{} // The request does not get this far, or needs no call at its end.
+			}
 			// Envoy leaves out a descriptor whose hits_addend is not in the metadata.
-			st.items = filter(st.items, func(it item) bool { return it.action != release || slotIDs[st.request] != 0 })
+			st.items = filter(st.items, func(it item) bool { return it.action != release || earlier.slotID != 0 })
 			for i, it := range st.items {
 				if it.amount == whatIsLeft {
 					st.items[i].amount = m.leftFor(it, time.Now())
 				}
 			}
-			if r.steps = append(r.steps, st); len(st.items) == 0 {
+			if r.steps = append(r.steps, st); st.isEmpty() {
 				continue
 			}
 			st.now = time.Now()
-			got := svc.send(ctx, st.call, slotIDs[st.request])
+			got := svc.send(ctx, st.call, earlier)
 			if got.took = time.Since(st.now); !st.ended {
-				slotIDs[st.request], r.answers = got.slotID, append(r.answers, got)
+				answers[pass{st.request, st.stage}], r.answers = got, append(r.answers, got)
 			}
 			if !compare {
 				continue
@@ -205,7 +229,7 @@ func shrink(h history, fails func(history) bool) history {
 		try(h.withFiles(func(f *file) { f.shardBy = "" }))
 		for _, id := range ids {
 			try(h.withFiles(func(f *file) { f.remove(func(p policy) bool { return p.id == id }) }))
-			for _, simplify := range simplerPolicy {
+			for _, simplify := range slices.Concat(simplerPolicy, simplerRoute) {
 				try(h.withFiles(func(f *file) {
 					if i := slices.IndexFunc(f.policies, func(p policy) bool { return p.id == id }); i >= 0 {
 						simplify(&f.policies[i])
@@ -221,6 +245,11 @@ func shrink(h history, fails func(history) bool) history {
 			}
 		}
 		for i := range h {
+			for _, r := range simplerRequests(h[i].http) {
+				smaller := slices.Clone(h)
+				smaller[i].http = &r
+				try(smaller)
+			}
 			for j := len(h[i].items) - 1; j >= 0; j-- {
 				for _, simplify := range simplerCall {
 					smaller := slices.Clone(h)
@@ -246,11 +275,7 @@ var simplerPolicy = []func(*policy){
 	func(p *policy) { p.fallback = 0 },
 	func(p *policy) { p.running = limit{} },
 	func(p *policy) { p.version = 0 },
-	func(p *policy) {
-		if p.route == nil || p.charge != afterResponse { // A cost from the response implies this charge.
-			p.charge = ""
-		}
-	},
+	func(p *policy) { p.charge = "" },
 	func(p *policy) { p.minCost = nil },
 	func(p *policy) { p.maxCost = 0 },
 	func(p *policy) { p.shadow = false },
@@ -258,6 +283,8 @@ var simplerPolicy = []func(*policy){
 	func(p *policy) { p.quota = false },
 	func(p *policy) { p.replaces = "" },
 	func(p *policy) { p.metadata = false },
+	func(p *policy) { p.blockFor = 0 },
+	func(p *policy) { p.body, p.headers = "", "" },
 	func(p *policy) { p.limits = p.limits[min(1, len(p.limits)):] },
 	func(p *policy) { p.limits = p.limits[:max(0, len(p.limits)-1)] },
 	func(p *policy) {

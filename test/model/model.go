@@ -1,13 +1,20 @@
-// Package model is a reference model of docs/policies.md and docs/overrides.md. Its tests compare the service with it
-// on generated histories.
+// Package model is a reference model of docs/reference/policy.md, docs/reference/accuracy.md and docs/overrides.md. Its
+// tests compare the service with it on generated histories.
 //
 // The model imports nothing of the service and makes no attempt to be fast:
 //
 //	policy.go    policy files, and which policy matches a descriptor
+//	request.go   an HTTP request, and how backends may read it
+//	route.go     which requests a policy covers, and the values of its keys
+//	cost.go      what a request costs at its start and at its end
+//	stage.go     the descriptors of a request, before and after authentication
 //	override.go  other numbers, allowlists and denylists
 //	usage.go     the algorithms, and what an edit does to a bucket
 //	model.go     which buckets a call charges
+//	block.go     block_for
+//	receipt.go   what the end of a described request settles
 //	answer.go    what Envoy is told
+//	reply.go     the body and the headers that the client gets
 //	cache.go     the documented inaccuracy of the bucket cache
 //
 // Where the documentation gives only bounds, the model keeps the least and the most that a bucket can have used, and
@@ -35,6 +42,8 @@ const (
 	report  action = "report"
 	refund  action = "refund"
 	release action = "release"
+	// lift is for a policy that the early stage has decided. Only its replaces, allowlists and metadata still apply.
+	lift action = "lift"
 )
 
 // item is one descriptor of a call.
@@ -43,6 +52,11 @@ type item struct {
 	entries  []entry
 	amount   int64
 	override limit // size and period, or zero if Envoy sends no limit
+
+	// These are set in the descriptors that the model derives from a described request.
+	route          *route
+	isUnsure       bool // It holds only for some readings of the request, so it lifts no other limit.
+	isWholeRequest bool // It is only for the overrides that name no policy.
 }
 
 // call is one call of Envoy, at the start or at the end of a request.
@@ -52,7 +66,14 @@ type call struct {
 	request int
 	ended   bool
 	items   []item
+
+	// In place of items, the generated filters describe the request in a stage, and send the response with a receipt.
+	stage    stage
+	http     *httpRequest
+	response *response
 }
+
+func (k call) isEmpty() bool { return len(k.items) == 0 && k.stage == "" }
 
 func hasSlotID(items []item) bool {
 	return slices.ContainsFunc(items, func(it item) bool { return it.action == release })
@@ -62,10 +83,12 @@ type model struct {
 	file     file
 	now      time.Time // at the start of the call
 	buckets  map[string]state
-	acquired map[int]bool // the requests that were allowed under a concurrency limit
-	marked   map[int]bool // the requests whose slot ID an enforced policy needs
-	isMarked bool         // the request of the call is one of those
-	cache    *cache       // nil if it is off
+	acquired map[int]bool    // the requests that were allowed under a concurrency limit
+	marked   map[int]bool    // the requests whose slot ID an enforced policy needs
+	isMarked bool            // the request of the call is one of those
+	dues     map[pass][]due  // of each stage that has allowed a request
+	headers  map[int]*status // the x-ratelimit headers of each request so far
+	cache    *cache          // nil if it is off
 }
 
 // state is what the model knows of a bucket.
@@ -75,10 +98,13 @@ type state struct {
 	unknown bool
 }
 
+func (s state) clone() state { return state{slices.Clone(s.least), slices.Clone(s.most), s.unknown} }
+
 // claim is what a call asks of one bucket.
 type claim struct {
 	policy
 	name     string
+	slotName string  // of the bucket that the same descriptor has for running
 	held     []limit // the limits of the policy, with overrides applied
 	items    []int   // the indexes of its descriptors
 	group    string  // of quotas
@@ -86,9 +112,14 @@ type claim struct {
 	requests int64   // 1 for a request, -1 for a release, else 0
 	asks     bool    // It is a request or a report, and so can be denied.
 	denied   bool    // It is on a denylist.
+	isBlock  bool    // Its bucket is that of block_for.
+
+	described *route    // by which a described request has come to it
+	chargedAt time.Time // of the tokens that a receipt refunds
 
 	before, after state
 	fits          bool
+	charged       int64 // to the limits that count cost
 	readings      []reading
 	prefetched    int64 // at most
 	cached        bool  // The readings are those of an earlier denial.
@@ -121,11 +152,15 @@ func (c *claim) impossible() bool {
 
 // match returns the policies of a descriptor.
 func (m *model) match(it item) []policy {
-	found := m.file.match(it.entries)
+	entries, ifMissing := m.file.normalize(it.entries)
+	if ifMissing == "skip" || it.isWholeRequest {
+		return nil
+	}
+	found := m.file.match(entries)
 	if it.override.period > 0 && (len(found) == 0 || found[0].shadow) {
 		found = slices.Insert(found, 0, policy{id: "(override)", limits: []limit{{algorithm: slidingWindow}}})
 	}
-	return filter(found, func(p policy) bool { return p.ifMissing(it.entries) != "skip" })
+	return found
 }
 
 // policies returns the policies that count for each descriptor.
@@ -135,7 +170,7 @@ func (m *model) policies(items []item) (matched [][]policy) {
 	}
 	var all []policy
 	for i, it := range items {
-		for _, p := range matched[i] {
+		for _, p := range filter(matched[i], func(policy) bool { return !it.isUnsure }) {
 			p.shadow = p.shadow || it.action == release && !m.isMarked // Only shadow policies made Envoy send this.
 			all = append(all, p)
 		}
@@ -157,7 +192,7 @@ func (m *model) claims(items []item) (claims []*claim) {
 	matched, isReport := m.policies(items), map[string]bool{}
 	for i, it := range items {
 		for _, p := range matched[i] {
-			if p.charge == afterResponse && (hasEnded(p) || it.amount > 1 && it.action != refund) {
+			if p.charge == afterResponse && it.route == nil && (hasEnded(p) || it.amount > 1 && it.action != refund) {
 				isReport[m.claim(p, it).name] = true
 			}
 		}
@@ -176,6 +211,9 @@ func (m *model) claims(items []item) (claims []*claim) {
 					continue
 				}
 				o := claims[j]
+				if it.route != nil {
+					c.cost = 0 // A described request is charged once.
+				}
 				o.items, o.cost, o.asks = append(o.items, i), o.cost+c.cost, o.asks || c.asks
 				o.requests = cmp.Or(min(c.requests, 0), o.requests, c.requests)
 				for at, a := range c.held {
@@ -192,7 +230,8 @@ func (m *model) claims(items []item) (claims []*claim) {
 		}
 	}
 	// A refund is lost while a limit is 0.
-	return append(filter(claims, func(c *claim) bool { return c.asks || !c.impossible() }), m.denials(items)...)
+	claims = filter(claims, func(c *claim) bool { return c.asks || !c.impossible() })
+	return slices.Concat(claims, blocks(claims), m.denials(items))
 }
 
 func (l limit) fillTime() float64 {
@@ -201,10 +240,15 @@ func (l limit) fillTime() float64 {
 
 // claim returns the claim of a descriptor on the tokens of p, without any amounts.
 func (m *model) claim(p policy, it item) claim {
-	p.charge = cmp.Or(p.charge, ifAdmitted)
-	c := claim{policy: p, name: p.bucketName(it.entries), held: p.active()}
-	for _, e := range it.entries {
-		if e.key == p.quotaBy {
+	if p.minCost == nil && p.charge != afterResponse {
+		p.minCost = new(int64(1))
+	}
+	p.charge = p.chargeFor(it.route)
+	entries, _ := m.file.normalize(it.entries)
+	c := claim{policy: p, name: p.bucketName(entries), held: p.active(), described: it.route}
+	c.slotName = c.name + " running"
+	for _, e := range entries {
+		if e.key == p.quotaBy && e.value != "" {
 			c.group = e.key + "=" + e.value
 		}
 	}
@@ -219,6 +263,19 @@ func (m *model) claim(p policy, it item) claim {
 	return c
 }
 
+// chargeFor returns when p is charged. For a described request, the cost of its route decides whether that is after the
+// response. An estimate must fit like any other cost.
+func (p policy) chargeFor(described *route) string {
+	switch {
+	case described == nil:
+	case described.cost.isReported() && described.cost.estimate == 0:
+		return afterResponse
+	case described.cost.isReported() || p.charge == afterResponse:
+		return ifAdmitted
+	}
+	return cmp.Or(p.charge, ifAdmitted)
+}
+
 // isFinal tells whether l is the same as "always: deny", which no override lifts.
 func (l limit) isFinal() bool {
 	return l.size == 0 &&
@@ -229,6 +286,8 @@ func (l limit) isFinal() bool {
 func (c claim) split(it item, isReport, hasSlotID bool) (claims []claim) {
 	c.asks, c.cost = it.action == request || it.action == report, min(it.amount, cmp.Or(c.maxCost, it.amount))
 	switch {
+	case it.action == lift:
+		return nil
 	case it.action == release:
 		c.requests = -1
 	case it.action == refund && c.running.size > 0 && it.amount > 0 && it.amount <= 1e9:
@@ -236,13 +295,13 @@ func (c claim) split(it item, isReport, hasSlotID bool) (claims []claim) {
 	case it.action == refund:
 		c.cost = -c.cost
 	case c.charge != afterResponse:
-		c.requests, c.cost = 1, max(it.amount, *cmp.Or(c.minCost, new(int64(1))))
+		c.requests, c.cost = 1, max(it.amount, *cmp.Or(c.minCost, new(int64(0))))
 	case !isReport:
 		c.requests = 1
 	}
 	if c.running.size > 0 && (c.requests < 0 || c.requests > 0 && !hasSlotID) {
 		slot := c
-		slot.name, slot.held, slot.charge, slot.cost = c.bucketName(it.entries)+" running", []limit{c.running}, ifAdmitted, 0
+		slot.name, slot.held, slot.charge, slot.cost = c.slotName, []limit{c.running}, ifAdmitted, 0
 		if len(c.held) > 0 {
 			slot.quota = false
 		} else if it.override.period > 0 && c.asks {
@@ -273,16 +332,16 @@ func (c *claim) apply(override limit) {
 // check compares the answer to a call with the documentation, and charges the call. It tells whether the model knew
 // the usage of all buckets exactly.
 func (m *model) check(k call, got answer) (exact bool, err error) {
-	m.isMarked = m.marked[k.request]
-	unreplaced := slices.Clone(k.items)
-	for i := range unreplaced {
-		unreplaced[i].action = request
+	if k.response != nil {
+		_, exact, err = m.decide(k, m.settlements(k), func([]claim) error { return nil }) // Envoy ignores the answer.
+		return exact, err
 	}
-	for i, matched := range m.policies(unreplaced) {
-		if len(matched) > 0 && matched[0].ifMissing(k.items[i].entries) == "deny" &&
-			m.listed(matched[0], k.items[i], k.items) != "admit" {
-			return true, got.isBlocked()
-		}
+	isValid := true
+	if k.http != nil {
+		k.items, isValid = m.derive(k)
+	}
+	if m.isMarked = m.marked[k.request]; !isValid || m.lacksKey(k.items) {
+		return true, got.isBlocked(claim{})
 	}
 	claims := m.claims(k.items)
 	if !k.ended {
@@ -295,27 +354,62 @@ func (m *model) check(k call, got answer) (exact bool, err error) {
 	} else if hasSlotID(k.items) && !m.acquired[k.request] {
 		claims = filter(claims, func(c *claim) bool { return c.requests >= 0 }) // There is nothing to release.
 	}
-	agrees := func(settled []claim) error { return got.agrees(k, settled, m.policies(k.items)) }
-	if slices.ContainsFunc(claims, func(c *claim) bool { return c.votes() && c.impossible() }) {
+	agrees := func(settled []claim) error {
+		return got.agrees(k, withBlocksApplied(settled), m.policies(k.items), m.headers[k.request])
+	}
+	if hopeless := filter(claims, func(c *claim) bool { return c.votes() && c.impossible() }); len(hopeless) > 0 {
 		claims = filter(claims, func(c *claim) bool { return c.requests < 1 }) // Such a request is charged nowhere.
-		agrees = func([]claim) error { return got.isBlocked() }
+		agrees = func([]claim) error { return got.isBlocked(values(hopeless)...) }
 	}
-	if got.took > 0 && (got.took > 8*time.Millisecond || !slices.ContainsFunc(claims, (*claim).isSlot)) {
-		return false, errors.New("only a request that lacks a slot may wait, for 8 ms at most")
+	if err := m.allowForRetries(&k, claims, got); err != nil {
+		return false, err
 	}
-	if got.took > 0 && got.allowed {
-		k.now = k.now.Add(got.took) // A slot has become free meanwhile.
-		for _, c := range claims {
-			if !c.votes() || c.charge == always || c.charge == afterResponse || c.cost == 0 && !c.isSlot() {
-				m.buckets[c.name] = state{unknown: true} // Any of the attempts may have decided it.
-			}
+	settled, exact, err := m.decide(k, claims, agrees)
+	if err != nil || k.http == nil || !got.allowed {
+		return exact, err
+	}
+	m.headers[k.request] = got.headers
+	return exact, m.noteDues(k, settled, got)
+}
+
+// lacksKey tells whether a call is denied by if_missing.
+func (m *model) lacksKey(items []item) bool {
+	unreplaced := slices.Clone(items)
+	for i := range unreplaced {
+		unreplaced[i].action = request
+	}
+	for i, matched := range m.policies(unreplaced) {
+		_, ifMissing := m.file.normalize(items[i].entries)
+		counts := len(matched) > 0 && !matched[0].shadow && items[i].action != lift
+		if counts && ifMissing == "deny" && m.listed(matched[0], items[i], items) != "admit" {
+			return true
 		}
 	}
-	return m.decide(k, claims, agrees)
+	return false
+}
+
+// allowForRetries moves a call that has waited for a slot to the time at which it got one.
+func (m *model) allowForRetries(k *call, claims []*claim, got answer) error {
+	if got.took == 0 {
+		return nil
+	}
+	if got.took > 8*time.Millisecond || !slices.ContainsFunc(claims, (*claim).isSlot) {
+		return errors.New("only a request that lacks a slot may wait, for 8 ms at most")
+	}
+	if got.allowed {
+		k.now = k.now.Add(got.took)
+	}
+	for _, c := range claims {
+		isUndecided := !c.votes() || c.charge == always || c.charge == afterResponse || c.cost == 0 && !c.isSlot()
+		if c.isBlock && c.shadow || !c.isBlock && got.allowed && isUndecided {
+			m.buckets[c.name] = state{unknown: true} // Any of the attempts may have decided it.
+		}
+	}
+	return nil
 }
 
 // decide tries each outcome that the bounds of the buckets allow, and keeps the one that agrees with the answer.
-func (m *model) decide(k call, claims []*claim, agrees func([]claim) error) (exact bool, err error) {
+func (m *model) decide(k call, claims []*claim, agrees func([]claim) error) (settled []claim, exact bool, err error) {
 	outcomes := [][]claim{nil}
 	for _, c := range claims {
 		s := m.buckets[c.name]
@@ -332,6 +426,7 @@ func (m *model) decide(k call, claims []*claim, agrees func([]claim) error) (exa
 	var agreeing [][]claim
 	for _, o := range outcomes {
 		m.settle(k, o)
+		m.startBlocks(k, o)
 		if e := agrees(o); e != nil {
 			err = cmp.Or(err, fmt.Errorf("%w%s", e, describe(o)))
 		} else {
@@ -339,7 +434,7 @@ func (m *model) decide(k call, claims []*claim, agrees func([]claim) error) (exa
 		}
 	}
 	if len(agreeing) == 0 {
-		return false, err
+		return nil, false, err
 	}
 	exact = len(outcomes) == 1
 	for i, c := range agreeing[0] {
@@ -352,13 +447,13 @@ func (m *model) decide(k call, claims []*claim, agrees func([]claim) error) (exa
 		for _, o := range agreeing {
 			m.cache.remember(k, o[i])
 			if (o[i].after.most == nil) != (c.after.most == nil) || !slices.EqualFunc(o[i].after.most, c.after.most,
-				func(a, b usage) bool { return a.left() == b.left() }) {
+				func(a, b usage) bool { return a.left() == b.left() }) || o[i].needsEnd() != c.needsEnd() {
 				m.buckets[c.name] = state{unknown: true}
 			}
 		}
 		exact = exact && !slices.ContainsFunc(c.readings, func(r reading) bool { return r.left.low != r.left.high })
 	}
-	return exact, nil
+	return agreeing[0], exact, nil
 }
 
 // roundAfterNewRate allows a token bucket to be off by a millionth of a token, its unit, when its rate has changed.
@@ -414,6 +509,13 @@ func filter[T any](all []T, keep func(T) bool) []T {
 	return slices.DeleteFunc(slices.Clone(all), func(v T) bool { return !keep(v) })
 }
 
+func values[T any](pointers []*T) (all []T) {
+	for _, p := range pointers {
+		all = append(all, *p)
+	}
+	return all
+}
+
 // settle charges the claims of a call, and reads their buckets afterwards.
 func (m *model) settle(k call, claims []claim) {
 	passes := !slices.ContainsFunc(claims, func(c claim) bool { return c.votes() && !c.fits })
@@ -424,20 +526,24 @@ func (m *model) settle(k call, claims []claim) {
 		if c.impossible() || c.cached && isFixedWindow && c.charge != afterResponse {
 			continue
 		}
-		s := state{slices.Clone(c.before.least), slices.Clone(c.before.most), c.before.unknown}
+		s := c.before.clone()
+		c.charged = c.amount(limit{}, passes, allowed)
 		for j, l := range c.held {
-			if n := c.amount(l, passes, allowed); n != 0 {
-				if n > 0 || !c.isSlot() || hasSlotID(k.items) {
-					s.charge(j, n, k.request)
-				}
-				c.after = s
+			switch n := c.amount(l, passes, allowed); {
+			case n == 0:
+				continue
+			case !c.chargedAt.IsZero():
+				s.refund(j, -n, c.chargedAt)
+			case n > 0 || !c.isSlot() || hasSlotID(k.items) || k.response != nil:
+				s.charge(j, n, k.request)
 			}
+			c.after = s
 		}
 		if passes && c.fits {
 			if c.isSlot() && c.requests > 0 {
 				c.after = s // If the quotas refuse the request, its slot is taken and released, which rewrites the bucket.
 			}
-			m.cache.prefetch(k, c)
+			m.cache.prefetch(k, c, len(claims))
 		}
 		if !c.cached {
 			c.readings = m.read(k, c, s)
@@ -476,4 +582,9 @@ func (s state) charge(i int, tokens int64, request int) {
 		// Only whole tokens are charged, so the bucket can have any fraction of one.
 		s.least[i], s.most[i] = s.least[i].spend(whole(-1)), s.most[i].spend(whole(1))
 	}
+}
+
+// refund refunds tokens of limit i that were charged at a known time.
+func (s state) refund(i int, tokens int64, chargedAt time.Time) {
+	s.least[i], s.most[i] = s.least[i].refund(tokens, chargedAt, false), s.most[i].refund(tokens, chargedAt, true)
 }

@@ -5,16 +5,11 @@ import (
 	"flag"
 	"fmt"
 	"go/build"
-	"maps"
 	"reflect"
-	"regexp"
 	"runtime/debug"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
-
-	"go.yaml.in/yaml/v3"
 )
 
 const defaultSteps = 20_000
@@ -76,6 +71,7 @@ func TestShadowPolicies_ChangeNoAnswer(t *testing.T) {
 						f.policies[i].shadow = shadows[p.id]
 					}
 				})
+				h = h.withFiles((*file).removeWhatShadowsEnable)
 				h = filter(h, func(s step) bool { return s.load == nil || s.load.isValid() })
 				var f *file
 				for i := range h {
@@ -97,6 +93,7 @@ func TestShadowPolicies_ChangeNoAnswer(t *testing.T) {
 				}), false)
 				for i, got := range with.answers[:requestsBeforeException(with, without)] {
 					want := without.answers[i]
+					got.receipt, want.receipt = "", ""
 					if got.shadowDenied, got.slotID, want.slotID = false, 0, 0; !reflect.DeepEqual(got, want) {
 						with.err = fmt.Errorf("with shadow policies: %+v\nwithout them:         %+v", got, want)
 						break
@@ -105,6 +102,15 @@ func TestShadowPolicies_ChangeNoAnswer(t *testing.T) {
 				return with
 			})
 		})
+	}
+}
+
+// removeWhatShadowsEnable removes what is enforced, but needs the keys of a shadow policy with match or per: a more
+// specific policy for its descriptor, and the overrides that name no policy.
+func (f *file) removeWhatShadowsEnable() {
+	for _, shadow := range filter(f.policies, func(p policy) bool { return p.shadow && p.route != nil }) {
+		f.remove(func(p policy) bool { return !p.shadow && p.descriptor[0] == shadow.descriptor[0] })
+		f.overrides = filter(f.overrides, func(o override) bool { return o.policy != "" })
 	}
 }
 
@@ -122,7 +128,7 @@ func requestsBeforeException(with, without run) (requests int) {
 		if hasSlotID(s.items) && !hasSlotID(without.steps[i].items) && slices.ContainsFunc(s.items, takesSlot) {
 			break
 		}
-		if len(s.items) > 0 && !s.ended {
+		if !s.isEmpty() && !s.ended {
 			requests++
 		}
 	}
@@ -133,134 +139,6 @@ func TestModel_ImportsOnlyTheStandardLibrary(t *testing.T) {
 	for _, path := range must(build.ImportDir(".", 0)).Imports {
 		if strings.Contains(path, ".") {
 			t.Errorf("the model imports %s", path)
-		}
-	}
-}
-
-// eachMapping calls visit for each mapping of fields in a YAML value, with the name of the field that holds it.
-func eachMapping(name string, value any, visit func(name string, mapping map[string]any)) {
-	switch v := value.(type) {
-	case []any:
-		for _, element := range v {
-			eachMapping(name, element, visit)
-		}
-	case map[string]any:
-		if name == "metadata" || name == "headers" || name == "when" { // The author chooses their keys, and those of per.
-			return
-		}
-		if name != "per" {
-			visit(name, v)
-		}
-		for field, inner := range v {
-			if byName, ok := inner.(map[string]any); ok && name == "overrides" && field == "limits" {
-				field, inner = "numbers", slices.Collect(maps.Values(byName))
-			}
-			eachMapping(field, inner, visit)
-		}
-	}
-}
-
-// generatedFiles returns the files of a default run, decoded.
-func generatedFiles(t *testing.T) (files []map[string]any) {
-	for seed, steps := uint64(1), 0; steps < defaultSteps; seed++ {
-		for _, s := range generate(seed) {
-			if steps++; s.load != nil {
-				var decoded map[string]any
-				if err := yaml.Unmarshal([]byte(s.load.yaml()), &decoded); err != nil {
-					t.Fatal(err)
-				}
-				files = append(files, decoded)
-			}
-		}
-	}
-	return files
-}
-
-// The parser lists the fields that it knows when it meets an unknown one.
-func TestGenerator_WritesEveryFieldThatTheParserKnows(t *testing.T) {
-	list := regexp.MustCompile(`unknown key .* want one of ([a-z_, ]+?)(?: or (\d+) more)?$`)
-	written, known := map[string]map[string]bool{}, map[string]string{}
-	for _, f := range generatedFiles(t) {
-		eachMapping("file", f, func(name string, mapping map[string]any) {
-			if written[name] == nil {
-				written[name] = map[string]bool{}
-			}
-			for field := range mapping {
-				if !written[name][field] {
-					written[name][field] = true
-					mapping["zzzzzz"] = 1
-					_, err := parse(string(must(yaml.Marshal(f))))
-					known[fmt.Sprint(err)] = name
-					delete(mapping, "zzzzzz")
-				}
-			}
-		})
-	}
-	for message, name := range known {
-		found := list.FindStringSubmatch(strings.TrimSpace(message))
-		if found == nil {
-			t.Fatalf("no list of fields in %q", message)
-		}
-		fields := strings.Split(found[1], ", ")
-		for _, field := range fields {
-			if !written[name][field] {
-				t.Errorf("%s in %s is never generated: add it to the model and to the generator", field, name)
-			}
-		}
-		if more, _ := strconv.Atoi(found[2]); len(fields)+more > len(written[name]) {
-			t.Errorf("the parser knows %d fields in %s, but %d are generated", len(fields)+more, name, len(written[name]))
-		}
-	}
-}
-
-func TestGenerator_WritesEveryValidPairOfFields(t *testing.T) {
-	// No field on the left can be in one policy with another field on the right.
-	const (
-		kinds     = "token_bucket sliding_window fixed_window limits always=admit always=deny"
-		charges   = "charge=if_admitted charge=always charge=after_response charge=where_denied"
-		fallbacks = "fallback_rate_per_process fallback_rate_per_process_micro"
-	)
-	invalid := [][2]string{
-		{kinds, kinds},
-		{charges, charges},
-		{"descriptor key value shared", "match per cost before_auth"},
-		{fallbacks, fallbacks},
-		{"fail_mode=fail_closed", "fail_mode=fail_open " + fallbacks},
-		{"charge=after_response", "min_cost"},
-		{"always=admit always=deny", "running fail_mode=fail_open fail_mode=fail_closed cost min_cost max_cost " + charges + " " + fallbacks},
-		{"name counts=cost counts=requests", strings.Replace(kinds, "limits", "", 1)},
-	}
-	seen, all := map[[2]string]bool{}, map[string]bool{}
-	note := func(left, right []string) {
-		for _, a := range left {
-			for _, b := range right {
-				seen[[2]string{min(a, b), max(a, b)}], all[a] = true, true
-			}
-		}
-	}
-	for _, pair := range invalid {
-		note(strings.Fields(pair[0]), strings.Fields(pair[1]))
-	}
-	for _, f := range generatedFiles(t) {
-		for _, p := range f["policies"].([]any) {
-			var has []string
-			eachMapping("policies", p, func(name string, mapping map[string]any) {
-				for field, value := range mapping {
-					if slices.Contains([]string{"always", "charge", "fail_mode", "counts"}, field) {
-						has = append(has, fmt.Sprint(field, "=", value))
-					} else if name == "policies" || name == "descriptor" || field == "name" {
-						has = append(has, field)
-					}
-				}
-			})
-			note(has, has)
-		}
-	}
-	for a := range all {
-		for b := range all {
-			if a < b && !seen[[2]string{a, b}] {
-				t.Errorf("no generated policy has both %s and %s", a, b)
-			}
 		}
 	}
 }

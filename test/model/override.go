@@ -62,7 +62,7 @@ func (m *model) listed(p policy, of item, items []item) string {
 	}
 	admitsCall, admitsAll, isZero := false, true, false
 	for _, it := range items {
-		admitsCall = admitsCall || m.lists("admit", "", it)
+		admitsCall = admitsCall || m.lists("admit", "", it) && !it.isUnsure
 		if !slices.ContainsFunc(m.match(it), func(o policy) bool { return o.id == p.id }) {
 			continue
 		}
@@ -73,7 +73,7 @@ func (m *model) listed(p policy, of item, items []item) string {
 		if m.lists("deny", p.id, it) || m.lists("deny", "", it) {
 			return "deny"
 		}
-		admitsAll = admitsAll && m.lists("admit", p.id, it)
+		admitsAll = admitsAll && (m.lists("admit", p.id, it) || m.lists("admit", "", it))
 		for _, c := range c.split(it, false, false) {
 			isZero = isZero || slices.ContainsFunc(c.held, func(l limit) bool { return l.size == 0 })
 		}
@@ -88,8 +88,8 @@ func (m *model) listed(p policy, of item, items []item) string {
 func (m *model) denials(items []item) (claims []*claim) {
 	for _, it := range filter(items, func(it item) bool { return it.action == request || it.action == report }) {
 		for _, p := range append(m.match(it), policy{}) {
-			if m.lists("deny", p.id, it) {
-				p = policy{always: "deny", shadow: p.shadow}
+			if m.lists("deny", p.id, it) || m.lists("deny", "", it) {
+				p = policy{always: "deny", shadow: p.shadow, body: p.body}
 				claims = append(claims, &claim{policy: p, name: "denylist", held: p.active(), requests: 1, asks: true})
 			}
 		}

@@ -107,8 +107,11 @@ func (g generator) override(f *file, now time.Time) override {
 	p := pick(g, f.policies...)
 	o := override{policy: p.id, when: map[string][]string{}, short: oneIn(g, 2, true)}
 	keys, values := p.descriptor, []string{"ab", "ab", "ab", "ac", "cb", "a*"}
-	if p.route != nil {
-		keys, values = keys[1:], []string{"192.0.2.1", "192.0.2.0/24", "192.0.2.2/31", "2001:db8::2", "2001:db8::/64", "::/0"}
+	if len(keys) > 1 && keys[0].key == "endpoint_id" {
+		keys = keys[1:]
+	}
+	if p.route != nil && (!g.describes || slices.ContainsFunc(p.route.keys, func(k key) bool { return k.kind == fromAddress })) {
+		values = append(slices.Clone(addresses), "ab")
 	}
 	for range 2 {
 		o.when[pick(g, keys...).key] = []string{pick(g, values...), pick(g, values...)}[:pick(g, 0, 1, 1, 1, 2, 2, 2, 2)]

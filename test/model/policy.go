@@ -53,31 +53,37 @@ type policy struct {
 	quotaBy    string
 	replaces   string
 	metadata   bool // The policy has the metadata {first: <id>, all: {<id>: true}}.
-}
-
-// route has the fields match, per and cost. Per has the one key tenant. Envoy applies match and finds the cost, so they
-// are only text here, and test/generate checks them.
-type route struct {
-	match, source, ifMissing, cost string
-	// beforeAuth is written out if it is set. A proxy that sends derived descriptors has one stage, so it has no effect.
-	beforeAuth string
+	blockFor   time.Duration
+	body       string // of response
+	headers    string // of response: "true" or "false"
 }
 
 // clients are addresses, and the client that each of them stands for.
 var clients = map[string]string{
-	"2001:db8::1": "2001:db8::/64", "[2001:db8::2]:80": "2001:db8::/64", "2001:db8:0:1::1": "2001:db8:0:1::/64",
-	"192.0.2.1": "192.0.2.1", "::ffff:192.0.2.1": "192.0.2.1",
+	"2001:db8::1": "2001:db8::/64", "2001:db8::2": "2001:db8::/64", "[2001:db8::2]:80": "2001:db8::/64",
+	"2001:db8:0:1::1": "2001:db8:0:1::/64", "192.0.2.1": "192.0.2.1", "::ffff:192.0.2.1": "192.0.2.1",
 }
 
-// ifMissing tells what p does with a descriptor that lacks its key: "deny", "skip", or "" if it counts it.
-func (p policy) ifMissing(descriptor []entry) string {
-	switch {
-	case p.route == nil || descriptor[1].value != "" || p.route.ifMissing == "share":
-		return ""
-	case p.shadow || p.always == "admit":
-		return "skip"
+// normalize returns a descriptor with the values that name its buckets. If it is derived and lacks a key, ifMissing is
+// "deny" or "skip".
+func (f file) normalize(descriptor []entry) (entries []entry, ifMissing string) {
+	entries = slices.Clone(descriptor)
+	for _, p := range filter(f.policies, func(p policy) bool { return p.route != nil && p.rank(descriptor) != nil }) {
+		for i, k := range p.route.keys {
+			switch e := &entries[1+i]; {
+			case e.value != "" && k.kind == fromAddress:
+				e.value = cmp.Or(clients[e.value], e.value)
+			case e.value != "":
+			case k.ifMissing == "share":
+				e.value = "(missing)"
+			case k.ifMissing == "skip" || p.shadow || p.always == "admit":
+				ifMissing = "skip"
+			default:
+				ifMissing = cmp.Or(ifMissing, "deny")
+			}
+		}
 	}
-	return cmp.Or(p.route.ifMissing, "deny")
+	return entries, ifMissing
 }
 
 type entry struct {
@@ -185,6 +191,9 @@ func (f file) match(descriptor []entry) (matched []policy) {
 	for _, shadow := range []bool{false, true} {
 		var found []policy
 		for _, p := range f.policies {
+			if p.route != nil && p.route.cost.isReported() {
+				p.charge = afterResponse
+			}
 			if rank := p.rank(descriptor); p.shadow == shadow && rank != nil && slices.Compare(rank, best) >= 0 {
 				best, found = rank, []policy{p}
 			}
@@ -222,9 +231,6 @@ func (p policy) rank(descriptor []entry) (rank []int) {
 func (p policy) bucketName(descriptor []entry) string {
 	name := fmt.Sprint(p.id, " v", max(p.version, 1))
 	for i, e := range descriptor {
-		if p.route != nil && strings.HasPrefix(p.route.source, "client_address") {
-			e.value = cmp.Or(clients[e.value], e.value)
-		}
 		if p.descriptor == nil || !p.descriptor[i].shared {
 			name += " " + e.key + "=" + e.value
 		}

@@ -177,6 +177,32 @@ func (u usage) add(tokens int64, request int) usage {
 	return u
 }
 
+// refund returns tokens that were charged at a known time, unless their window is over. Most chooses the upper bound.
+func (u usage) refund(tokens int64, chargedAt time.Time, most bool) usage {
+	if u.algorithm != slidingWindow {
+		if u.algorithm == fixedWindow && chargedAt.Before(u.holderAt(u.now).began) {
+			return u
+		}
+		return u.add(-tokens, 0)
+	}
+	if u.now.Sub(chargedAt) >= u.period {
+		return u
+	}
+	u.events = slices.Clone(u.events)
+	takeOff := func(within time.Duration) {
+		for i := len(u.events) - 1; i >= 0; i-- {
+			if e := &u.events[i]; e.at.Sub(chargedAt).Abs() <= within {
+				back := min(tokens, e.tokens)
+				e.tokens, tokens = e.tokens-back, tokens-back
+			}
+		}
+	}
+	if takeOff(0); !most { // If something else has refunded the charge, the refund can reach those close to it.
+		takeOff(u.period/20 + prefetchUse)
+	}
+	return u
+}
+
 // postpone has a sliding window count the events of the last 5 % of its length from a later time.
 func (u usage) postpone(to time.Time) usage {
 	u.events = slices.Clone(u.events)

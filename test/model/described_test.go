@@ -1,0 +1,121 @@
+package model
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// TestShortHistories_OfDescribedRequests has what generated histories seldom reach, and the examples of the manual.
+func TestShortHistories_OfDescribedRequests(t *testing.T) {
+	load := func(policies ...policy) history {
+		for i := range policies {
+			p := &policies[i]
+			if p.id = ids[i]; p.route == nil {
+				continue
+			}
+			p.descriptor = []entry{{key: "endpoint_id", value: p.id}}
+			for _, k := range p.route.keys {
+				p.descriptor = append(p.descriptor, entry{key: k.name, shared: k.name == "plan"})
+			}
+		}
+		return history{{load: &file{policies: policies}}}
+	}
+	overridden := func(h history, name string, size int64) history {
+		n := numbers{limit{name: name, size: size}, true}
+		h[0].load.overrides = []override{{policy: "p", when: map[string][]string{"tenant": {"ab"}}, limits: []numbers{n}}}
+		return h
+	}
+	usual := plainRequest.with(parameter, "ab").with(pagesHeader, "3")
+	in := func(s stage, r httpRequest) history { return history{{call: call{stage: s, http: &r}}} }
+	get := in(late, usual)
+	withPath := func(path string) history { r := usual; r.path = path; return in(late, r) }
+	withValues := func(values string) history { return in(late, usual.with(parameter, strings.Split(values, "")...)) }
+	endOf := func(request int, s stage, r response) history {
+		return history{{call: call{request: request, stage: s, response: &r, ended: true, replica: 1}}}
+	}
+	end := func(r response) history { return endOf(0, late, r) }
+	used := func(amount string) history { return end(response{status: 200, used: amount}) }
+	pause := func(d time.Duration) history { return history{{pause: d}} }
+	repeat := func(n int, parts ...history) history { return slices.Repeat(slices.Concat(parts...), n) }
+	window := func(n int64, period time.Duration) []limit {
+		return []limit{{algorithm: fixedWindow, size: n, period: period}}
+	}
+	daily := func(n int64) []limit { return window(n, day) }
+	sliding := func(n int64) []limit { return []limit{{algorithm: slidingWindow, size: n, period: time.Minute}} }
+	slots := func(n int64, period time.Duration) limit { return limit{algorithm: running, size: n, period: period} }
+	tenant := []key{{source: parameter, name: "tenant"}}
+	all, paths := &route{keys: tenant}, &route{match: []alternative{{path: "/a", isPrefix: true}}}
+	budget := func(estimate int64) *route {
+		return &route{keys: tenant, cost: cost{usage: "response_header", estimate: estimate}}
+	}
+	pages := &route{keys: tenant, cost: cost{hasHeader: true, hasRefund: true}}
+	login := policy{route: &route{beforeAuth: "true", cost: cost{statuses: []int{401}, estimate: 1}}, limits: sliding(2), blockFor: time.Hour}
+	specific := []entry{{key: "endpoint_id", value: "p"}, {key: "tenant", value: "ab"}}
+
+	playCases(t, []shortHistory{
+		{"only wrong passwords count, and they block the client", "+++++--+", []history{
+			load(login), repeat(3, in(early, usual), endOf(0, early, response{status: 200})), repeat(2, in(early, usual), endOf(0, early, response{status: 401})),
+			in(early, usual), pause(time.Hour - time.Second), in(early, usual), pause(time.Second), in(early, usual),
+		}},
+		{"a request is charged in one stage only", "++++-", []history{
+			load(login), repeat(3, in(early, usual), get),
+		}},
+		{"a policy with before_auth replaces one without", "++++", []history{
+			load(policy{route: &route{beforeAuth: "true"}, always: "admit", replaces: "q"}, policy{route: all, limits: daily(1)}), repeat(2, in(early, usual), get),
+		}},
+		{"an exception holds only for every reading and in its own case", "++++--", []history{
+			load(policy{route: &route{except: paths.match}, limits: daily(1)}), withPath("/b"), withPath("/a"), withPath("/a/"), withPath("/a/ab"), withPath("/A"), withPath("/a/%2e%2e/b"),
+		}},
+		{"usage of 0 and 1 is reported, and without usage the estimate stays", "++++-", []history{
+			load(policy{route: budget(2), limits: daily(5)}), get, used("0"), get, used("1"), get, used(""), get, get,
+		}},
+		{"a refund does not reach the next window", "++-", []history{
+			load(policy{route: pages, limits: daily(3)}), get, pause(day), get, endOf(1, late, response{status: 200, unread: "3"}), get,
+		}},
+		{"a refund does not reach later usage of a sliding window", "++-", []history{
+			load(policy{route: pages, limits: sliding(3)}), get, pause(time.Minute), get, endOf(1, late, response{status: 200, unread: "3"}), get,
+		}},
+		{"16 values of a key are charged, and 17 denied", "+--+", []history{
+			load(policy{route: all, limits: daily(1)}), withValues("abcdefghijklmnop"), withValues("p"), withValues("ABCDEFGHIJKLMNOPQ"), withValues("A"),
+		}},
+		{"values of a shared key cost one request", "++-", []history{
+			load(policy{route: &route{keys: []key{{source: parameter, name: "plan"}}}, limits: daily(2)}), repeat(3, withValues("abc")),
+		}},
+		{"a shadow policy denies no request for its form", "+++", []history{
+			load(policy{route: &route{keys: tenant, match: paths.match}, limits: daily(9), shadow: true}),
+			withPath(absurdPath), withValues("ABCDEFGHIJKLMNOPQ"), in(late, usual.with(parameter, tooLong)),
+		}},
+		{"an exhausted quota is not charged the usage", "+++", []history{
+			load(policy{route: budget(0), limits: sliding(1), quota: true}, policy{route: budget(0), limits: daily(10), quota: true}),
+			get, used("1"), pause(30 * time.Second), get, used("9"), pause(30 * time.Second), get,
+		}},
+		{"a more specific policy is charged the usage", "+-", []history{
+			load(policy{route: budget(0), limits: daily(1)}, policy{descriptor: specific, limits: daily(5)}), get, used("5"), get,
+		}},
+		{"a more specific budget gets the refund of a known cost", "++-", []history{
+			load(policy{route: pages, limits: daily(1)}, policy{descriptor: specific, limits: daily(4), charge: afterResponse}),
+			get, end(response{status: 200, unread: "2"}), get, get,
+		}},
+		{"a blocked shadow policy is charged what was used, and no more", "++++-", []history{
+			load(policy{route: budget(2), limits: sliding(3), blockFor: time.Hour, shadow: true}), get, get, pause(time.Minute), get, used("1"),
+			load(policy{route: budget(2), limits: sliding(3)}), get, get,
+		}},
+		{"a shadow policy beside an exemption gets its refund", "++-", []history{
+			load(policy{route: pages, limits: daily(4), shadow: true}, policy{route: all, always: "admit"}), get, end(response{status: 200, unread: "2"}),
+			load(policy{route: pages, limits: daily(4)}), get, get,
+		}},
+		{"a release keeps the slots of a longer for_at_most", "+++-", []history{
+			load(policy{route: all, running: slots(2, time.Second)}), get, load(policy{route: all, running: slots(2, time.Hour)}), get,
+			pause(time.Minute), endOf(1, late, response{}), get, get,
+		}},
+		{"a report keeps the usage of a longer window under an override", "++-", []history{
+			overridden(load(policy{route: budget(2), limits: window(2, time.Second)}), "p", 5), get,
+			overridden(load(policy{route: budget(2), limits: daily(2)}), "p", 5), get, pause(time.Minute), endOf(1, late, response{status: 200, used: "3"}), get,
+		}},
+		{"a report is charged under the override of its request", "+-", []history{
+			overridden(load(policy{route: budget(0), limits: daily(1)}), "p", 100), get, used("100"), get,
+		}},
+	})
+}

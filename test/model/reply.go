@@ -1,0 +1,66 @@
+package model
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"math/big"
+	"slices"
+	"time"
+)
+
+// deniers returns the claims of which one is behind a denial: those that the client has to wait for longest.
+func (a answer) deniers(claims []claim) []claim {
+	areQuotasOpen := allows(filter(claims, func(c claim) bool { return c.quota }))
+	return filter(claims, func(c claim) bool {
+		wait := c.wait()
+		isLongest := seconds(wait).has(a.retryAfter) || wait.high == never && a.retryAfter == 0
+		return !c.fits && isLongest && (!c.quota || !areQuotasOpen)
+	})
+}
+
+// bodyAgrees checks that an answer has the body of one of the policies that deny it.
+func (a answer) bodyAgrees(deniers []claim) error {
+	contentType := ""
+	if json.Valid([]byte(a.body)) {
+		contentType = "application/json"
+	} else if a.body != "" {
+		contentType = "text/plain; charset=utf-8"
+	}
+	isOfDenier := slices.ContainsFunc(deniers, func(c claim) bool { return c.body == a.body })
+	if a.contentType != contentType || !isOfDenier && (a.body != "" || !a.allowed) {
+		return errors.New("want the body of the policy that denies, and its content type")
+	}
+	return nil
+}
+
+func (c *claim) showsNumbers() bool { return c.headers != "false" && !c.isSlot() }
+
+// headersAgree checks the x-ratelimit headers that a stage sets. They describe the policy that denies the request, or
+// else the one with the least left, unless the early stage had one with less.
+func (a answer) headersAgree(claims []claim, earlier *status) bool {
+	headers, exhausted := *cmp.Or(a.headers, &status{}), a.exhaustedFor(claims)
+	describes := func(c claim) bool { return headers.describes(c, a.retryAfter, exhausted) }
+	if !a.allowed {
+		return slices.ContainsFunc(a.deniers(claims), func(c claim) bool {
+			tokens := filter(claims, func(o claim) bool { return o.showsNumbers() && o.slotName == c.slotName })
+			return len(tokens) == 0 && a.headers == nil || slices.ContainsFunc(tokens, describes)
+		})
+	}
+	shown := filter(claims, func(c claim) bool { return c.showsNumbers() && c.fits })
+	if a.headers == nil {
+		return !slices.ContainsFunc(shown, func(c claim) bool { return earlier == nil || c.left().high < earlier.left })
+	}
+	hasLess := func(c claim) bool { return c.left().high < headers.left }
+	return slices.ContainsFunc(shown, describes) && !slices.ContainsFunc(shown, hasLess) &&
+		(earlier == nil || headers.left <= earlier.left)
+}
+
+// hasWholeSeconds tells whether x-ratelimit-limit can have the window of l. Without that, it lacks the name as well.
+func (l limit) hasWholeSeconds() bool {
+	window := big.NewRat(int64(l.period), int64(time.Second))
+	if l.algorithm == tokenBucket {
+		window.Mul(window, big.NewRat(l.size, l.rate))
+	}
+	return window.IsInt() && window.Cmp(whole(int64(forever/time.Second))) < 0
+}

@@ -1,0 +1,194 @@
+package model
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// oneOrList writes a list, or its only element.
+func oneOrList(elements []string) string {
+	if len(elements) == 1 {
+		return elements[0]
+	}
+	return listOf(elements)
+}
+
+func listOf(elements []string) string { return "[" + strings.Join(elements, ", ") + "]" }
+
+// each writes each element.
+func each[T any](elements []T, write func(T) string) (texts []string) {
+	for _, e := range elements {
+		texts = append(texts, write(e))
+	}
+	return texts
+}
+
+func quoted(text string) string { return fmt.Sprintf("%q", text) }
+
+// mapping is fields between braces, and empty if there are none.
+func mapping(pairs ...any) string {
+	if text := fields(pairs...); text != "" {
+		return "{" + text + "}"
+	}
+	return ""
+}
+
+// fields returns the names and values of the fields that r stands for.
+func (r *route) fields(descriptor []entry) []any {
+	var per []any
+	for i, k := range r.keys {
+		per = append(per, k.name, k.yaml(descriptor[1+i].shared))
+	}
+	match := r.match
+	if len(match) == 0 && len(per) == 0 { // One of the fields has to be there.
+		match = []alternative{{}}
+	}
+	return []any{
+		"match", oneOrList(each(match, alternative.yaml)), "except", oneOrList(each(r.except, alternative.yaml)),
+		"per", mapping(per...), "cost", r.cost.yaml(), "before_auth", r.beforeAuth,
+	}
+}
+
+func (a alternative) yaml() string {
+	byKind := map[string][]any{}
+	for _, c := range a.conditions {
+		wildcards := each(c.wildcards, func(w string) string { return mapping("wildcard", quoted(w)) })
+		byKind[c.kind] = append(byKind[c.kind], c.name, oneOrList(append(each(c.values, quoted), wildcards...)))
+	}
+	return "{" + fields(
+		"hosts", listOf(each(a.hosts, quoted)), map[bool]string{false: "path", true: "path_prefix"}[a.isPrefix], quoted(a.path),
+		"methods", listOf(a.methods), "headers", mapping(byKind[fromHeader]...), "query", mapping(byKind[fromQuery]...),
+		"claims", mapping(byKind[fromClaim]...), "client_address", oneOrList(each(a.addresses, quoted)), "cost", a.cost,
+	) + "}"
+}
+
+func (k key) yaml(shared bool) string {
+	options := fields("if_missing", k.ifMissing, "shared", shared)
+	switch name := k.source.name; {
+	case name == "" && options == "":
+		return k.kind
+	case name == "":
+		return "{" + k.kind + ": true, " + options + "}"
+	case k.source == nestedClaim:
+		return "{jwt_claim: [org, id], " + options + "}"
+	default:
+		return "{" + k.kind + ": " + quoted(name) + ", " + options + "}"
+	}
+}
+
+func (c cost) yaml() string {
+	if c.fixed > 0 {
+		return fmt.Sprint(c.fixed)
+	}
+	all := []any{"times", c.times, "estimate", c.estimate}
+	add := func(wanted bool, name, value string) {
+		if wanted {
+			all = append(all, name, value)
+		}
+	}
+	add(c.hasHeader, "header", pagesHeader.name)
+	add(c.hasRefund, "refund_header", "x-unread")
+	add(c.usage == "response_header", c.usage, "x-used")
+	add(c.usage == "response_metadata", c.usage, `"a:used"`)
+	add(c.statuses != nil, "response_status", oneOrList(each(c.statuses, func(status int) string { return fmt.Sprint(status) })))
+	return mapping(all...)
+}
+
+var addresses = []string{"192.0.2.1", "192.0.2.0/24", "192.0.2.2/31", "2001:db8::2", "2001:db8::/64", "::/0"}
+
+// oneOrTwo returns one or two of the values.
+func oneOrTwo[T any](g generator, from ...T) []T {
+	return []T{pick(g, from...), pick(g, from...)}[:1+g.IntN(2)]
+}
+
+// alternative returns a mapping with few fields, so that it often holds for the usual request.
+func (g generator) alternative(sources []source, needsParameter bool) (a alternative) {
+	a.path = pick(g, "/a/{id}", "/a/{id}", "/a/{id}", "/a/a{id}", "/a/{id}b", "/{id}/ab")
+	if !needsParameter {
+		a.path = pick(g, "", "", a.path, a.path, "/a/ab", "/a/ab", pick(g, "/a", "/b", "/", "/A/ab", "/a/{id}:go"))
+	}
+	if a.isPrefix = len(a.path) > 1 && oneIn(g, 3, true); a.isPrefix && !needsParameter {
+		a.path = pick(g, a.path, "/a")
+	}
+	a.hosts = oneIn(g, 6, oneOrTwo(g, "a.test", "a.test", "*.test", "*.a.test"))
+	a.methods = oneIn(g, 6, oneOrTwo(g, "GET", "GET", "POST", "OPTIONS"))
+	a.addresses = oneIn(g, 6, oneOrTwo(g, addresses...))
+	for _, s := range filter(sources, func(s source) bool { return oneIn(g, 10, true) || slices.Contains(g.sources, s) && oneIn(g, 6, true) }) {
+		c := condition{source: s, values: oneOrTwo(g, "ab", "ab", "ab", "cb", pick(g, "a b", "a*", "7"))}
+		if c.wildcards = oneIn(g, 3, oneOrTwo(g, "a*", "*b", "*c*", "a*b*b", "*")); c.wildcards != nil {
+			c.values = oneIn(g, 3, c.values)
+		}
+		a.conditions = append(a.conditions, c)
+	}
+	return a
+}
+
+// route returns match, except, per, cost and before_auth for a policy that has its other fields.
+func (g generator) route(p policy) *route {
+	r := &route{beforeAuth: pick(g, "", "", "", "false", "true", "true")}
+	isKnown := func(s source) bool { return r.beforeAuth != "true" || !s.needsAuth() }
+	keySources := filter(slices.Concat(g.sources, g.sources, []source{{fromPath, "id"}, {kind: fromAddress}, pick(g, source{fromPath, "id"}, source{kind: fromHost})}), isKnown)
+	for _, e := range p.descriptor[1:] {
+		r.keys = append(r.keys, key{pick(g, keySources...), e.key, pick(g, "", "", "deny", "share", "skip")})
+	}
+	needsParameter := slices.ContainsFunc(r.keys, func(k key) bool { return k.kind == fromPath })
+	tested := filter([]source{headerA, headerB, parameter, dottedClaim}, isKnown)
+	for range pick(g, 0, 1, 1, 2, 3) {
+		r.match = append(r.match, g.alternative(tested, needsParameter))
+	}
+	if needsParameter && r.match == nil {
+		r.match = []alternative{g.alternative(nil, true)}
+	}
+	for range oneIn(g, 3, 1, 1, 2) {
+		a := g.alternative(tested, false)
+		if a.conditions == nil && a.hosts == nil && a.methods == nil { // It would often cover the usual request.
+			a.path = pick(g, "/a/cb", "/a/ab/c", "/b", "/a/c{id}", pick(g, "/a", "/a/ab"))
+		}
+		r.except = append(r.except, a)
+	}
+	if len(p.limits) > 0 {
+		r.cost = g.cost(p)
+	}
+	for i := range r.match {
+		if len(p.limits) > 0 && !r.cost.isReported() {
+			r.match[i].cost = oneIn[int64](g, 2, 1, 2, 3)
+		}
+	}
+	return r
+}
+
+func (g generator) cost(p policy) cost {
+	if p.charge != afterResponse {
+		refunds := p.running.size == 0
+		return pick(g, cost{}, cost{fixed: pick[int64](g, 1, 2, 3)}, cost{hasHeader: true}, cost{hasHeader: true, hasRefund: refunds},
+			cost{hasHeader: true, hasRefund: refunds}, cost{hasRefund: refunds})
+	}
+	c := cost{usage: pick(g, "response_header", "response_metadata"), times: oneIn(g, 2, "100", "2", "0.5")}
+	if g.IntN(5) < 2 {
+		c = cost{statuses: pick(g, []int{401}, []int{401, 403}, []int{200, 403})}
+	}
+	c.estimate = pick[int64](g, 0, 0, 1, 1, 2, 3, 5)
+	return c
+}
+
+// simplerRoute has the simplifications of a policy that shrink tries beside simplerPolicy.
+var simplerRoute = func() (all []func(*policy)) {
+	for _, simplify := range []func(*route){
+		func(r *route) { r.match = r.match[min(1, len(r.match)):] },
+		func(r *route) { r.match = r.match[:max(0, len(r.match)-1)] },
+		func(r *route) { r.except = r.except[min(1, len(r.except)):] },
+		func(r *route) { r.except = r.except[:max(0, len(r.except)-1)] },
+		func(r *route) { r.cost = cost{} },
+		func(r *route) { r.cost.estimate = 0 },
+		func(r *route) { r.cost.times = "" },
+		func(r *route) { r.beforeAuth = "" },
+	} {
+		all = append(all, func(p *policy) {
+			if p.route != nil {
+				simplify(p.route)
+			}
+		})
+	}
+	return all
+}()
