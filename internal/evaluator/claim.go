@@ -201,7 +201,7 @@ func (cs *claims) markReplaced() {
 }
 
 func (cs *claims) extendAllowlist() {
-	if !slices.ContainsFunc(cs.all, func(c *claim) bool { return c.exemptsCall && !c.liftsNothing }) {
+	if !slices.ContainsFunc(cs.all, func(c *claim) bool { return c.exemptsCall }) {
 		return
 	}
 	for _, c := range cs.all {

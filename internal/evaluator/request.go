@@ -105,7 +105,7 @@ func (e *Evaluation) addMatch(domain *policy.Domain, m *match.Match) error {
 		}
 		rules, _ := e.resolver.resolve(domain, domain.Name(), Descriptor{Entries: e.derived}) // Only an Override can fail.
 		for j := range rules {
-			rules[j].liftsNothing = !isSure
+			rules[j].liftsNothing, rules[j].exemptsCall = !isSure, rules[j].exemptsCall && isSure
 			e.addDerived(&rules[j], m, duty)
 		}
 	}

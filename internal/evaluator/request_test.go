@@ -5,6 +5,18 @@ import (
 	"testing"
 )
 
+func TestAnAllowlistedAddress_IsExemptHoweverItSpellsThePath(t *testing.T) {
+	for _, path := range []string{"/a", "//a"} {
+		got := played(t, `load policies: [
+			{endpoint_id: tried, match: {path: /a}, per: {ip: client_address}, shadow: true, fail_mode: fail_open, `+hourly+`},
+			{endpoint_id: all, match: {}, fixed_window: {limit: 1, window: 1h}, fail_mode: fail_open}],
+			overrides: [{when: {ip: 192.0.2.1}, always: admit}]`, "get path="+path, "get path="+path)
+		if !strings.HasPrefix(got[1], "true") {
+			t.Errorf("%s: got %q, want both allowed", path, got)
+		}
+	}
+}
+
 func TestOnlyEnforcedPolicies_DenyARequestForItsForm(t *testing.T) {
 	ev := &Evaluator{Executor: planOnly{}}
 	for _, entries := range []string{

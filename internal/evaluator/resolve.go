@@ -40,7 +40,7 @@ type Rule struct {
 	listing     listing
 	exemptsCall bool          // The descriptor is on an allowlist that names no policy.
 	route       *policy.Route // from which the descriptor is derived, if it is
-	// liftsNothing is true if the policy may not cover the request after all, so that it must not lift other limits.
+	// liftsNothing is true if the policy may not cover the request after all, so that it must not replace others.
 	liftsNothing bool
 }
 
