@@ -28,6 +28,9 @@ func blockOf(c claim, claims []claim) *claim {
 
 // startBlocks blocks the keys that their rate limits have just denied, unless no waiting could help the request.
 func (m *model) startBlocks(k call, claims []claim) {
+	if retryAfter(enforced(claims)).low == never {
+		return
+	}
 	for _, c := range claims {
 		if b := blockOf(c, claims); b != nil && b.fits && !c.fits && c.wait().low != never {
 			b.after = b.before.clone()
