@@ -129,6 +129,8 @@ func TestGenerateIstio_WarnsOfUncountedLoginsIfThereIsAJWT(t *testing.T) {
 		{claim, "per: {client: client_address}, before_auth: true, " + limit, false},
 		{claim, "per: {client: client_address}, before_auth: false, " + limit, false},
 		{claim, "per: {client: client_address, user: {jwt_claim: sub}}, " + limit, false},
+		{claim, "per: {client: client_address}, except: {claims: {roles: admin}}, " + limit, false},
+		{claim, `per: {client: client_address, user: {metadata: "authz:user"}}, ` + limit, false},
 		{claim, "per: {tenant: {header: x-tenant}}, " + limit, false},
 	} {
 		got := generateIstio(t, policyFile(t, "domain: mesh\npolicies:\n- {endpoint_id: login, "+c.fields+"}\n"+c.others), "")
