@@ -13,7 +13,7 @@ import (
 
 type generateCmd struct {
 	Envoy generateEnvoyCmd `cmd:"" help:"Print the Envoy filters and cluster that enforce the policies."`
-	Istio generateIstioCmd `cmd:"" help:"Print the Istio resources that enforce the policies on gateways, sidecars or both."`
+	Istio generateIstioCmd `cmd:"" help:"Print the Istio resources that enforce the policies on gateways, sidecars or waypoints."`
 }
 
 // generateFlags are common to all targets.

@@ -1,8 +1,10 @@
 package main
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
 
 	"github.com/honestlimit/ratelimit/internal/tools/generate"
@@ -11,7 +13,7 @@ import (
 type generateIstioCmd struct {
 	generateFlags
 
-	Proxies      string       `env:"-" default:"gateways" enum:"gateways,sidecars,both" help:"Which proxies enforce the policies: gateways, sidecars or both."`
+	Proxies      string       `env:"-" default:"gateways" enum:"gateways,sidecars,both,waypoints" help:"Which proxies enforce the policies: gateways, sidecars, both of them, or waypoints (experimental)."`
 	IstioVersion minorVersion `env:"-" default:"1.30" help:"Version of the oldest Istio proxy that gets the configuration."`
 	Name         dnsName      `env:"-" default:"ratelimit" help:"Name of the gateways' EnvoyFilter, and prefix of the others."`
 	TrustDomain  dnsName      `env:"-" default:"cluster.local" help:"Trust domain of the mesh."`
@@ -26,30 +28,69 @@ type generateIstioCmd struct {
 
 	SidecarNamespace dnsName           `env:"-" default:"istio-system" help:"Namespace of the pods whose sidecars enforce the policies. Istio's root namespace means all."`
 	SidecarLabels    map[string]string `env:"-" mapsep:"," help:"Labels of those pods. Default: all pods."`
+
+	Waypoint      *waypointName `env:"-" placeholder:"NAMESPACE/NAME" help:"The Gateway of the one waypoint that enforces the policies. Default: all waypoints."`
+	RootNamespace dnsName       `env:"-" default:"istio-system" help:"Istio's root namespace, where the resources for all waypoints must be."`
 }
 
 // Run prints the resources.
 func (c *generateIstioCmd) Run(s *streams) error {
-	if c.Proxies == "gateways" && (len(c.SidecarLabels) > 0 || c.SidecarNamespace != "istio-system") {
-		return &usageError{
-			command: "generate istio",
-			err:     errors.New("--sidecar-namespace and --sidecar-labels need --proxies sidecars or --proxies both"),
-		}
+	if err := c.checkSelectors(); err != nil {
+		return &usageError{command: "generate istio", err: err}
 	}
 	m := generate.Mesh{
 		Name: string(c.Name), TrustDomain: string(c.TrustDomain), ServiceLabels: c.ServiceLabels, ServiceMTLS: c.ServiceMTLS,
 	}
-	if c.Proxies != "sidecars" {
+	if c.Proxies == "gateways" || c.Proxies == "both" {
 		m.Gateways = &generate.Workloads{Namespace: string(c.GatewayNamespace), Labels: c.GatewayLabels}
 	}
-	if c.Proxies != "gateways" {
+	if c.Proxies == "sidecars" || c.Proxies == "both" {
 		m.Sidecars = &generate.Workloads{Namespace: string(c.SidecarNamespace), Labels: c.SidecarLabels}
+	}
+	if c.Proxies == "waypoints" {
+		m.Waypoints = &generate.Waypoints{Namespace: string(c.RootNamespace)}
+		if c.Waypoint != nil {
+			m.Waypoints = &generate.Waypoints{Namespace: string(c.Waypoint.namespace), Name: string(c.Waypoint.name)}
+		}
 	}
 	for _, account := range c.GatewayServiceAccount {
 		m.GatewayAccounts = append(m.GatewayAccounts, string(account))
 	}
 	envoy := int(c.IstioVersion) + generate.IstioBehind
 	return c.run(s, c.Service, envoy, func(g *generate.Generator) (string, error) { return g.Istio(m) })
+}
+
+// checkSelectors rejects flags that would leave the user with other proxies than they have selected.
+func (c *generateIstioCmd) checkSelectors() error {
+	const defaultNamespace = "istio-system"
+	selectsGateways := c.GatewayNamespace != defaultNamespace ||
+		!maps.Equal(c.GatewayLabels, map[string]string{"istio": "ingressgateway"})
+	selectsSidecars := c.SidecarNamespace != defaultNamespace || len(c.SidecarLabels) > 0
+	selectsWaypoints := c.RootNamespace != defaultNamespace || c.Waypoint != nil
+	switch isForWaypoints := c.Proxies == "waypoints"; {
+	case isForWaypoints && (selectsGateways || selectsSidecars):
+		return errors.New("the --gateway and --sidecar flags select no waypoint: use --waypoint NAMESPACE/NAME")
+	case isForWaypoints && len(c.ServiceLabels) > 0:
+		return errors.New("a waypoint cannot exempt pods by --service-labels: leave it out, and name their Service in --service")
+	case !isForWaypoints && selectsWaypoints:
+		return errors.New("--waypoint and --root-namespace need --proxies waypoints")
+	case c.Proxies == "gateways" && selectsSidecars:
+		return errors.New("--sidecar-namespace and --sidecar-labels need --proxies sidecars or --proxies both")
+	default:
+		return nil
+	}
+}
+
+// waypointName is a flag like shop/waypoint.
+type waypointName struct{ namespace, name dnsName }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (w *waypointName) UnmarshalText(text []byte) error {
+	namespace, name, _ := bytes.Cut(text, []byte("/"))
+	if w.namespace.UnmarshalText(namespace) != nil || w.name.UnmarshalText(name) != nil {
+		return fmt.Errorf("%q must be NAMESPACE/NAME, as kubectl get gateways.gateway.networking.k8s.io -A lists them", text)
+	}
+	return nil
 }
 
 // dnsName is a flag that names a Kubernetes object or a trust domain.

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -82,6 +83,79 @@ func TestGenerateIstio_SelectsWorkloads(t *testing.T) {
 		}
 		if diff := cmp.Diff(strings.Join(want, "; "), strings.Join(got, "; ")); diff != "" {
 			t.Errorf("%s:\n%s", flags, diff)
+		}
+	}
+}
+
+func TestGenerateIstio_TargetsWaypoints(t *testing.T) {
+	type resource struct {
+		Metadata struct{ Name, Namespace string }
+		Spec     struct {
+			Targets []struct{ Kind, Name string } `yaml:"targetRefs"`
+		}
+	}
+	for flags, want := range map[string]string{
+		"":                        "istio-system [{GatewayClass istio-waypoint}]",
+		"--root-namespace mesh":   "mesh [{GatewayClass istio-waypoint}]",
+		"--waypoint shop/proxies": "shop [{Gateway proxies}]",
+	} {
+		var got []string
+		for _, r := range istioResources[resource](t, generateIstio(t, istioPolicies, "--proxies waypoints "+flags)) {
+			got = append(got, fmt.Sprint(r.Metadata.Name, " ", r.Metadata.Namespace, " ", r.Spec.Targets))
+		}
+		if diff := cmp.Diff([]string{"ratelimit-waypoints-replies " + want, "ratelimit-waypoints " + want}, got); diff != "" {
+			t.Errorf("%s:\n%s", flags, diff)
+		}
+	}
+}
+
+func TestGenerateIstio_WaypointsExemptOnlyTheService(t *testing.T) {
+	type resource struct {
+		Spec struct {
+			Patches []struct {
+				Match struct {
+					Proxy    struct{ Metadata map[string]string }
+					Listener struct {
+						Chain struct{ Name string } `yaml:"filterChain"`
+					}
+				}
+				Patch struct{ Operation string }
+			} `yaml:"configPatches"`
+		}
+	}
+	const service = "inbound-vip|8081|http|ratelimit.ratelimit.svc.cluster.local map[]"
+	for _, c := range []struct {
+		flags, warning string
+		exempt         []string
+	}{
+		{"", "experimental", []string{service, "direct-http map[NAMESPACE:ratelimit]"}},
+		{"--waypoint shop/w", "8081 must be PERMISSIVE", []string{service}},
+		{"--waypoint ratelimit/w", "none to pod addresses", []string{service, "direct-http map[NAMESPACE:ratelimit]"}},
+		{"--waypoint shop/w --service Ratelimit.ratelimit.svc.:8081 --service-mtls", "needs sidecars", []string{service}},
+		{"--service rls.example.com:1", "must not get these filters", nil},
+	} {
+		got := generateIstio(t, istioPolicies, "--proxies waypoints "+c.flags)
+		var exempt []string
+		for _, p := range istioResources[resource](t, got)[1].Spec.Patches {
+			if p.Patch.Operation == "REMOVE" {
+				exempt = append(exempt, fmt.Sprint(p.Match.Listener.Chain.Name, " ", p.Match.Proxy.Metadata))
+			}
+		}
+		if exempt = slices.Compact(exempt); !slices.Equal(exempt, c.exempt) || !strings.Contains(got.errOut, c.warning) {
+			t.Errorf("%s: exempts %q and says %q, want %q and %q", c.flags, exempt, got.errOut, c.exempt, c.warning)
+		}
+	}
+}
+
+// A mesh has both while it moves to ambient mode.
+func TestGenerateIstio_WaypointsPassLintBesideSidecars(t *testing.T) {
+	for _, flags := range []string{"", "--waypoint shop/waypoint"} {
+		args := []string{"lint", "--strict", "--policies", istioPolicies}
+		for _, proxies := range []string{"waypoints " + flags, "both"} {
+			args = append(args, policyFile(t, generateIstio(t, istioPolicies, "--proxies "+proxies).out))
+			if got := ratelimit(t, args...); got.code != 0 {
+				t.Errorf("%q, with %s: %+v", flags, proxies, got)
+			}
 		}
 	}
 }
@@ -172,6 +246,15 @@ func TestGenerateIstio_RejectsWhatCannotWork(t *testing.T) {
 		"--service-mtls --service ratelimit:1": "needs the namespace",
 		"--sidecar-namespace shop":             "need --proxies",
 		"--gateway-service-account edge/a":     "lower-case letters",
+
+		"--waypoint shop/waypoint":                     "need --proxies waypoints",
+		"--proxies both --root-namespace mesh":         "need --proxies waypoints",
+		"--proxies waypoints --waypoint waypoint":      "must be NAMESPACE/NAME",
+		"--proxies waypoints --gateway-namespace shop": "use --waypoint",
+		"--proxies waypoints --gateway-labels a=b":     "use --waypoint",
+		"--proxies waypoints --sidecar-labels a=b":     "use --waypoint",
+		"--proxies waypoints --service-labels a=b":     "name their Service",
+		"--proxies waypoints --istio-version 1.27":     "(Istio 1.28) or newer",
 	} {
 		if got := generateIstio(t, policies, flags); got.code == 0 || got.out != "" || !strings.Contains(got.errOut, want) {
 			t.Errorf("%s: got %+v, want an error with %q", flags, got, want)

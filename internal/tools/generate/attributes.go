@@ -114,6 +114,9 @@ func (c *chain) valueOf(a match.Attribute) string {
 	case match.ClientAddress:
 		return headerValue(clientHeader, "''")
 	case match.MTLSIdentity:
+		if c.identity != "" {
+			return headerValue(identityHeader, "''")
+		}
 		return identityValue()
 	case match.Host:
 		return headerValue(hostHeader, "''")

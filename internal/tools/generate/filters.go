@@ -28,6 +28,7 @@ const (
 	clientHeader    = match.PrivateHeader + "client"
 	redirectsHeader = match.PrivateHeader + "redirects"
 	partHeader      = match.PrivateHeader + "part"
+	identityHeader  = match.PrivateHeader + "identity"
 )
 
 // Formats of the client's address.
@@ -46,6 +47,8 @@ type chain struct {
 	send  Send
 	// address is the format of the client's address.
 	address string
+	// identity is the format of the client's mTLS identity, if that is not in the certificate of the connection.
+	identity string
 	// mayLackIP is true on a pipe or an internal listener, where only a header can give a request an IP address.
 	mayLackIP bool
 	// payloads are the values of payload_in_metadata in the jwt_authn filter.
@@ -136,6 +139,9 @@ func (c *chain) note() string {
 		noteHeader(pathHeader, "%PATH(NQ:PATH)%"),
 		noteHeader(clientHeader, c.address),
 		noteHeader(redirectsHeader, "%FILTER_STATE(num_internal_redirects:PLAIN)%"),
+	}
+	if c.identity != "" && c.uses(match.MTLSIdentity) {
+		request = append(request, noteHeader(identityHeader, c.identity))
 	}
 	if len(c.gateways) > 0 {
 		const peer = "connection.uri_san_peer_certificate"

@@ -24,6 +24,8 @@ type Mesh struct {
 	Name string
 	// Gateways and Sidecars are nil if they do not enforce the policies.
 	Gateways, Sidecars *Workloads
+	// Waypoints is nil likewise. They do not recognize a gateway, so they charge what it has charged.
+	Waypoints *Waypoints
 	// GatewayAccounts are the service accounts of the Gateways, in their namespace.
 	GatewayAccounts []string
 	TrustDomain     string
@@ -39,12 +41,31 @@ type Workloads struct {
 	Labels    map[string]string
 }
 
-// patchContext is the kind of listener that a patch of an EnvoyFilter applies to.
-type patchContext string
+// selector chooses the proxies of an EnvoyFilter.
+type selector interface {
+	// selection returns the namespace of the resource, and the lines of its spec that choose.
+	selection() (namespace, lines string)
+}
 
-const (
-	atGateway patchContext = "GATEWAY"
-	atSidecar patchContext = "SIDECAR_INBOUND"
+func (w *Workloads) selection() (namespace, lines string) {
+	var labels []string
+	for _, key := range slices.Sorted(maps.Keys(w.Labels)) {
+		labels = append(labels, quote(key)+": "+quote(w.Labels[key]))
+	}
+	if labels == nil {
+		return w.Namespace, ""
+	}
+	return w.Namespace, "workloadSelector: {labels: {" + strings.Join(labels, ", ") + "}}\n"
+}
+
+// patchScope is where a patch of an EnvoyFilter applies. An empty field stands for all.
+type patchScope struct {
+	context, proxyNamespace, listener, filterChain string
+}
+
+var (
+	atGateway = patchScope{context: "GATEWAY"}
+	atSidecar = patchScope{context: "SIDECAR_INBOUND"}
 )
 
 // Istio applies EnvoyFilters by ascending priority, which is 0 by default, and then by their age.
@@ -60,7 +81,7 @@ const (
 // envoyFilter is a resource of Istio.
 type envoyFilter struct {
 	comment, name string
-	workloads     *Workloads
+	workloads     selector
 	priority      int
 	patches       []string
 }
@@ -97,6 +118,9 @@ func (g *Generator) Istio(m Mesh) (string, error) {
 			comment: "Sidecars check the requests that their pods receive.",
 			name:    name, workloads: m.Sidecars, priority: filtersPriority, patches: atSidecar.patches(sidecar, transport),
 		})
+	}
+	if m.Waypoints != nil {
+		resources = append(resources, g.waypointResources(m, transport)...)
 	}
 	g.warnOfMesh(m)
 	texts := make([]string, len(resources))
@@ -143,10 +167,10 @@ func (g *Generator) meshChains(m Mesh) (gateway, sidecar *chain) {
 func (g *Generator) warnOfMesh(m Mesh) {
 	c := g.newChain()
 	if c.uses(match.Claim) {
-		g.warn("jwt_claim needs a RequestAuthentication on every gateway and sidecar that gets these filters")
+		g.warn("jwt_claim needs a RequestAuthentication on every proxy that gets these filters")
 		g.warnOfRejectedLogins()
 	}
-	if c.uses(match.MTLSIdentity) && m.Sidecars == nil {
+	if c.uses(match.MTLSIdentity) && m.Gateways != nil && m.Sidecars == nil {
 		g.warn("at a gateway, mtls_identity needs client certificates (tls.mode: MUTUAL); sidecars know those of pods")
 	}
 	if m.Sidecars != nil && g.servicePods(m) == nil {
@@ -186,15 +210,8 @@ func (g *Generator) servicePods(m Mesh) *Workloads {
 
 // String writes the resource as YAML.
 func (f envoyFilter) String() string {
-	var labels []string
-	for _, key := range slices.Sorted(maps.Keys(f.workloads.Labels)) {
-		labels = append(labels, quote(key)+": "+quote(f.workloads.Labels[key]))
-	}
-	spec := fmt.Sprintf("priority: %d\n", f.priority)
-	if labels != nil {
-		spec += "workloadSelector: {labels: {" + strings.Join(labels, ", ") + "}}\n"
-	}
-	spec += "configPatches:" + list(f.patches)
+	namespace, selection := f.workloads.selection()
+	spec := fmt.Sprintf("priority: %d\n%sconfigPatches:%s", f.priority, selection, list(f.patches))
 	return fmt.Sprintf(`# %s
 apiVersion: networking.istio.io/v1alpha3
 kind: EnvoyFilter
@@ -203,11 +220,11 @@ metadata:
   namespace: %s
 spec:
   %s
-`, f.comment, quote(f.name), quote(f.workloads.Namespace), indent(spec))
+`, f.comment, quote(f.name), quote(namespace), indent(spec))
 }
 
 // replies returns the resource with the reply mapper of a chain, whose filters are in the resource with that name.
-func (at patchContext) replies(name string, w *Workloads, c *chain) envoyFilter {
+func (at patchScope) replies(name string, w selector, c *chain) envoyFilter {
 	manager := fmt.Sprintf(`typed_config:
   "@type": %sfilters.network.http_connection_manager.v3.HttpConnectionManager
   local_reply_config:
@@ -215,48 +232,63 @@ func (at patchContext) replies(name string, w *Workloads, c *chain) envoyFilter 
 	return envoyFilter{
 		comment: "Makes the 503 of the next resource. It is apart so that it precedes the reply mappers of others.",
 		name:    name + "-replies", workloads: w, priority: repliesPriority,
-		patches: []string{at.patch("NETWORK_FILTER", inManager, "MERGE", manager)},
+		patches: []string{at.patch("NETWORK_FILTER", at.inManager(), "MERGE", manager)},
 	}
 }
 
 // patches adds the cluster with its transport socket, and the filters of a chain.
-func (at patchContext) patches(c *chain, transport string) []string {
+func (at patchScope) patches(c *chain, transport string) []string {
 	all := []string{at.patch("CLUSTER", "", "ADD", c.serviceCluster()+transport)}
 	f := c.filters()
 	for _, text := range slices.Backward(slices.Concat(f.first, f.early)) {
-		all = append(all, at.patch("HTTP_FILTER", inManager, "INSERT_FIRST", text))
+		all = append(all, at.patch("HTTP_FILTER", at.inManager(), "INSERT_FIRST", text))
 	}
 	for _, text := range f.last {
-		all = append(all, at.patch("HTTP_FILTER", inFilter("envoy.filters.http.router"), "INSERT_BEFORE", text))
+		all = append(all, at.patch("HTTP_FILTER", at.inFilter("envoy.filters.http.router"), "INSERT_BEFORE", text))
 	}
 	return all
 }
 
 // removals removes the filters that can call the service or deny a request. It does not depend on the policies, so
 // that the service stays reachable while the resources are updated one by one.
-func (at patchContext) removals() (all []string) {
+func (at patchScope) removals() (all []string) {
 	for _, name := range []string{Name, Name + ".early"} {
 		for _, guard := range []string{"", ".fail_closed", ".fail_open"} {
-			all = append(all, at.patch("HTTP_FILTER", inFilter(name+guard), "REMOVE", ""))
+			all = append(all, at.patch("HTTP_FILTER", at.inFilter(name+guard), "REMOVE", ""))
 		}
 	}
 	return all
 }
 
-const inManager = `
-  listener:
-    filterChain:
+// inManager returns the part of a match that selects the HTTP connection managers.
+func (at patchScope) inManager() string {
+	named := func(name string) string {
+		if name == "" {
+			return ""
+		}
+		return indent("\nname: " + quote(name))
+	}
+	return fmt.Sprintf(`
+  listener:%s
+    filterChain:%s
       filter:
-        name: envoy.filters.network.http_connection_manager`
+        name: envoy.filters.network.http_connection_manager`,
+		indent(named(at.listener)), indent(indent(named(at.filterChain))))
+}
 
-func inFilter(name string) string { return inManager + "\n        subFilter: {name: " + name + "}" }
+func (at patchScope) inFilter(name string) string {
+	return at.inManager() + "\n        subFilter: {name: " + name + "}"
+}
 
-func (at patchContext) patch(applyTo, match, operation, value string) string {
+func (at patchScope) patch(applyTo, match, operation, value string) string {
+	if at.proxyNamespace != "" {
+		match = "\n  proxy: {metadata: {NAMESPACE: " + quote(at.proxyNamespace) + "}}" + match
+	}
 	if value != "" {
 		value = indent("\nvalue:" + indent("\n"+value))
 	}
 	return fmt.Sprintf("applyTo: %s\nmatch:\n  context: %s%s\npatch:\n  operation: %s%s",
-		applyTo, at, match, operation, value)
+		applyTo, at.context, match, operation, value)
 }
 
 // istioMTLS returns the field of a cluster that connects to sidecars as Istio does, with the certificates of its agent.

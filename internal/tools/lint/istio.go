@@ -192,7 +192,9 @@ func (c *config) applies(p *patch, s scope) bool {
 	host, _, _ := strings.Cut(p.Match.RouteConfiguration.Vhost.Name, ":")
 	hasOwnChain := func(other *patch) bool { return other.addsLimiter() && other.scope["sni"] == host }
 	f, _ := p.value.(*hcmv3.HttpFilter)
-	switch {
+	switch isWaypoint := s["context"] == "SIDECAR_INBOUND" && s["targets"] != ""; {
+	case isWaypoint && p.scope["targets"] == "": // A waypoint ignores resources without targetRefs.
+		return false
 	case host != "" && s["sni"] != "" && s["sni"] != host && slices.ContainsFunc(c.patches, hasOwnChain):
 		return false
 	case p.addsLimiter() || isGenerated(f) || p.ApplyTo == "HTTP_FILTER" && !p.inserts():
