@@ -71,7 +71,7 @@ func (c *generateIstioCmd) checkSelectors() error {
 	case isForWaypoints && (selectsGateways || selectsSidecars):
 		return errors.New("the --gateway and --sidecar flags select no waypoint: use --waypoint NAMESPACE/NAME")
 	case isForWaypoints && len(c.ServiceLabels) > 0:
-		return errors.New("a waypoint cannot exempt pods by --service-labels: leave it out, and name their Service in --service")
+		return errors.New("waypoints cannot exempt pods by --service-labels: name their Service in --service instead")
 	case !isForWaypoints && selectsWaypoints:
 		return errors.New("--waypoint and --root-namespace need --proxies waypoints")
 	case c.Proxies == "gateways" && selectsSidecars:

@@ -114,8 +114,8 @@ func (c *chain) valueOf(a match.Attribute) string {
 	case match.ClientAddress:
 		return headerValue(clientHeader, "''")
 	case match.MTLSIdentity:
-		if c.identity != "" {
-			return headerValue(identityHeader, "''")
+		if c.acceptsTunnels {
+			return headerValue(identityHeader, identityValue())
 		}
 		return identityValue()
 	case match.Host:

@@ -47,8 +47,8 @@ type chain struct {
 	send  Send
 	// address is the format of the client's address.
 	address string
-	// identity is the format of the client's mTLS identity, if that is not in the certificate of the connection.
-	identity string
+	// acceptsTunnels is true if a request may come through an HBONE tunnel of Istio, which then tells who the client is.
+	acceptsTunnels bool
 	// mayLackIP is true on a pipe or an internal listener, where only a header can give a request an IP address.
 	mayLackIP bool
 	// payloads are the values of payload_in_metadata in the jwt_authn filter.
@@ -140,8 +140,8 @@ func (c *chain) note() string {
 		noteHeader(clientHeader, c.address),
 		noteHeader(redirectsHeader, "%FILTER_STATE(num_internal_redirects:PLAIN)%"),
 	}
-	if c.identity != "" && c.uses(match.MTLSIdentity) {
-		request = append(request, noteHeader(identityHeader, c.identity))
+	if c.acceptsTunnels {
+		request = append(request, c.tunnelNotes()...)
 	}
 	if len(c.gateways) > 0 {
 		const peer = "connection.uri_san_peer_certificate"

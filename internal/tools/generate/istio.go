@@ -115,8 +115,9 @@ func (g *Generator) Istio(m Mesh) (string, error) {
 	if m.Sidecars != nil {
 		name := m.Name + "-sidecars"
 		resources = append(resources, atSidecar.replies(name, m.Sidecars, sidecar), envoyFilter{
-			comment: "Sidecars check the requests that their pods receive.",
-			name:    name, workloads: m.Sidecars, priority: filtersPriority, patches: atSidecar.patches(sidecar, transport),
+			comment: "Sidecars check the requests that their pods receive. A tunnel of ambient mode is not a request.",
+			name:    name, workloads: m.Sidecars, priority: filtersPriority,
+			patches: slices.Concat(atSidecar.patches(sidecar, transport), atTunnels.removals()),
 		})
 	}
 	if m.Waypoints != nil {
@@ -152,7 +153,7 @@ func (g *Generator) checkSize(name, text string) error {
 // meshChains divides the rules so that none is charged at both a gateway and the sidecar behind it.
 func (g *Generator) meshChains(m Mesh) (gateway, sidecar *chain) {
 	gateway, sidecar = g.newChain(), g.newChain()
-	sidecar.address, sidecar.send = directAddress, cmp.Or(g.cfg.Send, SendMatching)
+	sidecar.address, sidecar.acceptsTunnels, sidecar.send = directAddress, true, cmp.Or(g.cfg.Send, SendMatching)
 	if m.Gateways == nil || m.Sidecars == nil {
 		return gateway, sidecar
 	}

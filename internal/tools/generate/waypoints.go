@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/honestlimit/ratelimit/internal/match"
 )
 
 // A waypoint ends each HBONE tunnel in one listener, and passes the connection inside it to an internal listener. That
@@ -16,15 +18,23 @@ type Waypoints struct {
 	Namespace, Name string
 }
 
-// atWaypoint leaves out the listener for tunnels, which has a connection manager too. There, a tunnel is a request.
-var atWaypoint = patchScope{context: "SIDECAR_INBOUND", listener: "main_internal"}
-
-// Formats of what the tunnel tells about the calling pod. The internal connection has neither a certificate nor a
-// direct IP address, and its connection manager believes x-forwarded-for.
-const (
-	tunnelAddress  = "%FILTER_STATE(envoy.filters.listener.original_dst.remote_ip:FIELD:ip)%"
-	tunnelIdentity = "%FILTER_STATE(io.istio.peer_principal:PLAIN)%"
+var (
+	// atTunnels has a connection manager too, for which a whole tunnel is one request. In a mesh with ambient mode,
+	// sidecars also have this listener.
+	atTunnels  = patchScope{context: "SIDECAR_INBOUND", listener: "connect_terminate"}
+	atWaypoint = patchScope{context: "SIDECAR_INBOUND", listener: "main_internal"}
 )
+
+// tunnelNotes returns the mutations that note the pod at the other end of a tunnel, and do nothing without a tunnel.
+// The internal connection has neither a certificate nor a direct IP address.
+func (c *chain) tunnelNotes() []string {
+	mutations := []string{fmt.Sprintf("append: {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: %s, value: %s}}",
+		clientHeader, quote("%FILTER_STATE(envoy.filters.listener.original_dst.remote_ip:FIELD:ip)%"))}
+	if c.uses(match.MTLSIdentity) {
+		mutations = append(mutations, noteHeader(identityHeader, "%FILTER_STATE(io.istio.peer_principal:PLAIN)%"))
+	}
+	return mutations
+}
 
 func (w *Waypoints) selection() (namespace, lines string) {
 	kind, name := "Gateway", w.Name
@@ -45,7 +55,7 @@ func (g *Generator) waypointResources(m Mesh, transport string) []envoyFilter {
 			g.cfg.Port)
 	}
 	c, name := g.newChain(), m.Name+"-waypoints"
-	c.address, c.identity = tunnelAddress, tunnelIdentity
+	c.address, c.acceptsTunnels = directAddress, true
 	return []envoyFilter{atWaypoint.replies(name, m.Waypoints, c), {
 		comment: "Waypoints check the requests that pass them, except those to the rate limit service. Experimental.",
 		name:    name, workloads: m.Waypoints, priority: filtersPriority,

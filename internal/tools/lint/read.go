@@ -173,6 +173,8 @@ func (c *config) addListener(v any) error {
 	for _, more := range l.GetAdditionalAddresses() {
 		addresses += " " + more.GetAddress().GetSocketAddress().GetAddress()
 	}
+	// Istio gives its listener for HBONE tunnels no direction.
+	isInbound := l.GetTrafficDirection() == corev3.TrafficDirection_INBOUND || l.GetName() == "connect_terminate"
 	for _, chain := range append(l.GetFilterChains(), l.GetDefaultFilterChain()) {
 		for _, f := range chain.GetFilters() {
 			m := &hcmv3.HttpConnectionManager{}
@@ -183,7 +185,7 @@ func (c *config) addListener(v any) error {
 			c.listeners = append(c.listeners, &listener{
 				name:    "listener " + cmp.Or(l.GetName(), fmt.Sprintf("%s:%d", a.GetAddress(), a.GetPortValue())),
 				manager: m, mesh: l.GetTrafficDirection() != corev3.TrafficDirection_UNSPECIFIED,
-				inbound: l.GetTrafficDirection() == corev3.TrafficDirection_INBOUND, ipv6: strings.Contains(addresses, ":"),
+				inbound: isInbound, ipv6: strings.Contains(addresses, ":"),
 			})
 		}
 	}
