@@ -1,4 +1,4 @@
-# The service loads this file, and ratelimit.yaml is generated from it. README.md has both commands.
+# The service loads this file, and ratelimit.yaml is generated from it. docs/install/istio.md has both commands.
 domain: istio
 policies:
   - endpoint_id: per_address

@@ -80,10 +80,15 @@ func (r *running) awaitStatus(t *testing.T, tenant string, status int) {
 	})
 }
 
-// awaitGuideOutput waits until the first request of a new tenant gets the output that a guide in deploy/ shows.
+// awaitGuideOutput waits until the first request of a new tenant gets the output that the guide for a directory of
+// deploy/ shows.
 func (r *running) awaitGuideOutput(t *testing.T, dir string) {
 	t.Helper()
-	guide, err := os.ReadFile("../../deploy/" + dir + "/README.md")
+	path := "deploy/" + dir + "/README.md"
+	if dir == "istio" {
+		path = "docs/install/istio.md"
+	}
+	guide, err := os.ReadFile("../../" + path)
 	if err != nil {
 		t.Fatal(err)
 	}

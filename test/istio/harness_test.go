@@ -13,9 +13,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
+
+	"go.yaml.in/yaml/v3"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/standin"
@@ -28,11 +32,17 @@ const (
 )
 
 // TestMain is also the application in the pod shop, which answers with the path and the headers that it got. It
-// reports the usage that the request names.
+// reports the usage, and has the status, that the request names. And it is the ztunnel of a pod.
 func TestMain(m *testing.M) {
+	if len(os.Args) == 3 && os.Args[1] == "ztunnel" {
+		log.Fatal(http.ListenAndServeTLS(":"+hbonePort, os.Args[2], os.Args[2], http.HandlerFunc(endTunnel)))
+	}
 	if len(os.Args) == 2 && os.Args[1] == "application" {
 		log.Fatal(http.ListenAndServe(":8080", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.Header()["X-Used"] = r.Header["X-Used"]
+			if status, err := strconv.Atoi(r.Header.Get("x-status")); err == nil {
+				w.WriteHeader(status)
+			}
 			fmt.Fprintln(w, r.RequestURI)
 			_ = r.Header.Write(w)
 			if r.URL.Query().Has("hold") {
@@ -98,6 +108,13 @@ func (p pod) calls(t *testing.T) string {
 	return strings.TrimSpace(count)
 }
 
+// awaitIdle waits until the pod's Envoy has ended all requests, and the service has answered the calls at their ends.
+func (p pod) awaitIdle(t *testing.T) {
+	t.Helper()
+	isBusy := regexp.MustCompile(`(?m)^(http\.(in|out)bound.*downstream|cluster\.ratelimit\.generated\.upstream)_rq_active: [^0]`)
+	lab.Eventually(t, p.name+" to be idle", func() bool { return !isBusy.MatchString(p.admin(t, "/stats?filter=rq_active")) })
+}
+
 // setup is what differs between scenarios.
 type setup struct {
 	policies        string // the text
@@ -107,6 +124,8 @@ type setup struct {
 	mode            string // of the mesh's PeerAuthentication
 	normalization   string // of the mesh's paths
 	isOldest        bool   // The proxies are those of Istio 1.28.
+	isAmbient       bool   // The mesh has ambient mode, so sidecars accept tunnels.
+	hasWaypoints    bool   // They take the place of the gateway and of the application's sidecar.
 	serviceSidecars bool
 	enforcing       []pod
 }
@@ -117,6 +136,7 @@ type mesh struct {
 
 	ca       *tls.Certificate
 	issuer   *standin.Issuer
+	redis    *lab.Process
 	services []*lab.Process
 	// policyFile is what the replicas watch, and resourceFile what istiod does.
 	policyFile, resourceFile string
@@ -130,7 +150,7 @@ func start(t *testing.T, s setup) *mesh {
 	m.policyFile, m.resourceFile = file(t, s.policies), file(t, "")
 	m.apply(t, cmp.Or(s.applied, m.generate(t)))
 	m.startIstiod(t)
-	run(t, lab.Listens("192.0.2.1:6379"), lab.Command{
+	m.redis = run(t, lab.Listens("192.0.2.1:6379"), lab.Command{
 		Path: "redis-server", Args: []string{"--bind", "192.0.2.1", "--protected-mode", "no", "--save", ""},
 	})
 	for _, p := range replicas {
@@ -143,11 +163,16 @@ func start(t *testing.T, s setup) *mesh {
 		}
 	}
 	run(t, lab.Listens(shop.ip+":8080"), lab.Command{Path: "nsenter", Args: shop.enter(os.Args[0], "application")})
-	m.startSidecar(t, shop, "8080")
-	m.startProxy(t, gateway, "router")
+	if s.hasWaypoints {
+		m.startWaypoints(t)
+	} else {
+		m.startSidecar(t, shop, "8080")
+		m.startProxy(t, gateway, "router")
+	}
 	m.awaitHealthy(t, 2)
 	t.Run("Lint", func(t *testing.T) {
 		args := []string{"lint", "--strict", "--policies", m.policyFile}
+		output(t, service, append(args, file(t, m.generate(t)))...)
 		for _, p := range s.enforcing {
 			args = append(args, file(t, p.admin(t, "/config_dump")))
 		}
@@ -166,8 +191,18 @@ func (m *mesh) generate(t *testing.T) string {
 // apply gives istiod these resources in place of those of the last call, beside the others of the mesh.
 func (m *mesh) apply(t *testing.T, resources string) {
 	t.Helper()
-	own := fill(t, "testdata/mesh.yaml", "$MODE", m.mode, "$ISSUER", standin.IssuerName, "$JWKS", string(m.issuer.KeySet))
-	check(t, os.Rename(file(t, resources+"---\n"+own+"---\n"+m.others), m.resourceFile))
+	own, targets := []string{fill(t, "testdata/security.yaml"), m.others}, ""
+	if m.isAmbient {
+		own = append(own, fill(t, "testdata/upstream-envoy.yaml"))
+	}
+	if m.hasWaypoints {
+		targets = allWaypoints
+	} else {
+		own = append(own, fill(t, "testdata/mesh.yaml"))
+	}
+	filled := strings.NewReplacer("$MODE", m.mode, "$ISSUER", standin.IssuerName, "$JWKS", string(m.issuer.KeySet),
+		"$TARGETS", targets).Replace(strings.Join(own, "---\n"))
+	check(t, os.Rename(file(t, resources+"---\n"+filled), m.resourceFile))
 }
 
 // addPolicy adds one to the file of the replicas, and waits until they have it.
@@ -185,7 +220,11 @@ func (m *mesh) addPolicy(t *testing.T, id, fields string) {
 
 func (m *mesh) startIstiod(t *testing.T) {
 	t.Helper()
-	api := httptest.NewServer(http.HandlerFunc(emptyKubernetes))
+	var objects kubernetes
+	if m.hasWaypoints {
+		check(t, yaml.Unmarshal([]byte(fill(t, "testdata/ambient.yaml")), &objects))
+	}
+	api := httptest.NewServer(objects)
 	t.Cleanup(api.Close)
 	kubeconfig := file(t, fmt.Sprintf(`apiVersion: v1
 kind: Config
@@ -196,16 +235,18 @@ contexts: [{name: c, context: {cluster: c}}]`, api.URL))
 		Path: istiod, Drop: "KUBERNETES_",
 		Args: []string{
 			"discovery", "--kubeconfig", kubeconfig, "--configDir", filepath.Dir(m.resourceFile),
-			"--meshConfig", file(t, "rootNamespace: istio-system\nenablePrometheusMerge: false\n"+
+			// The oldest Envoy does not know the tracing tags that this istiod gives a waypoint.
+			"--meshConfig", file(t, "rootNamespace: istio-system\nenablePrometheusMerge: false\nenableTracing: false\n"+
 				"pathNormalization: {normalization: "+cmp.Or(m.normalization, "DEFAULT")+"}\n"),
 			"--grpcAddr=192.0.2.1:15010", "--httpAddr=127.0.0.1:15014", "--httpsAddr=", "--secureGRPCAddr=",
 			"--monitoringAddr=", "--ctrlz_port=0", "--log_output_level=default:warn",
 		},
-		// The last two leave out filters that only Istio's build of Envoy has.
+		// METADATA_EXCHANGE and ALPN_FILTER leave out filters that only Istio's build of Envoy has.
 		Env: strings.Fields(`CLOUD_PLATFORM=none PILOT_CERT_PROVIDER=none POD_NAMESPACE=istio-system
 			VALIDATION_WEBHOOK_CONFIG_NAME= INJECTION_WEBHOOK_CONFIG_NAME= ENABLE_CA_SERVER=false INJECT_ENABLED=false
 			ENABLE_LEADER_ELECTION=false KUBE_FEATURE_WatchListClient=false PILOT_FILTER_GATEWAY_CLUSTER_CONFIG=true
-			PILOT_ENABLE_METADATA_EXCHANGE=false PILOT_ENABLE_ALPN_FILTER=false`),
+			PILOT_ENABLE_METADATA_EXCHANGE=false PILOT_ENABLE_ALPN_FILTER=false
+			AMBIENT_ENABLE_STATUS=false PILOT_ENABLE_AMBIENT=` + strconv.FormatBool(m.isAmbient)),
 	})
 }
 
@@ -224,9 +265,12 @@ func (m *mesh) startProxy(t *testing.T, p pod, kind string) {
 	envoy, version := os.Getenv(envoyVariable), "1.31.0"
 	if m.isOldest {
 		envoy, version = os.Getenv(oldestVariable), "1.28.0"
+	} else if m.isAmbient {
+		version = "1.29.1" // Later proxies keep a tunnel's identity in a type that only Istio's build of Envoy has.
 	}
 	bootstrap := fill(t, "testdata/bootstrap.yaml",
-		"$KIND", kind, "$IP", p.ip, "$NAME", p.name, "$NS", p.namespace, "$LABEL", p.label, "$VERSION", version)
+		"$KIND", kind, "$IP", p.ip, "$NAME", p.name, "$NS", p.namespace, "$LABEL", p.label, "$VERSION", version,
+		"$HBONE", strconv.FormatBool(m.isAmbient && p == shop))
 	run(t, lab.HTTPOK("http://"+p.ip+":15000/ready"), lab.Command{
 		Name: "the Envoy of " + p.name, Path: "nsenter", Args: p.enter(envoy,
 			"-c", file(t, bootstrap), "--concurrency", "1", "--disable-hot-restart", "--log-level", "warn",
@@ -299,25 +343,37 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// caller sends requests to a pod. With a certificate it connects as the sidecar of another pod would.
+// caller sends requests to a pod. With a certificate it connects as the sidecar of another pod would, or as its ztunnel.
 type caller struct {
 	to   pod
 	from string // its address; the default is 192.0.2.1
 	cert *tls.Certificate
+	// destination is the address that a tunnel through the pod leads to, if the caller uses one.
+	destination string
 }
 
-// open sends a request with headers like "name: value".
+func (c caller) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(c.from)}}
+	if c.cert == nil {
+		return dialer.DialContext(ctx, network, address)
+	}
+	// The certificate of a pod has no hostname.
+	config := &tls.Config{Certificates: []tls.Certificate{*c.cert}, InsecureSkipVerify: true}
+	if c.destination != "" {
+		return c.tunnel(ctx, dialer, config)
+	}
+	config.NextProtos = []string{"istio-http/1.1", "http/1.1"}
+	return (&tls.Dialer{NetDialer: dialer, Config: config}).DialContext(ctx, network, address)
+}
+
+// open sends a request with headers like "name: value". The path may follow a method, as in "POST /login".
 func (c caller) open(t *testing.T, path string, headers ...string) *http.Response {
 	t.Helper()
-	dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(c.from)}}
-	transport := &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}
-	if c.cert != nil {
-		transport.DialContext = (&tls.Dialer{NetDialer: dialer, Config: &tls.Config{
-			Certificates: []tls.Certificate{*c.cert}, NextProtos: []string{"istio-http/1.1", "http/1.1"},
-			InsecureSkipVerify: true, // The certificate of a pod has no hostname.
-		}}).DialContext
+	transport, method := &http.Transport{DialContext: c.dial, DisableKeepAlives: true}, http.MethodGet
+	if before, after, found := strings.Cut(path, " "); found {
+		method, path = before, after
 	}
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+c.to.ip+":8080"+path, nil)
+	req, err := http.NewRequestWithContext(t.Context(), method, "http://"+c.to.ip+":8080"+path, nil)
 	check(t, err)
 	for _, h := range headers {
 		name, value, _ := strings.Cut(h, ": ")

@@ -1,11 +1,12 @@
 // Package istio_test gives the output of `ratelimit generate istio` to a real istiod, and checks what the callers of
-// its gateway and sidecars see. `make istio` runs it.
+// its gateway, sidecars and waypoints see. `make istio` runs it.
 package istio_test
 
 import (
 	"fmt"
 	"net/http"
 	"os"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -32,7 +33,11 @@ func TestIstio(t *testing.T) {
 	t.Run("Gateways", gateways)
 	t.Run("Sidecars", sidecars)
 	t.Run("Oldest", oldest)
-	t.Run("README", readme)
+	t.Run("LoginAndExports", loginAndExports)
+	t.Run("AllWaypoints", everyWaypoint)
+	t.Run("OneWaypoint", oneWaypoint)
+	t.Run("SidecarWithTunnels", sidecarWithTunnels)
+	t.Run("Guide", guide)
 	t.Run("Upgrade", upgrade)
 }
 
@@ -118,8 +123,64 @@ func oldest(t *testing.T) {
 	m.outages(t, outside, cart)
 }
 
-// The test request in deploy/istio/README.md gets the documented headers.
-func readme(t *testing.T) {
+// Policies with templates, a query, a list in a claim, an estimate and a block hold at a gateway and at a sidecar.
+func loginAndExports(t *testing.T) {
+	m := start(t, setup{
+		policies: fill(t, "testdata/login-and-exports.yaml"), flags: "--proxies both", mode: "PERMISSIVE",
+		enforcing: []pod{gateway, shop},
+	})
+	callers := []caller{{to: gateway, from: "192.0.2.3"}, m.peer(t, "cart")}
+	admin, user := m.withRoles(t, "user", "admin"), m.withRoles(t, "user")
+	for _, c := range callers {
+		t.Run("Exports/"+c.to.name, func(t *testing.T) {
+			users := "/users/" + c.to.name
+			c.expect(t, "200", "POST "+users+"/export", user) // It costs 5 of 7.
+			c.expect(t, "200 200 429", users+"/files/a?page=1&format=pdf")
+			c.expect(t, unlimited, users+"/files/a?format=csv")
+			c.expect(t, unlimited, "POST "+users+"/export", admin)
+			c.expect(t, "200 429", "POST "+users+"2/export")
+			_, header, body := c.get(t, "POST "+users+"/export", user)
+			if body != `{"error": "export limit reached"}` || header.Get("content-type") != "application/json" {
+				t.Errorf("got %q as %s, want the policy's JSON", body, header.Get("content-type"))
+			}
+		})
+		t.Run("Login/"+c.to.name, func(t *testing.T) { login(t, c) })
+	}
+	for _, service := range m.services {
+		check(t, service.Kill())
+	}
+	t.Run("ServiceDown", func(t *testing.T) {
+		for _, c := range callers {
+			users := "/users/" + c.to.name
+			c.expect(t, "503", "POST /login")
+			c.expect(t, "200 429", "POST "+users+"/export", user)
+			c.expect(t, "200 200 429", users+"/files/a?format=pdf")
+			c.expect(t, unlimited, users+"/files/a?format=csv")
+			c.expect(t, unlimited, "POST "+users+"/export", admin)
+		}
+	})
+}
+
+// login checks that only failed logins count, whether Istio or the application rejects them, and that they block.
+func login(t *testing.T, c caller) {
+	t.Helper()
+	// A slow refund would deny the next login, and block the client.
+	for range 6 {
+		c.expect(t, "200", "POST /login")
+		c.to.awaitIdle(t)
+	}
+	c.expect(t, "401 401 401", "POST /login", "authorization: Bearer invalid")
+	c.expect(t, "403 403 429", "POST /login", "x-status: 403")
+	status, header, _ := c.get(t, "POST /login")
+	const window = 600
+	if wait, _ := strconv.Atoi(header.Get("retry-after")); status != http.StatusTooManyRequests || wait <= 2*window {
+		t.Errorf("got %d with retry-after %d, want a block of an hour", status, wait)
+	}
+	c.expectRemaining(t, "[]", "POST /login")
+}
+
+// The test request in docs/install/istio.md gets the documented headers.
+func guide(t *testing.T) {
 	start(t, setup{
 		policies: fill(t, "../../deploy/istio/policies.yaml"), flags: "--istio-version 1.28", mode: "PERMISSIVE",
 		enforcing: []pod{gateway},
@@ -127,8 +188,8 @@ func readme(t *testing.T) {
 	status, header, _ := caller{to: gateway}.get(t, "/", "x-tenant: acme")
 	got := fmt.Sprintf("HTTP/1.1 %d %s\nx-ratelimit-remaining: %s\n",
 		status, http.StatusText(status), header.Get("x-ratelimit-remaining"))
-	if !strings.Contains(fill(t, "../../deploy/istio/README.md"), got) {
-		t.Errorf("the README does not show:\n%s", got)
+	if !strings.Contains(fill(t, "../../docs/install/istio.md"), got) {
+		t.Errorf("the guide does not show:\n%s", got)
 	}
 }
 
@@ -157,7 +218,18 @@ func (m *mesh) peer(t *testing.T, account string) caller {
 
 func (m *mesh) bearer(t *testing.T, org any) string {
 	t.Helper()
-	token, err := m.issuer.Sign(map[string]any{"iss": standin.IssuerName, "sub": "user", "org": org})
+	return m.withClaim(t, "org", org)
+}
+
+func (m *mesh) withRoles(t *testing.T, roles ...string) string {
+	t.Helper()
+	return m.withClaim(t, "realm_access", map[string]any{"roles": roles})
+}
+
+// withClaim returns the header with a JWT.
+func (m *mesh) withClaim(t *testing.T, name string, value any) string {
+	t.Helper()
+	token, err := m.issuer.Sign(map[string]any{"iss": standin.IssuerName, "sub": "user", name: value})
 	check(t, err)
 	return "authorization: Bearer " + token
 }
@@ -177,7 +249,9 @@ func (m *mesh) keys(t *testing.T, c caller) {
 	t.Run("Address", func(t *testing.T) {
 		c.expect(t, limited, "/address")
 		c.expect(t, "429", "/address", "x-forwarded-for: 198.51.100.1", "x-ratelimit-own-client: 198.51.100.1")
-		caller{to: c.to, cert: c.cert, from: "192.0.2.2"}.expect(t, limited, "/address")
+		other := c
+		other.from = "192.0.2.2"
+		other.expect(t, limited, "/address")
 	})
 	t.Run("Claim", func(t *testing.T) {
 		for _, org := range []any{"acme", 12345671, 12345672} {
@@ -244,7 +318,7 @@ func (m *mesh) neighbours(t *testing.T, c caller) {
 // beforeAuth checks that only a policy with before_auth counts what is rejected, whichever filter does that.
 func beforeAuth(t *testing.T, c caller) {
 	t.Helper()
-	c.from = map[pod]string{gateway: "192.0.2.4", shop: "192.0.2.5"}[c.to]
+	c.from = map[pod]string{gateway: "192.0.2.4", shop: "192.0.2.5", waypoint: "192.0.2.5"}[c.to]
 	for _, path := range []string{"/address", "/login"} {
 		c.expect(t, "401", path, "authorization: Bearer invalid")
 		c.expect(t, "403", path+"/forbidden")
@@ -299,15 +373,21 @@ func (m *mesh) outages(t *testing.T, callers ...caller) {
 	check(t, m.services[1].Kill())
 	t.Run("ServiceDown", func(t *testing.T) {
 		for _, c := range callers {
-			for _, path := range []string{"/tenant", "//tenant", "/login"} {
-				status, _, body := c.get(t, path, "x-tenant: new")
-				if status != http.StatusServiceUnavailable || strings.TrimSpace(body) != `{"detail":"rate limiter unavailable"}` {
-					t.Errorf("%s at %s: got %d %q", path, c.to.name, status, body)
-				}
-			}
+			c.expectUnavailable(t)
 			m.verifiedHeader(t, c)
 			c.expect(t, "200 429", "/open")
 			c.expect(t, unlimited, "/other")
 		}
 	})
+}
+
+// expectUnavailable checks that requests which fail closed get the 503 of the generated reply mapper.
+func (c caller) expectUnavailable(t *testing.T) {
+	t.Helper()
+	for _, path := range []string{"/tenant", "//tenant", "/login"} {
+		status, _, body := c.get(t, path, "x-tenant: new")
+		if status != http.StatusServiceUnavailable || strings.TrimSpace(body) != `{"detail":"rate limiter unavailable"}` {
+			t.Errorf("%s at %s: got %d %q", path, c.to.name, status, body)
+		}
+	}
 }

@@ -7,11 +7,13 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"encoding/json"
 	"encoding/pem"
 	"fmt"
 	"net"
 	"net/http"
 	"net/url"
+	"path"
 	"slices"
 	"strings"
 	"testing"
@@ -25,9 +27,13 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// emptyKubernetes is an API server without objects. istiod needs one even if it reads its resources from files.
-func emptyKubernetes(w http.ResponseWriter, r *http.Request) {
+// kubernetes is an API server whose objects never change. They are listed by resource, such as "pods". istiod needs
+// one even if it reads its own resources from files.
+type kubernetes map[string][]any
+
+func (k kubernetes) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
+	list := map[string]any{"metadata": map[string]string{"resourceVersion": "1"}, "items": k[path.Base(r.URL.Path)]}
 	switch {
 	case r.URL.Path == "/version":
 		fmt.Fprint(w, `{"major": "1", "minor": "34", "gitVersion": "v1.34.0"}`)
@@ -35,9 +41,10 @@ func emptyKubernetes(w http.ResponseWriter, r *http.Request) {
 		_ = http.NewResponseController(w).Flush()
 		<-r.Context().Done()
 	case strings.Contains(r.Header.Get("Accept"), "PartialObjectMetadataList"):
-		fmt.Fprint(w, `{"kind": "PartialObjectMetadataList", "apiVersion": "meta.k8s.io/v1", "items": []}`)
+		list["kind"], list["apiVersion"] = "PartialObjectMetadataList", "meta.k8s.io/v1"
+		fallthrough
 	default:
-		fmt.Fprint(w, `{"metadata": {"resourceVersion": "1"}, "items": []}`)
+		_ = json.NewEncoder(w).Encode(list) // A failure shows as an istiod that is not ready.
 	}
 }
 

@@ -13,7 +13,7 @@ ip link set pods up
 for host in 1 2 3 4 5; do
 	ip address add "192.0.2.$host/24" dev pods
 done
-for pod in gateway=10 shop=20 ratelimit-1=31 ratelimit-2=32; do
+for pod in gateway=10 shop=20 ratelimit-1=31 ratelimit-2=32 waypoint=40 own-waypoint=41; do
 	name=${pod%=*}
 	ip netns add "$name"
 	ip link add name "$name" master pods up type veth peer name eth0 netns "$name"

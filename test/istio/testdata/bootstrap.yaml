@@ -2,7 +2,10 @@
 node:
   id: $KIND~$IP~$NAME.$NS~$NS.svc.cluster.local
   cluster: $NAME
-  metadata: {NAMESPACE: $NS, LABELS: {$LABEL}, ISTIO_VERSION: $VERSION, CLUSTER_ID: Kubernetes}
+  metadata: {NAMESPACE: $NS, LABELS: {$LABEL}, ISTIO_VERSION: $VERSION, CLUSTER_ID: Kubernetes, ENABLE_HBONE: "$HBONE"}
+bootstrap_extensions:
+- name: envoy.bootstrap.internal_listener
+  typed_config: {"@type": type.googleapis.com/envoy.extensions.bootstrap.internal_listener.v3.InternalListener}
 admin: {address: {socket_address: {address: $IP, port_value: 15000}}}
 dynamic_resources:
   ads_config: {api_type: DELTA_GRPC, grpc_services: [{envoy_grpc: {cluster_name: xds-grpc}}]}

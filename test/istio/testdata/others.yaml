@@ -3,6 +3,7 @@ apiVersion: networking.istio.io/v1alpha3
 kind: EnvoyFilter
 metadata: {name: error-pages, namespace: istio-system}
 spec:
+  targetRefs: [$TARGETS]
   priority: -1
   configPatches:
   - applyTo: NETWORK_FILTER
@@ -22,6 +23,7 @@ apiVersion: networking.istio.io/v1alpha3
 kind: EnvoyFilter
 metadata: {name: passwords, namespace: istio-system}
 spec:
+  targetRefs: [$TARGETS]
   priority: 1
   configPatches:
   - applyTo: HTTP_FILTER
