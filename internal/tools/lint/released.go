@@ -103,7 +103,9 @@ func (c *compiled) gap(d *policy.Domain) string {
 // wasCompilable tells whether a spec has only what c859401 knew. Keys are compared one by one.
 func wasCompilable(s *match.Spec) bool {
 	a := &s.Alternatives[0]
-	isNew := func(c match.Condition) bool { return c.Source != match.Header || len(c.Values) != 1 || c.Wildcards != nil }
+	isNew := func(c match.Condition) bool {
+		return c.Source != match.Header || len(c.Values) != 1 || c.Wildcards != nil
+	}
 	hasNewMatch := len(s.Alternatives) > 1 || s.Except != nil || a.Path.Parameters() != nil ||
 		slices.ContainsFunc(a.Conditions, isNew)
 	hasNewCost := a.Cost > 0 || s.Cost.Fixed > 1 || s.Cost.Estimate > 0 || s.Cost.Usage.Times > 0
