@@ -30,6 +30,8 @@ type claim struct {
 	isDescribed bool
 	// isUnsent is true if the proxy does not send an attribute that the policy needs.
 	isUnsent bool
+	// neverEnds is true if the proxy makes no call at the end of the request.
+	neverEnds bool
 	// cost says how such a request is settled at its end. It is nil if that is not the job of this call.
 	cost *match.Cost
 

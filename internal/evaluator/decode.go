@@ -3,6 +3,7 @@ package evaluator
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 
@@ -117,6 +118,11 @@ func (ev *Evaluator) EvaluateHits(
 			return fmt.Errorf("descriptors[%d]: %w", i, err)
 		}
 	}
+	if e.Request.IsPlain() {
+		if err := e.Request.CheckPlain(); err != nil {
+			return err
+		}
+	}
 	if e.Request.Stage != "" {
 		if err := ev.addRequest(e, set, domain); err != nil {
 			return err
@@ -137,9 +143,9 @@ func (ev *Evaluator) addHits(e *Evaluation, set *policy.Set, domain string, hits
 	}
 	switch first.Key {
 	case match.KeyRequest:
-		e.shown = append(e.shown, shown{isRequest: true})
-		describe(&e.Request, hits.Entries)
-		return nil
+		// Envoy lists the limit of each status in x-ratelimit-limit, so only the first descriptor gets one.
+		e.shown = append(e.shown, shown{isRequest: e.Request.Stage == ""})
+		return describeRequest(&e.Request, hits)
 	case match.KeyReceipt:
 		e.shown = append(e.shown, shown{})
 		e.ending.Reset()
@@ -148,6 +154,26 @@ func (ev *Evaluator) addHits(e *Evaluation, set *policy.Set, domain string, hits
 	default:
 		return ev.add(e, set, domain, hits.Descriptor, func(r *Rule) Intent { return hits.intent(r, ended) })
 	}
+}
+
+// describeRequest adds a descriptor whose first key is match.KeyRequest.
+func describeRequest(r *match.Request, hits *Hits) error {
+	stage := match.Stage(hits.Entries[0].Value)
+	switch {
+	case r.Stage != "" && r.Stage != stage:
+		return errors.New(match.KeyRequest + " must be the same in all descriptors")
+	case stage.IsGenerated():
+		describe(r, hits.Entries)
+		return nil
+	case hits.Addend != 1 || hits.Negative || hits.Override.Set:
+		return errors.New(match.KeyRequest + " takes neither hits_addend nor a limit: write them in the policy")
+	}
+	for _, entry := range hits.Entries {
+		if err := r.SetPlain(entry.Key, entry.Value); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func describe(r *match.Request, entries []policy.Entry) {

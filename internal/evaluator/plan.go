@@ -2,6 +2,7 @@ package evaluator
 
 import (
 	"slices"
+	"time"
 
 	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -97,7 +98,9 @@ func (c *claim) isRequest() bool { return c.request.isSet() && !c.report.isSet()
 
 func (c *claim) isDenylisted() bool { return c.Listed() == policy.Deny }
 
-func (c *claim) takesSlot() bool {
+func (c *claim) takesSlot() bool { return c.needsSlot() && !c.neverEnds }
+
+func (c *claim) needsSlot() bool {
 	isRunning := c.isRequest() && !c.request.isOver && !c.release.isSet()
 	return c.hasSlots() && isRunning && !c.isDenylisted()
 }
@@ -116,11 +119,20 @@ func (p *Plan) planSlots(c *claim) {
 	switch {
 	case c.takesSlot():
 		c.slots = p.addSlots(c, c.Slots.Acquire(p.slot))
+	case c.needsSlot():
+		c.slots = p.addSlots(c, perSecond(c.Slots).Spend(1, 1, limit.IfAdmitted))
 	case c.hasSlots() && c.release.slot != 0:
 		// A policy that does not count releases too, because the policies may have changed since the request.
 		c.slots = p.addSlots(c, c.Slots.Release(c.release.slot))
 		c.slots.isUnverified = c.release.mayBeRefund || c.release.forShadow && !c.DryRun
 	}
+}
+
+// perSecond returns what the fallback limiter counts in place of slots that nothing would release: as many requests
+// per second.
+func perSecond(slots limit.Bucket) limit.Bucket {
+	rate := limit.NewSlidingWindow(slots.Limits[0].Tokens(), time.Second)
+	return limit.Bucket{Key: slots.Key + ":rate", Limits: []limit.Limit{rate}, Endpoint: slots.Endpoint}
 }
 
 func (p *Plan) addSlots(c *claim, charge limit.Charge) *Operation {

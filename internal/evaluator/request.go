@@ -1,7 +1,9 @@
 package evaluator
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/honestlimit/ratelimit/internal/match"
@@ -35,6 +37,11 @@ func (e *Evaluation) matchRequest(domain *policy.Domain) error {
 	for i := range matches {
 		if err := e.addMatch(domain, &matches[i]); err != nil {
 			return err
+		}
+	}
+	for _, k := range match.IndexOf(domain).Listed() {
+		if e.Request.HidesValues(k.Attribute) { // A denylist may have one of them.
+			return fmt.Errorf("a request has an empty %v", k.InPlainForm())
 		}
 	}
 	e.addLists(domain)
@@ -80,12 +87,18 @@ func dutyFor(s *match.Spec, r *match.Request) duty {
 // addMatch adds a claim for each combination of the keys.
 func (e *Evaluation) addMatch(domain *policy.Domain, m *match.Match) error {
 	duty := dutyFor(m.Spec, &e.Request)
-	if duty == ignore || m.IsExemption && !m.IsSure {
+	if duty == ignore {
+		return nil
+	}
+	if m.IsExemption && !m.IsSure {
+		if m.Unsent.IsSet() && duty != lift {
+			e.noteUnsent(policyOf(domain, m), m.Unsent)
+		}
 		return nil
 	}
 	combinations, err := m.Combinations(&e.Request)
 	if err != nil {
-		if p, _ := match.IndexOf(domain).Policy(m.ID).(*policy.Policy); p.Shadow {
+		if policyOf(domain, m).Shadow { // It denies nothing.
 			return nil
 		}
 		return err
@@ -112,15 +125,21 @@ func (e *Evaluation) addMatch(domain *policy.Domain, m *match.Match) error {
 	return nil
 }
 
+func policyOf(domain *policy.Domain, m *match.Match) *policy.Policy {
+	return match.IndexOf(domain).Policy(m.ID).(*policy.Policy)
+}
+
 // addDerived adds the claim of a rule that a match has led to.
 func (e *Evaluation) addDerived(r *Rule, m *match.Match, duty duty) {
 	r.route = nil // The receipt takes the place of the descriptor at the end of the stream.
 	if duty != count {
 		r.Missing = nil
 	}
-	isUnsent := m.Unsent.IsSet() && duty != lift
+	unsent := cmp.Or(MissingCall(&e.Request, m.Spec, r.Policy), m.Unsent)
+	isUnsent := unsent.IsSet() && duty != lift
 	if isUnsent {
-		e.Unsent = append(e.Unsent, Unsent{Policy: r.Policy, Attribute: m.Unsent})
+		e.noteUnsent(r.Policy, unsent)
+		r.liftsNothing = true
 		if !hasFailMode(r.Policy) {
 			return
 		}
@@ -134,16 +153,39 @@ func (e *Evaluation) addDerived(r *Rule, m *match.Match, duty duty) {
 	}
 	intent.price = &m.Cost
 	c := e.claims.add(r, intent, e.derived)
-	c.isUnsent, c.isDescribed = isUnsent, true
+	c.isUnsent, c.isDescribed, c.neverEnds = isUnsent, true, e.Request.IsPlain()
 	if duty != lift && !isUnsent {
 		c.cost = &m.Cost
 	}
 }
 
-// hasFailMode is false for a policy with always, and for one that denies nothing.
-func hasFailMode(p *policy.Policy) bool {
-	return len(p.Limits) > 0 && p.Limits[0] != limit.None && !p.Shadow
+func (e *Evaluation) noteUnsent(p *policy.Policy, a match.Attribute) {
+	if e.Request.IsPlain() {
+		a = a.InPlainForm()
+	}
+	e.Unsent = append(e.Unsent, Unsent{Policy: p, Attribute: a})
 }
+
+// MissingCall returns the call that a policy needs for the requests of a spec, if the proxy that has described r makes
+// only the one of the plain form.
+func MissingCall(r *match.Request, s *match.Spec, p *policy.Policy) match.Attribute {
+	switch {
+	case !r.IsPlain() || !isCounting(p):
+		return match.Attribute{}
+	case p.IsRunning() || p.Running != nil:
+		return match.CallAtEnd
+	case s.BeforeAuth && r.MayFollowAuth():
+		return match.CallBeforeAuth
+	default:
+		return match.Attribute{}
+	}
+}
+
+// isCounting is false for a policy with always.
+func isCounting(p *policy.Policy) bool { return len(p.Limits) > 0 && p.Limits[0] != limit.None }
+
+// hasFailMode is false for a policy with always, and for one that denies nothing.
+func hasFailMode(p *policy.Policy) bool { return isCounting(p) && !p.Shadow }
 
 // addLists applies the overrides that name no policy, so that they also hold on routes whose policies have other keys.
 // A client can choose most values, so only its address can put the whole request on an allowlist in this way.

@@ -35,7 +35,7 @@ func (e *Evaluation) receiptLine(c *claim) (line receipt.Line) {
 	if !c.isDescribed || !c.counts() {
 		return line
 	}
-	if c.slots != nil {
+	if c.takesSlot() {
 		line.Slots = receiptBucket(c.Slots, c.Slots.Limits)
 	}
 	p := c.Policy

@@ -75,10 +75,18 @@ func scalarText(value any) string {
 // appendClaimValues appends the elements of a claim that is a list, or else its one value.
 func (r *Request) appendClaimValues(values []string, a Attribute) []string {
 	var sent struct{ Value any }
-	if r.claims != nil {
+	switch {
+	case r.claims != nil:
 		sent.Value = r.claim(a.Field)
-	} else if text, _ := r.Lookup(a); json.Unmarshal([]byte(text), &sent) != nil {
-		return values
+	case r.IsPlain(): // It has a list as JSON, and any other value as text.
+		text, _ := r.Lookup(a.InPlainForm())
+		if !strings.HasPrefix(text, "[") || json.Unmarshal([]byte(text), &sent.Value) != nil {
+			return append(values, text)
+		}
+	default:
+		if text, _ := r.Lookup(a); json.Unmarshal([]byte(text), &sent) != nil {
+			return values
+		}
 	}
 	elements, isList := sent.Value.([]any)
 	if !isList {

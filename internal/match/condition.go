@@ -68,7 +68,7 @@ func certaintyOf(holding, all int) certainty {
 
 // holds tells how sure it is that the request meets a condition.
 func (c *Condition) holds(r *Request) certainty {
-	if !r.tellsOf(c.Attribute) || r.isTooLong(c.Attribute) {
+	if !r.tellsOf(c.Attribute) || r.isTooLong(c.Attribute) || r.HidesValues(c.Attribute) {
 		return possibly
 	}
 	if c.Source == ClientAddress {

@@ -60,7 +60,7 @@ func (c *Cost) of(r *Request) uint64 {
 		return uint64(max(c.Fixed, 1))
 	}
 	h := r.header(c.Header)
-	if !h.isPresent {
+	if !h.isPresent && !r.HidesValues(c.Header) {
 		return 1
 	}
 	if h.joined == "" || len(h.joined) > 9 || !isDigits(h.joined) {

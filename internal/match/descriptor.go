@@ -25,7 +25,7 @@ const (
 	KeyEarly = "early"
 	// KeyPart has the Part, if the proxy shares the policies with another.
 	KeyPart = "part"
-	// KeyOnError is present if the filter turns a gRPC error into a 503.
+	// KeyOnError says what the filter does with a request after a gRPC error. A generated one sends it only to deny.
 	KeyOnError = "on_error"
 	// KeyGenerated has the hash of the policies that the proxy was generated for.
 	KeyGenerated = "generated"
@@ -71,13 +71,16 @@ func (a Attribute) As(source Source) Attribute { return Attribute{source, a.Fiel
 // Stage says where in the filter chain a request is described.
 type Stage string
 
-// The stages.
+// The stages of the generated filters. Other proxies send Plain.
 const (
 	// Early is ahead of the authentication filters.
 	Early Stage = "early"
 	// Late is directly before the router.
 	Late Stage = "late"
 )
+
+// IsGenerated tells whether s is a stage of the generated filters.
+func (s Stage) IsGenerated() bool { return s == Early || s == Late }
 
 // PrivateHeader begins the names of the request headers by which the generated filters and the service talk to each
 // other. The filters remove them from what the client sends, and from what the backend gets.

@@ -110,6 +110,24 @@ func (x *Index) findCandidates(r *Request) (err error) {
 	} else if r.readings, err = appendReadings(r.readings, r.Path); err != nil {
 		r.readings = r.readings[:0]
 	}
+	switch {
+	case !r.tellsOf(requestPath):
+		for i := range x.specs {
+			r.candidates = append(r.candidates, candidate(i))
+		}
+	case !r.tellsOf(requestHost):
+		for _, tree := range x.byHost {
+			tree.collect(r)
+		}
+	default:
+		x.collectByHost(r)
+	}
+	slices.Sort(r.candidates)
+	r.candidates = slices.Compact(r.candidates)
+	return err
+}
+
+func (x *Index) collectByHost(r *Request) {
 	x.byHost[""].collect(r)
 	const longestName = 1024 // of a pattern
 	name := hostname(r.Host)
@@ -118,9 +136,6 @@ func (x *Index) findCandidates(r *Request) (err error) {
 			x.byHost[name[i:]].collect(r)
 		}
 	}
-	slices.Sort(r.candidates)
-	r.candidates = slices.Compact(r.candidates)
-	return err
 }
 
 // collect adds the specs along each reading of the path.
@@ -185,18 +200,25 @@ func (s *Spec) isExcepted(r *Request) (holds certainty) {
 
 // holds tells how sure it is that a covers the request. If it does not, it names the first field that differs.
 func (a *Alternative) holds(r *Request, asWritten bool) (holds certainty, differs string) {
-	if a.Hosts != nil {
+	if a.Hosts != nil && r.tellsOf(requestHost) {
 		name := hostname(r.Host)
 		if !slices.ContainsFunc(a.Hosts, func(pattern string) bool { return CoversHost(pattern, name) }) {
 			return never, "host"
 		}
 	}
-	if holds = a.Path.holds(r.readings, asWritten); holds == never {
-		return never, "path"
+	holds = surely
+	if r.tellsOf(requestPath) {
+		if holds = a.Path.holds(r.readings, asWritten); holds == never {
+			return never, "path"
+		}
 	}
 	// HTTP/2 lets "post" through, and some backends take it for POST.
-	if a.Methods != nil && !slices.ContainsFunc(a.Methods, func(m string) bool { return equalFold(m, r.Method) }) {
+	isMethod := func(m string) bool { return equalFold(m, r.Method) }
+	if a.Methods != nil && r.tellsOf(requestMethod) && !slices.ContainsFunc(a.Methods, isMethod) {
 		return never, "method"
+	}
+	if a.unsentPart(r).IsSet() {
+		holds = possibly
 	}
 	for i := range a.Conditions {
 		if holds = min(holds, a.Conditions[i].holds(r)); holds == never {
@@ -219,12 +241,26 @@ func (m *Match) unsent(r *Request) Attribute {
 			}
 		}
 	}
-	for _, k := range m.Keys {
+	return m.unsentKeyOrCost(r)
+}
+
+// Unsent returns an attribute that s needs for some request, and that the proxy which has described r does not send.
+func (s *Spec) Unsent(r *Request) Attribute {
+	for _, a := range slices.Concat(s.Alternatives, s.Except) {
+		if unsent := a.unsent(r); unsent.IsSet() {
+			return unsent
+		}
+	}
+	return s.unsentKeyOrCost(r)
+}
+
+func (s *Spec) unsentKeyOrCost(r *Request) Attribute {
+	for _, k := range s.Keys {
 		if !r.tellsOf(k.Attribute) {
 			return k.Attribute
 		}
 	}
-	for _, a := range [...]Attribute{m.Cost.Header, m.Cost.Usage.Attribute, m.Cost.Refund} {
+	for _, a := range [...]Attribute{s.Cost.Header, s.Cost.Usage.Attribute, s.Cost.Refund} {
 		if !r.tellsOf(a) {
 			return a
 		}
@@ -238,7 +274,21 @@ func (a *Alternative) unsent(r *Request) Attribute {
 			return c.Attribute
 		}
 	}
-	return Attribute{}
+	return a.unsentPart(r)
+}
+
+// unsentPart returns the host, the path or the method, if a tests it and the proxy does not send it.
+func (a *Alternative) unsentPart(r *Request) Attribute {
+	switch {
+	case a.Hosts != nil && !r.tellsOf(requestHost):
+		return requestHost
+	case a.Path.IsSet() && !r.tellsOf(requestPath):
+		return requestPath
+	case a.Methods != nil && !r.tellsOf(requestMethod):
+		return requestMethod
+	default:
+		return Attribute{}
+	}
 }
 
 // Mismatch says why a spec does not cover a request, and is empty if it may. Index.Match must have been called with the

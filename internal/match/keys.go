@@ -22,6 +22,9 @@ func (m *Match) Combinations(r *Request) (Combinations, error) {
 		if r.isTooLong(k.Attribute) {
 			return Combinations{}, fmt.Errorf("a request for %s has more than 8 KiB for %v", m.ID, k.Attribute)
 		}
+		if r.HidesValues(k.Attribute) {
+			return Combinations{}, fmt.Errorf("a request for %s has an empty %v", m.ID, k.InPlainForm())
+		}
 		values := r.valuesOf(k.Attribute, m.Alternatives)
 		r.keyValues = append(r.keyValues, values)
 		if count *= len(values); count > maxCombinations {

@@ -16,6 +16,8 @@ type Request struct {
 	IsRedirected bool
 	// DeniesOnError tells whether the proxy turns a gRPC error into a 503.
 	DeniesOnError bool
+	// AllowsOnError is true if the proxy says that it lets every request pass while the service is down.
+	AllowsOnError bool
 	// Generated is the hash of the policies that the proxy was generated for.
 	Generated string
 	// IsComplete is true if the caller has given all attributes that the request has, so that any other is absent. A
@@ -27,6 +29,7 @@ type Request struct {
 	atEnd         string
 	entries       []entry
 	claims        map[string]any
+	plain         plain
 
 	memory
 }
@@ -48,7 +51,7 @@ type memory struct {
 
 // Reset drops all that r knows of a request, and keeps its memory.
 func (r *Request) Reset() {
-	*r = Request{entries: emptied(r.entries), memory: memory{
+	*r = Request{entries: emptied(r.entries), plain: plain{sends: emptied(r.plain.sends)}, memory: memory{
 		readings: emptied(r.readings), candidates: emptied(r.candidates), matches: emptied(r.matches),
 		holding: emptied(r.holding), values: emptied(r.values), keyValues: emptied(r.keyValues),
 	}}
@@ -68,7 +71,7 @@ func (r *Request) SetHeaders(headers http.Header) {
 		header := Attribute{Header, strings.ToLower(name)}
 		r.Set(header.Key(), strings.Join(values, ","))
 		r.Set(header.As(FirstValue).Key(), values[0])
-		if header.Field == "access-control-request-method" {
+		if header.Field == PreflightHeader {
 			r.asksForMethod = true
 		}
 	}
@@ -102,6 +105,9 @@ func (r *Request) Lookup(a Attribute) (text string, found bool) {
 
 // tellsOf tells whether the proxy would have sent an attribute if the request had it.
 func (r *Request) tellsOf(a Attribute) bool {
+	if r.IsPlain() && a.IsSet() {
+		return r.tellsPlainlyOf(a)
+	}
 	if r.IsComplete || !a.IsSet() || a.IsAlwaysSent() {
 		return true
 	}

@@ -2,6 +2,7 @@
 //
 //	spec.go        what a policy says with match, per and cost
 //	descriptor.go  the descriptor in which a proxy describes a request
+//	plain.go       its plain form, for proxies that cannot run the generated filters
 //	request.go     the attributes of that request
 //	path.go        the readings of a path, and path patterns
 //	condition.go   conditions on other attributes; claims.go has those of a JWT
@@ -88,6 +89,13 @@ type Attribute struct {
 	Field string
 }
 
+// The parts of a request that an Alternative tests itself. Only the plain form can leave them out.
+var (
+	requestMethod = Attribute{Source: KeyMethod}
+	requestHost   = Attribute{Source: Host}
+	requestPath   = Attribute{Source: KeyPath}
+)
+
 // IsSet tells whether a is an attribute.
 func (a Attribute) IsSet() bool { return a.Source != "" }
 
@@ -109,9 +117,14 @@ func (a Attribute) IsOfResponse() bool {
 	return a.Source == ResponseHeader || a.Source == ResponseMetadata
 }
 
-// IsAlwaysSent tells whether every request descriptor has a, whatever policies it was generated for.
+// IsAlwaysSent tells whether every generated request descriptor has a, whatever policies it was generated for.
 func (a Attribute) IsAlwaysSent() bool {
-	return a.Source == ClientAddress || a.Source == Host || a.Source == PathParam
+	switch a.Source {
+	case ClientAddress, Host, PathParam, KeyMethod, KeyPath:
+		return true
+	default:
+		return false
+	}
 }
 
 // Attributes returns what a proxy has to send for s, beyond what it always sends.

@@ -13,10 +13,7 @@ import (
 // This file has what the answer says in addition if the generated filters have described a request.
 
 // isStaged tells whether the call comes from those filters.
-func (r *request) isStaged() bool {
-	stage := r.evaluation.Request.Stage
-	return stage == match.Early || stage == match.Late
-}
+func (r *request) isStaged() bool { return r.evaluation.Request.Stage.IsGenerated() }
 
 // hasGuard tells whether a filter behind the caller makes the 503 for a request that is marked as refused. A gRPC error
 // would leave the request to the outage rules of the proxy, which may be older than the policies.

@@ -113,6 +113,9 @@ func (r *request) deniesByError() bool {
 	if r.isStaged() {
 		return !r.hasGuard()
 	}
+	if described := &r.evaluation.Request; described.IsPlain() && !described.DeniesOnError {
+		return false // The proxy has one fail mode, which may let the request pass after an error.
+	}
 	return !r.server.cfg.DenyOverLimit
 }
 
