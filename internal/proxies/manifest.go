@@ -5,6 +5,7 @@
 // about, and its rules for an outage of the service. Its Manifest says what those are.
 //
 //	manifest.go  what a proxy was generated for, and how that compares with the policies
+//	plain.go     the same for a proxy that sends the plain form of the request descriptor, and has no manifest
 //	tracker.go   records the health checks and calls of running proxies
 //	status.go    tells from those which proxies are stale
 package proxies
@@ -168,7 +169,7 @@ func (m *Manifest) gap(p *policy.Policy) (why string) {
 	case !NeedsCall(p):
 		return ""
 	case s.BeforeAuth && m.Early == nil:
-		return "has no filter before authentication"
+		return doesNotSend(match.CallBeforeAuth)
 	case s.BeforeAuth:
 		return m.Early.gap(s)
 	default:
@@ -176,7 +177,16 @@ func (m *Manifest) gap(p *policy.Policy) (why string) {
 	}
 }
 
-func doesNotSend(a match.Attribute) string { return "does not send " + a.String() }
+func doesNotSend(a match.Attribute) string {
+	switch a {
+	case match.CallAtEnd:
+		return "makes no call at the end of a request"
+	case match.CallBeforeAuth:
+		return "has no filter before authentication"
+	default:
+		return "does not send " + a.String()
+	}
+}
 
 // gap names requests of a spec that the stage does not ask about. It leaves out the values of headers, which can be
 // credentials and must not reach the log.

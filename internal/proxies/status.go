@@ -287,6 +287,8 @@ func (s *survey) addCalls(o origin, c calls) {
 		v = s.plainVerdict(o.domain, UnknownDomain)
 	case o.isDerived:
 		v = s.plainVerdict(o.domain, DerivedDescriptors)
+	case o.allowsOnError && s.failsClosed[d]:
+		v = s.plainVerdict(o.domain, OldOutageRules)
 	case o.hash != "" && o.hash != s.hashes[d]:
 		v = s.plainVerdict(o.domain, Unverified)
 	}
@@ -294,6 +296,9 @@ func (s *survey) addCalls(o origin, c calls) {
 	if hasUnsent && (v == nil || !v.State.MissesLimits()) {
 		gaps := slices.SortedFunc(slices.Values(c.unsent), func(a, b Gap) int { return cmp.Compare(a.Policy, b.Policy) })
 		v = newVerdict(o.domain, CannotEnforce, gaps)
+		if o.isPlain {
+			v.Remedy, v.key = PlainRemedy, v.key+" plain"
+		}
 	}
 	if v != nil {
 		s.add(p, v)

@@ -11,6 +11,7 @@ import (
 	"unicode"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -61,6 +62,8 @@ func NewTracker(policies func() *policy.Set) *Tracker {
 type view struct {
 	set    *policy.Set
 	hashes map[*policy.Domain]string
+	// failsClosed has the domains with a policy that fails closed.
+	failsClosed map[*policy.Domain]bool
 }
 
 // manifest is one that some proxies send.
@@ -85,6 +88,8 @@ type origin struct {
 	// domain is empty if it is not configured.
 	domain, hash string
 	isDerived    bool
+	// isPlain marks the plain form, and allowsOnError a proxy that has no other outage rule than to allow everything.
+	isPlain, allowsOnError bool
 }
 
 func (c check) origin() origin {
@@ -145,22 +150,28 @@ func (t *Tracker) record(c check, text string) {
 // and allocates nothing.
 func (t *Tracker) Called(address netip.Addr, domain *policy.Domain, e *evaluator.Evaluation) {
 	sent := clip(e.Request.Generated)
-	if sent == "" && len(e.Unsent) == 0 && !e.HasDerived {
+	if sent == "" && len(e.Unsent) == 0 && !e.HasDerived && !e.Request.IsPlain() {
 		return
 	}
 	if domain == nil {
 		t.recordCall(origin{address: address, hash: sent}, nil)
 		return
 	}
-	current, isKnown := t.view.Load().hashes[domain]
+	v := t.view.Load()
+	current, isKnown := v.hashes[domain]
 	if !isKnown { // The policies are being reloaded.
 		return
 	}
 	if e.HasDerived {
 		t.recordCall(origin{address: address, domain: domain.Name(), isDerived: true}, nil)
 	}
-	if isOutdated := sent != "" && sent != current; isOutdated || len(e.Unsent) > 0 {
-		t.recordCall(origin{address: address, domain: domain.Name(), hash: sent}, e.Unsent)
+	o := origin{
+		address: address, domain: domain.Name(), hash: sent,
+		isPlain: e.Request.IsPlain(), allowsOnError: e.Request.AllowsOnError,
+	}
+	isOutdated := sent != "" && sent != current || o.allowsOnError && v.failsClosed[domain]
+	if isOutdated || len(e.Unsent) > 0 {
+		t.recordCall(o, e.Unsent)
 	}
 }
 
@@ -195,14 +206,15 @@ func (t *Tracker) refresh() *view {
 	if set == old.set {
 		return old
 	}
-	v, changed := &view{set: set, hashes: map[*policy.Domain]string{}}, map[string]bool{}
+	v := &view{set: set, hashes: map[*policy.Domain]string{}, failsClosed: map[*policy.Domain]bool{}}
+	changed := map[string]bool{}
 	for _, name := range set.Domains() {
 		d := set.Domain(name)
 		hash, isSame := old.hashes[d]
 		if !isSame {
 			hash = Hash(d)
 		}
-		v.hashes[d] = hash
+		v.hashes[d], v.failsClosed[d] = hash, FirstFailing(d, limit.FailClosed) != nil
 		changed[name] = old.set == nil || old.hashes[old.set.Domain(name)] != hash
 	}
 	hasNewDomains := old.set == nil || !slices.Equal(old.set.Domains(), set.Domains())
@@ -212,6 +224,8 @@ func (t *Tracker) refresh() *view {
 	for o, c := range t.calls {
 		switch {
 		case o.domain == "" && hasNewDomains:
+			delete(t.calls, o)
+		case o.isPlain && old.set.Domain(o.domain) != set.Domain(o.domain): // The hash does not cover running.
 			delete(t.calls, o)
 		case changed[o.domain]:
 			t.calls[o] = calls{last: c.last}
