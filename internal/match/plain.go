@@ -136,7 +136,7 @@ func (r *Request) CheckPlain() error {
 	}
 	for _, e := range r.entries {
 		if !slices.Contains(r.plain.sends, e.Attribute) {
-			return fmt.Errorf("%s does not list %.100q: list it, or correct the key", KeySends, e.Attribute.String())
+			return fmt.Errorf("%s does not list %.100q: list it, or correct the key", KeySends, e.String())
 		}
 	}
 	return nil

@@ -22,8 +22,8 @@ func PlainGap(r *match.Request, s *match.Spec, p *policy.Policy) (why string) {
 	return ""
 }
 
-// FirstFailing returns a policy that can deny a request and has this fail mode, nil if there is none. A proxy that sends
-// the plain form has one fail mode for all of them.
+// FirstFailing returns a policy that can deny a request and has this fail mode, nil if there is none. A proxy that
+// sends the plain form has one fail mode for all of them.
 func FirstFailing(d *policy.Domain, mode limit.FailMode) *policy.Policy {
 	for _, p := range d.Policies() {
 		if len(p.Limits) > 0 && !p.Shadow && p.Endpoint.FailMode == mode {
