@@ -14,6 +14,8 @@ import (
 type generateCmd struct {
 	Envoy generateEnvoyCmd `cmd:"" help:"Print the Envoy filters and cluster that enforce the policies."`
 	Istio generateIstioCmd `cmd:"" help:"Print the Istio resources that enforce the policies on gateways, sidecars or waypoints."`
+
+	Contour generateContourCmd `cmd:"" help:"Print the settings with which Contour describes each request to the service."`
 }
 
 // generateFlags are common to all targets.
@@ -24,8 +26,7 @@ type generateFlags struct {
 	Send    *string       `env:"-" enum:"all,matching" placeholder:"all|matching" help:"Call the service for all requests, or only for those that a policy may cover. With matching, a new path needs generating again. Default: matching for sidecars, otherwise all."`
 }
 
-// run prints what write makes of the policies, and then the warnings. The service is HOST:PORT, and envoy a minor
-// version.
+// run is generate for a target with filters. The service is HOST:PORT, and envoy a minor version.
 func (f *generateFlags) run(
 	s *streams, service string, envoy int, write func(*generate.Generator) (string, error),
 ) error {
@@ -37,13 +38,18 @@ func (f *generateFlags) run(
 	case f.Timeout < time.Millisecond:
 		return &usageError{command: "generate", err: errors.New("--timeout: must be at least 1ms")}
 	}
-	domain, err := f.load(s)
-	if err != nil {
-		return err
-	}
 	cfg := generate.Config{Host: host, Port: int(port), Envoy: envoy, Timeout: f.Timeout}
 	if f.Send != nil {
 		cfg.Send = generate.Send(*f.Send)
+	}
+	return f.generate(s, cfg, write)
+}
+
+// generate prints what write makes of the policies, and then the warnings.
+func (c *domainFlags) generate(s *streams, cfg generate.Config, write func(*generate.Generator) (string, error)) error {
+	domain, err := c.load(s)
+	if err != nil {
+		return err
 	}
 	g, err := generate.New(domain, cfg)
 	if err != nil {

@@ -14,6 +14,7 @@
 //	cluster.go     the cluster of the service
 //	envoy.go       all that as a fragment; into.go inserts it into a file
 //	istio.go       all that as EnvoyFilter resources; waypoints.go has those for ambient mode
+//	contour.go     the plain form of the request descriptor, because Contour takes no filters
 //
 // Configuration is written as YAML text. Text from a policy gets there only through quote and celString, or after
 // package policy has restricted it to letters, digits and ".:_-".

@@ -13,8 +13,8 @@ import (
 
 const hourly = "fixed_window: {limit: 10, window: 1h}, fail_mode: fail_open, "
 
-// fragmentFor generates for policies with these fields, which are called p0, p1 and so on.
-func fragmentFor(t *testing.T, envoy int, policies ...string) (string, error) {
+// domainOf returns policies with these fields, which are called p0, p1 and so on. They begin in line 3 of p.yaml.
+func domainOf(t *testing.T, policies ...string) *policy.Domain {
 	t.Helper()
 	text := "domain: d\npolicies:\n"
 	for i, fields := range policies {
@@ -24,7 +24,12 @@ func fragmentFor(t *testing.T, envoy int, policies ...string) (string, error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g, err := generate.New(set.Domain("d"), generate.Config{Host: "ratelimit", Port: 8081, Envoy: envoy})
+	return set.Domain("d")
+}
+
+func fragmentFor(t *testing.T, envoy int, policies ...string) (string, error) {
+	t.Helper()
+	g, err := generate.New(domainOf(t, policies...), generate.Config{Host: "ratelimit", Port: 8081, Envoy: envoy})
 	if err != nil {
 		return "", err
 	}
