@@ -101,6 +101,13 @@ var remedies = map[string]string{
 		"behind this one can require the metadata envoy.extensions.http_filters.rate_limit_quota.bucket",
 	"quota-buckets": "use what a client cannot choose, such as a claim of a validated token, or use the ratelimit filter",
 	"quota-policy":  "remove that from the policy, or use the ratelimit filter for this route",
+
+	"request-descriptor": "correct the entries as docs/reference/request-descriptor.md describes them",
+	"stale/plain":        proxies.PlainRemedy,
+	"dropped/plain":      "give each header that a request can lack a descriptor of its own, and list it in sends",
+	"fail-mode/plain":    "set failure_mode_deny: true, or in Contour failOpen: false",
+	"no-fallback/plain":  "add a local_ratelimit filter, or in Contour rateLimitPolicy.local to the HTTPProxy",
+	"forgeable/repeated": "have the route overwrite the header with %REQ(NAME)%, as ratelimit generate contour does",
 }
 
 // linter is a run.
@@ -198,7 +205,7 @@ func (r *route) isLimited() bool {
 		slices.ContainsFunc(r.questions, func(q question) bool { return q.asks() || q.refusesUndecided })
 }
 
-func (q question) asks() bool { return len(q.descriptors) > 0 || q.request != nil }
+func (q question) asks() bool { return len(q.descriptors) > 0 || q.request != nil || q.plain != nil }
 
 func (l *linter) route(r *route) {
 	l.filterNames(r)
@@ -218,6 +225,7 @@ func (l *linter) route(r *route) {
 			l.routeCost(r, d)
 			l.streamDone(r, q, d)
 		}
+		l.plain(r, q)
 		l.compiledStale(r, q)
 		l.running(r, q)
 		l.costs(r, q)

@@ -161,11 +161,12 @@ func (l *linter) notedLate(ahead []*hcmv3.HttpFilter, note *hcmv3.HttpFilter, wh
 	}
 }
 
+func authenticates(f *hcmv3.HttpFilter) bool {
+	return f.GetName() == jwtFilter || authenticating.MatchString(typeOf(f))
+}
+
 // placement finds a stage on the wrong side of authentication.
 func (l *linter) placement(r *route, s stage, where string) {
-	authenticates := func(f *hcmv3.HttpFilter) bool {
-		return f.GetName() == jwtFilter || authenticating.MatchString(typeOf(f))
-	}
 	ahead, behind := r.filters[:s.position], r.filters[s.position+1:]
 	if i := slices.IndexFunc(ahead, authenticates); i >= 0 && s.name == match.Early {
 		l.fail("generated/order", where, s.filter+" is behind "+ahead[i].GetName()+
@@ -212,8 +213,7 @@ func (l *linter) end(r *route, s stage, where string) {
 // guards finds fail modes that Envoy does not apply. Modes are those of the policies that the guards were generated
 // for, nil if that is not known.
 func (l *linter) guards(r *route, s stage, where string, modes map[limit.FailMode]string) {
-	hasMark := s.name == match.Early || s.name == match.Late
-	if s.request.valueOf(match.KeyOnError) != "" || !hasMark {
+	if s.request.valueOf(match.KeyOnError) != "" {
 		if !s.denies() {
 			l.fail("fail-mode", "filter "+s.filter+" of "+r.listener.name, "the service denies a request with an error "+
 				"if Redis is down, but Envoy lets it pass then, and when the service does not answer")

@@ -15,6 +15,7 @@
 //	cost.go        those of costs, usage reports and refunds, which test/e2e/counting_test.go proves
 //	generated.go   those of the filters of ratelimit generate
 //	stale.go       compares these with the policies, and released.go those that an older version has generated
+//	plain.go       those of the plain form of the request descriptor
 //	quota.go       those of the rate_limit_quota filter, which test/quotas proves
 //
 // A check reports only what the configuration shows for certain. docs/lint.md explains each of them to users, and

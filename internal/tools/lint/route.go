@@ -43,6 +43,8 @@ type question struct {
 	// request describes the request to the service, and receipt reports its end. They are nil if the filter does not
 	// send them, and are not among the descriptors.
 	request, receipt *descriptor
+	// plain describe the request in the plain form. They are not among the descriptors either.
+	plain []descriptor
 	// position is that of the filter in route.filters.
 	position int
 	// refusesUndecided: a filter behind refuses requests that the service did not decide.
@@ -176,9 +178,11 @@ func (r *route) ask() {
 }
 
 func (q *question) add(d descriptor) {
-	switch {
-	case len(d.entries) > 0 && d.entries[0].key == match.KeyRequest:
+	switch isRequest := len(d.entries) > 0 && d.entries[0].key == match.KeyRequest; {
+	case isRequest && match.Stage(d.entries[0].value).IsGenerated():
 		q.request = &d
+	case isRequest:
+		q.plain = append(q.plain, d)
 	case len(d.entries) > 0 && d.entries[0].key == match.KeyReceipt:
 		q.receipt = &d
 	default:
