@@ -5,6 +5,7 @@ GOLANGCI_LINT := github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0
 ACTIONLINT    := github.com/rhysd/actionlint/cmd/actionlint@v1.7.7
 ENVOY_GATEWAY := github.com/envoyproxy/gateway/cmd/envoy-gateway@v1.9.1
 ISTIOD        := istio.io/istio/pilot/cmd/pilot-discovery@v0.0.0-20260827124520-eed52ebb66ad
+CONTOUR       := github.com/projectcontour/contour@v1.33.8
 KUBE_ROUTER   := github.com/cloudnativelabs/kube-router/v2/cmd/kube-router@v2.1.0
 VERSION       ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 IMAGE         ?= ratelimit:$(VERSION)
@@ -13,17 +14,17 @@ FUZZTIME      ?= 20s
 BIN  := .cache/bin
 # Packages whose tests drive whole programs. The race detector does not see into those, and it takes minutes to build for
 # it what these tests import. Only these two have concurrent code of their own to test.
-# test/gateway, test/istio and test/kubernetes have targets of their own: Envoy Gateway and istiod each take ten minutes to build.
+# test/contour, test/gateway, test/istio and test/kubernetes have targets of their own: Envoy Gateway and istiod each take ten minutes to build.
 RACING = ./test/drill ./test/trial
 # These take seconds and need only Redis and Envoy, so `make test` runs them. `make test-all` runs RACING and WHOLE.
 LIGHT  = ./envoy/... ./test/answers/... ./test/arch/... ./test/generate/...
-WHOLE  = $(filter-out $(shell $(GO) list $(LIGHT) $(RACING) ./test/gateway ./test/istio ./test/kubernetes),$(shell $(GO) list ./test/...))
+WHOLE  = $(filter-out $(shell $(GO) list $(LIGHT) $(RACING) ./test/contour ./test/gateway ./test/istio ./test/kubernetes),$(shell $(GO) list ./test/...))
 PARTS  = $(shell $(GO) list ./... | grep -v -e /envoy -e /test/)
 # Packages with tests that count allocations.
 COUNTS = $(sort $(dir $(shell grep -rl --include='*_test.go' 'func Test.*Allocat' ./*/)))
 
 .DEFAULT_GOAL := help
-.PHONY: help run quick test test-all check build lint vet tidy api workflows fmt docs gateway istio kubernetes bench matrix microbench fuzz image compose release clean
+.PHONY: help run quick test test-all check build lint vet tidy api workflows fmt docs contour gateway istio kubernetes bench matrix microbench fuzz image compose release clean
 
 help: ## Show this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | awk -F'\t' '{printf "  make %-10s %s\n", $$1, $$2}'
@@ -110,6 +111,19 @@ istio: $(BIN)/pilot-discovery ## Run the generated resources under a real istiod
 # Istio 1.31. Not rebuilt when the Makefile changes: remove it after a change of its version.
 $(BIN)/pilot-discovery:
 	CGO_ENABLED=0 GOBIN=$(abspath $(BIN)) $(GO) install -tags vtprotobuf,disable_pgv $(ISTIOD)
+
+# CONTOUR_FLAGS='-v -run Contour/Limits' runs only some. Contour 1.33 comes with Envoy 1.38.
+contour: $(BIN)/contour .cache/contour/crds.yaml ## Run the generated settings under a real Contour, which is built once; needs micromamba
+	scripts/needs.sh redis-server ip
+	ENVOY=$$(scripts/envoy.sh 1.38.3) $(GO) test -count 1 -exec $(abspath test/contour/network.sh) $(CONTOUR_FLAGS) ./test/contour
+
+# These two are not rebuilt when the Makefile changes: remove them after a change of a version.
+$(BIN)/contour:
+	CGO_ENABLED=0 GOBIN=$(abspath $(BIN)) $(GO) install $(subst @,/cmd/contour@,$(CONTOUR))
+
+.cache/contour/crds.yaml: | $(BIN)/contour
+	micromamba create --yes --quiet --prefix $(abspath $(@D)) --channel conda-forge kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16
+	cp "$$($(GO) env GOMODCACHE)/$(CONTOUR)/examples/contour/01-crds.yaml" $@
 
 # KUBERNETES_FLAGS='-run /EnvoyGateway' runs only some. CONTRIBUTING.md says how to get a shell in the cluster.
 kubernetes: build $(BIN)/helm $(BIN)/envoy-gateway $(BIN)/kube-router ## Try the chart and Envoy Gateway in a real Kubernetes; needs root
