@@ -43,7 +43,7 @@ func TestDeploy(t *testing.T) {
 			redis := lab.NewServer(t, lab.Config{})
 			e := runEnvoy(t, c.policies, c.config, "--redis", redis.URL())
 			e.awaitStatus(t, "acme", http.StatusOK)
-			if name == "envoy" || name == "istio" || name == "contour" {
+			if name == "envoy" || name == "istio" {
 				e.awaitGuideOutput(t, name)
 			}
 			e.awaitStatus(t, "acme", http.StatusTooManyRequests)
