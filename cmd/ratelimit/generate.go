@@ -15,6 +15,8 @@ type generateCmd struct {
 	Envoy generateEnvoyCmd `cmd:"" help:"Print the Envoy filters and cluster that enforce the policies."`
 	Istio generateIstioCmd `cmd:"" help:"Print the Istio resources that enforce the policies on gateways, sidecars or waypoints."`
 
+	EnvoyGateway generateEnvoyGatewayCmd `cmd:"" help:"Print the EnvoyPatchPolicies that enforce the policies under Envoy Gateway."`
+
 	Contour generateContourCmd `cmd:"" help:"Print the settings with which Contour describes each request to the service."`
 }
 

@@ -56,6 +56,8 @@ type chain struct {
 	// isConsumed tells whether a filter may remove a header that the client has to send, such as a credential. The
 	// client's value counts then. It must be false for a header that a filter removes because a client could forge it.
 	isConsumed func(header string) bool
+	// replyHeader returns the format of the x-ratelimit header whose value the service has put under a key of answers.
+	replyHeader func(key string) string
 	// part is match.AtEdge if sidecars behind this proxy enforce the rest.
 	part match.Part
 	// gateways are the mTLS identities of callers that have enforced match.AtEdge.
@@ -66,6 +68,7 @@ func (g *Generator) newChain() *chain {
 	return &chain{
 		Generator: g, rules: g.rules, send: cmp.Or(g.cfg.Send, SendAll), address: remoteAddress,
 		payloads: []string{"payload"}, isConsumed: g.isConsumedByUnknownFilters,
+		replyHeader: func(key string) string { return "%DYNAMIC_METADATA(" + answers + ":" + key + ")%" },
 	}
 }
 
@@ -153,7 +156,7 @@ func (c *chain) note() string {
 		{"limit", match.MetadataLimit}, {"remaining", match.MetadataRemaining}, {"reset", match.MetadataReset},
 	} {
 		response = append(response, fmt.Sprintf("append: {append_action: OVERWRITE_IF_EXISTS_OR_ADD, "+
-			`header: {key: x-ratelimit-%s, value: "%%DYNAMIC_METADATA(%s:%s)%%"}}`, h.name, answers, h.key))
+			"header: {key: x-ratelimit-%s, value: %s}}", h.name, quote(c.replyHeader(h.key))))
 	}
 	return mutation(".note", "Notes the request as the client has sent it. Generated: do not edit.",
 		append(request, c.notedHeaders()...), response)

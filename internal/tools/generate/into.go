@@ -151,7 +151,7 @@ func (c *chain) intoFilters(filters *yaml.Node, l *listener, m *manager) error {
 	before, after := own, []*yaml.Node(nil)
 	if i := slices.IndexFunc(own, mayAuthenticate); i >= 0 {
 		before, after = own[:i], own[i:]
-		c.warnOfAuthentication(l, own[i], effectsOf(after, m))
+		c.warnOfAuthentication(l, getText(own[i], "name"), effectsOf(after, m))
 	}
 	f := c.filters()
 	filters.Content = slices.Concat(parseAll(f.first), before, parseAll(f.early), after, parseAll(f.last), router)

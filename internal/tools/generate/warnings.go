@@ -1,9 +1,8 @@
 package generate
 
 import (
+	"fmt"
 	"slices"
-
-	"go.yaml.in/yaml/v3"
 
 	"github.com/honestlimit/ratelimit/internal/match"
 )
@@ -37,8 +36,7 @@ func (g *Generator) warnOfReplaced(l *listener) {
 
 // warnOfAuthentication names the policies that stand on the wrong side of the first filter that may authenticate.
 // Effects are those of that filter and the later ones.
-func (c *chain) warnOfAuthentication(l *listener, first *yaml.Node, effects *headerEffects) {
-	name := getText(first, "name")
+func (c *chain) warnOfAuthentication(l fmt.Stringer, name string, effects *headerEffects) {
 	for _, r := range c.rules {
 		attributes := r.spec.Attributes()
 		limitsAddresses := len(r.Limits) > 0 && r.spec.HasKey(match.ClientAddress)
