@@ -81,6 +81,8 @@ var remedies = map[string]string{
 		"hits_addend: {number: 0, is_negative_hits: true}",
 	"forgeable": "use what a client cannot choose: a claim of a validated token, remote_address with " +
 		"use_remote_address: true, or a generic_key for each route",
+	"patch": "run ratelimit generate envoy-gateway again, and check the status of its EnvoyPatchPolicy. " +
+		"If this Gateway needs no limits, leave out its dump",
 	"timeout": "set timeout to more than twice that, in the filter itself and not under grpc_service. 0.05s suits the " +
 		"default budget",
 	"fail-mode":   "set failure_mode_deny: true and status_on_error: {code: ServiceUnavailable}",
@@ -155,6 +157,7 @@ func (l *linter) listener(listener *listener) bool {
 		l.partial = true
 		return true
 	}
+	l.unpatched(listener)
 	if !slices.ContainsFunc(filters, isRateLimit) {
 		l.withoutStage(listener)
 		return false
@@ -290,7 +293,7 @@ func (l *linter) version(r *route, d descriptor) {
 
 // governed finds descriptors without a policy.
 func (l *linter) governed(r *route, q question, d descriptor) {
-	if l.set == nil {
+	if l.set == nil || l.isOfGateway(q) {
 		return
 	}
 	for _, entries := range d.variants() {

@@ -6,6 +6,7 @@
 //	decode.go      reads YAML as leniently as Envoy and Istio do
 //	lds.go         names the listeners from LDS that the files do not have
 //	istio.go       applies the patches of EnvoyFilters
+//	envoygateway.go  reads generated EnvoyPatchPolicies, and finds listeners that they have missed
 //	route.go       follows a route to the ratelimit filters that ask about its requests
 //	descriptor.go  what a filter sends about a request, and which policies govern that
 //	checks.go      the checks

@@ -111,6 +111,8 @@ func (c *config) collect(v any) error {
 	switch m["kind"] {
 	case "EnvoyFilter":
 		return c.addPatches(m)
+	case "EnvoyPatchPolicy":
+		return c.addPatchPolicy(m)
 	case "ConfigMap":
 		return c.addConfigMap(m)
 	}
