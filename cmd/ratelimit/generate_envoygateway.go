@@ -20,9 +20,11 @@ type generateEnvoyGatewayCmd struct {
 // Help implements kong.HelpProvider.
 func (generateEnvoyGatewayCmd) Help() string {
 	return `Generates an EnvoyPatchPolicy for each Gateway, which patches its HTTP, HTTPS and HTTP/3 listeners. Generate
-again when those change. Envoy Gateway skips a patch that fails, so check the policy's status, and lint Envoy's config dump.
+again when those change. Envoy Gateway skips a patch that fails, so check the policy's status, and lint Envoy's
+config dump.
 
-  kubectl get gatewayclasses,gateways,listenersets,envoyproxies,clienttrafficpolicies,securitypolicies -A -o yaml > gateways.yaml
+  kubectl get gatewayclasses,gateways,listenersets,envoyproxies,clienttrafficpolicies,securitypolicies \
+    -A -o yaml > gateways.yaml
   kubectl get configmap envoy-gateway-config -n envoy-gateway-system -o yaml > config.yaml
   ratelimit generate envoy-gateway --policies policies/ gateways.yaml config.yaml > patch.yaml`
 }

@@ -152,22 +152,26 @@ func TestEnvoyGateway_PatchesEveryListener(t *testing.T) {
 		},
 		"patches are disabled": {
 			gatewayRun{manifests: strings.Replace(known, "true", "false", 1) + gateway("a", http80)},
-			forA + "n/a/http", []string{"enableEnvoyPatchPolicy"},
+			forA + "n/a/http",
+			[]string{"enableEnvoyPatchPolicy"},
 		},
 		"another controller, and another protocol": {
 			gatewayRun{manifests: known + gateway("a", http80+", {name: tls, protocol: TLS, port: 443}") +
 				strings.Replace(gateway("b", http80), "Name: c", "Name: d", 1) +
 				gatewayAPI + "kind: GatewayClass\nmetadata: {name: d}\nspec: {controllerName: istio.io/gateway-controller}"},
-			forA + "n/a/http", []string{"Gateway n/b gets no limits", "n/a/tls gets no limits"},
+			forA + "n/a/http",
+			[]string{"Gateway n/b gets no limits", "n/a/tls gets no limits"},
 		},
 		"a shared port": {
 			gatewayRun{manifests: known + gateway("a", http80+", {name: b, protocol: HTTP, port: 80}")},
-			forA + "n/a/http", []string{"port 80 loses its limits"},
+			forA + "n/a/http",
+			[]string{"port 80 loses its limits"},
 		},
 		"whose first listener is invalid": {
 			gatewayRun{manifests: known + gateway("a", http80+", {name: b, protocol: HTTP, port: 80}, {name: c, protocol: HTTP, port: 80}") +
 				"status: {listeners: [{name: http, conditions: [{type: Programmed, status: 'False'}]}]}"},
-			forA + "n/a/http n/a/b", []string{"n/a/http is not programmed", "port 80 loses its limits"},
+			forA + "n/a/http n/a/b",
+			[]string{"n/a/http is not programmed", "port 80 loses its limits"},
 		},
 		"the scheme of the configuration": {gatewayRun{manifests: known + configMap(v2) + both}, forA + "tcp-80 tcp-443", nil},
 		"the scheme of the flag": {
@@ -202,7 +206,8 @@ func TestEnvoyGateway_PatchesEveryListener(t *testing.T) {
 			gatewayRun{gateways: []string{"n/a"}, manifests: configMap("") + mergingClass + mergingProxy +
 				gateway("a, creationTimestamp: 2026-02-01T00:00:00Z", http80+","+https443) +
 				gateway("b, creationTimestamp: 2026-01-01T00:00:00Z", http80)},
-			"infra/ratelimit-c for GatewayClass c: n/b/http n/a/https", []string{"n/b gets the limits too", "port 80 loses"},
+			"infra/ratelimit-c for GatewayClass c: n/b/http n/a/https",
+			[]string{"n/b gets the limits too", "port 80 loses"},
 		},
 		"merged by the configuration": {
 			gatewayRun{manifests: plainClass + configMap("envoyProxy: {mergeGateways: true}") + gateway("a", http80)},
@@ -213,7 +218,8 @@ func TestEnvoyGateway_PatchesEveryListener(t *testing.T) {
 		},
 		"an address behind authentication": {
 			gatewayRun{manifests: known + gateway("a", http80) + ownPolicy("SecurityPolicy", "s", "basicAuth: {}")},
-			forA + "n/a/http", []string{"the filter basic_auth rejects"},
+			forA + "n/a/http",
+			[]string{"the filter basic_auth rejects"},
 		},
 		"a header of a claim before authentication": {
 			gatewayRun{
@@ -224,7 +230,8 @@ func TestEnvoyGateway_PatchesEveryListener(t *testing.T) {
 		},
 		"a claim without a provider": {
 			gatewayRun{policies: strings.Replace(byAddress, "client_address", "{jwt_claim: sub}", 1), manifests: known + gateway("a", http80)},
-			forA + "n/a/http", []string{"claims need a SecurityPolicy"},
+			forA + "n/a/http",
+			[]string{"claims need a SecurityPolicy"},
 		},
 	} {
 		all, warnings, err := c.run(t)

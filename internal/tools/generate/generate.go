@@ -13,9 +13,10 @@
 //	condition.go   conditions on headers, in the forms that those filters take
 //	cluster.go     the cluster of the service
 //	envoy.go       all that as a fragment; into.go inserts it into a file
-//	envoygateway.go  all that as EnvoyPatchPolicies, for the listeners that fleets.go finds in what manifests.go reads
 //	istio.go       all that as EnvoyFilter resources; waypoints.go has those for ambient mode
 //	contour.go     the plain form of the request descriptor, because Contour takes no filters
+//
+// envoygateway.go writes it as EnvoyPatchPolicies, for the listeners that fleets.go finds in what manifests.go reads.
 //
 // Configuration is written as YAML text. Text from a policy gets there only through quote and celString, or after
 // package policy has restricted it to letters, digits and ".:_-".

@@ -181,7 +181,8 @@ func (s *targetSelector) selects(policy, o *object) bool {
 	for _, e := range s.Expressions {
 		value, exists := o.Metadata.Labels[e.Key]
 		isIn := exists && slices.Contains(e.Values, value)
-		if holds := map[string]bool{"In": isIn, "NotIn": !isIn, "Exists": exists, "DoesNotExist": !exists}; !holds[e.Operator] {
+		holds := map[string]bool{"In": isIn, "NotIn": !isIn, "Exists": exists, "DoesNotExist": !exists}
+		if !holds[e.Operator] {
 			return false
 		}
 	}

@@ -20,8 +20,8 @@ const (
 	gatewayCluster = "ratelimit_cluster"
 )
 
-// addPatchPolicy reads what ratelimit generate has put into an EnvoyPatchPolicy: the cluster, and filters that go to the
-// front or before the router.
+// addPatchPolicy reads what ratelimit generate has put into an EnvoyPatchPolicy: the cluster, and filters that go to
+// the front or before the router.
 func (c *config) addPatchPolicy(resource map[string]any) error {
 	var policy struct {
 		Spec struct {
