@@ -14,6 +14,7 @@ spec:
 ---
 # Envoy Gateway lets a request pass if it has no such header, and if the service is down. This denies it (403) on the
 # HTTPRoute "api": a filter looks for the metadata that the service adds to each request that it has decided.
+# Generated filters add it too if a policy has before_auth, so do not combine this with such a policy.
 apiVersion: gateway.envoyproxy.io/v1alpha1
 kind: EnvoyPatchPolicy
 metadata: {name: api, namespace: default}
