@@ -1,12 +1,11 @@
-// Package gateway_test puts the service in the place of envoyproxy/ratelimit under a real Envoy Gateway, with exactly the
-// environment that it gives there, and checks what clients and dashboards see. `make gateway` runs it.
+// Package gateway_test runs the service under a real Envoy Gateway, and checks what clients and dashboards see: here in
+// the place of envoyproxy/ratelimit, with the environment that it gets there, and in generated_test.go with the
+// output of ratelimit generate. `make gateway` runs it.
 package gateway_test
 
 import (
 	"fmt"
 	"net/http"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -18,8 +17,7 @@ import (
 )
 
 func TestGateway(t *testing.T) {
-	if os.Getenv(inside) == "" {
-		runInside(t)
+	if !isInside(t) {
 		return
 	}
 	limits := []limit{hourly, counted, shadowed, usage, changing(1000000)}
@@ -297,8 +295,8 @@ spec:
 	}
 	await(t, "the output of the guide", func() error {
 		first := request{path: "/api", user: fmt.Sprint(time.Now().UnixNano())}.send(t)
-		output := fmt.Sprintf("%d OK\nx-ratelimit-remaining: %s\n", first.status, first.remaining)
-		if !strings.Contains(read(t, "../../deploy/envoy-gateway/README.md"), output) {
+		output := fmt.Sprintf("`%d OK` with `x-ratelimit-remaining: %s`", first.status, first.remaining)
+		if !strings.Contains(read(t, guide), output) {
 			return fmt.Errorf("the guide does not show %q", output)
 		}
 		return nil
@@ -313,9 +311,7 @@ spec:
 // Without the header, testDecided was refused on the route "api", and a case was not counted on the route "header". The
 // limit of the route "usage" needs it, too.
 func (g *gateway) testLint(t *testing.T) {
-	dump := filepath.Join(t.TempDir(), "dump.json")
-	write(t, dump, get(t, "http://"+strings.TrimSpace(read(t, g.admin))+"/config_dump"))
-	found, err := lint.Run(lint.Config{Files: []string{dump}})
+	found, err := lint.Run(lint.Config{Files: g.dumps(t)})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,8 +25,18 @@ import (
 // these tests expect what it does, but where they say that ours is better.
 var peer = os.Getenv("PEER")
 
-// inside is set in the environment of the process that runs the tests.
+// inside is set in the environment of the process that runs a test, to the name of that test.
 const inside = "GATEWAY_TEST_INSIDE"
+
+// isInside tells whether this process is the one that runs the test. The first process starts one for each test.
+func isInside(t *testing.T) bool {
+	t.Helper()
+	if os.Getenv(inside) == "" {
+		t.Parallel()
+		runInside(t)
+	}
+	return os.Getenv(inside) == t.Name()
+}
 
 // runInside runs this test program in namespaces of its own. Envoy Gateway, Envoy and the service expect each other at
 // fixed ports, names and paths, which are nobody else's there, and all processes end with the program.
@@ -40,9 +50,10 @@ func runInside(t *testing.T) {
 		"--map-root-user", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc",
 		"./private.sh", t.TempDir(),
 	}, os.Args...)...)
-	cmd.Env = append(os.Environ(), inside+"=1")
-	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-	if err := cmd.Run(); err != nil {
+	cmd.Env = append(os.Environ(), inside+"="+t.Name())
+	out, err := cmd.CombinedOutput()
+	t.Logf("%s", out)
+	if err != nil {
 		t.Fatalf("the tests inside: %v", err)
 	}
 }
@@ -100,9 +111,12 @@ type limit struct {
 	Routes []string
 }
 
-// envoyTimeout is how long Envoy waits for the service before it lets the request pass. The default of Envoy Gateway is 20 ms,
-// and on a busy machine limits would seem not to hold.
-const envoyTimeout = 400 * time.Millisecond
+// envoyTimeout is how long Envoy waits for the service before it lets the request pass, and budget how long the service
+// waits for Redis. Both are 20 ms by default, and on a busy machine limits would seem not to hold.
+const (
+	envoyTimeout = 20 * time.Second
+	budget       = "10s"
+)
 
 // gateway is a running Envoy Gateway with its Envoy, the service, Redis and a backend.
 type gateway struct {
@@ -111,24 +125,32 @@ type gateway struct {
 	redis      *lab.Server
 	service    *lab.Process
 	controller *lab.Process
-	admin      string // the file with the address of Envoy's admin port
+	flags      string   // the runtime flags of Envoy Gateway that are enabled
+	admins     []string // the files with the addresses of the Envoys' admin ports
 }
 
-// start starts everything, and returns when the limits hold. One of them must be that the route "blocked" is closed.
-func start(t *testing.T, limits []limit) *gateway {
+// prepare starts the backend and Redis, and writes what all tests have in common.
+func prepare(t *testing.T) *gateway {
 	t.Helper()
 	g := &gateway{t: t, dir: t.TempDir(), redis: lab.NewServer(t, lab.Config{})}
 	startBackend(t)
 	write(t, "/etc/hosts", read(t, "/etc/hosts")+names)
 	write(t, "/etc/statsd-exporter/conf.yaml", read(t, "testdata/statsd.yaml"))
 	write(t, g.dir+"/resources/gateway.yaml", read(t, "testdata/gateway.yaml"))
+	return g
+}
+
+// start starts everything, and returns when the limits hold. One of them must be that the route "blocked" is closed.
+func start(t *testing.T, limits []limit) *gateway {
+	t.Helper()
+	g := prepare(t)
 	for _, l := range limits {
 		g.apply(t, l)
 	}
 	// The service comes first: Envoy Gateway serves its own health at the service's port if it is free.
 	g.startService(t)
 	g.startController(t)
-	g.startEnvoy(t)
+	g.startEnvoys(t, 1)
 	await(t, "the limits to hold", func() error {
 		if got := (request{path: "/blocked"}).send(t); got.status != http.StatusTooManyRequests {
 			return fmt.Errorf("a closed route answers %d", got.status)
@@ -142,6 +164,11 @@ func startBackend(t *testing.T) {
 	t.Helper()
 	backend := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("x-usage", r.Header.Get("x-usage"))
+		if r.Header.Get("x-hold") != "" { // The response stays open until the client leaves.
+			_ = http.NewResponseController(w).Flush()
+			<-r.Context().Done()
+		}
+		fmt.Fprint(w, r.Header.Get("x-usage"))
 	}))
 	var err error
 	if backend.Listener, err = net.Listen("tcp", "127.0.0.1:3000"); err != nil {
@@ -162,7 +189,8 @@ func (g *gateway) startService(t *testing.T) {
 		t.Fatal(err)
 	}
 	g.service = g.run(t, lab.Command{Name: "the service", Path: "env", Args: slices.Concat(
-		[]string{"-i", "REDIS_URL=" + g.redisURL()}, strings.Fields(environment), []string{serviceProgram(t)},
+		[]string{"-i", "REDIS_URL=" + g.redisURL(), "RATELIMIT_BUDGET=" + budget}, strings.Fields(environment),
+		[]string{serviceProgram(t)},
 	)})
 	ctx, cancel := context.WithTimeout(t.Context(), lab.Timeout)
 	defer cancel()
@@ -176,8 +204,8 @@ func (g *gateway) redisURL() string {
 	return strings.Replace(g.redis.Addr(), "127.0.0.1", "localhost", 1)
 }
 
-// startController starts Envoy Gateway.
-func (g *gateway) startController(t *testing.T) {
+// configure writes the configuration of Envoy Gateway.
+func (g *gateway) configure(t *testing.T) {
 	t.Helper()
 	_, settings, _ := strings.Cut(read(t, "../../deploy/envoy-gateway/values.yaml"), "\n  envoyGateway:")
 	config := strings.NewReplacer(
@@ -185,11 +213,17 @@ func (g *gateway) startController(t *testing.T) {
 		"{enableEnvoyPatchPolicy: true", "{enableEnvoyPatchPolicy: true, enableBackend: true, enableLua: true",
 	).Replace(settings)
 	config = strings.ReplaceAll(read(t, "testdata/envoy-gateway.yaml"), "$DIR", g.dir) + config
-	write(t, g.dir+"/envoy-gateway.yaml", config)
+	write(t, g.dir+"/envoy-gateway.yaml", config+"runtimeFlags: {enabled: ["+g.flags+"]}\n")
+}
+
+// startController starts Envoy Gateway.
+func (g *gateway) startController(t *testing.T) {
+	t.Helper()
+	g.configure(t)
 	// In place of Envoy it starts a program that keeps the arguments, so that Envoy outlives a restart as it does in
 	// Kubernetes.
 	shim := g.dir + "/data/envoy-versions/0.0.0/bin/envoy"
-	write(t, shim, "#!/bin/sh\nprintf '%s\\0' \"$@\" >$0.new && mv $0.new $0.args && exec sleep infinity\n")
+	write(t, shim, "#!/bin/sh\nprintf '%s\\0' \"$@\" >$0.$$ && mv $0.$$ $0.$$.args && exec sleep infinity\n")
 	if err := os.Chmod(shim, 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -199,17 +233,31 @@ func (g *gateway) startController(t *testing.T) {
 	})
 }
 
-// startEnvoy starts Envoy as Envoy Gateway would.
-func (g *gateway) startEnvoy(t *testing.T) {
+// startEnvoys starts so many Envoys as Envoy Gateway would.
+func (g *gateway) startEnvoys(t *testing.T, count int) {
 	t.Helper()
-	var args []string
-	await(t, "Envoy Gateway to start Envoy", func() error {
-		text, err := os.ReadFile(g.dir + "/data/envoy-versions/0.0.0/bin/envoy.args")
-		args = strings.Split(strings.TrimSuffix(string(text), "\x00"), "\x00")
-		return err
+	var files []string
+	await(t, "Envoy Gateway to start its Envoys", func() error {
+		if files, _ = filepath.Glob(g.dir + "/data/envoy-versions/0.0.0/bin/*.args"); len(files) != count {
+			return fmt.Errorf("it has started %d of %d", len(files), count)
+		}
+		return nil
 	})
-	g.admin = args[slices.Index(args, "--admin-address-path")+1]
-	g.run(t, lab.Command{Name: "Envoy", Path: envoyProgram(t), Args: args})
+	for _, file := range files {
+		args := strings.Split(strings.TrimSuffix(read(t, file), "\x00"), "\x00")
+		g.admins = append(g.admins, args[slices.Index(args, "--admin-address-path")+1])
+		g.run(t, lab.Command{Name: "Envoy", Path: envoyProgram(t), Args: args})
+	}
+}
+
+// dumps saves the config dump of each Envoy, and returns the files.
+func (g *gateway) dumps(t *testing.T) (files []string) {
+	t.Helper()
+	for i, admin := range g.admins {
+		files = append(files, fmt.Sprintf("%s/dump-%d.json", g.dir, i))
+		write(t, files[i], get(t, "http://"+strings.TrimSpace(read(t, admin))+"/config_dump"))
+	}
+	return files
 }
 
 // run starts a process that ends with the whole test.
@@ -231,10 +279,10 @@ func (g *gateway) run(t *testing.T, c lab.Command) *lab.Process {
 }
 
 // await polls until check returns nil. Configuration takes its time: envoyproxy/ratelimit looks for a lost Envoy Gateway
-// every 10 s.
+// every 10 s, and on a busy machine Envoy Gateway needs half a minute to read its files.
 func await(t *testing.T, what string, check func() error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	if err := lab.Await(ctx, what, func(context.Context) error { return check() }); err != nil {
 		t.Fatal(err)

@@ -1,0 +1,17 @@
+# Generate never sees this file, so it knows no provider. The authorization rule needs the payload under the provider's name.
+apiVersion: gateway.envoyproxy.io/v1alpha1
+kind: SecurityPolicy
+metadata: {name: jwt, namespace: default}
+spec:
+  targetRefs:
+  - {group: gateway.networking.k8s.io, kind: HTTPRoute, name: edge, sectionName: jwt}
+  - {group: gateway.networking.k8s.io, kind: HTTPRoute, name: edge, sectionName: chat}
+  cors: {allowOrigins: ["https://app.test"]}
+  jwt:
+    providers:
+    - {name: staff, issuer: "https://staff.test", localJWKS: {type: Inline, inline: $JWKS}}
+    - {name: customers, issuer: "https://customers.test", localJWKS: {type: Inline, inline: $JWKS}}
+  authorization:
+    defaultAction: Allow
+    rules:
+    - {action: Deny, principal: {jwt: {provider: customers, claims: [{name: sub, values: [banned]}]}}}
