@@ -125,7 +125,7 @@ $(BIN)/contour:
 	micromamba create --yes --quiet --prefix $(abspath $(@D)) --channel conda-forge kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16
 	cp "$$($(GO) env GOMODCACHE)/$(CONTOUR)/examples/contour/01-crds.yaml" $@
 
-# KUBERNETES_FLAGS='-run /EnvoyGateway' runs only some. CONTRIBUTING.md says how to get a shell in the cluster.
+# KUBERNETES_FLAGS='-run /SideBySide/EnvoyGateway' runs only some. CONTRIBUTING.md says how to get a shell in the cluster.
 kubernetes: build $(BIN)/helm $(BIN)/envoy-gateway $(BIN)/kube-router ## Try the chart and Envoy Gateway in a real Kubernetes; needs root
 	test/kubernetes/prepare.sh
 	$(GO) test -count 1 -v -parallel 4 -timeout 20m -exec $(abspath test/kubernetes/cluster.sh) $(KUBERNETES_FLAGS) ./test/kubernetes

@@ -6,6 +6,11 @@ import (
 	"testing"
 )
 
+const (
+	gatewayGuide = "docs/install/envoy-gateway.md"
+	gatewayChart = "oci://docker.io/envoyproxy/gateway-helm"
+)
+
 func envoyGateway(t *testing.T) {
 	s, chart := &site{namespace: "envoy-gateway-system"}, t.TempDir()
 	others := []visitor{{"other tenants", newTenant, 0}}
@@ -20,9 +25,10 @@ func envoyGateway(t *testing.T) {
 		s.envoy = s.run(t, `k get pods --selector app.kubernetes.io/name=envoy -o 'jsonpath={.items[0].status.podIP}'`)
 		s.awaitStatus(t, newTenant, http.StatusOK)
 	})
-	s.scene(t, "FollowREADME", others, func(t *testing.T) {
-		s.run(t, strings.Replace(documented(t, "deploy/envoy-gateway/README.md", "helm upgrade"),
-			"oci://docker.io/envoyproxy/gateway-helm", chart+" --set config.envoyGateway.rateLimit.timeout=5s", 1))
+	s.generatedPatches(t, chart, others)
+	s.scene(t, "DropIn", others, func(t *testing.T) {
+		s.run(t, strings.Replace(documented(t, gatewayGuide, "limit.yaml"),
+			gatewayChart, chart+" --set config.envoyGateway.rateLimit.timeout=5s", 1))
 		s.awaitRefusal(t)
 		s.awaitStatus(t, named(""), http.StatusForbidden)
 	})
@@ -33,6 +39,56 @@ func envoyGateway(t *testing.T) {
 	s.scene(t, "RedisAway", others, func(t *testing.T) {
 		s.run(t, `kubectl delete deployment/redis --namespace redis --cascade=foreground`)
 		s.awaitOneEach(t)
+	})
+}
+
+// generatedPatches follows the guide from its Install to its Uninstall. Another test has the namespace of the service.
+func (s *site) generatedPatches(t *testing.T, chart string, others []visitor) {
+	dir := t.TempDir()
+	ours := strings.NewReplacer(gatewayChart, chart, "-n ratelimit", "-n limits",
+		"generate envoy-gateway", "generate envoy-gateway --service ratelimit.limits.svc.cluster.local:8081 --timeout 5s")
+	commands := func(text string) string {
+		return `cd ` + dir + `; URL=http://` + s.envoy + `:10000/address
+			POD=$(k get pods --selector app.kubernetes.io/name=envoy -o name)
+			` + ours.Replace(documented(t, gatewayGuide, text)) + "\n"
+	}
+	awaitPath := func(t *testing.T, path, status string) {
+		t.Helper()
+		s.await(t, `[ "$(curl -s -o /dev/null -w '%{http_code}' http://`+s.envoy+`:10000`+path+`)" = `+status+` ]`)
+	}
+	s.scene(t, "Generate", others, func(t *testing.T) {
+		s.run(t, `cp test/kubernetes/testdata/gateway-policies.yaml `+dir+`/policies.yaml; ln -s $PWD/deploy `+dir+`
+			helm install ratelimit deploy/helm/ratelimit -n limits --create-namespace --wait --set image=$IMAGE \
+				--set redis.url=redis://redis.redis.svc.cluster.local:6379 --set 'flags={--budget=900ms}' \
+				--set-file policies=`+dir+`/policies.yaml`)
+		s.run(t, commands("enableEnvoyPatchPolicy")+commands("generate envoy-gateway"))
+		s.awaitOneEach(t)
+		s.run(t, commands("config_dump"))
+		if got := s.run(t, commands("seq 10")); !strings.HasPrefix(got, "200\n") || !strings.HasSuffix(got, "\n429") {
+			t.Errorf("the requests of the guide get %q", got)
+		}
+	})
+	s.scene(t, "ChangePolicy", others, func(t *testing.T) {
+		s.run(t, "sed -i s/blocked-before/blocked-now/ "+dir+"/policies.yaml\n"+commands("--set-file")+
+			"kubectl annotate pods -n limits --all touched=yes # The kubelet then updates their files immediately.")
+		awaitPath(t, "/blocked-now", "429")
+	})
+	for _, outage := range [][2]string{{"RedisDown", "redis -n redis"}, {"ServiceDown", "ratelimit -n limits"}} {
+		s.scene(t, outage[0], others, func(t *testing.T) {
+			s.run(t, "kubectl scale --replicas 0 deployment/"+outage[1])
+			awaitPath(t, "/closed", "503")
+			s.awaitOneEach(t)
+			s.run(t, "kubectl scale --replicas 1 deployment/"+outage[1])
+			awaitPath(t, "/closed", "200")
+		})
+	}
+	s.scene(t, "PatchFails", others, func(t *testing.T) {
+		s.run(t, strings.Replace(commands("generate envoy-gateway"), "--policies", "--name-scheme v2 --policies", 1))
+		awaitPath(t, "/blocked-now", "200")
+		s.await(t, `kubectl get envoypatchpolicy/ratelimit-eg --no-headers | grep 'True *False'`)
+	})
+	s.scene(t, "Uninstall", others, func(t *testing.T) {
+		s.run(t, commands("kubectl delete")+"helm uninstall ratelimit -n limits")
 	})
 }
 

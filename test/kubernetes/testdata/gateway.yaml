@@ -1,4 +1,4 @@
-# What deploy/envoy-gateway expects to be there: a Gateway, a route with its backend, and a Redis.
+# What docs/install/envoy-gateway.md expects to be there: a Gateway, a route with its backend, and a Redis.
 apiVersion: gateway.networking.k8s.io/v1
 kind: GatewayClass
 metadata: {name: envoy}
@@ -21,12 +21,20 @@ spec:
 apiVersion: gateway.networking.k8s.io/v1
 kind: Gateway
 metadata: {name: eg}
-spec: {gatewayClassName: envoy, listeners: [{name: http, protocol: HTTP, port: 10000}]}
+spec:
+  gatewayClassName: envoy
+  listeners: [{name: http, protocol: HTTP, port: 10000}]
+  allowedListeners: {namespaces: {from: Same}}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: ListenerSet
+metadata: {name: more}
+spec: {parentRef: {name: eg}, listeners: [{name: http, protocol: HTTP, port: 10001}]}
 ---
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata: {name: api}
-spec: {parentRefs: [{name: eg}], rules: [{backendRefs: [{name: backend, port: 8080}]}]}
+spec: {parentRefs: [{name: eg}, {kind: ListenerSet, name: more}], rules: [{backendRefs: [{name: backend, port: 8080}]}]}
 ---
 apiVersion: v1
 kind: Service
