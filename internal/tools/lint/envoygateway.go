@@ -10,6 +10,7 @@ import (
 	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ratelimit/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/proxies"
 )
 
@@ -92,4 +93,14 @@ func (l *linter) unpatched(listener *listener) {
 func (l *linter) expectsGenerated() bool {
 	hasMatch := func(domain string) bool { return len(proxies.Matched(l.set.Domain(domain))) > 0 }
 	return l.clusters[generatedName] != nil || l.set != nil && slices.ContainsFunc(l.set.Domains(), hasMatch)
+}
+
+// aheadOfAIGateway finds a late stage in front of the filter that chooses the route by the model in the request's body.
+func (l *linter) aheadOfAIGateway(r *route, s stage, where string) {
+	const name = "envoy.filters.http.ext_proc/aigateway"
+	isRouting := func(f *hcmv3.HttpFilter) bool { return f.GetName() == name }
+	if s.name == match.Late && slices.ContainsFunc(r.filters[s.position:], isRouting) {
+		l.fail("generated/order", where, s.filter+" is in front of "+name+
+			", so requests to models have no route yet, and are not counted")
+	}
 }

@@ -47,3 +47,11 @@ func TestRun_FindsAListenerWithoutThePatch(t *testing.T) {
 	redirects := edited(t, dump, "route: {cluster: free}", "redirect: {}", "route: {cluster: limited}", "redirect: {}")
 	finds(t, "only redirects", nil, redirects+cluster, "")
 }
+
+func TestRun_FindsAIGatewayBehindTheLateStage(t *testing.T) {
+	const filter = "- {name: envoy.filters.http.ext_proc/aigateway}\n"
+	set := load(t, twoStages)
+	fragment := generated(t, set)["fragment"]
+	finds(t, "in front", set, edited(t, fragment, "# Your own filters", filter+"#"), "")
+	finds(t, "behind", set, edited(t, fragment, "# The router", filter+"#"), "generated")
+}

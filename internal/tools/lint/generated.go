@@ -73,6 +73,7 @@ func (l *linter) generated(r *route) {
 				", so every request lacks its claims")
 		}
 		l.placement(r, s, where)
+		l.aheadOfAIGateway(r, s, where)
 		l.readers(r, s, where)
 		l.end(r, s, where)
 		l.guards(r, s, where, l.stale(r.listener, s, stages))
