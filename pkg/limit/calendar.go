@@ -3,6 +3,7 @@ package limit
 import (
 	"cmp"
 	"errors"
+	"path"
 	"strconv"
 	"strings"
 	"sync"
@@ -90,7 +91,8 @@ func location(name string) *time.Location {
 		return known.(*time.Location)
 	}
 	zone, err := time.LoadLocation(name)
-	if err == nil {
+	// A receipt can name a zone, and a file has any number of names like Europe//Berlin.
+	if err == nil && name == path.Clean(name) {
 		zones.Store(name, zone)
 	}
 	return zone
