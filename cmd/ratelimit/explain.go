@@ -2,10 +2,10 @@ package main
 
 import (
 	"fmt"
-	"net/http"
 	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -46,7 +46,7 @@ The bucket's key holds a hash, so it can be looked up in Redis and in the log wi
 // Run explains the descriptor.
 func (c *explainCmd) Run(s *streams) error {
 	descriptor, err := describe.ParseDescriptor(c.Entries)
-	var request *http.Request
+	var request *match.Description
 	if isRequest(c.Entries) {
 		request, err = c.request(c.Entries[0], c.Entries[1])
 	}
@@ -58,7 +58,7 @@ func (c *explainCmd) Run(s *streams) error {
 		return err
 	}
 	if request != nil {
-		return c.explainRequest(s, domain, request)
+		return explainRequest(s, domain, request)
 	}
 	e := domain.Explain(descriptor)
 	if err := describe.WriteExplanation(s.out, domain, e, descriptor); err != nil {

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -30,39 +29,25 @@ func isRequest(args []string) bool {
 		(strings.HasPrefix(args[1], "/") || strings.Contains(args[1], "://"))
 }
 
-func (f *requestFlags) request(method, url string) (*http.Request, error) {
+func (f *requestFlags) request(method, url string) (*match.Description, error) {
 	if strings.HasPrefix(url, "/") {
 		url = "http://localhost" + url
 	}
-	request, err := http.NewRequest(strings.ToUpper(method), url, nil)
-	if err != nil {
-		return nil, err
+	request := &match.Description{
+		Method: strings.ToUpper(method), URL: url, Header: http.Header{}, Claims: f.claims(), Metadata: map[string]any{},
+		ClientAddress: f.ClientAddress, MTLSIdentity: f.MTLSIdentity,
 	}
 	for _, text := range f.Header {
 		name, value, ok := strings.Cut(text, ":")
 		if !ok || name == "" {
 			return nil, fmt.Errorf("--header: %q must be of the form 'NAME: VALUE'", text)
 		}
-		if request.Header.Add(name, strings.TrimSpace(value)); strings.EqualFold(name, "host") {
-			request.Host = strings.TrimSpace(value)
-		}
+		request.Header.Add(name, value)
+	}
+	for name, value := range f.Metadata {
+		request.Metadata[name] = value
 	}
 	return request, nil
-}
-
-// describe gives r what the generated filter would send about a request.
-func (f *requestFlags) describe(r *match.Request, request *http.Request) {
-	r.Method, r.Host, r.Path = request.Method, request.Host, cmp.Or(request.URL.RawPath, request.URL.EscapedPath(), "/")
-	r.Client, r.IsComplete = f.ClientAddress, true
-	r.SetHeaders(request.Header)
-	r.Set(string(match.MTLSIdentity), f.MTLSIdentity)
-	for name, value := range f.Metadata {
-		r.Set(match.Attribute{Source: match.Metadata, Field: name}.Key(), value)
-	}
-	r.SetClaims(f.claims())
-	if query := request.URL.RawQuery; query != "" {
-		r.Path += "?" + query
-	}
 }
 
 // claims returns the payload of the JWT. A name with dots stands both at the top and nested, so that it is found
@@ -89,9 +74,9 @@ func (f *requestFlags) claims() map[string]any {
 }
 
 // explainRequest shows each policy that covers a request, and why the others do not.
-func (f *requestFlags) explainRequest(s *streams, domain *policy.Domain, request *http.Request) error {
+func explainRequest(s *streams, domain *policy.Domain, request *match.Description) error {
 	var e evaluator.Evaluation
-	f.describe(&e.Request, request)
+	e.Request.Describe(request)
 	x, err := e.Explain(domain)
 	if err != nil {
 		return fmt.Errorf("the request is denied: %w", err)

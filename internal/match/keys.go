@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// maxCombinations bounds the buckets that one request can have in one policy.
-const maxCombinations = 16
+// MaxCombinations bounds the buckets that one request can have in one policy.
+const MaxCombinations = 16
 
 // Combinations has the values of the keys of a match. A key has several if the request repeats it with different
 // values. A backend may read any of them, so each combination is charged.
@@ -27,7 +27,7 @@ func (m *Match) Combinations(r *Request) (Combinations, error) {
 		}
 		values := r.valuesOf(k.Attribute, m.Alternatives)
 		r.keyValues = append(r.keyValues, values)
-		if count *= len(values); count > maxCombinations {
+		if count *= len(values); count > MaxCombinations {
 			return Combinations{}, fmt.Errorf("a request for %s has too many different values for %v", m.ID, k.Attribute)
 		}
 	}

@@ -190,12 +190,13 @@ func (r *Request) isTooLong(a Attribute) bool {
 	return text == TooLong
 }
 
-// appendParameters appends the decoded values of a parameter in the query of a request target.
+// appendParameters appends the decoded values of a parameter in the query of a request target. Like the generated
+// filters, it skips a name without "=".
 func appendParameters(values []string, target, name string) []string {
 	decode := func(text string) string { return unescape(strings.ReplaceAll(text, "+", " "), anyByte) }
 	if start := strings.IndexAny(target, "?&"); start >= 0 {
 		for parameter := range strings.SplitSeq(target[start+1:], "&") {
-			if key, value, _ := strings.Cut(parameter, "="); decode(key) == name {
+			if key, value, hasValue := strings.Cut(parameter, "="); hasValue && decode(key) == name {
 				values = append(values, decode(value))
 			}
 		}

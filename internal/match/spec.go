@@ -3,7 +3,7 @@
 //	spec.go        what a policy says with match, per and cost
 //	descriptor.go  the descriptor in which a proxy describes a request
 //	plain.go       its plain form, for proxies that cannot run the generated filters
-//	request.go     the attributes of that request
+//	request.go     the attributes of that request; description.go takes them from a caller that is no proxy
 //	path.go        the readings of a path, and path patterns
 //	condition.go   conditions on other attributes; claims.go has those of a JWT
 //	index.go       which policies cover a request

@@ -1,0 +1,59 @@
+package match
+
+import (
+	"cmp"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+)
+
+// Description is an HTTP request as a caller that is no proxy describes it: an application, or `ratelimit explain`.
+// What it leaves out, the request does not have.
+type Description struct {
+	Method string
+	// URL is an absolute URL, or a path with its query. It is read as it is, so it may be malformed.
+	URL string
+	// Header can have names in any case. A host header takes the place of the host in URL.
+	Header http.Header
+	// Claims is the payload of a verified JWT, as package json decodes it.
+	Claims map[string]any
+	// Metadata has a string or a float64 for each "namespace:key".
+	Metadata map[string]any
+
+	ClientAddress, MTLSIdentity string
+}
+
+// Describe gives r what the generated filters would send about a request. It has no stage, so that the policies with
+// before_auth count together with the others.
+func (r *Request) Describe(d *Description) {
+	header := http.Header{}
+	for _, name := range slices.Sorted(maps.Keys(d.Header)) {
+		for _, value := range d.Header[name] {
+			header.Add(name, strings.Trim(value, " \t"))
+		}
+	}
+	host, target := splitURL(d.URL)
+	r.Method, r.Host, r.Path = d.Method, cmp.Or(header.Get("Host"), host), target
+	r.Client, r.IsComplete = d.ClientAddress, true
+	r.SetHeaders(header)
+	r.SetClaims(d.Claims)
+	r.Set(string(MTLSIdentity), d.MTLSIdentity)
+	for field, value := range d.Metadata {
+		r.Set(Attribute{Metadata, field}.Key(), scalarText(value))
+	}
+}
+
+// splitURL returns the host and the request target that a client sends for a URL. Package url would reject some
+// targets that Envoy accepts, and escape others.
+func splitURL(url string) (host, target string) {
+	url, _, _ = strings.Cut(url, "#")
+	if strings.HasPrefix(url, "/") {
+		return "", url
+	}
+	_, host, _ = strings.Cut(url, "://")
+	if end := strings.IndexAny(host, "/?"); end >= 0 {
+		host, target = host[:end], host[end:]
+	}
+	return host[strings.LastIndexByte(host, '@')+1:], "/" + strings.TrimPrefix(target, "/")
+}
