@@ -28,6 +28,8 @@ type claim struct {
 
 	// isDescribed is true if the claim comes from a request that the service has matched.
 	isDescribed bool
+	// isBeforeAuth is true if such a claim is decided ahead of authentication.
+	isBeforeAuth bool
 	// isUnsent is true if the proxy does not send an attribute that the policy needs.
 	isUnsent bool
 	// neverEnds is true if the proxy makes no call at the end of the request.
@@ -202,12 +204,16 @@ func (cs *claims) markReplaced() {
 	}
 }
 
+// extendAllowlist applies an allowlist that names no policy. A proxy decides the policies with before_auth in a call of
+// their own, so no other policy's allowlist lifts them, also if all are decided in one call.
 func (cs *claims) extendAllowlist() {
-	if !slices.ContainsFunc(cs.all, func(c *claim) bool { return c.exemptsCall }) {
+	exempts := func(c *claim) bool { return c.exemptsCall }
+	if !slices.ContainsFunc(cs.all, exempts) {
 		return
 	}
+	exemptsBeforeAuth := slices.ContainsFunc(cs.all, func(c *claim) bool { return exempts(c) && c.isBeforeAuth })
 	for _, c := range cs.all {
-		if c.listing == unlisted {
+		if c.listing == unlisted && (exemptsBeforeAuth || !c.isBeforeAuth) {
 			c.listing = allowlisted
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/receipt"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -150,7 +151,12 @@ func (ev *Evaluator) addHits(e *Evaluation, set *policy.Set, domain string, hits
 		e.shown = append(e.shown, shown{})
 		e.ending.Reset()
 		describe(&e.ending, hits.Entries[1:])
-		return e.addReceipt(set, domain, first.Value, &e.ending)
+		r, err := receipt.Parse(first.Value)
+		if err != nil {
+			return err
+		}
+		e.addReceipt(set.Domain(domain), &r, &e.ending)
+		return nil
 	default:
 		return ev.add(e, set, domain, hits.Descriptor, func(r *Rule) Intent { return hits.intent(r, ended) })
 	}

@@ -4,6 +4,7 @@
 //
 //	decode.go   Envoy's hits become intents: request, report, refund or release
 //	request.go  a request that the proxy describes becomes derived descriptors (settle.go has the call at its end)
+//	confine.go  a receipt from an application loses what descriptors could not do
 //	resolve.go  a descriptor becomes rules: enforce, exempt or block (override.go has the limit that Envoy can send)
 //	claim.go    the rules of all descriptors become one claim for each bucket
 //	plan.go     a claim becomes operations on its buckets
@@ -136,7 +137,7 @@ func (ev *Evaluator) decide(ctx context.Context, set *policy.Set, domain string,
 	if len(e.plan.Operations) > 0 {
 		e.Decision = ev.Executor.Execute(ctx, &e.plan)
 	}
-	e.issueReceipt() // This needs the cause as the store has given it, which conclude can change.
+	e.issueReceipt(domain) // This needs the cause as the store has given it, which conclude can change.
 	e.conclude(ev.ShowShadow)
 	if ev.Observe != nil {
 		ev.Observe(ctx, set.Domain(domain), e)

@@ -154,6 +154,7 @@ func (e *Evaluation) addDerived(r *Rule, m *match.Match, duty duty) {
 	intent.price = &m.Cost
 	c := e.claims.add(r, intent, e.derived)
 	c.isUnsent, c.isDescribed, c.neverEnds = isUnsent, true, e.Request.IsPlain()
+	c.isBeforeAuth = m.BeforeAuth
 	if duty != lift && !isUnsent {
 		c.cost = &m.Cost
 	}
@@ -204,7 +205,8 @@ func (e *Evaluation) addLists(domain *policy.Domain) {
 		return
 	}
 	r.Policy = unlimited(domain.Name())
-	e.claims.add(&r, Request(1), nil).isDescribed = true
+	c := e.claims.add(&r, Request(1), nil)
+	c.isDescribed, c.isBeforeAuth = true, true
 }
 
 func (e *Evaluation) isListed(domain *policy.Domain, keys []match.Key, answer policy.Always) bool {

@@ -16,7 +16,7 @@ import (
 // the receipt takes the place of matching and resolving: it names the buckets, and says what to do to them.
 
 // issueReceipt gives the verdict a receipt if the request needs a call at its end.
-func (e *Evaluation) issueReceipt() {
+func (e *Evaluation) issueReceipt(domain string) {
 	if !e.Decision.Allowed {
 		return
 	}
@@ -26,7 +26,7 @@ func (e *Evaluation) issueReceipt() {
 		}
 	}
 	if len(e.receipt.Lines) > 0 {
-		e.receipt.Slot = e.plan.slot
+		e.receipt.Domain, e.receipt.Slot = domain, e.plan.slot
 		e.Receipt = e.receipt.String()
 	}
 }
@@ -87,24 +87,22 @@ type Ending interface {
 	Unused(a match.Attribute) uint64
 }
 
-// EvaluateReceipt is Evaluate for the end of a request that has got a receipt.
+// EvaluateReceipt is Evaluate for the end of a request that has got a receipt. The receipt comes from an application,
+// so it is first confined to the current policies of its domain.
 func (ev *Evaluator) EvaluateReceipt(
-	ctx context.Context, set *policy.Set, domain, text string, end Ending, e *Evaluation,
+	ctx context.Context, set *policy.Set, r *receipt.Receipt, end Ending, e *Evaluation,
 ) error {
-	if err := e.addReceipt(set, domain, text, end); err != nil {
-		return err
-	}
-	return ev.decide(ctx, set, domain, e)
+	domain := set.Domain(r.Domain)
+	e.IsPartial = !confine(r, domain)
+	e.addReceipt(domain, r, end)
+	return ev.decide(ctx, set, r.Domain, e)
 }
 
-func (e *Evaluation) addReceipt(set *policy.Set, name, text string, end Ending) error {
-	r, err := receipt.Parse(text)
-	if err != nil {
-		return err
-	}
+// addReceipt adds the claims of a receipt. The domain is nil if it is not configured.
+func (e *Evaluation) addReceipt(domain *policy.Domain, r *receipt.Receipt, end Ending) {
 	for i := range r.Lines {
 		line := &r.Lines[i]
-		rule := ruleOf(line, set.Domain(name))
+		rule := ruleOf(line, domain)
 		if rule.hasSlots() {
 			e.claims.add(&rule, Intent{kind: release, slot: r.Slot}, nil)
 		}
@@ -112,7 +110,6 @@ func (e *Evaluation) addReceipt(set *policy.Set, name, text string, end Ending) 
 			e.claims.add(&rule, intent, nil)
 		}
 	}
-	return nil
 }
 
 // settlement returns what the end of a request does to the tokens of a line.
@@ -151,10 +148,7 @@ func difference(line *receipt.Line, used uint64) (intent Intent) {
 
 // ruleOf returns the rule that has charged a line. The domain is nil if it is not configured.
 func ruleOf(line *receipt.Line, domain *policy.Domain) Rule {
-	var current *policy.Policy
-	if domain != nil {
-		current, _ = match.IndexOf(domain).Policy(line.Policy).(*policy.Policy)
-	}
+	current := CurrentPolicy(domain, line.Policy)
 	// The policy has only what settling needs, so that an edit since the request changes none of its terms.
 	p := &policy.Policy{Charging: limit.AfterResponse}
 	p.Endpoint = limit.Endpoint{Domain: policy.OtherDomain, ID: policy.OverrideID, FailMode: line.FailMode}
@@ -174,6 +168,16 @@ func ruleOf(line *receipt.Line, domain *policy.Domain) Rule {
 		r.Slots.Limits = running.Limits // An earlier for_at_most could drop the slots of other requests.
 	}
 	return r
+}
+
+// CurrentPolicy returns the policy with an endpoint id, nil if there is none. The domain is nil if it is not
+// configured.
+func CurrentPolicy(domain *policy.Domain, id string) *policy.Policy {
+	if domain == nil {
+		return nil
+	}
+	p, _ := match.IndexOf(domain).Policy(id).(*policy.Policy)
+	return p
 }
 
 func hasRateLimits(p *policy.Policy) bool { return len(p.Limits) > 0 && !p.IsRunning() }

@@ -3,6 +3,8 @@ package evaluator
 import (
 	"cmp"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -41,6 +43,8 @@ type Verdict struct {
 	Unsent []Unsent
 	// Ends has the policies that expected a usage report from this call.
 	Ends []End
+	// IsPartial is true if EvaluateReceipt has left out a part of the receipt, because that fits no current policy.
+	IsPartial bool
 }
 
 // Unsent is a policy, and an attribute that it needs and the proxy does not send.
@@ -74,6 +78,22 @@ type Usage struct {
 	Reset time.Duration
 	// Public tells whether clients may see the numbers. Those of a concurrency limit would look like a rate.
 	Public bool
+}
+
+// AppendLimitText writes x-ratelimit-limit as Envoy's own filter does: 10, 10;w=60;name="search".
+func (u *Usage) AppendLimitText(b []byte) []byte {
+	b = strconv.AppendInt(b, u.Limit.Tokens(), 10)
+	window := u.Limit.Window()
+	if window%time.Second != 0 {
+		return b
+	}
+	b = strconv.AppendInt(append(b, ", "...), u.Limit.Tokens(), 10)
+	b = strconv.AppendInt(append(b, ";w="...), int64(window/time.Second), 10)
+	isUnsafe := func(c rune) bool { return c < ' ' || c > '~' || c == '"' || c == '\\' }
+	if u.Name == "" || strings.ContainsFunc(u.Name, isUnsafe) { // Envoy copies the text into the header unchecked.
+		return b
+	}
+	return append(append(append(b, `;name="`...), u.Name...), '"')
 }
 
 // conclude fills the verdict from the decision and the results.

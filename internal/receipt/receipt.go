@@ -17,6 +17,7 @@ import (
 
 // Receipt is for one request.
 type Receipt struct {
+	Domain string
 	// Slot is the ID under which the request holds its concurrency slots, 0 if it holds none.
 	Slot  int64
 	Lines []Line
@@ -64,6 +65,7 @@ const format = 1
 func (r *Receipt) String() string {
 	w := make(writer, 0, 256)
 	w.number(format)
+	w.text(r.Domain)
 	w.number(r.Slot)
 	line := make(writer, 0, 256)
 	for i := range r.Lines {
@@ -145,7 +147,7 @@ func Parse(text string) (Receipt, error) {
 	if err != nil || in.number(format) != format {
 		return Receipt{}, ErrInvalid
 	}
-	r := Receipt{Slot: in.number(limit.MaxTokens)}
+	r := Receipt{Domain: in.text(), Slot: in.number(limit.MaxTokens)}
 	keys := map[string]bool{}
 	for in.rest != "" && !in.isBroken {
 		fields := reader{rest: in.text()}
@@ -163,6 +165,9 @@ func Parse(text string) (Receipt, error) {
 }
 
 func (l *Line) isValid() bool {
+	if l.Refund.IsSet() && l.ChargedAt == 0 { // Only what the store has charged is refunded.
+		return false
+	}
 	isRate := func(l Limit) bool { return l.Algorithm <= limit.FixedWindow }
 	isSlots := func(l Limit) bool { return l.Algorithm == limit.Running }
 	return l.Tokens.isValid(isRate) && l.Slots.isValid(isSlots) && l.Tokens.Key != l.Slots.Key && len(l.Slots.Limits) <= 1

@@ -15,7 +15,7 @@ import (
 func sample() receipt.Receipt {
 	month := limit.NewCalendarWindow(50_000, 1)
 	month.Calendar.DayShift, month.Calendar.Zone = 14, "Europe/Berlin"
-	return receipt.Receipt{Slot: 900_000_002, Lines: []receipt.Line{{
+	return receipt.Receipt{Domain: "shop", Slot: 900_000_002, Lines: []receipt.Line{{
 		Policy: "chat", Version: 2, FailMode: limit.FailOpen, MaxCost: 99, Charged: 20, ChargedAt: 1_800_000_000_000_000,
 		Usage: match.Usage{Attribute: match.Attribute{Source: match.ResponseMetadata, Field: "a.b:c"}, Times: 7, Statuses: []int64{401, 403}},
 		Tokens: receipt.Bucket{Key: "rl:v1:{a}:chat:2", Limits: []receipt.Limit{

@@ -2,8 +2,6 @@ package rls
 
 import (
 	"strconv"
-	"strings"
-	"time"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/failure"
@@ -48,23 +46,7 @@ func (r *request) appendStaged(b []byte, v *evaluator.Verdict) []byte {
 		return b
 	}
 	var room [96]byte
-	b = appendBytesField(b, match.MetadataLimit, appendLimitText(room[:0], u))
+	b = appendBytesField(b, match.MetadataLimit, u.AppendLimitText(room[:0]))
 	b = appendBytesField(b, match.MetadataRemaining, strconv.AppendInt(room[:0], u.Remaining, 10))
 	return appendBytesField(b, match.MetadataReset, strconv.AppendInt(room[:0], ceilSeconds(u.Reset), 10))
-}
-
-// appendLimitText writes x-ratelimit-limit as Envoy's own filter does: 10, 10;w=60;name="search".
-func appendLimitText(b []byte, u *evaluator.Usage) []byte {
-	b = strconv.AppendInt(b, u.Limit.Tokens(), 10)
-	window := u.Limit.Window()
-	if window%time.Second != 0 {
-		return b
-	}
-	b = strconv.AppendInt(append(b, ", "...), u.Limit.Tokens(), 10)
-	b = strconv.AppendInt(append(b, ";w="...), int64(window/time.Second), 10)
-	isUnsafe := func(c rune) bool { return c < ' ' || c > '~' || c == '"' || c == '\\' }
-	if u.Name == "" || strings.ContainsFunc(u.Name, isUnsafe) { // Envoy copies the text into the header unchecked.
-		return b
-	}
-	return append(append(append(b, `;name="`...), u.Name...), '"')
 }
