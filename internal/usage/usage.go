@@ -55,8 +55,10 @@ type Reader struct {
 	Store failure.Store
 	// Breaker is nil if the store has none.
 	Breaker *failure.Breaker
-	// Timeout bounds one call of Read.
+	// Timeout bounds one call of Submit.
 	Timeout time.Duration
+	// Throttle divides a Read into several calls of Submit, unless it is nil.
+	Throttle *Throttle
 }
 
 // Read returns the usage for the matches of each descriptor, or the cause for which the store did not answer.
@@ -74,7 +76,11 @@ func (r Reader) Read(ctx context.Context, descriptors ...[]evaluator.Rule) ([]De
 			}
 		}
 	}
-	results, cause := r.Submit(ctx, reads)
+	submit := r.Submit
+	if r.Throttle != nil {
+		submit = r.submitInSteps
+	}
+	results, cause := submit(ctx, reads)
 	if cause != failure.CauseNone {
 		return nil, cause
 	}
