@@ -126,7 +126,7 @@ func (s *service) awaitLog(t *testing.T, fields map[string]any) map[string]any {
 	return found[0]
 }
 
-// awaitMetric waits until a metric without labels is at least as high.
+// awaitMetric waits until a metric is at least as high. The name includes its labels.
 func (s *service) awaitMetric(t *testing.T, name string, least float64) {
 	t.Helper()
 	s.await(t, name, func(context.Context) error {

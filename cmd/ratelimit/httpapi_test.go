@@ -86,7 +86,7 @@ func TestHTTPAPI_AgreesWithRLSAndBucket(t *testing.T) {
 
 func TestHTTPAPI_NeedsClientCertificateAndToken(t *testing.T) {
 	certs := lab.NewCertificates(t)
-	_, address := startAPI(t, "--policies", policyFile(t, mesh), "--http-token-file", passwordFile(t, "s3cret"),
+	s, address := startAPI(t, "--policies", policyFile(t, mesh), "--http-token-file", passwordFile(t, "s3cret"),
 		"--grpc-cert", certs.ServerCertFile, "--grpc-key", certs.ServerKeyFile, "--grpc-client-ca", certs.CAFile)
 	known, anonymous := certs.ClientConfig(t), certs.ClientConfig(t)
 	anonymous.Certificates = nil
@@ -111,6 +111,8 @@ func TestHTTPAPI_NeedsClientCertificateAndToken(t *testing.T) {
 			t.Errorf("status %d (%v), want %d", code, err, c.want)
 		}
 	}
+	s.awaitMetric(t, `ratelimit_http_rejections_total{reason="unauthorized"}`, 1)
+	s.awaitMetric(t, `ratelimit_http_rejections_total{reason="tls"}`, 1)
 }
 
 func TestHTTPAPI_FinishesRequestsOnShutdown(t *testing.T) {

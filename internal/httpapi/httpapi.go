@@ -1,26 +1,29 @@
 // Package httpapi lets applications check requests and read usage with JSON over HTTP.
 //
-//	httpapi.go     routing, authentication and encoding
-//	request.go     the request body, which all operations share
-//	operations.go  check, report, refund, release and usage
-//	openapi.yaml   the contract, against which the tests validate every response
+//	httpapi.go     routing and encoding
+//	tokens.go      authentication
+//	rejections.go  why calls are rejected, and how many
+//	request.go     decodes bodies, and looks descriptors up
+//	check.go       check, of descriptors or of a described request
+//	finish.go      the end of a described request, by its receipt
+//	operations.go  report, refund, release and usage, which take descriptors
+//	openapi.yaml   the contract, against which the tests validate every request and response
 //
-// Descriptor values are identities, so they travel only in request bodies, and no error quotes a request.
+// The values of a request are identities, so they travel only in its body, and no error quotes them.
 package httpapi
 
 import (
 	"context"
-	"crypto/sha256"
-	"crypto/subtle"
 	_ "embed" // for openapi.yaml
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
-	"os"
 	"runtime/debug"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
@@ -40,7 +43,7 @@ type Config struct {
 	// TokenFile has the accepted bearer tokens, one on each line. Default: no authentication.
 	TokenFile string
 
-	// Invalid is told of each request that gets a 400.
+	// Invalid is told of each request that gets a 400, or is denied because it cannot be counted.
 	Invalid func(error)
 	// TokenFileFailed is told when TokenFile becomes unusable.
 	TokenFileFailed func(error)
@@ -52,6 +55,9 @@ type Config struct {
 type Handler struct {
 	cfg             Config
 	tokenFileBroken atomic.Bool
+	rejections      map[rejection]*atomic.Uint64
+	// unhandled has each net.Conn on which a request has begun that has not reached ServeHTTP.
+	unhandled sync.Map
 }
 
 // New returns a Handler, or an error if the token file is unusable.
@@ -61,12 +67,17 @@ func New(cfg Config) (*Handler, error) {
 			return nil, err
 		}
 	}
-	return &Handler{cfg: cfg}, nil
+	h := &Handler{cfg: cfg, rejections: map[rejection]*atomic.Uint64{}}
+	for why := range rejectionCodes {
+		h.rejections[why] = new(atomic.Uint64)
+	}
+	return h, nil
 }
 
 // operations has the operations by path. Each returns an error for an invalid request, and has charged nothing then.
-var operations = map[string]func(*Handler, context.Context, *request) (response, error){
+var operations = map[string]func(*Handler, context.Context, *policy.Set, []byte) (response, error){
 	"/v1/check":   (*Handler).check,
+	"/v1/finish":  (*Handler).finish,
 	"/v1/report":  (*Handler).report,
 	"/v1/refund":  (*Handler).refund,
 	"/v1/release": (*Handler).release,
@@ -76,19 +87,32 @@ var operations = map[string]func(*Handler, context.Context, *request) (response,
 type response struct {
 	code       int
 	retryAfter int64 // in seconds, 0 for none
-	body       any   // nil for none
+	skipped    []int // the indexes of the descriptors that the call did not apply to
+	rejection  rejection
+	body       any // nil for none
 }
 
-func errorResponse(code int, text string) response {
-	return response{code: code, body: map[string]string{"error": text}}
+// warn returns the response to a valid call that did not do all that it asked for. The client must not repeat it.
+func warn(text string) response {
+	return response{code: http.StatusOK, body: map[string]string{"warning": text}}
 }
 
-func (r response) write(w http.ResponseWriter) {
+func (h *Handler) write(w http.ResponseWriter, r response) {
+	if r.rejection != "" {
+		h.rejections[r.rejection].Add(1)
+	}
 	if r.code == http.StatusServiceUnavailable {
 		r.retryAfter = 1
 	}
 	if r.retryAfter > 0 {
 		w.Header().Set("Retry-After", strconv.FormatInt(r.retryAfter, 10))
+	}
+	var skipped []string
+	for _, i := range r.skipped {
+		skipped = append(skipped, strconv.Itoa(i))
+	}
+	if skipped != nil {
+		w.Header().Set("Skipped-Descriptors", strings.Join(skipped, ","))
 	}
 	if r.body == nil {
 		w.WriteHeader(r.code)
@@ -104,85 +128,52 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer func() {
 		if value := recover(); value != nil {
 			h.cfg.Panicked(value, debug.Stack())
-			errorResponse(http.StatusInternalServerError, "a bug in the rate limit service; see its log").write(w)
+			h.write(w, reject(panicked, "a bug in the rate limit service; see its log"))
 		}
 	}()
+	h.unhandled.Delete(r.Context().Value(connKey{}))
 	if r.Method == http.MethodGet && r.URL.Path == "/openapi.yaml" {
 		w.Header().Set("Content-Type", "application/yaml")
 		_, _ = w.Write(openAPI) // A client that hung up needs no answer.
 		return
 	}
-	h.answer(w, r).write(w)
+	h.write(w, h.answer(w, r))
 }
 
 func (h *Handler) answer(w http.ResponseWriter, r *http.Request) response {
 	operation, set := operations[r.URL.Path], h.cfg.Policies()
 	switch authorized, err := h.authorize(r); {
 	case err != nil:
-		return errorResponse(http.StatusServiceUnavailable, "the service cannot use its token file")
+		return reject(unusableTokenFile, "the service cannot use its token file")
 	case !authorized:
 		w.Header().Set("WWW-Authenticate", "Bearer")
-		return errorResponse(http.StatusUnauthorized, "send a valid token in the header Authorization: Bearer")
+		return reject(unauthorized, "send a valid token in the header Authorization: Bearer")
 	case operation == nil:
-		return errorResponse(http.StatusNotFound, "unknown path: see /openapi.yaml")
+		return reject(unknownPath, "unknown path: see /openapi.yaml")
 	case r.Method != http.MethodPost:
 		w.Header().Set("Allow", http.MethodPost)
-		return errorResponse(http.StatusMethodNotAllowed, "the method must be POST")
+		return reject(wrongMethod, "the method must be POST")
 	case r.Header.Get("Origin") != "":
 		// Browsers send Origin with every POST. This stops both cross-site requests and DNS rebinding.
-		return errorResponse(http.StatusForbidden, "requests with an Origin header are rejected: call from a backend")
+		return reject(fromBrowser, "requests with an Origin header are rejected: call from a backend")
 	case set == nil:
-		return errorResponse(http.StatusServiceUnavailable, "no policies are loaded yet")
+		return reject(noPolicies, "no policies are loaded yet")
 	}
-	var out response
-	in, err := readRequest(http.MaxBytesReader(w, r.Body, maxBody), set)
-	if err == nil {
-		out, err = operation(h, r.Context(), in)
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
+	if errors.As(err, new(*http.MaxBytesError)) {
+		return reject(tooLarge, fmt.Sprintf("the body is larger than %d bytes", maxBody))
 	}
-	switch {
-	case errors.Is(err, errTooLarge):
-		return errorResponse(http.StatusRequestEntityTooLarge, err.Error())
-	case err != nil:
-		h.cfg.Invalid(fmt.Errorf("%s: %w", r.URL.Path, err))
-		return errorResponse(http.StatusBadRequest, err.Error())
+	if err != nil { // It can have the client's address.
+		return h.rejectInvalid(r, errors.New("the body is incomplete"))
+	}
+	out, err := operation(h, r.Context(), set, body)
+	if err != nil {
+		return h.rejectInvalid(r, err)
 	}
 	return out
 }
 
-// authorize checks the bearer token. It reads the file each time, so a removed token stops working immediately.
-func (h *Handler) authorize(r *http.Request) (bool, error) {
-	if h.cfg.TokenFile == "" {
-		return true, nil
-	}
-	tokens, err := readTokens(h.cfg.TokenFile)
-	if wasBroken := h.tokenFileBroken.Swap(err != nil); err != nil {
-		if !wasBroken {
-			h.cfg.TokenFileFailed(err)
-		}
-		return false, err
-	}
-	scheme, sent, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-	// Hashes have equal lengths, so the comparison does not reveal the length of a token either.
-	got, equal := sha256.Sum256([]byte(strings.TrimSpace(sent))), 0
-	for _, token := range tokens {
-		want := sha256.Sum256([]byte(token))
-		equal |= subtle.ConstantTimeCompare(got[:], want[:])
-	}
-	return equal == 1 && strings.EqualFold(scheme, "Bearer"), nil
-}
-
-func readTokens(path string) (tokens []string, err error) {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
-	}
-	for line := range strings.Lines(string(text)) {
-		if token := strings.TrimSpace(line); token != "" && token[0] != '#' {
-			tokens = append(tokens, token)
-		}
-	}
-	if tokens == nil {
-		return nil, fmt.Errorf("%s holds no token", path)
-	}
-	return tokens, nil
+func (h *Handler) rejectInvalid(r *http.Request, err error) response {
+	h.cfg.Invalid(fmt.Errorf("%s: %w", r.URL.Path, err))
+	return reject(invalid, err.Error())
 }

@@ -5,8 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -16,6 +15,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/usage"
 	"github.com/honestlimit/ratelimit/pkg/emergency"
+	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/memstore"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -44,9 +44,12 @@ type fixture struct {
 	memory failure.Store
 	hangs  bool
 	header http.Header
+	// charges has all that the store was asked.
+	charges []limit.Charge
 }
 
 func (f *fixture) Submit(c *failure.Call) {
+	f.charges = append(f.charges, c.Charges...)
 	if !f.hangs {
 		f.memory.Submit(c)
 	}
@@ -68,7 +71,7 @@ func run(t *testing.T, test func(*fixture)) {
 		f.Handler = must(New(Config{
 			Policies:  func() *policy.Set { return set },
 			Evaluator: evaluator.Evaluator{Executor: evaluator.NewRunner(guard), Unmatched: func(string, bool, []policy.Entry) {}},
-			Usage:     usage.Reader{Store: f, Timeout: failure.DefaultBudget},
+			Usage:     usage.Reader{Store: f, Timeout: failure.DefaultBudget, Throttle: usage.NewThrottle(1)},
 			Invalid:   func(error) {},
 			Panicked:  func(value any, stack []byte) { t.Errorf("%v\n%s", value, stack) },
 		}))
@@ -84,13 +87,24 @@ func body(key string, fields ...string) string {
 
 func withSlot(id int64, sent string) string { return fmt.Sprintf(`{"slot_id":%d,%s`, id, sent[1:]) }
 
-// post expects a status and parts of the body. Every response must fit openapi.yaml and have no identity.
-func (f *fixture) post(operation, sent string, code int, parts ...string) *httptest.ResponseRecorder {
-	f.t.Helper()
+// use replaces the policies by those of a YAML list. More has further fields of the file.
+func (f *fixture) use(list string, more ...string) {
+	set := must(policy.Parse("mesh.yaml", fmt.Appendf(nil, "domain: mesh\npolicies: [%s]\n%s", list, strings.Join(more, "\n"))))
+	f.cfg.Policies = func() *policy.Set { return set }
+}
+
+func (f *fixture) send(operation, sent string) *httptest.ResponseRecorder {
 	r := httptest.NewRequestWithContext(f.t.Context(), http.MethodPost, "/v1/"+operation, strings.NewReader(sent))
 	r.Header = f.header
 	got := httptest.NewRecorder()
 	f.ServeHTTP(got, r)
+	return got
+}
+
+// post expects a status and parts of the body. Every response must fit openapi.yaml and have no identity.
+func (f *fixture) post(operation, sent string, code int, parts ...string) *httptest.ResponseRecorder {
+	f.t.Helper()
+	got := f.send(operation, sent)
 	ok := got.Code == code && !strings.Contains(got.Body.String(), identity)
 	for _, part := range parts {
 		ok = ok && strings.Contains(got.Body.String(), part)
@@ -98,7 +112,7 @@ func (f *fixture) post(operation, sent string, code int, parts ...string) *httpt
 	if !ok {
 		f.t.Errorf("%s %.200s: %d %s, want %d with %s", operation, sent, got.Code, got.Body, code, parts)
 	}
-	if err := conforms(r.URL.Path, sent, got); err != nil {
+	if err := conforms("/v1/"+operation, sent, got); err != nil {
 		f.t.Errorf("%s, %d contradicts openapi.yaml: %v", operation, got.Code, err)
 	}
 	return got
@@ -147,6 +161,64 @@ func TestReport_IsNoRequestAndReleasesOnlyWithASlotID(t *testing.T) {
 	})
 }
 
+// with returns a request whose descriptors have these entries, each with a cost of 3.
+func with(entries ...string) string {
+	var descriptors []string
+	for _, entry := range entries {
+		key, value, _ := strings.Cut(entry, "=")
+		descriptors = append(descriptors, fmt.Sprintf(`{"cost":3,"entries":[{"key":%q,"value":%q}]}`, key, value))
+	}
+	return `{"domain":"mesh","descriptors":[` + strings.Join(descriptors, ",") + "]}"
+}
+
+func TestACallThatReachesNoPolicy_SaysSo(t *testing.T) {
+	run(t, func(f *fixture) {
+		slot := f.acquire()
+		for _, c := range []struct {
+			operation, sent string
+			code            int
+			skipped         string
+		}{
+			{"report", with("chta=a"), 200, "0"},
+			{"report", strings.Replace(with("chat=a"), "mesh", "Mesh", 1), 200, "0"},
+			{"refund", with("pai=a", "opne=a"), 200, "0,1"},
+			{"release", withSlot(slot, with("chta=a")), 200, "0"},
+			{"release", withSlot(slot, with("api=a")), 200, "0"},
+			{"report", with("chat=a"), 204, ""},
+			{"report", with("chta=a", "chat=a"), 204, "0"},
+			{"refund", with("api=a", "opne=a"), 204, "1"},
+			{"release", withSlot(slot, with("api=a", "chat=a")), 204, "0"},
+		} {
+			got := f.post(c.operation, c.sent, c.code)
+			if skipped := got.Header().Get("Skipped-Descriptors"); skipped != c.skipped {
+				f.t.Errorf("%s %s skips %q, want %q", c.operation, c.sent, skipped, c.skipped)
+			}
+		}
+		f.use(`{endpoint_id: optional, per: {k: {header: k, if_missing: skip}}, ` + hourly + `}`)
+		f.post("refund", strings.Replace(with("k="), `[{"key"`, `[{"key":"endpoint_id","value":"optional"},{"key"`, 1), 204)
+	})
+}
+
+func TestReportAndRefund_TakeTheDescriptorOfAnAllowlist(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.use(`{endpoint_id: address, descriptor: [{key: ip}], running: {limit: 5, for_at_most: 1h}, `+hourly+`},
+			{endpoint_id: chat, descriptor: [{key: tenant}], charge: after_response, `+hourly+`}`,
+			"overrides: [{when: {ip: 10.0.0.0/8}, always: admit}]")
+		for _, step := range []struct{ operation, address, left string }{
+			{"report", "10.0.0.1", "100"}, {"report", "192.0.2.1", "97"}, {"refund", "10.0.0.1", "97"}, {"refund", "192.0.2.1", "100"},
+		} {
+			f.charges = nil
+			f.post(step.operation, with("ip="+step.address, "tenant=acme"), 204)
+			if slices.ContainsFunc(f.charges, func(c limit.Charge) bool { return c.Endpoint.ID == "address" }) {
+				f.t.Errorf("%+v has reached the limit of the address", step)
+			}
+			f.post("usage", with("tenant=acme"), 200, `"remaining":`+step.left+",")
+		}
+		f.post("report", with("ip=10.0.0.1"), 204)
+		f.post("report", with("ip=192.0.2.1", "tenant_id=acme"), 400, "after_response")
+	})
+}
+
 func TestOperations_WhileTheStoreHangs(t *testing.T) {
 	run(t, func(f *fixture) {
 		slot := f.acquire()
@@ -190,35 +262,5 @@ func TestRejectedRequests_ChargeNothing(t *testing.T) {
 		f.post("usage", body("api"), 200, `"remaining":5`)
 		f.cfg.Policies = func() *policy.Set { return nil }
 		f.post("check", body("api"), 503)
-	})
-}
-
-func TestTokenFile_ChangesApplyImmediately(t *testing.T) {
-	run(t, func(f *fixture) {
-		failures := 0
-		f.cfg.TokenFile, f.cfg.TokenFileFailed = filepath.Join(f.t.TempDir(), "tokens"), func(error) { failures++ }
-		if _, err := New(f.cfg); err == nil {
-			f.t.Error("New accepts a missing token file")
-		}
-		for _, step := range []struct {
-			file  string
-			codes map[string]int
-		}{
-			{"#a\nold\n\n", map[string]int{"": 401, "Bearer ": 401, "Bearer #a": 401, "Basic old": 401, "Bearer old": 200}},
-			{"old\r\nnew", map[string]int{"Bearer old": 200, "bearer new": 200, "Bearer ne": 401}},
-			{"\n", map[string]int{"Bearer ": 503, "Bearer new": 503}},
-			{"new", map[string]int{"Bearer old": 401, "Bearer new": 200}},
-		} {
-			if err := os.WriteFile(f.cfg.TokenFile, []byte(step.file), 0o600); err != nil {
-				f.t.Fatal(err)
-			}
-			for header, code := range step.codes {
-				f.header.Set("Authorization", header)
-				f.post("usage", body("api"), code)
-			}
-		}
-		if failures != 1 {
-			f.t.Errorf("the empty file was reported %d times, want once", failures)
-		}
 	})
 }

@@ -5,8 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
+	"math"
+	"reflect"
 	"slices"
 	"unicode/utf8"
 
@@ -21,12 +21,13 @@ const (
 	maxDescriptors = 32
 )
 
-var errTooLarge = fmt.Errorf("the body is larger than %d bytes", maxBody)
+var errDomain = errors.New("domain is missing")
 
+// request is the body of the operations that take descriptors.
 type request struct {
 	Domain      string       `json:"domain"`
 	Descriptors []descriptor `json:"descriptors"`
-	SlotID      uint64       `json:"slot_id"`
+	SlotID      whole        `json:"slot_id"`
 
 	set     *policy.Set      // in which the descriptors were looked up
 	release evaluator.Intent // of SlotID
@@ -34,11 +35,13 @@ type request struct {
 
 type descriptor struct {
 	Entries []entry `json:"entries"`
-	Cost    *uint32 `json:"cost"`
+	Cost    *whole  `json:"cost"`
 	Limit   string  `json:"limit"`
 
 	parsed  evaluator.Descriptor
 	matches []evaluator.Rule
+	// hasPolicy is also true if if_missing skips the policy.
+	hasPolicy bool
 }
 
 type entry struct {
@@ -47,46 +50,63 @@ type entry struct {
 	Value *string `json:"value"`
 }
 
-// readRequest decodes and validates a body, and looks its descriptors up.
-func readRequest(body io.Reader, set *policy.Set) (*request, error) {
-	r := &request{set: set}
-	switch err := r.decode(body); {
-	case err != nil:
-		return nil, err
-	case r.Domain == "":
-		return nil, errors.New("domain is missing")
-	case len(r.Descriptors) == 0 || len(r.Descriptors) > maxDescriptors:
-		return nil, fmt.Errorf("descriptors must have from 1 to %d items", maxDescriptors)
+// whole is a uint32 that may also be written like 3.0, as JSON Schema allows for an integer.
+type whole uint32
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (w *whole) UnmarshalJSON(text []byte) error {
+	var n float64
+	if json.Unmarshal(text, &n) != nil || n != math.Trunc(n) || n < 0 || n > math.MaxUint32 {
+		return &json.UnmarshalTypeError{Type: reflect.TypeFor[whole]()} // The decoder adds the name of the field.
 	}
-	var isSlotID bool
-	if r.release, isSlotID = evaluator.Release(r.SlotID); r.SlotID != 0 && !isSlotID {
-		return nil, errors.New("slot_id must be a number that /v1/check has returned")
-	}
-	for i := range r.Descriptors {
-		if err := r.Descriptors[i].lookUp(set, r.Domain); err != nil {
-			return nil, fmt.Errorf("descriptors[%d]: %w", i, err)
-		}
-	}
-	return r, nil
+	*w = whole(n)
+	return nil
 }
 
-// decode replaces the errors of the decoder and of the connection, which can quote the body or the client's address.
-func (r *request) decode(body io.Reader) error {
-	text, err := io.ReadAll(body)
-	if errors.As(err, new(*http.MaxBytesError)) {
-		return errTooLarge
-	}
-	if err != nil || !utf8.Valid(text) || !json.Valid(text) {
+// decode reads a body into a struct. It replaces the errors of the decoder, which can quote the body.
+func decode(body []byte, into any) error {
+	body = bytes.TrimPrefix(body, []byte("\ufeff"))
+	if !utf8.Valid(body) || !json.Valid(body) {
 		return errors.New("the body must be one JSON object in UTF-8")
 	}
-	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder := json.NewDecoder(bytes.NewReader(body))
 	decoder.DisallowUnknownFields()
-	err = decoder.Decode(r)
+	err := decoder.Decode(into)
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && wrong.Field != "" {
 		return fmt.Errorf("%s has the wrong type or is out of range: see /openapi.yaml", wrong.Field)
 	}
 	if err != nil {
-		return errors.New("the body may have only domain, descriptors (entries (key, value), cost, limit) and slot_id")
+		return errors.New("the body must be an object with only the fields that /openapi.yaml has for this operation")
+	}
+	return nil
+}
+
+// readRequest decodes and validates a body, and looks its descriptors up.
+func readRequest(body []byte, set *policy.Set) (*request, error) {
+	r := new(request)
+	if err := decode(body, r); err != nil {
+		return nil, err
+	}
+	return r, r.lookUp(set)
+}
+
+// lookUp validates r, and looks its descriptors up.
+func (r *request) lookUp(set *policy.Set) error {
+	var isSlotID bool
+	r.set = set
+	r.release, isSlotID = evaluator.Release(uint64(r.SlotID))
+	switch {
+	case r.Domain == "":
+		return errDomain
+	case len(r.Descriptors) == 0 || len(r.Descriptors) > maxDescriptors:
+		return fmt.Errorf("descriptors must have from 1 to %d items", maxDescriptors)
+	case r.SlotID != 0 && !isSlotID:
+		return errors.New("slot_id must be a number that /v1/check has returned")
+	}
+	for i := range r.Descriptors {
+		if err := r.Descriptors[i].lookUp(set, r.Domain); err != nil {
+			return fmt.Errorf("descriptors[%d]: %w", i, err)
+		}
 	}
 	return nil
 }
@@ -104,7 +124,9 @@ func (d *descriptor) lookUp(set *policy.Set, domain string) (err error) {
 	if d.parsed.Override, err = usage.ParseLimit(d.Limit); err != nil {
 		return fmt.Errorf("limit %w", err)
 	}
-	d.matches, err = evaluator.LookupDescriptor(set.Domain(domain), domain, d.parsed)
+	policies := set.Domain(domain)
+	d.matches, err = evaluator.LookupDescriptor(policies, domain, d.parsed)
+	d.hasPolicy = len(d.matches) > 0 || policies != nil && policies.Routed(d.parsed.Entries) != nil
 	return err
 }
 

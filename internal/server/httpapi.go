@@ -12,7 +12,9 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/httpapi"
+	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/internal/usage"
+	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 // newAPI makes the server of the HTTP API, if that is on. It decides by the same executor as RLS.
@@ -20,12 +22,17 @@ func (s *Server) newAPI(executor evaluator.Executor) error {
 	if s.cfg.HTTP == "" {
 		return nil
 	}
+	reader, err := s.newUsageReader()
+	if err != nil {
+		return err
+	}
 	handler, err := httpapi.New(httpapi.Config{
 		Policies: s.Current,
 		Evaluator: evaluator.Evaluator{
 			Executor: executor, Unmatched: s.server.CountUnmatched, Shadow: s.cfg.Shadow, ShowShadow: s.cfg.DropIn != nil,
+			Observe: func(_ context.Context, _ *policy.Domain, e *evaluator.Evaluation) { s.budgets.Count(e.Ends) },
 		},
-		Usage:     usage.Reader{Store: s.store.Store, Breaker: s.store.breaker, Timeout: s.cfg.Store.Budget},
+		Usage:     reader,
 		TokenFile: s.cfg.HTTPTokenFile, Invalid: s.server.CountInvalid, Panicked: s.events.Panicked,
 		TokenFileFailed: func(err error) {
 			s.log.Error().Err(err).Msg("the HTTP API answers 503 until its token file is usable")
@@ -48,9 +55,28 @@ func (s *Server) newAPI(executor evaluator.Executor) error {
 		MaxHeaderBytes:    16 << 10,
 		ErrorLog:          log.New(io.Discard, "", 0), // It would log the client's address for each failed handshake.
 	}
+	handler.Watch(s.api)
+	telemetry.WatchHTTPAPI(s.registry, handler.Rejections)
 	// With HTTP/1.1 only, the bound on connections is also one on concurrent requests.
 	s.api.TLSConfig, err = s.tlsConfig("http/1.1")
 	return err
+}
+
+// newUsageReader gives reads of usage a connection and a circuit breaker of their own. So no decision waits behind them
+// for a connection, and their timeouts do not keep decisions from Redis.
+func (s *Server) newUsageReader() (usage.Reader, error) {
+	store := s.store
+	if cfg := s.cfg.Store; len(cfg.Redis.URL.Addresses) > 0 { // A store in memory has to be shared.
+		cfg.Connections, cfg.NoCache = 1, true
+		own, background, err := openQuietStore(cfg)
+		if err != nil {
+			return usage.Reader{}, fmt.Errorf("--redis: %w", err)
+		}
+		store, s.background = own, append(s.background, background...)
+	}
+	// Waiting reads leave half of the API's connections to checks.
+	throttle := usage.NewThrottle(s.cfg.apiConnections() / 2)
+	return usage.Reader{Store: store.Store, Breaker: store.breaker, Timeout: s.cfg.Store.Budget, Throttle: throttle}, nil
 }
 
 // apiConnections is how many connections the HTTP API may have open.

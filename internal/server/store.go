@@ -30,18 +30,28 @@ type Store struct {
 // A command may have read drop-in rules, so the store applies second keys. It fails if one is unavailable, because a
 // reset must reach both keys.
 func OpenStore(cfg StoreConfig) (store Store, stop func(), err error) {
-	log, registry := zerolog.Nop(), prometheus.NewRegistry()
-	b := storeBuilder{cfg: cfg, log: log, registry: registry, events: telemetry.NewEvents(log, registry)}
-	if store, err = b.open(); err != nil {
+	store, background, err := openQuietStore(cfg)
+	if err != nil {
 		return Store{}, nil, err
 	}
-	store.Store = mirror.Store{Next: store.Store}
 	ctx, cancel := context.WithCancel(context.Background())
 	var workers sync.WaitGroup
-	for _, run := range b.background {
+	for _, run := range background {
 		workers.Go(func() { run(ctx) })
 	}
 	return store, func() { cancel(); workers.Wait() }, nil
+}
+
+// openQuietStore makes the store of OpenStore, and returns what the caller must run while it uses that.
+func openQuietStore(cfg StoreConfig) (Store, []func(context.Context), error) {
+	log, registry := zerolog.Nop(), prometheus.NewRegistry()
+	b := storeBuilder{cfg: cfg, log: log, registry: registry, events: telemetry.NewEvents(log, registry)}
+	store, err := b.open()
+	if err != nil {
+		return Store{}, nil, err
+	}
+	store.Store = mirror.Store{Next: store.Store}
+	return store, b.background, nil
 }
 
 // LastError says what is wrong with Redis, at least the cause.

@@ -115,6 +115,7 @@ func everything(t *testing.T) *prometheus.Registry {
 	telemetry.WatchComparison(reg, func() map[compare.Result]uint64 { return map[compare.Result]uint64{compare.Same: 1} })
 	telemetry.WatchProxies(reg, proxies.NewTracker(func() *policy.Set { return &policy.Set{} }).Status)
 	telemetry.NewBudgets(reg, zerolog.Nop()).Configure(loadMesh(t, chat))
+	telemetry.WatchHTTPAPI(reg, func() map[string]uint64 { return map[string]uint64{"path": 1} })
 	telemetry.NewRPCs(reg)
 	telemetry.WatchProcess(reg, telemetry.Build{Version: "v", Revision: "r", GoVersion: "g"})
 	return reg

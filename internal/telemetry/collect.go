@@ -53,6 +53,15 @@ func WatchRequests(reg prometheus.Registerer, stats func() rls.Stats) {
 	}))
 }
 
+// WatchHTTPAPI shows what (*httpapi.Handler).Rejections returns.
+func WatchHTTPAPI(reg prometheus.Registerer, rejections func() map[string]uint64) {
+	reg.MustRegister(collector(func(emit emit) {
+		for reason, n := range rejections() {
+			emit(httpRejectionsTotal, float64(n), reason)
+		}
+	}))
+}
+
 // WatchQuotas shows what (*rlqs.Server).Stats returns.
 func WatchQuotas(reg prometheus.Registerer, stats func() rlqs.Stats) {
 	reg.MustRegister(collector(func(emit emit) {

@@ -36,7 +36,10 @@ var allowedImports = map[string][]string{
 		"pkg/limit", "pkg/policy",
 	},
 	"internal/failure": {"pkg/limit"},
-	"internal/httpapi": {"internal/evaluator", "internal/failure", "internal/usage", "pkg/limit", "pkg/policy"},
+	"internal/httpapi": {
+		"internal/denial", "internal/evaluator", "internal/failure", "internal/match", "internal/receipt",
+		"internal/usage", "pkg/limit", "pkg/policy",
+	},
 	"internal/lab":     {"deploy/redis", "internal/redis/redisconn"},
 	"internal/match":   {},
 	"internal/proxies": {"internal/evaluator", "internal/match", "pkg/limit", "pkg/policy"},
