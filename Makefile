@@ -50,7 +50,7 @@ test: ## Run the main tests, on real Redis and Envoy; needs Go, a C compiler, Py
 	$(GO) test ./test/model -run TestGeneratedHistories/embedded -steps 30000 # test-all plays more on Redis
 
 test-all: test $(BIN)/helm ## Run those, then the slow ones and those that need Docker, Helm, Prometheus, Chromium or namespaces
-	scripts/needs.sh curl ip promtool chromium dockerd docker-compose
+	scripts/needs.sh curl jq ip promtool chromium dockerd docker-compose
 	scripts/fuzz.sh 1s blind
 	$(GO) test -shuffle=on -timeout 15m $(WHOLE)
 	ENVOY=$$(scripts/envoy.sh 1.36.4) $(GO) test -count 1 ./test/generate # the oldest that generate supports

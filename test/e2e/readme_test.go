@@ -69,6 +69,19 @@ func TestReadme_FirstLimit(t *testing.T) {
 	}
 }
 
+// The commands of the guide to the HTTP API print what it shows.
+func TestGuide_HTTPAPI(t *testing.T) {
+	const page = "docs/guides/http-api.md"
+	sh, commands := newGuideShell(t), codeBlocks(t, page, "sh")
+	writeFile(t, filepath.Join(sh.dir, "shop.yaml"), codeBlocks(t, page, "yaml")[0])
+	sh.env = append(sh.env, "RATELIMIT_BUDGET=10s", "RATELIMIT_DRAIN_DELAY=0s")
+	sh.start(t, commands[0], "http://127.0.0.1:9090/readyz")
+	want := strings.Join(codeBlocks(t, page, "text"), "")
+	if diff := cmp.Diff(want, sh.run(t, strings.Join(commands[1:], ""))); diff != "" {
+		t.Errorf("output (-documented +got):\n%s", diff)
+	}
+}
+
 // guideShell runs documented commands in a temporary directory, with free ports instead of the documented ones.
 type guideShell struct {
 	dir   string
@@ -87,11 +100,11 @@ func newGuideShell(t *testing.T) *guideShell {
 		t.Fatal(err)
 	}
 	pairs := []string{"redis://127.0.0.1:6379", lab.NewServer(t, lab.Config{}).URL()}
-	addrs, err := lab.FreeAddresses(4)
+	addrs, err := lab.FreeAddresses(5)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i, port := range []string{"8081", "9090", "8080", "10000"} {
+	for i, port := range []string{"8081", "9090", "8080", "10000", "8082"} {
 		pairs = append(pairs, port, strings.TrimPrefix(addrs[i], "127.0.0.1:"))
 	}
 	return &guideShell{dir: t.TempDir(), ports: strings.NewReplacer(pairs...), env: []string{

@@ -37,7 +37,7 @@ policyConfigMaps: []
 # The pods that may call the service, as "from" of a NetworkPolicy. Restrict it to your Envoys: any caller can use up any limit.
 clients: [{namespaceSelector: {}}]
 
-# The HTTP API (docs/http-api.md). To require bearer tokens, pass --http-token-file with "flags" and "secrets".
+# The HTTP API (docs/guides/http-api.md). To require bearer tokens, pass --http-token-file with "flags" and "secrets".
 http:
   enabled: false
   port: 8082
