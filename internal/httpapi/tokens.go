@@ -42,12 +42,15 @@ func readTokens(path string) (tokens []string, err error) {
 		return nil, err
 	}
 	text, _, err := transform.String(encoding.BOMOverride(transform.Nop), string(content))
-	if err != nil || strings.Contains(text, "\x00") {
-		return nil, fmt.Errorf("%s is not text in UTF-8, or in UTF-16 with a byte order mark: save it as UTF-8", path)
+	if err != nil {
+		return nil, fmt.Errorf("decoding %s: %w", path, err)
 	}
 	for line := range strings.FieldsFuncSeq(text, func(c rune) bool { return c == '\n' || c == '\r' }) {
-		if token := strings.TrimFunc(strings.TrimPrefix(line, misreadBOM), isInvisible); token != "" && token[0] != '#' {
-			tokens = append(tokens, token)
+		switch line = strings.TrimFunc(strings.TrimPrefix(line, misreadBOM), isInvisible); {
+		case strings.Contains(line, "\x00"):
+			return nil, fmt.Errorf("%s is not text in UTF-8, or in UTF-16 with a byte order mark: save it as UTF-8", path)
+		case line != "" && line[0] != '#':
+			tokens = append(tokens, line)
 		}
 	}
 	if tokens == nil {

@@ -60,7 +60,7 @@ func TestTokenFile_GivesTheSameTokensHoweverItIsSaved(t *testing.T) {
 		"a misread BOM":          misreadBOM + plain,
 		"joined files":           "\ufefffirst\n\ufeff# more\n\ufeffsecond\n",
 		"carriage returns":       strings.ReplaceAll(plain, "\n", "\r"),
-		"invisible characters":   "\u200b# tokens\n\u00a0first\u200b\n\tsecond \n\x1a",
+		"invisible characters":   "\u200b# tokens\x00\n\u00a0first\u200b\n\tsecond \n\x1a",
 		"a comment in Latin-1":   "# f\xfcr\nfirst\nsecond",
 		"UTF-16LE":               utf16(unicode.LittleEndian, unicode.UseBOM),
 		"UTF-16BE":               utf16(unicode.BigEndian, unicode.UseBOM),
