@@ -117,15 +117,7 @@ func TestTheHTTPAPIReachesTheSameBuckets(t *testing.T) {
 	keyed := func(id, key string) string {
 		return fmt.Sprintf("endpoint_id: %s, match: {path_prefix: /%[1]s}, per: {k: %s}, %s", id, key, daily(9))
 	}
-	s := setup{trusted: []tls.Certificate{caller}, filters: `
-- name: auth
-  typed_config:
-    "@type": $TYPE.filters.http.lua.v3.Lua
-    default_source_code:
-      inline_string: |
-        function envoy_on_request(h)
-          h:streamInfo():dynamicMetadata():set("auth", "user", {id = h:headers():get("x-user") or ""})
-        end`}.start(t, file(
+	s := setup{trusted: []tls.Certificate{caller}, filters: userFilter}.start(t, file(
 		keyed("address", "client_address"), keyed("header", "{header: x-key}"), keyed("query", "{query: key}"),
 		keyed("cookie", "{cookie: sid, if_missing: share}"), keyed("host", "host"), keyed("claim", "{jwt_claim: org.id, if_missing: skip}"),
 		keyed("metadata", "{metadata: 'auth:user:id'}"), keyed("mtls", "mtls_identity"), keyed("folded", "{header: authorization}"),

@@ -82,6 +82,17 @@ func TestConditionsSelectTheSameRequestsInEveryState(t *testing.T) {
 	})
 }
 
+// userFilter copies the header x-user to the metadata auth:user:id.
+const userFilter = `
+- name: auth
+  typed_config:
+    "@type": $TYPE.filters.http.lua.v3.Lua
+    default_source_code:
+      inline_string: |
+        function envoy_on_request(h)
+          h:streamInfo():dynamicMetadata():set("auth", "user", {id = h:headers():get("x-user") or ""})
+        end`
+
 func TestKeysGiveTheSameBucketsInEveryState(t *testing.T) {
 	cases := []struct {
 		key, match    string
@@ -101,15 +112,7 @@ func TestKeysGiveTheSameBucketsInEveryState(t *testing.T) {
 	for i, c := range cases {
 		policies = append(policies, fmt.Sprintf("endpoint_id: p%d, match: %s, per: {k: %s}, %s%s", i, c.match, c.key, daily(1), failOpen))
 	}
-	s := setup{filters: `
-- name: auth
-  typed_config:
-    "@type": $TYPE.filters.http.lua.v3.Lua
-    default_source_code:
-      inline_string: |
-        function envoy_on_request(h)
-          h:streamInfo():dynamicMetadata():set("auth", "user", {id = h:headers():get("x-user") or ""})
-        end`}.start(t, file(policies...))
+	s := setup{filters: userFilter}.start(t, file(policies...))
 	send := func(text string) int {
 		lines := strings.Split(text, "\n")
 		return s.send(lines[0], s.withClaims(lines[1:])...).status
