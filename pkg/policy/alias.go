@@ -14,6 +14,18 @@ type expander struct {
 	added   extent
 }
 
+func newExpander(file string) *expander {
+	return &expander{reader: reader{file: file}, anchors: map[*yaml.Node]anchor{}}
+}
+
+// expandRoot expands a document, and tells whether the file is free of errors so far.
+func (e *expander) expandRoot(root *yaml.Node) bool {
+	if e.faults == nil {
+		e.expand(root, inRoot)
+	}
+	return e.faults == nil
+}
+
 // extent is the size of a node after expansion.
 type extent struct{ nodes, bytes int }
 

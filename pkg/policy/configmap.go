@@ -19,27 +19,41 @@ func LooksLikeLimits(content []byte) bool { return topLevelKey.Match(content) }
 // padded, so that a position in them is the position in the manifest. The warnings name what was skipped.
 func Unpack(files []File) (unpacked []File, warnings Faults) {
 	for _, f := range files {
-		m := manifest{name: f.Name}
-		if f.Unread == nil && bytes.Contains(f.Content, []byte("ConfigMap")) && checkText(f.Name, f.Content) == nil {
-			m.lines = strings.Split(string(f.Content), "\n")
-			syntax := decodeDocuments(f.Name, f.Content, m.resource)
-			m.faults = append(m.faults, syntax...)
+		m := unpack(f)
+		for _, part := range m.files {
+			unpacked = append(unpacked, part.File)
 		}
-		switch {
-		case !m.hasConfigMap:
-			unpacked = append(unpacked, f)
-			continue
-		case m.size > maxUnpacked:
-			m.faults = Faults{{File: f.Name, Text: "the ConfigMaps have too many keys for one manifest: split it"}}
-		case m.faults == nil && m.files == nil:
-			m.faults = Faults{{File: f.Name, Text: "no ConfigMap in this manifest has a file with a domain under data"}}
-		}
-		if m.faults != nil {
-			m.files = []File{{Name: f.Name, Unread: m.faults}}
-		}
-		unpacked, warnings = append(unpacked, m.files...), append(warnings, m.warnings...)
+		warnings = append(warnings, m.warnings...)
 	}
 	return unpacked, warnings
+}
+
+// unpack returns the files in a manifest. Any other file contains only itself.
+func unpack(f File) manifest {
+	m := manifest{name: f.Name, skipped: map[origin]Fault{}}
+	if f.Unread == nil && bytes.Contains(f.Content, []byte("ConfigMap")) && checkText(f.Name, f.Content) == nil {
+		m.lines = strings.Split(string(f.Content), "\n")
+		syntax := decodeDocuments(f.Name, f.Content, m.resource)
+		m.faults = append(m.faults, syntax...)
+	}
+	switch {
+	case !m.hasConfigMap:
+		return manifest{files: []keyedFile{{File: f}}}
+	case m.size > maxUnpacked:
+		m.faults = Faults{{File: f.Name, Text: "the ConfigMaps have too many keys for one manifest: split it"}}
+	case m.faults == nil && m.files == nil:
+		m.faults = Faults{{File: f.Name, Text: "no ConfigMap in this manifest has a file with a domain under data"}}
+	}
+	if m.faults != nil {
+		m.files = []keyedFile{{File: File{Name: f.Name, Unread: m.faults}}}
+	}
+	return m
+}
+
+// keyedFile is a file, and its key if it is from a ConfigMap.
+type keyedFile struct {
+	File
+	key string
 }
 
 // maxUnpacked bounds the padding, which grows with the number of keys times the number of lines.
@@ -50,8 +64,9 @@ type manifest struct {
 	name             string
 	lines            []string
 	hasConfigMap     bool
-	files            []File
-	size             int // of files, in bytes
+	files            []keyedFile
+	size             int              // of files, in bytes
+	skipped          map[origin]Fault // an error for each key without limits, in case that it had some before
 	faults, warnings Faults
 }
 
@@ -90,10 +105,12 @@ func (m *manifest) resource(n *yaml.Node) {
 					"a value in a ConfigMap must be a string: write | after the key"))
 			case !LooksLikeLimits([]byte(value.Value)):
 				skip(key, key.Value, "it has no domain")
+				m.skipped[origin{m.name, key.Value}] = positionOf(key).fault(m.name,
+					"%s has lost its limits: write them again, or remove the key", quote(key.Value))
 			case value.Style&yaml.LiteralStyle != 0:
-				m.addBlock(value)
+				m.addBlock(key.Value, value)
 			default:
-				m.addString(value)
+				m.addString(key.Value, value)
 			}
 		}
 	default:
@@ -102,16 +119,17 @@ func (m *manifest) resource(n *yaml.Node) {
 }
 
 // add adds a file whose text begins on the given line.
-func (m *manifest) add(line int, text string) {
+func (m *manifest) add(key string, line int, text string) {
 	if m.size += line + len(text); m.size <= maxUnpacked {
-		m.files = append(m.files, File{Name: m.name, Content: []byte(strings.Repeat("\n", line-1) + text)})
+		f := File{Name: m.name, Content: []byte(strings.Repeat("\n", line-1) + text)}
+		m.files = append(m.files, keyedFile{f, key})
 	}
 }
 
 var documentMarker = regexp.MustCompile(`^(---|\.\.\.)(\s|$)|^%`)
 
 // addBlock adds a literal block. Lines keep their indentation, except those that YAML requires in the first column.
-func (m *manifest) addBlock(n *yaml.Node) {
+func (m *manifest) addBlock(key string, n *yaml.Node) {
 	lines := strings.Split(n.Value, "\n")
 	for i, line := range lines {
 		if n.Line+i >= len(m.lines) || line == "" || documentMarker.MatchString(line) {
@@ -121,20 +139,22 @@ func (m *manifest) addBlock(n *yaml.Node) {
 			lines[i] = original
 		}
 	}
-	m.add(n.Line+1, strings.Join(lines, "\n"))
+	m.add(key, n.Line+1, strings.Join(lines, "\n"))
 }
 
 // addString adds a quoted string, whose lines are not lines of the manifest. All of it is put on its first line.
-func (m *manifest) addString(n *yaml.Node) {
+func (m *manifest) addString(key string, n *yaml.Node) {
+	var unended Faults
 	syntax := decodeDocuments(m.name, []byte(n.Value), func(root *yaml.Node) {
+		unended = checkEnd(m.name, root, []byte(n.Value))
 		toOneLine(root)
 		text, err := yaml.Marshal(root)
 		if err != nil {
 			m.faults = append(m.faults, positionOf(n).fault(m.name, "%v", err))
 		}
-		m.add(n.Line, string(text))
+		m.add(key, n.Line, string(text))
 	})
-	for _, f := range syntax {
+	for _, f := range append(syntax, unended...) {
 		m.faults = append(m.faults, positionOf(n).fault(m.name, "line %d of this string: %s", f.Line, f.Text))
 	}
 }

@@ -32,24 +32,25 @@ const (
 
 // document is what one YAML document says about a domain.
 type document struct {
-	file      string
+	origin
 	domain    string // "" if the document does not tell
 	shardBy   shardBy
 	policies  []*Policy
-	overrides []*yaml.Node
+	overrides *overrideList
 	// anyDomain is true for a document that has only overrides, for the only domain that there is.
 	anyDomain bool
 	faults    Faults
 }
 
 // readDocument reads a YAML document. A faulty field is zero, and the rest is read all the same, so that all faults
-// are found at once.
-func readDocument(file string, root *yaml.Node) document {
-	r := &reader{file: file}
-	d := document{file: file}
+// are found at once. The list has the overrides that were read ahead of root, and gets the others.
+func readDocument(from origin, root *yaml.Node, list *overrideList) document {
+	r := &reader{file: from.file}
+	d := document{origin: from, overrides: list}
 	if m, ok := r.mapping(root, "a policy file", "{domain: mesh, policies: [...]}"); ok {
 		_, hasOverrides := m.fields["overrides"]
-		if d.anyDomain = hasOverrides && len(m.fields) == 1; !d.anyDomain {
+		_, hasCount := m.fields[overrideCount]
+		if d.anyDomain = hasOverrides && (len(m.fields) == 1 || hasCount && len(m.fields) == 2); !d.anyDomain {
 			m.require("domain", "the domain configured in Envoy's rate limit filter")
 		}
 		d.domain = m.boundedText("domain", maxDomainLength)
@@ -62,7 +63,7 @@ func readDocument(file string, root *yaml.Node) document {
 				d.policies = append(d.policies, p)
 			}
 		}
-		d.overrides = m.overrideList()
+		m.overrides(list)
 		m.done()
 	}
 	d.faults = r.result()

@@ -2,10 +2,12 @@ package policy
 
 import (
 	"cmp"
+	"encoding/binary"
+	"hash/maphash"
 	"net/netip"
 	"slices"
 	"sort"
-	"strings"
+	"strconv"
 	"time"
 
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -32,15 +34,7 @@ type Override struct {
 	File string
 	Line int
 
-	order   int // among the overrides of its domain
-	when    []condition
 	patches []patch
-}
-
-// condition is what one key of a descriptor must have.
-type condition struct {
-	key    string
-	values []string // sorted; addresses and ranges as netip.Prefix writes them
 }
 
 // patch has new numbers for one limit. Fields that are zero stay as they are.
@@ -82,72 +76,132 @@ func (o *Override) Apply(limits []limit.Limit) {
 	}
 }
 
-// overrides finds the overrides of a domain by the entries of a descriptor.
-type overrides struct {
-	all      []*Override
-	byEntry  map[Entry][]*Override // each under the values of its most selective key
-	lengths  map[string][]int      // by key: the lengths of the address ranges in any condition
-	expiries []time.Time           // sorted
+// linkedOverride is an entry of overrides in one version of its domain. There can be very many, so an Override is made
+// only for those that match a request.
+type linkedOverride struct {
+	*overrideEntry
+	policy  *Policy
+	patches []patch
 }
 
-func indexOverrides(all []*Override) overrides {
-	x := overrides{all: all, byEntry: map[Entry][]*Override{}, lengths: map[string][]int{}}
-	uses := map[Entry]int{}
-	for _, o := range all {
-		for _, c := range o.when {
-			for _, value := range c.values {
-				uses[Entry{c.key, value}]++
-				if p, ok := parseRange(value); ok && !slices.Contains(x.lengths[c.key], p.Bits()) {
-					x.lengths[c.key] = append(x.lengths[c.key], p.Bits())
-				}
-			}
-		}
+func (o *linkedOverride) export() *Override {
+	x := &Override{Policy: o.policy, Always: o.form.always, File: o.form.file, Line: o.line, patches: o.patches}
+	if o.until != nil {
+		x.Until = *o.until
 	}
-	crowd := func(c condition) (most int) {
-		for _, value := range c.values {
-			most = max(most, uses[Entry{c.key, value}])
-		}
-		return most
-	}
-	for i, o := range all {
-		slices.SortStableFunc(o.when, func(a, b condition) int { return cmp.Compare(crowd(a), crowd(b)) })
-		for _, value := range o.when[0].values {
-			e := Entry{o.when[0].key, value}
-			x.byEntry[e] = append(x.byEntry[e], o)
-		}
-		if o.order = i; !o.Until.IsZero() {
-			x.expiries = append(x.expiries, o.Until)
-		}
-	}
-	slices.SortFunc(x.expiries, time.Time.Compare)
 	return x
 }
 
-// parseRange reads an IP address, one with a port, or a CIDR range. IPv4-mapped ones become IPv4.
-func parseRange(text string) (p netip.Prefix, ok bool) {
-	switch {
-	case !strings.ContainsAny(text, ".:"):
-	case strings.Contains(text, "/"):
-		p, _ = netip.ParsePrefix(text)
-	case text[0] == '[' || strings.Count(text, ":") == 1:
-		a, _ := netip.ParseAddrPort(text)
-		p = netip.PrefixFrom(a.Addr(), a.Addr().BitLen())
-	default:
-		a, _ := netip.ParseAddr(text)
-		p = netip.PrefixFrom(a, a.BitLen())
+// appendSelector appends which requests o is for, in a form that can be compared.
+func (o *linkedOverride) appendSelector(b []byte) []byte {
+	b = appendPacked(b, o.form.identity)
+	b = binary.AppendUvarint(b, uint64(len(o.when)))
+	for _, t := range o.when {
+		b = appendPacked(binary.AppendUvarint(b, uint64(t.key)), t.value)
 	}
-	if p.Addr().Is4In6() && p.Bits() >= 96 {
-		p = netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
-	}
-	return p.Masked(), p.IsValid()
+	return b
 }
 
-// spellings appends the values of conditions that accept an entry: its text, and the ranges around its address.
-func (x *overrides) spellings(values []string, e Entry) []string {
+// appendMeaning appends all that o says, wherever and however it is written.
+func (o *linkedOverride) appendMeaning(b []byte) []byte {
+	b = binary.AppendVarint(o.appendSelector(b), cmp.Or(o.until, &time.Time{}).UnixMicro())
+	b = binary.AppendUvarint(b, uint64(len(o.patches)))
+	for _, p := range o.patches {
+		b = append(strconv.AppendBool(strconv.AppendBool(b, p.isSlots), p.hasSize), p.index, p.startDay)
+		b = binary.AppendVarint(binary.AppendVarint(b, p.rate.Micro), p.rate.Period)
+		b = appendPacked(binary.AppendVarint(b, p.size), p.zone)
+	}
+	return b
+}
+
+// overrides finds the overrides of a domain by the entries of a descriptor.
+type overrides struct {
+	all      []linkedOverride // in the order of their precedence
+	byKey    map[string]*keyIndex
+	postings []posting // The first is unused, so that 0 ends a chain.
+	expiries []*time.Time
+}
+
+// keyIndex has the overrides whose most selective key this is.
+type keyIndex struct {
+	chains  map[string]int32 // by value: the first of its postings
+	lengths []int            // of the address ranges that any override has for the key
+}
+
+// posting is an element of a chain of overrides. A slice for each value would take three times the memory.
+type posting struct{ override, next int32 }
+
+func indexOverrides(all []linkedOverride) overrides {
+	x := overrides{all: all, byKey: map[string]*keyIndex{}, postings: make([]posting, 1, 1+len(all))}
+	uses := countSharedValues(all)
+	for i, o := range all {
+		selective := o.mostSelectiveKey(uses)
+		for _, t := range o.when {
+			index := x.indexOf(o.form.keys[t.key].text)
+			if t.isRange {
+				if p, _ := parseRange(t.value); !slices.Contains(index.lengths, p.Bits()) {
+					index.lengths = append(index.lengths, p.Bits())
+				}
+			}
+			if t.key == selective {
+				x.postings = append(x.postings, posting{override: int32(i), next: index.chains[t.value]})
+				index.chains[t.value] = int32(len(x.postings) - 1)
+			}
+		}
+		if o.until != nil {
+			x.expiries = append(x.expiries, o.until)
+		}
+	}
+	slices.SortFunc(x.expiries, func(a, b *time.Time) int { return a.Compare(*b) })
+	return x
+}
+
+func (x *overrides) indexOf(key string) *keyIndex {
+	if x.byKey[key] == nil {
+		x.byKey[key] = &keyIndex{chains: map[string]int32{}}
+	}
+	return x.byKey[key]
+}
+
+// countSharedValues counts how often the overrides with several keys have each value.
+func countSharedValues(all []linkedOverride) map[string]int32 {
+	uses := map[string]int32{}
+	for _, o := range all {
+		if len(o.form.keys) > 1 {
+			for _, t := range o.when {
+				uses[t.value]++
+			}
+		}
+	}
+	return uses
+}
+
+// mostSelectiveKey returns the index of the key whose values the fewest other overrides have.
+func (o *linkedOverride) mostSelectiveKey(uses map[string]int32) int32 {
+	if len(o.form.keys) == 1 {
+		return 0
+	}
+	most := make([]int32, len(o.form.keys))
+	for _, t := range o.when {
+		most[t.key] = max(most[t.key], uses[t.value])
+	}
+	return int32(slices.Index(most, slices.Min(most)))
+}
+
+// spellings appends the values of when that accept an entry of a descriptor: its text, the ranges around its address,
+// and both spellings of a missing value.
+func (d *Domain) spellings(values []string, descriptor []Entry, e Entry) []string {
+	index := d.overrides.byKey[e.Key]
+	if index == nil {
+		return values
+	}
+	if isMissing := e.Value == "" || e.Value == MissingValue; isMissing && d.Routed(descriptor).sharesMissing(e.Key) {
+		return append(values, "", MissingValue)
+	}
 	values = append(values, e.Value)
-	if lengths := x.lengths[e.Key]; lengths != nil {
+	if index.lengths != nil {
 		p, _ := parseRange(e.Value)
-		for _, bits := range lengths {
+		for _, bits := range index.lengths {
 			if bits <= p.Bits() {
 				values = append(values, netip.PrefixFrom(p.Addr(), bits).Masked().String())
 			}
@@ -156,15 +210,18 @@ func (x *overrides) spellings(values []string, e Entry) []string {
 	return values
 }
 
-// holds tells whether a descriptor meets all conditions.
-func (x *overrides) holds(conditions []condition, descriptor []Entry) bool {
-	for _, c := range conditions {
-		has := func(value string) bool {
-			_, found := slices.BinarySearch(c.values, value)
-			return found
-		}
-		if !slices.ContainsFunc(descriptor, func(e Entry) bool {
-			return e.Key == c.key && slices.ContainsFunc(x.spellings(make([]string, 0, 4), e), has)
+// sharesMissing tells whether p, which can be nil, counts the requests without a key in one bucket.
+func (p *Policy) sharesMissing(key string) bool {
+	return p != nil && p.Route != nil &&
+		slices.ContainsFunc(p.Route.Keys, func(k Key) bool { return k.Name == key && k.IfMissing == MissingShare })
+}
+
+// holds tells whether a descriptor has a value of o for each of its keys, except one that is known to match.
+func (d *Domain) holds(o *linkedOverride, descriptor []Entry, matched string) bool {
+	for i, key := range o.form.keys {
+		has := func(value string) bool { return o.has(int32(i), value) }
+		if key.text != matched && !slices.ContainsFunc(descriptor, func(e Entry) bool {
+			return e.Key == key.text && slices.ContainsFunc(d.spellings(make([]string, 0, 4), descriptor, e), has)
 		}) {
 			return false
 		}
@@ -179,21 +236,40 @@ func (d *Domain) Overrides(room []*Override, descriptor []Entry) []*Override {
 	if len(x.all) == 0 {
 		return found
 	}
+	matches := make([]int32, 0, 8)
 	for _, e := range descriptor {
-		for _, value := range x.spellings(make([]string, 0, 4), e) {
-			for _, o := range x.byEntry[Entry{e.Key, value}] {
-				if x.holds(o.when[1:], descriptor) && (o.Until.IsZero() || time.Now().Before(o.Until)) {
-					found = append(found, o)
+		for _, value := range d.spellings(make([]string, 0, 4), descriptor, e) {
+			for p := x.byKey[e.Key].chains[value]; p != 0; p = x.postings[p].next {
+				i := x.postings[p].override
+				if o := &x.all[i]; d.holds(o, descriptor, e.Key) && (o.until == nil || time.Now().Before(*o.until)) {
+					matches = append(matches, i)
 				}
 			}
 		}
 	}
-	slices.SortFunc(found, func(a, b *Override) int { return cmp.Compare(a.order, b.order) })
-	return slices.Compact(found)
+	slices.Sort(matches)
+	for _, i := range slices.Compact(matches) {
+		found = append(found, x.all[i].export())
+	}
+	return found
 }
 
 // CountOverrides returns how many overrides the domain has, and how many of them have expired at a time.
 func (d *Domain) CountOverrides(now time.Time) (all, expired int) {
 	x := &d.overrides
 	return len(x.all), sort.Search(len(x.expiries), func(i int) bool { return x.expiries[i].After(now) })
+}
+
+// includes tells whether x has every override of other.
+func (x *overrides) includes(other *overrides) bool {
+	seed, meaning := maphash.MakeSeed(), []byte(nil)
+	hash := func(o *linkedOverride) uint64 {
+		meaning = o.appendMeaning(meaning[:0])
+		return maphash.Bytes(seed, meaning)
+	}
+	known := make(map[uint64]bool, len(x.all))
+	for i := range x.all {
+		known[hash(&x.all[i])] = true
+	}
+	return !slices.ContainsFunc(other.all, func(o linkedOverride) bool { return !known[hash(&o)] })
 }

@@ -1,246 +1,302 @@
 package policy
 
 import (
-	"crypto/sha256"
-	"fmt"
-	"maps"
-	"math/big"
+	"bytes"
+	"cmp"
+	"math"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"go.yaml.in/yaml/v3"
-
-	"github.com/honestlimit/ratelimit/internal/match"
-	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
-// overrideList returns the entries of overrides. They are read when all policies of the domain are known.
-func (m *mapping) overrideList() []*yaml.Node {
-	switch n := m.get("overrides"); {
-	case n == nil || n.ShortTag() == "!!null":
+// overrideList has the overrides of one document, as far as they can be read without the policies. It is kept while
+// its file does not change, and takes a tenth of the memory of its YAML nodes.
+//
+// Its errors and warnings reach the log and the admin port, so they quote nothing that may be a value of when. That
+// includes unknown keys: without brackets, the second value of a list becomes a key.
+type overrideList struct {
+	count    int // of all items, also the invalid ones
+	entries  []overrideEntry
+	forms    []*overrideForm
+	faults   reader
+	warnings warningList
+
+	formsByIdentity map[string]*overrideForm
+}
+
+// overrideEntry is one item of overrides.
+type overrideEntry struct {
+	form   *overrideForm
+	when   []term // sorted by key and value
+	limits packed // empty if it has a fixed answer
+	until  *time.Time
+	line   int
+}
+
+// overrideForm is what many entries of a list have in common. Its positions are those in the first of them.
+type overrideForm struct {
+	file     string
+	policy   *word // nil for the whole call
+	always   Always
+	keys     []word // of when, sorted
+	identity string // equal for forms that say the same
+	uses     int
+}
+
+// word is a text and where the file has it.
+type word struct {
+	text string
+	position
+}
+
+// node returns a node to report an error at.
+func (p position) node() *yaml.Node { return &yaml.Node{Line: p.line, Column: p.column} }
+
+// term is one value of when.
+type term struct {
+	value        string // an address or a range as netip.Prefix writes it
+	key          int32  // an index of overrideForm.keys
+	line, column int32
+	isRange      bool
+}
+
+func (t term) position() position { return position{int(t.line), int(t.column)} }
+
+func compareTerms(a, b term) int {
+	return cmp.Or(cmp.Compare(a.key, b.key), strings.Compare(a.value, b.value))
+}
+
+func (e *overrideEntry) has(key int32, value string) bool {
+	_, found := slices.BinarySearchFunc(e.when, term{key: key, value: value}, compareTerms)
+	return found
+}
+
+func newOverrideList(file string) *overrideList {
+	return &overrideList{faults: reader{file: file}, formsByIdentity: map[string]*overrideForm{}}
+}
+
+const overrideCount = "override_count"
+
+// overrides adds the items of overrides to a list, which is complete then.
+func (m *mapping) overrides(list *overrideList) {
+	n := m.get("overrides")
+	switch {
+	case n == nil || isNull(n):
 	case n.Kind == yaml.SequenceNode:
-		return n.Content
+		for _, item := range n.Content {
+			list.add(item)
+		}
 	default:
 		m.fault(n, "overrides must be a list")
 	}
-	return nil
+	list.formsByIdentity = nil
+	before := m.count()
+	want := m.integer(overrideCount, 0, math.MaxInt32, 0)
+	switch count := m.get(overrideCount); {
+	case count == nil || m.count() > before:
+	case want != int64(list.count):
+		m.fault(count, "override_count is %d, but the list has %d overrides: export it again", want, list.count)
+	case n != nil && count.Line > n.Line && !isFlow(m.node):
+		list.warnings.add(m.file, positionOf(count),
+			"override_count is lost if the file is cut off: write it before overrides")
+	}
 }
 
-// readOverrides adds the overrides of some documents to d.
-func (d *Domain) readOverrides(documents []document) (faults Faults) {
-	r := overrideReader{policies: map[string]*Policy{}, keys: map[string]bool{}}
-	var all []*Override
-	if !slices.ContainsFunc(documents, func(d document) bool { return len(d.overrides) > 0 }) {
+func isFlow(n *yaml.Node) bool { return n.Style&yaml.FlowStyle != 0 }
+
+// checkEnd reports a file that may be cut off within its last override, which override_count cannot show. Root is its
+// last document.
+func checkEnd(name string, root *yaml.Node, content []byte) Faults {
+	count, items := child(root, overrideCount), child(root, "overrides").Content
+	if count.IsZero() || len(items) == 0 || isFlow(items[len(items)-1]) {
 		return nil
 	}
-	for _, p := range d.policies {
-		r.policies[p.Endpoint.ID] = p
-		for _, m := range p.Pattern {
-			r.keys[m.key] = true
-		}
+	if marker := bytes.LastIndex(content, []byte("\n...")); marker >= 0 && endMarker.Match(content[marker:]) {
+		return nil
 	}
-	hash := sha256.New()
-	fmt.Fprintln(hash, d.version)
-	for _, doc := range documents {
-		r.reader = &reader{file: doc.file}
-		for _, n := range doc.overrides {
-			if o, id := r.override(n); o != nil {
-				all = append(all, o)
-				fmt.Fprintf(hash, "%s %s %d %q %v\n", id, o.Always, o.Until.UnixMicro(), o.when, o.patches)
-			}
-		}
-		faults = append(faults, r.result()...)
-	}
-	if faults == nil {
-		d.overrides, d.version = indexOverrides(all), short(hash.Sum(nil))
-		match.IndexOf(d).List(keysForWholeCall(all))
-	}
-	return faults
+	return Faults{positionOf(count).fault(name, "the file may be cut off within its last override: "+
+		"end it with a line of three dots (explicit_end=True in PyYAML), or write each override in braces")}
 }
 
-// keysForWholeCall returns the keys of the overrides that name no policy.
-func keysForWholeCall(all []*Override) map[string]bool {
-	keys := map[string]bool{}
-	for _, o := range all {
-		for _, c := range o.when {
-			if o.Policy == nil {
-				keys[c.key] = true
-			}
-		}
-	}
-	return keys
-}
+var endMarker = regexp.MustCompile(`^\n\.\.\.(\s|#.*)*$`)
 
-// overrideReader reads overrides. Its faults reach the log and the admin port, so they quote nothing that may be a
-// value of when. That includes unknown keys: without brackets, the second value of a list becomes a key.
-type overrideReader struct {
-	*reader
-	policies map[string]*Policy
-	keys     map[string]bool // of all descriptors
-}
+var overrideKeys = []string{"policy", "when", "limits", "always", "until"}
 
-// fields reads n as a mapping with known keys.
-func (r overrideReader) fields(n *yaml.Node, name string, known []string) (*mapping, bool) {
-	if n.Kind != yaml.MappingNode {
-		r.fault(n, "%s must be a mapping: %s", name, suggest("", known))
-		return nil, false
-	}
-	for pair := range slices.Chunk(n.Content, 2) {
-		if !slices.Contains(known, pair[0].Value) {
-			r.fault(pair[0], "unknown key in %s: %s", name, suggest(pair[0].Value, known))
-			return nil, false
-		}
-	}
-	return r.mapping(n, name, "")
-}
-
-func (r overrideReader) override(n *yaml.Node) (o *Override, id string) {
-	m, ok := r.fields(n, "an override", []string{"policy", "when", "limits", "always", "until"})
+// add reads one item. It keeps no node.
+func (l *overrideList) add(n *yaml.Node) {
+	l.count++
+	m, ok := l.fields(n)
 	if !ok {
-		return nil, ""
+		return
 	}
-	o = &Override{File: r.file, Line: n.Line, Always: Always(m.choice("always", string(Admit), string(Deny)))}
-	if id = m.text("policy"); m.has("policy") {
-		if o.Policy = r.policies[id]; o.Policy == nil {
-			r.fault(m.get("policy"), "no policy of this domain has the endpoint_id %s: %s", quote(id),
-				suggest(id, slices.Sorted(maps.Keys(r.policies))))
-			return nil, ""
-		}
+	e := overrideEntry{line: n.Line, until: m.until()}
+	form := overrideForm{file: m.file, always: Always(m.choice("always", string(Admit), string(Deny)))}
+	if id := m.text("policy"); m.has("policy") {
+		form.policy = &word{id, positionOf(m.get("policy"))}
 	}
 	if m.require("when", "the values that it applies to, by their key"); m.has("when") {
-		o.when = r.conditions(m.get("when"), o.Policy)
+		form.keys, e.when = l.conditions(m.get("when"))
 	}
 	switch chosen := m.only("keep one", "limits", "always"); {
-	case chosen == "limits" && o.Policy == nil:
+	case chosen == "limits" && form.policy == nil:
 		m.require("policy", "the endpoint_id whose limits it changes")
 	case chosen == "limits":
-		o.patches = r.patches(m.get(chosen), o.Policy)
+		if limits := m.get(chosen); limits.Kind == yaml.MappingNode && len(limits.Content) == 0 {
+			l.warnings.add(m.file, positionOf(limits), "limits is empty, so the override has no effect: add a limit")
+		}
+		e.limits = pack(withWholeNumbers(m.get(chosen)))
 	case !m.has("always"):
 		m.require("limits", "the new values by limit name (or use always)")
 	}
-	if until := m.get("until"); until != nil {
-		var err error
-		if o.Until, err = time.Parse(time.RFC3339, until.Value); err != nil {
-			o.Until, err = time.Parse(time.DateOnly, until.Value)
-		}
-		if err != nil || o.Until.IsZero() {
-			r.fault(until, "until is %v, want a date, or a time with its zone like 2027-01-31T00:00:00Z", described{until})
-		}
+	if form.policy == nil || isText(m.get("policy")) {
+		e.form = l.intern(form)
+		l.entries = append(l.entries, e)
 	}
-	return o, id
 }
 
-// rangeForm is what an author means as a CIDR range.
-var rangeForm = regexp.MustCompile(`^(\d+(\.\d+){2,3}|[[:xdigit:].]*:[[:xdigit:]:.]*:[[:xdigit:].]*)/\d+$`)
-
-func (r overrideReader) conditions(n *yaml.Node, p *Policy) (all []condition) {
-	var keys []string
-	if p == nil {
-		keys = slices.Sorted(maps.Keys(r.keys))
-	} else {
-		for _, m := range p.Pattern {
-			keys = append(keys, m.key)
+// fields reads an item as a mapping with known keys. An export has null for the columns that a row does not use, so
+// that is the same as no field. A policy must not be null, because the override would then hold for all policies.
+func (l *overrideList) fields(n *yaml.Node) (*mapping, bool) {
+	if n.Kind != yaml.MappingNode {
+		l.faults.fault(n, "an override must be a mapping: %s", suggest("", overrideKeys))
+		return nil, false
+	}
+	for pair := range slices.Chunk(n.Content, 2) {
+		if !slices.Contains(overrideKeys, pair[0].Value) {
+			l.faults.fault(pair[0], "unknown key in an override: %s", suggest(pair[0].Value, overrideKeys))
+			return nil, false
 		}
 	}
-	m, ok := r.fields(n, "when", keys)
-	if !ok {
+	m, _ := l.faults.mapping(n, "an override", "")
+	m.known = overrideKeys
+	for _, name := range [...]string{"limits", "always", "until"} {
+		if m.has(name) && isNull(m.get(name)) {
+			delete(m.fields, name)
+		}
+	}
+	return m, true
+}
+
+// intern returns the form of the list that says the same as f.
+func (l *overrideList) intern(f overrideForm) *overrideForm {
+	identity := appendPacked(make([]byte, 0, 64), string(f.always))
+	for _, key := range f.keys {
+		identity = appendPacked(append(identity, 'k'), key.text)
+	}
+	if f.policy != nil {
+		identity = appendPacked(append(identity, 'p'), f.policy.text)
+	}
+	form := l.formsByIdentity[string(identity)]
+	if form == nil {
+		form = new(f)
+		form.identity = string(identity)
+		l.formsByIdentity[form.identity], l.forms = form, append(l.forms, form)
+	}
+	form.uses++
+	return form
+}
+
+// conditions reads when.
+func (l *overrideList) conditions(n *yaml.Node) (keys []word, terms []term) {
+	switch {
+	case n.Kind != yaml.MappingNode:
+		l.faults.fault(n, "when must be a mapping like {tenant: acme}")
+		return nil, nil
+	case len(n.Content) == 0:
+		l.faults.fault(n, "when is empty: want a key of the descriptor and its value, like {tenant: acme}")
+	}
+	pairs := slices.Collect(slices.Chunk(n.Content, 2))
+	slices.SortStableFunc(pairs, func(a, b []*yaml.Node) int { return strings.Compare(a[0].Value, b[0].Value) })
+	for i, pair := range pairs {
+		key, values := pair[0], pair[1:]
+		if i > 0 && key.Value == keys[i-1].text {
+			l.faults.fault(key, "duplicate key in when: it is also on line %d, keep one", keys[i-1].line)
+		}
+		keys = append(keys, word{key.Value, positionOf(key)})
+		if isNull(pair[1]) {
+			l.warnings.add(l.faults.file, positionOf(key), "this key of when has no value, so the override matches "+
+				"nothing: give it one, or leave the override out")
+		}
+		if pair[1].Kind == yaml.SequenceNode || isNull(pair[1]) {
+			values = pair[1].Content
+		}
+		terms = slices.Grow(terms, len(values))
+		for _, value := range values {
+			terms = append(terms, l.term(int32(i), value))
+		}
+	}
+	slices.SortFunc(terms, compareTerms)
+	return keys, terms
+}
+
+func (l *overrideList) term(key int32, n *yaml.Node) term {
+	t := term{value: n.Value, key: key, line: int32(n.Line), column: int32(n.Column)} // Numbers count as they are written.
+	switch addresses, isRange := parseRange(n.Value); {
+	case n.Kind != yaml.ScalarNode || isNull(n):
+		l.faults.fault(n, "a key of when must have a value or a list of values")
+	case isRange && !hasPort(n.Value):
+		t.value, t.isRange = addresses.String(), true
+	case strings.Contains(n.Value, "/") && rangeForm.MatchString(n.Value):
+		l.faults.fault(n, "invalid CIDR range: want a full address, a slash and a prefix length")
+	case n.ShortTag() == "!!float" && floatID.MatchString(n.Value):
+		l.warnings.add(l.faults.file, positionOf(n), "this number is compared as it is written, with its fraction or "+
+			"exponent: export IDs as strings, or put the value in quotes if requests have it so")
+	}
+	return t
+}
+
+// floatID is an ID that has been through a floating-point column.
+var floatID = regexp.MustCompile(`^\d+(\.0+|\.\d+[eE]\+\d+)$`)
+
+// withWholeNumbers returns limits with 5000 in place of 5000.00, which is how a decimal column is exported. It does not
+// change n, which an alias may share.
+func withWholeNumbers(n *yaml.Node) *yaml.Node {
+	whole, fraction, isDecimal := strings.Cut(n.Value, ".")
+	if isDecimal && isDigits(whole, len(whole)) && fraction != "" && strings.Trim(fraction, "0") == "" {
+		return &yaml.Node{Kind: yaml.ScalarNode, Value: whole, Line: n.Line, Column: n.Column}
+	}
+	for i := 1; i < len(n.Content); i += 2 {
+		if value := withWholeNumbers(n.Content[i]); value != n.Content[i] {
+			n = new(*n)
+			n.Content = slices.Clone(n.Content)
+			n.Content[i] = value
+		}
+	}
+	return n
+}
+
+// timeForm is a time as RFC 3339, YAML and SQL write it. The groups are the date, the hour and minute, the seconds, UTC,
+// and the hours and minutes of an offset.
+var timeForm = regexp.MustCompile(
+	`^(\d{4}-\d\d-\d\d)[Tt ](\d\d:\d\d)(:\d\d(?:\.\d+)?)? ?(?:([Zz]|UTC)|([+-]\d\d)(?::?(\d\d))?)?$`)
+
+// until reads when an override expires, nil for never.
+func (m *mapping) until() *time.Time {
+	n := m.get("until")
+	if n == nil || n.Value == "infinity" { // That is PostgreSQL's timestamp for never.
 		return nil
 	}
-	if len(m.fields) == 0 {
-		r.fault(n, "when is empty: %s", suggest("", keys))
-	}
-	for _, key := range m.names() {
-		c, list := condition{key: key}, []*yaml.Node{m.fields[key].value}
-		if list[0].Kind == yaml.SequenceNode || list[0].ShortTag() == "!!null" {
-			list = list[0].Content
+	text := n.Value
+	if parts := timeForm.FindStringSubmatch(text); parts != nil {
+		zone := "Z"
+		switch {
+		case parts[5] != "":
+			zone = parts[5] + ":" + cmp.Or(parts[6], "00")
+		case parts[4] == "":
+			m.fault(n, "until is %v, which has no time zone: add Z for UTC, or an offset like +01:00", described{n})
+			return nil
 		}
-		for _, value := range list {
-			text := value.Value // Numbers count as they are written.
-			switch addresses, isRange := parseRange(text); {
-			case value.Kind != yaml.ScalarNode || value.ShortTag() == "!!null":
-				r.fault(value, "%s must have a value or a list of values", quote(key))
-			case isRange && text[0] != '[' && strings.Count(text, ":") != 1: // With a port, it is exact text.
-				text = addresses.String()
-			case rangeForm.MatchString(text):
-				r.fault(value, "invalid CIDR range: want a full address, a slash and a prefix length")
-			}
-			c.values = append(c.values, text)
-		}
-		slices.Sort(c.values)
-		all = append(all, c)
+		text = parts[1] + "T" + parts[2] + cmp.Or(parts[3], ":00") + zone
 	}
-	return all
-}
-
-func (r overrideReader) patches(n *yaml.Node, p *Policy) (all []patch) {
-	names := p.Endpoint.LimitNames
-	if p.Running != nil || p.IsRunning() {
-		names = append(slices.Clip(names), running)
+	until, err := time.Parse(time.RFC3339, text)
+	if err != nil {
+		until, err = time.Parse(time.DateOnly, text)
 	}
-	m, ok := r.mapping(n, "limits", "{monthly: 1000}")
-	if !ok {
-		return nil
+	if err != nil || until.IsZero() {
+		m.fault(n, "until is %v, want a date, or a time with its zone like 2027-01-31T00:00:00Z", described{n})
 	}
-	for _, name := range m.names() {
-		switch i := slices.Index(names, name); {
-		case len(names) == 0:
-			r.fault(n, "%s allows every request, so it has no limit to change", p.Endpoint.ID)
-		case i < 0:
-			r.fault(m.fields[name].key, "%s has no limit %s: %s", p.Endpoint.ID, quote(name), suggest(name, names))
-		case i == len(p.Limits) || p.IsRunning():
-			all = append(all, r.patch(m.fields[name].value, limit.Limit{Algorithm: limit.Running}, 0))
-		case p.Limits[i] == limit.None:
-			r.fault(m.fields[name].key, "%s denies every request, and deny always wins: give it a window with limit: 0, "+
-				"longer than a second", p.Endpoint.ID)
-		default:
-			all = append(all, r.patch(m.fields[name].value, p.Limits[i], i))
-		}
-	}
-	return all
-}
-
-// patch reads the new numbers of limit l, which has an index in its policy.
-func (r overrideReader) patch(n *yaml.Node, l limit.Limit, index int) patch {
-	p, main := patch{index: uint8(index), isSlots: l.Algorithm == limit.Running}, "limit"
-	if l.Algorithm == limit.TokenBucket {
-		main = "rate"
-	}
-	if n.Kind != yaml.MappingNode { // This is the short form.
-		n = &yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{{Kind: yaml.ScalarNode, Value: main}, n}}
-	}
-	m, _ := r.mapping(n, "a limit", "")
-	defer m.done()
-	if len(m.fields) == 0 {
-		m.require(main, "the new number")
-	}
-	switch p.hasSize = m.has(main); l.Algorithm {
-	case limit.TokenBucket:
-		p.rate = quantity(m, main, ParseRate)
-		p.size = m.integer("burst", 1, limit.MaxCapacity, scaledBurst(l, p.rate))
-	case limit.Running:
-		p.size = m.integer(main, 1, limit.MaxRunning, 0)
-	default:
-		p.size = m.integer(main, 0, limit.MaxCapacity, 0)
-		p.zone, p.startDay = m.billingPeriod(l)
-	}
-	return p
-}
-
-// scaledBurst returns the burst that goes with a new rate of a token bucket.
-func scaledBurst(l limit.Limit, rate limit.Rate) int64 {
-	if rate.Period == 0 || l.Tokens() == oneSecondOf(limit.Rate{Micro: l.Refill, Period: l.Period}) {
-		return oneSecondOf(rate)
-	}
-	burst := big.NewRat(l.Capacity, limit.Micro)
-	burst.Mul(burst, big.NewRat(rate.Micro, rate.Period)).Mul(burst, big.NewRat(l.Period, l.Refill))
-	if burst.Cmp(big.NewRat(limit.MaxCapacity, 1)) >= 0 {
-		return limit.MaxCapacity
-	}
-	whole := new(big.Int).Quo(burst.Num(), burst.Denom()).Int64()
-	if burst.IsInt() {
-		return whole
-	}
-	return whole + 1
+	return &until
 }

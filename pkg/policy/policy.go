@@ -4,13 +4,17 @@
 //	file.go       what a policy file can say; to add a field, begin there
 //	route.go      match, per and cost, from which a descriptor is derived; route_file.go reads them,
 //	              with match_file.go, key_file.go and cost_file.go. denial_file.go reads block_for and response
-//	override.go   other numbers or fixed answers for some descriptors; override_file.go reads them
-//	yaml.go       reads YAML strictly and reports each mistake at its position
+//	override.go   other numbers or fixed answers for some descriptors. override_file.go reads them, with packed.go;
+//	              override_link.go finds their policies; override_values.go and address.go respell their values;
+//	              override_warnings.go finds those without effect
+//	yaml.go       reads YAML strictly and reports each mistake at its position; json.go reads JSON into its nodes
+//	parse.go      parses the files that have changed; pieces.go does that for long lists, within memory.go's limit
 //	match.go      which policy governs a descriptor, and why no other does
 //	unordered.go  the same for the buckets of Envoy's quota filter
 //	bucketkey.go  the names of buckets in Redis
 //	warnings.go   valid policies that may not count as their author expects
 //	source.go     finds the files, and reads them again when they change
+//	held.go       which domains a load with errors must not change
 //
 // docs/policies.md describes the files for those who write them.
 package policy
@@ -165,7 +169,7 @@ type Domain struct {
 	shardBy   []string
 	policies  []*Policy          // by endpoint id
 	routed    map[string]*Policy // those with a Route, by endpoint id
-	files     []string           // that it was read from, if it is of the Own format
+	origins   []origin           // of its documents, if it is of the Own format
 	overrides overrides
 	rules     Rules
 	shadows   node                 // the shadow policies of a policy file, which rules does not have

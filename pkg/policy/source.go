@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -15,8 +16,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"go.yaml.in/yaml/v3"
 
 	"github.com/honestlimit/ratelimit/internal/match"
 )
@@ -76,12 +75,16 @@ type Loaded struct {
 	Unclear Faults
 	// Warnings name input that has no effect. They do not fail a load.
 	Warnings Faults
+
+	places *places // nil unless the format is Own
 }
 
 // Own is the format of docs/policies.md.
 var Own Format = ownFormat{}
 
-type ownFormat struct{}
+type ownFormat struct {
+	cache *fileCache // nil except in a Source
+}
 
 func (ownFormat) Files(dir string) (names []string, err error) {
 	entries, err := os.ReadDir(dir)
@@ -124,42 +127,60 @@ func (o ownFormat) Skipped(dir string) (skipped Faults) {
 }
 
 // Compile puts the documents of each domain together. Duplicates are reported in the later one of two files.
-func (ownFormat) Compile(files []File) Loaded {
-	c := Loaded{Domains: map[string]*Domain{}, Faults: map[string]Faults{}}
-	files, c.Warnings = Unpack(files)
+func (o ownFormat) Compile(files []File) Loaded {
+	c := Loaded{Domains: map[string]*Domain{}, Faults: map[string]Faults{}, places: newPlaces()}
+	parsed, tooLarge := cmp.Or(o.cache, &fileCache{}).parse(files)
+	c.Unclear = tooLarge
 	var all []document
-	for _, f := range files {
-		documents, unclear := parseFile(f)
-		all, c.Unclear = append(all, documents...), append(c.Unclear, unclear...)
+	for _, f := range parsed {
+		all, c.Unclear = append(all, f.documents...), append(c.Unclear, f.unclear...)
+		c.Warnings = append(c.Warnings, f.warnings...)
+		c.places.addFile(f)
 	}
 	parts := byDomain(all)
-	for name, documents := range parts {
-		var policies []*Policy
-		var faults Faults
-		for _, d := range documents {
-			policies, faults = append(policies, d.policies...), append(faults, d.faults...)
-		}
-		faults = append(append(faults, duplicates(policies)...), unknownReplaced(policies)...)
-		shardBy, disagreements := commonShardBy(documents, policies)
-		if faults = append(faults, disagreements...); len(faults) > 0 {
-			c.Faults[name] = faults.sorted()
-			continue
-		}
-		d := newDomain(name, shardBy, policies)
-		if faults = d.readOverrides(documents); len(policies) == 0 {
-			faults = Faults{{File: documents[0].file, Text: "overrides need the policies of their domain: " +
-				"check its name, and load all of its files together"}}
-		}
+	for _, name := range slices.Sorted(maps.Keys(parts)) {
+		c.places.addDomain(name, parts[name])
+		d, faults, warnings := compileDocuments(name, parts[name])
 		if len(faults) > 0 {
 			c.Faults[name] = faults.sorted()
 			continue
 		}
-		for _, doc := range documents {
-			d.files = append(d.files, doc.file)
-		}
-		c.Domains[name] = d
+		d.origins = c.places.origins[name]
+		c.Domains[name], c.Warnings = d, append(c.Warnings, warnings...)
 	}
 	return c
+}
+
+// compileDocuments makes a domain. It changes no document, because they are kept for the next load.
+func compileDocuments(name string, documents []document) (d *Domain, faults, warnings Faults) {
+	var policies []*Policy
+	for _, doc := range documents {
+		for _, p := range doc.policies {
+			policies = append(policies, p.clone())
+		}
+		faults = append(faults, doc.faults...)
+	}
+	faults = append(append(faults, duplicates(policies)...), unknownReplaced(policies)...)
+	shardBy, disagreements := commonShardBy(documents, policies)
+	if faults = append(faults, disagreements...); len(faults) > 0 {
+		return nil, faults, nil
+	}
+	if len(policies) == 0 {
+		return nil, Faults{{File: documents[0].file, Text: "overrides need the policies of their domain: " +
+			"check its name, and load all of its files together"}}, nil
+	}
+	d = newDomain(name, shardBy, policies)
+	faults, warnings = d.linkOverrides(documents)
+	return d, faults, warnings
+}
+
+// clone copies the parts of p that compileDomain writes to.
+func (p *Policy) clone() *Policy {
+	c := *p
+	if p.Running != nil {
+		c.Running = p.Running.clone()
+	}
+	return &c
 }
 
 // byDomain groups documents. Overrides without a domain belong to the only one. If there are several, that is a fault
@@ -188,25 +209,6 @@ func byDomain(all []document) map[string][]document {
 		}
 	}
 	return parts
-}
-
-// parseFile returns what a file says, and the faults because of which it is not known what else it says.
-func parseFile(f File) (documents []document, unclear Faults) {
-	if unclear = append(f.Unread, checkText(f.Name, f.Content)...); unclear != nil {
-		return nil, unclear
-	}
-	unclear = decodeDocuments(f.Name, f.Content, func(root *yaml.Node) {
-		documents = append(documents, readDocument(f.Name, root))
-	})
-	for _, d := range documents {
-		if d.domain == "" && !d.anyDomain {
-			unclear = append(unclear, d.faults...)
-		}
-	}
-	if len(documents) == 0 && unclear == nil {
-		unclear = Faults{{File: f.Name, Text: "the file is empty, want a domain and its policies"}}
-	}
-	return documents, unclear
 }
 
 // duplicates reports policies with the endpoint id or the descriptor of an earlier one.
@@ -316,13 +318,17 @@ func (l Loaded) set() (*Set, error) {
 func readFiles(format Format, paths []string) ([]File, snapshot) {
 	const attempts = 3
 	seen := look(format, paths)
+	path := strings.Join(paths, ", ")
 	for range attempts {
+		if tooLarge := checkTotalSize(seen); tooLarge != nil {
+			return []File{{Name: tooLarge[0].File, Unread: tooLarge}}, seen
+		}
 		var files []File
 		for _, f := range seen.faults {
 			files = append(files, File{Name: f.File, Unread: Faults{f}})
 		}
 		for _, name := range seen.names {
-			files = append(files, ReadFile(name))
+			files = append(files, readFile(name, maxExportSize))
 		}
 		again := look(format, paths)
 		if again.equal(seen) {
@@ -330,22 +336,23 @@ func readFiles(format Format, paths []string) ([]File, snapshot) {
 		}
 		seen = again
 	}
-	path := strings.Join(paths, ", ")
 	changing := Faults{{File: path, Text: "the files keep changing while they are read"}}
 	return []File{{Name: path, Unread: changing}}, snapshot{}
 }
 
 // ReadFile reads a regular file. It stops just beyond the size limit, which CheckYAML then reports.
-func ReadFile(name string) File {
-	content, err := readRegular(name)
+func ReadFile(name string) File { return readFile(name, maxFileSize) }
+
+func readFile(name string, most int64) File {
+	content, err := readRegular(name, most)
 	if err != nil {
 		return File{Name: name, Unread: systemFault(name, err)}
 	}
 	return File{Name: name, Content: content}
 }
 
-// readRegular reads a file up to one byte more than a policy file may have.
-func readRegular(name string) ([]byte, error) {
+// readRegular reads a file up to one byte more than it may have.
+func readRegular(name string, most int64) ([]byte, error) {
 	info, err := os.Stat(name)
 	if err != nil {
 		return nil, err
@@ -358,7 +365,9 @@ func readRegular(name string) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	return io.ReadAll(io.LimitReader(f, maxFileSize+1))
+	content := bytes.NewBuffer(make([]byte, 0, min(info.Size(), most+1)+bytes.MinRead))
+	_, err = content.ReadFrom(io.LimitReader(f, most+1))
+	return content.Bytes(), err
 }
 
 func systemFault(name string, err error) Faults {
@@ -531,6 +540,9 @@ func NewSourceOf(format Format, paths []string, onReload func(Status)) (*Source,
 	if onReload == nil {
 		onReload = func(Status) {}
 	}
+	if _, isOwn := format.(ownFormat); isOwn {
+		format = ownFormat{cache: &fileCache{}}
+	}
 	s := &Source{paths: slices.Clone(paths), format: format, onReload: onReload}
 	s.status.Path = strings.Join(paths, ", ")
 	s.current.Store(newSet(nil))
@@ -562,8 +574,8 @@ func (s *Source) Load() error {
 
 // Reload reads the policies again and returns the status, in which removed domains appear for the last time. A domain
 // changes as a whole or not at all: one with a fault anywhere in its files keeps its last good version, while the
-// others take their new one. While it is unclear what a file says, nothing is lost that may be in it: no domain
-// disappears, and none that came from that file, or that would lose an endpoint, changes.
+// others take their new one. Nothing is lost that may be in a rejected file: a domain that came from it does not
+// change, nor one that would lose a policy or an override that may have moved there.
 func (s *Source) Reload() Status {
 	s.loading.Lock()
 	defer s.loading.Unlock()
@@ -586,10 +598,13 @@ func (s *Source) install(c Loaded, seen snapshot) Status {
 	old, next, now := s.Current(), map[string]*Domain{}, time.Now()
 	names := slices.AppendSeq(slices.AppendSeq(old.Domains(), maps.Keys(c.Domains)), maps.Keys(c.Faults))
 	slices.Sort(names)
+	names = slices.Compact(names)
+	c.Unclear = slices.Concat(c.Unclear, c.places.emptiedKeys(old))
+	held := c.held(old, names)
 	before := s.Status()
 	status := Status{Path: before.Path, CheckedAt: now, ChangedAt: before.ChangedAt, LastError: c.all().Error()}
-	for _, name := range slices.Compact(names) {
-		domain, outcome := c.settle(name, old.Domain(name))
+	for _, name := range names {
+		domain, outcome := settle(old.Domain(name), c.Domains[name], held[name])
 		d := DomainStatus{Name: name, Outcome: outcome, Loads: map[Outcome]uint64{outcome: 1}}
 		if i := slices.IndexFunc(before.Domains, func(d DomainStatus) bool { return d.Name == name }); i >= 0 {
 			d.Loads = maps.Clone(before.Domains[i].Loads)
@@ -603,7 +618,7 @@ func (s *Source) install(c Loaded, seen snapshot) Status {
 			d.Version, d.LoadedAt, d.Policies = domain.version, domain.loadedAt, len(domain.policies)
 		}
 		if outcome == Kept || outcome == Rejected {
-			d.LastError = cmp.Or(c.Faults[name].Error(), c.Unclear.sorted().Error())
+			d.LastError = cmp.Or(c.Faults[name].Error(), c.Unclear.sorted().Error(), status.LastError)
 		}
 		if outcome == Installed || outcome == Removed {
 			status.ChangedAt = now
@@ -625,19 +640,16 @@ func (s *Source) install(c Loaded, seen snapshot) Status {
 	return status
 }
 
-// settle decides which version of a domain is in force after a load. Old is nil for a new domain, and the result for
-// one that is rejected or removed.
-func (l *Loaded) settle(name string, old *Domain) (*Domain, Outcome) {
-	next := l.Domains[name]
+// settle decides which version of a domain is in force after a load. Old is nil for a new domain, next for one that no
+// valid file mentions, and the result for one that is rejected or removed.
+func settle(old, next *Domain, isHeld bool) (*Domain, Outcome) {
 	switch {
-	case len(l.Faults[name]) > 0 && old == nil:
+	case isHeld && old == nil:
 		return nil, Rejected
-	case len(l.Faults[name]) > 0:
+	case isHeld:
 		return old, Kept
 	case old == nil:
 		return next, Installed
-	case len(l.Unclear) > 0 && l.mayLose(old, next):
-		return old, Kept
 	case next == nil:
 		return nil, Removed
 	case next.version == old.version:
@@ -646,18 +658,6 @@ func (l *Loaded) settle(name string, old *Domain) (*Domain, Outcome) {
 	default:
 		return next, Installed
 	}
-}
-
-// mayLose tells whether a file about which it is unclear what it says may have a part of old: if any of it came from
-// there, or if next, which is nil if no file mentions the domain, lacks an endpoint.
-func (l *Loaded) mayLose(old, next *Domain) bool {
-	isUnclear := func(file string) bool {
-		return slices.ContainsFunc(l.Unclear, func(f Fault) bool {
-			return f.File == file || filepath.Clean(f.File) == filepath.Dir(file)
-		})
-	}
-	return next == nil || slices.ContainsFunc(old.files, isUnclear) ||
-		slices.ContainsFunc(old.policies, func(p *Policy) bool { return next.find(p.Endpoint.ID) == nil || isUnclear(p.File) })
 }
 
 // checkInterval is how often Watch looks at the files.

@@ -172,10 +172,10 @@ func (d *Domain) idleRanges() (found Faults) {
 func (d *Domain) splitPlans() (found Faults) {
 	seen := map[*Policy]bool{}
 	for _, o := range d.overrides.all {
-		if p := o.Policy; o.patches != nil && !seen[p] {
+		if p := o.policy; o.patches != nil && !seen[p] {
 			seen[p] = true
 			keys := slices.DeleteFunc(slices.Clone(p.Pattern), func(m Matcher) bool { return !m.hasBuckets() })
-			i := slices.IndexFunc(keys, func(m Matcher) bool { return m.key == "plan" || m.key == "tier" })
+			i := slices.IndexFunc(keys, func(m Matcher) bool { return isPlanName(m.key) })
 			if i >= 0 && len(keys) > 1 {
 				found = append(found, Fault{File: p.File, Line: p.Line, Text: fmt.Sprintf(
 					"%s: a customer whose %s changes gets a new bucket. Add shared: true to that key", p.Endpoint.ID, keys[i].key)})

@@ -427,6 +427,9 @@ func distance(a, b string) int {
 
 // The bounds of a policy file. 20,000 policies fit; a Kubernetes ConfigMap holds 1 MiB.
 const (
+	// maxExportSize is for a file that is parsed in pieces. The other bounds hold for each of them.
+	maxExportSize = 64 << 20
+
 	maxFileSize = 8 << 20
 	// maxValues is the number of lines and commas. A parsed value takes a hundred times the memory of a short text, so the
 	// size alone bounds nothing.
@@ -443,13 +446,26 @@ func CheckYAML(name string, content []byte) Faults {
 
 // checkText reports content that cannot be a policy file, whatever it says.
 func checkText(name string, content []byte) Faults {
-	const split = "split it, a domain can be spread over files"
+	if faults := checkSize(name, content); faults != nil {
+		return faults
+	}
+	return checkCharacters(name, content)
+}
+
+const splitIt = "split it, a domain can be spread over files"
+
+// checkSize reports content that is too large to be parsed at once.
+func checkSize(name string, content []byte) Faults {
 	if len(content) > maxFileSize {
-		return Faults{{File: name, Text: fmt.Sprintf("the file is larger than %d MiB: %s", maxFileSize>>20, split)}}
+		return Faults{{File: name, Text: fmt.Sprintf("the file is larger than %d MiB: %s", maxFileSize>>20, splitIt)}}
 	}
 	if bytes.Count(content, []byte("\n"))+bytes.Count(content, []byte(",")) > maxValues {
-		return Faults{{File: name, Text: fmt.Sprintf("the file has more than %d lines and commas: %s", maxValues, split)}}
+		return Faults{{File: name, Text: fmt.Sprintf("the file has more than %d lines and commas: %s", maxValues, splitIt)}}
 	}
+	return nil
+}
+
+func checkCharacters(name string, content []byte) Faults {
 	for i := 0; i < len(content); {
 		r, size := utf8.DecodeRune(content[i:])
 		text := ""
@@ -475,23 +491,31 @@ func lineAndColumn(content []byte, at int) (line, column int) {
 }
 
 // decodeDocuments calls document with the root of each YAML document that is not empty, with aliases and merge keys
-// expanded. It returns a fault if the content is invalid YAML from some point on.
+// expanded. It returns a fault if the content is neither JSON nor, from some point on, YAML.
 func decodeDocuments(name string, content []byte, document func(root *yaml.Node)) Faults {
-	e := expander{reader: reader{file: name}, anchors: map[*yaml.Node]anchor{}}
+	if isJSON(content) {
+		document(decodeJSON(content, nil))
+		return nil
+	}
+	e := newExpander(name)
 	syntax := decodeRaw(name, content, func(root *yaml.Node) {
-		if e.faults != nil {
-			return
-		}
-		if e.expand(root, inRoot); e.faults == nil {
+		if e.expandRoot(root) {
 			document(root)
 		}
 	})
 	return append(e.faults, syntax...)
 }
 
-// decodeRaw is decodeDocuments without the expansion.
+// decodeRaw is decodeDocuments for YAML, without the expansion.
 func decodeRaw(name string, content []byte, document func(root *yaml.Node)) Faults {
-	decoder := yaml.NewDecoder(bytes.NewReader(content))
+	if err := decodeStream(bytes.NewReader(content), document); err != nil {
+		return Faults{syntaxFault(name, content, err.Error())}
+	}
+	return nil
+}
+
+func decodeStream(stream io.Reader, document func(root *yaml.Node)) error {
+	decoder := yaml.NewDecoder(stream)
 	for {
 		var n yaml.Node
 		err := decoder.Decode(&n)
@@ -499,13 +523,15 @@ func decodeRaw(name string, content []byte, document func(root *yaml.Node)) Faul
 			return nil
 		}
 		if err != nil {
-			return Faults{syntaxFault(name, content, err.Error())}
+			return err
 		}
-		if root := n.Content[0]; root.Kind != yaml.ScalarNode || root.ShortTag() != "!!null" {
+		if root := n.Content[0]; !isNull(root) {
 			document(root)
 		}
 	}
 }
+
+func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag() == "!!null" }
 
 var syntaxErrorForm = regexp.MustCompile(`^yaml: (?:line (\d+): )?(.*)$`)
 

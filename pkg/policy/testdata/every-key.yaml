@@ -32,3 +32,6 @@
     - {when: {k: [v]}, always: deny, until: "2030-01-01"}
     - {policy: a, when: {k: v}, limits: {r: {rate: 1/s, burst: 1}}}
     - {policy: b, when: {l: v}, limits: {b: {limit: 1, time_zone: UTC, start_day: 2}}}
+- domain: d
+  policies: [{endpoint_id: a, descriptor: [{key: k}], always: admit}]
+  override_count: 0

@@ -1,0 +1,217 @@
+package policy
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"math/big"
+	"slices"
+	"strconv"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// linkOverrides checks the overrides of some documents against the policies of d, and adds them to d. It changes no
+// document, because other versions of the domain share them.
+func (d *Domain) linkOverrides(documents []document) (faults, warnings Faults) {
+	count := 0
+	for _, doc := range documents {
+		count += doc.overrides.count
+	}
+	if count == 0 {
+		return nil, nil
+	}
+	documents = slices.Clone(documents)
+	slices.SortStableFunc(documents, func(a, b document) int { return cmp.Compare(a.baseName(), b.baseName()) })
+	l := linker{
+		domain: d, keys: keysOf(d.policies...), linked: make([]linkedOverride, 0, count), callKeys: map[string]bool{},
+	}
+	for _, doc := range documents {
+		faults = append(faults, l.linkList(doc.overrides)...)
+	}
+	if faults != nil {
+		return faults, nil
+	}
+	hash, meaning := sha256.New(), []byte(nil)
+	fmt.Fprintln(hash, d.version)
+	for i := range l.linked {
+		meaning = l.linked[i].appendMeaning(meaning[:0])
+		hash.Write(meaning)
+	}
+	d.overrides, d.version = indexOverrides(l.linked), short(hash.Sum(nil))
+	match.IndexOf(d).List(l.callKeys)
+	l.warnOfLatePlans()
+	l.warnOfRepeats()
+	return nil, l.warnings.result()
+}
+
+// linker links the overrides of one domain.
+type linker struct {
+	domain   *Domain
+	keys     map[string]keyReading // of all policies
+	linked   []linkedOverride
+	callKeys map[string]bool // the keys of the overrides that name no policy
+	warnings warningList
+}
+
+// target is what the overrides of one form refer to.
+type target struct {
+	policy *Policy      // nil for the whole call
+	keys   []keyReading // for the keys of the form
+	probe  []Entry      // a descriptor that policy matches, and no policy with more specific values
+}
+
+func (l *linker) linkList(list *overrideList) Faults {
+	r := list.faults
+	r.faults = slices.Clone(r.faults)
+	l.warnings.addAll(&list.warnings)
+	targets := make(map[*overrideForm]*target, len(list.forms))
+	for _, form := range list.forms {
+		targets[form] = l.target(&r, form)
+	}
+	var nodes unpacker
+	for i := range list.entries {
+		e := &list.entries[i]
+		t := targets[e.form]
+		if t == nil {
+			continue
+		}
+		o := linkedOverride{overrideEntry: l.respell(e, t), policy: t.policy}
+		if e.limits != "" {
+			o.patches = r.patches(nodes.unpack(e.limits), t.policy)
+		}
+		l.linked = append(l.linked, o)
+	}
+	return r.result()
+}
+
+// target finds the policy and the keys of a form. It returns nil if one does not exist.
+func (l *linker) target(r *reader, form *overrideForm) *target {
+	others := ""
+	if form.uses > 1 {
+		others = fmt.Sprintf(" (also in %d later overrides)", form.uses-1)
+	}
+	t, keys := &target{}, l.keys
+	if id := form.policy; id != nil {
+		if t.policy = l.domain.find(id.text); t.policy == nil {
+			r.fault(id.node(), "no policy of this domain has the endpoint_id %s%s: %s", quote(id.text), others,
+				suggest(id.text, l.domain.endpointIDs()))
+			return nil
+		}
+		keys, t.probe = keysOf(t.policy), t.policy.Pattern.probe()
+	}
+	for _, key := range form.keys {
+		reading, found := keys[key.text]
+		if !found {
+			r.fault(key.node(), "unknown key in when%s: %s", others, suggest(key.text, slices.Sorted(maps.Keys(keys))))
+			return nil
+		}
+		t.keys = append(t.keys, reading)
+		if t.policy == nil {
+			l.callKeys[key.text] = true
+		}
+	}
+	if t.policy == nil {
+		l.warnOfSeparateKeys(form)
+	}
+	return t
+}
+
+func (d *Domain) endpointIDs() []string {
+	ids := make([]string, len(d.policies))
+	for i, p := range d.policies {
+		ids[i] = p.Endpoint.ID
+	}
+	return ids
+}
+
+// patches reads the limits of an override of p.
+func (r *reader) patches(n *yaml.Node, p *Policy) (all []patch) {
+	names := p.Endpoint.LimitNames
+	if p.Running != nil || p.IsRunning() {
+		names = append(slices.Clip(names), running)
+	}
+	m, ok := r.mapping(n, "limits", "{monthly: 1000}")
+	if !ok {
+		return nil
+	}
+	for _, name := range m.names() {
+		switch i := slices.Index(names, name); {
+		case len(names) == 0:
+			r.fault(n, "%s allows every request, so it has no limit to change", p.Endpoint.ID)
+		case i < 0:
+			r.fault(m.fields[name].key, "%s has no limit %s: %s", p.Endpoint.ID, quote(name), suggest(name, names))
+		case i == len(p.Limits) || p.IsRunning():
+			all = append(all, r.patch(m.fields[name].value, limit.Limit{Algorithm: limit.Running}, 0))
+		case p.Limits[i] == limit.None:
+			r.fault(m.fields[name].key, "%s denies every request, and deny always wins: give it a window with limit: 0, "+
+				"longer than a second", p.Endpoint.ID)
+		default:
+			all = append(all, r.patch(m.fields[name].value, p.Limits[i], i))
+		}
+	}
+	return all
+}
+
+// patch reads the new numbers of limit l, which has an index in its policy.
+func (r *reader) patch(n *yaml.Node, l limit.Limit, index int) patch {
+	p, main := patch{index: uint8(index), isSlots: l.Algorithm == limit.Running}, "limit"
+	if l.Algorithm == limit.TokenBucket {
+		main = "rate"
+	}
+	// Every reload reads all limits, and most are one number for a window.
+	isWindow := l.Algorithm == limit.FixedWindow || l.Algorithm == limit.SlidingWindow
+	if size, ok := plainNumber(n); ok && isWindow && size <= limit.MaxCapacity {
+		p.hasSize, p.size = true, size
+		return p
+	}
+	if n.Kind != yaml.MappingNode { // This is the short form.
+		n = &yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{{Kind: yaml.ScalarNode, Value: main}, n}}
+	}
+	m, _ := r.mapping(n, "a limit", "")
+	defer m.done()
+	if len(m.fields) == 0 {
+		m.require(main, "the new number")
+	}
+	switch p.hasSize = m.has(main); l.Algorithm {
+	case limit.TokenBucket:
+		p.rate = quantity(m, main, ParseRate)
+		p.size = m.integer("burst", 1, limit.MaxCapacity, scaledBurst(l, p.rate))
+	case limit.Running:
+		p.size = m.integer(main, 1, limit.MaxRunning, 0)
+	default:
+		p.size = m.integer(main, 0, limit.MaxCapacity, 0)
+		p.zone, p.startDay = m.billingPeriod(l)
+	}
+	return p
+}
+
+// plainNumber reads n if it is only digits, without a leading zero or a tag.
+func plainNumber(n *yaml.Node) (int64, bool) {
+	if n.Style&yaml.TaggedStyle != 0 || !isDigits(n.Value, 18) || n.Value[0] == '0' {
+		return 0, false
+	}
+	number, err := strconv.ParseInt(n.Value, 10, 64)
+	return number, err == nil
+}
+
+// scaledBurst returns the burst that goes with a new rate of a token bucket.
+func scaledBurst(l limit.Limit, rate limit.Rate) int64 {
+	if rate.Period == 0 || l.Tokens() == oneSecondOf(limit.Rate{Micro: l.Refill, Period: l.Period}) {
+		return oneSecondOf(rate)
+	}
+	burst := big.NewRat(l.Capacity, limit.Micro)
+	burst.Mul(burst, big.NewRat(rate.Micro, rate.Period)).Mul(burst, big.NewRat(l.Period, l.Refill))
+	if burst.Cmp(big.NewRat(limit.MaxCapacity, 1)) >= 0 {
+		return limit.MaxCapacity
+	}
+	whole := new(big.Int).Quo(burst.Num(), burst.Denom()).Int64()
+	if burst.IsInt() {
+		return whole
+	}
+	return whole + 1
+}

@@ -1,0 +1,186 @@
+package policy
+
+import (
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/honestlimit/ratelimit/internal/match"
+)
+
+// keyReading is how some policies get the values of a key.
+type keyReading struct {
+	sources []match.Source // distinct; a descriptor that Envoy sends as it is has the empty one
+	// isOnlyDerived is true if all of them have it in per, and sharesMissing if one has if_missing: share there.
+	isOnlyDerived, sharesMissing bool
+}
+
+// keysOf returns the keys of some policies.
+func keysOf(policies ...*Policy) map[string]keyReading {
+	keys := map[string]keyReading{}
+	for _, p := range policies {
+		for _, m := range p.Pattern {
+			k, isKnown := keys[m.key]
+			if source := p.sourceOf(m.key); !slices.Contains(k.sources, source) {
+				k.sources = append(k.sources, source)
+			}
+			k.isOnlyDerived = p.Route != nil && (k.isOnlyDerived || !isKnown)
+			k.sharesMissing = k.sharesMissing || p.sharesMissing(m.key)
+			keys[m.key] = k
+		}
+	}
+	return keys
+}
+
+func (p *Policy) sourceOf(key string) match.Source {
+	if p.Route == nil && key == "remote_address" { // Envoy's action of that name sends the client's address.
+		return match.ClientAddress
+	}
+	if p.Route != nil {
+		if i := slices.IndexFunc(p.Route.Keys, func(k Key) bool { return k.Name == key }); i >= 0 {
+			return match.Source(p.Route.Keys[i].Source)
+		}
+	}
+	return ""
+}
+
+// respell returns e with its values as requests have them, and warns of those that no request has. It returns a copy
+// if anything changes.
+func (l *linker) respell(e *overrideEntry, to *target) *overrideEntry {
+	var added []term
+	for _, t := range e.when {
+		if t.isRange {
+			continue
+		}
+		terms, warning := to.keys[t.key].spell(t)
+		if warning == "" && to.policy != nil {
+			warning = l.unreachable(to, e.form.keys[t.key].text, t, terms)
+		}
+		if warning != "" {
+			l.warnings.add(e.form.file, t.position(), warning)
+		}
+		added = append(added, terms...)
+	}
+	if added == nil {
+		return e
+	}
+	respelled := *e
+	respelled.when = slices.Concat(e.when, added)
+	slices.SortFunc(respelled.when, compareTerms)
+	return &respelled
+}
+
+// spell returns what t has to match besides its text, or a warning.
+func (k keyReading) spell(t term) (terms []term, warning string) {
+	if t.value == "" || t.value == MissingValue {
+		if t.value == MissingValue && k.isOnlyDerived && !k.sharesMissing {
+			return nil, "(missing) is a value only with if_missing: share: add that to the key, or remove the value"
+		}
+		return nil, ""
+	}
+	terms, warning = spellFor(k.sources[0], t)
+	for _, source := range k.sources[1:] {
+		if others, _ := spellFor(source, t); !slices.Equal(terms, others) {
+			return nil, "the policies with this key read it from different sources, and only some have this value: " +
+				"write one override for each policy"
+		}
+	}
+	return terms, warning
+}
+
+func spellFor(source match.Source, t term) (terms []term, warning string) {
+	if source == match.ClientAddress {
+		for _, addresses := range parseAddresses(t.value) {
+			t.value, t.isRange = addresses.String(), true
+			terms = append(terms, t)
+		}
+		if terms == nil {
+			warning = "this value matches no client: want an IP address or a CIDR range like 192.0.2.0/24, " +
+				"without leading zeros"
+		}
+		return terms, warning
+	}
+	if source == match.Host && strings.Contains(t.value, "/") {
+		return nil, "this value matches no host: want a hostname like api.example.com, without scheme and path"
+	}
+	warning = mistypedText(t.value)
+	if canonical := source.Canonical(t.value); canonical != t.value {
+		t.value = canonical
+		terms = []term{t}
+	}
+	return terms, warning
+}
+
+// mistypedText returns a warning if the author of a value probably means something other than its exact text.
+func mistypedText(value string) string {
+	first, _ := utf8.DecodeRuneInString(value)
+	last, _ := utf8.DecodeLastRuneInString(value)
+	isHidden := func(r rune) bool { return r != ' ' && isInvisible(r) }
+	switch {
+	case isInvisible(first) || isInvisible(last) || strings.ContainsFunc(value, isHidden):
+		return "this value has a space at one end or an invisible character, and is compared with it: remove that"
+	case isMistypedAddress(value):
+		return "this value is compared as text, and matches no address: want an IP address or a CIDR range " +
+			"like 192.0.2.0/24, or a list of them in brackets"
+	case strings.Contains(value, ",") && !strings.Contains(value, "="): // The subject of a certificate has both.
+		return "this value is compared as one text, with its commas: for several values, write a list like [a, b]"
+	case strings.Contains(value, "*"):
+		return "the * in this value is compared as text: list the values, or write a policy with a wildcard"
+	default:
+		return ""
+	}
+}
+
+// isMistypedAddress tells whether a value is meant as addresses, for a key that can have any text. One address with a
+// port is not, because such a key may have just that.
+func isMistypedAddress(value string) bool {
+	if strings.Count(value, ".") < 3 && strings.Count(value, ":") < 2 {
+		return false
+	}
+	_, isOneAddress := parseRange(value)
+	return !isOneAddress && parseAddresses(value) != nil
+}
+
+// probe returns a descriptor that p accepts, with a text that no file has in place of each wildcard.
+func (p Pattern) probe() []Entry {
+	const unknown = "\xff"
+	entries := make([]Entry, len(p))
+	for i, m := range p {
+		entries[i] = Entry{Key: m.key, Value: m.text}
+		if m.kind != exactValue {
+			parts := slices.Concat([]string{m.glob.prefix}, m.glob.middle, []string{m.glob.suffix})
+			entries[i].Value = strings.Join(parts, unknown)
+		}
+	}
+	return entries
+}
+
+// unreachable returns a warning if the policy of an override never gets a request with the value of t, or with the
+// other spelling that it has.
+func (l *linker) unreachable(to *target, key string, t term, spellings []term) string {
+	if len(spellings) > 0 {
+		t = spellings[0]
+	}
+	if t.isRange {
+		return ""
+	}
+	p, warning := to.policy, ""
+	for i, m := range p.Pattern {
+		if m.key != key {
+			continue
+		}
+		generic := to.probe[i].Value
+		to.probe[i].Value = t.value
+		active, shadow := l.domain.Select(to.probe)
+		to.probe[i].Value = generic
+		switch {
+		case active == p || shadow == p:
+			return ""
+		case m.Accepts(t.value):
+			warning = "a more specific policy than " + p.Endpoint.ID + " gets the requests with this value: name that one"
+		default:
+			warning = "the descriptor of " + p.Endpoint.ID + " does not accept this value: correct it, or name another policy"
+		}
+	}
+	return warning
+}
