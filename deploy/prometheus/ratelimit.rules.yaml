@@ -141,6 +141,22 @@ groups:
           summary: "{{ $labels.instance }}: the p99 latency of Redis is at least half of the Redis timeout"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#requests-are-decided-without-redis
 
+      # The first part finds a drop in one replica, and the second one that all replicas were restarted with.
+      - alert: RatelimitOverridesDropped
+        expr: |
+          max by (domain) (
+            max_over_time(ratelimit_overrides{state="active"}[1h]) - ratelimit_overrides{state="active"}
+            >= clamp_min(0.05 * max_over_time(ratelimit_overrides{state="active"}[1h]), 10)
+          )
+          or
+          max by (domain) (max_over_time(ratelimit_overrides{state="active"}[1h]))
+          - max by (domain) (ratelimit_overrides{state="active"})
+          >= clamp_min(0.05 * max by (domain) (max_over_time(ratelimit_overrides{state="active"}[1h])), 10)
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.domain }} has lost {{ $value }} active overrides within an hour"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
+
       - alert: RatelimitPoliciesStale
         expr: max by (domain) (ratelimit_policy_stale) == 1
         for: 1m

@@ -392,6 +392,45 @@ tests:
             exp_annotations:
               summary: "a: the p99 latency of Redis is at least half of the Redis timeout"
               runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#requests-are-decided-without-redis
+  - name: overrides vanish in one replica or with a restart, and change in ordinary ways
+    interval: 1m
+    input_series:
+      - series: 'ratelimit_overrides{domain="one",instance="a",state="active"}'
+        values: '2000x10 1800x80'
+      - series: 'ratelimit_overrides{domain="one",instance="b",state="active"}'
+        values: '2000x90'
+      - series: 'ratelimit_overrides{domain="restart",instance="a",state="active"}'
+        values: '1234x10 stale'
+      - series: 'ratelimit_overrides{domain="restart",instance="b",state="active"}'
+        values: '_x11 0x80'
+      - series: 'ratelimit_overrides{domain="churn",instance="a",state="active"}'
+        values: '2000-1x90'
+      - series: 'ratelimit_overrides{domain="churn",instance="a",state="expired"}'
+        values: '500x10 0x80'
+      - series: 'ratelimit_overrides{domain="small",instance="a",state="active"}'
+        values: '9x10 1x80'
+      - series: 'ratelimit_overrides{domain="growth",instance="a",state="active"}'
+        values: '100x10 900x80'
+      - series: 'ratelimit_overrides{domain="growth",instance="b",state="active"}'
+        values: '100x13 900x80'
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: RatelimitOverridesDropped
+        exp_alerts: []
+      - eval_time: 12m
+        alertname: RatelimitOverridesDropped
+        exp_alerts:
+          - exp_labels: {severity: ticket, domain: one}
+            exp_annotations:
+              summary: "one has lost 200 active overrides within an hour"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
+          - exp_labels: {severity: ticket, domain: restart}
+            exp_annotations:
+              summary: "restart has lost 1234 active overrides within an hour"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
+      - eval_time: 80m
+        alertname: RatelimitOverridesDropped
+        exp_alerts: []
   - name: round trips are fast
     interval: 10s
     input_series:

@@ -115,6 +115,9 @@ func (p *Plan) planDenial(c *claim) {
 	c.denial.fix(failure.CauseBlocked)
 }
 
+// IsDenylist tells whether op denies its request because of an override with always: deny, and is no dry run.
+func (op *Operation) IsDenylist() bool { return op.claim != nil && op == op.claim.denial && !op.Shadow }
+
 func (p *Plan) planSlots(c *claim) {
 	switch {
 	case c.takesSlot():

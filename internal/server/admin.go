@@ -121,7 +121,8 @@ type statePage struct {
 	Cluster   *cluster.Stats        `json:"cluster,omitempty"`
 	Memory    *memstore.Stats       `json:"memory,omitempty"`
 
-	Uncharged []telemetry.UnchargedBudget `json:"uncharged_budgets"`
+	Uncharged []telemetry.UnchargedBudget         `json:"uncharged_budgets"`
+	Overrides map[string]telemetry.OverrideCounts `json:"overrides"` // by domain
 }
 
 func (s *Server) statePage(recent telemetry.Recent) statePage {
@@ -140,6 +141,7 @@ func (s *Server) statePage(recent telemetry.Recent) statePage {
 	case s.cfg.Shadow:
 		page.Limits = telemetry.Enforcement{Enforced: "no", Text: DeniesNothing, Why: "The service runs with --shadow."}
 	}
+	page.Overrides = s.overrides.Counts()
 	return page
 }
 

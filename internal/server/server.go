@@ -65,6 +65,7 @@ type Server struct {
 	budgets    *telemetry.Budgets
 	proxies    *proxies.Tracker
 	proxyLog   *telemetry.ProxyLog
+	overrides  *telemetry.Overrides
 	background []func(context.Context) // what runs until the service stops
 
 	grpc   *grpc.Server
@@ -150,7 +151,8 @@ func (s *Server) newExecutor(limiter *emergency.Limiter) (_ evaluator.Executor, 
 		return nil, nil, err
 	}
 	telemetry.WatchLate(s.registry, s.guard.Late)
-	decisions := telemetry.NewDecisions(s.registry, s.log, evaluator.NewRunner(s.guard))
+	s.overrides = telemetry.NewOverrides(s.registry, s.Current)
+	decisions := telemetry.NewDecisions(s.registry, s.log, s.overrides.Counting(evaluator.NewRunner(s.guard)))
 	decisions.Traced = s.traces != nil
 	if s.cfg.Top {
 		s.top = top.New(time.Now())
@@ -178,6 +180,7 @@ func (s *Server) Current() *policy.Set {
 // loadPolicies loads the policies for the first time.
 func (s *Server) loadPolicies(parts []configurable) error {
 	var warned policy.Faults
+	active := &policy.Set{}
 	configure := func() {
 		var endpoints []*limit.Endpoint
 		set := s.policies.Current()
@@ -186,7 +189,7 @@ func (s *Server) loadPolicies(parts []configurable) error {
 				s.log.Warn().Str("warning", w.Error()).Msg("part of the configuration has no effect")
 			}
 		}
-		warned = set.Warnings()
+		warned, active = set.Warnings(), set
 		for _, name := range set.Domains() {
 			for _, p := range set.Domain(name).Policies() {
 				endpoints = append(endpoints, &p.Endpoint)
@@ -198,8 +201,9 @@ func (s *Server) loadPolicies(parts []configurable) error {
 		s.budgets.Configure(set)
 	}
 	reloaded := func(now policy.Status) {
+		before := active
 		configure()
-		s.events.Reloaded(now)
+		s.events.Reloaded(now, before, active)
 		s.proxyLog.Update()
 		s.releaseParserMemory()
 	}
@@ -231,8 +235,8 @@ func (s *Server) loadPolicies(parts []configurable) error {
 	return nil
 }
 
-// releaseParserMemory returns memory to the system after many overrides were read. Their YAML takes ten times as much
-// as they do.
+// releaseParserMemory returns memory to the system after many overrides were read, when their text and their previous
+// version are garbage.
 func (s *Server) releaseParserMemory() {
 	set := s.policies.Current()
 	for _, name := range set.Domains() {
@@ -418,7 +422,8 @@ func (s *Server) announce(grpc, admin net.Addr) {
 	for _, name := range set.Domains() {
 		d := set.Domain(name)
 		policies := d.Policies()
-		s.log.Info().Str("domain", name).Str("version", d.Version()).Int("policies", len(policies)).Msg("enforcing")
+		line := s.log.Info().Str("domain", name).Str("version", d.Version()).Int("policies", len(policies))
+		telemetry.LogOverrides(line, nil, d).Msg("enforcing")
 		for _, p := range policies[:min(len(policies), announcedPolicies-announced)] {
 			announced++
 			text := describe.Policy(p)

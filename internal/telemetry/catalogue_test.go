@@ -104,6 +104,11 @@ func everything(t *testing.T) *prometheus.Registry {
 			Name: "mesh", Version: "1234", Loads: map[policy.Outcome]uint64{policy.Installed: 1},
 		}}}
 	})
+	set, err := policy.Parse("f.yaml", []byte("{domain: mesh, policies: [{endpoint_id: a, per: {h: host}, always: deny}]}"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	telemetry.NewOverrides(reg, func() *policy.Set { return set })
 	telemetry.WatchQuotas(reg, func() rlqs.Stats {
 		return rlqs.Stats{
 			Assigned: []rlqs.Assigned{{}},

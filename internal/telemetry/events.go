@@ -64,8 +64,8 @@ func (e *Events) Sharded() {
 		"which finds all of its masters")
 }
 
-// Reloaded logs what a load of the policy files changed.
-func (e *Events) Reloaded(s policy.Status) {
+// Reloaded logs what a load of the policy files changed, from the policies before it to those that are active now.
+func (e *Events) Reloaded(s policy.Status, before, now *policy.Set) {
 	for fault := range strings.Lines(s.LastError) {
 		e.log.Error().Str("fault", strings.TrimSuffix(fault, "\n")).Msg("policy fault")
 	}
@@ -80,7 +80,8 @@ func (e *Events) Reloaded(s policy.Status) {
 			line, message = e.log.Error(), "policies rejected, the domain has none"
 		case policy.Installed, policy.Removed:
 		}
-		line.Str("domain", d.Name).Stringer("outcome", d.Outcome).Str("version", d.Version).Msg(message)
+		line = line.Str("domain", d.Name).Stringer("outcome", d.Outcome).Str("version", d.Version)
+		LogOverrides(line, before.Domain(d.Name), now.Domain(d.Name)).Msg(message)
 	}
 }
 

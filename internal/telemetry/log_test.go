@@ -123,7 +123,7 @@ func TestEvents_LogsReloads(t *testing.T) {
 			{Name: "mesh", Outcome: policy.Kept, Version: "bb"},
 			{Name: "same", Outcome: policy.Unchanged, Version: "cc"},
 		},
-	})
+	}, &policy.Set{}, &policy.Set{})
 	const reloaded = "policies reloaded"
 	wanted := []map[string]any{
 		{"level": "error", "message": "policy fault", "fault": "mesh.yaml:3:5: rate must be > 0"},

@@ -198,6 +198,13 @@ var (
 			"enforced), or old_outage_rules, derived_descriptors and unverified (notices). /state names them.",
 		"domain", "state")
 
+	overrideCount = gauge("ratelimit_overrides", "Overrides in the active policies, by state (active, expired).",
+		"domain", "state")
+	denylistedTotal = counter("ratelimit_denylisted_total",
+		"Requests that an override with always: deny has denied. They are a part of the decisions with the reason "+
+			"RATE_LIMITED and the cause blocked. Requests that Envoy denies by RLQS are not counted.",
+		"domain")
+
 	logDroppedTotal = counter("ratelimit_log_dropped_total",
 		"Log lines that were lost because whatever reads standard error is too slow or gone.")
 	buildInfo = gauge("ratelimit_build_info", "1. The labels say what was built.", "version", "revision", "go_version")
