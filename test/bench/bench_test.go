@@ -62,6 +62,7 @@ func TestBench_WritesThePage(t *testing.T) {
 		names = append(names, s.name)
 	}
 	b := &bench{root: root, binary: binary, release: binary, rounds: 1, duration: 100 * time.Millisecond}
+	b.mostOverrides = 2000
 	if err := b.measure(t.Context(), names); err != nil {
 		t.Fatal(err)
 	}

@@ -28,6 +28,8 @@ import (
 
 // bench is one run of this program.
 type bench struct {
+	mostOverrides int // 200,000 unless a test sets it
+
 	root     string // of the checkout
 	dir      string // for temporary files
 	binary   string // the ratelimit program
@@ -53,6 +55,7 @@ var sections = []struct {
 	{"outage", (*bench).outage},
 	{"freeze", (*bench).freeze},
 	{"flood", (*bench).flood},
+	{"overrides", (*bench).overrides},
 }
 
 func main() {
