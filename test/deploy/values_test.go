@@ -86,6 +86,11 @@ autoscaling: null
 podLabels: null
 podAnnotations: null
 policyConfigMaps: null
+extraPolicyPaths: null
+extraVolumes: null
+extraVolumeMounts: null
+extraInitContainers: null
+extraContainers: null
 redis: {passwords: mine, podLabels: null, resources: null, sentinelResources: null, storageSize: null}
 `)
 	if diff := cmp.Diff(render(t, "redis: {passwords: mine}"), got); diff != "" {
@@ -96,7 +101,8 @@ redis: {passwords: mine, podLabels: null, resources: null, sentinelResources: nu
 func TestValues_SchemaRejectsInvalidOnes(t *testing.T) {
 	for _, value := range []string{
 		"podLabels.app=other", "redis.storageclass=fast", "http.port=9090", "autoscaling.minReplicas=0",
-		"policyConfigMaps[0].name=team", "imagePullSecrets={registry}",
+		"policyConfigMaps[0].name=team", "imagePullSecrets={registry}", "extraPolicyPaths={overrides}",
+		"extraContainers[0].name=export", "extraVolumeMounts[0].name=overrides",
 	} {
 		cmd := exec.CommandContext(t.Context(), "../../.cache/bin/helm", "template", chart, "--set", value)
 		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "schema") {

@@ -34,6 +34,14 @@ policies: |
 #   policyConfigMaps: [{name: team-a, keys: [policies.yaml]}]
 policyConfigMaps: []
 
+# For policy files that exceed a ConfigMap's 1 MiB: a volume, an init container that fills it and a sidecar that keeps it
+# current. docs/guides/overrides-from-a-database.md has an example. They can mount the chart's own volume, "policies".
+extraPolicyPaths: []                       # files or directories in extraVolumeMounts, loaded in addition to "policies"
+extraVolumes: []
+extraVolumeMounts: []                      # of the service's container
+extraInitContainers: []
+extraContainers: []
+
 # The pods that may call the service, as "from" of a NetworkPolicy. Restrict it to your Envoys: any caller can use up any limit.
 clients: [{namespaceSelector: {}}]
 

@@ -37,6 +37,9 @@ spec:
         whenUnsatisfiable: ScheduleAnyway
         labelSelector: {matchLabels: {app: {{ $name }}}}
       {{- end }}
+      {{- with .Values.extraInitContainers }}
+      initContainers: {{ toJson . }}
+      {{- end }}
       containers:
       - name: ratelimit
         {{- if not .Values.image }}
@@ -49,6 +52,9 @@ spec:
         args:
         - serve
         - --policies=/etc/ratelimit
+        {{- range .Values.extraPolicyPaths }}
+        - {{ printf "--policies=%s" . | quote }}
+        {{- end }}
         - --grpc=:8081
         - --admin=:9090
         {{- if $http.enabled }}
@@ -92,6 +98,12 @@ spec:
         {{- range .Values.secrets }}
         - {name: {{ . }}, mountPath: /secrets/{{ . }}}
         {{- end }}
+        {{- range .Values.extraVolumeMounts }}
+        - {{ toJson . }}
+        {{- end }}
+      {{- range .Values.extraContainers }}
+      - {{ toJson . }}
+      {{- end }}
       volumes:
       {{- if .Values.policyConfigMaps }}
       # File names begin with the ConfigMap's name, because Kubernetes silently keeps only one of two files with the same name.
@@ -120,6 +132,9 @@ spec:
       {{- end }}
       {{- range .Values.secrets }}
       - {name: {{ . }}, secret: {secretName: {{ . }}}}
+      {{- end }}
+      {{- range .Values.extraVolumes }}
+      - {{ toJson . }}
       {{- end }}
 ---
 apiVersion: v1
