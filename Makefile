@@ -135,12 +135,12 @@ $(BIN)/kube-router:
 
 # PEER=/path/to/ratelimit measures envoyproxy/ratelimit in the same rounds, and RELEASE=/path/to/ratelimit an earlier release.
 # BENCH_FLAGS='-only latency' measures less.
-bench: build ## Measure latency, throughput and outages (17 minutes) into docs/performance.md
+bench: build ## Measure latency, throughput and outages (17 minutes) into docs/internals/benchmarks.md
 	scripts/needs.sh redis-server
 	@$(GO) build -o $(BIN)/bench ./test/bench && exec $(BIN)/bench $(BENCH_FLAGS)
 
 # MATRIX_FLAGS='-only sentinel' plays a part of it.
-matrix: build ## Break Redis in every way, alone, under Sentinels and as a Cluster (10 minutes), into docs/failure-matrix.md
+matrix: build ## Break Redis in every way, alone, under Sentinels and as a Cluster (10 minutes), into docs/internals/failure-matrix.md
 	scripts/needs.sh redis-server
 	@$(GO) build -o $(BIN)/matrix ./test/matrix && exec $(BIN)/matrix $(MATRIX_FLAGS)
 

@@ -13,7 +13,7 @@
 --
 -- It moves offset to the next stored state, and sets the variables below.
 --
--- docs/decisions/0005-bucket-cache.md explains the conditions for a prefetch, and why it never allows too much.
+-- docs/internals/decisions.md explains the conditions for a prefetch, and why it never allows too much.
 
 local state -- the new state, as it is stored
 local has_room -- whether the limit allows the request

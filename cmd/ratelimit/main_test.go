@@ -97,10 +97,10 @@ func TestPprof_ServesOnlyProfilesOnItsOwnPort(t *testing.T) {
 	}
 }
 
-var update = flag.Bool("update", false, "write docs/configuration.md anew")
+var update = flag.Bool("update", false, "write docs/reference/flags.md anew")
 
 const (
-	reference      = "../../docs/configuration.md"
+	reference      = "../../docs/reference/flags.md"
 	referenceBegin = "<!-- written by go test ./cmd/ratelimit -run Reference -update -->\n"
 	referenceEnd   = "<!-- end -->\n"
 )

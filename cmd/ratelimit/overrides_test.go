@@ -12,10 +12,10 @@ import (
 	"testing"
 )
 
-// documentedOverrides returns a file with the example of docs/overrides.md, in which nothing expires.
+// documentedOverrides returns a file with the example of docs/reference/overrides.md, in which nothing expires.
 func documentedOverrides(t *testing.T) string {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/overrides.md")
+	page, err := os.ReadFile("../../docs/reference/overrides.md")
 	if err != nil {
 		t.Fatal(err)
 	}

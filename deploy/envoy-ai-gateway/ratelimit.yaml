@@ -20,7 +20,7 @@ spec:
       securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
       containers:
       - name: ratelimit
-        # This image is not published. Replace it with your own: see "Build the image" in the project's README.md.
+        # This image is not published. Replace it with your own: see the project's docs/install/kubernetes.md.
         image: ghcr.io/honestlimit/ratelimit:0.2.0
         env:
         - {name: REDIS_URL, value: "redis.redis-system.svc.cluster.local:6379"}

@@ -1,7 +1,7 @@
 # Values for the Helm chart of Envoy Gateway: it then starts this rate limit service in place of its own.
 global:
   images:
-    # This image is not published. Replace it with your own: see "Build the image" in the project's README.md.
+    # This image is not published. Replace it with your own: see the project's docs/install/kubernetes.md.
     ratelimit: {image: "ghcr.io/honestlimit/ratelimit:0.2.0"}
 config:
   envoyGateway:

@@ -1,5 +1,5 @@
 # Both protocols in one Envoy, for the policies in envoy/policies. PDFTalk uses RLS, one call per request, because pages are its
-# cost. Resumint has a quota, so Envoy decides by itself. docs/quotas.md explains it, and `make run QUOTAS=1` runs it.
+# cost. Resumint has a quota, so Envoy decides by itself. docs/reference/rlqs.md explains it, and `make run QUOTAS=1` runs it.
 admin:
   address: {socket_address: {address: 127.0.0.1, port_value: 9901}}
 static_resources:

@@ -497,7 +497,7 @@ spec:
         labelSelector: {matchLabels: {app: ratelimit}}
       containers:
       - name: ratelimit
-        # This image is not published. Replace it with your own: see "Build the image" in the project's README.md.
+        # This image is not published. Replace it with your own: see the project's docs/install/kubernetes.md.
         image: ghcr.io/honestlimit/ratelimit:0.2.0
         args:
         - serve

@@ -156,7 +156,7 @@ type Snapshot struct {
 // Each change of the state starts a new generation. Results from an older one are ignored.
 //
 // Run notices silence and the end of a quarantine, and must be running. Permits and generations are those of
-// sony/gobreaker; docs/decisions has the reasons for the rest.
+// sony/gobreaker; docs/internals/decisions.md has the reasons for the rest.
 type Breaker struct {
 	cfg  BreakerConfig
 	rand func() float64

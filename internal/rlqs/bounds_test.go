@@ -28,7 +28,7 @@ func (m *mesh) steady(seconds int, rate float64, envoys int, each func(second in
 	return allowed, sent
 }
 
-// The bounds are those of docs/quotas.md. In each phase every Envoy reconnects, a replica restarts and the store fails.
+// The bounds are those of docs/reference/rlqs.md. In each phase every Envoy reconnects, a replica restarts and the store fails.
 func TestServer_HoldsBothBounds(t *testing.T) {
 	limits := []string{
 		"token_bucket: {rate: 10/d, burst: 10}", "sliding_window: {limit: 1000, window: 1d}", "token_bucket: {rate: 10/min, burst: 10}",
@@ -199,7 +199,7 @@ func TestLeases_ServeTenPerDay(t *testing.T) {
 	})
 }
 
-// Random traffic has no guarantee. This logs the figures of docs/quotas.md.
+// Random traffic has no guarantee. This logs the figures of docs/reference/rlqs.md.
 func TestShares_ServeRandomTraffic(t *testing.T) {
 	for _, rate := range []float64{1, 10, 300} {
 		simulate(t, fmt.Sprintf("token_bucket: {rate: %v/s, burst: %v}, fail_mode: fail_closed", rate, max(10, rate)), 2, 10, func(m *mesh) {

@@ -44,7 +44,7 @@ func TestShares_UseTheLimitWithHundredsOfEnvoys(t *testing.T) {
 	}
 }
 
-// The promise of docs/quotas.md holds in every span of time, while load jumps and Envoys change their replica.
+// The promise of docs/reference/rlqs.md holds in every span of time, while load jumps and Envoys change their replica.
 func TestShares_KeepThePromise(t *testing.T) {
 	for seed := range uint64(30) {
 		random := rand.New(rand.NewPCG(seed, 27))

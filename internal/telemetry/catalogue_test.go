@@ -34,10 +34,10 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/rls"
 )
 
-var update = flag.Bool("update", false, "write docs/metrics.md anew")
+var update = flag.Bool("update", false, "write docs/reference/metrics.md anew")
 
 const (
-	page  = "../../docs/metrics.md"
+	page  = "../../docs/reference/metrics.md"
 	begin = "<!-- written by go test ./internal/telemetry -run Catalogue -update -->\n"
 	end   = "<!-- end -->\n"
 )

@@ -19,7 +19,7 @@ var (
 	batchBuckets   = prometheus.ExponentialBuckets(1, 2, 11) // from 1 to 1024
 )
 
-// The metrics, in the order in which docs/metrics.md shows them.
+// The metrics, in the order in which docs/reference/metrics.md shows them.
 var (
 	decisionsTotal = counter("ratelimit_decisions_total",
 		"Requests decided, by the endpoint that decided the outcome, one of the eight reasons, the exact cause, and the "+

@@ -3,7 +3,7 @@ package telemetry
 import "github.com/honestlimit/ratelimit/internal/redis/redisstore"
 
 // Metrics that alerts and dashboards may still know by the names of commit 9bc9875 (1 December 2026). They can go with
-// version 1.0. docs/metrics.md does not list them.
+// version 1.0. docs/reference/metrics.md does not list them.
 var (
 	storeLanes = Metric{
 		Name: "ratelimit_store_lanes", Kind: Gauge, Help: "Deprecated: use ratelimit_store_connections.",

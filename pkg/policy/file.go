@@ -70,7 +70,7 @@ func readDocument(from origin, root *yaml.Node, list *overrideList) document {
 	return d
 }
 
-// policy reads one policy. To add a field to policies, see docs/architecture.md. A field that is read here is no
+// policy reads one policy. To add a field to policies, see docs/internals/architecture.md. A field that is read here is no
 // unknown one, and what a Policy says is part of its version.
 func (r *reader) policy(n *yaml.Node, domain string) *Policy {
 	m, ok := r.mapping(n, "a policy", "{endpoint_id: ..., descriptor: [...], token_bucket: {...}, fail_mode: ...}")

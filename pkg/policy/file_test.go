@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -522,39 +523,37 @@ func TestFaults_Unwrap(t *testing.T) {
 
 // The examples that people copy from must be right.
 func TestDocumentation_examples(t *testing.T) {
-	examples := strings.Split(documentation(t), "```yaml\n")[1:]
-	for _, example := range examples {
-		if example, _, _ = strings.Cut(example, "```"); !strings.HasPrefix(example, "rate_limits:") { // which is Envoy's
-			parse(t, example)
+	pages, _ := filepath.Glob("../../docs/*/*.md")
+	top, _ := filepath.Glob("../../docs/*.md")
+	found := 0
+	for _, page := range slices.Concat(pages, top, []string{"../../README.md"}) {
+		content, err := os.ReadFile(page)
+		must(t, err)
+		for _, example := range strings.Split(string(content), "```yaml\ndomain: ")[1:] {
+			example, _, _ = strings.Cut(example, "```")
+			parse(t, "domain: "+example)
+			found++
 		}
 	}
-	if len(examples) < 4 {
-		t.Errorf("docs/policies.md has %d examples, want at least 4", len(examples))
+	if found < 4 {
+		t.Errorf("the docs have %d examples, want at least 4", found)
 	}
 }
 
-// The keys that it shows are those that the example gives.
+// The keys that the page shows are those that its example gives.
 func TestDocumentation_keysOfTheShardedExample(t *testing.T) {
-	_, example, _ := strings.Cut(documentation(t), "```yaml\ndomain: api\n")
+	content, err := os.ReadFile("../../docs/operate/redis.md")
+	must(t, err)
+	_, example, _ := strings.Cut(string(content), "```yaml\ndomain: api\n")
 	example, _, _ = strings.Cut(example, "```")
 	d := parse(t, "domain: api\n"+example).Domain("api")
-	for _, asked := range [][]policy.Entry{descriptor("tenant", "acme"), descriptor("tenant", "acme", "path", "/a")} {
-		var entries []string
-		for _, e := range asked {
-			entries = append(entries, "`"+e.Key+"="+e.Value+"`")
-		}
-		row := "| " + strings.Join(entries, ", ") + " | `" + d.Match(asked).BucketKey(asked) + "` |\n"
-		if !strings.Contains(documentation(t), row) {
-			t.Errorf("docs/policies.md does not have the row %s", row)
+	for _, asked := range [][]policy.Entry{
+		descriptor("endpoint_id", "total", "tenant", "acme"), descriptor("endpoint_id", "user", "tenant", "acme", "user", "ann"),
+	} {
+		if key := "`" + d.Match(asked).BucketKey(asked) + "`"; !strings.Contains(string(content), key) {
+			t.Errorf("docs/operate/redis.md does not have the key %s", key)
 		}
 	}
-}
-
-func documentation(t *testing.T) string {
-	t.Helper()
-	content, err := os.ReadFile("../../docs/policies.md")
-	must(t, err)
-	return string(content)
 }
 
 func TestPolicy_fields(t *testing.T) {

@@ -136,7 +136,7 @@ func wild(pattern, s string) bool {
 	}
 }
 
-// compare orders patterns with the same keys by the rules, as docs/policies.md states them.
+// compare orders patterns with the same keys by the rules, as docs/reference/policy.md states them.
 func (r reference) compare(o reference) int {
 	for i := range r.entries {
 		a, b := r.entries[i].Value, o.entries[i].Value

@@ -16,7 +16,7 @@
 //	source.go     finds the files, and reads them again when they change
 //	held.go       which domains a load with errors must not change
 //
-// docs/policies.md describes the files for those who write them.
+// docs/reference/policy.md describes the files for those who write them.
 package policy
 
 import (

@@ -79,7 +79,7 @@ type Loaded struct {
 	places *places // nil unless the format is Own
 }
 
-// Own is the format of docs/policies.md.
+// Own is the format of docs/reference/policy.md.
 var Own Format = ownFormat{}
 
 type ownFormat struct {

@@ -15,7 +15,7 @@ import (
 const module = "github.com/honestlimit/ratelimit/"
 
 // allowedImports lists which packages of this module each package may import. A new package has to be added here and to
-// docs/architecture.md.
+// docs/internals/architecture.md.
 var allowedImports = map[string][]string{
 	"cmd/ratelimit": {
 		"internal/dropin", "internal/evaluator", "internal/failure", "internal/match", "internal/redis/redisconn",
@@ -154,7 +154,7 @@ func TestPackages_ImportOnlyWhatTheyMay(t *testing.T) {
 	for _, p := range product(t) {
 		allowed, known := allowedImports[p.ImportPath]
 		if !known {
-			t.Errorf("%s is not listed: add it to allowedImports and to docs/architecture.md", p.ImportPath)
+			t.Errorf("%s is not listed: add it to allowedImports and to docs/internals/architecture.md", p.ImportPath)
 			continue
 		}
 		for _, imported := range p.Imports {

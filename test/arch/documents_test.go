@@ -46,7 +46,7 @@ func TestDocuments_LinksLeadSomewhere(t *testing.T) {
 
 // Files, make targets and metrics that a document names exist.
 func TestDocuments_NameWhatExists(t *testing.T) {
-	makefile, metrics := read(t, root+"Makefile"), read(t, root+"docs/metrics.md")+read(t, root+"docs/envoyproxy-ratelimit.md")
+	makefile, metrics := read(t, root+"Makefile"), read(t, root+"docs/reference/metrics.md")+read(t, root+"docs/reference/drop-in.md")
 	for path, text := range documents(t) {
 		if filepath.Base(path) == "CHANGELOG.md" {
 			continue // It also tells of what there was.
@@ -104,4 +104,27 @@ func anchors(text string) map[string]bool {
 		names[strings.ReplaceAll(dropped.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-")] = true
 	}
 	return names
+}
+
+func TestChangelog_HasASectionForEachReleasedCommit(t *testing.T) {
+	changelog := read(t, root+"CHANGELOG.md")
+	for _, commit := range regexp.MustCompile(`(?m)^[0-9a-f]{7}`).FindAllString(read(t, root+"test/upgrade/released.txt"), -1) {
+		if !regexp.MustCompile(`\n## \[\d+\.\d+\.\d+\] - [\d-]+\n\nCommit ` + commit).MatchString(changelog) {
+			t.Errorf("CHANGELOG.md has no version that begins with \"Commit %s\"", commit)
+		}
+	}
+}
+
+// Released binaries, alert rules and dashboards have these links.
+func TestDocuments_PrintedLinksKeepWorking(t *testing.T) {
+	for _, page := range []string{"alerts", "redis-down", "lint", "preflight", "envoyproxy-ratelimit"} {
+		read(t, root+"docs/"+page+".md")
+	}
+	for _, anchor := range []string{
+		"the-service-does-not-answer", "requests-are-decided-without-redis", "the-next-failure-would-hurt", "limits-are-not-what-you-want",
+	} {
+		if !strings.Contains(read(t, root+"docs/alerts.md"), `<a id="`+anchor+`">`) {
+			t.Errorf("docs/alerts.md has lost the anchor %s", anchor)
+		}
+	}
 }

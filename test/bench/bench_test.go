@@ -41,11 +41,11 @@ func TestRows_TableShowsMedians(t *testing.T) {
 // Every section runs against real programs, and finds its place in the page.
 func TestBench_WritesThePage(t *testing.T) {
 	root := t.TempDir()
-	if err := os.Mkdir(filepath.Join(root, "docs"), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Join(root, "docs", "internals"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	page := filepath.Join(root, "docs", "performance.md")
-	text, err := os.ReadFile("../../docs/performance.md")
+	page := filepath.Join(root, "docs", "internals", "benchmarks.md")
+	text, err := os.ReadFile("../../docs/internals/benchmarks.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -74,7 +74,7 @@ func TestBench_WritesThePage(t *testing.T) {
 	if strings.Contains(string(text), "nothing\n") || slices.ContainsFunc(rows, isMissing) {
 		t.Errorf("the page is\n%s", text)
 	}
-	if _, err := os.Stat(filepath.Join(root, "docs", "outage.png")); err != nil {
+	if _, err := os.Stat(filepath.Join(root, "docs", "internals", "outage.png")); err != nil {
 		t.Error(err)
 	}
 }

@@ -232,7 +232,7 @@ func (b *bench) outageRun(ctx context.Context, k kind, harm func(*lab.Node) erro
 	return b.run(ctx, s, load.Config{Keys: manyKeys, Timeout: 50 * time.Millisecond})
 }
 
-// picture draws docs/outage.png, the first thing that readers of README see: how long requests wait while Redis stands
+// picture draws docs/internals/outage.png, the first thing that readers of README see: how long requests wait while Redis stands
 // still for five seconds.
 func (b *bench) picture(ctx context.Context, kinds []kind) error {
 	const step = 100 * time.Millisecond // a point is the longest wait of the requests that arrived in it
@@ -268,7 +268,7 @@ func (b *bench) picture(ctx context.Context, kinds []kind) error {
 			return err
 		}
 	}
-	return pages.WritePlot(filepath.Join(b.root, "docs", "outage.png"), 16, 6, p)
+	return pages.WritePlot(filepath.Join(b.root, "docs", "internals", "outage.png"), 16, 6, p)
 }
 
 // freeze stops Redis for 100 ms under a steady load. While Redis will sleep for longer than the budget of 20 ms, no

@@ -1,5 +1,5 @@
 // Command bench measures what users and operators of the service feel: latency and throughput through Envoy, the cost
-// of a decision, and an outage of Redis. It writes the tables and pictures of docs/performance.md.
+// of a decision, and an outage of Redis. It writes the tables and pictures of docs/internals/benchmarks.md.
 //
 //	bench [-only envoy,outage] [-rounds 5] [-duration 2s]
 //	bench constant ADDR    answers every request with a constant; the other services are compared with this one
@@ -39,7 +39,7 @@ type bench struct {
 	release  string        // the binary of an earlier release, or empty
 }
 
-// sections are the parts of docs/performance.md that are measured. Each returns its text.
+// sections are the parts of docs/internals/benchmarks.md that are measured. Each returns its text.
 var sections = []struct {
 	name    string
 	measure func(*bench, context.Context) (string, error)
@@ -123,7 +123,7 @@ func (b *bench) measure(ctx context.Context, asked []string) (err error) {
 		text = fmt.Sprintf("%s\n*%s; %d rounds of %v; %s.*\n", text, machine(), b.rounds, b.duration,
 			time.Now().Format(time.DateOnly))
 		fmt.Println(text)
-		if err := replaceBlock(filepath.Join(b.root, "docs", "performance.md"), s.name, text); err != nil {
+		if err := replaceBlock(filepath.Join(b.root, "docs", "internals", "benchmarks.md"), s.name, text); err != nil {
 			return err
 		}
 	}

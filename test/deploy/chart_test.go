@@ -120,7 +120,7 @@ monitoring: {enabled: true, labels: {release: kube-prometheus-stack}}
 	}
 }
 
-// The manifests for those without Helm are the chart's, but for the passwords: README has commands that make them.
+// The manifests for those without Helm are the chart's, but for the passwords: the guide has commands that make them.
 func TestManifests(t *testing.T) {
 	const dir = "../../deploy/kubernetes/"
 	rendered := helm(t, "template", "ratelimit", chart, "--namespace", "ratelimit", "--set", "redis.passwords=ratelimit-redis")
@@ -137,13 +137,13 @@ func TestManifests(t *testing.T) {
 	if diff := cmp.Diff(rendered, string(manifests)); diff != "" {
 		t.Errorf("run go test ./test/deploy -run Manifests -update (-chart +manifests):\n%s", diff)
 	}
-	readme, err := os.ReadFile(dir + "README.md")
+	guide, err := os.ReadFile("../../docs/install/kubernetes.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for name := range maps.Keys(get[*corev1.Secret](render(t, ""), "ratelimit-redis").Data) {
-		if !strings.Contains(string(readme), " "+strings.TrimSuffix(name, "_PASSWORD")) {
-			t.Errorf("README does not make %s", name)
+		if !strings.Contains(string(guide), " "+strings.TrimSuffix(name, "_PASSWORD")) {
+			t.Errorf("the guide does not make %s", name)
 		}
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/tools/drill/page"
 )
 
-// Bounds that hold on a machine that is busy with other things. The goals are those of docs/drills.md.
+// Bounds that hold on a machine that is busy with other things. The goals are those of docs/operate/drills.md.
 const (
 	margin       = 200 * time.Millisecond
 	decideWithin = 1500 * time.Millisecond

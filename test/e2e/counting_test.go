@@ -95,7 +95,7 @@ func countingCases() []countingCase {
 	}
 }
 
-// Combinations of features count as docs/policies.md says, and ratelimit lint warns of exactly those that miscount. One
+// Combinations of features count as docs/reference/policy.md says, and ratelimit lint warns of exactly those that miscount. One
 // Envoy has a listener for each case.
 func TestCounting(t *testing.T) {
 	cases := countingCases()
@@ -146,7 +146,7 @@ func (c countingCase) text(t *testing.T) string {
 	for i, fields := range c.policies {
 		fmt.Fprintf(&b, "- {endpoint_id: %[1]c, descriptor: [{key: generic_key, value: %[1]c}], fail_mode: fail_closed, %[2]s}\n", 'a'+i, fields)
 	}
-	head, rest, _ := strings.Cut(readmeBlocks(t)[1], "rate_limits:")
+	head, rest, _ := strings.Cut(readExample(t, "minimal-envoy"), "rate_limits:")
 	_, tail, _ := strings.Cut(rest, lastLine)
 	fmt.Fprintf(&b, "%srate_limits: [{%s}, {%s}]\n%s", head, strings.Join(c.sends, "}, {"), onDone("end", ""), tail)
 	return b.String()

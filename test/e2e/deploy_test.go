@@ -18,7 +18,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 )
 
-// Each directory of deploy/ that connects an Envoy does what its README says, with the policies of the Helm chart
+// Each directory of deploy/ that connects an Envoy does what its guide says, with the policies of the Helm chart
 // unless it has its own.
 func TestDeploy(t *testing.T) {
 	var chart struct{ Policies string }
@@ -43,8 +43,8 @@ func TestDeploy(t *testing.T) {
 			redis := lab.NewServer(t, lab.Config{})
 			e := runEnvoy(t, c.policies, c.config, "--redis", redis.URL())
 			e.awaitStatus(t, "acme", http.StatusOK)
-			if name == "envoy" || name == "istio" {
-				e.awaitGuideOutput(t, name)
+			if page := map[string]string{"envoy": "kubernetes", "istio": "istio"}[name]; page != "" {
+				e.awaitGuideOutput(t, page)
 			}
 			e.awaitStatus(t, "acme", http.StatusTooManyRequests)
 			e.awaitStatus(t, "", http.StatusOK)
@@ -80,15 +80,10 @@ func (r *running) awaitStatus(t *testing.T, tenant string, status int) {
 	})
 }
 
-// awaitGuideOutput waits until the first request of a new tenant gets the output that the guide for a directory of
-// deploy/ shows.
-func (r *running) awaitGuideOutput(t *testing.T, dir string) {
+// awaitGuideOutput waits until the first request of a new tenant gets the output that a page in docs/install shows.
+func (r *running) awaitGuideOutput(t *testing.T, page string) {
 	t.Helper()
-	path := "deploy/" + dir + "/README.md"
-	if dir == "istio" {
-		path = "docs/install/istio.md"
-	}
-	guide, err := os.ReadFile("../../" + path)
+	guide, err := os.ReadFile("../../docs/install/" + page + ".md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -23,7 +23,7 @@ import (
 )
 
 // mistake is an Envoy configuration that ratelimit lint has a finding about, and the same with the remedy. Both are the
-// example of README, with edits.
+// example envoy/examples/minimal-envoy.yaml, with edits.
 type mistake struct {
 	check, name string
 	// service is what Envoy asks; the default is one that works.
@@ -56,7 +56,7 @@ policies:
 - {endpoint_id: pdftalk.ingest, descriptor: [{key: endpoint_id, value: pdftalk.ingest}, {key: remote_address}], always: deny}
 `
 
-// Pieces of README's configuration, and what replaces them.
+// Pieces of that configuration, and what replaces them.
 const (
 	inFront     = "          http_filters:\n"
 	behind      = "          - name: envoy.filters.http.router\n"
@@ -300,7 +300,7 @@ func bypasses() []mistake {
 // listener for each configuration.
 func TestLint_FindingsAreTrue(t *testing.T) {
 	trial := &lintTrial{
-		text:     countedAreDenied + strings.Replace(readmeBlocks(t)[1], "timeout: 0.05s", "timeout: "+longTimeout, 1),
+		text:     countedAreDenied + strings.Replace(readExample(t, "minimal-envoy"), "timeout: 0.05s", "timeout: "+longTimeout, 1),
 		policies: t.TempDir(), backend: listen(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})),
 	}
 	all := mistakes(regexp.MustCompile(`(?s)          - name: envoy\.filters\.http\.ratelimit\n.*?remote_address: {}\n`).FindString(trial.text))
@@ -479,7 +479,7 @@ func TestLint_UnknownFieldsAreRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, config, _ := strings.Cut(readmeBlocks(t)[1], "static_resources:")
+	_, config, _ := strings.Cut(readExample(t, "minimal-envoy"), "static_resources:")
 	config = "static_resources:" + config
 	const key = "{descriptor_key: endpoint_id, descriptor_value: pdftalk.ingest}\n"
 	for _, c := range []struct {

@@ -5,7 +5,6 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -23,15 +22,15 @@ type ask struct {
 	ended     bool // all that stay end first
 }
 
-// examples are the sections of docs/policies.md, with requests that show the behavior. The limits are lowered first.
+// examples are the files in envoy/examples, with requests that show the behavior. The limits are lowered first.
 var examples = map[string]struct {
 	lower []string // pairs: text of the policy, and what replaces it
 	asks  []ask
 }{
-	"Multiple limits per key": {[]string{"rate: 10/s", "rate: 2/h, burst: 2", "limit: 1000", "limit: 3"}, []ask{
+	"multiple-limits": {[]string{"rate: 10/s", "rate: 2/h, burst: 2", "limit: 1000", "limit: 3"}, []ask{
 		{key: "a", want: 200}, {key: "a", want: 200}, {key: "a", want: 429}, {key: "b", want: 200},
 	}},
-	"LLM token budgets": {[]string{"limit: 2000000, window: 1d", "limit: 21, window: 366d"}, []ask{
+	"usage-report": {[]string{"limit: 2000000, window: 1d", "limit: 21, window: 366d"}, []ask{
 		{key: "a", headers: "x-used-tokens: 10", want: 200},
 		{key: "a", headers: "x-used-tokens: 10", want: 200},
 		{key: "a", headers: "x-used-tokens: 10", want: 200},
@@ -39,15 +38,15 @@ var examples = map[string]struct {
 		{key: "b", headers: "x-used-tokens: 1000000", want: 200},
 		{key: "b", headers: "x-used-tokens: 10", want: 429},
 	}},
-	"Refunds": {[]string{"limit: 1000", "limit: 10"}, []ask{
+	"refund": {[]string{"limit: 1000", "limit: 10"}, []ask{
 		{key: "a", headers: "x-pages: 8\nx-unread-pages: 5", want: 200},
 		{key: "a", headers: "x-pages: 7\nx-unread-pages: 0", want: 200},
 		{key: "a", headers: "x-pages: 1\nx-unread-pages: 0", want: 429},
 	}},
-	"Shadow mode": {[]string{"limit: 100", "limit: 1"}, []ask{
+	"shadow": {[]string{"limit: 100", "limit: 1"}, []ask{
 		{key: "a", want: 200}, {key: "a", want: 200}, {key: "a", want: 200},
 	}},
-	"Exemptions": {[]string{"limit: 100", "limit: 1"}, []ask{
+	"exemption": {[]string{"limit: 100", "limit: 1"}, []ask{
 		{key: "a", want: 200},
 		{key: "a", want: 429},
 		{path: "/healthz", key: "a", want: 200},
@@ -55,7 +54,7 @@ var examples = map[string]struct {
 		{path: "/healthz", want: 200},
 		{key: "a", want: 429},
 	}},
-	"Quota mode": {[]string{"limit: 1000", "limit: 1", "limit: 5000", "limit: 3"}, []ask{
+	"quota-mode": {[]string{"limit: 1000", "limit: 1", "limit: 5000", "limit: 3"}, []ask{
 		{key: "a", headers: "x-partner: p", want: 200},
 		{key: "a", headers: "x-partner: p", want: 200},
 		{key: "a", headers: "x-partner: p", want: 200},
@@ -63,7 +62,7 @@ var examples = map[string]struct {
 		{key: "b", headers: "x-partner: p", want: 200},
 		{key: "b", headers: "x-partner: p", want: 429},
 	}},
-	"Concurrency limits": {nil, []ask{
+	"concurrency": {nil, []ask{
 		{key: "a", stays: true, want: 200},
 		{key: "a", stays: true, want: 200},
 		{key: "a", stays: true, want: 200},
@@ -72,35 +71,36 @@ var examples = map[string]struct {
 		{key: "a", want: 429},
 		{key: "a", ended: true, want: 200},
 	}},
-	"Blocking a client": {nil, []ask{{key: "a", want: 200}, {key: "acme", want: 429}, {key: "a", want: 200}}},
+	"block": {nil, []ask{{key: "a", want: 200}, {key: "acme", want: 429}, {key: "a", want: 200}}},
 }
 
-// Every example of docs/policies.md that has an Envoy configuration does what the page says.
+// Every example with a policy and its rate_limits does what its comment says.
 func TestPolicies_Examples(t *testing.T) {
-	page, err := os.ReadFile("../../docs/policies.md")
+	files, err := filepath.Glob("../../envoy/examples/*.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
 	redis := lab.NewServer(t, lab.Config{})
-	example := regexp.MustCompile("(?s)^([^\n]+)\n.*?```yaml\n(domain: .*?)```\n\n```yaml\n(rate_limits:.*?)```")
+	example := regexp.MustCompile("(?s)\n(domain: .*)---\n(rate_limits:.*)")
 	found := 0
-	for section := range strings.SplitSeq(string(page), "\n## ") {
-		parts := example.FindStringSubmatch(section)
+	for _, file := range files {
+		name := strings.TrimSuffix(filepath.Base(file), ".yaml")
+		parts := example.FindStringSubmatch(readExample(t, name))
 		if parts == nil {
 			continue
 		}
 		found++
-		t.Run(parts[1], func(t *testing.T) {
-			q, known := examples[parts[1]]
+		t.Run(name, func(t *testing.T) {
+			q, known := examples[name]
 			if !known {
 				t.Fatal("this example is not tried")
 			}
 			for i := 0; i < len(q.lower); i += 2 {
-				if !strings.Contains(parts[2], q.lower[i]) {
+				if !strings.Contains(parts[1], q.lower[i]) {
 					t.Fatalf("the policy does not say %q", q.lower[i])
 				}
 			}
-			e := runExample(t, strings.NewReplacer(q.lower...).Replace(parts[2]), parts[3], "--redis", redis.URL(),
+			e := runExample(t, strings.NewReplacer(q.lower...).Replace(parts[1]), parts[2], "--redis", redis.URL(),
 				"--redis-key-prefix", fmt.Sprint("example-", found, ":"), "--budget", "45ms")
 			for i, a := range q.asks {
 				if got := e.get(t, a); got != a.want {
@@ -111,7 +111,7 @@ func TestPolicies_Examples(t *testing.T) {
 		})
 	}
 	if found != len(examples) {
-		t.Errorf("the page has %d examples, want %d", found, len(examples))
+		t.Errorf("there are %d examples, want %d", found, len(examples))
 	}
 }
 
@@ -189,11 +189,11 @@ func (r *running) metrics(t *testing.T) counts {
 	return now
 }
 
-// runExample starts the service with these policies, and the Envoy of README with these rate_limits, or with its own if
+// runExample starts the service with these policies, and the minimal Envoy with these rate_limits, or with its own if
 // there are none.
 func runExample(t *testing.T, policies, rateLimits string, flags ...string) *running {
 	t.Helper()
-	config := readmeBlocks(t)[1]
+	config := readExample(t, "minimal-envoy")
 	if rateLimits != "" {
 		const indent = "              "
 		own := regexp.MustCompile("(?s)" + indent + "rate_limits:.*?\n(          - name)")

@@ -28,25 +28,29 @@ func codeBlocks(t *testing.T, page, language string) (blocks []string) {
 	return blocks
 }
 
-// readmeBlocks returns the minimal hand-written policy and Envoy configuration.
-func readmeBlocks(t *testing.T) [2]string {
+// readExample returns a file of envoy/examples.
+func readExample(t *testing.T, name string) string {
 	t.Helper()
-	return [2]string(codeBlocks(t, "docs/envoy-by-hand.md", "yaml"))
+	text, err := os.ReadFile("../../envoy/examples/" + name + ".yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
 }
 
 // The commands of README and "Getting started" print what the guide shows. Only ports and timeouts differ.
-// test/kubernetes runs README's commands for the image and the chart.
 func TestReadme_FirstLimit(t *testing.T) {
 	const page = "docs/getting-started.md"
 	readme, guide := codeBlocks(t, "README.md", "sh"), codeBlocks(t, page, "sh")
 	servers := strings.Split(guide[1], "\n")
-	for name, serve := range map[string]string{"GettingStarted": servers[1], "README": readme[2]} {
+	readmeGenerate, readmeServe, _ := strings.Cut(readme[0], "\n")
+	for name, serve := range map[string]string{"GettingStarted": servers[1], "README": readmeServe} {
 		t.Run(name, func(t *testing.T) {
 			sh := newGuideShell(t)
 			sh.run(t, "mkdir policies")
 			writeFile(t, filepath.Join(sh.dir, "policies/first.yaml"), codeBlocks(t, "README.md", "yaml")[0])
 			writeFile(t, filepath.Join(sh.dir, "envoy.yaml"), sh.ports.Replace(codeBlocks(t, page, "yaml")[0]))
-			sh.run(t, readme[0]+guide[0])
+			sh.run(t, readmeGenerate+"\n"+guide[0])
 			sh.run(t, "sed -i 's/timeout: 0.05s/timeout: "+longTimeout+"/' envoy.limited.yaml")
 			sh.env = append(sh.env, "RATELIMIT_BUDGET=300ms")
 
@@ -58,6 +62,9 @@ func TestReadme_FirstLimit(t *testing.T) {
 			if diff := cmp.Diff(codeBlocks(t, page, "text")[0], sh.run(t, guide[2])); diff != "" {
 				t.Errorf("output (-documented +got):\n%s", diff)
 			}
+			edit, _, _ := strings.Cut(guide[3], " && sleep")
+			sh.run(t, edit)
+			lab.Eventually(t, "the edit", func() bool { return sh.run(t, guide[2]) == strings.Repeat("200\n", 6) })
 			if err := service.Stop(); err != nil {
 				t.Fatal(err)
 			}
@@ -148,7 +155,7 @@ func (s *guideShell) start(t *testing.T, command, url string) *lab.Process {
 }
 
 func TestReadme_FirstLimitByHand(t *testing.T) {
-	checkFirstLimit(t, readmeBlocks(t)[0], readmeBlocks(t)[1])
+	checkFirstLimit(t, readExample(t, "minimal-policy"), readExample(t, "minimal-envoy"))
 }
 
 func checkFirstLimit(t *testing.T, policy, config string) {

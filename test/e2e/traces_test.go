@@ -110,7 +110,7 @@ func attributes(list []*commonpb.KeyValue) map[string]string {
 	return all
 }
 
-// withTracing has the Envoy of README send its spans to the collector.
+// withTracing has the minimal Envoy send its spans to the collector.
 func (c *collector) withTracing(config string) string {
 	return strings.NewReplacer("          stat_prefix: edge\n", `          stat_prefix: edge
           tracing:
@@ -129,7 +129,8 @@ func (c *collector) withTracing(config string) string {
 
 // The spans of Envoy and of the service are one trace. They tell how a request was decided, and not whose it was.
 func TestTraces(t *testing.T) {
-	c, redis, readme := newCollector(t), lab.NewServer(t, lab.Config{}), readmeBlocks(t)
+	c, redis := newCollector(t), lab.NewServer(t, lab.Config{})
+	policy, config := readExample(t, "minimal-policy"), readExample(t, "minimal-envoy")
 	for _, protocol := range []string{"grpc", "http/protobuf", "off"} {
 		t.Run(protocol, func(t *testing.T) {
 			t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", c.url)
@@ -138,7 +139,7 @@ func TestTraces(t *testing.T) {
 				t.Setenv("OTEL_TRACES_EXPORTER", "otlp")
 				t.Setenv("OTEL_EXPORTER_OTLP_PROTOCOL", protocol)
 			}
-			e := runEnvoy(t, readme[0], c.withTracing(readme[1]), "--redis", redis.URL(), "--redis-key-prefix", protocol, "--budget", "45ms")
+			e := runEnvoy(t, policy, c.withTracing(config), "--redis", redis.URL(), "--redis-key-prefix", protocol, "--budget", "45ms")
 			trace := strings.Repeat(protocol[:1], 16)
 			const client = "b7ad6b7169203331"
 			e.get(t, ask{want: 200, headers: "traceparent: 00-" + hex.EncodeToString([]byte(trace)) + "-" + client + "-01\ntracestate: name=alice\nbaggage: name=alice"})
@@ -187,11 +188,11 @@ func TestTraces(t *testing.T) {
 
 // With Envoy's tracer for Zipkin, the spans of the service are in the trace of the request, if Envoy samples that.
 func TestTraces_Zipkin(t *testing.T) {
-	c, readme := newCollector(t), readmeBlocks(t)
+	c, policy, config := newCollector(t), readExample(t, "minimal-policy"), readExample(t, "minimal-envoy")
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", c.url)
 	t.Setenv("OTEL_BSP_SCHEDULE_DELAY", "20")
 	t.Setenv("OTEL_TRACES_EXPORTER", "otlp")
-	e := runEnvoy(t, readme[0], strings.Replace(readme[1], "          stat_prefix: edge\n", `          stat_prefix: edge
+	e := runEnvoy(t, policy, strings.Replace(config, "          stat_prefix: edge\n", `          stat_prefix: edge
           tracing:
             provider:
               name: envoy.tracers.zipkin
@@ -240,8 +241,8 @@ func TestTraces_OfATimeout(t *testing.T) {
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", c.url)
 	t.Setenv("OTEL_TRACES_EXPORTER", "otlp")
 	t.Setenv("OTEL_BSP_SCHEDULE_DELAY", "20")
-	config := strings.Replace(readmeBlocks(t)[1], "timeout: 0.05s", "timeout: 10s", 1) // Envoy must not give up first.
-	e := runEnvoy(t, readmeBlocks(t)[0], config, "--redis", redis.URL(), "--budget", "45ms")
+	config := strings.Replace(readExample(t, "minimal-envoy"), "timeout: 0.05s", "timeout: 10s", 1) // Envoy must not give up first.
+	e := runEnvoy(t, readExample(t, "minimal-policy"), config, "--redis", redis.URL(), "--budget", "45ms")
 	e.get(t, ask{})
 	redis.Freeze()
 	e.get(t, ask{})

@@ -37,7 +37,7 @@ func TestKubernetes(t *testing.T) {
 
 func chart(t *testing.T) {
 	s := &site{namespace: "ratelimit"}
-	install := documented(t, "README.md", "helm install") + values
+	install := documented(t, "docs/install/kubernetes.md", "helm install") + values
 	s.scene(t, "Install", nil, func(t *testing.T) {
 		s.run(t, install)
 		s.startEnvoy(t)
@@ -65,7 +65,7 @@ func chart(t *testing.T) {
 		s.run(t, remedy+"\n"+install+" --dry-run=server")
 	})
 	s.scene(t, "WithoutHelm", nil, func(t *testing.T) {
-		s.run(t, "kubectl delete namespace $NS\n"+documented(t, "deploy/kubernetes/README.md", "kubectl apply"))
+		s.run(t, "kubectl delete namespace $NS\n"+documented(t, "docs/install/kubernetes.md", "kubectl apply"))
 		s.startEnvoy(t)
 		s.awaitRefusal(t)
 		s.run(t, "kubectl delete namespace $NS --wait=false")

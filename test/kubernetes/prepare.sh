@@ -68,7 +68,7 @@ standin pause test.invalid/pause:1 '["sleep", "1000000"]'
 standin redis docker.io/library/redis:8-alpine '[]' "$cache"/conda/bin/redis-{server,cli}
 standin envoy test.invalid/envoy:1 '["envoy-gateway"]' "$envoy" .cache/bin/envoy-gateway
 
-# README's commands build the service's image. Here buildah stands in for Docker, and the nodes import the image instead of
+# The guide's commands build the service's image. Here buildah stands in for Docker, and the nodes import the image instead of
 # pulling it from a registry.
 docker() {
 	case "$1 $2" in
@@ -79,6 +79,6 @@ docker() {
 }
 IMAGE=test.invalid/ratelimit:checkout # as in cluster.sh
 rm -f "$cache/images/pushed.tar"
-eval "$(awk '/^```/ {if (block ~ /docker build/) {print block; exit}; block = ""; next} {block = block $0 "\n"}' README.md)"
-[ -e "$cache/images/pushed.tar" ] || { echo "prepare.sh: the commands in README.md pushed no image" >&2 && exit 1; }
+eval "$(awk '/^```/ {if (block ~ /docker build/) {print block; exit}; block = ""; next} {block = block $0 "\n"}' docs/install/kubernetes.md)"
+[ -e "$cache/images/pushed.tar" ] || { echo "prepare.sh: the commands in docs/install/kubernetes.md pushed no image" >&2 && exit 1; }
 image released test.invalid/ratelimit:released --target ratelimit-prebuilt "$cache/released"

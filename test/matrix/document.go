@@ -30,8 +30,8 @@ func (r results) write(root string) error {
 		return err
 	}
 	return errors.Join(
-		os.WriteFile(filepath.Join(root, "docs", "failure-matrix.md"), text, 0o644),
-		r.draw(filepath.Join(root, "docs", "failure-matrix", "timeline.png")),
+		os.WriteFile(filepath.Join(root, "docs", "internals", "failure-matrix.md"), text, 0o644),
+		r.draw(filepath.Join(root, "docs", "internals", "failure-matrix.png")),
 	)
 }
 

@@ -1,5 +1,5 @@
 // Command matrix plays every fault of internal/tools/drill on every topology that has it, one after the other, and
-// writes what became of the answers into docs/failure-matrix.md.
+// writes what became of the answers into docs/internals/failure-matrix.md.
 //
 //	matrix [flags]    plays the faults, keeps their reports in .cache/matrix/results.json, and renders
 //	matrix render     renders from those reports again

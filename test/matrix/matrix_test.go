@@ -35,14 +35,14 @@ func TestResults_Write(t *testing.T) {
 		"cluster/reshard":   {Report: report(t), Setup: "another machine"},
 	}
 	root := t.TempDir()
-	if err := os.Mkdir(filepath.Join(root, "docs"), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Join(root, "docs", "internals"), 0o755); err != nil {
 		t.Fatal(err)
 	}
 	document := func() string {
 		if err := r.write(root); err != nil {
 			t.Fatal(err)
 		}
-		text, err := os.ReadFile(filepath.Join(root, "docs", "failure-matrix.md"))
+		text, err := os.ReadFile(filepath.Join(root, "docs", "internals", "failure-matrix.md"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -66,7 +66,7 @@ func TestResults_Write(t *testing.T) {
 		!strings.Contains(text, "| Redis hangs | 1.26 s | **FAILED** |") {
 		t.Errorf("the document hides a failure:\n%s", text)
 	}
-	if picture, err := os.Stat(filepath.Join(root, "docs", "failure-matrix", "timeline.png")); err != nil {
+	if picture, err := os.Stat(filepath.Join(root, "docs", "internals", "failure-matrix.png")); err != nil {
 		t.Error(err)
 	} else if picture.Size() < 10_000 {
 		t.Errorf("the picture has %d bytes", picture.Size())

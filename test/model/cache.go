@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// The bounds of "Accuracy of the bucket cache", and what makes a key hot (docs/decisions/0005).
+// The bounds of docs/reference/accuracy.md, and what makes a key hot (docs/internals/decisions.md).
 const (
 	prefetchShare = 16
 	prefetchUse   = 50 * time.Millisecond

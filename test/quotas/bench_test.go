@@ -21,7 +21,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/tools/load"
 )
 
-// These benchmarks play one scene each, and report the figures of docs/performance.md.
+// These benchmarks play one scene each, and report the figures of docs/internals/benchmarks.md.
 
 func BenchmarkLatency(b *testing.B) {
 	policies, filter := example(b, theLimit, "token_bucket: {rate: 1000000/s}")

@@ -12,7 +12,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 )
 
-// page is docs/rotation.md: the commands of each section, by its title. Those before the first section come first, and
+// page is docs/operate/rotation.md: the commands of each section, by its title. Those before the first section come first, and
 // the very first of these are about somebody else's machines: the test has others in their place.
 type page struct {
 	helpers  string
@@ -27,7 +27,7 @@ func readPage(t *testing.T) page {
 	if err != nil {
 		t.Fatal(err)
 	}
-	content, err := os.ReadFile(filepath.Join(root, "docs", "rotation.md"))
+	content, err := os.ReadFile(filepath.Join(root, "docs", "operate", "rotation.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,7 +13,7 @@ import (
 var (
 	listedCommand = regexp.MustCompile(`(?m)^  ([a-z]+) +[A-Z]`)
 	listedFlag    = regexp.MustCompile(`(?m)^ +(?:-[a-z], )?--(?:\[no-\])?([a-z][a-z-]*)`)
-	// A row of docs/configuration.md: flag, variable and default.
+	// A row of flagsPage: flag, variable and default.
 	setting = regexp.MustCompile("(?m)^\\| `--([a-z-]+)` \\| `(RATELIMIT_[A-Z_]+)` \\| (?:`(.*?)`)? \\|")
 )
 
@@ -40,8 +40,8 @@ func TestCommandLine_IsUnderstood(t *testing.T) {
 				}
 			}
 		}
-		for _, s := range setting.FindAllStringSubmatch(r.read(t, "docs/configuration.md"), -1) {
-			if strings.Contains(read(t, "docs/configuration.md"), "`"+s[2]+"`") {
+		for _, s := range setting.FindAllStringSubmatch(r.read(t, flagsPage), -1) {
+			if strings.Contains(read(t, flagsPage), "`"+s[2]+"`") {
 				continue
 			}
 			// A variable that is in use is an error if it makes no sense. Without policies, the service does not start.
@@ -64,13 +64,13 @@ func run(program string, env []string, args ...string) string {
 func (r release) commandLine(t *testing.T) []string {
 	t.Helper()
 	var flags []string
-	for _, s := range setting.FindAllStringSubmatch(r.read(t, "docs/configuration.md"), -1) {
+	for _, s := range setting.FindAllStringSubmatch(r.read(t, flagsPage), -1) {
 		if s[3] != "" && s[1] != "grpc" && s[1] != "admin" {
 			flags = append(flags, "--"+s[1]+"="+s[3])
 		}
 	}
 	if len(flags) < 10 {
-		t.Fatalf("found only %q in docs/configuration.md of %s", flags, r.name)
+		t.Fatalf("found only %q among the flags of %s", flags, r.name)
 	}
 	return flags
 }

@@ -125,7 +125,7 @@ func fields(t *testing.T, what string, text []byte) map[string]bool {
 }
 
 var (
-	// A row of docs/metrics.md: name, type and labels.
+	// A row of metricsPage: name, type and labels.
 	documented = regexp.MustCompile("(?m)^\\| `(ratelimit_[a-z_]+)` \\| ([a-z]+) \\| (.*?) \\|")
 	upgrading  = regexp.MustCompile(`(?ms)^###? Upgrading$(.*?)^##`)
 )
@@ -134,7 +134,7 @@ var (
 // changelog says what took its place.
 func (r rollout) compareMetrics(t *testing.T) {
 	t.Helper()
-	docs := read(t, "docs/metrics.md")
+	docs := read(t, metricsPage)
 	today := map[string][]string{}
 	for _, m := range documented.FindAllStringSubmatch(docs, -1) {
 		today[m[1]] = m
@@ -144,7 +144,7 @@ func (r rollout) compareMetrics(t *testing.T) {
 		known += part
 	}
 	var gone []string
-	for _, m := range documented.FindAllStringSubmatch(r.release.read(t, "docs/metrics.md"), -1) {
+	for _, m := range documented.FindAllStringSubmatch(r.release.read(t, metricsPage), -1) {
 		if !regexp.MustCompile(`\b` + m[1] + `\b`).MatchString(known) {
 			gone = append(gone, m[1])
 		}

@@ -97,8 +97,17 @@ func build(root, commit, dir string) error {
 func (r release) read(t *testing.T, path string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(r.dir, path))
+	earlier := map[string]string{flagsPage: "docs/configuration.md", metricsPage: "docs/metrics.md"}
+	if os.IsNotExist(err) && earlier[path] != "" {
+		text, err = os.ReadFile(filepath.Join(r.dir, earlier[path]))
+	}
 	if err != nil {
 		t.Fatal(err)
 	}
 	return string(text)
 }
+
+const (
+	flagsPage   = "docs/reference/flags.md"
+	metricsPage = "docs/reference/metrics.md"
+)

@@ -1,6 +1,6 @@
 # Everything that can be set. For anything else, patch the manifests: helm install --post-renderer, or deploy/kubernetes.
 
-# The limits. docs/policies.md has all that a policy can say. To use a file of yours: --set-file policies=FILE.
+# The limits. docs/reference/policy.md has all that a policy can say. To use a file of yours: --set-file policies=FILE.
 # A replica does not start with an invalid file: validate it with `ratelimit check FILE`.
 policies: |
   domain: mesh
@@ -51,7 +51,7 @@ http:
   port: 8082
   clients: []                              # empty: the same as "clients"
 
-# Set this to your own image: see "Build the image" in the project's README.md. The default, ghcr.io/honestlimit/ratelimit
+# Set this to your own image: see the project's docs/install/kubernetes.md. The default, ghcr.io/honestlimit/ratelimit
 # in the version of this chart, is not published.
 image: ""
 imagePullPolicy: ""
@@ -79,7 +79,7 @@ redis:
   # Where your Redis is, such as sentinel://s1,s2,s3/mymaster. Without it, the chart installs a master, two replicas and
   # three Sentinels.
   url: ""
-  # For the Redis of the chart: its image, and a Secret with its passwords (deploy/kubernetes/README.md). Without a
+  # For the Redis of the chart: its image, and a Secret with its passwords (docs/install/kubernetes.md). Without a
   # Secret, the chart makes one. That needs "helm install": tools that use "helm template", such as Argo CD, would change
   # the passwords each time.
   image: redis:8-alpine
@@ -101,13 +101,13 @@ redis:
   affinity: {}
   priorityClassName: ""
 
-# More flags of the service (docs/configuration.md), and Secrets whose files they need. Each is in /secrets/NAME:
+# More flags of the service (docs/reference/flags.md), and Secrets whose files they need. Each is in /secrets/NAME:
 #   secrets: [my-redis]
 #   flags: [--redis-username=limits, --redis-password-file=/secrets/my-redis/password]
 flags: []
 secrets: []
 
-# Variables for OpenTelemetry (docs/operating.md), such as {name: OTEL_TRACES_EXPORTER, value: otlp}.
+# Variables for OpenTelemetry (docs/operate/monitoring.md), such as {name: OTEL_TRACES_EXPORTER, value: otlp}.
 env: []
 
 # For the Prometheus Operator: metrics, alerts and, if Grafana looks for them, dashboards.

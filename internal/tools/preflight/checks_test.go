@@ -635,7 +635,7 @@ func TestChecks_AreInTheDocumentation(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range checks() {
-		if !strings.Contains(string(page), "| `"+c.id+"` |") {
+		if !strings.Contains(string(page), " `"+c.id+"` (") {
 			t.Errorf("docs/preflight.md does not explain %s", c.id)
 		}
 	}

@@ -43,7 +43,7 @@ spec:
       containers:
       - name: ratelimit
         {{- if not .Values.image }}
-        # This image is not published. Replace it with your own: see "Build the image" in the project's README.md.
+        # This image is not published. Replace it with your own: see the project's docs/install/kubernetes.md.
         {{- end }}
         image: {{ .Values.image | default (printf "ghcr.io/honestlimit/ratelimit:%s" .Chart.AppVersion) }}
         {{- with .Values.imagePullPolicy }}

@@ -125,7 +125,7 @@ spec:
     - podSelector: {matchLabels: {app: {{ $name }}}}
 {{- if not .Values.redis.passwords }}
 ---
-# Made up by the first installation, and kept like the volumes that have them, too. docs/rotation.md says how to change them.
+# Made up by the first installation, and kept like the volumes that have them, too. docs/operate/rotation.md says how to change them.
 apiVersion: v1
 kind: Secret
 metadata:
