@@ -365,6 +365,17 @@ func TestInto_WarnsOfPoliciesOnTheWrongSideOfAuthentication(t *testing.T) {
 	}
 }
 
+func TestInto_DoesNotAdviseBeforeAuthForAPolicyThatAClaimReplaces(t *testing.T) {
+	file := bootstrapWith("", httpAt("a", "80", "app", ownFilter("jwt_authn", "providers: {p: {}}")))
+	for key, wantsAdvice := range map[string]bool{"{jwt_claim: sub}": false, "host": true} {
+		user := "}, {endpoint_id: user, replaces: [a], token_bucket: {rate: 9/s}, fail_mode: fail_closed, per: {user: " + key + "}"
+		_, warnings := intoRun{fields: byPath + user}.on(t, file)
+		if strings.Contains(warnings, "write before_auth: true") != wantsAdvice {
+			t.Errorf("%s: got the warnings %q, want the advice: %t", key, warnings, wantsAdvice)
+		}
+	}
+}
+
 func TestInto_NotesOnlyHeadersThatAFilterRemovesAndNoneSets(t *testing.T) {
 	lua := func(code string) string {
 		return ownFilter("lua", fmt.Sprintf("default_source_code: {inline_string: %q}", code))

@@ -38,19 +38,27 @@ func (g *Generator) warnOfReplaced(l *listener) {
 // Effects are those of that filter and the later ones.
 func (c *chain) warnOfAuthentication(l fmt.Stringer, name string, effects *headerEffects) {
 	for _, r := range c.rules {
-		attributes := r.spec.Attributes()
 		limitsAddresses := len(r.Limits) > 0 && r.spec.HasKey(match.ClientAddress)
-		if limitsAddresses && !r.spec.SaysBeforeAuth && !slices.ContainsFunc(attributes, match.Attribute.NeedsAuth) {
+		if limitsAddresses && !r.spec.SaysBeforeAuth && !c.mustFollowAuth(r) {
 			c.warn("%s:%d: %s does not count requests that the filter %s rejects, such as wrong passwords: "+
 				"write before_auth: true to count them, or before_auth: false", r.File, r.Line, r.Endpoint.ID, name)
 		}
-		for _, a := range attributes {
+		for _, a := range r.spec.Attributes() {
 			if r.spec.BeforeAuth && a.Source == match.Header && slices.Contains(effects.set, a.Field) {
 				c.warn("%s:%d: %s is decided before the filter %s of %v, so it reads what the client has sent in %s: "+
 					"remove before_auth", r.File, r.Line, r.Endpoint.ID, name, l, a.Field)
 			}
 		}
 	}
+}
+
+// mustFollowAuth tells whether before_auth is impossible for a policy: it reads what authentication finds out, or one
+// that replaces it does.
+func (c *chain) mustFollowAuth(r *rule) bool {
+	return slices.ContainsFunc(c.rules, func(other *rule) bool {
+		decidesAboutIt := other == r || slices.Contains(other.Replaces, r.Endpoint.ID)
+		return decidesAboutIt && slices.ContainsFunc(other.spec.Attributes(), match.Attribute.NeedsAuth)
+	})
 }
 
 // warnOfChaining looks for other listeners that count the requests of an edited one.
