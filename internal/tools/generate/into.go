@@ -146,6 +146,7 @@ func (c *chain) intoFilters(filters *yaml.Node, l *listener, m *manager) error {
 	if err := c.adaptTo(own); err != nil {
 		return err
 	}
+	c.warnOfCompression(l, m, own)
 	c.isConsumed = c.consumedBy(effectsOf(own, m))
 	// The early stage goes as late as it can. So it sees the headers that other filters set, and the cors filter sees it.
 	before, after := own, []*yaml.Node(nil)

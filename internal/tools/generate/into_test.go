@@ -376,6 +376,31 @@ func TestInto_DoesNotAdviseBeforeAuthForAPolicyThatAClaimReplaces(t *testing.T) 
 	}
 }
 
+func TestInto_WarnsWhereCompressionHidesTheUsage(t *testing.T) {
+	const byUsage = `cost: {response_metadata: "llm:tokens"}, fail_mode: fail_closed`
+	fromJSON, fromSSE := ownFilter("json_to_metadata", "response_rules: {}"), ownFilter("sse_to_metadata", "")
+	compressor := ownFilter("compressor", "")
+	remover := ownFilter("header_mutation", "mutations: {request_mutations: [{remove: accept-encoding}]}")
+	for _, c := range []struct {
+		fields, removedByRoute string
+		filters                []string
+		want                   string
+	}{
+		{byUsage, "x-other", []string{fromJSON}, "add accept-encoding to request_headers_to_remove"},
+		{byUsage, "x-other", []string{fromSSE}, "add accept-encoding to request_headers_to_remove"},
+		{byUsage, "accept-encoding", []string{fromJSON, compressor}, "put it after the compressor"},
+		{byUsage, "Accept-Encoding", []string{compressor, fromJSON}, ""},
+		{byUsage, "x-other", []string{remover, fromJSON}, ""},
+		{byUsage, "x-other", []string{ownFilter("json_to_metadata", "request_rules: {}")}, ""},
+		{quietly, "x-other", []string{fromJSON}, ""},
+	} {
+		file := strings.Replace(bootstrapWith("", httpAt("a", "80", "app", c.filters...)),
+			"{route:", "{request_headers_to_remove: ["+c.removedByRoute+"], route:", 1)
+		_, warnings := intoRun{fields: c.fields}.on(t, file)
+		wantWarning(t, file, warnings, c.want)
+	}
+}
+
 func TestInto_NotesOnlyHeadersThatAFilterRemovesAndNoneSets(t *testing.T) {
 	lua := func(code string) string {
 		return ownFilter("lua", fmt.Sprintf("default_source_code: {inline_string: %q}", code))
@@ -389,7 +414,7 @@ func TestInto_NotesOnlyHeadersThatAFilterRemovesAndNoneSets(t *testing.T) {
 		want    string
 	}{
 		{nil, ""},
-		{[]string{ownFilter("cors", ""), ownFilter("rbac", ""), lua("h:get('a')")}, ""},
+		{[]string{ownFilter("cors", ""), ownFilter("rbac", ""), ownFilter("sse_to_metadata", ""), lua("h:get('a')")}, ""},
 		{[]string{removes}, "authorization x-key x-plan"},
 		{[]string{ownFilter("jwt_authn", "")}, "authorization"},
 		{[]string{ownFilter("jwt_authn", "providers: {p: {from_headers: [{name: X-Key}]}}")}, "authorization x-key"},

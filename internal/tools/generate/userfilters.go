@@ -29,7 +29,7 @@ var (
 	headerKeeping = []string{
 		"adaptive_concurrency", "admission_control", "bandwidth_limit", "buffer", "cors", "csrf", "fault", "grpc_stats",
 		"health_check", "json_to_metadata", "local_ratelimit", "on_demand", "rate_limit_quota", "ratelimit", "rbac",
-		"router", "set_filter_state", "set_metadata", "stateful_session", "tap",
+		"router", "set_filter_state", "set_metadata", "sse_to_metadata", "stateful_session", "tap",
 	}
 )
 
@@ -71,6 +71,17 @@ func mayAuthenticate(element *yaml.Node) bool {
 	return slices.ContainsFunc(filtersOf(element), func(f userFilter) bool {
 		return slices.Contains(authenticating, f.kind)
 	})
+}
+
+// readsResponseBody tells whether an element of http_filters copies a value from a response's body to metadata.
+func readsResponseBody(element *yaml.Node) bool {
+	return slices.ContainsFunc(filtersOf(element), func(f userFilter) bool {
+		return f.kind == "sse_to_metadata" || f.kind == "json_to_metadata" && get(f.config, "response_rules") != nil
+	})
+}
+
+func compresses(element *yaml.Node) bool {
+	return slices.ContainsFunc(filtersOf(element), func(f userFilter) bool { return f.kind == "compressor" })
 }
 
 // headerEffects is what filters may do to the headers of a request. The names are in lower case.

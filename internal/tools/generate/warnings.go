@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 
+	"go.yaml.in/yaml/v3"
+
 	"github.com/honestlimit/ratelimit/internal/match"
 )
 
@@ -59,6 +61,24 @@ func (c *chain) mustFollowAuth(r *rule) bool {
 		decidesAboutIt := other == r || slices.Contains(other.Replaces, r.Endpoint.ID)
 		return decidesAboutIt && slices.ContainsFunc(other.spec.Attributes(), match.Attribute.NeedsAuth)
 	})
+}
+
+// warnOfCompression tells if a filter that reads usage from a response can get a compressed body. It finds no usage
+// there, so a client could choose to pay only the estimate.
+func (c *chain) warnOfCompression(l *listener, m *manager, own []*yaml.Node) {
+	i := slices.IndexFunc(own, readsResponseBody)
+	if i < 0 || !c.uses(match.ResponseMetadata) {
+		return
+	}
+	const problem = "the filter %s of %v finds no usage in a compressed response, which any client can ask for: "
+	name := getText(own[i], "name")
+	if slices.ContainsFunc(own[i:], compresses) { // A response passes the filters in reverse order.
+		c.warn(problem+"put it after the compressor", name, l)
+	}
+	removed := append(headerNames(findAll(m.config, "request_headers_to_remove")), effectsOf(own, m).removed...)
+	if !slices.Contains(removed, "accept-encoding") {
+		c.warn(problem+"add accept-encoding to request_headers_to_remove of its routes", name, l)
+	}
 }
 
 // warnOfChaining looks for other listeners that count the requests of an edited one.
