@@ -10,6 +10,7 @@ KUBE_ROUTER   := github.com/cloudnativelabs/kube-router/v2/cmd/kube-router@v2.1.
 VERSION       ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 IMAGE         ?= ratelimit:$(VERSION)
 FUZZTIME      ?= 20s
+POLICIES      ?= docs/guides/per-user.yaml
 
 BIN  := .cache/bin
 # Packages whose tests drive whole programs. The race detector does not see into those, and it takes minutes to build for
@@ -17,14 +18,14 @@ BIN  := .cache/bin
 # test/contour, test/gateway, test/istio and test/kubernetes have targets of their own: Envoy Gateway and istiod each take ten minutes to build.
 RACING = ./test/drill ./test/trial
 # These take seconds and need only Redis and Envoy, so `make test` runs them. `make test-all` runs RACING and WHOLE.
-LIGHT  = ./envoy/... ./test/answers/... ./test/arch/... ./test/generate/...
+LIGHT  = ./envoy/... ./test/answers/... ./test/arch/... ./test/generate/... ./test/guides/...
 WHOLE  = $(filter-out $(shell $(GO) list $(LIGHT) $(RACING) ./test/contour ./test/gateway ./test/istio ./test/kubernetes),$(shell $(GO) list ./test/...))
 PARTS  = $(shell $(GO) list ./... | grep -v -e /envoy -e /test/)
 # Packages with tests that count allocations.
 COUNTS = $(sort $(dir $(shell grep -rl --include='*_test.go' 'func Test.*Allocat' ./*/)))
 
 .DEFAULT_GOAL := help
-.PHONY: help run quick test test-all check build lint vet tidy api workflows fmt docs contour gateway istio kubernetes bench matrix microbench fuzz image compose release clean
+.PHONY: help run try quick test test-all check build lint vet tidy api workflows fmt docs contour gateway istio kubernetes bench matrix microbench fuzz image compose release clean
 
 help: ## Show this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | awk -F'\t' '{printf "  make %-10s %s\n", $$1, $$2}'
@@ -34,14 +35,19 @@ run: build ## Try it: service, Envoy and backends on this machine; REDIS=1 keeps
 	@$(GO) build -o $(BIN)/trial ./test/trial
 	@exec $(BIN)/trial run --ratelimit $(BIN)/ratelimit $(if $(REDIS),--redis) $(if $(QUOTAS),--quotas deploy/envoy/quotas.yaml)
 
+try: build ## Run Envoy, the service and a backend with POLICIES=file-or-directory, as the guides in docs/guides do
+	@scripts/envoy.sh >/dev/null
+	@$(GO) build -o $(BIN)/trial ./test/trial
+	@exec $(BIN)/trial try --ratelimit $(BIN)/ratelimit --policies "$(POLICIES)"
+
 build: ## Build the service into .cache/bin
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w -X main.version=$(VERSION)' -o $(BIN)/ratelimit ./cmd/ratelimit
 
 quick: ## Run the tests for daily work, in about a minute; those that need Redis only if it is installed
 	$(GO) test -short $(PARTS)
 
-test: ## Run the main tests, on real Redis and Envoy; needs Go, a C compiler, Python and Redis, and no root
-	scripts/needs.sh gcc redis-server redis-cli
+test: ## Run the main tests, on real Redis and Envoy; needs Go, a C compiler, Python, Redis and curl, and no root
+	scripts/needs.sh gcc redis-server redis-cli curl
 	scripts/envoy.sh
 	$(GO) test -race -shuffle=on $(PARTS)
 	$(GO) test -run Allocat $(COUNTS) # the race detector allocates, so these tests are built without it
@@ -50,7 +56,7 @@ test: ## Run the main tests, on real Redis and Envoy; needs Go, a C compiler, Py
 	$(GO) test ./test/model -run TestGeneratedHistories/embedded -steps 30000 # test-all plays more on Redis
 
 test-all: test $(BIN)/helm ## Run those, then the slow ones and those that need Docker, Helm, Prometheus, Chromium or namespaces
-	scripts/needs.sh curl jq ip promtool chromium dockerd docker-compose
+	scripts/needs.sh jq ip promtool chromium dockerd docker-compose
 	scripts/fuzz.sh 1s blind
 	$(GO) test -shuffle=on -timeout 15m $(WHOLE)
 	ENVOY=$$(scripts/envoy.sh 1.36.4) $(GO) test -count 1 ./test/generate # the oldest that generate supports

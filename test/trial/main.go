@@ -2,6 +2,7 @@
 // service itself, Envoy and, if asked, Redis. It is for trials and tests only and is no part of the product.
 //
 //	trial run       start all of it, print what to try, show every decision, stop all of it on Ctrl-C
+//	trial try       start the playground of the guides with any policies
 //	trial backend   one stand-in backend, for a container
 //	trial token     a token for a tenant, and the keys that Envoy verifies it with
 package main
@@ -29,6 +30,7 @@ func main() {
 	defer stop()
 	var commands struct {
 		Run     runCmd     `cmd:"" help:"Start the whole trial; Ctrl-C ends it."`
+		Try     tryCmd     `cmd:"" help:"Start the playground of the guides; Ctrl-C ends it."`
 		Backend backendCmd `cmd:"" help:"Pretend to be one of the protected services."`
 		Token   tokenCmd   `cmd:"" help:"Make the keys, where they are missing, and print a token for a tenant."`
 	}

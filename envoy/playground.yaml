@@ -1,0 +1,173 @@
+# The Envoy of the guides in docs/guides, without rate limits. `make try` passes it through
+# `ratelimit generate envoy --into`, and runs the result. It needs Envoy 1.38 or later, for sse_to_metadata.
+admin:
+  address: {socket_address: {address: 127.0.0.1, port_value: 9901}}
+static_resources:
+  listeners:
+  # Behind one load balancer, so x-forwarded-for can name any client.
+  - name: main
+    address: {socket_address: {address: 127.0.0.1, port_value: 10000}}
+    filter_chains:
+    - filters:
+      - name: envoy.filters.network.http_connection_manager
+        typed_config:
+          "@type": &manager type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
+          stat_prefix: main
+          use_remote_address: true
+          xff_num_trusted_hops: 1
+          access_log: &log
+          - name: envoy.access_loggers.stdout
+            typed_config:
+              "@type": type.googleapis.com/envoy.extensions.access_loggers.stream.v3.StdoutAccessLog
+              log_format: {text_format_source: {inline_string: "%REQ(:method)% %REQ(:path)% %RESPONSE_CODE% %RESPONSE_CODE_DETAILS%\n"}}
+          http_filters: &filters
+          - name: envoy.filters.http.cors
+            typed_config: {"@type": type.googleapis.com/envoy.extensions.filters.http.cors.v3.Cors}
+
+          # A request may have no JWT, but not an invalid one. The backend issues them.
+          - name: envoy.filters.http.jwt_authn
+            typed_config:
+              "@type": type.googleapis.com/envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication
+              providers:
+                playground: {local_jwks: {filename: jwks.json}}
+              rules:
+              - match: {prefix: /}
+                requires: {requires_any: {requirements: [{provider_name: playground}, {allow_missing: {}}]}}
+
+          # The route /admin/login enables it. The password is "secret".
+          - name: envoy.filters.http.basic_auth
+            disabled: true
+            typed_config:
+              "@type": type.googleapis.com/envoy.extensions.filters.http.basic_auth.v3.BasicAuth
+              users: {inline_string: "alice:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ="}
+
+          # These two copy the usage from a JSON body or an event stream to the metadata llm:tokens. The first would
+          # skip a content type with a charset by default, and the second an event above 8 KiB.
+          - name: envoy.filters.http.json_to_metadata
+            typed_config:
+              "@type": type.googleapis.com/envoy.extensions.filters.http.json_to_metadata.v3.JsonToMetadata
+              response_rules:
+                allow_content_types_regex: {regex: "application/json.*"}
+                rules:
+                - &usage
+                  selectors: [{key: usage}, {key: total_tokens}]
+                  on_present: {metadata_namespace: llm, key: tokens}
+          - name: envoy.filters.http.sse_to_metadata
+            typed_config:
+              "@type": type.googleapis.com/envoy.extensions.filters.http.sse_to_metadata.v3.SseToMetadata
+              response_rules:
+                max_event_size: 1048576
+                content_parser:
+                  name: json
+                  typed_config:
+                    "@type": type.googleapis.com/envoy.extensions.content_parsers.json.v3.JsonContentParser
+                    rules: [{rule: *usage}]
+
+          - &router
+            name: envoy.filters.http.router
+            typed_config: {"@type": type.googleapis.com/envoy.extensions.filters.http.router.v3.Router}
+          route_config: &routes
+            virtual_hosts:
+            - name: all
+              domains: ["*"]
+              typed_per_filter_config:
+                envoy.filters.http.cors:
+                  "@type": type.googleapis.com/envoy.extensions.filters.http.cors.v3.CorsPolicy
+                  allow_origin_string_match: [{exact: "https://app.example"}]
+                  allow_headers: authorization
+                  expose_headers: retry-after,x-ratelimit-remaining
+              routes:
+              - match: {prefix: /v1/chat}
+                route: {cluster: backend, timeout: 0s}
+                request_headers_to_remove: [accept-encoding]
+              - match: {path: /admin/login}
+                route: {cluster: backend}
+                typed_per_filter_config:
+                  envoy.filters.http.basic_auth: {"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, config: {}}
+              - match: {prefix: /}
+                route: {cluster: backend, timeout: 0s}
+
+  # Behind a CDN that names the client in a header.
+  - name: cdn
+    address: {socket_address: {address: 127.0.0.1, port_value: 10001}}
+    filter_chains:
+    - filters:
+      - name: envoy.filters.network.http_connection_manager
+        typed_config:
+          "@type": *manager
+          stat_prefix: cdn
+          original_ip_detection_extensions:
+          - name: cdn
+            typed_config:
+              "@type": type.googleapis.com/envoy.extensions.http.original_ip_detection.custom_header.v3.CustomHeaderConfig
+              header_name: cf-connecting-ip
+          access_log: *log
+          http_filters: *filters
+          route_config: *routes
+
+  # Behind a TCP load balancer that speaks the PROXY protocol.
+  - name: proxy_protocol
+    address: {socket_address: {address: 127.0.0.1, port_value: 10002}}
+    listener_filters:
+    - name: envoy.filters.listener.proxy_protocol
+      typed_config: {"@type": type.googleapis.com/envoy.extensions.filters.listener.proxy_protocol.v3.ProxyProtocol}
+    filter_chains:
+    - filters:
+      - name: envoy.filters.network.http_connection_manager
+        typed_config:
+          "@type": *manager
+          stat_prefix: proxy_protocol
+          access_log: *log
+          http_filters: *filters
+          route_config: *routes
+
+  # Uses RLQS, and gets no generated filters.
+  - name: rlqs
+    address: {socket_address: {address: 127.0.0.1, port_value: 10003}}
+    filter_chains:
+    - filters:
+      - name: envoy.filters.network.http_connection_manager
+        typed_config:
+          "@type": *manager
+          stat_prefix: rlqs
+          route_config: *routes
+          http_filters:
+          - name: envoy.filters.http.rate_limit_quota
+            typed_config:
+              "@type": type.googleapis.com/envoy.extensions.filters.http.rate_limit_quota.v3.RateLimitQuotaFilterConfig
+              domain: mesh
+              rlqs_server: {envoy_grpc: {cluster_name: ratelimit, authority: ratelimit}}
+              bucket_matchers:
+                on_no_match:
+                  action:
+                    name: bucket
+                    typed_config:
+                      "@type": type.googleapis.com/envoy.extensions.filters.http.rate_limit_quota.v3.RateLimitQuotaBucketSettings
+                      reporting_interval: 5s
+                      bucket_id_builder:
+                        bucket_id_builder:
+                          endpoint_id: {string_value: search}
+                          tenant:
+                            custom_value:
+                              name: tenant
+                              typed_config: {"@type": type.googleapis.com/envoy.type.matcher.v3.HttpRequestHeaderMatchInput, header_name: x-tenant}
+                      expired_assignment_behavior:
+                        expired_assignment_behavior_timeout: 31536000s
+                        fallback_rate_limit: {token_bucket: {max_tokens: 5, tokens_per_fill: 5, fill_interval: 1s}}
+          - *router
+
+  clusters:
+  - name: backend
+    load_assignment:
+      cluster_name: backend
+      endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: 127.0.0.1, port_value: 7001}}}}]}]
+    typed_extension_protocol_options: &http2
+      envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
+        "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
+        explicit_http_config: {http2_protocol_options: {}}
+  # Only for RLQS: the generated filters bring their own cluster.
+  - name: ratelimit
+    load_assignment:
+      cluster_name: ratelimit
+      endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: 127.0.0.1, port_value: 8081}}}}]}]
+    typed_extension_protocol_options: *http2
