@@ -72,7 +72,7 @@ func offer(envoys []envoy, seconds int, rates ...int) (admitted []int, mean floa
 func BenchmarkShares(b *testing.B) {
 	for _, killed := range []string{"nothing", "service", "redis"} {
 		b.Run("killed="+killed, func(b *testing.B) {
-			envoys, service, redis := threeEnvoys(b)
+			envoys, service, redis := threeEnvoys(b, theLimit, "token_bucket: {rate: 300/s}")
 			offer(envoys, 26, 400, 50, 0)
 			seconds := 60
 			switch killed {

@@ -1,4 +1,4 @@
-# An Envoy that is its own backend. The filter is that of docs/reference/rlqs.md, and the words in capitals are ports.
+# An Envoy that is its own backend. The filter is that of docs/guides/rlqs.md, and the words in capitals are ports.
 admin: {address: {socket_address: {address: 127.0.0.1, port_value: ADMIN}}}
 static_resources:
   listeners:

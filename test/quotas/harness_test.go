@@ -1,4 +1,4 @@
-// Package quotas_test runs the example of docs/quotas.md, and variants of it, with real Envoys.
+// Package quotas_test runs the example of docs/guides/rlqs.md, and variants of it, with real Envoys.
 package quotas_test
 
 import (
@@ -45,7 +45,7 @@ func write(t testing.TB, text string) (path string) {
 // replaces it.
 func example(t testing.TB, edits ...string) (policies, filter string) {
 	t.Helper()
-	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(read(t, "../../docs/quotas.md"), 2)
+	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(read(t, "../../docs/guides/rlqs.md"), 2)
 	text := blocks[0][1] + "---\n" + blocks[1][1]
 	for edit := range slices.Chunk(edits, 2) {
 		form := regexp.MustCompile(edit[0])
@@ -59,7 +59,7 @@ func example(t testing.TB, edits ...string) (policies, filter string) {
 }
 
 // theLimit is that of the example.
-const theLimit = `token_bucket: \{rate: 300/s\}`
+const theLimit = `token_bucket: \{rate: 10/s\}`
 
 func serve(t testing.TB, policies string, redis *lab.Server) *lab.Service {
 	t.Helper()

@@ -1,0 +1,8 @@
+domain: shop
+policies:
+  - endpoint_id: reports
+    match: [{path: /slow}, {path: /report}]
+    per: {client: client_address}
+    before_auth: false
+    running: {limit: 2, for_at_most: 10min}
+    fail_mode: fail_open

@@ -1,0 +1,15 @@
+domain: shop
+policies:
+  - endpoint_id: api
+    match: {path_prefix: /api}
+    per: {client: client_address}
+    before_auth: false
+    sliding_window: {limit: 100, window: 1h}
+    fail_mode: fail_open
+  - endpoint_id: api.strict
+    match: {path_prefix: /api}
+    per: {client: client_address}
+    before_auth: false
+    sliding_window: {limit: 1, window: 1h}
+    shadow: true
+    fail_mode: fail_open

@@ -1,0 +1,109 @@
+// Package guides_test follows the pages of docs/guides as a reader would, in the playground of `make try`.
+package guides_test
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/honestlimit/ratelimit/test/playground"
+)
+
+const root = "../../"
+
+// runElsewhere names the test file of each page that does not use `make try`.
+var runElsewhere = map[string]string{}
+
+var makeTry = regexp.MustCompile("`make try POLICIES=([^`]+)`")
+
+func TestGuides(t *testing.T) {
+	paths, err := filepath.Glob(root + "docs/guides/*.md")
+	if err != nil || len(paths) == 0 {
+		t.Fatalf("found no guides: %v", err)
+	}
+	for _, path := range paths {
+		name := filepath.Base(path)
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			page := read(t, path)
+			switch try := makeTry.FindStringSubmatch(page); {
+			case try != nil:
+				checkYAML(t, page, root+try[1])
+				checkConsole(t, page, root+try[1])
+			case runElsewhere[name] == "":
+				t.Error("no test runs this page: have it use `make try POLICIES=FILE`, or add its test to runElsewhere")
+			case !strings.Contains(read(t, root+runElsewhere[name]), name):
+				t.Errorf("%s does not name this page", runElsewhere[name])
+			}
+		})
+	}
+}
+
+// checkYAML wants the first YAML block to be the policy file, and each of the others a part of Envoy's configuration.
+func checkYAML(t *testing.T, page, policies string) {
+	shown := blocks(page, "yaml")
+	if len(shown) == 0 {
+		t.Fatal("the page shows no policy")
+	}
+	if diff := cmp.Diff(read(t, policies), shown[0]); diff != "" {
+		t.Errorf("the page does not show its policies (-file +page):\n%s", diff)
+	}
+	envoy := read(t, root+playground.EnvoyFile)
+	for _, block := range shown[1:] {
+		if !containsIndented(envoy, block) {
+			t.Errorf("%s does not have:\n%s", playground.EnvoyFile, block)
+		}
+	}
+}
+
+// containsIndented tells whether text has the lines of block, all indented alike.
+func containsIndented(text, block string) bool {
+	const deepest = 40
+	for depth := range deepest {
+		indented := strings.ReplaceAll("\n"+strings.TrimSuffix(block, "\n"), "\n", "\n"+strings.Repeat(" ", depth))
+		if strings.Contains(text, indented+"\n") {
+			return true
+		}
+	}
+	return false
+}
+
+// checkConsole runs the commands of the console blocks, and wants exactly the output that they show.
+func checkConsole(t *testing.T, page, policies string) {
+	want := strings.Join(blocks(page, "console"), "")
+	if !strings.HasPrefix(want, prompt) {
+		t.Fatal("the page has no console block that begins with a command")
+	}
+	began := time.Now()
+	got := transcript(t, want, policies)
+	// Hours, days and months begin at a quarter of an hour in every time zone. If a fixed window may have ended during
+	// the run, the next run is far from such a moment.
+	if !time.Now().Truncate(15 * time.Minute).Before(began) {
+		got = transcript(t, want, policies)
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("the commands print something else (-page +shell):\n%s", diff)
+	}
+}
+
+// blocks returns the content of the fenced blocks in a language.
+func blocks(page, language string) (all []string) {
+	for _, m := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(page, -1) {
+		all = append(all, m[1])
+	}
+	return all
+}
+
+func read(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}

@@ -1,0 +1,176 @@
+package guides_test
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"os/exec"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/playground"
+)
+
+const prompt = "$ "
+
+// transcript runs the commands of a console block against a new playground. It returns them, each with its output.
+func transcript(t *testing.T, console, policies string) (text string) {
+	term := newTerminal(t, startPlayground(t, policies))
+	for line := range strings.Lines(console) {
+		if command, ok := strings.CutPrefix(line, prompt); ok {
+			text += line + term.run(strings.TrimSpace(command))
+		}
+	}
+	return text
+}
+
+func startPlayground(t *testing.T, policies string) *playground.Playground {
+	envoy, err := lab.EnvoyProgram(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	service, err := lab.BuildService()
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), lab.Timeout)
+	defer cancel()
+	var warnings strings.Builder
+	p, err := playground.Start(ctx, playground.Config{
+		Dir: t.TempDir(), Envoy: envoy, RateLimit: service, Policies: policies, FreePorts: true, Warnings: &warnings,
+	})
+	if err != nil {
+		t.Fatalf("%v\n%s", err, &warnings)
+	}
+	t.Cleanup(func() {
+		if err := p.Stop(); err != nil {
+			t.Error(err)
+		}
+	})
+	if strings.Contains(warnings.String(), strings.TrimPrefix(policies, root)) {
+		t.Errorf("ratelimit generate warns of the policies:\n%s", &warnings)
+	}
+	return p
+}
+
+// terminal is one shell, so that variables and aliases last from one command to the next.
+type terminal struct {
+	t         *testing.T
+	addresses map[playground.Port]string
+	input     io.Writer
+	output    *bufio.Reader
+	// background counts the commands that were started with & and not killed. Each holds one request open.
+	background int
+}
+
+func newTerminal(t *testing.T, p *playground.Playground) *terminal {
+	output, writer, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer writer.Close()
+	t.Cleanup(func() { output.Close() })
+	if err := output.SetReadDeadline(time.Now().Add(lab.Timeout)); err != nil {
+		t.Fatal(err)
+	}
+	shell := exec.CommandContext(t.Context(), "sh")
+	shell.Dir, shell.Stdout, shell.Stderr = t.TempDir(), writer, writer
+	shell.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + shell.Dir} // no proxy and no .curlrc
+	input, err := shell.StdinPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := shell.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = shell.Wait() }) // The end of the context has killed it.
+	return &terminal{t: t, addresses: p.Addresses, input: input, output: bufio.NewReader(output)}
+}
+
+// run returns what a command prints, without the carriage returns of HTTP headers.
+func (term *terminal) run(command string) string {
+	const endOfOutput = '\x04'
+	fmt.Fprintf(term.input, "%s\nprintf '%c'\n", term.withAddresses(command), endOfOutput)
+	text, err := term.output.ReadString(endOfOutput)
+	if err != nil {
+		term.t.Fatalf("%s: %v\n%s", command, err, text)
+	}
+	switch {
+	case strings.HasSuffix(command, "&"):
+		term.background++
+	case strings.HasPrefix(command, "kill "):
+		term.background--
+	}
+	term.settle()
+	return strings.ReplaceAll(strings.TrimSuffix(text, string(endOfOutput)), "\r", "")
+}
+
+var localhost = regexp.MustCompile(`(?:localhost|127\.0\.0\.1):(\d+)`)
+
+// withAddresses replaces the ports of the guides by those of this playground.
+func (term *terminal) withAddresses(command string) string {
+	return localhost.ReplaceAllStringFunc(command, func(written string) string {
+		number, _ := strconv.Atoi(localhost.FindStringSubmatch(written)[1])
+		address, ok := term.addresses[playground.Port(number)]
+		if !ok {
+			term.t.Fatalf("%s is no port of the playground", written)
+		}
+		return address
+	})
+}
+
+// settle waits until the service has answered every call that the commands have caused so far. A client does not wait
+// for the call at the end of its request, but a reader types more slowly than that arrives. Envoy's statistics tell,
+// because the service cannot know of a call that is yet to come.
+func (term *terminal) settle() {
+	lab.Eventually(term.t, "only background requests to be open, and at the backend", func() bool {
+		return term.stat(`http\.(main|cdn|proxy_protocol)\.downstream_rq_active`) == term.background &&
+			term.stat(`cluster\.backend\.upstream_rq_active`) == term.background
+	})
+	term.awaitWorker()
+	calls := term.stat(`cluster\.ratelimit\.generated\.upstream_rq_total`)
+	lab.Eventually(term.t, fmt.Sprintf("the service to answer %d calls", calls), func() bool {
+		return term.stat(`cluster\.ratelimit\.generated\.upstream_rq_completed`) == calls
+	})
+}
+
+// awaitWorker returns when Envoy's only worker thread has finished the event that it is handling. It counts a request
+// as ended just before it calls the service about that.
+func (term *terminal) awaitWorker() {
+	conn, err := net.Dial("tcp", term.addresses[playground.Main])
+	if err != nil {
+		term.t.Fatal(err)
+	}
+	defer conn.Close()
+	_ = conn.SetDeadline(time.Now().Add(lab.Timeout))
+	_ = conn.(*net.TCPConn).CloseWrite() // If this fails, so does the read.
+	if _, err := io.ReadAll(conn); err != nil {
+		term.t.Fatal(err)
+	}
+}
+
+// stat adds up the statistics of Envoy whose names match a regular expression.
+func (term *terminal) stat(name string) (sum int) {
+	address := "http://" + term.addresses[playground.EnvoyAdmin] + "/stats?filter=" + url.QueryEscape("^"+name+"$")
+	page, err := lab.Get(term.t.Context(), http.DefaultClient, address)
+	if err != nil {
+		term.t.Fatal(err)
+	}
+	for line := range strings.Lines(string(page)) {
+		value, err := strconv.Atoi(strings.Fields(line)[1])
+		if err != nil {
+			term.t.Fatal(err)
+		}
+		sum += value
+	}
+	return sum
+}
