@@ -42,8 +42,9 @@ A JWT        curl %s/jwt -d '{"sub":"alice"}'
 Logs         %s, beside Envoy's configuration
 
 Edits of %s are hot-reloaded. Restart if a policy needs a new header, claim or before_auth.
-Send requests from another terminal. They show below, and Ctrl-C stops everything.
+Send requests from another terminal, with curl 7.84 or later. They show below, and Ctrl-C stops everything.
 
-`, p.Addresses[playground.Main], p.Addresses[playground.ServiceAdmin], p.Addresses[playground.Backend], c.Dir, c.Policies)
+`, p.Addresses[playground.Main], p.Addresses[playground.ServiceAdmin], p.Addresses[playground.Backend],
+		c.Dir, c.Policies)
 	return errors.Join(p.Wait(ctx), p.Stop())
 }
