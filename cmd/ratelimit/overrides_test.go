@@ -26,10 +26,10 @@ func documentedOverrides(t *testing.T) string {
 func TestExplain_ShowsOverridesAndTheirPrecedence(t *testing.T) {
 	file := documentedOverrides(t)
 	for entries, want := range map[string]string{
-		"plan=pro tenant=acme":     `(?s):14: sets numbers.*:15: .* until 2127.*:16: .*50/s, burst 50 .*2000000 each 1mo, starting on day 15 in America/New_York`,
-		"plan=pro tenant=abuser":   `(?s):14: .*\(deny wins\).*:18: always deny, for the whole request\n`,
-		"remote_address=192.0.2.7": `:17: always admit`,
-		"tenant=abuser":            `:18: always deny`,
+		"endpoint_id=api plan=pro tenant=acme":   `(?s):14: sets numbers.*:15: .* until 2127.*:16: .*50/s, burst 50 .*2000000 each 1mo, starting on day 15 in America/New_York`,
+		"endpoint_id=api plan=pro tenant=abuser": `(?s):14: .*\(deny wins\).*:18: always deny, for the whole request\n`,
+		"endpoint_id=address client=192.0.2.7":   `:17: always admit`,
+		"tenant=abuser":                          `:18: always deny`,
 	} {
 		got := ratelimit(t, append([]string{"explain", "--policies", file}, strings.Fields(entries)...)...)
 		if got.code != 0 || !regexp.MustCompile(want).MatchString(got.out) {
@@ -151,7 +151,7 @@ func TestGuide_ExportsOverridesFromADatabase(t *testing.T) {
 	s := startServe(t, nil, "--policies", policies, "--policies", filepath.Join(g.dir, "overrides"))
 	awaitLimit := func(tenant, limit string) {
 		s.await(t, tenant+" to have "+limit, func(context.Context) error {
-			if _, page := s.get(t, "/?domain=shop&descriptor=plan%3Dpro%0Atenant%3D"+tenant); !strings.Contains(page, " "+limit+" each 1mo") {
+			if _, page := s.get(t, "/?domain=shop&descriptor=endpoint_id%3Dapi%0Aplan%3Dpro%0Atenant%3D"+tenant); !strings.Contains(page, " "+limit+" each 1mo") {
 				return errors.New("it has another limit")
 			}
 			return nil

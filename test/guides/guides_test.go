@@ -17,7 +17,10 @@ import (
 const root = "../../"
 
 // runElsewhere names the test file of each page that does not use `make try`.
-var runElsewhere = map[string]string{}
+var runElsewhere = map[string]string{
+	"http-api.md":                  "test/e2e/readme_test.go",
+	"overrides-from-a-database.md": "cmd/ratelimit/overrides_test.go",
+}
 
 var makeTry = regexp.MustCompile("`make try POLICIES=([^`]+)`")
 
