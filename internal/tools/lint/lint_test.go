@@ -479,7 +479,11 @@ func TestRun_FindsNothingInOurOwnFiles(t *testing.T) {
 			checked++
 			cfg := lint.Config{Files: []string{path}}
 			if dir == "../../../envoy" {
-				if cfg.Policies, err = policy.Load("../../../envoy/policies"); err != nil {
+				policies := "../../../envoy/policies"
+				if filepath.Base(path) == "minimal-envoy.yaml" {
+					policies = "../../../envoy/examples/minimal-policy.yaml"
+				}
+				if cfg.Policies, err = policy.Load(policies); err != nil {
 					return err
 				}
 			}
