@@ -129,7 +129,14 @@ func policyOf(domain *policy.Domain, m *match.Match) *policy.Policy {
 	return match.IndexOf(domain).Policy(m.ID).(*policy.Policy)
 }
 
-// addDerived adds the claim of a rule that a match has led to.
+// addDerived adds the claim of a rule that a match has led to. The rule is "unsent" if the proxy does not send all that
+// it needs:
+//
+//	duty           now                                  at the end of the request
+//	count          charged                              settled by the receipt
+//	count, unsent  decided by its fail mode             its usage is not charged
+//	follow         nothing                              settled by the receipt
+//	lift           only replaces and allowlists apply   nothing
 func (e *Evaluation) addDerived(r *Rule, m *match.Match, duty duty) {
 	r.route = nil // The receipt takes the place of the descriptor at the end of the stream.
 	if duty != count {

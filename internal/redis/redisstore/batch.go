@@ -67,6 +67,7 @@ func (w *connWorker) roundTrip() (lost failure.Cause) {
 		clear(w.args)
 	}()
 	w.dropLate()
+	// A server that has lost the script is healthy. Its calls stay incomplete, and are sent again after loading it.
 	lost = w.exchange(failure.CauseNoScript)
 	w.complete(failure.CauseNoScript)
 	if len(w.entries) > 0 && lost == failure.CauseNone {
@@ -129,7 +130,7 @@ func (w *connWorker) exchange(forgiven failure.Cause) (lost failure.Cause) {
 	if len(w.entries) == 0 {
 		return failure.CauseNone
 	}
-	w.chargeAhead()
+	w.prefetch()
 	w.encode()
 	s.inFlight.Add(int64(len(w.entries)))
 	defer s.inFlight.Add(-int64(len(w.entries)))
@@ -171,9 +172,9 @@ func (w *connWorker) exchange(forgiven failure.Cause) (lost failure.Cause) {
 	return lost
 }
 
-// chargeAhead has the tokens of the next requests of busy buckets charged as well. What was charged so before and not
-// used is given back first.
-func (w *connWorker) chargeAhead() {
+// prefetch has the tokens of the next requests of hot keys charged as well. Unused tokens of an earlier prefetch are
+// refunded first.
+func (w *connWorker) prefetch() {
 	var refunds []entry
 	for i := range w.entries {
 		for _, call := range w.store.cache.ahead(w.entries[i].call.Charges) {

@@ -1,0 +1,66 @@
+package evaluator
+
+import (
+	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// Intent is what a caller wants of the policies of one descriptor. The zero value wants nothing.
+type Intent struct {
+	kind   intentKind
+	tokens int64 // the cost, the usage or the refund
+	slot   int64 // to release, 0 if the request has held none
+	// chargedAt is when the store has charged the tokens of a refund, 0 if that is not known.
+	chargedAt int64
+
+	// estimateInFallback is what the fallback limiter has charged for a request whose usage is now reported.
+	estimateInFallback int64
+
+	// price is the cost field by which a described request has got its tokens. It is nil for any other intent.
+	price *match.Cost
+
+	// isOver marks a request that is counted when it has ended already, so it takes no slot.
+	isOver bool
+	// forShadow marks a release that Envoy sends only because a shadow policy has asked for it.
+	forShadow bool
+	// mayBeRefund marks a release whose number is a slot ID only if version 0.1.1 has given it out.
+	mayBeRefund bool
+}
+
+type intentKind uint8
+
+const (
+	request intentKind = 1 + iota
+	report
+	refund
+	release
+)
+
+// maxTokens is more than any limit allows.
+const maxTokens = limit.MaxCapacity + 1
+
+// Request asks whether a request may pass, and charges its cost.
+func Request(cost uint64) Intent { return Intent{kind: request, tokens: int64(min(cost, maxTokens))} }
+
+// Report charges what a request has used. Only a policy with charge: after_response takes it.
+func Report(usage uint64) Intent { return Intent{kind: report, tokens: int64(min(usage, maxTokens))} }
+
+// Refund returns tokens that a request was charged and has not used.
+func Refund(tokens uint64) Intent { return Intent{kind: refund, tokens: int64(min(tokens, maxTokens))} }
+
+// charging returns when a request is charged in p. A more specific policy may not share the charge of the one that has
+// matched a described request, so the cost of that one decides whether it is after the response. An estimate has to
+// fit, unlike usage.
+func (i Intent) charging(p *policy.Policy) limit.Charging {
+	switch {
+	case i.price == nil:
+		return p.Charging
+	case i.price.IsReported() && i.price.Estimate == 0:
+		return limit.AfterResponse
+	case i.price.IsReported(), p.Charging == limit.AfterResponse:
+		return limit.IfAdmitted
+	default:
+		return p.Charging
+	}
+}
