@@ -3,13 +3,13 @@ policies:
   - endpoint_id: api
     match: {path_prefix: /api}
     per: {client: client_address}
-    before_auth: false
+    before_auth: false   # requests that authentication rejects do not count
     sliding_window: {limit: 100, window: 1h}
     fail_mode: fail_open
   - endpoint_id: api.strict
     match: {path_prefix: /api}
     per: {client: client_address}
-    before_auth: false
+    before_auth: false   # requests that authentication rejects do not count
     sliding_window: {limit: 1, window: 1h}
     shadow: true
     fail_mode: fail_open

@@ -65,6 +65,9 @@ func TestReadme_FirstLimit(t *testing.T) {
 			edit, _, _ := strings.Cut(guide[3], " && sleep")
 			sh.run(t, edit)
 			lab.Eventually(t, "the edit", func() bool { return sh.run(t, guide[2]) == strings.Repeat("200\n", 6) })
+			if got := sh.run(t, strings.ReplaceAll(guide[2], "/ocr", "/scan")); !strings.HasSuffix(got, "429\n") {
+				t.Errorf("on the new path, want a 429 at the end, got:\n%s", got)
+			}
 			if err := service.Stop(); err != nil {
 				t.Fatal(err)
 			}
