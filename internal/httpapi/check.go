@@ -98,6 +98,9 @@ func (h *Handler) checkDescribed(
 	if err != nil {
 		return response{}, fmt.Errorf("request.%w", err)
 	}
+	if description.HasSeveralHosts() {
+		return h.denyInvalid(errors.New("a request has several hosts")), nil
+	}
 	var e evaluator.Evaluation
 	e.Request.Describe(description)
 	if err := h.cfg.Evaluator.EvaluateRequest(ctx, set, domain, &e); err != nil {

@@ -51,6 +51,18 @@ func TestCheck_WithoutAnAddressFollowsIfMissing(t *testing.T) {
 	})
 }
 
+func TestCheck_FindsTheHostAndTheMethodHoweverTheyAreWritten(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.use(`{endpoint_id: api, match: {hosts: [api.example.com], methods: [GET]}, always: deny}`)
+		f.checkURL("/", 200, `"headers":{"host":["other","other"]}`)
+		f.checkURL("/", 429, `"headers":{":authority":"api.example.com"}`)
+		f.post("check", `{"domain":"mesh","request":{"method":"GET ","url":"http://api.example.com/"}}`, 429)
+		if v := f.checkURL("/", 429, `"headers":{"host":["other","api.example.com"]}`); v.Cause != "invalid_request" {
+			f.t.Errorf("with two hosts: %+v", v)
+		}
+	})
+}
+
 func TestCheck_ProtectsALogin(t *testing.T) {
 	run(t, func(f *fixture) {
 		f.use(`{endpoint_id: login, match: {path: /login}, before_auth: true, per: {client: client_address},

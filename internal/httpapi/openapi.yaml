@@ -187,7 +187,7 @@ components:
         method: {type: string, minLength: 1, example: POST}
         url:
           type: string
-          description: As the client has sent it, not decoded. A host header takes the place of its host.
+          description: As the client has sent it, not decoded. A host or :authority header takes the place of its host.
           pattern: "^(/|[A-Za-z]+://)[^#]*$"
           example: https://api.example.com/chat?model=small
         headers:

@@ -14,7 +14,7 @@ type Description struct {
 	Method string
 	// URL is an absolute URL, or a path with its query. It is read as it is, so it may be malformed.
 	URL string
-	// Header can have names in any case. A host header takes the place of the host in URL.
+	// Header can have names in any case. A host or :authority header takes the place of the host in URL.
 	Header http.Header
 	// Claims is the payload of a verified JWT, as package json decodes it.
 	Claims map[string]any
@@ -27,14 +27,9 @@ type Description struct {
 // Describe gives r what the generated filters would send about a request. It has no stage, so that the policies with
 // before_auth count together with the others.
 func (r *Request) Describe(d *Description) {
-	header := http.Header{}
-	for _, name := range slices.Sorted(maps.Keys(d.Header)) {
-		for _, value := range d.Header[name] {
-			header.Add(name, strings.Trim(value, " \t"))
-		}
-	}
+	header := d.header()
 	host, target := splitURL(d.URL)
-	r.Method, r.Host, r.Path = d.Method, cmp.Or(header.Get("Host"), host), target
+	r.Method, r.Host, r.Path = strings.TrimSpace(d.Method), cmp.Or(header.Get("Host"), host), target
 	r.Client, r.IsComplete = d.ClientAddress, true
 	r.SetHeaders(header)
 	r.SetClaims(d.Claims)
@@ -43,6 +38,25 @@ func (r *Request) Describe(d *Description) {
 		r.Set(Attribute{Metadata, field}.Key(), scalarText(value))
 	}
 }
+
+// header returns the headers under their canonical names.
+func (d *Description) header() http.Header {
+	header := http.Header{}
+	for _, name := range slices.Sorted(maps.Keys(d.Header)) {
+		for _, value := range d.Header[name] {
+			if strings.EqualFold(name, ":authority") {
+				header.Add("Host", strings.Trim(value, " \t"))
+			} else {
+				header.Add(name, strings.Trim(value, " \t"))
+			}
+		}
+	}
+	header["Host"] = slices.Compact(header["Host"])
+	return header
+}
+
+// HasSeveralHosts tells whether the headers name different hosts. Envoy rejects such a request.
+func (d *Description) HasSeveralHosts() bool { return len(d.header()["Host"]) > 1 }
 
 // splitURL returns the host and the request target that a client sends for a URL. Package url would reject some
 // targets that Envoy accepts, and escape others.

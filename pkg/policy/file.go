@@ -47,7 +47,10 @@ type document struct {
 func readDocument(from origin, root *yaml.Node, list *overrideList) document {
 	r := &reader{file: from.file}
 	d := document{origin: from, overrides: list}
-	if m, ok := r.mapping(root, "a policy file", "{domain: mesh, policies: [...]}"); ok {
+	const example = "{domain: mesh, policies: [...]}"
+	if root.Kind == yaml.ScalarNode && !isNull(root) { // The text is not quoted: it may be rows of customers.
+		r.fault(root, "a policy file is plain text, want a mapping like %s", example)
+	} else if m, ok := r.mapping(root, "a policy file", example); ok {
 		_, hasOverrides := m.fields["overrides"]
 		_, hasCount := m.fields[overrideCount]
 		if d.anyDomain = hasOverrides && (len(m.fields) == 1 || hasCount && len(m.fields) == 2); !d.anyDomain {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"math"
+	"net/netip"
 	"regexp"
 	"slices"
 	"strings"
@@ -239,6 +240,10 @@ func (l *overrideList) term(key int32, n *yaml.Node) term {
 		l.faults.fault(n, "a key of when must have a value or a list of values")
 	case isRange && !hasPort(n.Value):
 		t.value, t.isRange = addresses.String(), true
+		if written, err := netip.ParsePrefix(n.Value); err == nil && written.Bits() < 8 && written != written.Masked() {
+			l.warnings.add(l.faults.file, positionOf(n), "this range is far wider than its address suggests: "+
+				"check the prefix length, or write the first address of the range")
+		}
 	case strings.Contains(n.Value, "/") && rangeForm.MatchString(n.Value):
 		l.faults.fault(n, "invalid CIDR range: want a full address, a slash and a prefix length")
 	case n.ShortTag() == "!!float" && floatID.MatchString(n.Value):
@@ -252,10 +257,11 @@ func (l *overrideList) term(key int32, n *yaml.Node) term {
 var floatID = regexp.MustCompile(`^\d+(\.0+|\.\d+[eE]\+\d+)$`)
 
 // withWholeNumbers returns limits with 5000 in place of 5000.00, which is how a decimal column is exported. It does not
-// change n, which an alias may share.
+// change n, which an alias may share. It leaves 5.000, which can also mean five thousand.
 func withWholeNumbers(n *yaml.Node) *yaml.Node {
 	whole, fraction, isDecimal := strings.Cut(n.Value, ".")
-	if isDecimal && isDigits(whole, len(whole)) && fraction != "" && strings.Trim(fraction, "0") == "" {
+	mayBeThousands := len(whole) <= 3 && len(fraction) == 3
+	if isDecimal && isDigits(whole, len(whole)) && fraction != "" && strings.Trim(fraction, "0") == "" && !mayBeThousands {
 		return &yaml.Node{Kind: yaml.ScalarNode, Value: whole, Line: n.Line, Column: n.Column}
 	}
 	for i := 1; i < len(n.Content); i += 2 {

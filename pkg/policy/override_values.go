@@ -53,8 +53,12 @@ func (l *linker) respell(e *overrideEntry, to *target) *overrideEntry {
 			continue
 		}
 		terms, warning := to.keys[t.key].spell(t)
-		if warning == "" && to.policy != nil {
-			warning = l.unreachable(to, e.form.keys[t.key].text, t, terms)
+		switch key := e.form.keys[t.key].text; {
+		case warning != "":
+		case to.policy != nil:
+			warning = l.unreachable(to, key, t, terms)
+		case key == RouteKey && to.keys[t.key].isOnlyDerived && l.domain.find(t.value) == nil:
+			warning = "no policy of this domain has this endpoint_id: correct it, or remove the override"
 		}
 		if warning != "" {
 			l.warnings.add(e.form.file, t.position(), warning)
@@ -73,8 +77,8 @@ func (l *linker) respell(e *overrideEntry, to *target) *overrideEntry {
 // spell returns what t has to match besides its text, or a warning.
 func (k keyReading) spell(t term) (terms []term, warning string) {
 	if t.value == "" || t.value == MissingValue {
-		if t.value == MissingValue && k.isOnlyDerived && !k.sharesMissing {
-			return nil, "(missing) is a value only with if_missing: share: add that to the key, or remove the value"
+		if k.isOnlyDerived && !k.sharesMissing {
+			return nil, "a missing or empty value matches only with if_missing: share: add that to the key, or remove the value"
 		}
 		return nil, ""
 	}

@@ -132,6 +132,9 @@ func TestOverrides_WithoutEffectGetAWarningWithTheirLine(t *testing.T) {
 		deny("tenant: null"):                                          "has no value",
 		deny("site: S3cret.example.com"):                              "different sources",
 		deny("tenant: s3cret, remote_address: 192.0.2.1"):             "in one descriptor",
+		deny("client: 192.0.2.1/2"):                                   "far wider",
+		deny("client: ''"):                                            "if_missing: share",
+		deny("endpoint_id: s3cret"):                                   "no policy of this domain",
 		denyIn("all", "site: 'https://s3cret.example.com'"):           "without scheme",
 		denyIn("other", "site: (missing)"):                            "if_missing: share",
 		denyIn("vip", "tenant: s3cret"):                               "does not accept this value",
@@ -141,12 +144,13 @@ func TestOverrides_WithoutEffectGetAWarningWithTheirLine(t *testing.T) {
 		customer + strings.Replace(customer, "5000", "6000", 1):       "same when as the one at f.yaml:11",
 		"- {when: {tenant: s3cret}, always: deny}\noverride_count: 1": "write it before overrides",
 
-		plan + customer + customer: "",
+		plan + customer + customer:                                                         "",
 		customer + strings.Replace(plan, "monthly: 1000", "rate: 5/s", 1):                  "",
 		customer + strings.Replace(plan, "1000", "{start_day: 2}", 1):                      "",
 		strings.Replace(customer, "{tenant", "{plan: free, tenant", 1) + plan:              "",
 		customer + strings.Replace(customer, "5000}", "6000}, until: 2127-01-01", 1):       "",
 		deny("tenant: ['CN=a, O=b', 1.2.3, 'a:b:c', '192.0.2.1:80', a b, é, 1.5, '42.0']"): "",
+		deny("client: [0.0.0.0/0, 192.0.2.1/24], endpoint_id: all"):                        "",
 		deny("tenant: []"):                  "",
 		deny("client: 192.0.2.1, org: a"):   "",
 		denyIn("vip", "tenant: vip-s3cret"): "",
@@ -159,6 +163,32 @@ func TestOverrides_WithoutEffectGetAWarningWithTheirLine(t *testing.T) {
 		if !isRight || strings.Contains(got, "s3cret") {
 			t.Errorf("%s\ngot %q, want %q at line 12, without the value", overrides, got, want)
 		}
+	}
+}
+
+func TestOverrides_AnAllowlistNeedsItsKeysInOnePolicy(t *testing.T) {
+	const file = `{domain: shop, policies: [{endpoint_id: a, per: {org: host}, always: deny},
+		{endpoint_id: b, per: {client: client_address}, always: deny}], overrides: [{when: {org: a, client: 192.0.2.1}, always: %s}]}`
+	for always, warns := range map[string]bool{"admit": true, "deny": false} {
+		set, err := policy.Parse("f.yaml", fmt.Appendf(nil, file, always))
+		must(t, err)
+		if got := set.Warnings().Error(); strings.Contains(got, "no policy has them together") != warns {
+			t.Errorf("with %s, the warnings are %q", always, got)
+		}
+	}
+}
+
+func TestOverrides_OnOneLineAreToldApartByTheirColumn(t *testing.T) {
+	const row = `{policy: api, when: {tenant: a}, limits: {monthly: %d}}`
+	_, got := parseKeyed(t, fmt.Sprintf("  ["+row+", "+row+"]", 1, 2))
+	if want := "f.yaml:11:89: this override has the same when as the one at f.yaml:11:33,"; !strings.HasPrefix(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestOverrides_RawRowsAreNotQuoted(t *testing.T) {
+	if _, err := policy.Parse("f.yaml", []byte("s3cret|5000\nother|6000\n")); err == nil || strings.Contains(err.Error(), "s3cret") {
+		t.Errorf("got %v, want an error without the rows", err)
 	}
 }
 
@@ -232,10 +262,11 @@ func TestOverrides_ReadJSONAsLibrariesWriteIt(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{
-		`{"overrides": [{"policy": "api", "when": {"tenant": "é\/"}, "limits": {"monthly": 0.5}}]}`: "t.json:1:83: limit is 0.5",
-		`{"overrides": [{"policy": null, "when": {"tenant": "a"}, "always": "admit"}]}`:             "t.json:1:27: policy is null",
-		"{\"overrides\": [\n{\"when\": {\"tenant\": \"\\/\"} \"always\": \"deny\"}]}":               "t.json:2:27: not JSON",
-		`{"overrides": [{"when": {"tenant": "a"}, "always": "deny"}`:                                "t.json:1:58: the JSON is cut off",
+		`{"overrides": [{"policy": "api", "when": {"tenant": "é\/"}, "limits": {"monthly": 0.5}}]}`:   "t.json:1:83: limit is 0.5",
+		`{"overrides": [{"policy": "api", "when": {"tenant": "a"}, "limits": {"monthly": "5.000"}}]}`: `t.json:1:81: limit is "5.000"`,
+		`{"overrides": [{"policy": null, "when": {"tenant": "a"}, "always": "admit"}]}`:               "t.json:1:27: policy is null",
+		"{\"overrides\": [\n{\"when\": {\"tenant\": \"\\/\"} \"always\": \"deny\"}]}":                 "t.json:2:27: not JSON",
+		`{"overrides": [{"when": {"tenant": "a"}, "always": "deny"}`:                                  "t.json:1:58: the JSON is cut off",
 	} {
 		loaded := policy.Own.Compile([]policy.File{{Name: "p.yaml", Content: []byte(plans)}, {Name: "t.json", Content: []byte(text)}})
 		if got := loaded.Unclear.Error() + loaded.Faults["shop"].Error(); !strings.HasPrefix(got, want) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"hash/maphash"
 	"slices"
+	"strings"
 )
 
 // An export repeats its errors in every row, so a domain shows only some warnings of each kind.
@@ -48,16 +49,32 @@ func (w *warningList) result() Faults {
 }
 
 func (l *linker) warnAt(o *linkedOverride, format string, args ...any) {
-	l.warnings.addOfKind(format, position{line: o.line}.fault(o.form.file, format, args...))
+	l.warnings.addOfKind(format, o.position().fault(o.form.file, format, args...))
 }
 
-// warnOfSeparateKeys warns of overrides for the whole call whose keys no descriptor has together.
+// position is that of a value of the override, because an export in JSON can have all overrides on one line.
+func (o *linkedOverride) position() position {
+	if len(o.when) == 0 || int(o.when[0].line) != o.line {
+		return position{line: o.line}
+	}
+	return o.when[0].position()
+}
+
+// place names the override in a warning of another one.
+func (o *linkedOverride) place() string {
+	at := o.position()
+	return strings.TrimSuffix(fmt.Sprintf("%s:%d:%d", o.form.file, at.line, at.column), ":0")
+}
+
+// warnOfSeparateKeys warns of overrides for the whole call whose keys no descriptor has together. Only a denylist is
+// compared with all values of a described request.
 func (l *linker) warnOfSeparateKeys(form *overrideForm) {
 	isNotDerived := func(key word) bool { return !l.keys[key.text].isOnlyDerived }
 	hasAll := func(p *Policy) bool {
 		return !slices.ContainsFunc(form.keys, func(key word) bool { return !p.Pattern.hasKey(key.text) })
 	}
-	if slices.ContainsFunc(form.keys, isNotDerived) && !slices.ContainsFunc(l.domain.policies, hasAll) {
+	needsOnePolicy := form.always == Admit || slices.ContainsFunc(form.keys, isNotDerived)
+	if needsOnePolicy && !slices.ContainsFunc(l.domain.policies, hasAll) {
 		l.warnings.add(form.file, form.keys[0].position, "all keys of when must be in one descriptor, and no policy has "+
 			"them together: write one override for each key")
 	}
@@ -98,8 +115,8 @@ func (l *linker) warnOfLatePlans() {
 				customers[o.policy] = append(earlier, o)
 			}
 		} else if j := slices.IndexFunc(earlier, o.beats); j >= 0 {
-			l.warnAt(o, "this override for a plan comes after the one for a customer at %s:%d, and replaces its number: "+
-				"move it up, or give its file a name that sorts first", earlier[j].form.file, earlier[j].line)
+			l.warnAt(o, "this override for a plan comes after the one for a customer at %s, and replaces its number: "+
+				"move it up, or give its file a name that sorts first", earlier[j].place())
 		}
 	}
 }
@@ -142,8 +159,8 @@ func (l *linker) warnOfRepeats() {
 		selector = o.appendSelector(selector[:0])
 		hash := maphash.Bytes(seed, selector)
 		if j, found := latest[hash]; found && o.until == nil && o.contradicts(&l.linked[j]) {
-			l.warnAt(o, "this override has the same when as the one at %s:%d, and replaces its number: keep one",
-				l.linked[j].form.file, l.linked[j].line)
+			l.warnAt(o, "this override has the same when as the one at %s, and replaces its number: keep one",
+				l.linked[j].place())
 		}
 		latest[hash] = int32(i)
 	}
