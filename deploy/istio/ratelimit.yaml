@@ -52,6 +52,7 @@ spec:
         type: STRICT_DNS
         dns_lookup_family: V4_PREFERRED
         connect_timeout: 1s
+        lb_policy: RANDOM
         load_assignment:
           cluster_name: ratelimit.generated
           endpoints:

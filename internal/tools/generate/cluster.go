@@ -10,6 +10,8 @@ import (
 
 // serviceCluster returns the cluster of the service. It uses no replica that is down, and does not wait if all are.
 // Its health checks tell the service what the proxy was generated for, also while there is no traffic.
+// With round robin, one of two replicas could get all checks and the other all usage reports. Without Redis, the first
+// would then never see a charge.
 func (c *chain) serviceCluster() string {
 	discovery := "STRICT_DNS\ndns_lookup_family: V4_PREFERRED"
 	if _, err := netip.ParseAddr(c.cfg.Host); err == nil {
@@ -18,6 +20,7 @@ func (c *chain) serviceCluster() string {
 	return fmt.Sprintf(`name: %s
 type: %s
 connect_timeout: %[7]s
+lb_policy: RANDOM
 load_assignment:
   cluster_name: %[1]s
   endpoints:

@@ -45,6 +45,7 @@ func (g *Generator) Into(content []byte, listeners []string) (string, error) {
 	for _, l := range chosen {
 		g.warnOfChaining(t, l, len(listeners) > 0)
 		g.warnOfAddress(t, l)
+		g.warnOfRoutes(l)
 	}
 	g.warnOfFile(f)
 	if f.kind != ldsFile {
@@ -67,6 +68,8 @@ func (g *Generator) choose(t *topology, names []string) (chosen []*listener, err
 		g.warnOfOtherProtocols(t, l)
 		switch {
 		case l.managers == nil:
+		case len(names) == 0 && l.onlyRedirects() && !every(candidates, (*listener).proxiesNoRequests):
+			l.uninstall(g.domain.Name())
 		case why == "" || len(names) > 0:
 			chosen = append(chosen, l)
 		default:

@@ -517,6 +517,34 @@ func TestInto_WarnsOfSharedAddressesAndSeparateFallbacks(t *testing.T) {
 	}
 }
 
+func TestInto_WarnsOfRoutesThatAreNotCountedInFull(t *testing.T) {
+	const usage = "match: {path: /a}, cost: {response_header: x-used}, fail_mode: fail_closed"
+	routed := func(routes string) string {
+		return bootstrapWith("", strings.Replace(httpAt("a", "80", "app"), "{route: {cluster: app}}", routes, 1))
+	}
+	const app, redirecting = "{route: {cluster: app}}", "{route: {cluster: app, internal_redirect_policy: {}}}"
+	for _, c := range []struct{ fields, file, want string }{
+		{quietly, routed("{direct_response: {status: 200}}"), "listener a limits nothing"},
+		{quietly, routed("{match: {prefix: /ocr}, direct_response: {status: 200}}, " + app), "a has a path that listener a answers"},
+		{quietly, routed("{match: {path: /health}, direct_response: {status: 200}}, " + app), ""},
+		{usage, routed(redirecting), "after an internal redirect"},
+		{quietly, routed(redirecting), ""},
+		{usage, routed(app), ""},
+	} {
+		_, warnings := intoRun{fields: c.fields}.on(t, c.file)
+		wantWarning(t, c.file, warnings, c.want)
+	}
+}
+
+func TestInto_NeedsNoJWTFilterInAListenerThatOnlyRedirects(t *testing.T) {
+	const jwt = `{name: jwt, typed_config: {"@type": envoy.filters.http.jwt_authn.v3.JwtAuthentication, providers: {a: {issuer: a}}}}`
+	redirecting := strings.Replace(httpAt("b", "80", "app"), "route: {cluster: app}", "redirect: {https_redirect: true}", 1)
+	out, _ := intoRun{fields: byClaim}.on(t, bootstrapWith("", httpAt("a", "443", "app", jwt), redirecting))
+	if got := limitedListeners(t, out); got != "a" {
+		t.Errorf("%q have limits, want a", got)
+	}
+}
+
 // manifestsIn describes the manifests of a file, as in "mesh:all shop:matching".
 func manifestsIn(t *testing.T, file string) string {
 	t.Helper()

@@ -99,6 +99,13 @@ func (l *listener) routedClusters() (names []string) {
 	return names
 }
 
+func (l *listener) proxiesNoRequests() bool { return len(l.routedClusters()) == 0 }
+
+// onlyRedirects is true for a listener like the one that sends HTTP clients to HTTPS. Filters would do nothing there.
+func (l *listener) onlyRedirects() bool {
+	return l.proxiesNoRequests() && findAll(l.node, "redirect") != nil && findAll(l.node, "direct_response") == nil
+}
+
 // proxiedClusters returns the clusters to which the tcp_proxy filters of a listener send connections.
 func (l *listener) proxiedClusters() (names []string) {
 	for _, filterChain := range l.otherChains {

@@ -1,6 +1,7 @@
 package generate
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -18,6 +19,32 @@ func (g *Generator) warnOfOtherProtocols(t *topology, l *listener) {
 	case l.otherChains != nil:
 		g.warn("%v has a filter chain that is not edited: it has no HttpConnectionManager", l)
 	}
+}
+
+// warnOfRoutes names the routes whose requests Envoy does not describe in full.
+func (g *Generator) warnOfRoutes(l *listener) {
+	const uncounted = "Envoy never calls the service for a direct_response: route to a backend to limit such requests"
+	if l.proxiesNoRequests() && findAll(l.node, "direct_response") != nil {
+		g.warn("%v limits nothing. %s", l, uncounted)
+		return
+	}
+	routes, followsRedirects := findAll(l.node, "routes"), findAll(l.node, "internal_redirect_policy") != nil
+	for _, r := range g.rules {
+		if slices.ContainsFunc(routes, r.namesDirectResponse) {
+			g.warn("%s:%d: %s has a path that %v answers itself. %s", r.File, r.Line, r.Endpoint.ID, l, uncounted)
+		}
+		if followsRedirects && r.spec.Cost.IsReported() {
+			g.warn("%s:%d: after an internal redirect of %v, %s is charged the usage only if it covers the target, "+
+				"with the same key: let it match both paths, and give it an estimate", r.File, r.Line, l, r.Endpoint.ID)
+		}
+	}
+}
+
+// namesDirectResponse tells whether a path of r is that of a route with a direct response.
+func (r *rule) namesDirectResponse(route *yaml.Node) bool {
+	path := cmp.Or(getText(route, "match", "path"), getText(route, "match", "prefix"))
+	isThatPath := func(a match.Alternative) bool { return a.Path.Text == path }
+	return get(route, "direct_response") != nil && len(path) > 1 && slices.ContainsFunc(r.spec.Alternatives, isThatPath)
 }
 
 // warnOfReplaced looks at what an earlier run has put into a listener that is about to be edited.
