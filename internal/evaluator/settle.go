@@ -41,7 +41,7 @@ func (e *Evaluation) receiptLine(c *claim) (line receipt.Line) {
 	p := c.Policy
 	if c.cost != nil && c.hasTokens() {
 		line.Charged, line.ChargedAt = e.charged(c.tokens)
-		if e.hasRoom(c.tokens) { // Otherwise it is an exhausted quota, and another one pays for the request.
+		if e.paysForUsage(c.tokens) {
 			line.Usage = c.cost.Usage
 		}
 		if line.ChargedAt != 0 {
@@ -53,6 +53,15 @@ func (e *Evaluation) receiptLine(c *claim) (line receipt.Line) {
 	}
 	line.Policy, line.Version, line.FailMode, line.MaxCost = p.Endpoint.ID, p.Version, p.Endpoint.FailMode, p.MaxCost
 	return line
+}
+
+// paysForUsage tells whether the bucket of an operation is charged what an allowed request uses. An exhausted quota is
+// not, because another one pays. Nor is a shadow policy that would have denied the request.
+func (e *Evaluation) paysForUsage(op *Operation) bool {
+	if op != nil && op.Shadow && e.Decision.Cause == failure.CauseNone {
+		return op.Result.Allowed || op.hadRoom
+	}
+	return e.hasRoom(op)
 }
 
 // charged returns what an operation of an allowed request has cost, and when the store has charged it. The time is 0 if

@@ -218,6 +218,8 @@ func appendCookies(values []string, header, name string) []string {
 func hostname(host string) string {
 	if !strings.HasPrefix(host, "[") {
 		host, _, _ = strings.Cut(host, ":")
+	} else if end := strings.IndexByte(host, ']'); end > 0 {
+		host = host[:end+1]
 	}
 	return strings.ToLower(strings.TrimSuffix(host, "."))
 }

@@ -448,7 +448,7 @@ func (m *mapping) charging() limit.Charging {
 // ask for free.
 func (m *mapping) costs(p *Policy) (low, high int64) {
 	if p.Charging == limit.AfterResponse {
-		m.refuse("would charge a request before its usage is known: remove it, or charge: after_response", "min_cost")
+		m.refuse("would charge a request before its usage is known: remove it. A cost from the response has estimate instead", "min_cost")
 		return 0, m.integer("max_cost", 1, limit.MaxCapacity, 0)
 	}
 	capacity := int64(limit.MaxCapacity)

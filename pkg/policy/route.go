@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/honestlimit/ratelimit/internal/match"
 )
 
 // RouteKey is the key of the first entry of a derived descriptor. Its value is the endpoint id.
@@ -121,6 +123,8 @@ func (r *Route) Normalize(descriptor []Entry) (missing *Key) {
 			*value = strconv.Quote(*value)
 		case k.Source == FromClientAddress:
 			*value = clientOf(*value)
+		case !strings.Contains(*value, "%"): // A value from a request has been decoded, which must not happen twice.
+			*value = match.Source(k.Source).Canonical(*value)
 		}
 	}
 	return missing

@@ -115,9 +115,27 @@ func TestNormalizeIsIdempotent(t *testing.T) {
 	}
 }
 
+// The bucket command and the HTTP API take values as a person writes them.
+func TestNormalizeGivesTheValueThatARequestHas(t *testing.T) {
+	for _, c := range []struct{ source, value, want string }{
+		{"path_param", "Alice", "alice"}, {"path_param", "007", "7"}, {"path_param", "100%25", "100%25"},
+		{"host", "API.example.com:443", "api.example.com"}, {"host", "[::1]:443", "[::1]"}, {"host", "", policy.MissingValue},
+		{"query", "a b", "a+b"}, {"header", "Alice", "Alice"},
+	} {
+		r := policy.Route{Keys: []policy.Key{{Source: policy.KeySource(c.source), IfMissing: policy.MissingShare}}}
+		descriptor := []policy.Entry{{}, {Value: c.value}}
+		for range 2 {
+			if r.Normalize(descriptor); descriptor[1].Value != c.want {
+				t.Errorf("%s %q: got %q, want %q", c.source, c.value, descriptor[1].Value, c.want)
+			}
+		}
+	}
+}
+
 func TestPatternsThatAreTakenLiterallyGetAWarningWithTheRightSpelling(t *testing.T) {
 	for fields, want := range map[string]string{
 		"match: {path: '/users/:id/export'}":        `"/users/{id}/export"`,
+		"match: {methods: [any]}":                   "leave out methods",
 		"match: {path_prefix: /shop.v1.}":           `"/shop.v1.{rest}"`,
 		"match: {headers: {user-agent: '*bot*'}}":   `{wildcard: "*bot*"}`,
 		"except: {claims: {role: [a, '*']}}":        `{wildcard: "*"}`,

@@ -104,6 +104,11 @@ func literalsIn(a *match.Alternative) (texts []string) {
 		texts = append(texts, fmt.Sprintf("path_prefix %s matches only whole segments. For all that begin so, write %q",
 			path, path+"{rest}"))
 	}
+	for _, method := range a.Methods {
+		if method == "ANY" || method == "ALL" {
+			texts = append(texts, "the method "+method+" is compared as text. For all methods, leave out methods")
+		}
+	}
 	for _, c := range a.Conditions {
 		for _, value := range c.Values {
 			if strings.Contains(value, "*") && value != "*/*" { // That is a value of the header accept.

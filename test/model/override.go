@@ -55,6 +55,10 @@ func (m *model) lists(answer, id string, it item) bool {
 	return slices.ContainsFunc(m.overridesOf(id, it), func(o override) bool { return o.always == answer })
 }
 
+func (it item) isBeforeAuth() bool {
+	return it.isWholeRequest || it.route != nil && it.route.beforeAuth == "true"
+}
+
 // listed returns "admit", "deny" or "" for the bucket that a descriptor of a call has in p.
 func (m *model) listed(p policy, of item, items []item) string {
 	if !slices.ContainsFunc(m.file.overrides, func(o override) bool { return o.always != "" }) {
@@ -62,7 +66,8 @@ func (m *model) listed(p policy, of item, items []item) string {
 	}
 	admitsCall, admitsAll, isZero := false, true, false
 	for _, it := range items {
-		admitsCall = admitsCall || m.lists("admit", "", it) && !it.isUnsure
+		isKnownInTime := it.isBeforeAuth() || !of.isBeforeAuth()
+		admitsCall = admitsCall || m.lists("admit", "", it) && !it.isUnsure && isKnownInTime
 		if !slices.ContainsFunc(m.match(it), func(o policy) bool { return o.id == p.id }) {
 			continue
 		}

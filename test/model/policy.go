@@ -73,6 +73,10 @@ func (f file) normalize(descriptor []entry) (entries []entry, ifMissing string) 
 			switch e := &entries[1+i]; {
 			case e.value != "" && k.kind == fromAddress:
 				e.value = cmp.Or(clients[e.value], e.value)
+			case e.value != "" && k.kind == fromHost:
+				e.value = httpRequest{host: e.value}.hostname()
+			case e.value != "" && k.kind == fromPath:
+				e.value = leadingZeros.ReplaceAllString(strings.ToLower(e.value), "$1")
 			case e.value != "":
 			case k.ifMissing == "share":
 				e.value = "(missing)"

@@ -21,7 +21,7 @@ func (c *claim) needsEnd() bool {
 	case c.isSlot():
 		return true
 	case c.described.cost.isReported():
-		return c.fits || c.shadow // An exhausted quota is not charged.
+		return c.fits // Neither an exhausted quota nor a shadow policy that would deny is charged.
 	}
 	return c.described.cost.hasRefund && c.charged > 0
 }

@@ -76,10 +76,10 @@ func (r httpRequest) paths() []string {
 	return append([]string{strings.ReplaceAll(r.path, "%61", "a")}, oddPaths[r.path]...)
 }
 
-var portAndDot = regexp.MustCompile(`\.?(:\d+)?$`)
+var hostPart = regexp.MustCompile(`^(\[.*\]|[^:]*)`)
 
 func (r httpRequest) hostname() string {
-	return strings.ToLower(portAndDot.ReplaceAllString(r.host, ""))
+	return strings.ToLower(strings.TrimSuffix(hostPart.FindString(r.host), "."))
 }
 
 // tooLong is a value that Envoy cannot pick out of a query or a cookie header.
