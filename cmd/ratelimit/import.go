@@ -4,6 +4,7 @@ import (
 	"io"
 
 	"github.com/honestlimit/ratelimit/internal/dropin"
+	"github.com/honestlimit/ratelimit/internal/tools/report"
 )
 
 type importCmd struct {
@@ -13,7 +14,8 @@ type importCmd struct {
 // Help implements kong.HelpProvider.
 func (importCmd) Help() string {
 	return `Prints the limits of envoyproxy/ratelimit as policies, with comments on what could now be better. The service
-also reads those files as they are: see docs/envoyproxy-ratelimit.md.
+also reads those files as they are: see
+` + report.Docs + `envoyproxy-ratelimit.md
 
   ratelimit import config/ > policies.yaml`
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/tools/lint"
+	"github.com/honestlimit/ratelimit/internal/tools/report"
 )
 
 type lintCmd struct {
@@ -18,7 +19,8 @@ type lintCmd struct {
 // Help implements kong.HelpProvider.
 func (lintCmd) Help() string {
 	return `Finds what in an Envoy configuration would let requests pass without being counted, or deny them for no good
-reason. Each finding says what happens to requests and what to do about it; docs/lint.md lists them all.
+reason. Each finding says what happens to requests and what to do about it. All checks are listed at
+` + report.Docs + `lint.md
 
 Exit code 0 if nothing failed, 1 if something did or a file cannot be read, 2 if a flag is invalid.
 

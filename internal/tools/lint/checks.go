@@ -104,7 +104,8 @@ var remedies = map[string]string{
 	"quota-buckets": "use what a client cannot choose, such as a claim of a validated token, or use the ratelimit filter",
 	"quota-policy":  "remove that from the policy, or use the ratelimit filter for this route",
 
-	"request-descriptor": "correct the entries as docs/reference/request-descriptor.md describes them",
+	"request-descriptor": "use ratelimit generate, or correct the entries as in " + report.Docs +
+		"reference/request-descriptor.md",
 	"stale/plain":        proxies.PlainRemedy,
 	"dropped/plain":      "give each header that a request can lack a descriptor of its own, and list it in sends",
 	"fail-mode/plain":    "set failure_mode_deny: true, or in Contour failOpen: false",

@@ -6,7 +6,11 @@ import (
 	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+	"github.com/honestlimit/ratelimit/internal/tools/report"
 )
+
+// aclDocs links to the ACL users with the least privileges.
+const aclDocs = report.Docs + "operate/redis.md#authentication-and-acl-users"
 
 // permission says whether the service's account may send a command.
 type permission struct {
@@ -125,7 +129,7 @@ func (c *conn) askPermissions(ctx context.Context, user string, commands []comma
 var accessChecks = []check{
 	{
 		id: "acl", setups: everySetup,
-		remedy: "give the ACL user the permissions in deploy/redis/*.acl, on every node: Redis does not replicate them",
+		remedy: "give the ACL user its permissions on every node: Redis does not replicate them. See " + aclDocs,
 		run: func(d *deployment, f *findings) {
 			for _, s := range up(d.servers()) {
 				for _, p := range s.permissions {
@@ -146,7 +150,8 @@ var accessChecks = []check{
 	},
 	{
 		id: "acl-excess", setups: everySetup,
-		remedy: "limit the ACL user to deploy/redis/*.acl: whoever steals its password can empty or reconfigure the server",
+		remedy: "limit the ACL user to what the service needs: whoever steals its password can empty or reconfigure " +
+			"the server. See " + aclDocs,
 		run: func(d *deployment, f *findings) {
 			for _, s := range up(d.servers()) {
 				var allowed []string
@@ -183,8 +188,9 @@ var accessChecks = []check{
 	},
 	{
 		id: "accounts", setups: redundant,
-		remedy: "make one ACL user for each, as in deploy/redis/*.acl: sentinel auth-user, masteruser, --redis-username, " +
-			"--sentinel-username. Then one leak does not open everything, and each password can be changed alone",
+		remedy: "make one ACL user for each: sentinel auth-user, masteruser, --redis-username, " +
+			"--sentinel-username. Then one leak does not open everything, and each password can be changed alone. " +
+			"See " + aclDocs,
 		run: func(d *deployment, f *findings) {
 			for _, n := range f.answered(d.nodes, "CLIENT LIST") {
 				if slices.Contains(n.users["sentinel"], d.account) {

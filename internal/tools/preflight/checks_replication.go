@@ -176,7 +176,7 @@ var replicationChecks = []check{
 				rate, note := d.writeRate(g), ""
 				if d.cfg.Decisions == 0 && rate < quietDecisions*decisionBytes {
 					rate = assumedDecisions * decisionBytes
-					note = fmt.Sprintf(" (assuming %d decisions a second; set --decisions to your peak)", assumedDecisions)
+					note = fmt.Sprintf(" (assuming %d decisions per second; set --decisions to your peak)", assumedDecisions)
 				}
 				need := int64(2 * rate * d.cfg.Outage.Seconds())
 				for _, n := range f.answered(g.members(), "INFO") {

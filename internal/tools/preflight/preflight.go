@@ -36,7 +36,7 @@ type Config struct {
 	KeyPrefix string
 	// Budget is the most that Redis may hold up one request. Default failure.DefaultBudget.
 	Budget time.Duration
-	// Decisions is the expected peak of decisions a second. Default: what is written now.
+	// Decisions is the expected peak of decisions per second. Default: what is written now.
 	Decisions float64
 	// Outage is how long a replica may be away and still catch up without a full copy. Default 1 min.
 	Outage time.Duration

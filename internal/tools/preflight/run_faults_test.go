@@ -83,13 +83,13 @@ var sentinelFaults = []fault{
 		"a Sentinel's account misses a command that is only useful", "sentinel-0",
 		"acl setuser ratelimit -sentinel|myid", "acl setuser ratelimit +sentinel|myid",
 		status{"acl": report.Warn},
-		"acl", "SENTINEL MYID", "deploy/redis",
+		"acl", "SENTINEL MYID", "docs/operate/redis.md#authentication-and-acl-users",
 	},
 	{
 		"a Sentinel's account misses a command", "sentinel-0",
 		"acl setuser ratelimit -sentinel|sentinels", "acl setuser ratelimit +sentinel|sentinels",
 		status{"acl": report.Fail},
-		"acl", "SENTINEL SENTINELS", "deploy/redis",
+		"acl", "SENTINEL SENTINELS", "docs/operate/redis.md#authentication-and-acl-users",
 	},
 	{
 		"no replica may be promoted", "redis-", // the master's own does not matter

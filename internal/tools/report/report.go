@@ -41,6 +41,9 @@ func (s Status) String() string {
 // MarshalText makes JSON show the word.
 func (s Status) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
+// Docs is the URL of the documentation. A remedy links to it, because its reader may have no copy of the repository.
+const Docs = "https://github.com/honestlimit/ratelimit/blob/main/docs/"
+
 // Result is one finding of a check.
 type Result struct {
 	// Check is the ID of the check.
