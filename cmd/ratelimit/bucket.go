@@ -142,7 +142,7 @@ func writeUsage(out io.Writer, keyPrefix string, found usage.Descriptor) error {
 			fmt.Fprintf(table, "%s: blocked for another %v. --reset ends that\n", p.ID, left)
 		}
 		if p.Always != "" {
-			fmt.Fprintf(table, "%s: always %s, regardless of usage\n", p.ID, p.Always)
+			fmt.Fprintf(table, "%s: %s, regardless of usage\n", p.ID, describe.Always(p.Always))
 		}
 	}
 	return table.Flush()

@@ -25,7 +25,7 @@ func TestBucket_ShowsAndResets(t *testing.T) {
 
 	command := append([]string{"bucket"}, append(mine, "--domain", "mesh", "endpoint_id=pdftalk.ingest", "tenant="+tenant)...)
 	got := ratelimit(t, command...)
-	if got.code != 0 || !strings.HasPrefix(got.out, "mine:rl:v1:{") || !strings.Contains(got.out, "2 in any 1h  0 of 2  0     ") {
+	if got.code != 0 || !strings.HasPrefix(got.out, "mine:rl:v1:{") || !strings.Contains(got.out, "2 per hour, sliding window  0 of 2  0     ") {
 		t.Errorf("an empty bucket is shown as:\n%s%s", got.out, got.errOut)
 	}
 	if got = ratelimit(t, append(command, "--reset")...); got.code != 0 || !strings.Contains(got.out, "2 of 2") {
@@ -49,17 +49,18 @@ func TestRunning_IsShown(t *testing.T) {
 	mustDecide(t, conn, "pdftalk.ingest", tenant, "ALLOWED")
 	mustDecide(t, conn, "pdftalk.ingest", tenant, "ALLOWED")
 
-	const words = "3 running at once, counted for 10min at most"
+	const words = "concurrency limit of 3, slot TTL 10 minutes"
+	const both = "  limit             20 per hour, sliding window\n                    " + words + "\n"
 	descriptor := []string{"--policies", policies, "--domain", "mesh", "endpoint_id=pdftalk.ingest", "tenant=" + tenant}
 	bucket := append([]string{"bucket", "--redis", redis.URL()}, descriptor...)
 	for _, c := range []struct {
 		args []string
 		want string
 	}{
-		{[]string{"check", policies}, "20 in any 1h and " + words + "  503 for everybody"},
-		{append([]string{"explain"}, descriptor...), "20 in any 1h and " + words + "\n"},
+		{[]string{"check", policies}, both + "  cost in tokens    1 to 20\n  if Redis is down  denies requests with 503\n"},
+		{append([]string{"explain"}, descriptor...), both},
 		{append([]string{"explain"}, descriptor...), ":pdftalk.ingest:1:running\n"},
-		{bucket, "20 in any 1h  18 of 20  0 "},
+		{bucket, "20 per hour, sliding window  18 of 20  0 "},
 		{bucket, words + "  2        "},
 		{append(bucket, "--reset"), words + "  0        0s\n"},
 	} {
@@ -93,7 +94,7 @@ func TestShadow_IsShownBesideTheEnforcedPolicy(t *testing.T) {
 		args []string
 		want string
 	}{
-		{append([]string{"explain"}, descriptor...), "governed by +pdftalk.ingest .*:pdftalk.ingest:1.*shadow policy +trial .*:trial:1"},
+		{append([]string{"explain"}, descriptor...), "matches policy pdftalk.ingest\\s.*:pdftalk.ingest:1.*matches shadow policy trial\\s.*:trial:1"},
 		{bucket, ":pdftalk.ingest:1.*0 of 2.*:trial:1.*0 of 1"},
 		{append(bucket, "--reset"), ":pdftalk.ingest:1.*2 of 2.*:trial:1.*1 of 1"},
 	} {

@@ -1,16 +1,17 @@
 package main
 
 import (
-	"cmp"
+	"errors"
 	"fmt"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/server/describe"
+	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 type checkCmd struct {
+	JSON  bool     `name:"json" env:"-" help:"Print the policies, warnings and errors as JSON."`
 	Files []string `arg:"" name:"FILE" help:"Policy file, or directory of *.yaml and *.yml files."`
 }
 
@@ -21,45 +22,132 @@ prints every error: its position, what is wrong and what would be right. Check a
 their directory. Files of envoyproxy/ratelimit can be checked as well. Warnings do not change the exit code.
 
   ratelimit check policies/
-  ratelimit check policies/*.yaml && git commit`
+  ratelimit check policies/*.yaml && git commit
+  ratelimit check --json policies/ | jq '.domains[].policies[] | {endpoint_id, limits}'`
 }
 
-// Run prints a table of the policies, or every mistake.
+// checkReport is what check --json prints. Scripts read it, so fields can only be added.
+type checkReport struct {
+	Valid   bool            `json:"valid"`
+	Domains []checkedDomain `json:"domains"`
+	diagnostics
+}
+
+type checkedDomain struct {
+	Name             string             `json:"name"`
+	Version          string             `json:"version"`
+	ShardBy          []string           `json:"shard_by,omitempty"`
+	Overrides        int                `json:"overrides"`
+	ExpiredOverrides int                `json:"expired_overrides"`
+	Policies         []describe.Details `json:"policies"`
+}
+
+// Run prints the policies, or every error.
 func (c *checkCmd) Run(s *streams) error {
-	set, err := loadLimits(s, limitFiles(), c.Files)
-	if err != nil {
-		return err
+	set, err := policy.LoadAs(limitFiles(), c.Files...)
+	switch {
+	case c.JSON:
+		return errors.Join(wrapError(err), printJSON(s.out, newCheckReport(set, err)))
+	case err != nil:
+		return wrapError(err)
 	}
-	table := tabwriter.NewWriter(s.out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "DOMAIN\tENDPOINT\tDESCRIPTOR\tLIMIT\tWITHOUT REDIS\tCOST\tVERSION\tWHERE")
+	fmt.Fprint(s.err, warningLines(set.Warnings()))
+	var blocks []string
 	for _, name := range set.Domains() {
-		for _, p := range set.Domain(name).Policies() {
-			t := describe.Policy(p)
-			fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\t%d\t%s:%d\n", name, t.EndpointID, cmp.Or(t.Match, t.Descriptor),
-				t.Limit, t.WithoutRedis, cmp.Or(t.Cost, "any"), t.Version, t.File, t.Line)
+		d := set.Domain(name)
+		blocks = append(blocks, describe.Wrap(domainHeading(d)))
+		for _, p := range d.Policies() {
+			blocks = append(blocks, describe.Block(p))
+		}
+		if warnings := d.Warnings(); len(warnings) > 0 {
+			blocks = append(blocks, warningLines(warnings))
 		}
 	}
-	if err := table.Flush(); err != nil {
-		return err
+	_, err = fmt.Fprint(s.out, strings.Join(blocks, "\n"))
+	return err
+}
+
+func domainHeading(d *policy.Domain) string {
+	text := fmt.Sprintf("domain %s: %s", d.Name(), counted(len(d.Policies()), "policy", "policies"))
+	if all, expired := d.CountOverrides(time.Now()); all > 0 {
+		text += fmt.Sprintf(", %s (%d expired)", counted(all, "override", "overrides"), expired)
+	}
+	if keys := d.ShardBy(); len(keys) > 0 {
+		text += fmt.Sprintf("\nIn a Redis Cluster, buckets with the same %s share a slot.", strings.Join(keys, ", "))
+	}
+	return text + "\n"
+}
+
+func counted(n int, one, several string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return fmt.Sprintf("%d %s", n, several)
+}
+
+func newCheckReport(set *policy.Set, err error) checkReport {
+	report := checkReport{Valid: err == nil, Domains: []checkedDomain{}, diagnostics: newDiagnostics(set, err)}
+	if err != nil {
+		return report
 	}
 	for _, name := range set.Domains() {
 		d := set.Domain(name)
-		if all, expired := d.CountOverrides(time.Now()); all > 0 {
-			fmt.Fprintf(s.out, "%s has %d overrides, of which %d have expired.\n", name, all, expired)
-		}
-		for _, w := range d.Warnings() {
-			fmt.Fprintf(s.out, "warning: %v\n", w)
-		}
-		if len(d.ShardBy()) == 0 {
-			continue
-		}
-		fmt.Fprintf(s.out, "\n%s is sharded by %s: in a Redis Cluster, buckets that agree in it share a slot.\n",
-			name, strings.Join(d.ShardBy(), ", "))
+		checked := checkedDomain{Name: name, Version: d.Version(), ShardBy: d.ShardBy(), Policies: []describe.Details{}}
+		checked.Overrides, checked.ExpiredOverrides = d.CountOverrides(time.Now())
 		for _, p := range d.Policies() {
-			if why := p.OwnSlot(); why != "" {
-				fmt.Fprintf(s.out, "note: %s:%d: %s has slots of its own: %s\n", p.File, p.Line, p.Endpoint.ID, why)
-			}
+			checked.Policies = append(checked.Policies, describe.DetailsOf(p))
 		}
+		report.Domains = append(report.Domains, checked)
+		report.Warnings = appendFaults(report.Warnings, d.Warnings())
 	}
-	return nil
+	return report
+}
+
+// diagnostics end the JSON of check and explain.
+type diagnostics struct {
+	Warnings []diagnostic `json:"warnings"`
+	Errors   []diagnostic `json:"errors"`
+}
+
+type diagnostic struct {
+	describe.Position
+	Column  int    `json:"column,omitempty"`
+	Message string `json:"message"`
+}
+
+// newDiagnostics lists the warnings from loading a set, and the faults in an error. Both can be nil.
+func newDiagnostics(set *policy.Set, err error) diagnostics {
+	d := diagnostics{Warnings: []diagnostic{}, Errors: []diagnostic{}}
+	if set != nil {
+		d.Warnings = appendFaults(d.Warnings, set.Warnings())
+	}
+	if faults, ok := errors.AsType[policy.Faults](err); ok {
+		d.Errors = appendFaults(d.Errors, faults)
+	} else if err != nil {
+		d.Errors = append(d.Errors, diagnostic{Message: err.Error()})
+	}
+	return d
+}
+
+func appendFaults(list []diagnostic, faults policy.Faults) []diagnostic {
+	for _, f := range faults {
+		list = append(list, diagnostic{describe.Position{File: f.File, Line: f.Line}, f.Column, f.Text})
+	}
+	return list
+}
+
+func warningLines(warnings policy.Faults) string {
+	var text strings.Builder
+	for _, w := range warnings {
+		fmt.Fprintln(&text, "warning:", w)
+	}
+	return describe.Wrap(text.String())
+}
+
+// wrapError returns an error whose text fits describe.Width, or nil for nil.
+func wrapError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return errors.New(describe.Wrap(err.Error()))
 }

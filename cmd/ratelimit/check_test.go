@@ -7,25 +7,31 @@ import (
 	"testing"
 )
 
+// unwrapped replaces line breaks and alignment by single spaces.
+func unwrapped(text string) string { return strings.Join(strings.Fields(text), " ") }
+
 func TestCheck_ShowsWhatWouldBeEnforced(t *testing.T) {
-	got := ratelimit(t, "check", policyFile(t, mesh))
+	t.Chdir(filepath.Dir(policyFile(t, mesh)))
+	got := ratelimit(t, "check", "mesh.yaml")
 	if got.code != 0 || got.errOut != "" {
 		t.Fatalf("exit code %d, stderr %q", got.code, got.errOut)
 	}
-	lines := strings.Split(strings.TrimSpace(got.out), "\n")
-	if len(lines) != 3 {
-		t.Fatalf("%d lines, want a heading and two policies:\n%s", len(lines), got.out)
-	}
-	for i, want := range [][]string{
-		{"DOMAIN", "ENDPOINT", "LIMIT", "WITHOUT REDIS"},
-		{"mesh", "pdftalk.ingest", "endpoint_id=pdftalk.ingest, tenant=*", "2 in any 1h", "503 for everybody", "1 to 2", "mesh.yaml:3"},
-		{"mesh", "resumint.tailor", "1/h, burst 5", "3/h for all together, in each replica", "1 to 5", "mesh.yaml:8"},
-	} {
-		for _, w := range want {
-			if !strings.Contains(lines[i], w) {
-				t.Errorf("line %q does not say %q", lines[i], w)
-			}
-		}
+	const want = `domain mesh: 2 policies
+
+policy pdftalk.ingest (mesh.yaml:3)
+  descriptor        endpoint_id=pdftalk.ingest, tenant=*
+  limit             2 per hour, sliding window
+  cost in tokens    1 to 2
+  if Redis is down  denies requests with 503
+
+policy resumint.tailor (mesh.yaml:8)
+  descriptor        endpoint_id=resumint.tailor, tenant=*
+  limit             1 per hour, burst 5
+  cost in tokens    1 to 5
+  if Redis is down  the fallback limiter allows a total of 3 per hour in each service replica
+`
+	if got.out != want {
+		t.Errorf("got\n%s\nwant\n%s", got.out, want)
 	}
 }
 
@@ -54,9 +60,8 @@ policies:
 	if got.code != 1 || got.out != "" {
 		t.Errorf("exit code %d, stdout %q", got.code, got.out)
 	}
-	lines := strings.Split(strings.TrimSpace(got.errOut), "\n")
-	if len(lines) < 10 {
-		t.Errorf("%d mistakes, want at least 10:\n%s", len(lines), got.errOut)
+	if n := strings.Count("\n"+got.errOut, "\n"+path); n < 10 {
+		t.Errorf("%d mistakes, want at least 10:\n%s", n, got.errOut)
 	}
 	for _, place := range []string{":3:", ":4:", ":5:", ":6:", ":7:", ":8:", ":11:", ":13:", ":15:"} {
 		if !strings.Contains(got.errOut, path+place) {
@@ -88,10 +93,11 @@ func TestExplain_TellsWhichPolicyAndWhyNotTheOthers(t *testing.T) {
 		t.Fatalf("exit code %d, stderr %q", got.code, got.errOut)
 	}
 	for _, want := range []string{
-		"governed by", "resumint.tailor", "mesh.yaml:8", "1/h, burst 5", "rl:v1:{", "}:resumint.tailor:1",
-		"3/h for all together, in each replica", "not by", "pdftalk.ingest", "entry 1 must be endpoint_id=pdftalk.ingest",
+		"matches policy resumint.tailor", "mesh.yaml:8", "1 per hour, burst 5", "rl:v1:{", "}:resumint.tailor:1",
+		"the fallback limiter allows a total of 3 per hour in each service replica",
+		"not applied pdftalk.ingest", "entry 1 must be endpoint_id=pdftalk.ingest",
 	} {
-		if !strings.Contains(got.out, want) {
+		if !strings.Contains(unwrapped(got.out), want) {
 			t.Errorf("explanation does not say %q:\n%s", want, got.out)
 		}
 	}
@@ -134,14 +140,14 @@ func TestCheck_ShowsWhatSharesASlot(t *testing.T) {
 		t.Fatalf("exit code %d, stderr %q", got.code, got.errOut)
 	}
 	for _, want := range []string{
-		"mesh is sharded by tenant: ",
-		"note: " + path + `:8: everybody has slots of its own: its descriptor has no entry "tenant"` + "\n",
+		"buckets with the same tenant share a slot",
+		`  Cluster slot      not sharded: its descriptor has no entry "tenant"` + "\n",
 	} {
 		if !strings.Contains(got.out, want) {
 			t.Errorf("check does not say %q:\n%s", want, got.out)
 		}
 	}
-	if strings.Contains(got.out, "tenant.path stays") {
+	if _, sharded, _ := strings.Cut(got.out, "policy tenant.path"); sharded == "" || strings.Contains(sharded, "slot") {
 		t.Errorf("check has a note about a policy that shares the slot:\n%s", got.out)
 	}
 	if got := ratelimit(t, "check", policyFile(t, mesh)); strings.Contains(got.out, "slot") {
@@ -152,8 +158,8 @@ func TestCheck_ShowsWhatSharesASlot(t *testing.T) {
 func TestExplain_ShowsWhatSharesASlot(t *testing.T) {
 	policies := policyFile(t, shardedMesh)
 	for entries, want := range map[string]string{
-		"tenant=acme path=/a": "shared with all buckets that agree in tenant\n",
-		"path=/a":             `of its own: its descriptor has no entry "tenant"` + "\n",
+		"tenant=acme path=/a": "shared by all buckets with the same tenant\n",
+		"path=/a":             `not sharded: its descriptor has no entry "tenant"` + "\n",
 	} {
 		args := append([]string{"explain", "--policies", policies, "--domain", "mesh"}, strings.Fields(entries)...)
 		if got := ratelimit(t, args...); got.code != 0 || !strings.Contains(got.out, want) {
@@ -169,13 +175,14 @@ descriptors:
   - {key: path, value: /api/v1, descriptors: [{key: method, rate_limit: {unit: day, requests_per_unit: 4}}]}
 `)
 	for _, c := range []struct{ args, want string }{
-		{"check " + path, "path_api-any path=/api/* 3 each 1h the same limit, but each replica counts alone"},
-		{"explain --policies " + path + " --domain mesh path=/api/x", "governed by path_api-any"},
+		{"check " + path, "path_api-any (" + path + ":3) descriptor path=/api/* limit 3 per hour, fixed window"},
+		{"check " + path, "also if denied if Redis is down the fallback limiter applies the same limit in each service replica policy "},
+		{"explain --policies " + path + " --domain mesh path=/api/x", "matches policy path_api-any"},
 		{"explain --policies " + path + " --domain mesh path=/api/v1", "there is no second try"},
 		{"import " + path, "fixed_window: {limit: 3, window: 1h}"},
 	} {
 		got := ratelimit(t, strings.Fields(c.args)...)
-		if !strings.Contains(strings.Join(strings.Fields(got.out), " "), c.want) {
+		if !strings.Contains(unwrapped(got.out), c.want) {
 			t.Errorf("%s does not say %q:\n%s%s", c.args, c.want, got.out, got.errOut)
 		}
 	}
@@ -194,7 +201,7 @@ func TestCheck_WarnsOfInexactCounting(t *testing.T) {
 		"token_bucket: {rate: 1/s}, replaces: [pdftalk.ingest]": "replaces applies to one call",
 	} {
 		got := ratelimit(t, "check", policyFile(t, mesh+"  - {endpoint_id: chat, descriptor: [{key: user}], fail_mode: fail_closed, "+fields+"}\n"))
-		if got.code != 0 || strings.Count(got.out, "warning: ") != min(len(want), 1) || !strings.Contains(got.out, want) {
+		if got.code != 0 || strings.Count(got.out, "warning: ") != min(len(want), 1) || !strings.Contains(unwrapped(got.out), want) {
 			t.Errorf("%s: exit code %d, want 0 and the warning %q:\n%s%s", fields, got.code, want, got.out, got.errOut)
 		}
 	}

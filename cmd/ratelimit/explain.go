@@ -1,10 +1,10 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 
-	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -13,6 +13,8 @@ import (
 type explainCmd struct {
 	descriptorFlags
 	requestFlags
+
+	JSON bool `name:"json" env:"-" help:"Print the explanation, warnings and errors as JSON."`
 }
 
 // domainFlags name the policies of one domain.
@@ -43,7 +45,14 @@ For policies with match and per, give a method and a URL instead:
 The bucket's key holds a hash, so it can be looked up in Redis and in the log without anyone learning who it is.`
 }
 
-// Run explains the descriptor.
+// explainReport is what explain --json prints.
+type explainReport struct {
+	Matched bool `json:"matched"`
+	*describe.Explanation
+	diagnostics
+}
+
+// Run explains the descriptor or the request.
 func (c *explainCmd) Run(s *streams) error {
 	descriptor, err := describe.ParseDescriptor(c.Entries)
 	var request *match.Description
@@ -53,21 +62,38 @@ func (c *explainCmd) Run(s *streams) error {
 	if err != nil {
 		return &usageError{command: "explain", err: err}
 	}
-	domain, err := c.load(s)
-	if err != nil {
-		return err
+	e := describe.NewExplanation(nil)
+	var domain *policy.Domain
+	set, err := policy.LoadAs(limitFiles(), c.Policies...)
+	if err == nil {
+		domain, err = c.choose(set)
 	}
-	if request != nil {
-		return explainRequest(s, domain, request)
+	unmatched := describe.ErrUnmatched
+	switch {
+	case err != nil:
+	case request != nil:
+		e, unmatched = describe.NewExplanation(domain), errUnmatchedRequest
+		err = explainRequest(e, domain, request)
+	default:
+		e = describe.Explain(domain, descriptor)
 	}
-	e := domain.Explain(descriptor)
-	if err := describe.WriteExplanation(s.out, domain, e, descriptor); err != nil {
-		return err
+	printErr := c.print(s, e, set, err)
+	if err == nil && !e.IsMatched() {
+		err = unmatched
 	}
-	if len(evaluator.Lookup(domain, descriptor)) == 0 {
-		return describe.ErrUnmatched
+	return wrapError(errors.Join(err, printErr))
+}
+
+// print prints the explanation. After a failure it is empty, and the set may be nil.
+func (c *explainCmd) print(s *streams, e *describe.Explanation, set *policy.Set, failure error) error {
+	if c.JSON {
+		return printJSON(s.out, explainReport{e.IsMatched(), e, newDiagnostics(set, failure)})
 	}
-	return nil
+	if set != nil {
+		fmt.Fprint(s.err, warningLines(set.Warnings()))
+	}
+	_, err := fmt.Fprint(s.out, e)
+	return err
 }
 
 // load returns the domain.
@@ -76,6 +102,11 @@ func (c *domainFlags) load(s *streams) (*policy.Domain, error) {
 	if err != nil {
 		return nil, err
 	}
+	return c.choose(set)
+}
+
+// choose returns the domain that --domain names, or the only one.
+func (c *domainFlags) choose(set *policy.Set) (*policy.Domain, error) {
 	if names := set.Domains(); c.Domain == "" {
 		if len(names) != 1 {
 			return nil, fmt.Errorf("--domain: is missing, want one of %s", strings.Join(names, ", "))
@@ -84,7 +115,7 @@ func (c *domainFlags) load(s *streams) (*policy.Domain, error) {
 	}
 	domain := set.Domain(c.Domain)
 	if domain == nil {
-		return nil, fmt.Errorf("--domain: %q is not configured, but %s: all its requests pass",
+		return nil, fmt.Errorf("--domain: %q is not configured, so all its requests are allowed. Configured: %s",
 			c.Domain, strings.Join(set.Domains(), ", "))
 	}
 	return domain, nil

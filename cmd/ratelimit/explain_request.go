@@ -73,8 +73,10 @@ func (f *requestFlags) claims() map[string]any {
 	return payload
 }
 
-// explainRequest shows each policy that covers a request, and why the others do not.
-func explainRequest(s *streams, domain *policy.Domain, request *match.Description) error {
+var errUnmatchedRequest = errors.New("no policy with match or per matches this request: it is allowed without a limit")
+
+// explainRequest adds to an explanation each policy that matches a request, and why the others do not.
+func explainRequest(explanation *describe.Explanation, domain *policy.Domain, request *match.Description) error {
 	var e evaluator.Evaluation
 	e.Request.Describe(request)
 	x, err := e.Explain(domain)
@@ -88,21 +90,13 @@ func explainRequest(s *streams, domain *policy.Domain, request *match.Descriptio
 			continue
 		}
 		isExplained[id] = true
-		if err := describe.WriteExplanation(s.out, domain, policy.Explanation{}, entries); err != nil {
-			return err
-		}
-		fmt.Fprintln(s.out)
+		explanation.AddMatches(domain, entries)
 	}
-	if x.Listed != "" {
-		fmt.Fprintf(s.out, "an override says always %s, for the whole request\n", x.Listed)
-	}
+	explanation.Always = x.Listed
 	for _, p := range domain.Policies() {
 		if p.Route != nil && !isExplained[p.Endpoint.ID] {
-			fmt.Fprintf(s.out, "not by %s: %s\n", p.Endpoint.ID, whyNot(p, domain, &e.Request, x))
+			explanation.AddMiss(p, whyNot(p, domain, &e.Request, x))
 		}
-	}
-	if len(isExplained) == 0 && x.Listed == "" {
-		return errors.New("no policy with match or per covers this request: it passes without a limit")
 	}
 	return nil
 }

@@ -44,11 +44,11 @@ func TestInput_IsReadOrReported(t *testing.T) {
 		"one file twice":   {fileTree{"a.yaml": ownLimits}, "check @ @a.yaml", 0, "a.yaml:3"},
 		"JSON":             {fileTree{"a.yaml": ownLimits, "b.json": "{}"}, "check @", 0, "b.json: the file is not read"},
 		"subdirectory":     {fileTree{"a.yaml": ownLimits, "b/c.yaml": mesh}, "check @", 0, "b: subdirectories are not"},
-		"ConfigMap":        {fileTree{"a": block("---\n" + ownLimits)}, "check @a", 0, "a:8\n"},
+		"ConfigMap":        {fileTree{"a": block("---\n" + ownLimits)}, "check @a", 0, "a:8)"},
 		"ConfigMap error":  {fileTree{"a": block(ownLimits + "colour: red")}, "check @a", 1, "a:8:5: unknown key"},
 		"ConfigMap key":    {fileTree{"a": block(ownLimits)}, "check @a", 0, `a:3:3: "notes" is not read`},
-		"ConfigMap rules":  {fileTree{"a": block(dropInLimits)}, "check @a", 0, "a:7\n"},
-		"ConfigMap string": {fileTree{"a": configMap + strconv.Quote(dropInLimits)}, "check @a", 0, "a:4\n"},
+		"ConfigMap rules":  {fileTree{"a": block(dropInLimits)}, "check @a", 0, "a:7)"},
+		"ConfigMap string": {fileTree{"a": configMap + strconv.Quote(dropInLimits)}, "check @a", 0, "a:4)"},
 		"ConfigMap empty":  {fileTree{"a": configMap}, "check @a", 1, "no ConfigMap"},
 		"beside":           {fileTree{"config/a": dropInLimits, "config.env": "A=b"}, "check @config", 0, "config.env: the file is not"},
 		"metric name":      {overlay("- {rule: ip_192_0_2_7, fail_mode: fail_closed}"), "import @config/sub/a", 0, "fail_mode: fail_closed"},
@@ -69,7 +69,7 @@ func TestInput_IsReadOrReported(t *testing.T) {
 				t.Setenv("RUNTIME_ROOT", "")
 			}
 			got := ratelimit(t, strings.Fields(strings.ReplaceAll(c.args, "@", dir+"/"))...)
-			if got.code != c.code || !strings.Contains(got.out+got.errOut, c.want) {
+			if got.code != c.code || !strings.Contains(unwrapped(got.out+got.errOut), c.want) {
 				t.Errorf("got %+v, want exit code %d and %q", got, c.code, c.want)
 			}
 		})

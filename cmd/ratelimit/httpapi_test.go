@@ -68,8 +68,9 @@ func TestHTTPAPI_AgreesWithRLSAndBucket(t *testing.T) {
 				t.Errorf("%s: %v (-want +got):\n%s", c.tenant, err, diff)
 			}
 		}
-		if c.always != "" && !strings.Contains(ratelimit(t, bucket...).out, "always "+string(c.always)) {
-			t.Errorf("bucket does not say always %s", c.always)
+		words := map[policy.Always]string{policy.Admit: "always allow", policy.Deny: "always deny"}[c.always]
+		if c.always != "" && !strings.Contains(ratelimit(t, bucket...).out, words) {
+			t.Errorf("bucket does not say %s", words)
 		}
 	}
 	redis.Kill()

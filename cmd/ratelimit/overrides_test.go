@@ -26,13 +26,13 @@ func documentedOverrides(t *testing.T) string {
 func TestExplain_ShowsOverridesAndTheirPrecedence(t *testing.T) {
 	file := documentedOverrides(t)
 	for entries, want := range map[string]string{
-		"endpoint_id=api plan=pro tenant=acme":   `(?s):14: sets numbers.*:15: .* until 2127.*:16: .*50/s, burst 50 .*2000000 each 1mo, starting on day 15 in America/New_York`,
-		"endpoint_id=api plan=pro tenant=abuser": `(?s):14: .*\(deny wins\).*:18: always deny, for the whole request\n`,
-		"endpoint_id=address client=192.0.2.7":   `:17: always admit`,
+		"endpoint_id=api plan=pro tenant=acme":   `(?s):14: sets limits.*:15: .* until 2127.*:16: .*50 per second, burst 50 .*2000000 per month, fixed window, starting on day 15 in America/New_York`,
+		"endpoint_id=api plan=pro tenant=abuser": `(?s):14: .*\(always deny wins\).*:18: always deny, for the whole request matches`,
+		"endpoint_id=address client=192.0.2.7":   `:17: always allow`,
 		"tenant=abuser":                          `:18: always deny`,
 	} {
 		got := ratelimit(t, append([]string{"explain", "--policies", file}, strings.Fields(entries)...)...)
-		if got.code != 0 || !regexp.MustCompile(want).MatchString(got.out) {
+		if got.code != 0 || !regexp.MustCompile(want).MatchString(unwrapped(got.out)) {
 			t.Errorf("%s: want %s in %+v", entries, want, got)
 		}
 	}
@@ -151,7 +151,7 @@ func TestGuide_ExportsOverridesFromADatabase(t *testing.T) {
 	s := startServe(t, nil, "--policies", policies, "--policies", filepath.Join(g.dir, "overrides"))
 	awaitLimit := func(tenant, limit string) {
 		s.await(t, tenant+" to have "+limit, func(context.Context) error {
-			if _, page := s.get(t, "/?domain=shop&descriptor=endpoint_id%3Dapi%0Aplan%3Dpro%0Atenant%3D"+tenant); !strings.Contains(page, " "+limit+" each 1mo") {
+			if _, page := s.get(t, "/?domain=shop&descriptor=endpoint_id%3Dapi%0Aplan%3Dpro%0Atenant%3D"+tenant); !strings.Contains(page, " "+limit+" per month, fixed window") {
 				return errors.New("it has another limit")
 			}
 			return nil
@@ -167,7 +167,7 @@ func TestGuide_ExportsOverridesFromADatabase(t *testing.T) {
 		{"ALTER TABLE customers RENAME TO clients", "no such table"},
 	} {
 		out, err := g.export(t, step[0])
-		if now, _ := os.ReadFile(file); err == nil || !strings.Contains(out, step[1]) || string(now) != string(good) {
+		if now, _ := os.ReadFile(file); err == nil || !strings.Contains(unwrapped(out), step[1]) || string(now) != string(good) {
 			t.Errorf("after %s, want %q and the previous file, got %v: %s", step[0], step[1], err, out)
 		}
 	}

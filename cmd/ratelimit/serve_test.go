@@ -135,8 +135,8 @@ func TestServe_DecidesOnTheEmbeddedStore(t *testing.T) {
 func TestServe_TellsWhatItEnforcesAndWarns(t *testing.T) {
 	s := startServe(t, nil, "--policies", policyFile(t, mesh))
 	s.awaitLog(t, map[string]any{
-		"message": "policy", "endpoint_id": "resumint.tailor", "limit": "1/h, burst 5",
-		"without_redis": "3/h for all together, in each replica", "descriptor": "endpoint_id=resumint.tailor, tenant=*",
+		"message": "policy", "endpoint_id": "resumint.tailor", "limit": "1 per hour, burst 5",
+		"without_redis": "the fallback limiter allows a total of 3 per hour in each service replica", "descriptor": "endpoint_id=resumint.tailor, tenant=*",
 	})
 	s.awaitLog(t, map[string]any{"message": "enforcing", "domain": "mesh", "policies": 2.0})
 	s.awaitLog(t, map[string]any{"level": "warn", "flag": "--redis"})
@@ -177,7 +177,7 @@ func TestServe_ShowsItselfOnTheAdminPort(t *testing.T) {
 	if len(page.Domains) != 1 || len(page.Domains[0].Policies) != 2 || page.Domains[0].Version == "" {
 		t.Fatalf("/policies = %s", body)
 	}
-	if p := page.Domains[0].Policies[1]; p.EndpointID != "resumint.tailor" || p.Limit != "1/h, burst 5" ||
+	if p := page.Domains[0].Policies[1]; p.EndpointID != "resumint.tailor" || p.Limit != "1 per hour, burst 5" ||
 		p.FailMode != "fail_open" || p.Fallback != "3/h" {
 		t.Errorf("/policies = %s", body)
 	}
@@ -260,7 +260,7 @@ func TestServe_ReloadsOnSIGHUP(t *testing.T) {
 	s.awaitLog(t, map[string]any{
 		"level": "error", "message": "policies rejected, the last valid ones stay active", "domain": "mesh",
 	})
-	if _, body := s.get(t, "/policies"); !strings.Contains(body, "last_error") || !strings.Contains(body, "2 in any 1h") {
+	if _, body := s.get(t, "/policies"); !strings.Contains(body, "last_error") || !strings.Contains(body, "2 per hour, sliding window") {
 		t.Errorf("/policies = %s, want the old policies and the fault", body)
 	}
 	if code, _ := s.get(t, "/readyz"); code != http.StatusOK {

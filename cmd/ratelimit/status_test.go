@@ -36,7 +36,7 @@ func TestStatusPage_SaysTheSameAsStateAndLog(t *testing.T) {
 			t.Errorf("the page or /state does not say %q", want)
 		}
 	}
-	for _, want := range []string{"<b>pdftalk.ingest</b>: 503 for everybody", "<b>resumint.tailor</b>: 3/h for all together, in each replica"} {
+	for _, want := range []string{"<b>pdftalk.ingest</b>: denies requests with 503", "<b>resumint.tailor</b>: the fallback limiter allows a total of 3 per hour in each service replica"} {
 		if !strings.Contains(page, want) {
 			t.Errorf("the page does not say %q:\n%s", want, page)
 		}

@@ -80,7 +80,7 @@ func (p *Plot) Bars() {
 		p.Line("grid", Left, barsBase-v*scale, p.Right, barsBase-v*scale)
 		p.Text(Left-8, barsBase-v*scale+4, "tick", "end", fmt.Sprintf("%.7g", v))
 	}
-	p.YAxis(BarsTop, barsBase, "decisions a second")
+	p.YAxis(BarsTop, barsBase, "decisions per second")
 	base := make([]float64, len(d.Bars))
 	for i := range base {
 		base[i] = barsBase

@@ -177,7 +177,7 @@ func timeline(recent telemetry.Recent) chart.Decisions {
 func (s *Server) explain(q question) string {
 	set := s.Current()
 	if set == nil || set.Domain(q.Domain) == nil {
-		return "This domain is not configured: all its requests pass."
+		return "This domain is not configured: all its requests are allowed."
 	}
 	var entries []string
 	for _, line := range strings.Split(q.Descriptor, "\n") {
@@ -189,12 +189,9 @@ func (s *Server) explain(q question) string {
 	if err != nil {
 		return err.Error()
 	}
-	var out strings.Builder
-	domain := set.Domain(q.Domain)
-	explanation := domain.Explain(descriptor)
-	if explanation.Policy == nil {
-		fmt.Fprintln(&out, describe.ErrUnmatched)
+	explanation := describe.Explain(set.Domain(q.Domain), descriptor)
+	if !explanation.IsMatched() {
+		return fmt.Sprintf("%v\n\n%v", describe.ErrUnmatched, explanation)
 	}
-	_ = describe.WriteExplanation(&out, domain, explanation, descriptor) // a strings.Builder does not fail
-	return out.String()
+	return explanation.String()
 }

@@ -165,11 +165,11 @@ func (s *stack) explain(request string, headers ...string) string {
 		args = append(args, "-H", h)
 	}
 	stdout, stderr, _ := s.run(args...)
-	if strings.Contains(stderr, "passes without a limit") {
+	if strings.Contains(stderr, "is allowed without a limit") {
 		return ""
 	}
 	var ids []string
-	for _, m := range regexp.MustCompile(`governed by +(\S+)`).FindAllStringSubmatch(stdout, -1) {
+	for _, m := range regexp.MustCompile(`matches policy (\S+)`).FindAllStringSubmatch(stdout, -1) {
 		ids = append(ids, m[1])
 	}
 	return cmp.Or(strings.Join(ids, " "), "error: "+stderr)

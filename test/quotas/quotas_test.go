@@ -42,7 +42,7 @@ func TestLeases_ShareOneBucketInRedis(t *testing.T) {
 	}
 	seen := page(t, replicas[0], "/") + page(t, replicas[0], "/metrics") + page(t, replicas[0], "/state") + replicas[0].Log()
 	for text, want := range map[string]bool{
-		"Envoys with quotas": true, "RLQS assignment failed": true, "globex": false,
+		"Rate Limit Quota Service (RLQS)": true, "RLQS assignment failed": true, "globex": false,
 		`ratelimit_quota_requests_total{domain="mesh",endpoint_id="search",reason="ALLOWED",result="admitted"}`: true,
 	} {
 		if strings.Contains(seen, text) != want {

@@ -35,7 +35,7 @@ func TestPage_ExplainsThatRedisIsGone(t *testing.T) {
 	})
 	b := newBrowser(t)
 	run(b, chromedp.Navigate("http://"+s.Addresses.Admin))
-	b.shows("Are limits enforced?", "2/s for all together")
+	b.shows("Are limits enforced?", "a total of 2 per second")
 	if *update {
 		time.Sleep(time.Minute)
 	}
@@ -46,7 +46,7 @@ func TestPage_ExplainsThatRedisIsGone(t *testing.T) {
 			t.Fatal(err)
 		}
 		b.shows("Redis does not decide: each endpoint follows its fail mode", "Redis cannot be reached",
-			"pdftalk.ingest: 503 for everybody", "resumint.tailor: 2/s for all together")
+			"pdftalk.ingest: denies requests with 503", "resumint.tailor: the fallback limiter allows a total of 2 per second")
 		took := time.Since(killed)
 		t.Logf("explained after %v", took)
 		if i == 0 {
@@ -68,12 +68,12 @@ func TestPage_ExplainsThatRedisIsGone(t *testing.T) {
 	form := chromedp.CSS("form")
 	run(b, chromedp.SetValue(form+" textarea", "endpoint_id=pdftalk.ingest\ntenant=acme"))
 	run(b, chromedp.Click(form+" button"))
-	b.shows("governed by", "20 in any 1m")
+	b.shows("matches policy pdftalk.ingest", "20 per minute, sliding window")
 
 	if err := s.service.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	b.shows("The service does not answer")
+	b.shows("The service is unavailable")
 	if err := <-ended; err == nil {
 		t.Error("the trial does not notice that the service was killed")
 	}

@@ -1,23 +1,23 @@
-// Package describe puts policies into words, for the admin port, the log and the command line.
+// Package describe puts policies into words and into JSON, for the admin port, the log and the command line.
+//
+//	describe.go     the phrases for limits, costs and fail modes
+//	details.go      a policy as JSON
+//	block.go        a policy as a block of text, and the wrapping of lines
+//	explanation.go  the policies that match a descriptor or a request, in both forms
 package describe
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"io"
 	"strings"
-	"text/tabwriter"
-	"time"
 
 	"github.com/honestlimit/ratelimit/internal/denial"
-	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// PolicyText is a policy in words, as /policies, the log, check and explain show it.
+// PolicyText is a policy in words, as /policies, the status page and the log show it.
 type PolicyText struct {
 	EndpointID string `json:"endpoint_id"`
 	Descriptor string `json:"descriptor"`
@@ -40,7 +40,7 @@ type PolicyText struct {
 func Policy(p *policy.Policy) PolicyText {
 	text := PolicyText{
 		EndpointID: p.Endpoint.ID, Descriptor: p.Pattern.String(), Limit: describeLimits(p), Shadow: p.Shadow,
-		Replaces: p.Replaces, Version: p.Version, File: p.File, Line: p.Line, WithoutRedis: "nothing changes",
+		Replaces: p.Replaces, Version: p.Version, File: p.File, Line: p.Line, WithoutRedis: describeFailMode(p),
 		oldPolicyText: describeOld(p),
 	}
 	if r := p.Route; r != nil {
@@ -53,24 +53,49 @@ func Policy(p *policy.Policy) PolicyText {
 			text.Match += ", before authentication"
 		}
 	}
-	if len(p.Limits) == 0 || p.Limits[0] == limit.None {
-		return text // whatever a request costs, and whether or not Redis is there
+	if fixedAnswer(p) != "" {
+		return text
 	}
 	text.FailMode, text.Cost = p.Endpoint.FailMode.String(), describeCost(p)
 	if p.Endpoint.Fallback.Micro > 0 {
 		text.Fallback = p.Endpoint.Fallback.String()
 	}
+	return text
+}
+
+// fixedAnswer returns the answer of a policy that counts nothing, and so has neither a cost nor a fail mode.
+func fixedAnswer(p *policy.Policy) policy.Always {
 	switch {
-	case p.Shadow:
-	case p.Endpoint.FailMode == limit.FailClosed:
-		text.WithoutRedis = "503 for everybody"
-	case text.Fallback == "":
-		text.WithoutRedis = "the same limit, but each replica counts alone"
+	case len(p.Limits) == 0:
+		return policy.Admit
+	case p.Limits[0] == limit.None:
+		return policy.Deny
 	default:
-		text.WithoutRedis = text.Fallback + " for all together, in each replica"
-		if p.Running != nil {
-			text.WithoutRedis += fmt.Sprintf(", and %v", p.Running.Limits[0])
-		}
+		return ""
+	}
+}
+
+// Always says "always allow" or "always deny".
+func Always(a policy.Always) string {
+	if a == policy.Admit {
+		return "always allow"
+	}
+	return "always deny"
+}
+
+// describeFailMode says what happens to requests while Redis is down.
+func describeFailMode(p *policy.Policy) string {
+	switch {
+	case p.Shadow || fixedAnswer(p) != "":
+		return "no change"
+	case p.Endpoint.FailMode == limit.FailClosed:
+		return "denies requests with 503"
+	case p.Endpoint.Fallback.Micro == 0:
+		return "the fallback limiter applies the same limit in each service replica"
+	}
+	text := fmt.Sprintf("the fallback limiter allows a total of %s in each service replica", rate(p.Endpoint.Fallback))
+	if p.Running != nil {
+		text += fmt.Sprintf(", with a concurrency limit of %d", p.Running.Limits[0].Capacity)
 	}
 	return text
 }
@@ -79,14 +104,17 @@ func Policy(p *policy.Policy) PolicyText {
 func describeCost(p *policy.Policy) string {
 	most := p.LargestCost()
 	if p.IsRunning() {
-		return "1 while it runs"
+		return "1 concurrency slot"
 	}
 	if text := describeStatedCost(match.SpecOf(p)); text != "" {
 		return text
 	}
 	text := fmt.Sprintf("%d to %d", p.MinCost, most)
-	if most == 0 && limit.CountsRequests(p.Limits) {
+	switch {
+	case most == 0 && limit.CountsRequests(p.Limits):
 		text = "any"
+	case most == p.MinCost:
+		text = fmt.Sprint(most)
 	}
 	switch {
 	case p.Charging == limit.Always:
@@ -108,7 +136,7 @@ func describeStatedCost(s *match.Spec) (text string) {
 	}
 	switch c := &s.Cost; {
 	case c.Usage.Statuses != nil:
-		text = "1 for the status " + strings.Trim(strings.ReplaceAll(fmt.Sprint(c.Usage.Statuses), " ", " or "), "[]")
+		text = "1 for status " + strings.Trim(strings.ReplaceAll(fmt.Sprint(c.Usage.Statuses), " ", " or "), "[]")
 	case c.Usage.Times > 0:
 		text = fmt.Sprintf("%v times %s", c.Usage.Attribute, limit.FormatTokens(c.Usage.Times))
 	case c.Estimate > 0:
@@ -117,7 +145,7 @@ func describeStatedCost(s *match.Spec) (text string) {
 		text = fmt.Sprint(c.Fixed)
 	}
 	if s.Cost.Estimate > 0 {
-		return fmt.Sprintf("%s, and %d until the response", text, s.Cost.Estimate)
+		return fmt.Sprintf("%s, estimated as %d until the response", text, s.Cost.Estimate)
 	}
 	for _, a := range s.Alternatives {
 		if a.Cost > 0 {
@@ -128,177 +156,105 @@ func describeStatedCost(s *match.Spec) (text string) {
 }
 
 // Limit says what l allows.
-func Limit(l limit.Limit) string {
+func Limit(l limit.Limit) (text string) {
 	switch {
 	case l.Tokens() == 0:
-		return "denies everything"
-	case l.CountsRequests:
-		l.CountsRequests = false
-		return Limit(l) + ", counting requests"
-	case l.Calendar.Zone != "":
-		zone := l.Calendar.Zone
-		l.Calendar.Zone = ""
-		return Limit(l) + " in " + zone
-	case l.Calendar.DayShift > 0:
-		day := l.Calendar.DayShift + 1
-		l.Calendar.DayShift = 0
-		return fmt.Sprintf("%s, starting on day %d", Limit(l), day)
+		return "denies all requests"
 	case l.Algorithm == limit.Running:
-		return fmt.Sprintf("%v, counted for %s at most", l, limit.FormatPeriod(l.Period))
+		return fmt.Sprintf("concurrency limit of %d, slot TTL %s", l.Capacity, duration(l.Period))
 	case l.Algorithm == limit.SlidingWindow:
-		return fmt.Sprintf("%d in any %s", l.Capacity, limit.FormatPeriod(l.Period))
-	case l.Calendar.Shift > 0:
-		return fmt.Sprintf("%d each %s from %s", l.Capacity, l.FormatWindow(), l.Starts()[l.Calendar.Shift])
+		text = fmt.Sprintf("%d %s, sliding window", l.Capacity, per(l.FormatWindow()))
 	case l.Algorithm == limit.FixedWindow:
-		return fmt.Sprintf("%d each %s", l.Capacity, l.FormatWindow())
+		text = fmt.Sprintf("%d %s, fixed window%s", l.Capacity, per(l.FormatWindow()), windowStart(l))
 	default:
-		return fmt.Sprintf("%v, burst %s", l, limit.FormatTokens(l.Capacity))
+		refill := limit.Rate{Micro: l.Refill, Period: l.Period}
+		text = fmt.Sprintf("%s, burst %s", rate(refill), limit.FormatTokens(l.Capacity))
+	}
+	if l.CountsRequests {
+		text += ", counting requests"
+	}
+	return text
+}
+
+// windowStart says when a fixed window begins. It is empty for the default.
+func windowStart(l limit.Limit) (text string) {
+	if l.Calendar.Shift > 0 {
+		name := l.Starts()[l.Calendar.Shift]
+		text = " from " + strings.ToUpper(name[:1]) + name[1:]
+	}
+	if l.Calendar.DayShift > 0 {
+		text += fmt.Sprintf(", starting on day %d", l.Calendar.DayShift+1)
+	}
+	if l.Calendar.Zone != "" {
+		text += " in " + l.Calendar.Zone
+	}
+	return text
+}
+
+// rate writes a rate as in "10 per second".
+func rate(r limit.Rate) string {
+	tokens, period, _ := strings.Cut(r.String(), "/")
+	return tokens + " " + per(period)
+}
+
+// per turns a period of a policy file, like 1h or 90s, into "per hour" or "per 90 seconds".
+func per(period string) string { return "per " + strings.TrimPrefix(spell(period), "1 ") }
+
+// duration writes microseconds as in "10 minutes".
+func duration(micros int64) string { return spell(limit.FormatPeriod(micros)) }
+
+var unitNames = map[string]string{
+	"s": "second", "min": "minute", "h": "hour", "d": "day", "w": "week", "mo": "month", "y": "year",
+}
+
+// spell writes out the unit of a period like 10min. One with fractions of a second stays as it is.
+func spell(period string) string {
+	unit := strings.TrimLeft(period, "0123456789")
+	count, name := strings.TrimSuffix(period, unit), unitNames[unit]
+	switch {
+	case name == "":
+		return period
+	case count == "" || count == "1":
+		return "1 " + name
+	default:
+		return count + " " + name + "s"
 	}
 }
 
-// describeLimits says what p enforces, much as a policy file would.
-func describeLimits(p *policy.Policy) string {
-	var parts []string
+// limitTexts says what each limit of p allows.
+func limitTexts(p *policy.Policy) (texts []string) {
 	for i, l := range p.Limits {
 		text := Limit(l)
 		if name := p.Endpoint.LimitNames[i]; len(p.Limits) > 1 && name != l.String() {
 			text = fmt.Sprintf("%s (%s)", text, name)
 		}
-		parts = append(parts, text)
+		texts = append(texts, text)
 	}
 	if p.Running != nil {
-		parts = append(parts, Limit(p.Running.Limits[0]))
+		texts = append(texts, Limit(p.Running.Limits[0]))
 	}
-	if len(parts) == 0 {
-		parts = []string{"admits everything"}
+	if len(texts) == 0 {
+		return []string{"allows all requests"}
 	}
-	text := strings.Join(parts, " and ")
+	return texts
+}
+
+// describeLimits says in one line what p enforces.
+func describeLimits(p *policy.Policy) string {
+	parts := limitTexts(p)
 	if block := denial.Of(p).Block; block != nil {
-		text += ", then blocked for " + limit.FormatPeriod(block[0].Period)
+		parts = append(parts, "then blocks for "+duration(block[0].Period))
 	}
 	if len(p.Replaces) > 0 {
-		text += ", instead of " + strings.Join(p.Replaces, ", ")
+		parts = append(parts, "replaces policy "+strings.Join(p.Replaces, ", "))
 	}
 	if p.Quota {
-		text += ", or another quota"
+		parts = append(parts, "quota mode")
 	}
 	if p.Shadow {
-		text += " (shadow: denies nothing)"
+		parts = append(parts, "shadow mode")
 	}
-	return text
-}
-
-// ErrUnmatched says what happens to a descriptor that no policy matches.
-var ErrUnmatched = errors.New("no policy matches this descriptor: its requests pass, and are counted as unmatched")
-
-// ParseDescriptor reads entries of the form KEY=VALUE, and reports every one that is invalid.
-func ParseDescriptor(entries []string) ([]policy.Entry, error) {
-	var descriptor []policy.Entry
-	var errs []error
-	for _, text := range entries {
-		key, value, ok := strings.Cut(text, "=")
-		if !ok || key == "" {
-			errs = append(errs, fmt.Errorf("%q must be of the form KEY=VALUE", text))
-		}
-		descriptor = append(descriptor, policy.Entry{Key: key, Value: value})
-	}
-	return descriptor, errors.Join(errs...)
-}
-
-// WriteExplanation writes which policy matches a descriptor, and why the others do not.
-func WriteExplanation(out io.Writer, d *policy.Domain, e policy.Explanation, descriptor []policy.Entry) error {
-	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	for i, m := range evaluator.Lookup(d, descriptor) {
-		if m.Policy.Endpoint.ID == policy.OverrideID {
-			writeOverrides(table, d, &m, descriptor)
-			continue
-		}
-		p, text := m.Policy, Policy(overridden(&m))
-		fmt.Fprintf(table, "%s\t%s (%s:%d)\n", [...]string{"governed by", "shadow policy"}[i],
-			text.EndpointID, text.File, text.Line)
-		fmt.Fprintf(table, "descriptor\t%s\n", text.Descriptor)
-		if text.Match != "" {
-			fmt.Fprintf(table, "match\t%s\n", text.Match)
-		}
-		if writeOverrides(table, d, &m, descriptor); m.Listed() != "" {
-			continue
-		}
-		if m.Missing != nil {
-			fmt.Fprintf(table, "denied\tthe request has no %v\n", m.Missing)
-			break
-		}
-		fmt.Fprintf(table, "limit\t%s\n", text.Limit)
-		title := "bucket"
-		for _, key := range [...]string{m.Tokens.Key, m.Tokens.MirrorKey, m.Slots.Key, m.Block().Key} {
-			if key != "" {
-				fmt.Fprintf(table, "%s\t%s\n", title, key)
-				title = ""
-			}
-		}
-		if keys := d.ShardBy(); len(keys) > 0 {
-			slot := "shared with all buckets that agree in " + strings.Join(keys, ", ")
-			if why := p.OwnSlot(); why != "" {
-				slot = "of its own: " + why
-			}
-			fmt.Fprintf(table, "Cluster slot\t%s\n", slot)
-		}
-		if text.Cost != "" {
-			fmt.Fprintf(table, "cost in tokens\t%s\n", text.Cost)
-		}
-		if o := denial.Of(p); o.Body != "" {
-			fmt.Fprintf(table, "body of the 429\t%q (%s)\n", o.Body, o.ContentType)
-		}
-		if denial.Of(p).HidesNumbers {
-			fmt.Fprintln(table, "x-ratelimit headers\tnone")
-		}
-		fmt.Fprintf(table, "without Redis\t%s\n", text.WithoutRedis)
-	}
-	for i, m := range e.Misses {
-		title := ""
-		if i == 0 {
-			title = "not by"
-		}
-		fmt.Fprintf(table, "%s\t%s (%s:%d): %s\n", title, m.Policy.Endpoint.ID, m.Policy.File, m.Policy.Line, m.Why)
-	}
-	if e.Omitted > 0 {
-		fmt.Fprintf(table, "\tand %d more that match less\n", e.Omitted)
-	}
-	return table.Flush()
-}
-
-// overridden returns the policy of a match with the numbers that its overrides leave.
-func overridden(m *evaluator.Rule) *policy.Policy {
-	p := *m.Policy
-	if p.IsRunning() {
-		p.Limits = m.Slots.Limits
-		return &p
-	}
-	if p.Limits = m.Tokens.Limits; p.Running != nil {
-		p.Running = &policy.Policy{Limits: m.Slots.Limits}
-	}
-	return &p
-}
-
-// writeOverrides lists the overrides of a match by their positions, because their values are identities.
-func writeOverrides(table io.Writer, d *policy.Domain, m *evaluator.Rule, descriptor []policy.Entry) {
-	for _, o := range d.Overrides(nil, descriptor) {
-		text := "sets numbers, over those of earlier overrides"
-		switch {
-		case o.Policy == nil:
-			text = fmt.Sprintf("always %s, for the whole request", o.Always)
-		case o.Policy != m.Policy:
-			continue
-		case o.Always != "":
-			text = fmt.Sprintf("always %s", o.Always)
-		}
-		if !o.Until.IsZero() {
-			text += ", until " + o.Until.Format(time.RFC3339)
-		}
-		if o.Always != m.Listed() {
-			text += fmt.Sprintf(" (%s wins)", cmp.Or(m.Listed(), policy.Deny))
-		}
-		fmt.Fprintf(table, "override\t%s:%d: %s\n", o.File, o.Line, text)
-	}
+	return strings.Join(parts, "; ")
 }
 
 // oldPolicyText are fields of /policies that commit 9bc9875 had. They can go with version 1.0.

@@ -1,0 +1,199 @@
+package describe
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/honestlimit/ratelimit/internal/denial"
+	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// Width is the most characters in a line of check and explain.
+const Width = 100
+
+// labelWidth is the room for the label of a row.
+const labelWidth = len("if Redis is down")
+
+// Wrap breaks the lines of a text that are longer than Width, and indents their continuations.
+func Wrap(text string) string {
+	var wrapped []string
+	for line := range strings.SplitSeq(text, "\n") {
+		wrapped = append(wrapped, wrapLine("", line, "    "))
+	}
+	return strings.Join(wrapped, "\n")
+}
+
+// wrapLine returns the text after a prefix, continued after indent on as many lines as it needs.
+func wrapLine(prefix, text, indent string) string {
+	var out strings.Builder
+	for rest := []rune(text); ; prefix = indent {
+		room := Width - utf8.RuneCountInString(prefix)
+		if len(rest) <= room {
+			return out.String() + prefix + string(rest)
+		}
+		end, next := lineBreak(rest, room)
+		out.WriteString(prefix + string(rest[:end]) + "\n")
+		rest = rest[next:]
+	}
+}
+
+// lineBreak returns where a line of at most room characters ends, and where the next begins. It breaks at a space.
+// A word that is longer than a line, such as a list of hosts or a path, breaks after a separator if it has one.
+func lineBreak(text []rune, room int) (end, next int) {
+	for i := room; i > 0; i-- {
+		if text[i] == ' ' {
+			return i, i + 1
+		}
+	}
+	for i := room; i > 1; i-- {
+		if strings.ContainsRune(",|/", text[i-1]) {
+			return i, i
+		}
+	}
+	return room, room
+}
+
+// block is a heading and rows, each with a label.
+type block struct{ strings.Builder }
+
+func (b *block) heading(format string, args ...any) {
+	b.WriteString(Wrap(fmt.Sprintf(format, args...)) + "\n")
+}
+
+// row writes each value on a line of its own. Without values, it writes nothing.
+func (b *block) row(label string, values ...string) {
+	for _, value := range values {
+		prefix := fmt.Sprintf("  %-*s  ", labelWidth, label)
+		b.WriteString(wrapLine(prefix, value, strings.Repeat(" ", len(prefix)+2)) + "\n")
+		label = ""
+	}
+}
+
+// Block shows a policy as check does.
+func Block(p *policy.Policy) string {
+	var b block
+	b.heading("%s", title(p))
+	if match.SpecOf(p) == nil {
+		b.row("descriptor", p.Pattern.String())
+	}
+	b.matchRows(p)
+	b.limitRows(p)
+	if p.Version > 1 {
+		b.row("version", fmt.Sprint(p.Version))
+	}
+	if why := p.OwnSlot(); why != "" {
+		b.row("Cluster slot", "not sharded: "+why)
+	}
+	return b.String()
+}
+
+func title(p *policy.Policy) string {
+	text := fmt.Sprintf("policy %s (%s:%d)", p.Endpoint.ID, p.File, p.Line)
+	if p.Shadow {
+		return "shadow " + text
+	}
+	return text
+}
+
+// matchRows writes the fields match, except, per and before_auth, if p has them.
+func (b *block) matchRows(p *policy.Policy) {
+	spec := match.SpecOf(p)
+	if spec == nil {
+		return
+	}
+	b.row("match", alternativeTexts(spec.Alternatives)...)
+	b.row("except", alternativeTexts(spec.Except)...)
+	var keys []string
+	for _, k := range p.Route.Keys {
+		keys = append(keys, describeKey(k))
+	}
+	b.row("per", keys...)
+	if spec.BeforeAuth {
+		b.row("checked", "before authentication")
+	}
+}
+
+func alternativeTexts(alternatives []match.Alternative) (texts []string) {
+	prefix := ""
+	for _, a := range alternatives {
+		texts = append(texts, prefix+a.String())
+		prefix = "or "
+	}
+	return texts
+}
+
+func describeKey(k policy.Key) string {
+	text := fmt.Sprintf("%s: %v", k.Name, k)
+	if k.Shared {
+		text += ", only for overrides"
+	}
+	switch k.IfMissing {
+	case policy.MissingSkip:
+		text += " (if missing, the policy is skipped)"
+	case policy.MissingShare:
+		text += " (if missing, requests share a bucket)"
+	case policy.MissingDeny:
+	}
+	return text
+}
+
+// limitRows writes what p does with the requests that it matches.
+func (b *block) limitRows(p *policy.Policy) {
+	b.row("limit", limitTexts(p)...)
+	if hasCost(p) {
+		b.row("cost in tokens", describeCost(p))
+	}
+	b.costSourceRows(match.SpecOf(p))
+	options := denial.Of(p)
+	if options.Block != nil {
+		b.row("block", "for "+duration(options.Block[0].Period)+" after a denial")
+	}
+	if len(p.Replaces) > 0 {
+		b.row("replaces", strings.Join(p.Replaces, ", "))
+	}
+	if p.Quota {
+		b.row("quota mode", "denies a request only if its other quotas are exhausted too")
+	}
+	if p.Shadow {
+		b.row("shadow mode", "counts requests, but does not deny them")
+	}
+	if options.Body != "" {
+		b.row("429 body", fmt.Sprintf("%q (%s)", options.Body, options.ContentType))
+	}
+	if options.HidesNumbers {
+		b.row("headers", "no x-ratelimit-* headers")
+	}
+	if !p.Shadow && fixedAnswer(p) == "" {
+		b.row("if Redis is down", describeFailMode(p))
+	}
+}
+
+// costSourceRows writes where the cost and the refund come from, unless describeCost names that.
+func (b *block) costSourceRows(spec *match.Spec) {
+	if spec == nil {
+		return
+	}
+	source := cmp.Or(spec.Cost.Header, spec.Cost.Usage.Attribute)
+	if source.IsSet() && describeStatedCost(spec) == "" {
+		b.row("cost from", source.String())
+	}
+	if spec.Cost.Refund.IsSet() {
+		b.row("refund from", spec.Cost.Refund.String())
+	}
+}
+
+// hasCost tells whether a request can cost anything but 1.
+func hasCost(p *policy.Policy) bool {
+	if fixedAnswer(p) != "" || p.IsRunning() {
+		return false
+	}
+	spec := match.SpecOf(p)
+	if spec == nil { // Envoy can send any cost with a descriptor.
+		return true
+	}
+	return p.MinCost > 1 || p.Charging != limit.IfAdmitted || spec.Cost.Header.IsSet() || describeStatedCost(spec) != ""
+}

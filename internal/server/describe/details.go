@@ -1,0 +1,227 @@
+package describe
+
+import (
+	"strings"
+
+	"github.com/honestlimit/ratelimit/internal/denial"
+	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// Details is a policy as check --json and explain --json print it. Scripts read it, so fields can only be added.
+// Names and keywords are those of a policy file, and what a policy does not have is left out.
+type Details struct {
+	EndpointID string `json:"endpoint_id"`
+	Position
+	Version uint32 `json:"policy_version"`
+	// Descriptor is the derived one if the policy has Match.
+	Descriptor []entryDetails       `json:"descriptor"`
+	Match      []alternativeDetails `json:"match,omitempty"`
+	Except     []alternativeDetails `json:"except,omitempty"`
+	Per        []keyDetails         `json:"per,omitempty"`
+	BeforeAuth bool                 `json:"before_auth,omitempty"`
+	// Always takes the place of Limits, Cost and FailMode.
+	Always            policy.Always   `json:"always,omitempty"`
+	Limits            []limitDetails  `json:"limits"`
+	Cost              *costDetails    `json:"cost,omitempty"`
+	FailMode          string          `json:"fail_mode,omitempty"`
+	FallbackPerSecond float64         `json:"fallback_rate_per_second,omitempty"`
+	BlockForSeconds   float64         `json:"block_for_seconds,omitempty"`
+	Response          responseDetails `json:"response,omitzero"`
+	Replaces          []string        `json:"replaces,omitempty"`
+	Shadow            bool            `json:"shadow,omitempty"`
+	Quota             bool            `json:"quota,omitempty"`
+	QuotaBy           []string        `json:"quota_by,omitempty"`
+	// NotSharded says why the buckets do not follow shard_by of the domain.
+	NotSharded string `json:"not_sharded,omitempty"`
+}
+
+// Position is a line of a policy file.
+type Position struct {
+	File string `json:"file,omitempty"`
+	Line int    `json:"line,omitempty"`
+}
+
+type entryDetails struct {
+	Key    string `json:"key"`
+	Value  string `json:"value"`
+	Shared bool   `json:"shared,omitempty"`
+}
+
+type alternativeDetails struct {
+	Methods    []string           `json:"methods,omitempty"`
+	Hosts      []string           `json:"hosts,omitempty"`
+	Path       string             `json:"path,omitempty"`
+	PathPrefix string             `json:"path_prefix,omitempty"`
+	Conditions []conditionDetails `json:"conditions,omitempty"`
+	Cost       int64              `json:"cost,omitempty"`
+}
+
+type attributeDetails struct {
+	Source string `json:"source"`
+	Field  string `json:"field,omitempty"`
+}
+
+type conditionDetails struct {
+	attributeDetails
+	Values    []string `json:"values,omitempty"`
+	Wildcards []string `json:"wildcards,omitempty"`
+	Ranges    []string `json:"ranges,omitempty"`
+}
+
+type keyDetails struct {
+	Name string `json:"name"`
+	attributeDetails
+	IfMissing policy.IfMissing `json:"if_missing,omitempty"`
+	Shared    bool             `json:"shared,omitempty"`
+}
+
+type limitDetails struct {
+	Name      string `json:"name,omitempty"`
+	Algorithm string `json:"algorithm"`
+	// Limit is the burst of a token bucket.
+	Limit            float64 `json:"limit"`
+	RatePerSecond    float64 `json:"rate_per_second,omitempty"`
+	WindowSeconds    float64 `json:"window_seconds,omitempty"`
+	WindowMonths     uint8   `json:"window_months,omitempty"`
+	Starts           string  `json:"starts,omitempty"`
+	StartDay         uint8   `json:"start_day,omitempty"`
+	TimeZone         string  `json:"time_zone,omitempty"`
+	ForAtMostSeconds float64 `json:"for_at_most_seconds,omitempty"`
+	CountsRequests   bool    `json:"counts_requests,omitempty"`
+	Text             string  `json:"text"`
+}
+
+type costDetails struct {
+	Charge           string  `json:"charge"`
+	Min              int64   `json:"min"`
+	Max              int64   `json:"max,omitempty"`
+	Fixed            int64   `json:"fixed,omitempty"`
+	Header           string  `json:"header,omitempty"`
+	RefundHeader     string  `json:"refund_header,omitempty"`
+	ResponseHeader   string  `json:"response_header,omitempty"`
+	ResponseMetadata string  `json:"response_metadata,omitempty"`
+	ResponseStatus   []int64 `json:"response_status,omitempty"`
+	Times            float64 `json:"times,omitempty"`
+	Estimate         int64   `json:"estimate,omitempty"`
+}
+
+type responseDetails struct {
+	Body         string `json:"body,omitempty"`
+	ContentType  string `json:"content_type,omitempty"`
+	HidesHeaders bool   `json:"hides_headers,omitempty"`
+}
+
+// DetailsOf returns the fields of p.
+func DetailsOf(p *policy.Policy) Details {
+	options := denial.Of(p)
+	d := Details{
+		EndpointID: p.Endpoint.ID, Position: Position{p.File, p.Line}, Version: p.Version,
+		Always: fixedAnswer(p), Limits: []limitDetails{}, Response: responseDetails{HidesHeaders: options.HidesNumbers},
+		Replaces: p.Replaces, Shadow: p.Shadow, Quota: p.Quota, QuotaBy: p.QuotaBy, NotSharded: p.OwnSlot(),
+	}
+	if options.Body != "" {
+		d.Response.Body, d.Response.ContentType = options.Body, options.ContentType
+	}
+	for _, m := range p.Pattern {
+		d.Descriptor = append(d.Descriptor, entryDetails{Key: m.Key(), Value: m.Value(), Shared: m.Shared()})
+	}
+	if spec := match.SpecOf(p); spec != nil {
+		d.Match, d.Except, d.BeforeAuth = alternativesOf(spec.Alternatives), alternativesOf(spec.Except), spec.BeforeAuth
+		for _, k := range p.Route.Keys {
+			d.Per = append(d.Per, keyDetails{k.Name, attributeDetails{string(k.Source), k.Field}, k.IfMissing, k.Shared})
+		}
+	}
+	if d.Always != "" {
+		return d
+	}
+	for i, l := range p.Limits {
+		d.Limits = append(d.Limits, limitOf(l, p.Endpoint.LimitNames[i]))
+	}
+	if p.Running != nil {
+		d.Limits = append(d.Limits, limitOf(p.Running.Limits[0], p.Running.Endpoint.LimitNames[0]))
+	}
+	d.Cost, d.FailMode = costOf(p), p.Endpoint.FailMode.String()
+	if r := p.Endpoint.Fallback; r.Micro > 0 {
+		d.FallbackPerSecond = float64(r.Micro) / float64(r.Period)
+	}
+	if options.Block != nil {
+		d.BlockForSeconds = fromMicros(options.Block[0].Period)
+	}
+	return d
+}
+
+func alternativesOf(alternatives []match.Alternative) (all []alternativeDetails) {
+	for _, a := range alternatives {
+		d := alternativeDetails{Methods: a.Methods, Hosts: a.Hosts, Cost: a.Cost}
+		if a.Path.IsPrefix {
+			d.PathPrefix = a.Path.Text
+		} else {
+			d.Path = a.Path.Text
+		}
+		for _, c := range a.Conditions {
+			d.Conditions = append(d.Conditions, conditionOf(c))
+		}
+		all = append(all, d)
+	}
+	return all
+}
+
+func conditionOf(c match.Condition) conditionDetails {
+	if c.Source == match.ClaimValues {
+		c.Source = match.Claim
+	}
+	d := conditionDetails{attributeDetails: attributeDetails{string(c.Source), c.Field}, Values: c.Values}
+	for _, w := range c.Wildcards {
+		d.Wildcards = append(d.Wildcards, strings.Join(w, "*"))
+	}
+	for _, r := range c.Ranges {
+		d.Ranges = append(d.Ranges, r.String())
+	}
+	return d
+}
+
+func limitOf(l limit.Limit, name string) limitDetails {
+	d := limitDetails{
+		Name: name, Algorithm: l.Algorithm.String(), Limit: float64(l.Capacity),
+		TimeZone: l.Calendar.Zone, CountsRequests: l.CountsRequests, Text: Limit(l),
+	}
+	switch {
+	case l.Algorithm == limit.TokenBucket:
+		d.Limit, d.RatePerSecond = fromMicros(l.Capacity), float64(l.Refill)/float64(l.Period)
+	case l.Algorithm == limit.Running:
+		d.ForAtMostSeconds = fromMicros(l.Period)
+	case l.Calendar.Months > 0:
+		d.WindowMonths, d.StartDay = l.Calendar.Months, l.Calendar.DayShift+1
+	default:
+		d.WindowSeconds = fromMicros(l.Period)
+	}
+	if starts := l.Starts(); starts != nil {
+		d.Starts = starts[l.Calendar.Shift]
+	}
+	return d
+}
+
+func costOf(p *policy.Policy) *costDetails {
+	d := &costDetails{Charge: p.Charging.String(), Min: p.MinCost, Max: p.LargestCost()}
+	spec := match.SpecOf(p)
+	if spec == nil {
+		return d
+	}
+	c := &spec.Cost
+	d.Fixed, d.Header, d.RefundHeader = c.Fixed, c.Header.Field, c.Refund.Field
+	d.Times, d.Estimate = fromMicros(c.Usage.Times), c.Estimate
+	switch {
+	case c.Usage.Statuses != nil:
+		d.ResponseStatus = c.Usage.Statuses
+	case c.Usage.Source == match.ResponseHeader:
+		d.ResponseHeader = c.Usage.Field
+	case c.Usage.Source == match.ResponseMetadata:
+		d.ResponseMetadata = c.Usage.Field
+	}
+	return d
+}
+
+// fromMicros converts microseconds to seconds, or microtokens to tokens.
+func fromMicros(n int64) float64 { return float64(n) / limit.Micro }
