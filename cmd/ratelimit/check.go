@@ -3,8 +3,12 @@ package main
 import (
 	"errors"
 	"fmt"
+	"io"
+	"os"
 	"strings"
 	"time"
+
+	"github.com/mattn/go-isatty"
 
 	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -47,11 +51,11 @@ func (c *checkCmd) Run(s *streams) error {
 	set, err := policy.LoadAs(limitFiles(), c.Files...)
 	switch {
 	case c.JSON:
-		return errors.Join(wrapError(err), printJSON(s.out, newCheckReport(set, err)))
+		return errors.Join(s.wrapError(err), printJSON(s.out, newCheckReport(set, err)))
 	case err != nil:
-		return wrapError(err)
+		return s.wrapError(err)
 	}
-	fmt.Fprint(s.err, warningLines(set.Warnings()))
+	fmt.Fprint(s.err, warningLines(s.err, set.Warnings()))
 	var blocks []string
 	for _, name := range set.Domains() {
 		d := set.Domain(name)
@@ -60,7 +64,7 @@ func (c *checkCmd) Run(s *streams) error {
 			blocks = append(blocks, describe.Block(p))
 		}
 		if warnings := d.Warnings(); len(warnings) > 0 {
-			blocks = append(blocks, warningLines(warnings))
+			blocks = append(blocks, warningLines(s.out, warnings))
 		}
 	}
 	_, err = fmt.Fprint(s.out, strings.Join(blocks, "\n"))
@@ -136,18 +140,26 @@ func appendFaults(list []diagnostic, faults policy.Faults) []diagnostic {
 	return list
 }
 
-func warningLines(warnings policy.Faults) string {
+func warningLines(to io.Writer, warnings policy.Faults) string {
 	var text strings.Builder
 	for _, w := range warnings {
 		fmt.Fprintln(&text, "warning:", w)
 	}
-	return describe.Wrap(text.String())
+	return wrapFor(to, text.String())
 }
 
-// wrapError returns an error whose text fits describe.Width, or nil for nil.
-func wrapError(err error) error {
+// wrapFor wraps warnings and errors for a terminal. Elsewhere each stays on one line, for grep and editors.
+func wrapFor(to io.Writer, text string) string {
+	if f, ok := to.(*os.File); ok && isatty.IsTerminal(f.Fd()) {
+		return describe.Wrap(text)
+	}
+	return text
+}
+
+// wrapError returns err as it is to be printed, or nil for nil.
+func (s *streams) wrapError(err error) error {
 	if err == nil {
 		return nil
 	}
-	return errors.New(describe.Wrap(err.Error()))
+	return errors.New(wrapFor(s.err, err.Error()))
 }

@@ -178,7 +178,7 @@ descriptors:
 		{"check " + path, "path_api-any (" + path + ":3) descriptor path=/api/* limit 3 per hour, fixed window"},
 		{"check " + path, "also if denied if Redis is down the fallback limiter applies the same limit in each service replica policy "},
 		{"explain --policies " + path + " --domain mesh path=/api/x", "matches policy path_api-any"},
-		{"explain --policies " + path + " --domain mesh path=/api/v1", "there is no second try"},
+		{"explain --policies " + path + " --domain mesh path=/api/v1", "matching does not backtrack"},
 		{"import " + path, "fixed_window: {limit: 3, window: 1h}"},
 	} {
 		got := ratelimit(t, strings.Fields(c.args)...)

@@ -81,7 +81,7 @@ func (c *explainCmd) Run(s *streams) error {
 	if err == nil && !e.IsMatched() {
 		err = unmatched
 	}
-	return wrapError(errors.Join(err, printErr))
+	return s.wrapError(errors.Join(err, printErr))
 }
 
 // print prints the explanation. After a failure it is empty, and the set may be nil.
@@ -90,7 +90,7 @@ func (c *explainCmd) print(s *streams, e *describe.Explanation, set *policy.Set,
 		return printJSON(s.out, explainReport{e.IsMatched(), e, newDiagnostics(set, failure)})
 	}
 	if set != nil {
-		fmt.Fprint(s.err, warningLines(set.Warnings()))
+		fmt.Fprint(s.err, warningLines(s.err, set.Warnings()))
 	}
 	_, err := fmt.Fprint(s.out, e)
 	return err

@@ -90,7 +90,11 @@ func explainRequest(explanation *describe.Explanation, domain *policy.Domain, re
 			continue
 		}
 		isExplained[id] = true
+		before := len(explanation.Matches)
 		explanation.AddMatches(domain, entries)
+		for i := before; i < len(explanation.Matches); i++ {
+			explanation.Matches[i].SetDerived(entries)
+		}
 	}
 	explanation.Always = x.Listed
 	for _, p := range domain.Policies() {

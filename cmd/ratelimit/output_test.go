@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -37,6 +38,33 @@ func everyKeyFiles(t *testing.T) (paths []string) {
 		paths = append(paths, policyFile(t, string(text)))
 	}
 	return paths
+}
+
+// onTerminal runs a command on a pseudo-terminal, and returns both of its streams as out.
+func onTerminal(t *testing.T, args ...string) result {
+	t.Helper()
+	const spawn = "import os, pty, sys; sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))"
+	cmd := exec.CommandContext(t.Context(), "python3", append([]string{"-c", spawn, os.Args[0]}, args...)...)
+	cmd.Env = append(os.Environ(), program()...)
+	out, err := cmd.Output()
+	if len(out) == 0 {
+		t.Fatalf("%q has printed nothing: %v", args, err)
+	}
+	return result{code: cmd.ProcessState.ExitCode(), out: string(out)}
+}
+
+func TestCheck_KeepsAWarningOnOneLineInAPipe(t *testing.T) {
+	got := ratelimit(t, "check", policyFile(t, "{domain: d, policies: [{endpoint_id: a, match: {path: '/users/:id/export'}, always: deny}]}"))
+	if !regexp.MustCompile(`(?m)^warning: .*/users/\{id\}/export"$`).MatchString(got.out) {
+		t.Errorf("got %+v", got)
+	}
+}
+
+func TestExplain_ShowsTheDescriptorThatBucketTakes(t *testing.T) {
+	file := policyFile(t, "{domain: d, policies: [{endpoint_id: a, match: {path: '/u/{id}'}, per: {id: {path_param: id}}, always: deny}]}")
+	if got := ratelimit(t, "explain", "--policies", file, "GET", "/u/Alice"); !strings.Contains(got.out, "endpoint_id=a id=alice\n") {
+		t.Errorf("got %+v", got)
+	}
 }
 
 func TestCheckAndExplain_Fit100ColumnsAndPrintJSON(t *testing.T) {
@@ -76,11 +104,11 @@ policies:
 			append(explain, "k=v"),
 			append(explain, name+"="+name, name+"=a"),
 		} {
-			text := ratelimit(t, args...)
+			text := onTerminal(t, args...)
 			if args[0] == "check" && (text.code == 0) == (file == invalid) {
-				t.Errorf("%q: exit code %d\n%s", args, text.code, text.errOut)
+				t.Errorf("%q: exit code %d\n%s", args, text.code, text.out)
 			}
-			for line := range strings.SplitSeq(text.out+text.errOut, "\n") {
+			for line := range strings.SplitSeq(text.out, "\r\n") {
 				if n := utf8.RuneCountInString(line); n > 100 {
 					t.Errorf("%q prints a line of %d characters:\n%s", args, n, line)
 				}
@@ -163,10 +191,12 @@ func TestExplain_JSONKeepsItsFields(t *testing.T) {
 	const rest = `"domain": "shop", "warnings": [], "errors": []`
 	for header, want := range map[string]string{
 		"x-tenant: acme": `"matches": [{` + fmt.Sprintf(shopAPI, 5000) + `, "overrides": [{"file": "mesh.yaml", "line": 16}],
-			"buckets": ["rl:v1:HASH:api:1", "rl:v1:HASH:api:1:block"]}]`,
+			"buckets": ["rl:v1:HASH:api:1", "rl:v1:HASH:api:1:block"], "derived_descriptor": ["endpoint_id=api", "tenant=acme"]}]`,
 		"x-tenant: abuser": `"always": "deny", "matches": [{` + fmt.Sprintf(shopAPI, 1000) + `, "listed": "deny", "buckets": [],
-			"overrides": [{"file": "mesh.yaml", "line": 17, "always": "deny", "whole_request": true}]}]`,
-		"x-other: a": `"matches": [{` + fmt.Sprintf(shopAPI, 1000) + `, "missing_key": "tenant", "buckets": []}]`,
+			"overrides": [{"file": "mesh.yaml", "line": 17, "always": "deny", "whole_request": true}],
+			"derived_descriptor": ["endpoint_id=api", "tenant=abuser"]}]`,
+		"x-other: a": `"matches": [{` + fmt.Sprintf(shopAPI, 1000) + `, "missing_key": "tenant", "buckets": [],
+			"derived_descriptor": ["endpoint_id=api", "tenant="]}]`,
 	} {
 		mustPrintJSON(t, 0, `{"matched": true, `+want+`, "misses": [`+old+`], `+rest+`}`, append(request, "-H", header)...)
 	}

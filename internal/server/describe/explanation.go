@@ -53,9 +53,18 @@ type Match struct {
 	MissingKey string `json:"missing_key,omitempty"`
 	// Buckets are keys in Redis, without --redis-key-prefix.
 	Buckets []string `json:"buckets"`
+	// Derived is the descriptor of an explained request, as the KEY=VALUE arguments of ratelimit bucket.
+	Derived []string `json:"derived_descriptor,omitempty"`
 
 	policy  *policy.Policy
 	missing *policy.Key
+}
+
+// SetDerived notes the descriptor by which a request has reached the policy.
+func (m *Match) SetDerived(descriptor []policy.Entry) {
+	for _, e := range descriptor {
+		m.Derived = append(m.Derived, e.Key+"="+e.Value)
+	}
 }
 
 // Override is an override that matches. Without Always, it sets limits.
@@ -194,7 +203,7 @@ func (m *Match) block(shardBy []string) string {
 	var b block
 	b.heading("matches %s", title(m.policy))
 	b.matchRows(m.policy)
-	b.row("descriptor", m.policy.Pattern.String())
+	b.row("descriptor", cmp.Or(strings.Join(m.Derived, " "), m.policy.Pattern.String()))
 	b.overrideRows(m.Overrides)
 	switch {
 	case m.Listed != "":
