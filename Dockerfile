@@ -38,7 +38,7 @@ ENV CGO_ENABLED=0
 # What `ratelimit version` says. The build has no .git to find it out.
 ARG VERSION=unknown
 RUN go build -trimpath -ldflags "-s -w -X main.version=${VERSION}" -o /out/ratelimit ./cmd/ratelimit \
- && go build -trimpath -ldflags '-s -w' -o /out/trial ./test/trial
+ && go build -trimpath -ldflags '-s -w' -o /out/trial ./tools/trial
 
 FROM scratch AS trial
 COPY --from=build /out/trial /trial

@@ -16,11 +16,11 @@ BIN  := .cache/bin
 # Packages whose tests drive whole programs. The race detector does not see into those, and it takes minutes to build for
 # it what these tests import. Only these two have concurrent code of their own to test.
 # test/contour, test/gateway, test/istio and test/kubernetes have targets of their own: Envoy Gateway and istiod each take ten minutes to build.
-RACING = ./test/drill ./test/trial
+RACING = ./test/drill ./tools/trial
 # These take seconds and need only Redis and Envoy, so `make test` runs them. `make test-all` runs RACING and WHOLE.
-LIGHT  = ./envoy/... ./test/answers/... ./test/arch/... ./test/generate/... ./test/guides/...
-WHOLE  = $(filter-out $(shell $(GO) list $(LIGHT) $(RACING) ./test/contour ./test/gateway ./test/istio ./test/kubernetes),$(shell $(GO) list ./test/...))
-PARTS  = $(shell $(GO) list ./... | grep -v -e /envoy -e /test/)
+LIGHT  = ./envoy/... ./test/arch/... ./test/generate/... ./test/guides/... ./tools/answers/...
+WHOLE  = $(filter-out $(shell $(GO) list $(LIGHT) $(RACING) ./test/contour ./test/gateway ./test/istio ./test/kubernetes),$(shell $(GO) list ./test/... ./tools/...))
+PARTS  = $(shell $(GO) list ./... | grep -v -e /envoy -e /test/ -e /ratelimit/tools/)
 # Packages with tests that count allocations.
 COUNTS = $(sort $(dir $(shell grep -rl --include='*_test.go' 'func Test.*Allocat' ./*/)))
 
@@ -32,12 +32,12 @@ help: ## Show this list
 
 run: build ## Try it: service, Envoy and backends on this machine; REDIS=1 keeps the limits in Redis, QUOTAS=1 shows quotas
 	@scripts/envoy.sh >/dev/null
-	@$(GO) build -o $(BIN)/trial ./test/trial
+	@$(GO) build -o $(BIN)/trial ./tools/trial
 	@exec $(BIN)/trial run --ratelimit $(BIN)/ratelimit $(if $(REDIS),--redis) $(if $(QUOTAS),--quotas deploy/envoy/quotas.yaml)
 
 try: build ## Run Envoy, the service and a backend with POLICIES=file-or-directory, as the guides in docs/guides do
 	@scripts/envoy.sh >/dev/null
-	@$(GO) build -o $(BIN)/trial ./test/trial
+	@$(GO) build -o $(BIN)/trial ./tools/trial
 	@exec $(BIN)/trial try --ratelimit $(BIN)/ratelimit --policies "$(POLICIES)"
 
 build: ## Build the service into .cache/bin
@@ -143,12 +143,12 @@ $(BIN)/kube-router:
 # BENCH_FLAGS='-only latency' measures less.
 bench: build ## Measure latency, throughput and outages (17 minutes) into docs/internals/benchmarks.md
 	scripts/needs.sh redis-server
-	@$(GO) build -o $(BIN)/bench ./test/bench && exec $(BIN)/bench $(BENCH_FLAGS)
+	@$(GO) build -o $(BIN)/bench ./tools/bench && exec $(BIN)/bench $(BENCH_FLAGS)
 
 # MATRIX_FLAGS='-only sentinel' plays a part of it.
 matrix: build ## Break Redis in every way, alone, under Sentinels and as a Cluster (10 minutes), into docs/internals/failure-matrix.md
 	scripts/needs.sh redis-server
-	@$(GO) build -o $(BIN)/matrix ./test/matrix && exec $(BIN)/matrix $(MATRIX_FLAGS)
+	@$(GO) build -o $(BIN)/matrix ./tools/matrix && exec $(BIN)/matrix $(MATRIX_FLAGS)
 
 microbench: ## Run the benchmarks of single functions, and count the instructions of Redis for a decision
 	scripts/needs.sh redis-server valgrind

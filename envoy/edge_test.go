@@ -19,7 +19,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/envoy"
 	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/test/standin"
+	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
 // wait is the longest time that these tests wait for something. All of it takes about a second.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/envoy"
 	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/test/standin"
+	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
 func TestRender_KeepsWhatIsNotGiven(t *testing.T) {

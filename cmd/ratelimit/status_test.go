@@ -17,7 +17,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/proxies"
 )
 
-// What a browser does with the page is tested in test/trial.
+// What a browser does with the page is tested in tools/trial.
 func TestStatusPage_SaysTheSameAsStateAndLog(t *testing.T) {
 	redis := lab.NewServer(t, lab.Config{})
 	s := startServe(t, nil, "--policies", policyFile(t, mesh), "--redis", redis.URL(), "--budget", "2s")

@@ -110,7 +110,7 @@ var allowedLibraries = map[string][]string{
 }
 
 // testOnly are packages that exist for tests and for people who try things out; no product package may import them.
-var testOnly = []string{"internal/storetest", "test/"}
+var testOnly = []string{"internal/storetest", "test/", "tools/"}
 
 type pkg struct {
 	ImportPath string

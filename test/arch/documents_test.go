@@ -17,7 +17,7 @@ var (
 	fence   = regexp.MustCompile("(?s)```.*?```")
 	dropped = regexp.MustCompile(`[^\p{L}\p{N} _-]`)
 
-	file   = regexp.MustCompile("`((?:cmd|deploy|docs|envoy|internal|pkg|scripts|test)/[^`\\s]*)")
+	file   = regexp.MustCompile("`((?:cmd|deploy|docs|envoy|internal|pkg|scripts|test|tools)/[^`\\s]*)")
 	target = regexp.MustCompile("(?m)(?:^|`)make ([a-z]+)")
 	metric = regexp.MustCompile(`\bratelimit_[a-z_]+[a-z]\b`)
 	series = regexp.MustCompile(`_(bucket|count|sum)$`)

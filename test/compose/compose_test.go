@@ -145,7 +145,7 @@ func (p *project) standIn(t *testing.T) {
 		programs = append(programs, lookPath(t, program))
 	}
 	p.engine.importImage(t, "redis:8-alpine", programs...)
-	for program, source := range map[string]string{"ratelimit": "./cmd/ratelimit", "trial": "./test/trial"} {
+	for program, source := range map[string]string{"ratelimit": "./cmd/ratelimit", "trial": "./tools/trial"} {
 		build := exec.CommandContext(t.Context(), "go", "build", "-o", filepath.Join(".cache", "bin", program), source)
 		build.Dir = p.root
 		build.Env = append(os.Environ(), "CGO_ENABLED=0")

@@ -14,7 +14,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/envoy"
 	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/test/standin"
+	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
 // neverLimits is a policy file whose limits no test reaches, so that only faults decide.

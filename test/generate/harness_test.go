@@ -28,7 +28,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/test/standin"
+	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
 // stack is testdata/envoy.yaml with everything behind it. It is a client of the listener "proxied".

@@ -25,7 +25,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/proxies"
-	"github.com/honestlimit/ratelimit/test/standin"
+	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
 // site is a stack whose files of Envoy the test writes. In them, $A, $B and $C are free addresses, and $ADMIN, $BACKEND

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/test/playground"
+	"github.com/honestlimit/ratelimit/tools/playground"
 )
 
 const prompt = "$ "

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/test/standin"
+	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
 const generatedPolicies = "testdata/generated.yaml"

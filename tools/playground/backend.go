@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/honestlimit/ratelimit/test/standin"
+	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
 // usedTokens is the usage that every LLM response reports.

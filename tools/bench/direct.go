@@ -16,7 +16,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/tools/load"
-	"github.com/honestlimit/ratelimit/test/pages"
+	"github.com/honestlimit/ratelimit/tools/pages"
 )
 
 // Columns of the tables.

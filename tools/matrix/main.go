@@ -26,7 +26,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/tools/drill"
-	"github.com/honestlimit/ratelimit/test/pages"
+	"github.com/honestlimit/ratelimit/tools/pages"
 )
 
 // results are the last reports, by topology/fault.

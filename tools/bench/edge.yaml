@@ -1,4 +1,4 @@
-# An Envoy without limits, into which test/bench puts hand-written or generated filters. The words in capitals are
+# An Envoy without limits, into which tools/bench puts hand-written or generated filters. The words in capitals are
 # replaced. The backend is another process, so that all of this Envoy's CPU time is spent on proxying.
 admin:
   address: {socket_address: {address: 127.0.0.1, port_value: ADMIN_PORT}}

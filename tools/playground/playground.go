@@ -18,7 +18,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/pkg/policy"
-	"github.com/honestlimit/ratelimit/test/standin"
+	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
 // EnvoyFile is Envoy's configuration without rate limits, relative to the root of the checkout.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/honestlimit/ratelimit/test/pages"
+	"github.com/honestlimit/ratelimit/tools/pages"
 )
 
 // figures has the values of one row of a table: by column, one value for each round.

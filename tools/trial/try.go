@@ -7,7 +7,7 @@ import (
 	"io"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/test/playground"
+	"github.com/honestlimit/ratelimit/tools/playground"
 )
 
 type tryCmd struct {

@@ -1,4 +1,4 @@
-# What test/bench measures the added latency with: two paths, one filter, and a second listener for a backend, since
+# What tools/bench measures the added latency with: two paths, one filter, and a second listener for a backend, since
 # Envoy limits nothing that it answers itself. The words in capitals are replaced by free ports. For a configuration to
 # copy from, see envoy/envoy.yaml.
 admin:
