@@ -18,7 +18,7 @@ BIN  := .cache/bin
 # test/contour, test/gateway, test/istio and test/kubernetes have targets of their own: Envoy Gateway and istiod each take ten minutes to build.
 RACING = ./test/drill ./tools/trial
 # These take seconds and need only Redis and Envoy, so `make test` runs them. `make test-all` runs RACING and WHOLE.
-LIGHT  = ./envoy/... ./test/arch/... ./test/generate/... ./test/guides/... ./tools/answers/...
+LIGHT  = ./envoy/... ./test/arch/... ./test/generate/... ./test/guides/... ./test/kit/... ./tools/answers/...
 WHOLE  = $(filter-out $(shell $(GO) list $(LIGHT) $(RACING) ./test/contour ./test/gateway ./test/istio ./test/kubernetes),$(shell $(GO) list ./test/... ./tools/...))
 PARTS  = $(shell $(GO) list ./... | grep -v -e /envoy -e /test/ -e /ratelimit/tools/)
 # Packages with tests that count allocations.

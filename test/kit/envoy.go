@@ -1,0 +1,91 @@
+package kit
+
+import (
+	"fmt"
+	"net/url"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/tools/standin"
+)
+
+// EnvoyBinary returns the path of Envoy, which is fetched on first use.
+func EnvoyBinary(t testing.TB) string {
+	t.Helper()
+	path, err := lab.EnvoyProgram(t.Context())
+	Check(t, err)
+	return path
+}
+
+// Envoy runs the text of a configuration whose admin port is at admin, and waits until Envoy is ready.
+func Envoy(t testing.TB, admin, config string) *lab.Process {
+	t.Helper()
+	return lab.NewEnvoy(t, lab.EnvoyConfig{Config: TempFile(t, "envoy.yaml", config), Admin: admin})
+}
+
+// SocketAddress returns host:port as the value of a socket_address, in the form that envoy.Render writes.
+func SocketAddress(addr string) string {
+	host, port, _ := strings.Cut(addr, ":")
+	return fmt.Sprintf("{address: %q, port_value: %s}", host, port)
+}
+
+// Bootstrap returns a configuration without rate limits. It listens at edge, and sends every request to the backend.
+func Bootstrap(admin, edge, backend string) string {
+	return fmt.Sprintf(bootstrap, SocketAddress(admin), SocketAddress(edge), SocketAddress(backend))
+}
+
+const bootstrap = `admin: {address: {socket_address: %s}}
+static_resources:
+  listeners:
+  - name: edge
+    address: {socket_address: %s}
+    filter_chains:
+    - filters:
+      - name: http
+        typed_config:
+          "@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
+          stat_prefix: edge
+          route_config:
+            virtual_hosts: [{name: all, domains: ["*"], routes: [{match: {prefix: /}, route: {cluster: backend}}]}]
+          http_filters:
+          - {name: router, typed_config: {"@type": type.googleapis.com/envoy.extensions.filters.http.router.v3.Router}}
+  clusters:
+  - name: backend
+    load_assignment:
+      cluster_name: backend
+      endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: %s}}}]}]
+`
+
+// Generate returns the text of a configuration with the filters that a ratelimit binary generates for a policy file.
+// They wait up to 30 s for the service at grpc, so that a busy machine changes no answer.
+func Generate(t testing.TB, binary, policyFile, grpc, config string, flags ...string) string {
+	t.Helper()
+	return Output(t, binary, append([]string{
+		"generate", "envoy", "--policies", policyFile, "--service", grpc, "--timeout", "30s",
+		"--into", TempFile(t, "base.yaml", config),
+	}, flags...)...)
+}
+
+// Issuer returns an issuer of JWTs. Its public keys, for Envoy, are in the file standin.KeySetFile in dir.
+func Issuer(t testing.TB, dir string) *standin.Issuer {
+	t.Helper()
+	issuer, err := standin.OpenIssuer(dir)
+	Check(t, err)
+	return issuer
+}
+
+// Stat adds up the counters and gauges of an Envoy whose whole names match a regular expression.
+func Stat(t testing.TB, admin, name string) (sum int) {
+	t.Helper()
+	for line := range strings.Lines(Page(t, admin, "/stats?filter="+url.QueryEscape("^"+name+"$"))) {
+		_, text, _ := strings.Cut(strings.TrimSpace(line), ": ")
+		value, err := strconv.Atoi(text)
+		if err != nil {
+			t.Fatalf("Envoy says %q, want a name and a number", line)
+		}
+		sum += value
+	}
+	return sum
+}
