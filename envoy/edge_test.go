@@ -3,9 +3,7 @@ package envoy_test
 import (
 	"context"
 	"fmt"
-	"io"
 	"net/http"
-	"net/http/httptest"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -19,6 +17,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/envoy"
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
@@ -46,40 +45,27 @@ type edge struct {
 
 func newEdge(t *testing.T) *edge {
 	t.Helper()
-	addrs, err := lab.FreeAddresses(3)
-	if err != nil {
-		t.Fatal(err)
-	}
+	addrs := kit.Addresses(t, 3)
 	dir := t.TempDir()
 	e := &edge{
 		url: "http://" + addrs[0], service: &fakeService{say: allowed},
 		pdftalk: standin.NewBackend(standin.PDFTalk), resumint: standin.NewBackend(standin.Resumint),
 	}
-	if e.issuer, err = standin.OpenIssuer(dir); err != nil {
-		t.Fatal(err)
-	}
+	e.issuer = kit.Issuer(t, dir)
 	e.bearer = "Bearer " + issue(t, e.issuer, "acme", time.Hour)
-	config := filepath.Join(dir, "envoy.yaml")
 	text := render(t, envoy.Config{
 		Listen: addrs[0], Admin: addrs[1], RateLimit: addrs[2],
-		PDFTalk: serve(t, e.pdftalk), Resumint: serve(t, e.resumint),
+		PDFTalk: kit.Backend(t, e.pdftalk), Resumint: kit.Backend(t, e.resumint),
 		KeySet: filepath.Join(dir, standin.KeySetFile),
 	})
-	write(t, config, strings.Replace(text, "  routes:\n", `  routes:
+	text = strings.Replace(text, "  routes:\n", `  routes:
               - {match: {path: /old}, redirect: {path_redirect: /healthz}}
               - {match: {path: /healthz}, direct_response: {status: 200}}
-`, 1))
+`, 1)
 	e.stopService = e.service.serve(t, addrs[2])
 	t.Cleanup(e.stopService)
-	lab.NewEnvoy(t, lab.EnvoyConfig{Config: config, Admin: addrs[1]})
+	kit.Envoy(t, addrs[1], text)
 	return e
-}
-
-func serve(t *testing.T, h http.Handler) string {
-	t.Helper()
-	server := httptest.NewServer(h)
-	t.Cleanup(server.Close)
-	return server.Listener.Addr().String()
 }
 
 // reply is what a client sees.
@@ -93,28 +79,15 @@ type reply struct {
 // among them "authorization" for another identity.
 func (e *edge) get(t *testing.T, path string, headers ...string) reply {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), wait)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, e.url+path, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i := 0; i < len(headers); i += 2 {
-		req.Header.Add(headers[i], headers[i+1])
+	var lines []string
+	for pair := range slices.Chunk(headers, 2) {
+		lines = append(lines, pair[0]+": "+pair[1])
 	}
 	if !slices.Contains(headers, "authorization") {
-		req.Header.Set("authorization", e.bearer)
+		lines = append(lines, "authorization: "+e.bearer)
 	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return reply{resp.StatusCode, string(body), resp.Header.Get("retry-after")}
+	got := kit.Client{URL: e.url}.Send(t, path, lines...)
+	return reply{got.Status, got.Body, got.Header.Get("retry-after")}
 }
 
 // question is one request of Envoy to the service, in short.
@@ -212,10 +185,7 @@ func testPages(t *testing.T, e *edge) {
 }
 
 func testIdentity(t *testing.T, e *edge) {
-	stranger, err := standin.OpenIssuer(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
+	stranger := kit.Issuer(t, t.TempDir())
 	cases := []struct {
 		name, authorization string
 		status              int
@@ -400,17 +370,12 @@ func (e *edge) burst(t *testing.T, n int) (passed int, refused reply) {
 // awaitPass waits until the bucket for undecided requests has something again, and takes it.
 func (e *edge) awaitPass(t *testing.T) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), wait)
-	defer cancel()
-	err := lab.Await(ctx, "the bucket to refill", func(context.Context) error {
+	kit.Await(t, wait, "the bucket to refill", func(context.Context) error {
 		if got := e.get(t, "/resumint/tailor"); got.Status != http.StatusOK {
 			return fmt.Errorf("the answer is %d", got.Status)
 		}
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 func testServiceGone(t *testing.T, e *edge) {

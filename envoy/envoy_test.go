@@ -10,7 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/honestlimit/ratelimit/envoy"
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
@@ -65,16 +65,11 @@ func TestConfig_ValidateNamesEveryFault(t *testing.T) {
 
 // As docker-compose.yaml mounts it, but for the key set, which Envoy reads while it validates.
 func TestEnvoy_AcceptsWhatIsWritten(t *testing.T) {
-	binary, err := lab.EnvoyProgram(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	binary := kit.EnvoyBinary(t)
 	dir := t.TempDir()
-	if _, err := standin.OpenIssuer(dir); err != nil {
-		t.Fatal(err)
-	}
+	kit.Issuer(t, dir)
 	config := filepath.Join(dir, "envoy.yaml")
-	write(t, config, render(t, envoy.Config{KeySet: filepath.Join(dir, standin.KeySetFile)}))
+	kit.Write(t, config, render(t, envoy.Config{KeySet: filepath.Join(dir, standin.KeySetFile)}))
 	out, err := exec.CommandContext(t.Context(), binary, "--mode", "validate", "-c", config).CombinedOutput()
 	if err != nil {
 		t.Errorf("Envoy refuses envoy.yaml: %v\n%s", err, out)
@@ -91,11 +86,4 @@ func render(t *testing.T, c envoy.Config) string {
 		t.Fatal(err)
 	}
 	return text
-}
-
-func write(t *testing.T, path, text string) {
-	t.Helper()
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
 }

@@ -4,9 +4,7 @@
 package alerts_test
 
 import (
-	"io"
 	"maps"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,6 +17,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // exporter is built into .cache/bin on first use, which takes a minute.
@@ -31,25 +30,6 @@ type rule struct {
 	Annotations map[string]string `yaml:"annotations"`
 }
 
-func root(t *testing.T) string {
-	t.Helper()
-	root, err := lab.Root()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return root
-}
-
-// read returns a file of the repository.
-func read(t *testing.T, path ...string) string {
-	t.Helper()
-	text, err := os.ReadFile(filepath.Join(append([]string{root(t)}, path...)...))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
-}
-
 func readRules(t *testing.T) []rule {
 	t.Helper()
 	var rules []rule
@@ -59,7 +39,7 @@ func readRules(t *testing.T) []rule {
 				Rules []rule `yaml:"rules"`
 			} `yaml:"groups"`
 		}
-		if err := yaml.Unmarshal([]byte(read(t, "deploy", "prometheus", name)), &file); err != nil {
+		if err := yaml.Unmarshal([]byte(kit.Read(t, "../../deploy/prometheus/"+name)), &file); err != nil {
 			t.Fatal(err)
 		}
 		for _, g := range file.Groups {
@@ -76,7 +56,7 @@ func readRules(t *testing.T) []rule {
 func run(t *testing.T, dir string, env []string, command ...string) {
 	t.Helper()
 	cmd := exec.Command(command[0], command[1:]...)
-	cmd.Dir = filepath.Join(root(t), dir)
+	cmd.Dir = filepath.Join(kit.Root(t), dir)
 	cmd.Env = append(os.Environ(), env...)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %v\n%s", command, err, out)
@@ -128,7 +108,7 @@ func TestAlerts_UseMetricsAndLabelsThatExist(t *testing.T) {
 			}
 		}
 	}
-	for _, name := range regexp.MustCompile("`(redis_[a-z0-9_]+)`").FindAllStringSubmatch(read(t, "docs", "alerts.md"), -1) {
+	for _, name := range regexp.MustCompile("`(redis_[a-z0-9_]+)`").FindAllStringSubmatch(kit.Read(t, "../../docs/alerts.md"), -1) {
 		if _, ok := labels[name[1]]; !ok {
 			t.Errorf("docs/alerts.md names %s, which redis_exporter does not export", name[1])
 		}
@@ -153,42 +133,32 @@ func serviceMetrics() map[string][]string {
 // exporter logs in as the account that docs/alerts.md recommends.
 func exporterMetrics(t *testing.T) map[string][]string {
 	t.Helper()
-	bin := filepath.Join(root(t), ".cache", "bin")
+	bin := filepath.Join(kit.Root(t), ".cache", "bin")
 	run(t, ".", nil, "scripts/needs.sh", "redis-server")
 	run(t, ".", []string{"GOBIN=" + bin}, "go", "install", exporter)
 
-	master := lab.NewServer(t, lab.Config{})
+	master := kit.Redis(t)
 	host, port, _ := strings.Cut(master.Addr(), ":")
 	lab.NewServer(t, lab.Config{RedisLines: []string{"replicaof " + host + " " + port}})
-	account := regexp.MustCompile(`ACL SETUSER exporter on '>PASSWORD' (.+)`).FindStringSubmatch(read(t, "docs", "alerts.md"))
+	account := regexp.MustCompile(`ACL SETUSER exporter on '>PASSWORD' (.+)`).FindStringSubmatch(kit.Read(t, "../../docs/alerts.md"))
 	if account == nil {
 		t.Fatal("docs/alerts.md does not say which account redis_exporter needs")
 	}
 	master.SetUser("exporter", "secret", strings.Fields(account[1])...)
 
-	addresses, err := lab.FreeAddresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	p, err := lab.Start(lab.Command{
+	addr := kit.Address(t)
+	p := kit.Start(t, lab.Command{
 		Path: filepath.Join(bin, "redis_exporter"),
-		Args: []string{"--redis.addr", master.URL(), "--redis.user", "exporter", "--web.listen-address", addresses[0]},
+		Args: []string{"--redis.addr", master.URL(), "--redis.user", "exporter", "--web.listen-address", addr},
 		Env:  []string{"REDIS_PASSWORD=secret"},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := p.Stop(); err != nil {
-			t.Error(err)
-		}
 	})
 	var page string
 	lab.Eventually(t, "redis_exporter shows the replica", func() bool {
 		if err := p.Exited(); err != nil {
 			t.Fatal(err)
 		}
-		page = get("http://" + addresses[0] + "/metrics")
+		reply, _ := kit.Client{URL: "http://" + addr}.Try(t.Context(), "/metrics") // It may not listen yet.
+		page = reply.Body
 		return strings.Contains(page, "\nredis_connected_slave_lag_seconds{")
 	})
 
@@ -203,22 +173,8 @@ func exporterMetrics(t *testing.T) map[string][]string {
 	return labels
 }
 
-// get returns the body of a page, or "" while there is none.
-func get(url string) string {
-	resp, err := http.Get(url)
-	if err != nil {
-		return ""
-	}
-	defer func() { _ = resp.Body.Close() }()
-	body, err := io.ReadAll(resp.Body)
-	if err != nil {
-		return ""
-	}
-	return string(body)
-}
-
 func TestAlerts_AreTestedAndExplained(t *testing.T) {
-	tests, page := read(t, "deploy", "prometheus", "ratelimit.test.yaml"), read(t, "docs", "alerts.md")
+	tests, page := kit.Read(t, "../../deploy/prometheus/ratelimit.test.yaml"), kit.Read(t, "../../docs/alerts.md")
 	var names []string
 	for _, r := range readRules(t) {
 		if r.Alert == "" {
@@ -251,7 +207,7 @@ func leadsSomewhere(t *testing.T, link string) {
 	}
 	file, anchor, _ := strings.Cut(path, "#")
 	heading := "\n## " + strings.ReplaceAll(anchor, "-", " ") + "\n"
-	text := strings.ToLower(read(t, file))
+	text := strings.ToLower(kit.Read(t, "../../"+file))
 	if anchor != "" && !strings.Contains(text, heading) && !strings.Contains(text, `<a id="`+anchor+`">`) {
 		t.Errorf("%s has no heading for %s", file, link)
 	}

@@ -1,11 +1,9 @@
 package alerts_test
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"net/url"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -18,6 +16,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 const policies = `domain: mesh
@@ -29,12 +28,9 @@ policies:
 // Sentinels, and one without its Redis.
 func TestDashboard_ShowsRunningServices(t *testing.T) {
 	run(t, ".", nil, "scripts/needs.sh", "prometheus", "redis-server")
-	dead, err := lab.FreeAddresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	dead := kit.Address(t)
 	var services []*lab.Service
-	for _, redis := range []string{lab.NewSentinel(t, lab.Config{}).URL(), "redis://" + dead[0]} {
+	for _, redis := range []string{lab.NewSentinel(t, lab.Config{}).URL(), "redis://" + dead} {
 		services = append(services, lab.NewService(t, lab.ServiceConfig{Policies: policies, Flags: []string{"--redis", redis}}))
 	}
 	p := newPrometheus(t, services[0].Admin, services[1].Admin)
@@ -61,7 +57,7 @@ func TestDashboard_ShowsRunningServices(t *testing.T) {
 				}
 			}
 		}
-		if err := json.Unmarshal([]byte(get(p.url+"/api/v1/rules")), &answer); err != nil {
+		if err := json.Unmarshal([]byte(kit.Client{URL: p.url}.Send(t, "/api/v1/rules").Body), &answer); err != nil {
 			t.Fatal(err)
 		}
 		evaluated, pending := 0, false
@@ -83,7 +79,7 @@ func TestDashboard_ShowsRunningServices(t *testing.T) {
 // expressions returns the queries of the dashboard, which must be as Grafana wants it.
 func expressions(t *testing.T) (list []string) {
 	t.Helper()
-	text := []byte(read(t, "deploy", "grafana", "ratelimit.json"))
+	text := []byte(kit.Read(t, "../../deploy/grafana/ratelimit.json"))
 	plugins.RegisterDefaultPlugins()
 	board := new(dashboard.Dashboard) //nolint:staticcheck // Its successor is not understood by older Grafanas.
 	// If all is well it returns an empty list of errors, which is not nil.
@@ -135,39 +131,22 @@ func newPrometheus(t *testing.T, targets ...string) server {
 global: {scrape_interval: 250ms, evaluation_interval: 250ms}
 rule_files: [%s]
 scrape_configs: [{job_name: ratelimit, static_configs: [{targets: ["%s"]}]}]
-`, filepath.Join(root(t), "deploy", "prometheus", "*.rules.yaml"), strings.Join(targets, `", "`))
-	if err := os.WriteFile(filepath.Join(dir, "prometheus.yml"), []byte(config), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	addrs, err := lab.FreeAddresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	p, err := lab.Start(lab.Command{Path: "prometheus", Args: []string{
+`, filepath.Join(kit.Root(t), "deploy", "prometheus", "*.rules.yaml"), strings.Join(targets, `", "`))
+	kit.Write(t, filepath.Join(dir, "prometheus.yml"), config)
+	addr := kit.Address(t)
+	p := kit.Start(t, lab.Command{Path: "prometheus", Args: []string{
 		"--config.file", filepath.Join(dir, "prometheus.yml"), "--storage.tsdb.path", filepath.Join(dir, "data"),
-		"--web.listen-address", addrs[0],
+		"--web.listen-address", addr,
 	}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := p.Stop(); err != nil {
-			t.Error(err)
-		}
-	})
-	ctx, cancel := context.WithTimeout(t.Context(), lab.Timeout)
-	defer cancel()
-	s := server{"http://" + addrs[0]}
-	if err := p.AwaitReady(ctx, lab.HTTPOK(s.url+"/-/ready")); err != nil {
-		t.Fatal(err)
-	}
+	s := server{"http://" + addr}
+	kit.AwaitReady(t, p, lab.HTTPOK(s.url+"/-/ready"))
 	return s
 }
 
 // query returns Prometheus' answer, and fails the test if the query has a mistake.
 func (s server) query(t *testing.T, expr string) string {
 	t.Helper()
-	answer := get(s.url + "/api/v1/query?" + url.Values{"query": {expr}}.Encode())
+	answer := kit.Client{URL: s.url}.Send(t, "/api/v1/query?"+url.Values{"query": {expr}}.Encode()).Body
 	if !strings.Contains(answer, `"status":"success"`) {
 		t.Fatalf("%s: %s", expr, answer)
 	}

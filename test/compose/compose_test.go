@@ -2,10 +2,7 @@ package compose_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -17,7 +14,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // wait bounds everything awaited here: containers on a busy machine with two cores take many seconds.
@@ -34,7 +31,7 @@ func TestCompose_DecidesInContainers(t *testing.T) {
 }
 
 func (p *project) decidesAloneAndWithout(t *testing.T) {
-	p.await(t, "the service to report itself healthy", func(ctx context.Context) error {
+	kit.Await(t, wait, "the service to report itself healthy", func(ctx context.Context) error {
 		return p.engine.healthy(ctx, "ratelimit")
 	})
 	p.awaitDecisions(t, p.acme)
@@ -45,7 +42,7 @@ func (p *project) decidesAloneAndWithout(t *testing.T) {
 	p.check(t, request{path: "/resumint/tailor", token: p.globex}, http.StatusOK)
 
 	p.compose(t, "unpause", "redis")
-	p.await(t, "the service to find Redis again", func(ctx context.Context) error {
+	kit.Await(t, wait, "the service to find Redis again", func(ctx context.Context) error {
 		return p.wants(ctx, request{path: "/pdftalk/ingest", token: p.globex, pages: 1}, http.StatusOK)
 	})
 }
@@ -54,7 +51,7 @@ func (p *project) decidesAloneAndWithout(t *testing.T) {
 // endpoint. Then the limit must hold.
 func (p *project) awaitDecisions(t *testing.T, token string) {
 	t.Helper()
-	p.await(t, "Redis to decide", func(ctx context.Context) error {
+	kit.Await(t, wait, "Redis to decide", func(ctx context.Context) error {
 		return p.wants(ctx, request{path: "/pdftalk/ingest", token: token, pages: 1}, http.StatusOK)
 	})
 	p.check(t, request{path: "/pdftalk/ingest", token: token, pages: 20}, http.StatusTooManyRequests)
@@ -74,17 +71,10 @@ type project struct {
 
 func newProject(t *testing.T) *project {
 	t.Helper()
-	root, err := lab.Root()
-	if err != nil {
-		t.Fatal(err)
-	}
-	addrs, err := lab.FreeAddresses(2)
-	if err != nil {
-		t.Fatal(err)
-	}
-	p := &project{command: composeCommand(t), root: root, url: "http://" + addrs[0]}
-	p.env = append(os.Environ(), "COMPOSE_PROJECT_NAME=ratelimit-test", "EDGE_PORT="+port(t, addrs[0]),
-		"ADMIN_PORT="+port(t, addrs[1]))
+	addrs := kit.Addresses(t, 2)
+	p := &project{command: composeCommand(t), root: kit.Root(t), url: "http://" + addrs[0]}
+	p.env = append(os.Environ(), "COMPOSE_PROJECT_NAME=ratelimit-test", "EDGE_PORT="+kit.Port(addrs[0]),
+		"ADMIN_PORT="+kit.Port(addrs[1]))
 	p.engine = newEngine(t)
 	if p.engine.host != "" {
 		p.env = append(p.env, "DOCKER_HOST="+p.engine.host)
@@ -135,11 +125,7 @@ func composeCommand(t *testing.T) []string {
 func (p *project) standIn(t *testing.T) {
 	t.Helper()
 	p.env = append(p.env, "TARGET_SUFFIX=-prebuilt", "DOCKER_BUILDKIT=0", "COMPOSE_DOCKER_CLI_BUILD=0")
-	envoy, err := lab.EnvoyProgram(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	p.engine.importImage(t, "envoyproxy/envoy:v1.40.0", envoy)
+	p.engine.importImage(t, "envoyproxy/envoy:v1.40.0", kit.EnvoyBinary(t))
 	var programs []string
 	for _, program := range []string{"redis-server", "redis-cli", "sh", "awk", "sleep"} {
 		programs = append(programs, lookPath(t, program))
@@ -219,15 +205,6 @@ type request struct {
 	pages       int
 }
 
-func (p *project) await(t *testing.T, what string, check func(context.Context) error) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), wait)
-	defer cancel()
-	if err := lab.Await(ctx, what, check); err != nil {
-		t.Fatal(err)
-	}
-}
-
 func (p *project) check(t *testing.T, r request, status int) {
 	t.Helper()
 	if err := p.wants(t.Context(), r, status); err != nil {
@@ -239,33 +216,16 @@ func (p *project) check(t *testing.T, r request, status int) {
 func (p *project) wants(ctx context.Context, r request, status int) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, p.url+r.path, nil)
-	if err != nil {
-		return err
-	}
+	var headers []string
 	if r.token != "" {
-		req.Header.Set("authorization", "Bearer "+r.token)
+		headers = append(headers, "authorization: Bearer "+r.token)
 	}
 	if r.pages != 0 {
-		req.Header.Set("x-pages", fmt.Sprint(r.pages))
+		headers = append(headers, fmt.Sprint("x-pages: ", r.pages))
 	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return err
-	}
-	body, err := io.ReadAll(resp.Body)
-	err = errors.Join(err, resp.Body.Close())
-	if resp.StatusCode != status {
-		err = errors.Join(err, fmt.Errorf("%s: %d %s, want %d", r.path, resp.StatusCode, body, status))
+	reply, err := kit.Client{URL: p.url}.Try(ctx, r.path, headers...)
+	if err == nil && reply.Status != status {
+		return fmt.Errorf("%s: %d %s, want %d", r.path, reply.Status, reply.Body, status)
 	}
 	return err
-}
-
-func port(t *testing.T, addr string) string {
-	t.Helper()
-	_, port, err := net.SplitHostPort(addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return port
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // setUp starts another set-up of Redis in place of the one that runs, whose services are named.
@@ -24,7 +26,7 @@ func (p *project) failsOver(t *testing.T) {
 	p.setUp(t, "ha")
 	p.awaitDecisions(t, p.acme)
 	for _, sentinel := range sentinels {
-		p.await(t, sentinel+" to know everybody", func(ctx context.Context) error {
+		kit.Await(t, wait, sentinel+" to know everybody", func(ctx context.Context) error {
 			return p.knows(ctx, sentinel, "slaves=2,sentinels=3")
 		})
 	}

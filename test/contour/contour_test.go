@@ -4,6 +4,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 const (
@@ -69,7 +71,7 @@ func (c *cluster) limits(t *testing.T) {
 	s.want("200, 200, 429", plainURL+"/search")
 	s.want("200", plainURL)
 
-	check(t, s.service.Kill())
+	kit.Check(t, s.service.Kill())
 	for _, path := range []string{"/ocr", "/search", "/"} {
 		s.want("500", plainURL+path, "new")
 	}
@@ -93,7 +95,7 @@ func (c *cluster) policyChanges(t *testing.T) {
 	s.await("200 1", plainURL+"/ocr", "acme")
 
 	s.startContour("") // Uninstall.
-	check(t, s.service.Kill())
+	kit.Check(t, s.service.Kill())
 	s.await("200", plainURL+"/scan")
 }
 
@@ -111,7 +113,7 @@ func (c *cluster) released(t *testing.T) {
 policies:
 - {endpoint_id: address, descriptor: [{key: remote_address}], sliding_window: {limit: 100000, window: 1d}, fail_mode: fail_open}
 - {endpoint_id: tenant, descriptor: [{key: tenant}]`+twice+"fail_closed}\n")
-	s.startProxy(read(t, "../../deploy/contour/contour.yaml"))
+	s.startProxy(kit.Read(t, "../../deploy/contour/contour.yaml"))
 	s.want("200 1, 200 0, 429", plainURL, "acme")
 	s.redis.Kill()
 	s.want("500", plainURL, "other")
@@ -125,7 +127,7 @@ func (c *cluster) failOpen(t *testing.T) {
 	s.want("200 1, 200 0, 429", plainURL+"/search")
 	s.wantLint("no-fallback")
 
-	check(t, s.service.Kill())
+	kit.Check(t, s.service.Kill())
 	s.want("200, 200, 200", plainURL+"/search")
 	patch := regexp.MustCompile(`kubectl patch httpproxy NAME --type merge --patch '(.*)'`).FindStringSubmatch(config)
 	if patch == nil {

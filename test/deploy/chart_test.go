@@ -20,6 +20,8 @@ import (
 	policyv1 "k8s.io/api/policy/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/serializer"
+
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 const chart = "../../deploy/helm/ratelimit"
@@ -41,10 +43,7 @@ func helm(t *testing.T, args ...string) string {
 // render checks the chart with these values, and returns its objects.
 func render(t *testing.T, values string) []runtime.Object {
 	t.Helper()
-	file := filepath.Join(t.TempDir(), "values.yaml")
-	if err := os.WriteFile(file, []byte(values), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	file := kit.TempFile(t, "values.yaml", values)
 	helm(t, "lint", "--strict", chart, "--values", file)
 	return decode(t, helm(t, "template", "ratelimit", chart, "--namespace", "ratelimit", "--values", file))
 }

@@ -18,15 +18,13 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // The pods of the chart find each other, and `ratelimit preflight` has nothing to say about them. That is so again after
 // the pod of the master was lost, and came back with another address.
 func TestChart_SurvivesTheLossOfAPod(t *testing.T) {
-	program, err := lab.BuildService()
-	if err != nil {
-		t.Fatal(err)
-	}
+	program := kit.Binary(t)
 	t.Setenv("TMPDIR", "/dev/shm") // a Sentinel that has to wait for a busy disk stops watching
 	all := render(t, "")
 	set := get[*appsv1.StatefulSet](all, "ratelimit-redis")
@@ -55,17 +53,12 @@ func TestChart_SurvivesTheLossOfAPod(t *testing.T) {
 	}
 	publish(t, slices.Concat(pods[:1], pods[2:]))
 	// On a busy machine, the replicas answer the Sentinels too late for their first attempt. The next is a minute later.
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
-	err = lab.Await(ctx, "the next master", func(context.Context) error {
+	kit.Await(t, 2*time.Minute, "the next master", func(context.Context) error {
 		if process.Lines(map[string]any{"message": "another master decides"}) == nil {
 			return errors.New("no other master decides")
 		}
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
 	first.ip = newAddress()
 	publish(t, pods)
 	first.start("redis", "--bind", first.ip)
@@ -166,20 +159,9 @@ for dir in bin dev etc/alternatives lib lib64 proc usr; do
 	[ ! -e "/$dir" ] || { mkdir -p "$dir" && mount --rbind "/$dir" "$dir"; }
 done
 exec chroot . env -i PATH=/usr/bin:/bin "$@"`
-	process, err := lab.Start(lab.Command{
+	process := kit.Start(p.t, lab.Command{
 		Name: p.name, Path: "unshare",
 		Args: slices.Concat([]string{"--map-root-user", "--mount", "sh", "-c", script, "sh", p.root, p.program}, command),
-	})
-	if err != nil {
-		p.t.Fatal(err)
-	}
-	p.t.Cleanup(func() {
-		if p.t.Failed() {
-			p.t.Logf("the log of %s ends with:\n%s", p.name, process.Tail())
-		}
-		if err := process.Stop(); err != nil {
-			p.t.Error(err)
-		}
 	})
 	p.processes = append(p.processes, process)
 	return process
@@ -194,9 +176,7 @@ func (p *pod) awaitPreflight(password string) {
 			command = append(command, flag)
 		}
 	}
-	ctx, cancel := context.WithTimeout(p.t.Context(), time.Minute)
-	defer cancel()
-	err := lab.Await(ctx, "preflight", func(context.Context) error {
+	kit.Await(p.t, time.Minute, "preflight", func(context.Context) error {
 		process := p.run(command...)
 		<-process.Done()
 		var report struct {
@@ -213,7 +193,4 @@ func (p *pod) awaitPreflight(password string) {
 		}
 		return nil
 	})
-	if err != nil {
-		p.t.Fatal(err)
-	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/tools/drill"
 	"github.com/honestlimit/ratelimit/internal/tools/load"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // testTimeout is how long a condition may take to come true that needs seconds.
@@ -85,7 +86,7 @@ func TestAttach_SeesAFailoverOfSomebodyElse(t *testing.T) {
 func TestCommand_LeavesNothingRunningWhenInterrupted(t *testing.T) {
 	t.Parallel()
 	p, err := lab.Start(lab.Command{
-		Path: program(t), Args: []string{"drill", "master-exit", "--evidence", t.TempDir()}, Grace: testTimeout,
+		Path: kit.Binary(t), Args: []string{"drill", "master-exit", "--evidence", t.TempDir()}, Grace: testTimeout,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -136,11 +137,8 @@ func children(t *testing.T, parent int) []int {
 	}
 	var all []int
 	for _, f := range files {
-		text, err := os.ReadFile(f)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, word := range strings.Fields(string(text)) {
+		text := kit.Read(t, f)
+		for _, word := range strings.Fields(text) {
 			pid, err := strconv.Atoi(word)
 			if err != nil {
 				t.Fatal(err)

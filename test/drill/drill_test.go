@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/tools/drill"
 	"github.com/honestlimit/ratelimit/internal/tools/drill/page"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // Bounds that hold on a machine that is busy with other things. The goals are those of docs/operate/drills.md.
@@ -42,7 +42,7 @@ func TestDrills(t *testing.T) {
 		t.Run(d.Command, func(t *testing.T) {
 			t.Parallel()
 			report, err := drill.Run(t.Context(), drill.Config{
-				Program: program(t), Rate: 300, Budget: budget, Margin: margin, DownAfter: 1500 * time.Millisecond,
+				Program: kit.Binary(t), Rate: 300, Budget: budget, Margin: margin, DownAfter: 1500 * time.Millisecond,
 				Before: 2 * time.Second, Outage: 1500 * time.Millisecond, FastSentinels: true, DecideWithin: decideWithin,
 				Evidence: t.ArtifactDir(),
 			}, d)
@@ -83,14 +83,4 @@ func checkSwitches(t *testing.T, afterSwitch []drill.Time) {
 	if median > drill.Time(decideWithin) {
 		t.Errorf("median of T5 after +switch-master = %v, want at most %v", median, decideWithin)
 	}
-}
-
-// program is the path of the service, which is built once.
-func program(t *testing.T) string {
-	t.Helper()
-	path, err := lab.BuildService()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return path
 }

@@ -67,8 +67,8 @@ func (m *mesh) timeDecision(t *testing.T, e endpoint, cause string) (time.Durati
 	if err != nil {
 		t.Fatalf("%s: %v", e.id, err)
 	}
-	counted := m.service.metrics(t).since(before, decisionsTotal)
-	return took, counted.sum(decisionsTotal) == 1 && counted.sum(decisionsTotal, `cause="`+cause+`"`) == 1
+	counted := m.service.metrics(t).Since(before, decisionsTotal)
+	return took, counted.Sum(decisionsTotal) == 1 && counted.Sum(decisionsTotal, `cause="`+cause+`"`) == 1
 }
 
 // checkFastest fails unless the fastest sample is within bound. Samples that return false do not count.

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // outcome is what happens to a request whose client claims some number of pages.
@@ -167,11 +169,11 @@ func (m *mesh) testUnreadable(t *testing.T, raw string) {
 	if raw != "" {
 		headers = append(headers, "x-raw", raw)
 	}
-	asked := m.stat(t, questions)
+	asked := kit.Stat(t, m.admin, questions)
 	got, where := m.count(t, request{Path: pdftalk.path, Headers: headers})
 	check(t, "fail_closed", seen{
 		Status: 403, Body: `{"detail": "request carries no rate limit identity"}`, ContentType: "application/json",
-		Metadata: metadata{none, none, none}, Counted: counts{},
+		Metadata: metadata{none, none, none}, Counted: kit.Samples{},
 	}, got)
 	if !strings.HasPrefix(where.Details, "rbac_access_denied") {
 		t.Errorf("the access log says %+v", where)
@@ -186,13 +188,13 @@ func (m *mesh) testUnreadable(t *testing.T, raw string) {
 		} else {
 			passes++
 		}
-		want.Counted = counts{}
+		want.Counted = kit.Samples{}
 		check(t, "fail_open", want, got)
 		if t.Failed() || passes > 100 {
 			t.Fatalf("%d requests passed, none was metered", passes)
 		}
 	}
-	if got := m.stat(t, questions); got != asked {
+	if got := kit.Stat(t, m.admin, questions); got != asked {
 		t.Errorf("Envoy asked %d times", got-asked)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // countingCase is a combination of policy features and of rate limits in Envoy, and how it counts.
@@ -99,12 +100,9 @@ func countingCases() []countingCase {
 // Envoy has a listener for each case.
 func TestCounting(t *testing.T) {
 	cases := countingCases()
-	addrs, err := lab.FreeAddresses(2 + len(cases))
-	if err != nil {
-		t.Fatal(err)
-	}
+	addrs := kit.Addresses(t, 2+len(cases))
 	admin, grpc, edges := addrs[0], addrs[1], addrs[2:]
-	trial := &lintTrial{policies: t.TempDir(), backend: listen(t, http.HandlerFunc(echo)), services: map[string]string{"": grpc}}
+	trial := &lintTrial{policies: t.TempDir(), backend: kit.Backend(t, http.HandlerFunc(echo)), services: map[string]string{"": grpc}}
 	for i, c := range cases {
 		trial.text = c.text(t)
 		found := trial.add(t, mistake{name: c.name}, []edit{
@@ -125,7 +123,7 @@ func TestCounting(t *testing.T) {
 		}
 	}
 	service := lab.NewService(t, lab.ServiceConfig{GRPC: grpc, Flags: []string{
-		"--policies", trial.policies, "--redis", lab.NewServer(t, lab.Config{}).URL(), "--budget", "2s",
+		"--policies", trial.policies, "--redis", kit.Redis(t).URL(), "--budget", "2s",
 	}})
 	file := filepath.Join(t.TempDir(), "envoy.yaml")
 	trial.write(t, file, admin)

@@ -16,6 +16,7 @@ import (
 	istio "istio.io/api/networking/v1alpha3"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // Each directory of deploy/ that connects an Envoy does what its guide says, with the policies of the Helm chart
@@ -23,10 +24,7 @@ import (
 func TestDeploy(t *testing.T) {
 	var chart struct{ Policies string }
 	readYAML(t, "helm/ratelimit/values.yaml", &chart)
-	own, err := os.ReadFile("../../deploy/istio/policies.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
+	own := kit.Read(t, "../../deploy/istio/policies.yaml")
 	released := istioPatches(t, "../test/e2e/testdata/istio-released.yaml")[istio.EnvoyFilter_HTTP_FILTER][0]
 	for name, c := range map[string]struct {
 		policies, config string
@@ -34,13 +32,13 @@ func TestDeploy(t *testing.T) {
 		hasFallback      bool // Envoy limits what fails open while the service is down.
 	}{
 		"envoy":                {chart.Policies, envoyConfig(t), http.StatusServiceUnavailable, false},
-		"istio":                {string(own), istioConfig(t), http.StatusServiceUnavailable, true},
+		"istio":                {own, istioConfig(t), http.StatusServiceUnavailable, true},
 		"istio with the chart": {chart.Policies, istioConfig(t), http.StatusServiceUnavailable, true},
 		"released istio":       {chart.Policies, withFilter(t, released), http.StatusServiceUnavailable, false},
 		"contour":              {chart.Policies, contourConfig(t), http.StatusInternalServerError, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			redis := lab.NewServer(t, lab.Config{})
+			redis := kit.Redis(t)
 			e := runEnvoy(t, c.policies, c.config, "--redis", redis.URL())
 			e.awaitStatus(t, "acme", http.StatusOK)
 			if page := map[string]string{"envoy": "kubernetes", "istio": "istio"}[name]; page != "" {
@@ -105,17 +103,11 @@ func (r *running) status(t *testing.T, tenant string) int {
 // response is that of one request, without its body.
 func (r *running) response(t *testing.T, tenant string) *http.Response {
 	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, r.url, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	var headers []string
 	if tenant != "" {
-		req.Header.Set("x-tenant", tenant)
+		headers = append(headers, "x-tenant: "+tenant)
 	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
+	resp := kit.Client{URL: r.url}.Open(t, "/", headers...)
 	resp.Body.Close()
 	return resp
 }
@@ -133,12 +125,9 @@ func readYAML(t *testing.T, name string, into any) {
 
 func envoyConfig(t *testing.T) string {
 	t.Helper()
-	text, err := os.ReadFile("../../deploy/envoy/envoy.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
+	text := kit.Read(t, "../../deploy/envoy/envoy.yaml")
 	return strings.NewReplacer("address: ratelimit.ratelimit.svc.cluster.local", "address: 127.0.0.1",
-		"address: backend", "address: 127.0.0.1").Replace(string(text))
+		"address: backend", "address: 127.0.0.1").Replace(text)
 }
 
 // withFilter is that Envoy with another filter before the router.

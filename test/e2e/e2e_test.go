@@ -3,8 +3,9 @@
 // fault, sends requests through Envoy, and compares everything that can be seen of them: status, body, headers, whether
 // the backend was called, Envoy's access log, and the service's metrics and log.
 //
-// The helpers are in mesh_test.go (Envoy, backends and service), service_test.go (log and metrics), request_test.go and
-// store_test.go (Redis and its faults). Tests run one after the other, because they measure how long answers take.
+// Beside test/kit, the helpers are in mesh_test.go (Envoy, backends and service), service_test.go (log and metrics),
+// request_test.go and store_test.go (Redis and its faults). Tests run one after the other, because they measure how long
+// answers take.
 package e2e_test
 
 import (
@@ -18,6 +19,7 @@ import (
 	"testing"
 
 	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // TestMain runs the tests, and then checks that they have asserted the whole decision table.
@@ -56,7 +58,7 @@ type coverage struct {
 var labels = regexp.MustCompile(`answer="(.*?)",cause="(.*?)",.*reason="(.*?)"`)
 
 // add notes the decisions among counted.
-func (l *coverage) add(counted counts) {
+func (l *coverage) add(counted kit.Samples) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for series := range counted {

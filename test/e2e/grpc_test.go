@@ -1,8 +1,6 @@
 package e2e_test
 
 import (
-	"context"
-	"fmt"
 	"io"
 	"math"
 	"math/rand/v2"
@@ -26,7 +24,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // peer is somebody who talks to the service as Envoy does, and may say what Envoy never would.
@@ -39,13 +37,10 @@ type peer struct {
 // newPeer starts a service without an Envoy, and connects to it.
 func newPeer(t *testing.T, policies string, flags ...string) *peer {
 	t.Helper()
-	addrs, err := lab.FreeAddresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	p := &peer{secrets: &secrets{}, conn: connect(t, addrs[0], insecure.NewCredentials())}
+	addr := kit.Address(t)
+	p := &peer{secrets: &secrets{}, conn: connect(t, addr, insecure.NewCredentials())}
 	flags = append([]string{"--policies", writePolicies(t, policies)}, flags...)
-	p.service = startService(t, addrs[0], p.secrets, flags...)
+	p.service = startService(t, addr, p.secrets, flags...)
 	return p
 }
 
@@ -328,7 +323,7 @@ func number[T uint32 | uint64](random *rand.Rand) T {
 // Clients that speak another protocol to either port, or none at all, do no harm.
 func TestMalformed_OtherProtocols(t *testing.T) {
 	p := newPeer(t, complete)
-	grpcAddr, adminAddr := p.conn.Target(), strings.TrimPrefix(p.service.admin, "http://")
+	grpcAddr, adminAddr := p.conn.Target(), p.service.Admin
 	var idle []net.Conn
 	defer func() {
 		for _, c := range idle {
@@ -349,28 +344,12 @@ func TestMalformed_OtherProtocols(t *testing.T) {
 		}
 	}
 	for path, want := range map[string]int{"/": 200, "/debug/pprof/": 404} {
-		if got := getStatus(t, http.MethodGet, p.service.admin+path); got != want {
+		if got := p.service.status(t, http.MethodGet, path); got != want {
 			t.Errorf("the admin port answers %s with %d, want %d", path, got, want)
 		}
 	}
-	if got := getStatus(t, http.MethodPost, p.service.admin+"/policies"); got != http.StatusMethodNotAllowed {
+	if got := p.service.status(t, http.MethodPost, "/policies"); got != http.StatusMethodNotAllowed {
 		t.Errorf("the admin port answers a POST with %d, want 405", got)
 	}
 	p.checkUnharmed(t, "unharmed")
-}
-
-func getStatus(t *testing.T, method, url string) int {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), lab.Timeout)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, method, url, http.NoBody)
-	if err != nil {
-		t.Fatal(err)
-	}
-	resp, err := http.DefaultTransport.RoundTrip(req) // no redirect is followed
-	if err != nil {
-		t.Fatal(fmt.Errorf("%s: %w", url, err))
-	}
-	resp.Body.Close()
-	return resp.StatusCode
 }

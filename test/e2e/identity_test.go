@@ -14,6 +14,7 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
@@ -39,7 +40,7 @@ func TestIdentity(t *testing.T) {
 			if c.bucket == "" {
 				check(t, "a bad token", seen{
 					Status: 401, Body: `{"detail": "a valid token is required"}`, ContentType: "application/json",
-					Metadata: metadata{none, none, none}, Counted: counts{},
+					Metadata: metadata{none, none, none}, Counted: kit.Samples{},
 				}, got)
 				if !strings.HasPrefix(where.Details, "jwt_authn_access_denied") {
 					t.Errorf("the access log says %+v", where)
@@ -74,10 +75,7 @@ func (m *mesh) honest(t *testing.T, when, tenant string) []claimant {
 // believe.
 func (m *mesh) forged(t *testing.T, tenant, rival string) []claimant {
 	t.Helper()
-	stranger, err := standin.OpenIssuer(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
+	stranger := kit.Issuer(t, t.TempDir())
 	lies := []string{
 		"x-tenant", rival, "tenant", rival, "x-jwt-payload", rival, "x-forwarded-for", "10.1.2.3",
 		"x-envoy-force-trace", "1", "decision", "ALLOWED", "x-ratelimit-decision", "ALLOWED",

@@ -1,7 +1,6 @@
 package e2e_test
 
 import (
-	"os"
 	"strconv"
 	"strings"
 	"testing"
@@ -12,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // tight is a policy file whose limits are reached at once, with numbers that come out whole.
@@ -34,7 +34,7 @@ func allowed(e endpoint, l limits) seen {
 	return seen{
 		Status: 200, Body: e.body, ContentType: "application/json", Reached: true, Limit: l,
 		Metadata: metadata{"ALLOWED", "none", e.id},
-		Counted:  counts{decided(e.id, "ALLOWED", "none", "ok"): 1},
+		Counted:  kit.Samples{decided(e.id, "ALLOWED", "none", "ok"): 1},
 	}
 }
 
@@ -44,7 +44,7 @@ func limited(e endpoint, cause, retryAfter string, l limits) seen {
 		Status: 429, Body: bodyLimited, ContentType: "application/json", Limit: l,
 		RetryAfter: retryAfter, Decision: "RATE_LIMITED", Limited: "true",
 		Metadata: metadata{"RATE_LIMITED", cause, e.id},
-		Counted:  counts{decided(e.id, "RATE_LIMITED", cause, "over_limit"): 1},
+		Counted:  kit.Samples{decided(e.id, "RATE_LIMITED", cause, "over_limit"): 1},
 	}
 }
 
@@ -133,7 +133,7 @@ func TestUnmatched(t *testing.T) {
 	check(t, "a route without a policy", seen{
 		Status: 200, Body: forgotten.body, ContentType: "application/json", Reached: true,
 		Metadata: metadata{"ALLOWED", "unmatched", none},
-		Counted:  counts{unmatchedTotal + `{domain="mesh"}`: 1},
+		Counted:  kit.Samples{unmatchedTotal + `{domain="mesh"}`: 1},
 	}, m.watch(t, forgotten))
 }
 
@@ -147,11 +147,8 @@ func TestEmbeddedStore(t *testing.T) {
 
 // The policy file of the trial, as it stands, with envoy.yaml as it stands.
 func TestProduct(t *testing.T) {
-	text, err := os.ReadFile("../../envoy/policies/mesh.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
-	m := newMesh(t, meshConfig{Policies: string(text), Timeout: productTimeout})
+	text := kit.Read(t, "../../envoy/policies/mesh.yaml")
+	m := newMesh(t, meshConfig{Policies: text, Timeout: productTimeout})
 	st := newStore(t, m.secrets)
 	m.serve(t, st.at(st.URL())...)
 	for _, e := range []endpoint{pdftalk, resumint, forgotten} {
@@ -254,11 +251,11 @@ func TestSeveral_WithoutTheStore(t *testing.T) {
 	p.check(t, "the wide one is spent", answer{
 		0, over, emergencyLimit, "dial", "wide", both[:1], []uint32{0},
 	}, p.ask(t, a))
-	want := counts{
+	want := kit.Samples{
 		`ratelimit_emergency_tokens_total{domain="mesh",endpoint_id="wide"}`:   1,
 		`ratelimit_emergency_tokens_total{domain="mesh",endpoint_id="narrow"}`: 1,
 	}
-	spent := p.service.metrics(t).since(counts{}, "ratelimit_emergency_tokens_total")
+	spent := p.service.metrics(t).Since(kit.Samples{}, "ratelimit_emergency_tokens_total")
 	if diff := cmp.Diff(want, spent); diff != "" {
 		t.Errorf("tokens (-want +got):\n%s", diff)
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"net/http"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -20,6 +19,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/tools/lint"
 	"github.com/honestlimit/ratelimit/internal/tools/report"
 	"github.com/honestlimit/ratelimit/pkg/policy"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // mistake is an Envoy configuration that ratelimit lint has a finding about, and the same with the remedy. Both are the
@@ -301,14 +301,11 @@ func bypasses() []mistake {
 func TestLint_FindingsAreTrue(t *testing.T) {
 	trial := &lintTrial{
 		text:     countedAreDenied + strings.Replace(readExample(t, "minimal-envoy"), "timeout: 0.05s", "timeout: "+longTimeout, 1),
-		policies: t.TempDir(), backend: listen(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})),
+		policies: t.TempDir(), backend: kit.Backend(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})),
 	}
 	all := mistakes(regexp.MustCompile(`(?s)          - name: envoy\.filters\.http\.ratelimit\n.*?remote_address: {}\n`).FindString(trial.text))
 	all = append(all, bypasses()...)
-	addrs, err := lab.FreeAddresses(4 + 2*len(all))
-	if err != nil {
-		t.Fatal(err)
-	}
+	addrs := kit.Addresses(t, 4+2*len(all))
 	admin, live, noRedis, edges := addrs[0], addrs[1], addrs[2], addrs[4:]
 	slow := lab.NewProxy(t, "tcp", live)
 	trial.services = map[string]string{"": live, withoutRedis: noRedis, gone: addrs[3], behindDelay: slow.Addr()}
@@ -349,18 +346,15 @@ func TestLint_FindingsAreTrue(t *testing.T) {
 	}
 	t.Run("a dump says the same", func(t *testing.T) {
 		dump := filepath.Join(t.TempDir(), "dump.json")
-		writeFile(t, dump, `{"envoy-gateway-system": {"envoy-1": `+fetch(t, "http://"+admin+"/config_dump")+"}}") // as egctl prints it
+		kit.Write(t, dump, `{"envoy-gateway-system": {"envoy-1": `+kit.Page(t, admin, "/config_dump")+"}}") // as egctl prints it
 		if diff := gocmp.Diff(findings(t, trial.policies, file), findings(t, trial.policies, dump)); diff != "" {
 			t.Errorf("findings in the file (-) and in the dump of the running Envoy (+):\n%s", diff)
 		}
 	})
 	t.Run("documented", func(t *testing.T) {
-		page, err := os.ReadFile("../../docs/lint.md")
-		if err != nil {
-			t.Fatal(err)
-		}
+		page := kit.Read(t, "../../docs/lint.md")
 		documented, tried := map[string]bool{}, map[string]bool{"unknown-field": true, "generated": true, "manifest": true, "stale": true} // in the next tests
-		for _, row := range regexp.MustCompile("(?m)^\\| `([a-z0-9-]+)` \\|").FindAllStringSubmatch(string(page), -1) {
+		for _, row := range regexp.MustCompile("(?m)^\\| `([a-z0-9-]+)` \\|").FindAllStringSubmatch(page, -1) {
 			if !strings.HasPrefix(row[1], "quota-") { // test/quotas tries those
 				documented[row[1]] = true
 			}
@@ -386,7 +380,7 @@ policies:
 - {endpoint_id: ocr, match: {path: /ocr, methods: [GET]}, always: deny}
 `
 	const off = `{"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}`
-	backend := listen(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	backend := kit.Backend(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	for _, c := range []struct {
 		check          string
 		policy, filter edit // after generate
@@ -400,21 +394,18 @@ policies:
 		{check: "manifest", filter: edit{"x-ratelimit-generated", "x-other"}, path: "/ocr", status: 429},
 	} {
 		t.Run(cmp.Or(c.check, "nothing"), func(t *testing.T) {
-			addrs, err := lab.FreeAddresses(3)
-			if err != nil {
-				t.Fatal(err)
-			}
+			addrs := kit.Addresses(t, 3)
 			edge, admin, grpc, dir := addrs[0], addrs[1], addrs[2], t.TempDir()
 			policyFile, file, dump := filepath.Join(dir, "policies.yaml"), filepath.Join(dir, "envoy.yaml"), filepath.Join(dir, "dump.json")
-			writeFile(t, policyFile, policies)
-			config := generatedFor(t, policyFile, grpc, fmt.Sprintf(unlimited, socketAddress(admin), socketAddress(edge), socketAddress(backend)))
+			kit.Write(t, policyFile, policies)
+			config := kit.Generate(t, kit.Binary(t), policyFile, grpc, kit.Bootstrap(admin, edge, backend), "--send", "matching")
 			if c.filter != (edit{}) {
 				config = c.filter.apply(t, config, "")
 			}
 			if c.policy != (edit{}) {
-				writeFile(t, policyFile, c.policy.apply(t, policies, ""))
+				kit.Write(t, policyFile, c.policy.apply(t, policies, ""))
 			}
-			writeFile(t, file, config)
+			kit.Write(t, file, config)
 			service := lab.NewService(t, lab.ServiceConfig{GRPC: grpc, Flags: []string{"--policies", policyFile}})
 			lab.NewEnvoy(t, lab.EnvoyConfig{Config: file, Admin: admin})
 
@@ -422,7 +413,7 @@ policies:
 			if c.check == "" && len(found) > 0 || c.check != "" && (len(found) == 0 || found[0].Check != c.check) {
 				t.Errorf("lint finds %+v", found)
 			}
-			writeFile(t, dump, fetch(t, "http://"+admin+"/config_dump"))
+			kit.Write(t, dump, kit.Page(t, admin, "/config_dump"))
 			if diff := gocmp.Diff(found, findings(t, policyFile, dump)); diff != "" {
 				t.Errorf("findings in the file (-) and in the dump (+):\n%s", diff)
 			}
@@ -430,55 +421,16 @@ policies:
 				t.Errorf("%s is answered %d, want %d", c.path, got, c.status)
 			}
 			lab.Eventually(t, "the service to see the proxy as "+cmp.Or(c.state, "nothing"), func() bool {
-				seen := regexp.MustCompile(`ratelimit_proxies\{.*state="(\w+)"\} 1`).FindStringSubmatch(fetch(t, "http://"+service.Admin+"/metrics"))
+				seen := regexp.MustCompile(`ratelimit_proxies\{.*state="(\w+)"\} 1`).FindStringSubmatch(kit.Page(t, service.Admin, "/metrics"))
 				return seen == nil && c.state == "" || seen != nil && seen[1] == c.state
 			})
 		})
 	}
 }
 
-// unlimited is a configuration without rate limits, for the addresses of the admin port, the listener and the backend.
-const unlimited = `admin: {address: {socket_address: %s}}
-static_resources:
-  listeners:
-  - name: edge
-    address: {socket_address: %s}
-    filter_chains:
-    - filters:
-      - name: http
-        typed_config:
-          "@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
-          stat_prefix: edge
-          route_config: {virtual_hosts: [{name: all, domains: ["*"], routes: [{match: {prefix: /}, route: {cluster: backend}}]}]}
-          http_filters:
-          - {name: router, typed_config: {"@type": ` + httpFilters + `router.v3.Router}}
-  clusters:
-  - {name: backend, load_assignment: {cluster_name: backend, endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: %s}}}]}]}}
-`
-
-// generatedFor returns a configuration with filters that ask only about the requests of the policies.
-func generatedFor(t *testing.T, policies, service, config string) string {
-	t.Helper()
-	program, err := lab.BuildService()
-	if err != nil {
-		t.Fatal(err)
-	}
-	file := filepath.Join(t.TempDir(), "envoy.yaml")
-	writeFile(t, file, config)
-	out, err := exec.CommandContext(t.Context(), program, "generate", "envoy", "--policies", policies, "--service", service,
-		"--timeout", "30s", "--send", "matching", "--into", file).Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(out)
-}
-
 // Envoy refuses a file in which lint finds an unknown field, and takes the same without it.
 func TestLint_UnknownFieldsAreRefused(t *testing.T) {
-	envoy, err := lab.EnvoyProgram(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	envoy := kit.EnvoyBinary(t)
 	_, config, _ := strings.Cut(readExample(t, "minimal-envoy"), "static_resources:")
 	config = "static_resources:" + config
 	const key = "{descriptor_key: endpoint_id, descriptor_value: pdftalk.ingest}\n"
@@ -491,7 +443,7 @@ func TestLint_UnknownFieldsAreRefused(t *testing.T) {
 		{edit{"static_resources:", "cluster: []\nstatic_resources:"}, false},
 	} {
 		file := filepath.Join(t.TempDir(), "envoy.yaml")
-		writeFile(t, file, c.edit.apply(t, config, ""))
+		kit.Write(t, file, c.edit.apply(t, config, ""))
 		found, err := lint.Run(lint.Config{Files: []string{file}})
 		if err != nil {
 			t.Fatal(err)
@@ -534,8 +486,8 @@ func (l *lintTrial) add(t *testing.T, m mistake, edits []edit, addr string) repo
 	parsed.Static.Listeners[0].(map[string]any)["name"] = id
 	l.listeners, l.clusters = append(l.listeners, parsed.Static.Listeners...), append(l.clusters, parsed.Static.Clusters...)
 	policyFile, file := filepath.Join(l.policies, id+".yaml"), filepath.Join(t.TempDir(), "envoy.yaml")
-	writeFile(t, policyFile, policies)
-	writeFile(t, file, config)
+	kit.Write(t, policyFile, policies)
+	kit.Write(t, file, config)
 	return findings(t, policyFile, file)
 }
 
@@ -546,27 +498,20 @@ func (l *lintTrial) write(t *testing.T, file, admin string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	writeFile(t, file, string(text)+"admin: {address: {socket_address: "+socketAddress(admin)+"}}\n")
+	kit.Write(t, file, string(text)+"admin: {address: {socket_address: "+kit.SocketAddress(admin)+"}}\n")
 }
 
 // get makes the request, and returns the status of the answer.
 func (s lintStep) get(t *testing.T, edge string) int {
 	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+edge+s.path, nil)
-	if err != nil {
-		t.Fatal(err)
+	var headers []string
+	if s.header != "" {
+		headers = append(headers, s.header)
 	}
-	if name, value, found := strings.Cut(s.header, ": "); found {
-		req.Header.Set(name, value)
+	if strings.HasPrefix(s.header, "upgrade: ") {
+		headers = append(headers, "connection: upgrade")
 	}
-	req.Host = req.Header.Get("host")
-	if req.Header.Get("upgrade") != "" {
-		req.Header.Set("connection", "upgrade")
-	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
+	resp := kit.Client{URL: "http://" + edge}.Open(t, s.path, headers...)
 	resp.Body.Close()
 	return resp.StatusCode
 }
@@ -594,10 +539,10 @@ func findings(t *testing.T, policies, file string) report.Results {
 func lintExample(t *testing.T, policies, config string) {
 	t.Helper()
 	dir := t.TempDir()
-	writeFile(t, filepath.Join(dir, "policies.yaml"), policies)
+	kit.Write(t, filepath.Join(dir, "policies.yaml"), policies)
 	file := filepath.Join(dir, "envoy.conf")
 	ahead := inFront + regexp.MustCompile(`(?m)^.*ratelimit\.generated\.note.*\n`).FindString(config) // That one stays first.
-	writeFile(t, file, strings.Replace(config, ahead, ahead+"          - {name: edge, typed_config: {\"@type\": "+httpFilters+"ext_authz.v3.ExtAuthz}}\n", 1))
+	kit.Write(t, file, strings.Replace(config, ahead, ahead+"          - {name: edge, typed_config: {\"@type\": "+httpFilters+"ext_authz.v3.ExtAuthz}}\n", 1))
 	unknown := func(r report.Result) bool { return r.Status == report.Skip } // such as the version of Envoy
 	if found := slices.DeleteFunc(findings(t, dir, file), unknown); len(found) > 0 {
 		t.Errorf("lint finds in this example: %+v", found)

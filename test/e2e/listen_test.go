@@ -20,15 +20,13 @@ import (
 	"google.golang.org/grpc/reflection/grpc_reflection_v1"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // product runs the program to its end, and returns its exit code and all that it printed.
 func product(t *testing.T, args ...string) (code int, said string) {
 	t.Helper()
-	path, err := lab.BuildService()
-	if err != nil {
-		t.Fatal(err)
-	}
+	path := kit.Binary(t)
 	ctx, cancel := deadline(t)
 	defer cancel()
 	out, err := exec.CommandContext(ctx, path, args...).CombinedOutput()
@@ -54,10 +52,7 @@ func checkHealth(t *testing.T, what string, want int, says string, args ...strin
 // Health is told over gRPC, to `ratelimit health` and over HTTP, and all agree: it serves whether or not its store is
 // there, and no more from the moment when it is told to stop, although it goes on deciding.
 func TestHealth(t *testing.T) {
-	addrs, err := lab.FreeAddresses(2)
-	if err != nil {
-		t.Fatal(err)
-	}
+	addrs := kit.Addresses(t, 2)
 	addr, nobody := addrs[0], addrs[1]
 	checkHealth(t, "before the start", 1, addr, "--grpc", addr)
 	s := startUntilStopped(t, addr, &secrets{}, "--policies", writePolicies(t, complete), "--redis", "redis://"+nobody,
@@ -65,7 +60,7 @@ func TestHealth(t *testing.T) {
 	p := &peer{conn: connect(t, addr, insecure.NewCredentials()), service: s, secrets: s.secrets}
 	p.checkServing(t, grpc_health_v1.HealthCheckResponse_SERVING)
 	checkHealth(t, "without its store", 0, "serving", "--grpc", addr)
-	if got := getStatus(t, http.MethodGet, s.admin+"/readyz"); got != 200 {
+	if got := s.status(t, http.MethodGet, "/readyz"); got != 200 {
 		t.Errorf("/readyz answers %d, want 200", got)
 	}
 	if err := s.Signal(syscall.SIGTERM); err != nil {
@@ -75,7 +70,7 @@ func TestHealth(t *testing.T) {
 	p.checkServing(t, grpc_health_v1.HealthCheckResponse_NOT_SERVING)
 	checkHealth(t, "while it drains", 1, "NOT_SERVING", "--grpc", addr)
 	for path, want := range map[string]int{"/readyz": 503, "/healthz": 200} {
-		if got := getStatus(t, http.MethodGet, s.admin+path); got != want {
+		if got := s.status(t, http.MethodGet, path); got != want {
 			t.Errorf("%s answers %d while it drains, want %d", path, got, want)
 		}
 	}
@@ -220,7 +215,7 @@ func TestMutualTLS_StrangerIsAnOutage(t *testing.T) {
 	m.service = startService(t, m.grpc, m.secrets, "--policies", m.policies,
 		"--grpc-cert", certs.ServerCertFile, "--grpc-key", certs.ServerKeyFile, "--grpc-client-ca", certs.CAFile)
 	m.checkUndecided(t)
-	if got := m.service.metrics(t).since(counts{}, decisionsTotal); len(got) != 0 {
-		t.Errorf("the service decided: %s", cmp.Diff(counts{}, got))
+	if got := m.service.metrics(t).Since(kit.Samples{}, decisionsTotal); len(got) != 0 {
+		t.Errorf("the service decided: %s", cmp.Diff(kit.Samples{}, got))
 	}
 }

@@ -2,8 +2,6 @@ package e2e_test
 
 import (
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -14,6 +12,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/envoy"
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
@@ -68,7 +67,7 @@ type edit struct{ from, to string }
 // started one.
 type mesh struct {
 	edge     string // URL of Envoy
-	admin    string // URL of Envoy's admin
+	admin    string // host:port of Envoy's admin port
 	grpc     string // where Envoy expects the service
 	envoy    *lab.Process
 	backends map[string]*standin.Backend
@@ -122,17 +121,11 @@ func (m *mesh) bearer(tenant string) (string, error) {
 func (m *mesh) startEnvoy(t *testing.T, cfg meshConfig) {
 	t.Helper()
 	dir := t.TempDir()
-	var err error
-	if m.issuer, err = standin.OpenIssuer(dir); err != nil {
-		t.Fatal(err)
-	}
-	addrs, err := lab.FreeAddresses(3)
-	if err != nil {
-		t.Fatal(err)
-	}
+	m.issuer = kit.Issuer(t, dir)
+	addrs := kit.Addresses(t, 3)
 	text, err := envoy.Render(envoy.Config{
 		Listen: addrs[0], Admin: addrs[1], RateLimit: addrs[2], KeySet: filepath.Join(dir, standin.KeySetFile),
-		PDFTalk: listen(t, m.backends[pdftalk.service]), Resumint: listen(t, m.backends[resumint.service]),
+		PDFTalk: kit.Backend(t, m.backends[pdftalk.service]), Resumint: kit.Backend(t, m.backends[resumint.service]),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -144,34 +137,19 @@ func (m *mesh) startEnvoy(t *testing.T, cfg meshConfig) {
 	for _, e := range edits {
 		text = e.apply(t, text, addrs[2])
 	}
-	file := filepath.Join(dir, "envoy.yaml")
-	writeFile(t, file, text)
-	m.edge, m.admin, m.grpc = "http://"+addrs[0], "http://"+addrs[1], addrs[2]
-	m.envoy = lab.NewEnvoy(t, lab.EnvoyConfig{Config: file, Admin: addrs[1]})
+	m.edge, m.admin, m.grpc = "http://"+addrs[0], addrs[1], addrs[2]
+	m.envoy = kit.Envoy(t, m.admin, text)
 	t.Cleanup(func() { m.secrets.search(t, "Envoy's log", m.envoy.Log()) })
-}
-
-func listen(t *testing.T, h http.Handler) string {
-	t.Helper()
-	server := httptest.NewServer(h)
-	t.Cleanup(server.Close)
-	return server.Listener.Addr().String()
 }
 
 func (e edit) apply(t *testing.T, text, service string) string {
 	t.Helper()
-	address := strings.NewReplacer("$SERVICE", socketAddress(service))
+	address := strings.NewReplacer("$SERVICE", kit.SocketAddress(service))
 	from := address.Replace(e.from)
 	if n := strings.Count(text, from); n != 1 {
 		t.Fatalf("envoy.yaml says %q %d times, want once", from, n)
 	}
 	return strings.Replace(text, from, address.Replace(e.to), 1)
-}
-
-// socketAddress is how envoy.Render writes addr.
-func socketAddress(addr string) string {
-	host, port, _ := strings.Cut(addr, ":")
-	return fmt.Sprintf("{address: %q, port_value: %s}", host, port)
 }
 
 // serve runs the service until t ends, and waits until Envoy gets answers from it. It is told nothing of a store

@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // TestMasterFailsOver loses the master under Sentinels, and goes on asking through Envoy: every answer is one of the
@@ -68,7 +69,7 @@ func (m *mesh) awaitCause(t *testing.T, cause string) {
 	t.Helper()
 	lab.Eventually(t, "the cause to be "+cause, func() bool {
 		got := m.watch(t, pdftalk)
-		return got.Counted.sum(decisionsTotal, `cause="`+cause+`"`) == 1
+		return got.Counted.Sum(decisionsTotal, `cause="`+cause+`"`) == 1
 	})
 }
 
@@ -94,7 +95,7 @@ func TestRedisArrivesLate(t *testing.T) {
 			check(t, "fail_open", admittedWithoutStore(resumint, c.open, c.cause), m.watch(t, resumint))
 			st.Restart()
 			m.awaitHealthy(t)
-			if got := s.metrics(t).sum("ratelimit_breaker_transitions_total"); got < c.breakersMoves {
+			if got := s.metrics(t).Sum("ratelimit_breaker_transitions_total"); got < c.breakersMoves {
 				t.Errorf("the breaker moved %v times, want at least %v", got, c.breakersMoves)
 			}
 		})
@@ -112,7 +113,7 @@ func TestPasswordRotated(t *testing.T) {
 	m.awaitCause(t, "auth")
 	check(t, "fail_closed", unavailable(pdftalk, failClosed, "auth"), m.watch(t, pdftalk))
 	check(t, "fail_open", admittedWithoutStore(resumint, connection, "auth"), m.watch(t, resumint))
-	writeFile(t, st.passwordFile, next+"\n")
+	kit.Write(t, st.passwordFile, next+"\n")
 	m.awaitHealthy(t)
 }
 
@@ -124,12 +125,12 @@ func TestPasswordRotated_Unnoticed(t *testing.T) {
 	m.awaitHealthy(t)
 	next := m.secrets.keep("rotated-" + st.password)
 	st.do(t, "ACL", "SETUSER", user, ">"+next)
-	writeFile(t, st.passwordFile, next)
-	before := s.metrics(t).sum("ratelimit_store_dials_total", `cause="none"`)
+	kit.Write(t, st.passwordFile, next)
+	before := s.metrics(t).Sum("ratelimit_store_dials_total", `cause="none"`)
 	st.do(t, "ACL", "SETUSER", user, "<"+st.password)
 	st.do(t, "CLIENT", "KILL", "USER", user)
 	s.awaitMetric(t, before+2, "ratelimit_store_dials_total", `cause="none"`)
-	if failed := s.metrics(t).sum("ratelimit_store_dials_total", `cause="auth"`); failed != 0 {
+	if failed := s.metrics(t).Sum("ratelimit_store_dials_total", `cause="auth"`); failed != 0 {
 		t.Errorf("%v dials were refused, want none", failed)
 	}
 	m.awaitHealthy(t)
@@ -188,13 +189,13 @@ func TestCrowd_OnFrozenRedis(t *testing.T) {
 		t.Logf("%s: %d requests on a frozen Redis: fastest %v, median %v, slowest %v",
 			e.id, people, took[0], took[people/2], took[people-1])
 		after := s.metrics(t)
-		if got := after.sum(decisionsTotal) - before.sum(decisionsTotal); got != people {
+		if got := after.Sum(decisionsTotal) - before.Sum(decisionsTotal); got != people {
 			t.Errorf("%s: %v decisions counted, want %d", e.id, got, people)
 		}
 		// These are the causes of a request that the timer of its budget ends, and not the timeout of a socket.
-		gained, inTime := after.since(before, decisionsTotal), 0.0
+		gained, inTime := after.Since(before, decisionsTotal), 0.0
 		for _, cause := range []string{"deadline", "stalled", "dropped"} {
-			inTime += gained.sum(decisionsTotal, `cause="`+cause+`"`)
+			inTime += gained.Sum(decisionsTotal, `cause="`+cause+`"`)
 		}
 		if inTime == 0 {
 			t.Errorf("%s: no request was ended by its budget: %v", e.id, gained)
@@ -217,11 +218,11 @@ func TestCrowd_IsShed(t *testing.T) {
 	} {
 		before := s.metrics(t)
 		m.crowd(t, e, 8)
-		if got := s.metrics(t).since(before, decisionsTotal); got[want] == 0 {
+		if got := s.metrics(t).Since(before, decisionsTotal); got[want] == 0 {
 			t.Errorf("%s: counted %v, want some of %s", e.id, got, want)
 			continue
 		}
-		covered.add(counts{want: 1})
+		covered.add(kit.Samples{want: 1})
 	}
 	st.Thaw()
 	m.awaitHealthy(t)
@@ -241,8 +242,8 @@ func TestClientGone(t *testing.T) {
 		reason := map[string]string{pdftalk.id: failClosed, resumint.id: emergencyLimit}[e.id]
 		answer := map[string]string{pdftalk.id: "unavailable", resumint.id: "over_limit"}[e.id]
 		s.awaitMetric(t, 1, decisionsTotal, `endpoint_id="`+e.id+`"`, `cause="canceled"`)
-		want := counts{decided(e.id, reason, "canceled", answer): 1}
-		got := s.metrics(t).since(before, decisionsTotal, emergencyTotal)
+		want := kit.Samples{decided(e.id, reason, "canceled", answer): 1}
+		got := s.metrics(t).Since(before, decisionsTotal, emergencyTotal)
 		if diff := cmp.Diff(want, got); diff != "" {
 			t.Errorf("%s: counted (-want +got):\n%s", e.id, diff)
 			continue

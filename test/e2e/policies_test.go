@@ -4,13 +4,13 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // ask is one request through Envoy, and its status.
@@ -80,7 +80,7 @@ func TestPolicies_Examples(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	redis := lab.NewServer(t, lab.Config{})
+	redis := kit.Redis(t)
 	example := regexp.MustCompile("(?s)\n(domain: .*)---\n(rate_limits:.*)")
 	found := 0
 	for _, file := range files {
@@ -139,24 +139,17 @@ func (r *running) get(t *testing.T, a ask) int {
 		r.stay = nil
 		r.awaitCalls(t)
 	}
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, r.url+a.path, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	var headers []string
 	if a.key != "" {
-		req.Header.Set("x-tenant", a.key)
+		headers = append(headers, "x-tenant: "+a.key)
 	}
 	for line := range strings.Lines(a.headers) {
-		name, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
-		req.Header.Set(name, value)
+		headers = append(headers, strings.TrimSpace(line))
 	}
 	if a.stays {
-		req.Header.Set("x-stays", "yes")
+		headers = append(headers, "x-stays: yes")
 	}
-	resp, err := http.DefaultTransport.RoundTrip(req) // This follows no redirect.
-	if err != nil {
-		t.Fatal(err)
-	}
+	resp := kit.Client{URL: r.url, HTTP: noRedirects}.Open(t, a.path, headers...)
 	r.header = resp.Header
 	r.calls++
 	reports := r.tellsEnd || strings.Contains(a.headers, "-used-") || strings.Contains(a.headers, "-unread-")
@@ -176,17 +169,13 @@ func (r *running) get(t *testing.T, a ask) int {
 func (r *running) awaitCalls(t *testing.T) {
 	t.Helper()
 	lab.Eventually(t, fmt.Sprintf("Envoy has asked %v times", r.calls), func() bool {
-		return r.metrics(t).sum("ratelimit_rpcs_total") == r.calls
+		return r.metrics(t).Sum("ratelimit_rpcs_total") == r.calls
 	})
 }
 
-func (r *running) metrics(t *testing.T) counts {
+func (r *running) metrics(t *testing.T) kit.Samples {
 	t.Helper()
-	now, err := parseMetrics(fetch(t, "http://"+r.service.Admin+"/metrics"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return now
+	return kit.Metrics(t, r.service.Admin)
 }
 
 // runExample starts the service with these policies, and the minimal Envoy with these rate_limits, or with its own if
@@ -207,19 +196,13 @@ func runExample(t *testing.T, policies, rateLimits string, flags ...string) *run
 // headers of the request.
 func runEnvoy(t *testing.T, policies, config string, flags ...string) *running {
 	t.Helper()
-	backend := httptest.NewServer(http.HandlerFunc(echo))
-	t.Cleanup(backend.Close)
+	backend := kit.Backend(t, http.HandlerFunc(echo))
 	service := lab.NewService(t, lab.ServiceConfig{Policies: policies, Flags: flags})
-	addrs, err := lab.FreeAddresses(2)
-	if err != nil {
-		t.Fatal(err)
-	}
+	addrs := kit.Addresses(t, 2)
 	lintExample(t, policies, config)
-	config = withAddresses(config, addrs[0], service.GRPC, backend.Listener.Addr().String()) +
-		"admin: {address: {socket_address: " + socketAddress(addrs[1]) + "}}\n"
-	path := filepath.Join(t.TempDir(), "envoy.yaml")
-	writeFile(t, path, config)
-	lab.NewEnvoy(t, lab.EnvoyConfig{Config: path, Admin: addrs[1]})
+	config = withAddresses(config, addrs[0], service.GRPC, backend) +
+		"admin: {address: {socket_address: " + kit.SocketAddress(addrs[1]) + "}}\n"
+	kit.Envoy(t, addrs[1], config)
 	tellsEnd := strings.Contains(config, ":metadata:running)")
 	return &running{
 		url: "http://" + addrs[0], service: service,
@@ -245,7 +228,7 @@ func echo(w http.ResponseWriter, r *http.Request) {
 
 // withAddresses moves a configuration that has the ports 10000 for Envoy, 8081 for the service and 8080 for a backend.
 func withAddresses(config, edge, service, backend string) string {
-	port := func(addr string) string { return "port_value: " + addr[strings.LastIndexByte(addr, ':')+1:] + "}" }
+	port := func(addr string) string { return "port_value: " + kit.Port(addr) + "}" }
 	return strings.NewReplacer(
 		"port_value: 10000}", port(edge), "port_value: 8081}", port(service), "port_value: 8080}", port(backend),
 	).Replace(config)

@@ -1,8 +1,6 @@
 package e2e_test
 
 import (
-	"context"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,17 +11,15 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // codeBlocks returns the blocks of a page that are in a language.
 func codeBlocks(t *testing.T, page, language string) (blocks []string) {
 	t.Helper()
-	text, err := os.ReadFile("../../" + page)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, block := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllSubmatch(text, -1) {
-		blocks = append(blocks, string(block[1]))
+	text := kit.Read(t, "../../"+page)
+	for _, block := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(text, -1) {
+		blocks = append(blocks, block[1])
 	}
 	return blocks
 }
@@ -31,11 +27,7 @@ func codeBlocks(t *testing.T, page, language string) (blocks []string) {
 // readExample returns a file of envoy/examples.
 func readExample(t *testing.T, name string) string {
 	t.Helper()
-	text, err := os.ReadFile("../../envoy/examples/" + name + ".yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
+	return kit.Read(t, "../../envoy/examples/"+name+".yaml")
 }
 
 // The commands of README and "Getting started" print what the guide shows. Only ports and timeouts differ.
@@ -48,8 +40,8 @@ func TestReadme_FirstLimit(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			sh := newGuideShell(t)
 			sh.run(t, "mkdir policies")
-			writeFile(t, filepath.Join(sh.dir, "policies/first.yaml"), codeBlocks(t, "README.md", "yaml")[0])
-			writeFile(t, filepath.Join(sh.dir, "envoy.yaml"), sh.ports.Replace(codeBlocks(t, page, "yaml")[0]))
+			kit.Write(t, filepath.Join(sh.dir, "policies/first.yaml"), codeBlocks(t, "README.md", "yaml")[0])
+			kit.Write(t, filepath.Join(sh.dir, "envoy.yaml"), sh.ports.Replace(codeBlocks(t, page, "yaml")[0]))
 			sh.run(t, readmeGenerate+"\n"+guide[0])
 			sh.run(t, "sed -i 's/timeout: 0.05s/timeout: "+longTimeout+"/' envoy.limited.yaml")
 			sh.env = append(sh.env, "RATELIMIT_BUDGET=300ms")
@@ -83,7 +75,7 @@ func TestReadme_FirstLimit(t *testing.T) {
 func TestGuide_HTTPAPI(t *testing.T) {
 	const page = "docs/guides/http-api.md"
 	sh, commands := newGuideShell(t), codeBlocks(t, page, "sh")
-	writeFile(t, filepath.Join(sh.dir, "shop.yaml"), codeBlocks(t, page, "yaml")[0])
+	kit.Write(t, filepath.Join(sh.dir, "shop.yaml"), codeBlocks(t, page, "yaml")[0])
 	sh.env = append(sh.env, "RATELIMIT_BUDGET=10s", "RATELIMIT_DRAIN_DELAY=0s")
 	sh.start(t, commands[0], "http://127.0.0.1:9090/readyz")
 	want := strings.Join(codeBlocks(t, page, "text"), "")
@@ -101,19 +93,10 @@ type guideShell struct {
 
 func newGuideShell(t *testing.T) *guideShell {
 	t.Helper()
-	service, err := lab.BuildService()
-	if err != nil {
-		t.Fatal(err)
-	}
-	envoy, err := lab.EnvoyProgram(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	pairs := []string{"redis://127.0.0.1:6379", lab.NewServer(t, lab.Config{}).URL()}
-	addrs, err := lab.FreeAddresses(5)
-	if err != nil {
-		t.Fatal(err)
-	}
+	service := kit.Binary(t)
+	envoy := kit.EnvoyBinary(t)
+	pairs := []string{"redis://127.0.0.1:6379", kit.Redis(t).URL()}
+	addrs := kit.Addresses(t, 5)
 	for i, port := range []string{"8081", "9090", "8080", "10000", "8082"} {
 		pairs = append(pairs, port, strings.TrimPrefix(addrs[i], "127.0.0.1:"))
 	}
@@ -137,23 +120,11 @@ func (s *guideShell) run(t *testing.T, script string) string {
 // start runs a server until the test ends, and waits until the URL answers.
 func (s *guideShell) start(t *testing.T, command, url string) *lab.Process {
 	t.Helper()
-	p, err := lab.Start(lab.Command{
+	p := kit.Start(t, lab.Command{
 		Name: command, Path: "sh", Env: s.env, Drop: "RATELIMIT_",
 		Args: []string{"-ec", `cd "$0"; exec ` + s.ports.Replace(command), s.dir},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := p.Stop(); err != nil {
-			t.Error(err)
-		}
-	})
-	ctx, cancel := context.WithTimeout(t.Context(), lab.Timeout)
-	defer cancel()
-	if err := p.AwaitReady(ctx, lab.HTTPOK(s.ports.Replace(url))); err != nil {
-		t.Fatal(err)
-	}
+	kit.AwaitReady(t, p, lab.HTTPOK(s.ports.Replace(url)))
 	return p
 }
 
@@ -164,14 +135,9 @@ func TestReadme_FirstLimitByHand(t *testing.T) {
 func checkFirstLimit(t *testing.T, policy, config string) {
 	t.Helper()
 	config = strings.Replace(config, "timeout: 0.05s", "timeout: "+longTimeout, 1)
-	e := runEnvoy(t, policy, config, "--redis", lab.NewServer(t, lab.Config{}).URL(), "--budget", "300ms")
+	e := runEnvoy(t, policy, config, "--redis", kit.Redis(t).URL(), "--budget", "300ms")
 	status := func() int { // e.get counts the service's calls, which include the cluster's health checks.
-		resp, err := http.Get(e.url + "/ocr")
-		if err != nil {
-			t.Fatal(err)
-		}
-		resp.Body.Close()
-		return resp.StatusCode
+		return kit.Client{URL: e.url}.Send(t, "/ocr").Status
 	}
 	var got []int
 	for range 6 {

@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // others is the policy file of a domain that Envoy does not ask for.
@@ -45,7 +46,7 @@ type policiesFor struct {
 func (s *service) policies(t *testing.T) policiesPage {
 	t.Helper()
 	var page policiesPage
-	if err := json.Unmarshal([]byte(fetch(t, s.admin+"/policies")), &page); err != nil {
+	if err := json.Unmarshal([]byte(kit.Page(t, s.Admin, "/policies")), &page); err != nil {
 		t.Fatal(err)
 	}
 	return page
@@ -68,8 +69,8 @@ func (s *service) awaitVersion(t *testing.T, domain, old string) string {
 	t.Helper()
 	lab.Eventually(t, "another version of "+domain, func() bool { return s.domain(t, domain).Version != old })
 	now := s.domain(t, domain).Version
-	want := counts{`ratelimit_policy_info{domain="` + domain + `",version="` + now + `"}`: 1}
-	got := s.metrics(t).since(counts{}, "ratelimit_policy_info")
+	want := kit.Samples{`ratelimit_policy_info{domain="` + domain + `",version="` + now + `"}`: 1}
+	got := s.metrics(t).Since(kit.Samples{}, "ratelimit_policy_info")
 	for series := range got {
 		if !strings.Contains(series, `domain="`+domain+`"`) {
 			delete(got, series)
@@ -86,7 +87,7 @@ func (m *mesh) policyDirectory(t *testing.T, files map[string]string) string {
 	t.Helper()
 	m.policies = t.TempDir()
 	for name, text := range files {
-		writeFile(t, filepath.Join(m.policies, name), text)
+		kit.Write(t, filepath.Join(m.policies, name), text)
 	}
 	return m.policies
 }
@@ -104,20 +105,20 @@ func TestReload(t *testing.T) {
 	m.checkLimit(t, tenant, limits{minutely, "2", "60"})
 	first := s.domain(t, "mesh").Version
 
-	writeFile(t, filepath.Join(dir, "mesh.yaml"), larger)
+	kit.Write(t, filepath.Join(dir, "mesh.yaml"), larger)
 	second := s.awaitVersion(t, "mesh", first)
 	// The bucket is the same one, so 2 of its 6 tokens are spent now.
 	m.checkLimit(t, tenant, limits{`6, 6;w=360;name="resumint.tailor"`, "4", "60"})
 	s.awaitLog(t, line{"message": "policies reloaded", "domain": "mesh", "outcome": "installed", "version": second})
 
 	before := s.domain(t, "others").Version
-	writeFile(t, filepath.Join(dir, "mesh.yaml"), strings.Replace(larger, "burst: 6", "burst: lots", 1))
-	writeFile(t, filepath.Join(dir, "others.yaml"), strings.Replace(others, "burst: 10", "burst: 20", 1))
+	kit.Write(t, filepath.Join(dir, "mesh.yaml"), strings.Replace(larger, "burst: 6", "burst: lots", 1))
+	kit.Write(t, filepath.Join(dir, "others.yaml"), strings.Replace(others, "burst: 10", "burst: 20", 1))
 	s.awaitVersion(t, "others", before)
 	m.checkStale(t, second, "mesh.yaml:11:40: ")
 	m.checkLimit(t, tenant, limits{`6, 6;w=360;name="resumint.tailor"`, "3", "60"})
 
-	writeFile(t, filepath.Join(dir, "mesh.yaml"), versioned)
+	kit.Write(t, filepath.Join(dir, "mesh.yaml"), versioned)
 	s.awaitVersion(t, "mesh", second)
 	m.checkHealed(t)
 	// A new policy_version is a new bucket.
@@ -150,14 +151,14 @@ func (m *mesh) checkStale(t *testing.T, version, position string) {
 	if other := m.service.domain(t, "others"); other.LastError != "" {
 		t.Errorf("/policies of others says %q, want nothing", other.LastError)
 	}
-	want := counts{
+	want := kit.Samples{
 		"ratelimit_policy_last_load_failed": 1, `ratelimit_policy_stale{domain="mesh"}`: 1,
 	}
 	got := m.service.metrics(t)
-	if diff := cmp.Diff(want, got.since(counts{}, "ratelimit_policy_last_load_failed", "ratelimit_policy_stale")); diff != "" {
+	if diff := cmp.Diff(want, got.Since(kit.Samples{}, "ratelimit_policy_last_load_failed", "ratelimit_policy_stale")); diff != "" {
 		t.Errorf("metrics (-want +got):\n%s", diff)
 	}
-	if got.sum("ratelimit_policy_loads_total", `domain="mesh"`, `outcome="kept"`) < 1 {
+	if got.Sum("ratelimit_policy_loads_total", `domain="mesh"`, `outcome="kept"`) < 1 {
 		t.Error("no load was counted as one that kept the old version")
 	}
 	m.service.awaitLog(t, line{"level": "error", "message": "policies rejected, the last valid ones stay active", "domain": "mesh"})
@@ -171,8 +172,8 @@ func (m *mesh) checkHealed(t *testing.T) {
 	if page := m.service.policies(t); page.LastError != "" {
 		t.Errorf("/policies still says %q", page.LastError)
 	}
-	bad := m.service.metrics(t).since(counts{}, "ratelimit_policy_last_load_failed", "ratelimit_policy_stale")
-	if diff := cmp.Diff(counts{}, bad); diff != "" {
+	bad := m.service.metrics(t).Since(kit.Samples{}, "ratelimit_policy_last_load_failed", "ratelimit_policy_stale")
+	if diff := cmp.Diff(kit.Samples{}, bad); diff != "" {
 		t.Errorf("metrics (-want +got):\n%s", diff)
 	}
 }
@@ -189,7 +190,7 @@ func TestReload_ConfigMap(t *testing.T) {
 			t.Fatal(err)
 		}
 		for file, text := range files {
-			writeFile(t, filepath.Join(dir, file), text)
+			kit.Write(t, filepath.Join(dir, file), text)
 		}
 		next := filepath.Join(m.policies, "..data_tmp")
 		if err := os.Symlink(name, next); err != nil {
@@ -237,7 +238,7 @@ func TestReload_Hangup(t *testing.T) {
 	version := s.domain(t, "mesh").Version
 	const unchanged = `outcome="unchanged"`
 	for range 2 {
-		before := s.metrics(t).sum("ratelimit_policy_loads_total", unchanged)
+		before := s.metrics(t).Sum("ratelimit_policy_loads_total", unchanged)
 		if err := s.Signal(syscall.SIGHUP); err != nil {
 			t.Fatal(err)
 		}
@@ -278,7 +279,7 @@ func TestReload_UnderLoad(t *testing.T) {
 	version := s.domain(t, "mesh").Version
 	for i := range 8 {
 		text := strings.Replace(neverLimits, "limit: 1000000", "limit: "+[]string{"900000", "1000000"}[i%2], 1)
-		writeFile(t, m.policies, text)
+		kit.Write(t, m.policies, text)
 		version = s.awaitVersion(t, "mesh", version)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // bodyEmergency is what Envoy answers for a request that it has metered itself.
@@ -200,10 +201,10 @@ func TestServiceFrozen(t *testing.T) {
 		t.Errorf("fail_closed in the access log: %+v, want %+v", where, want)
 	}
 	m.awaitPass(t)
-	lab.Eventually(t, "Envoy to notice", func() bool { return m.stat(t, healthyReplicas) == 0 })
-	asked := m.stat(t, questions)
+	lab.Eventually(t, "Envoy to notice", func() bool { return kit.Stat(t, m.admin, healthyReplicas) == 0 })
+	asked := kit.Stat(t, m.admin, questions)
 	m.checkUndecided(t)
-	if got := m.stat(t, questions); got != asked {
+	if got := kit.Stat(t, m.admin, questions); got != asked {
 		t.Errorf("Envoy asked a service %d times that it knows to be sick", got-asked)
 	}
 	if err := s.Thaw(); err != nil {
@@ -331,7 +332,7 @@ func TestServiceTerminated(t *testing.T) {
 	// A delay that only a second signal ends.
 	s := m.serveUntilStopped(t, "--drain-delay", "1h")
 	m.awaitHealthy(t)
-	before, turned := s.metrics(t).sum(decisionsTotal), m.stat(t, turnedAway)
+	before, turned := s.metrics(t).Sum(decisionsTotal), kit.Stat(t, m.admin, turnedAway)
 	f := m.flow(t)
 	f.await(t, "decisions", f.decided, 20)
 	if err := s.Signal(syscall.SIGTERM); err != nil {
@@ -339,17 +340,17 @@ func TestServiceTerminated(t *testing.T) {
 	}
 	s.awaitLog(t, line{"message": "draining"})
 	drained := sumOf(f.decided)
-	lab.Eventually(t, "Envoy to notice", func() bool { return m.stat(t, healthyReplicas) == 0 })
+	lab.Eventually(t, "Envoy to notice", func() bool { return kit.Stat(t, m.admin, healthyReplicas) == 0 })
 	f.await(t, "answers without the service", f.undecided, 20)
 	f.end()
 	if sumOf(f.decided) == drained {
 		t.Error("nothing was decided from the signal until Envoy noticed")
 	}
-	if made, heard := int(s.metrics(t).sum(decisionsTotal)-before), sumOf(f.decided); made != heard {
+	if made, heard := int(s.metrics(t).Sum(decisionsTotal)-before), sumOf(f.decided); made != heard {
 		t.Errorf("the service made %d decisions, clients heard of %d", made, heard)
 	}
 	// None of these was lost on a broken connection.
-	if got, want := sumOf(f.undecided), m.stat(t, turnedAway)-turned; got != want {
+	if got, want := sumOf(f.undecided), kit.Stat(t, m.admin, turnedAway)-turned; got != want {
 		t.Errorf("%d requests were not decided, Envoy knew of no healthy service for %d", got, want)
 	}
 	if err := s.Exited(); err != nil {
@@ -365,12 +366,9 @@ func TestServiceTerminated(t *testing.T) {
 
 // Of two replicas one is told to stop under load: no request is lost, left undecided or charged twice.
 func TestReplicaTerminated(t *testing.T) {
-	addrs, err := lab.FreeAddresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	addr := kit.Address(t)
 	const one = "{endpoint: {address: {socket_address: $SERVICE}}}"
-	other := strings.Replace(one, "$SERVICE", socketAddress(addrs[0]), 1)
+	other := strings.Replace(one, "$SERVICE", kit.SocketAddress(addr), 1)
 	m := newMesh(t, meshConfig{
 		Policies: strings.Replace(neverLimits, "window: 60s", "window: 24h", 1), Edits: []edit{{one, one + ", " + other}},
 	})
@@ -379,8 +377,8 @@ func TestReplicaTerminated(t *testing.T) {
 	// in advance, so that Redis has counted exactly the requests that were answered.
 	flags := append(st.at(st.URL()), "--policies", m.policies, "--budget", "200ms", "--no-bucket-cache")
 	leaving := startUntilStopped(t, m.grpc, m.secrets, append(flags, "--drain-delay", "3s")...)
-	m.service = startService(t, addrs[0], m.secrets, flags...)
-	lab.Eventually(t, "Envoy to find both replicas", func() bool { return m.stat(t, healthyReplicas) == 2 })
+	m.service = startService(t, addr, m.secrets, flags...)
+	lab.Eventually(t, "Envoy to find both replicas", func() bool { return kit.Stat(t, m.admin, healthyReplicas) == 2 })
 	m.awaitHealthy(t)
 	left, said := m.left(t, m.tenant), len(m.envoy.Log())
 	f := m.flow(t)

@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // request is a request of which the client decides everything. A question (answer_test.go) is always an honest one.
@@ -56,7 +57,7 @@ func (m *mesh) count(t *testing.T, e request) (seen, route) {
 	t.Helper()
 	before := m.service.metrics(t)
 	got, where, _ := m.run(t, e)
-	got.Counted = m.service.metrics(t).since(before, decisionsTotal, emergencyTotal, unmatchedTotal)
+	got.Counted = m.service.metrics(t).Since(before, decisionsTotal, emergencyTotal, unmatchedTotal)
 	return got, where
 }
 
@@ -147,21 +148,6 @@ func parseRoute(text string) route {
 	return route{Name: words["route"], Flags: words["flags"], Details: words["details"]}
 }
 
-// stat is a counter or gauge of Envoy; 0 if there is none of that name yet.
-func (m *mesh) stat(t *testing.T, name string) int {
-	t.Helper()
-	for l := range strings.Lines(fetch(t, m.admin+"/stats?filter="+url.QueryEscape("^"+name+"$"))) {
-		if value, ok := strings.CutPrefix(strings.TrimSpace(l), name+": "); ok {
-			n, err := strconv.Atoi(value)
-			if err != nil {
-				t.Fatalf("Envoy's %s is %q, want a number", name, value)
-			}
-			return n
-		}
-	}
-	return 0
-}
-
 // atMost bounds every single request that these tests make. The budget of the store is 20 ms and the rest takes about
 // one; the margin is for a machine that is busy with something else. A request that waited for a socket, a dial or a
 // full retry would take longer than this.
@@ -203,7 +189,7 @@ type seen struct {
 	Limited     string // x-envoy-ratelimited
 	Reached     bool   // the backend was called
 	Metadata    metadata
-	Counted     counts // what the service's counters gained
+	Counted     kit.Samples // what the service's counters gained
 }
 
 // limits are the x-ratelimit-* headers.
@@ -282,7 +268,7 @@ func admittedWithoutStore(e endpoint, reason, cause string) seen {
 	return seen{
 		Status: 200, Body: e.body, ContentType: "application/json", Reached: true,
 		Metadata: metadata{reason, cause, e.id},
-		Counted: counts{
+		Counted: kit.Samples{
 			decided(e.id, reason, cause, "ok"): 1,
 			emergency(e.id, "admitted"):        1,
 		},
@@ -295,6 +281,6 @@ func unavailable(e endpoint, reason, cause string) seen {
 	return seen{
 		Status: 503, Body: bodyUnavailable, ContentType: "application/json", RetryAfter: "1",
 		Metadata: metadata{none, none, none},
-		Counted:  counts{decided(e.id, reason, cause, "unavailable"): 1},
+		Counted:  kit.Samples{decided(e.id, reason, cause, "unavailable"): 1},
 	}
 }

@@ -3,7 +3,6 @@ package e2e_test
 import (
 	"fmt"
 	"net/http"
-	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // atOnce is how many requests of a tenant every policy here lets run at once.
@@ -75,7 +75,7 @@ func (b *slowBackend) counts() (running, most int) {
 type slowMesh struct {
 	backend  *slowBackend
 	edges    []string // URLs of the Envoys
-	admins   []string // and of their admin ports
+	admins   []string // host:port of their admin ports
 	envoys   []*lab.Process
 	replicas []*lab.Service
 	redis    *lab.Server
@@ -91,16 +91,11 @@ func newSlowMesh(t *testing.T) *slowMesh {
 	for range 2 {
 		m.replicas = append(m.replicas, m.startReplica(t, ""))
 	}
-	backend := listen(t, m.backend)
+	backend := kit.Backend(t, m.backend)
 	for range 2 {
-		addrs, err := lab.FreeAddresses(2)
-		if err != nil {
-			t.Fatal(err)
-		}
-		file := filepath.Join(t.TempDir(), "envoy.yaml")
-		writeFile(t, file, m.envoyConfig(t, addrs[0], addrs[1], backend))
-		m.envoys = append(m.envoys, lab.NewEnvoy(t, lab.EnvoyConfig{Config: file, Admin: addrs[1]}))
-		m.edges, m.admins = append(m.edges, "http://"+addrs[0]), append(m.admins, "http://"+addrs[1])
+		addrs := kit.Addresses(t, 2)
+		m.envoys = append(m.envoys, kit.Envoy(t, addrs[1], m.envoyConfig(t, addrs[0], addrs[1], backend)))
+		m.edges, m.admins = append(m.edges, "http://"+addrs[0]), append(m.admins, addrs[1])
 	}
 	m.awaitReplicas(t, 2)
 	return m
@@ -118,7 +113,7 @@ func (m *slowMesh) awaitReplicas(t *testing.T, n int) {
 	t.Helper()
 	for _, admin := range m.admins {
 		lab.Eventually(t, fmt.Sprintf("Envoy to ask %d replicas", n), func() bool {
-			return strings.Contains(fetch(t, admin+"/stats?filter=ratelimit.membership_healthy"), fmt.Sprint("healthy: ", n))
+			return strings.Contains(kit.Page(t, admin, "/stats?filter=ratelimit.membership_healthy"), fmt.Sprint("healthy: ", n))
 		})
 	}
 }
@@ -150,14 +145,14 @@ func (m *slowMesh) envoyConfig(t *testing.T, edge, admin, backend string) string
 		{"domains: [\"*\"]", "domains: [\"*\"], include_request_attempt_count: true, retry_policy: {retry_on: 5xx, num_retries: 2}"},
 		{
 			"endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: 127.0.0.1, port_value: 8081}}}}",
-			"endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: " + socketAddress(m.replicas[1].GRPC) + "}}}, " +
+			"endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: " + kit.SocketAddress(m.replicas[1].GRPC) + "}}}, " +
 				"{endpoint: {address: {socket_address: {address: 127.0.0.1, port_value: 8081}}}}",
 		},
 	} {
 		text = e.apply(t, text, "")
 	}
 	text = strings.ReplaceAll(text, "timeout: 0.05s ", "timeout: "+longTimeout+" ")
-	return withAddresses(text, edge, m.replicas[0].GRPC, backend) + "admin: {address: {socket_address: " + socketAddress(admin) + "}}\n"
+	return withAddresses(text, edge, m.replicas[0].GRPC, backend) + "admin: {address: {socket_address: " + kit.SocketAddress(admin) + "}}\n"
 }
 
 // ask sends a request with these headers through one Envoy after the other. It returns the status of the answer, which
@@ -250,8 +245,8 @@ func (m *slowMesh) awaitRedis(t *testing.T) {
 	t.Helper()
 	for _, r := range m.replicas {
 		lab.Eventually(t, "the replica to decide with Redis", func() bool {
-			now, err := parseMetrics(fetch(t, "http://"+r.Admin+"/metrics"))
-			return err == nil && now[`ratelimit_breaker_state{state="closed"}`] == 1 && now["ratelimit_store_connections_ready"] > 0
+			now := kit.Metrics(t, r.Admin)
+			return now[`ratelimit_breaker_state{state="closed"}`] == 1 && now["ratelimit_store_connections_ready"] > 0
 		})
 	}
 }

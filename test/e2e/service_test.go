@@ -3,29 +3,24 @@ package e2e_test
 import (
 	"context"
 	"fmt"
-	"io"
 	"maps"
 	"net/http"
-	"os"
-	"path/filepath"
 	"regexp"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
 	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // service is one run of the product, which the test's Cleanup ends. Its log, and what it tells on its admin port, are
 // then searched for what must never be in them.
 type service struct {
 	*lab.Service
-	admin   string // URL of the admin port
 	secrets *secrets
 }
 
@@ -39,7 +34,7 @@ func startService(t *testing.T, grpc string, secrets *secrets, flags ...string) 
 			return
 		}
 		for _, page := range []string{"/metrics", "/state", "/policies"} {
-			s.secrets.search(t, "the service: "+page, fetch(t, s.admin+page))
+			s.secrets.search(t, "the service: "+page, kit.Page(t, s.Admin, page))
 		}
 	})
 	return s
@@ -61,19 +56,22 @@ func startUntilStopped(t *testing.T, grpc string, secrets *secrets, flags ...str
 	s.Service = lab.NewService(t, lab.ServiceConfig{
 		GRPC: grpc, Flags: append([]string{"--log-format", "json", "--log-level", "debug"}, flags...),
 	})
-	s.admin = "http://" + s.Admin
 	return s
 }
 
 // metrics are the samples that the service exports now.
-func (s *service) metrics(t *testing.T) counts {
+func (s *service) metrics(t *testing.T) kit.Samples {
 	t.Helper()
-	c, err := parseMetrics(fetch(t, s.admin+"/metrics"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return c
+	return kit.Metrics(t, s.Admin)
 }
+
+// status is that of a page of the admin port. No redirect is followed.
+func (s *service) status(t *testing.T, method, path string) int {
+	t.Helper()
+	return kit.Client{URL: "http://" + s.Admin, HTTP: noRedirects}.Send(t, method+" "+path).Status
+}
+
+var noRedirects = &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 
 // awaitLog waits until the service has logged a line with these fields.
 func (s *service) awaitLog(t *testing.T, want line) line {
@@ -91,7 +89,7 @@ func (s *service) awaitLog(t *testing.T, want line) line {
 func (s *service) awaitMetric(t *testing.T, least float64, name string, labels ...string) {
 	t.Helper()
 	lab.Eventually(t, fmt.Sprintf("%s%v to reach %v", name, labels, least), func() bool {
-		return s.metrics(t).sum(name, labels...) >= least
+		return s.metrics(t).Sum(name, labels...) >= least
 	})
 }
 
@@ -131,24 +129,10 @@ func (s *secrets) search(t *testing.T, where, text string) {
 	}
 }
 
-// writeFile writes text to a new file of the test, or over an old one at once, as a careful editor would.
-func writeFile(t *testing.T, path, text string) {
-	t.Helper()
-	next := path + ".next"
-	if err := os.WriteFile(next, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Rename(next, path); err != nil {
-		t.Fatal(err)
-	}
-}
-
 // writePolicies writes a policy file in a directory of its own.
 func writePolicies(t *testing.T, text string) string {
 	t.Helper()
-	path := filepath.Join(t.TempDir(), "mesh.yaml")
-	writeFile(t, path, text)
-	return path
+	return kit.TempFile(t, "mesh.yaml", text)
 }
 
 // deadline bounds waits that a healthy machine ends in milliseconds.
@@ -194,59 +178,6 @@ func (l line) text(field string) string {
 	return s
 }
 
-// counts are samples by series, written as the service exports them: name{label="value",...}, labels in order of
-// their names.
-type counts map[string]float64
-
-// parseMetrics reads the text format. Values with spaces in a label, which no label here has, would break it.
-func parseMetrics(text string) (counts, error) {
-	c := counts{}
-	for l := range strings.Lines(text) {
-		if strings.HasPrefix(l, "#") || strings.TrimSpace(l) == "" {
-			continue
-		}
-		series, value, ok := strings.Cut(strings.TrimSpace(l), " ")
-		number, err := strconv.ParseFloat(value, 64)
-		if !ok || err != nil {
-			return nil, fmt.Errorf("not a sample: %q", l)
-		}
-		c[series] = number
-	}
-	return c, nil
-}
-
-// since is what the counters named have gained after before; series that gained nothing are left out.
-func (c counts) since(before counts, names ...string) counts {
-	gained := counts{}
-	for series, value := range c {
-		name, _, _ := strings.Cut(series, "{")
-		for _, n := range names {
-			if n == name && value != before[series] {
-				gained[series] = value - before[series]
-			}
-		}
-	}
-	return gained
-}
-
-// sum adds up the samples of a metric whose labels include all of want, each written label="value".
-func (c counts) sum(name string, want ...string) float64 {
-	var total float64
-	for series, value := range c {
-		if !strings.HasPrefix(series, name+"{") && series != name {
-			continue
-		}
-		matches := true
-		for _, w := range want {
-			matches = matches && strings.Contains(series, w)
-		}
-		if matches {
-			total += value
-		}
-	}
-	return total
-}
-
 // Names of the metrics that requests are compared by.
 const (
 	decisionsTotal = "ratelimit_decisions_total"
@@ -261,27 +192,6 @@ func decided(endpoint, reason, cause, answer string) string {
 
 func emergency(endpoint, result string) string {
 	return fmt.Sprintf(`%s{domain="mesh",endpoint_id=%q,result=%q}`, emergencyTotal, endpoint, result)
-}
-
-// fetch returns the body of a page that must answer 200.
-func fetch(t *testing.T, url string) string {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	if err != nil || resp.StatusCode != http.StatusOK {
-		t.Fatalf("%s: %s, %v\n%s", url, resp.Status, err, body)
-	}
-	return string(body)
 }
 
 // What the service exports is what Prometheus calls well-formed, every label holds one of a few words known beforehand,
@@ -310,7 +220,7 @@ func TestMetrics(t *testing.T) {
 	if got := len(s.metrics(t)); got != before {
 		t.Errorf("5 more tenants make %d series of %d", got, before)
 	}
-	page := fetch(t, s.admin+"/metrics")
+	page := kit.Page(t, s.Admin, "/metrics")
 	problems, err := promlint.New(strings.NewReader(page)).Lint()
 	if err != nil {
 		t.Fatalf("the page does not parse: %v", err)

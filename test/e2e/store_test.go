@@ -12,6 +12,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // faultyStore is a store that works until fail breaks it; repair makes it work again.
@@ -43,7 +44,7 @@ func newStore(t *testing.T, s *secrets, lines ...string) *store {
 	}
 	account := "user " + user + " on >" + st.password + " " + strings.Join(permissions, " ")
 	st.Server = lab.NewServer(t, lab.Config{Users: []string{account}, RedisLines: lines})
-	writeFile(t, st.passwordFile, st.password+"\n")
+	kit.Write(t, st.passwordFile, st.password+"\n")
 	st.connect(t)
 	return st
 }
@@ -146,7 +147,7 @@ func admit(args []string) string {
 
 // noPassword is a Redis that demands a password from one moment to the next, of a service that has none.
 func noPassword(t *testing.T, s *secrets) faultyStore {
-	st := &store{Server: lab.NewServer(t, lab.Config{})}
+	st := &store{Server: kit.Redis(t)}
 	st.connect(t)
 	return faultyStore{
 		flags:  []string{"--redis", st.URL()},

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // row is a way in which a store fails, and what then becomes of requests. The reasons are those of the decision table, copied
@@ -42,7 +43,7 @@ func lost(cause string) func(*testing.T, *service) {
 		const dials = "ratelimit_store_dials_total"
 		lab.Eventually(t, "the connections to be lost", func() bool { return s.connected(t) == 0 })
 		label := `cause="` + cause + `"`
-		s.awaitMetric(t, s.metrics(t).sum(dials, label)+1, dials, label)
+		s.awaitMetric(t, s.metrics(t).Sum(dials, label)+1, dials, label)
 	}
 }
 
@@ -209,7 +210,7 @@ func (m *mesh) testRow(t *testing.T, r row, st faultyStore, flags ...string) {
 	}
 	st.repair()
 	m.awaitHealthy(t)
-	if moved := s.metrics(t).sum("ratelimit_breaker_transitions_total"); moved != 0 {
+	if moved := s.metrics(t).Sum("ratelimit_breaker_transitions_total"); moved != 0 {
 		t.Errorf("the breaker moved %v times, want never: it hides the row", moved)
 	}
 }
@@ -236,12 +237,12 @@ func (m *mesh) askUntilOpen(t *testing.T, r row) {
 	open := `reason="` + circuit + `"`
 	lab.Eventually(t, "the breaker to open", func() bool {
 		got := m.watch(t, pdftalk)
-		if got.Counted.sum(decisionsTotal, open) > 0 {
+		if got.Counted.Sum(decisionsTotal, open) > 0 {
 			return true
 		}
 		want := unavailable(pdftalk, r.closed, r.cause)
 		want.Counted = got.Counted // other causes may come first: a connection is lost before a dial is refused
-		if diff := cmp.Diff(want, got); diff != "" || got.Counted.sum(decisionsTotal, `reason="`+r.closed+`"`) != 1 {
+		if diff := cmp.Diff(want, got); diff != "" || got.Counted.Sum(decisionsTotal, `reason="`+r.closed+`"`) != 1 {
 			t.Errorf("before the breaker opened (-want +got), counted %v:\n%s", got.Counted, diff)
 		}
 		return false
@@ -265,9 +266,9 @@ func TestBreaker_HalfOpenLetsOneThrough(t *testing.T) {
 		lab.Eventually(t, e.id+" to meet somebody else's probe", func() bool {
 			before := s.metrics(t)
 			m.crowd(t, e, 8)
-			return s.metrics(t).since(before, decisionsTotal)[want] > 0
+			return s.metrics(t).Since(before, decisionsTotal)[want] > 0
 		})
-		covered.add(counts{want: 1})
+		covered.add(kit.Samples{want: 1})
 	}
 	s.awaitMetric(t, 1, "ratelimit_breaker_transitions_total", `from="half_open"`, `to="open"`)
 	network.Heal()
@@ -289,12 +290,12 @@ func TestBreaker_QuarantineEnds(t *testing.T) {
 	check(t, "fail_closed", unavailable(pdftalk, circuit, "breaker_open"), m.watch(t, pdftalk))
 	check(t, "fail_open", admittedWithoutStore(resumint, circuit, "breaker_open"), m.watch(t, resumint))
 	m.awaitHealthy(t)
-	want := counts{
+	want := kit.Samples{
 		`ratelimit_breaker_transitions_total{from="closed",to="open"}`:      1,
 		`ratelimit_breaker_transitions_total{from="open",to="half_open"}`:   1,
 		`ratelimit_breaker_transitions_total{from="half_open",to="closed"}`: 1,
 	}
-	got := s.metrics(t).since(counts{}, "ratelimit_breaker_transitions_total")
+	got := s.metrics(t).Since(kit.Samples{}, "ratelimit_breaker_transitions_total")
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("moves (-want +got):\n%s", diff)
 	}
@@ -310,7 +311,7 @@ func denied(e endpoint, cause, retryAfter string) seen {
 		Status: 429, Body: bodyLimited, ContentType: "application/json",
 		RetryAfter: retryAfter, Decision: emergencyLimit, Limited: "true",
 		Metadata: metadata{emergencyLimit, cause, e.id},
-		Counted: counts{
+		Counted: kit.Samples{
 			decided(e.id, emergencyLimit, cause, "over_limit"): 1,
 			emergency(e.id, "denied"):                          1,
 		},

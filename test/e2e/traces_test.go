@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // collector is an OpenTelemetry collector that keeps the spans it gets, over HTTP and gRPC.
@@ -123,13 +124,13 @@ func (c *collector) withTracing(config string) string {
 `, "  clusters:\n", `  clusters:
   - name: collector
     load_assignment: {cluster_name: collector, endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: `+
-		socketAddress(strings.TrimPrefix(c.url, "http://"))+`}}}]}]}
+		kit.SocketAddress(strings.TrimPrefix(c.url, "http://"))+`}}}]}]}
 `).Replace(config) + "layered_runtime: {layers: [{name: test, static_layer: {tracing.opentelemetry.min_flush_spans: 1}}]}\n"
 }
 
 // The spans of Envoy and of the service are one trace. They tell how a request was decided, and not whose it was.
 func TestTraces(t *testing.T) {
-	c, redis := newCollector(t), lab.NewServer(t, lab.Config{})
+	c, redis := newCollector(t), kit.Redis(t)
 	policy, config := readExample(t, "minimal-policy"), readExample(t, "minimal-envoy")
 	for _, protocol := range []string{"grpc", "http/protobuf", "off"} {
 		t.Run(protocol, func(t *testing.T) {
@@ -237,7 +238,7 @@ func (r *running) checkExemplar(t *testing.T, trace string) {
 
 // When Redis hangs, the request does not wait for it. Its trace shows how long Redis took nevertheless.
 func TestTraces_OfATimeout(t *testing.T) {
-	c, redis := newCollector(t), lab.NewServer(t, lab.Config{})
+	c, redis := newCollector(t), kit.Redis(t)
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", c.url)
 	t.Setenv("OTEL_TRACES_EXPORTER", "otlp")
 	t.Setenv("OTEL_BSP_SCHEDULE_DELAY", "20")

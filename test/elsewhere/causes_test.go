@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // Whatever keeps Redis from deciding, people read the same true cause in the log, on the status page and in /state.
@@ -34,9 +35,7 @@ func TestCauses(t *testing.T) {
 		}},
 		{"the password file is gone", "A file with the password", func(t *testing.T) *service {
 			server, password := lab.NewServer(t, lab.Config{Password: "secret"}), filepath.Join(t.TempDir(), "password")
-			if err := os.WriteFile(password, []byte("secret"), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			kit.Write(t, password, "secret")
 			s := serve(t, "--redis", server.URL(), "--redis-password-file", password)
 			s.mustDecide(t)
 			if err := os.Remove(password); err != nil {
@@ -53,7 +52,7 @@ func TestCauses(t *testing.T) {
 			return serve(t, "--redis", strings.Replace(server.URL(), "127.0.0.1", "10.9.0.1", 1))
 		}},
 		{"a key holds something else", "A Redis key holds an unrecognized value.", func(t *testing.T) *service {
-			server := lab.NewServer(t, lab.Config{})
+			server := kit.Redis(t)
 			s := serve(t, "--redis", server.URL())
 			s.mustDecide(t)
 			for _, key := range server.Client().Keys(t.Context(), "*").Val() {
@@ -77,7 +76,7 @@ func TestCauses(t *testing.T) {
 			return s
 		}},
 		{"the service gets too little CPU", "The service is CPU-starved or throttled", func(t *testing.T) *service {
-			redis := lab.NewProxy(t, "tcp", lab.NewServer(t, lab.Config{}).Addr())
+			redis := lab.NewProxy(t, "tcp", kit.Redis(t).Addr())
 			s := serve(t, "--redis", "redis://"+redis.Addr(), "--budget", "40ms")
 			s.await(t, `"enforced": "yes"`, "/state")
 			redis.Delay(timeSlice) // This is well within the budget, but no request ends before the next pause.

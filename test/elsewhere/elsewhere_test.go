@@ -10,8 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"html"
-	"io"
-	"net/http"
 	"os"
 	"os/exec"
 	"slices"
@@ -22,6 +20,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/tools/load"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // inside is set in the environment of the process that runs the tests.
@@ -165,14 +164,5 @@ func (s *service) page(t *testing.T, path string) string {
 	if path == "log" {
 		return s.Log()
 	}
-	response, err := http.Get("http://" + s.Admin + path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer response.Body.Close()
-	text, err := io.ReadAll(response.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return html.UnescapeString(string(text))
+	return html.UnescapeString(kit.Client{URL: "http://" + s.Admin}.Send(t, path).Body)
 }

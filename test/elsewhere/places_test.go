@@ -7,12 +7,13 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // Redis decides whatever a provider keeps to itself, and also where it has shards behind its one address.
 func TestProviders(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{}).Node
+	server := kit.Redis(t).Node
 	shards := lab.NewCluster(t, lab.Config{Masters: 1, Replicas: lab.None}).Data()[0]
 	for provider, node := range map[lab.Provider]*lab.Node{
 		lab.ElastiCacheServerless: shards,
@@ -41,7 +42,7 @@ const (
 // A name may stand for more than the server that is wanted, and may take its time to be looked up.
 func TestNames(t *testing.T) {
 	t.Parallel()
-	redis := port(lab.NewServer(t, lab.Config{}).Addr())
+	redis := port(kit.Redis(t).Addr())
 	lab.NewServer(t, lab.Config{
 		Addr: replica + redis, RedisLines: []string{"bind " + replica, "replicaof " + master + " " + redis[1:]},
 	})
@@ -81,7 +82,7 @@ func port(address string) string { return address[strings.LastIndex(address, ":"
 // The provider replaces the server, and the name stands for the new one. The old one lives on.
 func TestName_Moves(t *testing.T) {
 	t.Parallel()
-	before := lab.NewServer(t, lab.Config{})
+	before := kit.Redis(t)
 	after := lab.NewServer(t, lab.Config{Addr: replica + port(before.Addr()), RedisLines: []string{"bind " + replica}})
 	names.Set("moving.test", 0, master)
 	s := serve(t, "--redis", "redis://moving.test"+port(before.Addr()))
@@ -97,7 +98,7 @@ func TestName_Moves(t *testing.T) {
 // Redis is far away, so that opening a connection takes several times as long.
 func TestRedis_IsFarAway(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := kit.Redis(t)
 	far := lab.NewProxy(t, server.Network(), server.Addr())
 	far.Delay(150 * time.Millisecond)
 	s := serve(t, "--redis", "redis://"+far.Addr())
@@ -109,7 +110,7 @@ func TestRedis_IsFarAway(t *testing.T) {
 // not with its next requests or checks, of which each connection has one a second.
 func TestProxy_ClosesIdleConnections(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := kit.Redis(t)
 	proxy := lab.NewProxy(t, server.Network(), server.Addr())
 	s := serve(t, "--redis", "redis://"+proxy.Addr(), "--redis-connections", "9")
 	s.await(t, `"connections_ready": 9`, "/state")

@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/honestlimit/ratelimit/internal/tools/lint"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 func TestGateway(t *testing.T) {
@@ -279,8 +280,8 @@ spec:
     backendRefs: [{group: gateway.envoyproxy.io, kind: Backend, name: backend}]
 ---
 `
-	example := strings.ReplaceAll(read(t, "../../deploy/envoy-gateway/limit.yaml"), "x-tenant", "x-user")
-	write(t, g.dir+"/resources/api.yaml", route+example)
+	example := strings.ReplaceAll(kit.Read(t, "../../deploy/envoy-gateway/limit.yaml"), "x-tenant", "x-user")
+	kit.Write(t, g.dir+"/resources/api.yaml", route+example)
 	ann := request{path: "/api", user: "ann"}
 	for _, step := range []struct {
 		request
@@ -296,7 +297,7 @@ spec:
 	await(t, "the output of the guide", func() error {
 		first := request{path: "/api", user: fmt.Sprint(time.Now().UnixNano())}.send(t)
 		output := fmt.Sprintf("`%d OK` with `x-ratelimit-remaining: %s`", first.status, first.remaining)
-		if !strings.Contains(read(t, guide), output) {
+		if !strings.Contains(kit.Read(t, guide), output) {
 			return fmt.Errorf("the guide does not show %q", output)
 		}
 		return nil

@@ -23,6 +23,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
@@ -63,23 +64,19 @@ func TestGenerated(t *testing.T) {
 
 func startPatched(t *testing.T) *patched {
 	t.Helper()
-	p := &patched{gateway: prepare(t)}
-	var err error
-	if p.issuer, err = standin.OpenIssuer(t.TempDir()); err != nil {
-		t.Fatal(err)
-	}
+	p := &patched{gateway: prepare(t), issuer: kit.Issuer(t, t.TempDir())}
 	certificates := lab.NewCertificates(t)
-	encoded := func(file string) string { return base64.StdEncoding.EncodeToString([]byte(read(t, file))) }
+	encoded := func(file string) string { return base64.StdEncoding.EncodeToString([]byte(kit.Read(t, file))) }
 	values := strings.NewReplacer("$JWKS", strconv.Quote(string(p.issuer.KeySet)),
 		"$CERTIFICATE", encoded(certificates.ServerCertFile), "$KEY", encoded(certificates.ServerKeyFile))
 	for _, name := range []string{"edge.yaml", "jwt.yaml", "merged.yaml"} {
-		write(t, p.dir+"/resources/"+name, values.Replace(read(t, "testdata/generated/"+name)))
+		kit.Write(t, p.dir+"/resources/"+name, values.Replace(kit.Read(t, "testdata/generated/"+name)))
 	}
-	_, example, _ := strings.Cut(read(t, guide), "```yaml\n")
+	_, example, _ := strings.Cut(kit.Read(t, guide), "```yaml\n")
 	example, _, _ = strings.Cut(example, "```")
 	p.policies = p.dir + "/policies.yaml"
-	write(t, p.policies, read(t, "testdata/generated/policies.yaml")+example)
-	write(t, "/etc/hosts", read(t, "/etc/hosts")+"127.0.0.11 ratelimit.test\n127.0.0.12 ratelimit.test\n")
+	kit.Write(t, p.policies, kit.Read(t, "testdata/generated/policies.yaml")+example)
+	kit.Write(t, "/etc/hosts", kit.Read(t, "/etc/hosts")+"127.0.0.11 ratelimit.test\n127.0.0.12 ratelimit.test\n")
 
 	startProcessor(t)
 	p.startService(t)
@@ -103,9 +100,7 @@ func (p *patched) startReplicas(t *testing.T) {
 	t.Helper()
 	p.replicas = nil
 	for _, host := range []string{"127.0.0.11", "127.0.0.12"} {
-		p.replicas = append(p.replicas, lab.NewService(p.t, lab.ServiceConfig{GRPC: host + ":9081", Flags: []string{
-			"--policies", p.policies, "--redis", p.redis.URL(), "--budget", budget, "--no-bucket-cache",
-		}}))
+		p.replicas = append(p.replicas, kit.Service(p.t, host+":9081", p.policies, p.redis))
 	}
 }
 
@@ -113,17 +108,11 @@ func (p *patched) startReplicas(t *testing.T) {
 func (p *patched) generate(t *testing.T, flags ...string) {
 	t.Helper()
 	resources := p.dir + "/resources/"
-	cmd := exec.Command(serviceProgram(t), append([]string{
+	patch := kit.Output(t, serviceProgram(t), append([]string{
 		"generate", "envoy-gateway", "--policies", p.policies, "--service", "ratelimit.test:9081", "--timeout", envoyTimeout.String(),
 		resources + "gateway.yaml", resources + "edge.yaml", resources + "merged.yaml", p.dir + "/envoy-gateway.yaml",
 	}, flags...)...)
-	var stderr strings.Builder
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		t.Fatalf("generate: %v\n%s", err, &stderr)
-	}
-	write(t, resources+"patch.yaml", string(out))
+	kit.Write(t, resources+"patch.yaml", patch)
 }
 
 // entry is a way into a Gateway.
@@ -262,7 +251,7 @@ func (p *patched) testListeners(t *testing.T) {
 func (p *patched) testNames(t *testing.T) {
 	found := func(expression string, files ...string) (names []string) {
 		for _, file := range files {
-			for _, parts := range regexp.MustCompile(expression).FindAllStringSubmatch(read(t, file), -1) {
+			for _, parts := range regexp.MustCompile(expression).FindAllStringSubmatch(kit.Read(t, file), -1) {
 				names = append(names, parts[1])
 			}
 		}
@@ -291,7 +280,7 @@ func (p *patched) testLintPasses(t *testing.T) {
 
 func (p *patched) testLintFails(t *testing.T) {
 	file := p.dir + "/resources/merged.yaml"
-	write(t, file, strings.Replace(read(t, file), "port: 8011}", "port: 8011}, {name: new, protocol: HTTP, port: 8012}", 1))
+	kit.Write(t, file, strings.Replace(kit.Read(t, file), "port: 8011}", "port: 8011}, {name: new, protocol: HTTP, port: 8012}", 1))
 	entry{port: 8012}.await(t, "200", "/blocked")
 	report, err := p.lint(t)
 	if err == nil || !strings.Contains(report, " 1 fail") || !regexp.MustCompile(`FAIL +patch +listener tcp-8012:`).MatchString(report) {
@@ -449,10 +438,10 @@ func (p *patched) testBudget(t *testing.T) {
 
 func (p *patched) testReload(t *testing.T) {
 	edge.want(t, "200", "/new")
-	before := read(t, p.policies)
-	write(t, p.policies, strings.Replace(before, "{path: /blocked}", "[{path: /blocked}, {path: /new}]", 1))
+	before := kit.Read(t, p.policies)
+	kit.Write(t, p.policies, strings.Replace(before, "{path: /blocked}", "[{path: /blocked}, {path: /new}]", 1))
 	edge.await(t, "429, 429, 429, 429", "/new")
-	write(t, p.policies, before)
+	kit.Write(t, p.policies, before)
 	edge.await(t, "200, 200, 200, 200", "/new")
 }
 
@@ -520,7 +509,7 @@ func (p *patched) testNameScheme(t *testing.T) {
 			t.Error("a request has passed")
 		}
 		for _, dump := range p.dumps(t) {
-			if !strings.Contains(read(t, dump), `"name": "tcp-`) {
+			if !strings.Contains(kit.Read(t, dump), `"name": "tcp-`) {
 				return errors.New("an Envoy has the old ones")
 			}
 		}

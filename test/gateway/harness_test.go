@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // peer is the absolute path of envoyproxy/ratelimit, to be tested instead of the service of this checkout. It shows that
@@ -44,7 +45,7 @@ func runInside(t *testing.T) {
 	t.Helper()
 	// There is no network inside, so what has to be fetched is fetched now.
 	controllerProgram(t)
-	envoyProgram(t)
+	kit.EnvoyBinary(t)
 	serviceProgram(t)
 	cmd := exec.CommandContext(t.Context(), "unshare", append([]string{
 		"--map-root-user", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc",
@@ -60,22 +61,9 @@ func runInside(t *testing.T) {
 
 func controllerProgram(t *testing.T) string {
 	t.Helper()
-	root, err := lab.Root()
-	if err != nil {
-		t.Fatal(err)
-	}
-	path := filepath.Join(root, ".cache", "bin", "envoy-gateway")
+	path := filepath.Join(kit.Root(t), ".cache", "bin", "envoy-gateway")
 	if _, err := os.Stat(path); err != nil {
 		t.Fatalf("%v: `make gateway` builds it, and runs this test", err)
-	}
-	return path
-}
-
-func envoyProgram(t *testing.T) string {
-	t.Helper()
-	path, err := lab.EnvoyProgram(t.Context())
-	if err != nil {
-		t.Fatal(err)
 	}
 	return path
 }
@@ -85,11 +73,7 @@ func serviceProgram(t *testing.T) string {
 	if peer != "" {
 		return peer
 	}
-	path, err := lab.BuildService()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return path
+	return kit.Binary(t)
 }
 
 // environment is what Envoy Gateway 1.9.1 sets in the Deployment of its rate limit service, but for REDIS_URL.
@@ -132,11 +116,11 @@ type gateway struct {
 // prepare starts the backend and Redis, and writes what all tests have in common.
 func prepare(t *testing.T) *gateway {
 	t.Helper()
-	g := &gateway{t: t, dir: t.TempDir(), redis: lab.NewServer(t, lab.Config{})}
+	g := &gateway{t: t, dir: t.TempDir(), redis: kit.Redis(t)}
 	startBackend(t)
-	write(t, "/etc/hosts", read(t, "/etc/hosts")+names)
-	write(t, "/etc/statsd-exporter/conf.yaml", read(t, "testdata/statsd.yaml"))
-	write(t, g.dir+"/resources/gateway.yaml", read(t, "testdata/gateway.yaml"))
+	kit.Write(t, "/etc/hosts", kit.Read(t, "/etc/hosts")+names)
+	kit.Write(t, "/etc/statsd-exporter/conf.yaml", kit.Read(t, "testdata/statsd.yaml"))
+	kit.Write(t, g.dir+"/resources/gateway.yaml", kit.Read(t, "testdata/gateway.yaml"))
 	return g
 }
 
@@ -180,23 +164,16 @@ func startBackend(t *testing.T) {
 
 func (g *gateway) startService(t *testing.T) {
 	t.Helper()
-	out, err := exec.Command(controllerProgram(t), "certgen", "--local", "--config-home", g.dir+"/config").CombinedOutput()
-	if err != nil {
-		t.Fatalf("envoy-gateway certgen: %v\n%s", err, out)
-	}
+	kit.Output(t, controllerProgram(t), "certgen", "--local", "--config-home", g.dir+"/config")
 	// Envoy looks for its certificate at the same place. Both are of the same authority, for the same names.
 	if err := os.Symlink(g.dir+"/config/certs/envoy-rate-limit", "/certs"); err != nil {
 		t.Fatal(err)
 	}
-	g.service = g.run(t, lab.Command{Name: "the service", Path: "env", Args: slices.Concat(
+	g.service = kit.Start(g.t, lab.Command{Name: "the service", Path: "env", Args: slices.Concat(
 		[]string{"-i", "REDIS_URL=" + g.redisURL(), "RATELIMIT_BUDGET=" + budget}, strings.Fields(environment),
 		[]string{serviceProgram(t)},
 	)})
-	ctx, cancel := context.WithTimeout(t.Context(), lab.Timeout)
-	defer cancel()
-	if err := g.service.AwaitReady(ctx, lab.HTTPOK("http://127.0.0.1:8080/healthcheck")); err != nil {
-		t.Fatal(err)
-	}
+	kit.AwaitReady(t, g.service, lab.HTTPOK("http://127.0.0.1:8080/healthcheck"))
 }
 
 // redisURL is host:port as Envoy Gateway accepts it, which takes localhost for a scheme and 127.0.0.1 for a mistake.
@@ -207,13 +184,13 @@ func (g *gateway) redisURL() string {
 // configure writes the configuration of Envoy Gateway.
 func (g *gateway) configure(t *testing.T) {
 	t.Helper()
-	_, settings, _ := strings.Cut(read(t, "../../deploy/envoy-gateway/values.yaml"), "\n  envoyGateway:")
+	_, settings, _ := strings.Cut(kit.Read(t, "../../deploy/envoy-gateway/values.yaml"), "\n  envoyGateway:")
 	config := strings.NewReplacer(
 		"\n    ", "\n", "redis.redis.svc.cluster.local:6379", g.redisURL(), "50ms", envoyTimeout.String(),
 		"{enableEnvoyPatchPolicy: true", "{enableEnvoyPatchPolicy: true, enableBackend: true, enableLua: true",
 	).Replace(settings)
-	config = strings.ReplaceAll(read(t, "testdata/envoy-gateway.yaml"), "$DIR", g.dir) + config
-	write(t, g.dir+"/envoy-gateway.yaml", config+"runtimeFlags: {enabled: ["+g.flags+"]}\n")
+	config = strings.ReplaceAll(kit.Read(t, "testdata/envoy-gateway.yaml"), "$DIR", g.dir) + config
+	kit.Write(t, g.dir+"/envoy-gateway.yaml", config+"runtimeFlags: {enabled: ["+g.flags+"]}\n")
 }
 
 // startController starts Envoy Gateway.
@@ -223,11 +200,11 @@ func (g *gateway) startController(t *testing.T) {
 	// In place of Envoy it starts a program that keeps the arguments, so that Envoy outlives a restart as it does in
 	// Kubernetes.
 	shim := g.dir + "/data/envoy-versions/0.0.0/bin/envoy"
-	write(t, shim, "#!/bin/sh\nprintf '%s\\0' \"$@\" >$0.$$ && mv $0.$$ $0.$$.args && exec sleep infinity\n")
+	kit.Write(t, shim, "#!/bin/sh\nprintf '%s\\0' \"$@\" >$0.$$ && mv $0.$$ $0.$$.args && exec sleep infinity\n")
 	if err := os.Chmod(shim, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	g.controller = g.run(t, lab.Command{
+	g.controller = kit.Start(g.t, lab.Command{
 		Name: "Envoy Gateway", Path: controllerProgram(t),
 		Args: []string{"server", "--config-path", g.dir + "/envoy-gateway.yaml"},
 	})
@@ -244,9 +221,9 @@ func (g *gateway) startEnvoys(t *testing.T, count int) {
 		return nil
 	})
 	for _, file := range files {
-		args := strings.Split(strings.TrimSuffix(read(t, file), "\x00"), "\x00")
+		args := strings.Split(strings.TrimSuffix(kit.Read(t, file), "\x00"), "\x00")
 		g.admins = append(g.admins, args[slices.Index(args, "--admin-address-path")+1])
-		g.run(t, lab.Command{Name: "Envoy", Path: envoyProgram(t), Args: args})
+		kit.Start(g.t, lab.Command{Name: "Envoy", Path: kit.EnvoyBinary(t), Args: args})
 	}
 }
 
@@ -255,38 +232,16 @@ func (g *gateway) dumps(t *testing.T) (files []string) {
 	t.Helper()
 	for i, admin := range g.admins {
 		files = append(files, fmt.Sprintf("%s/dump-%d.json", g.dir, i))
-		write(t, files[i], get(t, "http://"+strings.TrimSpace(read(t, admin))+"/config_dump"))
+		kit.Write(t, files[i], get(t, "http://"+strings.TrimSpace(kit.Read(t, admin))+"/config_dump"))
 	}
 	return files
-}
-
-// run starts a process that ends with the whole test.
-func (g *gateway) run(t *testing.T, c lab.Command) *lab.Process {
-	t.Helper()
-	p, err := lab.Start(c)
-	if err != nil {
-		t.Fatal(err)
-	}
-	g.t.Cleanup(func() {
-		if g.t.Failed() {
-			g.t.Logf("the log of %s ends with:\n%s", p.Name(), p.Tail())
-		}
-		if err := p.Stop(); err != nil {
-			g.t.Error(err)
-		}
-	})
-	return p
 }
 
 // await polls until check returns nil. Configuration takes its time: envoyproxy/ratelimit looks for a lost Envoy Gateway
 // every 10 s, and on a busy machine Envoy Gateway needs half a minute to read its files.
 func await(t *testing.T, what string, check func() error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-	defer cancel()
-	if err := lab.Await(ctx, what, func(context.Context) error { return check() }); err != nil {
-		t.Fatal(err)
-	}
+	kit.Await(t, 3*time.Minute, what, func(context.Context) error { return check() })
 }
 
 //go:embed testdata/limit.yaml
@@ -301,31 +256,7 @@ func (g *gateway) apply(t *testing.T, l limit) {
 	if err := limitTemplate.Execute(&b, l); err != nil {
 		t.Fatal(err)
 	}
-	write(t, g.dir+"/resources/"+l.Routes[0]+".yaml", b.String())
-}
-
-// write puts a complete file in place: Envoy Gateway reads what it finds at once, but for names that begin with a dot.
-func write(t *testing.T, path, text string) {
-	t.Helper()
-	dir, name := filepath.Split(path)
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(dir+"."+name, []byte(text), 0o644); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Rename(dir+"."+name, path); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func read(t *testing.T, path string) string {
-	t.Helper()
-	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
+	kit.Write(t, g.dir+"/resources/"+l.Routes[0]+".yaml", b.String())
 }
 
 // request is what a client sends. The default is a GET from 127.0.0.1.
@@ -372,14 +303,5 @@ func metrics(t *testing.T) string { return get(t, "http://127.0.0.1:19001/metric
 
 func get(t *testing.T, url string) string {
 	t.Helper()
-	resp, err := http.Get(url)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
+	return kit.Client{}.Send(t, url).Body
 }

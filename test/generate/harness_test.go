@@ -10,13 +10,11 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"encoding/pem"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"net"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -28,6 +26,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
@@ -70,45 +69,29 @@ func (o setup) start(t *testing.T, policies string) *stack {
 	if testing.Short() {
 		t.Skip("needs Envoy and Redis")
 	}
-	dir, addrs, certificates := t.TempDir(), must(lab.FreeAddresses(3)), lab.NewCertificates(t)
-	write := func(name, text string) string {
-		path := filepath.Join(dir, name)
-		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		return path
-	}
+	dir, addrs, certificates := t.TempDir(), kit.Addresses(t, 3), lab.NewCertificates(t)
 	s := &stack{
 		client: client{t: t, addr: addrs[0]}, edge: client{t: t, addr: addrs[1], tls: certificates.ClientConfig(t)},
-		policies: write("policies.yaml", policies), redis: lab.NewServer(t, lab.Config{}),
-		issuer: must(standin.OpenIssuer(dir)),
+		policies: kit.TempFile(t, "policies.yaml", policies), redis: kit.Redis(t),
+		issuer: kit.Issuer(t, dir),
 	}
-	s.service = lab.NewService(t, lab.ServiceConfig{Flags: []string{
-		"--policies", s.policies, "--redis", s.redis.URL(), "--budget", "10s", "--no-bucket-cache",
-	}})
+	s.service = kit.Service(t, kit.Address(t), s.policies, s.redis)
 	cas := must(os.ReadFile(certificates.CAFile))
 	for _, c := range o.trusted {
 		cas = append(cas, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Certificate[0]})...)
 	}
-	write("clients.pem", string(cas))
-	server := httptest.NewServer(http.HandlerFunc(backend))
-	t.Cleanup(server.Close)
+	kit.Write(t, filepath.Join(dir, "clients.pem"), string(cas))
+	server := kit.Backend(t, http.HandlerFunc(backend))
 
-	port := func(addr string) string { return addr[strings.LastIndex(addr, ":")+1:] }
 	base := strings.NewReplacer(
-		"$PROXIED", port(addrs[0]), "$EDGE", port(addrs[1]), "$ADMIN", port(addrs[2]), "$BACKEND", port(server.URL),
+		"$PROXIED", kit.Port(addrs[0]), "$EDGE", kit.Port(addrs[1]), "$ADMIN", kit.Port(addrs[2]), "$BACKEND", kit.Port(server),
 		"$DIR", dir, "$CERT", certificates.ServerCertFile, "$KEY", certificates.ServerKeyFile,
 		"$TYPE", "type.googleapis.com/envoy.extensions",
-	).Replace(strings.Replace(string(must(os.ReadFile("testdata/envoy.yaml"))), "# $FILTERS",
+	).Replace(strings.Replace(kit.Read(t, "testdata/envoy.yaml"), "# $FILTERS",
 		strings.ReplaceAll(strings.TrimSpace(o.filters), "\n", "\n          "), 1))
-	config, stderr, err := s.run(append([]string{
-		"generate", "envoy", "--service", tapped(t, s.service.GRPC, o.tap), "--timeout", "30s", "--into", write("base.yaml", base),
-	}, o.flags...)...)
-	if err != nil {
-		t.Fatalf("generate: %v\n%s", err, stderr)
-	}
-	s.config, s.envoy = config, addrs[2]
-	lab.NewEnvoy(t, lab.EnvoyConfig{Config: write("envoy.yaml", config), Admin: addrs[2]})
+	s.config = kit.Generate(t, kit.Binary(t), s.policies, tapped(t, s.service.GRPC, o.tap), base, o.flags...)
+	s.envoy = addrs[2]
+	kit.Envoy(t, s.envoy, s.config)
 	return s
 }
 
@@ -133,7 +116,7 @@ func tapped(t *testing.T, address string, tap io.Writer) string {
 // run runs a command on the policies.
 func (s *stack) run(args ...string) (stdout, stderr string, err error) {
 	var out, errs strings.Builder
-	cmd := exec.CommandContext(s.t.Context(), must(lab.BuildService()), append(args, "--policies", s.policies)...)
+	cmd := exec.CommandContext(s.t.Context(), kit.Binary(s.t), append(args, "--policies", s.policies)...)
 	cmd.Stdout, cmd.Stderr = &out, &errs
 	err = cmd.Run()
 	return out.String(), errs.String(), err
@@ -143,16 +126,15 @@ func (s *stack) run(args ...string) (stdout, stderr string, err error) {
 func (s *stack) reload(policies string) {
 	s.t.Helper()
 	before := s.admin("/policies")
-	if err := errors.Join(os.WriteFile(s.policies+".new", []byte(policies), 0o600), os.Rename(s.policies+".new", s.policies)); err != nil {
-		s.t.Fatal(err)
-	}
+	kit.Write(s.t, s.policies, policies)
 	version := regexp.MustCompile(`"version": *"\w+"`)
 	lab.Eventually(s.t, "a reload", func() bool { return version.FindString(s.admin("/policies")) != version.FindString(before) })
 }
 
 // admin returns a page of the admin port.
 func (s *stack) admin(path string) string {
-	return string(must(lab.Get(s.t.Context(), http.DefaultClient, "http://"+s.service.Admin+path)))
+	s.t.Helper()
+	return kit.Page(s.t, s.service.Admin, path)
 }
 
 // awaitMetric waits for a line of the metrics that matches a regular expression.
@@ -238,7 +220,7 @@ func selfSigned(template *x509.Certificate) tls.Certificate {
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
 }
 
-// client sends requests byte for byte, each on a new connection.
+// client sends requests byte for byte, which kit.Client cannot, and each on a new connection.
 type client struct {
 	t    *testing.T
 	addr string
@@ -271,13 +253,7 @@ type reply struct {
 	body   io.Reader
 }
 
-// String is the status, and for an allowed request that the service has counted also what is left, as in "200 9".
-func (r reply) String() string {
-	if left := r.header.Get("X-Ratelimit-Remaining"); left != "" && r.status < http.StatusBadRequest {
-		return fmt.Sprint(r.status, " ", left)
-	}
-	return fmt.Sprint(r.status)
-}
+func (r reply) String() string { return kit.Reply{Status: r.status, Header: r.header}.String() }
 
 func (c client) send(request string, headers ...string) reply {
 	c.t.Helper()
@@ -300,14 +276,10 @@ func (c client) send(request string, headers ...string) reply {
 // want sends a request once for each of the replies, like "200 1, 200 0, 429". It returns the last one.
 func (c client) want(replies, request string, headers ...string) (last reply) {
 	c.t.Helper()
-	var got []string
-	for range strings.SplitSeq(replies, ", ") {
+	kit.Want(c.t, replies, fmt.Sprintf("%q %.80q", request, headers), func() string {
 		last = c.send(request, headers...)
-		got = append(got, last.String())
-	}
-	if got := strings.Join(got, ", "); got != replies {
-		c.t.Errorf("%q %.80q: got %s, want %s", request, headers, got, replies)
-	}
+		return last.String()
+	})
 	return last
 }
 

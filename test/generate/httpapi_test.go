@@ -17,6 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // application calls the HTTP API of a second service replica, with the policies and the Redis of a stack.
@@ -26,10 +27,8 @@ type application struct {
 }
 
 func (s *stack) application() application {
-	address := must(lab.FreeAddresses(1))[0]
-	lab.NewService(s.t, lab.ServiceConfig{Flags: []string{
-		"--policies", s.policies, "--redis", s.redis.URL(), "--budget", "10s", "--no-bucket-cache", "--http", address,
-	}})
+	address := kit.Address(s.t)
+	kit.Service(s.t, kit.Address(s.t), s.policies, s.redis, "--http", address)
 	return application{s, "http://" + address + "/v1/"}
 }
 

@@ -8,8 +8,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/http/httptest"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -25,7 +23,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/proxies"
-	"github.com/honestlimit/ratelimit/tools/standin"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // site is a stack whose files of Envoy the test writes. In them, $A, $B and $C are free addresses, and $ADMIN, $BACKEND
@@ -42,19 +40,18 @@ func newSite(t *testing.T, policies string) *site {
 	if testing.Short() {
 		t.Skip("needs Envoy")
 	}
-	dir, addrs, server := t.TempDir(), must(lab.FreeAddresses(4)), httptest.NewServer(http.HandlerFunc(backend))
-	t.Cleanup(server.Close)
+	dir, addrs, server := t.TempDir(), kit.Addresses(t, 4), kit.Backend(t, http.HandlerFunc(backend))
 	s := &site{
-		stack: &stack{client: client{t: t, addr: addrs[0]}, issuer: must(standin.OpenIssuer(dir))},
+		stack: &stack{client: client{t: t, addr: addrs[0]}, issuer: kit.Issuer(t, dir)},
 		b:     client{t: t, addr: addrs[1]}, c: client{t: t, addr: addrs[2]}, dir: dir, envoyAdmin: addrs[3],
 	}
 	s.policies = s.write("policies.yaml", policies)
 	s.service = lab.NewService(t, lab.ServiceConfig{Flags: []string{"--policies", s.policies, "--budget", "10s"}})
 	at := func(addr string) string {
-		return `{"socket_address": {"address": "127.0.0.1", "port_value": ` + addr[strings.LastIndex(addr, ":")+1:] + "}}"
+		return `{"socket_address": {"address": "127.0.0.1", "port_value": ` + kit.Port(addr) + "}}"
 	}
 	s.variables = strings.NewReplacer(
-		"$ADMIN", at(s.envoyAdmin), "$BACKEND", at(server.URL), "$SERVICE", at(s.service.GRPC), "$A", at(addrs[0]),
+		"$ADMIN", at(s.envoyAdmin), "$BACKEND", at(server), "$SERVICE", at(s.service.GRPC), "$A", at(addrs[0]),
 		"$B", at(addrs[1]), "$C", at(addrs[2]), "$DIR", dir, "$TYPE", "type.googleapis.com/envoy.extensions",
 	)
 	return s
@@ -63,9 +60,7 @@ func newSite(t *testing.T, policies string) *site {
 func (s *site) write(name, text string) string {
 	s.t.Helper()
 	path := filepath.Join(s.dir, name)
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		s.t.Fatal(err)
-	}
+	kit.Write(s.t, path, text)
 	return path
 }
 
@@ -424,7 +419,7 @@ func TestInto_RemoveUninstallsWithoutPoliciesOrService(t *testing.T) {
 	s := newSite(t, file(everyRequest+daily(1)))
 	s.into("envoy.yaml", bootstrapOf("", httpListener{}))
 	s.killService()
-	remove := exec.CommandContext(t.Context(), must(lab.BuildService()), "generate", "envoy", "--remove", "--into", filepath.Join(s.dir, "envoy.yaml"))
+	remove := exec.CommandContext(t.Context(), kit.Binary(t), "generate", "envoy", "--remove", "--into", filepath.Join(s.dir, "envoy.yaml"))
 	out, err := remove.CombinedOutput()
 	if err != nil || strings.Contains(string(out), "ratelimit") {
 		t.Fatalf("%v\n%s", err, out)

@@ -3,12 +3,11 @@ package generate_test
 import (
 	"fmt"
 	"io"
-	"net/http"
 	"regexp"
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 func (c client) wantUnavailable(request string, headers ...string) {
@@ -44,7 +43,7 @@ func TestFailureModeDenyMakesThe503IfAllThatIsAskedAboutFailsClosed(t *testing.T
 		s.wantUntouched("/closed")
 		s.want("200", "/closedx")
 	}
-	stats := string(must(lab.Get(t.Context(), http.DefaultClient, "http://"+s.envoy+"/stats?filter=rbac.*denied$")))
+	stats := kit.Page(t, s.envoy, "/stats?filter=rbac.*denied$")
 	if !strings.Contains(stats, "denied: 0") || regexp.MustCompile(`denied: [1-9]`).MatchString(stats) {
 		t.Errorf("the rbac filter must have made none of these responses:\n%s", stats)
 	}

@@ -4,13 +4,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 
 	"go.yaml.in/yaml/v3"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // contour starts another Envoy, with the actions that Contour makes of `ratelimit generate contour`. Its backend tells
@@ -41,13 +41,12 @@ func (s *stack) contour(flags ...string) (c client, config string) {
 	for name, value := range settings.Policy.Headers.Set {
 		headers = append(headers, fmt.Sprintf("{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: %q, value: %q}}", name, value))
 	}
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := kit.Backend(s.t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Tenants", fmt.Sprintf("%q", r.Header["X-Tenant"]))
 	}))
-	s.t.Cleanup(server.Close)
-	addrs, port := must(lab.FreeAddresses(2)), func(addr string) string { return addr[strings.LastIndex(addr, ":")+1:] }
-	config = writeTemporary(s.t, strings.NewReplacer(
-		"$LISTENER", port(addrs[0]), "$ADMIN", port(addrs[1]), "$BACKEND", port(server.URL), "$SERVICE", port(s.service.GRPC),
+	addrs := kit.Addresses(s.t, 2)
+	config = kit.TempFile(s.t, "envoy.yaml", strings.NewReplacer(
+		"$LISTENER", kit.Port(addrs[0]), "$ADMIN", kit.Port(addrs[1]), "$BACKEND", kit.Port(server), "$SERVICE", kit.Port(s.service.GRPC),
 		"$RATE_LIMITS", "["+strings.Join(limits, ", ")+"]", "$HEADERS", "["+strings.Join(headers, ", ")+"]",
 		"$DENY", fmt.Sprint(!settings.Service.FailOpen), "$TYPE", "type.googleapis.com/envoy.extensions",
 	).Replace(policyFile("plain.yaml")))

@@ -4,15 +4,14 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"go.yaml.in/yaml/v3"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // startAlone runs the service without a proxy, for tests that start and stop their own.
@@ -21,18 +20,9 @@ func startAlone(t *testing.T, policies string) *stack {
 	if testing.Short() {
 		t.Skip("needs Envoy")
 	}
-	s := &stack{client: client{t: t}, policies: writeTemporary(t, policies)}
+	s := &stack{client: client{t: t}, policies: kit.TempFile(t, "policies.yaml", policies)}
 	s.service = lab.NewService(t, lab.ServiceConfig{Flags: []string{"--policies", s.policies, "--budget", "10s"}})
 	return s
-}
-
-func writeTemporary(t *testing.T, text string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), "file.yaml")
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return path
 }
 
 // fragment is the output of generate envoy.
@@ -53,11 +43,8 @@ func (s *stack) fragment(flags ...string) (f fragment) {
 // startProxy runs an Envoy with a fragment, and makes s its client.
 func (s *stack) startProxy(f fragment) *lab.Process {
 	s.t.Helper()
-	addrs, server := must(lab.FreeAddresses(2)), httptest.NewServer(http.HandlerFunc(backend))
-	s.t.Cleanup(server.Close)
-	at := func(addr string) string {
-		return "address: {socket_address: {address: 127.0.0.1, port_value: " + addr[strings.LastIndex(addr, ":")+1:] + "}}"
-	}
+	addrs, server := kit.Addresses(s.t, 2), kit.Backend(s.t, http.HandlerFunc(backend))
+	at := func(addr string) string { return "address: {socket_address: " + kit.SocketAddress(addr) + "}" }
 	items := func(list []any) string {
 		text := must(json.Marshal(list))
 		return string(text[1 : len(text)-1])
@@ -69,9 +56,9 @@ func (s *stack) startProxy(f fragment) *lab.Process {
     route_config: {virtual_hosts: [{name: all, domains: ["*"], routes: [{match: {prefix: /}, route: {cluster: backend}}]}]},
     http_filters: [%s, {name: router, typed_config: {%[3]shttp.router.v3.Router}}]}}]}]}],
   clusters: [%[5]s, {name: backend, load_assignment: {cluster_name: backend, endpoints: [{lb_endpoints: [{endpoint: {%s}}]}]}}]}}`,
-		at(addrs[0]), at(addrs[1]), filters, items(f.Filters), items(f.Clusters), at(server.URL))
+		at(addrs[0]), at(addrs[1]), filters, items(f.Filters), items(f.Clusters), at(server))
 	s.addr = addrs[1]
-	return lab.NewEnvoy(s.t, lab.EnvoyConfig{Config: writeTemporary(s.t, config), Admin: addrs[0]})
+	return kit.Envoy(s.t, addrs[0], config)
 }
 
 // shows checks that the status page and /state have each text now.

@@ -2,7 +2,6 @@
 package guides_test
 
 import (
-	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/tools/playground"
 )
 
@@ -33,14 +33,14 @@ func TestGuides(t *testing.T) {
 		name := filepath.Base(path)
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			page := read(t, path)
+			page := kit.Read(t, path)
 			switch try := makeTry.FindStringSubmatch(page); {
 			case try != nil:
 				checkYAML(t, page, root+try[1])
 				checkConsole(t, page, root+try[1])
 			case runElsewhere[name] == "":
 				t.Error("no test runs this page: have it use `make try POLICIES=FILE`, or add its test to runElsewhere")
-			case !strings.Contains(read(t, root+runElsewhere[name]), name):
+			case !strings.Contains(kit.Read(t, root+runElsewhere[name]), name):
 				t.Errorf("%s does not name this page", runElsewhere[name])
 			}
 		})
@@ -53,10 +53,10 @@ func checkYAML(t *testing.T, page, policies string) {
 	if len(shown) == 0 {
 		t.Fatal("the page shows no policy")
 	}
-	if diff := cmp.Diff(read(t, policies), shown[0]); diff != "" {
+	if diff := cmp.Diff(kit.Read(t, policies), shown[0]); diff != "" {
 		t.Errorf("the page does not show its policies (-file +page):\n%s", diff)
 	}
-	envoy := read(t, root+playground.EnvoyFile)
+	envoy := kit.Read(t, root+playground.EnvoyFile)
 	for _, block := range shown[1:] {
 		if !containsIndented(envoy, block) {
 			t.Errorf("%s does not have:\n%s", playground.EnvoyFile, block)
@@ -100,13 +100,4 @@ func blocks(page, language string) (all []string) {
 		all = append(all, m[1])
 	}
 	return all
-}
-
-func read(t *testing.T, path string) string {
-	t.Helper()
-	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
 }

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"net/http"
-	"net/url"
 	"os"
 	"os/exec"
 	"regexp"
@@ -17,6 +15,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/tools/playground"
 )
 
@@ -34,14 +33,8 @@ func transcript(t *testing.T, console, policies string) (text string) {
 }
 
 func startPlayground(t *testing.T, policies string) *playground.Playground {
-	envoy, err := lab.EnvoyProgram(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	service, err := lab.BuildService()
-	if err != nil {
-		t.Fatal(err)
-	}
+	envoy := kit.EnvoyBinary(t)
+	service := kit.Binary(t)
 	ctx, cancel := context.WithTimeout(t.Context(), lab.Timeout)
 	defer cancel()
 	var warnings strings.Builder
@@ -159,18 +152,6 @@ func (term *terminal) awaitWorker() {
 }
 
 // stat adds up the statistics of Envoy whose names match a regular expression.
-func (term *terminal) stat(name string) (sum int) {
-	address := "http://" + term.addresses[playground.EnvoyAdmin] + "/stats?filter=" + url.QueryEscape("^"+name+"$")
-	page, err := lab.Get(term.t.Context(), http.DefaultClient, address)
-	if err != nil {
-		term.t.Fatal(err)
-	}
-	for line := range strings.Lines(string(page)) {
-		value, err := strconv.Atoi(strings.Fields(line)[1])
-		if err != nil {
-			term.t.Fatal(err)
-		}
-		sum += value
-	}
-	return sum
+func (term *terminal) stat(name string) int {
+	return kit.Stat(term.t, term.addresses[playground.EnvoyAdmin], name)
 }

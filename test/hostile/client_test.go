@@ -19,10 +19,12 @@ import (
 	"time"
 
 	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 const shouldRateLimit = "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit"
@@ -263,9 +265,7 @@ func TestSignals_Flood(t *testing.T) {
 			policies[strings.Index(policies, "  - endpoint_id"):]))
 	}
 	file := filepath.Join(t.TempDir(), "many.yaml")
-	if err := os.WriteFile(file, []byte(many.String()), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	kit.Write(t, file, many.String())
 	v := start(t, "", "--policies", file)
 	for range 100 {
 		if err := v.Signal(syscall.SIGHUP); err != nil {

@@ -25,6 +25,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 var program = flag.String("program", "", "the ratelimit binary to attack; the default is built from this checkout")
@@ -58,10 +59,7 @@ func start(t *testing.T, shell string, flags ...string) *victim {
 	t.Helper()
 	path := *program
 	if path == "" {
-		var err error
-		if path, err = lab.BuildService(); err != nil {
-			t.Fatal(err)
-		}
+		path = kit.Binary(t)
 	}
 	cfg := lab.ServiceConfig{Program: path, Policies: policies, Flags: flags}
 	if shell != "" {

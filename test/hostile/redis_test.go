@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // badReplies are answers that no Redis gives.
@@ -69,7 +70,7 @@ func TestCluster_DescribesItselfBadly(t *testing.T) {
 // Every answer comes, but later than anybody waits for it.
 func TestRedis_AnswersLate(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := kit.Redis(t)
 	proxy := lab.NewProxy(t, server.Network(), server.Addr())
 	v := start(t, "", "--redis", "redis://"+proxy.Addr())
 	proxy.Delay(200 * time.Millisecond)

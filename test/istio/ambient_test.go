@@ -12,6 +12,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // These are in testdata/ambient.yaml.
@@ -73,7 +75,7 @@ func oneWaypoint(t *testing.T) {
 		}
 	})
 	m.throughWaypoint(t, cart)
-	check(t, m.redis.Kill())
+	kit.Check(t, m.redis.Kill())
 	t.Run("RedisDown", func(t *testing.T) {
 		cart.expectUnavailable(t)
 		cart.expect(t, unlimited, "/other")
@@ -147,7 +149,7 @@ func callService(t *testing.T, c caller) {
 		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
 			return c.dial(ctx, "tcp", address)
 		}))
-	check(t, err)
+	kit.Check(t, err)
 	defer conn.Close()
 	for range 3 {
 		if _, err := healthv1.NewHealthClient(conn).Check(t.Context(), &healthv1.HealthCheckRequest{}); err != nil {
@@ -170,14 +172,14 @@ func (p pod) expectChains(t *testing.T, want ...string) {
 			} `json:"active_state"`
 		}
 	}
-	check(t, json.Unmarshal([]byte(p.admin(t, "/config_dump?resource=dynamic_listeners")), &dump))
+	kit.Check(t, json.Unmarshal([]byte(p.admin(t, "/config_dump?resource=dynamic_listeners")), &dump))
 	var listeners, got []string
 	for _, c := range dump.Configs {
 		l := c.State.Listener
 		listeners = append(listeners, l.Name)
 		for _, text := range l.Chains {
 			var chain struct{ Name string }
-			check(t, json.Unmarshal(text, &chain))
+			kit.Check(t, json.Unmarshal(text, &chain))
 			if l.Name != "main_internal" && strings.Contains(string(text), "ratelimit.generated") {
 				t.Errorf("the listener %s of %s has generated configuration", l.Name, p.name)
 			}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
-	"io"
 	"log"
 	"net"
 	"net/http"
@@ -22,6 +21,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
@@ -60,15 +60,12 @@ func runInside(t *testing.T) {
 	if _, err := os.Stat(istiod); err != nil {
 		t.Fatalf("%v: `make istio` builds it, and runs this test", err)
 	}
-	service, err := lab.BuildService()
-	check(t, err)
-	envoy, err := lab.EnvoyProgram(t.Context())
-	check(t, err)
-	oldest := strings.TrimSpace(output(t, "env", "ENVOY=", "../../scripts/envoy.sh", "1.36.4"))
+	service, envoy := kit.Binary(t), kit.EnvoyBinary(t)
+	oldest := strings.TrimSpace(kit.Output(t, "env", "ENVOY=", "../../scripts/envoy.sh", "1.36.4"))
 	cmd := exec.CommandContext(t.Context(), "./network.sh", os.Args...)
 	cmd.Env = append(os.Environ(), serviceVariable+"="+service, envoyVariable+"="+envoy, oldestVariable+"="+oldest)
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-	check(t, cmd.Run())
+	kit.Check(t, cmd.Run())
 }
 
 // pod is a network namespace of network.sh.
@@ -93,9 +90,7 @@ func (p pod) enter(command ...string) []string {
 // admin returns a page of the admin port of the pod's Envoy.
 func (p pod) admin(t *testing.T, path string) string {
 	t.Helper()
-	page, err := lab.Get(t.Context(), http.DefaultClient, "http://"+p.ip+":15000"+path)
-	check(t, err)
-	return string(page)
+	return kit.Page(t, p.ip+":15000", path)
 }
 
 // calls returns how often the pod's Envoy has called the service, without health checks.
@@ -144,8 +139,7 @@ type mesh struct {
 
 func start(t *testing.T, s setup) *mesh {
 	t.Helper()
-	issuer, err := standin.OpenIssuer(t.TempDir())
-	check(t, err)
+	issuer := kit.Issuer(t, t.TempDir())
 	m, service := &mesh{setup: s, ca: certificate(t, nil, "", ""), issuer: issuer}, os.Getenv(serviceVariable)
 	m.policyFile, m.resourceFile = file(t, s.policies), file(t, "")
 	m.apply(t, cmp.Or(s.applied, m.generate(t)))
@@ -172,11 +166,11 @@ func start(t *testing.T, s setup) *mesh {
 	m.awaitHealthy(t, 2)
 	t.Run("Lint", func(t *testing.T) {
 		args := []string{"lint", "--strict", "--policies", m.policyFile}
-		output(t, service, append(args, file(t, m.generate(t)))...)
+		kit.Output(t, service, append(args, file(t, m.generate(t)))...)
 		for _, p := range s.enforcing {
 			args = append(args, file(t, p.admin(t, "/config_dump")))
 		}
-		output(t, service, args...)
+		kit.Output(t, service, args...)
 	})
 	return m
 }
@@ -184,7 +178,7 @@ func start(t *testing.T, s setup) *mesh {
 // generate returns the resources for the policies. The timeout is long because the machine may be busy.
 func (m *mesh) generate(t *testing.T) string {
 	t.Helper()
-	return output(t, os.Getenv(serviceVariable),
+	return kit.Output(t, os.Getenv(serviceVariable),
 		append([]string{"generate", "istio", "--timeout", "3s", "--policies", m.policyFile}, strings.Fields(m.flags)...)...)
 }
 
@@ -202,19 +196,16 @@ func (m *mesh) apply(t *testing.T, resources string) {
 	}
 	filled := strings.NewReplacer("$MODE", m.mode, "$ISSUER", standin.IssuerName, "$JWKS", string(m.issuer.KeySet),
 		"$TARGETS", targets).Replace(strings.Join(own, "---\n"))
-	check(t, os.Rename(file(t, resources+"---\n"+filled), m.resourceFile))
+	kit.Check(t, os.Rename(file(t, resources+"---\n"+filled), m.resourceFile))
 }
 
 // addPolicy adds one to the file of the replicas, and waits until they have it.
 func (m *mesh) addPolicy(t *testing.T, id, fields string) {
 	t.Helper()
 	m.policies += "  - {endpoint_id: " + id + ", " + fields + "}\n"
-	check(t, os.Rename(file(t, m.policies), m.policyFile))
+	kit.Check(t, os.Rename(file(t, m.policies), m.policyFile))
 	for _, p := range replicas {
-		lab.Eventually(t, p.name+" to reload", func() bool {
-			page, err := lab.Get(t.Context(), http.DefaultClient, "http://"+p.ip+":9090/policies")
-			return err == nil && strings.Contains(string(page), `"`+id+`"`)
-		})
+		kit.AwaitPage(t, p.ip+":9090", "/policies", `"`+id+`"`)
 	}
 }
 
@@ -222,7 +213,7 @@ func (m *mesh) startIstiod(t *testing.T) {
 	t.Helper()
 	var objects kubernetes
 	if m.hasWaypoints {
-		check(t, yaml.Unmarshal([]byte(fill(t, "testdata/ambient.yaml")), &objects))
+		kit.Check(t, yaml.Unmarshal([]byte(fill(t, "testdata/ambient.yaml")), &objects))
 	}
 	api := httptest.NewServer(objects)
 	t.Cleanup(api.Close)
@@ -254,8 +245,8 @@ contexts: [{name: c, context: {cluster: c}}]`, api.URL))
 func (m *mesh) startSidecar(t *testing.T, p pod, port string) {
 	t.Helper()
 	rule := " PREROUTING -t nat -p tcp --dport " + port + " -j REDIRECT --to-ports 15006"
-	output(t, "nsenter", p.enter(strings.Fields("iptables -A"+rule)...)...)
-	t.Cleanup(func() { output(t, "nsenter", p.enter(strings.Fields("iptables -D"+rule)...)...) })
+	kit.Output(t, "nsenter", p.enter(strings.Fields("iptables -A"+rule)...)...)
+	t.Cleanup(func() { kit.Output(t, "nsenter", p.enter(strings.Fields("iptables -D"+rule)...)...) })
 	m.startProxy(t, p, "sidecar")
 }
 
@@ -294,53 +285,22 @@ func (m *mesh) awaitHealthy(t *testing.T, n int) {
 // run starts a process that ends with the test, and waits until it is ready.
 func run(t *testing.T, ready func(context.Context) error, c lab.Command) *lab.Process {
 	t.Helper()
-	p, err := lab.Start(c)
-	check(t, err)
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Logf("the log of %s ends with:\n%s", p.Name(), p.Tail())
-		}
-		check(t, p.Kill())
-	})
-	ctx, cancel := context.WithTimeout(t.Context(), lab.Timeout)
-	defer cancel()
-	check(t, p.AwaitReady(ctx, ready))
+	p := kit.Start(t, c)
+	t.Cleanup(func() { kit.Check(t, p.Kill()) }) // This is faster than a graceful shutdown.
+	kit.AwaitReady(t, p, ready)
 	return p
-}
-
-func output(t *testing.T, name string, args ...string) string {
-	t.Helper()
-	var stderr strings.Builder
-	cmd := exec.Command(name, args...)
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		t.Fatalf("%s: %v\n%s%s", cmd, err, out, &stderr)
-	}
-	return string(out)
 }
 
 // file writes a YAML file into a directory of its own, and returns its path.
 func file(t *testing.T, text string) string {
 	t.Helper()
-	path := filepath.Join(t.TempDir(), "file.yaml")
-	check(t, os.WriteFile(path, []byte(text), 0o600))
-	return path
+	return kit.TempFile(t, "file.yaml", text)
 }
 
 // fill returns the text of a file with replacements.
 func fill(t *testing.T, path string, oldnew ...string) string {
 	t.Helper()
-	text, err := os.ReadFile(path)
-	check(t, err)
-	return strings.NewReplacer(oldnew...).Replace(string(text))
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
+	return strings.NewReplacer(oldnew...).Replace(kit.Read(t, path))
 }
 
 // caller sends requests to a pod. With a certificate it connects as the sidecar of another pod would, or as its ztunnel.
@@ -366,32 +326,16 @@ func (c caller) dial(ctx context.Context, network, address string) (net.Conn, er
 	return (&tls.Dialer{NetDialer: dialer, Config: config}).DialContext(ctx, network, address)
 }
 
-// open sends a request with headers like "name: value". The path may follow a method, as in "POST /login".
-func (c caller) open(t *testing.T, path string, headers ...string) *http.Response {
-	t.Helper()
-	transport, method := &http.Transport{DialContext: c.dial, DisableKeepAlives: true}, http.MethodGet
-	if before, after, found := strings.Cut(path, " "); found {
-		method, path = before, after
-	}
-	req, err := http.NewRequestWithContext(t.Context(), method, "http://"+c.to.ip+":8080"+path, nil)
-	check(t, err)
-	for _, h := range headers {
-		name, value, _ := strings.Cut(h, ": ")
-		req.Header.Set(name, value)
-	}
-	resp, err := (&http.Client{Transport: transport, Timeout: 10 * time.Second}).Do(req)
-	check(t, err)
-	return resp
+func (c caller) client() kit.Client {
+	transport := &http.Transport{DialContext: c.dial, DisableKeepAlives: true}
+	return kit.Client{URL: "http://" + c.to.ip + ":8080", HTTP: &http.Client{Transport: transport, Timeout: 10 * time.Second}}
 }
 
-// get is open that reads the whole response.
+// get sends a request, written as for kit.Client.
 func (c caller) get(t *testing.T, path string, headers ...string) (status int, header http.Header, body string) {
 	t.Helper()
-	resp := c.open(t, path, headers...)
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	check(t, err)
-	return resp.StatusCode, resp.Header, string(text)
+	reply := c.client().Send(t, path, headers...)
+	return reply.Status, reply.Header, reply.Body
 }
 
 // expect sends one request for each status in want, which is like "200 429".

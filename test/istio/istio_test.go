@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
@@ -147,7 +148,7 @@ func loginAndExports(t *testing.T) {
 		t.Run("Login/"+c.to.name, func(t *testing.T) { login(t, c) })
 	}
 	for _, service := range m.services {
-		check(t, service.Kill())
+		kit.Check(t, service.Kill())
 	}
 	t.Run("ServiceDown", func(t *testing.T) {
 		for _, c := range callers {
@@ -195,7 +196,7 @@ func guide(t *testing.T) {
 
 // The resources of today replace those that c859401 has generated, and keep their buckets.
 func upgrade(t *testing.T) {
-	released := output(t, "git", "show", "c859401:deploy/istio/ratelimit.yaml")
+	released := kit.Output(t, "git", "show", "c859401:deploy/istio/ratelimit.yaml")
 	m := start(t, setup{
 		policies: fill(t, "../../deploy/istio/policies.yaml", "rate: 10/s", "rate: 1/h"), mode: "PERMISSIVE",
 		applied: strings.ReplaceAll(released, "timeout: 0.05s", "timeout: 3s"), enforcing: []pod{gateway},
@@ -230,7 +231,7 @@ func (m *mesh) withRoles(t *testing.T, roles ...string) string {
 func (m *mesh) withClaim(t *testing.T, name string, value any) string {
 	t.Helper()
 	token, err := m.issuer.Sign(map[string]any{"iss": standin.IssuerName, "sub": "user", name: value})
-	check(t, err)
+	kit.Check(t, err)
 	return "authorization: Bearer " + token
 }
 
@@ -277,7 +278,7 @@ func (m *mesh) verifiedHeader(t *testing.T, c caller) {
 func callAtEnd(t *testing.T, c caller) {
 	t.Helper()
 	tenant := "x-tenant: " + c.to.name
-	held := c.open(t, "/running?hold", tenant)
+	held := c.client().Open(t, "/running?hold", tenant)
 	c.expect(t, "429", "/running", tenant)
 	held.Body.Close()
 	for range 3 {
@@ -361,7 +362,7 @@ func (m *mesh) edit(t *testing.T, path string, callers ...caller) {
 // outages kills one replica and then the other. Both stay in DNS, and their sidecars keep running.
 func (m *mesh) outages(t *testing.T, callers ...caller) {
 	t.Helper()
-	check(t, m.services[0].Kill())
+	kit.Check(t, m.services[0].Kill())
 	t.Run("OneReplicaDown", func(t *testing.T) {
 		m.awaitHealthy(t, 1)
 		for _, c := range callers {
@@ -370,7 +371,7 @@ func (m *mesh) outages(t *testing.T, callers ...caller) {
 			}
 		}
 	})
-	check(t, m.services[1].Kill())
+	kit.Check(t, m.services[1].Kill())
 	t.Run("ServiceDown", func(t *testing.T) {
 		for _, c := range callers {
 			c.expectUnavailable(t)

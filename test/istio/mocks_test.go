@@ -25,6 +25,8 @@ import (
 	secretv3 "github.com/envoyproxy/go-control-plane/envoy/service/secret/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // kubernetes is an API server whose objects never change. They are listed by resource, such as "pods". istiod needs
@@ -52,7 +54,7 @@ func (k kubernetes) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func certificate(t *testing.T, ca *tls.Certificate, namespace, account string) *tls.Certificate {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	check(t, err)
+	kit.Check(t, err)
 	c := &x509.Certificate{NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour)}
 	if ca == nil {
 		c.Subject, c.IsCA, c.BasicConstraintsValid = pkix.Name{CommonName: "mesh"}, true, true
@@ -61,9 +63,9 @@ func certificate(t *testing.T, ca *tls.Certificate, namespace, account string) *
 		c.URIs = []*url.URL{{Scheme: "spiffe", Host: "cluster.local", Path: "/ns/" + namespace + "/sa/" + account}}
 	}
 	der, err := x509.CreateCertificate(rand.Reader, c, ca.Leaf, key.Public(), ca.PrivateKey)
-	check(t, err)
+	kit.Check(t, err)
 	leaf, err := x509.ParseCertificate(der)
-	check(t, err)
+	kit.Check(t, err)
 	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: leaf}
 }
 
@@ -82,7 +84,7 @@ func startAgent(t *testing.T, ca *tls.Certificate, p pod) {
 	}
 	own := certificate(t, ca, p.namespace, p.account)
 	key, err := x509.MarshalPKCS8PrivateKey(own.PrivateKey)
-	check(t, err)
+	kit.Check(t, err)
 	server := grpc.NewServer()
 	secretv3.RegisterSecretDiscoveryServiceServer(server, &agent{secrets: map[string]*tlsv3.Secret{
 		"default": {Name: "default", Type: &tlsv3.Secret_TlsCertificate{TlsCertificate: &tlsv3.TlsCertificate{
@@ -93,7 +95,7 @@ func startAgent(t *testing.T, ca *tls.Certificate, p pod) {
 		}},
 	}})
 	listener, err := net.Listen("unix", "/run/"+p.name+".sds")
-	check(t, err)
+	kit.Check(t, err)
 	done := make(chan struct{})
 	go func() { defer close(done); _ = server.Serve(listener) }() // A failure shows as a proxy that is not ready.
 	t.Cleanup(func() {

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // These are stand-ins for the two ends of an HBONE tunnel, which is an HTTP/2 CONNECT over mTLS.
@@ -54,7 +55,7 @@ func (m *mesh) startZtunnel(t *testing.T, p pod) {
 	t.Helper()
 	own := certificate(t, m.ca, p.namespace, p.account)
 	key, err := x509.MarshalPKCS8PrivateKey(own.PrivateKey)
-	check(t, err)
+	kit.Check(t, err)
 	secret := file(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: own.Leaf.Raw}))+
 		string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
 	run(t, lab.Listens(p.ip+":"+hbonePort), lab.Command{

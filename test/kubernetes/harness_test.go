@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 func TestMain(m *testing.M) {
@@ -65,11 +65,8 @@ func (s *site) await(t *testing.T, script string) {
 // documented returns the block of commands in a page that has this text.
 func documented(t *testing.T, page, text string) string {
 	t.Helper()
-	content, err := os.ReadFile(page)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, part := range strings.Split(string(content), "```sh\n")[1:] {
+	content := kit.Read(t, page)
+	for _, part := range strings.Split(content, "```sh\n")[1:] {
 		if block, _, _ := strings.Cut(part, "\n```"); strings.Contains(block, text) {
 			return block
 		}
@@ -82,27 +79,18 @@ var client = &http.Client{Timeout: 10 * time.Second}
 
 // get returns the status of a request, 0 if there is no answer. With the chart, only one of a tenant fails closed.
 func (s *site) get(tenant string) int {
-	request, err := http.NewRequest(http.MethodGet, "http://"+s.envoy+":10000/", nil)
-	if err != nil {
-		return 0
-	}
+	var headers []string
 	if tenant != "" {
-		request.Header.Set("x-tenant", tenant)
+		headers = append(headers, "x-tenant: "+tenant)
 	}
-	response, err := client.Do(request)
-	if err != nil {
-		return 0
-	}
-	defer response.Body.Close()
-	return response.StatusCode
+	reply, _ := kit.Client{URL: "http://" + s.envoy + ":10000", HTTP: client}.Try(context.Background(), "/", headers...)
+	return reply.Status
 }
 
 // awaitStatus waits until so many requests in a row get a status that they have been at all replicas.
 func (s *site) awaitStatus(t *testing.T, tenant func() string, want int) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-	defer cancel()
-	err := lab.Await(ctx, fmt.Sprint("status ", want), func(context.Context) error {
+	kit.Await(t, 3*time.Minute, fmt.Sprint("status ", want), func(context.Context) error {
 		for range 8 {
 			if got := s.get(tenant()); got != want {
 				time.Sleep(interval)
@@ -111,9 +99,6 @@ func (s *site) awaitStatus(t *testing.T, tenant func() string, want int) {
 		}
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 func named(tenant string) func() string { return func() string { return tenant } }

@@ -3,9 +3,7 @@ package quotas_test
 import (
 	"fmt"
 	"math/rand/v2"
-	"regexp"
 	"slices"
-	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -19,13 +17,14 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/quota"
 	"github.com/honestlimit/ratelimit/internal/tools/load"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // These benchmarks play one scene each, and report the figures of docs/internals/benchmarks.md.
 
 func BenchmarkLatency(b *testing.B) {
 	policies, filter := example(b, theLimit, "token_bucket: {rate: 1000000/s}")
-	service := serve(b, policies, lab.NewServer(b, lab.Config{})).GRPC
+	service := serve(b, policies, kit.Redis(b)).GRPC
 	const asks = `- {name: ask, typed_config: {"@type": type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit, domain: mesh,
     timeout: 1s, failure_mode_deny: true, rate_limit_service: {transport_api_version: V3, grpc_service: {envoy_grpc: {cluster_name: ratelimit}}},
     rate_limits: [{actions: [{generic_key: {descriptor_key: endpoint_id, descriptor_value: search}}, {request_headers: {header_name: x-tenant, descriptor_key: tenant}}]}]}}`
@@ -45,7 +44,7 @@ func BenchmarkLatency(b *testing.B) {
 // threeEnvoys returns Envoys that know the tenant acme, and whose reports are spread over the interval.
 func threeEnvoys(b *testing.B, edits ...string) (envoys []envoy, service *lab.Service, redis *lab.Server) {
 	policies, filter := example(b, edits...)
-	redis = lab.NewServer(b, lab.Config{})
+	redis = kit.Redis(b)
 	service = serve(b, policies, redis)
 	for tick := time.Tick(quota.Interval / 3); len(envoys) < 3; <-tick {
 		envoys = append(envoys, startEnvoy(b, filter, service.GRPC))
@@ -109,7 +108,7 @@ func BenchmarkManyEnvoys(b *testing.B) {
 	for _, kind := range [][2]string{{"shares", "$0"}, {"leases", "fixed_window: {limit: 10000000, window: 1d}"}} {
 		b.Run(kind[0], func(b *testing.B) {
 			policies, _ := example(b, theLimit, kind[1])
-			service, running := serve(b, policies, lab.NewServer(b, lab.Config{})), 0
+			service, running := serve(b, policies, kit.Redis(b)), 0
 			var clients sync.WaitGroup
 			b.Cleanup(clients.Wait)
 			for _, envoys := range []int{200, 300} {
@@ -119,12 +118,12 @@ func BenchmarkManyEnvoys(b *testing.B) {
 				}
 				time.Sleep(2 * quota.Interval)
 				_, before, _ := load.ProcessTime(service.PID())
-				reported := metric(b, service, `ratelimit_quota_requests_total\S+admitted"}`)
+				reported := kit.Metrics(b, service.Admin).Sum("ratelimit_quota_requests_total", `result="admitted"`)
 				time.Sleep(3 * quota.Interval)
 				_, after, _ := load.ProcessTime(service.PID())
-				reported = metric(b, service, `ratelimit_quota_requests_total\S+admitted"}`) - reported
+				reported = kit.Metrics(b, service.Admin).Sum("ratelimit_quota_requests_total", `result="admitted"`) - reported
 				b.ReportMetric(float64(after-before)/float64(3*quota.Interval), fmt.Sprint("cores/", envoys))
-				b.ReportMetric(metric(b, service, "process_resident_memory_bytes")/1e6, fmt.Sprint("MB/", envoys))
+				b.ReportMetric(kit.Metrics(b, service.Admin).Sum("process_resident_memory_bytes")/1e6, fmt.Sprint("MB/", envoys))
 				b.ReportMetric(100*reported/float64(envoys*1000*3*4), fmt.Sprint("%read/", envoys))
 			}
 		})
@@ -135,7 +134,7 @@ func BenchmarkManyEnvoys(b *testing.B) {
 func BenchmarkMostStreams(b *testing.B) {
 	policies, _ := example(b)
 	service := lab.NewService(b, lab.ServiceConfig{
-		Policies: policies, Flags: []string{"--redis", lab.NewServer(b, lab.Config{}).URL()},
+		Policies: policies, Flags: []string{"--redis", kit.Redis(b).URL()},
 		Env: []string{"GOMEMLIMIT=230MiB"}, // The service sets this under the chart's limit of 256 MiB.
 	})
 	var clients sync.WaitGroup
@@ -147,17 +146,9 @@ func BenchmarkMostStreams(b *testing.B) {
 			<-tick
 		}
 		time.Sleep(4 * quota.Interval)
-		b.ReportMetric(metric(b, service, "process_resident_memory_bytes")/(1<<20), fmt.Sprint("MiB/", envoys))
+		b.ReportMetric(kit.Metrics(b, service.Admin).Sum("process_resident_memory_bytes")/(1<<20), fmt.Sprint("MiB/", envoys))
 	}
 	b.ReportMetric(float64(stats(b, service).Envoys), "streams")
-}
-
-func metric(b *testing.B, s *lab.Service, form string) (sum float64) {
-	for _, line := range regexp.MustCompile(`(?m)^`+form+` (\S+)`).FindAllStringSubmatch(page(b, s, "/metrics"), -1) {
-		value, _ := strconv.ParseFloat(line[1], 64)
-		sum += value
-	}
-	return sum
 }
 
 // pretend reports four requests for each bucket on average, until the benchmark ends.

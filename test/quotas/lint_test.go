@@ -16,6 +16,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/tools/lint"
 	"github.com/honestlimit/ratelimit/pkg/policy"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // Parts of the example.
@@ -91,13 +92,13 @@ func TestLint_FindsWhatEnvoyDoes(t *testing.T) {
 			default:
 				e = startEnvoy(t, filter, lab.NewService(t, lab.ServiceConfig{Policies: policies}).GRPC)
 			}
-			if found := findings(t, write(t, policies), e.config); found != "["+v.check+"]" {
+			if found := findings(t, kit.TempFile(t, "policies.yaml", policies), e.config); found != "["+v.check+"]" {
 				t.Errorf("lint finds %s, want [%s]", found, v.check)
 			}
 			e.await(t, v.status, 200)
 		})
 	}
-	for _, row := range regexp.MustCompile("`(quota-[a-z]+)` \\|").FindAllStringSubmatch(read(t, "../../docs/lint.md"), -1) {
+	for _, row := range regexp.MustCompile("`(quota-[a-z]+)` \\|").FindAllStringSubmatch(kit.Read(t, "../../docs/lint.md"), -1) {
 		if !tried[row[1]] {
 			t.Errorf("no variant proves %s", row[1])
 		}

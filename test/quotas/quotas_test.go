@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // refusesAtFirst keeps requests from passing before the first answer, so that counts are exact on any machine.
@@ -15,7 +16,7 @@ var refusesAtFirst = []string{`( +)reporting_interval: 5s`, "$0\n${1}no_assignme
 func TestLeases_ShareOneBucketInRedis(t *testing.T) {
 	t.Parallel()
 	policies, filter := example(t, append(refusesAtFirst, theLimit, "sliding_window: {limit: 60, window: 1d}", "fail_open", "fail_closed")...)
-	redis := lab.NewServer(t, lab.Config{})
+	redis := kit.Redis(t)
 	replicas := []*lab.Service{serve(t, policies, redis), serve(t, policies, redis)}
 	one, two := startEnvoy(t, filter, replicas[0].GRPC), startEnvoy(t, filter, replicas[1].GRPC)
 	one.send("not \xff UTF-8", 1) // It is in every report from now on.
@@ -31,16 +32,13 @@ func TestLeases_ShareOneBucketInRedis(t *testing.T) {
 	if admitted != 60 {
 		t.Errorf("%d requests were admitted, want 60", admitted)
 	}
-	program, err := lab.BuildService()
-	if err != nil {
-		t.Fatal(err)
-	}
-	out, err := exec.CommandContext(t.Context(), program, "bucket", "--policies", write(t, policies), "--redis", redis.URL(),
+	program := kit.Binary(t)
+	out, err := exec.CommandContext(t.Context(), program, "bucket", "--policies", kit.TempFile(t, "policies.yaml", policies), "--redis", redis.URL(),
 		"--domain", "mesh", "endpoint_id=search", "tenant=globex").CombinedOutput()
 	if !strings.Contains(string(out), " 0 of 60 ") {
 		t.Errorf("ratelimit bucket: %v\n%s", err, out)
 	}
-	seen := page(t, replicas[0], "/") + page(t, replicas[0], "/metrics") + page(t, replicas[0], "/state") + replicas[0].Log()
+	seen := kit.Page(t, replicas[0].Admin, "/") + kit.Page(t, replicas[0].Admin, "/metrics") + kit.Page(t, replicas[0].Admin, "/state") + replicas[0].Log()
 	for text, want := range map[string]bool{
 		"Rate Limit Quota Service (RLQS)": true, "RLQS assignment failed": true, "globex": false,
 		`ratelimit_quota_requests_total{domain="mesh",endpoint_id="search",reason="ALLOWED",result="admitted"}`: true,
@@ -55,7 +53,7 @@ func TestShares_AreDividedAmongReplicasAndOutliveThem(t *testing.T) {
 	t.Parallel()
 	const rate = 10
 	policies, filter := example(t, append(refusesAtFirst, theLimit, "token_bucket: {rate: 10/s}")...)
-	redis := lab.NewServer(t, lab.Config{})
+	redis := kit.Redis(t)
 	replicas := []*lab.Service{serve(t, policies, redis), serve(t, policies, redis)}
 	busy, idle := startEnvoy(t, filter, replicas[0].GRPC), startEnvoy(t, filter, replicas[1].GRPC)
 	idle.send("globex", 1)

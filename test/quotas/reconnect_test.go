@@ -5,13 +5,14 @@ import (
 	"testing"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // The simulation assumes that Envoy sends its address, and the same one on each stream.
 func TestLeases_AreDepositedUnderTheAddressOfTheirEnvoy(t *testing.T) {
 	t.Parallel()
 	policies, filter := example(t, theLimit, "sliding_window: {limit: 60, window: 1d}", "fail_open", "fail_closed")
-	redis := lab.NewServer(t, lab.Config{})
+	redis := kit.Redis(t)
 	service, admin := serve(t, policies, redis), redis.Client()
 	balancer := lab.NewProxy(t, "tcp", service.GRPC)
 	startEnvoy(t, filter, balancer.Addr()).send("globex", 1)

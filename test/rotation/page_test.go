@@ -4,12 +4,11 @@ import (
 	"context"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // page is docs/operate/rotation.md: the commands of each section, by its title. Those before the first section come first, and
@@ -23,16 +22,9 @@ type section struct{ title, commands string }
 
 func readPage(t *testing.T) page {
 	t.Helper()
-	root, err := lab.Root()
-	if err != nil {
-		t.Fatal(err)
-	}
-	content, err := os.ReadFile(filepath.Join(root, "docs", "operate", "rotation.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	content := kit.Read(t, "../../docs/operate/rotation.md")
 	var p page
-	for _, text := range strings.Split(string(content), "\n## ")[1:] {
+	for _, text := range strings.Split(content, "\n## ")[1:] {
 		title, rest, _ := strings.Cut(text, "\n")
 		blocks := commands(rest)
 		switch {

@@ -3,7 +3,6 @@ package rotation_test
 import (
 	"context"
 	"errors"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // wait bounds whatever is awaited here; a healthy machine needs a few seconds at most.
@@ -21,7 +21,7 @@ const wait = time.Minute
 func TestRotation_WorksAsDocumented(t *testing.T) {
 	steps := readPage(t)
 	old := lab.NewSecrets()
-	set := startSet(t, old)
+	set := lab.NewSentinel(t, lab.Config{Secrets: old})
 	passwords := passwordFiles(t, old)
 	machines := map[string]string{
 		"NODES": addresses(set.Data()), "SENTINELS": addresses(set.Sentinels()), "MASTER": lab.MasterName,
@@ -45,29 +45,11 @@ func TestRotation_WorksAsDocumented(t *testing.T) {
 	s.survivesAFailover(t, set)
 }
 
-func startSet(t *testing.T, secrets *lab.Secrets) *lab.Sentinel {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), wait)
-	defer cancel()
-	set, err := lab.StartSentinel(ctx, lab.Config{Dir: t.TempDir(), Secrets: secrets})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := set.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	return set
-}
-
 func passwordFiles(t *testing.T, secrets *lab.Secrets) string {
 	t.Helper()
 	dir := t.TempDir()
 	for name, password := range map[string]string{"redis": secrets.Service, "sentinel": secrets.SentinelService} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(password+"\n"), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		kit.Write(t, filepath.Join(dir, name), password+"\n")
 	}
 	return dir
 }
@@ -151,7 +133,7 @@ func (s *service) survivesAFailover(t *testing.T, set *lab.Sentinel) {
 	if err := master.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "another master", func(ctx context.Context) error {
+	kit.Await(t, wait, "another master", func(ctx context.Context) error {
 		now, err := set.Master(ctx)
 		if err == nil && now == master {
 			return errors.New("still the one that is dead")
@@ -169,15 +151,6 @@ func (s *service) survivesAFailover(t *testing.T, set *lab.Sentinel) {
 	if err := master.Restart(ctx); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the old master to be a replica", set.Healthy)
+	kit.Await(t, wait, "the old master to be a replica", set.Healthy)
 	s.onlyAllowed(t, "after the failover")
-}
-
-func await(t *testing.T, what string, check func(context.Context) error) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), wait)
-	defer cancel()
-	if err := lab.Await(ctx, what, check); err != nil {
-		t.Fatal(err)
-	}
 }

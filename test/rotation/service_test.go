@@ -11,6 +11,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/tools/load"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // policies never deny, so that whatever is not an OK is a failure; and the endpoint fails open, so that not even one of
@@ -87,7 +88,7 @@ func (s *service) awaitAllowed(t *testing.T) {
 	s.mu.Lock()
 	s.streak = 0
 	s.mu.Unlock()
-	await(t, "Redis to decide", func(context.Context) error {
+	kit.Await(t, wait, "Redis to decide", func(context.Context) error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if s.streak < 50 {

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 var (
@@ -20,10 +20,7 @@ var (
 // The new version knows every command, flag and variable of the old one, also those that its help does not show.
 func TestCommandLine_IsUnderstood(t *testing.T) {
 	t.Parallel()
-	program, err := lab.BuildService()
-	if err != nil {
-		t.Fatal(err)
-	}
+	program := kit.Binary(t)
 	for _, r := range releases {
 		commands := listedCommand.FindAllStringSubmatch(run(r.program, nil, "--help"), -1)
 		if len(commands) < 5 {
@@ -41,7 +38,7 @@ func TestCommandLine_IsUnderstood(t *testing.T) {
 			}
 		}
 		for _, s := range setting.FindAllStringSubmatch(r.read(t, flagsPage), -1) {
-			if strings.Contains(read(t, flagsPage), "`"+s[2]+"`") {
+			if strings.Contains(kit.Read(t, "../../"+flagsPage), "`"+s[2]+"`") {
 				continue
 			}
 			// A variable that is in use is an error if it makes no sense. Without policies, the service does not start.

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // Rules for the descriptors path=... tenant=... The value "path" equals its key, as in the rules of Envoy Gateway.
@@ -24,11 +25,8 @@ type dropIn string
 // startDropIn runs a version in drop-in mode on a Cluster of three masters.
 func startDropIn(t *testing.T, program string, set *lab.Cluster, rules string) dropIn {
 	t.Helper()
-	addrs, err := lab.FreeAddresses(3)
-	if err != nil {
-		t.Fatal(err)
-	}
-	file := write(t, "config/shop.yaml", "{domain: shop, descriptors: ["+rules+"]}")
+	addrs := kit.Addresses(t, 3)
+	file := kit.TempFile(t, "config/shop.yaml", "{domain: shop, descriptors: ["+rules+"]}")
 	env := []string{
 		"RUNTIME_ROOT=" + filepath.Dir(filepath.Dir(file)), "USE_STATSD=false",
 		"REDIS_TYPE=cluster", "REDIS_URL=" + strings.TrimPrefix(set.URL(), "cluster://"),
@@ -38,15 +36,7 @@ func startDropIn(t *testing.T, program string, set *lab.Cluster, rules string) d
 		host, port, _ := net.SplitHostPort(addrs[i])
 		env = append(env, prefix+"HOST="+host, prefix+"PORT="+port)
 	}
-	p, err := lab.Start(lab.Command{Path: program, Env: env, Drop: "RATELIMIT_"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := p.Stop(); err != nil {
-			t.Error(err)
-		}
-	})
+	p := kit.Start(t, lab.Command{Path: program, Env: env, Drop: "RATELIMIT_"})
 	awaitConnections(t, 3, &lab.Service{Process: p, Admin: addrs[2]})
 	return dropIn(addrs[0])
 }
@@ -69,10 +59,7 @@ func TestDropIn_SharesCountersWithReleases(t *testing.T) {
 		refund  = `"hitsAddend": 10, "isNegativeHits": true`
 		monthly = `"hitsAddend": 10, "limit": {"requestsPerUnit": 500, "unit": "MONTH"}`
 	)
-	program, err := lab.BuildService()
-	if err != nil {
-		t.Fatal(err)
-	}
+	program := kit.Binary(t)
 	set := lab.NewCluster(t, lab.Config{Replicas: lab.None, NodeTimeout: lab.Timeout})
 	latest, latestEdited := startDropIn(t, program, set, rules), startDropIn(t, program, set, editedRules)
 	for _, r := range since("a62d1ed") {

@@ -2,10 +2,7 @@ package upgrade_test
 
 import (
 	"context"
-	"io"
 	"net/http"
-	"net/http/httptest"
-	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -15,6 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
@@ -22,14 +20,11 @@ import (
 // stay as they are.
 func TestEnvoy_GivesTheSameAnswers(t *testing.T) {
 	t.Parallel()
-	program, err := lab.BuildService()
-	if err != nil {
-		t.Fatal(err)
-	}
+	program := kit.Binary(t)
 	for _, r := range releases {
 		t.Run(r.name, func(t *testing.T) {
 			t.Parallel()
-			m, server := newMesh(t, r), lab.NewServer(t, lab.Config{})
+			m, server := newMesh(t, r), kit.Redis(t)
 			before, now := m.answers(t, r.program, server.URL()+"/0"), m.answers(t, program, server.URL()+"/1")
 			if diff := cmp.Diff(before, now); diff != "" {
 				t.Errorf("the answers are others than before (-%s +now):\n%s", r.name, diff)
@@ -48,21 +43,15 @@ type mesh struct {
 func newMesh(t *testing.T, r release) *mesh {
 	t.Helper()
 	dir := t.TempDir()
-	issuer, err := standin.OpenIssuer(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	addrs, err := lab.FreeAddresses(3)
-	if err != nil {
-		t.Fatal(err)
-	}
+	issuer := kit.Issuer(t, dir)
+	addrs := kit.Addresses(t, 3)
 	text := r.read(t, "envoy/envoy.yaml")
 	for _, edit := range [][2]string{
-		{socketAddress("0.0.0.0:10000"), socketAddress(addrs[0])},
-		{socketAddress("127.0.0.1:9901"), socketAddress(addrs[1])},
-		{socketAddress("ratelimit:8081"), socketAddress(addrs[2])},
-		{socketAddress("pdftalk:8080"), socketAddress(backend(t, standin.PDFTalk))},
-		{socketAddress("resumint:8080"), socketAddress(backend(t, standin.Resumint))},
+		{"{address: 0.0.0.0, port_value: 10000}", kit.SocketAddress(addrs[0])},
+		{"{address: 127.0.0.1, port_value: 9901}", kit.SocketAddress(addrs[1])},
+		{"{address: ratelimit, port_value: 8081}", kit.SocketAddress(addrs[2])},
+		{"{address: pdftalk, port_value: 8080}", kit.SocketAddress(kit.Backend(t, standin.NewBackend(standin.PDFTalk)))},
+		{"{address: resumint, port_value: 8080}", kit.SocketAddress(kit.Backend(t, standin.NewBackend(standin.Resumint)))},
 		{"/etc/envoy/keys/jwks.json", filepath.Join(dir, standin.KeySetFile)},
 		{"0.050s", "0.400s"}, // as with the budget
 	} {
@@ -71,25 +60,8 @@ func newMesh(t *testing.T, r release) *mesh {
 		}
 		text = strings.Replace(text, edit[0], edit[1], 1)
 	}
-	config := filepath.Join(dir, "envoy.yaml")
-	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	lab.NewEnvoy(t, lab.EnvoyConfig{Config: config, Admin: addrs[1]})
+	kit.Envoy(t, addrs[1], text)
 	return &mesh{release: r, edge: "http://" + addrs[0], grpc: addrs[2], issuer: issuer}
-}
-
-// socketAddress is how envoy.yaml writes host:port.
-func socketAddress(addr string) string {
-	host, port, _ := strings.Cut(addr, ":")
-	return "{address: " + host + ", port_value: " + port + "}"
-}
-
-func backend(t *testing.T, name string) string {
-	t.Helper()
-	server := httptest.NewServer(standin.NewBackend(name))
-	t.Cleanup(server.Close)
-	return server.Listener.Addr().String()
 }
 
 // answer is what a client gets. Of headers that say when, only their presence counts.
@@ -133,31 +105,17 @@ func (m *mesh) answers(t *testing.T, program, redis string) []answer {
 // ask sends a request with the token of the customer, if there is one.
 func (m *mesh) ask(t *testing.T, path, customer string, pages int) answer {
 	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, m.edge+path, http.NoBody)
-	if err != nil {
-		t.Fatal(err)
-	}
-	req.Header.Set("x-pages", strconv.Itoa(pages))
+	headers := []string{"x-pages: " + strconv.Itoa(pages)}
 	if customer != "" {
 		token, err := m.issuer.Token(customer, time.Hour)
-		if err != nil {
-			t.Fatal(err)
-		}
-		req.Header.Set("authorization", "Bearer "+token)
+		kit.Check(t, err)
+		headers = append(headers, "authorization: Bearer "+token)
 	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	resp := kit.Client{URL: m.edge}.Send(t, "POST "+path, headers...)
 	for _, name := range []string{"date", "retry-after", "x-ratelimit-reset", "x-envoy-upstream-service-time"} {
 		if resp.Header.Get(name) != "" {
 			resp.Header.Set(name, "some time")
 		}
 	}
-	return answer{resp.StatusCode, string(body), resp.Header}
+	return answer{resp.Status, resp.Body, resp.Header}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // format4 is the first release that labels the states of a bucket. It also has concurrency limits, overrides, the HTTP API,
@@ -23,24 +24,18 @@ type api string
 // startAPI runs a version with policies of the domain shop. Without a program, it is that of this checkout.
 func startAPI(t *testing.T, program, url, policies string) api {
 	t.Helper()
-	addrs, err := lab.FreeAddresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	addr := kit.Address(t)
 	awaitConnections(t, 1, lab.NewService(t, lab.ServiceConfig{
 		Program: program, Policies: "domain: shop\n" + policies,
-		Flags: []string{"--redis", url, "--redis-connections", "1", "--budget", "10s", "--no-bucket-cache", "--http", addrs[0]},
+		Flags: []string{"--redis", url, "--redis-connections", "1", "--budget", "10s", "--no-bucket-cache", "--http", addr},
 	}))
-	return api(addrs[0])
+	return api(addr)
 }
 
 // awaitConnections waits until a replica has so many connections to Redis.
 func awaitConnections(t *testing.T, n int, s *lab.Service) {
 	t.Helper()
-	lab.Eventually(t, "the connections to Redis", func() bool {
-		metrics, _ := lab.Get(t.Context(), http.DefaultClient, "http://"+s.Admin+"/metrics") // It may not listen yet.
-		return strings.Contains(string(metrics), fmt.Sprintf("\nratelimit_store_connections_ready %d\n", n))
-	})
+	kit.AwaitPage(t, s.Admin, "/metrics", fmt.Sprintf("\nratelimit_store_connections_ready %d\n", n))
 }
 
 // post sends JSON, and decodes the answer if there is one. It is no error if the request is denied.
@@ -108,7 +103,7 @@ func TestFormat4_LabelsAreReadInBothDirections(t *testing.T) {
 		requests = "{name: requests, sliding_window: {limit: 50, window: 1d}, counts: requests}"
 	)
 	burst := func(n int) string { return fmt.Sprintf("{name: burst, token_bucket: {rate: 1/day, burst: %d}}", n) }
-	url := lab.NewServer(t, lab.Config{}).URL()
+	url := kit.Redis(t).URL()
 	latest := startAPI(t, "", url, fmt.Sprintf(policy, requests, calendar, sliding, burst(150)))
 	for _, r := range since(format4) {
 		old := startAPI(t, r.program, url, fmt.Sprintf(policy, burst(100), sliding, calendar, requests))
@@ -134,7 +129,7 @@ func TestSlots_AreReleasedByEitherVersion(t *testing.T) {
 	t.Parallel()
 	const policies = `policies:
   - {endpoint_id: api, descriptor: [{key: tenant}], running: {limit: 1, for_at_most: 10min}, fail_mode: fail_closed}`
-	url := lab.NewServer(t, lab.Config{}).URL()
+	url := kit.Redis(t).URL()
 	latest := startAPI(t, "", url, policies)
 	for _, r := range since(format4) {
 		old, body := startAPI(t, r.program, url, policies), apiBody(r.name, "", 1)
@@ -160,7 +155,7 @@ overrides:
   - {when: {tenant: [friend]}, always: admit}
   - {when: {tenant: [abuser]}, always: deny}`
 	for _, r := range since(format4) {
-		url := lab.NewServer(t, lab.Config{}).URL()
+		url := kit.Redis(t).URL()
 		old, latest := startAPI(t, r.program, url, policies), startAPI(t, "", url, policies)
 		for _, c := range []struct {
 			tenant, limit string

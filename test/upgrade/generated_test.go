@@ -3,13 +3,12 @@ package upgrade_test
 import (
 	"fmt"
 	"net/http"
-	"net/http/httptest"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
@@ -27,15 +26,8 @@ type site struct {
 
 func newSite(t *testing.T, policies string) *site {
 	t.Helper()
-	addrs, err := lab.FreeAddresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	s := &site{policies: policies, grpc: addrs[0], redis: lab.NewServer(t, lab.Config{}).URL(), keys: t.TempDir()}
-	if s.issuer, err = standin.OpenIssuer(s.keys); err != nil {
-		t.Fatal(err)
-	}
-	return s
+	keys := t.TempDir()
+	return &site{policies: policies, grpc: kit.Address(t), redis: kit.Redis(t).URL(), keys: keys, issuer: kit.Issuer(t, keys)}
 }
 
 // serve runs a version of the service. Without a program, it is that of this checkout.
@@ -49,42 +41,22 @@ func (s *site) serve(t *testing.T, program string) *lab.Service {
 // startProxy runs an Envoy with what a version generates. Without a program, it is that of this checkout.
 func (s *site) startProxy(t *testing.T, program string) proxy {
 	t.Helper()
-	addrs, err := lab.FreeAddresses(2)
-	if err == nil && program == "" {
-		program, err = lab.BuildService()
+	if program == "" {
+		program = kit.Binary(t)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	edge, admin := addrs[0], addrs[1]
-	echo := httptest.NewServer(http.HandlerFunc(echoTokens))
-	t.Cleanup(echo.Close)
+	edge, admin, echo := kit.Address(t), kit.Address(t), kit.Backend(t, http.HandlerFunc(echoTokens))
 	base := strings.NewReplacer(
-		"$EDGE", socketAddress(edge), "$ADMIN", socketAddress(admin), "$BACKEND", socketAddress(echo.Listener.Addr().String()),
+		"$EDGE", kit.SocketAddress(edge), "$ADMIN", kit.SocketAddress(admin), "$BACKEND", kit.SocketAddress(echo),
 		"$JWKS", filepath.Join(s.keys, standin.KeySetFile),
-	).Replace(read(t, "test/upgrade/testdata/envoy.yaml"))
-	generated := output(t, program, "generate", "envoy", "--policies", s.policies, "--service", s.grpc, "--timeout", "30s",
-		"--envoy-version", "1.40", "--into", write(t, "base.yaml", base))
-	lab.NewEnvoy(t, lab.EnvoyConfig{Config: write(t, "envoy.yaml", string(generated)), Admin: admin})
+	).Replace(kit.Read(t, "testdata/envoy.yaml"))
+	kit.Envoy(t, admin, kit.Generate(t, program, s.policies, s.grpc, base, "--envoy-version", "1.40"))
 	return proxy("http://" + edge)
 }
 
 // open sends a request with headers like "name: value".
 func (p proxy) open(t *testing.T, path string, headers ...string) *http.Response {
 	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, string(p)+path, http.NoBody)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, h := range headers {
-		name, value, _ := strings.Cut(h, ": ")
-		req.Header.Add(name, value)
-	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return resp
+	return kit.Client{URL: string(p)}.Open(t, path, headers...)
 }
 
 // ask returns the status and what is left, like "200 9".
@@ -206,7 +178,7 @@ func TestConfigurationOfToday_TakesAnOlderServiceForOneThatIsDown(t *testing.T) 
 // The older service answers OK, so failure_mode_deny alone would let every request pass uncounted.
 func TestConfigurationOfToday_FailsClosedOnEveryRequestWithAnOlderService(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, write(t, "policies.yaml", `domain: shop
+	s := newSite(t, kit.TempFile(t, "policies.yaml", `domain: shop
 policies: [{endpoint_id: all, per: {client: client_address}, sliding_window: {limit: 1, window: 1d}, fail_mode: fail_closed}]`))
 	s.serve(t, since(format4)[0].program)
 	edge := s.startProxy(t, "")
@@ -250,17 +222,4 @@ func useGenerated(t *testing.T, edge proxy, earlier int) {
 	lab.Eventually(t, "the slot to be released", func() bool { return ask("/running", tenant, "1", "0") == "200" })
 	lab.Eventually(t, "the usage to be charged", func() bool { return ask("/reported", tenant, "1", "0") == "200 40" })
 	lab.Eventually(t, "the refund", func() bool { return ask("/refunded", tenant, "40", "0") == "200 0" })
-}
-
-// write puts a file into a new directory, and returns its path.
-func write(t *testing.T, name, text string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), name)
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return path
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/tools/load"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // Requests cost 100 where turns are taken. So 12 of them use up the quota and the tokens, which hardly come back.
@@ -170,10 +171,7 @@ func (r rollout) keepBusy(t *testing.T) {
 // rollouts starts a replica of each release, and a new one that runs beside all of them.
 func rollouts(t *testing.T, url string) []rollout {
 	t.Helper()
-	program, err := lab.BuildService()
-	if err != nil {
-		t.Fatal(err)
-	}
+	program := kit.Binary(t)
 	list, latest := []rollout{}, start(t, program, url)
 	for _, r := range releases {
 		list = append(list, rollout{r, program, url, start(t, r.program, url), latest})
@@ -183,7 +181,7 @@ func rollouts(t *testing.T, url string) []rollout {
 
 func TestReplicas_ShareOneRedis(t *testing.T) {
 	t.Parallel()
-	for _, r := range rollouts(t, lab.NewServer(t, lab.Config{}).URL()) {
+	for _, r := range rollouts(t, kit.Redis(t).URL()) {
 		r.useHalf(t)
 		r.useRest(t)
 		r.keepBusy(t)
@@ -240,7 +238,7 @@ func TestReplicas_ShareSentinelsThroughAFailover(t *testing.T) {
 func TestReplicas_ShareSeveralLimitsAndKeepThemThroughAnEdit(t *testing.T) {
 	t.Parallel()
 	const rate, quota = "{token_bucket: {rate: 1/day, burst: 5000}}", "{name: quota, sliding_window: {limit: 1200, window: 30d}}"
-	url := lab.NewServer(t, lab.Config{}).URL()
+	url := kit.Redis(t).URL()
 	with := func(program, limits string) replica {
 		return startWith(t, program, url,
 			policies+"  - {endpoint_id: several, descriptor: [{key: several}], fail_mode: fail_closed, limits: ["+limits+"]}")

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"io/fs"
 	"maps"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,7 +14,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // comparePages checks that programs and dashboards find in the new version what they read in the old one.
@@ -36,10 +35,7 @@ func (r rollout) comparePages(t *testing.T) {
 // The report of a drill has every field that it had.
 func TestDrill_ReportsWhatItDid(t *testing.T) {
 	t.Parallel()
-	program, err := lab.BuildService()
-	if err != nil {
-		t.Fatal(err)
-	}
+	program := kit.Binary(t)
 	drill := []string{
 		"drill", "master-crash", "--variant", "kill", "--json", "-", "--rate", "100/s", "--before", "1s", "--outage", "1s",
 		"--down-after", "1s", "--evidence", t.TempDir(),
@@ -77,11 +73,7 @@ func output(t *testing.T, program string, args ...string) []byte {
 // get returns a page of the admin port.
 func (r replica) get(t *testing.T, path string) []byte {
 	t.Helper()
-	text, err := lab.Get(t.Context(), http.DefaultClient, "http://"+r.Admin+path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return text
+	return []byte(kit.Page(t, r.Admin, path))
 }
 
 // compareJSON checks that the new answer has each field of the old one.
@@ -134,13 +126,13 @@ var (
 // changelog says what took its place.
 func (r rollout) compareMetrics(t *testing.T) {
 	t.Helper()
-	docs := read(t, metricsPage)
+	docs := kit.Read(t, "../../"+metricsPage)
 	today := map[string][]string{}
 	for _, m := range documented.FindAllStringSubmatch(docs, -1) {
 		today[m[1]] = m
 	}
 	known := string(r.new.get(t, "/metrics")) + docs // some appear only when something happens
-	for _, part := range upgrading.FindAllString(read(t, "CHANGELOG.md"), -1) {
+	for _, part := range upgrading.FindAllString(kit.Read(t, "../../CHANGELOG.md"), -1) {
 		known += part
 	}
 	var gone []string
@@ -158,14 +150,4 @@ func (r rollout) compareMetrics(t *testing.T) {
 		t.Errorf("metrics of %s are gone, and CHANGELOG.md does not name them under Upgrading: %s",
 			r.release.name, strings.Join(gone, ", "))
 	}
-}
-
-// read is the text of a file of this checkout.
-func read(t *testing.T, path string) string {
-	t.Helper()
-	text, err := os.ReadFile("../../" + path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // intended are requests that this service answers differently on purpose. same has the differences that are found all
@@ -140,36 +141,16 @@ func compare(t *testing.T, mode string, differ map[string]bool) {
 // startDropIn runs the service as its own image would be run in place of envoyproxy/ratelimit.
 func startDropIn(t *testing.T, config, mode string) (addr string) {
 	t.Helper()
-	program, err := lab.BuildService()
-	if err != nil {
-		t.Fatal(err)
-	}
-	addrs, err := lab.FreeAddresses(3)
-	if err != nil {
-		t.Fatal(err)
-	}
-	port := func(addr string) string { return addr[strings.LastIndexByte(addr, ':')+1:] }
-	p, err := lab.Start(lab.Command{Path: program, Drop: "RATELIMIT_", Env: []string{
+	program := kit.Binary(t)
+	addrs := kit.Addresses(t, 3)
+	p := kit.Start(t, lab.Command{Path: program, Drop: "RATELIMIT_", Env: []string{
 		"RUNTIME_ROOT=" + config, "RUNTIME_SUBDIRECTORY=.", "RUNTIME_APPDIRECTORY=.", "RUNTIME_WATCH_ROOT=false",
-		"REDIS_SOCKET_TYPE=tcp", "REDIS_URL=" + lab.NewServer(t, lab.Config{}).Addr(), "USE_STATSD=false",
-		"GRPC_PORT=" + port(addrs[0]), "PORT=" + port(addrs[1]), "DEBUG_PORT=" + port(addrs[2]),
+		"REDIS_SOCKET_TYPE=tcp", "REDIS_URL=" + kit.Redis(t).Addr(), "USE_STATSD=false",
+		"GRPC_PORT=" + kit.Port(addrs[0]), "PORT=" + kit.Port(addrs[1]), "DEBUG_PORT=" + kit.Port(addrs[2]),
 		modes[mode] + "=true", "RATELIMIT_DRAIN_DELAY=0s",
 		"RATELIMIT_BUCKET_CACHE=false", // With it, what is refused from memory is not counted.
 		"RATELIMIT_BUDGET=5s",          // A busy machine must not change an answer.
 	}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := p.Stop(); err != nil {
-			t.Error(err)
-		}
-		if t.Failed() {
-			t.Logf("the log ends with:\n%s", p.Tail())
-		}
-	})
-	if err := p.AwaitReady(t.Context(), lab.HTTPOK("http://"+addrs[1]+"/healthcheck")); err != nil {
-		t.Fatal(err)
-	}
+	kit.AwaitReady(t, p, lab.HTTPOK("http://"+addrs[1]+"/healthcheck"))
 	return addrs[0]
 }

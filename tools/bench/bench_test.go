@@ -11,7 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 func TestRows_RatiosUseTheBetterPeerAndMarkLosses(t *testing.T) {
@@ -53,10 +53,7 @@ func TestBench_WritesThePage(t *testing.T) {
 	if err := os.WriteFile(page, text, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	binary, err := lab.BuildService()
-	if err != nil {
-		t.Fatal(err)
-	}
+	binary := kit.Binary(t)
 	var names []string
 	for _, s := range sections {
 		names = append(names, s.name)

@@ -10,16 +10,14 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	"github.com/go-jose/go-jose/v4/jwt"
 
+	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
 // Envoy goes on accepting the tokens of an issuer that was opened again, and nobody else can read its key.
 func TestIssuer_KeepsItsKey(t *testing.T) {
 	dir := t.TempDir()
-	issuer, err := standin.OpenIssuer(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	issuer := kit.Issuer(t, dir)
 	text, err := issuer.Token("acme", time.Hour)
 	if err != nil {
 		t.Fatal(err)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // The examples that are printed show what they say.
@@ -122,18 +123,9 @@ func startTrial(t *testing.T, cfg config) *trial {
 
 func testConfig(t *testing.T, redis bool, decisions *buffer) config {
 	t.Helper()
-	root, err := lab.Root()
-	if err != nil {
-		t.Fatal(err)
-	}
-	envoy, err := lab.EnvoyProgram(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	program, err := lab.BuildService()
-	if err != nil {
-		t.Fatal(err)
-	}
+	root := kit.Root(t)
+	envoy := kit.EnvoyBinary(t)
+	program := kit.Binary(t)
 	return config{
 		Dir: t.TempDir(), Envoy: envoy, RateLimit: program, Redis: redis,
 		Policies: filepath.Join(root, "envoy", "policies"), Decisions: decisions,
