@@ -1,5 +1,9 @@
-// Package deploy_test renders the Helm chart, decodes it into the types of Kubernetes, and runs its pods as processes of
-// this machine.
+// Package deploy_test checks what operators take from deploy/, with the real tools:
+//
+//   - The Helm chart is rendered and decoded into the types of Kubernetes, and its pods run as processes of this machine.
+//   - promtool runs the tests of the alerts. Every metric and label that they use is exported by the service or by a real
+//     redis_exporter, and docs/alerts.md says what to do about each. Prometheus runs the queries of the dashboard.
+//   - The commands of docs/operate/rotation.md change the passwords of Redis and its Sentinels, under load.
 package deploy_test
 
 import (

@@ -1,4 +1,4 @@
-package rotation_test
+package deploy_test
 
 import (
 	"context"

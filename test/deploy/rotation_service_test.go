@@ -1,4 +1,4 @@
-package rotation_test
+package deploy_test
 
 import (
 	"context"
@@ -14,9 +14,9 @@ import (
 	"github.com/honestlimit/ratelimit/test/kit"
 )
 
-// policies never deny, so that whatever is not an OK is a failure; and the endpoint fails open, so that not even one of
+// rotationPolicies never deny, so that whatever is not an OK is a failure; and the endpoint fails open, so that not even one of
 // these may be.
-const policies = `domain: mesh
+const rotationPolicies = `domain: mesh
 policies:
   - endpoint_id: steady
     descriptor: [{key: tenant}]
@@ -42,7 +42,7 @@ var allowed = answer{"OK", "ALLOWED"}
 func startService(t *testing.T, set *lab.Sentinel, passwords string) *service {
 	t.Helper()
 	return &service{answers: map[answer]int{}, Service: lab.NewService(t, lab.ServiceConfig{
-		Policies: policies, Flags: []string{
+		Policies: rotationPolicies, Flags: []string{
 			// A test shares its machine: what a busy moment delays is no failure of a rotation.
 			"--budget", "200ms",
 			"--redis", set.URL(), "--redis-username", "ratelimit", "--sentinel-username", "ratelimit",

@@ -1,4 +1,4 @@
-package alerts_test
+package deploy_test
 
 import (
 	"encoding/json"
@@ -19,7 +19,7 @@ import (
 	"github.com/honestlimit/ratelimit/test/kit"
 )
 
-const policies = `domain: mesh
+const dashboardPolicies = `domain: mesh
 policies:
   - {endpoint_id: e, descriptor: [{key: e}], sliding_window: {limit: 10, window: 1h}, fail_mode: fail_closed}
 `
@@ -31,7 +31,7 @@ func TestDashboard_ShowsRunningServices(t *testing.T) {
 	dead := kit.Address(t)
 	var services []*lab.Service
 	for _, redis := range []string{lab.NewSentinel(t, lab.Config{}).URL(), "redis://" + dead} {
-		services = append(services, lab.NewService(t, lab.ServiceConfig{Policies: policies, Flags: []string{"--redis", redis}}))
+		services = append(services, lab.NewService(t, lab.ServiceConfig{Policies: dashboardPolicies, Flags: []string{"--redis", redis}}))
 	}
 	p := newPrometheus(t, services[0].Admin, services[1].Admin)
 	lab.Eventually(t, "Prometheus has seen both services", func() bool {
@@ -121,10 +121,10 @@ func request(t *testing.T, addr, key string, n int) {
 	}
 }
 
-// server is a Prometheus with the alerts of deploy/prometheus.
-type server struct{ url string }
+// prometheus is a Prometheus with the alerts of deploy/prometheus.
+type prometheus struct{ url string }
 
-func newPrometheus(t *testing.T, targets ...string) server {
+func newPrometheus(t *testing.T, targets ...string) prometheus {
 	t.Helper()
 	dir := t.TempDir()
 	config := fmt.Sprintf(`
@@ -138,13 +138,13 @@ scrape_configs: [{job_name: ratelimit, static_configs: [{targets: ["%s"]}]}]
 		"--config.file", filepath.Join(dir, "prometheus.yml"), "--storage.tsdb.path", filepath.Join(dir, "data"),
 		"--web.listen-address", addr,
 	}})
-	s := server{"http://" + addr}
+	s := prometheus{"http://" + addr}
 	kit.AwaitReady(t, p, lab.HTTPOK(s.url+"/-/ready"))
 	return s
 }
 
 // query returns Prometheus' answer, and fails the test if the query has a mistake.
-func (s server) query(t *testing.T, expr string) string {
+func (s prometheus) query(t *testing.T, expr string) string {
 	t.Helper()
 	answer := kit.Client{URL: s.url}.Send(t, "/api/v1/query?"+url.Values{"query": {expr}}.Encode()).Body
 	if !strings.Contains(answer, `"status":"success"`) {

@@ -1,4 +1,4 @@
-package rotation_test
+package deploy_test
 
 import (
 	"context"
@@ -16,8 +16,8 @@ import (
 // wait bounds whatever is awaited here; a healthy machine needs a few seconds at most.
 const wait = time.Minute
 
-// Every password is rotated by the commands of the page while Redis decides each request, and everything that a
-// password could break is then broken on purpose.
+// Every password is rotated by the commands of docs/operate/rotation.md while Redis decides each request, and everything
+// that a password could break is then broken on purpose.
 func TestRotation_WorksAsDocumented(t *testing.T) {
 	steps := readPage(t)
 	old := lab.NewSecrets()

@@ -1,7 +1,4 @@
-// Package alerts_test checks the Prometheus alerts in deploy/prometheus: promtool runs their tests, every metric and label
-// that they use is exported by the service or by a real redis_exporter, and docs/alerts.md says what to do about each. It
-// also runs the queries of the dashboard in deploy/grafana.
-package alerts_test
+package deploy_test
 
 import (
 	"maps"
