@@ -1,5 +1,5 @@
-// Package model is a reference model of docs/reference/policy.md, docs/reference/accuracy.md and docs/reference/overrides.md.
-// Its tests compare the service with it on generated histories.
+// Package model is a reference model of docs/reference/policy.md, accuracy.md and overrides.md. Its tests compare the
+// service with it on generated histories.
 //
 // The model imports nothing of the service and makes no attempt to be fast:
 //

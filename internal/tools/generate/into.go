@@ -62,6 +62,9 @@ func (g *Generator) choose(t *topology, names []string) (chosen []*listener, err
 	if err != nil {
 		return nil, err
 	}
+	// If there is nothing else, the admin interface stands in for a backend.
+	hasBackend := func(l *listener) bool { return l.managers != nil && !t.servesOnlyAdmin(l) }
+	takesAll := len(names) > 0 || !t.lacksListeners() && !slices.ContainsFunc(candidates, hasBackend)
 	var leftOut error
 	for _, l := range candidates {
 		why := t.whyLeftOut(l, g.cfg)
@@ -70,7 +73,7 @@ func (g *Generator) choose(t *topology, names []string) (chosen []*listener, err
 		case l.managers == nil:
 		case len(names) == 0 && l.onlyRedirects() && !every(candidates, (*listener).proxiesNoRequests):
 			l.uninstall(g.domain.Name())
-		case why == "" || len(names) > 0:
+		case why == "" || takesAll:
 			chosen = append(chosen, l)
 		default:
 			leftOut = fmt.Errorf("%v is left out: %s. To choose the listeners yourself, use --listener", l, why)

@@ -484,6 +484,7 @@ func TestInto_ChoosesListenersSoThatARequestCountsOnce(t *testing.T) {
 		{"RDS", bootstrapWith(toB, with(a, "route_config:", "rds:"), b), "", "a b", unclear},
 		{"CDS", bootstrapWith("", a, b) + "dynamic_resources: {cds_config: {ads: {}}}", "", "a b", unclear},
 		{"admin", bootstrapWith(toB, a, httpAt("c", "82", "app")) + "admin: {address: " + socketAt("0.0.0.0:81") + "}", "", "c", "listener a is left out: it serves only Envoy's admin"},
+		{"admin alone", bootstrapWith(toB, a) + "admin: {address: " + socketAt("81") + "}", "", "a", ""},
 		{"admin and more", bootstrapWith(toB, with(a, "routes: [", "routes: [{route: {cluster: app}}, ")) + "admin: {address: " + socketAt("81") + "}", "", "a", ""},
 		{"the service", bootstrapWith(clusterTo("b", socketAt("ratelimit:8081")), a, b), "", "b", "listener a is left out: it serves the rate limit service"},
 		{"TCP", bootstrapWith("", tcpAt("a", public, "redis"), b), "", "b", "listener a is not edited"},

@@ -198,11 +198,15 @@ func (t *topology) servesOnly(l *listener, target address) bool {
 	})
 }
 
+func (t *topology) servesOnlyAdmin(l *listener) bool {
+	return t.servesOnly(l, addressOf(get(t.root, "admin", "address")))
+}
+
 // whyLeftOut returns the reason for which an HTTP listener gets no limits, or "" if it gets them.
 func (t *topology) whyLeftOut(l *listener, cfg Config) string {
 	service := address{host: cfg.Host, port: strconv.Itoa(cfg.Port)}
 	switch {
-	case t.servesOnly(l, addressOf(get(t.root, "admin", "address"))):
+	case t.servesOnlyAdmin(l):
 		return "it serves only Envoy's admin interface"
 	case t.servesOnly(l, service) || slices.ContainsFunc(l.addresses(), service.reaches):
 		return "it serves the rate limit service"
