@@ -354,6 +354,8 @@ func TestLint_FindingsAreTrue(t *testing.T) {
 	t.Run("documented", func(t *testing.T) {
 		page := kit.Read(t, "../../docs/lint.md")
 		documented, tried := map[string]bool{}, map[string]bool{"unknown-field": true, "generated": true, "manifest": true, "stale": true} // in the next tests
+		// These need a control plane: test/gateway and test/contour try them.
+		tried["patch"], tried["request-descriptor"] = true, true
 		for _, row := range regexp.MustCompile("(?m)^\\| `([a-z0-9-]+)` \\|").FindAllStringSubmatch(page, -1) {
 			if !strings.HasPrefix(row[1], "quota-") { // test/quotas tries those
 				documented[row[1]] = true

@@ -3,6 +3,7 @@ package generate_test
 import (
 	"fmt"
 	"io"
+	"net/http"
 	"regexp"
 	"strings"
 	"testing"
@@ -166,4 +167,33 @@ func fallbackLimits(s *stack) {
 	s.want("429", "/cost", acme, "x-pages: +5")
 	s.want("200, 200, 429", "/cost", acme, "x-pages: 0")
 	s.want("200, 200, 429", "/cost", other)
+}
+
+// A client that sends one request after the other makes Envoy alternate between checks and usage reports.
+func TestTwoReplicasWithoutRedisBothLearnOfUsage(t *testing.T) {
+	policies := kit.TempFile(t, "policies.yaml",
+		file("endpoint_id: chat, cost: {response_header: x-used}, "+daily(1000)+", fail_mode: fail_open"))
+	redis, at := kit.Redis(t), kit.Addresses(t, 4)
+	first, second, admin, edge := at[0], at[1], at[2], at[3]
+	kit.Service(t, first, policies, redis)
+	kit.Service(t, second, policies, redis)
+	base := kit.Bootstrap(admin, edge, kit.Backend(t, http.HandlerFunc(backend)))
+	endpoint := regexp.MustCompile(`(?m)^.*- endpoint: .*port_value: ` + kit.Port(first) + `\b.*\n`)
+	config := endpoint.ReplaceAllStringFunc(kit.Generate(t, kit.Binary(t), policies, first, base), func(line string) string {
+		return line + strings.Replace(line, kit.Port(first), kit.Port(second), 1)
+	})
+	kit.Envoy(t, admin, config)
+	kit.AwaitPage(t, admin, "/stats", "cluster.ratelimit.generated.membership_healthy: 2")
+	redis.Kill()
+
+	allowed := 0
+	for range 100 {
+		if strings.HasPrefix(kit.Client{URL: "http://" + edge}.Send(t, "/", "x-used: 1000").String(), "200") {
+			allowed++
+		}
+	}
+	// One report exhausts a replica. The chance that one of two gets none of 50 is below 1e-14.
+	if allowed > 50 {
+		t.Errorf("%d of 100 requests were allowed, each with the usage of a whole day", allowed)
+	}
 }

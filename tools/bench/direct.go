@@ -232,8 +232,8 @@ func (b *bench) outageRun(ctx context.Context, k kind, harm func(*lab.Node) erro
 	return b.run(ctx, s, load.Config{Keys: manyKeys, Timeout: 50 * time.Millisecond})
 }
 
-// picture draws docs/internals/outage.png, the first thing that readers of README see: how long requests wait while Redis stands
-// still for five seconds.
+// picture draws docs/internals/outage.png, the first thing that readers of README see: how long requests wait
+// while Redis hangs for five seconds.
 func (b *bench) picture(ctx context.Context, kinds []kind) error {
 	const step = 100 * time.Millisecond // a point is the longest wait of the requests that arrived in it
 	p := pages.NewPlot("", "seconds; Redis hangs from 2 to 7; calls have no deadline", "longest wait, ms")
