@@ -25,7 +25,7 @@ const (
 	reloadTime  = "all files change, s"
 	reloadCPU   = "the same, CPU s"
 	smallChange = "a policy changes, s"
-	refusal     = "refusal, s"
+	refusal     = "rejection, s"
 	keptMemory  = "kept, MiB"
 	peakMemory  = "peak, MiB"
 	peakRSS     = "with the binary, MiB"

@@ -74,8 +74,8 @@ func (r results) conclusion() string {
 	if failed > 0 {
 		return fmt.Sprintf("**%d of %d rows FAILED**, and the tables say which.", failed, len(r))
 	}
-	return fmt.Sprintf("**%d rows, %d,%03d requests: every answer was one of the decision table, and no bucket admitted\n"+
-		"more than the formulas allow.** The slowest answer took %v. The load generator itself never waited longer than\n"+
+	return fmt.Sprintf("**%d rows, %d,%03d requests: every answer was one of the decision table, and no bucket allowed\n"+
+		"more than its bound.** The slowest answer took %v. The load generator itself never waited longer than\n"+
 		"%v for a processor.", len(r), requests/1000, requests%1000, worst, stall)
 }
 
@@ -111,7 +111,7 @@ func (r result) brief(d drill.Drill) string {
 // table has the rows of one topology.
 func (r results) table(topology string) string {
 	t := pages.NewTable("fault", "without Redis", "back", "`fail_closed`", "`fail_open`", "p99", "worst",
-		"over the limit", "admitted without Redis")
+		"over the limit", "allowed without Redis")
 	for _, d := range drill.Matrix() {
 		row, measured := r[key(d)]
 		if !measured || d.On.String() != topology {

@@ -68,7 +68,7 @@ func run(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("matrix", flag.ContinueOnError)
 	flags.StringVar(&m.binary, "binary", filepath.Join(root, ".cache/bin/ratelimit"), "the ratelimit to put through it")
 	flags.StringVar(&m.server, "redis-server", "redis-server", "the Redis to break")
-	flags.Float64Var(&m.rate, "rate", 1250, "requests a second: two fifths to each fail mode, the rest to one bucket")
+	flags.Float64Var(&m.rate, "rate", 1250, "requests per second: two fifths to each fail mode, the rest to one bucket")
 	flags.BoolVar(&m.keep, "keep", false, "leave logs and answers of every run in .cache/matrix, not of failures alone")
 	flags.StringVar(&only, "only", "", "faults, topologies or topology/fault to play, with commas between (all)")
 	flags.BoolVar(&list, "list", false, "show what there is to play")
@@ -178,7 +178,7 @@ func once(ctx context.Context, cfg drill.Config, d drill.Drill) (*drill.Report, 
 }
 
 func setup(cfg drill.Config) string {
-	return fmt.Sprintf("%s; %d cores of %s, %s, Redis %s; %.0f requests a second, budget %v, down-after %v.",
+	return fmt.Sprintf("%s; %d cores of %s, %s, Redis %s; %.0f requests per second, Redis timeout %v, down-after %v.",
 		time.Now().UTC().Format(time.DateOnly), runtime.NumCPU(), pages.CPU(), runtime.Version(),
 		cmp.Or(pages.Redis(cfg.Server), "of unknown version"), cfg.Rate, cfg.Budget, cfg.DownAfter)
 }
