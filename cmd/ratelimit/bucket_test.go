@@ -57,7 +57,7 @@ func TestRunning_IsShown(t *testing.T) {
 		args []string
 		want string
 	}{
-		{[]string{"check", policies}, both + "  cost in tokens    1 to 20\n  if Redis is down  denies requests with 503\n"},
+		{[]string{"check", policies}, both + "  cost in tokens    1 to 20\n  if Redis is down  denies requests\n"},
 		{append([]string{"explain"}, descriptor...), both},
 		{append([]string{"explain"}, descriptor...), ":pdftalk.ingest:1:running\n"},
 		{bucket, "20 per hour, sliding window  18 of 20  0 "},

@@ -22,7 +22,7 @@ policy pdftalk.ingest (mesh.yaml:3)
   descriptor        endpoint_id=pdftalk.ingest, tenant=*
   limit             2 per hour, sliding window
   cost in tokens    1 to 2
-  if Redis is down  denies requests with 503
+  if Redis is down  denies requests
 
 policy resumint.tailor (mesh.yaml:8)
   descriptor        endpoint_id=resumint.tailor, tenant=*

@@ -72,7 +72,7 @@ func (c *explainCmd) Run(s *streams) error {
 	switch {
 	case err != nil:
 	case request != nil:
-		e, unmatched = describe.NewExplanation(domain), errUnmatchedRequest
+		e, unmatched = describe.NewExplanation(domain), unmatchedRequest(domain)
 		err = explainRequest(e, domain, request)
 	default:
 		e = describe.Explain(domain, descriptor)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -25,13 +26,17 @@ type requestFlags struct {
 
 // isRequest tells whether the arguments are a method and a URL instead of a descriptor.
 func isRequest(args []string) bool {
-	return len(args) == 2 && !strings.Contains(args[0], "=") &&
-		(strings.HasPrefix(args[1], "/") || strings.Contains(args[1], "://"))
+	return len(args) == 2 && !strings.Contains(args[0], "=") && strings.Contains(args[1], "/")
 }
 
 func (f *requestFlags) request(method, url string) (*match.Description, error) {
 	if strings.HasPrefix(url, "/") {
 		url = "http://localhost" + url
+	} else if !strings.Contains(url, "://") {
+		url = "http://" + url
+	}
+	if _, err := netip.ParseAddr(f.ClientAddress); err != nil && f.ClientAddress != "" {
+		return nil, fmt.Errorf("--client-address: %q must be an IP address", f.ClientAddress)
 	}
 	request := &match.Description{
 		Method: strings.ToUpper(method), URL: url, Header: http.Header{}, Claims: f.claims(), Metadata: map[string]any{},
@@ -73,7 +78,14 @@ func (f *requestFlags) claims() map[string]any {
 	return payload
 }
 
-var errUnmatchedRequest = errors.New("no policy with match or per matches this request: it is allowed without a limit")
+// unmatchedRequest says what it means that no policy of a domain matches a request.
+func unmatchedRequest(domain *policy.Domain) error {
+	if slices.ContainsFunc(domain.Policies(), func(p *policy.Policy) bool { return p.Route == nil }) {
+		return errors.New("no policy with match or per matches this request. Policies with a descriptor depend on " +
+			"what Envoy sends: to explain those, give its entries as KEY=VALUE")
+	}
+	return errors.New("no policy with match or per matches this request: it is allowed without a limit")
+}
 
 // explainRequest adds to an explanation each policy that matches a request, and why the others do not.
 func explainRequest(explanation *describe.Explanation, domain *policy.Domain, request *match.Description) error {
@@ -93,7 +105,7 @@ func explainRequest(explanation *describe.Explanation, domain *policy.Domain, re
 		before := len(explanation.Matches)
 		explanation.AddMatches(domain, entries)
 		for i := before; i < len(explanation.Matches); i++ {
-			explanation.Matches[i].SetDerived(entries)
+			explanation.Matches[i].SetRequest(entries, &x)
 		}
 	}
 	explanation.Always = x.Listed

@@ -67,6 +67,33 @@ func TestExplain_ShowsTheDescriptorThatBucketTakes(t *testing.T) {
 	}
 }
 
+func TestExplain_SaysWhatHappensToTheRequest(t *testing.T) {
+	const hourly = "sliding_window: {limit: 10, window: 1h}, fail_mode: fail_open"
+	file := policyFile(t, `{domain: d, overrides: [{when: {c: 10.0.0.0/8}, always: admit}], policies: [
+		{endpoint_id: ip, match: {path: /ip}, per: {c: client_address}, `+hourly+`},
+		{endpoint_id: key, match: {path: /key}, per: {k: {query: k}}, `+hourly+`},
+		{endpoint_id: cost, match: {path: /cost}, cost: {header: x-pages}, `+hourly+`},
+		{endpoint_id: fixed, match: {path: /fixed}, cost: 3, charge: always, `+hourly+`},
+		{endpoint_id: own, descriptor: [{key: a}], `+hourly+`},
+		{endpoint_id: blocked, match: {path: /blocked}, always: deny}]}`)
+	for args, want := range map[string]string{
+		"/key?k=a --client-address 10.1.1.1": "skipped the request is on an allowlist",
+		"/blocked --client-address 10.1.1.1": "denied an allowlist does not lift",
+		"/cost -H x-pages:11":                "denied the request costs 11,",
+		"/cost -H x-pages:10":                "descriptor endpoint_id=cost limit",
+		"/fixed":                             "cost in tokens 3, also if denied",
+		"/key?k=a%27%1b":                     `endpoint_id=key $'k=a\'\x1b'`,
+		"localhost:10000/ip":                 "endpoint_id=ip c=192.0.2.1",
+		"/ip --client-address foo":           "must be an IP address",
+		"/other":                             "give its entries as KEY=VALUE",
+	} {
+		got := ratelimit(t, append([]string{"explain", "--policies", file, "GET"}, strings.Fields(args)...)...)
+		if !strings.Contains(unwrapped(got.out+got.errOut), want) {
+			t.Errorf("%s: want %q in\n%s%s", args, want, got.out, got.errOut)
+		}
+	}
+}
+
 func TestCheckAndExplain_Fit100ColumnsAndPrintJSON(t *testing.T) {
 	name := strings.Repeat("long-name", 7)
 	var hosts, alternatives []string

@@ -26,7 +26,7 @@ func TestStatusPage_SaysTheSameAsStateAndLog(t *testing.T) {
 		t.Errorf("the page does not say that limits are enforced:\n%s", page)
 	}
 	redis.Kill()
-	const text = "Redis does not decide: each endpoint follows its fail mode"
+	const text = "Redis is unavailable: each policy follows its fail mode"
 	const why = "Redis cannot be reached. It is not running, its address is wrong, or a firewall is in between."
 	s.awaitLog(t, map[string]any{"level": "error", "message": text, "why": why})
 	_, state := s.get(t, "/state")
@@ -36,7 +36,7 @@ func TestStatusPage_SaysTheSameAsStateAndLog(t *testing.T) {
 			t.Errorf("the page or /state does not say %q", want)
 		}
 	}
-	for _, want := range []string{"<b>pdftalk.ingest</b>: denies requests with 503", "<b>resumint.tailor</b>: the fallback limiter allows a total of 3 per hour in each service replica"} {
+	for _, want := range []string{"<b>pdftalk.ingest</b>: denies requests", "<b>resumint.tailor</b>: the fallback limiter allows a total of 3 per hour in each service replica"} {
 		if !strings.Contains(page, want) {
 			t.Errorf("the page does not say %q:\n%s", want, page)
 		}

@@ -13,8 +13,8 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// This file decodes an RLS call. Generated filters describe a request, or return a receipt. Any other descriptor has one
-// number, hits_addend, and its sign for all four intents. Nothing else in the service knows what these numbers mean:
+// This file decodes an RLS call. Generated filters describe a request, or return a receipt. Any other descriptor has
+// one number, hits_addend, and its sign for all four intents. Nothing else in the service knows what they mean:
 //
 //	hits                     policy                  intent
 //	positive                 charges before          request

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -239,6 +240,10 @@ type Explanation struct {
 	Replaced []string
 	// Listed is the answer of an allowlist or a denylist for the whole request, if it is on one.
 	Listed policy.Always
+	// Allowlisted has the endpoint ids of the policies that an allowlist lifts.
+	Allowlisted []string
+	// CostTooHigh has the cost of the request, by endpoint id, in each policy that never allows that much.
+	CostTooHigh map[string]int64
 }
 
 // Explain matches e.Request as a call would, and charges nothing.
@@ -247,9 +252,16 @@ func (e *Evaluation) Explain(domain *policy.Domain) (Explanation, error) {
 	if err := e.matchRequest(domain); err != nil {
 		return Explanation{}, err
 	}
-	e.claims.markReplaced()
-	x := Explanation{Descriptors: e.described}
+	_ = e.claims.finish() // It reports a missing key, which the descriptors show too.
+	e.plan.build(e.claims.all, false)
+	x := Explanation{Descriptors: e.described, CostTooHigh: map[string]int64{}}
 	for _, c := range e.claims.all {
+		if c.Listed() == policy.Admit {
+			x.Allowlisted = append(x.Allowlisted, c.Policy.Endpoint.ID)
+		}
+		if c.tokens != nil && c.tokens.Fixed == failure.CauseCostAboveMax {
+			x.CostTooHigh[c.Policy.Endpoint.ID] = c.request.tokens
+		}
 		if c.isReplaced && !c.isDenylisted() {
 			x.Replaced = append(x.Replaced, c.Policy.Endpoint.ID)
 		}

@@ -28,7 +28,7 @@ type Enforcement struct {
 // The sentences about one Redis server.
 const (
 	enforced = "limits are enforced"
-	away     = "Redis does not decide: each endpoint follows its fail mode"
+	away     = "Redis is unavailable: each policy follows its fail mode"
 )
 
 // Enforced judges by the Redis servers, of which there are none if the limits are in memory, and by what was decided in
@@ -60,7 +60,7 @@ func Enforced(servers []cluster.ShardStats, recent Recent) Enforcement {
 		e.Enforced, e.Text = "no", away
 	case down > 0:
 		e.Enforced, e.Text = "partly", fmt.Sprintf("unavailable masters: %d of %d. "+
-			"For their buckets, each endpoint follows its fail mode", down, len(servers))
+			"For their buckets, each policy follows its fail mode", down, len(servers))
 	case recent.began.Before(healthySince), without*100 <= total && cause != failure.CauseWrongType:
 		e.Since = healthySince // What was decided without Redis were single requests, or it was before Redis came back.
 		return e

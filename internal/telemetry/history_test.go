@@ -105,20 +105,20 @@ func TestEnforced_TellsWhatRedisDoes(t *testing.T) {
 		"in memory": {nil, telemetry.Enforcement{Enforced: "yes", Text: "limits are enforced"}},
 		"by Redis":  {[]cluster.ShardStats{good}, telemetry.Enforcement{Enforced: "yes", Text: "limits are enforced", Since: at}},
 		"no Redis": {[]cluster.ShardStats{bad}, telemetry.Enforcement{
-			Enforced: "no", Text: "Redis does not decide: each endpoint follows its fail mode", Since: at,
+			Enforced: "no", Text: "Redis is unavailable: each policy follows its fail mode", Since: at,
 			Cause: failure.CauseReset, Why: failure.CauseReset.Meaning(), Runbook: telemetry.Runbook,
 		}},
 		"a newer error": {[]cluster.ShardStats{loading}, telemetry.Enforcement{
-			Enforced: "no", Text: "Redis does not decide: each endpoint follows its fail mode", Since: at,
+			Enforced: "no", Text: "Redis is unavailable: each policy follows its fail mode", Since: at,
 			Cause: failure.CauseLoading, Why: failure.CauseLoading.Meaning(), Runbook: telemetry.Runbook,
 		}},
 		"a Cluster without one of its masters": {[]cluster.ShardStats{refusing, refusing, bad}, telemetry.Enforcement{
-			Enforced: "no", Text: "Redis does not decide: each endpoint follows its fail mode", Since: at,
+			Enforced: "no", Text: "Redis is unavailable: each policy follows its fail mode", Since: at,
 			Cause: failure.CauseClusterDown, Why: failure.CauseClusterDown.Meaning(), Runbook: telemetry.Runbook,
 		}},
 		"a part of a Cluster": {[]cluster.ShardStats{good, bad, good}, telemetry.Enforcement{
 			Enforced: "partly", Since: at, Cause: failure.CauseReset, Why: failure.CauseReset.Meaning(), Runbook: telemetry.Runbook,
-			Text: "unavailable masters: 1 of 3. For their buckets, each endpoint follows its fail mode",
+			Text: "unavailable masters: 1 of 3. For their buckets, each policy follows its fail mode",
 		}},
 	} {
 		if diff := cmp.Diff(c.want, telemetry.Enforced(c.servers, telemetry.Recent{})); diff != "" {

@@ -103,7 +103,7 @@ func TestEvents_LogsMovesOfTheBreaker(t *testing.T) {
 	moved(failure.Transition{From: failure.HalfOpen, To: failure.Closed, Trigger: failure.TriggerSuccess})
 	wanted := []map[string]any{
 		{
-			"level": "error", "redis": "10.0.0.1:6379", "message": "Redis does not decide: each endpoint follows its fail mode", "from": "closed", "to": "open", "trigger": "failures",
+			"level": "error", "redis": "10.0.0.1:6379", "message": "Redis is unavailable: each policy follows its fail mode", "from": "closed", "to": "open", "trigger": "failures",
 			"why":   "Redis cannot be reached. It is not running, its address is wrong, or a firewall is in between.",
 			"cause": "reset", "quarantine": "30s", "earliest_end": "500ms", "earliest_proof": "500ms",
 		},

@@ -73,8 +73,8 @@ func readDocument(from origin, root *yaml.Node, list *overrideList) document {
 	return d
 }
 
-// policy reads one policy. To add a field to policies, see docs/internals/architecture.md. A field that is read here is no
-// unknown one, and what a Policy says is part of its version.
+// policy reads one policy. To add a field to policies, see docs/internals/architecture.md. A field that is read
+// here is no unknown one, and what a Policy says is part of its version.
 func (r *reader) policy(n *yaml.Node, domain string) *Policy {
 	m, ok := r.mapping(n, "a policy", "{endpoint_id: ..., descriptor: [...], token_bucket: {...}, fail_mode: ...}")
 	if !ok {
@@ -448,7 +448,8 @@ func (m *mapping) charging() limit.Charging {
 // ask for free.
 func (m *mapping) costs(p *Policy) (low, high int64) {
 	if p.Charging == limit.AfterResponse {
-		m.refuse("would charge a request before its usage is known: remove it. A cost from the response has estimate instead", "min_cost")
+		m.refuse("would charge a request before its usage is known: remove it. "+
+			"A cost from the response has estimate instead", "min_cost")
 		return 0, m.integer("max_cost", 1, limit.MaxCapacity, 0)
 	}
 	capacity := int64(limit.MaxCapacity)

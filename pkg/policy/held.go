@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// A load with errors still updates the domains that they do not concern. But an error can hide which domain it concerns:
-// the name is misspelt, or the file cannot be read. This file decides which domains are held at their active version.
+// A load with errors still updates the domains that they do not concern. But an error can hide which domain it
+// concerns: the name is misspelt, or the file cannot be read. This file decides which domains keep their version.
 
 // places says where the domains of one load are written, also those with errors.
 type places struct {

@@ -39,7 +39,8 @@ func invalidJSON(name string, content []byte) (_ Faults, isCutOff bool) {
 	f := Fault{File: name, Text: "not JSON: " + syntax.Error()}
 	f.Line, f.Column = lineAndColumn(content, int(syntax.Offset)-1)
 	lacksBrace := !bytes.HasSuffix(bytes.TrimSpace(content), []byte("}"))
-	if isCutOff = strings.Contains(f.Text, "unexpected end") || int(syntax.Offset) == len(content) && lacksBrace; isCutOff {
+	isCutOff = strings.Contains(f.Text, "unexpected end") || int(syntax.Offset) == len(content) && lacksBrace
+	if isCutOff {
 		f.Text = "the JSON is cut off here: export it again, and rename the file only when it is complete"
 	}
 	return Faults{f}, isCutOff

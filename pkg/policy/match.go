@@ -429,7 +429,7 @@ func miss(p, winner *Policy, descriptor []Entry) Miss {
 		i++
 	}
 	if winner == nil || i == len(descriptor) || p.Pattern[i].compare(winner.Pattern[i]) < 0 { // only with NewDomain
-		return Miss{p, "matches, but another rule was chosen on the way, and matching does not backtrack", 3*len(descriptor) + 1}
+		return Miss{p, "matches, but another rule was chosen first, and matching does not backtrack", 3*len(descriptor) + 1}
 	}
 	why := fmt.Sprintf("matches, but entry %d is less specific: %v, where %s has %v",
 		i+1, p.Pattern[i], winner.Endpoint.ID, winner.Pattern[i])

@@ -193,7 +193,9 @@ func TestEstimate_IsCloseToTheHeap(t *testing.T) {
 			return []any{format, loaded}
 		})
 		wantClose(t, "nodes of "+style, estimate.nodes, func() (root any) {
-			decodeDocuments("f.yaml", content, func(n *yaml.Node) { root = n })
+			if err := decodeDocuments("f.yaml", content, func(n *yaml.Node) { root = n }); err != nil {
+				t.Fatal(err)
+			}
 			return root
 		})
 	}

@@ -118,9 +118,14 @@ func TestNormalizeIsIdempotent(t *testing.T) {
 // The bucket command and the HTTP API take values as a person writes them.
 func TestNormalizeGivesTheValueThatARequestHas(t *testing.T) {
 	for _, c := range []struct{ source, value, want string }{
-		{"path_param", "Alice", "alice"}, {"path_param", "007", "7"}, {"path_param", "100%25", "100%25"},
-		{"host", "API.example.com:443", "api.example.com"}, {"host", "[::1]:443", "[::1]"}, {"host", "", policy.MissingValue},
-		{"query", "a b", "a+b"}, {"header", "Alice", "Alice"},
+		{"path_param", "Alice", "alice"},
+		{"path_param", "007", "7"},
+		{"path_param", "100%25", "100%25"},
+		{"host", "API.example.com:443", "api.example.com"},
+		{"host", "[::1]:443", "[::1]"},
+		{"host", "", policy.MissingValue},
+		{"query", "a b", "a+b"},
+		{"header", "Alice", "Alice"},
 	} {
 		r := policy.Route{Keys: []policy.Key{{Source: policy.KeySource(c.source), IfMissing: policy.MissingShare}}}
 		descriptor := []policy.Entry{{}, {Value: c.value}}

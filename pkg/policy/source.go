@@ -241,6 +241,7 @@ func unknownReplaced(policies []*Policy) (faults Faults) {
 	for _, p := range policies {
 		ids[p.Endpoint.ID] = p
 	}
+	delete(ids, "") // That of a policy whose endpoint_id is invalid.
 	for _, p := range policies {
 		for i, id := range p.Replaces {
 			switch {

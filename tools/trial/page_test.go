@@ -45,8 +45,8 @@ func TestPage_ExplainsThatRedisIsGone(t *testing.T) {
 		if err := s.redis.Data().Kill(); err != nil {
 			t.Fatal(err)
 		}
-		b.shows("Redis does not decide: each endpoint follows its fail mode", "Redis cannot be reached",
-			"pdftalk.ingest: denies requests with 503", "resumint.tailor: the fallback limiter allows a total of 2 per second")
+		b.shows("Redis is unavailable: each policy follows its fail mode", "Redis cannot be reached",
+			"pdftalk.ingest: denies requests", "resumint.tailor: the fallback limiter allows a total of 2 per second")
 		took := time.Since(killed)
 		t.Logf("explained after %v", took)
 		if i == 0 {
@@ -55,7 +55,7 @@ func TestPage_ExplainsThatRedisIsGone(t *testing.T) {
 		}
 		lab.Eventually(t, "the page no longer says that Redis is gone", func() bool {
 			text := b.text()
-			return strings.Contains(text, "Are limits enforced?") && !strings.Contains(text, "Redis does not decide")
+			return strings.Contains(text, "Are limits enforced?") && !strings.Contains(text, "Redis is unavailable")
 		})
 		if took < 2*time.Second {
 			break

@@ -135,7 +135,9 @@ func describeKey(k policy.Key) string {
 	case policy.MissingSkip:
 		text += " (if missing, the policy is skipped)"
 	case policy.MissingShare:
-		text += " (if missing, requests share a bucket)"
+		if !k.Shared {
+			text += " (if missing, requests share a bucket)"
+		}
 	case policy.MissingDeny:
 	}
 	return text

@@ -89,7 +89,7 @@ func describeFailMode(p *policy.Policy) string {
 	case p.Shadow || fixedAnswer(p) != "":
 		return "no change"
 	case p.Endpoint.FailMode == limit.FailClosed:
-		return "denies requests with 503"
+		return "denies requests"
 	case p.Endpoint.Fallback.Micro == 0:
 		return "the fallback limiter applies the same limit in each service replica"
 	}
@@ -106,11 +106,16 @@ func describeCost(p *policy.Policy) string {
 	if p.IsRunning() {
 		return "1 concurrency slot"
 	}
-	if text := describeStatedCost(match.SpecOf(p)); text != "" {
-		return text
-	}
+	spec := match.SpecOf(p)
+	stated := describeStatedCost(spec)
 	text := fmt.Sprintf("%d to %d", p.MinCost, most)
 	switch {
+	case stated != "" && p.Charging == limit.AfterResponse:
+		return stated
+	case stated != "":
+		text = stated
+	case spec != nil && !spec.Cost.Header.IsSet():
+		text = fmt.Sprint(max(1, p.MinCost))
 	case most == 0 && limit.CountsRequests(p.Limits):
 		text = "any"
 	case most == p.MinCost:

@@ -4,10 +4,14 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -55,16 +59,36 @@ type Match struct {
 	Buckets []string `json:"buckets"`
 	// Derived is the descriptor of an explained request, as the KEY=VALUE arguments of ratelimit bucket.
 	Derived []string `json:"derived_descriptor,omitempty"`
+	// CostTooHigh is the cost of an explained request, if the policy never allows that much.
+	CostTooHigh int64 `json:"cost_too_high,omitempty"`
 
 	policy  *policy.Policy
 	missing *policy.Key
 }
 
-// SetDerived notes the descriptor by which a request has reached the policy.
-func (m *Match) SetDerived(descriptor []policy.Entry) {
+// SetRequest notes the descriptor by which a request has reached the policy, and what only the whole request shows.
+func (m *Match) SetRequest(descriptor []policy.Entry, x *evaluator.Explanation) {
 	for _, e := range descriptor {
 		m.Derived = append(m.Derived, e.Key+"="+e.Value)
 	}
+	if slices.Contains(x.Allowlisted, m.EndpointID) {
+		m.Listed, m.MissingKey, m.missing, m.Buckets = policy.Admit, "", nil, []string{}
+	}
+	m.CostTooHigh = x.CostTooHigh[m.EndpointID]
+}
+
+var needsNoQuotes = regexp.MustCompile(`^[\pL\pN_=@%+:,./-]*$`)
+
+// shellWords writes arguments so that bash reads them back, and a terminal shows no control character.
+func shellWords(args []string) string {
+	words := slices.Clone(args)
+	for i, word := range words {
+		if !needsNoQuotes.MatchString(word) {
+			escaped := strconv.Quote(word)
+			words[i] = "$'" + strings.ReplaceAll(escaped[1:len(escaped)-1], "'", `\'`) + "'"
+		}
+	}
+	return strings.Join(words, " ")
 }
 
 // Override is an override that matches. Without Always, it sets limits.
@@ -183,6 +207,9 @@ func (e *Explanation) String() string {
 		var b block
 		b.heading("matches an override: %s, for the whole request", Always(e.Always))
 		b.overrideRows(e.Overrides)
+		if e.Always == policy.Admit && slices.ContainsFunc(e.Matches, func(m Match) bool { return m.deniesAll() }) {
+			b.row("denied", "an allowlist does not lift a policy that denies all requests")
+		}
 		blocks = append(blocks, b.String())
 	}
 	if len(e.Misses) > 0 {
@@ -199,14 +226,23 @@ func (e *Explanation) String() string {
 	return strings.Join(blocks, "\n")
 }
 
+func (m *Match) deniesAll() bool {
+	return !m.Shadow && slices.ContainsFunc(m.policy.Limits, func(l limit.Limit) bool { return l.Tokens() == 0 })
+}
+
 func (m *Match) block(shardBy []string) string {
 	var b block
 	b.heading("matches %s", title(m.policy))
 	b.matchRows(m.policy)
-	b.row("descriptor", cmp.Or(strings.Join(m.Derived, " "), m.policy.Pattern.String()))
+	b.row("descriptor", cmp.Or(shellWords(m.Derived), m.policy.Pattern.String()))
 	b.overrideRows(m.Overrides)
 	switch {
+	case m.Listed == policy.Admit:
+		b.row("skipped", "the request is on an allowlist")
 	case m.Listed != "":
+	case m.CostTooHigh > 0:
+		b.row("denied", fmt.Sprintf("the request costs %d, which never fits", m.CostTooHigh))
+		b.limitRows(m.policy)
 	case m.missing != nil:
 		b.row("denied", fmt.Sprintf("the request has no %v", m.missing))
 	default:
