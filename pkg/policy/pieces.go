@@ -49,7 +49,7 @@ func yamlCuts(content []byte, pieceSize int) (cuts []int) {
 			}
 		case isInList && dash != nil && indent >= len(dash):
 		default:
-			isInList, dash = listStart.Match(line), nil
+			isInList, dash = bytes.Contains(line, []byte("overrides")) && listStart.Match(line), nil
 		}
 	}
 	return cuts

@@ -88,6 +88,7 @@ func TestStore_LateCallsAreNotSent(t *testing.T) {
 	if n := server.Client().Exists(t.Context(), charge("late", 1).Key).Val(); n != 0 {
 		t.Error("a dropped call was charged")
 	}
+	lab.Eventually(t, "the hook, which runs after the call has ended", func() bool { return r.hooks.count("dropped dropped") > 0 })
 	if r.hooks.count("dropped dropped") != 1 || r.health.count("answered none") != 0 {
 		t.Errorf("hooks: %v, evidence: %v", r.hooks.all(), r.health.all())
 	}

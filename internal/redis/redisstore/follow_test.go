@@ -280,7 +280,5 @@ func TestStore_DoesNotWaitForNews(t *testing.T) {
 	cfg.Timing.Timeout = 20 * time.Millisecond
 	r := run(t, m, cfg)
 	r.fails(failure.CauseDial) // waits for each answer for lab.Timeout, so one that came only by the deadline would show
-	if got := r.health.count("failed dial"); got == 0 {
-		t.Errorf("the breaker was not told: %v", r.health.all())
-	}
+	lab.Eventually(t, "the breaker is told", func() bool { return r.health.count("failed dial") > 0 })
 }
