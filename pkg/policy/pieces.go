@@ -151,7 +151,8 @@ func lastOverrides(root *yaml.Node) *yaml.Node {
 		return nil
 	}
 	key, value := root.Content[len(root.Content)-2], root.Content[len(root.Content)-1]
-	if key.Value != "overrides" || value.Kind != yaml.SequenceNode {
+	isFirst := child(root, "overrides") == value // Only the first of duplicate keys is read.
+	if key.Value != "overrides" || value.Kind != yaml.SequenceNode || !isFirst {
 		return nil
 	}
 	return value

@@ -53,6 +53,7 @@ var validLists = []string{
 	"overrides:\n" + item + "- when:\n    tenant: |\n      - a\n\n  always: deny\n" + item,
 	"domain: shop\npolicies:\n- endpoint_id: 'a\noverrides:\n- b'\n- endpoint_id: c\n- endpoint_id: d\n",
 	"overrides:\n" + item + item + "overrides:\n" + item + item,
+	"overrides:\noverride_count: 0\noverrides:\n-\n- ",
 	"%TAG ! tag:yaml.org,2002:\n---\noverrides:\n" + item + "- {when: {tenant: !str 1}, always: deny}\n",
 }
 

@@ -72,7 +72,7 @@ func TestGenerator_WritesEveryFieldThatTheParserKnows(t *testing.T) {
 				if !written[name][field] {
 					written[name][field] = true
 					mapping["zzzzzz"] = 1
-					_, err := parse(string(must(yaml.Marshal(f))))
+					_, err := parse(string(must(yaml.Marshal(f))) + "...\n") // override_count needs the end marker.
 					known[fmt.Sprint(err)] = name
 					delete(mapping, "zzzzzz")
 				}

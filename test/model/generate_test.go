@@ -28,7 +28,7 @@ func (f file) yaml() string {
 		text += "\n  " + p.yaml() + ","
 	}
 	if len(f.overrides) > 0 {
-		text += "], overrides: ["
+		text += fmt.Sprintf("], override_count: %d, overrides: [", len(f.overrides))
 	}
 	for _, o := range f.overrides {
 		text += "\n  " + o.yaml() + ","

@@ -17,19 +17,16 @@ func TestLeases_AreDepositedUnderTheAddressOfTheirEnvoy(t *testing.T) {
 	balancer := lab.NewProxy(t, "tcp", service.GRPC)
 	startEnvoy(t, filter, balancer.Addr()).send("globex", 1)
 	deposits := map[string]bool{}
-	for streams := 1; streams <= 2; streams++ {
-		lab.Eventually(t, "Envoy has a lease", func() bool {
-			assigned := stats(t, service).Assigned
-			return len(assigned) == 1 && assigned[0].Tokens > 0
-		})
-		balancer.Cut()
-		lab.Eventually(t, "the lease is deposited", func() bool {
-			for _, key := range admin.Keys(t.Context(), "*:deposited:*").Val() {
-				deposits[key] = true
-			}
-			return len(deposits) == streams
-		})
-	}
+	// Two streams whose reports are close together have one deposit, so this can take more than two.
+	lab.Eventually(t, "two streams have deposited their lease", func() bool {
+		if assigned := stats(t, service).Assigned; len(assigned) == 1 && assigned[0].Tokens > 0 {
+			balancer.Cut()
+		}
+		for _, key := range admin.Keys(t.Context(), "*:deposited:*").Val() {
+			deposits[key] = true
+		}
+		return len(deposits) >= 2
+	})
 	envoys := map[string]bool{}
 	for key := range deposits {
 		envoys[regexp.MustCompile(`:deposited:[0-9a-f]+:`).FindString(key)] = true
