@@ -274,8 +274,8 @@ func withWholeNumbers(n *yaml.Node) *yaml.Node {
 	return n
 }
 
-// timeForm is a time as RFC 3339, YAML and SQL write it. The groups are the date, the hour and minute, the seconds, UTC,
-// and the hours and minutes of an offset.
+// timeForm is a time as RFC 3339, YAML and SQL write it. The groups are the date, the hour and minute, the seconds,
+// UTC, and the hours and minutes of an offset.
 var timeForm = regexp.MustCompile(
 	`^(\d{4}-\d\d-\d\d)[Tt ](\d\d:\d\d)(:\d\d(?:\.\d+)?)? ?(?:([Zz]|UTC)|([+-]\d\d)(?::?(\d\d))?)?$`)
 

@@ -10,7 +10,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// The YAML parser returns whole documents, whose nodes take 30 times the memory of their text. So it gets a long list of
+// The YAML parser returns whole documents, whose nodes take 30 times as much as their text. So it gets a long list of
 // overrides as many documents: pieceStart is inserted between some items. All go through one parser, so an alias still
 // finds its anchor.
 const (
