@@ -49,7 +49,8 @@ quick: ## Run the tests for daily work, in about a minute; those that need Redis
 test: ## Run the main tests, on real Redis and Envoy; needs Go, a C compiler, Python, Redis and curl, and no root
 	scripts/needs.sh gcc redis-server redis-cli curl
 	scripts/envoy.sh
-	$(GO) test -race -shuffle=on $(PARTS)
+	$(GO) test -race -shuffle=on -skip Fit100Columns $(PARTS)
+	$(GO) test -run Fit100Columns ./cmd/ratelimit # it starts the binary hundreds of times, which the race detector slows down
 	$(GO) test -run Allocat $(COUNTS) # the race detector allocates, so these tests are built without it
 	$(GO) test -shuffle=on $(LIGHT)
 	$(GO) test ./test/model -run 'TestGeneratedHistories/redis|TestGeneratedHistories/cache|TestShadow|TestShort' -steps 4000
