@@ -343,7 +343,7 @@ func (m *mesh) chargedOnce(t *testing.T, outside, peer caller) {
 			t.Errorf("the application got internal headers:\n%s", body)
 		}
 		outside.expect(t, limited, "/login")
-		beforeAuth(t, outside) // Another client, whom the sidecar would count by the address of the gateway too.
+		beforeAuth(t, outside) // A second client. The sidecar would count both under the gateway's address.
 		callAtEnd(t, outside)
 	})
 }

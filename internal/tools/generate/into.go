@@ -62,7 +62,7 @@ func (g *Generator) choose(t *topology, names []string) (chosen []*listener, err
 	if err != nil {
 		return nil, err
 	}
-	// If there is nothing else, the admin interface stands in for a backend.
+	// Small examples use the admin interface as their backend, so its listeners are edited if there are no others.
 	hasBackend := func(l *listener) bool { return l.managers != nil && !t.servesOnlyAdmin(l) }
 	takesAll := len(names) > 0 || !t.lacksListeners() && !slices.ContainsFunc(candidates, hasBackend)
 	var leftOut error
@@ -88,8 +88,8 @@ func (g *Generator) choose(t *topology, names []string) (chosen []*listener, err
 	return chosen, nil
 }
 
-// The connection manager can tell the other end of the connection, or whom x-forwarded-for names. What the PROXY
-// protocol has said is known only to a network filter, which notes it in the filter state.
+// HTTP filters can read the peer address of the connection, or the address from x-forwarded-for. Only a network filter
+// can read the address from the PROXY protocol, so one copies it into the filter state.
 const (
 	proxiedClientKey = Name + ".client"
 	proxiedAddress   = "%FILTER_STATE(" + proxiedClientKey + ":PLAIN)%"

@@ -21,7 +21,7 @@ func (g *Generator) warnOfOtherProtocols(t *topology, l *listener) {
 	}
 }
 
-// warnOfRoutes names the routes whose requests Envoy does not describe in full.
+// warnOfRoutes warns of direct responses, which are not counted, and of internal redirects, which can lose usage.
 func (g *Generator) warnOfRoutes(l *listener) {
 	const uncounted = "Envoy never calls the service for a direct_response: route to a backend to limit such requests"
 	if l.proxiesNoRequests() && findAll(l.node, "direct_response") != nil {
