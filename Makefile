@@ -141,8 +141,8 @@ $(BIN)/kube-router:
 	GOBIN=$(abspath $(BIN)) $(GO) install $(KUBE_ROUTER)
 
 # PEER=/path/to/ratelimit measures envoyproxy/ratelimit in the same rounds, and RELEASE=/path/to/ratelimit an earlier release.
-# BENCH_FLAGS='-only latency' measures less.
-bench: build ## Measure latency, throughput and outages (17 minutes) into docs/internals/benchmarks.md
+# BENCH_FLAGS='-only latency' measures less. '-only flood' is bursts, overload and bystander; '-subject this' floods one service.
+bench: build ## Measure latency, throughput, outages and floods (20 minutes) into docs/internals/benchmarks.md
 	scripts/needs.sh redis-server
 	@$(GO) build -o $(BIN)/bench ./tools/bench && exec $(BIN)/bench $(BENCH_FLAGS)
 

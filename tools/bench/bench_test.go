@@ -66,7 +66,10 @@ func TestBench_WritesThePage(t *testing.T) {
 	if text, err = os.ReadFile(page); err != nil {
 		t.Fatal(err)
 	}
-	rows := []string{ours.name, toRelease.title, "ratio of 1,000 policies to hand-written"}
+	rows := []string{
+		ours.name, toRelease.title, "ratio of 1,000 policies to hand-written",
+		earlier.name + ": through Envoy", "odd paths: " + earlier.name,
+	}
 	isMissing := func(row string) bool { return !strings.Contains(string(text), "| "+row+" |") }
 	if strings.Contains(string(text), "nothing\n") || slices.ContainsFunc(rows, isMissing) {
 		t.Errorf("the page is\n%s", text)

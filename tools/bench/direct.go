@@ -299,8 +299,8 @@ func (b *bench) freeze(ctx context.Context) (string, error) {
 	return r.table("requests not decided by Redis", "of them unavoidable", "ratio", "normal again after, ms", worst), nil
 }
 
-// flood sends as many requests as possible to a bucket that admits 100 a second.
-func (b *bench) flood(ctx context.Context) (string, error) {
+// hotKeyOverLimit sends as many requests as possible to a bucket that admits 100 a second.
+func (b *bench) hotKeyOverLimit(ctx context.Context) (string, error) {
 	without := kind{name: "with --no-bucket-cache", redis: true, settings: []string{"--no-bucket-cache"}}
 	return b.compare(ctx, []kind{ours, without}, []workload{overLimit}, []float64{0},
 		allowed, perSecond, p99, serviceCPU, redisCPU)

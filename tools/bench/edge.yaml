@@ -21,6 +21,7 @@ static_resources:
   clusters:
   # CLUSTER
   - name: backend
+    circuit_breakers: {thresholds: [{max_connections: 256, max_pending_requests: 10000, max_requests: 10000}]}
     load_assignment:
       cluster_name: backend
       endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: 127.0.0.1, port_value: BACKEND_PORT}}}}]}]

@@ -62,6 +62,9 @@ func pathOf(policy int) string { return fmt.Sprintf("/service%d/resource%d", pol
 func (k kind) policies() string {
 	var text strings.Builder
 	text.WriteString(policies)
+	if k.flooded {
+		text.WriteString(floodPolicies)
+	}
 	for i := range k.matched {
 		fmt.Fprintf(&text, `  - endpoint_id: api.%d
     match: {path_prefix: %s, methods: [GET, POST]}
@@ -78,6 +81,11 @@ func (b *bench) edge(ctx context.Context, k kind, at addresses) (string, error) 
 	if k.matched == 0 {
 		return at.fill(strings.NewReplacer("# FILTER", byHandFilter, "# CLUSTER", byHandCluster).Replace(edgeConfig)), nil
 	}
+	return b.generate(ctx, k, at, "1s")
+}
+
+// generate returns edge.yaml with the filters that our service writes for its policies.
+func (b *bench) generate(ctx context.Context, k kind, at addresses, timeout string) (string, error) {
 	policyFile, base := filepath.Join(b.dir, "policies.yaml"), filepath.Join(b.dir, "edge.yaml")
 	if err := errors.Join(
 		os.WriteFile(policyFile, []byte(k.policies()), 0o600), os.WriteFile(base, []byte(at.fill(edgeConfig)), 0o600),
@@ -85,8 +93,8 @@ func (b *bench) edge(ctx context.Context, k kind, at addresses) (string, error) 
 		return "", err
 	}
 	var stderr strings.Builder
-	cmd := exec.CommandContext(ctx, b.binary,
-		"generate", "envoy", "--policies", policyFile, "--service", at.service, "--timeout", "1s", "--into", base)
+	cmd := exec.CommandContext(ctx, b.program(k),
+		"generate", "envoy", "--policies", policyFile, "--service", at.service, "--timeout", timeout, "--into", base)
 	cmd.Stderr = &stderr
 	config, err := cmd.Output()
 	if err != nil {

@@ -1,7 +1,8 @@
 // Command bench measures what users and operators of the service feel: latency and throughput through Envoy, the cost
-// of a decision, and an outage of Redis. It writes the tables and pictures of docs/internals/benchmarks.md.
+// of a decision, an outage of Redis, and floods. It writes the tables and pictures of docs/internals/benchmarks.md.
 //
 //	bench [-only envoy,outage] [-rounds 5] [-duration 2s]
+//	bench -only flood [-subject this]    the sections bursts, overload and bystander
 //	bench constant ADDR    answers every request with a constant; the other services are compared with this one
 //
 // Load generator, service and Redis share this machine. So services are measured in turns, round after round, and only
@@ -37,6 +38,7 @@ type bench struct {
 	duration time.Duration // of each measurement
 	peer     string        // the envoyproxy/ratelimit binary, or empty
 	release  string        // the binary of an earlier release, or empty
+	subject  string        // the only service that is flooded, or empty
 }
 
 // sections are the parts of docs/internals/benchmarks.md that are measured. Each returns its text.
@@ -54,7 +56,10 @@ var sections = []struct {
 	{"hotkey", (*bench).hotKey},
 	{"outage", (*bench).outage},
 	{"freeze", (*bench).freeze},
-	{"flood", (*bench).flood},
+	{"overlimit", (*bench).hotKeyOverLimit},
+	{"bursts", (*bench).bursts},
+	{"overload", (*bench).overload},
+	{"bystander", (*bench).bystander},
 	{"overrides", (*bench).overrides},
 }
 
@@ -81,11 +86,12 @@ func run(ctx context.Context, args []string) error {
 	flags.StringVar(&b.binary, "binary", ".cache/bin/ratelimit", "the ratelimit program to measure")
 	flags.IntVar(&b.rounds, "rounds", 5, "how often everything is measured; figures are medians")
 	flags.DurationVar(&b.duration, "duration", 2*time.Second, "length of each measurement")
-	only := flags.String("only", strings.Join(names, ","), "sections to measure")
+	only := flags.String("only", strings.Join(names, ","), "sections to measure; flood stands for "+floodSections)
+	flags.StringVar(&b.subject, "subject", "", "flood only one service (this, peer or release), and leave the page alone")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
-	asked := strings.Split(*only, ",")
+	asked := strings.Split(strings.ReplaceAll(*only, "flood", floodSections), ",")
 	for _, name := range asked {
 		if !slices.Contains(names, name) {
 			return fmt.Errorf("there is no section %q; the sections are %s", name, strings.Join(names, ", "))
@@ -93,6 +99,9 @@ func run(ctx context.Context, args []string) error {
 	}
 	if b.rounds < 1 || b.duration < 100*time.Millisecond || flags.NArg() > 0 {
 		return errors.New("-rounds must be at least 1, -duration at least 100ms, and there are no arguments")
+	}
+	if len(b.floodKinds()) == 0 {
+		return errors.New("-subject must be this, peer with PEER in the environment, or release with RELEASE")
 	}
 	return b.measure(ctx, asked)
 }
@@ -123,6 +132,9 @@ func (b *bench) measure(ctx context.Context, asked []string) (err error) {
 		text = fmt.Sprintf("%s\n*%s; %d rounds of %v; %s.*\n", text, machine(), b.rounds, b.duration,
 			time.Now().Format(time.DateOnly))
 		fmt.Println(text)
+		if b.subject != "" {
+			continue
+		}
 		if err := replaceBlock(filepath.Join(b.root, "docs", "internals", "benchmarks.md"), s.name, text); err != nil {
 			return err
 		}

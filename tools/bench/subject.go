@@ -87,6 +87,8 @@ type kind struct {
 	released bool     // it is an earlier release of our service
 	matched  int      // its policies with match, for which Envoy's configuration is generated
 	settings []string // flags of our service, or environment variables of the peer
+	flooded  bool     // it also has the limits of flood.go
+	env      []string // environment variables of either service
 }
 
 var (
@@ -167,6 +169,14 @@ func (b *bench) start(ctx context.Context, k kind) (_ *subject, err error) {
 	})
 }
 
+// program returns the binary of our service.
+func (b *bench) program(k kind) string {
+	if k.released {
+		return b.release
+	}
+	return b.binary
+}
+
 func (b *bench) startService(ctx context.Context, s *subject) error {
 	dir, err := os.MkdirTemp(b.dir, "service")
 	if err != nil {
@@ -176,12 +186,9 @@ func (b *bench) startService(ctx context.Context, s *subject) error {
 	if s.redis != nil {
 		flags = append(flags, "--redis", s.redis.URL())
 	}
-	program := b.binary
-	if s.released {
-		program = b.release
-	}
 	service, err := lab.StartService(ctx, lab.ServiceConfig{
-		Program: program, GRPC: s.addr, Admin: s.admin, Policies: s.policies(), Dir: dir, Flags: flags,
+		Program: b.program(s.kind), GRPC: s.addr, Admin: s.admin, Policies: s.policies(), Dir: dir,
+		Flags: flags, Env: s.env,
 	})
 	if err == nil {
 		s.server = service.Process
@@ -257,7 +264,11 @@ func (b *bench) startPeer(s *subject) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(dir, "bench.yaml"), []byte(peerConfig), 0o600); err != nil {
+	config := peerConfig
+	if s.flooded {
+		config += peerFloodConfig
+	}
+	if err := os.WriteFile(filepath.Join(dir, "bench.yaml"), []byte(config), 0o600); err != nil {
 		return err
 	}
 	host, port, err := net.SplitHostPort(s.addr)
@@ -270,6 +281,6 @@ func (b *bench) startPeer(s *subject) error {
 		"RUNTIME_ROOT=" + b.dir, "RUNTIME_SUBDIRECTORY=peer", "RUNTIME_WATCH_ROOT=false",
 		"USE_STATSD=false", "DISABLE_STATS=true", "LOG_LEVEL=error",
 	}, s.settings...)
-	s.server, err = lab.Start(lab.Command{Name: s.name, Path: "env", Args: append(env, b.peer)})
+	s.server, err = lab.Start(lab.Command{Name: s.name, Path: "env", Args: append(env, b.peer), Env: s.env})
 	return err
 }

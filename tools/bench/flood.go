@@ -1,0 +1,386 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/internal/tools/load"
+)
+
+// This file measures bursts, and a client beside a flood. docs/internals/benchmarks.md states the method.
+
+// floodSections is what `-only flood` stands for.
+const floodSections = "bursts,overload,bystander"
+
+// floodPolicies continues policies. Each policy with match counts by the query parameter that is named like its path.
+const floodPolicies = `  - endpoint_id: once
+    descriptor: [{key: endpoint_id, value: once}, {key: tenant}]
+    token_bucket: {rate: 1/d, burst: 1}
+    fail_mode: fail_open
+  - endpoint_id: open
+    match: {path_prefix: /open}
+    per: {user: {query: open}}
+    token_bucket: {rate: 1/d, burst: 1}
+    fail_mode: fail_open
+  - endpoint_id: closed
+    match: {path_prefix: /closed}
+    per: {user: {query: closed}}
+    fixed_window: {limit: 100000, window: 1h}
+    fail_mode: fail_closed
+  - endpoint_id: tight
+    match: {path_prefix: /tight}
+    per: {user: {query: tight}}
+    fixed_window: {limit: 100, window: 1min}
+    fail_mode: fail_closed
+  - endpoint_id: six.a
+` + threeLimits + `  - endpoint_id: six.b
+` + threeLimits
+
+const threeLimits = `    match: {path_prefix: /six}
+    per: {user: {query: six}}
+    limits:
+      - sliding_window: {limit: 5000, window: 1min}
+      - sliding_window: {limit: 50000, window: 1h}
+      - fixed_window: {limit: 500000, window: 1d}
+    fail_mode: fail_closed
+`
+
+// peerFloodConfig continues peerConfig with the corresponding limits.
+const peerFloodConfig = `  - key: endpoint_id
+    value: once
+    descriptors: [{key: tenant, rate_limit: {unit: day, requests_per_unit: 1}}]
+  - {key: open, rate_limit: {unit: day, requests_per_unit: 1}}
+  - {key: closed, rate_limit: {unit: hour, requests_per_unit: 100000}}
+  - {key: tight, rate_limit: {unit: minute, requests_per_unit: 100}}
+  - {key: six.1, rate_limit: {unit: minute, requests_per_unit: 5000}}
+  - {key: six.2, rate_limit: {unit: hour, requests_per_unit: 50000}}
+  - {key: six.3, rate_limit: {unit: day, requests_per_unit: 500000}}
+  - {key: six.4, rate_limit: {unit: minute, requests_per_unit: 5000}}
+  - {key: six.5, rate_limit: {unit: hour, requests_per_unit: 50000}}
+  - {key: six.6, rate_limit: {unit: day, requests_per_unit: 500000}}
+`
+
+// peerFilter returns a filter with a descriptor for each of these keys of peerFloodConfig. Envoy leaves out those whose
+// query parameter is missing.
+func peerFilter(timeout string, failClosed bool, keys ...string) string {
+	var limits []string
+	for _, key := range keys {
+		parameter, _, _ := strings.Cut(key, ".")
+		limits = append(limits,
+			fmt.Sprintf("{actions: [{query_parameters: {descriptor_key: %s, query_parameter_name: %s}}]}", key, parameter))
+	}
+	return fmt.Sprintf(`
+          - name: envoy.filters.http.ratelimit
+            typed_config:
+              "@type": type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit
+              domain: bench
+              timeout: %s
+              failure_mode_deny: %t
+              enable_x_ratelimit_headers: DRAFT_VERSION_03
+              rate_limit_service: {transport_api_version: V3, grpc_service: {envoy_grpc: {cluster_name: ratelimit}}}
+              rate_limits: [%s]`, timeout, failClosed, strings.Join(limits, ", "))
+}
+
+// floodKinds returns the services that there are binaries of, or the one that -subject names.
+func (b *bench) floodKinds() []kind {
+	var kinds []kind
+	add := func(subject string, k kind, present bool) {
+		if present && (b.subject == "" || b.subject == subject) {
+			k.flooded, k.env = true, []string{"GOMEMLIMIT=230MiB"}
+			kinds = append(kinds, k)
+		}
+	}
+	add("this", ours, true)
+	add("release", earlier, b.release != "")
+	add("peer", plainPeer, b.peer != "")
+	return kinds
+}
+
+// withSubject runs a new service while it calls measure, so that no flood affects the next.
+func (b *bench) withSubject(ctx context.Context, k kind, measure func(*subject) error) error {
+	s, err := b.start(ctx, k)
+	if err != nil {
+		return err
+	}
+	if err = errors.Join(measure(s), s.server.Exited(), s.stop()); err != nil {
+		return fmt.Errorf("%s: %w", k.name, err)
+	}
+	return nil
+}
+
+// withEdge runs a new service behind an Envoy while it calls measure with the address of that.
+func (b *bench) withEdge(ctx context.Context, k kind, timeout string, measure func(edge string) error) error {
+	backend := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer backend.Close()
+	return b.withSubject(ctx, k, func(s *subject) error {
+		at, err := freeAddresses(s)
+		if err != nil {
+			return err
+		}
+		at.backend = backend.Listener.Addr().String()
+		config, err := b.floodEdge(ctx, k, at, timeout)
+		if err != nil {
+			return err
+		}
+		return b.withEnvoy(ctx, config, at, func(envoy *lab.Process) error {
+			return errors.Join(measure(at.edge), envoy.Exited(), ctx.Err())
+		})
+	})
+}
+
+// floodEdge returns the configuration of Envoy. The timeout is in seconds, like 0.25s.
+func (b *bench) floodEdge(ctx context.Context, k kind, at addresses, timeout string) (string, error) {
+	if !k.peer {
+		return b.generate(ctx, k, at, timeout)
+	}
+	filters := peerFilter(timeout, false, "open") +
+		peerFilter(timeout, true, "closed", "tight", "six.1", "six.2", "six.3", "six.4", "six.5", "six.6")
+	cluster := byHandCluster + `
+    circuit_breakers: {thresholds: [{max_pending_requests: 10000, max_requests: 10000}]}`
+	return at.fill(strings.NewReplacer("# FILTER", filters, "# CLUSTER", cluster).Replace(edgeConfig)), nil
+}
+
+// edgeClient is one HTTP/2 connection to Envoy.
+type edgeClient struct {
+	*http.Transport
+	edge string
+}
+
+// dialEdge returns once a request has been allowed. The caller must call CloseIdleConnections.
+func dialEdge(ctx context.Context, edge string) (edgeClient, error) {
+	c := edgeClient{&http.Transport{Protocols: new(http.Protocols)}, edge}
+	c.Protocols.SetUnencryptedHTTP2(true)
+	return c, c.await(ctx, "/closed?closed=first", http.StatusOK)
+}
+
+// gets reports whether a request is answered with this status.
+func (c edgeClient) gets(ctx context.Context, path string, status int) bool {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+c.edge+path, http.NoBody)
+	if err != nil {
+		return false
+	}
+	resp, err := c.RoundTrip(req)
+	if err != nil {
+		return false
+	}
+	defer resp.Body.Close()
+	return resp.StatusCode == status
+}
+
+// await repeats a request until it is answered with this status.
+func (c edgeClient) await(ctx context.Context, path string, status int) error {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	for !c.gets(ctx, path, status) {
+		if ctx.Err() != nil {
+			return fmt.Errorf("wait for status %d from %s: %w", status, path, ctx.Err())
+		}
+	}
+	return nil
+}
+
+const (
+	burstCalls       = 5000
+	burstConnections = 50
+	usedUpKeys       = 1000
+)
+
+// bursts counts the calls of a burst that get the wrong answer.
+func (b *bench) bursts(ctx context.Context) (string, error) {
+	const calls, escapes, lost = "calls of each kind", "escapes", "lost"
+	r := &rows{}
+	add := func(name string, sent int, wrong burstErrors) {
+		r.row(name).add(calls, float64(sent))
+		r.row(name).add(escapes, float64(wrong.escapes))
+		r.row(name).add(lost, float64(wrong.lost))
+	}
+	for _, k := range b.floodKinds() {
+		var direct, proxied burstErrors
+		for range b.rounds {
+			if err := b.withSubject(ctx, k, func(s *subject) error { return b.burstDirectly(ctx, s, &direct) }); err != nil {
+				return "", err
+			}
+		}
+		add(k.name+": gRPC", b.rounds*burstCalls, direct)
+		err := b.withEdge(ctx, k, "10s", func(edge string) error { return b.burstThroughEnvoy(ctx, edge, &proxied) })
+		if err != nil {
+			return "", err
+		}
+		add(k.name+": through Envoy", burstCalls, proxied)
+	}
+	return r.table(calls, escapes, lost), nil
+}
+
+// burstErrors counts the calls that passed a used-up limit, and those that did not pass although they were below one.
+type burstErrors struct{ escapes, lost int64 }
+
+// pause lets the bucket cache forget the used-up keys, which takes a second. A burst would not reach Redis otherwise.
+func (b *bench) pause() { time.Sleep(b.duration / 2) }
+
+func (b *bench) burstDirectly(ctx context.Context, s *subject, wrong *burstErrors) error {
+	if err := useUp(ctx, s); err != nil {
+		return err
+	}
+	b.pause()
+	cfg := load.Config{
+		Target: s.addr, Domain: "bench", Drain: 10 * time.Second,
+		Requests: burstCalls, Connections: burstConnections, Streams: burstCalls / burstConnections,
+		Descriptors: descriptor("once", "t"+load.KeyPlaceholder), Keys: usedUpKeys,
+	}
+	usedUp, err := load.Run(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	cfg.Descriptors, cfg.Keys = oneLimit.descriptors(s.kind), manyKeys
+	below, err := load.Run(ctx, cfg)
+	wrong.escapes += burstCalls - usedUp.All.OverLimit // An error passes a fail-open Envoy.
+	wrong.lost += burstCalls - below.All.Admitted
+	return err
+}
+
+// useUp takes the only token of each key of the policy once.
+func useUp(ctx context.Context, s *subject) error {
+	const keysPerCall = 20
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	for first := 0; first < usedUpKeys; first += keysPerCall {
+		cfg := load.Config{Target: s.addr, Domain: "bench", Connections: 1, Streams: 1, Requests: 1}
+		for i := range keysPerCall {
+			cfg.Descriptors = append(cfg.Descriptors, descriptor("once", fmt.Sprint("t", first+i))...)
+		}
+		if err := lab.Await(ctx, "Redis to count a call", func(ctx context.Context) error {
+			report, err := load.Run(ctx, cfg)
+			if err == nil && report.All.Admitted+report.All.OverLimit == report.All.Degraded {
+				err = fmt.Errorf("it answers %+v", report.All.Answers)
+			}
+			return err
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (b *bench) burstThroughEnvoy(ctx context.Context, edge string, wrong *burstErrors) error {
+	const usedUp, below = "/open?open=u%d", "/closed?closed=u%d"
+	var clients []edgeClient
+	for range burstConnections {
+		c, err := dialEdge(ctx, edge)
+		if err != nil {
+			return err
+		}
+		defer c.CloseIdleConnections()
+		clients = append(clients, c)
+	}
+	for key := range usedUpKeys {
+		if err := clients[0].await(ctx, fmt.Sprintf(usedUp, key), http.StatusTooManyRequests); err != nil {
+			return err
+		}
+	}
+	countOthers := func(path string, status int) int64 {
+		b.pause()
+		var others atomic.Int64
+		var wg sync.WaitGroup
+		for i := range burstCalls {
+			wg.Go(func() {
+				if !clients[i%len(clients)].gets(ctx, fmt.Sprintf(path, i%usedUpKeys), status) {
+					others.Add(1)
+				}
+			})
+		}
+		wg.Wait()
+		return others.Load()
+	}
+	wrong.escapes = countOthers(usedUp, http.StatusTooManyRequests)
+	wrong.lost = countOthers(below, http.StatusOK)
+	return nil
+}
+
+// flood is what a hostile client sends.
+type flood struct {
+	name     string
+	parallel int
+	path     func(n int64) string // of the nth request
+}
+
+var floods = []flood{
+	{"odd paths", 200, func(int64) string {
+		return "/tight" + strings.Repeat("/a/%2e%2e/b;x=1//c%2fd/../e%5cf/%252e%252e/g", 27) + "?tight=hostile"
+	}},
+	{"repeated key", 64, func(n int64) string {
+		var values []string
+		for i := range 16 {
+			values = append(values, fmt.Sprintf("six=u%d-%d", n, i))
+		}
+		return "/six?" + strings.Join(values, "&")
+	}},
+	{"hot key", 500, func(int64) string { return "/tight?tight=hostile" }},
+	{"rotating keys", 500, func(n int64) string { return fmt.Sprint("/tight?tight=u", n) }},
+}
+
+// Columns of the bystander's table.
+const (
+	floodRate     = "flood, requests/s"
+	bystanderSent = "requests of the other client"
+	bystanderLost = "of them lost"
+)
+
+// bystander counts the requests that a client below its limit loses beside each flood. There is one long flood in place
+// of rounds, because the harm may take seconds to build up.
+func (b *bench) bystander(ctx context.Context) (string, error) {
+	r := &rows{}
+	for _, f := range floods {
+		for _, k := range b.floodKinds() {
+			if err := b.withEdge(ctx, k, "0.25s", func(edge string) error {
+				return f.measure(ctx, edge, time.Duration(b.rounds)*b.duration/2, r.row(f.name+": "+k.name))
+			}); err != nil {
+				return "", err
+			}
+		}
+	}
+	return r.table(floodRate, bystanderSent, bystanderLost), nil
+}
+
+func (f flood) measure(ctx context.Context, edge string, duration time.Duration, row figures) error {
+	const interval = 10 * time.Millisecond
+	hostile, errHostile := dialEdge(ctx, edge)
+	defer hostile.CloseIdleConnections()
+	other, errOther := dialEdge(ctx, edge)
+	defer other.CloseIdleConnections()
+	if err := errors.Join(errHostile, errOther); err != nil {
+		return err
+	}
+	var flooded, lost atomic.Int64
+	var wg sync.WaitGroup
+	began := time.Now()
+	for range f.parallel {
+		wg.Go(func() {
+			for ctx.Err() == nil && time.Since(began) < duration {
+				hostile.gets(ctx, f.path(flooded.Add(1)), http.StatusOK)
+			}
+		})
+	}
+	requests := int(duration / interval)
+	for i := 0; i < requests && ctx.Err() == nil; i++ {
+		time.Sleep(time.Until(began.Add(time.Duration(i) * interval)))
+		wg.Go(func() {
+			// The keys differ, because prefetched tokens would spare a hot key the way to Redis.
+			if !other.gets(ctx, fmt.Sprint("/closed?closed=u", i), http.StatusOK) {
+				lost.Add(1)
+			}
+		})
+	}
+	wg.Wait()
+	row.add(floodRate, float64(flooded.Load())/time.Since(began).Seconds())
+	row.add(bystanderSent, float64(requests))
+	row.add(bystanderLost, float64(lost.Load()))
+	return nil
+}
