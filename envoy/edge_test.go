@@ -2,12 +2,14 @@ package envoy_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -340,7 +342,7 @@ func testMetering(t *testing.T, e *edge) {
 	}
 }
 
-// checkMetered sends more than the bucket holds. It refills meanwhile: 20 timeouts of 50 ms take a second, 2 tokens.
+// checkMetered sends more than the bucket holds. It refills meanwhile, by 2 tokens per second.
 func (e *edge) checkMetered(t *testing.T) {
 	t.Helper()
 	passed, refused := e.burst(t, 20)
@@ -352,17 +354,26 @@ func (e *edge) checkMetered(t *testing.T) {
 	}
 }
 
-// burst sends n requests to the fail_open route, one after the other. It returns how many passed, and the last answer
-// to one that did not.
+// burst sends n concurrent requests to the fail_open route. It returns how many passed, and the answer to one that did
+// not.
 func (e *edge) burst(t *testing.T, n int) (passed int, refused reply) {
 	t.Helper()
-	for range n {
-		got := e.get(t, "/resumint/tailor")
+	replies := make([]kit.Reply, n)
+	errs := make([]error, n)
+	var clients sync.WaitGroup
+	for i := range n {
+		clients.Go(func() {
+			replies[i], errs[i] = kit.Client{URL: e.url}.Try(t.Context(), "/resumint/tailor", "authorization: "+e.bearer)
+		})
+	}
+	clients.Wait()
+	kit.Check(t, errors.Join(errs...))
+	for _, got := range replies {
 		if got.Status == http.StatusOK {
 			passed++
 			continue
 		}
-		refused = got
+		refused = reply{got.Status, got.Body, got.Header.Get("retry-after")}
 	}
 	return passed, refused
 }

@@ -151,8 +151,8 @@ static_resources:
               # The default is 500.
               status_on_error: {code: ServiceUnavailable}
               stat_prefix: fail_closed
-              # The service waits for Redis for up to 20 ms. With Envoy's default of 20 ms, its answer would come too late.
-              timeout: &timeout 0.050s
+              # Time for a burst, and for the 20 ms that the service may wait for Redis. Envoy's default of 20 ms is too short.
+              timeout: &timeout 0.250s
               enable_x_ratelimit_headers: DRAFT_VERSION_03
               # A limited gRPC client sees RESOURCE_EXHAUSTED; the default, UNAVAILABLE, invites retries.
               rate_limited_as_resource_exhausted: true
@@ -324,6 +324,8 @@ static_resources:
         "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
         explicit_http_config:
           http2_protocol_options:
+            # Replicas up to 0.3.0 reset further streams. Envoy opens more connections instead.
+            max_concurrent_streams: 128
             # Notice within seconds that a replica is gone without closing its connections.
             connection_keepalive: {interval: 10s, timeout: 2s, connection_idle_interval: 5s}
     # If all replicas are unhealthy, fail at once. By default Envoy would ask them nevertheless, and every request would
@@ -348,9 +350,9 @@ static_resources:
       interval: 2s
       base_ejection_time: 5s
       max_ejection_percent: 50       # Never eject a single replica, or more than half of them.
-    # Requests above these numbers fail. A few thousand requests a second reach the default of 1024 in one slow moment.
+    # Requests above these numbers fail. A burst or one slow moment reaches the default of 1024.
     circuit_breakers:
-      thresholds: [{max_connections: 1024, max_pending_requests: 16384, max_requests: 16384, track_remaining: true}]
+      thresholds: [{max_connections: 1024, max_pending_requests: 65536, max_requests: 65536, track_remaining: true}]
 
   - name: pdftalk
     type: STRICT_DNS

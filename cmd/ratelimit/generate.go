@@ -24,7 +24,7 @@ type generateCmd struct {
 type generateFlags struct {
 	domainFlags
 
-	Timeout time.Duration `env:"-" default:"50ms" help:"How long Envoy waits for the service. It must exceed the service's --budget."`
+	Timeout time.Duration `env:"-" default:"250ms" help:"How long Envoy waits for the service, which matters in a burst or if the service hangs. It must exceed the service's --budget."`
 	Send    *string       `env:"-" enum:"all,matching" placeholder:"all|matching" help:"Call the service for all requests, or only for those that a policy may cover. With matching, a new path needs generating again. Default: matching for sidecars, otherwise all."`
 }
 

@@ -40,7 +40,7 @@ descriptors:
 		"a warning that counts":         {[]string{"--strict", slow}, 1, "--strict"},
 		"a failure":                     {[]string{"--policies", policies, misspelt}, 1, "endpoint_id=resumint.taylor"},
 		"a failure without policies":    {[]string{misspelt}, 0, "0 fail"},
-		"a service with more time":      {[]string{"--budget", "60ms", "../../envoy/envoy.yaml"}, 1, "Envoy waits 50ms for an answer, but the service may take 60ms"},
+		"a service with more time":      {[]string{"--budget", "300ms", "../../envoy/envoy.yaml"}, 1, "Envoy waits 250ms for an answer, but the service may take 300ms"},
 		"not Envoy's":                   {[]string{policies + "/mesh.yaml"}, 1, "no HTTP listener"},
 		"policies that are not there":   {[]string{"--policies", "/nowhere", slow}, 1, "/nowhere"},
 		"no file":                       {nil, 2, "FILE"},

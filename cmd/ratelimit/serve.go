@@ -73,7 +73,7 @@ func (serveCmd) Help() string {
   # For a trial or a single replica.
   ratelimit serve --policies policies/
 
-  # Limits shared by all replicas. Envoy's filter needs a timeout above the budget, for example 50ms.
+  # Limits shared by all replicas. Envoy's filter needs a timeout above the budget, for example 250ms.
   RATELIMIT_REDIS_PASSWORD=... ratelimit serve --policies policies/ --redis redis://redis:6379 --grpc 0.0.0.0:8081
 
   # mTLS with Envoy, and a password file that may change.
@@ -233,7 +233,7 @@ func (c *serveCmd) warnings() (list []server.Warning) {
 	warn(c.Shadow, "--shadow", server.DeniesNothing)
 	warn(c.Redis == "", "--redis",
 		"limits are kept in this process: every replica has its own, and a restart forgets them")
-	// The timeout that the documentation gives Envoy's filter, 50 ms, fits the default budget.
+	// Configuration generated up to 0.3.0 waits 50 ms, which fits only the default budget.
 	warn(c.Redis != "" && c.Budget > 20*time.Millisecond, "--budget",
 		"Envoy's ratelimit filter needs a timeout well above this budget, or it gives up before it is answered")
 	warn(c.RedisInfoInterval != 0, "--redis-info-interval",

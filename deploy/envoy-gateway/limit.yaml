@@ -50,3 +50,18 @@ spec:
                       filter: envoy.filters.http.ratelimit
                       path: [{key: decision}]
                       value: {present_match: true}
+---
+# Envoy Gateway allows 1,024 concurrent calls to the service, and the other requests of a burst are not counted.
+apiVersion: gateway.envoyproxy.io/v1alpha1
+kind: EnvoyPatchPolicy
+metadata: {name: bursts, namespace: default}
+spec:
+  targetRef: {group: gateway.networking.k8s.io, kind: Gateway, name: eg}
+  type: JSONPatch
+  jsonPatches:
+  - type: type.googleapis.com/envoy.config.cluster.v3.Cluster
+    name: ratelimit_cluster
+    operation:
+      op: add
+      path: /circuit_breakers
+      value: {thresholds: [{max_requests: 65536, max_pending_requests: 65536}]}

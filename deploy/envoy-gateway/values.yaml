@@ -2,10 +2,10 @@
 global:
   images:
     # This image is not published. Replace it with your own: see the project's docs/install/kubernetes.md.
-    ratelimit: {image: "ghcr.io/honestlimit/ratelimit:0.2.0"}
+    ratelimit: {image: "ghcr.io/honestlimit/ratelimit:0.3.0"}
 config:
   envoyGateway:
     rateLimit:
-      timeout: 50ms                        # longer than the 20 ms that the service may wait for Redis
+      timeout: 250ms                       # time for a burst, and for the 20 ms that the service may wait for Redis
       backend: {type: Redis, redis: {url: "redis.redis.svc.cluster.local:6379"}}
-    extensionApis: {enableEnvoyPatchPolicy: true} # for the second half of limit.yaml
+    extensionApis: {enableEnvoyPatchPolicy: true} # for the patches in limit.yaml

@@ -15,7 +15,7 @@ static_resources:
             typed_config:
               "@type": type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit
               domain: mesh
-              timeout: 0.05s               # longer than the 20 ms that the service may wait for Redis
+              timeout: 0.25s               # time for a burst, and for the 20 ms that the service may wait for Redis
               failure_mode_deny: true      # no answer from the service: refuse the request
               status_on_error: {code: ServiceUnavailable}
               enable_x_ratelimit_headers: DRAFT_VERSION_03
@@ -41,7 +41,10 @@ static_resources:
     typed_extension_protocol_options:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
         "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
-        explicit_http_config: {http2_protocol_options: {connection_keepalive: {interval: 10s, timeout: 2s}}}
+        explicit_http_config:
+          http2_protocol_options: {max_concurrent_streams: 128, connection_keepalive: {interval: 10s, timeout: 2s}}
+    # With Envoy's default of 1,024, the calls of a larger burst fail.
+    circuit_breakers: {thresholds: [{max_requests: 65536, max_pending_requests: 65536}]}
     # Ask no replica that is down, and if all are, do not wait for one.
     health_checks:
     - {timeout: 0.5s, interval: 1s, no_traffic_interval: 1s, unhealthy_threshold: 2, healthy_threshold: 1, grpc_health_check: {}}

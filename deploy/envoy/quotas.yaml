@@ -48,7 +48,7 @@ static_resources:
             typed_config:
               "@type": type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit
               domain: mesh
-              timeout: 0.05s
+              timeout: 0.25s
               failure_mode_deny: true
               status_on_error: {code: ServiceUnavailable}
               enable_x_ratelimit_headers: DRAFT_VERSION_03
@@ -148,7 +148,10 @@ static_resources:
     typed_extension_protocol_options:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
         "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
-        explicit_http_config: {http2_protocol_options: {connection_keepalive: {interval: 10s, timeout: 2s}}}
+        explicit_http_config:
+          http2_protocol_options: {max_concurrent_streams: 128, connection_keepalive: {interval: 10s, timeout: 2s}}
+    # With Envoy's default of 1,024, the calls of a larger burst fail.
+    circuit_breakers: {thresholds: [{max_requests: 65536, max_pending_requests: 65536}]}
     health_checks:
     - {timeout: 0.5s, interval: 1s, no_traffic_interval: 1s, unhealthy_threshold: 2, healthy_threshold: 1, grpc_health_check: {}}
     common_lb_config: {healthy_panic_threshold: {value: 0}}

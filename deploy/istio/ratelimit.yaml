@@ -61,7 +61,9 @@ spec:
         typed_extension_protocol_options:
           envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
             "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
-            explicit_http_config: {http2_protocol_options: {connection_keepalive: {interval: 10s, timeout: 2s}}}
+            explicit_http_config:
+              http2_protocol_options: {max_concurrent_streams: 128, connection_keepalive: {interval: 10s, timeout: 2s}}
+        circuit_breakers: {thresholds: [{max_requests: 65536, max_pending_requests: 65536}]}
         health_checks:
         - timeout: 0.5s
           interval: 1s
@@ -114,7 +116,7 @@ spec:
         typed_config:
           "@type": type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit
           domain: "istio"
-          timeout: 0.05s
+          timeout: 0.25s
           failure_mode_deny: false # The guards below apply each policy's fail_mode.
           rate_limited_as_resource_exhausted: true
           rate_limit_service:

@@ -14,7 +14,7 @@ static_resources:
             typed_config:
               "@type": type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit
               domain: mesh
-              timeout: 0.05s               # longer than the 20 ms that the service may wait for Redis
+              timeout: 0.25s               # time for a burst, and for the 20 ms that the service may wait for Redis
               failure_mode_deny: true      # no answer from the service: refuse the request
               status_on_error: {code: ServiceUnavailable}
               rate_limit_service:
@@ -34,6 +34,8 @@ static_resources:
     typed_extension_protocol_options:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
         "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
-        explicit_http_config: {http2_protocol_options: {}}
+        explicit_http_config: {http2_protocol_options: {max_concurrent_streams: 128}}
+    # With Envoy's default of 1,024, the calls of a larger burst fail.
+    circuit_breakers: {thresholds: [{max_requests: 65536, max_pending_requests: 65536}]}
   - name: pdftalk
     load_assignment: {cluster_name: pdftalk, endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: 127.0.0.1, port_value: 8080}}}}]}]}

@@ -45,6 +45,9 @@ func (c *cluster) limits(t *testing.T) {
 	s := c.startService(t, bothModes)
 	s.startProxy(s.generate())
 	s.wantLint(isClean)
+	if got := s.lint(); strings.Contains(got, "circuit-breakers") {
+		s.t.Errorf("the circuit breakers of the ExtensionService have not reached Envoy:\n%s", got)
+	}
 
 	s.want("200 1", plainURL+"/ocr?a=b", "acme")
 	if body := s.want("200 0, 429", secureURL+"//x/../ocr/y", "acme"); body != "slow down" {

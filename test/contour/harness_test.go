@@ -69,7 +69,7 @@ func startCluster(t *testing.T) *cluster {
 	c.kubectl(t, "wait", "--for", "condition=established", "--timeout", "1m", "crd", "--all")
 	c.kubectl(t, "create", "secret", "tls", "secure", "--cert", pem.ServerCertFile, "--key", pem.ServerKeyFile)
 	// A busy machine can take longer for a call than the timeout that suits production.
-	extension := strings.Replace(kit.Read(t, "../../deploy/contour/extension-service.yaml"), "50ms", "30s", 1)
+	extension := strings.Replace(kit.Read(t, "../../deploy/contour/extension-service.yaml"), "250ms", "30s", 1)
 	c.kubectl(t, "create", "--filename", "testdata/resources.yaml", "--filename", kit.TempFile(t, "extension.yaml", extension))
 	return c
 }

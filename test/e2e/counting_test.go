@@ -106,7 +106,7 @@ func TestCounting(t *testing.T) {
 	for i, c := range cases {
 		trial.text = c.text(t)
 		found := trial.add(t, mistake{name: c.name}, []edit{
-			{"timeout: 0.05s", "timeout: 10s\n              enable_x_ratelimit_headers: DRAFT_VERSION_03"},
+			{"timeout: 0.25s", "timeout: 10s\n              enable_x_ratelimit_headers: DRAFT_VERSION_03"},
 			{"route: {cluster: pdftalk}", "route: {cluster: pdftalk, internal_redirect_policy: {}}"},
 		}, edges[i])
 		var checks []string

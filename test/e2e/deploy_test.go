@@ -230,7 +230,7 @@ func contourConfig(t *testing.T) string {
 	return withFilter(t, map[string]any{"name": "ratelimit", "typed_config": map[string]any{
 		"@type":             "type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit",
 		"domain":            file.Service.Domain,
-		"timeout":           "0.05s",
+		"timeout":           "0.25s",
 		"failure_mode_deny": !file.Service.FailOpen,
 		"rate_limits":       limits,
 

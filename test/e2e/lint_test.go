@@ -196,7 +196,7 @@ func mistakes(ratelimitFilter string) []mistake {
 			steps: []lintStep{{bad: 200, good: 200}, {bad: 200, good: 429}},
 		},
 		{check: "cluster", name: "a misspelt name", bad: []edit{{"envoy_grpc: {cluster_name: ratelimit,", "envoy_grpc: {cluster_name: ratelimits,"}}, steps: []lintStep{{bad: 503, good: 429}}},
-		{check: "cluster", name: "HTTP/1.1", bad: []edit{{"{http2_protocol_options: {}}", "{http_protocol_options: {}}"}}, steps: []lintStep{{bad: 503, good: 429}}},
+		{check: "cluster", name: "HTTP/1.1", bad: []edit{{"{http2_protocol_options: {max_concurrent_streams: 128}}", "{http_protocol_options: {}}"}}, steps: []lintStep{{bad: 503, good: 429}}},
 		{
 			check: "health-check", name: "HTTP", steps: []lintStep{{bad: 503, good: 429}},
 			both: []edit{{cluster, cluster + "    common_lb_config: {healthy_panic_threshold: {value: 0}}\n    health_checks: [{timeout: 1s, interval: 1s, no_traffic_interval: 1s, unhealthy_threshold: 1, healthy_threshold: 1, CHECK}]\n"}},
@@ -300,7 +300,7 @@ func bypasses() []mistake {
 // listener for each configuration.
 func TestLint_FindingsAreTrue(t *testing.T) {
 	trial := &lintTrial{
-		text:     countedAreDenied + strings.Replace(readExample(t, "minimal-envoy"), "timeout: 0.05s", "timeout: "+longTimeout, 1),
+		text:     countedAreDenied + strings.Replace(readExample(t, "minimal-envoy"), "timeout: 0.25s", "timeout: "+longTimeout, 1),
 		policies: t.TempDir(), backend: kit.Backend(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})),
 	}
 	all := mistakes(regexp.MustCompile(`(?s)          - name: envoy\.filters\.http\.ratelimit\n.*?remote_address: {}\n`).FindString(trial.text))

@@ -41,10 +41,10 @@ var often = []edit{
 }
 
 // Timeout of Envoy with the service (envoy.yaml [4]). While a machine is so busy that the service is not scheduled,
-// Envoy gives up after the product's 50 ms, and then the answer is Envoy's own, not the one under test. Most tests
+// Envoy gives up after the product's 250 ms, and then the answer is Envoy's own, not the one under test. Most tests
 // therefore let it wait longer. It stays below atMost, so no test passes by Envoy's giving up.
 const (
-	productTimeout = "0.050s"
+	productTimeout = "0.250s"
 	longTimeout    = "0.400s"
 )
 

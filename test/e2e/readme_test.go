@@ -43,7 +43,7 @@ func TestReadme_FirstLimit(t *testing.T) {
 			kit.Write(t, filepath.Join(sh.dir, "policies/first.yaml"), codeBlocks(t, "README.md", "yaml")[0])
 			kit.Write(t, filepath.Join(sh.dir, "envoy.yaml"), sh.ports.Replace(codeBlocks(t, page, "yaml")[0]))
 			sh.run(t, readmeGenerate+"\n"+guide[0])
-			sh.run(t, "sed -i 's/timeout: 0.05s/timeout: "+longTimeout+"/' envoy.limited.yaml")
+			sh.run(t, "sed -i 's/timeout: 0.25s/timeout: "+longTimeout+"/' envoy.limited.yaml")
 			sh.env = append(sh.env, "RATELIMIT_BUDGET=300ms")
 
 			prepare, backend, _ := strings.Cut(servers[0], " && ")
@@ -134,7 +134,7 @@ func TestReadme_FirstLimitByHand(t *testing.T) {
 
 func checkFirstLimit(t *testing.T, policy, config string) {
 	t.Helper()
-	config = strings.Replace(config, "timeout: 0.05s", "timeout: "+longTimeout, 1)
+	config = strings.Replace(config, "timeout: 0.25s", "timeout: "+longTimeout, 1)
 	e := runEnvoy(t, policy, config, "--redis", kit.Redis(t).URL(), "--budget", "300ms")
 	status := func() int { // e.get counts the service's calls, which include the cluster's health checks.
 		return kit.Client{URL: e.url}.Send(t, "/ocr").Status

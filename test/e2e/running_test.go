@@ -151,7 +151,7 @@ func (m *slowMesh) envoyConfig(t *testing.T, edge, admin, backend string) string
 	} {
 		text = e.apply(t, text, "")
 	}
-	text = strings.ReplaceAll(text, "timeout: 0.05s ", "timeout: "+longTimeout+" ")
+	text = strings.ReplaceAll(text, "timeout: 0.25s ", "timeout: "+longTimeout+" ")
 	return withAddresses(text, edge, m.replicas[0].GRPC, backend) + "admin: {address: {socket_address: " + kit.SocketAddress(admin) + "}}\n"
 }
 

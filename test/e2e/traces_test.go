@@ -242,7 +242,7 @@ func TestTraces_OfATimeout(t *testing.T) {
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", c.url)
 	t.Setenv("OTEL_TRACES_EXPORTER", "otlp")
 	t.Setenv("OTEL_BSP_SCHEDULE_DELAY", "20")
-	config := strings.Replace(readExample(t, "minimal-envoy"), "timeout: 0.05s", "timeout: 10s", 1) // Envoy must not give up first.
+	config := strings.Replace(readExample(t, "minimal-envoy"), "timeout: 0.25s", "timeout: 10s", 1) // Envoy must not give up first.
 	e := runEnvoy(t, readExample(t, "minimal-policy"), config, "--redis", redis.URL(), "--budget", "45ms")
 	e.get(t, ask{})
 	redis.Freeze()

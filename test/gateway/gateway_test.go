@@ -302,6 +302,12 @@ spec:
 		}
 		return nil
 	})
+	await(t, "the circuit breakers of the example", func() error {
+		if dump := g.dumps(t)[0]; !strings.Contains(kit.Read(t, dump), `"max_requests": 65536`) {
+			return fmt.Errorf("%s does not have them", dump)
+		}
+		return nil
+	})
 	if err := g.service.Stop(); err != nil {
 		t.Fatal(err)
 	}

@@ -186,7 +186,7 @@ func (g *gateway) configure(t *testing.T) {
 	t.Helper()
 	_, settings, _ := strings.Cut(kit.Read(t, "../../deploy/envoy-gateway/values.yaml"), "\n  envoyGateway:")
 	config := strings.NewReplacer(
-		"\n    ", "\n", "redis.redis.svc.cluster.local:6379", g.redisURL(), "50ms", envoyTimeout.String(),
+		"\n    ", "\n", "redis.redis.svc.cluster.local:6379", g.redisURL(), "250ms", envoyTimeout.String(),
 		"{enableEnvoyPatchPolicy: true", "{enableEnvoyPatchPolicy: true, enableBackend: true, enableLua: true",
 	).Replace(settings)
 	config = strings.ReplaceAll(kit.Read(t, "testdata/envoy-gateway.yaml"), "$DIR", g.dir) + config

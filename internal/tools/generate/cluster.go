@@ -8,6 +8,15 @@ import (
 	"github.com/honestlimit/ratelimit/internal/proxies"
 )
 
+const (
+	// maxStreams is what replicas up to 0.3.0 accept on a connection. Envoy sends calls before it has learned that, and
+	// they reset the others.
+	maxStreams = 128
+	// maxCalls replaces Envoy's default of 1,024, above which the calls of a burst fail. They fit into half of the 1,024
+	// connections that Envoy allows.
+	maxCalls = 512 * maxStreams
+)
+
 // serviceCluster returns the cluster of the service. It uses no replica that is down, and does not wait if all are.
 // Its health checks tell the service what the proxy was generated for, also while there is no traffic.
 // With round robin, one of two replicas could get all checks and the other all usage reports. Without Redis, the first
@@ -29,7 +38,9 @@ load_assignment:
 typed_extension_protocol_options:
   envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
     "@type": %supstreams.http.v3.HttpProtocolOptions
-    explicit_http_config: {http2_protocol_options: {connection_keepalive: {interval: 10s, timeout: %[8]s}}}
+    explicit_http_config:
+      http2_protocol_options: {max_concurrent_streams: %[12]d, connection_keepalive: {interval: 10s, timeout: %[8]s}}
+circuit_breakers: {thresholds: [{max_requests: %[13]d, max_pending_requests: %[13]d}]}
 health_checks:
 - timeout: %[6]s
   interval: 1s
@@ -44,5 +55,5 @@ health_checks:
 common_lb_config: {healthy_panic_threshold: {value: 0}}`,
 		Name, discovery, quote(c.cfg.Host), c.cfg.Port, extensions, seconds(max(c.cfg.Timeout, time.Second/2)),
 		seconds(max(c.cfg.Timeout, time.Second)), seconds(max(c.cfg.Timeout, 2*time.Second)),
-		proxies.NameHeader, proxies.ManifestHeader, c.manifest())
+		proxies.NameHeader, proxies.ManifestHeader, c.manifest(), maxStreams, maxCalls)
 }

@@ -63,7 +63,7 @@ type Config struct {
 	Port int
 	// Envoy is the minor version of the oldest Envoy that gets the configuration. Default NewestEnvoy.
 	Envoy int
-	// Timeout is how long Envoy waits for the service. Default 50 ms.
+	// Timeout is how long Envoy waits for the service. Default 250 ms.
 	Timeout time.Duration
 	// Send defaults to SendMatching for sidecars, and to SendAll for other proxies.
 	Send Send
@@ -88,7 +88,7 @@ type rule struct {
 
 // New checks that Envoy can enforce the policies of a domain.
 func New(domain *policy.Domain, cfg Config) (*Generator, error) {
-	cfg.Envoy, cfg.Timeout = cmp.Or(cfg.Envoy, NewestEnvoy), cmp.Or(cfg.Timeout, 50*time.Millisecond)
+	cfg.Envoy, cfg.Timeout = cmp.Or(cfg.Envoy, NewestEnvoy), cmp.Or(cfg.Timeout, 250*time.Millisecond)
 	if cfg.Envoy < oldestEnvoy {
 		return nil, fmt.Errorf("the generated filter needs Envoy 1.%d (Istio 1.%d) or newer, but the target is "+
 			"Envoy 1.%d (Istio 1.%d)", oldestEnvoy, oldestEnvoy-IstioBehind, cfg.Envoy, cfg.Envoy-IstioBehind)

@@ -2,6 +2,7 @@ package generate
 
 import (
 	"slices"
+	"strings"
 
 	"go.yaml.in/yaml/v3"
 
@@ -103,8 +104,8 @@ func manifestIn(header *yaml.Node) *proxies.Manifest {
 	return m
 }
 
-// intoClusters adds the cluster of the service. A transport_socket that the user has added to it for TLS stays, and so
-// do the manifests of listeners that this run has not edited.
+// intoClusters adds the cluster of the service. The user's settings in it stay, and so do the manifests of listeners
+// that this run has not edited.
 func (g *Generator) intoClusters(f *envoyFile) error {
 	c := g.newChain()
 	cluster, old := parseGenerated(c.serviceCluster()), f.cluster(Name)
@@ -118,9 +119,7 @@ func (g *Generator) intoClusters(f *envoyFile) error {
 		}
 		return err
 	}
-	if tls := get(old, "transport_socket"); tls != nil {
-		set(cluster, "transport_socket", tls)
-	}
+	keepSettings(cluster, old)
 	kept := filtered(healthHeaders(old).Content, func(header *yaml.Node) bool {
 		m := manifestIn(header)
 		if m == nil || m.String() == c.manifest().String() {
@@ -136,6 +135,38 @@ func (g *Generator) intoClusters(f *envoyFile) error {
 	cluster.HeadComment = old.HeadComment
 	*old = *cluster
 	return nil
+}
+
+// keepSettings copies what a user may set in the generated cluster: TLS, the stream limit and the circuit breakers.
+func keepSettings(cluster, old *yaml.Node) {
+	if tls := get(old, "transport_socket"); tls != nil {
+		set(cluster, "transport_socket", tls)
+	}
+	for _, limit := range findAll(old, "max_concurrent_streams") {
+		set(findAll(cluster, "http2_protocol_options")[0], "max_concurrent_streams", limit)
+	}
+	if breakers := get(old, "circuit_breakers"); breakers != nil && breakers.Kind == yaml.MappingNode {
+		completeThresholds(ensureList(breakers, "thresholds"), findAll(cluster, "thresholds")[0])
+		set(cluster, "circuit_breakers", breakers)
+	}
+}
+
+// completeThresholds adds the generated values that a list of thresholds lacks. Calls have the default priority, and
+// Envoy reads only the first entry for that.
+func completeThresholds(thresholds, generated *yaml.Node) {
+	i := slices.IndexFunc(thresholds.Content, func(t *yaml.Node) bool {
+		priority := strings.ToUpper(getText(t, "priority"))
+		return t.Kind == yaml.MappingNode && slices.Contains([]string{"", "DEFAULT", "0"}, priority)
+	})
+	if i < 0 {
+		thresholds.Content = append(thresholds.Content, generated)
+		return
+	}
+	for field := range slices.Chunk(generated.Content, 2) {
+		if name, value := field[0].Value, field[1]; get(thresholds.Content[i], name) == nil {
+			set(thresholds.Content[i], name, value)
+		}
+	}
 }
 
 // editClusters returns the list of clusters, for a caller that changes its content.

@@ -283,6 +283,41 @@ func TestInto_ReplacesWhatItGeneratedBeforeAndKeepsTLS(t *testing.T) {
 	}
 }
 
+func TestInto_KeepsTheUsersStreamLimitAndCircuitBreakers(t *testing.T) {
+	const (
+		streams  = "max_concurrent_streams: 128"
+		ours     = "{max_requests: 65536, max_pending_requests: 65536}"
+		breakers = "circuit_breakers: {thresholds: [" + ours + "]}"
+	)
+	first := mustInsert(t, byPath, usersFile)
+	if !strings.Contains(first, streams) || !strings.Contains(first, breakers) {
+		t.Fatalf("want %s and %s in:\n%s", streams, breakers, first)
+	}
+	for _, c := range []struct{ generated, edited, want string }{
+		{streams, "max_concurrent_streams: 16", "max_concurrent_streams: 16"},
+		{streams, "maxConcurrentStreams: {value: 16}", "max_concurrent_streams: {value: 16}"},
+		{streams + ", ", "", streams + ", "},
+		{breakers, "", breakers},
+		{ours, "{max_requests: 9, max_pending_requests: 0, max_retries: 1}", "{max_requests: 9, max_pending_requests: 0, max_retries: 1}"},
+		{ours, "{priority: DEFAULT, maxRequests: 9}", "{priority: DEFAULT, maxRequests: 9, max_pending_requests: 65536}"},
+		{ours, "{priority: HIGH, max_requests: 9}", "{priority: HIGH, max_requests: 9}, " + ours},
+		{"thresholds: [" + ours + "]", "per_host_thresholds: [{max_connections: 9}]", "per_host_thresholds: [{max_connections: 9}], thresholds: [" + ours + "]"},
+	} {
+		got := mustInsert(t, byPath, strings.Replace(first, c.generated, c.edited, 1))
+		if diff := cmp.Diff(dataOf(t, strings.Replace(first, c.generated, c.want, 1)), dataOf(t, got)); diff != "" {
+			t.Errorf("%q in place of %q (-want +got):\n%s", c.edited, c.generated, diff)
+		}
+	}
+}
+
+func TestInto_ChangesNoOtherClusterOfTheService(t *testing.T) {
+	const own = "{name: ratelimit, http2_protocol_options: {max_concurrent_streams: 7}, circuit_breakers: {thresholds: [{max_requests: 9}]}}"
+	out := mustInsert(t, byPath, strings.Replace(usersFile, "name: backend", own, 1))
+	if !strings.Contains(out, own) || !strings.Contains(out, "max_concurrent_streams: 128") {
+		t.Errorf("want the user's cluster beside the generated one:\n%s", out)
+	}
+}
+
 func TestInto_ReplacesTheOutputOfARelease(t *testing.T) {
 	released, err := os.ReadFile("testdata/c859401.yaml")
 	if err != nil {

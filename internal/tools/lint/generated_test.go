@@ -215,7 +215,7 @@ func TestRun_FindsDamageToGeneratedFiles(t *testing.T) {
 		finds(t, kind+", no fallback or policies", nil, edited(t, file, "local_ratelimit.v3.", "other."), "fail-mode")
 		finds(t, kind+", no fallback bucket", set, edited(t, file, "{key: proxied, value", "{key: other, value"), "no-fallback")
 		finds(t, kind+", forgeable notes", set, edited(t, file, "prefix: x-ratelimit-own-", "prefix: x-other-"), "generated")
-		finds(t, kind+", a short timeout", set, edited(t, file, "timeout: 0.05s", "timeout: 0.02s"), "timeout")
+		finds(t, kind+", a short timeout", set, edited(t, file, "timeout: 0.25s", "timeout: 0.02s"), "timeout")
 		finds(t, kind+", no manifest", set, edited(t, file, "x-ratelimit-generated", "x-other"), "manifest")
 		finds(t, kind+", an attribute less", set, edited(t, file, "header.x-tenant", "header.x-other"), "manifest stale")
 	}
