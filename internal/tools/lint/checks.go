@@ -83,8 +83,8 @@ var remedies = map[string]string{
 		"use_remote_address: true, or a generic_key for each route",
 	"patch": "run ratelimit generate envoy-gateway again, and check the status of its EnvoyPatchPolicy. " +
 		"If this Gateway needs no limits, leave out its dump",
-	"timeout": "set timeout to more than twice that, in the filter itself and not under grpc_service. 0.05s suits the " +
-		"default budget",
+	"timeout": "set timeout to more than twice that, in the filter itself and not under grpc_service. 0.25s suits the " +
+		"default budget, and bursts",
 	"fail-mode":   "set failure_mode_deny: true and status_on_error: {code: ServiceUnavailable}",
 	"no-fallback": "add a local_ratelimit filter, as ratelimit generate does, or set failure_mode_deny: true",
 	"two-filters": "disable one of them on this route, or give each a stage of its own",
@@ -93,6 +93,8 @@ var remedies = map[string]string{
 		"HttpProtocolOptions of the cluster",
 	"health-check": "use grpc_health_check: {service_name: envoy.service.ratelimit.v3.RateLimitService} with " +
 		"no_traffic_interval: 1s",
+	"circuit-breakers": "set max_requests: 65536 and max_pending_requests: 65536 in circuit_breakers.thresholds, or in " +
+		"Contour in the circuitBreakerPolicy of the ExtensionService",
 	"outlier-detection": "set max_ejection_percent: 50",
 	"quota-crash":       "use a blanket_rule in no_assignment_behavior, and a local_ratelimit filter behind this one",
 	"quota-fallback": "give expired_assignment_behavior a long timeout, and a fallback_rate_limit that is DENY_ALL or " +
@@ -236,6 +238,7 @@ func (l *linter) route(r *route) {
 		l.withoutAnswer(r, q)
 		l.retries(r, q)
 		l.cluster(r, q.config.GetRateLimitService().GetGrpcService())
+		l.circuitBreakers(q.cluster())
 		for _, other := range r.questions[:i] {
 			l.twoFilters(r, other, q)
 		}
@@ -518,6 +521,26 @@ func (l *linter) cluster(r *route, service *corev3.GrpcService) {
 	if c.GetOutlierDetection().GetMaxEjectionPercent().GetValue() >= 100 && !goesOn {
 		l.warn("outlier-detection", where,
 			"five late answers in a row eject a replica for 30s, and that can happen to all of them together")
+	}
+}
+
+// circuitBreakers notes a hand-written cluster that leaves the number of calls to Envoy's default. That suits many
+// sites, so the check passes, also with --strict.
+func (l *linter) circuitBreakers(name string) {
+	c := l.clusters[name]
+	if c == nil || name == generatedName {
+		return
+	}
+	var limits *clusterv3.CircuitBreakers_Thresholds
+	for _, t := range c.GetCircuitBreakers().GetThresholds() {
+		if t.GetPriority() == corev3.RoutingPriority_DEFAULT {
+			limits = t
+			break
+		}
+	}
+	if limits.GetMaxRequests() == nil || limits.GetMaxPendingRequests() == nil {
+		l.add(report.Pass, "circuit-breakers", "cluster "+name, "it has Envoy's default limit of 1,024 concurrent calls: "+
+			"in a larger burst, requests pass uncounted, or are denied with failure_mode_deny")
 	}
 }
 

@@ -58,7 +58,7 @@ type Report struct {
 	// Routes is the number of routes that lead to a backend behind a ratelimit filter.
 	Routes int           `json:"routes"`
 	Worst  report.Status `json:"worst"`
-	// Results has only problems, the worst first.
+	// Results has only problems and advice, the worst first.
 	Results report.Results `json:"results"`
 }
 

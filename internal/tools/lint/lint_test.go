@@ -264,6 +264,7 @@ var asks = strings.NewReplacer(
 ).Replace(bootstrap) + `  clusters:
   - name: ratelimit
     health_checks: [{no_traffic_interval: 1s, CHECK}]
+    ` + breakers + `
     typed_extension_protocol_options:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
         "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
@@ -282,6 +283,23 @@ func TestRun_KnowsWhichHealthChecksTheServicePasses(t *testing.T) {
 			t.Errorf("%s: %v", service, err)
 		} else if diff := cmp.Diff(want, found(got)); diff != "" {
 			t.Errorf("%s: findings (-want +got):\n%s", service, diff)
+		}
+	}
+}
+
+func TestRun_NotesDefaultCircuitBreakersAndPasses(t *testing.T) {
+	for thresholds, want := range map[string]string{
+		"":                          "circuit-breakers",
+		"{max_requests: 9}":         "circuit-breakers",
+		"{max_pending_requests: 9}": "circuit-breakers",
+		"{priority: HIGH, max_requests: 9, max_pending_requests: 9}":         "circuit-breakers",
+		"{}, {max_requests: 9, max_pending_requests: 9}":                     "circuit-breakers",
+		"{priority: HIGH}, {max_requests: 1024, max_pending_requests: 1024}": "",
+	} {
+		file := edited(t, sound, breakers, "circuit_breakers: {thresholds: ["+thresholds+"]}")
+		finds(t, thresholds, nil, file, want)
+		if got, err := run(t, nil, file); err != nil || got.Worst != report.Pass {
+			t.Errorf("%s: the worst is %v, want pass: %v", thresholds, got.Worst, err)
 		}
 	}
 }

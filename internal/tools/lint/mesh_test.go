@@ -18,9 +18,10 @@ const (
 	limiter   = `typed_config: {` + httpType + `ratelimit.v3.RateLimit, domain: mesh, timeout: 1s, failure_mode_deny: true, ` +
 		`rate_limit_service: {grpc_service: {envoy_grpc: {cluster_name: rls}}}, rate_limits: [{actions: [` + byAddress + `]}]}`
 	setsPlan = `{name: plan, typed_config: {` + httpType + `lua.v3.Lua, inline_code: "h:replace('x-plan', 'a')"}}`
+	breakers = "circuit_breakers: {thresholds: [{max_requests: 9, max_pending_requests: 9}]}"
 	// sound is a bootstrap without findings.
 	sound = `static_resources:
-  clusters: [{name: rls, http2_protocol_options: {}}]
+  clusters: [{name: rls, http2_protocol_options: {}, ` + breakers + `}]
   listeners:
   - address: {socket_address: {address: 0.0.0.0, port_value: 80}}
     filter_chains:

@@ -40,7 +40,7 @@ func TestRun_FindsDamageToWhatAReleaseHasGenerated(t *testing.T) {
 	for _, kind := range []string{"edge", "istio"} {
 		file, policies := released(t, kind)
 		set := load(t, policies)
-		finds(t, kind+", renamed", set, edited(t, file, generate.Name, "mine"), "")
+		finds(t, kind+", renamed", set, edited(t, file, generate.Name, "mine"), "circuit-breakers")
 		finds(t, kind+", no rbac", set, edited(t, file, "rbac.v3.RBAC", "other.Filter"), "fail-mode")
 		finds(t, kind+", rbac only logs", set, edited(t, file, "DENY", "LOG"), "fail-mode")
 		finds(t, kind+", no fallback", set, edited(t, file, "local_ratelimit.v3.", "other."), "no-fallback")
