@@ -98,6 +98,25 @@ func TestGeneratedConfiguration_WorksWithBothVersions(t *testing.T) {
 	}
 }
 
+// requestDescriptor is the first release whose proxies describe the request, and say what they were generated for.
+const requestDescriptor = "13bffd4"
+
+func TestGeneratedConfiguration_IsNotStale(t *testing.T) {
+	t.Parallel()
+	for _, r := range since(requestDescriptor) {
+		s := newSite(t, generatedPolicies)
+		service := s.serve(t, "")
+		s.startProxy(t, r.program)
+		kit.AwaitPage(t, service.Admin, "/metrics", `ratelimit_proxies{domain="shop",state="current"} 1`)
+
+		config := kit.Output(t, r.program, "generate", "envoy", "--policies", s.policies, "--service", s.grpc)
+		lint := []string{"lint", "--policies", s.policies, kit.TempFile(t, "envoy.yaml", config)}
+		if before, now := run(r.program, nil, lint...), run(kit.Binary(t), nil, lint...); now != before {
+			t.Errorf("lint of %s says:\n%s\nand now:\n%s", r.name, before, now)
+		}
+	}
+}
+
 // While the proxies are replaced one by one, a client has the same buckets behind each.
 func TestGeneratedConfiguration_SharesItsBucketsWithThatOfToday(t *testing.T) {
 	t.Parallel()
