@@ -210,7 +210,7 @@ func (b *bench) bursts(ctx context.Context) (string, error) {
 			}
 		}
 		add(k.name+": gRPC", b.rounds*burstCalls, direct)
-		err := b.withEdge(ctx, k, "10s", func(edge string) error { return b.burstThroughEnvoy(ctx, edge, &proxied) })
+		err := b.withEdge(ctx, k, "60s", func(edge string) error { return b.burstThroughEnvoy(ctx, edge, &proxied) })
 		if err != nil {
 			return "", err
 		}
@@ -231,7 +231,7 @@ func (b *bench) burstDirectly(ctx context.Context, s *subject, wrong *burstError
 	}
 	b.pause()
 	cfg := load.Config{
-		Target: s.addr, Domain: "bench", Drain: 10 * time.Second,
+		Target: s.addr, Domain: "bench", Drain: time.Minute,
 		Requests: burstCalls, Connections: burstConnections, Streams: burstCalls / burstConnections,
 		Descriptors: descriptor("once", "t"+load.KeyPlaceholder), Keys: usedUpKeys,
 	}
