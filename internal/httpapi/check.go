@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"regexp"
 	"strconv"
+	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/internal/evaluator"
@@ -124,8 +125,7 @@ func (h *Handler) denyInvalid(err error) response {
 	return out.response(d)
 }
 
-// urlForm leaves out fragments. No client sends one, and backends disagree on what one would mean.
-var urlForm = regexp.MustCompile(`^(/|[A-Za-z]+://)[^#]*$`)
+var urlStart = regexp.MustCompile(`^(/|[A-Za-z]+://)`)
 
 // describe validates r. An error begins with the name of a field.
 func (r *httpRequest) describe() (*match.Description, error) {
@@ -133,7 +133,7 @@ func (r *httpRequest) describe() (*match.Description, error) {
 	switch {
 	case r.Method == "":
 		return nil, errors.New("method is missing")
-	case !urlForm.MatchString(r.URL):
+	case !urlStart.MatchString(r.URL), strings.Contains(r.URL, "#"): // Backends disagree on what a fragment would mean.
 		return nil, errors.New("url must be like https://example.com/path?query or /path?query, without a fragment")
 	case r.ClientAddress != "" && (err != nil || address.Zone() != ""):
 		return nil, errors.New("client_address must be one IP address, without a port or a zone")

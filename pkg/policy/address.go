@@ -9,8 +9,9 @@ import (
 
 // parseRange reads an IP address, one with a port, or a CIDR range. IPv4-mapped ones become IPv4.
 func parseRange(text string) (p netip.Prefix, ok bool) {
+	const longest = 256 // It takes long to reject a longer value of a request.
 	switch {
-	case !strings.ContainsAny(text, ".:"):
+	case len(text) > longest || !strings.ContainsAny(text, ".:"):
 	case strings.Contains(text, "/"):
 		p, _ = netip.ParsePrefix(text)
 	case text[0] == '[' || strings.Count(text, ":") == 1:
