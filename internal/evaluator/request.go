@@ -3,7 +3,6 @@ package evaluator
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/honestlimit/ratelimit/internal/failure"
@@ -32,7 +31,7 @@ func (ev *Evaluator) addRequest(e *Evaluation, set *policy.Set, name string) err
 
 func (e *Evaluation) matchRequest(domain *policy.Domain) error {
 	matches, err := match.IndexOf(domain).Match(&e.Request)
-	if err != nil && slices.ContainsFunc(domain.Policies(), enforcesPath) {
+	if err != nil {
 		return err
 	}
 	for i := range matches {
@@ -40,19 +39,7 @@ func (e *Evaluation) matchRequest(domain *policy.Domain) error {
 			return err
 		}
 	}
-	for _, k := range match.IndexOf(domain).Listed() {
-		if e.Request.HidesValues(k.Attribute) { // A denylist may have one of them.
-			return fmt.Errorf("a request has an empty %v", k.InPlainForm())
-		}
-	}
-	e.addLists(domain)
-	return nil
-}
-
-// enforcesPath tells whether p is a reason to deny a path that cannot be read.
-func enforcesPath(p *policy.Policy) bool {
-	s := match.SpecOf(p)
-	return s != nil && s.HasPath() && !p.Shadow
+	return e.addLists(domain)
 }
 
 // duty is what a call has to do for a policy that covers its request. A request can cause several calls: in two stages,
@@ -198,36 +185,46 @@ func hasFailMode(p *policy.Policy) bool { return isCounting(p) && !p.Shadow }
 
 // addLists applies the overrides that name no policy, so that they also hold on routes whose policies have other keys.
 // A client can choose most values, so only its address can put the whole request on an allowlist in this way.
-func (e *Evaluation) addLists(domain *policy.Domain) {
+func (e *Evaluation) addLists(domain *policy.Domain) error {
 	keys := match.IndexOf(domain).Listed()
-	if len(keys) == 0 || e.Request.IsRedirected {
-		return
+	if len(keys) == 0 {
+		return nil
+	}
+	e.derived = e.derived[:0]
+	addresses := 0 // They come first.
+	for _, k := range keys {
+		values, err := e.Request.Values(k)
+		if err != nil {
+			return err
+		}
+		for _, value := range values {
+			entry := policy.Entry{Key: k.Name, Value: value}
+			if k.Source == match.ClientAddress {
+				e.derived, addresses = slices.Insert(e.derived, addresses, entry), addresses+1
+			} else {
+				e.derived = append(e.derived, entry)
+			}
+		}
 	}
 	var r Rule
 	switch {
-	case e.isListed(domain, keys, policy.Deny):
+	case e.Request.IsRedirected:
+		return nil
+	case e.isListed(domain, e.derived, policy.Deny):
 		r.listing = denylisted
-	case len(e.claims.all) > 0 && e.isListed(domain, keys, policy.Admit):
+	case len(e.claims.all) > 0 && e.isListed(domain, e.derived[:addresses], policy.Admit):
 		r.listing, r.exemptsCall = allowlisted, true
 	default:
-		return
+		return nil
 	}
 	r.Policy = unlimited(domain.Name())
 	c := e.claims.add(&r, Request(1), nil)
 	c.isDescribed, c.isBeforeAuth = true, true
+	return nil
 }
 
-func (e *Evaluation) isListed(domain *policy.Domain, keys []match.Key, answer policy.Always) bool {
-	e.derived = e.derived[:0]
-	for _, k := range keys {
-		if answer == policy.Admit && k.Source != match.ClientAddress {
-			continue
-		}
-		for _, value := range e.Request.Values(k) {
-			e.derived = append(e.derived, policy.Entry{Key: k.Name, Value: value})
-		}
-	}
-	return slices.ContainsFunc(domain.Overrides(e.resolver.overrides[:0], e.derived), func(o *policy.Override) bool {
+func (e *Evaluation) isListed(domain *policy.Domain, entries []policy.Entry, answer policy.Always) bool {
+	return slices.ContainsFunc(domain.Overrides(e.resolver.overrides[:0], entries), func(o *policy.Override) bool {
 		return o.Policy == nil && o.Always == answer
 	})
 }

@@ -1,8 +1,11 @@
 package evaluator
 
 import (
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/honestlimit/ratelimit/internal/match"
 )
 
 func TestAnAllowlistedAddress_IsExemptHoweverItSpellsThePath(t *testing.T) {
@@ -22,7 +25,7 @@ func TestOnlyEnforcedPolicies_DenyARequestForItsForm(t *testing.T) {
 	for _, entries := range []string{
 		"path=/a query.q=!",
 		"path=/a query.q=?q=" + strings.Join(strings.Split("abcdefghijklmnopq", ""), "&q="),
-		"path=/a/%" + strings.Repeat("25", 600) + "41 query.q=?q=a",
+		"path=/%" + strings.Repeat("25", 600) + "41 query.q=?q=a",
 	} {
 		for shadow, isDenied := range map[string]bool{"false": true, "true": false} {
 			set := parse(t, "match: {path_prefix: /a}, per: {key: {query: q}}, shadow: "+shadow+", "+hourly)
@@ -30,6 +33,18 @@ func TestOnlyEnforcedPolicies_DenyARequestForItsForm(t *testing.T) {
 			if (err != nil) != isDenied {
 				t.Errorf("%.30s with shadow: %s: got %v", entries, shadow, err)
 			}
+		}
+	}
+}
+
+func TestADenylistedValue_CannotHideAmongTooManyOthers(t *testing.T) {
+	ev := &Evaluator{Executor: planOnly{}}
+	for others, isError := range map[int]bool{100: false, 5000: true} {
+		var e Evaluation
+		e.Request.Describe(&match.Description{URL: "/other?" + strings.Repeat("x=1&", others) + "user=abuser"})
+		err := ev.EvaluateRequest(t.Context(), costlyPolicies(t), "shop", &e)
+		if (err != nil) != isError || err == nil && !slices.ContainsFunc(e.claims.all, (*claim).isDenylisted) {
+			t.Errorf("among %d parameters: got %v and %s", others, err, e.plan.describe())
 		}
 	}
 }

@@ -67,29 +67,47 @@ func certaintyOf(holding, all int) certainty {
 }
 
 // holds tells how sure it is that the request meets a condition.
-func (c *Condition) holds(r *Request) certainty {
-	if !r.tellsOf(c.Attribute) || r.isTooLong(c.Attribute) || r.HidesValues(c.Attribute) {
+func (c *Condition) holds(r *Request, b *budget) certainty {
+	if !r.tellsOf(c.Attribute) || r.HidesValues(c.Attribute) {
 		return possibly
 	}
 	if c.Source == ClientAddress {
 		return c.holdsForAddress(r.Client)
 	}
-	r.values = r.appendValues(r.values[:0], c.Attribute)
+	a := r.read(c.Attribute)
+	if a.isTooLong || a.hasTooMany || !b.spend(c.steps(a)) {
+		return possibly
+	}
 	accepted := 0
-	for _, value := range r.values {
+	for _, value := range a.values {
 		if c.accepts(value) {
 			accepted++
 		}
 	}
-	holds := certaintyOf(accepted, len(r.values))
+	holds := certaintyOf(accepted, len(a.values))
 	switch {
 	case c.Source == ClaimValues && accepted > 0: // A list has all of its elements.
 		return surely
 	case c.Source == Header:
-		return c.holdsForHeader(r.header(c.Attribute), holds)
+		return c.holdsForHeader(a.header, holds)
 	default:
 		return holds
 	}
+}
+
+// steps estimates the work to test an attribute that is not ordinary. The size of a claim is up to its issuer.
+func (c *Condition) steps(a *attribute) int {
+	if a.elements <= ordinaryValues && a.bytes <= ordinaryBytes || c.Source == ClaimValues {
+		return 0
+	}
+	steps := len(c.Values) * (a.elements + a.bytes/512)
+	for _, w := range c.Wildcards {
+		steps += 2 * len(a.values)
+		if len(w) > 2 { // It searches the whole value.
+			steps += a.bytes / 32
+		}
+	}
+	return steps
 }
 
 // holdsForHeader corrects what the values of a header say. Envoy folds some repeated headers into one value, and a

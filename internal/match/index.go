@@ -8,10 +8,13 @@ import (
 // Index finds the specs that cover a request by its host and the segments of its path, so that the cost of a lookup
 // does not grow with the number of policies. It is immutable.
 type Index struct {
-	specs []*Spec
+	specs   []*Spec
+	shadows map[*Spec]bool
 	// byHost has a tree for each pattern of hosts: a hostname, the suffix of a wildcard with its dot, or "" for all.
-	byHost   map[string]*node
-	hasPaths bool
+	byHost      map[string]*node
+	longestHost int
+	// paths is a tree of the paths in match and except, whatever their hosts. enforcedPaths lacks the shadow policies.
+	paths, enforcedPaths node
 	// listed are the keys that an allowlist or a denylist for the whole request names.
 	listed []Key
 	find   func(id string) any
@@ -22,14 +25,19 @@ type node struct {
 	next  map[string]*node // by segment, in lower case
 	any   *node            // for a segment with a parameter
 	specs []candidate
+	// longest is the length of the longest key of next.
+	longest int
+	// isOpen is true if a path depends on what follows this node. Only Index.paths and Index.enforcedPaths set it.
+	isOpen bool
 }
 
 // candidate is an index of Index.specs.
 type candidate int
 
-// NewIndex returns the index of some specs. Matches are in their order. Find is what Policy calls.
-func NewIndex(specs []*Spec, find func(id string) any) *Index {
-	x := &Index{specs: specs, byHost: map[string]*node{}, find: find}
+// NewIndex returns the index of some specs. Matches are in their order. Shadows has those of shadow policies. Find is
+// what Policy calls.
+func NewIndex(specs []*Spec, shadows map[*Spec]bool, find func(id string) any) *Index {
+	x := &Index{specs: specs, shadows: shadows, byHost: map[string]*node{}, find: find}
 	for i, s := range specs {
 		for _, a := range s.Alternatives {
 			hosts := a.Hosts
@@ -37,6 +45,7 @@ func NewIndex(specs []*Spec, find func(id string) any) *Index {
 				hosts = []string{""}
 			}
 			for _, host := range hosts {
+				x.longestHost = max(x.longestHost, len(host))
 				n := child(x.byHost, strings.TrimPrefix(host, "*"))
 				for _, segment := range a.Path.segments {
 					n = n.below(segment)
@@ -44,25 +53,63 @@ func NewIndex(specs []*Spec, find func(id string) any) *Index {
 				n.specs = append(n.specs, candidate(i))
 			}
 		}
-		x.hasPaths = x.hasPaths || s.HasPath()
+		for _, a := range slices.Concat(s.Alternatives, s.Except) {
+			x.paths.open(&a.Path)
+			if !shadows[s] {
+				x.enforcedPaths.open(&a.Path)
+			}
+		}
 	}
 	return x
 }
 
+// open adds a path to a tree, and marks the nodes after which it reads on.
+func (n *node) open(p *Path) {
+	for _, segment := range p.segments {
+		n.isOpen = true
+		n = n.below(segment)
+	}
+	if p.IsSet() && !p.IsPrefix {
+		n.isOpen = true
+	}
+}
+
+// readsBeyond tells whether any path of the tree depends on what follows these segments.
+func (n *node) readsBeyond(segments string) bool {
+	if n == nil || !n.isOpen {
+		return false
+	}
+	segment, rest, ok := nextSegment(segments)
+	return !ok || n.named(segment).readsBeyond(rest) || n.any.readsBeyond(rest)
+}
+
 // below returns the node behind a segment. If there is none, it makes one.
 func (n *node) below(s segment) *node {
-	if s.parameter == "" {
-		return child(n.next, string(appendLower(nil, s.before)))
+	if s.parameter != "" {
+		if n.any == nil {
+			n.any = &node{}
+		}
+		return n.any
 	}
-	if n.any == nil {
-		n.any = &node{next: map[string]*node{}}
+	if n.next == nil {
+		n.next = map[string]*node{}
 	}
-	return n.any
+	n.longest = max(n.longest, len(s.before))
+	return child(n.next, string(appendLower(nil, s.before)))
+}
+
+// named returns the node behind a segment of a request, nil if no path has that text.
+func (n *node) named(segment string) *node {
+	if len(segment) > n.longest {
+		return nil
+	}
+	var room [64]byte
+	return n.next[string(appendLower(room[:0], segment))]
 }
 
 func child(nodes map[string]*node, name string) *node {
 	if nodes[name] == nil {
-		nodes[name] = &node{next: map[string]*node{}}
+		nodes[name] = &node{}
 	}
 	return nodes[name]
 }
@@ -84,32 +131,32 @@ type Match struct {
 	IsSure bool
 	// Unsent is an attribute that the spec needs and the proxy does not send, if there is one.
 	Unsent Attribute
+
+	isShadow bool
 }
 
 // Match returns the specs that cover a request. They are valid until r is reset. A nil index has none.
-// If the path has too many readings, it returns an error, and the specs that cover the request whatever its path is.
+// It returns an error if an enforced policy depends on the readings of a path that has too many.
 func (x *Index) Match(r *Request) ([]Match, error) {
 	if x == nil {
 		return nil, nil
 	}
-	err := x.findCandidates(r)
-	r.matches, r.holding = r.matches[:0], r.holding[:0]
+	r.memory.reset()
+	r.hostname = hostname(r.Host)
+	if err := x.readPath(r); err != nil {
+		return nil, err
+	}
+	x.findCandidates(r)
 	for _, i := range r.candidates {
-		if m, ok := x.specs[i].match(r); ok {
+		if m, ok := x.specs[i].match(r, x.shadows[x.specs[i]]); ok {
 			r.matches = append(r.matches, m)
 		}
 	}
-	return r.matches, err
+	return r.matches, nil
 }
 
 // findCandidates finds each spec whose host and path may cover the request.
-func (x *Index) findCandidates(r *Request) (err error) {
-	r.candidates, r.readings = r.candidates[:0], r.readings[:0]
-	if !x.hasPaths {
-		r.readings = append(r.readings, r.Path)
-	} else if r.readings, err = appendReadings(r.readings, r.Path); err != nil {
-		r.readings = r.readings[:0]
-	}
+func (x *Index) findCandidates(r *Request) {
 	switch {
 	case !r.tellsOf(requestPath):
 		for i := range x.specs {
@@ -124,14 +171,12 @@ func (x *Index) findCandidates(r *Request) (err error) {
 	}
 	slices.Sort(r.candidates)
 	r.candidates = slices.Compact(r.candidates)
-	return err
 }
 
 func (x *Index) collectByHost(r *Request) {
 	x.byHost[""].collect(r)
-	const longestName = 1024 // of a pattern
-	name := hostname(r.Host)
-	for i := max(0, len(name)-longestName); i < len(name); i++ {
+	name := r.hostname
+	for i := max(0, len(name)-x.longestHost); i < len(name); i++ {
 		if i == 0 || name[i] == '.' {
 			x.byHost[name[i:]].collect(r)
 		}
@@ -150,34 +195,39 @@ func (n *node) collect(r *Request) {
 }
 
 func (n *node) collectBelow(r *Request, path string) {
-	segment, rest, ok := nextSegment(path)
-	if !ok || len(n.next) == 0 && n.any == nil {
+	if n.next == nil && n.any == nil {
 		return
 	}
-	var room [64]byte
-	for _, next := range [...]*node{n.next[string(appendLower(room[:0], segment))], n.any} {
-		if next != nil {
-			r.candidates = append(r.candidates, next.specs...)
-			next.collectBelow(r, rest)
+	segment, rest, ok := nextSegment(path)
+	if !ok {
+		return
+	}
+	for _, next := range [...]*node{n.named(segment), n.any} {
+		if next == nil {
+			continue
 		}
+		if next.specs != nil && !slices.Contains(r.visited, next) { // Many readings lead to the same node.
+			r.visited, r.candidates = append(r.visited, next), append(r.candidates, next.specs...)
+		}
+		next.collectBelow(r, rest)
 	}
 }
 
 // match tests the alternatives of s, and then its exceptions.
-func (s *Spec) match(r *Request) (m Match, ok bool) {
-	start := len(r.holding)
+func (s *Spec) match(r *Request, isShadow bool) (m Match, ok bool) {
+	start, b := len(r.holding), r.budgetFor(isShadow)
 	for i := 0; i < len(s.Alternatives) && !m.IsSure; i++ {
-		holds, _ := s.Alternatives[i].holds(r, s.IsExemption)
+		holds, _ := s.Alternatives[i].holds(r, b, s.IsExemption)
 		if holds != never {
 			r.holding = append(r.holding, &s.Alternatives[i])
 		}
 		m.IsSure = holds == surely
 	}
-	m.Spec, m.Alternatives = s, r.holding[start:]
+	m.Spec, m.Alternatives, m.isShadow = s, r.holding[start:], isShadow
 	if len(m.Alternatives) == 0 {
 		return m, false
 	}
-	switch s.isExcepted(r) {
+	switch s.isExcepted(r, b) {
 	case surely:
 		return m, false
 	case possibly:
@@ -190,19 +240,18 @@ func (s *Spec) match(r *Request) (m Match, ok bool) {
 
 // isExcepted tells how sure it is that except covers the request. An exception to a limit lifts it, so its path must be
 // as it is written.
-func (s *Spec) isExcepted(r *Request) (holds certainty) {
+func (s *Spec) isExcepted(r *Request, b *budget) (holds certainty) {
 	for i := range s.Except {
-		one, _ := s.Except[i].holds(r, !s.IsExemption)
+		one, _ := s.Except[i].holds(r, b, !s.IsExemption)
 		holds = max(holds, one)
 	}
 	return holds
 }
 
 // holds tells how sure it is that a covers the request. If it does not, it names the first field that differs.
-func (a *Alternative) holds(r *Request, asWritten bool) (holds certainty, differs string) {
+func (a *Alternative) holds(r *Request, b *budget, asWritten bool) (holds certainty, differs string) {
 	if a.Hosts != nil && r.tellsOf(requestHost) {
-		name := hostname(r.Host)
-		if !slices.ContainsFunc(a.Hosts, func(pattern string) bool { return CoversHost(pattern, name) }) {
+		if !slices.ContainsFunc(a.Hosts, func(pattern string) bool { return CoversHost(pattern, r.hostname) }) {
 			return never, "host"
 		}
 	}
@@ -221,7 +270,7 @@ func (a *Alternative) holds(r *Request, asWritten bool) (holds certainty, differ
 		holds = possibly
 	}
 	for i := range a.Conditions {
-		if holds = min(holds, a.Conditions[i].holds(r)); holds == never {
+		if holds = min(holds, a.Conditions[i].holds(r, b)); holds == never {
 			return never, a.Conditions[i].Attribute.String()
 		}
 	}
@@ -236,8 +285,12 @@ func (m *Match) unsent(r *Request) Attribute {
 			}
 		}
 		for i := range m.Except {
-			if holds, _ := m.Except[i].holds(r, !m.IsExemption); holds != never && m.Except[i].unsent(r).IsSet() {
-				return m.Except[i].unsent(r)
+			unsent := m.Except[i].unsent(r)
+			if !unsent.IsSet() {
+				continue
+			}
+			if holds, _ := m.Except[i].holds(r, r.budgetFor(m.isShadow), !m.IsExemption); holds != never {
+				return unsent
 			}
 		}
 	}
@@ -295,15 +348,16 @@ func (a *Alternative) unsentPart(r *Request) Attribute {
 // request.
 func (s *Spec) Mismatch(r *Request) string {
 	var differences []string
+	var b budget
 	for i := range s.Alternatives {
-		if holds, differs := s.Alternatives[i].holds(r, s.IsExemption); holds == never {
+		if holds, differs := s.Alternatives[i].holds(r, &b, s.IsExemption); holds == never {
 			differences = append(differences, differs+" does not match "+s.Alternatives[i].String())
 		}
 	}
 	switch {
 	case len(differences) == len(s.Alternatives):
 		return strings.Join(differences, ", and ")
-	case s.isExcepted(r) == surely:
+	case s.isExcepted(r, &b) == surely:
 		return "except covers the request: " + describe(s.Except)
 	default:
 		return ""

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"unicode/utf8"
 )
 
 // MaxCombinations bounds the buckets that one request can have in one policy.
@@ -16,22 +17,48 @@ type Combinations struct{ values [][]string }
 
 // Combinations returns the values of the keys, which are valid until the next call for r. A missing value is empty.
 func (m *Match) Combinations(r *Request) (Combinations, error) {
-	r.values, r.keyValues = r.values[:0], r.keyValues[:0]
-	count := 1
+	r.keyValues = r.keyValues[:0]
+	b, count := r.budgetFor(m.isShadow), 1
 	for _, k := range m.Keys {
-		if r.isTooLong(k.Attribute) {
+		if (k.Source == Query || k.Source == Cookie) && r.read(k.Attribute).isTooLong {
 			return Combinations{}, fmt.Errorf("a request for %s has more than 8 KiB for %v", m.ID, k.Attribute)
 		}
 		if r.HidesValues(k.Attribute) {
 			return Combinations{}, fmt.Errorf("a request for %s has an empty %v", m.ID, k.InPlainForm())
 		}
-		values := r.valuesOf(k.Attribute, m.Alternatives)
+		values, ok := r.valuesOf(k.Attribute, m.Alternatives, b)
+		if !ok {
+			return Combinations{}, fmt.Errorf("a request for %s has too much to read for %v", m.ID, k.Attribute)
+		}
 		r.keyValues = append(r.keyValues, values)
 		if count *= len(values); count > MaxCombinations {
 			return Combinations{}, fmt.Errorf("a request for %s has too many different values for %v", m.ID, k.Attribute)
 		}
 	}
-	return Combinations{r.keyValues}, nil
+	c := Combinations{r.keyValues}
+	if !b.spend(c.steps()) {
+		return Combinations{}, fmt.Errorf("a request for %s has too much to hash for its keys", m.ID)
+	}
+	return c, nil
+}
+
+// steps estimates the work to name the buckets, beyond hashing each value once. A value is hashed for each combination
+// that has it, and quoted first if it is not UTF-8.
+func (c Combinations) steps() (steps int) {
+	const short = 64
+	for _, values := range c.values {
+		for _, value := range values {
+			if len(value) <= short {
+				continue
+			}
+			uses := c.Len() / len(values)
+			steps += (uses - 1) * (len(value) - short) / 3
+			if !utf8.ValidString(value) {
+				steps += uses * len(value) * 3
+			}
+		}
+	}
+	return steps
 }
 
 // Len is the number of combinations, at least 1.
@@ -52,29 +79,72 @@ func (c Combinations) Value(combination, key int) string {
 }
 
 // valuesOf returns the distinct values of a key, of which there is at least one. A path parameter is read by the
-// alternatives.
-func (r *Request) valuesOf(a Attribute, alternatives []*Alternative) []string {
+// alternatives. It returns false if that costs too much.
+func (r *Request) valuesOf(name Attribute, alternatives []*Alternative, b *budget) (values []string, ok bool) {
 	start := len(r.values)
 	switch {
-	case !r.tellsOf(a): // The address is the best that there is to tell clients apart.
+	case !r.tellsOf(name): // The address is the best that there is to tell clients apart.
 		r.values = append(r.values, "(unsent) "+r.Client)
-	case a.Source == PathParam:
-		for _, alternative := range alternatives {
-			for _, path := range r.readings {
-				if alternative.Path.covers(path, false) {
-					r.values = append(r.values, alternative.Path.parameter(a.Field, path))
-				}
-			}
+	case name.Source == PathParam:
+		if !r.addParameters(name.Field, alternatives, b) {
+			return nil, false
 		}
 	default:
-		r.values = r.appendValues(r.values, a)
+		a := r.read(name)
+		if a.keys != nil {
+			return a.keys, true
+		}
+		const stepsToSort = 12 // for each value
+		if a.hasTooMany || len(a.values) > 2*ordinaryValues && !b.spend(stepsToSort*len(a.values)) {
+			return nil, false
+		}
+		start = len(r.values)
+		r.values = append(r.values, a.values...)
+		a.keys = r.distinct(name.Source, start)
+		return a.keys, true
 	}
+	return r.distinct(name.Source, start), true
+}
+
+// addParameters appends the values of a path parameter to r.values. It returns false if they cost too much to decode.
+func (r *Request) addParameters(name string, alternatives []*Alternative, b *budget) bool {
+	start := len(r.values)
+	for _, alternative := range alternatives {
+		for _, path := range r.readings {
+			if !alternative.Path.covers(path, false) {
+				continue
+			}
+			value := alternative.Path.parameter(name, path)
+			if slices.Contains(r.values[start:], value) {
+				continue
+			}
+			r.values = append(r.values, value)
+			count := len(r.values) - start
+			isOrdinary := count <= ordinaryValues && count*len(value) <= ordinaryBytes
+			if !isOrdinary && !b.spend(count+stepsToDecode(value)) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// stepsToDecode estimates the work of Canonical for a path parameter.
+func stepsToDecode(value string) int {
+	if !isASCII(value) {
+		return 3 * len(value)
+	}
+	return len(value)/4 + 4*strings.Count(value, "%")
+}
+
+// distinct turns r.values[start:] into the values of a key.
+func (r *Request) distinct(source Source, start int) []string {
 	if len(r.values) == start {
 		r.values = append(r.values, "")
 	}
 	values := r.values[start:]
 	for i, value := range values {
-		values[i] = a.Source.Canonical(value)
+		values[i] = source.Canonical(value)
 	}
 	slices.Sort(values)
 	if values = slices.Compact(values); len(values) > 1 && values[0] == "" {
@@ -83,6 +153,9 @@ func (r *Request) valuesOf(a Attribute, alternatives []*Alternative) []string {
 	return values
 }
 
+// A Replacer takes the same time however many bytes it replaces, unlike strings.ReplaceAll.
+var spacesToPluses = strings.NewReplacer(" ", "+")
+
 // Canonical returns the one spelling of a value of this source under which it is a key. Two values that some backends
 // take for the same share a bucket.
 func (s Source) Canonical(value string) string {
@@ -90,9 +163,9 @@ func (s Source) Canonical(value string) string {
 	case Host:
 		return hostname(value)
 	case Query:
-		return strings.ReplaceAll(value, " ", "+") // A key in base64 may arrive with either.
+		return spacesToPluses.Replace(value) // A key in base64 may arrive with either.
 	case PathParam:
-		value = strings.ToLower(unescape(value, anyByte))
+		value = toLower(unescape(value, anyByte))
 		if number := strings.TrimPrefix(value, "+"); number != "" && isDigits(number) {
 			return cmp.Or(strings.TrimLeft(number, "0"), "0")
 		}
@@ -121,11 +194,18 @@ func (x *Index) Listed() []Key {
 	return x.listed
 }
 
-// Values returns the values that a request has for a key of Index.Listed. They are valid until the next call for r.
-func (r *Request) Values(k Key) []string {
-	if !r.tellsOf(k.Attribute) {
-		return nil
+// Values returns the values that a request has for a key of Index.Listed. It returns an error if it cannot tell them
+// all, because a denylist may have one of them.
+func (r *Request) Values(k Key) ([]string, error) {
+	if r.HidesValues(k.Attribute) {
+		return nil, fmt.Errorf("a request has an empty %v", k.InPlainForm())
 	}
-	r.values = r.values[:0]
-	return r.valuesOf(k.Attribute, nil)
+	if !r.tellsOf(k.Attribute) {
+		return nil, nil
+	}
+	values, ok := r.valuesOf(k.Attribute, nil, &r.budget)
+	if !ok {
+		return nil, fmt.Errorf("a request has too much to read for %v", k.Attribute)
+	}
+	return values, nil
 }

@@ -1,10 +1,8 @@
 package match
 
 import (
-	"errors"
-	"slices"
-	"strconv"
 	"strings"
+	"unicode/utf8"
 )
 
 // Path is the path or path_prefix of an alternative. The zero value covers every path.
@@ -80,22 +78,28 @@ func (p *Path) holds(readings []string, asWritten bool) certainty {
 // covers tells whether p covers one reading. Unless asWritten is set, it accepts any case and a final slash.
 func (p *Path) covers(path string, asWritten bool) bool {
 	for i := range p.segments {
-		text, rest, ok := nextSegment(path)
-		if !ok || !p.segments[i].covers(text, asWritten) {
+		var ok bool
+		if path, ok = p.segments[i].cut(path, asWritten); !ok {
 			return false
 		}
-		path = rest
 	}
 	return p.IsPrefix || path == "" || path == "/" && !asWritten
 }
 
-func (s *segment) covers(text string, asWritten bool) bool {
+// cut removes the first segment from a path, and tells whether s covers it. Only a parameter needs the end of a segment
+// that is longer than s.
+func (s *segment) cut(path string, asWritten bool) (rest string, ok bool) {
 	equal := func(a, b string) bool { return a == b || !asWritten && equalFold(a, b) }
 	if s.parameter == "" {
-		return equal(text, s.before)
+		end := 1 + len(s.before)
+		if len(path) < end || path[0] != '/' || len(path) > end && path[end] != '/' {
+			return "", false
+		}
+		return path[end:], equal(path[1:end], s.before)
 	}
+	text, rest, _ := nextSegment(path)
 	end := len(text) - len(s.after)
-	return end > len(s.before) && equal(text[:len(s.before)], s.before) && equal(text[end:], s.after)
+	return rest, end > len(s.before) && equal(text[:len(s.before)], s.before) && equal(text[end:], s.after)
 }
 
 // parameter returns the value of a parameter in a reading that p covers.
@@ -147,119 +151,19 @@ func appendLower(b []byte, text string) []byte {
 	return b
 }
 
-// normalizations are what proxies and backends do to a path. Each of them does some of these, in an order of its own.
-var normalizations = [...]func(string) string{
-	func(path string) string { return unescape(path, func(c byte) bool { return c == '.' }) },
-	func(path string) string { return unescape(path, func(c byte) bool { return c == '/' || c == '\\' }) },
-	func(path string) string { return decodeText(unescape(path, anyByte)) },
-	func(path string) string { return strings.ReplaceAll(path, `\`, "/") },
-	dropParameters,
-	mergeSlashes,
-	resolveDots,
+// toLower is strings.ToLower, which is slow for a long text whose case changes often.
+func toLower(text string) string {
+	if len(text) > ordinaryBytes && isASCII(text) {
+		return string(appendLower(make([]byte, 0, len(text)), text))
+	}
+	return strings.ToLower(text)
 }
 
-// Bounds of the readings of one path. A path that a client has not made up for the purpose has a few.
-const (
-	maxReadings     = 512
-	maxReadingBytes = 256 << 10
-)
-
-var errAmbiguous = errors.New("the path has too many escapes, dot segments and parameters to tell what it means")
-
-// appendReadings appends every path that normalizations can make of a path, in any order.
-func appendReadings(readings []string, path string) ([]string, error) {
-	path, _, _ = strings.Cut(path, "?")
-	readings = append(readings, decodeText(path))
-	if !isAmbiguous(readings[0]) {
-		return readings, nil
-	}
-	size := len(path)
-	for i := 0; i < len(readings); i++ {
-		for _, normalize := range normalizations {
-			if next := normalize(readings[i]); !slices.Contains(readings, next) {
-				readings, size = append(readings, next), size+len(next)
-			}
-		}
-		if len(readings) > maxReadings || size > maxReadingBytes {
-			return readings, errAmbiguous
+func isASCII(text string) bool {
+	for i := range len(text) {
+		if text[i] >= utf8.RuneSelf {
+			return false
 		}
 	}
-	return readings, nil
-}
-
-// isAmbiguous is false for nearly all paths, which no normalization changes.
-func isAmbiguous(path string) bool {
-	return strings.ContainsAny(path, `%;\`) || strings.Contains(path, "//") || strings.Contains(path, "/.")
-}
-
-// decodeText decodes the escapes that cannot change the structure of a path.
-func decodeText(path string) string {
-	return unescape(path, func(c byte) bool { return strings.IndexByte(`/\;.%`, c) < 0 })
-}
-
-func anyByte(byte) bool { return true }
-
-// unescape decodes the escapes of the chosen bytes. It leaves malformed ones alone.
-func unescape(text string, isChosen func(byte) bool) string {
-	if !strings.Contains(text, "%") {
-		return text
-	}
-	decoded := make([]byte, 0, len(text))
-	for i := 0; i < len(text); i++ {
-		if c, ok := escapeAt(text, i); ok && isChosen(c) {
-			decoded, i = append(decoded, c), i+2
-		} else {
-			decoded = append(decoded, text[i])
-		}
-	}
-	return string(decoded)
-}
-
-func escapeAt(text string, i int) (c byte, ok bool) {
-	const digits = "0123456789abcdefABCDEF"
-	if text[i] != '%' || i+2 >= len(text) || strings.Trim(text[i+1:i+3], digits) != "" {
-		return 0, false
-	}
-	n, _ := strconv.ParseUint(text[i+1:i+3], 16, 8)
-	return byte(n), true
-}
-
-// dropParameters removes what follows a semicolon in each segment, as servlet containers do.
-func dropParameters(path string) string {
-	if !strings.Contains(path, ";") {
-		return path
-	}
-	segments := strings.Split(path, "/")
-	for i, segment := range segments {
-		segments[i], _, _ = strings.Cut(segment, ";")
-	}
-	return strings.Join(segments, "/")
-}
-
-func mergeSlashes(path string) string {
-	for strings.Contains(path, "//") {
-		path = strings.ReplaceAll(path, "//", "/")
-	}
-	return path
-}
-
-// resolveDots removes the segments . and .. as RFC 3986 does. Unlike path.Clean, it keeps empty segments.
-func resolveDots(path string) string {
-	if !strings.HasPrefix(path, "/") || !strings.Contains(path, "/.") {
-		return path
-	}
-	var kept []string
-	for segment := range strings.SplitSeq(path[1:], "/") {
-		switch segment {
-		case ".":
-		case "..":
-			kept = kept[:max(0, len(kept)-1)]
-		default:
-			kept = append(kept, segment)
-		}
-	}
-	if strings.HasSuffix(path, "/.") || strings.HasSuffix(path, "/..") {
-		kept = append(kept, "")
-	}
-	return "/" + strings.Join(kept, "/")
+	return true
 }

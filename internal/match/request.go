@@ -41,23 +41,40 @@ type entry struct {
 
 // memory is what matching needs for one request.
 type memory struct {
+	hostname   string
 	readings   []string // of the path
+	visited    []*node
 	candidates []candidate
 	matches    []Match
 	holding    []*Alternative // of all matches
-	values     []string
+	attributes []attribute    // those that have been read
+	values     []string       // of the attributes and keys
 	keyValues  [][]string
+
+	query, cookies       pairs
+	budget, shadowBudget budget
 }
 
 // Reset drops all that r knows of a request, and keeps its memory.
 func (r *Request) Reset() {
-	*r = Request{entries: emptied(r.entries), plain: plain{sends: emptied(r.plain.sends)}, memory: memory{
-		readings: emptied(r.readings), candidates: emptied(r.candidates), matches: emptied(r.matches),
-		holding: emptied(r.holding), values: emptied(r.values), keyValues: emptied(r.keyValues),
-	}}
+	r.memory.reset()
+	*r = Request{entries: emptied(r.entries), plain: plain{sends: emptied(r.plain.sends)}, memory: r.memory}
 }
 
+func (m *memory) reset() {
+	*m = memory{
+		readings: emptied(m.readings), visited: emptied(m.visited), candidates: emptied(m.candidates),
+		matches: emptied(m.matches), holding: emptied(m.holding), attributes: emptied(m.attributes),
+		values: emptied(m.values), keyValues: emptied(m.keyValues),
+		query: pairs{all: emptied(m.query.all)}, cookies: pairs{all: emptied(m.cookies.all)},
+	}
+}
+
+// emptied drops the memory of an unusually large request, which every later one would have to clear.
 func emptied[T any](s []T) []T {
+	if cap(s) > 256 {
+		return nil
+	}
 	clear(s[:cap(s)])
 	return s[:0]
 }
@@ -149,71 +166,6 @@ func (r *Request) headerIn(all, first Attribute) (h header) {
 	return h
 }
 
-// appendValues appends the values of a repeated header, or else its one value. Only the end of the first is known, so
-// the others are split at each comma.
-func (h header) appendValues(values []string) []string {
-	values = append(values, h.first)
-	others, isRepeated := strings.CutPrefix(h.joined, h.first)
-	if !isRepeated || others == "" {
-		return values
-	}
-	others = strings.TrimPrefix(others, ",")
-	for value := range strings.SplitSeq(others, ",") {
-		values = append(values, strings.TrimSpace(value))
-	}
-	return append(values, others)
-}
-
-// appendValues appends each value that the request has for an attribute other than a path parameter, in no particular
-// order. A missing value is empty or left out.
-func (r *Request) appendValues(values []string, a Attribute) []string {
-	text, _ := r.Lookup(a)
-	switch a.Source {
-	case Header:
-		return r.header(a).appendValues(values)
-	case Query:
-		return appendParameters(values, text, a.Field)
-	case Cookie:
-		return appendCookies(values, text, a.Field)
-	case ClaimValues:
-		return r.appendClaimValues(values, a)
-	default:
-		return append(values, text)
-	}
-}
-
-func (r *Request) isTooLong(a Attribute) bool {
-	if a.Source != Query && a.Source != Cookie {
-		return false
-	}
-	text, _ := r.Lookup(a)
-	return text == TooLong
-}
-
-// appendParameters appends the decoded values of a parameter in the query of a request target. Like the generated
-// filters, it skips a name without "=".
-func appendParameters(values []string, target, name string) []string {
-	decode := func(text string) string { return unescape(strings.ReplaceAll(text, "+", " "), anyByte) }
-	if start := strings.IndexAny(target, "?&"); start >= 0 {
-		for parameter := range strings.SplitSeq(target[start+1:], "&") {
-			if key, value, hasValue := strings.Cut(parameter, "="); hasValue && decode(key) == name {
-				values = append(values, decode(value))
-			}
-		}
-	}
-	return values
-}
-
-// appendCookies appends the values of a cookie in a cookie header, without quotes and escapes.
-func appendCookies(values []string, header, name string) []string {
-	for cookie := range strings.FieldsFuncSeq(header, func(c rune) bool { return c == ';' || c == ',' }) {
-		if key, value, _ := strings.Cut(cookie, "="); strings.TrimSpace(key) == name {
-			values = append(values, unescape(strings.Trim(value, "\" \t"), anyByte))
-		}
-	}
-	return values
-}
-
 // hostname returns a host in lower case, without its port and its final dot.
 func hostname(host string) string {
 	if !strings.HasPrefix(host, "[") {
@@ -221,7 +173,7 @@ func hostname(host string) string {
 	} else if end := strings.IndexByte(host, ']'); end > 0 {
 		host = host[:end+1]
 	}
-	return strings.ToLower(strings.TrimSuffix(host, "."))
+	return toLower(strings.TrimSuffix(host, "."))
 }
 
 // CoversHost tells whether a pattern of Alternative.Hosts accepts a hostname.

@@ -4,11 +4,14 @@
 //	descriptor.go  the descriptor in which a proxy describes a request
 //	plain.go       its plain form, for proxies that cannot run the generated filters
 //	request.go     the attributes of that request; description.go takes them from a caller that is no proxy
-//	path.go        the readings of a path, and path patterns
+//	values.go      the values of a header, a query parameter or a cookie
+//	readings.go    the readings of a path
+//	path.go        path patterns
 //	condition.go   conditions on other attributes; claims.go has those of a JWT
 //	index.go       which policies cover a request
 //	keys.go        the derived descriptors of a match
 //	cost.go        what a request costs, before and after its response
+//	budget.go      how much work one request can cause
 //
 // A client chooses how it spells a request, and backends read spellings differently. So a limit applies if it covers
 // any reading of the request, and lifts other limits only if it covers all of them.
@@ -152,12 +155,6 @@ func Sorted(all []Attribute) []Attribute {
 // HasKey tells whether a key of s has this source.
 func (s *Spec) HasKey(source Source) bool {
 	return slices.ContainsFunc(s.Keys, func(k Key) bool { return k.Source == source })
-}
-
-// HasPath tells whether match or except has a path.
-func (s *Spec) HasPath() bool {
-	hasPath := func(a Alternative) bool { return a.Path.IsSet() }
-	return slices.ContainsFunc(s.Alternatives, hasPath) || slices.ContainsFunc(s.Except, hasPath)
 }
 
 // String shows which requests s covers, as in "POST api.example.com /ocr/** x-plan="free"".

@@ -203,17 +203,19 @@ func newDomain(name string, shardBy []string, policies []*Policy) *Domain {
 	root := &tree{domain: name}
 	d.routed = map[string]*Policy{}
 	var specs []*match.Spec
+	shadows := map[*match.Spec]bool{}
 	for _, p := range policies {
 		if p.Route != nil {
 			d.routed[p.Endpoint.ID], specs = p, append(specs, match.SpecOf(p))
 		}
 		if p.Shadow {
 			d.shadows.insert(p)
+			shadows[match.SpecOf(p)] = true
 		} else {
 			root.insert(p)
 		}
 	}
-	d.rules, d.index = root, match.Attach(match.NewIndex(specs, func(id string) any { return d.find(id) }))
+	d.rules, d.index = root, match.Attach(match.NewIndex(specs, shadows, func(id string) any { return d.find(id) }))
 	return d
 }
 

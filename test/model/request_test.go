@@ -69,7 +69,7 @@ func (g generator) vary(r *httpRequest) {
 		},
 		func() {
 			r.path = pick(g, "/A/AB", "/a/AB", "/a/Ab", "/a/ab/", "/a/%61b", "/a/abb", "/a/ab/c", "/a/cb", "/a/CB", "/a/cb/",
-				pick(g, "/a/7", "/a/007"), pick(g, "/", "/a", "/a/", "/ab", "/b", "/b/ab", "/a/ab:go", "/a/:go", "/a/a", absurdPath))
+				pick(g, "/a/7", "/a/007"), pick(g, "/", "/a", "/a/", "/ab", "/b", "/b/ab", "/a/ab:go", "/a/:go", "/a/a", absurdPath, deepAbsurdPath))
 		},
 		func() { r.path = pick(g, slices.Sorted(maps.Keys(oddPaths))...) },
 		func() { *r = r.with(s, g.spellings(s)...) },
