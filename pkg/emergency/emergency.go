@@ -68,7 +68,11 @@ func (l *Limiter) Configure(endpoints []*limit.Endpoint) {
 		buckets[n] = newBucket(rate)
 	}
 	l.buckets.Store(&buckets)
+	l.memory.Configure(endpoints)
 }
+
+// Evictions lists the endpoints without a fallback rate that have lost buckets for lack of memory.
+func (l *Limiter) Evictions() []memstore.Eviction { return l.memory.Evictions() }
 
 // Take admits all charges or none. If it admits none, it returns when it would, and which charge has to wait that
 // long.

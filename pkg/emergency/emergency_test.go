@@ -376,3 +376,27 @@ func TestNewSized_EvictsBeyondItsSize(t *testing.T) {
 		}
 	})
 }
+
+func TestTake_FloodEvictsOnlyItsOwnEndpoint(t *testing.T) {
+	l := emergency.NewSized(1 << 14)
+	login, daily := &limit.Endpoint{ID: "login", FailMode: limit.FailOpen}, &limit.Endpoint{ID: "daily", FailMode: limit.FailOpen}
+	l.Configure([]*limit.Endpoint{login, daily})
+	take := func(e *limit.Endpoint, key string, window time.Duration) bool {
+		_, _, ok := l.Take([]limit.Charge{{Key: key, Endpoint: e, Limits: []limit.Limit{limit.NewSlidingWindow(1, window)}, Cost: 1}})
+		return ok
+	}
+	take(login, "ann", time.Hour)
+	for i := range 1000 {
+		take(daily, fmt.Sprint(i), 24*time.Hour)
+	}
+	if take(login, "ann", time.Hour) {
+		t.Error("the flood has lifted the limit of another endpoint")
+	}
+	if list := l.Evictions(); len(list) != 1 || list[0].EndpointID != "daily" {
+		t.Errorf("Evictions() = %v, want only daily", list)
+	}
+	l.Configure([]*limit.Endpoint{login})
+	if list := l.Evictions(); len(list) > 0 {
+		t.Errorf("Evictions() = %v after daily was removed", list)
+	}
+}

@@ -1,5 +1,9 @@
 // Package memstore keeps buckets in the memory of this process. It is the store of a service that runs without Redis:
 // its limits hold for one process, and a restart forgets them.
+//
+// When there is no room, the policy that uses the most memory loses a bucket. So the keys of one policy cannot take
+// from another its equal share, and a policy may use what the others leave. Policies are told apart by the domain and
+// ID of limit.Charge.Endpoint.
 package memstore
 
 import (
@@ -26,8 +30,8 @@ const sweepEach = 4
 
 // Config tunes a Store. Zero values mean the defaults.
 type Config struct {
-	// MaxBuckets is how many buckets are kept at most. Beyond it a new bucket replaces the one that would be full again
-	// first. Default DefaultMaxBuckets, or no bound if MaxBytes is set.
+	// MaxBuckets is how many buckets are kept at most. Beyond it a new bucket replaces the one of the largest policy
+	// that would be full again first. Default DefaultMaxBuckets, or no bound if MaxBytes is set.
 	MaxBuckets int
 	// MaxBytes bounds the estimated heap size of all buckets in the same way. Default: no bound.
 	MaxBytes int64
@@ -50,11 +54,13 @@ type Store struct {
 	most     int
 	maxBytes int64
 
-	mu      sync.Mutex
-	buckets map[string]*bucket
-	queue   queue
-	bytes   int64 // the sum of the sizes of the buckets
-	stats   Stats
+	mu       sync.Mutex
+	buckets  map[string]*bucket
+	policies map[policyName]*policy
+	byExpiry groupHeap // The first has the bucket that is full first.
+	bySize   groupHeap // The first loses a bucket when there is no room.
+	bytes    int64     // the sum of the sizes of the buckets
+	stats    Stats
 }
 
 // Stats are the numbers of a store.
@@ -78,6 +84,9 @@ func New(cfg Config) (*Store, error) {
 	}
 	return &Store{
 		start: time.Now(), most: most, maxBytes: cmp.Or(cfg.MaxBytes, math.MaxInt64), buckets: map[string]*bucket{},
+		policies: map[policyName]*policy{},
+		byExpiry: groupHeap{less: expiresBefore, place: func(g *group) *int { return &g.expiryPlace }},
+		bySize:   groupHeap{less: losesBefore, place: func(g *group) *int { return &g.sizePlace }},
 	}, nil
 }
 
@@ -172,8 +181,7 @@ func (s *Store) write(work, limits []pending, c *limit.Charge, now int64) {
 	b := limits[0].bucket
 	isNew := b == nil
 	if isNew {
-		s.makeRoom(now, work, 1)
-		b = &bucket{key: c.Key}
+		b = &bucket{key: c.Key, group: s.groupOf(c)}
 		b.states = b.first[:0]
 		for i := range limits {
 			limits[i].bucket = b
@@ -189,55 +197,74 @@ func (s *Store) write(work, limits []pending, c *limit.Charge, now int64) {
 		full := now + (l.UntilFull(limits[at].state, now)+milli-1)/milli*milli // to the next millisecond, as in Redis
 		b.full = max(b.full, full)
 	}
+	g, size := b.group, b.estimateSize()
+	growth, wasFirst := int64(size-b.size), b.place == 0
+	b.size, g.bytes, s.bytes = size, g.bytes+growth, s.bytes+growth
 	if isNew {
 		s.buckets[b.key] = b
-		heap.Push(&s.queue, b)
+		heap.Push(&g.queue, b)
 	} else {
-		heap.Fix(&s.queue, int(b.place))
+		heap.Fix(&g.queue, int(b.place))
 	}
-	size := b.estimateSize()
-	s.bytes += int64(size - b.size)
-	b.size = size
-	if s.bytes > s.maxBytes { // An existing bucket can grow, too.
-		s.makeRoom(now, work, 0)
+	if growth != 0 || wasFirst || b.place == 0 {
+		s.reorder(g)
+	}
+	if isNew || s.isOverfull() { // An existing bucket can grow, too.
+		s.makeRoom(now, work)
 	}
 }
 
-// makeRoom removes a few buckets that are full again, and if there is still no room for extra more, the buckets that
-// would be full first. It spares the buckets of the request at hand, even if that leaves too many.
-func (s *Store) makeRoom(now int64, work []pending, extra int) {
-	var spared []*bucket
-	for removed := 0; len(s.queue) > 0 && (removed < sweepEach || s.bytes > s.maxBytes); {
-		b := s.queue[0]
-		if b.full > now && len(s.buckets)+extra <= s.most && s.bytes <= s.maxBytes {
-			break
+func (s *Store) isOverfull() bool { return len(s.buckets) > s.most || s.bytes > s.maxBytes }
+
+// makeRoom removes a few buckets that are full again, and evicts others while the store is beyond its bounds. It spares
+// the buckets of the request at hand, even if that leaves too many.
+func (s *Store) makeRoom(now int64, work []pending) {
+	var few [8]*bucket
+	spared := few[:0]
+	for expired := 0; expired < sweepEach || s.isOverfull(); {
+		g := s.byExpiry.groups[0]
+		if g.expiry > now {
+			if g = s.bySize.groups[0]; !s.isOverfull() || len(g.queue) == 0 {
+				break
+			}
 		}
-		heap.Pop(&s.queue)
-		if slices.ContainsFunc(work, func(p pending) bool { return p.bucket == b }) {
+		b := heap.Pop(&g.queue).(*bucket)
+		switch {
+		case slices.ContainsFunc(work, func(p pending) bool { return p.bucket == b }):
 			spared = append(spared, b)
-			continue
-		}
-		delete(s.buckets, b.key)
-		s.bytes -= int64(b.size)
-		if b.full > now {
+		case b.full > now:
+			s.forget(b)
 			s.stats.Evicted++
-			continue
+			g.policy.evicted++
+			g.policy.lastEvicted = now
+		default:
+			s.forget(b)
+			s.stats.Expired++
+			expired++
 		}
-		s.stats.Expired++
-		removed++
+		s.reorder(g)
 	}
 	for _, b := range spared {
-		heap.Push(&s.queue, b)
+		heap.Push(&b.group.queue, b)
+		s.reorder(b.group)
 	}
+}
+
+// forget removes a bucket that has left its queue.
+func (s *Store) forget(b *bucket) {
+	delete(s.buckets, b.key)
+	s.bytes -= int64(b.size)
+	b.group.bytes -= int64(b.size)
 }
 
 // bucket is one kept bucket.
 type bucket struct {
 	key    string
+	group  *group
 	states []limit.LabeledState  // one for each limit
 	first  [1]limit.LabeledState // where states are, if there is one
 	full   int64                 // when it is full again and can be forgotten, in microseconds since the epoch
-	place  int32                 // in the queue
+	place  int32                 // in the queue of its group
 	size   int32                 // in bytes, as counted in Store.bytes
 }
 
@@ -279,5 +306,8 @@ func (q *queue) Pop() any {
 	b := old[last]
 	old[last] = nil
 	*q = old[:last]
+	if cap(old) > 64 && last < cap(old)/4 { // Otherwise each group would keep the memory of its largest size.
+		*q = slices.Clone(*q)
+	}
 	return b
 }
