@@ -96,7 +96,7 @@ func (s *Server) startAPI(failed chan<- error) (stop func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	l = &cappedListener{Listener: l, limit: s.cfg.apiConnections()}
+	l = limitHTTP(s.api, l, s.cfg.apiConnections(), apiPatience)
 	if s.api.TLSConfig != nil {
 		l = tls.NewListener(l, s.api.TLSConfig)
 	}

@@ -32,10 +32,13 @@ func (s *Server) listen() (grpc net.Listener, http []net.Listener, err error) {
 			}
 			return nil, nil, err
 		}
-		http = append(http, keepNewest(l, min(maxFiles()/16, 1024)))
-		if p.Variable == "PORT" {
-			s.chargeOnlyOn(http[len(http)-1])
+		if connections := min(maxFiles()/16, 1024); p.Variable == "PORT" {
+			l = limitHTTP(s.admin, l, connections, dropInPatience)
+			s.chargeOnlyOn(l)
+		} else {
+			l = keepNewest(l, connections)
 		}
+		http = append(http, l)
 	}
 	// The rest is kept for HTTP, Redis and policy files, also while a client opens connections without end.
 	return &cappedListener{Listener: grpc, limit: maxFiles()/4*3 - s.cfg.apiConnections()}, http, nil
