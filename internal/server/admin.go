@@ -122,6 +122,7 @@ type statePage struct {
 	Memory    *memstore.Stats       `json:"memory,omitempty"`
 
 	Uncharged []telemetry.UnchargedBudget         `json:"uncharged_budgets"`
+	Evictions []telemetry.Eviction                `json:"evictions"`
 	Overrides map[string]telemetry.OverrideCounts `json:"overrides"` // by domain
 }
 
@@ -132,6 +133,8 @@ func (s *Server) statePage(recent telemetry.Recent) statePage {
 	}
 	s.store.state(&page)
 	page.Limits = telemetry.Enforced(page.Servers(), recent).Considering(page.Proxies)
+	page.Evictions = s.evictions.List()
+	page.Limits = page.Limits.ConsideringEvictions(page.Evictions, time.Now())
 	switch {
 	case s.Current() == nil:
 		page.Limits = telemetry.Enforcement{

@@ -10,6 +10,7 @@
 //	pprof.go     the optional port for profiles
 //	traces.go    sends traces
 //	listen.go    opens the ports
+//	httpconns.go bounds the connections of the ports that decide over HTTP
 //	dropin.go    what is different in drop-in mode
 //	released.go  fields of older versions that are still shown
 package server
@@ -66,6 +67,7 @@ type Server struct {
 	proxies    *proxies.Tracker
 	proxyLog   *telemetry.ProxyLog
 	overrides  *telemetry.Overrides
+	evictions  *telemetry.Evictions
 	background []func(context.Context) // what runs until the service stops
 
 	grpc   *grpc.Server
@@ -112,6 +114,7 @@ func New(cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
+	s.evictions = telemetry.NewEvictions(s.registry, s.store.memory, limiter.Evictions)
 	s.trackProxies()
 	if err := s.loadPolicies(parts); err != nil {
 		return nil, err
@@ -197,6 +200,9 @@ func (s *Server) loadPolicies(parts []configurable) error {
 		}
 		for _, part := range parts {
 			part.Configure(endpoints)
+		}
+		if s.store.memory != nil {
+			s.store.memory.Configure(endpoints)
 		}
 		s.budgets.Configure(set)
 	}

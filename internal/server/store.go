@@ -22,6 +22,7 @@ type Store struct {
 	failure.Store
 	Name    string           // for people, without credentials
 	breaker *failure.Breaker // nil in memory, which cannot fail, and for a Cluster, where each shard has one
+	memory  *memstore.Store  // nil with Redis
 	state   func(*statePage) // adds what /state shows of it
 }
 
@@ -95,7 +96,7 @@ func (b *storeBuilder) openMemory() (Store, error) {
 		return Store{}, err
 	}
 	telemetry.WatchMemory(b.registry, memory.Stats)
-	return Store{Store: memory, Name: "memory of this process", state: func(page *statePage) {
+	return Store{Store: memory, Name: "memory of this process", memory: memory, state: func(page *statePage) {
 		page.Memory = new(memory.Stats())
 	}}, nil
 }

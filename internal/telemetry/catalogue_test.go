@@ -99,6 +99,7 @@ func everything(t *testing.T) *prometheus.Registry {
 	telemetry.WatchSentinels(reg, func() sentinel.Stats { return sentinel.Stats{FailoverEnded: time.Now()} })
 	telemetry.WatchCluster(reg, func() cluster.Stats { return cluster.Stats{Seen: time.Now()} })
 	telemetry.WatchMemory(reg, func() memstore.Stats { return memstore.Stats{} })
+	telemetry.NewEvictions(reg, nil, func() []memstore.Eviction { return []memstore.Eviction{{Buckets: 1}} })
 	telemetry.WatchPolicies(reg, func() policy.Status {
 		return policy.Status{Domains: []policy.DomainStatus{{
 			Name: "mesh", Version: "1234", Loads: map[policy.Outcome]uint64{policy.Installed: 1},

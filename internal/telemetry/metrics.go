@@ -180,6 +180,10 @@ var (
 		"Buckets removed from memory: full ones, which loses nothing, and evicted ones, for which there was no room and "+
 			"which start full the next time.",
 		"why")
+	evictedBucketsTotal = counter("ratelimit_evicted_buckets_total",
+		"Buckets of a policy that were evicted before they were full, by store: memory (the service runs without Redis) "+
+			"or fallback (the fallback limiter). Their clients can exceed the limit.",
+		"domain", "endpoint_id", "store")
 
 	policyLoadsTotal = counter("ratelimit_policy_loads_total",
 		"Loads of the policy files, by what became of each domain (unchanged, installed, kept, rejected).",
