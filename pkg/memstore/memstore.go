@@ -270,7 +270,7 @@ type bucket struct {
 
 // estimateSize returns the bytes of heap that b uses.
 func (b *bucket) estimateSize() int32 {
-	const overhead = 96 // entries in the map and the queue, their spare capacity, and rounding by the allocator
+	const overhead = 88 // entries in the map and the queue, their spare capacity, and rounding by the allocator
 	size := overhead + int(unsafe.Sizeof(*b)) + len(b.key)
 	if cap(b.states) > len(b.first) {
 		size += cap(b.states) * int(unsafe.Sizeof(b.first))
