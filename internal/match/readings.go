@@ -1,6 +1,7 @@
 package match
 
 import (
+	"bytes"
 	"errors"
 	"strings"
 )
@@ -212,18 +213,18 @@ func resolveDots(path string) string {
 	if !strings.HasPrefix(path, "/") || !strings.Contains(path, "/.") {
 		return path
 	}
-	kept := make([]string, 0, 32)
+	kept := make([]byte, 0, len(path))
 	for segment := range strings.SplitSeq(path[1:], "/") {
 		switch segment {
 		case ".":
 		case "..":
-			kept = kept[:max(0, len(kept)-1)]
+			kept = kept[:max(0, bytes.LastIndexByte(kept, '/'))]
 		default:
-			kept = append(kept, segment)
+			kept = append(append(kept, '/'), segment...)
 		}
 	}
 	if strings.HasSuffix(path, "/.") || strings.HasSuffix(path, "/..") {
-		kept = append(kept, "")
+		kept = append(kept, '/')
 	}
-	return "/" + strings.Join(kept, "/")
+	return string(kept)
 }
