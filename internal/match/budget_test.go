@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/honestlimit/ratelimit/internal/match"
 )
 
 // numbered repeats a text, with the number of each repetition in place of %d.
@@ -41,7 +43,7 @@ func TestShadowPolicies_DoNotUseUpTheBudgetOfEnforcedOnes(t *testing.T) {
 	const fields = "match: {headers: {a: {wildcard: '*bot*'}}}"
 	x := indexOf(t, append(slices.Repeat([]string{fields + ", shadow: true"}, 20), fields)...)
 	matches, _ := x.Match(request("/\na: " + strings.Repeat("x", 50_000)))
-	if len(matches) == 0 || matches[len(matches)-1].ID == "p20" {
+	if len(matches) == 0 || slices.ContainsFunc(matches, func(m match.Match) bool { return m.ID == "p20" }) {
 		t.Errorf("got %d matches, want some shadow policies and not the enforced one", len(matches))
 	}
 }
