@@ -356,6 +356,7 @@ func TestLint_FindingsAreTrue(t *testing.T) {
 		documented, tried := map[string]bool{}, map[string]bool{"unknown-field": true, "generated": true, "manifest": true, "stale": true} // in the next tests
 		// These need a control plane: test/gateway and test/contour try them.
 		tried["patch"], tried["request-descriptor"] = true, true
+		tried["circuit-breakers"] = true // It needs a burst: test/generate tries it.
 		for _, row := range regexp.MustCompile("(?m)^\\| `([a-z0-9-]+)` \\|").FindAllStringSubmatch(page, -1) {
 			if !strings.HasPrefix(row[1], "quota-") { // test/quotas tries those
 				documented[row[1]] = true

@@ -2,6 +2,9 @@ package generate_test
 
 import (
 	"net/http"
+	"path/filepath"
+	"regexp"
+	"strings"
 	"sync"
 	"testing"
 
@@ -11,50 +14,74 @@ import (
 	"github.com/honestlimit/ratelimit/test/kit"
 )
 
+const (
+	burstSize = 3000
+	// serviceStats matches the prefix of Envoy's statistics of the service's cluster.
+	serviceStats = `cluster\.ratelimit\.[a-z]+\.`
+)
+
 func TestBurst_EveryRequestIsDecided(t *testing.T) {
-	const (
-		connections, streams = 30, 100
-		requests             = connections * streams
-		cluster              = `cluster\.ratelimit\.generated\.`
-	)
 	s := newSite(t, file(everyRequest+daily(1)))
 	s.serve(bootstrapOf("", httpListener{}))
 	s.await("200 0", "/")
-	failed := func() int { return kit.Stat(t, s.envoyAdmin, cluster+`.*(overflow|rx_reset|tx_reset)`) }
+	if diff := cmp.Diff(map[int]int{http.StatusTooManyRequests: burstSize}, s.burst()); diff != "" {
+		t.Errorf("requests by status (-want +got):\n%s", diff)
+	}
+	if n := s.failedCalls(); n > 0 {
+		t.Errorf("Envoy counts %d resets and overflows, want none", n)
+	}
+	if n := kit.Stat(t, s.envoyAdmin, serviceStats+"upstream_cx_total"); n*128 < burstSize {
+		t.Errorf("Envoy opened %d connections for %d calls, but released replicas take 128 on each", n, burstSize)
+	}
+}
 
-	// The service is frozen until Envoy has made all calls, so that they are concurrent on any machine.
-	kit.Check(t, s.service.Freeze())
-	statuses := make([]int, requests)
+func TestBurst_ExceedsTheDefaultCircuitBreakersAsLintSays(t *testing.T) {
+	s := newSite(t, file(everyRequest+daily(1)))
+	s.into("envoy.yaml", bootstrapOf("", httpListener{}))
+	config := regexp.MustCompile(` *circuit_breakers: .*\n`).ReplaceAllString(kit.Read(t, filepath.Join(s.dir, "envoy.yaml")), "")
+	path := s.write("envoy.yaml", strings.ReplaceAll(config, "ratelimit.generated", "ratelimit.own"))
+	if out, _, _ := s.run("lint", path); !strings.Contains(out, "circuit-breakers") {
+		t.Errorf("lint does not note the circuit breakers:\n%s", out)
+	}
+	s.boot("envoy.yaml")
+	s.await("200 0", "/")
+	if got := s.burst(); got[http.StatusServiceUnavailable] == 0 || kit.Stat(t, s.envoyAdmin, serviceStats+".*overflow") == 0 {
+		t.Errorf("requests by status: %v, want an overflow and 503s", got)
+	}
+}
+
+// burst sends burstSize requests, and counts their statuses. The service is frozen until Envoy has made all calls or
+// one has failed, so that they are concurrent on any machine.
+func (s *site) burst() map[int]int {
+	s.t.Helper()
+	const streams = 100 // on each connection
+	kit.Check(s.t, s.service.Freeze())
+	statuses := make([]int, burstSize)
 	var clients sync.WaitGroup
-	for c := range connections {
+	for first := 0; first < burstSize; first += streams {
 		transport := &http.Transport{Protocols: new(http.Protocols), MaxConnsPerHost: 1}
 		transport.Protocols.SetUnencryptedHTTP2(true)
-		t.Cleanup(transport.CloseIdleConnections)
+		s.t.Cleanup(transport.CloseIdleConnections)
 		client := kit.Client{URL: "http://" + s.addr, HTTP: &http.Client{Transport: transport}}
 		for i := range streams {
 			clients.Go(func() {
-				reply, _ := client.Try(t.Context(), "/") // An error is the status 0.
-				statuses[c*streams+i] = reply.Status
+				reply, _ := client.Try(s.t.Context(), "/") // An error is the status 0.
+				statuses[first+i] = reply.Status
 			})
 		}
 	}
-	lab.Eventually(t, "Envoy to make all calls", func() bool {
-		return kit.Stat(t, s.envoyAdmin, cluster+"upstream_rq_active") == requests || failed() > 0
+	lab.Eventually(s.t, "Envoy to make all calls", func() bool {
+		return kit.Stat(s.t, s.envoyAdmin, serviceStats+"upstream_rq_active") == burstSize || s.failedCalls() > 0
 	})
-	kit.Check(t, s.service.Thaw())
+	kit.Check(s.t, s.service.Thaw())
 	clients.Wait()
-
-	got := map[int]int{}
+	counts := map[int]int{}
 	for _, status := range statuses {
-		got[status]++
+		counts[status]++
 	}
-	if diff := cmp.Diff(map[int]int{http.StatusTooManyRequests: requests}, got); diff != "" {
-		t.Errorf("requests by status (-want +got):\n%s", diff)
-	}
-	if n := failed(); n > 0 {
-		t.Errorf("Envoy counts %d resets and overflows, want none", n)
-	}
-	if n := kit.Stat(t, s.envoyAdmin, cluster+"upstream_cx_total"); n*128 < requests {
-		t.Errorf("Envoy opened %d connections for %d calls, but released replicas take 128 on each", n, requests)
-	}
+	return counts
+}
+
+func (s *site) failedCalls() int {
+	return kit.Stat(s.t, s.envoyAdmin, serviceStats+".*(overflow|rx_reset|tx_reset)")
 }
