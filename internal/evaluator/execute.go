@@ -25,25 +25,29 @@ func NewRunner(guard *failure.Guard) *Runner {
 	return &Runner{guard: guard, waiters: slotWaiters{count: map[string]int64{}}}
 }
 
-// Execute implements Executor. It returns within the guard's timeout, and panics only if the store did.
+// Execute implements Executor. All its calls to the store share one timeout. It panics only if the store did.
 func (r *Runner) Execute(ctx context.Context, p *Plan) failure.Decision {
+	p.began = time.Now()
 	for _, c := range p.inFallback {
 		r.guard.TellFallback(c)
 	}
 	if p.checks == 0 {
 		return r.execute(ctx, p)
 	}
-	deadline := time.Now().Add(r.guard.Budget())
 	return p.applyBlocks(r.execute(ctx, p), func(c limit.Charge, inFallback bool) (limit.Result, bool) {
 		charges, results := []limit.Charge{c}, make([]limit.Result, 1)
 		if inFallback {
 			d := r.guard.ByFailMode(charges, failure.CauseNone)
 			return limit.Result{Allowed: d.Allowed, RetryAfter: d.RetryAfter}, true
 		}
-		// The block must also start if the client does not wait for its denial.
-		ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline)
-		defer cancel()
-		cause := r.guard.Ask(ctx, charges, results)
+		// The block must also start if the client does not wait for its denial. But it must not make the denial late.
+		detached := context.WithoutCancel(ctx)
+		if deadline, ok := ctx.Deadline(); ok {
+			var cancel context.CancelFunc
+			detached, cancel = context.WithDeadline(detached, deadline)
+			defer cancel()
+		}
+		cause := r.guard.Ask(detached, p.began, charges, results)
 		return results[0], cause == failure.CauseNone
 	})
 }
@@ -52,11 +56,6 @@ func (r *Runner) execute(ctx context.Context, p *Plan) failure.Decision {
 	ops := p.Operations
 	if ops[0].Fixed == failure.CauseExempt {
 		return failure.Decision{Reason: failure.Allowed, Cause: failure.CauseExempt, Allowed: true}
-	}
-	var began time.Time
-	takesSlots := slices.ContainsFunc(ops, (*Operation).acquires)
-	if takesSlots {
-		began = time.Now()
 	}
 	for _, op := range ops {
 		if op.releasesInFallback() && !op.isUnverified {
@@ -77,8 +76,8 @@ func (r *Runner) execute(ctx context.Context, p *Plan) failure.Decision {
 		return r.decideWithoutStore(p, cause)
 	}
 	d := combine(ops)
-	if !d.Allowed && takesSlots {
-		d = r.resolveSlots(ctx, began, p)
+	if !d.Allowed && slices.ContainsFunc(ops, (*Operation).acquires) {
+		d = r.resolveSlots(ctx, p)
 	}
 	return d
 }
@@ -110,7 +109,7 @@ func (r *Runner) ask(ctx context.Context, p *Plan, chosen func(*Operation) bool)
 	if len(b.charges) == 0 {
 		return failure.CauseNone
 	}
-	cause := r.guard.Ask(ctx, b.charges, b.results)
+	cause := r.guard.Ask(ctx, p.began, b.charges, b.results)
 	if cause == failure.CauseNone {
 		b.keepResults()
 	}

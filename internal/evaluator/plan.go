@@ -37,7 +37,9 @@ type Plan struct {
 	// inFallback are charges for the fallback limiter alone.
 	inFallback []limit.Charge
 
-	batch batch // memory for the executor
+	// These belong to the executor.
+	began time.Time
+	batch batch
 }
 
 // audience says which policies need the call at the end of a request. The wider one is the larger value.
@@ -172,6 +174,7 @@ func (p *Plan) planTokens(c *claim) {
 		}
 	case c.request.isSet() && !c.isDenylisted():
 		c.tokens = p.addLimited(c, c.Tokens.Spend(1, min(spent-refunded, maxTokens), c.request.charging(c.Policy)))
+		c.tokens.IsEstimate = c.cost != nil && c.cost.IsReported() && c.tokens.Cost > 0
 	}
 }
 

@@ -19,12 +19,10 @@ const maxSlotWaiters = 8
 
 // resolveSlots finishes a request that acquires slots and was denied by the store. It retries if only slots were
 // missing, and makes sure that a request that stays denied holds none.
-func (r *Runner) resolveSlots(ctx context.Context, began time.Time, p *Plan) failure.Decision {
-	ctx, cancel := context.WithDeadline(ctx, began.Add(r.guard.Budget()))
-	defer cancel()
+func (r *Runner) resolveSlots(ctx context.Context, p *Plan) failure.Decision {
 	if full := missingSlot(p.Operations); full != nil && r.waiters.enter(full) {
 		defer r.waiters.leave(full)
-		r.retry(ctx, began.Add(r.guard.Budget()/2), p)
+		r.retry(ctx, p)
 	}
 	d := combine(p.Operations)
 	if d.Allowed || slices.ContainsFunc(p.Operations, (*Operation).vetoes) {
@@ -38,7 +36,7 @@ func (r *Runner) resolveSlots(ctx context.Context, began time.Time, p *Plan) fai
 		}
 	}
 	if len(releases.charges) > 0 {
-		r.guard.Ask(ctx, releases.charges, releases.results) // If this fails, the guard repeats it later.
+		r.guard.Ask(ctx, p.began, releases.charges, releases.results) // If this fails, the guard repeats it later.
 	}
 	return d
 }
@@ -57,7 +55,7 @@ func missingSlot(ops []*Operation) *Operation {
 
 // retry repeats what the store has not charged of a denied request. It changes the results only if the store charges
 // it, so a failure of the store leaves the request denied.
-func (r *Runner) retry(ctx context.Context, until time.Time, p *Plan) {
+func (r *Runner) retry(ctx context.Context, p *Plan) {
 	var again batch
 	for _, op := range p.Operations {
 		uncharged, ok := op.Conditional()
@@ -65,13 +63,16 @@ func (r *Runner) retry(ctx context.Context, until time.Time, p *Plan) {
 			again.add(op, uncharged)
 		}
 	}
-	deadline, _ := ctx.Deadline()
+	until, deadline := p.began.Add(r.guard.Budget()/2), p.began.Add(r.guard.Budget())
+	if callers, ok := ctx.Deadline(); ok && callers.Before(deadline) {
+		deadline = callers
+	}
 	for _, pause := range slotPauses {
 		if time.Until(until) < pause || time.Until(deadline) < pause+2*failure.CallerMargin {
 			return
 		}
 		time.Sleep(pause)
-		if ctx.Err() != nil || r.guard.Ask(ctx, again.charges, again.results) != failure.CauseNone {
+		if ctx.Err() != nil || r.guard.Ask(ctx, p.began, again.charges, again.results) != failure.CauseNone {
 			return
 		}
 		if !failure.Vetoed(again.charges, again.results) {

@@ -181,10 +181,12 @@ type Breaker struct {
 	pending        int
 	silentSince    time.Time
 	silenceCounted time.Time // when it last counted as a failure; zero: not yet
+	silentFailures int       // how often this silence has counted
 	silences       uint64    // how often silence counted as a failure, ever
 
 	nextCheck time.Time // when Run looks next; zero: when it is woken
 	stalled   time.Time // when this process was last found to have stood still
+	delayed   time.Time // when Delayed was last called
 	busy      bool      // a round trip began since Run last looked
 }
 
@@ -277,7 +279,7 @@ func (b *Breaker) Sent() RoundTrip {
 	now := b.lock()
 	defer b.mu.Unlock()
 	if b.pending == 0 {
-		b.silentSince, b.silenceCounted = now, time.Time{}
+		b.restartSilence(now)
 		if b.nextCheck.IsZero() {
 			b.nextCheck = b.silenceDue()
 			b.checkNow()
@@ -294,7 +296,7 @@ func (b *Breaker) Answered(t RoundTrip, c Cause) {
 		switch {
 		case !b.end(t, now):
 			return nil
-		case c == CauseNone && now.Sub(t.sent) <= b.cfg.Budget:
+		case c == CauseNone && (now.Sub(t.sent) <= b.cfg.Budget || now.Sub(b.delayed) <= b.cfg.Budget):
 			return b.succeed(now)
 		case c == CauseNone:
 			return b.failLate(t, now)
@@ -315,6 +317,16 @@ func (b *Breaker) Alive(t RoundTrip) {
 		}
 		return b.failLate(t, now)
 	})
+}
+
+// Delayed says that this process is behind, and the store is not: a round trip has lasted about the budget, but its
+// answer is only unread, or it was sent late. The time until now does not count against the store.
+func (b *Breaker) Delayed() {
+	now := b.lock()
+	defer b.mu.Unlock()
+	b.stalled, b.delayed = now, now
+	b.failures = max(b.failures-b.silentFailures, 0)
+	b.restartSilence(now)
 }
 
 // Failed says that something failed outside a round trip, such as opening a connection.
@@ -435,8 +447,12 @@ func (b *Breaker) end(t RoundTrip, now time.Time) bool {
 		return false
 	}
 	b.pending--
-	b.silentSince, b.silenceCounted = now, time.Time{}
+	b.restartSilence(now)
 	return true
+}
+
+func (b *Breaker) restartSilence(now time.Time) {
+	b.silentSince, b.silenceCounted, b.silentFailures = now, time.Time{}, 0
 }
 
 func (b *Breaker) setState(now time.Time, to State, why Trigger) *Transition {
@@ -517,6 +533,7 @@ func (b *Breaker) check(now time.Time) *Transition {
 	default:
 		b.silenceCounted = now
 		b.silences++
+		b.silentFailures++
 		return b.fail(now, CauseDeadline)
 	}
 }

@@ -26,7 +26,7 @@ const (
 	CauseQueueFull
 	// CauseDropped: queued so long that sending it could not have met the deadline.
 	CauseDropped
-	// CauseOverload: shed at the in-flight cap.
+	// CauseOverload: shed at the in-flight cap, or out of time while the store answered each round trip in time.
 	CauseOverload
 	// CauseIOTimeout: the socket's own deadline passed.
 	CauseIOTimeout
@@ -144,8 +144,10 @@ func (c Cause) String() string {
 // Meaning says in sentences what is wrong with Redis. It is empty for causes that do not tell.
 func (c Cause) Meaning() string {
 	switch c {
-	case CauseDeadline, CauseQueueFull, CauseDropped, CauseOverload, CauseIOTimeout:
+	case CauseDeadline, CauseIOTimeout:
 		return "Redis does not answer in time. It hangs, or is blocked by a slow command, a full disk or swapping."
+	case CauseQueueFull, CauseDropped, CauseOverload:
+		return "The service gets more requests than it can decide in time. Add replicas or CPU, or raise Envoy's timeout."
 	case CauseNotConnected, CauseDial, CauseReset, CauseClosed:
 		return "Redis cannot be reached. It is not running, its address is wrong, or a firewall is in between."
 	case CauseReadOnly, CauseMasterDown:

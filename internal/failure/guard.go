@@ -12,6 +12,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"hash/maphash"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -36,9 +38,9 @@ type Emergency interface {
 
 // GuardConfig has the settings of a Guard. Zero values mean the defaults.
 type GuardConfig struct {
-	// Budget is the longest that the store may hold up one request. Default DefaultBudget.
+	// Budget is the longest that a request waits for a store that does not answer. Default DefaultBudget.
 	Budget time.Duration
-	// MaxInFlight is how many requests wait for the store at once. More are decided as if it had timed out. Default 16384.
+	// MaxInFlight is how many requests wait for the store at once. More follow their fail mode. Default 16384.
 	MaxInFlight int
 }
 
@@ -51,6 +53,7 @@ type Guard struct {
 	inFlight  atomic.Int64
 	calls     sync.Pool // of *Call
 	late      late
+	exhausted exhausted
 }
 
 // NewGuard returns a guard in front of store. breaker may be nil for a store that cannot fail.
@@ -65,8 +68,9 @@ func NewGuard(store Store, breaker *Breaker, emergency Emergency, cfg GuardConfi
 	cfg.MaxInFlight = cmp.Or(cfg.MaxInFlight, 16384)
 	g := &Guard{store: store, breaker: breaker, emergency: emergency, cfg: cfg}
 	g.late.wake = make(chan struct{}, 1)
+	g.exhausted.seed = maphash.MakeSeed()
 	g.calls.New = func() any {
-		c := &Call{done: make(chan struct{}, 1), release: g.release, timer: time.NewTimer(time.Hour)}
+		c := &Call{done: make(chan struct{}, 1), release: g.release, timer: time.NewTimer(time.Hour), wait: new(wait)}
 		c.timer.Stop()
 		return c
 	}
@@ -76,83 +80,131 @@ func NewGuard(store Store, breaker *Breaker, emergency Emergency, cfg GuardConfi
 // InFlight is the number of requests that wait for the store now.
 func (g *Guard) InFlight() int { return int(g.inFlight.Load()) }
 
-// Budget is the longest that the store may hold up one request.
+// Budget is the longest that a request waits for a store that does not answer.
 func (g *Guard) Budget() time.Duration { return g.cfg.Budget }
 
-// Ask has the store decide charges with distinct keys, all or nothing. It returns within the budget, with what kept the
-// store from deciding. If that is CauseNone, it has filled results, of the same length. It panics only if the store
-// did.
-func (g *Guard) Ask(ctx context.Context, charges []limit.Charge, results []limit.Result) Cause {
+// Ask has the store decide charges with distinct keys, all or nothing, and returns what kept it from that. If that is
+// CauseNone, it has filled results, of the same length. It panics only if the store did.
+//
+// It returns within the budget, which counts from began, unless the call waits for its turn: see Call.WaitFor.
+func (g *Guard) Ask(ctx context.Context, began time.Time, charges []limit.Charge, results []limit.Result) Cause {
+	cause := g.askIfPermitted(ctx, began, charges, results)
+	if cause != CauseNone && ctx.Err() != nil && slices.ContainsFunc(charges, needsEnd) {
+		return CauseCanceled // Nothing would give back what the fallback limiter takes for this caller.
+	}
+	return cause
+}
+
+func (g *Guard) askIfPermitted(
+	ctx context.Context, began time.Time, charges []limit.Charge, results []limit.Result,
+) Cause {
 	if g.breaker == nil {
-		return g.call(ctx, charges, results)
+		return g.call(ctx, began, charges, results)
 	}
 	permit, refused := g.breaker.Allow()
 	if refused != CauseNone {
-		g.late.keep(charges, refused)
+		g.late.keep(charges, nil, refused)
 		return refused
 	}
-	cause := g.call(ctx, charges, results)
+	cause := g.call(ctx, began, charges, results)
 	g.breaker.Done(permit, cause)
 	return cause
 }
 
 // call hands the charges to the store and waits for the results.
-func (g *Guard) call(ctx context.Context, charges []limit.Charge, results []limit.Result) Cause {
+func (g *Guard) call(ctx context.Context, began time.Time, charges []limit.Charge, results []limit.Result) Cause {
 	defer g.inFlight.Add(-1)
 	if g.inFlight.Add(1) > int64(g.cfg.MaxInFlight) {
-		g.late.keep(charges, CauseOverload)
+		g.late.keep(charges, nil, CauseOverload)
 		return CauseOverload
 	}
-	now := time.Now()
-	wait := g.cfg.Budget - g.cfg.Budget/20 // the rest is for everything but waiting
-	if deadline, ok := ctx.Deadline(); ok {
-		wait = min(wait, deadline.Sub(now)-CallerMargin)
-	}
-	if wait <= 0 {
-		g.late.keep(charges, CauseDropped)
+	budget, longest := g.waits(ctx, began)
+	if longest <= time.Since(began) {
+		g.late.keep(charges, nil, CauseDropped)
 		return CauseDropped
 	}
 	c := g.calls.Get().(*Call)
 	c.Charges = append(c.Charges[:0], charges...)
 	c.Results = append(c.Results[:0], results...)
-	c.Deadline, c.Context = now.Add(wait), ctx
+	c.Deadline, c.Context = began.Add(budget), ctx
+	c.wait.budgetEnd, c.wait.latest = c.Deadline, began.Add(longest)
 	g.store.Submit(c)
-	cause := g.await(ctx, c, results, wait)
-	if cause.Outcome() == Timeout && cause != CauseCanceled && time.Since(now) > wait+g.cfg.Budget {
-		return CauseStalled // Its timer would have ended this long ago if this process had run.
+	if cause := g.await(ctx, c, began); cause != CauseNone {
+		if c.abandon() {
+			return cause
+		}
+		<-c.done // It completed at the same moment.
 	}
-	return cause
+	return g.finish(ctx, c, began, results)
 }
 
-// await waits for c on its channel and a timer, never on a socket.
-func (g *Guard) await(ctx context.Context, c *Call, results []limit.Result, wait time.Duration) Cause {
+// waits returns how long after began a call waits for a store that does not answer, and how long for its turn.
+func (g *Guard) waits(ctx context.Context, began time.Time) (budget, longest time.Duration) {
+	budget, longest = g.cfg.Budget-g.cfg.Budget/20, maxWait // The rest of the budget is for everything but waiting.
+	if deadline, ok := ctx.Deadline(); ok {
+		left := deadline.Sub(began)
+		// Under load, the answer also takes longer to reach the caller.
+		budget, longest = min(budget, left-CallerMargin), min(longest, left-max(CallerMargin, left/8))
+	}
+	return budget, max(budget, longest)
+}
+
+// await waits for c on channels and a timer, never on a socket. It returns CauseNone if c is complete, and otherwise
+// why it has stopped waiting.
+func (g *Guard) await(ctx context.Context, c *Call, began time.Time) Cause {
 	select {
 	case <-c.done: // the embedded store answers at once
-		return g.finish(c, results)
+		return CauseNone
 	default:
 	}
-	c.timer.Reset(wait)
-	cause := CauseDeadline
-	select {
-	case <-c.done:
-		c.timer.Stop()
-		return g.finish(c, results)
-	case <-c.timer.C:
-	case <-ctx.Done():
-		c.timer.Stop()
-		cause = CauseCanceled
-	}
-	if c.abandon() {
+	defer c.wait.end()
+	due := c.wait.budgetEnd
+	cause := c.awaitUntil(ctx, due, nil)
+	if cause != CauseDeadline {
 		return cause
 	}
-	<-c.done // it completed at the same moment
-	return g.finish(c, results)
+	if late := c.wait.extend(); late != nil {
+		due = c.wait.latest
+		if cause = c.awaitUntil(ctx, due, late); cause != CauseDeadline {
+			return cause
+		}
+	}
+	if time.Since(due) > g.cfg.Budget {
+		return CauseStalled // Its timer would have ended this long ago if this process had run.
+	}
+	return c.wait.blame(cause, time.Since(began))
+}
+
+// awaitUntil returns CauseNone when c is complete, and CauseDeadline when it is due or late is closed.
+func (c *Call) awaitUntil(ctx context.Context, due time.Time, late <-chan struct{}) Cause {
+	c.timer.Reset(time.Until(due))
+	defer c.timer.Stop()
+	select {
+	case <-c.done:
+		return CauseNone
+	case <-c.timer.C:
+		return CauseDeadline
+	case <-late:
+		return CauseDeadline
+	case <-ctx.Done():
+		return CauseCanceled
+	}
 }
 
 // finish takes the results of a call that is complete.
-func (g *Guard) finish(c *Call, results []limit.Result) Cause {
+func (g *Guard) finish(ctx context.Context, c *Call, began time.Time, results []limit.Result) Cause {
 	cause, bug := c.cause, c.panicked
 	copy(results, c.Results)
+	hasGone := ctx.Err() != nil
+	switch {
+	case cause == CauseDropped && hasGone:
+		cause = CauseCanceled
+	case cause == CauseDropped || cause == CauseQueueFull:
+		cause = c.wait.blame(cause, time.Since(began))
+	case cause == CauseNone && hasGone && slices.ContainsFunc(c.Charges, needsEnd) && !Vetoed(c.Charges, c.Results):
+		c.state.Store(callAbandoned) // The end of the request will not be reported.
+		cause = CauseCanceled
+	}
 	g.release(c)
 	if bug != nil {
 		panic(bug)
@@ -163,10 +215,12 @@ func (g *Guard) finish(c *Call, results []limit.Result) Cause {
 // release makes a call that nobody uses any more ready for the next request.
 func (g *Guard) release(c *Call) {
 	if c.cause != CauseNone || c.state.Load() == callAbandoned {
-		g.late.keep(c.Charges, c.cause)
+		g.late.keep(c.Charges, c.Results, c.cause)
+	} else {
+		g.exhausted.note(c.Charges, c.Results)
 	}
 	clear(c.Charges) // drop the keys
-	c.cause, c.panicked, c.Context = CauseNone, nil, nil
+	c.cause, c.panicked, c.Context, c.wait = CauseNone, nil, nil, c.wait.recycled()
 	c.state.Store(callPending)
 	g.calls.Put(c)
 }
@@ -185,6 +239,11 @@ func (g *Guard) ByFailMode(charges []limit.Charge, cause Cause) Decision {
 	}
 	if cause == CauseCanceled { // The caller has gone, so the fallback limiter is not charged.
 		return Decision{Reason: EmergencyLocalLimit, Cause: cause}
+	}
+	if cause.Outcome() == Timeout {
+		if i, retryAfter := g.exhausted.denial(charges); retryAfter > 0 {
+			return Decision{Reason: EmergencyLocalLimit, Cause: cause, RetryAfter: retryAfter, Governing: i}
+		}
 	}
 	if retryAfter, denied, ok := g.emergency.Take(charges); !ok {
 		return Decision{Reason: EmergencyLocalLimit, Cause: cause, RetryAfter: retryAfter, Governing: denied}

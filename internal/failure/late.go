@@ -15,6 +15,8 @@ import (
 //
 // The end of a running request is kept as well, for as long as the request counts. It makes no difference if that is
 // told twice. A refund is kept if it knows when its request was charged, and has certainly not been made.
+//
+// The slots and estimates that the store takes for a request that no longer waits are given back in the same way.
 const (
 	lateTime     = 10 * time.Second
 	lateInterval = 100 * time.Millisecond // between two attempts
@@ -56,11 +58,17 @@ func (g *Guard) Late() LateStats {
 
 // keep keeps what must be made later of the charges of a call. It has failed of the cause, or was answered when nobody
 // waited any more. The request was decided without the store then, so the store must not count it as running.
-func (l *late) keep(charges []limit.Charge, cause Cause) {
+// The results are needed only if the cause is CauseNone.
+func (l *late) keep(charges []limit.Charge, results []limit.Result, cause Cause) {
+	isAllowed := cause == CauseNone && !Vetoed(charges, results)
 	for i := range charges {
 		switch c := charges[i]; {
 		case c.Operation() == limit.Release && cause != CauseNone, c.Operation() == limit.Acquire && cause.MayBeCharged():
 			l.add(lateCharge{c.Bucket().Release(c.Request), time.Now().Add(c.Limits[0].Window())})
+		case c.IsEstimate && isAllowed && c.IsCharged(true, results[i].Allowed):
+			refund := c.Bucket().Refund(c.Cost)
+			refund.ChargedAt = results[i].ChargedAt
+			l.add(lateCharge{refund, time.Now().Add(lateTime)})
 		case c.Charging == limit.AfterResponse && c.Cost > 0 && cause != CauseNone:
 			l.add(lateCharge{c.Bucket().Report(c.Cost), time.Now().Add(lateTime)})
 		case c.Operation() == limit.Refund && c.ChargedAt != 0 && !cause.MayBeCharged():
@@ -68,6 +76,9 @@ func (l *late) keep(charges []limit.Charge, cause Cause) {
 		}
 	}
 }
+
+// needsEnd tells whether c takes something that only the end of its request gives back.
+func needsEnd(c limit.Charge) bool { return c.IsEstimate || c.Operation() == limit.Acquire }
 
 // MayBeCharged tells whether the store may have made the charges of a call that ended so. This process closes
 // a connection with calls in flight when it leaves a master, so that includes CauseClosed.

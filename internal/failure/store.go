@@ -17,16 +17,17 @@ type Store interface {
 	Submit(c *Call)
 }
 
-// Call is one request on its way through a store. The Guard may stop waiting for it at any time. The store does not
-// notice, and completes the call as usual.
+// Call is one request on its way through a store. The Guard may stop waiting for it at any time. The store completes
+// the call all the same.
 type Call struct {
 	// Charges are what the store must decide, with distinct keys. Read-only.
 	Charges []limit.Charge
 	// Results has one entry for each charge. The store fills it before Finish.
 	Results []limit.Result
-	// Deadline is when the caller stops waiting. A store may fail a call that cannot meet it.
+	// Deadline is when the caller stops waiting, unless the store calls WaitFor. A store may fail a call that cannot meet
+	// it.
 	Deadline time.Time
-	// Context is that of the request, which may have ended, and nil for a call that no request waits for. It tells only to
+	// Context is that of the request, which may have ended, and nil for a call that no request waits for. It tells to
 	// which trace the call belongs.
 	Context context.Context
 	// Route belongs to the store.
@@ -37,6 +38,7 @@ type Call struct {
 	state    atomic.Uint32
 	done     chan struct{} // of capacity 1
 	timer    *time.Timer   // the guard's
+	wait     *wait         // nil if no guard waits for the call
 	release  func(*Call)   // called instead of done if the guard stopped waiting
 	notify   func(*Call)   // called instead of done for a part of another call
 }

@@ -81,7 +81,7 @@ func runExport(t *testing.T, newThrottle func() *usage.Throttle) (result export)
 		}
 		for range 200 {
 			time.Sleep(20 * time.Millisecond)
-			if guard.Ask(ctx, []limit.Charge{rules[0].Tokens.Spend(1, 1, limit.IfAdmitted)}, make([]limit.Result, 1)) != failure.CauseNone {
+			if guard.Ask(ctx, time.Now(), []limit.Charge{rules[0].Tokens.Spend(1, 1, limit.IfAdmitted)}, make([]limit.Result, 1)) != failure.CauseNone {
 				result.failedDecisions++
 			}
 		}

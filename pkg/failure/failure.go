@@ -22,6 +22,8 @@ type (
 	Call = failure.Call
 	// Route is what the store of a Redis Cluster notes about a call.
 	Route = failure.Route
+	// Server is what a store with a queue knows about the server behind it.
+	Server = failure.Server
 )
 
 // NewCall returns a call without a Guard, for tests of stores. Done reports its completion.

@@ -160,6 +160,9 @@ type Charge struct {
 	Shadow bool
 	// Quota: the request is denied by its buckets with a quota only if all of them deny.
 	Quota bool
+	// IsEstimate marks a Spend whose cost is corrected when the request ends. It is refunded if the caller does not get
+	// the decision, and so will not report the end. No store reads it.
+	IsEstimate bool
 	// Unsure marks a Release whose ID may never have held a slot. The fallback limiter cannot check IDs, and ignores it.
 	// No store reads it.
 	//

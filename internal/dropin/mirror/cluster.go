@@ -45,10 +45,11 @@ func (s *ClusterStore) Submit(c *failure.Call) {
 		return
 	}
 	r := &request{store: s, call: c}
-	r.own = r.newPart(c.Charges)
+	r.own = &part{}
+	r.own.Call = c.Part(c.Charges, func(*failure.Call) { r.completed(r.own) })
 	for i, charge := range c.Charges {
 		if hasSecondKey(charge) {
-			r.seconds = append(r.seconds, second{part: r.newPart([]limit.Charge{onSecondKey(charge)}), index: i})
+			r.seconds = append(r.seconds, second{part: r.newSecondPart(charge), index: i})
 		}
 	}
 	// The last quarter of the time is the margin for an answer without the second keys.
@@ -99,9 +100,10 @@ type second struct {
 	index int // of its charge in the request
 }
 
-func (r *request) newPart(charges []limit.Charge) *part {
+// newSecondPart returns the part for the second key of a charge. Its master has no say in how long the request waits.
+func (r *request) newSecondPart(c limit.Charge) *part {
 	p := &part{}
-	p.Call = failure.NewPart(charges, r.call.Deadline, func(*failure.Call) { r.completed(p) })
+	p.Call = failure.NewPart([]limit.Charge{onSecondKey(c)}, r.call.Deadline, func(*failure.Call) { r.completed(p) })
 	p.Context = r.call.Context
 	return p
 }

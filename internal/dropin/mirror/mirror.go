@@ -68,7 +68,7 @@ func (s Store) Submit(c *failure.Call) {
 			charges = append(charges, onSecondKey(charge))
 		}
 	}
-	both := failure.NewPart(charges, c.Deadline, func(both *failure.Call) {
+	both := c.Part(charges, func(both *failure.Call) {
 		copy(c.Results, both.Results)
 		seconds := both.Results[len(c.Charges):]
 		for i, charge := range c.Charges {
@@ -79,6 +79,6 @@ func (s Store) Submit(c *failure.Call) {
 		}
 		completeLike(c, both)
 	})
-	both.Context, both.Route = c.Context, c.Route
+	both.Route = c.Route
 	s.Next.Submit(both)
 }

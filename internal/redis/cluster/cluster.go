@@ -205,7 +205,7 @@ func (s *Store) redirect(from *shard, c *failure.Call, to redisstore.Redirection
 // follow sends c to the node that the redirection names, if there is time for it.
 func (s *Store) follow(from *shard, c *failure.Call, to redisstore.Redirection) {
 	c.Route.Hops++
-	if c.Route.Hops > maxHops || time.Until(c.Deadline) < redisstore.MinRemaining {
+	if c.Route.Hops > maxHops || time.Until(c.WaitsUntil()) < redisstore.MinRemaining {
 		c.Fail(to.Cause)
 		return
 	}

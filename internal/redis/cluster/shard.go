@@ -126,7 +126,7 @@ func (sh *shard) submit(c *failure.Call) {
 		return
 	}
 	// The breaker must hear how the call with its permit ended. The guard, which owns c, does not tell it.
-	probe := failure.NewPart(c.Charges, c.Deadline, func(p *failure.Call) {
+	probe := c.Part(c.Charges, func(p *failure.Call) {
 		sh.breaker.Done(permit, evidence(p))
 		switch {
 		case p.Bug() != nil:

@@ -111,8 +111,7 @@ func (f *splitCall) add(indexes []int) {
 		charges[i] = f.call.Charges[at]
 		p.enforced = p.enforced || !charges[i].Shadow
 	}
-	p.Call = failure.NewPart(charges, f.call.Deadline, func(*failure.Call) { f.answered(p) })
-	p.Context = f.call.Context
+	p.Call = f.call.Part(charges, func(*failure.Call) { f.answered(p) })
 	slot := Slot(charges[0].Key)
 	p.Route = failure.Route{
 		Slot: slot, Alone: f.store.migrating.has(slot), Denied: f.call.Route.Denied, Hops: f.call.Route.Hops,

@@ -38,6 +38,7 @@ func (e RefusedError) Error() string { return "redis: the connection is refused:
 // what they quote, and without the password of the connection.
 type Conn struct {
 	net.Conn
+	socket *socket // below TLS
 	r      *bufio.Reader
 	secret string
 	begun  bool  // a reply has begun to arrive

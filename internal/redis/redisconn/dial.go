@@ -39,6 +39,8 @@ func (t Target) dial(ctx context.Context) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	socket := newSocket(conn)
+	conn = socket
 	if t.TLS != nil {
 		secure := tls.Client(conn, t.TLS)
 		if err := secure.HandshakeContext(ctx); err != nil {
@@ -47,7 +49,9 @@ func (t Target) dial(ctx context.Context) (*Conn, error) {
 		}
 		conn = secure
 	}
-	return newConn(conn, t.Password), nil
+	opened := newConn(conn, t.Password)
+	opened.socket = socket
+	return opened, nil
 }
 
 // Lookup returns what a host:port stands for: the same port of each IP address of the host, with IPv6 and IPv4 in turn.

@@ -98,7 +98,7 @@ func (w *connWorker) dropLate() {
 	latest := time.Now().Add(MinRemaining)
 	dropped := 0
 	w.keep(func(e *entry) bool {
-		if e.call.Deadline.Before(latest) {
+		if e.call.WaitsUntil().Before(latest) {
 			e.call.Fail(failure.CauseDropped)
 			dropped++
 			return false

@@ -37,6 +37,7 @@ type connection struct {
 	peer    peer
 	used    time.Time // when the last round trip for calls ended
 	sever   func()    // closes the socket, also while a call waits for it
+	watch   watch
 }
 
 // open connects and logs in. It takes every step that may fail before the first call depends on it, but writes nothing:
@@ -61,6 +62,7 @@ func open(
 	c := &connection{
 		store: s, remote: target.Address, opened: start, timeout: timeout, sever: func() { _ = netConn.Close() },
 	}
+	c.watch.init(s, netConn)
 	options := redisconn.Options(target, timeout)
 	var used atomic.Bool
 	options.Dialer = func(context.Context, string, string) (net.Conn, error) {
@@ -89,7 +91,7 @@ func open(
 		return nil, err
 	}
 	c.timeout = s.cfg.Timing.Timeout
-	c.peer = watchPeer(netConn.Conn)
+	c.peer = watchPeer(netConn.RawConn())
 	return c, nil
 }
 
@@ -113,7 +115,7 @@ func (c *connection) isClosed() bool {
 	case <-c.peer.gone:
 		return true
 	default:
-		return time.Since(c.used) > idleAfter && c.peer.hasSpoken()
+		return time.Since(c.used) > idleAfter && c.watch.conn.HasUnread()
 	}
 }
 
@@ -194,11 +196,10 @@ func (c *connection) answersInTime(ctx context.Context) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		start := time.Now()
 		if err := c.decideNothing(); err != nil {
 			return err
 		}
-		if time.Since(start) > c.store.cfg.Budget {
+		if c.watch.wasLate() {
 			inTime = 0
 		} else if inTime++; inTime == answersInTime {
 			return c.ping()
@@ -269,6 +270,12 @@ func (c *connection) decide(args []any) (string, error) {
 }
 
 // context has the deadline of a round trip, never that of a caller: a connection must not be lost to an impatient one.
-func (c *connection) context() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.Background(), c.timeout)
+// The round trip is watched until done is called.
+func (c *connection) context() (_ context.Context, done func()) {
+	ctx, cancel := context.WithTimeout(context.Background(), c.timeout)
+	c.watch.begin()
+	return ctx, func() {
+		c.watch.end()
+		cancel()
+	}
 }

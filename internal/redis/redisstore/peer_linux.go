@@ -1,8 +1,6 @@
 package redisstore
 
 import (
-	"crypto/tls"
-	"net"
 	"os"
 	"syscall"
 )
@@ -12,25 +10,16 @@ import (
 // Only go-redis reads from the socket. The kernel is asked with an epoll instance that reports nothing but the end of
 // the connection, so that replies wake nobody here and cost no system call.
 type peer struct {
-	gone   chan struct{} // closed when the server has closed the connection, or after close
-	socket syscall.RawConn
-	epoll  *os.File
+	gone  chan struct{} // closed when the server has closed the connection, or after close
+	epoll *os.File
 }
 
 // watchPeer needs a file descriptor of its own. If it gets none, a closed connection is noticed when it is used.
-func watchPeer(conn net.Conn) peer {
-	if secure, ok := conn.(*tls.Conn); ok {
-		conn = secure.NetConn()
-	}
-	plain, ok := conn.(syscall.Conn)
-	if !ok {
+func watchPeer(socket syscall.RawConn) peer {
+	if socket == nil {
 		return peer{}
 	}
-	socket, err := plain.SyscallConn()
-	if err != nil {
-		return peer{}
-	}
-	p := peer{socket: socket}
+	var p peer
 	fd, err := syscall.EpollCreate1(syscall.EPOLL_CLOEXEC)
 	if err != nil {
 		return p
@@ -56,19 +45,6 @@ func watchPeer(conn net.Conn) peer {
 		})
 	}()
 	return p
-}
-
-// hasSpoken tells whether the server has closed the connection, or has sent something, while no reply is expected.
-func (p *peer) hasSpoken() bool {
-	if p.socket == nil {
-		return false
-	}
-	var spoken bool
-	err := p.socket.Control(func(fd uintptr) {
-		_, _, err := syscall.Recvfrom(int(fd), make([]byte, 1), syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
-		spoken = err != syscall.EAGAIN && err != syscall.EINTR
-	})
-	return spoken || err != nil
 }
 
 // close ends the watch. It must be called once.

@@ -2,13 +2,11 @@
 
 package redisstore
 
-import "net"
+import "syscall"
 
 // peer tells nothing here: a closed connection is noticed when it is used.
 type peer struct{ gone chan struct{} }
 
-func watchPeer(net.Conn) peer { return peer{} }
-
-func (*peer) hasSpoken() bool { return false }
+func watchPeer(syscall.RawConn) peer { return peer{} }
 
 func (*peer) close() {}

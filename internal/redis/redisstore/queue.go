@@ -1,60 +1,182 @@
 package redisstore
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/limit"
 )
+
+// class says in which line a call waits. The lines share each round trip, so a flood of one class does not hold up the
+// others.
+type class uint8
+
+const (
+	// settling calls give back or report, or no request waits for them. They would cost more if they were shed.
+	settling class = iota
+	plain
+	// costly calls have more than plainLimits limits.
+	costly
+	// overdue calls have spent half of their time in another line. They get only the room that those leave, the newest
+	// first: if the queue stands, it is better to decide some calls in time than all of them too late.
+	overdue
+)
+
+const plainLimits = 16
+
+// queued is a call in the queue.
+type queued struct {
+	call   *failure.Call
+	limits int // of all its buckets, as a measure of its time in Redis
+	since  time.Time
+}
+
+func newQueued(c *failure.Call) (queued, class) {
+	q, isRequest := queued{call: c, since: time.Now()}, false
+	for i := range c.Charges {
+		q.limits += len(c.Charges[i].Limits)
+		op := c.Charges[i].Operation()
+		isRequest = isRequest || op == limit.Spend || op == limit.Acquire
+	}
+	switch {
+	case q.limits > plainLimits:
+		return q, costly
+	case isRequest && c.Context != nil:
+		return q, plain
+	default:
+		return q, settling
+	}
+}
+
+// line is a queue of calls, the oldest first.
+type line struct {
+	calls []queued
+	head  int // The calls before it are taken.
+}
+
+func (l *line) isEmpty() bool { return l.head == len(l.calls) }
+
+func (l *line) oldest() queued { return l.calls[l.head] }
+
+func (l *line) newest() queued { return l.calls[len(l.calls)-1] }
+
+func (l *line) add(q queued) {
+	if l.head > len(l.calls)/2 {
+		l.calls, l.head = slices.Delete(l.calls, 0, l.head), 0
+	}
+	l.calls = append(l.calls, q)
+}
+
+func (l *line) takeOldest() queued {
+	q := l.oldest()
+	l.calls[l.head] = queued{}
+	l.head++
+	return q
+}
+
+func (l *line) takeNewest() queued {
+	q := l.newest()
+	l.calls = slices.Delete(l.calls, len(l.calls)-1, len(l.calls))
+	return q
+}
 
 // queue holds the calls that wait for a connection. Its lock is never held while anything waits.
 type queue struct {
 	// wake has a token while there may be calls that no worker has been woken for.
 	wake chan struct{}
+	size int
 
 	refusing atomic.Uint32 // the failure.Cause of every push, CauseNone while the queue is open; written under mu
 
 	mu     sync.Mutex
-	ring   []*failure.Call
-	head   int
+	lines  [overdue + 1]line
 	count  int
 	closed bool
 }
 
-func newQueue(size int) *queue {
-	return &queue{wake: make(chan struct{}, 1), ring: make([]*failure.Call, size)}
-}
+func newQueue(size int) *queue { return &queue{wake: make(chan struct{}, 1), size: size} }
 
 // push queues c, or returns why it does not.
 func (q *queue) push(c *failure.Call) failure.Cause {
+	entry, class := newQueued(c)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if cause := q.refusal(); cause != failure.CauseNone {
 		return cause
 	}
-	if q.count == len(q.ring) {
+	if q.count == q.size {
 		return failure.CauseQueueFull
 	}
-	q.ring[(q.head+q.count)%len(q.ring)] = c
+	q.lines[class].add(entry)
 	q.count++
 	q.signal()
 	return failure.CauseNone
 }
 
-// take appends up to n calls to into, the oldest first, and wakes another worker if any are left.
+// take appends the calls of one round trip to into, up to n, and wakes another worker if any are left. In addition, it
+// appends the overdue calls that nobody waits for any more, which the worker drops.
 func (q *queue) take(into []*failure.Call, n int) []*failure.Call {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for n = min(n, q.count); n > 0; n-- {
-		into = append(into, q.ring[q.head])
-		q.ring[q.head] = nil
-		q.head = (q.head + 1) % len(q.ring)
-		q.count--
+	before, now := len(into), time.Now()
+	q.noteOverdue(&q.lines[plain], now)
+	q.noteOverdue(&q.lines[costly], now)
+	old := &q.lines[overdue]
+	for !old.isEmpty() && old.oldest().call.WaitsUntil().Before(now) {
+		into = append(into, old.takeOldest().call)
 	}
-	if q.count > 0 {
+
+	var taken [overdue]int // limits, by class
+	for limits := 0; n > 0 && limits < maxBatchLimits; n-- {
+		var next queued
+		if class := q.leastServed(taken); class != overdue {
+			next = q.lines[class].takeOldest()
+			taken[class] += next.limits
+		} else if !old.isEmpty() {
+			next = old.takeNewest()
+		} else {
+			break
+		}
+		into, limits = append(into, next.call), limits+next.limits
+	}
+	if q.count -= len(into) - before; q.count > 0 {
 		q.signal()
 	}
 	return into
+}
+
+// noteOverdue moves the calls that have spent half of their time.
+func (q *queue) noteOverdue(l *line, now time.Time) {
+	for !l.isEmpty() && now.Sub(l.oldest().since) > l.oldest().call.WaitsUntil().Sub(now) {
+		q.lines[overdue].add(l.takeOldest())
+	}
+}
+
+// leastServed returns the class that has taken the least of a round trip. It is overdue if no other has a call.
+func (q *queue) leastServed(taken [overdue]int) class {
+	least := overdue
+	for c := range overdue {
+		if !q.lines[c].isEmpty() && (least == overdue || taken[c] < taken[least]) {
+			least = c
+		}
+	}
+	return least
+}
+
+// takeAll empties the queue.
+func (q *queue) takeAll() (calls []*failure.Call) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for i := range q.lines {
+		for !q.lines[i].isEmpty() {
+			calls = append(calls, q.lines[i].takeOldest().call)
+		}
+	}
+	q.count = 0
+	return calls
 }
 
 // open accepts calls again, unless the queue was closed.
@@ -73,7 +195,7 @@ func (q *queue) refuse(c failure.Cause) []*failure.Call {
 		q.refusing.Store(uint32(c))
 	}
 	q.mu.Unlock()
-	return q.take(nil, len(q.ring))
+	return q.takeAll()
 }
 
 // close turns every call away for ever, and returns those that were waiting.
@@ -82,7 +204,7 @@ func (q *queue) close() []*failure.Call {
 	q.closed = true
 	q.refusing.Store(uint32(failure.CauseClosed))
 	q.mu.Unlock()
-	return q.take(nil, len(q.ring))
+	return q.takeAll()
 }
 
 // refusal is the cause with which a push would fail now, CauseNone if the queue is open. It never blocks.

@@ -1,11 +1,16 @@
 package redisstore
 
 import (
+	"context"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
 func TestQueue_ABatchIsWhatHasArrivedAndWaitsForNothing(t *testing.T) {
@@ -19,6 +24,61 @@ func TestQueue_ABatchIsWhatHasArrivedAndWaitsForNothing(t *testing.T) {
 			if n := len(q.take(nil, maxBatch)); n != c.batch || time.Since(start) != 0 {
 				t.Errorf("a batch has %d calls after %v, want %d immediately", n, time.Since(start), c.batch)
 			}
+		}
+	})
+}
+
+// call returns a request with so many buckets, whose caller waits for so long.
+func call(name string, buckets int, wait time.Duration) *failure.Call {
+	bucket := limit.Bucket{Key: name, Limits: []limit.Limit{limit.NewFixedWindow(1, time.Hour)}}
+	c := failure.NewCall(slices.Repeat([]limit.Charge{bucket.Spend(1, 1, limit.IfAdmitted)}, buckets), time.Now().Add(wait))
+	c.Context = context.Background()
+	return c
+}
+
+func names(calls []*failure.Call) (all []string) {
+	for _, c := range calls {
+		all = append(all, c.Charges[0].Key)
+	}
+	return all
+}
+
+func TestQueue_AFloodOfOneKindOfCallHoldsUpNoOther(t *testing.T) {
+	release := call("release", 1, time.Hour)
+	release.Charges[0] = release.Charges[0].Bucket().Release(limit.NoSlot + 2)
+	for name, c := range map[string]struct {
+		floodBuckets int
+		other        *failure.Call
+		batch        int
+	}{
+		"plain beside costly":    {100, call("plain", 1, time.Hour), 4},
+		"costly beside plain":    {1, call("costly", 200, time.Hour), 57},
+		"a release beside plain": {1, release, maxBatch},
+	} {
+		q := newQueue(queueSize)
+		for range 1000 {
+			q.push(call("flood", c.floodBuckets, time.Hour))
+		}
+		q.push(c.other)
+		if batch := q.take(nil, maxBatch); !slices.Contains(batch, c.other) || len(batch) != c.batch {
+			t.Errorf("%s: the batch is %v, want %d calls with the other one", name, names(batch), c.batch)
+		}
+	}
+}
+
+func TestQueue_OverdueCallsGiveWayToThoseThatCanBeInTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := newQueue(queueSize)
+		q.push(call("gone", 1, 50*time.Millisecond))
+		q.push(call("oldest", 1, 100*time.Millisecond))
+		q.push(call("old", 1, 100*time.Millisecond))
+		time.Sleep(60 * time.Millisecond)
+		q.push(call("new", 1, 100*time.Millisecond))
+		q.push(call("newest", 1, 100*time.Millisecond))
+		got := [][]string{names(q.take(nil, 3)), names(q.take(nil, 3))}
+		want := [][]string{{"gone", "new", "newest", "old"}, {"oldest"}}
+		if diff := cmp.Diff(want, got); diff != "" || q.len() != 0 {
+			t.Errorf("%d calls are left, and the batches are (-want +got):\n%s", q.len(), diff)
 		}
 	})
 }

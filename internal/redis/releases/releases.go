@@ -80,7 +80,7 @@ func (r *Repeater) submitWithSlots(c *failure.Call) {
 
 // secondAttempt returns a call that completes c. Unless it is allowed, the canceled releases are made after all.
 func (r *Repeater) secondAttempt(c *failure.Call, canceled []*release) *failure.Call {
-	attempt := failure.NewPart(c.Charges, c.Deadline, func(attempt *failure.Call) {
+	attempt := c.Part(c.Charges, func(attempt *failure.Call) {
 		if attempt.Cause() != failure.CauseNone || failure.Vetoed(attempt.Charges, attempt.Results) {
 			for _, e := range canceled {
 				r.Release(new(e.charge()))
@@ -96,7 +96,7 @@ func (r *Repeater) secondAttempt(c *failure.Call, canceled []*release) *failure.
 			c.Finish()
 		}
 	})
-	attempt.Context, attempt.Route = c.Context, c.Route
+	attempt.Route = c.Route
 	return attempt
 }
 

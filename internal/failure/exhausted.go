@@ -1,0 +1,104 @@
+package failure
+
+import (
+	"hash/maphash"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+const (
+	// exhaustedFor is the longest that a bucket is taken to be empty. It bounds how long a reset or a refund at another
+	// replica goes unnoticed.
+	exhaustedFor = time.Minute
+	// These remember up to 65,536 buckets, in about 6 MB.
+	exhaustedShards    = 64
+	exhaustedShardSize = 1024
+)
+
+// exhausted remembers the fail_open buckets that the store has found empty. The fallback limiter starts with full
+// buckets, so a client could otherwise get its limit a second time by causing a timeout.
+type exhausted struct {
+	seed   maphash.Seed
+	shards [exhaustedShards]exhaustedShard
+}
+
+type exhaustedShard struct {
+	mu      sync.Mutex
+	buckets map[uint64]emptyBucket // by the hash of the key
+}
+
+// emptyBucket says that a bucket with these limits has fewer tokens than need, until a time.
+type emptyBucket struct {
+	limits []limit.Limit
+	need   int64
+	until  time.Time
+}
+
+// isRemembered tells whether the bucket of c is of interest. A slot can be released at any moment, and an exhausted
+// quota alone denies nothing.
+func isRemembered(c *limit.Charge) bool {
+	return c.Endpoint != nil && c.Endpoint.FailMode == limit.FailOpen && !c.IsSlot() && !c.Quota
+}
+
+func (e *exhausted) shard(key string) (s *exhaustedShard, hash uint64) {
+	hash = maphash.String(e.seed, key)
+	return &e.shards[hash%exhaustedShards], hash
+}
+
+// note takes note of what the store has decided.
+func (e *exhausted) note(charges []limit.Charge, results []limit.Result) {
+	for i := range charges {
+		if c := &charges[i]; isRemembered(c) {
+			s, hash := e.shard(c.Key)
+			s.note(hash, c, &results[i])
+		}
+	}
+}
+
+func (s *exhaustedShard) note(hash uint64, c *limit.Charge, r *limit.Result) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.buckets, hash)
+	need, wait := int64(1), r.ResetAfter
+	if !r.Allowed {
+		need, wait = c.Need(), r.RetryAfter
+	}
+	if r.Allowed && r.Remaining > 0 || wait <= 0 {
+		return
+	}
+	if s.buckets == nil {
+		s.buckets = map[uint64]emptyBucket{}
+	}
+	if len(s.buckets) == exhaustedShardSize {
+		for random := range s.buckets {
+			delete(s.buckets, random)
+			break
+		}
+	}
+	s.buckets[hash] = emptyBucket{limits: c.Limits, need: need, until: time.Now().Add(min(wait, exhaustedFor))}
+}
+
+// denial returns the index of a charge that the store would deny, and for how long at least. The time is 0 if no such
+// charge is known.
+func (e *exhausted) denial(charges []limit.Charge) (index int, retryAfter time.Duration) {
+	for i := range charges {
+		c := &charges[i]
+		if !isRemembered(c) || c.Operation() != limit.Spend {
+			continue
+		}
+		s, hash := e.shard(c.Key)
+		s.mu.Lock()
+		b, isKnown := s.buckets[hash]
+		s.mu.Unlock()
+		if !isKnown || c.Need() < b.need || !slices.Equal(c.Limits, b.limits) {
+			continue
+		}
+		if wait := time.Until(b.until); wait > retryAfter {
+			index, retryAfter = i, wait
+		}
+	}
+	return index, retryAfter
+}

@@ -1,0 +1,151 @@
+package failure
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// maxWait is the longest that a call waits for its turn at a server that answers in time.
+const maxWait = time.Second
+
+// Server is what a store with a queue knows about the server behind it. With that, the budget measures the server and
+// not the queue: see Call.WaitFor.
+type Server interface {
+	// InTime returns a context that ends as soon as a round trip takes longer than the budget. It has ended already if
+	// none has been in time since.
+	InTime() context.Context
+	// Silence is how long the server has left a round trip without an answer by now. An answer that this process has
+	// not read yet is no silence.
+	Silence() time.Duration
+}
+
+// wait says how long the guard waits for a call. The parts of the call share it, and can outlive the call.
+type wait struct {
+	budgetEnd time.Time
+	latest    time.Time // holds in place of budgetEnd while all servers are in time
+
+	mu       sync.Mutex
+	servers  []awaited
+	isOver   bool
+	hasParts bool
+	onLate   func()        // is set while the guard waits beyond budgetEnd
+	stops    []func() bool // of the calls of onLate
+}
+
+// awaited is a server, and its InTime as of the moment at which the call reached its queue.
+type awaited struct {
+	server Server
+	inTime context.Context
+}
+
+// WaitFor tells the guard that c is queued for s. It then waits for c beyond the budget, for as long as s and the other
+// servers of c are in time, until the caller's deadline and for at most a second.
+func (c *Call) WaitFor(s Server) {
+	w := c.wait
+	if w == nil {
+		return
+	}
+	inTime := s.InTime()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.servers = append(w.servers, awaited{s, inTime})
+	if w.onLate != nil {
+		w.stops = append(w.stops, context.AfterFunc(inTime, w.onLate))
+	}
+}
+
+// WaitsUntil returns when the caller stops waiting for c, as things stand: Deadline, or later after WaitFor. It is the
+// zero time if the caller has stopped, so that a store need not do the work.
+func (c *Call) WaitsUntil() time.Time {
+	w := c.wait
+	if w == nil {
+		return c.Deadline
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch {
+	case w.isOver || c.Context.Err() != nil:
+		return time.Time{}
+	case w.areInTime():
+		return w.latest
+	default:
+		return w.budgetEnd
+	}
+}
+
+// Part is NewPart for a part without which c cannot be completed. The part has the Deadline and Context of c, and
+// WaitFor and WaitsUntil apply to both.
+func (c *Call) Part(charges []limit.Charge, done func(*Call)) *Call {
+	part := NewPart(charges, c.Deadline, done)
+	part.Context, part.wait = c.Context, c.wait
+	if w := c.wait; w != nil {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.hasParts = true
+	}
+	return part
+}
+
+// areInTime tells whether the call is queued for servers, and none of them has been late since. The caller holds w.mu.
+func (w *wait) areInTime() bool {
+	isLate := func(a awaited) bool { return a.inTime.Err() != nil }
+	return len(w.servers) > 0 && !slices.ContainsFunc(w.servers, isLate)
+}
+
+// extend returns a channel that is closed when a server is late, or nil if the guard must not wait beyond the budget.
+func (w *wait) extend() <-chan struct{} {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.areInTime() || !w.latest.After(w.budgetEnd) {
+		return nil
+	}
+	late := make(chan struct{})
+	w.onLate = sync.OnceFunc(func() { close(late) })
+	for _, a := range w.servers {
+		w.stops = append(w.stops, context.AfterFunc(a.inTime, w.onLate))
+	}
+	return late
+}
+
+// end notes that the guard no longer waits.
+func (w *wait) end() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, stop := range w.stops {
+		stop()
+	}
+	w.isOver, w.onLate, w.stops = true, nil, nil
+}
+
+// blame returns why a call that has waited so long has no answer: because of a server, or of the load on this process.
+// If the store has named no server, the cause stays as it is.
+func (w *wait) blame(cause Cause, waited time.Duration) Cause {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	// A caller's deadline can pass before a server counts as late.
+	isSilent := func(a awaited) bool { return a.server.Silence() > waited/2 }
+	switch {
+	case len(w.servers) == 0:
+		return cause
+	case !w.areInTime() || slices.ContainsFunc(w.servers, isSilent):
+		return CauseDeadline
+	default:
+		return CauseOverload
+	}
+}
+
+// recycled returns a wait for the next call: w itself, unless a part may still use it.
+func (w *wait) recycled() *wait {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.hasParts {
+		return new(wait)
+	}
+	clear(w.servers)
+	w.servers, w.isOver = w.servers[:0], false
+	return w
+}

@@ -1,0 +1,93 @@
+package redisconn
+
+import (
+	"errors"
+	"net"
+	"os"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+// lateRead is the time to read a reply that has arrived, but was not read before the deadline.
+const lateRead = 100 * time.Millisecond
+
+// socket is a connection that knows whether it waits for the server. A goroutine that reads from it may also be waiting
+// for a CPU, long after the reply has arrived.
+type socket struct {
+	net.Conn
+	raw     syscall.RawConn // nil if the connection is none of the operating system
+	opened  time.Time
+	isReady func(fd uintptr) bool // checkReady, allocated once
+
+	sentAt    atomic.Int64 // when the last write began, in nanoseconds after opened
+	isWaiting atomic.Bool  // in a write, or in a read that has found nothing
+}
+
+func newSocket(conn net.Conn) *socket {
+	s := &socket{Conn: conn, opened: time.Now()}
+	if system, ok := conn.(syscall.Conn); ok {
+		s.raw, _ = system.SyscallConn() // Without it, a late read counts as silence.
+	}
+	s.isReady = s.checkReady
+	return s
+}
+
+// Write implements net.Conn.
+func (s *socket) Write(b []byte) (int, error) {
+	s.sentAt.Store(int64(time.Since(s.opened)))
+	s.isWaiting.Store(true)
+	defer s.isWaiting.Store(false)
+	return s.Conn.Write(b)
+}
+
+// Read implements net.Conn. The reply stays in the kernel's buffer for as long as isWaiting is true.
+func (s *socket) Read(b []byte) (int, error) {
+	if s.raw == nil {
+		s.isWaiting.Store(true)
+		defer s.isWaiting.Store(false)
+		return s.Conn.Read(b)
+	}
+	err := s.raw.Read(s.isReady)
+	s.isWaiting.Store(false)
+	if errors.Is(err, os.ErrDeadlineExceeded) && s.hasUnread() { // This process is late, and not the server.
+		_ = s.SetReadDeadline(time.Now().Add(lateRead)) // The read reports what is wrong with the socket.
+	}
+	return s.Conn.Read(b)
+}
+
+func (s *socket) checkReady(fd uintptr) bool {
+	isReady := isReadable(fd)
+	s.isWaiting.Store(!isReady)
+	return isReady
+}
+
+// isReadable tells whether a read would return without waiting.
+func isReadable(fd uintptr) bool {
+	var first [1]byte
+	_, _, err := syscall.Recvfrom(int(fd), first[:], syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
+	return err != syscall.EAGAIN
+}
+
+func (s *socket) hasUnread() (found bool) {
+	return s.raw != nil && (s.raw.Control(func(fd uintptr) { found = isReadable(fd) }) != nil || found)
+}
+
+// HasUnread tells whether the server has sent something that is not read yet, or has closed the connection. Any
+// goroutine may call it.
+func (c *Conn) HasUnread() bool { return c.socket.hasUnread() }
+
+// Silence returns how long ago the command was sent whose reply is missing, or 0 if this process does not wait for the
+// server now. Any goroutine may call it.
+func (c *Conn) Silence() time.Duration {
+	s := c.socket
+	now := time.Since(s.opened)
+	// The second load is for a reply that was read between the first one and the look at the socket.
+	if !s.isWaiting.Load() || c.HasUnread() || !s.isWaiting.Load() {
+		return 0
+	}
+	return max(now-time.Duration(s.sentAt.Load()), 0)
+}
+
+// RawConn returns the socket, or nil if the connection is none of the operating system.
+func (c *Conn) RawConn() syscall.RawConn { return c.socket.raw }

@@ -1,0 +1,71 @@
+package redisstore_test
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/pkg/emergency"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// askSlowly asks through a guard whose budget has been spent by the time the worker goes on: the first call holds the
+// worker up until then. It returns the cause of the second call, which has waited in the queue.
+func askSlowly(t *testing.T, meanwhile func(*lab.Server)) failure.Cause {
+	t.Helper()
+	const storeBudget, guardBudget = 300 * time.Millisecond, 10 * time.Millisecond
+	redis, cfg := lab.NewServer(t, lab.Config{}), quick()
+	cfg.Connections, cfg.Budget, cfg.NoCache = 1, storeBudget, true
+	isHeld, goOn := make(chan struct{}), make(chan struct{})
+	hold := sync.OnceFunc(func() { close(isHeld); <-goOn })
+	cfg.Hooks.RoundTrip = func(time.Duration, int, failure.Cause) { hold() }
+	r := run(t, at(t, redis.URL()), cfg).serving()
+	guard, err := failure.NewGuard(r.Store, nil, emergency.New(), failure.GuardConfig{Budget: guardBudget})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.submit(charge("first", 1))
+	<-isHeld
+	meanwhile(redis)
+	time.AfterFunc(3*guardBudget, func() { close(goOn) })
+	return guard.Ask(t.Context(), time.Now(), []limit.Charge{charge("second", 1)}, make([]limit.Result, 1))
+}
+
+func TestStore_ACallWaitsBeyondTheBudgetForAWorkerThatIsBehind(t *testing.T) {
+	if got := askSlowly(t, func(*lab.Server) {}); got != failure.CauseNone {
+		t.Errorf("the call failed of %v, although Redis answered each round trip", got)
+	}
+}
+
+func TestStore_AWaitingCallEndsWhenRedisStopsAnswering(t *testing.T) {
+	freeze := func(redis *lab.Server) {
+		redis.Freeze()
+		t.Cleanup(redis.Thaw)
+	}
+	if got := askSlowly(t, freeze); got != failure.CauseDeadline {
+		t.Errorf("the call ended with %v, want deadline", got)
+	}
+}
+
+func TestStore_SendsNothingForACallerThatHasGone(t *testing.T) {
+	redis := lab.NewServer(t, lab.Config{})
+	r := run(t, at(t, redis.URL()), quick()).serving()
+	guard, err := failure.NewGuard(r.Store, nil, emergency.New(), failure.GuardConfig{Budget: lab.Timeout})
+	if err != nil {
+		t.Fatal(err)
+	}
+	gone, cancel := context.WithCancel(t.Context())
+	cancel()
+	const calls = 20
+	for i := range calls {
+		guard.Ask(gone, time.Now(), []limit.Charge{charge(fmt.Sprint(i), 1)}, make([]limit.Result, 1))
+	}
+	lab.Eventually(t, "all calls to be dropped", func() bool { return r.hooks.count("dropped dropped") == calls })
+	if keys := redis.Client().Keys(t.Context(), "*{test}*").Val(); len(keys) > 0 {
+		t.Errorf("Redis has charged %v", keys)
+	}
+}
