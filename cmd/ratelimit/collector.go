@@ -8,14 +8,19 @@ import (
 	"time"
 )
 
-// bucketBytes is the part of Go's memory limit that buckets may use, or 0 without a limit. The rest is for policies,
-// connections and garbage.
-func bucketBytes() int64 {
+// The parts of Go's memory limit that buckets and calls in flight may use. The rest is for policies, connections and
+// garbage. Both are rarely full together: calls pile up only in front of a Redis that works, and then the fallback
+// limiter has few buckets.
+func bucketBytes() int64 { return memoryLimit() / 3 }
+func callBytes() int64   { return memoryLimit() / 8 * 5 }
+
+// memoryLimit returns Go's memory limit, or 0 without one.
+func memoryLimit() int64 {
 	limit := debug.SetMemoryLimit(-1)
 	if limit == math.MaxInt64 {
 		return 0
 	}
-	return limit / 3
+	return limit
 }
 
 // paceCollector lets garbage grow to four times the live heap, which saves a sixth of all CPU and mostly costs some ten

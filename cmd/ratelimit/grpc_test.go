@@ -1,6 +1,7 @@
 package main
 
 import (
+	"maps"
 	"net"
 	"net/http"
 	"os"
@@ -54,8 +55,8 @@ func TestServe_AnswersWhileSilentConnectionsUseUpItsFiles(t *testing.T) {
 	mustDecide(t, dial(t, s.GRPC, nil), "pdftalk.ingest", tenant, "ALLOWED")
 }
 
-// Envoy is told when it connects how many requests the connection takes, and keeps to that.
-func TestServe_BoundsWhatAConnectionHolds(t *testing.T) {
+// A stream limit would make gRPC reset the streams that Envoy opens before it has read the settings.
+func TestServe_BoundsBytesAndNotStreams(t *testing.T) {
 	s := startServe(t, nil, "--policies", policyFile(t, mesh))
 	conn, err := net.Dial("tcp", s.GRPC)
 	if err != nil {
@@ -69,19 +70,38 @@ func TestServe_BoundsWhatAConnectionHolds(t *testing.T) {
 	if err := framer.WriteSettings(); err != nil {
 		t.Fatal(err)
 	}
-	frame, err := framer.ReadFrame()
-	if err != nil {
-		t.Fatal(err)
+	got := map[http2.SettingID]uint32{}
+	for isAck := false; !isAck; {
+		frame, err := framer.ReadFrame()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if settings, ok := frame.(*http2.SettingsFrame); ok {
+			isAck = settings.IsAck()
+			_ = settings.ForeachSetting(func(s http2.Setting) error { got[s.ID] = s.Val; return nil })
+		}
 	}
-	settings, ok := frame.(*http2.SettingsFrame)
-	if !ok {
-		t.Fatalf("the first frame is %v, want the settings", frame)
+	want := map[http2.SettingID]uint32{
+		http2.SettingInitialWindowSize: 16 << 10, http2.SettingMaxFrameSize: 16 << 10, http2.SettingMaxHeaderListSize: 128 << 10,
 	}
-	for id, want := range map[http2.SettingID]uint32{
-		http2.SettingMaxConcurrentStreams: 128, http2.SettingMaxHeaderListSize: 128 << 10,
-	} {
-		if got, _ := settings.Value(id); got != want {
-			t.Errorf("%v = %d, want %d", id, got, want)
+	if !maps.Equal(got, want) {
+		t.Errorf("the settings are %v, want %v", got, want)
+	}
+}
+
+// An error would let the request pass an Envoy without failure_mode_deny.
+func TestServe_AnswersAMessageOfAnySize(t *testing.T) {
+	conn := dial(t, startServe(t, nil, "--policies", policyFile(t, mesh)).GRPC, nil)
+	for size, want := range map[int]string{20_000: "none", 2 << 20: "none", 5 << 20: "invalid_request"} {
+		name := strings.Repeat("x", size)
+		for range 2 {
+			if _, err := ask(t.Context(), conn, "pdftalk.ingest", name); err != nil {
+				t.Fatalf("%d bytes: %v", size, err)
+			}
+		}
+		got := mustDecide(t, conn, "pdftalk.ingest", name, "RATE_LIMITED")
+		if cause := got.GetDynamicMetadata().AsMap()["cause"]; cause != want {
+			t.Errorf("%d bytes are denied with the cause %v, want %s", size, cause, want)
 		}
 	}
 }

@@ -35,9 +35,9 @@ const (
 
 const description = `A rate limit service for Envoy that keeps answering while Redis is slow or down.
 
-A request waits at most 20 ms for Redis (--budget). After that, the policy's fail mode decides: fail_closed denies the
-request with a 503, and fail_open enforces the policy's limits in the memory of each service replica, or its
-fallback_rate_per_process if it has one.
+If Redis does not answer within 20 ms (--budget), the policy's fail mode decides: fail_closed denies the request with a
+503, and fail_open enforces the policy's limits in the memory of each service replica, or its fallback_rate_per_process
+if it has one.
 
 Start with:
   ratelimit check policies/                  # what would be enforced, or every error

@@ -41,9 +41,9 @@ type serveCmd struct {
 	Compare string `placeholder:"HOST:PORT" help:"Mirror each request asynchronously to this rate limit service, and count and log mismatches."`
 	Shadow  bool   `help:"Shadow mode (dry run): decide, charge, count and log, but never deny."`
 
-	Budget               time.Duration `group:"While Redis is slow or down" default:"20ms" help:"Redis timeout: the longest time a request waits for Redis. The timeout of Envoy's ratelimit filter must be well above it."`
+	Budget               time.Duration `group:"While Redis is slow or down" default:"20ms" help:"Redis timeout: the longest time a request waits for a Redis that does not answer. The timeout of Envoy's ratelimit filter must be well above it."`
 	Deny                 string        `group:"While Redis is slow or down" enum:"grpc_error,over_limit" default:"grpc_error" help:"How fail_closed denies requests: grpc_error (Envoy's failure_mode_deny makes a 503 of it) or over_limit (a local reply mapper must)."`
-	MaxInFlight          int           `group:"While Redis is slow or down" default:"16384" help:"Maximum number of requests that wait for Redis. More are decided as if Redis had timed out."`
+	MaxInFlight          int           `group:"While Redis is slow or down" default:"16384" help:"Maximum number of requests that wait for Redis. More follow their fail mode."`
 	BreakerFailures      int           `group:"While Redis is slow or down" default:"5" help:"Consecutive Redis failures that open the circuit breaker. Requests are then decided without Redis."`
 	BreakerQuarantine    time.Duration `group:"While Redis is slow or down" default:"30s" help:"Longest time until the open breaker tries Redis again."`
 	BreakerEarlyEnd      bool          `group:"While Redis is slow or down" default:"true" negatable:"" help:"Use Redis again as soon as a background health check succeeds (on)."`
@@ -161,7 +161,7 @@ func (c *serveCmd) config(redis server.Deployment, logger zerolog.Logger, out *t
 		GRPC: c.GRPC, Admin: c.Admin, AdminNames: c.AdminName, Pprof: c.Pprof, Top: c.Top,
 		HTTP: c.HTTP, HTTPTokenFile: c.HTTPTokenFile,
 		GRPCCert: c.GRPCCert, GRPCKey: c.GRPCKey, GRPCClientCA: c.GRPCClientCA,
-		MaxInFlight: c.MaxInFlight, DrainDelay: c.DrainDelay, ShutdownTimeout: c.ShutdownTimeout,
+		MaxInFlight: c.MaxInFlight, CallBytes: callBytes(), DrainDelay: c.DrainDelay, ShutdownTimeout: c.ShutdownTimeout,
 		Log: logger, LogWriter: out, Warnings: c.warnings(), Traces: c.traces(), Build: build(),
 	}
 }

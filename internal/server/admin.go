@@ -132,7 +132,7 @@ func (s *Server) statePage(recent telemetry.Recent) statePage {
 		Late: s.guard.Late(), Quotas: s.quotas.Stats(), Proxies: s.proxies.Status(), Uncharged: s.budgets.Uncharged(),
 	}
 	s.store.state(&page)
-	page.Limits = telemetry.Enforced(page.Servers(), recent).Considering(page.Proxies)
+	page.Limits = s.shedding.Judge(telemetry.Enforced(page.Servers(), recent)).Considering(page.Proxies)
 	page.Evictions = s.evictions.List()
 	page.Limits = page.Limits.ConsideringEvictions(page.Evictions, time.Now())
 	switch {

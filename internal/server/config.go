@@ -31,6 +31,8 @@ type Config struct {
 	Store StoreConfig
 	// MaxInFlight is how many requests may wait for the store. Default 16384.
 	MaxInFlight int
+	// CallBytes bounds the memory of the gRPC calls in flight. Default 512 MiB.
+	CallBytes int64
 
 	// GRPC and Admin are the addresses for Envoy and for operators, host:port or unix:PATH. As with net.Listen, the
 	// default is a free port on all interfaces.

@@ -13,12 +13,14 @@ import (
 	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
 
 	"github.com/honestlimit/ratelimit/internal/compare"
+	"github.com/honestlimit/ratelimit/internal/intake"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/pkg/rls"
 )
@@ -30,11 +32,8 @@ var ratelimitService = ratelimitv3.RateLimitService_ServiceDesc.ServiceName
 var quotaService = rlqsv3.RateLimitQuotaService_ServiceDesc.ServiceName
 
 const (
-	// A connection may hold maxStreams messages of maxMessage bytes, finished or not. Envoy refuses requests with more
-	// than 60 KiB of headers, so 1 MiB has room for 17 descriptors with the longest value there is, or for 256 with 4 KiB
-	// each. An Envoy with more requests in flight opens another connection.
+	// maxMessage bounds the messages of all methods but ShouldRateLimit, which internal/intake reads.
 	maxMessage = 1 << 20
-	maxStreams = 128
 	// maxHeaders bounds the headers of a call. Envoy may pass on a client's trace state, which is as long as the client
 	// likes: a call that is refused for it would be a free pass.
 	maxHeaders = 128 << 10
@@ -50,17 +49,21 @@ const (
 	pingTimeout = 15 * time.Second
 )
 
-// GRPCOptions returns the options of the gRPC server, except for interceptors and TLS.
-func GRPCOptions() []grpc.ServerOption {
-	return []grpc.ServerOption{
+// GRPCOptions returns the options of the gRPC server, except for interceptors. The TLS configuration is nil for plain
+// text.
+func GRPCOptions(calls intake.Config, secure *tls.Config) []grpc.ServerOption {
+	var options []grpc.ServerOption
+	security := insecure.NewCredentials()
+	if secure != nil {
+		// TLS has a read buffer of its own. That of gRPC would take 32 KiB more for each connection, also an idle one.
+		options, security = append(options, grpc.ReadBufferSize(0)), credentials.NewTLS(secure)
+	}
+	const method = ratelimitv3.RateLimitService_ShouldRateLimit_FullMethodName
+	return append(append(options, intake.New(calls).ServerOptions(method, security)...),
 		rls.ServerCodec(),
 		// Requests that find a free worker need no goroutine, whose stack would have to grow first.
-		grpc.NumStreamWorkers(128),
-		// With fixed flow control windows, gRPC sends no pings to estimate the bandwidth.
-		grpc.StaticStreamWindowSize(64 << 10),
-		grpc.StaticConnWindowSize(maxMessage),
+		grpc.NumStreamWorkers(256),
 		grpc.MaxRecvMsgSize(maxMessage),
-		grpc.MaxConcurrentStreams(maxStreams),
 		grpc.MaxHeaderListSize(maxHeaders),
 		grpc.ConnectionTimeout(handshakeTimeout),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: minPing, PermitWithoutStream: true}),
@@ -68,7 +71,7 @@ func GRPCOptions() []grpc.ServerOption {
 			MaxConnectionAge: maxConnectionAge, MaxConnectionAgeGrace: maxConnectionAgeGrace,
 			Time: pingAfter, Timeout: pingTimeout,
 		}),
-	}
+	)
 }
 
 // newGRPC makes the server for Envoy.
@@ -80,18 +83,16 @@ func (s *Server) newGRPC() error {
 	recovery := &rls.RecoveryInterceptor{OnPanic: s.events.Panicked}
 	draining, drain := context.WithCancel(context.Background())
 	s.drain = drain
-	options := append(GRPCOptions(),
-		grpc.ChainUnaryInterceptor(append(interceptors, recovery.Unary)...),
-		grpc.ChainStreamInterceptor(recovery.Stream, endWith(draining)),
-	)
 	config, err := s.tlsConfig("h2")
 	if err != nil {
 		return err
 	}
-	if config != nil {
-		// TLS has a read buffer of its own. That of gRPC would take 32 KiB more for each connection, also an idle one.
-		options = append(options, grpc.ReadBufferSize(0), grpc.Creds(credentials.NewTLS(config)))
-	}
+	s.shedding = telemetry.NewShedding(s.registry, s.log)
+	calls := intake.Config{MaxBytes: s.cfg.CallBytes, ExpectsEnds: s.expectsEnds.Load, OnShed: s.shedding.Count}
+	options := append(GRPCOptions(calls, config),
+		grpc.ChainUnaryInterceptor(append(interceptors, recovery.Unary)...),
+		grpc.ChainStreamInterceptor(recovery.Stream, endWith(draining)),
+	)
 	s.grpc, s.health = grpc.NewServer(options...), health.NewServer()
 	rls.Register(s.grpc, s.server)
 	rlqsv3.RegisterRateLimitQuotaServiceServer(s.grpc, s.quotas)

@@ -68,6 +68,7 @@ type Server struct {
 	proxyLog   *telemetry.ProxyLog
 	overrides  *telemetry.Overrides
 	evictions  *telemetry.Evictions
+	shedding   *telemetry.Shedding
 	background []func(context.Context) // what runs until the service stops
 
 	grpc   *grpc.Server
@@ -76,6 +77,8 @@ type Server struct {
 	admin  *http.Server
 	api    *http.Server // nil unless the HTTP API is on
 	ready  atomic.Bool
+
+	expectsEnds atomic.Bool // see intake.Config
 
 	reload, skipDrain chan struct{} // each holds at most one pending request
 }
@@ -205,6 +208,7 @@ func (s *Server) loadPolicies(parts []configurable) error {
 			s.store.memory.Configure(endpoints)
 		}
 		s.budgets.Configure(set)
+		s.expectsEnds.Store(evaluator.ExpectsEnds(set))
 	}
 	reloaded := func(now policy.Status) {
 		before := active

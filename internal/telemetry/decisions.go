@@ -99,7 +99,7 @@ func (d *Decisions) Execute(ctx context.Context, plan *evaluator.Plan) failure.D
 		tried := decided
 		tried.Reason = decided.ShadowReason
 		d.logDecision(c, tried, "request would have been denied without shadow mode")
-	case decided.Cause == failure.CauseWrongType, decided.Cause == failure.CauseStalled: // no breaker opens and tells
+	case decided.Cause == failure.CauseWrongType, isOverload(decided.Cause): // no breaker opens and tells
 		d.logDecision(ops[decided.Governing], decided, "request allowed without Redis")
 	}
 	return decided

@@ -19,7 +19,7 @@ type Enforcement struct {
 	Text     string `json:"text"`
 	// Since is when that began, if it is known.
 	Since time.Time `json:"since,omitzero"`
-	// Cause and Why tell what is wrong with Redis, and Runbook where to read what to do.
+	// Cause and Why tell what is wrong, and Runbook where to read what to do.
 	Cause   failure.Cause `json:"cause,omitzero"`
 	Why     string        `json:"why,omitempty"`
 	Runbook string        `json:"runbook,omitempty"`
@@ -70,6 +70,11 @@ func Enforced(servers []cluster.ShardStats, recent Recent) Enforcement {
 			e.Enforced = "no"
 		}
 		e.Text = fmt.Sprintf("%d of the last %d requests were decided without Redis", without, total)
+		if isOverload(cause) {
+			e.Text = fmt.Sprintf("%s: %d of the last %d requests followed their fail mode", overloaded, without, total)
+			e.Why, e.Runbook = cause.Meaning(), overloadRunbook
+			return e
+		}
 	}
 	e.Why, e.Runbook = e.Cause.Meaning(), Runbook
 	return e

@@ -67,6 +67,9 @@ var (
 		"Cost, in tokens, of the requests that the fallback limiter allowed. Redis never counted them.",
 		"domain", "endpoint_id")
 
+	shedCallsTotal = counter("ratelimit_shed_calls_total",
+		"Calls that an overloaded replica ended without matching them: with an error because it lacked cpu, or with a "+
+			"denial because it lacked memory.", "lacking")
 	lateChargesTotal = counter("ratelimit_late_charges_total",
 		"Costs that were reported after the response while Redis could not charge them: made later, or lost because that "+
 			"took longer than ten seconds.",

@@ -2,6 +2,7 @@ package rls
 
 import (
 	"context"
+	"errors"
 	"runtime/debug"
 
 	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
@@ -11,6 +12,9 @@ import (
 	"google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
+
+	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/internal/intake"
 )
 
 // Register makes a gRPC server answer ShouldRateLimit by s. The server must have been made with ServerCodec.
@@ -33,7 +37,14 @@ func shouldRateLimit(
 	srv any, ctx context.Context, decode func(any) error, interceptor grpc.UnaryServerInterceptor,
 ) (any, error) {
 	r := srv.(*Server).newRequest()
-	if err := decode(r); err != nil {
+	var err error
+	if call := intake.Begin(ctx); call != nil {
+		defer call.Done(ctx)
+		ctx, err = r.read(ctx, call)
+	} else {
+		err = decode(r)
+	}
+	if err != nil {
 		r.free()
 		return nil, err
 	}
@@ -42,6 +53,21 @@ func shouldRateLimit(
 	}
 	info := &grpc.UnaryServerInfo{Server: srv, FullMethod: ratelimitv3.RateLimitService_ShouldRateLimit_FullMethodName}
 	return interceptor(ctx, r, info, handle)
+}
+
+// read takes the message of a call, and returns the context in which to decide it.
+func (r *request) read(ctx context.Context, call *intake.Call) (context.Context, error) {
+	var err error
+	r.encoded, ctx, err = call.Read(ctx)
+	switch {
+	case errors.Is(err, intake.ErrTooLarge), errors.Is(err, intake.ErrNoRoom):
+		r.unread = err
+		return ctx, nil
+	case err != nil:
+		return ctx, err
+	default:
+		return ctx, call.Shed(ctx, func() bool { return r.parse() == nil && evaluator.MayEnd(r) })
+	}
 }
 
 // handle is a grpc.UnaryHandler that returns the request with its answer, which the codec frees when it has written it.

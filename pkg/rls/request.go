@@ -21,6 +21,7 @@ const maxDescriptors = 2048
 type request struct {
 	server      *Server
 	encoded     string // the RateLimitRequest as it came
+	unread      error  // why there is none
 	domain      string
 	hits        uint64
 	descriptors []string       // encoded
@@ -37,6 +38,7 @@ func (r *request) free() {
 	clear(r.descriptors)
 	clear(r.entries)
 	r.evaluation.Reset()
+	r.unread = nil
 	r.encoded, r.domain, r.descriptors, r.entries, r.response = "", "", r.descriptors[:0], r.entries[:0], r.response[:0]
 	r.server.requests.Put(r)
 }
@@ -76,7 +78,10 @@ var errBroken = errors.New("the message is no envoy.service.ratelimit.v3.RateLim
 
 // parse reads the fields of the request. Its errors never quote a value: values are identities.
 func (r *request) parse() error {
-	r.hits = 1
+	if r.unread != nil {
+		return r.unread
+	}
+	r.hits, r.descriptors = 1, r.descriptors[:0]
 	m := message{rest: r.encoded}
 	for m.next() {
 		switch m.field {

@@ -40,6 +40,7 @@ var allowedImports = map[string][]string{
 		"internal/denial", "internal/evaluator", "internal/failure", "internal/match", "internal/receipt",
 		"internal/usage", "pkg/limit", "pkg/policy",
 	},
+	"internal/intake":  {},
 	"internal/lab":     {"deploy/redis", "internal/redis/redisconn"},
 	"internal/match":   {},
 	"internal/proxies": {"internal/evaluator", "internal/match", "pkg/limit", "pkg/policy"},
@@ -57,14 +58,14 @@ var allowedImports = map[string][]string{
 	"internal/rlqs":             {"internal/evaluator", "internal/failure", "internal/quota", "pkg/limit", "pkg/policy"},
 	"internal/server": {
 		"internal/chart", "internal/compare", "internal/dropin", "internal/dropin/mirror", "internal/evaluator",
-		"internal/failure", "internal/httpapi", "internal/proxies", "internal/redis/cluster",
+		"internal/failure", "internal/httpapi", "internal/intake", "internal/proxies", "internal/redis/cluster",
 		"internal/redis/redisconn", "internal/redis/redisstore", "internal/redis/sentinel", "internal/rlqs",
 		"internal/server/describe", "internal/telemetry", "internal/top", "internal/usage", "pkg/emergency",
 		"pkg/limit", "pkg/memstore", "pkg/policy", "pkg/rls",
 	},
 	"internal/server/describe": {"internal/denial", "internal/evaluator", "internal/match", "pkg/limit", "pkg/policy"},
 	"internal/telemetry": {
-		"internal/compare", "internal/dropin/mirror", "internal/evaluator", "internal/failure", "internal/match",
+		"internal/compare", "internal/dropin/mirror", "internal/evaluator", "internal/failure", "internal/intake", "internal/match",
 		"internal/proxies", "internal/redis/cluster", "internal/redis/redisstore", "internal/redis/sentinel",
 		"internal/rlqs", "internal/top", "pkg/limit", "pkg/memstore", "pkg/policy", "pkg/rls",
 	},
@@ -84,7 +85,7 @@ var allowedImports = map[string][]string{
 	"pkg/limit":                 {},
 	"pkg/memstore":              {"internal/failure", "internal/refund", "pkg/limit"},
 	"pkg/policy":                {"internal/denial", "internal/match", "pkg/limit"},
-	"pkg/rls":                   {"internal/denial", "internal/evaluator", "internal/failure", "internal/match", "pkg/limit", "pkg/policy"},
+	"pkg/rls":                   {"internal/denial", "internal/evaluator", "internal/failure", "internal/intake", "internal/match", "pkg/limit", "pkg/policy"},
 	"scripts":                   {"internal/refund", "pkg/limit"},
 }
 
@@ -98,7 +99,7 @@ var allowedLibraries = map[string][]string{
 	"github.com/rs/zerolog":                {"internal/telemetry", "internal/server", "cmd/ratelimit"},
 	"go.opentelemetry.io/":                 {"internal/telemetry", "internal/server"},
 	"google.golang.org/grpc": {
-		"pkg/rls", "internal/telemetry", "internal/tools/load", "internal/compare", "internal/dropin", "internal/rlqs", "internal/server", "cmd/ratelimit",
+		"pkg/rls", "internal/intake", "internal/telemetry", "internal/tools/load", "internal/compare", "internal/dropin", "internal/rlqs", "internal/server", "cmd/ratelimit",
 	},
 	"github.com/envoyproxy/go-control-plane": {
 		"pkg/rls", "internal/tools/load", "internal/tools/lint", "internal/compare", "internal/dropin", "internal/rlqs", "internal/server",

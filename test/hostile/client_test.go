@@ -33,7 +33,6 @@ const shouldRateLimit = "/envoy.service.ratelimit.v3.RateLimitService/ShouldRate
 func TestClients_SendHalfMessages(t *testing.T) {
 	t.Parallel()
 	v := start(t, "")
-	v.maxMemory += 256 << 20 // The service lets a connection have 256 messages of 1 MiB under way.
 	const size = 1<<20 - 1
 	head := binary.BigEndian.AppendUint32([]byte{0}, size)
 	v.flood(t, 400, func(ctx context.Context) io.Reader {

@@ -14,6 +14,7 @@ import (
 	rls "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 	"google.golang.org/grpc"
 
+	"github.com/honestlimit/ratelimit/internal/intake"
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/server"
 	"github.com/honestlimit/ratelimit/internal/tools/load"
@@ -253,7 +254,7 @@ func serveConstant(ctx context.Context, addr string) error {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(400) // paceCollector in cmd/ratelimit sets this for a small heap.
 	}
-	srv := grpc.NewServer(server.GRPCOptions()...)
+	srv := grpc.NewServer(server.GRPCOptions(intake.Config{}, nil)...)
 	rls.RegisterRateLimitServiceServer(srv, constantServer{})
 	defer context.AfterFunc(ctx, srv.Stop)()
 	return srv.Serve(listener)

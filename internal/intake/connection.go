@@ -1,0 +1,94 @@
+package intake
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+
+	"golang.org/x/net/http2"
+	"golang.org/x/sync/semaphore"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+	"google.golang.org/grpc/tap"
+)
+
+const (
+	// window is what a client may send of a call before the service reads it. gRPC believes it to be HTTP/2's default of
+	// 64 KiB, and lets the client go on whenever a quarter of that is read, so it cannot be smaller.
+	window        = 16 << 10
+	defaultWindow = 64<<10 - 1
+	// connWindow is what a client may send of all calls before the service reads from the socket.
+	connWindow = 1 << 20
+	// maxOtherCalls bounds the calls of other methods on one connection: health checks, reflection and RLQS. It is
+	// what a sidecar in front of the service puts on one connection.
+	maxOtherCalls = 1024
+)
+
+// ServerOptions returns the options of a gRPC server whose method, such as /package.Service/Method, reads its calls
+// with Call. They take the place of grpc.Creds.
+func (in *Intake) ServerOptions(method string, security credentials.TransportCredentials) []grpc.ServerOption {
+	return []grpc.ServerOption{
+		grpc.Creds(handshake{security, in}),
+		// With fixed flow control windows, gRPC sends no pings to estimate the bandwidth.
+		grpc.StaticStreamWindowSize(defaultWindow),
+		grpc.StaticConnWindowSize(connWindow),
+		grpc.InTapHandle(func(ctx context.Context, info *tap.Info) (context.Context, error) {
+			if info.FullMethodName == method {
+				return ctx, in.admit(ctx)
+			}
+			return ctx, connectionOf(ctx).admitOther(ctx)
+		}),
+	}
+}
+
+// connection is what the calls of one connection hold. gRPC passes it to them as the AuthInfo of their peer.
+type connection struct {
+	credentials.AuthInfo
+	intake *Intake
+	held   atomic.Int64
+	large  *semaphore.Weighted
+	others atomic.Int64
+}
+
+// connectionOf returns nil if the call has not come through an Intake.
+func connectionOf(ctx context.Context) *connection {
+	p, ok := peer.FromContext(ctx)
+	if !ok {
+		return nil
+	}
+	conn, _ := p.AuthInfo.(*connection)
+	return conn
+}
+
+// admitOther counts a call of another method until it ends.
+func (c *connection) admitOther(ctx context.Context) error {
+	if c.others.Add(1) > maxOtherCalls {
+		c.others.Add(-1)
+		return status.Errorf(codes.ResourceExhausted, "a connection can have %d such calls", maxOtherCalls)
+	}
+	context.AfterFunc(ctx, func() { c.others.Add(-1) })
+	return nil
+}
+
+// handshake adds to the handshake of other credentials.
+type handshake struct {
+	credentials.TransportCredentials
+	intake *Intake
+}
+
+// ServerHandshake announces the window, which gRPC has no option to lower. Its own SETTINGS frame follows, and leaves
+// the window out because that is the default.
+func (h handshake) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	conn, info, err := h.TransportCredentials.ServerHandshake(raw)
+	if err != nil {
+		return nil, nil, err
+	}
+	err = http2.NewFramer(conn, nil).WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: window})
+	if err != nil {
+		return nil, nil, err
+	}
+	return conn, &connection{AuthInfo: info, intake: h.intake, large: semaphore.NewWeighted(MaxMessage)}, nil
+}
