@@ -20,10 +20,49 @@ groups:
           summary: "{{ $labels.instance }} does not answer Prometheus"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#the-service-does-not-answer
 
-      # The share of requests that are decided without Redis.
+      # The share of a replica's calls that it sheds, by their fail mode or before it has matched them.
+      - record: ratelimit:shed:ratio_rate2m
+        expr: |
+          (
+            sum by (instance) (rate(ratelimit_shed_calls_total[2m]))
+            + (
+              sum by (instance) (rate(ratelimit_decisions_total{cause=~"overload|queue_full|dropped|stalled"}[2m]))
+              or 0 * sum by (instance) (rate(ratelimit_shed_calls_total[2m]))
+            )
+          ) / (
+            sum by (instance) (rate(ratelimit_shed_calls_total[2m])) + sum by (instance) (rate(ratelimit_decisions_total[2m]))
+          )
+
+      - alert: RatelimitOverloaded
+        expr: ratelimit:shed:ratio_rate2m > 0.01
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} is overloaded, and sheds {{ $value | humanizePercentage }} of its calls"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/overload.md
+
+      - alert: RatelimitOverloaded
+        expr: ratelimit:shed:ratio_rate2m > 0.1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} is overloaded, and sheds {{ $value | humanizePercentage }} of its calls"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/overload.md
+
+      # The series of a policy appears with its first eviction.
+      - alert: RatelimitPolicyEvicted
+        expr: |
+          increase(ratelimit_evicted_buckets_total[5m]) > 0
+          or ratelimit_evicted_buckets_total unless ratelimit_evicted_buckets_total offset 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} has no room for the buckets of {{ $labels.endpoint_id }}, which start full again"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
+
+      # The share of requests that are decided without Redis, unless the service is at fault.
       - record: ratelimit:degraded:ratio_rate2m
         expr: |
-          sum by (domain, endpoint_id) (rate(ratelimit_decisions_total{reason!~"ALLOWED|RATE_LIMITED"}[2m]))
+          sum by (domain, endpoint_id) (rate(ratelimit_decisions_total{reason!~"ALLOWED|RATE_LIMITED", cause!~"overload|queue_full|dropped|stalled"}[2m]))
           / sum by (domain, endpoint_id) (rate(ratelimit_decisions_total[2m]))
 
       - alert: RatelimitDegraded

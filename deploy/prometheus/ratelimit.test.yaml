@@ -38,6 +38,52 @@ tests:
               runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/redis-down.md
           - exp_labels: {severity: page, domain: mesh, endpoint_id: e}
             exp_annotations: *fifth
+  - name: one replica sheds by fail modes, another with errors, and Redis is not blamed
+    interval: 10s
+    input_series:
+      - series: 'ratelimit_decisions_total{domain="mesh",endpoint_id="e",instance="a",reason="ALLOWED",cause="none"}'
+        values: '0+980x30'
+      - series: 'ratelimit_decisions_total{domain="mesh",endpoint_id="e",instance="a",reason="FAIL_CLOSED",cause="overload"}'
+        values: '0+20x30'
+      - series: 'ratelimit_shed_calls_total{instance="a",lacking="cpu"}'
+        values: '0x30'
+      - series: 'ratelimit_decisions_total{domain="mesh",endpoint_id="f",instance="b",reason="ALLOWED",cause="none"}'
+        values: '0+800x30'
+      - series: 'ratelimit_shed_calls_total{instance="b",lacking="cpu"}'
+        values: '0+200x30'
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: RatelimitOverloaded
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: a}
+            exp_annotations:
+              summary: a is overloaded, and sheds 2% of its calls
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/overload.md
+          - exp_labels: {severity: ticket, instance: b}
+            exp_annotations: &shed
+              summary: b is overloaded, and sheds 20% of its calls
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/overload.md
+          - exp_labels: {severity: page, instance: b}
+            exp_annotations: *shed
+      - eval_time: 4m
+        alertname: RatelimitDegraded
+        exp_alerts: []
+  - name: a policy loses buckets once
+    interval: 1m
+    input_series:
+      - series: 'ratelimit_evicted_buckets_total{domain="mesh",endpoint_id="e",instance="a",store="memory"}'
+        values: '_x10 7x20'
+    alert_rule_test:
+      - eval_time: 12m
+        alertname: RatelimitPolicyEvicted
+        exp_alerts:
+          - exp_labels: {severity: ticket, domain: mesh, endpoint_id: e, instance: a, store: memory}
+            exp_annotations:
+              summary: a has no room for the buckets of e, which start full again
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
+      - eval_time: 20m
+        alertname: RatelimitPolicyEvicted
+        exp_alerts: []
   - name: one replica dies, then the other
     interval: 10s
     input_series:
