@@ -166,6 +166,7 @@ type Breaker struct {
 	current atomic.Uint64
 
 	mu          sync.Mutex // guards all that follows
+	server      Server     // nil without Watch
 	since       time.Time  // when the state began
 	downSince   time.Time  // when the breaker was last closed; zero while it is
 	failures    int        // in a row
@@ -181,12 +182,10 @@ type Breaker struct {
 	pending        int
 	silentSince    time.Time
 	silenceCounted time.Time // when it last counted as a failure; zero: not yet
-	silentFailures int       // how often this silence has counted
 	silences       uint64    // how often silence counted as a failure, ever
 
 	nextCheck time.Time // when Run looks next; zero: when it is woken
 	stalled   time.Time // when this process was last found to have stood still
-	delayed   time.Time // when Delayed was last called
 	busy      bool      // a round trip began since Run last looked
 }
 
@@ -201,6 +200,7 @@ type RoundTrip struct {
 	sent       time.Time
 	generation uint64
 	silences   uint64
+	inTime     context.Context // nil without Watch
 }
 
 // NewBreaker returns a closed breaker.
@@ -274,12 +274,20 @@ func (b *Breaker) Done(p Permit, c Cause) {
 	})
 }
 
+// Watch has the breaker ask s before it counts silence or a late answer. Its own clock also runs while the goroutine of
+// a round trip waits for a CPU, so overload of this process would open it.
+func (b *Breaker) Watch(s Server) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.server = s
+}
+
 // Sent says that a round trip begins. Answered or Alive must follow.
 func (b *Breaker) Sent() RoundTrip {
 	now := b.lock()
 	defer b.mu.Unlock()
 	if b.pending == 0 {
-		b.restartSilence(now)
+		b.silentSince, b.silenceCounted = now, time.Time{}
 		if b.nextCheck.IsZero() {
 			b.nextCheck = b.silenceDue()
 			b.checkNow()
@@ -287,7 +295,16 @@ func (b *Breaker) Sent() RoundTrip {
 	}
 	b.pending++
 	b.busy = true
-	return RoundTrip{sent: now, generation: b.generation(), silences: b.silences}
+	t := RoundTrip{sent: now, generation: b.generation(), silences: b.silences}
+	if b.server != nil {
+		t.inTime = b.server.InTime()
+	}
+	return t
+}
+
+// isLate tells whether the store has taken longer than the budget for a round trip that ends now.
+func (b *Breaker) isLate(t RoundTrip, now time.Time) bool {
+	return now.Sub(t.sent) > b.cfg.Budget && (t.inTime == nil || t.inTime.Err() != nil)
 }
 
 // Answered says that a round trip of decisions ended: with CauseNone if the store decided, else with the worst cause.
@@ -296,7 +313,7 @@ func (b *Breaker) Answered(t RoundTrip, c Cause) {
 		switch {
 		case !b.end(t, now):
 			return nil
-		case c == CauseNone && (now.Sub(t.sent) <= b.cfg.Budget || now.Sub(b.delayed) <= b.cfg.Budget):
+		case c == CauseNone && !b.isLate(t, now):
 			return b.succeed(now)
 		case c == CauseNone:
 			return b.failLate(t, now)
@@ -312,21 +329,11 @@ func (b *Breaker) Answered(t RoundTrip, c Cause) {
 // store that answers pings may still fail every decision.
 func (b *Breaker) Alive(t RoundTrip) {
 	b.update(func(now time.Time) *Transition {
-		if !b.end(t, now) || now.Sub(t.sent) <= b.cfg.Budget {
+		if !b.end(t, now) || !b.isLate(t, now) {
 			return nil
 		}
 		return b.failLate(t, now)
 	})
-}
-
-// Delayed says that this process is behind, and the store is not: a round trip has lasted about the budget, but its
-// answer is only unread, or it was sent late. The time until now does not count against the store.
-func (b *Breaker) Delayed() {
-	now := b.lock()
-	defer b.mu.Unlock()
-	b.stalled, b.delayed = now, now
-	b.failures = max(b.failures-b.silentFailures, 0)
-	b.restartSilence(now)
 }
 
 // Failed says that something failed outside a round trip, such as opening a connection.
@@ -447,12 +454,8 @@ func (b *Breaker) end(t RoundTrip, now time.Time) bool {
 		return false
 	}
 	b.pending--
-	b.restartSilence(now)
+	b.silentSince, b.silenceCounted = now, time.Time{}
 	return true
-}
-
-func (b *Breaker) restartSilence(now time.Time) {
-	b.silentSince, b.silenceCounted, b.silentFailures = now, time.Time{}, 0
 }
 
 func (b *Breaker) setState(now time.Time, to State, why Trigger) *Transition {
@@ -527,13 +530,15 @@ func (b *Breaker) check(now time.Time) *Transition {
 		return b.setState(now, HalfOpen, TriggerQuarantineOver)
 	case b.State() == Open, b.pending == 0, now.Before(b.silenceDue()):
 		return nil
+	case b.server != nil && b.server.Silence() < b.cfg.Budget/2: // The answer is unread, or the round trip began late.
+		b.silentSince, b.silenceCounted = now, time.Time{}
+		return nil
 	case b.silenceCounted.IsZero() && b.stalled.After(b.silentSince):
 		b.silenceCounted = now
 		return nil
 	default:
 		b.silenceCounted = now
 		b.silences++
-		b.silentFailures++
 		return b.fail(now, CauseDeadline)
 	}
 }

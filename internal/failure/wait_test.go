@@ -179,19 +179,17 @@ func TestGuard_AShedCallFindsABucketEmptyThatRedisHasFoundEmpty(t *testing.T) {
 	}
 }
 
-// The worker finds each answer 110 ms after it has sent the batch, although Redis has sent it at once.
-func TestBreaker_DelaysOfThisProcessDoNotOpenIt(t *testing.T) {
-	breakerTest(t, failure.BreakerConfig{}, func(r *rig) {
-		for range 10 {
-			trip := r.Sent()
-			for range 2 {
-				time.Sleep(110 * ms)
-				r.Delayed()
+// The worker finds each answer 300 ms after it has sent the batch.
+func TestBreaker_OpensOnlyIfTheServerIsLateAndNotThisProcess(t *testing.T) {
+	for late, want := range map[time.Duration]failure.State{never: failure.Closed, 0: failure.Open} {
+		breakerTest(t, failure.BreakerConfig{}, func(r *rig) {
+			r.Watch(newServer(r.t, late, late))
+			for range 10 {
+				r.trip(300*ms, failure.CauseNone)
 			}
-			r.Answered(trip, failure.CauseNone)
-		}
-		if got := r.Snapshot(); got.Opened > 0 || got.Failures > 0 {
-			t.Errorf("the breaker is %+v, want no failure", got)
-		}
-	})
+			if got := r.Snapshot(); got.State != want || got.Failures > 0 {
+				t.Errorf("the breaker is %+v, want it %v", got, want)
+			}
+		})
+	}
 }

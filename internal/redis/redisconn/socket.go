@@ -18,6 +18,7 @@ type socket struct {
 	net.Conn
 	raw     syscall.RawConn // nil if the connection is none of the operating system
 	opened  time.Time
+	timeout time.Duration         // see Conn.SetTimeout
 	isReady func(fd uintptr) bool // checkReady, allocated once
 
 	sentAt    atomic.Int64 // when the last write began, in nanoseconds after opened
@@ -35,10 +36,30 @@ func newSocket(conn net.Conn) *socket {
 
 // Write implements net.Conn.
 func (s *socket) Write(b []byte) (int, error) {
-	s.sentAt.Store(int64(time.Since(s.opened)))
+	now := time.Now()
+	if s.timeout > 0 {
+		_ = s.Conn.SetDeadline(now.Add(s.timeout)) // The write reports what is wrong with the socket.
+	}
+	s.sentAt.Store(int64(now.Sub(s.opened)))
 	s.isWaiting.Store(true)
 	defer s.isWaiting.Store(false)
 	return s.Conn.Write(b)
+}
+
+// SetReadDeadline implements net.Conn.
+func (s *socket) SetReadDeadline(t time.Time) error {
+	if s.timeout > 0 {
+		return nil
+	}
+	return s.Conn.SetReadDeadline(t)
+}
+
+// SetWriteDeadline implements net.Conn.
+func (s *socket) SetWriteDeadline(t time.Time) error {
+	if s.timeout > 0 {
+		return nil
+	}
+	return s.Conn.SetWriteDeadline(t)
 }
 
 // Read implements net.Conn. The reply stays in the kernel's buffer for as long as isWaiting is true.
@@ -48,12 +69,14 @@ func (s *socket) Read(b []byte) (int, error) {
 		defer s.isWaiting.Store(false)
 		return s.Conn.Read(b)
 	}
-	err := s.raw.Read(s.isReady)
+	_ = s.raw.Read(s.isReady) // The next read meets the same error.
 	s.isWaiting.Store(false)
-	if errors.Is(err, os.ErrDeadlineExceeded) && s.hasUnread() { // This process is late, and not the server.
-		_ = s.SetReadDeadline(time.Now().Add(lateRead)) // The read reports what is wrong with the socket.
+	n, err := s.Conn.Read(b)
+	for errors.Is(err, os.ErrDeadlineExceeded) && s.hasUnread() { // This process is late, and not the server.
+		_ = s.Conn.SetReadDeadline(time.Now().Add(lateRead)) // The read reports what is wrong with the socket.
+		n, err = s.Conn.Read(b)
 	}
-	return s.Conn.Read(b)
+	return n, err
 }
 
 func (s *socket) checkReady(fd uintptr) bool {
@@ -72,6 +95,10 @@ func isReadable(fd uintptr) bool {
 func (s *socket) hasUnread() (found bool) {
 	return s.raw != nil && (s.raw.Control(func(fd uintptr) { found = isReadable(fd) }) != nil || found)
 }
+
+// SetTimeout gives each command this long for its reply, from the moment of its write. It takes the place of the
+// client's deadlines, which a busy process can miss before it has written anything.
+func (c *Conn) SetTimeout(d time.Duration) { c.socket.timeout = d }
 
 // HasUnread tells whether the server has sent something that is not read yet, or has closed the connection. Any
 // goroutine may call it.

@@ -26,18 +26,17 @@ const idleAfter = time.Millisecond
 // connection is one connection to a server. It is never opened again: what breaks it ends it. It is not safe for
 // concurrent use, except for sever.
 type connection struct {
-	store   *Store
-	client  *redis.Client
-	redis   *redis.Conn
-	remote  string // the address that it leads to, which is no name
-	opened  time.Time
-	timeout time.Duration // of a round trip
-	probes  int           // sent by decideNothing
-	noRole  bool          // the server does not answer ROLE
-	peer    peer
-	used    time.Time // when the last round trip for calls ended
-	sever   func()    // closes the socket, also while a call waits for it
-	watch   watch
+	store  *Store
+	client *redis.Client
+	redis  *redis.Conn
+	remote string // the address that it leads to, which is no name
+	opened time.Time
+	probes int  // sent by decideNothing
+	noRole bool // the server does not answer ROLE
+	peer   peer
+	used   time.Time // when the last round trip for calls ended
+	sever  func()    // closes the socket, also while a call waits for it
+	watch  watch
 }
 
 // open connects and logs in. It takes every step that may fail before the first call depends on it, but writes nothing:
@@ -60,8 +59,9 @@ func open(
 		return nil, err
 	}
 	c := &connection{
-		store: s, remote: target.Address, opened: start, timeout: timeout, sever: func() { _ = netConn.Close() },
+		store: s, remote: target.Address, opened: start, sever: func() { _ = netConn.Close() },
 	}
+	netConn.SetTimeout(timeout)
 	c.watch.init(s, netConn)
 	options := redisconn.Options(target, timeout)
 	var used atomic.Bool
@@ -90,7 +90,7 @@ func open(
 		c.close()
 		return nil, err
 	}
-	c.timeout = s.cfg.Timing.Timeout
+	netConn.SetTimeout(s.cfg.Timing.Timeout)
 	c.peer = watchPeer(netConn.RawConn())
 	return c, nil
 }
@@ -269,13 +269,9 @@ func (c *connection) decide(args []any) (string, error) {
 	return cmd.Val(), err
 }
 
-// context has the deadline of a round trip, never that of a caller: a connection must not be lost to an impatient one.
-// The round trip is watched until done is called.
+// context begins a round trip, which is watched until done is called. It has the timeout of the socket, and never the
+// deadline of a caller: a connection must not be lost to an impatient one.
 func (c *connection) context() (_ context.Context, done func()) {
-	ctx, cancel := context.WithTimeout(context.Background(), c.timeout)
 	c.watch.begin()
-	return ctx, func() {
-		c.watch.end()
-		cancel()
-	}
+	return context.Background(), c.watch.end
 }

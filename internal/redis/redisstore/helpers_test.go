@@ -112,7 +112,7 @@ func (l *log) fail(failed bool) {
 }
 func (l *log) Alive(failure.RoundTrip) { l.owes(-1); l.note("alive") }
 func (l *log) Failed(c failure.Cause)  { l.fail(true); l.note("failed %v", c); l.asks() }
-func (l *log) Delayed()                {}
+func (l *log) Watch(failure.Server)    {}
 func (l *log) Proved()                 { l.fail(false); l.note("proved") }
 func (l *log) Moved()                  { l.fail(false); l.note("moved") }
 func (l *log) Healthy() bool {

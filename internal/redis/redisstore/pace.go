@@ -126,11 +126,8 @@ func (w *watch) check() {
 	if !w.isLate {
 		w.timer.Reset(min(w.patience()-silence, w.patience()/2))
 	}
-	switch {
-	case w.isServing && w.isLate:
+	if w.isServing && w.isLate {
 		w.store.pace.late()
-	case w.isServing && silence == 0:
-		w.store.breaker.Delayed()
 	}
 }
 
@@ -138,14 +135,9 @@ func (w *watch) end() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.timer.Stop()
-	wasUnderWay := w.isUnderWay
 	w.isUnderWay = false
-	if !wasUnderWay || !w.isServing {
-		return
-	}
-	w.store.pace.resume()
-	if !w.isLate && time.Since(w.began) > w.patience() {
-		w.store.breaker.Delayed()
+	if w.isServing {
+		w.store.pace.resume()
 	}
 }
 

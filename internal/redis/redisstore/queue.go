@@ -25,7 +25,11 @@ const (
 	overdue
 )
 
-const plainLimits = 16
+const (
+	plainLimits = 16
+	// slotsPerLimit is how many taken slots of a concurrency limit cost Redis as much time as one more limit.
+	slotsPerLimit = 50
+)
 
 // queued is a call in the queue.
 type queued struct {
@@ -38,6 +42,9 @@ func newQueued(c *failure.Call) (queued, class) {
 	q, isRequest := queued{call: c, since: time.Now()}, false
 	for i := range c.Charges {
 		q.limits += len(c.Charges[i].Limits)
+		if c.Charges[i].IsSlot() {
+			q.limits += int(c.Charges[i].Limits[0].Tokens() / slotsPerLimit)
+		}
 		op := c.Charges[i].Operation()
 		isRequest = isRequest || op == limit.Spend || op == limit.Acquire
 	}
