@@ -11,7 +11,7 @@
 //	execute.go  the store, or the decision table, gives their results (slots.go retries for a concurrency slot)
 //	block.go    the first denial starts the block of block_for
 //	combine.go  the results give one decision
-//	verdict.go  the decision becomes what the caller is told
+//	verdict.go  the decision becomes what the caller is told (undo.go takes it back if the caller has gone)
 //
 // released.go adapts this to the exported interfaces of pkg/rls and pkg/failure. test/model compares the package with
 // a reference model of the documentation.

@@ -21,6 +21,9 @@ func (e *Evaluation) issueReceipt(domain string) {
 		return
 	}
 	for _, c := range e.claims.all {
+		if !c.isDescribed {
+			continue
+		}
 		if line := e.receiptLine(c); line.NeedsEnd() {
 			e.receipt.Lines = append(e.receipt.Lines, line)
 		}
@@ -32,7 +35,7 @@ func (e *Evaluation) issueReceipt(domain string) {
 }
 
 func (e *Evaluation) receiptLine(c *claim) (line receipt.Line) {
-	if !c.isDescribed || !c.counts() {
+	if !c.counts() {
 		return line
 	}
 	if c.takesSlot() {

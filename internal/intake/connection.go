@@ -51,6 +51,7 @@ type connection struct {
 	held   atomic.Int64
 	large  *semaphore.Weighted
 	others atomic.Int64
+	resets resets
 }
 
 // connectionOf returns nil if the call has not come through an Intake.
@@ -90,5 +91,6 @@ func (h handshake) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo
 	if err != nil {
 		return nil, nil, err
 	}
-	return conn, &connection{AuthInfo: info, intake: h.intake, large: semaphore.NewWeighted(MaxMessage)}, nil
+	c := &connection{AuthInfo: info, intake: h.intake, large: semaphore.NewWeighted(MaxMessage)}
+	return scanning(conn, c), c, nil
 }

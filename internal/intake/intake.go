@@ -18,6 +18,9 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
+	"reflect"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -39,7 +42,7 @@ const (
 	callBytes = 12 << 10
 	// largeBytes is the room for messages that exceed the window. One connection has MaxMessage of it at most.
 	largeBytes = 4 * MaxMessage
-	// share is what a connection may hold whatever the others do, so that a flood from one Envoy spares the others.
+	// share is what a connection may hold up to an eighth beyond the bound, so that one Envoy's flood spares the others.
 	share = 256 << 10
 	// maxWait bounds the wait for room of a call without a deadline.
 	maxWait = 10 * time.Second
@@ -107,6 +110,14 @@ func (in *Intake) admit(ctx context.Context) error {
 	return nil
 }
 
+// pace is called before each read from a socket. gRPC would read ahead of the handlers without a bound, so this lets
+// them run first if the calls that have arrived may exceed the memory.
+func (in *Intake) pace() {
+	if in.held.Load()+in.backlog.arrived.Load()*(callBytes+window) > in.cfg.MaxBytes {
+		runtime.Gosched()
+	}
+}
+
 func (in *Intake) shed() error {
 	in.backlog.shed.Add(1)
 	in.cfg.OnShed(CPU)
@@ -158,7 +169,7 @@ func (c *Call) Read(ctx context.Context) (string, context.Context, error) {
 
 func (c *Call) read(ctx context.Context) (string, context.Context, error) {
 	bound := c.conn.intake.cfg.MaxBytes
-	if c.hold(callBytes+c.stream.HeaderWireLength(), bound+bound/4) {
+	if all, exceedsShare := c.hold(callBytes + c.stream.HeaderWireLength()); exceedsShare && all > bound+bound/16 {
 		return "", ctx, ErrNoRoom // Only calls that withhold their messages get this far beyond the bound.
 	}
 	if err := c.stream.ReadMessageHeader(c.prefix[:]); err != nil {
@@ -171,7 +182,8 @@ func (c *Call) read(ctx context.Context) (string, context.Context, error) {
 	if size > MaxMessage {
 		return "", ctx, ErrTooLarge
 	}
-	isCrowded := c.hold(min(size, window), bound)
+	all, exceedsShare := c.hold(min(size, window))
+	isCrowded := exceedsShare && all > bound || all > bound+bound/8
 	if size > window-prefix {
 		if isCrowded {
 			return "", ctx, ErrNoRoom
@@ -187,11 +199,11 @@ func (c *Call) read(ctx context.Context) (string, context.Context, error) {
 	return message, ctx, err
 }
 
-// hold counts more bytes for the call, and tells whether that exceeds a bound.
-func (c *Call) hold(bytes int, bound int64) (exceeds bool) {
+// hold counts more bytes for the call. It returns what all calls hold, and whether those of its connection exceed its
+// share.
+func (c *Call) hold(bytes int) (all int64, exceedsShare bool) {
 	c.held += int64(bytes)
-	all, own := c.conn.intake.held.Add(int64(bytes)), c.conn.held.Add(int64(bytes))
-	return all > bound && own > share
+	return c.conn.intake.held.Add(int64(bytes)), c.conn.held.Add(int64(bytes)) > share
 }
 
 // awaitRoom takes room for a large message. It gives up while there is still time to answer.
@@ -219,6 +231,10 @@ func (c *Call) readMessage(size int) (string, error) {
 		return "", err
 	}
 	defer parts.Free()
+	// A client that is answered before it has ended its request resets the stream, although it has got the answer.
+	if err := c.stream.ReadMessageHeader(c.prefix[:]); !errors.Is(err, io.EOF) {
+		return "", cmp.Or(err, status.Error(codes.Internal, "the call has more than one message"))
+	}
 	var message strings.Builder
 	message.Grow(size)
 	for _, part := range parts {
@@ -235,6 +251,12 @@ func (c *Call) Shed(ctx context.Context, mayEnd func() bool) error {
 		return in.shed()
 	}
 	return nil
+}
+
+// IfUnheard starts undo on a goroutine of its own if the client gives the call up before it has read the answer.
+func (c *Call) IfUnheard(undo func()) {
+	stream := reflect.ValueOf(c.stream).Elem().FieldByName("id") // gRPC has no method for it.
+	c.conn.resets.pair(uint32(stream.Uint()), undo)
 }
 
 // Done frees what the call has held.

@@ -1,16 +1,21 @@
 package intake
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"io"
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/iotest"
 	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"golang.org/x/net/http2"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
@@ -28,6 +33,7 @@ type rig struct {
 	listener *bufconn.Listener
 	work     func()
 
+	undone  atomic.Int64
 	calling sync.WaitGroup
 	mu      sync.Mutex
 	results map[string]int
@@ -60,6 +66,7 @@ func (r *rig) handle(_ any, ctx context.Context, _ func(any) error, _ grpc.Unary
 	if err := call.Shed(ctx, func() bool { return strings.HasSuffix(message, "end") }); err != nil {
 		return nil, err
 	}
+	call.IfUnheard(func() { r.undone.Add(1) })
 	r.work()
 	return wrapperspb.String("decided"), nil
 }
@@ -152,6 +159,54 @@ func TestIntake_ALargeCallWithoutRoomIsDeniedBeforeItsDeadline(t *testing.T) {
 			t.Errorf("results (-want +got):\n%s", diff)
 		}
 	})
+}
+
+func TestIntake_UndoesOnlyACallThatItsClientGivesUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := start(t, Config{}, sleep(time.Second))
+		conn := r.dial()
+		r.send(conn, "patient", 5, "x", time.Minute)
+		r.send(conn, "impatient", 3, "x", time.Second/2)
+		if r.ended(); r.undone.Load() != 3 {
+			t.Errorf("%d calls were undone, want 3", r.undone.Load())
+		}
+	})
+}
+
+// readerConn is a connection that reads from something else.
+type readerConn struct {
+	net.Conn
+	from io.Reader
+}
+
+func (c readerConn) Read(b []byte) (int, error) { return c.from.Read(b) }
+
+func TestScanning_FindsResetsHoweverTheBytesArrive(t *testing.T) {
+	var reset, frames bytes.Buffer
+	frames.WriteString(http2.ClientPreface)
+	framer := http2.NewFramer(&frames, nil)
+	err := errors.Join(http2.NewFramer(&reset, nil).WriteRSTStream(1, http2.ErrCodeCancel),
+		framer.WriteSettings(), framer.WriteData(1, true, reset.Bytes()), // It only looks like a reset.
+		framer.WriteRSTStream(3, http2.ErrCodeNo), framer.WriteRSTStream(3, http2.ErrCodeNo), framer.WriteRSTStream(5, http2.ErrCodeCancel))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, pieces := range []func(io.Reader) io.Reader{iotest.OneByteReader, iotest.HalfReader, iotest.DataErrReader} {
+		synctest.Test(t, func(t *testing.T) {
+			c := &connection{intake: New(Config{})}
+			var undone atomic.Int64
+			answer := func(stream uint32) { c.resets.pair(stream, func() { undone.Add(int64(stream)) }) }
+			answer(1)
+			answer(3)
+			if _, err := io.Copy(io.Discard, scanning(readerConn{from: pieces(bytes.NewReader(frames.Bytes()))}, c)); err != nil {
+				t.Fatal(err)
+			}
+			answer(5)
+			if synctest.Wait(); undone.Load() != 3+5 {
+				t.Errorf("the IDs of the undone streams add up to %d, want 3 and 5", undone.Load())
+			}
+		})
+	}
 }
 
 // oneCore lets 10,000 calls per second pass, in the order of their arrival.

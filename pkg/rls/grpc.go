@@ -38,9 +38,9 @@ func shouldRateLimit(
 ) (any, error) {
 	r := srv.(*Server).newRequest()
 	var err error
-	if call := intake.Begin(ctx); call != nil {
-		defer call.Done(ctx)
-		ctx, err = r.read(ctx, call)
+	if r.call = intake.Begin(ctx); r.call != nil {
+		defer r.call.Done(ctx)
+		ctx, err = r.read(ctx)
 	} else {
 		err = decode(r)
 	}
@@ -56,9 +56,9 @@ func shouldRateLimit(
 }
 
 // read takes the message of a call, and returns the context in which to decide it.
-func (r *request) read(ctx context.Context, call *intake.Call) (context.Context, error) {
+func (r *request) read(ctx context.Context) (context.Context, error) {
 	var err error
-	r.encoded, ctx, err = call.Read(ctx)
+	r.encoded, ctx, err = r.call.Read(ctx)
 	switch {
 	case errors.Is(err, intake.ErrTooLarge), errors.Is(err, intake.ErrNoRoom):
 		r.unread = err
@@ -66,7 +66,7 @@ func (r *request) read(ctx context.Context, call *intake.Call) (context.Context,
 	case err != nil:
 		return ctx, err
 	default:
-		return ctx, call.Shed(ctx, func() bool { return r.parse() == nil && evaluator.MayEnd(r) })
+		return ctx, r.call.Shed(ctx, func() bool { return r.parse() == nil && evaluator.MayEnd(r) })
 	}
 }
 
@@ -76,6 +76,11 @@ func handle(ctx context.Context, in any) (any, error) {
 	if err := r.answer(ctx); err != nil {
 		r.free()
 		return nil, err
+	}
+	if r.call != nil {
+		if undo := r.server.evaluator.Undo(r.policies, r.domain, &r.evaluation); undo != nil {
+			r.call.IfUnheard(undo)
+		}
 	}
 	return r, nil
 }

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/internal/intake"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -20,6 +21,8 @@ const maxDescriptors = 2048
 // evaluator.HitsList.
 type request struct {
 	server      *Server
+	call        *intake.Call // nil unless the gRPC server has an intake
+	policies    *policy.Set
 	encoded     string // the RateLimitRequest as it came
 	unread      error  // why there is none
 	domain      string
@@ -38,7 +41,7 @@ func (r *request) free() {
 	clear(r.descriptors)
 	clear(r.entries)
 	r.evaluation.Reset()
-	r.unread = nil
+	r.call, r.unread, r.policies = nil, nil, nil
 	r.encoded, r.domain, r.descriptors, r.entries, r.response = "", "", r.descriptors[:0], r.entries[:0], r.response[:0]
 	r.server.requests.Put(r)
 }

@@ -121,13 +121,12 @@ func (r *request) deniesByError() bool {
 
 // answer decides the encoded request and encodes the answer.
 func (r *request) answer(ctx context.Context) error {
-	set := r.server.policies.Current()
-	if set == nil {
+	if r.policies = r.server.policies.Current(); r.policies == nil {
 		return status.Error(codes.Unavailable, "no policies are loaded yet")
 	}
 	err := r.parse()
 	if err == nil {
-		err = r.server.evaluator.EvaluateHits(ctx, set, r.domain, r, &r.evaluation)
+		err = r.server.evaluator.EvaluateHits(ctx, r.policies, r.domain, r, &r.evaluation)
 	}
 	if err != nil {
 		// An error would let the request pass where Envoy's filter has failure_mode_deny: false, which is the default.
