@@ -205,7 +205,10 @@ func (b *bench) bursts(ctx context.Context) (string, error) {
 	for _, k := range b.floodKinds() {
 		var direct, proxied burstErrors
 		for range b.rounds {
-			if err := b.withSubject(ctx, k, func(s *subject) error { return b.burstDirectly(ctx, s, &direct) }); err != nil {
+			if err := b.withSubject(ctx, k, func(s *subject) error {
+				measure := func() error { return b.burstDirectly(ctx, s, &direct) }
+				return onOwnCore(s.redis.Data().PID(), s.server.PID(), measure)
+			}); err != nil {
 				return "", err
 			}
 		}

@@ -33,7 +33,8 @@ func (b *bench) overload(ctx context.Context) (string, error) {
 		for _, k := range b.floodKinds() {
 			k.env = append(k.env, "GOMAXPROCS=1")
 			if err := b.withSubject(ctx, k, func(s *subject) error {
-				return onOwnCore(s, func() error { return b.overloadOnce(ctx, s, r.row(k.name)) })
+				measure := func() error { return b.overloadOnce(ctx, s, r.row(k.name)) }
+				return onOwnCore(s.server.PID(), s.redis.Data().PID(), measure)
 			}); err != nil {
 				return "", err
 			}
@@ -99,8 +100,8 @@ func capacity(ctx context.Context, c *frameClient, duration time.Duration) (floa
 	return float64(p.inTime) / p.elapsed.Seconds(), err
 }
 
-// onOwnCore calls measure while the service runs on the first core, and its Redis and this process on the others.
-func onOwnCore(s *subject, measure func() error) (err error) {
+// onOwnCore calls measure while one process runs on the first core, and another one and this process on the others.
+func onOwnCore(alone, other int, measure func() error) (err error) {
 	self, err := procfs.Self()
 	if err != nil {
 		return err
@@ -115,7 +116,7 @@ func onOwnCore(s *subject, measure func() error) (err error) {
 	}
 	defer func() { err = errors.Join(err, pin(os.Getpid(), cores)) }()
 	if err := errors.Join(
-		pin(s.server.PID(), cores[:1]), pin(s.redis.Data().PID(), cores[1:]), pin(os.Getpid(), cores[1:]),
+		pin(alone, cores[:1]), pin(other, cores[1:]), pin(os.Getpid(), cores[1:]),
 	); err != nil {
 		return err
 	}
