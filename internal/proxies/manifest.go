@@ -20,6 +20,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/honestlimit/ratelimit/internal/fingerprint"
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -102,7 +103,7 @@ func Hash(d *policy.Domain) string {
 	fmt.Fprintln(hash, OutageHash(d))
 	for _, p := range Matched(d) {
 		s := match.SpecOf(p)
-		fmt.Fprintf(hash, "%#v %v %v %v\n", s.Alternatives, s.Attributes(), s.BeforeAuth, NeedsCall(p))
+		fmt.Fprintf(hash, "%s %v %v %v\n", fingerprint.Of(s.Alternatives), s.Attributes(), s.BeforeAuth, NeedsCall(p))
 	}
 	return short(hash.Sum(nil))
 }
@@ -115,11 +116,11 @@ func OutageHash(d *policy.Domain) string {
 			continue
 		}
 		s := match.SpecOf(p)
-		fmt.Fprintf(hash, "%q %#v %#v %#v %#v ", s.ID, s.Alternatives, s.Except, s.Keys, p.Route.Keys)
+		fmt.Fprintf(hash, "%q %s ", s.ID, fingerprint.Of(s.Alternatives, s.Except, s.Keys, p.Route.Keys))
 		fmt.Fprintf(hash, "%v %q ", s.BeforeAuth, p.Replaces)
 		fmt.Fprintln(hash, len(p.Limits) > 0, p.Endpoint.FailMode)
 		if p.Endpoint.FailMode == limit.FailOpen {
-			fmt.Fprintf(hash, "%#v %#v %#v %d %d\n", p.Limits, p.Endpoint.Fallback, s.Cost, p.MinCost, p.MaxCost)
+			fmt.Fprintf(hash, "%s\n", fingerprint.Of(p.Limits, p.Endpoint.Fallback, s.Cost, p.MinCost, p.MaxCost))
 		}
 	}
 	return short(hash.Sum(nil))

@@ -32,6 +32,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/honestlimit/ratelimit/internal/denial"
+	"github.com/honestlimit/ratelimit/internal/fingerprint"
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
@@ -230,13 +231,13 @@ func compileDomain(name string, shardBy []string, policies []*Policy, salt []str
 		says.File, says.Line, says.id, says.descriptor, says.replaces = "", 0, position{}, position{}, nil
 		says.bucket, says.Running, says.Mirror, says.Route, says.hasCounts = bucketKey{}, nil, nil, nil, false
 		says.spec, says.onDenial = spec{}, onDenial{}
-		fmt.Fprintf(hash, "%#v %#v %#v %#v\n", says, p.Route, match.SpecOf(p), denial.Of(p))
+		fmt.Fprintf(hash, "%s %#v\n", fingerprint.Of(says, p.Route, match.SpecOf(p)), denial.Of(p))
 		p.bucket = newBucketKey(p, shardBy)
 		if m := p.Mirror; m != nil {
 			m.bucket = newBucketKey(m, shardBy)
 		}
 		if r := p.Running; r != nil {
-			fmt.Fprintf(hash, "%#v\n", r.Limits)
+			fmt.Fprintln(hash, fingerprint.Of(r.Limits))
 			r.bucket = newBucketKey(r, shardBy)
 		}
 	}

@@ -1,0 +1,45 @@
+package fingerprint_test
+
+import (
+	"os"
+	"testing"
+
+	"github.com/honestlimit/ratelimit/internal/fingerprint"
+	"github.com/honestlimit/ratelimit/internal/proxies"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// The values are those of release 0.3.0. If one changes, every deployed proxy looks stale after the upgrade.
+func TestHashes_AreThoseThatDeployedProxiesCarry(t *testing.T) {
+	text, err := os.ReadFile("testdata/policies.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	set, err := policy.Parse("policies.yaml", text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	d := set.Domain("shop")
+	got := [...]string{proxies.Hash(d), proxies.OutageHash(d), d.Version()}
+	if want := [...]string{"eca4d8e274", "9e69c09a95", "f34e9ca35ba0"}; got != want {
+		t.Errorf("hash, outage hash and version are %q, want %q", got, want)
+	}
+}
+
+func TestOf_EncodesANewFieldOnlyWhereItIsSet(t *testing.T) {
+	var before, unused, used string
+	{
+		type options struct{ Old int }
+		before = fingerprint.Of([]options{{Old: 1}})
+	}
+	{
+		type options struct {
+			New []string
+			Old int
+		}
+		unused, used = fingerprint.Of([]options{{Old: 1}}), fingerprint.Of([]options{{Old: 1, New: []string{"x"}}})
+	}
+	if unused != before || used == before {
+		t.Errorf("%s became %s with an unused field, and %s with a used one", before, unused, used)
+	}
+}
