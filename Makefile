@@ -85,7 +85,7 @@ fmt: $(BIN)/golangci-lint ## Format the code
 	$(BIN)/golangci-lint fmt ./...
 
 docs: $(BIN)/helm ## Write what is generated: tables in docs/, deploy/istio, and deploy/kubernetes from the Helm chart
-	$(GO) test ./cmd/ratelimit ./internal/telemetry ./internal/failure ./test/deploy -run 'Reference|Catalogue|Causes|Table|Manifests' -update
+	$(GO) test ./cmd/ratelimit ./internal/telemetry ./pkg/failure ./test/deploy -run 'Reference|Catalogue|Causes|Table|Manifests' -update
 
 # Rebuilt when the Makefile, and so perhaps the pinned version, changes. It takes a minute or two, once.
 $(BIN)/golangci-lint: Makefile

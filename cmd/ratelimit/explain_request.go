@@ -119,7 +119,7 @@ func explainRequest(explanation *describe.Explanation, domain *policy.Domain, re
 
 // whyNot says why a policy with match or per does not apply to a request.
 func whyNot(p *policy.Policy, domain *policy.Domain, r *match.Request, x evaluator.Explanation) string {
-	spec := match.SpecOf(p)
+	spec := p.Spec
 	i := slices.IndexFunc(x.Descriptors, func(d []policy.Entry) bool { return d[0].Value == spec.ID })
 	switch differs := spec.Mismatch(r); {
 	case i >= 0 && len(evaluator.Lookup(domain, x.Descriptors[i])) > 0:

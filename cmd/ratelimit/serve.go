@@ -21,9 +21,9 @@ import (
 	"google.golang.org/grpc/grpclog"
 
 	"github.com/honestlimit/ratelimit/internal/dropin"
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/server"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 type serveCmd struct {

@@ -49,7 +49,7 @@ func Rules(set *policy.Set) string {
 	var lines []string
 	for _, name := range set.Domains() {
 		for _, p := range set.Domain(name).Policies() {
-			if len(p.Limits) == 0 {
+			if p.Kind() == policy.Admitting {
 				continue
 			}
 			unit := "SECOND"

@@ -128,7 +128,7 @@ func written(p *policy.Policy) policyEntry {
 		}
 		e.Descriptor = append(e.Descriptor, entry)
 	}
-	if len(p.Limits) == 0 {
+	if p.Kind() == policy.Admitting {
 		e.Always = "admit"
 		return e
 	}
@@ -193,7 +193,7 @@ func shadowDifferences(p *policy.Policy, policies []*policy.Policy, theirs, ours
 		}
 	}
 	for _, other := range policies {
-		if !other.Shadow && len(other.Limits) > 0 && slices.Contains(p.Replaces, other.Endpoint.ID) {
+		if !other.Shadow && other.Kind() != policy.Admitting && slices.Contains(p.Replaces, other.Endpoint.ID) {
 			text += fmt.Sprintf("\nThis shadow_mode rule replaced %s. Now that is enforced: a shadow policy replaces only "+
 				"shadow policies.", other.Endpoint.ID)
 		}

@@ -11,8 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -49,7 +48,7 @@ const maxRequested = 10_000
 // Metrics is an Executor that has another one decide, and counts hits as envoyproxy/ratelimit does, for dashboards that
 // exist. It is a prometheus.Collector.
 type Metrics struct {
-	next evaluator.Executor
+	next failure.Executor
 	near float32
 
 	// configured has the counters of all rules there ever were, by their Endpoint.Alias.
@@ -64,7 +63,7 @@ type hits struct {
 }
 
 // NewMetrics returns a Metrics that asks next. Near is Settings.NearLimitRatio.
-func NewMetrics(next evaluator.Executor, near float32) *Metrics {
+func NewMetrics(next failure.Executor, near float32) *Metrics {
 	m := &Metrics{next: next, near: near, requested: map[string]*hits{}}
 	m.configured.Store(&map[string]*hits{})
 	return m
@@ -81,8 +80,8 @@ func (m *Metrics) Configure(endpoints []*limit.Endpoint) {
 	m.configured.Store(&now)
 }
 
-// Execute implements evaluator.Executor.
-func (m *Metrics) Execute(ctx context.Context, plan *evaluator.Plan) failure.Decision {
+// Execute implements failure.Executor.
+func (m *Metrics) Execute(ctx context.Context, plan *failure.Plan) failure.Decision {
 	decided := m.next.Execute(ctx, plan)
 	for _, op := range plan.Operations {
 		if len(op.Limits) > 0 {

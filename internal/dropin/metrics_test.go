@@ -14,15 +14,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/common/expfmt"
 
-	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
 // counter decides as one bucket with a limit does that charges every request.
 type counter struct{ used int64 }
 
-func (b *counter) Execute(_ context.Context, p *evaluator.Plan) failure.Decision {
+func (b *counter) Execute(_ context.Context, p *failure.Plan) failure.Decision {
 	c := p.Operations[0]
 	if c.Limits[0] == limit.None {
 		return failure.Decision{Reason: failure.RateLimited, Cause: failure.CauseBlocked}
@@ -74,7 +73,7 @@ func TestMetrics_CountHitsLikeThePeer(t *testing.T) {
 		m := NewMetrics(&counter{}, 0.8)
 		for _, cost := range c.costs {
 			c.charge.Cost, c.charge.Endpoint = cost, &limit.Endpoint{Alias: "d.k"}
-			(&evaluator.Evaluator{Executor: m}).Decide(t.Context(), []limit.Charge{c.charge}, make([]limit.Result, 1))
+			decide(t, m, []limit.Charge{c.charge})
 		}
 		got := strings.ReplaceAll(strings.Join(metricsOf(t, m), ", "), `{domain="d",key1="k",key2=""}`, "")
 		if got != c.want {
@@ -86,9 +85,9 @@ func TestMetrics_CountHitsLikeThePeer(t *testing.T) {
 func TestMetrics_HaveTheLabelsOfThePeer(t *testing.T) {
 	m := NewMetrics(&counter{}, 0.8)
 	ask := func(alias string) {
-		(&evaluator.Evaluator{Executor: m}).Decide(t.Context(), []limit.Charge{{
+		decide(t, m, []limit.Charge{{
 			Cost: 1, Endpoint: &limit.Endpoint{Alias: alias}, Limits: []limit.Limit{limit.None},
-		}}, make([]limit.Result, 1))
+		}})
 	}
 	configured := &limit.Endpoint{Alias: "ns/gw/http.route_a:b.masked_remote_address_127.0.0.0/8.remote_address"}
 	m.Configure([]*limit.Endpoint{configured})
@@ -118,7 +117,7 @@ func TestMetrics_GoToStatsd(t *testing.T) {
 	m := NewMetrics(&counter{}, 0.8)
 	ask := func() {
 		charge := limit.Charge{Cost: 1, Endpoint: &limit.Endpoint{Alias: "d.k_a:b\n.ip_10.0.0.1"}, Limits: []limit.Limit{limit.None}}
-		(&evaluator.Evaluator{Executor: m}).Decide(t.Context(), []limit.Charge{charge}, make([]limit.Result, 1))
+		decide(t, m, []limit.Charge{charge})
 	}
 	received := func() string {
 		conn, err := listener.Accept()
@@ -168,7 +167,7 @@ func TestMetrics_GoToStatsdInDatagrams(t *testing.T) {
 			alias += strings.Repeat("x", maxDatagram)
 		}
 		charge := limit.Charge{Cost: 1, Endpoint: &limit.Endpoint{Alias: alias}, Limits: []limit.Limit{limit.None}}
-		(&evaluator.Evaluator{Executor: m}).Decide(t.Context(), []limit.Charge{charge}, make([]limit.Result, 1))
+		decide(t, m, []limit.Charge{charge})
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel() // so that it sends once
@@ -184,4 +183,13 @@ func TestMetrics_GoToStatsdInDatagrams(t *testing.T) {
 		}
 		lines += strings.Count(string(datagram[:n]), "|c\n")
 	}
+}
+
+// decide has m execute a plan with these charges.
+func decide(t *testing.T, m *Metrics, charges []limit.Charge) {
+	var plan failure.Plan
+	for _, c := range charges {
+		plan.Add(c).CheckCost()
+	}
+	m.Execute(t.Context(), &plan)
 }

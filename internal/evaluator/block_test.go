@@ -23,7 +23,7 @@ func TestBlockFor_StartsAtTheFirstDenialAndIsNotExtended(t *testing.T) {
 			store, _ := memstore.New(memstore.Config{})
 			replicas := []*Evaluator{newEvaluator(t, store), newEvaluator(t, store)}
 			if isEmbedded {
-				replicas[0] = &Evaluator{Executor: DecideFunc(replicas[0].Decide)}
+				replicas[0] = embedded(replicas[0])
 			}
 			var e Evaluation
 			for i, step := range []struct {
@@ -52,5 +52,16 @@ func TestBlockFor_StartsAtTheFirstDenialAndIsNotExtended(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// A fallback rate is shared by all keys, so its denial says nothing about the one that it hits.
+func TestBlockFor_IsStartedInTheFallbackLimiterOnlyByTheKeysOwnLimits(t *testing.T) {
+	const login = "descriptor: [{key: user}], sliding_window: {limit: 10, window: 1min}, block_for: 1h"
+	for fields, want := range map[string]time.Duration{login: time.Hour, login + ", fallback_rate_per_process: 1/s": time.Second} {
+		e := mustEvaluate(t, newEvaluator(t, answering(t, "down")), parse(t, fields), "user=a 7")
+		if e.Decision.Allowed || e.Decision.RetryAfter != want {
+			t.Errorf("%s: %s, want a retry in %v", fields, e.describe(), want)
+		}
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -108,12 +108,12 @@ func TestResults_GiveTheseVerdicts(t *testing.T) {
 	}
 }
 
-// Embedders have a Decider between the two translations of released.go.
+// An embedder can put a Decider between the plan and the guard.
 func TestExportedCharges_GiveTheSameVerdicts(t *testing.T) {
 	for _, c := range []call{"rate=a", "rate=abuser", "pages=a 21", "probe=a", "chat=abuser 40, chat=abuser -900000002", "tried=a 6", "ocr=a -77"} {
 		ev := newEvaluator(t, answering(t, "3 3"))
 		direct, _ := evaluate(t, ev, c)
-		translated, _ := evaluate(t, &Evaluator{Executor: DecideFunc(ev.Decide)}, c)
+		translated, _ := evaluate(t, embedded(ev), c)
 		if got, want := translated.describe(), direct.describe(); got != want {
 			t.Errorf("%s: %q, want %q", c, got, want)
 		}

@@ -21,7 +21,7 @@ func confine(r *receipt.Receipt, domain *policy.Domain) (isWhole bool) {
 	lines := map[*policy.Policy]int{}
 	for i := range r.Lines {
 		line := &r.Lines[i]
-		p := CurrentPolicy(domain, line.Policy)
+		p := domain.Policy(line.Policy)
 		lines[p]++
 		isKnown := p != nil && p.Version == line.Version && lines[p] <= match.MaxCombinations
 

@@ -147,7 +147,7 @@ func (h *Hits) intent(r *Rule, ended slotID) Intent {
 		return h.negativeIntent(r, ended)
 	}
 	isOver := ended.marksEndFor(r)
-	if r.Policy.Charging == limit.AfterResponse && (h.Addend > 1 || isOver) {
+	if looksLikeUsage := h.Addend > 1 || isOver; looksLikeUsage && r.Policy.Charging == limit.AfterResponse {
 		return Report(h.Addend)
 	}
 	intent := Request(h.Addend)
@@ -158,7 +158,7 @@ func (h *Hits) intent(r *Rule, ended slotID) Intent {
 func (h *Hits) negativeIntent(r *Rule, ended slotID) Intent {
 	switch {
 	case h.slotID() != 0:
-		return Intent{kind: release, slot: ended.slot(), forShadow: h.slotID().isForShadow()}
+		return Intent{kind: release, slot: ended.slot(), askedBy: h.slotID().askedBy()}
 	case !r.hasSlots():
 		return Refund(h.Addend)
 	case h.Addend == 0 || h.Addend > limit.MaxTokens: // No release has given out such an ID.
@@ -172,7 +172,7 @@ func (h *Hits) negativeIntent(r *Rule, ended slotID) Intent {
 // no slot ID.
 func Release(number uint64) (Intent, bool) {
 	id := slotID(min(number, maxTokens))
-	return Intent{kind: release, slot: id.slot(), forShadow: id.isForShadow()}, id.isValid()
+	return Intent{kind: release, slot: id.slot(), askedBy: id.askedBy()}, id.isValid()
 }
 
 // slotID is the number that Envoy gets with an answer, and sends back as negative hits when the stream ends. It lies
@@ -182,7 +182,13 @@ type slotID int64
 
 func (id slotID) isValid() bool { return id >= limit.NoSlot && id <= limit.MaxSlot }
 
-func (id slotID) isForShadow() bool { return id%2 == 1 }
+// askedBy returns DryRun if only such policies have asked for the ID, and otherwise Enforced.
+func (id slotID) askedBy() Mode {
+	if id%2 == 1 {
+		return DryRun
+	}
+	return Enforced
+}
 
 // slot returns what names the slot in its bucket, and 0 if the ID holds none.
 func (id slotID) slot() int64 {
@@ -194,24 +200,25 @@ func (id slotID) slot() int64 {
 
 // marksEndFor tells whether a rule may conclude from the ID that the stream has ended. An enforced rule ignores an ID
 // that it would not have seen without the shadow policies.
-func (id slotID) marksEndFor(r *Rule) bool { return id != 0 && (r.DryRun || !id.isForShadow()) }
+func (id slotID) marksEndFor(r *Rule) bool { return id != 0 && id.askedBy() >= r.Mode }
 
 // newSlot returns the ID of a request that takes slots.
-func newSlot(wanted audience) int64 {
+func newSlot(askedBy Mode) int64 {
 	const pairs = (limit.MaxSlot - limit.NoSlot) / 2
-	return wanted.mark(limit.NoSlot + 2 + 2*rand.Int64N(pairs))
+	return askedBy.mark(limit.NoSlot + 2 + 2*rand.Int64N(pairs))
 }
 
 // endMarker returns the ID of a request that holds no slot, and 0 if no policy needs to recognize its end.
-func endMarker(wanted audience) int64 {
-	if wanted == noPolicy {
+func endMarker(askedBy Mode) int64 {
+	if askedBy == 0 {
 		return 0
 	}
-	return wanted.mark(limit.NoSlot)
+	return askedBy.mark(limit.NoSlot)
 }
 
-func (a audience) mark(even int64) int64 {
-	if a == shadowPolicies {
+// mark is the inverse of slotID.askedBy.
+func (m Mode) mark(even int64) int64 {
+	if m == DryRun {
 		return even + 1
 	}
 	return even

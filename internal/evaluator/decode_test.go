@@ -22,11 +22,11 @@ func TestHits_GiveTheseIntents(t *testing.T) {
 		"rate=a -5":                      Refund(5),
 		"rate=a -899999999":              Refund(899_999_999),
 		"rate=a -1000000000":             Refund(1_000_000_000),
-		"rate=a -999999998":              {kind: release, slot: 999_999_998},
-		"ocr=a -900000002":               {kind: release, slot: 900_000_002},
-		"ocr=a -900000003":               {kind: release, slot: 900_000_003, forShadow: true},
-		"ocr=a -900000000":               {kind: release},
-		"ocr=a -900000001":               {kind: release, forShadow: true},
+		"rate=a -999999998":              {kind: release, slot: 999_999_998, askedBy: Enforced},
+		"ocr=a -900000002":               {kind: release, slot: 900_000_002, askedBy: Enforced},
+		"ocr=a -900000003":               {kind: release, slot: 900_000_003, askedBy: DryRun},
+		"ocr=a -900000000":               {kind: release, askedBy: Enforced},
+		"ocr=a -900000001":               {kind: release, askedBy: DryRun},
 		"ocr=a -12345":                   {kind: release, slot: 12345, mayBeRefund: true},
 		"ocr=a -12345, ocr=a -900000002": {kind: release, slot: 900_000_002},
 		"ocr=a -0":                       {},
@@ -51,7 +51,7 @@ func TestVerdict_HasTheSlotIDThatItsPoliciesNeed(t *testing.T) {
 	} {
 		e, err := evaluate(t, &Evaluator{Executor: planOnly{}}, c.call)
 		intent, isSlotID := Release(uint64(e.SlotID))
-		if err != nil || !isSlotID || e.HoldsSlot != c.holdsSlot || intent.forShadow != c.forShadow {
+		if err != nil || !isSlotID || e.HoldsSlot != c.holdsSlot || (intent.askedBy == DryRun) != c.forShadow {
 			t.Errorf("%s: slot ID %d, holds a slot: %v, %v", c.call, e.SlotID, e.HoldsSlot, err)
 		}
 		for _, op := range e.plan.Operations {

@@ -14,7 +14,7 @@ import (
 func ExpectsEnds(set *policy.Set) bool {
 	return slices.ContainsFunc(set.Domains(), func(name string) bool {
 		return slices.ContainsFunc(set.Domain(name).Policies(), func(p *policy.Policy) bool {
-			spec := match.SpecOf(p)
+			spec := p.Spec
 			return p.Charging == limit.AfterResponse || p.Running != nil || p.IsRunning() ||
 				spec != nil && spec.Cost.Refund.IsSet()
 		})

@@ -3,7 +3,7 @@ package evaluator
 import (
 	"testing"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 func TestExpectsEnds_IfAPolicySettlesItsRequests(t *testing.T) {

@@ -2,35 +2,32 @@
 //
 // A call passes these files in this order:
 //
-//	decode.go   Envoy's hits become intents: request, report, refund or release
-//	request.go  a request that the proxy describes becomes derived descriptors (settle.go has the call at its end)
-//	confine.go  a receipt from an application loses what descriptors could not do
-//	resolve.go  a descriptor becomes rules: enforce, exempt or block (override.go has the limit that Envoy can send)
-//	claim.go    the rules of all descriptors become one claim for each bucket
-//	plan.go     a claim becomes operations on its buckets
-//	execute.go  the store, or the decision table, gives their results (slots.go retries for a concurrency slot)
-//	block.go    the first denial starts the block of block_for
-//	combine.go  the results give one decision
-//	verdict.go  the decision becomes what the caller is told (undo.go takes it back if the caller has gone)
+//	decode.go       Envoy's hits become intents: request, report, refund or release
+//	request.go      a request that the proxy describes becomes derived descriptors (settle.go has the call at its end)
+//	confine.go      a receipt from an application loses what descriptors could not do
+//	resolve.go      a descriptor becomes rules: enforce, exempt or deny (override.go has the limit that Envoy can send)
+//	transaction.go  the rules of all descriptors become one transaction for each bucket
+//	plan.go         a transaction becomes operations on its buckets, which pkg/failure executes
+//	verdict.go      the decision becomes what the caller is told (undo.go takes it back if the caller has gone)
 //
-// released.go adapts this to the exported interfaces of pkg/rls and pkg/failure. test/model compares the package with
-// a reference model of the documentation.
+// mode.go has shadow mode, and ends.go what an overloaded service must know. test/model compares the package with a
+// reference model of the documentation.
 package evaluator
 
 import (
 	"context"
 	"fmt"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/receipt"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 // Evaluator evaluates calls. It is safe for concurrent use.
 type Evaluator struct {
-	// Executor is a Runner, or something that observes one.
-	Executor Executor
+	// Executor is a failure.Guard, unless a program embeds pkg/rls with another Decider.
+	Executor failure.Executor
 	// Unmatched is told of each descriptor without a policy. Configured tells whether the domain is.
 	Unmatched func(domain string, configured bool, entries []policy.Entry)
 	// Observe is told of each call that was decided, unless it is nil. The domain is nil if it is not configured. It must
@@ -58,16 +55,17 @@ type Evaluation struct {
 	explains  bool
 	described [][]policy.Entry
 
-	resolver resolver
-	claims   claims
-	shown    []shown // one for each descriptor
-	plan     Plan
+	resolver     resolver
+	transactions transactions
+	shown        []shown // one for each descriptor
+	plan         plan
+	governing    *transaction // that has the operation of Decision.Governing; nil if there is none
 }
 
-// shown says what the status of a descriptor is about: the request that it describes, a claim, or nothing.
+// shown says what the status of a descriptor is about: the request that it describes, a transaction, or nothing.
 type shown struct {
-	isRequest bool
-	claim     *claim
+	isRequest   bool
+	transaction *transaction
 }
 
 // Reset drops all that e knows of a call, and keeps its memory.
@@ -80,8 +78,9 @@ func (e *Evaluation) Reset() {
 	e.ending.Reset()
 	e.HasDerived, e.derived, e.receipt = false, emptied(e.derived), receipt.Receipt{Lines: emptied(e.receipt.Lines)}
 	e.resolver, e.shown = resolver{}, emptied(e.shown)
-	e.claims.reset()
+	e.transactions.reset()
 	e.plan.reset()
+	e.governing = nil
 }
 
 // Item is a descriptor, and what the caller wants of its policies.
@@ -101,7 +100,7 @@ func (ev *Evaluator) Evaluate(ctx context.Context, set *policy.Set, domain strin
 	return ev.decide(ctx, set, domain, e)
 }
 
-// add resolves a descriptor, and adds its intent to the claim of each of its rules.
+// add resolves a descriptor, and adds its intent to the transaction of each of its rules.
 func (ev *Evaluator) add(
 	e *Evaluation, set *policy.Set, name string, d Descriptor, intentFor func(*Rule) Intent,
 ) error {
@@ -110,14 +109,14 @@ func (ev *Evaluator) add(
 	if err != nil {
 		return err
 	}
-	var first *claim
+	var first *transaction
 	for i := range rules {
-		c := e.claims.add(&rules[i], intentFor(&rules[i]), d.Entries)
+		tx := e.transactions.add(&rules[i], intentFor(&rules[i]), d.Entries)
 		if first == nil {
-			first = c
+			first = tx
 		}
 	}
-	e.shown = append(e.shown, shown{claim: first})
+	e.shown = append(e.shown, shown{transaction: first})
 
 	if domain != nil && domain.Routed(d.Entries) != nil {
 		e.HasDerived = true // It has a policy, even if if_missing skips that.
@@ -129,13 +128,17 @@ func (ev *Evaluator) add(
 
 // decide runs the stages that need all descriptors of the call.
 func (ev *Evaluator) decide(ctx context.Context, set *policy.Set, domain string, e *Evaluation) error {
-	if err := e.claims.finish(); err != nil {
+	if err := e.transactions.finish(); err != nil {
 		return err
 	}
-	e.plan.build(e.claims.all, ev.Shadow)
+	most := Enforced
+	if ev.Shadow {
+		most = Shadow
+	}
+	e.plan.build(e.transactions.all, most)
 	e.Decision = failure.Decision{Reason: failure.Allowed, Cause: failure.CauseUnmatched, Allowed: true}
 	if len(e.plan.Operations) > 0 {
-		e.Decision = ev.Executor.Execute(ctx, &e.plan)
+		e.Decision = ev.Executor.Execute(ctx, &e.plan.Plan)
 	}
 	e.issueReceipt(domain) // This needs the cause as the store has given it, which conclude can change.
 	e.conclude(ev.ShowShadow)

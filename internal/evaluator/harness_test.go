@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -110,18 +110,23 @@ func newEvaluator(t testing.TB, store failure.Store) *Evaluator {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &Evaluator{Executor: NewRunner(guard), Unmatched: func(string, bool, []policy.Entry) {}}
+	return &Evaluator{Executor: guard, Unmatched: func(string, bool, []policy.Entry) {}}
+}
+
+// embedded returns an evaluator that reaches the guard of ev by plain charges, as another rls.Decider would.
+func embedded(ev *Evaluator) *Evaluator {
+	return &Evaluator{Executor: failure.DecideFunc(ev.Executor.(*failure.Guard).Decide)}
 }
 
 // planOnly is an executor that allows everything.
 type planOnly struct{}
 
-func (planOnly) Execute(context.Context, *Plan) failure.Decision {
+func (planOnly) Execute(context.Context, *failure.Plan) failure.Decision {
 	return failure.Decision{Reason: failure.Allowed, Allowed: true}
 }
 
-// describe writes an operation like "spend 5 pages of 100".
-func (op *Operation) describe() string {
+// describeOperation writes an operation like "spend 5 pages of 100".
+func describeOperation(op *failure.Operation) string {
 	words := []string{op.Operation().String()}
 	switch {
 	case op.Fixed != failure.CauseNone:
@@ -132,7 +137,7 @@ func (op *Operation) describe() string {
 		words = append(words, fmt.Sprint(max(op.Cost, -op.Cost)))
 	}
 	words = append(words, op.Endpoint.ID)
-	if op.needsStore() {
+	if op.Fixed == failure.CauseNone {
 		words = append(words, "of", fmt.Sprint(op.Limits[0].Tokens()))
 	}
 	if op.Shadow {
@@ -141,16 +146,16 @@ func (op *Operation) describe() string {
 	if op.Quota {
 		words = append(words, "(quota)")
 	}
-	if op.isUnverified {
+	if op.Unsure {
 		words = append(words, "(unverified)")
 	}
 	return strings.Join(words, " ")
 }
 
-func (p *Plan) describe() string {
+func (p *plan) describe() string {
 	var all []string
 	for _, op := range p.Operations {
-		all = append(all, op.describe())
+		all = append(all, describeOperation(op))
 	}
 	return strings.Join(all, ", ")
 }

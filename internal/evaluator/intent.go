@@ -22,8 +22,9 @@ type Intent struct {
 
 	// isOver marks a request that is counted when it has ended already, so it takes no slot.
 	isOver bool
-	// forShadow marks a release that Envoy sends only because a shadow policy has asked for it.
-	forShadow bool
+	// askedBy is DryRun for a release that Envoy sends only because such a policy has asked for it. It is 0 for an intent
+	// that no policy has asked for.
+	askedBy Mode
 	// mayBeRefund marks a release whose number is a slot ID only if version 0.1.1 has given it out.
 	mayBeRefund bool
 }

@@ -5,9 +5,8 @@ import (
 	"context"
 	"slices"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/match"
-	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -30,7 +29,7 @@ func (ev *Evaluator) addRequest(e *Evaluation, set *policy.Set, name string) err
 }
 
 func (e *Evaluation) matchRequest(domain *policy.Domain) error {
-	matches, err := match.IndexOf(domain).Match(&e.Request)
+	matches, err := domain.Index().Match(&e.Request)
 	if err != nil {
 		return err
 	}
@@ -72,21 +71,21 @@ func dutyFor(s *match.Spec, r *match.Request) duty {
 	}
 }
 
-// addMatch adds a claim for each combination of the keys.
+// addMatch adds a transaction for each combination of the keys.
 func (e *Evaluation) addMatch(domain *policy.Domain, m *match.Match) error {
 	duty := dutyFor(m.Spec, &e.Request)
 	if duty == ignore {
 		return nil
 	}
-	if m.IsExemption && !m.IsSure {
+	if isDoubtfulExemption := m.IsExemption && !m.IsSure; isDoubtfulExemption {
 		if m.Unsent.IsSet() && duty != lift {
-			e.noteUnsent(policyOf(domain, m), m.Unsent)
+			e.noteUnsent(domain.Policy(m.ID), m.Unsent)
 		}
 		return nil
 	}
 	combinations, err := m.Combinations(&e.Request)
 	if err != nil {
-		if policyOf(domain, m).Shadow { // It denies nothing.
+		if domain.Policy(m.ID).Shadow { // It denies nothing.
 			return nil
 		}
 		return err
@@ -113,11 +112,7 @@ func (e *Evaluation) addMatch(domain *policy.Domain, m *match.Match) error {
 	return nil
 }
 
-func policyOf(domain *policy.Domain, m *match.Match) *policy.Policy {
-	return match.IndexOf(domain).Policy(m.ID).(*policy.Policy)
-}
-
-// addDerived adds the claim of a rule that a match has led to. The rule is "unsent" if the proxy does not send all that
+// addDerived adds the transaction of a rule that a match has led to. The rule is "unsent" if the proxy does not send all that
 // it needs:
 //
 //	duty           now                                  at the end of the request
@@ -147,11 +142,11 @@ func (e *Evaluation) addDerived(r *Rule, m *match.Match, duty duty) {
 		intent = Request(m.Price(&e.Request))
 	}
 	intent.price = &m.Cost
-	c := e.claims.add(r, intent, e.derived)
-	c.isUnsent, c.isDescribed, c.neverEnds = isUnsent, true, e.Request.IsPlain()
-	c.isBeforeAuth = m.BeforeAuth
+	tx := e.transactions.add(r, intent, e.derived)
+	tx.isUnsent, tx.isDescribed, tx.neverEnds = isUnsent, true, e.Request.IsPlain()
+	tx.isBeforeAuth = m.BeforeAuth
 	if duty != lift && !isUnsent {
-		c.cost = &m.Cost
+		tx.cost = &m.Cost
 	}
 }
 
@@ -166,7 +161,7 @@ func (e *Evaluation) noteUnsent(p *policy.Policy, a match.Attribute) {
 // only the one of the plain form.
 func MissingCall(r *match.Request, s *match.Spec, p *policy.Policy) match.Attribute {
 	switch {
-	case !r.IsPlain() || !isCounting(p):
+	case !r.IsPlain() || p.Kind() != policy.Counting:
 		return match.Attribute{}
 	case p.IsRunning() || p.Running != nil:
 		return match.CallAtEnd
@@ -177,16 +172,13 @@ func MissingCall(r *match.Request, s *match.Spec, p *policy.Policy) match.Attrib
 	}
 }
 
-// isCounting is false for a policy with always.
-func isCounting(p *policy.Policy) bool { return len(p.Limits) > 0 && p.Limits[0] != limit.None }
-
 // hasFailMode is false for a policy with always, and for one that denies nothing.
-func hasFailMode(p *policy.Policy) bool { return isCounting(p) && !p.Shadow }
+func hasFailMode(p *policy.Policy) bool { return p.Kind() == policy.Counting && !p.Shadow }
 
 // addLists applies the overrides that name no policy, so that they also hold on routes whose policies have other keys.
 // A client can choose most values, so only its address can put the whole request on an allowlist in this way.
 func (e *Evaluation) addLists(domain *policy.Domain) error {
-	keys := match.IndexOf(domain).Listed()
+	keys := domain.Index().Listed()
 	if len(keys) == 0 {
 		return nil
 	}
@@ -206,20 +198,20 @@ func (e *Evaluation) addLists(domain *policy.Domain) error {
 			}
 		}
 	}
-	var r Rule
+	r := Rule{Mode: Enforced}
 	switch {
 	case e.Request.IsRedirected:
 		return nil
 	case e.isListed(domain, e.derived, policy.Deny):
 		r.listing = denylisted
-	case len(e.claims.all) > 0 && e.isListed(domain, e.derived[:addresses], policy.Admit):
+	case len(e.transactions.all) > 0 && e.isListed(domain, e.derived[:addresses], policy.Admit):
 		r.listing, r.exemptsCall = allowlisted, true
 	default:
 		return nil
 	}
 	r.Policy = unlimited(domain.Name())
-	c := e.claims.add(&r, Request(1), nil)
-	c.isDescribed, c.isBeforeAuth = true, true
+	tx := e.transactions.add(&r, Request(1), nil)
+	tx.isDescribed, tx.isBeforeAuth = true, true
 	return nil
 }
 
@@ -249,21 +241,21 @@ func (e *Evaluation) Explain(domain *policy.Domain) (Explanation, error) {
 	if err := e.matchRequest(domain); err != nil {
 		return Explanation{}, err
 	}
-	_ = e.claims.finish() // It reports a missing key, which the descriptors show too.
-	e.plan.build(e.claims.all, false)
+	_ = e.transactions.finish() // It reports a missing key, which the descriptors show too.
+	e.plan.build(e.transactions.all, Enforced)
 	x := Explanation{Descriptors: e.described, CostTooHigh: map[string]int64{}}
-	for _, c := range e.claims.all {
-		if c.Listed() == policy.Admit {
-			x.Allowlisted = append(x.Allowlisted, c.Policy.Endpoint.ID)
+	for _, tx := range e.transactions.all {
+		if tx.Listed() == policy.Admit {
+			x.Allowlisted = append(x.Allowlisted, tx.Policy.Endpoint.ID)
 		}
-		if c.tokens != nil && c.tokens.Fixed == failure.CauseCostAboveMax {
-			x.CostTooHigh[c.Policy.Endpoint.ID] = c.request.tokens
+		if tx.tokens != nil && tx.tokens.Fixed == failure.CauseCostAboveMax {
+			x.CostTooHigh[tx.Policy.Endpoint.ID] = tx.request.tokens
 		}
-		if c.isReplaced && !c.isDenylisted() {
-			x.Replaced = append(x.Replaced, c.Policy.Endpoint.ID)
+		if tx.isReplaced && !tx.isDenylisted() {
+			x.Replaced = append(x.Replaced, tx.Policy.Endpoint.ID)
 		}
-		if c.Policy.Endpoint.ID == policy.OverrideID {
-			x.Listed = c.Listed()
+		if tx.Policy.Endpoint.ID == policy.OverrideID {
+			x.Listed = tx.Listed()
 		}
 	}
 	return x, nil

@@ -43,7 +43,7 @@ func TestADenylistedValue_CannotHideAmongTooManyOthers(t *testing.T) {
 		var e Evaluation
 		e.Request.Describe(&match.Description{URL: "/other?" + strings.Repeat("x=1&", others) + "user=abuser"})
 		err := ev.EvaluateRequest(t.Context(), costlyPolicies(t), "shop", &e)
-		if (err != nil) != isError || err == nil && !slices.ContainsFunc(e.claims.all, (*claim).isDenylisted) {
+		if (err != nil) != isError || err == nil && !slices.ContainsFunc(e.transactions.all, (*transaction).isDenylisted) {
 			t.Errorf("among %d parameters: got %v and %s", others, err, e.plan.describe())
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// A descriptor becomes rules in this order. The first four steps are in this file, the others in claim.go.
+// A descriptor becomes rules in this order. The first four steps are in this file, the others in transaction.go.
 //
 //  1. The keys of a derived descriptor are normalized. if_missing: skip ends here.
 //  2. The enforced policy and the shadow policy are selected, each as if the other did not exist.
@@ -30,8 +30,7 @@ type Descriptor struct {
 // Rule is a policy as it holds for one descriptor.
 type Rule struct {
 	Policy *policy.Policy
-	// DryRun is true for a shadow policy that was selected apart from the enforced one. It must not affect any answer.
-	DryRun bool
+	Mode   Mode
 	// Tokens has the rate limits and Slots the concurrency limit. The key is empty if the policy has no such limit.
 	Tokens, Slots limit.Bucket
 	// Missing is a key of per that the request lacks, and for which it is denied.
@@ -62,20 +61,20 @@ const (
 	Enforce Action = 1 + iota
 	// Exempt allows the request, and counts it nowhere.
 	Exempt
-	// Block denies the request, whatever its buckets hold.
-	Block
+	// Deny denies the request, whatever its buckets hold.
+	Deny
 )
 
 // String names the action.
 func (a Action) String() string {
-	return [...]string{Enforce: "enforce", Exempt: "exempt", Block: "block"}[a]
+	return [...]string{Enforce: "enforce", Exempt: "exempt", Deny: "deny"}[a]
 }
 
 // Action returns what r does. A denylist and a limit of 0 win over an allowlist.
 func (r *Rule) Action() Action {
 	switch {
 	case r.listing == denylisted, r.hasZeroLimit():
-		return Block
+		return Deny
 	case r.listing == allowlisted, !r.hasTokens() && !r.hasSlots():
 		return Exempt
 	default:
@@ -98,6 +97,16 @@ func (r *Rule) Listed() policy.Always {
 // Buckets returns those of Tokens and Slots that the policy has.
 func (r *Rule) Buckets() []limit.Bucket {
 	return slices.DeleteFunc([]limit.Bucket{r.Tokens, r.Slots}, func(b limit.Bucket) bool { return b.Key == "" })
+}
+
+// Block returns the bucket of block_for. Its key is empty if the policy has none.
+func (r *Rule) Block() limit.Bucket {
+	block := r.Policy.Block
+	if block.Limits == nil || !r.hasTokens() {
+		return limit.Bucket{}
+	}
+	block.Key = r.Tokens.Key + ":block"
+	return block
 }
 
 func (r *Rule) hasTokens() bool { return r.Tokens.Key != "" }
@@ -155,7 +164,7 @@ func (room *resolver) resolve(domain *policy.Domain, name string, d Descriptor) 
 			continue
 		}
 		r := s.rule(p, d.Entries)
-		if err := d.Override.apply(&r); err != nil && !r.DryRun {
+		if err := d.Override.apply(&r); err != nil && r.Mode != DryRun {
 			return nil, err
 		}
 		rules = append(rules, r)
@@ -190,7 +199,7 @@ func selectPolicies(domain *policy.Domain, d Descriptor, room []*policy.Override
 
 // deniesWithout tells whether p denies a request that lacks a key. Otherwise p does not apply to it.
 func deniesWithout(p *policy.Policy, key *policy.Key) bool {
-	return key.IfMissing != policy.MissingSkip && !p.Shadow && len(p.Limits) > 0
+	return key.IfMissing != policy.MissingSkip && !p.Shadow && p.Kind() != policy.Admitting
 }
 
 // policies returns the enforced policy and the shadow policy. Either can be nil. A descriptor that is on a list for the
@@ -211,13 +220,16 @@ func unlimited(domain string) *policy.Policy {
 
 // rule returns the rule of a selected policy, with the overrides of the policy files applied.
 func (s *selection) rule(p *policy.Policy, entries []policy.Entry) Rule {
-	r := Rule{Policy: p, DryRun: p == s.shadow, Missing: s.missing, listing: unlisted, route: s.route}
+	r := Rule{Policy: p, Mode: modeOf(p), Missing: s.missing, listing: unlisted, route: s.route}
+	if p == s.shadow {
+		r.Mode = DryRun
+	}
 	switch {
 	case p.IsRunning():
 		r.Slots = bucketOf(p, entries)
 	case p.Running != nil:
 		r.Tokens, r.Slots = bucketOf(p, entries), bucketOf(p.Running, entries)
-	case len(p.Limits) > 0:
+	case p.Kind() != policy.Admitting:
 		r.Tokens = bucketOf(p, entries)
 	}
 	for _, o := range s.overrides {

@@ -13,13 +13,13 @@ func TestDescriptors_GiveTheseRules(t *testing.T) {
 		"rate=a":                       "enforce rate [10/1h]",
 		"rate=big":                     "enforce rate [99/1h]",
 		"rate=big 3/min":               "enforce rate [3/1min]",
-		"rate=a 0/min":                 "block rate [0/1s]",
+		"rate=a 0/min":                 "deny rate [0/1s]",
 		"rate=vip":                     "exempt rate [10/1h] by admit",
-		"rate=abuser":                  "block rate [10/1h] by deny",
-		"rate=both":                    "block rate [10/1h] by deny",
-		"rate=zero":                    "block rate [0/1h]", // The allowlist does not lift it.
+		"rate=abuser":                  "deny rate [10/1h] by deny",
+		"rate=both":                    "deny rate [10/1h] by deny",
+		"rate=zero":                    "deny rate [0/1h]", // The allowlist does not lift it.
 		"probe=a":                      "exempt probe",
-		"banned=a 3/min":               "block banned [0/1s]",
+		"banned=a 3/min":               "deny banned [0/1s]",
 		"chat=a":                       "enforce chat [1000/1d] [3 running at once]",
 		"ocr=a 7/min":                  "enforce ocr [7 running at once]",
 		"unknown=a 3/min":              "enforce (override) [3/1min]",
@@ -40,7 +40,7 @@ func TestDescriptors_GiveTheseRules(t *testing.T) {
 			if r.Listed() != "" {
 				text += " by " + string(r.Listed())
 			}
-			if r.DryRun {
+			if r.Mode == DryRun {
 				text += " as a dry run"
 			}
 			if r.Missing != nil {

@@ -5,9 +5,9 @@ import (
 	"context"
 	"slices"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/receipt"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -20,11 +20,11 @@ func (e *Evaluation) issueReceipt(domain string) {
 	if !e.Decision.Allowed {
 		return
 	}
-	for _, c := range e.claims.all {
-		if !c.isDescribed {
+	for _, tx := range e.transactions.all {
+		if !tx.isDescribed {
 			continue
 		}
-		if line := e.receiptLine(c); line.NeedsEnd() {
+		if line := e.receiptLine(tx); line.NeedsEnd() {
 			e.receipt.Lines = append(e.receipt.Lines, line)
 		}
 	}
@@ -34,25 +34,25 @@ func (e *Evaluation) issueReceipt(domain string) {
 	}
 }
 
-func (e *Evaluation) receiptLine(c *claim) (line receipt.Line) {
-	if !c.counts() {
+func (e *Evaluation) receiptLine(tx *transaction) (line receipt.Line) {
+	if !tx.counts() {
 		return line
 	}
-	if c.takesSlot() {
-		line.Slots = receiptBucket(c.Slots, c.Slots.Limits)
+	if tx.takesSlot() {
+		line.Slots = receiptBucket(tx.Slots, tx.Slots.Limits)
 	}
-	p := c.Policy
-	if c.cost != nil && c.hasTokens() {
-		line.Charged, line.ChargedAt = e.charged(c.tokens)
-		if e.paysForUsage(c.tokens) {
-			line.Usage = c.cost.Usage
+	p := tx.Policy
+	if tx.cost != nil && tx.hasTokens() {
+		line.Charged, line.ChargedAt = e.charged(tx.tokens)
+		if e.paysForUsage(tx.tokens) {
+			line.Usage = tx.cost.Usage
 		}
 		if line.ChargedAt != 0 {
-			line.Refund = c.cost.Refund
+			line.Refund = tx.cost.Refund
 		}
 	}
 	if line.Usage.IsSet() || line.Refund.IsSet() {
-		line.Tokens = receiptBucket(c.Tokens, p.Limits)
+		line.Tokens = receiptBucket(tx.Tokens, p.Limits)
 	}
 	line.Policy, line.Version, line.FailMode, line.MaxCost = p.Endpoint.ID, p.Version, p.Endpoint.FailMode, p.MaxCost
 	return line
@@ -60,23 +60,23 @@ func (e *Evaluation) receiptLine(c *claim) (line receipt.Line) {
 
 // paysForUsage tells whether the bucket of an operation is charged what an allowed request uses. An exhausted quota is
 // not, because another one pays. Nor is a shadow policy that would have denied the request.
-func (e *Evaluation) paysForUsage(op *Operation) bool {
+func (e *Evaluation) paysForUsage(op *failure.Operation) bool {
 	if op != nil && op.Shadow && e.Decision.Cause == failure.CauseNone {
-		return op.Result.Allowed || op.hadRoom
+		return op.Result.Allowed || op.HadRoom
 	}
 	return e.hasRoom(op)
 }
 
 // charged returns what an operation of an allowed request has cost, and when the store has charged it. The time is 0 if
 // the store has not.
-func (e *Evaluation) charged(op *Operation) (tokens, at int64) {
-	if op == nil || !op.needsStore() {
+func (e *Evaluation) charged(op *failure.Operation) (tokens, at int64) {
+	if op == nil || op.Fixed != failure.CauseNone {
 		return 0, 0
 	}
 	if e.Decision.Cause != failure.CauseNone { // The fallback limiter has charged it.
 		return op.Cost, 0
 	}
-	if !op.IsCharged(true, op.Result.Allowed || op.hadRoom) {
+	if !op.IsCharged(true, op.Result.Allowed || op.HadRoom) {
 		return 0, 0
 	}
 	return op.Cost, op.Result.ChargedAt
@@ -110,16 +110,16 @@ func (ev *Evaluator) EvaluateReceipt(
 	return ev.decide(ctx, set, r.Domain, e)
 }
 
-// addReceipt adds the claims of a receipt. The domain is nil if it is not configured.
+// addReceipt adds the transactions of a receipt. The domain is nil if it is not configured.
 func (e *Evaluation) addReceipt(domain *policy.Domain, r *receipt.Receipt, end Ending) {
 	for i := range r.Lines {
 		line := &r.Lines[i]
 		rule := ruleOf(line, domain)
 		if rule.hasSlots() {
-			e.claims.add(&rule, Intent{kind: release, slot: r.Slot}, nil)
+			e.transactions.add(&rule, Intent{kind: release, slot: r.Slot}, nil)
 		}
 		if intent := e.settlement(line, rule.Policy, end); intent.isSet() {
-			e.claims.add(&rule, intent, nil)
+			e.transactions.add(&rule, intent, nil)
 		}
 	}
 }
@@ -160,14 +160,14 @@ func difference(line *receipt.Line, used uint64) (intent Intent) {
 
 // ruleOf returns the rule that has charged a line. The domain is nil if it is not configured.
 func ruleOf(line *receipt.Line, domain *policy.Domain) Rule {
-	current := CurrentPolicy(domain, line.Policy)
+	current := domain.Policy(line.Policy)
 	// The policy has only what settling needs, so that an edit since the request changes none of its terms.
 	p := &policy.Policy{Charging: limit.AfterResponse}
 	p.Endpoint = limit.Endpoint{Domain: policy.OtherDomain, ID: policy.OverrideID, FailMode: line.FailMode}
 	if current != nil {
 		p.Endpoint, p.Shadow = current.Endpoint, current.Shadow
 	}
-	r := Rule{Policy: p, listing: unlisted}
+	r := Rule{Policy: p, Mode: modeOf(p), listing: unlisted}
 	r.Tokens, r.Slots = bucketIn(line.Tokens, p.Endpoint), bucketIn(line.Slots, p.Endpoint)
 	r.Slots.Endpoint.Fallback = limit.Rate{} // The fallback limiter counts slots by their own limit.
 	if current == nil || current.Version != line.Version {
@@ -182,17 +182,7 @@ func ruleOf(line *receipt.Line, domain *policy.Domain) Rule {
 	return r
 }
 
-// CurrentPolicy returns the policy with an endpoint id, nil if there is none. The domain is nil if it is not
-// configured.
-func CurrentPolicy(domain *policy.Domain, id string) *policy.Policy {
-	if domain == nil {
-		return nil
-	}
-	p, _ := match.IndexOf(domain).Policy(id).(*policy.Policy)
-	return p
-}
-
-func hasRateLimits(p *policy.Policy) bool { return len(p.Limits) > 0 && !p.IsRunning() }
+func hasRateLimits(p *policy.Policy) bool { return p.Kind() != policy.Admitting && !p.IsRunning() }
 
 // bucketIn returns a bucket as the receipt has it.
 func bucketIn(b receipt.Bucket, e limit.Endpoint) limit.Bucket {
@@ -210,7 +200,8 @@ func currentLimits(p *policy.Policy, then []receipt.Limit) []limit.Limit {
 	limits := slices.Clone(p.Limits)
 	for _, l := range then {
 		i := slices.Index(p.Endpoint.LimitNames, l.Name)
-		if !l.IsOverridden || i < 0 || l.Algorithm != limits[i].Algorithm || l.CountsRequests != limits[i].CountsRequests {
+		isSameKind := i >= 0 && l.Algorithm == limits[i].Algorithm && l.CountsRequests == limits[i].CountsRequests
+		if !l.IsOverridden || !isSameKind {
 			continue
 		}
 		// No override changes the length of a window, so another length is an edit.

@@ -16,8 +16,8 @@ func (ev *Evaluator) Undo(set *policy.Set, domain string, e *Evaluation) func() 
 		return nil
 	}
 	var lines []receipt.Line
-	for _, c := range e.claims.all {
-		line := e.receiptLine(c)
+	for _, tx := range e.transactions.all {
+		line := e.receiptLine(tx)
 		if !line.Usage.IsSet() || line.Charged == 0 {
 			line.Tokens, line.Usage, line.Refund = receipt.Bucket{}, match.Usage{}, match.Attribute{}
 		}

@@ -8,9 +8,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/honestlimit/ratelimit/internal/denial"
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -105,19 +104,19 @@ func (e *Evaluation) conclude(showShadow bool) {
 		if s.isRequest {
 			e.Statuses = append(e.Statuses, e.Tightest)
 		} else {
-			e.Statuses = append(e.Statuses, e.status(s.claim, exhaustedFor, showShadow))
+			e.Statuses = append(e.Statuses, e.status(s.transaction, exhaustedFor, showShadow))
 		}
 	}
-	for _, c := range e.claims.all {
-		if c.entries != nil && e.wasCharged(c) {
-			e.Charged = append(e.Charged, c.entries)
+	for _, tx := range e.transactions.all {
+		if tx.entries != nil && e.wasCharged(tx) {
+			e.Charged = append(e.Charged, tx.entries)
 		}
-		if c.Policy.Metadata != nil && !c.isReplaced && !c.DryRun && e.allows(c) {
-			e.Metadata = append(e.Metadata, c.Policy.Metadata)
+		if isVisible := !tx.isReplaced && tx.Mode != DryRun; isVisible && tx.Policy.Metadata != nil && e.allows(tx) {
+			e.Metadata = append(e.Metadata, tx.Policy.Metadata)
 		}
 	}
 	switch {
-	case !slices.ContainsFunc(e.claims.all, func(c *claim) bool { return !c.isDescribed }): // The receipt has the slot.
+	case !slices.ContainsFunc(e.transactions.all, func(tx *transaction) bool { return !tx.isDescribed }): // The receipt has the slot.
 	case !e.Decision.Allowed:
 		e.SlotID = endMarker(e.plan.ifDenied)
 	case e.plan.slot != 0:
@@ -134,17 +133,18 @@ func (e *Evaluation) nameGoverning(showShadow bool) {
 	if len(ops) == 0 {
 		return
 	}
-	governing := ops[e.Decision.Governing]
-	e.Policy, e.Usage = governing.claim.Policy, e.usage(governing, showShadow)
+	op := ops[e.Decision.Governing]
+	e.governing = e.transactions.owner(op)
+	e.Policy, e.Usage = e.governing.Policy, e.usage(op, e.governing.Policy, showShadow)
 	if e.Decision.ShadowReason != 0 {
-		e.ShadowPolicy = ops[e.Decision.ShadowGoverning].claim.Policy
+		e.ShadowPolicy = e.transactions.owner(ops[e.Decision.ShadowGoverning]).Policy
 	}
 }
 
 // hideDryRuns makes an exempt request look the same whether or not shadow policies were charged for it.
 func (e *Evaluation) hideDryRuns() {
-	exempt := exemption(e.claims.all)
-	if exempt == nil || exempt.DryRun || !e.plan.Operations[e.Decision.Governing].claim.DryRun {
+	exempt := exemption(e.transactions.all)
+	if isExempt := exempt != nil && exempt.Mode != DryRun; !isExempt || e.governing.Mode != DryRun {
 		return
 	}
 	e.Policy, e.Usage = exempt.Policy, Usage{}
@@ -163,12 +163,12 @@ func (e *Evaluation) exhaustedFor() (longest time.Duration) {
 
 // tightest returns the status of a described request.
 func (e *Evaluation) tightest(exhaustedFor time.Duration, showShadow bool) (tightest Status) {
-	for _, c := range e.claims.all {
-		if !c.isDescribed {
+	for _, tx := range e.transactions.all {
+		if !tx.isDescribed {
 			continue
 		}
-		s := e.status(c, exhaustedFor, showShadow)
-		if s.Denied && !e.Decision.Allowed && e.plan.Operations[e.Decision.Governing].claim == c {
+		s := e.status(tx, exhaustedFor, showShadow)
+		if deniesRequest := !e.Decision.Allowed && tx == e.governing; deniesRequest && s.Denied {
 			return s
 		}
 		hasLess := !tightest.Usage.Public || s.Usage.Remaining < tightest.Usage.Remaining
@@ -179,17 +179,17 @@ func (e *Evaluation) tightest(exhaustedFor time.Duration, showShadow bool) (tigh
 	return tightest
 }
 
-// status describes the claim of a descriptor, which is nil if it has no policy.
-func (e *Evaluation) status(c *claim, exhaustedFor time.Duration, showShadow bool) Status {
-	if c == nil {
+// status describes the transaction of a descriptor, which is nil if it has no policy.
+func (e *Evaluation) status(tx *transaction, exhaustedFor time.Duration, showShadow bool) Status {
+	if tx == nil {
 		return Status{}
 	}
-	s := Status{Denied: !e.allows(c), Exempt: c.Action() == Exempt && !c.DryRun}
-	op := cmp.Or(c.tokens, c.slots)
-	if op == nil || c.isReplaced {
+	s := Status{Denied: !e.allows(tx), Exempt: tx.Action() == Exempt && tx.Mode != DryRun}
+	op := cmp.Or(tx.tokens, tx.slots)
+	if op == nil || tx.isReplaced {
 		return s
 	}
-	s.Shadow, s.Usage = op.Shadow, e.usage(op, showShadow)
+	s.Shadow, s.Usage = op.Shadow, e.usage(op, tx.Policy, showShadow)
 	// Envoy shows the reset of the first status with the least remaining. That must contradict neither Retry-After nor
 	// another limit that has just run out as well.
 	if s.Usage.Remaining == 0 && op.Votes() {
@@ -199,24 +199,25 @@ func (e *Evaluation) status(c *claim, exhaustedFor time.Duration, showShadow boo
 	return s
 }
 
-func (e *Evaluation) usage(op *Operation, showShadow bool) Usage {
-	if e.Decision.Cause != failure.CauseNone || len(op.Limits) == 0 || op.isUnsent() {
+func (e *Evaluation) usage(op *failure.Operation, p *policy.Policy, showShadow bool) Usage {
+	hasResult := e.Decision.Cause == failure.CauseNone && op.Fixed != failure.CauseInvalid
+	if !hasResult || len(op.Limits) == 0 {
 		return Usage{}
 	}
 	r := &op.Result
-	isHidden := op.IsSlot() || op.Shadow && !showShadow || denial.Of(op.claim.Policy).HidesNumbers
+	isHidden := op.IsSlot() || op.Shadow && !showShadow || p.HidesNumbers
 	return Usage{
 		Limit: &op.Limits[r.Limit], Name: op.Endpoint.LimitNames[r.Limit], Remaining: max(r.Remaining, 0),
 		Reset: r.ResetAfter, Public: !isHidden,
 	}
 }
 
-// allows tells whether the buckets of a claim had room for the request, or deny nothing.
-func (e *Evaluation) allows(c *claim) bool {
-	return e.hasRoom(c.tokens) && e.hasRoom(c.slots) && e.hasRoom(c.denial)
+// allows tells whether the buckets of a transaction had room for the request, or deny nothing.
+func (e *Evaluation) allows(tx *transaction) bool {
+	return e.hasRoom(tx.tokens) && e.hasRoom(tx.slots) && e.hasRoom(tx.denial)
 }
 
-func (e *Evaluation) hasRoom(op *Operation) bool {
+func (e *Evaluation) hasRoom(op *failure.Operation) bool {
 	switch {
 	case op == nil || op.Shadow:
 		return true
@@ -227,24 +228,24 @@ func (e *Evaluation) hasRoom(op *Operation) bool {
 	}
 }
 
-// wasCharged tells whether an allowed request has left something in the buckets of a claim.
-func (e *Evaluation) wasCharged(c *claim) bool {
-	return e.Decision.Allowed && c.spends() && c.counts() && (e.allows(c) || c.slots != nil)
+// wasCharged tells whether an allowed request has left something in the buckets of a transaction.
+func (e *Evaluation) wasCharged(tx *transaction) bool {
+	return e.Decision.Allowed && tx.spends() && tx.counts() && (e.allows(tx) || tx.slots != nil)
 }
 
 // openGroups returns what the descriptors have for the keys of policy.Policy.QuotaBy, except for groups in which a
 // quota is exhausted. Envoy can then choose a backend that has room.
 func (e *Evaluation) openGroups(list HitsList) (open []map[string]any) {
-	first := slices.IndexFunc(e.claims.all, func(c *claim) bool {
-		return c.group != "" && !c.DryRun && cmp.Or(c.tokens, c.slots) != nil
+	first := slices.IndexFunc(e.transactions.all, func(tx *transaction) bool {
+		return tx.group != "" && tx.Mode != DryRun && cmp.Or(tx.tokens, tx.slots) != nil
 	})
 	if first < 0 {
 		return nil
 	}
-	by, done := e.claims.all[first].Policy.QuotaBy, map[string]bool{}
-	for _, c := range e.claims.all {
-		if !e.allows(c) {
-			done[c.group] = true
+	by, done := e.transactions.all[first].Policy.QuotaBy, map[string]bool{}
+	for _, tx := range e.transactions.all {
+		if !e.allows(tx) {
+			done[tx.group] = true
 		}
 	}
 	for i, status := range e.Statuses {

@@ -11,11 +11,10 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/usage"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -243,8 +242,8 @@ func newReply(v *evaluator.Verdict, shown *evaluator.Usage) reply {
 	if d.RetryAfter > 0 {
 		out.Headers["retry-after"] = strconv.FormatInt(usage.Seconds(d.RetryAfter), 10)
 	}
-	if v.Policy != nil && denial.Of(v.Policy).Body != "" {
-		out.Body, out.Headers["content-type"] = denial.Of(v.Policy).Body, denial.Of(v.Policy).ContentType
+	if v.Policy != nil && v.Policy.Body != "" {
+		out.Body, out.Headers["content-type"] = v.Policy.Body, v.Policy.ContentType
 	}
 	return out
 }

@@ -139,7 +139,7 @@ func (e *ending) forAllPolicies(n float64, sourceOf sourceFunc) (map[match.Attri
 	enforced, all := map[match.Attribute]float64{}, map[match.Attribute]float64{}
 	var ids []string
 	for _, line := range e.lines {
-		source, p := sourceOf(costIn(line)), evaluator.CurrentPolicy(e.domain, line.Policy)
+		source, p := sourceOf(costIn(line)), e.domain.Policy(line.Policy)
 		if !source.IsSet() || p == nil {
 			continue
 		}
@@ -186,8 +186,8 @@ func (e *ending) costOf(id string) match.Cost {
 	if i := slices.IndexFunc(e.lines, func(l receipt.Line) bool { return l.Policy == id }); i >= 0 {
 		return costIn(e.lines[i])
 	}
-	if p := evaluator.CurrentPolicy(e.domain, id); p != nil && p.Route != nil {
-		return match.SpecOf(p).Cost
+	if p := e.domain.Policy(id); p != nil && p.Route != nil {
+		return p.Spec.Cost
 	}
 	return match.Cost{}
 }

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/usage"
 	"github.com/honestlimit/ratelimit/pkg/emergency"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/memstore"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -70,7 +70,7 @@ func run(t *testing.T, test func(*fixture)) {
 		guard := must(failure.NewGuard(f, nil, emergency.New(), failure.GuardConfig{}))
 		f.Handler = must(New(Config{
 			Policies:  func() *policy.Set { return set },
-			Evaluator: evaluator.Evaluator{Executor: evaluator.NewRunner(guard), Unmatched: func(string, bool, []policy.Entry) {}},
+			Evaluator: evaluator.Evaluator{Executor: guard, Unmatched: func(string, bool, []policy.Entry) {}},
 			Usage:     usage.Reader{Store: f, Timeout: failure.DefaultBudget, Throttle: usage.NewThrottle(1)},
 			Invalid:   func(error) {},
 			Panicked:  func(value any, stack []byte) { t.Errorf("%v\n%s", value, stack) },

@@ -133,7 +133,7 @@ func (d *descriptor) lookUp(set *policy.Set, domain string) (err error) {
 // active returns the match of the active policy if that has limits, and otherwise nil. Only this one can make a request
 // invalid, because a dry run must not affect any answer.
 func (d *descriptor) active() *evaluator.Rule {
-	if len(d.matches) == 0 || d.matches[0].DryRun || len(d.matches[0].Buckets()) == 0 {
+	if len(d.matches) == 0 || d.matches[0].Mode == evaluator.DryRun || len(d.matches[0].Buckets()) == 0 {
 		return nil
 	}
 	return &d.matches[0]

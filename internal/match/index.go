@@ -17,7 +17,6 @@ type Index struct {
 	paths, enforcedPaths node
 	// listed are the keys that an allowlist or a denylist for the whole request names.
 	listed []Key
-	find   func(id string) any
 }
 
 // node has the specs whose paths lead to it.
@@ -34,10 +33,9 @@ type node struct {
 // candidate is an index of Index.specs.
 type candidate int
 
-// NewIndex returns the index of some specs. Matches are in their order. Shadows has those of shadow policies. Find is
-// what Policy calls.
-func NewIndex(specs []*Spec, shadows map[*Spec]bool, find func(id string) any) *Index {
-	x := &Index{specs: specs, shadows: shadows, byHost: map[string]*node{}, find: find}
+// NewIndex returns the index of some specs. Matches are in their order. Shadows has those of shadow policies.
+func NewIndex(specs []*Spec, shadows map[*Spec]bool) *Index {
+	x := &Index{specs: specs, shadows: shadows, byHost: map[string]*node{}}
 	for i, s := range specs {
 		for _, a := range s.Alternatives {
 			hosts := a.Hosts
@@ -112,14 +110,6 @@ func child(nodes map[string]*node, name string) *node {
 		nodes[name] = &node{}
 	}
 	return nodes[name]
-}
-
-// Policy returns the *policy.Policy of the domain with an endpoint id, or a nil one. This package cannot name the type.
-func (x *Index) Policy(id string) any {
-	if x == nil {
-		return nil
-	}
-	return x.find(id)
 }
 
 // Match is a spec that covers a request.

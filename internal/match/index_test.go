@@ -25,7 +25,7 @@ func indexOf(tb testing.TB, policies ...string) *match.Index {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	return match.IndexOf(set.Domain("d"))
+	return set.Domain("d").Index()
 }
 
 // request reads lines like "POST host/path", "x-plan: free" for a header, and "key=value" for another entry.

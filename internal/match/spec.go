@@ -181,18 +181,3 @@ func (a *Alternative) String() string {
 	}
 	return cmp.Or(strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), " "), "all requests")
 }
-
-// Attached lets policy.Policy carry a Spec, and policy.Domain an Index, although their exported API is frozen. They
-// embed it under an unexported name, so that only SpecOf and IndexOf can read it.
-type Attached[T any] struct{ value *T }
-
-// Attach returns the field that carries a value.
-func Attach[T any](value *T) Attached[T] { return Attached[T]{value} }
-
-func (a *Attached[T]) attached() *T { return a.value }
-
-// SpecOf returns the spec of a *policy.Policy, nil if it has a descriptor instead.
-func SpecOf(policy interface{ attached() *Spec }) *Spec { return policy.attached() }
-
-// IndexOf returns the index of a *policy.Domain, nil if it is not from a policy file.
-func IndexOf(domain interface{ attached() *Index }) *Index { return domain.attached() }

@@ -93,7 +93,7 @@ func (s *Selection) len() int {
 
 // Matched returns the policies of a domain that have match, per or cost.
 func Matched(d *policy.Domain) []*policy.Policy {
-	return slices.DeleteFunc(d.Policies(), func(p *policy.Policy) bool { return match.SpecOf(p) == nil })
+	return slices.DeleteFunc(d.Policies(), func(p *policy.Policy) bool { return p.Spec == nil })
 }
 
 // Hash returns a hash of all that the configuration of a proxy depends on in the policies. A proxy that sends it is
@@ -102,7 +102,7 @@ func Hash(d *policy.Domain) string {
 	hash := sha256.New()
 	fmt.Fprintln(hash, OutageHash(d))
 	for _, p := range Matched(d) {
-		s := match.SpecOf(p)
+		s := p.Spec
 		fmt.Fprintf(hash, "%s %v %v %v\n", fingerprint.Of(s.Alternatives), s.Attributes(), s.BeforeAuth, NeedsCall(p))
 	}
 	return short(hash.Sum(nil))
@@ -112,13 +112,13 @@ func Hash(d *policy.Domain) string {
 func OutageHash(d *policy.Domain) string {
 	hash := sha256.New()
 	for _, p := range Matched(d) {
-		if p.Shadow || len(p.Limits) == 0 && len(p.Replaces) == 0 {
+		if p.Shadow || p.Kind() == policy.Admitting && len(p.Replaces) == 0 {
 			continue
 		}
-		s := match.SpecOf(p)
+		s := p.Spec
 		fmt.Fprintf(hash, "%q %s ", s.ID, fingerprint.Of(s.Alternatives, s.Except, s.Keys, p.Route.Keys))
 		fmt.Fprintf(hash, "%v %q ", s.BeforeAuth, p.Replaces)
-		fmt.Fprintln(hash, len(p.Limits) > 0, p.Endpoint.FailMode)
+		fmt.Fprintln(hash, p.Kind() != policy.Admitting, p.Endpoint.FailMode)
 		if p.Endpoint.FailMode == limit.FailOpen {
 			fmt.Fprintf(hash, "%s\n", fingerprint.Of(p.Limits, p.Endpoint.Fallback, s.Cost, p.MinCost, p.MaxCost))
 		}
@@ -129,7 +129,7 @@ func OutageHash(d *policy.Domain) string {
 func short(hash []byte) string { return hex.EncodeToString(hash[:5]) }
 
 // NeedsCall tells whether a request needs a call because p covers it. An exemption matters only beside another policy.
-func NeedsCall(p *policy.Policy) bool { return len(p.Limits) > 0 || p.Metadata != nil }
+func NeedsCall(p *policy.Policy) bool { return p.Kind() != policy.Admitting || p.Metadata != nil }
 
 // Gap is a policy that a proxy cannot enforce.
 type Gap struct {
@@ -157,7 +157,7 @@ func (m *Manifest) Compare(d *policy.Domain) (r Report) {
 }
 
 func (m *Manifest) gap(p *policy.Policy) (why string) {
-	s := match.SpecOf(p)
+	s := p.Spec
 	if !m.Part.Has(s) {
 		return ""
 	}

@@ -26,7 +26,7 @@ func PlainGap(r *match.Request, s *match.Spec, p *policy.Policy) (why string) {
 // sends the plain form has one fail mode for all of them.
 func FirstFailing(d *policy.Domain, mode limit.FailMode) *policy.Policy {
 	for _, p := range d.Policies() {
-		if len(p.Limits) > 0 && !p.Shadow && p.Endpoint.FailMode == mode {
+		if p.Kind() != policy.Admitting && !p.Shadow && p.Endpoint.FailMode == mode {
 			return p
 		}
 	}

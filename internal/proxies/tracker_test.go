@@ -46,8 +46,8 @@ func sidecar(set *policy.Set) *Manifest {
 	m := &Manifest{Domain: d.Name(), Hash: Hash(d), Outage: OutageHash(d)}
 	var specs []*match.Spec
 	for _, p := range Matched(d) {
-		specs = append(specs, match.SpecOf(p))
-		for _, a := range match.SpecOf(p).Attributes() {
+		specs = append(specs, p.Spec)
+		for _, a := range p.Spec.Attributes() {
 			m.Attributes = append(m.Attributes, a.Key())
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/quota"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -42,10 +42,10 @@ type bucket struct {
 	part    float64       // of this replica
 	used    int64         // with shares, and not charged yet
 
-	regained   float64 // tokens that forgive has not used yet
-	regainedAt time.Time
-	claimedAt  time.Time // when a deposit was last claimed
-	deposits   []deposit
+	regained    float64 // tokens that forgive has not used yet
+	regainedAt  time.Time
+	withdrawnAt time.Time // when a deposit was last withdrawn
+	deposits    []deposit
 }
 
 func newBucket(s *Server, name string, m evaluator.Rule) *bucket {
@@ -199,7 +199,7 @@ func (b *bucket) exchange(demand float64) bool {
 func (b *bucket) tick() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.refundUnclaimed()
+	b.refundLeftovers()
 	// A report has the requests of five seconds. Charged at once, they would shut out the Envoys that ask. A paced limit
 	// has long forgotten them when the store is back from an outage.
 	if cost := (b.used + 2) / 3; cost > 0 && (b.charge(cost, limit.Always) || b.longer == nil) {

@@ -16,12 +16,12 @@ import (
 
 // Envoy keeps its leases when its stream ends, so they must stay charged. The replica deposits them in the store, under
 // the Envoy's address and the time of its last report. A report says when the previous one was made, so the replica
-// that gets the next one finds the deposit, unless a report was dropped in between. What nobody has claimed after
-// claimTime is refunded, if the replica still runs: the Envoy has probably stopped.
+// that gets the next one finds the deposit, unless a report was dropped in between. What is not withdrawn after
+// withdrawTime is refunded, if the replica still runs: the Envoy has probably stopped.
 const (
 	// depositSlot is the resolution of that time. It covers Envoy's rounding, and clocks that differ by half a second.
-	depositSlot = 2 * time.Second
-	claimTime   = 3 * quota.Interval
+	depositSlot  = 2 * time.Second
+	withdrawTime = 3 * quota.Interval
 	// depositLife is how long the store keeps a deposit.
 	depositLife = time.Minute
 )
@@ -50,7 +50,7 @@ type depositKey struct {
 	reported time.Time
 }
 
-// deposit is a lease that this replica has deposited, and has to refund unless it is claimed.
+// deposit is a lease that this replica has deposited, and has to refund unless it is withdrawn.
 type deposit struct {
 	depositKey
 	tokens int64
@@ -76,9 +76,9 @@ func (b *bucket) deposit(h *holder) {
 	b.deposits = append(b.deposits, d)
 }
 
-// claim takes the deposit of an Envoy whose previous report was at the given time. If it has none of its own, it takes
+// withdrawFor takes the deposit of an Envoy whose previous report was at the given time. If it has none of its own, it takes
 // those of anyEnvoy, which may include the leases of others.
-func (b *bucket) claim(envoy envoyID, reported time.Time) (own, shared int64) {
+func (b *bucket) withdrawFor(envoy envoyID, reported time.Time) (own, shared int64) {
 	if envoy != anyEnvoy {
 		own = b.withdrawAround(envoy, reported)
 	}
@@ -86,7 +86,7 @@ func (b *bucket) claim(envoy envoyID, reported time.Time) (own, shared int64) {
 		shared = b.withdrawAround(anyEnvoy, reported)
 	}
 	if own+shared > 0 {
-		b.claimedAt = time.Now()
+		b.withdrawnAt = time.Now()
 	}
 	return own, shared
 }
@@ -100,11 +100,11 @@ func (b *bucket) withdrawAround(envoy envoyID, reported time.Time) (tokens int64
 	return tokens
 }
 
-// refundUnclaimed refunds what is left of the deposits whose time is up. It tries again while the store is unavailable.
-func (b *bucket) refundUnclaimed() {
+// refundLeftovers refunds what is left of the deposits whose time is up. It tries again while the store is unavailable.
+func (b *bucket) refundLeftovers() {
 	b.deposits = slices.DeleteFunc(b.deposits, func(d deposit) bool {
 		age := time.Since(d.made)
-		if age < claimTime {
+		if age < withdrawTime {
 			return false
 		}
 		tokens, ok := b.withdraw(d.depositKey, d.tokens)
@@ -122,12 +122,12 @@ func (b *bucket) withdraw(key depositKey, most int64) (tokens int64, ok bool) {
 	if !ok || r.Remaining >= limit.MaxTokens {
 		return 0, ok
 	}
-	claimed := b.counter("claimed", key, limit.MaxTokens-r.Remaining)
-	if r, ok = b.ask(claimed.Read(0)); !ok || r.Remaining <= 0 {
+	withdrawn := b.counter("claimed", key, limit.MaxTokens-r.Remaining)
+	if r, ok = b.ask(withdrawn.Read(0)); !ok || r.Remaining <= 0 {
 		return 0, ok
 	}
 	tokens = min(most, r.Remaining)
-	if r, ok = b.ask(claimed.Spend(tokens, tokens, limit.IfAdmitted)); !ok || !r.Allowed {
+	if r, ok = b.ask(withdrawn.Spend(tokens, tokens, limit.IfAdmitted)); !ok || !r.Allowed {
 		return 0, ok
 	}
 	return tokens, true

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/quota"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -15,10 +15,10 @@ func (b *bucket) lease(h *holder, u usage, isNew bool) {
 	h.tokens, h.charged = has, h.charged-u.Allowed
 	d := quota.Demand{Asked: u.Asked(), Idle: now.Sub(h.asked), Envoys: len(b.holders)}
 	if isNew && u.elapsed > 0 && !b.paced {
-		own, shared := b.claim(h.stream.envoy, now.Add(-u.elapsed))
+		own, shared := b.withdrawFor(h.stream.envoy, now.Add(-u.elapsed))
 		h.charged, d.Previous = h.charged+own+shared, own
 	}
-	d.Takeover = isNew && now.Sub(b.claimedAt) < quota.Handover
+	d.Takeover = isNew && now.Sub(b.withdrawnAt) < quota.Handover
 	if !b.paced && b.settle(h, d) {
 		h.tokens, h.reason, h.saved, h.toSave = max(0, h.charged), 0, 0, 0
 	} else {

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/rlqs"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 const daily = "fixed_window: {limit: 1000, window: 1d}, fail_mode: "

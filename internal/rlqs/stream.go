@@ -18,8 +18,8 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/quota"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -377,7 +377,7 @@ func (h *holder) follow(m evaluator.Rule) {
 			h.problem = fmt.Sprintf("Policy %s of domain %s has %s, which RLQS does not support, so its requests are denied. "+
 				"Remove that, or use the ratelimit filter for this route.", endpoint.ID, endpoint.Domain, field)
 		}
-		if h.problem != "" || m.Action() == evaluator.Block {
+		if h.problem != "" || m.Action() == evaluator.Deny {
 			h.fixed.allowAll = p.Shadow || s.cfg.Shadow
 		} else if m.Action() == evaluator.Enforce {
 			next = s.bucket(m)

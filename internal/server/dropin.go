@@ -8,10 +8,9 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/dropin"
 	"github.com/honestlimit/ratelimit/internal/dropin/mirror"
-	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -67,7 +66,7 @@ func (s *Server) awaitsFiles() bool {
 // withSecondKeys returns a store that also applies each charge to the second key of its counter.
 func (s *Server) withSecondKeys(next failure.Store) failure.Store {
 	if s.cfg.Store.Redis.URL.Topology != redisconn.Cluster {
-		return mirror.Store{Next: next}
+		return failure.Mirrored{Store: next}
 	}
 	store := &mirror.ClusterStore{Next: next}
 	telemetry.WatchSecondKeys(s.registry, store.Stats)
@@ -75,7 +74,7 @@ func (s *Server) withSecondKeys(next failure.Store) failure.Store {
 }
 
 // peerMetrics counts what next decides as envoyproxy/ratelimit does.
-func (s *Server) peerMetrics(next evaluator.Executor) *dropin.Metrics {
+func (s *Server) peerMetrics(next failure.Executor) *dropin.Metrics {
 	peer := s.cfg.DropIn
 	m := dropin.NewMetrics(next, peer.NearLimitRatio)
 	s.registry.MustRegister(m)

@@ -17,8 +17,8 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// newAPI makes the server of the HTTP API, if that is on. It decides by the same executor as RLS.
-func (s *Server) newAPI(executor evaluator.Executor) error {
+// newAPI makes the server of the HTTP API, if that is on. It decides by the same guard as RLS.
+func (s *Server) newAPI() error {
 	if s.cfg.HTTP == "" {
 		return nil
 	}
@@ -29,7 +29,7 @@ func (s *Server) newAPI(executor evaluator.Executor) error {
 	handler, err := httpapi.New(httpapi.Config{
 		Policies: s.Current,
 		Evaluator: evaluator.Evaluator{
-			Executor: executor, Unmatched: s.server.CountUnmatched, Shadow: s.cfg.Shadow, ShowShadow: s.cfg.DropIn != nil,
+			Executor: s.guard, Unmatched: s.server.CountUnmatched, Shadow: s.cfg.Shadow, ShowShadow: s.cfg.DropIn != nil,
 			Observe: func(_ context.Context, _ *policy.Domain, e *evaluator.Evaluation) { s.budgets.Count(e.Ends) },
 		},
 		Usage:     reader,

@@ -35,13 +35,13 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/internal/rlqs"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/internal/top"
 	"github.com/honestlimit/ratelimit/pkg/emergency"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 	"github.com/honestlimit/ratelimit/pkg/rls"
@@ -85,7 +85,7 @@ type Server struct {
 
 // New connects the parts and loads the policies. It does not listen yet. A request will pass
 //
-//	grpc.Server → rls.Server → evaluator.Evaluator → telemetry.Decisions → evaluator.Runner → failure.Guard → the store
+//	grpc.Server → rls.Server → evaluator.Evaluator → failure.Guard, with telemetry.Decisions → the store
 func New(cfg Config) (*Server, error) {
 	cfg.Store.Budget = cmp.Or(cfg.Store.Budget, failure.DefaultBudget)
 	cfg.ShutdownTimeout = cmp.Or(cfg.ShutdownTimeout, 10*time.Second)
@@ -113,7 +113,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	s.background = builder.background
 	limiter := emergency.NewSized(cfg.Store.BucketBytes)
-	executor, parts, err := s.newExecutor(limiter)
+	parts, err := s.newGuard(limiter)
 	if err != nil {
 		return nil, err
 	}
@@ -127,9 +127,10 @@ func New(cfg Config) (*Server, error) {
 		config.LimitHeaders, config.RequestMetadata = cfg.DropIn.LimitHeaders, cfg.DropIn.RequestMetadata
 		config.UpstreamHeaders, config.ShowShadow = cfg.DropIn.UpstreamHeaders, true
 	}
-	if s.server, err = rls.New(s, &evaluator.Evaluator{Executor: executor, Observe: s.observe}, config); err != nil {
+	if s.server, err = rls.New(s, s.guard, config); err != nil {
 		return nil, err
 	}
+	s.server.Observe(s.observe)
 	telemetry.WatchRequests(s.registry, s.server.Stats)
 	s.quotas = rlqs.New(rlqs.Config{
 		MemoryLimit: debug.SetMemoryLimit(-1),
@@ -139,7 +140,7 @@ func New(cfg Config) (*Server, error) {
 	telemetry.WatchQuotas(s.registry, s.quotas.Stats)
 	s.background = append(s.background, s.quotas.Run)
 	s.newAdmin()
-	if err := s.newAPI(executor); err != nil {
+	if err := s.newAPI(); err != nil {
 		return nil, err
 	}
 	return s, s.newGRPC()
@@ -148,17 +149,22 @@ func New(cfg Config) (*Server, error) {
 // configurable is a part that is told which endpoints there are, at the start and after every reload.
 type configurable interface{ Configure([]*limit.Endpoint) }
 
-// newExecutor makes what decides requests by the store, or without it, and counts them.
-func (s *Server) newExecutor(limiter *emergency.Limiter) (_ evaluator.Executor, parts []configurable, err error) {
+// newGuard makes what decides requests by the store, or without it, and counts them.
+func (s *Server) newGuard(limiter *emergency.Limiter) (parts []configurable, err error) {
 	s.guard, err = failure.NewGuard(s.store.Store, s.store.breaker, limiter, failure.GuardConfig{
 		Budget: s.cfg.Store.Budget, MaxInFlight: s.cfg.MaxInFlight,
 	})
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	telemetry.WatchLate(s.registry, s.guard.Late)
 	s.overrides = telemetry.NewOverrides(s.registry, s.Current)
-	decisions := telemetry.NewDecisions(s.registry, s.log, s.overrides.Counting(evaluator.NewRunner(s.guard)))
+	s.guard.Use(s.overrides.Counting)
+	var decisions *telemetry.Decisions
+	s.guard.Use(func(next failure.Executor) failure.Executor {
+		decisions = telemetry.NewDecisions(s.registry, s.log, next)
+		return decisions
+	})
 	decisions.Traced = s.traces != nil
 	if s.cfg.Top {
 		s.top = top.New(time.Now())
@@ -166,11 +172,15 @@ func (s *Server) newExecutor(limiter *emergency.Limiter) (_ evaluator.Executor, 
 	}
 	s.history = telemetry.NewHistory(decisions)
 	s.background = append(s.background, s.guard.Run, s.history.Run)
-	if s.cfg.DropIn == nil {
-		return decisions, []configurable{limiter, decisions}, nil
+	parts = []configurable{limiter, decisions}
+	if s.cfg.DropIn != nil {
+		s.guard.Use(func(next failure.Executor) failure.Executor {
+			hits := s.peerMetrics(next)
+			parts = append(parts, hits)
+			return hits
+		})
 	}
-	hits := s.peerMetrics(decisions)
-	return hits, []configurable{limiter, decisions, hits}, nil
+	return parts, nil
 }
 
 // Current implements rls.Policies.

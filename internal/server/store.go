@@ -7,13 +7,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
-	"github.com/honestlimit/ratelimit/internal/dropin/mirror"
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/redis/cluster"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/internal/redis/sentinel"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/memstore"
 )
 
@@ -51,7 +50,7 @@ func openQuietStore(cfg StoreConfig) (Store, []func(context.Context), error) {
 	if err != nil {
 		return Store{}, nil, err
 	}
-	store.Store = mirror.Store{Next: store.Store}
+	store.Store = failure.Mirrored{Store: store.Store}
 	return store, b.background, nil
 }
 

@@ -92,7 +92,7 @@ func usageSource(d *policy.Domain, p *policy.Policy) match.Attribute {
 		descriptor[i] = policy.Entry{Key: m.Key(), Value: m.Value()}
 	}
 	if routed := d.Routed(descriptor); routed != nil {
-		return match.SpecOf(routed).Cost.Usage.Attribute
+		return routed.Spec.Cost.Usage.Attribute
 	}
 	return match.Attribute{}
 }

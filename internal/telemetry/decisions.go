@@ -8,9 +8,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
-	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/top"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -21,7 +20,7 @@ type Decisions struct {
 	// Top counts by bucket, unless it is nil. It must be set before the first request.
 	Top *top.Tracker
 
-	next evaluator.Executor
+	next failure.Executor
 	log  zerolog.Logger
 
 	table                       *seriesTable
@@ -54,7 +53,7 @@ type endpointCounters struct {
 type recentCounters struct{ total, denied, shadowDenied, withoutRedis atomic.Int64 }
 
 // NewDecisions returns a Decisions that asks next, counts in reg and writes a sample of the denials to log.
-func NewDecisions(reg prometheus.Registerer, log zerolog.Logger, next evaluator.Executor) *Decisions {
+func NewDecisions(reg prometheus.Registerer, log zerolog.Logger, next failure.Executor) *Decisions {
 	table := new(seriesTable)
 	d := &Decisions{
 		next: next, log: log, table: table, inFlight: decisionsInFlight.gaugeVec(reg).WithLabelValues(),
@@ -72,8 +71,8 @@ func NewDecisions(reg prometheus.Registerer, log zerolog.Logger, next evaluator.
 	return d
 }
 
-// Execute implements evaluator.Executor.
-func (d *Decisions) Execute(ctx context.Context, plan *evaluator.Plan) failure.Decision {
+// Execute implements failure.Executor.
+func (d *Decisions) Execute(ctx context.Context, plan *failure.Plan) failure.Decision {
 	d.inFlight.Inc()
 	defer d.inFlight.Dec() // also if next panics
 	start := time.Now()
@@ -106,7 +105,7 @@ func (d *Decisions) Execute(ctx context.Context, plan *evaluator.Plan) failure.D
 }
 
 // countOrdinary counts what the store decided.
-func (d *Decisions) countOrdinary(ops []*evaluator.Operation, decided failure.Decision) {
+func (d *Decisions) countOrdinary(ops []*failure.Operation, decided failure.Decision) {
 	for i := range ops {
 		c := d.countersOf(ops[i].Endpoint)
 		switch {
@@ -139,7 +138,7 @@ func (d *Decisions) countOrdinary(ops []*evaluator.Operation, decided failure.De
 }
 
 // countOther counts what was decided without the store.
-func (d *Decisions) countOther(ops []*evaluator.Operation, decided failure.Decision) {
+func (d *Decisions) countOther(ops []*failure.Operation, decided failure.Decision) {
 	governing := ops[decided.Governing].Endpoint
 	d.decisions(governing, decided).Add(1)
 	c := d.countersOf(governing)
@@ -162,7 +161,7 @@ func (d *Decisions) countOther(ops []*evaluator.Operation, decided failure.Decis
 }
 
 // isNearLimit tells whether less than a fifth of the limit was left before the charge.
-func isNearLimit(c *evaluator.Operation) bool {
+func isNearLimit(c *failure.Operation) bool {
 	r := &c.Result
 	if r.Limit >= len(c.Limits) {
 		return false
@@ -175,7 +174,7 @@ func isNearLimit(c *evaluator.Operation) bool {
 }
 
 // countRecent counts a call for the History and the top lists, in every policy that it applies to.
-func (d *Decisions) countRecent(now time.Time, ops []*evaluator.Operation, decided failure.Decision) {
+func (d *Decisions) countRecent(now time.Time, ops []*failure.Operation, decided failure.Decision) {
 	d.reasons[decided.Reason].Add(1)
 	if decided.Degraded() {
 		d.causes[decided.Cause].Add(1)
@@ -210,7 +209,7 @@ func (d *Decisions) countRecent(now time.Time, ops []*evaluator.Operation, decid
 }
 
 // denialBy returns why charge i denied the request, or would have without shadow mode, and 0 if it did not.
-func denialBy(i int, ops []*evaluator.Operation, decided failure.Decision) failure.Reason {
+func denialBy(i int, ops []*failure.Operation, decided failure.Decision) failure.Reason {
 	reason, governing := decided.Reason, decided.Governing
 	if ops[i].Shadow {
 		reason, governing = decided.ShadowReason, decided.ShadowGoverning
@@ -223,7 +222,7 @@ func denialBy(i int, ops []*evaluator.Operation, decided failure.Decision) failu
 	return 0
 }
 
-func (d *Decisions) countDenial(now time.Time, c *evaluator.Operation, reason failure.Reason) {
+func (d *Decisions) countDenial(now time.Time, c *failure.Operation, reason failure.Reason) {
 	recent := d.countersOf(c.Endpoint).recent
 	counter, kind := &recent.denied, top.Denied
 	if c.Shadow {
@@ -235,7 +234,7 @@ func (d *Decisions) countDenial(now time.Time, c *evaluator.Operation, reason fa
 	}
 }
 
-func (d *Decisions) countTop(now time.Time, c *evaluator.Operation, kind top.Kind, n int64) {
+func (d *Decisions) countTop(now time.Time, c *failure.Operation, kind top.Kind, n int64) {
 	if d.Top != nil {
 		d.Top.Add(now, top.Name{Domain: c.Endpoint.Domain, EndpointID: c.Endpoint.ID, Kind: kind}, c.Key, n)
 	}
@@ -296,7 +295,7 @@ func (d *Decisions) decisions(e *limit.Endpoint, decided failure.Decision) *seri
 		e.Domain, e.ID, decided.Reason.String(), decided.Cause.String(), decided.Answer().String())
 }
 
-func (d *Decisions) logDecision(c *evaluator.Operation, decided failure.Decision, message string) {
+func (d *Decisions) logDecision(c *failure.Operation, decided failure.Decision, message string) {
 	suppressed, ok := d.samples[decided.Reason].take(time.Now())
 	if !ok {
 		return

@@ -12,13 +12,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
-	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
-func newDecisions(reg prometheus.Registerer, next evaluator.Executor) *telemetry.Decisions {
+func newDecisions(reg prometheus.Registerer, next failure.Executor) *telemetry.Decisions {
 	return telemetry.NewDecisions(reg, zerolog.Nop(), next)
 }
 

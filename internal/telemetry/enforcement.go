@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/internal/redis/cluster"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 // Runbook says what to do when limits are not enforced.

@@ -8,8 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 
-	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -68,10 +67,10 @@ func want(tb testing.TB, reg prometheus.Gatherer, wanted map[string]float64) {
 }
 
 // execute has d execute a plan whose operations have their results already.
-func execute(ctx context.Context, d evaluator.Executor, charges []limit.Charge, results []limit.Result) failure.Decision {
-	var plan evaluator.Plan
+func execute(ctx context.Context, d failure.Executor, charges []limit.Charge, results []limit.Result) failure.Decision {
+	var plan failure.Plan
 	for i, c := range charges {
-		op := &evaluator.Operation{Charge: c}
+		op := &failure.Operation{Charge: c}
 		if results != nil {
 			op.Result = results[i]
 		}
@@ -83,7 +82,7 @@ func execute(ctx context.Context, d evaluator.Executor, charges []limit.Charge, 
 // deciding is an executor that always decides the same, or panics if that is not a decision.
 type deciding failure.Decision
 
-func (d deciding) Execute(context.Context, *evaluator.Plan) failure.Decision {
+func (d deciding) Execute(context.Context, *failure.Plan) failure.Decision {
 	if d.Reason == 0 {
 		panic("a bug")
 	}

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 // HistoryStep is the time between two snapshots of a History.

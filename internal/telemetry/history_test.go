@@ -10,18 +10,17 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
-	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/redis/cluster"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
 // script is a decider that decides as it is told.
 type script struct{ next failure.Decision }
 
-func (s *script) Execute(context.Context, *evaluator.Plan) failure.Decision {
+func (s *script) Execute(context.Context, *failure.Plan) failure.Decision {
 	return s.next
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -75,19 +75,19 @@ func (o *Overrides) denylistedIn(domain string) *atomic.Int64 {
 }
 
 // Counting returns an Executor that has next decide, and counts the requests that a denylist denies.
-func (o *Overrides) Counting(next evaluator.Executor) evaluator.Executor {
+func (o *Overrides) Counting(next failure.Executor) failure.Executor {
 	return denylistCounter{o, next}
 }
 
 type denylistCounter struct {
 	overrides *Overrides
-	next      evaluator.Executor
+	next      failure.Executor
 }
 
-// Execute implements evaluator.Executor.
-func (c denylistCounter) Execute(ctx context.Context, plan *evaluator.Plan) failure.Decision {
+// Execute implements failure.Executor.
+func (c denylistCounter) Execute(ctx context.Context, plan *failure.Plan) failure.Decision {
 	decided := c.next.Execute(ctx, plan)
-	if decided.Reason == failure.RateLimited && slices.ContainsFunc(plan.Operations, (*evaluator.Operation).IsDenylist) {
+	if decided.Reason == failure.RateLimited && slices.ContainsFunc(plan.Operations, evaluator.IsDenylist) {
 		c.overrides.denylistedIn(plan.Operations[decided.Governing].Endpoint.Domain).Add(1)
 	}
 	return decided

@@ -7,8 +7,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/intake"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 // overloadRunbook says what to do when the service is overloaded.

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/usage"
 	"github.com/honestlimit/ratelimit/pkg/emergency"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -81,7 +81,7 @@ func runExport(t *testing.T, newThrottle func() *usage.Throttle) (result export)
 		}
 		for range 200 {
 			time.Sleep(20 * time.Millisecond)
-			if guard.Ask(ctx, time.Now(), []limit.Charge{rules[0].Tokens.Spend(1, 1, limit.IfAdmitted)}, make([]limit.Result, 1)) != failure.CauseNone {
+			if guard.Decide(ctx, []limit.Charge{rules[0].Tokens.Spend(1, 1, limit.IfAdmitted)}, make([]limit.Result, 1)).Cause != failure.CauseNone {
 				result.failedDecisions++
 			}
 		}

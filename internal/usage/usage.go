@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -113,7 +113,7 @@ func newPolicy(m *evaluator.Rule, results []limit.Result) Policy {
 		}
 	}
 	switch m.Action() {
-	case evaluator.Block:
+	case evaluator.Deny:
 		p.Always = policy.Deny
 	case evaluator.Exempt:
 		p.Always = policy.Admit

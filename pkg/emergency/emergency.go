@@ -7,8 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/memstore"
 )
@@ -85,7 +84,7 @@ func (l *Limiter) Take(charges []limit.Charge) (retryAfter time.Duration, denied
 	results := make([]limit.Result, len(own))
 	if len(own) > 0 {
 		l.memory.Decide(own, results)
-		if d := evaluator.Summarize(own, results); !d.Allowed {
+		if d := failure.Summarize(own, results); !d.Allowed {
 			l.undo(own, results)
 			return d.RetryAfter, indexes[d.Governing], false
 		}

@@ -1,66 +1,267 @@
+// Package failure decides requests within a time budget, whatever the store does.
+//
+// A Guard asks a Store, as long as its Breaker allows that. What goes wrong has a Cause, and the decision Table says
+// what becomes of the request then. A Redis timeout, for example, is CauseDeadline: if the endpoint fails closed, the
+// Reason is FailClosed and the Answer Unavailable, a 503.
+//
+// A request passes these files in this order:
+//
+//	plan.go       the operations of a request (charges.go makes them from plain charges)
+//	execute.go    which of them go to the store, or to the decision table (slots.go retries for a concurrency slot)
+//	guard.go      the timeout of one call (wait.go lets it wait for its turn)
+//	breaker.go    the circuit breaker
+//	store.go      what a store must do (mirrored.go adds second keys)
+//	cause.go      what has gone wrong
+//	decision.go   the decision table (exhausted.go has the buckets that the fallback limiter must not refill)
+//	combine.go    the results give one decision
+//	block.go      the first denial starts the block of block_for
+//	late.go       what must be charged or given back later
+//
+// The package knows no policies, no Redis and no gRPC. All types are safe for concurrent use unless they say otherwise.
 package failure
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"hash/maphash"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
 
-	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
 // DefaultBudget is the time that the store has for one request.
-const DefaultBudget = failure.DefaultBudget
+const DefaultBudget = 20 * time.Millisecond
 
-type (
-	// GuardConfig has the settings of a Guard. Zero values mean the defaults.
-	GuardConfig = failure.GuardConfig
-	// Emergency limits fail_open endpoints while the store is unavailable; emergency.Limiter does.
-	Emergency = failure.Emergency
-	// LateStats tells what became of costs that were reported while the store was unavailable.
-	LateStats = failure.LateStats
-)
+// callerMargin is how long before the caller's own deadline the decision is ready.
+const callerMargin = 2 * time.Millisecond
 
-// Guard decides requests. It implements rls.Decider.
+// Emergency limits fail_open endpoints while the store is away; emergency.Limiter does.
+//
+// Take must admit all charges or none, must never block, and must charge nothing when it denies. If it denies,
+// retryAfter is its estimate of when the same charges would be admitted, and denied the index of the charge that has to
+// wait that long.
+type Emergency interface {
+	Take(charges []limit.Charge) (retryAfter time.Duration, denied int, ok bool)
+}
+
+// GuardConfig has the settings of a Guard. Zero values mean the defaults.
+type GuardConfig struct {
+	// Budget is the longest that a request waits for a store that does not answer. Default DefaultBudget.
+	Budget time.Duration
+	// MaxInFlight is how many requests wait for the store at once. More follow their fail mode. Default 16384.
+	MaxInFlight int
+}
+
+// Guard stands between requests and a store. It implements rls.Decider.
 type Guard struct {
-	guard     *failure.Guard
-	evaluator evaluator.Evaluator
+	store     Store
+	breaker   *Breaker
+	emergency Emergency
+	cfg       GuardConfig
+	executor  Executor
+	inFlight  atomic.Int64
+	waiters   slotWaiters
+	calls     sync.Pool // of *Call
+	late      late
+	exhausted exhausted
 }
 
 // NewGuard returns a guard in front of store. breaker may be nil for a store that cannot fail.
 func NewGuard(store Store, breaker *Breaker, emergency Emergency, cfg GuardConfig) (*Guard, error) {
-	guard, err := failure.NewGuard(store, breaker, emergency, cfg)
-	if err != nil {
-		return nil, err
+	if store == nil || emergency == nil {
+		return nil, errors.New("failure: a guard needs a store and a fallback limiter")
 	}
-	return &Guard{guard: guard, evaluator: evaluator.Evaluator{Executor: evaluator.NewRunner(guard)}}, nil
-}
-
-// Decide decides the charges of one request, which have distinct keys, all or nothing. It always returns within the
-// budget, and fills results, of the same length, if the decision's cause is CauseNone. It panics only if the store did.
-//
-// Charges in shadow mode are decided and made like all others, but they never change the decision.
-func (g *Guard) Decide(ctx context.Context, charges []limit.Charge, results []limit.Result) Decision {
-	return g.evaluator.Decide(ctx, charges, results)
+	if cfg.Budget < 0 || cfg.MaxInFlight < 0 {
+		return nil, errors.New("failure: budget and in-flight cap must be > 0")
+	}
+	cfg.Budget = cmp.Or(cfg.Budget, DefaultBudget)
+	cfg.MaxInFlight = cmp.Or(cfg.MaxInFlight, 16384)
+	g := &Guard{store: store, breaker: breaker, emergency: emergency, cfg: cfg}
+	g.executor = unwrapped{g}
+	g.late.wake = make(chan struct{}, 1)
+	g.exhausted.seed = maphash.MakeSeed()
+	g.calls.New = func() any {
+		c := &Call{done: make(chan struct{}, 1), release: g.release, timer: time.NewTimer(time.Hour), wait: new(wait)}
+		c.timer.Stop()
+		return c
+	}
+	return g, nil
 }
 
 // InFlight is the number of requests that wait for the store now.
-func (g *Guard) InFlight() int { return g.guard.InFlight() }
+func (g *Guard) InFlight() int { return int(g.inFlight.Load()) }
 
-// Late returns what became of costs that were reported while the store was unavailable.
-func (g *Guard) Late() LateStats { return g.guard.Late() }
-
-// Run makes the charges that came too late for the store, until ctx ends.
-func (g *Guard) Run(ctx context.Context) { g.guard.Run(ctx) }
-
-// Summarize makes one decision of what a store said about each bucket. Charges in shadow mode count like all others.
+// askStore has the store decide charges with distinct keys, all or nothing, and returns what kept it from that. If that is
+// CauseNone, it has filled results, of the same length. It panics only if the store did.
 //
-// Deprecated: Use Guard.Decide, which also handles shadow mode and failures of the store.
-func Summarize(charges []limit.Charge, results []limit.Result) Decision {
-	return evaluator.Summarize(charges, results)
+// It returns within the budget, which counts from began, unless the call waits for its turn: see Call.WaitFor.
+func (g *Guard) askStore(ctx context.Context, began time.Time, charges []limit.Charge, results []limit.Result) Cause {
+	cause := g.askIfPermitted(ctx, began, charges, results)
+	if cause != CauseNone && ctx.Err() != nil && slices.ContainsFunc(charges, needsEnd) {
+		return CauseCanceled // Nothing would give back what the fallback limiter takes for this caller.
+	}
+	return cause
 }
 
-// Vetoed tells whether a bucket has denied that alone can deny the request. If none has, the store has charged the
-// request, even if its quotas deny it.
-func Vetoed(charges []limit.Charge, results []limit.Result) bool {
-	return failure.Vetoed(charges, results)
+func (g *Guard) askIfPermitted(
+	ctx context.Context, began time.Time, charges []limit.Charge, results []limit.Result,
+) Cause {
+	if g.breaker == nil {
+		return g.call(ctx, began, charges, results)
+	}
+	permit, refused := g.breaker.Allow()
+	if refused != CauseNone {
+		g.late.keep(charges, nil, refused)
+		return refused
+	}
+	cause := g.call(ctx, began, charges, results)
+	g.breaker.Done(permit, cause)
+	return cause
 }
+
+// call hands the charges to the store and waits for the results.
+func (g *Guard) call(ctx context.Context, began time.Time, charges []limit.Charge, results []limit.Result) Cause {
+	defer g.inFlight.Add(-1)
+	if g.inFlight.Add(1) > int64(g.cfg.MaxInFlight) {
+		g.late.keep(charges, nil, CauseOverload)
+		return CauseOverload
+	}
+	budget, longest := g.waits(ctx, began)
+	if longest <= time.Since(began) {
+		g.late.keep(charges, nil, CauseDropped)
+		return CauseDropped
+	}
+	c := g.calls.Get().(*Call)
+	c.Charges = append(c.Charges[:0], charges...)
+	c.Results = append(c.Results[:0], results...)
+	c.Deadline, c.Context = began.Add(budget), ctx
+	c.wait.budgetEnd, c.wait.latest = c.Deadline, began.Add(longest)
+	g.store.Submit(c)
+	if cause := g.await(ctx, c, began); cause != CauseNone {
+		if c.abandon() {
+			return cause
+		}
+		<-c.done // It completed at the same moment.
+	}
+	return g.finish(ctx, c, began, results)
+}
+
+// waits returns how long after began a call waits for a store that does not answer, and how long for its turn.
+func (g *Guard) waits(ctx context.Context, began time.Time) (budget, longest time.Duration) {
+	budget, longest = g.cfg.Budget-g.cfg.Budget/20, maxWait // The rest of the budget is for everything but waiting.
+	if deadline, ok := ctx.Deadline(); ok {
+		left := deadline.Sub(began)
+		// Under load, the answer also takes longer to reach the caller.
+		budget, longest = min(budget, left-callerMargin), min(longest, left-max(callerMargin, left/8))
+	}
+	return budget, max(budget, longest)
+}
+
+// await waits for c on channels and a timer, never on a socket. It returns CauseNone if c is complete, and otherwise
+// why it has stopped waiting.
+func (g *Guard) await(ctx context.Context, c *Call, began time.Time) Cause {
+	select {
+	case <-c.done: // the embedded store answers at once
+		return CauseNone
+	default:
+	}
+	defer c.wait.end()
+	due := c.wait.budgetEnd
+	cause := c.awaitUntil(ctx, due, nil)
+	if cause != CauseDeadline {
+		return cause
+	}
+	if late := c.wait.extend(); late != nil {
+		due = c.wait.latest
+		if cause = c.awaitUntil(ctx, due, late); cause != CauseDeadline {
+			return cause
+		}
+	}
+	if time.Since(due) > g.cfg.Budget {
+		return CauseStalled // Its timer would have ended this long ago if this process had run.
+	}
+	return c.wait.blame(cause, time.Since(began))
+}
+
+// awaitUntil returns CauseNone when c is complete, and CauseDeadline when it is due or late is closed.
+func (c *Call) awaitUntil(ctx context.Context, due time.Time, late <-chan struct{}) Cause {
+	c.timer.Reset(time.Until(due))
+	defer c.timer.Stop()
+	select {
+	case <-c.done:
+		return CauseNone
+	case <-c.timer.C:
+		return CauseDeadline
+	case <-late:
+		return CauseDeadline
+	case <-ctx.Done():
+		return CauseCanceled
+	}
+}
+
+// finish takes the results of a call that is complete.
+func (g *Guard) finish(ctx context.Context, c *Call, began time.Time, results []limit.Result) Cause {
+	cause, bug := c.cause, c.panicked
+	copy(results, c.Results)
+	hasGone := ctx.Err() != nil
+	switch {
+	case cause == CauseDropped && hasGone:
+		cause = CauseCanceled
+	case cause == CauseDropped || cause == CauseQueueFull:
+		cause = c.wait.blame(cause, time.Since(began))
+	case cause == CauseNone && hasGone && slices.ContainsFunc(c.Charges, needsEnd) && !Vetoed(c.Charges, c.Results):
+		c.state.Store(callAbandoned) // The end of the request will not be reported.
+		cause = CauseCanceled
+	}
+	g.release(c)
+	if bug != nil {
+		panic(bug)
+	}
+	return cause
+}
+
+// release makes a call that nobody uses any more ready for the next request.
+func (g *Guard) release(c *Call) {
+	if c.cause != CauseNone || c.state.Load() == callAbandoned {
+		g.late.keep(c.Charges, c.Results, c.cause)
+	} else {
+		g.exhausted.note(c.Charges, c.Results)
+	}
+	clear(c.Charges) // drop the keys
+	c.cause, c.panicked, c.Context, c.wait = CauseNone, nil, nil, c.wait.recycled()
+	c.state.Store(callPending)
+	g.calls.Put(c)
+}
+
+// failMode decides charges by the decision table, after askStore has returned a cause. It denies them if one fails closed,
+// and otherwise asks the fallback limiter.
+func (g *Guard) failMode(charges []limit.Charge, cause Cause) Decision {
+	for i := range charges {
+		if charges[i].Endpoint.FailMode != limit.FailOpen {
+			return Decision{Reason: ReasonWithoutStore(cause, limit.FailClosed), Cause: cause, Governing: i}
+		}
+	}
+	allowed := Decision{Reason: ReasonWithoutStore(cause, limit.FailOpen), Cause: cause, Allowed: true}
+	if len(charges) == 0 {
+		return allowed
+	}
+	if cause == CauseCanceled { // The caller has gone, so the fallback limiter is not charged.
+		return Decision{Reason: EmergencyLocalLimit, Cause: cause}
+	}
+	if cause.Outcome() == Timeout {
+		if i, retryAfter := g.exhausted.denial(charges); retryAfter > 0 {
+			return Decision{Reason: EmergencyLocalLimit, Cause: cause, RetryAfter: retryAfter, Governing: i}
+		}
+	}
+	if retryAfter, denied, ok := g.emergency.Take(charges); !ok {
+		return Decision{Reason: EmergencyLocalLimit, Cause: cause, RetryAfter: retryAfter, Governing: denied}
+	}
+	return allowed
+}
+
+// tellFallback makes a charge in the fallback limiter, whether or not the store is available.
+func (g *Guard) tellFallback(c limit.Charge) { g.emergency.Take([]limit.Charge{c}) }

@@ -1,12 +1,48 @@
 package failure
 
-import "github.com/honestlimit/ratelimit/internal/dropin/mirror"
+import (
+	"slices"
 
-// Mirrored is a Store that also applies each charge to its limit.Charge.MirrorKey. The tighter of the two results
-// counts.
-//
-// Deprecated: Only the service's drop-in mode needs a second key. Policy files never set one, so use the Store itself.
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// Mirrored is a Store that also applies each charge to its limit.Charge.MirrorKey, in the same call. The tighter of the
+// two results counts. Only drop-in mode has such keys: policy files never set one.
 type Mirrored struct{ Store }
 
 // Submit implements Store.
-func (m Mirrored) Submit(c *Call) { mirror.Store{Next: m.Store}.Submit(c) }
+func (m Mirrored) Submit(c *Call) {
+	charges := slices.Clip(c.Charges)
+	for _, charge := range c.Charges {
+		if charge.MirrorKey != "" {
+			charge.Key = charge.MirrorKey
+			charges = append(charges, charge)
+		}
+	}
+	if len(charges) == len(c.Charges) {
+		m.Store.Submit(c)
+		return
+	}
+	both := c.Part(charges, func(both *Call) {
+		mergeMirrored(c.Charges, both.Results)
+		copy(c.Results, both.Results)
+		c.panicked = both.panicked
+		c.complete(both.cause)
+	})
+	both.Route = c.Route
+	m.Store.Submit(both)
+}
+
+// mergeMirrored takes the results of charges, which those of their second keys follow, and keeps the tighter of each.
+func mergeMirrored(charges []limit.Charge, results []limit.Result) {
+	seconds := results[len(charges):]
+	for i, c := range charges {
+		if c.MirrorKey == "" {
+			continue
+		}
+		if seconds[0].Tighter(results[i]) {
+			results[i] = seconds[0]
+		}
+		seconds = seconds[1:]
+	}
+}

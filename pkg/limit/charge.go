@@ -151,8 +151,6 @@ type Charge struct {
 	// Requests takes the place of Cost for limits that count requests.
 	Requests int64
 	// MaxCost is the most that one request may cost, 0 if only the limits bound it. No store reads it.
-	//
-	// Deprecated: Deny such a request before you make its charges.
 	MaxCost int64
 	// Charging says when the cost is charged.
 	Charging Charging
@@ -165,8 +163,6 @@ type Charge struct {
 	IsEstimate bool
 	// Unsure marks a Release whose ID may never have held a slot. The fallback limiter cannot check IDs, and ignores it.
 	// No store reads it.
-	//
-	// Deprecated: Release only IDs that were given out.
 	Unsure bool
 	// QuotaGroup joins buckets with a quota: if one of a group denies, the whole group does. A bucket without a group is
 	// one by itself.

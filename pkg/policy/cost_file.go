@@ -98,7 +98,7 @@ func (m *mapping) routedCharging(cost *match.Cost, written limit.Charging) limit
 
 // checkFixedCosts reports a fixed cost or an estimate that the policy could never allow, or does not count.
 func (m *mapping) checkFixedCosts(p *Policy) {
-	s := match.SpecOf(p)
+	s := p.Spec
 	most, ofAlternatives := int64(limit.MaxCapacity), int64(0)
 	for _, l := range p.Limits {
 		if l.Tokens() > 0 && !l.CountsRequests { // Overrides can raise a limit of 0.
@@ -113,7 +113,7 @@ func (m *mapping) checkFixedCosts(p *Policy) {
 	}
 	const tooHigh = "a request would cost %d, but the policy allows at most %d: lower the cost, or raise the limit"
 	switch cost := max(s.Cost.Fixed, s.Cost.Estimate); {
-	case ofAlternatives > 0 && (len(p.Limits) == 0 || p.Limits[0] == limit.None && m.has("always")):
+	case ofAlternatives > 0 && (p.Kind() == Admitting || p.Kind() == Denying && m.has("always")):
 		m.fault(m.get("match"), "a cost in match needs a rate limit: remove it, or add one")
 	case ofAlternatives > most:
 		m.fault(m.get("match"), tooHigh, ofAlternatives, most)

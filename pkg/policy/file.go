@@ -12,7 +12,6 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -86,7 +85,7 @@ func (r *reader) policy(n *yaml.Node, domain string) *Policy {
 	if m.limits(p) {
 		p.Endpoint.FailMode, p.Endpoint.Fallback = m.failMode()
 		if p.Charging = m.charging(); p.Route != nil {
-			p.Charging = m.routedCharging(&match.SpecOf(p).Cost, p.Charging)
+			p.Charging = m.routedCharging(&p.Spec.Cost, p.Charging)
 		}
 		p.MinCost, p.MaxCost = m.costs(p)
 	}
@@ -95,9 +94,9 @@ func (r *reader) policy(n *yaml.Node, domain string) *Policy {
 	m.replacements(p)
 	p.Metadata = m.metadata()
 	p.Version = uint32(m.integer("policy_version", 1, 1<<32-1, 1))
-	if s := match.SpecOf(p); s != nil {
+	if s := p.Spec; s != nil {
 		m.checkFixedCosts(p)
-		s.IsExemption = len(p.Limits) == 0 && !m.has(running)
+		s.IsExemption = p.Kind() == Admitting && !m.has(running)
 	}
 	m.running(p)
 	m.onDenial(p)
@@ -266,7 +265,7 @@ func (m *mapping) running(p *Policy) {
 		}}
 		one.done()
 	}
-	if len(p.Limits) > 0 {
+	if p.Kind() != Admitting {
 		r.Quota, r.QuotaBy = false, nil // A free slot is no alternative to an exhausted quota.
 		p.Running = &r
 		return

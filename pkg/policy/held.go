@@ -100,7 +100,7 @@ func (l *Loaded) mayLose(old, next *Domain) bool {
 
 // hasPoliciesOf tells whether d, which can be nil, has every endpoint id of other.
 func (d *Domain) hasPoliciesOf(other *Domain) bool {
-	return d != nil && !slices.ContainsFunc(other.policies, func(p *Policy) bool { return d.find(p.Endpoint.ID) == nil })
+	return d != nil && !slices.ContainsFunc(other.policies, func(p *Policy) bool { return d.Policy(p.Endpoint.ID) == nil })
 }
 
 // mayHaveMoved tells whether an active domain lacks a policy or an override that may now be in a rejected file.
@@ -157,7 +157,7 @@ func (l *Loaded) inherits(heir, from *Domain) bool {
 	}
 	isNewThere := func(o origin) bool { return countOf(next.origins, o) > countOf(heir.origins, o) }
 	isGone := func(o origin) bool { return !slices.Contains(l.places.origins[from.name], o) }
-	isTakenOver := func(p *Policy) bool { return heir.find(p.Endpoint.ID) == nil && from.find(p.Endpoint.ID) != nil }
+	isTakenOver := func(p *Policy) bool { return heir.Policy(p.Endpoint.ID) == nil && from.Policy(p.Endpoint.ID) != nil }
 	return slices.ContainsFunc(from.origins, isNewThere) ||
 		slices.ContainsFunc(from.origins, isGone) && slices.ContainsFunc(next.policies, isTakenOver)
 }

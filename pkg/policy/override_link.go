@@ -11,7 +11,6 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -43,7 +42,7 @@ func (d *Domain) linkOverrides(documents []document) (faults, warnings Faults) {
 		hash.Write(meaning)
 	}
 	d.overrides, d.version = indexOverrides(l.linked), short(hash.Sum(nil))
-	match.IndexOf(d).List(l.callKeys)
+	d.Index().List(l.callKeys)
 	l.warnOfLatePlans()
 	l.warnOfRepeats()
 	return nil, l.warnings.result()
@@ -97,7 +96,7 @@ func (l *linker) target(r *reader, form *overrideForm) *target {
 	}
 	t, keys := &target{}, l.keys
 	if id := form.policy; id != nil {
-		if t.policy = l.domain.find(id.text); t.policy == nil {
+		if t.policy = l.domain.Policy(id.text); t.policy == nil {
 			r.fault(id.node(), "no policy of this domain has the endpoint_id %s%s: %s", quote(id.text), others,
 				suggest(id.text, l.domain.endpointIDs()))
 			return nil

@@ -57,7 +57,7 @@ func (l *linker) respell(e *overrideEntry, to *target) *overrideEntry {
 		case warning != "":
 		case to.policy != nil:
 			warning = l.unreachable(to, key, t, terms)
-		case key == RouteKey && to.keys[t.key].isOnlyDerived && l.domain.find(t.value) == nil:
+		case key == RouteKey && to.keys[t.key].isOnlyDerived && l.domain.Policy(t.value) == nil:
 			warning = "no policy of this domain has this endpoint_id: correct it, or remove the override"
 		}
 		if warning != "" {

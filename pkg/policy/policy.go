@@ -31,7 +31,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/internal/fingerprint"
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -75,14 +74,21 @@ type Policy struct {
 	MinCost, MaxCost int64
 	// Pattern says which descriptors the policy governs.
 	Pattern Pattern
-	// Route is what Pattern is derived from, nil if the policy has a descriptor.
+	// Spec says which HTTP requests the policy covers, by which keys and at what cost. It is nil if the policy has a
+	// descriptor. Its type is internal to this module, so its members can change in any release.
+	Spec *match.Spec
+	// Route is what Pattern is derived from, and a summary of Spec that stays compatible. It is nil if Spec is.
 	Route *Route
+	// Block has the limit of block_for, and no key: a sliding window for one token. A key is blocked while that token is
+	// spent. Its endpoint has no fallback rate, so the fallback limiter keeps blocks by key. It is zero without block_for.
+	Block limit.Bucket
+	// Body is that of a 429, and ContentType says what it is.
+	Body, ContentType string
+	// HidesNumbers keeps the limit and what is left of it from clients.
+	HidesNumbers bool
 	// File and Line tell where the policy begins.
 	File string
 	Line int
-
-	spec     // of a policy with a Route; see match.SpecOf
-	onDenial // see denial.Of
 
 	id, descriptor position   // where the file has these fields
 	replaces       []position // where it has each of Replaces
@@ -90,12 +96,35 @@ type Policy struct {
 	bucket         bucketKey  // how the buckets are named
 }
 
-// These names make the embedded fields unexported.
-type (
-	spec     = match.Attached[match.Spec]
-	onDenial = denial.Attached
-	index    = match.Attached[match.Index]
+// Kind says whether a policy counts requests.
+type Kind uint8
+
+// The kinds.
+const (
+	// Counting policies hold requests to their limits.
+	Counting Kind = 1 + iota
+	// Admitting policies have no limits, as with always: admit.
+	Admitting
+	// Denying policies have limit.None, as with always: deny or a limit of 0.
+	Denying
 )
+
+// String names the kind.
+func (k Kind) String() string {
+	return [...]string{Counting: "counting", Admitting: "admitting", Denying: "denying"}[k]
+}
+
+// Kind returns the kind of p, which follows from its limits.
+func (p *Policy) Kind() Kind {
+	switch {
+	case len(p.Limits) == 0:
+		return Admitting
+	case p.Limits[0] == limit.None:
+		return Denying
+	default:
+		return Counting
+	}
+}
 
 // IsRunning tells whether p only limits how many requests run at once.
 func (p *Policy) IsRunning() bool {
@@ -162,13 +191,12 @@ func ForOverride(domain string, configured bool, descriptor []Entry) *Policy {
 
 // Domain has the policies of one domain. It is immutable.
 type Domain struct {
-	index // of the policies with a Route; see match.IndexOf
-
 	name      string
 	version   string
 	loadedAt  time.Time
 	shardBy   []string
 	policies  []*Policy          // by endpoint id
+	index     *match.Index       // of those with a Spec
 	routed    map[string]*Policy // those with a Route, by endpoint id
 	origins   []origin           // of its documents, if it is of the Own format
 	overrides overrides
@@ -207,16 +235,16 @@ func newDomain(name string, shardBy []string, policies []*Policy) *Domain {
 	shadows := map[*match.Spec]bool{}
 	for _, p := range policies {
 		if p.Route != nil {
-			d.routed[p.Endpoint.ID], specs = p, append(specs, match.SpecOf(p))
+			d.routed[p.Endpoint.ID], specs = p, append(specs, p.Spec)
 		}
 		if p.Shadow {
 			d.shadows.insert(p)
-			shadows[match.SpecOf(p)] = true
+			shadows[p.Spec] = true
 		} else {
 			root.insert(p)
 		}
 	}
-	d.rules, d.index = root, match.Attach(match.NewIndex(specs, shadows, func(id string) any { return d.find(id) }))
+	d.rules, d.index = root, match.NewIndex(specs, shadows)
 	return d
 }
 
@@ -227,11 +255,7 @@ func compileDomain(name string, shardBy []string, policies []*Policy, salt []str
 	hash := sha256.New()
 	fmt.Fprintf(hash, "%q %q\n", name, salt)
 	for _, p := range policies {
-		says := *p // what the policy says, wherever and however it is written
-		says.File, says.Line, says.id, says.descriptor, says.replaces = "", 0, position{}, position{}, nil
-		says.bucket, says.Running, says.Mirror, says.Route, says.hasCounts = bucketKey{}, nil, nil, nil, false
-		says.spec, says.onDenial = spec{}, onDenial{}
-		fmt.Fprintf(hash, "%s %#v\n", fingerprint.Of(says, p.Route, match.SpecOf(p)), denial.Of(p))
+		fmt.Fprintln(hash, p.fingerprint())
 		p.bucket = newBucketKey(p, shardBy)
 		if m := p.Mirror; m != nil {
 			m.bucket = newBucketKey(m, shardBy)
@@ -243,6 +267,18 @@ func compileDomain(name string, shardBy []string, policies []*Policy, salt []str
 	}
 	d.version = short(hash.Sum(nil))
 	return d
+}
+
+// fingerprint encodes what p says, wherever and however it is written. Release 0.3.0 had its match and its denial
+// options apart, so they follow the rest.
+func (p *Policy) fingerprint() string {
+	rest := *p
+	rest.File, rest.Line, rest.id, rest.descriptor, rest.replaces = "", 0, position{}, position{}, nil
+	rest.bucket, rest.Running, rest.Mirror, rest.hasCounts = bucketKey{}, nil, nil, false
+	rest.Spec, rest.Route, rest.Block, rest.Body, rest.ContentType, rest.HidesNumbers = nil, nil, limit.Bucket{}, "", "", false
+	return fmt.Sprintf("%s &denial.Options{Block:%s, BlockEndpoint:%s, Body:%q, ContentType:%q, HidesNumbers:%t}",
+		fingerprint.Of(rest, p.Route, p.Spec), fingerprint.Of(p.Block.Limits),
+		fingerprint.Of(*cmp.Or(p.Block.Endpoint, &limit.Endpoint{})), p.Body, p.ContentType, p.HidesNumbers)
 }
 
 // short makes a version of a hash, long enough to tell versions apart.
@@ -264,8 +300,15 @@ func (d *Domain) Policies() []*Policy { return slices.Clone(d.policies) }
 // There are none if every bucket has a slot of its own.
 func (d *Domain) ShardBy() []string { return slices.Clone(d.shardBy) }
 
-// find returns the policy with that endpoint id, nil if there is none.
-func (d *Domain) find(id string) *Policy {
+// Index matches HTTP requests to the policies with a Spec, whose ID is that of Policy. It is nil if the domain is not
+// from a policy file. Its type is internal to this module, so its members can change in any release.
+func (d *Domain) Index() *match.Index { return d.index }
+
+// Policy returns the policy with that endpoint id, nil if there is none or d is nil.
+func (d *Domain) Policy(id string) *Policy {
+	if d == nil {
+		return nil
+	}
 	i, found := slices.BinarySearchFunc(d.policies, id, func(p *Policy, id string) int {
 		return cmp.Compare(p.Endpoint.ID, id)
 	})

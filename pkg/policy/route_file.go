@@ -89,7 +89,7 @@ func (m *mapping) requests(p *Policy) {
 	m.cost(r, s)
 	m.beforeAuth(s)
 	r.describe(&s.Alternatives[0])
-	p.Route, p.spec = r, match.Attach(s)
+	p.Route, p.Spec = r, s
 	p.Pattern = Pattern{{key: RouteKey, kind: exactValue, text: p.Endpoint.ID}}
 	for _, k := range r.Keys {
 		p.Pattern = append(p.Pattern, Matcher{key: k.Name, kind: anyValue, shared: k.Shared})

@@ -16,8 +16,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/honestlimit/ratelimit/internal/match"
 )
 
 // Load reads the policies of files, and of all *.yaml and *.yml files in directories. What several paths hold belongs
@@ -259,7 +257,7 @@ func unknownReplaced(policies []*Policy) (faults Faults) {
 	return faults
 }
 
-func (p *Policy) isBeforeAuth() bool { return p.Route != nil && match.SpecOf(p).BeforeAuth }
+func (p *Policy) isBeforeAuth() bool { return p.Route != nil && p.Spec.BeforeAuth }
 
 // commonShardBy returns the shard_by of a domain. All documents that have one must agree, and its keys must be in
 // some descriptor.

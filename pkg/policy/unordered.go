@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -99,13 +98,13 @@ func (p *Policy) NeedsQuestions() string {
 		return "match or per"
 	case p.Running != nil || p.IsRunning():
 		return running
-	case p.Charging == limit.AfterResponse, p.Charging != limit.IfAdmitted && len(p.Limits) > 0 && !isOneWindow:
+	case p.Charging == limit.AfterResponse, p.Charging != limit.IfAdmitted && p.Kind() != Admitting && !isOneWindow:
 		return "charge: " + p.Charging.String()
 	case p.MinCost > 1 || p.MaxCost > 1:
 		return "min_cost or max_cost"
-	case denial.Of(p).Block != nil:
+	case p.Block.Limits != nil:
 		return "block_for"
-	case denial.Of(p).Body != "":
+	case p.Body != "":
 		return "response"
 	case p.Quota:
 		return "quota: true"

@@ -82,7 +82,7 @@ var routeParameter = regexp.MustCompile(`/:(\w+)`)
 // literalPatterns finds what an author may mean as a pattern in match or except, where it is compared as text.
 func (d *Domain) literalPatterns() (found Faults) {
 	for _, p := range d.policies {
-		s := match.SpecOf(p)
+		s := p.Spec
 		if s == nil {
 			continue
 		}

@@ -4,8 +4,8 @@ import (
 	"strconv"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 // This file has what the answer says in addition if the generated filters have described a request.

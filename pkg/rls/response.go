@@ -14,9 +14,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -98,7 +97,7 @@ func (r *request) respond(v *evaluator.Verdict) {
 	b := appendLimitHeaders(r.beginResponse(code, d), &v.Usage, responseHeaders, &r.server.cfg.LimitHeaders)
 	b = appendLimitHeaders(b, &v.Usage, responseUpstreamHeaders, &r.server.cfg.UpstreamHeaders)
 	if d.Answer() == failure.OverLimit && v.Policy != nil {
-		b = appendBody(b, denial.Of(v.Policy))
+		b = appendBody(b, v.Policy)
 	}
 	// There is one status for each descriptor, in order: Envoy aligns them by index.
 	for i := range v.Statuses {
@@ -134,11 +133,11 @@ func (r *request) respond(v *evaluator.Verdict) {
 }
 
 // appendBody appends the body of a 429, if its policy has one.
-func appendBody(b []byte, o *denial.Options) []byte {
-	if o.Body == "" {
+func appendBody(b []byte, p *policy.Policy) []byte {
+	if p.Body == "" {
 		return b
 	}
-	return appendText(appendHeader(b, responseHeaders, "content-type", o.ContentType), responseBody, o.Body)
+	return appendText(appendHeader(b, responseHeaders, "content-type", p.ContentType), responseBody, p.Body)
 }
 
 // respondInvalid encodes the answer to a request that cannot be decided because of err.

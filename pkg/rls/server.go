@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -69,20 +69,29 @@ type Server struct {
 
 var _ ratelimitv3.RateLimitServiceServer = (*Server)(nil)
 
-// New returns a Server that looks requests up in policies and has them decided by decider.
+// New returns a Server that looks requests up in policies and has them decided by decider. With a *failure.Guard, it
+// runs the same code as the service. Any other Decider is asked through failure.DecideFunc.
 func New(policies Policies, decider Decider, cfg Config) (*Server, error) {
 	if policies == nil || decider == nil {
 		return nil, errors.New("rls: New needs policies and a decider")
 	}
 	s := &Server{policies: policies, cfg: cfg}
-	if own, ok := decider.(*evaluator.Evaluator); ok { // The service needs no translation to charges and back.
-		s.evaluator = *own
+	// A type that embeds a guard may have a Decide of its own, so only the guard itself is given plans.
+	if guard, ok := decider.(*failure.Guard); ok {
+		s.evaluator.Executor = guard
 	} else {
-		s.evaluator.Executor = evaluator.DecideFunc(decider.Decide)
+		s.evaluator.Executor = failure.DecideFunc(decider.Decide)
 	}
 	s.evaluator.Unmatched, s.evaluator.Shadow, s.evaluator.ShowShadow = s.CountUnmatched, cfg.Shadow, cfg.ShowShadow
 	s.requests.New = func() any { return &request{server: s} }
 	return s, nil
+}
+
+// Observe has f told of each call that was decided. The domain is nil if it is not configured. The evaluation must not
+// be kept, and its type is internal to this module, so its members can change in any release. Observe must be called
+// before the first request.
+func (s *Server) Observe(f func(ctx context.Context, domain *policy.Domain, e *evaluator.Evaluation)) {
+	s.evaluator.Observe = f
 }
 
 // ShouldRateLimit decides one request of an Envoy. Its errors are FAILED_PRECONDITION for a request that is denied

@@ -16,10 +16,10 @@ import (
 
 var printAPI = flag.Bool("print-api", false, "print the exported API, in the form of testdata/api.txt")
 
-// testdata/api.txt has what the newest released version exports. Whatever is exported has to stay, so the test fails
+// testdata/api.txt lists what is exported. Whatever is exported has to stay, so the test fails
 // for an addition as well as for a removal. It follows aliases, through which a method of an internal type would
 // become public.
-func TestPublicAPI_IsThatOfTheLastRelease(t *testing.T) {
+func TestPublicAPI_IsAsListed(t *testing.T) {
 	now := exportedAPI(t)
 	if *printAPI {
 		fmt.Println(strings.Join(now, "\n"))
@@ -36,7 +36,7 @@ func TestPublicAPI_IsThatOfTheLastRelease(t *testing.T) {
 	}
 	for _, line := range now {
 		if !slices.Contains(released, line) {
-			t.Errorf("newly exported; unexport it, or move it to internal/: %s", line)
+			t.Errorf("newly exported, for ever; list it if that is intended: %s", line)
 		}
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/test/kit"
 )
 

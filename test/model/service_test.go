@@ -13,12 +13,11 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/emergency"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/memstore"
 	product "github.com/honestlimit/ratelimit/pkg/policy"
 	"github.com/honestlimit/ratelimit/pkg/rls"
@@ -78,7 +77,7 @@ func (s setup) serve(t *testing.T, use func(context.Context, *service)) {
 				store = own
 			}
 			guard := must(failure.NewGuard(store, nil, emergency.New(), failure.GuardConfig{}))
-			svc.replicas[i] = must(rls.New(svc, &evaluator.Evaluator{Executor: evaluator.NewRunner(guard)}, rls.Config{}))
+			svc.replicas[i] = must(rls.New(svc, guard, rls.Config{}))
 		}
 		time.Sleep(time.Second) // The stores connect meanwhile.
 		use(t.Context(), svc)

@@ -10,7 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/honestlimit/ratelimit/internal/dropin/mirror"
-	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/memstore"
 )
@@ -101,7 +101,7 @@ func TestClusterStore_DecidesLikeOneCall(t *testing.T) {
 		for seed := range uint64(300) {
 			random := rand.New(rand.NewPCG(seed, 0))
 			one, several := newCluster(t), newCluster(t)
-			atomic, store := mirror.Store{Next: one}, &mirror.ClusterStore{Next: several}
+			atomic, store := failure.Mirrored{Store: one}, &mirror.ClusterStore{Next: several}
 			for _, key := range []string{"b", "c"} {
 				earlier := daily(key, "").Spend(1, random.Int64N(100), limit.Always)
 				submit(one, earlier)
@@ -218,7 +218,7 @@ func TestStores_PassOnPanics(t *testing.T) {
 		for _, key := range []string{"own", "second"} {
 			redis := newCluster(t)
 			redis.setFault(key, fault{bug: "bug"})
-			for _, store := range []failure.Store{mirror.Store{Next: redis}, &mirror.ClusterStore{Next: redis}} {
+			for _, store := range []failure.Store{failure.Mirrored{Store: redis}, &mirror.ClusterStore{Next: redis}} {
 				if got := submit(store, daily("own", "second").Spend(1, 1, limit.Always)).Bug(); got != "bug" {
 					t.Errorf("%T: after a panic for the %s key, the call has the bug %v", store, key, got)
 				}
@@ -230,7 +230,7 @@ func TestStores_PassOnPanics(t *testing.T) {
 func TestStore_FailsAResetThatMissesTheSecondKey(t *testing.T) {
 	redis := newCluster(t)
 	redis.setFault("second", fault{cause: failure.CauseDial})
-	if got := submit(mirror.Store{Next: redis}, daily("own", "second").Reset()).Cause(); got != failure.CauseDial {
+	if got := submit(failure.Mirrored{Store: redis}, daily("own", "second").Reset()).Cause(); got != failure.CauseDial {
 		t.Errorf("the cause is %v, want dial", got)
 	}
 }

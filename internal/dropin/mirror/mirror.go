@@ -2,13 +2,11 @@
 //
 // A counter's own key depends on the rule that matches the descriptor. Its second key, limit.Charge.MirrorKey, depends
 // only on the descriptor. Each charge is applied to both, and the tighter result counts. So usage is kept for as long
-// as one of the two keys stays the same.
+// as one of the two keys stays the same. failure.Mirrored does that for one Redis, and ClusterStore for a Cluster.
 package mirror
 
 import (
-	"slices"
-
-	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -50,35 +48,4 @@ func completeLike(c, part *failure.Call) {
 	default:
 		c.Finish()
 	}
-}
-
-// Store is a failure.Store that sends own and second keys to Next in one call. The call fails if either key is
-// unavailable.
-type Store struct{ Next failure.Store }
-
-// Submit implements failure.Store.
-func (s Store) Submit(c *failure.Call) {
-	if !slices.ContainsFunc(c.Charges, hasSecondKey) {
-		s.Next.Submit(c)
-		return
-	}
-	charges := slices.Clip(c.Charges)
-	for _, charge := range c.Charges {
-		if hasSecondKey(charge) {
-			charges = append(charges, onSecondKey(charge))
-		}
-	}
-	both := c.Part(charges, func(both *failure.Call) {
-		copy(c.Results, both.Results)
-		seconds := both.Results[len(c.Charges):]
-		for i, charge := range c.Charges {
-			if hasSecondKey(charge) {
-				keepTighter(&c.Results[i], seconds[0])
-				seconds = seconds[1:]
-			}
-		}
-		completeLike(c, both)
-	})
-	both.Route = c.Route
-	s.Next.Submit(both)
 }

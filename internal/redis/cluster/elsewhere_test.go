@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 // TestStore_DistantNodes has a name server that needs 400 ms, nodes that are 300 ms away, and one address where nobody

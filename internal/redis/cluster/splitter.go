@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/internal/redis/releases"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 // Splitter is a failure.Store in front of one server. Some providers divide the keys of what looks like one server

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 // opener opens connections for one goroutine. Each step of an attempt may take Timing.Timeout, so that a server that

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 // TestStore_FrozenServer checks that nobody waits on a frozen server but the connections, and that its thaw is noticed.

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/pkg/emergency"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -32,7 +32,7 @@ func askSlowly(t *testing.T, meanwhile func(*lab.Server)) failure.Cause {
 	<-isHeld
 	meanwhile(redis)
 	time.AfterFunc(3*guardBudget, func() { close(goOn) })
-	return guard.Ask(t.Context(), time.Now(), []limit.Charge{charge("second", 1)}, make([]limit.Result, 1))
+	return guard.Decide(t.Context(), []limit.Charge{charge("second", 1)}, make([]limit.Result, 1)).Cause
 }
 
 func TestStore_ACallWaitsBeyondTheBudgetForAWorkerThatIsBehind(t *testing.T) {
@@ -62,7 +62,7 @@ func TestStore_SendsNothingForACallerThatHasGone(t *testing.T) {
 	cancel()
 	const calls = 20
 	for i := range calls {
-		guard.Ask(gone, time.Now(), []limit.Charge{charge(fmt.Sprint(i), 1)}, make([]limit.Result, 1))
+		guard.Decide(gone, []limit.Charge{charge(fmt.Sprint(i), 1)}, make([]limit.Result, 1))
 	}
 	lab.Eventually(t, "all calls to be dropped", func() bool { return r.hooks.count("dropped dropped") == calls })
 	if keys := redis.Client().Keys(t.Context(), "*{test}*").Val(); len(keys) > 0 {

@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 // Some providers divide the keys among several servers behind one address: ElastiCache in cluster mode, MemoryDB, Redis

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 // connWorker is the goroutine that owns one connection. It connects, serves until the connection is lost or another

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -77,7 +76,7 @@ func (b *block) row(label string, values ...string) {
 func Block(p *policy.Policy) string {
 	var b block
 	b.heading("%s", title(p))
-	if match.SpecOf(p) == nil {
+	if p.Spec == nil {
 		b.row("descriptor", p.Pattern.String())
 	}
 	b.matchRows(p)
@@ -101,7 +100,7 @@ func title(p *policy.Policy) string {
 
 // matchRows writes the fields match, except, per and before_auth, if p has them.
 func (b *block) matchRows(p *policy.Policy) {
-	spec := match.SpecOf(p)
+	spec := p.Spec
 	if spec == nil {
 		return
 	}
@@ -149,10 +148,9 @@ func (b *block) limitRows(p *policy.Policy) {
 	if hasCost(p) {
 		b.row("cost in tokens", describeCost(p))
 	}
-	b.costSourceRows(match.SpecOf(p))
-	options := denial.Of(p)
-	if options.Block != nil {
-		b.row("block", "for "+duration(options.Block[0].Period)+" after a denial")
+	b.costSourceRows(p.Spec)
+	if p.Block.Limits != nil {
+		b.row("block", "for "+duration(p.Block.Limits[0].Period)+" after a denial")
 	}
 	if len(p.Replaces) > 0 {
 		b.row("replaces", strings.Join(p.Replaces, ", "))
@@ -163,10 +161,10 @@ func (b *block) limitRows(p *policy.Policy) {
 	if p.Shadow {
 		b.row("shadow mode", "counts requests, but does not deny them")
 	}
-	if options.Body != "" {
-		b.row("429 body", fmt.Sprintf("%q (%s)", options.Body, options.ContentType))
+	if p.Body != "" {
+		b.row("429 body", fmt.Sprintf("%q (%s)", p.Body, p.ContentType))
 	}
-	if options.HidesNumbers {
+	if p.HidesNumbers {
 		b.row("headers", "no x-ratelimit-* headers")
 	}
 	if !p.Shadow && fixedAnswer(p) == "" {
@@ -193,7 +191,7 @@ func hasCost(p *policy.Policy) bool {
 	if fixedAnswer(p) != "" || p.IsRunning() {
 		return false
 	}
-	spec := match.SpecOf(p)
+	spec := p.Spec
 	if spec == nil { // Envoy can send any cost with a descriptor.
 		return true
 	}

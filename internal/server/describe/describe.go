@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -44,7 +43,7 @@ func Policy(p *policy.Policy) PolicyText {
 		oldPolicyText: describeOld(p),
 	}
 	if r := p.Route; r != nil {
-		spec := match.SpecOf(p)
+		spec := p.Spec
 		text.Match = spec.String()
 		for _, k := range r.Keys {
 			text.Match += ", per " + k.String()
@@ -66,9 +65,9 @@ func Policy(p *policy.Policy) PolicyText {
 // fixedAnswer returns the answer of a policy that counts nothing, and so has neither a cost nor a fail mode.
 func fixedAnswer(p *policy.Policy) policy.Always {
 	switch {
-	case len(p.Limits) == 0:
+	case p.Kind() == policy.Admitting:
 		return policy.Admit
-	case p.Limits[0] == limit.None:
+	case p.Kind() == policy.Denying:
 		return policy.Deny
 	default:
 		return ""
@@ -106,7 +105,7 @@ func describeCost(p *policy.Policy) string {
 	if p.IsRunning() {
 		return "1 concurrency slot"
 	}
-	spec := match.SpecOf(p)
+	spec := p.Spec
 	stated := describeStatedCost(spec)
 	text := fmt.Sprintf("%d to %d", p.MinCost, most)
 	switch {
@@ -247,7 +246,7 @@ func limitTexts(p *policy.Policy) (texts []string) {
 // describeLimits says in one line what p enforces.
 func describeLimits(p *policy.Policy) string {
 	parts := limitTexts(p)
-	if block := denial.Of(p).Block; block != nil {
+	if block := p.Block.Limits; block != nil {
 		parts = append(parts, "then blocks for "+duration(block[0].Period))
 	}
 	if len(p.Replaces) > 0 {
@@ -271,7 +270,7 @@ type oldPolicyText struct {
 
 func describeOld(p *policy.Policy) oldPolicyText {
 	text := oldPolicyText{MinCost: p.MinCost, MaxCost: p.LargestCost()}
-	if len(p.Limits) > 0 && p.Limits[0] != limit.None {
+	if p.Kind() == policy.Counting {
 		text.Algorithm = p.Limits[0].Algorithm.String()
 	}
 	return text

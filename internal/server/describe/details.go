@@ -3,7 +3,6 @@ package describe
 import (
 	"strings"
 
-	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -115,19 +114,18 @@ type responseDetails struct {
 
 // DetailsOf returns the fields of p.
 func DetailsOf(p *policy.Policy) Details {
-	options := denial.Of(p)
 	d := Details{
 		EndpointID: p.Endpoint.ID, Position: Position{p.File, p.Line}, Version: p.Version,
-		Always: fixedAnswer(p), Limits: []limitDetails{}, Response: responseDetails{HidesHeaders: options.HidesNumbers},
+		Always: fixedAnswer(p), Limits: []limitDetails{}, Response: responseDetails{HidesHeaders: p.HidesNumbers},
 		Replaces: p.Replaces, Shadow: p.Shadow, Quota: p.Quota, QuotaBy: p.QuotaBy, NotSharded: p.OwnSlot(),
 	}
-	if options.Body != "" {
-		d.Response.Body, d.Response.ContentType = options.Body, options.ContentType
+	if p.Body != "" {
+		d.Response.Body, d.Response.ContentType = p.Body, p.ContentType
 	}
 	for _, m := range p.Pattern {
 		d.Descriptor = append(d.Descriptor, entryDetails{Key: m.Key(), Value: m.Value(), Shared: m.Shared()})
 	}
-	if spec := match.SpecOf(p); spec != nil {
+	if spec := p.Spec; spec != nil {
 		d.Match, d.Except, d.BeforeAuth = alternativesOf(spec.Alternatives), alternativesOf(spec.Except), spec.BeforeAuth
 		for _, k := range p.Route.Keys {
 			d.Per = append(d.Per, keyDetails{k.Name, attributeDetails{string(k.Source), k.Field}, k.IfMissing, k.Shared})
@@ -146,8 +144,8 @@ func DetailsOf(p *policy.Policy) Details {
 	if r := p.Endpoint.Fallback; r.Micro > 0 {
 		d.FallbackPerSecond = float64(r.Micro) / float64(r.Period)
 	}
-	if options.Block != nil {
-		d.BlockForSeconds = fromMicros(options.Block[0].Period)
+	if p.Block.Limits != nil {
+		d.BlockForSeconds = fromMicros(p.Block.Limits[0].Period)
 	}
 	return d
 }
@@ -205,7 +203,7 @@ func limitOf(l limit.Limit, name string) limitDetails {
 
 func costOf(p *policy.Policy) *costDetails {
 	d := &costDetails{Charge: p.Charging.String(), Min: p.MinCost, Max: p.LargestCost()}
-	spec := match.SpecOf(p)
+	spec := p.Spec
 	if spec == nil {
 		return d
 	}

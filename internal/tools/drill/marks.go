@@ -4,7 +4,7 @@ import (
 	"math"
 	"strings"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 // Sentinel's events that mark the steps of a failover.

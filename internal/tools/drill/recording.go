@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 // recording is what was seen in a run. Those fields of its Report that need no judgement are filled in while the run
@@ -38,7 +38,7 @@ type answer struct {
 	// Due is when the request should have been sent, Sent when it was, At when its answer was in.
 	Due, Sent, At Time
 	Result        string
-	// Reason is one of internal/failure, or whatever came instead.
+	// Reason is one of pkg/failure, or whatever came instead.
 	Reason string
 }
 

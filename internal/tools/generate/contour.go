@@ -173,7 +173,7 @@ func (g *Generator) warnOfGaps(descriptors [][]plainEntry) error {
 // unenforced says what the service does with a policy that it cannot enforce.
 func unenforced(p *policy.Policy) string {
 	switch {
-	case len(p.Limits) == 0 || p.Limits[0] == limit.None || p.Shadow:
+	case p.Kind() != policy.Counting || p.Shadow:
 		return "It has no effect"
 	case p.Endpoint.FailMode == limit.FailClosed:
 		return "It fails closed, so its requests get 500"

@@ -191,7 +191,7 @@ func (c *chain) newStage(name match.Stage, rules []*rule) *stage {
 	if c.send == SendMatching && specs != nil {
 		s.selection = proxies.Select(specs)
 	}
-	if !s.selection.All && len(match.IndexOf(c.domain).Listed()) > 0 {
+	if !s.selection.All && len(c.domain.Index().Listed()) > 0 {
 		c.warn("with --send matching, an override without a policy holds only for requests that some policy covers")
 	}
 	return s

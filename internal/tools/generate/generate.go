@@ -95,7 +95,7 @@ func New(domain *policy.Domain, cfg Config) (*Generator, error) {
 	}
 	g := &Generator{cfg: cfg, domain: domain, hash: proxies.Hash(domain)}
 	for _, p := range proxies.Matched(domain) {
-		g.rules = append(g.rules, &rule{Policy: p, spec: match.SpecOf(p)})
+		g.rules = append(g.rules, &rule{Policy: p, spec: p.Spec})
 	}
 	if len(g.rules) == 0 {
 		return nil, fmt.Errorf("no policy of domain %q has match or per: write them in place of descriptor", domain.Name())
@@ -151,7 +151,7 @@ func (r *rule) isRefinedBy(p *policy.Policy) bool {
 
 // conflictsWith tells whether a policy that refines r needs other guards or other attributes than r.
 func (r *rule) conflictsWith(p *policy.Policy) bool {
-	if len(p.Limits) == 0 || p.Limits[0] == limit.None {
+	if p.Kind() != policy.Counting {
 		return false
 	}
 	isChargedAlike := r.spec.Cost.IsReported() == (p.Charging == limit.AfterResponse)
@@ -160,7 +160,7 @@ func (r *rule) conflictsWith(p *policy.Policy) bool {
 
 // fails tells whether r can deny a request, and has this fail mode.
 func (r *rule) fails(mode limit.FailMode) bool {
-	return len(r.Limits) > 0 && !r.Shadow && r.Endpoint.FailMode == mode
+	return r.Kind() != policy.Admitting && !r.Shadow && r.Endpoint.FailMode == mode
 }
 
 func attributesOf(rules []*rule) (all []match.Attribute) {

@@ -272,7 +272,7 @@ func templateTests(p *match.Path, asWritten bool) clause {
 // hasKeys returns the condition that a request has the keys without which a rule does not apply.
 func (s *stage) hasKeys(r *rule) (c condition) {
 	for i, k := range r.Route.Keys {
-		isSkipped := k.IfMissing == policy.MissingSkip || k.IfMissing == policy.MissingDeny && len(r.Limits) == 0
+		isSkipped := k.IfMissing == policy.MissingSkip || k.IfMissing == policy.MissingDeny && r.Kind() == policy.Admitting
 		if a := r.spec.Keys[i].Attribute; isSkipped && !a.IsAlwaysSent() {
 			c = append(c, clause{s.holds("!((" + s.valueOf(a) + ") in [''])")})
 		}

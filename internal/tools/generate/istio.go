@@ -13,6 +13,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 // IstioBehind is the minor version of an Envoy minus that of the Istio that ships it.
@@ -183,7 +184,7 @@ func (g *Generator) warnOfMesh(m Mesh) {
 // warnOfRejectedLogins is for proxies that are known to have a RequestAuthentication.
 func (g *Generator) warnOfRejectedLogins() {
 	for _, r := range g.rules {
-		canBeEarly := len(r.Limits) > 0 && !slices.ContainsFunc(r.spec.Attributes(), match.Attribute.NeedsAuth)
+		canBeEarly := r.Kind() != policy.Admitting && !slices.ContainsFunc(r.spec.Attributes(), match.Attribute.NeedsAuth)
 		if canBeEarly && r.spec.HasKey(match.ClientAddress) && !r.spec.SaysBeforeAuth {
 			g.warn("%s:%d: %s does not count requests that a RequestAuthentication or AuthorizationPolicy rejects: "+
 				"write before_auth: true to count them, or before_auth: false", r.File, r.Line, r.Endpoint.ID)

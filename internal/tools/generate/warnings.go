@@ -8,6 +8,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 // warnOfOtherProtocols names a listener with traffic that HTTP filters cannot see, here or in another listener.
@@ -67,7 +68,7 @@ func (g *Generator) warnOfReplaced(l *listener) {
 // Effects are those of that filter and the later ones.
 func (c *chain) warnOfAuthentication(l fmt.Stringer, name string, effects *headerEffects) {
 	for _, r := range c.rules {
-		limitsAddresses := len(r.Limits) > 0 && r.spec.HasKey(match.ClientAddress)
+		limitsAddresses := r.Kind() != policy.Admitting && r.spec.HasKey(match.ClientAddress)
 		if limitsAddresses && !r.spec.SaysBeforeAuth && !c.mustFollowAuth(r) {
 			c.warn("%s:%d: %s does not count requests that the filter %s rejects, such as wrong passwords: "+
 				"write before_auth: true to count them, or before_auth: false", r.File, r.Line, r.Endpoint.ID, name)

@@ -23,7 +23,7 @@ const (
 
 // spellings finds header matchers that miss another spelling of their path or host.
 func (l *linter) spellings(r *route, q question, d descriptor) {
-	limits := func(p *policy.Policy) bool { return len(p.Limits) > 0 }
+	limits := func(p *policy.Policy) bool { return p.Kind() != policy.Admitting }
 	if found := l.policies(q, d); d.late || len(found) > 0 && !slices.ContainsFunc(found, limits) {
 		return // An exemption is meant to be narrow.
 	}
@@ -66,7 +66,7 @@ func (l *linter) hostKey(r *route, q question, d descriptor) {
 		}
 		dependsOnIt := func(p *policy.Policy) bool {
 			m := p.Pattern[i]
-			return len(p.Limits) > 0 && (!m.Shared() || !m.Accepts("Another.Spelling"))
+			return p.Kind() != policy.Admitting && (!m.Shared() || !m.Accepts("Another.Spelling"))
 		}
 		if slices.ContainsFunc(l.policies(q, d), dependsOnIt) {
 			l.warn("spelling/host", r.name, "the host is the value of "+e.key+", so a client avoids the limit by writing it "+

@@ -120,7 +120,7 @@ func (l *linter) usage(r *route, q question, m pairing) {
 
 // replaced finds refunds and usage reports for a policy that is replaced only in the call before the response.
 func (l *linter) replaced(r *route, m pairing, all []pairing) {
-	if !m.late || m.charged || m.isFree() || len(m.policy.Limits) == 0 {
+	if !m.late || m.charged || m.isFree() || m.policy.Kind() == policy.Admitting {
 		return
 	}
 	for _, by := range all {

@@ -93,7 +93,7 @@ func (l *linter) identities(r *route, q question, d descriptor) {
 	derived, found := l.isDerived(q, d), l.policies(q, d)
 	for i, e := range d.entries {
 		own := l.set == nil || slices.ContainsFunc(found, func(p *policy.Policy) bool {
-			return len(p.Limits) > 0 && !p.Pattern[i].Shared()
+			return p.Kind() != policy.Admitting && !p.Pattern[i].Shared()
 		})
 		expected := slices.ContainsFunc(found, func(p *policy.Policy) bool { return p.Pattern[i].Value() == e.fallback })
 		switch {

@@ -62,7 +62,7 @@ func (l *linter) compiledStale(r *route, q question) {
 }
 
 func (q question) compiled(p *policy.Policy) *compiled {
-	c := &compiled{policy: p, spec: match.SpecOf(p)}
+	c := &compiled{policy: p, spec: p.Spec}
 	for _, d := range q.descriptors {
 		switch {
 		case !fits(p.Pattern, d.entries):
@@ -216,7 +216,7 @@ func (p probe) isCoveredBy(d *policy.Domain, s *match.Spec) bool {
 		headers[name] = []string{value}
 	}
 	r.SetHeaders(headers)
-	matches, _ := match.IndexOf(d).Match(r) // A path that it cannot read has none.
+	matches, _ := d.Index().Match(r) // A path that it cannot read has none.
 	return slices.ContainsFunc(matches, func(m match.Match) bool { return m.Spec == s })
 }
 

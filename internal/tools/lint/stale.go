@@ -179,11 +179,11 @@ func (l *linter) sendsAll(d *policy.Domain) {
 func failModes(d *policy.Domain, name match.Stage, part match.Part) map[limit.FailMode]string {
 	modes := map[limit.FailMode]string{}
 	for _, p := range slices.Backward(proxies.Matched(d)) {
-		if s := match.SpecOf(p); isEnforced(p) && part.Has(s) && (name != match.Early || s.BeforeAuth) {
+		if s := p.Spec; isEnforced(p) && part.Has(s) && (name != match.Early || s.BeforeAuth) {
 			modes[p.Endpoint.FailMode] = p.Endpoint.ID
 		}
 	}
 	return modes
 }
 
-func isEnforced(p *policy.Policy) bool { return len(p.Limits) > 0 && !p.Shadow }
+func isEnforced(p *policy.Policy) bool { return p.Kind() != policy.Admitting && !p.Shadow }

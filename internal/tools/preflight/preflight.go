@@ -16,9 +16,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/tools/report"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 // Config says what to check. Only URL is required.

@@ -9,14 +9,14 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 var update = flag.Bool("update", false, "write the tables into the documents")
 
 // The page about an outage shows the table that the code follows, and no other.
 func TestTable_RunbookShowsIt(t *testing.T) {
-	shows(t, "../../docs/redis-down.md", "<!-- decision table: written by go test ./internal/failure -run Table -update -->\n",
+	shows(t, "../../docs/redis-down.md", "<!-- decision table: written by go test ./pkg/failure -run Table -update -->\n",
 		markdownTable(), "<!-- end of decision table -->\n")
 }
 
@@ -38,7 +38,7 @@ func TestCauses_RunbookShowsThem(t *testing.T) {
 	for _, m := range meanings {
 		table += fmt.Sprintf("| %s | %s |\n", strings.Join(causes[m], ", "), m)
 	}
-	shows(t, "../../docs/redis-down.md", "<!-- causes: written by go test ./internal/failure -run Causes -update -->\n", table,
+	shows(t, "../../docs/redis-down.md", "<!-- causes: written by go test ./pkg/failure -run Causes -update -->\n", table,
 		"<!-- end of causes -->\n")
 }
 

@@ -1,4 +1,4 @@
-package evaluator
+package failure_test
 
 import (
 	"sync"
@@ -7,13 +7,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/memstore"
 )
 
 var (
-	open  = &limit.Endpoint{Domain: "shop", ID: "ocr", FailMode: limit.FailOpen}
 	slots = limit.Bucket{
 		Key: "slots", Limits: []limit.Limit{{Algorithm: limit.Running, Capacity: 1, Period: 600 * limit.Micro}}, Endpoint: open,
 	}
@@ -31,23 +30,19 @@ func occupied(t *testing.T) *memstore.Store {
 	return store
 }
 
-func decide(t *testing.T, ev *Evaluator, charges []limit.Charge) failure.Decision {
-	return ev.Decide(t.Context(), charges, make([]limit.Result, len(charges)))
-}
-
 func apply(store *memstore.Store, c limit.Charge) limit.Result {
 	results := make([]limit.Result, 1)
 	store.Decide([]limit.Charge{c}, results)
 	return results[0]
 }
 
-func TestRunner_ARequestWaitsForTheReleaseThatItOvertook(t *testing.T) {
+func TestGuard_ARequestWaitsForTheReleaseThatItOvertook(t *testing.T) {
 	for charging := limit.IfAdmitted; charging <= limit.WhereDenied; charging++ {
 		synctest.Test(t, func(t *testing.T) {
 			store := occupied(t)
-			ev := newEvaluator(t, store)
+			g, _ := newGuard(t, store, nil, 0, failure.GuardConfig{})
 			time.AfterFunc(7*time.Millisecond, func() { apply(store, slots.Release(1)) })
-			if d := decide(t, ev, []limit.Charge{slots.Acquire(2), pages.Spend(1, 1, charging)}); !d.Allowed {
+			if d := decide(t.Context(), g, []limit.Charge{slots.Acquire(2), pages.Spend(1, 1, charging)}); !d.Allowed {
 				t.Errorf("%v: %+v, want it allowed", charging, d)
 			}
 			if left, free := apply(store, pages.Read(0)).Remaining, apply(store, slots.Read(0)).Remaining; left != 9 || free != 0 {
@@ -57,14 +52,14 @@ func TestRunner_ARequestWaitsForTheReleaseThatItOvertook(t *testing.T) {
 	}
 }
 
-func TestRunner_AFloodWithoutSlotsIsRetriedOnlyOnceForEachSlot(t *testing.T) {
+func TestGuard_AFloodWithoutSlotsIsRetriedOnlyOnceForEachSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store, began := occupied(t), time.Now()
 		var calls atomic.Int64
-		ev := newEvaluator(t, storeFunc(func(c *failure.Call) { calls.Add(1); store.Submit(c) }))
+		g, _ := newGuard(t, storeFunc(func(c *failure.Call) { calls.Add(1); store.Submit(c) }), nil, 0, failure.GuardConfig{})
 		var requests sync.WaitGroup
 		for id := range int64(100) {
-			requests.Go(func() { decide(t, ev, []limit.Charge{slots.Acquire(2 + id)}) })
+			requests.Go(func() { decide(t.Context(), g, []limit.Charge{slots.Acquire(2 + id)}) })
 		}
 		requests.Wait()
 		if took := time.Since(began); calls.Load() != 102 || took != 8*time.Millisecond {
@@ -73,12 +68,12 @@ func TestRunner_AFloodWithoutSlotsIsRetriedOnlyOnceForEachSlot(t *testing.T) {
 	})
 }
 
-func TestRunner_ARetryThatHangsLeavesTheRequestDeniedWithinTheBudget(t *testing.T) {
+func TestGuard_ARetryThatHangsLeavesTheRequestDeniedWithinTheBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store, began := occupied(t), time.Now()
 		var first sync.Once
-		ev := newEvaluator(t, storeFunc(func(c *failure.Call) { first.Do(func() { store.Submit(c) }) }))
-		d := decide(t, ev, []limit.Charge{slots.Acquire(2)})
+		g, _ := newGuard(t, storeFunc(func(c *failure.Call) { first.Do(func() { store.Submit(c) }) }), nil, 0, failure.GuardConfig{})
+		d := decide(t.Context(), g, []limit.Charge{slots.Acquire(2)})
 		if took := time.Since(began); d.Reason != failure.RateLimited || took > failure.DefaultBudget {
 			t.Errorf("%+v after %v, want RATE_LIMITED within the budget", d, took)
 		}

@@ -13,8 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"go.uber.org/goleak"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
-	exported "github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -57,18 +56,18 @@ func (m *meter) Take(charges []limit.Charge) (time.Duration, int, bool) {
 	return 0, 0, true
 }
 
-func newGuard(t testing.TB, s failure.Store, b *failure.Breaker, tokens int64, cfg failure.GuardConfig) (*exported.Guard, *meter) {
+func newGuard(t testing.TB, s failure.Store, b *failure.Breaker, tokens int64, cfg failure.GuardConfig) (*failure.Guard, *meter) {
 	t.Helper()
 	m := &meter{}
 	m.tokens.Store(tokens)
-	g, err := exported.NewGuard(s, b, m, cfg)
+	g, err := failure.NewGuard(s, b, m, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return g, m
 }
 
-func decide(ctx context.Context, g *exported.Guard, charges []limit.Charge) failure.Decision {
+func decide(ctx context.Context, g *failure.Guard, charges []limit.Charge) failure.Decision {
 	return g.Decide(ctx, charges, make([]limit.Result, len(charges)))
 }
 
@@ -512,7 +511,7 @@ func (l *connection) run(ctx context.Context) {
 }
 
 // offered sends requests evenly for d and counts the answers by reason.
-func offered(g *exported.Guard, perSecond int, d time.Duration) map[failure.Reason]int {
+func offered(g *failure.Guard, perSecond int, d time.Duration) map[failure.Reason]int {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	got := map[failure.Reason]int{}
@@ -546,7 +545,7 @@ func freezer(from, to time.Duration) func(context.Context) {
 }
 
 // withConnection runs f with a guard in front of a store of one connection.
-func withConnection(t *testing.T, from, to time.Duration, f func(r *rig, g *exported.Guard)) {
+func withConnection(t *testing.T, from, to time.Duration, f func(r *rig, g *failure.Guard)) {
 	breakerTest(t, failure.BreakerConfig{}, func(r *rig) {
 		l := &connection{breaker: r.Breaker, queue: make(chan *failure.Call, 4096), answer: freezer(from, to)}
 		g, _ := newGuard(r.t, l, r.Breaker, 0, failure.GuardConfig{})
@@ -560,7 +559,7 @@ func withConnection(t *testing.T, from, to time.Duration, f func(r *rig, g *expo
 }
 
 func TestGuard_AStallOf100msAt10000ASecondDoesNotOpenTheBreaker(t *testing.T) {
-	withConnection(t, 50*ms, 150*ms, func(r *rig, g *exported.Guard) {
+	withConnection(t, 50*ms, 150*ms, func(r *rig, g *failure.Guard) {
 		got := offered(g, 10_000, 300*ms)
 		r.want(failure.Closed)
 		if len(r.moves) != 0 {
@@ -575,7 +574,7 @@ func TestGuard_AStallOf100msAt10000ASecondDoesNotOpenTheBreaker(t *testing.T) {
 func TestGuard_SilenceOpensTheBreakerAfter120msAtAnyLoad(t *testing.T) {
 	for _, perSecond := range []int{1, 10_000} {
 		t.Run(fmt.Sprint(perSecond), func(t *testing.T) {
-			withConnection(t, 0, time.Hour, func(r *rig, g *exported.Guard) {
+			withConnection(t, 0, time.Hour, func(r *rig, g *failure.Guard) {
 				var wg sync.WaitGroup
 				wg.Go(func() { offered(g, perSecond, max(200*ms, time.Second/time.Duration(perSecond))) })
 				r.until(119 * ms)
@@ -589,7 +588,7 @@ func TestGuard_SilenceOpensTheBreakerAfter120msAtAnyLoad(t *testing.T) {
 }
 
 func TestGuard_AHiccupWith500InFlightIsOneFailure(t *testing.T) {
-	withConnection(t, 0, 25*ms, func(r *rig, g *exported.Guard) {
+	withConnection(t, 0, 25*ms, func(r *rig, g *failure.Guard) {
 		var wg sync.WaitGroup
 		for range 500 {
 			wg.Go(func() { decide(context.Background(), g, charges(closed)) })
@@ -620,11 +619,11 @@ func TestGuard_TellsThatTheProcessStoodStill(t *testing.T) {
 
 func TestNewGuard_FindsFaults(t *testing.T) {
 	for _, cfg := range []failure.GuardConfig{{Budget: -1}, {MaxInFlight: -1}} {
-		if _, err := exported.NewGuard(storeFunc(silent), nil, &meter{}, cfg); err == nil {
+		if _, err := failure.NewGuard(storeFunc(silent), nil, &meter{}, cfg); err == nil {
 			t.Errorf("NewGuard accepts %+v", cfg)
 		}
 	}
-	if _, err := exported.NewGuard(nil, nil, &meter{}, failure.GuardConfig{}); err == nil {
+	if _, err := failure.NewGuard(nil, nil, &meter{}, failure.GuardConfig{}); err == nil {
 		t.Error("NewGuard accepts no store")
 	}
 }
@@ -650,7 +649,7 @@ func ExampleGuard() {
 	dead := storeFunc(func(c *failure.Call) { c.Fail(failure.CauseDial) })
 	tokens := &meter{}
 	tokens.tokens.Store(1)
-	g, err := exported.NewGuard(dead, nil, tokens, failure.GuardConfig{})
+	g, err := failure.NewGuard(dead, nil, tokens, failure.GuardConfig{})
 	if err != nil {
 		panic(err)
 	}

@@ -1,10 +1,9 @@
-package evaluator
+package failure
 
 import (
 	"cmp"
 	"slices"
 
-	"github.com/honestlimit/ratelimit/internal/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -16,7 +15,7 @@ import (
 //   - Shadow policies never change the decision. It only notes what they would have decided.
 
 // combine returns the decision for operations that have their results.
-func combine(ops []*Operation) failure.Decision {
+func combine(ops []*Operation) Decision {
 	d := tally(ops, isEnforced)
 	if d.Allowed && slices.ContainsFunc(ops, isShadow) {
 		withShadows := tally(ops, isAny)
@@ -35,15 +34,15 @@ func isShadow(op *Operation) bool { return op.Shadow }
 func isAny(*Operation) bool { return true }
 
 // noteShadow records what would have been decided if the shadow policies were enforced.
-func noteShadow(d *failure.Decision, shadow failure.Decision) {
+func noteShadow(d *Decision, shadow Decision) {
 	if !shadow.Allowed {
 		d.ShadowReason, d.ShadowGoverning = shadow.Reason, shadow.Governing
 	}
 }
 
 // tally decides by the tightest result among the operations that count.
-func tally(ops []*Operation, counts func(*Operation) bool) failure.Decision {
-	d := failure.Decision{Reason: failure.Allowed, Allowed: true}
+func tally(ops []*Operation, counts func(*Operation) bool) Decision {
+	d := Decision{Reason: Allowed, Allowed: true}
 	quota := bestQuota(ops, counts)
 	var tightest *Operation
 	for i, op := range ops {
@@ -55,9 +54,9 @@ func tally(ops []*Operation, counts func(*Operation) bool) failure.Decision {
 	if tightest == nil || tightest.Result.Allowed {
 		return d
 	}
-	d.Reason, d.Allowed = failure.RateLimited, false
+	d.Reason, d.Allowed = RateLimited, false
 	if tightest.Result.RetryAfter == limit.Never {
-		d.Cause = cmp.Or(tightest.Fixed, failure.CauseCostAboveMax)
+		d.Cause = cmp.Or(tightest.Fixed, CauseCostAboveMax)
 	} else {
 		d.RetryAfter = tightest.Result.RetryAfter
 	}

@@ -1,12 +1,10 @@
-package evaluator
+package failure
 
 import (
 	"context"
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/honestlimit/ratelimit/internal/failure"
 )
 
 // slotPauses are the times between the attempts to acquire a slot, as far as they fit into half of the timeout. Envoy
@@ -19,24 +17,24 @@ const maxSlotWaiters = 8
 
 // resolveSlots finishes a request that acquires slots and was denied by the store. It retries if only slots were
 // missing, and makes sure that a request that stays denied holds none.
-func (r *Runner) resolveSlots(ctx context.Context, p *Plan) failure.Decision {
-	if full := missingSlot(p.Operations); full != nil && r.waiters.enter(full) {
-		defer r.waiters.leave(full)
-		r.retry(ctx, p)
+func (g *Guard) resolveSlots(ctx context.Context, p *Plan) Decision {
+	if full := missingSlot(p.all); full != nil && g.waiters.enter(full) {
+		defer g.waiters.leave(full)
+		g.retry(ctx, p)
 	}
-	d := combine(p.Operations)
-	if d.Allowed || slices.ContainsFunc(p.Operations, (*Operation).vetoes) {
+	d := combine(p.all)
+	if d.Allowed || slices.ContainsFunc(p.all, (*Operation).vetoes) {
 		return d
 	}
 	// Only the quotas deny the request, so the store has given it its slots.
 	var releases batch
-	for _, op := range p.Operations {
+	for _, op := range p.all {
 		if op.acquires() && op.Result.Allowed {
 			releases.add(op, op.Inverse())
 		}
 	}
 	if len(releases.charges) > 0 {
-		r.guard.Ask(ctx, p.began, releases.charges, releases.results) // If this fails, the guard repeats it later.
+		g.askStore(ctx, p.began, releases.charges, releases.results) // If this fails, the guard repeats it later.
 	}
 	return d
 }
@@ -55,27 +53,27 @@ func missingSlot(ops []*Operation) *Operation {
 
 // retry repeats what the store has not charged of a denied request. It changes the results only if the store charges
 // it, so a failure of the store leaves the request denied.
-func (r *Runner) retry(ctx context.Context, p *Plan) {
+func (g *Guard) retry(ctx context.Context, p *Plan) {
 	var again batch
-	for _, op := range p.Operations {
+	for _, op := range p.all {
 		uncharged, ok := op.Conditional()
 		if ok && op.needsStore() && (op.Result.Allowed || op.IsSlot()) {
 			again.add(op, uncharged)
 		}
 	}
-	until, deadline := p.began.Add(r.guard.Budget()/2), p.began.Add(r.guard.Budget())
+	until, deadline := p.began.Add(g.cfg.Budget/2), p.began.Add(g.cfg.Budget)
 	if callers, ok := ctx.Deadline(); ok && callers.Before(deadline) {
 		deadline = callers
 	}
 	for _, pause := range slotPauses {
-		if time.Until(until) < pause || time.Until(deadline) < pause+2*failure.CallerMargin {
+		if hasTime := time.Until(until) >= pause && time.Until(deadline) >= pause+2*callerMargin; !hasTime {
 			return
 		}
 		time.Sleep(pause)
-		if ctx.Err() != nil || r.guard.Ask(ctx, p.began, again.charges, again.results) != failure.CauseNone {
+		if ctx.Err() != nil || g.askStore(ctx, p.began, again.charges, again.results) != CauseNone {
 			return
 		}
-		if !failure.Vetoed(again.charges, again.results) {
+		if !Vetoed(again.charges, again.results) {
 			again.keepResults()
 			return
 		}
@@ -93,6 +91,9 @@ func (w *slotWaiters) enter(op *Operation) bool {
 	defer w.mu.Unlock()
 	if w.count[op.Key] >= min(op.Limits[0].Capacity, maxSlotWaiters) {
 		return false
+	}
+	if w.count == nil {
+		w.count = map[string]int64{}
 	}
 	w.count[op.Key]++
 	return true

@@ -1,0 +1,155 @@
+package failure
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// Execute implements Executor. If the store does not answer, it returns within the budget, which all its calls to the
+// store share. It waits longer only for its turn at a store that answers: see Call.WaitFor. It panics only if the store
+// did.
+func (g *Guard) Execute(ctx context.Context, p *Plan) Decision { return g.executor.Execute(ctx, p) }
+
+// Use has Execute and Decide go through the Executor that wrap returns, which can count or log what next decides. It
+// must be called before the first request.
+func (g *Guard) Use(wrap func(next Executor) Executor) { g.executor = wrap(g.executor) }
+
+// unwrapped is the Executor of a guard before any Use.
+type unwrapped struct{ guard *Guard }
+
+func (u unwrapped) Execute(ctx context.Context, p *Plan) Decision {
+	return u.guard.executeWithBlocks(ctx, p)
+}
+
+func (g *Guard) executeWithBlocks(ctx context.Context, p *Plan) Decision {
+	p.began = time.Now()
+	for _, c := range p.Fallback {
+		g.tellFallback(c)
+	}
+	p.addChecks()
+	if len(p.checks) == 0 {
+		return g.execute(ctx, p)
+	}
+	return p.applyBlocks(g.execute(ctx, p), func(c limit.Charge, inFallback bool) (limit.Result, bool) {
+		charges, results := []limit.Charge{c}, make([]limit.Result, 1)
+		if inFallback {
+			d := g.failMode(charges, CauseNone)
+			return limit.Result{Allowed: d.Allowed, RetryAfter: d.RetryAfter}, true
+		}
+		// The block must also start if the client does not wait for its denial. But it must not make the denial late.
+		detached := context.WithoutCancel(ctx)
+		if deadline, ok := ctx.Deadline(); ok {
+			var cancel context.CancelFunc
+			detached, cancel = context.WithDeadline(detached, deadline)
+			defer cancel()
+		}
+		cause := g.askStore(detached, p.began, charges, results)
+		return results[0], cause == CauseNone
+	})
+}
+
+func (g *Guard) execute(ctx context.Context, p *Plan) Decision {
+	ops := p.all
+	if ops[0].Fixed == CauseExempt {
+		return Decision{Reason: Allowed, Cause: CauseExempt, Allowed: true}
+	}
+	for _, op := range ops {
+		if op.releasesInFallback() && !op.Unsure {
+			g.tellFallback(op.Charge) // The fallback limiter may have allowed the request that has ended.
+		}
+	}
+
+	if i := slices.IndexFunc(ops, (*Operation).isFixedVeto); i >= 0 {
+		g.ask(ctx, p, (*Operation).settles)
+		return Decision{Reason: RateLimited, Cause: ops[i].Fixed, Governing: i}
+	}
+	if slices.ContainsFunc(ops, (*Operation).isUnsent) {
+		if d := g.decideUnsent(p); !d.Allowed {
+			return d
+		}
+	}
+	if cause := g.ask(ctx, p, (*Operation).needsStore); cause != CauseNone {
+		return g.decideWithoutStore(p, cause)
+	}
+	d := combine(ops)
+	if !d.Allowed && slices.ContainsFunc(ops, (*Operation).acquires) {
+		d = g.resolveSlots(ctx, p)
+	}
+	return d
+}
+
+func (op *Operation) needsStore() bool { return op.Fixed == CauseNone }
+
+func (op *Operation) isUnsent() bool { return op.Fixed == CauseInvalid }
+
+// neverFits tells whether op is denied whatever its bucket holds.
+func (op *Operation) neverFits() bool { return !op.needsStore() && !op.Result.Allowed }
+
+// isFixedVeto tells whether op denies the request, whatever any bucket holds.
+func (op *Operation) isFixedVeto() bool { return op.neverFits() && op.Votes() }
+
+// settles tells whether op concerns a request that was allowed earlier, so that it is due even if the call is denied.
+func (op *Operation) settles() bool {
+	return op.needsStore() && (op.Returns() || op.Operation() == limit.Report)
+}
+
+func (op *Operation) acquires() bool { return op.Operation() == limit.Acquire }
+
+func (op *Operation) releasesInFallback() bool {
+	return op.Operation() == limit.Release && op.Endpoint.FailMode == limit.FailOpen
+}
+
+// ask has the store decide the chosen operations, and returns what kept it from that.
+func (g *Guard) ask(ctx context.Context, p *Plan, chosen func(*Operation) bool) Cause {
+	b := p.choose(chosen)
+	if len(b.charges) == 0 {
+		return CauseNone
+	}
+	cause := g.askStore(ctx, p.began, b.charges, b.results)
+	if cause == CauseNone {
+		b.keepResults()
+	}
+	return cause
+}
+
+// decideUnsent applies the fail mode of the policies that cannot count the request, as if the store were down for them.
+func (g *Guard) decideUnsent(p *Plan) Decision {
+	return g.askFailMode(p, CauseInvalid, func(op *Operation) bool { return op.isUnsent() && isEnforced(op) })
+}
+
+// decideWithoutStore decides by the decision table. Shadow policies are decided apart from the others, so that they
+// cannot affect them.
+func (g *Guard) decideWithoutStore(p *Plan, cause Cause) Decision {
+	d := g.byFailMode(p, cause, isEnforced)
+	if d.Allowed && slices.ContainsFunc(p.all, isShadow) {
+		noteShadow(&d, g.byFailMode(p, cause, isShadow))
+	}
+	return d
+}
+
+// byFailMode decides some of the operations without the store.
+func (g *Guard) byFailMode(p *Plan, cause Cause, counts func(*Operation) bool) Decision {
+	ops := p.all
+	if i, found := certainDenial(ops, counts); found {
+		return Decision{Reason: RateLimited, Cause: ops[i].Fixed, Governing: i}
+	}
+	return g.askFailMode(p, cause, func(op *Operation) bool {
+		wasInFallback := op.isUnsent() || op.releasesInFallback() // See execute.
+		return counts(op) && !wasInFallback && !isHopeless(op, ops, counts)
+	})
+}
+
+func (g *Guard) askFailMode(p *Plan, cause Cause, chosen func(*Operation) bool) Decision {
+	ops, b := p.all, p.choose(chosen)
+	d := g.failMode(b.charges, cause)
+	if len(b.operations) > 0 {
+		d.Governing = slices.Index(ops, b.operations[d.Governing])
+	}
+	if ops[d.Governing].IsSlot() {
+		d.RetryAfter = 0 // Another request can end at any moment.
+	}
+	return d
+}

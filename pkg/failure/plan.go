@@ -1,0 +1,133 @@
+package failure
+
+import (
+	"context"
+	"time"
+
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// Operation is one thing that a request does to one bucket, and its result.
+type Operation struct {
+	limit.Charge
+	// Fixed is set if the result does not depend on the bucket, so that the store is not asked. It is CauseExempt,
+	// CauseBlocked or CauseCostAboveMax, or CauseInvalid if the proxy has not sent what it takes to count the request.
+	Fixed Cause
+	// Block is the bucket of block_for, and has no key if there is none: see block.go.
+	Block limit.Bucket
+
+	// Result is valid if the cause of the decision is CauseNone.
+	Result limit.Result
+	// HadRoom is true if only a block has made Result a denial. The store charges a shadow policy even then.
+	HadRoom bool
+}
+
+// CheckCost sets Fixed and Result if op is denied whatever its bucket holds: by a limit of 0, by a cost that no limit
+// has room for, or by its MaxCost.
+func (op *Operation) CheckCost() {
+	if cause := neverFits(&op.Charge); cause != CauseNone {
+		op.Fixed, op.Result = cause, limit.Result{RetryAfter: limit.Never}
+	}
+}
+
+func neverFits(c *limit.Charge) Cause {
+	if c.Returns() {
+		return CauseNone
+	}
+	for i, l := range c.Limits {
+		if l.Tokens() == 0 {
+			return CauseBlocked
+		}
+		if !c.Always() && c.Demand(i).Need > l.Tokens() {
+			return CauseCostAboveMax
+		}
+	}
+	if c.MaxCost > 0 && c.Need() > c.MaxCost {
+		return CauseCostAboveMax
+	}
+	return CauseNone
+}
+
+// Plan has the operations of one request. Those that go to the store have distinct keys. The zero value is empty. A
+// Plan is not safe for concurrent use.
+type Plan struct {
+	Operations []*Operation
+	// Fallback has charges for the fallback limiter alone, which are made whether or not the store is available.
+	Fallback []limit.Charge
+
+	began  time.Time    // All calls to the store share one budget from here.
+	checks []blockCheck // of the operations with a Block
+	all    []*Operation // Operations, and then the checks
+	batch  batch
+}
+
+// Add appends an operation. After Reset, that allocates nothing.
+func (p *Plan) Add(c limit.Charge) *Operation {
+	n := len(p.Operations)
+	if n < cap(p.Operations) && p.Operations[:n+1][n] != nil {
+		p.Operations = p.Operations[:n+1]
+	} else {
+		p.Operations = append(p.Operations, new(Operation))
+	}
+	p.Operations[n].Charge = c
+	return p.Operations[n]
+}
+
+// Reset empties p, and keeps its memory.
+func (p *Plan) Reset() {
+	for _, op := range p.Operations {
+		*op = Operation{}
+	}
+	*p = Plan{Operations: p.Operations[:0], checks: emptied(p.checks), all: emptied(p.all), batch: p.batch.emptied()}
+}
+
+func emptied[T any](s []T) []T {
+	clear(s)
+	return s[:0]
+}
+
+// Executor gets the results of a plan's operations, of which there is at least one, and returns the decision. A Guard
+// is one.
+type Executor interface {
+	Execute(ctx context.Context, p *Plan) Decision
+}
+
+// batch is some operations of a plan, in the form that a store takes.
+type batch struct {
+	operations []*Operation
+	charges    []limit.Charge
+	results    []limit.Result
+}
+
+// choose returns the batch of the chosen operations, among which can be checks. It is valid until the next call.
+func (p *Plan) choose(chosen func(*Operation) bool) *batch {
+	p.batch = p.batch.emptied()
+	for _, op := range p.all {
+		if chosen(op) {
+			p.batch.add(op, op.Charge)
+		}
+	}
+	return &p.batch
+}
+
+func (b *batch) add(op *Operation, c limit.Charge) {
+	b.operations, b.charges, b.results = append(b.operations, op), append(b.charges, c), append(b.results, limit.Result{})
+}
+
+// keepResults gives the operations their results.
+func (b *batch) keepResults() {
+	for i, op := range b.operations {
+		op.setResult(b.results[i])
+	}
+}
+
+func (op *Operation) setResult(r limit.Result) {
+	if op.IsSlot() {
+		r.RetryAfter, r.ResetAfter = 0, 0 // Another request can end at any moment.
+	}
+	op.Result = r
+}
+
+func (b *batch) emptied() batch {
+	return batch{operations: emptied(b.operations), charges: emptied(b.charges), results: b.results[:0]}
+}
