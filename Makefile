@@ -21,8 +21,15 @@ RACING = ./test/drill ./tools/trial
 LIGHT  = ./envoy/... ./test/arch/... ./test/generate/... ./test/guides/... ./test/kit/... ./tools/answers/...
 WHOLE  = $(filter-out $(shell $(GO) list $(LIGHT) $(RACING) ./test/contour ./test/gateway ./test/istio ./test/kubernetes),$(shell $(GO) list ./test/... ./tools/...))
 PARTS  = $(shell $(GO) list ./... | grep -v -e /envoy -e /test/ -e /ratelimit/tools/)
+# The tests of these parts run on one goroutine, so the race detector would only slow them down. The exception is
+# policy.Source, whose tests `make test-all` picks by name.
+SEQUENTIAL = ./deploy/redis ./internal/chart ./internal/match ./internal/tools/generate ./internal/tools/lint \
+             ./pkg/limit ./pkg/policy ./scripts
+CONCURRENT = $(filter-out $(shell $(GO) list $(SEQUENTIAL)),$(PARTS))
 # Packages with tests that count allocations.
-COUNTS = $(sort $(dir $(shell grep -rl --include='*_test.go' 'func Test.*Allocat' ./*/)))
+COUNTS = $(shell $(GO) list $(sort $(dir $(shell grep -rl --include='*_test.go' 'func Test.*Allocat' ./*/))))
+# Most tests wait for Redis or Envoy, so more of them run at a time than a small machine has cores.
+TOGETHER = -shuffle=on -p 4 -parallel 4
 
 .DEFAULT_GOAL := help
 .PHONY: help run try quick test test-all check build lint vet tidy api workflows fmt docs contour gateway istio kubernetes bench matrix microbench fuzz image compose release clean
@@ -46,20 +53,25 @@ build: ## Build the service into .cache/bin
 quick: ## Run the tests for daily work, in about a minute; those that need Redis only if it is installed
 	$(GO) test -short $(PARTS)
 
-test: ## Run the main tests, on real Redis and Envoy; needs Go, a C compiler, Python, Redis and curl, and no root
-	scripts/needs.sh gcc redis-server redis-cli curl
+# Without the race detector, the tests and the service that they start share one compilation of the tree.
+test: ## Run the main tests, on real Redis and Envoy; needs Go, Python, Redis and curl, and no root
+	scripts/needs.sh redis-server redis-cli curl
 	scripts/envoy.sh
-	$(GO) test -race -shuffle=on -skip Fit100Columns $(PARTS)
-	$(GO) test -run Fit100Columns ./cmd/ratelimit # it starts the binary hundreds of times, which the race detector slows down
-	$(GO) test -run Allocat $(COUNTS) # the race detector allocates, so these tests are built without it
-	$(GO) test -shuffle=on $(LIGHT)
-	$(GO) test ./test/model -run 'TestGeneratedHistories/redis|TestGeneratedHistories/cache|TestShadow|TestShort' -steps 4000
-	$(GO) test ./test/model -run TestGeneratedHistories/embedded -steps 30000 # test-all plays more on Redis
+	$(GO) test $(TOGETHER) $(LIGHT) $(if $(ALL),$(SEQUENTIAL),$(PARTS))
+	$(GO) test ./test/model -run TestGeneratedHistories/embedded -steps 30000
+	$(if $(ALL),,$(GO) test ./test/model -run 'TestGeneratedHistories/redis|TestGeneratedHistories/cache|TestShadow|TestShort' -steps 4000)
 
-test-all: test $(BIN)/helm ## Run those, then the slow ones and those that need Docker, Helm, Prometheus, Chromium or namespaces
-	scripts/needs.sh jq ip promtool chromium dockerd docker-compose
+# ALL makes `test` leave out what is run here with the race detector or with more steps.
+test-all: ALL = 1
+test-all: export GORACE = atexit_sleep_ms=0
+test-all: test $(BIN)/helm ## Run those with the race detector, the slow ones, and those that need Docker, Helm, Prometheus, Chromium or namespaces
+	scripts/needs.sh gcc jq ip promtool chromium dockerd docker-compose
+	$(GO) test -race $(TOGETHER) -skip Fit100Columns $(CONCURRENT)
+	$(GO) test -race -shuffle=on -run 'TestSource|TestLoad' ./pkg/policy
+	$(GO) test -run Fit100Columns ./cmd/ratelimit # it only computes, which the race detector slows down
+	$(GO) test -run Allocat $(filter $(CONCURRENT),$(COUNTS)) # the race detector allocates, so these tests are built without it
 	scripts/fuzz.sh 1s blind
-	$(GO) test -shuffle=on -timeout 15m $(WHOLE)
+	$(GO) test -shuffle=on -timeout 15m -skip TestGeneratedHistories/embedded $(WHOLE)
 	ENVOY=$$(scripts/envoy.sh 1.36.4) $(GO) test -count 1 ./test/generate # the oldest that generate supports
 	$(GO) test -race -shuffle=on -timeout 15m -p 1 -parallel 1 $(RACING) # they measure times, which others would lengthen
 

@@ -12,6 +12,7 @@ import (
 
 // Two installations share a Redis. One of them looks at a bucket that denies, and makes it new.
 func TestBucket_ShowsAndResets(t *testing.T) {
+	t.Parallel()
 	redis, policies := lab.NewServer(t, lab.Config{}), policyFile(t, mesh)
 	redis.SetUser("mine", "s3cret", "~mine:rl:*", "+evalsha", "+script|load", "+ping", "+role", "+time", "+get", "+set")
 	flags := []string{"--policies", policies, "--redis", redis.URL()}
@@ -42,6 +43,7 @@ func TestBucket_ShowsAndResets(t *testing.T) {
 
 // Two of three documents are read. The commands, the page and the log say so in the same words.
 func TestRunning_IsShown(t *testing.T) {
+	t.Parallel()
 	redis, policies := lab.NewServer(t, lab.Config{}), policyFile(t, strings.Replace(mesh, "limit: 2, window: 1h}",
 		"limit: 20, window: 1h}\n    running: {limit: 3, for_at_most: 10min}", 1))
 	s := startServe(t, nil, "--policies", policies, "--redis", redis.URL(), "--budget", "2s")
@@ -78,6 +80,7 @@ func TestRunning_IsShown(t *testing.T) {
 }
 
 func TestShadow_IsShownBesideTheEnforcedPolicy(t *testing.T) {
+	t.Parallel()
 	redis, policies := lab.NewServer(t, lab.Config{}), policyFile(t, mesh+`  - endpoint_id: trial
     descriptor: [{key: endpoint_id, value: pdftalk.ingest}, {key: tenant, value: acme}]
     sliding_window: {limit: 1, window: 1h}

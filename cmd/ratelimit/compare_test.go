@@ -10,6 +10,7 @@ import (
 )
 
 func TestServe_ComparesItselfWithASecondService(t *testing.T) {
+	t.Parallel()
 	limits := func(ingest, tailor int) string {
 		return policyFile(t, fmt.Sprintf(`domain: mesh
 policies:

@@ -6,6 +6,7 @@ import (
 )
 
 func TestDrill_ListShowsEveryVariant(t *testing.T) {
+	t.Parallel()
 	r := ratelimit(t, "drill", "--list")
 	if r.code != exitOK {
 		t.Fatalf("exit code %d: %s", r.code, r.errOut)
@@ -22,6 +23,7 @@ func TestDrill_ListShowsEveryVariant(t *testing.T) {
 }
 
 func TestDrill_SaysWhatIsWrongWithItsFlags(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name string
 		args []string
@@ -61,6 +63,7 @@ func TestDrill_SaysWhatIsWrongWithItsFlags(t *testing.T) {
 
 // SENTINEL FAILOVER skips the detection, which a drill is there to test.
 func TestDrill_WarnsOfAnOrderedFailover(t *testing.T) {
+	t.Parallel()
 	args := []string{"drill", "--attach", "--redis", "sentinel://127.0.0.1:1/m", "--inject"}
 	if r := ratelimit(t, append(args, "redis-cli SENTINEL FAILOVER m")...); !strings.Contains(r.errOut, "warning: SENTINEL FAILOVER") {
 		t.Errorf("said %q, want a warning", r.errOut)

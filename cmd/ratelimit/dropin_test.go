@@ -57,6 +57,7 @@ func launchPeer(t *testing.T, env ...string) (s *service, http string) {
 }
 
 func TestServe_TakesThePlaceOfThePeer(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	if err := os.Mkdir(filepath.Join(dir, "config"), 0o755); err != nil {
 		t.Fatal(err)
@@ -115,6 +116,7 @@ descriptors:
 
 // Without a control plane there is no limit to enforce, and Envoy's filter must decide: an answer would hide that.
 func TestServe_StartsWithoutAControlPlane(t *testing.T) {
+	t.Parallel()
 	env := []string{"CONFIG_TYPE=GRPC_XDS_SOTW", "CONFIG_GRPC_XDS_SERVER_URL=127.0.0.1:1", "REDIS_URL=127.0.0.1:1"}
 	s, port := startPeer(t, append(env, "FORCE_START_WITHOUT_INITIAL_CONFIG=true")...)
 	s.Admin = port // PROMETHEUS_ADDR needs USE_PROMETHEUS
@@ -128,6 +130,7 @@ func TestServe_StartsWithoutAControlPlane(t *testing.T) {
 }
 
 func TestServe_WaitsForFiles(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	s, port := launchPeer(t, "RUNTIME_ROOT="+dir, "REDIS_URL=127.0.0.1:1",
 		"HEALTHY_WITH_AT_LEAST_ONE_CONFIG_LOADED=true")
@@ -181,6 +184,7 @@ func TestTools_ReadTheEnvironmentOfThePeer(t *testing.T) {
 
 // Clients of /json keep their connections open, and can be many.
 func TestServe_KeepsHTTPConnections(t *testing.T) {
+	t.Parallel()
 	s := startServe(t, nil, "--policies", policyFile(t, mesh))
 	conn, err := net.Dial("tcp", s.Admin)
 	if err != nil {
@@ -232,6 +236,7 @@ func startWithEveryKey(t *testing.T, env ...string) (*service, func(key, more st
 }
 
 func TestServe_FollowsTheCalendarOfThePeer(t *testing.T) {
+	t.Parallel()
 	s, ask := startWithEveryKey(t, "USE_CALENDAR_MONTH_RATE_LIMIT=true", "USE_CALENDAR_YEAR_RATE_LIMIT=true",
 		"YEAR_RATE_LIMIT_START_MONTH=April", "WEEK_RATE_LIMIT_RESET_DAY=Sunday", "LIMIT_REQUEST_HEADERS_ENABLED=true",
 		"LIMIT_REQUEST_LIMIT_HEADER=x-most", "SANITIZE_DESCRIPTOR_METRIC_DOTS=true")
@@ -259,6 +264,7 @@ func TestServe_FollowsTheCalendarOfThePeer(t *testing.T) {
 }
 
 func TestServe_HasOrNamesEverythingOfThePeer(t *testing.T) {
+	t.Parallel()
 	s, ask := startWithEveryKey(t, "LOG_LEVEL=warn")
 	for _, more := range []string{"", "", "", `, "hitsAddend": 1, "isNegativeHits": true`} {
 		ask("month", more)
@@ -373,6 +379,7 @@ func startOnCluster(t *testing.T, root string) (*service, *lab.Cluster) {
 }
 
 func TestDropIn_CountersSurviveEditsOfTheRules(t *testing.T) {
+	t.Parallel()
 	root := t.TempDir()
 	base := []string{yearly("tenant", "", 100), yearly("path", "/export", 100), yearly("url", "/export/", 100)}
 	writeRules(t, root, base...)
@@ -407,6 +414,7 @@ func TestDropIn_CountersSurviveEditsOfTheRules(t *testing.T) {
 
 // Envoy Gateway writes rules whose value equals their key.
 func TestDropIn_CountersSurviveEditsAroundAValueThatEqualsItsKey(t *testing.T) {
+	t.Parallel()
 	root, everyTenant := t.TempDir(), yearly("tenant", "", 100)
 	writeRules(t, root, below("api", "api", everyTenant), yearly("route", "route", 100))
 	s, _ := startOnCluster(t, root)
@@ -432,6 +440,7 @@ func TestDropIn_CountersSurviveEditsAroundAValueThatEqualsItsKey(t *testing.T) {
 
 // Both rules keep the counter of a tenant in the same slot. Only the yearly one has a second key.
 func TestDropIn_SecondKeysFailNoRequestWhenAMasterIsLost(t *testing.T) {
+	t.Parallel()
 	for name, lose := range map[string]func(*lab.Node) error{"down": (*lab.Node).Kill, "hangs": (*lab.Node).Freeze} {
 		t.Run(name, func(t *testing.T) {
 			const tenants = 60
@@ -471,6 +480,7 @@ func TestDropIn_SecondKeysFailNoRequestWhenAMasterIsLost(t *testing.T) {
 
 // After an edit, only the second key has the usage.
 func TestDropIn_BucketAndHTTPAPIUseTheSecondKey(t *testing.T) {
+	t.Parallel()
 	root, redis := t.TempDir(), lab.NewServer(t, lab.Config{})
 	writeRules(t, root, yearly("tenant", "", 100))
 	s, _ := startPeer(t, "RUNTIME_ROOT="+root, "REDIS_URL="+redis.Addr(), "USE_PROMETHEUS=true", "RATELIMIT_BUDGET=5s",
@@ -496,6 +506,7 @@ func TestDropIn_BucketAndHTTPAPIUseTheSecondKey(t *testing.T) {
 }
 
 func TestDropIn_EnforcesALimitAboveABillion(t *testing.T) {
+	t.Parallel()
 	root := t.TempDir()
 	writeRules(t, root, yearly("team", "", 4e9))
 	s, _ := startPeer(t, "RUNTIME_ROOT="+root, "REDIS_URL="+lab.NewServer(t, lab.Config{}).Addr(), "RATELIMIT_BUDGET=2s")
@@ -510,6 +521,7 @@ func TestDropIn_EnforcesALimitAboveABillion(t *testing.T) {
 }
 
 func TestDropIn_OverlayAcceptsBothSpellings(t *testing.T) {
+	t.Parallel()
 	root, redis := t.TempDir(), lab.NewServer(t, lab.Config{})
 	redis.Kill()
 	writeRules(t, root, yearly("host", "a.example", 9), yearly("host", "b.example", 9), yearly("host", "c.example", 9))

@@ -77,6 +77,7 @@ func TestInput_IsReadOrReported(t *testing.T) {
 }
 
 func TestInput_ServeLoadsEveryPathAndLogsWhatItSkips(t *testing.T) {
+	t.Parallel()
 	dir := fileTree{"a.yaml": ownLimits, "b.json": "{}"}.write(t)
 	overridden := []string{"RATELIMIT_POLICIES=" + filepath.Join(dir, "missing")}
 	s := startServe(t, overridden, "--policies", dir, "--policies", policyFile(t, mesh))

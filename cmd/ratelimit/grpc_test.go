@@ -57,6 +57,7 @@ func TestServe_AnswersWhileSilentConnectionsUseUpItsFiles(t *testing.T) {
 
 // A stream limit would make gRPC reset the streams that Envoy opens before it has read the settings.
 func TestServe_BoundsBytesAndNotStreams(t *testing.T) {
+	t.Parallel()
 	s := startServe(t, nil, "--policies", policyFile(t, mesh))
 	conn, err := net.Dial("tcp", s.GRPC)
 	if err != nil {
@@ -91,6 +92,7 @@ func TestServe_BoundsBytesAndNotStreams(t *testing.T) {
 
 // An error would let the request pass an Envoy without failure_mode_deny.
 func TestServe_AnswersAMessageOfAnySize(t *testing.T) {
+	t.Parallel()
 	conn := dial(t, startServe(t, nil, "--policies", policyFile(t, mesh)).GRPC, nil)
 	for size, want := range map[int]string{20_000: "none", 2 << 20: "none", 5 << 20: "invalid_request"} {
 		name := strings.Repeat("x", size)
@@ -107,6 +109,7 @@ func TestServe_AnswersAMessageOfAnySize(t *testing.T) {
 }
 
 func TestServe_OffersHealthAndReflection(t *testing.T) {
+	t.Parallel()
 	s := startServe(t, nil, "--policies", policyFile(t, mesh))
 	conn := dial(t, s.GRPC, nil)
 	for _, name := range []string{"", "envoy.service.ratelimit.v3.RateLimitService"} {
@@ -131,6 +134,7 @@ func TestServe_OffersHealthAndReflection(t *testing.T) {
 }
 
 func TestHealth_AsksTheService(t *testing.T) {
+	t.Parallel()
 	s := startServe(t, nil, "--policies", policyFile(t, mesh), "--drain-delay", "1h")
 	if got := ratelimit(t, "health", "--grpc", s.GRPC); got.code != 0 || got.out != "serving\n" {
 		t.Errorf("exit code %d, stdout %q, stderr %q, want 0", got.code, got.out, got.errOut)
@@ -152,6 +156,7 @@ func TestHealth_AsksTheService(t *testing.T) {
 }
 
 func TestServe_ListensOnAUnixSocket(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "s")
 	flags := []string{"--policies", policyFile(t, mesh), "--grpc", "unix:" + path}
 	first := startServe(t, nil, flags...)
@@ -171,6 +176,7 @@ func TestServe_ListensOnAUnixSocket(t *testing.T) {
 }
 
 func TestServe_RemovesNoFileThatIsNoSocket(t *testing.T) {
+	t.Parallel()
 	policies := policyFile(t, mesh)
 	got := ratelimit(t, "serve", "--policies", policies, "--admin", "127.0.0.1:0", "--grpc", "unix:"+policies)
 	if got.code != 1 || !strings.Contains(got.errOut, "--grpc") {
@@ -182,6 +188,7 @@ func TestServe_RemovesNoFileThatIsNoSocket(t *testing.T) {
 }
 
 func TestServe_SpeaksMutualTLSAndRotatesCertificates(t *testing.T) {
+	t.Parallel()
 	certs, next := lab.NewCertificates(t), lab.NewCertificates(t)
 	dir := t.TempDir()
 	cert, key, ca := filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key"), filepath.Join(dir, "ca.crt")

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -81,11 +82,19 @@ type result struct {
 	out, errOut string
 }
 
+// inProcess are the commands that only read files and print, so they need no process of their own. The others handle
+// signals, change settings of the runtime or wait for the network.
+var inProcess = []string{"check", "explain", "generate", "lint", "version"}
+
 func ratelimit(t *testing.T, args ...string) result {
 	t.Helper()
+	var out, errOut bytes.Buffer
+	if len(args) > 0 && slices.Contains(inProcess, args[0]) {
+		code := run(args, &out, &errOut)
+		return result{code, out.String(), errOut.String()}
+	}
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	var out, errOut bytes.Buffer
 	cmd := exec.CommandContext(ctx, os.Args[0], args...)
 	cmd.Env = append(os.Environ(), program()...)
 	cmd.Stdout, cmd.Stderr = &out, &errOut

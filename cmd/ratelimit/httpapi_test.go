@@ -32,6 +32,7 @@ func apiBody(tenant, limit string) string {
 
 // Each tenant makes one request by RLS and one by HTTP.
 func TestHTTPAPI_AgreesWithRLSAndBucket(t *testing.T) {
+	t.Parallel()
 	redis := lab.NewServer(t, lab.Config{})
 	flags := []string{"--redis", redis.URL(), "--policies", policyFile(t, mesh+`overrides:
   - {policy: pdftalk.ingest, when: {tenant: [id-raised]}, limits: {pdftalk.ingest: 50}}
@@ -86,6 +87,7 @@ func TestHTTPAPI_AgreesWithRLSAndBucket(t *testing.T) {
 }
 
 func TestHTTPAPI_NeedsClientCertificateAndToken(t *testing.T) {
+	t.Parallel()
 	certs := lab.NewCertificates(t)
 	s, address := startAPI(t, "--policies", policyFile(t, mesh), "--http-token-file", passwordFile(t, "s3cret"),
 		"--grpc-cert", certs.ServerCertFile, "--grpc-key", certs.ServerKeyFile, "--grpc-client-ca", certs.CAFile)
@@ -117,6 +119,7 @@ func TestHTTPAPI_NeedsClientCertificateAndToken(t *testing.T) {
 }
 
 func TestHTTPAPI_FinishesRequestsOnShutdown(t *testing.T) {
+	t.Parallel()
 	s, address := startAPI(t, "--policies", policyFile(t, mesh), "--drain-delay", "0s", "--shutdown-timeout", "1m")
 	conn, err := net.Dial("tcp", address)
 	if err != nil {

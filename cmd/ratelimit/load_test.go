@@ -37,6 +37,7 @@ func silent(t *testing.T, network, address string) string {
 }
 
 func TestLoad_HelpTeaches(t *testing.T) {
+	t.Parallel()
 	got := ratelimit(t, "load", "--help")
 	for _, want := range []string{
 		"ratelimit load --domain mesh", "{key}", "--rate=N/s", "10000/s", "--fault-end", "--freeze", "--limit", "100/s,burst=200",
@@ -51,6 +52,7 @@ func TestLoad_HelpTeaches(t *testing.T) {
 }
 
 func TestLoad_NamesTheFlagAtFault(t *testing.T) {
+	t.Parallel()
 	nobody := "unix:" + filepath.Join(t.TempDir(), "nobody.sock")
 	ask := []string{"--domain", "mesh", "tenant=acme"}
 	for name, c := range map[string]struct {
@@ -94,6 +96,7 @@ func TestLoad_NamesTheFlagAtFault(t *testing.T) {
 }
 
 func TestLoad_ReportsAsJSON(t *testing.T) {
+	t.Parallel()
 	target := "unix:" + silent(t, "unix", filepath.Join(t.TempDir(), "rls.sock"))
 	mark := filepath.Join(t.TempDir(), "mark")
 	got := ratelimit(t, "load", "--target", target, "--domain", "mesh", "--rate", "100/s", "--duration", "700ms", "--keys", "5",
@@ -118,6 +121,7 @@ func TestLoad_ReportsAsJSON(t *testing.T) {
 }
 
 func TestLoad_FailsWithTheFaultCommand(t *testing.T) {
+	t.Parallel()
 	target := silent(t, "tcp", "127.0.0.1:0")
 	got := ratelimit(t, "load", "--target", target, "--domain", "mesh", "--rate", "100/s", "--duration", "10s",
 		"--fault", "exit 3", "--fault-at", "100ms", "tenant=acme")

@@ -103,6 +103,7 @@ func deny(t *testing.T, address string) {
 }
 
 func TestServe_WaitsForNobodyWhoReadsItsLog(t *testing.T) {
+	t.Parallel()
 	policies := policyFile(t, mesh)
 	t.Run("decides and stops", func(t *testing.T) {
 		cmd, _, address := startUnread(t, "--policies", policies)

@@ -20,6 +20,7 @@ import (
 )
 
 func TestHelp_Teaches(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		args []string
 		want []string
@@ -46,6 +47,7 @@ func TestHelp_Teaches(t *testing.T) {
 
 // The image is built without a repository to read the version from, so that the Dockerfile must pass it on.
 func TestVersion_IsTheOneThatTheImageIsBuiltWith(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("it builds the service")
 	}
@@ -83,6 +85,7 @@ func TestVersion_IsAlsoAFlag(t *testing.T) {
 }
 
 func TestPprof_ServesOnlyProfilesOnItsOwnPort(t *testing.T) {
+	t.Parallel()
 	s := startServe(t, nil, "--policies", policyFile(t, mesh), "--pprof", "127.0.0.1:0")
 	address := s.awaitLog(t, map[string]any{"message": "profiling is enabled"})["pprof"]
 	for page, want := range map[string]int{

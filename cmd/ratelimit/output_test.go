@@ -2,14 +2,17 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 	"unicode/utf8"
+	"unsafe"
 
 	"github.com/google/go-cmp/cmp"
 	"go.yaml.in/yaml/v3"
@@ -40,17 +43,45 @@ func everyKeyFiles(t *testing.T) (paths []string) {
 	return paths
 }
 
-// onTerminal runs a command on a pseudo-terminal, and returns both of its streams as out.
+// openTerminal returns the two ends of a new pseudo-terminal: screen reads what a program writes to tty.
+func openTerminal(t *testing.T) (screen, tty *os.File) {
+	t.Helper()
+	screen, err := os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ioctl := func(request uintptr, value *uint32) {
+		_, _, errno := syscall.Syscall(syscall.SYS_IOCTL, screen.Fd(), request, uintptr(unsafe.Pointer(value)))
+		if errno != 0 {
+			t.Fatal(errno)
+		}
+	}
+	var unlocked, number uint32
+	ioctl(syscall.TIOCSPTLCK, &unlocked)
+	ioctl(syscall.TIOCGPTN, &number)
+	if tty, err = os.OpenFile(fmt.Sprint("/dev/pts/", number), os.O_RDWR|syscall.O_NOCTTY, 0); err != nil {
+		t.Fatal(err)
+	}
+	return screen, tty
+}
+
+// onTerminal runs a command in this process on a pseudo-terminal, and returns both of its streams as out.
 func onTerminal(t *testing.T, args ...string) result {
 	t.Helper()
-	const spawn = "import os, pty, sys; sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))"
-	cmd := exec.CommandContext(t.Context(), "python3", append([]string{"-c", spawn, os.Args[0]}, args...)...)
-	cmd.Env = append(os.Environ(), program()...)
-	out, err := cmd.Output()
-	if len(out) == 0 {
-		t.Fatalf("%q has printed nothing: %v", args, err)
+	screen, tty := openTerminal(t)
+	defer screen.Close()
+	exited := make(chan int)
+	go func() {
+		code := run(args, tty, tty)
+		tty.Close()
+		exited <- code
+	}()
+	out, err := io.ReadAll(screen)
+	code := <-exited
+	if len(out) == 0 || !errors.Is(err, syscall.EIO) { // Linux reports the end of a terminal's output as EIO.
+		t.Fatalf("%q has printed %d bytes: %v", args, len(out), err)
 	}
-	return result{code: cmd.ProcessState.ExitCode(), out: string(out)}
+	return result{code: code, out: string(out)}
 }
 
 func TestCheck_KeepsAWarningOnOneLineInAPipe(t *testing.T) {
@@ -238,8 +269,8 @@ func TestExplain_JSONKeepsItsFields(t *testing.T) {
 
 func TestCheckAndExplain_PrintErrorsAsJSON(t *testing.T) {
 	t.Chdir(filepath.Dir(policyFile(t, strings.Replace(mesh, "fail_closed", "maybe", 1))))
-	const errors = `"warnings": [], "errors": [{"file": "mesh.yaml", "line": 6, "column": 16,
+	const faults = `"warnings": [], "errors": [{"file": "mesh.yaml", "line": 6, "column": 16,
 		"message": "fail_mode is \"maybe\": want one of fail_open, fail_closed"}]`
-	mustPrintJSON(t, 1, `{"valid": false, "domains": [], `+errors+`}`, "check", "mesh.yaml")
-	mustPrintJSON(t, 1, `{"matched": false, "matches": [], "misses": [], `+errors+`}`, "explain", "--policies", "mesh.yaml", "a=b")
+	mustPrintJSON(t, 1, `{"valid": false, "domains": [], `+faults+`}`, "check", "mesh.yaml")
+	mustPrintJSON(t, 1, `{"matched": false, "matches": [], "misses": [], `+faults+`}`, "explain", "--policies", "mesh.yaml", "a=b")
 }

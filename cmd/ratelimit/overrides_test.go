@@ -39,6 +39,7 @@ func TestExplain_ShowsOverridesAndTheirPrecedence(t *testing.T) {
 }
 
 func TestServe_ShowsNoValueOfAnOverride(t *testing.T) {
+	t.Parallel()
 	s := startServe(t, nil, "--policies", documentedOverrides(t))
 	shown := s.Log()
 	for _, path := range []string{"/", "/state", "/policies", "/metrics"} {
@@ -61,6 +62,7 @@ func (s *service) wantOnPage(t *testing.T, path string, texts ...string) {
 }
 
 func TestServe_CountsOverridesAndShowsTheirLoss(t *testing.T) {
+	t.Parallel()
 	export := "overrides:\n- {when: {tenant: abuser}, always: deny}\n- {when: {tenant: old}, always: deny, until: 2001-01-01}\n" +
 		"- {policy: pdftalk.ingest, when: {tenant: unpaid}, limits: {pdftalk.ingest: 0}}\n"
 	for i := range 1232 {
@@ -88,6 +90,7 @@ func TestServe_CountsOverridesAndShowsTheirLoss(t *testing.T) {
 }
 
 func TestServe_DoesNotCountADryRunAsDenylisted(t *testing.T) {
+	t.Parallel()
 	s := startServe(t, nil, "--budget", "10s", "--policies", policyFile(t, mesh+
 		"  - {endpoint_id: trial, descriptor: [{key: endpoint_id, value: pdftalk.ingest}, {key: tenant}], always: admit, shadow: true}\n"+
 		"overrides: [{policy: trial, when: {tenant: a}, always: deny}]"))
@@ -137,6 +140,7 @@ func (g guide) export(t *testing.T, statements string) (output string, err error
 }
 
 func TestGuide_ExportsOverridesFromADatabase(t *testing.T) {
+	t.Parallel()
 	policies := filepath.Join(t.TempDir(), "policies.yaml")
 	if err := os.Rename(documentedOverrides(t), policies); err != nil {
 		t.Fatal(err)

@@ -22,6 +22,7 @@ func examine(t *testing.T, args ...string) result {
 }
 
 func TestPreflight_ExitsByTheWorst(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{RedisLines: []string{"maxmemory 64mb", "maxmemory-policy volatile-ttl"}, Password: "0p3rator"})
 	server.SetUser("ratelimit", "s3cret", "~rl:*", "+evalsha", "+script|load", "+ping", "+role", "+time", "+get", "+set")
 	dir := t.TempDir()
@@ -70,6 +71,7 @@ func TestPreflight_ExitsByTheWorst(t *testing.T) {
 }
 
 func TestPreflight_PrintsJSON(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{RedisLines: []string{"maxmemory 0"}})
 	got := examine(t, "--json", "--redis", server.URL())
 	var report struct {
@@ -139,6 +141,7 @@ func TestPreflight_NamesTheFlagAtFault(t *testing.T) {
 }
 
 func TestPreflight_HelpTeaches(t *testing.T) {
+	t.Parallel()
 	got := ratelimit(t, "preflight", "--help")
 	for _, want := range []string{"--admin-username", "RATELIMIT_ADMIN_PASSWORD", "--strict", "Exit code", "sentinel://s1,s2,s3/mymaster"} {
 		if got.code != 0 || !strings.Contains(got.out, want) {

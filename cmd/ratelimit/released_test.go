@@ -37,6 +37,7 @@ func TestAcceptOldNames(t *testing.T) {
 }
 
 func TestServe_StartsWithTheFlagsOfOlderVersions(t *testing.T) {
+	t.Parallel()
 	s := startServe(t, []string{"RATELIMIT_REDIS_LANES=1"}, "--policies", policyFile(t, mesh), "--no-deny-cache",
 		"--redis", "redis://127.0.0.1:1", "--redis-info-interval", "15s")
 	s.awaitLog(t, map[string]any{"level": "warn", "flag": "--redis-info-interval"})

@@ -20,6 +20,7 @@ import (
 )
 
 func TestServe_HasNoFlagForThePassword(t *testing.T) {
+	t.Parallel()
 	got := ratelimit(t, "serve", "--policies", "x", "--redis-password", "s3cret")
 	if got.code != 2 || !strings.Contains(got.errOut, "--redis-password") {
 		t.Errorf("exit code %d, stderr %q, want the flag to be unknown", got.code, got.errOut)
@@ -27,6 +28,7 @@ func TestServe_HasNoFlagForThePassword(t *testing.T) {
 }
 
 func TestServe_NamesTheFlagAtFault(t *testing.T) {
+	t.Parallel()
 	policies := policyFile(t, mesh)
 	for name, c := range map[string]struct {
 		args []string
@@ -107,6 +109,7 @@ func (s *service) search(t *testing.T, secrets ...string) {
 }
 
 func TestServe_DecidesOnTheEmbeddedStore(t *testing.T) {
+	t.Parallel()
 	s := startServe(t, nil, "--policies", policyFile(t, mesh))
 	conn := dial(t, s.GRPC, nil)
 	for range 2 {
@@ -133,6 +136,7 @@ func TestServe_DecidesOnTheEmbeddedStore(t *testing.T) {
 }
 
 func TestServe_TellsWhatItEnforcesAndWarns(t *testing.T) {
+	t.Parallel()
 	s := startServe(t, nil, "--policies", policyFile(t, mesh))
 	s.awaitLog(t, map[string]any{
 		"message": "policy", "endpoint_id": "resumint.tailor", "limit": "1 per hour, burst 5",
@@ -147,6 +151,7 @@ func TestServe_TellsWhatItEnforcesAndWarns(t *testing.T) {
 }
 
 func TestServe_ShowsItselfOnTheAdminPort(t *testing.T) {
+	t.Parallel()
 	s := startServe(t, nil, "--policies", policyFile(t, mesh))
 	for path, want := range map[string]int{
 		"/healthz": 200, "/readyz": 200, "/metrics": 200, "/policies": 200, "/state": 200, "/": 200, "/other": 404, "/debug/pprof/": 404,
@@ -190,6 +195,7 @@ func TestServe_ShowsItselfOnTheAdminPort(t *testing.T) {
 
 // A web page may have its own host name resolve to the admin port, but then asks for that name.
 func TestServe_AnswersOnlyForItsOwnNames(t *testing.T) {
+	t.Parallel()
 	s := startServe(t, nil, "--policies", policyFile(t, mesh), "--admin-name", "limits.example.com")
 	status := func(host, path string) int {
 		t.Helper()
@@ -228,6 +234,7 @@ func TestServe_AnswersOnlyForItsOwnNames(t *testing.T) {
 }
 
 func TestServe_ReadsFlagsFromTheEnvironment(t *testing.T) {
+	t.Parallel()
 	s := startServe(t, []string{"RATELIMIT_POLICIES=" + policyFile(t, mesh), "RATELIMIT_BUDGET=7ms", "RATELIMIT_DENY=over_limit"})
 	if line := s.awaitLog(t, map[string]any{"message": "serving"}); line["budget"] != "7ms" || line["deny"] != "over_limit" {
 		t.Errorf("the first line is %v", line)
@@ -235,6 +242,7 @@ func TestServe_ReadsFlagsFromTheEnvironment(t *testing.T) {
 }
 
 func TestServe_ReloadsOnSIGHUP(t *testing.T) {
+	t.Parallel()
 	path := policyFile(t, mesh)
 	s := startServe(t, nil, "--policies", path)
 	if err := s.Signal(syscall.SIGHUP); err != nil {
@@ -275,6 +283,7 @@ func TestServe_ReloadsOnSIGHUP(t *testing.T) {
 
 // A request above max_cost is denied without Redis. It must be counted and logged like the others.
 func TestServe_CountsWhatCostsTooMuch(t *testing.T) {
+	t.Parallel()
 	s := startServe(t, nil, "--policies", policyFile(t, mesh))
 	got, err := ratelimitv3.NewRateLimitServiceClient(dial(t, s.GRPC, nil)).ShouldRateLimit(t.Context(),
 		&ratelimitv3.RateLimitRequest{Domain: "mesh", HitsAddend: 3, Descriptors: request("pdftalk.ingest", tenant)})
@@ -291,6 +300,7 @@ func TestServe_CountsWhatCostsTooMuch(t *testing.T) {
 
 // Like Envoy, the clients send requests until the health check fails. None of the requests may fail.
 func TestServe_LosesNoRequestOnSIGTERM(t *testing.T) {
+	t.Parallel()
 	s := startServe(t, nil, "--policies", policyFile(t, mesh), "--drain-delay", "1s")
 	conn := dial(t, s.GRPC, nil)
 	mustDecide(t, conn, "elsewhere", tenant, "ALLOWED")
@@ -329,6 +339,7 @@ func TestServe_LosesNoRequestOnSIGTERM(t *testing.T) {
 // A request that waits for Redis when the signal comes is answered when its budget ends. A client that watches the health
 // for ever does not delay the stop.
 func TestServe_FinishesRequestsInFlight(t *testing.T) {
+	t.Parallel()
 	silent, err := net.Listen("tcp", "127.0.0.1:0") // connections open, and nobody ever answers
 	if err != nil {
 		t.Fatal(err)
@@ -379,6 +390,7 @@ func TestServe_FinishesRequestsInFlight(t *testing.T) {
 }
 
 func TestServe_StopsAtOnceOnASecondSignal(t *testing.T) {
+	t.Parallel()
 	s := startServe(t, nil, "--policies", policyFile(t, mesh), "--drain-delay", "1h")
 	if err := s.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
@@ -398,6 +410,7 @@ func TestServe_StopsAtOnceOnASecondSignal(t *testing.T) {
 
 // A load of many policies may take seconds, and must not keep the service from stopping.
 func TestServe_StopsWhileItReloads(t *testing.T) {
+	t.Parallel()
 	var policies strings.Builder
 	policies.WriteString("domain: big\npolicies:\n")
 	for i := range 20_000 {

@@ -19,6 +19,7 @@ import (
 
 // What a browser does with the page is tested in tools/trial.
 func TestStatusPage_SaysTheSameAsStateAndLog(t *testing.T) {
+	t.Parallel()
 	redis := lab.NewServer(t, lab.Config{})
 	s := startServe(t, nil, "--policies", policyFile(t, mesh), "--redis", redis.URL(), "--budget", "2s")
 	s.awaitMetric(t, "ratelimit_store_connections_ready", 2)
@@ -47,6 +48,7 @@ func TestStatusPage_SaysTheSameAsStateAndLog(t *testing.T) {
 }
 
 func TestStatusPage_ShowsWhyNoMasterIsKnown(t *testing.T) {
+	t.Parallel()
 	redis := lab.NewServer(t, lab.Config{}).Addr()
 	for url, want := range map[string]string{
 		"cluster://" + redis:              "cluster support disabled",
@@ -61,6 +63,7 @@ func TestStatusPage_ShowsWhyNoMasterIsKnown(t *testing.T) {
 }
 
 func TestStatusPage_SaysThatShadowModeDeniesNothing(t *testing.T) {
+	t.Parallel()
 	s := startServe(t, nil, "--policies", policyFile(t, mesh), "--shadow")
 	if _, page := s.get(t, "/"); !strings.Contains(page, "<h1>No request is denied</h1>") {
 		t.Errorf("the page is\n%s", page)
@@ -69,6 +72,7 @@ func TestStatusPage_SaysThatShadowModeDeniesNothing(t *testing.T) {
 
 // Names of keys and descriptors to explain come from others. None of them may become a part of the page.
 func TestStatusPage_IsSafe(t *testing.T) {
+	t.Parallel()
 	s := startServe(t, nil, "--policies", policyFile(t, mesh))
 	const attack = `"></textarea><script>alert(1)</script>`
 	_, err := ratelimitv3.NewRateLimitServiceClient(dial(t, s.GRPC, nil)).ShouldRateLimit(t.Context(),
@@ -104,6 +108,7 @@ func TestStatusPage_IsSafe(t *testing.T) {
 }
 
 func TestStatusPage_ShowsTheTextOfAProxyAsText(t *testing.T) {
+	t.Parallel()
 	s := startServe(t, nil, "--policies", policyFile(t, mesh))
 	const markup = `"><script>alert(1)</script>`
 	manifest := &proxies.Manifest{Domain: markup + "\n\x1b" + strings.Repeat("x", 9000)}
@@ -130,6 +135,7 @@ func TestStatusPage_ShowsTheTextOfAProxyAsText(t *testing.T) {
 }
 
 func TestStatusPage_ExplainsADescriptor(t *testing.T) {
+	t.Parallel()
 	s := startServe(t, nil, "--policies", policyFile(t, mesh))
 	for descriptor, want := range map[string]string{
 		"endpoint_id=resumint.tailor\r\ntenant=acme\r\n": "resumint.tailor (/",
@@ -143,6 +149,7 @@ func TestStatusPage_ExplainsADescriptor(t *testing.T) {
 }
 
 func TestStatusPage_ShowsANormalDay(t *testing.T) {
+	t.Parallel()
 	s := startServe(t, nil, "--policies", policyFile(t, mesh), "--top", "--budget=10s")
 	conn := dial(t, s.GRPC, nil)
 	for i := range 1250 { // The first 252 requests are of one tenant, who is allowed two.
@@ -159,6 +166,7 @@ func TestStatusPage_ShowsANormalDay(t *testing.T) {
 }
 
 func TestStatusPage_StaysSmall(t *testing.T) {
+	t.Parallel()
 	var policies strings.Builder
 	policies.WriteString("domain: big\npolicies:\n")
 	for i := range 5000 {

@@ -21,6 +21,7 @@ import (
 
 // Redis is not asked again about a tenant that is over its limit, unless a flag says so.
 func TestServe_RemembersDenials(t *testing.T) {
+	t.Parallel()
 	redis := lab.NewServer(t, lab.Config{})
 	for name, c := range map[string]struct {
 		flags []string
@@ -71,6 +72,7 @@ func deadAddress(t *testing.T) string {
 }
 
 func TestServe_AnswersByTheTableWhileRedisIsAway(t *testing.T) {
+	t.Parallel()
 	addr := deadAddress(t)
 	s := startServe(t, nil, "--policies", policyFile(t, mesh), "--redis", "redis://"+addr, "--breaker-failures", "3",
 		"--breaker-quarantine", "7s", "--breaker-early-end-after", "90ms")
@@ -105,6 +107,7 @@ func TestServe_AnswersByTheTableWhileRedisIsAway(t *testing.T) {
 
 // The other deny mode tells Envoy to deny, and why, in an answer.
 func TestServe_DeniesByAnswerIfToldTo(t *testing.T) {
+	t.Parallel()
 	s := startServe(t, nil, "--policies", policyFile(t, mesh), "--redis", "redis://"+deadAddress(t),
 		"--deny", "over_limit", "--breaker-failures", "1")
 	s.awaitLog(t, map[string]any{"to": "open"})
@@ -116,6 +119,7 @@ func TestServe_DeniesByAnswerIfToldTo(t *testing.T) {
 
 // The emergency limiter must learn of endpoints that a reload adds.
 func TestServe_ConfiguresNewEndpoints(t *testing.T) {
+	t.Parallel()
 	path := policyFile(t, mesh)
 	s := startServe(t, nil, "--policies", path, "--redis", "redis://"+deadAddress(t), "--breaker-failures", "1")
 	s.awaitLog(t, map[string]any{"to": "open"})
@@ -130,6 +134,7 @@ func TestServe_ConfiguresNewEndpoints(t *testing.T) {
 }
 
 func TestServe_ToleratesAsManyFailuresAsItIsTold(t *testing.T) {
+	t.Parallel()
 	s := startServe(t, nil, "--policies", policyFile(t, mesh), "--redis", "redis://"+deadAddress(t),
 		"--breaker-failures", "1000000")
 	s.awaitMetric(t, "ratelimit_breaker_failures", 6) // more than the default
@@ -139,6 +144,7 @@ func TestServe_ToleratesAsManyFailuresAsItIsTold(t *testing.T) {
 // The password file is read for every connection, so that a wrong password can be corrected without a restart. Then the
 // breaker closes at once, unless a flag says that it must wait.
 func TestServe_ReadsThePasswordFromItsFileAnew(t *testing.T) {
+	t.Parallel()
 	const first, second = "pa55word-1-Zx81", "pa55word-2-Zx81"
 	redis := lab.NewServer(t, lab.Config{
 		Password: second, Users: []string{"user limiter on >" + first + " ~* &* +@all"},
@@ -167,6 +173,7 @@ func TestServe_ReadsThePasswordFromItsFileAnew(t *testing.T) {
 }
 
 func TestServe_KeepsThePasswordOfRedisToItself(t *testing.T) {
+	t.Parallel()
 	const password = "pa55word-Zx81"
 	redis := lab.NewServer(t, lab.Config{Password: password})
 	s := startServe(t, []string{"RATELIMIT_REDIS_PASSWORD=" + password},
@@ -183,6 +190,7 @@ func TestServe_KeepsThePasswordOfRedisToItself(t *testing.T) {
 // The service knows one Sentinel at the start. It loses the master and a Sentinel, and must decide at the next master. The
 // accounts have only the permissions that the documentation asks for.
 func TestServe_FollowsTheMasterOfSentinels(t *testing.T) {
+	t.Parallel()
 	secrets := lab.NewSecrets()
 	set := lab.NewSentinel(t, lab.Config{Secrets: secrets})
 	data, sentinels := set.ServiceLogin(), set.SentinelLogin()
@@ -228,6 +236,7 @@ func TestServe_FollowsTheMasterOfSentinels(t *testing.T) {
 // The service knows one node at the start. When a master dies, the other slots must be decided all the time, and its own
 // at the next master.
 func TestServe_DecidesInACluster(t *testing.T) {
+	t.Parallel()
 	secrets := lab.NewSecrets()
 	set := lab.NewCluster(t, lab.Config{Secrets: secrets})
 	login := set.ServiceLogin()
@@ -279,6 +288,7 @@ func TestServe_DecidesInACluster(t *testing.T) {
 
 // The log must say why no node of a Cluster can be used, here because of the password.
 func TestServe_SaysWhyAClusterIsOfNoUse(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct{ reply, logged string }{
 		"wrong password":     {"-WRONGPASS invalid username-password pair or user is disabled.", "WRONGPASS"},
 		"it quotes commands": {"-ERR unknown command 'AUTH', with args beginning with: 'svc' 'hunter2'", "unknown command"},

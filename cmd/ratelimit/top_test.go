@@ -23,6 +23,7 @@ func namesFile(t *testing.T, text string) string {
 }
 
 func TestTop_MergesReplicasAndResolvesNames(t *testing.T) {
+	t.Parallel()
 	policies := policyFile(t, mesh)
 	args := []string{"top", "--timeout=1m", "--policies", policies, "--names", namesFile(t, "acme-inc\n")}
 	for _, mode := range []string{"--shadow=false", "--shadow"} {

@@ -50,6 +50,7 @@ func TestServe_WaitsForNoCollector(t *testing.T) {
 
 // The variables may be there for every program of a machine, and may be meant for others.
 func TestServe_StartsWithoutTracesThatItCannotSend(t *testing.T) {
+	t.Parallel()
 	for _, variable := range []string{
 		"OTEL_TRACES_EXPORTER=console", "OTEL_TRACES_EXPORTER=jaeger", "OTEL_EXPORTER_OTLP_PROTOCOL=udp",
 		"OTEL_RESOURCE_ATTRIBUTES=zone",
@@ -67,6 +68,7 @@ func TestServe_StartsWithoutTracesThatItCannotSend(t *testing.T) {
 }
 
 func TestServe_PrefersTheTracingVariablesOfThePeer(t *testing.T) {
+	t.Parallel()
 	var exported atomic.Value
 	collector := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		if body, err := io.ReadAll(r.Body); err == nil {

@@ -29,6 +29,7 @@ func (c busyConn) Read(b []byte) (int, error) {
 }
 
 func TestServe_GivesBackWhatAnAnswerTookThatItsCallerHasNotRead(t *testing.T) {
+	t.Parallel()
 	const slot, described = "running: {limit: 1, for_at_most: 1h}", "ratelimit.request=late client_address=192.0.2.1 at_end=response_header.x"
 	for name, c := range map[string]struct{ fields, descriptor string }{
 		"a slot":                {"match: {}, " + slot, described},

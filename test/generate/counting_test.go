@@ -20,6 +20,7 @@ const (
 )
 
 func TestKeysAndCosts(t *testing.T) {
+	t.Parallel()
 	s := start(t, policyFile("keys.yaml"))
 	for name, test := range map[string]func(*stack){
 		"headers": headerKeys, "claims": claimKeys, "addresses": addressKeys, "costs": costHeaders, "shadow": shadowMode,
@@ -105,6 +106,7 @@ func shadowMode(s *stack) {
 }
 
 func TestTheMTLSIdentityIsTheURIOrTheDNSNameOrTheSubject(t *testing.T) {
+	t.Parallel()
 	uri := func(name string) []*url.URL { return []*url.URL{{Scheme: "spiffe", Host: "mesh", Path: name}} }
 	certificate := func(subject string, uris []*url.URL, names ...string) tls.Certificate {
 		return selfSigned(&x509.Certificate{Subject: pkix.Name{CommonName: subject}, URIs: uris, DNSNames: names})
@@ -125,6 +127,7 @@ func TestTheMTLSIdentityIsTheURIOrTheDNSNameOrTheSubject(t *testing.T) {
 // In the next three tests, the route rewrites the host and the path, and removes x-tenant.
 
 func TestReleasesReachTheirBucket(t *testing.T) {
+	t.Parallel()
 	s := start(t, policyFile("releases.yaml"))
 	for tenant, path := range map[string]string{"acme": "running", "\xff": "running", "one": "refined"} {
 		request, header := "api.test/rewritten/"+path, "x-tenant: "+tenant
@@ -143,6 +146,7 @@ func TestReleasesReachTheirBucket(t *testing.T) {
 }
 
 func TestUsageInMetadataReachesItsBucket(t *testing.T) {
+	t.Parallel()
 	s := start(t, policyFile("metadata.yaml"))
 	s.want("200 5000000", "api.test/rewritten/usage", acme, "x-used: 1234567")
 	s.await("200 3765433", "api.test/rewritten/usage", acme)
@@ -150,6 +154,7 @@ func TestUsageInMetadataReachesItsBucket(t *testing.T) {
 }
 
 func TestUsageAndRefundsInHeadersReachTheirBucket(t *testing.T) {
+	t.Parallel()
 	s := start(t, policyFile("headers.yaml"))
 	const usage, refund = "api.test/rewritten/usage", "api.test/rewritten/refund"
 	s.want("200 10", usage, acme, "x-used: 1")

@@ -112,6 +112,7 @@ func (a application) wantSame(buckets int, name string, throughEnvoy func() repl
 }
 
 func TestTheHTTPAPIReachesTheSameBuckets(t *testing.T) {
+	t.Parallel()
 	caller := selfSigned(&x509.Certificate{URIs: []*url.URL{{Scheme: "spiffe", Host: "mesh", Path: "/a"}}})
 	keyed := func(id, key string) string {
 		return fmt.Sprintf("endpoint_id: %s, match: {path_prefix: /%[1]s}, per: {k: %s}, %s", id, key, daily(9))
@@ -172,6 +173,7 @@ func TestTheHTTPAPIReachesTheSameBuckets(t *testing.T) {
 }
 
 func TestTheHTTPAPISettlesAndDeniesLikeEnvoy(t *testing.T) {
+	t.Parallel()
 	s := start(t, file("endpoint_id: chat, cost: {response_header: x-used, times: 100, estimate: 20}, "+
 		`response: {body: '{"error": "spent"}'}, running: {limit: 1, for_at_most: 1h}, block_for: 2d, `+daily(100)))
 	a := s.application()

@@ -138,6 +138,7 @@ const (
 )
 
 func TestInto_FailedLoginsAreLimitedAndThe429HasCORSHeaders(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, file("endpoint_id: login, before_auth: true, "+perAddress+daily(3)))
 	s.serve(strings.Replace(bootstrapOf("", httpListener{
 		filters: httpFilter("cors.v3.Cors", "") + httpFilter("basic_auth.v3.BasicAuth", annsPassword),
@@ -150,6 +151,7 @@ func TestInto_FailedLoginsAreLimitedAndThe429HasCORSHeaders(t *testing.T) {
 }
 
 func TestInto_ARemovedCredentialCountsAndAForgedIdentityDoesNot(t *testing.T) {
+	t.Parallel()
 	policy := func(header string) string {
 		return fmt.Sprintf("endpoint_id: %s, match: {path: /%[1]s}, per: {id: {header: %[1]s, if_missing: skip}}, ", header) + daily(2)
 	}
@@ -166,6 +168,7 @@ func TestInto_ARemovedCredentialCountsAndAForgedIdentityDoesNot(t *testing.T) {
 }
 
 func TestInto_ATranscoderDefeatsNoPolicy(t *testing.T) {
+	t.Parallel()
 	// package o; message E {} service Ocr { rpc Read(E) returns (E) { option (google.api.http).get = "/v1/ocr"; } }
 	const service = "CkUKB28ucHJvdG8SAW8iAwoBRTIqCgNPY3ISIwoEUmVhZBIELm8uRRoELm8uRSIPgtPkkwIJEgcvdjEvb2NyYgZwcm90bzM="
 	s := newSite(t, file("endpoint_id: ocr, match: {path: /v1/ocr, methods: [GET]}, before_auth: true, "+perAddress+daily(2)))
@@ -179,6 +182,7 @@ func TestInto_ATranscoderDefeatsNoPolicy(t *testing.T) {
 }
 
 func TestInto_ChainedListenersChargeOnce(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, file(everyRequest+daily(9)))
 	s.serve(bootstrapOf(
 		staticCluster("internal", "{envoy_internal_address: {server_listener_name: internal}}", "")+staticCluster("loopback", "$B", "")+
@@ -194,6 +198,7 @@ func TestInto_ChainedListenersChargeOnce(t *testing.T) {
 }
 
 func TestInto_AListenerWithoutClientAddressesIsStillLimited(t *testing.T) {
+	t.Parallel()
 	for _, manager := range []string{"use_remote_address: true,", "use_remote_address: true, xff_num_trusted_hops: 3,"} {
 		s := newSite(t, file("endpoint_id: all, "+perAddress+daily(2)+", fail_mode: fail_open"))
 		s.serve(bootstrapOf(staticCluster("internal", "{envoy_internal_address: {server_listener_name: internal}}", ""),
@@ -207,6 +212,7 @@ func TestInto_AListenerWithoutClientAddressesIsStillLimited(t *testing.T) {
 }
 
 func TestInto_TheAdminInterfaceAndTheServiceStayReachable(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, file(everyRequest+daily(1)))
 	s.into("envoy.yaml", bootstrapOf(staticCluster("admin", "$ADMIN", "")+staticCluster("limits", "$SERVICE", http2),
 		httpListener{}, httpListener{fields: "address: $B,", route: "cluster: admin"}, httpListener{fields: "address: $C,", route: "cluster: limits"},
@@ -221,6 +227,7 @@ const http2 = `typed_extension_protocol_options: {envoy.extensions.upstreams.htt
   "@type": $TYPE.upstreams.http.v3.HttpProtocolOptions, explicit_http_config: {http2_protocol_options: {}}}},`
 
 func TestInto_PROXYProtocolClientsHaveTheirOwnAddress(t *testing.T) {
+	t.Parallel()
 	const reader = `listener_filters: [{name: proxy, typed_config: {"@type": $TYPE.filters.listener.proxy_protocol.v3.ProxyProtocol}}],`
 	s := newSite(t, file("endpoint_id: all, "+perAddress+daily(1)+", fail_mode: fail_open")+"overrides: [{when: {client: 192.0.2.9}, always: deny}]")
 	s.serve(bootstrapOf("", httpListener{fields: reader + "address: $A,"}, httpListener{fields: reader + "address: $B,", manager: "use_remote_address: true,"}))
@@ -249,6 +256,7 @@ func TestInto_PROXYProtocolClientsHaveTheirOwnAddress(t *testing.T) {
 }
 
 func TestInto_ReadsWhatEnvoyReads(t *testing.T) {
+	t.Parallel()
 	const routes = `"route_config": {"virtual_hosts": [{"name": "all", "domains": ["*"], "routes": [{
   "match": {"prefix": "\/", "headers": [{"name": "x-id", "range_match": {"start": 9007199254740993, "end": 9007199254740994}}]},
   "direct_response": {"status": 200, "body": {"inline_string": "\/\ud83d\ude00\u2028` + "\t" + `"}}},
@@ -273,6 +281,7 @@ func TestInto_ReadsWhatEnvoyReads(t *testing.T) {
 }
 
 func TestInto_AnAliasCarriesNoLimitToAnotherListener(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, file(everyRequest+daily(9)))
 	s.serve(bootstrapOf("", "{address: $B, name: before, filter_chains: &chains [{filters: [{name: http, typed_config: &http {\"@type\": "+
 		managerType+", "+httpListener{}.managerFields()+"}}]}]}, ",
@@ -285,6 +294,7 @@ func TestInto_AnAliasCarriesNoLimitToAnotherListener(t *testing.T) {
 }
 
 func TestInto_EditsTheFilesOfLDSAndCDS(t *testing.T) {
+	t.Parallel()
 	const fromLDS = "dynamic_resources: {lds_config: {path_config_source: {path: $DIR/lds.yaml}}"
 	for name, text := range map[string]string{
 		"envoy.yaml": bootstrapOf("") + fromLDS + "}",
@@ -302,6 +312,7 @@ func TestInto_EditsTheFilesOfLDSAndCDS(t *testing.T) {
 }
 
 func TestInto_HealthChecksCarryTheManifestOfEachDomain(t *testing.T) {
+	t.Parallel()
 	var sent atomic.Pointer[[]string]
 	server := grpc.NewServer(grpc.UnaryInterceptor(func(ctx context.Context, r any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 		sent.Store(new(metadata.ValueFromIncomingContext(ctx, proxies.ManifestHeader)))
@@ -329,6 +340,7 @@ func TestInto_HealthChecksCarryTheManifestOfEachDomain(t *testing.T) {
 }
 
 func TestInto_TheUsersMappersShapeThe503(t *testing.T) {
+	t.Parallel()
 	status := func(op string, code int) string {
 		return fmt.Sprintf("{status_code_filter: {comparison: {op: %s, value: {default_value: %d, runtime_key: unused}}}}", op, code)
 	}
@@ -380,6 +392,7 @@ func TestInto_TheUsersMappersShapeThe503(t *testing.T) {
 }
 
 func TestInto_AFilterOfAnotherDomainStandsBesideOurs(t *testing.T) {
+	t.Parallel()
 	const own = `domain: own
 policies:
 - {endpoint_id: own, descriptor: [{key: tenant}], sliding_window: {limit: 2, window: 1d}, fail_mode: fail_closed}`
@@ -416,6 +429,7 @@ policies:
 }
 
 func TestInto_RemoveUninstallsWithoutPoliciesOrService(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, file(everyRequest+daily(1)))
 	s.into("envoy.yaml", bootstrapOf("", httpListener{}))
 	s.killService()

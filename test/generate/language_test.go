@@ -42,6 +42,7 @@ func (c client) statuses(want, request string, headers ...string) (last reply) {
 }
 
 func TestConditionsSelectTheSameRequestsInEveryState(t *testing.T) {
+	t.Parallel()
 	cases := []struct {
 		match        string
 		covered, not []string // the rest of the path, and headers on further lines
@@ -94,6 +95,7 @@ const userFilter = `
         end`
 
 func TestKeysGiveTheSameBucketsInEveryState(t *testing.T) {
+	t.Parallel()
 	cases := []struct {
 		key, match    string
 		first, second string   // two clients
@@ -137,6 +139,7 @@ func TestKeysGiveTheSameBucketsInEveryState(t *testing.T) {
 }
 
 func TestAPaddedKeyIsNotTakenForAMissingOne(t *testing.T) {
+	t.Parallel()
 	s := start(t, file(
 		"endpoint_id: query, match: {path: /query}, per: {k: {query: key, if_missing: skip}}, "+daily(9),
 		"endpoint_id: cookie, match: {path: /cookie}, per: {k: {cookie: sid, if_missing: skip}}, "+daily(9),
@@ -151,6 +154,7 @@ func TestAPaddedKeyIsNotTakenForAMissingOne(t *testing.T) {
 }
 
 func TestOnlyTheNamedParameterAndCookieLeaveEnvoy(t *testing.T) {
+	t.Parallel()
 	sent := must(os.Create(filepath.Join(t.TempDir(), "sent")))
 	defer sent.Close()
 	s := setup{tap: sent}.start(t, file("endpoint_id: api, per: {a: {query: key}, b: {cookie: sid}}, "+daily(9)))
@@ -162,6 +166,7 @@ func TestOnlyTheNamedParameterAndCookieLeaveEnvoy(t *testing.T) {
 }
 
 func TestFixedCostsHoldInEveryState(t *testing.T) {
+	t.Parallel()
 	s := start(t, file("endpoint_id: api, match: [{path: /export, methods: [POST], cost: 5}, {path_prefix: /files}], cost: 2, "+daily(9)+failOpen))
 	inEveryState(s, func(bool) {
 		s.statuses("200 429", "POST /export")
@@ -174,6 +179,7 @@ const login = "endpoint_id: login, match: {path: /login}, before_auth: true, " +
 	"cost: {response_status: [401, 403], estimate: 1}, sliding_window: {limit: 5, window: 10min}"
 
 func TestOf100ParallelWrongPasswords5AreChecked(t *testing.T) {
+	t.Parallel()
 	s := start(t, file(login+", block_for: 1h, response: {headers: false}"))
 	for i := range 8 { // Right ones are free.
 		if r := s.want("200", "/login"); r.header.Get("X-Ratelimit-Limit") != "" {
@@ -217,6 +223,7 @@ func TestOf100ParallelWrongPasswords5AreChecked(t *testing.T) {
 }
 
 func TestALoginThatFailsOpenIsProtectedWithoutRedisAndWithoutTheService(t *testing.T) {
+	t.Parallel()
 	s := start(t, file(login+", block_for: 1h"+failOpen))
 	s.redis.Kill()
 	for i := range 8 {
@@ -235,6 +242,7 @@ func TestALoginThatFailsOpenIsProtectedWithoutRedisAndWithoutTheService(t *testi
 }
 
 func TestAFailedGRPCLoginCounts(t *testing.T) {
+	t.Parallel()
 	s := start(t, file("endpoint_id: login, match: {path_prefix: /private}, before_auth: true, cost: {response_status: 401, estimate: 1}, "+daily(2)))
 	for _, want := range []string{"16", "16", "8"} {
 		if got := s.grpcStatus("/private/Login"); got != want {
@@ -246,6 +254,7 @@ func TestAFailedGRPCLoginCounts(t *testing.T) {
 }
 
 func TestAnEstimateIsSettled(t *testing.T) {
+	t.Parallel()
 	for _, source := range []string{"response_header: x-used", "response_metadata: 'llm:tokens'"} {
 		s := start(t, file("endpoint_id: chat, cost: {"+source+", times: 100, estimate: 20}, fixed_window: {limit: 200, window: 12mo}"+failOpen))
 		wantLeft := func(want int) {
@@ -271,6 +280,7 @@ func TestAnEstimateIsSettled(t *testing.T) {
 }
 
 func TestA429HasTheBodyOfItsPolicy(t *testing.T) {
+	t.Parallel()
 	const json, text = `{"error": "100% used: %REQ(x)%"}`, "Slow down, <b>please</b>."
 	s := start(t, file(
 		"endpoint_id: json, match: {path: /json}, response: {body: '"+json+"'}, "+daily(1)+failOpen,

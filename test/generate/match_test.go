@@ -58,6 +58,7 @@ var matchCases = []matchCase{
 }
 
 func TestEverySpellingIsCountedOnceAndExplainAgrees(t *testing.T) {
+	t.Parallel()
 	policies := fmt.Sprintf("domain: %q\npolicies:\n", hostile) + matching("open", "path: /open", "fail_open")
 	for _, c := range matchCases {
 		if c.id != "" {
@@ -98,6 +99,7 @@ func TestEverySpellingIsCountedOnceAndExplainAgrees(t *testing.T) {
 // The service matches in Go, and the guards and the selection match in Envoy. Whatever the service counts must get a
 // call, and a 503 without the service.
 func TestGuardsCoverEveryGeneratedPathThatTheServiceCounts(t *testing.T) {
+	t.Parallel()
 	policies := "domain: mesh\npolicies:\n" + matching("a", "path_prefix: /ocr", "fail_closed") +
 		matching("b", "path: /v1/log.in", "fail_closed") + matching("c", "path_prefix: /v1/caf%C3%A9, methods: [GET]", "fail_closed")
 	policies = strings.ReplaceAll(policies, "limit: 100", "limit: 100000")
@@ -176,6 +178,7 @@ func (s *stack) explain(request string, headers ...string) string {
 }
 
 func TestOddBytesDoNotAvoidALimit(t *testing.T) {
+	t.Parallel()
 	s := start(t, "domain: mesh\npolicies:\n"+matching("path", "path_prefix: /ocr, methods: [POST]", "fail_closed")+
 		matching("header", "headers: {x-plan: free}", "fail_closed"))
 	s.want("200 99", "/", "x-plan: free", "x-plan: \xff")
@@ -195,6 +198,7 @@ func TestOddBytesDoNotAvoidALimit(t *testing.T) {
 
 // Envoy rejects a configuration with a regular expression of more than 100 instructions.
 func TestTextsOfEveryLengthLoadAndMatch(t *testing.T) {
+	t.Parallel()
 	policies := "domain: mesh\npolicies:\n"
 	var requests [][]string
 	add := func(match string, request ...string) {

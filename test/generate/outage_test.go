@@ -30,6 +30,7 @@ func (c client) wantUntouched(path string) {
 }
 
 func TestFailureModeDenyMakesThe503IfAllThatIsAskedAboutFailsClosed(t *testing.T) {
+	t.Parallel()
 	s := setup{flags: []string{"--send", "matching"}}.start(t, policyFile("closed.yaml"))
 	if !strings.Contains(s.config, "failure_mode_deny: true") {
 		t.Errorf("want failure_mode_deny:\n%s", s.config)
@@ -51,6 +52,7 @@ func TestFailureModeDenyMakesThe503IfAllThatIsAskedAboutFailsClosed(t *testing.T
 }
 
 func TestManyPoliciesWithTheirOwnHostAndPathKeepTheirFailModes(t *testing.T) {
+	t.Parallel()
 	policies := "domain: mesh\npolicies:\n"
 	for i := range 120 {
 		policies += fmt.Sprintf("- {endpoint_id: p%d, match: {hosts: [t%[1]d.test], path_prefix: /s%[1]d}, per: {client: client_address}, "+
@@ -68,6 +70,7 @@ func TestManyPoliciesWithTheirOwnHostAndPathKeepTheirFailModes(t *testing.T) {
 }
 
 func TestAUserKeepsTheirFailModeBesideAPolicyForGuests(t *testing.T) {
+	t.Parallel()
 	for _, key := range []string{"header: x-user", "jwt_claim: sub"} {
 		s := start(t, `domain: mesh
 policies:
@@ -80,6 +83,7 @@ policies:
 }
 
 func TestManyPoliciesShareFallbackBucketsAndNoneIsUnmetered(t *testing.T) {
+	t.Parallel()
 	policies := "domain: mesh\npolicies:\n"
 	for i := range 200 {
 		policies += fmt.Sprintf("- {endpoint_id: p%d, match: {path_prefix: /api/s%[1]d, methods: [%s]}, per: {client: client_address}, "+
@@ -103,6 +107,7 @@ func TestManyPoliciesShareFallbackBucketsAndNoneIsUnmetered(t *testing.T) {
 }
 
 func TestEachPolicyKeepsItsFailMode(t *testing.T) {
+	t.Parallel()
 	s := start(t, policyFile("outage.yaml"))
 	always := func() {
 		t.Helper()
@@ -171,6 +176,7 @@ func fallbackLimits(s *stack) {
 
 // A client that sends one request after the other makes Envoy alternate between checks and usage reports.
 func TestTwoReplicasWithoutRedisBothLearnOfUsage(t *testing.T) {
+	t.Parallel()
 	policies := kit.TempFile(t, "policies.yaml",
 		file("endpoint_id: chat, cost: {response_header: x-used}, "+daily(1000)+", fail_mode: fail_open"))
 	redis, at := kit.Redis(t), kit.Addresses(t, 4)

@@ -26,6 +26,7 @@ const (
 )
 
 func TestAnEditHoldsWithoutGeneratingAgain(t *testing.T) {
+	t.Parallel()
 	s := start(t, file("endpoint_id: ocr, match: {path_prefix: /ocr}, "+perTenant+daily(2)))
 	s.want("200 1", "/ocr", acme)
 
@@ -48,6 +49,7 @@ func TestAnEditHoldsWithoutGeneratingAgain(t *testing.T) {
 }
 
 func TestAPolicyWhoseAttributeIsNotSentFollowsItsFailMode(t *testing.T) {
+	t.Parallel()
 	s := start(t, file("endpoint_id: first, match: {path: /first}, "+daily(9)))
 	const open = ", fail_mode: fail_open"
 	s.reload(file(
@@ -70,6 +72,7 @@ func TestAPolicyWhoseAttributeIsNotSentFollowsItsFailMode(t *testing.T) {
 }
 
 func TestBeforeAuthCountsWhatAuthenticationRejects(t *testing.T) {
+	t.Parallel()
 	s := start(t, file(
 		"endpoint_id: login, match: {path_prefix: /private}, before_auth: true, "+perAddress+daily(3),
 		"endpoint_id: user, match: {path_prefix: /private}, per: {user: {jwt_claim: sub}}, "+daily(5)+", fail_mode: fail_open",
@@ -95,6 +98,7 @@ func TestBeforeAuthCountsWhatAuthenticationRejects(t *testing.T) {
 }
 
 func TestAReceiptOutlivesItsPolicyAndKeepsItsOverrides(t *testing.T) {
+	t.Parallel()
 	const slow = "endpoint_id: slow, match: {path: /slow}, " + perTenant + "running: {limit: 1, for_at_most: 1h}"
 	chat := "endpoint_id: chat, match: {path: /chat}, cost: {response_header: x-used}, " + perAddress + daily(100)
 	const override = "overrides: [{policy: chat, when: {client: '2001:db8::1'}, limits: {chat: 120000}}]"
@@ -112,6 +116,7 @@ func TestAReceiptOutlivesItsPolicyAndKeepsItsOverrides(t *testing.T) {
 }
 
 func TestAReportOf0Or1IsNoRequest(t *testing.T) {
+	t.Parallel()
 	s := start(t, file("endpoint_id: chat, cost: {response_header: x-used}, limits: [{name: requests, counts: requests, "+daily(4)+"}, {"+daily(3)+"}]"))
 	s.want("200 3", "/", "x-used: 0")
 	s.want("200 2", "/", "x-used: 1")
@@ -120,6 +125,7 @@ func TestAReportOf0Or1IsNoRequest(t *testing.T) {
 }
 
 func TestAPreflightIsNotDeniedForItsMissingKey(t *testing.T) {
+	t.Parallel()
 	s := start(t, file("endpoint_id: api, "+perTenant+daily(1), "endpoint_id: all, "+perAddress+daily(3)))
 	s.want("200 2, 200 1, 200 0, 429", "OPTIONS /", "origin: https://app.test", "access-control-request-method: POST")
 	s.want("429", "OPTIONS /", from+"192.0.2.1")
@@ -127,6 +133,7 @@ func TestAPreflightIsNotDeniedForItsMissingKey(t *testing.T) {
 }
 
 func TestARepeatedKeyHeaderGivesNoNewBucket(t *testing.T) {
+	t.Parallel()
 	s := start(t, file("endpoint_id: api, "+perTenant+daily(2))+"overrides: [{when: {tenant: vip}, always: admit}]")
 	s.want("200 1", "/", acme, acme)
 	s.want("200 0", "/", acme)
@@ -139,6 +146,7 @@ func TestARepeatedKeyHeaderGivesNoNewBucket(t *testing.T) {
 }
 
 func TestListsHoldOnEveryRoute(t *testing.T) {
+	t.Parallel()
 	s := start(t, file("endpoint_id: login, match: {path: /login}, "+perAddress+daily(1), "endpoint_id: api, match: {path: /api}, "+perTenant+daily(1))+`overrides:
 - {when: {client: 203.0.113.0/24}, always: deny}
 - {when: {tenant: abuser}, always: deny}
@@ -154,6 +162,7 @@ func TestListsHoldOnEveryRoute(t *testing.T) {
 }
 
 func TestGRPCClientsGetResourceExhaustedOverALimit(t *testing.T) {
+	t.Parallel()
 	s := start(t, file("endpoint_id: open, match: {path_prefix: /a.Open}, "+daily(1)+", fail_mode: fail_open", "endpoint_id: closed, match: {path_prefix: /a.Closed}, "+daily(1)))
 	want := func(path string, statuses ...string) {
 		t.Helper()
@@ -170,6 +179,7 @@ func TestGRPCClientsGetResourceExhaustedOverALimit(t *testing.T) {
 }
 
 func TestAnInternalRedirectIsChargedOnce(t *testing.T) {
+	t.Parallel()
 	s := start(t, file("endpoint_id: all, match: {path_prefix: /a}, "+daily(2)+", fail_mode: fail_open",
 		"endpoint_id: chat, match: {path_prefix: /chat}, cost: {response_header: x-used}, "+daily(100)))
 	s.want("200, 200, 429", "/a/moved")
@@ -180,6 +190,7 @@ func TestAnInternalRedirectIsChargedOnce(t *testing.T) {
 }
 
 func TestAnEarlierFilterDefeatsNoPolicy(t *testing.T) {
+	t.Parallel()
 	s := setup{filters: `
 - name: lua
   typed_config:
@@ -206,6 +217,7 @@ func TestAnEarlierFilterDefeatsNoPolicy(t *testing.T) {
 }
 
 func TestForgedPrivateHeadersHaveNoEffect(t *testing.T) {
+	t.Parallel()
 	s := start(t, file("endpoint_id: ocr, match: {path: /ocr}, "+daily(1)))
 	forged := []string{
 		"x-ratelimit-own-path: /", "x-ratelimit-own-late: decided", "x-ratelimit-own-early: decided", "x-ratelimit-own-redirects: 1",
@@ -217,6 +229,7 @@ func TestForgedPrivateHeadersHaveNoEffect(t *testing.T) {
 }
 
 func TestPathsAndValuesReachNeitherTheLogNorTheAdminPort(t *testing.T) {
+	t.Parallel()
 	s := start(t, file("endpoint_id: api, match: {path_prefix: /api}, "+perTenant+daily(1)))
 	s.want("200 0, 429", "secret.test/api/secret?secret", "x-tenant: secret")
 	s.want("429", "/api/secret")

@@ -103,6 +103,9 @@ func fields(t *testing.T, what string, text []byte) map[string]bool {
 		switch value := value.(type) {
 		case map[string]any:
 			for name, v := range value {
+				if strings.HasSuffix(path, ".reasons") {
+					name = "*" // The keys are data: which reasons occur in a drill depends on timing.
+				}
 				found[path+"."+name] = true
 				visit(path+"."+name, v)
 			}

@@ -13,6 +13,7 @@ import (
 // TestStore_DistantNodes has a name server that needs 400 ms, nodes that are 300 ms away, and one address where nobody
 // ever answers. That one gets far more time than the test has, and must not delay the others.
 func TestStore_DistantNodes(t *testing.T) {
+	t.Parallel()
 	f := startFakes(t, 2)
 	silent := lab.NewProxy(t, "tcp", f.nodes[0].Addr())
 	silent.Blackhole()
@@ -46,6 +47,7 @@ func TestStore_DistantNodes(t *testing.T) {
 
 // TestStore_SaysWhyNobodyAnswers: what the log and the status page tell is the reason, and not only that there is none.
 func TestStore_SaysWhyNobodyAnswers(t *testing.T) {
+	t.Parallel()
 	f := lab.NewFake(t, func([]string) string { return "-NOAUTH Authentication required.\r\n" })
 	r := run(t, quick(f.Addr()))
 	lab.Eventually(t, "the login is the reason", func() bool { return r.Stats().Store.LastError.Cause == failure.CauseAuth })
@@ -56,6 +58,7 @@ func TestStore_SaysWhyNobodyAnswers(t *testing.T) {
 
 // TestStore_AClusterWithoutFullCoverage: by default, every node refuses everything when one master is lost for good.
 func TestStore_AClusterWithoutFullCoverage(t *testing.T) {
+	t.Parallel()
 	f := startFakes(t, 2)
 	cfg := quick(f.addresses()...)
 	cfg.Breaker.NoEarlyEnd = true
@@ -75,6 +78,7 @@ func TestStore_AClusterWithoutFullCoverage(t *testing.T) {
 
 // TestStore_AShardGoesAway: who was told that it fails hears that this is over.
 func TestStore_AShardGoesAway(t *testing.T) {
+	t.Parallel()
 	const late = "127.0.0.1:1"
 	f := startFakes(t, 1)
 	f.late, f.promoted = late, true

@@ -205,6 +205,7 @@ func TestStore_OneSeedIsEnough(t *testing.T) {
 // TestStore_EachShardProvesToWrite: a shard that answers everything but decisions is not tried in vain, whichever slots
 // it owns, and is tried as soon as it can write.
 func TestStore_EachShardProvesToWrite(t *testing.T) {
+	t.Parallel()
 	set := lab.NewCluster(t, lab.Config{})
 	cfg := quick(addresses(set)...)
 	cfg.Breaker.EarlyEnd = time.Millisecond
@@ -263,6 +264,7 @@ func refusals(t *testing.T, n *lab.Node) int {
 // TestStore_ANodeThatLies lists hundreds of masters, other ones whenever it is asked. Its own slots are served all the
 // same, and the number of connections stays bounded.
 func TestStore_ANodeThatLies(t *testing.T) {
+	t.Parallel()
 	f := startFakes(t, 1)
 	honest := f.nodes[0].Addr()
 	var asked atomic.Int64

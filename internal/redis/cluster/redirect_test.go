@@ -30,6 +30,7 @@ func fails(text string) func([]string) string {
 
 // TestStore_FollowsNodes lets nodes send a call around.
 func TestStore_FollowsNodes(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		answers func(f *fakes) map[int]func([]string) string
 		want    failure.Cause
@@ -126,6 +127,7 @@ func TestStore_FollowsNodes(t *testing.T) {
 
 // TestStore_FollowsToAnUnlistedNode: a node may know of others before the topology does.
 func TestStore_FollowsToAnUnlistedNode(t *testing.T) {
+	t.Parallel()
 	f, unlisted := startFakes(t, 2), startFakes(t, 1)
 	cfg := quick(f.addresses()...)
 	cfg.poll = time.Hour
@@ -155,6 +157,7 @@ func TestStore_FollowsToAnUnlistedNode(t *testing.T) {
 // TestStore_ABatchIsTakenApart: when a slot is on its way, calls that share a command are sent one by one, each to
 // where its own bucket is, and those that come later do not share one at all.
 func TestStore_ABatchIsTakenApart(t *testing.T) {
+	t.Parallel()
 	f := startFakes(t, 2)
 	cfg := quick(f.addresses()...)
 	cfg.Store.Connections, cfg.poll = 1, time.Hour
@@ -201,6 +204,7 @@ func holding(f *fakes, first string, release <-chan struct{}, here, there string
 
 // TestStore_ARequestIsTakenApart: one whose own buckets are at two nodes is decided bucket by bucket.
 func TestStore_ARequestIsTakenApart(t *testing.T) {
+	t.Parallel()
 	f := startFakes(t, 2)
 	r := run(t, quick(f.addresses()...)).serving()
 	here, there := f.key(0, 1)+"here", f.key(0, 1)+"there"
@@ -347,6 +351,7 @@ func TestStore_ASlotMigratesUnderLoad(t *testing.T) {
 // TestStore_ANodeIsAdded adds a master and gives it slots that hold buckets while requests come. The store learns of
 // the master by being sent there.
 func TestStore_ANodeIsAdded(t *testing.T) {
+	t.Parallel()
 	const capacity, moved = 150, 40
 	set := lab.NewCluster(t, lab.Config{Replicas: lab.None})
 	cfg := quick(addresses(set)...)

@@ -132,6 +132,7 @@ func TestSplit_RepeatsAShadowReleaseThatWasSkipped(t *testing.T) {
 
 // No connection begins or ends here: the new owner was connected before, and the old one stays a master.
 func TestStore_RepeatsReleasesAtTheNewOwnerOfAHashSlot(t *testing.T) {
+	t.Parallel()
 	f := startFakes(t, 2)
 	f.late = lab.NewFake(t, lab.Healthy(func(args []string) string { return f.say(2, args) })).Addr()
 	cfg := quick(f.addresses()...)

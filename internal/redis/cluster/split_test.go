@@ -39,6 +39,7 @@ func (f *fakes) awaitLog(t *testing.T, n int) (all []string) {
 // TestStore_OneSlotFails: the call fails at once, and the other slot gives back what it was charged, whenever it
 // answers.
 func TestStore_OneSlotFails(t *testing.T) {
+	t.Parallel()
 	for name, late := range map[string]bool{"after the other has admitted": false, "before the other has answered": true} {
 		t.Run(name, func(t *testing.T) {
 			f := startFakes(t, 2)
@@ -98,6 +99,7 @@ func TestStore_SilenceIsNotRefunded(t *testing.T) {
 
 // TestStore_ARefundThatFails is given up and counted.
 func TestStore_ARefundThatFails(t *testing.T) {
+	t.Parallel()
 	f := startFakes(t, 2)
 	r := run(t, quick(f.addresses()...)).serving()
 	asked := 0
@@ -115,6 +117,7 @@ func TestStore_ARefundThatFails(t *testing.T) {
 // TestStore_APromotedReplicaStartsAnew: a node that was dialed while it was still a replica is tried at once when it
 // takes over, whatever its breaker and the back-off have learnt.
 func TestStore_APromotedReplicaStartsAnew(t *testing.T) {
+	t.Parallel()
 	f := startFakes(t, 2)
 	late := lab.NewFake(t, func(args []string) string {
 		if args[0] == "role" {
@@ -167,6 +170,7 @@ func breaks(t *testing.T, f *fakes, r *rig) {
 // TestStore_ABreakerPerShard: a shard whose breaker is open is answered for without being asked, and takes no request
 // down with it that is not its own.
 func TestStore_ABreakerPerShard(t *testing.T) {
+	t.Parallel()
 	f := startFakes(t, 2)
 	cfg := quick(f.addresses()...)
 	cfg.Breaker.NoEarlyEnd = true
@@ -190,6 +194,7 @@ func TestStore_ABreakerPerShard(t *testing.T) {
 }
 
 func TestStore_AShadowBucketOnABrokenShardFailsNoRequest(t *testing.T) {
+	t.Parallel()
 	f := startFakes(t, 2)
 	cfg := quick(f.addresses()...)
 	cfg.Breaker.NoEarlyEnd = true

@@ -51,6 +51,7 @@ func inFront(t *testing.T, server *lab.Server) front {
 // TestSplitter_ConformsWithAShardedServer runs the suite that every store passes on a server that wants the keys of a
 // script in one slot.
 func TestSplitter_ConformsWithAShardedServer(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{RedisLines: []string{"cluster-enabled yes"}})
 	if err := server.Client().Do(t.Context(), "cluster", "addslotsrange", 0, Slots-1).Err(); err != nil {
 		t.Fatal(err)
@@ -64,6 +65,7 @@ func TestSplitter_ConformsWithAShardedServer(t *testing.T) {
 
 // TestSplitter_LeavesOtherServersAlone: a call with several buckets stays one atomic step.
 func TestSplitter_LeavesOtherServersAlone(t *testing.T) {
+	t.Parallel()
 	f := inFront(t, lab.NewServer(t, lab.Config{}))
 	call := failure.NewCall([]limit.Charge{one("a"), one("b")}, time.Now().Add(lab.Timeout))
 	f.Submit(call)

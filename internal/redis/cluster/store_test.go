@@ -86,6 +86,7 @@ func followed(t *testing.T, set *lab.Cluster, r *rig) {
 
 // TestStore_AsTheServiceMay talks TLS, with the account that deploy/redis gives the service, and no other.
 func TestStore_AsTheServiceMay(t *testing.T) {
+	t.Parallel()
 	certs := lab.NewCertificates(t)
 	set := lab.NewCluster(t, lab.Config{
 		Replicas: lab.None, Secrets: lab.NewSecrets(),
@@ -114,6 +115,7 @@ func TestStore_AsTheServiceMay(t *testing.T) {
 
 // TestStore_CallsNodesByName uses the names that nodes announce, if that is what the operator prefers.
 func TestStore_CallsNodesByName(t *testing.T) {
+	t.Parallel()
 	set := lab.NewCluster(t, lab.Config{
 		Replicas:   lab.None,
 		RedisLines: []string{"cluster-announce-hostname localhost", "cluster-preferred-endpoint-type hostname"},
@@ -144,6 +146,7 @@ func numbered(keys []string) string {
 // TestStore_UnderAGuard has the nodes do everything they can do to requests whose callers are impatient, and use their
 // calls again and again. Each call gets its own answer.
 func TestStore_UnderAGuard(t *testing.T) {
+	t.Parallel()
 	const callers, each = 16, 150
 	f := startFakes(t, 3)
 	cfg := quick(f.addresses()...)

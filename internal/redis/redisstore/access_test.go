@@ -21,12 +21,14 @@ func user(server *lab.Server, rules ...string) redisconn.Access {
 var least = []string{"+evalsha", "+script|load", "+ping", "+role", "+time", "+get", "+set"}
 
 func TestStore_LeastPrivilege(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
 	r := run(t, standalone(t, server.URL(), user(server, least...)), quick()).serving()
 	r.take(charge("k", 1))
 }
 
 func TestStore_PasswordRotation(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
 	admin := server.Client()
 	file := filepath.Join(t.TempDir(), "password")
@@ -53,6 +55,7 @@ func TestStore_PasswordRotation(t *testing.T) {
 }
 
 func TestStore_RefusedCredentials(t *testing.T) {
+	t.Parallel()
 	locked := lab.NewServer(t, lab.Config{Password: "s3cret"})
 	open := lab.NewServer(t, lab.Config{})
 	for name, c := range map[string]struct {
@@ -76,6 +79,7 @@ func TestStore_RefusedCredentials(t *testing.T) {
 
 // TestStore_LastErrorIsDiscreet: a server that does not know AUTH quotes it, with the account, in its error.
 func TestStore_LastErrorIsDiscreet(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{RedisLines: []string{`rename-command HELLO ""`, `rename-command AUTH ""`}})
 	access := redisconn.Access{Username: "accounting", Password: "hunter2"}
 	r := run(t, standalone(t, server.URL(), access), quick())
@@ -88,6 +92,7 @@ func TestStore_LastErrorIsDiscreet(t *testing.T) {
 
 // TestStore_RefusedPermissions takes a permission away from a running store, and gives it back.
 func TestStore_RefusedPermissions(t *testing.T) {
+	t.Parallel()
 	for name, rules := range map[string][2]string{
 		"evalsha":                 {"-evalsha", "+evalsha"},
 		"a command in the script": {"-set", "+set"},
@@ -106,6 +111,7 @@ func TestStore_RefusedPermissions(t *testing.T) {
 
 // TestStore_OneConnectionIsEnough: while one connection serves, another that cannot connect is no evidence.
 func TestStore_OneConnectionIsEnough(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{RedisLines: []string{"maxclients 2"}})
 	admin := server.Client()
 	do(t, admin, "ping")
@@ -125,6 +131,7 @@ func TestStore_OneConnectionIsEnough(t *testing.T) {
 }
 
 func TestStore_FullServer(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{RedisLines: []string{"maxclients 1"}})
 	admin := server.Client()
 	do(t, admin, "ping")
@@ -136,6 +143,7 @@ func TestStore_FullServer(t *testing.T) {
 
 // A Secret made with echo ends in a newline, which the server's password may or may not include.
 func TestStore_PasswordWithFinalNewline(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
 	for password, want := range map[string]failure.Cause{
 		"s3cret": failure.CauseNone, "s3cret\n": failure.CauseNone, "other": failure.CauseAuth,

@@ -27,6 +27,7 @@ func (b *roundRobin) DialContext(ctx context.Context, network, _ string) (net.Co
 }
 
 func TestStore_BehindLoadBalancer(t *testing.T) {
+	t.Parallel()
 	master := lab.NewServer(t, lab.Config{}).Addr()
 	host, port, _ := net.SplitHostPort(master)
 	replica := lab.NewServer(t, lab.Config{RedisLines: []string{"replicaof " + host + " " + port}}).Addr()

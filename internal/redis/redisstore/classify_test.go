@@ -41,6 +41,7 @@ func replies(t *testing.T, texts []string) map[string]error {
 }
 
 func TestClassify_Replies(t *testing.T) {
+	t.Parallel()
 	want := map[string]failure.Cause{
 		"NOSCRIPT No matching script. Please use EVAL.":                                 failure.CauseNoScript,
 		"LOADING Redis is loading the dataset in memory":                                failure.CauseLoading,
@@ -89,6 +90,7 @@ func TestClassify_Replies(t *testing.T) {
 
 // TestClassify_RefusedLoad: a refusal leaves the script missing, a passing state of the server is that state.
 func TestClassify_RefusedLoad(t *testing.T) {
+	t.Parallel()
 	want := map[string]failure.Cause{
 		"NOPERM this user has no permissions": failure.CauseNoScript,
 		"ERR unknown subcommand":              failure.CauseNoScript,
@@ -156,6 +158,7 @@ func TestClassify_Transport(t *testing.T) {
 // A connection that cannot be opened has the same cause whichever step it fails at: with TLS 1.3 a server refuses the
 // client's certificate only after the handshake.
 func TestStore_TellsWhatIsWrongWithFilesAndCertificates(t *testing.T) {
+	t.Parallel()
 	certs, strangers := lab.NewCertificates(t), lab.NewCertificates(t)
 	server := lab.NewServer(t, lab.Config{TLS: certs})
 	older := lab.NewServer(t, lab.Config{TLS: certs, RedisLines: []string{"tls-protocols TLSv1.2"}})

@@ -10,6 +10,7 @@ import (
 )
 
 func TestStore_Conforms(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
 	for name, n := range map[string]int{"one connection": 1, "three connections": 3} {
 		t.Run(name, func(t *testing.T) {
@@ -24,6 +25,7 @@ func TestStore_Conforms(t *testing.T) {
 
 // TestStore_SpeaksEveryTransport checks each way to reach a server with the credentials it asks for.
 func TestStore_SpeaksEveryTransport(t *testing.T) {
+	t.Parallel()
 	certs := lab.NewCertificates(t)
 	for name, c := range map[string]struct {
 		server lab.Config

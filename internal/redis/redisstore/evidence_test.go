@@ -91,6 +91,7 @@ func (g *guarded) moved(want ...string) {
 
 // TestStore_WithBreaker runs the real breaker through an outage.
 func TestStore_WithBreaker(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
 	g := newGuarded(t, server.URL(), quick())
 	if d := g.decide(); !d.Allowed {

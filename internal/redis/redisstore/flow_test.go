@@ -19,6 +19,7 @@ import (
 
 // TestStore_BatchesWhatHasGathered holds the only connection's answer back while more calls come.
 func TestStore_BatchesWhatHasGathered(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
 	proxy := lab.NewProxy(t, server.Network(), server.Addr())
 	cfg := quick()
@@ -50,6 +51,7 @@ func TestStore_BatchesWhatHasGathered(t *testing.T) {
 }
 
 func TestStore_FullQueue(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
 	proxy := lab.NewProxy(t, server.Network(), server.Addr())
 	cfg := quick()
@@ -78,6 +80,7 @@ func TestStore_FullQueue(t *testing.T) {
 
 // TestStore_LateCallsAreNotSent: what waited too long would charge for nobody.
 func TestStore_LateCallsAreNotSent(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
 	r := run(t, at(t, server.URL()), quick()).serving()
 	late := failure.NewCall([]limit.Charge{charge("late", 1)}, time.Now())
@@ -95,6 +98,7 @@ func TestStore_LateCallsAreNotSent(t *testing.T) {
 }
 
 func TestStore_PanicCostsOneBatch(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
 	r := run(t, at(t, server.URL()), quick()).serving()
 	r.health.explode(true)
@@ -124,6 +128,7 @@ func (e exploding) Resolve(ctx context.Context) (redisconn.Target, error) {
 }
 
 func TestStore_PanicWhileConnecting(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
 	cfg := quick()
 	cfg.Connections = 1

@@ -85,6 +85,7 @@ func (r *rig) decides(at *lab.Server) {
 // TestStore_FollowsTheMaster: every call of a steady load succeeds while the master moves from one living server to
 // another, and soon all of them are decided at the new one.
 func TestStore_FollowsTheMaster(t *testing.T) {
+	t.Parallel()
 	first, second := lab.NewServer(t, lab.Config{}), lab.NewServer(t, lab.Config{})
 	m := newMover(first)
 	r := run(t, m, quick()).serving()
@@ -142,6 +143,7 @@ func (m *answersOnce) Resolve(ctx context.Context) (redisconn.Target, error) {
 
 // TestStore_ServesWhileItTellsOfANewMaster holds up the goroutine that switches, as a busy machine may do.
 func TestStore_ServesWhileItTellsOfANewMaster(t *testing.T) {
+	t.Parallel()
 	first, second := lab.NewServer(t, lab.Config{}), lab.NewServer(t, lab.Config{})
 	m := &answersOnce{mover: newMover(first), first: first.Addr()}
 	cfg := quick()
@@ -189,6 +191,7 @@ func TestStore_LeavesAHungMaster(t *testing.T) {
 
 // TestStore_PassesAHungMaster: a new master that hangs does not keep the connections from the one after it.
 func TestStore_PassesAHungMaster(t *testing.T) {
+	t.Parallel()
 	first, third := lab.NewServer(t, lab.Config{}), lab.NewServer(t, lab.Config{})
 	m := newMover(first)
 	cfg := quick()
@@ -208,6 +211,7 @@ func TestStore_PassesAHungMaster(t *testing.T) {
 // TestStore_WaitsForTheNewMaster: a server that Sentinels name before it is master is not asked, and is asked as soon
 // as it is one.
 func TestStore_WaitsForTheNewMaster(t *testing.T) {
+	t.Parallel()
 	first, second := lab.NewServer(t, lab.Config{}), lab.NewServer(t, lab.Config{})
 	host, port, _ := net.SplitHostPort(first.Addr())
 	do(t, second.Client(), "replicaof", host, port)
@@ -222,6 +226,7 @@ func TestStore_WaitsForTheNewMaster(t *testing.T) {
 // TestStore_VouchesOnlyForAMasterThatWrites: without enough replicas a new master answers everything but decisions, and
 // the breaker is not told to try it.
 func TestStore_VouchesOnlyForAMasterThatWrites(t *testing.T) {
+	t.Parallel()
 	first := lab.NewServer(t, lab.Config{})
 	second := lab.NewServer(t, lab.Config{RedisLines: []string{"min-replicas-to-write 1"}})
 	m := newMover(first)
@@ -241,6 +246,7 @@ func TestStore_VouchesOnlyForAMasterThatWrites(t *testing.T) {
 
 // TestStore_ProofWrites: a server that cannot write proves nothing while the breaker is open.
 func TestStore_ProofWrites(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
 	r := run(t, at(t, server.URL()), quick()).serving()
 	do(t, server.Client(), "config", "set", "min-replicas-to-write", "1")
@@ -255,6 +261,7 @@ func TestStore_ProofWrites(t *testing.T) {
 }
 
 func TestStore_SuspectsTheMaster(t *testing.T) {
+	t.Parallel()
 	server, other := lab.NewServer(t, lab.Config{}), lab.NewServer(t, lab.Config{})
 	m := newMover(server)
 	r := run(t, m, quick()).serving()

@@ -75,6 +75,7 @@ func together(r *rig, hold, release func(), calls ...*failure.Call) {
 
 // TestStore_OneCommandPerSlot has calls of three slots share a round trip.
 func TestStore_OneCommandPerSlot(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
 	r, _, hold, release := node(t, server.URL())
 	var calls []*failure.Call
@@ -145,6 +146,7 @@ const noScriptOnce = "no script, once"
 
 // TestStore_EachSlotHasItsOwnAnswer lets the commands of one round trip end in every way there is.
 func TestStore_EachSlotHasItsOwnAnswer(t *testing.T) {
+	t.Parallel()
 	fake, _ := byKey(t, map[string]string{
 		"moved":  "-MOVED 3999 127.0.0.1:6381\r\n",
 		"ask":    "-ASK 3999 fd00::1:6381\r\n",
@@ -189,6 +191,7 @@ func TestStore_EachSlotHasItsOwnAnswer(t *testing.T) {
 
 // TestStore_RedirectionsAreNoEvidence: a node that only sends calls elsewhere neither works nor fails.
 func TestStore_RedirectionsAreNoEvidence(t *testing.T) {
+	t.Parallel()
 	fake, _ := byKey(t, map[string]string{"moved": "-MOVED 3999 127.0.0.1:6381\r\n"})
 	r, _, _, _ := node(t, fake.URL())
 	r.health.reset()
@@ -204,6 +207,7 @@ func TestStore_RedirectionsAreNoEvidence(t *testing.T) {
 
 // TestStore_AskingGoesAhead: a call that may enter a slot on its way says so right before, and only for itself.
 func TestStore_AskingGoesAhead(t *testing.T) {
+	t.Parallel()
 	fake, commands := byKey(t, nil)
 	r, _, hold, release := node(t, fake.URL())
 	one, two, other := in(1, "one"), in(1, "two"), in(1, "other")
@@ -217,6 +221,7 @@ func TestStore_AskingGoesAhead(t *testing.T) {
 
 // TestStore_AConnectionBreaksBetweenAnswers: what was answered counts, and nothing is sent again.
 func TestStore_AConnectionBreaksBetweenAnswers(t *testing.T) {
+	t.Parallel()
 	fake, commands := byKey(t, map[string]string{"two": "", "three": lab.HangUp})
 	r, _, hold, release := node(t, fake.URL())
 	one, two, three := in(1, "one"), in(2, "two"), in(3, "three")
@@ -232,6 +237,7 @@ func TestStore_AConnectionBreaksBetweenAnswers(t *testing.T) {
 
 // TestStore_DeniedCallsChargeNothing: another part of the request has been denied.
 func TestStore_DeniedCallsChargeNothing(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
 	r, _, _, _ := node(t, server.URL())
 	for range 3 {

@@ -9,6 +9,7 @@ import (
 )
 
 func TestStore_TellsWhenTheServerMayHaveLostWrites(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
 	var told atomic.Int64
 	cfg := quick()

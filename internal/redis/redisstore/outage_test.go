@@ -44,6 +44,7 @@ func TestStore_FrozenServer(t *testing.T) {
 }
 
 func TestStore_KilledAndRestartedServer(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
 	r := run(t, at(t, server.URL()), quick()).serving()
 	server.Kill()
@@ -56,6 +57,7 @@ func TestStore_KilledAndRestartedServer(t *testing.T) {
 }
 
 func TestStore_StartsWithoutServer(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
 	server.Kill()
 	r := run(t, at(t, server.URL()), quick())
@@ -68,6 +70,7 @@ func TestStore_StartsWithoutServer(t *testing.T) {
 
 // TestStore_FirstConnectionIsWaitedFor: calls that come while the first connection is being made are not failed.
 func TestStore_FirstConnectionIsWaitedFor(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
 	server.Freeze()
 	cfg := quick()
@@ -87,6 +90,7 @@ func TestStore_FirstConnectionIsWaitedFor(t *testing.T) {
 }
 
 func TestStore_LoadingServerIsNotServed(t *testing.T) {
+	t.Parallel()
 	fake := lab.NewFake(t, func(args []string) string {
 		if args[0] == "hello" {
 			return "*0\r\n"
@@ -146,6 +150,7 @@ func TestStore_HalfOpenConnection(t *testing.T) {
 
 // TestStore_StuckConnectionIsAvoided: one connection hangs; the other one serves everybody.
 func TestStore_StuckConnectionIsAvoided(t *testing.T) {
+	t.Parallel()
 	hangs, stuck := make(chan struct{}), make(chan struct{})
 	var once sync.Once
 	fake := lab.NewFake(t, lab.Healthy(func([]string) string {
@@ -200,6 +205,7 @@ func TestStore_LateChecksAreNoEvidence(t *testing.T) {
 
 // TestStore_HostileReplies: no reply of a server may cost this process its memory or its life, whatever it answers to.
 func TestStore_HostileReplies(t *testing.T) {
+	t.Parallel()
 	for name, reply := range map[string]string{
 		"huge string":  "$999999999999\r\n",
 		"huge array":   "*999999999\r\n",

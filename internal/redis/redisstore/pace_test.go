@@ -52,6 +52,7 @@ func TestStore_AWaitingCallEndsWhenRedisStopsAnswering(t *testing.T) {
 }
 
 func TestStore_SendsNothingForACallerThatHasGone(t *testing.T) {
+	t.Parallel()
 	redis := lab.NewServer(t, lab.Config{})
 	r := run(t, at(t, redis.URL()), quick()).serving()
 	guard, err := failure.NewGuard(r.Store, nil, emergency.New(), failure.GuardConfig{Budget: lab.Timeout})

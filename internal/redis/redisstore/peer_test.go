@@ -23,6 +23,7 @@ func unchecked() redisstore.Config {
 // TestStore_ServerClosesIdleConnections: they are replaced before a request needs them, and a request that comes in the
 // same instant waits for that. Nothing is held against the server.
 func TestStore_ServerClosesIdleConnections(t *testing.T) {
+	t.Parallel()
 	certs := lab.NewCertificates(t)
 	trusted := redisconn.Access{CAFile: certs.CAFile, CertFile: certs.ClientCertFile, KeyFile: certs.ClientKeyFile}
 	for name, c := range map[string]struct {
@@ -49,6 +50,7 @@ func TestStore_ServerClosesIdleConnections(t *testing.T) {
 
 // TestStore_NoReplacementForClosedConnections: calls wait for it no longer than the budget.
 func TestStore_NoReplacementForClosedConnections(t *testing.T) {
+	t.Parallel()
 	fake := lab.NewFake(t, lab.Healthy(func([]string) string { return lab.Decided(1, 9, 1000) }))
 	cfg := unchecked()
 	cfg.Timing.Timeout = 10 * lab.Timeout
@@ -60,6 +62,7 @@ func TestStore_NoReplacementForClosedConnections(t *testing.T) {
 
 // TestStore_UnaskedReply: a reply that nobody has asked for must not be taken for that of the next request.
 func TestStore_UnaskedReply(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
 	clients := make(chan net.Conn, 2)
 	relay := lab.NewListener(t, func(client net.Conn) {

@@ -72,6 +72,7 @@ func TestStore_LostScriptIsLoadedAgain(t *testing.T) {
 }
 
 func TestStore_ScriptThatMayNotBeLoaded(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
 	admin := server.Client()
 	cfg := user(server, "+evalsha", "+ping", "+role", "+time", "+get", "+set")

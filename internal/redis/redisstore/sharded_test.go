@@ -15,6 +15,7 @@ import (
 
 // TestStore_ShardedServer has many calls with buckets in different slots share round trips.
 func TestStore_ShardedServer(t *testing.T) {
+	t.Parallel()
 	for name, prefix := range map[string]string{"plain": "", "prefix": "staging:x:"} {
 		t.Run(name, func(t *testing.T) {
 			server := lab.NewServer(t, lab.Config{RedisLines: []string{"cluster-enabled yes"}})
@@ -44,6 +45,7 @@ func TestStore_ShardedServer(t *testing.T) {
 // TestStore_NodeOfACluster: a node cannot serve a client that takes it for a server of its own, and must not do so for
 // some of the buckets.
 func TestStore_NodeOfACluster(t *testing.T) {
+	t.Parallel()
 	for _, own := range [][2]uint16{{0, 8191}, {8192, 16383}, {0, 5460}, {5461, 10922}, {10923, 16383}, {1, 2}} {
 		t.Run(fmt.Sprint(own), func(t *testing.T) {
 			healthy := lab.Healthy(func([]string) string { return lab.Decided(1, 9, 1000) })
@@ -73,6 +75,7 @@ func TestStore_NodeOfACluster(t *testing.T) {
 
 // TestStore_ServerWithoutRole: several providers have no ROLE, and an account may lack it.
 func TestStore_ServerWithoutRole(t *testing.T) {
+	t.Parallel()
 	without := lab.Config{RedisLines: []string{`rename-command ROLE ""`}}
 	t.Run("unknown", func(t *testing.T) {
 		run(t, at(t, lab.NewServer(t, without).URL()), quick()).serving().take(charge("k", 1))
@@ -94,6 +97,7 @@ func TestStore_ServerWithoutRole(t *testing.T) {
 
 // TestStore_ServerThatWantsKeys: ElastiCache Serverless refuses scripts without keys.
 func TestStore_ServerThatWantsKeys(t *testing.T) {
+	t.Parallel()
 	healthy := lab.Healthy(func([]string) string { return lab.Decided(1, 9, 1000) })
 	fake := lab.NewFake(t, func(args []string) string {
 		if args[0] == "evalsha" && args[2] == "0" {
@@ -106,6 +110,7 @@ func TestStore_ServerThatWantsKeys(t *testing.T) {
 
 // A master answers CLUSTERDOWN for 2 s after each start. If dials failed meanwhile, their back-off would delay recovery.
 func TestStore_ConnectsToAClusterThatIsDown(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{RedisLines: []string{"cluster-enabled yes", "cluster-require-full-coverage yes"}})
 	do(t, server.Client(), "cluster", "addslotsrange", 1, 16383)
 	cfg := quick()

@@ -16,6 +16,7 @@ import (
 )
 
 func TestStore_NeverServesFromReplica(t *testing.T) {
+	t.Parallel()
 	master := lab.NewServer(t, lab.Config{})
 	host, port, _ := strings.Cut(master.Addr(), ":")
 	t.Run("at start", func(t *testing.T) {
@@ -49,6 +50,7 @@ func TestStore_NeverServesFromReplica(t *testing.T) {
 
 // TestStore_ServerStates brings a real server into each state that keeps it from deciding, and out of it again.
 func TestStore_ServerStates(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		lines  []string
 		breaks func(t *testing.T, admin *redis.Client)
@@ -102,6 +104,7 @@ func TestStore_ServerStates(t *testing.T) {
 
 // A key that holds something else is the trouble of those who ask for it, and no evidence against the store.
 func TestStore_ABucketThatIsNoStringFailsOnlyItsOwn(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
 	admin := server.Client()
 	r := run(t, at(t, server.URL()), quick()).serving()
@@ -128,6 +131,7 @@ func obstruct(t *testing.T, admin *redis.Client) {
 }
 
 func TestStore_BusyServer(t *testing.T) {
+	t.Parallel()
 	server := lab.NewServer(t, lab.Config{RedisLines: []string{"lua-time-limit 5"}})
 	admin := server.Client()
 	r := run(t, at(t, server.URL()), quick()).serving()
@@ -194,6 +198,7 @@ func TestStore_AnswersOfAFake(t *testing.T) {
 }
 
 func TestStore_HugeRetryAfter(t *testing.T) {
+	t.Parallel()
 	fake := lab.NewFake(t, lab.Healthy(func([]string) string {
 		return lab.Decided(0, 0, 1<<52)
 	}))

@@ -399,11 +399,20 @@ func replicationStream(t *testing.T, set *lab.Sentinel, cfg preflight.Config) {
 		t.Fatal(err)
 	}
 	t.Run("a decision writes as much as the advice on the backlog assumes", func(t *testing.T) {
-		before := offset(t, master)
 		cfg := cfg
 		cfg.Calls, cfg.Pace = 1000, time.Microsecond
-		run(t, cfg)
-		if each := float64(offset(t, master)-before) / 1000; each < 65 || each > 130 {
+		bytesBefore, callsBefore := offset(t, master), scriptCalls(t, master)
+		// A measurement ends after some seconds, so on a busy machine it makes fewer calls than it was asked to.
+		calls := 0
+		for calls < cfg.Calls {
+			run(t, cfg)
+			made := scriptCalls(t, master) - callsBefore
+			if made == calls {
+				t.Fatal("preflight has not called the script")
+			}
+			calls = made
+		}
+		if each := float64(offset(t, master)-bytesBefore) / float64(calls); each < 65 || each > 130 {
 			t.Errorf("a decision adds %.0f bytes to the stream, the checks assume at most 130", each)
 		}
 	})
@@ -424,6 +433,19 @@ func replicationStream(t *testing.T, set *lab.Sentinel, cfg preflight.Config) {
 			t.Error(got)
 		}
 	})
+}
+
+// scriptCalls is how often the node has been sent EVALSHA.
+func scriptCalls(t *testing.T, n *lab.Node) (calls int) {
+	t.Helper()
+	stats := n.Client().InfoMap(t.Context(), "commandstats").Val()["Commandstats"]["cmdstat_evalsha"]
+	if stats == "" {
+		return 0
+	}
+	if _, err := fmt.Sscanf(stats, "calls=%d", &calls); err != nil {
+		t.Fatal(err)
+	}
+	return calls
 }
 
 func offset(t *testing.T, n *lab.Node) int64 {
