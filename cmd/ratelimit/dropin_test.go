@@ -72,7 +72,7 @@ descriptors:
 		t.Fatal(err)
 	}
 	s, port := startPeer(t, "RUNTIME_ROOT="+dir, "REDIS_URL="+lab.NewServer(t, lab.Config{}).Addr(), "USE_PROMETHEUS=true",
-		"REDIS_POOL_SIZE=20", "REDIS_PIPELINE_WINDOW=150us")
+		"REDIS_POOL_SIZE=20", "REDIS_PIPELINE_WINDOW=150us", "RATELIMIT_BUDGET=5s")
 
 	client := ratelimitv3.NewRateLimitServiceClient(dial(t, s.GRPC, nil))
 	got, err := client.ShouldRateLimit(t.Context(), &ratelimitv3.RateLimitRequest{

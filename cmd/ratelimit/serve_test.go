@@ -410,7 +410,6 @@ func TestServe_StopsAtOnceOnASecondSignal(t *testing.T) {
 
 // A load of many policies may take seconds, and must not keep the service from stopping.
 func TestServe_StopsWhileItReloads(t *testing.T) {
-	t.Parallel()
 	var policies strings.Builder
 	policies.WriteString("domain: big\npolicies:\n")
 	for i := range 20_000 {

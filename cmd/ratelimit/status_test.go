@@ -166,7 +166,6 @@ func TestStatusPage_ShowsANormalDay(t *testing.T) {
 }
 
 func TestStatusPage_StaysSmall(t *testing.T) {
-	t.Parallel()
 	var policies strings.Builder
 	policies.WriteString("domain: big\npolicies:\n")
 	for i := range 5000 {

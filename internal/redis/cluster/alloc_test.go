@@ -28,7 +28,9 @@ func TestStore_OneSlotAllocatesNothing(t *testing.T) {
 	lab.Eventually(t, "the connection waits", func() bool { return r.Stats().Store.InFlight == 1 })
 	lab.Eventually(t, "the queue is full", func() bool {
 		before := r.Stats().Store.Queued
-		r.submit(one(key))
+		for range 500 { // Eventually pauses between its looks, and the queue has room for thousands.
+			r.submit(one(key))
+		}
 		return r.Stats().Store.Queued == before
 	})
 	ended := failure.CauseNone
