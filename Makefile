@@ -24,10 +24,12 @@ PARTS  = $(shell $(GO) list ./... | grep -v -e /envoy -e /test/ -e /ratelimit/to
 # The tests of these parts run on one goroutine, so the race detector would only slow them down. The exception is
 # policy.Source, whose tests `make test-all` picks by name.
 SEQUENTIAL = ./deploy/redis ./internal/chart ./internal/match ./internal/tools/generate ./internal/tools/lint \
-             ./pkg/limit ./pkg/policy ./scripts
+             ./internal/yamlfile ./pkg/limit ./pkg/policy ./scripts
 CONCURRENT = $(filter-out $(shell $(GO) list $(SEQUENTIAL)),$(PARTS))
 # Packages with tests that count allocations.
 COUNTS = $(shell $(GO) list $(sort $(dir $(shell grep -rl --include='*_test.go' 'func Test.*Allocat' ./*/))))
+# Tests that keep a core busy for long, mostly in Envoy or the linker. Only `make test-all` runs them.
+SLOW = TestBurst_|TestEverySpellingIsCounted|TestGuardsCoverEveryGeneratedPath|TestManyPolicies(With|Share)|TestVersion_IsTheOneThatTheImage
 # Most tests wait for Redis or Envoy, so more of them run at a time than a small machine has cores.
 TOGETHER = -shuffle=on -p 4 -parallel 4
 
@@ -57,11 +59,11 @@ quick: ## Run the tests for daily work, in about a minute; those that need Redis
 test: ## Run the main tests, on real Redis and Envoy; needs Go, Python, Redis and curl, and no root
 	scripts/needs.sh redis-server redis-cli curl
 	scripts/envoy.sh
-	$(GO) test $(TOGETHER) $(LIGHT) $(if $(ALL),$(SEQUENTIAL),$(PARTS))
+	$(GO) test $(TOGETHER) $(if $(ALL),$(LIGHT) $(SEQUENTIAL),-skip '$(SLOW)' $(LIGHT) $(PARTS))
 	$(GO) test ./test/model -run TestGeneratedHistories/embedded -steps 30000
 	$(if $(ALL),,$(GO) test ./test/model -run 'TestGeneratedHistories/redis|TestGeneratedHistories/cache|TestShadow|TestShort' -steps 4000)
 
-# ALL makes `test` leave out what is run here with the race detector or with more steps.
+# ALL makes `test` include SLOW, and leave out what is run here with the race detector or with more steps.
 test-all: ALL = 1
 test-all: export GORACE = atexit_sleep_ms=0
 test-all: test $(BIN)/helm ## Run those with the race detector, the slow ones, and those that need Docker, Helm, Prometheus, Chromium or namespaces
@@ -72,7 +74,7 @@ test-all: test $(BIN)/helm ## Run those with the race detector, the slow ones, a
 	$(GO) test -run Allocat $(filter $(CONCURRENT),$(COUNTS)) # the race detector allocates, so these tests are built without it
 	scripts/fuzz.sh 1s blind
 	$(GO) test -shuffle=on -timeout 15m -skip TestGeneratedHistories/embedded $(WHOLE)
-	ENVOY=$$(scripts/envoy.sh 1.36.4) $(GO) test -count 1 ./test/generate # the oldest that generate supports
+	ENVOY=$$(scripts/envoy.sh 1.36.4) $(GO) test -count 1 -parallel 4 ./test/generate # the oldest that generate supports
 	$(GO) test -race -shuffle=on -timeout 15m -p 1 -parallel 1 $(RACING) # they measure times, which others would lengthen
 
 check: vet lint tidy api workflows ## Vet, lint, formatting, tidy go.mod, the exported Go API unchanged, GitHub workflows

@@ -11,10 +11,11 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
-// deafBreaker ignores failures. Its other methods must not be called.
+// deafBreaker ignores failures and the server that it is to watch. Its other methods must not be called.
 type deafBreaker struct{ Breaker }
 
 func (deafBreaker) Failed(failure.Cause) {}
+func (deafBreaker) Watch(failure.Server) {}
 
 // noMaster is a Resolver that always fails.
 type noMaster struct{}

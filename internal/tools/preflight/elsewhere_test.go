@@ -20,7 +20,7 @@ func TestRun_FailsNothingAtAProvider(t *testing.T) {
 	for _, provider := range lab.Providers() {
 		t.Run(provider.String(), func(t *testing.T) {
 			managed := lab.NewManaged(t, provider, "tcp", server.Addr())
-			got := run(t, quick(managed.URL()))
+			got := run(t, patient(managed.URL()))
 			s := statuses(got)
 			if got.Worst == report.Fail || s["latency"] != 0 || s["script"] != 0 || s["role"] != 0 || s["acl"] != 0 {
 				t.Error(printed(t, got))
@@ -52,7 +52,7 @@ func TestRun_SaysWhichSchemeFits(t *testing.T) {
 		if err := client.ConfigSet(t.Context(), "cluster-announce-port", port).Err(); err != nil {
 			t.Fatal(err)
 		}
-		if got := run(t, quick("cluster://"+managed.Addr())); got.Worst == report.Fail || statuses(got)["latency"] != 0 {
+		if got := run(t, patient("cluster://"+managed.Addr())); got.Worst == report.Fail || statuses(got)["latency"] != 0 {
 			t.Errorf("a Cluster of %v:\n%s", provider, printed(t, got))
 		}
 	}
@@ -64,7 +64,7 @@ func TestRun_SaysWhichSchemeFits(t *testing.T) {
 		"one server as a Cluster":         {strings.Replace(single.URL(), "redis:", "cluster:", 1), report.Fail, "write redis://"},
 		"a Cluster of one node as server": {one.URL(), report.Warn, "write cluster://"},
 	} {
-		got := run(t, quick(test.url))
+		got := run(t, patient(test.url))
 		if statuses(got)["setup"] != test.status || !strings.Contains(printed(t, got), test.remedy) {
 			t.Errorf("%s:\n%s", name, printed(t, got))
 		}
@@ -76,7 +76,7 @@ func TestRun_FindsOutWhatNobodyTells(t *testing.T) {
 	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
 	server.SetUser("ratelimit", "s3cret", "~rl:*", "+evalsha", "+script|load", "+ping", "+time", "+get", "+set")
-	cfg := quick(server.URL())
+	cfg := patient(server.URL())
 	cfg.Data = redisconn.Access{Username: "ratelimit", Password: "s3cret"}
 	got := run(t, cfg)
 	if s := statuses(got); s["role"] != 0 || s["latency"] != 0 || s["acl"] != report.Warn || got.Worst == report.Fail {
@@ -108,7 +108,7 @@ func TestRun_DiscoveryService(t *testing.T) {
 		}
 	})
 	_, port, _ := net.SplitHostPort(service.Addr())
-	got := run(t, quick("sentinel://discovery.test.:"+port+","+service.Addr()+"/db"))
+	got := run(t, patient("sentinel://discovery.test.:"+port+","+service.Addr()+"/db"))
 	if got.Worst == report.Fail || len(got.Servers) != 2 || !strings.Contains(printed(t, got), "discovery service") {
 		t.Error(printed(t, got))
 	}
@@ -120,7 +120,7 @@ func TestRun_DistantServer(t *testing.T) {
 	server := lab.NewServer(t, lab.Config{})
 	proxy := lab.NewProxy(t, "tcp", server.Addr())
 	proxy.Delay(20 * time.Millisecond)
-	cfg := quick("redis://" + proxy.Addr())
+	cfg := patient("redis://" + proxy.Addr())
 	cfg.Calls = 2000 // which would take a minute
 	got := run(t, cfg)
 	if s := statuses(got); got.Worst == report.Fail || s["latency"] != 0 {

@@ -32,6 +32,13 @@ func quick(url string) preflight.Config {
 	}
 }
 
+// patient is quick for a test that looks only once: with its budget, a busy machine causes no warning about latency.
+func patient(url string) preflight.Config {
+	cfg := quick(url)
+	cfg.Budget = testTimeout
+	return cfg
+}
+
 func access(l lab.Login) redisconn.Access {
 	return redisconn.Access{Username: l.Username, Password: redisconn.Secret(l.Password)}
 }
