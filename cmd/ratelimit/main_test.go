@@ -106,7 +106,7 @@ const (
 )
 
 // The reference of flags lists those that there are, as their help says it.
-func TestReference_ListsEveryFlagOfServe(t *testing.T) {
+func TestReference_ListsEveryFlagOfServeAndGenerate(t *testing.T) {
 	text, err := os.ReadFile(reference)
 	if err != nil {
 		t.Fatal(err)
@@ -116,7 +116,7 @@ func TestReference_ListsEveryFlagOfServe(t *testing.T) {
 	if !found || !ended {
 		t.Fatalf("%s has no place for the flags", reference)
 	}
-	want := before + referenceBegin + flagsOfServe(t) + referenceEnd + after
+	want := before + referenceBegin + flagsOfServe(t) + flagsOfGenerate(t) + referenceEnd + after
 	if *update {
 		if err := os.WriteFile(reference, []byte(want), 0o644); err != nil {
 			t.Fatal(err)
@@ -162,6 +162,38 @@ func flagsOfServe(t *testing.T) string {
 		text += fmt.Sprintf("\n## %s\n\n| flag | environment | default | meaning |\n|---|---|---|---|\n%s", title, rows[title])
 	}
 	return text + "\n"
+}
+
+// flagsOfGenerate has a table for each target. Its flags have no environment variables.
+func flagsOfGenerate(t *testing.T) string {
+	t.Helper()
+	parser, err := newParser(&cli{}, &streams{out: io.Discard, err: io.Discard}, func(int) {})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var text strings.Builder
+	for _, command := range parser.Model.Leaves(true) {
+		if command.Parent.Name != "generate" {
+			continue
+		}
+		fmt.Fprintf(&text, "## `ratelimit generate %s`\n\n%s\n\n", command.Name, command.Help)
+		text.WriteString("| flag | default | meaning |\n|---|---|---|\n")
+		for _, argument := range command.Positional {
+			fmt.Fprintf(&text, "| `%s` |  | %s |\n", argument.Summary(), argument.Help)
+		}
+		for _, f := range command.Flags {
+			if f.Hidden {
+				continue
+			}
+			help := f.Help
+			if f.Required {
+				help += " Required."
+			}
+			fmt.Fprintf(&text, "| `--%s` | %s | %s |\n", f.Name, code(f.Default), help)
+		}
+		text.WriteString("\n")
+	}
+	return text.String()
 }
 
 func code(s string) string {
