@@ -13,11 +13,11 @@ import (
 // isStaged tells whether the call comes from those filters.
 func (r *request) isStaged() bool { return r.evaluation.Request.Stage.IsGenerated() }
 
-// hasGuard tells whether a filter behind the caller makes the 503 for a request that is marked as refused. A gRPC error
-// would leave the request to the outage rules of the proxy, which may be older than the policies.
-func (r *request) hasGuard() bool { return r.isStaged() && !r.evaluation.Request.DeniesOnError }
+// hasOutageFilter tells whether a filter behind the caller makes the 503 for a request that is marked as refused. A
+// gRPC error would leave the request to the outage rules of the proxy, which may be older than the policies.
+func (r *request) hasOutageFilter() bool { return r.isStaged() && !r.evaluation.Request.DeniesOnError }
 
-// appendMark appends the request header that tells the guards that the service has decided.
+// appendMark appends the request header that tells the outage filters that the service has decided.
 func (r *request) appendMark(b []byte, d failure.Decision) []byte {
 	stage, tightest := r.evaluation.Request.Stage, &r.evaluation.Tightest.Usage
 	mark := match.Decided

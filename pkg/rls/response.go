@@ -91,7 +91,7 @@ const (
 // respond encodes a verdict.
 func (r *request) respond(v *evaluator.Verdict) {
 	d, code := v.Decision, codeOK
-	if d.Answer() == failure.OverLimit || d.Answer() == failure.Unavailable && !r.hasGuard() {
+	if d.Answer() == failure.OverLimit || d.Answer() == failure.Unavailable && !r.hasOutageFilter() {
 		code = codeOverLimit
 	}
 	b := appendLimitHeaders(r.beginResponse(code, d), &v.Usage, responseHeaders, &r.server.cfg.LimitHeaders)

@@ -120,7 +120,7 @@ func (s *Server) ShouldRateLimit(
 // deniesByError tells whether a gRPC error is the way to ask this caller for a 503.
 func (r *request) deniesByError() bool {
 	if r.isStaged() {
-		return !r.hasGuard()
+		return !r.hasOutageFilter()
 	}
 	if described := &r.evaluation.Request; described.IsPlain() && !described.DeniesOnError {
 		return false // The proxy has one fail mode, which may let the request pass after an error.

@@ -69,9 +69,11 @@ var allowedImports = map[string][]string{
 		"internal/lab", "internal/redis/redisconn", "internal/tools/load", "pkg/failure", "pkg/policy", "scripts",
 	},
 	"internal/tools/drill/page": {"internal/chart", "internal/tools/drill"},
-	"internal/tools/generate":   {"internal/match", "internal/proxies", "pkg/limit", "pkg/policy"},
+	"internal/tools/envoyconf":  {},
+	"internal/tools/generate":   {"internal/match", "internal/proxies", "internal/tools/envoyconf", "pkg/limit", "pkg/policy"},
 	"internal/tools/lint": {
-		"internal/match", "internal/proxies", "internal/tools/report", "pkg/failure", "pkg/limit", "pkg/policy",
+		"internal/match", "internal/proxies", "internal/tools/envoyconf", "internal/tools/report", "pkg/failure",
+		"pkg/limit", "pkg/policy",
 	},
 	"internal/tools/load": {},
 	"internal/tools/preflight": {
@@ -104,7 +106,7 @@ var allowedLibraries = map[string][]string{
 	"github.com/envoyproxy/go-control-plane": {
 		"pkg/rls", "internal/tools/load", "internal/tools/lint", "internal/compare", "internal/dropin", "internal/rlqs", "internal/server",
 	},
-	"go.yaml.in/yaml/":           {"internal/tools/generate", "pkg/policy", "internal/tools/lint", "internal/dropin"},
+	"go.yaml.in/yaml/":           {"internal/tools/envoyconf", "internal/tools/generate", "pkg/policy", "internal/tools/lint", "internal/dropin"},
 	"github.com/HdrHistogram/":   {"internal/tools/load"},
 	"github.com/KimMachineGun/":  {"cmd/ratelimit"},
 	"github.com/alecthomas/kong": {"cmd/ratelimit"},

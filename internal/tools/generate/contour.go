@@ -152,11 +152,11 @@ func (g *Generator) warnOfGaps(descriptors [][]plainEntry) error {
 		errs = append(errs, request.SetPlain(e.key, e.value))
 	}
 	for _, p := range g.domain.Policies() {
-		i := slices.IndexFunc(g.rules, func(r *rule) bool { return r.Policy == p || p.Route == nil && r.isRefinedBy(p) })
+		i := slices.IndexFunc(g.rules, func(r *policy.Policy) bool { return r == p || p.Route == nil && isRefinedBy(r, p) })
 		if i < 0 {
 			continue
 		}
-		spec := g.rules[i].spec
+		spec := g.rules[i].Spec
 		why := proxies.PlainGap(&request, spec, p)
 		if why == "" {
 			continue

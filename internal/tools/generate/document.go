@@ -2,14 +2,14 @@ package generate
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
-	"io"
 	"regexp"
 	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 )
 
 // document is a user's YAML or JSON file. It has no aliases, so an edit changes only the place where it is made.
@@ -20,22 +20,37 @@ type document struct {
 }
 
 // readDocument parses a user's file, which must be one YAML or JSON mapping.
-func readDocument(content []byte) (d *document, err error) {
-	content = bytes.TrimPrefix(content, []byte("\ufeff"))
-	d = &document{isJSON: json.Valid(content)}
-	if d.isJSON {
-		d.node, err = readJSON(content)
-	} else {
-		d.node, err = readYAML(content)
-	}
+func readDocument(content []byte) (*document, error) {
+	content = bytes.ReplaceAll(content, []byte("\r\n"), []byte("\n"))
+	node, err := readSingle(content)
 	if err != nil {
 		return nil, err
 	}
-	if len(d.node.Content) == 0 || d.node.Content[0].Kind != yaml.MappingNode {
-		return nil, errors.New("want a configuration of Envoy, with static_resources or resources")
+	d := &document{node: node, isJSON: envoyconf.IsJSON(content)}
+	if !d.isJSON {
+		// Inside a multi-line text, the mark would change the data. Such a file loses its other empty lines instead.
+		marked, err := readSingle(blankLines.ReplaceAll(content, []byte("\n$1"+blankLine+"\n$1$2")))
+		if err == nil && sameData(node, marked) {
+			d.node = marked
+		}
 	}
 	d.root = d.node.Content[0]
 	return d, nil
+}
+
+// readSingle returns the only document of a file. Empty ones may follow it.
+func readSingle(content []byte) (*yaml.Node, error) {
+	all, err := envoyconf.Read(content)
+	hasData := func(document *yaml.Node) bool { return !envoyconf.IsNull(document.Content[0]) }
+	switch {
+	case len(all) == 0 && err != nil:
+		return nil, err
+	case err != nil || len(all) > 1 && slices.ContainsFunc(all[1:], hasData):
+		return nil, errors.New("the file has several YAML documents, of which Envoy reads only the first: split it")
+	case len(all) == 0 || all[0].Content[0].Kind != yaml.MappingNode:
+		return nil, errors.New("want a configuration of Envoy, with static_resources or resources")
+	}
+	return all[0], nil
 }
 
 // blankLine stands for an empty line while a file is edited, because the YAML library keeps only comments.
@@ -45,43 +60,6 @@ var (
 	blankLines  = regexp.MustCompile(`\n(?:[ \t]*\n)+( *)(\S)`)
 	markedLines = regexp.MustCompile(`(?m)^ *` + blankLine + `$`)
 )
-
-func readYAML(content []byte) (*yaml.Node, error) {
-	content = bytes.ReplaceAll(content, []byte("\r\n"), []byte("\n"))
-	plain, err := parseYAML(string(content))
-	if err != nil {
-		return nil, err
-	}
-	// Inside a multi-line text, the mark would change the data. Such a file loses its other empty lines instead.
-	marked, err := parseYAML(blankLines.ReplaceAllString(string(content), "\n$1"+blankLine+"\n$1$2"))
-	if err == nil && sameData(plain, marked) {
-		return marked, nil
-	}
-	return plain, nil
-}
-
-// longSlash stands for the escape \/, which Envoy knows and the YAML library does not.
-const longSlash = `\U0000002f`
-
-func parseYAML(text string) (*yaml.Node, error) {
-	decoder := yaml.NewDecoder(strings.NewReader(strings.NewReplacer(`\\`, `\\`, `\/`, longSlash).Replace(text)))
-	var first yaml.Node
-	if err := decoder.Decode(&first); err != nil && !errors.Is(err, io.EOF) {
-		return nil, err
-	}
-	var next any
-	for err := decoder.Decode(&next); !errors.Is(err, io.EOF); err = decoder.Decode(&next) {
-		if err != nil || next != nil {
-			return nil, errors.New("the file has several YAML documents, of which Envoy reads only the first: split it")
-		}
-	}
-	walk(&first, func(n *yaml.Node) { // Outside double quotes, it was no escape.
-		for _, text := range []*string{&n.Value, &n.HeadComment, &n.LineComment, &n.FootComment} {
-			*text = strings.ReplaceAll(*text, longSlash, `\/`)
-		}
-	})
-	return &first, expandAliases(&first)
-}
 
 // text returns the document in the format that it had. It cannot be edited afterwards.
 func (d *document) text() (string, error) {
@@ -116,7 +94,7 @@ func keepScalars(n *yaml.Node, isInFlow bool) {
 	if n.Style&yaml.FoldedStyle != 0 && strings.Contains(n.Value, "\n") {
 		n.Style = n.Style&^yaml.FoldedStyle | yaml.LiteralStyle
 	}
-	if isInFlow && isNull(n) && n.Value == "" {
+	if isInFlow && envoyconf.IsNull(n) && n.Value == "" {
 		n.Value = "null"
 	}
 	for _, child := range n.Content {
@@ -137,11 +115,6 @@ func isOurs(name string) bool { return name == Name || strings.HasPrefix(name, N
 
 func hasOurName(n *yaml.Node) bool { return isOurs(getText(n, "name")) }
 
-func isNull(n *yaml.Node) bool { return n == nil || n.Tag == "!!null" }
-
-// ignoreTag marks a key that Envoy does not read. Users keep anchors under such keys.
-const ignoreTag = "!ignore"
-
 // indexOf returns the index of a field's value in the content of a mapping. Envoy also accepts names in camel case.
 func indexOf(mapping *yaml.Node, name string) (i int, found bool) {
 	if mapping == nil || mapping.Kind != yaml.MappingNode {
@@ -149,7 +122,8 @@ func indexOf(mapping *yaml.Node, name string) (i int, found bool) {
 	}
 	camelCase := strings.ReplaceAll(name, "_", "")
 	for i := 0; i < len(mapping.Content); i += 2 {
-		if key := mapping.Content[i]; key.Tag != ignoreTag && (key.Value == name || strings.EqualFold(key.Value, camelCase)) {
+		key := mapping.Content[i]
+		if key.Tag != envoyconf.IgnoreTag && (key.Value == name || strings.EqualFold(key.Value, camelCase)) {
 			return i + 1, true
 		}
 	}
@@ -165,7 +139,7 @@ func get(n *yaml.Node, path ...string) *yaml.Node {
 		}
 		n = n.Content[i]
 	}
-	if isNull(n) {
+	if envoyconf.IsNull(n) {
 		return nil
 	}
 	return n
@@ -184,20 +158,6 @@ func isTrue(n *yaml.Node, path ...string) bool {
 		return isTrue(wrapped)
 	}
 	return slices.Contains([]string{"true", "yes", "y", "on"}, strings.ToLower(getText(n, path...)))
-}
-
-// items returns the elements of a list. Envoy takes a single value for a list of one, and flattens nested lists.
-func items(n *yaml.Node) (all []*yaml.Node) {
-	if isNull(n) {
-		return nil
-	}
-	if n.Kind != yaml.SequenceNode {
-		return []*yaml.Node{n}
-	}
-	for _, element := range n.Content {
-		all = append(all, items(element)...)
-	}
-	return all
 }
 
 // set gives a field of a mapping a value.
@@ -236,7 +196,7 @@ func ensureMapping(parent *yaml.Node, name string) (*yaml.Node, error) {
 // ensureList returns a field of a mapping as a list whose content is its items. If it is missing, it is added.
 func ensureList(mapping *yaml.Node, name string) *yaml.Node {
 	n := get(mapping, name)
-	elements := items(n)
+	elements := envoyconf.Items(n)
 	if n == nil || n.Kind != yaml.SequenceNode {
 		n = &yaml.Node{Kind: yaml.SequenceNode}
 		set(mapping, name, n)
@@ -245,20 +205,9 @@ func ensureList(mapping *yaml.Node, name string) *yaml.Node {
 	return n
 }
 
-// walk calls visit with n and all nodes below it, the children first.
-func walk(n *yaml.Node, visit func(*yaml.Node)) {
-	if n == nil {
-		return
-	}
-	for _, child := range n.Content {
-		walk(child, visit)
-	}
-	visit(n)
-}
-
 // findAll returns the items of all fields with a name, at any depth.
 func findAll(n *yaml.Node, name string) (found []*yaml.Node) {
-	walk(n, func(n *yaml.Node) { found = append(found, items(get(n, name))...) })
+	envoyconf.Walk(n, func(n *yaml.Node) { found = append(found, envoyconf.Items(get(n, name))...) })
 	return found
 }
 

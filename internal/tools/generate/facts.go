@@ -11,8 +11,8 @@ import (
 	"github.com/honestlimit/ratelimit/internal/match"
 )
 
-// The guards can test only headers. Anything else that they need to know is a fact: a filter evaluates an expression
-// into a private header, for a request that the service has not decided.
+// The outage filters can test only headers. Anything else that they need to know is a fact: a filter evaluates an
+// expression into a private header, for a request that the service has not decided.
 
 // fact returns the private header that has the value of a CEL expression, unless that is empty.
 func (s *stage) fact(cel string) (header string) {

@@ -23,7 +23,7 @@ const (
 // bucket is a token bucket in Envoy that limits the requests of some rules while the service is down.
 type bucket struct {
 	id    string
-	rules []*rule
+	rules []*policy.Policy
 	limit limit.Limit
 	keys  []match.Key
 	cost  string // the hits_addend, "" for 1
@@ -32,7 +32,7 @@ type bucket struct {
 }
 
 // failOpen returns the filter that limits the requests of some rules which the service has not decided.
-func (s *stage) failOpen(rules []*rule) string {
+func (s *stage) failOpen(rules []*policy.Policy) string {
 	var entries, descriptors []string
 	for _, b := range s.buckets(rules) {
 		entry, descriptor := s.bucketConfig(b)
@@ -49,15 +49,15 @@ descriptors:%s`, list(entries), list(descriptors)))
 }
 
 // buckets returns a bucket for each limit of the rules, or fewer if there are many.
-func (s *stage) buckets(rules []*rule) (all []*bucket) {
+func (s *stage) buckets(rules []*policy.Policy) (all []*bucket) {
 	for _, r := range rules {
 		limits, isOwn := fallback(r)
 		for i, l := range limits {
-			b := &bucket{id: r.Endpoint.ID, rules: []*rule{r}, limit: l}
+			b := &bucket{id: r.Endpoint.ID, rules: []*policy.Policy{r}, limit: l}
 			if i > 0 {
 				b.id += "/" + strconv.Itoa(1+i)
 			}
-			for k, key := range r.spec.Keys {
+			for k, key := range r.Spec.Keys {
 				if isOwn && !r.Route.Keys[k].Shared {
 					b.keys = append(b.keys, key)
 				}
@@ -148,7 +148,7 @@ func (s *stage) bucketConfig(b *bucket) (entries []string, descriptor string) {
 }
 
 // fallbackKey returns the actions for a key that no service normalizes, and the entries that match any of their values.
-func (s *stage) fallbackKey(r *rule, k match.Key) (actions []string, entries string) {
+func (s *stage) fallbackKey(r *policy.Policy, k match.Key) (actions []string, entries string) {
 	// Envoy drops a descriptor with masked_remote_address if the request has no IP address.
 	if k.Source == match.ClientAddress && s.address == remoteAddress && !s.mayLackIP {
 		// In CEL, the address has a port, which is 0 if it comes from x-forwarded-for. All IPv4-mapped ones are in one /64.
@@ -177,12 +177,12 @@ func headerCost(name string, minCost, maxCost int64) string {
 }
 
 // fallbackCost returns the hits_addend with the bounds that the service would apply.
-func fallbackCost(r *rule) string {
+func fallbackCost(r *policy.Policy) string {
 	switch {
 	case r.Route.Cost.Header != "":
 		return headerCost(r.Route.Cost.Header, r.MinCost, r.MaxCost)
 	default: // Envoy cannot settle an estimate, so that is the cost.
-		return fixedCost(max(r.MinCost, r.spec.Cost.Fixed, r.spec.Cost.Estimate))
+		return fixedCost(max(r.MinCost, r.Spec.Cost.Fixed, r.Spec.Cost.Estimate))
 	}
 }
 
@@ -194,7 +194,7 @@ func fixedCost(tokens int64) string {
 }
 
 // fallback returns the limits of a rule without the service, and whether they are its own, with a bucket for each key.
-func fallback(r *rule) (limits []limit.Limit, isOwn bool) {
+func fallback(r *policy.Policy) (limits []limit.Limit, isOwn bool) {
 	isZero := func(l limit.Limit) bool { return l.Tokens() == 0 }
 	if rate := r.Endpoint.Fallback; rate.Period > 0 && !slices.ContainsFunc(r.Limits, isZero) {
 		return []limit.Limit{limit.NewTokenBucket(max(1, rate.Micro/rate.Period)*limit.Micro, rate)}, false

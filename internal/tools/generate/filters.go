@@ -9,6 +9,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 // Name is that of the generated filter and cluster, and begins the name of everything else that is generated.
@@ -43,7 +44,7 @@ const (
 // chain describes the filters of one HTTP connection manager. A target sets its fields, and says where they go.
 type chain struct {
 	*Generator
-	rules []*rule
+	rules []*policy.Policy
 	send  Send
 	// address is the format of the client's address.
 	address string
@@ -77,7 +78,7 @@ func (g *Generator) newChain() *chain {
 func (g *Generator) isConsumedByUnknownFilters(header string) bool {
 	isKey := func(k match.Key) bool { return k.Attribute == match.Attribute{Source: match.Header, Field: header} }
 	return header == "authorization" ||
-		!slices.ContainsFunc(g.rules, func(r *rule) bool { return slices.ContainsFunc(r.spec.Keys, isKey) })
+		!slices.ContainsFunc(g.rules, func(r *policy.Policy) bool { return slices.ContainsFunc(r.Spec.Keys, isKey) })
 }
 
 // uses tells whether a policy reads a source.
@@ -85,8 +86,8 @@ func (c *chain) uses(source match.Source) bool {
 	isFrom := func(a match.Attribute) bool {
 		return a.Source == source || source == match.Claim && a.Source == match.ClaimValues
 	}
-	return slices.ContainsFunc(c.rules, func(r *rule) bool {
-		return r.spec.HasKey(source) || slices.ContainsFunc(r.spec.Attributes(), isFrom)
+	return slices.ContainsFunc(c.rules, func(r *policy.Policy) bool {
+		return r.Spec.HasKey(source) || slices.ContainsFunc(r.Spec.Attributes(), isFrom)
 	})
 }
 
@@ -162,30 +163,30 @@ func (c *chain) note() string {
 		append(request, c.notedHeaders()...), response)
 }
 
-// stage is one call to the service, with its guards.
+// stage is one call to the service, with its outage filters.
 type stage struct {
 	*chain
 	name match.Stage
-	// guarded are the rules that the stage may have to decide. The late stage has those of the early one too, because
-	// Envoy makes no call for a request that has no route yet.
-	guarded   []*rule
+	// decidable are the rules that the stage may have to decide. The late stage has those of the early one too,
+	// because Envoy makes no call for a request that has no route yet.
+	decidable []*policy.Policy
 	selection proxies.Selection
 	facts     []string // see fact
 }
 
 func (c *chain) stages() (all []*stage) {
-	if early := filtered(c.rules, func(r *rule) bool { return r.spec.BeforeAuth }); len(early) > 0 {
+	if early := filtered(c.rules, func(r *policy.Policy) bool { return r.Spec.BeforeAuth }); len(early) > 0 {
 		all = append(all, c.newStage(match.Early, early))
 	}
 	return append(all, c.newStage(match.Late, c.rules))
 }
 
-func (c *chain) newStage(name match.Stage, rules []*rule) *stage {
-	s := &stage{chain: c, name: name, guarded: rules, selection: proxies.Selection{All: true}}
+func (c *chain) newStage(name match.Stage, rules []*policy.Policy) *stage {
+	s := &stage{chain: c, name: name, decidable: rules, selection: proxies.Selection{All: true}}
 	var specs []*match.Spec
 	for _, r := range rules {
-		if proxies.NeedsCall(r.Policy) {
-			specs = append(specs, r.spec)
+		if proxies.NeedsCall(r) {
+			specs = append(specs, r.Spec)
 		}
 	}
 	if c.send == SendMatching && specs != nil {
@@ -206,18 +207,18 @@ func (s *stage) suffix() string {
 }
 
 func (s *stage) filters() []string {
-	s.facts = nil // The guards add those that they test.
-	// This guard stays beside failure_mode_deny, for an OK from a service that is too old to know the descriptor.
-	guards := []string{s.failClosed()}
+	s.facts = nil // The outage filters add those that they test.
+	// This filter stays beside failure_mode_deny, for an OK from a service that is too old to know the descriptor.
+	outage := []string{s.failClosed()}
 	if open := s.failing(limit.FailOpen); len(open) > 0 && !s.deniesOnError() {
-		guards = append(guards, s.failOpen(open))
+		outage = append(outage, s.failOpen(open))
 	}
 	noted := s.factNotes()
-	return slices.Concat([]string{s.rateLimit()}, noted, guards)
+	return slices.Concat([]string{s.rateLimit()}, noted, outage)
 }
 
-func (s *stage) failing(mode limit.FailMode) []*rule {
-	return filtered(s.guarded, func(r *rule) bool { return r.fails(mode) })
+func (s *stage) failing(mode limit.FailMode) []*policy.Policy {
+	return filtered(s.decidable, func(r *policy.Policy) bool { return fails(r, mode) })
 }
 
 func (s *stage) rateLimit() string {
@@ -283,8 +284,8 @@ func (s *stage) requestActions() []string {
 	return actions
 }
 
-// selected returns the condition under which the stage calls the service. It covers all that the guards do, because
-// those take a request without a call for one that the service has not answered.
+// selected returns the condition under which the stage calls the service. It covers all that the outage filters do,
+// because those take a request without a call for one that the service has not answered.
 func (s *stage) selected() (c condition) {
 	if len(s.gateways) > 0 && !s.uses(match.MTLSIdentity) {
 		c = append(c, clause{absent(partHeader)})

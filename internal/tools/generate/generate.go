@@ -1,15 +1,15 @@
 // Package generate writes the proxy configuration that enforces policies with match, per and cost.
 //
-// The filters describe each request to the service, which matches it. Only the guards, which act while the service is
-// down, are compiled from the policies.
+// The filters describe each request to the service, which matches it. Only the outage filters, which act while the
+// service is down, are compiled from the policies.
 //
 //	generate.go    which policies are enforced, and what they need of Envoy
 //	filters.go     the HTTP filters and the reply mapper: the one description that all targets share
 //	attributes.go  how each attribute of a request gets out of Envoy
 //	pick.go        the same for query parameters and cookies
-//	guards.go      the guard that denies what fails closed, and which requests a guard covers
-//	facts.go       the conditions of a policy as such a guard can test them
-//	fallback.go    the guard that limits what fails open
+//	outage.go      the outage filter that denies what fails closed, and which requests an outage rule covers
+//	facts.go       the conditions of a policy as an outage rule can test them
+//	fallback.go    the outage filter that limits what fails open
 //	condition.go   conditions on headers, in the forms that those filters take
 //	cluster.go     the cluster of the service
 //	envoy.go       all that as a fragment; into.go inserts it into a file
@@ -77,13 +77,8 @@ type Generator struct {
 	cfg    Config
 	domain *policy.Domain
 	hash   string
-	rules  []*rule
-}
-
-// rule is a policy with match, per or cost.
-type rule struct {
-	*policy.Policy
-	spec *match.Spec
+	// rules are the policies with match, per or cost.
+	rules []*policy.Policy
 }
 
 // New checks that Envoy can enforce the policies of a domain.
@@ -93,10 +88,7 @@ func New(domain *policy.Domain, cfg Config) (*Generator, error) {
 		return nil, fmt.Errorf("the generated filter needs Envoy 1.%d (Istio 1.%d) or newer, but the target is "+
 			"Envoy 1.%d (Istio 1.%d)", oldestEnvoy, oldestEnvoy-IstioBehind, cfg.Envoy, cfg.Envoy-IstioBehind)
 	}
-	g := &Generator{cfg: cfg, domain: domain, hash: proxies.Hash(domain)}
-	for _, p := range proxies.Matched(domain) {
-		g.rules = append(g.rules, &rule{Policy: p, spec: p.Spec})
-	}
+	g := &Generator{cfg: cfg, domain: domain, hash: proxies.Hash(domain), rules: proxies.Matched(domain)}
 	if len(g.rules) == 0 {
 		return nil, fmt.Errorf("no policy of domain %q has match or per: write them in place of descriptor", domain.Name())
 	}
@@ -106,7 +98,7 @@ func New(domain *policy.Domain, cfg Config) (*Generator, error) {
 			"split them into domains", len(attributes), maxAttributes)
 	}
 	for _, r := range g.rules {
-		for _, k := range r.spec.Keys {
+		for _, k := range r.Spec.Keys {
 			switch k.Source {
 			case match.Header:
 				g.warn("a client can choose the header %s: set it in a trusted proxy or filter, or use jwt_claim", k.Field)
@@ -133,10 +125,10 @@ func (g *Generator) checkDescriptors() error {
 		if p.Route != nil {
 			continue
 		}
-		i := slices.IndexFunc(g.rules, func(r *rule) bool { return r.isRefinedBy(p) })
+		i := slices.IndexFunc(g.rules, func(r *policy.Policy) bool { return isRefinedBy(r, p) })
 		if i < 0 {
 			g.warn("%s:%d: %s has a descriptor that the generated filter does not send", p.File, p.Line, p.Endpoint.ID)
-		} else if r := g.rules[i]; r.conflictsWith(p) {
+		} else if r := g.rules[i]; conflictsWith(r, p) {
 			errs = append(errs, fmt.Errorf("%s:%d: %s: %s matches some of the same requests, and Envoy cannot tell which: "+
 				"give both a limit, and the same fail_mode, shadow and charge", r.File, r.Line, r.Endpoint.ID, p.Endpoint.ID))
 		}
@@ -144,28 +136,28 @@ func (g *Generator) checkDescriptors() error {
 	return errors.Join(errs...)
 }
 
-func (r *rule) isRefinedBy(p *policy.Policy) bool {
+func isRefinedBy(r, p *policy.Policy) bool {
 	return slices.EqualFunc(r.Pattern, p.Pattern, func(a, b policy.Matcher) bool { return a.Key() == b.Key() }) &&
 		p.Pattern[0].Value() == r.Endpoint.ID
 }
 
-// conflictsWith tells whether a policy that refines r needs other guards or other attributes than r.
-func (r *rule) conflictsWith(p *policy.Policy) bool {
+// conflictsWith tells whether a policy that refines r needs other outage rules or other attributes than r.
+func conflictsWith(r, p *policy.Policy) bool {
 	if p.Kind() != policy.Counting {
 		return false
 	}
-	isChargedAlike := r.spec.Cost.IsReported() == (p.Charging == limit.AfterResponse)
-	return !isChargedAlike || !p.Shadow && !r.fails(p.Endpoint.FailMode)
+	isChargedAlike := r.Spec.Cost.IsReported() == (p.Charging == limit.AfterResponse)
+	return !isChargedAlike || !p.Shadow && !fails(r, p.Endpoint.FailMode)
 }
 
 // fails tells whether r can deny a request, and has this fail mode.
-func (r *rule) fails(mode limit.FailMode) bool {
+func fails(r *policy.Policy, mode limit.FailMode) bool {
 	return r.Kind() != policy.Admitting && !r.Shadow && r.Endpoint.FailMode == mode
 }
 
-func attributesOf(rules []*rule) (all []match.Attribute) {
+func attributesOf(rules []*policy.Policy) (all []match.Attribute) {
 	for _, r := range rules {
-		all = append(all, r.spec.Attributes()...)
+		all = append(all, r.Spec.Attributes()...)
 	}
 	return match.Sorted(all)
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/proxies"
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 )
 
 // installation is what a run of generate has put into one list of HTTP filters.
@@ -23,7 +24,7 @@ type installation struct {
 func (m *manager) installations() (all []installation) {
 	for _, filters := range m.filterLists() {
 		var in installation
-		for _, f := range filtered(items(filters), hasOurName) {
+		for _, f := range filtered(envoyconf.Items(filters), hasOurName) {
 			in.hasFallback = in.hasFallback || configOf(f, "LocalRateLimit") != nil
 			if config := configOf(f, "RateLimit"); config != nil {
 				in.domain = getText(config, "domain")
@@ -60,7 +61,8 @@ func (m *manager) uninstall() {
 	for _, filters := range append(m.editFilterLists(), ensureList(m.filterChain, "filters")) {
 		filters.Content = slices.DeleteFunc(filters.Content, hasOurName)
 	}
-	if replies := get(m.config, "local_reply_config"); slices.ContainsFunc(items(get(replies, "mappers")), isOurMapper) {
+	replies := get(m.config, "local_reply_config")
+	if slices.ContainsFunc(envoyconf.Items(get(replies, "mappers")), isOurMapper) {
 		mappers := ensureList(replies, "mappers")
 		mappers.Content = slices.DeleteFunc(mappers.Content, isOurMapper)
 	}

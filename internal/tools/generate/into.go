@@ -9,7 +9,7 @@ package generate
 //	mappers.go      the reply mappers
 //	installed.go    what earlier runs have inserted, and the cluster that describes it; remove.go takes it out
 //	resources.go    the listeners and clusters of a bootstrap, LDS or CDS file
-//	document.go     reading, editing and writing YAML, with aliases.go and json.go
+//	document.go     editing and writing what package envoyconf has read, with aliases.go and json.go
 
 import (
 	"cmp"
@@ -20,6 +20,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 )
 
 // Into returns a bootstrap, LDS or CDS file with the generated parts inserted, in place of those of an earlier run. It
@@ -124,7 +125,7 @@ func (l *listener) hasIP() bool {
 func (m *manager) trustsProxies() bool {
 	hops := cmp.Or(getText(m.config, "xff_num_trusted_hops"), "0")
 	return isTrue(m.config, "use_remote_address") && hops != "0" ||
-		len(items(get(m.config, "original_ip_detection_extensions"))) > 0
+		len(envoyconf.Items(get(m.config, "original_ip_detection_extensions"))) > 0
 }
 
 func (g *Generator) intoManager(l *listener, m *manager) error {
@@ -211,7 +212,7 @@ func (c *chain) notePayloads(providers *yaml.Node) {
 func (c *chain) checkResponseHeaders(m *manager) error {
 	for _, name := range headerNames(findAll(m.config, "response_headers_to_remove")) {
 		for _, r := range c.rules {
-			if slices.Contains(r.spec.Attributes(), match.Attribute{Source: match.ResponseHeader, Field: name}) {
+			if slices.Contains(r.Spec.Attributes(), match.Attribute{Source: match.ResponseHeader, Field: name}) {
 				return fmt.Errorf("response_headers_to_remove has %s, which %s needs at the end of the stream: "+
 					"keep the header, or use response_metadata", name, r.Endpoint.ID)
 			}

@@ -159,7 +159,7 @@ func (g *Generator) meshChains(m Mesh) (gateway, sidecar *chain) {
 		return gateway, sidecar
 	}
 	gateway.part = match.AtEdge
-	gateway.rules = filtered(g.rules, func(r *rule) bool { return match.AtEdge.Has(r.spec) })
+	gateway.rules = filtered(g.rules, func(r *policy.Policy) bool { return match.AtEdge.Has(r.Spec) })
 	for _, account := range slices.Compact(slices.Sorted(slices.Values(m.GatewayAccounts))) {
 		sidecar.gateways = append(sidecar.gateways, m.identity(m.Gateways.Namespace, account))
 	}
@@ -184,8 +184,8 @@ func (g *Generator) warnOfMesh(m Mesh) {
 // warnOfRejectedLogins is for proxies that are known to have a RequestAuthentication.
 func (g *Generator) warnOfRejectedLogins() {
 	for _, r := range g.rules {
-		canBeEarly := r.Kind() != policy.Admitting && !slices.ContainsFunc(r.spec.Attributes(), match.Attribute.NeedsAuth)
-		if canBeEarly && r.spec.HasKey(match.ClientAddress) && !r.spec.SaysBeforeAuth {
+		canBeEarly := r.Kind() != policy.Admitting && !slices.ContainsFunc(r.Spec.Attributes(), match.Attribute.NeedsAuth)
+		if canBeEarly && r.Spec.HasKey(match.ClientAddress) && !r.Spec.SaysBeforeAuth {
 			g.warn("%s:%d: %s does not count requests that a RequestAuthentication or AuthorizationPolicy rejects: "+
 				"write before_auth: true to count them, or before_auth: false", r.File, r.Line, r.Endpoint.ID)
 		}
@@ -255,8 +255,8 @@ func (at patchScope) patches(c *chain, transport string) []string {
 // that the service stays reachable while the resources are updated one by one.
 func (at patchScope) removals() (all []string) {
 	for _, name := range []string{Name, Name + ".early"} {
-		for _, guard := range []string{"", ".fail_closed", ".fail_open"} {
-			all = append(all, at.patch("HTTP_FILTER", at.inFilter(name+guard), "REMOVE", ""))
+		for _, outage := range []string{"", ".fail_closed", ".fail_open"} {
+			all = append(all, at.patch("HTTP_FILTER", at.inFilter(name+outage), "REMOVE", ""))
 		}
 	}
 	return all

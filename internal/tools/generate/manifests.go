@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 )
 
 // Groups of the Kubernetes API.
@@ -106,7 +108,7 @@ func (m *Manifests) add(n *yaml.Node) error {
 	group, _, _ := strings.Cut(getText(n, "apiVersion"), "/")
 	switch {
 	case strings.HasSuffix(kind, "List"):
-		for _, item := range items(get(n, "items")) {
+		for _, item := range envoyconf.Items(get(n, "items")) {
 			if err := m.add(item); err != nil {
 				return err
 			}

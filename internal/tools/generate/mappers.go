@@ -9,11 +9,13 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 )
 
-// Envoy applies only the first local reply mapper that matches, and the guard's reply is a 403 until ours has changed
-// it. So ours go first: a variant of each mapper of the user's that would match the 503 of failure_mode_deny, with the
-// flag RLSE, and then the plain one.
+// Envoy applies only the first local reply mapper that matches, and the outage filter's reply is a 403 until ours has
+// changed it. So ours go first: a variant of each mapper of the user's that would match the 503 of
+// failure_mode_deny, with the flag RLSE, and then the plain one.
 
 // intoMappers puts the generated mappers ahead of those of the user.
 func (c *chain) intoMappers(m *manager) error {
@@ -28,8 +30,8 @@ func (c *chain) intoMappers(m *manager) error {
 	}
 	var generated []*yaml.Node
 	for _, own := range mappers.Content {
-		variant := clone(own)
-		walk(variant, func(n *yaml.Node) { n.Anchor = "" })
+		variant := envoyconf.Clone(own)
+		envoyconf.Walk(variant, func(n *yaml.Node) { n.Anchor = "" })
 		rest, canMatch := forUnavailable(get(variant, "filter"))
 		if !canMatch {
 			continue
@@ -49,18 +51,18 @@ func plainBody() *yaml.Node { return parseGenerated("{inline_string: rate limite
 
 // completed restricts a user's mapper to our replies that meet rest, and gives it the fields of ours that it lacks.
 func completed(mapper, ours, rest *yaml.Node) *yaml.Node {
-	filters := []*yaml.Node{clone(get(ours, "filter"))}
+	filters := []*yaml.Node{envoyconf.Clone(get(ours, "filter"))}
 	if rest != nil {
 		filters = append(filters, rest)
 	}
 	set(mapper, "filter", combined("and_filter", filters))
-	set(mapper, "status_code", cmp.Or(get(mapper, "status_code"), clone(get(ours, "status_code"))))
+	set(mapper, "status_code", cmp.Or(get(mapper, "status_code"), envoyconf.Clone(get(ours, "status_code"))))
 	switch format := get(ours, "body_format_override"); {
 	case get(mapper, "body") != nil:
 	case get(mapper, "body_format_override") != nil || format == nil:
 		set(mapper, "body", plainBody())
 	default:
-		set(mapper, "body_format_override", clone(format))
+		set(mapper, "body_format_override", envoyconf.Clone(format))
 	}
 	return mapper
 }
@@ -83,20 +85,20 @@ func combined(operator string, filters []*yaml.Node) *yaml.Node {
 // left to test for each request, which is nil if the filter always matches.
 func forUnavailable(filter *yaml.Node) (rest *yaml.Node, canMatch bool) {
 	if and := get(filter, "and_filter"); and != nil {
-		return allForUnavailable(items(get(and, "filters")))
+		return allForUnavailable(envoyconf.Items(get(and, "filters")))
 	}
 	if or := get(filter, "or_filter"); or != nil {
-		return anyForUnavailable(items(get(or, "filters")))
+		return anyForUnavailable(envoyconf.Items(get(or, "filters")))
 	}
 	if comparison := get(filter, "status_code_filter", "comparison"); comparison != nil {
 		return nil, accepts503(comparison)
 	}
 	if flags := get(filter, "response_flag_filter"); flags != nil {
-		listed := items(get(flags, "flags"))
+		listed := envoyconf.Items(get(flags, "flags"))
 		return nil, len(listed) == 0 || hasValue(listed, "RLSE")
 	}
 	if statuses := get(filter, "grpc_status_filter"); statuses != nil {
-		return nil, hasValue(items(get(statuses, "statuses")), "UNAVAILABLE", "14") != isTrue(statuses, "exclude")
+		return nil, hasValue(envoyconf.Items(get(statuses, "statuses")), "UNAVAILABLE", "14") != isTrue(statuses, "exclude")
 	}
 	if expression := get(configOf(get(filter, "extension_filter"), "ExpressionFilter"), "expression"); expression != nil {
 		expression.Value = celForUnavailable(expression.Value)

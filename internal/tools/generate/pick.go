@@ -8,6 +8,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 // The query and the cookies have secrets that the service has no need for. So a filter picks the named ones with
@@ -65,14 +66,14 @@ func (c *chain) pickers() []string {
 			add(pickRule(header, expression, `\1`, a.Key()))
 		}
 	}
-	for _, r := range filtered(c.rules, func(r *rule) bool { return r.fails(limit.FailOpen) }) {
-		for _, k := range r.spec.Keys {
+	for _, r := range filtered(c.rules, func(r *policy.Policy) bool { return fails(r, limit.FailOpen) }) {
+		for _, k := range r.Spec.Keys {
 			switch k.Source {
 			case match.Query, match.Cookie:
 				header, expression := picking(k.Attribute)
 				add(pickRule(header, expression, `\2`, bareKey(k.Attribute)))
 			case match.PathParam:
-				for _, expression := range r.parameterExpressions(k.Field) {
+				for _, expression := range parameterExpressions(r, k.Field) {
 					add(pickRule(pathHeader, expression, `\1`, expression))
 				}
 			default:
@@ -90,9 +91,9 @@ func bareKey(a match.Attribute) string { return "value_of." + a.Key() }
 
 // parameterExpressions returns for each alternative of r the regular expression that finds a path parameter, if the
 // client has written it in the one spelling that the service would give it. An expression that is too long is left out.
-func (r *rule) parameterExpressions(name string) (expressions []string) {
+func parameterExpressions(r *policy.Policy, name string) (expressions []string) {
 	const canonical = `([1-9a-z][0-9a-z._~-]*)`
-	for _, a := range r.spec.Alternatives {
+	for _, a := range r.Spec.Alternatives {
 		before, after, _ := strings.Cut(a.Path.Text, "{"+name+"}")
 		before, after = templateExpression(before), templateExpression(after)
 		expression := "^(?i:" + before + ")" + canonical + "(?i:" + after + `)(?:/\C*)?$`
@@ -105,7 +106,7 @@ func (r *rule) parameterExpressions(name string) (expressions []string) {
 
 // fallbackValue returns the expression for a key while no service normalizes it. A value with several spellings would
 // give a client several buckets, so its address stands in for such a value.
-func (s *stage) fallbackValue(r *rule, a match.Attribute) string {
+func (s *stage) fallbackValue(r *policy.Policy, a match.Attribute) string {
 	address := "(" + headerValue(clientHeader, "''") + ")"
 	ifPlain := func(value, isPlain string) string { return fmt.Sprintf("%s ? %s : ", isPlain, value) }
 	switch value := "(" + s.valueOf(a) + ")"; a.Source {
@@ -119,7 +120,7 @@ func (s *stage) fallbackValue(r *rule, a match.Attribute) string {
 		return ifPlain("''", value+" == ''") + ifPlain(bare, exists+" && "+isPlain) + address
 	case match.PathParam:
 		var cel string
-		for _, expression := range r.parameterExpressions(a.Field) {
+		for _, expression := range parameterExpressions(r, a.Field) {
 			found, exists := metadataValue([]string{notes, expression})
 			cel += ifPlain(found, exists+" && !"+found+".startsWith('/')") // Without a match, Envoy keeps the whole path.
 		}

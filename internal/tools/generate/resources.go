@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 )
 
 // fileKind says how Envoy gets a file.
@@ -32,12 +34,13 @@ func readEnvoyFile(content []byte) (*envoyFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &envoyFile{document: d, kind: bootstrapFile, clusters: items(get(d.root, "static_resources", "clusters"))}
-	listeners := items(get(d.root, "static_resources", "listeners"))
+	f := &envoyFile{document: d, kind: bootstrapFile}
+	f.clusters = envoyconf.Items(get(d.root, "static_resources", "clusters"))
+	listeners := envoyconf.Items(get(d.root, "static_resources", "listeners"))
 	if _, isForXDS := indexOf(d.root, "resources"); isForXDS {
 		var resources []*yaml.Node
 		typeURL := getText(d.root, "type_url")
-		for _, r := range items(get(d.root, "resources")) {
+		for _, r := range envoyconf.Items(get(d.root, "resources")) {
 			resources, typeURL = append(resources, unwrapped(r)), getText(unwrapped(r), "@type")
 		}
 		switch {
@@ -107,9 +110,10 @@ type manager struct{ config, filterChain *yaml.Node }
 
 func newListener(n *yaml.Node) *listener {
 	l := &listener{node: n}
-	for _, filterChain := range slices.Concat(items(get(n, "filter_chains")), items(get(n, "default_filter_chain"))) {
+	chains := append(envoyconf.Items(get(n, "filter_chains")), envoyconf.Items(get(n, "default_filter_chain"))...)
+	for _, filterChain := range chains {
 		var config *yaml.Node
-		for _, f := range items(get(filterChain, "filters")) {
+		for _, f := range envoyconf.Items(get(filterChain, "filters")) {
 			config = cmp.Or(config, configOf(f, "HttpConnectionManager"))
 		}
 		if config != nil && config.Kind == yaml.MappingNode {
@@ -133,7 +137,7 @@ func (l *listener) String() string {
 
 // readsPROXY tells whether connections begin with the PROXY protocol.
 func (l *listener) readsPROXY() bool {
-	return slices.ContainsFunc(items(get(l.node, "listener_filters")), func(f *yaml.Node) bool {
+	return slices.ContainsFunc(envoyconf.Items(get(l.node, "listener_filters")), func(f *yaml.Node) bool {
 		typeURL, _ := unpack(get(f, "typed_config"))
 		return strings.Contains(cmp.Or(typeURL, getText(f, "name")), "listener.proxy_protocol")
 	})
@@ -142,17 +146,17 @@ func (l *listener) readsPROXY() bool {
 // filterLists returns http_filters, and the filters of upgrades, which take their place.
 func (m *manager) filterLists() []*yaml.Node {
 	lists := []*yaml.Node{get(m.config, "http_filters")}
-	for _, upgrade := range items(get(m.config, "upgrade_configs")) {
+	for _, upgrade := range envoyconf.Items(get(m.config, "upgrade_configs")) {
 		lists = append(lists, get(upgrade, "filters"))
 	}
-	return filtered(lists, func(list *yaml.Node) bool { return len(items(list)) > 0 })
+	return filtered(lists, func(list *yaml.Node) bool { return len(envoyconf.Items(list)) > 0 })
 }
 
 // editFilterLists is filterLists for a caller that changes their content.
 func (m *manager) editFilterLists() []*yaml.Node {
 	lists := []*yaml.Node{ensureList(m.config, "http_filters")}
-	for _, upgrade := range items(get(m.config, "upgrade_configs")) {
-		if len(items(get(upgrade, "filters"))) > 0 {
+	for _, upgrade := range envoyconf.Items(get(m.config, "upgrade_configs")) {
+		if len(envoyconf.Items(get(upgrade, "filters"))) > 0 {
 			lists = append(lists, ensureList(upgrade, "filters"))
 		}
 	}

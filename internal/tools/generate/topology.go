@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 )
 
 // address is that of a listener or an endpoint. It has a host and a port, or one of the other fields.
@@ -54,7 +56,7 @@ func (l *listener) addresses() []address {
 		return []address{{internal: getText(l.node, "name")}}
 	}
 	all := []address{addressOf(get(l.node, "address"))}
-	for _, more := range items(get(l.node, "additional_addresses")) {
+	for _, more := range envoyconf.Items(get(l.node, "additional_addresses")) {
 		all = append(all, addressOf(get(more, "address")))
 	}
 	return all
@@ -76,7 +78,7 @@ const unknownCluster = ""
 
 // clustersOf returns the clusters of a route action, a mirror policy or a TcpProxy.
 func clustersOf(action *yaml.Node) (names []string) {
-	for _, weighted := range items(get(action, "weighted_clusters", "clusters")) {
+	for _, weighted := range envoyconf.Items(get(action, "weighted_clusters", "clusters")) {
 		names = append(names, getText(weighted, "name"))
 	}
 	if names == nil {
@@ -109,7 +111,7 @@ func (l *listener) onlyRedirects() bool {
 // proxiedClusters returns the clusters to which the tcp_proxy filters of a listener send connections.
 func (l *listener) proxiedClusters() (names []string) {
 	for _, filterChain := range l.otherChains {
-		for _, f := range items(get(filterChain, "filters")) {
+		for _, f := range envoyconf.Items(get(filterChain, "filters")) {
 			if proxy := configOf(f, "TcpProxy"); proxy != nil {
 				names = append(names, clustersOf(proxy)...)
 			}

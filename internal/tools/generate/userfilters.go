@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 )
 
 // userFilter is one configuration of an HTTP filter of the user's.
@@ -21,10 +23,7 @@ const unknownKind = "unknown"
 
 var (
 	// authenticating are the kinds that may reject a request for who has sent it.
-	authenticating = []string{
-		"jwt_authn", "basic_auth", "api_key_auth", "ext_authz", "ext_proc", "oauth2", "rbac", "lua", "wasm", "golang",
-		"dynamic_modules", unknownKind,
-	}
+	authenticating = slices.Concat(envoyconf.Authenticating, envoyconf.MaybeAuthenticating, []string{unknownKind})
 	// headerKeeping are the kinds that remove no header of a request.
 	headerKeeping = []string{
 		"adaptive_concurrency", "admission_control", "bandwidth_limit", "buffer", "cors", "csrf", "fault", "grpc_stats",
@@ -44,12 +43,12 @@ func kindOf(typeURL string) string {
 
 // filtersBelow returns the configurations of filters at any depth: a composite filter or a route can have several.
 func filtersBelow(n *yaml.Node) (found []userFilter) {
-	walk(n, func(n *yaml.Node) {
+	envoyconf.Walk(n, func(n *yaml.Node) {
 		typeURL, config := unpack(n)
 		if kind := kindOf(typeURL); kind != unknownKind && kind != "composite" {
 			found = append(found, userFilter{kind, cmp.Or(config, n)})
 		}
-		for _, typeURL := range items(get(n, "config_discovery", "type_urls")) {
+		for _, typeURL := range envoyconf.Items(get(n, "config_discovery", "type_urls")) {
 			found = append(found, userFilter{kind: kindOf(typeURL.Value)})
 		}
 	})

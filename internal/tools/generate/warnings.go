@@ -31,10 +31,11 @@ func (g *Generator) warnOfRoutes(l *listener) {
 	}
 	routes, followsRedirects := findAll(l.node, "routes"), findAll(l.node, "internal_redirect_policy") != nil
 	for _, r := range g.rules {
-		if slices.ContainsFunc(routes, r.namesDirectResponse) {
+		isNamed := func(route *yaml.Node) bool { return namesDirectResponse(r, route) }
+		if slices.ContainsFunc(routes, isNamed) {
 			g.warn("%s:%d: %s has a path that %v answers itself. %s", r.File, r.Line, r.Endpoint.ID, l, uncounted)
 		}
-		if followsRedirects && r.spec.Cost.IsReported() {
+		if followsRedirects && r.Spec.Cost.IsReported() {
 			g.warn("%s:%d: after an internal redirect of %v, %s is charged the usage only if it covers the target, "+
 				"with the same key: let it match both paths, and give it an estimate", r.File, r.Line, l, r.Endpoint.ID)
 		}
@@ -42,10 +43,10 @@ func (g *Generator) warnOfRoutes(l *listener) {
 }
 
 // namesDirectResponse tells whether a path of r is that of a route with a direct response.
-func (r *rule) namesDirectResponse(route *yaml.Node) bool {
+func namesDirectResponse(r *policy.Policy, route *yaml.Node) bool {
 	path := cmp.Or(getText(route, "match", "path"), getText(route, "match", "prefix"))
 	isThatPath := func(a match.Alternative) bool { return a.Path.Text == path }
-	return get(route, "direct_response") != nil && len(path) > 1 && slices.ContainsFunc(r.spec.Alternatives, isThatPath)
+	return get(route, "direct_response") != nil && len(path) > 1 && slices.ContainsFunc(r.Spec.Alternatives, isThatPath)
 }
 
 // warnOfReplaced looks at what an earlier run has put into a listener that is about to be edited.
@@ -68,13 +69,13 @@ func (g *Generator) warnOfReplaced(l *listener) {
 // Effects are those of that filter and the later ones.
 func (c *chain) warnOfAuthentication(l fmt.Stringer, name string, effects *headerEffects) {
 	for _, r := range c.rules {
-		limitsAddresses := r.Kind() != policy.Admitting && r.spec.HasKey(match.ClientAddress)
-		if limitsAddresses && !r.spec.SaysBeforeAuth && !c.mustFollowAuth(r) {
+		limitsAddresses := r.Kind() != policy.Admitting && r.Spec.HasKey(match.ClientAddress)
+		if limitsAddresses && !r.Spec.SaysBeforeAuth && !c.mustFollowAuth(r) {
 			c.warn("%s:%d: %s does not count requests that the filter %s rejects, such as wrong passwords: "+
 				"write before_auth: true to count them, or before_auth: false", r.File, r.Line, r.Endpoint.ID, name)
 		}
-		for _, a := range r.spec.Attributes() {
-			if r.spec.BeforeAuth && a.Source == match.Header && slices.Contains(effects.set, a.Field) {
+		for _, a := range r.Spec.Attributes() {
+			if r.Spec.BeforeAuth && a.Source == match.Header && slices.Contains(effects.set, a.Field) {
 				c.warn("%s:%d: %s is decided before the filter %s of %v, so it reads what the client has sent in %s: "+
 					"remove before_auth", r.File, r.Line, r.Endpoint.ID, name, l, a.Field)
 			}
@@ -84,10 +85,10 @@ func (c *chain) warnOfAuthentication(l fmt.Stringer, name string, effects *heade
 
 // mustFollowAuth tells whether before_auth is impossible for a policy: it reads what authentication finds out, or one
 // that replaces it does.
-func (c *chain) mustFollowAuth(r *rule) bool {
-	return slices.ContainsFunc(c.rules, func(other *rule) bool {
+func (c *chain) mustFollowAuth(r *policy.Policy) bool {
+	return slices.ContainsFunc(c.rules, func(other *policy.Policy) bool {
 		decidesAboutIt := other == r || slices.Contains(other.Replaces, r.Endpoint.ID)
-		return decidesAboutIt && slices.ContainsFunc(other.spec.Attributes(), match.Attribute.NeedsAuth)
+		return decidesAboutIt && slices.ContainsFunc(other.Spec.Attributes(), match.Attribute.NeedsAuth)
 	})
 }
 

@@ -274,7 +274,7 @@ func (l *linter) dropped(r *route, q question, d descriptor) {
 		case perClient:
 		case counted || r.metered(matchedHeaders(d.source)...):
 			l.warn("dropped", r.name, "a request without "+what+" is counted only by a limit that all clients share")
-		case !d.guarded: // Otherwise it is refused.
+		case !d.failsClosed: // Otherwise it is refused.
 			l.fail("dropped", r.name, "a request without "+what+
 				" is not counted: Envoy drops the descriptor, and does not call the service")
 		}
@@ -421,17 +421,17 @@ func (l *linter) withoutAnswer(r *route, q question) {
 		return
 	}
 	onlyLate := !slices.ContainsFunc(q.descriptors, func(d descriptor) bool { return !d.late })
-	unguarded := slices.DeleteFunc(slices.Clone(q.descriptors), func(d descriptor) bool {
-		return d.guarded || d.late && (!onlyLate || q.refusesUndecided)
+	failingOpen := slices.DeleteFunc(slices.Clone(q.descriptors), func(d descriptor) bool {
+		return d.failsClosed || d.late && (!onlyLate || q.refusesUndecided)
 	})
-	for _, d := range unguarded {
+	for _, d := range failingOpen {
 		if id := l.failing(q, d, limit.FailClosed); id != "" {
 			l.fail("fail-mode", filter, "policy "+id+" fails closed, but Envoy lets its requests pass when the service "+
 				"denies them because Redis is down, or does not answer")
 			return
 		}
 	}
-	for _, d := range unguarded {
+	for _, d := range failingOpen {
 		switch derived := l.isDerived(q, d); {
 		case r.metered(matchedHeaders(d.source)...):
 		case derived && l.set == nil:

@@ -1,11 +1,8 @@
 package lint
 
 import (
-	"bytes"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
 	"strconv"
@@ -16,38 +13,57 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 )
 
-// documents parses the YAML documents of a file.
-func documents(content []byte) (all []*yaml.Node, err error) {
-	for decoder := yaml.NewDecoder(bytes.NewReader(content)); ; {
-		document := &yaml.Node{}
-		if err := decoder.Decode(document); errors.Is(err, io.EOF) {
-			return all, nil
-		} else if err != nil {
-			return nil, err
-		}
-		normalizeKeys(document)
-		all = append(all, document)
+// documents parses the documents of a file, and drops the keys that Envoy ignores.
+func documents(content []byte) ([]*yaml.Node, error) {
+	all, err := envoyconf.Read(content)
+	if err != nil {
+		return nil, err
 	}
+	for _, document := range all {
+		envoyconf.Walk(document, func(n *yaml.Node) {
+			for i := len(n.Content) - 2; n.Kind == yaml.MappingNode && i >= 0; i -= 2 {
+				if n.Content[i].Tag == envoyconf.IgnoreTag {
+					n.Content = slices.Delete(n.Content, i, i+2)
+				}
+			}
+		})
+	}
+	return all, nil
 }
 
-// normalizeKeys makes all keys strings, keeps the last of a repeated key, and drops those with Envoy's tag !ignore.
-func normalizeKeys(n *yaml.Node) {
-	for _, child := range n.Content {
-		normalizeKeys(child)
-	}
-	if n.Kind != yaml.MappingNode {
-		return
-	}
-	seen := map[string]bool{}
-	for i := len(n.Content) - 2; i >= 0; i -= 2 {
-		if key := n.Content[i]; key.Tag == "!ignore" || seen[key.Value] {
-			n.Content = slices.Delete(n.Content, i, i+2)
-		} else if key.Tag != "!!merge" {
-			key.Tag, seen[key.Value] = "!!str", true
+// valueOf converts a node to maps, slices and scalars. All keys become strings.
+func valueOf(n *yaml.Node) (v any, err error) {
+	values := make([]any, len(n.Content))
+	for i, child := range n.Content {
+		if isKey := n.Kind == yaml.MappingNode && i%2 == 0; isKey {
+			continue
+		}
+		if values[i], err = valueOf(child); err != nil {
+			return nil, err
 		}
 	}
+	switch {
+	case n.Kind == yaml.SequenceNode:
+		return values, nil
+	case n.Kind == yaml.MappingNode:
+		fields := make(map[string]any, len(values)/2)
+		for i := 0; i < len(values); i += 2 {
+			fields[n.Content[i].Value] = values[i+1]
+		}
+		return fields, nil
+	case n.Tag == "!!str":
+		return n.Value, nil
+	case n.Tag == "!!float": // The YAML library rejects the largest integers of JSON with this tag.
+		if number, err := strconv.ParseFloat(n.Value, 64); err == nil {
+			return number, nil
+		}
+	}
+	err = n.Decode(&v)
+	return v, err
 }
 
 // dialect is a way to write Envoy's messages. Envoy and Istio both accept more than protojson does.
@@ -141,12 +157,16 @@ func (d dialect) field(v any, f protoreflect.FieldDescriptor) any {
 	return list
 }
 
-// listOf accepts a single element in place of a list.
-func listOf(v any) []any {
-	if list, ok := v.([]any); ok || v == nil {
-		return list
+// listOf is envoyconf.Items for decoded values, which are all that there is of a dump.
+func listOf(v any) (all []any) {
+	list, isList := v.([]any)
+	if !isList && v != nil {
+		return []any{v}
 	}
-	return []any{v}
+	for _, element := range list {
+		all = append(all, listOf(element)...)
+	}
+	return all
 }
 
 var booleans = map[string]bool{

@@ -27,8 +27,8 @@ type descriptor struct {
 	late bool
 	// limited: it always brings a limit of its own, and needs no policy. One from metadata can be missing.
 	limited bool
-	// guarded: a filter behind denies its requests if the service did not decide them.
-	guarded bool
+	// failsClosed: a filter behind denies its requests if the service did not decide them.
+	failsClosed bool
 	// charged: it repeats the descriptor that the service has returned in the metadata "charged".
 	charged bool
 	source  *routev3.RateLimit

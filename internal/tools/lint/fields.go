@@ -1,7 +1,6 @@
 package lint
 
 import (
-	"bytes"
 	"fmt"
 	"slices"
 	"strings"
@@ -18,11 +17,10 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
-// unknownFields finds fields of a file that their messages do not have, mostly because of the indentation. The file can
-// be read as YAML.
+// unknownFields finds fields of a file that their messages do not have, mostly because of the indentation.
 func (l *linter) unknownFields(file string, content []byte) {
-	if bytes.Contains(content, []byte("envoy.admin.v3.")) {
-		return // It is a dump, so Envoy has taken it.
+	if isDump(content) {
+		return // Envoy has taken it.
 	}
 	all, _ := documents(content) // Errors were reported when the file was read.
 	for _, document := range all {
@@ -34,9 +32,6 @@ func (l *linter) unknownFields(file string, content []byte) {
 // this program. There may be known ones within.
 func (l *linter) fields(file string, n *yaml.Node, message protoreflect.MessageDescriptor) {
 	switch n.Kind {
-	case yaml.AliasNode:
-		l.fields(file, n.Alias, message)
-		return
 	case yaml.DocumentNode, yaml.SequenceNode:
 		for _, element := range n.Content {
 			l.fields(file, element, message)
@@ -58,7 +53,7 @@ func (l *linter) fields(file string, n *yaml.Node, message protoreflect.MessageD
 	case message == nil && text(n, "kind") == "ConfigMap":
 		for pair := range slices.Chunk(member(n, "data").Content, 2) {
 			if content := pair[len(pair)-1].Value; embedded.MatchString(content) {
-				l.unknownFields(file+":"+pair[0].Value, []byte(content))
+				l.unknownFields(file+":"+pair[0].Value, standardized(pair[0].Value, []byte(content)))
 			}
 		}
 		return
@@ -77,10 +72,7 @@ func (l *linter) fields(file string, n *yaml.Node, message protoreflect.MessageD
 func (l *linter) members(file string, n *yaml.Node, message protoreflect.MessageDescriptor) {
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		key, value := n.Content[i], n.Content[i+1]
-		if value.Kind == yaml.AliasNode {
-			value = value.Alias
-		}
-		if message == nil || key.Tag == "!!merge" {
+		if message == nil {
 			l.fields(file, value, message)
 			continue
 		}

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 	"github.com/honestlimit/ratelimit/internal/tools/report"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
@@ -25,7 +26,7 @@ import (
 type stage struct {
 	question
 	name match.Stage
-	// behind are the filters up to the next stage, among which its guards are.
+	// behind are the filters up to the next stage, among which its outage filters are.
 	behind []*hcmv3.HttpFilter
 }
 
@@ -76,7 +77,7 @@ func (l *linter) generated(r *route) {
 		l.aheadOfAIGateway(r, s, where)
 		l.readers(r, s, where)
 		l.end(r, s, where)
-		l.guards(r, s, where, l.stale(r.listener, s, stages))
+		l.outageFilters(r, s, where, l.stale(r.listener, s, stages))
 	}
 }
 
@@ -109,8 +110,13 @@ var (
 	// rewriting are filters that can change the method, host or path of a request.
 	rewriting = regexp.MustCompile(`filters\.http\.(grpc_json_transcoder|lua)\.|` + programs.String())
 	// authenticating are filters that refuse a request for its credentials, or tell who has sent it.
-	authenticating = regexp.MustCompile(`filters\.http\.(api_key_auth|basic_auth|ext_authz|jwt_authn|oauth2)\.`)
+	authenticating      = ofKinds(envoyconf.Authenticating)
+	maybeAuthenticating = ofKinds(envoyconf.MaybeAuthenticating)
 )
+
+func ofKinds(kinds []string) *regexp.Regexp {
+	return regexp.MustCompile(`filters\.http\.(` + strings.Join(kinds, "|") + `)\.`)
+}
 
 // isGenerated tells whether a filter has to do with the private headers.
 func isGenerated(f *hcmv3.HttpFilter) bool { return strings.Contains(typeOf(f), match.PrivateHeader) }
@@ -166,12 +172,21 @@ func authenticates(f *hcmv3.HttpFilter) bool {
 	return f.GetName() == jwtFilter || authenticating.MatchString(typeOf(f))
 }
 
+// mayAuthenticate tells whether a filter of the user's has rules or a program that can reject a request.
+func mayAuthenticate(f *hcmv3.HttpFilter) bool {
+	isOurs := isGenerated(f) || strings.HasPrefix(f.GetName(), compiledFilter)
+	return !isOurs && maybeAuthenticating.MatchString(typeOf(f))
+}
+
 // placement finds a stage on the wrong side of authentication.
 func (l *linter) placement(r *route, s stage, where string) {
 	ahead, behind := r.filters[:s.position], r.filters[s.position+1:]
 	if i := slices.IndexFunc(ahead, authenticates); i >= 0 && s.name == match.Early {
 		l.fail("generated/order", where, s.filter+" is behind "+ahead[i].GetName()+
 			", so policies with before_auth do not count what that rejects")
+	} else if i := slices.IndexFunc(ahead, mayAuthenticate); i >= 0 && s.name == match.Early {
+		l.warn("generated/order", where, s.filter+" is behind "+ahead[i].GetName()+
+			": if that rejects a request, policies with before_auth do not count it")
 	}
 	if i := slices.IndexFunc(behind, authenticates); i >= 0 && s.name == match.Late {
 		l.warn("generated/order", where, s.filter+" is in front of "+behind[i].GetName()+
@@ -211,9 +226,9 @@ func (l *linter) end(r *route, s stage, where string) {
 	}
 }
 
-// guards finds fail modes that Envoy does not apply. Modes are those of the policies that the guards were generated
-// for, nil if that is not known.
-func (l *linter) guards(r *route, s stage, where string, modes map[limit.FailMode]string) {
+// outageFilters finds fail modes that Envoy does not apply. Modes are those of the policies that the filters were
+// generated for, nil if that is not known.
+func (l *linter) outageFilters(r *route, s stage, where string, modes map[limit.FailMode]string) {
 	if s.request.valueOf(match.KeyOnError) != "" {
 		if !s.denies() {
 			l.fail("fail-mode", "filter "+s.filter+" of "+r.listener.name, "the service denies a request with an error "+
@@ -270,8 +285,8 @@ func (r *route) hasFallback(s stage) bool {
 	})
 }
 
-// unproxiedGuards finds generated guards that act on a redirect or a direct response.
-func (l *linter) unproxiedGuards(r *route) {
+// unproxiedOutageFilters finds generated outage filters that act on a redirect or a direct response.
+func (l *linter) unproxiedOutageFilters(r *route) {
 	for _, s := range r.stages() {
 		if _, undecided := r.denials(s.behind, s.name); undecided != nil && !mentionedIn(undecided, "cluster_name") {
 			l.warn("redirect/guard", r.name, notAsked+"the guard behind "+s.filter+" denies them wherever a policy fails closed")

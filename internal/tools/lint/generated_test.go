@@ -186,8 +186,8 @@ func TestRun_FindsGeneratedFiltersThatWereMoved(t *testing.T) {
 	files := generated(t, set)
 	finds(t, "nothing", set, rearranged(t, files["edge"], "", moveBy(0)), "")
 	for _, kind := range []string{"edge", "istio"} {
-		finds(t, kind+", a guard ahead of its filter", set, rearranged(t, files[kind], ".fail_closed", moveBy(-2)), "fail-mode generated")
-		finds(t, kind+", the cleanup ahead of a guard", set, rearranged(t, files[kind], ".cleanup", moveBy(-2)), "generated")
+		finds(t, kind+", an outage filter ahead of its filter", set, rearranged(t, files[kind], ".fail_closed", moveBy(-2)), "fail-mode generated")
+		finds(t, kind+", the cleanup ahead of an outage filter", set, rearranged(t, files[kind], ".cleanup", moveBy(-2)), "generated")
 	}
 	finds(t, "the note behind the first stage", set, rearranged(t, files["edge"], ".note", moveBy(1)), "generated")
 	insert := func(kind string) func(list []any, i int) []any {
@@ -197,6 +197,9 @@ func TestRun_FindsGeneratedFiltersThatWereMoved(t *testing.T) {
 		}
 	}
 	finds(t, "a script ahead of the note", set, rearranged(t, files["edge"], ".note", insert("lua.v3.Lua")), "generated")
+	for kind, want := range map[string]string{"rbac.v3.RBAC": "generated", "lua.v3.Lua": "generated", "cors.v3.Cors": ""} {
+		finds(t, kind+" ahead of the early stage", set, rearranged(t, files["edge"], ".early", insert(kind)), want)
+	}
 	finds(t, "cors ahead of the note", set, rearranged(t, files["edge"], ".note", insert("cors.v3.Cors")), "")
 	for _, suffix := range []string{".early", ".cleanup"} {
 		finds(t, "authentication ahead of "+suffix, set, rearranged(t, files["edge"], suffix, insert("basic_auth.v3.BasicAuth")), "generated")
@@ -224,7 +227,7 @@ func TestRun_FindsDamageToGeneratedFiles(t *testing.T) {
 	finds(t, "no payload", set, edited(t, edge, "payload_in_metadata: payload", "forward: true"), "metadata")
 	finds(t, "no receipt", set, edited(t, edge, "ratelimit.receipt", "other"), "generated no-fallback no-policy")
 	const off = `typed_per_filter_config: {ratelimit.generated: {"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}}, `
-	finds(t, "guards without their filter on a route", set, edited(t, edge, "{match: {prefix: /}", "{"+off+"match: {prefix: /}"), "generated")
+	finds(t, "outage filters without their filter on a route", set, edited(t, edge, "{match: {prefix: /}", "{"+off+"match: {prefix: /}"), "generated")
 	finds(t, "routes from RDS", load(t, edited(t, bothModes, "x-tenant", "x-org")), "rds: {route_config_name: a}\n"+files["fragment"], "routes stale")
 }
 

@@ -110,7 +110,7 @@ func (l *linter) identities(r *route, q question, d descriptor) {
 		case e.cel != "":
 			l.warn("metadata/claim", r.name, "if the claim "+e.claim+" is a number, Envoy rounds it to six digits, "+
 				"and different clients share a bucket")
-		case !d.guarded && !e.optional:
+		case !d.failsClosed && !e.optional:
 			l.warn("metadata/claim", r.name, "if the claim "+e.claim+" is missing or a number, Envoy drops the descriptor")
 		}
 	}

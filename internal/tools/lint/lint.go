@@ -3,7 +3,7 @@
 //
 //	fields.go      finds fields that Envoy does not know
 //	read.go        finds listeners, routes and clusters in the forms that Envoy, Istio and Envoy Gateway write
-//	decode.go      reads YAML as leniently as Envoy and Istio do
+//	decode.go      turns what package envoyconf has read into Envoy's messages
 //	lds.go         names the listeners from LDS that the files do not have
 //	istio.go       applies the patches of EnvoyFilters
 //	envoygateway.go  reads generated EnvoyPatchPolicies, and finds listeners that they have missed
@@ -12,7 +12,7 @@
 //	checks.go      the checks
 //	identity.go    those of JWT claims and client addresses
 //	bypass.go      those of other spellings of a path or host, and of upgrades
-//	guard.go       those of the filters that act on requests without a decision
+//	outage.go      those of the filters that act on requests without a decision
 //	cost.go        those of costs, usage reports and refunds, which test/e2e/counting_test.go proves
 //	generated.go   those of the filters of ratelimit generate
 //	stale.go       compares these with the policies, and released.go those that an older version has generated

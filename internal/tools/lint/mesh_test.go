@@ -150,7 +150,7 @@ func TestRun_FindsBypasses(t *testing.T) {
 	const strict = "{match: {prefix: /ocr}, route: {cluster: app}, typed_per_filter_config: {limits: {" + httpType +
 		"ratelimit.v3.RateLimitPerRoute, rate_limits: [{actions: [{generic_key: {descriptor_value: ocr}}]}]}}}"
 	host, late := add("virtual_hosts: [", "{name: a, domains: [a.example], routes: ["+strict+"]}"), add("rate_limits: [", "{apply_on_stream_done: true, actions: ["+byPlan+"]}")
-	guard := append(add("routes: [", "{match: {path: /old}, redirect: {path_redirect: /}}"), "{name: router}", "{name: guard, typed_config: {"+httpType+
+	outage := append(add("routes: [", "{match: {path: /old}, redirect: {path_redirect: /}}"), "{name: router}", "{name: outage, typed_config: {"+httpType+
 		"rbac.v3.RBAC, rules: {policies: {a: {permissions: [{any: true}], principals: [{metadata: {filter: envoy.filters.http.ratelimit}}]}}}}}")
 	for name, c := range map[string]struct {
 		want  string
@@ -179,8 +179,8 @@ func TestRun_FindsBypasses(t *testing.T) {
 		"that without ports":      {"spelling", []edits{host, manager("strip_any_host_port: true")}},
 		"that without final dots": {"spelling", []edits{host, manager("strip_trailing_host_dot: true")}},
 		"that without both":       {"", []edits{host, manager("strip_any_host_port: true, strip_trailing_host_dot: true")}},
-		"a redirect":              {"redirect", []edits{guard}},
-		"an allowed redirect":     {"", []edits{guard, add("policies: {", "b: {permissions: [{url_path: {path: {exact: /old}}}], principals: [{any: true}]}")}},
+		"a redirect":              {"redirect", []edits{outage}},
+		"an allowed redirect":     {"", []edits{outage, add("policies: {", "b: {permissions: [{url_path: {path: {exact: /old}}}], principals: [{any: true}]}")}},
 		"WebSockets":              {"", []edits{manager("upgrade_configs: {upgrade_type: websocket}")}},
 		"their own filters":       {"upgrade", []edits{manager("upgrade_configs: [{upgrade_type: websocket, filters: [{name: router}]}]")}},
 		"those disabled":          {"", []edits{manager("upgrade_configs: [{upgrade_type: websocket, enabled: false, filters: [{name: router}]}]")}},

@@ -27,8 +27,8 @@ type quotaFilter struct {
 	where  string
 	domain string
 	before []*hcmv3.HttpFilter
-	// guarded: a filter behind refuses requests that have no bucket.
-	guarded bool
+	// failsClosed: a filter behind refuses requests that have no bucket.
+	failsClosed bool
 }
 
 func isQuota(f *hcmv3.HttpFilter) bool {
@@ -43,12 +43,12 @@ func (l *linter) quotas(r *route) {
 		}
 		q := quotaFilter{
 			linter: l, route: r, where: "filter " + f.GetName() + " of " + r.listener.name, domain: config.GetDomain(),
-			before: r.filters[:i], guarded: r.refusesWithout(bucketMetadata, r.filters[i+1:]),
+			before: r.filters[:i], failsClosed: r.refusesWithout(bucketMetadata, r.filters[i+1:]),
 		}
 		if isPartial(config.GetFilterEnabled()) || isPartial(config.GetFilterEnforced()) {
 			l.fail("quota-trial", q.where, "Envoy ignores filter_enabled and filter_enforced, and denies requests as usual")
 		}
-		if config.GetBucketMatchers().GetOnNoMatch() == nil && !q.guarded {
+		if config.GetBucketMatchers().GetOnNoMatch() == nil && !q.failsClosed {
 			l.warn("quota-dropped", q.where, "a request that fits no matcher passes without a limit")
 		}
 		l.cluster(r, config.GetRlqsServer())
@@ -155,7 +155,7 @@ func (q quotaFilter) input(e entry, input *anypb.Any, conditions string) {
 		e.chosen = "its address"
 	}
 	name := strings.ToLower(header.GetHeaderName() + parameter.GetQueryParam())
-	if len(d.lacks) > 0 && !q.guarded && !strings.Contains(conditions, `"`+name+`"`) {
+	if len(d.lacks) > 0 && !q.failsClosed && !strings.Contains(conditions, `"`+name+`"`) {
 		q.fail("quota-dropped", q.where, "a request without "+d.lacks[0]+" passes without a limit")
 	}
 	if e.chosen != "" {

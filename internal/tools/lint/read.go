@@ -1,6 +1,7 @@
 package lint
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"io"
 	"maps"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -20,6 +22,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/honestlimit/ratelimit/internal/proxies"
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 )
 
 // config is an Envoy configuration, as far as rate limits depend on it.
@@ -73,24 +76,39 @@ func readBounded(name string) ([]byte, error) {
 	}
 	defer f.Close()
 	content, err := io.ReadAll(io.LimitReader(f, maxJSON+1))
-	if len(content) > maxJSON || len(content) > maxYAML && !json.Valid(content) {
+	if len(content) > maxJSON || len(content) > maxYAML && !envoyconf.IsJSON(content) {
 		return nil, fmt.Errorf("%s: the file is larger than %d MiB of YAML or %d MiB of JSON: split it",
 			name, maxYAML>>20, maxJSON>>20)
 	}
-	return content, err
+	return standardized(name, content), err
 }
+
+// standardized returns content without a byte order mark, and as standard JSON if it is Envoy's lenient JSON.
+func standardized(name string, content []byte) []byte {
+	content = envoyconf.TrimBOM(content)
+	isYAML := filepath.Ext(name) == ".yaml" || filepath.Ext(name) == ".yml"
+	isObject := bytes.HasPrefix(bytes.TrimSpace(content), []byte("{"))
+	if isYAML || !isObject || len(content) > maxYAML || json.Valid(content) {
+		return content
+	}
+	return envoyconf.StandardJSON(content)
+}
+
+// isDump tells whether Envoy has written the content, or a tool has from what Envoy wrote.
+func isDump(content []byte) bool { return bytes.Contains(content, []byte("envoy.admin.v3.")) }
 
 // read adds what a file says. It can hold several YAML documents.
 func (c *config) read(content []byte) error {
 	var document any
-	if json.Unmarshal(content, &document) == nil { // The dump of a large mesh is long, and this is much faster than YAML.
+	// The dump of a large mesh is long, and this takes much less time and memory than nodes do.
+	if isDump(content) && json.Unmarshal(content, &document) == nil {
 		return c.collect(document)
 	}
 	all, err := documents(content)
 	for _, n := range all {
-		var document any
-		if err := n.Decode(&document); err != nil {
-			return err
+		document, invalid := valueOf(n.Content[0])
+		if invalid != nil {
+			return invalid
 		}
 		if m, _ := document.(map[string]any); m["http_filters"] != nil {
 			err = errors.Join(err, c.addFragment(m))
@@ -235,13 +253,14 @@ func (c *config) addFragment(fields map[string]any) error {
 }
 
 // embedded tells the files of Envoy in a ConfigMap from others.
-var embedded = regexp.MustCompile(`(?m)(^|\{)\s*"?static_?[rR]esources"?:|type\.googleapis\.com/envoy\.config\.`)
+var embedded = regexp.MustCompile(
+	`(?m)(^|[{,])\s*["']?static_?[rR]esources["']?\s*:|type\.googleapis\.com/envoy\.config\.`)
 
 func (c *config) addConfigMap(resource map[string]any) error {
 	data, _ := resource["data"].(map[string]any)
 	for _, name := range slices.Sorted(maps.Keys(data)) {
 		if content, _ := data[name].(string); embedded.MatchString(content) {
-			if err := c.read([]byte(content)); err != nil {
+			if err := c.read(standardized(name, []byte(content))); err != nil {
 				return fmt.Errorf("%s in a ConfigMap: %w", name, err)
 			}
 		}

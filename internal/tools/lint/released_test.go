@@ -58,7 +58,7 @@ func TestRun_FindsDamageToWhatAReleaseHasGenerated(t *testing.T) {
 	root := edited(t, policies, "path_prefix: /ocr", "path: /", "5/s}, fail_mode: fail_open", "5/s}, fail_mode: fail_closed")
 	got, err := run(t, load(t, root), edited(t, edge, `(?i)/ocr(?:[?;/]`, `(?i)//?(?:[?;]`, "local_ratelimit.v3.", "other."))
 	if err != nil || found(got)["fail-mode"] == nil {
-		t.Errorf("a guard for / covers no other path: %v %+v", err, got.Results)
+		t.Errorf("an outage rule for / covers no other path: %v %+v", err, got.Results)
 	}
 }
 

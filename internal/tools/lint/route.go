@@ -27,7 +27,7 @@ type route struct {
 	// levels are the configurations of filters of the route, its virtual host and its route configuration.
 	levels  [3]map[string]*anypb.Any
 	filters []*hcmv3.HttpFilter // those that are switched on
-	// rbac and local are the configurations of those among them that can be guards.
+	// rbac and local are the configurations of those among them that can be outage filters.
 	rbac  map[*hcmv3.HttpFilter]*rbacv3.RBAC
 	local []*localv3.LocalRateLimit
 	// questions has one element for each ratelimit filter.
@@ -169,7 +169,7 @@ func (r *route) ask() {
 			if d.late && d.unwritten == q.answers() {
 				d.unwritten = "" // The filter has written it before the response.
 			}
-			d.guarded = !d.late && r.refusesWithout(q.answers(), r.filters[i+1:], matchedHeaders(limit)...)
+			d.failsClosed = !d.late && r.refusesWithout(q.answers(), r.filters[i+1:], matchedHeaders(limit)...)
 			q.add(d)
 		}
 		q.refusesUndecided = r.refusesWithout(q.answers(), r.filters[i+1:])

@@ -80,8 +80,8 @@ type generation struct {
 	stages         int
 }
 
-// stale compares a stage with its manifest and with the policies. If its guards were generated for the current
-// policies, it returns one of these for each fail mode that they have.
+// stale compares a stage with its manifest and with the policies. If its outage filters were generated for the
+// current policies, it returns one of these for each fail mode that they have.
 func (l *linter) stale(of *listener, s stage, all []stage) map[limit.FailMode]string {
 	key := generation{of, s.filter, s.domain, len(all)}
 	modes, isDone := l.compared[key]

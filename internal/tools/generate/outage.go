@@ -10,9 +10,9 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// The guards apply the fail modes to a request that the service has not marked. They test that mark first, so they cost
-// almost nothing while the service is up. They cover at least the requests that the service would, and an exemption
-// lifts at most what it would there.
+// The outage filters apply the fail modes to a request that the service has not marked. They test that mark first, so
+// they cost almost nothing while the service is up. They cover at least the requests that the service would, and an
+// exemption lifts at most what it would there.
 
 // deniesOnError tells whether every request that the stage asks about fails closed, so that failure_mode_deny can make
 // the 503.
@@ -20,14 +20,14 @@ func (s *stage) deniesOnError() bool {
 	if len(s.gateways) > 0 && s.uses(match.MTLSIdentity) {
 		return false
 	}
-	certain := filtered(s.failing(limit.FailClosed), func(r *rule) bool {
-		isLateOnly := !r.spec.BeforeAuth || s.name == match.Early
+	certain := filtered(s.failing(limit.FailClosed), func(r *policy.Policy) bool {
+		isLateOnly := !r.Spec.BeforeAuth || s.name == match.Early
 		return isLateOnly && len(s.exceptions(r)) == 0
 	})
 	// coveredBy tells whether a certain rule has nothing but this host or this path.
 	coveredBy := func(host string, path pathPattern) bool {
-		return slices.ContainsFunc(certain, func(r *rule) bool {
-			return slices.ContainsFunc(r.spec.Alternatives, func(a match.Alternative) bool { return coversAll(&a, host, path) })
+		return slices.ContainsFunc(certain, func(r *policy.Policy) bool {
+			return slices.ContainsFunc(r.Spec.Alternatives, func(a match.Alternative) bool { return coversAll(&a, host, path) })
 		})
 	}
 	all := pathPattern{isPrefix: true}
@@ -97,11 +97,11 @@ func (c *coverage) condition() condition {
 
 // covered returns the requests that some rules cover. It merges what differs only in paths or hosts, which keeps the
 // configuration small.
-func (s *stage) covered(rules []*rule) (all []*coverage) {
+func (s *stage) covered(rules []*policy.Policy) (all []*coverage) {
 	for _, r := range rules {
-		for i := range r.spec.Alternatives {
-			c := coverageOf(&r.spec.Alternatives[i])
-			c.rest = slices.Concat(s.isOurs(r), s.possiblyMeets(&r.spec.Alternatives[i]), s.exceptions(r))
+		for i := range r.Spec.Alternatives {
+			c := coverageOf(&r.Spec.Alternatives[i])
+			c.rest = slices.Concat(s.isOurs(r), s.possiblyMeets(&r.Spec.Alternatives[i]), s.exceptions(r))
 			all = append(all, c)
 		}
 	}
@@ -150,11 +150,11 @@ func (c *coverage) urlExpressions() (all []string) {
 }
 
 // isOurs returns the condition that neither the early stage nor a gateway has decided a rule for the request.
-func (s *stage) isOurs(r *rule) (c condition) {
-	if s.name == match.Late && r.spec.BeforeAuth {
+func (s *stage) isOurs(r *policy.Policy) (c condition) {
+	if s.name == match.Late && r.Spec.BeforeAuth {
 		c = append(c, clause{absent(match.Early.MarkHeader())})
 	}
-	if len(s.gateways) > 0 && !match.BehindEdge.Has(r.spec) {
+	if len(s.gateways) > 0 && !match.BehindEdge.Has(r.Spec) {
 		c = append(c, clause{absent(partHeader)})
 	}
 	return c
@@ -174,12 +174,13 @@ func merged[T any](all []*T, key func(*T) any, merge func(into, from *T)) (kept 
 	return kept
 }
 
-// maxExceptionClauses bounds what one exception adds to a guard. The opposite of a condition can be much longer.
+// maxExceptionClauses bounds what one exception adds to an outage rule. The opposite of a condition can be much
+// longer.
 const maxExceptionClauses = 256
 
 // exceptions returns what a request has to meet for a rule to apply, besides its match: it has the keys without which
 // the rule is skipped, except does not cover it, and no other rule replaces it.
-func (s *stage) exceptions(r *rule) condition {
+func (s *stage) exceptions(r *policy.Policy) condition {
 	c := s.hasKeys(r)
 	unless := func(exception condition) {
 		clauses := 1
@@ -192,19 +193,19 @@ func (s *stage) exceptions(r *rule) condition {
 			c = append(c, exception.not()...)
 		}
 	}
-	for i := range r.spec.Except {
-		unless(s.surelyCovers(&r.spec.Except[i], true))
+	for i := range r.Spec.Except {
+		unless(s.surelyCovers(&r.Spec.Except[i], true))
 	}
-	for _, by := range s.guarded {
+	for _, by := range s.decidable {
 		if by.Shadow || !slices.Contains(by.Replaces, r.Endpoint.ID) {
 			continue
 		}
 		applies := s.hasKeys(by)
-		for i := range by.spec.Except {
-			applies = append(applies, s.possiblyCovers(&by.spec.Except[i]).not()...)
+		for i := range by.Spec.Except {
+			applies = append(applies, s.possiblyCovers(&by.Spec.Except[i]).not()...)
 		}
-		for i := range by.spec.Alternatives {
-			unless(append(s.surelyCovers(&by.spec.Alternatives[i], by.spec.IsExemption), applies...))
+		for i := range by.Spec.Alternatives {
+			unless(append(s.surelyCovers(&by.Spec.Alternatives[i], by.Spec.IsExemption), applies...))
 		}
 	}
 	return c
@@ -270,10 +271,10 @@ func templateTests(p *match.Path, asWritten bool) clause {
 }
 
 // hasKeys returns the condition that a request has the keys without which a rule does not apply.
-func (s *stage) hasKeys(r *rule) (c condition) {
+func (s *stage) hasKeys(r *policy.Policy) (c condition) {
 	for i, k := range r.Route.Keys {
 		isSkipped := k.IfMissing == policy.MissingSkip || k.IfMissing == policy.MissingDeny && r.Kind() == policy.Admitting
-		if a := r.spec.Keys[i].Attribute; isSkipped && !a.IsAlwaysSent() {
+		if a := r.Spec.Keys[i].Attribute; isSkipped && !a.IsAlwaysSent() {
 			c = append(c, clause{s.holds("!((" + s.valueOf(a) + ") in [''])")})
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// A guard is a filter behind the ratelimit filter that denies or limits the requests that the service did not decide.
+// An outage filter is behind the ratelimit filter, and denies or limits the requests that the service did not decide.
 
 // requests are those of a route that match some headers.
 type requests struct {
@@ -153,9 +153,9 @@ func hasBucket(local *localv3.LocalRateLimit, entries []entry) bool {
 
 const notAsked = "Envoy does not call the service for redirects and direct responses, so "
 
-// unproxied finds guards that act on a redirect or a direct response, for which Envoy never calls the service.
+// unproxied finds outage filters that act on a redirect or a direct response, for which Envoy never calls the service.
 func (l *linter) unproxied(r *route) {
-	l.unproxiedGuards(r)
+	l.unproxiedOutageFilters(r)
 	for _, f := range r.listener.manager.GetHttpFilters() {
 		q := question{config: &ratelimitv3.RateLimit{}}
 		if f.GetTypedConfig().UnmarshalTo(q.config) != nil {
