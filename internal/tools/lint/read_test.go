@@ -25,7 +25,7 @@ func TestRun_ReadsTheFilesThatGenerateReads(t *testing.T) {
 	dump := `{"@type": "type.googleapis.com/envoy.admin.v3.ConfigDump", ` + compact[1:]
 	for name, content := range map[string]string{
 		"slash.yaml":        edited(t, sound, "prefix: /", `prefix: "\/"`),
-		"nested.yaml":       edited(t, sound, "  listeners:\n", "  listeners:\n  -\n", "\n  - address", "\n   - address", "\n    filter_chains:\n    - filters:", "\n     filter_chains:\n     - filters:"),
+		"nested.yaml":       edited(t, sound, "  - address", "  - - address", "    filter_chains:\n    - filters:\n      -", "      filter_chains:\n      - filters:\n        -"),
 		"nested-route.yaml": edited(t, sound, "routes: [", "routes: [[", "app}}]", "app}}]]"),
 		"windows.yaml":      "\ufeff" + strings.ReplaceAll(sound, "\n", "\r\n"),
 		"bare-key.json":     edited(t, compact, `"timeout":`, "timeout:", `"use_remote_address":`, "use_remote_address:"),
