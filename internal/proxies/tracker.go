@@ -38,7 +38,7 @@ type Tracker struct {
 	policies func() *policy.Set
 	// view is read by every call. Only Status replaces it.
 	view atomic.Pointer[view]
-	// judging serializes Status, and guards manifest.judged. No call and no health check waits for it.
+	// judging serializes Status, and protects manifest.judged. No call and no health check waits for it.
 	judging sync.Mutex
 
 	mu         sync.Mutex

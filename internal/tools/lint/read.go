@@ -101,7 +101,7 @@ func isDump(content []byte) bool { return bytes.Contains(content, []byte("envoy.
 func (c *config) read(content []byte) error {
 	var document any
 	// The dump of a large mesh is long, and this takes much less time and memory than nodes do.
-	if isDump(content) && json.Unmarshal(content, &document) == nil {
+	if isBulky := isDump(content) || len(content) > maxYAML; isBulky && json.Unmarshal(content, &document) == nil {
 		return c.collect(document)
 	}
 	all, err := documents(content)
