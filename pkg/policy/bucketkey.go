@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+
+	"github.com/honestlimit/ratelimit/internal/yamlfile"
 )
 
 const (
@@ -84,10 +86,10 @@ func (p Pattern) shard(keys []string) (places []int, ownSlot string) {
 	for _, key := range keys {
 		i := slices.IndexFunc(p, func(m Matcher) bool { return m.key == key })
 		if i < 0 {
-			return nil, fmt.Sprintf("its descriptor has no entry %s", quote(key))
+			return nil, fmt.Sprintf("its descriptor has no entry %s", yamlfile.Quote(key))
 		}
 		if p[i].shared {
-			return nil, fmt.Sprintf("all values of its entry %s share one bucket", quote(key))
+			return nil, fmt.Sprintf("all values of its entry %s share one bucket", yamlfile.Quote(key))
 		}
 		places = append(places, i)
 	}

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/yamlfile"
 )
 
 // topLevelKey finds a top-level key of either file format, also in text with a syntax error.
@@ -31,10 +33,11 @@ func Unpack(files []File) (unpacked []File, warnings Faults) {
 // unpack returns the files in a manifest. Any other file contains only itself.
 func unpack(f File) manifest {
 	m := manifest{name: f.Name, skipped: map[origin]Fault{}}
-	if f.Unread == nil && bytes.Contains(f.Content, []byte("ConfigMap")) && checkText(f.Name, f.Content) == nil {
+	mayBeManifest := f.Unread == nil && bytes.Contains(f.Content, []byte("ConfigMap"))
+	if mayBeManifest && yamlfile.CheckText(f.Name, f.Content) == nil {
 		m.lines = strings.Split(string(f.Content), "\n")
-		syntax := decodeDocuments(f.Name, f.Content, m.resource)
-		m.faults = append(m.faults, syntax...)
+		syntax := yamlfile.Decode(f.Name, f.Content, m.resource)
+		m.faults = append(m.faults, faultsOf(syntax)...)
 	}
 	switch {
 	case !m.hasConfigMap:
@@ -57,7 +60,7 @@ type keyedFile struct {
 }
 
 // maxUnpacked bounds the padding, which grows with the number of keys times the number of lines.
-const maxUnpacked = 4 * maxFileSize
+const maxUnpacked = 4 * yamlfile.MaxFileSize
 
 // manifest collects the files in the ConfigMaps of one YAML file.
 type manifest struct {
@@ -70,34 +73,24 @@ type manifest struct {
 	faults, warnings Faults
 }
 
-// child returns the value of a key in a mapping, or an empty node.
-func child(n *yaml.Node, key string) *yaml.Node {
-	for i := 0; n.Kind == yaml.MappingNode && i+1 < len(n.Content); i += 2 {
-		if n.Content[i].Value == key {
-			return n.Content[i+1]
-		}
-	}
-	return &yaml.Node{}
-}
-
 func (m *manifest) resource(n *yaml.Node) {
 	skip := func(at *yaml.Node, what, why string) {
-		m.warnings = append(m.warnings, positionOf(at).fault(m.name, "%s is not read: %s", quote(what), why))
+		m.warnings = append(m.warnings, positionOf(at).fault(m.name, "%s is not read: %s", yamlfile.Quote(what), why))
 	}
-	switch kind := child(n, "kind").Value; kind {
+	switch kind := yamlfile.Child(n, "kind").Value; kind {
 	case "":
 		m.faults = append(m.faults, positionOf(n).fault(m.name,
 			"this document is not a Kubernetes resource: move it into the ConfigMap or into a separate file"))
 	case "List":
-		for _, item := range child(n, "items").Content {
+		for _, item := range yamlfile.Child(n, "items").Content {
 			m.resource(item)
 		}
 	case "ConfigMap":
 		m.hasConfigMap = true
-		if binary := child(n, "binaryData"); len(binary.Content) > 0 {
+		if binary := yamlfile.Child(n, "binaryData"); len(binary.Content) > 0 {
 			skip(binary, "binaryData", "put limits under data")
 		}
-		data := child(n, "data").Content
+		data := yamlfile.Child(n, "data").Content
 		for i := 0; i+1 < len(data); i += 2 {
 			switch key, value := data[i], data[i+1]; {
 			case value.Kind != yaml.ScalarNode:
@@ -106,7 +99,7 @@ func (m *manifest) resource(n *yaml.Node) {
 			case !LooksLikeLimits([]byte(value.Value)):
 				skip(key, key.Value, "it has no domain")
 				m.skipped[origin{m.name, key.Value}] = positionOf(key).fault(m.name,
-					"%s has lost its limits: write them again, or remove the key", quote(key.Value))
+					"%s has lost its limits: write them again, or remove the key", yamlfile.Quote(key.Value))
 			case value.Style&yaml.LiteralStyle != 0:
 				m.addBlock(key.Value, value)
 			default:
@@ -145,7 +138,7 @@ func (m *manifest) addBlock(key string, n *yaml.Node) {
 // addString adds a quoted string, whose lines are not lines of the manifest. All of it is put on its first line.
 func (m *manifest) addString(key string, n *yaml.Node) {
 	var unended Faults
-	syntax := decodeDocuments(m.name, []byte(n.Value), func(root *yaml.Node) {
+	syntax := yamlfile.Decode(m.name, []byte(n.Value), func(root *yaml.Node) {
 		unended = checkEnd(m.name, root, []byte(n.Value))
 		toOneLine(root)
 		text, err := yaml.Marshal(root)
@@ -154,7 +147,7 @@ func (m *manifest) addString(key string, n *yaml.Node) {
 		}
 		m.add(key, n.Line, string(text))
 	})
-	for _, f := range append(syntax, unended...) {
+	for _, f := range append(faultsOf(syntax), unended...) {
 		m.faults = append(m.faults, positionOf(n).fault(m.name, "line %d of this string: %s", f.Line, f.Text))
 	}
 }

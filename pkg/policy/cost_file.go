@@ -7,41 +7,42 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/yamlfile"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
 // cost reads cost: a number, or where Envoy finds it. The alternatives of s must have been read.
 func (m *mapping) cost(r *Route, s *match.Spec) {
-	if n := m.get("cost"); n != nil && isText(n) {
-		s.Cost.Fixed = m.integer("cost", 1, limit.MaxCapacity, 0)
+	if n := m.Get("cost"); n != nil && yamlfile.IsText(n) {
+		s.Cost.Fixed = m.Integer("cost", 1, limit.MaxCapacity, 0)
 		return
 	}
 	cost, ok := m.child("cost", "{header: x-pages}, or a number")
 	if !ok {
 		return
 	}
-	defer cost.done()
-	cost.only("a cost has one source", "header", "response_header", "response_metadata", "response_status")
+	defer cost.Done()
+	cost.Only("a cost has one source", "header", "response_header", "response_metadata", "response_status")
 	r.Cost = Cost{
 		Header: cost.headerName("header"), RefundHeader: cost.headerName("refund_header"),
 		ResponseHeader:   cost.headerName("response_header"),
-		ResponseMetadata: m.formed(cost.get("response_metadata"), "response_metadata", metadataForm),
+		ResponseMetadata: m.formed(cost.Get("response_metadata"), "response_metadata", metadataForm),
 	}
 	s.Cost = match.Cost{
 		Header: attribute(match.Header, r.Cost.Header), Refund: attribute(match.ResponseHeader, r.Cost.RefundHeader),
-		Usage: cost.usage(r.Cost), Estimate: cost.integer("estimate", 1, limit.MaxCapacity, 0),
+		Usage: cost.usage(r.Cost), Estimate: cost.Integer("estimate", 1, limit.MaxCapacity, 0),
 	}
 	if !s.Cost.IsReported() {
-		cost.refuse("needs a cost that the response reports: add response_header, response_metadata or response_status, "+
+		cost.Refuse("needs a cost that the response reports: add response_header, response_metadata or response_status, "+
 			"or write cost as a number", "estimate")
-		if m.has(running) {
-			cost.refuse("is ignored beside running: put running into a second policy with the same match", "refund_header")
+		if m.Has(running) {
+			cost.Refuse("is ignored beside running: put running into a second policy with the same match", "refund_header")
 		}
 		return
 	}
-	cost.refuse("needs a cost that is charged before the response: remove it", "refund_header")
+	cost.Refuse("needs a cost that is charged before the response: remove it", "refund_header")
 	if slices.ContainsFunc(s.Alternatives, func(a match.Alternative) bool { return a.Cost > 0 }) {
-		m.fault(m.get("cost"), "the response reports the cost of this policy, so match cannot have one: remove one of them")
+		m.Fault(m.Get("cost"), "the response reports the cost of this policy, so match cannot have one: remove one of them")
 	}
 }
 
@@ -55,7 +56,7 @@ func attribute(source match.Source, field string) match.Attribute {
 // usage reads how the response reports the cost.
 func (m *mapping) usage(c Cost) (u match.Usage) {
 	for _, n := range m.elements("response_status", "status", 100) {
-		u.Attribute, u.Statuses = match.GRPCStatus, append(u.Statuses, m.integerOf(n, "response_status", 100, 599))
+		u.Attribute, u.Statuses = match.GRPCStatus, append(u.Statuses, m.IntegerOf(n, "response_status", 100, 599))
 	}
 	switch {
 	case c.ResponseHeader != "":
@@ -63,9 +64,9 @@ func (m *mapping) usage(c Cost) (u match.Usage) {
 	case c.ResponseMetadata != "":
 		u.Attribute = attribute(match.ResponseMetadata, c.ResponseMetadata)
 	default:
-		m.refuse("scales the number in response_header or response_metadata: add one of them, or remove it", "times")
+		m.Refuse("scales the number in response_header or response_metadata: add one of them, or remove it", "times")
 	}
-	if n := m.get("times"); n != nil {
+	if n := m.Get("times"); n != nil {
 		u.Times = m.millionths(n, "times")
 	}
 	return u
@@ -80,14 +81,14 @@ func (r *reader) millionths(n *yaml.Node, name string) int64 {
 			return millionths
 		}
 	}
-	r.fault(n, "%s is %v, want a number from 0.000001 to 1000000, like 100", name, described{n})
+	r.Fault(n, "%s is %v, want a number from 0.000001 to 1000000, like 100", name, yamlfile.Describe(n))
 	return 0
 }
 
 // routedCharging returns when a policy with a Route is charged. A cost from the response implies after_response.
 func (m *mapping) routedCharging(cost *match.Cost, written limit.Charging) limit.Charging {
-	if m.has("charge") && cost.IsReported() != (written == limit.AfterResponse) {
-		m.fault(m.get("charge"), "charge: after_response and a cost with response_header or response_metadata "+
+	if m.Has("charge") && cost.IsReported() != (written == limit.AfterResponse) {
+		m.Fault(m.Get("charge"), "charge: after_response and a cost with response_header or response_metadata "+
 			"belong together: change cost, or remove charge")
 	}
 	if cost.IsReported() {
@@ -113,11 +114,11 @@ func (m *mapping) checkFixedCosts(p *Policy) {
 	}
 	const tooHigh = "a request would cost %d, but the policy allows at most %d: lower the cost, or raise the limit"
 	switch cost := max(s.Cost.Fixed, s.Cost.Estimate); {
-	case ofAlternatives > 0 && (p.Kind() == Admitting || p.Kind() == Denying && m.has("always")):
-		m.fault(m.get("match"), "a cost in match needs a rate limit: remove it, or add one")
+	case ofAlternatives > 0 && (p.Kind() == Admitting || p.Kind() == Denying && m.Has("always")):
+		m.Fault(m.Get("match"), "a cost in match needs a rate limit: remove it, or add one")
 	case ofAlternatives > most:
-		m.fault(m.get("match"), tooHigh, ofAlternatives, most)
+		m.Fault(m.Get("match"), tooHigh, ofAlternatives, most)
 	case cost > most:
-		m.fault(m.get("cost"), tooHigh, cost, most)
+		m.Fault(m.Get("cost"), tooHigh, cost, most)
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/honestlimit/ratelimit/internal/yamlfile"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -29,6 +30,26 @@ const (
 	maxLimits       = 8
 )
 
+// reader and mapping add the fields of a policy file to the types of yamlfile, as methods.
+type (
+	reader  struct{ yamlfile.Reader }
+	mapping struct {
+		*reader
+		*yamlfile.Mapping
+	}
+)
+
+func newReader(file string) *reader { return &reader{yamlfile.Reader{File: file}} }
+
+// mapping reads n as a mapping. If it is none, the fault shows the example, and the result is false.
+func (r *reader) mapping(n *yaml.Node, name, example string) (*mapping, bool) {
+	m, ok := yamlfile.NewMapping(&r.Reader, n, name, example)
+	if !ok {
+		return nil, false
+	}
+	return &mapping{r, m}, true
+}
+
 // document is what one YAML document says about a domain.
 type document struct {
 	origin
@@ -44,31 +65,31 @@ type document struct {
 // readDocument reads a YAML document. A faulty field is zero, and the rest is read all the same, so that all faults
 // are found at once. The list has the overrides that were read ahead of root, and gets the others.
 func readDocument(from origin, root *yaml.Node, list *overrideList) document {
-	r := &reader{file: from.file}
+	r := newReader(from.file)
 	d := document{origin: from, overrides: list}
 	const example = "{domain: mesh, policies: [...]}"
-	if root.Kind == yaml.ScalarNode && !isNull(root) { // The text is not quoted: it may be rows of customers.
-		r.fault(root, "a policy file is plain text, want a mapping like %s", example)
+	if root.Kind == yaml.ScalarNode && !yamlfile.IsNull(root) { // The text is not quoted: it may be rows of customers.
+		r.Fault(root, "a policy file is plain text, want a mapping like %s", example)
 	} else if m, ok := r.mapping(root, "a policy file", example); ok {
-		_, hasOverrides := m.fields["overrides"]
-		_, hasCount := m.fields[overrideCount]
-		if d.anyDomain = hasOverrides && (len(m.fields) == 1 || hasCount && len(m.fields) == 2); !d.anyDomain {
-			m.require("domain", "the domain configured in Envoy's rate limit filter")
+		_, hasOverrides := m.Fields["overrides"]
+		_, hasCount := m.Fields[overrideCount]
+		if d.anyDomain = hasOverrides && (len(m.Fields) == 1 || hasCount && len(m.Fields) == 2); !d.anyDomain {
+			m.Require("domain", "the domain configured in Envoy's rate limit filter")
 		}
 		d.domain = m.boundedText("domain", maxDomainLength)
 		d.shardBy = m.shardBy()
 		if !hasOverrides {
-			m.require("policies", "a list of at least one policy")
+			m.Require("policies", "a list of at least one policy")
 		}
-		for _, n := range m.list("policies", "policy", maxValues) {
+		for _, n := range m.List("policies", "policy", yamlfile.MaxValues) {
 			if p := r.policy(n, d.domain); p != nil {
 				d.policies = append(d.policies, p)
 			}
 		}
 		m.overrides(list)
-		m.done()
+		m.Done()
 	}
-	d.faults = r.result()
+	d.faults = faultsOf(r.Result())
 	return d
 }
 
@@ -79,7 +100,7 @@ func (r *reader) policy(n *yaml.Node, domain string) *Policy {
 	if !ok {
 		return nil
 	}
-	p := &Policy{File: r.file, Line: n.Line}
+	p := &Policy{File: r.File, Line: n.Line}
 	p.Endpoint.Domain, p.Endpoint.ID = domain, m.endpointID()
 	m.requests(p)
 	if m.limits(p) {
@@ -89,27 +110,27 @@ func (r *reader) policy(n *yaml.Node, domain string) *Policy {
 		}
 		p.MinCost, p.MaxCost = m.costs(p)
 	}
-	p.Shadow, p.Quota = m.flag("shadow"), m.flag("quota")
+	p.Shadow, p.Quota = m.Flag("shadow"), m.Flag("quota")
 	m.quotaBy(p)
 	m.replacements(p)
 	p.Metadata = m.metadata()
-	p.Version = uint32(m.integer("policy_version", 1, 1<<32-1, 1))
+	p.Version = uint32(m.Integer("policy_version", 1, 1<<32-1, 1))
 	if s := p.Spec; s != nil {
 		m.checkFixedCosts(p)
-		s.IsExemption = p.Kind() == Admitting && !m.has(running)
+		s.IsExemption = p.Kind() == Admitting && !m.Has(running)
 	}
 	m.running(p)
 	m.onDenial(p)
-	p.id, p.descriptor = positionOf(m.fields["endpoint_id"].value), positionOf(cmp.Or(m.fields["descriptor"].key, n))
-	m.done()
+	p.id, p.descriptor = positionOf(m.Fields["endpoint_id"].Value), positionOf(cmp.Or(m.Fields["descriptor"].Key, n))
+	m.Done()
 	return p
 }
 
 // boundedText reads a text of 1 to most bytes.
 func (m *mapping) boundedText(name string, most int) string {
-	text := m.text(name)
-	if n := m.get(name); n != nil && isText(n) && (text == "" || len(text) > most) {
-		m.fault(n, "%s has %d bytes, want from 1 to %d", name, len(text), most)
+	text := m.Text(name)
+	if n := m.Get(name); n != nil && yamlfile.IsText(n) && (text == "" || len(text) > most) {
+		m.Fault(n, "%s has %d bytes, want from 1 to %d", name, len(text), most)
 		return ""
 	}
 	return text
@@ -117,7 +138,7 @@ func (m *mapping) boundedText(name string, most int) string {
 
 // metadata reads what Envoy is told of a request that the policy admits.
 func (m *mapping) metadata() (encoded []byte) {
-	n := m.get("metadata")
+	n := m.Get("metadata")
 	if n == nil {
 		return nil
 	}
@@ -127,7 +148,8 @@ func (m *mapping) metadata() (encoded []byte) {
 		encoded, err = EncodeMetadata(fields)
 	}
 	if err != nil || fields == nil {
-		m.fault(n, "metadata is %v, want a mapping of strings, numbers, booleans, lists or mappings", described{n})
+		m.Fault(n, "metadata is %v, want a mapping of strings, numbers, booleans, lists or mappings",
+			yamlfile.Describe(n))
 	}
 	return encoded
 }
@@ -136,10 +158,10 @@ var idForm = regexp.MustCompile(`^[a-z0-9._-]+$`)
 
 func (m *mapping) endpointID() string {
 	const name = "endpoint_id"
-	m.require(name, "a name for keys and metrics, made of a-z, 0-9, dot, underscore and hyphen")
+	m.Require(name, "a name for keys and metrics, made of a-z, 0-9, dot, underscore and hyphen")
 	id := m.boundedText(name, maxIDLength)
 	if id != "" && !idForm.MatchString(id) {
-		m.fault(m.get(name), "endpoint_id is %s, want only a-z, 0-9, dot, underscore and hyphen", quote(id))
+		m.Fault(m.Get(name), "endpoint_id is %s, want only a-z, 0-9, dot, underscore and hyphen", yamlfile.Quote(id))
 		return ""
 	}
 	return id
@@ -147,8 +169,8 @@ func (m *mapping) endpointID() string {
 
 // pattern reads the descriptor. It is nil if any entry is faulty.
 func (m *mapping) pattern() Pattern {
-	m.require("descriptor", "the descriptor entries to match, in order (or use match and per)")
-	nodes := m.list("descriptor", "entry", MaxEntries)
+	m.Require("descriptor", "the descriptor entries to match, in order (or use match and per)")
+	nodes := m.List("descriptor", "entry", MaxEntries)
 	p := make(Pattern, 0, len(nodes))
 	for _, n := range nodes {
 		if e, ok := m.matcher(n); ok {
@@ -163,33 +185,33 @@ func (m *mapping) pattern() Pattern {
 
 // matcher reads an entry of a descriptor.
 func (r *reader) matcher(n *yaml.Node) (e Matcher, ok bool) {
-	before := r.count()
+	before := r.Count()
 	m, ok := r.mapping(n, "an entry", "{key: tenant}")
 	if !ok {
 		return Matcher{}, false
 	}
-	m.require("key", "the key of the request's entry")
+	m.Require("key", "the key of the request's entry")
 	e = Matcher{key: m.boundedText("key", maxKeyLength), kind: anyValue}
-	switch value := m.get("value"); {
+	switch value := m.Get("value"); {
 	case value == nil:
 	case value.Kind == yaml.ScalarNode && value.ShortTag() == "!!null":
-		r.fault(value, `value is null: omit it to match any value, or write "" to match the empty string`)
+		r.Fault(value, `value is null: omit it to match any value, or write "" to match the empty string`)
 	default:
-		text := m.text("value")
+		text := m.Text("value")
 		if len(text) > maxValueLength {
-			r.fault(value, "value has %d bytes, want at most %d", len(text), maxValueLength)
+			r.Fault(value, "value has %d bytes, want at most %d", len(text), maxValueLength)
 			break
 		}
 		var err error
 		if e, err = NewMatcher(e.key, text, false); err != nil {
-			r.fault(value, "value is %s: %v", quote(text), err)
+			r.Fault(value, "value is %s: %v", yamlfile.Quote(text), err)
 		}
 	}
-	if e.shared = m.flag("shared"); e.shared && e.kind == exactValue {
-		r.fault(m.fields["shared"].key, "shared needs a wildcard, all of whose values share one bucket: leave it out")
+	if e.shared = m.Flag("shared"); e.shared && e.kind == exactValue {
+		r.Fault(m.Fields["shared"].Key, "shared needs a wildcard, all of whose values share one bucket: leave it out")
 	}
-	m.done()
-	return e, r.count() == before
+	m.Done()
+	return e, r.Count() == before
 }
 
 // oneSpelling is why a field cannot be given in both of its forms.
@@ -210,31 +232,31 @@ const (
 // reports the fields that mean nothing beside that.
 func (m *mapping) limits(p *Policy) bool {
 	const several, always = "limits", "always"
-	switch chosen := m.only(oneLimit, bucket, sliding, fixed, several, always); chosen {
+	switch chosen := m.Only(oneLimit, bucket, sliding, fixed, several, always); chosen {
 	case always:
 		m.always(p)
 		return false
 	case "":
-		if !slices.ContainsFunc([]string{bucket, sliding, fixed, several, always, running}, m.has) {
-			m.fault(m.node, "%s needs a limit: %s, %s, %s or %s", m.name, bucket, sliding, fixed, running)
+		if !slices.ContainsFunc([]string{bucket, sliding, fixed, several, always, running}, m.Has) {
+			m.Fault(m.Node, "%s needs a limit: %s, %s, %s or %s", m.Name, bucket, sliding, fixed, running)
 		}
 	case several:
-		for _, n := range m.list(several, "limit", maxLimits) {
+		for _, n := range m.List(several, "limit", maxLimits) {
 			if one, ok := m.mapping(n, "a limit", "{fixed_window: {limit: 1000, window: 1d}}"); ok {
-				if one.fields[running].key != nil {
-					one.refuse("is a field of the policy: move it out of the limits list", running)
-					one.done()
+				if one.Fields[running].Key != nil {
+					one.Refuse("is a field of the policy: move it out of the limits list", running)
+					one.Done()
 					continue
 				}
-				l := one.limit(one.only(oneLimit, bucket, sliding, fixed))
-				counts := one.choice("counts", "cost", "requests")
+				l := one.limit(one.Only(oneLimit, bucket, sliding, fixed))
+				counts := one.Choice("counts", "cost", "requests")
 				l.CountsRequests, p.hasCounts = counts == "requests" && l != limit.None, p.hasCounts || counts != ""
 				name := cmp.Or(one.boundedText("name", maxIDLength), l.String())
 				if slices.Contains(p.Endpoint.LimitNames, name) {
-					m.fault(n, "two limits of this policy are named %s: rename one of them", quote(name))
+					m.Fault(n, "two limits of this policy are named %s: rename one of them", yamlfile.Quote(name))
 				}
 				p.Limits, p.Endpoint.LimitNames = append(p.Limits, l), append(p.Endpoint.LimitNames, name)
-				one.done()
+				one.Done()
 			}
 		}
 	default:
@@ -246,31 +268,31 @@ func (m *mapping) limits(p *Policy) bool {
 // running reads how many requests may run at once. It is a policy of its own if there are other limits, because only
 // this one is given back when a request ends.
 func (m *mapping) running(p *Policy) {
-	n := m.get(running)
+	n := m.Get(running)
 	if n == nil {
 		return
 	}
-	if m.has("always") {
-		m.refuse("has no effect with always: remove one of them", running)
+	if m.Has("always") {
+		m.Refuse("has no effect with always: remove one of them", running)
 	}
 	r := *p
 	r.Endpoint.Fallback, r.Metadata, r.Replaces, r.Charging, r.MinCost, r.MaxCost = limit.Rate{}, nil, nil, 0, 1, 1
 	r.Endpoint.LimitNames = []string{running}
 	if one, ok := m.mapping(n, running, "{limit: 3, for_at_most: 10min}"); ok {
-		one.require("limit", "the maximum number of concurrent requests")
-		one.require("for_at_most", "the TTL of a concurrency slot, longer than any request takes, like 10min")
+		one.Require("limit", "the maximum number of concurrent requests")
+		one.Require("for_at_most", "the TTL of a concurrency slot, longer than any request takes, like 10min")
 		r.Limits = []limit.Limit{{
-			Algorithm: limit.Running, Capacity: one.integer("limit", 1, limit.MaxRunning, 0),
-			Period: quantity(one, "for_at_most", parseDuration),
+			Algorithm: limit.Running, Capacity: one.Integer("limit", 1, limit.MaxRunning, 0),
+			Period: yamlfile.Quantity(one.Mapping, "for_at_most", parseDuration),
 		}}
-		one.done()
+		one.Done()
 	}
 	if p.Kind() != Admitting {
 		r.Quota, r.QuotaBy = false, nil // A free slot is no alternative to an exhausted quota.
 		p.Running = &r
 		return
 	}
-	m.refuse("has no effect on a concurrency limit (running): remove it, or add a rate limit",
+	m.Refuse("has no effect on a concurrency limit (running): remove it, or add a rate limit",
 		"charge", "cost", "min_cost", "max_cost", "fallback_rate_per_process", "fallback_rate_per_process_micro")
 	r.Endpoint.LimitNames, r.Metadata, r.Replaces = []string{p.Endpoint.ID}, p.Metadata, p.Replaces
 	*p = r
@@ -278,12 +300,12 @@ func (m *mapping) running(p *Policy) {
 
 // always reads the answer of a policy that needs no limit.
 func (m *mapping) always(p *Policy) {
-	if Always(m.choice("always", string(Admit), string(Deny))) == Deny {
+	if Always(m.Choice("always", string(Admit), string(Deny))) == Deny {
 		p.Limits, p.Endpoint.LimitNames = []limit.Limit{limit.None}, []string{p.Endpoint.ID}
 		p.MinCost = 1
 	}
 	p.Endpoint.FailMode = limit.FailClosed
-	m.refuse("has no effect with always: remove it",
+	m.Refuse("has no effect with always: remove it",
 		"fail_mode", "fallback_rate_per_process", "fallback_rate_per_process_micro", "charge", "cost", "min_cost",
 		"max_cost")
 }
@@ -292,12 +314,12 @@ func (m *mapping) always(p *Policy) {
 func (m *mapping) limit(chosen string) limit.Limit {
 	switch chosen {
 	case bucket:
-		return m.tokenBucket(m.get(bucket))
+		return m.tokenBucket(m.Get(bucket))
 	case sliding, fixed:
-		return m.window(m.get(chosen), chosen)
+		return m.window(m.Get(chosen), chosen)
 	}
-	if several := slices.ContainsFunc([]string{bucket, sliding, fixed}, m.has); !several {
-		m.fault(m.node, "%s needs a limit: %s, %s or %s", m.name, bucket, sliding, fixed)
+	if several := slices.ContainsFunc([]string{bucket, sliding, fixed}, m.Has); !several {
+		m.Fault(m.Node, "%s needs a limit: %s, %s or %s", m.Name, bucket, sliding, fixed)
 	}
 	return limit.Limit{}
 }
@@ -309,16 +331,16 @@ func (r *reader) tokenBucket(n *yaml.Node) limit.Limit {
 	if !ok {
 		return limit.Limit{}
 	}
-	defer m.done()
-	if !m.has("rate") && !m.has("refill_rate_micro_per_sec") {
-		m.require("rate", "like 10/s, or refill_rate_micro_per_sec")
+	defer m.Done()
+	if !m.Has("rate") && !m.Has("refill_rate_micro_per_sec") {
+		m.Require("rate", "like 10/s, or refill_rate_micro_per_sec")
 	}
 	rate := m.rate("rate", "refill_rate_micro_per_sec")
 	var capacity int64
-	if m.only(oneSpelling, "burst", "capacity_micro") == "capacity_micro" {
-		capacity = m.integer("capacity_micro", limit.Micro, limit.MaxCapacity*limit.Micro, 0)
+	if m.Only(oneSpelling, "burst", "capacity_micro") == "capacity_micro" {
+		capacity = m.Integer("capacity_micro", limit.Micro, limit.MaxCapacity*limit.Micro, 0)
 	} else {
-		capacity = m.integer("burst", 1, limit.MaxCapacity, oneSecondOf(rate)) * limit.Micro
+		capacity = m.Integer("burst", 1, limit.MaxCapacity, oneSecondOf(rate)) * limit.Micro
 	}
 	switch {
 	case rate.Period == 0 || capacity == 0:
@@ -337,11 +359,11 @@ func oneSecondOf(rate limit.Rate) int64 {
 
 // rate reads a rate from the field human, like 10/s, or from the field exact, in microtokens a second.
 func (m *mapping) rate(human, exact string) (rate limit.Rate) {
-	switch m.only(oneSpelling, human, exact) {
+	switch m.Only(oneSpelling, human, exact) {
 	case human:
-		return quantity(m, human, ParseRate)
+		return yamlfile.Quantity(m.Mapping, human, ParseRate)
 	case exact:
-		if micro := m.integer(exact, 1, limit.MaxRate*limit.Micro, 0); micro > 0 {
+		if micro := m.Integer(exact, 1, limit.MaxRate*limit.Micro, 0); micro > 0 {
 			rate = limit.Rate{Micro: micro, Period: limit.Micro}
 		}
 	}
@@ -354,29 +376,29 @@ func (r *reader) window(n *yaml.Node, algorithm string) limit.Limit {
 	if !ok {
 		return limit.Limit{}
 	}
-	defer m.done()
-	m.require("limit", "the number of tokens allowed per window")
-	tokens := m.integer("limit", 0, limit.MaxCapacity, 0)
+	defer m.Done()
+	m.Require("limit", "the number of tokens allowed per window")
+	tokens := m.Integer("limit", 0, limit.MaxCapacity, 0)
 	const human, exact = "window", "window_size_micro"
 	var l limit.Limit
-	switch m.only(oneSpelling, human, exact) {
+	switch m.Only(oneSpelling, human, exact) {
 	case human:
-		l = quantity(m, human, parseWindow)
+		l = yamlfile.Quantity(m.Mapping, human, parseWindow)
 	case exact:
-		l.Period = m.integer(exact, 1, limit.MaxPeriod, 0)
+		l.Period = m.Integer(exact, 1, limit.MaxPeriod, 0)
 	default:
-		m.require(human, "like 60s, or window_size_micro")
+		m.Require(human, "like 60s, or window_size_micro")
 	}
 	l.Algorithm, l.Capacity = limit.SlidingWindow, tokens
 	if algorithm == fixed {
 		l.Algorithm = limit.FixedWindow
 	} else if l.Calendar.Months > 0 {
-		m.fault(m.get(human), "months differ in length and cannot slide: write days, like 30d, or use fixed_window")
+		m.Fault(m.Get(human), "months differ in length and cannot slide: write days, like 30d, or use fixed_window")
 	}
 	if names := l.Starts(); names != nil {
-		l.Calendar.Shift = uint8(max(0, slices.Index(names, m.choice("starts", names...))))
-	} else if m.fields["starts"].key != nil {
-		m.refuse("needs a fixed_window of whole weeks or of several months: remove it", "starts")
+		l.Calendar.Shift = uint8(max(0, slices.Index(names, m.Choice("starts", names...))))
+	} else if m.Fields["starts"].Key != nil {
+		m.Refuse("needs a fixed_window of whole weeks or of several months: remove it", "starts")
 	}
 	zone, startDay := m.billingPeriod(l)
 	l.Calendar.Zone, l.Calendar.DayShift = zone, max(1, startDay)-1
@@ -386,16 +408,16 @@ func (r *reader) window(n *yaml.Node, algorithm string) limit.Limit {
 // billingPeriod reads time_zone and start_day of a window. Each is zero if it is absent.
 func (m *mapping) billingPeriod(l limit.Limit) (zone string, startDay uint8) {
 	if l.Algorithm == limit.FixedWindow && l.Period%day == 0 {
-		if zone = m.text("time_zone"); m.has("time_zone") && !limit.IsZone(zone) {
-			m.fault(m.get("time_zone"), "time_zone is %s, want an IANA name like Europe/Berlin", quote(zone))
+		if zone = m.Text("time_zone"); m.Has("time_zone") && !limit.IsZone(zone) {
+			m.Fault(m.Get("time_zone"), "time_zone is %s, want an IANA name like Europe/Berlin", yamlfile.Quote(zone))
 		}
-	} else if m.fields["time_zone"].key != nil {
-		m.refuse("needs a fixed_window of whole days, weeks or months: remove it", "time_zone")
+	} else if m.Fields["time_zone"].Key != nil {
+		m.Refuse("needs a fixed_window of whole days, weeks or months: remove it", "time_zone")
 	}
 	if l.Calendar.Months > 0 {
-		startDay = uint8(m.integer("start_day", 1, 31, 0))
-	} else if m.fields["start_day"].key != nil {
-		m.refuse("needs a fixed_window of months, like 1mo: remove it", "start_day")
+		startDay = uint8(m.Integer("start_day", 1, 31, 0))
+	} else if m.Fields["start_day"].Key != nil {
+		m.Refuse("needs a fixed_window of months, like 1mo: remove it", "start_day")
 	}
 	return zone, startDay
 }
@@ -418,17 +440,17 @@ func parseWindow(s string) (l limit.Limit, err error) {
 // the product.
 func (m *mapping) failMode() (mode limit.FailMode, fallback limit.Rate) {
 	const human, exact = "fallback_rate_per_process", "fallback_rate_per_process_micro"
-	m.require("fail_mode", "fail_open or fail_closed, to allow or deny requests while Redis is unavailable")
+	m.Require("fail_mode", "fail_open or fail_closed, to allow or deny requests while Redis is unavailable")
 	fallback = m.rate(human, exact)
 	if fallback.Period > 0 && fallback.Micro == 0 {
-		m.fault(m.get(human), "%s is 0, which denies every request: write fail_mode: fail_closed instead", human)
+		m.Fault(m.Get(human), "%s is 0, which denies every request: write fail_mode: fail_closed instead", human)
 	}
-	switch m.choice("fail_mode", limit.FailOpen.String(), limit.FailClosed.String()) {
+	switch m.Choice("fail_mode", limit.FailOpen.String(), limit.FailClosed.String()) {
 	case limit.FailOpen.String():
 		mode = limit.FailOpen
 	case limit.FailClosed.String():
 		mode = limit.FailClosed
-		m.refuse("contradicts fail_closed, which denies every request: remove one of them", human, exact)
+		m.Refuse("contradicts fail_closed, which denies every request: remove one of them", human, exact)
 	}
 	return mode, fallback
 }
@@ -439,7 +461,7 @@ func (m *mapping) charging() limit.Charging {
 	for c := limit.IfAdmitted; c <= limit.WhereDenied; c++ {
 		names = append(names, c.String())
 	}
-	return limit.Charging(max(0, slices.Index(names, m.choice("charge", names...))))
+	return limit.Charging(max(0, slices.Index(names, m.Choice("charge", names...))))
 }
 
 // costs reads the bounds of what one request is charged. By default a request costs at least 1, so that a caller who
@@ -447,9 +469,9 @@ func (m *mapping) charging() limit.Charging {
 // ask for free.
 func (m *mapping) costs(p *Policy) (low, high int64) {
 	if p.Charging == limit.AfterResponse {
-		m.refuse("would charge a request before its usage is known: remove it. "+
+		m.Refuse("would charge a request before its usage is known: remove it. "+
 			"A cost from the response has estimate instead", "min_cost")
-		return 0, m.integer("max_cost", 1, limit.MaxCapacity, 0)
+		return 0, m.Integer("max_cost", 1, limit.MaxCapacity, 0)
 	}
 	capacity := int64(limit.MaxCapacity)
 	for _, l := range p.Limits {
@@ -457,15 +479,15 @@ func (m *mapping) costs(p *Policy) (low, high int64) {
 			capacity = min(capacity, l.Tokens())
 		}
 	}
-	low = m.integer("min_cost", 0, limit.MaxCapacity, 1)
-	high = m.integer("max_cost", 1, limit.MaxCapacity, 0)
+	low = m.Integer("min_cost", 0, limit.MaxCapacity, 1)
+	high = m.Integer("max_cost", 1, limit.MaxCapacity, 0)
 	switch {
 	case high > capacity:
-		m.fault(m.get("max_cost"), "max_cost is %d, but the limit allows at most %d", high, capacity)
+		m.Fault(m.Get("max_cost"), "max_cost is %d, but the limit allows at most %d", high, capacity)
 	case low > high && high > 0:
-		m.fault(m.get("min_cost"), "min_cost is %d, above max_cost, which is %d", low, high)
+		m.Fault(m.Get("min_cost"), "min_cost is %d, above max_cost, which is %d", low, high)
 	case low > capacity && capacity > 0:
-		m.fault(m.get("min_cost"), "min_cost is %d, but the limit allows at most %d", low, capacity)
+		m.Fault(m.Get("min_cost"), "min_cost is %d, but the limit allows at most %d", low, capacity)
 	}
 	return low, high
 }
@@ -473,24 +495,24 @@ func (m *mapping) costs(p *Policy) (low, high int64) {
 // quotaBy reads which quotas belong together.
 func (m *mapping) quotaBy(p *Policy) {
 	if !p.Quota {
-		m.refuse("has no effect without quota: true: add that, or remove it", "quota_by")
+		m.Refuse("has no effect without quota: true: add that, or remove it", "quota_by")
 	}
-	for _, n := range m.list("quota_by", "key", MaxEntries) {
-		if key, ok := m.textOf(n, "a key of quota_by"); ok {
+	for _, n := range m.List("quota_by", "key", MaxEntries) {
+		if key, ok := m.TextOf(n, "a key of quota_by"); ok {
 			p.QuotaBy = append(p.QuotaBy, key)
 		}
 	}
 	isKnown := func(e Matcher) bool { return slices.Contains(p.QuotaBy, e.key) }
 	if len(p.QuotaBy) > 0 && !slices.ContainsFunc(p.Pattern, isKnown) {
-		m.fault(m.get("quota_by"), "quota_by has no key of the descriptor: add one, or remove it")
+		m.Fault(m.Get("quota_by"), "quota_by has no key of the descriptor: add one, or remove it")
 	}
 	slices.Sort(p.QuotaBy)
 }
 
 // replacements reads which other policies do not count beside this one.
 func (m *mapping) replacements(p *Policy) {
-	for _, n := range m.list("replaces", "endpoint_id", MaxEntries) {
-		if id, ok := m.textOf(n, "an endpoint_id of replaces"); ok {
+	for _, n := range m.List("replaces", "endpoint_id", MaxEntries) {
+		if id, ok := m.TextOf(n, "an endpoint_id of replaces"); ok {
 			p.Replaces, p.replaces = append(p.Replaces, id), append(p.replaces, positionOf(n))
 		}
 	}
@@ -504,14 +526,14 @@ type shardBy struct {
 }
 
 func (m *mapping) shardBy() shardBy {
-	s := shardBy{at: m.get("shard_by")}
-	for _, n := range m.list("shard_by", "key", MaxEntries) {
-		switch key, ok := m.textOf(n, "a key of shard_by"); {
+	s := shardBy{at: m.Get("shard_by")}
+	for _, n := range m.List("shard_by", "key", MaxEntries) {
+		switch key, ok := m.TextOf(n, "a key of shard_by"); {
 		case !ok:
 		case key == "" || len(key) > maxKeyLength:
-			m.fault(n, "a key of shard_by has %d bytes, want from 1 to %d", len(key), maxKeyLength)
+			m.Fault(n, "a key of shard_by has %d bytes, want from 1 to %d", len(key), maxKeyLength)
 		case slices.Contains(s.keys, key):
-			m.fault(n, "shard_by names %s twice, keep one", quote(key))
+			m.Fault(n, "shard_by names %s twice, keep one", yamlfile.Quote(key))
 		default:
 			s.keys, s.nodes = append(s.keys, key), append(s.nodes, n)
 		}

@@ -8,6 +8,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/yamlfile"
 )
 
 // The sources of a key. Those without a field can stand alone, as in {client: client_address}.
@@ -26,17 +27,17 @@ func (m *mapping) keys(r *Route, s *match.Spec) {
 		return
 	}
 	for i, name := range per.names() {
-		f := per.fields[name]
+		f := per.Fields[name]
 		if name == RouteKey || i == 16 {
-			m.fault(f.key, "per can have up to 16 keys, and none that is called %s", RouteKey)
+			m.Fault(f.Key, "per can have up to 16 keys, and none that is called %s", RouteKey)
 		}
-		k, attribute := m.key(f.value)
-		k.Name, k.IfMissing = m.formed(f.key, "a key of per", nameForm), cmp.Or(k.IfMissing, MissingDeny)
+		k, attribute := m.key(f.Value)
+		k.Name, k.IfMissing = m.formed(f.Key, "a key of per", nameForm), cmp.Or(k.IfMissing, MissingDeny)
 		k.Source, k.Field = KeySource(attribute.Source), cmp.Or(k.Field, attribute.Field)
 		lacksIt := func(a match.Alternative) bool { return !slices.Contains(a.Path.Parameters(), attribute.Field) }
 		if attribute.Source == match.PathParam && attribute.Field != "" && slices.ContainsFunc(s.Alternatives, lacksIt) {
-			m.fault(f.value, "path_param needs {%s} in the path of every alternative of match: add it, "+
-				"or move the other alternatives to a policy of their own", clip(attribute.Field))
+			m.Fault(f.Value, "path_param needs {%s} in the path of every alternative of match: add it, "+
+				"or move the other alternatives to a policy of their own", yamlfile.Clip(attribute.Field))
 		}
 		r.Keys, s.Keys = append(r.Keys, k), append(s.Keys, match.Key{Name: k.Name, Attribute: attribute})
 	}
@@ -44,7 +45,7 @@ func (m *mapping) keys(r *Route, s *match.Spec) {
 
 // key reads one key. Its Field is set only if people should see another than that of the attribute.
 func (r *reader) key(n *yaml.Node) (k Key, a match.Attribute) {
-	if source := match.Source(keyword(n.Value)); slices.Contains(plainSources, source) {
+	if source := match.Source(yamlfile.Keyword(n.Value)); slices.Contains(plainSources, source) {
 		return k, match.Attribute{Source: source}
 	}
 	const examples = "{header: x-tenant} or {jwt_claim: sub}, or else host, client_address or mtls_identity"
@@ -52,39 +53,39 @@ func (r *reader) key(n *yaml.Node) (k Key, a match.Attribute) {
 	if !ok {
 		return k, a
 	}
-	name := m.only("a key has one source", keySources...)
+	name := m.Only("a key has one source", keySources...)
 	switch a.Source = match.Source(name); a.Source {
 	case match.Header:
-		a = m.header(m.get(name))
+		a = m.header(m.Get(name))
 	case match.Claim:
 		k.Field, a.Field = m.claim(name)
 	case match.Query:
-		a = m.parameter(m.get(name))
+		a = m.parameter(m.Get(name))
 	case match.Cookie:
-		a.Field = m.formed(m.get(name), name, cookieForm)
+		a.Field = m.formed(m.Get(name), name, cookieForm)
 	case match.PathParam:
-		a.Field = m.formed(m.get(name), name, nameForm)
+		a.Field = m.formed(m.Get(name), name, nameForm)
 	case match.Metadata:
-		a.Field = m.formed(m.get(name), name, metadataForm)
+		a.Field = m.formed(m.Get(name), name, metadataForm)
 	default:
-		if name != "" && !m.flag(name) || !slices.ContainsFunc(keySources, m.has) {
-			m.fault(n, "a key of per needs a source, like %s", examples)
+		if name != "" && !m.Flag(name) || !slices.ContainsFunc(keySources, m.Has) {
+			m.Fault(n, "a key of per needs a source, like %s", examples)
 		}
 	}
-	k.IfMissing = IfMissing(m.choice("if_missing", string(MissingDeny), string(MissingShare), string(MissingSkip)))
-	k.Shared = m.flag("shared")
-	m.done()
+	k.IfMissing = IfMissing(m.Choice("if_missing", string(MissingDeny), string(MissingShare), string(MissingSkip)))
+	k.Shared = m.Flag("shared")
+	m.Done()
 	return k, a
 }
 
 // claim reads the name of a claim, or the list of names that leads to it. It returns that for people, and as a field.
 func (m *mapping) claim(name string) (text, field string) {
-	if m.get(name).Kind != yaml.SequenceNode {
-		text = m.formed(m.get(name), name, lineForm)
+	if m.Get(name).Kind != yaml.SequenceNode {
+		text = m.formed(m.Get(name), name, lineForm)
 		return text, match.ClaimField(text)
 	}
 	var names []string
-	for _, n := range m.list(name, "name", 8) {
+	for _, n := range m.List(name, "name", 8) {
 		names = append(names, m.formed(n, name, lineForm))
 	}
 	return strings.Join(names, "."), match.ClaimPointer(names)

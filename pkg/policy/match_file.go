@@ -8,6 +8,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/yamlfile"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -19,11 +20,11 @@ const (
 
 // elements returns the elements of a list with at least one, or else the one value that a field has.
 func (m *mapping) elements(name, of string, most int) []*yaml.Node {
-	switch n := m.get(name); {
+	switch n := m.Get(name); {
 	case n == nil:
 		return nil
 	case n.Kind == yaml.SequenceNode:
-		return m.list(name, of, most)
+		return m.List(name, of, most)
 	default:
 		return []*yaml.Node{n}
 	}
@@ -42,11 +43,11 @@ func (m *mapping) alternatives(name string) (all []match.Alternative) {
 		a.Conditions = slices.Concat(a.Conditions, fields.conditions("query", "{format: pdf}", fields.parameter),
 			fields.conditions("claims", "{realm_access.roles: admin}", fields.claimValues), fields.addresses())
 		if name == "match" {
-			a.Cost = fields.integer("cost", 1, limit.MaxCapacity, 0)
-		} else if len(fields.fields) == 0 {
-			m.fault(n, "except is empty, so the policy would cover no request: add a condition, or remove it")
+			a.Cost = fields.Integer("cost", 1, limit.MaxCapacity, 0)
+		} else if len(fields.Fields) == 0 {
+			m.Fault(n, "except is empty, so the policy would cover no request: add a condition, or remove it")
 		}
-		fields.done()
+		fields.Done()
 		all = append(all, a)
 	}
 	return all
@@ -54,7 +55,7 @@ func (m *mapping) alternatives(name string) (all []match.Alternative) {
 
 func (m *mapping) hosts() []string {
 	var all []string
-	for _, n := range m.list("hosts", "host", 64) {
+	for _, n := range m.List("hosts", "host", 64) {
 		all = append(all, strings.TrimSuffix(strings.ToLower(m.formed(n, "a host", hostForm)), "."))
 	}
 	return slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(all))), func(host string) bool {
@@ -66,7 +67,7 @@ func (m *mapping) hosts() []string {
 }
 
 func (m *mapping) methods() (all []string) {
-	for _, n := range m.list("methods", "method", 12) {
+	for _, n := range m.List("methods", "method", 12) {
 		all = append(all, strings.ToUpper(m.formed(n, "a method", methodForm)))
 	}
 	if slices.Contains(all, "GET") { // Most servers do the same work for HEAD.
@@ -77,13 +78,13 @@ func (m *mapping) methods() (all []string) {
 }
 
 func (m *mapping) path() match.Path {
-	name := m.only("keep one, or write a list of two alternatives", "path", "path_prefix")
+	name := m.Only("keep one, or write a list of two alternatives", "path", "path_prefix")
 	if name == "" {
 		return match.Path{}
 	}
-	p := match.NewPath(path.Clean("/"+m.formed(m.get(name), name, pathForm)), name == "path_prefix")
+	p := match.NewPath(path.Clean("/"+m.formed(m.Get(name), name, pathForm)), name == "path_prefix")
 	if names := slices.Sorted(slices.Values(p.Parameters())); len(slices.Compact(names)) < len(p.Parameters()) {
-		m.fault(m.get(name), "%s has two parameters with the same name: rename one", name)
+		m.Fault(m.Get(name), "%s has two parameters with the same name: rename one", name)
 	}
 	return p
 }
@@ -92,9 +93,9 @@ func (r *reader) header(n *yaml.Node) match.Attribute {
 	name := strings.ToLower(r.formed(n, "a header", nameForm))
 	switch {
 	case name == "host":
-		r.fault(n, "Envoy does not expose host as a header: use hosts in match.hosts, or the key host")
+		r.Fault(n, "Envoy does not expose host as a header: use hosts in match.hosts, or the key host")
 	case strings.HasPrefix(name, match.PrivateHeader):
-		r.fault(n, "the generated filters keep %s* to themselves: use another header", match.PrivateHeader)
+		r.Fault(n, "the generated filters keep %s* to themselves: use another header", match.PrivateHeader)
 	}
 	return match.Attribute{Source: match.Header, Field: name}
 }
@@ -115,7 +116,7 @@ func (m *mapping) conditions(field, example string, attribute func(*yaml.Node) m
 	}
 	var all []match.Condition
 	for _, name := range byName.names() {
-		c := match.Condition{Attribute: attribute(byName.fields[name].key)}
+		c := match.Condition{Attribute: attribute(byName.Fields[name].Key)}
 		for _, n := range byName.elements(name, "value", maxAccepted) {
 			if n.Kind == yaml.MappingNode {
 				m.wildcard(&c, n)
@@ -131,11 +132,11 @@ func (m *mapping) conditions(field, example string, attribute func(*yaml.Node) m
 // wildcard adds a value like {wildcard: "*bot*"} to a condition.
 func (r *reader) wildcard(c *match.Condition, n *yaml.Node) {
 	m, _ := r.mapping(n, "a value", "")
-	defer m.done()
-	m.require("wildcard", `a pattern like "*bot*". For a nested claim, write its names with dots, like org.id`)
-	switch parts, err := split(m.formed(m.get("wildcard"), "wildcard", lineForm)); {
+	defer m.Done()
+	m.Require("wildcard", `a pattern like "*bot*". For a nested claim, write its names with dots, like org.id`)
+	switch parts, err := split(m.formed(m.Get("wildcard"), "wildcard", lineForm)); {
 	case err != nil:
-		m.fault(m.get("wildcard"), "wildcard is %v: %v", described{m.get("wildcard")}, err)
+		m.Fault(m.Get("wildcard"), "wildcard is %v: %v", yamlfile.Describe(m.Get("wildcard")), err)
 	case len(parts) == 1:
 		c.Values = append(c.Values, parts[0])
 	default:
@@ -148,12 +149,13 @@ func (m *mapping) addresses() []match.Condition {
 	const name = "client_address"
 	c := match.Condition{Attribute: match.Attribute{Source: match.ClientAddress}}
 	for _, n := range m.elements(name, "address", maxAccepted) {
-		text, isText := m.textOf(n, name)
+		text, isText := m.TextOf(n, name)
 		hasPort := strings.HasPrefix(text, "[") || strings.Count(text, ":") == 1
 		if addresses, ok := parseRange(text); ok && !hasPort {
 			c.Ranges = append(c.Ranges, match.Range{Prefix: addresses})
 		} else if isText {
-			m.fault(n, "%s is %s, want an IP address or a CIDR range like 10.0.0.0/8, or a list of them", name, quote(text))
+			m.Fault(n, "%s is %s, want an IP address or a CIDR range like 10.0.0.0/8, or a list of them",
+				name, yamlfile.Quote(text))
 		}
 	}
 	if c.Ranges == nil {

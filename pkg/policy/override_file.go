@@ -3,6 +3,7 @@ package policy
 import (
 	"bytes"
 	"cmp"
+	"encoding/binary"
 	"math"
 	"net/netip"
 	"regexp"
@@ -11,6 +12,8 @@ import (
 	"time"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/yamlfile"
 )
 
 // overrideList has the overrides of one document, as far as they can be read without the policies. It is kept while
@@ -22,7 +25,7 @@ type overrideList struct {
 	count    int // of all items, also the invalid ones
 	entries  []overrideEntry
 	forms    []*overrideForm
-	faults   reader
+	faults   *reader
 	warnings warningList
 
 	formsByIdentity map[string]*overrideForm
@@ -31,8 +34,8 @@ type overrideList struct {
 // overrideEntry is one item of overrides.
 type overrideEntry struct {
 	form   *overrideForm
-	when   []term // sorted by key and value
-	limits packed // empty if it has a fixed answer
+	when   []term          // sorted by key and value
+	limits yamlfile.Packed // empty if it has a fixed answer
 	until  *time.Time
 	line   int
 }
@@ -76,32 +79,32 @@ func (e *overrideEntry) has(key int32, value string) bool {
 }
 
 func newOverrideList(file string) *overrideList {
-	return &overrideList{faults: reader{file: file}, formsByIdentity: map[string]*overrideForm{}}
+	return &overrideList{faults: newReader(file), formsByIdentity: map[string]*overrideForm{}}
 }
 
 const overrideCount = "override_count"
 
 // overrides adds the items of overrides to a list, which is complete then.
 func (m *mapping) overrides(list *overrideList) {
-	n := m.get("overrides")
+	n := m.Get("overrides")
 	switch {
-	case n == nil || isNull(n):
+	case n == nil || yamlfile.IsNull(n):
 	case n.Kind == yaml.SequenceNode:
 		for _, item := range n.Content {
 			list.add(item)
 		}
 	default:
-		m.fault(n, "overrides must be a list")
+		m.Fault(n, "overrides must be a list")
 	}
 	list.formsByIdentity = nil
-	before := m.count()
-	want := m.integer(overrideCount, 0, math.MaxInt32, 0)
-	switch count := m.get(overrideCount); {
-	case count == nil || m.count() > before:
+	before := m.Count()
+	want := m.Integer(overrideCount, 0, math.MaxInt32, 0)
+	switch count := m.Get(overrideCount); {
+	case count == nil || m.Count() > before:
 	case want != int64(list.count):
-		m.fault(count, "override_count is %d, but the list has %d overrides: export it again", want, list.count)
-	case n != nil && count.Line > n.Line && !isFlow(m.node):
-		list.warnings.add(m.file, positionOf(count),
+		m.Fault(count, "override_count is %d, but the list has %d overrides: export it again", want, list.count)
+	case n != nil && count.Line > n.Line && !isFlow(m.Node):
+		list.warnings.add(m.File, positionOf(count),
 			"override_count is lost if the file is cut off: write it before overrides")
 	}
 }
@@ -111,7 +114,7 @@ func isFlow(n *yaml.Node) bool { return n.Style&yaml.FlowStyle != 0 }
 // checkEnd reports a file that may be cut off within its last override, which override_count cannot show. Root is its
 // last document.
 func checkEnd(name string, root *yaml.Node, content []byte) Faults {
-	count, items := child(root, overrideCount), child(root, "overrides").Content
+	count, items := yamlfile.Child(root, overrideCount), yamlfile.Child(root, "overrides").Content
 	if count.IsZero() || len(items) == 0 || isFlow(items[len(items)-1]) {
 		return nil
 	}
@@ -134,25 +137,25 @@ func (l *overrideList) add(n *yaml.Node) {
 		return
 	}
 	e := overrideEntry{line: n.Line, until: m.until()}
-	form := overrideForm{file: m.file, always: Always(m.choice("always", string(Admit), string(Deny)))}
-	if id := m.text("policy"); m.has("policy") {
-		form.policy = &word{id, positionOf(m.get("policy"))}
+	form := overrideForm{file: m.File, always: Always(m.Choice("always", string(Admit), string(Deny)))}
+	if id := m.Text("policy"); m.Has("policy") {
+		form.policy = &word{id, positionOf(m.Get("policy"))}
 	}
-	if m.require("when", "the values that it applies to, by their key"); m.has("when") {
-		form.keys, e.when = l.conditions(m.get("when"))
+	if m.Require("when", "the values that it applies to, by their key"); m.Has("when") {
+		form.keys, e.when = l.conditions(m.Get("when"))
 	}
-	switch chosen := m.only("keep one", "limits", "always"); {
+	switch chosen := m.Only("keep one", "limits", "always"); {
 	case chosen == "limits" && form.policy == nil:
-		m.require("policy", "the endpoint_id whose limits it changes")
+		m.Require("policy", "the endpoint_id whose limits it changes")
 	case chosen == "limits":
-		if limits := m.get(chosen); limits.Kind == yaml.MappingNode && len(limits.Content) == 0 {
-			l.warnings.add(m.file, positionOf(limits), "limits is empty, so the override has no effect: add a limit")
+		if limits := m.Get(chosen); limits.Kind == yaml.MappingNode && len(limits.Content) == 0 {
+			l.warnings.add(m.File, positionOf(limits), "limits is empty, so the override has no effect: add a limit")
 		}
-		e.limits = pack(withWholeNumbers(m.get(chosen)))
-	case !m.has("always"):
-		m.require("limits", "the new values by limit name (or use always)")
+		e.limits = yamlfile.Pack(withWholeNumbers(m.Get(chosen)))
+	case !m.Has("always"):
+		m.Require("limits", "the new values by limit name (or use always)")
 	}
-	if form.policy == nil || isText(m.get("policy")) {
+	if form.policy == nil || yamlfile.IsText(m.Get("policy")) {
 		e.form = l.intern(form)
 		l.entries = append(l.entries, e)
 	}
@@ -162,20 +165,20 @@ func (l *overrideList) add(n *yaml.Node) {
 // that is the same as no field. A policy must not be null, because the override would then hold for all policies.
 func (l *overrideList) fields(n *yaml.Node) (*mapping, bool) {
 	if n.Kind != yaml.MappingNode {
-		l.faults.fault(n, "an override must be a mapping: %s", suggest("", overrideKeys))
+		l.faults.Fault(n, "an override must be a mapping: %s", yamlfile.Suggest("", overrideKeys))
 		return nil, false
 	}
 	for pair := range slices.Chunk(n.Content, 2) {
 		if !slices.Contains(overrideKeys, pair[0].Value) {
-			l.faults.fault(pair[0], "unknown key in an override: %s", suggest(pair[0].Value, overrideKeys))
+			l.faults.Fault(pair[0], "unknown key in an override: %s", yamlfile.Suggest(pair[0].Value, overrideKeys))
 			return nil, false
 		}
 	}
 	m, _ := l.faults.mapping(n, "an override", "")
-	m.known = overrideKeys
+	m.Known = overrideKeys
 	for _, name := range [...]string{"limits", "always", "until"} {
-		if m.has(name) && isNull(m.get(name)) {
-			delete(m.fields, name)
+		if m.Has(name) && yamlfile.IsNull(m.Get(name)) {
+			delete(m.Fields, name)
 		}
 	}
 	return m, true
@@ -200,28 +203,33 @@ func (l *overrideList) intern(f overrideForm) *overrideForm {
 	return form
 }
 
+// appendPacked is appendText with as few bytes for the length as it needs.
+func appendPacked(b []byte, text string) []byte {
+	return append(binary.AppendUvarint(b, uint64(len(text))), text...)
+}
+
 // conditions reads when.
 func (l *overrideList) conditions(n *yaml.Node) (keys []word, terms []term) {
 	switch {
 	case n.Kind != yaml.MappingNode:
-		l.faults.fault(n, "when must be a mapping like {tenant: acme}")
+		l.faults.Fault(n, "when must be a mapping like {tenant: acme}")
 		return nil, nil
 	case len(n.Content) == 0:
-		l.faults.fault(n, "when is empty: want a key of the descriptor and its value, like {tenant: acme}")
+		l.faults.Fault(n, "when is empty: want a key of the descriptor and its value, like {tenant: acme}")
 	}
 	pairs := slices.Collect(slices.Chunk(n.Content, 2))
 	slices.SortStableFunc(pairs, func(a, b []*yaml.Node) int { return strings.Compare(a[0].Value, b[0].Value) })
 	for i, pair := range pairs {
 		key, values := pair[0], pair[1:]
 		if i > 0 && key.Value == keys[i-1].text {
-			l.faults.fault(key, "duplicate key in when: it is also on line %d, keep one", keys[i-1].line)
+			l.faults.Fault(key, "duplicate key in when: it is also on line %d, keep one", keys[i-1].line)
 		}
 		keys = append(keys, word{key.Value, positionOf(key)})
-		if isNull(pair[1]) {
-			l.warnings.add(l.faults.file, positionOf(key), "this key of when has no value, so the override matches "+
+		if yamlfile.IsNull(pair[1]) {
+			l.warnings.add(l.faults.File, positionOf(key), "this key of when has no value, so the override matches "+
 				"nothing: give it one, or leave the override out")
 		}
-		if pair[1].Kind == yaml.SequenceNode || isNull(pair[1]) {
+		if pair[1].Kind == yaml.SequenceNode || yamlfile.IsNull(pair[1]) {
 			values = pair[1].Content
 		}
 		terms = slices.Grow(terms, len(values))
@@ -236,18 +244,18 @@ func (l *overrideList) conditions(n *yaml.Node) (keys []word, terms []term) {
 func (l *overrideList) term(key int32, n *yaml.Node) term {
 	t := term{value: n.Value, key: key, line: int32(n.Line), column: int32(n.Column)} // Numbers count as they are written.
 	switch addresses, isRange := parseRange(n.Value); {
-	case n.Kind != yaml.ScalarNode || isNull(n):
-		l.faults.fault(n, "a key of when must have a value or a list of values")
+	case n.Kind != yaml.ScalarNode || yamlfile.IsNull(n):
+		l.faults.Fault(n, "a key of when must have a value or a list of values")
 	case isRange && !hasPort(n.Value):
 		t.value, t.isRange = addresses.String(), true
 		if written, err := netip.ParsePrefix(n.Value); err == nil && written.Bits() < 8 && written != written.Masked() {
-			l.warnings.add(l.faults.file, positionOf(n), "this range is far wider than its address suggests: "+
+			l.warnings.add(l.faults.File, positionOf(n), "this range is far wider than its address suggests: "+
 				"check the prefix length, or write the first address of the range")
 		}
 	case strings.Contains(n.Value, "/") && rangeForm.MatchString(n.Value):
-		l.faults.fault(n, "invalid CIDR range: want a full address, a slash and a prefix length")
+		l.faults.Fault(n, "invalid CIDR range: want a full address, a slash and a prefix length")
 	case n.ShortTag() == "!!float" && floatID.MatchString(n.Value):
-		l.warnings.add(l.faults.file, positionOf(n), "this number is compared as it is written, with its fraction or "+
+		l.warnings.add(l.faults.File, positionOf(n), "this number is compared as it is written, with its fraction or "+
 			"exponent: export IDs as strings, or put the value in quotes if requests have it so")
 	}
 	return t
@@ -281,7 +289,7 @@ var timeForm = regexp.MustCompile(
 
 // until reads when an override expires, nil for never.
 func (m *mapping) until() *time.Time {
-	n := m.get("until")
+	n := m.Get("until")
 	if n == nil || n.Value == "infinity" { // That is PostgreSQL's timestamp for never.
 		return nil
 	}
@@ -292,7 +300,8 @@ func (m *mapping) until() *time.Time {
 		case parts[5] != "":
 			zone = parts[5] + ":" + cmp.Or(parts[6], "00")
 		case parts[4] == "":
-			m.fault(n, "until is %v, which has no time zone: add Z for UTC, or an offset like +01:00", described{n})
+			m.Fault(n, "until is %v, which has no time zone: add Z for UTC, or an offset like +01:00",
+				yamlfile.Describe(n))
 			return nil
 		}
 		text = parts[1] + "T" + parts[2] + cmp.Or(parts[3], ":00") + zone
@@ -302,7 +311,7 @@ func (m *mapping) until() *time.Time {
 		until, err = time.Parse(time.DateOnly, text)
 	}
 	if err != nil || until.IsZero() {
-		m.fault(n, "until is %v, want a date, or a time with its zone like 2027-01-31T00:00:00Z", described{n})
+		m.Fault(n, "until is %v, want a date, or a time with its zone like 2027-01-31T00:00:00Z", yamlfile.Describe(n))
 	}
 	return &until
 }

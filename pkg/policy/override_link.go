@@ -11,6 +11,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/honestlimit/ratelimit/internal/yamlfile"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -65,14 +66,13 @@ type target struct {
 }
 
 func (l *linker) linkList(list *overrideList) Faults {
-	r := list.faults
-	r.faults = slices.Clone(r.faults)
+	r := &reader{list.faults.Clone()} // The list is linked again at the next load.
 	l.warnings.addAll(&list.warnings)
 	targets := make(map[*overrideForm]*target, len(list.forms))
 	for _, form := range list.forms {
-		targets[form] = l.target(&r, form)
+		targets[form] = l.target(r, form)
 	}
-	var nodes unpacker
+	var nodes yamlfile.Unpacker
 	for i := range list.entries {
 		e := &list.entries[i]
 		t := targets[e.form]
@@ -81,11 +81,11 @@ func (l *linker) linkList(list *overrideList) Faults {
 		}
 		o := linkedOverride{overrideEntry: l.respell(e, t), policy: t.policy}
 		if e.limits != "" {
-			o.patches = r.patches(nodes.unpack(e.limits), t.policy)
+			o.patches = r.patches(nodes.Unpack(e.limits), t.policy)
 		}
 		l.linked = append(l.linked, o)
 	}
-	return r.result()
+	return faultsOf(r.Result())
 }
 
 // target finds the policy and the keys of a form. It returns nil if one does not exist.
@@ -97,8 +97,8 @@ func (l *linker) target(r *reader, form *overrideForm) *target {
 	t, keys := &target{}, l.keys
 	if id := form.policy; id != nil {
 		if t.policy = l.domain.Policy(id.text); t.policy == nil {
-			r.fault(id.node(), "no policy of this domain has the endpoint_id %s%s: %s", quote(id.text), others,
-				suggest(id.text, l.domain.endpointIDs()))
+			r.Fault(id.node(), "no policy of this domain has the endpoint_id %s%s: %s", yamlfile.Quote(id.text), others,
+				yamlfile.Suggest(id.text, l.domain.endpointIDs()))
 			return nil
 		}
 		keys, t.probe = keysOf(t.policy), t.policy.Pattern.probe()
@@ -106,7 +106,8 @@ func (l *linker) target(r *reader, form *overrideForm) *target {
 	for _, key := range form.keys {
 		reading, found := keys[key.text]
 		if !found {
-			r.fault(key.node(), "unknown key in when%s: %s", others, suggest(key.text, slices.Sorted(maps.Keys(keys))))
+			r.Fault(key.node(), "unknown key in when%s: %s", others,
+				yamlfile.Suggest(key.text, slices.Sorted(maps.Keys(keys))))
 			return nil
 		}
 		t.keys = append(t.keys, reading)
@@ -141,16 +142,17 @@ func (r *reader) patches(n *yaml.Node, p *Policy) (all []patch) {
 	for _, name := range m.names() {
 		switch i := slices.Index(names, name); {
 		case len(names) == 0:
-			r.fault(n, "%s allows every request, so it has no limit to change", p.Endpoint.ID)
+			r.Fault(n, "%s allows every request, so it has no limit to change", p.Endpoint.ID)
 		case i < 0:
-			r.fault(m.fields[name].key, "%s has no limit %s: %s", p.Endpoint.ID, quote(name), suggest(name, names))
+			r.Fault(m.Fields[name].Key, "%s has no limit %s: %s",
+				p.Endpoint.ID, yamlfile.Quote(name), yamlfile.Suggest(name, names))
 		case i == len(p.Limits) || p.IsRunning():
-			all = append(all, r.patch(m.fields[name].value, limit.Limit{Algorithm: limit.Running}, 0))
+			all = append(all, r.patch(m.Fields[name].Value, limit.Limit{Algorithm: limit.Running}, 0))
 		case p.Limits[i] == limit.None:
-			r.fault(m.fields[name].key, "%s denies every request, and deny always wins: give it a window with limit: 0, "+
+			r.Fault(m.Fields[name].Key, "%s denies every request, and deny always wins: give it a window with limit: 0, "+
 				"longer than a second", p.Endpoint.ID)
 		default:
-			all = append(all, r.patch(m.fields[name].value, p.Limits[i], i))
+			all = append(all, r.patch(m.Fields[name].Value, p.Limits[i], i))
 		}
 	}
 	return all
@@ -172,18 +174,18 @@ func (r *reader) patch(n *yaml.Node, l limit.Limit, index int) patch {
 		n = &yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{{Kind: yaml.ScalarNode, Value: main}, n}}
 	}
 	m, _ := r.mapping(n, "a limit", "")
-	defer m.done()
-	if len(m.fields) == 0 {
-		m.require(main, "the new number")
+	defer m.Done()
+	if len(m.Fields) == 0 {
+		m.Require(main, "the new number")
 	}
-	switch p.hasSize = m.has(main); l.Algorithm {
+	switch p.hasSize = m.Has(main); l.Algorithm {
 	case limit.TokenBucket:
-		p.rate = quantity(m, main, ParseRate)
-		p.size = m.integer("burst", 1, limit.MaxCapacity, scaledBurst(l, p.rate))
+		p.rate = yamlfile.Quantity(m.Mapping, main, ParseRate)
+		p.size = m.Integer("burst", 1, limit.MaxCapacity, scaledBurst(l, p.rate))
 	case limit.Running:
-		p.size = m.integer(main, 1, limit.MaxRunning, 0)
+		p.size = m.Integer(main, 1, limit.MaxRunning, 0)
 	default:
-		p.size = m.integer(main, 0, limit.MaxCapacity, 0)
+		p.size = m.Integer(main, 0, limit.MaxCapacity, 0)
 		p.zone, p.startDay = m.billingPeriod(l)
 	}
 	return p

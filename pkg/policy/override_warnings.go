@@ -5,6 +5,8 @@ import (
 	"hash/maphash"
 	"slices"
 	"strings"
+
+	"github.com/honestlimit/ratelimit/internal/yamlfile"
 )
 
 // An export repeats its errors in every row, so a domain shows only some warnings of each kind.
@@ -22,7 +24,7 @@ func (w *warningList) add(file string, at position, text string) {
 }
 
 func (w *warningList) addOfKind(kind string, f Fault) {
-	if len(w.shown) == maxFaults || w.counts[kind] == maxWarningsOfAKind {
+	if len(w.shown) == yamlfile.MaxFaults || w.counts[kind] == maxWarningsOfAKind {
 		w.more++
 		return
 	}

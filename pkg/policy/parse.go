@@ -3,12 +3,12 @@ package policy
 import (
 	"cmp"
 	"crypto/sha256"
-	"fmt"
 	"path/filepath"
 	"regexp"
-	"slices"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/yamlfile"
 )
 
 // origin is where a document is from: a file, and a key if that is a ConfigMap manifest.
@@ -26,7 +26,7 @@ type parsedFile struct {
 	named    []string
 	warnings Faults
 	skipped  map[origin]Fault // see manifest
-	memory   footprint
+	memory   yamlfile.Footprint
 }
 
 // fileCache has the files of the latest load, so that only those that change are parsed again.
@@ -39,19 +39,19 @@ type fileVersion struct {
 
 // parse returns what the files say, or an error if together they would not fit into memory.
 func (c *fileCache) parse(files []File) (parsed []*parsedFile, tooLarge Faults) {
-	versions, layouts := make([]fileVersion, len(files)), map[fileVersion]layout{}
-	unchanged, budget := map[fileVersion]*parsedFile{}, newMemoryBudget()
+	versions, layouts := make([]fileVersion, len(files)), map[fileVersion]yamlfile.Layout{}
+	unchanged, budget := map[fileVersion]*parsedFile{}, yamlfile.NewMemoryBudget()
 	for i, f := range files {
 		v := fileVersion{f.Name, sha256.Sum256(f.Content)}
 		if versions[i] = v; c.files[v] != nil && f.Unread == nil {
 			unchanged[v] = c.files[v]
-			budget.add(f.Name, unchanged[v].memory)
+			budget.Add(f.Name, unchanged[v].memory)
 		} else {
-			layouts[v] = layoutOf(f, pieceSize)
-			budget.add(f.Name, layouts[v].memory)
+			layouts[v] = layoutOf(f, yamlfile.PieceSize)
+			budget.Add(f.Name, layouts[v].Memory)
 		}
 	}
-	if tooLarge = budget.check(); tooLarge != nil {
+	if tooLarge = faultsOf(budget.Check()); tooLarge != nil {
 		return nil, tooLarge
 	}
 	c.files = unchanged // The others may be from a rejected load, for which the budget has no room.
@@ -60,8 +60,9 @@ func (c *fileCache) parse(files []File) (parsed []*parsedFile, tooLarge Faults) 
 		if p == nil {
 			l := layouts[versions[i]]
 			p = parseFile(f, l)
-			budget.add(f.Name, footprint{kept: p.memory.kept - l.memory.kept}) // Only now is it known what aliases add.
-			if tooLarge = budget.check(); tooLarge != nil {
+			// Only now is it known what aliases add.
+			budget.Add(f.Name, yamlfile.Footprint{Kept: p.memory.Kept - l.Memory.Kept})
+			if tooLarge = faultsOf(budget.Check()); tooLarge != nil {
 				return nil, tooLarge
 			}
 		}
@@ -72,57 +73,26 @@ func (c *fileCache) parse(files []File) (parsed []*parsedFile, tooLarge Faults) 
 	return parsed, nil
 }
 
-// layout says how to parse a file, and what that takes.
-type layout struct {
-	isJSON bool
-	cuts   []int
-	// faults keep the file from being parsed.
-	faults Faults
-	// notJSON is the error to report if a file that begins like JSON is no YAML either.
-	notJSON Faults
-	memory  footprint
-}
-
-func layoutOf(f File, pieceSize int) (l layout) {
+// layoutOf returns how to parse f. A file that could not be read takes no memory.
+func layoutOf(f File, pieceSize int) yamlfile.Layout {
 	if f.Unread != nil {
-		return layout{faults: f.Unread}
+		return yamlfile.Layout{}
 	}
-	if len(f.Content) > maxExportSize {
-		text := fmt.Sprintf("the file is larger than %d MiB: %s", maxExportSize>>20, splitIt)
-		return layout{faults: Faults{{File: f.Name, Text: text}}}
-	}
-	var isCutOff bool
-	if l.isJSON = isJSON(f.Content); l.isJSON {
-		l.cuts = jsonCuts(f.Content, pieceSize)
-	} else if l.notJSON, isCutOff = invalidJSON(f.Name, f.Content); isCutOff {
-		return layout{faults: l.notJSON}
-	} else {
-		l.cuts = yamlCuts(f.Content, pieceSize)
-	}
-	pieces := splitAt(f.Content, l.cuts)
-	for _, piece := range pieces {
-		if tooLarge := checkSize(f.Name, piece); tooLarge != nil {
-			return layout{faults: slices.Concat(tooLarge, l.notJSON)}
-		}
-	}
-	if l.faults = checkCharacters(f.Name, f.Content); l.faults == nil {
-		l.memory = estimate(pieces)
-	}
-	return l
+	return yamlfile.NewLayout(f.Name, f.Content, pieceSize)
 }
 
 // parseFile reads a policy file, or those in a ConfigMap manifest.
-func parseFile(f File, l layout) *parsedFile {
-	p, m := &parsedFile{memory: l.memory}, manifest{}
-	if l.cuts == nil && l.faults == nil {
+func parseFile(f File, l yamlfile.Layout) *parsedFile {
+	p, m := &parsedFile{memory: l.Memory}, manifest{}
+	if l.IsOnePiece() {
 		m = unpack(f)
 	}
 	if !m.hasConfigMap {
-		p.read(origin{file: f.Name}, f.Content, l)
+		p.read(origin{file: f.Name}, f, l)
 	} else {
 		p.warnings, p.skipped = m.warnings, m.skipped
 		for _, part := range m.files {
-			p.read(origin{f.Name, part.key}, part.Content, layoutOf(part.File, pieceSize))
+			p.read(origin{f.Name, part.key}, part.File, layoutOf(part.File, yamlfile.PieceSize))
 		}
 	}
 	if p.unclear != nil {
@@ -132,26 +102,21 @@ func parseFile(f File, l layout) *parsedFile {
 }
 
 // read adds the documents of one text.
-func (p *parsedFile) read(from origin, content []byte, l layout) {
-	if l.faults != nil {
-		p.unclear = append(p.unclear, l.faults...)
+func (p *parsedFile) read(from origin, f File, l yamlfile.Layout) {
+	if f.Unread != nil {
+		p.unclear = append(p.unclear, f.Unread...)
 		return
 	}
-	r := &fileReader{origin: from, content: content}
-	var unclear Faults
-	if l.isJSON {
-		r.reset()
-		r.end(decodeJSON(content, r.list.add))
-	} else if unclear = r.readYAML(l.cuts); unclear != nil && l.notJSON != nil {
-		unclear = l.notJSON
-	}
+	r := &fileReader{origin: from}
+	aliased, syntax := l.Read(r)
+	unclear := faultsOf(syntax)
 	switch {
 	case unclear != nil:
 	case len(r.documents) == 0:
 		unclear = Faults{{File: from.file, Text: "the file is empty, want a domain and its policies"}}
 	default:
 		last := &r.documents[len(r.documents)-1]
-		last.faults = append(last.faults, checkEnd(from.file, r.lastRoot, content)...)
+		last.faults = append(last.faults, checkEnd(from.file, r.lastRoot, f.Content)...)
 	}
 	for _, d := range r.documents {
 		if d.domain == "" && !d.anyDomain {
@@ -159,23 +124,25 @@ func (p *parsedFile) read(from origin, content []byte, l layout) {
 		}
 	}
 	p.documents, p.unclear = append(p.documents, r.documents...), append(p.unclear, unclear...)
-	p.memory.kept += r.aliased.kept()
+	p.memory.Kept += aliased
 }
 
 // fileReader collects the documents of one text.
 type fileReader struct {
 	origin
-	content   []byte
 	documents []document
 	list      *overrideList // of the document that is being read
 	lastRoot  *yaml.Node
-	aliased   extent
 }
 
-func (r *fileReader) reset() { r.documents, r.list = nil, newOverrideList(r.file) }
+// Reset drops the documents so far.
+func (r *fileReader) Reset() { r.documents, r.list = nil, newOverrideList(r.file) }
 
-// end completes the document that is being read.
-func (r *fileReader) end(root *yaml.Node) {
+// Item adds an override to the document that is being read.
+func (r *fileReader) Item(n *yaml.Node) { r.list.add(n) }
+
+// End completes the document that is being read.
+func (r *fileReader) End(root *yaml.Node) {
 	r.documents = append(r.documents, readDocument(r.origin, root, r.list))
 	r.list, r.lastRoot = newOverrideList(r.file), root
 }

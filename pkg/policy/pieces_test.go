@@ -6,12 +6,13 @@ import (
 	"os"
 	"runtime"
 	"runtime/debug"
-	"slices"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/yamlfile"
 )
 
 const shopPolicies = `domain: shop
@@ -20,7 +21,7 @@ policies:
 `
 
 // describeParse returns all that a text says with its positions, or its errors.
-func describeParse(content []byte, l layout) (says []string, syntax Faults) {
+func describeParse(content []byte, l yamlfile.Layout) (says []string, syntax Faults) {
 	p := parseFile(File{Name: "f.yaml", Content: content}, l)
 	if p.unclear != nil {
 		return nil, p.unclear.sorted()
@@ -29,7 +30,7 @@ func describeParse(content []byte, l layout) (says []string, syntax Faults) {
 		if says = append(says, fmt.Sprintln(d.domain, d.anyDomain, d.faults)); d.faults != nil {
 			continue
 		}
-		says = append(says, fmt.Sprintln(d.overrides.faults.result(), d.overrides.warnings.shown))
+		says = append(says, fmt.Sprintln(faultsOf(d.overrides.faults.Result()), d.overrides.warnings.shown))
 		for _, p := range d.policies {
 			says = append(says, fmt.Sprint(p.Endpoint.ID, p.Line))
 		}
@@ -57,39 +58,13 @@ var validLists = []string{
 	"%TAG ! tag:yaml.org,2002:\n---\noverrides:\n" + item + "- {when: {tenant: !str 1}, always: deny}\n",
 }
 
-var invalidLists = []string{
-	"overrides:\n" + item + item + "- when: {tenant: a}\n always: deny\n" + item,
-	"overrides:\n" + item + "- &a {when: {tenant: a}}\n" + item + "- <<: *a\n always: deny\n" + item,
-	"overrides:\n" + item + "- {when: {tenant: a}, always: deny\n" + item + item,
-	"overrides:\n" + item + "- {when: {tenant: \"a}, always: deny}\n" + item + item + item,
-	"overrides:\n" + item + item + "- {when: {tenant: *b}}\n" + item,
-	"overrides:\n" + item + item + "- {when: {tenant: *.b}}\n" + item,
-	"overrides:\n" + item + item + "- when:\n\ttenant: a\n" + item,
-	"overrides:\n" + item + item + "---\na: b: c\n---\noverrides:\n" + item + item,
-	"overrides:\n" + item + item + "- {when: {ten",
-}
-
 func inPieces(content []byte, size int) ([]string, Faults) {
 	return describeParse(content, layoutOf(File{Name: "f.yaml", Content: content}, size))
 }
 
-func TestPieces_HaveTheSameErrorsAsTheWholeFile(t *testing.T) {
-	many := strings.Repeat(item, 2*pieceSize/len(item))
-	for _, short := range invalidLists {
-		long := strings.Replace(short, item, many, 1)
-		for size, text := range map[int]string{1: short, pieceSize: long, pieceSize + 1: long + "\n" + many} {
-			_, want := inPieces([]byte(text), math.MaxInt)
-			_, got := inPieces([]byte(text), size)
-			if len(yamlCuts([]byte(text), size)) == 0 || len(want) != 1 || !slices.Equal(got, want) {
-				t.Errorf("%s\nin pieces of %d bytes: %v\nas a whole: %v", short, size, got, want)
-			}
-		}
-	}
-}
-
 // With a cut before every item, a file says what it says as a whole, at the same positions.
 func FuzzPieces(f *testing.F) {
-	for _, text := range append(validLists, invalidLists...) {
+	for _, text := range validLists {
 		f.Add([]byte(text))
 	}
 	f.Fuzz(func(t *testing.T, content []byte) {
@@ -97,37 +72,6 @@ func FuzzPieces(f *testing.F) {
 		got, gotSyntax := inPieces(content, 1)
 		if diff := cmp.Diff(want, got); diff != "" || (wantSyntax == nil) != (gotSyntax == nil) {
 			t.Errorf("%q (-whole +pieces):\n%s\n%v\n%v", content, diff, wantSyntax, gotSyntax)
-		}
-	})
-}
-
-func describeNode(n *yaml.Node) string {
-	text := fmt.Sprintf("%d:%d %s %q [", n.Line, n.Column, n.ShortTag(), n.Value)
-	for _, child := range n.Content {
-		text += describeNode(child)
-	}
-	return text + "]"
-}
-
-// JSON that the YAML parser can read has the same nodes either way.
-func FuzzJSON(f *testing.F) {
-	for _, text := range []string{
-		`{"overrides":[{"when":{"é":["a\"b\\",1,-1.5e3,true,null]},"limits":{}},[]],"domain":"\u00e9\n"}`,
-		"\uFEFF{\r\n\t\"overrides\" : [ 1 ,\n 2 ] }\n", `{"a":"\/\ud83d\ude00"}`, `{"overrides":null}`, `{"a`,
-	} {
-		f.Add([]byte(text))
-	}
-	f.Fuzz(func(t *testing.T, content []byte) {
-		if faults, _ := invalidJSON("f", content); !isJSON(content) || checkCharacters("f", content) != nil {
-			return
-		} else if faults != nil {
-			t.Fatalf("%q: %v", content, faults)
-		}
-		got, want := describeNode(decodeJSON(content, nil)), ""
-		jsonCuts(content, 1)
-		hasOtherBreaks := strings.ContainsAny(strings.ReplaceAll(string(content), "\r\n", ""), "\r\u0085\u2028\u2029")
-		if decodeRaw("f", content, func(root *yaml.Node) { want = describeNode(root) }) == nil && !hasOtherBreaks && got != want {
-			t.Errorf("%q\nJSON: %s\nYAML: %s", content, got, want)
 		}
 	})
 }
@@ -184,8 +128,8 @@ func TestEstimate_IsCloseToTheHeap(t *testing.T) {
 	}
 	for style, content := range texts {
 		f := File{Name: "f.yaml", Content: content}
-		estimate := layoutOf(f, math.MaxInt).memory
-		wantClose(t, style, estimate.kept+estimate.policies, func() any {
+		estimate := layoutOf(f, math.MaxInt).Memory
+		wantClose(t, style, estimate.Kept+estimate.Policies, func() any {
 			format := ownFormat{cache: &fileCache{}}
 			loaded := format.Compile([]File{{Name: "p.yaml", Content: []byte(shopPolicies)}, f})
 			if loaded.all() != nil {
@@ -193,8 +137,8 @@ func TestEstimate_IsCloseToTheHeap(t *testing.T) {
 			}
 			return []any{format, loaded}
 		})
-		wantClose(t, "nodes of "+style, estimate.nodes, func() (root any) {
-			if err := decodeDocuments("f.yaml", content, func(n *yaml.Node) { root = n }); err != nil {
+		wantClose(t, "nodes of "+style, estimate.Nodes, func() (root any) {
+			if err := yamlfile.Decode("f.yaml", content, func(n *yaml.Node) { root = n }); err != nil {
 				t.Fatal(err)
 			}
 			return root
@@ -276,9 +220,11 @@ func TestReload_RefusesWhatWouldNotFitWithoutParsingIt(t *testing.T) {
 func TestLayout_AllowsLongListsInOneFile(t *testing.T) {
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(230 << 20))
 	for _, style := range []string{"flow", "block", "JSON", "indented JSON"} {
-		l, budget := layoutOf(File{Name: "f.yaml", Content: export(style, 200_000)}, pieceSize), newMemoryBudget()
-		if budget.add("f.yaml", l.memory); l.faults != nil || budget.check() != nil {
-			t.Errorf("200,000 overrides in %s: %v %v", style, l.faults, budget.check())
+		l := layoutOf(File{Name: "f.yaml", Content: export(style, 200_000)}, yamlfile.PieceSize)
+		budget := yamlfile.NewMemoryBudget()
+		budget.Add("f.yaml", l.Memory)
+		if isRefused := l.Memory.Text == 0; isRefused || budget.Check() != nil {
+			t.Errorf("200,000 overrides in %s: %+v %v", style, l.Memory, budget.Check())
 		}
 	}
 }

@@ -4,11 +4,11 @@
 //	file.go       what a policy file can say; to add a field, begin there
 //	route.go      match, per and cost, from which a descriptor is derived; route_file.go reads them,
 //	              with match_file.go, key_file.go and cost_file.go. denial_file.go reads block_for and response
-//	override.go   other numbers or fixed answers for some descriptors. override_file.go reads them, with packed.go;
+//	override.go   other numbers or fixed answers for some descriptors. override_file.go reads them;
 //	              override_link.go finds their policies; override_values.go and address.go respell their values;
 //	              override_warnings.go finds those without effect
-//	yaml.go       reads YAML strictly and reports each mistake at its position; json.go reads JSON into its nodes
-//	parse.go      parses the files that have changed; pieces.go does that for long lists, within memory.go's limit
+//	fault.go      a mistake in a file, and its position
+//	parse.go      parses the files that have changed. internal/yamlfile reads their YAML or JSON
 //	match.go      which policy governs a descriptor, and why no other does
 //	unordered.go  the same for the buckets of Envoy's quota filter
 //	bucketkey.go  the names of buckets in Redis

@@ -9,6 +9,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/yamlfile"
 )
 
 // form is what a text in a policy file must look like.
@@ -43,12 +44,12 @@ func (r *reader) formed(n *yaml.Node, name string, f form) string {
 	if n == nil {
 		return ""
 	}
-	switch text, ok := r.textOf(n, name); {
+	switch text, ok := r.TextOf(n, name); {
 	case !ok:
 	case len(text) > maxKeyLength:
-		r.fault(n, "%s has %d bytes, want at most %d", name, len(text), maxKeyLength)
+		r.Fault(n, "%s has %d bytes, want at most %d", name, len(text), maxKeyLength)
 	case !f.MatchString(text):
-		r.fault(n, "%s is %s, want %s", name, quote(text), f.want)
+		r.Fault(n, "%s is %s, want %s", name, yamlfile.Quote(text), f.want)
 	default:
 		return text
 	}
@@ -56,26 +57,26 @@ func (r *reader) formed(n *yaml.Node, name string, f form) string {
 }
 
 func (m *mapping) headerName(name string) string {
-	return strings.ToLower(m.formed(m.get(name), name, nameForm))
+	return strings.ToLower(m.formed(m.Get(name), name, nameForm))
 }
 
 // child reads a field that is a mapping. It returns false if that is absent or invalid.
 func (m *mapping) child(name, example string) (*mapping, bool) {
-	if n := m.get(name); n != nil {
+	if n := m.Get(name); n != nil {
 		return m.mapping(n, name, example)
 	}
 	return nil, false
 }
 
 // names returns the keys of a mapping whose keys the author chooses, sorted.
-func (m *mapping) names() []string { return slices.Sorted(maps.Keys(m.fields)) }
+func (m *mapping) names() []string { return slices.Sorted(maps.Keys(m.Fields)) }
 
 // requests reads which requests the policy covers: its descriptor, or a Route from which that is derived.
 func (m *mapping) requests(p *Policy) {
 	fields := []string{"match", "except", "per", "cost"}
-	if m.has("descriptor") || !slices.ContainsFunc(fields, m.has) {
-		m.refuse("is an alternative to descriptor: remove one of them", fields...)
-		m.refuse("needs match or per in place of descriptor. With a descriptor, the position of your filter decides",
+	if m.Has("descriptor") || !slices.ContainsFunc(fields, m.Has) {
+		m.Refuse("is an alternative to descriptor: remove one of them", fields...)
+		m.Refuse("needs match or per in place of descriptor. With a descriptor, the position of your filter decides",
 			"before_auth")
 		p.Pattern = m.pattern()
 		return
@@ -97,11 +98,11 @@ func (m *mapping) requests(p *Policy) {
 }
 
 func (m *mapping) beforeAuth(s *match.Spec) {
-	s.BeforeAuth, s.SaysBeforeAuth = m.flag("before_auth"), m.has("before_auth")
+	s.BeforeAuth, s.SaysBeforeAuth = m.Flag("before_auth"), m.Has("before_auth")
 	attributes := s.Attributes()
 	if i := slices.IndexFunc(attributes, match.Attribute.NeedsAuth); i >= 0 && s.BeforeAuth {
-		m.fault(m.get("before_auth"), "%s is known only after authentication: "+
-			"remove before_auth, or use client_address or a header", clip(attributes[i].String()))
+		m.Fault(m.Get("before_auth"), "%s is known only after authentication: "+
+			"remove before_auth, or use client_address or a header", yamlfile.Clip(attributes[i].String()))
 	}
 }
 

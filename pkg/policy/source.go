@@ -16,6 +16,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/honestlimit/ratelimit/internal/yamlfile"
 )
 
 // Load reads the policies of files, and of all *.yaml and *.yml files in directories. What several paths hold belongs
@@ -200,7 +202,8 @@ func byDomain(all []document) map[string][]document {
 		default:
 			for name := range parts {
 				if len(parts) > 1 {
-					d.faults = Faults{{File: d.file, Line: 1, Text: "overrides need a domain, such as " + quote(name)}}
+					text := "overrides need a domain, such as " + yamlfile.Quote(name)
+					d.faults = Faults{{File: d.file, Line: 1, Text: text}}
 				}
 				parts[name] = append(parts[name], d)
 			}
@@ -247,10 +250,10 @@ func unknownReplaced(policies []*Policy) (faults Faults) {
 				faults = append(faults, p.replaces[i].fault(p.File, "replaces names its own policy: remove it"))
 			case ids[id] == nil:
 				faults = append(faults, p.replaces[i].fault(p.File, "replaces names %s, but no policy of this domain has that "+
-					"endpoint_id: %s", quote(id), suggest(id, slices.Sorted(maps.Keys(ids)))))
+					"endpoint_id: %s", yamlfile.Quote(id), yamlfile.Suggest(id, slices.Sorted(maps.Keys(ids)))))
 			case ids[id].isBeforeAuth() && p.Route != nil && !p.isBeforeAuth():
 				faults = append(faults, p.replaces[i].fault(p.File, "%s is decided before authentication, and so before "+
-					"this policy could replace it: add before_auth: true here", quote(id)))
+					"this policy could replace it: add before_auth: true here", yamlfile.Quote(id)))
 			}
 		}
 	}
@@ -280,14 +283,14 @@ func commonShardBy(documents []document, policies []*Policy) (keys []string, fau
 		if !slices.Equal(d.shardBy.keys, first.shardBy.keys) {
 			faults = append(faults, positionOf(d.shardBy.at).fault(d.file,
 				"shard_by is [%s], but [%s] at %s:%d: make them agree, or leave one out",
-				clip(strings.Join(d.shardBy.keys, ", ")), clip(strings.Join(first.shardBy.keys, ", ")),
+				yamlfile.Clip(strings.Join(d.shardBy.keys, ", ")), yamlfile.Clip(strings.Join(first.shardBy.keys, ", ")),
 				first.file, first.shardBy.at.Line))
 		}
 		for _, n := range d.shardBy.nodes {
 			if complete && len(known) > 0 && !known[n.Value] {
 				faults = append(faults, positionOf(n).fault(d.file,
 					"shard_by names %s, but no descriptor of this domain has an entry with that key: %s",
-					quote(n.Value), suggest(n.Value, slices.Sorted(maps.Keys(known)))))
+					yamlfile.Quote(n.Value), yamlfile.Suggest(n.Value, slices.Sorted(maps.Keys(known)))))
 			}
 		}
 	}
@@ -319,7 +322,7 @@ func readFiles(format Format, paths []string) ([]File, snapshot) {
 	seen := look(format, paths)
 	path := strings.Join(paths, ", ")
 	for range attempts {
-		if tooLarge := checkTotalSize(seen); tooLarge != nil {
+		if tooLarge := faultsOf(yamlfile.CheckTotalSize(seen.names, seen.infos)); tooLarge != nil {
 			return []File{{Name: tooLarge[0].File, Unread: tooLarge}}, seen
 		}
 		var files []File
@@ -327,7 +330,7 @@ func readFiles(format Format, paths []string) ([]File, snapshot) {
 			files = append(files, File{Name: f.File, Unread: Faults{f}})
 		}
 		for _, name := range seen.names {
-			files = append(files, readFile(name, maxExportSize))
+			files = append(files, readFile(name, yamlfile.MaxExportSize))
 		}
 		again := look(format, paths)
 		if again.equal(seen) {
@@ -340,7 +343,7 @@ func readFiles(format Format, paths []string) ([]File, snapshot) {
 }
 
 // ReadFile reads a regular file. It stops just beyond the size limit, which CheckYAML then reports.
-func ReadFile(name string) File { return readFile(name, maxFileSize) }
+func ReadFile(name string) File { return readFile(name, yamlfile.MaxFileSize) }
 
 func readFile(name string, most int64) File {
 	content, err := readRegular(name, most)

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/yamlfile"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -113,7 +114,7 @@ func literalsIn(a *match.Alternative) (texts []string) {
 		for _, value := range c.Values {
 			if strings.Contains(value, "*") && value != "*/*" { // That is a value of the header accept.
 				texts = append(texts, fmt.Sprintf("the * in the value of %v is compared as text. "+
-					"For a wildcard, write {wildcard: %s}", c.Attribute, quote(value)))
+					"For a wildcard, write {wildcard: %s}", c.Attribute, yamlfile.Quote(value)))
 			}
 		}
 	}

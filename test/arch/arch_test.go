@@ -82,11 +82,12 @@ var allowedImports = map[string][]string{
 	"internal/tools/report": {},
 	"internal/top":          {},
 	"internal/usage":        {"internal/evaluator", "pkg/failure", "pkg/limit", "pkg/policy"},
+	"internal/yamlfile":     {},
 	"pkg/emergency":         {"pkg/failure", "pkg/limit", "pkg/memstore"},
 	"pkg/failure":           {"pkg/limit"},
 	"pkg/limit":             {},
 	"pkg/memstore":          {"internal/refund", "pkg/failure", "pkg/limit"},
-	"pkg/policy":            {"internal/fingerprint", "internal/match", "pkg/limit"},
+	"pkg/policy":            {"internal/fingerprint", "internal/match", "internal/yamlfile", "pkg/limit"},
 	"pkg/rls":               {"internal/evaluator", "internal/intake", "internal/match", "pkg/failure", "pkg/limit", "pkg/policy"},
 	"scripts":               {"internal/refund", "pkg/limit"},
 }
@@ -106,7 +107,9 @@ var allowedLibraries = map[string][]string{
 	"github.com/envoyproxy/go-control-plane": {
 		"pkg/rls", "internal/tools/load", "internal/tools/lint", "internal/compare", "internal/dropin", "internal/rlqs", "internal/server",
 	},
-	"go.yaml.in/yaml/":           {"internal/tools/envoyconf", "internal/tools/generate", "pkg/policy", "internal/tools/lint", "internal/dropin"},
+	"go.yaml.in/yaml/": {
+		"internal/tools/envoyconf", "internal/tools/generate", "pkg/policy", "internal/yamlfile", "internal/tools/lint", "internal/dropin",
+	},
 	"github.com/HdrHistogram/":   {"internal/tools/load"},
 	"github.com/KimMachineGun/":  {"cmd/ratelimit"},
 	"github.com/alecthomas/kong": {"cmd/ratelimit"},

@@ -1,4 +1,4 @@
-package policy
+package yamlfile
 
 import (
 	"bytes"
@@ -14,7 +14,9 @@ import (
 // overrides as many documents: pieceStart is inserted between some items. All go through one parser, so an alias still
 // finds its anchor.
 const (
-	pieceSize  = 32 << 10
+	// PieceSize is the number of bytes from which a piece ends at the next item.
+	PieceSize = 32 << 10
+
 	pieceTag   = "!overrides-continued"
 	pieceStart = "--- " + pieceTag + "\noverrides:\n"
 	// insertedLines is the number of lines in pieceStart.
@@ -64,24 +66,24 @@ func splitAt(content []byte, cuts []int) (pieces [][]byte) {
 	return append(pieces, content[start:])
 }
 
-// readYAML reads the documents of a YAML file. It returns the errors because of which the rest is unknown.
-func (r *fileReader) readYAML(cuts []int) Faults {
-	var previous Faults
+// readYAML reads the documents of a YAML file. Its results are those of Read.
+func (l Layout) readYAML(to Collector) (aliased int64, _ []Fault) {
+	var previous []Fault
+	cuts := l.cuts
 	for {
-		r.reset()
-		p := pieceReader{fileReader: r, expander: newExpander(r.file), isCut: len(cuts) > 0}
+		to.Reset()
+		p := pieceReader{file: l.name, content: l.content, to: to, expander: newExpander(l.name), isCut: len(cuts) > 0}
 		syntax := p.read(cuts)
 		switch {
 		case p.isMisplaced:
-			if tooLarge := checkSize(r.file, r.content); tooLarge != nil {
-				return tooLarge
+			if tooLarge := checkSize(l.name, l.content); tooLarge != nil {
+				return 0, tooLarge
 			}
 			cuts = nil
 		case syntax == nil || p.piece == len(cuts) || slices.Equal(syntax, previous):
-			r.aliased = p.expander.added
-			return append(p.expander.faults, syntax...)
+			return p.expander.added.kept(), append(p.expander.faults, syntax...)
 		default: // The cut may be within a value of several lines. If so, the error goes with it.
-			next, _ := slices.BinarySearch(cuts, cuts[p.piece]+pieceSize)
+			next, _ := slices.BinarySearch(cuts, cuts[p.piece]+PieceSize)
 			cuts, previous = slices.Concat(cuts[:p.piece], cuts[next:]), syntax
 		}
 	}
@@ -89,7 +91,9 @@ func (r *fileReader) readYAML(cuts []int) Faults {
 
 // pieceReader puts the pieces of each document together again, without their items.
 type pieceReader struct {
-	*fileReader
+	file     string
+	content  []byte
+	to       Collector
 	expander *expander
 	isCut    bool
 	piece    int        // the number of cuts that were passed
@@ -98,7 +102,7 @@ type pieceReader struct {
 	isMisplaced bool
 }
 
-func (p *pieceReader) read(cuts []int) (syntax Faults) {
+func (p *pieceReader) read(cuts []int) (syntax []Fault) {
 	pieces := splitAt(p.content, cuts)
 	stream := []io.Reader{bytes.NewReader(pieces[0])}
 	for _, piece := range pieces[1:] {
@@ -113,7 +117,7 @@ func (p *pieceReader) read(cuts []int) (syntax Faults) {
 
 func (p *pieceReader) endRoot() {
 	if p.root != nil {
-		p.end(p.root)
+		p.to.End(p.root)
 		p.root = nil
 	}
 }
@@ -139,7 +143,7 @@ func (p *pieceReader) add(n *yaml.Node) {
 		return
 	}
 	for _, item := range list.Content {
-		p.list.add(item)
+		p.to.Item(item)
 	}
 	list.Content = n.Content[1].Content
 	p.root.Content = append(p.root.Content, n.Content[2:]...)
@@ -151,7 +155,7 @@ func lastOverrides(root *yaml.Node) *yaml.Node {
 		return nil
 	}
 	key, value := root.Content[len(root.Content)-2], root.Content[len(root.Content)-1]
-	isFirst := child(root, "overrides") == value // Only the first of duplicate keys is read.
+	isFirst := Child(root, "overrides") == value // Only the first of duplicate keys is read.
 	if key.Value != "overrides" || value.Kind != yaml.SequenceNode || !isFirst {
 		return nil
 	}
@@ -169,9 +173,9 @@ var aliasStart = regexp.MustCompile(`\*([\w-])`)
 
 // locate returns an error of the parser at its position in the file, and leaves p at the piece that has it. That is the
 // current piece if it has a further document, or else the next. Parsing the whole file would take too much memory.
-func (p *pieceReader) locate(pieces [][]byte, err error) Faults {
+func (p *pieceReader) locate(pieces [][]byte, err error) []Fault {
 	if len(pieces) == 1 || strings.Contains(err.Error(), "unknown anchor") {
-		return Faults{syntaxFault(p.file, p.content, err.Error())}
+		return []Fault{syntaxFault(p.file, p.content, err.Error())}
 	}
 	faults := checkPiece(p.file, pieces, p.piece)
 	if faults == nil && p.piece+1 < len(pieces) {
@@ -179,13 +183,13 @@ func (p *pieceReader) locate(pieces [][]byte, err error) Faults {
 		faults = checkPiece(p.file, pieces, p.piece)
 	}
 	if faults == nil {
-		return Faults{{File: p.file, Text: "not YAML: " + err.Error()}}
+		return []Fault{{File: p.file, Text: "not YAML: " + err.Error()}}
 	}
 	return faults
 }
 
 // checkPiece parses one piece by itself. Its aliases become text, because their anchors may be in another piece.
-func checkPiece(name string, pieces [][]byte, i int) Faults {
+func checkPiece(name string, pieces [][]byte, i int) []Fault {
 	text, linesBefore := aliasStart.ReplaceAll(pieces[i], []byte("_$1")), 0
 	if i > 0 {
 		text, linesBefore = append([]byte(pieceStart), text...), -insertedLines

@@ -1,21 +1,22 @@
-package policy
+package yamlfile
 
 import (
 	"bytes"
 	"fmt"
+	"io/fs"
 	"runtime/debug"
 )
 
-// footprint is an estimate of the memory that a file takes, in bytes. It depends only on the text, so that all replicas
+// Footprint is an estimate of the memory that a file takes, in bytes. It depends only on the text, so that all replicas
 // and ratelimit check accept the same files, and it is known before the file is parsed.
-type footprint struct {
-	text     int64
-	kept     int64 // for its overrides, in one version of a domain
-	policies int64 // beyond that for its policies
-	nodes    int64 // while its largest piece is parsed
+type Footprint struct {
+	Text     int64
+	Kept     int64 // for its overrides, in one version of a domain
+	Policies int64 // beyond that for its policies
+	Nodes    int64 // while its largest piece is parsed
 }
 
-// These are measured, and TestEstimate_IsCloseToTheHeap holds them to that.
+// These are measured, and TestEstimate_IsCloseToTheHeap in pkg/policy holds them to that.
 const (
 	bytesPerValue  = 80
 	bytesPerPolicy = 1400
@@ -23,7 +24,7 @@ const (
 )
 
 // estimate counts values and keys by their punctuation, which is close enough for every style of YAML and JSON.
-func estimate(pieces [][]byte) (f footprint) {
+func estimate(pieces [][]byte) (f Footprint) {
 	for _, piece := range pieces {
 		var values, keys, size int
 		for line := range bytes.Lines(piece) {
@@ -41,10 +42,10 @@ func estimate(pieces [][]byte) (f footprint) {
 				values++
 			}
 		}
-		f.text += int64(len(piece))
-		f.kept += int64(size + values*bytesPerValue)
-		f.policies += int64(bytes.Count(piece, []byte("fail_mode"))) * bytesPerPolicy
-		f.nodes = max(f.nodes, int64(keys+max(keys, values))*bytesPerNode)
+		f.Text += int64(len(piece))
+		f.Kept += int64(size + values*bytesPerValue)
+		f.Policies += int64(bytes.Count(piece, []byte("fail_mode"))) * bytesPerPolicy
+		f.Nodes = max(f.Nodes, int64(keys+max(keys, values))*bytesPerNode)
 	}
 	return f
 }
@@ -52,25 +53,27 @@ func estimate(pieces [][]byte) (f footprint) {
 // kept is what the nodes that aliases add may take. Those of a list of values take the most, and of limits the least.
 func (e extent) kept() int64 { return int64(e.bytes + e.nodes*bytesPerValue/4) }
 
-// memoryBudget adds up the files of one load.
-type memoryBudget struct {
+// MemoryBudget adds up the files of one load.
+type MemoryBudget struct {
 	limit   int64
-	total   footprint
+	total   Footprint
 	largest string // the name of the file that needs the most
-	most    footprint
+	most    Footprint
 }
 
 // memoryLimit returns Go's soft memory limit, which the service sets to 90% of its container's. Below 64 MiB that says
 // more about the garbage collector than about what fits.
 func memoryLimit() int64 { return max(debug.SetMemoryLimit(-1), 64<<20) }
 
-func newMemoryBudget() *memoryBudget { return &memoryBudget{limit: memoryLimit()} }
+// NewMemoryBudget returns an empty budget within the memory limit of the process.
+func NewMemoryBudget() *MemoryBudget { return &MemoryBudget{limit: memoryLimit()} }
 
-func (b *memoryBudget) add(name string, f footprint) {
-	b.total.text += f.text
-	b.total.kept += f.kept
-	b.total.policies += f.policies
-	b.total.nodes = max(b.total.nodes, f.nodes)
+// Add counts a file.
+func (b *MemoryBudget) Add(name string, f Footprint) {
+	b.total.Text += f.Text
+	b.total.Kept += f.Kept
+	b.total.Policies += f.Policies
+	b.total.Nodes = max(b.total.Nodes, f.Nodes)
 	if f.peak() > b.most.peak() {
 		b.largest, b.most = name, f
 	}
@@ -78,37 +81,39 @@ func (b *memoryBudget) add(name string, f footprint) {
 
 // peak is the memory during a reload in which all files change, when the active version is there too. The rest of the
 // process and the garbage collector need a fifth more.
-func (f footprint) peak() int64 { return (f.text + 2*f.kept + f.policies + f.nodes) * 6 / 5 }
+func (f Footprint) peak() int64 { return (f.Text + 2*f.Kept + f.Policies + f.Nodes) * 6 / 5 }
 
-func (b *memoryBudget) check() Faults {
+// Check reports the largest file if the files do not fit together.
+func (b *MemoryBudget) Check() []Fault {
 	if b.total.peak() <= b.limit {
 		return nil
 	}
 	remedy := "raise the limit, remove expired overrides, or give one override a list of values"
-	if b.most.nodes > b.most.kept {
+	if b.most.Nodes > b.most.Kept {
 		remedy = "raise the limit, or split this file. Only overrides in valid JSON, or with a dash before each, " +
 			"are read in pieces"
 	}
-	return Faults{{File: b.largest, Text: fmt.Sprintf("this and the other policy files need about %d MiB to reload, "+
+	return []Fault{{File: b.largest, Text: fmt.Sprintf("this and the other policy files need about %d MiB to reload, "+
 		"but the memory limit (GOMEMLIMIT, or 90%% of the container's) is %d MiB: %s",
 		b.total.peak()>>20+1, b.limit>>20, remedy)}}
 }
 
-// checkTotalSize reports files that are too large together even to be read beside the active version.
-func checkTotalSize(s snapshot) Faults {
+// CheckTotalSize reports files that are too large together even to be read beside the active version. Each name
+// has an info, which is nil if the file is missing.
+func CheckTotalSize(names []string, infos []fs.FileInfo) []Fault {
 	var total, most int64
 	largest := ""
-	for i, info := range s.infos {
+	for i, info := range infos {
 		if info == nil {
 			continue
 		}
-		size := min(info.Size(), maxExportSize+1)
+		size := min(info.Size(), MaxExportSize+1)
 		if total += size; size > most {
-			largest, most = s.names[i], size
+			largest, most = names[i], size
 		}
 	}
 	if limit := memoryLimit(); total > limit/2 {
-		return Faults{{File: largest, Text: fmt.Sprintf("this and the other policy files have %d MiB, more than half of "+
+		return []Fault{{File: largest, Text: fmt.Sprintf("this and the other policy files have %d MiB, more than half of "+
 			"the memory limit (GOMEMLIMIT, or 90%% of the container's) of %d MiB: raise the limit, or make them smaller",
 			total>>20, limit>>20)}}
 	}

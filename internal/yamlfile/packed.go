@@ -1,4 +1,4 @@
-package policy
+package yamlfile
 
 import (
 	"encoding/binary"
@@ -6,18 +6,20 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// packed is a YAML node with its children and their positions, in about ten bytes for each in place of 160. It keeps
+// Packed is a YAML node with its children and their positions, in about ten bytes for each in place of 160. It keeps
 // what cannot be read yet, because the meaning of a limit depends on its policy.
-type packed string
+type Packed string
 
-func pack(n *yaml.Node) packed { return packed(appendNode(make([]byte, 0, 128), n)) }
+// Pack returns n in its packed form.
+func Pack(n *yaml.Node) Packed { return Packed(appendNode(make([]byte, 0, 128), n)) }
 
 func appendNode(b []byte, n *yaml.Node) []byte {
 	for _, number := range [...]int{int(n.Kind), int(n.Style), n.Line, n.Column, len(n.Content)} {
 		b = binary.AppendUvarint(b, uint64(number))
 	}
-	if b = appendPacked(b, n.Value); n.Style&yaml.TaggedStyle != 0 { // Any other tag follows from the style and the value.
-		b = appendPacked(b, n.Tag)
+	b = appendText(b, n.Value)
+	if n.Style&yaml.TaggedStyle != 0 { // Any other tag follows from the style and the value.
+		b = appendText(b, n.Tag)
 	}
 	for _, child := range n.Content {
 		b = appendNode(b, child)
@@ -25,25 +27,25 @@ func appendNode(b []byte, n *yaml.Node) []byte {
 	return b
 }
 
-// appendPacked is appendText with as few bytes for the length as it needs.
-func appendPacked(b []byte, text string) []byte {
+// appendText appends a text behind its length.
+func appendText(b []byte, text string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(text))), text...)
 }
 
-// unpacker turns packed nodes back into nodes, whose memory it reuses.
-type unpacker struct {
+// Unpacker turns packed nodes back into nodes, whose memory it reuses.
+type Unpacker struct {
 	rest  string
 	nodes []*yaml.Node
 	used  int
 }
 
-// unpack returns the node of p. It is valid until the next call.
-func (u *unpacker) unpack(p packed) *yaml.Node {
+// Unpack returns the node of p. It is valid until the next call.
+func (u *Unpacker) Unpack(p Packed) *yaml.Node {
 	u.rest, u.used = string(p), 0
 	return u.node()
 }
 
-func (u *unpacker) node() *yaml.Node {
+func (u *Unpacker) node() *yaml.Node {
 	if u.used == len(u.nodes) {
 		u.nodes = append(u.nodes, &yaml.Node{})
 	}
@@ -63,13 +65,13 @@ func (u *unpacker) node() *yaml.Node {
 	return n
 }
 
-func (u *unpacker) number() int {
+func (u *Unpacker) number() int {
 	number, size := binary.Uvarint([]byte(u.rest[:min(len(u.rest), binary.MaxVarintLen64)]))
 	u.rest = u.rest[size:]
 	return int(number)
 }
 
-func (u *unpacker) text() (text string) {
+func (u *Unpacker) text() (text string) {
 	size := u.number()
 	text, u.rest = u.rest[:size], u.rest[size:]
 	return text

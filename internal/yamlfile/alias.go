@@ -1,4 +1,4 @@
-package policy
+package yamlfile
 
 import (
 	"slices"
@@ -9,13 +9,13 @@ import (
 // expander resolves the aliases and merge keys of one file in place. An alias shares the children of its anchor, but
 // the parser reads them once for each use, so the expanded size is bounded. Errors quote no text of the file.
 type expander struct {
-	reader
+	Reader
 	anchors map[*yaml.Node]anchor // those that are completely expanded
 	added   extent
 }
 
 func newExpander(file string) *expander {
-	return &expander{reader: reader{file: file}, anchors: map[*yaml.Node]anchor{}}
+	return &expander{Reader: Reader{File: file}, anchors: map[*yaml.Node]anchor{}}
 }
 
 // expandRoot expands a document, and tells whether the file is free of errors so far.
@@ -88,9 +88,9 @@ func (e *expander) resolve(n *yaml.Node, in scope) extent {
 	a, complete := e.anchors[n.Alias]
 	switch {
 	case !complete:
-		e.fault(n, "this alias is recursive: move it out of the value that it refers to")
+		e.Fault(n, "this alias is recursive: move it out of the value that it refers to")
 	case a.scope == inWhen && in != inWhen: // An error in any other field would quote the value.
-		e.fault(n, "an anchor inside when can only be used inside when: write the value out")
+		e.Fault(n, "an anchor inside when can only be used inside when: write the value out")
 	case e.add(n, a.size):
 		line, column := n.Line, n.Column
 		*n = *n.Alias
@@ -101,9 +101,9 @@ func (e *expander) resolve(n *yaml.Node, in scope) extent {
 
 // add counts size against the bounds of the file, and tells whether it fits.
 func (e *expander) add(at *yaml.Node, size extent) bool {
-	if e.added = e.added.plus(size); e.added.nodes > maxValues || e.added.bytes > maxFileSize {
-		e.fault(at, "aliases and merge keys expand to more than %d YAML nodes or %d MiB: split the file",
-			maxValues, maxFileSize>>20)
+	if e.added = e.added.plus(size); e.added.nodes > MaxValues || e.added.bytes > MaxFileSize {
+		e.Fault(at, "aliases and merge keys expand to more than %d YAML nodes or %d MiB: split the file",
+			MaxValues, MaxFileSize>>20)
 		return false
 	}
 	return true
@@ -121,7 +121,7 @@ func (e *expander) merge(n *yaml.Node) {
 		case !isMergeKey(pair[0]):
 			fields, seen[pair[0].Value] = append(fields, pair...), true
 		case sources != nil:
-			e.fault(pair[0], "duplicate merge key: use a list, like <<: [*a, *b]")
+			e.Fault(pair[0], "duplicate merge key: use a list, like <<: [*a, *b]")
 			return
 		case pair[1].Kind == yaml.SequenceNode:
 			sources = pair[1].Content
@@ -131,7 +131,7 @@ func (e *expander) merge(n *yaml.Node) {
 	}
 	for _, source := range sources {
 		if source.Kind != yaml.MappingNode {
-			e.fault(source, "a merge key needs a mapping or a list of mappings, like <<: *defaults")
+			e.Fault(source, "a merge key needs a mapping or a list of mappings, like <<: *defaults")
 			return
 		}
 		// Nested merge keys copy fields at every level, even without an alias.

@@ -1,4 +1,4 @@
-package policy
+package yamlfile
 
 import (
 	"bytes"
@@ -27,7 +27,7 @@ func isJSON(content []byte) bool {
 
 // invalidJSON returns the error of content that begins like JSON and is none, or nil. Unless it is cut off, it may
 // still be valid YAML.
-func invalidJSON(name string, content []byte) (_ Faults, isCutOff bool) {
+func invalidJSON(name string, content []byte) (_ []Fault, isCutOff bool) {
 	content = bytes.TrimPrefix(content, byteOrderMark)
 	if !jsonStart.Match(content) {
 		return nil, false
@@ -43,7 +43,7 @@ func invalidJSON(name string, content []byte) (_ Faults, isCutOff bool) {
 	if isCutOff {
 		f.Text = "the JSON is cut off here: export it again, and rename the file only when it is complete"
 	}
-	return Faults{f}, isCutOff
+	return []Fault{f}, isCutOff
 }
 
 // decodeJSON returns the root of content, for which isJSON must hold. Unless item is nil, it gets the items of
@@ -85,14 +85,14 @@ func jsonCuts(content []byte, pieceSize int) (cuts []int) {
 
 // jsonScanner walks through valid JSON.
 type jsonScanner struct {
-	content []byte
-	offset  int
-	position
+	content      []byte
+	offset       int
+	line, column int
 }
 
 func newJSONScanner(content []byte) *jsonScanner {
 	start := len(content) - len(bytes.TrimPrefix(content, byteOrderMark))
-	return &jsonScanner{content: content, offset: start, position: position{line: 1, column: 1}}
+	return &jsonScanner{content: content, offset: start, line: 1, column: 1}
 }
 
 // peek skips space and separators, and returns the first byte of the next token.
