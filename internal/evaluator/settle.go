@@ -61,10 +61,16 @@ func (e *Evaluation) receiptLine(tx *transaction) (line receipt.Line) {
 // paysForUsage tells whether the bucket of an operation is charged what an allowed request uses. An exhausted quota is
 // not, because another one pays. Nor is a shadow policy that would have denied the request.
 func (e *Evaluation) paysForUsage(op *failure.Operation) bool {
-	if op != nil && op.Shadow && e.Decision.Cause == failure.CauseNone {
+	switch {
+	case op == nil: // The request is on a denylist.
+		return false
+	case op.Fixed == failure.CauseBlocked, op.Fixed == failure.CauseCostAboveMax:
+		return false
+	case op.Shadow && e.Decision.Cause == failure.CauseNone:
 		return op.Result.Allowed || op.HadRoom
+	default:
+		return e.hasRoom(op)
 	}
-	return e.hasRoom(op)
 }
 
 // charged returns what an operation of an allowed request has cost, and when the store has charged it. The time is 0 if

@@ -116,6 +116,7 @@ func TestDescribedRequests_AreChargedWhatTheyUse(t *testing.T) {
 		minutely  = "sliding_window: {limit: 100, window: 1min}"
 		specific  = "descriptor: [{key: endpoint_id, value: p0}, {key: ip, value: 192.0.2.1}], "
 		raised    = ", overrides: [{policy: p0, when: {ip: 192.0.2.1}, limits: {p0: 200}}]"
+		denied    = ", overrides: [{policy: p0, when: {ip: 192.0.2.1}, always: deny}]"
 	)
 	for name, c := range map[string]struct {
 		steps []string
@@ -139,6 +140,9 @@ func TestDescribedRequests_AreChargedWhatTheyUse(t *testing.T) {
 			load(estimated + "shadow: true, block_for: 1h, " + minutely), "get", "get", "wait 1m", "get", "end 3 response_header.x=10",
 			load(estimated + minutely), "get",
 		}, "true 30"},
+		"not in a shadow policy that has it on a denylist": {[]string{
+			load(budget+"shadow: true, "+hourly) + denied, "get", "end 1 response_header.x=10", load(budget + hourly), "get",
+		}, "true 100"},
 		"in a shadow policy beside an exemption": {[]string{
 			load(estimated+"shadow: true, "+hourly, "match: {}, always: admit"), "get", "end 1 response_header.x=10",
 			load(estimated + hourly), "get",
@@ -154,6 +158,25 @@ func TestDescribedRequests_AreChargedWhatTheyUse(t *testing.T) {
 	} {
 		if got := played(t, c.steps...); got[len(got)-1] != c.want {
 			t.Errorf("%s: got %q, want %q last", name, got, c.want)
+		}
+	}
+}
+
+func TestAShadowPolicyThatCanNeverAllow_GetsNoReceipt(t *testing.T) {
+	const file = "{domain: shop, policies: [{endpoint_id: p, per: {ip: client_address}, shadow: true, " +
+		"cost: {response_header: x, estimate: 20}, fail_mode: fail_open, " + hourly + "}, " +
+		"{endpoint_id: q, match: {}, fail_mode: fail_open, " + hourly + "}], " +
+		"overrides: [{policy: p, when: {ip: 192.0.2.1}, %s}]}"
+	for _, override := range []string{"always: deny", "limits: {p: 0}", "limits: {p: 19}"} {
+		set, err := policy.Parse("p.yaml", fmt.Appendf(nil, file, override))
+		if err != nil {
+			t.Fatal(err)
+		}
+		memory, _ := memstore.New(memstore.Config{})
+		for state, store := range map[string]failure.Store{"up": memory, "down": answering(t, "down")} {
+			if e := mustEvaluate(t, newEvaluator(t, store), set, described); !e.Decision.Allowed || e.Receipt != "" {
+				t.Errorf("%s, store %s: got %+v and the receipt %q", override, state, e.Decision, e.Receipt)
+			}
 		}
 	}
 }
