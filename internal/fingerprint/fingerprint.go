@@ -6,11 +6,13 @@
 package fingerprint
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 )
 
 // released has the fields that are encoded even if they are zero, in their order. It must never change. An entry with a
@@ -50,51 +52,102 @@ var released = map[string][]string{
 
 // Of returns the encodings of some values, between spaces. The keys of their maps must be integers.
 func Of(values ...any) string {
-	texts := make([]string, len(values))
+	b := make([]byte, 0, 1024)
 	for i, value := range values {
-		texts[i] = encode(reflect.ValueOf(value))
+		if i > 0 {
+			b = append(b, ' ')
+		}
+		b = appendValue(b, reflect.ValueOf(value))
 	}
-	return strings.Join(texts, " ")
+	return string(b)
 }
 
-func encode(v reflect.Value) string {
-	var items []string
+func appendValue(b []byte, v reflect.Value) []byte {
+	l := layoutOf(v.Type())
 	switch kind := v.Kind(); {
-	case v.Type().Implements(reflect.TypeFor[fmt.GoStringer]()):
-		return fmt.Sprintf("%#v", v)
+	case l.isGoStringer:
+		return fmt.Appendf(b, "%#v", v)
+	case kind != reflect.Struct && v.IsZero():
+		return append(b, l.zero...)
+	case kind == reflect.Pointer:
+		return appendValue(append(b, '&'), v.Elem())
 	case kind == reflect.Struct:
-		items = fields(v)
-	case kind == reflect.Pointer && !v.IsNil():
-		return "&" + encode(v.Elem())
-	case kind == reflect.Slice && !v.IsNil():
-		for i := range v.Len() {
-			items = append(items, encode(v.Index(i)))
+		b = append(b, l.opening...)
+		for _, f := range l.fields {
+			switch {
+			case f.isRemoved:
+				b = append(append(b, f.label...), separator...)
+			case f.isReleased || !v.FieldByIndex(f.index).IsZero():
+				b = append(appendValue(append(b, f.label...), v.FieldByIndex(f.index)), separator...)
+			}
 		}
-	case kind == reflect.Map && !v.IsNil():
+	case kind == reflect.Slice:
+		b = append(b, l.opening...)
+		for i := range v.Len() {
+			b = append(appendValue(b, v.Index(i)), separator...)
+		}
+	case kind == reflect.Map:
+		b = append(b, l.opening...)
 		byNumber := func(a, b reflect.Value) int { return cmp.Compare(a.Int(), b.Int()) }
 		for _, key := range slices.SortedFunc(slices.Values(v.MapKeys()), byNumber) {
-			items = append(items, encode(key)+":"+encode(v.MapIndex(key)))
+			b = append(appendValue(b, key), ':')
+			b = append(appendValue(b, v.MapIndex(key)), separator...)
 		}
-	default: // a number, a text, a boolean or nil
-		return fmt.Sprintf("%#v", v)
+	default: // a number, a text or a boolean
+		return fmt.Appendf(b, "%#v", v)
 	}
-	return v.Type().String() + "{" + strings.Join(items, ", ") + "}"
+	return append(bytes.TrimSuffix(b, []byte(separator)), '}')
 }
 
-// fields encodes the released fields of a struct, and then the newer ones that are set.
-func fields(v reflect.Value) (items []string) {
-	names := released[v.Type().String()]
+const separator = ", "
+
+// layout is what the encodings of all values of a type have in common.
+type layout struct {
+	isGoStringer bool
+	opening      string  // the name of the type and a brace
+	zero         string  // the encoding of the zero value, except for a struct
+	fields       []field // of a struct: the released ones, and then the newer ones
+}
+
+type field struct {
+	label      string // the name and a colon, or the whole encoding if the field is removed
+	index      []int
+	isReleased bool
+	isRemoved  bool
+}
+
+// layouts has a *layout for each reflect.Type. Looking up fields and methods takes longer than the encoding itself.
+var layouts sync.Map
+
+func layoutOf(t reflect.Type) *layout {
+	cached, _ := layouts.Load(t)
+	if l, ok := cached.(*layout); ok {
+		return l
+	}
+	l := &layout{isGoStringer: t.Implements(reflect.TypeFor[fmt.GoStringer]()), opening: t.String() + "{"}
+	if t.Kind() == reflect.Struct {
+		l.fields = fieldsOf(t)
+	} else if !l.isGoStringer {
+		l.zero = fmt.Sprintf("%#v", reflect.Zero(t))
+	}
+	layouts.Store(t, l)
+	return l
+}
+
+func fieldsOf(t reflect.Type) (fields []field) {
+	names := released[t.String()]
 	for _, name := range names {
 		if strings.Contains(name, ":") {
-			items = append(items, name)
+			fields = append(fields, field{label: name, isRemoved: true})
 		} else {
-			items = append(items, name+":"+encode(v.FieldByName(name)))
+			f, _ := t.FieldByName(name)
+			fields = append(fields, field{label: name + ":", index: f.Index, isReleased: true})
 		}
 	}
-	for i := range v.NumField() {
-		if name := v.Type().Field(i).Name; !slices.Contains(names, name) && !v.Field(i).IsZero() {
-			items = append(items, name+":"+encode(v.Field(i)))
+	for f := range t.Fields() {
+		if !slices.Contains(names, f.Name) {
+			fields = append(fields, field{label: f.Name + ":", index: f.Index})
 		}
 	}
-	return items
+	return fields
 }

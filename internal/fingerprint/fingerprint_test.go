@@ -6,6 +6,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/fingerprint"
 	"github.com/honestlimit/ratelimit/internal/proxies"
+	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -41,5 +42,13 @@ func TestOf_EncodesANewFieldOnlyWhereItIsSet(t *testing.T) {
 	}
 	if unused != before || used == before {
 		t.Errorf("%s became %s with an unused field, and %s with a used one", before, unused, used)
+	}
+}
+
+// Each load of a domain encodes all of its policies, so a text for each field would double the time that it takes.
+func TestOf_AllocatesNoTextsForParts(t *testing.T) {
+	limits := make([]limit.Limit, 100)
+	if got := testing.AllocsPerRun(10, func() { fingerprint.Of(limits) }); got >= float64(len(limits)) {
+		t.Errorf("%v allocations for %d limits, want less than one for each", got, len(limits))
 	}
 }
