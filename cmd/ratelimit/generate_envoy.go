@@ -10,6 +10,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/honestlimit/ratelimit/internal/tools/generate"
+	"github.com/honestlimit/ratelimit/internal/yamlfile"
 )
 
 type generateEnvoyCmd struct {
@@ -69,7 +70,7 @@ func (c *generateEnvoyCmd) write(g *generate.Generator) (string, error) {
 	}
 	text, err := g.Into(content, c.Listener)
 	if err != nil {
-		return "", fmt.Errorf("%s: %w", c.Into, err)
+		return "", fmt.Errorf("%s: %w", c.Into, yamlfile.Explain(content, err))
 	}
 	return text, nil
 }
@@ -81,7 +82,7 @@ func (c *generateEnvoyCmd) remove(s *streams) error {
 	}
 	text, warnings, err := generate.Remove(content, c.Domain, c.Listener)
 	if err != nil {
-		return fmt.Errorf("%s: %w", c.Into, err)
+		return fmt.Errorf("%s: %w", c.Into, yamlfile.Explain(content, err))
 	}
 	_, err = fmt.Fprint(s.out, text)
 	for _, w := range warnings {

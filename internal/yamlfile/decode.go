@@ -56,15 +56,16 @@ func checkSize(name string, content []byte) []Fault {
 	return nil
 }
 
+// checkCharacters reports the first character that no YAML file may have.
 func checkCharacters(name string, content []byte) []Fault {
 	for i := 0; i < len(content); {
 		r, size := utf8.DecodeRune(content[i:])
 		text := ""
 		switch {
 		case r == utf8.RuneError && size == 1:
-			text = "this byte is not UTF-8, which a policy file must be"
+			text = "this byte is not UTF-8: save the file as UTF-8"
 		case r < ' ' && r != '\t' && r != '\n' && r != '\r', r >= 0x7f && r < 0xa0 && r != 0x85, r >= 0xfffe && r <= 0xffff:
-			text = fmt.Sprintf("the control character %U is not allowed", r) // in no YAML file
+			text = fmt.Sprintf("the control character %U is not allowed: remove it", r)
 		}
 		if text != "" {
 			line, column := lineAndColumn(content, i)
@@ -127,6 +128,27 @@ func IsNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag(
 
 var syntaxErrorForm = regexp.MustCompile(`^yaml: (?:line (\d+): )?(.*)$`)
 
+// otherVersion is the parser's error for a directive like %YAML 1.2.
+const otherVersion = "found incompatible YAML document"
+
+var characterError = regexp.MustCompile(`^yaml: (control characters|invalid Unicode character|.* UTF-8 )`)
+
+// Explain adds the line and a remedy to the parser's errors about the characters or the YAML version of content. Envoy
+// accepts such files, so their authors do not expect an error. Any other error is returned as it is.
+func Explain(content []byte, err error) error {
+	var faults []Fault
+	switch text := err.Error(); {
+	case characterError.MatchString(text):
+		faults = checkCharacters("", content)
+	case strings.HasSuffix(text, otherVersion):
+		faults = []Fault{syntaxFault("", content, text)}
+	}
+	if faults == nil {
+		return err
+	}
+	return fmt.Errorf("line %d, column %d: %s", faults[0].Line, faults[0].Column, faults[0].Text)
+}
+
 // syntaxFault puts an error of the YAML parser where its cause is. For some errors the parser tells where the enclosing
 // collection begins, for some it counts lines from 0, and for some it tells nothing.
 func syntaxFault(name string, content []byte, err string) Fault {
@@ -137,6 +159,8 @@ func syntaxFault(name string, content []byte, err string) Fault {
 	line, _ := strconv.Atoi(parts[1])
 	text := parts[2]
 	switch {
+	case text == otherVersion:
+		line, text = line+1, "only version 1.1 can be declared: remove this %YAML line"
 	case text == "did not find expected key" || text == "did not find expected '-' indicator":
 		line = firstBrokenLine(content, text)
 		text += ": check the indentation of this line, and do not mix list items with keys"

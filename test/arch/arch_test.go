@@ -21,7 +21,8 @@ var allowedImports = map[string][]string{
 		"internal/dropin", "internal/evaluator", "internal/match", "internal/redis/redisconn", "internal/server",
 		"internal/server/describe", "internal/telemetry", "internal/tools/drill", "internal/tools/drill/page",
 		"internal/tools/generate", "internal/tools/lint", "internal/tools/load", "internal/tools/preflight",
-		"internal/tools/report", "internal/top", "internal/usage", "pkg/failure", "pkg/limit", "pkg/policy",
+		"internal/tools/report", "internal/top", "internal/usage", "internal/yamlfile", "pkg/failure", "pkg/limit",
+		"pkg/policy",
 	},
 	"deploy/redis":           {},
 	"envoy":                  {},
@@ -72,8 +73,8 @@ var allowedImports = map[string][]string{
 	"internal/tools/envoyconf":  {},
 	"internal/tools/generate":   {"internal/match", "internal/proxies", "internal/tools/envoyconf", "pkg/limit", "pkg/policy"},
 	"internal/tools/lint": {
-		"internal/match", "internal/proxies", "internal/tools/envoyconf", "internal/tools/report", "pkg/failure",
-		"pkg/limit", "pkg/policy",
+		"internal/match", "internal/proxies", "internal/tools/envoyconf", "internal/tools/report", "internal/yamlfile",
+		"pkg/failure", "pkg/limit", "pkg/policy",
 	},
 	"internal/tools/load": {},
 	"internal/tools/preflight": {

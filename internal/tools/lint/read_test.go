@@ -43,3 +43,14 @@ func TestRun_ReadsTheFilesThatGenerateReads(t *testing.T) {
 		}
 	}
 }
+
+func TestRun_NamesTheLineOfAByteThatIsNotUTF8(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "envoy.yaml")
+	if err := os.WriteFile(file, []byte("\n# caf\xe9\n"+sound), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	const want = "line 2, column 6: this byte is not UTF-8: save the file as UTF-8"
+	if _, err := lint.Run(lint.Config{Files: []string{file}}); err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want %q", err, want)
+	}
+}
