@@ -44,7 +44,7 @@ func (e *Evaluation) receiptLine(tx *transaction) (line receipt.Line) {
 	p := tx.Policy
 	if tx.cost != nil && tx.hasTokens() {
 		line.Charged, line.ChargedAt = e.charged(tx.tokens)
-		if e.paysForUsage(tx.tokens) {
+		if e.paysForUsage(tx) {
 			line.Usage = tx.cost.Usage
 		}
 		if line.ChargedAt != 0 {
@@ -58,12 +58,12 @@ func (e *Evaluation) receiptLine(tx *transaction) (line receipt.Line) {
 	return line
 }
 
-// paysForUsage tells whether the bucket of an operation is charged what an allowed request uses. An exhausted quota is
+// paysForUsage tells whether the bucket of a transaction is charged what an allowed request uses. An exhausted quota is
 // not, because another one pays. Nor is a shadow policy that would have denied the request.
-func (e *Evaluation) paysForUsage(op *failure.Operation) bool {
-	switch {
-	case op == nil: // The request is on a denylist.
-		return false
+func (e *Evaluation) paysForUsage(tx *transaction) bool {
+	switch op := tx.tokens; {
+	case op == nil: // The request is on a denylist, or was decided before an internal redirect.
+		return tx.listing != denylisted
 	case op.Fixed == failure.CauseBlocked, op.Fixed == failure.CauseCostAboveMax:
 		return false
 	case op.Shadow && e.Decision.Cause == failure.CauseNone:
