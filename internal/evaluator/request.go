@@ -112,8 +112,8 @@ func (e *Evaluation) addMatch(domain *policy.Domain, m *match.Match) error {
 	return nil
 }
 
-// addDerived adds the transaction of a rule that a match has led to. The rule is "unsent" if the proxy does not send all that
-// it needs:
+// addDerived adds the transaction of a rule that a match has led to. The rule is "unsent" if the proxy does not
+// send all that it needs:
 //
 //	duty           now                                  at the end of the request
 //	count          charged                              settled by the receipt

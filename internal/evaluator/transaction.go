@@ -11,8 +11,8 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// transaction is what a call wants of one policy and its buckets. Most come from one descriptor. If several descriptors have
-// the same buckets, their costs add up.
+// transaction is what a call wants of one policy and its buckets. Most come from one descriptor. If several
+// descriptors have the same buckets, their costs add up.
 type transaction struct {
 	Rule
 	key     string         // tells the transactions of a call apart
@@ -229,8 +229,8 @@ func (txs *transactions) extendAllowlist() {
 // counts tells whether the policy counts this call. It does not if it is replaced, or lifted by an allowlist.
 func (tx *transaction) counts() bool { return !tx.isReplaced && tx.Listed() != policy.Admit }
 
-// exemption returns the last transaction that allows the request without counting it, nil if there is none. It is a dry run
-// only if there is no other.
+// exemption returns the last transaction that allows the request without counting it, nil if there is none. It is a
+// dry run only if there is no other.
 func exemption(transactions []*transaction) (found *transaction) {
 	for _, tx := range transactions {
 		isExempt := tx.Action() == Exempt && !tx.isReplaced

@@ -116,7 +116,8 @@ func (e *Evaluation) conclude(showShadow bool) {
 		}
 	}
 	switch {
-	case !slices.ContainsFunc(e.transactions.all, func(tx *transaction) bool { return !tx.isDescribed }): // The receipt has the slot.
+	case !slices.ContainsFunc(e.transactions.all, func(tx *transaction) bool { return !tx.isDescribed }):
+		// The receipt has the slot.
 	case !e.Decision.Allowed:
 		e.SlotID = endMarker(e.plan.ifDenied)
 	case e.plan.slot != 0:

@@ -243,8 +243,8 @@ func (c *Call) readMessage(size int) (string, error) {
 	return message.String(), nil
 }
 
-// Shed returns the error with which to end a call that has been read, or nil if it must be decided. MayEnd tells whether
-// the call may report the end of a request.
+// Shed returns the error with which to end a call that has been read, or nil if it must be decided. MayEnd tells
+// whether the call may report the end of a request.
 func (c *Call) Shed(ctx context.Context, mayEnd func() bool) error {
 	in := c.conn.intake
 	if c.isShed = in.backlog.isHopeless(ctx) && in.cfg.ExpectsEnds() && !mayEnd(); c.isShed {

@@ -2,6 +2,7 @@ package intake
 
 import (
 	"encoding/binary"
+	"errors"
 	"io"
 	"net"
 	"os"
@@ -134,7 +135,7 @@ func (s *scanningSocket) ReadOnReady(size int, pool mem.BufferPool) (*[]byte, in
 // tryRead returns false if there is nothing to read yet.
 func (s *scanningSocket) tryRead(fd uintptr) bool {
 	buffer := s.pool.Get(s.size)
-	for s.err = syscall.EINTR; s.err == syscall.EINTR; {
+	for s.err = syscall.EINTR; errors.Is(s.err, syscall.EINTR); {
 		s.n, s.err = syscall.Read(int(fd), *buffer)
 	}
 	if s.n > 0 {
@@ -142,5 +143,5 @@ func (s *scanningSocket) tryRead(fd uintptr) bool {
 	} else {
 		s.pool.Put(buffer)
 	}
-	return s.err != syscall.EAGAIN
+	return !errors.Is(s.err, syscall.EAGAIN)
 }

@@ -131,7 +131,7 @@ func (x *Index) Match(r *Request) ([]Match, error) {
 	if x == nil {
 		return nil, nil
 	}
-	r.memory.reset()
+	r.reset()
 	r.hostname = hostname(r.Host)
 	if err := x.readPath(r); err != nil {
 		return nil, err

@@ -57,7 +57,7 @@ type memory struct {
 
 // Reset drops all that r knows of a request, and keeps its memory.
 func (r *Request) Reset() {
-	r.memory.reset()
+	r.reset()
 	*r = Request{entries: emptied(r.entries), plain: plain{sends: emptied(r.plain.sends)}, memory: r.memory}
 }
 

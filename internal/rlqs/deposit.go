@@ -76,8 +76,8 @@ func (b *bucket) deposit(h *holder) {
 	b.deposits = append(b.deposits, d)
 }
 
-// withdrawFor takes the deposit of an Envoy whose previous report was at the given time. If it has none of its own, it takes
-// those of anyEnvoy, which may include the leases of others.
+// withdrawFor takes the deposit of an Envoy whose previous report was at the given time. If it has none of its own,
+// it takes those of anyEnvoy, which may include the leases of others.
 func (b *bucket) withdrawFor(envoy envoyID, reported time.Time) (own, shared int64) {
 	if envoy != anyEnvoy {
 		own = b.withdrawAround(envoy, reported)

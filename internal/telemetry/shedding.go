@@ -54,12 +54,14 @@ func (s *Shedding) Count(lacking intake.Resource) {
 	}
 	short.calls.Inc()
 	last := short.logged.Load()
-	if isDue := last == nil || time.Since(*last) > time.Second; isDue && short.logged.CompareAndSwap(last, new(time.Now())) {
+	isDue := last == nil || time.Since(*last) > time.Second
+	if isDue && short.logged.CompareAndSwap(last, new(time.Now())) {
 		s.log.Warn().Str("why", short.why).Msg(overloaded)
 	}
 }
 
-// Judge returns the status if calls were shed in the last seconds, and otherwise e. What is wrong with Redis comes first.
+// Judge returns the status if calls were shed in the last seconds, and otherwise e. What is wrong with Redis comes
+// first.
 func (s *Shedding) Judge(e Enforcement) Enforcement {
 	if e.Runbook == Runbook && e.Cause != failure.CauseNone {
 		return e

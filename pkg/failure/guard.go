@@ -95,8 +95,8 @@ func NewGuard(store Store, breaker *Breaker, emergency Emergency, cfg GuardConfi
 // InFlight is the number of requests that wait for the store now.
 func (g *Guard) InFlight() int { return int(g.inFlight.Load()) }
 
-// askStore has the store decide charges with distinct keys, all or nothing, and returns what kept it from that. If that is
-// CauseNone, it has filled results, of the same length. It panics only if the store did.
+// askStore has the store decide charges with distinct keys, all or nothing, and returns what kept it from that. If
+// that is CauseNone, it has filled results, of the same length. It panics only if the store did.
 //
 // It returns within the budget, which counts from began, unless the call waits for its turn: see Call.WaitFor.
 func (g *Guard) askStore(ctx context.Context, began time.Time, charges []limit.Charge, results []limit.Result) Cause {
@@ -237,8 +237,8 @@ func (g *Guard) release(c *Call) {
 	g.calls.Put(c)
 }
 
-// failMode decides charges by the decision table, after askStore has returned a cause. It denies them if one fails closed,
-// and otherwise asks the fallback limiter.
+// failMode decides charges by the decision table, after askStore has returned a cause. It denies them if one fails
+// closed, and otherwise asks the fallback limiter.
 func (g *Guard) failMode(charges []limit.Charge, cause Cause) Decision {
 	for i := range charges {
 		if charges[i].Endpoint.FailMode != limit.FailOpen {

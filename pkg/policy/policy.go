@@ -275,7 +275,8 @@ func (p *Policy) fingerprint() string {
 	rest := *p
 	rest.File, rest.Line, rest.id, rest.descriptor, rest.replaces = "", 0, position{}, position{}, nil
 	rest.bucket, rest.Running, rest.Mirror, rest.hasCounts = bucketKey{}, nil, nil, false
-	rest.Spec, rest.Route, rest.Block, rest.Body, rest.ContentType, rest.HidesNumbers = nil, nil, limit.Bucket{}, "", "", false
+	rest.Spec, rest.Route, rest.Block = nil, nil, limit.Bucket{}
+	rest.Body, rest.ContentType, rest.HidesNumbers = "", "", false
 	return fmt.Sprintf("%s &denial.Options{Block:%s, BlockEndpoint:%s, Body:%q, ContentType:%q, HidesNumbers:%t}",
 		fingerprint.Of(rest, p.Route, p.Spec), fingerprint.Of(p.Block.Limits),
 		fingerprint.Of(*cmp.Or(p.Block.Endpoint, &limit.Endpoint{})), p.Body, p.ContentType, p.HidesNumbers)

@@ -38,7 +38,7 @@ func newSocket(conn net.Conn) *socket {
 func (s *socket) Write(b []byte) (int, error) {
 	now := time.Now()
 	if s.timeout > 0 {
-		_ = s.Conn.SetDeadline(now.Add(s.timeout)) // The write reports what is wrong with the socket.
+		_ = s.SetDeadline(now.Add(s.timeout)) // The write reports what is wrong with the socket.
 	}
 	s.sentAt.Store(int64(now.Sub(s.opened)))
 	s.isWaiting.Store(true)
