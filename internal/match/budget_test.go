@@ -71,3 +71,10 @@ func TestKeysThatCostTooMuch_AreAnError(t *testing.T) {
 		}
 	}
 }
+
+func TestSpacesInAHeaderList_UseUpTheBudget(t *testing.T) {
+	x := indexOf(t, slices.Repeat([]string{"match: {headers: {a: export}}"}, 20)...)
+	if matches, _ := x.Match(request("/\na: x," + strings.Repeat(" ", 50_000) + "y")); len(matches) < 18 {
+		t.Errorf("%d policies have skipped 50,000 spaces", 20-len(matches))
+	}
+}

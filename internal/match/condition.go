@@ -97,10 +97,10 @@ func (c *Condition) holds(r *Request, b *budget) certainty {
 
 // steps estimates the work to test an attribute that is not ordinary. The size of a claim is up to its issuer.
 func (c *Condition) steps(a *attribute) int {
-	if a.elements <= ordinaryValues && a.bytes <= ordinaryBytes || c.Source == ClaimValues {
+	if a.elements <= ordinaryValues && max(a.bytes, a.blanks) <= ordinaryBytes || c.Source == ClaimValues {
 		return 0
 	}
-	steps := len(c.Values) * (a.elements + a.bytes/512)
+	steps := len(c.Values) * (a.elements + a.bytes/512 + a.blanks/8)
 	for _, w := range c.Wildcards {
 		steps += 2 * len(a.values)
 		if len(w) > 2 { // It searches the whole value.
@@ -147,15 +147,24 @@ func (w Wildcard) fits(value string) bool {
 	return ok && strings.HasSuffix(value, w[len(w)-1])
 }
 
-// hasElement tells whether a value stands in a list, between commas or its ends.
+// hasElement tells whether a value stands in a list, between commas or its ends. Spaces and tabs may surround it.
 func hasElement(list, value string) bool {
 	for {
-		if rest, ok := strings.CutPrefix(list, value); ok && (rest == "" || rest[0] == ',') {
-			return true
+		if rest, ok := strings.CutPrefix(skipBlanks(list), value); ok {
+			if rest = skipBlanks(rest); rest == "" || rest[0] == ',' {
+				return true
+			}
 		}
 		var hasMore bool
 		if _, list, hasMore = strings.Cut(list, ","); !hasMore {
 			return false
 		}
 	}
+}
+
+func skipBlanks(text string) string {
+	for text != "" && (text[0] == ' ' || text[0] == '\t') {
+		text = text[1:]
+	}
+	return text
 }

@@ -224,3 +224,13 @@ func BenchmarkMatch(b *testing.B) {
 		})
 	}
 }
+
+func TestHeaderLists_MayHaveSpacesAroundTheirCommas(t *testing.T) {
+	wantMatches(t, "match: {headers: {a: export}}", map[string]string{
+		"/\na: beta, export": "possibly", "/\na: export \t,beta": "possibly", "/\na: x,\t export , y": "possibly",
+		"/\na: x, export\na: y": "possibly", "/\na: beta export": "never", "/\na: beta, export x": "never",
+	})
+	wantMatches(t, "except: {headers: {a: export}}", map[string]string{
+		"/\na: export": "never", "/\na: beta, export": "possibly", "/\na: export, export": "possibly",
+	})
+}

@@ -13,7 +13,9 @@ type attribute struct {
 	bytes  int
 	// elements counts the values, or the texts between the commas of a header if those are more.
 	elements int
-	header   header
+	// blanks counts the spaces and tabs of a list in a header. Each value of a condition may have to skip them.
+	blanks int
+	header header
 	// isTooLong is true if the proxy could not send the values, and hasTooMany if there are more than maxPairs.
 	isTooLong, hasTooMany bool
 	// keys are the distinct values in their canonical spelling. They are nil until a key needs them.
@@ -45,6 +47,9 @@ func (r *Request) addValues(a *attribute) {
 	case Header:
 		a.header = r.header(a.Attribute)
 		a.elements = 1 + strings.Count(a.header.joined, ",")
+		if a.elements > 1 {
+			a.blanks = strings.Count(a.header.joined, " ") + strings.Count(a.header.joined, "\t")
+		}
 		if a.hasTooMany = a.elements > maxPairs && a.header.joined != a.header.first; !a.hasTooMany {
 			r.values = a.header.appendValues(r.values)
 		}

@@ -91,7 +91,7 @@ func (g generator) spellings(s source) []string {
 	switch s.kind {
 	case fromHeader:
 		if oneIn(g, 8, true) {
-			return []string{pick(g, "ab,cb", "cb,ab")}
+			return []string{pick(g, "ab,cb", "cb,ab", "cb, ab", "ab\t, cb")}
 		}
 	case fromQuery, fromCookie:
 		if oneIn(g, 8, true) {

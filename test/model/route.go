@@ -102,6 +102,9 @@ func (c condition) readings(r httpRequest) []string {
 		return filter(values, c.accepts)
 	case c.kind == fromHeader:
 		elements := strings.Split(strings.Join(values, ","), ",")
+		for i, e := range elements {
+			elements[i] = strings.Trim(e, " \t")
+		}
 		values = append(values, filter(elements, func(e string) bool { return slices.Contains(c.values, e) })...)
 	}
 	if c.source == r.removed {
