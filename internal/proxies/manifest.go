@@ -32,6 +32,8 @@ const (
 	ManifestHeader = "x-ratelimit-generated"
 	// NameHeader has the host name of the proxy.
 	NameHeader = "x-ratelimit-proxy"
+	// DegradedHeader asks a replica that drains to answer SERVING with x-envoy-degraded, and not NOT_SERVING.
+	DegradedHeader = "x-ratelimit-accept-degraded"
 )
 
 // Manifest says what a proxy was generated for.

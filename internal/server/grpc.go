@@ -96,7 +96,7 @@ func (s *Server) newGRPC() error {
 	s.grpc, s.health = grpc.NewServer(options...), health.NewServer()
 	rls.Register(s.grpc, s.server)
 	rlqsv3.RegisterRateLimitQuotaServiceServer(s.grpc, s.quotas)
-	grpc_health_v1.RegisterHealthServer(s.grpc, trackingHealth{s.health, s.proxies})
+	grpc_health_v1.RegisterHealthServer(s.grpc, trackingHealth{s.health, s.proxies, &s.isDraining})
 	reflection.Register(s.grpc)
 	s.setReady(false)
 	return nil

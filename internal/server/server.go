@@ -77,6 +77,8 @@ type Server struct {
 	admin  *http.Server
 	api    *http.Server // nil unless the HTTP API is on
 	ready  atomic.Bool
+	// isDraining is true once a replica that was ready has begun to stop.
+	isDraining atomic.Bool
 
 	expectsEnds atomic.Bool // see intake.Config
 
@@ -395,6 +397,7 @@ func (s *Server) stop() {
 		case <-hurry.Done():
 		}
 	}()
+	s.isDraining.Store(s.ready.Load())
 	s.setReady(false)
 	s.log.Info().Stringer("delay", s.cfg.DrainDelay).Msg("draining")
 	select {

@@ -189,7 +189,7 @@ func TestTwoReplicasWithoutRedisBothLearnOfUsage(t *testing.T) {
 		return line + strings.Replace(line, kit.Port(first), kit.Port(second), 1)
 	})
 	kit.Envoy(t, admin, config)
-	kit.AwaitPage(t, admin, "/stats", "cluster.ratelimit.generated.membership_healthy: 2")
+	kit.AwaitPage(t, admin, "/stats", "cluster.ratelimit_generated.membership_healthy: 2")
 	redis.Kill()
 
 	allowed := 0

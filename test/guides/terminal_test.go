@@ -130,9 +130,9 @@ func (term *terminal) settle() {
 			term.stat(`cluster\.backend\.upstream_rq_active`) == term.background
 	})
 	term.awaitWorker()
-	calls := term.stat(`cluster\.ratelimit\.generated\.upstream_rq_total`)
+	calls := term.stat(`cluster\.ratelimit_generated\.upstream_rq_total`)
 	lab.Eventually(term.t, fmt.Sprintf("the service to answer %d calls", calls), func() bool {
-		return term.stat(`cluster\.ratelimit\.generated\.upstream_rq_completed`) == calls
+		return term.stat(`cluster\.ratelimit_generated\.upstream_rq_completed`) == calls
 	})
 }
 

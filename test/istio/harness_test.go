@@ -96,7 +96,7 @@ func (p pod) admin(t *testing.T, path string) string {
 // calls returns how often the pod's Envoy has called the service, without health checks.
 func (p pod) calls(t *testing.T) string {
 	t.Helper()
-	_, count, found := strings.Cut(p.admin(t, "/stats?filter=^cluster.ratelimit.generated.upstream_rq_total$"), ": ")
+	_, count, found := strings.Cut(p.admin(t, "/stats?filter=^cluster.ratelimit_generated.upstream_rq_total$"), ": ")
 	if !found {
 		t.Fatalf("%s has no cluster of the service", p.name)
 	}
@@ -106,7 +106,7 @@ func (p pod) calls(t *testing.T) string {
 // awaitIdle waits until the pod's Envoy has ended all requests, and the service has answered the calls at their ends.
 func (p pod) awaitIdle(t *testing.T) {
 	t.Helper()
-	isBusy := regexp.MustCompile(`(?m)^(http\.(in|out)bound.*downstream|cluster\.ratelimit\.generated\.upstream)_rq_active: [^0]`)
+	isBusy := regexp.MustCompile(`(?m)^(http\.(in|out)bound.*downstream|cluster\.ratelimit_generated\.upstream)_rq_active: [^0]`)
 	lab.Eventually(t, p.name+" to be idle", func() bool { return !isBusy.MatchString(p.admin(t, "/stats?filter=rq_active")) })
 }
 

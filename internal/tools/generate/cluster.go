@@ -21,17 +21,23 @@ const (
 // Its health checks tell the service what the proxy was generated for, also while there is no traffic.
 // With round robin, one of two replicas could get all checks and the other all usage reports. Without Redis, the first
 // would then never see a charge.
+//
+// The health check is a gRPC call written as HTTP, because only Envoy's HTTP checker reads x-envoy-degraded. It passes
+// only for SERVING, so a replica that is starting gets no calls, and neither does an older one that drains.
+// Without alt_stat_name, Envoy would take the part of the name after the dot for a part of each metric's name.
 func (c *chain) serviceCluster() string {
 	discovery := "STRICT_DNS\ndns_lookup_family: V4_PREFERRED"
 	if _, err := netip.ParseAddr(c.cfg.Host); err == nil {
 		discovery = "STATIC"
 	}
 	return fmt.Sprintf(`name: %s
+alt_stat_name: ratelimit_generated
 type: %s
 connect_timeout: %[7]s
 lb_policy: RANDOM
 load_assignment:
   cluster_name: %[1]s
+  policy: {overprovisioning_factor: 100000} # A draining replica gets calls only if no other is healthy.
   endpoints:
   - lb_endpoints:
     - endpoint: {address: {socket_address: {address: %[3]s, port_value: %d}}}
@@ -47,13 +53,20 @@ health_checks:
   no_traffic_interval: 1s
   unhealthy_threshold: 2
   healthy_threshold: 1
-  grpc_health_check:
-    authority: ratelimit
-    initial_metadata:
+  http_health_check: # A gRPC health check, sent as HTTP so that a draining replica can answer "degraded".
+    host: ratelimit
+    method: POST
+    path: /grpc.health.v1.Health/Check
+    codec_client_type: HTTP2
+    send: {text: "0000000000"} # An empty request.
+    receive: [{text: "00000000020801"}] # SERVING
+    request_headers_to_add:
+    - header: {key: content-type, value: application/grpc}
+    - header: {key: %[14]s, value: "true"}
     - header: {key: %[9]s, value: "%%HOSTNAME%%"}
     - header: {key: %s, value: %s}
 common_lb_config: {healthy_panic_threshold: {value: 0}}`,
 		Name, discovery, quote(c.cfg.Host), c.cfg.Port, extensions, seconds(max(c.cfg.Timeout, time.Second/2)),
 		seconds(max(c.cfg.Timeout, time.Second)), seconds(max(c.cfg.Timeout, 2*time.Second)),
-		proxies.NameHeader, proxies.ManifestHeader, c.manifest(), maxStreams, maxCalls)
+		proxies.NameHeader, proxies.ManifestHeader, c.manifest(), maxStreams, maxCalls, proxies.DegradedHeader)
 }

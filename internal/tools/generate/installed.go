@@ -87,11 +87,15 @@ func (f *envoyFile) isInUse(m *proxies.Manifest) bool {
 	})
 }
 
-// healthHeaders returns the list of headers in the health check of the generated cluster.
+// healthHeaders returns the list of headers in the health check of the generated cluster. Earlier releases have
+// generated a grpc_health_check.
 func healthHeaders(cluster *yaml.Node) *yaml.Node {
-	for _, check := range findAll(cluster, "grpc_health_check") {
-		if check.Kind == yaml.MappingNode {
-			return ensureList(check, "initial_metadata")
+	for _, check := range envoyconf.Items(get(cluster, "health_checks")) {
+		if http := get(check, "http_health_check"); http != nil && http.Kind == yaml.MappingNode {
+			return ensureList(http, "request_headers_to_add")
+		}
+		if grpc := get(check, "grpc_health_check"); grpc != nil && grpc.Kind == yaml.MappingNode {
+			return ensureList(grpc, "initial_metadata")
 		}
 	}
 	return &yaml.Node{Kind: yaml.SequenceNode}
@@ -139,10 +143,13 @@ func (g *Generator) intoClusters(f *envoyFile) error {
 	return nil
 }
 
-// keepSettings copies what a user may set in the generated cluster: TLS, the stream limit and the circuit breakers.
+// keepSettings copies what a user may set in the generated cluster: TLS, the name in statistics, the stream limit and
+// the circuit breakers.
 func keepSettings(cluster, old *yaml.Node) {
-	if tls := get(old, "transport_socket"); tls != nil {
-		set(cluster, "transport_socket", tls)
+	for _, name := range []string{"transport_socket", "alt_stat_name"} {
+		if value := get(old, name); value != nil {
+			set(cluster, name, value)
+		}
 	}
 	for _, limit := range findAll(old, "max_concurrent_streams") {
 		set(findAll(cluster, "http2_protocol_options")[0], "max_concurrent_streams", limit)

@@ -121,6 +121,7 @@ func (c *config) addPatches(resource map[string]any) error {
 		}
 		switch value := p.value.(type) {
 		case *clusterv3.Cluster:
+			unwrapGRPCChecks(value)
 			if p.inserts() {
 				c.clusters[value.GetName()] = value
 			}

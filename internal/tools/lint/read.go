@@ -19,6 +19,7 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/honestlimit/ratelimit/internal/proxies"
@@ -215,9 +216,24 @@ func (c *config) addListener(v any) error {
 func (c *config) addCluster(v any) error {
 	cluster := &clusterv3.Cluster{}
 	err := envoyDialect.decode(v, cluster)
+	unwrapGRPCChecks(cluster)
 	c.clusters[cluster.GetName()] = cluster
 	c.addManifests(cluster.GetName(), cluster)
 	return err
+}
+
+// unwrapGRPCChecks replaces each HTTP health check that calls gRPC's health service, as that of the generated cluster
+// does, by the gRPC check with the same headers.
+func unwrapGRPCChecks(cluster *clusterv3.Cluster) {
+	for _, check := range cluster.GetHealthChecks() {
+		http := check.GetHttpHealthCheck()
+		isCall := http.GetMethod() == corev3.RequestMethod_POST && http.GetCodecClientType() == typev3.CodecClientType_HTTP2
+		if isCall && http.GetPath() == "/grpc.health.v1.Health/Check" {
+			check.HealthChecker = &corev3.HealthCheck_GrpcHealthCheck_{
+				GrpcHealthCheck: &corev3.HealthCheck_GrpcHealthCheck{InitialMetadata: http.GetRequestHeadersToAdd()},
+			}
+		}
+	}
 }
 
 func (c *config) addRoutes(v any) error {

@@ -1,0 +1,98 @@
+package generate_test
+
+import (
+	"io"
+	"net"
+	"net/http"
+	"regexp"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/health"
+	"google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
+)
+
+const clusterStats = "cluster.ratelimit_generated."
+
+// proxyFor runs an Envoy whose generated cluster has these addresses.
+func proxyFor(t *testing.T, policies string, replicas ...string) (c client, admin string) {
+	t.Helper()
+	at := kit.Addresses(t, 2)
+	base := kit.Bootstrap(at[0], at[1], kit.Backend(t, http.HandlerFunc(backend)))
+	config := kit.Generate(t, kit.Binary(t), policies, replicas[0], base)
+	first := kit.Port(replicas[0])
+	endpoint := regexp.MustCompile(`(?m)^.*- endpoint: .*port_value: ` + first + `\b.*\n`)
+	kit.Envoy(t, at[0], endpoint.ReplaceAllStringFunc(config, func(line string) (lines string) {
+		for _, replica := range replicas {
+			lines += strings.Replace(line, first, kit.Port(replica), 1)
+		}
+		return lines
+	}))
+	return client{t: t, addr: at[1]}, at[0]
+}
+
+func TestCluster_ReplicaThatDrainsBehindOneAddressCausesNo503(t *testing.T) {
+	policies, redis := kit.TempFile(t, "policies.yaml", file("endpoint_id: all, "+daily(100_000))), kit.Redis(t)
+	first := kit.Service(t, kit.Address(t), policies, redis, "--drain-delay", "1h")
+	second := kit.Service(t, kit.Address(t), policies, redis)
+	var target atomic.Pointer[lab.Service]
+	target.Store(first)
+	balancer := must(net.Listen("tcp", "127.0.0.1:0"))
+	t.Cleanup(func() { balancer.Close() })
+	go func() {
+		for from, err := balancer.Accept(); err == nil; from, err = balancer.Accept() {
+			if to, err := net.Dial("tcp", target.Load().GRPC); err == nil {
+				go func() { _, _ = io.Copy(to, from); to.Close() }()
+				go func() { _, _ = io.Copy(from, to); from.Close() }()
+			}
+		}
+	}()
+	c, admin := proxyFor(t, policies, balancer.Addr().String())
+	c.want("200 99999", "/")
+
+	target.Store(second)
+	kit.Check(t, first.Signal(syscall.SIGTERM))
+	kit.AwaitPage(t, admin, "/stats", clusterStats+"membership_degraded: 1")
+	c.want("200 99998, 200 99997", "/")
+
+	kit.Check(t, first.Kill())
+	kit.AwaitPage(t, admin, "/stats", clusterStats+"membership_healthy: 1")
+	c.want("200 99996", "/")
+	kit.AwaitPage(t, admin, "/stats/prometheus", `envoy_cluster_membership_healthy{envoy_cluster_name="ratelimit_generated"} 1`)
+}
+
+// notServing answers like a replica that is starting, or one of an earlier release that drains. It fails every call.
+func notServing(t *testing.T) (address string) {
+	status, server := health.NewServer(), grpc.NewServer()
+	status.Shutdown()
+	grpc_health_v1.RegisterHealthServer(server, status)
+	listener := must(net.Listen("tcp", "127.0.0.1:0"))
+	go func() { _ = server.Serve(listener) }()
+	t.Cleanup(server.Stop)
+	return listener.Addr().String()
+}
+
+func TestCluster_CallsOnlyTheHealthyReplicaIfThereIsOne(t *testing.T) {
+	policies, redis := kit.TempFile(t, "policies.yaml", file("endpoint_id: all, "+daily(100_000))), kit.Redis(t)
+	healthy := kit.Service(t, kit.Address(t), policies, redis)
+	draining := kit.Service(t, kit.Address(t), policies, redis, "--drain-delay", "1h")
+	c, admin := proxyFor(t, policies, healthy.GRPC, draining.GRPC, notServing(t))
+	kit.Check(t, draining.Signal(syscall.SIGTERM))
+	kit.AwaitPage(t, admin, "/stats", clusterStats+"membership_degraded: 1")
+	kit.AwaitPage(t, admin, "/stats", clusterStats+"membership_healthy: 1")
+	for range 50 {
+		if r := c.send("/"); r.status != http.StatusOK {
+			t.Fatalf("got %v", r)
+		}
+	}
+	if want := healthy.GRPC + "::rq_total::50\n"; !strings.Contains(kit.Page(t, admin, "/clusters"), want) {
+		t.Errorf("the healthy replica has not got all calls:\n%s", kit.Page(t, admin, "/clusters"))
+	}
+	kit.Check(t, draining.Kill())
+}
