@@ -25,8 +25,9 @@ config dump.
 
   kubectl get gatewayclasses,gateways,listenersets,envoyproxies,clienttrafficpolicies,securitypolicies \
     -A -o yaml > gateways.yaml
+  kubectl get backendtrafficpolicies,envoypatchpolicies,httproutefilters -A -o yaml > filters.yaml
   kubectl get configmap envoy-gateway-config -n envoy-gateway-system -o yaml > config.yaml
-  ratelimit generate envoy-gateway --policies policies/ gateways.yaml config.yaml > patch.yaml`
+  ratelimit generate envoy-gateway --policies policies/ gateways.yaml filters.yaml config.yaml > patch.yaml`
 }
 
 // Run prints the resources.

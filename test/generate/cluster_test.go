@@ -38,7 +38,7 @@ func proxyFor(t *testing.T, policies string, replicas ...string) (c client, admi
 }
 
 func TestCluster_ReplicaThatDrainsBehindOneAddressCausesNo503(t *testing.T) {
-	policies, redis := kit.TempFile(t, "policies.yaml", file("endpoint_id: all, "+daily(100_000))), kit.Redis(t)
+	policies, redis := kit.TempFile(t, "policies.yaml", file("endpoint_id: all, match: {}, "+daily(100_000))), kit.Redis(t)
 	first := kit.Service(t, kit.Address(t), policies, redis, "--drain-delay", "1h")
 	second := kit.Service(t, kit.Address(t), policies, redis)
 	var target atomic.Pointer[lab.Service]
@@ -79,7 +79,7 @@ func notServing(t *testing.T) (address string) {
 }
 
 func TestCluster_CallsOnlyTheHealthyReplicaIfThereIsOne(t *testing.T) {
-	policies, redis := kit.TempFile(t, "policies.yaml", file("endpoint_id: all, "+daily(100_000))), kit.Redis(t)
+	policies, redis := kit.TempFile(t, "policies.yaml", file("endpoint_id: all, match: {}, "+daily(100_000))), kit.Redis(t)
 	healthy := kit.Service(t, kit.Address(t), policies, redis)
 	draining := kit.Service(t, kit.Address(t), policies, redis, "--drain-delay", "1h")
 	c, admin := proxyFor(t, policies, healthy.GRPC, draining.GRPC, notServing(t))

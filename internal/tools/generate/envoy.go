@@ -20,7 +20,7 @@ local_reply_config:
   mappers:%s
 http_filters:%s
 # Your own filters go here, such as authentication.%s
-# The router goes here.
+# The router goes here, behind any cache, signer or credential injector.
 
 # A field of static_resources.
 clusters:%s

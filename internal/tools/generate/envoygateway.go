@@ -51,6 +51,7 @@ func (g *Generator) gatewayChain(m *Manifests) *chain {
 	c.isConsumed = func(header string) bool {
 		return slices.Contains(removed, header) && !slices.Contains(set, header) || g.isConsumedByUnknownFilters(header)
 	}
+	c.warnOfGatewayFilters(m)
 	hasJWT := slices.ContainsFunc(m.ofKind("SecurityPolicy"), func(p *object) bool { return p.Spec.JWT != nil })
 	if c.uses(match.Claim) && !hasJWT {
 		g.warn("claims need a SecurityPolicy with jwt on each route that their policies cover")

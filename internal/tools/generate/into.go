@@ -3,6 +3,7 @@ package generate
 // The files of --into:
 //
 //	into.go         which listeners get the filters, and where in them
+//	position.go     which filters of the user's must follow the limits, or get in their way
 //	warnings.go     what the user has to know of the result
 //	topology.go     which listeners pass requests to which others
 //	userfilters.go  which filters of the user's authenticate, and what they do to headers
@@ -154,15 +155,23 @@ func (c *chain) intoFilters(filters *yaml.Node, l *listener, m *manager) error {
 		return err
 	}
 	c.warnOfCompression(l, m, own)
-	c.isConsumed = c.consumedBy(effectsOf(own, m))
+	c.warnOfSideEffects(l, m, own)
+	late := c.latePosition(own)
+	ahead, behind := own[:late], own[late:]
+	if err := c.checkBehind(l, m, behind); err != nil {
+		return err
+	}
+	c.warnOfSigners(l, ahead)
+	c.isConsumed = c.consumedBy(effectsOf(ahead, m))
 	// The early stage goes as late as it can. So it sees the headers that other filters set, and the cors filter sees it.
-	before, after := own, []*yaml.Node(nil)
-	if i := slices.IndexFunc(own, mayAuthenticate); i >= 0 {
-		before, after = own[:i], own[i:]
+	before, after := ahead, []*yaml.Node(nil)
+	if i := slices.IndexFunc(ahead, mayAuthenticate); i >= 0 {
+		before, after = ahead[:i], ahead[i:]
 		c.warnOfAuthentication(l, getText(own[i], "name"), effectsOf(after, m))
 	}
 	f := c.filters()
-	filters.Content = slices.Concat(parseAll(f.first), before, parseAll(f.early), after, parseAll(f.last), router)
+	filters.Content = slices.Concat(parseAll(f.first), before, parseAll(f.early), after,
+		withResponseReaders(parseAll(f.last), behind), router)
 	return nil
 }
 

@@ -24,6 +24,7 @@ const (
 var groupOf = map[string]string{
 	"GatewayClass": gatewayAPI, "Gateway": gatewayAPI, "ListenerSet": gatewayAPI, "EnvoyGateway": envoyGatewayAPI,
 	"EnvoyProxy": envoyGatewayAPI, "ClientTrafficPolicy": envoyGatewayAPI, "SecurityPolicy": envoyGatewayAPI,
+	"BackendTrafficPolicy": envoyGatewayAPI, "EnvoyPatchPolicy": envoyGatewayAPI, "HTTPRouteFilter": envoyGatewayAPI,
 }
 
 // Manifests are the Kubernetes objects of an installation of Envoy Gateway. The zero value has none.
@@ -78,7 +79,20 @@ type spec struct {
 		ClientValidation *struct{} `yaml:"clientValidation"`
 	}
 
+	// BackendTrafficPolicy, EnvoyPatchPolicy and HTTPRouteFilter
+	ResponseOverride []struct{ Redirect *struct{} } `yaml:"responseOverride"`
+	Patches          yaml.Node                      `yaml:"jsonPatches"`
+	Injection        *struct{ Header string }       `yaml:"credentialInjection"`
+
 	security `yaml:",inline"`
+}
+
+// injectedHeader returns the header into which an HTTPRouteFilter puts a credential, "" if there is none.
+func (s *spec) injectedHeader() string {
+	if s.Injection == nil {
+		return ""
+	}
+	return strings.ToLower(cmp.Or(s.Injection.Header, "authorization"))
 }
 
 type reference struct {

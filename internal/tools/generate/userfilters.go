@@ -66,11 +66,12 @@ func filtersOf(element *yaml.Node) []userFilter {
 	return []userFilter{{kind: unknownKind}}
 }
 
-func mayAuthenticate(element *yaml.Node) bool {
-	return slices.ContainsFunc(filtersOf(element), func(f userFilter) bool {
-		return slices.Contains(authenticating, f.kind)
-	})
+// runs tells whether an element of http_filters runs a filter of one of these kinds.
+func runs(element *yaml.Node, kinds ...string) bool {
+	return slices.ContainsFunc(filtersOf(element), func(f userFilter) bool { return slices.Contains(kinds, f.kind) })
 }
+
+func mayAuthenticate(element *yaml.Node) bool { return runs(element, authenticating...) }
 
 // readsResponseBody tells whether an element of http_filters copies a value from a response's body to metadata.
 func readsResponseBody(element *yaml.Node) bool {
@@ -79,9 +80,7 @@ func readsResponseBody(element *yaml.Node) bool {
 	})
 }
 
-func compresses(element *yaml.Node) bool {
-	return slices.ContainsFunc(filtersOf(element), func(f userFilter) bool { return f.kind == "compressor" })
-}
+func compresses(element *yaml.Node) bool { return runs(element, "compressor") }
 
 // headerEffects is what filters may do to the headers of a request. The names are in lower case.
 type headerEffects struct {

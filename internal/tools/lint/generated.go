@@ -74,6 +74,7 @@ func (l *linter) generated(r *route) {
 				", so every request lacks its claims")
 		}
 		l.placement(r, s, where)
+		l.position(r, s, where)
 		l.aheadOfAIGateway(r, s, where)
 		l.readers(r, s, where)
 		l.end(r, s, where)
