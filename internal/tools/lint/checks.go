@@ -106,8 +106,8 @@ var remedies = map[string]string{
 	"quota-buckets": "use what a client cannot choose, such as a claim of a validated token, or use the ratelimit filter",
 	"quota-policy":  "remove that from the policy, or use the ratelimit filter for this route",
 
-	"position/ahead": "put that filter behind the generated ones: run ratelimit generate envoy --into again, or in Istio " +
-		"give its EnvoyFilter a priority above 1000. In Envoy Gateway, write before_auth: true in the policies",
+	"position/ahead": "put that filter behind the generated ones: run ratelimit generate envoy --into again, " +
+		"or in Istio give its EnvoyFilter a priority above 1000. In Envoy Gateway, write before_auth: true in the policies",
 	"position/behind":     "move that filter ahead of any cache, signer or credential injector, and generate again",
 	"position/shedding":   "move that filter to the upstream http_filters of the backend's cluster",
 	"position/error-page": "add the page's path to except in the policies that cover it, or use a local response",
