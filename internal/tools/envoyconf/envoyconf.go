@@ -27,6 +27,21 @@ func IsJSON(content []byte) bool { return json.Valid(TrimBOM(content)) }
 // their line and column. A copy has those of the alias, and the nodes below it those of their originals. In YAML, each
 // \/ adds 8 to the columns after it in its line.
 func Read(content []byte) (documents []*yaml.Node, err error) {
+	documents, err = ReadAsWritten(content)
+	if IsJSON(content) {
+		return documents, err
+	}
+	isExpanded := map[*yaml.Node]bool{}
+	for i, document := range documents {
+		if err := expandAliases(document, isExpanded); err != nil {
+			return documents[:i], err
+		}
+	}
+	return documents, err
+}
+
+// ReadAsWritten is like Read, but leaves the aliases, merge keys and repeated keys of YAML as they are.
+func ReadAsWritten(content []byte) (documents []*yaml.Node, err error) {
 	if !IsJSON(content) {
 		return readYAML(TrimBOM(content))
 	}
@@ -43,7 +58,6 @@ const longSlash = `\U0000002f`
 func readYAML(content []byte) (documents []*yaml.Node, err error) {
 	escaped := strings.NewReplacer(`\\`, `\\`, `\/`, longSlash).Replace(string(content))
 	decoder := yaml.NewDecoder(strings.NewReader(escaped))
-	isExpanded := map[*yaml.Node]bool{}
 	for {
 		document := &yaml.Node{}
 		if err := decoder.Decode(document); errors.Is(err, io.EOF) {
@@ -56,9 +70,6 @@ func readYAML(content []byte) (documents []*yaml.Node, err error) {
 				*text = strings.ReplaceAll(*text, longSlash, `\/`)
 			}
 		})
-		if err := expandAliases(document, isExpanded); err != nil {
-			return documents, err
-		}
 		documents = append(documents, document)
 	}
 }

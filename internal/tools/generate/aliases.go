@@ -1,9 +1,13 @@
 package generate
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 )
 
 // While a document is edited, each alias is a copy that has the name of its anchor. Those that are still equal become
@@ -28,14 +32,53 @@ func restoreAliases(n *yaml.Node, defined map[string]*yaml.Node) {
 	}
 }
 
-// sameData tells whether two nodes differ at most in their style and comments.
+// renameGeneratedAnchors numbers the anchors of a generated part whose names the user or another part has taken. Envoy
+// accepts a repeated anchor, but it would capture the user's later aliases, and other tools reject it.
+func (d *document) renameGeneratedAnchors() {
+	isTaken := map[string]bool{}
+	envoyconf.Walk(d.root, func(n *yaml.Node) { isTaken[n.Anchor] = isTaken[n.Anchor] || !d.isGenerated(n) })
+	var rename func(n *yaml.Node, names map[string]string)
+	rename = func(n *yaml.Node, names map[string]string) {
+		if n.Anchor != "" && d.isGenerated(n) {
+			if names[n.Anchor] == "" {
+				name := n.Anchor
+				for i := 2; isTaken[name]; i++ {
+					name = fmt.Sprint(n.Anchor, "_", i)
+				}
+				names[n.Anchor], isTaken[name] = name, true
+			}
+			n.Anchor = names[n.Anchor]
+		}
+		for _, child := range n.Content {
+			if startsPart := d.isGenerated(child) && (!d.isGenerated(n) || hasOurName(child)); startsPart {
+				rename(child, map[string]string{})
+			} else {
+				rename(child, names)
+			}
+		}
+	}
+	rename(d.root, map[string]string{})
+}
+
+// sameData tells whether two nodes differ at most in their style, their comments and the order of fields.
 func sameData(a, b *yaml.Node) bool {
-	if a.Kind == yaml.AliasNode {
-		a = a.Alias
+	a, b = cmp.Or(a.Alias, a), cmp.Or(b.Alias, b)
+	return a.Kind == b.Kind && tagOf(a) == tagOf(b) && (a.Value == b.Value || envoyconf.IsNull(a)) &&
+		slices.EqualFunc(sortedContent(a), sortedContent(b), sameData)
+}
+
+// tagOf returns the type of a node. JSON has one type for all numbers.
+func tagOf(n *yaml.Node) string {
+	if tag := n.ShortTag(); tag != "!!int" {
+		return tag
 	}
-	if b.Kind == yaml.AliasNode {
-		b = b.Alias
+	return "!!float"
+}
+
+func sortedContent(n *yaml.Node) []*yaml.Node {
+	if n.Kind != yaml.MappingNode {
+		return n.Content
 	}
-	return a.Kind == b.Kind && a.ShortTag() == b.ShortTag() && a.Value == b.Value &&
-		slices.EqualFunc(a.Content, b.Content, sameData)
+	byKey := func(a, b []*yaml.Node) int { return cmp.Compare(a[0].Value, b[0].Value) }
+	return slices.Concat(slices.SortedStableFunc(slices.Chunk(n.Content, 2), byKey)...)
 }

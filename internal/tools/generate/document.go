@@ -3,7 +3,6 @@ package generate
 import (
 	"bytes"
 	"errors"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -14,33 +13,37 @@ import (
 
 // document is a user's YAML or JSON file. It has no aliases, so an edit changes only the place where it is made.
 type document struct {
-	node   *yaml.Node // has the comments around root
-	root   *yaml.Node
-	isJSON bool
+	content []byte
+	node    *yaml.Node // has the comments around root
+	root    *yaml.Node
+	isJSON  bool
+	// origins has the position of each node that was read from the file. All other nodes are generated.
+	origins map[*yaml.Node]position
 }
 
 // readDocument parses a user's file, which must be one YAML or JSON mapping.
 func readDocument(content []byte) (*document, error) {
-	content = bytes.ReplaceAll(content, []byte("\r\n"), []byte("\n"))
 	node, err := readSingle(content)
 	if err != nil {
 		return nil, err
 	}
-	d := &document{node: node, isJSON: envoyconf.IsJSON(content)}
-	if !d.isJSON {
-		// Inside a multi-line text, the mark would change the data. Such a file loses its other empty lines instead.
-		marked, err := readSingle(blankLines.ReplaceAll(content, []byte("\n$1"+blankLine+"\n$1$2")))
-		if err == nil && sameData(node, marked) {
-			d.node = marked
-		}
-	}
-	d.root = d.node.Content[0]
+	d := &document{content: content, node: node, root: node.Content[0], isJSON: envoyconf.IsJSON(content)}
+	d.origins = map[*yaml.Node]position{}
+	envoyconf.Walk(d.root, func(n *yaml.Node) { d.origins[n] = positionOf(n) })
 	return d, nil
 }
 
+func (d *document) isGenerated(n *yaml.Node) bool {
+	_, isFromFile := d.origins[n]
+	return !isFromFile
+}
+
+// withLF is for the YAML library, which misplaces comments in a file with CRLF.
+func withLF(content []byte) []byte { return bytes.ReplaceAll(content, []byte("\r\n"), []byte("\n")) }
+
 // readSingle returns the only document of a file. Empty ones may follow it.
 func readSingle(content []byte) (*yaml.Node, error) {
-	all, err := envoyconf.Read(content)
+	all, err := envoyconf.Read(withLF(content))
 	hasData := func(document *yaml.Node) bool { return !envoyconf.IsNull(document.Content[0]) }
 	switch {
 	case len(all) == 0 && err != nil:
@@ -53,16 +56,20 @@ func readSingle(content []byte) (*yaml.Node, error) {
 	return all[0], nil
 }
 
-// blankLine stands for an empty line while a file is edited, because the YAML library keeps only comments.
-const blankLine = "#" + Name + ".blank"
+// text returns the file with the edits. The document cannot be edited afterwards.
+func (d *document) text() (text string, warnings []string, err error) {
+	d.renameGeneratedAnchors()
+	text = splice(d)
+	if result, err := readSingle([]byte(text)); err == nil && sameData(result.Content[0], d.root) {
+		return text, nil, nil
+	}
+	text, err = d.reformatted()
+	return text, []string{"the whole file is formatted anew, because it has unusual syntax where it changes: " +
+		"to review the change, compare the output with that of --remove"}, err
+}
 
-var (
-	blankLines  = regexp.MustCompile(`\n(?:[ \t]*\n)+( *)(\S)`)
-	markedLines = regexp.MustCompile(`(?m)^ *` + blankLine + `$`)
-)
-
-// text returns the document in the format that it had. It cannot be edited afterwards.
-func (d *document) text() (string, error) {
+// reformatted writes the whole document anew. It keeps values and comments, but not the layout.
+func (d *document) reformatted() (string, error) {
 	if d.isJSON {
 		return writeJSON(d.root)
 	}
@@ -74,7 +81,7 @@ func (d *document) text() (string, error) {
 	encoder.SetIndent(2)
 	encoder.CompactSeqIndent()
 	err := errors.Join(encoder.Encode(d.node), encoder.Close())
-	return markedLines.ReplaceAllString(out.String(), ""), err
+	return out.String(), err
 }
 
 // unfold writes what contains generated nodes in block style, so that those stay readable.
@@ -102,13 +109,13 @@ func keepScalars(n *yaml.Node, isInFlow bool) {
 	}
 }
 
-// parseGenerated parses YAML that this package has written.
+// parseGenerated parses YAML that this package has written. As in a document, its aliases become copies.
 func parseGenerated(text string) *yaml.Node {
-	var document yaml.Node
-	if err := yaml.Unmarshal([]byte(text), &document); err != nil {
+	documents, err := envoyconf.Read([]byte(text))
+	if err != nil {
 		panic("generate: " + err.Error())
 	}
-	return document.Content[0]
+	return documents[0].Content[0]
 }
 
 func isOurs(name string) bool { return name == Name || strings.HasPrefix(name, Name+".") }

@@ -11,6 +11,7 @@ package generate
 //	installed.go    what earlier runs have inserted, and the cluster that describes it; remove.go takes it out
 //	resources.go    the listeners and clusters of a bootstrap, LDS or CDS file
 //	document.go     editing and writing what package envoyconf has read, with aliases.go and json.go
+//	splice.go       writing only the lines that have changed; source.go finds them, and layout.go formats new ones
 
 import (
 	"cmp"
@@ -55,7 +56,9 @@ func (g *Generator) Into(content []byte, listeners []string) (string, error) {
 			return "", err
 		}
 	}
-	return f.text()
+	text, warnings, err := f.text()
+	g.Warnings = append(g.Warnings, warnings...)
+	return text, err
 }
 
 // choose returns the listeners to edit. One that it leaves out loses the filters of an earlier run for this domain.

@@ -211,8 +211,10 @@ values:
      indented
     not
 `
-	file := bootstrapWith("", httpAt("a", "80", "app")) + values
-	out := mustInsert(t, quietly, file+`escape: "\/" # \/`+"\nrepeated: 1\nrepeated: 2\n")
+	// A key after a question mark cannot be spliced, so the whole file is written anew.
+	file := "static_resources:\n  listeners: [" + httpAt("a", "80", "app") + "]\n  ? clusters\n  : []" + values
+	out, warnings := intoRun{fields: quietly}.on(t, file+`escape: "\/" # \/`+"\nrepeated: 1\nrepeated: 2\n")
+	wantWarning(t, "Into", warnings, "the whole file is formatted anew")
 	got := dataOf(t, out)
 	if diff := cmp.Diff(dataOf(t, file)["values"], got["values"]); diff != "" || got["escape"] != "/" || got["repeated"] != 2 || !strings.Contains(out, `# \/`) {
 		t.Errorf("%s\n%s", diff, out)
@@ -222,7 +224,7 @@ values:
 func TestInto_KeepsTheNumbersAndTheOrderOfJSON(t *testing.T) {
 	rest, _ := json.Marshal(dataOf(t, bootstrapWith("", httpAt("a", "80", "app"))))
 	out := mustInsert(t, quietly, "\ufeff"+`{"z": [18446744073709551617, 1.0, 1e400, "1", null, "\/\ud83d\ude00<"], `+string(rest[1:]))
-	if want := `{"z":[18446744073709551617,1.0,1e400,"1",null,"/😀<"],`; !strings.HasPrefix(strings.Join(strings.Fields(out), ""), want) {
+	if want := "\ufeff" + `{"z":[18446744073709551617,1.0,1e400,"1",null,"\/\ud83d\ude00<"],`; !strings.HasPrefix(strings.Join(strings.Fields(out), ""), want) {
 		t.Errorf("want %s at the start of:\n%s", want, out)
 	}
 }
@@ -276,8 +278,8 @@ func TestInto_ReplacesWhatItGeneratedBeforeAndKeepsTLS(t *testing.T) {
 			t.Errorf("%s is missing in:\n%s", want, first)
 		}
 	}
-	const tls = "    transport_socket: {name: tls}\n"
-	second := mustInsert(t, byPath, strings.Replace(first, "    connect_timeout", tls+"    connect_timeout", 1), "public")
+	const tls = "      transport_socket: {name: tls}\n"
+	second := mustInsert(t, byPath, strings.Replace(first, "      connect_timeout", tls+"      connect_timeout", 1), "public")
 	if strings.Contains(second, "'org'") || !strings.Contains(second, tls) || strings.Count(second, "status_code: 503") != 1 {
 		t.Errorf("want only the new policy, and TLS:\n%s", second)
 	}

@@ -36,8 +36,8 @@ func Remove(content []byte, domain string, listeners []string) (text string, war
 			warnings = append(warnings, "the cluster "+Name+" is removed: deploy the listeners without its filters first")
 		}
 	}
-	text, err = f.text()
-	return text, warnings, err
+	text, ofLayout, err := f.text()
+	return text, append(warnings, ofLayout...), err
 }
 
 // keepManifests removes the manifests that are not needed from a cluster, and returns how many are left.
