@@ -18,6 +18,8 @@ type Request struct {
 	DeniesOnError bool
 	// AllowsOnError is true if the proxy says that it lets every request pass while the service is down.
 	AllowsOnError bool
+	// WantsMarkInMetadata is true if the proxy has sent KeyMark.
+	WantsMarkInMetadata bool
 	// Generated is the hash of the policies that the proxy was generated for.
 	Generated string
 	// IsComplete is true if the caller has given all attributes that the request has, so that any other is absent. A

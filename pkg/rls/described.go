@@ -17,17 +17,31 @@ func (r *request) isStaged() bool { return r.evaluation.Request.Stage.IsGenerate
 // gRPC error would leave the request to the outage rules of the proxy, which may be older than the policies.
 func (r *request) hasOutageFilter() bool { return r.isStaged() && !r.evaluation.Request.DeniesOnError }
 
-// appendMark appends the request header that tells the outage filters that the service has decided.
-func (r *request) appendMark(b []byte, d failure.Decision) []byte {
-	stage, tightest := r.evaluation.Request.Stage, &r.evaluation.Tightest.Usage
-	mark := match.Decided
-	switch {
+// marksInMetadata tells whether the caller wants the mark in the metadata, and no statuses. Otherwise it is a header.
+func (r *request) marksInMetadata() bool {
+	return r.isStaged() && r.evaluation.Request.WantsMarkInMetadata
+}
+
+// mark returns what tells the outage filters that the service has decided.
+func (r *request) mark(d failure.Decision) string {
+	switch tightest := &r.evaluation.Tightest.Usage; {
 	case !d.Allowed:
-		mark = match.Refused
-	case stage == match.Early && tightest.Public:
-		mark += " " + strconv.FormatInt(tightest.Remaining, 10)
+		return match.Refused
+	case r.evaluation.Request.Stage == match.Early && tightest.Public:
+		return match.Decided + " " + strconv.FormatInt(tightest.Remaining, 10)
+	default:
+		return match.Decided
 	}
-	return appendHeader(b, responseUpstreamHeaders, stage.MarkHeader(), mark)
+}
+
+// beginMetadata begins the metadata of an answer with this code. It returns where its fields start.
+func (r *request) beginMetadata(b []byte, code uint64, d failure.Decision) (_ []byte, start int) {
+	b = begin(b, responseMetadata)
+	start = len(b)
+	if code == codeOK && r.marksInMetadata() {
+		b = appendTextField(b, r.evaluation.Request.Stage.MarkKey(), r.mark(d))
+	}
+	return b, start
 }
 
 // addsNothing tells whether the late stage has found no policy, so that the metadata of the early stage should stay.

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -31,7 +32,7 @@ const (
 // Keys of the dynamic metadata. Envoy configurations refer to them: the presence of a decision proves that a request
 // was decided.
 const (
-	metadataDecision  = "decision"
+	metadataDecision  = match.MetadataDecision
 	metadataCause     = "cause"
 	metadataEndpoint  = "endpoint_id"
 	metadataVersion   = "policy_version"
@@ -100,13 +101,12 @@ func (r *request) respond(v *evaluator.Verdict) {
 		b = appendBody(b, v.Policy)
 	}
 	// There is one status for each descriptor, in order: Envoy aligns them by index.
-	for i := range v.Statuses {
+	for i := 0; i < len(v.Statuses) && !r.marksInMetadata(); i++ {
 		b = begin(b, responseStatuses)
 		start := len(b)
 		b = end(appendStatus(b, &v.Statuses[i]), start)
 	}
-	b = begin(b, responseMetadata)
-	start := len(b)
+	b, start := r.beginMetadata(b, code, d)
 	if !r.addsNothing(d) {
 		b = appendDecision(b, d)
 	}
@@ -146,9 +146,7 @@ func (r *request) respondInvalid(err error) {
 	if r.server.cfg.Shadow {
 		d.Reason, d.Allowed, code = failure.Allowed, true, codeOK
 	}
-	b := r.beginResponse(code, d)
-	b = begin(b, responseMetadata)
-	start := len(b)
+	b, start := r.beginMetadata(r.beginResponse(code, d), code, d)
 	b = appendTextField(appendDecision(b, d), metadataError, err.Error())
 	r.response = end(b, start)
 }
@@ -157,8 +155,8 @@ func (r *request) respondInvalid(err error) {
 // response if the code were OK.
 func (r *request) beginResponse(code uint64, d failure.Decision) []byte {
 	b := appendVarint(r.response[:0], responseCode, code)
-	if code == codeOK && r.isStaged() {
-		return r.appendMark(b, d)
+	if code == codeOK && r.isStaged() && !r.marksInMetadata() {
+		return appendHeader(b, responseUpstreamHeaders, r.evaluation.Request.Stage.MarkHeader(), r.mark(d))
 	}
 	if code == codeOK {
 		return b

@@ -103,7 +103,7 @@ func TestGuardsCoverEveryGeneratedPathThatTheServiceCounts(t *testing.T) {
 	policies := "domain: mesh\npolicies:\n" + matching("a", "path_prefix: /ocr", "fail_closed") +
 		matching("b", "path: /v1/log.in", "fail_closed") + matching("c", "path_prefix: /v1/caf%C3%A9, methods: [GET]", "fail_closed")
 	policies = strings.ReplaceAll(policies, "limit: 100", "limit: 100000")
-	words := []string{"ocr", "v1", "log.in", "caf%C3%A9", "x", "OCR", "ocrx", "a%20b"}
+	words := []string{"ocr", "v1", "log.in", "caf%C3%A9", "x", "OCR", "ocrx", "a%20b", "a%40b", "c%2B%2B", "5%25-", "%7Ea"}
 	oddWords := []string{"", ".", "..", "..", "%2e", "%2E%2e", ".%2e", "%6fcr", "%256fcr", "log%2ein", "ocr;a", "..;", ";", "%2%65%2%65", "%252e%252e"}
 	oddSlashes := []string{"%2f", "%5C", `\`, "//", "%252f"}
 	random := rand.New(rand.NewPCG(1, 2))

@@ -45,7 +45,7 @@ func TestFailureModeDenyMakesThe503IfAllThatIsAskedAboutFailsClosed(t *testing.T
 		s.wantUntouched("/closed")
 		s.want("200", "/closedx")
 	}
-	stats := kit.Page(t, s.envoy, "/stats?filter=rbac.*denied$")
+	stats := kit.Page(t, s.envoy, "/stats?filter=rbac.*[.]denied$")
 	if !strings.Contains(stats, "denied: 0") || regexp.MustCompile(`denied: [1-9]`).MatchString(stats) {
 		t.Errorf("the rbac filter must have made none of these responses:\n%s", stats)
 	}

@@ -2,6 +2,7 @@ package upgrade_test
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"path/filepath"
 	"strings"
@@ -179,6 +180,66 @@ func (s *site) shareKeys(t *testing.T, old, latest proxy) {
 		}
 	}
 	latest.want(t, "429", "/pages", "x-tenant: blocked")
+}
+
+// Proxies may be upgraded before the service, if that reads the request descriptor.
+func TestConfigurationOfToday_WorksWithAnOlderService(t *testing.T) {
+	t.Parallel()
+	for _, r := range since(requestDescriptor) {
+		s := newSite(t, generatedPolicies)
+		s.serve(t, r.program)
+		edge := s.startProxy(t, "")
+		useGenerated(t, edge, 0)
+		edge.want(t, "200 99", "/open")
+		edge.want(t, "200 98", "/open") // Envoy's own bucket has one token, so it is not charged too.
+	}
+}
+
+// Such a service marks a request with a header, which a client can send too.
+func TestConfigurationOfToday_CountsOncePerStageWithAnOlderService(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, kit.TempFile(t, "policies.yaml", `domain: shop
+policies:
+- {endpoint_id: early, match: {path: /early}, before_auth: true, per: {client: client_address},
+   sliding_window: {limit: 9, window: 1d}, fail_mode: fail_closed}
+- {endpoint_id: late, match: {path: /late}, sliding_window: {limit: 9, window: 1d}, fail_mode: fail_closed}`))
+	service := s.serve(t, since(requestDescriptor)[0].program)
+	edge := s.startProxy(t, "")
+	forged := []string{"x-ratelimit-own-early: decided", "x-ratelimit-own-late: decided"}
+	for _, path := range []string{"/early", "/late"} {
+		edge.want(t, "200 8", path)
+		edge.want(t, "200 7", path, forged...)
+	}
+	edge.want(t, "200", "/other")
+	kit.Check(t, service.Kill())
+	edge.want(t, "503", "/early", forged...)
+	edge.want(t, "503", "/late", forged...)
+}
+
+func TestConfigurationOfToday_DeniesNothingNewInAnOutage(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, kit.TempFile(t, "policies.yaml", `domain: shop
+policies:
+- {endpoint_id: login, match: {path: /api/login}, sliding_window: {limit: 9, window: 1d}, fail_mode: fail_closed}
+- {endpoint_id: ocr, match: {path_prefix: /ocr}, sliding_window: {limit: 9, window: 1d}, fail_mode: fail_closed}`))
+	old, latest := s.startProxy(t, since(requestDescriptor)[0].program), s.startProxy(t, "")
+	segments := strings.Fields(`api api login login ocr x a.b a..b .a ... . .. a;b ;a a%2Fb a%2fb%2fc a%5Cb a%20b a%40b a%2520b
+		50%25 %C3%A9 %61pi a%2Eb http: ~a a,b a=b`)
+	random := rand.New(rand.NewPCG(1, 2))
+	passed := 0
+	for range 1500 {
+		path := ""
+		for range 1 + random.IntN(4) {
+			path += []string{"/", "/", "/", "/", "/", "//"}[random.IntN(6)] + segments[random.IntN(len(segments))]
+		}
+		if old.ask(t, path) == "200" {
+			latest.want(t, "200", path)
+			passed++
+		}
+	}
+	if passed < 300 {
+		t.Errorf("only %d paths have passed before, so the test shows little", passed)
+	}
 }
 
 // A release that cannot read the request descriptor counts nothing. This is why the service is upgraded first.

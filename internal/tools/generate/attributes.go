@@ -2,9 +2,12 @@ package generate
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 // notes is the namespace of the dynamic metadata that the generated filters write.
@@ -51,7 +54,7 @@ func (s *stage) actionsFor(a match.Attribute) []string {
 		}
 		if s.isConsumed(a.Field) {
 			for _, noted := range []match.Attribute{a.As(match.SentHeader), a.As(match.SentFirstValue)} {
-				actions = append(actions, fromHeader(noted.Key(), noteFor(noted)))
+				actions = append(actions, s.fromNote(noted.Key(), noteFor(noted)))
 			}
 		}
 		return actions
@@ -70,22 +73,33 @@ func (s *stage) actionsFor(a match.Attribute) []string {
 	}
 }
 
-// noteFor returns the private header that has an attribute.
-func noteFor(a match.Attribute) string {
-	return match.PrivateHeader + strings.ReplaceAll(string(a.Source), "_", "-") + "." + a.Field
-}
-
-// notedHeaders returns the mutations that note the headers which a filter may remove.
-func (c *chain) notedHeaders() (mutations []string) {
+// notedHeaders returns the entries that note the headers which a filter may remove.
+func (c *chain) notedHeaders() (entries []string) {
 	for _, a := range attributesOf(c.rules) {
-		if a.Source == match.Header && c.isConsumed(a.Field) {
-			mutations = append(mutations,
-				noteHeader(noteFor(a.As(match.SentHeader)), "%CEL("+headerValue(a.Field, "''")+")%"),
-				noteHeader(noteFor(a.As(match.SentFirstValue)), "%REQ("+a.Field+")%"))
+		if a.Source != match.Header || !c.isConsumed(a.Field) {
+			continue
+		}
+		sent := "(" + headerValue(a.Field, "''") + ")"
+		entries = append(entries,
+			noteFor(a.As(match.SentHeader)).write("%CEL"+sent+"%"),
+			noteFor(a.As(match.SentFirstValue)).write("%REQ("+a.Field+")%"))
+		if c.isFallbackKey(a) { // CEL cannot search the bytes of a note.
+			entries = append(entries, listNote(a).write("%CEL("+sent+".contains(',') ? 'yes' : '')%"))
 		}
 	}
-	return mutations
+	return entries
 }
+
+// isFallbackKey tells whether an attribute is a key of a policy that fails open.
+func (c *chain) isFallbackKey(a match.Attribute) bool {
+	isKey := func(k match.Key) bool { return k.Attribute == a }
+	return slices.ContainsFunc(c.rules, func(r *policy.Policy) bool {
+		return fails(r, limit.FailOpen) && slices.ContainsFunc(r.Spec.Keys, isKey)
+	})
+}
+
+// listNote is not empty if the client has sent several values of a header.
+func listNote(a match.Attribute) subject { return noteFor(a.As("sent_list")) }
 
 // responseReaders returns the filter that keeps response headers for the call at the end, if any is needed.
 func (c *chain) responseReaders() []string {
@@ -103,23 +117,24 @@ func (c *chain) responseReaders() []string {
 		"header_to_metadata.v3.Config", "response_rules:"+list(rules))}
 }
 
-// valueOf returns the CEL expression for an attribute of the request. Its value is empty if the request has none.
+// valueOf returns the CEL expression for an attribute of the request. Its value is empty if the request has none,
+// and can be of the type bytes.
 func (c *chain) valueOf(a match.Attribute) string {
 	switch a.Source {
 	case match.Header:
 		if c.isConsumed(a.Field) {
-			return headerValue(a.Field, headerValue(noteFor(a.As(match.SentHeader)), "''"))
+			return headerValue(a.Field, noteFor(a.As(match.SentHeader)).inCEL())
 		}
 		return headerValue(a.Field, "''")
 	case match.ClientAddress:
-		return headerValue(clientHeader, "''")
+		return clientNote.inCEL()
 	case match.MTLSIdentity:
 		if c.acceptsTunnels {
-			return headerValue(identityHeader, identityValue())
+			return fmt.Sprintf("size(%s) > 0 ? %[1]s : %s", identityNote.inCEL(), identityValue())
 		}
 		return identityValue()
 	case match.Host:
-		return headerValue(hostHeader, "''")
+		return hostNote.inCEL()
 	case match.Query, match.Cookie:
 		return pickedValue(a)
 	case match.Metadata:

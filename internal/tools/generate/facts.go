@@ -11,81 +11,84 @@ import (
 	"github.com/honestlimit/ratelimit/internal/match"
 )
 
-// The outage filters can test only headers. Anything else that they need to know is a fact: a filter evaluates an
-// expression into a private header, for a request that the service has not decided.
+// The outage filters can test only headers and notes. Anything else that they need to know is a fact: a filter
+// evaluates an expression into a note, for a request that the service has not decided.
 
-// fact returns the private header that has the value of a CEL expression, unless that is empty.
-func (s *stage) fact(cel string) (header string) {
-	return s.formatted(fmt.Sprintf("%%CEL(%s in request.headers ? '' : (%s))%%", celString(s.name.MarkHeader()), cel))
+// fact returns the note that has the value of a CEL expression.
+func (s *stage) fact(cel string) subject {
+	_, isDecided := metadataValue([]string{answers, s.name.MarkKey()})
+	return s.formatted(fmt.Sprintf("%%CEL(%s ? '' : (%s))%%", isDecided, cel))
 }
 
-// formatted returns the private header that has the value of a format string.
-func (s *stage) formatted(format string) (header string) {
+// formatted returns the note that has the value of a format string.
+func (s *stage) formatted(format string) subject {
 	if !slices.Contains(s.facts, format) {
 		s.facts = append(s.facts, format)
 	}
-	return s.factHeader(slices.Index(s.facts, format))
+	return s.factNote(slices.Index(s.facts, format))
 }
 
-func (s *stage) factHeader(i int) string { return fmt.Sprintf("%s-%d", s.name.MarkHeader(), i) }
+func (s *stage) factNote(i int) subject { return note(fmt.Sprintf("%s.%d", s.name, i)) }
 
 // holds returns the test for a CEL expression that is true or false.
-func (s *stage) holds(cel string) test { return present(s.fact(cel + " ? 'yes' : ''")) }
+func (s *stage) holds(cel string) condition { return s.fact(cel+" ? 'yes' : ''").is(exact, "yes") }
 
 // factNotes returns the filter that evaluates the facts, if there are any.
 func (s *stage) factNotes() []string {
-	var mutations []string
+	var entries []string
 	for i, format := range s.facts {
-		mutations = append(mutations, noteHeader(s.factHeader(i), format))
+		entries = append(entries, s.factNote(i).write(format))
 	}
-	if mutations == nil {
+	if entries == nil {
 		return nil
 	}
-	return []string{mutation(s.suffix()+".facts", "Tells the guards what they cannot test themselves.", mutations, nil)}
+	return []string{noting(s.suffix()+".facts", "Notes what the next filter cannot test itself.", entries)}
 }
 
-// possiblyHolds returns tests of which one holds for every request that may meet a condition.
-func (s *stage) possiblyHolds(c *match.Condition) clause {
+// possiblyHolds accepts every request that may meet a condition.
+func (s *stage) possiblyHolds(c *match.Condition) condition {
 	switch c.Source {
 	case match.ClientAddress:
-		return addressTests(c.Ranges, true)
+		return addressIn(c.Ranges, true)
 	case match.ClaimValues:
-		return clause{s.claimTest(c, true)}
+		return s.claimTest(c, true)
 	case match.Query: // A value with an escape may be any.
 		picked := s.fact(s.valueOf(c.Attribute))
-		return append(valueTests(picked, `\C*=`, c, `(?:&\C*)?`, true),
-			test{header: picked, kind: regex, text: `\C*[%+]\C*|` + match.TooLong})
+		return anyOf(valueIn(picked, `\C*=`, c, `(?:&\C*)?`, true), picked.matches(`\C*[%+]\C*|`+match.TooLong))
 	default: // A value may be one of several, and a filter may have removed the header.
-		tests := valueTests(c.Field, `(?:\C*,)?`, c, `(?:,\C*)?`, true)
+		const before, after = `(?:\C*,)?[ \t]*`, `[ \t]*(?:,\C*)?`
+		tests := valueIn(subject{name: c.Field}, before, c, after, true)
 		if s.isConsumed(c.Field) {
-			tests = append(tests, valueTests(noteFor(c.As(match.SentHeader)), `(?:\C*,)?`, c, `(?:,\C*)?`, true)...)
+			return anyOf(tests, valueIn(noteFor(c.As(match.SentHeader)), before, c, after, true))
 		}
 		return tests
 	}
 }
 
-// surelyHolds returns tests that hold only for requests which meet a condition in every reading. There may be none.
-func (s *stage) surelyHolds(c *match.Condition) (tests clause) {
+// surelyHolds accepts only requests that meet a condition in every reading. There may be none.
+func (s *stage) surelyHolds(c *match.Condition) condition {
 	switch c.Source {
 	case match.ClientAddress:
-		return addressTests(c.Ranges, false)
+		return addressIn(c.Ranges, false)
 	case match.ClaimValues:
-		return clause{s.claimTest(c, false)}
+		return s.claimTest(c, false)
 	case match.Query:
 		plain := *c
 		plain.Values = filtered(c.Values, func(value string) bool { return !strings.ContainsAny(value, "%+&") })
-		return valueTests(s.fact(s.valueOf(c.Attribute)), `[?&]`+regexp.QuoteMeta(c.Field)+"=", &plain, "", false)
-	default:
+		return valueIn(s.fact(s.valueOf(c.Attribute)), `[?&]`+regexp.QuoteMeta(c.Field)+"=", &plain, "", false)
+	default: // Newer Envoys match each value of a repeated header by itself, so that one of them would be enough.
+		joined := s.fact(headerValue(c.Field, "''"))
+		var tests []condition
 		for _, value := range c.Values {
-			tests = append(tests, test{header: c.Field, kind: exact, text: value})
+			tests = append(tests, joined.is(exact, value))
 		}
-		return append(tests, valueTests(c.Field, "", &match.Condition{Wildcards: c.Wildcards}, "", false)...)
+		return anyOf(append(tests, valueIn(joined, "", &match.Condition{Wildcards: c.Wildcards}, "", false))...)
 	}
 }
 
-// valueTests accept the values and the wildcards of a condition between two regular expressions. Wide tests accept more
+// valueIn accepts the values and the wildcards of a condition between two regular expressions. Wide tests accept more
 // where they cannot be exact, and the others less: there, a star stands for nothing that separates or escapes values.
-func valueTests(header, before string, c *match.Condition, after string, isWide bool) clause {
+func valueIn(of subject, before string, c *match.Condition, after string, isWide bool) condition {
 	star := `[ -$'-*\--~]*`
 	if isWide {
 		star = `\C*`
@@ -98,14 +101,15 @@ func valueTests(header, before string, c *match.Condition, after string, isWide 
 		expressions = append(expressions, wildcardExpression(w, star))
 		longest = append(longest, slices.MaxFunc(w, func(a, b string) int { return len(a) - len(b) }))
 	}
-	return packed(header, before, expressions, after, func(i int) clause {
-		if !isWide {
-			return nil
+	return packed(of, before, expressions, after, func(i int) condition {
+		switch {
+		case !isWide:
+			return never
+		case longest[i] == "":
+			return of.isSet()
+		default:
+			return of.is(contains, longest[i])
 		}
-		if longest[i] == "" {
-			return clause{present(header)}
-		}
-		return clause{{header: header, kind: contains, text: longest[i]}}
 	})
 }
 
@@ -122,7 +126,7 @@ func wildcardExpression(w match.Wildcard, star string) string {
 }
 
 // claimTest tests a claim. Envoy has no loops, so only a wide test accepts a list for a wildcard.
-func (s *stage) claimTest(c *match.Condition, isWide bool) test {
+func (s *stage) claimTest(c *match.Condition, isWide bool) condition {
 	claim := "(" + s.wholeClaim(c.Field) + ")"
 	var values, ofList []string
 	for _, value := range c.Values {
@@ -151,9 +155,9 @@ func (s *stage) claimTest(c *match.Condition, isWide bool) test {
 	return s.holds(fmt.Sprintf("(type(%s) == list ? %s : %s)", claim, ifList, ifText))
 }
 
-// addressTests accept the text of the addresses in some ranges. That is exact for IPv4. An IPv6 range is widened, or
+// addressIn accepts the text of the addresses in some ranges. That is exact for IPv4. An IPv6 range is widened, or
 // left out, unless it is one address or whole groups without zeros, because Envoy shortens zeros.
-func addressTests(ranges []match.Range, isWide bool) clause {
+func addressIn(ranges []match.Range, isWide bool) condition {
 	var expressions []string
 	for _, r := range ranges {
 		if r.Addr().Is4() {
@@ -162,7 +166,7 @@ func addressTests(ranges []match.Range, isWide bool) clause {
 			expressions = append(expressions, expression)
 		}
 	}
-	return packed(clientHeader, "(?:::ffff:)?", expressions, "", func(int) clause { return nil }) // Each is short.
+	return packed(clientNote, "(?:::ffff:)?", expressions, "", none) // Each is short.
 }
 
 // ipv4Expressions returns an expression for each range of whole bytes in a range.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/match"
@@ -29,23 +28,6 @@ type bucket struct {
 	cost  string // the hits_addend, "" for 1
 	// countsCost tells whether the cost of an alternative takes the place of that.
 	countsCost bool
-}
-
-// failOpen returns the filter that limits the requests of some rules which the service has not decided.
-func (s *stage) failOpen(rules []*policy.Policy) string {
-	var entries, descriptors []string
-	for _, b := range s.buckets(rules) {
-		entry, descriptor := s.bucketConfig(b)
-		entries, descriptors = append(entries, entry...), append(descriptors, descriptor)
-	}
-	return filter(s.suffix()+".fail_open", "Limits these requests in this Envoy if the service gave no decision.",
-		"local_ratelimit.v3.LocalRateLimit", fmt.Sprintf(`stat_prefix: ratelimit_fallback
-filter_enabled: {default_value: {numerator: 100}}
-filter_enforced: {default_value: {numerator: 100}}
-rate_limited_as_resource_exhausted: true
-max_dynamic_descriptors: 10000
-rate_limits:%s
-descriptors:%s`, list(entries), list(descriptors)))
 }
 
 // buckets returns a bucket for each limit of the rules, or fewer if there are many.
@@ -117,34 +99,6 @@ func strictest(group []*bucket) *bucket {
 	window := time.Duration(float64(one.limit.Window()) * float64(burst) / float64(one.limit.Tokens()))
 	one.limit = limit.NewFixedWindow(burst, max(window, time.Microsecond))
 	return &one
-}
-
-// bucketConfig returns the entries of rate_limits that charge a bucket, and its entry of descriptors.
-func (s *stage) bucketConfig(b *bucket) (entries []string, descriptor string) {
-	undecided := condition{{absent(s.name.MarkHeader())}, {absent(redirectsHeader)}}
-	covered, longest := s.covered(b.rules), 0
-	selection := func(c *coverage) []string {
-		return slices.Concat(undecided, c.condition()).actions(policy.RouteKey, b.id)
-	}
-	for _, c := range covered {
-		longest = max(longest, len(selection(c)))
-	}
-	values := slices.Repeat([]string{fmt.Sprintf("{key: %s, value: %s}", policy.RouteKey, quote(b.id))}, longest)
-	values = append(values, `{key: proxied, value: "true"}`)
-	rest := []string{expression("proxied", "has(xds.cluster_name)")}
-	for _, k := range b.keys {
-		actions, keys := s.fallbackKey(b.rules[0], k)
-		rest, values = append(rest, actions...), append(values, keys)
-	}
-	for _, c := range covered { // To reach one bucket, all descriptors need the same number of entries.
-		actions, cost := selection(c), b.cost
-		if c.cost > 0 && b.countsCost {
-			cost = fixedCost(max(c.cost, b.rules[0].MinCost))
-		}
-		padding := slices.Repeat([]string{constant(policy.RouteKey, b.id)}, longest-len(actions))
-		entries = append(entries, "actions:"+list(slices.Concat(actions, padding, rest))+cost)
-	}
-	return entries, fmt.Sprintf("entries: [%s]\ntoken_bucket: %s", strings.Join(values, ", "), tokenBucket(b.limit))
 }
 
 // fallbackKey returns the actions for a key that no service normalizes, and the entries that match any of their values.

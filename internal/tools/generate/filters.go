@@ -21,17 +21,6 @@ const (
 	answers = "envoy.filters.http.ratelimit"
 )
 
-// The first filter notes the request in these headers, so that no later one can change what the service is told.
-const (
-	methodHeader    = match.PrivateHeader + "method"
-	hostHeader      = match.PrivateHeader + "host"
-	pathHeader      = match.PrivateHeader + "path"
-	clientHeader    = match.PrivateHeader + "client"
-	redirectsHeader = match.PrivateHeader + "redirects"
-	partHeader      = match.PrivateHeader + "part"
-	identityHeader  = match.PrivateHeader + "identity"
-)
-
 // Formats of the client's address.
 const (
 	// remoteAddress is what the connection manager takes for the client. Without use_remote_address, it believes
@@ -50,6 +39,8 @@ type chain struct {
 	address string
 	// acceptsTunnels is true if a request may come through an HBONE tunnel of Istio, which then tells who the client is.
 	acceptsTunnels bool
+	// lacksFilterStateInput is true for a build of Envoy that is not known to have that extension.
+	lacksFilterStateInput bool
 	// mayLackIP is true on a pipe or an internal listener, where only a header can give a request an IP address.
 	mayLackIP bool
 	// payloads are the values of payload_in_metadata in the jwt_authn filter.
@@ -95,12 +86,12 @@ func (c *chain) uses(source match.Source) bool {
 type filters struct {
 	// first goes ahead of all other filters, and early ahead of those that authenticate. Early can be empty.
 	first, early []string
-	// last goes directly before the router.
+	// last goes as late as it can.
 	last []string
 }
 
 func (c *chain) filters() (f filters) {
-	f.first = append([]string{c.note()}, c.pickers()...)
+	f.first = append([]string{c.notes(), c.replyHeaders()}, c.pickers()...)
 	for _, s := range c.stages() {
 		if s.name == match.Early {
 			f.early = s.filters()
@@ -109,7 +100,6 @@ func (c *chain) filters() (f filters) {
 		}
 	}
 	f.last = append(f.last, c.responseReaders()...)
-	f.last = append(f.last, mutation(".cleanup", "Hides the notes from the backend.", []string{forgetNotes}, nil))
 	return f
 }
 
@@ -118,49 +108,18 @@ func filter(name, comment, kind, config string) string {
 		Name, name, comment, extensions, kind, indent(config))
 }
 
-const forgetNotes = "remove_on_match: {key_matcher: {prefix: " + match.PrivateHeader + "}}"
-
-func mutation(name, comment string, request, response []string) string {
-	config := "mutations:\n  request_mutations:" + indent(list(request))
-	if response != nil {
-		config += "\n  response_mutations:" + indent(list(response))
-	}
-	return filter(name, comment, "header_mutation.v3.HeaderMutation", config)
-}
-
-// noteHeader returns the mutation that adds a header, unless its value is empty.
-func noteHeader(name, format string) string {
-	return fmt.Sprintf("append: {header: {key: %s, value: %s}}", name, quote(format))
-}
-
-// note returns the first filter. It is the last to see the response, so it also sets the x-ratelimit headers: Envoy's
-// own would be added to those of the backend and of the other stage.
-func (c *chain) note() string {
-	request := []string{
-		forgetNotes,
-		noteHeader(methodHeader, "%REQ(:method)%"),
-		noteHeader(hostHeader, "%REQ(:authority)%"),
-		noteHeader(pathHeader, "%PATH(NQ:PATH)%"),
-		noteHeader(clientHeader, c.address),
-		noteHeader(redirectsHeader, "%FILTER_STATE(num_internal_redirects:PLAIN)%"),
-	}
-	if c.acceptsTunnels {
-		request = append(request, c.tunnelNotes()...)
-	}
-	if len(c.gateways) > 0 {
-		const peer = "connection.uri_san_peer_certificate"
-		request = append(request, noteHeader(partHeader, fmt.Sprintf("%%CEL(has(%s) && %[1]s in %s ? '%s' : '')%%",
-			peer, celList(c.gateways), match.BehindEdge)))
-	}
-	var response []string
+// replyHeaders returns the filter that sets the x-ratelimit headers. It must be among the last to see the response.
+// Envoy's own headers would be added to those of the backend and of the other stage.
+func (c *chain) replyHeaders() string {
+	var mutations []string
 	for _, h := range [...]struct{ name, key string }{
 		{"limit", match.MetadataLimit}, {"remaining", match.MetadataRemaining}, {"reset", match.MetadataReset},
 	} {
-		response = append(response, fmt.Sprintf("append: {append_action: OVERWRITE_IF_EXISTS_OR_ADD, "+
+		mutations = append(mutations, fmt.Sprintf("append: {append_action: OVERWRITE_IF_EXISTS_OR_ADD, "+
 			"header: {key: x-ratelimit-%s, value: %s}}", h.name, quote(c.replyHeader(h.key))))
 	}
-	return mutation(".note", "Notes the request as the client has sent it. Generated: do not edit.",
-		append(request, c.notedHeaders()...), response)
+	return filter(".headers", "Sets the x-ratelimit headers of the response.", "header_mutation.v3.HeaderMutation",
+		"mutations:\n  response_mutations:"+indent(list(mutations)))
 }
 
 // stage is one call to the service, with its outage filters.
@@ -208,13 +167,13 @@ func (s *stage) suffix() string {
 
 func (s *stage) filters() []string {
 	s.facts = nil // The outage filters add those that they test.
-	// This filter stays beside failure_mode_deny, for an OK from a service that is too old to know the descriptor.
-	outage := []string{s.failClosed()}
-	if open := s.failing(limit.FailOpen); len(open) > 0 && !s.deniesOnError() {
-		outage = append(outage, s.failOpen(open))
+	var open *fallbackLimits
+	if rules := s.failing(limit.FailOpen); len(rules) > 0 && !s.deniesOnError() {
+		open = s.fallbackLimits(rules)
 	}
-	noted := s.factNotes()
-	return slices.Concat([]string{s.rateLimit()}, noted, outage)
+	// The first of these stays beside failure_mode_deny, for an OK from a service too old to know the descriptor.
+	outage := s.outageFilters(open)
+	return slices.Concat(s.selector(), []string{s.rateLimit()}, s.factNotes(), outage)
 }
 
 func (s *stage) failing(mode limit.FailMode) []*policy.Policy {
@@ -222,52 +181,55 @@ func (s *stage) failing(mode limit.FailMode) []*policy.Policy {
 }
 
 func (s *stage) rateLimit() string {
-	onError := "failure_mode_deny: false # The guards below apply each policy's fail_mode."
+	onError := "failure_mode_deny: false # The filters below apply each policy's fail_mode."
 	if s.deniesOnError() {
 		onError = "failure_mode_deny: true\nstatus_on_error: {code: ServiceUnavailable}"
 	}
+	statPrefix := "generated" // The counters without a prefix are those of the user's own ratelimit filters.
 	if s.name == match.Early {
-		onError = "stat_prefix: early\n" + onError
+		statPrefix = "early"
 	}
 	entries := []string{
 		"actions:" + list(s.requestActions()),
 		"apply_on_stream_done: true # Only if the service has returned a receipt.\nactions:" + list(s.endActions()),
 	}
 	return filter(s.suffix(), "Describes the request to the service.", "ratelimit.v3.RateLimit", fmt.Sprintf(`domain: %s
+stat_prefix: %s
 timeout: %s
 %s
 rate_limited_as_resource_exhausted: true
 rate_limit_service:
   transport_api_version: V3
   grpc_service: {envoy_grpc: {cluster_name: %s, authority: ratelimit}}
-rate_limits:%s`, quote(s.domain.Name()), seconds(s.cfg.Timeout), onError, Name, list(entries)))
+rate_limits:%s`, quote(s.domain.Name()), statPrefix, seconds(s.cfg.Timeout), onError, Name, list(entries)))
 }
 
 // requestActions returns the actions that make the request descriptor.
 func (s *stage) requestActions() []string {
 	actions := []string{constant(match.KeyRequest, string(s.name))}
-	if selected := s.selected(); len(selected) > 0 {
-		actions = selected.actions(match.KeyRequest, string(s.name))
+	if !s.selected().isAlways() {
+		actions = append(actions, fromShadowRules(match.KeySelected, s.statPrefix("selected")))
 	}
 	actions = append(actions,
 		constant(match.KeyGenerated, s.hash),
-		fromHeader(match.KeyMethod, methodHeader),
-		fromHeader(match.KeyHost, hostHeader),
-		fromHeader(match.KeyPath, pathHeader),
-		fromHeader(match.KeyClient, clientHeader),
-		fromHeader(match.KeyRedirects, redirectsHeader),
+		constant(match.KeyMark, match.MarkInMetadata),
+		s.fromNote(match.KeyMethod, methodNote),
+		s.fromNote(match.KeyHost, hostNote),
+		s.fromNote(match.KeyPath, pathNote),
+		s.fromNote(match.KeyClient, clientNote),
+		s.fromNote(match.KeyRedirects, redirectsNote),
 		fromHeader(match.KeyPreflight, "access-control-request-method"),
 	)
 	if s.deniesOnError() {
 		actions = append(actions, constant(match.KeyOnError, "deny"))
 	}
 	if s.name == match.Late && len(s.stages()) > 1 {
-		actions = append(actions, fromHeader(match.KeyEarly, match.Early.MarkHeader()))
+		actions = append(actions, earlyMark())
 	}
 	if s.part != "" {
 		actions = append(actions, constant(match.KeyPart, string(s.part)))
 	} else if len(s.gateways) > 0 {
-		actions = append(actions, fromHeader(match.KeyPart, partHeader))
+		actions = append(actions, s.fromNote(match.KeyPart, partNote))
 	}
 	var atEnd []string
 	for _, a := range attributesOf(s.rules) {
@@ -286,28 +248,56 @@ func (s *stage) requestActions() []string {
 
 // selected returns the condition under which the stage calls the service. It covers all that the outage filters do,
 // because those take a request without a call for one that the service has not answered.
-func (s *stage) selected() (c condition) {
+func (s *stage) selected() condition {
+	var isOurs condition
 	if len(s.gateways) > 0 && !s.uses(match.MTLSIdentity) {
-		c = append(c, clause{absent(partHeader)})
+		isOurs = not(partNote.isSet())
 	}
 	if s.selection.All {
-		return c
+		return isOurs
 	}
-	var paths []pathPattern
+	var paths, ofRules []pathPattern
 	for _, text := range s.selection.Paths {
 		paths = append(paths, pathPattern{text: text})
 	}
 	for _, text := range s.selection.Prefixes {
 		paths = append(paths, pathPattern{text: text, isPrefix: true})
 	}
-	hosts := hostTests(s.selection.Hosts)
 	if paths == nil {
-		return append(c, hosts)
+		return allOf(isOurs, hostIn(s.selection.Hosts))
 	}
-	for _, byPath := range anySpelling(paths) {
-		c = append(c, slices.Concat(byPath, hosts))
+	for _, r := range s.decidable {
+		for i := range r.Spec.Alternatives {
+			ofRules = append(ofRules, patternOf(&r.Spec.Alternatives[i].Path))
+		}
 	}
-	return c
+	return allOf(isOurs, anyOf(hostIn(s.selection.Hosts), ambiguityOf(ofRules).anySpelling(paths)))
+}
+
+// selector returns the filter that finds the requests for which the stage calls the service, unless that is all.
+func (s *stage) selector() []string {
+	selected := s.selected()
+	if selected.isAlways() {
+		return nil
+	}
+	w := &rbacWriter{Generator: s.Generator}
+	rule := fmt.Sprintf("%s:\n  permissions: [{any: true}]\n  principals:%s", s.name, indent(w.principals(selected)))
+	return []string{filter(s.suffix()+".select", "Finds the requests to ask the service about. It denies none.",
+		"rbac.v3.RBAC", w.expand(shadowRules(s.statPrefix("selected"), []string{rule})))}
+}
+
+// statPrefix returns the prefix of the statistics and the metadata of some shadow rules.
+func (s *stage) statPrefix(name string) string { return fmt.Sprintf("ratelimit_%s_%s_", s.name, name) }
+
+// shadowRules returns the fields of an rbac filter that only write the name of the first matching policy to metadata.
+func shadowRules(statPrefix string, policies []string) string {
+	return fmt.Sprintf("shadow_rules_stat_prefix: %s\nshadow_rules:\n  action: ALLOW\n  policies:\n    %s",
+		statPrefix, indent(indent(strings.Join(policies, "\n"))))
+}
+
+// fromShadowRules returns the action that sends that name. It drops the descriptor if no policy has matched.
+func fromShadowRules(key, statPrefix string) string {
+	return fromMetadata(key, "envoy.filters.http.rbac", []string{statPrefix + "shadow_effective_policy_id"}, "")
 }
 
 // endActions returns the actions for the call at the end of the stream. Envoy makes none if the first has no value.

@@ -79,6 +79,8 @@ type Generator struct {
 	hash   string
 	// rules are the policies with match, per or cost.
 	rules []*policy.Policy
+	// anchors are the names that YAML anchors of the output were given, without their numbers.
+	anchors []string
 }
 
 // New checks that Envoy can enforce the policies of a domain.

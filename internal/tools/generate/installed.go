@@ -28,7 +28,8 @@ func (m *manager) installations() (all []installation) {
 			in.hasFallback = in.hasFallback || configOf(f, "LocalRateLimit") != nil
 			if config := configOf(f, "RateLimit"); config != nil {
 				in.domain = getText(config, "domain")
-				in.isSelective = in.isSelective || findAll(config, "header_value_match") != nil
+				in.isSelective = in.isSelective || findAll(config, "header_value_match") != nil || // up to 0.3.0
+					slices.ContainsFunc(findAll(config, "metadata"), isSelection)
 				for _, action := range findAll(config, "generic_key") {
 					if getText(action, "descriptor_key") == match.KeyGenerated {
 						in.hash = getText(action, "descriptor_value")
@@ -41,6 +42,10 @@ func (m *manager) installations() (all []installation) {
 		}
 	}
 	return all
+}
+
+func isSelection(action *yaml.Node) bool {
+	return getText(action, "descriptor_key") == match.KeySelected
 }
 
 func installationsOf(listeners ...*listener) (all []installation) {

@@ -379,7 +379,7 @@ func TestInto_PutsTheEarlyStageBeforeAuthenticationAndBehindCORS(t *testing.T) {
 				names = append(names, strings.TrimPrefix(f.Name, generate.Name+"."))
 			}
 		}
-		if got, want := strings.Join(names, " "), "note "+order+" "+generate.Name+" cleanup router"; got != want {
+		if got, want := strings.Join(names, " "), "note headers "+order+" "+generate.Name+" router"; got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	}

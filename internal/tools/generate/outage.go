@@ -22,7 +22,7 @@ func (s *stage) deniesOnError() bool {
 	}
 	certain := filtered(s.failing(limit.FailClosed), func(r *policy.Policy) bool {
 		isLateOnly := !r.Spec.BeforeAuth || s.name == match.Early
-		return isLateOnly && len(s.exceptions(r)) == 0
+		return isLateOnly && s.exceptions(r).isAlways()
 	})
 	// coveredBy tells whether a certain rule has nothing but this host or this path.
 	coveredBy := func(host string, path pathPattern) bool {
@@ -46,30 +46,81 @@ func coversAll(a *match.Alternative, host string, path pathPattern) bool {
 	return coversPath && (a.Hosts == nil || slices.Contains(a.Hosts, host)) && a.Methods == nil && a.Conditions == nil
 }
 
-// failClosed returns the filter that denies what the service has refused, and what fails closed without a decision.
-// Redirects and direct responses have no cluster, and Envoy never asks about them.
-func (s *stage) failClosed() string {
-	mark := s.name.MarkHeader()
-	policies := fmt.Sprintf("%s.refused:\n  permissions: [{header: %v}]\n  principals: [{any: true}]",
-		Name, test{header: mark, kind: exact, text: match.Refused})
-	var principals []string
-	for _, c := range s.covered(s.failing(limit.FailClosed)) {
-		principals = append(principals, c.condition().principal())
+// outageFilters returns the filter that denies what the service has refused and what fails closed without a decision,
+// and then those that limit what fails open. Open is nil if nothing does.
+func (s *stage) outageFilters(open *fallbackLimits) []string {
+	const comment = "Applies each policy's fail_mode if the service has not decided."
+	w := &rbacWriter{Generator: s.Generator}
+	config := s.denials(w)
+	if open == nil {
+		return []string{filter(s.suffix()+".fail_closed", comment, "rbac.v3.RBAC", w.expand(config))}
 	}
-	if principals != nil { // Envoy tests the permissions first, so the paths belong into the principals.
+	config += "\n# fail_open: these rules deny nothing, and name the bucket.\n" + open.layerRules(0, w)
+	all := []string{filter(s.suffix()+".fail_closed", comment, "rbac.v3.RBAC", w.expand(config))}
+	for i := 1; i < len(open.layers); i++ {
+		w := &rbacWriter{Generator: s.Generator}
+		all = append(all, filter(fmt.Sprint(s.suffix(), ".fail_open.", i+1), "Names another bucket. It denies nothing.",
+			"rbac.v3.RBAC", w.expand(open.layerRules(i, w))))
+	}
+	return append(all, open.limiter())
+}
+
+// denials returns the rules that make the 503. Redirects and direct responses have no cluster, and Envoy never asks
+// about them.
+func (s *stage) denials(w *rbacWriter) string {
+	policies := fmt.Sprintf(`%s.refused: # The service has no Redis, and a policy fails closed.
+  permissions:
+  - %s
+  - header: {name: %s, string_match: {suffix: %s}} # from a replica of 0.3.0
+  principals: [{any: true}]`, Name,
+		answerTest(s.name.MarkKey(), "string_match: {exact: "+match.Refused+"}"), s.name.MarkHeader(), match.Refused)
+	if closed := s.failing(limit.FailClosed); len(closed) > 0 {
 		policies += fmt.Sprintf(`
-%s.undecided:
-  permissions: [{header: %v}]
-  principals:%s
-  condition: {select_expr: {operand: {ident_expr: {name: xds}}, field: cluster_name, test_only: true}}`,
-			Name, absent(mark), indent(list(principals)))
+%s.undecided: # The service is down, and a policy fails closed.
+  permissions: %s
+  condition: {select_expr: {operand: {ident_expr: {name: xds}}, field: cluster_name, test_only: true}}
+  principals:%s`, Name, s.undecided(w), indent(w.principals(s.covers(s.coverages(closed)))))
 	}
-	return filter(s.suffix()+".fail_closed", "Makes the 503 of the policies that fail closed.", "rbac.v3.RBAC",
-		"rules_stat_prefix: ratelimit\nrules:\n  action: DENY\n  policies:\n    "+indent(indent(policies)))
+	return "rules_stat_prefix: ratelimit\nrules: # 503\n  action: DENY\n  policies:\n    " + indent(indent(policies))
+}
+
+// answerTest returns the permission or principal that tests a key of the metadata which the service returns.
+func answerTest(key, value string) string {
+	return fmt.Sprintf("sourced_metadata: {metadata_matcher: {filter: %s, path: [{key: %s}], value: {%s}}}",
+		answers, key, value)
+}
+
+func answerHas(key string) string { return answerTest(key, "present_match: true") }
+
+// undecided returns the permissions for a request that the service has not decided in this stage.
+//
+// A replica of 0.3.0 marks a request with a header. A client can send that too, so it counts only beside the metadata of
+// such a replica.
+func (s *stage) undecided(w *rbacWriter) string {
+	ofOldReplica := []string{
+		answerHas(match.MetadataDecision), fmt.Sprintf("header: {name: %s, present_match: true}", s.name.MarkHeader()),
+	}
+	if s.name == match.Late && len(s.stages()) > 1 {
+		ofOldReplica = append(ofOldReplica, "not_rule: {"+answerHas(match.Early.MarkKey())+"}")
+	}
+	marks := []string{
+		answerHas(s.name.MarkKey()), "and_rules: # from a replica of 0.3.0\n  rules:" + indent(list(ofOldReplica)),
+	}
+	text := list([]string{"not_rule:\n  or_rules:\n    rules:" + indent(indent(list(marks)))})
+	return w.shared(sharedText{"undecided", "The service has not marked the request.", text})
+}
+
+// earlyMark returns the action that sends the mark of the early stage, if that has decided the request.
+func earlyMark() string {
+	mark, hasMark := metadataValue([]string{answers, match.Early.MarkKey()})
+	_, hasDecision := metadataValue([]string{answers, match.MetadataDecision})
+	return expression(match.KeyEarly, fmt.Sprintf("%s ? %s : %s && %s : ''", hasMark, mark, hasDecision,
+		strings.TrimSuffix(headerValue(match.Early.MarkHeader(), ""), " : ")))
 }
 
 // coverage is some requests: those with one of the hosts and one of the paths that meet the rest.
 type coverage struct {
+	name  string        // of the policy
 	hosts []string      // nil for all
 	paths []pathPattern // nil for all
 	rest  condition
@@ -79,67 +130,96 @@ type coverage struct {
 func coverageOf(a *match.Alternative) *coverage {
 	c := &coverage{hosts: a.Hosts, cost: a.Cost}
 	if a.Path.IsSet() {
-		c.paths = []pathPattern{{strings.ToLower(a.Path.Text), a.Path.IsPrefix}}
+		c.paths = []pathPattern{patternOf(&a.Path)}
 	}
 	return c
 }
 
-func (c *coverage) condition() condition {
-	whole := slices.Clone(c.rest)
-	if c.hosts != nil {
-		whole = append(whole, hostTests(slices.Compact(slices.Sorted(slices.Values(c.hosts)))))
-	}
+// withPath returns the condition for c, with a test in place of its paths.
+func (c *coverage) withPath(test func([]pathPattern) condition) condition {
+	var whole []condition
 	if c.paths != nil {
-		whole = append(whole, anySpelling(c.paths)...)
+		whole = append(whole, test(c.paths))
 	}
-	return whole
+	if c.hosts != nil {
+		whole = append(whole, hostIn(slices.Compact(slices.Sorted(slices.Values(c.hosts)))))
+	}
+	return allOf(append(whole, c.rest)...)
 }
 
-// covered returns the requests that some rules cover. It merges what differs only in paths or hosts, which keeps the
-// configuration small.
-func (s *stage) covered(rules []*policy.Policy) (all []*coverage) {
+func anySpelling(paths []pathPattern) condition { return ambiguityOf(paths).anySpelling(paths) }
+
+// coverages returns one coverage for each alternative of some rules.
+func (s *stage) coverages(rules []*policy.Policy) (all []*coverage) {
 	for _, r := range rules {
 		for i := range r.Spec.Alternatives {
 			c := coverageOf(&r.Spec.Alternatives[i])
-			c.rest = slices.Concat(s.isOurs(r), s.possiblyMeets(&r.Spec.Alternatives[i]), s.exceptions(r))
+			c.name, c.rest = r.Endpoint.ID, allOf(s.isOurs(r), s.possiblyMeets(&r.Spec.Alternatives[i]), s.exceptions(r))
 			all = append(all, c)
 		}
-	}
-	all = merged(all, func(c *coverage) any { return []any{c.hosts, c.rest, c.cost, c.paths == nil} },
-		func(into, c *coverage) { into.paths = append(into.paths, c.paths...) })
-	all = merged(all, func(c *coverage) any { return []any{c.paths, c.rest, c.cost, c.hosts == nil} },
-		func(into, c *coverage) { into.hosts = slices.Concat(into.hosts, c.hosts) })
-	return s.paired(all)
-}
-
-// maxUnpaired bounds the coverages with hosts and paths of their own, each of which takes 1.6 kB.
-const maxUnpaired = 50
-
-// paired merges those if there are more, by testing the host and the path as one text. Every path that is not plain is
-// then covered, on any host.
-func (s *stage) paired(all []*coverage) []*coverage {
-	pairs := filtered(all, func(c *coverage) bool { return c.urlExpressions() != nil })
-	if len(pairs) <= maxUnpaired {
-		return all
-	}
-	all = filtered(all, func(c *coverage) bool { return c.urlExpressions() == nil })
-	urls := map[*coverage][]string{}
-	groups := merged(pairs, func(c *coverage) any { return []any{c.rest, c.cost} },
-		func(into, c *coverage) { urls[into] = append(urls[into], c.urlExpressions()...) })
-	header := s.formatted("%REQ(" + hostHeader + ")%%REQ(" + pathHeader + ")%")
-	for _, c := range groups {
-		tests := packed(header, "(?i)", append(urls[c], c.urlExpressions()...), "", nil)
-		all = append(all, &coverage{rest: slices.Concat(c.rest, condition{append(tests, isPlain.not())}), cost: c.cost})
 	}
 	return all
 }
 
-// urlExpressions returns a regular expression for each host with each plain path. It returns none unless c has both,
-// and all are small.
+// covers returns the condition for some coverages. Each stands by itself, with the name of its policy, and the ambiguous
+// spellings of all of them follow. If there are too many for that, they are merged.
+func (s *stage) covers(all []*coverage) condition {
+	var tests, near []condition
+	if len(all) > maxListed {
+		for _, c := range s.paired(mergedCoverages(all)) {
+			tests = append(tests, c.withPath(anySpelling))
+		}
+		return anyOf(tests...)
+	}
+	var paths []pathPattern
+	for _, c := range all {
+		tests, paths = append(tests, c.withPath(pathIn).commented(c.name)), append(paths, c.paths...)
+	}
+	for _, c := range mergedCoverages(filtered(all, func(c *coverage) bool { return c.paths != nil })) {
+		near = append(near, c.withPath(ambiguityOf(c.paths).near))
+	}
+	ambiguous := allOf(ambiguityOf(paths).holds(), anyOf(near...))
+	return anyOf(append(tests, ambiguous.commented("ambiguous spellings that may be one of the paths above"))...)
+}
+
+// mergedCoverages merges what differs only in paths or hosts, which keeps the configuration small. It changes all.
+func mergedCoverages(all []*coverage) []*coverage {
+	all = merged(all, func(c *coverage) any { return []any{c.hosts, c.rest, c.paths == nil} },
+		func(into, c *coverage) { into.paths = append(into.paths, c.paths...) })
+	return merged(all, func(c *coverage) any { return []any{c.paths, c.rest, c.hosts == nil} },
+		func(into, c *coverage) { into.hosts = slices.Concat(into.hosts, c.hosts) })
+}
+
+// paired merges the coverages with hosts and paths of their own if there are many, by testing the host and the path as
+// one text. Every ambiguous path is then covered, on any host.
+func (s *stage) paired(all []*coverage) []*coverage {
+	pairs := filtered(all, func(c *coverage) bool { return c.urlExpressions() != nil })
+	if len(pairs) <= maxListed {
+		return all
+	}
+	all = filtered(all, func(c *coverage) bool { return c.urlExpressions() == nil })
+	var paths []pathPattern
+	for _, c := range pairs {
+		paths = append(paths, c.paths...)
+	}
+	urls := map[*coverage][]string{}
+	groups := merged(pairs, func(c *coverage) any { return c.rest },
+		func(into, c *coverage) { urls[into] = append(urls[into], c.urlExpressions()...) })
+	url := s.formatted(hostNote.inFormat() + pathNote.inFormat())
+	for _, c := range groups {
+		isListed := packed(url, "(?i)", append(urls[c], c.urlExpressions()...), "", none)
+		isUnclear := allOf(ambiguityOf(paths).holds(), s.selected())
+		all = append(all, &coverage{rest: allOf(c.rest, anyOf(isListed, isUnclear))})
+	}
+	return all
+}
+
+// urlExpressions returns a regular expression for each host with each path. It returns none unless c has both, and all
+// are small.
 func (c *coverage) urlExpressions() (all []string) {
 	for _, host := range c.hosts {
 		for _, p := range c.paths {
-			expression := hostExpression(host) + `\.?(?::[!-.0-~]*)?` + templateExpression(p.text) + p.ending()
+			expression := hostExpression(host) + `\.?(?::[!-.0-~]*)?` + p.expression() + p.ending()
 			if !isSmall("(?i)(?:" + expression + ")") {
 				return nil
 			}
@@ -152,10 +232,10 @@ func (c *coverage) urlExpressions() (all []string) {
 // isOurs returns the condition that neither the early stage nor a gateway has decided a rule for the request.
 func (s *stage) isOurs(r *policy.Policy) (c condition) {
 	if s.name == match.Late && r.Spec.BeforeAuth {
-		c = append(c, clause{absent(match.Early.MarkHeader())})
+		c = not(condition{test: answerHas(match.Early.MarkKey())})
 	}
 	if len(s.gateways) > 0 && !match.BehindEdge.Has(r.Spec) {
-		c = append(c, clause{absent(partHeader)})
+		c = allOf(c, not(partNote.isSet()))
 	}
 	return c
 }
@@ -172,111 +252,4 @@ func merged[T any](all []*T, key func(*T) any, merge func(into, from *T)) (kept 
 		}
 	}
 	return kept
-}
-
-// maxExceptionClauses bounds what one exception adds to an outage rule. The opposite of a condition can be much
-// longer.
-const maxExceptionClauses = 256
-
-// exceptions returns what a request has to meet for a rule to apply, besides its match: it has the keys without which
-// the rule is skipped, except does not cover it, and no other rule replaces it.
-func (s *stage) exceptions(r *policy.Policy) condition {
-	c := s.hasKeys(r)
-	unless := func(exception condition) {
-		clauses := 1
-		for _, tests := range exception {
-			clauses = min(clauses*len(tests), maxExceptionClauses+1)
-		}
-		if clauses > maxExceptionClauses {
-			s.warn("an exception to %s is too long for Envoy, so it does not hold while the service is down", r.Endpoint.ID)
-		} else if clauses > 0 {
-			c = append(c, exception.not()...)
-		}
-	}
-	for i := range r.Spec.Except {
-		unless(s.surelyCovers(&r.Spec.Except[i], true))
-	}
-	for _, by := range s.decidable {
-		if by.Shadow || !slices.Contains(by.Replaces, r.Endpoint.ID) {
-			continue
-		}
-		applies := s.hasKeys(by)
-		for i := range by.Spec.Except {
-			applies = append(applies, s.possiblyCovers(&by.Spec.Except[i]).not()...)
-		}
-		for i := range by.Spec.Alternatives {
-			unless(append(s.surelyCovers(&by.Spec.Alternatives[i], by.Spec.IsExemption), applies...))
-		}
-	}
-	return c
-}
-
-// possiblyCovers returns a condition that every request meets which an alternative covers in some reading.
-func (s *stage) possiblyCovers(a *match.Alternative) condition {
-	c := coverageOf(a)
-	c.rest = s.possiblyMeets(a)
-	return c.condition()
-}
-
-// possiblyMeets is possiblyCovers without the hosts and the path.
-func (s *stage) possiblyMeets(a *match.Alternative) (c condition) {
-	if a.Methods != nil {
-		c = append(c, methodTests(a.Methods))
-	}
-	for i := range a.Conditions {
-		c = append(c, s.possiblyHolds(&a.Conditions[i]))
-	}
-	return c
-}
-
-// surelyCovers returns a condition that only requests meet which an alternative covers in every reading. It has an
-// empty clause if Envoy cannot be sure of any.
-func (s *stage) surelyCovers(a *match.Alternative, asWritten bool) (c condition) {
-	if a.Hosts != nil {
-		c = append(c, hostTests(a.Hosts))
-	}
-	if a.Methods != nil {
-		c = append(c, methodTests(a.Methods))
-	}
-	for i := range a.Conditions {
-		c = append(c, s.surelyHolds(&a.Conditions[i]))
-	}
-	if !a.Path.IsSet() {
-		return c
-	}
-	p, isTemplate := &a.Path, len(a.Path.Parameters()) > 0
-	if p.IsPrefix || isTemplate {
-		c = append(c, clause{isPlain})
-	}
-	if isTemplate {
-		return append(c, templateTests(p, asWritten))
-	}
-	tests := clause{{header: pathHeader, kind: exact, text: p.Text, ignoreCase: !asWritten}}
-	if p.IsPrefix {
-		tests = append(tests, test{header: pathHeader, kind: prefix, text: p.Text + "/", ignoreCase: !asWritten})
-	}
-	return append(c, tests)
-}
-
-// templateTests accept a plain path with parameters. There are none if that is too long for Envoy.
-func templateTests(p *match.Path, asWritten bool) clause {
-	before, after := "(?i)", ""
-	if asWritten {
-		before = ""
-	}
-	if p.IsPrefix {
-		after = `(?:/\C*)?`
-	}
-	return packed(pathHeader, before, []string{templateExpression(p.Text)}, after, func(int) clause { return nil })
-}
-
-// hasKeys returns the condition that a request has the keys without which a rule does not apply.
-func (s *stage) hasKeys(r *policy.Policy) (c condition) {
-	for i, k := range r.Route.Keys {
-		isSkipped := k.IfMissing == policy.MissingSkip || k.IfMissing == policy.MissingDeny && r.Kind() == policy.Admitting
-		if a := r.Spec.Keys[i].Attribute; isSkipped && !a.IsAlwaysSent() {
-			c = append(c, clause{s.holds("!((" + s.valueOf(a) + ") in [''])")})
-		}
-	}
-	return c
 }

@@ -74,7 +74,7 @@ func (c *chain) pickers() []string {
 				add(pickRule(header, expression, `\2`, bareKey(k.Attribute)))
 			case match.PathParam:
 				for _, expression := range parameterExpressions(r, k.Field) {
-					add(pickRule(pathHeader, expression, `\1`, expression))
+					add(pickRule(":path", expression, `\1`, expression))
 				}
 			default:
 			}
@@ -90,13 +90,14 @@ func (c *chain) pickers() []string {
 func bareKey(a match.Attribute) string { return "value_of." + a.Key() }
 
 // parameterExpressions returns for each alternative of r the regular expression that finds a path parameter, if the
-// client has written it in the one spelling that the service would give it. An expression that is too long is left out.
+// client has written it in the one spelling that the service would give it. Any other path becomes the empty text, which
+// Envoy does not store. An expression that is too long is left out.
 func parameterExpressions(r *policy.Policy, name string) (expressions []string) {
 	const canonical = `([1-9a-z][0-9a-z._~-]*)`
 	for _, a := range r.Spec.Alternatives {
 		before, after, _ := strings.Cut(a.Path.Text, "{"+name+"}")
 		before, after = templateExpression(before), templateExpression(after)
-		expression := "^(?i:" + before + ")" + canonical + "(?i:" + after + `)(?:/\C*)?$`
+		expression := "^(?i:" + before + ")" + canonical + "(?i:" + after + `)(?:[/?]\C*)?$|^\C+`
 		if isSmall(expression) {
 			expressions = append(expressions, expression)
 		}
@@ -107,13 +108,17 @@ func parameterExpressions(r *policy.Policy, name string) (expressions []string) 
 // fallbackValue returns the expression for a key while no service normalizes it. A value with several spellings would
 // give a client several buckets, so its address stands in for such a value.
 func (s *stage) fallbackValue(r *policy.Policy, a match.Attribute) string {
-	address := "(" + headerValue(clientHeader, "''") + ")"
+	address := clientNote.inCEL()
 	ifPlain := func(value, isPlain string) string { return fmt.Sprintf("%s ? %s : ", isPlain, value) }
 	switch value := "(" + s.valueOf(a) + ")"; a.Source {
 	case match.Header:
-		return ifPlain(value, "!"+value+".contains(',')") + address
+		isList := "(" + headerValue(a.Field, "''") + ").contains(',')"
+		if s.isConsumed(a.Field) {
+			isList = fmt.Sprintf("(%s in request.headers ? %s : size(%s) > 0)", celString(a.Field), isList, listNote(a).inCEL())
+		}
+		return ifPlain(value, "!"+isList) + address
 	case match.Host:
-		return ifPlain(value, value+".matches("+celString(`^[a-z0-9._-]*[a-z0-9]$`)+")") + address
+		return ifPlain(value, "size("+plainHostNote.inCEL()+") > 0") + address
 	case match.Query, match.Cookie:
 		bare, exists := metadataValue([]string{notes, bareKey(a)})
 		isPlain := value + ".matches(" + celString(`^[?&;]? ?[\w.\[\]-]+=[\w.~=/-]+$`) + ")"
@@ -122,7 +127,7 @@ func (s *stage) fallbackValue(r *policy.Policy, a match.Attribute) string {
 		var cel string
 		for _, expression := range parameterExpressions(r, a.Field) {
 			found, exists := metadataValue([]string{notes, expression})
-			cel += ifPlain(found, exists+" && !"+found+".startsWith('/')") // Without a match, Envoy keeps the whole path.
+			cel += ifPlain(found, exists)
 		}
 		return cel + address
 	default:

@@ -25,15 +25,14 @@ var (
 	atWaypoint = patchScope{context: "SIDECAR_INBOUND", listener: "main_internal"}
 )
 
-// tunnelNotes returns the mutations that note the pod at the other end of a tunnel, and do nothing without a tunnel.
+// tunnelNotes returns the entries that note the pod at the other end of a tunnel, and change nothing without a tunnel.
 // The internal connection has neither a certificate nor a direct IP address.
 func (c *chain) tunnelNotes() []string {
-	mutations := []string{fmt.Sprintf("append: {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: %s, value: %s}}",
-		clientHeader, quote("%FILTER_STATE(envoy.filters.listener.original_dst.remote_ip:FIELD:ip)%"))}
+	entries := []string{clientNote.overwrite("%FILTER_STATE(envoy.filters.listener.original_dst.remote_ip:FIELD:ip)%")}
 	if c.uses(match.MTLSIdentity) {
-		mutations = append(mutations, noteHeader(identityHeader, "%FILTER_STATE(io.istio.peer_principal:PLAIN)%"))
+		entries = append(entries, identityNote.write("%FILTER_STATE(io.istio.peer_principal:PLAIN)%"))
 	}
-	return mutations
+	return entries
 }
 
 func (w *Waypoints) selection() (namespace, lines string) {
@@ -55,7 +54,7 @@ func (g *Generator) waypointResources(m Mesh, transport string) []envoyFilter {
 			g.cfg.Port)
 	}
 	c, name := g.newChain(), m.Name+"-waypoints"
-	c.address, c.acceptsTunnels = directAddress, true
+	c.address, c.acceptsTunnels, c.lacksFilterStateInput = directAddress, true, true
 	return []envoyFilter{atWaypoint.replies(name, m.Waypoints, c), {
 		comment: "Waypoints check the requests that pass them, except those to the rate limit service. Experimental.",
 		name:    name, workloads: m.Waypoints, priority: filtersPriority,

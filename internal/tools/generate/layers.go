@@ -1,0 +1,168 @@
+package generate
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// The local_ratelimit filter cannot test a note. So the shadow rules of an rbac filter name the policy whose buckets a
+// request is charged to. They name only the first that matches, so policies that overlap need different filters, which
+// are called layers here.
+
+// maxOwnLayers is how many bucket rules get a layer each. More share layers, because each costs every request some CPU.
+// In a shared layer, an ambiguous path is charged only to the strictest policy that it may belong to.
+const maxOwnLayers = 4
+
+// fallbackLimits limit the requests of a stage that fail open.
+type fallbackLimits struct {
+	*stage
+	groups []*bucketGroup
+	layers [][]*bucketRule
+}
+
+// bucketGroup has the buckets of one policy, or one bucket that several share.
+type bucketGroup struct {
+	name    string // of its rbac policies, which Envoy tests in the order of their names
+	buckets []*bucket
+}
+
+// bucketRule has the requests that are charged the same cost in the buckets of a group.
+type bucketRule struct {
+	group     *bucketGroup
+	coverages []*coverage
+}
+
+func (s *stage) fallbackLimits(rules []*policy.Policy) *fallbackLimits {
+	f := &fallbackLimits{stage: s}
+	for _, b := range s.buckets(rules) {
+		if last := len(f.groups) - 1; last >= 0 && slices.Equal(f.groups[last].buckets[0].rules, b.rules) {
+			f.groups[last].buckets = append(f.groups[last].buckets, b)
+		} else {
+			f.groups = append(f.groups, &bucketGroup{name: b.id, buckets: []*bucket{b}})
+		}
+	}
+	var bucketRules []*bucketRule
+	for _, g := range f.groups {
+		var ofGroup []*bucketRule
+		for _, c := range s.coverages(g.buckets[0].rules) {
+			ofGroup = append(ofGroup, &bucketRule{g, []*coverage{c}})
+		}
+		bucketRules = append(bucketRules, merged(ofGroup, func(s *bucketRule) any { return s.coverages[0].cost },
+			func(into, s *bucketRule) { into.coverages = append(into.coverages, s.coverages...) })...)
+	}
+	sharesLayers := len(bucketRules) > maxOwnLayers
+	if sharesLayers {
+		f.rankGroups()
+	}
+	for _, next := range bucketRules {
+		i := slices.IndexFunc(f.layers, func(layer []*bucketRule) bool {
+			return sharesLayers && !slices.ContainsFunc(layer, next.overlaps)
+		})
+		if i < 0 {
+			i, f.layers = len(f.layers), append(f.layers, nil)
+		}
+		f.layers[i] = append(f.layers[i], next)
+	}
+	return f
+}
+
+// rankGroups renames the groups so that the strictest is tested first.
+func (f *fallbackLimits) rankGroups() {
+	byRate := func(a, b *bucket) int { return cmp.Compare(a.perSecond(), b.perSecond()) }
+	strictestFirst := slices.SortedStableFunc(slices.Values(f.groups), func(a, b *bucketGroup) int {
+		return byRate(slices.MinFunc(a.buckets, byRate), slices.MinFunc(b.buckets, byRate))
+	})
+	for rank, g := range strictestFirst {
+		g.name = fmt.Sprintf("%03d/%s", 1+rank, g.name)
+	}
+}
+
+// overlaps tells whether two rules have the same name, or an ordinary request may belong to both.
+func (s *bucketRule) overlaps(other *bucketRule) bool {
+	return s.group == other.group || anyPair(s.coverages, other.coverages, func(a, b *coverage) bool {
+		hostsOverlap := func(a, b string) bool { return match.CoversHost(a, b) || match.CoversHost(b, a) }
+		return anyPair(a.hosts, b.hosts, hostsOverlap) && anyPair(a.paths, b.paths, pathPattern.overlaps)
+	})
+}
+
+// anyPair tells whether an element of each list overlap. An empty list stands for everything.
+func anyPair[T any](as, bs []T, overlap func(a, b T) bool) bool {
+	return len(as) == 0 || len(bs) == 0 || slices.ContainsFunc(as, func(a T) bool {
+		return slices.ContainsFunc(bs, func(b T) bool { return overlap(a, b) })
+	})
+}
+
+func (p pathPattern) overlaps(other pathPattern) bool {
+	short, long := strings.Split(p.text, "/"), strings.Split(other.text, "/")
+	if len(short) > len(long) {
+		return other.overlaps(p)
+	}
+	for i, segment := range short {
+		if segment != long[i] && !strings.Contains(segment+long[i], "{") {
+			return false
+		}
+	}
+	return p.isPrefix || len(short) == len(long)
+}
+
+func (f *fallbackLimits) layerPrefix(i int) string { return f.statPrefix(fmt.Sprint("fallback", 1+i)) }
+
+// layerRules returns the shadow rules of a layer.
+func (f *fallbackLimits) layerRules(i int, w *rbacWriter) string {
+	var policies []string
+	for _, s := range f.layers[i] {
+		policies = append(policies, fmt.Sprintf("%s:\n  permissions: %s\n  principals:%s",
+			quote(s.group.name), f.undecided(w), indent(w.principals(f.covers(s.coverages)))))
+	}
+	return shadowRules(f.layerPrefix(i), policies)
+}
+
+// limiter returns the filter with the buckets. It must follow those of the layers.
+func (f *fallbackLimits) limiter() string {
+	var entries, descriptors []string
+	for i, layer := range f.layers {
+		for _, s := range layer {
+			for _, b := range s.group.buckets {
+				actions, _ := f.bucketKey(b)
+				cost := b.cost
+				if ofAlternative := s.coverages[0].cost; ofAlternative > 0 && b.countsCost {
+					cost = fixedCost(max(ofAlternative, b.rules[0].MinCost))
+				}
+				actions = slices.Insert(actions, 0, fromShadowRules(policy.RouteKey, f.layerPrefix(i)))
+				entries = append(entries, "actions:"+list(actions)+cost)
+			}
+		}
+	}
+	for _, g := range f.groups {
+		for _, b := range g.buckets {
+			_, keys := f.bucketKey(b)
+			descriptors = append(descriptors, fmt.Sprintf("entries: [{key: %s, value: %s}, %s]\ntoken_bucket: %s",
+				policy.RouteKey, quote(g.name), strings.Join(keys, ", "), tokenBucket(b.limit)))
+		}
+	}
+	return filter(f.suffix()+".fail_open", "Limits the requests that were given a bucket, in this Envoy.",
+		"local_ratelimit.v3.LocalRateLimit", fmt.Sprintf(`stat_prefix: ratelimit_fallback
+filter_enabled: {default_value: {numerator: 100}}
+filter_enforced: {default_value: {numerator: 100}}
+rate_limited_as_resource_exhausted: true
+max_dynamic_descriptors: 10000
+rate_limits:%s
+descriptors:%s`, list(entries), list(descriptors)))
+}
+
+// bucketKey returns the actions that follow the name of the group, and the entries of the descriptor that they match.
+// A request counts if it goes to a cluster, and not for the second time after an internal redirect.
+func (f *fallbackLimits) bucketKey(b *bucket) (actions, entries []string) {
+	counts := fmt.Sprintf("has(xds.cluster_name) && size(%s) == 0 ? %s : ''", redirectsNote.inCEL(), celString(b.id))
+	actions, entries = []string{expression("bucket", counts)}, []string{"{key: bucket, value: " + quote(b.id) + "}"}
+	for _, k := range b.keys {
+		ofKey, keys := f.fallbackKey(b.rules[0], k)
+		actions, entries = append(actions, ofKey...), append(entries, keys)
+	}
+	return actions, entries
+}
