@@ -49,6 +49,10 @@ func expression(key, cel string) string {
 func (s *stage) actionsFor(a match.Attribute) []string {
 	switch a.Source {
 	case match.Header:
+		if slices.Contains(s.injected, a.Field) {
+			first := s.fromNote(a.As(match.FirstValue).Key(), noteFor(a.As(match.SentFirstValue)))
+			return []string{expression(a.Key(), s.valueOf(a)), first}
+		}
 		actions := []string{
 			expression(a.Key(), headerValue(a.Field, "''")), fromHeader(a.As(match.FirstValue).Key(), a.Field),
 		}
@@ -122,6 +126,9 @@ func (c *chain) responseReaders() []string {
 func (c *chain) valueOf(a match.Attribute) string {
 	switch a.Source {
 	case match.Header:
+		if slices.Contains(c.injected, a.Field) {
+			return noteFor(a.As(match.SentHeader)).inCEL()
+		}
 		if c.isConsumed(a.Field) {
 			return headerValue(a.Field, noteFor(a.As(match.SentHeader)).inCEL())
 		}

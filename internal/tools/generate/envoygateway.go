@@ -42,10 +42,22 @@ func (g *Generator) gatewayChain(m *Manifests) *chain {
 	c := g.newChain()
 	c.payloads, c.replyHeader = []string{Name}, unlessTighter
 	var removed, set []string
+	hasExtAuth := false
 	for _, p := range m.ofKind("SecurityPolicy") {
 		if filter, effects := p.Spec.authentication(); filter != "" {
 			c.warnOfAuthentication(p, filter, effects)
 			removed, set = append(removed, effects.removed...), append(set, effects.set...)
+			hasExtAuth = hasExtAuth || p.Spec.ExtAuth != nil
+		}
+	}
+	for _, f := range m.ofKind("HTTPRouteFilter") {
+		switch header := f.Spec.injectedHeader(); {
+		case !c.readsHeader(header):
+		case slices.Contains(set, header) || hasExtAuth && header != "authorization": // A client could forge it.
+			g.warn("%v puts a credential into the header %s before the policies read it, so its clients share one bucket: "+
+				"use a claim or another header", f, header)
+		default:
+			c.injected, removed = append(c.injected, header), append(removed, header)
 		}
 	}
 	c.isConsumed = func(header string) bool {

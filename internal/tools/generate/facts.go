@@ -77,7 +77,10 @@ func (s *stage) surelyHolds(c *match.Condition) condition {
 		plain.Values = filtered(c.Values, func(value string) bool { return !strings.ContainsAny(value, "%+&") })
 		return valueIn(s.fact(s.valueOf(c.Attribute)), `[?&]`+regexp.QuoteMeta(c.Field)+"=", &plain, "", false)
 	default: // Newer Envoys match each value of a repeated header by itself, so that one of them would be enough.
-		joined := s.fact(headerValue(c.Field, "''"))
+		joined := noteFor(c.As(match.SentHeader))
+		if !slices.Contains(s.injected, c.Field) {
+			joined = s.fact(headerValue(c.Field, "''"))
+		}
 		var tests []condition
 		for _, value := range c.Values {
 			tests = append(tests, joined.is(exact, value))

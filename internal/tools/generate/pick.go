@@ -113,7 +113,9 @@ func (s *stage) fallbackValue(r *policy.Policy, a match.Attribute) string {
 	switch value := "(" + s.valueOf(a) + ")"; a.Source {
 	case match.Header:
 		isList := "(" + headerValue(a.Field, "''") + ").contains(',')"
-		if s.isConsumed(a.Field) {
+		if slices.Contains(s.injected, a.Field) {
+			isList = "(size(" + listNote(a).inCEL() + ") > 0)"
+		} else if s.isConsumed(a.Field) {
 			isList = fmt.Sprintf("(%s in request.headers ? %s : size(%s) > 0)", celString(a.Field), isList, listNote(a).inCEL())
 		}
 		return ifPlain(value, "!"+isList) + address

@@ -135,10 +135,4 @@ func (c *chain) warnOfGatewayFilters(m *Manifests) {
 				"write before_auth: true in the policies, or remove the cache", p)
 		}
 	}
-	for _, f := range m.ofKind("HTTPRouteFilter") {
-		if header := f.Spec.injectedHeader(); c.readsHeader(header) {
-			c.warn("%v puts a credential into the header %s before the policies read it, so its clients share one bucket: "+
-				"write before_auth: true in those policies, or use a claim or another header", f, header)
-		}
-	}
 }

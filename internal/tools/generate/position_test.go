@@ -1,9 +1,13 @@
 package generate_test
 
 import (
+	"errors"
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/honestlimit/ratelimit/internal/tools/generate"
+	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 // withKinds returns a bootstrap with a filter of each kind, which is also its name.
@@ -96,5 +100,23 @@ func TestEnvoyGateway_WarnsOfFiltersThatRunAheadOfTheLimits(t *testing.T) {
 			t.Fatal(err)
 		}
 		wantWarning(t, object, strings.Join(warnings, "\n"), want)
+	}
+}
+
+func TestEnvoyGateway_ReadsOnlyTheNoteOfAHeaderWithAnInjectedCredential(t *testing.T) {
+	set, err := policy.Parse("p.yaml", []byte("{domain: mesh, policies: [{endpoint_id: a, token_bucket: {rate: 1/s}, "+byTenant+"}]}"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	g, err := generate.New(set.Domain("mesh"), generate.Config{Host: "ratelimit", Port: 8081})
+	var m generate.Manifests
+	injects := ownPolicy("HTTPRouteFilter", "p", "credentialInjection: {header: X-Tenant}")
+	if err := errors.Join(err, m.Read([]byte(plainClass+gateway("a", http80)+injects))); err != nil {
+		t.Fatal(err)
+	}
+	out, err := g.EnvoyGateway(&m, "", nil)
+	_, late, _ := strings.Cut(out, "name: ratelimit.generated # ")
+	if err != nil || late == "" || strings.Contains(late, "request.headers['x-tenant']") || strings.Contains(late, `header_name: "x-tenant"`) {
+		t.Errorf("got %v and\n%s", err, late)
 	}
 }
