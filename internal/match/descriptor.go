@@ -127,9 +127,6 @@ const (
 	MetadataReset     = "header_reset"
 )
 
-// MetadataDecision is the key of the reason in the dynamic metadata.
-const MetadataDecision = "decision"
-
 // Part says which policies a proxy enforces, if a request passes a gateway and then a sidecar.
 type Part string
 

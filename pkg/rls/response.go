@@ -15,7 +15,6 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -32,7 +31,7 @@ const (
 // Keys of the dynamic metadata. Envoy configurations refer to them: the presence of a decision proves that a request
 // was decided.
 const (
-	metadataDecision  = match.MetadataDecision
+	metadataDecision  = "decision"
 	metadataCause     = "cause"
 	metadataEndpoint  = "endpoint_id"
 	metadataVersion   = "policy_version"

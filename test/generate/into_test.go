@@ -411,9 +411,14 @@ policies:
 			}), "--send", send)
 			s.want("200 8, 200 7, 429", "/closed", acme)
 			s.want("200 6", "/closed")
+			// The user's filter has allowed two requests and was not asked about the last. Ours has allowed three.
+			want := "cluster.backend.ratelimit.generated.ok: 3\ncluster.backend.ratelimit.ok: 2\n"
+			if got := kit.Page(t, s.envoyAdmin, `/stats?filter=backend.ratelimit.*ok$`); got != want {
+				t.Errorf("got the counters\n%swant\n%s", got, want)
+			}
 
 			s.killService()
-			s.wantUnavailable("/closed", other) // Their decision is not taken for ours.
+			s.wantUnavailable("/closed", other, "x-ratelimit-own-late: decided") // Their decision is not taken for ours.
 			s.want("200, 429", "/uncovered", other)
 			if send == "all" {
 				s.want("200, 200", "/open", "x-tenant: third")

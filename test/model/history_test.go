@@ -103,6 +103,7 @@ func (s *service) send(ctx context.Context, k call, earlier answer) answer {
 		all: slices.Sorted(maps.Keys(metadata["all"].GetStructValue().GetFields())),
 	}
 	a.body, a.receipt, a.headers = string(out.GetRawBody()), fields[string(k.stage)].GetStringValue(), limitHeaders(fields)
+	a.mark = fields[string(k.stage)+"_mark"].GetStringValue()
 	for _, h := range slices.Concat(out.GetResponseHeadersToAdd(), out.GetRequestHeadersToAdd()) {
 		switch h.GetKey() {
 		case "retry-after":

@@ -41,6 +41,9 @@ func (g *Generator) EnvoyGateway(m *Manifests, scheme NameScheme, gateways []str
 func (g *Generator) gatewayChain(m *Manifests) *chain {
 	c := g.newChain()
 	c.payloads, c.replyHeader = []string{Name}, unlessTighter
+	for _, p := range m.ofKind("BackendTrafficPolicy") {
+		c.hasOtherLimits = c.hasOtherLimits || p.Spec.RateLimit.Global != nil
+	}
 	var removed, set []string
 	hasExtAuth := false
 	for _, p := range m.ofKind("SecurityPolicy") {

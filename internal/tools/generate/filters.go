@@ -41,6 +41,8 @@ type chain struct {
 	acceptsTunnels bool
 	// lacksFilterStateInput is true for a build of Envoy that is not known to have that extension.
 	lacksFilterStateInput bool
+	// hasOtherLimits is true beside a ratelimit filter of the user's, which keeps the counters without a prefix.
+	hasOtherLimits bool
 	// mayLackIP is true on a pipe or an internal listener, where only a header can give a request an IP address.
 	mayLackIP bool
 	// payloads are the values of payload_in_metadata in the jwt_authn filter.
@@ -121,7 +123,7 @@ func (c *chain) replyHeaders() string {
 			"header: {key: x-ratelimit-%s, value: %s}}", h.name, quote(c.replyHeader(h.key))))
 	}
 	return filter(".headers", "Sets the x-ratelimit headers of the response.", "header_mutation.v3.HeaderMutation",
-		"mutations:\n  response_mutations:"+indent(list(mutations)))
+		"mutations:\n  request_mutations:"+indent(list(c.forgedMarks()))+"\n  response_mutations:"+indent(list(mutations)))
 }
 
 // stage is one call to the service, with its outage filters.
@@ -187,16 +189,17 @@ func (s *stage) rateLimit() string {
 	if s.deniesOnError() {
 		onError = "failure_mode_deny: true\nstatus_on_error: {code: ServiceUnavailable}"
 	}
-	statPrefix := "generated" // The counters without a prefix are those of the user's own ratelimit filters.
+	statPrefix := ""
 	if s.name == match.Early {
-		statPrefix = "early"
+		statPrefix = "\nstat_prefix: early"
+	} else if s.hasOtherLimits {
+		statPrefix = "\nstat_prefix: generated"
 	}
 	entries := []string{
 		"actions:" + list(s.requestActions()),
 		"apply_on_stream_done: true # Only if the service has returned a receipt.\nactions:" + list(s.endActions()),
 	}
-	return filter(s.suffix(), "Describes the request to the service.", "ratelimit.v3.RateLimit", fmt.Sprintf(`domain: %s
-stat_prefix: %s
+	return filter(s.suffix(), "Describes the request to the service.", "ratelimit.v3.RateLimit", fmt.Sprintf(`domain: %s%s
 timeout: %s
 %s
 rate_limited_as_resource_exhausted: true

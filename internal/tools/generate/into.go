@@ -187,13 +187,14 @@ func parseAll(texts []string) (nodes []*yaml.Node) {
 
 // adaptTo checks the user's filters, and finds the claims that they verify.
 func (c *chain) adaptTo(own []*yaml.Node) error {
-	c.payloads = nil
+	c.payloads, c.hasOtherLimits = nil, false
 	for _, element := range own {
 		for _, f := range filtersOf(element) {
 			if f.kind == "ratelimit" && getText(f.config, "domain") == c.domain.Name() {
 				return fmt.Errorf("the filter %s uses the domain %q already: remove it, or requests may count twice",
 					getText(element, "name"), c.domain.Name())
 			}
+			c.hasOtherLimits = c.hasOtherLimits || f.kind == "ratelimit"
 			if f.kind == "jwt_authn" && c.uses(match.Claim) {
 				c.notePayloads(get(f.config, "providers"))
 			}

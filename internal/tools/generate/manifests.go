@@ -80,6 +80,7 @@ type spec struct {
 	}
 
 	// BackendTrafficPolicy, EnvoyPatchPolicy and HTTPRouteFilter
+	RateLimit        struct{ Global *struct{} }     `yaml:"rateLimit"`
 	ResponseOverride []struct{ Redirect *struct{} } `yaml:"responseOverride"`
 	Patches          yaml.Node                      `yaml:"jsonPatches"`
 	Injection        *struct{ Header string }       `yaml:"credentialInjection"`

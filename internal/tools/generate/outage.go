@@ -3,7 +3,6 @@ package generate
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -71,9 +70,9 @@ func (s *stage) denials(w *rbacWriter) string {
 	policies := fmt.Sprintf(`%s.refused: # The service has no Redis, and a policy fails closed.
   permissions:
   - %s
-  - header: {name: %s, string_match: {suffix: %s}} # from a replica of 0.3.0
-  principals: [{any: true}]`, Name,
-		answerTest(s.name.MarkKey(), "string_match: {exact: "+match.Refused+"}"), s.name.MarkHeader(), match.Refused)
+  - header: {name: %s, string_match: {suffix: %s}}%s
+  principals: [{any: true}]`, Name, answerTest(s.name.MarkKey(), "string_match: {exact: "+match.Refused+"}"),
+		s.name.MarkHeader(), match.Refused, ofOldReplica)
 	if closed := s.failing(limit.FailClosed); len(closed) > 0 {
 		policies += fmt.Sprintf(`
 %s.undecided: # The service is down, and a policy fails closed.
@@ -92,30 +91,31 @@ func answerTest(key, value string) string {
 
 func answerHas(key string) string { return answerTest(key, "present_match: true") }
 
+// A replica of 0.3.0 marks a request with a header, and not in the metadata. It may still run when these filters arrive.
+const ofOldReplica = " # how a replica of 0.3.0 marks a request"
+
 // undecided returns the permissions for a request that the service has not decided in this stage.
-//
-// A replica of 0.3.0 marks a request with a header. A client can send that too, so it counts only beside the metadata of
-// such a replica.
 func (s *stage) undecided(w *rbacWriter) string {
-	ofOldReplica := []string{
-		answerHas(match.MetadataDecision), fmt.Sprintf("header: {name: %s, present_match: true}", s.name.MarkHeader()),
-	}
-	if s.name == match.Late && len(s.stages()) > 1 {
-		ofOldReplica = append(ofOldReplica, "not_rule: {"+answerHas(match.Early.MarkKey())+"}")
-	}
 	marks := []string{
-		answerHas(s.name.MarkKey()), "and_rules: # from a replica of 0.3.0\n  rules:" + indent(list(ofOldReplica)),
+		answerHas(s.name.MarkKey()),
+		fmt.Sprintf("header: {name: %s, present_match: true}", s.name.MarkHeader()) + ofOldReplica,
 	}
 	text := list([]string{"not_rule:\n  or_rules:\n    rules:" + indent(indent(list(marks)))})
 	return w.shared(sharedText{"undecided", "The service has not marked the request.", text})
 }
 
+// forgedMarks returns the header mutations that keep a client from passing for such a replica.
+func (c *chain) forgedMarks() (mutations []string) {
+	for _, s := range c.stages() {
+		mutations = append(mutations, "remove: "+s.name.MarkHeader()+ofOldReplica)
+	}
+	return mutations
+}
+
 // earlyMark returns the action that sends the mark of the early stage, if that has decided the request.
 func earlyMark() string {
 	mark, hasMark := metadataValue([]string{answers, match.Early.MarkKey()})
-	_, hasDecision := metadataValue([]string{answers, match.MetadataDecision})
-	return expression(match.KeyEarly, fmt.Sprintf("%s ? %s : %s && %s : ''", hasMark, mark, hasDecision,
-		strings.TrimSuffix(headerValue(match.Early.MarkHeader(), ""), " : ")))
+	return expression(match.KeyEarly, hasMark+" ? "+mark+" : "+headerValue(match.Early.MarkHeader(), "''"))
 }
 
 // coverage is some requests: those with one of the hosts and one of the paths that meet the rest.
@@ -232,7 +232,7 @@ func (c *coverage) urlExpressions() (all []string) {
 // isOurs returns the condition that neither the early stage nor a gateway has decided a rule for the request.
 func (s *stage) isOurs(r *policy.Policy) (c condition) {
 	if s.name == match.Late && r.Spec.BeforeAuth {
-		c = not(condition{test: answerHas(match.Early.MarkKey())})
+		c = not(anyOf(condition{test: answerHas(match.Early.MarkKey())}, subject{name: match.Early.MarkHeader()}.isSet()))
 	}
 	if len(s.gateways) > 0 && !match.BehindEdge.Has(r.Spec) {
 		c = allOf(c, not(partNote.isSet()))
