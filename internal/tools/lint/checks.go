@@ -66,6 +66,7 @@ var remedies = map[string]string{
 	"no-fallback/guard": restore,
 	"generated":         restore,
 	"generated/order":   "restore the order of the filters that ratelimit generate prints",
+	"generated/private": "run ratelimit generate again: its filters no longer use request headers",
 	"manifest":          "apply the filters and the cluster of the same run of ratelimit generate",
 	"stale":             proxies.Regenerate,
 	"cluster/type":      "add a STRICT_DNS cluster for the service, or in Istio use a Service that is not headless",

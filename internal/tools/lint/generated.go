@@ -10,8 +10,6 @@ import (
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	localv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/local_ratelimit/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
-	"google.golang.org/protobuf/encoding/protojson"
-	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
@@ -19,15 +17,14 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
-// The filters of ratelimit generate describe each request to the service. They depend on each other through private
-// headers, by which they are recognized here, whatever their names are.
+// The filters of ratelimit generate describe each request to the service.
 
 // stage is a ratelimit filter that describes requests.
 type stage struct {
 	question
 	name match.Stage
-	// behind are the filters up to the next stage, among which its outage filters are.
-	behind []*hcmv3.HttpFilter
+	// behind are the filters up to the next stage, among which its outage filters are. Ahead are all in front of it.
+	behind, ahead []*hcmv3.HttpFilter
 }
 
 // stages returns those of a route, in their order.
@@ -35,13 +32,17 @@ func (r *route) stages() (all []stage) {
 	end := len(r.filters)
 	for _, q := range slices.Backward(r.questions) {
 		if q.request != nil {
-			all = append(all, stage{q, match.Stage(q.request.entries[0].value), r.filters[q.position+1 : end]})
+			name := match.Stage(q.request.entries[0].value)
+			all = append(all, stage{q, name, r.filters[q.position+1 : end], r.filters[:q.position]})
 			end = q.position
 		}
 	}
 	slices.Reverse(all)
 	return all
 }
+
+// usesHeaders tells whether 0.3.0 has generated the stage, so that its notes and its mark are private headers.
+func (s stage) usesHeaders() bool { return s.request.valueOf(match.KeyMark) != match.MarkInMetadata }
 
 // valueOf returns the value of an entry, "" if there is none.
 func (d *descriptor) valueOf(key string) string {
@@ -57,6 +58,7 @@ func (l *linter) generated(r *route) {
 	if len(r.filters) < len(r.listener.manager.GetHttpFilters()) {
 		where = r.name // It switches some filters off.
 	}
+	l.followNotes(r, where)
 	l.privateHeaders(r, where)
 	stages := r.stages()
 	for i, s := range stages {
@@ -69,7 +71,7 @@ func (l *linter) generated(r *route) {
 		if s.name == match.Early && !slices.ContainsFunc(stages, isLate) {
 			l.fail("generated", where, "the filter behind "+s.filter+" is missing, so only policies with before_auth count")
 		}
-		if s.request.unwritten != "" {
+		if s.request.unwritten != "" && s.request.unwritten != shadowResults {
 			l.fail("metadata", r.name, "no filter in front of "+s.filter+" writes the metadata "+s.request.unwritten+
 				", so every request lacks its claims")
 		}
@@ -78,31 +80,9 @@ func (l *linter) generated(r *route) {
 		l.aheadOfAIGateway(r, s, where)
 		l.readers(r, s, where)
 		l.end(r, s, where)
+		l.replyHeaders(r, s, where)
 		l.outageFilters(r, s, where, l.stale(r.listener, s, stages))
 	}
-}
-
-// private is what the configuration of a filter says about the private headers.
-type private struct {
-	names []string
-	// hasPrefix is true if it names all of them by their prefix, as a filter does that removes them.
-	hasPrefix bool
-}
-
-var privateHeader = regexp.MustCompile(match.PrivateHeader + `[\w.-]*`)
-
-// privateIn reads a configuration once, because it can be long and is the same for most routes.
-func (c *config) privateIn(typed *anypb.Any) private {
-	p, isRead := c.private[typed]
-	if !isRead && strings.Contains(string(typed.GetValue()), match.PrivateHeader) {
-		text, _ := protojson.Marshal(typed) // Types that are not linked in have become Structs.
-		p.names = slices.Compact(slices.Sorted(slices.Values(privateHeader.FindAllString(string(text), -1))))
-		if p.hasPrefix = slices.Contains(p.names, match.PrivateHeader); p.hasPrefix {
-			p.names = p.names[1:]
-		}
-	}
-	c.private[typed] = p
-	return p
 }
 
 var (
@@ -117,56 +97,6 @@ var (
 
 func ofKinds(kinds []string) *regexp.Regexp {
 	return regexp.MustCompile(`filters\.http\.(` + strings.Join(kinds, "|") + `)\.`)
-}
-
-// isGenerated tells whether a filter has to do with the private headers.
-func isGenerated(f *hcmv3.HttpFilter) bool { return strings.Contains(typeOf(f), match.PrivateHeader) }
-
-// privateHeaders follows those through the filters of a route. A generated filter that was removed or moved shows as
-// one that reads a header which is not there.
-func (l *linter) privateHeaders(r *route, where string) {
-	set, isClean, stages := map[string]bool{}, false, r.stages()
-	for i, f := range r.filters {
-		p := l.privateIn(r.inForce(f))
-		switch {
-		case len(p.names) == 0 && !p.hasPrefix:
-		case limiting.MatchString(f.GetTypedConfig().GetTypeUrl()):
-			if lacks := slices.IndexFunc(p.names, func(name string) bool { return !set[name] }); lacks >= 0 {
-				l.fail("generated", where, f.GetName()+" reads the header "+p.names[lacks]+", which no filter in front of it "+
-					"sets: a generated filter was removed, moved or disabled")
-			} else if !isClean {
-				l.fail("generated", where, "no filter removes a client's "+match.PrivateHeader+"* headers, "+
-					"so the client chooses what is counted")
-			}
-		case mutating.MatchString(typeOf(f)):
-			if p.hasPrefix {
-				clear(set)
-			}
-			if !isClean && len(p.names) > 0 {
-				l.notedLate(r.filters[:i], f, where)
-			}
-			isClean = isClean || p.hasPrefix
-			for _, name := range p.names {
-				set[name] = true
-			}
-		}
-		for _, s := range stages {
-			if s.position == i {
-				set[s.name.MarkHeader()] = true // The service sets it.
-			}
-		}
-	}
-	if len(set) > 0 && isClean {
-		l.warn("generated", where, "no filter removes the "+match.PrivateHeader+"* headers, so they reach the backend")
-	}
-}
-
-// notedLate finds a filter that can change a request before it is noted.
-func (l *linter) notedLate(ahead []*hcmv3.HttpFilter, note *hcmv3.HttpFilter, where string) {
-	if i := slices.IndexFunc(ahead, func(f *hcmv3.HttpFilter) bool { return rewriting.MatchString(typeOf(f)) }); i >= 0 {
-		l.warn("generated/order", where, ahead[i].GetName()+" is in front of "+note.GetName()+
-			": if it changes the path or host of a request, that misses its policies")
-	}
 }
 
 func authenticates(f *hcmv3.HttpFilter) bool {
@@ -201,7 +131,8 @@ func (l *linter) readers(r *route, s stage, where string) {
 		a := match.ParseKey(e.key)
 		needsReader := a.Source == match.Query || a.Source == match.Cookie || a.Source == match.ClaimValues
 		isReader := func(f *hcmv3.HttpFilter) bool {
-			return r.mentions(f, e.key) && !limiting.MatchString(typeOf(f)) && !mutating.MatchString(typeOf(f))
+			return r.mentions(f, e.key) && !isGenerated(f) && !limiting.MatchString(typeOf(f)) &&
+				!mutating.MatchString(typeOf(f))
 		}
 		if needsReader && !slices.ContainsFunc(r.filters[:s.position], isReader) {
 			l.fail("generated", where, "no filter reads the "+a.String()+" for "+s.filter+", so every request lacks it")
@@ -227,6 +158,14 @@ func (l *linter) end(r *route, s stage, where string) {
 	}
 }
 
+// replyHeaders finds that no filter tells the client what the service has returned.
+func (l *linter) replyHeaders(r *route, s stage, where string) {
+	sets := func(f *hcmv3.HttpFilter) bool { return r.mentions(f, match.MetadataRemaining) }
+	if !s.usesHeaders() && s.request.valueOf(match.KeyGenerated) != "" && !slices.ContainsFunc(r.filters, sets) {
+		l.warn("generated", where, "no filter sets the x-ratelimit headers of the response")
+	}
+}
+
 // outageFilters finds fail modes that Envoy does not apply. Modes are those of the policies that the filters were
 // generated for, nil if that is not known.
 func (l *linter) outageFilters(r *route, s stage, where string, modes map[limit.FailMode]string) {
@@ -237,7 +176,7 @@ func (l *linter) outageFilters(r *route, s stage, where string, modes map[limit.
 		}
 		return
 	}
-	refused, undecided := r.denials(s.behind, s.name)
+	refused, undecided := r.denials(s)
 	if refused == nil {
 		l.fail("fail-mode/guard", where, "no rbac guard follows "+s.filter+", so requests that fail closed pass "+
 			"while Redis or the service is down")
@@ -255,19 +194,18 @@ func (l *linter) outageFilters(r *route, s stage, where string, modes map[limit.
 	}
 }
 
-// denials returns the rbac policies of some filters that deny what the service has refused in a stage, and what it has
-// not decided.
-func (r *route) denials(filters []*hcmv3.HttpFilter, name match.Stage) (refused, undecided *rbacconfigv3.Policy) {
-	for _, f := range filters {
+// denials returns the rbac policies that deny what the service has refused in a stage, and what it has not decided.
+func (r *route) denials(s stage) (refused, undecided *rbacconfigv3.Policy) {
+	for _, f := range s.behind {
 		rules := r.rbac[f].GetRules()
 		if rules.GetAction() != rbacconfigv3.RBAC_DENY {
 			continue
 		}
 		for _, p := range rules.GetPolicies() {
 			for _, permission := range p.GetPermissions() {
-				switch h := permission.GetHeader(); {
-				case h.GetName() != name.MarkHeader():
-				case h.GetStringMatch().GetExact() == match.Refused:
+				switch testsMark, value := s.markTest(permission); {
+				case !testsMark:
+				case value == match.Refused:
 					refused = p
 				default:
 					undecided = p
@@ -278,18 +216,60 @@ func (r *route) denials(filters []*hcmv3.HttpFilter, name match.Stage) (refused,
 	return refused, undecided
 }
 
+// markTest tells whether a permission tests the mark of the stage, and which value it asks for, if any.
+func (s stage) markTest(p *rbacconfigv3.Permission) (testsMark bool, value string) {
+	if s.usesHeaders() {
+		return p.GetHeader().GetName() == s.name.MarkHeader(), p.GetHeader().GetStringMatch().GetExact()
+	}
+	value = p.GetSourcedMetadata().GetMetadataMatcher().GetValue().GetStringMatch().GetExact()
+	isTest := value == match.Refused || p.GetNotRule() != nil
+	return isTest && mentionedIn(p, s.name.MarkKey()) && mentionedIn(p, s.answers()), value
+}
+
 // hasFallback tells whether a local_ratelimit filter acts if a stage has no decision, with a bucket for each entry.
 func (r *route) hasFallback(s stage) bool {
 	return slices.ContainsFunc(r.localLimits(s.behind), func(local *localv3.LocalRateLimit) bool {
 		lacksBucket := func(l *routev3.RateLimit) bool { return !hasBucket(local, r.descriptor(l, nil).entries) }
-		return mentionedIn(local, s.name.MarkHeader()) && !slices.ContainsFunc(local.GetRateLimits(), lacksBucket)
+		if slices.ContainsFunc(local.GetRateLimits(), lacksBucket) {
+			return false
+		}
+		if s.usesHeaders() {
+			return mentionedIn(local, s.name.MarkHeader())
+		}
+		return r.chargesNamedBuckets(s, local)
 	})
+}
+
+// chargesNamedBuckets tells whether the shadow rules of a stage name buckets, and a filter reads and has them all.
+func (r *route) chargesNamedBuckets(s stage, local *localv3.LocalRateLimit) (chargesAny bool) {
+	exists := map[string]bool{}
+	for _, d := range local.GetDescriptors() {
+		if entries := d.GetEntries(); len(entries) > 0 {
+			exists[entries[0].GetValue()] = true
+		}
+	}
+	for _, f := range s.behind {
+		prefix := r.rbac[f].GetShadowRulesStatPrefix()
+		if !strings.HasPrefix(prefix, shadowPrefix(s.name, "fallback")) {
+			continue
+		}
+		if !mentionedIn(local, prefix) {
+			return false
+		}
+		for name := range r.rbac[f].GetShadowRules().GetPolicies() {
+			if !exists[name] {
+				return false
+			}
+			chargesAny = true
+		}
+	}
+	return chargesAny
 }
 
 // unproxiedOutageFilters finds generated outage filters that act on a redirect or a direct response.
 func (l *linter) unproxiedOutageFilters(r *route) {
 	for _, s := range r.stages() {
-		if _, undecided := r.denials(s.behind, s.name); undecided != nil && !mentionedIn(undecided, "cluster_name") {
+		if _, undecided := r.denials(s); undecided != nil && !mentionedIn(undecided, "cluster_name") {
 			l.warn("redirect/guard", r.name, notAsked+"the guard behind "+s.filter+" denies them wherever a policy fails closed")
 		}
 	}
@@ -300,8 +280,13 @@ func (l *linter) unproxiedOutageFilters(r *route) {
 func (l *linter) withoutStage(listener *listener) {
 	filters := listener.manager.GetHttpFilters()
 	i := slices.IndexFunc(filters, func(f *hcmv3.HttpFilter) bool {
-		isNote := mutating.MatchString(typeOf(f)) && !listener.inbound
-		return isGenerated(f) && (isNote || limiting.MatchString(typeOf(f)))
+		if !isGenerated(f) {
+			return false
+		}
+		if onlyNotes(f) {
+			return !listener.inbound
+		}
+		return limiting.MatchString(typeOf(f))
 	})
 	if i >= 0 {
 		l.fail("generated", listener.name, "it has "+cmp.Or(filters[i].GetName(), "a generated filter")+

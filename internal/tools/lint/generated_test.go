@@ -158,7 +158,7 @@ func TestRun_FindsEachGeneratedFilterThatWasRemoved(t *testing.T) {
 		for suffix, want := range map[string]string{
 			".note": "generated", ".early": "generated manifest stale", ".early.fail_closed": "fail-mode", ".early.fail_open": "no-fallback",
 			".facts": "generated", "": "generated", ".fail_closed": "fail-mode", ".fail_open": "no-fallback", ".response": "generated",
-			".cleanup": "generated",
+			".headers": "generated", ".fail_open.2": "generated",
 		} {
 			got, err := run(t, set, rearranged(t, file, suffix, remove))
 			for check := range strings.FieldsSeq(want) {
@@ -187,9 +187,9 @@ func TestRun_FindsGeneratedFiltersThatWereMoved(t *testing.T) {
 	finds(t, "nothing", set, rearranged(t, files["edge"], "", moveBy(0)), "")
 	for _, kind := range []string{"edge", "istio"} {
 		finds(t, kind+", an outage filter ahead of its filter", set, rearranged(t, files[kind], ".fail_closed", moveBy(-2)), "fail-mode generated")
-		finds(t, kind+", the cleanup ahead of an outage filter", set, rearranged(t, files[kind], ".cleanup", moveBy(-2)), "generated")
+		finds(t, kind+", the buckets ahead of their rules", set, rearranged(t, files[kind], ".fail_open", moveBy(-1)), "generated")
 	}
-	finds(t, "the note behind the first stage", set, rearranged(t, files["edge"], ".note", moveBy(1)), "generated")
+	finds(t, "the note behind the first stage", set, rearranged(t, files["edge"], ".note", moveBy(2)), "generated")
 	insert := func(kind string) func(list []any, i int) []any {
 		return func(list []any, i int) []any {
 			config := map[string]any{"@type": "type.googleapis.com/envoy.extensions.filters.http." + kind}
@@ -201,11 +201,11 @@ func TestRun_FindsGeneratedFiltersThatWereMoved(t *testing.T) {
 		finds(t, kind+" ahead of the early stage", set, rearranged(t, files["edge"], ".early", insert(kind)), want)
 	}
 	finds(t, "cors ahead of the note", set, rearranged(t, files["edge"], ".note", insert("cors.v3.Cors")), "")
-	for _, suffix := range []string{".early", ".cleanup"} {
+	for _, suffix := range []string{".early", ".response"} {
 		finds(t, "authentication ahead of "+suffix, set, rearranged(t, files["edge"], suffix, insert("basic_auth.v3.BasicAuth")), "generated")
 	}
 	finds(t, "a stage twice", set, rearranged(t, files["edge"], ".fail_closed", func(list []any, i int) []any {
-		return slices.Insert(list, i+2, list[i-2], list[i-1], list[i], list[i+1])
+		return slices.Insert(list, i+4, slices.Clone(list[i-2:i+4])...)
 	}), "two-filters")
 }
 
@@ -216,8 +216,10 @@ func TestRun_FindsDamageToGeneratedFiles(t *testing.T) {
 		finds(t, kind+", renamed", set, edited(t, file, generate.Name, "mine"), "")
 		finds(t, kind+", rbac only logs", set, edited(t, file, "DENY", "LOG"), "fail-mode")
 		finds(t, kind+", no fallback or policies", nil, edited(t, file, "local_ratelimit.v3.", "other."), "fail-mode")
-		finds(t, kind+", no fallback bucket", set, edited(t, file, "{key: proxied, value", "{key: other, value"), "no-fallback")
-		finds(t, kind+", forgeable notes", set, edited(t, file, "prefix: x-ratelimit-own-", "prefix: x-other-"), "generated")
+		finds(t, kind+", no fallback bucket", set, edited(t, file, "{key: bucket, value", "{key: other, value"), "no-fallback")
+		finds(t, kind+", one bucket less", set, edited(t, file, `endpoint_id, value: "search"`, "endpoint_id, value: a"), "no-fallback")
+		finds(t, kind+", a note less", set, edited(t, file, "object_key: ratelimit.host", "object_key: other"), "generated")
+		finds(t, kind+", no test for a refusal", set, edited(t, file, "exact: refused", "exact: other"), "fail-mode")
 		finds(t, kind+", a short timeout", set, edited(t, file, "timeout: 0.25s", "timeout: 0.02s"), "timeout")
 		finds(t, kind+", no manifest", set, edited(t, file, "x-ratelimit-generated", "x-other"), "manifest")
 		finds(t, kind+", an attribute less", set, edited(t, file, "header.x-tenant", "header.x-other"), "manifest stale")
@@ -254,6 +256,23 @@ func TestRun_ComparesGeneratedFilesWithThePolicies(t *testing.T) {
 		}
 	}
 	finds(t, "a descriptor that nothing sends", load(t, bothModes+"- {endpoint_id: b, descriptor: [{key: b}], always: deny}"), files["edge"], "unused-policy")
+}
+
+func TestRun_FindsAStageWithoutItsSelection(t *testing.T) {
+	set := load(t, "{domain: mesh, policies: [{endpoint_id: ocr, match: {path: /ocr}, always: deny}]}")
+	g, err := generate.New(set.Domain("mesh"), generate.Config{Host: "ratelimit", Port: 8081, Send: generate.SendMatching})
+	if err != nil {
+		t.Fatal(err)
+	}
+	finds(t, "as generated", set, g.Envoy(), "")
+	finds(t, "removed", set, rearranged(t, g.Envoy(), ".select", remove), "generated manifest")
+	finds(t, "ahead of the note", set, rearranged(t, g.Envoy(), ".select", moveBy(-2)), "generated")
+}
+
+func TestRun_DoesNotCreditGeneratedOutageFiltersToAnotherFilter(t *testing.T) {
+	set := load(t, bothModes)
+	own := "- {name: limits, " + edited(t, limiter, "deny: true", "deny: false") + "}\n#"
+	finds(t, "a filter that fails open", nil, edited(t, generated(t, set)["fragment"], "# Your own filters", own), "no-fallback")
 }
 
 // Gateways ask about all requests, and sidecars only about those of the policies. Their clusters have the same name.

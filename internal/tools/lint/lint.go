@@ -15,6 +15,7 @@
 //	outage.go      those of the filters that act on requests without a decision
 //	cost.go        those of costs, usage reports and refunds, which test/e2e/counting_test.go proves
 //	generated.go   those of the filters of ratelimit generate
+//	notes.go       follows their notes from filter to filter, and private.go the headers that 0.3.0 has for them
 //	stale.go       compares these with the policies, and released.go those that an older version has generated
 //	plain.go       those of the plain form of the request descriptor
 //	quota.go       those of the rate_limit_quota filter, which test/quotas proves

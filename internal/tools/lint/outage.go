@@ -105,8 +105,8 @@ func rbacOf(typed *anypb.Any) *rbacv3.RBAC {
 // refusesWithout tells whether one of the filters can deny requests that match the headers and lack this metadata.
 func (r *route) refusesWithout(metadata string, filters []*hcmv3.HttpFilter, headers ...*routev3.HeaderMatcher) bool {
 	return slices.ContainsFunc(filters, func(f *hcmv3.HttpFilter) bool {
-		if !strings.Contains(string(r.inForce(f).GetValue()), metadata) {
-			return false
+		if !strings.Contains(string(r.inForce(f).GetValue()), metadata) || isGenerated(f) {
+			return false // Generated filters act only on the decisions of their own stage.
 		}
 		if config := r.rbac[f]; config != nil && config.GetMatcher() == nil {
 			return r.requests(headers).deniedWithout(metadata, config.GetRules())

@@ -34,6 +34,7 @@ type config struct {
 	patches    []*patch
 	extensions map[string]*anypb.Any          // configurations of filters that use ECDS
 	manifests  map[string][]*proxies.Manifest // by the name of their cluster
+	notes      map[*anypb.Any]notes
 	private    map[*anypb.Any]private
 	lds        discovered
 	// partial: there are clusters that the files do not show, because a control plane sends them.
@@ -46,6 +47,7 @@ func newConfig() config {
 	return config{
 		routes: map[string]*routev3.RouteConfiguration{}, clusters: map[string]*clusterv3.Cluster{},
 		extensions: map[string]*anypb.Any{}, manifests: map[string][]*proxies.Manifest{}, private: map[*anypb.Any]private{},
+		notes: map[*anypb.Any]notes{},
 	}
 }
 

@@ -27,7 +27,7 @@ type route struct {
 	// levels are the configurations of filters of the route, its virtual host and its route configuration.
 	levels  [3]map[string]*anypb.Any
 	filters []*hcmv3.HttpFilter // those that are switched on
-	// rbac and local are the configurations of those among them that can be outage filters.
+	// rbac and local are the configurations of those among them that can be outage filters. Local has no generated one.
 	rbac  map[*hcmv3.HttpFilter]*rbacv3.RBAC
 	local []*localv3.LocalRateLimit
 	// questions has one element for each ratelimit filter.
@@ -151,7 +151,7 @@ func (r *route) ask() {
 			r.filters, r.rbac[f] = append(r.filters, f), rbacOf(r.inForce(f))
 		}
 	}
-	r.local = r.localLimits(r.filters)
+	r.local = r.localLimits(slices.DeleteFunc(slices.Clone(r.filters), isGenerated))
 	for i, f := range r.filters {
 		q := question{filter: f.GetName(), config: &ratelimitv3.RateLimit{}, position: i}
 		if f.GetTypedConfig().UnmarshalTo(q.config) != nil {

@@ -7,6 +7,7 @@ import (
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/proxies"
@@ -34,9 +35,9 @@ func (c *config) addManifests(name string, cluster *clusterv3.Cluster) {
 
 // manifest returns what a stage shows of its manifest. That is neither its outage rules nor, unless it asks about all
 // requests, its selection.
-func (s stage) manifest(all []stage) (m *proxies.Manifest, selects bool) {
+func (s stage) manifest(all []stage) *proxies.Manifest {
 	d := s.request
-	m = &proxies.Manifest{Domain: s.domain, Hash: d.valueOf(match.KeyGenerated), Late: proxies.Selection{All: true}}
+	m := &proxies.Manifest{Domain: s.domain, Hash: d.valueOf(match.KeyGenerated), Late: proxies.Selection{All: true}}
 	if part := d.valueOf(match.KeyPart); part != unknown {
 		m.Part = match.Part(part)
 	}
@@ -47,16 +48,29 @@ func (s stage) manifest(all []stage) (m *proxies.Manifest, selects bool) {
 	if slices.ContainsFunc(all, func(other stage) bool { return other.domain == s.domain && other.name == match.Early }) {
 		m.Early = &m.Late
 	}
-	selects = slices.ContainsFunc(d.source.GetActions(), func(a *routev3.RateLimit_Action) bool {
-		condition := a.GetHeaderValueMatch()
-		return mentionedIn(condition, match.PrivateHeader+match.KeyPath) ||
-			mentionedIn(condition, match.PrivateHeader+match.KeyHost)
+	return m
+}
+
+// selects tells whether a stage asks only about some paths or hosts.
+func (s stage) selects() bool {
+	if s.usesHeaders() {
+		return slices.ContainsFunc(s.request.source.GetActions(), func(a *routev3.RateLimit_Action) bool {
+			condition := a.GetHeaderValueMatch()
+			return mentionedIn(condition, match.PrivateHeader+match.KeyPath) ||
+				mentionedIn(condition, match.PrivateHeader+match.KeyHost)
+		})
+	}
+	// In a sidecar, the shadow rules may only leave out what a gateway has decided.
+	return s.request.valueOf(match.KeySelected) != "" && slices.ContainsFunc(s.ahead, func(f *hcmv3.HttpFilter) bool {
+		config := rbacOf(f.GetTypedConfig())
+		return strings.HasPrefix(config.GetShadowRulesStatPrefix(), shadowPrefix(s.name, "selected")) &&
+			(mentionedIn(config, pathNote) || mentionedIn(config, hostNote))
 	})
-	return m, selects
 }
 
 // manifestOf returns the manifest in the cluster of a stage that belongs to it, nil if there is none.
-func (l *linter) manifestOf(s stage, shown *proxies.Manifest, selects bool) *proxies.Manifest {
+func (l *linter) manifestOf(s stage, shown *proxies.Manifest) *proxies.Manifest {
+	selects := s.selects()
 	isUnsent := func(key string) bool { return !slices.Contains(shown.Attributes, key) }
 	for _, m := range l.manifests[s.cluster()] {
 		isSame := m.Domain == shown.Domain && m.Hash == shown.Hash && m.Part == shown.Part
@@ -93,8 +107,8 @@ func (l *linter) stale(of *listener, s stage, all []stage) map[limit.FailMode]st
 }
 
 func (l *linter) compare(of *listener, s stage, all []stage) map[limit.FailMode]string {
-	shown, selects := s.manifest(all)
-	m := l.manifestOf(s, shown, selects)
+	shown := s.manifest(all)
+	m := l.manifestOf(s, shown)
 	hasCluster := l.clusters[s.cluster()] != nil
 	if m == nil && shown.Hash != "" && hasCluster && s.name != match.Early {
 		l.warn("manifest", of.name, "the health checks of cluster "+s.cluster()+" have no manifest that belongs to "+

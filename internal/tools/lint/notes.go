@@ -1,0 +1,120 @@
+package lint
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/honestlimit/ratelimit/internal/match"
+)
+
+// The generated filters depend on each other through notes: keys of the filter state, the results of shadow rules, and
+// the service's mark. They are recognized by these, whatever their names are.
+
+const (
+	pathNote = match.NotePrefix + match.KeyPath
+	hostNote = match.NotePrefix + match.KeyHost
+	// shadowResults is the namespace of the dynamic metadata in which shadow rules name the policy that has matched.
+	shadowResults = "envoy.filters.http.rbac"
+)
+
+// shadowPrefix begins the keys of that metadata for the rules of a stage, which are "selected" or "fallback".
+func shadowPrefix(name match.Stage, rules string) string {
+	return "ratelimit_" + string(name) + "_" + rules
+}
+
+// signs are texts of which each filter with notes has at least one.
+var signs = []string{
+	match.PrivateHeader, match.NotePrefix + match.KeyRedirects,
+	match.NotePrefix + string(match.Early) + ".0", match.NotePrefix + string(match.Late) + ".0",
+	shadowPrefix(match.Early, "selected"), shadowPrefix(match.Late, "selected"),
+	shadowPrefix(match.Early, "fallback"), shadowPrefix(match.Late, "fallback"),
+}
+
+func hasSign(config string) bool {
+	return slices.ContainsFunc(signs, func(sign string) bool { return strings.Contains(config, sign) })
+}
+
+// isGenerated tells whether a filter has to do with the notes.
+func isGenerated(f *hcmv3.HttpFilter) bool { return hasSign(typeOf(f)) }
+
+var noting = ofKinds([]string{"header_mutation", "set_filter_state"})
+
+// onlyNotes tells whether a generated filter neither counts nor denies a request.
+func onlyNotes(f *hcmv3.HttpFilter) bool {
+	config := rbacOf(f.GetTypedConfig())
+	return noting.MatchString(typeOf(f)) || config.GetShadowRules() != nil && config.GetRules() == nil
+}
+
+// notes are those that the configuration of a filter writes and reads.
+type notes struct{ written, read []string }
+
+// stateKey matches the key of a note in the filter state.
+const stateKey = `ratelimit\.(?:method|host|path|client_address|redirects|part|identity|(?:early|late)\.\d+|` +
+	`plain_host|sent\w*\.[\w.-]*)`
+
+var (
+	// These match in JSON, and have the name of the note as their only group that is not empty.
+	noteWriter = regexp.MustCompile(`"object_?[kK]ey":\s*"(` + stateKey + `)`)
+	noteReader = regexp.MustCompile(`(?:"key":\s*"|filter_state\['|FILTER_STATE\()(` + stateKey + `)|` +
+		`"(ratelimit_(?:early|late)_\w+_)shadow_effective_policy_id"|["']((?:early|late)_mark)["']`)
+)
+
+// notesIn reads a configuration once, because it can be long and is the same for most routes.
+func (c *config) notesIn(typed *anypb.Any) notes {
+	n, isRead := c.notes[typed]
+	if !isRead && hasSign(string(typed.GetValue())) {
+		text, _ := protojson.Marshal(typed) // Types that are not linked in have become Structs.
+		n = notes{written: namesIn(noteWriter, string(text)), read: namesIn(noteReader, string(text))}
+	}
+	c.notes[typed] = n
+	return n
+}
+
+func namesIn(expression *regexp.Regexp, text string) (names []string) {
+	for _, groups := range expression.FindAllStringSubmatch(text, -1) {
+		names = append(names, strings.Join(groups[1:], ""))
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// followNotes follows the notes through the filters of a route. A generated filter that was removed or moved shows as
+// one that reads a note which is not there.
+func (l *linter) followNotes(r *route, where string) {
+	isWritten, stages := map[string]bool{}, r.stages()
+	for i, f := range r.filters {
+		n := l.notesIn(r.inForce(f))
+		lacks := slices.IndexFunc(n.read, func(name string) bool { return !isWritten[name] })
+		if lacks >= 0 && (stages != nil || !onlyNotes(f)) { // The sidecars of the service keep those that only note.
+			l.fail("generated", where, f.GetName()+" reads "+n.read[lacks]+", which no filter in front of it "+
+				"writes: a generated filter was removed, moved or disabled")
+		}
+		if slices.Contains(n.written, pathNote) {
+			l.notedLate(r.filters[:i], f, where)
+		}
+		for _, name := range n.written {
+			isWritten[name] = true
+		}
+		if config := r.rbac[f]; len(config.GetShadowRules().GetPolicies()) > 0 {
+			isWritten[config.GetShadowRulesStatPrefix()] = true
+		}
+		for _, s := range stages {
+			if s.position == i && !s.usesHeaders() {
+				isWritten[s.name.MarkKey()] = true // The service returns it.
+			}
+		}
+	}
+}
+
+// notedLate finds a filter that can change a request before it is noted.
+func (l *linter) notedLate(ahead []*hcmv3.HttpFilter, note *hcmv3.HttpFilter, where string) {
+	if i := slices.IndexFunc(ahead, func(f *hcmv3.HttpFilter) bool { return rewriting.MatchString(typeOf(f)) }); i >= 0 {
+		l.warn("generated/order", where, ahead[i].GetName()+" is in front of "+note.GetName()+
+			": if it changes the path or host of a request, that misses its policies")
+	}
+}
