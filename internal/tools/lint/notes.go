@@ -57,11 +57,16 @@ type notes struct{ written, read []string }
 const stateKey = `ratelimit\.(?:method|host|path|client_address|redirects|part|identity|(?:early|late)\.\d+|` +
 	`plain_host|sent\w*\.[\w.-]*)`
 
+// These match in JSON, and have the name of the note as their group. Each begins with fixed text, which makes it fast.
 var (
-	// These match in JSON, and have the name of the note as their only group that is not empty.
-	noteWriter = regexp.MustCompile(`"object_?[kK]ey":\s*"(` + stateKey + `)`)
-	noteReader = regexp.MustCompile(`(?:"key":\s*"|filter_state\['|FILTER_STATE\()(` + stateKey + `)|` +
-		`"(ratelimit_(?:early|late)_\w+_)shadow_effective_policy_id"|["']((?:early|late)_mark)["']`)
+	noteWriter  = regexp.MustCompile(`"object_?[kK]ey":\s*"(` + stateKey + `)`)
+	noteReaders = []*regexp.Regexp{
+		regexp.MustCompile(`"key":\s*"(` + stateKey + `|(?:early|late)_mark\b)`),
+		regexp.MustCompile(`filter_state\['(` + stateKey + `)`),
+		regexp.MustCompile(`FILTER_STATE\((` + stateKey + `)`),
+		regexp.MustCompile(`ratelimit'\]\['((?:early|late)_mark)'`),
+		regexp.MustCompile(`"(ratelimit_(?:early|late)_\w+_)shadow_effective_policy_id"`),
+	}
 )
 
 // notesIn reads a configuration once, because it can be long and is the same for most routes.
@@ -69,15 +74,17 @@ func (c *config) notesIn(typed *anypb.Any) notes {
 	n, isRead := c.notes[typed]
 	if !isRead && hasSign(string(typed.GetValue())) {
 		text, _ := protojson.Marshal(typed) // Types that are not linked in have become Structs.
-		n = notes{written: namesIn(noteWriter, string(text)), read: namesIn(noteReader, string(text))}
+		n = notes{written: namesIn(string(text), noteWriter), read: namesIn(string(text), noteReaders...)}
 	}
 	c.notes[typed] = n
 	return n
 }
 
-func namesIn(expression *regexp.Regexp, text string) (names []string) {
-	for _, groups := range expression.FindAllStringSubmatch(text, -1) {
-		names = append(names, strings.Join(groups[1:], ""))
+func namesIn(text string, expressions ...*regexp.Regexp) (names []string) {
+	for _, expression := range expressions {
+		for _, groups := range expression.FindAllStringSubmatch(text, -1) {
+			names = append(names, groups[1])
+		}
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
