@@ -10,7 +10,6 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/honestlimit/ratelimit/internal/tools/generate"
-	"github.com/honestlimit/ratelimit/internal/yamlfile"
 )
 
 type generateEnvoyCmd struct {
@@ -70,7 +69,7 @@ func (c *generateEnvoyCmd) write(g *generate.Generator) (string, error) {
 	}
 	text, err := g.Into(content, c.Listener)
 	if err != nil {
-		return "", fmt.Errorf("%s: %w", c.Into, yamlfile.Explain(content, err))
+		return "", fmt.Errorf("%s: %w", c.Into, err)
 	}
 	return text, nil
 }
@@ -82,7 +81,7 @@ func (c *generateEnvoyCmd) remove(s *streams) error {
 	}
 	text, warnings, err := generate.Remove(content, c.Domain, c.Listener)
 	if err != nil {
-		return fmt.Errorf("%s: %w", c.Into, yamlfile.Explain(content, err))
+		return fmt.Errorf("%s: %w", c.Into, err)
 	}
 	_, err = fmt.Fprint(s.out, text)
 	for _, w := range warnings {

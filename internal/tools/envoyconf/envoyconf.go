@@ -13,6 +13,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/yamlfile"
 )
 
 // TrimBOM returns the content of a file without the byte order mark of UTF-8.
@@ -63,7 +65,7 @@ func readYAML(content []byte) (documents []*yaml.Node, err error) {
 		if err := decoder.Decode(document); errors.Is(err, io.EOF) {
 			return documents, nil
 		} else if err != nil {
-			return documents, err
+			return documents, yamlfile.Explain(content, err)
 		}
 		Walk(document, func(n *yaml.Node) { // Outside double quotes, it was no escape.
 			for _, text := range []*string{&n.Value, &n.HeadComment, &n.LineComment, &n.FootComment} {

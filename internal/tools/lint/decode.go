@@ -15,14 +15,13 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
-	"github.com/honestlimit/ratelimit/internal/yamlfile"
 )
 
 // documents parses the documents of a file, and drops the keys that Envoy ignores.
 func documents(content []byte) ([]*yaml.Node, error) {
 	all, err := envoyconf.Read(content)
 	if err != nil {
-		return nil, yamlfile.Explain(content, err)
+		return nil, err
 	}
 	for _, document := range all {
 		envoyconf.Walk(document, func(n *yaml.Node) {
