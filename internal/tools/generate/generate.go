@@ -5,12 +5,13 @@
 //
 //	generate.go    which policies are enforced, and what they need of Envoy
 //	filters.go     the HTTP filters and the reply mapper: the one description that all targets share
+//	notes.go       the filter state in which the first filter notes the request
 //	attributes.go  how each attribute of a request gets out of Envoy
 //	pick.go        the same for query parameters and cookies
 //	outage.go      the outage filter that denies what fails closed, and which requests an outage rule covers
-//	facts.go       the conditions of a policy as an outage rule can test them
-//	fallback.go    the outage filter that limits what fails open
-//	condition.go   conditions on headers, in the forms that those filters take
+//	spelling.go    hosts and paths as an outage rule can test them; facts.go and exceptions.go have the rest of a policy
+//	fallback.go    the buckets that limit what fails open; layers.go has the filters that choose and charge them
+//	condition.go   the conditions of Envoy's rbac filter, and how they are written
 //	cluster.go     the cluster of the service
 //	envoy.go       all that as a fragment; into.go inserts it into a file
 //	istio.go       all that as EnvoyFilter resources; waypoints.go has those for ambient mode
