@@ -101,6 +101,8 @@ spec:
         typed_config:
           "@type": type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
           mutations:
+            request_mutations:
+            - remove: x-ratelimit-own-late # how a replica of 0.3.0 marks a request
             response_mutations:
             - append: {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: x-ratelimit-limit, value: "%DYNAMIC_METADATA(envoy.filters.http.ratelimit:header_limit)%"}}
             - append: {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: x-ratelimit-remaining, value: "%DYNAMIC_METADATA(envoy.filters.http.ratelimit:header_remaining)%"}}
@@ -139,7 +141,6 @@ spec:
         typed_config:
           "@type": type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit
           domain: "istio"
-          stat_prefix: generated
           timeout: 0.25s
           failure_mode_deny: false # The filters below apply each policy's fail_mode.
           rate_limited_as_resource_exhausted: true
@@ -240,7 +241,7 @@ spec:
               ratelimit.generated.refused: # The service has no Redis, and a policy fails closed.
                 permissions:
                 - sourced_metadata: {metadata_matcher: {filter: envoy.filters.http.ratelimit, path: [{key: late_mark}], value: {string_match: {exact: refused}}}}
-                - header: {name: x-ratelimit-own-late, string_match: {suffix: refused}} # from a replica of 0.3.0
+                - header: {name: x-ratelimit-own-late, string_match: {suffix: refused}} # how a replica of 0.3.0 marks a request
                 principals: [{any: true}]
               ratelimit.generated.undecided: # The service is down, and a policy fails closed.
                 # The service has not marked the request.
@@ -249,10 +250,7 @@ spec:
                     or_rules:
                       rules:
                       - sourced_metadata: {metadata_matcher: {filter: envoy.filters.http.ratelimit, path: [{key: late_mark}], value: {present_match: true}}}
-                      - and_rules: # from a replica of 0.3.0
-                          rules:
-                          - sourced_metadata: {metadata_matcher: {filter: envoy.filters.http.ratelimit, path: [{key: decision}], value: {present_match: true}}}
-                          - header: {name: x-ratelimit-own-late, present_match: true}
+                      - header: {name: x-ratelimit-own-late, present_match: true} # how a replica of 0.3.0 marks a request
                 condition: {select_expr: {operand: {ident_expr: {name: xds}}, field: cluster_name, test_only: true}}
                 principals:
                 - filter_state: {key: ratelimit.late.0, string_match: {exact: "yes"}} # per_tenant
