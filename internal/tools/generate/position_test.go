@@ -31,7 +31,7 @@ const (
 )
 
 func TestInto_PutsTheLimitsAheadOfCachesAndSigners(t *testing.T) {
-	name := regexp.MustCompile(`name: (?:user\.(\w+)|ratelimit\.generated(\.early|\.response)?(?:,| #|\n))`)
+	name := regexp.MustCompile(`\bname: (?:user\.(\w+)|ratelimit\.generated(\.early|\.response)?(?:,| #|\n))`)
 	for _, c := range []struct{ fields, kinds, order, warning string }{
 		{quietly, "cors jwt_authn buffer", "cors jwt_authn buffer late", ""},
 		{quietly, "cors jwt_authn cache buffer", "cors jwt_authn late cache buffer", ""},
@@ -55,9 +55,6 @@ func TestInto_PutsTheLimitsAheadOfCachesAndSigners(t *testing.T) {
 		filters, _, _ := strings.Cut(out, "name: router")
 		var order []string
 		for _, found := range name.FindAllStringSubmatch(filters[strings.Index(filters, "http_filters"):], -1) {
-			if isCluster := strings.Contains(found[0], ",") && found[1] == "" && found[2] == ""; isCluster {
-				continue
-			}
 			if found[1]+found[2] == "" {
 				found[1] = "late"
 			}

@@ -162,7 +162,7 @@ func (l *linter) end(r *route, s stage, where string) {
 func (l *linter) replyHeaders(r *route, s stage, where string) {
 	sets := func(f *hcmv3.HttpFilter) bool { return r.mentions(f, match.MetadataRemaining) }
 	if !s.usesHeaders() && s.request.valueOf(match.KeyGenerated) != "" && !slices.ContainsFunc(r.filters, sets) {
-		l.warn("generated", where, "no filter sets the x-ratelimit headers of the response")
+		l.warn("generated", where, "no filter sets the x-ratelimit headers of the response, and removes a forged mark")
 	}
 }
 

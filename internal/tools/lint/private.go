@@ -36,6 +36,8 @@ func (c *config) privateIn(typed *anypb.Any) private {
 	return p
 }
 
+func isNoMark(header string) bool { return header != match.Early.MarkHeader() && header != match.Late.MarkHeader() }
+
 // disturbed are filters that sign all headers of a request, or send them to another service.
 var disturbed = ofKinds([]string{"aws_lambda", "aws_request_signing", "ext_authz"})
 
@@ -53,6 +55,7 @@ func (l *linter) privateHeaders(r *route, where string) {
 				"* request headers, which "+f.GetName()+" signs or sends on")
 		case len(p.names) == 0 && !p.hasPrefix:
 		case len(l.notesIn(r.inForce(f)).read) > 0: // It names a header only for replicas of 0.3.0.
+		case mutating.MatchString(typeOf(f)) && !p.hasPrefix && !slices.ContainsFunc(p.names, isNoMark): // It removes those.
 		case limiting.MatchString(f.GetTypedConfig().GetTypeUrl()):
 			if lacks := slices.IndexFunc(p.names, func(name string) bool { return !set[name] }); lacks >= 0 {
 				l.fail("generated", where, f.GetName()+" reads the header "+p.names[lacks]+", which no filter in front of it "+
