@@ -7,8 +7,8 @@ import (
 )
 
 // The first filter notes the request in filter state, so that no later one can change what the service is told. Other
-// filters and the backend do not see these notes. Each is always written, if only as the empty text: Envoy drops a whole
-// descriptor that refers to a missing one.
+// filters and the backend do not see these notes. Each is always written, if only as the empty text: Envoy drops a
+// whole descriptor that refers to a missing one.
 
 func note(name string) subject { return subject{name: match.NotePrefix + name, isNote: true} }
 

@@ -91,7 +91,7 @@ func answerTest(key, value string) string {
 
 func answerHas(key string) string { return answerTest(key, "present_match: true") }
 
-// A replica of 0.3.0 marks a request with a header, and not in the metadata. It may still run when these filters arrive.
+// A replica of 0.3.0 marks a request with a header. One may still run when these filters arrive.
 const ofOldReplica = " # how a replica of 0.3.0 marks a request"
 
 // undecided returns the permissions for a request that the service has not decided in this stage.
@@ -161,8 +161,8 @@ func (s *stage) coverages(rules []*policy.Policy) (all []*coverage) {
 	return all
 }
 
-// covers returns the condition for some coverages. Each stands by itself, with the name of its policy, and the ambiguous
-// spellings of all of them follow. If there are too many for that, they are merged.
+// covers returns the condition for some coverages. Each stands by itself, with the name of its policy, and the
+// ambiguous spellings of all of them follow. If there are too many for that, they are merged.
 func (s *stage) covers(all []*coverage) condition {
 	var tests, near []condition
 	if len(all) > maxListed {

@@ -36,7 +36,9 @@ func (c *config) privateIn(typed *anypb.Any) private {
 	return p
 }
 
-func isNoMark(header string) bool { return header != match.Early.MarkHeader() && header != match.Late.MarkHeader() }
+func isNoMark(header string) bool {
+	return header != match.Early.MarkHeader() && header != match.Late.MarkHeader()
+}
 
 // disturbed are filters that sign all headers of a request, or send them to another service.
 var disturbed = ofKinds([]string{"aws_lambda", "aws_request_signing", "ext_authz"})
