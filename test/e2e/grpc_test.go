@@ -261,8 +261,9 @@ func TestMalformed_RandomBytes(t *testing.T) {
 			t.Fatalf("message %d, %x, is answered %v, want one of %v", i, b, got, may)
 		}
 	}
-	if got := p.throw(t, ratelimitv3.RateLimitService_ShouldRateLimit_FullMethodName, make([]byte, 5<<20)); got != codes.ResourceExhausted {
-		t.Errorf("5 MiB are answered %v, want RESOURCE_EXHAUSTED", got)
+	// An error would let the request pass where Envoy fails open.
+	if got := p.ask(t, about("k", strings.Repeat("v", 5<<20))); got.Code != codes.OK || got.Overall != over {
+		t.Errorf("5 MiB are answered %+v, want OVER_LIMIT", got)
 	}
 	if got := p.throw(t, "/envoy.service.ratelimit.v2.RateLimitService/ShouldRateLimit", nil); got != codes.Unimplemented {
 		t.Errorf("the protocol of old is answered %v, want UNIMPLEMENTED", got)

@@ -246,6 +246,7 @@ func checkLabels(t *testing.T, page string) {
 		"from": word, "to": word, "state": word, "why": word, "outcome": word, "le": number, "quantile": number,
 		"code": regexp.MustCompile(`^[A-Za-z]+$`), "version": regexp.MustCompile(`^(go[0-9.]+|[0-9a-f]{12}|\(devel\)|v[0-9].*)$`),
 		"revision": regexp.MustCompile(`^[0-9a-z]*$`), "go_version": regexp.MustCompile(`^go[0-9.]+`),
+		"lacking": regexp.MustCompile(`^(cpu|memory)$`),
 	}
 	seen := 0
 	for l := range strings.Lines(page) {
