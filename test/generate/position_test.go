@@ -3,6 +3,8 @@ package generate_test
 import (
 	"fmt"
 	"net/http"
+	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -39,6 +41,23 @@ func TestPosition_LimitsHoldBesideACache(t *testing.T) {
 	}
 	kit.Check(t, service.Kill())
 	c.want("503", "/search?q=down")
+}
+
+func TestPosition_ACacheAheadOfTheLimitsLiftsThemAsLintSays(t *testing.T) {
+	policies := kit.TempFile(t, "policies.yaml", file("endpoint_id: all, match: {}, "+daily(1)))
+	at, service := kit.Addresses(t, 2), kit.Service(t, kit.Address(t), policies, kit.Redis(t))
+	base := kit.Bootstrap(at[0], at[1], kit.Backend(t, http.HandlerFunc(backend)))
+	config := kit.Generate(t, kit.Binary(t), policies, service.GRPC, base)
+	limits := regexp.MustCompile(`(?m)^ *- \{?name: ratelimit\.generated[ ,]`).FindString(config)
+	margin, _, _ := strings.Cut(limits, "-")
+	config = strings.Replace(config, limits, margin+"- "+cacheFilter+"\n"+limits, 1)
+
+	kit.Envoy(t, at[0], config)
+	client{t: t, addr: at[1]}.want("200, 200, 200", "/search")
+	out, err := exec.CommandContext(t.Context(), kit.Binary(t), "lint", kit.TempFile(t, "envoy.yaml", config)).Output()
+	if err == nil || !strings.Contains(string(out), "position") {
+		t.Errorf("lint ends with %v and says:\n%s", err, out)
+	}
 }
 
 func TestPosition_UsageIsReadBeforeALaterFilterRemovesIt(t *testing.T) {
