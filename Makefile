@@ -30,7 +30,8 @@ CONCURRENT = $(filter-out $(shell $(GO) list $(SEQUENTIAL)),$(PARTS))
 COUNTS = $(shell $(GO) list $(sort $(dir $(shell grep -rl --include='*_test.go' 'func Test.*Allocat' ./*/))))
 # Tests that keep a core busy for long, mostly in Envoy or the linker. Only `make test-all` runs them.
 SLOW = TestBurst_|TestEverySpellingIsCounted|TestGuardsCoverEveryGeneratedPath|TestManyPolicies(With|Share)|TestVersion_IsTheOneThatTheImage
-# Most tests wait for Redis or Envoy, so more of them run at a time than a small machine has cores.
+# Most tests wait for Redis or Envoy, so more of them run at a time than a small machine has cores. With the race detector,
+# they would starve each other.
 TOGETHER = -shuffle=on -p 4 -parallel 4
 
 .DEFAULT_GOAL := help
@@ -68,7 +69,7 @@ test-all: ALL = 1
 test-all: export GORACE = atexit_sleep_ms=0
 test-all: test $(BIN)/helm ## Run those with the race detector, the slow ones, and those that need Docker, Helm, Prometheus, Chromium or namespaces
 	scripts/needs.sh gcc jq ip promtool chromium dockerd docker-compose
-	$(GO) test -race $(TOGETHER) -skip Fit100Columns $(CONCURRENT)
+	$(GO) test -race -shuffle=on -timeout 20m -skip Fit100Columns $(CONCURRENT)
 	$(GO) test -race -shuffle=on -run 'TestSource|TestLoad' ./pkg/policy
 	$(GO) test -run Fit100Columns ./cmd/ratelimit # it only computes, which the race detector slows down
 	$(GO) test -run Allocat $(filter $(CONCURRENT),$(COUNTS)) # the race detector allocates, so these tests are built without it

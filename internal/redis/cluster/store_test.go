@@ -86,7 +86,6 @@ func followed(t *testing.T, set *lab.Cluster, r *rig) {
 
 // TestStore_AsTheServiceMay talks TLS, with the account that deploy/redis gives the service, and no other.
 func TestStore_AsTheServiceMay(t *testing.T) {
-	t.Parallel()
 	certs := lab.NewCertificates(t)
 	set := lab.NewCluster(t, lab.Config{
 		Replicas: lab.None, Secrets: lab.NewSecrets(),
