@@ -14,11 +14,7 @@ import (
 	"github.com/honestlimit/ratelimit/test/kit"
 )
 
-const (
-	burstSize = 3000
-	// serviceStats matches the prefix of Envoy's statistics of the service's cluster.
-	serviceStats = `cluster\.ratelimit\.[a-z]+\.`
-)
+const burstSize = 3000
 
 func TestBurst_EveryRequestIsDecided(t *testing.T) {
 	s := newSite(t, file(everyRequest+daily(1)))
@@ -30,7 +26,7 @@ func TestBurst_EveryRequestIsDecided(t *testing.T) {
 	if n := s.failedCalls(); n > 0 {
 		t.Errorf("Envoy counts %d resets and overflows, want none", n)
 	}
-	if n := kit.Stat(t, s.envoyAdmin, serviceStats+"upstream_cx_total"); n*128 < burstSize {
+	if n := kit.Stat(t, s.envoyAdmin, clusterStats+"upstream_cx_total"); n*128 < burstSize {
 		t.Errorf("Envoy opened %d connections for %d calls, but released replicas take 128 on each", n, burstSize)
 	}
 }
@@ -45,7 +41,7 @@ func TestBurst_ExceedsTheDefaultCircuitBreakersAsLintSays(t *testing.T) {
 	}
 	s.boot("envoy.yaml")
 	s.await("200 0", "/")
-	if got := s.burst(); got[http.StatusServiceUnavailable] == 0 || kit.Stat(t, s.envoyAdmin, serviceStats+".*overflow") == 0 {
+	if got := s.burst(); got[http.StatusServiceUnavailable] == 0 || kit.Stat(t, s.envoyAdmin, clusterStats+".*overflow") == 0 {
 		t.Errorf("requests by status: %v, want an overflow and 503s", got)
 	}
 }
@@ -71,7 +67,7 @@ func (s *site) burst() map[int]int {
 		}
 	}
 	lab.Eventually(s.t, "Envoy to make all calls", func() bool {
-		return kit.Stat(s.t, s.envoyAdmin, serviceStats+"upstream_rq_active") == burstSize || s.failedCalls() > 0
+		return kit.Stat(s.t, s.envoyAdmin, clusterStats+"upstream_rq_active") == burstSize || s.failedCalls() > 0
 	})
 	kit.Check(s.t, s.service.Thaw())
 	clients.Wait()
@@ -83,5 +79,5 @@ func (s *site) burst() map[int]int {
 }
 
 func (s *site) failedCalls() int {
-	return kit.Stat(s.t, s.envoyAdmin, serviceStats+".*(overflow|rx_reset|tx_reset)")
+	return kit.Stat(s.t, s.envoyAdmin, clusterStats+".*(overflow|rx_reset|tx_reset)")
 }

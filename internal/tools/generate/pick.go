@@ -90,8 +90,8 @@ func (c *chain) pickers() []string {
 func bareKey(a match.Attribute) string { return "value_of." + a.Key() }
 
 // parameterExpressions returns for each alternative of r the regular expression that finds a path parameter, if the
-// client has written it in the one spelling that the service would give it. Any other path becomes the empty text, which
-// Envoy does not store. An expression that is too long is left out.
+// client has written it in the one spelling that the service would give it. Any other path becomes the empty text,
+// which Envoy does not store. An expression that is too long is left out.
 func parameterExpressions(r *policy.Policy, name string) (expressions []string) {
 	const canonical = `([1-9a-z][0-9a-z._~-]*)`
 	for _, a := range r.Spec.Alternatives {
