@@ -53,9 +53,9 @@ func chart(t *testing.T) {
 	})
 	s.scene(t, "DeleteMaster", both(handover), s.keepingCounts(`k delete pod `+master))
 	s.scene(t, "DeleteAllOfRedis", both(failover), s.keepingCounts(`k delete pods --selector app=ratelimit-redis`))
-	// On a busy machine, Helm can return while the Deployment is still being deleted.
-	const uninstall = "helm uninstall ratelimit --namespace $NS --cascade foreground --wait\n" +
-		"k wait --for=delete --timeout 2m deployment/ratelimit statefulset/ratelimit-redis\n"
+	// Helm's own --wait can return or fail while a workload is still being deleted.
+	const uninstall = "helm uninstall ratelimit --namespace $NS\n" +
+		"while [[ $(k get pods --output name) == *ratelimit* ]]; do sleep 1; done\n"
 	s.scene(t, "InstallAgain", nil, s.keepingCounts(uninstall+install))
 	s.scene(t, "InstallWithoutTheSecret", nil, func(t *testing.T) {
 		s.run(t, uninstall+"k delete secret ratelimit-redis")
