@@ -205,7 +205,6 @@ func TestStore_OneSeedIsEnough(t *testing.T) {
 // TestStore_EachShardProvesToWrite: a shard that answers everything but decisions is not tried in vain, whichever slots
 // it owns, and is tried as soon as it can write.
 func TestStore_EachShardProvesToWrite(t *testing.T) {
-	t.Parallel()
 	set := lab.NewCluster(t, lab.Config{})
 	cfg := quick(addresses(set)...)
 	cfg.Breaker.EarlyEnd = time.Millisecond
