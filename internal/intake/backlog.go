@@ -58,7 +58,7 @@ func (b *backlog) end(ctx context.Context, wasShed bool) {
 	now := time.Now()
 	if !wasShed {
 		b.ended.Add(1)
-		// A client can cancel its call at will, so that does not count.
+		// Only a missed deadline is a sign of overload: a client can cancel its call at any time.
 		if deadline, ok := ctx.Deadline(); ok && now.After(deadline) {
 			b.missed.Add(1)
 		}

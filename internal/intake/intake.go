@@ -42,7 +42,8 @@ const (
 	callBytes = 12 << 10
 	// largeBytes is the room for messages that exceed the window. One connection has MaxMessage of it at most.
 	largeBytes = 4 * MaxMessage
-	// share is what a connection may hold up to an eighth beyond the bound, so that one Envoy's flood spares the others.
+	// share is the memory that each connection may still use while the total is up to an eighth above MaxBytes. So a
+	// flood from one Envoy does not fail the calls of the others.
 	share = 256 << 10
 	// maxWait bounds the wait for room of a call without a deadline.
 	maxWait = 10 * time.Second

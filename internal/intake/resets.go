@@ -26,7 +26,7 @@ const (
 	frameHeader = 9 // bytes
 )
 
-// resets brings the reset of a stream together with what must be done then, whichever comes first.
+// resets matches RST_STREAM frames with the undo functions of answered calls. Either can arrive first.
 type resets struct {
 	mu             sync.Mutex
 	began          time.Time         // the current generation

@@ -101,7 +101,7 @@ func NewMapping(r *Reader, n *yaml.Node, name, example string) (m *Mapping, ok b
 	return m, true
 }
 
-// Done reports the fields that nobody has read.
+// Done reports an "unknown key" error for each key that is not in m.Known.
 func (m *Mapping) Done() {
 	for i := 0; i+1 < len(m.Node.Content); i += 2 {
 		key := m.Node.Content[i]

@@ -224,7 +224,7 @@ func (g *Guard) finish(ctx context.Context, c *Call, began time.Time, results []
 	return cause
 }
 
-// release makes a call that nobody uses any more ready for the next request.
+// release records the results of a finished call, resets it, and returns it to the pool.
 func (g *Guard) release(c *Call) {
 	if c.cause != CauseNone || c.state.Load() == callAbandoned {
 		g.late.keep(c.Charges, c.Results, c.cause)

@@ -124,7 +124,7 @@ func (q *queue) push(c *failure.Call) failure.Cause {
 }
 
 // take appends the calls of one round trip to into, up to n, and wakes another worker if any are left. In addition, it
-// appends the overdue calls that nobody waits for any more, which the worker drops.
+// appends overdue calls whose callers have stopped waiting, so that the worker can drop them.
 func (q *queue) take(into []*failure.Call, n int) []*failure.Call {
 	q.mu.Lock()
 	defer q.mu.Unlock()
