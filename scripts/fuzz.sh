@@ -1,5 +1,5 @@
 #!/bin/sh
-# fuzz.sh DURATION [blind]: runs every fuzz target of the module for that long, one after the other: go test fuzzes only
+# fuzz.sh DURATION [blind]: runs every fuzz target for that long (20s) or that often (2000x), in turn: go test fuzzes only
 # one target at a time. With blind, inputs are not chosen by the code that they reach. That finds less, but it spares
 # compiling all packages, those of other people too, in a way that shows what was reached: that takes minutes.
 set -eu
