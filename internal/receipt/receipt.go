@@ -38,6 +38,9 @@ type Line struct {
 	// Charged is what the request has cost so far. ChargedAt is when the store has charged that, by its own clock, and 0
 	// if the request was allowed without the store.
 	Charged, ChargedAt int64
+	// Replica has reserved Charged for the request, and is 0 if none has. ReservedAt is like ChargedAt, for that.
+	Replica    uint32
+	ReservedAt int64
 }
 
 // NeedsEnd tells whether there is anything to do.
@@ -109,6 +112,8 @@ func (w *writer) line(l *Line) {
 	w.text(l.Refund.Key())
 	w.number(l.Charged)
 	w.number(l.ChargedAt)
+	w.number(int64(l.Replica))
+	w.number(l.ReservedAt)
 }
 
 func (w *writer) bucket(b Bucket) {
@@ -228,6 +233,11 @@ func (r *reader) line() (l Line) {
 	l.Refund = match.ParseKey(r.text())
 	l.Charged = r.number(limit.MaxCapacity + 1)
 	l.ChargedAt = r.number(maxNumber)
+	if r.rest == "" { // The line of version 0.3.0 ends here.
+		return l
+	}
+	l.Replica = uint32(r.number(1<<32 - 1))
+	l.ReservedAt = r.number(maxNumber)
 	return l
 }
 
