@@ -156,6 +156,27 @@ func keysOf(x *match.Index, text string) (string, error) {
 	return strings.Join(all, ", "), nil
 }
 
+func TestACookieKeepsItsCommas(t *testing.T) {
+	x := indexOf(t, "per: {c: {cookie: sid}}")
+	const id = "0123456789abcdef"
+	for header, want := range map[string]string{
+		"a=b; sid=v2,alice; c=d":          "v2,alice",
+		`sid="v2,alice,"`:                 "v2,alice,",
+		`sid={"version":20261,"id":"al"}`: `{"version":20261,"id":"al"}`,
+		"sid=" + id[1:] + ",x":            id[1:] + ",x",
+		"sid,x":                           "",
+		// A backend may take the comma for a separator.
+		"sid=" + id + ",x":    id + ", " + id + ",x",
+		`sid="` + id + `",x`:  id + ", " + id + `",x`,
+		"a=b, sid=v2,alice":   "v2,alice",
+		"sid=v2,alice,sid=me": "me, v2,alice",
+	} {
+		if got, err := keysOf(x, "/\ncookie: "+header); got != want || err != nil {
+			t.Errorf("%s: got %q and %v, want %q", header, got, err, want)
+		}
+	}
+}
+
 func TestARepeatedKeyGivesEachCombination(t *testing.T) {
 	x := indexOf(t, "per: {a: {header: a}, b: {header: b}}")
 	for text, want := range map[string]string{

@@ -56,11 +56,11 @@ func (r *Request) addValues(a *attribute) {
 	case Query:
 		r.query.parseQuery(text)
 		a.isTooLong, a.hasTooMany = text == TooLong, r.query.hasTooMany
-		r.values = r.query.appendValues(r.values, a.Field, decodeQuery)
+		r.values = r.query.appendParameters(r.values, a.Field)
 	case Cookie:
 		r.cookies.parseCookies(text)
 		a.isTooLong, a.hasTooMany = text == TooLong, r.cookies.hasTooMany
-		r.values = r.cookies.appendValues(r.values, a.Field, decodeCookie)
+		r.values = r.cookies.appendCookies(r.values, a.Field)
 	case ClaimValues:
 		r.values = r.appendClaimValues(r.values, a.Attribute)
 	default:
@@ -92,7 +92,10 @@ type pairs struct {
 }
 
 // pair has a decoded name, and a value as it was sent.
-type pair struct{ name, value string }
+type pair struct {
+	name, value string
+	end         int // of a cookie's value in the text
+}
 
 // parseQuery reads the query of a request target. Like the generated filters, it skips a name without "=".
 func (p *pairs) parseQuery(target string) {
@@ -102,19 +105,24 @@ func (p *pairs) parseQuery(target string) {
 	if start := strings.IndexAny(target, "?&"); start >= 0 {
 		for parameter := range strings.SplitSeq(target[start+1:], "&") {
 			if name, value, hasValue := strings.Cut(parameter, "="); hasValue {
-				p.all = append(p.all, pair{decodeQuery(name), value})
+				p.all = append(p.all, pair{name: decodeQuery(name), value: value})
 			}
 		}
 	}
 }
 
+// parseCookies splits a header at semicolons and, as some backends do, at commas. A part without "=" has no name.
 func (p *pairs) parseCookies(header string) {
 	if header == p.text || !p.start(header, strings.Count(header, ";")+strings.Count(header, ",")) {
 		return
 	}
+	start := 0
 	for cookie := range strings.SplitSeq(strings.ReplaceAll(header, ",", ";"), ";") {
-		name, value, _ := strings.Cut(cookie, "=")
-		p.all = append(p.all, pair{strings.TrimSpace(name), value})
+		part := pair{end: start + len(cookie)}
+		if name, value, hasValue := strings.Cut(cookie, "="); hasValue {
+			part.name, part.value = strings.TrimSpace(name), value
+		}
+		p.all, start = append(p.all, part), part.end+1
 	}
 }
 
@@ -127,13 +135,43 @@ func (p *pairs) start(text string, separators int) bool {
 	return !p.hasTooMany
 }
 
-func (p *pairs) appendValues(values []string, name string, decode func(string) string) []string {
+func (p *pairs) appendParameters(values []string, name string) []string {
 	for i := range p.all {
 		if p.all[i].name == name {
-			values = append(values, decode(p.all[i].value))
+			values = append(values, decodeQuery(p.all[i].value))
 		}
 	}
 	return values
+}
+
+// appendCookies appends the values of a cookie. A value includes its commas, up to one that repeats the name: the
+// generated filters join what they pick, so that may have been another cookie.
+func (p *pairs) appendCookies(values []string, name string) []string {
+	for i := range p.all {
+		first := &p.all[i]
+		if first.name != name {
+			continue
+		}
+		last := i
+		for last+1 < len(p.all) && p.text[p.all[last].end] == ',' && p.all[last+1].name != name {
+			last++
+		}
+		values = append(values, decodeCookie(p.text[first.end-len(first.value):p.all[last].end]))
+		if last > i {
+			if beforeComma := decodeCookie(first.value); mayBeSessionID(beforeComma) {
+				values = append(values, beforeComma)
+			}
+		}
+	}
+	return values
+}
+
+// mayBeSessionID tells whether the part of a cookie before a comma can identify a client to a backend that reads no
+// further. Such a client could get new buckets by appending text. A shorter part, such as a version, and the beginning
+// of JSON are the same for many clients.
+func mayBeSessionID(text string) bool {
+	const shortest = 16 // 64 bits in hexadecimal
+	return len(text) >= shortest && text[0] != '{' && text[0] != '['
 }
 
 // decodeQuery decodes a name or a value. It leaves malformed escapes alone.

@@ -103,6 +103,9 @@ func (r httpRequest) decoded(s source) (values []string) {
 			value = unescaped(strings.ReplaceAll(value, "+", " "))
 		case fromCookie:
 			value = unescaped(strings.Trim(value, `"`))
+			if id, _, hasComma := strings.Cut(value, ","); hasComma && len(id) >= 16 { // A backend may read only this.
+				values = append(values, id)
+			}
 		}
 		values = append(values, value)
 	}

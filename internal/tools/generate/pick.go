@@ -22,7 +22,7 @@ const needlessEscape = `%(?i:2[de]|3\d|5f|[46][1-9a-f]|[57][\da])`
 // what is picked, and group 2 only its value.
 func picking(a match.Attribute) (header, expression string) {
 	if a.Source == match.Cookie {
-		return "cookie", `((?:^|[;,])[ \t]*` + regexp.QuoteMeta(a.Field) + `[ \t]*=([^;,]*))|[;,]?[^;,]*`
+		return "cookie", `((?:^|[;,])[ \t]*` + regexp.QuoteMeta(a.Field) + `[ \t]*=([^;]*))|[;,]?[^;,]*`
 	}
 	name := strings.NewReplacer(`\[`, `(?:\[|%5[Bb])`, `\]`, `(?:\]|%5[Dd])`).Replace(regexp.QuoteMeta(a.Field))
 	return ":path", `^[^?]*|([?&](?:` + name + `|[!-%'-<>-~]*` + needlessEscape + `[!-%'-<>-~]*)=([^&]*))|[?&][^&]*`
