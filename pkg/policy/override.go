@@ -201,9 +201,11 @@ func (d *Domain) spellings(values []string, descriptor []Entry, e Entry) []strin
 	values = append(values, e.Value)
 	if index.lengths != nil {
 		p, _ := parseRange(e.Value)
-		for _, bits := range index.lengths {
-			if bits <= p.Bits() {
-				values = append(values, netip.PrefixFrom(p.Addr(), bits).Masked().String())
+		for _, p := range [...]netip.Prefix{p, behindNAT64(p)} {
+			for _, bits := range index.lengths {
+				if p.IsValid() && bits <= p.Bits() {
+					values = append(values, netip.PrefixFrom(p.Addr(), bits).Masked().String())
+				}
 			}
 		}
 	}

@@ -2,7 +2,6 @@ package policy
 
 import (
 	"cmp"
-	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -128,22 +127,4 @@ func (r *Route) Normalize(descriptor []Entry) (missing *Key) {
 		}
 	}
 	return missing
-}
-
-// clientOf returns the /64 of an IPv6 address, because one client usually has all of it, and an IPv4 address as such.
-// It drops a port.
-func clientOf(text string) string {
-	withPort, err := netip.ParseAddrPort(text)
-	address := withPort.Addr()
-	if err != nil {
-		address, err = netip.ParseAddr(text)
-	}
-	switch {
-	case err != nil:
-		return text
-	case address.Unmap().Is4():
-		return address.Unmap().String()
-	default:
-		return netip.PrefixFrom(address.WithZone(""), 64).Masked().String()
-	}
 }

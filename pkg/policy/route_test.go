@@ -104,6 +104,8 @@ func TestNormalizeIsIdempotent(t *testing.T) {
 	r := policy.Route{Keys: []policy.Key{{Source: policy.FromClientAddress, IfMissing: policy.MissingShare}}}
 	for value, want := range map[string]string{
 		"192.0.2.1:80": "192.0.2.1", "[::ffff:192.0.2.1]:0": "192.0.2.1", "2001:db8::1": "2001:db8::/64",
+		"64:ff9b::192.0.2.1": "64:ff9b::c000:201", "[64:ff9b:1:c000:2:100::]:80": "64:ff9b:1:c000:2:100::",
+		"2001:0:4136:e378:8000:63bf:3fff:fdd2": "2001::3fff:fdd2", "2002:c000:201::1": "2002:c000:201::/64",
 		"[fe80::1%eth0]:80": "fe80::/64", "/run/socket": "/run/socket", "": policy.MissingValue, "\xff": `"\xff"`,
 	} {
 		descriptor := []policy.Entry{{}, {Value: value}}

@@ -24,10 +24,14 @@ type numbers struct {
 	hasMain bool // It sets the rate of a token bucket, or the size of another limit. Both can be 0.
 }
 
+// behindNAT64 has the IPv4 addresses by which an override can name some clients too.
+var behindNAT64 = map[string]string{"64:ff9b::c000:201": "192.0.2.1", "64:ff9b::c000:203": "192.0.2.3"}
+
 func (o override) matches(descriptor []entry, now time.Time) bool {
 	for key, values := range o.when {
 		if !slices.ContainsFunc(descriptor, func(e entry) bool {
-			return e.key == key && slices.ContainsFunc(values, e.isIn)
+			ipv4 := entry{value: cmp.Or(behindNAT64[e.value], e.value)}
+			return e.key == key && (slices.ContainsFunc(values, e.isIn) || slices.ContainsFunc(values, ipv4.isIn))
 		}) {
 			return false
 		}

@@ -62,6 +62,7 @@ type policy struct {
 var clients = map[string]string{
 	"2001:db8::1": "2001:db8::/64", "2001:db8::2": "2001:db8::/64", "[2001:db8::2]:80": "2001:db8::/64",
 	"2001:db8:0:1::1": "2001:db8:0:1::/64", "192.0.2.1": "192.0.2.1", "::ffff:192.0.2.1": "192.0.2.1",
+	"64:ff9b::c000:201": "64:ff9b::c000:201", "64:ff9b::c000:203": "64:ff9b::c000:203",
 }
 
 // normalize returns a descriptor with the values that name its buckets. If it is derived and lacks a key, ifMissing is

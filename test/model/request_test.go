@@ -65,7 +65,8 @@ func (g generator) vary(r *httpRequest) {
 		},
 		func() { r.host = pick(g, "A.test", "a.test:8443", "a.test.", "x.a.test", "xa.test", "a.example") },
 		func() {
-			r.client = pick(g, "::ffff:192.0.2.1", "192.0.2.3", "2001:db8::1", "2001:db8::2", "2001:db8:0:1::1")
+			r.client = pick(g, "::ffff:192.0.2.1", "192.0.2.3", "2001:db8::1", "2001:db8::2", "2001:db8:0:1::1",
+				pick(g, "64:ff9b::c000:201", "64:ff9b::c000:203"))
 		},
 		func() {
 			r.path = pick(g, "/A/AB", "/a/AB", "/a/Ab", "/a/ab/", "/a/%61b", "/a/abb", "/a/ab/c", "/a/cb", "/a/CB", "/a/cb/",
@@ -96,6 +97,9 @@ func (g generator) spellings(s source) []string {
 	case fromQuery, fromCookie:
 		if oneIn(g, 8, true) {
 			return pick(g, []string{tooLong}, strings.Split("abcdefghijklmnopq", ""))
+		}
+		if s.kind == fromCookie && oneIn(g, 4, true) {
+			return []string{pick(g, "ab", "abababababababab") + pick(g, "", ",a", ",b")}
 		}
 		one = append(one, "%61b", "", map[string]string{fromQuery: pick(g, "a+b", "a%20b"), fromCookie: `"ab"`}[s.kind])
 	case fromClaim:
