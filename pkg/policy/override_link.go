@@ -46,6 +46,7 @@ func (d *Domain) linkOverrides(documents []document) (faults, warnings Faults) {
 	d.Index().List(l.callKeys)
 	l.warnOfLatePlans()
 	l.warnOfRepeats()
+	l.warnOfSmallLimits()
 	return nil, l.warnings.result()
 }
 

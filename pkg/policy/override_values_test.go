@@ -76,6 +76,19 @@ func TestOverrides_MatchAddressesAsPeopleTypeThem(t *testing.T) {
 	}
 }
 
+func TestOverrides_NameOneClientBehindNAT64(t *testing.T) {
+	for _, typed := range []string{"192.0.2.1", "192.0.2.0/31", "64:ff9b::192.0.2.1", "64:ff9b::192.0.2.0/127"} {
+		d, _ := parseKeyed(t, "- {always: deny, when: {client: '"+typed+"'}}")
+		for client, want := range map[string]bool{
+			"64:ff9b::c000:201": true, "64:ff9b::c000:202": false, "2001:db8::c000:201": false,
+		} {
+			if got := isDenylisted(t, d, match.Request{Path: "/", Client: client}); got != want {
+				t.Errorf("%s denies %s: %v, want %v", typed, client, got, want)
+			}
+		}
+	}
+}
+
 func TestOverrides_MatchTheCanonicalValueOfAKey(t *testing.T) {
 	request := match.Request{Host: "API.example.com:443", Path: "/u/0042?q=a%20b", Client: "2001:db8::1", IsComplete: true}
 	for when, want := range map[string]int64{
@@ -144,7 +157,7 @@ func TestOverrides_WithoutEffectGetAWarningWithTheirLine(t *testing.T) {
 		customer + strings.Replace(customer, "5000", "6000", 1):       "same when as the one at f.yaml:11",
 		"- {when: {tenant: s3cret}, always: deny}\noverride_count: 1": "write it before overrides",
 
-		plan + customer + customer: "",
+		plan + customer + customer:                                                         "",
 		customer + strings.Replace(plan, "monthly: 1000", "rate: 5/s", 1):                  "",
 		customer + strings.Replace(plan, "1000", "{start_day: 2}", 1):                      "",
 		strings.Replace(customer, "{tenant", "{plan: free, tenant", 1) + plan:              "",
@@ -163,6 +176,42 @@ func TestOverrides_WithoutEffectGetAWarningWithTheirLine(t *testing.T) {
 		if !isRight || strings.Contains(got, "s3cret") {
 			t.Errorf("%s\ngot %q, want %q at line 12, without the value", overrides, got, want)
 		}
+	}
+}
+
+func TestOverrides_BelowTheCostOfARequestGetAWarning(t *testing.T) {
+	warningsOf := func(fields string, limits ...string) string {
+		text := `{domain: shop, policies: [{endpoint_id: a, per: {org: host}, fail_mode: fail_open, ` + fields + `,
+			running: {limit: 9, for_at_most: 1s}, limits: [{name: day, fixed_window: {limit: 900, window: 1d}},
+			{name: rate, token_bucket: {rate: 900/s}}, {name: calls, token_bucket: {rate: 9/min}, counts: requests}]}], overrides: [`
+		for i, l := range limits {
+			text += fmt.Sprintf("{policy: a, when: {org: o%d}, limits: {%s}},\n", i, l)
+		}
+		set, err := policy.Parse("f.yaml", []byte(text+"]}"))
+		must(t, err)
+		return set.Warnings().Error()
+	}
+	for fields, want := range map[string]string{
+		"cost: {response_header: a, estimate: 500}": "at most 499, so a request with the estimate of 500 in a is",
+		"cost: 500":                    "the cost of 500",
+		"min_cost: 500":                "the cost of 500",
+		"match: {path: /a, cost: 500}": "the cost of 500",
+	} {
+		for _, small := range []string{"day: 499", "rate: 499/s", "rate: {burst: 499}"} {
+			if got := warningsOf(fields, small); !strings.Contains(got, want) {
+				t.Errorf("%s with %s: got %q, want %q", fields, small, got, want)
+			}
+		}
+		if got := warningsOf(fields, "day: 500", "day: 0", "rate: 0/s", "calls: 1/min", "running: 1"); got != "" {
+			t.Errorf("%s: got %q, want no warning", fields, got)
+		}
+	}
+	var many []string
+	for i := range 400 {
+		many = append(many, fmt.Sprint("day: ", 1+i))
+	}
+	if got := warningsOf("cost: 500", many...); strings.Count(got, "\n") != 10 || !strings.Contains(got, "390 more") {
+		t.Errorf("want ten warnings and a count, got:\n%s", got)
 	}
 }
 

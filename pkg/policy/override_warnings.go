@@ -173,3 +173,34 @@ func (o *linkedOverride) contradicts(earlier *linkedOverride) bool {
 		return slices.ContainsFunc(earlier.patches, func(e patch) bool { return p.overlaps(e) && p != e })
 	})
 }
+
+// warnOfSmallLimits warns of each override with a limit into which an estimate or a fixed cost never fits. A limit of 0
+// is meant to deny.
+func (l *linker) warnOfSmallLimits() {
+	for i := range l.linked {
+		o := &l.linked[i]
+		if o.patches == nil || o.policy.Spec == nil {
+			continue
+		}
+		what, cost := "estimate", o.policy.Spec.Cost.Estimate
+		if cost == 0 {
+			what, cost = "cost", o.policy.highestFixedCost()
+		}
+		for _, p := range o.patches {
+			isZero := p.size == 0 || p.rate.Period > 0 && p.rate.Micro == 0
+			if !p.isSlots && !isZero && p.size < cost && !o.policy.Limits[p.index].CountsRequests {
+				l.warnAt(o, "this override allows at most %d, so a request with the %s of %d in %s is always denied: "+
+					"raise the limit, or lower the %[2]s", p.size, what, cost, o.policy.Endpoint.ID)
+				break
+			}
+		}
+	}
+}
+
+func (p *Policy) highestFixedCost() int64 {
+	cost := max(p.MinCost, p.Spec.Cost.Fixed)
+	for i := range p.Spec.Alternatives {
+		cost = max(cost, p.Spec.Alternatives[i].Cost)
+	}
+	return cost
+}
