@@ -138,6 +138,16 @@ func TestKeysGiveTheSameBucketsInEveryState(t *testing.T) {
 	})
 }
 
+func TestACommaInACookieNeitherJoinsClientsNorLiftsALimit(t *testing.T) {
+	t.Parallel()
+	s := start(t, file("endpoint_id: api, per: {k: {cookie: sid}}, "+daily(1)))
+	for _, value := range []string{"v2,ann", "v2,bob", `{"v":2,"id":"ann"}`, `{"v":2,"id":"bob"}`, "0123456789abcdef"} {
+		s.want("200 0, 429", "/", "cookie: theme=dark; sid="+value+"; a=b")
+	}
+	s.want("429", "/", "cookie: sid=0123456789abcdef,new")
+	s.want("429", "/", "cookie: sid=v2,ann; a=b,sid=new")
+}
+
 func TestAPaddedKeyIsNotTakenForAMissingOne(t *testing.T) {
 	t.Parallel()
 	s := start(t, file(
@@ -275,7 +285,7 @@ func TestAnEstimateIsSettled(t *testing.T) {
 		}
 		s.want("429", "/")
 		s.killService()
-		s.statuses(strings.Repeat("200 ", 10)+"429", "/")
+		s.statuses(strings.Repeat("200 ", 99)+"200", "/", "x-used: 0") // Only ten estimates would fit.
 	}
 }
 

@@ -154,6 +154,8 @@ func fallbackKeys(s *stack) {
 	s.want("200, 429", "/address")
 	for _, address := range []string{
 		"192.0.2.1", "192.0.2.2", "::ffff:192.0.2.3", "::ffff:192.0.2.4", "2001:db8:1::1", "2001:db8:2::1",
+		"64:ff9b::192.0.2.5", "64:ff9b::192.0.2.6", "64:ff9b:1::192.0.2.5", "64:ff9b:1::192.0.2.6",
+		"2001:0:4136:e378:8000:63bf:3fff:fdd2", "2001:0:4136:e378:8000:63bf:3fff:fdd3",
 	} {
 		s.want("200, 429", "/address", from+address)
 	}
@@ -202,4 +204,17 @@ func TestTwoReplicasWithoutRedisBothLearnOfUsage(t *testing.T) {
 	if allowed > 50 {
 		t.Errorf("%d of 100 requests were allowed, each with the usage of a whole day", allowed)
 	}
+}
+
+func TestOutageRulesDoNotCountRequestsThatMayBeFree(t *testing.T) {
+	t.Parallel()
+	s := start(t, file(
+		"endpoint_id: scan, match: {path: /scan}, cost: {response_status: [404]}, "+daily(2)+failOpen,
+		"endpoint_id: login, match: {path: /login}, cost: {response_status: [401], estimate: 1}, "+daily(2)+failOpen,
+		"endpoint_id: chat, match: {path: /chat}, cost: {response_header: x-used, estimate: 500}, limits: ["+
+			"{"+daily(1000)+"}, {token_bucket: {rate: 1/h, burst: 5}, counts: requests}]"+failOpen))
+	s.killService()
+	s.statuses(strings.Repeat("200 ", 99)+"200", "/scan")
+	s.statuses(strings.Repeat("200 ", 99)+"200", "/login")
+	s.statuses("200 200 200 200 200 429", "/chat", "x-used: 1")
 }

@@ -19,6 +19,9 @@ const (
 	sharedBuckets = 8
 )
 
+// minFloodRate is how many requests per second a key can make at least, if only their responses tell what they cost.
+const minFloodRate = 100
+
 // bucket is a token bucket in Envoy that limits the requests of some rules while the service is down.
 type bucket struct {
 	id    string
@@ -105,10 +108,11 @@ func strictest(group []*bucket) *bucket {
 func (s *stage) fallbackKey(r *policy.Policy, k match.Key) (actions []string, entries string) {
 	// Envoy drops a descriptor with masked_remote_address if the request has no IP address.
 	if k.Source == match.ClientAddress && s.address == remoteAddress && !s.mayLackIP {
-		// In CEL, the address has a port, which is 0 if it comes from x-forwarded-for. All IPv4-mapped ones are in one /64.
+		// With IPv4-mapped, NAT64 and Teredo addresses, many clients are in one /64. In CEL, the address has a port.
+		sharesPrefix := "source.address.matches(" + celString(`^\[(::ffff|64:ff9b|2001:0?):`) + ")"
 		return []string{
 			"masked_remote_address: {v4_prefix_mask_len: 32, v6_prefix_mask_len: 64}",
-			expression("mapped", "source.port == 0 && source.address.startsWith('[::ffff:') ? source.address : ''"),
+			expression("mapped", sharesPrefix+" ? "+clientNote.inCEL()+" : ''"),
 		}, "{key: masked_remote_address}, {key: mapped}"
 	}
 	return []string{expression(k.Name, s.fallbackValue(r, k.Attribute))}, "{key: " + quote(k.Name) + "}"
@@ -132,12 +136,10 @@ func headerCost(name string, minCost, maxCost int64) string {
 
 // fallbackCost returns the hits_addend with the bounds that the service would apply.
 func fallbackCost(r *policy.Policy) string {
-	switch {
-	case r.Route.Cost.Header != "":
+	if r.Route.Cost.Header != "" {
 		return headerCost(r.Route.Cost.Header, r.MinCost, r.MaxCost)
-	default: // Envoy cannot settle an estimate, so that is the cost.
-		return fixedCost(max(r.MinCost, r.Spec.Cost.Fixed, r.Spec.Cost.Estimate))
 	}
+	return fixedCost(max(r.MinCost, r.Spec.Cost.Fixed))
 }
 
 func fixedCost(tokens int64) string {
@@ -156,7 +158,24 @@ func fallback(r *policy.Policy) (limits []limit.Limit, isOwn bool) {
 	if r.IsRunning() { // Envoy cannot count concurrent requests, so it allows as many per second.
 		return []limit.Limit{limit.NewFixedWindow(r.Limits[0].Capacity, time.Second)}, true
 	}
-	return r.Limits, true
+	limits = slices.Clone(r.Limits)
+	cost := &r.Spec.Cost
+	mayBeFree := cost.IsReported() || cost.Refund.IsSet()
+	for i, l := range limits {
+		if mayBeFree && !l.CountsRequests && !isZero(l) {
+			limits[i] = floodLimit(l, max(1, cost.Estimate))
+		}
+	}
+	return limits, true
+}
+
+// floodLimit replaces a limit on usage that Envoy can neither learn nor refund. It allows as many requests as estimates
+// fit into l, but its burst and its rate per second are at least minFloodRate.
+func floodLimit(l limit.Limit, estimate int64) limit.Limit {
+	requests := max(minFloodRate, l.Tokens()/estimate)
+	flood := limit.NewFixedWindow(requests, min(l.Window(), time.Duration(requests)*(time.Second/minFloodRate)))
+	flood.CountsRequests = true
+	return flood
 }
 
 // tokenBucket writes a limit as a TokenBucket of Envoy, whose interval is at least 50 ms.

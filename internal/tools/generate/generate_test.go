@@ -51,6 +51,30 @@ func TestEveryFeatureWorksWithTheOldestEnvoy(t *testing.T) {
 	}
 }
 
+func TestALimitOnUsageBecomesARateOfRequestsInAnOutage(t *testing.T) {
+	const small, large = ", sliding_window: {limit: 1000, window: 1h}", ", sliding_window: {limit: 1000000, window: 1h}"
+	const estimate = "cost: {response_header: a, estimate: 500}"
+	for fields, want := range map[string]string{
+		"cost: {response_status: [404]}, sliding_window: {limit: 5, window: 1h}": "100 in 1s",
+		"cost: {response_header: a}" + large:                                     "1000000 in 3600s",
+		"cost: {header: a, refund_header: b}" + small:                            "1000 in 10s",
+		estimate + ", fallback_rate_per_process: 5/s" + small:                    "5 in 1s",
+		estimate + small: "100 in 1s",
+		estimate + large: "2000 in 20s",
+	} {
+		text, err := fragmentFor(t, 0, fields+", fail_mode: fail_open")
+		if err != nil {
+			t.Fatal(err)
+		}
+		tokens, interval, _ := strings.Cut(want, " in ")
+		bucket := fmt.Sprintf("{max_tokens: %s, tokens_per_fill: %[1]s, fill_interval: %s}", tokens, interval)
+		_, limiter, _ := strings.Cut(text, "stat_prefix: ratelimit_fallback\n")
+		if !strings.Contains(limiter, bucket) || strings.Contains(limiter, "hits_addend") {
+			t.Errorf("%s: want %s with a cost of 1, got:\n%s", fields, want, limiter)
+		}
+	}
+}
+
 func TestAThousandPoliciesTakeLessThan100kB(t *testing.T) {
 	var policies []string
 	for i := range 1000 {
