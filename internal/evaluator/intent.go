@@ -2,6 +2,7 @@ package evaluator
 
 import (
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -14,8 +15,8 @@ type Intent struct {
 	// chargedAt is when the store has charged the tokens of a refund, 0 if that is not known.
 	chargedAt int64
 
-	// estimateInFallback is what the fallback limiter has charged for a request whose usage is now reported.
-	estimateInFallback int64
+	// ends is the reservation that a report or a refund settles.
+	ends failure.Reservation
 
 	// price is the cost field by which a described request has got its tokens. It is nil for any other intent.
 	price *match.Cost

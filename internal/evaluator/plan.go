@@ -145,16 +145,16 @@ func (p *plan) planTokens(tx *transaction) {
 			tokens = 0 // A write would drop the usage of the limits that the policy had before it was blocked.
 		}
 		tx.tokens = p.addLimited(tx, tx.Tokens.Refund(tokens))
-		tx.tokens.ChargedAt = tx.refund.chargedAt
+		tx.tokens.ChargedAt, tx.tokens.Reservation = tx.refund.chargedAt, tx.refund.ends
 	case tx.report.isSet():
 		tx.tokens = p.addLimited(tx, tx.Tokens.Report(min(spent-refunded, maxTokens)))
-		if estimate := tx.report.estimateInFallback; estimate > 0 {
-			p.Fallback = append(p.Fallback, tx.Tokens.Refund(estimate))
-		}
+		tx.tokens.Reservation = tx.report.ends
 	case tx.request.isSet() && !tx.isDenylisted():
 		tx.tokens = p.addLimited(tx, tx.Tokens.Spend(1, min(spent-refunded, maxTokens), tx.request.charging(tx.Policy)))
-		tx.tokens.IsEstimate = tx.cost != nil && tx.cost.IsReported() && tx.tokens.Cost > 0
 		tx.tokens.Block = tx.Block()
+		if tx.cost != nil && tx.cost.IsReported() && tx.tokens.Cost > 0 {
+			tx.tokens.IsEstimate, tx.tokens.Reservation = true, reservation(tx.tokens.Cost, &tx.cost.Usage)
+		}
 	}
 }
 

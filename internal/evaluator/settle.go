@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/receipt"
@@ -50,6 +51,9 @@ func (e *Evaluation) receiptLine(tx *transaction) (line receipt.Line) {
 		if line.ChargedAt != 0 {
 			line.Refund = tx.cost.Refund
 		}
+		if line.Charged > 0 {
+			line.Replica, line.ReservedAt = tx.tokens.Reservation.Replica, tx.tokens.Reservation.At
+		}
 	}
 	if line.Usage.IsSet() || line.Refund.IsSet() {
 		line.Tokens = receiptBucket(tx.Tokens, p.Limits)
@@ -79,7 +83,7 @@ func (e *Evaluation) charged(op *failure.Operation) (tokens, at int64) {
 	if op == nil || op.Fixed != failure.CauseNone {
 		return 0, 0
 	}
-	if e.Decision.Cause != failure.CauseNone { // The fallback limiter has charged it.
+	if e.Decision.Cause != failure.CauseNone { // The fallback limiter has allowed it.
 		return op.Cost, 0
 	}
 	if !op.IsCharged(true, op.Result.Allowed || op.HadRoom) {
@@ -124,10 +128,28 @@ func (e *Evaluation) addReceipt(domain *policy.Domain, r *receipt.Receipt, end E
 		if rule.hasSlots() {
 			e.transactions.add(&rule, Intent{kind: release, slot: r.Slot}, nil)
 		}
-		if intent := e.settlement(line, rule.Policy, end); intent.isSet() {
+		intent := e.settlement(line, rule.Policy, end)
+		if line.Replica != 0 && line.Usage.IsSet() {
+			intent.kind, intent.ends = cmp.Or(intent.kind, refund), reservation(line.Charged, &line.Usage)
+			intent.ends.Replica, intent.ends.At = line.Replica, line.ReservedAt
+		}
+		if intent.isSet() {
 			e.transactions.add(&rule, intent, nil)
 		}
 	}
+}
+
+// A reservation lasts longer than nearly all requests of its kind: a login, or the stream of a language model.
+const (
+	statusLifetime = time.Minute
+	usageLifetime  = 10 * time.Minute
+)
+
+func reservation(estimate int64, u *match.Usage) failure.Reservation {
+	if u.Statuses != nil {
+		return failure.Reservation{Tokens: estimate, Lifetime: statusLifetime}
+	}
+	return failure.Reservation{Tokens: estimate, Lifetime: usageLifetime}
 }
 
 // settlement returns what the end of a request does to the tokens of a line.
@@ -152,9 +174,10 @@ func (e *Evaluation) settlement(line *receipt.Line, p *policy.Policy, end Ending
 func difference(line *receipt.Line, used uint64) (intent Intent) {
 	charged := uint64(line.Charged)
 	switch {
-	case line.ChargedAt == 0 && used+charged > 0: // The store has charged nothing yet.
-		intent = Report(used)
-		intent.estimateInFallback = line.Charged
+	case line.ChargedAt == 0: // The store has charged nothing yet.
+		if used > 0 {
+			intent = Report(used)
+		}
 	case used > charged:
 		intent = Report(used - charged)
 	case used < charged:

@@ -43,8 +43,8 @@ func TestEnds_GiveTheseOperations(t *testing.T) {
 	for _, c := range []struct{ before, after, store, end, want string }{
 		{estimated, "", "up", "response_header.x=50", "report 30 p of 100"},
 		{estimated, "", "up", "response_header.x=5", "refund 15 p of 100"},
-		{estimated, "", "up", "response_header.x=20", ""},
-		{estimated, "", "up", "", ""},
+		{estimated, "", "up", "response_header.x=20", "refund 0 p of 100"}, // It ends the reservation.
+		{estimated, "", "up", "", "refund 0 p of 100"},
 		{estimated + ", max_cost: 30", "", "up", "response_header.x=50", "report 10 p of 100"},
 		{estimated, "", "down", "response_header.x=5", "report 5 p of 100"},
 		{estimated, "", "down", "", "report 20 p of 100"},

@@ -71,8 +71,7 @@ var (
 		"Calls that an overloaded replica ended without matching them: with an error because it lacked cpu, or with a "+
 			"denial because it lacked memory.", "lacking")
 	lateChargesTotal = counter("ratelimit_late_charges_total",
-		"Costs that were reported after the response while Redis could not charge them: made later, or lost because that "+
-			"took longer than ten seconds.",
+		"Usage reports and refunds that had to wait for Redis: made later, or lost because that took too long.",
 		"result")
 
 	quotaRequestsTotal = counter("ratelimit_quota_requests_total",

@@ -7,8 +7,9 @@ import (
 )
 
 // A policy with block_for has a second bucket for each key, which holds one token for that long. Each request checks
-// that the token is there, in the same call to the store as its charge. The first request that the rate limits deny
-// spends it, in a second call. Later ones find it spent, so they cannot extend the block.
+// that the token is there, in the same call to the store as its charge. The first request that the rate limits deny,
+// and not just for reserved tokens, spends it in a second call. Later ones find it spent, so they cannot extend the
+// block.
 
 // blockCheck asks whether the key of an operation is blocked.
 type blockCheck struct {
@@ -47,9 +48,9 @@ func (p *Plan) applyBlocks(d Decision, start starter) Decision {
 	isDeniedByFallback := d.Reason == EmergencyLocalLimit && d.RetryAfter > 0
 	for i := range p.checks {
 		check := &p.checks[i]
+		op := p.Operations[check.index]
 		// A fallback rate says nothing about this key.
-		hasOwnLimits := p.Operations[check.index].Endpoint.Fallback == limit.Rate{}
-		if isDeniedByFallback && d.Governing == check.index && hasOwnLimits {
+		if isDeniedByFallback && d.Governing == check.index && op.hasOwnFallback() && !op.lacksReserved {
 			d.RetryAfter = max(d.RetryAfter, check.start(start, true))
 		}
 	}
@@ -60,7 +61,7 @@ func (p *Plan) applyBlocks(d Decision, start starter) Decision {
 // apply starts the block if the rate limits of op have denied it, and denies op if its key is blocked.
 func (check *blockCheck) apply(op *Operation, start starter) {
 	wait := check.Result.RetryAfter
-	isOverLimit := !op.Result.Allowed && op.Result.RetryAfter != limit.Never
+	isOverLimit := !op.Result.Allowed && op.Result.RetryAfter != limit.Never && !op.lacksReserved
 	if check.Result.Allowed && isOverLimit {
 		wait = check.start(start, false)
 	}

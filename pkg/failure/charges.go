@@ -49,7 +49,7 @@ func Summarize(charges []limit.Charge, results []limit.Result) Decision {
 }
 
 // DecideFunc makes an Executor of a function like Guard.Decide. A charge cannot ask for a 503, so an operation with
-// CauseInvalid that fails closed gets 429. Plan.Fallback is left out.
+// CauseInvalid that fails closed gets 429. An estimate is no reservation then, but counts as usage.
 type DecideFunc func(ctx context.Context, charges []limit.Charge, results []limit.Result) Decision
 
 // Execute implements Executor.

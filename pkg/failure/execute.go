@@ -26,9 +26,7 @@ func (u unwrapped) Execute(ctx context.Context, p *Plan) Decision {
 
 func (g *Guard) executeWithBlocks(ctx context.Context, p *Plan) Decision {
 	p.began = time.Now()
-	for _, c := range p.Fallback {
-		g.tellFallback(c)
-	}
+	g.noteReservations(p)
 	p.addChecks()
 	if len(p.checks) == 0 {
 		return g.execute(ctx, p)
@@ -46,6 +44,7 @@ func (g *Guard) executeWithBlocks(ctx context.Context, p *Plan) Decision {
 			detached, cancel = context.WithDeadline(detached, deadline)
 			defer cancel()
 		}
+		charges[0].Shadow = true // Nothing takes it back then if the answer comes late.
 		cause := g.askStore(detached, p.began, charges, results)
 		return results[0], cause == CauseNone
 	})
@@ -74,11 +73,10 @@ func (g *Guard) execute(ctx context.Context, p *Plan) Decision {
 	if cause := g.ask(ctx, p, (*Operation).needsStore); cause != CauseNone {
 		return g.decideWithoutStore(p, cause)
 	}
-	d := combine(ops)
-	if !d.Allowed && slices.ContainsFunc(ops, (*Operation).acquires) {
-		d = g.resolveSlots(ctx, p)
+	if slices.ContainsFunc(ops, (*Operation).holds) {
+		return g.resolveHeld(ctx, p)
 	}
-	return d
+	return combine(ops)
 }
 
 func (op *Operation) needsStore() bool { return op.Fixed == CauseNone }
@@ -104,7 +102,7 @@ func (op *Operation) releasesInFallback() bool {
 
 // ask has the store decide the chosen operations, and returns what kept it from that.
 func (g *Guard) ask(ctx context.Context, p *Plan, chosen func(*Operation) bool) Cause {
-	b := p.choose(chosen)
+	b := p.choose(chosen, (*batch).addForStore)
 	if len(b.charges) == 0 {
 		return CauseNone
 	}
@@ -143,10 +141,16 @@ func (g *Guard) byFailMode(p *Plan, cause Cause, counts func(*Operation) bool) D
 }
 
 func (g *Guard) askFailMode(p *Plan, cause Cause, chosen func(*Operation) bool) Decision {
-	ops, b := p.all, p.choose(chosen)
+	ops, b := p.all, p.choose(chosen, (*batch).add)
+	ordinary := len(b.charges)
+	g.reserveInFallback(b)
 	d := g.failMode(b.charges, cause)
 	if len(b.operations) > 0 {
-		d.Governing = slices.Index(ops, b.operations[d.Governing])
+		op := b.operations[d.Governing]
+		if op.lacksReserved = d.Governing >= ordinary; op.lacksReserved {
+			d.RetryAfter = min(d.RetryAfter, briefRetry)
+		}
+		d.Governing = slices.Index(ops, op)
 	}
 	if ops[d.Governing].IsSlot() {
 		d.RetryAfter = 0 // Another request can end at any moment.

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/reserve"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -50,15 +51,16 @@ func (e *exhausted) shard(key string) (s *exhaustedShard, hash uint64) {
 
 // note takes note of what the store has decided.
 func (e *exhausted) note(charges []limit.Charge, results []limit.Result) {
+	isSettled := !reserve.Any(charges, results)
 	for i := range charges {
-		if c := &charges[i]; isRemembered(c) {
+		if c := &charges[i]; isRemembered(c) && c.Operation() != limit.Read {
 			s, hash := e.shard(c.Key)
-			s.note(hash, c, &results[i])
+			s.note(hash, c, &results[i], isSettled)
 		}
 	}
 }
 
-func (s *exhaustedShard) note(hash uint64, c *limit.Charge, r *limit.Result) {
+func (s *exhaustedShard) note(hash uint64, c *limit.Charge, r *limit.Result, isSettled bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.buckets, hash)
@@ -66,7 +68,7 @@ func (s *exhaustedShard) note(hash uint64, c *limit.Charge, r *limit.Result) {
 	if !r.Allowed {
 		need, wait = c.Need(), r.RetryAfter
 	}
-	if r.Allowed && r.Remaining > 0 || wait <= 0 {
+	if r.Allowed && r.Remaining > 0 || wait <= 0 || !isSettled {
 		return
 	}
 	if s.buckets == nil {

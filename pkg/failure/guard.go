@@ -6,16 +6,17 @@
 //
 // A request passes these files in this order:
 //
-//	plan.go       the operations of a request (charges.go makes them from plain charges)
-//	execute.go    which of them go to the store, or to the decision table (slots.go retries for a concurrency slot)
-//	guard.go      the timeout of one call (wait.go lets it wait for its turn)
-//	breaker.go    the circuit breaker
-//	store.go      what a store must do (mirrored.go adds second keys)
-//	cause.go      what has gone wrong
-//	decision.go   the decision table (exhausted.go has the buckets that the fallback limiter must not refill)
-//	combine.go    the results give one decision
-//	block.go      the first denial starts the block of block_for
-//	late.go       what must be charged or given back later
+//	plan.go         the operations of a request (charges.go makes them from plain charges)
+//	execute.go      which of them go to the store, or to the decision table (retry.go waits for running requests)
+//	guard.go        the timeout of one call (wait.go lets it wait for its turn)
+//	breaker.go      the circuit breaker
+//	store.go        what a store must do (mirrored.go adds second keys)
+//	cause.go        what has gone wrong
+//	decision.go     the decision table (exhausted.go has the buckets that the fallback limiter must not refill)
+//	reservation.go  an estimate is told from usage
+//	combine.go      the results give one decision
+//	block.go        the first denial starts the block of block_for
+//	late.go         what must be charged or given back later
 //
 // The package knows no policies, no Redis and no gRPC. All types are safe for concurrent use unless they say otherwise.
 package failure
@@ -64,7 +65,8 @@ type Guard struct {
 	cfg       GuardConfig
 	executor  Executor
 	inFlight  atomic.Int64
-	waiters   slotWaiters
+	waiters   waiters
+	replica   replica
 	calls     sync.Pool // of *Call
 	late      late
 	exhausted exhausted
@@ -83,9 +85,11 @@ func NewGuard(store Store, breaker *Breaker, emergency Emergency, cfg GuardConfi
 	g := &Guard{store: store, breaker: breaker, emergency: emergency, cfg: cfg}
 	g.executor = unwrapped{g}
 	g.late.wake = make(chan struct{}, 1)
-	g.exhausted.seed = maphash.MakeSeed()
+	g.exhausted.seed, g.replica.id = maphash.MakeSeed(), newReplicaID()
 	g.calls.New = func() any {
-		c := &Call{done: make(chan struct{}, 1), release: g.release, timer: time.NewTimer(time.Hour), wait: new(wait)}
+		c := &Call{
+			done: make(chan struct{}, 1), release: g.release, late: &g.late, timer: time.NewTimer(time.Hour), wait: new(wait),
+		}
 		c.timer.Stop()
 		return c
 	}
@@ -115,7 +119,7 @@ func (g *Guard) askIfPermitted(
 	}
 	permit, refused := g.breaker.Allow()
 	if refused != CauseNone {
-		g.late.keep(charges, nil, refused)
+		g.late.keep(charges, refused)
 		return refused
 	}
 	cause := g.call(ctx, began, charges, results)
@@ -127,12 +131,12 @@ func (g *Guard) askIfPermitted(
 func (g *Guard) call(ctx context.Context, began time.Time, charges []limit.Charge, results []limit.Result) Cause {
 	defer g.inFlight.Add(-1)
 	if g.inFlight.Add(1) > int64(g.cfg.MaxInFlight) {
-		g.late.keep(charges, nil, CauseOverload)
+		g.late.keep(charges, CauseOverload)
 		return CauseOverload
 	}
 	budget, longest := g.waits(ctx, began)
 	if longest <= time.Since(began) {
-		g.late.keep(charges, nil, CauseDropped)
+		g.late.keep(charges, CauseDropped)
 		return CauseDropped
 	}
 	c := g.calls.Get().(*Call)
@@ -142,7 +146,7 @@ func (g *Guard) call(ctx context.Context, began time.Time, charges []limit.Charg
 	c.wait.budgetEnd, c.wait.latest = c.Deadline, began.Add(longest)
 	g.store.Submit(c)
 	if cause := g.await(ctx, c, began); cause != CauseNone {
-		if c.abandon() {
+		if c.abandon(cause) {
 			return cause
 		}
 		<-c.done // It completed at the same moment.
@@ -226,10 +230,13 @@ func (g *Guard) finish(ctx context.Context, c *Call, began time.Time, results []
 
 // release records the results of a finished call, resets it, and returns it to the pool.
 func (g *Guard) release(c *Call) {
-	if c.cause != CauseNone || c.state.Load() == callAbandoned {
-		g.late.keep(c.Charges, c.Results, c.cause)
-	} else {
+	switch state := c.state.Load(); {
+	case c.cause != CauseNone:
+		g.late.keep(c.Charges, c.cause)
+	case state == callCompleted:
 		g.exhausted.note(c.Charges, c.Results)
+	default:
+		g.late.giveBack(c.Charges, c.Results, state == callTimedOut)
 	}
 	clear(c.Charges) // drop the keys
 	c.cause, c.panicked, c.Context, c.wait = CauseNone, nil, nil, c.wait.recycled()

@@ -16,9 +16,11 @@ import (
 // The end of a running request is kept as well, for as long as the request counts. It makes no difference if that is
 // told twice. A refund is kept if it knows when its request was charged, and has certainly not been made.
 //
-// The slots and estimates that the store takes for a request that no longer waits are given back in the same way.
+// The slots and estimates that the store takes for a request that no longer waits are given back in the same way, and
+// so is the cost of one that has got a 503.
 const (
 	lateTime     = 10 * time.Second
+	refundTime   = 10 * time.Minute // A refund that is lost costs a client who has done nothing wrong.
 	lateInterval = 100 * time.Millisecond // between two attempts
 	maxLate      = 10_000                 // charges kept at once
 	lateBatch    = 256                    // charges of one attempt
@@ -56,25 +58,70 @@ func (g *Guard) Late() LateStats {
 	return stats
 }
 
-// keep keeps what must be made later of the charges of a call. It has failed of the cause, or was answered when nobody
-// waited any more. The request was decided without the store then, so the store must not count it as running.
-// The results are needed only if the cause is CauseNone.
-func (l *late) keep(charges []limit.Charge, results []limit.Result, cause Cause) {
-	isAllowed := cause == CauseNone && !Vetoed(charges, results)
+// keep keeps what must be made later of the charges of a call that has failed. The request was decided without the
+// store then, so the store must not count it as running.
+func (l *late) keep(charges []limit.Charge, cause Cause) {
 	for i := range charges {
 		switch c := charges[i]; {
-		case c.Operation() == limit.Release && cause != CauseNone, c.Operation() == limit.Acquire && cause.MayBeCharged():
-			l.add(lateCharge{c.Bucket().Release(c.Request), time.Now().Add(c.Limits[0].Window())})
-		case c.IsEstimate && isAllowed && c.IsCharged(true, results[i].Allowed):
-			refund := c.Bucket().Refund(c.Cost)
-			refund.ChargedAt = results[i].ChargedAt
-			l.add(lateCharge{refund, time.Now().Add(lateTime)})
-		case c.Charging == limit.AfterResponse && c.Cost > 0 && cause != CauseNone:
+		case c.Operation() == limit.Release, c.Operation() == limit.Acquire && cause.MayBeCharged():
+			l.release(&c)
+		case c.Charging == limit.AfterResponse && c.Cost > 0:
 			l.add(lateCharge{c.Bucket().Report(c.Cost), time.Now().Add(lateTime)})
-		case c.Operation() == limit.Refund && c.ChargedAt != 0 && !cause.MayBeCharged():
-			l.add(lateCharge{c, time.Now().Add(lateTime)})
+		case c.Operation() == limit.Refund && c.Cost < 0 && c.ChargedAt != 0 && !cause.MayBeCharged():
+			l.add(lateCharge{c, time.Now().Add(refundTime)})
 		}
 	}
+}
+
+// giveBack keeps what undoes a call that the store has decided when nobody waited any more. A plain cost is undone only
+// if the request is known to have got a 503: a caller that has gone may have let it pass.
+func (l *late) giveBack(charges []limit.Charge, results []limit.Result, hasTimedOut bool) {
+	isAllowed := !Vetoed(charges, results)
+	isUnserved := hasTimedOut && slices.ContainsFunc(charges, failsClosed)
+	for i := range charges {
+		c, r := &charges[i], &results[i]
+		part, isConditional := c.Conditional()
+		switch {
+		case c.Operation() == limit.Acquire:
+			l.release(c)
+		case c.Operation() != limit.Spend || !isConditional || !isAllowed || !r.Allowed:
+		case c.IsEstimate:
+			if !isUnserved {
+				part.Requests = 0
+			}
+			l.add(lateCharge{refundOf(part, r.ChargedAt), time.Now().Add(refundTime)})
+		case isUnserved && l.hasSpareRoom():
+			l.add(lateCharge{refundOf(part, r.ChargedAt), time.Now().Add(lateTime)})
+		}
+	}
+}
+
+func failsClosed(c limit.Charge) bool {
+	return !c.Shadow && c.Endpoint != nil && c.Endpoint.FailMode == limit.FailClosed
+}
+
+// Unanswered is for a store that is about to fail c, although its server may still run it. It returns a copy of c, or
+// nil if nothing would have to be given back. The store finishes the copy if it gets the answer after all, and drops it
+// otherwise.
+func (c *Call) Unanswered() *Call {
+	canUndo := func(c limit.Charge) bool { return c.IsEstimate || c.Operation() == limit.Spend && failsClosed(c) }
+	if c.late == nil || c.Route.Denied || !slices.ContainsFunc(c.Charges, canUndo) {
+		return nil
+	}
+	late := c.late
+	return NewPart(slices.Clone(c.Charges), c.Deadline, func(c *Call) { late.giveBack(c.Charges, c.Results, true) })
+}
+
+// release keeps the release of the slot of c.
+func (l *late) release(c *limit.Charge) {
+	l.add(lateCharge{c.Bucket().Release(c.Request), time.Now().Add(c.Limits[0].Window())})
+}
+
+// hasSpareRoom keeps the refunds of plain costs, of which there can be many, from crowding out usage and estimates.
+func (l *late) hasSpareRoom() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.charges) < maxLate/2
 }
 
 // needsEnd tells whether c takes something that only the end of its request gives back.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/reserve"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -15,11 +16,16 @@ type Operation struct {
 	Fixed Cause
 	// Block is the bucket of block_for, and has no key if there is none: see block.go.
 	Block limit.Bucket
+	// Reservation is made or ended together with the charge, by a Guard.
+	Reservation Reservation
 
 	// Result is valid if the cause of the decision is CauseNone.
 	Result limit.Result
 	// HadRoom is true if only a block has made Result a denial. The store charges a shadow policy even then.
 	HadRoom bool
+
+	reservedByOthers int64 // tokens of the bucket, if op makes a reservation
+	lacksReserved    bool  // op is denied, and would not be without those
 }
 
 // CheckCost sets Fixed and Result if op is denied whatever its bucket holds: by a limit of 0, by a cost that no limit
@@ -52,8 +58,6 @@ func neverFits(c *limit.Charge) Cause {
 // Plan is not safe for concurrent use.
 type Plan struct {
 	Operations []*Operation
-	// Fallback has charges for the fallback limiter alone, which are made whether or not the store is available.
-	Fallback []limit.Charge
 
 	began  time.Time    // All calls to the store share one budget from here.
 	checks []blockCheck // of the operations with a Block
@@ -100,11 +104,11 @@ type batch struct {
 }
 
 // choose returns the batch of the chosen operations, among which can be checks. It is valid until the next call.
-func (p *Plan) choose(chosen func(*Operation) bool) *batch {
+func (p *Plan) choose(chosen func(*Operation) bool, add func(*batch, *Operation, limit.Charge)) *batch {
 	p.batch = p.batch.emptied()
 	for _, op := range p.all {
 		if chosen(op) {
-			p.batch.add(op, op.Charge)
+			add(&p.batch, op, op.Charge)
 		}
 	}
 	return &p.batch
@@ -117,7 +121,12 @@ func (b *batch) add(op *Operation, c limit.Charge) {
 // keepResults gives the operations their results.
 func (b *batch) keepResults() {
 	for i, op := range b.operations {
-		op.setResult(b.results[i])
+		switch {
+		case op.Reservation.Tokens == 0 || !reserve.Is(&b.charges[i]):
+			op.setResult(b.results[i])
+		case op.reserves():
+			op.setReserved(b.results[i], !Vetoed(b.charges, b.results))
+		}
 	}
 }
 
@@ -125,7 +134,7 @@ func (op *Operation) setResult(r limit.Result) {
 	if op.IsSlot() {
 		r.RetryAfter, r.ResetAfter = 0, 0 // Another request can end at any moment.
 	}
-	op.Result = r
+	op.Result, op.lacksReserved = r, false
 }
 
 func (b *batch) emptied() batch {

@@ -40,6 +40,7 @@ type Call struct {
 	timer    *time.Timer   // the guard's
 	wait     *wait         // nil if no guard waits for the call
 	release  func(*Call)   // called instead of done if the guard stopped waiting
+	late     *late         // the guard's; nil if no request has made the call
 	notify   func(*Call)   // called instead of done for a part of another call
 }
 
@@ -61,7 +62,8 @@ type Route struct {
 const (
 	callPending uint32 = iota
 	callCompleted
-	callAbandoned
+	callAbandoned // The caller has gone.
+	callTimedOut  // The request was decided without the store.
 )
 
 // NewCall returns a call without a Guard, for tests of stores. Done reports its completion.
@@ -112,9 +114,12 @@ func (c *Call) complete(cause Cause) {
 	c.release(c)
 }
 
-// abandon stops waiting for the call; false if it completed meanwhile.
-func (c *Call) abandon() bool {
-	return c.state.CompareAndSwap(callPending, callAbandoned)
+// abandon stops waiting for the call, because of the cause. It returns false if the call has completed meanwhile.
+func (c *Call) abandon(cause Cause) bool {
+	if cause == CauseCanceled {
+		return c.state.CompareAndSwap(callPending, callAbandoned)
+	}
+	return c.state.CompareAndSwap(callPending, callTimedOut)
 }
 
 // Vetoed tells whether a bucket has denied that alone can deny the request. If none has, the store has charged the

@@ -81,7 +81,7 @@ func (c *Call) WaitsUntil() time.Time {
 // WaitFor and WaitsUntil apply to both.
 func (c *Call) Part(charges []limit.Charge, done func(*Call)) *Call {
 	part := NewPart(charges, c.Deadline, done)
-	part.Context, part.wait = c.Context, c.wait
+	part.Context, part.wait, part.late = c.Context, c.wait, c.late
 	if w := c.wait; w != nil {
 		w.mu.Lock()
 		defer w.mu.Unlock()

@@ -94,17 +94,18 @@ func TestGuard_GivesBackWhatItTookForACallerThatHasGone(t *testing.T) {
 	for name, c := range map[string]struct {
 		answer func(call *failure.Call, leave func())
 		want   int
+		plain  int // A plain cost is refunded only after a 503.
 	}{
-		"Redis answers after the timeout": {func(call *failure.Call, _ func()) { time.AfterFunc(100*ms, func() { allow(call) }) }, 1},
-		"the caller leaves at the answer": {func(call *failure.Call, leave func()) { leave(); allow(call) }, 1},
-		"the caller gets the answer":      {func(call *failure.Call, _ func()) { allow(call) }, 0},
-		"Redis is never asked":            {func(call *failure.Call, _ func()) { call.Fail(failure.CauseDropped) }, 0},
+		"Redis answers after the timeout": {func(call *failure.Call, _ func()) { time.AfterFunc(100*ms, func() { allow(call) }) }, 1, 1},
+		"the caller leaves at the answer": {func(call *failure.Call, leave func()) { leave(); allow(call) }, 1, 0},
+		"the caller gets the answer":      {func(call *failure.Call, _ func()) { allow(call) }, 0, 0},
+		"Redis is never asked":            {func(call *failure.Call, _ func()) { call.Fail(failure.CauseDropped) }, 0, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				caller, leave := context.WithCancel(t.Context())
 				defer leave()
-				var refunds, releases int
+				var refunds, releases, plain int
 				g, _ := newGuard(t, storeFunc(func(call *failure.Call) {
 					switch first := call.Charges[0]; {
 					case first.Operation() == limit.Spend:
@@ -114,6 +115,8 @@ func TestGuard_GivesBackWhatItTookForACallerThatHasGone(t *testing.T) {
 						releases++
 					case first.Key == "budget" && first.Cost == -600 && first.ChargedAt == 7:
 						refunds++
+					case first.Key == "0" && first.Cost == -1 && first.ChargedAt == 7:
+						plain++
 					default:
 						t.Errorf("the store is sent %+v", first)
 					}
@@ -125,8 +128,8 @@ func TestGuard_GivesBackWhatItTookForACallerThatHasGone(t *testing.T) {
 				running.Go(func() { g.Run(ctx) })
 				decide(caller, g, append([]limit.Charge{estimate, slots.Acquire(limit.NoSlot + 2)}, charges(closed)...))
 				running.Wait()
-				if refunds != c.want || releases != c.want {
-					t.Errorf("%d refunds and %d releases, want %d of each", refunds, releases, c.want)
+				if refunds != c.want || releases != c.want || plain != c.plain {
+					t.Errorf("%d refunds, %d releases and %d plain refunds, want %+v", refunds, releases, plain, c)
 				}
 			})
 		})

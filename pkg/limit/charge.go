@@ -115,7 +115,7 @@ func (b Bucket) Acquire(slotID int64) Charge {
 // Release frees a slot of a Running limit.
 func (b Bucket) Release(slotID int64) Charge { return b.Acquire(slotID).Inverse() }
 
-// Read asks what is left of the limits with these indexes, of which there must be at least one.
+// Read asks what is left of the limits with these indexes, or of all if there are none.
 func (b Bucket) Read(limits ...int) Charge {
 	c := b.charge(Read, 0)
 	for _, i := range limits {
@@ -177,7 +177,15 @@ type Charge struct {
 	// Endpoint is the endpoint whose policy makes this charge.
 	Endpoint *Endpoint
 
-	only uint64 // a bit for each limit that Read asks about; 0 for all
+	only    uint64 // a bit for each limit that Read asks about; 0 for all
+	need    int64  // see WithNeed
+	hasNeed bool
+}
+
+// WithNeed returns c with this Need, whatever it costs. The tokens must not be negative.
+func (c Charge) WithNeed(tokens int64) Charge {
+	c.need, c.hasNeed = tokens, true
+	return c
 }
 
 // Operation returns Op or, if that is not set, what the numbers of c imply.
@@ -294,6 +302,8 @@ func (c *Charge) Need() int64 {
 	switch {
 	case c.Returns():
 		return -1
+	case c.hasNeed:
+		return c.need
 	case c.Charging == AfterResponse:
 		return 1
 	case c.Charging == Always || c.Charging == WhereDenied:

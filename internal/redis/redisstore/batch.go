@@ -145,6 +145,7 @@ func (w *connWorker) exchange(forgiven failure.Cause) (lost failure.Cause) {
 	w.conn.send(w.commands)
 	took := time.Since(start)
 	w.conn.used = start.Add(took)
+	w.conn.noteUnanswered(w.commands)
 	worst, decided := failure.CauseNone, false
 	for i := range w.commands {
 		c := &w.commands[i]

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/reserve"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/scripts"
@@ -103,6 +104,10 @@ func (c *bucketCache) answer(charges []limit.Charge, results []limit.Result, may
 	}
 	known := make([]*knownBucket, 0, 4) // on the stack: nearly all requests have one or two
 	for i := range charges {
+		if isDenied := i > 0 && !results[0].Allowed; isDenied && charges[i].IsEstimate && reserve.Is(&charges[i]) {
+			results[i] = reserve.Nothing() // No other denial is remembered.
+			continue
+		}
 		k, r := c.find(charges[i].Key), &results[i]
 		now := c.now() // after find: the bucket may have been learnt just now
 		if k != nil && mayAdmit && charges[i].Cost > 0 {
@@ -238,7 +243,7 @@ func setPrefetch(ch *limit.Charge, tokens int64) {
 // demand is how many tokens of a bucket to charge in advance, 0 if the bucket is not busy.
 func (c *bucketCache) demand(ch *limit.Charge, now time.Duration) int64 {
 	// It is not known what the next request costs, or when a running one ends.
-	if ch.Operation() != limit.Spend || ch.Cost == 0 || ch.Charging == limit.AfterResponse ||
+	if ch.Operation() != limit.Spend || ch.Cost == 0 || ch.Charging == limit.AfterResponse || ch.IsEstimate ||
 		limit.CountsRequests(ch.Limits) {
 		return 0
 	}
@@ -270,6 +275,7 @@ func (c *bucketCache) learn(charges []limit.Charge, results []limit.Result, slot
 	if c.size == 0 || !c.counts(asked) {
 		return
 	}
+	isSettled := !reserve.Any(charges, results)
 	for i := range charges {
 		ch, r := &charges[i], results[i]
 		p, life := c.place(ch.Key), min(r.RetryAfter, denialLife)
@@ -279,7 +285,7 @@ func (c *bucketCache) learn(charges []limit.Charge, results []limit.Result, slot
 		case r.Ahead > 0:
 			life = limit.AheadTime
 			p.asked.Store(int64(asked))
-		case r.Allowed || !isCacheable(ch):
+		case r.Allowed || !isCacheable(ch) || !isSettled:
 			if known := c.find(ch.Key); known != nil && !known.result.Allowed {
 				p.bucket.CompareAndSwap(known, nil) // The bucket was charged, so the next denial will last longer.
 			} else if known != nil {

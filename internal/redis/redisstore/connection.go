@@ -37,6 +37,8 @@ type connection struct {
 	used   time.Time // when the last round trip for calls ended
 	sever  func()    // closes the socket, also while a call waits for it
 	watch  watch
+
+	unanswered []unanswered // the commands of a round trip that has timed out
 }
 
 // open connects and logs in. It takes every step that may fail before the first call depends on it, but writes nothing:
@@ -69,7 +71,7 @@ func open(
 		if used.Swap(true) {
 			return nil, errUsed
 		}
-		return netConn, nil
+		return keptOpen{netConn}, nil
 	}
 	c.client = redis.NewClient(options)
 	c.redis = c.client.Conn()
@@ -106,6 +108,7 @@ func (c *connection) close() {
 	c.peer.close()
 	_ = c.redis.Close() // Neither can do more than forget a broken connection.
 	_ = c.client.Close()
+	c.sever()
 }
 
 // isClosed tells whether the server has closed the connection since the last reply. It would never execute what is sent

@@ -19,12 +19,14 @@ type connWorker struct {
 	conn      *connection // nil while there is none
 	inUse     bool        // the store counts conn
 	nextCheck time.Time
+	lingering lingering
 
 	batch // of the round trip under way
 }
 
 func (w *connWorker) run(ctx context.Context) {
 	defer w.opener.stop()
+	defer w.lingering.Wait()
 	for ctx.Err() == nil {
 		w.connectAndServe(ctx)
 	}
@@ -42,7 +44,7 @@ func (w *connWorker) connectAndServe(ctx context.Context) {
 			w.notConnected(failure.CauseOther)
 		}
 		if w.conn != nil {
-			w.conn.close()
+			w.lingering.close(ctx, w.conn, w.master)
 			w.conn = nil
 		}
 	}()

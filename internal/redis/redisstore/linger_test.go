@@ -1,0 +1,74 @@
+package redisstore_test
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/pkg/emergency"
+	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+func guardFor(t *testing.T, r *rig) *failure.Guard {
+	guard, err := failure.NewGuard(r, nil, emergency.New(), failure.GuardConfig{Budget: 2 * time.Second})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { guard.Run(ctx) })
+	t.Cleanup(func() { stop(); running.Wait() })
+	return guard
+}
+
+func estimate(t *testing.T, guard *failure.Guard) (failure.Decision, *failure.Operation) {
+	budget := limit.Bucket{Key: "budget", Limits: []limit.Limit{hourly(1000)}, Endpoint: &limit.Endpoint{FailMode: limit.FailClosed}}
+	var plan failure.Plan
+	op := plan.Add(budget.Spend(1, 600, limit.IfAdmitted))
+	op.IsEstimate, op.Reservation = true, failure.Reservation{Tokens: 600, Lifetime: time.Minute}
+	return guard.Execute(t.Context(), &plan), op
+}
+
+func TestStore_GivesBackWhatAFrozenServerChargesAfterTheConnectionWasReplaced(t *testing.T) {
+	t.Parallel()
+	server := lab.NewServer(t, lab.Config{})
+	cfg := quick()
+	cfg.Timing.CheckInterval = time.Hour // A check must not take the connection while the server is frozen.
+	r := run(t, at(t, server.URL()), cfg).serving()
+	guard := guardFor(t, r)
+	server.Freeze()
+	if d, _ := estimate(t, guard); d.Answer() != failure.Unavailable {
+		t.Fatalf("got %+v, want a 503", d)
+	}
+	lab.Eventually(t, "the connection times out", func() bool { return r.health.count("answered io_timeout") > 0 })
+	server.Thaw()
+	lab.Eventually(t, "the estimate and its reservation are given back", func() bool { return guard.Late().Made == 2 })
+	if d, op := estimate(t, guard); !d.Allowed || op.Result.Remaining != 400 {
+		t.Errorf("got %+v with %d left, want 400", d, op.Result.Remaining)
+	}
+}
+
+func TestStore_CachesTheDenialOfAnEstimateOnlyIfNothingIsReserved(t *testing.T) {
+	t.Parallel()
+	server := lab.NewServer(t, lab.Config{})
+	r := run(t, at(t, server.URL()), quick()).serving()
+	guard := guardFor(t, r)
+	_, running := estimate(t, guard)
+	for range 3 {
+		if d, _ := estimate(t, guard); d.Allowed || d.RetryAfter != time.Second {
+			t.Fatalf("got %+v, want a denial for a second", d)
+		}
+	}
+	var end failure.Plan
+	end.Add(running.Bucket().Refund(0)).Reservation = running.Reservation
+	guard.Execute(t.Context(), &end)
+	lab.Eventually(t, "a denial comes from the cache", func() bool {
+		if d, _ := estimate(t, guard); d.Allowed || d.RetryAfter < time.Minute {
+			t.Fatalf("got %+v, want a long denial", d)
+		}
+		return r.Stats().Cache.Denied > 0
+	})
+}

@@ -1,0 +1,128 @@
+package failure
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+)
+
+// retryPauses are the times between the attempts to get a slot or reserved tokens, as far as they fit into half of the
+// timeout. Envoy does not wait for the call at the end of a request, so the next request of the same client can arrive
+// first, also at another replica.
+var retryPauses = [...]time.Duration{2 * time.Millisecond, 6 * time.Millisecond, 18 * time.Millisecond}
+
+// maxWaiters bounds the requests of one bucket that retry, so that a flood does not multiply the load on the store.
+const maxWaiters = 8
+
+// holds tells whether op takes something that the end of its request gives back.
+func (op *Operation) holds() bool { return op.acquires() || op.reserves() }
+
+// resolveHeld finishes a request that takes slots or reserves tokens, once the store has answered. It retries if the
+// request lacks only what running requests hold.
+func (g *Guard) resolveHeld(ctx context.Context, p *Plan) Decision {
+	g.discountReserved(ctx, p)
+	if waiting := waitsForOthers(p.all); waiting != nil && g.waiters.enter(waiting) {
+		defer g.waiters.leave(waiting)
+		g.retry(ctx, p)
+	}
+	d := combine(p.all)
+	if !slices.ContainsFunc(p.all, (*Operation).vetoes) {
+		g.giveBackUnused(ctx, p, d.Allowed)
+	}
+	return d
+}
+
+// giveBackUnused returns what the store has taken although no end will follow: because quotas deny the request, or
+// because a quota or a shadow policy had no room for its estimate.
+func (g *Guard) giveBackUnused(ctx context.Context, p *Plan, isAllowed bool) {
+	var unused batch
+	for _, op := range p.all {
+		switch {
+		case isAllowed && op.Result.Allowed:
+		case op.acquires() && op.Result.Allowed:
+			unused.add(op, op.Inverse())
+		case op.reserves() && op.Reservation.At != 0:
+			if op.Result.Allowed {
+				unused.add(op, refundOf(op.Charge, op.Result.ChargedAt))
+			}
+			unused.add(op, op.unreserve())
+			op.Reservation.At = 0
+		}
+	}
+	if len(unused.charges) > 0 {
+		g.askStore(ctx, p.began, unused.charges, unused.results) // If this fails, the guard repeats it later.
+	}
+}
+
+func (op *Operation) vetoes() bool { return op.Votes() && !op.Result.Allowed }
+
+// isHeldUp tells whether op denies its request only for what running requests hold.
+func (op *Operation) isHeldUp() bool { return op.vetoes() && (op.acquires() || op.lacksReserved) }
+
+// waitsForOthers returns an operation that is held up, if the request lacks nothing else.
+func waitsForOthers(ops []*Operation) *Operation {
+	i := slices.IndexFunc(ops, (*Operation).isHeldUp)
+	if i < 0 || !tally(ops, func(op *Operation) bool { return isEnforced(op) && !op.isHeldUp() }).Allowed {
+		return nil
+	}
+	return ops[i]
+}
+
+// retry repeats what the store has not charged of a denied request, for as long as that waits for others. A failure of
+// the store leaves the request denied.
+func (g *Guard) retry(ctx context.Context, p *Plan) {
+	var again batch
+	for _, op := range p.all {
+		uncharged, ok := op.Conditional()
+		if ok && op.needsStore() && (op.Result.Allowed || op.IsSlot() || op.lacksReserved) {
+			again.addForStore(op, uncharged)
+		}
+	}
+	until, deadline := p.began.Add(g.cfg.Budget/2), p.began.Add(g.cfg.Budget)
+	if callers, ok := ctx.Deadline(); ok && callers.Before(deadline) {
+		deadline = callers
+	}
+	for _, pause := range retryPauses {
+		if hasTime := time.Until(until) >= pause && time.Until(deadline) >= pause+2*callerMargin; !hasTime {
+			return
+		}
+		time.Sleep(pause)
+		if ctx.Err() != nil || g.askStore(ctx, p.began, again.charges, again.results) != CauseNone {
+			return
+		}
+		again.keepResults()
+		g.discountReserved(ctx, p)
+		if waitsForOthers(p.all) == nil {
+			return
+		}
+	}
+}
+
+// waiters counts the requests that retry, by bucket.
+type waiters struct {
+	mu    sync.Mutex
+	count map[string]int64
+}
+
+func (w *waiters) enter(op *Operation) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.count[op.Key] >= min(op.Limits[0].Capacity, maxWaiters) {
+		return false
+	}
+	if w.count == nil {
+		w.count = map[string]int64{}
+	}
+	w.count[op.Key]++
+	return true
+}
+
+func (w *waiters) leave(op *Operation) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.count[op.Key]--
+	if w.count[op.Key] == 0 {
+		delete(w.count, op.Key)
+	}
+}
