@@ -20,7 +20,7 @@ import (
 // so is the cost of one that has got a 503.
 const (
 	lateTime     = 10 * time.Second
-	refundTime   = 10 * time.Minute // A refund that is lost costs a client who has done nothing wrong.
+	refundTime   = 10 * time.Minute       // A refund that is lost costs a client who has done nothing wrong.
 	lateInterval = 100 * time.Millisecond // between two attempts
 	maxLate      = 10_000                 // charges kept at once
 	lateBatch    = 256                    // charges of one attempt
