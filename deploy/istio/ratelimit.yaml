@@ -204,6 +204,18 @@ spec:
                   "@type": type.googleapis.com/envoy.extensions.rate_limit_descriptors.expr.v3.Descriptor
                   descriptor_key: "status"
                   text: "has(response.code) ? response.code : 0"
+            - extension:
+                name: expr
+                typed_config:
+                  "@type": type.googleapis.com/envoy.extensions.rate_limit_descriptors.expr.v3.Descriptor
+                  descriptor_key: "details"
+                  text: "has(response.code_details) ? response.code_details : ''"
+            - extension:
+                name: expr
+                typed_config:
+                  "@type": type.googleapis.com/envoy.extensions.rate_limit_descriptors.expr.v3.Descriptor
+                  descriptor_key: "reached"
+                  text: "has(upstream.local_address) || has(upstream.request_attempt_count) && upstream.request_attempt_count > 1u"
   - applyTo: HTTP_FILTER
     match:
       context: GATEWAY

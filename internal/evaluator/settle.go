@@ -103,8 +103,10 @@ func receiptBucket(b limit.Bucket, written []limit.Limit) receipt.Bucket {
 
 // Ending is what is known of a request when it ends. A *match.Request with the entries of that call is one.
 type Ending interface {
-	// Used returns the tokens that the request has used, and false if that is not known.
+	// Used returns the tokens that the request has used, or false and a lower bound if that is not known.
 	Used(u *match.Usage) (tokens uint64, ok bool)
+	// Resets tells whether the response clears the bucket.
+	Resets(u *match.Usage) bool
 	// Unused returns the tokens that the request has not used.
 	Unused(a match.Attribute) uint64
 }
@@ -158,8 +160,11 @@ func (e *Evaluation) settlement(line *receipt.Line, p *policy.Policy, end Ending
 	case line.Usage.IsSet():
 		used, hasUsage := end.Used(&line.Usage)
 		e.Ends = append(e.Ends, End{Policy: p, HasUsage: hasUsage})
+		if end.Resets(&line.Usage) {
+			return Refund(maxTokens)
+		}
 		if !hasUsage {
-			used = uint64(line.Charged) // The estimate stays.
+			used = max(used, uint64(line.Charged)) // The estimate stays.
 		}
 		return difference(line, min(used, uint64(cmp.Or(line.MaxCost, maxTokens))))
 	case line.Refund.IsSet():

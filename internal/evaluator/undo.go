@@ -43,4 +43,6 @@ type unused struct{}
 
 func (unused) Used(*match.Usage) (uint64, bool) { return 0, true }
 
+func (unused) Resets(*match.Usage) bool { return false }
+
 func (unused) Unused(match.Attribute) uint64 { return 0 }

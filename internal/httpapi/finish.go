@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/match"
@@ -15,7 +16,7 @@ import (
 )
 
 // finishRequest is the body of the call at the end of a request. Usage and Unused are each a number, or an object with
-// a number for each endpoint id.
+// a number for each endpoint id. For a sum, that has an object with a number for each term.
 type finishRequest struct {
 	Domain  string `json:"domain"`
 	Receipt string `json:"receipt"`
@@ -79,22 +80,31 @@ type ending struct {
 // Used implements evaluator.Ending.
 func (e *ending) Used(u *match.Usage) (uint64, bool) { return e.used.Used(u) }
 
+// Resets implements evaluator.Ending.
+func (e *ending) Resets(u *match.Usage) bool { return e.used.Resets(u) }
+
 // Unused implements evaluator.Ending.
 func (e *ending) Unused(a match.Attribute) uint64 { return e.unused.Unused(a) }
 
-// sourceFunc returns where a cost reads one kind of number, and no attribute if it reads none.
-type sourceFunc func(match.Cost) match.Attribute
+// sourceFunc returns where a cost reads one kind of number. Only a sum has several sources.
+type sourceFunc func(match.Cost) []match.Attribute
 
-func usageSource(c match.Cost) match.Attribute {
-	if c.Usage.Statuses != nil {
-		return match.Attribute{}
+func usageSource(c match.Cost) (all []match.Attribute) {
+	for _, t := range c.Usage.Terms() {
+		all = append(all, t.Attribute)
 	}
-	return c.Usage.Attribute
+	return all
 }
 
-func unusedSource(c match.Cost) match.Attribute { return c.Refund }
+func unusedSource(c match.Cost) []match.Attribute {
+	if !c.Refund.IsSet() {
+		return nil
+	}
+	return []match.Attribute{c.Refund}
+}
 
 func (e *ending) read(in *finishRequest) error {
+	e.used.IsComplete = true
 	if in.Status != nil {
 		if *in.Status < 100 || *in.Status > 599 {
 			return errors.New("status must be from 100 to 599")
@@ -139,13 +149,16 @@ func (e *ending) forAllPolicies(n float64, sourceOf sourceFunc) (map[match.Attri
 	enforced, all := map[match.Attribute]float64{}, map[match.Attribute]float64{}
 	var ids []string
 	for _, line := range e.lines {
-		source, p := sourceOf(costIn(line)), e.domain.Policy(line.Policy)
-		if !source.IsSet() || p == nil {
+		sources, p := sourceOf(costIn(line)), e.domain.Policy(line.Policy)
+		if sources == nil || p == nil || len(sources) > 1 && p.Shadow {
 			continue
 		}
-		all[source] = n
+		if len(sources) > 1 {
+			return nil, errSum(p.Endpoint.ID, sources)
+		}
+		all[sources[0]] = n
 		if !p.Shadow {
-			enforced[source], ids = n, append(ids, p.Endpoint.ID)
+			enforced[sources[0]], ids = n, append(ids, p.Endpoint.ID)
 		}
 	}
 	switch len(enforced) {
@@ -164,21 +177,53 @@ func (e *ending) forAllPolicies(n float64, sourceOf sourceFunc) (map[match.Attri
 func (e *ending) byPolicy(sent map[string]any, sourceOf sourceFunc) (map[match.Attribute]float64, error) {
 	numbers := map[match.Attribute]float64{}
 	for id, value := range sent {
+		ofPolicy, err := e.bySource(id, value, sourceOf(e.costOf(id)))
+		if err != nil {
+			return nil, err
+		}
+		for source, n := range ofPolicy {
+			if earlier, isSet := numbers[source]; isSet && earlier != n {
+				return nil, fmt.Errorf("has different numbers for policies that read the same %v", source)
+			}
+			numbers[source] = n
+		}
+	}
+	return numbers, nil
+}
+
+// bySource places what was sent for one policy: a number, or an object with one for each header or metadata.
+func (e *ending) bySource(id string, sent any, sources []match.Attribute) (map[match.Attribute]float64, error) {
+	terms, isObject := sent.(map[string]any)
+	switch {
+	case isObject:
+	case len(sources) > 1:
+		return nil, errSum(id, sources)
+	case len(sources) == 1:
+		terms = map[string]any{sources[0].Field: sent}
+	default:
+		terms = map[string]any{"": sent}
+	}
+	numbers := map[match.Attribute]float64{}
+	for name, value := range terms {
 		n, isNumber := value.(float64)
 		if !isNumber || n < 0 {
 			return nil, errNumbers
 		}
-		source := sourceOf(e.costOf(id))
-		if earlier, isSet := numbers[source]; isSet && earlier != n {
-			return nil, fmt.Errorf("has different numbers for policies that read the same %v", source)
+		isNamed := func(a match.Attribute) bool {
+			return a.Field == name || a.Source == match.ResponseHeader && strings.EqualFold(a.Field, name)
 		}
-		if source.IsSet() {
-			numbers[source] = n
+		if i := slices.IndexFunc(sources, isNamed); i >= 0 {
+			numbers[sources[i]] = n
 		} else {
 			e.hasUnknownPolicy = true
 		}
 	}
 	return numbers, nil
+}
+
+func errSum(id string, sources []match.Attribute) error {
+	return fmt.Errorf("must have a number for each term of a sum, like {%q: {%q: 100, %q: 20}}",
+		id, sources[0].Field, sources[1].Field)
 }
 
 // costOf returns the cost of a policy as it was when the request began, or else as it is now.

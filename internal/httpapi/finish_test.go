@@ -39,7 +39,18 @@ const (
 	twin   = `{endpoint_id: twin, cost: {response_header: x-tokens}, ` + hourly + `},`
 	tried  = `{endpoint_id: tried, shadow: true, cost: {response_header: x-other}, ` + hourly + `},`
 	failed = `{endpoint_id: failed, cost: {response_status: 500}, ` + hourly + `},`
+	priced = `{endpoint_id: priced, cost: {response_header: {x-in: 0.5, x-out: 1.5}, estimate: 10}, ` + hourly + `},`
 )
+
+func TestFinish_ASuccessClearsTheFailures(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.use(`{endpoint_id: login, cost: {response_status: 4xx, reset_status: 2xx}, max_cost: 1, ` + hourly + `},`)
+		for _, c := range [][2]string{{"401", "99"}, {"404", "98"}, {"500", "98"}, {"204", "100"}} {
+			f.finish(f.checkURL("/", 200).Receipt, 204, `"status":`+c[0])
+			f.wantLeft("login=" + c[1])
+		}
+	})
+}
 
 func TestFinish_GivesEachPolicyItsNumber(t *testing.T) {
 	for _, c := range []struct {
@@ -62,6 +73,11 @@ func TestFinish_GivesEachPolicyItsNumber(t *testing.T) {
 		{tokens + twin, `"usage":{"tokens":30,"twin":5}`, 400, "tokens=90 twin=100"},
 		{tokens + tried, `"usage":30`, 204, "tokens=70 tried=100"},
 		{tried, `"usage":30`, 204, "tried=70"},
+		{priced, `"usage":{"priced":{"X-In":3,"x-out":3}}`, 204, "priced=94"},
+		{priced, `"usage":{"priced":{"x-out":3,"x-other":1}}`, 200, "priced=95"},
+		{priced, `"usage":{"priced":{}}`, 204, "priced=90"},
+		{priced, `"usage":{"priced":3}`, 400, "priced=90"},
+		{priced, `"usage":3`, 400, "priced=90"},
 	} {
 		run(t, func(f *fixture) {
 			f.use(c.policies)

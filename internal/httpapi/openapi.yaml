@@ -224,7 +224,7 @@ components:
           nullable: true
           minimum: 100
           maximum: 599
-          description: The HTTP status of the response, for response_status. Without it, the estimate stays.
+          description: The HTTP status of the response, for response_status and reset_status. Without it, the estimate stays.
         usage:
           description: What response_header or response_metadata would have, before times. Without it, the estimate stays.
           allOf: [{$ref: "#/components/schemas/Numbers"}]
@@ -235,9 +235,14 @@ components:
       description: |
         One number for all policies, or one for each endpoint_id. A single number is invalid if the enforced policies of
         the receipt read different headers or metadata. Policies that read the same share their number.
+        A policy whose cost is a sum takes an object with a number for each header or metadata.
       oneOf:
         - {type: number, nullable: true, minimum: 0}
-        - {type: object, additionalProperties: {type: number, minimum: 0}}
+        - type: object
+          additionalProperties:
+            oneOf:
+              - {type: number, minimum: 0}
+              - {type: object, additionalProperties: {type: number, minimum: 0}}
     UsageRequest:
       type: object
       additionalProperties: false

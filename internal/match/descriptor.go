@@ -38,6 +38,18 @@ const (
 
 	// KeyStatus has the response status in the call at the end, 0 if there was no response.
 	KeyStatus = "status"
+	// KeyDetails has Envoy's response code details in the call at the end.
+	KeyDetails = "details"
+	// KeyReached is "false" in the call at the end if no backend can have got the request.
+	KeyReached = "reached"
+)
+
+// The values of GRPCStatus for a call that has ended without a status.
+const (
+	// GRPCPending means that the backend has sent only headers.
+	GRPCPending = "pending"
+	// GRPCStreaming means that it has also sent a message.
+	GRPCStreaming = "streaming"
 )
 
 // An attribute can have more entries than the one with its value.

@@ -308,7 +308,12 @@ func (s *Spec) unsentKeyOrCost(r *Request) Attribute {
 			return a
 		}
 	}
-	return Attribute{}
+	for _, t := range s.Cost.Usage.Plus {
+		if !r.tellsOf(t.Attribute) {
+			return t.Attribute
+		}
+	}
+	return Attribute{} // Without Responder nothing is reset, but the limit holds.
 }
 
 func (a *Alternative) unsent(r *Request) Attribute {

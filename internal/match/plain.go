@@ -151,7 +151,7 @@ func (a Attribute) InPlainForm() Attribute {
 		return Attribute{Header, "cookie"}
 	case ClaimValues:
 		return a.As(Claim)
-	case ResponseHeader, ResponseMetadata:
+	case ResponseHeader, ResponseMetadata, KeyDetails:
 		return CallAtEnd
 	default:
 		return a

@@ -10,7 +10,7 @@
 //	condition.go   conditions on other attributes; claims.go has those of a JWT
 //	index.go       which policies cover a request
 //	keys.go        the derived descriptors of a match
-//	cost.go        what a request costs, before and after its response
+//	cost.go        what a request costs, before its response; end.go has what it has used
 //	budget.go      how much work one request can cause
 //
 // A client chooses how it spells a request, and backends read spellings differently. So a limit applies if it covers
@@ -117,7 +117,7 @@ func (a Attribute) NeedsAuth() bool {
 
 // IsOfResponse tells whether a is known only when the request ends.
 func (a Attribute) IsOfResponse() bool {
-	return a.Source == ResponseHeader || a.Source == ResponseMetadata
+	return a.Source == ResponseHeader || a.Source == ResponseMetadata || a == Responder
 }
 
 // IsAlwaysSent tells whether every generated request descriptor has a, whatever policies it was generated for.
@@ -133,6 +133,12 @@ func (a Attribute) IsAlwaysSent() bool {
 // Attributes returns what a proxy has to send for s, beyond what it always sends.
 func (s *Spec) Attributes() []Attribute {
 	all := []Attribute{s.Cost.Header, s.Cost.Usage.Attribute, s.Cost.Refund}
+	for _, t := range s.Cost.Usage.Plus {
+		all = append(all, t.Attribute)
+	}
+	if s.Cost.Usage.Resets != nil {
+		all = append(all, Responder)
+	}
 	for _, k := range s.Keys {
 		all = append(all, k.Attribute)
 	}

@@ -105,15 +105,25 @@ func (w *writer) line(l *Line) {
 	w.bucket(l.Slots)
 	w.text(l.Usage.Key())
 	w.number(l.Usage.Times)
-	w.number(int64(len(l.Usage.Statuses)))
-	for _, status := range l.Usage.Statuses {
-		w.number(status)
-	}
+	w.statuses(l.Usage.Statuses)
 	w.text(l.Refund.Key())
 	w.number(l.Charged)
 	w.number(l.ChargedAt)
 	w.number(int64(l.Replica))
 	w.number(l.ReservedAt)
+	w.statuses(l.Usage.Resets)
+	w.number(int64(len(l.Usage.Plus)))
+	for _, t := range l.Usage.Plus {
+		w.text(t.Key())
+		w.number(t.Times)
+	}
+}
+
+func (w *writer) statuses(all []int64) {
+	w.number(int64(len(all)))
+	for _, status := range all {
+		w.number(status)
+	}
 }
 
 func (w *writer) bucket(b Bucket) {
@@ -227,9 +237,7 @@ func (r *reader) line() (l Line) {
 	l.Slots = r.bucket()
 	l.Usage.Attribute = match.ParseKey(r.text())
 	l.Usage.Times = r.number(limit.Micro * limit.Micro)
-	for range r.number(maxStatuses) {
-		l.Usage.Statuses = append(l.Usage.Statuses, r.number(maxNumber))
-	}
+	l.Usage.Statuses = r.statuses()
 	l.Refund = match.ParseKey(r.text())
 	l.Charged = r.number(limit.MaxCapacity + 1)
 	l.ChargedAt = r.number(maxNumber)
@@ -238,7 +246,19 @@ func (r *reader) line() (l Line) {
 	}
 	l.Replica = uint32(r.number(1<<32 - 1))
 	l.ReservedAt = r.number(maxNumber)
+	l.Usage.Resets = r.statuses()
+	for range r.number(match.MaxTerms - 1) {
+		source := match.ParseKey(r.text())
+		l.Usage.Plus = append(l.Usage.Plus, match.Term{Attribute: source, Times: r.number(limit.Micro * limit.Micro)})
+	}
 	return l
+}
+
+func (r *reader) statuses() (all []int64) {
+	for range r.number(maxStatuses) {
+		all = append(all, r.number(maxNumber))
+	}
+	return all
 }
 
 func (r *reader) bucket() (b Bucket) {

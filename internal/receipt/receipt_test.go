@@ -17,7 +17,10 @@ func sample() receipt.Receipt {
 	month.Calendar.DayShift, month.Calendar.Zone = 14, "Europe/Berlin"
 	return receipt.Receipt{Domain: "shop", Slot: 900_000_002, Lines: []receipt.Line{{
 		Policy: "chat", Version: 2, FailMode: limit.FailOpen, MaxCost: 99, Charged: 20, ChargedAt: 1_800_000_000_000_000,
-		Usage: match.Usage{Attribute: match.Attribute{Source: match.ResponseMetadata, Field: "a.b:c"}, Times: 7, Statuses: []int64{401, 403}},
+		Usage: match.Usage{
+			Attribute: match.Attribute{Source: match.ResponseMetadata, Field: "a.b:c"}, Times: 7, Statuses: []int64{401, 403},
+			Resets: []int64{2, 302}, Plus: []match.Term{{Attribute: match.Attribute{Source: match.ResponseMetadata, Field: "a:d"}, Times: 9}},
+		},
 		Tokens: receipt.Bucket{Key: "rl:v1:{a}:chat:2", Limits: []receipt.Limit{
 			{Limit: month, Name: "month", IsOverridden: true}, {Limit: limit.NewSlidingWindow(5, time.Second), Name: "rate"},
 		}},

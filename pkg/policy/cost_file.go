@@ -2,7 +2,9 @@ package policy
 
 import (
 	"math/big"
+	"regexp"
 	"slices"
+	"strings"
 
 	"go.yaml.in/yaml/v3"
 
@@ -23,14 +25,10 @@ func (m *mapping) cost(r *Route, s *match.Spec) {
 	}
 	defer cost.Done()
 	cost.Only("a cost has one source", "header", "response_header", "response_metadata", "response_status")
-	r.Cost = Cost{
-		Header: cost.headerName("header"), RefundHeader: cost.headerName("refund_header"),
-		ResponseHeader:   cost.headerName("response_header"),
-		ResponseMetadata: m.formed(cost.Get("response_metadata"), "response_metadata", metadataForm),
-	}
+	r.Cost = Cost{Header: cost.headerName("header"), RefundHeader: cost.headerName("refund_header")}
 	s.Cost = match.Cost{
 		Header: attribute(match.Header, r.Cost.Header), Refund: attribute(match.ResponseHeader, r.Cost.RefundHeader),
-		Usage: cost.usage(r.Cost), Estimate: cost.Integer("estimate", 1, limit.MaxCapacity, 0),
+		Usage: cost.usage(&r.Cost), Estimate: cost.Integer("estimate", 1, limit.MaxCapacity, 0),
 	}
 	if !s.Cost.IsReported() {
 		cost.Refuse("needs a cost that the response reports: add response_header, response_metadata or response_status, "+
@@ -53,23 +51,85 @@ func attribute(source match.Source, field string) match.Attribute {
 	return match.Attribute{Source: source, Field: field}
 }
 
-// usage reads how the response reports the cost.
-func (m *mapping) usage(c Cost) (u match.Usage) {
-	for _, n := range m.elements("response_status", "status", 100) {
-		u.Attribute, u.Statuses = match.GRPCStatus, append(u.Statuses, m.IntegerOf(n, "response_status", 100, 599))
+// usage reads how the response reports the cost, and notes the first header or metadata in c.
+func (m *mapping) usage(c *Cost) (u match.Usage) {
+	u.Statuses = m.statuses("response_status", nil)
+	if m.Has("response_status") {
+		u.Attribute, u.Resets = match.GRPCStatus, m.statuses("reset_status", u.Statuses)
+	} else {
+		m.Refuse("clears what response_status has counted: add that, or remove it", "reset_status")
 	}
+	headers, metadata := m.terms(match.ResponseHeader, nameForm), m.terms(match.ResponseMetadata, metadataForm)
 	switch {
-	case c.ResponseHeader != "":
-		u.Attribute = attribute(match.ResponseHeader, c.ResponseHeader)
-	case c.ResponseMetadata != "":
-		u.Attribute = attribute(match.ResponseMetadata, c.ResponseMetadata)
+	case headers != nil:
+		c.ResponseHeader = headers[0].Field
+	case metadata != nil:
+		c.ResponseMetadata = metadata[0].Field
 	default:
 		m.Refuse("scales the number in response_header or response_metadata: add one of them, or remove it", "times")
+		return u
 	}
-	if n := m.Get("times"); n != nil {
+	terms := slices.Concat(headers, metadata)
+	u.Attribute, u.Times = terms[0].Attribute, terms[0].Times
+	if len(terms) > 1 {
+		u.Plus = terms[1:]
+	}
+	if u.Times > 0 {
+		m.Refuse("scales a single number, and a sum has a price for each: multiply the prices, and remove it", "times")
+	} else if n := m.Get("times"); n != nil {
 		u.Times = m.millionths(n, "times")
 	}
 	return u
+}
+
+// terms reads response_header or response_metadata: one name, or a mapping of names to prices.
+func (m *mapping) terms(source match.Source, f form) (all []match.Term) {
+	name := string(source)
+	add := func(n *yaml.Node, price int64) {
+		field := m.formed(n, name, f)
+		if source == match.ResponseHeader {
+			field = strings.ToLower(field)
+		}
+		if slices.ContainsFunc(all, func(t match.Term) bool { return t.Field == field }) {
+			m.Fault(n, "%s has %s twice: keep one", name, yamlfile.Quote(field))
+		} else if field != "" {
+			all = append(all, match.Term{Attribute: attribute(source, field), Times: price})
+		}
+	}
+	switch n := m.Get(name); {
+	case n == nil || n.Kind != yaml.MappingNode:
+		add(n, 0)
+	case len(n.Content) == 0 || len(n.Content) > 2*match.MaxTerms:
+		m.Fault(n, "%s has %d entries, want from 1 to %d, each a name and its price", name, len(n.Content)/2, match.MaxTerms)
+	default:
+		for entry := range slices.Chunk(n.Content, 2) {
+			add(entry[0], m.millionths(entry[1], "a price in "+name))
+		}
+	}
+	slices.SortFunc(all, func(a, b match.Term) int { return strings.Compare(a.Field, b.Field) })
+	return all
+}
+
+var statusClass = regexp.MustCompile(`^[1-5](xx|XX)$`)
+
+// statuses reads a list of statuses and classes. None may be one of those that are counted.
+func (m *mapping) statuses(name string, counted []int64) (all []int64) {
+	for _, n := range m.elements(name, "status", 100) {
+		var status int64
+		switch {
+		case statusClass.MatchString(n.Value):
+			status = int64(n.Value[0] - '0')
+		case strings.ContainsAny(n.Value, "xX") && n.ShortTag() == "!!str":
+			m.Fault(n, "%s is %v, want a status from 100 to 599, or a class like 4xx", name, yamlfile.Describe(n))
+		default:
+			status = m.IntegerOf(n, name, 100, 599)
+		}
+		if status != 0 && slices.Contains(counted, status) {
+			m.Fault(n, "%s is in both response_status and %s: remove it from one", match.StatusText(status), name)
+		}
+		all = append(all, status)
+	}
+	return all
 }
 
 // millionths reads a number from a millionth to a million.

@@ -87,7 +87,8 @@ func (k Key) String() string { return strings.TrimSpace(string(k.Source) + " " +
 type Cost struct {
 	// Header is a request header, and RefundHeader a response header with what was not used.
 	Header, RefundHeader string
-	// ResponseHeader or ResponseMetadata, which is "namespace:key", has the usage after the response.
+	// ResponseHeader or ResponseMetadata, which is "namespace:key", has the usage after the response. Of a sum, it
+	// is the first in alphabetical order.
 	ResponseHeader, ResponseMetadata string
 }
 

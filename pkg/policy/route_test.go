@@ -16,6 +16,25 @@ func parseRoute(fields string) (*policy.Route, error) {
 	return set.Domain("d").Policies()[0].Route, nil
 }
 
+func TestAResetOfABucketThatAccountsShareGetsAWarning(t *testing.T) {
+	for per, want := range map[string]bool{
+		"":                                  true,
+		"per: {a: client_address, b: host}": true,
+		"per: {a: {header: X-Real-IP}}":     true,
+		"per: {a: {header: x-user, shared: true}}":      true,
+		"per: {a: client_address, b: {header: x-user}}": false,
+	} {
+		set, err := policy.Parse("p.yaml", []byte("{domain: d, policies: [{endpoint_id: e, token_bucket: {rate: 1/s}, "+
+			"fail_mode: fail_closed, cost: {response_status: 401, reset_status: 200}, "+per+"}]}"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := set.Domain("d").Warnings().Error(); strings.Contains(got, "remove reset_status") != want {
+			t.Errorf("%s: got %q, want a warning: %v", per, got, want)
+		}
+	}
+}
+
 func TestInvalidRoutesAreRejected(t *testing.T) {
 	for _, c := range []struct{ fields, want string }{
 		{"match: {}, descriptor: [{key: a}]", "alternative to descriptor"},
@@ -63,7 +82,15 @@ func TestInvalidRoutesAreRejected(t *testing.T) {
 		{"match: {cost: 2}", "allows at most 1"},
 		{"cost: 0", "want from 1"},
 		{"cost: {response_status: [401], estimate: 2}", "allows at most 1"},
-		{"cost: {response_status: [4xx]}", "from 100 to 599"},
+		{"cost: {response_status: [40x]}", "from 100 to 599, or a class like 4xx"},
+		{"cost: {response_status: [4]}", "from 100 to 599"},
+		{"cost: {response_status: [4xx], reset_status: 4XX}", "4xx is in both"},
+		{"cost: {response_header: a, reset_status: 200}", "clears what response_status has counted"},
+		{"cost: {response_header: {}}", "has 0 entries"},
+		{"cost: {response_header: {a: 1, A: 2}}", "twice"},
+		{"cost: {response_header: {a: 0}}", "from 0.000001"},
+		{"cost: {response_metadata: {a: 1}}", "want namespace:key"},
+		{"cost: {response_header: {a: 1}, times: 2}", "multiply the prices"},
 		{"cost: {response_status: 401, times: 2}", "scales the number"},
 		{"cost: {response_header: a, times: 0}", "from 0.000001"},
 		{"cost: {header: a, estimate: 1}", "write cost as a number"},

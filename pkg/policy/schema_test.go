@@ -21,7 +21,7 @@ import (
 var beyondSchema = regexp.MustCompile(`no descriptor of this domain|no policy of this domain|quota_by|has no limit|` +
 	`unknown key in when|contradicts|allows at most|above max_cost|belong together|would charge|needs a fixed_window|` +
 	`shared needs a wildcard|needs a source|IANA|starts is "[a-zA-Z]+":|capacity_micro is 1,|need the policies|` +
-	`has no effect with|path_param needs|estimate needs|times scales|but the list has`)
+	`has no effect with|path_param needs|estimate needs|times scales|reset_status clears|is in both|but the list has`)
 
 var wantOneOf = regexp.MustCompile(`(?m)(?:zzzzzz|unknown key in an override).*want one of ([a-z_, ]+?)(?: or (\d+) more)?$`)
 

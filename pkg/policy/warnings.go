@@ -44,6 +44,30 @@ var warnings = [...]struct {
 		func(p *Policy) bool { return len(p.Replaces) > 0 && !p.Shadow && p.Route == nil },
 		"replaces applies to one call. If Envoy sends refunds or usage reports, send this policy's descriptor with them",
 	},
+	{
+		(*Policy).resetsSharedBucket,
+		"an attacker can clear the failures by logging in to an account of their own, which has the same bucket. " +
+			"Add a key for the account to per, or remove reset_status",
+	},
+}
+
+// clientHeaders tell where a request comes from or goes to, and not which account it is for.
+var clientHeaders = []string{
+	"cf-connecting-ip", "forwarded", "origin", "referer", "true-client-ip", "user-agent", "x-client-ip",
+	"x-envoy-external-address", "x-forwarded-for", "x-forwarded-host", "x-real-ip",
+}
+
+// resetsSharedBucket tells whether p has reset_status, and no key that could tell one account from another.
+func (p *Policy) resetsSharedBucket() bool {
+	if p.Spec == nil || p.Spec.Cost.Usage.Resets == nil {
+		return false
+	}
+	return !slices.ContainsFunc(p.Route.Keys, func(k Key) bool {
+		source := match.Source(k.Source)
+		isOfClient := source == match.ClientAddress || source == match.Host ||
+			source == match.Header && slices.Contains(clientHeaders, k.Field)
+		return !k.Shared && !isOfClient
+	})
 }
 
 // MayCountCostByMistake tells whether p has several limits that count reported usage, without saying so. One of them is

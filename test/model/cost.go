@@ -15,10 +15,11 @@ type cost struct {
 	hasHeader bool // header: x-pages
 	hasRefund bool // refund_header: x-unread
 	// usage is "response_header" for x-used, or "response_metadata" for a:used.
-	usage    string
-	statuses []int
-	times    string
-	estimate int64
+	usage string
+	// plus is the price of a second term, x-more or a:more. Times is that of the first then.
+	times, plus      string
+	statuses, resets []string
+	estimate         int64
 }
 
 var pagesHeader = source{fromHeader, "x-pages"}
@@ -52,6 +53,35 @@ type response struct {
 	used       string // the header x-used
 	metadata   string // a:used
 	unread     string // the header x-unread
+	more       string // the header x-more, and a:more
+	// details are Envoy's response code details. Filters of 0.3.0 send neither them nor isUnreached.
+	details     string
+	isUnreached bool
+}
+
+// httpStatus is 0 if there was no response, or a gRPC call has got only headers.
+func (r response) httpStatus() int {
+	if r.grpcStatus == "pending" {
+		return 0
+	}
+	return cmp.Or(grpcStatuses[r.grpcStatus], r.status)
+}
+
+// rank is 2 if a list has the status of r, 1 if it has its class, and otherwise 0.
+func (r response) rank(list []string) int {
+	status := strconv.Itoa(r.httpStatus())
+	switch {
+	case slices.Contains(list, status):
+		return 2
+	case slices.Contains(list, status[:1]+"xx"):
+		return 1
+	}
+	return 0
+}
+
+// isResetBy tells whether a response clears the bucket.
+func (c cost) isResetBy(r response) bool {
+	return r.rank(c.resets) > r.rank(c.statuses) && (r.details == "via_upstream" || r.details == "ext_authz_denied")
 }
 
 // grpcStatuses has the HTTP equivalents of OK, PERMISSION_DENIED, INTERNAL and UNAUTHENTICATED.
@@ -64,19 +94,37 @@ func number(text string) *big.Rat {
 	return n
 }
 
+// reported returns the sum of the numbers that a response has, nil if it has none.
+func (c cost) reported(r response) (sum *big.Rat) {
+	add := func(amount, price string) {
+		if decimal.MatchString(amount) && price != "" {
+			sum = cmp.Or(sum, new(big.Rat))
+			sum.Add(sum, new(big.Rat).Mul(number(amount), number(price)))
+		}
+	}
+	add(map[string]string{"response_header": r.used, "response_metadata": r.metadata}[c.usage], cmp.Or(c.times, "1"))
+	add(r.more, c.plus)
+	return sum
+}
+
 // atEnd returns the final cost of a request that was charged so much at its start.
 func (c cost) atEnd(r response, charged int64) int64 {
-	used := map[string]string{"response_header": r.used, "response_metadata": r.metadata}[c.usage]
+	used, isOutage := c.reported(r), r.details == "ext_authz_error"
 	switch {
 	case c.hasRefund && decimal.MatchString(r.unread):
 		unread := number(r.unread)
 		return max(0, ceil(unread.Sub(whole(charged), unread)))
-	case decimal.MatchString(used):
-		scaled := number(used)
-		return ceil(scaled.Mul(scaled, number(cmp.Or(c.times, "1"))))
-	case c.statuses == nil || r.status == 0:
+	case c.hasRefund && r.isUnreached && (isOutage || r.httpStatus() >= 500):
+		return 0
+	case used != nil && c.usage == "response_metadata" && r.details == "downstream_remote_disconnect" && !r.isUnreached:
+		return max(charged, ceil(used))
+	case used != nil:
+		return ceil(used)
+	case c.usage != "" && r.isUnreached:
+		return 0
+	case c.statuses == nil || r.httpStatus() == 0:
 		return charged
-	case slices.Contains(c.statuses, cmp.Or(grpcStatuses[r.grpcStatus], r.status)):
+	case r.rank(c.statuses) > r.rank(c.resets) && !isOutage:
 		return 1
 	}
 	return 0

@@ -51,7 +51,7 @@ func TestShortHistories_OfDescribedRequests(t *testing.T) {
 		return &route{keys: tenant, cost: cost{usage: "response_header", estimate: estimate}}
 	}
 	pages := &route{keys: tenant, cost: cost{hasHeader: true, hasRefund: true}}
-	login := policy{route: &route{beforeAuth: "true", cost: cost{statuses: []int{401}, estimate: 1}}, limits: sliding(2), blockFor: time.Hour}
+	login := policy{route: &route{beforeAuth: "true", cost: cost{statuses: []string{"401"}, estimate: 1}}, limits: sliding(2), blockFor: time.Hour}
 	specific := []entry{{key: "endpoint_id", value: "p"}, {key: "tenant", value: "ab"}}
 
 	playCases(t, []shortHistory{

@@ -45,7 +45,8 @@ func generatedEntries(k call, earlier answer) (e entries) {
 			e.addSource(r, s)
 		}
 	}
-	e.add("at_end", "response_header.grpc-status response_header.x-unread response_header.x-used response_metadata.a:used")
+	e.add("at_end", "response_header.grpc-status response_header.x-unread response_header.x-used response_metadata.a:used "+
+		"response_header.x-more response_metadata.a:more details")
 	return e
 }
 
@@ -92,6 +93,13 @@ func claimAsJSON(values []string) string {
 func receiptEntries(receipt string, r response) (e entries) {
 	e.add("ratelimit.receipt", receipt)
 	e.add("status", fmt.Sprint(r.status))
+	if r.details != "" {
+		e.add("details", r.details)
+		e.add("reached", fmt.Sprint(!r.isUnreached))
+		e.add("method", "POST")
+	}
+	e.addUnlessEmpty("response_header.x-more", r.more)
+	e.addUnlessEmpty("response_metadata.a:more", r.more)
 	e.addUnlessEmpty("response_header.grpc-status", r.grpcStatus)
 	e.addUnlessEmpty("response_header.x-unread", r.unread)
 	e.addUnlessEmpty("response_header.x-used", r.used)

@@ -45,6 +45,8 @@ func (m *model) settlements(k call) (claims []*claim) {
 		c := &claim{policy: policy{id: d.id, charge: afterResponse}, name: d.name, held: m.limitsAtEnd(d)}
 		if d.isSlot() {
 			c.requests = -1
+		} else if d.described.cost.isResetBy(*k.response) {
+			c.cost = -1 << 32
 		} else if final := d.described.cost.atEnd(*k.response, d.charged); final < d.charged {
 			c.cost, c.chargedAt = final-d.charged, d.at
 		} else if final > d.charged {

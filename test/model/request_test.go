@@ -144,7 +144,14 @@ func (g generator) response() *response {
 	}
 	r := &response{status: pick(g, 200, 200, 401, 401, 403, 500), used: amount(), metadata: amount(), unread: amount()}
 	if r.status == 200 {
-		r.grpcStatus = oneIn(g, 2, slices.Sorted(maps.Keys(grpcStatuses))...)
+		r.grpcStatus = oneIn(g, 2, append(slices.Sorted(maps.Keys(grpcStatuses)), "pending")...)
 	}
-	return pick(g, r, r, r, &response{})
+	r.more = amount()
+	r.details = pick(g, "", "via_upstream", "via_upstream", "via_upstream", "downstream_remote_disconnect")
+	local := pick(g,
+		response{status: 503, details: "no_healthy_upstream"}, response{status: 200, details: "direct_response"},
+		response{status: 403, details: "ext_authz_error"}, response{status: 403, details: "ext_authz_denied"},
+		response{details: "downstream_remote_disconnect"})
+	local.isUnreached = true
+	return pick(g, r, r, r, r, &local, &response{})
 }

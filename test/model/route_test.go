@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -81,7 +82,7 @@ func (c cost) yaml() string {
 	if c.fixed > 0 {
 		return fmt.Sprint(c.fixed)
 	}
-	all := []any{"times", c.times, "estimate", c.estimate}
+	all := []any{"estimate", c.estimate}
 	add := func(wanted bool, name, value string) {
 		if wanted {
 			all = append(all, name, value)
@@ -89,9 +90,12 @@ func (c cost) yaml() string {
 	}
 	add(c.hasHeader, "header", pagesHeader.name)
 	add(c.hasRefund, "refund_header", "x-unread")
-	add(c.usage == "response_header", c.usage, "x-used")
-	add(c.usage == "response_metadata", c.usage, `"a:used"`)
-	add(c.statuses != nil, "response_status", oneOrList(each(c.statuses, func(status int) string { return fmt.Sprint(status) })))
+	prefix := map[string]string{"response_header": "x-", "response_metadata": "a:"}[c.usage]
+	add(c.usage != "" && c.plus == "", c.usage, quoted(prefix+"used"))
+	add(c.times != "" && c.plus == "", "times", c.times)
+	add(c.plus != "", c.usage, fmt.Sprintf(`{"%sused": %s, "%[1]smore": %[3]s}`, prefix, cmp.Or(c.times, "1"), c.plus))
+	add(c.statuses != nil, "response_status", oneOrList(c.statuses))
+	add(c.resets != nil, "reset_status", oneOrList(c.resets))
 	return mapping(all...)
 }
 
@@ -165,8 +169,13 @@ func (g generator) cost(p policy) cost {
 			cost{hasHeader: true, hasRefund: refunds}, cost{hasRefund: refunds})
 	}
 	c := cost{usage: pick(g, "response_header", "response_metadata"), times: oneIn(g, 2, "100", "2", "0.5")}
+	c.plus = oneIn(g, 3, "3", "0.25")
 	if g.IntN(5) < 2 {
-		c = cost{statuses: pick(g, []int{401}, []int{401, 403}, []int{200, 403})}
+		c = cost{statuses: pick(g, []string{"401"}, []string{"401", "403"}, []string{"200", "403"}, []string{"4xx"})}
+		c.resets = oneIn(g, 2, []string{"2xx"}, []string{"2xx", "500"})
+		if c.resets != nil && c.statuses[0] == "4xx" {
+			c.resets = []string{"200", "403"}
+		}
 	}
 	c.estimate = pick[int64](g, 0, 0, 1, 1, 2, 3, 5)
 	return c
@@ -182,6 +191,7 @@ var simplerRoute = func() (all []func(*policy)) {
 		func(r *route) { r.cost = cost{} },
 		func(r *route) { r.cost.estimate = 0 },
 		func(r *route) { r.cost.times = "" },
+		func(r *route) { r.cost.plus, r.cost.resets = "", nil },
 		func(r *route) { r.beforeAuth = "" },
 	} {
 		all = append(all, func(p *policy) {

@@ -133,6 +133,14 @@ func describeCost(p *policy.Policy) string {
 	return text
 }
 
+func describeStatuses(statuses []int64) string {
+	texts := make([]string, len(statuses))
+	for i, status := range statuses {
+		texts[i] = match.StatusText(status)
+	}
+	return strings.Join(texts, " or ")
+}
+
 // describeStatedCost says what a request costs if the policy states numbers for that. It is empty otherwise.
 func describeStatedCost(s *match.Spec) (text string) {
 	if s == nil {
@@ -140,9 +148,16 @@ func describeStatedCost(s *match.Spec) (text string) {
 	}
 	switch c := &s.Cost; {
 	case c.Usage.Statuses != nil:
-		text = "1 for status " + strings.Trim(strings.ReplaceAll(fmt.Sprint(c.Usage.Statuses), " ", " or "), "[]")
+		text = "1 for status " + describeStatuses(c.Usage.Statuses)
+		if c.Usage.Resets != nil {
+			text += ", reset by status " + describeStatuses(c.Usage.Resets)
+		}
 	case c.Usage.Times > 0:
-		text = fmt.Sprintf("%v times %s", c.Usage.Attribute, limit.FormatTokens(c.Usage.Times))
+		var terms []string
+		for _, t := range c.Usage.Terms() {
+			terms = append(terms, fmt.Sprintf("%v times %s", t.Attribute, limit.FormatTokens(t.Times)))
+		}
+		text = strings.Join(terms, " plus ")
 	case c.Estimate > 0:
 		text = c.Usage.String()
 	case c.Fixed > 0:

@@ -101,9 +101,12 @@ type costDetails struct {
 	RefundHeader     string  `json:"refund_header,omitempty"`
 	ResponseHeader   string  `json:"response_header,omitempty"`
 	ResponseMetadata string  `json:"response_metadata,omitempty"`
-	ResponseStatus   []int64 `json:"response_status,omitempty"`
+	ResponseStatus   []any   `json:"response_status,omitempty"`
+	ResetStatus      []any   `json:"reset_status,omitempty"`
 	Times            float64 `json:"times,omitempty"`
 	Estimate         int64   `json:"estimate,omitempty"`
+	// Sum has the price for each term, by a key like "response_header.x-input".
+	Sum map[string]float64 `json:"sum,omitempty"`
 }
 
 type responseDetails struct {
@@ -212,13 +215,30 @@ func costOf(p *policy.Policy) *costDetails {
 	d.Times, d.Estimate = fromMicros(c.Usage.Times), c.Estimate
 	switch {
 	case c.Usage.Statuses != nil:
-		d.ResponseStatus = c.Usage.Statuses
+		d.ResponseStatus, d.ResetStatus = statusDetails(c.Usage.Statuses), statusDetails(c.Usage.Resets)
+	case c.Usage.Plus != nil:
+		d.Times, d.Sum = 0, map[string]float64{}
+		for _, t := range c.Usage.Terms() {
+			d.Sum[t.Key()] = fromMicros(t.Times)
+		}
 	case c.Usage.Source == match.ResponseHeader:
 		d.ResponseHeader = c.Usage.Field
 	case c.Usage.Source == match.ResponseMetadata:
 		d.ResponseMetadata = c.Usage.Field
 	}
 	return d
+}
+
+// statusDetails returns a number for each status, and a text for each class.
+func statusDetails(statuses []int64) (all []any) {
+	for _, status := range statuses {
+		if text := match.StatusText(status); strings.HasSuffix(text, "xx") {
+			all = append(all, text)
+		} else {
+			all = append(all, status)
+		}
+	}
+	return all
 }
 
 // fromMicros converts microseconds to seconds, or microtokens to tokens.

@@ -62,6 +62,8 @@ func (s *stage) actionsFor(a match.Attribute) []string {
 			}
 		}
 		return actions
+	case match.KeyDetails: // The details themselves are always sent.
+		return []string{s.fromNote(match.KeyMethod, methodNote)}
 	case match.ResponseHeader:
 		return []string{fromMetadata(a.Key(), notes, []string{a.Key()}, ifPresent)}
 	case match.ResponseMetadata:
@@ -105,20 +107,40 @@ func (c *chain) isFallbackKey(a match.Attribute) bool {
 // listNote is not empty if the client has sent several values of a header.
 func listNote(a match.Attribute) subject { return noteFor(a.As("sent_list")) }
 
-// responseReaders returns the filter that keeps response headers for the call at the end, if any is needed.
-func (c *chain) responseReaders() []string {
+// keepGRPCStatus keeps the status of a gRPC call, which only Lua can read from trailers. It holds no message back.
+const keepGRPCStatus = `local function keep(h, status)
+  if status then h:streamInfo():dynamicMetadata():set(%q, %q, status) end
+end
+function envoy_on_response(h)
+  local status, kind = h:headers():get("grpc-status"), h:headers():get("content-type") or ""
+  if status or kind:sub(1, 16) ~= "application/grpc" then return keep(h, status) end
+  keep(h, %q)
+  local progress = %q
+  for _ in h:bodyChunks() do
+    keep(h, progress)
+    progress = nil
+  end
+  keep(h, h:trailers() and h:trailers():get("grpc-status"))
+end`
+
+// responseReaders returns the filters that keep parts of the response for the call at the end, if any is needed.
+func (c *chain) responseReaders() (readers []string) {
 	var rules []string
 	for _, a := range attributesOf(c.rules) {
-		if a.Source == match.ResponseHeader {
+		if a == match.GRPCStatus {
+			code := fmt.Sprintf(keepGRPCStatus, notes, a.Key(), match.GRPCPending, match.GRPCStreaming)
+			readers = append(readers, filter(".grpc", "Keeps the status of a gRPC call for the call at its end.", "lua.v3.Lua",
+				"default_source_code:\n  inline_string: |"+indent(indent("\n"+code))))
+		} else if a.Source == match.ResponseHeader {
 			rules = append(rules, fmt.Sprintf("{header: %s, on_header_present: {metadata_namespace: %s, key: %s}}",
 				quote(a.Field), notes, quote(a.Key())))
 		}
 	}
 	if rules == nil {
-		return nil
+		return readers
 	}
-	return []string{filter(".response", "Keeps these headers of the response for the call at its end.",
-		"header_to_metadata.v3.Config", "response_rules:"+list(rules))}
+	return append(readers, filter(".response", "Keeps these headers of the response for the call at its end.",
+		"header_to_metadata.v3.Config", "response_rules:"+list(rules)))
 }
 
 // valueOf returns the CEL expression for an attribute of the request. Its value is empty if the request has none,

@@ -310,6 +310,10 @@ func (s *stage) endActions() []string {
 	actions := []string{
 		fromMetadata(match.KeyReceipt, answers, []string{string(s.name)}, ""),
 		expression(match.KeyStatus, "has(response.code) ? response.code : 0"),
+		expression(match.KeyDetails, "has(response.code_details) ? response.code_details : ''"),
+		// Envoy describes only the last attempt. After a retry, an earlier one may have reached the backend.
+		expression(match.KeyReached, "has(upstream.local_address) || "+
+			"has(upstream.request_attempt_count) && upstream.request_attempt_count > 1u"),
 	}
 	for _, a := range filtered(attributesOf(s.rules), match.Attribute.IsOfResponse) {
 		actions = append(actions, s.actionsFor(a)...)

@@ -31,7 +31,10 @@ func (c *chain) latePosition(own []*yaml.Node) int {
 // last, so that it sees the headers before any other filter changes them. But only aws_lambda unpacks those of its
 // function, so the reader goes ahead of that.
 func withResponseReaders(late, behind []*yaml.Node) []*yaml.Node {
-	isReader := func(f *yaml.Node) bool { return getText(f, "name") == Name+".response" }
+	isReader := func(f *yaml.Node) bool {
+		name := getText(f, "name")
+		return name == Name+".response" || name == Name+".grpc"
+	}
 	i := slices.IndexFunc(behind, func(f *yaml.Node) bool { return runs(f, "aws_lambda") })
 	switch {
 	case len(behind) == 0:

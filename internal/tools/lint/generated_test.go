@@ -41,7 +41,7 @@ policies:
    except: [{claims: {realm.roles: admin}}, {client_address: 10.0.0.0/8}], per: {user: {path_param: id}},
    sliding_window: {limit: 100, window: 1h}, fail_mode: fail_open}
 - {endpoint_id: login, match: {path: /login, headers: {user-agent: {wildcard: "*bot*"}}}, before_auth: true, per: {client: client_address},
-   cost: {response_status: [401], estimate: 1}, sliding_window: {limit: 5, window: 1h}, block_for: 1h, fail_mode: fail_closed}
+   cost: {response_status: [4xx], reset_status: 200, estimate: 1}, sliding_window: {limit: 5, window: 1h}, block_for: 1h, fail_mode: fail_closed}
 - {endpoint_id: keys, per: {a: {query: key}, b: {cookie: sid}, c: host, d: {metadata: "auth:user"}, e: {jwt_claim: org.id}},
    cost: {response_metadata: "llm:tokens", times: 100, estimate: 20}, fixed_window: {limit: 99, window: 1h}, fail_mode: fail_open}
 `

@@ -1,0 +1,168 @@
+package match
+
+import (
+	"math"
+	"math/bits"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// The methods in this file read the call at the end of a request. Filters of 0.3.0 send neither KeyDetails nor
+// KeyReached. Their requests count as having reached the backend and ended normally, and they reset nothing.
+
+const (
+	million = 1_000_000
+	billion = 1_000_000_000
+	// MaxReported bounds a reported number, so that its billionths fit into 63 bits.
+	MaxReported = 9 * billion
+)
+
+// Used returns the tokens that a request has used, rounded up. If the call does not tell for sure, it returns false and
+// a lower bound.
+func (r *Request) Used(u *Usage) (tokens uint64, ok bool) {
+	if u.Statuses != nil {
+		status := r.status()
+		if u.counts(status) && !r.isOutage() {
+			return 1, true
+		}
+		// A client that hangs up may have had its password checked, even if no backend was reached.
+		return 0, status != 0
+	}
+	tokens, ok = r.sum(u.Terms())
+	if !ok {
+		return 0, r.isUnreached()
+	}
+	// Metadata can come from the events of a stream, so it is final only if the stream was complete.
+	return tokens, u.Source != ResponseMetadata || !r.wasCutOff()
+}
+
+// Resets tells whether the response is a success that clears the bucket.
+func (r *Request) Resets(u *Usage) bool {
+	status := r.status()
+	if !hasStatus(u.Resets, status) || u.counts(status) {
+		return false
+	}
+	if r.IsComplete { // The application itself says so.
+		return true
+	}
+	if text, found := r.Lookup(GRPCStatus); found && !isDigits(text) {
+		return false
+	}
+	// Anybody can get a redirect of a route, a cached page or the answer to a preflight.
+	details := r.details()
+	return (details == viaUpstream || details == "ext_authz_denied") && r.Method != "" && r.Method != http.MethodOptions
+}
+
+// Unused returns the tokens that a request has not used, rounded down. That is all of them if an outage has kept it
+// from the backend. A request that a filter rejects keeps its cost, because before_auth is meant to count it.
+func (r *Request) Unused(a Attribute) uint64 {
+	billionths, ok := r.reported(a)
+	if !ok && r.isUnreached() && (r.status() >= http.StatusInternalServerError || r.isOutage()) {
+		return math.MaxUint64
+	}
+	return billionths / billion
+}
+
+// counts tells whether a status costs 1. A status in Resets is an exception to its class.
+func (u *Usage) counts(status int64) bool {
+	return hasStatus(u.Statuses, status) && !slices.Contains(u.Resets, status)
+}
+
+func hasStatus(list []int64, status int64) bool {
+	return status >= 100 && (slices.Contains(list, status) || slices.Contains(list, status/100))
+}
+
+// sum adds the terms that the response has, and rounds up. It returns false if there are none.
+func (r *Request) sum(terms []Term) (tokens uint64, hasAny bool) {
+	var high, low uint64
+	for _, t := range terms {
+		billionths, ok := r.reported(t.Attribute)
+		termHigh, termLow := bits.Mul64(billionths, uint64(t.Times))
+		var carry uint64
+		low, carry = bits.Add64(low, termLow, 0)
+		high += termHigh + carry
+		hasAny = hasAny || ok
+	}
+	tokens, rest := bits.Div64(high, low, billion*million)
+	if rest > 0 {
+		tokens++
+	}
+	return tokens, hasAny
+}
+
+// reported returns the number that a response has, if it is one from 0 up.
+func (r *Request) reported(a Attribute) (billionths uint64, ok bool) {
+	text, _ := r.Lookup(a.As(Billionths))
+	if n, err := strconv.ParseUint(text, 10, 64); err == nil && a.Source == ResponseMetadata {
+		return min(n, MaxReported*billion), true
+	}
+	text, _ = r.Lookup(a)
+	text = strings.TrimSpace(text)
+	if n, err := strconv.ParseUint(text, 10, 64); err == nil {
+		return min(n, MaxReported) * billion, true
+	}
+	if strings.Trim(text, "0123456789.eE+-") != "" { // ParseFloat also reads Inf, NaN and hexadecimal numbers.
+		return 0, false
+	}
+	n, err := strconv.ParseFloat(text, 64)
+	if err != nil || n < 0 {
+		return 0, false
+	}
+	return uint64(min(n, MaxReported)*billion + 0.5), true
+}
+
+// httpStatuses has the HTTP status for each gRPC status, as google.rpc.Code defines it.
+var httpStatuses = [...]int64{200, 499, 500, 400, 504, 404, 409, 403, 429, 400, 409, 400, 501, 500, 503, 500, 401}
+
+// status returns the status of the response, 0 if there was none.
+func (r *Request) status() int64 {
+	text, _ := r.Lookup(Attribute{Source: KeyStatus})
+	status, _ := strconv.ParseInt(text, 10, 64)
+	text, _ = r.Lookup(GRPCStatus)
+	switch code, err := strconv.ParseUint(text, 10, 64); {
+	case status != http.StatusOK:
+		return status
+	case text == GRPCPending:
+		return 0
+	case err != nil:
+		return status
+	case code < uint64(len(httpStatuses)):
+		return httpStatuses[code]
+	default: // gRPC clients take any other code for UNKNOWN.
+		return http.StatusInternalServerError
+	}
+}
+
+// viaUpstream are the details of a response that the backend has sent, and that nothing has interrupted.
+const viaUpstream = "via_upstream"
+
+// outages begin the details of replies by which a filter says that it could not judge the request.
+var outages = [...]string{
+	"ext_authz_error",
+	"jwt_authn_access_denied{Jwks_remote_fetch_is_failed}",
+	"rate_limiter_error",
+	"rbac_access_denied_matched_policy[ratelimit.generated",
+}
+
+func (r *Request) details() string {
+	text, _ := r.Lookup(Attribute{Source: KeyDetails})
+	return text
+}
+
+func (r *Request) isOutage() bool {
+	details := r.details()
+	return slices.ContainsFunc(outages[:], func(prefix string) bool { return strings.HasPrefix(details, prefix) })
+}
+
+func (r *Request) isUnreached() bool {
+	text, _ := r.Lookup(Attribute{Source: KeyReached})
+	return text == "false"
+}
+
+// wasCutOff tells whether the client, the backend or a timeout has ended the backend's response early.
+func (r *Request) wasCutOff() bool {
+	details := r.details()
+	return details != "" && details != viaUpstream && details != "internal_redirect" && !r.isUnreached()
+}
