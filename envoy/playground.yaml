@@ -41,17 +41,22 @@ static_resources:
               "@type": type.googleapis.com/envoy.extensions.filters.http.basic_auth.v3.BasicAuth
               users: {inline_string: "alice:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ="}
 
-          # These two copy the usage from a JSON body or an event stream to the metadata llm:tokens. The first would
-          # skip a content type with a charset by default, and the second an event above 8 KiB.
+          # These two copy the usage from a JSON body or an event stream to the metadata llm. The first would
+          # skip a content type with a charset by default, and the second an event above 8 KiB. The route /v1/chat
+          # enables the first.
           - name: envoy.filters.http.json_to_metadata
+            disabled: true
             typed_config:
               "@type": type.googleapis.com/envoy.extensions.filters.http.json_to_metadata.v3.JsonToMetadata
               response_rules:
                 allow_content_types_regex: {regex: "application/json.*"}
                 rules:
-                - &usage
-                  selectors: [{key: usage}, {key: total_tokens}]
-                  on_present: {metadata_namespace: llm, key: tokens}
+                - &input
+                  selectors: [{key: usage}, {key: prompt_tokens}]
+                  on_present: {metadata_namespace: llm, key: input}
+                - &output
+                  selectors: [{key: usage}, {key: completion_tokens}]
+                  on_present: {metadata_namespace: llm, key: output}
           - name: envoy.filters.http.sse_to_metadata
             typed_config:
               "@type": type.googleapis.com/envoy.extensions.filters.http.sse_to_metadata.v3.SseToMetadata
@@ -61,7 +66,7 @@ static_resources:
                   name: json
                   typed_config:
                     "@type": type.googleapis.com/envoy.extensions.content_parsers.json.v3.JsonContentParser
-                    rules: [{rule: *usage}]
+                    rules: [{rule: *input}, {rule: *output}]
 
           - &router
             name: envoy.filters.http.router
@@ -80,6 +85,8 @@ static_resources:
               - match: {prefix: /v1/chat}
                 route: {cluster: backend, timeout: 0s}
                 request_headers_to_remove: [accept-encoding]
+                typed_per_filter_config:
+                  envoy.filters.http.json_to_metadata: {"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, config: {}}
               - match: {path: /admin/login}
                 route: {cluster: backend}
                 typed_per_filter_config:

@@ -9,6 +9,7 @@ policies:
   - endpoint_id: chat
     match: {path: /v1/chat}
     per: {org: {jwt_claim: org}}
-    cost: {response_metadata: "llm:tokens", estimate: 500}
-    sliding_window: {limit: 1000, window: 1h}
+    # In millionths of a dollar: a million input tokens cost $3, and a million output tokens $15.
+    cost: {response_metadata: {"llm:input": 3, "llm:output": 15}, estimate: 5000}
+    sliding_window: {limit: 10000, window: 1h}
     fail_mode: fail_closed

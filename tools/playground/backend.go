@@ -5,14 +5,15 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
-// usedTokens is the usage that every LLM response reports.
-const usedTokens = 300
+// Every LLM response reports this usage.
+const inputTokens, outputTokens = 100, 200
 
 // newBackend returns the server behind Envoy. It speaks HTTP/2 without TLS too, as gRPC needs.
 func newBackend(issuer *standin.Issuer) *http.Server {
@@ -48,7 +49,12 @@ func issueJWT(issuer *standin.Issuer) http.HandlerFunc {
 	}
 }
 
+// login checks the header that names the account for the policies, as the guide demands of a backend.
 func login(w http.ResponseWriter, r *http.Request) {
+	if !slices.Equal(r.Header.Values("x-account"), []string{r.PostFormValue("user")}) {
+		http.Error(w, "x-account must be the same as user", http.StatusBadRequest)
+		return
+	}
 	if r.PostFormValue("password") != "secret" {
 		http.Error(w, "wrong password", http.StatusUnauthorized)
 		return
@@ -56,15 +62,26 @@ func login(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintln(w, "welcome")
 }
 
-// chat reports its usage in a JSON body, or with ?stream in the last event of a stream. Like real APIs, it names a
+// chat reports its usage in a JSON body, or with include_usage in an event of a stream. Like real APIs, it names a
 // charset and compresses JSON on request, either of which can hide the usage from Envoy.
 func chat(w http.ResponseWriter, r *http.Request) {
-	usage := fmt.Sprintf(`{"usage":{"total_tokens":%d}}`, usedTokens)
+	var request struct {
+		Stream  bool `json:"stream"`
+		Options struct {
+			IncludeUsage bool `json:"include_usage"`
+		} `json:"stream_options"`
+	}
+	_ = json.NewDecoder(r.Body).Decode(&request) // A request needs no body.
+	usage := fmt.Sprintf(`{"usage":{"prompt_tokens":%d,"completion_tokens":%d}}`, inputTokens, outputTokens)
 	w.Header().Set("content-type", "application/json; charset=utf-8")
 	switch {
-	case r.URL.Query().Has("stream"):
+	case request.Stream:
 		w.Header().Set("content-type", "text/event-stream; charset=utf-8")
-		for _, event := range []string{`{"text":"Hello","usage":null}`, usage, "[DONE]"} {
+		events := []string{`{"text":"Hello","usage":null}`}
+		if request.Options.IncludeUsage {
+			events = append(events, usage)
+		}
+		for _, event := range append(events, "[DONE]") {
 			fmt.Fprintf(w, "data: %s\n\n", event)
 			_ = http.NewResponseController(w).Flush() // The client may have gone.
 		}
@@ -80,7 +97,7 @@ func chat(w http.ResponseWriter, r *http.Request) {
 
 // embeddings reports its usage in a header.
 func embeddings(w http.ResponseWriter, _ *http.Request) {
-	w.Header().Set("x-tokens", fmt.Sprint(usedTokens))
+	w.Header().Set("x-tokens", fmt.Sprint(inputTokens+outputTokens))
 	fmt.Fprintln(w, "ok")
 }
 
