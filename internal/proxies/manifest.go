@@ -183,7 +183,7 @@ func (m *Manifest) gap(p *policy.Policy) (why string) {
 func doesNotSend(a match.Attribute) string {
 	switch a {
 	case match.Responder:
-		return "does not send who has answered a request, so reset_status has no effect"
+		return "does not send what reset_status needs"
 	case match.CallAtEnd:
 		return "makes no call at the end of a request"
 	case match.CallBeforeAuth:

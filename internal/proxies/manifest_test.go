@@ -31,6 +31,19 @@ func TestCompare_NamesNoValueOfAHeader(t *testing.T) {
 	}
 }
 
+func TestCompare_FindsWhatANewCostNeedsAtTheEnd(t *testing.T) {
+	for _, c := range []struct{ before, after, gaps string }{
+		{"response_status: 401", "response_status: 4xx", "[]"},
+		{"response_status: 401", "response_status: 401, reset_status: 200", "[{a does not send what reset_status needs}]"},
+		{"response_header: b", "response_header: {b: 1, c: 2}", "[{a does not send response_header c}]"},
+	} {
+		m := sidecar(load(t, "endpoint_id: a, cost: {"+c.before+"}"))
+		if got := fmt.Sprint(m.Compare(load(t, "endpoint_id: a, cost: {"+c.after+"}").Domain("mesh")).Gaps); got != c.gaps {
+			t.Errorf("%s: the gaps are %s, want %s", c.after, got, c.gaps)
+		}
+	}
+}
+
 // Running proxies send these hashes. If a change of a struct changes them, an upgrade makes every proxy look stale.
 func TestHash_StaysAsItWasReleased(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "policies.yaml")

@@ -38,6 +38,17 @@ func TestParse_ReadsWhatStringWrites(t *testing.T) {
 	}
 }
 
+func TestParse_ReadsAReceiptOfTheLastRelease(t *testing.T) {
+	r, err := receipt.Parse("AQFkAHEFbG9naW4BAgAmcmw6djE6ezVfT3VRTGJNZU5mbnNzeHA5TW5JYWd9OmxvZ2luOjEBBWxvZ2luAAACBQCAyM60DQAAAAAAABtyZXNwb25zZV9oZWFkZXIuZ3JwYy1zdGF0dXMAAZEDAAGOltHx0PCYAw")
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := match.Usage{Attribute: match.GRPCStatus, Statuses: []int64{401}}
+	if diff := cmp.Diff(want, r.Lines[0].Usage); diff != "" || r.Lines[0].Charged != 1 {
+		t.Errorf("%d is charged (-want +got):\n%s", r.Lines[0].Charged, diff)
+	}
+}
+
 func TestParse_RejectsWhatNoStoreShouldGet(t *testing.T) {
 	for name, edit := range map[string]func(*receipt.Receipt){
 		"a foreign key":     func(r *receipt.Receipt) { r.Lines[0].Tokens.Key = "session:1" },

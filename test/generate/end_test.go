@@ -180,7 +180,7 @@ func TestTheEndOfARequestDecidesItsCost(t *testing.T) {
 		}
 		r := must(http.NewRequestWithContext(ctx, method, "http://"+s.addr+path, nil))
 		r.Header.Set("Authorization", "Bearer "+jwt)
-		var client http.RoundTripper = http.DefaultTransport
+		client := http.DefaultTransport
 		if strings.Contains(path, "grpc") {
 			client = transport
 		}
