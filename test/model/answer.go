@@ -71,7 +71,7 @@ func (m *model) read(k call, c *claim, s state) (readings []reading) {
 		m.cache.widen(k, c, &r, most)
 		if s.unknown {
 			r.left, r.next = span[int64]{-1 << 60, l.size}, times{0, never}
-			if need >= 0 && need <= l.size {
+			if need+c.excused >= 0 && need <= l.size {
 				r.wait = times{0, forever}
 			}
 		}

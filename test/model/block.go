@@ -26,13 +26,14 @@ func blockOf(c claim, claims []claim) *claim {
 	return nil
 }
 
-// startBlocks blocks the keys that their rate limits have just denied, unless no waiting could help the request.
+// startBlocks blocks the keys that their rate limits have just denied, unless no waiting could help the request, or
+// it lacks only reserved tokens.
 func (m *model) startBlocks(k call, claims []claim) {
 	if retryAfter(enforced(claims)).low == never {
 		return
 	}
 	for _, c := range claims {
-		if b := blockOf(c, claims); b != nil && b.fits && !c.fits && c.wait().low != never {
+		if b := blockOf(c, claims); b != nil && b.fits && !c.fits && !c.lacksOnlyReserved && c.wait().low != never {
 			b.after = b.before.clone()
 			b.after.charge(0, 1, k.request)
 			b.fits, b.readings = false, m.read(k, b, b.after)

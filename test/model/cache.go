@@ -37,7 +37,7 @@ func (h *cache) remember(k call, c claim) {
 		h.streak[k.replica] = 0
 	}
 	h.streak[k.replica]++
-	if c.isSlot() && !c.fits {
+	if c.isSlot() && !c.fits || c.lacksOnlyReserved {
 		h.streak[k.replica] += hotLookups // The request was retried.
 	}
 	h.last[k.replica] = k.now
@@ -49,7 +49,7 @@ func (h *cache) remember(k call, c claim) {
 
 // prefetch notes how many tokens the replica may have prefetched with c, and what that may have cost the bucket.
 func (h *cache) prefetch(k call, c *claim, lookups int) {
-	if h == nil || c.after.most == nil || c.isSlot() || !c.asks || c.charge == afterResponse ||
+	if h == nil || c.after.most == nil || c.isSlot() || !c.asks || c.charge == afterResponse || c.isEstimate() ||
 		h.streak[k.replica]+max(len(k.items), lookups) < hotLookups || k.now.Sub(h.last[k.replica]) > hotGap {
 		return
 	}
@@ -121,6 +121,7 @@ func (h *cache) repeated(k call, c claim) []claim {
 	for i := range h.recent {
 		old, age := &h.recent[i].claim, k.now.Sub(h.recent[i].call.now)
 		if old.name != c.name || old.fits || old.cached || h.recent[i].call.replica != k.replica || age >= denialLife ||
+			old.reserved.low > 0 ||
 			!slices.EqualFunc(old.held, c.held, func(a, b limit) bool { return a == b && old.need(a) == c.need(b) }) ||
 			!slices.ContainsFunc(old.readings, func(r reading) bool { return r.wait.high > age && r.wait.low != never }) {
 			continue

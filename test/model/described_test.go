@@ -59,6 +59,20 @@ func TestShortHistories_OfDescribedRequests(t *testing.T) {
 			load(login), repeat(3, in(early, usual), endOf(0, early, response{status: 200})), repeat(2, in(early, usual), endOf(0, early, response{status: 401})),
 			in(early, usual), pause(time.Hour - time.Second), in(early, usual), pause(time.Second), in(early, usual),
 		}},
+		{"logins that still run block nobody", "++-+", []history{
+			load(login), repeat(3, in(early, usual)), endOf(1, early, response{status: 200}), in(early, usual),
+		}},
+		{"a login whose end is lost becomes a failure", "++---", []history{
+			load(policy{route: login.route, limits: daily(2), blockFor: time.Hour}), repeat(2, in(early, usual)), pause(59 * time.Second), in(early, usual),
+			pause(5 * time.Second), in(early, usual), endOf(1, early, response{status: 200}), in(early, usual),
+		}},
+		{"a debt that only estimates cause blocks nobody", "+++-+", []history{
+			load(policy{route: budget(2), limits: daily(6), blockFor: time.Hour}), repeat(3, get), used("4"), get,
+			endOf(1, late, response{status: 200, used: "0"}), endOf(2, late, response{status: 200, used: "0"}), get,
+		}},
+		{"a request that a quota denies pays no estimate", "+-+", []history{
+			load(policy{route: budget(2), limits: daily(4)}, policy{route: all, limits: sliding(1), quota: true}), get, get, pause(time.Minute), get,
+		}},
 		{"a request is charged in one stage only", "++++-", []history{
 			load(login), repeat(3, in(early, usual), get),
 		}},
@@ -99,7 +113,7 @@ func TestShortHistories_OfDescribedRequests(t *testing.T) {
 			get, end(response{status: 200, unread: "2"}), get, get,
 		}},
 		{"a blocked shadow policy is charged what was used, and no more", "++++-", []history{
-			load(policy{route: budget(2), limits: sliding(3), blockFor: time.Hour, shadow: true}), get, get, pause(time.Minute), get, used("1"),
+			load(policy{route: budget(2), limits: sliding(3), blockFor: time.Hour, shadow: true}), get, used("2"), get, pause(time.Minute), get, used("1"),
 			load(policy{route: budget(2), limits: sliding(3)}), get, get,
 		}},
 		{"a shadow policy beside an exemption gets its refund", "++-", []history{

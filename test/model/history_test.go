@@ -143,7 +143,7 @@ func (r run) String() (text string) {
 
 // play plays a history as Envoy would. If compare is set, the model checks each answer.
 func (s setup) play(t *testing.T, h history, compare bool) (r run) {
-	m := model{buckets: map[string]state{}, acquired: map[int]bool{}, marked: map[int]bool{}, dues: map[pass][]due{}, headers: map[int]*status{}}
+	m := model{buckets: map[string]state{}, reserved: map[string]state{}, acquired: map[int]bool{}, marked: map[int]bool{}, dues: map[pass][]due{}, headers: map[int]*status{}}
 	if s.cache {
 		m.cache = &cache{}
 	}

@@ -3,22 +3,25 @@
 //
 // The model imports nothing of the service and makes no attempt to be fast:
 //
-//	policy.go    policy files, and which policy matches a descriptor
-//	request.go   an HTTP request, and how backends may read it
-//	route.go     which requests a policy covers, and the values of its keys
-//	cost.go      what a request costs at its start and at its end
-//	stage.go     the descriptors of a request, before and after authentication
-//	override.go  other numbers, allowlists and denylists
-//	usage.go     the algorithms, and what an edit does to a bucket
-//	model.go     which buckets a call charges
-//	block.go     block_for
-//	receipt.go   what the end of a described request settles
-//	answer.go    what Envoy is told
-//	reply.go     the body and the headers that the client gets
-//	cache.go     the documented inaccuracy of the bucket cache
+//	policy.go       policy files, and which policy matches a descriptor
+//	request.go      an HTTP request, and how backends may read it
+//	route.go        which requests a policy covers, and the values of its keys
+//	cost.go         what a request costs at its start and at its end
+//	stage.go        the descriptors of a request, before and after authentication
+//	override.go     other numbers, allowlists and denylists
+//	usage.go        the algorithms, and what an edit does to a bucket
+//	model.go        which buckets a call charges
+//	block.go        block_for
+//	reservation.go  the estimates of running requests
+//	receipt.go      what the end of a described request settles
+//	answer.go       what Envoy is told
+//	reply.go        the body and the headers that the client gets
+//	cache.go        the documented inaccuracy of the bucket cache
 //
 // Where the documentation gives only bounds, the model keeps the least and the most that a bucket can have used, and
 // accepts any answer between them. Most of the time the two are equal.
+//
+// These histories have a healthy store. reservation_test.go checks one policy with an estimate through outages.
 //
 // For a longer run, or other histories:
 //
@@ -83,12 +86,13 @@ type model struct {
 	file     file
 	now      time.Time // at the start of the call
 	buckets  map[string]state
-	acquired map[int]bool    // the requests that were allowed under a concurrency limit
-	marked   map[int]bool    // the requests whose slot ID an enforced policy needs
-	isMarked bool            // the request of the call is one of those
-	dues     map[pass][]due  // of each stage that has allowed a request
-	headers  map[int]*status // the x-ratelimit headers of each request so far
-	cache    *cache          // nil if it is off
+	reserved map[string]state // by the name of the bucket that was charged the estimates
+	acquired map[int]bool     // the requests that were allowed under a concurrency limit
+	marked   map[int]bool     // the requests whose slot ID an enforced policy needs
+	isMarked bool             // the request of the call is one of those
+	dues     map[pass][]due   // of each stage that has allowed a request
+	headers  map[int]*status  // the x-ratelimit headers of each request so far
+	cache    *cache           // nil if it is off
 }
 
 // state is what the model knows of a bucket.
@@ -117,6 +121,10 @@ type claim struct {
 	described *route    // by which a described request has come to it
 	chargedAt time.Time // of the tokens that a receipt refunds
 
+	reserved          span[int64] // by other requests, if the cost is an estimate
+	excused           int64       // tokens of the cost that need not fit
+	lacksOnlyReserved bool
+
 	before, after state
 	fits          bool
 	charged       int64 // to the limits that count cost
@@ -138,7 +146,7 @@ func (c *claim) need(l limit) int64 {
 	case l.countsRequests() || c.charge == afterResponse:
 		return 1
 	case c.charge == ifAdmitted:
-		return max(c.cost, 1)
+		return max(c.cost, 1) - c.excused
 	}
 	return c.cost
 }
@@ -333,6 +341,7 @@ func (c *claim) apply(override limit) {
 // the usage of all buckets exactly.
 func (m *model) check(k call, got answer) (exact bool, err error) {
 	if k.response != nil {
+		m.endReservations(k)
 		_, exact, err = m.decide(k, m.settlements(k), func([]claim) error { return nil }) // Envoy ignores the answer.
 		return exact, err
 	}
@@ -388,13 +397,14 @@ func (m *model) lacksKey(items []item) bool {
 	return false
 }
 
-// allowForRetries moves a call that has waited for a slot to the time at which it got one.
+// allowForRetries moves a call that has waited for a slot or for reserved tokens to the time at which it got them.
 func (m *model) allowForRetries(k *call, claims []*claim, got answer) error {
 	if got.took == 0 {
 		return nil
 	}
-	if got.took > 8*time.Millisecond || !slices.ContainsFunc(claims, (*claim).isSlot) {
-		return errors.New("only a request that lacks a slot may wait, for 8 ms at most")
+	mayWait := func(c *claim) bool { return c.isSlot() || !c.shadow && m.reservedFor(*c, k.now).high > 0 }
+	if got.took > 8*time.Millisecond || !slices.ContainsFunc(claims, mayWait) {
+		return errors.New("only a request that lacks a slot or reserved tokens may wait, for 8 ms at most")
 	}
 	if got.allowed {
 		k.now = k.now.Add(got.took)
@@ -415,6 +425,7 @@ func (m *model) decide(k call, claims []*claim, agrees func([]claim) error) (set
 		s := m.buckets[c.name]
 		c.before = state{s.least.under(c, k.now, false), s.most.under(c, k.now, true), s.unknown}
 		c.roundAfterNewRate(s.most)
+		c.reserved = m.reservedFor(*c, k.now)
 		var longer [][]claim
 		for _, option := range m.options(k, *c) {
 			for _, o := range outcomes {
@@ -475,7 +486,7 @@ func (m *model) options(k call, c claim) (options []claim) {
 	}
 	readings := m.read(k, &c, c.before)
 	if slices.ContainsFunc(readings, func(r reading) bool { return r.wait.high > 0 }) {
-		options = append(options, c)
+		options = m.causes(k, c)
 	}
 	options = append(options, m.cache.repeated(k, c)...)
 	if c.fits = !slices.ContainsFunc(readings, func(r reading) bool { return r.wait.low > 0 }); c.fits {
@@ -537,6 +548,9 @@ func (m *model) settle(k call, claims []claim) {
 			case n > 0 || !c.isSlot() || hasSlotID(k.items) || k.response != nil:
 				s.charge(j, n, k.request)
 			}
+			if passes && c.fits && !allowed && c.isEstimate() && !l.countsRequests() {
+				s.refund(j, c.cost, k.now) // Only the quotas deny the request.
+			}
 			c.after = s
 		}
 		if passes && c.fits {
@@ -547,6 +561,7 @@ func (m *model) settle(k call, claims []claim) {
 		}
 		if !c.cached {
 			c.readings = m.read(k, c, s)
+			m.shortenWaits(k, c, s)
 		}
 	}
 }

@@ -31,6 +31,7 @@ func (m *model) noteDues(k call, claims []claim, got answer) error {
 	var dues []due
 	for _, c := range filter(claims, func(c claim) bool { return c.needsEnd() }) {
 		dues = append(dues, due{c, k.now})
+		m.reserve(k, due{c, k.now})
 	}
 	m.dues[pass{k.request, k.stage}] = dues
 	if got.receipt == "" && slices.ContainsFunc(dues, func(d due) bool { return !m.buckets[d.name].unknown }) {

@@ -7,6 +7,7 @@ import (
 	"net"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -29,6 +30,8 @@ type setup struct {
 	redis *clockedRedis // nil for the embedded store
 	cache bool
 	down  bool
+	// With faults, there are three replicas, and they make up for what the store has missed.
+	faults *faults
 }
 
 func eachStore(t *testing.T, test func(*testing.T, setup)) {
@@ -37,9 +40,9 @@ func eachStore(t *testing.T, test func(*testing.T, setup)) {
 	t.Run("cache", func(t *testing.T) { test(t, setup{redis: newClockedRedis(t), cache: true}) })
 }
 
-// service is two replicas with the same policies and buckets.
+// service is several replicas with the same policies and buckets.
 type service struct {
-	replicas [2]*rls.Server
+	replicas []*rls.Server
 	policies *product.Set
 }
 
@@ -62,7 +65,10 @@ func (s setup) serve(t *testing.T, use func(context.Context, *service)) {
 	synctest.Test(t, func(t *testing.T) {
 		var stores sync.WaitGroup
 		t.Cleanup(stores.Wait)
-		svc := &service{}
+		svc := &service{replicas: make([]*rls.Server, 2)}
+		if s.faults != nil {
+			svc.replicas = make([]*rls.Server, 3)
+		}
 		var store failure.Store = must(memstore.New(memstore.Config{}))
 		for i := range svc.replicas {
 			if s.down {
@@ -76,7 +82,10 @@ func (s setup) serve(t *testing.T, use func(context.Context, *service)) {
 				stores.Go(func() { own.Run(t.Context()) })
 				store = own
 			}
-			guard := must(failure.NewGuard(store, nil, emergency.New(), failure.GuardConfig{}))
+			guard := must(failure.NewGuard(s.faults.before(store), nil, emergency.New(), failure.GuardConfig{}))
+			if s.faults != nil {
+				stores.Go(func() { guard.Run(t.Context()) })
+			}
 			svc.replicas[i] = must(rls.New(svc, guard, rls.Config{}))
 		}
 		time.Sleep(time.Second) // The stores connect meanwhile.
@@ -87,6 +96,50 @@ func (s setup) serve(t *testing.T, use func(context.Context, *service)) {
 type downStore struct{}
 
 func (downStore) Submit(c *failure.Call) { c.Fail(failure.CauseReset) }
+
+// health is how a store answers.
+type health string
+
+const (
+	healthy health = "healthy"
+	down    health = "down"
+	slow    health = "slow" // It decides each call, after the timeout.
+)
+
+// faults changes the health of the store for all replicas.
+type faults struct{ health atomic.Value }
+
+// before returns a store that has the faults, if there are any.
+func (f *faults) before(store failure.Store) failure.Store {
+	if f == nil {
+		return store
+	}
+	return faultyStore{f, store}
+}
+
+type faultyStore struct {
+	*faults
+	store failure.Store
+}
+
+func (s faultyStore) Submit(c *failure.Call) {
+	switch s.health.Load() {
+	case down:
+		c.Fail(failure.CauseNotConnected)
+	case slow:
+		time.AfterFunc(2*failure.DefaultBudget, func() {
+			s.store.Submit(failure.NewPart(c.Charges, time.Now().Add(time.Second), func(part *failure.Call) {
+				if copy(c.Results, part.Results); part.Cause() != failure.CauseNone {
+					c.Fail(part.Cause())
+					return
+				}
+				c.Finish()
+			}))
+		})
+	default:
+		s.store.Submit(c)
+	}
+}
 
 // clockAndTTL is put before the script. Like storetest.ClockInArgument it takes the time from the last argument, but
 // keys also expire by that time.
