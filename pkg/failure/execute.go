@@ -108,7 +108,7 @@ func (g *Guard) ask(ctx context.Context, p *Plan, chosen func(*Operation) bool) 
 	}
 	cause := g.askStore(ctx, p.began, b.charges, b.results)
 	if cause == CauseNone {
-		b.keepResults()
+		b.keepResults(isAny)
 	}
 	return cause
 }

@@ -118,10 +118,11 @@ func (b *batch) add(op *Operation, c limit.Charge) {
 	b.operations, b.charges, b.results = append(b.operations, op), append(b.charges, c), append(b.results, limit.Result{})
 }
 
-// keepResults gives the operations their results.
-func (b *batch) keepResults() {
+// keepResults gives the chosen operations their results.
+func (b *batch) keepResults(chosen func(*Operation) bool) {
 	for i, op := range b.operations {
 		switch {
+		case !chosen(op):
 		case op.Reservation.Tokens == 0 || !reserve.Is(&b.charges[i]):
 			op.setResult(b.results[i])
 		case op.reserves():

@@ -91,7 +91,12 @@ func (g *Guard) retry(ctx context.Context, p *Plan) {
 		if ctx.Err() != nil || g.askStore(ctx, p.began, again.charges, again.results) != CauseNone {
 			return
 		}
-		again.keepResults()
+		// Of a denied attempt, only a denied estimate counts, whose reserved tokens may have become usage. Another bucket
+		// can deny for what the first attempt has paid.
+		isCharged := !Vetoed(again.charges, again.results)
+		again.keepResults(func(op *Operation) bool {
+			return isCharged || op.reserves() && op.Votes() && !again.results[slices.Index(again.operations, op)].Allowed
+		})
 		g.discountReserved(ctx, p)
 		if waitsForOthers(p.all) == nil {
 			return

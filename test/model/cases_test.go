@@ -90,6 +90,9 @@ func TestShortHistories(t *testing.T) {
 		{"a request that a quota denies holds no slot", "+-+", []history{
 			load(policy{running: slots(1)}, policy{descriptor: other, limits: daily(1), quota: true}), start(oneOther), start(one, oneOther), start(one),
 		}},
+		{"a retry for a slot is not denied for what its first attempt has paid", "+-", []history{
+			load(policy{limits: daily(2), running: slots(1), charge: afterResponse, blockFor: time.Hour}), repeat(2, start(one)),
+		}},
 		{"a slot ID is no refund", "++-", []history{
 			load(policy{limits: daily(2)}, policy{descriptor: other, running: slots(5)}), repeat(3, start(one, oneOther), end(released)),
 		}},
