@@ -124,6 +124,7 @@ type claim struct {
 	reserved          span[int64] // by other requests, if the cost is an estimate
 	excused           int64       // tokens of the cost that need not fit
 	lacksOnlyReserved bool
+	delay             time.Duration // until the last attempt that has denied an estimate
 
 	before, after state
 	fits          bool
@@ -410,6 +411,9 @@ func (m *model) allowForRetries(k *call, claims []*claim, got answer) error {
 		k.now = k.now.Add(got.took)
 	}
 	for _, c := range claims {
+		if !got.allowed && c.isEstimate() && c.votes() {
+			m.moveToLastDenial(*k, c, claims, got.took)
+		}
 		isUndecided := !c.votes() || c.charge == always || c.charge == afterResponse || c.cost == 0 && !c.isSlot()
 		if c.isBlock && c.shadow || !c.isBlock && got.allowed && isUndecided {
 			m.buckets[c.name] = state{unknown: true} // Any of the attempts may have decided it.
@@ -422,10 +426,10 @@ func (m *model) allowForRetries(k *call, claims []*claim, got answer) error {
 func (m *model) decide(k call, claims []*claim, agrees func([]claim) error) (settled []claim, exact bool, err error) {
 	outcomes := [][]claim{nil}
 	for _, c := range claims {
-		s := m.buckets[c.name]
-		c.before = state{s.least.under(c, k.now, false), s.most.under(c, k.now, true), s.unknown}
+		s, now := m.buckets[c.name], k.now.Add(c.delay)
+		c.before = state{s.least.under(c, now, false), s.most.under(c, now, true), s.unknown}
 		c.roundAfterNewRate(s.most)
-		c.reserved = m.reservedFor(*c, k.now)
+		c.reserved = m.reservedFor(*c, now)
 		var longer [][]claim
 		for _, option := range m.options(k, *c) {
 			for _, o := range outcomes {

@@ -113,3 +113,16 @@ func (m *model) shortenWaits(k call, c *claim, s state) {
 		r.wait = wait
 	}
 }
+
+// moveToLastDenial has an estimate and its block decided by the last attempt at which the estimate does not fit.
+func (m *model) moveToLastDenial(k call, c *claim, claims []*claim, took time.Duration) {
+	for _, delay := range []time.Duration{2 * time.Millisecond, took} {
+		most := m.buckets[c.name].most.under(c, k.now.Add(delay), true)
+		if slices.ContainsFunc(most, func(u usage) bool { return u.wait(c.need(u.limit)) > 0 }) {
+			c.delay = delay
+		}
+	}
+	for _, b := range filter(claims, func(b *claim) bool { return b.name == c.name+" block" }) {
+		b.delay = c.delay
+	}
+}

@@ -286,20 +286,24 @@ func reserving(c cost, l limit) policy {
 	}
 }
 
+// plain returns a policy without an estimate, for all paths.
+func plain(size int64, failOpen bool) policy {
+	return policy{
+		id: "q", descriptor: []entry{{key: "endpoint_id", value: "q"}}, route: &route{}, failOpen: failOpen,
+		limits: []limit{{algorithm: fixedWindow, size: size, period: day}},
+	}
+}
+
 func newClient(seed uint64, hasCache bool) (*client, file) {
 	g := generator{Rand: rand.New(rand.NewPCG(seed, 0))}
-	c := pick(g, cost{statuses: []int{401}, estimate: 1}, cost{usage: "response_header", estimate: pick[int64](g, 1, 3, 10)})
+	c := pick(g, cost{statuses: []string{"401"}, estimate: 1}, cost{usage: "response_header", estimate: pick[int64](g, 1, 3, 10)})
 	size := c.estimate*pick[int64](g, 1, 2, 5, 5, 20) + g.Int64N(c.estimate)
 	p := reserving(c, limit{algorithm: g.algorithm(), size: size, rate: 1, period: day})
 	p.failOpen, p.blockFor = g.IntN(4) > 0, pick(g, 0, 30*time.Second, time.Hour)
-	plain := policy{
-		id: "q", descriptor: []entry{{key: "endpoint_id", value: "q"}}, route: &route{}, failOpen: p.failOpen,
-		limits: []limit{{algorithm: fixedWindow, size: plainLimit, period: day}},
-	}
 	return &client{g: g, faults: &faults{}, ledger: ledger{
 		policy: p, size: size, estimate: c.estimate, life: c.reservationLife(p.limits), hasCache: hasCache,
 		fallbacks: make([]fallback, pick(g, 1, 2, 3)),
-	}}, file{policies: []policy{p, plain}}
+	}}, file{policies: []policy{p, plain(plainLimit, p.failOpen)}}
 }
 
 // A denial needs a cause: settled usage, a block that settled usage has started, or running requests, which give a
@@ -329,7 +333,7 @@ func TestGeneratedOutages_DenyNoClientWithinItsLimit(t *testing.T) {
 }
 
 func TestRequest_WaitsForARefundThatItOvertook(t *testing.T) {
-	p := reserving(cost{statuses: []int{401}, estimate: 1}, limit{algorithm: slidingWindow, size: 1, period: day})
+	p := reserving(cost{statuses: []string{"401"}, estimate: 1}, limit{algorithm: slidingWindow, size: 1, period: day})
 	p.blockFor = time.Hour
 	end := call{stage: late, response: &response{status: 200}, ended: true, replica: 1}
 	eachStore(t, func(t *testing.T, s setup) {
@@ -347,6 +351,21 @@ func TestRequest_WaitsForARefundThatItOvertook(t *testing.T) {
 			if second.retryAfter != retryAfter || !cmp.Or(second.allowed, third.allowed) {
 				t.Errorf("with a refund that is %v late: got %+v and then %+v, want retry-after: %d", delay, second, third, retryAfter)
 			}
+		}
+	})
+}
+
+func TestRetry_NeedsRoomInAllBucketsAtOnce(t *testing.T) {
+	p := reserving(cost{statuses: []string{"401"}, estimate: 1}, limit{algorithm: slidingWindow, size: 1, period: day})
+	setup{}.serve(t, func(ctx context.Context, svc *service) {
+		svc.policies = must(parse(file{policies: []policy{p, plain(2, false)}}.yaml()))
+		first := svc.send(ctx, requestTo("/a", 0), answer{})
+		time.AfterFunc(time.Millisecond, func() {
+			svc.send(ctx, call{stage: late, response: &response{status: 200}, ended: true}, first)
+			svc.send(ctx, requestTo("/b", 1), answer{})
+		})
+		if svc.send(ctx, requestTo("/a", 0), answer{}).allowed {
+			t.Error("three requests have passed a limit of two")
 		}
 	})
 }
