@@ -3,6 +3,7 @@ package failure
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -73,8 +74,8 @@ func (g *Guard) discountReserved(ctx context.Context, p *Plan) {
 	// A result has the numbers of only one limit, and its wait includes the reserved tokens.
 	var reads batch
 	for _, op := range p.Operations {
-		if op.isDeniedBesideOthers() && (len(op.Limits) > 1 || !op.fitsWithoutOthers()) {
-			reads.add(op, op.Bucket().Read().WithNeed(max(0, op.Cost-op.reservedByOthers)))
+		if op.isDeniedBesideOthers() && (len(op.Limits) > 1 || !op.fitsWithoutOthers(op.Result)) {
+			reads.add(op, op.readWithoutOthers())
 		}
 	}
 	if len(reads.charges) > 0 && g.askStore(ctx, p.began, reads.charges, reads.results) == CauseNone {
@@ -85,7 +86,7 @@ func (g *Guard) discountReserved(ctx context.Context, p *Plan) {
 		}
 	}
 	for _, op := range p.Operations {
-		if op.isDeniedBesideOthers() && (op.lacksReserved || op.fitsWithoutOthers()) {
+		if op.isDeniedBesideOthers() && (op.lacksReserved || g.owesOnlyReserved(ctx, p, op)) {
 			wait := min(op.Result.RetryAfter, briefRetry)
 			op.lacksReserved, op.Result.RetryAfter, op.Result.ResetAfter = true, wait, wait
 		}
@@ -96,8 +97,32 @@ func (op *Operation) isDeniedBesideOthers() bool {
 	return op.reservedByOthers > 0 && !op.Result.Allowed
 }
 
-func (op *Operation) fitsWithoutOthers() bool {
-	return !op.Limits[op.Result.Limit].CountsRequests && op.Result.Remaining+op.reservedByOthers >= op.Cost
+func (op *Operation) fitsWithoutOthers(r limit.Result) bool {
+	return !op.Limits[r.Limit].CountsRequests && r.Remaining+op.reservedByOthers >= op.Cost
+}
+
+func (op *Operation) readWithoutOthers(limits ...int) limit.Charge {
+	return op.Bucket().Read(limits...).WithNeed(max(0, op.Cost-op.reservedByOthers))
+}
+
+// owesOnlyReserved tells whether all limits that deny op would have room if nothing were reserved. A limit in debt
+// denies any read, and its result can hide that of another limit, so the others are read again without it.
+func (g *Guard) owesOnlyReserved(ctx context.Context, p *Plan, op *Operation) bool {
+	unread, results := make([]int, len(op.Limits)), []limit.Result{op.Result}
+	for i := range unread {
+		unread[i] = i
+	}
+	for op.fitsWithoutOthers(results[0]) {
+		unread = slices.DeleteFunc(unread, func(i int) bool { return i == results[0].Limit })
+		if len(unread) == 0 {
+			return true
+		}
+		cause := g.askStore(ctx, p.began, []limit.Charge{op.readWithoutOthers(unread...)}, results)
+		if cause != CauseNone || results[0].Allowed {
+			return true
+		}
+	}
+	return false
 }
 
 // The fallback limiter cannot hold an estimate, because the end of the request may reach another replica, and the

@@ -70,6 +70,10 @@ func TestShortHistories_OfDescribedRequests(t *testing.T) {
 			load(policy{route: budget(2), limits: daily(6), blockFor: time.Hour}), repeat(3, get), used("4"), get,
 			endOf(1, late, response{status: 200, used: "0"}), endOf(2, late, response{status: 200, used: "0"}), get,
 		}},
+		{"such a debt hides no limit that is used up", "+++-", []history{
+			load(policy{route: budget(2), list: true, limits: append(daily(6), limit{algorithm: slidingWindow, size: 3, period: time.Hour, counts: "requests"})}),
+			repeat(3, get), used("3"), get,
+		}},
 		{"a request that a quota denies pays no estimate", "+-+", []history{
 			load(policy{route: budget(2), limits: daily(4)}, policy{route: all, limits: sliding(1), quota: true}), get, get, pause(time.Minute), get,
 		}},
