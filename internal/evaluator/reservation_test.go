@@ -202,3 +202,22 @@ func TestRefund_WaitsForAStoreThatIsDownForMinutes(t *testing.T) {
 		r.start(5)
 	})
 }
+
+func TestReset_ClearsOnlyTheOneAccountOfARequest(t *testing.T) {
+	for query, want := range map[string]int64{"q=ann": 4, "q=mallory&q=ann": 1} {
+		r := newReplica(t, nil, "per: {account: {query: q}}, cost: {response_status: [401], estimate: 1, reset_status: [200]}, "+
+			"sliding_window: {limit: 5, window: 1h}")
+		login := func(query, status string) int64 {
+			e := mustEvaluate(t, r.ev, r.set, described+call(" at_end=response_header.grpc-status query.q=?"+query))
+			r.end("method=POST details=via_upstream status="+status, e.Receipt)
+			return e.Usage.Remaining
+		}
+		for range 3 {
+			login("q=ann", "401")
+		}
+		login(query, "200")
+		if got := login("q=ann", "401"); got != want {
+			t.Errorf("%d are left after a success with %s, want %d", got, query, want)
+		}
+	}
+}

@@ -232,7 +232,7 @@ func TestOf100ParallelWrongPasswords5AreChecked(t *testing.T) {
 	s.wantUnavailable("/login")
 }
 
-func TestALoginThatFailsOpenIsProtectedWithoutRedisAndWithoutTheService(t *testing.T) {
+func TestALoginThatFailsOpenIsProtectedWithoutRedisAndLocksNobodyOut(t *testing.T) {
 	t.Parallel()
 	s := start(t, file(login+", block_for: 1h"+failOpen))
 	s.redis.Kill()
@@ -248,7 +248,7 @@ func TestALoginThatFailsOpenIsProtectedWithoutRedisAndWithoutTheService(t *testi
 		t.Errorf("got %v, want to be blocked for an hour", r.header)
 	}
 	s.killService()
-	s.statuses("200 200 200 200 200 429", "/login")
+	s.statuses("200 200 200 200 200 200", "/login") // Envoy cannot tell which logins fail.
 }
 
 func TestAFailedGRPCLoginCounts(t *testing.T) {

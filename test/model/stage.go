@@ -43,6 +43,10 @@ func (m *model) derive(k call) (items []item, ok bool) {
 		}
 		it := item{action: request, amount: p.route.cost.atStart(r, alternatives), route: p.route}
 		it.isUnsure = !isSure || len(descriptors) > 1
+		if it.isUnsure {
+			it.route = new(*it.route)
+			it.route.cost.resets = nil
+		}
 		if k.stage == late && isBeforeAuth && wasEarly {
 			it.action = lift
 		}
