@@ -552,8 +552,8 @@ func (m *model) settle(k call, claims []claim) {
 			case n > 0 || !c.isSlot() || hasSlotID(k.items) || k.response != nil:
 				s.charge(j, n, k.request)
 			}
-			if passes && c.fits && !allowed && c.isEstimate() && !l.countsRequests() {
-				s.refund(j, c.cost, k.now) // Only the quotas deny the request.
+			if passes && c.fits && !allowed && c.isEstimate() {
+				s.refund(j, c.amount(l, passes, allowed), k.now) // Only the quotas deny the request.
 			}
 			c.after = s
 		}
