@@ -43,6 +43,9 @@ func (b *batch) addForStore(op *Operation, c limit.Charge) {
 		b.add(op, reserve.Spend(op.Bucket(), op.Reservation.Tokens, op.Reservation.Lifetime))
 	case op.Reservation.At != 0:
 		b.add(op, op.unreserve())
+	case op.endsReservation():
+		// The store has no reservation of this request. But without those of others, an empty bucket would look used up.
+		b.add(op, reserve.Spend(op.Bucket(), 0, op.Reservation.Lifetime).Inverse())
 	}
 }
 

@@ -80,15 +80,16 @@ func (l *ledger) noteExhaustion() {
 	}
 }
 
+func secondsUntil(t time.Time) int64 { return seconds(times{high: time.Until(t)}).high }
+
 // checkDenial checks a denial that a block, settled usage or running requests can explain. It notes a new block.
 func (l *ledger) checkDenial(got answer, blockedUntil *time.Time, isUsedUp, isBusy bool) error {
-	blocked := seconds(times{high: time.Until(*blockedUntil)}).high
 	switch {
 	case got.failed != "" || got.retryAfter < 1:
 		return errors.New("want a denial with retry-after")
 	case isUsedUp:
 		*blockedUntil = time.Now().Add(l.blockFor)
-	case got.retryAfter <= blocked:
+	case got.retryAfter <= secondsUntil(*blockedUntil):
 	case !isBusy:
 		return errors.New("the client is within its limit, and was denied")
 	case got.retryAfter > 1:
@@ -133,6 +134,9 @@ func (l *ledger) checkFallback(f *fallback, got answer) error {
 		running = max(running, sharedRunning)
 	}
 	if !got.allowed {
+		if l.health == slow && got.retryAfter > 0 && got.retryAfter <= secondsUntil(l.blockedUntil) {
+			return nil // The replica has seen the block in the store.
+		}
 		wasEmpty := l.health == slow && time.Since(l.exhaustedAt) <= emptyLife
 		return l.checkDenial(got, &f.blockedUntil, !l.fits(f.used.high) || wasEmpty, len(f.most) >= running)
 	}
@@ -368,4 +372,25 @@ func TestRetry_NeedsRoomInAllBucketsAtOnce(t *testing.T) {
 			t.Error("three requests have passed a limit of two")
 		}
 	})
+}
+
+func TestTimeout_DoesNotTakeReservedTokensForUsage(t *testing.T) {
+	p := reserving(cost{statuses: []string{"401"}, estimate: 1}, limit{algorithm: slidingWindow, size: 2, period: day})
+	p.failOpen, p.blockFor = true, time.Hour
+	for _, status := range []int{200, 401} {
+		s := setup{faults: &faults{}}
+		s.serve(t, func(ctx context.Context, svc *service) {
+			svc.policies = must(parse(file{policies: []policy{p}}.yaml()))
+			start := func(h health) answer {
+				s.faults.health.Store(h)
+				return svc.send(ctx, requestTo("/a", 0), answer{})
+			}
+			failedOpen, _, _ := start(down), start(healthy), start(healthy)
+			svc.send(ctx, call{stage: late, response: &response{status: status}, ended: true}, failedOpen)
+			if got := start(slow); !got.allowed {
+				t.Errorf("after an end with %d has found the bucket empty: got %+v", status, got)
+			}
+			time.Sleep(time.Second)
+		})
+	}
 }
