@@ -192,6 +192,9 @@ func (g *Guard) running(op *Operation) (b limit.Bucket, freed int64) {
 // reserveInFallback turns the estimates of a batch into checks, and appends a charge for each running request.
 func (g *Guard) reserveInFallback(b *batch) {
 	for i, op := range b.operations {
+		if op.Operation() == limit.Refund && op.ChargedAt != 0 {
+			b.charges[i].Cost = 0 // The store has charged these tokens, so here the refund would erase other usage.
+		}
 		if !op.reserves() || !op.hasOwnFallback() {
 			continue
 		}

@@ -394,3 +394,20 @@ func TestTimeout_DoesNotTakeReservedTokensForUsage(t *testing.T) {
 		})
 	}
 }
+
+func TestOutage_RefundForTheStoreErasesNoFailure(t *testing.T) {
+	p := reserving(cost{statuses: []string{"401"}, estimate: 1}, limit{algorithm: tokenBucket, size: 1, rate: 1, period: day})
+	p.failOpen = true
+	s := setup{faults: &faults{}}
+	s.serve(t, func(ctx context.Context, svc *service) {
+		svc.policies = must(parse(file{policies: []policy{p}}.yaml()))
+		start := func() answer { return svc.send(ctx, requestTo("/a", 0), answer{}) }
+		inStore := start()
+		s.faults.health.Store(down)
+		svc.send(ctx, call{stage: late, response: &response{status: 401}, ended: true}, start())
+		svc.send(ctx, call{stage: late, response: &response{status: 200}, ended: true}, inStore)
+		if start().allowed {
+			t.Error("a second guess has passed a limit of one")
+		}
+	})
+}
