@@ -91,6 +91,7 @@ func NewGuard(store Store, breaker *Breaker, emergency Emergency, cfg GuardConfi
 			done: make(chan struct{}, 1), release: g.release, late: &g.late, timer: time.NewTimer(time.Hour), wait: new(wait),
 		}
 		c.timer.Stop()
+		c.whole = c
 		return c
 	}
 	return g, nil
@@ -119,7 +120,7 @@ func (g *Guard) askIfPermitted(
 	}
 	permit, refused := g.breaker.Allow()
 	if refused != CauseNone {
-		g.late.keep(charges, refused)
+		g.late.keep(charges, refused, unsent)
 		return refused
 	}
 	cause := g.call(ctx, began, charges, results)
@@ -131,12 +132,12 @@ func (g *Guard) askIfPermitted(
 func (g *Guard) call(ctx context.Context, began time.Time, charges []limit.Charge, results []limit.Result) Cause {
 	defer g.inFlight.Add(-1)
 	if g.inFlight.Add(1) > int64(g.cfg.MaxInFlight) {
-		g.late.keep(charges, CauseOverload)
+		g.late.keep(charges, CauseOverload, unsent)
 		return CauseOverload
 	}
 	budget, longest := g.waits(ctx, began)
 	if longest <= time.Since(began) {
-		g.late.keep(charges, CauseDropped)
+		g.late.keep(charges, CauseDropped, unsent)
 		return CauseDropped
 	}
 	c := g.calls.Get().(*Call)
@@ -232,14 +233,14 @@ func (g *Guard) finish(ctx context.Context, c *Call, began time.Time, results []
 func (g *Guard) release(c *Call) {
 	switch state := c.state.Load(); {
 	case c.cause != CauseNone:
-		g.late.keep(c.Charges, c.cause)
+		g.late.keep(c.Charges, c.cause, c.fate)
 	case state == callCompleted:
 		g.exhausted.note(c.Charges, c.Results)
 	default:
 		g.late.giveBack(c.Charges, c.Results, state == callTimedOut)
 	}
 	clear(c.Charges) // drop the keys
-	c.cause, c.panicked, c.Context, c.wait = CauseNone, nil, nil, c.wait.recycled()
+	c.cause, c.fate, c.panicked, c.Context, c.wait = CauseNone, 0, nil, nil, c.wait.recycled()
 	c.state.Store(callPending)
 	g.calls.Put(c)
 }

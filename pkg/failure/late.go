@@ -10,7 +10,7 @@ import (
 )
 
 // A cost that is reported after the response has been used, so it must be charged even if the store is away when the
-// report comes. Such charges are kept for lateTime and made when the store is back. One whose answer got lost may be
+// report comes. Such charges are kept for lateTime and made when the store is back. One whose answer never arrives may be
 // made twice.
 //
 // The end of a running request is kept as well, for as long as the request counts. It makes no difference if that is
@@ -60,14 +60,15 @@ func (g *Guard) Late() LateStats {
 
 // keep keeps what must be made later of the charges of a call that has failed. The request was decided without the
 // store then, so the store must not count it as running.
-func (l *late) keep(charges []limit.Charge, cause Cause) {
+func (l *late) keep(charges []limit.Charge, cause Cause, f fate) {
+	mayBeCharged := cause.MayBeCharged() && f != unsent
 	for i := range charges {
 		switch c := charges[i]; {
-		case c.Operation() == limit.Release, c.Operation() == limit.Acquire && cause.MayBeCharged():
+		case c.Operation() == limit.Release, c.Operation() == limit.Acquire && mayBeCharged:
 			l.release(&c)
-		case c.Charging == limit.AfterResponse && c.Cost > 0:
-			l.add(lateCharge{c.Bucket().Report(c.Cost), time.Now().Add(lateTime)})
-		case c.Operation() == limit.Refund && c.Cost < 0 && c.ChargedAt != 0 && !cause.MayBeCharged():
+		case reportsUsage(c) && f != inFlight:
+			l.report(&c)
+		case c.Operation() == limit.Refund && c.Cost < 0 && c.ChargedAt != 0 && !mayBeCharged:
 			l.add(lateCharge{c, time.Now().Add(refundTime)})
 		}
 	}
@@ -100,16 +101,46 @@ func failsClosed(c limit.Charge) bool {
 	return !c.Shadow && c.Endpoint != nil && c.Endpoint.FailMode == limit.FailClosed
 }
 
+func reportsUsage(c limit.Charge) bool { return c.Charging == limit.AfterResponse && c.Cost > 0 }
+
 // Unanswered is for a store that is about to fail c, although its server may still run it. It returns a copy of c, or
-// nil if nothing would have to be given back. The store finishes the copy if it gets the answer after all, and drops it
-// otherwise.
+// nil if the answer would change nothing. The store must finish the copy if it gets the answer after all, and fail it
+// when it stops waiting.
 func (c *Call) Unanswered() *Call {
+	late, hasReports := c.late, c.whole != nil && slices.ContainsFunc(c.Charges, reportsUsage)
 	canUndo := func(c limit.Charge) bool { return c.IsEstimate || c.Operation() == limit.Spend && failsClosed(c) }
-	if c.late == nil || c.Route.Denied || !slices.ContainsFunc(c.Charges, canUndo) {
+	if late == nil || c.Route.Denied || !hasReports && !slices.ContainsFunc(c.Charges, canUndo) {
 		return nil
 	}
-	late := c.late
-	return NewPart(slices.Clone(c.Charges), c.Deadline, func(c *Call) { late.giveBack(c.Charges, c.Results, true) })
+	if hasReports {
+		c.whole.fate = inFlight
+	}
+	return NewPart(slices.Clone(c.Charges), c.Deadline, func(c *Call) {
+		if c.cause == CauseNone {
+			late.giveBack(c.Charges, c.Results, true)
+		}
+		for i := range c.Charges {
+			switch {
+			case !hasReports || !reportsUsage(c.Charges[i]):
+			case c.cause == CauseNone:
+				late.count(&late.stats.Made)
+			default:
+				late.report(&c.Charges[i])
+			}
+		}
+	})
+}
+
+// report keeps the usage that c reports.
+func (l *late) report(c *limit.Charge) {
+	l.add(lateCharge{c.Bucket().Report(c.Cost), time.Now().Add(lateTime)})
+}
+
+// count raises a counter of l.stats.
+func (l *late) count(counter *uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	*counter++
 }
 
 // release keeps the release of the slot of c.
@@ -185,20 +216,18 @@ func (g *Guard) makeLate() {
 		n = 0
 	}
 	for _, c := range g.late.take(n) {
-		g.store.Submit(NewPart([]limit.Charge{c.Charge}, time.Now().Add(g.cfg.Budget), func(call *Call) {
-			cause := call.Cause()
-			mustNotRepeat := c.Operation() == limit.Refund && cause.MayBeCharged()
-			if cause != CauseNone && !mustNotRepeat {
+		call := NewPart([]limit.Charge{c.Charge}, time.Now().Add(g.cfg.Budget), func(call *Call) {
+			switch mayBeCharged := call.cause.MayBeCharged() && call.fate != unsent; {
+			case call.cause == CauseNone:
+				g.late.count(&g.late.stats.Made)
+			case call.fate == inFlight:
+			case c.Operation() == limit.Refund && mayBeCharged: // It must not be made twice.
+				g.late.count(&g.late.stats.Lost)
+			default:
 				g.late.add(c)
-				return
 			}
-			g.late.mu.Lock()
-			defer g.late.mu.Unlock()
-			if cause == CauseNone {
-				g.late.stats.Made++
-			} else {
-				g.late.stats.Lost++
-			}
-		}))
+		})
+		call.late, call.whole = &g.late, call
+		g.store.Submit(call)
 	}
 }

@@ -11,8 +11,8 @@ import (
 // Store decides all charges of a call together: it charges all buckets or none.
 //
 // Submit must not block: it must never wait for a socket, a full queue, or a lock that is held while something waits
-// for a socket. The store must complete the call exactly once, by Finish, Fail or Panic, from any goroutine and as late
-// as it likes, and must not touch it afterwards.
+// for a socket. The store must complete the call exactly once, by Finish, Fail, Refuse or Panic, from any goroutine and
+// as late as it likes, and must not touch it afterwards.
 type Store interface {
 	Submit(c *Call)
 }
@@ -42,6 +42,8 @@ type Call struct {
 	release  func(*Call)   // called instead of done if the guard stopped waiting
 	late     *late         // the guard's; nil if no request has made the call
 	notify   func(*Call)   // called instead of done for a part of another call
+	whole    *Call         // the guard's call that has just these charges, often this one; nil if there is none
+	fate     fate          // of the charges, if the call has failed
 }
 
 // Route is what the store of a Redis Cluster notes about a call.
@@ -58,6 +60,16 @@ type Route struct {
 	// made.
 	Denied bool
 }
+
+// fate is what a store knows about the charges of a call that it fails, beyond the cause.
+type fate uint8
+
+const (
+	// unsent charges have not left this process.
+	unsent fate = 1 + iota
+	// inFlight charges may still get their answer: see Call.Unanswered.
+	inFlight
+)
 
 const (
 	callPending uint32 = iota
@@ -85,6 +97,14 @@ func (c *Call) Finish() { c.complete(CauseNone) }
 
 // Fail completes the call without a decision. The cause must not be CauseNone.
 func (c *Call) Fail(cause Cause) { c.complete(cause) }
+
+// Refuse is Fail for a call that has not been sent, so that nothing was charged, whatever the cause is.
+func (c *Call) Refuse(cause Cause) {
+	if c.whole != nil {
+		c.whole.fate = unsent
+	}
+	c.complete(cause)
+}
 
 // Panic completes the call after a panic with value. The goroutine of the caller then panics with it.
 func (c *Call) Panic(value any) {

@@ -82,6 +82,9 @@ func (c *Call) WaitsUntil() time.Time {
 func (c *Call) Part(charges []limit.Charge, done func(*Call)) *Call {
 	part := NewPart(charges, c.Deadline, done)
 	part.Context, part.wait, part.late = c.Context, c.wait, c.late
+	if len(charges) == len(c.Charges) {
+		part.whole = c.whole
+	}
 	if w := c.wait; w != nil {
 		w.mu.Lock()
 		defer w.mu.Unlock()

@@ -152,7 +152,7 @@ func (s *Store) Submit(c *failure.Call) { s.releases.Submit(c) }
 func (s *Store) route(c *failure.Call) {
 	r := s.routes.Load()
 	if r == nil {
-		c.Fail(failure.Cause(s.refusal.Load()))
+		c.Refuse(failure.Cause(s.refusal.Load()))
 		return
 	}
 	slot, common := commonSlot(c.Charges)

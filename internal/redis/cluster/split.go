@@ -73,7 +73,7 @@ func byKey(charges []limit.Charge) (groups [][]int) {
 func (s *Store) split(c *failure.Call, groups [][]int) {
 	r := s.routes.Load()
 	if r == nil {
-		c.Fail(failure.Cause(s.refusal.Load()))
+		c.Refuse(failure.Cause(s.refusal.Load()))
 		return
 	}
 	f := &splitCall{store: s, call: c, waiting: len(groups)}

@@ -17,8 +17,8 @@ import (
 )
 
 // A Redis that hangs runs what it has received when it continues, even if the connection was closed meanwhile. The
-// requests have long been answered then, and only the reply tells what must be given back for them. So a connection
-// that has timed out is replaced immediately, but stays open for that reply.
+// requests have long been answered then, and only the reply tells what must be given back for them, and that a
+// usage report must not be repeated. So a connection that has timed out is replaced, but stays open for that reply.
 
 // lingerTime is the longest that it stays open.
 const lingerTime = 10 * time.Minute
@@ -32,7 +32,7 @@ func (keptOpen) Close() error { return nil }
 type unanswered struct {
 	asking bool
 	calls  []*failure.Call // copies, because the store has failed the calls themselves
-	undo   []*failure.Call // those among them that something must be given back for
+	wanted []*failure.Call // those among them that must be completed
 }
 
 // noteUnanswered remembers the commands of a round trip that have timed out.
@@ -45,7 +45,7 @@ func (c *connection) noteUnanswered(commands []command) {
 		for _, e := range commands[i].entries {
 			call := e.call.Unanswered()
 			if call != nil {
-				u.undo = append(u.undo, call)
+				u.wanted = append(u.wanted, call)
 			} else {
 				call = failure.NewCall(slices.Clone(e.call.Charges), time.Time{})
 			}
@@ -63,14 +63,22 @@ type lingering struct {
 
 // close closes a connection to a master, now or when its missing replies have arrived.
 func (l *lingering) close(ctx context.Context, c *connection, m *master) {
-	hasUndo := slices.ContainsFunc(c.unanswered, func(u unanswered) bool { return u.undo != nil })
-	if !hasUndo || l.isBusy.Swap(true) {
+	giveUp := func() {
 		c.close()
+		for _, u := range c.unanswered {
+			for _, call := range u.wanted {
+				call.Fail(failure.CauseIOTimeout)
+			}
+		}
+	}
+	isWanted := slices.ContainsFunc(c.unanswered, func(u unanswered) bool { return u.wanted != nil })
+	if !isWanted || l.isBusy.Swap(true) {
+		giveUp()
 		return
 	}
 	l.Go(func() {
 		defer l.isBusy.Store(false)
-		defer c.close()
+		defer giveUp()
 		defer context.AfterFunc(ctx, c.sever)()
 		defer context.AfterFunc(m.left, c.sever)() // The next master does not have what this one charges.
 		c.readUnanswered()
@@ -94,7 +102,8 @@ func (c *connection) readUnanswered() {
 		if !ok || reply != "" {
 			return
 		}
-		for _, call := range u.undo {
+		c.unanswered = c.unanswered[1:]
+		for _, call := range u.wanted {
 			call.Finish()
 		}
 	}

@@ -72,3 +72,34 @@ func TestStore_CachesTheDenialOfAnEstimateOnlyIfNothingIsReserved(t *testing.T) 
 		return r.Stats().Cache.Denied > 0
 	})
 }
+
+func TestStore_SettlesEachEndOnceAfterAPause(t *testing.T) {
+	t.Parallel()
+	server := lab.NewServer(t, lab.Config{})
+	cfg := quick()
+	cfg.Timing.CheckInterval = time.Hour
+	r := run(t, at(t, server.URL()), cfg).serving()
+	guard := guardFor(t, r)
+	_, running := estimate(t, guard)
+	end := func(c limit.Charge) {
+		var plan failure.Plan
+		plan.Add(c)
+		guard.Execute(t.Context(), &plan)
+	}
+	server.Freeze()
+	reports := int64(0) // Each takes a connection, until none is left.
+	for ; r.Stats().Connected > 0; reports++ {
+		end(running.Bucket().Report(10))
+		lab.Eventually(t, "the connection times out", func() bool { return r.health.count("answered io_timeout") > int(reports) })
+		lab.Eventually(t, "it is out of use", func() bool { return r.Stats().Connected <= 1-int(reports) })
+	}
+	refund := running.Bucket().Refund(500)
+	refund.ChargedAt = running.Result.ChargedAt
+	end(refund)
+	server.Thaw()
+	lab.Eventually(t, "all ends are settled", func() bool { return guard.Late().Made == uint64(reports)+1 })
+	r.heals()
+	if got, want := r.take(running.Bucket().Read())[0].Remaining, 900-10*reports; got != want || guard.Late().Waiting > 0 {
+		t.Errorf("%d are left and %d charges wait, want %d and none", got, guard.Late().Waiting, want)
+	}
+}
