@@ -46,7 +46,8 @@ func (h *Handler) finish(ctx context.Context, set *policy.Set, body []byte) (res
 	case e.IsPartial:
 		return warn("a part of the receipt fits no current policy of this domain, and was left out"), nil
 	case end.hasUnknownPolicy:
-		return warn("usage or unused names a policy whose cost reads no such number, and that was left out"), nil
+		return warn("usage or unused names a policy, or a term of its sum, that no cost reads, and that was left out: " +
+			"check the spelling"), nil
 	case e.Decision.Degraded():
 		return response{code: http.StatusAccepted}, nil
 	default:

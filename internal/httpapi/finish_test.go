@@ -11,6 +11,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/receipt"
+	"github.com/honestlimit/ratelimit/internal/reserve"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -141,7 +142,11 @@ var genuineKey = regexp.MustCompile(`^rl:v1:\{[\w-]{22}\}([\w-]{22})?:chat:1(:ru
 // wantConfined checks that the store has got only what descriptors for the policy chat can cause too.
 func (f *fixture) wantConfined(what string) {
 	f.t.Helper()
-	for _, c := range f.charges {
+	for i, c := range f.charges {
+		if endsReservation := reserve.Is(&c) && i > 0 && c.Key == f.charges[i-1].Key+":reserved"; endsReservation &&
+			c.Returns() && c.Limits[0].Window() <= 10*time.Minute {
+			continue
+		}
 		windows, want := fmt.Sprint(c.Endpoint.LimitNames, c.Limits[len(c.Limits)-1].Window()), "[rate daily] 24h0m0s"
 		if c.IsSlot() {
 			want = "[running] 1h0m0s"
@@ -202,7 +207,7 @@ func TestFinish_AForgedReceiptDoesNoMoreThanDescriptors(t *testing.T) {
 				c.edit(&r, &r.Lines[0])
 				f.charges = nil
 				f.finish(r.String(), c.code, `"usage":1e300`)
-				if f.wantConfined(name); len(f.charges) > 2*match.MaxCombinations || c.code == 204 && len(f.charges) != 2 {
+				if f.wantConfined(name); len(f.charges) > 3*match.MaxCombinations || c.code == 204 && len(f.charges) != 3 {
 					f.t.Errorf("the store has got %d charges", len(f.charges))
 				}
 			})

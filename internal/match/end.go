@@ -24,7 +24,9 @@ const (
 func (r *Request) Used(u *Usage) (tokens uint64, ok bool) {
 	if u.Statuses != nil {
 		status := r.status()
-		if u.counts(status) && !r.isOutage() {
+		// The denial of another limit is no failure of the client, unless the policy names that very status.
+		isLimited := strings.HasSuffix(r.details(), "_rate_limited") && !slices.Contains(u.Statuses, status)
+		if u.counts(status) && !r.isOutage() && !isLimited {
 			return 1, true
 		}
 		// A client that hangs up may have had its password checked, even if no backend was reached.

@@ -103,6 +103,9 @@ func (m *mapping) terms(source match.Source, f form) (all []match.Term) {
 		m.Fault(n, "%s has %d entries, want from 1 to %d, each a name and its price", name, len(n.Content)/2, match.MaxTerms)
 	default:
 		for entry := range slices.Chunk(n.Content, 2) {
+			if field := entry[0].Value; field == "estimate" || field == "times" {
+				m.Fault(entry[0], "%s is a field of cost: move it out of %s", field, name)
+			}
 			add(entry[0], m.millionths(entry[1], "a price in "+name))
 		}
 	}

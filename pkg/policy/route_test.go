@@ -90,6 +90,7 @@ func TestInvalidRoutesAreRejected(t *testing.T) {
 		{"cost: {response_header: {a: 1, A: 2}}", "twice"},
 		{"cost: {response_header: {a: 0}}", "from 0.000001"},
 		{"cost: {response_metadata: {a: 1}}", "want namespace:key"},
+		{"cost: {response_header: {x-in: 3, estimate: 5}}", "estimate is a field of cost"},
 		{"cost: {response_header: {a: 1}, times: 2}", "multiply the prices"},
 		{"cost: {response_status: 401, times: 2}", "scales the number"},
 		{"cost: {response_header: a, times: 0}", "from 0.000001"},
