@@ -92,6 +92,8 @@ type Status struct {
 	MoreStale int     `json:"more_stale,omitempty"`
 	// Incomplete is true if there are more proxies or manifests than the tracker keeps.
 	Incomplete bool `json:"incomplete,omitempty"`
+	// Unused has the domains that nothing uses, although there are proxies.
+	Unused []Unused `json:"unused_domains,omitempty"`
 	// Counts has the states that the proxies of each configured domain can have, and of policy.OtherDomain.
 	Counts map[Count]int `json:"-"`
 }
@@ -210,7 +212,9 @@ func (t *Tracker) Status() Status {
 	for o, c := range s.calls {
 		s.addCalls(o, c)
 	}
-	return s.status()
+	status := s.status()
+	status.Unused = t.unused(s)
+	return status
 }
 
 // survey is one run of Tracker.Status.

@@ -40,6 +40,8 @@ type Tracker struct {
 	view atomic.Pointer[view]
 	// judging serializes Status, and protects manifest.judged. No call and no health check waits for it.
 	judging sync.Mutex
+	// hasSeenProxy is set by the first proxy that describes itself or its requests.
+	hasSeenProxy atomic.Bool
 
 	mu         sync.Mutex
 	manifests  map[string]*manifest // by their text
@@ -64,6 +66,7 @@ type view struct {
 	hashes map[*policy.Domain]string
 	// failsClosed has the domains with a policy that fails closed.
 	failsClosed map[*policy.Domain]bool
+	uses        map[string]*use // by domain
 }
 
 // manifest is one that some proxies send.
@@ -149,10 +152,12 @@ func (t *Tracker) record(c check, text string) {
 // Called records a decided call, whose domain is nil if it is not configured. The call of a current proxy takes no lock
 // and allocates nothing.
 func (t *Tracker) Called(address netip.Addr, domain *policy.Domain, e *evaluator.Evaluation) {
+	t.Used(domain)
 	sent := clip(e.Request.Generated)
 	if sent == "" && len(e.Unsent) == 0 && !e.HasDerived && !e.Request.IsPlain() {
 		return
 	}
+	setOnce(&t.hasSeenProxy)
 	if domain == nil {
 		t.recordCall(origin{address: address, hash: sent}, nil)
 		return
@@ -206,7 +211,9 @@ func (t *Tracker) refresh() *view {
 	if set == old.set {
 		return old
 	}
-	v := &view{set: set, hashes: map[*policy.Domain]string{}, failsClosed: map[*policy.Domain]bool{}}
+	v := &view{
+		set: set, hashes: map[*policy.Domain]string{}, failsClosed: map[*policy.Domain]bool{}, uses: map[string]*use{},
+	}
 	changed := map[string]bool{}
 	for _, name := range set.Domains() {
 		d := set.Domain(name)
@@ -215,6 +222,7 @@ func (t *Tracker) refresh() *view {
 			hash = Hash(d)
 		}
 		v.hashes[d], v.failsClosed[d] = hash, FirstFailing(d, limit.FailClosed) != nil
+		v.uses[name] = old.useOf(name)
 		changed[name] = old.set == nil || old.hashes[old.set.Domain(name)] != hash
 	}
 	hasNewDomains := old.set == nil || !slices.Equal(old.set.Domains(), set.Domains())

@@ -37,12 +37,14 @@ const maxCalls = 64
 // streamMemory is how many bytes to plan for each stream and its connection, with room for garbage.
 const streamMemory = 80 << 10
 
-// Config has the parts of the service that a Server uses. All are required but Breaker and MemoryLimit.
+// Config has the parts of the service that a Server uses. All are required but Breaker, Used and MemoryLimit.
 type Config struct {
 	// Policies returns those in force, nil while there are none.
 	Policies func() *policy.Set
-	Store    failure.Store
-	Breaker  *failure.Breaker
+	// Used is told the domain of each report, nil if that is not configured.
+	Used    func(*policy.Domain)
+	Store   failure.Store
+	Breaker *failure.Breaker
 	// Emergency has the tokens for endpoints that fail open, while the store is away.
 	Emergency failure.Emergency
 	// Shadow has every policy tried out and none enforced.

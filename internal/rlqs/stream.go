@@ -203,6 +203,9 @@ func (st *stream) take(message []byte) error {
 	if set == nil {
 		return status.Error(codes.Unavailable, "no policies are loaded yet")
 	}
+	if used := st.server.cfg.Used; used != nil {
+		used(set.Domain(st.domain))
+	}
 	var holders []*holder
 	reports := map[*holder]*usage{}
 	for i := range usages {

@@ -30,7 +30,10 @@ func (s *Server) newAPI() error {
 		Policies: s.Current,
 		Evaluator: evaluator.Evaluator{
 			Executor: s.guard, Unmatched: s.server.CountUnmatched, Shadow: s.cfg.Shadow, ShowShadow: s.cfg.DropIn != nil,
-			Observe: func(_ context.Context, _ *policy.Domain, e *evaluator.Evaluation) { s.budgets.Count(e.Ends) },
+			Observe: func(_ context.Context, d *policy.Domain, e *evaluator.Evaluation) {
+				s.proxies.Used(d)
+				s.budgets.Count(e.Ends)
+			},
 		},
 		Usage:     reader,
 		TokenFile: s.cfg.HTTPTokenFile, Invalid: s.server.CountInvalid, Panicked: s.events.Panicked,

@@ -138,6 +138,7 @@ func New(cfg Config) (*Server, error) {
 		MemoryLimit: debug.SetMemoryLimit(-1),
 		Policies:    s.Current, Store: s.store.Store, Breaker: s.store.breaker, Emergency: limiter, Shadow: cfg.Shadow,
 		Unmatched: s.server.CountUnmatched, Warn: s.events.QuotaProblem, Panicked: s.events.Panicked,
+		Used: s.proxies.Used,
 	})
 	telemetry.WatchQuotas(s.registry, s.quotas.Stats)
 	s.background = append(s.background, s.quotas.Run)

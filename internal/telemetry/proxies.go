@@ -28,6 +28,7 @@ type ProxyLog struct {
 
 	mu            sync.Mutex
 	logged        map[string]proxies.Group // by their keys
+	unused        map[string]bool          // the domains that were logged as such
 	wasIncomplete bool
 }
 
@@ -74,6 +75,23 @@ func (l *ProxyLog) Update() {
 		l.log.Warn().Msg("too many proxies to track: stale ones may go unnoticed")
 	}
 	l.logged, l.wasIncomplete = now, status.Incomplete
+	l.logUnused(status.Unused)
+}
+
+func (l *ProxyLog) logUnused(domains []proxies.Unused) {
+	now := map[string]bool{}
+	for _, d := range domains {
+		if now[d.Domain] = true; !l.unused[d.Domain] {
+			l.log.Warn().Str("domain", d.Domain).Strs("files", d.Files).Str("remedy", proxies.UnusedRemedy).
+				Msg("no proxy uses this domain, and no other client has so far")
+		}
+	}
+	for domain := range l.unused {
+		if !now[domain] {
+			l.log.Info().Str("domain", domain).Msg("the unused domain is in use now, or was removed")
+		}
+	}
+	l.unused = now
 }
 
 func (l *ProxyLog) logStale(g proxies.Group) {

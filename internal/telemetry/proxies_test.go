@@ -68,3 +68,19 @@ func TestEnforcement_BlamesRedisBeforeTheProxies(t *testing.T) {
 		t.Errorf("without Redis: %+v", down.Considering(stale))
 	}
 }
+
+func TestProxyLog_LogsAnUnusedDomainOnce(t *testing.T) {
+	var out strings.Builder
+	status := proxies.Status{Unused: []proxies.Unused{{Domain: "mseh", Files: []string{"shop.yaml"}}}}
+	log := telemetry.NewProxyLog(zerolog.New(&out), func() proxies.Status { return status })
+	log.Update()
+	log.Update()
+	status.Unused = nil
+	log.Update()
+	log.Update()
+	lines := strings.Split(strings.TrimSpace(out.String()), "\n")
+	if len(lines) != 2 || !strings.HasPrefix(lines[0], `{"level":"warn","domain":"mseh","files":["shop.yaml"]`) ||
+		!strings.HasPrefix(lines[1], `{"level":"info","domain":"mseh"`) {
+		t.Errorf("got\n%s", out.String())
+	}
+}
