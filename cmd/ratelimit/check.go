@@ -11,22 +11,29 @@ import (
 	"github.com/mattn/go-isatty"
 
 	"github.com/honestlimit/ratelimit/internal/server/describe"
+	"github.com/honestlimit/ratelimit/internal/tools/generate"
+	"github.com/honestlimit/ratelimit/internal/tools/preview"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 type checkCmd struct {
-	JSON  bool     `name:"json" env:"-" help:"Print the policies, warnings and errors as JSON."`
-	Files []string `arg:"" name:"FILE" help:"Policy file, or directory of *.yaml and *.yml files."`
+	Against []string      `placeholder:"OLD" sep:"none" env:"-" help:"Show what changes from this old file or directory. Repeatable."`
+	Send    generate.Send `enum:"all,matching" default:"all" env:"-" help:"With --against: the --send of your proxies, all or matching."`
+	Strict  bool          `env:"-" help:"Exit with code 1 if there is a warning."`
+	JSON    bool          `name:"json" env:"-" help:"Print the policies, warnings and errors as JSON."`
+	Files   []string      `arg:"" name:"FILE" help:"Policy file, or directory of *.yaml and *.yml files."`
 }
 
 // Help implements kong.HelpProvider.
 func (checkCmd) Help() string {
 	return `Reads the files as serve does and shows what they enforce. If anything is wrong it ends with exit code 1 and
 prints every error: its position, what is wrong and what would be right. Check all files of a domain together, or
-their directory. Files of envoyproxy/ratelimit can be checked as well. Warnings do not change the exit code.
+their directory. Files of envoyproxy/ratelimit can be checked as well. Warnings change the exit code only with
+--strict.
 
   ratelimit check policies/
   ratelimit check policies/*.yaml && git commit
+  ratelimit check --strict --against old/ policies/
   ratelimit check --json policies/ | jq '.domains[].policies[] | {endpoint_id, limits}'`
 }
 
@@ -34,6 +41,7 @@ their directory. Files of envoyproxy/ratelimit can be checked as well. Warnings 
 type checkReport struct {
 	Valid   bool            `json:"valid"`
 	Domains []checkedDomain `json:"domains"`
+	Changes *preview.Report `json:"changes,omitempty"`
 	diagnostics
 }
 
@@ -46,15 +54,41 @@ type checkedDomain struct {
 	Policies         []describe.Details `json:"policies"`
 }
 
-// Run prints the policies, or every error.
+// Run prints the policies or what changes in them, or every error.
 func (c *checkCmd) Run(s *streams) error {
 	set, err := policy.LoadAs(limitFiles(), c.Files...)
+	report := newCheckReport(set, err)
+	if err == nil && len(c.Against) > 0 {
+		report.Changes = preview.Against(limitFiles(), c.Against, set, c.Send)
+		report.Warnings = appendFaults(report.Warnings, report.Changes.Warnings)
+	}
 	switch {
 	case c.JSON:
-		return errors.Join(s.wrapError(err), printJSON(s.out, newCheckReport(set, err)))
+		err = errors.Join(s.wrapError(err), printJSON(s.out, report))
 	case err != nil:
 		return s.wrapError(err)
+	case report.Changes != nil:
+		err = printChanges(s, set, report.Changes)
+	default:
+		err = printPolicies(s, set)
 	}
+	if err == nil && c.Strict && len(report.Warnings) > 0 {
+		return fmt.Errorf("--strict: %s", counted(len(report.Warnings), "warning", "warnings"))
+	}
+	return err
+}
+
+func printChanges(s *streams, set *policy.Set, changes *preview.Report) error {
+	fmt.Fprint(s.err, warningLines(s.err, set.Warnings()))
+	var warnings policy.Faults
+	for _, name := range set.Domains() {
+		warnings = append(warnings, set.Domain(name).Warnings()...)
+	}
+	_, err := fmt.Fprint(s.out, changes, warningLines(s.out, append(warnings, changes.Warnings...)))
+	return err
+}
+
+func printPolicies(s *streams, set *policy.Set) error {
 	fmt.Fprint(s.err, warningLines(s.err, set.Warnings()))
 	var blocks []string
 	for _, name := range set.Domains() {
@@ -67,7 +101,7 @@ func (c *checkCmd) Run(s *streams) error {
 			blocks = append(blocks, warningLines(s.out, warnings))
 		}
 	}
-	_, err = fmt.Fprint(s.out, strings.Join(blocks, "\n"))
+	_, err := fmt.Fprint(s.out, strings.Join(blocks, "\n"))
 	return err
 }
 

@@ -206,3 +206,29 @@ func TestCheck_WarnsOfInexactCounting(t *testing.T) {
 		}
 	}
 }
+
+func TestCheck_StrictFailsOnlyOnAWarning(t *testing.T) {
+	old := policyFile(t, mesh)
+	moved := policyFile(t, strings.Replace(mesh, "domain: mesh", "domain: mseh", 1))
+	skipped := filepath.Dir(policyFile(t, mesh))
+	if err := os.WriteFile(filepath.Join(skipped, "more.json"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		args []string
+		code int
+		out  string
+	}{
+		{[]string{"--strict", "--against", old, old}, 0, "no changes\n"},
+		{[]string{"--against", old, moved}, 0, "to the new domain mseh"},
+		{[]string{"--strict", "--against", old, moved}, 1, "to the new domain mseh"},
+		{[]string{"--strict", "--json", "--against", old, moved}, 1, `"resets_usage": true`},
+		{[]string{"--strict", old}, 0, "domain mesh"},
+		{[]string{"--strict", skipped}, 1, "domain mesh"},
+	} {
+		got := ratelimit(t, append([]string{"check"}, c.args...)...)
+		if got.code != c.code || !strings.Contains(got.out, c.out) {
+			t.Errorf("%v: got exit code %d and\n%s%s\nwant %d and %q", c.args, got.code, got.out, got.errOut, c.code, c.out)
+		}
+	}
+}

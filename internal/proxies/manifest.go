@@ -8,6 +8,7 @@
 //	plain.go     the same for a proxy that sends the plain form of the request descriptor, and has no manifest
 //	tracker.go   records the health checks and calls of running proxies
 //	status.go    tells from those which proxies are stale
+//	unused.go    tells which domains have no proxy and no other client
 package proxies
 
 import (
@@ -156,6 +157,19 @@ func (m *Manifest) Compare(d *policy.Domain) (r Report) {
 		}
 	}
 	return r
+}
+
+// Gaps returns every reason why the proxy cannot enforce a policy with a Spec. Compare has only the first.
+func (m *Manifest) Gaps(p *policy.Policy) (reasons []string) {
+	repaired := *m
+	repaired.Attributes = slices.Clone(m.Attributes)
+	for _, a := range p.Spec.Attributes() {
+		if !slices.Contains(repaired.Attributes, a.Key()) {
+			reasons = append(reasons, repaired.gap(p))
+			repaired.Attributes = append(repaired.Attributes, a.Key())
+		}
+	}
+	return slices.DeleteFunc(slices.Compact(append(reasons, repaired.gap(p))), func(why string) bool { return why == "" })
 }
 
 func (m *Manifest) gap(p *policy.Policy) (why string) {

@@ -6,7 +6,7 @@
 //	              with match_file.go, key_file.go and cost_file.go. denial_file.go reads block_for and response
 //	override.go   other numbers or fixed answers for some descriptors. override_file.go reads them;
 //	              override_link.go finds their policies; override_values.go and address.go respell their values;
-//	              override_warnings.go finds those without effect
+//	              override_warnings.go finds those without effect; override_diff.go compares two versions
 //	fault.go      a mistake in a file, and its position
 //	parse.go      parses the files that have changed. internal/yamlfile reads their YAML or JSON
 //	match.go      which policy governs a descriptor, and why no other does

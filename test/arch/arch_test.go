@@ -21,7 +21,7 @@ var allowedImports = map[string][]string{
 		"internal/dropin", "internal/evaluator", "internal/match", "internal/redis/redisconn", "internal/server",
 		"internal/server/describe", "internal/telemetry", "internal/tools/drill", "internal/tools/drill/page",
 		"internal/tools/generate", "internal/tools/lint", "internal/tools/load", "internal/tools/preflight",
-		"internal/tools/report", "internal/top", "internal/usage", "pkg/failure", "pkg/limit", "pkg/policy",
+		"internal/tools/preview", "internal/tools/report", "internal/top", "internal/usage", "pkg/failure", "pkg/limit", "pkg/policy",
 	},
 	"deploy/redis":           {},
 	"envoy":                  {},
@@ -79,6 +79,9 @@ var allowedImports = map[string][]string{
 	"internal/tools/load": {},
 	"internal/tools/preflight": {
 		"internal/redis/redisconn", "internal/tools/report", "pkg/failure", "pkg/limit", "scripts",
+	},
+	"internal/tools/preview": {
+		"internal/match", "internal/proxies", "internal/server/describe", "internal/tools/generate", "pkg/limit", "pkg/policy",
 	},
 	"internal/tools/report": {},
 	"internal/top":          {},

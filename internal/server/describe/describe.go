@@ -2,6 +2,7 @@
 //
 //	describe.go     the phrases for limits, costs and fail modes
 //	details.go      a policy as JSON
+//	fields.go       a policy as a list of fields, to compare two versions
 //	block.go        a policy as a block of text, and the wrapping of lines
 //	explanation.go  the policies that match a descriptor or a request, in both forms
 package describe

@@ -114,6 +114,12 @@ func New(domain *policy.Domain, cfg Config) (*Generator, error) {
 	return g, g.checkDescriptors()
 }
 
+// Manifest returns that of a proxy which is generated for all policies of a domain.
+func Manifest(domain *policy.Domain, send Send) *proxies.Manifest {
+	g := &Generator{cfg: Config{Send: send}, domain: domain, hash: proxies.Hash(domain), rules: proxies.Matched(domain)}
+	return g.newChain().manifest()
+}
+
 func (g *Generator) warn(format string, args ...any) {
 	if text := fmt.Sprintf(format, args...); !slices.Contains(g.Warnings, text) {
 		g.Warnings = append(g.Warnings, text)

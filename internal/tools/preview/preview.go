@@ -1,0 +1,194 @@
+// Package preview tells what an edit of the policies changes, and what to do before it is applied.
+//
+//	preview.go  loads the old version, and compares domains and their proxies
+//	pair.go     finds the old version of each policy, also if it was renamed or moved
+//	policy.go   compares two versions of a policy
+//	usage.go    tells whether stored usage survives
+//	text.go     the report as text
+package preview
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/honestlimit/ratelimit/internal/proxies"
+	"github.com/honestlimit/ratelimit/internal/tools/generate"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// Report says what an edit changes. Scripts read its JSON, so fields can only be added.
+type Report struct {
+	// IsCompared is false if the old version could not be loaded.
+	IsCompared bool           `json:"compared"`
+	Policies   []PolicyChange `json:"policies"`
+	Domains    []DomainChange `json:"domains"`
+	// Notes need no action before the edit is applied, and Warnings do.
+	Notes    []string      `json:"notes"`
+	Warnings policy.Faults `json:"-"`
+}
+
+// DomainChange is what changes in a domain outside its policies.
+type DomainChange struct {
+	Name    string       `json:"name"`
+	ShardBy *FieldChange `json:"shard_by,omitempty"`
+	// Overrides are counted by what they do: "limits", "admit" or "deny". Their values are identities.
+	Overrides map[string]Counts `json:"overrides,omitempty"`
+}
+
+// Counts are numbers of overrides.
+type Counts struct {
+	Added   int `json:"added"`
+	Changed int `json:"changed"`
+	Removed int `json:"removed"`
+}
+
+// Against compares policies with their old version in some files and directories. Send is what the proxies were
+// generated with.
+func Against(format policy.Format, oldPaths []string, next *policy.Set, send generate.Send) *Report {
+	r := &Report{Policies: []PolicyChange{}, Domains: []DomainChange{}, Notes: []string{}}
+	old := r.load(format, oldPaths)
+	if r.IsCompared = old != nil; !r.IsCompared {
+		return r
+	}
+	pairs := pairUp(old, next)
+	for _, p := range pairs {
+		r.comparePolicy(p)
+	}
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(append(old.Domains(), next.Domains()...)))) {
+		before, after := old.Domain(name), next.Domain(name)
+		r.compareDomain(name, before, after)
+		switch {
+		case after == nil:
+			r.note("domain %s is removed: the requests of a proxy that still uses it pass without a limit", name)
+		case before != nil:
+			r.compareProxies(before, after, send)
+		case len(old.Domains()) > 0:
+			r.warnOfNewDomain(after, pairs)
+		}
+	}
+	return r
+}
+
+func (r *Report) note(format string, args ...any) {
+	r.Notes = append(r.Notes, fmt.Sprintf(format, args...))
+}
+
+func (r *Report) warn(p *policy.Policy, format string, args ...any) {
+	r.Warnings = append(r.Warnings, policy.Fault{File: p.File, Line: p.Line, Text: fmt.Sprintf(format, args...)})
+}
+
+// load returns the old version, or nil. Invalid files are only noted, so that the edit that repairs them can pass. A
+// wrong path is a warning, because it would turn off the comparison for every edit.
+func (r *Report) load(format policy.Format, paths []string) *policy.Set {
+	const remedy = ". Correct --against, or pass an empty directory if there is no old version"
+	paths = slices.DeleteFunc(slices.Clone(paths), isEmpty)
+	if len(paths) == 0 {
+		r.note("the old version is empty, so everything is new")
+		return &policy.Set{}
+	}
+	old, err := policy.LoadAs(format, paths...)
+	if err == nil {
+		return old
+	}
+	faults, _ := errors.AsType[policy.Faults](err)
+	for _, f := range faults {
+		if info, err := os.Stat(f.File); f.Err != nil && slices.Contains(paths, f.File) || err == nil && info.IsDir() {
+			f.Text += remedy
+			r.Warnings = append(r.Warnings, f)
+		}
+	}
+	if len(r.Warnings) == 0 {
+		first, _, _ := strings.Cut(err.Error(), "\n")
+		r.note("nothing is compared, because the old version is invalid: %s", first)
+	}
+	return nil
+}
+
+// isEmpty tells whether a path is a file without content, or a directory with nothing but dotfiles.
+func isEmpty(path string) bool {
+	if entries, err := os.ReadDir(path); err == nil {
+		return !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !strings.HasPrefix(e.Name(), ".") })
+	}
+	info, err := os.Stat(path)
+	return path == os.DevNull || err == nil && info.Mode().IsRegular() && info.Size() == 0
+}
+
+// compareDomain adds what changes outside the policies, which must have been compared. One version can be nil.
+func (r *Report) compareDomain(name string, old, next *policy.Domain) {
+	c := DomainChange{Name: name, Overrides: map[string]Counts{}}
+	added, changed, removed := next.DiffOverrides(old)
+	for _, kind := range overrideKinds {
+		count := func(all []*policy.Override) (n int) {
+			for _, o := range all {
+				if o.Always == kind.always {
+					n++
+				}
+			}
+			return n
+		}
+		if counts := (Counts{count(added), count(changed), count(removed)}); counts != (Counts{}) {
+			c.Overrides[kind.key] = counts
+		}
+	}
+	hasBoth := old != nil && next != nil
+	if hasBoth {
+		c.ShardBy = compareField("shard_by", old.ShardBy(), next.ShardBy())
+	}
+	isListed := func(p PolicyChange) bool { return p.Domain == name || p.OldDomain == name }
+	switch {
+	case c.ShardBy != nil || len(c.Overrides) > 0:
+		r.Domains = append(r.Domains, c)
+	case hasBoth && old.Version() != next.Version() && !slices.ContainsFunc(r.Policies, isListed):
+		r.note("domain %s differs only in order, names or spelling. Order decides among overrides, and among "+
+			"wildcards of envoyproxy/ratelimit", name)
+	}
+}
+
+// overrideKinds has the key of each kind of override in JSON, and its label in text.
+var overrideKinds = []struct {
+	always     policy.Always
+	key, label string
+}{{"", "limits", "overrides"}, {policy.Admit, "admit", "allowlist"}, {policy.Deny, "deny", "denylist"}}
+
+// compareProxies judges a proxy that was generated for the old version, as the service will.
+func (r *Report) compareProxies(old, next *policy.Domain, send generate.Send) {
+	rules := proxies.Matched(next)
+	if len(proxies.Matched(old)) == 0 {
+		if len(rules) > 0 {
+			r.warn(rules[0], "generate the proxies first: domain %s had no policy with match or per", next.Name())
+		}
+		return
+	}
+	proxy, sidecar := generate.Manifest(old, send), generate.Manifest(old, generate.SendMatching)
+	for _, p := range rules {
+		if gaps := proxy.Gaps(p); len(gaps) > 0 {
+			r.warn(p, "generate the proxies again first: for %s, a proxy %s", p.Endpoint.ID, strings.Join(gaps, ", and "))
+		} else if gaps := sidecar.Gaps(p); len(gaps) > 0 {
+			r.note("generate sidecars again first: for %s, a proxy with --send matching %s", p.Endpoint.ID, gaps[0])
+		}
+	}
+	if proxy.Compare(next).HasOldOutageRules {
+		r.note("until they are generated again, the proxies of domain %s follow the old policies while the service is down",
+			next.Name())
+	}
+}
+
+// warnOfNewDomain warns of policies that limit nothing until a proxy uses their domain, which may be misspelt.
+func (r *Report) warnOfNewDomain(d *policy.Domain, pairs []pair) {
+	const remedy = "correct its name, or configure the proxies for it first"
+	hasMoved := false
+	for _, p := range pairs {
+		if p.old != nil && p.next != nil && p.next.Endpoint.Domain == d.Name() {
+			hasMoved = true
+			r.warn(p.next, "%s moves from domain %s to the new domain %s, and limits nothing until a proxy uses that: %s",
+				p.next.Endpoint.ID, p.old.Endpoint.Domain, d.Name(), remedy)
+		}
+	}
+	if all := d.Policies(); !hasMoved && len(all) > 0 {
+		r.warn(all[0], "domain %s is new, and limits nothing until a proxy uses it: %s", d.Name(), remedy)
+	}
+}

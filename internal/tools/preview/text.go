@@ -1,0 +1,69 @@
+package preview
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/honestlimit/ratelimit/internal/server/describe"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// String shows the changes and the notes, but not the warnings.
+func (r *Report) String() string {
+	var blocks []string
+	for i := range r.Policies {
+		blocks = append(blocks, r.Policies[i].String())
+	}
+	for i := range r.Domains {
+		blocks = append(blocks, r.Domains[i].String())
+	}
+	if len(r.Notes) > 0 {
+		blocks = append(blocks, "note: "+strings.Join(r.Notes, "\nnote: ")+"\n")
+	}
+	if len(blocks) == 0 && r.IsCompared {
+		return "no changes\n"
+	}
+	return describe.Wrap(strings.Join(blocks, "\n"))
+}
+
+func (c *PolicyChange) String() string {
+	last, noun := cmp.Or(c.New, c.Old), "policy"
+	if last.Always == policy.Admit {
+		noun = "exemption"
+	}
+	text := fmt.Sprintf("%s %s %s of domain %s (%s:%d)\n", c.Change, noun, c.EndpointID, c.Domain, last.File, last.Line)
+	for _, f := range c.Fields {
+		if c.Old == nil || c.New == nil {
+			text += row(f.Field, strings.Join(slices.Concat(f.Old, f.New), "; "))
+		} else {
+			text += f.String()
+		}
+	}
+	return text
+}
+
+func (c *DomainChange) String() string {
+	text := "domain " + c.Name + "\n"
+	if c.ShardBy != nil {
+		text += c.ShardBy.String()
+	}
+	for _, kind := range overrideKinds {
+		if n, ok := c.Overrides[kind.key]; ok {
+			text += row(kind.label, fmt.Sprintf("%d added, %d changed, %d removed", n.Added, n.Changed, n.Removed))
+		}
+	}
+	return text
+}
+
+func (f *FieldChange) String() string {
+	values := func(all []string) string { return cmp.Or(strings.Join(all, "; "), "not set") }
+	text := values(f.Old) + " -> " + values(f.New)
+	if f.Effect != "" {
+		text += " (" + f.Effect + ")"
+	}
+	return row(f.Field, text)
+}
+
+func row(label, text string) string { return fmt.Sprintf("  %-14s  %s\n", label, text) }
