@@ -143,7 +143,7 @@ func (e *Evaluation) addDerived(r *Rule, m *match.Match, duty duty) {
 	}
 	intent.price = &m.Cost
 	tx := e.transactions.add(r, intent, e.derived)
-	tx.isUnsent, tx.isDescribed, tx.neverEnds = isUnsent, true, e.Request.IsPlain()
+	tx.isUnsent, tx.isDescribed, tx.neverEnds = isUnsent || m.IsUnavailable, true, e.Request.IsPlain()
 	tx.isBeforeAuth = m.BeforeAuth
 	if duty != lift && !isUnsent {
 		tx.cost = &m.Cost

@@ -2,6 +2,8 @@ package evaluator
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -197,5 +199,22 @@ func TestARefund_NeverLandsInTheNextWindow(t *testing.T) {
 				t.Errorf("after %v: %d left, want %d", pause, left, want)
 			}
 		})
+	}
+}
+
+func TestATeamWithoutAValidVersion_Gets503(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "teams.yaml")
+	if err := os.WriteFile(file, []byte("{domain: shop, teams: [{directory: ocr, match: {path: /ocr}, if_invalid: deny}]}"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	source, _ := policy.NewSource(file, nil)
+	if err := source.Load(); err != nil {
+		t.Fatal(err)
+	}
+	for path, want := range map[string]failure.Answer{"/ocr": failure.Unavailable, "/other": failure.OK} {
+		e := mustEvaluate(t, newEvaluator(t, answering(t, "")), source.Current(), described+call(" path="+path))
+		if e.Decision.Answer() != want || len(e.Unsent) > 0 {
+			t.Errorf("%s: got %+v and %v, want %v", path, e.Decision, e.Unsent, want)
+		}
 	}
 }

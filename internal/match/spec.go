@@ -41,6 +41,8 @@ type Spec struct {
 	BeforeAuth, SaysBeforeAuth bool
 	// IsExemption is true for a policy without limits. It matches a path only in the case in which it is written.
 	IsExemption bool
+	// IsUnavailable is true for the stand-in of policies that could not be loaded. Its requests get 503.
+	IsUnavailable bool
 }
 
 // Alternative is one mapping of match. All of its fields must hold, and the zero value covers every request.

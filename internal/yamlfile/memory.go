@@ -56,6 +56,7 @@ func (e extent) kept() int64 { return int64(e.bytes + e.nodes*bytesPerValue/4) }
 // MemoryBudget adds up the files of one load.
 type MemoryBudget struct {
 	limit   int64
+	isShare bool // The limit is one team's part of the memory.
 	total   Footprint
 	largest string // the name of the file that needs the most
 	most    Footprint
@@ -67,6 +68,12 @@ func memoryLimit() int64 { return max(debug.SetMemoryLimit(-1), 64<<20) }
 
 // NewMemoryBudget returns an empty budget within the memory limit of the process.
 func NewMemoryBudget() *MemoryBudget { return &MemoryBudget{limit: memoryLimit()} }
+
+// NewMemoryShare returns an empty budget for the files of one team.
+func NewMemoryShare(limit int64) *MemoryBudget { return &MemoryBudget{limit: limit, isShare: true} }
+
+// Spare returns how much memory the files leave.
+func (b *MemoryBudget) Spare() int64 { return max(b.limit-b.total.peak(), 0) }
 
 // Add counts a file.
 func (b *MemoryBudget) Add(name string, f Footprint) {
@@ -93,9 +100,13 @@ func (b *MemoryBudget) Check() []Fault {
 		remedy = "raise the limit, or split this file. Only overrides in valid JSON, or with a dash before each, " +
 			"are read in pieces"
 	}
-	return []Fault{{File: b.largest, Text: fmt.Sprintf("this and the other policy files need about %d MiB to reload, "+
-		"but the memory limit (GOMEMLIMIT, or 90%% of the container's) is %d MiB: %s",
-		b.total.peak()>>20+1, b.limit>>20, remedy)}}
+	files, limit := "policy files", "the memory limit"
+	if b.isShare {
+		files, limit = "files of its team", "each team's share of the memory limit"
+	}
+	return []Fault{{File: b.largest, Text: fmt.Sprintf("this and the other %s need about %d MiB to reload, "+
+		"but %s (GOMEMLIMIT, or 90%% of the container's) is %d MiB: %s",
+		files, b.total.peak()>>20+1, limit, b.limit>>20, remedy)}}
 }
 
 // CheckTotalSize reports files that are too large together even to be read beside the active version. Each name

@@ -54,17 +54,22 @@ func (r *reader) mapping(n *yaml.Node, name, example string) (*mapping, bool) {
 type document struct {
 	origin
 	domain    string // "" if the document does not tell
+	domainAt  position
+	teams     []teamSpec
 	shardBy   shardBy
 	policies  []*Policy
 	overrides *overrideList
 	// anyDomain is true for a document that has only overrides, for the only domain that there is.
 	anyDomain bool
-	faults    Faults
+	// listsPolicies is true if it has policies or teams, even an empty list of them.
+	listsPolicies bool
+	faults        Faults
 }
 
 // readDocument reads a YAML document. A faulty field is zero, and the rest is read all the same, so that all faults
-// are found at once. The list has the overrides that were read ahead of root, and gets the others.
-func readDocument(from origin, root *yaml.Node, list *overrideList) document {
+// are found at once. The list has the overrides that were read ahead of root, and gets the others. A document
+// may leave out its domain if that is given.
+func readDocument(from origin, root *yaml.Node, list *overrideList, domain string) document {
 	r := newReader(from.file)
 	d := document{origin: from, overrides: list}
 	const example = "{domain: mesh, policies: [...]}"
@@ -73,15 +78,18 @@ func readDocument(from origin, root *yaml.Node, list *overrideList) document {
 	} else if m, ok := r.mapping(root, "a policy file", example); ok {
 		_, hasOverrides := m.Fields["overrides"]
 		_, hasCount := m.Fields[overrideCount]
-		if d.anyDomain = hasOverrides && (len(m.Fields) == 1 || hasCount && len(m.Fields) == 2); !d.anyDomain {
+		d.anyDomain = hasOverrides && (len(m.Fields) == 1 || hasCount && len(m.Fields) == 2)
+		if !d.anyDomain && domain == "" {
 			m.Require("domain", "the domain configured in Envoy's rate limit filter")
 		}
-		d.domain = m.boundedText("domain", maxDomainLength)
+		d.domain, d.domainAt = cmp.Or(m.boundedText("domain", maxDomainLength), domain), positionOf(m.Get("domain"))
 		d.shardBy = m.shardBy()
-		if !hasOverrides {
-			m.Require("policies", "a list of at least one policy")
+		d.listsPolicies = m.Has("policies") || m.Has("teams")
+		if !hasOverrides && !m.Has("teams") {
+			m.Require("policies", "a list of policies")
 		}
-		for _, n := range m.List("policies", "policy", yamlfile.MaxValues) {
+		d.teams = m.teams()
+		for _, n := range m.mayBeEmpty("policies", "policy", yamlfile.MaxValues) {
 			if p := r.policy(n, d.domain); p != nil {
 				d.policies = append(d.policies, p)
 			}

@@ -330,7 +330,7 @@ func TestParse_faults(t *testing.T) {
 		{"no domain", strings.TrimPrefix(onePolicy(), "domain: mesh\n")},
 		{"an empty domain", strings.Replace(onePolicy(), "mesh", `""`, 1)},
 		{"no policies", "domain: mesh\n"},
-		{"empty policies", "domain: mesh\npolicies: []\n"},
+		{"null policies", "domain: mesh\npolicies:\n"},
 		{"shard_by is text", strings.Replace(onePolicy(), "policies:", "shard_by: k\npolicies:", 1)},
 		{"an empty shard_by", shardedFile("[]", "[{key: k}]")},
 		{"an empty key in shard_by", shardedFile("[k, '']", "[{key: k}]")},

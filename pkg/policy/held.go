@@ -98,9 +98,11 @@ func (l *Loaded) mayLose(old, next *Domain) bool {
 		slices.ContainsFunc(old.policies, func(p *Policy) bool { return isUnclear(p.File) })
 }
 
-// hasPoliciesOf tells whether d, which can be nil, has every endpoint id of other.
+// hasPoliciesOf tells whether d, which can be nil, has every endpoint id and every team of other.
 func (d *Domain) hasPoliciesOf(other *Domain) bool {
-	return d != nil && !slices.ContainsFunc(other.policies, func(p *Policy) bool { return d.Policy(p.Endpoint.ID) == nil })
+	lacksPolicy := func(p *Policy) bool { return d.Policy(p.Endpoint.ID) == nil }
+	lacksTeam := func(t teamSpec) bool { return ownerOf(d.teams, t.name+".") == nil }
+	return d != nil && !slices.ContainsFunc(other.policies, lacksPolicy) && !slices.ContainsFunc(other.teams, lacksTeam)
 }
 
 // mayHaveMoved tells whether an active domain lacks a policy or an override that may now be in a rejected file.

@@ -251,7 +251,7 @@ func (d *Domain) Overrides(room []*Override, descriptor []Entry) []*Override {
 	}
 	slices.Sort(matches)
 	for _, i := range slices.Compact(matches) {
-		found = append(found, x.all[i].export())
+		found = append(found, d.confineAllowlist(x.all[i].export(), descriptor))
 	}
 	return found
 }

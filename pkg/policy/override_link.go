@@ -18,36 +18,65 @@ import (
 // linkOverrides checks the overrides of some documents against the policies of d, and adds them to d. It changes no
 // document, because other versions of the domain share them.
 func (d *Domain) linkOverrides(documents []document) (faults, warnings Faults) {
-	count := 0
-	for _, doc := range documents {
-		count += doc.overrides.count
-	}
-	if count == 0 {
-		return nil, nil
-	}
-	documents = slices.Clone(documents)
-	slices.SortStableFunc(documents, func(a, b document) int { return cmp.Compare(a.baseName(), b.baseName()) })
-	l := linker{
-		domain: d, keys: keysOf(d.policies...), linked: make([]linkedOverride, 0, count), callKeys: map[string]bool{},
-	}
-	for _, doc := range documents {
-		faults = append(faults, l.linkList(doc.overrides)...)
-	}
+	keys := keysOf(d.policies...)
+	l, faults := d.link(documents, func(f *overrideForm) bool { return !d.needsTeams(f, keys) })
 	if faults != nil {
 		return faults, nil
 	}
+	l.addWarningsOf(documents)
+	d.overrides, d.version = indexOverrides(l.linked), l.version()
+	d.Index().List(l.callKeys)
+	return nil, l.warn()
+}
+
+// link links the overrides of the chosen forms. It leaves out those with faults.
+func (d *Domain) link(documents []document, chosen func(*overrideForm) bool) (l *linker, faults Faults) {
+	documents = slices.Clone(documents)
+	slices.SortStableFunc(documents, func(a, b document) int { return cmp.Compare(a.baseName(), b.baseName()) })
+	count := 0
+	for _, doc := range documents {
+		for _, form := range doc.overrides.forms {
+			if chosen(form) {
+				count += form.uses
+			}
+		}
+	}
+	l = &linker{
+		domain: d, keys: keysOf(d.policies...), linked: make([]linkedOverride, 0, count), callKeys: map[string]bool{},
+	}
+	for _, doc := range documents {
+		faults = append(faults, l.linkList(doc.overrides, chosen)...)
+	}
+	return l, faults
+}
+
+// version returns that of the domain with the linked overrides.
+func (l *linker) version() string {
+	if len(l.linked) == 0 {
+		return l.domain.version
+	}
 	hash, meaning := sha256.New(), []byte(nil)
-	fmt.Fprintln(hash, d.version)
+	fmt.Fprintln(hash, l.domain.version)
 	for i := range l.linked {
 		meaning = l.linked[i].appendMeaning(meaning[:0])
 		hash.Write(meaning)
 	}
-	d.overrides, d.version = indexOverrides(l.linked), short(hash.Sum(nil))
-	d.Index().List(l.callKeys)
+	return short(hash.Sum(nil))
+}
+
+// addWarningsOf adds the warnings from reading the overrides of documents.
+func (l *linker) addWarningsOf(documents []document) {
+	for _, doc := range documents {
+		l.warnings.addAll(&doc.overrides.warnings)
+	}
+}
+
+// warn returns all warnings about the linked overrides.
+func (l *linker) warn() Faults {
 	l.warnOfLatePlans()
 	l.warnOfRepeats()
 	l.warnOfSmallLimits()
-	return nil, l.warnings.result()
+	return l.warnings.result()
 }
 
 // linker links the overrides of one domain.
@@ -66,12 +95,13 @@ type target struct {
 	probe  []Entry      // a descriptor that policy matches, and no policy with more specific values
 }
 
-func (l *linker) linkList(list *overrideList) Faults {
+func (l *linker) linkList(list *overrideList, chosen func(*overrideForm) bool) Faults {
 	r := &reader{list.faults.Clone()} // The list is linked again at the next load.
-	l.warnings.addAll(&list.warnings)
 	targets := make(map[*overrideForm]*target, len(list.forms))
 	for _, form := range list.forms {
-		targets[form] = l.target(r, form)
+		if chosen(form) {
+			targets[form] = l.target(r, form)
+		}
 	}
 	var nodes yamlfile.Unpacker
 	for i := range list.entries {
@@ -81,10 +111,13 @@ func (l *linker) linkList(list *overrideList) Faults {
 			continue
 		}
 		o := linkedOverride{overrideEntry: l.respell(e, t), policy: t.policy}
+		before := r.Count()
 		if e.limits != "" {
 			o.patches = r.patches(nodes.Unpack(e.limits), t.policy)
 		}
-		l.linked = append(l.linked, o)
+		if r.Count() == before {
+			l.linked = append(l.linked, o)
+		}
 	}
 	return faultsOf(r.Result())
 }

@@ -27,10 +27,14 @@ type parsedFile struct {
 	warnings Faults
 	skipped  map[origin]Fault // see manifest
 	memory   yamlfile.Footprint
+	domain   string // see fileCache
 }
 
 // fileCache has the files of the latest load, so that only those that change are parsed again.
-type fileCache struct{ files map[fileVersion]*parsedFile }
+type fileCache struct {
+	files  map[fileVersion]*parsedFile
+	domain string // of documents that name none; only a team's files may leave it out
+}
 
 type fileVersion struct {
 	name string
@@ -38,9 +42,9 @@ type fileVersion struct {
 }
 
 // parse returns what the files say, or an error if together they would not fit into memory.
-func (c *fileCache) parse(files []File) (parsed []*parsedFile, tooLarge Faults) {
+func (c *fileCache) parse(files []File, budget *yamlfile.MemoryBudget) (parsed []*parsedFile, tooLarge Faults) {
 	versions, layouts := make([]fileVersion, len(files)), map[fileVersion]yamlfile.Layout{}
-	unchanged, budget := map[fileVersion]*parsedFile{}, yamlfile.NewMemoryBudget()
+	unchanged := map[fileVersion]*parsedFile{}
 	for i, f := range files {
 		v := fileVersion{f.Name, sha256.Sum256(f.Content)}
 		if versions[i] = v; c.files[v] != nil && f.Unread == nil {
@@ -59,7 +63,7 @@ func (c *fileCache) parse(files []File) (parsed []*parsedFile, tooLarge Faults) 
 		p := unchanged[versions[i]]
 		if p == nil {
 			l := layouts[versions[i]]
-			p = parseFile(f, l)
+			p = parseFile(f, l, c.domain)
 			// Only now is it known what aliases add.
 			budget.Add(f.Name, yamlfile.Footprint{Kept: p.memory.Kept - l.Memory.Kept})
 			if tooLarge = faultsOf(budget.Check()); tooLarge != nil {
@@ -82,8 +86,8 @@ func layoutOf(f File, pieceSize int) yamlfile.Layout {
 }
 
 // parseFile reads a policy file, or those in a ConfigMap manifest.
-func parseFile(f File, l yamlfile.Layout) *parsedFile {
-	p, m := &parsedFile{memory: l.Memory}, manifest{}
+func parseFile(f File, l yamlfile.Layout, domain string) *parsedFile {
+	p, m := &parsedFile{memory: l.Memory, domain: domain}, manifest{}
 	if l.IsOnePiece() {
 		m = unpack(f)
 	}
@@ -107,7 +111,7 @@ func (p *parsedFile) read(from origin, f File, l yamlfile.Layout) {
 		p.unclear = append(p.unclear, f.Unread...)
 		return
 	}
-	r := &fileReader{origin: from}
+	r := &fileReader{origin: from, domain: p.domain}
 	aliased, syntax := l.Read(r)
 	unclear := faultsOf(syntax)
 	switch {
@@ -130,6 +134,7 @@ func (p *parsedFile) read(from origin, f File, l yamlfile.Layout) {
 // fileReader collects the documents of one text.
 type fileReader struct {
 	origin
+	domain    string // see fileCache
 	documents []document
 	list      *overrideList // of the document that is being read
 	lastRoot  *yaml.Node
@@ -143,7 +148,7 @@ func (r *fileReader) Item(n *yaml.Node) { r.list.add(n) }
 
 // End completes the document that is being read.
 func (r *fileReader) End(root *yaml.Node) {
-	r.documents = append(r.documents, readDocument(r.origin, root, r.list))
+	r.documents = append(r.documents, readDocument(r.origin, root, r.list, r.domain))
 	r.list, r.lastRoot = newOverrideList(r.file), root
 }
 

@@ -22,7 +22,7 @@ policies:
 
 // describeParse returns all that a text says with its positions, or its errors.
 func describeParse(content []byte, l yamlfile.Layout) (says []string, syntax Faults) {
-	p := parseFile(File{Name: "f.yaml", Content: content}, l)
+	p := parseFile(File{Name: "f.yaml", Content: content}, l, "")
 	if p.unclear != nil {
 		return nil, p.unclear.sorted()
 	}

@@ -13,7 +13,9 @@
 //	unordered.go  the same for the buckets of Envoy's quota filter
 //	bucketkey.go  the names of buckets in Redis
 //	warnings.go   valid policies that may not count as their author expects
-//	source.go     finds the files, and reads them again when they change
+//	source.go     finds the files and loads them. watch.go reloads when they change; copies.go keeps the last valid ones
+//	team.go       loads each team apart. team_file.go reads teams and confines their policies; team_join.go makes
+//	              one domain of them
 //	held.go       which domains a load with errors must not change
 //
 // docs/reference/policy.md describes the files for those who write them.
@@ -203,6 +205,10 @@ type Domain struct {
 	rules     Rules
 	shadows   node                 // the shadow policies of a policy file, which rules does not have
 	orders    map[string][]Pattern // by some keys, sorted: one pattern for each order in which they occur
+
+	teams      []teamSpec
+	teamMemory int64      // that the files of each team may take, in bytes
+	documents  []document // of the platform, if there are teams and they have not been joined
 }
 
 // Rules say which policy of a domain governs a descriptor.
@@ -229,11 +235,17 @@ func NewDomain(name string, policies []*Policy, rules Rules) *Domain {
 // newDomain compiles policies whose ids are distinct. Only a shadow and an enforced policy may share a pattern.
 func newDomain(name string, shardBy []string, policies []*Policy) *Domain {
 	d := compileDomain(name, shardBy, policies, shardBy)
-	root := &tree{domain: name}
+	d.indexPolicies()
+	return d
+}
+
+// indexPolicies makes what finds the policies of a descriptor or a request.
+func (d *Domain) indexPolicies() {
+	root := &tree{domain: d.name}
 	d.routed = map[string]*Policy{}
 	var specs []*match.Spec
 	shadows := map[*match.Spec]bool{}
-	for _, p := range policies {
+	for _, p := range d.policies {
 		if p.Route != nil {
 			d.routed[p.Endpoint.ID], specs = p, append(specs, p.Spec)
 		}
@@ -245,7 +257,6 @@ func newDomain(name string, shardBy []string, policies []*Policy) *Domain {
 		}
 	}
 	d.rules, d.index = root, match.NewIndex(specs, shadows)
-	return d
 }
 
 // compileDomain makes all of a domain but its rules. Salt is what the version depends on besides the policies.

@@ -21,7 +21,8 @@ import (
 var beyondSchema = regexp.MustCompile(`no descriptor of this domain|no policy of this domain|quota_by|has no limit|` +
 	`unknown key in when|contradicts|allows at most|above max_cost|belong together|would charge|needs a fixed_window|` +
 	`shared needs a wildcard|needs a source|IANA|starts is "[a-zA-Z]+":|capacity_micro is 1,|need the policies|` +
-	`has no effect with|path_param needs|estimate needs|times scales|reset_status clears|is in both|but the list has`)
+	`has no effect with|path_param needs|estimate needs|times scales|reset_status clears|is in both|but the list has|` +
+	`directory of this team|neither a cost`)
 
 var wantOneOf = regexp.MustCompile(`(?m)(?:zzzzzz|unknown key in an override).*want one of ([a-z_, ]+?)(?: or (\d+) more)?$`)
 
@@ -40,6 +41,8 @@ func TestSchema_AgreesWithTheParser(t *testing.T) {
 	must(t, err)
 	var files []map[string]any
 	must(t, yaml.Unmarshal(content, &files))
+	t.Chdir(t.TempDir())
+	must(t, os.Mkdir("search", 0o700))
 	used := map[*jsonschema.Schema]bool{}
 	for _, file := range files {
 		if file["domain"] == nil {

@@ -3,7 +3,6 @@ package policy
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -21,24 +20,26 @@ import (
 )
 
 // Load reads the policies of files, and of all *.yaml and *.yml files in directories. What several paths hold belongs
-// together, as if it were in one directory. Subdirectories and names that begin with a dot are left out. Symbolic
-// links are followed, as in a mounted Kubernetes ConfigMap. An error is of type Faults and has every mistake.
+// together, as if it were in one directory. Names that begin with a dot are left out, and so are subdirectories
+// that are not those of teams. Symbolic links are followed, as in a mounted Kubernetes ConfigMap. An error is of type
+// Faults and has every mistake.
 func Load(paths ...string) (*Set, error) { return LoadAs(Own, paths...) }
 
 // LoadAs is Load for files that are written in another way.
 func LoadAs(format Format, paths ...string) (*Set, error) {
-	loaded, _ := load(format, paths)
+	loaded, _, _ := load(format, paths)
 	return loaded.set()
 }
 
-func load(format Format, paths []string) (Loaded, snapshot) {
+func load(format Format, paths []string) (Loaded, []File, snapshot) {
 	files, seen := readFiles(format, paths)
 	loaded := format.Compile(files)
 	loaded.Warnings = slices.Concat(seen.skipped, loaded.Warnings)
-	return loaded, seen
+	return loaded, files, seen
 }
 
-// Parse reads the content of one policy file; name is what faults call it. An error is of type Faults.
+// Parse reads the content of one policy file; name is what faults call it, and the directories of its teams are read
+// beside that. An error is of type Faults.
 func Parse(name string, content []byte) (*Set, error) {
 	return Own.Compile([]File{{Name: name, Content: content}}).set()
 }
@@ -129,7 +130,8 @@ func (o ownFormat) Skipped(dir string) (skipped Faults) {
 // Compile puts the documents of each domain together. Duplicates are reported in the later one of two files.
 func (o ownFormat) Compile(files []File) Loaded {
 	c := Loaded{Domains: map[string]*Domain{}, Faults: map[string]Faults{}, places: newPlaces()}
-	parsed, tooLarge := cmp.Or(o.cache, &fileCache{}).parse(files)
+	budget := yamlfile.NewMemoryBudget()
+	parsed, tooLarge := cmp.Or(o.cache, &fileCache{}).parse(files, budget)
 	c.Unclear = tooLarge
 	var all []document
 	for _, f := range parsed {
@@ -137,7 +139,10 @@ func (o ownFormat) Compile(files []File) Loaded {
 		c.Warnings = append(c.Warnings, f.warnings...)
 		c.places.addFile(f)
 	}
-	parts := byDomain(all)
+	parts, teams := byDomain(all), 0
+	for _, doc := range all {
+		teams += len(doc.teams)
+	}
 	for _, name := range slices.Sorted(maps.Keys(parts)) {
 		c.places.addDomain(name, parts[name])
 		d, faults, warnings := compileDocuments(name, parts[name])
@@ -145,7 +150,7 @@ func (o ownFormat) Compile(files []File) Loaded {
 			c.Faults[name] = faults.sorted()
 			continue
 		}
-		d.origins = c.places.origins[name]
+		d.origins, d.teamMemory = c.places.origins[name], budget.Spare()/int64(max(teams, 1))
 		c.Domains[name], c.Warnings = d, append(c.Warnings, warnings...)
 	}
 	return c
@@ -160,16 +165,18 @@ func compileDocuments(name string, documents []document) (d *Domain, faults, war
 		}
 		faults = append(faults, doc.faults...)
 	}
-	faults = append(append(faults, duplicates(policies)...), unknownReplaced(policies)...)
-	shardBy, disagreements := commonShardBy(documents, policies)
-	if faults = append(faults, disagreements...); len(faults) > 0 {
+	teams, collisions := teamsOf(documents, policies)
+	shardBy, disagreements := commonShardBy(documents, policies, teams != nil)
+	faults = slices.Concat(faults, collisions, duplicates(policies), unknownReplaced(policies, teams), disagreements)
+	if len(faults) > 0 {
 		return nil, faults, nil
 	}
-	if len(policies) == 0 {
+	if !slices.ContainsFunc(documents, func(doc document) bool { return doc.listsPolicies }) {
 		return nil, Faults{{File: documents[0].file, Text: "overrides need the policies of their domain: " +
 			"check its name, and load all of its files together"}}, nil
 	}
 	d = newDomain(name, shardBy, policies)
+	d.addTeams(teams, documents)
 	faults, warnings = d.linkOverrides(documents)
 	return d, faults, warnings
 }
@@ -236,8 +243,9 @@ func duplicates(policies []*Policy) (faults Faults) {
 	return faults
 }
 
-// unknownReplaced reports endpoint ids in replaces that no policy has, and policies that cannot be replaced.
-func unknownReplaced(policies []*Policy) (faults Faults) {
+// unknownReplaced reports endpoint ids in replaces that no policy has, and policies that cannot be replaced. Those
+// of teams are not known yet.
+func unknownReplaced(policies []*Policy, teams []teamSpec) (faults Faults) {
 	ids := map[string]*Policy{}
 	for _, p := range policies {
 		ids[p.Endpoint.ID] = p
@@ -248,6 +256,7 @@ func unknownReplaced(policies []*Policy) (faults Faults) {
 			switch {
 			case id == p.Endpoint.ID:
 				faults = append(faults, p.replaces[i].fault(p.File, "replaces names its own policy: remove it"))
+			case ownerOf(teams, id) != nil:
 			case ids[id] == nil:
 				faults = append(faults, p.replaces[i].fault(p.File, "replaces names %s, but no policy of this domain has that "+
 					"endpoint_id: %s", yamlfile.Quote(id), yamlfile.Suggest(id, slices.Sorted(maps.Keys(ids)))))
@@ -263,9 +272,9 @@ func unknownReplaced(policies []*Policy) (faults Faults) {
 func (p *Policy) isBeforeAuth() bool { return p.Route != nil && p.Spec.BeforeAuth }
 
 // commonShardBy returns the shard_by of a domain. All documents that have one must agree, and its keys must be in
-// some descriptor.
-func commonShardBy(documents []document, policies []*Policy) (keys []string, faults Faults) {
-	known, complete := map[string]bool{}, true
+// some descriptor, unless teams may have them.
+func commonShardBy(documents []document, policies []*Policy, hasTeams bool) (keys []string, faults Faults) {
+	known, complete := map[string]bool{}, !hasTeams
 	for _, p := range policies {
 		complete = complete && p.Pattern != nil
 		for _, m := range p.Pattern {
@@ -307,11 +316,17 @@ func (l Loaded) all() Faults {
 }
 
 func (l Loaded) set() (*Set, error) {
-	if faults := l.all(); len(faults) > 0 {
-		return nil, faults
+	var ts teams
+	faults, domains := l.all(), map[string]*Domain{}
+	for _, name := range slices.Sorted(maps.Keys(l.Domains)) {
+		j := ts.load(l.Domains[name])
+		domains[name], faults, l.Warnings = j.Domain, append(faults, j.faults...), append(l.Warnings, j.warnings...)
 	}
-	set := newSet(l.Domains)
-	set.warnings = l.Warnings
+	if len(faults) > 0 {
+		return nil, faults.sorted()
+	}
+	set := newSet(domains)
+	set.warnings = slices.DeleteFunc(l.Warnings, ts.isRead)
 	return set, nil
 }
 
@@ -333,7 +348,7 @@ func readFiles(format Format, paths []string) ([]File, snapshot) {
 			files = append(files, readFile(name, yamlfile.MaxExportSize))
 		}
 		again := look(format, paths)
-		if again.equal(seen) {
+		if again.hasFilesOf(seen) {
 			return files, seen
 		}
 		seen = again
@@ -436,10 +451,13 @@ func absolute(path string) string {
 	return path
 }
 
-// equal tells whether the files are the same and have not changed.
 func (s snapshot) equal(o snapshot) bool {
+	return s.hasFilesOf(o) && s.skipped.Error() == o.skipped.Error()
+}
+
+// hasFilesOf tells whether the files are the same and have not changed.
+func (s snapshot) hasFilesOf(o snapshot) bool {
 	return s.faults.Error() == o.faults.Error() && slices.Equal(s.names, o.names) &&
-		s.skipped.Error() == o.skipped.Error() &&
 		slices.EqualFunc(s.infos, o.infos, func(a, b fs.FileInfo) bool {
 			if a == nil || b == nil {
 				return a == nil && b == nil
@@ -455,11 +473,13 @@ type Source struct {
 	onReload func(Status)
 	current  atomic.Pointer[Set]
 
-	loading sync.Mutex // one load at a time, with its call of onReload
-	mu      sync.Mutex // guards what follows
-	status  Status
-	read    snapshot // what the files looked like when they were read
-	retry   bool     // the system refused to read some of them, which can pass without a change
+	loading   sync.Mutex // one load at a time, with its call of onReload; guards the next three fields
+	platforms *Set       // the active domains without their teams
+	watched   watched
+	teams     teams
+
+	mu     sync.Mutex
+	status Status
 }
 
 // Status tells what is in force and what the last load did.
@@ -489,6 +509,8 @@ type DomainStatus struct {
 	Policies int `json:"-"`
 	// LastError has the faults because of which the last load did not change the domain, one a line.
 	LastError string `json:"last_error,omitempty"`
+	// Teams has its teams, by name. Their errors are not part of LastError.
+	Teams []TeamStatus `json:"teams,omitempty"`
 	// Loads counts the loads by their outcome.
 	Loads map[Outcome]uint64 `json:"-"`
 }
@@ -547,7 +569,8 @@ func NewSourceOf(format Format, paths []string, onReload func(Status)) (*Source,
 	}
 	s := &Source{paths: slices.Clone(paths), format: format, onReload: onReload}
 	s.status.Path = strings.Join(paths, ", ")
-	s.current.Store(newSet(nil))
+	s.platforms = newSet(nil)
+	s.current.Store(s.platforms)
 	return s, nil
 }
 
@@ -561,16 +584,25 @@ func (s *Source) Status() Status {
 	return s.status
 }
 
-// Load reads the policies for the first time. Any fault anywhere is an error, because a service that starts without a
-// part of its policies leaves that part uncounted. The error is of type Faults.
+// Load reads the policies for the first time. A fault is an error, because a service that starts without a part of its
+// policies leaves that part uncounted. The error is of type Faults. There are two exceptions, of which Status tells: a
+// team says what happens without its files, and with KeepCopies the load is a reload after the last valid files.
 func (s *Source) Load() error {
 	s.loading.Lock()
 	defer s.loading.Unlock()
-	c, seen := load(s.format, s.paths)
-	if faults := c.all(); len(faults) > 0 {
-		return faults
+	loaded := s.read()
+	if faults := loaded.all(); len(faults) > 0 {
+		files, found := s.teams.copies.read(s.copyName())
+		if !found {
+			return faults
+		}
+		copied := s.format.Compile(files)
+		if len(copied.all()) > 0 {
+			return faults
+		}
+		s.install(copied)
 	}
-	s.install(c, seen)
+	s.install(loaded)
 	return nil
 }
 
@@ -581,65 +613,104 @@ func (s *Source) Load() error {
 func (s *Source) Reload() Status {
 	s.loading.Lock()
 	defer s.loading.Unlock()
-	status := s.install(load(s.format, s.paths))
+	return s.reload()
+}
+
+func (s *Source) reload() Status {
+	status := s.install(s.read())
 	s.onReload(status)
 	return status
 }
+
+// read reads the platform's files, and keeps a copy of them if they are valid.
+func (s *Source) read() Loaded {
+	loaded, files, seen := load(s.format, s.paths)
+	if len(loaded.all()) == 0 {
+		s.teams.copies.write(s.copyName(), files)
+	}
+	s.watched.read, s.watched.retry = seen, loaded.Unclear.hasSystemError()
+	return loaded
+}
+
+func (s *Source) copyName() string { return fmt.Sprintf("%q", s.paths) }
 
 // Install is Reload with policies that the caller has read.
 func (s *Source) Install(l Loaded) Status {
 	s.loading.Lock()
 	defer s.loading.Unlock()
-	status := s.install(l, snapshot{})
+	s.watched = watched{}
+	status := s.install(l)
 	s.onReload(status)
 	return status
 }
 
 // install puts in force what can be, and returns the status with the domains that are gone.
-func (s *Source) install(c Loaded, seen snapshot) Status {
-	old, next, now := s.Current(), map[string]*Domain{}, time.Now()
+func (s *Source) install(c Loaded) Status {
+	old, now := s.platforms, time.Now()
 	names := slices.AppendSeq(slices.AppendSeq(old.Domains(), maps.Keys(c.Domains)), maps.Keys(c.Faults))
 	slices.Sort(names)
 	names = slices.Compact(names)
 	c.Unclear = slices.Concat(c.Unclear, c.places.emptiedKeys(old))
-	held := c.held(old, names)
-	before := s.Status()
-	status := Status{Path: before.Path, CheckedAt: now, ChangedAt: before.ChangedAt, LastError: c.all().Error()}
+	held, faults, before := c.held(old, names), c.all(), s.Status()
+	status := Status{Path: before.Path, CheckedAt: now, ChangedAt: before.ChangedAt}
+	platforms, next, warnings := map[string]*Domain{}, map[string]*Domain{}, slices.Clone(c.Warnings)
 	for _, name := range names {
-		domain, outcome := settle(old.Domain(name), c.Domains[name], held[name])
-		d := DomainStatus{Name: name, Outcome: outcome, Loads: map[Outcome]uint64{outcome: 1}}
-		if i := slices.IndexFunc(before.Domains, func(d DomainStatus) bool { return d.Name == name }); i >= 0 {
-			d.Loads = maps.Clone(before.Domains[i].Loads)
-			d.Loads[outcome]++
-		}
-		if outcome == Installed {
-			domain.loadedAt = now
-		}
-		if domain != nil {
-			next[name] = domain
-			d.Version, d.LoadedAt, d.Policies = domain.version, domain.loadedAt, len(domain.policies)
-		}
+		platform, outcome := settle(old.Domain(name), c.Domains[name], held[name])
+		d, hasChanged := DomainStatus{Name: name, Outcome: outcome}, outcome == Removed
 		if outcome == Kept || outcome == Rejected {
-			d.LastError = cmp.Or(c.Faults[name].Error(), c.Unclear.sorted().Error(), status.LastError)
+			d.LastError = cmp.Or(c.Faults[name].Error(), c.Unclear.sorted().Error(), c.all().Error())
 		}
-		if outcome == Installed || outcome == Removed {
+		if platform != nil {
+			j := s.teams.load(platform)
+			platforms[name], next[name] = platform, j.Domain
+			faults, warnings = append(faults, j.faults...), append(warnings, j.warnings...)
+			hasChanged = d.activate(j, s.Current().Domain(name), now)
+		}
+		if hasChanged {
 			status.ChangedAt = now
 		}
+		d.Loads = before.loads(name)
+		d.Loads[d.Outcome]++
 		status.Domains = append(status.Domains, d)
 	}
 	set := newSet(next)
-	set.warnings = c.Warnings
-	status.Version = set.version
+	s.platforms = newSet(platforms)
+	s.teams.forgetAllBut(s.platforms)
+	set.warnings = append(slices.DeleteFunc(warnings, s.teams.isRead), s.teams.copies.warnings()...)
+	status.Version, status.LastError = set.version, faults.sorted().Error()
 	s.current.Store(set)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.read = seen
-	s.retry = slices.ContainsFunc(c.Unclear, func(f Fault) bool { return f.Err != nil })
 	s.status = status
 	s.status.Domains = slices.DeleteFunc(slices.Clone(status.Domains), func(d DomainStatus) bool {
 		return d.Outcome == Removed
 	})
 	return status
+}
+
+// activate dates the version of a domain that takes the place of the active one, which can be nil, and describes it.
+// It returns true if the two differ.
+func (d *DomainStatus) activate(next joined, active *Domain, now time.Time) (isNew bool) {
+	isNew = active == nil || active.version != next.version
+	switch {
+	case isNew:
+		next.loadedAt = now
+	case next.Domain != active:
+		next.loadedAt = active.loadedAt
+	}
+	if isNew && d.Outcome == Unchanged { // A team has changed.
+		d.Outcome = Installed
+	}
+	d.Version, d.LoadedAt, d.Policies, d.Teams = next.version, next.loadedAt, len(next.policies), next.statuses
+	return isNew
+}
+
+// loads returns a copy of the counts of a domain's loads.
+func (s Status) loads(domain string) map[Outcome]uint64 {
+	if i := slices.IndexFunc(s.Domains, func(d DomainStatus) bool { return d.Name == domain }); i >= 0 {
+		return maps.Clone(s.Domains[i].Loads)
+	}
+	return map[Outcome]uint64{}
 }
 
 // settle decides which version of a domain is in force after a load. Old is nil for a new domain, next for one that no
@@ -655,45 +726,8 @@ func settle(old, next *Domain, isHeld bool) (*Domain, Outcome) {
 	case next == nil:
 		return nil, Removed
 	case next.version == old.version:
-		next.loadedAt = old.loadedAt
 		return next, Unchanged
 	default:
 		return next, Installed
-	}
-}
-
-// checkInterval is how often Watch looks at the files.
-const checkInterval = 500 * time.Millisecond
-
-// Watch reloads when the files change, until ctx is done. It compares their names, sizes and times twice a second,
-// which works on every file system and through every symbolic link. Files that are still being written are read when
-// they have not changed between two looks, and after five seconds in any case. So often it also tries again to read a
-// file that the system refused to read.
-func (s *Source) Watch(ctx context.Context) {
-	const maxWaits = 10
-	tick := time.NewTicker(checkInterval)
-	defer tick.Stop()
-	var last snapshot
-	waited := 0
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-		now := look(s.format, s.paths)
-		s.mu.Lock()
-		changed, retry := !now.equal(s.read), s.retry
-		s.mu.Unlock()
-		if !changed && !retry {
-			waited = 0
-			continue
-		}
-		waited++
-		if changed && now.equal(last) || waited == maxWaits {
-			s.Reload()
-			waited = 0
-		}
-		last = now
 	}
 }

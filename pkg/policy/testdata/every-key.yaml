@@ -36,3 +36,4 @@
 - domain: d
   policies: [{endpoint_id: a, descriptor: [{key: k}], always: admit}]
   override_count: 0
+- {domain: d, teams: [{directory: search, match: {path_prefix: /search}, if_invalid: skip}]}

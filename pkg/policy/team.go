@@ -1,0 +1,290 @@
+package policy
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/fingerprint"
+	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/yamlfile"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// A domain with teams is loaded in two steps. The platform's files give a domain as any files do. Then the directory of
+// each team is read and compiled apart, so that its errors and its size concern nobody else. team_join.go makes one
+// ordinary domain of them all.
+
+// TeamStatus is the part of a DomainStatus about one team.
+type TeamStatus struct {
+	Name  string    `json:"name"`
+	State TeamState `json:"state"`
+	// Policies is the number of its policies that are active.
+	Policies int `json:"policies"`
+	// LastError has the errors in its directory, one a line.
+	LastError string `json:"last_error,omitempty"`
+}
+
+// TeamState says what is active for a team.
+type TeamState string
+
+// The states.
+const (
+	// TeamValid: what its files say.
+	TeamValid TeamState = "valid"
+	// TeamKept: its last valid version.
+	TeamKept TeamState = "kept"
+	// TeamDenied: there is no valid version, and its requests get 503.
+	TeamDenied TeamState = "denied"
+	// TeamSkipped: there is no valid version, and only the platform's policies apply.
+	TeamSkipped TeamState = "skipped"
+)
+
+// maxTeamFiles bounds the time that it takes to look at a team's directory, which happens twice a second.
+const maxTeamFiles = 1000
+
+// teamKey tells the teams of all domains apart.
+type teamKey struct{ domain, directory string }
+
+// team is what is remembered of a team from one load to the next.
+type team struct {
+	teamKey
+	watched
+	cache fileCache
+
+	parsed  []*parsedFile // at the last read
+	context string        // what the platform's files said of the team at the last compilation
+
+	valid            []document // of the last valid version
+	part             *Domain    // made of those; nil if there is none
+	faults, warnings Faults
+}
+
+// teams are those of a Source, or of a single load.
+type teams struct {
+	known  map[teamKey]*team
+	copies copies
+}
+
+// joined is a domain with its teams.
+type joined struct {
+	*Domain
+	statuses         []TeamStatus
+	faults, warnings Faults
+}
+
+// load reads the teams of a platform's domain, except those that are still changing.
+func (ts *teams) load(platform *Domain) joined {
+	if len(platform.teams) == 0 {
+		return joined{Domain: platform}
+	}
+	if ts.known == nil {
+		ts.known = map[teamKey]*team{}
+	}
+	var j joined
+	var parts []*Domain
+	for i := range platform.teams {
+		spec := &platform.teams[i]
+		key := teamKey{platform.name, spec.directory()}
+		if ts.known[key] == nil {
+			ts.known[key] = &team{teamKey: key, cache: fileCache{domain: platform.name}}
+		}
+		t := ts.known[key]
+		t.update(spec, platform, &ts.copies)
+		status := TeamStatus{Name: spec.name, State: TeamValid, LastError: t.faults.Error()}
+		switch {
+		case t.part != nil:
+			parts, status.Policies = append(parts, t.part), len(t.part.policies)
+			if t.faults != nil {
+				status.State = TeamKept
+			}
+		case spec.denies:
+			parts, status.State = append(parts, standIn(spec, platform)), TeamDenied
+		default:
+			status.State = TeamSkipped
+		}
+		j.statuses, j.faults = append(j.statuses, status), append(j.faults, t.faults...)
+		j.warnings = slices.Concat(j.warnings, t.read.skipped, t.warnings)
+	}
+	var warnings Faults
+	j.Domain, warnings = join(platform, parts)
+	j.warnings = append(j.warnings, warnings...)
+	return j
+}
+
+// forgetAllBut drops the teams that these domains do not have.
+func (ts *teams) forgetAllBut(platforms *Set) {
+	for key := range ts.known {
+		isIt := func(t teamSpec) bool { return t.directory() == key.directory }
+		if d := platforms.Domain(key.domain); d == nil || !slices.ContainsFunc(d.teams, isIt) {
+			delete(ts.known, key)
+			ts.copies.remove(key.String())
+		}
+	}
+}
+
+// String names the copy of the team's files.
+func (k teamKey) String() string { return fmt.Sprintf("%q %q", k.domain, absolute(k.directory)) }
+
+// isRead tells whether a warning says of a team's directory that it is skipped.
+func (ts *teams) isRead(warning Fault) bool {
+	for key := range ts.known {
+		if warning.File == key.directory {
+			return true
+		}
+	}
+	return false
+}
+
+// update reads the team's files, and compiles them if they or the platform's have changed.
+func (t *team) update(spec *teamSpec, platform *Domain, copies *copies) {
+	context := fmt.Sprint(fingerprint.Of(spec.scope, platform.shardBy), spec.file, spec.line)
+	isSameContext := context == t.context
+	if t.isChanging && isSameContext {
+		return
+	}
+	files := t.readFiles(spec, platform.teamMemory)
+	parsed, faults := t.cache.parse(files, yamlfile.NewMemoryShare(platform.teamMemory))
+	if isSameContext && faults == nil && t.parsed != nil && slices.Equal(parsed, t.parsed) {
+		return
+	}
+	t.parsed, t.context, t.warnings = parsed, context, nil
+	var documents []document
+	for _, f := range parsed {
+		documents, faults = append(documents, f.documents...), append(faults, f.unclear...)
+		t.warnings = append(t.warnings, f.warnings...)
+	}
+	part, more, warnings := compileTeam(spec, platform, documents)
+	if t.faults = distinct(append(faults, more...)); t.faults == nil {
+		t.valid, t.part, t.warnings = documents, part, append(t.warnings, warnings...)
+		copies.write(t.String(), files)
+		return
+	}
+	hasVersion := t.part != nil || t.restore(copies, platform.teamMemory)
+	if hasVersion && (t.part == nil || !isSameContext) {
+		t.part, _, _ = compileTeam(spec, platform, t.valid) // What now lies outside the team's match is left out.
+	}
+}
+
+// distinct sorts faults, and drops those that are there twice.
+func distinct(faults Faults) Faults {
+	return slices.CompactFunc(faults.sorted(), func(a, b Fault) bool { return a.Error() == b.Error() })
+}
+
+// restore takes the last valid version from the copy of an earlier process, and returns false if there is none.
+func (t *team) restore(copies *copies, memory int64) bool {
+	files, found := copies.read(t.String())
+	parsed, faults := (&fileCache{domain: t.domain}).parse(files, yamlfile.NewMemoryShare(memory))
+	var documents []document
+	for _, f := range parsed {
+		documents, faults = append(documents, f.documents...), append(faults, f.unclear...)
+	}
+	for _, doc := range documents { // A later release may have written the copy.
+		faults = slices.Concat(faults, doc.faults, faultsOf(doc.overrides.faults.Result()))
+	}
+	t.valid = documents
+	return found && faults == nil
+}
+
+// teamFormat is that of a team's directory, which may be empty.
+type teamFormat struct{ ownFormat }
+
+func (f teamFormat) Files(dir string) ([]string, error) {
+	names, err := f.ownFormat.Files(dir)
+	_, isEmpty := errors.AsType[Faults](err)
+	switch {
+	case isEmpty:
+		return nil, nil
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, Faults{{File: dir, Text: "the directory of this team is missing: create it, even if it stays empty " +
+			"(in git, give it a file with policies: []), or remove the team"}}
+	case len(names) > maxTeamFiles:
+		return nil, Faults{{File: dir, Text: fmt.Sprintf("a team has at most %d files: join some", maxTeamFiles)}}
+	default:
+		return names, err
+	}
+}
+
+func (t *team) look() snapshot { return look(teamFormat{}, []string{t.directory}) }
+
+// readFiles reads the team's files, unless their text alone would take too much of its memory.
+func (t *team) readFiles(spec *teamSpec, memory int64) (files []File) {
+	t.read = t.look()
+	size, most := int64(0), min(memory/2, yamlfile.MaxExportSize)
+	for _, info := range t.read.infos {
+		if info != nil {
+			size += info.Size()
+		}
+	}
+	if size > most {
+		return []File{{Name: t.directory, Unread: Faults{{File: t.directory, Text: fmt.Sprintf("the files of the team %s "+
+			"have %d kB, and may have %d kB: make them smaller, or raise the memory limit, which the teams share equally",
+			spec.name, size/1000, most/1000)}}}}
+	}
+	files, t.read = readFiles(teamFormat{}, []string{t.directory})
+	t.retry = slices.ContainsFunc(files, func(f File) bool { return f.Unread.hasSystemError() })
+	return files
+}
+
+// compileTeam makes a domain of what a team's documents say within its bounds. It does so even if there are faults.
+func compileTeam(spec *teamSpec, platform *Domain, documents []document) (part *Domain, faults, warnings Faults) {
+	var policies []*Policy
+	for i := range documents {
+		doc := &documents[i]
+		faults = slices.Concat(faults, doc.faults, spec.checkDocument(doc, platform.name))
+		for _, p := range doc.policies {
+			p = p.clone()
+			outside, remains := spec.confine(p)
+			if doc.faults == nil { // An invalid field is zero, which would only give more errors.
+				faults = append(faults, outside...)
+			}
+			if remains {
+				policies = append(policies, p)
+			}
+		}
+	}
+	if faults == nil {
+		faults = append(duplicates(policies), unknownReplaced(policies, nil)...)
+	}
+	if slices.ContainsFunc(documents, func(doc document) bool { return doc.faults != nil }) {
+		return nil, faults, nil
+	}
+	part = newDomain(platform.name, platform.shardBy, policies)
+	l, unlinked := part.link(documents, func(*overrideForm) bool { return true })
+	if faults == nil {
+		faults = unlinked
+	}
+	l.addWarningsOf(documents)
+	part.overrides.all, part.version = l.linked, l.version()
+	return part, faults, l.warn()
+}
+
+// standIn returns the part that answers 503 to the requests of a team.
+func standIn(spec *teamSpec, platform *Domain) *Domain {
+	id := spec.name + ".(invalid)" // No policy can have parentheses.
+	p := &Policy{
+		Endpoint: limit.Endpoint{Domain: platform.name, ID: id, FailMode: limit.FailClosed, LimitNames: []string{id}},
+		Limits:   []limit.Limit{limit.NewSlidingWindow(1, time.Second)}, MinCost: 1, Version: 1,
+		Pattern: Pattern{{key: RouteKey, kind: exactValue, text: id}},
+		Spec:    &match.Spec{ID: id, Alternatives: spec.scope, IsUnavailable: true}, Route: &Route{},
+		File: spec.file, Line: spec.line,
+	}
+	p.Route.describe(&spec.scope[0])
+	return compileDomain(platform.name, platform.shardBy, []*Policy{p}, nil)
+}
+
+// addTeams gives a platform's domain its teams, which are part of its version.
+func (d *Domain) addTeams(teams []teamSpec, documents []document) {
+	if teams == nil {
+		return
+	}
+	hash := sha256.New()
+	fmt.Fprintln(hash, d.version)
+	for _, t := range teams {
+		fmt.Fprintln(hash, t.name, t.denies, fingerprint.Of(t.scope))
+	}
+	d.teams, d.documents, d.version = teams, documents, short(hash.Sum(nil))
+}

@@ -1,0 +1,83 @@
+package policy
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/honestlimit/ratelimit/internal/match"
+)
+
+// join makes one domain of the platform's and those of its teams. It changes none of them, and it cannot fail: an
+// override of the platform that a team's edit has left without its policy or key gives a warning.
+func join(platform *Domain, parts []*Domain) (d *Domain, warnings Faults) {
+	d = &Domain{name: platform.name, shardBy: platform.shardBy, origins: platform.origins, teams: platform.teams}
+	hash, linked := sha256.New(), []linkedOverride(nil)
+	for _, part := range append(parts, platform) { // Of two policies with one descriptor, the last is selected.
+		fmt.Fprintln(hash, part.version)
+		d.policies, linked = append(d.policies, part.policies...), append(linked, part.overrides.all...)
+	}
+	d.indexPolicies()
+	slices.SortFunc(d.policies, func(a, b *Policy) int { return cmp.Compare(a.Endpoint.ID, b.Endpoint.ID) })
+	d.orders, d.version = keyOrders(d.policies), short(hash.Sum(nil))
+
+	ownKeys := keysOf(platform.policies...)
+	l, warnings := d.link(platform.documents, func(f *overrideForm) bool { return platform.needsTeams(f, ownKeys) })
+	for i := range warnings {
+		warnings[i].Text += ". Until then, this override has no effect"
+	}
+	d.overrides, d.version = indexOverrides(append(linked, l.linked...)), l.version()
+
+	// What a team calls a key must not decide about the requests of others, unless it is the client's address.
+	listed := maps.Clone(l.callKeys)
+	for _, k := range platform.index.Listed() {
+		listed[k.Name] = true
+	}
+	for _, p := range d.policies {
+		isOfTeam := ownerOf(d.teams, p.Endpoint.ID) != nil
+		for _, k := range cmp.Or(p.Spec, &match.Spec{}).Keys {
+			_, isOwn := ownKeys[k.Name]
+			if listed[k.Name] && (!isOfTeam || !isOwn && k.Source == match.ClientAddress) {
+				d.index.ListKey(k)
+			}
+		}
+	}
+	return d, slices.Concat(warnings, l.warn(), d.idleReplaces(platform))
+}
+
+// needsTeams tells whether overrides of the platform name a policy or a key that only a team can have.
+func (d *Domain) needsTeams(form *overrideForm, ownKeys map[string]keyReading) bool {
+	if form.policy != nil {
+		return ownerOf(d.teams, form.policy.text) != nil
+	}
+	return d.teams != nil && slices.ContainsFunc(form.keys, func(key word) bool {
+		_, isOwn := ownKeys[key.text]
+		return !isOwn || key.text == RouteKey
+	})
+}
+
+// idleReplaces warns of each policy of a team that the platform replaces, but that does not exist.
+func (d *Domain) idleReplaces(platform *Domain) (warnings Faults) {
+	for _, p := range platform.policies {
+		for i, id := range p.Replaces {
+			if d.Policy(id) == nil {
+				warnings = append(warnings, p.replaces[i].fault(p.File, "replaces names %s, but its team has no such policy: "+
+					"correct it, or remove it", id))
+			}
+		}
+	}
+	return warnings
+}
+
+// confineAllowlist makes an allowlist for the whole call one for a single policy, if the descriptor is of a team's
+// policy. The team chooses where the values of its keys come from, so they must lift no limit of others.
+func (d *Domain) confineAllowlist(o *Override, descriptor []Entry) *Override {
+	if d.teams != nil && o.Policy == nil && o.Always == Admit {
+		if p := d.Routed(descriptor); p != nil && ownerOf(d.teams, p.Endpoint.ID) != nil {
+			o.Policy = p
+		}
+	}
+	return o
+}
