@@ -33,6 +33,11 @@ func (e *Evaluation) matchRequest(domain *policy.Domain) error {
 	if err != nil {
 		return err
 	}
+	for _, gap := range e.Request.Gaps() {
+		if duty := dutyFor(gap.Spec, &e.Request); duty == count || duty == follow {
+			e.noteUnsent(domain.Policy(gap.Spec.ID), gap.Attribute)
+		}
+	}
 	for i := range matches {
 		if err := e.addMatch(domain, &matches[i]); err != nil {
 			return err
@@ -78,9 +83,6 @@ func (e *Evaluation) addMatch(domain *policy.Domain, m *match.Match) error {
 		return nil
 	}
 	if isDoubtfulExemption := m.IsExemption && !m.IsSure; isDoubtfulExemption {
-		if m.Unsent.IsSet() && duty != lift {
-			e.noteUnsent(domain.Policy(m.ID), m.Unsent)
-		}
 		return nil
 	}
 	combinations, err := m.Combinations(&e.Request)
@@ -90,7 +92,7 @@ func (e *Evaluation) addMatch(domain *policy.Domain, m *match.Match) error {
 		}
 		return err
 	}
-	isSure := m.IsSure && combinations.Len() == 1 && !m.Unsent.IsSet()
+	isSure := m.IsSure && combinations.Len() == 1 && !guessesKey(&e.Request, m.Spec, domain)
 	for i := range combinations.Len() {
 		e.derived = append(e.derived[:0], policy.Entry{Key: policy.RouteKey, Value: m.ID})
 		for k, key := range m.Keys {
@@ -112,11 +114,11 @@ func (e *Evaluation) addMatch(domain *policy.Domain, m *match.Match) error {
 	return nil
 }
 
-// addDerived adds the transaction of a rule that a match has led to. The rule is "unsent" if the proxy does not
-// send all that it needs:
+// addDerived adds the transaction of a rule that a match has led to. The rule is "unsent" if the proxy lacks
+// what it takes to count the request:
 //
 //	duty           now                                  at the end of the request
-//	count          charged                              settled by the receipt
+//	count          charged                              settled by the receipt, if the proxy sends the cost
 //	count, unsent  decided by its fail mode             its usage is not charged
 //	follow         nothing                              settled by the receipt
 //	lift           only replaces and allowlists apply   nothing
@@ -125,15 +127,21 @@ func (e *Evaluation) addDerived(r *Rule, m *match.Match, duty duty) {
 	if duty != count {
 		r.Missing = nil
 	}
-	unsent := cmp.Or(MissingCall(&e.Request, m.Spec, r.Policy), m.Unsent)
-	isUnsent := unsent.IsSet() && duty != lift
+	call, key := MissingCall(&e.Request, m.Spec, r.Policy), MissingKey(&e.Request, m.Spec, r.Policy)
+	if call.IsSet() && duty != lift {
+		e.noteUnsent(r.Policy, call)
+	}
+	isUnsent := cmp.Or(call, key).IsSet() && duty != lift
 	if isUnsent {
-		e.noteUnsent(r.Policy, unsent)
-		r.liftsNothing = true
-		if !hasFailMode(r.Policy) {
+		hasOneBucket := key.IsSet() && e.Request.Client == "" // One client could use it up for all.
+		if !hasFailMode(r.Policy) || hasOneBucket && r.failsOpen() {
 			return
 		}
+		r.liftsNothing = true
+		r.Tokens.Endpoint = withoutFallbackRate(r.Tokens.Endpoint)
+		r.Slots.Endpoint = withoutFallbackRate(r.Slots.Endpoint)
 	}
+	isSettled := !isUnsent && !m.Cost.Unsent(&e.Request).IsSet()
 	var intent Intent
 	switch {
 	case duty == count && isUnsent: // Its usage cannot be charged later, so the request costs at least 1.
@@ -142,38 +150,16 @@ func (e *Evaluation) addDerived(r *Rule, m *match.Match, duty duty) {
 		intent = Request(m.Price(&e.Request))
 	}
 	intent.price = &m.Cost
+	if !isSettled {
+		intent.price = &finalCost
+	}
 	tx := e.transactions.add(r, intent, e.derived)
 	tx.isUnsent, tx.isDescribed, tx.neverEnds = isUnsent || m.IsUnavailable, true, e.Request.IsPlain()
 	tx.isBeforeAuth = m.BeforeAuth
-	if duty != lift && !isUnsent {
+	if duty != lift && isSettled {
 		tx.cost = &m.Cost
 	}
 }
-
-func (e *Evaluation) noteUnsent(p *policy.Policy, a match.Attribute) {
-	if e.Request.IsPlain() {
-		a = a.InPlainForm()
-	}
-	e.Unsent = append(e.Unsent, Unsent{Policy: p, Attribute: a})
-}
-
-// MissingCall returns the call that a policy needs for the requests of a spec, if the proxy that has described r makes
-// only the one of the plain form.
-func MissingCall(r *match.Request, s *match.Spec, p *policy.Policy) match.Attribute {
-	switch {
-	case !r.IsPlain() || p.Kind() != policy.Counting:
-		return match.Attribute{}
-	case p.IsRunning() || p.Running != nil:
-		return match.CallAtEnd
-	case s.BeforeAuth && r.MayFollowAuth():
-		return match.CallBeforeAuth
-	default:
-		return match.Attribute{}
-	}
-}
-
-// hasFailMode is false for a policy with always, and for one that denies nothing.
-func hasFailMode(p *policy.Policy) bool { return p.Kind() == policy.Counting && !p.Shadow }
 
 // addLists applies the overrides that name no policy, so that they also hold on routes whose policies have other keys.
 // A client can choose most values, so only its address can put the whole request on an allowlist in this way.

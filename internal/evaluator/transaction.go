@@ -32,7 +32,7 @@ type transaction struct {
 	isDescribed bool
 	// isBeforeAuth is true if such a transaction is decided ahead of authentication.
 	isBeforeAuth bool
-	// isUnsent is true if the proxy does not send an attribute that the policy needs.
+	// isUnsent is true if the proxy lacks a key or a call that the policy needs, so that its fail mode decides.
 	isUnsent bool
 	// neverEnds is true if the proxy makes no call at the end of the request.
 	neverEnds bool

@@ -38,7 +38,7 @@ type Verdict struct {
 	Tightest Status
 	// Receipt is what the caller sends back when a described request ends, "" for nothing.
 	Receipt string
-	// Unsent has the policies that could not count a described request, because the proxy was generated without them.
+	// Unsent has the policies that need something for a described request which the proxy does not send.
 	Unsent []Unsent
 	// Ends has the policies that expected a usage report from this call.
 	Ends []End

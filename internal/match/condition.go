@@ -68,7 +68,7 @@ func certaintyOf(holding, all int) certainty {
 
 // holds tells how sure it is that the request meets a condition.
 func (c *Condition) holds(r *Request, b *budget) certainty {
-	if !r.tellsOf(c.Attribute) || r.HidesValues(c.Attribute) {
+	if !r.Sends(c.Attribute) || r.HidesValues(c.Attribute) {
 		return possibly
 	}
 	if c.Source == ClientAddress {

@@ -72,6 +72,9 @@ const unreadableCost = 1_000_000_000
 // Price returns what the request costs before its response.
 func (m *Match) Price(r *Request) uint64 {
 	if m.Cost.IsReported() {
+		if m.Cost.Estimate == 0 && m.Cost.Unsent(r).IsSet() { // Its usage will not be charged later.
+			return 1
+		}
 		return uint64(m.Cost.Estimate)
 	}
 	var price uint64

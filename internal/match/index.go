@@ -119,8 +119,6 @@ type Match struct {
 	Alternatives []*Alternative
 	// IsSure is false if the spec covers only some readings of the request. It must not lift another limit then.
 	IsSure bool
-	// Unsent is an attribute that the spec needs and the proxy does not send, if there is one.
-	Unsent Attribute
 
 	isShadow bool
 }
@@ -148,11 +146,11 @@ func (x *Index) Match(r *Request) ([]Match, error) {
 // findCandidates finds each spec whose host and path may cover the request.
 func (x *Index) findCandidates(r *Request) {
 	switch {
-	case !r.tellsOf(requestPath):
+	case !r.Sends(requestPath):
 		for i := range x.specs {
 			r.candidates = append(r.candidates, candidate(i))
 		}
-	case !r.tellsOf(requestHost):
+	case !r.Sends(requestHost):
 		for _, tree := range x.byHost {
 			tree.collect(r)
 		}
@@ -207,10 +205,12 @@ func (n *node) collectBelow(r *Request, path string) {
 func (s *Spec) match(r *Request, isShadow bool) (m Match, ok bool) {
 	start, b := len(r.holding), r.budgetFor(isShadow)
 	for i := 0; i < len(s.Alternatives) && !m.IsSure; i++ {
-		holds, _ := s.Alternatives[i].holds(r, b, s.IsExemption)
-		if holds != never {
-			r.holding = append(r.holding, &s.Alternatives[i])
+		a := &s.Alternatives[i]
+		holds, _ := a.holds(r, b, s.IsExemption)
+		if holds == never || holds == possibly && r.noteGap(s, a.unsent(r)) {
+			continue
 		}
+		r.holding = append(r.holding, a)
 		m.IsSure = holds == surely
 	}
 	m.Spec, m.Alternatives, m.isShadow = s, r.holding[start:], isShadow
@@ -224,7 +224,8 @@ func (s *Spec) match(r *Request, isShadow bool) (m Match, ok bool) {
 		m.IsSure = false
 	case never:
 	}
-	m.Unsent = m.unsent(r)
+	r.noteGap(s, s.UnsentKey(r))
+	r.noteGap(s, s.Cost.Unsent(r))
 	return m, true
 }
 
@@ -233,27 +234,31 @@ func (s *Spec) match(r *Request, isShadow bool) (m Match, ok bool) {
 func (s *Spec) isExcepted(r *Request, b *budget) (holds certainty) {
 	for i := range s.Except {
 		one, _ := s.Except[i].holds(r, b, !s.IsExemption)
+		if one == possibly {
+			r.noteGap(s, s.Except[i].unsent(r))
+		}
 		holds = max(holds, one)
 	}
 	return holds
 }
 
 // holds tells how sure it is that a covers the request. If it does not, it names the first field that differs.
+// A field that the proxy does not send possibly holds.
 func (a *Alternative) holds(r *Request, b *budget, asWritten bool) (holds certainty, differs string) {
-	if a.Hosts != nil && r.tellsOf(requestHost) {
+	if a.Hosts != nil && r.Sends(requestHost) {
 		if !slices.ContainsFunc(a.Hosts, func(pattern string) bool { return CoversHost(pattern, r.hostname) }) {
 			return never, "host"
 		}
 	}
 	holds = surely
-	if r.tellsOf(requestPath) {
+	if r.Sends(requestPath) {
 		if holds = a.Path.holds(r.readings, asWritten); holds == never {
 			return never, "path"
 		}
 	}
 	// HTTP/2 lets "post" through, and some backends take it for POST.
 	isMethod := func(m string) bool { return equalFold(m, r.Method) }
-	if a.Methods != nil && r.tellsOf(requestMethod) && !slices.ContainsFunc(a.Methods, isMethod) {
+	if a.Methods != nil && r.Sends(requestMethod) && !slices.ContainsFunc(a.Methods, isMethod) {
 		return never, "method"
 	}
 	if a.unsentPart(r).IsSet() {
@@ -265,78 +270,6 @@ func (a *Alternative) holds(r *Request, b *budget, asWritten bool) (holds certai
 		}
 	}
 	return holds, ""
-}
-
-func (m *Match) unsent(r *Request) Attribute {
-	if !m.IsSure {
-		for _, a := range m.Alternatives {
-			if unsent := a.unsent(r); unsent.IsSet() {
-				return unsent
-			}
-		}
-		for i := range m.Except {
-			unsent := m.Except[i].unsent(r)
-			if !unsent.IsSet() {
-				continue
-			}
-			if holds, _ := m.Except[i].holds(r, r.budgetFor(m.isShadow), !m.IsExemption); holds != never {
-				return unsent
-			}
-		}
-	}
-	return m.unsentKeyOrCost(r)
-}
-
-// Unsent returns an attribute that s needs for some request, and that the proxy which has described r does not send.
-func (s *Spec) Unsent(r *Request) Attribute {
-	for _, a := range slices.Concat(s.Alternatives, s.Except) {
-		if unsent := a.unsent(r); unsent.IsSet() {
-			return unsent
-		}
-	}
-	return s.unsentKeyOrCost(r)
-}
-
-func (s *Spec) unsentKeyOrCost(r *Request) Attribute {
-	for _, k := range s.Keys {
-		if !r.tellsOf(k.Attribute) {
-			return k.Attribute
-		}
-	}
-	for _, a := range [...]Attribute{s.Cost.Header, s.Cost.Usage.Attribute, s.Cost.Refund} {
-		if !r.tellsOf(a) {
-			return a
-		}
-	}
-	for _, t := range s.Cost.Usage.Plus {
-		if !r.tellsOf(t.Attribute) {
-			return t.Attribute
-		}
-	}
-	return Attribute{} // Without Responder nothing is reset, but the limit holds.
-}
-
-func (a *Alternative) unsent(r *Request) Attribute {
-	for _, c := range a.Conditions {
-		if !r.tellsOf(c.Attribute) {
-			return c.Attribute
-		}
-	}
-	return a.unsentPart(r)
-}
-
-// unsentPart returns the host, the path or the method, if a tests it and the proxy does not send it.
-func (a *Alternative) unsentPart(r *Request) Attribute {
-	switch {
-	case a.Hosts != nil && !r.tellsOf(requestHost):
-		return requestHost
-	case a.Path.IsSet() && !r.tellsOf(requestPath):
-		return requestPath
-	case a.Methods != nil && !r.tellsOf(requestMethod):
-		return requestMethod
-	default:
-		return Attribute{}
-	}
 }
 
 // Mismatch says why a spec does not cover a request, and is empty if it may. Index.Match must have been called with the

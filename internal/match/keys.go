@@ -83,8 +83,8 @@ func (c Combinations) Value(combination, key int) string {
 func (r *Request) valuesOf(name Attribute, alternatives []*Alternative, b *budget) (values []string, ok bool) {
 	start := len(r.values)
 	switch {
-	case !r.tellsOf(name): // The address is the best that there is to tell clients apart.
-		r.values = append(r.values, "(unsent) "+r.Client)
+	case !r.Sends(name): // The address is the best that there is to tell clients apart.
+		r.values = append(r.values, "(unsent) "+ClientOf(r.Client))
 	case name.Source == PathParam:
 		if !r.addParameters(name.Field, alternatives, b) {
 			return nil, false
@@ -200,7 +200,7 @@ func (r *Request) Values(k Key) ([]string, error) {
 	if r.HidesValues(k.Attribute) {
 		return nil, fmt.Errorf("a request has an empty %v", k.InPlainForm())
 	}
-	if !r.tellsOf(k.Attribute) {
+	if !r.Sends(k.Attribute) {
 		return nil, nil
 	}
 	values, ok := r.valuesOf(k.Attribute, nil, &r.budget)

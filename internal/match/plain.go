@@ -158,8 +158,8 @@ func (a Attribute) InPlainForm() Attribute {
 	}
 }
 
-// tellsPlainlyOf is tellsOf for the plain form.
-func (r *Request) tellsPlainlyOf(a Attribute) bool {
+// sendsPlainly is Sends for the plain form.
+func (r *Request) sendsPlainly(a Attribute) bool {
 	switch a = a.InPlainForm(); a {
 	case requestMethod:
 		return r.Method != ""

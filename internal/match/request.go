@@ -48,6 +48,7 @@ type memory struct {
 	visited    []*node
 	candidates []candidate
 	matches    []Match
+	gaps       []Gap
 	holding    []*Alternative // of all matches
 	attributes []attribute    // those that have been read
 	values     []string       // of the attributes and keys
@@ -67,7 +68,7 @@ func (m *memory) reset() {
 	*m = memory{
 		readings: emptied(m.readings), visited: emptied(m.visited), candidates: emptied(m.candidates),
 		matches: emptied(m.matches), holding: emptied(m.holding), attributes: emptied(m.attributes),
-		values: emptied(m.values), keyValues: emptied(m.keyValues),
+		values: emptied(m.values), keyValues: emptied(m.keyValues), gaps: emptied(m.gaps),
 		query: pairs{all: emptied(m.query.all)}, cookies: pairs{all: emptied(m.cookies.all)},
 	}
 }
@@ -122,10 +123,10 @@ func (r *Request) Lookup(a Attribute) (text string, found bool) {
 	return "", false
 }
 
-// tellsOf tells whether the proxy would have sent an attribute if the request had it.
-func (r *Request) tellsOf(a Attribute) bool {
+// Sends tells whether the proxy would have sent an attribute if the request had it.
+func (r *Request) Sends(a Attribute) bool {
 	if r.IsPlain() && a.IsSet() {
-		return r.tellsPlainlyOf(a)
+		return r.sendsPlainly(a)
 	}
 	if r.IsComplete || !a.IsSet() || a.IsAlwaysSent() {
 		return true

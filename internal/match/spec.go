@@ -11,6 +11,8 @@
 //	index.go       which policies cover a request
 //	keys.go        the derived descriptors of a match
 //	cost.go        what a request costs, before its response; end.go has what it has used
+//	unsent.go      what holds if the proxy does not send an attribute
+//	address.go     which addresses are one client
 //	budget.go      how much work one request can cause
 //
 // A client chooses how it spells a request, and backends read spellings differently. So a limit applies if it covers

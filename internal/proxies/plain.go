@@ -2,6 +2,7 @@ package proxies
 
 import (
 	"cmp"
+	"fmt"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/match"
@@ -14,12 +15,48 @@ const PlainRemedy = "add what is missing to the proxy's request descriptor, for 
 	"If the proxy cannot send it, change the policy"
 
 // PlainGap completes the sentence "The proxy ..." if the one that has described r in the plain form cannot enforce a
-// policy for the requests of a spec. Otherwise it is empty.
-func PlainGap(r *match.Request, s *match.Spec, p *policy.Policy) (why string) {
-	if unsent := cmp.Or(evaluator.MissingCall(r, s, p), s.Unsent(r)); unsent.IsSet() {
-		return doesNotSend(unsent.InPlainForm())
+// policy for the requests of a spec, and says what the service does instead. Otherwise both are empty.
+func PlainGap(r *match.Request, s *match.Spec, p *policy.Policy) (why, result string) {
+	for _, gap := range []struct {
+		unsent match.Attribute
+		result string
+	}{
+		{r.Unsent(s.Alternatives), "An alternative of match that needs this never holds"},
+		{cmp.Or(evaluator.MissingCall(r, s, p), evaluator.MissingKey(r, s, p)), uncounted(p)},
+		{r.Unsent(s.Except), unexcepted(p)},
+		{s.UnsentKey(r), "No override by that key applies"},
+		{s.Cost.Unsent(r), unsettled(&s.Cost)},
+	} {
+		if gap.unsent.IsSet() {
+			return doesNotSend(gap.unsent.InPlainForm()), gap.result
+		}
 	}
-	return ""
+	return "", ""
+}
+
+func uncounted(p *policy.Policy) string {
+	switch {
+	case p.Kind() != policy.Counting || p.Shadow:
+		return "It has no effect"
+	case p.Endpoint.FailMode == limit.FailClosed:
+		return "It fails closed, so its requests get 500"
+	default:
+		return "It fails open, so only the fallback limiter counts its requests"
+	}
+}
+
+func unexcepted(p *policy.Policy) string {
+	if p.Kind() == policy.Admitting {
+		return "It exempts no request that except might cover"
+	}
+	return "It also applies to the requests that except is meant for"
+}
+
+func unsettled(c *match.Cost) string {
+	if c.IsReported() {
+		return fmt.Sprintf("Each request costs %d, whatever its response", max(1, c.Estimate))
+	}
+	return "A cost that is not sent counts as 1, and nothing is refunded"
 }
 
 // FirstFailing returns a policy that can deny a request and has this fail mode, nil if there is none. A proxy that

@@ -5,44 +5,17 @@ import (
 	"regexp"
 	"strings"
 	"unicode"
-)
 
-// In these ranges, one /64 has the addresses of many IPv4 clients.
-var (
-	nat64      = netip.MustParsePrefix("64:ff9b::/96")   // RFC 6052: the IPv4 address follows.
-	localNAT64 = netip.MustParsePrefix("64:ff9b:1::/48") // RFC 8215: each network chooses where the IPv4 address is.
-	teredo     = netip.MustParsePrefix("2001::/32")      // RFC 4380: a server, flags, a port and the IPv4 address follow.
+	"github.com/honestlimit/ratelimit/internal/match"
 )
-
-// clientOf returns the /64 of an IPv6 address, because one client usually has all of it. An IPv4 address, or one that
-// stands for it, is a client by itself. It drops a port.
-func clientOf(text string) string {
-	withPort, err := netip.ParseAddrPort(text)
-	address := withPort.Addr()
-	if err != nil {
-		address, err = netip.ParseAddr(text)
-	}
-	switch address = address.Unmap().WithZone(""); {
-	case err != nil:
-		return text
-	case address.Is4() || nat64.Contains(address) || localNAT64.Contains(address):
-		return address.String()
-	case teredo.Contains(address):
-		octets := address.As16()
-		clear(octets[4:12]) // The client chooses these.
-		return netip.AddrFrom16(octets).String()
-	default:
-		return netip.PrefixFrom(address, 64).Masked().String()
-	}
-}
 
 // behindNAT64 returns the IPv4 range for which p stands. The result is invalid if there is none.
 func behindNAT64(p netip.Prefix) netip.Prefix {
-	if !nat64.Contains(p.Addr()) {
+	if !match.NAT64.Contains(p.Addr()) {
 		return netip.Prefix{}
 	}
 	octets := p.Addr().As16()
-	return netip.PrefixFrom(netip.AddrFrom4([4]byte(octets[12:])), p.Bits()-nat64.Bits())
+	return netip.PrefixFrom(netip.AddrFrom4([4]byte(octets[12:])), p.Bits()-match.NAT64.Bits())
 }
 
 // parseRange reads an IP address, one with a port, or a CIDR range. IPv4-mapped ones become IPv4.

@@ -122,7 +122,7 @@ func (r *Route) Normalize(descriptor []Entry) (missing *Key) {
 		case !utf8.ValidString(*value): // Envoy's metadata could not hold it.
 			*value = strconv.Quote(*value)
 		case k.Source == FromClientAddress:
-			*value = clientOf(*value)
+			*value = match.ClientOf(*value)
 		case !strings.Contains(*value, "%"): // A value from a request has been decoded, which must not happen twice.
 			*value = match.Source(k.Source).Canonical(*value)
 		}

@@ -104,7 +104,7 @@ func TestARepeatedHeaderGetsNoNewBucketInThePlainForm(t *testing.T) {
 	backendGets(plain.want("200", "/"), "[]")
 }
 
-func TestWhatThePlainFormCannotEnforceFollowsItsFailMode(t *testing.T) {
+func TestWhatThePlainFormCannotEnforceIsReported(t *testing.T) {
 	t.Parallel()
 	const (
 		ocr     = "endpoint_id: ocr, match: {path: /ocr}, "
@@ -125,9 +125,10 @@ func TestWhatThePlainFormCannotEnforceFollowsItsFailMode(t *testing.T) {
 		"endpoint_id: chat, match: {path: /chat}, cost: {response_status: [401]}, "+daily(2),
 		"endpoint_id: token, match: {path: /token}, per: {k: {query: token}, l: {query: lacking}}, "+daily(2),
 	))
-	for _, path := range []string{"/ocr", "/login", "/chat"} {
+	for _, path := range []string{"/ocr", "/login"} {
 		plain.want("500", path+secret)
 	}
+	plain.want("200 1, 200 0, 429", "/chat"+secret)
 	plain.want("200, 200, 429", "/keyed"+secret)
 	plain.await("429", "/scan")
 	plain.await("200", "/scan") // No slot stays taken for an hour.

@@ -149,6 +149,18 @@ func TestAListenerThatLagsBehindItsClusterIsVisible(t *testing.T) {
 	s.awaitProxies("mesh", "current", 0)
 }
 
+func TestAConditionThatAProxyDoesNotSendDeniesNobody(t *testing.T) {
+	t.Parallel()
+	s := startAlone(t, file("endpoint_id: all, "+perAddress+daily(9)))
+	s.startProxy(s.fragment())
+	s.reload(file(
+		"endpoint_id: all, except: {headers: {x-staff: a}}, cost: {response_header: x-used}, "+perAddress+daily(9),
+		"endpoint_id: bots, match: {headers: {x-bot: a}}, "+perTenant+daily(1),
+	))
+	s.want("200 8, 200 7, 200 6", "/")
+	s.shows("1 proxy cannot enforce all policies", "does not send header x-bot")
+}
+
 func TestAProxyThatSendsDerivedDescriptorsGetsANotice(t *testing.T) {
 	t.Parallel()
 	s := startAlone(t, file("endpoint_id: ocr, match: {path_prefix: /ocr}, "+daily(1)))

@@ -26,6 +26,11 @@ var pagesHeader = source{fromHeader, "x-pages"}
 
 func (c cost) isReported() bool { return c.usage != "" || c.statuses != nil }
 
+// isUnsent tells whether the proxy does not send a part of c. The request then keeps the cost that it has at its start.
+func (c cost) isUnsent(r httpRequest) bool {
+	return c.hasHeader && r.unsent == pagesHeader || (c.isReported() || c.hasRefund) && r.unsent == ofResponse
+}
+
 var costDigits = regexp.MustCompile(`^\d{1,9}$`)
 
 // atStart returns the cost of a request before its response. If it is not sure which alternative applies, the most

@@ -32,6 +32,8 @@ func TestShortHistories_OfDescribedRequests(t *testing.T) {
 	get := in(late, usual)
 	withPath := func(path string) history { r := usual; r.path = path; return in(late, r) }
 	withValues := func(values string) history { return in(late, usual.with(parameter, strings.Split(values, "")...)) }
+	without := func(s source) history { r := usual; r.unsent = s; return in(late, r) }
+	withParameter := []alternative{{conditions: []condition{{source: parameter, values: []string{"ab"}}}}}
 	endOf := func(request int, s stage, r response) history {
 		return history{{call: call{request: request, stage: s, response: &r, ended: true, replica: 1}}}
 	}
@@ -85,6 +87,18 @@ func TestShortHistories_OfDescribedRequests(t *testing.T) {
 		}},
 		{"an exception holds only for every reading and in its own case", "++++--", []history{
 			load(policy{route: &route{except: paths.match}, limits: daily(1)}), withPath("/b"), withPath("/a"), withPath("/a/"), withPath("/a/ab"), withPath("/A"), withPath("/a/%2e%2e/b"),
+		}},
+		{"an alternative does not hold if the proxy does not send its value", "+++-", []history{
+			load(policy{route: &route{match: withParameter}, limits: daily(1)}), repeat(2, without(parameter)), get, get,
+		}},
+		{"nor does an exception", "+-+", []history{
+			load(policy{route: &route{except: withParameter}, limits: daily(1)}), repeat(2, without(parameter)), get,
+		}},
+		{"a shared key that the proxy does not send leaves the bucket as it is", "++-", []history{
+			load(policy{route: &route{keys: []key{{source: parameter, name: "plan"}}}, limits: daily(2)}), get, repeat(2, without(parameter)),
+		}},
+		{"usage that the proxy does not send is the estimate", "++-", []history{
+			load(policy{route: budget(2), limits: daily(5)}), repeat(3, without(ofResponse)),
 		}},
 		{"usage of 0 and 1 is reported, and without usage the estimate stays", "++++-", []history{
 			load(policy{route: budget(2), limits: daily(5)}), get, used("0"), get, used("1"), get, used(""), get, get,

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// This file plays the generated filters, of a proxy that knows all sources. test/generate has the real ones.
+// This file plays the generated filters, of a proxy that knows all sources but one. test/generate has the real ones.
 
 type entries []entry
 
@@ -41,9 +41,12 @@ func generatedEntries(k call, earlier answer) (e entries) {
 	}
 	e.addUnlessEmpty("early", earlier.mark)
 	for _, s := range append([]source{pagesHeader}, sources...) {
-		if k.stage == late || !s.needsAuth() {
+		if s != r.unsent && (k.stage == late || !s.needsAuth()) {
 			e.addSource(r, s)
 		}
+	}
+	if r.unsent == ofResponse {
+		return e
 	}
 	e.add("at_end", "response_header.grpc-status response_header.x-unread response_header.x-used response_metadata.a:used "+
 		"response_header.x-more response_metadata.a:more details")

@@ -24,6 +24,9 @@ const (
 // source is a part of a request, such as the header x-a.
 type source struct{ kind, name string }
 
+// ofResponse stands for all that a cost reads from the response.
+var ofResponse = source{kind: "response"}
+
 func (s source) needsAuth() bool { return s.kind == fromClaim || s.kind == fromMetadata }
 
 // httpRequest is a request as the client has spelled it.
@@ -35,12 +38,18 @@ type httpRequest struct {
 	values map[source][]string
 	// removed is a header that the client has sent, and an authentication filter removes.
 	removed source
+	// unsent is a source that the proxy does not send. The model covers it for all but keys that name a bucket.
+	unsent source
 }
 
 func (r httpRequest) isPreflight() bool { return r.method == "OPTIONS" && r.asksForMethod }
 
 // in returns what is known of r in a stage.
 func (r httpRequest) in(s stage) httpRequest {
+	if r.values[r.unsent] != nil {
+		r.values = maps.Clone(r.values)
+		delete(r.values, r.unsent)
+	}
 	if s == early {
 		r.values, r.removed = maps.Clone(r.values), source{}
 		maps.DeleteFunc(r.values, func(s source, _ []string) bool { return s.needsAuth() })

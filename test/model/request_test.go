@@ -25,7 +25,8 @@ func (r httpRequest) String() string {
 			text += fmt.Sprintf(", %s %s=%.10q", s.kind, s.name, r.values[s])
 		}
 	}
-	return text + strings.TrimSuffix(", "+fields("asks for a method", r.asksForMethod, "removed", r.removed.name), ", ")
+	return text + strings.TrimSuffix(", "+fields("asks for a method", r.asksForMethod, "removed", r.removed.name,
+		"unsent", r.unsent.kind+r.unsent.name), ", ")
 }
 
 // with returns r with other values for a source.
@@ -127,8 +128,15 @@ func simplerRequests(r *httpRequest) []httpRequest {
 }
 
 // stages returns the calls for a described request. Authentication can reject it after the early stage, and a proxy
-// that was generated for other policies can lack that stage.
+// that was generated for other policies can lack that stage, or a source.
 func (g generator) stages(f *file, k call) []call {
+	unsent := pick(g, headerA, headerB, parameter, dottedClaim, pagesHeader, ofResponse)
+	isKey := func(p policy) bool {
+		return p.route != nil && slices.ContainsFunc(p.route.keys, func(k key) bool { return k.source == unsent })
+	}
+	if !slices.ContainsFunc(f.policies, isKey) {
+		k.http.unsent = oneIn(g, 6, unsent)
+	}
 	first, second := k, k
 	first.stage, second.stage, second.replica = early, late, pick(g, k.replica, g.IntN(2))
 	if !slices.ContainsFunc(f.policies, func(p policy) bool { return p.route != nil && p.route.beforeAuth == "true" }) {

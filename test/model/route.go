@@ -96,7 +96,7 @@ func (c condition) accepts(value string) bool {
 func (c condition) readings(r httpRequest) []string {
 	values := r.decoded(c.source)
 	switch {
-	case r.isTooLong(c.source): // It could be anything.
+	case r.isTooLong(c.source), c.source == r.unsent: // It could be anything.
 		return slices.Concat([]string{""}, c.values, c.wildcards)
 	case c.kind == fromClaim: // A list has each of its elements.
 		return filter(values, c.accepts)
@@ -125,6 +125,9 @@ func (p policy) covers(r httpRequest) (first []alternative, isSure bool) {
 		alternatives = []alternative{{}}
 	}
 	for _, a := range alternatives {
+		if slices.ContainsFunc(a.conditions, func(c condition) bool { return c.source == r.unsent }) {
+			continue
+		}
 		if a.holds(r, some, isExemption) {
 			first = append(first, a)
 		}
@@ -147,6 +150,9 @@ var leadingZeros = regexp.MustCompile(`^0+(\d+)$`)
 
 // values returns the different values of k for a request that these alternatives cover. A missing one is empty.
 func (k key) values(r httpRequest, alternatives []alternative) []string {
+	if k.source == r.unsent {
+		return []string{"a value that no override has"}
+	}
 	values := r.keyValues(k.source)
 	for _, a := range alternatives {
 		for _, path := range r.paths() {

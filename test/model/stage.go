@@ -47,6 +47,13 @@ func (m *model) derive(k call) (items []item, ok bool) {
 			it.route = new(*it.route)
 			it.route.cost.resets = nil
 		}
+		if c := p.route.cost; c.isUnsent(r) {
+			it.route = new(*it.route)
+			it.route.cost = cost{}
+			if c.isReported() {
+				it.amount = cmp.Or(c.estimate, 1)
+			}
+		}
 		if k.stage == late && isBeforeAuth && wasEarly {
 			it.action = lift
 		}

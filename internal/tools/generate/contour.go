@@ -157,7 +157,7 @@ func (g *Generator) warnOfGaps(descriptors [][]plainEntry) error {
 			continue
 		}
 		spec := g.rules[i].Spec
-		why := proxies.PlainGap(&request, spec, p)
+		why, result := proxies.PlainGap(&request, spec, p)
 		if why == "" {
 			continue
 		}
@@ -165,21 +165,9 @@ func (g *Generator) warnOfGaps(descriptors [][]plainEntry) error {
 		if spec.BeforeAuth && request.MayFollowAuth() {
 			remedy += ". For before_auth, pass --no-auth if Contour authenticates no request"
 		}
-		g.warn("%s is not enforced, because Contour %s. %s: %s", where(p), why, unenforced(p), remedy)
+		g.warn("%s is not enforced, because Contour %s. %s: %s", where(p), why, result, remedy)
 	}
 	return errors.Join(append(errs, request.CheckPlain())...)
-}
-
-// unenforced says what the service does with a policy that it cannot enforce.
-func unenforced(p *policy.Policy) string {
-	switch {
-	case p.Kind() != policy.Counting || p.Shadow:
-		return "It has no effect"
-	case p.Endpoint.FailMode == limit.FailClosed:
-		return "It fails closed, so its requests get 500"
-	default:
-		return "It fails open, so only the fallback limiter counts its requests"
-	}
 }
 
 // contourHeader has the names that Contour accepts in a headers policy.

@@ -48,21 +48,24 @@ func TestContour_FailsOpenOnlyWithAMeter(t *testing.T) {
 
 func TestContour_NamesEachPolicyThatItCannotEnforce(t *testing.T) {
 	const (
+		open    = ". It fails open"
 		noEnd   = "makes no call at the end of a request"
 		running = "running: {limit: 1, for_at_most: 1s}"
 	)
 	for fields, why := range map[string]string{
-		"match: {}, " + running:          noEnd,
-		"cost: {response_header: a}":     noEnd,
-		"cost: {response_status: [401]}": noEnd,
-		"cost: {refund_header: a}":       noEnd,
-		"per: {k: {jwt_claim: sub}}":     "does not send jwt_claim sub",
-		"except: {claims: {role: a}}":    "does not send jwt_claim role",
-		"per: {k: {metadata: 'a:b'}}":    "does not send metadata a:b",
-		"per: {k: mtls_identity}":        "does not send mtls_identity",
-		"match: {}, before_auth: true":   "has no filter before authentication",
+		"match: {}, " + running:                    noEnd + open,
+		"cost: {response_header: a, estimate: 2}":  noEnd + ". Each request costs 2,",
+		"cost: {response_status: [401]}":           noEnd + ". Each request costs 1,",
+		"cost: {refund_header: a}":                 noEnd + ". A cost that is not sent counts as 1, and nothing is refunded",
+		"per: {k: {jwt_claim: sub}}":               "does not send jwt_claim sub" + open,
+		"per: {k: {jwt_claim: sub, shared: true}}": "does not send jwt_claim sub. No override",
+		"match: {claims: {role: a}}":               "does not send jwt_claim role. An alternative",
+		"except: {claims: {role: a}}":              "does not send jwt_claim role. It also applies",
+		"per: {k: {metadata: 'a:b'}}":              "does not send metadata a:b" + open,
+		"per: {k: mtls_identity}":                  "does not send mtls_identity" + open,
+		"match: {}, before_auth: true":             "has no filter before authentication" + open,
 	} {
-		want := "p.yaml:3: p0 is not enforced, because Contour " + why + ". It fails open"
+		want := "p.yaml:3: p0 is not enforced, because Contour " + why
 		if got := contourFor(t, generate.Contour{}, hourly+fields); !strings.Contains(got, want) {
 			t.Errorf("%s: no %q in\n%s", fields, want, got)
 		}

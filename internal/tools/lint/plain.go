@@ -42,7 +42,7 @@ func (l *linter) plain(r *route, q question) {
 	}
 	l.sendsAll(d)
 	for _, p := range proxies.Matched(d) {
-		if why := proxies.PlainGap(&barest, p.Spec, p); why != "" {
+		if why, _ := proxies.PlainGap(&barest, p.Spec, p); why != "" {
 			l.fail("stale/plain", r.name, "policy "+p.Endpoint.ID+" is not enforced: the proxy "+why)
 		}
 	}
