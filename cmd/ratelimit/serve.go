@@ -54,7 +54,7 @@ type serveCmd struct {
 	GRPCClientCA string `name:"grpc-client-ca" group:"TLS for Envoy" placeholder:"FILE" help:"PEM certificates of the CAs that verify Envoy's client certificate (mTLS)."`
 
 	HTTP          string `name:"http" group:"HTTP API" placeholder:"ADDRESS" help:"Address of the HTTP API, which checks requests and reads usage, host:port or unix:PATH. It uses the TLS and mTLS settings of the gRPC port. Off by default."`
-	HTTPTokenFile string `name:"http-token-file" group:"HTTP API" placeholder:"FILE" help:"Bearer tokens that the HTTP API accepts, one on each line. Changes apply immediately."`
+	HTTPTokenFile string `name:"http-token-file" group:"HTTP API" placeholder:"FILE" help:"Bearer tokens that the HTTP API accepts, one on each line. One written as '#!read-only TOKEN' can only read usage. Changes apply immediately."`
 
 	DrainDelay      time.Duration `group:"Stopping and logging" default:"5s" help:"Graceful shutdown: how long to keep serving after SIGTERM while health checks fail, so that Envoy can move away."`
 	ShutdownTimeout time.Duration `group:"Stopping and logging" default:"10s" help:"How long requests may take to finish after that."`

@@ -6,7 +6,8 @@
 //	request.go     decodes bodies, and looks descriptors up
 //	check.go       check, of descriptors or of a described request
 //	finish.go      the end of a described request, by its receipt
-//	operations.go  report, refund, release and usage, which take descriptors
+//	operations.go  report, refund and release, which take descriptors
+//	usage.go       usage, of descriptors or of a described request
 //	openapi.yaml   the contract, against which the tests validate every request and response
 //
 // The values of a request are identities, so they travel only in its body, and no error quotes them.
@@ -47,6 +48,8 @@ type Config struct {
 	Invalid func(error)
 	// TokenFileFailed is told when TokenFile becomes unusable.
 	TokenFileFailed func(error)
+	// TokenIgnored is told when TokenFile gets a line that may be meant as a read-only token, but is none.
+	TokenIgnored func(error)
 	// Panicked is told of a panic, which the client sees as a 500.
 	Panicked func(value any, stack []byte)
 }
@@ -55,6 +58,7 @@ type Config struct {
 type Handler struct {
 	cfg             Config
 	tokenFileBroken atomic.Bool
+	ignoredLine     atomic.Int64 // that TokenIgnored was last told of
 	rejections      map[rejection]*atomic.Uint64
 	// unhandled has each net.Conn on which a request has begun that has not reached ServeHTTP.
 	unhandled sync.Map
@@ -62,12 +66,12 @@ type Handler struct {
 
 // New returns a Handler, or an error if the token file is unusable.
 func New(cfg Config) (*Handler, error) {
+	h := &Handler{cfg: cfg, rejections: map[rejection]*atomic.Uint64{}}
 	if cfg.TokenFile != "" {
-		if _, err := readTokens(cfg.TokenFile); err != nil {
+		if _, err := h.tokens(); err != nil {
 			return nil, err
 		}
 	}
-	h := &Handler{cfg: cfg, rejections: map[rejection]*atomic.Uint64{}}
 	for why := range rejectionCodes {
 		h.rejections[why] = new(atomic.Uint64)
 	}
@@ -142,10 +146,10 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (h *Handler) answer(w http.ResponseWriter, r *http.Request) response {
 	operation, set := operations[r.URL.Path], h.cfg.Policies()
-	switch authorized, err := h.authorize(r); {
+	switch granted, err := h.authorize(r); {
 	case err != nil:
 		return reject(unusableTokenFile, "the service cannot use its token file")
-	case !authorized:
+	case granted == noAccess:
 		w.Header().Set("WWW-Authenticate", "Bearer")
 		return reject(unauthorized, "send a valid token in the header Authorization: Bearer")
 	case operation == nil:
@@ -153,6 +157,8 @@ func (h *Handler) answer(w http.ResponseWriter, r *http.Request) response {
 	case r.Method != http.MethodPost:
 		w.Header().Set("Allow", http.MethodPost)
 		return reject(wrongMethod, "the method must be POST")
+	case granted == readAccess && r.URL.Path != "/v1/usage":
+		return reject(readOnlyToken, "this token is read-only: call /v1/usage, or use a token without "+readOnlyMark)
 	case r.Header.Get("Origin") != "":
 		// Browsers send Origin with every POST. This stops both cross-site requests and DNS rebinding.
 		return reject(fromBrowser, "requests with an Origin header are rejected: call from a backend")

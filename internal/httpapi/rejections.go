@@ -17,6 +17,7 @@ const (
 	malformedHTTP     rejection = "malformed"
 	unusableTokenFile rejection = "token_file"
 	unauthorized      rejection = "unauthorized"
+	readOnlyToken     rejection = "read_only"
 	unknownPath       rejection = "path"
 	wrongMethod       rejection = "method"
 	fromBrowser       rejection = "origin"
@@ -34,6 +35,7 @@ var rejectionCodes = map[rejection]int{
 	malformedHTTP:     http.StatusBadRequest,
 	unusableTokenFile: http.StatusServiceUnavailable,
 	unauthorized:      http.StatusUnauthorized,
+	readOnlyToken:     http.StatusForbidden,
 	unknownPath:       http.StatusNotFound,
 	wrongMethod:       http.StatusMethodNotAllowed,
 	fromBrowser:       http.StatusForbidden,

@@ -38,10 +38,12 @@ func TestRejections_AreEachCountedOnce(t *testing.T) {
 		f.post("check", body("api"), 403)
 		f.cfg.TokenFile, f.cfg.TokenFileFailed = filepath.Join(f.t.TempDir(), "tokens"), func(error) {}
 		f.post("check", body("api"), 503)
-		if err := os.WriteFile(f.cfg.TokenFile, []byte("token"), 0o600); err != nil {
+		if err := os.WriteFile(f.cfg.TokenFile, []byte("#!read-only token"), 0o600); err != nil {
 			f.t.Fatal(err)
 		}
 		f.post("check", body("api"), 401)
+		f.header.Set("Authorization", "Bearer token")
+		f.post("check", body("api"), 403, "read-only")
 		f.cfg.Policies, f.cfg.Panicked = nil, func(any, []byte) {}
 		f.post("check", body("api"), 500)
 

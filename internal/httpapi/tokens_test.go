@@ -40,9 +40,70 @@ func TestTokenFile_ChangesApplyImmediately(t *testing.T) {
 	})
 }
 
+func (f *fixture) useTokens(content string) {
+	f.t.Helper()
+	if f.cfg.TokenFile == "" {
+		f.cfg.TokenFile = filepath.Join(f.t.TempDir(), "tokens")
+	}
+	if err := os.WriteFile(f.cfg.TokenFile, []byte(content), 0o600); err != nil {
+		f.t.Fatal(err)
+	}
+}
+
+func TestReadOnlyToken_CanOnlyReadUsage(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.header.Set("Authorization", "Bearer support")
+		for _, file := range []string{"#!read-only support", "\ufeff#!read-only support\r\nbackend\r\n", "support\n#!read-only support"} {
+			f.useTokens(file)
+			for path := range operations {
+				if path != "/v1/usage" {
+					f.post(strings.TrimPrefix(path, "/v1/"), body("api", `"cost":1`), 403, "read-only: call /v1/usage")
+				}
+			}
+			f.post("usage", body("api"), 200, `"remaining":5`)
+		}
+		f.useTokens("support")
+		f.post("check", body("api"), 200)
+	})
+}
+
+func TestMisspeltMark_GrantsNothingAndIsReportedOnce(t *testing.T) {
+	for _, line := range []string{
+		"#!readonly support", "#!raed-only support", "# !read-only support", "#!read-only support team", "#!read-onlysupport",
+		"!read-only support", "read-only: support", "support read-only", "support\u00a0ReadOnly", "support #!read-only",
+	} {
+		run(t, func(f *fixture) {
+			var reports []string
+			f.cfg.TokenIgnored = func(err error) { reports = append(reports, err.Error()) }
+			f.useTokens("backend\r\n" + line)
+			for token, code := range map[string]int{"support": 401, line: 401, "backend": 200} {
+				f.header.Set("Authorization", "Bearer "+token)
+				f.post("check", body("api"), code)
+			}
+			if len(reports) != 1 || !strings.Contains(reports[0], "tokens:2: ") || strings.Contains(reports[0], "support") {
+				f.t.Errorf("%q is reported as %q", line, reports)
+			}
+		})
+	}
+}
+
+func TestTokenFile_MarksOnlyTheTokenOnTheSameLine(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.useTokens("# read-only tokens\n#read-only old\nread-only-1\na pass phrase")
+		for token, code := range map[string]int{"tokens": 401, "old": 401, "read-only-1": 200, "a pass phrase": 200} {
+			f.header.Set("Authorization", "Bearer "+token)
+			f.post("check", body("api"), code)
+		}
+		f.useTokens("#!read-only\nsupport")
+		if _, err := New(f.cfg); err == nil || !strings.Contains(err.Error(), "tokens:1: put the token on the same line") {
+			f.t.Errorf("a mark without a token gives %v", err)
+		}
+	})
+}
+
 func TestTokenFile_GivesTheSameTokensHoweverItIsSaved(t *testing.T) {
 	// In UTF-16, the third character of the comment has the byte of a line feed.
-	const plain = "# \u4e0a tokens\nfirst\n# old\nsecond\n"
+	const plain = "# \u4e0a tokens\nfirst\n# old\n#!read-only second\n"
 	utf16 := func(order unicode.Endianness, mark unicode.BOMPolicy) string {
 		return must(unicode.UTF16(order, mark).NewEncoder().String(strings.ReplaceAll(plain, "\n", "\r\n")))
 	}
@@ -51,11 +112,13 @@ func TestTokenFile_GivesTheSameTokensHoweverItIsSaved(t *testing.T) {
 		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		return readTokens(path)
+		tokens, err := readTokens(path)
+		return append(tokens.full, tokens.readOnly...), err
 	}
 	for name, content := range map[string]string{
 		"a BOM before a comment": "\ufeff" + plain,
 		"a BOM before a token":   "\ufefffirst\r\nsecond",
+		"a BOM before a mark":    "\ufeff#!read-only\tsecond\r\nfirst",
 		"two BOMs":               "\ufeff\ufeff" + plain,
 		"a misread BOM":          misreadBOM + plain,
 		"joined files":           "\ufefffirst\n\ufeff# more\n\ufeffsecond\n",

@@ -40,6 +40,7 @@ func (s *Server) newAPI() error {
 		TokenFileFailed: func(err error) {
 			s.log.Error().Err(err).Msg("the HTTP API answers 503 until its token file is usable")
 		},
+		TokenIgnored: func(err error) { s.log.Warn().Err(err).Msg("the HTTP API ignores a line of its token file") },
 	})
 	if err != nil {
 		return fmt.Errorf("--http-token-file: %w", err)
