@@ -10,8 +10,8 @@
 //	plan.go         a transaction becomes operations on its buckets, which pkg/failure executes
 //	verdict.go      the decision becomes what the caller is told (undo.go takes it back if the caller has gone)
 //
-// mode.go has shadow mode, and ends.go what an overloaded service must know. test/model compares the package with a
-// reference model of the documentation.
+// mode.go has shadow mode, and ends.go what an overloaded service must know. cover.go finds the buckets of a request
+// without charging them. test/model compares the package with a reference model of the documentation.
 package evaluator
 
 import (

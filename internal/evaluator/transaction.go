@@ -53,7 +53,7 @@ func (txs *transactions) reset() { *txs = transactions{all: recycled(txs.all)} }
 
 // add adds an intent to the transaction of a rule, and returns that transaction.
 func (txs *transactions) add(r *Rule, intent Intent, entries []policy.Entry) *transaction {
-	key := cmp.Or(r.Tokens.Key, r.Slots.Key, r.Policy.Endpoint.ID)
+	key := r.transactionKey()
 	hasBuckets := r.hasTokens() || r.hasSlots()
 	if isSharedDenial := r.listing == denylisted && !hasBuckets; isSharedDenial && !intent.spends() {
 		r.listing = unlisted // Unrelated descriptors share this transaction, and a refund must not get them denied.
@@ -69,6 +69,10 @@ func (txs *transactions) add(r *Rule, intent Intent, entries []policy.Entry) *tr
 	tx.addRule(r, intent)
 	tx.addIntent(intent)
 	return tx
+}
+
+func (r *Rule) transactionKey() string {
+	return cmp.Or(r.Tokens.Key, r.Slots.Key, r.Policy.Endpoint.ID)
 }
 
 // owner returns the first transaction that has an operation.

@@ -19,7 +19,7 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// checkRequest is the body of a check. It has either descriptors or a request.
+// checkRequest is the body of a check, or of a read of usage. It has either descriptors or a request.
 type checkRequest struct {
 	Domain      string       `json:"domain"`
 	Request     *httpRequest `json:"request"`

@@ -76,12 +76,15 @@ paths:
 
         The limits are not read atomically, and prefetched tokens of a hot key count as used. Each descriptor is read by
         itself, so replaces and the allowlists of other descriptors do not show.
+
+        For a request they do. The body is that of a check, and the answer has every policy that covers the request. One
+        that is denied before it can be counted, for example for too many values of a key, gets a 400 with the reason.
       requestBody:
         required: true
-        content: {application/json: {schema: {$ref: "#/components/schemas/UsageRequest"}}}
+        content: {application/json: {schema: {$ref: "#/components/schemas/CheckRequest"}}}
       responses:
         "200":
-          description: The usage of each descriptor, in order.
+          description: The usage of each descriptor, in order, or one item for the request.
           content:
             application/json:
               schema: {$ref: "#/components/schemas/Usage"}
@@ -133,7 +136,10 @@ paths:
         default: {$ref: "#/components/responses/Error"}
 components:
   securitySchemes:
-    bearer: {type: http, scheme: bearer, description: Required if the service runs with --http-token-file.}
+    bearer:
+      type: http
+      scheme: bearer
+      description: Required if the service runs with --http-token-file. A read-only token can only call /v1/usage.
   headers:
     RetryAfter: {description: Seconds to wait., schema: {type: integer, minimum: 1}}
     Skipped:
@@ -153,7 +159,7 @@ components:
     Error:
       description: >-
         400 for an invalid request, 401 without a valid token, 403 with an Origin header, which browsers send,
-        413 above 64 KiB, 500 for a bug.
+        or with a read-only token, 413 above 64 KiB, 500 for a bug.
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     Unavailable:
       description: Redis, the policies or the token file are unavailable, or too many reads are waiting.
@@ -243,14 +249,6 @@ components:
             oneOf:
               - {type: number, minimum: 0}
               - {type: object, additionalProperties: {type: number, minimum: 0}}
-    UsageRequest:
-      type: object
-      additionalProperties: false
-      required: [domain, descriptors]
-      properties:
-        domain: {$ref: "#/components/schemas/Domain"}
-        descriptors: {$ref: "#/components/schemas/Descriptors"}
-        slot_id: {$ref: "#/components/schemas/NoSlotID"}
     ReportRequest:
       type: object
       additionalProperties: false
@@ -384,7 +382,9 @@ components:
       properties:
         policies:
           type: array
-          description: The enforced policy, then the shadow policy. Empty if none matches.
+          description: |
+            Empty if none matches. For a descriptor, the enforced policy and then the shadow policy. For a request, each
+            policy that covers it and is not replaced, once for each of its buckets. A list for the whole request is last.
           items: {$ref: "#/components/schemas/PolicyUsage"}
     PolicyUsage:
       type: object
@@ -395,6 +395,13 @@ components:
         always: {type: string, enum: [admit, deny], description: Requests get this answer regardless of usage.}
         limits: {type: array, items: {$ref: "#/components/schemas/LimitUsage"}}
         blocked_seconds: {type: integer, minimum: 1, description: How long block_for still denies requests.}
+        missing_keys:
+          type: array
+          items: {type: string}
+          description: |
+            The keys of per that the request lacks. With "if_missing: share", limits are those of all such requests.
+            Otherwise limits is empty, and says nothing about a client that sends the key.
+        cost_too_high: {type: integer, format: int64, description: "The request's cost, if the policy never allows that much."}
     LimitUsage:
       type: object
       required: [name, algorithm, limit, remaining, debt, reset_seconds]

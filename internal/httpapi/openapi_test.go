@@ -129,7 +129,7 @@ func TestOpenAPI_HasTheOperationsAndFieldsOfTheCode(t *testing.T) {
 	schemas := at(document, "components", "schemas")
 	for name, value := range (object{
 		"CheckRequest": checkRequest{}, "HTTPRequest": httpRequest{}, "FinishRequest": finishRequest{},
-		"UsageRequest": request{}, "ReportRequest": request{}, "RefundRequest": request{}, "ReleaseRequest": request{},
+		"ReportRequest": request{}, "RefundRequest": request{}, "ReleaseRequest": request{},
 		"Descriptor": descriptor{}, "Entry": entry{}, "Verdict": verdict{}, "Status": status{}, "Response": reply{},
 		"NearestLimit": nearestLimit{}, "DescriptorUsage": usage.Descriptor{}, "PolicyUsage": usage.Policy{},
 		"LimitUsage": usage.Limit{},
@@ -193,6 +193,7 @@ func TestOpenAPI_AllowsWhatTheHandlerAccepts(t *testing.T) {
 		for _, text := range []string{
 			"check " + descriptors + `, "slot_id": 0`, "check " + described + `, "slot_id": 0`,
 			"usage " + descriptors + `, "slot_id": 0`, "refund " + descriptors + `, "slot_id": 0`,
+			"usage " + described + `, "slot_id": 0`,
 			"release " + descriptors + `, "slot_id": 900000002`,
 			"report " + strings.Replace(descriptors, "9/h", "", 1) + `, "slot_id": 900000002`,
 			"finish " + receipt + `, "status": 200, "usage": 1, "unused": {"chat": 1}`,

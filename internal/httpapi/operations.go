@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -128,32 +127,4 @@ func (h *Handler) settle(ctx context.Context, r *request, s *settlement, without
 	}
 	out.skipped = s.skipped
 	return out, nil
-}
-
-// usage reads every limit of the descriptors.
-func (h *Handler) usage(ctx context.Context, set *policy.Set, body []byte) (response, error) {
-	r, err := readRequest(body, set)
-	if err != nil {
-		return response{}, err
-	}
-	if r.SlotID != 0 {
-		return response{}, errSlotID
-	}
-	matches := make([][]evaluator.Rule, len(r.Descriptors))
-	for i := range r.Descriptors {
-		matches[i] = r.Descriptors[i].matches
-	}
-	all, cause := h.cfg.Usage.Read(ctx, matches...)
-	if cause == failure.CauseOverload {
-		return reject(tooManyReads, "too many reads of usage are waiting: send fewer concurrently"), nil
-	}
-	if cause != failure.CauseNone {
-		return reject(storeUnavailable, "Redis is unavailable: "+cause.String()), nil
-	}
-	for _, d := range all {
-		for i := range d.Policies {
-			d.Policies[i].Shadow = d.Policies[i].Shadow || h.cfg.Evaluator.Shadow
-		}
-	}
-	return response{code: http.StatusOK, body: map[string]any{"descriptors": all}}, nil
 }

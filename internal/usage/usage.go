@@ -16,7 +16,8 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// Descriptor is the usage of one descriptor: that of the active policy, and then that of the shadow policy.
+// Descriptor is the usage of one descriptor: that of the active policy, and then that of the shadow policy. For
+// a request, it has every policy that covers it.
 type Descriptor struct {
 	Policies []Policy `json:"policies"`
 }
@@ -31,6 +32,10 @@ type Policy struct {
 	Limits []Limit `json:"limits"`
 	// BlockedSeconds is how long block_for still denies the descriptor, rounded up.
 	BlockedSeconds int64 `json:"blocked_seconds,omitempty"`
+	// MissingKeys names the keys of per that a request lacks.
+	MissingKeys []string `json:"missing_keys,omitempty"`
+	// CostTooHigh is the cost of a request, if the policy never allows that much.
+	CostTooHigh int64 `json:"cost_too_high,omitempty"`
 }
 
 // Limit is the usage of one limit, in tokens or concurrency slots.
@@ -97,6 +102,32 @@ func (r Reader) Read(ctx context.Context, descriptors ...[]evaluator.Rule) ([]De
 		}
 	}
 	return all, failure.CauseNone
+}
+
+// ReadCovered is Read for the policies that cover a request. The result has one policy for each.
+func (r Reader) ReadCovered(ctx context.Context, covered []evaluator.Coverage) (Descriptor, failure.Cause) {
+	rules := make([]evaluator.Rule, len(covered))
+	for i := range covered {
+		rules[i] = covered[i].Rule
+	}
+	all, cause := r.Read(ctx, rules)
+	if cause != failure.CauseNone {
+		return Descriptor{}, cause
+	}
+	for i := range covered {
+		c, p := &covered[i], &all[0].Policies[i]
+		for _, key := range c.MissingKeys {
+			p.MissingKeys = append(p.MissingKeys, key.Name)
+		}
+		p.CostTooHigh = c.CostTooHigh
+		switch {
+		case c.IsSkipped: // With the key, the client may well be limited.
+			p.Always = ""
+		case c.CostTooHigh > 0, c.Missing != nil && c.Listed() == "":
+			p.Always = policy.Deny
+		}
+	}
+	return all[0], failure.CauseNone
 }
 
 // newPolicy describes a match. Results begins with one result for each of its limits.

@@ -79,8 +79,8 @@ func (m *Match) SetRequest(descriptor []policy.Entry, x *evaluator.Explanation) 
 
 var needsNoQuotes = regexp.MustCompile(`^[\pL\pN_=@%+:,./-]*$`)
 
-// shellWords writes arguments so that bash reads them back, and a terminal shows no control character.
-func shellWords(args []string) string {
+// ShellWords writes arguments so that bash reads them back, and a terminal shows no control character.
+func ShellWords(args []string) string {
 	words := slices.Clone(args)
 	for i, word := range words {
 		if !needsNoQuotes.MatchString(word) {
@@ -234,7 +234,7 @@ func (m *Match) block(shardBy []string) string {
 	var b block
 	b.heading("matches %s", title(m.policy))
 	b.matchRows(m.policy)
-	b.row("descriptor", cmp.Or(shellWords(m.Derived), m.policy.Pattern.String()))
+	b.row("descriptor", cmp.Or(ShellWords(m.Derived), m.policy.Pattern.String()))
 	b.overrideRows(m.Overrides)
 	switch {
 	case m.Listed == policy.Admit:
