@@ -6,30 +6,41 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 	"text/tabwriter"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/server"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/internal/usage"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 type bucketCmd struct {
 	redisFlags
 	descriptorFlags
+	requestFlags `set:"client_address="` // An invented address would show the bucket of somebody else.
 
-	Limit string `env:"-" placeholder:"RATE" help:"The rate limit override that Envoy sends with the descriptor, like 100/h."`
-	JSON  bool   `name:"json" env:"-" help:"Print JSON, as the HTTP API does for one descriptor."`
-	Reset bool   `env:"-" help:"Reset the bucket to full and clear its debt."`
+	Limit  string `env:"-" placeholder:"RATE" help:"The rate limit override that Envoy sends with the descriptor, like 100/h."`
+	JSON   bool   `name:"json" env:"-" help:"Print JSON, as the HTTP API does for one descriptor."`
+	Reset  bool   `env:"-" help:"Reset the bucket to full and clear its debt."`
+	Shared bool   `env:"-" help:"Let --reset reset a bucket that many clients share, by a shared key or an empty one."`
 }
 
 // Help implements kong.HelpProvider.
 func (bucketCmd) Help() string {
-	return `Shows the bucket that a descriptor charges: for each limit what is left, what is owed, and when there is more.
-For a concurrency limit, it shows the number of requests in flight and the age of the oldest.
+	return `Shows the buckets of a request: for each limit what is left, what is owed, and when there is more.
+For a concurrency limit, it shows the number of requests in flight and the age of the oldest. It charges nothing.
+Exit code 1 if a key is missing, or if no policy matches.
+
+  ratelimit bucket --policies policies/ --redis redis://redis:6379 GET https://api.example.com/search -H 'x-api-key: k1'
+
+To name one bucket, give its keys in any order.
 --reset refills the bucket, for example for a customer who was locked out by accident. A running service
 notices within a second.
 
@@ -38,49 +49,121 @@ notices within a second.
   ratelimit bucket --policies policies/ --redis redis://redis:6379 --domain mesh api_key=k1 --limit 100/h --json`
 }
 
-// Run shows the bucket, or makes it new.
+// Run shows the buckets, or resets one.
 func (c *bucketCmd) Run(s *streams, env environment) error {
 	redis, err := c.deployment(env)
 	if c.Redis == "" {
 		err = errors.New("--redis: is missing")
 	}
-	descriptor, descriptorErr := describe.ParseDescriptor(c.Entries)
-	override, limitErr := usage.ParseLimit(c.Limit)
-	if limitErr != nil {
-		limitErr = fmt.Errorf("--limit: %w", limitErr)
-	}
-	if err := errors.Join(err, descriptorErr, limitErr); err != nil {
+	request, descriptor, argsErr := c.arguments()
+	if err := errors.Join(err, argsErr); err != nil {
 		return &usageError{command: "bucket", err: err}
 	}
 	domain, err := c.load(s)
 	if err != nil {
 		return err
 	}
-	matches, err := evaluator.LookupDescriptor(domain, domain.Name(),
-		evaluator.Descriptor{Entries: descriptor, Override: override})
+	var covered []evaluator.Coverage
+	if request != nil {
+		covered, err = lookUpRequest(domain, request)
+	} else {
+		covered, err = c.lookUpKeys(domain, descriptor)
+	}
 	if err != nil {
 		return err
 	}
-	if len(matches) == 0 {
-		return describe.ErrUnmatched
+	if c.Reset && !c.Shared {
+		for i := range covered {
+			if err := checkNotShared(&covered[i]); err != nil {
+				return err
+			}
+		}
 	}
-	if m := matches[0]; len(matches) == 1 && len(m.Buckets()) == 0 && m.Listed() == "" && !c.JSON {
-		return fmt.Errorf("%s allows every request, so it has no buckets", m.Policy.Endpoint.ID)
-	}
-	found, err := c.read(redis, matches)
+	found, err := c.read(redis, covered)
 	if err != nil {
 		return err
 	}
 	if c.JSON {
 		encoder := json.NewEncoder(s.out)
 		encoder.SetIndent("", "  ")
-		return encoder.Encode(found)
+		err = encoder.Encode(found)
+	} else {
+		err = writeUsage(s.out, redis.KeyPrefix, found, covered, request != nil)
 	}
-	return writeUsage(s.out, redis.KeyPrefix, found)
+	if request != nil {
+		return errors.Join(err, missingKeys(covered))
+	}
+	if descriptor.Override.Set && domain.Match(covered[0].Entries) == nil {
+		fmt.Fprintf(s.err, "This bucket is used only if Envoy sends these keys in this order, with a limit, because %v\n",
+			errNoPolicy(domain, covered[0].Entries))
+	}
+	return err
+}
+
+// arguments returns the request that the arguments describe, or else their descriptor.
+func (c *bucketCmd) arguments() (request *match.Description, d evaluator.Descriptor, err error) {
+	if isRequest(c.Entries) {
+		request, err = c.request(c.Entries[0], c.Entries[1])
+		return request, d, errors.Join(err,
+			refuse(c.Limit != "", "--limit: is only for KEY=VALUE"),
+			refuse(c.Reset, "--reset: needs KEY=VALUE, because a request can have buckets that other clients use too. "+
+				"Without --reset, this command shows the keys of each bucket"))
+	}
+	var limitErr error
+	if d.Override, limitErr = usage.ParseLimit(c.Limit); limitErr != nil {
+		limitErr = fmt.Errorf("--limit: %w", limitErr)
+	}
+	d.Entries, err = describe.ParseDescriptor(c.Entries)
+	return nil, d, errors.Join(err, limitErr,
+		refuse(c.isSet(), "the flags that describe a request need a method and a URL in place of KEY=VALUE"))
+}
+
+// lookUpRequest returns the policies that cover a request. If there is none, the error says what they need.
+func lookUpRequest(domain *policy.Domain, request *match.Description) ([]evaluator.Coverage, error) {
+	var e evaluator.Evaluation
+	e.Request.Describe(request)
+	covered, err := e.Cover(domain)
+	if err != nil {
+		return nil, fmt.Errorf("the request is denied: %w", err)
+	}
+	if len(covered) > 0 {
+		return covered, nil
+	}
+	x := describe.NewExplanation(domain)
+	if err := explainRequest(x, domain, request); err != nil {
+		return nil, err
+	}
+	text := "no policy covers the request as you describe it."
+	for _, m := range x.Misses[:min(len(x.Misses), maxHints)] {
+		text += fmt.Sprintf("\n  %s: %s", m.EndpointID, m.Reason)
+	}
+	if len(x.Misses) > maxHints {
+		text += "\nratelimit explain shows the other policies."
+	}
+	if slices.ContainsFunc(domain.Policies(), func(p *policy.Policy) bool { return p.Route == nil }) {
+		text += "\nFor a policy with a descriptor, give its entries as KEY=VALUE."
+	}
+	return nil, errors.New(text)
+}
+
+// missingKeys returns an error if the request lacks keys, because the real client may well send them.
+func missingKeys(covered []evaluator.Coverage) error {
+	var lines []string
+	for i := range covered {
+		p := covered[i].Policy
+		for _, key := range covered[i].MissingKeys {
+			line := fmt.Sprintf("%s: the request has no %v, for the key %s", p.Endpoint.ID, key, key.Name)
+			if !p.Shadow && !slices.Contains(lines, line) {
+				lines = append(lines, line)
+			}
+		}
+	}
+	return refuse(lines != nil, strings.Join(lines, "\n")+
+		"\nAdd what the client sends, with -H, --claim, --metadata, --client-address, --mtls-identity or in the URL.")
 }
 
 // read returns the usage, after the reset if one is wanted. It waits until the store is connected.
-func (c *bucketCmd) read(redis server.Deployment, matches []evaluator.Rule) (usage.Descriptor, error) {
+func (c *bucketCmd) read(redis server.Deployment, covered []evaluator.Coverage) (usage.Descriptor, error) {
 	store, stop, err := server.OpenStore(server.StoreConfig{
 		Redis: redis, Connections: 1, Budget: time.Second, NoCache: true, Breaker: failure.BreakerConfig{NoEarlyEnd: true},
 	})
@@ -90,7 +173,7 @@ func (c *bucketCmd) read(redis server.Deployment, matches []evaluator.Rule) (usa
 	defer stop()
 	var resets []limit.Charge
 	if c.Reset {
-		for _, m := range matches {
+		for _, m := range covered {
 			for _, bucket := range m.Buckets() {
 				resets = append(resets, bucket.Reset())
 			}
@@ -102,48 +185,87 @@ func (c *bucketCmd) read(redis server.Deployment, matches []evaluator.Rule) (usa
 	const timeout, pause = 5 * time.Second, 20 * time.Millisecond
 	reader := usage.Reader{Store: store, Timeout: timeout}
 	for start := time.Now(); ; time.Sleep(pause) {
-		var found []usage.Descriptor
+		var found usage.Descriptor
 		_, cause := reader.Submit(context.Background(), resets)
 		if cause == failure.CauseNone {
 			resets = nil
-			found, cause = reader.Read(context.Background(), matches)
+			found, cause = reader.ReadCovered(context.Background(), covered)
 		}
 		switch {
 		case cause == failure.CauseNone:
-			return found[0], nil
+			return found, nil
 		case time.Since(start) > timeout:
 			return usage.Descriptor{}, fmt.Errorf("%s cannot be queried: %s", store.Name, store.LastError(cause))
 		}
 	}
 }
 
-// writeUsage prints the key and a table for each bucket.
-func writeUsage(out io.Writer, keyPrefix string, found usage.Descriptor) error {
+// writeUsage prints each policy. For a request, it adds the arguments that name each bucket.
+func writeUsage(
+	out io.Writer, keyPrefix string, found usage.Descriptor, covered []evaluator.Coverage, isRequest bool,
+) error {
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	for _, p := range found.Policies {
-		for i, l := range p.Limits {
-			if l.Definition.Algorithm == limit.Running {
-				running, oldest := l.Limit-l.Remaining+l.Debt, time.Duration(0)
-				if running > 0 {
-					oldest = l.Definition.Window() - l.Reset // which is when it no longer counts
-				}
-				fmt.Fprintf(table, "%s%s\nLIMIT\tRUNNING\tOLDEST\n%s\t%d\t%v\n", keyPrefix, l.Key,
-					describe.Limit(l.Definition), running, oldest.Round(time.Millisecond))
-				continue
-			}
-			if i == 0 {
-				fmt.Fprintf(table, "%s%s\nLIMIT\tLEFT\tOWED\tMORE IN\n", keyPrefix, l.Key)
-			}
-			fmt.Fprintf(table, "%s\t%d of %d\t%d\t%v\n", describe.Limit(l.Definition), l.Remaining, l.Limit, l.Debt,
-				l.Reset.Round(time.Millisecond))
+	for i := range covered {
+		c, p := &covered[i], &found.Policies[i]
+		if isRequest && i > 0 {
+			fmt.Fprintln(table)
 		}
-		if p.BlockedSeconds > 0 {
-			left := time.Duration(p.BlockedSeconds) * time.Second
-			fmt.Fprintf(table, "%s: blocked for another %v. --reset ends that\n", p.ID, left)
+		if isRequest && len(p.Limits) > 0 {
+			var words []string
+			for _, e := range c.Entries {
+				words = append(words, e.Key+"="+e.Value)
+			}
+			fmt.Fprintln(table, describe.ShellWords(words))
 		}
-		if p.Always != "" {
-			fmt.Fprintf(table, "%s: %s, regardless of usage\n", p.ID, describe.Always(p.Always))
+		writeLimits(table, keyPrefix, p.Limits)
+		for _, note := range notes(c, p) {
+			fmt.Fprintf(table, "%s: %s\n", p.ID, note)
 		}
 	}
 	return table.Flush()
+}
+
+// writeLimits prints the key and a table for each bucket.
+func writeLimits(table io.Writer, keyPrefix string, limits []usage.Limit) {
+	for i, l := range limits {
+		if l.Definition.Algorithm == limit.Running {
+			running, oldest := l.Limit-l.Remaining+l.Debt, time.Duration(0)
+			if running > 0 {
+				oldest = l.Definition.Window() - l.Reset // which is when it no longer counts
+			}
+			fmt.Fprintf(table, "%s%s\nLIMIT\tRUNNING\tOLDEST\n%s\t%d\t%v\n", keyPrefix, l.Key,
+				describe.Limit(l.Definition), running, oldest.Round(time.Millisecond))
+			continue
+		}
+		if i == 0 {
+			fmt.Fprintf(table, "%s%s\nLIMIT\tLEFT\tOWED\tMORE IN\n", keyPrefix, l.Key)
+		}
+		fmt.Fprintf(table, "%s\t%d of %d\t%d\t%v\n", describe.Limit(l.Definition), l.Remaining, l.Limit, l.Debt,
+			l.Reset.Round(time.Millisecond))
+	}
+}
+
+// notes returns what the numbers of a policy do not show.
+func notes(c *evaluator.Coverage, p *usage.Policy) (all []string) {
+	if p.BlockedSeconds > 0 {
+		left := time.Duration(p.BlockedSeconds) * time.Second
+		all = append(all, fmt.Sprintf("blocked for another %v. --reset ends that", left))
+	}
+	missing := strings.Join(p.MissingKeys, " and ")
+	switch {
+	case c.IsSkipped:
+		all = append(all, "no bucket can be shown without "+missing)
+	case c.Missing != nil && c.Listed() == "":
+		all = append(all, "denies a request without "+c.Missing.Name)
+	case p.CostTooHigh > 0:
+		all = append(all, fmt.Sprintf("denies the request, whose cost of %d never fits", p.CostTooHigh))
+	case p.Always != "":
+		all = append(all, describe.Always(p.Always)+", regardless of usage")
+	case missing != "":
+		all = append(all, "these numbers are for requests without "+missing)
+	}
+	if p.Shadow {
+		all = append(all, "is in shadow mode, so it denies nothing")
+	}
+	return all
 }

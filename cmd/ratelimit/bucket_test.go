@@ -1,9 +1,11 @@
 package main
 
 import (
+	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -103,6 +105,82 @@ func TestShadow_IsShownBesideTheEnforcedPolicy(t *testing.T) {
 	} {
 		if got := ratelimit(t, c.args...); got.code != 0 || !regexp.MustCompile("(?s)"+c.want).MatchString(got.out) {
 			t.Errorf("%s does not say %q:\n%s%s", c.args[0], c.want, got.out, got.errOut)
+		}
+	}
+}
+
+const lookupPolicies = `domain: mesh
+policies:
+  - endpoint_id: api
+    match: {path_prefix: /api}
+    per: {tenant: {header: x-key}, plan: {header: x-plan, shared: true, if_missing: share}}
+    sliding_window: {limit: 2, window: 1d}
+    fail_mode: fail_open
+  - {endpoint_id: pool, match: {path_prefix: /api}, per: {tenant: {header: x-key, shared: true}}, ` + inlineDaily + `}
+  - {endpoint_id: guests, match: {path: /guests}, per: {user: {header: x-user, if_missing: share}}, ` + inlineDaily + `}
+  - {endpoint_id: optional, match: {path: /optional}, per: {user: {header: x-user, if_missing: skip}}, ` + inlineDaily + `}
+  - {endpoint_id: login, match: {path: /login}, per: {ip: {client_address: true}}, ` + inlineDaily + `}
+  - {endpoint_id: abc, descriptor: [{key: a}, {key: b}, {key: c}], ` + inlineDaily + `}
+  - {endpoint_id: cba, descriptor: [{key: c}, {key: b}, {key: a}], ` + inlineDaily + `}
+  - {endpoint_id: free, descriptor: [{key: a}], always: admit}
+overrides: [{when: {tenant: friend}, always: admit}, {when: {tenant: abuser}, always: deny}]
+`
+
+const inlineDaily = "sliding_window: {limit: 9, window: 1d}, fail_mode: fail_open"
+
+// The steps run in order, so those that show usage also prove that no rejected reset has changed it.
+func TestBucket_FindsACustomerOrNamesWhatIsMissing(t *testing.T) {
+	t.Parallel()
+	flags := []string{"--redis", lab.NewServer(t, lab.Config{}).URL(), "--policies", policyFile(t, lookupPolicies)}
+	_, address := startAPI(t, flags...)
+	for _, path := range []string{"/api", "/api", "/guests"} {
+		fetch(t, http.MethodPost, "http://"+address+"/v1/check",
+			`{"domain": "mesh", "request": {"method": "GET", "url": "`+path+`", "headers": {"x-key": "acme"}}}`)
+	}
+	const request = "GET /api -H x-key:acme -H x-plan:free"
+	for _, c := range []struct {
+		args string
+		code int
+		want string
+	}{
+		{"tenant=acme plan=free endpoint_id=api", 0, "0 of 2"},
+		{"tenant=acme plan=free endpoint_id=api --limit 5/d", 0, "3 of 5"},
+		{"tenant=acme plan=free endpoint_id=api --limit 5/d --reset", 1, "give endpoint_id=api plan=VALUE tenant=VALUE"},
+		{"endpoint_id=api tenant=acme --reset", 1, `take:\n  api: endpoint_id=api plan=VALUE tenant=VALUE \(plan is missing\)`},
+		{"endpoint_id=api tenat=acme plan=free", 1, `tenant is missing, leave out "tenat"`},
+		{"endpoint_id=api tenant=acme tenant=other plan=free --reset", 1, `leave out "tenant"`},
+		{"endpoint_id=apy tenant=acme plan=free", 1, "take:\n  api: [^\n]*endpoint_id has another value"},
+		{"tenant=acme plan=free --json", 1, "take:\n  api: [^\n]*endpoint_id is missing"},
+		{"endpoint_id=api tenant=acme --limit 5/d", 1, "plan is missing"},
+		{"a=1 b=2 --limit 5/d", 0, "5 of 5.*no policy matches.*c is missing"},
+		{"tenant=friend", 1, "endpoint_id is missing"},
+		{"tenant=abuser", 0, "always deny"},
+		{"a=1", 1, "b is missing, c is missing"},
+		{"c=3 b=2 a=1", 0, ":cba:"},
+		{"b=2 a=1 c=3 --reset", 1, "several policies"},
+		{"endpoint_id=api plan=free tenant=", 1, "tenant is empty"},
+		{"endpoint_id=optional user=", 1, "user is empty"},
+		{"endpoint_id=pool tenant=acme --reset", 1, "all values of tenant share.*--shared"},
+		{"endpoint_id=guests user= --reset", 1, "all requests without it share.*--shared"},
+		{"endpoint_id=api plan=free tenant=acme -H x-key:other", 2, "need a method and a URL"},
+		{request + " --reset", 2, "--reset: needs KEY=VALUE"},
+		{request, 0, "^endpoint_id=api plan=free tenant=acme\n.*0 of 2.*\n\nendpoint_id=pool tenant=acme\n.*7 of 9"},
+		{request + " --json", 0, `"policy": "api".*"remaining": 0.*"policy": "pool"`},
+		{"GET /api -H x-key:acme", 1, "0 of 2.*api: the request has no header x-plan"},
+		{"GET /api -H x-kye:acme", 1, "api: denies a request without tenant.*no header x-key"},
+		{"GET /guests", 1, "8 of 9.*for requests without user.*no header x-user"},
+		{"GET /optional", 1, "no header x-user"},
+		{"GET /login", 1, "no client_address"},
+		{"GET /login --client-address 192.0.2.7 -H x-key:abuser", 0, "9 of 9.*always deny"},
+		{"GET /other", 1, "no policy covers.*\n  api: "},
+		{"tenant=acme endpoint_id=api plan= --reset", 0, "2 of 2"},
+		{request, 0, "2 of 2.*7 of 9"},
+		{"endpoint_id=pool tenant=acme --reset --shared", 0, "9 of 9"},
+	} {
+		got := ratelimit(t, slices.Concat([]string{"bucket"}, flags, strings.Fields(c.args))...)
+		text := got.out + got.errOut
+		if got.code != c.code || !regexp.MustCompile("(?s)"+c.want).MatchString(text) || strings.Contains(text, "allow") {
+			t.Errorf("%s: want exit code %d and %q, got %d:\n%s", c.args, c.code, c.want, got.code, text)
 		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 type explainCmd struct {
 	descriptorFlags
-	requestFlags
+	requestFlags `set:"client_address=192.0.2.1"`
 
 	JSON bool `name:"json" env:"-" help:"Print the explanation, warnings and errors as JSON."`
 }
@@ -27,13 +27,14 @@ type domainFlags struct {
 type descriptorFlags struct {
 	domainFlags
 
-	Entries []string `arg:"" name:"KEY=VALUE" help:"The descriptor's entries, in the order of Envoy's actions."`
+	Entries []string `arg:"" name:"KEY=VALUE" help:"The descriptor's entries, or the method and the URL of a request."`
 }
 
 // Help implements kong.HelpProvider.
 func (explainCmd) Help() string {
 	return `Shows which policy matches a descriptor, which bucket it charges, and why the other policies do not;
 the nearest misses come first. Exit code 1 if none matches: such requests are allowed, and are counted as unmatched.
+Give the entries in the order of Envoy's actions.
 
   ratelimit explain --policies policies/ --domain mesh endpoint_id=resumint.tailor tenant=acme
   ratelimit explain --policies policies/ --domain mesh path=/api/v1/users 'note=a value may hold = and spaces'

@@ -15,18 +15,22 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// requestFlags describe an HTTP request beyond its method and URL.
+// requestFlags describe an HTTP request beyond its method and URL. A command sets the default of the address.
 type requestFlags struct {
 	Header        []string          `env:"-" short:"H" sep:"none" placeholder:"'NAME: VALUE'" help:"Header of the request. Repeatable."`
 	Claim         map[string]string `env:"-" mapsep:"none" placeholder:"NAME=VALUE" help:"Claim of the request's JWT, like org.id=acme or roles=[\"admin\"]. Repeatable."`
 	Metadata      map[string]string `env:"-" mapsep:"none" placeholder:"NAMESPACE:KEY=VALUE" help:"Dynamic metadata of the request. Repeatable."`
-	ClientAddress string            `env:"-" default:"192.0.2.1" help:"IP address of the client."`
+	ClientAddress string            `env:"-" default:"${client_address}" help:"IP address of the client."`
 	MTLSIdentity  string            `env:"-" name:"mtls-identity" placeholder:"URI" help:"Identity in the client's certificate."`
 }
 
 // isRequest tells whether the arguments are a method and a URL instead of a descriptor.
 func isRequest(args []string) bool {
 	return len(args) == 2 && !strings.Contains(args[0], "=") && strings.Contains(args[1], "/")
+}
+
+func (f *requestFlags) isSet() bool {
+	return len(f.Header)+len(f.Claim)+len(f.Metadata) > 0 || f.ClientAddress+f.MTLSIdentity != ""
 }
 
 func (f *requestFlags) request(method, url string) (*match.Description, error) {
