@@ -102,7 +102,7 @@ monitoring: {enabled: true, labels: {release: kube-prometheus-stack}}
 		t.Error("the chart installs a Redis although there is one")
 	}
 	container := get[*appsv1.Deployment](all, "ratelimit").Spec.Template.Spec.Containers[0]
-	if len(container.Env) != 1 || container.Env[0].Value != "otlp" {
+	if len(container.Env) != 2 || container.Env[1].Value != "otlp" {
 		t.Errorf("the variables are %v", container.Env)
 	}
 	mounts := container.VolumeMounts

@@ -2,6 +2,7 @@ package deploy_test
 
 import (
 	"os"
+	"path"
 	"regexp"
 	"slices"
 	"testing"
@@ -9,6 +10,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 func TestValues_OfTheGuideAddASidecarForOverrides(t *testing.T) {
@@ -29,7 +32,10 @@ func TestValues_OfTheGuideAddASidecarForOverrides(t *testing.T) {
 	export := []string{"billing at /billing", "policies at /etc/ratelimit", "overrides at /overrides"}
 	want := map[string][]string{
 		"first-export": export, "export": export,
-		"ratelimit": {"policies at /etc/ratelimit", "passwords at /passwords", "overrides at /overrides"},
+		"ratelimit": {
+			"policies at /etc/ratelimit", "policy-cache at /var/cache/ratelimit", "passwords at /passwords",
+			"overrides at /overrides",
+		},
 	}
 	if diff := cmp.Diff(want, mounts); diff != "" {
 		t.Errorf("mounts (-want +got):\n%s", diff)
@@ -39,5 +45,35 @@ func TestValues_OfTheGuideAddASidecarForOverrides(t *testing.T) {
 	}
 	if len(pod.InitContainers) != 1 || pod.InitContainers[0].Name != "first-export" {
 		t.Errorf("the init containers are %v", pod.InitContainers)
+	}
+}
+
+func TestValues_OfTheGuideMountEachTeamAndThePolicyCache(t *testing.T) {
+	values := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindStringSubmatch(kit.Read(t, "../../docs/install/kubernetes.md"))[1]
+	pod := get[*appsv1.Deployment](render(t, values), "ratelimit").Spec.Template.Spec
+	container, got := pod.Containers[0], map[string]corev1.VolumeSource{}
+	for _, m := range container.VolumeMounts {
+		if m.SubPath != "" || m.ReadOnly {
+			t.Errorf("%s has a subPath, which gets no edits, or is read-only", m.Name)
+		}
+		for _, v := range pod.Volumes {
+			if v.Name == m.Name && v.Secret == nil {
+				got[m.MountPath] = v.VolumeSource
+			}
+		}
+	}
+	configMap := func(name string, optional *bool) corev1.VolumeSource {
+		reference := corev1.LocalObjectReference{Name: name}
+		return corev1.VolumeSource{ConfigMap: &corev1.ConfigMapVolumeSource{LocalObjectReference: reference, Optional: optional}}
+	}
+	cache := container.Env[0]
+	want := map[string]corev1.VolumeSource{
+		"/etc/ratelimit":         configMap("ratelimit", nil),
+		"/etc/ratelimit/pdftalk": configMap("pdftalk-limits", new(true)),
+		"/etc/ratelimit/search":  configMap("search-limits", new(true)),
+		path.Dir(cache.Value):    {EmptyDir: &corev1.EmptyDirVolumeSource{}},
+	}
+	if diff := cmp.Diff(want, got); diff != "" || cache.Name != "RATELIMIT_POLICY_CACHE" {
+		t.Errorf("the variable is %s, and the volumes are (-want +got):\n%s", cache.Name, diff)
 	}
 }

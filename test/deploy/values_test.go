@@ -86,6 +86,7 @@ autoscaling: null
 podLabels: null
 podAnnotations: null
 policyConfigMaps: null
+teamConfigMaps: null
 extraPolicyPaths: null
 extraVolumes: null
 extraVolumeMounts: null
@@ -102,7 +103,8 @@ func TestValues_SchemaRejectsInvalidOnes(t *testing.T) {
 	for _, value := range []string{
 		"podLabels.app=other", "redis.storageclass=fast", "http.port=9090", "autoscaling.minReplicas=0",
 		"policyConfigMaps[0].name=team", "imagePullSecrets={registry}", "extraPolicyPaths={overrides}",
-		"extraContainers[0].name=export", "extraVolumeMounts[0].name=overrides",
+		"extraContainers[0].name=export", "extraVolumeMounts[0].name=overrides", "teamConfigMaps.a/b=limits",
+		"teamConfigMaps.search=Limits",
 	} {
 		cmd := exec.CommandContext(t.Context(), "../../.cache/bin/helm", "template", chart, "--set", value)
 		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "schema") {

@@ -92,7 +92,7 @@ func (s *site) upgrade(t *testing.T) {
 
 func (s *site) drain(t *testing.T) {
 	s.scene(t, "DrainEveryNode", both(3*handover), s.keepingCounts(`for node in node-{1,2,3}; do
-			kubectl drain $node --pod-selector 'app in (ratelimit, ratelimit-redis)'
+			kubectl drain $node --delete-emptydir-data --pod-selector 'app in (ratelimit, ratelimit-redis)'
 			kubectl uncordon $node
 		done`))
 }

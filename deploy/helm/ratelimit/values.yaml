@@ -1,7 +1,7 @@
 # Everything that can be set. For anything else, patch the manifests: helm install --post-renderer, or deploy/kubernetes.
 
 # The limits. docs/reference/policy.md has all that a policy can say. To use a file of yours: --set-file policies=FILE.
-# A replica does not start with an invalid file: validate it with `ratelimit check FILE`.
+# A new pod does not start with an invalid file: validate it with `ratelimit check FILE`.
 policies: |
   domain: mesh
   policies:
@@ -33,6 +33,11 @@ policies: |
 # and hot reloaded a minute or two after a change:
 #   policyConfigMaps: [{name: team-a, keys: [policies.yaml]}]
 policyConfigMaps: []
+
+# The ConfigMap of each team (docs/guides/teams.md), by the team's "directory" in "policies". A team whose ConfigMap
+# does not exist has no policies:
+#   teamConfigMaps: {search: search-limits}
+teamConfigMaps: {}
 
 # For policy files that exceed a ConfigMap's 1 MiB: a volume, an init container that fills it and a sidecar that keeps it
 # current. docs/guides/overrides-from-a-database.md has an example. They can mount the chart's own volume, "policies".

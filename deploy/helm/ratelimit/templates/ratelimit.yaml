@@ -4,6 +4,10 @@
 {{- $http := .Values.http | default dict }}
 {{- $httpPort := $http.port | default 8082 }}
 {{- $autoscaling := .Values.autoscaling | default dict }}
+{{- $teams := .Values.teamConfigMaps | default dict }}
+{{- $annotations := dict "checksum/policies" (sha256sum .Values.policies) }}
+{{- /* Without this, older Cluster Autoscalers keep the node of a pod with an emptyDir. */}}
+{{- $evictable := dict "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes" "policy-cache" }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -21,7 +25,7 @@ spec:
     metadata:
       labels: {{ merge (dict "app" $name) (.Values.podLabels | default dict) | toJson }}
       # New policies get new replicas, which is faster than Kubernetes updates their file. With a mistake, the old ones stay.
-      annotations: {{ merge (dict "checksum/policies" (sha256sum .Values.policies)) (.Values.podAnnotations | default dict) | toJson }}
+      annotations: {{ merge $annotations (.Values.podAnnotations | default dict) $evictable | toJson }}
     spec:
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{ toJson . }}
@@ -73,8 +77,11 @@ spec:
         {{- range .Values.flags }}
         - {{ . | quote }}
         {{- end }}
-        {{- with .Values.env }}
-        env: {{ toJson . }}
+        env:
+        # An older image ignores this variable, but would reject the flag --policy-cache.
+        - {name: RATELIMIT_POLICY_CACHE, value: /var/cache/ratelimit/policies}
+        {{- range .Values.env }}
+        - {{ toJson . }}
         {{- end }}
         ports:
         - {name: grpc, containerPort: 8081}
@@ -92,6 +99,10 @@ spec:
         securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
         volumeMounts:
         - {name: policies, mountPath: /etc/ratelimit}
+        {{- range $i, $directory := keys $teams | sortAlpha }}
+        - {name: policy-team-{{ $i }}, mountPath: /etc/ratelimit/{{ $directory }}}
+        {{- end }}
+        - {name: policy-cache, mountPath: /var/cache/ratelimit}
         {{- if not .Values.redis.url }}
         - {name: passwords, mountPath: /passwords}
         {{- end }}
@@ -122,6 +133,11 @@ spec:
       {{- else }}
       - {name: policies, configMap: {name: {{ $name }}}}
       {{- end }}
+      {{- /* Volumes are numbered, because a directory's name need not be a valid name for one. */}}
+      {{- range $i, $directory := keys $teams | sortAlpha }}
+      - {name: policy-team-{{ $i }}, configMap: {name: {{ get $teams $directory | quote }}, optional: true}}
+      {{- end }}
+      - {name: policy-cache, emptyDir: {}}
       {{- if not .Values.redis.url }}
       - name: passwords
         secret:
