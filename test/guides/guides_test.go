@@ -2,6 +2,7 @@
 package guides_test
 
 import (
+	"io/fs"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/tools/playground"
@@ -47,17 +49,25 @@ func TestGuides(t *testing.T) {
 	}
 }
 
-// checkYAML wants the first YAML block to be the policy file, and each of the others a part of Envoy's configuration.
+// checkYAML wants the first YAML blocks to be the policy files, and each of the others a part of Envoy's configuration.
 func checkYAML(t *testing.T, page, policies string) {
+	var files []string
+	kit.Check(t, filepath.WalkDir(policies, func(path string, entry fs.DirEntry, err error) error {
+		if err == nil && !entry.IsDir() {
+			files = append(files, kit.Read(t, path))
+		}
+		return err
+	}))
 	shown := blocks(page, "yaml")
-	if len(shown) == 0 {
-		t.Fatal("the page shows no policy")
+	if len(shown) < len(files) {
+		t.Fatalf("the page shows %d of %d policy files", len(shown), len(files))
 	}
-	if diff := cmp.Diff(kit.Read(t, policies), shown[0]); diff != "" {
-		t.Errorf("the page does not show its policies (-file +page):\n%s", diff)
+	inAnyOrder := cmpopts.SortSlices(strings.Compare)
+	if diff := cmp.Diff(files, shown[:len(files)], inAnyOrder); diff != "" {
+		t.Errorf("the page does not show its policies (-files +page):\n%s", diff)
 	}
 	envoy := kit.Read(t, root+playground.EnvoyFile)
-	for _, block := range shown[1:] {
+	for _, block := range shown[len(files):] {
 		if !containsIndented(envoy, block) {
 			t.Errorf("%s does not have:\n%s", playground.EnvoyFile, block)
 		}

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -23,7 +24,9 @@ const prompt = "$ "
 
 // transcript runs the commands of a console block against a new playground. It returns them, each with its output.
 func transcript(t *testing.T, console, policies string) (text string) {
-	term := newTerminal(t, startPlayground(t, policies))
+	checkout := t.TempDir() // The commands may edit the policies.
+	kit.Check(t, os.CopyFS(filepath.Join(checkout, "docs/guides"), os.DirFS(root+"docs/guides")))
+	term := newTerminal(t, checkout, startPlayground(t, checkout, strings.TrimPrefix(policies, root)))
 	for line := range strings.Lines(console) {
 		if command, ok := strings.CutPrefix(line, prompt); ok {
 			text += line + term.run(strings.TrimSpace(command))
@@ -32,14 +35,15 @@ func transcript(t *testing.T, console, policies string) (text string) {
 	return text
 }
 
-func startPlayground(t *testing.T, policies string) *playground.Playground {
+func startPlayground(t *testing.T, checkout, policies string) *playground.Playground {
 	envoy := kit.EnvoyBinary(t)
 	service := kit.Binary(t)
 	ctx, cancel := context.WithTimeout(t.Context(), lab.Timeout)
 	defer cancel()
 	var warnings strings.Builder
 	p, err := playground.Start(ctx, playground.Config{
-		Dir: t.TempDir(), Envoy: envoy, RateLimit: service, Policies: policies, FreePorts: true, Warnings: &warnings,
+		Dir: t.TempDir(), Envoy: envoy, RateLimit: service, Policies: filepath.Join(checkout, policies),
+		FreePorts: true, Warnings: &warnings,
 	})
 	if err != nil {
 		t.Fatalf("%v\n%s", err, &warnings)
@@ -49,7 +53,7 @@ func startPlayground(t *testing.T, policies string) *playground.Playground {
 			t.Error(err)
 		}
 	})
-	if strings.Contains(warnings.String(), strings.TrimPrefix(policies, root)) {
+	if strings.Contains(warnings.String(), policies) {
 		t.Errorf("ratelimit generate warns of the policies:\n%s", &warnings)
 	}
 	return p
@@ -65,7 +69,7 @@ type terminal struct {
 	background int
 }
 
-func newTerminal(t *testing.T, p *playground.Playground) *terminal {
+func newTerminal(t *testing.T, dir string, p *playground.Playground) *terminal {
 	output, writer, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
@@ -76,8 +80,9 @@ func newTerminal(t *testing.T, p *playground.Playground) *terminal {
 		t.Fatal(err)
 	}
 	shell := exec.CommandContext(t.Context(), "sh")
-	shell.Dir, shell.Stdout, shell.Stderr = t.TempDir(), writer, writer
-	shell.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + shell.Dir} // no proxy and no .curlrc
+	shell.Dir, shell.Stdout, shell.Stderr = dir, writer, writer
+	path := filepath.Dir(kit.Binary(t)) + ":" + os.Getenv("PATH")
+	shell.Env = []string{"PATH=" + path, "HOME=" + shell.Dir} // no proxy and no .curlrc
 	input, err := shell.StdinPipe()
 	if err != nil {
 		t.Fatal(err)
