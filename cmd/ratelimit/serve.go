@@ -34,6 +34,8 @@ type serveCmd struct {
 	Pprof     string   `placeholder:"ADDRESS" help:"Address for Go profiles (/debug/pprof/), host:port or unix:PATH. Off by default."`
 	Top       bool     `help:"Track the top consumers and the most denied buckets of each policy, by hash, for the status page, /top and ratelimit top."`
 
+	PolicyCache string `placeholder:"DIR" help:"Directory for a private copy of the last valid policy files. A start with rejected files uses the copy. Off by default."`
+
 	redisFlags
 	RedisConnections int  `group:"Redis" default:"2" help:"Connections to each Redis, from 1 to 16. More than 4 gain nothing."`
 	BucketCache      bool `group:"Redis" default:"true" negatable:"" help:"Reduce Redis calls for hot keys: prefetch tokens, and cache denials for up to a second (on)."`
@@ -148,7 +150,7 @@ func (c *serveCmd) config(redis server.Deployment, logger zerolog.Logger, out *t
 		first, more = more[0], more[1:]
 	}
 	return server.Config{
-		Policies: first, MorePolicies: more,
+		Policies: first, MorePolicies: more, PolicyCache: c.PolicyCache,
 		Shadow: c.Shadow, DenyOverLimit: c.Deny == "over_limit", Compare: c.Compare, DropIn: c.peer,
 		Store: server.StoreConfig{
 			Redis: redis, Connections: c.RedisConnections, Budget: c.Budget, NoCache: !c.BucketCache,

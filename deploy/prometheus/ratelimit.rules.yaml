@@ -204,6 +204,30 @@ groups:
           summary: "The newest policies of {{ $labels.domain }} were rejected; the previous ones stay active"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
 
+      - alert: RatelimitTeamStale
+        expr: max by (domain, team) (ratelimit_team_state{state="kept"}) == 1
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The newest policies of team {{ $labels.team }} in {{ $labels.domain }} were rejected; the previous ones stay active"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#teams
+
+      - alert: RatelimitTeamSkipped
+        expr: max by (domain, team) (ratelimit_team_state{state="skipped"}) == 1
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Team {{ $labels.team }} in {{ $labels.domain }} has no valid policies; only the platform's apply to its requests"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#teams
+
+      - alert: RatelimitTeamDenied
+        expr: max by (domain, team) (ratelimit_team_state{state="denied"}) == 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "Team {{ $labels.team }} in {{ $labels.domain }} has no valid policies; its requests get 503"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#teams
+
       # Every replica sees the same proxies. The delay leaves time to apply a policy and the configuration for it.
       - alert: RatelimitProxyCannotEnforce
         expr: max by (domain) (ratelimit_proxies{state=~"cannot_enforce|unknown_domain"}) > 0

@@ -521,6 +521,45 @@ tests:
       - eval_time: 12m
         alertname: RatelimitBug
         exp_alerts: []
+  - name: teams have errors, and a new replica has no valid version of them
+    interval: 1m
+    input_series:
+      - series: 'ratelimit_team_state{instance="a",domain="mesh",team="fine",state="valid"}'
+        values: '1x10'
+      - series: 'ratelimit_team_state{instance="a",domain="mesh",team="search",state="kept"}'
+        values: '_ 1x4 stale'
+      - series: 'ratelimit_team_state{instance="b",domain="mesh",team="search",state="skipped"}'
+        values: '_ 1x4 stale'
+      - series: 'ratelimit_team_state{instance="b",domain="mesh",team="pdftalk",state="denied"}'
+        values: '_ 1x4 stale'
+    alert_rule_test:
+      - {eval_time: 1m, alertname: RatelimitTeamStale, exp_alerts: []}
+      - eval_time: 3m
+        alertname: RatelimitTeamStale
+        exp_alerts:
+          - exp_labels: {severity: ticket, domain: mesh, team: search}
+            exp_annotations:
+              summary: "The newest policies of team search in mesh were rejected; the previous ones stay active"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#teams
+      - {eval_time: 7m, alertname: RatelimitTeamStale, exp_alerts: []}
+      - {eval_time: 1m, alertname: RatelimitTeamSkipped, exp_alerts: []}
+      - eval_time: 3m
+        alertname: RatelimitTeamSkipped
+        exp_alerts:
+          - exp_labels: {severity: ticket, domain: mesh, team: search}
+            exp_annotations:
+              summary: "Team search in mesh has no valid policies; only the platform's apply to its requests"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#teams
+      - {eval_time: 7m, alertname: RatelimitTeamSkipped, exp_alerts: []}
+      - {eval_time: 1m, alertname: RatelimitTeamDenied, exp_alerts: []}
+      - eval_time: 3m
+        alertname: RatelimitTeamDenied
+        exp_alerts:
+          - exp_labels: {severity: page, domain: mesh, team: pdftalk}
+            exp_annotations:
+              summary: "Team pdftalk in mesh has no valid policies; its requests get 503"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#teams
+      - {eval_time: 7m, alertname: RatelimitTeamDenied, exp_alerts: []}
   - name: proxies are stale, briefly, harmlessly and for good
     interval: 1m
     input_series:

@@ -124,6 +124,7 @@ type statePage struct {
 	Uncharged []telemetry.UnchargedBudget         `json:"uncharged_budgets"`
 	Evictions []telemetry.Eviction                `json:"evictions"`
 	Overrides map[string]telemetry.OverrideCounts `json:"overrides"` // by domain
+	Teams     []telemetry.Team                    `json:"teams"`
 }
 
 func (s *Server) statePage(recent telemetry.Recent) statePage {
@@ -133,8 +134,8 @@ func (s *Server) statePage(recent telemetry.Recent) statePage {
 	}
 	s.store.state(&page)
 	page.Limits = s.shedding.Judge(telemetry.Enforced(page.Servers(), recent)).Considering(page.Proxies)
-	page.Evictions = s.evictions.List()
-	page.Limits = page.Limits.ConsideringEvictions(page.Evictions, time.Now())
+	page.Teams, page.Evictions = telemetry.Teams(s.policies.Status()), s.evictions.List()
+	page.Limits = page.Limits.ConsideringTeams(page.Teams).ConsideringEvictions(page.Evictions, time.Now())
 	switch {
 	case s.Current() == nil:
 		page.Limits = telemetry.Enforcement{

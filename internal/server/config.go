@@ -17,6 +17,8 @@ type Config struct {
 	Policies string
 	// MorePolicies are further files or directories. Drop-in mode has none.
 	MorePolicies []string
+	// PolicyCache is a directory for a copy of the last valid policy files. Drop-in mode ignores it. Default: none.
+	PolicyCache string
 	// Shadow decides, charges and logs, but denies no request. Default false.
 	Shadow bool
 	// DenyOverLimit answers OVER_LIMIT when a request is denied because Redis did not decide. Default: a gRPC error.

@@ -230,14 +230,7 @@ func (s *Server) loadPolicies(parts []configurable) error {
 		s.proxyLog.Update()
 		s.releaseParserMemory()
 	}
-	var err error
-	where := "--policies"
-	if s.cfg.DropIn == nil {
-		s.policies, err = policy.NewSourceOf(policy.Own, append([]string{s.cfg.Policies}, s.cfg.MorePolicies...), reloaded)
-	} else {
-		where = "RUNTIME_ROOT, RUNTIME_SUBDIRECTORY"
-		err = s.openPeerSource(reloaded)
-	}
+	where, err := s.openSource(reloaded)
 	if err != nil {
 		return fmt.Errorf("%s: %w", where, err)
 	}
@@ -252,10 +245,25 @@ func (s *Server) loadPolicies(parts []configurable) error {
 		return fmt.Errorf("%s: the service does not start with faulty policies:\n%w", where, err)
 	}
 	configure()
+	s.events.Loaded(s.policies.Status(), active)
 	s.proxyLog.Update()
 	s.releaseParserMemory()
 	close(s.configured)
 	return nil
+}
+
+// openSource makes the source of policies. It also returns the setting that an error concerns.
+func (s *Server) openSource(reloaded func(policy.Status)) (setting string, err error) {
+	if s.cfg.DropIn != nil {
+		return "RUNTIME_ROOT, RUNTIME_SUBDIRECTORY", s.openPeerSource(reloaded)
+	}
+	s.policies, err = policy.NewSourceOf(policy.Own, append([]string{s.cfg.Policies}, s.cfg.MorePolicies...), reloaded)
+	if err == nil && s.cfg.PolicyCache != "" {
+		if err := s.policies.KeepCopies(s.cfg.PolicyCache); err != nil {
+			return "--policy-cache", err
+		}
+	}
+	return "--policies", err
 }
 
 // releaseParserMemory returns memory to the system after many overrides were read, when their text and their previous

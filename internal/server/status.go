@@ -39,7 +39,7 @@ type statusPage struct {
 	Version   string
 	State     statePage
 	Decisions chart.Decisions
-	Faults    string // of the newest policy files
+	Faults    []string // of the newest policy files, without those of teams
 	Domains   []domainRows
 	Question  question
 	Top       *top.Report // nil without Config.Top
@@ -73,6 +73,11 @@ func (statusPage) Share(n, total int64) string {
 func (p statusPage) Unmatched() bool {
 	last := p.State.Requests.LastUnmatched
 	return len(last) > 0 && p.Ago(last[0].Last) < time.Minute
+}
+
+// InvalidTeams returns the teams whose newest files were rejected.
+func (p statusPage) InvalidTeams() []telemetry.Team {
+	return slices.DeleteFunc(slices.Clone(p.State.Teams), telemetry.Team.IsValid)
 }
 
 type domainRows struct {
@@ -126,7 +131,7 @@ func (s *Server) status(q question) statusPage {
 	host, _ := os.Hostname() // without it the page says less
 	p := statusPage{
 		Nonce: rand.Text(), Now: time.Now().UTC(), Host: host, Version: s.cfg.Build.Version, State: s.statePage(recent),
-		Decisions: timeline(recent), Faults: policies.LastError, Question: q,
+		Decisions: timeline(recent), Faults: telemetry.PlatformFaults(policies.Status), Question: q,
 	}
 	if s.top != nil {
 		p.Top = new(s.top.Report(p.Now, topRows))

@@ -103,6 +103,7 @@ func everything(t *testing.T) *prometheus.Registry {
 	telemetry.WatchPolicies(reg, func() policy.Status {
 		return policy.Status{Domains: []policy.DomainStatus{{
 			Name: "mesh", Version: "1234", Loads: map[policy.Outcome]uint64{policy.Installed: 1},
+			Teams: []policy.TeamStatus{{Name: "search", State: policy.TeamValid}},
 		}}}
 	})
 	set, err := policy.Parse("f.yaml", []byte("{domain: mesh, policies: [{endpoint_id: a, per: {h: host}, always: deny}]}"))

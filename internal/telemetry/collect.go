@@ -213,6 +213,9 @@ func WatchPolicies(reg prometheus.Registerer, status func() policy.Status) {
 			}
 			emit(policyCount, float64(d.Policies), d.Name)
 			emit(policyStale, oneIf(d.LastError != ""), d.Name)
+			for _, t := range d.Teams {
+				emit(teamState, 1, d.Name, t.Name, string(t.State))
+			}
 			if d.Version != "" { // else it is a new domain whose files were refused
 				emit(policyInfo, 1, d.Name, d.Version)
 				emit(policyAgeSeconds, time.Since(d.LoadedAt).Seconds(), d.Name)

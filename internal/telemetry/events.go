@@ -3,7 +3,6 @@ package telemetry
 import (
 	"fmt"
 	"runtime"
-	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -21,6 +20,7 @@ type Events struct {
 	reg         prometheus.Registerer
 	panics      prometheus.Counter
 	differences [len(compare.Results) + 1]sampler // by result: many of one must not hide another
+	policies    policy.Status                     // after the previous load
 }
 
 // NewEvents returns an Events that writes to log and counts in reg.
@@ -62,27 +62,6 @@ func (e *Events) TopologyChanged(r cluster.TopologyReport) {
 func (e *Events) Sharded() {
 	e.log.Info().Msg("Redis divides its keys by slots: if it is a Redis Cluster, write cluster:// in place of redis://, " +
 		"which finds all of its masters")
-}
-
-// Reloaded logs what a load of the policy files changed, from the policies before it to those that are active now.
-func (e *Events) Reloaded(s policy.Status, before, now *policy.Set) {
-	for fault := range strings.Lines(s.LastError) {
-		e.log.Error().Str("fault", strings.TrimSuffix(fault, "\n")).Msg("policy fault")
-	}
-	for _, d := range s.Domains {
-		line, message := e.log.Info(), "policies reloaded"
-		switch d.Outcome {
-		case policy.Unchanged:
-			line = e.log.Debug()
-		case policy.Kept:
-			line, message = e.log.Error(), "policies rejected, the last valid ones stay active"
-		case policy.Rejected:
-			line, message = e.log.Error(), "policies rejected, the domain has none"
-		case policy.Installed, policy.Removed:
-		}
-		line = line.Str("domain", d.Name).Stringer("outcome", d.Outcome).Str("version", d.Version)
-		LogOverrides(line, before.Domain(d.Name), now.Domain(d.Name)).Msg(message)
-	}
 }
 
 // ControlPlane logs why a call of the control plane ended, or that it is answered again (dropin.NewSubscription).

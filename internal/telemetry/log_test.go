@@ -139,6 +139,50 @@ func TestEvents_LogsReloads(t *testing.T) {
 	}
 }
 
+func TestEvents_LogsEachErrorOfATeamOnceAndEveryRepair(t *testing.T) {
+	const typo, platform = "search/a.yaml:1:1: typo", "mesh.yaml:1:1: typo"
+	valid := policy.TeamStatus{Name: "search", State: policy.TeamValid}
+	skipped := policy.TeamStatus{Name: "search", State: policy.TeamSkipped, LastError: typo}
+	denied := policy.TeamStatus{Name: "search", State: policy.TeamDenied, LastError: typo}
+	status := func(outcome policy.Outcome, fault string, team policy.TeamStatus) policy.Status {
+		return policy.Status{LastError: strings.TrimSpace(fault + "\n" + team.LastError), Domains: []policy.DomainStatus{
+			{Name: "mesh", Outcome: outcome, LastError: fault, Teams: []policy.TeamStatus{team}},
+		}}
+	}
+	var buf bytes.Buffer
+	e, set := telemetry.NewEvents(jsonLog(&buf), prometheus.NewRegistry()), &policy.Set{}
+	e.Loaded(status(policy.Kept, platform, skipped), set)
+	e.Reloaded(status(policy.Unchanged, "", skipped), set, set)
+	e.Reloaded(status(policy.Installed, "", skipped), set, set)
+	e.Reloaded(status(policy.Installed, "", denied), set, set)
+	e.Reloaded(status(policy.Installed, "", valid), set, set)
+	var got []string
+	for _, line := range logged(t, &buf) {
+		text := line["level"].(string)
+		for _, field := range []string{"team", "message", "fault"} {
+			if value, ok := line[field].(string); ok {
+				text += ", " + value
+			}
+		}
+		got = append(got, text)
+	}
+	wanted := []string{
+		"error, policy fault, " + platform,
+		"error, policies rejected, the last valid ones stay active",
+		"error, search, policy fault, " + typo,
+		"error, search, a team's policies are rejected: only the platform's policies apply to its requests",
+		"info, rejected policy files are valid again", "info, policies reloaded",
+		"info, policies reloaded",
+		"info, policies reloaded",
+		"error, search, policy fault, " + typo,
+		"error, search, a team's policies are rejected: its requests get 503",
+		"info, policies reloaded", "info, search, a team's policies are valid again",
+	}
+	if diff := cmp.Diff(wanted, got); diff != "" {
+		t.Errorf("log (-want +got):\n%s", diff)
+	}
+}
+
 // What a handler panics with may hold an identity; what the runtime panics with does not.
 func TestEvents_HidesWhatAHandlerPanickedWith(t *testing.T) {
 	var buf bytes.Buffer

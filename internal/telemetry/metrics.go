@@ -199,6 +199,9 @@ var (
 	policyAgeSeconds = gauge("ratelimit_policy_age_seconds", "Time since the domain's policies were loaded.", "domain")
 	policyStale      = gauge("ratelimit_policy_stale",
 		"1 while the newest files of the domain are rejected and older policies are active, else 0.", "domain")
+	teamState = gauge("ratelimit_team_state",
+		"1 for the state of each team: valid, or with rejected files kept (its last valid version is active), "+
+			"denied (its requests get 503) or skipped (only the platform's policies apply).", "domain", "team", "state")
 
 	proxyCount = gauge("ratelimit_proxies",
 		"Proxies that enforce policies with match, by state: current, cannot_enforce and unknown_domain (limits are not "+

@@ -53,7 +53,7 @@ func Policy(p *policy.Policy) PolicyText {
 			text.Match += ", before authentication"
 		}
 	}
-	if fixedAnswer(p) != "" {
+	if fixedAnswer(p) != "" || isStandIn(p) {
 		return text
 	}
 	text.FailMode, text.Cost = p.Endpoint.FailMode.String(), describeCost(p)
@@ -75,6 +75,9 @@ func fixedAnswer(p *policy.Policy) policy.Always {
 	}
 }
 
+// isStandIn tells whether p denies the requests of a team that has no valid version.
+func isStandIn(p *policy.Policy) bool { return p.Spec != nil && p.Spec.IsUnavailable }
+
 // Always says "always allow" or "always deny".
 func Always(a policy.Always) string {
 	if a == policy.Admit {
@@ -86,7 +89,7 @@ func Always(a policy.Always) string {
 // describeFailMode says what happens to requests while Redis is down.
 func describeFailMode(p *policy.Policy) string {
 	switch {
-	case p.Shadow || fixedAnswer(p) != "":
+	case p.Shadow || fixedAnswer(p) != "" || isStandIn(p):
 		return "no change"
 	case p.Endpoint.FailMode == limit.FailClosed:
 		return "denies requests"
@@ -261,6 +264,9 @@ func limitTexts(p *policy.Policy) (texts []string) {
 
 // describeLimits says in one line what p enforces.
 func describeLimits(p *policy.Policy) string {
+	if isStandIn(p) {
+		return "503 until the team's files are valid"
+	}
 	parts := limitTexts(p)
 	if block := p.Block.Limits; block != nil {
 		parts = append(parts, "then blocks for "+duration(block[0].Period))
