@@ -481,7 +481,7 @@ spec:
     metadata:
       labels: {"app":"ratelimit"}
       # New policies get new replicas, which is faster than Kubernetes updates their file. With a mistake, the old ones stay.
-      annotations: {"checksum/policies":"fe50f348ea30a1486f1982c686fc2fd6e7277d3535a7ad18b401735983909c53"}
+      annotations: {"checksum/policies":"fe50f348ea30a1486f1982c686fc2fd6e7277d3535a7ad18b401735983909c53","cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes":"policy-cache"}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false            # variables RATELIMIT_... are flags of the service
@@ -509,6 +509,9 @@ spec:
         - --redis-password-file=/passwords/redis
         - --sentinel-username=ratelimit
         - --sentinel-password-file=/passwords/sentinel
+        env:
+        # An older image ignores this variable, but would reject the flag --policy-cache.
+        - {name: RATELIMIT_POLICY_CACHE, value: /var/cache/ratelimit/policies}
         ports:
         - {name: grpc, containerPort: 8081}
         - {name: admin, containerPort: 9090}
@@ -520,9 +523,11 @@ spec:
         securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
         volumeMounts:
         - {name: policies, mountPath: /etc/ratelimit}
+        - {name: policy-cache, mountPath: /var/cache/ratelimit}
         - {name: passwords, mountPath: /passwords}
       volumes:
       - {name: policies, configMap: {name: ratelimit}}
+      - {name: policy-cache, emptyDir: {}}
       - name: passwords
         secret:
           secretName: ratelimit-redis
