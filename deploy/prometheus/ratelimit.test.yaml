@@ -532,7 +532,10 @@ tests:
         values: '_ 1x4 stale'
       - series: 'ratelimit_team_state{instance="b",domain="mesh",team="pdftalk",state="denied"}'
         values: '_ 1x4 stale'
+      - series: 'ratelimit_decisions_total{instance="b",domain="mesh",endpoint_id="pdftalk.(invalid)",reason="FAIL_CLOSED",cause="invalid_request"}'
+        values: '_ 0+100x4'
     alert_rule_test:
+      - {eval_time: 4m, alertname: RatelimitDegraded, exp_alerts: []}
       - {eval_time: 1m, alertname: RatelimitTeamStale, exp_alerts: []}
       - eval_time: 3m
         alertname: RatelimitTeamStale
