@@ -92,7 +92,7 @@ func New(domain *policy.Domain, cfg Config) (*Generator, error) {
 			"Envoy 1.%d (Istio 1.%d)", oldestEnvoy, oldestEnvoy-IstioBehind, cfg.Envoy, cfg.Envoy-IstioBehind)
 	}
 	g := &Generator{cfg: cfg, domain: domain, hash: proxies.Hash(domain), rules: proxies.Matched(domain)}
-	if len(g.rules) == 0 {
+	if len(g.rules) == 0 && len(domain.Policies()) > 0 { // Proxies can be set up before any team has a policy.
 		return nil, fmt.Errorf("no policy of domain %q has match or per: write them in place of descriptor", domain.Name())
 	}
 	attributes := attributesOf(g.rules)
