@@ -38,7 +38,11 @@ func everyKeyFiles(t *testing.T) (paths []string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		paths = append(paths, policyFile(t, string(text)))
+		path := policyFile(t, string(text))
+		if err := os.Mkdir(filepath.Join(filepath.Dir(path), "search"), 0o700); err != nil { // That is a team.
+			t.Fatal(err)
+		}
+		paths = append(paths, path)
 	}
 	return paths
 }

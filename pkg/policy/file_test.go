@@ -525,13 +525,14 @@ func TestFaults_Unwrap(t *testing.T) {
 func TestDocumentation_examples(t *testing.T) {
 	pages, _ := filepath.Glob("../../docs/*/*.md")
 	top, _ := filepath.Glob("../../docs/*.md")
-	found := 0
+	found, teams := 0, newTeamsDir(t)
 	for _, page := range slices.Concat(pages, top, []string{"../../README.md"}) {
 		content, err := os.ReadFile(page)
 		must(t, err)
 		for _, example := range strings.Split(string(content), "```yaml\ndomain: ")[1:] {
 			example, _, _ = strings.Cut(example, "```")
-			parse(t, "domain: "+example)
+			_, err := policy.Parse(filepath.Join(teams.dir, "f.yaml"), []byte("domain: "+example))
+			must(t, err)
 			found++
 		}
 	}
