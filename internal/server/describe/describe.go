@@ -246,6 +246,9 @@ func spell(period string) string {
 
 // limitTexts says what each limit of p allows.
 func limitTexts(p *policy.Policy) (texts []string) {
+	if isStandIn(p) {
+		return []string{"503 until the team's files are valid"}
+	}
 	for i, l := range p.Limits {
 		text := Limit(l)
 		if name := p.Endpoint.LimitNames[i]; len(p.Limits) > 1 && name != l.String() {
@@ -264,9 +267,6 @@ func limitTexts(p *policy.Policy) (texts []string) {
 
 // describeLimits says in one line what p enforces.
 func describeLimits(p *policy.Policy) string {
-	if isStandIn(p) {
-		return "503 until the team's files are valid"
-	}
 	parts := limitTexts(p)
 	if block := p.Block.Limits; block != nil {
 		parts = append(parts, "then blocks for "+duration(block[0].Period))
