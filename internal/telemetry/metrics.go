@@ -55,7 +55,7 @@ var (
 		"Requests that were denied because they cannot be decided. /state on the admin port says why.")
 	httpRejectionsTotal = counter("ratelimit_http_rejections_total",
 		"Calls of the HTTP API that got an error, by reason: tls, malformed (HTTP), token_file, unauthorized, path, "+
-			"method, read_only (token), origin, no_policies, too_large, invalid, too_many_reads (of usage), " +
+			"method, read_only (token), origin, no_policies, too_large, invalid, too_many_reads (of usage), "+
 			"redis (a read or refund), panic.",
 		"reason")
 	rpcsTotal = counter("ratelimit_rpcs_total", "gRPC calls answered, by status code. Internal is a bug.", "code")
