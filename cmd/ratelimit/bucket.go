@@ -59,7 +59,12 @@ func (c *bucketCmd) Run(s *streams, env environment) error {
 	if err := errors.Join(err, argsErr); err != nil {
 		return &usageError{command: "bucket", err: err}
 	}
-	domain, err := c.load(s)
+	set, err := loadValidTeams(s, c.Policies)
+	if err != nil {
+		return err
+	}
+	fmt.Fprint(s.err, warningLines(s.err, set.Warnings()))
+	domain, err := c.choose(set)
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -82,7 +83,7 @@ func printChanges(s *streams, set *policy.Set, changes *preview.Report) error {
 	fmt.Fprint(s.err, warningLines(s.err, set.Warnings()))
 	var warnings policy.Faults
 	for _, name := range set.Domains() {
-		warnings = append(warnings, set.Domain(name).Warnings()...)
+		warnings = append(warnings, domainWarnings(set.Domain(name))...)
 	}
 	_, err := fmt.Fprint(s.out, changes, warningLines(s.out, append(warnings, changes.Warnings...)))
 	return err
@@ -97,12 +98,20 @@ func printPolicies(s *streams, set *policy.Set) error {
 		for _, p := range d.Policies() {
 			blocks = append(blocks, describe.Block(p))
 		}
-		if warnings := d.Warnings(); len(warnings) > 0 {
+		if warnings := domainWarnings(d); len(warnings) > 0 {
 			blocks = append(blocks, warningLines(s.out, warnings))
 		}
 	}
 	_, err := fmt.Fprint(s.out, strings.Join(blocks, "\n"))
 	return err
+}
+
+// domainWarnings also has what would keep a platform from generating its proxies after the edit of a team.
+func domainWarnings(d *policy.Domain) policy.Faults {
+	if slices.ContainsFunc(d.Policies(), func(p *policy.Policy) bool { return p.Spec != nil && p.Spec.Team != "" }) {
+		return append(d.Warnings(), generate.CheckAttributes(d)...)
+	}
+	return d.Warnings()
 }
 
 func domainHeading(d *policy.Domain) string {
@@ -136,7 +145,7 @@ func newCheckReport(set *policy.Set, err error) checkReport {
 			checked.Policies = append(checked.Policies, describe.DetailsOf(p))
 		}
 		report.Domains = append(report.Domains, checked)
-		report.Warnings = appendFaults(report.Warnings, d.Warnings())
+		report.Warnings = appendFaults(report.Warnings, domainWarnings(d))
 	}
 	return report
 }

@@ -65,7 +65,7 @@ func (c *explainCmd) Run(s *streams) error {
 	}
 	e := describe.NewExplanation(nil)
 	var domain *policy.Domain
-	set, err := policy.LoadAs(limitFiles(), c.Policies...)
+	set, err := loadValidTeams(s, c.Policies)
 	if err == nil {
 		domain, err = c.choose(set)
 	}
@@ -104,6 +104,17 @@ func (c *domainFlags) load(s *streams) (*policy.Domain, error) {
 		return nil, err
 	}
 	return c.choose(set)
+}
+
+// loadValidTeams loads policies for a look-up, which the errors of a team must not prevent for all others.
+func loadValidTeams(s *streams, paths []string) (*policy.Set, error) {
+	set, err := policy.LoadAs(limitFiles(), paths...)
+	if set == nil || err == nil {
+		return set, err
+	}
+	fmt.Fprintf(s.err, "warning: teams with errors are left out, although the service may enforce their last valid "+
+		"version:\n%v\n", err)
+	return set, nil
 }
 
 // choose returns the domain that --domain names, or the only one.

@@ -45,6 +45,8 @@ type Spec struct {
 	IsExemption bool
 	// IsUnavailable is true for the stand-in of policies that could not be loaded. Its requests get 503.
 	IsUnavailable bool
+	// Team names the team that has written the policy, and is empty for the platform.
+	Team string
 }
 
 // Alternative is one mapping of match. All of its fields must hold, and the zero value covers every request.

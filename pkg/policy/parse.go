@@ -118,6 +118,9 @@ func (p *parsedFile) read(from origin, f File, l yamlfile.Layout) {
 	case unclear != nil:
 	case len(r.documents) == 0:
 		unclear = Faults{{File: from.file, Text: "the file is empty, want a domain and its policies"}}
+		if p.domain != "" {
+			unclear[0].Text = "the file is empty, want policies, or policies: [] for none"
+		}
 	default:
 		last := &r.documents[len(r.documents)-1]
 		last.faults = append(last.faults, checkEnd(from.file, r.lastRoot, f.Content)...)

@@ -22,7 +22,7 @@ import (
 // Load reads the policies of files, and of all *.yaml and *.yml files in directories. What several paths hold belongs
 // together, as if it were in one directory. Names that begin with a dot are left out, and so are subdirectories
 // that are not those of teams. Symbolic links are followed, as in a mounted Kubernetes ConfigMap. An error is of type
-// Faults and has every mistake.
+// Faults and has every mistake. If all of those are in the directories of teams, it comes with a Set without these.
 func Load(paths ...string) (*Set, error) { return LoadAs(Own, paths...) }
 
 // LoadAs is Load for files that are written in another way.
@@ -316,18 +316,23 @@ func (l Loaded) all() Faults {
 }
 
 func (l Loaded) set() (*Set, error) {
-	var ts teams
+	ts := teams{skipsInvalid: true}
 	faults, domains := l.all(), map[string]*Domain{}
+	hasPlatform := len(faults) == 0
 	for _, name := range slices.Sorted(maps.Keys(l.Domains)) {
 		j := ts.load(l.Domains[name])
 		domains[name], faults, l.Warnings = j.Domain, append(faults, j.faults...), append(l.Warnings, j.warnings...)
 	}
-	if len(faults) > 0 {
-		return nil, faults.sorted()
-	}
 	set := newSet(domains)
 	set.warnings = slices.DeleteFunc(l.Warnings, ts.isRead)
-	return set, nil
+	switch {
+	case !hasPlatform:
+		return nil, faults.sorted()
+	case len(faults) > 0:
+		return set, faults.sorted()
+	default:
+		return set, nil
+	}
 }
 
 // readFiles reads all files of paths as they were at one moment, so that a policy that moves from one file to another

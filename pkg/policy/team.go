@@ -67,6 +67,8 @@ type team struct {
 type teams struct {
 	known  map[teamKey]*team
 	copies copies
+	// skipsInvalid treats if_invalid: deny as skip.
+	skipsInvalid bool
 }
 
 // joined is a domain with its teams.
@@ -101,7 +103,7 @@ func (ts *teams) load(platform *Domain) joined {
 			if t.faults != nil {
 				status.State = TeamKept
 			}
-		case spec.denies:
+		case spec.denies && !ts.skipsInvalid:
 			parts, status.State = append(parts, standIn(spec, platform)), TeamDenied
 		default:
 			status.State = TeamSkipped
@@ -269,7 +271,7 @@ func standIn(spec *teamSpec, platform *Domain) *Domain {
 		Endpoint: limit.Endpoint{Domain: platform.name, ID: id, FailMode: limit.FailClosed, LimitNames: []string{id}},
 		Limits:   []limit.Limit{limit.NewSlidingWindow(1, time.Second)}, MinCost: 1, Version: 1,
 		Pattern: Pattern{{key: RouteKey, kind: exactValue, text: id}},
-		Spec:    &match.Spec{ID: id, Alternatives: spec.scope, IsUnavailable: true}, Route: &Route{},
+		Spec:    &match.Spec{ID: id, Alternatives: spec.scope, IsUnavailable: true, Team: spec.name}, Route: &Route{},
 		File: spec.file, Line: spec.line,
 	}
 	p.Route.describe(&spec.scope[0])

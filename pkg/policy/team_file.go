@@ -147,7 +147,7 @@ func (t *teamSpec) confine(p *Policy) (faults Faults, remains bool) {
 		return faults, false
 	}
 	spec, route := *p.Spec, *p.Route
-	spec.Alternatives, route.Headers = nil, nil
+	spec.Alternatives, spec.Team, route.Headers = nil, t.name, nil
 	for _, a := range p.Spec.Alternatives {
 		inside := t.inside(a, &spec)
 		if inside == nil || slices.ContainsFunc(a.Hosts, func(host string) bool { return t.lacksHost(a, host, &spec) }) {

@@ -26,7 +26,7 @@ func join(platform *Domain, parts []*Domain) (d *Domain, warnings Faults) {
 	ownKeys := keysOf(platform.policies...)
 	l, warnings := d.link(platform.documents, func(f *overrideForm) bool { return platform.needsTeams(f, ownKeys) })
 	for i := range warnings {
-		warnings[i].Text += ". Until then, this override has no effect"
+		warnings[i].Text = "this override has no effect: " + warnings[i].Text
 	}
 	d.overrides, d.version = indexOverrides(append(linked, l.linked...)), l.version()
 
@@ -36,10 +36,10 @@ func join(platform *Domain, parts []*Domain) (d *Domain, warnings Faults) {
 		listed[k.Name] = true
 	}
 	for _, p := range d.policies {
-		isOfTeam := ownerOf(d.teams, p.Endpoint.ID) != nil
-		for _, k := range cmp.Or(p.Spec, &match.Spec{}).Keys {
+		spec := cmp.Or(p.Spec, &match.Spec{})
+		for _, k := range spec.Keys {
 			_, isOwn := ownKeys[k.Name]
-			if listed[k.Name] && (!isOfTeam || !isOwn && k.Source == match.ClientAddress) {
+			if listed[k.Name] && (spec.Team == "" || !isOwn && k.Source == match.ClientAddress) {
 				d.index.ListKey(k)
 			}
 		}
@@ -75,7 +75,7 @@ func (d *Domain) idleReplaces(platform *Domain) (warnings Faults) {
 // policy. The team chooses where the values of its keys come from, so they must lift no limit of others.
 func (d *Domain) confineAllowlist(o *Override, descriptor []Entry) *Override {
 	if d.teams != nil && o.Policy == nil && o.Always == Admit {
-		if p := d.Routed(descriptor); p != nil && ownerOf(d.teams, p.Endpoint.ID) != nil {
+		if p := d.Routed(descriptor); p != nil && p.Spec.Team != "" {
 			o.Policy = p
 		}
 	}

@@ -3,6 +3,7 @@ package generate
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"time"
@@ -33,8 +34,19 @@ type bucket struct {
 	countsCost bool
 }
 
-// buckets returns a bucket for each limit of the rules, or fewer if there are many.
+// buckets returns a bucket for each limit of the rules, or fewer if there are many. Teams never share one.
 func (s *stage) buckets(rules []*policy.Policy) (all []*bucket) {
+	byTeam := map[string][]*policy.Policy{}
+	for _, r := range rules {
+		byTeam[r.Spec.Team] = append(byTeam[r.Spec.Team], r)
+	}
+	for _, team := range slices.Sorted(maps.Keys(byTeam)) {
+		all = append(all, s.bucketsOfTeam(team, byTeam[team])...)
+	}
+	return all
+}
+
+func (s *stage) bucketsOfTeam(team string, rules []*policy.Policy) (all []*bucket) {
 	for _, r := range rules {
 		limits, isOwn := fallback(r)
 		for i, l := range limits {
@@ -58,8 +70,11 @@ func (s *stage) buckets(rules []*policy.Policy) (all []*bucket) {
 	if len(rules) <= maxOwnBuckets {
 		return all
 	}
-	s.warn("more than %d policies fail open, so while the service is down several share the bucket of the strictest",
-		maxOwnBuckets)
+	if team != "" {
+		team = " of the team " + team
+	}
+	s.warn("more than %d policies%s fail open, so while the service is down several share the bucket of the strictest",
+		maxOwnBuckets, team)
 	return shared(all)
 }
 

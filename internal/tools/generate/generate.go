@@ -27,6 +27,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -84,6 +85,26 @@ type Generator struct {
 	anchors []string
 }
 
+// CheckAttributes reports policies that read more than a proxy can send, at the file that reads the most.
+func CheckAttributes(domain *policy.Domain) policy.Faults {
+	rules := proxies.Matched(domain)
+	total := len(attributesOf(rules))
+	if total <= maxAttributes {
+		return nil
+	}
+	byFile, file, most := map[string][]*policy.Policy{}, "", 0
+	for _, r := range rules {
+		byFile[r.File] = append(byFile[r.File], r)
+	}
+	for _, name := range slices.Sorted(maps.Keys(byFile)) {
+		if count := len(attributesOf(byFile[name])); count > most {
+			file, most = name, count
+		}
+	}
+	return policy.Faults{{File: file, Text: fmt.Sprintf("the policies read %d headers, claims and the like, %d in this "+
+		"file, but a proxy can send %d: read fewer, or split them into domains", total, most, maxAttributes)}}
+}
+
 // New checks that Envoy can enforce the policies of a domain.
 func New(domain *policy.Domain, cfg Config) (*Generator, error) {
 	cfg.Envoy, cfg.Timeout = cmp.Or(cfg.Envoy, NewestEnvoy), cmp.Or(cfg.Timeout, 250*time.Millisecond)
@@ -95,10 +116,8 @@ func New(domain *policy.Domain, cfg Config) (*Generator, error) {
 	if len(g.rules) == 0 && len(domain.Policies()) > 0 { // Proxies can be set up before any team has a policy.
 		return nil, fmt.Errorf("no policy of domain %q has match or per: write them in place of descriptor", domain.Name())
 	}
-	attributes := attributesOf(g.rules)
-	if len(attributes) > maxAttributes {
-		return nil, fmt.Errorf("the policies read %d headers, claims and the like, but a proxy can send %d: "+
-			"split them into domains", len(attributes), maxAttributes)
+	if faults := CheckAttributes(domain); faults != nil {
+		return nil, faults
 	}
 	for _, r := range g.rules {
 		for _, k := range r.Spec.Keys {

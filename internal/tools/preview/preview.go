@@ -91,7 +91,11 @@ func (r *Report) load(format policy.Format, paths []string) *policy.Set {
 		return &policy.Set{}
 	}
 	old, err := policy.LoadAs(format, paths...)
-	if err == nil {
+	if old != nil {
+		if err != nil {
+			first, _, _ := strings.Cut(err.Error(), "\n")
+			r.note("the policies of a team are all new, because its old version is invalid: %s", first)
+		}
 		return old
 	}
 	faults, _ := errors.AsType[policy.Faults](err)

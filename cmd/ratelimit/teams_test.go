@@ -1,0 +1,59 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// withTeams returns a directory in which each of the teams a and b has these policies below its own path.
+func withTeams(t *testing.T, a, b string) string {
+	dir := filepath.Dir(policyFile(t, "{domain: mesh, teams: [{directory: a, match: {path_prefix: /a}, if_invalid: deny}, "+
+		"{directory: b, match: {path_prefix: /b}, if_invalid: deny}]}"))
+	for team, policies := range map[string]string{"a": a, "b": b} {
+		if err := os.Mkdir(filepath.Join(dir, team), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(filepath.Join(dir, team, "p.yaml"), []byte("policies: ["+policies+"]"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
+}
+
+// hourly returns n policies of a team. In the header of their key, # stands for the number of the policy.
+func hourly(team string, n, limit int, header string) (policies string) {
+	for i := range n {
+		policies += fmt.Sprintf("{endpoint_id: %s.p%d, match: {path: /%[1]s/%[2]d}, per: {k: {header: %s}}, fail_mode: fail_open, "+
+			"sliding_window: {limit: %d, window: 1h}}, ", team, i, strings.ReplaceAll(header, "#", fmt.Sprint(i)), limit)
+	}
+	return policies
+}
+
+func TestTeams_AnErrorOfOneHidesNothingOfAnother(t *testing.T) {
+	broken := withTeams(t, "typo", hourly("b", 1, 5, "x-key"))
+	if got := ratelimit(t, "explain", "--policies", broken, "GET", "/b/0", "-H", "x-key: 1"); got.code != 0 || !strings.Contains(got.out, "b.p0") {
+		t.Errorf("explain: %+v", got)
+	}
+	repaired := withTeams(t, "", hourly("b", 1, 5, "x-user"))
+	if got := ratelimit(t, "check", "--strict", "--against", broken, repaired); got.code != 1 || !strings.Contains(got.out, "x-user") {
+		t.Errorf("check: %+v", got)
+	}
+}
+
+func TestTeams_CheckFindsMoreHeadersThanAProxyCanSend(t *testing.T) {
+	got := ratelimit(t, "check", "--strict", withTeams(t, hourly("a", 60, 5, "x-#"), hourly("b", 1, 5, "x-key")))
+	if got.code != 1 || !strings.Contains(got.out, "a/p.yaml: the policies read 61") {
+		t.Errorf("exit code %d: %.300s", got.code, got.errOut)
+	}
+}
+
+func TestTeams_ShareNoBucketInAnOutage(t *testing.T) {
+	dir := withTeams(t, hourly("a", 55, 2, "x-key"), hourly("b", 1, 1000, "x-key"))
+	got := ratelimit(t, "generate", "envoy", "--policies", dir, "--service", "127.0.0.1:8081")
+	if !strings.Contains(got.out, "max_tokens: 1000,") || !strings.Contains(got.errOut, "of the team a") {
+		t.Errorf("the team b has no bucket of its own: %s", got.errOut)
+	}
+}
