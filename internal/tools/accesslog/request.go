@@ -1,0 +1,52 @@
+// Package accesslog reads the requests in access logs, in the order in which they began.
+package accesslog
+
+import "time"
+
+// Request is what a line says about a request.
+type Request struct {
+	// Start is when the request began, in microseconds since the epoch.
+	Start    int64
+	Duration time.Duration
+	// Path has the query, and Client is an IP address.
+	Method, Host, Path, Client string
+	// Status is 0 if there was no response. GRPCStatus is a number, and Details are Envoy's response code details. Both
+	// are empty if the line has none.
+	Status              int
+	GRPCStatus, Details string
+	Fate                Fate
+	// Values has the text of each of Config.Attributes, which is empty if the request has none.
+	Values []string
+	Format *Format
+}
+
+// Fate says how far a request has got.
+type Fate uint8
+
+// The fates.
+const (
+	// Served requests have reached a backend, or the log does not tell.
+	Served Fate = 1 + iota
+	// Unreached requests have passed all filters, but found no backend.
+	Unreached
+	// Limited requests were denied by a rate limit.
+	Limited
+	// Rejected requests were denied by authentication or authorization in the proxy.
+	Rejected
+	// Unrouted requests had no route to a backend, such as a redirect. Envoy asks no rate limit service about those.
+	Unrouted
+)
+
+// The fields that a format can lack, besides Config.Attributes.
+const (
+	FieldHost     = "host"
+	FieldClient   = "client_address"
+	FieldDuration = "duration"
+	FieldStatus   = "status"
+)
+
+// Format is what some lines have in common. It is immutable, and there are few, so its address can be a key.
+type Format struct {
+	// Lacks has the fields and attributes that these lines do not have, whatever their requests had.
+	Lacks []string
+}

@@ -1,0 +1,92 @@
+// Package replay decides the requests of access logs with the real evaluator, on the clock of the logs.
+package replay
+
+import (
+	"time"
+
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// Report is the result of a replay. Scripts read its JSON, so fields can only be added.
+type Report struct {
+	Requests int `json:"requests"`
+	// Denied counts the requests that an enforced policy denies.
+	Denied int `json:"denied"`
+	// NewlyDenied and NewlyAllowed compare with the old policies, and are 0 without those.
+	NewlyDenied  int `json:"newly_denied"`
+	NewlyAllowed int `json:"newly_allowed"`
+	// AlreadyLimited counts the requests that were denied when they were logged.
+	AlreadyLimited int `json:"already_limited"`
+	// Unrouted requests meet no policy, and Rejected ones only those with before_auth.
+	Unrouted int `json:"unrouted"`
+	Rejected int `json:"rejected"`
+
+	From time.Time `json:"from"`
+	To   time.Time `json:"to"`
+	// Policies has those of the domain by endpoint id. Requests on a denylist that names no policy are under
+	// policy.OverrideID.
+	Policies []Policy `json:"policies"`
+	// OldMissing has the old policies that could not be judged, with what they lack.
+	OldMissing map[string][]string `json:"old_missing,omitempty"`
+	// NewlyDeniedKeys and NewlyAllowedKeys have the keys with the most such requests, the most first.
+	NewlyDeniedKeys  []Key `json:"newly_denied_keys,omitempty"`
+	NewlyAllowedKeys []Key `json:"newly_allowed_keys,omitempty"`
+
+	// Timeline has at most 120 equal steps from TimelineStart on.
+	Timeline      []Step        `json:"-"`
+	TimelineStart time.Time     `json:"-"`
+	StepLength    time.Duration `json:"-"`
+}
+
+// Step counts the requests of a part of the time.
+type Step struct{ Requests, Denied int }
+
+// Policy is the result for one policy.
+type Policy struct {
+	EndpointID string `json:"endpoint_id"`
+	// IsShadow is true if its denials are only those that it would make.
+	IsShadow   bool `json:"shadow,omitempty"`
+	Requests   int  `json:"requests"`
+	Denied     int  `json:"denied"`
+	Keys       int  `json:"keys"`
+	DeniedKeys int  `json:"denied_keys"`
+	// Missing has what the policy needs and a log lacks: an accesslog field, an attribute as the plain form names it,
+	// Usage, or Descriptor. It is never nil. The numbers leave out the requests of such a log.
+	Missing []string `json:"missing"`
+	// MostDenied has up to ten keys, the most denied first.
+	MostDenied []Key   `json:"most_denied,omitempty"`
+	Limits     []Limit `json:"limits,omitempty"`
+}
+
+// What a policy can miss, besides the fields and attributes of a request.
+const (
+	// Usage is the attribute with the number that a response reports.
+	Usage = "usage"
+	// Descriptor is missed by a policy that has one in place of match. No log can have it.
+	Descriptor = "descriptor"
+)
+
+// Key is a bucket of a policy. Its values are text from the log.
+type Key struct {
+	EndpointID string `json:"endpoint_id"`
+	// Values has those of the keys of per, by their names.
+	Values   map[string]string `json:"values"`
+	Requests int               `json:"requests"`
+	// Count is the number of requests that put the key on its list.
+	Count int `json:"count"`
+}
+
+// Limit is the demand on one limit. The peak of a key is the smallest number that would not have denied it: the limit
+// of a window or of running, or the burst of a token bucket at its rate. Keys with an override of it are left out.
+type Limit struct {
+	Name  string      `json:"name"`
+	Limit limit.Limit `json:"-"`
+	// Number is what the policy has.
+	Number int64 `json:"number"`
+	// Median, P99 and Highest are of the peaks. Highest denies nobody, and P99 at most 1 % of the keys.
+	Median  int64 `json:"peak_median"`
+	P99     int64 `json:"peak_p99"`
+	Highest int64 `json:"peak_highest"`
+	// Peaks has that of each key, in ascending order.
+	Peaks []int64 `json:"-"`
+}
