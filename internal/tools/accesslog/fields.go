@@ -1,0 +1,194 @@
+package accesslog
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+)
+
+// The indexes of the fields that all formats are split into. Those of other attributes follow.
+const (
+	atTime = iota
+	atMethod
+	atPath
+	atHost
+	atRemote
+	atStatus
+	atDuration
+	atFlags
+	atDetails
+	atGRPCStatus
+	atUpstream
+	atForwardedFor
+	atUserAgent
+	atRequestID
+	atReferer
+	commonFields
+)
+
+// jsonNames has the names of each field. If a line has several, the first in this list wins.
+var jsonNames = [commonFields][]string{
+	atTime:   {"start_time", "@timestamp", "timestamp", "time", "time_iso8601", "time_local", "ts"},
+	atMethod: {"method", ":method", "request_method"},
+	atPath:   {"path", "x-envoy-origin-path", "x-envoy-original-path", ":path", "request_uri", "uri", "url"},
+	atHost:   {"authority", ":authority", "host", "http_host", "header.host"},
+	atRemote: {
+		"client_address", "downstream_remote_address", "downstream_remote_address_without_port", "remote_address",
+		"client_ip", "remote_addr", "remote_ip",
+	},
+	atStatus:       {"response_code", "status", "status_code"},
+	atDuration:     {"duration", "duration_ms"},
+	atFlags:        {"response_flags"},
+	atDetails:      {"response_code_details"},
+	atGRPCStatus:   {"grpc_status_number", "grpc_status"},
+	atUpstream:     {"upstream_host"},
+	atForwardedFor: {"header.x-forwarded-for", "x-forwarded-for", "x_forwarded_for", "http_x_forwarded_for"},
+	atUserAgent:    {"header.user-agent", "user-agent", "user_agent", "http_user_agent"},
+	atRequestID:    {"header.x-request-id", "x-request-id", "x_request_id", "request_id"},
+	atReferer:      {"header.referer", "referer", "http_referer"},
+}
+
+// field is a part of the current line.
+type field struct {
+	// logged is true even if the value is absent, and then text is empty.
+	logged bool
+	text   []byte
+	// key is the name of a JSON field.
+	key *jsonKey
+}
+
+// jsonKey says which field a name stands for. A lower rank wins.
+type jsonKey struct {
+	name     string
+	at, rank int
+}
+
+// parser turns lines into requests. All inputs share one, with its scratch space.
+type parser struct {
+	trustedHops *int
+	attributes  []attribute
+	keys        map[string]*jsonKey
+	formats     map[string]*Format
+
+	fields    []field
+	lastKeys  []cachedKey
+	parts     [][]byte
+	longLine  []byte
+	unescaped []byte
+}
+
+type attribute struct {
+	name string
+	at   int
+}
+
+func newParser(cfg Config) *parser {
+	p := &parser{trustedHops: cfg.TrustedHops, keys: map[string]*jsonKey{}, formats: map[string]*Format{}}
+	for at, names := range jsonNames {
+		for rank, name := range names {
+			p.keys[name] = &jsonKey{name: name, at: at, rank: rank}
+		}
+	}
+	p.fields = make([]field, commonFields)
+	for _, name := range cfg.Attributes {
+		key := foldHeader(name)
+		if p.keys[key] == nil {
+			p.keys[key] = &jsonKey{name: key, at: len(p.fields)}
+			p.fields = append(p.fields, field{})
+		}
+		p.attributes = append(p.attributes, attribute{name: name, at: p.keys[key].at})
+	}
+	return p
+}
+
+// foldHeader puts a name in lower case, unless it has the name of a claim or of metadata in it.
+func foldHeader(name string) string {
+	if strings.HasPrefix(name, "jwt_claim.") || strings.Contains(name, "metadata.") {
+		return name
+	}
+	return strings.ToLower(name)
+}
+
+// split fills p.fields and names the format. It recognizes a format by what precedes the first quote, and so ignores
+// any prefix that kubectl, Compose or a container runtime has added.
+func (p *parser) split(line []byte) (format string, ok bool) {
+	clear(p.fields)
+	p.unescaped = p.unescaped[:0]
+	quote := bytes.IndexByte(line, '"')
+	if quote < 0 {
+		return "", false
+	}
+	if bytes.HasSuffix(bytes.TrimSpace(line[:quote]), []byte("{")) {
+		return formatJSON, p.splitJSON(line[quote:])
+	}
+	head, rest, found := bytes.Cut(line, []byte(`] "`))
+	bracket := bytes.LastIndexByte(head, '[')
+	if !found || bracket < 0 {
+		return "", false
+	}
+	p.set(atTime, head[bracket+1:])
+	if bytes.IndexByte(head[bracket:], '/') >= 0 {
+		return p.splitCombined(head[:bracket], rest)
+	}
+	return p.splitEnvoy(rest)
+}
+
+func (p *parser) set(at int, text []byte) {
+	if string(text) == "-" {
+		text = nil
+	}
+	p.fields[at] = field{logged: true, text: text}
+}
+
+// layout has the fields that the lines of one format have had in one input. A single line does not tell, because
+// Envoy can omit empty values.
+type layout struct {
+	name   string
+	parser *parser
+	has    []bool
+	// These are computed when needed.
+	withClient, withoutClient *Format
+}
+
+func (l *layout) learn(fields []field) {
+	for at := range fields {
+		if fields[at].logged && !l.has[at] {
+			l.has[at] = true
+			l.withClient, l.withoutClient = nil, nil
+		}
+	}
+}
+
+// complete sets what depends on other lines.
+func (l *layout) complete(e entry) *Request {
+	if l.withClient == nil {
+		var lacks []string
+		always := []attribute{{FieldHost, atHost}, {FieldDuration, atDuration}, {FieldStatus, atStatus}}
+		for _, a := range slices.Concat(always, l.parser.attributes) {
+			if !l.has[a.at] {
+				lacks = append(lacks, a.name)
+			}
+		}
+		l.withClient = l.parser.format(lacks)
+		l.withoutClient = l.parser.format(append([]string{FieldClient}, lacks...))
+	}
+	r := e.request
+	r.Format = l.withClient
+	// Every request has a client, so a line without one lacks it.
+	if r.Client == "" {
+		r.Format = l.withoutClient
+	}
+	if l.has[atUpstream] {
+		r.Fate = e.fateWithoutUpstream
+	}
+	return r
+}
+
+// format returns the same Format for all inputs that lack the same.
+func (p *parser) format(lacks []string) *Format {
+	key := strings.Join(lacks, "\n")
+	if p.formats[key] == nil {
+		p.formats[key] = &Format{Lacks: lacks}
+	}
+	return p.formats[key]
+}
