@@ -90,7 +90,7 @@ func (l limit) yaml() string {
 
 func (f file) isValid() bool {
 	_, err := parse(f.yaml())
-	return err == nil
+	return err == nil && len(f.policies) > 0
 }
 
 func (f file) clone() *file {
