@@ -11,7 +11,8 @@
 //	verdict.go      the decision becomes what the caller is told (undo.go takes it back if the caller has gone)
 //
 // mode.go has shadow mode, and ends.go what an overloaded service must know. cover.go finds the buckets of a request
-// without charging them. test/model compares the package with a reference model of the documentation.
+// without charging them, and replay.go decides those of a log. test/model compares the package with a reference model
+// of the documentation.
 package evaluator
 
 import (
@@ -54,6 +55,10 @@ type Evaluation struct {
 	// With explains, described has a copy of each derived descriptor.
 	explains  bool
 	described [][]policy.Entry
+	// These are for replay.go.
+	skipped     map[string]bool
+	keepsValues bool
+	values      []policy.Entry // of all transactions
 
 	resolver     resolver
 	transactions transactions
@@ -78,6 +83,7 @@ func (e *Evaluation) Reset() {
 	e.ending.Reset()
 	e.HasDerived, e.derived, e.receipt = false, emptied(e.derived), receipt.Receipt{Lines: emptied(e.receipt.Lines)}
 	e.resolver, e.shown = resolver{}, emptied(e.shown)
+	e.values = emptied(e.values)
 	e.transactions.reset()
 	e.plan.reset()
 	e.governing = nil

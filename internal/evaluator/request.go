@@ -79,7 +79,7 @@ func dutyFor(s *match.Spec, r *match.Request) duty {
 // addMatch adds a transaction for each combination of the keys.
 func (e *Evaluation) addMatch(domain *policy.Domain, m *match.Match) error {
 	duty := dutyFor(m.Spec, &e.Request)
-	if duty == ignore {
+	if duty == ignore || e.skipped[m.ID] {
 		return nil
 	}
 	if isDoubtfulExemption := m.IsExemption && !m.IsSure; isDoubtfulExemption {
@@ -156,6 +156,7 @@ func (e *Evaluation) addDerived(r *Rule, m *match.Match, duty duty) {
 	tx := e.transactions.add(r, intent, e.derived)
 	tx.isUnsent, tx.isDescribed, tx.neverEnds = isUnsent || m.IsUnavailable, true, e.Request.IsPlain()
 	tx.isBeforeAuth = m.BeforeAuth
+	e.keepValues(tx)
 	if duty != lift && isSettled {
 		tx.cost = &m.Cost
 	}
@@ -198,11 +199,12 @@ func (e *Evaluation) addLists(domain *policy.Domain) error {
 	r.Policy = unlimited(domain.Name())
 	tx := e.transactions.add(&r, Request(1), nil)
 	tx.isDescribed, tx.isBeforeAuth = true, true
+	e.keepValues(tx)
 	return nil
 }
 
 func (e *Evaluation) isListed(domain *policy.Domain, entries []policy.Entry, answer policy.Always) bool {
-	return slices.ContainsFunc(domain.Overrides(e.resolver.overrides[:0], entries), func(o *policy.Override) bool {
+	return slices.ContainsFunc(e.resolver.overridesOf(domain, entries), func(o *policy.Override) bool {
 		return o.Policy == nil && o.Always == answer
 	})
 }

@@ -2,6 +2,7 @@ package evaluator
 
 import (
 	"slices"
+	"time"
 
 	"github.com/honestlimit/ratelimit/internal/dropin/mirror"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -147,6 +148,11 @@ func LookupUnordered(domain *policy.Domain, entries []policy.Entry) (rules []Rul
 type resolver struct {
 	rules     [2]Rule
 	overrides [4]*policy.Override
+	at        time.Time // of the request, and zero for now
+}
+
+func (room *resolver) overridesOf(domain *policy.Domain, entries []policy.Entry) []*policy.Override {
+	return domain.OverridesAt(room.at, room.overrides[:0], entries)
 }
 
 // resolve returns the rules of a descriptor, which are valid until the next call. The domain is nil if name is not
@@ -154,7 +160,7 @@ type resolver struct {
 func (room *resolver) resolve(domain *policy.Domain, name string, d Descriptor) ([]Rule, error) {
 	var s selection
 	if domain != nil {
-		s = selectPolicies(domain, d, room.overrides[:0])
+		s = selectPolicies(domain, d, room.overridesOf(domain, d.Entries)) // These see the whole IPv6 address.
 	} else if d.Override.Set {
 		s.enforced = policy.ForOverride(name, false, d.Entries)
 	}
@@ -180,9 +186,9 @@ type selection struct {
 	missing          *policy.Key
 }
 
-// selectPolicies looks a descriptor up. It uses the memory of room for the overrides.
-func selectPolicies(domain *policy.Domain, d Descriptor, room []*policy.Override) selection {
-	s := selection{overrides: domain.Overrides(room, d.Entries)} // These see the whole IPv6 address.
+// selectPolicies looks a descriptor up that has these overrides.
+func selectPolicies(domain *policy.Domain, d Descriptor, overrides []*policy.Override) selection {
+	s := selection{overrides: overrides}
 	if p := domain.Routed(d.Entries); p != nil {
 		missing := p.Route.Normalize(d.Entries)
 		if missing != nil && !deniesWithout(p, missing) {

@@ -18,6 +18,7 @@ type transaction struct {
 	key     string         // tells the transactions of a call apart
 	group   string         // see limit.Charge.QuotaGroup
 	entries []policy.Entry // the descriptor, if Envoy needs it again at the end of the stream
+	values  []policy.Entry // the derived descriptor, in a replay
 
 	// The intents of the descriptors, with their tokens added up. Each is zero if no descriptor has it.
 	request, report, refund, release Intent

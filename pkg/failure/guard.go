@@ -64,6 +64,7 @@ type Guard struct {
 	emergency Emergency
 	cfg       GuardConfig
 	executor  Executor
+	sleep     func(time.Duration)
 	inFlight  atomic.Int64
 	waiters   waiters
 	replica   replica
@@ -82,7 +83,7 @@ func NewGuard(store Store, breaker *Breaker, emergency Emergency, cfg GuardConfi
 	}
 	cfg.Budget = cmp.Or(cfg.Budget, DefaultBudget)
 	cfg.MaxInFlight = cmp.Or(cfg.MaxInFlight, 16384)
-	g := &Guard{store: store, breaker: breaker, emergency: emergency, cfg: cfg}
+	g := &Guard{store: store, breaker: breaker, emergency: emergency, cfg: cfg, sleep: time.Sleep}
 	g.executor = unwrapped{g}
 	g.late.wake = make(chan struct{}, 1)
 	g.exhausted.seed, g.replica.id = maphash.MakeSeed(), newReplicaID()

@@ -15,6 +15,10 @@ var retryPauses = [...]time.Duration{2 * time.Millisecond, 6 * time.Millisecond,
 // maxWaiters bounds the requests of one bucket that retry, so that a flood does not multiply the load on the store.
 const maxWaiters = 8
 
+// UseSleep replaces time.Sleep for those pauses, for a store whose clock is not the real one. It must be called before
+// the first request.
+func (g *Guard) UseSleep(sleep func(time.Duration)) { g.sleep = sleep }
+
 // holds tells whether op takes something that the end of its request gives back.
 func (op *Operation) holds() bool { return op.acquires() || op.reserves() }
 
@@ -87,7 +91,7 @@ func (g *Guard) retry(ctx context.Context, p *Plan) {
 		if hasTime := time.Until(until) >= pause && time.Until(deadline) >= pause+2*callerMargin; !hasTime {
 			return
 		}
-		time.Sleep(pause)
+		g.sleep(pause)
 		if ctx.Err() != nil || g.askStore(ctx, p.began, again.charges, again.results) != CauseNone {
 			return
 		}

@@ -119,11 +119,22 @@ type pending struct {
 
 // Decide charges all buckets or none, like decide.lua: it looks at all of them first.
 func (s *Store) Decide(charges []limit.Charge, results []limit.Result) {
-	var few [8]pending // nearly every request needs no more, and no allocation then
-	work := few[:0]
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now, admitted := s.now(), true
+	s.decide(s.now(), charges, results)
+}
+
+// DecideAt is Decide on the caller's clock, in microseconds since the epoch. A store must be used with only one clock,
+// which never steps back.
+func (s *Store) DecideAt(now int64, charges []limit.Charge, results []limit.Result) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.decide(now, charges, results)
+}
+
+func (s *Store) decide(now int64, charges []limit.Charge, results []limit.Result) {
+	var few [8]pending // nearly every request needs no more, and no allocation then
+	work, admitted := few[:0], true
 	for i := range charges {
 		c := &charges[i]
 		b := s.buckets[c.Key]

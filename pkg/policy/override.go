@@ -234,6 +234,11 @@ func (d *Domain) holds(o *linkedOverride, descriptor []Entry, matched string) bo
 // Overrides returns the overrides that match a descriptor and have not expired, of all policies, in the order of the
 // files. It reuses the memory of room.
 func (d *Domain) Overrides(room []*Override, descriptor []Entry) []*Override {
+	return d.OverridesAt(time.Time{}, room, descriptor)
+}
+
+// OverridesAt is Overrides at another time, unless that is zero.
+func (d *Domain) OverridesAt(at time.Time, room []*Override, descriptor []Entry) []*Override {
 	x, found := &d.overrides, room[:0]
 	if len(x.all) == 0 {
 		return found
@@ -243,7 +248,7 @@ func (d *Domain) Overrides(room []*Override, descriptor []Entry) []*Override {
 		for _, value := range d.spellings(make([]string, 0, 4), descriptor, e) {
 			for p := x.byKey[e.Key].chains[value]; p != 0; p = x.postings[p].next {
 				i := x.postings[p].override
-				if o := &x.all[i]; d.holds(o, descriptor, e.Key) && (o.until == nil || time.Now().Before(*o.until)) {
+				if o := &x.all[i]; d.holds(o, descriptor, e.Key) && (o.until == nil || cmp.Or(at, time.Now()).Before(*o.until)) {
 					matches = append(matches, i)
 				}
 			}

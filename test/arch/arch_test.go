@@ -83,6 +83,10 @@ var allowedImports = map[string][]string{
 	"internal/tools/preview": {
 		"internal/match", "internal/proxies", "internal/server/describe", "internal/tools/generate", "pkg/limit", "pkg/policy",
 	},
+	"internal/tools/replay": {
+		"internal/evaluator", "internal/match", "internal/receipt", "internal/refund", "internal/tools/accesslog",
+		"pkg/emergency", "pkg/failure", "pkg/limit", "pkg/memstore", "pkg/policy",
+	},
 	"internal/tools/report": {},
 	"internal/top":          {},
 	"internal/usage":        {"internal/evaluator", "pkg/failure", "pkg/limit", "pkg/policy"},

@@ -1,0 +1,113 @@
+package replay
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/internal/tools/accesslog"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// Config says what to replay.
+type Config struct {
+	// Set must have the Domain. Old can be nil, for no comparison, and can lack it.
+	Set, Old *policy.Set
+	Domain   string
+	// MaxKeys bounds the keys of all policies together. Default 1,000,000.
+	MaxKeys int
+}
+
+func (c *Config) oldDomain() *policy.Domain {
+	if c.Old == nil {
+		return nil
+	}
+	return c.Old.Domain(c.Domain)
+}
+
+// Requests has the requests of logs, in the order in which they began, with the values of Attributes.
+type Requests interface {
+	// Next returns io.EOF after the last one.
+	Next() (*accesslog.Request, error)
+}
+
+// replay is the state of Run.
+type replay struct {
+	enforced *service
+	old      *service // nil without old policies
+	// unlimited lets all requests run, for the demand. It is nil if the calls of enforced are the same.
+	unlimited *service
+	demand    demand
+	tally     tally
+	compares  bool
+}
+
+// Run decides all requests.
+func Run(ctx context.Context, cfg Config, requests Requests) (*Report, error) {
+	r, most := newReplay(ctx, &cfg), cmp.Or(cfg.MaxKeys, 1_000_000)
+	for ctx.Err() == nil {
+		logged, err := requests.Next()
+		if errors.Is(err, io.EOF) {
+			return r.report(), nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		if r.play(ctx, logged); len(r.tally.keys) > most {
+			return nil, fmt.Errorf("the policies have more than %d keys by %s, and each takes about 1 kB: "+
+				"replay a shorter log or fewer policies, or raise --max-keys",
+				most, time.UnixMicro(logged.Start).UTC().Format(time.RFC3339))
+		}
+	}
+	return nil, ctx.Err()
+}
+
+func newReplay(ctx context.Context, cfg *Config) *replay {
+	domain, attributes := cfg.Set.Domain(cfg.Domain), Attributes(*cfg)
+	r := &replay{enforced: newService(cfg.Set, domain, attributes), tally: newTally(), compares: cfg.Old != nil}
+	r.demand = demand{service: r.enforced, next: r.enforced.enforce(ctx), buckets: map[string]*bucket{}}
+	if hasLaterCalls := evaluator.ExpectsEnds(cfg.Set) || len(r.enforced.stages) > 1; hasLaterCalls {
+		r.unlimited = newService(cfg.Set, domain, attributes)
+		r.demand.service, r.demand.next = r.unlimited, nil
+	}
+	r.demand.service.evaluator.Executor = &r.demand
+	if old := cfg.oldDomain(); old != nil {
+		r.old = newService(cfg.Old, old, attributes)
+		r.old.enforce(ctx)
+	}
+	return r
+}
+
+func (r *replay) play(ctx context.Context, logged *accesslog.Request) {
+	t := &r.tally
+	t.begin(logged)
+	isAllowed := r.enforced.decide(ctx, logged, t.noteNew)
+	wasAllowed := isAllowed
+	if r.compares {
+		wasAllowed = r.old == nil || r.old.decide(ctx, logged, t.noteOld)
+	}
+	t.finish(isAllowed, wasAllowed)
+	if r.unlimited != nil {
+		r.unlimited.decide(ctx, logged, func(evaluator.Outcome) {})
+	}
+}
+
+func (r *replay) report() *Report {
+	report := r.tally.report(r.enforced.domain)
+	limits, missing := r.demand.limits(), r.enforced.allMissing()
+	for i := range report.Policies {
+		p := &report.Policies[i]
+		p.Limits, p.Missing = limits[p.EndpointID], append([]string{}, missing[p.EndpointID]...)
+		if written := r.enforced.domain.Policy(p.EndpointID); written != nil && written.Spec == nil && p.Requests == 0 {
+			p.Missing = append(p.Missing, Descriptor)
+		}
+	}
+	if r.old != nil {
+		report.OldMissing = r.old.allMissing()
+	}
+	return report
+}

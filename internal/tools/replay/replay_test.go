@@ -1,0 +1,184 @@
+package replay
+
+import (
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/tools/accesslog"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+var monday = time.Date(2020, 6, 29, 0, 0, 0, 0, time.UTC)
+
+// line is a request of a log. Its attributes are by name, and the log lacks those that no line has.
+type line struct {
+	at, takes  time.Duration
+	client     string
+	status     int
+	fate       accesslog.Fate
+	attributes map[string]string
+}
+
+type log []*accesslog.Request
+
+func (l *log) Next() (*accesslog.Request, error) {
+	if len(*l) == 0 {
+		return nil, io.EOF
+	}
+	next := (*l)[0]
+	*l = (*l)[1:]
+	return next, nil
+}
+
+func parse(t *testing.T, text string) *policy.Set {
+	t.Helper()
+	set, err := policy.Parse("p.yaml", []byte("{domain: d, "+text+"}"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return set
+}
+
+func byClient(fields string) string {
+	return "policies: [{endpoint_id: p, per: {ip: client_address}, fail_mode: fail_open, " + fields + "}]"
+}
+
+func run(t *testing.T, cfg Config, lines ...line) (*Report, error) {
+	cfg.Domain = "d"
+	names := Attributes(cfg)
+	format := &accesslog.Format{Lacks: slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		return slices.ContainsFunc(lines, func(l line) bool { return l.attributes[name] != "" })
+	})}
+	var requests log
+	for _, l := range lines {
+		r := &accesslog.Request{
+			Start: monday.Add(l.at).UnixMicro(), Duration: l.takes, Method: "POST", Path: "/", Client: "10.0.0.1", Status: max(l.status, 200),
+			Fate: max(l.fate, accesslog.Served), Format: format,
+		}
+		if l.client != "" {
+			r.Client = l.client
+		}
+		for _, name := range names {
+			r.Values = append(r.Values, l.attributes[name])
+		}
+		requests = append(requests, r)
+	}
+	return Run(t.Context(), cfg, &requests)
+}
+
+func mustRun(t *testing.T, policies string, lines ...line) *Report {
+	t.Helper()
+	report, err := run(t, Config{Set: parse(t, policies)}, lines...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return report
+}
+
+func TestRun_DecidesOnTheClockOfTheLog(t *testing.T) {
+	const (
+		s, ms  = time.Second, time.Millisecond
+		hourly = "sliding_window: {limit: 1, window: 1h}"
+		login  = "cost: {response_status: [401], estimate: 1}, sliding_window: {limit: 1, window: 1min}, block_for: 1h"
+	)
+	used := func(n string) map[string]string { return map[string]string{Usage: n} }
+	for name, c := range map[string]struct {
+		policies string
+		lines    []line
+		denied   int
+	}{
+		"a window":         {byClient(hourly), []line{{}, {at: s}, {at: time.Hour}}, 1},
+		"a billing period": {byClient("fixed_window: {limit: 1, window: 1mo}"), []line{{}, {at: 47 * time.Hour}, {at: 48 * time.Hour}}, 1},
+		"until": {
+			byClient(hourly) + ", overrides: [{when: {ip: 10.0.0.1}, always: admit, until: 2020-06-29T00:01:00Z}]",
+			[]line{{}, {at: s}, {at: 2 * s}, {at: 60 * s}, {at: 61 * s}},
+			1,
+		},
+		"running":                   {byClient("running: {limit: 1, for_at_most: 1h}"), []line{{takes: 2 * s}, {at: s}, {at: 2 * s}}, 1},
+		"a retry meets the release": {byClient("running: {limit: 1, for_at_most: 1h}"), []line{{takes: 7 * ms}, {takes: 30 * ms}, {at: 10 * ms}}, 1},
+		"a block":                   {byClient(login), []line{{status: 401}, {at: s}, {at: 600 * s}}, 2},
+		"a reservation":             {byClient(login), []line{{takes: 2 * s}, {at: s}, {at: 3 * s}}, 1},
+		"usage": {
+			byClient("cost: {response_header: x}, sliding_window: {limit: 100, window: 1h}"),
+			[]line{{attributes: used("60")}, {at: s, attributes: used("60")}, {at: 2 * s}},
+			1,
+		},
+		"a claim in a list": {
+			byClient("match: {claims: {roles: free}}, " + hourly),
+			[]line{{attributes: map[string]string{"jwt_claim.roles": "free"}}, {attributes: map[string]string{"jwt_claim.roles": `["a","free"]`}}, {}},
+			1,
+		},
+		"after authentication":  {byClient(hourly), []line{{fate: accesslog.Rejected}, {fate: accesslog.Unrouted}, {}}, 0},
+		"before authentication": {byClient("before_auth: true, " + hourly), []line{{fate: accesslog.Rejected}, {fate: accesslog.Unrouted}, {}}, 1},
+	} {
+		if r := mustRun(t, c.policies, c.lines...); r.Denied != c.denied || r.Policies[0].Denied != c.denied || len(r.Policies[0].Missing) > 0 {
+			t.Errorf("%s: got %+v, want %d denied", name, r, c.denied)
+		}
+	}
+}
+
+func TestRun_ThePeakIsTheSmallestNumberThatDeniesNobody(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	var lines []line
+	for i := range 3000 {
+		lines = append(lines, line{
+			at: time.Duration(i) * 50 * time.Millisecond, takes: time.Duration(random.IntN(100))*50*time.Millisecond + 25*time.Millisecond,
+			client: fmt.Sprint("10.0.0.", random.IntN(1+random.IntN(250))), status: 200 + 201*random.IntN(2),
+			attributes: map[string]string{Usage: fmt.Sprint(random.IntN(40))},
+		})
+	}
+	for _, fields := range []string{
+		"sliding_window: {limit: %d, window: 20s}", "fixed_window: {limit: %d, window: 1min}", "token_bucket: {rate: 10/min, burst: %d}",
+		"running: {limit: %d, for_at_most: 1h}", "cost: {response_header: x}, fixed_window: {limit: %d, window: 1min}",
+		"cost: {response_status: [401], estimate: 1}, sliding_window: {limit: %d, window: 1min}",
+	} {
+		with := func(number int64) Policy {
+			return mustRun(t, byClient(fmt.Sprintf(fields, number)), lines...).Policies[0]
+		}
+		p := with(1)
+		l := p.Limits[0]
+		if len(l.Peaks) != p.Keys || with(l.Highest).Denied != 0 || with(l.Highest-1).Denied == 0 {
+			t.Errorf("%s: %d is not the smallest number that denies none of %d keys", fields, l.Highest, p.Keys)
+		}
+		if with(l.P99).DeniedKeys > p.Keys/100 || with(l.P99-1).DeniedKeys <= p.Keys/100 {
+			t.Errorf("%s: %d is not the smallest number that denies at most 1 %% of %d keys", fields, l.P99, p.Keys)
+		}
+	}
+}
+
+func TestRun_JudgesNoPolicyByAGuess(t *testing.T) {
+	const limited = "sliding_window: {limit: 1, window: 1h}, fail_mode: fail_closed"
+	r := mustRun(t, "policies: [{endpoint_id: a, match: {}, "+limited+"}, {endpoint_id: b, match: {}, shadow: true, "+limited+"}, "+
+		"{endpoint_id: c, per: {t: {header: x-tenant}, s: {cookie: sid}}, replaces: [a], "+limited+"}, "+
+		"{endpoint_id: d, cost: {response_header: x}, "+limited+"}, {endpoint_id: e, descriptor: [{key: k}], "+limited+"}]", line{}, line{})
+	var got []string
+	for _, p := range r.Policies {
+		got = append(got, fmt.Sprint(p.EndpointID, p.Missing, p.Denied))
+	}
+	const want = "a[header.cookie header.x-tenant] 0, b[] 1, c[header.cookie header.x-tenant] 0, d[usage] 0, e[descriptor] 0"
+	if strings.Join(got, ", ") != want || r.Denied != 0 {
+		t.Errorf("got %q and %d denied", got, r.Denied)
+	}
+}
+
+func TestRun_NamesWhoIsNewlyDeniedAndAllowed(t *testing.T) {
+	cfg := Config{
+		Old: parse(t, byClient("sliding_window: {limit: 2, window: 1h}")),
+		Set: parse(t, byClient("sliding_window: {limit: 1, window: 1h}")+", overrides: [{policy: p, when: {ip: 10.0.0.2}, limits: {p: 9}}]"),
+	}
+	lines := []line{{}, {}, {}, {client: "10.0.0.2"}, {client: "10.0.0.2"}, {client: "10.0.0.2", at: 500 * time.Second}}
+	r, _ := run(t, cfg, lines...)
+	got := fmt.Sprint(r.Denied, r.NewlyDenied, r.NewlyAllowed, r.NewlyDeniedKeys, r.NewlyAllowedKeys, r.Policies[0].Limits[0].Peaks, r.Timeline[0], r.StepLength)
+	if want := "2 1 1 [{p map[ip:10.0.0.1] 3 1}] [{p map[ip:10.0.0.2] 3 1}] [3] {5 2} 8s"; got != want {
+		t.Errorf("got  %s\nwant %s", got, want)
+	}
+	cfg.MaxKeys = 1
+	if _, err := run(t, cfg, lines...); err == nil || !strings.Contains(err.Error(), "--max-keys") {
+		t.Errorf("got %v, want a refusal", err)
+	}
+}
