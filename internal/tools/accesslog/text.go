@@ -95,6 +95,11 @@ func (p *parser) splitEnvoyHeaders(rest []byte) (format string, ok bool) {
 //
 // The host and the headers are optional.
 func (p *parser) splitCombined(head, rest []byte) (format string, ok bool) {
+	// Compose ends its colored prefix without a space.
+	const resetColor = "\x1b[0m"
+	if i := bytes.Index(head, []byte(resetColor)); i >= 0 {
+		head = head[i+len(resetColor):]
+	}
 	var previous []byte
 	for word := range bytes.FieldsSeq(head) {
 		// The first address counts, because a client can put another one into its user name.
