@@ -66,6 +66,7 @@ var allowedImports = map[string][]string{
 		"internal/proxies", "internal/redis/cluster", "internal/redis/redisstore", "internal/redis/sentinel",
 		"internal/rlqs", "internal/top", "pkg/failure", "pkg/limit", "pkg/memstore", "pkg/policy", "pkg/rls",
 	},
+	"internal/tools/accesslog": {},
 	"internal/tools/drill": {
 		"internal/lab", "internal/redis/redisconn", "internal/tools/load", "pkg/failure", "pkg/policy", "scripts",
 	},
