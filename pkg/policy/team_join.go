@@ -15,12 +15,12 @@ import (
 func join(platform *Domain, parts []*Domain) (d *Domain, warnings Faults) {
 	d = &Domain{name: platform.name, shardBy: platform.shardBy, origins: platform.origins, teams: platform.teams}
 	hash, linked := sha256.New(), []linkedOverride(nil)
-	for _, part := range append(parts, platform) { // Of two policies with one descriptor, the last is selected.
+	for _, part := range append(parts, platform) { // Later overrides win.
 		fmt.Fprintln(hash, part.version)
 		d.policies, linked = append(d.policies, part.policies...), append(linked, part.overrides.all...)
 	}
-	d.indexPolicies()
 	slices.SortFunc(d.policies, func(a, b *Policy) int { return cmp.Compare(a.Endpoint.ID, b.Endpoint.ID) })
+	d.indexPolicies()
 	d.orders, d.version = keyOrders(d.policies), short(hash.Sum(nil))
 
 	ownKeys := keysOf(platform.policies...)

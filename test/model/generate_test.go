@@ -9,7 +9,10 @@ import (
 	"time"
 )
 
-var ids = []string{"p", "q", "r", "s"}
+// teamsID is that of the one policy which can be a team's.
+const teamsID = "s.a"
+
+var ids = []string{"p", "q", "r", teamsID}
 
 // fields writes names and values in YAML's flow style, without the zero values.
 func fields(pairs ...any) string {
@@ -23,18 +26,26 @@ func fields(pairs ...any) string {
 }
 
 func (f file) yaml() string {
-	text := "{" + fields("domain", "model", "shard_by", "["+f.shardBy+"]") + ", policies: ["
+	text, teams, ofTeam := ", policies: [", "", ""
 	for _, p := range f.policies {
-		text += "\n  " + p.yaml() + ","
+		if p.isOfTeam() {
+			teams = "[{directory: s, if_invalid: deny, match: " + p.route.team.yaml() + "}]"
+			ofTeam = teamFile + "{policies: [" + p.yaml() + "]}"
+		} else {
+			text += "\n  " + p.yaml() + ","
+		}
 	}
+	text = "{" + fields("domain", "model", "shard_by", "["+f.shardBy+"]", "teams", teams) + text
 	if len(f.overrides) > 0 {
 		text += fmt.Sprintf("], override_count: %d, overrides: [", len(f.overrides))
 	}
 	for _, o := range f.overrides {
 		text += "\n  " + o.yaml() + ","
 	}
-	return text + "]}"
+	return text + "]}" + ofTeam
 }
+
+func (p policy) isOfTeam() bool { return p.route != nil && p.route.team != nil }
 
 func (p policy) yaml() string {
 	var entries, limits []string
@@ -90,6 +101,12 @@ func (l limit) yaml() string {
 
 func (f file) isValid() bool {
 	_, err := parse(f.yaml())
+	if i := slices.IndexFunc(f.policies, policy.isOfTeam); err == nil && i >= 0 {
+		// The model has only files that would also be valid without the team, and no lists for the whole call in those.
+		flat := f.clone()
+		flat.policies[i].route.team = nil
+		return flat.isValid() && !slices.ContainsFunc(f.overrides, func(o override) bool { return o.policy == "" })
+	}
 	return err == nil && len(f.policies) > 0
 }
 

@@ -12,6 +12,9 @@ type route struct {
 	keys          []key // in the order of the derived descriptor
 	cost          cost
 	beforeAuth    string // "true" or "false"
+	// team is the match of the team whose directory has the policy, and nil for the platform. It has no path, so it holds
+	// for all readings of a request or for none.
+	team *alternative
 }
 
 // alternative is one mapping of match or except.
@@ -119,6 +122,9 @@ func (p policy) covers(r httpRequest) (first []alternative, isSure bool) {
 	isExemption := p.always == "admit"
 	isExcepted := func(forReadings quantifier) bool {
 		return slices.ContainsFunc(p.route.except, func(a alternative) bool { return a.holds(r, forReadings, !isExemption) })
+	}
+	if team := p.route.team; team != nil && !team.holds(r, every, false) {
+		return nil, false
 	}
 	alternatives := p.route.match
 	if len(alternatives) == 0 {

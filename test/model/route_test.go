@@ -151,6 +151,9 @@ func (g generator) route(p policy) *route {
 		}
 		r.except = append(r.except, a)
 	}
+	if p.id == teamsID {
+		r.team = oneIn(g, 2, &alternative{}, &alternative{hosts: []string{"*.test"}}, &alternative{methods: []string{"GET"}})
+	}
 	if len(p.limits) > 0 {
 		r.cost = g.cost(p)
 	}

@@ -5,10 +5,14 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"os"
+	"path/filepath"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/fstest"
 	"testing/synctest"
 	"time"
 
@@ -48,7 +52,21 @@ type service struct {
 
 func (s *service) Current() *product.Set { return s.policies }
 
-func parse(text string) (*product.Set, error) { return product.Parse("model.yaml", []byte(text)) }
+// teamFile stands between the platform's file and that of the team s.
+const teamFile = "\n--- # s/team.yaml\n"
+
+func parse(text string) (*product.Set, error) {
+	platform, team, hasTeam := strings.Cut(text, teamFile)
+	if !hasTeam {
+		return product.Parse("model.yaml", []byte(text))
+	}
+	dir := must(os.MkdirTemp("", "model-"))
+	defer os.RemoveAll(dir)
+	if err := os.CopyFS(dir, fstest.MapFS{"s/team.yaml": {Data: []byte(team)}}); err != nil {
+		panic(err)
+	}
+	return product.Parse(filepath.Join(dir, "model.yaml"), []byte(platform))
+}
 
 func must[T any](value T, err error) T {
 	if err != nil {
