@@ -1,5 +1,5 @@
-// Package chart draws decisions over time as SVG, for the status page and the report of a drill. It also has the style
-// sheet and the template functions that the two pages share.
+// Package chart draws decisions over time as SVG, for the status page and the reports of drills and replays. It also has
+// the style sheet and the template functions that those pages share.
 package chart
 
 import (
@@ -22,6 +22,8 @@ type Decisions struct {
 	// Step is the length of each bar. It must be positive.
 	Step time.Duration
 	Bars []Bar
+	// Unit, if set, names a y axis that shows the count of each step, in place of a rate per second.
+	Unit string
 }
 
 // Bar has the decisions of one step.

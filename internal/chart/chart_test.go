@@ -8,6 +8,23 @@ import (
 	"github.com/honestlimit/ratelimit/internal/chart"
 )
 
+func TestDecisions_ShowDatesOverSeveralDays(t *testing.T) {
+	page, err := chart.Parse(`{{template "decisions" .}}`, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for hours, want := range map[time.Duration]string{5: ">04:20<", 24: ">May 5<", 30 * 24: ">May 2", 900 * 24: ">2027-"} {
+		var out strings.Builder
+		start := time.Date(2026, 5, 4, 3, 2, 0, 0, time.UTC)
+		if err := page.Execute(&out, chart.Decisions{Start: start, Length: hours * time.Hour, Step: time.Hour}); err != nil {
+			t.Fatal(err)
+		}
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("the axis of %d hours lacks %s", hours, want)
+		}
+	}
+}
+
 func TestDecisions_AreStackedAndListedInTheOrderOfTheTable(t *testing.T) {
 	page, err := chart.Parse(`{{template "decisions" .}}`, nil)
 	if err != nil {

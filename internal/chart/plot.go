@@ -62,8 +62,11 @@ func (p *Plot) YAxis(top, base float64, name string) {
 // Bars stacks the reasons: what Redis decided at the bottom, what was decided without it on top.
 func (p *Plot) Bars() {
 	d := p.decisions
-	perSecond := 1 / d.Step.Seconds()
-	most := perSecond
+	weight, unit := 1/d.Step.Seconds(), "decisions per second"
+	most := weight
+	if d.Unit != "" {
+		weight, unit, most = 1, d.Unit, 4 // A lower axis would have fractions.
+	}
 	if len(d.Bars) == 0 {
 		most = 10
 	}
@@ -72,7 +75,7 @@ func (p *Plot) Bars() {
 		for _, n := range bar.Reasons {
 			sum += n
 		}
-		most = max(most, float64(sum)*perSecond)
+		most = max(most, float64(sum)*weight)
 	}
 	step := niceStep(most, 6)
 	scale := (barsBase - BarsTop) / (math.Ceil(most/step) * step)
@@ -80,7 +83,7 @@ func (p *Plot) Bars() {
 		p.Line("grid", Left, barsBase-v*scale, p.Right, barsBase-v*scale)
 		p.Text(Left-8, barsBase-v*scale+4, "tick", "end", fmt.Sprintf("%.7g", v))
 	}
-	p.YAxis(BarsTop, barsBase, "decisions per second")
+	p.YAxis(BarsTop, barsBase, unit)
 	base := make([]float64, len(d.Bars))
 	for i := range base {
 		base[i] = barsBase
@@ -89,7 +92,7 @@ func (p *Plot) Bars() {
 		path := ""
 		for i, bar := range d.Bars {
 			if n := bar.Reasons[reason]; n > 0 {
-				top := base[i] - float64(n)*perSecond*scale
+				top := base[i] - float64(n)*weight*scale
 				path += fmt.Sprintf("M%.1f %.1fV%.1f", p.X(bar.At+d.Step/2), base[i], top)
 				base[i] = top
 			}
@@ -110,19 +113,37 @@ func (p *Plot) SecondsAxis(top float64, zero time.Duration, name string) {
 	p.xAxis(y, name)
 }
 
-// clockAxis adds a time axis below top that shows the time of day.
+// clockAxis adds a time axis below top that shows the time of day, and the date at midnight.
 func (p *Plot) clockAxis(top float64) {
 	y, start, length := top+4, p.decisions.Start.UTC(), p.decisions.Length
-	step, layout := 15*time.Second, time.TimeOnly
-	if length > time.Minute {
-		step, layout = time.Duration(max(1, niceStep(length.Minutes(), (p.Right-Left)/tickSpacing)))*time.Minute, "15:04"
-	}
-	for at := start.Truncate(step).Add(step); at.Sub(start) <= length; at = at.Add(step) {
-		x := p.X(at.Sub(start))
+	step, layout := clockStep(length, (p.Right-Left)/tickSpacing)
+	for at := start.Truncate(step).Add(step); !at.After(start.Add(length)); at = at.Add(step) {
+		x, label := p.X(at.Sub(start)), at.Format(layout)
+		if step < day && at.Equal(at.Truncate(day)) {
+			label = at.Format("Jan 2")
+		}
 		p.Line("axis", x, y, x, y+5)
-		p.Text(min(x, p.Right-12), y+18, "tick", "middle", at.Format(layout))
+		p.Text(min(x, p.Right-12), y+18, "tick", "middle", label)
 	}
 	p.xAxis(y, "time (UTC)")
+}
+
+const day = 24 * time.Hour
+
+// clockStep divides a length into at most so many steps, and returns the layout of their labels.
+func clockStep(length time.Duration, most float64) (step time.Duration, layout string) {
+	if length <= time.Minute {
+		return 15 * time.Second, time.TimeOnly
+	}
+	for _, minutes := range []time.Duration{1, 2, 5, 10, 20, 30, 60, 2 * 60, 3 * 60, 6 * 60, 12 * 60} {
+		if length.Minutes()/float64(minutes) <= most {
+			return minutes * time.Minute, "15:04"
+		}
+	}
+	if step = time.Duration(max(1, niceStep(length.Hours()/24, most))) * day; step < 50*day {
+		return step, "Jan 2"
+	}
+	return step, "2006-01"
 }
 
 func (p *Plot) xAxis(y float64, name string) {
