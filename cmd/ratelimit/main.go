@@ -49,6 +49,7 @@ type cli struct {
 	Health   healthCmd   `cmd:"" help:"Check whether a running service is ready."`
 	Check    checkCmd    `cmd:"" help:"Validate policy files and show what they enforce."`
 	Explain  explainCmd  `cmd:"" help:"Show which policy applies to a request or descriptor, and why the others do not."`
+	Replay   replayCmd   `cmd:"" help:"Show who the policies would deny, from access logs."`
 	Generate generateCmd `cmd:"" help:"Generate the Envoy or Istio configuration that enforces the policies."`
 	Import   importCmd   `cmd:"" help:"Convert an envoyproxy/ratelimit configuration to policies."`
 	Bucket   bucketCmd   `cmd:"" help:"Show what is left of a limit in Redis, or reset it."`

@@ -21,6 +21,7 @@ var allowedImports = map[string][]string{
 		"internal/dropin", "internal/evaluator", "internal/match", "internal/redis/redisconn", "internal/server",
 		"internal/server/describe", "internal/telemetry", "internal/tools/drill", "internal/tools/drill/page",
 		"internal/tools/generate", "internal/tools/lint", "internal/tools/load", "internal/tools/preflight",
+		"internal/tools/accesslog", "internal/tools/replay", "internal/tools/replay/output",
 		"internal/tools/preview", "internal/tools/report", "internal/top", "internal/usage", "pkg/failure", "pkg/limit", "pkg/policy",
 	},
 	"deploy/redis":           {},
@@ -87,6 +88,10 @@ var allowedImports = map[string][]string{
 	"internal/tools/replay": {
 		"internal/evaluator", "internal/match", "internal/receipt", "internal/refund", "internal/tools/accesslog",
 		"pkg/emergency", "pkg/failure", "pkg/limit", "pkg/memstore", "pkg/policy",
+	},
+	"internal/tools/replay/output": {
+		"internal/chart", "internal/match", "internal/server/describe", "internal/tools/accesslog", "internal/tools/replay",
+		"pkg/failure", "pkg/limit", "pkg/policy",
 	},
 	"internal/tools/report": {},
 	"internal/top":          {},

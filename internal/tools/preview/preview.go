@@ -85,7 +85,7 @@ func (r *Report) warn(p *policy.Policy, format string, args ...any) {
 // wrong path is a warning, because it would turn off the comparison for every edit.
 func (r *Report) load(format policy.Format, paths []string) *policy.Set {
 	const remedy = ". Correct --against, or pass an empty directory if there is no old version"
-	paths = slices.DeleteFunc(slices.Clone(paths), isEmpty)
+	paths = slices.DeleteFunc(slices.Clone(paths), IsEmpty)
 	if len(paths) == 0 {
 		r.note("the old version is empty, so everything is new")
 		return &policy.Set{}
@@ -112,8 +112,8 @@ func (r *Report) load(format policy.Format, paths []string) *policy.Set {
 	return nil
 }
 
-// isEmpty tells whether a path is a file without content, or a directory with nothing but dotfiles.
-func isEmpty(path string) bool {
+// IsEmpty tells whether a path is a file without content, or a directory with nothing but dotfiles.
+func IsEmpty(path string) bool {
 	if entries, err := os.ReadDir(path); err == nil {
 		return !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !strings.HasPrefix(e.Name(), ".") })
 	}

@@ -1,0 +1,8 @@
+domain: shop
+policies:
+  - endpoint_id: api
+    match: {path_prefix: /api}
+    per: {client: client_address}
+    before_auth: false   # requests that authentication rejects do not count
+    sliding_window: {limit: 100, window: 1h}
+    fail_mode: fail_open
