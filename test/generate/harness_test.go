@@ -54,6 +54,7 @@ func must[T any](value T, err error) T {
 type setup struct {
 	flags   []string          // of generate
 	filters string            // HTTP filters that go first in the listener "proxied", as the items of a YAML list
+	log     string            // the access_log of both listeners, as YAML
 	trusted []tls.Certificate // by the listener "edge"
 	tap     io.Writer         // gets all that Envoy sends to the service
 }
@@ -89,6 +90,10 @@ func (o setup) start(t *testing.T, policies string) *stack {
 		"$TYPE", "type.googleapis.com/envoy.extensions",
 	).Replace(strings.Replace(kit.Read(t, "testdata/envoy.yaml"), "# $FILTERS",
 		strings.ReplaceAll(strings.TrimSpace(o.filters), "\n", "\n          "), 1))
+	if o.log != "" {
+		const indent = "\n          "
+		base = strings.ReplaceAll(base, "stat_prefix:", strings.ReplaceAll("access_log:\n"+o.log+"\n", "\n", indent)+"stat_prefix:")
+	}
 	s.config = kit.Generate(t, kit.Binary(t), s.policies, tapped(t, s.service.GRPC, o.tap), base, o.flags...)
 	s.envoy = addrs[2]
 	kit.Envoy(t, s.envoy, s.config)

@@ -1,0 +1,173 @@
+package generate_test
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/url"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
+)
+
+// Nothing here refills while the test runs, so the speed of the machine changes no decision.
+var replayed = file(
+	"endpoint_id: sliding, match: {path_prefix: /api}, "+perTenant+daily(3),
+	"endpoint_id: fixed, match: {path: /api/export}, "+perAddress+"fixed_window: {limit: 1, window: 12mo}",
+	"endpoint_id: bucket, match: {hosts: [ocr.test]}, cost: {header: x-pages}, token_bucket: {rate: 1/d, burst: 5}",
+	"endpoint_id: running, match: {path: /job}, "+perTenant+"running: {limit: 1, for_at_most: 1h}",
+	"endpoint_id: login, match: {path: /login}, "+perAddress+"cost: {response_status: [401], estimate: 1}, block_for: 1h, "+daily(2),
+	"endpoint_id: early, match: {path: /private}, before_auth: true, "+perAddress+daily(3),
+	"endpoint_id: late, match: {path: /private}, per: {org: {jwt_claim: org.id}}, "+daily(1),
+	"endpoint_id: named, match: {path: /claim}, per: {org: {jwt_claim: 'https://a.test/org'}}, "+daily(1),
+	"endpoint_id: chat, match: {path: /chat}, "+perTenant+"cost: {response_metadata: 'llm:tokens', estimate: 10}, "+daily(100),
+	"endpoint_id: plan, match: {path: /plan}, per: {plan: {metadata: 'auth:plan'}}, "+daily(1),
+	"endpoint_id: mtls, match: {path: /mtls}, per: {caller: mtls_identity}, "+daily(1),
+)
+
+// The log has these fields, and those that the replay of sparseLine asks for.
+const (
+	sparseLine = `{"start_time":"2026-01-01T00:00:00.000Z","method":"GET","path":"/"}`
+	sparseLog  = `- name: file
+  typed_config:
+    "@type": type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog
+    path: %s
+    log_format:
+      json_format:
+        start_time: "%%START_TIME%%"
+        method: "%%REQ(:METHOD)%%"
+        path: "%%REQ(X-ENVOY-ORIGINAL-PATH?:PATH)%%"
+        response_flags: "%%RESPONSE_FLAGS%%"
+        response_code_details: "%%RESPONSE_CODE_DETAILS%%"
+        %s`
+	planFilter = `- name: plan
+  typed_config:
+    "@type": $TYPE.filters.http.header_to_metadata.v3.Config
+    request_rules: [{header: x-plan, on_header_present: {metadata_namespace: auth, key: plan}}]`
+)
+
+func TestAReplayDeniesTheRequestsThatEnvoyHasDenied(t *testing.T) {
+	t.Parallel()
+	replay := func(policies, log string, flags ...string) string {
+		return kit.Output(t, kit.Binary(t), append([]string{
+			"replay", "--policies", kit.TempFile(t, "policies.yaml", policies), kit.TempFile(t, "access.log", log),
+		}, flags...)...)
+	}
+	fields := regexp.MustCompile(`(?m)^    ".*`).FindAllString(replay(replayed, sparseLine+"\n"), -1)
+	path := filepath.Join(t.TempDir(), "access.log")
+	callers := []tls.Certificate{
+		selfSigned(&x509.Certificate{Subject: pkix.Name{CommonName: "1"}, URIs: []*url.URL{{Scheme: "spiffe", Host: "mesh", Path: "/a"}}}),
+		selfSigned(&x509.Certificate{Subject: pkix.Name{CommonName: "2"}, DNSNames: []string{"b.test"}}),
+	}
+	s := setup{
+		log:     fmt.Sprintf(sparseLog, path, strings.Join(slices.Compact(slices.Sorted(slices.Values(fields))), "\n    ")[4:]),
+		filters: planFilter, trusted: callers,
+	}.start(t, replayed)
+	statuses := sendMixedTraffic(s, callers)
+
+	var lines []string
+	lab.Eventually(t, "a line for each request", func() bool {
+		log := kit.Read(t, path)
+		lines = slices.Collect(strings.Lines(log))
+		return strings.Count(log, "\n") == len(statuses)
+	})
+	denied := func(policies string, lines []string) int {
+		var report struct{ Denied int }
+		kit.Check(t, json.Unmarshal([]byte(replay(policies, strings.Join(lines, ""), "--json")), &report))
+		return report.Denied
+	}
+	// A report has only totals, so each request is replayed with those that began before it, in the order of the log.
+	began := regexp.MustCompile(`"start_time":"[^"]*"`).FindString
+	want := 0
+	for i, last := range slices.SortedFunc(slices.Values(lines), func(a, b string) int { return strings.Compare(began(a), began(b)) }) {
+		if statuses[i] == 429 {
+			want++
+		}
+		earlier := slices.DeleteFunc(slices.Clone(lines), func(line string) bool { return began(line) > began(last) })
+		if got := denied(replayed, earlier); got != want {
+			t.Fatalf("the replay has denied %d and Envoy %d after %s", got, want, last)
+		}
+	}
+	if got := denied(file("endpoint_id: all, match: {}, "+daily(1000)), lines); got != 0 {
+		t.Errorf("a generous limit denies %d requests, so the replay takes denials from the log", got)
+	}
+}
+
+// sendMixedTraffic returns the status of each request.
+func sendMixedTraffic(s *stack, callers []tls.Certificate) (statuses []int) {
+	held := 0
+	send := func(c client, want, request string, headers ...string) (last reply) {
+		kit.Want(s.t, want, request, func() string {
+			last = c.send(request, headers...)
+			statuses = append(statuses, last.status)
+			s.settle(held)
+			return fmt.Sprint(last.status)
+		})
+		return last
+	}
+	const ann, bob, used = from + "192.0.2.1", from + "2001:db8::1", "x-used: "
+	c, org := s.client, func(id any) string { return s.bearer("org", map[string]any{"id": id}) }
+	send(c, "200, 429", "/api/export", acme, ann)
+	send(c, "200", "ocr.test/", "x-pages: 3")
+	send(c, "200, 200, 429", "/api", acme)
+	send(c, "200", "/api/export", other, bob)
+	send(c, "429", "/api")
+	send(c, "204", "/api/direct", acme)
+	send(c, "429", "ocr.test/", "x-pages: 3")
+	send(c, "200, 200, 429", "ocr.test/")
+
+	held = 1
+	job := send(c, "200", "/job", acme, "x-hold: yes")
+	send(c, "429", "/job", acme)
+	send(c, "200, 200", "/job", other)
+	job.Close()
+	held = 0
+	s.settle(held)
+	send(c, "200", "/job", acme)
+
+	send(c, "200, 200, 200", "/login", ann)
+	send(c, "401, 401, 429", "/login", ann, "x-status: 401")
+	send(c, "429", "/login", ann)
+	send(c, "401", "/private", ann)
+	send(c, "200, 429", "/private", ann, org(12345671))
+	send(c, "429", "/private", ann, org("acme"))
+	send(c, "200", "/private", bob, org(12345672))
+	send(c, "200, 429", "/claim", s.bearer("https://a.test/org", "acme"))
+	send(c, "200", "/claim", s.bearer("https://a.test/org", "other"))
+	send(c, "429", "/claim")
+	send(c, "200, 200", "/chat", acme, used+"45")
+	send(c, "200, 429", "/chat", acme, used+"1")
+	send(c, "200, 429", "/plan", "x-plan: free")
+	send(c, "200", "/plan", "x-plan: paid")
+	for _, caller := range callers {
+		send(s.edge.presenting(caller), "200, 429", "/mtls")
+	}
+	send(s.edge.presenting(), "429", "/mtls")
+	return statuses
+}
+
+// settle waits until so many requests are open, and the service has answered the calls at the end of the others.
+func (s *stack) settle(open int) {
+	lab.Eventually(s.t, "requests to end", func() bool {
+		return kit.Stat(s.t, s.envoy, `http\.(proxied|edge)\.downstream_rq_active`) == open
+	})
+	// Envoy's only worker counts the end before it makes the call, and closes this connection after both.
+	conn := must(net.Dial("tcp", s.addr)).(*net.TCPConn)
+	defer conn.Close()
+	kit.Check(s.t, conn.CloseWrite())
+	must(io.ReadAll(conn))
+	const calls = `cluster\.ratelimit_generated\.upstream_rq_`
+	total := kit.Stat(s.t, s.envoy, calls+"total")
+	lab.Eventually(s.t, "answers", func() bool { return kit.Stat(s.t, s.envoy, calls+"completed") == total })
+	time.Sleep(3 * time.Millisecond) // The log rounds starts and durations to milliseconds, which must not reorder them.
+}
