@@ -179,6 +179,7 @@ func TestFate_FollowsFlagsDetailsAndUpstream(t *testing.T) {
 		`"status":401`:                                                    Rejected,
 		`"status":401,"upstream_host":"a:1"`:                              Served,
 		`"status":404,"response_flags":"NR"`:                              Unrouted,
+		`"status":200,"upstream_host":null`:                               Served,
 		`"status":301,"upstream_host":null`:                               Unrouted,
 		`"status":403,"response_code_details":"direct_response"`:          Unrouted,
 		`"status":200,"response_code_details":"rbac_access_denied_other"`: Rejected,

@@ -256,6 +256,8 @@ func localFate(status int) Fate {
 		return Rejected
 	case status == 0 || status == 408 || status >= 500:
 		return Unreached
+	case status >= 300:
+		return Unrouted
 	}
-	return Unrouted
+	return Served // A cache may have answered, behind the limits.
 }
