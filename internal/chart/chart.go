@@ -1,5 +1,5 @@
-// Package chart draws decisions over time as SVG, for the status page and the reports of drills and replays. It also has
-// the style sheet and the template functions that those pages share.
+// Package chart draws decisions over time as SVG, for the status page and the reports of drills and replays. It also
+// has the style sheet and the template functions that those pages share.
 package chart
 
 import (
