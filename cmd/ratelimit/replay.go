@@ -31,6 +31,7 @@ type replayCmd struct {
 
 	Against     []string  `env:"-" placeholder:"OLD" sep:"none" help:"Show who is newly denied or allowed, compared with this old file or directory. Repeatable."`
 	MaxDenied   maxDenied `env:"-" placeholder:"N|N%" help:"Exit with code 1 if more requests are denied, such as 0.1% or 20. With --against, only new denials count."`
+	Strict      bool      `env:"-" help:"Exit with code 1 if the result may lack denials, such as for a policy that is not judged."`
 	TrustedHops *int      `env:"-" placeholder:"N" help:"Number of proxies in front of the one that wrote the log, to find the client in x-forwarded-for."`
 	MaxKeys     int       `env:"-" default:"1000000" help:"Stop with an error at more keys than this, which bounds the memory."`
 	JSON        bool      `env:"-" name:"json" help:"Print the report as JSON."`
@@ -73,7 +74,14 @@ func (c *replayCmd) Run(s *streams) error {
 	if c.HTML != "" {
 		err = errors.Join(err, replacePage(c.HTML, result))
 	}
-	return errors.Join(err, c.MaxDenied.check(s, result))
+	if c.Strict && result.Doubts() != nil {
+		err = errors.Join(err, errors.New("--strict: "+strings.Join(result.Doubts(), "\n--strict: ")))
+	} else if c.MaxDenied != "" {
+		for _, sentence := range result.Doubts() {
+			fmt.Fprintln(s.err, "warning: --max-denied:", sentence)
+		}
+	}
+	return errors.Join(err, c.MaxDenied.check(result))
 }
 
 func (c *replayCmd) checkFlags() error {
@@ -102,7 +110,7 @@ func (c *replayCmd) config(s *streams) (replay.Config, error) {
 	}
 	cfg := replay.Config{Set: set, Domain: domain.Name(), MaxKeys: c.MaxKeys}
 	if paths := slices.DeleteFunc(slices.Clone(c.Against), preview.IsEmpty); len(paths) > 0 {
-		if cfg.Old, err = policy.LoadAs(limitFiles(), paths...); err != nil {
+		if cfg.Old, err = loadValidTeams(s, paths); err != nil {
 			return cfg, fmt.Errorf("%w\nCorrect --against, or pass an empty directory if there is no valid old version", err)
 		}
 	} else if len(c.Against) > 0 {
@@ -242,13 +250,10 @@ func (m *maxDenied) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// check returns an error if too many requests are denied, and warns of the policies that it cannot check.
-func (m maxDenied) check(s *streams, r output.Result) error {
+// check returns an error if too many requests are denied.
+func (m maxDenied) check(r output.Result) error {
 	if m == "" {
 		return nil
-	}
-	for _, sentence := range r.NotJudged() {
-		fmt.Fprintln(s.err, "warning: --max-denied:", sentence)
 	}
 	denied, what := r.Denied, "denied"
 	if r.Config.Old != nil {

@@ -95,3 +95,19 @@ func TestReplay_ShowsProgressOnATerminal(t *testing.T) {
 		t.Errorf("got %q", got.out)
 	}
 }
+
+func TestReplay_StrictFailsIfTheResultMayLackDenials(t *testing.T) {
+	expired := policyFile(t, "overrides: [{policy: api, when: {k: acme}, limits: {api: 9}, until: 2026-05-05}]")
+	log, plain := tenantLog(t, "acme", 3), replayPolicy(t, "x-tenant", 5)
+	for want, args := range map[string][]string{
+		"":           {"--policies", plain, log},
+		"not judged": {"--policies", replayPolicy(t, "x-org", 5), log},
+		"until":      {"--policies", plain, "--policies", expired, log},
+		"skipped":    {"--policies", plain, log, tenantLog(t, "b", 1), policyFile(t, "a\nb\nc\n"+`{"time":"2026-05-04T08:00:00Z","method":"GET","path":"/","header.x-tenant":"c"}`+"\nd\n")},
+	} {
+		got := ratelimit(t, append([]string{"replay", "--strict"}, args...)...)
+		if (got.code == exitOK) != (want == "") || !strings.Contains(got.errOut, want) {
+			t.Errorf("want %q: got %+v", want, got)
+		}
+	}
+}

@@ -69,6 +69,8 @@ type parser struct {
 	attributes  []attribute
 	keys        map[string]*jsonKey
 	formats     map[string]*Format
+	// isNumeric has the fields that a log lacks unless some line has a number there. A wrong operator logs only "-".
+	isNumeric map[int]bool
 
 	fields    []field
 	lastKeys  []cachedKey
@@ -89,7 +91,7 @@ func newParser(cfg Config) *parser {
 			p.keys[name] = &jsonKey{name: name, at: at, rank: rank}
 		}
 	}
-	p.fields = make([]field, commonFields)
+	p.fields, p.isNumeric = make([]field, commonFields), map[int]bool{atDuration: true}
 	for _, name := range cfg.Attributes {
 		key := foldHeader(name)
 		if p.keys[key] == nil {
@@ -97,6 +99,7 @@ func newParser(cfg Config) *parser {
 			p.fields = append(p.fields, field{})
 		}
 		p.attributes = append(p.attributes, attribute{name: name, at: p.keys[key].at})
+		p.isNumeric[p.keys[key].at] = name == "usage" || strings.HasPrefix(name, "response_")
 	}
 	return p
 }
@@ -152,12 +155,14 @@ type layout struct {
 
 func (l *layout) learn(fields []field) {
 	for at := range fields {
-		if fields[at].logged && !l.has[at] {
+		if fields[at].logged && !l.has[at] && (!l.parser.isNumeric[at] || beginsWithDigit(fields[at].text)) {
 			l.has[at] = true
 			l.withClient, l.withoutClient = nil, nil
 		}
 	}
 }
+
+func beginsWithDigit(text []byte) bool { return len(text) > 0 && isNumber(text[:1]) }
 
 // complete sets what depends on other lines.
 func (l *layout) complete(e entry) *Request {

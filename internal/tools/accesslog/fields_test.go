@@ -132,7 +132,7 @@ func TestAttributes_AreLackingOnlyIfNoLineOfTheInputHasThem(t *testing.T) {
 	got, _ := readAll(t, cfg,
 		jsonLine(always+`"client_address":"-","x_forwarded_for":"192.0.2.1"`)+
 			jsonLine(always+`"client_address":"::1","header.X-Tenant":"a",`+
-				`"jwt_claim.Org":["a", 1],"usage":{"in":2},"mtls_identity":null`),
+				`"jwt_claim.Org":["a", 1],"usage":2.5,"mtls_identity":null`),
 		jsonLine(always+`"client_address":"::1","jwt_claim.org":true`))
 	var text []string
 	for _, r := range got {
@@ -140,7 +140,7 @@ func TestAttributes_AreLackingOnlyIfNoLineOfTheInputHasThem(t *testing.T) {
 	}
 	slices.Sort(text)
 	want := []string{
-		`a|["a", 1]|{"in":2}|| lacks [jwt_claim.org]`,
+		`a|["a", 1]|2.5|| lacks [jwt_claim.org]`,
 		`|||| lacks [client_address jwt_claim.org]`,
 		`||||true lacks [header.x-tenant jwt_claim.Org usage mtls_identity]`,
 	}
@@ -226,4 +226,20 @@ func FuzzLine(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestForwardedFor_WithTheSeparatorGivesNoClient(t *testing.T) {
+	line := `[2026-03-01T10:00:00.250Z] "GET / HTTP/1.1" 200 - 0 0 1 1 "198.51.100.7" "x,192.0.2.2" "curl" "id" "a.test" "10.0.0.5:80"`
+	if requests, _ := readAll(t, Config{}, line); requests[0].Client != "" {
+		t.Errorf("the client is %q", requests[0].Client)
+	}
+}
+
+func TestUsage_IsLackingUnlessALineHasANumber(t *testing.T) {
+	for usage, lacks := range map[string]bool{`"-"`: true, `{"total":1}`: true, `0`: false} {
+		requests, _ := readAll(t, Config{Attributes: []string{"usage"}}, jsonLine(`"usage":null`)+"\n"+jsonLine(`"usage":`+usage))
+		if got := slices.Contains(requests[0].Format.Lacks, "usage"); got != lacks {
+			t.Errorf("%s: lacking is %v", usage, got)
+		}
+	}
 }

@@ -72,7 +72,14 @@ func (p *parser) splitEnvoyHeaders(rest []byte) (format string, ok bool) {
 	if last > 4 {
 		agent = bytes.Join(parts[1:last-2], []byte(separator))
 	}
-	p.set(atForwardedFor, parts[0])
+	// A client can put the separator into X-Forwarded-For too. The address that Envoy has appended is then further on.
+	endsWithPeer := func(part []byte) bool {
+		comma := bytes.LastIndexByte(part, ',')
+		return comma >= 0 && isAddress(part[comma+1:])
+	}
+	if !slices.ContainsFunc(parts[1:last-3], endsWithPeer) {
+		p.set(atForwardedFor, parts[0])
+	}
 	p.set(atUserAgent, agent)
 	p.set(atRequestID, parts[last-2])
 	p.set(atHost, parts[last-1])

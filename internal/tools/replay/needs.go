@@ -2,6 +2,7 @@ package replay
 
 import (
 	"encoding/json"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -60,9 +61,18 @@ type describer struct {
 	// usage is what the attribute Usage stands for. It is not set if the policies read several numbers, such as tokens
 	// and dollars.
 	usage column
-	// missing has what each policy lacks in the logs of a format, by endpoint id.
-	missing map[*accesslog.Format]map[string][]string
-	skipped map[*accesslog.Format]map[string]bool
+	gaps  map[*accesslog.Format]*gaps
+	// missing has what each policy has lacked for some request, by endpoint id.
+	missing map[string][]string
+}
+
+// gaps are what the policies lack in the lines of one format.
+type gaps struct {
+	lacking map[string][]string // by endpoint id
+	always  map[string]bool     // the policies that are skipped for all those lines
+	// partly has the alternatives that cannot be tested, without their conditions, of policies that also have others.
+	// Such a policy is skipped only for their requests. It is nil if there are none.
+	partly *match.Index
 }
 
 // column is an attribute, and where accesslog.Request.Values has it.
@@ -73,10 +83,7 @@ type column struct {
 }
 
 func newDescriber(domain *policy.Domain, names []string) *describer {
-	d := &describer{
-		domain: domain, missing: map[*accesslog.Format]map[string][]string{},
-		skipped: map[*accesslog.Format]map[string]bool{},
-	}
+	d := &describer{domain: domain, gaps: map[*accesslog.Format]*gaps{}, missing: map[string][]string{}}
 	for _, a := range attributesOf(domain) {
 		c := column{a, a.Key(), slices.Index(names, nameInLog(a))}
 		if a.Source == match.Cookie {
@@ -96,36 +103,69 @@ func newDescriber(domain *policy.Domain, names []string) *describer {
 	return d
 }
 
-// skippedIn returns the policies that cannot be judged by the lines of a format.
-func (d *describer) skippedIn(format *accesslog.Format) map[string]bool {
-	if skipped, isKnown := d.skipped[format]; isKnown {
-		return skipped
+// skipped returns the policies that cannot be judged for a request, by endpoint id.
+func (d *describer) skipped(r *match.Request, format *accesslog.Format) map[string]bool {
+	g := d.gaps[format]
+	if g == nil {
+		g = d.findGaps(format)
+		d.gaps[format] = g
 	}
-	missing, skipped := map[string][]string{}, map[string]bool{}
-	for _, p := range described(d.domain) {
-		lacking := slices.DeleteFunc(d.needs(p, format), func(name string) bool {
-			return !slices.Contains(format.Lacks, name)
-		})
-		for _, id := range append([]string{p.Endpoint.ID}, liftedBy(p)...) { // It may or may not lift those.
-			if len(lacking) > 0 {
-				missing[id], skipped[id] = append(missing[id], lacking...), true
-			}
-		}
+	untested, _ := g.partly.Match(r) // The evaluator meets the same error.
+	if len(untested) == 0 {
+		return g.always
 	}
-	d.missing[format], d.skipped[format] = missing, skipped
+	skipped := maps.Clone(g.always)
+	for _, m := range untested {
+		d.skip(skipped, d.domain.Policy(m.ID), g.lacking[m.ID])
+	}
 	return skipped
 }
 
-func liftedBy(p *policy.Policy) []string {
-	if p.Shadow {
-		return nil
+// skip adds a policy that lacks something, and those that it may or may not lift.
+func (d *describer) skip(skipped map[string]bool, p *policy.Policy, lacking []string) {
+	ids := []string{p.Endpoint.ID}
+	if !p.Shadow {
+		ids = append(ids, p.Replaces...)
 	}
-	return p.Replaces
+	for _, id := range ids {
+		skipped[id] = true
+		d.missing[id] = slices.Compact(slices.Sorted(slices.Values(append(d.missing[id], lacking...))))
+	}
 }
 
-// needs returns the fields and attributes without which the result of a policy would be a guess.
-func (d *describer) needs(p *policy.Policy, format *accesslog.Format) (names []string) {
-	s := p.Spec
+func (d *describer) findGaps(format *accesslog.Format) *gaps {
+	g := &gaps{lacking: map[string][]string{}, always: map[string]bool{}}
+	var partly []*match.Spec
+	for _, p := range described(d.domain) {
+		lacking := d.lacking(p, p.Spec, format)
+		if len(lacking) == 0 {
+			continue
+		}
+		alone, untested := *p.Spec, &match.Spec{ID: p.Endpoint.ID}
+		for _, a := range p.Spec.Alternatives {
+			if alone.Alternatives = []match.Alternative{a}; len(d.lacking(p, &alone, format)) > 0 {
+				a.Conditions = nil
+				if slices.Contains(lacking, accesslog.FieldHost) {
+					a.Hosts = nil
+				}
+				untested.Alternatives = append(untested.Alternatives, a)
+			}
+		}
+		if len(untested.Alternatives) == len(p.Spec.Alternatives) {
+			d.skip(g.always, p, lacking)
+		} else {
+			g.lacking[p.Endpoint.ID], partly = lacking, append(partly, untested)
+		}
+	}
+	if partly != nil {
+		g.partly = match.NewIndex(partly, nil)
+	}
+	return g
+}
+
+// lacking returns the fields and attributes that a format lacks, and without which the result of a policy with this
+// spec would be a guess.
+func (d *describer) lacking(p *policy.Policy, s *match.Spec, format *accesslog.Format) (names []string) {
 	for _, a := range extraAttributes(s) {
 		if name := nameInLog(a); a == d.usage.Attribute && slices.Contains(format.Lacks, name) {
 			names = append(names, Usage)
@@ -148,18 +188,7 @@ func (d *describer) needs(p *policy.Policy, format *accesslog.Format) (names []s
 			names = append(names, name)
 		}
 	}
-	return names
-}
-
-// allMissing returns what each policy lacks in any log so far.
-func (d *describer) allMissing() map[string][]string {
-	all := map[string][]string{}
-	for _, missing := range d.missing {
-		for id, names := range missing {
-			all[id] = slices.Compact(slices.Sorted(slices.Values(append(all[id], names...))))
-		}
-	}
-	return all
+	return slices.DeleteFunc(names, func(name string) bool { return !slices.Contains(format.Lacks, name) })
 }
 
 // describeStart fills a request that is empty.

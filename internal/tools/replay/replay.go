@@ -98,7 +98,7 @@ func (r *replay) play(ctx context.Context, logged *accesslog.Request) {
 
 func (r *replay) report() *Report {
 	report := r.tally.report(r.enforced.domain)
-	limits, missing := r.demand.limits(), r.enforced.allMissing()
+	limits, missing := r.demand.limits(), r.enforced.missing
 	for i := range report.Policies {
 		p := &report.Policies[i]
 		p.Limits, p.Missing = limits[p.EndpointID], append([]string{}, missing[p.EndpointID]...)
@@ -107,7 +107,7 @@ func (r *replay) report() *Report {
 		}
 	}
 	if r.old != nil {
-		report.OldMissing = r.old.allMissing()
+		report.OldMissing = r.old.missing
 	}
 	return report
 }

@@ -182,3 +182,13 @@ func TestRun_NamesWhoIsNewlyDeniedAndAllowed(t *testing.T) {
 		t.Errorf("got %v, want a refusal", err)
 	}
 }
+
+func TestRun_JudgesTheRequestsForWhichTheLogIsEnough(t *testing.T) {
+	for path, want := range map[string]string{"/admin": "[] 1", "/": "[header.authorization] 0"} {
+		r := mustRun(t, byClient("match: [{path: "+path+", headers: {authorization: x}}, {methods: [POST]}], "+
+			"sliding_window: {limit: 1, window: 1h}"), line{}, line{})
+		if got := fmt.Sprint(r.Policies[0].Missing, r.Denied); got != want {
+			t.Errorf("with the condition for %s: got %s, want %s", path, got, want)
+		}
+	}
+}

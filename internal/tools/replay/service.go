@@ -87,7 +87,8 @@ func (s *service) decide(ctx context.Context, logged *accesslog.Request, note fu
 		if e.Request.Stage = stage; i > 0 {
 			e.Request.Set(match.KeyEarly, match.Decided)
 		}
-		err := s.evaluator.EvaluateAt(ctx, s.set, s.domain.Name(), time.UnixMicro(s.now), s.skippedIn(logged.Format), e)
+		skipped := s.skipped(&e.Request, logged.Format)
+		err := s.evaluator.EvaluateAt(ctx, s.set, s.domain.Name(), time.UnixMicro(s.now), skipped, e)
 		for outcome := range e.Outcomes() {
 			note(outcome)
 		}

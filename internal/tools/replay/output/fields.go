@@ -41,6 +41,9 @@ func (r Result) Fields(p replay.Policy) (lines []string) {
 		if a.Source == match.Claim {
 			line += "  # payload is the payload_in_metadata of your JWT provider"
 		}
+		if a.Source == match.Header && slices.Contains([]string{"authorization", "cookie", "x-api-key"}, a.Field) {
+			line += "  # this puts credentials into the log"
+		}
 		lines = append(lines, line)
 	}
 	return lines

@@ -59,17 +59,40 @@ func (r Result) WriteJSON(out io.Writer) error {
 	return err
 }
 
-// NotJudged returns a sentence for each policy, new or old, whose denials the totals leave out.
-func (r Result) NotJudged() (sentences []string) {
+// Doubts returns a sentence for each reason why there may be more denials than the totals have.
+func (r Result) Doubts() (sentences []string) {
 	for _, p := range r.Policies {
 		if len(p.Missing) > 0 {
 			sentences = append(sentences, "policy "+p.EndpointID+" is "+lack(p))
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(r.OldMissing)) {
-		sentences = append(sentences, "the old policy "+id+" is "+lack(replay.Policy{Missing: r.OldMissing[id]}))
+		sentences = append(sentences, "the old policy "+r.oldLack(id))
+	}
+	if r.Logs.TooLate > 0 {
+		sentences = append(sentences, counted(int(r.Logs.TooLate), "line")+" came too late to be sorted: "+
+			"pass the log of each proxy, and each rotated file, as a file of its own")
+	}
+	if r.Logs.Skipped > int64(r.Requests) {
+		sentences = append(sentences, "most lines were skipped: check that they have no requests, such as with a time "+
+			"in an unknown form")
+	}
+	if n := r.expiredSince(); n > 0 {
+		sentences = append(sentences, counted(n, "override")+" applied in the log and would not today, because of until")
 	}
 	return sentences
+}
+
+func (r Result) oldLack(id string) string {
+	return id + " is not judged where the log lacks " + strings.Join(r.OldMissing[id], ", ")
+}
+
+// expiredSince counts the overrides that have expired since the log began.
+func (r Result) expiredSince() int {
+	domain := r.Config.Set.Domain(r.Config.Domain)
+	_, now := domain.CountOverrides(time.Now())
+	_, then := domain.CountOverrides(r.From)
+	return now - then
 }
 
 // lack says why a policy is not judged.
@@ -130,8 +153,9 @@ func (r Result) Notes() (notes []string) {
 	note(r.Rejected, "request", "Rejected by authentication: %s, counted only by policies with before_auth.")
 	note(r.Unrouted, "request", "Without a route to a backend: %s, counted by no policy.")
 	for _, id := range slices.Sorted(maps.Keys(r.OldMissing)) {
-		notes = append(notes, "The old policy "+id+" is "+lack(replay.Policy{Missing: r.OldMissing[id]})+".")
+		notes = append(notes, "The old policy "+r.oldLack(id)+".")
 	}
+	note(r.expiredSince(), "override", "Applied in the log, but expired by now: %s.")
 	if slices.ContainsFunc(r.Logs.Inputs, func(in accesslog.InputSummary) bool { return in.WholeSeconds }) {
 		notes = append(notes, "Times have only whole seconds, so peaks within a few seconds are not exact.")
 	}
