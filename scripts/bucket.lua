@@ -1,4 +1,4 @@
--- Evaluates one bucket. This is the body of evaluate in decide.lua.
+-- Evaluates one bucket. This is the body of evaluate in trial.lua.
 --
 -- The trial charges each limit that has room. Most requests are allowed, and need nothing more. In a second pass it is known
 -- whether the request is allowed and whether all limits of the bucket have room, and each limit is charged accordingly. Only
@@ -22,7 +22,7 @@
 --
 -- Reads: now, argument, and the parameters of evaluate
 
-local operation, limit_count, prefetch, charged_at, labels, position = unpack(BUCKET_FORMAT, argument, position)
+local operation, prefetch, charged_at, limit_count, labels, position = unpack(BUCKET_FORMAT, argument, position)
 
 -- Bring the value into the current format, with one state for each limit.
 local is_unreadable, to_old_format = false, nil

@@ -51,8 +51,10 @@ var luaNumbers = map[string]float64{
 
 	// The argument: see argument.go.
 	"ROLE_AND_PLACE_SIZE":      2,
-	"ROLE_VOTES":               roleVotes,
+	"ORDINARY_BUCKET_OFFSET":   ordinaryBucketOffset,
+	"ROLE_ADVISES":             roleAdvises,
 	"ROLE_DENIES":              roleDenies,
+	"ROLE_ORDINARY":            roleOrdinary,
 	"PLACE_LAST":               placeLast,
 	"OPERATION_RESET":          operationReset,
 	"CHARGE_IF_ADMITTED":       float64(limit.IfAdmitted),
@@ -64,11 +66,12 @@ var luaNumbers = map[string]float64{
 	"ACTION_RETURN_PREFETCHED": actionReturnPrefetched,
 	"ACTION_CLEAR":             actionClear,
 	"CHECK_NOTHING":            checkNothing,
+	"CHECK_NEED":               checkNeed,
 	"CHECK_NEVER_FITS":         checkNeverFits,
 	"CALENDAR_WEEKS":           calendarWeeks,
 	"CALENDAR_MONTHS":          calendarMonths,
 
-	// The verdicts on a request: see decide.lua.
+	// The verdicts on a request: see trial.lua.
 	"REQUEST_ALLOWED":    1,
 	"REQUEST_DENIED":     2,
 	"REQUEST_UNREADABLE": 3,
@@ -114,13 +117,15 @@ var luaNumbers = map[string]float64{
 // luaStrings are the strings that the Lua files use by name. Formats are those of Redis's struct library.
 var luaStrings = map[string]string{
 	// The argument and the reply.
-	"BUCKET_FORMAT":      bucketFormat,
-	"LIMIT_FORMAT":       limitFormat,
-	"WEEKS_FORMAT":       weeksFormat,
-	"MONTHS_FORMAT":      monthsFormat,
-	"TWO_WINDOWS_FORMAT": twoWindowsFormat,
-	"NO_CALENDAR":        "",
-	"RESULT_FORMAT":      resultFormat,
+	"BUCKET_FORMAT":          bucketFormat,
+	"LIMIT_FORMAT":           limitFormat,
+	"ORDINARY_BUCKET_FORMAT": ordinaryBucketFormat,
+	"ORDINARY_LIMIT_FORMAT":  ordinaryLimitFormat,
+	"WEEKS_FORMAT":           weeksFormat,
+	"MONTHS_FORMAT":          monthsFormat,
+	"TWO_WINDOWS_FORMAT":     twoWindowsFormat,
+	"NO_CALENDAR":            "",
+	"RESULT_FORMAT":          resultFormat,
 
 	// Stored values.
 	"VALUE_PREFIX":          valuePrefix,

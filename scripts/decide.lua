@@ -4,19 +4,21 @@
 -- in capitals with its value from constants.go. Files are included instead of called because Redis creates every function anew
 -- for each run of a script. Each file begins with the variables that it reads and sets.
 --
---   decide.lua                         requests, GET and SET
+--   decide.lua                           requests, GET and SET
 --     arithmetic.lua
---     bucket.lua                       one bucket: its stored value, and its limits
---       convert.lua, old_buckets.lua   values that were written under other limits, or by older releases
---       limit.lua                      one limit
---         token_bucket.lua
---         fixed_window.lua, calendar.lua
---         admissions.lua               what the next three algorithms share
---           sliding_window.lua, sliding_window_refund.lua
---           running.lua
---           sum.lua
---         old_sliding_window.lua
---     settle.lua                       buckets that have waited for the verdict on their request
+--     ordinary.lua                       the short path for most requests, which also includes limit.lua
+--     trial.lua                          one bucket of any other request
+--       bucket.lua                       its stored value, and its limits
+--         convert.lua, old_buckets.lua   values that were written under other limits, or by older releases
+--         limit.lua                      one limit
+--           token_bucket.lua
+--           fixed_window.lua, calendar.lua
+--           admissions.lua               what the next three algorithms share
+--             sliding_window.lua, sliding_window_refund.lua
+--             running.lua
+--             sum.lua
+--           old_sliding_window.lua
+--       settle.lua                       buckets that have waited for the verdict on their request
 --
 -- KEYS are the buckets of all requests, in order. ARGV[1] is described in argument.go, and the reply in reply.go.
 --
@@ -32,24 +34,11 @@ local now = time[1] * SECOND + time[2]
 local argument = ARGV[1]
 if not argument then return '' end -- This is a connection check.
 
--- Evaluates the bucket that is described at a position of the argument and holds a value, which is false for a new bucket. It
--- writes nothing. A trial has only those two arguments. It returns:
---
---   position     where the argument continues
---   outcome      what a trial has found: see bucket.lua
---   reply        a result for each limit
---   value, ttl   what to write and for how many milliseconds, or nil
-local function evaluate(position, value, is_second_pass, is_allowed, bucket_has_room)
-  --#include bucket.lua
-end
-
 -- Each key is read once and written at most once. Until the end of the batch, its value and its new TTL are kept here.
 local values, ttls = {}, {}
 local replies = {''} -- for each of KEYS
 
--- Each bucket has a trial, which assumes that its request is allowed. The verdict on the request is known after its last
--- bucket. Trials that may not hold wait for that.
-local verdict, waiting = REQUEST_ALLOWED, nil
+local evaluate, verdict, waiting = nil, REQUEST_ALLOWED, nil -- what trial.lua keeps from one bucket to the next
 local keys, position = KEYS, 1
 
 for k = 1, #keys do
@@ -64,32 +53,19 @@ for k = 1, #keys do
   end
 
   local role, place = argument:byte(position, position + 1)
-  local bucket_position = position + ROLE_AND_PLACE_SIZE
-  local next_position, outcome, reply, new_value, ttl = evaluate(bucket_position, value)
-  position, replies[k] = next_position, reply
-
-  if outcome == OUTCOME_UNREADABLE then
-    verdict = REQUEST_UNREADABLE
-  elseif verdict == REQUEST_ALLOWED then
-    local lacks_room = outcome == OUTCOME_NO_ROOM or outcome == OUTCOME_NO_ROOM_BUT_CHANGED
-    if role == ROLE_DENIES or lacks_room and role == ROLE_VOTES then verdict = REQUEST_DENIED end
+  local reply, new_value, ttl -- what the short path has decided
+  if role == ROLE_ORDINARY then
+    --#include ordinary.lua
   end
 
-  -- The trial of the last bucket need not wait if it holds. Most requests have only that one.
-  if place == PLACE_LAST and outcome == OUTCOME_ROOM and verdict == REQUEST_ALLOWED then
-    if new_value then values[key], ttls[key] = new_value, ttl else values[key] = value end
-  elseif place == PLACE_LAST and outcome == OUTCOME_NO_ROOM and verdict ~= REQUEST_UNREADABLE then
-    values[key] = value
-  else
-    values[key], waiting = value, waiting or {}
-    waiting[#waiting + 1] = {k = k, position = bucket_position, outcome = outcome, value = new_value, ttl = ttl}
-  end
-
-  if place == PLACE_LAST then
-    if waiting then
-      --#include settle.lua
-    end
-    verdict, waiting = REQUEST_ALLOWED, nil
+  if not reply then
+    --#include trial.lua
+  elseif #keys > 1 then
+    replies[k], values[key] = reply, new_value or value
+    if new_value then ttls[key] = ttl end
+  else -- A lone request need not fill the tables.
+    if new_value then redis.call('SET', key, new_value, 'PX', ('%d'):format(ttl)) end
+    return reply .. pack(TIME_FORMAT, now)
   end
 end
 
