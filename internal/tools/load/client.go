@@ -74,6 +74,9 @@ func (t *target) options(cfg Config) []grpc.DialOption {
 		grpc.WithConnectParams(reconnect()),
 		grpc.WithDisableRetry(), // so that gRPC keeps no copies of requests
 		grpc.WithDisableServiceConfig(),
+		// With fixed flow control windows, gRPC sends no pings to estimate the bandwidth. Envoy sends none either.
+		grpc.WithStaticStreamWindowSize(1 << 20),
+		grpc.WithStaticConnWindowSize(1 << 20),
 	}
 	if strings.HasPrefix(cfg.Target, unixPrefix) {
 		options = append(options, grpc.WithAuthority("localhost"))

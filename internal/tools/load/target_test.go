@@ -142,3 +142,33 @@ func ignoreExit(err error) error {
 	}
 	return err
 }
+
+func TestRun_SendsNoPings(t *testing.T) {
+	cfg := small(listenAt(t, "tcp", "127.0.0.1:0"))
+	cfg.Connections = 1
+	var sent sentBytes
+	cfg.Dial = func(ctx context.Context, address string) (conn net.Conn, err error) {
+		sent.Conn, err = new(net.Dialer).DialContext(ctx, "tcp", address)
+		return &sent, err
+	}
+	runLoad(t, cfg)
+	sent.mu.Lock()
+	defer sent.mu.Unlock()
+	if ping := "\x00\x00\x08\x06\x00\x00\x00\x00\x00"; len(sent.all) == 0 || strings.Contains(string(sent.all), ping) {
+		t.Errorf("%d bytes were sent, and want no PING frame among them", len(sent.all))
+	}
+}
+
+// sentBytes is a connection that records what is written to it.
+type sentBytes struct {
+	net.Conn
+	mu  sync.Mutex
+	all []byte
+}
+
+func (s *sentBytes) Write(b []byte) (int, error) {
+	s.mu.Lock()
+	s.all = append(s.all, b...)
+	s.mu.Unlock()
+	return s.Conn.Write(b)
+}
