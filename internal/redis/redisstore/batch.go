@@ -42,9 +42,7 @@ type command struct {
 // calls at hand, and costs the connection, whose state is unknown then.
 func (w *connWorker) roundTrip() (lost failure.Cause) {
 	s := w.store
-	if s.inFlight.Load() > 0 {
-		runtime.Gosched() // Redis is busy with another batch, so let the requests that are ready to run join this one.
-	}
+	runtime.Gosched() // Let the requests that are ready to run join this batch.
 	w.calls = s.queue.take(w.calls[:0], s.cfg.maxBatch)
 	w.entries = w.entries[:0]
 	for _, call := range w.calls {
