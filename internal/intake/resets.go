@@ -12,6 +12,8 @@ import (
 
 	"golang.org/x/net/http2"
 	"google.golang.org/grpc/mem"
+
+	"github.com/honestlimit/ratelimit/internal/rawio"
 )
 
 // In a burst, Envoy often times out a call whose answer it has not read yet. It then resets the stream, which gRPC has
@@ -67,7 +69,7 @@ func scanning(conn net.Conn, of *connection) net.Conn {
 	scanner := &scanningConn{Conn: conn, of: of, skip: len(http2.ClientPreface)}
 	if system, ok := conn.(syscall.Conn); ok {
 		if raw, err := system.SyscallConn(); err == nil {
-			s := &scanningSocket{scanningConn: scanner, raw: raw}
+			s := &scanningSocket{scanningConn: scanner, raw: raw, writer: rawio.NewWriter(raw)}
 			s.read = s.tryRead
 			return s
 		}
@@ -102,8 +104,9 @@ func (c *scanningConn) scan(b []byte) {
 // scanningSocket is a scanningConn that holds no read buffer while it is idle, like a socket that is not wrapped.
 type scanningSocket struct {
 	*scanningConn
-	raw  syscall.RawConn
-	read func(fd uintptr) bool // tryRead, allocated once
+	raw    syscall.RawConn
+	writer *rawio.Writer
+	read   func(fd uintptr) bool // tryRead, allocated once
 
 	// The arguments and results of tryRead.
 	pool   mem.BufferPool
@@ -132,13 +135,13 @@ func (s *scanningSocket) ReadOnReady(size int, pool mem.BufferPool) (*[]byte, in
 	return buffer, s.n, nil
 }
 
+// Write implements net.Conn. Only one goroutine of gRPC writes at a time.
+func (s *scanningSocket) Write(b []byte) (int, error) { return s.writer.Write(b) }
+
 // tryRead returns false if there is nothing to read yet.
 func (s *scanningSocket) tryRead(fd uintptr) bool {
 	buffer := s.pool.Get(s.size)
-	for s.err = syscall.EINTR; errors.Is(s.err, syscall.EINTR); {
-		s.n, s.err = syscall.Read(int(fd), *buffer)
-	}
-	if s.n > 0 {
+	if s.n, s.err = rawio.Read(fd, *buffer); s.n > 0 {
 		s.buffer = buffer
 	} else {
 		s.pool.Put(buffer)

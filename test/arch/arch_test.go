@@ -38,7 +38,8 @@ var allowedImports = map[string][]string{
 		"internal/evaluator", "internal/match", "internal/receipt", "internal/usage", "pkg/failure", "pkg/limit",
 		"pkg/policy",
 	},
-	"internal/intake":  {},
+	"internal/intake":  {"internal/rawio"},
+	"internal/rawio":   {},
 	"internal/lab":     {"deploy/redis", "internal/redis/redisconn"},
 	"internal/match":   {},
 	"internal/proxies": {"internal/evaluator", "internal/fingerprint", "internal/match", "pkg/limit", "pkg/policy"},
@@ -47,7 +48,7 @@ var allowedImports = map[string][]string{
 	"internal/redis/cluster": {
 		"internal/redis/redisconn", "internal/redis/redisstore", "internal/redis/releases", "pkg/failure", "pkg/limit",
 	},
-	"internal/redis/redisconn":  {},
+	"internal/redis/redisconn":  {"internal/rawio"},
 	"internal/redis/redisstore": {"internal/redis/redisconn", "internal/reserve", "pkg/failure", "pkg/limit", "scripts"},
 	"internal/redis/releases":   {"internal/redis/redisconn", "pkg/failure", "pkg/limit"},
 	"internal/redis/sentinel":   {"internal/redis/redisconn"},

@@ -2,11 +2,14 @@ package redisconn
 
 import (
 	"errors"
+	"io"
 	"net"
 	"os"
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/honestlimit/ratelimit/internal/rawio"
 )
 
 // lateRead is the time to read a reply that has arrived, but was not read before the deadline.
@@ -18,19 +21,27 @@ type socket struct {
 	net.Conn
 	raw     syscall.RawConn // nil if the connection is none of the operating system
 	opened  time.Time
-	timeout time.Duration         // see Conn.SetTimeout
-	isReady func(fd uintptr) bool // checkReady, allocated once
+	timeout time.Duration // see Conn.SetTimeout
+	writer  io.Writer
+	read    func(fd uintptr) bool // tryRead, allocated once
+
+	// The argument and the results of tryRead.
+	buffer []byte
+	n      int
+	err    error
 
 	sentAt    atomic.Int64 // when the last write began, in nanoseconds after opened
 	isWaiting atomic.Bool  // in a write, or in a read that has found nothing
 }
 
 func newSocket(conn net.Conn) *socket {
-	s := &socket{Conn: conn, opened: time.Now()}
+	s := &socket{Conn: conn, opened: time.Now(), writer: conn}
 	if system, ok := conn.(syscall.Conn); ok {
 		s.raw, _ = system.SyscallConn() // Without it, a late read counts as silence.
 	}
-	s.isReady = s.checkReady
+	if s.raw != nil {
+		s.writer, s.read = rawio.NewWriter(s.raw), s.tryRead
+	}
 	return s
 }
 
@@ -43,7 +54,7 @@ func (s *socket) Write(b []byte) (int, error) {
 	s.sentAt.Store(int64(now.Sub(s.opened)))
 	s.isWaiting.Store(true)
 	defer s.isWaiting.Store(false)
-	return s.Conn.Write(b)
+	return s.writer.Write(b)
 }
 
 // SetReadDeadline implements net.Conn.
@@ -64,13 +75,24 @@ func (s *socket) SetWriteDeadline(t time.Time) error {
 
 // Read implements net.Conn. The reply stays in the kernel's buffer for as long as isWaiting is true.
 func (s *socket) Read(b []byte) (int, error) {
-	if s.raw == nil {
+	if s.raw == nil || len(b) == 0 {
 		s.isWaiting.Store(true)
 		defer s.isWaiting.Store(false)
 		return s.Conn.Read(b)
 	}
-	_ = s.raw.Read(s.isReady) // The next read meets the same error.
+	s.buffer = b
+	err := s.raw.Read(s.read)
+	s.buffer = nil
 	s.isWaiting.Store(false)
+	switch {
+	case err != nil: // Conn.Read gives the same error in its usual form.
+	case s.err != nil:
+		return 0, rawio.Error("read", s.err)
+	case s.n == 0:
+		return 0, io.EOF
+	default:
+		return s.n, nil
+	}
 	n, err := s.Conn.Read(b)
 	for errors.Is(err, os.ErrDeadlineExceeded) && s.hasUnread() { // This process is late, and not the server.
 		_ = s.Conn.SetReadDeadline(time.Now().Add(lateRead)) // The read reports what is wrong with the socket.
@@ -79,21 +101,17 @@ func (s *socket) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func (s *socket) checkReady(fd uintptr) bool {
-	isReady := isReadable(fd)
-	s.isWaiting.Store(!isReady)
-	return isReady
-}
-
-// isReadable tells whether a read would return without waiting.
-func isReadable(fd uintptr) bool {
-	var first [1]byte
-	_, _, err := syscall.Recvfrom(int(fd), first[:], syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
-	return err != syscall.EAGAIN
+// tryRead returns false if there is nothing to read yet.
+func (s *socket) tryRead(fd uintptr) bool {
+	s.isWaiting.Store(false)
+	s.n, s.err = rawio.Read(fd, s.buffer)
+	isWaiting := errors.Is(s.err, syscall.EAGAIN)
+	s.isWaiting.Store(isWaiting)
+	return !isWaiting
 }
 
 func (s *socket) hasUnread() (found bool) {
-	return s.raw != nil && (s.raw.Control(func(fd uintptr) { found = isReadable(fd) }) != nil || found)
+	return s.raw != nil && (s.raw.Control(func(fd uintptr) { found = rawio.IsReadable(fd) }) != nil || found)
 }
 
 // SetTimeout gives each command this long for its reply, from the moment of its write. It takes the place of the
