@@ -19,6 +19,8 @@ type Config struct {
 	MorePolicies []string
 	// PolicyCache is a directory for a copy of the last valid policy files. Drop-in mode ignores it. Default: none.
 	PolicyCache string
+	// BeforeReload is called when a reload begins, which can take seconds of CPU. It can be nil.
+	BeforeReload func()
 	// Shadow decides, charges and logs, but denies no request. Default false.
 	Shadow bool
 	// DenyOverLimit answers OVER_LIMIT when a request is denied because Redis did not decide. Default: a gRPC error.

@@ -234,6 +234,7 @@ func (s *Server) loadPolicies(parts []configurable) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", where, err)
 	}
+	s.policies.BeforeReload(s.cfg.BeforeReload)
 	telemetry.WatchPolicies(s.registry, s.policies.Status)
 	if s.cfg.followsControlPlane() {
 		return nil

@@ -473,10 +473,11 @@ func (s snapshot) hasFilesOf(o snapshot) bool {
 
 // Source has the policies of a path, and reads them again when they change. It is safe for concurrent use.
 type Source struct {
-	paths    []string
-	format   Format
-	onReload func(Status)
-	current  atomic.Pointer[Set]
+	paths        []string
+	format       Format
+	onReload     func(Status)
+	beforeReload func() // can be nil
+	current      atomic.Pointer[Set]
 
 	loading   sync.Mutex // one load at a time, with its call of onReload; guards the next three fields
 	platforms *Set       // the active domains without their teams
@@ -621,7 +622,13 @@ func (s *Source) Reload() Status {
 	return s.reload()
 }
 
+// BeforeReload has notify called when a reload begins to read the files. It must be called before the first one.
+func (s *Source) BeforeReload(notify func()) { s.beforeReload = notify }
+
 func (s *Source) reload() Status {
+	if s.beforeReload != nil {
+		s.beforeReload()
+	}
 	status := s.install(s.read())
 	s.onReload(status)
 	return status
