@@ -155,7 +155,7 @@ kubernetes: build $(BIN)/helm $(BIN)/envoy-gateway $(BIN)/kube-router ## Try the
 $(BIN)/kube-router:
 	GOBIN=$(abspath $(BIN)) $(GO) install $(KUBE_ROUTER)
 
-# PEER=/path/to/ratelimit measures envoyproxy/ratelimit in the same rounds, and RELEASE=/path/to/ratelimit an earlier release.
+# PEER=/path/to/ratelimit measures envoyproxy/ratelimit in the same rounds, and RELEASE=/path/to/ratelimit an earlier release in the floods.
 # BENCH_FLAGS='-only latency' measures less. '-only flood' is bursts, overload and bystander; '-subject this' floods one service.
 bench: build ## Measure latency, throughput, outages and floods (20 minutes) into docs/internals/benchmarks.md
 	scripts/needs.sh redis-server

@@ -67,7 +67,7 @@ func TestBench_WritesThePage(t *testing.T) {
 		t.Fatal(err)
 	}
 	rows := []string{
-		ours.name, toRelease.title, "ratio of 1,000 policies to hand-written",
+		ours.name, "ratio of 1,000 policies to hand-written",
 		earlier.name + ": through Envoy", "odd paths: " + earlier.name,
 	}
 	isMissing := func(row string) bool { return !strings.Contains(string(text), "| "+row+" |") }

@@ -25,6 +25,7 @@ const (
 	envoyCPU   = "Envoy CPU, µs/request"
 	serviceCPU = "service CPU, µs/request"
 	redisCPU   = "Redis CPU, µs/request"
+	bothCPU    = "both"
 	allowed    = "allowed/s"
 	mean       = "mean, µs"
 	p50        = "p50, ms"
@@ -76,6 +77,7 @@ func record(f figures, r load.Report) {
 	f.add(serviceCPU, r.CPU[0].MicrosecondsPerRequest)
 	if len(r.CPU) > 1 {
 		f.add(redisCPU, r.CPU[1].MicrosecondsPerRequest)
+		f.add(bothCPU, r.CPU[0].MicrosecondsPerRequest+r.CPU[1].MicrosecondsPerRequest)
 	}
 }
 
@@ -115,7 +117,7 @@ func (b *bench) compare(
 ) (string, error) {
 	var texts []string
 	for _, w := range workloads {
-		tables := newTables(len(rates), toPeer, toRelease)
+		tables := newTables(len(rates), toPeer)
 		err := b.inTurns(ctx, kinds, w, func(s *subject) error {
 			for i, rate := range rates {
 				report, err := b.run(ctx, s, load.Config{
@@ -145,29 +147,13 @@ func (b *bench) compare(
 // latency offers every service the same load, well below saturation.
 func (b *bench) latency(ctx context.Context) (string, error) {
 	return b.compare(ctx, b.withPeers(constant, ours), []workload{oneLimit, dailyQuota}, []float64{1000, 5000},
-		p50, p99, serviceCPU, redisCPU, decided)
+		p50, p99, serviceCPU, redisCPU, bothCPU, decided)
 }
 
 // throughput saturates every service.
 func (b *bench) throughput(ctx context.Context) (string, error) {
 	return b.compare(ctx, b.withPeers(constant, inMemory, ours), []workload{oneLimit, dailyQuota}, []float64{0},
-		perSecond, p99, serviceCPU, redisCPU, decided)
-}
-
-// againstRelease compares latency and throughput with those of an earlier release.
-func (b *bench) againstRelease(ctx context.Context) (string, error) {
-	kinds, version := []kind{ours}, ""
-	if b.release != "" {
-		kinds = append(kinds, earlier)
-		version = fmt.Sprintf("\nThe earlier release is `%s`.\n", pages.FirstLine(b.release, "--version"))
-	}
-	workloads := []workload{oneLimit, dailyQuota}
-	latency, err := b.compare(ctx, kinds, workloads, []float64{1000, 5000}, p50, p99, serviceCPU, redisCPU, decided)
-	if err != nil {
-		return "", err
-	}
-	throughput, err := b.compare(ctx, kinds, workloads, []float64{0}, perSecond, p99, serviceCPU, redisCPU, decided)
-	return latency + "\n" + throughput + version, err
+		perSecond, p99, serviceCPU, redisCPU, bothCPU, decided)
 }
 
 // hotKey measures the best case of the bucket cache.

@@ -64,10 +64,7 @@ type comparison struct {
 	others []kind
 }
 
-var (
-	toPeer    = comparison{"ratio to the better peer setting", ours, []kind{plainPeer, tunedPeer}}
-	toRelease = comparison{"ratio to the earlier release", ours, []kind{earlier}}
-)
+var toPeer = comparison{"ratio to the better peer setting", ours, []kind{plainPeer, tunedPeer}}
 
 func newTables(n int, comparisons ...comparison) []rows {
 	return slices.Repeat([]rows{{comparisons: comparisons}}, n)

@@ -52,7 +52,6 @@ var sections = []struct {
 	{"generated", (*bench).generated},
 	{"size", (*bench).size},
 	{"peer", (*bench).generatedAgainstPeer},
-	{"release", (*bench).againstRelease},
 	{"hotkey", (*bench).hotKey},
 	{"outage", (*bench).outage},
 	{"freeze", (*bench).freeze},
