@@ -255,7 +255,12 @@ func (c *Call) Shed(ctx context.Context, mayEnd func() bool) error {
 }
 
 // IfUnheard starts undo on a goroutine of its own if the client gives the call up before it has read the answer.
-func (c *Call) IfUnheard(undo func()) {
+func (c *Call) IfUnheard(ctx context.Context, undo func()) {
+	// At the deadline gRPC has reset the stream itself, and a client that reads that first sends no reset.
+	if deadline, ok := ctx.Deadline(); ok && !time.Now().Before(deadline) {
+		go undo()
+		return
+	}
 	stream := reflect.ValueOf(c.stream).Elem().FieldByName("id") // gRPC has no method for it.
 	c.conn.resets.pair(uint32(stream.Uint()), undo)
 }

@@ -66,8 +66,8 @@ func (r *rig) handle(_ any, ctx context.Context, _ func(any) error, _ grpc.Unary
 	if err := call.Shed(ctx, func() bool { return strings.HasSuffix(message, "end") }); err != nil {
 		return nil, err
 	}
-	call.IfUnheard(func() { r.undone.Add(1) })
 	r.work()
+	call.IfUnheard(ctx, func() { r.undone.Add(1) })
 	return wrapperspb.String("decided"), nil
 }
 
@@ -167,8 +167,11 @@ func TestIntake_UndoesOnlyACallThatItsClientGivesUp(t *testing.T) {
 		conn := r.dial()
 		r.send(conn, "patient", 5, "x", time.Minute)
 		r.send(conn, "impatient", 3, "x", time.Second/2)
-		if r.ended(); r.undone.Load() != 3 {
-			t.Errorf("%d calls were undone, want 3", r.undone.Load())
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(time.Second/2, cancel)
+		err := conn.Invoke(ctx, method, wrapperspb.String("x"), &wrapperspb.StringValue{})
+		if r.ended(); r.undone.Load() != 4 {
+			t.Errorf("%d calls were undone, want the 3 impatient ones and that with %v", r.undone.Load(), err)
 		}
 	})
 }

@@ -79,7 +79,7 @@ func handle(ctx context.Context, in any) (any, error) {
 	}
 	if r.call != nil {
 		if undo := r.server.evaluator.Undo(r.policies, r.domain, &r.evaluation); undo != nil {
-			r.call.IfUnheard(undo)
+			r.call.IfUnheard(ctx, undo)
 		}
 	}
 	return r, nil
