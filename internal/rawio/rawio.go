@@ -6,6 +6,7 @@
 package rawio
 
 import (
+	"errors"
 	"net"
 	"os"
 	"syscall"
@@ -42,11 +43,11 @@ func (w *Writer) Write(b []byte) (int, error) {
 // tryWrite returns false if the socket has no room for the rest yet.
 func (w *Writer) tryWrite(fd uintptr) bool {
 	for len(w.rest) > 0 {
-		switch n, err := write(fd, w.rest); err {
-		case nil:
+		switch n, err := write(fd, w.rest); {
+		case err == nil:
 			w.rest = w.rest[n:]
-		case syscall.EINTR:
-		case syscall.EAGAIN:
+		case errors.Is(err, syscall.EINTR):
+		case errors.Is(err, syscall.EAGAIN):
 			return false
 		default:
 			w.err = err
@@ -59,7 +60,7 @@ func (w *Writer) tryWrite(fd uintptr) bool {
 // Read reads into a buffer that is not empty. The error is syscall.EAGAIN if nothing has arrived yet. It returns 0 and
 // no error at the end of the connection.
 func Read(fd uintptr, b []byte) (n int, err error) {
-	for err = syscall.EINTR; err == syscall.EINTR; {
+	for err = syscall.EINTR; errors.Is(err, syscall.EINTR); {
 		n, err = read(fd, b)
 	}
 	return max(n, 0), err

@@ -10,8 +10,8 @@ import (
 )
 
 // A cost that is reported after the response has been used, so it must be charged even if the store is away when the
-// report comes. Such charges are kept for lateTime and made when the store is back. One whose answer never arrives may be
-// made twice.
+// report comes. Such charges are kept for lateTime and made when the store is back. One whose answer never arrives may
+// be made twice.
 //
 // The end of a running request is kept as well, for as long as the request counts. It makes no difference if that is
 // told twice. A refund is kept if it knows when its request was charged, and has certainly not been made.

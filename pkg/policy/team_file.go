@@ -101,7 +101,9 @@ func ownerOf(teams []teamSpec, id string) *teamSpec {
 
 // checkDocument reports what reaches outside the team in a document of its directory, apart from its policies.
 func (t *teamSpec) checkDocument(doc *document, domain string) (faults Faults) {
-	add := func(at position, format string, args ...any) { faults = append(faults, at.fault(doc.file, format, args...)) }
+	add := func(at position, format string, args ...any) {
+		faults = append(faults, at.fault(doc.file, format, args...))
+	}
 	if doc.domain != "" && doc.domain != domain {
 		add(doc.domainAt, "domain is %s, but the team %s is in %s: correct it, or leave it out",
 			yamlfile.Quote(doc.domain), t.name, yamlfile.Quote(domain))
@@ -128,7 +130,9 @@ func (t *teamSpec) checkDocument(doc *document, domain string) (faults Faults) {
 // confine restricts a clone of a policy to the team's requests, and reports what reaches outside. It returns false if
 // nothing is left of the policy.
 func (t *teamSpec) confine(p *Policy) (faults Faults, remains bool) {
-	add := func(at position, format string, args ...any) { faults = append(faults, at.fault(p.File, format, args...)) }
+	add := func(at position, format string, args ...any) {
+		faults = append(faults, at.fault(p.File, format, args...))
+	}
 	if id := p.Endpoint.ID; id != "" && !t.owns(id) {
 		add(p.id, "the policies of the team %s begin with %[1]s.: write %[1]s.%s", t.name, id[strings.LastIndex(id, ".")+1:])
 	}
