@@ -92,5 +92,8 @@ func (h handshake) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo
 		return nil, nil, err
 	}
 	c := &connection{AuthInfo: info, intake: h.intake, large: semaphore.NewWeighted(MaxMessage)}
+	if conn != raw { // A connection with TLS offers its socket too, but the bytes there are encrypted.
+		conn = struct{ net.Conn }{conn}
+	}
 	return scanning(conn, c), c, nil
 }
