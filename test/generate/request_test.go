@@ -48,7 +48,7 @@ func TestAnEditHoldsWithoutGeneratingAgain(t *testing.T) {
 	s.want("200", "/ocr", acme)
 }
 
-func TestAPolicyWhoseAttributeIsNotSentFollowsItsFailMode(t *testing.T) {
+func TestOnlyAKeyThatIsNotSentFollowsTheFailMode(t *testing.T) {
 	t.Parallel()
 	s := start(t, file("endpoint_id: first, match: {path: /first}, "+daily(9)))
 	const open = ", fail_mode: fail_open"
@@ -58,16 +58,17 @@ func TestAPolicyWhoseAttributeIsNotSentFollowsItsFailMode(t *testing.T) {
 		"endpoint_id: usage, match: {path: /usage}, cost: {response_header: x-used}, "+daily(9),
 		"endpoint_id: open, match: {path: /open}, "+perTenant+daily(2)+open,
 		"endpoint_id: open.usage, match: {path: /open/usage}, cost: {response_header: x-used}, "+daily(2)+open,
-		"endpoint_id: rate, match: {path: /rate}, fallback_rate_per_process: 1/h, "+perTenant+daily(9)+open,
+		"endpoint_id: rate, match: {path: /rate}, fallback_rate_per_process: 1/h, "+perTenant+daily(2)+open,
 		"endpoint_id: probes, match: {headers: {x-probe: a}}, always: admit, replaces: [key]",
 		"endpoint_id: bots, match: {headers: {x-bot: a}}, always: deny"))
-	for _, path := range []string{"/key", "/condition", "/usage"} {
-		s.wantUnavailable(path, acme, "x-probe: a")
-	}
+	s.wantUnavailable("/key", acme, "x-probe: a")
+	s.want("200", "/condition", "x-plan: free")
+	s.want("200 8", "/usage")
 	s.want("200, 200, 429", "/open", acme)
 	s.want("200", "/open", acme, from+"192.0.2.1")
-	s.want("200, 200, 429", "/open/usage")
-	s.want("200, 429", "/rate", acme)
+	s.want("200 1, 200 0, 429", "/open/usage")
+	s.want("200, 200, 429", "/rate", acme)
+	s.want("200", "/rate", acme, from+"192.0.2.1")
 	s.want("200", "/")
 }
 
