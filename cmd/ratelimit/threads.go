@@ -30,7 +30,7 @@ const (
 	maxWaiting = 48
 	// A collection holds up one processor for milliseconds. So much ballast, which is never touched, makes the small heap
 	// look larger, and collections rare enough not to show in the 99th percentile.
-	ballastBytes = 8 << 20
+	ballastBytes = 3 << 20
 )
 
 // look is what the process has done since the previous one.
