@@ -127,11 +127,18 @@ func (s *service) mustAnswer(t *testing.T, requests int64, together int, descrip
 // keepAsking sends 200 requests a second until the test ends, whatever becomes of them.
 func (s *service) keepAsking(t *testing.T) {
 	t.Helper()
+	s.keepAskingWithin(t, 0)
+}
+
+// keepAskingWithin is keepAsking with a deadline for each call, unless timeout is 0.
+func (s *service) keepAskingWithin(t *testing.T, timeout time.Duration) {
+	t.Helper()
 	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
 	var asking sync.WaitGroup
 	asking.Go(func() {
 		_, _ = load.Run(ctx, load.Config{ // which ends with an error, as its context does
 			Target: s.GRPC, Domain: "shop", Descriptors: [][]load.Entry{customer}, Keys: 500, Rate: 200, Duration: time.Hour,
+			Timeout: timeout,
 		})
 	})
 	t.Cleanup(func() {
