@@ -80,7 +80,8 @@ func TestCauses(t *testing.T) {
 			s := serve(t, "--redis", "redis://"+redis.Addr(), "--budget", "40ms")
 			s.await(t, `"enforced": "yes"`, "/state")
 			redis.Delay(timeSlice) // This is well within the budget, but no request ends before the next pause.
-			s.keepAskingWithin(t, 5*timeSlice) // Without a deadline, a call outlasts the pause and is decided.
+			// Without a deadline, a call outlasts the pause and is decided.
+			s.keepAskingWithin(t, 5*timeSlice)
 			s.throttle(t)
 			return s
 		}},
