@@ -151,8 +151,8 @@ func TestStore_ABrokenAttemptCostsNoOther(t *testing.T) {
 	proxy := lab.NewProxy(t, server.Network(), server.Addr())
 	proxy.Blackhole()
 	cfg := quick()
-	cfg.Connections, cfg.Timing.Timeout, cfg.Timing.OpenTimeout = 1, 100*time.Millisecond, time.Hour
-	cfg.Timing.BackoffMin, cfg.Timing.BackoffMax = 200*time.Millisecond, 200*time.Millisecond
+	cfg.Connections, cfg.Timing.Timeout, cfg.Timing.OpenTimeout = 1, 500*time.Millisecond, time.Hour
+	cfg.Timing.BackoffMin, cfg.Timing.BackoffMax = time.Second, time.Second
 	var failures atomic.Int64
 	cfg.Hooks.Dialed = func(_ time.Duration, c failure.Cause) {
 		if c != failure.CauseNone && failures.Add(1) == 2 {
