@@ -38,16 +38,26 @@ type httpRequest struct {
 	MTLSIdentity  string         `json:"mtls_identity"`
 }
 
+// decode reads and validates the body of a check or of a read, which kind names in errors.
+func (r *checkRequest) decode(body []byte, kind string) error {
+	switch err := decode(body, r); {
+	case err != nil:
+		return err
+	case r.SlotID != 0:
+		return errSlotID
+	case (r.Request == nil) == (r.Descriptors == nil):
+		return errors.New("a " + kind + " needs either request or descriptors")
+	default:
+		return nil
+	}
+}
+
 // check decides a request and charges it.
 func (h *Handler) check(ctx context.Context, set *policy.Set, body []byte) (response, error) {
 	var r checkRequest
-	switch err := decode(body, &r); {
+	switch err := r.decode(body, "check"); {
 	case err != nil:
 		return response{}, err
-	case r.SlotID != 0:
-		return response{}, errSlotID
-	case (r.Request == nil) == (r.Descriptors == nil):
-		return response{}, errors.New("a check needs either request or descriptors")
 	case r.Request != nil:
 		return h.checkDescribed(ctx, set, r.Domain, r.Request)
 	default:

@@ -15,13 +15,9 @@ import (
 // usage reads every limit of a request or of descriptors. It takes the body of a check.
 func (h *Handler) usage(ctx context.Context, set *policy.Set, body []byte) (response, error) {
 	var r checkRequest
-	switch err := decode(body, &r); {
+	switch err := r.decode(body, "read"); {
 	case err != nil:
 		return response{}, err
-	case r.SlotID != 0:
-		return response{}, errSlotID
-	case (r.Request == nil) == (r.Descriptors == nil):
-		return response{}, errors.New("a read needs either request or descriptors")
 	case r.Request != nil:
 		covered, err := cover(set, r.Domain, r.Request)
 		if err != nil {
