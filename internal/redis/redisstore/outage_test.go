@@ -64,8 +64,9 @@ func TestStore_StartsWithoutServer(t *testing.T) {
 	r.fails(failure.CauseDial)
 	lab.Eventually(t, "the health is told of a failed dial", func() bool { return r.health.count("failed dial") > 0 })
 	server.Restart()
-	r.heals()
+	// No call comes before this: one that succeeds first makes the proof needless.
 	lab.Eventually(t, "the health is told that a connection proved the store", func() bool { return r.health.count("proved") > 0 })
+	r.heals()
 }
 
 // TestStore_FirstConnectionIsWaitedFor: calls that come while the first connection is being made are not failed.
