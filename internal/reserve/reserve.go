@@ -3,7 +3,8 @@
 // An estimate is charged to the bucket of its policy like any cost, so the limit holds however many requests overlap.
 // The same call to the store adds it to a second bucket, and the end of the request takes it off that one. Usage is
 // what the first bucket holds beyond the second. The second is a sliding window that never denies, so a reservation
-// whose end is lost expires there, and has then become usage. So is the estimate of a release without reservations.
+// whose end is lost expires there, and then counts as usage. Version 0.3.0 makes no reservations, so its estimates
+// count as usage at once.
 package reserve
 
 import (

@@ -74,8 +74,9 @@ func (l *late) keep(charges []limit.Charge, cause Cause, f fate) {
 	}
 }
 
-// giveBack keeps what undoes a call that the store has decided when nobody waited any more. A plain cost is undone only
-// if the request is known to have got a 503: a caller that has gone may have let it pass.
+// giveBack queues the releases and refunds for a call that the store decided after its caller had stopped waiting.
+// An ordinary cost is refunded only if the request is known to have got a 503: a caller that hung up may have let it
+// pass.
 func (l *late) giveBack(charges []limit.Charge, results []limit.Result, hasTimedOut bool) {
 	isAllowed := !Vetoed(charges, results)
 	isUnserved := hasTimedOut && slices.ContainsFunc(charges, failsClosed)

@@ -324,7 +324,7 @@ func (l Loaded) set() (*Set, error) {
 		domains[name], faults, l.Warnings = j.Domain, append(faults, j.faults...), append(l.Warnings, j.warnings...)
 	}
 	set := newSet(domains)
-	set.warnings = slices.DeleteFunc(l.Warnings, ts.isRead)
+	set.warnings = slices.DeleteFunc(l.Warnings, ts.isAboutTeamDirectory)
 	switch {
 	case !hasPlatform:
 		return nil, faults.sorted()
@@ -688,7 +688,7 @@ func (s *Source) install(c Loaded) Status {
 	set := newSet(next)
 	s.platforms = newSet(platforms)
 	s.teams.forgetAllBut(s.platforms)
-	set.warnings = append(slices.DeleteFunc(warnings, s.teams.isRead), s.teams.copies.warnings()...)
+	set.warnings = append(slices.DeleteFunc(warnings, s.teams.isAboutTeamDirectory), s.teams.copies.warnings()...)
 	status.Version, status.LastError = set.version, faults.sorted().Error()
 	s.current.Store(set)
 	s.mu.Lock()

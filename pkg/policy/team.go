@@ -15,8 +15,8 @@ import (
 )
 
 // A domain with teams is loaded in two steps. The platform's files give a domain as any files do. Then the directory of
-// each team is read and compiled apart, so that its errors and its size concern nobody else. team_join.go makes one
-// ordinary domain of them all.
+// each team is read and compiled separately, so that its errors and its size cannot affect other teams. team_join.go
+// merges the results into one ordinary domain.
 
 // TeamStatus is the part of a DomainStatus about one team.
 type TeamStatus struct {
@@ -131,8 +131,8 @@ func (ts *teams) forgetAllBut(platforms *Set) {
 // String names the copy of the team's files.
 func (k teamKey) String() string { return fmt.Sprintf("%q %q", k.domain, absolute(k.directory)) }
 
-// isRead tells whether a warning says of a team's directory that it is skipped.
-func (ts *teams) isRead(warning Fault) bool {
+// isAboutTeamDirectory finds the warning that a subdirectory is skipped, which is wrong for that of a team.
+func (ts *teams) isAboutTeamDirectory(warning Fault) bool {
 	for key := range ts.known {
 		if warning.File == key.directory {
 			return true

@@ -83,7 +83,8 @@ type Limit struct {
 	Limit limit.Limit `json:"-"`
 	// Number is what the policy has.
 	Number int64 `json:"number"`
-	// Median, P99 and Highest are of the peaks. Highest denies nobody, and P99 at most 1 % of the keys.
+	// Median, P99 and Highest describe the peak demands of the keys. A limit of Highest would deny no key, and a limit
+	// of P99 would deny at most 1 % of them.
 	Median  int64 `json:"peak_median"`
 	P99     int64 `json:"peak_p99"`
 	Highest int64 `json:"peak_highest"`
