@@ -1,0 +1,155 @@
+// Package world plays a history: replicas of the service, Envoy's calls and failing Redis servers, on the clock of a
+// synctest bubble. It reports what clients and Redis have seen, and judges nothing.
+package world
+
+import "time"
+
+// History is all that happens in one run. Its times count from the moment at which the replicas are ready.
+type History struct {
+	// Replicas is the number of service replicas.
+	Replicas int
+	Redis    Topology
+	// Cache is false for --no-bucket-cache.
+	Cache bool
+	// Files are the policy files at the start, by their path below --policies. Their domain is "shop".
+	Files    map[string]string
+	Edits    []Edit
+	Faults   []Fault
+	Requests []Request
+}
+
+// Topology is how Redis is deployed.
+type Topology string
+
+// The topologies. A Cluster has two masters, and the others have one.
+const (
+	Standalone Topology = "standalone"
+	Sentinel   Topology = "sentinel"
+	Cluster    Topology = "cluster"
+)
+
+// Edit replaces all policy files. Replica i reloads them at At + i*Stagger.
+type Edit struct {
+	At, Stagger time.Duration
+	Files       map[string]string
+}
+
+// Fault is something that goes wrong from At until At + For. The faults of one master do not overlap.
+type Fault struct {
+	Kind    FaultKind
+	At, For time.Duration
+	// Master is the Redis master that has the fault.
+	Master int
+	// Replica is the service replica that Partition and ReplicaDeath concern.
+	Replica int
+	// Lag is how much of its last writes the master has not replicated when a failover begins.
+	Lag time.Duration
+}
+
+// FaultKind says what goes wrong.
+type FaultKind string
+
+// The kinds of faults. Only the failovers lose data.
+const (
+	// Freeze is SIGSTOP: Redis later runs what it has received, even from closed connections.
+	Freeze FaultKind = "freeze"
+	// ClientPause is CLIENT PAUSE WRITE: Redis answers PING, and later runs the scripts of connections that are still open.
+	ClientPause FaultKind = "client-pause"
+	// Restart closes all connections, refuses new ones, and forgets the script.
+	Restart FaultKind = "restart"
+	// RefuseWrites is an unmet min-replicas-to-write.
+	RefuseWrites FaultKind = "refuse-writes"
+	// Delay makes round trips about as long as the Redis timeout.
+	Delay FaultKind = "delay"
+	// DropBefore and DropAfter break a connection when a script arrives, before or after Redis has run it.
+	DropBefore FaultKind = "drop-before"
+	DropAfter  FaultKind = "drop-after"
+	// Partition refuses the connections of one service replica, and breaks those that it has.
+	Partition FaultKind = "partition"
+	// CrashFailover and FreezeFailover stop a master of Sentinels or of a Cluster for good, with or without closing its
+	// connections. Its Redis replica is promoted when the fault ends.
+	CrashFailover  FaultKind = "crash-failover"
+	FreezeFailover FaultKind = "freeze-failover"
+	// MoveSlots migrates the slots that have keys from Master to the other one, key by key: ASK, TRYAGAIN, then MOVED.
+	MoveSlots FaultKind = "move-slots"
+	// ReplicaDeath is SIGKILL for a service replica. A new process starts when the fault ends.
+	ReplicaDeath FaultKind = "replica-death"
+)
+
+// Request is one HTTP request of a client. It has the host "shop" and the header x-user.
+type Request struct {
+	At   time.Duration
+	User int
+	Path string
+	// Replica decides the request, and EndReplica gets the call at its end. If one is known to be dead, the next one does.
+	Replica, EndReplica int
+	// HangsUp is when the client disconnects, counted from At, if there is no decision by then. It is 0 for never.
+	HangsUp time.Duration
+	// Runs is how long the backend takes. It answers with Status, and with Tokens in the header x-tokens.
+	Runs   time.Duration
+	Status int
+	Tokens int64
+	// LosesEnd is true if Envoy makes no call at the end of the request, as when it dies.
+	LosesEnd bool
+}
+
+// Result is what was seen while a history was played.
+type Result struct {
+	// Records has one entry for each request, in the same order.
+	Records []Record
+	// Doubts are the script calls whose outcome the service cannot know.
+	Doubts []Doubt
+	// Usage is what the service reports at ReadAt, some seconds after the last event, for each user and policy.
+	Usage  []Usage
+	ReadAt time.Duration
+	// Lost is the sum of ratelimit_late_charges_total{result="lost"} over all processes.
+	Lost int
+	// Trace describes each script call for a reader: time, server, service replica, buckets, charges and reply.
+	Trace []string
+}
+
+// Answer is what became of a request.
+type Answer string
+
+// The answers.
+const (
+	Allowed     Answer = "allowed"
+	Denied      Answer = "denied"      // 429
+	Unavailable Answer = "unavailable" // 503 from a policy that fails closed
+	HungUp      Answer = "hung-up"
+	// Unanswered is a call that has failed because its service replica died. The request does not reach the backend.
+	Unanswered Answer = "unanswered"
+)
+
+// Record is what Envoy knows of a request. Replica and EndReplica are those that it has really called.
+type Record struct {
+	Request
+	Answer Answer
+	// RetryAfter is the header, and Policy the endpoint ID that the answer names.
+	RetryAfter time.Duration
+	Policy     string
+	// Answered is when the decision arrived. The call at the end is sent at Ended, and answered at Settled.
+	Answered, Ended, Settled time.Duration
+	// Degraded is true if the request was decided without Redis, and EndDegraded if the call at its end was or has failed.
+	Degraded, EndDegraded bool
+	Cause, EndCause       string
+}
+
+// Doubt is a bucket in a script call whose connection broke before the reply was read, or that a failover has lost.
+type Doubt struct {
+	At     time.Duration
+	User   int
+	Policy string
+	// HasRun is true if the write has lasted. IsLostInFailover is true if it was answered, and then lost.
+	HasRun, IsLostInFailover bool
+}
+
+// Usage is the state of the buckets that one user has in one policy.
+type Usage struct {
+	User   int
+	Policy string
+	// Used has the tokens that each rate limit counts, debt included. Running is the number of taken slots.
+	Used    []int64
+	Running int64
+	Blocked bool
+}
