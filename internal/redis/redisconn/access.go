@@ -34,6 +34,13 @@ type Access struct {
 	CertFile, KeyFile string
 	// DB is the number of the database.
 	DB int
+	// Dialer opens the sockets. It is set by tests only. Default: a net.Dialer.
+	Dialer Dialer
+}
+
+// Dialer opens sockets, as a net.Dialer does.
+type Dialer interface {
+	DialContext(ctx context.Context, network, address string) (net.Conn, error)
 }
 
 // Validate reports every contradiction. It reads no files: they may appear later.
@@ -66,9 +73,7 @@ type Target struct {
 	// TLS is nil for plain text.
 	TLS *tls.Config
 	// Dialer opens the socket. It is set by tests only. Default: a net.Dialer.
-	Dialer interface {
-		DialContext(ctx context.Context, network, address string) (net.Conn, error)
-	}
+	Dialer Dialer
 }
 
 // FileError is why a file with a password or a certificate cannot be used.
@@ -79,7 +84,7 @@ func (e FileError) Unwrap() error { return e.error }
 
 // Target reads the files of a for a connection to the address, which is host:port or the path of a socket.
 func (a Access) Target(address string) (Target, error) {
-	t := Target{Address: address, Username: a.Username, Password: a.Password, DB: a.DB}
+	t := Target{Address: address, Username: a.Username, Password: a.Password, DB: a.DB, Dialer: a.Dialer}
 	if trimmed := Secret(trimText(string(a.Password))); trimmed != a.Password && trimmed != "" {
 		t.Password, t.Untrimmed = trimmed, a.Password
 	}

@@ -34,6 +34,12 @@ type socket struct {
 	isWaiting atomic.Bool  // in a write, or in a read that has found nothing
 }
 
+// memorySocket is a connection of a test's network in memory. It tells what the kernel is asked about a real one.
+type memorySocket interface {
+	HasUnread() bool
+	PeerClosed() <-chan struct{}
+}
+
 func newSocket(conn net.Conn) *socket {
 	s := &socket{Conn: conn, opened: time.Now(), writer: conn}
 	if system, ok := conn.(syscall.Conn); ok {
@@ -111,6 +117,9 @@ func (s *socket) tryRead(fd uintptr) bool {
 }
 
 func (s *socket) hasUnread() (found bool) {
+	if memory, ok := s.Conn.(memorySocket); ok {
+		return memory.HasUnread()
+	}
 	return s.raw != nil && (s.raw.Control(func(fd uintptr) { found = rawio.IsReadable(fd) }) != nil || found)
 }
 
@@ -136,3 +145,12 @@ func (c *Conn) Silence() time.Duration {
 
 // RawConn returns the socket, or nil if the connection is none of the operating system.
 func (c *Conn) RawConn() syscall.RawConn { return c.socket.raw }
+
+// PeerClosed returns a channel that is closed when the server has closed a connection in memory. It is nil for a
+// socket of the operating system, which is watched through RawConn.
+func (c *Conn) PeerClosed() <-chan struct{} {
+	if memory, ok := c.socket.Conn.(memorySocket); ok {
+		return memory.PeerClosed()
+	}
+	return nil
+}

@@ -93,7 +93,7 @@ func open(
 		return nil, err
 	}
 	netConn.SetTimeout(s.cfg.Timing.Timeout)
-	c.peer = watchPeer(netConn.RawConn())
+	c.peer = watchPeer(netConn)
 	return c, nil
 }
 

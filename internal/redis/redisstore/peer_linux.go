@@ -3,6 +3,8 @@ package redisstore
 import (
 	"os"
 	"syscall"
+
+	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 )
 
 // peer tells when the server closes a connection that nobody uses. The zero value never does.
@@ -10,14 +12,15 @@ import (
 // Only go-redis reads from the socket. The kernel is asked with an epoll instance that reports nothing but the end of
 // the connection, so that replies wake nobody here and cost no system call.
 type peer struct {
-	gone  chan struct{} // closed when the server has closed the connection, or after close
+	gone  <-chan struct{} // closed when the server has closed the connection, or after close
 	epoll *os.File
 }
 
 // watchPeer needs a file descriptor of its own. If it gets none, a closed connection is noticed when it is used.
-func watchPeer(socket syscall.RawConn) peer {
+func watchPeer(conn *redisconn.Conn) peer {
+	socket := conn.RawConn()
 	if socket == nil {
-		return peer{}
+		return peer{gone: conn.PeerClosed()}
 	}
 	var p peer
 	fd, err := syscall.EpollCreate1(syscall.EPOLL_CLOEXEC)
@@ -36,9 +39,10 @@ func watchPeer(socket syscall.RawConn) peer {
 		_ = epoll.Close()
 		return p
 	}
-	p.epoll, p.gone = epoll, make(chan struct{})
+	gone := make(chan struct{})
+	p.epoll, p.gone = epoll, gone
 	go func() {
-		defer close(p.gone)
+		defer close(gone)
 		_ = wait.Read(func(fd uintptr) bool {
 			n, err := syscall.EpollWait(int(fd), make([]syscall.EpollEvent, 1), 0)
 			return n > 0 || err != nil && err != syscall.EINTR

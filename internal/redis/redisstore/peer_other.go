@@ -2,11 +2,11 @@
 
 package redisstore
 
-import "syscall"
+import "github.com/honestlimit/ratelimit/internal/redis/redisconn"
 
-// peer tells nothing here: a closed connection is noticed when it is used.
-type peer struct{ gone chan struct{} }
+// peer tells nothing about a real socket here: a closed connection is noticed when it is used.
+type peer struct{ gone <-chan struct{} }
 
-func watchPeer(syscall.RawConn) peer { return peer{} }
+func watchPeer(conn *redisconn.Conn) peer { return peer{gone: conn.PeerClosed()} }
 
 func (*peer) close() {}
