@@ -1,6 +1,7 @@
 package server
 
 import (
+	"net"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -47,6 +48,8 @@ type Config struct {
 	HTTPTokenFile string
 	// Pprof is the address for Go profiles, host:port or unix:PATH. Default: none are served.
 	Pprof string
+	// Listen opens all these ports. It is set by tests only. Default: net.Listen.
+	Listen func(network, address string) (net.Listener, error)
 	// AdminNames are public host names of the admin port. Default: only IP addresses and private names are answered.
 	AdminNames []string
 	// GRPCCert and GRPCKey are PEM files that turn TLS on for Envoy, and GRPCClientCA turns mTLS on. Default: plain text.

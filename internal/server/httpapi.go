@@ -96,7 +96,7 @@ func (s *Server) startAPI(failed chan<- error) (stop func(), err error) {
 	if s.api == nil {
 		return func() {}, nil
 	}
-	l, err := listen("--http", s.cfg.HTTP)
+	l, err := s.cfg.listen("--http", s.cfg.HTTP)
 	if err != nil {
 		return nil, err
 	}

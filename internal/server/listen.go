@@ -17,7 +17,7 @@ import (
 
 // listen opens all listeners, or none. The first for HTTP is that of --admin.
 func (s *Server) listen() (grpc net.Listener, http []net.Listener, err error) {
-	if grpc, err = listen("--grpc", s.cfg.GRPC); err != nil {
+	if grpc, err = s.cfg.listen("--grpc", s.cfg.GRPC); err != nil {
 		return nil, nil, err
 	}
 	ports := []dropin.Port{{Variable: "--admin", Address: s.cfg.Admin}}
@@ -25,7 +25,7 @@ func (s *Server) listen() (grpc net.Listener, http []net.Listener, err error) {
 		ports = append(ports, s.cfg.DropIn.Ports...)
 	}
 	for _, p := range ports {
-		l, err := listen(p.Variable, p.Address)
+		l, err := s.cfg.listen(p.Variable, p.Address)
 		if err != nil {
 			for _, open := range append(http, grpc) {
 				open.Close()
@@ -48,7 +48,7 @@ func (s *Server) listen() (grpc net.Listener, http []net.Listener, err error) {
 const UnixPrefix = "unix:"
 
 // listen opens address, host:port or unix:PATH. The flag is for the error.
-func listen(flag, address string) (net.Listener, error) {
+func (c *Config) listen(flag, address string) (net.Listener, error) {
 	network := "tcp"
 	if path, ok := strings.CutPrefix(address, UnixPrefix); ok {
 		network, address = "unix", path
@@ -56,7 +56,11 @@ func listen(flag, address string) (net.Listener, error) {
 			return nil, fmt.Errorf("%s: %w", flag, err)
 		}
 	}
-	l, err := net.Listen(network, address)
+	open := c.Listen
+	if open == nil {
+		open = net.Listen
+	}
+	l, err := open(network, address)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", flag, err)
 	}
@@ -124,7 +128,11 @@ func (l *cappedListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	raw, err := conn.(syscall.Conn).SyscallConn()
+	socket, ok := conn.(syscall.Conn)
+	if !ok { // It takes no file descriptor.
+		return conn, nil
+	}
+	raw, err := socket.SyscallConn()
 	if err != nil {
 		conn.Close()
 		return nil, err

@@ -13,7 +13,7 @@ func (s *Server) startPprof() (stop func(), err error) {
 	if s.cfg.Pprof == "" {
 		return func() {}, nil
 	}
-	l, err := listen("--pprof", s.cfg.Pprof)
+	l, err := s.cfg.listen("--pprof", s.cfg.Pprof)
 	if err != nil {
 		return nil, err
 	}
