@@ -36,14 +36,15 @@ type Edit struct {
 
 // Fault is something that goes wrong from At until At + For. The faults of one master do not overlap.
 type Fault struct {
-	Kind    FaultKind
-	At, For time.Duration
-	// Master is the Redis master that has the fault.
-	Master int
+	Kind FaultKind     `yaml:"kind"`
+	At   time.Duration `yaml:"at"`
+	For  time.Duration `yaml:"for,omitempty"`
+	// Master is the Redis master that has the fault. ReplicaDeath has none.
+	Master int `yaml:"master,omitempty"`
 	// Replica is the service replica that Partition and ReplicaDeath concern.
-	Replica int
+	Replica int `yaml:"replica,omitempty"`
 	// Lag is how much of its last writes the master has not replicated when a failover begins.
-	Lag time.Duration
+	Lag time.Duration `yaml:"lag,omitempty"`
 }
 
 // FaultKind says what goes wrong.
@@ -64,7 +65,7 @@ const (
 	// DropBefore and DropAfter break a connection when a script arrives, before or after Redis has run it.
 	DropBefore FaultKind = "drop-before"
 	DropAfter  FaultKind = "drop-after"
-	// Partition refuses the connections of one service replica, and breaks those that it has.
+	// Partition refuses the connections from one service replica to the master, and breaks those that it has.
 	Partition FaultKind = "partition"
 	// CrashFailover and FreezeFailover stop a master of Sentinels or of a Cluster for good, with or without closing its
 	// connections. Its Redis replica is promoted when the fault ends.
@@ -72,34 +73,39 @@ const (
 	FreezeFailover FaultKind = "freeze-failover"
 	// MoveSlots migrates the slots that have keys from Master to the other one, key by key: ASK, TRYAGAIN, then MOVED.
 	MoveSlots FaultKind = "move-slots"
-	// ReplicaDeath is SIGKILL for a service replica. A new process starts when the fault ends.
+	// ReplicaDeath is SIGKILL for a service replica. A new process starts when the fault ends, and gets requests
+	// 100 ms later.
 	ReplicaDeath FaultKind = "replica-death"
 )
 
-// Request is one HTTP request of a client. It has the host "shop" and the header x-user.
+// Request is one HTTP request of a client. It has the host "shop" and the header x-user: u0 for the User 0.
 type Request struct {
-	At   time.Duration
-	User int
-	Path string
+	At   time.Duration `yaml:"at"`
+	User int           `yaml:"user,omitempty"`
+	Path string        `yaml:"path,omitempty"`
 	// Replica decides the request, and EndReplica gets the call at its end. If one is known to be dead, the next one does.
-	Replica, EndReplica int
+	Replica    int `yaml:"replica,omitempty"`
+	EndReplica int `yaml:"end_replica,omitempty"`
 	// HangsUp is when the client disconnects, counted from At, if there is no decision by then. It is 0 for never.
-	HangsUp time.Duration
+	HangsUp time.Duration `yaml:"hangs_up,omitempty"`
 	// Runs is how long the backend takes. It answers with Status, and with Tokens in the header x-tokens.
-	Runs   time.Duration
-	Status int
-	Tokens int64
+	Runs   time.Duration `yaml:"runs,omitempty"`
+	Status int           `yaml:"status,omitempty"`
+	Tokens int64         `yaml:"tokens,omitempty"`
 	// LosesEnd is true if Envoy makes no call at the end of the request, as when it dies.
-	LosesEnd bool
+	LosesEnd bool `yaml:"loses_end,omitempty"`
 }
 
 // Result is what was seen while a history was played.
 type Result struct {
+	// Start is the time of day at which the history begins. It is always the same: a Monday, at midnight in UTC.
+	Start time.Time
 	// Records has one entry for each request, in the same order.
 	Records []Record
 	// Doubts are the script calls whose outcome the service cannot know.
 	Doubts []Doubt
-	// Usage is what the service reports at ReadAt, some seconds after the last event, for each user and policy.
+	// Usage is what the service reports at ReadAt, for each user and for each policy that covers a path of the history.
+	// ReadAt is at least five seconds after the last event, and no late charge waits then.
 	Usage  []Usage
 	ReadAt time.Duration
 	// Lost is the sum of ratelimit_late_charges_total{result="lost"} over all processes.
@@ -135,8 +141,10 @@ type Record struct {
 	Cause, EndCause       string
 }
 
-// Doubt is a bucket in a script call whose connection broke before the reply was read, or that a failover has lost.
+// Doubt is what one request, refund or report has asked of one policy in a script call whose reply a fault has kept
+// from the service for ever, or whose write a failover has lost.
 type Doubt struct {
+	// At is when Redis ran the call or dropped it.
 	At     time.Duration
 	User   int
 	Policy string
