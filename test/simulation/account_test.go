@@ -1,0 +1,443 @@
+package simulation
+
+import (
+	"slices"
+	"time"
+
+	"github.com/honestlimit/ratelimit/test/simulation/world"
+)
+
+// account is what one user has done under one policy.
+type account struct {
+	*ledger
+	policy
+	records []record
+	doubts  []world.Doubt
+	// redis is what Redis may count, and fallbacks what the fallback limiter of each replica may.
+	redis     book
+	fallbacks []book
+}
+
+// book is what one limiter counts for an account.
+type book struct {
+	tokens, slots counter
+	// places are the running estimates, which a fallback limiter counts apart from the usage.
+	places counter
+	// blocks are the times in which a block may be in force.
+	blocks []span
+}
+
+func (l *ledger) newAccount(user int, p policy) *account {
+	a := &account{ledger: l, policy: p}
+	for i, r := range l.result.Records {
+		if r.User == user && p.covers(r.Request) {
+			a.records = append(a.records, record{r, i})
+		}
+	}
+	for _, d := range l.result.Doubts {
+		if d.User == user && d.Policy == p.ID {
+			a.doubts = append(a.doubts, d)
+		}
+	}
+	a.redis = a.newBook()
+	a.fillRedis()
+	for replica := range l.Replicas {
+		a.fallbacks = append(a.fallbacks, a.newFallback(replica))
+	}
+	a.findBlocks()
+	return a
+}
+
+func (a *account) newBook() book {
+	tokens := counter{algorithm: a.Algorithm, window: a.Window, start: a.result.Start, refundsErased: a.grants(refundAfterReset)}
+	switch {
+	case a.Algorithm == tokenBucket:
+		tokens.refill, tokens.refundsRefill = float64(a.Limit)/a.Window.Seconds(), a.grants(refundAfterRefill)
+	case a.Algorithm == slidingWindow && a.grants(busyWindow):
+		tokens.overstay = a.Window / 20
+	}
+	placeFor := min(a.reservationTime(), a.Window)
+	return book{
+		tokens: tokens,
+		slots:  counter{algorithm: slidingWindow, window: a.ForAtMost},
+		places: counter{algorithm: slidingWindow, window: placeFor, overstay: placeFor / 20},
+	}
+}
+
+func (a *account) bookFor(r record) *book {
+	if r.Degraded && a.grants(ownFallback) {
+		return &a.fallbacks[r.Replica]
+	}
+	return &a.redis
+}
+
+// need is the room that a request must find.
+func (a *account) need() float64 { return float64(max(1, a.Tokens)) }
+
+// used is what an allowed request costs in the end.
+func (a *account) used(r record) int64 {
+	switch {
+	case a.Cost == plain, r.LosesEnd:
+		return a.Tokens
+	case a.Cost == reported:
+		return r.Tokens
+	case r.Status == 401:
+		return 1
+	default:
+		return 0
+	}
+}
+
+func (a *account) resets(r record) bool { return a.Resets && r.hasEnd() && r.Status == 200 }
+
+func (a *account) reservationTime() time.Duration {
+	switch {
+	case a.Cost == plain:
+		return 0
+	case !a.grants(expiredReservation):
+		return never
+	case a.Cost == login:
+		return time.Minute
+	default:
+		return 10 * time.Minute
+	}
+}
+
+// limits returns the lowest and the highest limit that a replica can apply in s.
+func (a *account) limits(s span) (lowest, highest float64) {
+	limits := []int64{a.Limit}
+	for _, e := range a.Edits {
+		switch {
+		case e.Policy != a.ID || e.At > s.to:
+		case a.reload(e).to < s.from:
+			limits = []int64{e.Limit}
+		default:
+			limits = append(limits, e.Limit)
+		}
+	}
+	return float64(slices.Min(limits)), float64(slices.Max(limits))
+}
+
+func (a *account) fillRedis() {
+	for _, r := range a.records {
+		if r.Answer == world.Allowed && !r.Degraded {
+			a.addAllowed(r)
+		} else {
+			a.addUnserved(r)
+		}
+		a.addReport(r)
+	}
+	a.addPrefetches()
+	a.addDoubts()
+	for _, r := range a.records {
+		if a.resets(r) {
+			end, isSure := a.ending(r)
+			isLost := r.EndDegraded && a.grants(lostReset) || a.isLostInFailover(end)
+			a.redis.tokens.erase(end, isSure && !isLost && !a.isOptional())
+		}
+	}
+	if a.isOptional() {
+		a.doubtWhereFull()
+	}
+	a.forgiveDebt(&a.redis.tokens)
+}
+
+// isOptional tells whether a request can be allowed without room in this policy. It is then not charged.
+func (a *account) isOptional() bool { return a.Quota || a.Shadow }
+
+// ending returns when Redis gets the end of a request, and false if it may never.
+func (a *account) ending(r record) (_ span, isSure bool) {
+	end := span{r.Ended, r.Settled}
+	if !r.EndDegraded && !a.isLostInFailover(end) && !a.mayBeSkipped(r.EndReplica, end) {
+		return end, true
+	}
+	end.to = a.caughtUp(r.EndReplica, r.Settled)
+	return end, !a.dies(r.EndReplica, end) || !a.grants(lostWithReplica)
+}
+
+// mayBeSkipped tells whether a call can have left out a shadow policy, without being degraded for that.
+func (a *account) mayBeSkipped(replica int, s span) bool {
+	return a.Shadow && a.Redis == world.Cluster && a.isTroubled(replica, s) && a.grants(skippedShadow)
+}
+
+func (a *account) isLostInFailover(s span) bool {
+	return a.grants(lostInFailover) &&
+		slices.ContainsFunc(a.doubts, func(d world.Doubt) bool { return d.IsLostInFailover && s.contains(d.At) })
+}
+
+// addAllowed adds the slot, and the cost or estimate, of a request that Redis has allowed.
+func (a *account) addAllowed(r record) {
+	taken := charge{request: r.index, made: r.check(), refunded: notAtAll, isSure: true}
+	returned := taken
+	if r.hasEnd() {
+		end, isSure := a.ending(r)
+		if returned.refunded = end; !isSure {
+			returned.refunded.to = never
+		}
+	}
+	slot := returned
+	if slot.tokens = 1; r.LosesEnd && !a.grants(lostRelease) {
+		slot.refunded = span{r.Ended, r.Ended}
+	}
+	a.redis.slots.add(slot)
+
+	taken.tokens = min(a.Tokens, a.used(r))
+	returned.tokens = a.Tokens - taken.tokens
+	returned.reservedUntil = r.At + a.reservationTime()
+	taken.reservedUntil = min(returned.reservedUntil, returned.refunded.from)
+	a.redis.tokens.add(taken)
+	a.redis.tokens.add(returned)
+}
+
+// addUnserved adds what Redis may have taken for a request that it has not allowed, or whose answer has not been used.
+func (a *account) addUnserved(r record) {
+	late := span{r.At, a.caughtUp(r.Replica, r.Answered)}
+	taken := charge{request: r.index, tokens: 1, made: late, refunded: late, isUnserved: true}
+	if a.dies(r.Replica, late) && a.grants(lostWithReplica) {
+		taken.refunded.to = never
+	}
+	isDeniedByRedis := r.Answer == world.Denied && !r.Degraded
+	isDeniedByQuotas := isDeniedByRedis && !a.Quota && len(a.covering(r, func(p policy) bool { return p.Quota })) > 0
+	switch {
+	case isDeniedByQuotas:
+	case isDeniedByRedis && !a.mayBeSplit(r):
+		return
+	case !isDeniedByRedis && !a.grants(lateGiveBack):
+		return
+	}
+	a.redis.slots.add(taken)
+
+	taken.tokens, taken.reservedUntil = a.Tokens, r.At+a.reservationTime()
+	mayHavePassed := (r.Answer == world.Allowed || r.isAbandoned()) && a.grants(keptPlainCost)
+	switch {
+	case a.Cost == plain && (isDeniedByQuotas || mayHavePassed):
+		taken.refunded, taken.isUnserved = notAtAll, false
+	case isDeniedByRedis && !isDeniedByQuotas && a.isSentLast(r):
+		return
+	}
+	a.redis.tokens.add(taken)
+}
+
+// mayBeSplit tells whether the buckets of a request can be on several masters. The slots of a policy are not.
+func (a *account) mayBeSplit(r record) bool {
+	return a.Redis == world.Cluster && a.grants(briefCharge) && len(a.covering(r, func(policy) bool { return true })) > 1
+}
+
+// isSentLast tells whether a Cluster gets the bucket only when the others have allowed the request.
+func (a *account) isSentLast(r record) bool {
+	blocking := a.covering(r, func(p policy) bool { return p.BlockFor > 0 && p.Cost == plain })
+	return a.BlockFor > 0 && a.Cost == plain && (len(blocking) == 1 || !a.grants(twoBlocks))
+}
+
+// excess is what the end of a request has to charge.
+func (a *account) excess(r record) int64 {
+	switch {
+	case a.Cost == plain || !r.hasEnd():
+		return 0
+	case r.Degraded:
+		return a.used(r)
+	default:
+		return a.used(r) - a.Tokens
+	}
+}
+
+func (a *account) addReport(r record) {
+	end, isSure := a.ending(r)
+	if end.to-end.from > 10*time.Second && a.grants(expiredReport) {
+		isSure = false
+	}
+	a.redis.tokens.add(charge{request: r.index, tokens: a.excess(r), made: end, refunded: notAtAll, isSure: isSure, isReport: true})
+}
+
+// addPrefetches adds the tokens that a replica can hold while requests follow each other closely.
+func (a *account) addPrefetches() {
+	const heldFor = 75 * ms
+	if !a.Cache || a.Cost != plain || !a.grants(prefetch) {
+		return
+	}
+	for replica := range a.Replicas {
+		var runs []span
+		for _, r := range a.records {
+			switch last := len(runs) - 1; {
+			case r.Replica != replica:
+			case last >= 0 && r.At <= runs[last].to+heldFor:
+				runs[last].to = max(runs[last].to, r.Answered)
+			default:
+				runs = append(runs, r.check())
+			}
+		}
+		for _, run := range runs {
+			_, limit := a.limits(run)
+			held := charge{request: -1, tokens: int64(limit) / 16, made: run, refunded: span{run.from, run.to + heldFor + lateWork}}
+			if a.isTroubled(replica, held.refunded) || a.dies(replica, held.refunded) {
+				held.refunded.to = never
+			}
+			a.redis.tokens.add(held)
+		}
+	}
+}
+
+// addDoubts lets each call whose outcome the service cannot know spoil one charge: the largest that it may have carried.
+func (a *account) addDoubts() {
+	charges := slices.Clone(a.redis.tokens.charges)
+	for _, d := range a.doubts {
+		worst := charge{request: -1, made: span{never, d.At}, refunded: notAtAll}
+		for _, ch := range charges {
+			if a.mayBeSpoiled(ch, d) {
+				worst.tokens = max(worst.tokens, ch.tokens)
+				worst.made = span{min(worst.made.from, ch.made.from), max(worst.made.to, ch.made.to)}
+			}
+		}
+		a.redis.tokens.add(worst)
+	}
+	for _, c := range []*counter{&a.redis.tokens, &a.redis.slots} {
+		for i, ch := range c.charges {
+			if a.isLostInFailover(ch.made) {
+				c.charges[i].erased.from = ch.made.from
+			}
+		}
+	}
+}
+
+func (a *account) mayBeSpoiled(ch charge, d world.Doubt) bool {
+	switch {
+	case d.IsLostInFailover:
+		return ch.refunded.contains(d.At) && a.grants(lostInFailover)
+	case !d.HasRun:
+		return ch.refunded.contains(d.At) && a.grants(lostRefund)
+	default:
+		return ch.made.contains(d.At) && (ch.isReport && a.grants(doubleReport) || ch.isUnserved && a.grants(lostReply))
+	}
+}
+
+// doubtWhereFull marks the charges of the requests for which a quota or a shadow policy may have had no room.
+func (a *account) doubtWhereFull() {
+	for _, r := range a.records {
+		if !r.Degraded && !a.mayBeSkipped(r.Replica, r.check()) && !a.mayBeFull(a.redis.tokens, r, a.seen(r), a.seen(r).from) {
+			continue
+		}
+		for i := range a.redis.tokens.charges {
+			if ch := &a.redis.tokens.charges[i]; ch.request == r.index {
+				ch.isSure = false
+			}
+		}
+	}
+}
+
+// forgiveDebt marks what a token bucket may drop, because it owes more than ten times its burst.
+func (a *account) forgiveDebt(c *counter) {
+	if a.Algorithm != tokenBucket || !a.grants(forgivenDebt) {
+		return
+	}
+	isBeyondCap := func(s span) bool {
+		limit, _ := a.limits(s)
+		return c.most(s, s.from) > 11*limit
+	}
+	for i, ch := range c.charges {
+		if ch.isReport && isBeyondCap(ch.made) {
+			c.charges[i].isSure = false
+		}
+	}
+	for _, e := range a.Edits {
+		if e.Policy == a.ID && isBeyondCap(a.reload(e)) {
+			c.erase(a.reload(e), false)
+		}
+	}
+}
+
+// newFallback returns what the fallback limiter of a replica counts: the requests that it has allowed, and the usage of
+// the ends that have not reached Redis.
+func (a *account) newFallback(replica int) book {
+	b := a.newBook()
+	for _, r := range a.records {
+		if r.Replica == replica && (r.Degraded && r.Answer == world.Allowed || r.isAbandoned()) {
+			a.addToFallback(&b, r)
+		}
+		if r.EndReplica == replica && r.EndDegraded && a.excess(r) > 0 {
+			end := span{r.Ended, r.Settled}
+			isSure := a.FailsOpen && !a.isOptional() && !a.dies(replica, end)
+			b.tokens.add(charge{request: r.index, tokens: a.excess(r), made: end, refunded: notAtAll, isSure: isSure, isReport: true})
+		}
+	}
+	for _, r := range a.records {
+		if a.resets(r) && r.EndReplica == replica {
+			b.tokens.erase(span{r.Ended, r.Settled}, r.EndDegraded && !a.isOptional())
+		}
+	}
+	for _, f := range a.Faults {
+		if f.Kind == world.ReplicaDeath && f.Replica == replica {
+			for _, c := range []*counter{&b.tokens, &b.slots, &b.places} {
+				c.erase(span{f.At, f.At}, true)
+			}
+		}
+	}
+	a.forgiveDebt(&b.tokens)
+	return b
+}
+
+func (a *account) addToFallback(b *book, r record) {
+	taken := charge{request: r.index, tokens: a.Tokens, made: r.check(), refunded: notAtAll}
+	taken.isSure = r.Answer == world.Allowed && !a.isOptional()
+	held := taken
+	switch held.tokens = 1; {
+	case r.isAbandoned():
+		if !a.isTroubled(r.Replica, r.check()) {
+			return
+		}
+		taken.made.to, held.made.to = r.Answered+lateWork, r.Answered+lateWork
+		held.refunded = held.made
+	case r.LosesEnd:
+	case r.EndReplica != r.Replica && a.grants(releaseElsewhere):
+		held.refunded = span{r.Ended, never}
+	default:
+		held.refunded = span{r.Ended, r.Settled}
+	}
+	b.slots.add(held)
+	if a.Cost == plain {
+		b.tokens.add(taken)
+	} else if a.Tokens > 0 {
+		b.places.add(held)
+	}
+}
+
+// mayBeFull tells whether the others can have left no room for r at some time in s, and still none at a later time.
+func (a *account) mayBeFull(c counter, r record, s span, later time.Duration) bool {
+	limit, _ := a.limits(s)
+	return c.without(r.owns).most(s, later)+a.need() > limit
+}
+
+// findBlocks notes each request that may have started a block.
+func (a *account) findBlocks() {
+	for _, r := range a.records {
+		if a.BlockFor == 0 || r.Answer != world.Denied && !r.isAbandoned() {
+			continue
+		}
+		s := r.check()
+		if r.isAbandoned() {
+			s.to += lateWork
+		}
+		block := span{r.At, a.caughtUp(r.Replica, r.Answered) + a.BlockFor}
+		usage := a.redis.tokens.without(func(ch charge) bool { return ch.reservedUntil > s.to || ch.isUnserved && !a.misleads(ch, r) })
+		if !r.Degraded && a.mayBeFull(usage, r, s, s.from) {
+			a.redis.blocks = append(a.redis.blocks, block)
+		}
+		own := &a.fallbacks[r.Replica]
+		isSeenEmpty := r.hasTimedOut() && a.grants(seenEmpty) && a.mayBeFull(usage, r, a.seen(r), a.seen(r).from)
+		if isSeenEmpty || (r.Degraded || r.isAbandoned()) && a.mayBeFull(own.tokens, r, s, s.from) {
+			own.blocks = append(own.blocks, block)
+		}
+	}
+}
+
+// misleads tells whether the charge of a request that was not served can make r start a block.
+func (a *account) misleads(ch charge, r record) bool {
+	other := a.result.Records[ch.request]
+	switch {
+	case ch.refunded.to == never, a.Cost != plain:
+		return true
+	case other.Answer == world.Unavailable, other.Degraded:
+		return other.Replica != r.Replica && a.grants(blockByPeer)
+	default:
+		return a.grants(twoBlocks)
+	}
+}

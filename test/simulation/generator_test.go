@@ -1,0 +1,363 @@
+package simulation
+
+import (
+	"cmp"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/honestlimit/ratelimit/test/simulation/world"
+)
+
+const (
+	ms  = time.Millisecond
+	day = 24 * time.Hour
+)
+
+// generator draws a scenario. Its lists are what it picks from, so a value that stands twice is twice as likely.
+type generator struct {
+	*rand.Rand
+	scenario
+
+	traffic    time.Duration // Requests and faults begin within this time.
+	topologies []world.Topology
+	faults     []world.FaultKind // The empty kind is a healthy Redis.
+	lengths    []time.Duration   // the longest that a fault lasts
+	policies   []int
+	costs      []cost
+	windows    []time.Duration
+	failsOpen  []bool
+	counts     []int           // the requests of a user
+	statuses   [][]int         // those of a user's requests
+	bursts     []int           // the most requests that a user sends together
+	runs       []time.Duration // the longest that a request runs
+	lostEnds   []float64       // the share of a user's requests
+	tokens     []int64
+	nearEdges  float64 // the share of the bursts that are close to a fault's edge or an edit
+}
+
+// A theme narrows the choices, and adjusts what was drawn. If every history had every feature, most requests would be
+// denied for one reason, and that would hide the faults of the others.
+type theme struct {
+	weight int
+	narrow func(*generator)
+	adjust func(*generator)
+}
+
+var themes = []theme{
+	{weight: 5},
+	{weight: 3, narrow: (*generator).longOutage},
+	{weight: 1, narrow: (*generator).guessing},
+	{weight: 5, narrow: (*generator).twoMasters},
+	{weight: 3, narrow: (*generator).blocks, adjust: (*generator).addBlock},
+	{weight: 2, narrow: (*generator).races, adjust: (*generator).narrowSecond},
+	{weight: 2, narrow: (*generator).logins},
+	{weight: 3, narrow: (*generator).heavyUsage, adjust: (*generator).addEdits},
+	{weight: 3, narrow: (*generator).shortWindows},
+	{weight: 2, narrow: (*generator).severalPolicies, adjust: (*generator).makeQuotas},
+	{weight: 1, narrow: (*generator).severalPolicies, adjust: (*generator).makeShadow},
+	{weight: 1, narrow: (*generator).hotKeys, adjust: (*generator).raiseLimits},
+	{weight: 1, narrow: (*generator).expiringReservations},
+}
+
+// longOutage lets the fallback limiters decide nearly all requests.
+func (g *generator) longOutage() {
+	g.topologies, g.faults = []world.Topology{world.Standalone}, []world.FaultKind{world.Restart}
+	g.lengths, g.failsOpen, g.policies = []time.Duration{4 * g.traffic}, []bool{true}, []int{1}
+	g.costs, g.counts, g.bursts = []cost{plain, login, login, login, reported}, []int{0, 0, 10, 30, 150}, []int{1, 2, 8}
+}
+
+// guessing is a long outage, in which a client keeps its guesses open and sends requests that cost nothing in between.
+func (g *generator) guessing() {
+	g.longOutage()
+	g.Replicas, g.costs, g.counts, g.traffic = pick(g, 1, 2, 2), []cost{login}, []int{0, 0, 0, 200}, 3*time.Second
+	g.statuses, g.runs = [][]int{{401, 400, 400}}, []time.Duration{5 * ms, 8 * time.Second}
+}
+
+// twoMasters lets requests and their ends span the masters of a Cluster.
+func (g *generator) twoMasters() {
+	g.topologies, g.policies = []world.Topology{world.Cluster}, []int{2, 2, 3}
+	g.costs, g.counts = []cost{plain, login, reported, reported, reported}, []int{3, 5, 6, 10, 20}
+	g.faults = append(g.faults, "", "", world.RefuseWrites, world.RefuseWrites, world.ClientPause, world.Freeze)
+}
+
+// races lets one master deny some requests of a burst, while the other charges and refunds them all.
+func (g *generator) races() {
+	g.twoMasters()
+	g.policies, g.costs, g.faults = []int{2}, []cost{login, reported}, []world.FaultKind{"", "", world.Delay}
+	g.counts, g.bursts, g.runs = []int{20, 30}, []int{4, 8}, []time.Duration{5 * ms, 500 * ms}
+	g.statuses, g.tokens = [][]int{{200}, {400, 400, 400, 401}}, []int64{0, 0, 30}
+}
+
+func (g *generator) narrowSecond() {
+	p := &g.Policies[1]
+	p.Path, p.Cost, p.Tokens, p.Limit, p.Resets = "/a", plain, 1, 2, false
+}
+
+// blocks keeps users near a limit that blocks, while something else denies or fails their requests.
+func (g *generator) blocks() {
+	g.topologies, g.failsOpen = []world.Topology{world.Standalone, world.Cluster}, []bool{false, false, true}
+	g.faults = []world.FaultKind{"", world.Freeze, world.Freeze, world.ClientPause, world.Delay}
+	g.costs, g.counts, g.bursts = []cost{plain, plain, login}, []int{6, 10, 20}, []int{2, 8}
+	g.lengths, g.nearEdges = []time.Duration{100 * ms, 100 * ms, 300 * ms, time.Second}, 0.8
+}
+
+func (g *generator) addBlock() {
+	g.Policies[0].BlockFor = time.Hour
+	if last := &g.Policies[len(g.Policies)-1]; len(g.Policies) > 1 {
+		last.BlockFor, last.Running, last.ForAtMost = 0, 1, 10*time.Minute
+	}
+}
+
+func (g *generator) logins() {
+	g.costs, g.policies, g.counts = []cost{login}, []int{1}, []int{6, 10, 20}
+	g.runs = []time.Duration{500 * ms, 3 * time.Second, 10 * time.Second}
+}
+
+func (g *generator) heavyUsage() {
+	g.costs, g.policies = []cost{plain, login, reported, reported, reported}, []int{1, 1, 2}
+	g.tokens, g.faults = pick(g, g.tokens, []int64{0, 30, 610, 9000}), append(g.faults, "", "", "", "", "", "")
+}
+
+// addEdits either upgrades the plan of all users, or edits a limit twice.
+func (g *generator) addEdits() {
+	p := pick(g, g.Policies...)
+	first := edit{At: g.upTo(g.traffic / 2), Stagger: pick(g, 0, 5*ms, 500*ms), Policy: p.ID, Limit: 100 * p.Limit}
+	if first.IsOverride = g.oneIn(2); first.IsOverride {
+		g.Edits = []edit{first}
+		return
+	}
+	second := edit{At: first.At + 2*time.Second + g.upTo(g.traffic/3), Stagger: first.Stagger, Policy: p.ID}
+	first.Limit, second.Limit = pick(g, p.Limit/2, 2*p.Limit, 100*p.Limit), pick(g, p.Limit/2, p.Limit, 3*p.Limit)
+	g.Edits = []edit{first, second}
+}
+
+func (g *generator) shortWindows() {
+	g.windows, g.policies = []time.Duration{time.Second, 2 * time.Second, 5 * time.Second}, []int{1, 1, 2}
+	g.counts = []int{10, 20, 50}
+}
+
+func (g *generator) severalPolicies() { g.policies = []int{2, 3} }
+
+// makeQuotas turns the last two policies into quotas.
+func (g *generator) makeQuotas() {
+	for i := len(g.Policies) - 2; i < len(g.Policies); i++ {
+		p := &g.Policies[i]
+		p.Quota, p.ID, p.Running, p.ForAtMost, p.BlockFor, p.FailsOpen = true, policyIDs[i], 0, 0, 0, g.Policies[0].FailsOpen
+	}
+}
+
+func (g *generator) makeShadow() {
+	p := &g.Policies[0]
+	p.Shadow, p.Running, p.ForAtMost, p.BlockFor = true, 0, 0, 0
+}
+
+// hotKeys makes the bucket cache prefetch tokens.
+func (g *generator) hotKeys() {
+	g.Cache, g.costs, g.policies = true, []cost{plain}, []int{1}
+	g.counts, g.bursts, g.windows = []int{0, 0, 60, 120}, []int{40}, []time.Duration{day}
+}
+
+func (g *generator) raiseLimits() {
+	p := &g.Policies[0]
+	p.Limit, p.Tokens, p.Running, p.ForAtMost = 100, 1, 0, 0
+}
+
+// expiringReservations lets requests outlast their reservations. Idle minutes are slow to simulate, so it has one Redis.
+func (g *generator) expiringReservations() {
+	g.topologies, g.policies, g.costs = []world.Topology{world.Standalone}, []int{1}, []cost{login}
+	g.traffic, g.counts, g.lostEnds = 90*time.Second, []int{6, 10, 20}, []float64{0, 0.3}
+	if g.oneIn(8) {
+		g.traffic, g.costs = 12*time.Minute, []cost{reported}
+	}
+	g.runs = []time.Duration{500 * ms, g.traffic}
+}
+
+// draw returns the scenario of a seed.
+func draw(seed uint64) scenario {
+	g := &generator{
+		Rand:       rand.New(rand.NewPCG(seed, 1)),
+		traffic:    10 * time.Second,
+		topologies: []world.Topology{world.Standalone, world.Standalone, world.Sentinel, world.Cluster},
+		faults: []world.FaultKind{
+			"", world.Freeze, world.Freeze, world.ClientPause, world.ClientPause, world.Restart, world.Restart,
+			world.RefuseWrites, world.RefuseWrites, world.Delay, world.DropBefore, world.DropAfter, world.Partition,
+			world.CrashFailover, world.FreezeFailover, world.MoveSlots, world.ReplicaDeath,
+		},
+		lengths:   []time.Duration{100 * ms, time.Second, 4 * time.Second, 4 * time.Second, 15 * time.Second},
+		policies:  []int{1, 1, 2, 2, 3},
+		costs:     []cost{plain, login, login, reported, reported},
+		windows:   []time.Duration{day},
+		failsOpen: []bool{false, true},
+		counts:    []int{3, 5, 6, 10, 20, 40},
+		statuses:  [][]int{{200}, {200, 401}, {401, 401, 401, 200}, {401, 400, 400}},
+		bursts:    []int{1, 1, 2, 8},
+		runs:      []time.Duration{5 * ms, 500 * ms, 8 * time.Second},
+		lostEnds:  []float64{0, 0, 0, 0, 0, 0.2},
+		tokens:    []int64{0, 30, 130, 200, 350, 610},
+		nearEdges: 0.3,
+	}
+	g.Replicas, g.Cache = 1+g.IntN(3), g.oneIn(2)
+	theme := g.drawTheme()
+	if theme.narrow != nil {
+		theme.narrow(g)
+	}
+	g.Redis = pick(g, g.topologies...)
+	failsOpen := pick(g, g.failsOpen...)
+	for i := range pick(g, g.policies...) {
+		g.Policies = append(g.Policies, g.drawPolicy(i, failsOpen))
+	}
+	if g.oneIn(5) {
+		g.Edits = []edit{{At: g.upTo(g.traffic), Stagger: pick(g, 0, 500*ms)}}
+	}
+	if theme.adjust != nil {
+		theme.adjust(g)
+	}
+	g.drawFaults()
+	for user := range users {
+		g.drawRequests(user)
+	}
+	slices.SortStableFunc(g.Requests, func(a, b world.Request) int { return cmp.Compare(a.At, b.At) })
+	return g.scenario
+}
+
+func pick[T any](g *generator, from ...T) T { return from[g.IntN(len(from))] }
+
+func (g *generator) oneIn(n int) bool { return g.IntN(n) == 0 }
+
+// upTo returns a positive time, in steps that are short to write.
+func (g *generator) upTo(d time.Duration) time.Duration {
+	const step = 100 * time.Microsecond
+	return step * time.Duration(1+g.Int64N(max(1, int64(d/step))))
+}
+
+func (g *generator) drawTheme() theme {
+	var weighted []theme
+	for _, t := range themes {
+		weighted = append(weighted, slices.Repeat([]theme{t}, t.weight)...)
+	}
+	return pick(g, weighted...)
+}
+
+var policyIDs = []string{"first", "second", "third"}
+
+func (g *generator) drawPolicy(i int, failsOpen bool) policy {
+	p := policy{ID: policyIDs[i], Cost: pick(g, g.costs...), Tokens: 1, Limit: 5, FailsOpen: failsOpen}
+	p.Algorithm = pick(g, slidingWindow, slidingWindow, fixedWindow, tokenBucket, tokenBucket)
+	p.Window = pick(g, g.windows...)
+	switch p.Cost {
+	case plain:
+		p.Tokens = pick[int64](g, 1, 1, 1, 2)
+	case login:
+		p.Resets = g.oneIn(3)
+	case reported:
+		p.Tokens, p.Limit = pick[int64](g, 0, 200, 200, 200), pick[int64](g, 1000, 1000, 5000)
+	}
+	if g.oneIn(4) {
+		p.Running, p.ForAtMost = pick[int64](g, 1, 3), pick(g, 3*time.Second, 10*time.Minute, 10*time.Minute)
+	}
+	if g.oneIn(3) {
+		p.BlockFor = pick(g, 3*time.Second, time.Hour, time.Hour)
+	}
+	if i > 0 && g.oneIn(8) {
+		p.FailsOpen = !failsOpen
+	}
+	if i > 0 && g.oneIn(2) {
+		p.Path = "/a"
+		if g.oneIn(3) {
+			p.ID = teamPrefix + p.ID
+		}
+	}
+	return p
+}
+
+// drawFaults draws faults that follow each other. Most histories have only one kind.
+func (g *generator) drawFaults() {
+	kinds := []world.FaultKind{g.drawKind()}
+	if g.oneIn(4) {
+		kinds = append(kinds, g.drawKind())
+	}
+	for at := g.upTo(g.traffic / 3); at < g.traffic && len(g.Faults) < 3; {
+		f := world.Fault{Kind: pick(g, kinds...), At: at, For: g.upTo(pick(g, g.lengths...))}
+		if g.Redis == world.Cluster {
+			f.Master = g.IntN(2)
+		}
+		switch f.Kind {
+		case "":
+			return
+		case world.Delay, world.DropBefore, world.DropAfter: // Replicas reconnect all the time, which is slow to simulate.
+			f.For = min(f.For, g.upTo(time.Second))
+		case world.Partition, world.ReplicaDeath:
+			f.Replica = g.IntN(g.Replicas)
+		case world.CrashFailover, world.FreezeFailover:
+			f.Lag = pick(g, 0, 5*ms, 500*ms)
+		default:
+		}
+		g.Faults = append(g.Faults, f)
+		at += f.For + time.Second + g.upTo(g.traffic/2)
+	}
+}
+
+// drawKind returns a kind of fault that the topology can have.
+func (g *generator) drawKind() world.FaultKind {
+	for {
+		if kind := pick(g, g.faults...); isPossible(kind, g.Redis) {
+			return kind
+		}
+	}
+}
+
+func isPossible(kind world.FaultKind, redis world.Topology) bool {
+	switch kind {
+	case world.CrashFailover, world.FreezeFailover:
+		return redis != world.Standalone
+	case world.MoveSlots:
+		return redis == world.Cluster
+	default:
+		return true
+	}
+}
+
+// drawRequests gives a user habits, and then requests in bursts.
+func (g *generator) drawRequests(user int) {
+	burst, spread := pick(g, g.bursts...), pick(g, ms, ms, 30*ms, 150*ms)
+	statuses := pick(g, g.statuses...)
+	hangUps, lostEnds := pick(g, 0, 0, 0.3), pick(g, g.lostEnds...)
+	runs := map[int]time.Duration{200: pick(g, g.runs...), 400: min(pick(g, g.runs...), pick(g, g.runs...))}
+	runs[401] = max(pick(g, g.runs...), pick(g, g.runs...))
+	variation := pick[time.Duration](g, 1, 10)
+	for left := pick(g, g.counts...); left > 0; {
+		at := g.drawMoment()
+		for range min(left, 1+g.IntN(burst)) {
+			q := world.Request{At: at + g.upTo(spread), User: user, Path: pick(g, "/a", "/a", "/b")}
+			q.Replica, q.EndReplica = g.IntN(g.Replicas), g.IntN(g.Replicas)
+			q.Status, q.Tokens, q.LosesEnd = pick(g, statuses...), pick(g, g.tokens...), g.Float64() < lostEnds
+			q.Runs = runs[q.Status] - g.upTo(runs[q.Status]/variation)
+			if end := g.drawMoment(); g.oneIn(5) && end > q.At && end-q.At < slices.Max(g.runs) {
+				q.Runs = end - q.At
+			}
+			if g.Float64() < hangUps {
+				q.HangsUp = g.upTo(pick(g, 2*ms, 25*ms))
+			}
+			g.Requests = append(g.Requests, q)
+			left--
+		}
+	}
+}
+
+// drawMoment returns a time that is often close to an edit, or to the start or end of a fault.
+func (g *generator) drawMoment() time.Duration {
+	var edges []time.Duration
+	for _, f := range g.Faults {
+		edges = append(edges, f.At, f.At+f.For)
+	}
+	for _, e := range g.Edits {
+		edges = append(edges, e.At)
+	}
+	edges = slices.DeleteFunc(edges, func(at time.Duration) bool { return at > 2*g.traffic })
+	if len(edges) == 0 || g.Float64() > g.nearEdges {
+		return g.upTo(g.traffic)
+	}
+	near := pick(g, 3*ms, 60*ms)
+	return max(0, pick(g, edges...)-near+g.upTo(2*near))
+}

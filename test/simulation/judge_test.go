@@ -1,0 +1,116 @@
+package simulation
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+
+	"github.com/honestlimit/ratelimit/test/simulation/world"
+)
+
+// allowed returns the record of a request that is allowed at some second, and runs for some.
+func allowed(at, runs time.Duration, status int) world.Record {
+	q := world.Request{At: at * time.Second, Path: "/a", Runs: runs * time.Second, Status: status}
+	return world.Record{Request: q, Answer: world.Allowed, Answered: q.At + ms, Ended: q.At + q.Runs + ms, Settled: q.At + q.Runs + 2*ms}
+}
+
+func denied(at, retryAfter time.Duration) world.Record {
+	q := world.Request{At: at * time.Second, Path: "/a"}
+	return world.Record{Request: q, Answer: world.Denied, Policy: "first", Answered: q.At + ms, RetryAfter: retryAfter}
+}
+
+func degraded(r world.Record) world.Record {
+	r.Degraded, r.EndDegraded = true, r.Answer == world.Allowed
+	return r
+}
+
+func TestJudge(t *testing.T) {
+	two := policy{ID: "first", Cost: plain, Tokens: 1, Algorithm: slidingWindow, Limit: 2, Window: time.Hour, FailsOpen: true}
+	logins, blocking, export, refilling, closed := two, two, two, two, two
+	logins.Cost, logins.BlockFor = login, 2*time.Hour
+	blocking.Window, blocking.BlockFor = 2*time.Second, time.Hour
+	export.Running, export.ForAtMost = 1, time.Hour
+	refilling.Algorithm, refilling.Window = tokenBucket, 8*time.Second
+	closed.FailsOpen = false
+	outage := []world.Fault{{Kind: world.Restart, For: 9 * time.Second}}
+	first, second, third := allowed(1, 0, 200), allowed(2, 0, 200), allowed(3, 0, 200)
+	slow := first
+	slow.Answered += time.Second
+	type records = []world.Record
+
+	for name, c := range map[string]struct {
+		policy  policy
+		faults  []world.Fault
+		records records
+		doubts  []world.Doubt
+		stored  world.Usage
+		used    int64
+		want    string
+	}{
+		"a used up limit denies":       {policy: two, records: records{first, second, denied(3, time.Hour)}, used: 2},
+		"one too many":                 {policy: two, records: records{first, second, third}, used: 3, want: "over-limit"},
+		"one too many in a burst":      {policy: two, records: records{first, first, first}, used: 3, want: "over-limit"},
+		"as fast as the refill":        {policy: refilling, records: records{first, second, allowed(5, 0, 200)}},
+		"faster than the refill":       {policy: refilling, records: records{first, second, allowed(4, 0, 200)}, want: "over-limit"},
+		"one too many in an outage":    {policy: two, faults: outage, records: records{degraded(first), degraded(second), degraded(third)}, want: "over-limit-in-outage"},
+		"too many guesses in it":       {policy: logins, faults: outage, records: slices.Repeat(records{degraded(allowed(1, 1, 400))}, 3), want: "too-many-estimates-in-outage"},
+		"a denial beside room":         {policy: two, records: records{first, denied(2, time.Second)}, used: 1, want: "denied-within-limit"},
+		"a wait beyond the window":     {policy: two, records: records{first, second, denied(3, 2*time.Hour)}, used: 2, want: "long-wait"},
+		"a brief wait for estimates":   {policy: logins, records: records{allowed(1, 5, 200), allowed(2, 5, 200), denied(3, time.Second)}},
+		"a long wait for estimates":    {policy: logins, records: records{allowed(1, 5, 200), allowed(2, 5, 200), denied(3, time.Hour)}, want: "long-wait"},
+		"a block without a denial":     {policy: logins, records: records{first}, stored: world.Usage{Blocked: true}, want: "blocked-within-limit"},
+		"a request during a block":     {policy: blocking, records: records{first, first, denied(2, time.Hour), allowed(9, 0, 200)}, want: "passed-block"},
+		"two in one slot":              {policy: export, records: records{allowed(1, 5, 200), second}, used: 2, want: "too-many-running"},
+		"a slot that stays taken":      {policy: export, records: records{first}, used: 1, stored: world.Usage{Running: 1}, want: "slot-leaked"},
+		"a failure that is not stored": {policy: logins, records: records{allowed(1, 0, 401)}, want: "counted-too-little"},
+		"a login that is stored":       {policy: logins, records: records{first}, used: 1, want: "counted-too-much"},
+		"a refund in doubt":            {policy: logins, records: records{first}, doubts: []world.Doubt{{At: first.Ended, Policy: "first"}}, used: 1},
+		"two refunds for one doubt":    {policy: logins, records: records{first, first}, doubts: []world.Doubt{{At: first.Ended, Policy: "first"}}, used: 2, want: "counted-too-much"},
+		"no Redis without a fault":     {policy: two, records: records{degraded(first)}, want: "needless-outage"},
+		"failing open, not closed":     {policy: closed, faults: outage, records: records{degraded(first)}, want: "wrong-fail-mode"},
+		"an answer after a second":     {policy: two, records: records{slow}, used: 1, want: "slow-answer"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c.stored.Policy, c.stored.Used = "first", []int64{c.used}
+			result := world.Result{Records: c.records, Doubts: c.doubts, ReadAt: time.Minute, Usage: []world.Usage{c.stored}}
+			found := judge(scenario{Replicas: 1, Policies: []policy{c.policy}, Faults: c.faults}, result, "")
+			if isRight := len(found) == 0 && c.want == "" || len(found) == 1 && found[0].rule == c.want; !isRight {
+				t.Errorf("found %v, want %q", found, c.want)
+			}
+		})
+	}
+}
+
+func TestScenario_IsReadAsItWasSaved(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "history.yaml")
+	for seed := range uint64(30) {
+		s := draw(seed)
+		text, err := s.encode()
+		if err == nil {
+			err = os.WriteFile(path, []byte(text), 0o644)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		read, err := readScenario(path)
+		if diff := cmp.Diff(s.history(), read.history(), cmpopts.EquateEmpty()); err != nil || diff != "" {
+			t.Fatalf("seed %d: %v\n%s", seed, err, diff)
+		}
+	}
+}
+
+func TestShrink_KeepsOnlyWhatTheFindingNeeds(t *testing.T) {
+	s := draw(1)
+	needed := s.Requests[len(s.Requests)/2]
+	got := shrink(s, needed.User, func(s scenario) bool {
+		return slices.ContainsFunc(s.Requests, func(q world.Request) bool { return q.At == needed.At })
+	})
+	if len(got.Requests) != 1 || len(got.Policies) != 1 || len(got.Faults)+len(got.Edits) != 0 || got.Replicas != 1 {
+		t.Errorf("shrunk to %+v", got)
+	}
+}

@@ -1,0 +1,361 @@
+package simulation
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/honestlimit/ratelimit/test/simulation/world"
+)
+
+// The ledger judges a history by what its clients have seen, and uses no code of the service. From the records it
+// derives the least and the most that each limit can have counted at any time. A request must be denied if even the least
+// leaves no room for it, and allowed if even the most does.
+
+const (
+	// longestWait is the Redis timeout, the retries of a request that running ones hold up, and the network.
+	longestWait = 60 * ms
+	// lateWork is how long a replica takes to give something back if Redis is healthy.
+	lateWork = 150 * ms
+	// recovery is how long after a fault a replica may still do without Redis. It doubles with each fault in a row.
+	recovery = 1500 * ms
+	// startUp is how long a new process gets no requests.
+	startUp = 100 * ms
+	// rounding is less than any token, and more than the error of a float64.
+	rounding = 1e-4
+)
+
+type ledger struct {
+	scenario
+	result world.Result
+	// withheld names a tolerance that the ledger does not grant.
+	withheld string
+	findings []finding
+}
+
+// finding is a broken promise.
+type finding struct {
+	rule string
+	user int
+	text string
+}
+
+func (f finding) String() string { return fmt.Sprintf("%s: user %d: %s", f.rule, f.user, f.text) }
+
+// record is a record and its index.
+type record struct {
+	world.Record
+	index int
+}
+
+func (r record) check() span { return span{r.At, r.Answered} }
+
+func (r record) hasEnd() bool { return r.Answer == world.Allowed && !r.LosesEnd }
+
+// isAbandoned tells whether the service may have decided the request in any way, without the client learning of it.
+func (r record) isAbandoned() bool { return r.Answer == world.HungUp || r.Answer == world.Unanswered }
+
+func (r record) owns(ch charge) bool { return ch.request == r.index }
+
+// judge returns the first finding for each rule and user.
+func judge(s scenario, result world.Result, withheld string) []finding {
+	l := &ledger{scenario: s, result: result, withheld: withheld}
+	for user := range users {
+		var accounts []*account
+		for _, p := range s.Policies {
+			accounts = append(accounts, l.newAccount(user, p))
+		}
+		for i, r := range result.Records {
+			if r.User == user {
+				l.checkAnswer(record{r, i}, accounts)
+			}
+		}
+		for _, a := range accounts {
+			a.checkBlocksHold()
+			a.checkStored(user)
+		}
+	}
+	return l.findings
+}
+
+func (l *ledger) grants(t tolerance) bool { return t.name != l.withheld }
+
+func (l *ledger) report(rule string, user int, format string, args ...any) {
+	if !slices.ContainsFunc(l.findings, func(f finding) bool { return f.rule == rule && f.user == user }) {
+		l.findings = append(l.findings, finding{rule, user, fmt.Sprintf(format, args...)})
+	}
+}
+
+// reportAnswer reports a wrong answer. The rules of the fallback limiter have names of their own.
+func (l *ledger) reportAnswer(rule string, r record, format string, args ...any) {
+	if r.Degraded {
+		rule += "-in-outage"
+	}
+	l.report(rule, r.User, "the request at %v %s", r.At, fmt.Sprintf(format, args...))
+}
+
+// covering returns the policies of a kind that cover a request.
+func (l *ledger) covering(r record, isOfKind func(policy) bool) []policy {
+	return slices.DeleteFunc(slices.Clone(l.Policies), func(p policy) bool { return !p.covers(r.Request) || !isOfKind(p) })
+}
+
+func (l *ledger) reload(e edit) span { return span{e.At, e.At + time.Duration(l.Replicas-1)*e.Stagger} }
+
+// troubles returns the times in which a replica may be unable to use Redis, or to rely on its writes.
+func (l *ledger) troubles(replica int) (troubles []span) {
+	for i, f := range l.Faults {
+		if isLocal := f.Kind == world.Partition || f.Kind == world.ReplicaDeath; !isLocal || f.Replica == replica {
+			troubles = append(troubles, span{f.At - f.Lag, f.At + f.For + recovery<<i})
+		}
+	}
+	return troubles
+}
+
+func (l *ledger) isTroubled(replica int, s span) bool {
+	return slices.ContainsFunc(l.troubles(replica), s.overlaps)
+}
+
+// caughtUp returns when Redis has run all that a replica had to send at t.
+func (l *ledger) caughtUp(replica int, t time.Duration) time.Duration {
+	work := span{t, t + lateWork}
+	for _, trouble := range l.troubles(replica) {
+		if trouble.overlaps(work) {
+			work.to = max(work.to, trouble.to)
+		}
+	}
+	return work.to
+}
+
+func (l *ledger) dies(replica int, s span) bool {
+	return slices.ContainsFunc(l.Faults, func(f world.Fault) bool {
+		return f.Kind == world.ReplicaDeath && f.Replica == replica && s.overlaps(span{f.At, f.At + f.For + startUp})
+	})
+}
+
+func (l *ledger) checkAnswer(r record, accounts []*account) {
+	enforced := slices.DeleteFunc(slices.Clone(accounts), func(a *account) bool { return a.Shadow || !a.covers(r.Request) })
+	failsClosed := slices.ContainsFunc(enforced, func(a *account) bool { return !a.FailsOpen })
+	if wait := r.Answered - r.At; wait > longestWait {
+		l.report("slow-answer", r.User, "the request at %v has waited %v", r.At, wait)
+	}
+	isWithoutRedis := r.Degraded && !r.isAbandoned() || r.Answer == world.Unavailable
+	if isWithoutRedis && !l.isTroubled(r.Replica, r.check()) {
+		l.report("needless-outage", r.User, "the request at %v was decided without a healthy Redis: %s", r.At, r.Cause)
+	}
+	if r.hasEnd() && r.EndDegraded && !l.isTroubled(r.EndReplica, span{r.Ended, r.Settled}) {
+		l.report("needless-outage", r.User, "the end at %v has not reached a healthy Redis: %s", r.Ended, r.EndCause)
+	}
+	switch {
+	case r.Answer == world.Allowed && r.Degraded && failsClosed, r.Answer == world.Unavailable && !failsClosed:
+		l.report("wrong-fail-mode", r.User, "the request at %v was %s", r.At, r.Answer)
+	case r.Answer == world.Allowed:
+		l.checkAllowed(r, enforced)
+	case r.Answer == world.Denied:
+		l.checkDenied(r, enforced)
+	}
+}
+
+// denies tells whether a request is denied if the accounts with some property deny it: one limit, or all quotas.
+func denies(accounts []*account, has func(*account) bool) bool {
+	var quotas, full int
+	for _, a := range accounts {
+		switch {
+		case !a.Quota && has(a):
+			return true
+		case a.Quota && has(a):
+			full++
+			fallthrough
+		case a.Quota:
+			quotas++
+		}
+	}
+	return quotas > 0 && full == quotas
+}
+
+// checkAllowed holds the service to its first promise: nobody over a limit passes.
+func (l *ledger) checkAllowed(r record, enforced []*account) {
+	var counts []string
+	isFull := func(a *account) bool {
+		_, limit := a.limits(r.check())
+		others := a.bookFor(r).tokens.without(r.owns)
+		if a.Quota { // It may be another quota that has had room for the last of several concurrent requests.
+			others = others.without(func(ch charge) bool { return ch.made.to >= r.At })
+		}
+		least := others.least(r.check())
+		counts = append(counts, fmt.Sprintf("%s counts at least %.2f of %.0f", a.ID, least, limit))
+		return least+a.need() > limit+rounding
+	}
+	if denies(enforced, isFull) {
+		l.reportAnswer("over-limit", r, "was allowed, although %s", counts[len(counts)-1])
+	}
+	for _, a := range enforced {
+		a.checkRunning(r)
+		if r.Degraded && a.Cost != plain && a.Tokens > 0 {
+			a.checkEstimates(r)
+		}
+	}
+}
+
+func (a *account) checkRunning(r record) {
+	slots, most := a.redis.slots, a.Running
+	if r.Degraded && a.grants(ownFallback) {
+		slots, most = a.ofAllFallbacks(func(b book) counter { return b.slots }), a.Running*int64(a.Replicas)
+		for _, ch := range a.redis.slots.charges {
+			if !ch.isUnserved && a.result.Records[ch.request].EndDegraded && a.grants(anyEndFreesSlot) {
+				ch.erased.from = 0
+				slots.charges = append(slots.charges, ch)
+			}
+		}
+	}
+	if running := 1 + slots.without(r.owns).least(r.check()); most > 0 && running > float64(most) {
+		a.reportAnswer("too-many-running", r, "is one of %.0f that run, and %s allows %d", running, a.ID, most)
+	}
+}
+
+// ofAllFallbacks adds up what runs on the word of the fallback limiters. An end frees a place in the replica that gets
+// it, even if its own place has expired or is elsewhere. So there is a bound only for all replicas together.
+func (a *account) ofAllFallbacks(of func(book) counter) counter {
+	all := of(a.newBook())
+	all.refundsRefill, all.refundsErased = true, true
+	for _, b := range a.fallbacks {
+		all.charges = append(all.charges, of(b).charges...)
+	}
+	return all
+}
+
+// checkEstimates bounds the estimates that run in an outage, and with them the guesses of a password.
+func (a *account) checkEstimates(r record) {
+	_, limit := a.limits(span{0, r.Answered})
+	places, replicas := math.Floor(limit/a.need()), float64(a.Replicas)
+	hasRestarted := slices.ContainsFunc(a.Faults, func(f world.Fault) bool { return f.Kind == world.ReplicaDeath })
+	if (a.Replicas > 1 || hasRestarted) && a.grants(runningWithPeers) {
+		places = max(places, 20)
+	}
+	running := 1 + a.ofAllFallbacks(func(b book) counter { return b.places }).without(r.owns).least(r.check())
+	if running > places*replicas && !a.isOptional() {
+		a.reportAnswer("too-many-estimates", r, "is one of %.0f that run, and %s allows %.0f", running, a.ID, places*replicas)
+	}
+	if a.Cost != login || a.Resets || a.isOptional() || hasRestarted || a.Window < day {
+		return
+	}
+	var guesses float64
+	first := r.At
+	for _, o := range a.records {
+		isKnownToRedis := o.hasEnd() && !o.EndDegraded
+		if o.Answer == world.Allowed && o.Degraded && o.Status == 401 && !isKnownToRedis && o.At <= r.At {
+			guesses++
+		}
+		if o.Degraded {
+			first = min(first, o.At)
+		}
+	}
+	if most := (limit - 1 + places*math.Ceil((r.Answered-first).Minutes())) * replicas; guesses > most {
+		a.reportAnswer("too-many-guesses", r, "is guess %.0f, and %s allows %.0f", guesses, a.ID, most)
+	}
+}
+
+// seen returns the time in which Redis has been in the state on which the answer to r rests.
+func (a *account) seen(r record) span {
+	s := r.check()
+	remembers := r.Degraded && a.grants(seenEmpty) || !r.Degraded && a.Cache && a.grants(cachedDenial)
+	for _, earlier := range a.records {
+		if remembers && earlier.Replica == r.Replica && earlier.Answered >= r.At-time.Second {
+			s.from = min(s.from, earlier.At)
+		}
+	}
+	return s
+}
+
+// checkDenied holds the service to its second promise: nobody within a limit is denied, except for a moment.
+func (l *ledger) checkDenied(r record, enforced []*account) {
+	switch {
+	case !denies(enforced, func(a *account) bool { return a.mayDeny(r) }):
+		l.reportAnswer("denied-within-limit", r, "was denied by %s, although there is room beside all that may run", r.Policy)
+	case r.RetryAfter > time.Second && !denies(enforced, func(a *account) bool { return a.mayAskToWait(r) }):
+		l.reportAnswer("long-wait", r, "was told by %s to wait %v, which the usage does not explain", r.Policy, r.RetryAfter)
+	}
+}
+
+// sources returns the books that can have denied a request, each with the time in which it was read.
+func (a *account) sources(r record) map[*book]span {
+	sources := map[*book]span{a.bookFor(r): r.check()}
+	if !r.Degraded || r.hasTimedOut() && a.grants(seenEmpty) {
+		sources[&a.redis] = a.seen(r)
+	}
+	return sources
+}
+
+func (r record) hasTimedOut() bool { return r.Cause == "deadline" || r.Cause == "io_timeout" }
+
+func (a *account) mayDeny(r record) bool {
+	for b, s := range a.sources(r) {
+		limit, _ := a.limits(s)
+		lacksSlot := a.Running > 0 && b.slots.without(r.owns).most(s, s.from) >= float64(a.Running)
+		lacksPlace := b.places.most(s, s.from) >= math.Floor(limit/a.need())
+		if lacksSlot || lacksPlace || a.mayBeFull(b.tokens, r, s, s.from) || slices.ContainsFunc(b.blocks, s.overlaps) {
+			return true
+		}
+	}
+	return false
+}
+
+// mayAskToWait tells whether usage or a block can deny a request, and go on until the last second of its retry-after.
+func (a *account) mayAskToWait(r record) bool {
+	until := r.At + r.RetryAfter - time.Second
+	for b, s := range a.sources(r) {
+		usage := b.tokens.without(func(ch charge) bool { return ch.reservedUntil > s.to })
+		isUsedUp := a.mayBeFull(usage, r, s, s.from) && a.mayBeFull(b.tokens, r, s, until)
+		if isUsedUp || slices.ContainsFunc(b.blocks, func(block span) bool { return block.overlaps(s) && block.to >= until }) {
+			return true
+		}
+	}
+	return false
+}
+
+// checkBlocksHold checks that Redis allows nothing after an answer that has announced a block.
+func (a *account) checkBlocksHold() {
+	for _, denial := range a.records {
+		// The wait for a limit can be as long as a block by chance, and then its block may have failed to start.
+		isBlock := denial.Answer == world.Denied && denial.Policy == a.ID && a.BlockFor > 0 && denial.RetryAfter == a.BlockFor
+		if !isBlock || denial.Degraded || a.isTroubled(denial.Replica, span{denial.At - time.Second, denial.Answered}) {
+			continue
+		}
+		block := span{denial.Answered, denial.At + a.BlockFor - time.Second}
+		for _, r := range a.records {
+			if r.Answer == world.Allowed && !r.Degraded && block.contains(r.At) && !a.mayPrefetch(denial, r) {
+				a.reportAnswer("passed-block", r, "was allowed, although %s has blocked the user at %v", a.ID, denial.At)
+			}
+		}
+	}
+}
+
+// mayPrefetch tells whether r can have been allowed with tokens that were fetched before a denial.
+func (a *account) mayPrefetch(denial, r record) bool {
+	return a.Cache && a.grants(prefetch) && r.At < denial.Answered+75*ms
+}
+
+// checkStored checks what Redis holds after the history. The service reports whole tokens.
+func (a *account) checkStored(user int) {
+	if len(a.records) == 0 {
+		return
+	}
+	i := slices.IndexFunc(a.result.Usage, func(u world.Usage) bool { return u.User == user && u.Policy == a.ID })
+	if i < 0 {
+		a.report("no-usage", user, "the service reports no usage for %s", a.ID)
+		return
+	}
+	stored, s := a.result.Usage[i], span{a.result.ReadAt - longestWait, a.result.ReadAt + longestWait}
+	if most := math.Ceil(a.redis.tokens.most(s, s.from) + a.redis.tokens.refill*ms.Seconds()); float64(stored.Used[0]) > most {
+		a.report("counted-too-much", user, "%s counts %d, and at most %.0f were used", a.ID, stored.Used[0], most)
+	}
+	if least := math.Floor(a.redis.tokens.least(s)); float64(stored.Used[0]) < least {
+		a.report("counted-too-little", user, "%s counts %d, and at least %.0f were used", a.ID, stored.Used[0], least)
+	}
+	if most := a.redis.slots.most(s, s.from); float64(stored.Running) > most {
+		a.report("slot-leaked", user, "%s has %d slots taken, and at most %.0f releases were lost", a.ID, stored.Running, most)
+	}
+	if stored.Blocked && !slices.ContainsFunc(a.redis.blocks, s.overlaps) {
+		a.report("blocked-within-limit", user, "%s blocks, although its usage has denied no request", a.ID)
+	}
+}
