@@ -43,8 +43,10 @@ const (
 
 // The operations on a bucket as a whole.
 const (
-	operationCharge = 1 + iota // Each limit gets its action.
-	operationReset             // The stored value is dropped first.
+	operationRequest = 1 + iota // Each limit gets its action.
+	operationReset              // The stored value is dropped first.
+	operationEnd                // Each limit gets the action of a report, refund or release, which forgives no debt.
+	operationRead               // Debt is shown as a request finds it, but stays stored.
 )
 
 // The actions on a limit. Their amount is never negative.
@@ -113,19 +115,29 @@ func isOrdinary(c *limit.Charge) bool {
 }
 
 func appendBucket(b []byte, c *limit.Charge) []byte {
-	operation, prefetch := byte(operationCharge), c.Ahead
-	if c.Operation() == limit.Reset {
-		operation = operationReset
-	}
+	prefetch := c.Ahead
 	if c.Returns() {
 		prefetch = 0
 	}
-	b = appendDoubles(append(b, operation), prefetch, c.ChargedAt)
+	b = appendDoubles(append(b, operationOf(c)), prefetch, c.ChargedAt)
 	b = appendLabels(append(b, byte(len(c.Limits))), c)
 	for i := range c.Limits {
 		b = appendLimit(b, c, i)
 	}
 	return b
+}
+
+func operationOf(c *limit.Charge) byte {
+	switch c.Operation() {
+	case limit.Report, limit.Refund, limit.Release:
+		return operationEnd
+	case limit.Read:
+		return operationRead
+	case limit.Reset:
+		return operationReset
+	case limit.Spend, limit.Acquire, limit.Publish:
+	}
+	return operationRequest
 }
 
 // appendLabels appends the text with which the value of the bucket ends, with its length before it.

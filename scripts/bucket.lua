@@ -6,7 +6,8 @@
 --
 -- A denied request and a cost of 0 write nothing, with two exceptions. One is a cost that is charged even if it is denied. The
 -- other is a state with a time in the future: the clock was set back, or a Redis replica with a slower clock took over. It is
--- written with the time of now, or the bucket would deny until the clock has caught up.
+-- written with the time of now, or the bucket would deny until the clock has caught up. A bucket that has room is also written
+-- if debt was forgiven, or the next report would find that debt again.
 --
 -- The value of a bucket (format 4) is a zero byte, the state of each limit, and the labels. A state is its length in two bytes,
 -- the number of its algorithm, and what that algorithm stores. The labels are LABELS_PREFIX and a limit.Label for each state.
@@ -80,6 +81,8 @@ for _ = 1, limit_count do
   elseif action ~= ACTION_NONE then
     is_changed = true
     if charging ~= CHARGE_IF_ADMITTED then is_changed_if_denied = true end
+  elseif has_forgiven and operation == OPERATION_REQUEST and not force then
+    is_changed = true
   end
   if until_full > longest_until_full then longest_until_full = until_full end
 end

@@ -56,6 +56,8 @@ var luaNumbers = map[string]float64{
 	"ROLE_DENIES":              roleDenies,
 	"ROLE_ORDINARY":            roleOrdinary,
 	"PLACE_LAST":               placeLast,
+	"OPERATION_REQUEST":        operationRequest,
+	"OPERATION_END":            operationEnd,
 	"OPERATION_RESET":          operationReset,
 	"CHARGE_IF_ADMITTED":       float64(limit.IfAdmitted),
 	"CHARGE_WHERE_DENIED":      float64(limit.WhereDenied),

@@ -63,7 +63,7 @@ local function read_limits(labels, count, position)
   for i = 1, count do
     local limit, _ = {}, nil
     limit.size, limit.kind, limit.name, label_offset = unpack(LABEL_FORMAT, labels, label_offset)
-    limit.algorithm, _, _, limit.check, limit.capacity, _, limit.period, _, _, limit.calendar, position =
+    limit.algorithm, _, _, _, limit.capacity, _, limit.period, _, _, limit.calendar, position =
       unpack(LIMIT_FORMAT, argument, position)
     limits[i] = limit
   end
@@ -98,16 +98,10 @@ local function assign(limits, states)
   end
 end
 
--- Keeps what was spent of a token bucket whose capacity has changed, up to the largest debt. A refund cancels no debt in this
--- way: Envoy may have sent a higher limit with the request, and none with the refund.
+-- Keeps what was spent of a token bucket whose capacity has changed.
 local function resize(limit, state)
   local at, level, rest = unpack(NUMBERS_FORMAT, state.text, ALGORITHM_SIZE + 1)
-  level = level + limit.capacity - state.size
-  if limit.check ~= CHECK_NOTHING then
-    local max_debt = within_debt(MAX_DEBT, 0, math.floor(limit.capacity / MICRO))
-    level = math.max(level, -max_debt * MICRO)
-  end
-  return pack(NUMBERS_STATE_FORMAT, NUMBERS_STATE_SIZE, TOKEN_BUCKET, at, level, rest)
+  return pack(NUMBERS_STATE_FORMAT, NUMBERS_STATE_SIZE, TOKEN_BUCKET, at, level + limit.capacity - state.size, rest)
 end
 
 -- Returns the state with which a limit continues, as it is stored.

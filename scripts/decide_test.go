@@ -87,7 +87,7 @@ func (m model) decide(charges []limit.Charge, now int64) (results []limit.Result
 	for i, c := range charges {
 		fits[i], inAdvance[i] = true, c.Ahead > 0 && !c.Returns()
 		for at, l := range c.Limits {
-			s := l.Advance(c.Inherit(m.states[c.Key])[at].State, now)
+			s, _ := c.Advance(at, c.Inherit(m.states[c.Key])[at].State, now)
 			wait := l.Wait(s, now, c.Demand(at).Need)
 			inAdvance[i] = inAdvance[i] && allowsAhead(l, s, now, c)
 			waits[i], fits[i] = append(waits[i], wait), fits[i] && wait == 0
@@ -104,13 +104,14 @@ func (m model) decide(charges []limit.Charge, now int64) (results []limit.Result
 			s, d := c.Inherit(m.states[c.Key])[at].State, c.Demand(at)
 			charged := d.Amount != 0 && d.When.Applies(admitted, fits[i])
 			changed = changed || charged || steppedBack(s, now)
-			s = l.Advance(s, now)
+			s, mustStore := c.Advance(at, s, now)
+			changed = changed || mustStore && fits[i]
 			if charged && c.ChargedAt > 0 && c.Ahead == 0 {
 				s = refund.Timed(l, s, now, -d.Amount, c.ChargedAt)
 			} else if charged && c.ChargedAt > 0 {
 				s = giveBack(l, s, now, limit.Charge{Cost: d.Amount, ChargedAt: c.ChargedAt})
 			} else if charged {
-				s = l.Charge(s, now, d.Amount)
+				s = c.Apply(at, s, now)
 				if !fits[i] {
 					waits[i][at] = l.Wait(s, now, d.Need)
 				}
@@ -257,6 +258,14 @@ func TestDecide_FollowsTheModel(t *testing.T) {
 				c.Charging = limit.Charging(max(0, random.IntN(7)-3))
 				if random.IntN(2) == 0 && !limit.CountsRequests(c.Limits) {
 					c.Ahead = 1 + random.Int64N(min(scripts.MaxAhead, 1+limits[key][0].Tokens()/10))
+				}
+				switch random.IntN(12) {
+				case 0:
+					c = c.Bucket().Report(1 + random.Int64N(20*c.Limits[0].Tokens()))
+				case 1:
+					c = c.Bucket().Read()
+				case 2:
+					c = c.Bucket().Spend(1, 0, limit.AfterResponse)
 				}
 				charges = append(charges, c)
 			}
@@ -764,10 +773,10 @@ func TestDecide_ASlidingWindowLoweredToZeroKeepsItsAdmissions(t *testing.T) {
 		{open.Spend(1, 4, limit.IfAdmitted), 3},
 		{closed.Spend(1, 1, limit.IfAdmitted), -7},
 		{closed.Spend(1, 0, limit.Always), -7},
-		{closed.Report(5), -7},
-		{closed.Refund(2), -5},
-		{closed.Read(0), -5},
-		{open.Read(0), 5},
+		{closed.Report(5), -12},
+		{closed.Refund(2), -10},
+		{closed.Read(0), -10},
+		{open.Read(0), 0},
 	} {
 		now += 300 * limit.Micro
 		charges := []limit.Charge{step.charge}

@@ -48,7 +48,7 @@ has_room = check == CHECK_NOTHING or used + need <= capacity
 
 if action == ACTION_SPEND then
   if has_room or force then
-    if used + amount > capacity then amount = within_debt(amount, capacity - used, capacity) end
+    if used + amount > capacity then amount = within_debt(amount, capacity - used, capacity, operation) end
     at, used, calendar_end = current_at, used + amount, current_calendar_end
     if force then has_room = check == CHECK_NOTHING or used + need <= capacity end
 

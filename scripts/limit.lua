@@ -5,6 +5,7 @@
 --   now
 --   value, offset              the stored state is at this offset of the value; the value is false for a new bucket
 --   capacity, refill, period   the fields of limit.Limit
+--   operation                  what is done to the bucket as a whole
 --   check, need                how the limit can deny, and how many tokens must be left
 --   action, amount             what to do to the limit, and with how many tokens
 --   force                      spend even without room, and tell whether there is room afterwards
@@ -22,6 +23,7 @@ local remaining -- whole tokens, negative for a debt
 local until_next -- the time until one more token is left, 0 if the limit is unused
 local until_full -- the time until the limit is unused
 local stepped_back -- whether the clock has stepped back since the state was stored
+local has_forgiven -- whether the stored debt was more than a request finds
 local prefetched -- whether the prefetch was granted
 
 if algorithm == TOKEN_BUCKET then

@@ -31,7 +31,7 @@ end
 has_room = check == CHECK_NOTHING or need <= tokens_left()
 
 if action == ACTION_SPEND and (has_room or force) then
-  current = current + within_debt(amount, tokens_left(), capacity)
+  current = current + within_debt(amount, tokens_left(), capacity, operation)
   if force then has_room = check == CHECK_NOTHING or need <= tokens_left() end
 elseif action == ACTION_REFUND then
   local from_current = math.min(amount, current)

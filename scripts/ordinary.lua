@@ -10,7 +10,8 @@
 local limit_count, labels, limit_position = unpack(ORDINARY_BUCKET_FORMAT, argument, position + ORDINARY_BUCKET_OFFSET)
 
 if not value or value:sub(-#labels) == labels then
-  local action, check, force, prefetch, charged_at, to_old_format = ACTION_SPEND, CHECK_NEED, false, 0, 0, nil
+  local operation, action, check = OPERATION_REQUEST, ACTION_SPEND, CHECK_NEED
+  local force, prefetch, charged_at, to_old_format = false, 0, 0, nil
   local states, results = nil, nil
   local longest_until_full = 1 -- Redis rejects a TTL of 0.
   local all_have_room = true

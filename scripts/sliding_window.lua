@@ -14,7 +14,7 @@ end
 has_room = check == CHECK_NOTHING or need <= remaining
 
 if action == ACTION_SPEND then
-  if amount > remaining then amount = within_debt(amount, remaining, capacity) end
+  if amount > remaining then amount = within_debt(amount, remaining, capacity, operation) end
   if amount > 0 and (has_room or force) then
     prefetched = prefetch > 0 and remaining - amount >= PREFETCH_RESERVE * prefetch and period >= MIN_PREFETCH_WINDOW
 

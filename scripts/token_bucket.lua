@@ -3,10 +3,17 @@
 -- Its state is three numbers: at, the time of the last write; level, the microtokens that it held then; and rest, the fraction
 -- of a microtoken beyond those, in units of 1/period.
 --
+-- A request finds at most the largest debt. The end of a request stores more, because its capacity may be outdated: see
+-- pkg/limit/debt.go.
+--
 -- Reads and sets what limit.lua lists.
 
 local at, level, rest = NEVER_WRITTEN, 0, 0
 if value then at, level, rest, offset = unpack(NUMBERS_FORMAT, value, offset + STATE_HEADER_SIZE) end
+
+local lowest_level = -MAX_DEBT_FACTOR * (capacity - capacity % MICRO)
+if lowest_level < -MAX_DEBT * MICRO then lowest_level = -MAX_DEBT * MICRO end
+if level < lowest_level and operation ~= OPERATION_END then level, rest, has_forgiven = lowest_level, 0, true end
 
 -- Refill it for the time that has passed.
 stepped_back = at > now
@@ -25,7 +32,11 @@ has_room = check == CHECK_NOTHING or needed_level <= level
 
 if action == ACTION_SPEND then
   if has_room or force then
-    if amount * MICRO > level then amount = within_debt(amount, math.floor(level / MICRO), math.floor(capacity / MICRO)) end
+    if amount * MICRO > level then
+      local burst = math.floor(capacity / MICRO)
+      amount = within_debt(amount, burst, burst) -- No charge counts more than it would in a full bucket.
+      amount = within_debt(amount, math.floor(level / MICRO), burst, operation)
+    end
     level = level - amount * MICRO
     if force then has_room = check == CHECK_NOTHING or needed_level <= level end
   end
@@ -52,14 +63,17 @@ end
 
 -- The time until n more microtokens are there is muldiv(n - 1, period, round_up, refill).
 local round_up = period - rest + refill - 1
+until_full = level < capacity and muldiv(capacity - level - 1, period, round_up, refill) or 0
+state = pack(NUMBERS_STATE_FORMAT, NUMBERS_STATE_SIZE, TOKEN_BUCKET, now, level, rest)
+
+-- The reply tells what the next request would find.
+if level < lowest_level then level, round_up = lowest_level, period + refill - 1 end
 if not has_room then wait = muldiv(needed_level - level - 1, period, round_up, refill) end
 
 remaining = (level - level % MICRO) / MICRO
-until_next, until_full = 0, 0
+until_next = 0
 if level < capacity then
-  until_full = muldiv(capacity - level - 1, period, round_up, refill)
   local next_level = remaining > 0 and (remaining + 1) * MICRO or MICRO
-  until_next = next_level < capacity and muldiv(next_level - level - 1, period, round_up, refill) or until_full
+  local fills_it = next_level >= capacity and level >= 0 -- In debt, until_full may be that of a lower level.
+  until_next = fills_it and until_full or muldiv(next_level - level - 1, period, round_up, refill)
 end
-
-state = pack(NUMBERS_STATE_FORMAT, NUMBERS_STATE_SIZE, TOKEN_BUCKET, now, level, rest)

@@ -114,3 +114,26 @@ func (s *suite) largestLimits() {
 	s.take(b.Report(most))
 	s.wantLeft(b, -limit.MaxTokens, -limit.MaxTokens, -limit.MaxTokens)
 }
+
+func (s *suite) endUnderSmallerLimit() {
+	plan := func(n int64) limit.Bucket {
+		return s.bucket("a b c", tokens(n, day), limit.NewSlidingWindow(n, day), limit.NewFixedWindow(n, 366*day))
+	}
+	small, large := plan(100), plan(100_000)
+	s.take(large.Report(99_000))
+	s.take(small.Report(20))
+	s.take(small.Refund(5))
+	s.take(small.Report(30))
+	s.wantLeft(large, 955, 955, 955)
+}
+
+func (s *suite) forgivenDebt() {
+	// The small limit regains its largest debt in 10 µs. The large one regains nothing during the test.
+	small, large := s.bucket("a", tokens(1, time.Microsecond)), s.bucket("a", tokens(1000, day))
+	s.take(large.Report(1000))
+	s.polls("the small limit has room", func() bool { return s.take(small.Read())[0].Allowed })
+	s.take(small.Spend(1, 2, limit.IfAdmitted))
+	s.wantLeft(large, 0)
+	s.take(small.Spend(1, 0, limit.AfterResponse))
+	s.wantLeft(large, 1000)
+}

@@ -52,6 +52,8 @@ func Run(t *testing.T, newStore func(t *testing.T) failure.Store) {
 		{"a token bucket refills", (*suite).refills},
 		{"a sliding window slides", (*suite).slides},
 		{"a changed limit keeps its bucket", (*suite).changedLimit},
+		{"an end under a smaller limit erases no usage", (*suite).endUnderSmallerLimit},
+		{"only a request that has room forgives debt for good", (*suite).forgivenDebt},
 		{"usage follows the name of a limit", (*suite).namedLimits},
 		{"a limit counts requests beside one that counts cost", (*suite).requestsBesideCost},
 		{"a reset forgets usage, debt and slots", (*suite).reset},

@@ -84,8 +84,11 @@ var algorithms = [...]algorithm{
 	Sum: sum{},
 }
 
-// Advance returns s as it stands at now, in microseconds since the epoch. The methods below expect such a state.
-func (l Limit) Advance(s State, now int64) State { return algorithms[l.Algorithm].advance(l, s, now) }
+// Advance returns s as it stands at now, in microseconds since the epoch. The methods below expect such a state. A
+// token bucket refills from a debt of at most ten times its capacity.
+func (l Limit) Advance(s State, now int64) State {
+	return algorithms[l.Algorithm].advance(l, l.forgive(s), now)
+}
 
 // Wait returns the microseconds until s has what a request needs, which is Charge.Need: 0 when it has, -1 for never.
 func (l Limit) Wait(s State, now, need int64) int64 {
@@ -95,22 +98,21 @@ func (l Limit) Wait(s State, now, need int64) int64 {
 	case need > l.Tokens():
 		return -1
 	default:
-		return algorithms[l.Algorithm].wait(l, s, now, need)
+		return algorithms[l.Algorithm].wait(l, l.forgive(s), now, need)
 	}
 }
 
-// maxDebt is the most that a bucket can owe, in tokens.
-func (l Limit) maxDebt() int64 { return min(10*l.Tokens(), MaxTokens) }
-
 // Charge takes cost from s, also what does not fit, up to the debt that a bucket may have. A negative cost is given
 // back, up to a full bucket. For a running request the cost is its number (see Charge.Amount).
-func (l Limit) Charge(s State, now, cost int64) State {
+func (l Limit) Charge(s State, now, cost int64) State { return l.chargeUpTo(s, now, cost, l.maxDebt()) }
+
+func (l Limit) chargeUpTo(s State, now, cost, maxDebt int64) State {
 	a := algorithms[l.Algorithm]
 	if cost > 0 && l.Algorithm == FixedWindow {
 		s = fixedWindow{}.move(l, s, now)
 	}
 	if cost > 0 && l.Algorithm != Running && l.Algorithm != Sum {
-		cost = max(0, min(cost, a.remaining(l, s)+l.maxDebt()))
+		cost = max(0, min(cost, a.remaining(l, s)+maxDebt))
 	}
 	if cost == 0 {
 		return s
@@ -126,6 +128,7 @@ func (l Limit) UntilFull(s State, now int64) int64 {
 // Report puts the result of a charge together from the bucket's final state and what Wait returned for it.
 func (l Limit) Report(s State, now, wait int64) Result {
 	a := algorithms[l.Algorithm]
+	s = l.forgive(s)
 	r := Result{Allowed: wait == 0, Remaining: a.remaining(l, s)}
 	if wait > 0 {
 		r.RetryAfter = micros(wait)

@@ -61,7 +61,7 @@ func (c *Charge) Inherit(stored []LabeledState) []LabeledState {
 				return s.Label.Kind == label.Kind && fits(s.Label, label)
 			})
 			if at >= 0 && states[i].Label != label {
-				states[i] = LabeledState{l.resize(unclaimed[at], c.Demand(i).Need < 0), label}
+				states[i] = LabeledState{l.resize(unclaimed[at]), label}
 				unclaimed = slices.Delete(unclaimed, at, at+1)
 			}
 		}
@@ -69,13 +69,10 @@ func (c *Charge) Inherit(stored []LabeledState) []LabeledState {
 	return states
 }
 
-// resize keeps what was spent of a token bucket whose capacity has changed, up to the largest debt. A refund cancels no
-// debt in this way: Envoy may have sent a higher limit with the request, and none with the refund.
-func (l Limit) resize(s LabeledState, isRefund bool) State {
-	if l.Algorithm == TokenBucket && s.Label.Size != l.Capacity {
-		if s.Level += l.Capacity - s.Label.Size; !isRefund {
-			s.Level = max(s.Level, -l.maxDebt()*Micro)
-		}
+// resize keeps what was spent of a token bucket whose capacity has changed.
+func (l Limit) resize(s LabeledState) State {
+	if l.Algorithm == TokenBucket {
+		s.Level += l.Capacity - s.Label.Size
 	}
 	return s.State
 }

@@ -112,9 +112,10 @@ func (s *Store) now() int64 {
 
 // pending is one limit of a charge that is being decided.
 type pending struct {
-	bucket *bucket // nil if there is none yet
-	state  limit.State
-	wait   int64
+	bucket    *bucket // nil if there is none yet
+	state     limit.State
+	wait      int64
+	mustStore bool // if the bucket has room: see limit.Charge.Advance
 }
 
 // Decide charges all buckets or none, like decide.lua: it looks at all of them first.
@@ -147,7 +148,7 @@ func (s *Store) decide(now int64, charges []limit.Charge, results []limit.Result
 			if stored != nil {
 				p.state = stored[at].State
 			}
-			p.state = l.Advance(p.state, now)
+			p.state, p.mustStore = c.Advance(at, p.state, now)
 			p.wait = l.Wait(p.state, now, c.Demand(at).Need)
 			admitted = admitted && (p.wait == 0 || !c.Votes())
 			work = append(work, p)
@@ -162,8 +163,9 @@ func (s *Store) decide(now int64, charges []limit.Charge, results []limit.Result
 		changed := c.Operation() == limit.Reset
 		for at, l := range c.Limits {
 			p := &limits[at]
+			changed = changed || p.mustStore && fits
 			if d := c.Demand(at); d.Amount != 0 && d.When.Applies(admitted, fits) {
-				p.state, changed = charge(c, l, p.state, now, d.Amount), true
+				p.state, changed = charge(c, at, p.state, now, d.Amount), true
 				if !fits {
 					p.wait = l.Wait(p.state, now, d.Need) // it has become longer
 				}
@@ -178,12 +180,12 @@ func (s *Store) decide(now int64, charges []limit.Charge, results []limit.Result
 	}
 }
 
-// charge returns the state of a limit of c after it was charged an amount, which is negative for a refund.
-func charge(c *limit.Charge, l limit.Limit, s limit.State, now, amount int64) limit.State {
+// charge returns the state of limit i of c after it was charged an amount, which is negative for a refund.
+func charge(c *limit.Charge, i int, s limit.State, now, amount int64) limit.State {
 	if amount < 0 && refund.IsTimed(c) {
-		return refund.Timed(l, s, now, -amount, c.ChargedAt)
+		return refund.Timed(c.Limits[i], s, now, -amount, c.ChargedAt)
 	}
-	return l.Charge(s, now, amount)
+	return c.Apply(i, s, now)
 }
 
 // write keeps the new states of a charge.

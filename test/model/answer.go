@@ -63,7 +63,7 @@ type reading struct {
 
 func (m *model) read(k call, c *claim, s state) (readings []reading) {
 	for i, l := range c.held {
-		least, most, need := s.least[i], s.most[i], c.need(l)
+		least, most, need := s.least[i].forgiven(), s.most[i].forgiven(), c.need(l)
 		r := reading{l, span[int64]{most.left(), least.left()}, times{least.wait(need), most.wait(need)}, times{0, never}}
 		if next := min(max(r.left.low, 0)+1, l.size); r.left.low == r.left.high {
 			r.next = times{least.wait(next), most.wait(next)}

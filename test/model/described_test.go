@@ -23,7 +23,8 @@ func TestShortHistories_OfDescribedRequests(t *testing.T) {
 		return history{{load: &file{policies: policies}}}
 	}
 	overridden := func(h history, name string, size int64) history {
-		n := numbers{limit{name: name, size: size}, true}
+		algorithm := h[0].load.policies[0].limits[0].algorithm
+		n := numbers{limit{algorithm: algorithm, name: name, size: size}, algorithm != tokenBucket} // The rate stays.
 		h[0].load.overrides = []override{{policy: "p", when: map[string][]string{"tenant": {"ab"}}, limits: []numbers{n}}}
 		return h
 	}
@@ -54,6 +55,16 @@ func TestShortHistories_OfDescribedRequests(t *testing.T) {
 	}
 	pages := &route{keys: tenant, cost: cost{hasHeader: true, hasRefund: true}}
 	login := policy{route: &route{beforeAuth: "true", cost: cost{statuses: []string{"401"}, estimate: 1}}, limits: sliding(2), blockFor: time.Hour}
+	tokens := func(n int64) []limit { return []limit{{algorithm: tokenBucket, size: n, rate: 1, period: time.Hour}} }
+	// Two requests begin under a limit of 2. Under the new one of 100, they report 10 each after another has used 79.
+	upgrade := func(limits []limit) []history {
+		return []history{
+			load(policy{route: budget(0), limits: limits}), get, get,
+			overridden(load(policy{route: budget(0), limits: limits}), "p", 100), get, used("79"),
+			endOf(1, late, response{status: 200, used: "10"}), endOf(2, late, response{status: 200, used: "10"}),
+			get, used("1"), get,
+		}
+	}
 	specific := []entry{{key: "endpoint_id", value: "p"}, {key: "tenant", value: "ab"}}
 
 	playCases(t, []shortHistory{
@@ -148,6 +159,19 @@ func TestShortHistories_OfDescribedRequests(t *testing.T) {
 		}},
 		{"a report is charged under the override of its request", "+-", []history{
 			overridden(load(policy{route: budget(0), limits: daily(1)}), "p", 100), get, used("100"), get,
+		}},
+		{"reports from before an upgrade add to the usage of a token bucket", "++++-", upgrade(tokens(2))},
+		{"reports from before an upgrade add to the usage of a sliding window", "++++-", upgrade(sliding(2))},
+		{"reports from before an upgrade add to the usage of a fixed window", "++++-", upgrade(daily(2))},
+		{"a downgrade leaves a debt of ten bursts, also after a refund, and only once", "++-++", []history{
+			overridden(load(policy{route: budget(1), limits: tokens(2)}), "p", 100), get, get, used("90"),
+			load(policy{route: budget(0), limits: tokens(2)}), endOf(1, late, response{status: 200, used: "0"}),
+			pause(21*time.Hour - time.Second), get, pause(time.Hour + time.Second), get, used("1"), get,
+		}},
+		{"one report costs a token bucket at most eleven bursts", "+-+", []history{
+			load(policy{route: budget(0), limits: tokens(2)}), get, used("1000"),
+			overridden(load(policy{route: budget(0), limits: tokens(2)}), "p", 22), get,
+			overridden(load(policy{route: budget(0), limits: tokens(2)}), "p", 23), get,
 		}},
 	})
 }

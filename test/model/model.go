@@ -136,6 +136,9 @@ type claim struct {
 
 func (c *claim) isSlot() bool { return c.held[0].algorithm == running }
 
+// isEnd tells whether c is a report, a refund or a release.
+func (c *claim) isEnd() bool { return c.requests < 1 }
+
 // votes tells whether c alone can deny a request.
 func (c *claim) votes() bool { return !c.shadow && !c.quota }
 
@@ -549,6 +552,8 @@ func (m *model) settle(k call, claims []claim) {
 				continue
 			case !c.chargedAt.IsZero():
 				s.refund(j, -n, c.chargedAt)
+			case n > 0 && c.isEnd():
+				s.report(j, n, k.request)
 			case n > 0 || !c.isSlot() || hasSlotID(k.items) || k.response != nil:
 				s.charge(j, n, k.request)
 			}
@@ -556,6 +561,9 @@ func (m *model) settle(k call, claims []claim) {
 				s.refund(j, c.amount(l, passes, allowed), k.now) // Only the quotas deny the request.
 			}
 			c.after = s
+		}
+		if c.fits && slices.ContainsFunc(s.most, func(u usage) bool { return u.isForgiven }) {
+			c.after = s // The bucket is rewritten even if it is not charged.
 		}
 		if passes && c.fits {
 			if c.isSlot() && c.requests > 0 {
@@ -588,8 +596,20 @@ func (c *claim) amount(l limit, passes, allowed bool) int64 {
 
 // charge charges limit i, up to the largest debt.
 func (s state) charge(i int, tokens int64, request int) {
+	s.chargeUpTo(s.least[i].maxDebt(), i, tokens, request)
+}
+
+// report charges limit i what a request has used, whatever the limit owes already.
+func (s state) report(i int, tokens int64, request int) {
+	if l := s.least[i].limit; l.algorithm == tokenBucket {
+		tokens = min(tokens, l.size+l.maxDebt())
+	}
+	s.chargeUpTo(1e9, i, tokens, request)
+}
+
+func (s state) chargeUpTo(debt int64, i int, tokens int64, request int) {
 	least, most := s.least[i], s.most[i]
-	low, high := max(0, least.left()+least.maxDebt()), max(0, most.left()+most.maxDebt())
+	low, high := max(0, least.left()+debt), max(0, most.left()+debt)
 	if least.algorithm == slidingWindow {
 		low, high = high, low // The fuller a window is now, the less of this charge it counts later.
 	}

@@ -27,6 +27,8 @@ type usage struct {
 	events []event  // of a window or a concurrency limit, oldest first
 	spent  *big.Rat // of a token bucket
 	held   holder   // of a fixed window
+
+	isForgiven bool // The bucket had more debt than a request finds.
 }
 
 // holder is the fixed window that holds a count. After an edit, that can be a window of the old limit.
@@ -90,13 +92,21 @@ func (l limit) regained(d time.Duration) *big.Rat {
 
 func (l limit) maxDebt() int64 { return min(10*l.size, 1e9) }
 
-// under returns the usage at a later time, under a limit that may have been edited.
-func (u usage) under(l limit, now time.Time, cutDebt, most bool) usage {
+// forgiven returns the usage as a request finds it: a token bucket has at most the largest debt.
+func (u usage) forgiven() usage {
+	if deepest := whole(u.size + u.maxDebt()); u.algorithm == tokenBucket && u.spent.Cmp(deepest) > 0 {
+		u.spent, u.isForgiven = deepest, true
+	}
+	return u
+}
+
+// under returns the usage at a later time, under a limit that may have been edited. An end forgives no debt.
+func (u usage) under(l limit, now time.Time, isEnd, most bool) usage {
 	next := usage{limit: l, now: now, spent: u.spent}
 	switch l.algorithm {
 	case tokenBucket:
-		if deepest := whole(l.size + l.maxDebt()); cutDebt && l.size != u.size && next.spent.Cmp(deepest) > 0 {
-			next.spent = deepest
+		if !isEnd {
+			next = next.forgiven()
 		}
 		return next.spend(l.regained(u.now.Sub(now)))
 	case fixedWindow:
@@ -243,7 +253,7 @@ func (b bucket) under(c *claim, now time.Time, most bool) bucket {
 				return u.algorithm == l.algorithm && u.countsRequests() == l.countsRequests() && follows(u.limit, l)
 			})
 			if j >= 0 && next[i].spent == nil {
-				next[i] = old[j].under(l, now, c.need(l) >= 0, most)
+				next[i] = old[j].under(l, now, c.isEnd(), most)
 				old = slices.Delete(old, j, j+1)
 			}
 		}
