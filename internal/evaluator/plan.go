@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/suffix"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -115,7 +116,7 @@ func (p *plan) planSlots(tx *transaction) {
 // per second.
 func perSecond(slots limit.Bucket) limit.Bucket {
 	rate := limit.NewSlidingWindow(slots.Limits[0].Tokens(), time.Second)
-	return limit.Bucket{Key: slots.Key + ":rate", Limits: []limit.Limit{rate}, Endpoint: slots.Endpoint}
+	return limit.Bucket{Key: slots.Key + suffix.Rate, Limits: []limit.Limit{rate}, Endpoint: slots.Endpoint}
 }
 
 func (p *plan) addSlots(tx *transaction, charge limit.Charge) *failure.Operation {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/dropin/mirror"
+	"github.com/honestlimit/ratelimit/internal/suffix"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -106,7 +107,7 @@ func (r *Rule) Block() limit.Bucket {
 	if block.Limits == nil || !r.hasTokens() {
 		return limit.Bucket{}
 	}
-	block.Key = r.Tokens.Key + ":block"
+	block.Key = r.Tokens.Key + suffix.Block
 	return block
 }
 

@@ -11,15 +11,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/suffix"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
-
-const keySuffix = ":reserved"
 
 // Spend returns the charge that reserves tokens of b for at most the lifetime. Its Inverse ends the reservation.
 func Spend(b limit.Bucket, tokens int64, lifetime time.Duration) limit.Charge {
 	window := limit.NewSlidingWindow(limit.MaxCapacity, min(lifetime, refundableFor(b.Limits)))
-	b.Key, b.MirrorKey, b.Limits = b.Key+keySuffix, "", []limit.Limit{window}
+	b.Key, b.MirrorKey, b.Limits = b.Key+suffix.Reserved, "", []limit.Limit{window}
 	c := b.Spend(0, tokens, limit.IfAdmitted)
 	c.Shadow, c.IsEstimate = true, true
 	return c
@@ -41,7 +40,7 @@ func refundableFor(limits []limit.Limit) time.Duration {
 }
 
 // Is tells whether c makes or ends a reservation.
-func Is(c *limit.Charge) bool { return c.Shadow && strings.HasSuffix(c.Key, keySuffix) }
+func Is(c *limit.Charge) bool { return c.Shadow && strings.HasSuffix(c.Key, suffix.Reserved) }
 
 // Tokens returns how many are reserved, from the result of such a charge.
 func Tokens(r limit.Result) int64 { return limit.MaxCapacity - r.Remaining }

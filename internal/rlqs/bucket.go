@@ -9,6 +9,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/quota"
+	"github.com/honestlimit/ratelimit/internal/suffix"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -181,7 +182,7 @@ func (b *bucket) mayCountAlone() bool {
 func (b *bucket) exchange(demand float64) bool {
 	const whole, least = 1000, 10 // Demand is counted in thousandths of the rate.
 	own := int64(min(least+whole*demand/b.pace.Rate, limit.MaxTerm))
-	sum := limit.Bucket{Key: b.stored.Key + ":demand", Limits: demands, Endpoint: b.stored.Endpoint}
+	sum := limit.Bucket{Key: b.stored.Key + suffix.Demand, Limits: demands, Endpoint: b.stored.Endpoint}
 	r, ok := b.ask(sum.Publish(b.term, own))
 	if !ok {
 		return false

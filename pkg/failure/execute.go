@@ -145,6 +145,11 @@ func (g *Guard) askFailMode(p *Plan, cause Cause, chosen func(*Operation) bool) 
 	ordinary := len(b.charges)
 	g.reserveInFallback(b)
 	d := g.failMode(b.charges, cause)
+	if d.Allowed {
+		for _, op := range b.operations[ordinary:] {
+			g.useCredit(op)
+		}
+	}
 	if len(b.operations) > 0 {
 		op := b.operations[d.Governing]
 		if op.lacksReserved = d.Governing >= ordinary; op.lacksReserved {

@@ -13,7 +13,7 @@
 //	store.go        what a store must do (mirrored.go adds second keys)
 //	cause.go        what has gone wrong
 //	decision.go     the decision table (exhausted.go has the buckets that the fallback limiter must not refill)
-//	reservation.go  an estimate is told from usage
+//	reservation.go  an estimate is told from usage (estimates.go counts estimates in the fallback limiter)
 //	combine.go      the results give one decision
 //	block.go        the first denial starts the block of block_for
 //	late.go         what must be charged or given back later

@@ -2,9 +2,7 @@ package failure
 
 import (
 	"context"
-	"math/rand/v2"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/reserve"
@@ -126,82 +124,4 @@ func (g *Guard) owesOnlyReserved(ctx context.Context, p *Plan, op *Operation) bo
 		}
 	}
 	return false
-}
-
-// The fallback limiter cannot hold an estimate, because the end of the request may reach another replica, and the
-// estimate would stay. So it charges only the usage that ends report, and counts the running requests of a bucket
-// apart: as many as estimates fit into its limits.
-//
-// Among several replicas, that count follows a random walk. A larger bound, and ends that count twice, keep a client
-// that sends one request after the other from reaching it: with two replicas, about one request in a million does.
-const (
-	minRunningWithPeers = 16
-	freedWithPeers      = 2
-	// peersFor is how long the end of another replica's request shows that there are peers.
-	peersFor = 10 * time.Minute
-)
-
-// replica tells this guard from those of other processes.
-type replica struct {
-	id         uint32
-	peersUntil atomic.Int64 // in nanoseconds since the epoch
-}
-
-func newReplicaID() uint32 { return max(1, rand.Uint32()) }
-
-func (r *replica) hasPeers() bool { return time.Now().UnixNano() < r.peersUntil.Load() }
-
-// noteReservations signs the reservations that a plan makes, and tells the fallback limiter of those that it ends.
-func (g *Guard) noteReservations(p *Plan) {
-	for _, op := range p.Operations {
-		switch r := &op.Reservation; {
-		case op.reserves():
-			r.Replica = g.replica.id
-		case op.endsReservation():
-			if r.Replica != g.replica.id {
-				g.replica.peersUntil.Store(time.Now().Add(peersFor).UnixNano())
-			}
-			if r.At == 0 && op.hasOwnFallback() {
-				running, freed := g.running(op)
-				g.tellFallback(running.Refund(freed))
-			}
-		}
-	}
-}
-
-// hasOwnFallback tells whether the fallback limiter applies the limits of op, and not a fallback rate.
-func (op *Operation) hasOwnFallback() bool {
-	return op.Endpoint.FailMode == limit.FailOpen && op.Endpoint.Fallback == limit.Rate{}
-}
-
-// running returns the bucket in which the fallback limiter counts running requests, and how many an end takes off it.
-func (g *Guard) running(op *Operation) (b limit.Bucket, freed int64) {
-	least, freed := int64(1), int64(1)
-	if g.replica.hasPeers() {
-		least, freed = minRunningWithPeers, freedWithPeers
-	}
-	b = limit.Bucket{Key: op.Key + ":running", Endpoint: op.Endpoint}
-	for _, l := range op.Limits {
-		if r := &op.Reservation; !l.CountsRequests {
-			b.Limits = append(b.Limits, limit.NewSlidingWindow(max(least, l.Tokens()/r.Tokens), min(r.Lifetime, l.Window())))
-		}
-	}
-	return b, freed
-}
-
-// reserveInFallback turns the estimates of a batch into checks, and appends a charge for each running request.
-func (g *Guard) reserveInFallback(b *batch) {
-	for i, op := range b.operations {
-		if op.Operation() == limit.Refund && op.ChargedAt != 0 {
-			b.charges[i].Cost = 0 // The store has charged these tokens, so here the refund would erase other usage.
-		}
-		if !op.reserves() || !op.hasOwnFallback() {
-			continue
-		}
-		b.charges[i] = op.WithNeed(op.Cost)
-		b.charges[i].Cost = 0
-		if running, _ := g.running(op); running.Limits != nil {
-			b.add(op, running.Spend(0, 1, limit.IfAdmitted))
-		}
-	}
 }

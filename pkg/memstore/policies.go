@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/suffix"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -110,9 +111,9 @@ func (s *Store) groupOf(c *limit.Charge) *group {
 	p := s.policyOf(c.Endpoint)
 	g := &p.tokens
 	switch { // Only the key tells: a block is a sliding window, and in the fallback limiter so are slots.
-	case strings.HasSuffix(c.Key, ":block"):
+	case strings.HasSuffix(c.Key, suffix.Block):
 		g = &p.blocks
-	case strings.HasSuffix(c.Key, ":running"):
+	case strings.HasSuffix(c.Key, suffix.Slots):
 		g = &p.slots
 	}
 	if *g == nil {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/honestlimit/ratelimit/internal/suffix"
 	"github.com/honestlimit/ratelimit/internal/yamlfile"
 )
 
@@ -56,7 +57,7 @@ func newBucketKey(p *Policy, shardBy []string) bucketKey {
 		suffix: ":" + p.Endpoint.ID + ":" + strconv.FormatUint(uint64(p.Version), 10),
 	}
 	if p.IsRunning() {
-		k.suffix += ":running"
+		k.suffix += suffix.Slots
 	}
 	k.slot, k.ownSlot = p.Pattern.shard(shardBy)
 	sharded, several := len(k.slot) > 0, false

@@ -31,7 +31,7 @@ var allowedImports = map[string][]string{
 	"internal/dropin":        {"internal/redis/redisconn", "pkg/failure", "pkg/limit", "pkg/policy"},
 	"internal/dropin/mirror": {"pkg/failure", "pkg/limit", "pkg/policy"},
 	"internal/evaluator": {
-		"internal/dropin/mirror", "internal/match", "internal/receipt", "pkg/failure", "pkg/limit", "pkg/policy",
+		"internal/dropin/mirror", "internal/match", "internal/receipt", "internal/suffix", "pkg/failure", "pkg/limit", "pkg/policy",
 	},
 	"internal/fingerprint": {},
 	"internal/httpapi": {
@@ -53,8 +53,8 @@ var allowedImports = map[string][]string{
 	"internal/redis/releases":   {"internal/redis/redisconn", "pkg/failure", "pkg/limit"},
 	"internal/redis/sentinel":   {"internal/redis/redisconn"},
 	"internal/refund":           {"pkg/limit"},
-	"internal/reserve":          {"pkg/limit"},
-	"internal/rlqs":             {"internal/evaluator", "internal/quota", "pkg/failure", "pkg/limit", "pkg/policy"},
+	"internal/reserve":          {"internal/suffix", "pkg/limit"},
+	"internal/rlqs":             {"internal/evaluator", "internal/quota", "internal/suffix", "pkg/failure", "pkg/limit", "pkg/policy"},
 	"internal/server": {
 		"internal/chart", "internal/compare", "internal/dropin", "internal/dropin/mirror", "internal/evaluator",
 		"internal/httpapi", "internal/intake", "internal/proxies", "internal/redis/cluster", "internal/redis/redisconn",
@@ -95,14 +95,15 @@ var allowedImports = map[string][]string{
 		"pkg/failure", "pkg/limit", "pkg/policy",
 	},
 	"internal/tools/report": {},
+	"internal/suffix":       {},
 	"internal/top":          {},
 	"internal/usage":        {"internal/evaluator", "pkg/failure", "pkg/limit", "pkg/policy"},
 	"internal/yamlfile":     {},
 	"pkg/emergency":         {"pkg/failure", "pkg/limit", "pkg/memstore"},
-	"pkg/failure":           {"internal/reserve", "pkg/limit"},
+	"pkg/failure":           {"internal/reserve", "internal/suffix", "pkg/limit"},
 	"pkg/limit":             {},
-	"pkg/memstore":          {"internal/refund", "pkg/failure", "pkg/limit"},
-	"pkg/policy":            {"internal/fingerprint", "internal/match", "internal/yamlfile", "pkg/limit"},
+	"pkg/memstore":          {"internal/refund", "internal/suffix", "pkg/failure", "pkg/limit"},
+	"pkg/policy":            {"internal/fingerprint", "internal/match", "internal/yamlfile", "internal/suffix", "pkg/limit"},
 	"pkg/rls":               {"internal/evaluator", "internal/intake", "internal/match", "pkg/failure", "pkg/limit", "pkg/policy"},
 	"scripts":               {"internal/refund", "pkg/limit"},
 }

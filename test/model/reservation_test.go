@@ -20,7 +20,7 @@ const (
 	refundWait = 10 * time.Minute
 	// A replica that has got the end of another replica's request allows sharedRunning requests, for sharedLife.
 	sharedLife    = 10 * time.Minute
-	sharedRunning = 16
+	sharedRunning = 20
 	emptyLife     = time.Minute // After a timeout, a replica denies a bucket that it has seen empty so long ago.
 	plainLimit    = 1_000_000
 )
@@ -41,6 +41,7 @@ type visit struct {
 type fallback struct {
 	used         span[int64]
 	least, most  []time.Time // the starts of the requests that it counts as running
+	credits      int         // It has at most so many, from ends for which it has counted no request.
 	sharedUntil  time.Time
 	blockedUntil time.Time // at the latest
 }
@@ -143,7 +144,11 @@ func (l *ledger) checkFallback(f *fallback, got answer) error {
 	if !l.fits(f.used.low) || len(f.least) >= running {
 		return fmt.Errorf("want a denial: this replica knows of %v tokens and %d running requests", f.used, len(f.least))
 	}
-	f.least, f.most = append(f.least, time.Now()), append(f.most, time.Now())
+	if f.most = append(f.most, time.Now()); f.credits > 0 {
+		f.credits--
+	} else {
+		f.least = append(f.least, time.Now())
+	}
 	return nil
 }
 
@@ -155,12 +160,11 @@ func (l *ledger) end(v *visit, replica int, used int64) {
 	}
 	f.used.high += used
 	if v.charged == 0 {
-		freed := 1
-		if time.Now().Before(f.sharedUntil) {
-			freed = 2
-		}
 		l.expire(f)
-		f.least, f.most = f.least[:max(0, len(f.least)-freed)], f.most[min(freed, len(f.most)):]
+		if len(f.least) == 0 && time.Now().Before(f.sharedUntil) {
+			f.credits++
+		}
+		f.least, f.most = f.least[:max(0, len(f.least)-1)], f.most[min(1, len(f.most)):]
 		if l.health != healthy {
 			f.used.low += used
 		}

@@ -1,0 +1,131 @@
+package failure
+
+import (
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/suffix"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// The fallback limiter cannot hold an estimate, because the end of the request may reach another replica, and the
+// estimate would stay. So it charges only the usage that ends report, and counts the running requests of a bucket
+// apart: as many as estimates fit into its limits.
+//
+// Each end frees exactly one place, at the replica that gets it. So no mix of requests gains places, and the bound
+// holds for all replicas together. The count of one replica then follows a random walk, and a client that sends one
+// request after the other can reach the bound. Two things make that rare: a larger bound among several replicas, and a
+// credit for each end that finds no request counted, which pays for a later request.
+const (
+	minRunningWithPeers = 20
+	// peersFor is how long the end of another replica's request shows that there are peers.
+	peersFor = 10 * time.Minute
+)
+
+// replica tells this guard from those of other processes.
+type replica struct {
+	id         uint32
+	peersUntil atomic.Int64 // in nanoseconds since the epoch
+	counting   sync.Mutex   // is held between a look at the running requests or the credits, and their change
+}
+
+func newReplicaID() uint32 { return max(1, rand.Uint32()) }
+
+func (r *replica) hasPeers() bool { return time.Now().UnixNano() < r.peersUntil.Load() }
+
+// noteReservations signs the reservations that a plan makes, and tells the fallback limiter of those that it ends.
+func (g *Guard) noteReservations(p *Plan) {
+	for _, op := range p.Operations {
+		switch r := &op.Reservation; {
+		case op.reserves():
+			r.Replica = g.replica.id
+		case op.endsReservation():
+			if r.Replica != g.replica.id {
+				g.replica.peersUntil.Store(time.Now().Add(peersFor).UnixNano())
+			}
+			if r.At == 0 && op.isCountedAsRunning() {
+				g.freePlace(op)
+			}
+		}
+	}
+}
+
+// hasOwnFallback tells whether the fallback limiter applies the limits of op, and not a fallback rate.
+func (op *Operation) hasOwnFallback() bool {
+	return op.Endpoint.FailMode == limit.FailOpen && op.Endpoint.Fallback == limit.Rate{}
+}
+
+// isCountedAsRunning tells whether the fallback limiter counts the requests that make the reservation of op.
+func (op *Operation) isCountedAsRunning() bool {
+	countsCost := func(l limit.Limit) bool { return !l.CountsRequests }
+	return op.hasOwnFallback() && slices.ContainsFunc(op.Limits, countsCost)
+}
+
+// places returns the bucket of the fallback limiter that has this suffix: the running requests of op, or the credits.
+func (g *Guard) places(op *Operation, keySuffix string) limit.Bucket {
+	least := int64(1)
+	if g.replica.hasPeers() {
+		least = minRunningWithPeers
+	}
+	b := limit.Bucket{Key: op.Key + keySuffix, Endpoint: op.Endpoint}
+	for _, l := range op.Limits {
+		if r := &op.Reservation; !l.CountsRequests {
+			b.Limits = append(b.Limits, limit.NewSlidingWindow(max(least, l.Tokens()/r.Tokens), min(r.Lifetime, l.Window())))
+		}
+	}
+	return b
+}
+
+// unusedLimits returns how many limits of such a bucket count nothing.
+func (g *Guard) unusedLimits(b limit.Bucket) (n int) {
+	for i, l := range b.Limits {
+		if _, _, isUnused := g.emergency.Take([]limit.Charge{b.Read(i).WithNeed(l.Tokens())}); isUnused {
+			n++
+		}
+	}
+	return n
+}
+
+// freePlace takes one request off those that run, or gives a credit if this replica counts none.
+func (g *Guard) freePlace(op *Operation) {
+	g.replica.counting.Lock()
+	defer g.replica.counting.Unlock()
+	running := g.places(op, suffix.Estimates)
+	if g.replica.hasPeers() && g.unusedLimits(running) == len(running.Limits) {
+		g.tellFallback(g.places(op, suffix.Credits).Spend(0, 1, limit.IfAdmitted))
+	} else {
+		g.tellFallback(running.Refund(1))
+	}
+}
+
+// useCredit frees the place that a request has just taken, if there is a credit for it.
+func (g *Guard) useCredit(op *Operation) {
+	if !g.replica.hasPeers() {
+		return
+	}
+	g.replica.counting.Lock()
+	defer g.replica.counting.Unlock()
+	if credits := g.places(op, suffix.Credits); g.unusedLimits(credits) == 0 {
+		g.emergency.Take([]limit.Charge{credits.Refund(1), g.places(op, suffix.Estimates).Refund(1)})
+	}
+}
+
+// reserveInFallback turns the estimates of a batch into checks, and appends a charge for each running request.
+func (g *Guard) reserveInFallback(b *batch) {
+	for i, op := range b.operations {
+		if op.Operation() == limit.Refund && op.ChargedAt != 0 {
+			b.charges[i].Cost = 0 // The store has charged these tokens, so here the refund would erase other usage.
+		}
+		if !op.reserves() || !op.hasOwnFallback() {
+			continue
+		}
+		b.charges[i] = op.WithNeed(op.Cost)
+		b.charges[i].Cost = 0
+		if op.isCountedAsRunning() {
+			b.add(op, g.places(op, suffix.Estimates).Spend(0, 1, limit.IfAdmitted))
+		}
+	}
+}
