@@ -152,18 +152,22 @@ func TestFallback_KeepsNoEstimateWhoseEndReachesAnotherReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		replicas := []replica{newReplica(t, answering(t, "down"), loginPolicy), newReplica(t, answering(t, "down"), loginPolicy)}
 		random := rand.New(rand.NewPCG(1, 2))
+		denied := 0
 		for range 2000 {
-			receipts := replicas[random.IntN(2)].start(1)
-			replicas[random.IntN(2)].end("status=200", receipts...)
+			if e := replicas[random.IntN(2)].ask(); e.Decision.Allowed {
+				replicas[random.IntN(2)].end("status=200", e.Receipt)
+			} else if denied++; e.Decision.RetryAfter != time.Second {
+				t.Fatalf("got %+v, want no more than a denial for a second", e.Decision)
+			}
 		}
 		allowed := 0
-		for range 100 {
-			if replicas[0].ask().Decision.Allowed {
+		for i := range 200 {
+			if replicas[i%2].ask().Decision.Allowed {
 				allowed++
 			}
 		}
-		if allowed > 16 {
-			t.Errorf("%d concurrent guesses pass one replica, want at most 16", allowed)
+		if denied > 100 || allowed > 40 {
+			t.Errorf("%d of 2000 logins are denied and %d concurrent guesses pass, want at most 100 and 40", denied, allowed)
 		}
 	})
 }

@@ -42,6 +42,11 @@ func refundableFor(limits []limit.Limit) time.Duration {
 // Is tells whether c makes or ends a reservation.
 func Is(c *limit.Charge) bool { return c.Shadow && strings.HasSuffix(c.Key, suffix.Reserved) }
 
+// IsFor tells whether c makes or ends a reservation in the bucket of another charge.
+func IsFor(c, other *limit.Charge) bool {
+	return Is(c) && strings.TrimSuffix(c.Key, suffix.Reserved) == other.Key
+}
+
 // Tokens returns how many are reserved, from the result of such a charge.
 func Tokens(r limit.Result) int64 { return limit.MaxCapacity - r.Remaining }
 

@@ -28,10 +28,16 @@ func (g *Guard) executeWithBlocks(ctx context.Context, p *Plan) Decision {
 	p.began = time.Now()
 	g.noteReservations(p)
 	p.addChecks()
-	if len(p.checks) == 0 {
-		return g.execute(ctx, p)
+	d := g.execute(ctx, p)
+	if d.Allowed || ctx.Err() != nil {
+		p.conclude(mayBeServed)
+	} else {
+		p.conclude(notServed)
 	}
-	return p.applyBlocks(g.execute(ctx, p), func(c limit.Charge, inFallback bool) (limit.Result, bool) {
+	if len(p.checks) == 0 {
+		return d
+	}
+	return p.applyBlocks(d, func(c limit.Charge, inFallback bool) (limit.Result, bool) {
 		charges, results := []limit.Charge{c}, make([]limit.Result, 1)
 		if inFallback {
 			d := g.failMode(charges, CauseNone)
@@ -44,8 +50,8 @@ func (g *Guard) executeWithBlocks(ctx context.Context, p *Plan) Decision {
 			detached, cancel = context.WithDeadline(detached, deadline)
 			defer cancel()
 		}
-		charges[0].Shadow = true // Nothing takes it back then if the answer comes late.
-		cause := g.askStore(detached, p.began, charges, results)
+		cause := g.askStore(detached, p, charges, results)
+		p.conclude(mayBeServed) // A block that starts late stays.
 		return results[0], cause == CauseNone
 	})
 }
@@ -74,8 +80,9 @@ func (g *Guard) execute(ctx context.Context, p *Plan) Decision {
 		return g.decideWithoutStore(p, cause)
 	}
 	if slices.ContainsFunc(ops, (*Operation).holds) {
-		return g.resolveHeld(ctx, p)
+		g.resolveHeld(ctx, p)
 	}
+	g.discountRefunds(p)
 	return combine(ops)
 }
 
@@ -106,7 +113,7 @@ func (g *Guard) ask(ctx context.Context, p *Plan, chosen func(*Operation) bool) 
 	if len(b.charges) == 0 {
 		return CauseNone
 	}
-	cause := g.askStore(ctx, p.began, b.charges, b.results)
+	cause := g.askStore(ctx, p, b.charges, b.results)
 	if cause == CauseNone {
 		b.keepResults(isAny)
 	}

@@ -83,6 +83,13 @@ func (s *exhaustedShard) note(hash uint64, c *limit.Charge, r *limit.Result, isS
 	s.buckets[hash] = emptyBucket{limits: c.Limits, need: need, until: time.Now().Add(min(wait, exhaustedFor))}
 }
 
+func (e *exhausted) forget(key string) {
+	s, hash := e.shard(key)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.buckets, hash)
+}
+
 // denial returns the index of a charge that the store would deny, and for how long at least. The time is 0 if no such
 // charge is known.
 func (e *exhausted) denial(charges []limit.Charge) (index int, retryAfter time.Duration) {

@@ -16,7 +16,8 @@
 //	reservation.go  an estimate is told from usage (estimates.go counts estimates in the fallback limiter)
 //	combine.go      the results give one decision
 //	block.go        the first denial starts the block of block_for
-//	late.go         what must be charged or given back later
+//	owner.go        what is repeated or given back if a call fails, is late, or is denied in part
+//	deferred.go     sends that, and keeps it while the store is down (pending.go has the refunds that are still open)
 //
 // The package knows no policies, no Redis and no gRPC. All types are safe for concurrent use unless they say otherwise.
 package failure
@@ -69,7 +70,7 @@ type Guard struct {
 	waiters   waiters
 	replica   replica
 	calls     sync.Pool // of *Call
-	late      late
+	deferred  deferred
 	exhausted exhausted
 }
 
@@ -85,11 +86,12 @@ func NewGuard(store Store, breaker *Breaker, emergency Emergency, cfg GuardConfi
 	cfg.MaxInFlight = cmp.Or(cfg.MaxInFlight, 16384)
 	g := &Guard{store: store, breaker: breaker, emergency: emergency, cfg: cfg, sleep: time.Sleep}
 	g.executor = unwrapped{g}
-	g.late.wake = make(chan struct{}, 1)
+	g.deferred.room, g.deferred.wake = maxDeferred, make(chan struct{}, 1)
 	g.exhausted.seed, g.replica.id = maphash.MakeSeed(), newReplicaID()
 	g.calls.New = func() any {
 		c := &Call{
-			done: make(chan struct{}, 1), release: g.release, late: &g.late, timer: time.NewTimer(time.Hour), wait: new(wait),
+			done: make(chan struct{}, 1), release: g.release, owner: g.newOwner(), timer: time.NewTimer(time.Hour),
+			wait: new(wait),
 		}
 		c.timer.Stop()
 		c.whole = c
@@ -98,62 +100,73 @@ func NewGuard(store Store, breaker *Breaker, emergency Emergency, cfg GuardConfi
 	return g, nil
 }
 
+func (g *Guard) newOwner() *owner { return &owner{deferred: &g.deferred, open: 1} }
+
 // InFlight is the number of requests that wait for the store now.
 func (g *Guard) InFlight() int { return int(g.inFlight.Load()) }
 
 // askStore has the store decide charges with distinct keys, all or nothing, and returns what kept it from that. If
 // that is CauseNone, it has filled results, of the same length. It panics only if the store did.
 //
-// It returns within the budget, which counts from began, unless the call waits for its turn: see Call.WaitFor.
-func (g *Guard) askStore(ctx context.Context, began time.Time, charges []limit.Charge, results []limit.Result) Cause {
-	cause := g.askIfPermitted(ctx, began, charges, results)
+// It returns within the budget, which counts from p.began, unless the call waits for its turn: see Call.WaitFor. If the
+// call fails, p.conclude must follow.
+func (g *Guard) askStore(ctx context.Context, p *Plan, charges []limit.Charge, results []limit.Result) Cause {
+	cause := g.askIfPermitted(ctx, p, charges, results)
 	if cause != CauseNone && ctx.Err() != nil && slices.ContainsFunc(charges, needsEnd) {
 		return CauseCanceled // Nothing would give back what the fallback limiter takes for this caller.
 	}
 	return cause
 }
 
-func (g *Guard) askIfPermitted(
-	ctx context.Context, began time.Time, charges []limit.Charge, results []limit.Result,
-) Cause {
+func (g *Guard) askIfPermitted(ctx context.Context, p *Plan, charges []limit.Charge, results []limit.Result) Cause {
 	if g.breaker == nil {
-		return g.call(ctx, began, charges, results)
+		return g.call(ctx, p, charges, results)
 	}
 	permit, refused := g.breaker.Allow()
 	if refused != CauseNone {
-		g.late.keep(charges, refused, unsent)
-		return refused
+		return g.refuse(charges, refused)
 	}
-	cause := g.call(ctx, began, charges, results)
+	cause := g.call(ctx, p, charges, results)
 	g.breaker.Done(permit, cause)
 	return cause
 }
 
+// refuse settles charges that do not reach the store, and returns the cause.
+func (g *Guard) refuse(charges []limit.Charge, cause Cause) Cause {
+	if slices.ContainsFunc(charges, isEnd) {
+		g.deferred.settleEnds(&Call{Charges: charges, cause: cause, fate: unsent}, nil)
+	}
+	return cause
+}
+
 // call hands the charges to the store and waits for the results.
-func (g *Guard) call(ctx context.Context, began time.Time, charges []limit.Charge, results []limit.Result) Cause {
+func (g *Guard) call(ctx context.Context, p *Plan, charges []limit.Charge, results []limit.Result) Cause {
 	defer g.inFlight.Add(-1)
 	if g.inFlight.Add(1) > int64(g.cfg.MaxInFlight) {
-		g.late.keep(charges, CauseOverload, unsent)
-		return CauseOverload
+		return g.refuse(charges, CauseOverload)
 	}
-	budget, longest := g.waits(ctx, began)
-	if longest <= time.Since(began) {
-		g.late.keep(charges, CauseDropped, unsent)
-		return CauseDropped
+	budget, longest := g.waits(ctx, p.began)
+	if longest <= time.Since(p.began) {
+		return g.refuse(charges, CauseDropped)
 	}
 	c := g.calls.Get().(*Call)
 	c.Charges = append(c.Charges[:0], charges...)
 	c.Results = append(c.Results[:0], results...)
-	c.Deadline, c.Context = began.Add(budget), ctx
-	c.wait.budgetEnd, c.wait.latest = c.Deadline, began.Add(longest)
+	c.Deadline, c.Context = p.began.Add(budget), ctx
+	c.wait.budgetEnd, c.wait.latest = c.Deadline, p.began.Add(longest)
+	owner := c.owner // The store can release c as soon as it is abandoned.
 	g.store.Submit(c)
-	if cause := g.await(ctx, c, began); cause != CauseNone {
-		if c.abandon(cause) {
-			return cause
-		}
+	cause := g.await(ctx, c, p.began)
+	if cause == CauseNone {
+		cause = g.finish(ctx, c, p.began, results)
+	} else if !c.abandon() {
 		<-c.done // It completed at the same moment.
+		cause = g.finish(ctx, c, p.began, results)
 	}
-	return g.finish(ctx, c, began, results)
+	if cause != CauseNone {
+		p.failed = append(p.failed, owner)
+	}
+	return cause
 }
 
 // waits returns how long after began a call waits for a store that does not answer, and how long for its turn.
@@ -232,13 +245,16 @@ func (g *Guard) finish(ctx context.Context, c *Call, began time.Time, results []
 
 // release records the results of a finished call, resets it, and returns it to the pool.
 func (g *Guard) release(c *Call) {
-	switch state := c.state.Load(); {
-	case c.cause != CauseNone:
-		g.late.keep(c.Charges, c.cause, c.fate)
-	case state == callCompleted:
+	isDecided := c.cause == CauseNone && c.state.Load() == callCompleted
+	if isDecided {
 		g.exhausted.note(c.Charges, c.Results)
-	default:
-		g.late.giveBack(c.Charges, c.Results, state == callTimedOut)
+	}
+	if !isDecided || c.owner.hasParts.Load() { // Otherwise nothing is left to settle, and the owner serves the next call.
+		if isDecided {
+			c.owner.conclude(decidedByStore, nil)
+		}
+		c.owner.report(c)
+		c.owner = g.newOwner()
 	}
 	clear(c.Charges) // drop the keys
 	c.cause, c.fate, c.panicked, c.Context, c.wait = CauseNone, 0, nil, nil, c.wait.recycled()

@@ -12,16 +12,17 @@ type Mirrored struct{ Store }
 
 // Submit implements Store.
 func (m Mirrored) Submit(c *Call) {
-	charges := slices.Clip(c.Charges)
-	for _, charge := range c.Charges {
-		if charge.MirrorKey != "" {
-			charge.Key = charge.MirrorKey
-			charges = append(charges, charge)
-		}
-	}
-	if len(charges) == len(c.Charges) {
+	if !slices.ContainsFunc(c.Charges, func(c limit.Charge) bool { return c.MirrorKey != "" }) {
 		m.Store.Submit(c)
 		return
+	}
+	charges := slices.Clone(c.Charges)
+	for i, charge := range c.Charges {
+		charges[i].MirrorKey = "" // Each key is settled by itself from here on.
+		if charge.MirrorKey != "" {
+			charge.Key, charge.MirrorKey = charge.MirrorKey, ""
+			charges = append(charges, charge)
+		}
 	}
 	both := c.Part(charges, func(both *Call) {
 		mergeMirrored(c.Charges, both.Results)
@@ -29,7 +30,7 @@ func (m Mirrored) Submit(c *Call) {
 		c.panicked = both.panicked
 		c.complete(both.cause)
 	})
-	both.Route = c.Route
+	both.Route, both.whole = c.Route, c.whole
 	m.Store.Submit(both)
 }
 

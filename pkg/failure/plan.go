@@ -25,7 +25,7 @@ type Operation struct {
 	HadRoom bool
 
 	reservedByOthers int64 // tokens of the bucket, if op makes a reservation
-	lacksReserved    bool  // op is denied, and would not be without those
+	lacksReserved    bool  // op is denied only for those, or for tokens that are about to be refunded
 }
 
 // CheckCost sets Fixed and Result if op is denied whatever its bucket holds: by a limit of 0, by a cost that no limit
@@ -63,6 +63,7 @@ type Plan struct {
 	checks []blockCheck // of the operations with a Block
 	all    []*Operation // Operations, and then the checks
 	batch  batch
+	failed []*owner // of the calls whose results the request has not got, until conclude
 }
 
 // Add appends an operation. After Reset, that allocates nothing.
@@ -82,7 +83,10 @@ func (p *Plan) Reset() {
 	for _, op := range p.Operations {
 		*op = Operation{}
 	}
-	*p = Plan{Operations: p.Operations[:0], checks: emptied(p.checks), all: emptied(p.all), batch: p.batch.emptied()}
+	*p = Plan{
+		Operations: p.Operations[:0], checks: emptied(p.checks), all: emptied(p.all), batch: p.batch.emptied(),
+		failed: emptied(p.failed),
+	}
 }
 
 func emptied[T any](s []T) []T {

@@ -79,7 +79,7 @@ func (g *Guard) discountReserved(ctx context.Context, p *Plan) {
 			reads.add(op, op.readWithoutOthers())
 		}
 	}
-	if len(reads.charges) > 0 && g.askStore(ctx, p.began, reads.charges, reads.results) == CauseNone {
+	if len(reads.charges) > 0 && g.askStore(ctx, p, reads.charges, reads.results) == CauseNone {
 		for i, op := range reads.operations {
 			if op.lacksReserved = reads.results[i].Allowed; !op.lacksReserved {
 				op.Result = reads.results[i]
@@ -88,10 +88,15 @@ func (g *Guard) discountReserved(ctx context.Context, p *Plan) {
 	}
 	for _, op := range p.Operations {
 		if op.isDeniedBesideOthers() && (op.lacksReserved || g.owesOnlyReserved(ctx, p, op)) {
-			wait := min(op.Result.RetryAfter, briefRetry)
-			op.lacksReserved, op.Result.RetryAfter, op.Result.ResetAfter = true, wait, wait
+			op.denyBriefly()
 		}
 	}
+}
+
+// denyBriefly is for an operation that is denied only for tokens that can come back at any moment.
+func (op *Operation) denyBriefly() {
+	wait := min(op.Result.RetryAfter, briefRetry)
+	op.lacksReserved, op.Result.RetryAfter, op.Result.ResetAfter = true, wait, wait
 }
 
 func (op *Operation) isDeniedBesideOthers() bool {
@@ -118,7 +123,7 @@ func (g *Guard) owesOnlyReserved(ctx context.Context, p *Plan, op *Operation) bo
 		if len(unread) == 0 {
 			return true
 		}
-		cause := g.askStore(ctx, p.began, []limit.Charge{op.readWithoutOthers(unread...)}, results)
+		cause := g.askStore(ctx, p, []limit.Charge{op.readWithoutOthers(unread...)}, results)
 		if cause != CauseNone || results[0].Allowed {
 			return true
 		}

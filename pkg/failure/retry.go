@@ -24,17 +24,15 @@ func (op *Operation) holds() bool { return op.acquires() || op.reserves() }
 
 // resolveHeld finishes a request that takes slots or reserves tokens, once the store has answered. It retries if the
 // request lacks only what running requests hold.
-func (g *Guard) resolveHeld(ctx context.Context, p *Plan) Decision {
+func (g *Guard) resolveHeld(ctx context.Context, p *Plan) {
 	g.discountReserved(ctx, p)
 	if waiting := waitsForOthers(p.all); waiting != nil && g.waiters.enter(waiting) {
 		defer g.waiters.leave(waiting)
 		g.retry(ctx, p)
 	}
-	d := combine(p.all)
 	if !slices.ContainsFunc(p.all, (*Operation).vetoes) {
-		g.giveBackUnused(ctx, p, d.Allowed)
+		g.giveBackUnused(ctx, p, tally(p.all, isEnforced).Allowed)
 	}
-	return d
 }
 
 // giveBackUnused returns what the store has taken although no end will follow: because quotas deny the request, or
@@ -55,7 +53,7 @@ func (g *Guard) giveBackUnused(ctx context.Context, p *Plan, isAllowed bool) {
 		}
 	}
 	if len(unused.charges) > 0 {
-		g.askStore(ctx, p.began, unused.charges, unused.results) // If this fails, the guard repeats it later.
+		g.askStore(ctx, p, unused.charges, unused.results) // If this fails, the guard repeats it later.
 	}
 }
 
@@ -92,7 +90,7 @@ func (g *Guard) retry(ctx context.Context, p *Plan) {
 			return
 		}
 		g.sleep(pause)
-		if ctx.Err() != nil || g.askStore(ctx, p.began, again.charges, again.results) != CauseNone {
+		if ctx.Err() != nil || g.askStore(ctx, p, again.charges, again.results) != CauseNone {
 			return
 		}
 		// Of a denied attempt, only a denied estimate counts, whose reserved tokens may have become usage. Another bucket

@@ -40,10 +40,14 @@ type Call struct {
 	timer    *time.Timer   // the guard's
 	wait     *wait         // nil if no guard waits for the call
 	release  func(*Call)   // called instead of done if the guard stopped waiting
-	late     *late         // the guard's; nil if no request has made the call
 	notify   func(*Call)   // called instead of done for a part of another call
-	whole    *Call         // the guard's call that has just these charges, often this one; nil if there is none
-	fate     fate          // of the charges, if the call has failed
+
+	// These are for owner.go.
+	owner     *owner   // nil if neither a guard nor Split has made the call
+	whole     *Call    // reports the outcome of just these charges, and is often this call; nil if none does
+	fate      fate     // of the charges
+	splitter  Splitter // has made the call as a part of a larger one; nil otherwise
+	isOverdue bool     // The call is a copy from Unanswered, so no request gets its results.
 }
 
 // Route is what the store of a Redis Cluster notes about a call.
@@ -61,21 +65,20 @@ type Route struct {
 	Denied bool
 }
 
-// fate is what a store knows about the charges of a call that it fails, beyond the cause.
+// fate is what a store knows about the charges of a call, beyond the cause with which it completes.
 type fate uint8
 
 const (
 	// unsent charges have not left this process.
 	unsent fate = 1 + iota
-	// inFlight charges may still get their answer: see Call.Unanswered.
-	inFlight
+	// handedOver charges get their outcome from other calls: see Call.Split and Call.Unanswered.
+	handedOver
 )
 
 const (
 	callPending uint32 = iota
 	callCompleted
-	callAbandoned // The caller has gone.
-	callTimedOut  // The request was decided without the store.
+	callAbandoned // The request goes on without the results.
 )
 
 // NewCall returns a call without a Guard, for tests of stores. Done reports its completion.
@@ -100,7 +103,7 @@ func (c *Call) Fail(cause Cause) { c.complete(cause) }
 
 // Refuse is Fail for a call that has not been sent, so that nothing was charged, whatever the cause is.
 func (c *Call) Refuse(cause Cause) {
-	if c.whole != nil {
+	if c.whole != nil && c.whole.fate != handedOver {
 		c.whole.fate = unsent
 	}
 	c.complete(cause)
@@ -134,13 +137,8 @@ func (c *Call) complete(cause Cause) {
 	c.release(c)
 }
 
-// abandon stops waiting for the call, because of the cause. It returns false if the call has completed meanwhile.
-func (c *Call) abandon(cause Cause) bool {
-	if cause == CauseCanceled {
-		return c.state.CompareAndSwap(callPending, callAbandoned)
-	}
-	return c.state.CompareAndSwap(callPending, callTimedOut)
-}
+// abandon stops waiting for the call. It returns false if the call has completed meanwhile.
+func (c *Call) abandon() bool { return c.state.CompareAndSwap(callPending, callAbandoned) }
 
 // Vetoed tells whether a bucket has denied that alone can deny the request. If none has, the store has charged the
 // request, even if its quotas deny it.

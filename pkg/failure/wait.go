@@ -81,7 +81,7 @@ func (c *Call) WaitsUntil() time.Time {
 // WaitFor and WaitsUntil apply to both.
 func (c *Call) Part(charges []limit.Charge, done func(*Call)) *Call {
 	part := NewPart(charges, c.Deadline, done)
-	part.Context, part.wait, part.late = c.Context, c.wait, c.late
+	part.Context, part.wait, part.owner, part.splitter = c.Context, c.wait, c.owner, c.splitter
 	if len(charges) == len(c.Charges) {
 		part.whole = c.whole
 	}

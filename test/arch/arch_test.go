@@ -46,7 +46,8 @@ var allowedImports = map[string][]string{
 	"internal/quota":   {"pkg/limit"},
 	"internal/receipt": {"internal/match", "pkg/limit"},
 	"internal/redis/cluster": {
-		"internal/redis/redisconn", "internal/redis/redisstore", "internal/redis/releases", "pkg/failure", "pkg/limit",
+		"internal/redis/redisconn", "internal/redis/redisstore", "internal/redis/releases", "internal/suffix",
+		"pkg/failure", "pkg/limit",
 	},
 	"internal/redis/redisconn":  {"internal/rawio"},
 	"internal/redis/redisstore": {"internal/redis/redisconn", "internal/reserve", "pkg/failure", "pkg/limit", "scripts"},

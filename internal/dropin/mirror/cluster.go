@@ -46,8 +46,9 @@ func (s *ClusterStore) Submit(c *failure.Call) {
 	}
 	r := &request{store: s, call: c}
 	r.own = &part{}
-	r.own.Call = c.Part(c.Charges, func(*failure.Call) { r.completed(r.own) })
+	r.own.Call = c.Part(slices.Clone(c.Charges), func(*failure.Call) { r.completed(r.own) })
 	for i, charge := range c.Charges {
+		r.own.Charges[i].MirrorKey = "" // What is repeated or given back of this part concerns only the own keys.
 		if hasSecondKey(charge) {
 			r.seconds = append(r.seconds, second{part: r.newSecondPart(charge), index: i})
 		}

@@ -3,7 +3,7 @@
 // Each master is a shard with a redisstore.Store and a circuit breaker of its own, so that the loss of one master
 // affects only the requests whose buckets are there. A call whose buckets share a slot is decided by one shard,
 // atomically. A call with buckets in several slots is decided slot by slot, in parallel, and what the others have
-// charged is given back if one of them denies.
+// charged is given back if one of them denies. A slot with a plain cost and block_for is asked after the others.
 //
 // When a node answers that it does not own a slot any more, the call is sent on to the node that it names. A call that
 // may have been executed is never sent again, except for releases (package releases). The topology is found out in the

@@ -3,48 +3,39 @@ package cluster
 import (
 	"slices"
 	"sync"
-	"time"
 
+	"github.com/honestlimit/ratelimit/internal/suffix"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
-const (
-	// refundTimeout is how long a refund may take. After that it is given up.
-	refundTimeout = 250 * time.Millisecond
-	// maxRefunds are under way at once. More are given up.
-	maxRefunds = 4096
-)
-
 // splitCall is a call whose buckets cannot be decided together. It is decided in parts, each of them atomic.
 //
-// It is admitted if all parts admit. If one denies, the others give back what they have charged, unless that is charged
-// always, and the call is answered as if it had never been charged. If one fails, the call fails at once. Whether the
-// part that failed was charged is unknown, and its tokens are not given back: in doubt, less is admitted. Its
-// concurrency slots are released, which does no harm if they were never acquired.
+// It is allowed if all parts allow it. If one denies, the call is answered as if it had never been charged. If one
+// fails, the call fails immediately. Each part reports its own outcome to the owner of the call, which gives back or
+// repeats what has to be: see pkg/failure/owner.go.
 type splitCall struct {
 	store *Store
 	call  *failure.Call
 	parts []*part
 
 	mu      sync.Mutex
-	waiting int  // parts without an answer
-	denied  bool // by some part
-	failed  bool // the call is completed, and must not be touched any more
+	waiting int     // parts without an answer
+	last    []*part // are sent one at a time, when all others have answered
+	denied  bool    // by some part
+	failed  bool    // the call is completed, and must not be touched any more
 }
 
 // part is what is decided together.
 type part struct {
 	*failure.Call
 	indexes  []int // of its charges in the whole call
-	shard    *shard
-	permit   failure.Permit
-	enforced bool // some charge is not in shadow mode
-	known    bool // its results, without being asked
-	skipped  bool // it could not be decided, and the call goes on without it
-	charged  bool
-	unsure   bool // it has failed, but may have been charged
-	refunded bool
+	enforced bool  // some charge is not in shadow mode
+
+	// A part has either a shard, whose breaker has permitted it, or the cause for which it is refused.
+	shard   *shard
+	permit  failure.Permit
+	refused failure.Cause
 }
 
 // bySlot returns the indexes of the charges in each slot.
@@ -76,127 +67,108 @@ func (s *Store) split(c *failure.Call, groups [][]int) {
 		c.Refuse(failure.Cause(s.refusal.Load()))
 		return
 	}
-	f := &splitCall{store: s, call: c, waiting: len(groups)}
+	f := &splitCall{store: s, call: c, waiting: len(groups), denied: c.Route.Denied}
+	// The breakers and the caches answer first, so that a call which must fail or be denied charges nothing.
+	var refused, cached, first []*part
 	for _, indexes := range groups {
-		f.add(indexes)
-	}
-	if refused := f.admit(r); refused != failure.CauseNone {
-		c.Fail(refused)
-		return
-	}
-	f.checkDenials()
-	if f.waiting == 0 {
-		f.finish()
-		return
-	}
-	for _, p := range f.parts {
-		f.mu.Lock()
-		failed := f.failed
-		f.mu.Unlock()
-		switch {
-		case p.known:
-		case failed:
-			p.shard.breaker.Done(p.permit, failure.CauseCanceled)
+		switch p := f.add(indexes, r); {
+		case p.shard == nil:
+			refused = append(refused, p)
+		case p.shard.store.Denies(p.Charges, p.Results):
+			cached = append(cached, p)
+		case p.canStartFalseBlock():
+			f.last = append(f.last, p)
 		default:
-			p.shard.store.Submit(p.Call)
+			first = append(first, p)
 		}
+	}
+	if len(f.last) == len(f.parts) {
+		first, f.last = f.last[:1], f.last[1:]
+	}
+	for _, p := range refused {
+		p.Refuse(p.refused)
+	}
+	for _, p := range cached {
+		p.Finish()
+	}
+	for _, p := range first {
+		f.send(p)
 	}
 }
 
-// add makes a part. Its charges are a copy, because it may outlive the call.
-func (f *splitCall) add(indexes []int) {
+// add makes a part, and asks the breaker of its shard. Its charges are a copy, because it may outlive the call.
+func (f *splitCall) add(indexes []int, r *routes) *part {
 	p := &part{indexes: indexes}
 	charges := make([]limit.Charge, len(indexes))
 	for i, at := range indexes {
 		charges[i] = f.call.Charges[at]
 		p.enforced = p.enforced || !charges[i].Shadow
 	}
-	p.Call = f.call.Part(charges, func(*failure.Call) { f.answered(p) })
+	p.Call = f.call.Split((*settler)(f.store), charges, func(*failure.Call) { f.answered(p) })
 	slot := Slot(charges[0].Key)
-	p.Route = failure.Route{
-		Slot: slot, Alone: f.store.migrating.has(slot), Denied: f.call.Route.Denied, Hops: f.call.Route.Hops,
+	p.Route = failure.Route{Slot: slot, Alone: f.store.migrating.has(slot), Hops: f.call.Route.Hops}
+
+	sh := r.owner(slot)
+	isPermitted := slices.ContainsFunc(f.parts, func(other *part) bool { return other.shard == sh })
+	if sh == nil {
+		p.refused = failure.CauseClusterDown
+	} else if !isPermitted {
+		p.permit, p.refused = sh.breaker.Allow()
+	}
+	if p.refused == failure.CauseNone {
+		p.shard = sh
 	}
 	f.parts = append(f.parts, p)
+	return p
 }
 
-// admit asks the breaker of every shard, before anything is charged. If one refuses, no shard is asked.
-func (f *splitCall) admit(r *routes) (refused failure.Cause) {
-	for i, p := range f.parts {
-		p.shard = r.owner(p.Route.Slot)
-		switch {
-		case p.shard == nil:
-			refused = failure.CauseClusterDown
-		case slices.ContainsFunc(f.parts[:i], func(other *part) bool { return other.shard == p.shard && !other.known }):
-		default:
-			p.permit, refused = p.shard.breaker.Allow()
-		}
-		if refused != failure.CauseNone && f.skip(p) {
-			p.known, refused = true, failure.CauseNone
-			f.waiting--
-		}
-		if refused != failure.CauseNone {
-			for _, admitted := range f.parts[:i] {
-				if !admitted.known {
-					admitted.shard.breaker.Done(admitted.permit, failure.CauseCanceled)
-				}
-			}
-			return refused
-		}
-	}
-	return failure.CauseNone
+// canStartFalseBlock tells whether p charges a bucket with block_for in a way that other requests would take for usage
+// until it is refunded. They can tell an estimate by its reservation.
+func (p *part) canStartFalseBlock() bool {
+	return slices.ContainsFunc(p.Charges, func(c limit.Charge) bool {
+		_, isConditional := c.Conditional()
+		isPlain := isConditional && (!c.IsEstimate || limit.CountsRequests(c.Limits))
+		isItsBlock := func(other limit.Charge) bool { return other.Key == c.Key+suffix.Block }
+		return isPlain && slices.ContainsFunc(p.Charges, isItsBlock)
+	})
 }
 
-// checkDenials looks for parts that are known to deny. If there is one, nothing has to be charged and given back: the
-// other parts are told so.
-func (f *splitCall) checkDenials() {
-	for _, p := range f.parts {
-		if !p.known && p.shard.store.Denies(p.Charges, p.Results) {
-			p.known, f.denied = true, f.denied || p.denies()
-			f.waiting--
-		}
-	}
-	for _, p := range f.parts {
-		p.Route.Denied = p.Route.Denied || f.denied
+// send passes a part to its shard, unless the call has failed. If the call is denied, the part is only decided.
+func (f *splitCall) send(p *part) {
+	f.mu.Lock()
+	hasFailed := f.failed
+	p.Route.Denied = f.denied
+	f.mu.Unlock()
+	if hasFailed {
+		p.Refuse(failure.CauseCanceled)
+	} else {
+		p.shard.store.Submit(p.Call)
 	}
 }
 
 // answered takes the answer of a part. It is called by any goroutine.
 func (f *splitCall) answered(p *part) {
 	cause := p.Cause()
-	p.shard.breaker.Done(p.permit, evidence(p.Call))
+	if p.shard != nil {
+		p.shard.breaker.Done(p.permit, evidence(p.Call))
+	}
+	isFailure := cause != failure.CauseNone && (p.Bug() != nil || !f.skip(p))
+
 	f.mu.Lock()
-	p.unsure = cause != failure.CauseNone && cause.MayBeCharged()
-	isSkipped := cause != failure.CauseNone && p.Bug() == nil && f.skip(p)
-	isFirstFailure := cause != failure.CauseNone && !isSkipped && !f.failed
-	switch {
-	case isSkipped:
-	case cause != failure.CauseNone:
-		f.failed = true
-	case p.denies():
-		f.denied = true
-	default:
-		p.charged = !p.Route.Denied
-	}
-	hasFailed := f.failed
-	var refunds []*part
-	for _, other := range f.parts {
-		if (f.denied || f.failed) && (other.charged || other.unsure) && !other.refunded {
-			other.refunded = true
-			refunds = append(refunds, other)
-		}
-	}
-	f.mu.Unlock()
-	for _, other := range refunds {
-		f.store.releaseSlots(other)
-		if other.charged {
-			f.store.refund(other, hasFailed)
-		}
-	}
-	// The call must not end before its releases are sent, because the caller may then acquire the same slots again.
-	f.mu.Lock()
+	isFirstFailure := isFailure && !f.failed
+	f.failed = f.failed || isFailure
+	f.denied = f.denied || cause == failure.CauseNone && p.denies()
 	f.waiting--
 	isComplete := f.waiting == 0 && !f.failed
+	var next *part
+	if len(f.last) > 0 && (f.failed || f.waiting == len(f.last)) {
+		next, f.last = f.last[0], f.last[1:]
+	}
 	f.mu.Unlock()
+
+	if next != nil {
+		f.send(next)
+	}
 	switch {
 	case isFirstFailure && p.Bug() != nil:
 		f.call.Panic(p.Bug())
@@ -216,23 +188,19 @@ func (f *splitCall) skip(p *part) bool {
 	if p.enforced || !slices.ContainsFunc(f.parts, func(other *part) bool { return other.enforced }) {
 		return false
 	}
-	p.skipped = true
 	for i := range p.Results {
 		p.Results[i] = limit.Result{Allowed: true, Remaining: p.Charges[i].Limits[0].Tokens()}
 	}
 	return true
 }
 
-// finish puts the answers of all parts together.
+// finish puts the answers of all parts together. What is given back is reported as if it had never been charged.
 func (f *splitCall) finish() {
 	for _, p := range f.parts {
+		isGivenBack := f.denied && p.Cause() == failure.CauseNone && !p.Route.Denied && !p.denies()
 		for i, at := range p.indexes {
 			r, charge := p.Results[i], &p.Charges[i]
-			if p.skipped && charge.Operation() == limit.Release { // The caller takes it for done.
-				f.store.releases.Release(charge)
-			}
-			isTakenBack := p.charged && p.refunded && r.Allowed
-			if back, ok := charge.Conditional(); ok && isTakenBack { // report it as if it had never been charged
+			if back, ok := charge.Conditional(); ok && isGivenBack && r.Allowed {
 				if charge.Limits[r.Limit].CountsRequests {
 					back.Cost = back.Requests
 				}
@@ -246,45 +214,18 @@ func (f *splitCall) finish() {
 	f.call.Finish()
 }
 
-// releaseSlots frees the concurrency slots that a part has acquired, or may have. The request does not wait for that.
-func (s *Store) releaseSlots(p *part) {
-	for i := range p.Charges {
-		if c := &p.Charges[i]; c.Operation() == limit.Acquire && (p.unsure || p.Results[i].Allowed) {
-			s.releases.Release(c)
-		}
-	}
-}
+// settler is the failure.Splitter of a Store.
+type settler Store
 
-// refund gives back the tokens that a part was charged, up to full buckets. The request does not wait for it, and it is
-// not tried again: a bucket whose refund is lost admits too little until it has refilled. What is charged always is
-// given back only if the call has failed, because the caller then makes that charge again.
-func (s *Store) refund(p *part, hasFailed bool) {
-	charges := make([]limit.Charge, 0, len(p.Charges))
-	for i, c := range p.Charges {
-		back, ok := c.Conditional()
-		if hasFailed && c.Cost > 0 {
-			back, ok = c, true
-		}
-		if ok && p.Results[i].Allowed && !c.IsSlot() {
-			charges = append(charges, back.Inverse())
-		}
-	}
-	if len(charges) == 0 {
-		return
-	}
-	if s.refunding.Add(1) > maxRefunds {
-		s.refunding.Add(-1)
-		s.counts.refundsLost.Add(1)
-		return
-	}
-	back := failure.NewPart(charges, time.Now().Add(refundTimeout), func(back *failure.Call) {
-		s.refunding.Add(-1)
-		if back.Cause() == failure.CauseNone {
-			s.counts.refundsDone.Add(1)
-		} else {
-			s.counts.refundsLost.Add(1)
-		}
-	})
-	back.Route = failure.Route{Slot: p.Route.Slot, Alone: s.migrating.has(p.Route.Slot)}
-	p.shard.store.Submit(back)
+// Submit implements failure.Store.
+func (s *settler) Submit(c *failure.Call) { (*Store)(s).route(c) }
+
+// Release implements failure.Splitter. The Repeater keeps a retry with the same slot ID from overtaking the release.
+func (s *settler) Release(c *limit.Charge) { s.releases.Release(c) }
+
+// CountRefunds implements failure.Splitter.
+func (s *settler) CountRefunds(change failure.LateStats) {
+	s.counts.refundsDone.Add(change.Made)
+	s.counts.refundsLost.Add(change.Lost)
+	s.refunding.Add(int64(change.Waiting))
 }

@@ -181,6 +181,9 @@ func TestStore_UnderAGuard(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	var settling sync.WaitGroup
+	settling.Go(func() { guard.Run(t.Context()) })
+	t.Cleanup(settling.Wait)
 	var admitted, failed atomic.Int64
 	var calling sync.WaitGroup
 	for caller := range callers {

@@ -158,6 +158,9 @@ func (w *connWorker) exchange(forgiven failure.Cause) (lost failure.Cause) {
 	if worst != failure.CauseNone {
 		s.cache.forgetAll() // From here on fail modes decide.
 	}
+	if decided {
+		w.master.noteWrite()
+	}
 	if worst != failure.CauseNone || decided {
 		s.breaker.Answered(trip, worst)
 		ended = true

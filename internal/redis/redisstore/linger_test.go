@@ -2,7 +2,9 @@ package redisstore_test
 
 import (
 	"context"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -102,4 +104,47 @@ func TestStore_SettlesEachEndOnceAfterAPause(t *testing.T) {
 	if got, want := r.take(running.Bucket().Read())[0].Remaining, 900-10*reports; got != want || guard.Late().Waiting > 0 {
 		t.Errorf("%d are left and %d charges wait, want %d and none", got, guard.Late().Waiting, want)
 	}
+}
+
+// A paused Redis drops the commands of a connection that is closed meanwhile.
+func TestStore_KeepsTheConnectionOfARefundOpenDuringClientPause(t *testing.T) {
+	t.Parallel()
+	server := lab.NewServer(t, lab.Config{})
+	cfg := quick()
+	cfg.Timing.CheckInterval = time.Hour
+	r := run(t, at(t, server.URL()), cfg).serving()
+	guard := guardFor(t, r)
+	_, running := estimate(t, guard)
+	if err := server.Client().Do(t.Context(), "client", "pause", time.Hour.Milliseconds(), "write").Err(); err != nil {
+		t.Fatal(err)
+	}
+	var end failure.Plan
+	refund := end.Add(running.Bucket().Refund(500))
+	refund.ChargedAt, refund.Reservation = running.Result.ChargedAt, running.Reservation
+	guard.Execute(t.Context(), &end)
+	lab.Eventually(t, "the connection is out of use", func() bool { return r.Stats().Connected < 2 })
+	if err := server.Client().Do(t.Context(), "client", "unpause").Err(); err != nil {
+		t.Fatal(err)
+	}
+	lab.Eventually(t, "the end is settled", func() bool { late := guard.Late(); return late.Made+late.Lost == 2 })
+	r.heals()
+	if got := r.take(running.Bucket().Read())[0].Remaining; got != 900 || guard.Late().Lost > 0 {
+		t.Errorf("%d are left after %+v, want 900", got, guard.Late())
+	}
+}
+
+func TestStore_RepeatsAReportOfADeadConnectionOnceAnotherOneWorks(t *testing.T) {
+	t.Parallel()
+	var reports atomic.Int64
+	server := lab.NewFake(t, lab.Healthy(func(args []string) string {
+		if slices.Contains(args, "budget") && reports.Add(1) == 1 {
+			return ""
+		}
+		return lab.Decided(1, 9, 1000)
+	}))
+	guard := guardFor(t, run(t, at(t, "redis://"+server.Addr()), quick()).serving())
+	var end failure.Plan
+	end.Add(limit.Bucket{Key: "budget", Limits: []limit.Limit{hourly(1000)}, Endpoint: new(limit.Endpoint)}.Report(10))
+	guard.Execute(t.Context(), &end)
+	lab.Eventually(t, "the report is repeated", func() bool { return reports.Load() == 2 && guard.Late().Made == 1 })
 }

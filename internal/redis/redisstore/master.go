@@ -64,6 +64,8 @@ type master struct {
 	leaving context.CancelFunc
 	ready   chan *connection // was opened before the workers came here; for the first of them
 	proved  atomic.Bool      // the breaker was told that this master works
+
+	written atomic.Pointer[writeSignal] // nil unless a connection lingers
 }
 
 func newMaster(address, remote string) *master {

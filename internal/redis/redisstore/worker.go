@@ -231,6 +231,7 @@ func (w *connWorker) check(ctx context.Context) (lost failure.Cause) {
 	if w.trusted() {
 		err = w.conn.ping()
 	} else if err = w.conn.prove(ctx); err == nil {
+		w.master.noteWrite()
 		w.tellProved()
 	}
 	if err == nil {

@@ -122,7 +122,7 @@ func TestGuard_EndsRunningRequestsLater(t *testing.T) {
 		answer func(*failure.Call) // to the first call
 		want   int
 	}{
-		"admitted too late":      {1, (*failure.Call).Finish, 1},
+		"admitted too late":      {1, func(c *failure.Call) { c.Results[0].Allowed = true; c.Finish() }, 1},
 		"no answer":              {1, func(c *failure.Call) { c.Fail(failure.CauseReset) }, 1},
 		"the master was left":    {1, func(c *failure.Call) { c.Fail(failure.CauseClosed) }, 1},
 		"refused":                {1, func(c *failure.Call) { c.Fail(failure.CauseReadOnly) }, 0},

@@ -1,0 +1,277 @@
+package failure
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+const (
+	// reportTime is how long a usage report or the refund of a plain cost waits for the store. Later, it would change a
+	// limit for requests that have nothing to do with it.
+	reportTime = 10 * time.Second
+	// refundTime is how long the refund of an estimate waits. If it is lost, a client pays for what it has not used.
+	refundTime    = 10 * time.Minute
+	retryInterval = 100 * time.Millisecond
+	retryBatch    = 256 // follow-ups in each interval
+	maxDeferred   = 10_000
+	// sendTimeout is the least time that the store has to send a follow-up. No request waits for it.
+	sendTimeout = 250 * time.Millisecond
+)
+
+// followUp is a call that no request waits for. It settles one bucket: an end that is repeated, or what is given back.
+// The charge for the reservation goes with it, so that the store never shows one without the other.
+type followUp struct {
+	charges  []limit.Charge // Those that are given up stay, with a cost of 0.
+	since    time.Time
+	isPlain  bool     // It refunds a cost that is no estimate. There can be many, so they get only half of the room.
+	splitter Splitter // sends and counts it, if it refunds a part of a split call
+}
+
+// hasExpired tells whether it is too late for one of the charges.
+func (f *followUp) hasExpired(c *limit.Charge) bool {
+	switch waited := time.Since(f.since); {
+	case c.IsSlot():
+		return waited >= c.Limits[0].Window()
+	case f.isPlain || reportsUsage(*c):
+		return waited >= reportTime
+	default:
+		return waited >= refundTime
+	}
+}
+
+// deferred sends follow-ups, and keeps those that fail until the store is back. The zero value keeps none.
+type deferred struct {
+	room    int
+	wake    chan struct{} // has a token when there is something to do
+	refunds pendingRefunds
+
+	mu     sync.Mutex
+	fresh  []followUp // have not been tried
+	failed []followUp
+	stats  LateStats
+}
+
+// LateStats tells what became of the releases, usage reports and refunds that the store did not take in time.
+type LateStats struct {
+	// Waiting is how many wait for the store now.
+	Waiting int `json:"waiting"`
+	// Made counts those that were charged later, Lost those that were given up.
+	Made uint64 `json:"made"`
+	Lost uint64 `json:"lost"`
+}
+
+// Late returns what became of the releases, usage reports and refunds that the store did not take in time.
+func (g *Guard) Late() LateStats {
+	g.deferred.mu.Lock()
+	defer g.deferred.mu.Unlock()
+	return g.deferred.stats
+}
+
+// settleEnds applies the table of owner.go to the ends among the charges of c. If c is an attempt at a follow-up, that
+// is passed too.
+func (d *deferred) settleEnds(c *Call, attempt *followUp) {
+	if isInTime := c.outcome() == ran && attempt == nil && !c.isOverdue; isInTime {
+		return
+	}
+	for start, end := range buckets(c.Charges) {
+		charges := c.Charges[start:end]
+		switch {
+		case !slices.ContainsFunc(charges, isEnd):
+		case attempt == nil && c.splitter != nil && c.outcome() != ran && charges[0].IsSlot():
+			c.splitter.Release(&charges[0])
+		case attempt == nil:
+			d.settle(d.begin(followUp{charges: slices.Clone(charges)}), c.outcome(), true)
+		default:
+			f := *attempt
+			f.charges = slices.Clone(charges)
+			d.settle(f, c.outcome(), false)
+		}
+	}
+}
+
+// settle finishes f or keeps it, by the outcome of an attempt. The first one is that of the request.
+func (d *deferred) settle(f followUp, o outcome, isOfRequest bool) {
+	if o == ran {
+		d.end(&f, LateStats{Made: 1}, isAnyCharge)
+		return
+	}
+	if o == unknown {
+		d.end(&f, LateStats{Lost: 1}, func(c *limit.Charge) bool { return c.Operation() == limit.Refund })
+	}
+	switch c := &f.charges[0]; {
+	case !isOfRequest:
+	case reportsUsage(*c):
+		*c = c.Bucket().Report(c.Cost) // It may have come as a request, which is over.
+	case c.Operation() == limit.Refund && c.Cost < 0 && c.ChargedAt == 0:
+		d.replaceUntimedRefund(&f)
+	}
+	d.keep(f, &d.failed)
+}
+
+// replaceUntimedRefund is for a refund that does not know its charge, and would by now erase later usage. If it is a
+// reset, its reservation tells what the request itself has taken, and that is refunded. Otherwise it is lost.
+func (d *deferred) replaceUntimedRefund(f *followUp) {
+	refund, reservation := &f.charges[0], &f.charges[len(f.charges)-1]
+	if reservation.ChargedAt == 0 {
+		d.end(f, LateStats{Lost: 1}, isAnyCharge)
+		return
+	}
+	refund.Cost, refund.ChargedAt = reservation.Cost, reservation.ChargedAt
+}
+
+func isAnyCharge(*limit.Charge) bool { return true }
+
+// release frees the slot that c has acquired, or may have. The splitter can be nil.
+func (d *deferred) release(c *limit.Charge, s Splitter) {
+	if s != nil {
+		s.Release(c)
+		return
+	}
+	d.send(followUp{charges: []limit.Charge{c.Bucket().Release(c.Request)}})
+}
+
+// send has a new follow-up tried immediately, unless it has no charges. The caller can be a store that holds a lock, so
+// only a Splitter is called on its goroutine.
+func (d *deferred) send(f followUp) {
+	switch {
+	case len(f.charges) == 0:
+	case f.splitter != nil:
+		d.try(d.begin(f), nil, sendTimeout)
+	default:
+		d.keep(d.begin(f), &d.fresh)
+	}
+}
+
+// begin counts the charges of a new follow-up as waiting.
+func (d *deferred) begin(f followUp) followUp {
+	f.since = time.Now()
+	for _, c := range f.charges {
+		if !isEnd(c) {
+			continue
+		}
+		d.count(&f, LateStats{Waiting: 1})
+		if c.Operation() == limit.Refund {
+			d.refunds.add(c.Key)
+		}
+	}
+	return f
+}
+
+// end counts the chosen charges of f as made or lost, and leaves them without effect.
+func (d *deferred) end(f *followUp, each LateStats, isChosen func(*limit.Charge) bool) {
+	each.Waiting = -1
+	for i := range f.charges {
+		c := &f.charges[i]
+		if !isEnd(*c) || !isChosen(c) {
+			continue
+		}
+		if c.Operation() == limit.Refund {
+			d.refunds.remove(c.Key)
+		}
+		d.count(f, each)
+		c.Cost, c.Requests = 0, 0
+	}
+}
+
+func (d *deferred) count(f *followUp, change LateStats) {
+	if f.splitter != nil {
+		f.splitter.CountRefunds(change)
+		return
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.stats.Waiting += change.Waiting
+	d.stats.Made += change.Made
+	d.stats.Lost += change.Lost
+}
+
+// keep puts f into one of the two queues, or gives it up for lack of room.
+func (d *deferred) keep(f followUp, queue *[]followUp) {
+	if !slices.ContainsFunc(f.charges, isEnd) {
+		return
+	}
+	room := d.room
+	if f.isPlain {
+		room /= 2
+	}
+	d.mu.Lock()
+	hasRoom := len(d.fresh)+len(d.failed) < room
+	if hasRoom {
+		*queue = append(*queue, f)
+	}
+	d.mu.Unlock()
+	if !hasRoom {
+		d.end(&f, LateStats{Lost: 1}, isAnyCharge)
+	}
+	select {
+	case d.wake <- struct{}{}:
+	default:
+	}
+}
+
+// takeFresh empties the queue of follow-ups that have not been tried. It also tells whether failed ones wait.
+func (d *deferred) takeFresh() (fresh []followUp, hasFailed bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	fresh, d.fresh = d.fresh, nil
+	return fresh, len(d.failed) > 0
+}
+
+// takeFailed gives up what has expired, and returns up to n of the oldest other follow-ups.
+func (d *deferred) takeFailed(n int) (taken []followUp) {
+	d.mu.Lock()
+	all := d.failed
+	d.failed = nil
+	d.mu.Unlock()
+	for i := range all {
+		d.end(&all[i], LateStats{Lost: 1}, all[i].hasExpired)
+	}
+	all = slices.DeleteFunc(all, func(f followUp) bool { return !slices.ContainsFunc(f.charges, isEnd) })
+	n = min(n, len(all))
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.failed = append(all[n:], d.failed...)
+	return all[:n]
+}
+
+// try makes one attempt at f. The store is for a follow-up without a splitter.
+func (d *deferred) try(f followUp, store Store, timeout time.Duration) {
+	if f.splitter != nil {
+		store = f.splitter
+	}
+	o := &owner{deferred: d, followUp: &f, open: 1}
+	call := NewPart(f.charges, time.Now().Add(timeout), o.report)
+	call.owner, call.whole = o, call
+	store.Submit(call)
+}
+
+// Run sends the releases, usage reports and refunds that no request waits for, until ctx ends.
+func (g *Guard) Run(ctx context.Context) {
+	d, timeout := &g.deferred, max(g.cfg.Budget, sendTimeout)
+	var retry <-chan time.Time // nil unless failed follow-ups wait
+	for {
+		var due []followUp
+		select {
+		case <-ctx.Done():
+			return
+		case <-d.wake:
+		case <-retry:
+			n := retryBatch
+			if g.breaker != nil && g.breaker.State() != Closed {
+				n = 0
+			}
+			due, retry = d.takeFailed(n), nil
+		}
+		fresh, hasFailed := d.takeFresh()
+		for _, f := range append(fresh, due...) {
+			d.try(f, g.store, timeout)
+		}
+		if hasFailed && retry == nil {
+			retry = time.After(retryInterval)
+		}
+	}
+}

@@ -1,0 +1,266 @@
+package failure
+
+import (
+	"iter"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/honestlimit/ratelimit/internal/reserve"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// What one server runs atomically is a part. Most calls are one part, and a Cluster makes several of some. Each part
+// has one outcome, which reaches the owner of the call exactly once, and only when no reply can arrive any more. The
+// owner alone decides what is then sent again or given back:
+//
+//	charge                       not run                  ran        unknown
+//	release, report              repeat                   done       repeat
+//	refund with its time         repeat                   done       lost
+//	reset                        refund its own estimate  done       lost
+//	other refund                 lost                     done       lost
+//	check that is not served     nothing                  give back  release slots; tokens stay
+//
+// So an end that ran is never undone, and a refund is never made twice. A report can be counted twice.
+
+// outcome says whether a server has run a part.
+type outcome uint8
+
+const (
+	notRun outcome = 1 + iota
+	ran
+	unknown
+)
+
+// outcome returns the outcome of a call that is complete.
+func (c *Call) outcome() outcome {
+	switch {
+	case c.cause == CauseNone:
+		return ran
+	case c.fate == unsent || !c.cause.MayBeCharged():
+		return notRun
+	default:
+		return unknown
+	}
+}
+
+// MayBeCharged tells whether the store may have made the charges of a call that ended so. This process closes
+// a connection with calls in flight when it leaves a master, so that includes CauseClosed.
+func (c Cause) MayBeCharged() bool {
+	return c == CauseNone || c == CauseIOTimeout || c == CauseReset || c == CauseClosed || c == CauseProtocol
+}
+
+// verdict says what has become of the request that made a call. It is 0 until that is known.
+type verdict uint8
+
+const (
+	// decidedByStore means that the request has got the results of the call.
+	decidedByStore verdict = 1 + iota
+	// mayBeServed means that the request was allowed without those results, or that its caller has gone. It may reach its
+	// backend, but no end will settle what the call has taken.
+	mayBeServed
+	// notServed means that the request was denied, or has got a 503.
+	notServed
+)
+
+// Splitter is a Store that has some calls run in parts, by several servers. Only this project's store for a Redis
+// Cluster is one.
+type Splitter interface {
+	// Store gets the refunds of such parts.
+	Store
+	// Release frees the slot of an Acquire or a Release of such a part, and repeats that until it succeeds.
+	Release(c *limit.Charge)
+	// CountRefunds adds to the numbers of those refunds. Waiting is negative when some are made or lost.
+	CountRefunds(change LateStats)
+}
+
+// Split is Part for a part that a server runs by itself, so that it has an outcome of its own. The store must put each
+// charge of c into one such part, and complete them all. It must not refund or repeat any.
+func (c *Call) Split(s Splitter, charges []limit.Charge, done func(*Call)) *Call {
+	if c.owner == nil {
+		c.owner = &owner{deferred: new(deferred), isAlone: true}
+	}
+	part := c.Part(charges, func(part *Call) {
+		part.owner.report(part)
+		done(part)
+	})
+	part.splitter = s
+	c.handOver(part)
+	return part
+}
+
+// Unanswered is for a store that is about to fail c, although its server may still run it. It returns a copy of c, or
+// nil if the answer would change nothing. The store must finish the copy if it gets the answer after all, and fail it
+// when it stops waiting.
+func (c *Call) Unanswered() *Call {
+	hasEnds := slices.ContainsFunc(c.Charges, isEnd)
+	hasChecks := !c.Route.Denied && slices.ContainsFunc(c.Charges, isConditional)
+	// If c has only some charges of its call, that call is judged as a whole, and its ends must not be repeated twice.
+	if c.owner == nil || hasEnds && c.whole == nil || !hasEnds && !hasChecks {
+		return nil
+	}
+	overdue := NewPart(slices.Clone(c.Charges), c.Deadline, c.owner.report)
+	overdue.owner, overdue.splitter, overdue.Route, overdue.isOverdue = c.owner, c.splitter, c.Route, true
+	c.handOver(overdue)
+	return overdue
+}
+
+// handOver makes part report an outcome in place of c.
+func (c *Call) handOver(part *Call) {
+	if c.whole != nil {
+		c.whole.fate = handedOver
+	}
+	part.whole = part
+	c.owner.hasParts.Store(true)
+	c.owner.mu.Lock()
+	defer c.owner.mu.Unlock()
+	c.owner.open++
+}
+
+// isEnd tells whether c settles a request that was allowed earlier.
+func isEnd(c limit.Charge) bool {
+	isRefund := c.Operation() == limit.Refund && (c.Cost < 0 || c.Requests < 0)
+	return isRefund || reportsUsage(c) || c.Operation() == limit.Release && c.Cost < 0
+}
+
+func reportsUsage(c limit.Charge) bool { return c.Charging == limit.AfterResponse && c.Cost > 0 }
+
+// isConditional tells whether c takes something that only an allowed request pays.
+func isConditional(c limit.Charge) bool {
+	_, ok := c.Conditional()
+	return ok
+}
+
+// needsEnd tells whether c takes something that only the end of its request gives back.
+func needsEnd(c limit.Charge) bool { return c.IsEstimate || c.Operation() == limit.Acquire }
+
+// owner settles the parts of one call.
+type owner struct {
+	deferred *deferred
+	followUp *followUp // what the call is an attempt at; nil if a request has made the call
+	// isAlone is true if no guard has made the call. Nothing is repeated then, and a part that fails gives the verdict.
+	isAlone  bool
+	hasParts atomic.Bool
+
+	mu      sync.Mutex
+	open    int // The call and its parts that have not reported yet.
+	verdict verdict
+	waiting []*Call  // copies of the parts that wait for the verdict
+	pending []string // the keys for which deferred expects a refund until all parts have reported
+}
+
+// report takes the outcome of a call or a part that is complete. It does not keep c.
+func (o *owner) report(c *Call) {
+	if c.fate != handedOver {
+		o.deferred.settleEnds(c, o.followUp)
+		o.settleChecks(c)
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.open--; o.open == 0 {
+		o.deferred.refunds.remove(o.pending...)
+		o.pending = nil
+	}
+}
+
+// settleChecks gives back what c has taken, as soon as the verdict calls for that.
+func (o *owner) settleChecks(c *Call) {
+	isVetoed := c.outcome() == ran && Vetoed(c.Charges, c.Results)
+	hasFailedAlone := o.isAlone && c.outcome() != ran && slices.ContainsFunc(c.Charges, isEnforcedCharge)
+	if isVetoed && !c.isOverdue || hasFailedAlone {
+		o.conclude(notServed, nil)
+	}
+	if isVetoed || c.Route.Denied || c.outcome() == notRun || !slices.ContainsFunc(c.Charges, isConditional) {
+		return
+	}
+	o.mu.Lock()
+	v := o.verdict
+	if v == 0 {
+		o.waiting = append(o.waiting, &Call{
+			Charges: slices.Clone(c.Charges), Results: slices.Clone(c.Results),
+			cause: c.cause, splitter: c.splitter, isOverdue: c.isOverdue,
+		})
+	}
+	o.mu.Unlock()
+	if v != 0 {
+		o.giveBack(c, v)
+	}
+}
+
+func isEnforcedCharge(c limit.Charge) bool { return !c.Shadow }
+
+// conclude takes the verdict, unless there is one already. The keys are those that an open part may have to refund.
+func (o *owner) conclude(v verdict, keys []string) {
+	o.mu.Lock()
+	if o.verdict == 0 {
+		o.verdict = v
+	}
+	if o.open > 0 {
+		o.pending = append(o.pending, keys...)
+		o.deferred.refunds.add(keys...)
+	}
+	v, waiting := o.verdict, o.waiting
+	o.waiting = nil
+	o.mu.Unlock()
+	for _, c := range waiting {
+		o.giveBack(c, v)
+	}
+}
+
+// giveBack releases and refunds what a part has taken, or may have, unless its request goes on with it.
+func (o *owner) giveBack(c *Call, v verdict) {
+	if v == decidedByStore && c.outcome() == ran && !c.isOverdue {
+		return
+	}
+	for start, end := range buckets(c.Charges) {
+		refunds := followUp{splitter: c.splitter, isPlain: !c.Charges[start].IsEstimate}
+		for i := start; i < end; i++ {
+			charge, result := &c.Charges[i], &c.Results[i]
+			taken, ok := charge.Conditional()
+			switch {
+			case !ok || c.outcome() == ran && !result.Allowed:
+			case charge.IsSlot():
+				o.deferred.release(charge, c.splitter)
+			case c.outcome() == unknown:
+			case v == notServed:
+				refunds.charges = append(refunds.charges, refundOf(taken, result.ChargedAt))
+			case charge.IsEstimate:
+				taken.Requests = 0
+				refunds.charges = append(refunds.charges, refundOf(taken, result.ChargedAt))
+			}
+		}
+		o.deferred.send(refunds)
+	}
+}
+
+// buckets yields the range of each charge, together with the one that follows it for its reservation.
+func buckets(charges []limit.Charge) iter.Seq2[int, int] {
+	return func(yield func(start, end int) bool) {
+		for start, end := 0, 0; start < len(charges); start = end {
+			if end++; end < len(charges) && reserve.IsFor(&charges[end], &charges[start]) {
+				end++
+			}
+			if !yield(start, end) {
+				return
+			}
+		}
+	}
+}
+
+// conclude gives the verdict to the owners of the calls whose results the request has not got.
+func (p *Plan) conclude(v verdict) {
+	if len(p.failed) == 0 {
+		return
+	}
+	var keys []string
+	for _, op := range p.Operations {
+		// A reservation already tells an estimate from usage.
+		if v == notServed && op.Operation() == limit.Spend && !op.reserves() && isConditional(op.Charge) {
+			keys = append(keys, op.Key)
+		}
+	}
+	for _, o := range p.failed {
+		o.conclude(v, keys)
+	}
+	p.failed = emptied(p.failed)
+}

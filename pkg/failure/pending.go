@@ -1,0 +1,83 @@
+package failure
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// pendingRefunds knows the buckets that hold tokens which this process may still refund. Such a bucket can look used up
+// although its client is within the limit.
+type pendingRefunds struct {
+	size atomic.Int64 // of byKey, which is nearly always empty
+
+	mu    sync.Mutex
+	byKey map[string]*pendingRefund
+}
+
+type pendingRefund struct {
+	open    int
+	endedAt time.Time // when the last one was made or given up
+}
+
+func (p *pendingRefunds) add(keys ...string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, key := range keys {
+		if p.byKey == nil {
+			p.byKey = map[string]*pendingRefund{}
+		}
+		if p.byKey[key] == nil {
+			p.byKey[key] = new(pendingRefund)
+		}
+		p.byKey[key].open++
+	}
+	p.size.Store(int64(len(p.byKey)))
+}
+
+// remove undoes add. A key is remembered for as long as a request can wait for the store.
+func (p *pendingRefunds) remove(keys ...string) {
+	for _, key := range keys {
+		p.mu.Lock()
+		r := p.byKey[key]
+		r.open, r.endedAt = r.open-1, time.Now()
+		p.mu.Unlock()
+		time.AfterFunc(maxWait, func() { p.forget(key) })
+	}
+}
+
+func (p *pendingRefunds) forget(key string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if r := p.byKey[key]; r != nil && r.open == 0 && time.Since(r.endedAt) >= maxWait {
+		delete(p.byKey, key)
+		p.size.Store(int64(len(p.byKey)))
+	}
+}
+
+// wasOpenSince tells whether a refund of the key has been pending at any moment since then.
+func (p *pendingRefunds) wasOpenSince(key string, then time.Time) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	r := p.byKey[key]
+	return r != nil && (r.open > 0 || r.endedAt.After(then))
+}
+
+// discountRefunds makes the denial by a bucket with a pending refund a brief one, which starts no block.
+func (g *Guard) discountRefunds(p *Plan) {
+	refunds := &g.deferred.refunds
+	if refunds.size.Load() == 0 {
+		return
+	}
+	for _, op := range p.Operations {
+		if op.Operation() != limit.Spend || !op.needsStore() || !refunds.wasOpenSince(op.Key, p.began) {
+			continue
+		}
+		g.exhausted.forget(op.Key)
+		if !op.Result.Allowed && op.Result.RetryAfter != limit.Never {
+			op.denyBriefly()
+		}
+	}
+}
