@@ -251,7 +251,7 @@ func (g *Guard) release(c *Call) {
 	}
 	if !isDecided || c.owner.hasParts.Load() { // Otherwise nothing is left to settle, and the owner serves the next call.
 		if isDecided {
-			c.owner.conclude(decidedByStore, nil)
+			c.owner.conclude(decidedByStore)
 		}
 		c.owner.report(c)
 		c.owner = g.newOwner()

@@ -3,10 +3,12 @@ package failure
 import (
 	"iter"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 
 	"github.com/honestlimit/ratelimit/internal/reserve"
+	"github.com/honestlimit/ratelimit/internal/suffix"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -86,7 +88,20 @@ func (c *Call) Split(s Splitter, charges []limit.Charge, done func(*Call)) *Call
 	})
 	part.splitter = s
 	c.handOver(part)
+	// While a slot moves, its keys are asked one by one. A bucket can then hold what is about to be refunded, or an
+	// estimate whose reservation is not there, so its denial proves no usage.
+	if key := charges[0].Key; len(charges) == 1 && slices.ContainsFunc(c.Charges, belongsTo(key)) {
+		c.owner.expectRefunds(key)
+	}
 	return part
+}
+
+// belongsTo returns a function that finds the reservation and the block of a bucket.
+func belongsTo(key string) func(limit.Charge) bool {
+	return func(c limit.Charge) bool {
+		rest, ok := strings.CutPrefix(c.Key, key)
+		return ok && (rest == suffix.Reserved || rest == suffix.Block)
+	}
 }
 
 // Unanswered is for a store that is about to fail c, although its server may still run it. It returns a copy of c, or
@@ -146,7 +161,7 @@ type owner struct {
 	open    int // The call and its parts that have not reported yet.
 	verdict verdict
 	waiting []*Call  // copies of the parts that wait for the verdict
-	pending []string // the keys for which deferred expects a refund until all parts have reported
+	pending []string // see expectRefunds
 }
 
 // report takes the outcome of a call or a part that is complete. It does not keep c.
@@ -168,7 +183,7 @@ func (o *owner) settleChecks(c *Call) {
 	isVetoed := c.outcome() == ran && Vetoed(c.Charges, c.Results)
 	hasFailedAlone := o.isAlone && c.outcome() != ran && slices.ContainsFunc(c.Charges, isEnforcedCharge)
 	if isVetoed && !c.isOverdue || hasFailedAlone {
-		o.conclude(notServed, nil)
+		o.conclude(notServed)
 	}
 	if isVetoed || c.Route.Denied || c.outcome() == notRun || !slices.ContainsFunc(c.Charges, isConditional) {
 		return
@@ -189,15 +204,21 @@ func (o *owner) settleChecks(c *Call) {
 
 func isEnforcedCharge(c limit.Charge) bool { return !c.Shadow }
 
-// conclude takes the verdict, unless there is one already. The keys are those that an open part may have to refund.
-func (o *owner) conclude(v verdict, keys []string) {
+// expectRefunds counts a refund of each key as pending, until all parts have reported.
+func (o *owner) expectRefunds(keys ...string) {
 	o.mu.Lock()
-	if o.verdict == 0 {
-		o.verdict = v
-	}
+	defer o.mu.Unlock()
 	if o.open > 0 {
 		o.pending = append(o.pending, keys...)
 		o.deferred.refunds.add(keys...)
+	}
+}
+
+// conclude takes the verdict, unless there is one already.
+func (o *owner) conclude(v verdict) {
+	o.mu.Lock()
+	if o.verdict == 0 {
+		o.verdict = v
 	}
 	v, waiting := o.verdict, o.waiting
 	o.waiting = nil
@@ -260,7 +281,8 @@ func (p *Plan) conclude(v verdict) {
 		}
 	}
 	for _, o := range p.failed {
-		o.conclude(v, keys)
+		o.expectRefunds(keys...)
+		o.conclude(v)
 	}
 	p.failed = emptied(p.failed)
 }

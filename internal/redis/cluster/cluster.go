@@ -196,6 +196,7 @@ func (s *Store) redirect(from *shard, c *failure.Call, to redisstore.Redirection
 	case to.Kind != redisstore.TryAgain:
 		s.follow(from, c, to)
 	case len(c.Charges) > 1: // its buckets are at two nodes, and each of them can be asked
+		c.Route.Alone = true
 		s.split(c, byKey(c.Charges))
 	default:
 		c.Fail(to.Cause)

@@ -106,7 +106,7 @@ func (f *splitCall) add(indexes []int, r *routes) *part {
 	}
 	p.Call = f.call.Split((*settler)(f.store), charges, func(*failure.Call) { f.answered(p) })
 	slot := Slot(charges[0].Key)
-	p.Route = failure.Route{Slot: slot, Alone: f.store.migrating.has(slot), Hops: f.call.Route.Hops}
+	p.Route = failure.Route{Slot: slot, Alone: f.call.Route.Alone || f.store.migrating.has(slot), Hops: f.call.Route.Hops}
 
 	sh := r.owner(slot)
 	isPermitted := slices.ContainsFunc(f.parts, func(other *part) bool { return other.shard == sh })

@@ -271,7 +271,7 @@ func (s *Store) read(c *command, asked time.Duration) failure.Cause {
 	if c.err == nil {
 		for i := range c.entries {
 			if e := &c.entries[i]; e.cause == failure.CauseNone {
-				s.cache.learn(e.call.Charges, e.call.Results, e.call.Route.Slot, asked)
+				s.cache.learn(e.call.Charges, e.call.Results, e.call.Route, asked)
 			} else {
 				s.noteError(e.cause, s.wrongType(e.call.Charges))
 			}

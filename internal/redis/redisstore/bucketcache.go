@@ -271,11 +271,12 @@ func (c *bucketCache) demand(ch *limit.Charge, now time.Duration) int64 {
 }
 
 // learn takes note of what Redis decided, in the order of its decisions. Asked is a time before Redis was asked.
-func (c *bucketCache) learn(charges []limit.Charge, results []limit.Result, slot uint16, asked time.Duration) {
+func (c *bucketCache) learn(charges []limit.Charge, results []limit.Result, route failure.Route, asked time.Duration) {
 	if c.size == 0 || !c.counts(asked) {
 		return
 	}
-	isSettled := !reserve.Any(charges, results)
+	// While a slot moves, a bucket is asked without its reservation, so its denial may be for running requests.
+	isSettled := !reserve.Any(charges, results) && !route.Alone
 	for i := range charges {
 		ch, r := &charges[i], results[i]
 		p, life := c.place(ch.Key), min(r.RetryAfter, denialLife)
@@ -299,7 +300,7 @@ func (c *bucketCache) learn(charges []limit.Charge, results []limit.Result, slot
 			continue // such a time does not count down
 		}
 		k := &knownBucket{
-			key: ch.Key, limits: ch.Limits, endpoint: ch.Endpoint, slot: slot, asked: asked, until: asked + life,
+			key: ch.Key, limits: ch.Limits, endpoint: ch.Endpoint, slot: route.Slot, asked: asked, until: asked + life,
 			need: ch.Need(), result: r,
 		}
 		k.left.Store(r.Ahead)

@@ -15,6 +15,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/internal/refund"
 	"github.com/honestlimit/ratelimit/internal/storetest"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/scripts"
 )
@@ -83,7 +84,7 @@ func TestBucketCache_NeverDeniesWhatTheStoreAllows(t *testing.T) {
 					got[0] = m.take(ch)
 					retry = got[0].RetryAfter
 					time.Sleep(time.Duration(r.IntN(300)) * time.Microsecond)
-					redisstore.Learn(cache, charges, got, 0, asked)
+					redisstore.Learn(cache, charges, got, failure.Route{}, asked)
 					continue
 				}
 				answers++
@@ -125,7 +126,7 @@ func (c *cached) ask(charges ...limit.Charge) {
 	for i, ch := range charges {
 		results[i] = c.take(ch)
 	}
-	redisstore.Learn(c.BucketCache, charges, results, 0, a)
+	redisstore.Learn(c.BucketCache, charges, results, failure.Route{}, a)
 }
 
 // knows tells whether the cache denies.
@@ -196,7 +197,7 @@ func TestBucketCache_LateReplies(t *testing.T) {
 			charges := []limit.Charge{{Key: "k", Limits: []limit.Limit{second(1)}, Cost: 1}}
 			asked := redisstore.Question(cache)
 			meanwhile(cache)
-			redisstore.Learn(cache, charges, []limit.Result{{RetryAfter: time.Second, ResetAfter: time.Second}}, 0, asked)
+			redisstore.Learn(cache, charges, []limit.Result{{RetryAfter: time.Second, ResetAfter: time.Second}}, failure.Route{}, asked)
 			if redisstore.Answer(cache, charges, make([]limit.Result, 1), false) {
 				t.Errorf("%s, and the denial is believed", name)
 			}
@@ -218,7 +219,7 @@ func TestBucketCache_BelievesNothingOdd(t *testing.T) {
 	} {
 		cache := newCache(8)
 		charges := []limit.Charge{{Key: "k", Limits: []limit.Limit{c.limit}, Cost: 1}}
-		redisstore.Learn(cache, charges, []limit.Result{c.said}, 0, redisstore.Question(cache))
+		redisstore.Learn(cache, charges, []limit.Result{c.said}, failure.Route{}, redisstore.Question(cache))
 		if redisstore.Answer(cache, charges, make([]limit.Result, 1), false) {
 			t.Errorf("%s: %+v is believed", name, c.said)
 		}
@@ -369,7 +370,7 @@ func TestBucketCache_ConcurrentUse(t *testing.T) {
 				n := 1 + r.Int64N(keys)
 				verdict := said(n)
 				verdict.Allowed = i%5 == 0
-				redisstore.Learn(cache, charges(n), []limit.Result{verdict}, 0, redisstore.Question(cache))
+				redisstore.Learn(cache, charges(n), []limit.Result{verdict}, failure.Route{}, redisstore.Question(cache))
 				if i%50 == 0 {
 					redisstore.ForgetAll(cache)
 				}
@@ -476,7 +477,7 @@ func BenchmarkBucketCache_Learn(b *testing.B) {
 				if i%1_000_000 == 0 {
 					s.deny()
 				}
-				redisstore.Learn(s.BucketCache, []limit.Charge{s.asked}, []limit.Result{result}, 0, redisstore.Question(s.BucketCache))
+				redisstore.Learn(s.BucketCache, []limit.Charge{s.asked}, []limit.Result{result}, failure.Route{}, redisstore.Question(s.BucketCache))
 			}
 		})
 	}
@@ -498,7 +499,7 @@ func TestBucketCache_AsksBeforeTokensRunOut(t *testing.T) {
 			}
 			asked := redisstore.Question(cache)
 			time.AfterFunc(2*time.Millisecond, func() {
-				redisstore.Learn(cache, charges, []limit.Result{{Allowed: true, Remaining: 95_000, Ahead: charges[0].Ahead}}, 0, asked)
+				redisstore.Learn(cache, charges, []limit.Result{{Allowed: true, Remaining: 95_000, Ahead: charges[0].Ahead}}, failure.Route{}, asked)
 			})
 		}
 		if waited > 0 {
@@ -528,7 +529,7 @@ func TestBucketCache_ARequestFromPrefetchedTokensCanBeRefunded(t *testing.T) {
 	fromMemory := make([]limit.Result, 1)
 	synctest.Test(t, func(t *testing.T) {
 		cache := newCache(8)
-		redisstore.Learn(cache, []limit.Charge{prefetch}, []limit.Result{prefetched}, 0, redisstore.Question(cache))
+		redisstore.Learn(cache, []limit.Charge{prefetch}, []limit.Result{prefetched}, failure.Route{}, redisstore.Question(cache))
 		if !redisstore.Answer(cache, []limit.Charge{b.Spend(1, 4, limit.IfAdmitted)}, fromMemory, true) {
 			t.Fatalf("no answer from the tokens of %+v", prefetched)
 		}
@@ -554,7 +555,7 @@ func TestBucketCache_UnusedTokensAreNotReturnedLikeARefund(t *testing.T) {
 		cache := redisstore.NewBucketCache(8, func(unused limit.Charge) { returned <- unused })
 		charges := []limit.Charge{{Key: "k", Limits: []limit.Limit{second(1000)}, Cost: 1}}
 		results := []limit.Result{{Allowed: true, Remaining: 999, Ahead: 10, ChargedAt: 12345}}
-		redisstore.Learn(cache, charges, results, 0, redisstore.Question(cache))
+		redisstore.Learn(cache, charges, results, failure.Route{}, redisstore.Question(cache))
 		charges[0] = <-returned
 		redisstore.Ahead(cache, charges) // Every call passes this on its way to Redis.
 		if c := &charges[0]; !refund.ReturnsPrefetched(c) || c.Cost != -10 || c.ChargedAt != 12345 {

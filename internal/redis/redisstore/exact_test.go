@@ -17,6 +17,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/internal/storetest"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/scripts"
 )
@@ -246,7 +247,7 @@ func (p *process) send(charges ...limit.Charge) {
 		p.waste(results[0].Ahead)
 	default:
 		p.ahead = max(p.ahead, results[0].Ahead)
-		redisstore.Learn(p.cache, charges[len(charges)-1:], results, 0, asked)
+		redisstore.Learn(p.cache, charges[len(charges)-1:], results, failure.Route{}, asked)
 	}
 }
 
