@@ -238,7 +238,15 @@ func currentLimits(p *policy.Policy, then []receipt.Limit) []limit.Limit {
 	for _, l := range then {
 		i := slices.Index(p.Endpoint.LimitNames, l.Name)
 		isSameKind := i >= 0 && l.Algorithm == limits[i].Algorithm && l.CountsRequests == limits[i].CountsRequests
-		if !l.IsOverridden || !isSameKind {
+		if !isSameKind {
+			continue
+		}
+		// A limit of 0 takes no refund or report, so a window that was closed meanwhile is settled under its old number.
+		wasClosed := limits[i].Tokens() == 0 && limits[i] != limit.None
+		if !l.IsOverridden {
+			if wasClosed {
+				limits[i].Capacity = l.Capacity
+			}
 			continue
 		}
 		// No override changes the length of a window, so another length is an edit.

@@ -160,6 +160,10 @@ func TestShortHistories_OfDescribedRequests(t *testing.T) {
 		{"a report is charged under the override of its request", "+-", []history{
 			overridden(load(policy{route: budget(0), limits: daily(1)}), "p", 100), get, used("100"), get,
 		}},
+		{"a request that ends while its window is 0 pays what it has used", "++-", []history{
+			load(policy{route: budget(2), limits: daily(3)}), get, load(policy{route: budget(2), limits: daily(0)}), used("1"),
+			load(policy{route: budget(2), limits: daily(3)}), get, get,
+		}},
 		{"reports from before an upgrade add to the usage of a token bucket", "++++-", upgrade(tokens(2))},
 		{"reports from before an upgrade add to the usage of a sliding window", "++++-", upgrade(sliding(2))},
 		{"reports from before an upgrade add to the usage of a fixed window", "++++-", upgrade(daily(2))},

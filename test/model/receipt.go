@@ -79,7 +79,13 @@ func (m *model) limitsAtEnd(d due) []limit {
 		at := slices.IndexFunc(limits, func(l limit) bool {
 			return l.name == then.name && l.algorithm == then.algorithm && l.counts == then.counts
 		})
-		if d.isSlot() || at < 0 || then == written[j] {
+		if d.isSlot() || at < 0 {
+			continue
+		}
+		if then == written[j] {
+			if limits[at].size == 0 && !limits[at].isFinal() {
+				limits[at].size = then.size // A window that was closed meanwhile is still settled.
+			}
 			continue
 		}
 		if then.algorithm == tokenBucket || then.window() == limits[at].window() {
