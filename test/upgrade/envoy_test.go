@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -40,12 +41,18 @@ type mesh struct {
 	issuer     *standin.Issuer
 }
 
+// longerTimeout is the first release whose Envoy waits 250 ms for the service.
+const longerTimeout = "5582e66"
+
 func newMesh(t *testing.T, r release) *mesh {
 	t.Helper()
 	dir := t.TempDir()
 	issuer := kit.Issuer(t, dir)
 	addrs := kit.Addresses(t, 3)
-	text := r.read(t, "envoy/envoy.yaml")
+	text, timeout := r.read(t, "envoy/envoy.yaml"), "0.050s"
+	if slices.Contains(since(longerTimeout), r) {
+		timeout = "0.250s"
+	}
 	for _, edit := range [][2]string{
 		{"{address: 0.0.0.0, port_value: 10000}", kit.SocketAddress(addrs[0])},
 		{"{address: 127.0.0.1, port_value: 9901}", kit.SocketAddress(addrs[1])},
@@ -53,7 +60,7 @@ func newMesh(t *testing.T, r release) *mesh {
 		{"{address: pdftalk, port_value: 8080}", kit.SocketAddress(kit.Backend(t, standin.NewBackend(standin.PDFTalk)))},
 		{"{address: resumint, port_value: 8080}", kit.SocketAddress(kit.Backend(t, standin.NewBackend(standin.Resumint)))},
 		{"/etc/envoy/keys/jwks.json", filepath.Join(dir, standin.KeySetFile)},
-		{"0.050s", "0.400s"}, // as with the budget
+		{timeout, "0.400s"}, // as with the budget
 	} {
 		if strings.Count(text, edit[0]) != 1 {
 			t.Fatalf("envoy.yaml of %s does not say %q once", r.name, edit[0])
