@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"math"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -22,6 +23,9 @@ type call struct {
 	isUnanswered bool // A fault keeps the reply from the service for ever.
 	isLost       bool // A failover has undone its writes.
 }
+
+// isOfRequests is false for the calls by which the service tests a server.
+func (c *call) isOfRequests() bool { return c.argument != "" && strings.HasPrefix(c.keys[0], "rl:v1:") }
 
 // reviewCalls returns the doubts and the trace, at the end of a run.
 func (r *run) reviewCalls() (doubts []Doubt, trace []string) {

@@ -62,7 +62,7 @@ const (
 	RefuseWrites FaultKind = "refuse-writes"
 	// Delay makes round trips about as long as the Redis timeout.
 	Delay FaultKind = "delay"
-	// DropBefore and DropAfter break a connection when a script arrives, before or after Redis has run it.
+	// DropBefore and DropAfter break a connection when the script of a request arrives, before or after Redis has run it.
 	DropBefore FaultKind = "drop-before"
 	DropAfter  FaultKind = "drop-after"
 	// Partition refuses the connections from one service replica to the master, and breaks those that it has.

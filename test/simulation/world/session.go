@@ -15,6 +15,8 @@ import (
 // noReplica stands for a client that is no service replica.
 const noReplica = -1
 
+var scriptSHA = scripts.SHA()
+
 // session is a connection to a Redis server.
 type session struct {
 	*redisServer
@@ -100,7 +102,7 @@ func (c *session) answer(name string, args []string) any {
 		return []any{"slave", m.server().address.Addr().String(), redisPort, "connected", 0}
 	case name == "script" && args[1] == scripts.Decide():
 		c.hasScript = true
-		return scripts.SHA()
+		return scriptSHA
 	case name == "asking" && m.slots != nil:
 		return replyOK
 	case name == "cluster" && m.slots != nil && strings.EqualFold(args[0], "nodes"):
@@ -130,7 +132,7 @@ func (c *session) executeScript(command []string, isAsking bool) {
 		c.isFreed = c.isFreed || wasPaused && c.hasClientLeft()
 	}
 	call.at = now()
-	if call.argument != "" && c.has(DropBefore) {
+	if call.isOfRequests() && c.has(DropBefore) {
 		c.cut()
 	}
 	switch {
@@ -138,7 +140,7 @@ func (c *session) executeScript(command []string, isAsking bool) {
 		call.isUnanswered = true
 	case !c.isFreed:
 		call.reply = c.evaluate(call, isAsking)
-		if call.argument != "" && c.has(DropAfter) {
+		if call.isOfRequests() && c.has(DropAfter) {
 			call.isUnanswered = true
 			c.cut()
 			return
@@ -179,9 +181,9 @@ func (c *session) evaluate(call *call, isAsking bool) any {
 	case !m.run.must(err):
 		return errorReply("ERR the script has failed")
 	case len(writes) > 0 && !c.isMaster():
-		return errorReply("READONLY You can't write against a read only replica. script: %s", scripts.SHA())
+		return errorReply("READONLY You can't write against a read only replica. script: %s", scriptSHA)
 	case len(writes) > 0 && c.has(RefuseWrites):
-		return errorReply("NOREPLICAS Not enough good replicas to write. script: %s", scripts.SHA())
+		return errorReply("NOREPLICAS Not enough good replicas to write. script: %s", scriptSHA)
 	}
 	m.store(call, writes)
 	return reply
