@@ -131,8 +131,8 @@ func (r *routes) with(sh *shard) *routes {
 func (s *Store) newRoutes(t *topology, before *routes) *routes {
 	next := &routes{named: map[string]*shard{}}
 	slots := map[string]int{}
-	for _, o := range t.owners {
-		slots[o.id]++
+	for _, run := range t.runs() {
+		slots[run[0].id] += len(run)
 	}
 	index := map[string]uint16{}
 	add := func(n node) {
@@ -163,8 +163,11 @@ func (s *Store) newRoutes(t *topology, before *routes) *routes {
 			add(t.nodes[id])
 		}
 	}
-	for slot, o := range t.owners {
-		next.owners[slot] = index[o.id]
+	for first, run := range t.runs() {
+		shard := index[run[0].id]
+		for i := range run {
+			next.owners[first+i] = shard
+		}
 	}
 	for i, sh := range before.shards {
 		isNew := before.counts[i] == 0 && time.Since(sh.opened) < spareTime

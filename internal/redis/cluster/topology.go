@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"iter"
 	"net"
 	"slices"
 	"time"
@@ -123,12 +124,34 @@ func merge(before *topology, views []view, now time.Time) *topology {
 			t.add(n, answered[n.ID], views[i].self, before)
 		}
 	}
-	for slot, o := range before.owners {
-		if _, exists := t.nodes[o.id]; exists && !answered[o.id] && o.isNewerThan(t.owners[slot]) {
-			t.owners[slot] = o
+	for first, run := range before.runs() {
+		o := run[0]
+		if _, exists := t.nodes[o.id]; !exists || answered[o.id] {
+			continue
+		}
+		for slot := first; slot < first+len(run); slot++ {
+			if o.isNewerThan(t.owners[slot]) {
+				t.owners[slot] = o
+			}
 		}
 	}
 	return t
+}
+
+// runs yields each run of slots that have the same owner, with its first slot. Looking an owner up for each slot would
+// take milliseconds, ten times per second while something is wrong.
+func (t *topology) runs() iter.Seq2[int, []owner] {
+	return func(yield func(int, []owner) bool) {
+		for first, end := 0, 1; first < Slots; end++ {
+			if end < Slots && t.owners[end] == t.owners[first] {
+				continue
+			}
+			if !yield(first, t.owners[first:end]) {
+				return
+			}
+			first = end
+		}
+	}
 }
 
 // add adds what the view of a node says about another one or itself. Answered tells that there is also a view of n.
