@@ -72,7 +72,8 @@ var (
 		"Calls that an overloaded replica ended without matching them: with an error because it lacked cpu, or with a "+
 			"denial because it lacked memory.", "lacking")
 	lateChargesTotal = counter("ratelimit_late_charges_total",
-		"Usage reports and refunds that had to wait for Redis: made later, or lost because that took too long.",
+		"Releases, usage reports and refunds that Redis did not take in time: made later, or lost because that took too "+
+			"long or could have counted twice.",
 		"result")
 
 	quotaRequestsTotal = counter("ratelimit_quota_requests_total",
