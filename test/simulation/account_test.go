@@ -122,7 +122,8 @@ func (a *account) fillRedis() {
 	for _, r := range a.records {
 		if r.Answer == world.Allowed && !r.Degraded {
 			a.addAllowed(r)
-		} else {
+		}
+		if r.Answer != world.Allowed || r.Degraded || a.mayBeSkipped(r.Replica, r.check()) {
 			a.addUnserved(r)
 		}
 		a.addReport(r)
@@ -140,6 +141,9 @@ func (a *account) fillRedis() {
 		a.doubtWhereFull()
 	}
 	a.forgiveDebt(&a.redis.tokens)
+	if a.isOptional() {
+		a.dropWhereFull()
+	}
 }
 
 // isOptional tells whether a request can be allowed without room in this policy. It is then not charged.
@@ -324,6 +328,16 @@ func (a *account) doubtWhereFull() {
 	}
 }
 
+// dropWhereFull removes the charges of the requests for which a quota or a shadow policy has certainly had no room.
+func (a *account) dropWhereFull() {
+	for _, r := range a.records {
+		_, limit := a.limits(r.check())
+		if !r.Degraded && !a.mayBeSkipped(r.Replica, r.check()) && r.Answer == world.Allowed && a.leastBeside(r)+a.need() > limit+rounding {
+			a.redis.tokens = a.redis.tokens.without(r.owns)
+		}
+	}
+}
+
 // forgiveDebt marks what a token bucket may drop, because it owes more than ten times its burst.
 func (a *account) forgiveDebt(c *counter) {
 	if a.Algorithm != tokenBucket || !a.grants(forgivenDebt) {
@@ -417,7 +431,7 @@ func (a *account) findBlocks() {
 			s.to += lateWork
 		}
 		block := span{r.At, a.caughtUp(r.Replica, r.Answered) + a.BlockFor}
-		usage := a.redis.tokens.without(func(ch charge) bool { return ch.reservedUntil > s.to || ch.isUnserved && !a.misleads(ch, r) })
+		usage := a.redis.tokens.without(func(ch charge) bool { return ch.reservedUntil > s.to || a.isKnownAsUnserved(ch, r) })
 		if !r.Degraded && a.mayBeFull(usage, r, s, s.from) {
 			a.redis.blocks = append(a.redis.blocks, block)
 		}
@@ -429,15 +443,12 @@ func (a *account) findBlocks() {
 	}
 }
 
-// misleads tells whether the charge of a request that was not served can make r start a block.
-func (a *account) misleads(ch charge, r record) bool {
-	other := a.result.Records[ch.request]
-	switch {
-	case ch.refunded.to == never, a.Cost != plain:
-		return true
-	case other.Answer == world.Unavailable, other.Degraded:
-		return other.Replica != r.Replica && a.grants(blockByPeer)
-	default:
-		return a.grants(twoBlocks)
+// isKnownAsUnserved tells whether the replica of r knows that a plain cost is no usage, because it has answered that
+// request with 503 or 429 before Redis ran it.
+func (a *account) isKnownAsUnserved(ch charge, r record) bool {
+	if !ch.isUnserved || ch.refunded.to == never || a.Cost != plain {
+		return false
 	}
+	other := a.result.Records[ch.request]
+	return other.Degraded && (other.Replica == r.Replica || !a.grants(blockByPeer))
 }

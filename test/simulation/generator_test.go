@@ -78,6 +78,7 @@ func (g *generator) guessing() {
 func (g *generator) twoMasters() {
 	g.topologies, g.policies = []world.Topology{world.Cluster}, []int{2, 2, 3}
 	g.costs, g.counts = []cost{plain, login, reported, reported, reported}, []int{3, 5, 6, 10, 20}
+	g.tokens = append(g.tokens, 1850)
 	g.faults = append(g.faults, "", "", world.RefuseWrites, world.RefuseWrites, world.ClientPause, world.Freeze)
 }
 
@@ -116,7 +117,10 @@ func (g *generator) logins() {
 
 func (g *generator) heavyUsage() {
 	g.costs, g.policies = []cost{plain, login, reported, reported, reported}, []int{1, 1, 2}
-	g.tokens, g.faults = pick(g, g.tokens, []int64{0, 30, 610, 9000}), append(g.faults, "", "", "", "", "", "")
+	g.faults = append(g.faults, "", "", "", "", "", "")
+	if !g.oneIn(3) {
+		g.tokens, g.counts, g.runs = []int64{30, 610, 9000}, []int{6, 10, 20}, []time.Duration{500 * ms, 8 * time.Second}
+	}
 }
 
 // addEdits either upgrades the plan of all users, or edits a limit twice.

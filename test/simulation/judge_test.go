@@ -86,7 +86,7 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-func TestScenario_IsReadAsItWasSaved(t *testing.T) {
+func TestScenario_IsReadAsItWasWritten(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "history.yaml")
 	for seed := range uint64(30) {
 		s := draw(seed)

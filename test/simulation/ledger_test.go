@@ -178,11 +178,7 @@ func (l *ledger) checkAllowed(r record, enforced []*account) {
 	var counts []string
 	isFull := func(a *account) bool {
 		_, limit := a.limits(r.check())
-		others := a.bookFor(r).tokens.without(r.owns)
-		if a.Quota { // It may be another quota that has had room for the last of several concurrent requests.
-			others = others.without(func(ch charge) bool { return ch.made.to >= r.At })
-		}
-		least := others.least(r.check())
+		least := a.leastBeside(r)
 		counts = append(counts, fmt.Sprintf("%s counts at least %.2f of %.0f", a.ID, least, limit))
 		return least+a.need() > limit+rounding
 	}
@@ -197,12 +193,21 @@ func (l *ledger) checkAllowed(r record, enforced []*account) {
 	}
 }
 
+// leastBeside returns what a limit must have counted for the other requests when it has allowed r.
+func (a *account) leastBeside(r record) float64 {
+	others := a.bookFor(r).tokens.without(r.owns)
+	if a.isOptional() { // The last of several concurrent requests need not have had room here.
+		others = others.without(func(ch charge) bool { return ch.made.to >= r.At })
+	}
+	return others.least(r.check())
+}
+
 func (a *account) checkRunning(r record) {
 	slots, most := a.redis.slots, a.Running
 	if r.Degraded && a.grants(ownFallback) {
 		slots, most = a.ofAllFallbacks(func(b book) counter { return b.slots }), a.Running*int64(a.Replicas)
 		for _, ch := range a.redis.slots.charges {
-			if !ch.isUnserved && a.result.Records[ch.request].EndDegraded && a.grants(anyEndFreesSlot) {
+			if !ch.isUnserved && a.grants(anyEndFreesSlot) {
 				ch.erased.from = 0
 				slots.charges = append(slots.charges, ch)
 			}
@@ -304,7 +309,7 @@ func (a *account) mayDeny(r record) bool {
 func (a *account) mayAskToWait(r record) bool {
 	until := r.At + r.RetryAfter - time.Second
 	for b, s := range a.sources(r) {
-		usage := b.tokens.without(func(ch charge) bool { return ch.reservedUntil > s.to })
+		usage := b.tokens.without(func(ch charge) bool { return ch.reservedUntil > s.to || a.isKnownAsUnserved(ch, r) })
 		isUsedUp := a.mayBeFull(usage, r, s, s.from) && a.mayBeFull(b.tokens, r, s, until)
 		if isUsedUp || slices.ContainsFunc(b.blocks, func(block span) bool { return block.overlaps(s) && block.to >= until }) {
 			return true

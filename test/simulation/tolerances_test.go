@@ -38,7 +38,7 @@ var (
 	releaseElsewhere = tolerate("release-elsewhere",
 		"Envoy sends the end of a request to a random replica. So `running` can deny below its limit.")
 	forgivenDebt = tolerate("forgiven-debt",
-		"A request finds a token bucket at most ten times its `burst` in debt. The rest of the debt is forgiven when the next request is allowed.")
+		"A request finds a token bucket at most ten times its `burst` in debt. The rest of the debt is forgiven when a request next finds room in that bucket.")
 	doubleReport = tolerate("double-report",
 		"A report is counted twice if the connection breaks before Redis's reply.")
 	expiredReport = tolerate("expired-report",
@@ -52,7 +52,7 @@ var (
 	lostRefund = tolerate("lost-refund",
 		"A refund is not repeated if the connection breaks before Redis's reply. So it can be lost, but it is never counted twice.")
 	refundAfterReset = tolerate("refund-after-reset",
-		"A `reset_status` also clears the attempts that are in progress.")
+		"If such an attempt then costs nothing, its refund can come off a later failure.")
 	lostReset = tolerate("lost-reset",
 		"In an outage, a reset that does not reach Redis refunds only its own estimate. The earlier failures stay counted.")
 	twoBlocks = tolerate("two-blocks",
