@@ -10,6 +10,7 @@ KUBE_ROUTER   := github.com/cloudnativelabs/kube-router/v2/cmd/kube-router@v2.1.
 VERSION       ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 IMAGE         ?= ratelimit:$(VERSION)
 FUZZTIME      ?= 20s
+FOR           ?= 10m
 POLICIES      ?= docs/guides/per-user.yaml
 
 BIN  := .cache/bin
@@ -18,7 +19,7 @@ BIN  := .cache/bin
 # test/contour, test/gateway, test/istio and test/kubernetes have targets of their own: Envoy Gateway and istiod each take ten minutes to build.
 RACING = ./test/drill ./tools/trial
 # These take seconds and need only Redis and Envoy, so `make test` runs them. `make test-all` runs RACING and WHOLE.
-LIGHT  = ./envoy/... ./test/arch/... ./test/generate/... ./test/guides/... ./test/kit/... ./tools/answers/...
+LIGHT  = ./envoy/... ./test/arch/... ./test/generate/... ./test/guides/... ./test/kit/... ./test/simulation/... ./tools/answers/...
 WHOLE  = $(filter-out $(shell $(GO) list $(LIGHT) $(RACING) ./test/contour ./test/gateway ./test/istio ./test/kubernetes),$(shell $(GO) list ./test/... ./tools/...))
 PARTS  = $(shell $(GO) list ./... | grep -v -e /envoy -e /test/ -e /ratelimit/tools/)
 # The tests of these parts run on one goroutine, so the race detector would only slow them down. The exception is
@@ -35,7 +36,7 @@ SLOW = TestBurst_|TestEverySpellingIsCounted|TestGuardsCoverEveryGeneratedPath|T
 TOGETHER = -shuffle=on -p 4 -parallel 4
 
 .DEFAULT_GOAL := help
-.PHONY: help run try quick test test-all check build lint vet tidy api workflows fmt docs contour gateway istio kubernetes bench matrix microbench fuzz image compose release clean
+.PHONY: help run try quick test test-all check build lint vet tidy api workflows fmt docs contour gateway istio kubernetes bench matrix microbench fuzz simulate image compose release clean
 
 help: ## Show this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | awk -F'\t' '{printf "  make %-10s %s\n", $$1, $$2}'
@@ -74,6 +75,7 @@ test-all: test $(BIN)/helm ## Run those with the race detector, the slow ones, a
 	$(GO) test -run Fit100Columns ./cmd/ratelimit # it only computes, which the race detector slows down
 	$(GO) test -run Allocat $(filter $(CONCURRENT),$(COUNTS)) # the race detector allocates, so these tests are built without it
 	scripts/fuzz.sh 2000x blind # a count: at the end of a duration, Go sometimes reports its own deadline as a failure
+	$(GO) test ./test/simulation -run TestSeeds -seed 1001 -seeds 400
 	$(GO) test -shuffle=on -timeout 15m -skip TestGeneratedHistories/embedded $(WHOLE)
 	ENVOY=$$(scripts/envoy.sh 1.36.4) $(GO) test -count 1 -parallel 4 ./test/generate # the oldest that generate supports
 	$(GO) test -race -shuffle=on -timeout 15m -p 1 -parallel 1 $(RACING) # they measure times, which others would lengthen
@@ -172,6 +174,11 @@ microbench: ## Run the benchmarks of single functions, and count the instruction
 
 fuzz: ## Run every fuzz target for FUZZTIME (20s) each
 	scripts/fuzz.sh $(FUZZTIME)
+
+# Without a package argument, go test shows the summary of a run that passes too.
+simulate: ## Play new random histories of failures for FOR (10m), or SEEDS of them; findings are saved in .cache/findings
+	scripts/needs.sh redis-server
+	$(GO) -C test/simulation test -run TestSeeds -timeout 0 -seed 0 $(if $(SEEDS),-seeds $(SEEDS),-for $(FOR))
 
 image: ## Build the container image
 	docker build --target ratelimit --build-arg VERSION=$(VERSION) -t $(IMAGE) .

@@ -1,0 +1,25 @@
+# Plays new random histories of failures every night. CONTRIBUTING.md says what to do with a finding.
+name: Simulation
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  simulate:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with: {persist-credentials: false}
+      - uses: actions/setup-go@v5
+        with: {go-version-file: go.mod}
+      - run: sudo scripts/needs.sh redis-server
+      - run: make simulate FOR=40m
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with: {name: findings, path: .cache/findings, include-hidden-files: true}
