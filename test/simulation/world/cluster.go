@@ -171,5 +171,6 @@ func (d *deployment) between(from, to *master, step func()) {
 }
 
 func (s *redisServer) canMigrate() bool {
-	return !slices.ContainsFunc([]FaultKind{Freeze, ClientPause, Restart, RefuseWrites, CrashFailover, FreezeFailover}, s.has)
+	obstacles := []FaultKind{Freeze, ClientPause, Restart, RefuseWrites, CrashFailover, FreezeFailover}
+	return !slices.ContainsFunc(obstacles, s.has)
 }

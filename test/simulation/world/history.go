@@ -54,7 +54,7 @@ type FaultKind string
 const (
 	// Freeze is SIGSTOP: Redis later runs what it has received, even from closed connections.
 	Freeze FaultKind = "freeze"
-	// ClientPause is CLIENT PAUSE WRITE: Redis answers PING, and later runs the scripts of connections that are still open.
+	// ClientPause is CLIENT PAUSE WRITE: Redis answers PING, and later runs the scripts of clients that still wait.
 	ClientPause FaultKind = "client-pause"
 	// Restart closes all connections, refuses new ones, and forgets the script.
 	Restart FaultKind = "restart"
@@ -74,7 +74,7 @@ const (
 	// MoveSlots migrates the slots that have keys from Master to the other one, key by key: ASK, TRYAGAIN, then MOVED.
 	MoveSlots FaultKind = "move-slots"
 	// ReplicaDeath is SIGKILL for a service replica. A new process starts when the fault ends, and gets requests
-	// 100 ms later.
+	// 100 ms later. The late charges that wait in the killed process are lost, and are not in Result.Lost.
 	ReplicaDeath FaultKind = "replica-death"
 )
 
