@@ -1,6 +1,7 @@
 package failure
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -124,8 +125,14 @@ func (g *Guard) reserveInFallback(b *batch) {
 		}
 		b.charges[i] = op.WithNeed(op.Cost)
 		b.charges[i].Cost = 0
-		if op.isCountedAsRunning() {
-			b.add(op, g.places(op, suffix.Estimates).Spend(0, 1, limit.IfAdmitted))
+		if !op.isCountedAsRunning() {
+			continue
 		}
+		place := g.places(op, suffix.Estimates).Spend(0, 1, limit.IfAdmitted)
+		if op.Quota { // A quota without a free place is exhausted, and another one can still allow the request.
+			place.Quota, place.QuotaGroup = true, cmp.Or(op.QuotaGroup, op.Key)
+			b.charges[i].QuotaGroup = place.QuotaGroup
+		}
+		b.add(op, place)
 	}
 }
