@@ -3,12 +3,10 @@ package failure
 import (
 	"iter"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 
 	"github.com/honestlimit/ratelimit/internal/reserve"
-	"github.com/honestlimit/ratelimit/internal/suffix"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -88,20 +86,13 @@ func (c *Call) Split(s Splitter, charges []limit.Charge, done func(*Call)) *Call
 	})
 	part.splitter = s
 	c.handOver(part)
-	// While a slot moves, its keys are asked one by one. A bucket can then hold what is about to be refunded, or an
-	// estimate whose reservation is not there, so its denial proves no usage.
-	if key := charges[0].Key; len(charges) == 1 && slices.ContainsFunc(c.Charges, belongsTo(key)) {
-		c.owner.expectRefunds(key)
+	// While a slot moves, its keys are asked one by one. The denial of an estimate then proves no usage, because the
+	// reservations are read at another moment.
+	isReservation := func(other limit.Charge) bool { return reserve.IsFor(&other, &charges[0]) }
+	if len(charges) == 1 && slices.ContainsFunc(c.Charges, isReservation) {
+		c.owner.expectRefunds(charges[0].Key)
 	}
 	return part
-}
-
-// belongsTo returns a function that finds the reservation and the block of a bucket.
-func belongsTo(key string) func(limit.Charge) bool {
-	return func(c limit.Charge) bool {
-		rest, ok := strings.CutPrefix(c.Key, key)
-		return ok && (rest == suffix.Reserved || rest == suffix.Block)
-	}
 }
 
 // Unanswered is for a store that is about to fail c, although its server may still run it. It returns a copy of c, or

@@ -76,7 +76,7 @@ func (s *Store) split(c *failure.Call, groups [][]int) {
 			refused = append(refused, p)
 		case p.shard.store.Denies(p.Charges, p.Results):
 			cached = append(cached, p)
-		case p.canStartFalseBlock():
+		case f.canStartFalseBlock(p):
 			f.last = append(f.last, p)
 		default:
 			first = append(first, p)
@@ -124,12 +124,12 @@ func (f *splitCall) add(indexes []int, r *routes) *part {
 
 // canStartFalseBlock tells whether p charges a bucket with block_for in a way that other requests would take for usage
 // until it is refunded. They can tell an estimate by its reservation.
-func (p *part) canStartFalseBlock() bool {
+func (f *splitCall) canStartFalseBlock(p *part) bool {
 	return slices.ContainsFunc(p.Charges, func(c limit.Charge) bool {
 		_, isConditional := c.Conditional()
 		isPlain := isConditional && (!c.IsEstimate || limit.CountsRequests(c.Limits))
 		isItsBlock := func(other limit.Charge) bool { return other.Key == c.Key+suffix.Block }
-		return isPlain && slices.ContainsFunc(p.Charges, isItsBlock)
+		return isPlain && slices.ContainsFunc(f.call.Charges, isItsBlock)
 	})
 }
 

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/pkg/emergency"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/scripts"
@@ -528,5 +529,37 @@ func TestStore_NothingIsExecutedTwice(t *testing.T) {
 	}
 	if got := r.left(second, yearly(10)); got != 10 {
 		t.Errorf("the other bucket of a request that failed holds %d of 10", got)
+	}
+}
+
+// While a slot moves, a bucket and its block are asked one by one. The bucket comes last, so its denial is
+// true and starts the block.
+func TestStore_AsksABucketWithABlockLastWhileItsSlotMoves(t *testing.T) {
+	t.Parallel()
+	f := startFakes(t, 1)
+	r := run(t, quick(f.addresses()...)).serving()
+	f.answer(0, func(keys []string) string {
+		switch {
+		case len(keys) > 1:
+			return "-TRYAGAIN later\r\n"
+		case keys[0] == "{a}":
+			return denies()
+		default:
+			return admits(1)
+		}
+	})
+	guard, err := failure.NewGuard(r, nil, emergency.New(), failure.GuardConfig{Budget: lab.Timeout})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var plan failure.Plan
+	plan.Add(one("{a}")).Block = limit.Bucket{
+		Key: "rl:v1:{a}:block", Limits: []limit.Limit{limit.NewSlidingWindow(1, time.Hour)}, Endpoint: endpoint,
+	}
+	if d := guard.Execute(t.Context(), &plan); d.RetryAfter != time.Hour {
+		t.Errorf("got %+v, want a block of an hour", d)
+	}
+	if diff := cmp.Diff([]string{"0: {a} {a}:block", "0: {a}:block", "0: {a}", "0: {a}:block"}, f.log()); diff != "" {
+		t.Errorf("asked (-want +got):\n%s", diff)
 	}
 }
