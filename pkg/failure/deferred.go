@@ -45,9 +45,10 @@ func (f *followUp) hasExpired(c *limit.Charge) bool {
 
 // deferred sends follow-ups, and keeps those that fail until the store is back. The zero value keeps none.
 type deferred struct {
-	room    int
-	wake    chan struct{} // has a token when there is something to do
-	refunds pendingRefunds
+	room      int
+	wake      chan struct{} // has a token when there is something to do
+	refunds   pendingRefunds
+	exhausted *exhausted // forgets the buckets that get a refund, unless it is nil
 
 	mu     sync.Mutex
 	fresh  []followUp // have not been tried
@@ -96,6 +97,9 @@ func (d *deferred) settleEnds(c *Call, attempt *followUp) {
 // settle finishes f or keeps it, by the outcome of an attempt. The first one is that of the request.
 func (d *deferred) settle(f followUp, o outcome, isOfRequest bool) {
 	if o == ran {
+		if d.exhausted != nil && f.charges[0].Returns() {
+			d.exhausted.forget(f.charges[0].Key)
+		}
 		d.end(&f, LateStats{Made: 1}, isAnyCharge)
 		return
 	}

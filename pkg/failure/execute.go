@@ -159,7 +159,9 @@ func (g *Guard) askFailMode(p *Plan, cause Cause, chosen func(*Operation) bool) 
 	}
 	if len(b.operations) > 0 {
 		op := b.operations[d.Governing]
-		if op.lacksReserved = d.Governing >= ordinary; op.lacksReserved {
+		isAfterTimeout := d.Reason == EmergencyLocalLimit && cause.Outcome() == Timeout
+		op.lacksReserved = d.Governing >= ordinary || isAfterTimeout && g.mayBeRefilled(op.Key, p.began)
+		if op.lacksReserved {
 			d.RetryAfter = min(d.RetryAfter, briefRetry)
 		}
 		d.Governing = slices.Index(ops, op)

@@ -31,11 +31,11 @@ type exhaustedShard struct {
 	buckets map[uint64]emptyBucket // by the hash of the key
 }
 
-// emptyBucket says that a bucket with these limits has fewer tokens than need, until a time.
+// emptyBucket says that a bucket with these limits has fewer tokens than need, from one time until another.
 type emptyBucket struct {
-	limits []limit.Limit
-	need   int64
-	until  time.Time
+	limits       []limit.Limit
+	need         int64
+	since, until time.Time
 }
 
 // isRemembered tells whether the bucket of c is of interest. A slot can be released at any moment, and an exhausted
@@ -63,6 +63,7 @@ func (e *exhausted) note(charges []limit.Charge, results []limit.Result) {
 func (s *exhaustedShard) note(hash uint64, c *limit.Charge, r *limit.Result, isSettled bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	known := s.buckets[hash]
 	delete(s.buckets, hash)
 	need, wait := int64(1), r.ResetAfter
 	if !r.Allowed {
@@ -80,7 +81,20 @@ func (s *exhaustedShard) note(hash uint64, c *limit.Charge, r *limit.Result, isS
 			break
 		}
 	}
-	s.buckets[hash] = emptyBucket{limits: c.Limits, need: need, until: time.Now().Add(min(wait, exhaustedFor))}
+	now := time.Now()
+	if !known.until.After(now) {
+		known.since = now
+	}
+	s.buckets[hash] = emptyBucket{limits: c.Limits, need: need, since: known.since, until: now.Add(min(wait, exhaustedFor))}
+}
+
+// emptySince returns when the bucket was first seen empty, and false if it is not taken to be empty.
+func (e *exhausted) emptySince(key string) (time.Time, bool) {
+	s, hash := e.shard(key)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	b := s.buckets[hash]
+	return b.since, time.Until(b.until) > 0
 }
 
 func (e *exhausted) forget(key string) {

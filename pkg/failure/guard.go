@@ -86,7 +86,7 @@ func NewGuard(store Store, breaker *Breaker, emergency Emergency, cfg GuardConfi
 	cfg.MaxInFlight = cmp.Or(cfg.MaxInFlight, 16384)
 	g := &Guard{store: store, breaker: breaker, emergency: emergency, cfg: cfg, sleep: time.Sleep}
 	g.executor = unwrapped{g}
-	g.deferred.room, g.deferred.wake = maxDeferred, make(chan struct{}, 1)
+	g.deferred = deferred{room: maxDeferred, wake: make(chan struct{}, 1), exhausted: &g.exhausted}
 	g.exhausted.seed, g.replica.id = maphash.MakeSeed(), newReplicaID()
 	g.calls.New = func() any {
 		c := &Call{

@@ -81,3 +81,10 @@ func (g *Guard) discountRefunds(p *Plan) {
 		}
 	}
 }
+
+// mayBeRefilled tells whether a bucket that is taken to be empty may lack only the charge of a call that has timed out:
+// of an earlier request, or of the one that began then.
+func (g *Guard) mayBeRefilled(key string, began time.Time) bool {
+	since, isEmpty := g.exhausted.emptySince(key)
+	return isEmpty && (since.After(began) || g.deferred.refunds.wasOpenSince(key, began))
+}

@@ -81,6 +81,9 @@ func (g *Guard) retry(ctx context.Context, p *Plan) {
 			again.addForStore(op, uncharged)
 		}
 	}
+	for i := range p.checks { // A block may start meanwhile, and a Cluster finds by the check which bucket to ask last.
+		again.add(&p.checks[i].Operation, p.checks[i].Charge)
+	}
 	until, deadline := p.began.Add(g.cfg.Budget/2), p.began.Add(g.cfg.Budget)
 	if callers, ok := ctx.Deadline(); ok && callers.Before(deadline) {
 		deadline = callers
