@@ -75,7 +75,7 @@ test-all: test $(BIN)/helm ## Run those with the race detector, the slow ones, a
 	$(GO) test -run Fit100Columns ./cmd/ratelimit # it only computes, which the race detector slows down
 	$(GO) test -run Allocat $(filter $(CONCURRENT),$(COUNTS)) # the race detector allocates, so these tests are built without it
 	scripts/fuzz.sh 2000x blind # a count: at the end of a duration, Go sometimes reports its own deadline as a failure
-	$(GO) test ./test/simulation -run TestSeeds -seed 1001 -seeds 400
+	$(GO) test ./test/simulation -run TestSeeds -seed 100 -seeds 500
 	$(GO) test -shuffle=on -timeout 15m -skip TestGeneratedHistories/embedded $(WHOLE)
 	ENVOY=$$(scripts/envoy.sh 1.36.4) $(GO) test -count 1 -parallel 4 ./test/generate # the oldest that generate supports
 	$(GO) test -race -shuffle=on -timeout 15m -p 1 -parallel 1 $(RACING) # they measure times, which others would lengthen

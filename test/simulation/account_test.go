@@ -450,5 +450,8 @@ func (a *account) isKnownAsUnserved(ch charge, r record) bool {
 		return false
 	}
 	other := a.result.Records[ch.request]
+	if other.Answered > r.At && a.grants(openCheck) {
+		return false
+	}
 	return other.Degraded && (other.Replica == r.Replica || !a.grants(blockByPeer))
 }

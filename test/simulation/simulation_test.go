@@ -28,7 +28,7 @@ import (
 
 var (
 	firstSeed = flag.Uint64("seed", 1, "the first seed, or 0 for a random one")
-	seeds     = flag.Uint64("seeds", 8, "how many seeds to play")
+	seeds     = flag.Uint64("seeds", 60, "how many seeds to play")
 	playFor   = flag.Duration("for", 0, "play seeds for this long, in place of -seeds")
 	shrinks   = flag.Int("shrink", 2, "how many findings of each rule to shrink")
 	findings  = flag.String("findings", "../../.cache/findings", "the directory to which histories with findings are saved")

@@ -59,6 +59,8 @@ var (
 		"A request can have two such buckets in different slots. Then one of them can be charged briefly, and another request can start a block in that moment.")
 	blockByPeer = tolerate("block-by-peer",
 		"Another replica does not know of that request. It can start a block between the charge and the refund.")
+	openCheck = tolerate("open-check",
+		"Until it has timed out, a request counts like any other concurrent one.")
 	lostInFailover = tolerate("lost-in-failover",
 		"A failover can [lose recent charges]")
 	briefCharge = tolerate("brief-charge",
