@@ -50,7 +50,7 @@ func (p *Plan) applyBlocks(d Decision, start starter) Decision {
 		check := &p.checks[i]
 		op := p.Operations[check.index]
 		// A fallback rate says nothing about this key.
-		if isDeniedByFallback && d.Governing == check.index && op.hasOwnFallback() && !op.lacksReserved {
+		if isDeniedByFallback && d.Governing == check.index && hasOwnFallback(op.Endpoint) && !op.lacksReserved {
 			d.RetryAfter = max(d.RetryAfter, check.start(start, true))
 		}
 	}

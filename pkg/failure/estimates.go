@@ -54,15 +54,15 @@ func (g *Guard) noteReservations(p *Plan) {
 	}
 }
 
-// hasOwnFallback tells whether the fallback limiter applies the limits of op, and not a fallback rate.
-func (op *Operation) hasOwnFallback() bool {
-	return op.Endpoint.FailMode == limit.FailOpen && op.Endpoint.Fallback == limit.Rate{}
+// hasOwnFallback tells whether the fallback limiter applies the limits of an endpoint, and not a fallback rate.
+func hasOwnFallback(e *limit.Endpoint) bool {
+	return e.FailMode == limit.FailOpen && e.Fallback == limit.Rate{}
 }
 
 // isCountedAsRunning tells whether the fallback limiter counts the requests that make the reservation of op.
 func (op *Operation) isCountedAsRunning() bool {
 	countsCost := func(l limit.Limit) bool { return !l.CountsRequests }
-	return op.hasOwnFallback() && slices.ContainsFunc(op.Limits, countsCost)
+	return hasOwnFallback(op.Endpoint) && slices.ContainsFunc(op.Limits, countsCost)
 }
 
 // places returns the bucket of the fallback limiter that has this suffix: the running requests of op, or the credits.
@@ -120,7 +120,7 @@ func (g *Guard) reserveInFallback(b *batch) {
 		if op.Operation() == limit.Refund && op.ChargedAt != 0 {
 			b.charges[i].Cost = 0 // The store has charged these tokens, so here the refund would erase other usage.
 		}
-		if !op.reserves() || !op.hasOwnFallback() {
+		if !op.reserves() || !hasOwnFallback(op.Endpoint) {
 			continue
 		}
 		b.charges[i] = op.WithNeed(op.Cost)

@@ -265,27 +265,37 @@ func (g *Guard) release(c *Call) {
 // failMode decides charges by the decision table, after askStore has returned a cause. It denies them if one fails
 // closed, and otherwise asks the fallback limiter.
 func (g *Guard) failMode(charges []limit.Charge, cause Cause) Decision {
+	if d, isDenied := g.denyWithoutFallback(charges, cause); isDenied {
+		for _, c := range charges {
+			if isEnd(c) && hasOwnFallback(c.Endpoint) { // The usage of a request that has ended counts all the same.
+				g.tellFallback(c)
+			}
+		}
+		return d
+	}
+	if len(charges) > 0 {
+		if retryAfter, denied, ok := g.emergency.Take(charges); !ok {
+			return Decision{Reason: EmergencyLocalLimit, Cause: cause, RetryAfter: retryAfter, Governing: denied}
+		}
+	}
+	return Decision{Reason: ReasonWithoutStore(cause, limit.FailOpen), Cause: cause, Allowed: true}
+}
+
+// denyWithoutFallback returns the denial of charges about which the fallback limiter must not be asked.
+func (g *Guard) denyWithoutFallback(charges []limit.Charge, cause Cause) (d Decision, isDenied bool) {
 	for i := range charges {
 		if charges[i].Endpoint.FailMode != limit.FailOpen {
-			return Decision{Reason: ReasonWithoutStore(cause, limit.FailClosed), Cause: cause, Governing: i}
+			return Decision{Reason: ReasonWithoutStore(cause, limit.FailClosed), Cause: cause, Governing: i}, true
 		}
 	}
-	allowed := Decision{Reason: ReasonWithoutStore(cause, limit.FailOpen), Cause: cause, Allowed: true}
-	if len(charges) == 0 {
-		return allowed
-	}
-	if cause == CauseCanceled { // The caller has gone, so the fallback limiter is not charged.
-		return Decision{Reason: EmergencyLocalLimit, Cause: cause}
+	d = Decision{Reason: EmergencyLocalLimit, Cause: cause}
+	if cause == CauseCanceled { // The caller has gone, so its request is not charged.
+		return d, len(charges) > 0
 	}
 	if cause.Outcome() == Timeout {
-		if i, retryAfter := g.exhausted.denial(charges); retryAfter > 0 {
-			return Decision{Reason: EmergencyLocalLimit, Cause: cause, RetryAfter: retryAfter, Governing: i}
-		}
+		d.Governing, d.RetryAfter = g.exhausted.denial(charges)
 	}
-	if retryAfter, denied, ok := g.emergency.Take(charges); !ok {
-		return Decision{Reason: EmergencyLocalLimit, Cause: cause, RetryAfter: retryAfter, Governing: denied}
-	}
-	return allowed
+	return d, d.RetryAfter > 0
 }
 
 // tellFallback makes a charge in the fallback limiter, whether or not the store is available.
