@@ -30,7 +30,7 @@ var (
 	ownFallback = tolerate("own-fallback",
 		"The fallback limiter starts with full buckets. So each replica can allow one more limit.")
 	seenEmpty = tolerate("seen-empty",
-		"Only after a timeout does it deny the buckets that this replica has just seen empty.")
+		"There is one exception. If Redis times out, the replica denies a bucket that Redis has shown to be empty in the last minute.")
 	busyWindow = tolerate("busy-window",
 		"If many requests arrive close together, that takes up to 5 % of the window longer.")
 	lostRelease = tolerate("lost-release",
@@ -48,7 +48,7 @@ var (
 	refundAfterRefill = tolerate("refund-after-refill",
 		"In any span of time, a token bucket can exceed its burst and rate by the estimates that were running at the start of that span.")
 	runningWithPeers = tolerate("running-with-peers",
-		"Among several replicas, that is at least 20")
+		"Among several replicas, each one lets 20 requests run, or more if more estimates fit.")
 	lostRefund = tolerate("lost-refund",
 		"A refund is not repeated if the connection breaks before Redis's reply. So it can be lost, but it is never counted twice.")
 	refundAfterReset = tolerate("refund-after-reset",
