@@ -436,7 +436,8 @@ func (a *account) findBlocks() {
 			a.redis.blocks = append(a.redis.blocks, block)
 		}
 		own := &a.fallbacks[r.Replica]
-		isSeenEmpty := r.hasTimedOut() && a.grants(seenEmpty) && a.mayBeFull(usage, r, a.seen(r), a.seen(r).from)
+		mayHaveTimedOut := r.hasTimedOut() || r.isAbandoned() && a.isTroubled(r.Replica, s)
+		isSeenEmpty := mayHaveTimedOut && a.grants(seenEmpty) && a.mayBeFull(usage, r, a.seen(r), a.seen(r).from)
 		if isSeenEmpty || (r.Degraded || r.isAbandoned()) && a.mayBeFull(own.tokens, r, s, s.from) {
 			own.blocks = append(own.blocks, block)
 		}
