@@ -202,8 +202,10 @@ func (a *account) addUnserved(r record) {
 	}
 	isDeniedByRedis := r.Answer == world.Denied && !r.Degraded
 	isDeniedByQuotas := isDeniedByRedis && !a.Quota && len(a.covering(r, func(p policy) bool { return p.Quota })) > 0
+	// If a retry fails, the denial of the attempt before it is the answer.
+	mayHaveFailed := r.Answered-r.At > firstRetry && a.isTroubled(r.Replica, r.check()) && a.grants(lateGiveBack)
 	switch {
-	case isDeniedByQuotas:
+	case isDeniedByQuotas, mayHaveFailed:
 	case isDeniedByRedis && !a.mayBeSplit(r):
 		return
 	case !isDeniedByRedis && !a.grants(lateGiveBack):
@@ -216,7 +218,7 @@ func (a *account) addUnserved(r record) {
 	switch {
 	case a.Cost == plain && (isDeniedByQuotas || mayHavePassed):
 		taken.refunded, taken.isUnserved = notAtAll, false
-	case isDeniedByRedis && !isDeniedByQuotas && a.isSentLast(r):
+	case isDeniedByRedis && !isDeniedByQuotas && !mayHaveFailed && a.isSentLast(r):
 		return
 	}
 	a.redis.tokens.add(taken)

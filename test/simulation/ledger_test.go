@@ -16,6 +16,8 @@ import (
 const (
 	// longestWait is the Redis timeout, the retries of a request that running ones hold up, and the network.
 	longestWait = 60 * ms
+	// firstRetry is when a request that running ones hold up is sent again.
+	firstRetry = 2 * ms
 	// lateWork is how long a replica takes to give something back if Redis is healthy.
 	lateWork = 150 * ms
 	// recovery is how long after a fault a replica may still do without Redis. It doubles with each fault in a row.
