@@ -105,6 +105,8 @@ func (c counter) least(s span) (least float64) {
 			counted = append(counted, ch)
 		}
 	}
+	// Once a refund has taken the charge of another request, the refund of that one takes a later charge in turn.
+	mayStray := c.refundsRefill || slices.ContainsFunc(refunded, c.isErasedBeforeRefund)
 	for _, first := range counted {
 		since, sum := first.made.from, int64(0)
 		for _, ch := range counted {
@@ -113,16 +115,18 @@ func (c counter) least(s span) (least float64) {
 			}
 		}
 		for _, ch := range refunded {
-			isRegained := c.refundsRefill && ch.made.from < since
-			isOwnReset := ch.erased.from == ch.refunded.from
-			isErased := c.refundsErased && ch.erased.from <= ch.refunded.to && !isOwnReset
-			if ch.refunded.to >= since && (isRegained || isErased) {
+			if ch.refunded.to >= since && (mayStray && ch.made.from < since || c.isErasedBeforeRefund(ch)) {
 				sum -= ch.tokens
 			}
 		}
 		least = max(least, float64(sum)-c.refill*(s.to-since).Seconds())
 	}
 	return least
+}
+
+func (c counter) isErasedBeforeRefund(ch charge) bool {
+	isOwnReset := ch.erased.from == ch.refunded.from
+	return c.refundsErased && ch.erased.from <= ch.refunded.to && !isOwnReset
 }
 
 // most returns what the limit can have counted at some time in s, less what expires or is regained until a later time.
