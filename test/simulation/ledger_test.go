@@ -300,7 +300,9 @@ func (a *account) mayDeny(r record) bool {
 		limit, _ := a.limits(s)
 		lacksSlot := a.Running > 0 && b.slots.without(r.owns).most(s, s.from) >= float64(a.Running)
 		lacksPlace := b.places.most(s, s.from) >= math.Floor(limit/a.need())
-		if lacksSlot || lacksPlace || a.mayBeFull(b.tokens, r, s, s.from) || slices.ContainsFunc(b.blocks, s.overlaps) {
+		// A bucket can be seen empty while it holds the charge of the very request that then times out.
+		isSeenEmpty := r.Degraded && b == &a.redis && b.tokens.most(s, s.from)+a.need() > limit
+		if lacksSlot || lacksPlace || isSeenEmpty || a.mayBeFull(b.tokens, r, s, s.from) || slices.ContainsFunc(b.blocks, s.overlaps) {
 			return true
 		}
 	}
