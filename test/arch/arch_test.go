@@ -75,7 +75,8 @@ var allowedImports = map[string][]string{
 	},
 	"internal/tools/drill/page": {"internal/chart", "internal/tools/drill"},
 	"internal/tools/envoyconf":  {"internal/yamlfile"},
-	"internal/tools/generate":   {"internal/match", "internal/proxies", "internal/tools/envoyconf", "pkg/limit", "pkg/policy"},
+	"internal/tools/generate":   {"internal/match", "internal/proxies", "internal/tools/envoyconf", "internal/tools/yamledit", "pkg/limit", "pkg/policy"},
+	"internal/tools/yamledit":   {"internal/tools/envoyconf"},
 	"internal/tools/lint": {
 		"internal/match", "internal/proxies", "internal/tools/envoyconf", "internal/tools/report", "pkg/failure",
 		"pkg/limit", "pkg/policy",
@@ -126,6 +127,7 @@ var allowedLibraries = map[string][]string{
 	},
 	"go.yaml.in/yaml/": {
 		"internal/tools/envoyconf", "internal/tools/generate", "pkg/policy", "internal/yamlfile", "internal/tools/lint", "internal/dropin",
+		"internal/tools/yamledit",
 	},
 	"github.com/HdrHistogram/":   {"internal/tools/load"},
 	"github.com/KimMachineGun/":  {"cmd/ratelimit"},

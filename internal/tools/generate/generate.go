@@ -8,16 +8,41 @@
 //	notes.go       the filter state in which the first filter notes the request
 //	attributes.go  how each attribute of a request gets out of Envoy
 //	pick.go        the same for query parameters and cookies
-//	outage.go      the outage filter that denies what fails closed, and which requests an outage rule covers
-//	spelling.go    hosts and paths as an outage rule can test them; facts.go and exceptions.go have the rest of a policy
-//	fallback.go    the buckets that limit what fails open; layers.go has the filters that choose and charge them
-//	condition.go   the conditions of Envoy's rbac filter, and how they are written
 //	cluster.go     the cluster of the service
-//	envoy.go       all that as a fragment; into.go inserts it into a file
-//	istio.go       all that as EnvoyFilter resources; waypoints.go has those for ambient mode
-//	contour.go     the plain form of the request descriptor, because Contour takes no filters
+//	text.go        writes lists, strings and durations for YAML and CEL
 //
-// envoygateway.go writes it as EnvoyPatchPolicies, for the listeners that fleets.go finds in what manifests.go reads.
+// The outage filters:
+//
+//	outage.go      the filter that denies what fails closed, and which requests an outage rule covers
+//	spelling.go    hosts, methods and paths as an outage rule can test them
+//	facts.go       what a rule can test only after a filter has evaluated it into a note
+//	exceptions.go  what lifts a rule: a missing key, except, or a rule that replaces it
+//	fallback.go    the buckets that limit what fails open
+//	layers.go      the filters that choose and charge those buckets
+//	condition.go   the conditions of Envoy's rbac filter, and how they are written
+//
+// The targets:
+//
+//	envoy.go         a fragment for a configuration of Envoy
+//	istio.go         EnvoyFilter resources
+//	waypoints.go     those for Istio's ambient mode
+//	envoygateway.go  EnvoyPatchPolicies
+//	manifests.go     reads the Kubernetes objects of Envoy Gateway
+//	fleets.go        finds the listeners that Envoy Gateway makes for them
+//	contour.go       the plain form of the request descriptor, because Contour takes no filters
+//
+// Editing a user's file with --into and --remove. Package yamledit reads and writes its text.
+//
+//	into.go         which listeners get the filters, and where in them
+//	remove.go       takes out what into.go has inserted
+//	installed.go    what earlier runs have inserted, and the cluster that describes it
+//	resources.go    the listeners and clusters of a bootstrap, LDS or CDS file
+//	topology.go     which listeners pass requests to which others
+//	userfilters.go  which filters of the user's authenticate, and what they do to headers
+//	position.go     which filters of the user's must follow the limits, or get in their way
+//	mappers.go      the reply mappers
+//	warnings.go     what the user has to know of the result
+//	fields.go       gets and sets the fields of YAML nodes, under each name that Envoy accepts
 //
 // Configuration is written as YAML text. Text from a policy gets there only through quote and celString, or after
 // package policy has restricted it to letters, digits and ".:_-".

@@ -186,9 +186,9 @@ func completeThresholds(thresholds, generated *yaml.Node) {
 // editClusters returns the list of clusters, for a caller that changes its content.
 func (f *envoyFile) editClusters() (*yaml.Node, error) {
 	if f.kind == cdsFile {
-		return ensureList(f.root, "resources"), nil
+		return ensureList(f.Root, "resources"), nil
 	}
-	static, err := ensureMapping(f.root, "static_resources")
+	static, err := ensureMapping(f.Root, "static_resources")
 	if err != nil {
 		return nil, err
 	}

@@ -1,18 +1,5 @@
 package generate
 
-// The files of --into:
-//
-//	into.go         which listeners get the filters, and where in them
-//	position.go     which filters of the user's must follow the limits, or get in their way
-//	warnings.go     what the user has to know of the result
-//	topology.go     which listeners pass requests to which others
-//	userfilters.go  which filters of the user's authenticate, and what they do to headers
-//	mappers.go      the reply mappers
-//	installed.go    what earlier runs have inserted, and the cluster that describes it; remove.go takes it out
-//	resources.go    the listeners and clusters of a bootstrap, LDS or CDS file
-//	document.go     editing and writing what package envoyconf has read, with aliases.go and json.go
-//	splice.go       writing only the lines that have changed; source.go finds them, and layout.go formats new ones
-
 import (
 	"cmp"
 	"errors"
@@ -60,6 +47,9 @@ func (g *Generator) Into(content []byte, listeners []string) (string, error) {
 	g.Warnings = append(g.Warnings, warnings...)
 	return text, err
 }
+
+// StandardJSON prepares the content of a .json file for Into and Remove, which do not know the name of the file.
+func StandardJSON(content []byte) []byte { return envoyconf.StandardJSON(content) }
 
 // choose returns the listeners to edit. One that it leaves out loses the filters of an earlier run for this domain.
 func (g *Generator) choose(t *topology, names []string) (chosen []*listener, err error) {

@@ -61,6 +61,6 @@ func (f *envoyFile) callsService() bool {
 func (f *envoyFile) removeCluster() {
 	clusters, _ := f.editClusters() // The file has a cluster, so it has the list.
 	clusters.Content = filtered(clusters.Content, func(c *yaml.Node) bool { return getText(unwrapped(c), "name") != Name })
-	unsetIfEmpty(get(f.root, "static_resources"), "clusters")
-	unsetIfEmpty(f.root, "static_resources")
+	unsetIfEmpty(get(f.Root, "static_resources"), "clusters")
+	unsetIfEmpty(f.Root, "static_resources")
 }

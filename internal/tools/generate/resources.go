@@ -10,6 +10,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
+	"github.com/honestlimit/ratelimit/internal/tools/yamledit"
 )
 
 // fileKind says how Envoy gets a file.
@@ -23,24 +24,24 @@ const (
 
 // envoyFile is a file of Envoy, with the resources that it has.
 type envoyFile struct {
-	*document
+	*yamledit.Document
 	kind      fileKind
 	listeners []*listener
 	clusters  []*yaml.Node
 }
 
 func readEnvoyFile(content []byte) (*envoyFile, error) {
-	d, err := readDocument(content)
+	d, err := yamledit.Read(content, hasOurName)
 	if err != nil {
 		return nil, err
 	}
-	f := &envoyFile{document: d, kind: bootstrapFile}
-	f.clusters = envoyconf.Items(get(d.root, "static_resources", "clusters"))
-	listeners := envoyconf.Items(get(d.root, "static_resources", "listeners"))
-	if _, isForXDS := indexOf(d.root, "resources"); isForXDS {
+	f := &envoyFile{Document: d, kind: bootstrapFile}
+	f.clusters = envoyconf.Items(get(d.Root, "static_resources", "clusters"))
+	listeners := envoyconf.Items(get(d.Root, "static_resources", "listeners"))
+	if _, isForXDS := indexOf(d.Root, "resources"); isForXDS {
 		var resources []*yaml.Node
-		typeURL := getText(d.root, "type_url")
-		for _, r := range envoyconf.Items(get(d.root, "resources")) {
+		typeURL := getText(d.Root, "type_url")
+		for _, r := range envoyconf.Items(get(d.Root, "resources")) {
 			resources, typeURL = append(resources, unwrapped(r)), getText(unwrapped(r), "@type")
 		}
 		switch {
@@ -58,18 +59,28 @@ func readEnvoyFile(content []byte) (*envoyFile, error) {
 	return f, nil
 }
 
+// text returns the file with the edits. The file cannot be edited afterwards.
+func (f *envoyFile) text() (text string, warnings []string, err error) {
+	text, isReformatted, err := f.Text()
+	if isReformatted {
+		warnings = []string{"the whole file is formatted anew, because it has unusual syntax where it changes: " +
+			"to review the change, compare the output with that of --remove"}
+	}
+	return text, warnings, err
+}
+
 // unwrapped returns an element of resources, which may stand in an envoy.service.discovery.v3.Resource.
 func unwrapped(resource *yaml.Node) *yaml.Node { return cmp.Or(get(resource, "resource"), resource) }
 
 // discovers tells whether a bootstrap has a source for "lds" or "cds".
 func (f *envoyFile) discovers(service string) bool {
-	dynamic := get(f.root, "dynamic_resources")
+	dynamic := get(f.Root, "dynamic_resources")
 	return get(dynamic, service+"_config") != nil || getText(dynamic, service+"_resources_locator") != ""
 }
 
 // ldsPath returns the file from which a bootstrap takes listeners, "" if there is none.
 func (f *envoyFile) ldsPath() string {
-	source := get(f.root, "dynamic_resources", "lds_config")
+	source := get(f.Root, "dynamic_resources", "lds_config")
 	return cmp.Or(getText(source, "path_config_source", "path"), getText(source, "path"))
 }
 

@@ -201,7 +201,7 @@ func (t *topology) servesOnly(l *listener, target address) bool {
 }
 
 func (t *topology) servesOnlyAdmin(l *listener) bool {
-	return t.servesOnly(l, addressOf(get(t.root, "admin", "address")))
+	return t.servesOnly(l, addressOf(get(t.Root, "admin", "address")))
 }
 
 // whyLeftOut returns the reason for which an HTTP listener gets no limits, or "" if it gets them.

@@ -1,24 +1,28 @@
 // Package lint finds what in an Envoy configuration would let requests pass without being counted, or refuse them for
 // no good reason, before traffic finds out.
 //
-//	fields.go      finds fields that Envoy does not know
-//	read.go        finds listeners, routes and clusters in the forms that Envoy, Istio and Envoy Gateway write
-//	decode.go      turns what package envoyconf has read into Envoy's messages
-//	lds.go         names the listeners from LDS that the files do not have
-//	istio.go       applies the patches of EnvoyFilters
+//	lint.go          the API, which reads the files and runs the checks
+//	fields.go        finds fields that Envoy does not know
+//	read.go          finds listeners, routes and clusters in the forms that Envoy, Istio and Envoy Gateway write
+//	decode.go        turns what package envoyconf has read into Envoy's messages
+//	lds.go           names the listeners from LDS that the files do not have
+//	istio.go         applies the patches of EnvoyFilters
 //	envoygateway.go  reads generated EnvoyPatchPolicies, and finds listeners that they have missed
-//	route.go       follows a route to the ratelimit filters that ask about its requests
-//	descriptor.go  what a filter sends about a request, and which policies govern that
-//	checks.go      the checks
-//	identity.go    those of JWT claims and client addresses
-//	bypass.go      those of other spellings of a path or host, and of upgrades
-//	outage.go      those of the filters that act on requests without a decision
-//	cost.go        those of costs, usage reports and refunds, which test/e2e/counting_test.go proves
-//	generated.go   those of the filters of ratelimit generate
-//	notes.go       follows their notes from filter to filter, and private.go the headers that 0.3.0 has for them
-//	stale.go       compares these with the policies, and released.go those that an older version has generated
-//	plain.go       those of the plain form of the request descriptor
-//	quota.go       those of the rate_limit_quota filter, which test/quotas proves
+//	route.go         follows a route to the ratelimit filters that ask about its requests
+//	descriptor.go    what a filter sends about a request, and which policies govern that
+//	checks.go        the checks
+//	identity.go      those of JWT claims and client addresses
+//	bypass.go        those of other spellings of a path or host, and of upgrades
+//	outage.go        those of the filters that act on requests without a decision
+//	cost.go          those of costs, usage reports and refunds, which test/e2e/counting_test.go proves
+//	plain.go         those of the plain form of the request descriptor
+//	quota.go         those of the rate_limit_quota filter, which test/quotas proves
+//	generated.go     those of the filters of ratelimit generate
+//	position.go      finds filters of the user's that defeat the generated ones, or that these disturb
+//	notes.go         follows the notes of the generated filters from filter to filter
+//	private.go       follows the headers that 0.3.0 has in place of notes
+//	stale.go         compares the generated filters with the policies
+//	released.go      does the same for filters that an older version has generated
 //
 // A check reports only what the configuration shows for certain. docs/lint.md explains each of them to users, and
 // test/e2e proves each of them with a real Envoy.

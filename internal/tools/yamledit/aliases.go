@@ -1,4 +1,4 @@
-package generate
+package yamledit
 
 import (
 	"cmp"
@@ -34,9 +34,9 @@ func restoreAliases(n *yaml.Node, defined map[string]*yaml.Node) {
 
 // renameGeneratedAnchors numbers the anchors of a generated part whose names the user or another part has taken. Envoy
 // accepts a repeated anchor, but it would capture the user's later aliases, and other tools reject it.
-func (d *document) renameGeneratedAnchors() {
+func (d *Document) renameGeneratedAnchors() {
 	isTaken := map[string]bool{}
-	envoyconf.Walk(d.root, func(n *yaml.Node) { isTaken[n.Anchor] = isTaken[n.Anchor] || !d.isGenerated(n) })
+	envoyconf.Walk(d.Root, func(n *yaml.Node) { isTaken[n.Anchor] = isTaken[n.Anchor] || !d.isGenerated(n) })
 	var rename func(n *yaml.Node, names map[string]string)
 	rename = func(n *yaml.Node, names map[string]string) {
 		if n.Anchor != "" && d.isGenerated(n) {
@@ -50,14 +50,14 @@ func (d *document) renameGeneratedAnchors() {
 			n.Anchor = names[n.Anchor]
 		}
 		for _, child := range n.Content {
-			if startsPart := d.isGenerated(child) && (!d.isGenerated(n) || hasOurName(child)); startsPart {
+			if startsPart := d.isGenerated(child) && (!d.isGenerated(n) || d.isPart(child)); startsPart {
 				rename(child, map[string]string{})
 			} else {
 				rename(child, names)
 			}
 		}
 	}
-	rename(d.root, map[string]string{})
+	rename(d.Root, map[string]string{})
 }
 
 // sameData tells whether two nodes differ at most in their style, their comments and the order of fields.

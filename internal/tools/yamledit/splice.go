@@ -1,4 +1,4 @@
-package generate
+package yamledit
 
 import (
 	"cmp"
@@ -16,7 +16,7 @@ import (
 // Nodes that are called old are those of the text, with their aliases. The others are those of the edited document.
 type splicer struct {
 	*source
-	document *document
+	document *Document
 	layout   layout
 	newline  string
 	out      strings.Builder
@@ -27,15 +27,15 @@ type splicer struct {
 
 // splice returns the text of a document with its edits. The caller must check it: YAML has rare forms, such as keys
 // after a question mark, that the splicer does not know.
-func splice(d *document) string {
-	documents, _ := envoyconf.ReadAsWritten(withLF(d.content)) // readDocument has parsed the same.
+func splice(d *Document) string {
+	documents, _ := envoyconf.ReadAsWritten(withLF(d.content)) // Read has parsed the same.
 	old := documents[0].Content[0]
 	s := &splicer{source: newSource(string(d.content), d.isJSON), document: d, anchors: map[string]*yaml.Node{}}
 	s.layout, s.newline = layoutOf(s.source, old), "\n"
 	if strings.HasPrefix(s.text[s.lineEnd(0):], "\r\n") {
 		s.newline = "\r\n"
 	}
-	s.update(old, d.root, "")
+	s.update(old, d.Root, "")
 	s.copyTo(len(s.text))
 	return s.out.String()
 }

@@ -1,4 +1,4 @@
-package generate
+package yamledit
 
 import (
 	"encoding/json"
@@ -29,35 +29,74 @@ typed_config:
     code: 503
   again: *rules`
 
+// valueIndex returns the index of a field's value in the content of a mapping, or -1.
+func valueIndex(n *yaml.Node, key string) int {
+	for i := 1; n.Kind == yaml.MappingNode && i < len(n.Content); i += 2 {
+		if n.Content[i-1].Value == key {
+			return i
+		}
+	}
+	return -1
+}
+
+func isSplicedFilter(n *yaml.Node) bool {
+	i := valueIndex(n, "name")
+	return i >= 0 && n.Content[i].Value == "ratelimit.generated"
+}
+
+func parse(text string) *yaml.Node {
+	documents, err := envoyconf.Read([]byte(text))
+	if err != nil {
+		panic(err)
+	}
+	return documents[0].Content[0]
+}
+
+func indent(text string) string { return strings.ReplaceAll(text, "\n", "\n  ") }
+
 // edited makes a change to each list of filters, and returns the text, which must be spliced.
 func edited(t *testing.T, file string, change func(owner, filters *yaml.Node)) string {
 	t.Helper()
-	d, err := readDocument([]byte(file))
+	d, err := Read([]byte(file), isSplicedFilter)
 	if err != nil {
 		t.Fatalf("%v\n%s", err, file)
 	}
-	envoyconf.Walk(d.root, func(n *yaml.Node) {
-		if get(n, "filters") != nil {
-			change(n, ensureList(n, "filters"))
+	envoyconf.Walk(d.Root, func(n *yaml.Node) {
+		i := valueIndex(n, "filters")
+		if i < 0 {
+			return
 		}
+		items := envoyconf.Items(n.Content[i])
+		if n.Content[i].Kind != yaml.SequenceNode {
+			n.Content[i] = &yaml.Node{Kind: yaml.SequenceNode}
+		}
+		n.Content[i].Content = items
+		change(n, n.Content[i])
 	})
-	text, warnings, err := d.text()
-	if err != nil || warnings != nil {
-		t.Fatalf("%v %v\n%s\nwas spliced to:\n%s", err, warnings, file, splice(d))
+	text, isReformatted, err := d.Text()
+	if err != nil || isReformatted {
+		t.Fatalf("error %v, reformatted %v\n%s\nwas spliced to:\n%s", err, isReformatted, file, splice(d))
 	}
 	return text
 }
 
 func removeFilter(owner, filters *yaml.Node) {
-	filters.Content = slices.DeleteFunc(filters.Content, hasOurName)
-	unset(owner, "replies")
+	filters.Content = slices.DeleteFunc(filters.Content, isSplicedFilter)
+	if i := valueIndex(owner, "replies"); i >= 0 {
+		owner.Content = slices.Delete(owner.Content, i-1, i+1)
+	}
 }
 
 func insertFilter(at int) func(owner, filters *yaml.Node) {
 	return func(owner, filters *yaml.Node) {
-		filters.Content = slices.DeleteFunc(filters.Content, hasOurName)
-		filters.Content = slices.Insert(filters.Content, min(at, len(filters.Content)), parseGenerated(splicedFilter))
-		set(owner, "replies", parseGenerated("mappers:\n- code: 503"))
+		filters.Content = slices.DeleteFunc(filters.Content, isSplicedFilter)
+		filters.Content = slices.Insert(filters.Content, min(at, len(filters.Content)), parse(splicedFilter))
+		replies := parse("mappers:\n- code: 503")
+		if i := valueIndex(owner, "replies"); i >= 0 {
+			owner.Content[i] = replies
+		} else {
+			owner.Content = append(owner.Content, &yaml.Node{Kind: yaml.ScalarNode, Value: "replies"}, replies)
+		}
 	}
 }
 

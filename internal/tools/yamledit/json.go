@@ -1,4 +1,4 @@
-package generate
+package yamledit
 
 import (
 	"bytes"
@@ -6,12 +6,7 @@ import (
 	"slices"
 
 	"go.yaml.in/yaml/v3"
-
-	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 )
-
-// StandardJSON prepares the content of a .json file for Into and Remove, which do not know the name of the file.
-func StandardJSON(content []byte) []byte { return envoyconf.StandardJSON(content) }
 
 func writeJSON(root *yaml.Node) (string, error) {
 	var compact, indented bytes.Buffer

@@ -1,7 +1,6 @@
 package generate
 
 import (
-	"bytes"
 	"errors"
 	"slices"
 	"strings"
@@ -10,104 +9,6 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 )
-
-// document is a user's YAML or JSON file. It has no aliases, so an edit changes only the place where it is made.
-type document struct {
-	content []byte
-	node    *yaml.Node // has the comments around root
-	root    *yaml.Node
-	isJSON  bool
-	// origins has the position of each node that was read from the file. All other nodes are generated.
-	origins map[*yaml.Node]position
-}
-
-// readDocument parses a user's file, which must be one YAML or JSON mapping.
-func readDocument(content []byte) (*document, error) {
-	node, err := readSingle(content)
-	if err != nil {
-		return nil, err
-	}
-	d := &document{content: content, node: node, root: node.Content[0], isJSON: envoyconf.IsJSON(content)}
-	d.origins = map[*yaml.Node]position{}
-	envoyconf.Walk(d.root, func(n *yaml.Node) { d.origins[n] = positionOf(n) })
-	return d, nil
-}
-
-func (d *document) isGenerated(n *yaml.Node) bool {
-	_, isFromFile := d.origins[n]
-	return !isFromFile
-}
-
-// withLF is for the YAML library, which misplaces comments in a file with CRLF.
-func withLF(content []byte) []byte { return bytes.ReplaceAll(content, []byte("\r\n"), []byte("\n")) }
-
-// readSingle returns the only document of a file. Empty ones may follow it.
-func readSingle(content []byte) (*yaml.Node, error) {
-	all, err := envoyconf.Read(withLF(content))
-	hasData := func(document *yaml.Node) bool { return !envoyconf.IsNull(document.Content[0]) }
-	switch {
-	case len(all) == 0 && err != nil:
-		return nil, err
-	case err != nil || len(all) > 1 && slices.ContainsFunc(all[1:], hasData):
-		return nil, errors.New("the file has several YAML documents, of which Envoy reads only the first: split it")
-	case len(all) == 0 || all[0].Content[0].Kind != yaml.MappingNode:
-		return nil, errors.New("want a configuration of Envoy, with static_resources or resources")
-	}
-	return all[0], nil
-}
-
-// text returns the file with the edits. The document cannot be edited afterwards.
-func (d *document) text() (text string, warnings []string, err error) {
-	d.renameGeneratedAnchors()
-	text = splice(d)
-	if result, err := readSingle([]byte(text)); err == nil && sameData(result.Content[0], d.root) {
-		return text, nil, nil
-	}
-	text, err = d.reformatted()
-	return text, []string{"the whole file is formatted anew, because it has unusual syntax where it changes: " +
-		"to review the change, compare the output with that of --remove"}, err
-}
-
-// reformatted writes the whole document anew. It keeps values and comments, but not the layout.
-func (d *document) reformatted() (string, error) {
-	if d.isJSON {
-		return writeJSON(d.root)
-	}
-	unfold(d.node)
-	restoreAliases(d.node, map[string]*yaml.Node{})
-	keepScalars(d.node, false)
-	var out strings.Builder
-	encoder := yaml.NewEncoder(&out)
-	encoder.SetIndent(2)
-	encoder.CompactSeqIndent()
-	err := errors.Join(encoder.Encode(d.node), encoder.Close())
-	return out.String(), err
-}
-
-// unfold writes what contains generated nodes in block style, so that those stay readable.
-func unfold(n *yaml.Node) (isGenerated bool) {
-	for _, child := range n.Content {
-		isGenerated = unfold(child) || isGenerated
-	}
-	if isGenerated {
-		n.Style &^= yaml.FlowStyle
-	}
-	return isGenerated || hasOurName(n)
-}
-
-// keepScalars avoids the styles in which the YAML library changes a value: it adds lines to folded text, and writes an
-// omitted value in flow style as an empty string.
-func keepScalars(n *yaml.Node, isInFlow bool) {
-	if n.Style&yaml.FoldedStyle != 0 && strings.Contains(n.Value, "\n") {
-		n.Style = n.Style&^yaml.FoldedStyle | yaml.LiteralStyle
-	}
-	if isInFlow && envoyconf.IsNull(n) && n.Value == "" {
-		n.Value = "null"
-	}
-	for _, child := range n.Content {
-		keepScalars(child, isInFlow || n.Style&yaml.FlowStyle != 0)
-	}
-}
 
 // parseGenerated parses YAML that this package has written. As in a document, its aliases become copies.
 func parseGenerated(text string) *yaml.Node {

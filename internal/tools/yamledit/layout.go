@@ -1,4 +1,4 @@
-package generate
+package yamledit
 
 import (
 	"bytes"
@@ -7,6 +7,7 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -101,7 +102,8 @@ func (l layout) blockEntry(e entry, margin string) string {
 
 // isWrittenInFlow tells whether a node has no part in block style.
 func isWrittenInFlow(n *yaml.Node) bool {
-	return len(n.Content) == 0 || n.Style&yaml.FlowStyle != 0 && every(n.Content, isWrittenInFlow)
+	hasBlock := func(child *yaml.Node) bool { return !isWrittenInFlow(child) }
+	return len(n.Content) == 0 || n.Style&yaml.FlowStyle != 0 && !slices.ContainsFunc(n.Content, hasBlock)
 }
 
 func (l layout) flowEntry(e entry, margin string) string {
@@ -177,7 +179,7 @@ func scalar(n *yaml.Node, unsafe *regexp.Regexp) string {
 	case style == yaml.SingleQuotedStyle && !strings.Contains(n.Value, "\n"):
 		return "'" + strings.ReplaceAll(n.Value, "'", "''") + "'"
 	default:
-		return quote(n.Value)
+		return strconv.Quote(n.Value) // The escapes of Go are also those of YAML.
 	}
 }
 
