@@ -15,10 +15,10 @@ import (
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/server"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
+	"github.com/honestlimit/ratelimit/internal/tools/lookup"
 	"github.com/honestlimit/ratelimit/internal/usage"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
-	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 type bucketCmd struct {
@@ -70,16 +70,16 @@ func (c *bucketCmd) Run(s *streams, env environment) error {
 	}
 	var covered []evaluator.Coverage
 	if request != nil {
-		covered, err = lookUpRequest(domain, request)
+		covered, err = lookup.Request(domain, request)
 	} else {
-		covered, err = c.lookUpKeys(domain, descriptor)
+		covered, err = lookup.Keys(domain, descriptor, lookup.Options{Reset: c.Reset, AcceptUnlimited: c.JSON})
 	}
 	if err != nil {
 		return err
 	}
 	if c.Reset && !c.Shared {
 		for i := range covered {
-			if err := checkNotShared(&covered[i]); err != nil {
+			if err := lookup.CheckNotShared(&covered[i]); err != nil {
 				return err
 			}
 		}
@@ -100,7 +100,7 @@ func (c *bucketCmd) Run(s *streams, env environment) error {
 	}
 	if descriptor.Override.Set && domain.Match(covered[0].Entries) == nil {
 		fmt.Fprintf(s.err, "This bucket is used only if Envoy sends these keys in this order, with a limit, because %v\n",
-			errNoPolicy(domain, covered[0].Entries))
+			lookup.NoPolicyError(domain, covered[0].Entries))
 	}
 	return err
 }
@@ -121,34 +121,6 @@ func (c *bucketCmd) arguments() (request *match.Description, d evaluator.Descrip
 	d.Entries, err = describe.ParseDescriptor(c.Entries)
 	return nil, d, errors.Join(err, limitErr,
 		refuse(c.isSet(), "the flags that describe a request need a method and a URL in place of KEY=VALUE"))
-}
-
-// lookUpRequest returns the policies that cover a request. If there is none, the error says what they need.
-func lookUpRequest(domain *policy.Domain, request *match.Description) ([]evaluator.Coverage, error) {
-	var e evaluator.Evaluation
-	e.Request.Describe(request)
-	covered, err := e.Cover(domain)
-	if err != nil {
-		return nil, fmt.Errorf("the request is denied: %w", err)
-	}
-	if len(covered) > 0 {
-		return covered, nil
-	}
-	x := describe.NewExplanation(domain)
-	if err := explainRequest(x, domain, request); err != nil {
-		return nil, err
-	}
-	text := "no policy covers the request as you describe it."
-	for _, m := range x.Misses[:min(len(x.Misses), maxHints)] {
-		text += fmt.Sprintf("\n  %s: %s", m.EndpointID, m.Reason)
-	}
-	if len(x.Misses) > maxHints {
-		text += "\nratelimit explain shows the other policies."
-	}
-	if slices.ContainsFunc(domain.Policies(), func(p *policy.Policy) bool { return p.Route == nil }) {
-		text += "\nFor a policy with a descriptor, give its entries as KEY=VALUE."
-	}
-	return nil, errors.New(text)
 }
 
 // missingKeys returns an error if the request lacks keys, because the real client may well send them.

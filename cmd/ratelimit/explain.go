@@ -7,6 +7,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
+	"github.com/honestlimit/ratelimit/internal/tools/lookup"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -73,8 +74,8 @@ func (c *explainCmd) Run(s *streams) error {
 	switch {
 	case err != nil:
 	case request != nil:
-		e, unmatched = describe.NewExplanation(domain), unmatchedRequest(domain)
-		err = explainRequest(e, domain, request)
+		e, unmatched = describe.NewExplanation(domain), lookup.UnmatchedError(domain)
+		err = lookup.Explain(e, domain, request)
 	default:
 		e = describe.Explain(domain, descriptor)
 	}

@@ -7,7 +7,16 @@
 //	dropin.go    sets flags from the variables of envoyproxy/ratelimit
 //	released.go  names of older versions that still work
 //
-// The others are the commands they are named after.
+// These files adjust the process while it serves:
+//
+//	threads.go       sets GOMAXPROCS by the load
+//	collector.go     paces the garbage collector, and divides the memory limit
+//	stderr_linux.go  keeps a full standard error from blocking a crash; stderr_other.go is for other systems
+//
+// The other commands are in the files of their names: bucket.go, check.go, drill.go, explain.go, generate.go,
+// health.go, import.go, lint.go, load.go, preflight.go, replay.go, top.go and version.go. The targets of generate are
+// in generate_contour.go, generate_envoy.go, generate_envoygateway.go and generate_istio.go. request.go has the flags
+// that describe an HTTP request to bucket and explain.
 package main
 
 import (

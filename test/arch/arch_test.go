@@ -21,7 +21,7 @@ var allowedImports = map[string][]string{
 		"internal/dropin", "internal/evaluator", "internal/match", "internal/redis/redisconn", "internal/server",
 		"internal/server/describe", "internal/telemetry", "internal/tools/drill", "internal/tools/drill/page",
 		"internal/tools/generate", "internal/tools/lint", "internal/tools/load", "internal/tools/preflight",
-		"internal/tools/accesslog", "internal/tools/replay", "internal/tools/replay/output",
+		"internal/tools/accesslog", "internal/tools/lookup", "internal/tools/replay", "internal/tools/replay/output",
 		"internal/tools/preview", "internal/tools/report", "internal/top", "internal/usage", "pkg/failure", "pkg/limit", "pkg/policy",
 	},
 	"deploy/redis":           {},
@@ -81,7 +81,8 @@ var allowedImports = map[string][]string{
 		"internal/match", "internal/proxies", "internal/tools/envoyconf", "internal/tools/report", "pkg/failure",
 		"pkg/limit", "pkg/policy",
 	},
-	"internal/tools/load": {},
+	"internal/tools/load":   {},
+	"internal/tools/lookup": {"internal/evaluator", "internal/match", "internal/server/describe", "pkg/policy"},
 	"internal/tools/preflight": {
 		"internal/redis/redisconn", "internal/tools/report", "pkg/failure", "pkg/limit", "scripts",
 	},

@@ -2,17 +2,12 @@ package main
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/netip"
-	"slices"
 	"strings"
 
-	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/match"
-	"github.com/honestlimit/ratelimit/internal/server/describe"
-	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 // requestFlags describe an HTTP request beyond its method and URL. A command sets the default of the address.
@@ -80,61 +75,4 @@ func (f *requestFlags) claims() map[string]any {
 		payload[name], object[names[len(names)-1]] = value, value
 	}
 	return payload
-}
-
-// unmatchedRequest says what it means that no policy of a domain matches a request.
-func unmatchedRequest(domain *policy.Domain) error {
-	if slices.ContainsFunc(domain.Policies(), func(p *policy.Policy) bool { return p.Route == nil }) {
-		return errors.New("no policy with match or per matches this request. Policies with a descriptor depend on " +
-			"what Envoy sends: to explain those, give its entries as KEY=VALUE")
-	}
-	return errors.New("no policy with match or per matches this request: it is allowed without a limit")
-}
-
-// explainRequest adds to an explanation each policy that matches a request, and why the others do not.
-func explainRequest(explanation *describe.Explanation, domain *policy.Domain, request *match.Description) error {
-	var e evaluator.Evaluation
-	e.Request.Describe(request)
-	x, err := e.Explain(domain)
-	if err != nil {
-		return fmt.Errorf("the request is denied: %w", err)
-	}
-	isExplained := map[string]bool{}
-	for _, entries := range x.Descriptors {
-		id, rules := entries[0].Value, evaluator.Lookup(domain, entries)
-		if len(rules) == 0 || slices.Contains(x.Replaced, rules[0].Policy.Endpoint.ID) {
-			continue
-		}
-		isExplained[id] = true
-		before := len(explanation.Matches)
-		explanation.AddMatches(domain, entries)
-		for i := before; i < len(explanation.Matches); i++ {
-			explanation.Matches[i].SetRequest(entries, &x)
-		}
-	}
-	explanation.Always = x.Listed
-	for _, p := range domain.Policies() {
-		if p.Route != nil && !isExplained[p.Endpoint.ID] {
-			explanation.AddMiss(p, whyNot(p, domain, &e.Request, x))
-		}
-	}
-	return nil
-}
-
-// whyNot says why a policy with match or per does not apply to a request.
-func whyNot(p *policy.Policy, domain *policy.Domain, r *match.Request, x evaluator.Explanation) string {
-	spec := p.Spec
-	i := slices.IndexFunc(x.Descriptors, func(d []policy.Entry) bool { return d[0].Value == spec.ID })
-	switch differs := spec.Mismatch(r); {
-	case i >= 0 && len(evaluator.Lookup(domain, x.Descriptors[i])) > 0:
-		return "another policy replaces it"
-	case i >= 0:
-		return fmt.Sprintf("the request has no %v", p.Route.Normalize(x.Descriptors[i]))
-	case differs != "":
-		return differs
-	case spec.IsExemption:
-		return "an exemption holds only for a request that cannot be read in another way"
-	default:
-		return "a CORS preflight does not have its key"
-	}
 }

@@ -1,4 +1,9 @@
-package main
+// Package lookup finds the policies for what a user gives to the commands bucket and explain. If there are none, its
+// errors say what to type instead.
+//
+//	keys.go     entries as KEY=VALUE, in any order, and the policies that are nearest to them
+//	request.go  an HTTP request, and why each other policy does not cover it
+package lookup
 
 import (
 	"cmp"
@@ -13,20 +18,28 @@ import (
 // maxHints is how many policies an error suggests.
 const maxHints = 5
 
-// lookUpKeys returns the policies that the arguments KEY=VALUE name.
-func (c *bucketCmd) lookUpKeys(domain *policy.Domain, d evaluator.Descriptor) ([]evaluator.Coverage, error) {
+// Options say what the caller does with the policies that Keys finds.
+type Options struct {
+	// Reset is true if it resets their buckets. With a limit override, the keys must then be in the policy's order.
+	Reset bool
+	// AcceptUnlimited makes a policy that allows every request a result instead of an error.
+	AcceptUnlimited bool
+}
+
+// Keys returns the policies that the arguments KEY=VALUE name.
+func Keys(domain *policy.Domain, d evaluator.Descriptor, opts Options) ([]evaluator.Coverage, error) {
 	entries, err := inPolicyOrder(domain, d.Entries)
 	if err != nil {
 		return nil, err
 	}
-	if d.Override.Set && c.Reset && !slices.Equal(entries, d.Entries) {
+	if d.Override.Set && opts.Reset && !slices.Equal(entries, d.Entries) {
 		return nil, fmt.Errorf("with --limit, each order of the keys has a bucket: to reset that of the policy, give %s",
 			template(domain.Match(entries).Pattern))
 	}
 	// --limit gives any keys a bucket, also misspelt ones.
 	if p := domain.Policy(policy.ValueOf(entries, policy.RouteKey)); p != nil && p.Route != nil {
 		if d.Override.Set && domain.Match(entries) == nil {
-			return nil, errNoPolicy(domain, entries)
+			return nil, NoPolicyError(domain, entries)
 		}
 	}
 	d.Entries = entries
@@ -41,7 +54,7 @@ func (c *bucketCmd) lookUpKeys(domain *policy.Domain, d evaluator.Descriptor) ([
 		return nil, err
 	}
 	if !slices.ContainsFunc(rules, func(r evaluator.Rule) bool { return len(r.Buckets()) > 0 }) {
-		if err := c.checkWithoutBuckets(domain, entries, rules); err != nil {
+		if err := checkWithoutBuckets(domain, entries, rules, opts); err != nil {
 			return nil, err
 		}
 	}
@@ -82,7 +95,7 @@ func sorted(entries []policy.Entry) []policy.Entry {
 
 // checkWithoutBuckets returns an error for keys that lead to no bucket, unless a list or a policy gives the full
 // answer. "Always allow" is not the full answer if a key of another policy may have been forgotten.
-func (c *bucketCmd) checkWithoutBuckets(domain *policy.Domain, entries []policy.Entry, rules []evaluator.Rule) error {
+func checkWithoutBuckets(domain *policy.Domain, entries []policy.Entry, rules []evaluator.Rule, opts Options) error {
 	switch {
 	case len(rules) > 0 && rules[0].Listed() == policy.Deny:
 		return nil
@@ -92,7 +105,7 @@ func (c *bucketCmd) checkWithoutBuckets(domain *policy.Domain, entries []policy.
 		}) {
 			return nil // Only an allowlist has these keys.
 		}
-		return errNoPolicy(domain, entries)
+		return NoPolicyError(domain, entries)
 	}
 	longer := slices.DeleteFunc(domain.Policies(), func(p *policy.Policy) bool {
 		n := nearnessOf(p, entries)
@@ -101,13 +114,14 @@ func (c *bucketCmd) checkWithoutBuckets(domain *policy.Domain, entries []policy.
 	switch id := rules[0].Policy.Endpoint.ID; {
 	case len(longer) > 0 && domain.Routed(entries) == nil:
 		return fmt.Errorf("these keys match only %s, which has no buckets.%s", id, hints(longer, entries))
-	case rules[0].Listed() == "" && !c.JSON:
+	case rules[0].Listed() == "" && !opts.AcceptUnlimited:
 		return fmt.Errorf("%s allows every request, so it has no buckets", id)
 	}
 	return nil
 }
 
-func errNoPolicy(domain *policy.Domain, entries []policy.Entry) error {
+// NoPolicyError says that no policy matches the entries, and what the nearest ones take.
+func NoPolicyError(domain *policy.Domain, entries []policy.Entry) error {
 	return fmt.Errorf("no policy matches these keys.%s", hints(domain.Policies(), entries))
 }
 
@@ -176,8 +190,8 @@ func template(p policy.Pattern) string {
 	return strings.Join(words, " ")
 }
 
-// checkNotShared returns an error if the keys look like those of one client, but name a bucket of many.
-func checkNotShared(c *evaluator.Coverage) error {
+// CheckNotShared returns an error if the keys look like those of one client, but name a bucket of many.
+func CheckNotShared(c *evaluator.Coverage) error {
 	const remedy = ", so nothing was reset. To reset it for all of them, add --shared"
 	if len(c.Buckets()) == 0 {
 		return nil

@@ -1,0 +1,97 @@
+package lookup
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/server/describe"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// Request returns the policies that cover a request. If there is none, the error says what they need.
+func Request(domain *policy.Domain, request *match.Description) ([]evaluator.Coverage, error) {
+	var e evaluator.Evaluation
+	e.Request.Describe(request)
+	covered, err := e.Cover(domain)
+	if err != nil {
+		return nil, fmt.Errorf("the request is denied: %w", err)
+	}
+	if len(covered) > 0 {
+		return covered, nil
+	}
+	x := describe.NewExplanation(domain)
+	if err := Explain(x, domain, request); err != nil {
+		return nil, err
+	}
+	text := "no policy covers the request as you describe it."
+	for _, m := range x.Misses[:min(len(x.Misses), maxHints)] {
+		text += fmt.Sprintf("\n  %s: %s", m.EndpointID, m.Reason)
+	}
+	if len(x.Misses) > maxHints {
+		text += "\nratelimit explain shows the other policies."
+	}
+	if slices.ContainsFunc(domain.Policies(), func(p *policy.Policy) bool { return p.Route == nil }) {
+		text += "\nFor a policy with a descriptor, give its entries as KEY=VALUE."
+	}
+	return nil, errors.New(text)
+}
+
+// UnmatchedError says what it means that no policy of a domain matches a request.
+func UnmatchedError(domain *policy.Domain) error {
+	if slices.ContainsFunc(domain.Policies(), func(p *policy.Policy) bool { return p.Route == nil }) {
+		return errors.New("no policy with match or per matches this request. Policies with a descriptor depend on " +
+			"what Envoy sends: to explain those, give its entries as KEY=VALUE")
+	}
+	return errors.New("no policy with match or per matches this request: it is allowed without a limit")
+}
+
+// Explain adds to an explanation each policy that matches a request, and why the others do not.
+func Explain(explanation *describe.Explanation, domain *policy.Domain, request *match.Description) error {
+	var e evaluator.Evaluation
+	e.Request.Describe(request)
+	x, err := e.Explain(domain)
+	if err != nil {
+		return fmt.Errorf("the request is denied: %w", err)
+	}
+	isExplained := map[string]bool{}
+	for _, entries := range x.Descriptors {
+		id, rules := entries[0].Value, evaluator.Lookup(domain, entries)
+		if len(rules) == 0 || slices.Contains(x.Replaced, rules[0].Policy.Endpoint.ID) {
+			continue
+		}
+		isExplained[id] = true
+		before := len(explanation.Matches)
+		explanation.AddMatches(domain, entries)
+		for i := before; i < len(explanation.Matches); i++ {
+			explanation.Matches[i].SetRequest(entries, &x)
+		}
+	}
+	explanation.Always = x.Listed
+	for _, p := range domain.Policies() {
+		if p.Route != nil && !isExplained[p.Endpoint.ID] {
+			explanation.AddMiss(p, whyNot(p, domain, &e.Request, x))
+		}
+	}
+	return nil
+}
+
+// whyNot says why a policy with match or per does not apply to a request.
+func whyNot(p *policy.Policy, domain *policy.Domain, r *match.Request, x evaluator.Explanation) string {
+	spec := p.Spec
+	i := slices.IndexFunc(x.Descriptors, func(d []policy.Entry) bool { return d[0].Value == spec.ID })
+	switch differs := spec.Mismatch(r); {
+	case i >= 0 && len(evaluator.Lookup(domain, x.Descriptors[i])) > 0:
+		return "another policy replaces it"
+	case i >= 0:
+		return fmt.Sprintf("the request has no %v", p.Route.Normalize(x.Descriptors[i]))
+	case differs != "":
+		return differs
+	case spec.IsExemption:
+		return "an exemption holds only for a request that cannot be read in another way"
+	default:
+		return "a CORS preflight does not have its key"
+	}
+}
