@@ -103,6 +103,7 @@ type Server struct {
 	conns    map[net.Conn]bool
 	dials    []time.Time
 	delay    time.Duration
+	drip     time.Duration
 	isFrozen bool
 	thawed   *sync.Cond
 }
@@ -120,6 +121,9 @@ func (s *Server) Dials() []time.Time {
 	return slices.Clone(s.dials)
 }
 
+// Conns returns how many connections are open.
+func (s *Server) Conns() int { return len(s.connections()) }
+
 // Say changes what the server answers from now on.
 func (s *Server) Say(answer func(args []string) string) {
 	s.mu.Lock()
@@ -132,6 +136,13 @@ func (s *Server) Delay(d time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.delay = d
+}
+
+// Drip makes the server wait for d before each byte of a reply. Zero ends that.
+func (s *Server) Drip(d time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.drip = d
 }
 
 // Freeze makes the server silent, as SIGSTOP does. It still accepts connections, and commands wait for Thaw.
@@ -221,32 +232,47 @@ func (s *Server) drop(c net.Conn) {
 func (s *Server) serve(c net.Conn) {
 	defer s.drop(c)
 	for r := bufio.NewReader(c); ; {
+		if _, err := r.Peek(1); err != nil {
+			return
+		}
+		answer := s.awaitThaw()
 		args, err := readCommand(r)
 		if err != nil {
 			return
 		}
-		reply := s.reply(args)
-		if reply == lab.HangUp {
-			return
-		}
-		if reply == "" {
-			continue
-		}
-		if _, err := io.WriteString(c, reply); err != nil {
+		reply := answer(args)
+		if reply == lab.HangUp || s.write(c, reply) != nil {
 			return
 		}
 	}
 }
 
-// reply waits for as long as the server is frozen.
-func (s *Server) reply(args []string) string {
+func (s *Server) write(c net.Conn, reply string) error {
 	s.mu.Lock()
+	drip := s.drip
+	s.mu.Unlock()
+	for reply != "" {
+		size := len(reply)
+		if drip > 0 {
+			size = 1
+			time.Sleep(drip)
+		}
+		if _, err := io.WriteString(c, reply[:size]); err != nil {
+			return err
+		}
+		reply = reply[size:]
+	}
+	return nil
+}
+
+// awaitThaw waits for as long as the server is frozen, and returns what it answers then.
+func (s *Server) awaitThaw() func(args []string) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	for s.isFrozen {
 		s.thawed.Wait()
 	}
-	answer := s.answer
-	s.mu.Unlock()
-	return answer(args)
+	return s.answer
 }
 
 func readCommand(r *bufio.Reader) ([]string, error) {

@@ -39,6 +39,9 @@ func TestServer_FollowsItsScriptOnTheFakeClock(t *testing.T) {
 		server.Delay(time.Millisecond)
 		ask("+OK\r\n", time.Millisecond)
 		server.Delay(0)
+		server.Drip(time.Millisecond)
+		ask("+OK\r\n", 5*time.Millisecond)
+		server.Drip(0)
 
 		server.Refuse()
 		if _, err := network.DialContext(t.Context(), "tcp", server.Addr()); !errors.Is(err, syscall.ECONNREFUSED) {
