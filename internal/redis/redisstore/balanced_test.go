@@ -32,7 +32,6 @@ func TestStore_BehindLoadBalancer(t *testing.T) {
 	host, port, _ := net.SplitHostPort(master)
 	replica := lab.NewServer(t, lab.Config{RedisLines: []string{"replicaof " + host + " " + port}}).Addr()
 	cfg := quick()
-	cfg.Timing.Timeout = lab.Timeout
 	cfg.Timing.BackoffMin, cfg.Timing.BackoffMax = time.Hour, time.Hour
 
 	t.Run("finds the master without backing off", func(t *testing.T) {

@@ -14,26 +14,28 @@ import (
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
 // TestStore_ProvesWhileOpen: an open breaker is told of proof again and again, but not by a store that is no master.
 func TestStore_ProvesWhileOpen(t *testing.T) {
-	server := lab.NewServer(t, lab.Config{})
-	cfg := quick()
-	cfg.Timing.Timeout = 100 * time.Millisecond
-	r := run(t, at(t, server.URL()), cfg).serving()
-	r.health.reset()
-	r.take(charge("k", 1))
-	if got := r.health.count("proved"); got != 0 {
-		t.Errorf("proved %d times although the breaker is closed", got)
-	}
-	r.health.set(failure.Open)
-	lab.Eventually(t, "proof comes in", func() bool { return r.health.count("proved") >= 4 })
-	server.Freeze()
-	lab.Eventually(t, "the connections notice", func() bool { return r.Stats().Connected == 0 })
-	r.health.reset()
-	server.Thaw()
-	lab.Eventually(t, "new connections prove it", func() bool { return r.health.count("proved") >= 4 })
+	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+		cfg := quick()
+		cfg.Timing.Timeout = 100 * time.Millisecond
+		r := run(t, inMemory(server), cfg).serving()
+		r.health.reset()
+		r.take(charge("k", 1))
+		if got := r.health.count("proved"); got != 0 {
+			t.Errorf("proved %d times although the breaker is closed", got)
+		}
+		r.health.set(failure.Open)
+		lab.Eventually(t, "proof comes in", func() bool { return r.health.count("proved") >= 4 })
+		server.Freeze()
+		lab.Eventually(t, "the connections notice", func() bool { return r.Stats().Connected == 0 })
+		r.health.reset()
+		server.Thaw()
+		lab.Eventually(t, "new connections prove it", func() bool { return r.health.count("proved") >= 4 })
+	})
 }
 
 // guarded is a running store behind a real breaker and a guard.
@@ -45,35 +47,33 @@ type guarded struct {
 	moves   []string
 }
 
-func newGuarded(t *testing.T, url string, cfg redisstore.Config) *guarded {
+// newGuarded uses the default budget.
+func newGuarded(t *testing.T, server *memredis.Server, cfg redisstore.Config, breaker failure.BreakerConfig) *guarded {
 	t.Helper()
 	g := &guarded{t: t}
+	breaker.OnTransition = func(m failure.Transition) {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		g.moves = append(g.moves, fmt.Sprintf("%v to %v: %v", m.From, m.To, m.Trigger))
+	}
 	var err error
-	g.breaker, err = failure.NewBreaker(failure.BreakerConfig{
-		Quarantine: time.Hour, EarlyEnd: 10 * time.Millisecond, Budget: 2 * time.Second,
-		OnTransition: func(m failure.Transition) {
-			g.mu.Lock()
-			defer g.mu.Unlock()
-			g.moves = append(g.moves, fmt.Sprintf("%v to %v: %v", m.From, m.To, m.Trigger))
-		},
-	})
-	if err != nil {
+	if g.breaker, err = failure.NewBreaker(breaker); err != nil {
 		t.Fatal(err)
 	}
-	store := redisstore.New(at(t, url), g.breaker, cfg)
-	if g.Guard, err = failure.NewGuard(store, g.breaker, denyAll{}, failure.GuardConfig{Budget: 2 * time.Second}); err != nil {
+	store := redisstore.New(inMemory(server), g.breaker, cfg)
+	if g.Guard, err = failure.NewGuard(store, g.breaker, denyAll{}, failure.GuardConfig{}); err != nil {
 		t.Fatal(err)
 	}
-	running, cancel := context.WithCancel(context.Background())
-	var goroutines sync.WaitGroup
-	goroutines.Go(func() { store.Run(running) })
-	goroutines.Go(func() { g.breaker.Run(running) })
-	t.Cleanup(func() {
-		cancel()
-		goroutines.Wait()
-	})
+	var running sync.WaitGroup
+	for _, run := range []func(context.Context){store.Run, g.breaker.Run, g.Run} {
+		running.Go(func() { run(t.Context()) })
+	}
+	t.Cleanup(running.Wait)
 	return g
 }
+
+// untilProof is a breaker that nothing but a proof closes in the time of a test.
+var untilProof = failure.BreakerConfig{Quarantine: time.Hour, EarlyEnd: 10 * time.Millisecond}
 
 func (g *guarded) decide() failure.Decision {
 	return g.Decide(g.t.Context(), []limit.Charge{charge("k", 1)}, make([]limit.Result, 1))
@@ -91,47 +91,70 @@ func (g *guarded) moved(want ...string) {
 
 // TestStore_WithBreaker runs the real breaker through an outage.
 func TestStore_WithBreaker(t *testing.T) {
-	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
-	g := newGuarded(t, server.URL(), quick())
-	if d := g.decide(); !d.Allowed {
-		t.Errorf("first decision: %+v", d)
-	}
-	server.Kill()
-	lab.Eventually(t, "the breaker is open", func() bool { return g.decide().Cause == failure.CauseBreakerOpen })
-	server.Restart()
-	lab.Eventually(t, "the quarantine ends early", func() bool { return g.decide().Allowed })
-	g.moved("closed to open: failures", "open to closed: proof")
+	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+		g := newGuarded(t, server, redisstore.Config{}, untilProof)
+		if d := g.decide(); !d.Allowed {
+			t.Errorf("first decision: %+v", d)
+		}
+		server.Kill()
+		lab.Eventually(t, "the breaker is open", func() bool { return g.decide().Cause == failure.CauseBreakerOpen })
+		server.Accept()
+		lab.Eventually(t, "the quarantine ends early", func() bool { return g.decide().Allowed })
+		g.moved("closed to open: failures", "open to closed: proof")
+	})
 }
 
 // TestStore_ABurstAfterAnOutageWithoutRequests: nobody asked anything while Redis was away. When it is back, the first
 // requests find the breaker closed, however many they are.
 func TestStore_ABurstAfterAnOutageWithoutRequests(t *testing.T) {
-	server := lab.NewServer(t, lab.Config{})
-	cfg := quick()
-	cfg.Timing.Timeout = 100 * time.Millisecond
-	g := newGuarded(t, server.URL(), cfg)
-	if d := g.decide(); !d.Allowed {
-		t.Errorf("first decision: %+v", d)
-	}
-	server.Freeze()
-	lab.Eventually(t, "the breaker is open", func() bool { return g.breaker.State() == failure.Open })
-	server.Thaw()
-	lab.Eventually(t, "the breaker is closed", func() bool { return g.breaker.State() == failure.Closed })
-	var refused atomic.Int64
-	var requests sync.WaitGroup
-	for range 200 {
-		requests.Go(func() {
-			if d := g.decide(); !d.Allowed {
-				refused.Add(1)
-			}
-		})
-	}
-	requests.Wait()
-	if n := refused.Load(); n > 0 {
-		t.Errorf("%d of 200 requests were refused", n)
-	}
-	g.moved("closed to open: failures", "open to closed: proof")
+	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+		g := newGuarded(t, server, redisstore.Config{}, untilProof)
+		if d := g.decide(); !d.Allowed {
+			t.Errorf("first decision: %+v", d)
+		}
+		server.Freeze()
+		lab.Eventually(t, "the breaker is open", func() bool { return g.breaker.State() == failure.Open })
+		server.Thaw()
+		lab.Eventually(t, "the breaker is closed", func() bool { return g.breaker.State() == failure.Closed })
+		var refused atomic.Int64
+		var requests sync.WaitGroup
+		for range 200 {
+			requests.Go(func() {
+				if d := g.decide(); !d.Allowed {
+					refused.Add(1)
+				}
+			})
+		}
+		requests.Wait()
+		if n := refused.Load(); n > 0 {
+			t.Errorf("%d of 200 requests were refused", n)
+		}
+		g.moved("closed to open: failures", "open to closed: proof")
+	})
+}
+
+// TestStore_CrowdOnFrozenServer: every request of a crowd gets the answer of its fail mode within the budget, however
+// many wait with it.
+func TestStore_CrowdOnFrozenServer(t *testing.T) {
+	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+		const want = 19 * time.Millisecond // The guard keeps 1 ms of the default budget for the answer.
+		g := newGuarded(t, server, redisstore.Config{NoCache: true}, failure.BreakerConfig{})
+		if d := g.decide(); !d.Allowed {
+			t.Fatalf("first decision: %+v", d)
+		}
+		server.Freeze()
+		start := time.Now()
+		var crowd sync.WaitGroup
+		for range 200 {
+			crowd.Go(func() {
+				d := g.decide()
+				if took := time.Since(start); took != want || d.Allowed || d.Cause != failure.CauseDeadline || d.Reason != failure.FailClosed {
+					t.Errorf("got %+v after %v, want a refusal for the deadline after %v", d, took, want)
+				}
+			})
+		}
+		crowd.Wait()
+	})
 }
 
 type denyAll struct{}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -15,6 +16,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
 // scriptCalls is how often the server was asked to decide.
@@ -109,10 +111,10 @@ func TestStore_ConcurrentFlood(t *testing.T) {
 }
 
 // denying is a fake that denies everything for an hour until it is told otherwise, and a store that knows of one
-// denial.
+// denial. It needs the fake clock, on which the denial does not expire.
 type denying struct {
 	*rig
-	fake  *lab.Fake
+	fake  *memredis.Server
 	asked atomic.Int64
 	ch    limit.Charge
 }
@@ -120,23 +122,24 @@ type denying struct {
 func newDenying(t *testing.T, cfg redisstore.Config) *denying {
 	d := &denying{ch: charge("denied", 1)}
 	d.ch.Limits = []limit.Limit{limit.NewSlidingWindow(1, time.Hour)}
-	d.fake = lab.NewFake(t, lab.Healthy(func([]string) string {
+	d.fake = memredis.New(t).NewServer(lab.Healthy(func([]string) string {
 		d.asked.Add(1)
 		return lab.Decided(0, 0, 3600e6)
 	}))
 	cfg.Timing.CheckInterval = time.Hour
-	d.rig = run(t, at(t, d.fake.URL()), cfg).serving()
+	d.rig = run(t, inMemory(d.fake), cfg).serving()
 	return d
 }
 
 // known makes sure that the cache has just been told of the denial.
 func (d *denying) known() {
 	d.t.Helper()
-	lab.Eventually(d.t, "a denial is answered from the cache", func() bool {
-		hits := d.Stats().Cache.Denied
-		d.take(d.ch)
-		return d.Stats().Cache.Denied > hits
-	})
+	time.Sleep(time.Millisecond) // The cache keeps no answer to a question from the instant in which it was emptied.
+	d.take(d.ch)
+	hits := d.Stats().Cache.Denied
+	if d.reaches() || d.Stats().Cache.Denied != hits+1 {
+		d.t.Fatalf("a denial was not answered from the cache: %+v", d.Stats().Cache)
+	}
 }
 
 // reaches tells whether the next request for the denied bucket asks the server.
@@ -149,61 +152,59 @@ func (d *denying) reaches() bool {
 
 // TestStore_BreakerHasTheCacheAside: a request that is let through to find out whether the store works asks the store.
 func TestStore_BreakerHasTheCacheAside(t *testing.T) {
-	d := newDenying(t, quick())
-	for _, state := range []failure.State{failure.HalfOpen, failure.Open} {
-		d.known()
-		d.health.set(state)
-		if !d.reaches() {
-			t.Errorf("a request of a breaker that is %v was answered from the cache", state)
+	synctest.Test(t, func(t *testing.T) {
+		d := newDenying(t, quick())
+		for _, state := range []failure.State{failure.HalfOpen, failure.Open} {
+			d.known()
+			d.health.set(state)
+			if !d.reaches() {
+				t.Errorf("a request of a breaker that is %v was answered from the cache", state)
+			}
+			d.health.set(failure.Closed)
 		}
-		d.health.set(failure.Closed)
-	}
+	})
 }
 
 // TestStore_FailureEmptiesTheCache: from the first failed round trip on, fail modes decide until the store answers.
 func TestStore_FailureEmptiesTheCache(t *testing.T) {
-	d := newDenying(t, quick())
-	denies := func(args []string) string { d.asked.Add(1); return lab.Decided(0, 0, 3600e6) }
-	for trouble, want := range map[string]failure.Cause{
-		"-OOM command not allowed\r\n": failure.CauseOOM, "$1\r\nx\r\n": failure.CauseProtocol,
-	} {
-		d.known()
-		d.fake.Say(lab.Healthy(func([]string) string { return trouble }))
-		if got := d.cause(d.submit(charge("other", 1))); got != want {
-			t.Errorf("%q: the call ended with %v, want %v", trouble, got, want)
+	synctest.Test(t, func(t *testing.T) {
+		d := newDenying(t, quick())
+		denies := func(args []string) string { d.asked.Add(1); return lab.Decided(0, 0, 3600e6) }
+		for trouble, want := range map[string]failure.Cause{
+			"-OOM command not allowed\r\n": failure.CauseOOM, "$1\r\nx\r\n": failure.CauseProtocol,
+		} {
+			d.known()
+			d.fake.Say(lab.Healthy(func([]string) string { return trouble }))
+			if got := d.cause(d.submit(charge("other", 1))); got != want {
+				t.Errorf("%q: the call ended with %v, want %v", trouble, got, want)
+			}
+			if got := d.cause(d.submit(d.ch)); got != want {
+				t.Errorf("%q: a call for the denied bucket ended with %v, want %v", trouble, got, want)
+			}
+			d.fake.Say(lab.Healthy(denies))
+			d.serving()
 		}
-		if got := d.cause(d.submit(d.ch)); got != want {
-			t.Errorf("%q: a call for the denied bucket ended with %v, want %v", trouble, got, want)
-		}
-		d.fake.Say(lab.Healthy(denies))
-		d.serving()
-	}
+	})
 }
 
 // TestStore_CountsFromTheQuestion: the wait that a late reply names began before it was sent.
 func TestStore_CountsFromTheQuestion(t *testing.T) {
-	d := newDenying(t, quick())
-	const wait = 20 * time.Millisecond
-	sent, over := make(chan time.Time), make(chan struct{})
-	d.fake.Say(lab.Healthy(func([]string) string {
-		sent <- time.Now()
-		<-over
-		return lab.Decided(0, 0, wait.Microseconds())
-	}))
-	call := d.submit(d.ch)
-	start := <-sent
-	lab.Eventually(t, "the wait is over", func() bool { return time.Since(start) > wait })
-	close(over)
-	if got := d.cause(call); got != failure.CauseNone {
-		t.Errorf("the call failed of %v", got)
-	}
-	d.fake.Say(lab.Healthy(func([]string) string {
-		d.asked.Add(1)
-		return lab.Decided(1, 9, 1000)
-	}))
-	if !d.reaches() {
-		t.Error("a denial that was over when its reply came was kept")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		d := newDenying(t, quick())
+		const wait = 20 * time.Millisecond
+		d.fake.Say(lab.Healthy(func([]string) string {
+			time.Sleep(wait + time.Microsecond)
+			return lab.Decided(0, 0, wait.Microseconds())
+		}))
+		d.take(d.ch)
+		d.fake.Say(lab.Healthy(func([]string) string {
+			d.asked.Add(1)
+			return lab.Decided(1, 9, 1000)
+		}))
+		if !d.reaches() {
+			t.Error("a denial that was over when its reply came was kept")
+		}
+	})
 }
 
 // TestStore_NoConnectionNoCache: a store that cannot be asked does not answer, and a new one knows nothing yet.
@@ -230,29 +231,31 @@ func TestStore_NoConnectionNoCache(t *testing.T) {
 
 // TestStore_FullQueueStillDenies: overload is no outage; what is known needs no room.
 func TestStore_FullQueueStillDenies(t *testing.T) {
-	cfg := quick()
-	cfg.Connections, cfg.Timing.Timeout = 1, lab.Timeout
-	cfg.SetBounds(1, 0)
-	d := newDenying(t, cfg)
-	hanging, known := make(chan struct{}), time.Now()
-	d.known()
-	d.fake.Say(lab.Healthy(func([]string) string {
-		<-hanging
-		return lab.Decided(1, 9, 1000)
-	}))
-	waiting := []*failure.Call{d.submit(charge("a", 1))}
-	lab.Eventually(t, "the connection hangs", func() bool { return d.Stats().InFlight == 1 })
-	waiting = append(waiting, d.submit(charge("b", 1)))
-	if got := d.cause(d.submit(charge("c", 1))); got != failure.CauseQueueFull {
-		t.Errorf("a call beyond the queue ended with %v", got)
-	}
-	if got := d.cause(d.submit(d.ch)); got != failure.CauseNone && time.Since(known) < redisstore.DenialLife {
-		t.Errorf("a call that is known to be denied ended with %v", got)
-	}
-	close(hanging)
-	for _, c := range waiting {
-		if got := d.cause(c); got != failure.CauseNone {
-			t.Errorf("a queued call ended with %v", got)
+	synctest.Test(t, func(t *testing.T) {
+		cfg := quick()
+		cfg.Connections = 1
+		cfg.SetBounds(1, 0)
+		d := newDenying(t, cfg)
+		hanging := make(chan struct{})
+		d.known()
+		d.fake.Say(lab.Healthy(func([]string) string {
+			<-hanging
+			return lab.Decided(1, 9, 1000)
+		}))
+		waiting := []*failure.Call{d.submit(charge("a", 1))}
+		lab.Eventually(t, "the connection hangs", func() bool { return d.Stats().InFlight == 1 })
+		waiting = append(waiting, d.submit(charge("b", 1)))
+		if got := d.cause(d.submit(charge("c", 1))); got != failure.CauseQueueFull {
+			t.Errorf("a call beyond the queue ended with %v", got)
 		}
-	}
+		if got := d.cause(d.submit(d.ch)); got != failure.CauseNone {
+			t.Errorf("a call that is known to be denied ended with %v", got)
+		}
+		close(hanging)
+		for _, c := range waiting {
+			if got := d.cause(c); got != failure.CauseNone {
+				t.Errorf("a queued call ended with %v", got)
+			}
+		}
+	})
 }

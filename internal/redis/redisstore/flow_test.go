@@ -5,16 +5,17 @@ import (
 	"net"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-	"go.uber.org/goleak"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
 // TestStore_BatchesWhatHasGathered holds the only connection's answer back while more calls come.
@@ -23,7 +24,7 @@ func TestStore_BatchesWhatHasGathered(t *testing.T) {
 	server := lab.NewServer(t, lab.Config{})
 	proxy := lab.NewProxy(t, server.Network(), server.Addr())
 	cfg := quick()
-	cfg.Connections, cfg.NoCache, cfg.Timing.CheckInterval, cfg.Timing.Timeout = 1, true, time.Hour, lab.Timeout
+	cfg.Connections, cfg.NoCache, cfg.Timing.CheckInterval = 1, true, time.Hour
 	cfg.SetBounds(0, 30)
 	r := run(t, at(t, "redis://"+proxy.Addr()), cfg).serving()
 	proxy.Delay(lab.Timeout)
@@ -55,7 +56,7 @@ func TestStore_FullQueue(t *testing.T) {
 	server := lab.NewServer(t, lab.Config{})
 	proxy := lab.NewProxy(t, server.Network(), server.Addr())
 	cfg := quick()
-	cfg.Connections, cfg.Timing.CheckInterval, cfg.Timing.Timeout = 1, time.Hour, lab.Timeout
+	cfg.Connections, cfg.Timing.CheckInterval = 1, time.Hour
 	cfg.SetBounds(3, 0)
 	r := run(t, at(t, "redis://"+proxy.Addr()), cfg).serving()
 	proxy.Delay(lab.Timeout)
@@ -161,43 +162,45 @@ func TestStore_PanicWhileOpening(t *testing.T) {
 	}
 }
 
+// TestStore_Close also finds a goroutine that outlives the store, because its bubble cannot end then.
 func TestStore_Close(t *testing.T) {
-	server := lab.NewServer(t, lab.Config{})
-	proxy := lab.NewProxy(t, server.Network(), server.Addr())
-	running := goleak.IgnoreCurrent()
-	cfg := quick()
-	cfg.Connections, cfg.Timing.CheckInterval = 1, time.Hour
-	r := run(t, at(t, "redis://"+proxy.Addr()), cfg).serving()
-	proxy.Delay(20 * time.Millisecond)
-	inFlight := r.submit(charge("k", 1))
-	lab.Eventually(t, "the first call is sent", func() bool { return r.Stats().InFlight == 1 })
-	queued := r.submit(charge("k", 1))
-	r.stop()
-	if got := r.cause(inFlight); got != failure.CauseNone {
-		t.Errorf("what was in flight failed of %v", got)
-	}
-	if got := r.cause(queued); got != failure.CauseClosed {
-		t.Errorf("what was queued ended with %v, want closed", got)
-	}
-	if got := r.ask(); got != failure.CauseClosed {
-		t.Errorf("a call after the end failed of %v, want closed", got)
-	}
-	lab.Eventually(t, "the connections are gone", func() bool { return proxy.Conns() == 0 })
-	goleak.VerifyNone(t, running)
+	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+		cfg := quick()
+		cfg.Connections, cfg.Timing.CheckInterval = 1, time.Hour
+		r := run(t, inMemory(server), cfg).serving()
+		server.Delay(20 * time.Millisecond)
+		inFlight := r.submit(charge("k", 1))
+		lab.Eventually(t, "the first call is sent", func() bool { return r.Stats().InFlight == 1 })
+		queued := r.submit(charge("k", 1))
+		r.stop()
+		if got := r.cause(inFlight); got != failure.CauseNone {
+			t.Errorf("what was in flight failed of %v", got)
+		}
+		if got := r.cause(queued); got != failure.CauseClosed {
+			t.Errorf("what was queued ended with %v, want closed", got)
+		}
+		if got := r.ask(); got != failure.CauseClosed {
+			t.Errorf("a call after the end failed of %v, want closed", got)
+		}
+		lab.Eventually(t, "the connections are gone", func() bool { return server.Conns() == 0 })
+	})
 }
 
 // TestStore_CloseWithoutConnection: what waits for the first connection, or met a dead server, is let go too.
 func TestStore_CloseWithoutConnection(t *testing.T) {
-	fake := lab.NewFake(t, func([]string) string { return "" })
-	cfg := quick()
-	cfg.Timing.Timeout = 100 * time.Millisecond
-	r := run(t, at(t, fake.URL()), cfg)
-	waiting := r.submit(charge("k", 1))
-	r.stop()
-	if got := r.cause(waiting); got != failure.CauseClosed && got != failure.CauseIOTimeout {
-		t.Errorf("what waited for the first connection ended with %v", got)
-	}
-	if got := r.ask(); got != failure.CauseClosed {
-		t.Errorf("a call after the end failed of %v, want closed", got)
-	}
+	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+		server.Freeze()
+		cfg := quick()
+		cfg.Timing.Timeout = 100 * time.Millisecond
+		r := run(t, inMemory(server), cfg)
+		waiting := r.submit(charge("k", 1))
+		synctest.Wait()
+		r.stop()
+		if got := r.cause(waiting); got != failure.CauseClosed {
+			t.Errorf("what waited for the first connection ended with %v", got)
+		}
+		if got := r.ask(); got != failure.CauseClosed {
+			t.Errorf("a call after the end failed of %v, want closed", got)
+		}
+	})
 }

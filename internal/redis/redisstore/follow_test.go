@@ -7,11 +7,14 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
 // mover is a Mover that a test moves.
@@ -25,6 +28,10 @@ type mover struct {
 
 func newMover(s *lab.Server) *mover {
 	return &mover{target: target(s), moved: make(chan struct{})}
+}
+
+func newMoverInMemory(s *memredis.Server) *mover {
+	return &mover{target: redisconn.Target{Address: s.Addr(), Dialer: s.Network}, moved: make(chan struct{})}
 }
 
 func target(s *lab.Server) redisconn.Target {
@@ -67,7 +74,7 @@ func (m *mover) move(to *lab.Server) { m.moveTo(to.Addr()) }
 func (m *mover) moveTo(address string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.target = redisconn.Target{Address: address}
+	m.target.Address = address
 	close(m.moved)
 	m.moved = make(chan struct{})
 }
@@ -161,30 +168,40 @@ func connections(t *testing.T, s *lab.Server) int {
 
 // TestStore_LeavesAHungMaster: what waits on the old master does not keep the connections from the new one.
 func TestStore_LeavesAHungMaster(t *testing.T) {
-	for name, lose := range map[string]func(*lab.Server){
-		"frozen": (*lab.Server).Freeze,
-		"dead":   (*lab.Server).Kill,
+	for name, c := range map[string]struct {
+		lose func(*memredis.Server)
+		wait time.Duration // how long the older calls may go on after the switch
+	}{
+		"frozen": {(*memredis.Server).Freeze, failure.DefaultBudget},
+		"dead":   {(*memredis.Server).Kill, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			first, second := lab.NewServer(t, lab.Config{}), lab.NewServer(t, lab.Config{})
-			m := newMover(first)
-			cfg := quick()
-			// Nothing but the move can free the connections in the time of a test.
-			cfg.Timing.Timeout = 10 * lab.Timeout
-			cfg.Timing.BackoffMin, cfg.Timing.BackoffMax = 10*lab.Timeout, 10*lab.Timeout
-			cfg.Budget = 500 * time.Millisecond // A busy machine must not make the new master look slow.
-			r := run(t, m, cfg).serving()
-			lose(first)
-			var stuck []*failure.Call
-			for range 4 {
-				stuck = append(stuck, r.submit(charge("k", 1)))
-			}
-			m.move(second)
-			for _, c := range stuck {
-				r.cause(c)
-			}
-			r.decides(second)
-			r.serving()
+			onFakeClock(t, func(t *testing.T, first *memredis.Server) {
+				second := first.Network.NewServer(admitting)
+				m := newMoverInMemory(first)
+				switched := make(chan time.Time, 1)
+				r := run(t, m, redisstore.Config{
+					Hooks: redisstore.Hooks{MasterChanged: func(string, string) { switched <- time.Now() }},
+					// Nothing but the move can free the connections in the time of a test.
+					Timing: redisstore.Timing{Timeout: time.Hour, BackoffMin: time.Hour, BackoffMax: time.Hour},
+				}).serving()
+				c.lose(first)
+				var stuck []*failure.Call
+				for range 4 {
+					stuck = append(stuck, r.submit(charge("k", 1)))
+				}
+				synctest.Wait()
+				m.moveTo(second.Addr())
+				for _, call := range stuck {
+					r.cause(call)
+				}
+				if took := time.Since(<-switched); took != c.wait {
+					t.Errorf("the calls ended %v after the switch, want %v", took, c.wait)
+				}
+				synctest.Wait()
+				r.endsAfter(0, failure.CauseNone) // Only the new master can answer.
+				r.serving()
+			})
 		})
 	}
 }
@@ -281,11 +298,14 @@ func TestStore_SuspectsTheMaster(t *testing.T) {
 // TestStore_DoesNotWaitForNews: while nobody knows where the master is, calls fail at once, as if it were known to be
 // away.
 func TestStore_DoesNotWaitForNews(t *testing.T) {
-	m := newMover(lab.NewServer(t, lab.Config{}))
-	m.unknown = true
-	cfg := quick()
-	cfg.Timing.Timeout = 20 * time.Millisecond
-	r := run(t, m, cfg)
-	r.fails(failure.CauseDial) // waits for each answer for lab.Timeout, so one that came only by the deadline would show
-	lab.Eventually(t, "the breaker is told", func() bool { return r.health.count("failed dial") > 0 })
+	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+		m := newMoverInMemory(server)
+		m.unknown = true
+		cfg := quick()
+		cfg.Timing.Timeout = 20 * time.Millisecond
+		r := run(t, m, cfg)
+		r.endsAfter(cfg.Timing.Timeout, failure.CauseDial) // The first attempt to connect is waited for.
+		r.endsAfter(0, failure.CauseDial)
+		lab.Eventually(t, "the breaker is told", func() bool { return r.health.count("failed dial") > 0 })
+	})
 }

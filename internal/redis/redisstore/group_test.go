@@ -43,7 +43,7 @@ func node(t *testing.T, url string) (r *rig, e *elsewhere, hold, release func())
 	_ = network
 	proxy := lab.NewProxy(t, "tcp", address)
 	cfg := quick()
-	cfg.Connections, cfg.Timing.CheckInterval, cfg.Timing.Timeout = 1, time.Hour, lab.Timeout
+	cfg.Connections, cfg.Timing.CheckInterval = 1, time.Hour
 	cfg.Redirect = e.redirect
 	r = run(t, at(t, "redis://"+proxy.Addr()), cfg).serving()
 	return r, e, func() { proxy.Delay(lab.Timeout) }, proxy.Heal
@@ -253,17 +253,19 @@ func TestStore_DeniedCallsChargeNothing(t *testing.T) {
 	}
 }
 
-// TestStore_RefundsPassTheCache: a bucket that is known to deny still takes back what it was charged, and admits
+// TestStore_RefundClearsACachedDenial: a bucket that is known to deny still takes back what it was charged, and admits
 // again at once.
-func TestStore_RefundsPassTheCache(t *testing.T) {
+func TestStore_RefundClearsACachedDenial(t *testing.T) {
 	server := lab.NewServer(t, lab.Config{})
 	r := run(t, at(t, server.URL()), quick()).serving()
 	full := limit.Charge{Key: "rl:back", Limits: []limit.Limit{hourly(3)}, Cost: 3}
 	r.take(full)
-	r.take(full)
-	if got := r.take(full)[0]; got.Allowed || r.Stats().Cache.Denied != 1 {
-		t.Fatalf("the bucket is not known to deny: %+v, %+v", got, r.Stats().Cache)
-	}
+	lab.Eventually(t, "the bucket is known to deny", func() bool { // A slow machine may let a denial expire.
+		if got := r.take(full)[0]; got.Allowed {
+			t.Fatalf("an empty bucket admits: %+v", got)
+		}
+		return r.Stats().Cache.Denied == 1
+	})
 	back := full
 	back.Cost = -full.Cost
 	if got := r.take(back)[0]; !got.Allowed || got.Remaining != 3 {

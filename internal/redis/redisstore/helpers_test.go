@@ -136,12 +136,13 @@ type rig struct {
 	hooks  *log   // counts what the hooks were told
 }
 
-// quick makes everything that waits wait less.
+// quick shortens the pauses between dials and checks. Its budget and timeout are so long that a busy machine does not
+// reach them: a test that needs them to run out sets its own, on the fake clock if it can.
 func quick() redisstore.Config {
 	return redisstore.Config{
-		Budget: 2 * time.Second, // Proofs must not fail on a machine that is busy with other tests.
+		Budget: lab.Timeout,
 		Timing: redisstore.Timing{
-			Timeout: 2 * time.Second, BackoffMin: 5 * time.Millisecond, BackoffMax: 50 * time.Millisecond,
+			Timeout: lab.Timeout, BackoffMin: 5 * time.Millisecond, BackoffMax: 50 * time.Millisecond,
 			CheckInterval: 50 * time.Millisecond, ProofInterval: 20 * time.Millisecond,
 		},
 	}

@@ -9,13 +9,24 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/emergency"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
-func guardFor(t *testing.T, r *rig) *failure.Guard {
-	guard, err := failure.NewGuard(r, nil, emergency.New(), failure.GuardConfig{Budget: 2 * time.Second})
+// pausable is for a real Redis that a test stops, so that a timeout must run out on the real clock. The timeout is
+// long, because the round trips before and after the pause must not reach it.
+func pausable() redisstore.Config {
+	cfg := quick()
+	cfg.Budget, cfg.Timing.Timeout = 2*time.Second, 2*time.Second
+	cfg.Timing.CheckInterval = time.Hour // A check must not take the connection during the pause.
+	return cfg
+}
+
+func guardFor(t *testing.T, r *rig, budget time.Duration) *failure.Guard {
+	guard, err := failure.NewGuard(r, nil, emergency.New(), failure.GuardConfig{Budget: budget})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,10 +48,9 @@ func estimate(t *testing.T, guard *failure.Guard) (failure.Decision, *failure.Op
 func TestStore_GivesBackWhatAFrozenServerChargesAfterTheConnectionWasReplaced(t *testing.T) {
 	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
-	cfg := quick()
-	cfg.Timing.CheckInterval = time.Hour // A check must not take the connection while the server is frozen.
+	cfg := pausable()
 	r := run(t, at(t, server.URL()), cfg).serving()
-	guard := guardFor(t, r)
+	guard := guardFor(t, r, cfg.Budget)
 	server.Freeze()
 	if d, _ := estimate(t, guard); d.Answer() != failure.Unavailable {
 		t.Fatalf("got %+v, want a 503", d)
@@ -57,7 +67,7 @@ func TestStore_CachesTheDenialOfAnEstimateOnlyIfNothingIsReserved(t *testing.T) 
 	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
 	r := run(t, at(t, server.URL()), quick()).serving()
-	guard := guardFor(t, r)
+	guard := guardFor(t, r, lab.Timeout)
 	_, running := estimate(t, guard)
 	for range 3 {
 		if d, _ := estimate(t, guard); d.Allowed || d.RetryAfter != time.Second {
@@ -78,10 +88,9 @@ func TestStore_CachesTheDenialOfAnEstimateOnlyIfNothingIsReserved(t *testing.T) 
 func TestStore_SettlesEachEndOnceAfterAPause(t *testing.T) {
 	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
-	cfg := quick()
-	cfg.Timing.CheckInterval = time.Hour
+	cfg := pausable()
 	r := run(t, at(t, server.URL()), cfg).serving()
-	guard := guardFor(t, r)
+	guard := guardFor(t, r, cfg.Budget)
 	_, running := estimate(t, guard)
 	end := func(c limit.Charge) {
 		var plan failure.Plan
@@ -110,10 +119,9 @@ func TestStore_SettlesEachEndOnceAfterAPause(t *testing.T) {
 func TestStore_KeepsTheConnectionOfARefundOpenDuringClientPause(t *testing.T) {
 	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
-	cfg := quick()
-	cfg.Timing.CheckInterval = time.Hour
+	cfg := pausable()
 	r := run(t, at(t, server.URL()), cfg).serving()
-	guard := guardFor(t, r)
+	guard := guardFor(t, r, cfg.Budget)
 	_, running := estimate(t, guard)
 	if err := server.Client().Do(t.Context(), "client", "pause", time.Hour.Milliseconds(), "write").Err(); err != nil {
 		t.Fatal(err)
@@ -134,17 +142,18 @@ func TestStore_KeepsTheConnectionOfARefundOpenDuringClientPause(t *testing.T) {
 }
 
 func TestStore_RepeatsAReportOfADeadConnectionOnceAnotherOneWorks(t *testing.T) {
-	t.Parallel()
-	var reports atomic.Int64
-	server := lab.NewFake(t, lab.Healthy(func(args []string) string {
-		if slices.Contains(args, "budget") && reports.Add(1) == 1 {
-			return ""
-		}
-		return lab.Decided(1, 9, 1000)
-	}))
-	guard := guardFor(t, run(t, at(t, "redis://"+server.Addr()), quick()).serving())
-	var end failure.Plan
-	end.Add(limit.Bucket{Key: "budget", Limits: []limit.Limit{hourly(1000)}, Endpoint: new(limit.Endpoint)}.Report(10))
-	guard.Execute(t.Context(), &end)
-	lab.Eventually(t, "the report is repeated", func() bool { return reports.Load() == 2 && guard.Late().Made == 1 })
+	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+		var reports atomic.Int64
+		server.Say(lab.Healthy(func(args []string) string {
+			if slices.Contains(args, "budget") && reports.Add(1) == 1 {
+				return ""
+			}
+			return lab.Decided(1, 9, 1000)
+		}))
+		guard := guardFor(t, run(t, inMemory(server), redisstore.Config{}).serving(), failure.DefaultBudget)
+		var end failure.Plan
+		end.Add(limit.Bucket{Key: "budget", Limits: []limit.Limit{hourly(1000)}, Endpoint: new(limit.Endpoint)}.Report(10))
+		guard.Execute(t.Context(), &end)
+		lab.Eventually(t, "the report is repeated", func() bool { return reports.Load() == 2 && guard.Late().Made == 1 })
+	})
 }

@@ -14,7 +14,7 @@ func TestStore_TellsWhenTheServerMayHaveLostWrites(t *testing.T) {
 	var told atomic.Int64
 	cfg := quick()
 	cfg.Connections, cfg.MayHaveLostWrites = 1, func() { told.Add(1) }
-	cfg.Timing.Timeout, cfg.Timing.CheckInterval = lab.Timeout, time.Hour
+	cfg.Timing.CheckInterval = time.Hour
 	r := run(t, at(t, server.URL()), cfg)
 	await := func(what string, times int64) {
 		t.Helper()

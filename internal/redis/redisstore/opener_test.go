@@ -10,9 +10,9 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
 // names is a name server whose answer for every name can change.
@@ -110,68 +110,86 @@ func TestStore_FindsTheMasterOfAName(t *testing.T) {
 
 // TestStore_SlowNameServer: a look-up takes longer than a round trip to Redis may.
 func TestStore_SlowNameServer(t *testing.T) {
-	server := lab.NewServer(t, lab.Config{})
-	_, port, _ := net.SplitHostPort(server.Addr())
-	newNames(t, 150*time.Millisecond, "127.0.0.1")
-	cfg := quick()
-	cfg.Connections, cfg.Timing.Timeout = 1, 100*time.Millisecond // Look-ups of two connections would help each other.
-	run(t, named(port), cfg).serving().take(charge("k", 1))
+	// Package net makes its channels at the first look-up, and they must not belong to a bubble.
+	if _, err := lab.Names(0, "127.0.0.1").LookupHost(t.Context(), "redis.test."); err != nil {
+		t.Fatal(err)
+	}
+	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+		const lookup = 150 * time.Millisecond
+		ip, port, _ := net.SplitHostPort(server.Addr())
+		newNames(t, lookup, ip)
+		byName := named(port)
+		byName.Access.Dialer = server.Network
+		cfg := quick()
+		cfg.Connections, cfg.Timing.Timeout = 1, 100*time.Millisecond // Look-ups of two connections would help each other.
+		r := run(t, byName, cfg).serving()
+		r.take(charge("k", 1))
+		r.stop()
+		time.Sleep(lookup) // The name server ends what it has begun.
+	})
 }
 
 // TestStore_DistantServer: the budget says that answers may take long.
 func TestStore_DistantServer(t *testing.T) {
-	server := lab.NewServer(t, lab.Config{})
-	proxy := lab.NewProxy(t, server.Network(), server.Addr())
-	proxy.Delay(260 * time.Millisecond)
-	run(t, at(t, "redis://"+proxy.Addr()), redisstore.Config{Budget: lab.Timeout}).serving().take(charge("k", 1))
+	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+		const distance = 260 * time.Millisecond // more than the default timeout
+		server.Delay(distance)
+		run(t, inMemory(server), redisstore.Config{Budget: lab.Timeout, Connections: 1}).serving().endsAfter(distance, failure.CauseNone)
+	})
 }
 
 // TestStore_TriesAgainBesideAHangingAttempt: a server never answers the first connections, as if a firewall had dropped
 // something, and answers the next one.
 func TestStore_TriesAgainBesideAHangingAttempt(t *testing.T) {
-	healthy := lab.Healthy(func([]string) string { return lab.Decided(1, 9, 1000) })
-	var greeted atomic.Int64
-	fake := lab.NewFake(t, func(args []string) string {
-		if args[0] == "hello" && greeted.Add(1) <= 3 {
-			return ""
-		}
-		return healthy(args)
+	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+		var greeted atomic.Int64
+		server.Say(func(args []string) string {
+			if args[0] == "hello" && greeted.Add(1) <= 3 {
+				return ""
+			}
+			return admitting(args)
+		})
+		cfg := quick()
+		cfg.Connections, cfg.Timing.Timeout, cfg.Timing.OpenTimeout = 1, 100*time.Millisecond, time.Hour
+		r := run(t, inMemory(server), cfg)
+		r.endsAfter(cfg.Timing.Timeout, failure.CauseIOTimeout)
+		r.serving().take(charge("k", 1))
 	})
-	cfg := quick()
-	cfg.Connections, cfg.Timing.Timeout, cfg.Timing.OpenTimeout = 1, 100*time.Millisecond, time.Hour
-	r := run(t, at(t, fake.URL()), cfg)
-	r.fails(failure.CauseIOTimeout)
-	r.serving().take(charge("k", 1))
 }
 
 // TestStore_ABrokenAttemptCostsNoOther: the network is mended, which resets the attempt that has hung so far. The next one
 // succeeds.
 func TestStore_ABrokenAttemptCostsNoOther(t *testing.T) {
-	server := lab.NewServer(t, lab.Config{})
-	proxy := lab.NewProxy(t, server.Network(), server.Addr())
-	proxy.Blackhole()
-	cfg := quick()
-	cfg.Connections, cfg.Timing.Timeout, cfg.Timing.OpenTimeout = 1, 500*time.Millisecond, time.Hour
-	cfg.Timing.BackoffMin, cfg.Timing.BackoffMax = time.Second, time.Second
-	var failures atomic.Int64
-	cfg.Hooks.Dialed = func(_ time.Duration, c failure.Cause) {
-		if c != failure.CauseNone && failures.Add(1) == 2 {
-			proxy.Heal()
+	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+		server.Freeze()
+		cfg := quick()
+		cfg.Connections, cfg.Timing.Timeout, cfg.Timing.OpenTimeout = 1, 100*time.Millisecond, time.Hour
+		cfg.Timing.BackoffMin, cfg.Timing.BackoffMax = time.Second, time.Second
+		var failures atomic.Int64
+		cfg.Hooks.Dialed = func(_ time.Duration, c failure.Cause) {
+			if c != failure.CauseNone && failures.Add(1) == 2 {
+				server.Cut()
+				server.Thaw()
+			}
 		}
-	}
-	run(t, at(t, "redis://"+proxy.Addr()), cfg).serving()
-	if n := failures.Load(); n != 2 {
-		t.Errorf("%d attempts failed, want only the 2 before the network was mended", n)
-	}
+		run(t, inMemory(server), cfg).serving()
+		if n := failures.Load(); n != 2 {
+			t.Errorf("%d attempts failed, want only the 2 before the network was mended", n)
+		}
+	})
 }
 
 // TestStore_LateRefusal: a server needs longer than Timing.Timeout to say why it refuses the login.
 func TestStore_LateRefusal(t *testing.T) {
-	server := lab.NewServer(t, lab.Config{Password: "right"})
-	proxy := lab.NewProxy(t, server.Network(), server.Addr())
-	proxy.Delay(60 * time.Millisecond)
-	cfg := quick()
-	cfg.Timing.Timeout = 50 * time.Millisecond
-	r := run(t, standalone(t, "redis://"+proxy.Addr(), redisconn.Access{Password: "wrong"}), cfg)
-	r.fails(failure.CauseAuth)
+	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+		server.Say(func([]string) string {
+			time.Sleep(60 * time.Millisecond)
+			return "-WRONGPASS invalid username-password pair or user is disabled.\r\n"
+		})
+		wrong := inMemory(server)
+		wrong.Access.Password = "wrong"
+		cfg := quick()
+		cfg.Timing.Timeout = 50 * time.Millisecond
+		run(t, wrong, cfg).fails(failure.CauseAuth)
+	})
 }

@@ -5,42 +5,47 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
 // TestStore_FrozenServer checks that nobody waits on a frozen server but the connections, and that its thaw is noticed.
 func TestStore_FrozenServer(t *testing.T) {
-	server := lab.NewServer(t, lab.Config{})
-	cfg := quick()
-	cfg.Timing.Timeout = 100 * time.Millisecond
-	r := run(t, at(t, server.URL()), cfg).serving()
-	server.Freeze()
-	var calls []*failure.Call
-	start := time.Now()
-	for range 2000 {
-		calls = append(calls, r.submit(charge("k", 1)))
-	}
-	// They take about 2 ms. If each tenth one waited for the socket it would be 20 s.
-	if took := time.Since(start); took > 2*time.Second {
-		t.Errorf("submitting 2000 calls to a frozen server took %v", took)
-	}
-	for _, c := range calls {
-		if got := r.cause(c); got.Outcome() != failure.Timeout {
-			t.Fatalf("a call ended in %v", got)
+	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+		cfg := quick()
+		cfg.Timing.Timeout = 100 * time.Millisecond
+		r := run(t, inMemory(server), cfg).serving()
+		server.Freeze()
+		var calls []*failure.Call
+		start := time.Now()
+		for range 2000 {
+			calls = append(calls, r.submit(charge("k", 1)))
 		}
-	}
-	if got := r.health.count("answered io_timeout"); got == 0 || got > 2 {
-		t.Errorf("%d round trips timed out on 2 connections: %v", got, r.health.all())
-	}
-	server.Thaw()
-	r.heals()
-	r.serving()
-	if got := r.health.owes(0); got != 0 {
-		t.Errorf("%d round trips were begun and never ended", got)
-	}
+		if took := time.Since(start); took != 0 {
+			t.Errorf("submitting 2000 calls to a frozen server took %v", took)
+		}
+		for _, c := range calls {
+			if got := r.cause(c); got.Outcome() != failure.Timeout {
+				t.Fatalf("a call ended in %v", got)
+			}
+		}
+		if took := time.Since(start); took != cfg.Timing.Timeout {
+			t.Errorf("the calls ended after %v, want %v", took, cfg.Timing.Timeout)
+		}
+		if got := r.health.count("answered io_timeout"); got == 0 || got > 2 {
+			t.Errorf("%d round trips timed out on 2 connections: %v", got, r.health.all())
+		}
+		server.Thaw()
+		r.heals()
+		r.serving()
+		if got := r.health.owes(0); got != 0 {
+			t.Errorf("%d round trips were begun and never ended", got)
+		}
+	})
 }
 
 func TestStore_KilledAndRestartedServer(t *testing.T) {
@@ -57,16 +62,19 @@ func TestStore_KilledAndRestartedServer(t *testing.T) {
 }
 
 func TestStore_StartsWithoutServer(t *testing.T) {
-	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
-	server.Kill()
-	r := run(t, at(t, server.URL()), quick())
-	r.fails(failure.CauseDial)
-	lab.Eventually(t, "the health is told of a failed dial", func() bool { return r.health.count("failed dial") > 0 })
-	server.Restart()
-	// No call comes before this: one that succeeds first makes the proof needless.
-	lab.Eventually(t, "the health is told that a connection proved the store", func() bool { return r.health.count("proved") > 0 })
-	r.heals()
+	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+		server.Kill()
+		r := run(t, inMemory(server), quick())
+		r.endsAfter(0, failure.CauseDial)
+		synctest.Wait()
+		if r.health.count("failed dial") == 0 {
+			t.Errorf("the breaker was not told of a failed dial: %v", r.health.all())
+		}
+		server.Accept()
+		// No call comes before this: one that succeeds first makes the proof needless.
+		lab.Eventually(t, "a connection proves the store", func() bool { return r.health.count("proved") > 0 })
+		r.endsAfter(0, failure.CauseNone)
+	})
 }
 
 // TestStore_FirstConnectionIsWaitedFor: calls that come while the first connection is being made are not failed.
@@ -74,9 +82,7 @@ func TestStore_FirstConnectionIsWaitedFor(t *testing.T) {
 	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
 	server.Freeze()
-	cfg := quick()
-	cfg.Timing.Timeout = lab.Timeout
-	r := run(t, at(t, server.URL()), cfg)
+	r := run(t, at(t, server.URL()), quick())
 	c := r.submit(charge("k", 1))
 	lab.Eventually(t, "a dial is under way", func() bool { return r.Stats().Address != "" })
 	select {
@@ -103,50 +109,55 @@ func TestStore_LoadingServerIsNotServed(t *testing.T) {
 }
 
 func TestStore_SilentTLSServer(t *testing.T) {
-	fake := lab.NewFake(t, func([]string) string { return "" })
-	cfg := quick()
-	cfg.Timing.Timeout = 20 * time.Millisecond
-	r := run(t, at(t, "rediss://"+fake.Addr()), cfg)
-	r.fails(failure.CauseDial)
+	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+		server.Freeze()
+		secure := inMemory(server)
+		secure.Access.TLS = true
+		cfg := quick()
+		cfg.Timing.Timeout = 20 * time.Millisecond
+		run(t, secure, cfg).endsAfter(cfg.Timing.Timeout, failure.CauseDial)
+	})
 }
 
 // TestStore_SlowServer: a store that always answers, but later than the budget, proves nothing and serves nobody.
 func TestStore_SlowServer(t *testing.T) {
-	server := lab.NewServer(t, lab.Config{})
-	proxy := lab.NewProxy(t, server.Network(), server.Addr())
-	cfg := quick()
-	cfg.Budget, cfg.Timing.Timeout = 20*time.Millisecond, lab.Timeout
-	slow := map[string]func(){
-		"delayed":  func() { proxy.Delay(30 * time.Millisecond) },
-		"dripping": func() { proxy.Drip(6 * time.Millisecond) },
-	}
-	for name, worsen := range slow {
+	for name, c := range map[string]struct {
+		slow func(*memredis.Server, time.Duration)
+		by   time.Duration
+	}{
+		"delayed":  {(*memredis.Server).Delay, 30 * time.Millisecond},
+		"dripping": {(*memredis.Server).Drip, 6 * time.Millisecond},
+	} {
 		t.Run(name, func(t *testing.T) {
-			worsen()
-			defer proxy.Heal()
-			r := run(t, at(t, "redis://"+proxy.Addr()), cfg)
-			r.fails(failure.CauseDeadline)
-			proxy.Heal()
-			r.heals()
+			onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+				c.slow(server, c.by)
+				cfg := quick()
+				cfg.Budget = 20 * time.Millisecond
+				r := run(t, inMemory(server), cfg)
+				r.fails(failure.CauseDeadline)
+				c.slow(server, 0)
+				r.heals()
+			})
 		})
 	}
 }
 
 // TestStore_HalfOpenConnection: the peer is gone without a word, and no request has to find that out.
 func TestStore_HalfOpenConnection(t *testing.T) {
-	server := lab.NewServer(t, lab.Config{})
-	proxy := lab.NewProxy(t, server.Network(), server.Addr())
-	cfg := quick()
-	cfg.Timing.Timeout = 50 * time.Millisecond
-	r := run(t, at(t, "redis://"+proxy.Addr()), cfg).serving()
-	proxy.Blackhole()
-	lab.Eventually(t, "both connections have noticed", func() bool { return r.Stats().Connected == 0 })
-	if got := r.health.count("failed io_timeout"); got < 2 {
-		t.Errorf("evidence: %v, want two checks without an answer", r.health.all())
-	}
-	proxy.Heal()
-	proxy.Cut()
-	r.serving().take(charge("k", 1))
+	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+		cfg := quick()
+		cfg.Timing.Timeout = 50 * time.Millisecond
+		r := run(t, inMemory(server), cfg).serving()
+		server.Say(func([]string) string { return "" })
+		lab.Eventually(t, "both connections have noticed", func() bool { return r.Stats().Connected == 0 })
+		synctest.Wait()
+		if got := r.health.count("failed io_timeout"); got < 2 {
+			t.Errorf("evidence: %v, want two checks without an answer", r.health.all())
+		}
+		server.Say(admitting)
+		server.Cut()
+		r.serving().take(charge("k", 1))
+	})
 }
 
 // TestStore_StuckConnectionIsAvoided: one connection hangs; the other one serves everybody.
@@ -165,7 +176,7 @@ func TestStore_StuckConnectionIsAvoided(t *testing.T) {
 	}))
 	defer close(stuck)
 	cfg := quick()
-	cfg.Timing.CheckInterval, cfg.Timing.Timeout = time.Hour, lab.Timeout
+	cfg.Timing.CheckInterval = time.Hour
 	r := run(t, at(t, fake.URL()), cfg).serving()
 	hanging := r.submit(charge("k", 1))
 	lab.Eventually(t, "a connection hangs", func() bool { return r.Stats().InFlight == 1 })
@@ -183,25 +194,25 @@ func TestStore_StuckConnectionIsAvoided(t *testing.T) {
 // TestStore_LateChecksAreNoEvidence: on a busy machine every process waits for the CPU now and then, and a service that
 // nobody asks must not give up a store for that.
 func TestStore_LateChecksAreNoEvidence(t *testing.T) {
-	var checks atomic.Int64
-	answer := lab.Healthy(func([]string) string { return lab.Decided(1, 9, 1000) })
-	fake := lab.NewFake(t, func(args []string) string {
-		if args[0] == "ping" {
-			checks.Add(1)
+	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+		var checks atomic.Int64
+		server.Say(func(args []string) string {
+			if args[0] == "ping" {
+				checks.Add(1)
+			}
+			return admitting(args)
+		})
+		cfg := quick()
+		cfg.Budget, cfg.Timing.CheckInterval = 20*time.Millisecond, 5*time.Millisecond
+		r := run(t, inMemory(server), cfg).serving()
+		r.health.reset()
+		server.Delay(2 * cfg.Budget)
+		before := checks.Load()
+		lab.Eventually(t, "many checks were late", func() bool { return checks.Load() >= before+10 })
+		if got := r.health.all(); len(got) != 0 || r.health.owes(0) != 0 {
+			t.Errorf("evidence of late checks: %v", got)
 		}
-		return answer(args)
 	})
-	proxy := lab.NewProxy(t, "tcp", fake.Addr())
-	cfg := quick()
-	cfg.Budget, cfg.Timing.CheckInterval = 20*time.Millisecond, 5*time.Millisecond
-	r := run(t, at(t, "redis://"+proxy.Addr()), cfg).serving()
-	r.health.reset()
-	proxy.Delay(2 * cfg.Budget)
-	before := checks.Load()
-	lab.Eventually(t, "many checks were late", func() bool { return checks.Load() >= before+10 })
-	if got := r.health.all(); len(got) != 0 || r.health.owes(0) != 0 {
-		t.Errorf("evidence of late checks: %v", got)
-	}
 }
 
 // TestStore_HostileReplies: no reply of a server may cost this process its memory or its life, whatever it answers to.

@@ -4,12 +4,14 @@ import (
 	"io"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
 // unchecked is a store that looks at its connections only when it uses them, or is told of their end.
@@ -50,14 +52,15 @@ func TestStore_ServerClosesIdleConnections(t *testing.T) {
 
 // TestStore_NoReplacementForClosedConnections: calls wait for it no longer than the budget.
 func TestStore_NoReplacementForClosedConnections(t *testing.T) {
-	t.Parallel()
-	fake := lab.NewFake(t, lab.Healthy(func([]string) string { return lab.Decided(1, 9, 1000) }))
-	cfg := unchecked()
-	cfg.Timing.Timeout = 10 * lab.Timeout
-	r := run(t, at(t, fake.URL()), cfg).serving()
-	fake.Say(func([]string) string { return "" })
-	fake.Cut()
-	r.fails(failure.CauseReset)
+	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+		cfg := unchecked()
+		cfg.Budget = 20 * time.Millisecond
+		r := run(t, inMemory(server), cfg).serving()
+		server.Freeze()
+		server.Cut()
+		synctest.Wait()
+		r.endsAfter(cfg.Budget, failure.CauseReset)
+	})
 }
 
 // TestStore_UnaskedReply: a reply that nobody has asked for must not be taken for that of the next request.

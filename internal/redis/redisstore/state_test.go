@@ -13,6 +13,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
 func TestStore_NeverServesFromReplica(t *testing.T) {
@@ -175,24 +176,26 @@ func TestStore_AnswersOfAFake(t *testing.T) {
 		"silence":          {"", failure.CauseIOTimeout, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			fake := lab.NewFake(t, lab.Healthy(func([]string) string { return c.answer }))
-			cfg := quick()
-			cfg.Connections, cfg.Timing.CheckInterval = 1, time.Hour
-			if c.want == failure.CauseIOTimeout {
+			onFakeClock(t, func(t *testing.T, fake *memredis.Server) {
+				fake.Say(lab.Healthy(func([]string) string { return c.answer }))
+				cfg := quick()
+				cfg.Connections, cfg.Timing.CheckInterval = 1, time.Hour
 				cfg.Timing.Timeout = 50 * time.Millisecond
-			}
-			r := run(t, at(t, fake.URL()), cfg).serving()
-			if got := r.ask(); got != c.want {
-				t.Errorf("the call failed of %v, want %v (%+v)", got, c.want, r.Stats().LastError)
-			}
-			if got := r.health.count("answered " + c.want.String()); got != 1 {
-				t.Errorf("evidence: %v", r.health.all())
-			}
-			fake.Say(lab.Healthy(func([]string) string { return lab.Decided(1, 9, 1000) }))
-			r.heals()
-			if kept := len(fake.Dials()) == 1; kept != c.keeps {
-				t.Errorf("the connection was kept: %v, want %v", kept, c.keeps)
-			}
+				var wait time.Duration
+				if c.want == failure.CauseIOTimeout {
+					wait = cfg.Timing.Timeout
+				}
+				r := run(t, inMemory(fake), cfg).serving()
+				r.endsAfter(wait, c.want)
+				if got := r.health.count("answered " + c.want.String()); got != 1 {
+					t.Errorf("evidence: %v", r.health.all())
+				}
+				fake.Say(admitting)
+				r.heals()
+				if kept := len(fake.Dials()) == 1; kept != c.keeps {
+					t.Errorf("the connection was kept: %v, want %v", kept, c.keeps)
+				}
+			})
 		})
 	}
 }
