@@ -1,6 +1,9 @@
 # `make lint` runs this with the version that the Makefile pins.
 version: "2"
 
+run:
+  build-tags: [slow, alone, controlplane]
+
 linters:
   default: standard           # errcheck, govet, ineffassign, staticcheck, unused
   enable:

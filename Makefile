@@ -3,6 +3,7 @@
 GO            ?= go
 GOLANGCI_LINT := github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0
 ACTIONLINT    := github.com/rhysd/actionlint/cmd/actionlint@v1.7.7
+GOTESTSUM     := gotest.tools/gotestsum@v1.13.0
 ENVOY_GATEWAY := github.com/envoyproxy/gateway/cmd/envoy-gateway@v1.9.1
 ISTIOD        := istio.io/istio/pilot/cmd/pilot-discovery@v0.0.0-20260827124520-eed52ebb66ad
 CONTOUR       := github.com/projectcontour/contour@v1.33.8
@@ -14,26 +15,19 @@ FOR           ?= 10m
 POLICIES      ?= docs/guides/per-user.yaml
 
 BIN  := .cache/bin
-# Packages whose tests drive whole programs. The race detector does not see into those, and it takes minutes to build for
-# it what these tests import. Only these two have concurrent code of their own to test.
-# test/contour, test/gateway, test/istio and test/kubernetes have targets of their own: Envoy Gateway and istiod each take ten minutes to build.
-RACING = ./test/drill ./tools/trial
-# These take seconds and need only Redis and Envoy, so `make test` runs them. `make test-all` runs RACING and WHOLE.
-LIGHT  = ./envoy/... ./test/arch/... ./test/generate/... ./test/guides/... ./test/kit/... ./test/simulation/... ./tools/answers/...
-WHOLE  = $(filter-out $(shell $(GO) list $(LIGHT) $(RACING) ./test/contour ./test/gateway ./test/istio ./test/kubernetes),$(shell $(GO) list ./test/... ./tools/...))
-PARTS  = $(shell $(GO) list ./... | grep -v -e /envoy -e /test/ -e /ratelimit/tools/)
-# The tests of these parts run on one goroutine, so the race detector would only slow them down. The exception is
-# policy.Source, whose tests `make test-all` picks by name.
-SEQUENTIAL = ./deploy/redis ./internal/chart ./internal/match ./internal/tools/generate ./internal/tools/lint \
-             ./internal/yamlfile ./pkg/limit ./pkg/policy ./scripts
-CONCURRENT = $(filter-out $(shell $(GO) list $(SEQUENTIAL)),$(PARTS))
-# Packages with tests that count allocations.
-COUNTS = $(shell $(GO) list $(sort $(dir $(shell grep -rl --include='*_test.go' 'func Test.*Allocat' ./*/))))
-# Tests that keep a core busy for long, mostly in Envoy or the linker. Only `make test-all` runs them.
-SLOW = TestBurst_|TestEverySpellingIsCounted|TestGuardsCoverEveryGeneratedPath|TestManyPolicies(With|Share)|TestVersion_IsTheOneThatTheImage
-# Most tests wait for Redis or Envoy, so more of them run at a time than a small machine has cores. With the race detector,
-# they would starve each other.
-TOGETHER = -shuffle=on -p 4 -parallel 4
+
+# `make test` runs every test without a build tag. A test that must stay out of it has one of these:
+#   slow           it takes long, or needs more than Redis and Envoy. `make test-all` runs it
+#   alone          it measures times, which other tests would lengthen. `make test-all` runs it last
+#   controlplane   it needs a control plane that takes ten minutes to build, and has a target of its own
+# test/arch checks that the targets reach every test.
+TAGS := slow,alone,controlplane
+# This is `go test`, with a line for each package as soon as that is done.
+TEST := $(BIN)/gotestsum --format pkgname --format-hide-empty-pkg --hide-summary skipped --
+# The race detector runs the product's own tests a second time. It would only slow down these, which use one goroutine.
+SEQUENTIAL := ./internal/chart ./internal/match ./internal/tools/generate ./internal/tools/lint ./internal/yamlfile \
+              ./pkg/limit ./pkg/policy
+CONCURRENT  = $(filter-out $(shell $(GO) list $(SEQUENTIAL)),$(shell $(GO) list ./cmd/... ./internal/... ./pkg/...))
 
 .DEFAULT_GOAL := help
 .PHONY: help run try quick test test-all check build lint vet tidy api workflows fmt docs contour gateway istio kubernetes bench matrix microbench fuzz simulate image compose release clean
@@ -54,36 +48,35 @@ try: build ## Run Envoy, the service and a backend with POLICIES=file-or-directo
 build: ## Build the service into .cache/bin
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w -X main.version=$(VERSION)' -o $(BIN)/ratelimit ./cmd/ratelimit
 
-quick: ## Run the tests for daily work, in about a minute; those that need Redis only if it is installed
-	$(GO) test -short $(PARTS)
+quick: $(BIN)/gotestsum ## Run the tests for daily work, in about a minute; those that need Redis only if it is installed
+	$(TEST) -short ./cmd/... ./internal/... ./pkg/... ./scripts/...
 
-# Without the race detector, the tests and the service that they start share one compilation of the tree.
-test: ## Run the main tests, on real Redis and Envoy; needs Go, Python, Redis and curl, and no root
+# Most tests wait for Redis or Envoy, so more of them run at a time than a small machine has cores.
+test: $(BIN)/gotestsum ## Run the main tests, on real Redis and Envoy; needs Go, Python, Redis and curl, and no root
 	scripts/needs.sh redis-server redis-cli curl
 	scripts/envoy.sh
-	$(GO) test $(TOGETHER) $(if $(ALL),$(LIGHT) $(SEQUENTIAL),-skip '$(SLOW)' $(LIGHT) $(PARTS))
-	$(GO) test ./test/model -run TestGeneratedHistories/embedded -steps 30000
-	$(if $(ALL),,$(GO) test ./test/model -run 'TestGeneratedHistories/redis|TestGeneratedHistories/cache|TestShadow|TestShort' -steps 4000)
+	$(TEST) -shuffle=on -p 4 -parallel 4 ./...
+	$(TEST) ./test/model -run TestGeneratedHistories/embedded -steps 30000
 
-# ALL makes `test` include SLOW, and leave out what is run here with the race detector or with more steps.
-test-all: ALL = 1
 test-all: export GORACE = atexit_sleep_ms=0
-test-all: test $(BIN)/helm ## Run those with the race detector, the slow ones, and those that need Docker, Helm, Prometheus, Chromium or namespaces
-	scripts/needs.sh gcc jq ip promtool chromium dockerd docker-compose
-	$(GO) test -race -shuffle=on -timeout 20m -skip Fit100Columns $(CONCURRENT)
-	$(GO) test -race -shuffle=on -run 'TestSource|TestLoad' ./pkg/policy
-	$(GO) test -run Fit100Columns ./cmd/ratelimit # it only computes, which the race detector slows down
-	$(GO) test -run Allocat $(filter $(CONCURRENT),$(COUNTS)) # the race detector allocates, so these tests are built without it
+test-all: $(BIN)/gotestsum $(BIN)/helm ## Run those, the slow ones, the race detector and fuzzing; needs Docker, Prometheus, Chromium and namespaces
+	scripts/needs.sh redis-server redis-cli curl gcc jq ip promtool chromium dockerd docker-compose
+	scripts/envoy.sh
+	$(TEST) -tags slow -shuffle=on -timeout 15m ./...
+	@echo "The tests of cmd, internal and pkg, with the race detector"
+	@$(TEST) -race -shuffle=on -timeout 20m -skip Fit100Columns $(CONCURRENT)
+	$(TEST) -race -shuffle=on -run 'TestSource|TestLoad' ./pkg/policy
 	scripts/fuzz.sh 2000x blind # a count: at the end of a duration, Go sometimes reports its own deadline as a failure
+	$(TEST) ./test/model -run TestGeneratedHistories/embedded -steps 30000
+	$(TEST) ./test/model -skip TestGeneratedHistories/embedded -steps 20000
 	$(GO) test ./test/simulation -run TestSeeds -seed 100 -seeds 500
-	$(GO) test -shuffle=on -timeout 15m -skip TestGeneratedHistories/embedded $(WHOLE)
-	ENVOY=$$(scripts/envoy.sh 1.36.4) $(GO) test -count 1 -parallel 4 ./test/generate # the oldest that generate supports
-	$(GO) test -race -shuffle=on -timeout 15m -p 1 -parallel 1 $(RACING) # they measure times, which others would lengthen
+	ENVOY=$$(scripts/envoy.sh 1.36.4) $(TEST) -tags slow -count 1 -parallel 4 ./test/generate # the oldest that generate supports
+	$(TEST) -tags alone -race -shuffle=on -timeout 15m -p 1 -parallel 1 ./test/drill ./tools/trial
 
 check: vet lint tidy api workflows ## Vet, lint, formatting, tidy go.mod, the exported Go API unchanged, GitHub workflows
 
 vet:
-	$(GO) vet ./...
+	$(GO) vet -tags $(TAGS) ./...
 
 lint: $(BIN)/golangci-lint
 	$(BIN)/golangci-lint run ./...
@@ -102,11 +95,15 @@ fmt: $(BIN)/golangci-lint ## Format the code
 	$(BIN)/golangci-lint fmt ./...
 
 docs: $(BIN)/helm ## Write what is generated: tables in docs/, deploy/istio, and deploy/kubernetes from the Helm chart
-	$(GO) test ./cmd/ratelimit ./internal/telemetry ./pkg/failure ./test/deploy -run 'Reference|Catalogue|Causes|Table|Manifests' -update
+	$(GO) test -tags slow ./cmd/ratelimit ./internal/telemetry ./pkg/failure ./test/deploy -run 'Reference|Catalogue|Causes|Table|Manifests' -update
 
 # Rebuilt when the Makefile, and so perhaps the pinned version, changes. It takes a minute or two, once.
 $(BIN)/golangci-lint: Makefile
 	GOBIN=$(abspath $(BIN)) $(GO) install $(GOLANGCI_LINT)
+	@touch $@
+
+$(BIN)/gotestsum: Makefile
+	GOBIN=$(abspath $(BIN)) $(GO) install $(GOTESTSUM)
 	@touch $@
 
 $(BIN)/actionlint: Makefile
@@ -121,7 +118,7 @@ $(BIN)/helm: Makefile
 # PEER=/path/to/ratelimit runs them with envoyproxy/ratelimit, GATEWAY_FLAGS='-run Gateway/Redis' only some.
 gateway: $(BIN)/envoy-gateway ## Run the tests under a real Envoy Gateway, which is built once, in ten minutes
 	scripts/needs.sh redis-server ip
-	$(GO) test -count 1 $(GATEWAY_FLAGS) ./test/gateway
+	$(GO) test -tags controlplane -count 1 $(GATEWAY_FLAGS) ./test/gateway
 
 # Not rebuilt when the Makefile changes: remove it after a change of its version.
 $(BIN)/envoy-gateway:
@@ -130,7 +127,7 @@ $(BIN)/envoy-gateway:
 # ISTIO_FLAGS='-v -run Istio/Both' runs only some.
 istio: $(BIN)/pilot-discovery ## Run the generated resources under a real istiod, which is built once, in ten minutes
 	scripts/needs.sh redis-server ip iptables
-	$(GO) test -count 1 $(ISTIO_FLAGS) ./test/istio
+	$(GO) test -tags controlplane -count 1 $(ISTIO_FLAGS) ./test/istio
 
 # Istio 1.31. Not rebuilt when the Makefile changes: remove it after a change of its version.
 $(BIN)/pilot-discovery:
@@ -139,7 +136,7 @@ $(BIN)/pilot-discovery:
 # CONTOUR_FLAGS='-v -run Contour/Limits' runs only some. Contour 1.33 comes with Envoy 1.38.
 contour: $(BIN)/contour .cache/contour/crds.yaml ## Run the generated settings under a real Contour, which is built once; needs micromamba
 	scripts/needs.sh redis-server ip
-	ENVOY=$$(scripts/envoy.sh 1.38.3) $(GO) test -count 1 -exec $(abspath test/contour/network.sh) $(CONTOUR_FLAGS) ./test/contour
+	ENVOY=$$(scripts/envoy.sh 1.38.3) $(GO) test -tags controlplane -count 1 -exec $(abspath test/contour/network.sh) $(CONTOUR_FLAGS) ./test/contour
 
 # These two are not rebuilt when the Makefile changes: remove them after a change of a version.
 $(BIN)/contour:
@@ -152,7 +149,7 @@ $(BIN)/contour:
 # KUBERNETES_FLAGS='-run /SideBySide/EnvoyGateway' runs only some. CONTRIBUTING.md says how to get a shell in the cluster.
 kubernetes: build $(BIN)/helm $(BIN)/envoy-gateway $(BIN)/kube-router ## Try the chart and Envoy Gateway in a real Kubernetes; needs root
 	test/kubernetes/prepare.sh
-	$(GO) test -count 1 -v -parallel 4 -timeout 20m -exec $(abspath test/kubernetes/cluster.sh) $(KUBERNETES_FLAGS) ./test/kubernetes
+	$(GO) test -tags controlplane -count 1 -v -parallel 4 -timeout 20m -exec $(abspath test/kubernetes/cluster.sh) $(KUBERNETES_FLAGS) ./test/kubernetes
 
 $(BIN)/kube-router:
 	GOBIN=$(abspath $(BIN)) $(GO) install $(KUBE_ROUTER)
@@ -170,7 +167,7 @@ matrix: build ## Break Redis in every way, alone, under Sentinels and as a Clust
 
 microbench: ## Run the benchmarks of single functions, and count the instructions of Redis for a decision
 	scripts/needs.sh redis-server valgrind
-	$(GO) test -run '^$$' -bench . -benchmem $(PARTS)
+	$(GO) test -run '^$$' -bench . -benchmem ./cmd/... ./internal/... ./pkg/... ./scripts/...
 
 fuzz: ## Run every fuzz target for FUZZTIME (20s) each
 	scripts/fuzz.sh $(FUZZTIME)

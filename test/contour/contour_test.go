@@ -1,3 +1,5 @@
+//go:build controlplane
+
 package contour_test
 
 import (

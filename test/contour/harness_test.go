@@ -1,3 +1,5 @@
+//go:build controlplane
+
 // Package contour_test runs the output of `ratelimit generate contour` under a real Contour, with a Kubernetes API
 // server, Envoy, the service and Redis. `make contour` runs it in a network of its own, so the ports are fixed.
 package contour_test

@@ -1,3 +1,5 @@
+//go:build slow
+
 // Package deploy_test checks what operators take from deploy/, with the real tools:
 //
 //   - The Helm chart is rendered and decoded into the types of Kubernetes, and its pods run as processes of this machine.
@@ -138,7 +140,7 @@ func TestManifests(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(rendered, string(manifests)); diff != "" {
-		t.Errorf("run go test ./test/deploy -run Manifests -update (-chart +manifests):\n%s", diff)
+		t.Errorf("run make docs (-chart +manifests):\n%s", diff)
 	}
 	guide, err := os.ReadFile("../../docs/install/kubernetes.md")
 	if err != nil {

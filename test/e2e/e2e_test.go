@@ -1,3 +1,5 @@
+//go:build slow
+
 // Package e2e_test checks the decision table as HTTP answers, with a real Envoy that uses the repository's envoy.yaml, the
 // service as users build it, and a real Redis, or a fake one for states that are hard to bring about. A test causes a
 // fault, sends requests through Envoy, and compares everything that can be seen of them: status, body, headers, whether

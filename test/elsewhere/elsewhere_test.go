@@ -1,3 +1,5 @@
+//go:build slow
+
 // Package elsewhere_test runs the service with Redis as other people have it: offered by a provider, behind a network with
 // faults of its own, or out of order. Where Redis works, it must decide every request. Where it does not, the log, the
 // status page and /state must name the true cause.

@@ -1,3 +1,5 @@
+//go:build controlplane
+
 // Package gateway_test runs the service under a real Envoy Gateway, and checks what clients and dashboards see: here in
 // the place of envoyproxy/ratelimit, with the environment that it gets there, and in generated_test.go with the
 // output of ratelimit generate. `make gateway` runs it.

@@ -1,3 +1,5 @@
+//go:build controlplane
+
 package gateway_test
 
 import (

@@ -1,3 +1,5 @@
+//go:build slow
+
 // Package hostile_test attacks the service: with a Redis and a Sentinel that answer what no Redis would, with gRPC
 // clients that take what they can get, with a log that nobody reads, and with signals. It runs the real binary. After
 // each attack, an honest client must be answered within the budget, /healthz must answer, and the process must never have

@@ -1,3 +1,5 @@
+//go:build controlplane
+
 // Package istio_test gives the output of `ratelimit generate istio` to a real istiod, and checks what the callers of
 // its gateway, sidecars and waypoints see. `make istio` runs it.
 package istio_test

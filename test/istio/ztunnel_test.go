@@ -1,3 +1,5 @@
+//go:build controlplane
+
 package istio_test
 
 import (

@@ -1,3 +1,5 @@
+//go:build controlplane
+
 // Package kubernetes_test tries what deploy/ has in a real Kubernetes, while clients send requests through an Envoy.
 // `make kubernetes` runs it by cluster.sh.
 package kubernetes_test

@@ -1,3 +1,5 @@
+//go:build controlplane
+
 package kubernetes_test
 
 import (

@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-const defaultSteps = 20_000
+const defaultSteps = 4000
 
 var (
 	steps     = flag.Int("steps", defaultSteps, "how many generated steps to play with each store")

@@ -1,3 +1,5 @@
+//go:build slow
+
 // Package quotas_test runs the example of docs/guides/rlqs.md, and variants of it, with real Envoys.
 package quotas_test
 

@@ -1,3 +1,5 @@
+//go:build slow
+
 package quotas_test
 
 import (

@@ -1,3 +1,5 @@
+//go:build slow
+
 package standin_test
 
 import (
