@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"net"
 	"regexp"
 	"slices"
 	"strconv"
@@ -35,8 +36,8 @@ type pulse struct {
 	stop    func()
 }
 
-// beat begins a pulse of calls for the key, each with a budget of 300 ms.
-func beat(r *rig, key string) *pulse {
+// beat begins a pulse of calls for the key, each of which is given up after the budget.
+func beat(r *rig, key string, budget time.Duration) *pulse {
 	p := &pulse{causes: map[failure.Cause]int{}}
 	ctx, cancel := context.WithCancel(context.Background())
 	var beating sync.WaitGroup
@@ -47,7 +48,7 @@ func beat(r *rig, key string) *pulse {
 			case <-ctx.Done():
 				return
 			case <-tick.C:
-				p.once(r, key)
+				p.once(r, key, budget)
 			}
 		}
 	})
@@ -56,8 +57,7 @@ func beat(r *rig, key string) *pulse {
 	return p
 }
 
-func (p *pulse) once(r *rig, key string) {
-	const budget = 300 * time.Millisecond
+func (p *pulse) once(r *rig, key string, budget time.Duration) {
 	start := time.Now()
 	c := failure.NewCall(r.charges(key), start.Add(budget))
 	r.Submit(c)
@@ -142,7 +142,7 @@ func TestStore_AMasterIsGone(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			dying, living := beat(r, lost), beat(r, others)
+			dying, living := beat(r, lost, 300*time.Millisecond), beat(r, others, 300*time.Millisecond)
 			lab.Eventually(t, "calls succeed", func() bool {
 				return dying.count(failure.CauseNone) > 20 && living.count(failure.CauseNone) > 20
 			})
@@ -180,10 +180,11 @@ func TestStore_AMasterIsGone(t *testing.T) {
 	}
 }
 
-// TestStore_NoTwoShardsAreConfused checks that a shard decides what is its own, wherever the topology was learnt.
+// TestStore_OneSeedIsEnough checks that a shard decides what is its own, wherever the topology was learnt.
 func TestStore_OneSeedIsEnough(t *testing.T) {
 	set := sharedCluster(t)
-	r := run(t, quick("127.0.0.1:1", addresses(set)[1])).serving()
+	hangsUp := lab.NewListener(t, func(net.Conn) {})
+	r := run(t, patient(hangsUp.Addr(), addresses(set)[1])).serving()
 	var submitted atomic.Int64
 	for n := range 200 {
 		r.take(charge(fmt.Sprintf("{%d}", n), yearly(1), 1))
@@ -206,11 +207,14 @@ func TestStore_OneSeedIsEnough(t *testing.T) {
 // it owns, and is tried as soon as it can write.
 func TestStore_EachShardProvesToWrite(t *testing.T) {
 	set := lab.NewCluster(t, lab.Config{})
-	cfg := quick(addresses(set)...)
-	cfg.Breaker.EarlyEnd = time.Millisecond
+	steady(t, set)
+	mute := nodeOf(t, set, 16383)
+	cfg := patient(addresses(set)...)
+	// Only a proof can close the breaker in the time of a test.
+	cfg.Breaker.EarlyEnd, cfg.Breaker.Quarantine = time.Millisecond, 10*lab.Timeout
 	var tries atomic.Int64
 	cfg.Breaker.OnTransition = func(m failure.Transition) {
-		if m.To == failure.Closed {
+		if m.Address == mute.Addr() && m.To == failure.Closed {
 			tries.Add(1)
 		}
 	}
@@ -222,21 +226,23 @@ func TestStore_EachShardProvesToWrite(t *testing.T) {
 		}
 	}
 
-	mute := nodeOf(t, set, 16383)
 	unable := func(replicas string) {
 		if err := mute.Client().ConfigSet(t.Context(), "min-replicas-to-write", replicas).Err(); err != nil {
 			t.Fatal(err)
 		}
 	}
+	key := keyIn(16000, 16383, 1)
+	r.take(r.charges(key)...)
+	before := tries.Load()
 	unable("3")
-	load := beat(r, keyIn(16000, 16383, 1))
+	load := beat(r, key, lab.Timeout)
 	lab.Eventually(t, "the breaker of the shard is open", func() bool {
 		return load.count(failure.CauseBreakerOpen) > 0
 	})
 	// Of those under way when the breaker opened, none is a proof.
 	refused := refusals(t, mute) + 2
 	lab.Eventually(t, "several proofs have failed", func() bool { return refusals(t, mute) > refused+5 })
-	if got := tries.Load(); got > 0 {
+	if got := tries.Load() - before; got > 0 {
 		t.Errorf("the breaker was closed %d times for a shard that cannot write", got)
 	}
 	unable("0")

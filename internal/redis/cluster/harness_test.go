@@ -57,6 +57,7 @@ func sharedCluster(t testing.TB) *lab.Cluster {
 		if err != nil {
 			t.Fatal(err)
 		}
+		steady(t, shared.cluster)
 	}
 	for _, n := range shared.cluster.Data() {
 		if err := n.Client().FlushAll(t.Context()).Err(); err != nil {
@@ -64,6 +65,18 @@ func sharedCluster(t testing.TB) *lab.Cluster {
 		}
 	}
 	return shared.cluster
+}
+
+// steady keeps the nodes from taking a slow node for a failed one. A Cluster that starts with so long a node timeout
+// takes seconds longer to come up.
+func steady(t testing.TB, set *lab.Cluster) {
+	t.Helper()
+	for _, n := range set.Data() {
+		err := n.Client().ConfigSet(t.Context(), "cluster-node-timeout", fmt.Sprint(lab.Timeout.Milliseconds())).Err()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
 }
 
 var endpoint = &limit.Endpoint{Domain: "test", ID: "test", FailMode: limit.FailClosed}
@@ -91,7 +104,7 @@ type config struct {
 	Config
 }
 
-// quick makes everything that waits wait less, and what must not fail on a busy machine patient.
+// quick has short pauses and timeouts.
 func quick(seeds ...string) config {
 	times := timing{
 		poll: time.Second, spacing: 20 * time.Millisecond, connect: 5 * time.Second, timeout: 500 * time.Millisecond,
@@ -109,6 +122,15 @@ func quick(seeds ...string) config {
 			Budget: time.Second, EarlyEnd: 10 * time.Millisecond, Quarantine: 10 * time.Second,
 		},
 	}}
+}
+
+// patient is for real servers. It has short pauses, and timeouts that a busy machine does not reach.
+func patient(seeds ...string) config {
+	cfg := quick(seeds...)
+	cfg.connect, cfg.timeout = 2*lab.Timeout, lab.Timeout
+	cfg.Store.Timing.Timeout, cfg.Store.Timing.OpenTimeout = lab.Timeout, lab.Timeout
+	cfg.Store.Budget, cfg.Breaker.Budget = lab.Timeout, lab.Timeout
+	return cfg
 }
 
 // rig is a running store.

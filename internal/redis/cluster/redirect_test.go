@@ -278,6 +278,13 @@ func (l *load) unharmed(t *testing.T) {
 	}
 }
 
+// areEmpty tells whether the first bucket of each request has no token left.
+func (r *rig) areEmpty(requests [][]limit.Charge) bool {
+	return !slices.ContainsFunc(requests, func(c []limit.Charge) bool {
+		return r.take(limit.Charge{Key: c[0].Key, Limits: c[0].Limits})[0].Remaining > 0
+	})
+}
+
 // tag returns a hash tag whose keys are in the slot.
 func tag(slot uint16) string {
 	for i := 0; ; i++ {
@@ -293,7 +300,7 @@ func tag(slot uint16) string {
 func TestStore_ASlotMigratesUnderLoad(t *testing.T) {
 	const slot, buckets, capacity = 100, 8, 3000
 	set := sharedCluster(t)
-	cfg := quick(addresses(set)...)
+	cfg := patient(addresses(set)...)
 	cfg.poll = time.Minute
 	r := run(t, cfg).serving()
 	var singles, all [][]limit.Charge
@@ -327,11 +334,7 @@ func TestStore_ASlotMigratesUnderLoad(t *testing.T) {
 		}
 		from, to = to, from
 	}
-	lab.Eventually(t, "every bucket is empty", func() bool {
-		return !slices.ContainsFunc(singles, func(c []limit.Charge) bool {
-			return r.take(limit.Charge{Key: c[0].Key, Limits: c[0].Limits})[0].Remaining > 0
-		})
-	})
+	lab.Eventually(t, "every bucket is empty", func() bool { return r.areEmpty(singles) })
 	l.stop()
 	pairs.stop()
 	l.unharmed(t)
@@ -354,7 +357,7 @@ func TestStore_ANodeIsAdded(t *testing.T) {
 	t.Parallel()
 	const capacity, moved = 150, 40
 	set := lab.NewCluster(t, lab.Config{Replicas: lab.None})
-	cfg := quick(addresses(set)...)
+	cfg := patient(addresses(set)...)
 	cfg.poll = time.Hour
 	r := run(t, cfg).serving()
 	var requests [][]limit.Charge
@@ -365,6 +368,7 @@ func TestStore_ANodeIsAdded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	steady(t, set)
 	l := offer(r, 6, requests...)
 	if err := set.Reshard(t.Context(), moved, nodeOf(t, set, 0), added); err != nil {
 		t.Fatal(err)
@@ -377,7 +381,8 @@ func TestStore_ANodeIsAdded(t *testing.T) {
 		}
 		return false
 	})
-	lab.Eventually(t, "every bucket is empty", func() bool { return l.denied.Load() > 500 })
+	lab.Eventually(t, "every bucket is empty", func() bool { return r.areEmpty(requests) })
+	lab.Eventually(t, "many requests are denied", func() bool { return l.denied.Load() > 500 })
 	l.stop()
 	l.unharmed(t)
 	t.Logf("%d admitted, %d denied, %+v", l.admitted.Load(), l.denied.Load(), r.Stats().Redirects)

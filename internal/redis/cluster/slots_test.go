@@ -32,10 +32,10 @@ func startTwoMasters(t *testing.T) *twoMasters {
 	m.slotProxy, m.tokenProxy = lab.NewProxy(t, "tcp", m.slotNode.Addr()), lab.NewProxy(t, "tcp", m.tokenNode.Addr())
 	m.slots = oneSlot(keyIn(0, 5000, 1))
 	m.tokens = limit.Bucket{Key: "rl:v1:" + keyIn(12000, Slots-1, 1), Limits: []limit.Limit{yearly(1)}, Endpoint: endpoint}
-	cfg := quick(addresses(set)...)
+	cfg := patient(addresses(set)...)
 	cfg.NAT = map[string]string{m.slotNode.Addr(): m.slotProxy.Addr(), m.tokenNode.Addr(): m.tokenProxy.Addr()}
 	// Only the test decides which call fails.
-	cfg.Store.Timing.Timeout, cfg.Store.Timing.CheckInterval, cfg.Store.NoCache = lab.Timeout, time.Hour, true
+	cfg.Store.Timing.CheckInterval, cfg.Store.NoCache = time.Hour, true
 	cfg.Store.Timing.ProofInterval, cfg.Breaker.Failures = time.Hour, 1<<30
 	m.rig = run(t, cfg).serving()
 	return m

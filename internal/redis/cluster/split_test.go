@@ -352,7 +352,7 @@ func randomLimit(random *rand.Rand) limit.Limit {
 // a request is one atomic step. What is denied leaves no trace, and reads as if nothing had been charged.
 func TestStore_ADenialChargesNothing(t *testing.T) {
 	set := sharedCluster(t)
-	cfg := quick(addresses(set)...)
+	cfg := patient(addresses(set)...)
 	cfg.Store.NoCache = true
 	r := run(t, cfg).serving()
 	random := rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 16))
@@ -400,7 +400,7 @@ func TestStore_ADenialChargesNothing(t *testing.T) {
 // TestStore_WhatIsKnownToDenyChargesNobody: once a bucket is known to deny, the others of a request are only asked.
 func TestStore_WhatIsKnownToDenyChargesNobody(t *testing.T) {
 	set := sharedCluster(t)
-	r := run(t, quick(addresses(set)...)).serving()
+	r := run(t, patient(addresses(set)...)).serving()
 	empty, full := charge("empty", yearly(1), 1), charge("full", yearly(100), 1)
 	r.take(empty)
 	denies := r.take(empty)
@@ -432,7 +432,7 @@ func TestStore_ManyNeverAdmitMore(t *testing.T) {
 	set := sharedCluster(t)
 	var stores []*rig
 	for range 3 {
-		stores = append(stores, run(t, quick(addresses(set)...)).serving())
+		stores = append(stores, run(t, patient(addresses(set)...)).serving())
 	}
 	for name, l := range map[string]limit.Limit{
 		"token bucket": yearly(capacity), "sliding window": limit.NewSlidingWindow(capacity, 24*time.Hour),
@@ -488,14 +488,14 @@ func TestStore_ManyNeverAdmitMore(t *testing.T) {
 // their way: they fail, and have charged once.
 func TestStore_NothingIsExecutedTwice(t *testing.T) {
 	set := sharedCluster(t)
-	cfg := quick(addresses(set)...)
+	cfg := patient(addresses(set)...)
 	cfg.NAT = map[string]string{}
 	proxies := map[string]*lab.Proxy{}
 	for _, n := range set.Data() {
 		p := lab.NewProxy(t, "tcp", n.Addr())
 		cfg.NAT[n.Addr()], proxies[n.Addr()] = p.Addr(), p
 	}
-	cfg.Store.Timing.Timeout, cfg.Store.Timing.CheckInterval = lab.Timeout, time.Hour
+	cfg.Store.Timing.CheckInterval = time.Hour
 	r := run(t, cfg).serving()
 	for _, s := range r.Stats().Shards {
 		if !slices.ContainsFunc(set.Data(), func(n *lab.Node) bool { return cfg.NAT[n.Addr()] == s.Address }) {

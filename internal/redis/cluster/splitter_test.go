@@ -29,7 +29,7 @@ func (f front) Submit(c *failure.Call) {
 // inFront runs a Splitter in front of a server.
 func inFront(t *testing.T, server *lab.Server) front {
 	t.Helper()
-	cfg := quick("unused:1")
+	cfg := patient("unused:1")
 	breaker, err := failure.NewBreaker(cfg.Breaker)
 	if err != nil {
 		t.Fatal(err)

@@ -22,7 +22,7 @@ import (
 // TestStore_Conforms runs the suite that every store passes.
 func TestStore_Conforms(t *testing.T) {
 	set := sharedCluster(t)
-	r := run(t, quick(addresses(set)...)).serving()
+	r := run(t, patient(addresses(set)...)).serving()
 	t.Run("in one slot", func(t *testing.T) {
 		storetest.Run(t, func(*testing.T) failure.Store { return tagged{r} })
 		if got := r.Stats().CrossSlot; got > 0 {
@@ -94,7 +94,8 @@ func TestStore_AsTheServiceMay(t *testing.T) {
 			ClientCertFile: certs.ClientCertFile, ClientKeyFile: certs.ClientKeyFile,
 		},
 	})
-	cfg := quick(addresses(set)...)
+	steady(t, set)
+	cfg := patient(addresses(set)...)
 	cfg.poll = time.Hour
 	cfg.Access = redisconn.Access{
 		Username: set.ServiceLogin().Username, Password: redisconn.Secret(set.ServiceLogin().Password), TLS: true,
@@ -119,7 +120,8 @@ func TestStore_CallsNodesByName(t *testing.T) {
 		Replicas:   lab.None,
 		RedisLines: []string{"cluster-announce-hostname localhost", "cluster-preferred-endpoint-type hostname"},
 	})
-	cfg := quick(addresses(set)...)
+	steady(t, set)
+	cfg := patient(addresses(set)...)
 	cfg.poll = time.Hour
 	r := run(t, cfg).serving()
 	for _, s := range r.Stats().Shards {
@@ -271,7 +273,7 @@ func BenchmarkStore_Submit(b *testing.B) {
 	set := sharedCluster(b)
 	for _, slots := range []int{1, 2} {
 		b.Run(fmt.Sprintf("slots=%d", slots), func(b *testing.B) {
-			r := run(b, quick(addresses(set)...)).serving()
+			r := run(b, patient(addresses(set)...)).serving()
 			b.SetParallelism(64)
 			b.RunParallel(func(pb *testing.PB) {
 				for n := 0; pb.Next(); n++ {
