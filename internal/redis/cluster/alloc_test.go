@@ -4,6 +4,7 @@ package cluster
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
@@ -14,33 +15,35 @@ import (
 // TestStore_OneSlotAllocatesNothing follows a call of one slot into the queue of its shard, which is full, so that
 // nobody else works meanwhile.
 func TestStore_OneSlotAllocatesNothing(t *testing.T) {
-	f := startFakes(t, 2)
-	cfg := quick(f.addresses()...)
-	cfg.Store.Connections, cfg.poll, cfg.Store.Timing.CheckInterval = 1, time.Hour, time.Hour
-	cfg.Store.Timing.Timeout = lab.Timeout
-	cfg.Breaker.Failures = 1 << 30 // The call that hangs is meant to.
-	r := run(t, cfg).serving()
-	release := make(chan struct{})
-	defer close(release)
-	f.answer(0, held(f, release, admits(2)))
-	key := f.key(0, 1)
-	r.submit(one(key))
-	lab.Eventually(t, "the connection waits", func() bool { return r.Stats().Store.InFlight == 1 })
-	lab.Eventually(t, "the queue is full", func() bool {
-		before := r.Stats().Store.Queued
-		for range 500 { // Eventually pauses between its looks, and the queue has room for thousands.
-			r.submit(one(key))
+	synctest.Test(t, func(t *testing.T) {
+		f := startFakes(t, 2)
+		cfg := f.config()
+		cfg.Store.Connections, cfg.poll, cfg.Store.Timing.CheckInterval = 1, time.Hour, time.Hour
+		cfg.Store.Timing.Timeout = lab.Timeout
+		cfg.Breaker.Failures = 1 << 30 // The call that hangs is meant to.
+		r := run(t, cfg).serving()
+		release := make(chan struct{})
+		defer close(release)
+		f.answer(0, held(f, release, admits(2)))
+		key := f.key(0, 1)
+		r.submit(one(key))
+		lab.Eventually(t, "the connection waits", func() bool { return r.Stats().Store.InFlight == 1 })
+		lab.Eventually(t, "the queue is full", func() bool {
+			before := r.Stats().Store.Queued
+			for range 500 { // Eventually pauses between its looks, and the queue has room for thousands.
+				r.submit(one(key))
+			}
+			return r.Stats().Store.Queued == before
+		})
+		ended := failure.CauseNone
+		call := failure.NewPart([]limit.Charge{one(key), one(key + "2")}, time.Now().Add(lab.Timeout), func(c *failure.Call) {
+			ended = c.Cause()
+		})
+		if n := testing.AllocsPerRun(2000, func() { r.Submit(call) }); n != 0 {
+			t.Errorf("%v allocations, want 0", n)
 		}
-		return r.Stats().Store.Queued == before
+		if ended != failure.CauseQueueFull {
+			t.Errorf("the call ended with %v", ended)
+		}
 	})
-	ended := failure.CauseNone
-	call := failure.NewPart([]limit.Charge{one(key), one(key + "2")}, time.Now().Add(lab.Timeout), func(c *failure.Call) {
-		ended = c.Cause()
-	})
-	if n := testing.AllocsPerRun(2000, func() { r.Submit(call) }); n != 0 {
-		t.Errorf("%v allocations, want 0", n)
-	}
-	if ended != failure.CauseQueueFull {
-		t.Errorf("the call ended with %v", ended)
-	}
 }

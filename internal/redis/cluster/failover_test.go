@@ -11,10 +11,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
 // nodeOf returns the node that owns the slot of key.
@@ -27,7 +29,9 @@ func nodeOf(t testing.TB, set *lab.Cluster, slot uint16) *lab.Node {
 	return n
 }
 
-// pulse makes a call each few milliseconds, and writes down how they end.
+const beatInterval = 2 * time.Millisecond
+
+// pulse makes a call at each beatInterval, and writes down how they end.
 type pulse struct {
 	mu      sync.Mutex
 	causes  map[failure.Cause]int
@@ -41,7 +45,7 @@ func beat(r *rig, key string, budget time.Duration) *pulse {
 	p := &pulse{causes: map[failure.Cause]int{}}
 	ctx, cancel := context.WithCancel(context.Background())
 	var beating sync.WaitGroup
-	tick := time.NewTicker(2 * time.Millisecond)
+	tick := time.NewTicker(beatInterval)
 	beating.Go(func() {
 		for {
 			select {
@@ -109,21 +113,59 @@ func (p *pulse) recovered() time.Time {
 	return p.first
 }
 
-// promotion waits until a replica of the node says that it is a master, and returns when it did.
-func promotion(t testing.TB, replicas []*lab.Node) time.Time {
-	t.Helper()
-	lab.Eventually(t, "a replica is promoted", func() bool {
-		return slices.ContainsFunc(replicas, func(n *lab.Node) bool {
-			role, err := n.Client().Do(t.Context(), "role").Slice()
-			return err == nil && len(role) > 0 && role[0] == "master"
-		})
-	})
-	return time.Now()
-}
-
 // TestStore_AMasterIsGone kills or freezes the master of some slots. Their calls fail at once, the others never do, and
 // the replica decides as soon as it is promoted. The old master that comes back changes nothing.
 func TestStore_AMasterIsGone(t *testing.T) {
+	for name, c := range map[string]struct{ gone, back func(*memredis.Server) }{
+		"killed": {(*memredis.Server).Kill, (*memredis.Server).Accept},
+		"frozen": {(*memredis.Server).Freeze, (*memredis.Server).Thaw},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				const budget = 300 * time.Millisecond
+				f := startFakes(t, 2)
+				replica := f.network.NewServer(f.as(2))
+				cfg := f.config()
+				cfg.timing, cfg.poll = defaultTiming, time.Minute
+				cfg.Store.Timing.Timeout = 250 * time.Millisecond
+				cfg.Breaker.Budget, cfg.Breaker.EarlyEnd = budget, 500*time.Millisecond
+				r := run(t, cfg).serving()
+				dying, living := beat(r, f.key(0, 1), budget), beat(r, f.key(1, 1), budget)
+				lab.Eventually(t, "calls succeed", func() bool {
+					return dying.count(failure.CauseNone) > 20 && living.count(failure.CauseNone) > 20
+				})
+				c.gone(f.nodes[0])
+				lab.Eventually(t, "the breaker of the shard is open", func() bool {
+					return dying.count(failure.CauseBreakerOpen) > 0
+				})
+				start := time.Now()
+				if got := r.cause(r.submit(one(f.key(0, 1)))); got != failure.CauseBreakerOpen || time.Since(start) != 0 {
+					t.Errorf("a call ended with %v after %v, want an open breaker at once", got, time.Since(start))
+				}
+				f.promote(replica.Addr())
+				lab.Eventually(t, "calls succeed again", func() bool { return !dying.recovered().IsZero() })
+				// A question that just missed the promotion ends, and the next one follows after a pause.
+				if got, most := dying.recovered().Sub(start), 2*mergeTime+cfg.spacing+beatInterval; got > most {
+					t.Errorf("the promoted replica decided after %v, want %v at most", got, most)
+				}
+				before, succeeded := dying.failures(), dying.count(failure.CauseNone)
+				c.back(f.nodes[0])
+				lab.Eventually(t, "more calls succeed", func() bool { return dying.count(failure.CauseNone) > succeeded+100 })
+				dying.stop()
+				living.stop()
+				if got := dying.failures(); got > before {
+					t.Errorf("%d calls failed after the old master was back", got-before)
+				}
+				if living.failures() > 0 || living.slowest > 0 {
+					t.Errorf("calls of other slots failed or waited: %v", living)
+				}
+			})
+		})
+	}
+}
+
+// TestStore_FollowsARealFailover is TestStore_AMasterIsGone with real nodes. It asserts nothing about time.
+func TestStore_FollowsARealFailover(t *testing.T) {
 	for name, c := range map[string]struct{ gone, back func(*lab.Node) error }{
 		"killed": {(*lab.Node).Kill, func(n *lab.Node) error { return n.Restart(context.Background()) }},
 		"frozen": {(*lab.Node).Freeze, (*lab.Node).Thaw},
@@ -131,50 +173,45 @@ func TestStore_AMasterIsGone(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			// Without full coverage, which deploy/redis turns off as well, the other masters go on.
 			set := lab.NewCluster(t, lab.Config{RedisLines: []string{"cluster-require-full-coverage no"}})
-			cfg := quick(addresses(set)...)
-			cfg.Store.Timing.Timeout, cfg.timeout = 250*time.Millisecond, 200*time.Millisecond
-			cfg.Breaker.Budget = 300 * time.Millisecond
-			cfg.Breaker.EarlyEnd, cfg.spacing, cfg.poll = 500*time.Millisecond, 100*time.Millisecond, time.Minute
+			cfg := patient(addresses(set)...)
+			cfg.spacing, cfg.poll = 100*time.Millisecond, 100*time.Millisecond
 			r := run(t, cfg).serving()
-			lost, others := keyIn(0, 5000, 1), keyIn(6000, 16383, 1)
-			master := nodeOf(t, set, 0)
+			lost, master := keyIn(0, 5000, 1), nodeOf(t, set, 0)
 			replicas, err := set.Replicas(t.Context(), master)
 			if err != nil {
 				t.Fatal(err)
 			}
-			dying, living := beat(r, lost, 300*time.Millisecond), beat(r, others, 300*time.Millisecond)
+			// A frozen master never answers, so its callers have to give up.
+			dying, living := beat(r, lost, 300*time.Millisecond), beat(r, keyIn(6000, 16383, 1), lab.Timeout)
 			lab.Eventually(t, "calls succeed", func() bool {
 				return dying.count(failure.CauseNone) > 20 && living.count(failure.CauseNone) > 20
 			})
-			start := time.Now()
+			before := dying.failures()
 			if err := c.gone(master); err != nil {
 				t.Fatal(err)
 			}
-			lab.Eventually(t, "the breaker of the shard is open", func() bool {
-				return dying.count(failure.CauseBreakerOpen) > 0
+			lab.Eventually(t, "calls fail", func() bool { return dying.failures() > before })
+			lab.Eventually(t, "a replica owns the slots", func() bool {
+				owner := r.routes.Load().owner(0)
+				return owner != nil && slices.ContainsFunc(replicas, func(n *lab.Node) bool { return n.Addr() == owner.address })
 			})
-			promoted := promotion(t, replicas)
-			lab.Eventually(t, "calls succeed again", func() bool { return !dying.recovered().IsZero() })
-			t.Logf("promoted after %v, first decision %v later", promoted.Sub(start).Round(time.Millisecond),
-				dying.recovered().Sub(promoted).Round(time.Millisecond))
-			if late := dying.recovered().Sub(promoted); late > 3*time.Second {
-				t.Errorf("the promoted replica was asked after %v", late)
-			}
+			dying.stop()
+			lab.Eventually(t, "the replica decides", func() bool {
+				return r.cause(r.submit(r.charges(lost)...)) == failure.CauseNone
+			})
 			if err := c.back(master); err != nil {
 				t.Fatal(err)
 			}
 			lab.Eventually(t, "the Cluster is whole again", func() bool { return set.Healthy(t.Context()) == nil })
-			before := dying.failures()
-			succeeded := dying.count(failure.CauseNone)
-			lab.Eventually(t, "more calls succeed", func() bool { return dying.count(failure.CauseNone) > succeeded+100 })
-			dying.stop()
+			after := beat(r, lost, lab.Timeout)
+			lab.Eventually(t, "more calls succeed", func() bool { return after.count(failure.CauseNone) > 100 })
+			after.stop()
 			living.stop()
-			t.Logf("lost slots: %v; others: %v", dying, living)
-			if got := dying.failures(); got > before {
-				t.Errorf("%d calls failed after the old master was back", got-before)
+			if after.failures() > 0 {
+				t.Errorf("calls failed after the old master was back: %v", after)
 			}
-			if n := living.failures(); n > 0 {
-				t.Errorf("%d calls of other slots failed: %v", n, living)
+			if living.failures() > 0 {
+				t.Errorf("calls of other slots failed: %v", living)
 			}
 		})
 	}
@@ -269,39 +306,40 @@ func refusals(t *testing.T, n *lab.Node) int {
 // TestStore_ANodeThatLies lists hundreds of masters, other ones whenever it is asked. Its own slots are served all the
 // same, and the number of connections stays bounded.
 func TestStore_ANodeThatLies(t *testing.T) {
-	t.Parallel()
-	f := startFakes(t, 1)
-	honest := f.nodes[0].Addr()
-	var asked atomic.Int64
-	f.nodes[0].Say(lab.Healthy(func(args []string) string {
-		if args[0] != "cluster" || !strings.EqualFold(args[1], "nodes") {
-			return f.say(0, args)
-		}
-		round := asked.Add(1)
-		var b strings.Builder
-		fmt.Fprintf(&b, "honest %s@1 myself,master - 0 0 1 connected 0-9999\n", honest)
-		for n := range int64(900) {
-			slot := "" // some own none
-			if n > 100 {
-				slot = fmt.Sprint(10000 + n)
+	synctest.Test(t, func(t *testing.T) {
+		f := startFakes(t, 1)
+		honest := f.nodes[0].Addr()
+		var asked atomic.Int64
+		f.nodes[0].Say(lab.Healthy(func(args []string) string {
+			if args[0] != "cluster" || !strings.EqualFold(args[1], "nodes") {
+				return f.say(0, args)
 			}
-			fmt.Fprintf(&b, "a%d.%d 127.0.0.%d:%d@1 master - 0 0 1 connected %s\n", round, n, 2+round%200, 1+n, slot)
+			round := asked.Add(1)
+			var b strings.Builder
+			fmt.Fprintf(&b, "honest %s@1 myself,master - 0 0 1 connected 0-9999\n", honest)
+			for n := range int64(900) {
+				slot := "" // some own none
+				if n > 100 {
+					slot = fmt.Sprint(10000 + n)
+				}
+				fmt.Fprintf(&b, "a%d.%d 127.0.0.%d:%d@1 master - 0 0 1 connected %s\n", round, n, 2+round%200, 1+n, slot)
+			}
+			return bulk(b.String())
+		}))
+		cfg := f.config()
+		cfg.Store.Connections, cfg.poll = 1, 20*time.Millisecond
+		cfg.Store.Timing.BackoffMin, cfg.Store.Timing.BackoffMax = time.Minute, time.Minute // most of the nodes are not there
+		r := run(t, cfg)
+		most := 0
+		lab.Eventually(t, "the topology has changed several times", func() bool {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			most = max(most, r.open)
+			return asked.Load() > 3
+		})
+		lab.Eventually(t, "the honest shard serves", func() bool { return r.cause(r.submit(one(keyIn(0, 9999, 1)))) == 0 })
+		if most > 1000 {
+			t.Errorf("%d shards were open", most)
 		}
-		return bulk(b.String())
-	}))
-	cfg := quick(honest)
-	cfg.Store.Connections, cfg.poll = 1, 20*time.Millisecond
-	cfg.Store.Timing.BackoffMin, cfg.Store.Timing.BackoffMax = time.Minute, time.Minute // most of the nodes are not there
-	r := run(t, cfg)
-	most := 0
-	lab.Eventually(t, "the topology has changed several times", func() bool {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		most = max(most, r.open)
-		return asked.Load() > 3
 	})
-	lab.Eventually(t, "the honest shard serves", func() bool { return r.cause(r.submit(one(keyIn(0, 9999, 1)))) == 0 })
-	if most > 1000 {
-		t.Errorf("%d shards were open", most)
-	}
 }

@@ -16,9 +16,12 @@ import (
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
 func TestMain(m *testing.M) {
+	// The first lookup makes channels that all resolvers share. They must not belong to a synctest bubble.
+	_, _ = lab.Names(0, "127.0.0.1").LookupHost(context.Background(), "node.test.")
 	net.DefaultResolver = lab.Names(400*time.Millisecond, "127.0.0.1")
 	goleak.VerifyTestMain(tests{m})
 }
@@ -104,7 +107,7 @@ type config struct {
 	Config
 }
 
-// quick has short pauses and timeouts.
+// quick has short pauses and timeouts. Only the fake clock makes those timeouts safe.
 func quick(seeds ...string) config {
 	times := timing{
 		poll: time.Second, spacing: 20 * time.Millisecond, connect: 5 * time.Second, timeout: 500 * time.Millisecond,
@@ -221,9 +224,11 @@ func (r *rig) charges(key string) []limit.Charge {
 	return []limit.Charge{charge(key, yearly(limit.MaxTokens), 1)}
 }
 
-// fakes are nodes that say whatever a test wants. Each owns an equal share of the slots, in order.
+// fakes are nodes that say whatever a test wants. Each owns an equal share of the slots, in order. They need a synctest
+// bubble.
 type fakes struct {
-	nodes []*lab.Fake
+	network *memredis.Network
+	nodes   []*memredis.Server
 
 	mu       sync.Mutex
 	answers  map[int]func(keys []string) string // of some nodes, to the script; the others admit everything
@@ -232,20 +237,36 @@ type fakes struct {
 	promoted bool                               // that one took over from the first node
 }
 
-func startFakes(t *testing.T, n int) *fakes {
-	t.Helper()
-	f := &fakes{answers: map[int]func([]string) string{}}
+func startFakes(t *testing.T, n int) *fakes { return startFakesOn(memredis.New(t), n) }
+
+func startFakesOn(network *memredis.Network, n int) *fakes {
+	f := &fakes{network: network, answers: map[int]func([]string) string{}}
 	for i := range n {
-		f.nodes = append(f.nodes, lab.NewFake(t, lab.Healthy(func(args []string) string { return f.say(i, args) })))
+		f.nodes = append(f.nodes, network.NewServer(f.as(i)))
 	}
 	return f
 }
 
-func (f *fakes) addresses() (all []string) {
+// as returns the answers of a node.
+func (f *fakes) as(node int) lab.Answer {
+	return lab.Healthy(func(args []string) string { return f.say(node, args) })
+}
+
+// config is that of a store which has every node as a seed.
+func (f *fakes) config() config {
+	cfg := quick()
+	cfg.Access.Dialer = f.network
 	for _, n := range f.nodes {
-		all = append(all, n.Addr())
+		cfg.Addresses = append(cfg.Addresses, n.Addr())
 	}
-	return all
+	return cfg
+}
+
+// promote gives the slots of the first node to the node at the address.
+func (f *fakes) promote(address string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.late, f.promoted = address, true
 }
 
 // answer changes what a node says to the script; nil admits everything.

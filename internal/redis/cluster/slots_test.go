@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
@@ -132,15 +133,14 @@ func TestSplit_RepeatsAShadowReleaseThatWasSkipped(t *testing.T) {
 
 // No connection begins or ends here: the new owner was connected before, and the old one stays a master.
 func TestStore_RepeatsReleasesAtTheNewOwnerOfAHashSlot(t *testing.T) {
-	t.Parallel()
-	f := startFakes(t, 2)
-	f.late = lab.NewFake(t, lab.Healthy(func(args []string) string { return f.say(2, args) })).Addr()
-	cfg := quick(f.addresses()...)
-	cfg.poll = 20 * time.Millisecond
-	r, key := run(t, cfg).serving(), f.key(0, 1)
-	r.take(oneSlot(key).Release(slotID))
-	f.mu.Lock()
-	f.promoted = true
-	f.mu.Unlock()
-	lab.Eventually(t, "the new owner gets the release", func() bool { return slices.Contains(f.log(), "2: "+key) })
+	synctest.Test(t, func(t *testing.T) {
+		f := startFakes(t, 2)
+		f.late = f.network.NewServer(f.as(2)).Addr()
+		cfg := f.config()
+		cfg.poll = 20 * time.Millisecond
+		r, key := run(t, cfg).serving(), f.key(0, 1)
+		r.take(oneSlot(key).Release(slotID))
+		f.promote(f.late)
+		lab.Eventually(t, "the new owner gets the release", func() bool { return slices.Contains(f.log(), "2: "+key) })
+	})
 }

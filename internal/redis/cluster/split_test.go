@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -40,122 +41,127 @@ func (f *fakes) awaitLog(t *testing.T, n int) (all []string) {
 // TestStore_OneSlotFails: the call fails at once, and the other slot gives back what it was charged, whenever it
 // answers.
 func TestStore_OneSlotFails(t *testing.T) {
-	t.Parallel()
 	for name, late := range map[string]bool{"after the other has admitted": false, "before the other has answered": true} {
 		t.Run(name, func(t *testing.T) {
-			f := startFakes(t, 2)
-			cfg := quick(f.addresses()...)
-			cfg.Store.Connections = 1
-			r := run(t, cfg).serving()
-			failing, admitting := f.key(0, 1), f.key(1, 1)
-			fail, admit := make(chan struct{}), make(chan struct{})
-			f.answer(0, held(f, fail, "-OOM command not allowed\r\n"))
-			f.answer(1, held(f, admit, admits(1)))
-			call := r.submit(one(failing), one(admitting))
-			f.awaitLog(t, 2)
-			order := []chan struct{}{admit, fail}
-			if late {
-				slices.Reverse(order)
-			}
-			close(order[0])
-			if late {
-				if got := r.cause(call); got != failure.CauseOOM {
-					t.Errorf("the call ended with %v", got)
+			synctest.Test(t, func(t *testing.T) {
+				f := startFakes(t, 2)
+				cfg := f.config()
+				cfg.Store.Connections = 1
+				r := run(t, cfg).serving()
+				failing, admitting := f.key(0, 1), f.key(1, 1)
+				fail, admit := make(chan struct{}), make(chan struct{})
+				f.answer(0, held(f, fail, "-OOM command not allowed\r\n"))
+				f.answer(1, held(f, admit, admits(1)))
+				call := r.submit(one(failing), one(admitting))
+				f.awaitLog(t, 2)
+				order := []chan struct{}{admit, fail}
+				if late {
+					slices.Reverse(order)
 				}
-			} else {
-				lab.Eventually(t, "one has answered", func() bool { return r.Stats().Store.InFlight == 1 })
-			}
-			f.answer(1, nil)
-			close(order[1])
-			if !late {
-				if got := r.cause(call); got != failure.CauseOOM {
-					t.Errorf("the call ended with %v", got)
+				close(order[0])
+				if late {
+					if got := r.cause(call); got != failure.CauseOOM {
+						t.Errorf("the call ended with %v", got)
+					}
+				} else {
+					lab.Eventually(t, "one has answered", func() bool { return r.Stats().Store.InFlight == 1 })
 				}
-			}
-			if diff := cmp.Diff([]string{"1: " + admitting}, f.awaitLog(t, 1)); diff != "" {
-				t.Errorf("asked afterwards (-want +got):\n%s", diff)
-			}
-			lab.Eventually(t, "it is counted", func() bool { return r.Stats().Refunds.Done == 1 })
+				f.answer(1, nil)
+				close(order[1])
+				if !late {
+					if got := r.cause(call); got != failure.CauseOOM {
+						t.Errorf("the call ended with %v", got)
+					}
+				}
+				if diff := cmp.Diff([]string{"1: " + admitting}, f.awaitLog(t, 1)); diff != "" {
+					t.Errorf("asked afterwards (-want +got):\n%s", diff)
+				}
+				lab.Eventually(t, "it is counted", func() bool { return r.Stats().Refunds.Done == 1 })
+			})
 		})
 	}
 }
 
 // TestStore_SilenceIsNotRefunded: a node that does not answer may not have charged anything, so nothing is refunded.
 func TestStore_SilenceIsNotRefunded(t *testing.T) {
-	f := startFakes(t, 2)
-	cfg := quick(f.addresses()...)
-	cfg.Store.Timing.Timeout, cfg.Store.Timing.CheckInterval = 50*time.Millisecond, time.Hour
-	r := run(t, cfg).serving()
-	f.answer(0, func([]string) string { return "" })
-	f.answer(1, func([]string) string { return denies() })
-	call := r.submit(one(f.key(0, 1)), one(f.key(1, 1)))
-	if got := r.cause(call); got != failure.CauseIOTimeout {
-		t.Errorf("the call ended with %v", got)
-	}
-	f.awaitLog(t, 2)
-	if got := r.Stats().Refunds; got != (RefundStats{}) {
-		t.Errorf("refunds %+v", got)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		f := startFakes(t, 2)
+		cfg := f.config()
+		cfg.Store.Timing.Timeout, cfg.Store.Timing.CheckInterval = 50*time.Millisecond, time.Hour
+		r := run(t, cfg).serving()
+		f.answer(0, func([]string) string { return "" })
+		f.answer(1, func([]string) string { return denies() })
+		start := time.Now()
+		call := r.submit(one(f.key(0, 1)), one(f.key(1, 1)))
+		if got := r.cause(call); got != failure.CauseIOTimeout || time.Since(start) != cfg.Store.Timing.Timeout {
+			t.Errorf("the call ended with %v after %v", got, time.Since(start))
+		}
+		f.awaitLog(t, 2)
+		time.Sleep(time.Second) // A refund would be counted by now.
+		if got := r.Stats().Refunds; got != (RefundStats{}) {
+			t.Errorf("refunds %+v", got)
+		}
+	})
 }
 
 // TestStore_ARefundThatFails is given up and counted.
 func TestStore_ARefundThatFails(t *testing.T) {
-	t.Parallel()
-	f := startFakes(t, 2)
-	r := run(t, quick(f.addresses()...)).serving()
-	asked := 0
-	f.answer(0, func([]string) string {
-		if asked++; asked == 1 {
-			return admits(1)
-		}
-		return "-OOM command not allowed\r\n"
+	synctest.Test(t, func(t *testing.T) {
+		f := startFakes(t, 2)
+		r := run(t, f.config()).serving()
+		asked := 0
+		f.answer(0, func([]string) string {
+			if asked++; asked == 1 {
+				return admits(1)
+			}
+			return "-OOM command not allowed\r\n"
+		})
+		f.answer(1, func([]string) string { return denies() })
+		r.take(one(f.key(0, 1)), one(f.key(1, 1)))
+		lab.Eventually(t, "the refund is lost", func() bool { return r.Stats().Refunds.Lost == 1 })
 	})
-	f.answer(1, func([]string) string { return denies() })
-	r.take(one(f.key(0, 1)), one(f.key(1, 1)))
-	lab.Eventually(t, "the refund is lost", func() bool { return r.Stats().Refunds.Lost == 1 })
 }
 
 // TestStore_APromotedReplicaStartsAnew: a node that was dialed while it was still a replica is tried at once when it
 // takes over, whatever its breaker and the back-off have learnt.
 func TestStore_APromotedReplicaStartsAnew(t *testing.T) {
-	t.Parallel()
-	f := startFakes(t, 2)
-	late := lab.NewFake(t, func(args []string) string {
-		if args[0] == "role" {
-			return "*5\r\n$5\r\nslave\r\n$1\r\nh\r\n:1\r\n$9\r\nconnected\r\n:0\r\n"
-		}
-		return lab.Healthy(func([]string) string { return "-ERR no\r\n" })(args)
-	})
-	f.late = late.Addr()
-	cfg := quick(f.addresses()...)
-	cfg.poll = 20 * time.Millisecond
-	// Nothing but a new start brings decisions back in the time of a test.
-	cfg.Breaker.Quarantine, cfg.Breaker.EarlyEnd = 10*lab.Timeout, 10*lab.Timeout
-	cfg.Store.Timing.BackoffMax = 10 * lab.Timeout
-	r := run(t, cfg)
-	promoted := func() (ShardStats, bool) {
-		for _, sh := range r.Stats().Shards {
-			if sh.Address == late.Addr() {
-				return sh, true
+	synctest.Test(t, func(t *testing.T) {
+		f := startFakes(t, 2)
+		late := f.network.NewServer(func(args []string) string {
+			if args[0] == "role" {
+				return "*5\r\n$5\r\nslave\r\n$1\r\nh\r\n:1\r\n$9\r\nconnected\r\n:0\r\n"
 			}
+			return lab.Healthy(func([]string) string { return "-ERR no\r\n" })(args)
+		})
+		f.late = late.Addr()
+		cfg := f.config()
+		cfg.poll = 20 * time.Millisecond
+		// Nothing but a new start brings decisions back in the time of a test.
+		cfg.Breaker.Quarantine, cfg.Breaker.EarlyEnd = 10*lab.Timeout, 10*lab.Timeout
+		cfg.Store.Timing.BackoffMax = 10 * lab.Timeout
+		r := run(t, cfg)
+		promoted := func() (ShardStats, bool) {
+			for _, sh := range r.Stats().Shards {
+				if sh.Address == late.Addr() {
+					return sh, true
+				}
+			}
+			return ShardStats{}, false
 		}
-		return ShardStats{}, false
-	}
-	lab.Eventually(t, "the replica was given up", func() bool {
-		sh, found := promoted()
-		return found && sh.Breaker.State == failure.Open
+		lab.Eventually(t, "the replica was given up", func() bool {
+			sh, found := promoted()
+			return found && sh.Breaker.State == failure.Open
+		})
+		late.Say(f.as(2))
+		f.promote(late.Addr())
+		lab.Eventually(t, "the promoted node decides", func() bool {
+			sh, _ := promoted()
+			return sh.Slots > 0 && r.cause(r.submit(one(f.key(0, 1)))) == failure.CauseNone
+		})
+		if sh, _ := promoted(); sh.Breaker.Opened > 0 || sh.Slots != Slots/2 {
+			t.Errorf("the promoted node is %+v, want a breaker that never opened, and half of the slots", sh)
+		}
 	})
-	late.Say(lab.Healthy(func(args []string) string { return f.say(2, args) }))
-	f.mu.Lock()
-	f.promoted = true
-	f.mu.Unlock()
-	lab.Eventually(t, "the promoted node decides", func() bool {
-		sh, _ := promoted()
-		return sh.Slots > 0 && r.cause(r.submit(one(f.key(0, 1)))) == failure.CauseNone
-	})
-	if sh, _ := promoted(); sh.Breaker.Opened > 0 || sh.Slots != Slots/2 {
-		t.Errorf("the promoted node is %+v, want a breaker that never opened, and half of the slots", sh)
-	}
 }
 
 // breaks opens the breaker of the first shard.
@@ -171,46 +177,48 @@ func breaks(t *testing.T, f *fakes, r *rig) {
 // TestStore_ABreakerPerShard: a shard whose breaker is open is answered for without being asked, and takes no request
 // down with it that is not its own.
 func TestStore_ABreakerPerShard(t *testing.T) {
-	t.Parallel()
-	f := startFakes(t, 2)
-	cfg := quick(f.addresses()...)
-	cfg.Breaker.NoEarlyEnd = true
-	r := run(t, cfg).serving()
-	breaks(t, f, r)
-	broken, fine := f.key(0, 1), f.key(1, 1)
-	r.take(one(fine))
-	if got := r.cause(r.submit(one(fine), one(broken))); got != failure.CauseBreakerOpen {
-		t.Errorf("a call of both shards ended with %v", got)
-	}
-	if diff := cmp.Diff([]string{"1: " + fine}, f.log()); diff != "" {
-		t.Errorf("asked (-want +got):\n%s", diff)
-	}
-	states := map[failure.State]int{}
-	for _, s := range r.Stats().Shards {
-		states[s.Breaker.State]++
-	}
-	if diff := cmp.Diff(map[failure.State]int{failure.Open: 1, failure.Closed: 1}, states); diff != "" {
-		t.Errorf("breakers (-want +got):\n%s", diff)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		f := startFakes(t, 2)
+		cfg := f.config()
+		cfg.Breaker.NoEarlyEnd = true
+		r := run(t, cfg).serving()
+		breaks(t, f, r)
+		broken, fine := f.key(0, 1), f.key(1, 1)
+		r.take(one(fine))
+		if got := r.cause(r.submit(one(fine), one(broken))); got != failure.CauseBreakerOpen {
+			t.Errorf("a call of both shards ended with %v", got)
+		}
+		if diff := cmp.Diff([]string{"1: " + fine}, f.log()); diff != "" {
+			t.Errorf("asked (-want +got):\n%s", diff)
+		}
+		states := map[failure.State]int{}
+		for _, s := range r.Stats().Shards {
+			states[s.Breaker.State]++
+		}
+		if diff := cmp.Diff(map[failure.State]int{failure.Open: 1, failure.Closed: 1}, states); diff != "" {
+			t.Errorf("breakers (-want +got):\n%s", diff)
+		}
+	})
 }
 
 func TestStore_AShadowBucketOnABrokenShardFailsNoRequest(t *testing.T) {
-	t.Parallel()
-	f := startFakes(t, 2)
-	cfg := quick(f.addresses()...)
-	cfg.Breaker.NoEarlyEnd = true
-	r := run(t, cfg).serving()
-	shadow, enforced := one(f.key(0, 1)), one(f.key(1, 1))
-	shadow.Shadow = true
-	f.answer(0, fails("OOM command not allowed"))
-	if got := r.take(shadow, enforced); !got[1].Allowed {
-		t.Errorf("while the shard fails: %+v", got)
-	}
-	breaks(t, f, r)
-	f.answer(1, func([]string) string { return denies() })
-	if got := r.take(shadow, enforced); got[1].Allowed {
-		t.Errorf("while its breaker is open: %+v", got)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		f := startFakes(t, 2)
+		cfg := f.config()
+		cfg.Breaker.NoEarlyEnd = true
+		r := run(t, cfg).serving()
+		shadow, enforced := one(f.key(0, 1)), one(f.key(1, 1))
+		shadow.Shadow = true
+		f.answer(0, fails("OOM command not allowed"))
+		if got := r.take(shadow, enforced); !got[1].Allowed {
+			t.Errorf("while the shard fails: %+v", got)
+		}
+		breaks(t, f, r)
+		f.answer(1, func([]string) string { return denies() })
+		if got := r.take(shadow, enforced); got[1].Allowed {
+			t.Errorf("while its breaker is open: %+v", got)
+		}
+	})
 }
 
 // TestStore_AnyRequestProbes: whatever its requests look like, a shard that works again is found out.
@@ -221,103 +229,108 @@ func TestStore_AnyRequestProbes(t *testing.T) {
 		"of a slot of each of two shards": func(f *fakes) []string { return []string{f.key(1, 1), f.key(0, 1)} },
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := startFakes(t, 2)
-			cfg := quick(f.addresses()...)
-			cfg.Breaker.Quarantine = 20 * time.Millisecond
-			r := run(t, cfg).serving()
-			breaks(t, f, r)
-			keys := buckets(f)
-			ask := func() failure.Cause {
-				if len(keys) == 1 {
-					return r.cause(r.submit(one(keys[0])))
+			synctest.Test(t, func(t *testing.T) {
+				f := startFakes(t, 2)
+				cfg := f.config()
+				cfg.Breaker.Quarantine = 20 * time.Millisecond
+				r := run(t, cfg).serving()
+				breaks(t, f, r)
+				keys := buckets(f)
+				ask := func() failure.Cause {
+					if len(keys) == 1 {
+						return r.cause(r.submit(one(keys[0])))
+					}
+					return r.cause(r.submit(one(keys[0]), one(keys[1])))
 				}
-				return r.cause(r.submit(one(keys[0]), one(keys[1])))
-			}
-			opened := func() (n uint64) {
+				opened := func() (n uint64) {
+					for _, s := range r.Stats().Shards {
+						n += s.Breaker.Opened
+					}
+					return n
+				}
+				// What is sent elsewhere is no answer to whether the shard works, and must not use up the only permit.
+				f.answer(0, fails("CLUSTERDOWN it is"))
+				lab.Eventually(t, "probes get through", func() bool { return ask() == failure.CauseClusterDown })
+				before := opened()
+				// A permit comes back with the answer to the part that had it, so no probe has to wait for the clock.
+				for n := range 20 {
+					synctest.Wait()
+					if got := ask(); got != failure.CauseClusterDown {
+						t.Fatalf("probe %d ended with %v: a permit was lost", n, got)
+					}
+				}
+				if got := opened(); got != before {
+					t.Errorf("%d openings after answers that are no evidence", got-before)
+				}
+				f.answer(0, nil)
+				lab.Eventually(t, "a probe succeeds", func() bool { return ask() == failure.CauseNone })
 				for _, s := range r.Stats().Shards {
-					n += s.Breaker.Opened
+					if s.Breaker.State != failure.Closed {
+						t.Errorf("the breaker of %s is %v", s.Address, s.Breaker.State)
+					}
 				}
-				return n
-			}
-			// What is sent elsewhere is no answer to whether the shard works, and must not use up the only permit.
-			f.answer(0, fails("CLUSTERDOWN it is"))
-			lab.Eventually(t, "probes get through", func() bool { return ask() == failure.CauseClusterDown })
-			before, start := opened(), time.Now()
-			for range 20 { // a permit comes back with the answer to the part that had it, else the next probe waits for 250 ms
-				lab.Eventually(t, "the next probe gets through", func() bool { return ask() == failure.CauseClusterDown })
-			}
-			if took := time.Since(start); took > 4*time.Second {
-				t.Errorf("20 probes took %v: permits were lost", took)
-			}
-			if got := opened(); got != before {
-				t.Errorf("%d openings after answers that are no evidence", got-before)
-			}
-			f.answer(0, nil)
-			lab.Eventually(t, "a probe succeeds", func() bool { return ask() == failure.CauseNone })
-			for _, s := range r.Stats().Shards {
-				if s.Breaker.State != failure.Closed {
-					t.Errorf("the breaker of %s is %v", s.Address, s.Breaker.State)
-				}
-			}
+			})
 		})
 	}
 }
 
 // TestStore_Close: calls before, during and after it get an answer, and nothing is left running.
 func TestStore_Close(t *testing.T) {
-	f := startFakes(t, 2)
-	s, err := New(quick(f.addresses()...).Config)
-	if err != nil {
-		t.Fatal(err)
-	}
-	early := failure.NewCall(nil, time.Now())
-	early.Charges = append(early.Charges, one(f.key(0, 1)))
-	s.Submit(early)
-	if <-early.Done(); early.Cause() != failure.CauseNotConnected {
-		t.Errorf("a call before Run ended with %v", early.Cause())
-	}
-	running := goleak.IgnoreCurrent()
-	r := run(t, quick(f.addresses()...)).serving()
-	release := make(chan struct{})
-	f.answer(0, held(f, release, admits(1)))
-	waiting := r.submit(one(f.key(0, 1)), one(f.key(1, 1)))
-	f.awaitLog(t, 2)
-	stopped := make(chan struct{})
-	go func() { r.stop(); close(stopped) }()
-	lab.Eventually(t, "the store is closed", func() bool {
-		return r.cause(r.submit(one(f.key(1, 1)))) == failure.CauseClosed
+	synctest.Test(t, func(t *testing.T) {
+		f := startFakes(t, 2)
+		s, err := New(f.config().Config)
+		if err != nil {
+			t.Fatal(err)
+		}
+		early := failure.NewCall(nil, time.Now())
+		early.Charges = append(early.Charges, one(f.key(0, 1)))
+		s.Submit(early)
+		if <-early.Done(); early.Cause() != failure.CauseNotConnected {
+			t.Errorf("a call before Run ended with %v", early.Cause())
+		}
+		running := goleak.IgnoreCurrent()
+		r := run(t, f.config()).serving()
+		release := make(chan struct{})
+		f.answer(0, held(f, release, admits(1)))
+		waiting := r.submit(one(f.key(0, 1)), one(f.key(1, 1)))
+		f.awaitLog(t, 2)
+		stopped := make(chan struct{})
+		go func() { r.stop(); close(stopped) }()
+		lab.Eventually(t, "the store is closed", func() bool {
+			return r.cause(r.submit(one(f.key(1, 1)))) == failure.CauseClosed
+		})
+		close(release)
+		if got := r.cause(waiting); got != failure.CauseNone {
+			t.Errorf("what was in flight ended with %v", got)
+		}
+		<-stopped
+		synctest.Wait() // The goroutines of the fakes end when they see that their client is gone.
+		goleak.VerifyNone(t, running)
+		if got := r.cause(r.submit(one(f.key(1, 1)))); got != failure.CauseClosed {
+			t.Errorf("a call after the end ended with %v", got)
+		}
 	})
-	close(release)
-	if got := r.cause(waiting); got != failure.CauseNone {
-		t.Errorf("what was in flight ended with %v", got)
-	}
-	<-stopped
-	lab.Eventually(t, "no goroutine is left", func() bool {
-		// The fakes' own end when they hear that their client is gone.
-		return goleak.Find(running, goleak.IgnoreTopFunction("internal/poll.runtime_pollWait")) == nil
-	})
-	if got := r.cause(r.submit(one(f.key(1, 1)))); got != failure.CauseClosed {
-		t.Errorf("a call after the end ended with %v", got)
-	}
 }
 
 // TestStore_NobodyAnswers: calls fail at once, and the first node that can be asked changes that.
 func TestStore_NobodyAnswers(t *testing.T) {
-	f := startFakes(t, 1)
-	proxy := lab.NewProxy(t, "tcp", f.nodes[0].Addr())
-	proxy.Blackhole()
-	cfg := quick(proxy.Addr(), "127.0.0.1:1")
-	cfg.timeout = 50 * time.Millisecond
-	r := run(t, cfg)
-	lab.Eventually(t, "it was tried in vain", func() bool { return r.Stats().ReloadsFailed > 0 })
-	if got := r.cause(r.submit(one("x"))); got != failure.CauseDial {
-		t.Errorf("a call ended with %v", got)
-	}
-	proxy.Heal()
-	r.serving().take(one("x"))
-	if s := r.Stats(); s.Epoch != 1 || s.Seen.IsZero() {
-		t.Errorf("epoch %d, seen %v", s.Epoch, s.Seen)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		f := startFakes(t, 1)
+		f.nodes[0].Freeze()
+		cfg := f.config()
+		cfg.Addresses = append(cfg.Addresses, "127.0.0.1:1")
+		cfg.timeout = 50 * time.Millisecond
+		r := run(t, cfg)
+		lab.Eventually(t, "it was tried in vain", func() bool { return r.Stats().ReloadsFailed > 0 })
+		if got := r.cause(r.submit(one("x"))); got != failure.CauseDial {
+			t.Errorf("a call ended with %v", got)
+		}
+		f.nodes[0].Thaw()
+		r.serving().take(one("x"))
+		if s := r.Stats(); s.Epoch != 1 || s.Seen.IsZero() {
+			t.Errorf("epoch %d, seen %v", s.Epoch, s.Seen)
+		}
+	})
 }
 
 // settle waits until nothing is being given back.
@@ -401,27 +414,45 @@ func TestStore_ADenialChargesNothing(t *testing.T) {
 func TestStore_WhatIsKnownToDenyChargesNobody(t *testing.T) {
 	set := sharedCluster(t)
 	r := run(t, patient(addresses(set)...)).serving()
-	empty, full := charge("empty", yearly(1), 1), charge("full", yearly(100), 1)
-	r.take(empty)
-	denies := r.take(empty)
-	for range 20 {
-		got := r.take(full, empty)
-		want := []limit.Result{{Allowed: true, Remaining: 100, ChargedAt: got[0].ChargedAt}, denies[0]}
+	var (
+		denial  limit.Result
+		answers [][]limit.Result
+		before  Stats
+		cached  uint64
+	)
+	// A denial is cached for a second of real time, so a round that took longer is made again with other buckets.
+	lab.Eventually(t, "a round takes less than a second", func() bool {
+		r.settle()
+		start := time.Now()
+		bucket := func(name string, tokens int64) limit.Charge {
+			return charge(fmt.Sprint(name, start.UnixNano()), yearly(tokens), 1)
+		}
+		empty, other, full := bucket("empty", 1), bucket("also empty", 1), bucket("full", 100)
+		before, answers = r.Stats(), nil
+		r.take(empty)
+		denial = r.take(empty)[0]
+		for range 20 {
+			answers = append(answers, r.take(full, empty))
+		}
+		r.take(other)
+		r.take(other)
+		asked := r.Stats().Store.Cache.Denied
+		r.take(other, empty)
+		cached = r.Stats().Store.Cache.Denied - asked
+		return time.Since(start) < time.Second
+	})
+	for _, got := range answers {
+		want := []limit.Result{{Allowed: true, Remaining: 100, ChargedAt: got[0].ChargedAt}, denial}
 		near := cmp.Comparer(func(a, b time.Duration) bool { return (a - b).Abs() < time.Minute })
 		if diff := cmp.Diff(want, got, near); diff != "" {
 			t.Fatalf("results (-want +got):\n%s", diff)
 		}
 	}
-	if got := r.Stats().Refunds; got != (RefundStats{}) {
-		t.Errorf("refunds %+v for requests whose denial was known", got)
+	if got := r.Stats().Refunds; got != before.Refunds {
+		t.Errorf("refunds went from %+v to %+v for requests whose denial was known", before.Refunds, got)
 	}
-	other := charge("also empty", yearly(1), 1)
-	r.take(other)
-	r.take(other)
-	asked := r.Stats().Store.Cache.Denied
-	r.take(other, empty)
-	if got := r.Stats().Store.Cache.Denied; got != asked+2 {
-		t.Errorf("a request of two buckets known to deny: %d answers of the cache, want 2", got-asked)
+	if cached != 2 {
+		t.Errorf("a request of two buckets known to deny: %d answers of the cache, want 2", cached)
 	}
 }
 
@@ -535,31 +566,32 @@ func TestStore_NothingIsExecutedTwice(t *testing.T) {
 // While a slot moves, a bucket and its block are asked one by one. The bucket comes last, so its denial is
 // true and starts the block.
 func TestStore_AsksABucketWithABlockLastWhileItsSlotMoves(t *testing.T) {
-	t.Parallel()
-	f := startFakes(t, 1)
-	r := run(t, quick(f.addresses()...)).serving()
-	f.answer(0, func(keys []string) string {
-		switch {
-		case len(keys) > 1:
-			return "-TRYAGAIN later\r\n"
-		case keys[0] == "{a}":
-			return denies()
-		default:
-			return admits(1)
+	synctest.Test(t, func(t *testing.T) {
+		f := startFakes(t, 1)
+		r := run(t, f.config()).serving()
+		f.answer(0, func(keys []string) string {
+			switch {
+			case len(keys) > 1:
+				return "-TRYAGAIN later\r\n"
+			case keys[0] == "{a}":
+				return denies()
+			default:
+				return admits(1)
+			}
+		})
+		guard, err := failure.NewGuard(r, nil, emergency.New(), failure.GuardConfig{Budget: lab.Timeout})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var plan failure.Plan
+		plan.Add(one("{a}")).Block = limit.Bucket{
+			Key: "rl:v1:{a}:block", Limits: []limit.Limit{limit.NewSlidingWindow(1, time.Hour)}, Endpoint: endpoint,
+		}
+		if d := guard.Execute(t.Context(), &plan); d.RetryAfter != time.Hour {
+			t.Errorf("got %+v, want a block of an hour", d)
+		}
+		if diff := cmp.Diff([]string{"0: {a} {a}:block", "0: {a}:block", "0: {a}", "0: {a}:block"}, f.log()); diff != "" {
+			t.Errorf("asked (-want +got):\n%s", diff)
 		}
 	})
-	guard, err := failure.NewGuard(r, nil, emergency.New(), failure.GuardConfig{Budget: lab.Timeout})
-	if err != nil {
-		t.Fatal(err)
-	}
-	var plan failure.Plan
-	plan.Add(one("{a}")).Block = limit.Bucket{
-		Key: "rl:v1:{a}:block", Limits: []limit.Limit{limit.NewSlidingWindow(1, time.Hour)}, Endpoint: endpoint,
-	}
-	if d := guard.Execute(t.Context(), &plan); d.RetryAfter != time.Hour {
-		t.Errorf("got %+v, want a block of an hour", d)
-	}
-	if diff := cmp.Diff([]string{"0: {a} {a}:block", "0: {a}:block", "0: {a}", "0: {a}:block"}, f.log()); diff != "" {
-		t.Errorf("asked (-want +got):\n%s", diff)
-	}
 }
