@@ -1,30 +1,48 @@
 package sentinel
 
 import (
+	"context"
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+	"github.com/honestlimit/ratelimit/test/memredis"
 )
+
+// loopback reaches a fake at the address that every name stands for in these tests.
+type loopback struct{ *memredis.Server }
+
+func (l loopback) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
+	if address == "127.0.0.1:26379" {
+		address = l.Addr()
+	}
+	return l.Network.DialContext(ctx, network, address)
+}
 
 // TestWatcher_ReachesADistantSentinel has a name server that needs 400 ms, and a Sentinel that is 300 ms away.
 func TestWatcher_ReachesADistantSentinel(t *testing.T) {
-	p := play{id: id("a"), master: "10.0.0.1:6379"}
-	proxy := lab.NewProxy(t, "tcp", fake(t, p).Addr())
-	proxy.Delay(300 * time.Millisecond)
-	_, port, _ := net.SplitHostPort(proxy.Addr())
-	r := watchWith(t, Config{Addresses: []string{"sentinel.test.:" + port}}, defaultTiming)
-	if got := r.resolve(); got != "10.0.0.1:6379" {
-		t.Errorf("Resolve = %s", got)
-	}
-	r.await("it is subscribed to", func(s Stats) bool { return s.Sentinels[0].Subscribed })
-	asked := r.answeredAt()
-	lab.Eventually(t, "it is asked again and again", func() bool { return r.answeredAt().Sub(asked) > 2*time.Second })
-	if s := r.Stats(); s.Reachable != 1 || s.Sentinels[0].LastError != "" {
-		t.Errorf("Stats = %+v", s)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(time.Second) }) // A lookup goes on when its caller has gone.
+		n := newNetwork(t)
+		f := n.fake(play{id: id("a"), master: "10.0.0.1:6379"})
+		f.Delay(300 * time.Millisecond)
+		r := watchWith(t, Config{
+			Addresses: []string{"sentinel.test.:26379"}, Sentinels: redisconn.Access{Dialer: loopback{f}},
+		}, defaultTiming)
+		if got := r.resolve(); got != "10.0.0.1:6379" {
+			t.Errorf("Resolve = %s", got)
+		}
+		r.await("it is subscribed to", func(s Stats) bool { return s.Sentinels[0].Subscribed })
+		asked := r.answeredAt()
+		lab.Eventually(t, "it is asked again and again", func() bool { return r.answeredAt().Sub(asked) > 2*time.Second })
+		if s := r.Stats(); s.Reachable != 1 || s.Sentinels[0].LastError != "" {
+			t.Errorf("Stats = %+v", s)
+		}
+	})
 }
 
 // answeredAt is when the only Sentinel was asked the question that it answered last.
@@ -37,48 +55,54 @@ func (r *rig) answeredAt() time.Time {
 // TestWatcher_BelievesADiscoveryService speaks to one as Redis Enterprise has it: its answers have no epochs, and it
 // knows no other command and no events.
 func TestWatcher_BelievesADiscoveryService(t *testing.T) {
-	unknown := "-ERR unknown command\r\n"
-	service := func(master string) lab.Answer {
-		host, port, _ := net.SplitHostPort(master)
-		return acting(play{master: master, override: map[string]string{
-			"sentinel master": array("name", name, "ip", host, "port", port, "flags", "master,disconnected",
-				"num-other-sentinels", "0"),
-			"sentinel myid": unknown, "sentinel sentinels": unknown, "sentinel replicas": unknown,
-			"sentinel ckquorum": unknown, "psubscribe *": unknown,
-		}})
-	}
-	f := lab.NewFake(t, service("10.0.0.1:12000"))
-	r := watch(t, Config{Addresses: []string{f.Addr(), "127.0.0.1:1"}})
-	if got := r.resolve(); got != "10.0.0.1:12000" {
-		t.Errorf("Resolve = %s", got)
-	}
-	moved := r.Moved()
-	f.Say(service("10.0.0.2:12000"))
-	lab.Eventually(t, "the move is followed", func() bool { return isClosed(moved) })
-	if got := r.resolve(); got != "10.0.0.2:12000" {
-		t.Errorf("Resolve = %s after the move", got)
-	}
-	if s := r.Stats(); !s.Quorum.OK || s.SDown || s.NoReplacement || s.Agreeing != 1 {
-		t.Errorf("Stats = %+v: a discovery service that works looks broken", s)
-	}
-	if told := r.problems()[f.Addr()]; len(told) > 0 {
-		t.Errorf("reported %q", told)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t)
+		unknown := "-ERR unknown command\r\n"
+		service := func(master string) lab.Answer {
+			host, port, _ := net.SplitHostPort(master)
+			return acting(play{master: master, override: map[string]string{
+				"sentinel master": array("name", name, "ip", host, "port", port, "flags", "master,disconnected",
+					"num-other-sentinels", "0"),
+				"sentinel myid": unknown, "sentinel sentinels": unknown, "sentinel replicas": unknown,
+				"sentinel ckquorum": unknown, "psubscribe *": unknown,
+			}})
+		}
+		f := n.NewServer(service("10.0.0.1:12000"))
+		r := n.watch(Config{Addresses: []string{f.Addr(), "127.0.0.1:1"}})
+		if got := r.resolve(); got != "10.0.0.1:12000" {
+			t.Errorf("Resolve = %s", got)
+		}
+		moved := r.Moved()
+		f.Say(service("10.0.0.2:12000"))
+		lab.Eventually(t, "the move is followed", func() bool { return isClosed(moved) })
+		if got := r.resolve(); got != "10.0.0.2:12000" {
+			t.Errorf("Resolve = %s after the move", got)
+		}
+		if s := r.Stats(); !s.Quorum.OK || s.SDown || s.NoReplacement || s.Agreeing != 1 {
+			t.Errorf("Stats = %+v: a discovery service that works looks broken", s)
+		}
+		if told := r.problems()[f.Addr()]; len(told) > 0 {
+			t.Errorf("reported %q", told)
+		}
+	})
 }
 
 // TestStats_NoReplacement tells when no failover can succeed.
 func TestStats_NoReplacement(t *testing.T) {
-	replicas := func(flags string) map[string]string {
-		return map[string]string{"sentinel replicas": "*1\r\n" + array("ip", "10.0.0.2", "port", "6379", "flags", flags)}
-	}
-	p := play{id: id("a"), master: "10.0.0.1:6379", flags: ",s_down", override: replicas("slave")}
-	f := fake(t, p)
-	r := watch(t, Config{Addresses: []string{f.Addr()}})
-	r.await("the master is down", func(s Stats) bool { return s.SDown && !s.NoReplacement })
-	p.override = replicas("s_down,slave,disconnected")
-	f.Say(acting(p))
-	r.await("no replica is left", func(s Stats) bool { return s.NoReplacement })
-	p.override = map[string]string{"sentinel replicas": "-NOPERM no\r\n"}
-	f.Say(acting(p))
-	r.await("nobody can tell", func(s Stats) bool { return !s.NoReplacement && strings.Contains(s.Sentinels[0].LastError, "NOPERM") })
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t)
+		replicas := func(flags string) map[string]string {
+			return map[string]string{"sentinel replicas": "*1\r\n" + array("ip", "10.0.0.2", "port", "6379", "flags", flags)}
+		}
+		p := play{id: id("a"), master: "10.0.0.1:6379", flags: ",s_down", override: replicas("slave")}
+		f := n.fake(p)
+		r := n.watch(Config{Addresses: []string{f.Addr()}})
+		r.await("the master is down", func(s Stats) bool { return s.SDown && !s.NoReplacement })
+		p.override = replicas("s_down,slave,disconnected")
+		f.Say(acting(p))
+		r.await("no replica is left", func(s Stats) bool { return s.NoReplacement })
+		p.override = map[string]string{"sentinel replicas": "-NOPERM no\r\n"}
+		f.Say(acting(p))
+		r.await("nobody can tell", func(s Stats) bool { return !s.NoReplacement && strings.Contains(s.Sentinels[0].LastError, "NOPERM") })
+	})
 }

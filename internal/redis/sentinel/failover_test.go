@@ -25,13 +25,13 @@ func deploy(t testing.TB, cfg lab.Config) *deployment {
 }
 
 // watch has one Sentinel as its seed: the others must be learnt.
-func (d *deployment) watch(cfg Config) {
+func (d *deployment) watch(cfg Config, times timing) {
 	d.t.Helper()
 	login := d.SentinelLogin()
 	cfg.Addresses = []string{d.Sentinels()[1].Addr()}
 	cfg.Sentinels.Username = login.Username
 	cfg.Sentinels.Password = redisconn.Secret(login.Password)
-	d.rig = watch(d.t, cfg)
+	d.rig = watchWith(d.t, cfg, times)
 	d.watched(3)
 }
 
@@ -135,7 +135,9 @@ func (d *deployment) firstSwitch(from string) <-chan time.Time {
 func TestWatcher_FollowsRealFailovers(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, lab.Config{})
-	d.watch(Config{})
+	times := patient
+	times.connect, times.timeout = 5*time.Second, 2*time.Second // Only a timeout finds a frozen Sentinel.
+	d.watch(Config{}, times)
 	d.await("both replicas are reported", func(s Stats) bool {
 		return s.HealthyReplicas() == 2 && s.Needed == 2 && s.Quorum.OK && !s.SDown
 	})
@@ -200,7 +202,7 @@ func TestWatcher_SurvivesTheLossOfSentinelsAndMaster(t *testing.T) {
 	}})
 	d.watch(Config{Sentinels: redisconn.Access{
 		TLS: true, CAFile: certs.CAFile, CertFile: certs.ClientCertFile, KeyFile: certs.ClientKeyFile,
-	}})
+	}}, patient)
 	// The account of deploy/redis may ask all that is asked.
 	d.await("everything is told", func(s Stats) bool { return s.Quorum.OK && s.HealthyReplicas() == 2 })
 	for _, one := range d.Stats().Sentinels {

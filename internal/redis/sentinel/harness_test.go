@@ -15,9 +15,12 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
 func TestMain(m *testing.M) {
+	// The first lookup makes channels that all resolvers share. They must not belong to a synctest bubble.
+	_, _ = lab.Names(0, "127.0.0.1").LookupHost(context.Background(), "sentinel.test.")
 	net.DefaultResolver = lab.Names(400*time.Millisecond, "127.0.0.1")
 	goleak.VerifyTestMain(m)
 }
@@ -86,15 +89,33 @@ type rig struct {
 	t testing.TB
 }
 
-// patient gives Sentinels more time than the default, for machines that are busy with other tests.
+// patient is for real servers. A busy machine does not reach its timeouts.
 var patient = timing{
-	poll: defaultTiming.poll, alert: defaultTiming.alert, connect: 5 * time.Second, timeout: 2 * time.Second,
+	poll: defaultTiming.poll, alert: defaultTiming.alert, connect: lab.Timeout, timeout: lab.Timeout,
 	forget: time.Minute,
 }
 
-// watch runs a watcher.
-func watch(t testing.TB, cfg Config) *rig { return watchWith(t, cfg, patient) }
+// network has fake Sentinels, and watchers of them. It needs a synctest bubble.
+type network struct {
+	*memredis.Network
+	t *testing.T
+}
 
+func newNetwork(t *testing.T) network { return network{memredis.New(t), t} }
+
+// fake starts a Sentinel that answers as the play says.
+func (n network) fake(p play) *memredis.Server { return n.NewServer(acting(p)) }
+
+// watch runs a watcher with the times of the product.
+func (n network) watch(cfg Config) *rig { return n.watchWith(cfg, defaultTiming) }
+
+func (n network) watchWith(cfg Config, times timing) *rig {
+	n.t.Helper()
+	cfg.Sentinels.Dialer = n
+	return watchWith(n.t, cfg, times)
+}
+
+// watchWith runs a watcher until the test ends.
 func watchWith(t testing.TB, cfg Config, times timing) *rig {
 	t.Helper()
 	r := &rig{t: t, diary: &diary{}}
@@ -155,9 +176,6 @@ type play struct {
 	password string
 	override map[string]string // raw replies by "command subcommand", in lower case
 }
-
-// fake is a Sentinel that answers as the play says.
-func fake(t testing.TB, p play) *lab.Fake { return lab.NewFake(t, acting(p)) }
 
 func acting(p play) lab.Answer {
 	return func(args []string) string {

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
@@ -55,11 +56,13 @@ func TestWatcher_ExplainsWhyNoMasterIsKnown(t *testing.T) {
 		"an account without rights": {forbidden, Config{}, ErrNoSentinel, "NOPERM"},
 	} {
 		t.Run(what, func(t *testing.T) {
-			t.Parallel()
-			c.cfg.Addresses = []string{fake(t, c.play).Addr()}
-			r := watch(t, c.cfg)
-			r.await("the Sentinel was tried", func(s Stats) bool { return s.Sentinels[0].LastError != "" })
-			checkExplanation(t, r, c.is, c.mentions)
+			synctest.Test(t, func(t *testing.T) {
+				n := newNetwork(t)
+				c.cfg.Addresses = []string{n.fake(c.play).Addr()}
+				r := n.watch(c.cfg)
+				r.await("the Sentinel was tried", func(s Stats) bool { return s.Sentinels[0].LastError != "" })
+				checkExplanation(t, r, c.is, c.mentions)
+			})
 		})
 	}
 }
@@ -88,7 +91,7 @@ func TestWatcher_TellsTheCause(t *testing.T) {
 	} {
 		t.Run(want.String(), func(t *testing.T) {
 			t.Parallel()
-			r := watch(t, cfg)
+			r := watchWith(t, cfg, patient)
 			breaker, err := failure.NewBreaker(failure.BreakerConfig{})
 			if err != nil {
 				t.Fatal(err)
@@ -105,75 +108,84 @@ func TestWatcher_TellsTheCause(t *testing.T) {
 }
 
 func TestWatcher_ExplainsThatNobodyAnswers(t *testing.T) {
-	f := fake(t, play{override: map[string]string{"sentinel myid": lab.HangUp}})
-	r := watch(t, Config{Addresses: []string{f.Addr(), "127.0.0.1:1"}})
-	r.await("both were tried", func(s Stats) bool {
-		return s.Sentinels[0].LastError != "" && s.Sentinels[1].LastError != ""
-	})
-	checkExplanation(t, r, ErrNoSentinel, "0 of 2 Sentinels")
-	lab.Eventually(t, "both are reported, and that there is no quorum", func() bool {
-		return len(r.problems()) == 2 && len(r.quorumsTold()) == 1
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t)
+		f := n.fake(play{override: map[string]string{"sentinel myid": lab.HangUp}})
+		r := n.watch(Config{Addresses: []string{f.Addr(), "127.0.0.1:1"}})
+		r.await("both were tried", func(s Stats) bool {
+			return s.Sentinels[0].LastError != "" && s.Sentinels[1].LastError != ""
+		})
+		checkExplanation(t, r, ErrNoSentinel, "0 of 2 Sentinels")
+		lab.Eventually(t, "both are reported, and that there is no quorum", func() bool {
+			return len(r.problems()) == 2 && len(r.quorumsTold()) == 1
+		})
 	})
 }
 
 // Each of the two connections to a Sentinel is refused again and again, which is no news after the first time.
 func TestWatcher_ReportsOnceThatItIsRefused(t *testing.T) {
-	var refusals atomic.Int32
-	f := lab.NewFake(t, func([]string) string {
-		refusals.Add(1)
-		return "-NOAUTH Authentication required.\r\n"
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t)
+		var refusals atomic.Int32
+		f := n.NewServer(func([]string) string {
+			refusals.Add(1)
+			return "-NOAUTH Authentication required.\r\n"
+		})
+		r := n.watch(Config{Addresses: []string{f.Addr()}})
+		lab.Eventually(t, "it is refused again and again", func() bool { return refusals.Load() > 20 })
+		if told := r.problems()[f.Addr()]; len(told) != 1 {
+			t.Errorf("reported %q, want one line", told)
+		}
 	})
-	r := watch(t, Config{Addresses: []string{f.Addr()}})
-	lab.Eventually(t, "it is refused again and again", func() bool { return refusals.Load() > 20 })
-	if told := r.problems()[f.Addr()]; len(told) != 1 {
-		t.Errorf("reported %q, want one line", told)
-	}
 }
 
 // None of these may end the process, keep another Sentinel from being heard, or make anything of what was sent.
 func TestWatcher_SurvivesWhatIsNoSentinel(t *testing.T) {
-	const address = "sentinel get-master-addr-by-name"
-	replies := map[string]map[string]string{
-		"an endless array":       {"sentinel myid": "*2000000000\r\n"},
-		"an endless word":        {"sentinel myid": "$2000000000\r\n"},
-		"an endless line":        {"sentinel myid": "+" + strings.Repeat("x", 1<<20)},
-		"a deep nest":            {"sentinel myid": strings.Repeat("*1\r\n", 10000)},
-		"negative lengths":       {"sentinel myid": "*-2\r\n"},
-		"a web server":           {"sentinel myid": "HTTP/1.1 400 Bad Request\r\n\r\n"},
-		"no address":             {address: array("10.0.0.9")},
-		"an address of nothing":  {address: array("", "0")},
-		"a port too high":        {address: array("10.0.0.9", "65536")},
-		"a host with a line":     {address: array("10.0.0.9\r\nX", "6379")},
-		"an address of arrays":   {address: "*2\r\n*0\r\n*0\r\n"},
-		"an epoch of letters":    {"sentinel master": array("config-epoch", "new")},
-		"an epoch below zero":    {"sentinel master": array("config-epoch", "-1")},
-		"an odd number of words": {"sentinel master": array("config-epoch", "1", "flags")},
-		"a master of integers":   {"sentinel master": "*2\r\n:1\r\n:2\r\n"},
-		"a master that is a word": {
-			"sentinel master": "+OK\r\n",
-		},
-	}
-	good := fake(t, play{id: id("a"), master: "10.0.0.1:6379"})
-	cfg := Config{Addresses: []string{good.Addr()}}
-	named := map[string]string{}
-	for what, override := range replies {
-		bad := fake(t, play{id: id("b"), master: "10.0.0.9:6379", epoch: 9, override: override})
-		cfg.Addresses = append(cfg.Addresses, bad.Addr())
-		named[bad.Addr()] = what
-	}
-	r := watch(t, cfg)
-	for address, what := range named {
-		r.await(what+" was tried", func(s Stats) bool {
-			isTried := func(one Member) bool { return one.Address == address && one.LastError != "" }
-			return slices.ContainsFunc(s.Sentinels, isTried)
-		})
-	}
-	if got := r.resolve(); got != "10.0.0.1:6379" {
-		t.Errorf("Resolve = %s, want what the only true one says", got)
-	}
-	if s := r.Stats(); s.Reachable != 1 {
-		t.Errorf("%d Sentinels are taken for true, want 1", s.Reachable)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t)
+		const address = "sentinel get-master-addr-by-name"
+		replies := map[string]map[string]string{
+			"an endless array":       {"sentinel myid": "*2000000000\r\n"},
+			"an endless word":        {"sentinel myid": "$2000000000\r\n"},
+			"an endless line":        {"sentinel myid": "+" + strings.Repeat("x", 1<<20)},
+			"a deep nest":            {"sentinel myid": strings.Repeat("*1\r\n", 10000)},
+			"negative lengths":       {"sentinel myid": "*-2\r\n"},
+			"a web server":           {"sentinel myid": "HTTP/1.1 400 Bad Request\r\n\r\n"},
+			"no address":             {address: array("10.0.0.9")},
+			"an address of nothing":  {address: array("", "0")},
+			"a port too high":        {address: array("10.0.0.9", "65536")},
+			"a host with a line":     {address: array("10.0.0.9\r\nX", "6379")},
+			"an address of arrays":   {address: "*2\r\n*0\r\n*0\r\n"},
+			"an epoch of letters":    {"sentinel master": array("config-epoch", "new")},
+			"an epoch below zero":    {"sentinel master": array("config-epoch", "-1")},
+			"an odd number of words": {"sentinel master": array("config-epoch", "1", "flags")},
+			"a master of integers":   {"sentinel master": "*2\r\n:1\r\n:2\r\n"},
+			"a master that is a word": {
+				"sentinel master": "+OK\r\n",
+			},
+		}
+		good := n.fake(play{id: id("a"), master: "10.0.0.1:6379"})
+		cfg := Config{Addresses: []string{good.Addr()}}
+		named := map[string]string{}
+		for what, override := range replies {
+			bad := n.fake(play{id: id("b"), master: "10.0.0.9:6379", epoch: 9, override: override})
+			cfg.Addresses = append(cfg.Addresses, bad.Addr())
+			named[bad.Addr()] = what
+		}
+		r := n.watch(cfg)
+		for address, what := range named {
+			r.await(what+" was tried", func(s Stats) bool {
+				isTried := func(one Member) bool { return one.Address == address && one.LastError != "" }
+				return slices.ContainsFunc(s.Sentinels, isTried)
+			})
+		}
+		if got := r.resolve(); got != "10.0.0.1:6379" {
+			t.Errorf("Resolve = %s, want what the only true one says", got)
+		}
+		if s := r.Stats(); s.Reachable != 1 {
+			t.Errorf("%d Sentinels are taken for true, want 1", s.Reachable)
+		}
+	})
 }
 
 func TestNew_ReportsEveryFault(t *testing.T) {
