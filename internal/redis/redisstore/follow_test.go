@@ -150,14 +150,17 @@ func (m *answersOnce) Resolve(ctx context.Context) (redisconn.Target, error) {
 
 // TestStore_ServesWhileItTellsOfANewMaster holds up the goroutine that switches, as a busy machine may do.
 func TestStore_ServesWhileItTellsOfANewMaster(t *testing.T) {
-	t.Parallel()
-	first, second := lab.NewServer(t, lab.Config{}), lab.NewServer(t, lab.Config{})
-	m := &answersOnce{mover: newMover(first), first: first.Addr()}
-	cfg := quick()
-	cfg.Hooks.MasterChanged = func(string, string) { <-t.Context().Done() }
-	r := run(t, m, cfg).serving()
-	m.move(second)
-	r.decides(second)
+	onFakeClock(t, func(t *testing.T, first *memredis.Server) {
+		second := first.Network.NewServer(lab.Healthy(func([]string) string { return lab.Decided(1, 77, 1000) }))
+		m := &answersOnce{mover: newMoverInMemory(first), first: first.Addr()}
+		cfg := quick()
+		cfg.Hooks.MasterChanged = func(string, string) { <-t.Context().Done() }
+		r := run(t, m, cfg).serving()
+		m.moveTo(second.Addr())
+		lab.Eventually(t, "a call is decided at the new master", func() bool {
+			return r.take(charge("k", 1))[0].Remaining == 77
+		})
+	})
 }
 
 // connections is the number of connections to s that have run the script.

@@ -122,10 +122,8 @@ func TestStore_SlowNameServer(t *testing.T) {
 		byName.Access.Dialer = server.Network
 		cfg := quick()
 		cfg.Connections, cfg.Timing.Timeout = 1, 100*time.Millisecond // Look-ups of two connections would help each other.
-		r := run(t, byName, cfg).serving()
-		r.take(charge("k", 1))
-		r.stop()
-		time.Sleep(lookup) // The name server ends what it has begun.
+		t.Cleanup(func() { time.Sleep(lookup) })                      // The name server ends what it has begun.
+		run(t, byName, cfg).serving().take(charge("k", 1))
 	})
 }
 
