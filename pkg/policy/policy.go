@@ -9,11 +9,15 @@
 //	              override_warnings.go finds those without effect; override_diff.go compares two versions
 //	fault.go      a mistake in a file, and its position
 //	parse.go      parses the files that have changed. internal/yamlfile reads their YAML or JSON
+//	configmap.go  unpacks the policy files in a Kubernetes ConfigMap
 //	match.go      which policy governs a descriptor, and why no other does
 //	unordered.go  the same for the buckets of Envoy's quota filter
 //	bucketkey.go  the names of buckets in Redis
 //	warnings.go   valid policies that may not count as their author expects
-//	source.go     finds the files and loads them. watch.go reloads when they change; copies.go keeps the last valid ones
+//	read.go       finds the files of some paths, and reads them as they were at one moment
+//	load.go       Load, Parse and Format: compiles the documents of all files into domains
+//	validate.go   errors that only show in a whole domain, such as duplicates
+//	source.go     Source activates what was loaded. watch.go reloads changed files; copies.go keeps the last valid ones
 //	team.go       loads each team apart. team_file.go reads teams and confines their policies; team_join.go makes
 //	              one domain of them
 //	held.go       which domains a load with errors must not change
