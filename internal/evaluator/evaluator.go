@@ -1,4 +1,8 @@
-// Package evaluator decides a call: it is the only place that knows how the features of policies combine.
+// Package evaluator turns a call into a plan of operations on buckets, and the decision on that plan into a verdict.
+//
+// It settles which policies apply and what each is charged: overrides, allowlists and denylists, replaces, missing keys
+// and costs. It only marks operations for quota mode, shadow mode, block_for and estimates. pkg/failure executes the
+// plan, and combines quotas, shadow mode, blocks, reservations and retries into one decision.
 //
 // A call passes these files in this order:
 //

@@ -20,7 +20,7 @@ func behindNAT64(p netip.Prefix) netip.Prefix {
 
 // parseRange reads an IP address, one with a port, or a CIDR range. IPv4-mapped ones become IPv4.
 func parseRange(text string) (p netip.Prefix, ok bool) {
-	const longest = 256 // It takes long to reject a longer value of a request.
+	const longest = 256 // Parsing a long invalid value is slow, and clients choose these values.
 	switch {
 	case len(text) > longest || !strings.ContainsAny(text, ".:"):
 	case strings.Contains(text, "/"):

@@ -238,6 +238,8 @@ func (d *Domain) Overrides(room []*Override, descriptor []Entry) []*Override {
 }
 
 // OverridesAt is Overrides at another time, unless that is zero.
+//
+// It is exported for the packages of this module, and a program that embeds the service does not need it.
 func (d *Domain) OverridesAt(at time.Time, room []*Override, descriptor []Entry) []*Override {
 	x, found := &d.overrides, room[:0]
 	if len(x.all) == 0 {

@@ -2,6 +2,8 @@ package policy
 
 // DiffOverrides compares the overrides of d with those of an older version. An override has changed if it is for the
 // same requests, with other numbers or another expiry. Either domain can be nil.
+//
+// It is exported for the packages of this module, and a program that embeds the service does not need it.
 func (d *Domain) DiffOverrides(old *Domain) (added, changed, removed []*Override) {
 	before, after := old.linkedOverrides(), d.linkedOverrides()
 	before, after, _ = withoutCommon(before, after, (*linkedOverride).appendMeaning)

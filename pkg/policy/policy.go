@@ -81,12 +81,14 @@ type Policy struct {
 	// Pattern says which descriptors the policy governs.
 	Pattern Pattern
 	// Spec says which HTTP requests the policy covers, by which keys and at what cost. It is nil if the policy has a
-	// descriptor. Its type is internal to this module, so its members can change in any release.
+	// descriptor. It is exported for the packages of this module. Its type is internal, so its members can change in
+	// any release.
 	Spec *match.Spec
 	// Route is what Pattern is derived from, and a summary of Spec that stays compatible. It is nil if Spec is.
 	Route *Route
 	// Block has the limit of block_for, and no key: a sliding window for one token. A key is blocked while that token is
 	// spent. Its endpoint has no fallback rate, so the fallback limiter keeps blocks by key. It is zero without block_for.
+	// It is exported for the packages of this module.
 	Block limit.Bucket
 	// Body is that of a 429, and ContentType says what it is.
 	Body, ContentType string
@@ -111,7 +113,7 @@ const (
 	Counting Kind = 1 + iota
 	// Admitting policies have no limits, as with always: admit.
 	Admitting
-	// Denying policies have limit.None, as with always: deny or a limit of 0.
+	// Denying policies have limit.None as their first limit, as with always: deny or a token bucket with a rate of 0.
 	Denying
 )
 
@@ -120,7 +122,8 @@ func (k Kind) String() string {
 	return [...]string{Counting: "counting", Admitting: "admitting", Denying: "denying"}[k]
 }
 
-// Kind returns the kind of p, which follows from its limits.
+// Kind returns the kind of p, which follows from its first limit. A Counting policy can still deny every request, for
+// example with a sliding window of 0, or with a limit of 0 later in its list.
 func (p *Policy) Kind() Kind {
 	switch {
 	case len(p.Limits) == 0:
@@ -317,7 +320,9 @@ func (d *Domain) Policies() []*Policy { return slices.Clone(d.policies) }
 func (d *Domain) ShardBy() []string { return slices.Clone(d.shardBy) }
 
 // Index matches HTTP requests to the policies with a Spec, whose ID is that of Policy. It is nil if the domain is not
-// from a policy file. Its type is internal to this module, so its members can change in any release.
+// from a policy file.
+//
+// It is exported for the packages of this module. Its type is internal, so its members can change in any release.
 func (d *Domain) Index() *match.Index { return d.index }
 
 // Policy returns the policy with that endpoint id, nil if there is none or d is nil.

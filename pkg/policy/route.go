@@ -97,6 +97,8 @@ func (c Cost) IsReported() bool { return c.ResponseHeader != "" || c.ResponseMet
 
 // Routed returns the policy from whose Route a descriptor is derived, nil if there is none. A more specific policy may
 // still match the descriptor.
+//
+// It is exported for the packages of this module, and a program that embeds the service does not need it.
 func (d *Domain) Routed(descriptor []Entry) *Policy {
 	if len(d.routed) == 0 || len(descriptor) == 0 {
 		return nil

@@ -164,6 +164,8 @@ func (s *Source) Reload() Status {
 }
 
 // BeforeReload has notify called when a reload begins to read the files. It must be called before the first one.
+//
+// It is exported for the packages of this module, and a program that embeds the service does not need it.
 func (s *Source) BeforeReload(notify func()) { s.beforeReload = notify }
 
 func (s *Source) reload() Status {

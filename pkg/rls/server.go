@@ -87,9 +87,11 @@ func New(policies Policies, decider Decider, cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// Observe has f told of each call that was decided. The domain is nil if it is not configured. The evaluation must not
-// be kept, and its type is internal to this module, so its members can change in any release. Observe must be called
-// before the first request.
+// Observe makes s call f after each decision. The domain is nil if it is not configured, and f must not keep the
+// evaluation. Observe must be called before the first request.
+//
+// It is exported for the packages of this module. The type of the evaluation is internal, so its members can change in
+// any release.
 func (s *Server) Observe(f func(ctx context.Context, domain *policy.Domain, e *evaluator.Evaluation)) {
 	s.evaluator.Observe = f
 }
