@@ -2,7 +2,9 @@
 //
 // Deployed proxies carry such hashes, and the versions of policy sets are compared between replicas. So a policy must
 // keep its encoding from release to release. The encoding looks like Go syntax, because that is what release 0.3.0
-// hashed. To add a field to one of the types needs no change here: it is encoded only where it is set.
+// hashed. It contains the names of types and fields, private ones included, so none of those can be renamed.
+//
+// A new field is encoded only where it is set. Add its name to the list in the test, which then guards it.
 package fingerprint
 
 import (
@@ -139,10 +141,13 @@ func fieldsOf(t reflect.Type) (fields []field) {
 	for _, name := range names {
 		if strings.Contains(name, ":") {
 			fields = append(fields, field{label: name, isRemoved: true})
-		} else {
-			f, _ := t.FieldByName(name)
-			fields = append(fields, field{label: name + ":", index: f.Index, isReleased: true})
+			continue
 		}
+		f, found := t.FieldByName(name)
+		if !found {
+			panic(fmt.Sprintf("fingerprint: %v has no field %s: its name is part of released hashes, so restore it", t, name))
+		}
+		fields = append(fields, field{label: name + ":", index: f.Index, isReleased: true})
 	}
 	for f := range t.Fields() {
 		if !slices.Contains(names, f.Name) {

@@ -8,6 +8,7 @@ import (
 )
 
 // Condition holds if an attribute has one of the values, fits one of the wildcards, or lies in one of the ranges.
+// Its name and field names are hashed, so they must not change: see internal/fingerprint.
 type Condition struct {
 	Attribute
 	Values    []string
@@ -16,9 +17,11 @@ type Condition struct {
 }
 
 // Wildcard has the texts between the stars of a pattern. There are at least two, and any can be empty.
+// Its name is hashed, so it must not change: see internal/fingerprint.
 type Wildcard []string
 
 // Range is a range of IP addresses.
+// Its name is hashed, so it must not change: see internal/fingerprint.
 type Range struct{ netip.Prefix }
 
 // GoString is the same in every process, unlike the fields of a netip.Prefix. Hashes of policies rely on that.

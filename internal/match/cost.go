@@ -7,6 +7,7 @@ import (
 )
 
 // Cost says what a request costs. With the zero value, that is 1.
+// Its name and field names are hashed, so they must not change: see internal/fingerprint.
 type Cost struct {
 	// Fixed is the cost of every request, and Header the request header that has it.
 	Fixed  int64
@@ -22,6 +23,7 @@ type Cost struct {
 func (c *Cost) IsReported() bool { return c.Usage.IsSet() }
 
 // Usage says how a response tells what its request has used.
+// Its name and field names are hashed, so they must not change: see internal/fingerprint.
 type Usage struct {
 	Attribute
 	// Times scales the number in the attribute. It is in millionths, and 0 if the policy has none.
@@ -34,6 +36,7 @@ type Usage struct {
 }
 
 // Term is a number that a response reports, with its price in millionths.
+// Its name and field names are hashed, so they must not change: see internal/fingerprint.
 type Term struct {
 	Attribute
 	Times int64

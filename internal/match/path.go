@@ -6,6 +6,7 @@ import (
 )
 
 // Path is the path or path_prefix of an alternative. The zero value covers every path.
+// Its name and field names are hashed, so they must not change: see internal/fingerprint.
 type Path struct {
 	// Text is as the policy file has it, without a final slash unless it is "/".
 	Text     string
@@ -15,6 +16,7 @@ type Path struct {
 }
 
 // segment is text, or a parameter with text before and after it. The text is decoded.
+// Its name and field names are hashed, so they must not change: see internal/fingerprint.
 type segment struct{ before, parameter, after string }
 
 // NewPath returns the pattern for a clean path that begins with a slash. Each segment can have one {parameter}.

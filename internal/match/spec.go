@@ -28,6 +28,7 @@ import (
 )
 
 // Spec is what one policy says about HTTP requests. It is immutable.
+// Its name and field names are hashed, so they must not change: see internal/fingerprint.
 type Spec struct {
 	// ID is the endpoint_id.
 	ID string
@@ -50,6 +51,7 @@ type Spec struct {
 }
 
 // Alternative is one mapping of match. All of its fields must hold, and the zero value covers every request.
+// Its name and field names are hashed, so they must not change: see internal/fingerprint.
 type Alternative struct {
 	// Hosts are in lower case, and may begin with "*.".
 	Hosts []string
@@ -62,6 +64,7 @@ type Alternative struct {
 }
 
 // Key is one entry of per.
+// Its name and field names are hashed, so they must not change: see internal/fingerprint.
 type Key struct {
 	Name string
 	Attribute
@@ -92,6 +95,7 @@ const (
 )
 
 // Attribute is something that a proxy can tell about a request or its response. The zero value is none.
+// Its name and field names are hashed, so they must not change: see internal/fingerprint.
 type Attribute struct {
 	Source Source
 	// Field is the name of the header, claim, parameter or cookie. It is empty for a source that has only one value.

@@ -43,9 +43,11 @@ import (
 )
 
 // Entry is one entry of a request's descriptor.
+// Its name and field names are hashed, so they must not change: see internal/fingerprint.
 type Entry struct{ Key, Value string }
 
 // Policy is one policy. It is shared by all requests, so it must not be changed.
+// Its name and field names are hashed, so they must not change: see internal/fingerprint.
 type Policy struct {
 	// Endpoint is the endpoint that the policy protects, and what happens to its requests while the store is away.
 	Endpoint limit.Endpoint

@@ -21,6 +21,7 @@ const MissingValue = "(missing)"
 //
 // Its fields have what is written in their form. They lack lists of alternatives, except, and conditions and costs
 // that they have no place for, so they are not enough to tell whether the policy covers a request.
+// Its name and field names are hashed, so they must not change: see internal/fingerprint.
 type Route struct {
 	// Hosts are in lower case, and may begin with "*.". No host matches two of them. None means all.
 	Hosts []string
@@ -70,6 +71,7 @@ const (
 )
 
 // Key is one entry of per. Each of its values has a bucket.
+// Its name and field names are hashed, so they must not change: see internal/fingerprint.
 type Key struct {
 	Name   string
 	Source KeySource
@@ -84,6 +86,7 @@ type Key struct {
 func (k Key) String() string { return strings.TrimSpace(string(k.Source) + " " + k.Field) }
 
 // Cost says where Envoy finds the cost of a request. With the zero value each costs 1.
+// Its name and field names are hashed, so they must not change: see internal/fingerprint.
 type Cost struct {
 	// Header is a request header, and RefundHeader a response header with what was not used.
 	Header, RefundHeader string
