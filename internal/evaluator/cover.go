@@ -33,7 +33,7 @@ func (e *Evaluation) Cover(domain *policy.Domain) ([]Coverage, error) {
 	for _, entries := range x.Descriptors {
 		p := domain.Routed(entries)
 		c := Coverage{Entries: entries, MissingKeys: MissingKeys(p, entries)}
-		if key := p.Route.Normalize(slices.Clone(entries)); key != nil && !deniesWithout(p, key) {
+		if key := Normalize(p.Spec, slices.Clone(entries)); key != nil && !deniesWithout(p, key) {
 			skipped := c
 			skipped.Rule, skipped.IsSkipped = Rule{Policy: p}, true
 			all = append(all, skipped)

@@ -92,7 +92,7 @@ func (e *Evaluation) addMatch(domain *policy.Domain, m *match.Match) error {
 		}
 		return err
 	}
-	isSure := m.IsSure && combinations.Len() == 1 && !guessesKey(&e.Request, m.Spec, domain)
+	isSure := m.IsSure && combinations.Len() == 1 && !guessesKey(&e.Request, m.Spec)
 	for i := range combinations.Len() {
 		e.derived = append(e.derived[:0], policy.Entry{Key: policy.RouteKey, Value: m.ID})
 		for k, key := range m.Keys {
@@ -123,7 +123,7 @@ func (e *Evaluation) addMatch(domain *policy.Domain, m *match.Match) error {
 //	follow         nothing                              settled by the receipt
 //	lift           only replaces and allowlists apply   nothing
 func (e *Evaluation) addDerived(r *Rule, m *match.Match, duty duty) {
-	r.route = nil // The receipt takes the place of the descriptor at the end of the stream.
+	r.derivedFrom = nil // The receipt takes the place of the descriptor at the end of the stream.
 	if duty != count {
 		r.Missing = nil
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/dropin/mirror"
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/suffix"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -36,11 +37,11 @@ type Rule struct {
 	// Tokens has the rate limits and Slots the concurrency limit. The key is empty if the policy has no such limit.
 	Tokens, Slots limit.Bucket
 	// Missing is a key of per that the request lacks, and for which it is denied.
-	Missing *policy.Key
+	Missing *match.Key
 
 	listing     listing
-	exemptsCall bool          // The descriptor is on an allowlist that names no policy.
-	route       *policy.Route // from which the descriptor is derived, if it is
+	exemptsCall bool        // The descriptor is on an allowlist that names no policy.
+	derivedFrom *match.Spec // nil unless the descriptor is derived from match and per
 	// liftsNothing is true if the policy may not cover the request after all, so that it must not replace others.
 	liftsNothing bool
 }
@@ -183,19 +184,19 @@ func (room *resolver) resolve(domain *policy.Domain, name string, d Descriptor) 
 type selection struct {
 	enforced, shadow *policy.Policy
 	overrides        []*policy.Override
-	route            *policy.Route
-	missing          *policy.Key
+	derivedFrom      *match.Spec
+	missing          *match.Key
 }
 
 // selectPolicies looks a descriptor up that has these overrides.
 func selectPolicies(domain *policy.Domain, d Descriptor, overrides []*policy.Override) selection {
 	s := selection{overrides: overrides}
 	if p := domain.Routed(d.Entries); p != nil {
-		missing := p.Route.Normalize(d.Entries)
+		missing := Normalize(p.Spec, d.Entries)
 		if missing != nil && !deniesWithout(p, missing) {
 			return s
 		}
-		s.route, s.missing = p.Route, missing
+		s.derivedFrom, s.missing = p.Spec, missing
 	}
 	s.enforced, s.shadow = domain.Select(d.Entries)
 	if d.Override.Set {
@@ -204,9 +205,23 @@ func selectPolicies(domain *policy.Domain, d Descriptor, overrides []*policy.Ove
 	return s
 }
 
+// Normalize rewrites the values of a descriptor that is derived from s to those that name its bucket. It returns a key
+// that has no value, unless there is none or such requests share a bucket. It prefers a key that skips the policy.
+func Normalize(s *match.Spec, entries []policy.Entry) (missing *match.Key) {
+	for i := range s.Keys {
+		key, entry := &s.Keys[i], &entries[1+i]
+		isMissing := entry.Value == "" && key.IfMissing != match.MissingShare
+		if isMissing && (missing == nil || key.IfMissing == match.MissingSkip) {
+			missing = key
+		}
+		entry.Value = key.Normalize(entry.Value)
+	}
+	return missing
+}
+
 // deniesWithout tells whether p denies a request that lacks a key. Otherwise p does not apply to it.
-func deniesWithout(p *policy.Policy, key *policy.Key) bool {
-	return key.IfMissing != policy.MissingSkip && !p.Shadow && p.Kind() != policy.Admitting
+func deniesWithout(p *policy.Policy, key *match.Key) bool {
+	return key.IfMissing != match.MissingSkip && !p.Shadow && p.Kind() != policy.Admitting
 }
 
 // policies returns the enforced policy and the shadow policy. Either can be nil. A descriptor that is on a list for the
@@ -227,7 +242,7 @@ func unlimited(domain string) *policy.Policy {
 
 // rule returns the rule of a selected policy, with the overrides of the policy files applied.
 func (s *selection) rule(p *policy.Policy, entries []policy.Entry) Rule {
-	r := Rule{Policy: p, Mode: modeOf(p), Missing: s.missing, listing: unlisted, route: s.route}
+	r := Rule{Policy: p, Mode: modeOf(p), Missing: s.missing, listing: unlisted, derivedFrom: s.derivedFrom}
 	if p == s.shadow {
 		r.Mode = DryRun
 	}

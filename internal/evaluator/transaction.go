@@ -102,7 +102,12 @@ func (txs *transactions) find(key string) *transaction {
 
 // isSentAgain tells whether Envoy sends the derived descriptor of r again when the stream ends.
 func (r *Rule) isSentAgain() bool {
-	return r.route != nil && (r.hasSlots() || r.route.Cost.IsReported() || r.route.Cost.RefundHeader != "")
+	if r.derivedFrom == nil {
+		return false
+	}
+	cost := &r.derivedFrom.Cost
+	reportsNumber := cost.IsReported() && cost.Usage.Statuses == nil
+	return r.hasSlots() || reportsNumber || cost.Refund.IsSet()
 }
 
 // quotaGroup returns the values that entries have for these keys as one text, "" if there are none.

@@ -44,7 +44,7 @@ func MissingKey(r *match.Request, s *match.Spec, p *policy.Policy) match.Attribu
 			continue
 		}
 		isShared := 1+i < len(p.Pattern) && p.Pattern[1+i].Shared()
-		isCondition := p.Kind() != policy.Counting && p.Route != nil && p.Route.Keys[i].IfMissing == policy.MissingSkip
+		isCondition := p.Kind() != policy.Counting && p.Spec != nil && p.Spec.Keys[i].IfMissing == match.MissingSkip
 		if !isShared || isCondition {
 			return k.Attribute
 		}
@@ -54,13 +54,12 @@ func MissingKey(r *match.Request, s *match.Spec, p *policy.Policy) match.Attribu
 
 // guessesKey tells whether the proxy does not send a key that names the bucket, or without which the policy would not
 // apply. Such a policy lifts no other.
-func guessesKey(r *match.Request, s *match.Spec, domain *policy.Domain) bool {
-	for i, k := range s.Keys {
+func guessesKey(r *match.Request, s *match.Spec) bool {
+	for _, k := range s.Keys {
 		if r.Sends(k.Attribute) {
 			continue
 		}
-		key := &domain.Policy(s.ID).Route.Keys[i]
-		if !key.Shared || key.IfMissing == policy.MissingSkip || s.IsExemption && key.IfMissing == policy.MissingDeny {
+		if !k.Shared || k.IfMissing == match.MissingSkip || s.IsExemption && k.IfMissing == match.MissingDeny {
 			return true
 		}
 	}

@@ -57,7 +57,7 @@ func collectFields(t reflect.Type, names map[string]bool) {
 	case kind == reflect.Struct:
 		for f := range t.Fields() {
 			name := t.String() + "." + f.Name
-			if !names[name] && !slices.Contains(clearedFirst, name) {
+			if !names[name] && !slices.Contains(clearedFirst, name) && f.Tag.Get("fingerprint") != "-" {
 				names[name] = true
 				collectFields(f.Type, names)
 			}

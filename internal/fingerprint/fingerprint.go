@@ -4,7 +4,8 @@
 // keep its encoding from release to release. The encoding looks like Go syntax, because that is what release 0.3.0
 // hashed. It contains the names of types and fields, private ones included, so none of those can be renamed.
 //
-// A new field is encoded only where it is set. Add its name to the list in the test, which then guards it.
+// A new field is encoded only where it is set. Add its name to the list in the test, which then guards it. A new
+// field with the tag fingerprint:"-" is never encoded.
 package fingerprint
 
 import (
@@ -150,7 +151,7 @@ func fieldsOf(t reflect.Type) (fields []field) {
 		fields = append(fields, field{label: name + ":", index: f.Index, isReleased: true})
 	}
 	for f := range t.Fields() {
-		if !slices.Contains(names, f.Name) {
+		if !slices.Contains(names, f.Name) && f.Tag.Get("fingerprint") != "-" {
 			fields = append(fields, field{label: f.Name + ":", index: f.Index})
 		}
 	}

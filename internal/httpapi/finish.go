@@ -232,7 +232,7 @@ func (e *ending) costOf(id string) match.Cost {
 	if i := slices.IndexFunc(e.lines, func(l receipt.Line) bool { return l.Policy == id }); i >= 0 {
 		return costIn(e.lines[i])
 	}
-	if p := e.domain.Policy(id); p != nil && p.Route != nil {
+	if p := e.domain.Policy(id); p != nil && p.Spec != nil {
 		return p.Spec.Cost
 	}
 	return match.Cost{}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 )
@@ -174,13 +175,35 @@ func (s Source) Canonical(value string) string {
 	return value
 }
 
+// MissingValue stands for a key that a request lacks, if such requests share a bucket.
+const MissingValue = "(missing)"
+
+// Normalize returns the value that names the bucket, for a value of k in a derived descriptor. Doing so twice changes
+// nothing. An empty value stays empty, unless requests without the key share a bucket.
+func (k *Key) Normalize(value string) string {
+	switch {
+	case value == "" && k.IfMissing == MissingShare:
+		return MissingValue
+	case value == "":
+		return ""
+	case !utf8.ValidString(value): // Envoy's metadata could not hold it.
+		return strconv.Quote(value)
+	case k.Source == ClientAddress:
+		return ClientOf(value)
+	case strings.Contains(value, "%"): // A value from a request has been decoded, which must not happen twice.
+		return value
+	default:
+		return k.Source.Canonical(value)
+	}
+}
+
 // List notes the names of the keys that allowlists and denylists for the whole request have. It must be called before
 // the index is used.
 func (x *Index) List(names map[string]bool) {
 	for _, s := range x.specs {
 		for _, k := range s.Keys {
-			if names[k.Name] && !slices.Contains(x.listed, k) {
-				x.listed = append(x.listed, k)
+			if names[k.Name] {
+				x.ListKey(k)
 			}
 		}
 	}

@@ -68,7 +68,31 @@ type Alternative struct {
 type Key struct {
 	Name string
 	Attribute
+
+	// The hashes take the remaining fields from policy.Route, where release 0.3.0 had them.
+
+	// ClaimName is a claim as the policy file names it, with dots between nested names. It is empty for other sources.
+	ClaimName string    `fingerprint:"-"`
+	IfMissing IfMissing `fingerprint:"-"`
+	// Shared keeps the key out of the bucket's name. It is then only for overrides.
+	Shared bool `fingerprint:"-"`
 }
+
+// WrittenField returns Field as the policy file has it.
+func (k Key) WrittenField() string { return cmp.Or(k.ClaimName, k.Field) }
+
+// String names the source as the policy file does, as in "header x-tenant".
+func (k Key) String() string { return Attribute{k.Source, k.WrittenField()}.String() }
+
+// IfMissing says what happens to a request without a value for a Key, as a policy file spells it.
+type IfMissing string
+
+// The choices: deny the request, count all such requests in one bucket, or do not apply the policy.
+const (
+	MissingDeny  IfMissing = "deny"
+	MissingShare IfMissing = "share"
+	MissingSkip  IfMissing = "skip"
+)
 
 // Source is a kind of attribute, as the request descriptor spells it.
 type Source string

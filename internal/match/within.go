@@ -59,6 +59,7 @@ func (p Path) within(scope *Path) (Path, bool) {
 
 // ListKey is List for one key.
 func (x *Index) ListKey(k Key) {
+	k = Key{Name: k.Name, Attribute: k.Attribute} // The other fields only concern the policy that has the key.
 	if !slices.Contains(x.listed, k) {
 		x.listed = append(x.listed, k)
 	}

@@ -119,6 +119,7 @@ func OutageHash(d *policy.Domain) string {
 			continue
 		}
 		s := p.Spec
+		// Deployed proxies carry a hash of if_missing and shared in the form that Route gives them.
 		fmt.Fprintf(hash, "%q %s ", s.ID, fingerprint.Of(s.Alternatives, s.Except, s.Keys, p.Route.Keys))
 		fmt.Fprintf(hash, "%v %q ", s.BeforeAuth, p.Replaces)
 		fmt.Fprintln(hash, p.Kind() != policy.Admitting, p.Endpoint.FailMode)

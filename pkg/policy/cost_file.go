@@ -14,7 +14,7 @@ import (
 )
 
 // cost reads cost: a number, or where Envoy finds it. The alternatives of s must have been read.
-func (m *mapping) cost(r *Route, s *match.Spec) {
+func (m *mapping) cost(s *match.Spec) {
 	if n := m.Get("cost"); n != nil && yamlfile.IsText(n) {
 		s.Cost.Fixed = m.Integer("cost", 1, limit.MaxCapacity, 0)
 		return
@@ -25,10 +25,10 @@ func (m *mapping) cost(r *Route, s *match.Spec) {
 	}
 	defer cost.Done()
 	cost.Only("a cost has one source", "header", "response_header", "response_metadata", "response_status")
-	r.Cost = Cost{Header: cost.headerName("header"), RefundHeader: cost.headerName("refund_header")}
 	s.Cost = match.Cost{
-		Header: attribute(match.Header, r.Cost.Header), Refund: attribute(match.ResponseHeader, r.Cost.RefundHeader),
-		Usage: cost.usage(&r.Cost), Estimate: cost.Integer("estimate", 1, limit.MaxCapacity, 0),
+		Header: attribute(match.Header, cost.headerName("header")),
+		Refund: attribute(match.ResponseHeader, cost.headerName("refund_header")),
+		Usage:  cost.usage(), Estimate: cost.Integer("estimate", 1, limit.MaxCapacity, 0),
 	}
 	if !s.Cost.IsReported() {
 		cost.Refuse("needs a cost that the response reports: add response_header, response_metadata or response_status, "+
@@ -51,25 +51,19 @@ func attribute(source match.Source, field string) match.Attribute {
 	return match.Attribute{Source: source, Field: field}
 }
 
-// usage reads how the response reports the cost, and notes the first header or metadata in c.
-func (m *mapping) usage(c *Cost) (u match.Usage) {
+// usage reads how the response reports the cost.
+func (m *mapping) usage() (u match.Usage) {
 	u.Statuses = m.statuses("response_status", nil)
 	if m.Has("response_status") {
 		u.Attribute, u.Resets = match.GRPCStatus, m.statuses("reset_status", u.Statuses)
 	} else {
 		m.Refuse("clears what response_status has counted: add that, or remove it", "reset_status")
 	}
-	headers, metadata := m.terms(match.ResponseHeader, nameForm), m.terms(match.ResponseMetadata, metadataForm)
-	switch {
-	case headers != nil:
-		c.ResponseHeader = headers[0].Field
-	case metadata != nil:
-		c.ResponseMetadata = metadata[0].Field
-	default:
+	terms := slices.Concat(m.terms(match.ResponseHeader, nameForm), m.terms(match.ResponseMetadata, metadataForm))
+	if len(terms) == 0 {
 		m.Refuse("scales the number in response_header or response_metadata: add one of them, or remove it", "times")
 		return u
 	}
-	terms := slices.Concat(headers, metadata)
 	u.Attribute, u.Times = terms[0].Attribute, terms[0].Times
 	if len(terms) > 1 {
 		u.Plus = terms[1:]

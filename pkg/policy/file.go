@@ -113,7 +113,7 @@ func (r *reader) policy(n *yaml.Node, domain string) *Policy {
 	m.requests(p)
 	if m.limits(p) {
 		p.Endpoint.FailMode, p.Endpoint.Fallback = m.failMode()
-		if p.Charging = m.charging(); p.Route != nil {
+		if p.Charging = m.charging(); p.Spec != nil {
 			p.Charging = m.routedCharging(&p.Spec.Cost, p.Charging)
 		}
 		p.MinCost, p.MaxCost = m.costs(p)

@@ -21,7 +21,7 @@ var (
 )
 
 // keys reads per. The alternatives of s must have been read.
-func (m *mapping) keys(r *Route, s *match.Spec) {
+func (m *mapping) keys(s *match.Spec) {
 	per, ok := m.child("per", "{tenant: {header: x-tenant}}")
 	if !ok {
 		return
@@ -31,51 +31,51 @@ func (m *mapping) keys(r *Route, s *match.Spec) {
 		if name == RouteKey || i == 16 {
 			m.Fault(f.Key, "per can have up to 16 keys, and none that is called %s", RouteKey)
 		}
-		k, attribute := m.key(f.Value)
-		k.Name, k.IfMissing = m.formed(f.Key, "a key of per", nameForm), cmp.Or(k.IfMissing, MissingDeny)
-		k.Source, k.Field = KeySource(attribute.Source), cmp.Or(k.Field, attribute.Field)
-		lacksIt := func(a match.Alternative) bool { return !slices.Contains(a.Path.Parameters(), attribute.Field) }
-		if attribute.Source == match.PathParam && attribute.Field != "" && slices.ContainsFunc(s.Alternatives, lacksIt) {
+		k := m.key(f.Value)
+		k.Name, k.IfMissing = m.formed(f.Key, "a key of per", nameForm), cmp.Or(k.IfMissing, match.MissingDeny)
+		lacksIt := func(a match.Alternative) bool { return !slices.Contains(a.Path.Parameters(), k.Field) }
+		if k.Source == match.PathParam && k.Field != "" && slices.ContainsFunc(s.Alternatives, lacksIt) {
 			m.Fault(f.Value, "path_param needs {%s} in the path of every alternative of match: add it, "+
-				"or move the other alternatives to a policy of their own", yamlfile.Clip(attribute.Field))
+				"or move the other alternatives to a policy of their own", yamlfile.Clip(k.Field))
 		}
-		r.Keys, s.Keys = append(r.Keys, k), append(s.Keys, match.Key{Name: k.Name, Attribute: attribute})
+		s.Keys = append(s.Keys, k)
 	}
 }
 
-// key reads one key. Its Field is set only if people should see another than that of the attribute.
-func (r *reader) key(n *yaml.Node) (k Key, a match.Attribute) {
+// key reads one key, except for its name.
+func (r *reader) key(n *yaml.Node) (k match.Key) {
 	if source := match.Source(yamlfile.Keyword(n.Value)); slices.Contains(plainSources, source) {
-		return k, match.Attribute{Source: source}
+		return match.Key{Attribute: match.Attribute{Source: source}}
 	}
 	const examples = "{header: x-tenant} or {jwt_claim: sub}, or else host, client_address or mtls_identity"
 	m, ok := r.mapping(n, "a key of per", examples)
 	if !ok {
-		return k, a
+		return k
 	}
 	name := m.Only("a key has one source", keySources...)
-	switch a.Source = match.Source(name); a.Source {
+	switch k.Source = match.Source(name); k.Source {
 	case match.Header:
-		a = m.header(m.Get(name))
+		k.Attribute = m.header(m.Get(name))
 	case match.Claim:
-		k.Field, a.Field = m.claim(name)
+		k.ClaimName, k.Field = m.claim(name)
 	case match.Query:
-		a = m.parameter(m.Get(name))
+		k.Attribute = m.parameter(m.Get(name))
 	case match.Cookie:
-		a.Field = m.formed(m.Get(name), name, cookieForm)
+		k.Field = m.formed(m.Get(name), name, cookieForm)
 	case match.PathParam:
-		a.Field = m.formed(m.Get(name), name, nameForm)
+		k.Field = m.formed(m.Get(name), name, nameForm)
 	case match.Metadata:
-		a.Field = m.formed(m.Get(name), name, metadataForm)
+		k.Field = m.formed(m.Get(name), name, metadataForm)
 	default:
 		if name != "" && !m.Flag(name) || !slices.ContainsFunc(keySources, m.Has) {
 			m.Fault(n, "a key of per needs a source, like %s", examples)
 		}
 	}
-	k.IfMissing = IfMissing(m.Choice("if_missing", string(MissingDeny), string(MissingShare), string(MissingSkip)))
+	k.IfMissing = match.IfMissing(m.Choice("if_missing",
+		string(match.MissingDeny), string(match.MissingShare), string(match.MissingSkip)))
 	k.Shared = m.Flag("shared")
 	m.Done()
-	return k, a
+	return k
 }
 
 // claim reads the name of a claim, or the list of names that leads to it. It returns that for people, and as a field.

@@ -387,7 +387,9 @@ func (d *Domain) Explain(descriptor []Entry) Explanation {
 	const most = 20
 	if p := d.Routed(descriptor); p != nil {
 		descriptor = slices.Clone(descriptor)
-		p.Route.Normalize(descriptor)
+		for i, k := range p.Spec.Keys {
+			descriptor[1+i].Value = k.Normalize(descriptor[1+i].Value)
+		}
 	}
 	var e Explanation
 	if e.Policy, e.Shadow = d.Select(descriptor); e.Policy == nil {

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -214,8 +215,8 @@ func (d *Domain) spellings(values []string, descriptor []Entry, e Entry) []strin
 
 // sharesMissing tells whether p, which can be nil, counts the requests without a key in one bucket.
 func (p *Policy) sharesMissing(key string) bool {
-	return p != nil && p.Route != nil &&
-		slices.ContainsFunc(p.Route.Keys, func(k Key) bool { return k.Name == key && k.IfMissing == MissingShare })
+	isShared := func(k match.Key) bool { return k.Name == key && k.IfMissing == match.MissingShare }
+	return p != nil && p.Spec != nil && slices.ContainsFunc(p.Spec.Keys, isShared)
 }
 
 // holds tells whether a descriptor has a value of o for each of its keys, except one that is known to match.

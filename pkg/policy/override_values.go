@@ -24,7 +24,7 @@ func keysOf(policies ...*Policy) map[string]keyReading {
 			if source := p.sourceOf(m.key); !slices.Contains(k.sources, source) {
 				k.sources = append(k.sources, source)
 			}
-			k.isOnlyDerived = p.Route != nil && (k.isOnlyDerived || !isKnown)
+			k.isOnlyDerived = p.Spec != nil && (k.isOnlyDerived || !isKnown)
 			k.sharesMissing = k.sharesMissing || p.sharesMissing(m.key)
 			keys[m.key] = k
 		}
@@ -33,12 +33,12 @@ func keysOf(policies ...*Policy) map[string]keyReading {
 }
 
 func (p *Policy) sourceOf(key string) match.Source {
-	if p.Route == nil && key == "remote_address" { // Envoy's action of that name sends the client's address.
+	if p.Spec == nil && key == "remote_address" { // Envoy's action of that name sends the client's address.
 		return match.ClientAddress
 	}
-	if p.Route != nil {
-		if i := slices.IndexFunc(p.Route.Keys, func(k Key) bool { return k.Name == key }); i >= 0 {
-			return match.Source(p.Route.Keys[i].Source)
+	if p.Spec != nil {
+		if i := slices.IndexFunc(p.Spec.Keys, func(k match.Key) bool { return k.Name == key }); i >= 0 {
+			return p.Spec.Keys[i].Source
 		}
 	}
 	return ""

@@ -2,7 +2,7 @@
 //
 //	policy.go     what is in force: sets, domains and policies
 //	file.go       what a policy file can say; to add a field, begin there
-//	route.go      match, per and cost, from which a descriptor is derived; route_file.go reads them,
+//	route.go      the released summary of match, per and cost. route_file.go reads those into a match.Spec,
 //	              with match_file.go, key_file.go and cost_file.go. denial_file.go reads block_for and response
 //	override.go   other numbers or fixed answers for some descriptors. override_file.go reads them;
 //	              override_link.go finds their policies; override_values.go and address.go respell their values;
@@ -86,7 +86,7 @@ type Policy struct {
 	// descriptor. It is exported for the packages of this module. Its type is internal, so its members can change in
 	// any release.
 	Spec *match.Spec
-	// Route is what Pattern is derived from, and a summary of Spec that stays compatible. It is nil if Spec is.
+	// Route is a summary of Spec that stays compatible between releases. It is nil if Spec is.
 	Route *Route
 	// Block has the limit of block_for, and no key: a sliding window for one token. A key is blocked while that token is
 	// spent. Its endpoint has no fallback rate, so the fallback limiter keeps blocks by key. It is zero without block_for.
@@ -208,7 +208,7 @@ type Domain struct {
 	shardBy   []string
 	policies  []*Policy          // by endpoint id
 	index     *match.Index       // of those with a Spec
-	routed    map[string]*Policy // those with a Route, by endpoint id
+	routed    map[string]*Policy // those with a Spec, by endpoint id
 	origins   []origin           // of its documents, if it is of the Own format
 	overrides overrides
 	rules     Rules
@@ -255,7 +255,7 @@ func (d *Domain) indexPolicies() {
 	var specs []*match.Spec
 	shadows := map[*match.Spec]bool{}
 	for _, p := range d.policies {
-		if p.Route != nil {
+		if p.Spec != nil {
 			d.routed[p.Endpoint.ID], specs = p, append(specs, p.Spec)
 		}
 		if p.Shadow {

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/honestlimit/ratelimit/internal/match"
 )
@@ -14,10 +13,11 @@ import (
 const RouteKey = "endpoint_id"
 
 // MissingValue stands for a key that a request lacks, if such requests share a bucket.
-const MissingValue = "(missing)"
+const MissingValue = match.MissingValue
 
-// Route has the fields match, per and cost of a policy: which HTTP requests it covers, and where Envoy finds their keys
-// and costs. The descriptor of the policy is derived from it: RouteKey, and then the Keys.
+// Route summarizes the fields match, per and cost of a policy: which HTTP requests it covers, and where Envoy finds
+// their keys and costs. The derived descriptor of the policy has RouteKey, and then the Keys. The service itself
+// decides by Policy.Spec, and keeps Route for programs that use it and for the hashes that deployed proxies carry.
 //
 // Its fields have what is written in their form. They lack lists of alternatives, except, and conditions and costs
 // that they have no place for, so they are not enough to tell whether the policy covers a request.
@@ -35,6 +35,34 @@ type Route struct {
 	// Keys are sorted by name.
 	Keys []Key
 	Cost Cost
+}
+
+// routeOf summarizes a spec. Of several alternatives it takes the first.
+func routeOf(s *match.Spec) *Route {
+	a := &s.Alternatives[0]
+	r := &Route{
+		Hosts: a.Hosts, Path: a.Path.Text, IsPrefix: a.Path.IsPrefix, Methods: a.Methods,
+		Cost: Cost{Header: s.Cost.Header.Field, RefundHeader: s.Cost.Refund.Field},
+	}
+	for _, c := range a.Conditions {
+		if c.Source == match.Header && len(c.Values) == 1 && c.Wildcards == nil {
+			r.Headers = append(r.Headers, Entry{c.Field, c.Values[0]})
+		}
+	}
+	for _, k := range s.Keys {
+		r.Keys = append(r.Keys, Key{
+			Name: k.Name, Source: KeySource(k.Source), Field: k.WrittenField(), IfMissing: IfMissing(k.IfMissing),
+			Shared: k.Shared,
+		})
+	}
+	if terms := s.Cost.Usage.Terms(); terms != nil {
+		if first := terms[0]; first.Source == match.ResponseHeader {
+			r.Cost.ResponseHeader = first.Field
+		} else {
+			r.Cost.ResponseMetadata = first.Field
+		}
+	}
+	return r
 }
 
 // String shows which requests r covers, as in "POST api.example.com /ocr/** x-plan=free".
@@ -98,7 +126,7 @@ type Cost struct {
 // IsReported tells whether the cost is known only after the response.
 func (c Cost) IsReported() bool { return c.ResponseHeader != "" || c.ResponseMetadata != "" }
 
-// Routed returns the policy from whose Route a descriptor is derived, nil if there is none. A more specific policy may
+// Routed returns the policy from whose per a descriptor is derived, nil if there is none. A more specific policy may
 // still match the descriptor.
 //
 // It is exported for the packages of this module, and a program that embeds the service does not need it.
@@ -117,20 +145,12 @@ func (d *Domain) Routed(descriptor []Entry) *Policy {
 // returns a key without a value, unless there is none or such requests share a bucket. One that skips the policy wins.
 func (r *Route) Normalize(descriptor []Entry) (missing *Key) {
 	for i := range r.Keys {
-		switch k, value := &r.Keys[i], &descriptor[1+i].Value; {
-		case *value == "" && k.IfMissing == MissingShare:
-			*value = MissingValue
-		case *value == "":
-			if missing == nil || k.IfMissing == MissingSkip {
-				missing = k
-			}
-		case !utf8.ValidString(*value): // Envoy's metadata could not hold it.
-			*value = strconv.Quote(*value)
-		case k.Source == FromClientAddress:
-			*value = match.ClientOf(*value)
-		case !strings.Contains(*value, "%"): // A value from a request has been decoded, which must not happen twice.
-			*value = match.Source(k.Source).Canonical(*value)
+		k, value := &r.Keys[i], &descriptor[1+i].Value
+		if *value == "" && k.IfMissing != MissingShare && (missing == nil || k.IfMissing == MissingSkip) {
+			missing = k
 		}
+		key := match.Key{Attribute: match.Attribute{Source: match.Source(k.Source)}, IfMissing: match.IfMissing(k.IfMissing)}
+		*value = key.Normalize(*value)
 	}
 	return missing
 }

@@ -71,7 +71,7 @@ func (m *mapping) child(name, example string) (*mapping, bool) {
 // names returns the keys of a mapping whose keys the author chooses, sorted.
 func (m *mapping) names() []string { return slices.Sorted(maps.Keys(m.Fields)) }
 
-// requests reads which requests the policy covers: its descriptor, or a Route from which that is derived.
+// requests reads which requests the policy covers: its descriptor, or a Spec from which that is derived.
 func (m *mapping) requests(p *Policy) {
 	fields := []string{"match", "except", "per", "cost"}
 	if m.Has("descriptor") || !slices.ContainsFunc(fields, m.Has) {
@@ -81,18 +81,17 @@ func (m *mapping) requests(p *Policy) {
 		p.Pattern = m.pattern()
 		return
 	}
-	r, s := &Route{}, &match.Spec{ID: p.Endpoint.ID}
+	s := &match.Spec{ID: p.Endpoint.ID}
 	s.Alternatives, s.Except = m.alternatives("match"), m.alternatives("except")
 	if s.Alternatives == nil {
 		s.Alternatives = []match.Alternative{{}}
 	}
-	m.keys(r, s)
-	m.cost(r, s)
+	m.keys(s)
+	m.cost(s)
 	m.beforeAuth(s)
-	r.describe(&s.Alternatives[0])
-	p.Route, p.Spec = r, s
+	p.Spec, p.Route = s, routeOf(s)
 	p.Pattern = Pattern{{key: RouteKey, kind: exactValue, text: p.Endpoint.ID}}
-	for _, k := range r.Keys {
+	for _, k := range s.Keys {
 		p.Pattern = append(p.Pattern, Matcher{key: k.Name, kind: anyValue, shared: k.Shared})
 	}
 }
@@ -103,15 +102,5 @@ func (m *mapping) beforeAuth(s *match.Spec) {
 	if i := slices.IndexFunc(attributes, match.Attribute.NeedsAuth); i >= 0 && s.BeforeAuth {
 		m.Fault(m.Get("before_auth"), "%s is known only after authentication: "+
 			"remove before_auth, or use client_address or a header", yamlfile.Clip(attributes[i].String()))
-	}
-}
-
-// describe fills in the exported fields that say which requests a policy covers, as far as they can.
-func (r *Route) describe(a *match.Alternative) {
-	r.Hosts, r.Path, r.IsPrefix, r.Methods = a.Hosts, a.Path.Text, a.Path.IsPrefix, a.Methods
-	for _, c := range a.Conditions {
-		if c.Source == match.Header && len(c.Values) == 1 && c.Wildcards == nil {
-			r.Headers = append(r.Headers, Entry{c.Field, c.Values[0]})
-		}
 	}
 }

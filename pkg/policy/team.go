@@ -271,10 +271,10 @@ func standIn(spec *teamSpec, platform *Domain) *Domain {
 		Endpoint: limit.Endpoint{Domain: platform.name, ID: id, FailMode: limit.FailClosed, LimitNames: []string{id}},
 		Limits:   []limit.Limit{limit.NewSlidingWindow(1, time.Second)}, MinCost: 1, Version: 1,
 		Pattern: Pattern{{key: RouteKey, kind: exactValue, text: id}},
-		Spec:    &match.Spec{ID: id, Alternatives: spec.scope, IsUnavailable: true, Team: spec.name}, Route: &Route{},
-		File: spec.file, Line: spec.line,
+		Spec:    &match.Spec{ID: id, Alternatives: spec.scope, IsUnavailable: true, Team: spec.name},
+		File:    spec.file, Line: spec.line,
 	}
-	p.Route.describe(&spec.scope[0])
+	p.Route = routeOf(p.Spec)
 	return compileDomain(platform.name, platform.shardBy, []*Policy{p}, nil)
 }
 

@@ -150,8 +150,8 @@ func (t *teamSpec) confine(p *Policy) (faults Faults, remains bool) {
 		add(p.descriptor, "a descriptor cannot be confined to the requests of the team %s: use match and per", t.name)
 		return faults, false
 	}
-	spec, route := *p.Spec, *p.Route
-	spec.Alternatives, spec.Team, route.Headers = nil, t.name, nil
+	spec := *p.Spec
+	spec.Alternatives, spec.Team = nil, t.name
 	for _, a := range p.Spec.Alternatives {
 		inside := t.inside(a, &spec)
 		if inside == nil || slices.ContainsFunc(a.Hosts, func(host string) bool { return t.lacksHost(a, host, &spec) }) {
@@ -164,10 +164,9 @@ func (t *teamSpec) confine(p *Policy) (faults Faults, remains bool) {
 	if spec.Alternatives == nil {
 		return faults, false
 	}
-	route.describe(&spec.Alternatives[0])
-	p.Spec, p.Route = &spec, &route
+	p.Spec, p.Route = &spec, routeOf(&spec)
 	if p.Running != nil {
-		p.Running.Spec, p.Running.Route = &spec, &route
+		p.Running.Spec, p.Running.Route = p.Spec, p.Route
 	}
 	return faults, true
 }

@@ -94,7 +94,7 @@ func (p *Policy) NeedsQuestions() string {
 	// A fixed window that refuses stays shut until it ends, whether or not refused requests are charged.
 	isOneWindow := len(p.Limits) == 1 && p.Limits[0].Algorithm == limit.FixedWindow
 	switch {
-	case p.Route != nil:
+	case p.Spec != nil:
 		return "match or per"
 	case p.Running != nil || p.IsRunning():
 		return running

@@ -50,7 +50,7 @@ func unknownReplaced(policies []*Policy, teams []teamSpec) (faults Faults) {
 			case ids[id] == nil:
 				faults = append(faults, p.replaces[i].fault(p.File, "replaces names %s, but no policy of this domain has that "+
 					"endpoint_id: %s", yamlfile.Quote(id), yamlfile.Suggest(id, slices.Sorted(maps.Keys(ids)))))
-			case ids[id].isBeforeAuth() && p.Route != nil && !p.isBeforeAuth():
+			case ids[id].isBeforeAuth() && p.Spec != nil && !p.isBeforeAuth():
 				faults = append(faults, p.replaces[i].fault(p.File, "%s is decided before authentication, and so before "+
 					"this policy could replace it: add before_auth: true here", yamlfile.Quote(id)))
 			}
@@ -59,7 +59,7 @@ func unknownReplaced(policies []*Policy, teams []teamSpec) (faults Faults) {
 	return faults
 }
 
-func (p *Policy) isBeforeAuth() bool { return p.Route != nil && p.Spec.BeforeAuth }
+func (p *Policy) isBeforeAuth() bool { return p.Spec != nil && p.Spec.BeforeAuth }
 
 // commonShardBy returns the shard_by of a domain. All documents that have one must agree, and its keys must be in
 // some descriptor, unless teams may have them.

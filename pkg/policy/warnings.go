@@ -22,7 +22,7 @@ var warnings = [...]struct {
 			"or counts: cost to confirm",
 	},
 	{
-		func(p *Policy) bool { return p.NeedsEnd() && p.Route == nil },
+		func(p *Policy) bool { return p.NeedsEnd() && p.Spec == nil },
 		"Envoy does not mark usage reports, so a cost above 1 is taken for one and is not counted as a request. " +
 			"Send a cost of 0 before the response, and the slot ID after it (ratelimit lint checks both)",
 	},
@@ -41,7 +41,7 @@ var warnings = [...]struct {
 			"Set max_cost below that",
 	},
 	{
-		func(p *Policy) bool { return len(p.Replaces) > 0 && !p.Shadow && p.Route == nil },
+		func(p *Policy) bool { return len(p.Replaces) > 0 && !p.Shadow && p.Spec == nil },
 		"replaces applies to one call. If Envoy sends refunds or usage reports, send this policy's descriptor with them",
 	},
 	{
@@ -62,10 +62,9 @@ func (p *Policy) resetsSharedBucket() bool {
 	if p.Spec == nil || p.Spec.Cost.Usage.Resets == nil {
 		return false
 	}
-	return !slices.ContainsFunc(p.Route.Keys, func(k Key) bool {
-		source := match.Source(k.Source)
-		isOfClient := source == match.ClientAddress || source == match.Host ||
-			source == match.Header && slices.Contains(clientHeaders, k.Field)
+	return !slices.ContainsFunc(p.Spec.Keys, func(k match.Key) bool {
+		isOfClient := k.Source == match.ClientAddress || k.Source == match.Host ||
+			k.Source == match.Header && slices.Contains(clientHeaders, k.Field)
 		return !k.Shared && !isOfClient
 	})
 }
@@ -78,7 +77,7 @@ func (p *Policy) MayCountCostByMistake() bool {
 
 // takesRefunds tells whether p charges before the response, and accepts refunds without a receipt after it.
 func (p *Policy) takesRefunds() bool {
-	return p.Running == nil && !p.IsRunning() && p.Charging != limit.AfterResponse && p.Route == nil
+	return p.Running == nil && !p.IsRunning() && p.Charging != limit.AfterResponse && p.Spec == nil
 }
 
 // Warnings returns what the author of a valid policy file should know. A warning about the protocol is given once,

@@ -107,7 +107,7 @@ func (b *block) matchRows(p *policy.Policy) {
 	b.row("match", alternativeTexts(spec.Alternatives)...)
 	b.row("except", alternativeTexts(spec.Except)...)
 	var keys []string
-	for _, k := range p.Route.Keys {
+	for _, k := range spec.Keys {
 		keys = append(keys, describeKey(k))
 	}
 	b.row("per", keys...)
@@ -125,19 +125,19 @@ func alternativeTexts(alternatives []match.Alternative) (texts []string) {
 	return texts
 }
 
-func describeKey(k policy.Key) string {
+func describeKey(k match.Key) string {
 	text := fmt.Sprintf("%s: %v", k.Name, k)
 	if k.Shared {
 		text += ", only for overrides"
 	}
 	switch k.IfMissing {
-	case policy.MissingSkip:
+	case match.MissingSkip:
 		text += " (if missing, the policy is skipped)"
-	case policy.MissingShare:
+	case match.MissingShare:
 		if !k.Shared {
 			text += " (if missing, requests share a bucket)"
 		}
-	case policy.MissingDeny:
+	case match.MissingDeny:
 	}
 	return text
 }

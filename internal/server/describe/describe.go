@@ -43,10 +43,9 @@ func Policy(p *policy.Policy) PolicyText {
 		Replaces: p.Replaces, Version: p.Version, File: p.File, Line: p.Line, WithoutRedis: describeFailMode(p),
 		oldPolicyText: describeOld(p),
 	}
-	if r := p.Route; r != nil {
-		spec := p.Spec
+	if spec := p.Spec; spec != nil {
 		text.Match = spec.String()
-		for _, k := range r.Keys {
+		for _, k := range spec.Keys {
 			text.Match += ", per " + k.String()
 		}
 		if spec.BeforeAuth {

@@ -72,8 +72,8 @@ type conditionDetails struct {
 type keyDetails struct {
 	Name string `json:"name"`
 	attributeDetails
-	IfMissing policy.IfMissing `json:"if_missing,omitempty"`
-	Shared    bool             `json:"shared,omitempty"`
+	IfMissing match.IfMissing `json:"if_missing,omitempty"`
+	Shared    bool            `json:"shared,omitempty"`
 }
 
 type limitDetails struct {
@@ -130,8 +130,9 @@ func DetailsOf(p *policy.Policy) Details {
 	}
 	if spec := p.Spec; spec != nil {
 		d.Match, d.Except, d.BeforeAuth = alternativesOf(spec.Alternatives), alternativesOf(spec.Except), spec.BeforeAuth
-		for _, k := range p.Route.Keys {
-			d.Per = append(d.Per, keyDetails{k.Name, attributeDetails{string(k.Source), k.Field}, k.IfMissing, k.Shared})
+		for _, k := range spec.Keys {
+			source := attributeDetails{string(k.Source), k.WrittenField()}
+			d.Per = append(d.Per, keyDetails{k.Name, source, k.IfMissing, k.Shared})
 		}
 	}
 	if d.Always != "" {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -63,7 +64,7 @@ type Match struct {
 	CostTooHigh int64 `json:"cost_too_high,omitempty"`
 
 	policy  *policy.Policy
-	missing *policy.Key
+	missing *match.Key
 }
 
 // SetRequest notes the descriptor by which a request has reached the policy, and what only the whole request shows.

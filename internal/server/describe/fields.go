@@ -33,7 +33,7 @@ func Fields(p *policy.Policy) []Field {
 		for _, a := range p.Spec.Except {
 			except = append(except, a.String())
 		}
-		for _, k := range p.Route.Keys {
+		for _, k := range p.Spec.Keys {
 			keys = append(keys, describeKey(k))
 		}
 	}

@@ -405,7 +405,7 @@ func (l *linter) unusedPolicies() {
 			continue // The domain is for another Envoy.
 		}
 		for _, p := range all {
-			if !l.sent[p] && (!partial || p.Route != nil) {
+			if !l.sent[p] && (!partial || p.Spec != nil) {
 				l.warn("unused-policy", fmt.Sprintf("%s (%s:%d)", p.Endpoint.ID, p.File, p.Line),
 					"no route sends the descriptor of this policy, so it limits nothing")
 			}
@@ -454,7 +454,7 @@ func (l *linter) withoutAnswer(r *route, q question) {
 func (l *linter) failing(q question, d descriptor, mode limit.FailMode) (id string) {
 	derived := l.isDerived(q, d)
 	for _, p := range l.policies(q, d) {
-		if derived && p.Route == nil && slices.Contains(p.Limits, limit.None) {
+		if derived && p.Spec == nil && slices.Contains(p.Limits, limit.None) {
 			continue // Envoy cannot tell the requests of a denylist entry from the others.
 		}
 		if p.Endpoint.FailMode == mode && isEnforced(p) {

@@ -78,7 +78,7 @@ func allowsMissingJWT(f *hcmv3.HttpFilter) bool {
 // Without policies it goes by the form: the endpoint id, and then expressions that are empty for a missing value.
 func (l *linter) isDerived(q question, d descriptor) bool {
 	if l.set != nil {
-		return slices.ContainsFunc(l.policies(q, d), func(p *policy.Policy) bool { return p.Route != nil })
+		return slices.ContainsFunc(l.policies(q, d), func(p *policy.Policy) bool { return p.Spec != nil })
 	}
 	return slices.Contains(q.config.GetRateLimits(), d.source) && len(d.entries) > 0 &&
 		d.entries[0].key == policy.RouteKey &&

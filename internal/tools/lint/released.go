@@ -88,7 +88,7 @@ func (c *compiled) gap(d *policy.Domain) string {
 	}
 	for i, k := range c.policy.Spec.Keys {
 		if !reads(c.before[0].entries[1+i], k.Attribute) {
-			return "does not take " + k.Name + " from " + k.String()
+			return "does not take " + k.Name + " from " + k.Attribute.String()
 		}
 	}
 	for _, p := range c.probes() {

@@ -33,7 +33,7 @@ func requestsOf(p *policy.Policy) string {
 	if p.Spec == nil {
 		return fmt.Sprint(p.Kind(), p.Pattern)
 	}
-	return fmt.Sprint(p.Kind(), p.Spec, p.Route.Keys)
+	return fmt.Sprint(p.Kind(), p.Spec, p.Spec.Keys)
 }
 
 // pairUp returns all policies of both versions, by domain and endpoint ID.

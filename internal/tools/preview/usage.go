@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -27,8 +28,8 @@ func (r *Report) compareUsage(p pair) (isReset bool) {
 	if p.old.Spec == nil || p.next.Spec == nil || len(p.buckets()) == 0 {
 		return isReset
 	}
-	for _, k := range p.next.Route.Keys {
-		if slices.ContainsFunc(p.old.Route.Keys, func(o policy.Key) bool {
+	for _, k := range p.next.Spec.Keys {
+		if slices.ContainsFunc(p.old.Spec.Keys, func(o match.Key) bool {
 			return o.Name == k.Name && !k.Shared && o.String() != k.String()
 		}) {
 			r.note("%s keeps a client's usage only if %v has the value that the key %s had", id, k, k.Name)
