@@ -13,8 +13,8 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// This file decodes an RLS call. Generated filters describe a request, or return a receipt. Any other descriptor has
-// one number, hits_addend, and its sign for all four intents. Nothing else in the service knows what they mean:
+// This file decodes an RLS call. Generated filters describe a request, or return a receipt. Any other descriptor must
+// express all four intents with hits_addend and its sign. Only this file interprets them:
 //
 //	hits                     policy                  intent
 //	positive                 charges before          request
@@ -43,7 +43,7 @@ type HitsList interface {
 func (ev *Evaluator) EvaluateHits(
 	ctx context.Context, set *policy.Set, domain string, list HitsList, e *Evaluation,
 ) error {
-	ended := endedRequest(list)
+	ended := returnedSlotID(list)
 	for i := range list.Len() {
 		hits, err := list.At(i)
 		if err == nil {
@@ -79,10 +79,10 @@ func (ev *Evaluator) addHits(e *Evaluation, set *policy.Set, domain string, hits
 	switch first.Key {
 	case match.KeyRequest:
 		// Envoy lists the limit of each status in x-ratelimit-limit, so only the first descriptor gets one.
-		e.shown = append(e.shown, shown{isRequest: e.Request.Stage == ""})
+		e.subjects = append(e.subjects, statusSubject{isRequest: e.Request.Stage == ""})
 		return describeRequest(&e.Request, hits)
 	case match.KeyReceipt:
-		e.shown = append(e.shown, shown{})
+		e.subjects = append(e.subjects, statusSubject{})
 		e.ending.Reset()
 		describe(&e.ending, hits.Entries[1:])
 		r, err := receipt.Parse(first.Value)
@@ -122,9 +122,9 @@ func describe(r *match.Request, entries []policy.Entry) {
 	}
 }
 
-// endedRequest returns the slot ID that a call sends back, and 0 if it has none. Only a call at the end of a stream has
-// one.
-func endedRequest(list HitsList) (id slotID) {
+// returnedSlotID returns the slot ID that a call sends back, and 0 if it has none. Only a call at the end of a stream
+// has one.
+func returnedSlotID(list HitsList) (id slotID) {
 	for i := range list.Len() {
 		if hits, err := list.At(i); err == nil {
 			id = max(id, hits.slotID())
@@ -146,12 +146,12 @@ func (h *Hits) intent(r *Rule, ended slotID) Intent {
 	if h.Negative {
 		return h.negativeIntent(r, ended)
 	}
-	isOver := ended.marksEndFor(r)
-	if looksLikeUsage := h.Addend > 1 || isOver; looksLikeUsage && r.Policy.Charging == limit.AfterResponse {
+	hasEnded := ended.marksEndFor(r)
+	if looksLikeUsage := h.Addend > 1 || hasEnded; looksLikeUsage && r.Policy.Charging == limit.AfterResponse {
 		return Report(h.Addend)
 	}
 	intent := Request(h.Addend)
-	intent.isOver = isOver
+	intent.hasEnded = hasEnded
 	return intent
 }
 
@@ -161,7 +161,7 @@ func (h *Hits) negativeIntent(r *Rule, ended slotID) Intent {
 		return Intent{kind: release, slot: ended.slot(), askedBy: h.slotID().askedBy()}
 	case !r.hasSlots():
 		return Refund(h.Addend)
-	case h.Addend == 0 || h.Addend > limit.MaxTokens: // No release has given out such an ID.
+	case h.Addend == 0 || h.Addend > limit.MaxTokens: // No version of the service has issued such an ID.
 		return Intent{}
 	default:
 		return Intent{kind: release, slot: cmp.Or(ended, slotID(h.Addend)).slot(), mayBeRefund: !ended.marksEndFor(r)}
@@ -176,13 +176,13 @@ func Release(number uint64) (Intent, bool) {
 }
 
 // slotID is the number that Envoy gets with an answer, and sends back as negative hits when the stream ends. It lies
-// between limit.NoSlot and limit.MaxSlot. The first two only mark that call, and hold no slot. An ID is odd if only
-// shadow policies have asked for it.
+// between limit.NoSlot and limit.MaxSlot. The two lowest IDs hold no slot, and only mark the call as the end of a
+// stream. An ID is odd if only shadow policies have asked for it.
 type slotID int64
 
 func (id slotID) isValid() bool { return id >= limit.NoSlot && id <= limit.MaxSlot }
 
-// askedBy returns DryRun if only such policies have asked for the ID, and otherwise Enforced.
+// askedBy returns DryRun if only shadow policies have asked for the ID, and otherwise Enforced.
 func (id slotID) askedBy() Mode {
 	if id%2 == 1 {
 		return DryRun
@@ -190,7 +190,7 @@ func (id slotID) askedBy() Mode {
 	return Enforced
 }
 
-// slot returns what names the slot in its bucket, and 0 if the ID holds none.
+// slot returns the number that identifies the slot in its bucket, and 0 if the ID holds none.
 func (id slotID) slot() int64 {
 	if id == limit.NoSlot || id == limit.NoSlot+1 {
 		return 0
@@ -216,7 +216,7 @@ func endMarker(askedBy Mode) int64 {
 	return askedBy.mark(limit.NoSlot)
 }
 
-// mark is the inverse of slotID.askedBy.
+// mark encodes m in the lowest bit of an even ID. It is the inverse of slotID.askedBy.
 func (m Mode) mark(even int64) int64 {
 	if m == DryRun {
 		return even + 1

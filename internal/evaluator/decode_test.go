@@ -13,7 +13,7 @@ func TestHits_GiveTheseIntents(t *testing.T) {
 		"rate=a 0":                       Request(0),
 		"rate=a 5":                       Request(5),
 		"rate=a 99999999999":             Request(maxTokens),
-		"rate=a 5, ocr=a -900000002":     {kind: request, tokens: 5, isOver: true},
+		"rate=a 5, ocr=a -900000002":     {kind: request, tokens: 5, hasEnded: true},
 		"budget=a 0":                     Request(0),
 		"budget=a 1":                     Request(1),
 		"budget=a 2":                     Report(2),
@@ -33,7 +33,7 @@ func TestHits_GiveTheseIntents(t *testing.T) {
 		"ocr=a -1000000001":              {},
 	} {
 		hits, _ := c.At(0)
-		if got := hits.intent(&Lookup(domain, hits.Entries)[0], endedRequest(c)); got != want {
+		if got := hits.intent(&Lookup(domain, hits.Entries)[0], returnedSlotID(c)); got != want {
 			t.Errorf("%s: %+v, want %+v", c, got, want)
 		}
 	}

@@ -33,10 +33,10 @@ import (
 type Evaluator struct {
 	// Executor is a failure.Guard, unless a program embeds pkg/rls with another Decider.
 	Executor failure.Executor
-	// Unmatched is told of each descriptor without a policy. Configured tells whether the domain is.
+	// Unmatched is called for each descriptor without a policy. Configured is false if the domain is unknown.
 	Unmatched func(domain string, configured bool, entries []policy.Entry)
-	// Observe is told of each call that was decided, unless it is nil. The domain is nil if it is not configured. It must
-	// not keep the evaluation.
+	// Observe is called after each decision, unless it is nil. The domain is nil if it is not configured. It must not keep
+	// the evaluation.
 	Observe func(ctx context.Context, domain *policy.Domain, e *Evaluation)
 	// Shadow puts every policy into shadow mode.
 	Shadow bool
@@ -44,7 +44,7 @@ type Evaluator struct {
 	ShowShadow bool
 }
 
-// Evaluation is the verdict on one call, and the memory to reach it. After Reset it serves the next call.
+// Evaluation holds the verdict on one call, and the working memory to compute it. After Reset it can be reused.
 type Evaluation struct {
 	Verdict
 	// Request is the HTTP request that the call describes. Its Stage is empty if there is none.
@@ -56,7 +56,7 @@ type Evaluation struct {
 	ending  match.Request  // what the call at the end of a request says
 	derived []policy.Entry // the descriptor that is being resolved
 	receipt receipt.Receipt
-	// With explains, described has a copy of each derived descriptor.
+	// If explains is set, described collects a copy of each derived descriptor.
 	explains  bool
 	described [][]policy.Entry
 	// These are for replay.go.
@@ -66,13 +66,13 @@ type Evaluation struct {
 
 	resolver     resolver
 	transactions transactions
-	shown        []shown // one for each descriptor
+	subjects     []statusSubject // one for each descriptor
 	plan         plan
-	governing    *transaction // that has the operation of Decision.Governing; nil if there is none
+	governing    *transaction // the owner of the operation Decision.Governing, nil if there is none
 }
 
-// shown says what the status of a descriptor is about: the request that it describes, a transaction, or nothing.
-type shown struct {
+// statusSubject is what the status of a descriptor is about: the request that it describes, a transaction, or nothing.
+type statusSubject struct {
 	isRequest   bool
 	transaction *transaction
 }
@@ -86,7 +86,7 @@ func (e *Evaluation) Reset() {
 	e.Request.Reset()
 	e.ending.Reset()
 	e.HasDerived, e.derived, e.receipt = false, emptied(e.derived), receipt.Receipt{Lines: emptied(e.receipt.Lines)}
-	e.resolver, e.shown = resolver{}, emptied(e.shown)
+	e.resolver, e.subjects = resolver{}, emptied(e.subjects)
 	e.values = emptied(e.values)
 	e.transactions.reset()
 	e.plan.reset()
@@ -126,7 +126,7 @@ func (ev *Evaluator) add(
 			first = tx
 		}
 	}
-	e.shown = append(e.shown, shown{transaction: first})
+	e.subjects = append(e.subjects, statusSubject{transaction: first})
 
 	if domain != nil && domain.Routed(d.Entries) != nil {
 		e.HasDerived = true // It has a policy, even if if_missing skips that.
@@ -141,11 +141,11 @@ func (ev *Evaluator) decide(ctx context.Context, set *policy.Set, domain string,
 	if err := e.transactions.finish(); err != nil {
 		return err
 	}
-	most := Enforced
+	strongest := Enforced
 	if ev.Shadow {
-		most = Shadow
+		strongest = Shadow
 	}
-	e.plan.build(e.transactions.all, most)
+	e.plan.build(e.transactions.all, strongest)
 	e.Decision = failure.Decision{Reason: failure.Allowed, Cause: failure.CauseUnmatched, Allowed: true}
 	if len(e.plan.Operations) > 0 {
 		e.Decision = ev.Executor.Execute(ctx, &e.plan.Plan)

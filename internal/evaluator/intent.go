@@ -7,24 +7,24 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// Intent is what a caller wants of the policies of one descriptor. The zero value wants nothing.
+// Intent is what a caller wants of the policies of one descriptor. The zero value does nothing.
 type Intent struct {
 	kind   intentKind
 	tokens int64 // the cost, the usage or the refund
-	slot   int64 // to release, 0 if the request has held none
+	slot   int64 // the slot to release, 0 if the request has held none
 	// chargedAt is when the store has charged the tokens of a refund, 0 if that is not known.
 	chargedAt int64
 
 	// ends is the reservation that a report or a refund settles.
 	ends failure.Reservation
 
-	// price is the cost field by which a described request has got its tokens. It is nil for any other intent.
+	// price is the cost field from which the tokens of a described request were computed. It is nil for any other intent.
 	price *match.Cost
 
-	// isOver marks a request that is counted when it has ended already, so it takes no slot.
-	isOver bool
-	// askedBy is DryRun for a release that Envoy sends only because such a policy has asked for it. It is 0 for an intent
-	// that no policy has asked for.
+	// hasEnded marks a request that is counted when it has ended already, so it takes no slot.
+	hasEnded bool
+	// askedBy is DryRun for a release that Envoy sends only because a shadow policy has asked for it. It is 0 for an
+	// intent that no policy has asked for.
 	askedBy Mode
 	// mayBeRefund marks a release whose number is a slot ID only if version 0.1.1 has given it out.
 	mayBeRefund bool
@@ -51,9 +51,9 @@ func Report(usage uint64) Intent { return Intent{kind: report, tokens: int64(min
 // Refund returns tokens that a request was charged and has not used.
 func Refund(tokens uint64) Intent { return Intent{kind: refund, tokens: int64(min(tokens, maxTokens))} }
 
-// charging returns when a request is charged in p. A more specific policy may not share the charge of the one that has
-// matched a described request, so the cost of that one decides whether it is after the response. An estimate has to
-// fit, unlike usage.
+// charging returns when a request is charged in p. For a described request, p can be a more specific policy than the
+// one that has matched, with another charge field. The cost of the matched policy then decides whether the charge comes
+// after the response. An estimate is charged before it, because the bucket must have room for the estimate.
 func (i Intent) charging(p *policy.Policy) limit.Charging {
 	switch {
 	case i.price == nil:

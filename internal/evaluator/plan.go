@@ -15,7 +15,8 @@ type plan struct {
 	failure.Plan
 
 	slot int64 // the ID under which the request takes its slots, 0 if it takes none
-	// The strongest policy that has to recognize the end of the request, if it is allowed and if it is denied.
+	// ifAllowed and ifDenied are the strongest mode among the policies that must recognize the end of the request, for
+	// each of the two outcomes. They are 0 if no policy must.
 	ifAllowed, ifDenied Mode
 }
 
@@ -24,8 +25,8 @@ func (p *plan) reset() {
 	p.slot, p.ifAllowed, p.ifDenied = 0, 0, 0
 }
 
-// build plans the operations of all transactions. None of them is stronger than most.
-func (p *plan) build(transactions []*transaction, most Mode) {
+// build plans the operations of all transactions. No operation gets a stronger mode than strongest.
+func (p *plan) build(transactions []*transaction, strongest Mode) {
 	p.prepareEnd(transactions)
 	for _, tx := range transactions {
 		first := len(p.Operations)
@@ -33,7 +34,7 @@ func (p *plan) build(transactions []*transaction, most Mode) {
 		p.planSlots(tx)
 		p.planTokens(tx)
 		for _, op := range p.Operations[first:] {
-			op.Shadow = min(tx.Mode, most) != Enforced
+			op.Shadow = min(tx.Mode, strongest) != Enforced
 			if tx.isUnsent && op.Fixed == failure.CauseNone {
 				op.Fixed, op.Result = failure.CauseInvalid, limit.Result{Allowed: true, Remaining: limit.MaxCapacity}
 			}
@@ -69,7 +70,8 @@ func (tx *transaction) needsEndMarker() bool {
 	return tx.isRequest() && tx.Policy.NeedsEnd() && !tx.isDescribed
 }
 
-// isRequest tells whether the policy counts a new request. A usage report for the same bucket shows that it is none.
+// isRequest tells whether the policy counts a new request. A call that also reports usage for the same bucket is not a
+// new request.
 func (tx *transaction) isRequest() bool {
 	return tx.request.isSet() && !tx.report.isSet() && tx.counts()
 }
@@ -79,7 +81,7 @@ func (tx *transaction) isDenylisted() bool { return tx.Listed() == policy.Deny }
 func (tx *transaction) takesSlot() bool { return tx.needsSlot() && !tx.neverEnds }
 
 func (tx *transaction) needsSlot() bool {
-	isRunning := tx.isRequest() && !tx.request.isOver && !tx.release.isSet()
+	isRunning := tx.isRequest() && !tx.request.hasEnded && !tx.release.isSet()
 	return tx.hasSlots() && isRunning && !tx.isDenylisted()
 }
 
@@ -105,15 +107,16 @@ func (p *plan) planSlots(tx *transaction) {
 	case tx.needsSlot():
 		tx.slots = p.addSlots(tx, perSecond(tx.Slots).Spend(1, 1, limit.IfAdmitted))
 	case tx.hasSlots() && tx.release.slot != 0:
-		// A policy that does not count releases too, because the policies may have changed since the request.
+		// Release the slot even if the policy does not count this call, because the policies may have changed since the
+		// request.
 		tx.slots = p.addSlots(tx, tx.Slots.Release(tx.release.slot))
 		isOfAnotherPolicy := tx.release.askedBy == DryRun && tx.Mode != DryRun
 		tx.slots.Unsure = tx.release.mayBeRefund || isOfAnotherPolicy
 	}
 }
 
-// perSecond returns what the fallback limiter counts in place of slots that nothing would release: as many requests
-// per second.
+// perSecond turns a concurrency limit of n into a limit of n requests per second. The fallback limiter counts that if
+// the proxy makes no call that would release a slot.
 func perSecond(slots limit.Bucket) limit.Bucket {
 	rate := limit.NewSlidingWindow(slots.Limits[0].Tokens(), time.Second)
 	return limit.Bucket{Key: slots.Key + suffix.Rate, Limits: []limit.Limit{rate}, Endpoint: slots.Endpoint}
@@ -130,7 +133,7 @@ func (p *plan) addSlots(tx *transaction, charge limit.Charge) *failure.Operation
 			return op
 		}
 	}
-	return p.Add(charge) // A free slot is no alternative to an exhausted quota, so this is never one.
+	return p.Add(charge) // This is never a quota: a free slot must not make up for an exhausted quota.
 }
 
 func (p *plan) planTokens(tx *transaction) {

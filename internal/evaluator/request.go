@@ -65,7 +65,7 @@ func dutyFor(s *match.Spec, r *match.Request) duty {
 	switch {
 	case r.Stage == match.Early && !s.BeforeAuth:
 		return ignore
-	case !r.Part.Has(s) && r.Part == match.AtEdge: // The identity here is not the one that the policy means.
+	case !r.Part.Has(s) && r.Part == match.AtEdge: // The edge does not see the identity that the policy limits.
 		return ignore
 	case !r.Part.Has(s), s.BeforeAuth && r.WasDecidedEarly():
 		return lift
@@ -87,7 +87,7 @@ func (e *Evaluation) addMatch(domain *policy.Domain, m *match.Match) error {
 	}
 	combinations, err := m.Combinations(&e.Request)
 	if err != nil {
-		if domain.Policy(m.ID).Shadow { // It denies nothing.
+		if domain.Policy(m.ID).Shadow { // A shadow policy must not make the request invalid.
 			return nil
 		}
 		return err
@@ -114,8 +114,8 @@ func (e *Evaluation) addMatch(domain *policy.Domain, m *match.Match) error {
 	return nil
 }
 
-// addDerived adds the transaction of a rule that a match has led to. The rule is "unsent" if the proxy lacks
-// what it takes to count the request:
+// addDerived adds the transaction of a rule that a match has led to. The rule is "unsent" if the proxy does not send a
+// key, or does not make a call, that is needed to count the request:
 //
 //	duty           now                                  at the end of the request
 //	count          charged                              settled by the receipt, if the proxy sends the cost
@@ -133,7 +133,7 @@ func (e *Evaluation) addDerived(r *Rule, m *match.Match, duty duty) {
 	}
 	isUnsent := cmp.Or(call, key).IsSet() && duty != lift
 	if isUnsent {
-		hasOneBucket := key.IsSet() && e.Request.Client == "" // One client could use it up for all.
+		hasOneBucket := key.IsSet() && e.Request.Client == "" // One client could exhaust it for all others.
 		if !hasFailMode(r.Policy) || hasOneBucket && r.failsOpen() {
 			return
 		}
@@ -170,7 +170,7 @@ func (e *Evaluation) addLists(domain *policy.Domain) error {
 		return nil
 	}
 	e.derived = e.derived[:0]
-	addresses := 0 // They come first.
+	addresses := 0 // Client addresses are kept at the start of e.derived.
 	for _, k := range keys {
 		values, err := e.Request.Values(k)
 		if err != nil {

@@ -21,16 +21,16 @@ import (
 //  6. replaces removes policies from the call.
 //  7. An allowlist that names no policy is extended to the whole call.
 //
-// Rule.Action then says what holds.
+// Rule.Action then gives the result.
 
-// Descriptor says which requests are meant.
+// Descriptor is a rate limit descriptor: its entries, and the rate limit override that Envoy can send with it.
 type Descriptor struct {
 	// Entries are normalized in place if they are derived from match and per.
 	Entries  []policy.Entry
 	Override Override
 }
 
-// Rule is a policy as it holds for one descriptor.
+// Rule is a policy with the buckets and overrides that apply to one descriptor.
 type Rule struct {
 	Policy *policy.Policy
 	Mode   Mode
@@ -60,7 +60,7 @@ type Action uint8
 
 // The actions.
 const (
-	// Enforce asks the buckets.
+	// Enforce checks the request against the buckets.
 	Enforce Action = 1 + iota
 	// Exempt allows the request, and counts it nowhere.
 	Exempt
@@ -97,7 +97,7 @@ func (r *Rule) Listed() policy.Always {
 	}
 }
 
-// Buckets returns those of Tokens and Slots that the policy has.
+// Buckets returns Tokens and Slots, without the ones that the policy does not have.
 func (r *Rule) Buckets() []limit.Bucket {
 	return slices.DeleteFunc([]limit.Bucket{r.Tokens, r.Slots}, func(b limit.Bucket) bool { return b.Key == "" })
 }
@@ -122,7 +122,7 @@ func hasZero(limits []limit.Limit) bool {
 	return slices.ContainsFunc(limits, func(l limit.Limit) bool { return l.Tokens() == 0 })
 }
 
-// Lookup returns the rules of a descriptor: the enforced one, and then the dry run, as far as there are any.
+// Lookup returns the rules of a descriptor: the enforced one, and then the dry run. Either can be absent.
 func Lookup(domain *policy.Domain, entries []policy.Entry) []Rule {
 	rules, _ := LookupDescriptor(domain, domain.Name(), Descriptor{Entries: entries}) // Only an Override can fail.
 	return rules
@@ -146,27 +146,27 @@ func LookupUnordered(domain *policy.Domain, entries []policy.Entry) (rules []Rul
 	return rules
 }
 
-// resolver is the memory to resolve one descriptor at a time.
+// resolver has the buffers to resolve one descriptor at a time without allocating.
 type resolver struct {
 	rules     [2]Rule
 	overrides [4]*policy.Override
 	at        time.Time // of the request, and zero for now
 }
 
-func (room *resolver) overridesOf(domain *policy.Domain, entries []policy.Entry) []*policy.Override {
-	return domain.OverridesAt(room.at, room.overrides[:0], entries)
+func (rs *resolver) overridesOf(domain *policy.Domain, entries []policy.Entry) []*policy.Override {
+	return domain.OverridesAt(rs.at, rs.overrides[:0], entries)
 }
 
 // resolve returns the rules of a descriptor, which are valid until the next call. The domain is nil if name is not
 // configured.
-func (room *resolver) resolve(domain *policy.Domain, name string, d Descriptor) ([]Rule, error) {
+func (rs *resolver) resolve(domain *policy.Domain, name string, d Descriptor) ([]Rule, error) {
 	var s selection
 	if domain != nil {
-		s = selectPolicies(domain, d, room.overridesOf(domain, d.Entries)) // These see the whole IPv6 address.
+		s = selectPolicies(domain, d, rs.overridesOf(domain, d.Entries)) // These see the whole IPv6 address.
 	} else if d.Override.Set {
 		s.enforced = policy.ForOverride(name, false, d.Entries)
 	}
-	rules := room.rules[:0]
+	rules := rs.rules[:0]
 	for _, p := range s.policies(name) {
 		if p == nil {
 			continue
@@ -188,7 +188,7 @@ type selection struct {
 	missing          *match.Key
 }
 
-// selectPolicies looks a descriptor up that has these overrides.
+// selectPolicies normalizes a descriptor and finds its policies. The overrides are those that match it.
 func selectPolicies(domain *policy.Domain, d Descriptor, overrides []*policy.Override) selection {
 	s := selection{overrides: overrides}
 	if p := domain.Routed(d.Entries); p != nil {

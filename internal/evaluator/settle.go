@@ -66,7 +66,8 @@ func (e *Evaluation) receiptLine(tx *transaction) (line receipt.Line) {
 }
 
 // paysForUsage tells whether the bucket of a transaction is charged what an allowed request uses. An exhausted quota is
-// not, because another one pays. Nor is a shadow policy that would have denied the request.
+// not charged, because another quota has allowed the request. A shadow policy that would have denied the request is not
+// charged either.
 func (e *Evaluation) paysForUsage(tx *transaction) bool {
 	switch op := tx.tokens; {
 	case op == nil: // The request is on a denylist, or was decided before an internal redirect.
@@ -81,7 +82,7 @@ func (e *Evaluation) paysForUsage(tx *transaction) bool {
 }
 
 // charged returns what an operation of an allowed request has cost, and when the store has charged it. The time is 0 if
-// the store has not.
+// the store has charged nothing.
 func (e *Evaluation) charged(op *failure.Operation) (tokens, at int64) {
 	if op == nil || op.Fixed != failure.CauseNone {
 		return 0, 0
@@ -95,7 +96,7 @@ func (e *Evaluation) charged(op *failure.Operation) (tokens, at int64) {
 	return op.Cost, op.Result.ChargedAt
 }
 
-// receiptBucket describes a bucket whose policy has these limits before any override.
+// receiptBucket describes a bucket for a receipt. Written has the limits of its policy before any override.
 func receiptBucket(b limit.Bucket, written []limit.Limit) receipt.Bucket {
 	limits := make([]receipt.Limit, len(b.Limits))
 	for i, l := range b.Limits {
@@ -104,7 +105,7 @@ func receiptBucket(b limit.Bucket, written []limit.Limit) receipt.Bucket {
 	return receipt.Bucket{Key: b.Key, Limits: limits}
 }
 
-// Ending is what is known of a request when it ends. A *match.Request with the entries of that call is one.
+// Ending is what is known of a request when it ends. A *match.Request with the entries of the last call implements it.
 type Ending interface {
 	// Used returns the tokens that the request has used, or false and a lower bound if that is not known.
 	Used(u *match.Usage) (tokens uint64, ok bool)
@@ -178,7 +179,7 @@ func (e *Evaluation) settlement(line *receipt.Line, p *policy.Policy, end Ending
 	}
 }
 
-// difference returns the intent after which a request has cost what it has used.
+// difference returns the report or refund that corrects the charge of a request to its real usage.
 func difference(line *receipt.Line, used uint64) (intent Intent) {
 	charged := uint64(line.Charged)
 	switch {
@@ -233,18 +234,19 @@ func bucketIn(b receipt.Bucket, e limit.Endpoint) limit.Bucket {
 
 // currentLimits returns the limits that a policy has now, with the overrides that the request had. Writing the bucket
 // with the limits of the receipt would drop the usage of a limit that was added since.
-func currentLimits(p *policy.Policy, then []receipt.Limit) []limit.Limit {
+func currentLimits(p *policy.Policy, inReceipt []receipt.Limit) []limit.Limit {
 	limits := slices.Clone(p.Limits)
-	for _, l := range then {
+	for _, l := range inReceipt {
 		i := slices.Index(p.Endpoint.LimitNames, l.Name)
 		isSameKind := i >= 0 && l.Algorithm == limits[i].Algorithm && l.CountsRequests == limits[i].CountsRequests
 		if !isSameKind {
 			continue
 		}
-		// A limit of 0 takes no refund or report, so a window that was closed meanwhile is settled under its old number.
-		wasClosed := limits[i].Tokens() == 0 && limits[i] != limit.None
+		// A limit of 0 takes no refund or report, so a window whose limit has since been set to 0 is settled with its old
+		// limit.
+		isNowZero := limits[i].Tokens() == 0 && limits[i] != limit.None
 		if !l.IsOverridden {
-			if wasClosed {
+			if isNowZero {
 				limits[i].Capacity = l.Capacity
 			}
 			continue

@@ -15,7 +15,7 @@ import (
 // descriptors have the same buckets, their costs add up.
 type transaction struct {
 	Rule
-	key     string         // tells the transactions of a call apart
+	key     string         // unique among the transactions of a call
 	group   string         // see limit.Charge.QuotaGroup
 	entries []policy.Entry // the descriptor, if Envoy needs it again at the end of the stream
 	values  []policy.Entry // the derived descriptor, in a replay
@@ -37,7 +37,7 @@ type transaction struct {
 	isUnsent bool
 	// neverEnds is true if the proxy makes no call at the end of the request.
 	neverEnds bool
-	// cost says how such a request is settled at its end. It is nil if that is not the job of this call.
+	// cost says how such a request is settled at its end. It is nil if this call does not settle it.
 	cost *match.Cost
 
 	// The operations that the plan has for the transaction. Each can be nil.
@@ -47,7 +47,7 @@ type transaction struct {
 // transactions are those of one call.
 type transactions struct {
 	all   []*transaction
-	byKey map[string]*transaction // only if there are many
+	byKey map[string]*transaction // built only if there are many
 }
 
 func (txs *transactions) reset() { *txs = transactions{all: recycled(txs.all)} }
@@ -124,7 +124,8 @@ func (i Intent) isSet() bool { return i.kind != 0 }
 
 func (i Intent) spends() bool { return i.kind == request || i.kind == report }
 
-// addRule keeps the stricter of what c and r say. An allowlisted value does not exempt another that shares its bucket.
+// addRule merges r into tx, and keeps the stricter setting where they differ. An allowlisted value does not exempt
+// another that shares its bucket.
 func (tx *transaction) addRule(r *Rule, intent Intent) {
 	tx.listing = max(tx.listing, r.listing)
 	tx.Missing = cmp.Or(tx.Missing, r.Missing)
@@ -155,7 +156,8 @@ func stricter(limits, others []limit.Limit) []limit.Limit {
 	return limits
 }
 
-// addIntent adds an intent, within min_cost and max_cost. A request above max_cost keeps its cost, to be denied for it.
+// addIntent adds an intent, within min_cost and max_cost. A request above max_cost keeps its cost, so that it is denied
+// later.
 func (tx *transaction) addIntent(intent Intent) {
 	p := tx.Policy
 	capped := min(intent.tokens, cmp.Or(p.MaxCost, maxTokens))
@@ -189,7 +191,8 @@ func (i Intent) withTokens(tokens int64) Intent {
 
 func (tx *transaction) spends() bool { return tx.request.isSet() || tx.report.isSet() }
 
-// finish applies what concerns the whole call. It returns an error if a request lacks a key that it must have.
+// finish applies replaces and the allowlists for the whole call. It returns an error if a request lacks a key that it
+// must have.
 func (txs *transactions) finish() error {
 	txs.markReplaced()
 	txs.extendAllowlist()
@@ -222,7 +225,8 @@ func (txs *transactions) markReplaced() {
 }
 
 // extendAllowlist applies an allowlist that names no policy. A proxy decides the policies with before_auth in a call of
-// their own, so no other policy's allowlist lifts them, also if all are decided in one call.
+// their own, so only an allowlist that one of them has matched exempts them. The same holds when all policies are
+// decided in one call.
 func (txs *transactions) extendAllowlist() {
 	exempts := func(tx *transaction) bool { return tx.exemptsCall }
 	if !slices.ContainsFunc(txs.all, exempts) {

@@ -24,7 +24,8 @@ type Verdict struct {
 	ShadowPolicy *policy.Policy
 	// Statuses has one entry for each descriptor.
 	Statuses []Status
-	// SlotID is what Envoy sends back when the request ends, 0 for nothing. HoldsSlot tells whether that releases any.
+	// SlotID is what Envoy sends back when the request ends, 0 for nothing. HoldsSlot is false if that ID only marks the
+	// end of the request, and releases no slot.
 	SlotID    int64
 	HoldsSlot bool
 	// Metadata has the policy.Policy.Metadata of each policy that admits the request, in the order of the descriptors.
@@ -34,7 +35,7 @@ type Verdict struct {
 	// OpenGroups has the values of policy.Policy.QuotaBy for each group of quotas with room.
 	OpenGroups []map[string]any
 
-	// Tightest is the status of a described request: that of the policy that denies it, or has the least left.
+	// Tightest is the status of a described request. It comes from the policy that denies it, or has the least left.
 	Tightest Status
 	// Receipt is what the caller sends back when a described request ends, "" for nothing.
 	Receipt string
@@ -60,22 +61,23 @@ type End struct {
 
 // Status is the verdict on one descriptor.
 type Status struct {
-	// Denied tells whether its policy has no room, Exempt whether that admits everything, and Shadow whether it is in
-	// shadow mode.
+	// Denied tells whether its policy has no room, Exempt whether the policy allows everything, and Shadow whether it is
+	// in shadow mode.
 	Denied, Exempt, Shadow bool
 	Usage                  Usage
 }
 
-// Usage tells of the limit of a bucket that is nearest to denying.
+// Usage describes the limit of a bucket that is closest to denying requests.
 type Usage struct {
 	// Limit is nil if the store gave no numbers.
 	Limit *limit.Limit
 	Name  string
 	// Remaining is in tokens, and never negative.
 	Remaining int64
-	// Reset is the time until there is more.
+	// Reset is the time until more tokens are available.
 	Reset time.Duration
-	// Public tells whether clients may see the numbers. Those of a concurrency limit would look like a rate.
+	// Public tells whether clients may see the numbers. A concurrency limit is hidden, because clients would take it for a
+	// rate.
 	Public bool
 }
 
@@ -100,7 +102,7 @@ func (e *Evaluation) conclude(showShadow bool) {
 	e.nameGoverning(showShadow)
 	exhaustedFor := e.exhaustedFor()
 	e.Tightest = e.tightest(exhaustedFor, showShadow)
-	for _, s := range e.shown {
+	for _, s := range e.subjects {
 		if s.isRequest {
 			e.Statuses = append(e.Statuses, e.Tightest)
 		} else {
@@ -229,7 +231,7 @@ func (e *Evaluation) hasRoom(op *failure.Operation) bool {
 	}
 }
 
-// wasCharged tells whether an allowed request has left something in the buckets of a transaction.
+// wasCharged tells whether an allowed request has spent tokens or taken a slot in the buckets of a transaction.
 func (e *Evaluation) wasCharged(tx *transaction) bool {
 	return e.Decision.Allowed && tx.spends() && tx.counts() && (e.allows(tx) || tx.slots != nil)
 }

@@ -18,7 +18,8 @@ var addedLater = []string{
 	"match.Usage.Resets",
 }
 
-// clearedFirst has the fields that pkg/policy sets to zero before it encodes a policy, so that their names are not hashed.
+// clearedFirst has the fields that pkg/policy sets to zero before it encodes a policy, so that their names are not
+// hashed.
 var clearedFirst = []string{
 	"policy.Policy.Spec", "policy.Policy.Block", "policy.Policy.Body", "policy.Policy.ContentType",
 	"policy.Policy.HidesNumbers",

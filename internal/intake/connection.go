@@ -16,14 +16,15 @@ import (
 )
 
 const (
-	// window is what a client may send of a call before the service reads it. gRPC believes it to be HTTP/2's default of
-	// 64 KiB, and lets the client go on whenever a quarter of that is read, so it cannot be smaller.
+	// window is the flow control window of a stream: the bytes that a client may send before the service reads them. gRPC
+	// assumes HTTP/2's default of 64 KiB, and sends a window update only after a quarter of that has been read, so the
+	// window cannot be smaller.
 	window        = 16 << 10
 	defaultWindow = 64<<10 - 1
-	// connWindow is what a client may send of all calls before the service reads from the socket.
+	// connWindow is the flow control window of a connection, which all of its calls share.
 	connWindow = 1 << 20
-	// maxOtherCalls bounds the calls of other methods on one connection: health checks, reflection and RLQS. It is
-	// what a sidecar in front of the service puts on one connection.
+	// maxOtherCalls bounds the calls of other methods on one connection: health checks, reflection and RLQS. A sidecar in
+	// front of the service puts up to that many on one connection.
 	maxOtherCalls = 1024
 )
 
@@ -44,7 +45,8 @@ func (in *Intake) ServerOptions(method string, security credentials.TransportCre
 	}
 }
 
-// connection is what the calls of one connection hold. gRPC passes it to them as the AuthInfo of their peer.
+// connection counts the memory that the calls of one connection hold. gRPC passes it to them as the AuthInfo of their
+// peer.
 type connection struct {
 	credentials.AuthInfo
 	intake *Intake
@@ -74,7 +76,7 @@ func (c *connection) admitOther(ctx context.Context) error {
 	return nil
 }
 
-// handshake adds to the handshake of other credentials.
+// handshake wraps transport credentials, to set up each new connection after their handshake.
 type handshake struct {
 	credentials.TransportCredentials
 	intake *Intake
@@ -92,7 +94,7 @@ func (h handshake) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo
 		return nil, nil, err
 	}
 	c := &connection{AuthInfo: info, intake: h.intake, large: semaphore.NewWeighted(MaxMessage)}
-	if conn != raw { // A connection with TLS offers its socket too, but the bytes there are encrypted.
+	if conn != raw { // Hide the socket of a TLS connection, because the bytes on it are encrypted.
 		conn = struct{ net.Conn }{conn}
 	}
 	return scanning(conn, c), c, nil

@@ -3,13 +3,14 @@
 // gRPC's own bounds, on streams and on the size of a message, end a call with an error, and Envoy by default lets a
 // request pass after an error. So the service sets none that Envoy can reach, and counts bytes:
 //
-//   - A client may send only the first window of a message unasked. That holds an ordinary call.
+//   - A client may send only one flow control window before the service reads. An ordinary call fits in it.
 //   - A larger message is read when there is room for it. Until then its rest stays in the client, and ordinary calls
 //     on the same connection overtake it.
 //   - While the calls in flight hold more than the bound, new ones follow their fail mode and do not wait for Redis.
 //   - A call that cannot be read is denied, because its policies and their fail modes are unknown.
 //
-// The only error is for a call that would miss its deadline anyway, which Envoy treats alike: see backlog.go.
+// A call gets an error only if it would miss its deadline anyway, because Envoy treats a timeout like an error. See
+// backlog.go.
 package intake
 
 import (
@@ -34,18 +35,18 @@ import (
 )
 
 const (
-	// MaxMessage is the size of the largest message. It is gRPC's default, and so that of envoyproxy/ratelimit.
+	// MaxMessage is the size of the largest message. It is gRPC's default, which envoyproxy/ratelimit also uses.
 	MaxMessage = 4 << 20
 	// prefix is the size of what gRPC puts before a message: a flag for compression, and the length.
 	prefix = 5
 	// callBytes is the memory of a call that waits, without its headers and message: a goroutine, a stream and a plan.
 	callBytes = 12 << 10
-	// largeBytes is the room for messages that exceed the window. One connection has MaxMessage of it at most.
+	// largeBytes is the memory for messages that exceed the window. One connection can use at most MaxMessage of it.
 	largeBytes = 4 * MaxMessage
 	// share is the memory that each connection may still use while the total is up to an eighth above MaxBytes. So a
 	// flood from one Envoy does not fail the calls of the others.
 	share = 256 << 10
-	// maxWait bounds the wait for room of a call without a deadline.
+	// maxWait is the longest that a large message waits for memory, even if its call has no deadline.
 	maxWait = 10 * time.Second
 )
 
@@ -70,12 +71,12 @@ const (
 
 // Config has the settings of an Intake. Its functions must not block.
 type Config struct {
-	// MaxBytes is about the most that the calls in flight hold. Default 512 MiB.
+	// MaxBytes is the approximate limit on the memory of the calls in flight. Default 512 MiB.
 	MaxBytes int64
-	// ExpectsEnds tells whether some calls report the end of a request. To shed one would leave a slot taken or usage
-	// uncharged, so every call is then read first, which costs twice as much. Default: none does.
+	// ExpectsEnds tells whether some calls report the end of a request. Shedding such a call would leave a slot taken or
+	// usage uncharged, so every call is then read before it is shed, which costs twice as much. Default: none does.
 	ExpectsEnds func() bool
-	// OnShed is told of each call that ends without being matched to its policies. Default: nothing.
+	// OnShed is called for each call that ends without being matched to its policies. Default: nothing.
 	OnShed func(lacking Resource)
 }
 
@@ -140,7 +141,7 @@ type Call struct {
 	prefix [prefix]byte
 	isShed bool
 	held   int64
-	large  int64 // held of the room for large messages
+	large  int64 // bytes taken from the memory for large messages
 }
 
 var calls = sync.Pool{New: func() any { return new(Call) }}
@@ -184,9 +185,9 @@ func (c *Call) read(ctx context.Context) (string, context.Context, error) {
 		return "", ctx, ErrTooLarge
 	}
 	all, exceedsShare := c.hold(min(size, window))
-	isCrowded := exceedsShare && all > bound || all > bound+bound/8
+	isOverBound := exceedsShare && all > bound || all > bound+bound/8
 	if size > window-prefix {
-		if isCrowded {
+		if isOverBound {
 			return "", ctx, ErrNoRoom
 		}
 		if err := c.awaitRoom(ctx, int64(size)); err != nil {
@@ -194,7 +195,7 @@ func (c *Call) read(ctx context.Context) (string, context.Context, error) {
 		}
 	}
 	message, err := c.readMessage(size)
-	if isCrowded {
+	if isOverBound {
 		return message, noWait{ctx}, err
 	}
 	return message, ctx, err
@@ -207,7 +208,7 @@ func (c *Call) hold(bytes int) (all int64, exceedsShare bool) {
 	return c.conn.intake.held.Add(int64(bytes)), c.conn.held.Add(int64(bytes)) > share
 }
 
-// awaitRoom takes room for a large message. It gives up while there is still time to answer.
+// awaitRoom reserves memory for a large message. It gives up while there is still time to answer.
 func (c *Call) awaitRoom(ctx context.Context, size int64) error {
 	wait := maxWait
 	if deadline, ok := ctx.Deadline(); ok {
@@ -254,7 +255,7 @@ func (c *Call) Shed(ctx context.Context, mayEnd func() bool) error {
 	return nil
 }
 
-// IfUnheard starts undo on a goroutine of its own if the client gives the call up before it has read the answer.
+// IfUnheard starts undo on a goroutine of its own if the client cancels the call before it has read the answer.
 func (c *Call) IfUnheard(ctx context.Context, undo func()) {
 	// At the deadline gRPC has reset the stream itself, and a client that reads that first sends no reset.
 	if deadline, ok := ctx.Deadline(); ok && !time.Now().Before(deadline) {
@@ -265,7 +266,7 @@ func (c *Call) IfUnheard(ctx context.Context, undo func()) {
 	c.conn.resets.pair(uint32(stream.Uint()), undo)
 }
 
-// Done frees what the call has held.
+// Done releases the memory of the call.
 func (c *Call) Done(ctx context.Context) {
 	c.conn.intake.backlog.end(ctx, c.isShed)
 	c.conn.intake.held.Add(-c.held)

@@ -26,14 +26,14 @@ type node struct {
 	specs []candidate
 	// longest is the length of the longest key of next.
 	longest int
-	// isOpen is true if a path depends on what follows this node. Only Index.paths and Index.enforcedPaths set it.
-	isOpen bool
+	// hasMore is true if a path depends on what follows this node. Only Index.paths and Index.enforcedPaths set it.
+	hasMore bool
 }
 
 // candidate is an index of Index.specs.
 type candidate int
 
-// NewIndex returns the index of some specs. Matches are in their order. Shadows has those of shadow policies.
+// NewIndex returns the index of some specs. Matches are in their order. Shadows marks the specs of shadow policies.
 func NewIndex(specs []*Spec, shadows map[*Spec]bool) *Index {
 	x := &Index{specs: specs, shadows: shadows, byHost: map[string]*node{}}
 	for i, s := range specs {
@@ -52,36 +52,36 @@ func NewIndex(specs []*Spec, shadows map[*Spec]bool) *Index {
 			}
 		}
 		for _, a := range slices.Concat(s.Alternatives, s.Except) {
-			x.paths.open(&a.Path)
+			x.paths.addPath(&a.Path)
 			if !shadows[s] {
-				x.enforcedPaths.open(&a.Path)
+				x.enforcedPaths.addPath(&a.Path)
 			}
 		}
 	}
 	return x
 }
 
-// open adds a path to a tree, and marks the nodes after which it reads on.
-func (n *node) open(p *Path) {
+// addPath adds a path to a tree, and sets hasMore on each node where the path depends on the following segment.
+func (n *node) addPath(p *Path) {
 	for _, segment := range p.segments {
-		n.isOpen = true
+		n.hasMore = true
 		n = n.below(segment)
 	}
 	if p.IsSet() && !p.IsPrefix {
-		n.isOpen = true
+		n.hasMore = true
 	}
 }
 
 // readsBeyond tells whether any path of the tree depends on what follows these segments.
 func (n *node) readsBeyond(segments string) bool {
-	if n == nil || !n.isOpen {
+	if n == nil || !n.hasMore {
 		return false
 	}
 	segment, rest, ok := nextSegment(segments)
 	return !ok || n.named(segment).readsBeyond(rest) || n.any.readsBeyond(rest)
 }
 
-// below returns the node behind a segment. If there is none, it makes one.
+// below returns the child for a segment of a pattern, and creates it if necessary.
 func (n *node) below(s segment) *node {
 	if s.parameter != "" {
 		if n.any == nil {
@@ -96,7 +96,7 @@ func (n *node) below(s segment) *node {
 	return child(n.next, string(appendLower(nil, s.before)))
 }
 
-// named returns the node behind a segment of a request, nil if no path has that text.
+// named returns the child for a segment of a request, nil if no path has that text.
 func (n *node) named(segment string) *node {
 	if len(segment) > n.longest {
 		return nil
@@ -115,7 +115,8 @@ func child(nodes map[string]*node, name string) *node {
 // Match is a spec that covers a request.
 type Match struct {
 	*Spec
-	// Alternatives has those that hold, up to the first that surely does. Nearly always that is one.
+	// Alternatives has the alternatives that may cover the request, up to the first that certainly does. There is nearly
+	// always just one.
 	Alternatives []*Alternative
 	// IsSure is false if the spec covers only some readings of the request. It must not lift another limit then.
 	IsSure bool
@@ -229,8 +230,8 @@ func (s *Spec) match(r *Request, isShadow bool) (m Match, ok bool) {
 	return m, true
 }
 
-// isExcepted tells how sure it is that except covers the request. An exception to a limit lifts it, so its path must be
-// as it is written.
+// isExcepted tells how sure it is that except covers the request. An exception to a limit lifts it, so the request must
+// spell the path exactly as the policy does.
 func (s *Spec) isExcepted(r *Request, b *budget) (holds certainty) {
 	for i := range s.Except {
 		one, _ := s.Except[i].holds(r, b, !s.IsExemption)
@@ -242,8 +243,8 @@ func (s *Spec) isExcepted(r *Request, b *budget) (holds certainty) {
 	return holds
 }
 
-// holds tells how sure it is that a covers the request. If it does not, it names the first field that differs.
-// A field that the proxy does not send possibly holds.
+// holds tells how sure it is that a covers the request. If it does not, it names the first field that differs. If the
+// proxy does not send a field, the result is at most possibly.
 func (a *Alternative) holds(r *Request, b *budget, asWritten bool) (holds certainty, differs string) {
 	if a.Hosts != nil && r.Sends(requestHost) {
 		if !slices.ContainsFunc(a.Hosts, func(pattern string) bool { return CoversHost(pattern, r.hostname) }) {

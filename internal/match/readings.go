@@ -22,7 +22,7 @@ var errAmbiguous = errors.New("the path has too many escapes, dot segments and p
 // readPath finds the readings of the path that policies can tell apart. If that costs too much, it keeps only what all
 // readings have in common, and returns an error unless that is enough for the enforced policies.
 func (x *Index) readPath(r *Request) error {
-	if !x.paths.isOpen {
+	if !x.paths.hasMore {
 		r.readings = append(r.readings[:0], r.Path)
 		return nil
 	}

@@ -100,7 +100,7 @@ func (s *Server) StreamRateLimitQuotas(conn connection) error {
 	if p, ok := peer.FromContext(conn.Context()); ok {
 		st.address = p.Addr.String()
 	}
-	if !st.open() {
+	if !st.tryRegister() {
 		s.problem(fmt.Sprintf("More than %d Envoys want quotas of this replica: run more replicas.", maxStreams))
 		return status.Error(codes.ResourceExhausted, "this replica serves too many Envoys")
 	}
@@ -130,7 +130,8 @@ func (s *Server) StreamRateLimitQuotas(conn connection) error {
 	}
 }
 
-func (st *stream) open() bool {
+// tryRegister adds the stream to its server. It returns false if the server already has maxStreams.
+func (st *stream) tryRegister() bool {
 	s := st.server
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -218,7 +219,8 @@ func (st *stream) take(message []byte) error {
 	return nil
 }
 
-// holder returns that of a report. If there can be none, it answers the report itself and returns nil.
+// holder returns the stream's holder of the bucket that a report names, and creates it if necessary. If the bucket can
+// get no quota, it answers the report itself and returns nil.
 func (st *stream) holder(u usage, now time.Time) *holder {
 	if h := st.holders[u.id]; h != nil {
 		return h

@@ -13,9 +13,9 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
-// Decisions is an Executor that has another one decide, and counts, times and logs what that decides.
+// Decisions is an Executor that wraps another one, and counts, times and logs its decisions.
 type Decisions struct {
-	// Traced tells that requests have spans, in which decisions are then described. It must be set before the first one.
+	// Traced adds each decision to the span of its request. It must be set before the first request.
 	Traced bool
 	// Top counts by bucket, unless it is nil. It must be set before the first request.
 	Top *top.Tracker
@@ -84,9 +84,9 @@ func (d *Decisions) Execute(ctx context.Context, plan *failure.Plan) failure.Dec
 		latency.Observe(seconds)
 	}
 	if decided.Cause == failure.CauseNone {
-		d.countOrdinary(ops, decided)
+		d.countFromStore(ops, decided)
 	} else {
-		d.countOther(ops, decided)
+		d.countWithoutStore(ops, decided)
 	}
 	d.countRecent(start, ops, decided)
 	switch {
@@ -95,17 +95,17 @@ func (d *Decisions) Execute(ctx context.Context, plan *failure.Plan) failure.Dec
 	case decided.ShadowReason != 0:
 		c := ops[decided.ShadowGoverning]
 		d.shadowDenials.with(c.Endpoint.Domain, c.Endpoint.ID, decided.ShadowReason.String()).Add(1)
-		tried := decided
-		tried.Reason = decided.ShadowReason
-		d.logDecision(c, tried, "request would have been denied without shadow mode")
-	case decided.Cause == failure.CauseWrongType, isOverload(decided.Cause): // no breaker opens and tells
+		inShadow := decided
+		inShadow.Reason = decided.ShadowReason
+		d.logDecision(c, inShadow, "request would have been denied without shadow mode")
+	case decided.Cause == failure.CauseWrongType, isOverload(decided.Cause): // No breaker logs these.
 		d.logDecision(ops[decided.Governing], decided, "request allowed without Redis")
 	}
 	return decided
 }
 
-// countOrdinary counts what the store decided.
-func (d *Decisions) countOrdinary(ops []*failure.Operation, decided failure.Decision) {
+// countFromStore counts what the store decided.
+func (d *Decisions) countFromStore(ops []*failure.Operation, decided failure.Decision) {
 	for i := range ops {
 		c := d.countersOf(ops[i].Endpoint)
 		switch {
@@ -113,7 +113,8 @@ func (d *Decisions) countOrdinary(ops []*failure.Operation, decided failure.Deci
 		case !ops[i].Result.Allowed:
 			c.denied.Add(1)
 			e := ops[i].Endpoint
-			if len(e.LimitNames) > 1 || ops[i].IsSlot() && e.LimitNames[0] != e.ID { // The latter stands beside others.
+			isSlotBesideRates := ops[i].IsSlot() && e.LimitNames[0] != e.ID
+			if len(e.LimitNames) > 1 || isSlotBesideRates {
 				d.limitDenials.with(e.Domain, e.ID, e.LimitNames[ops[i].Result.Limit]).Add(1)
 			}
 		case decided.Allowed:
@@ -137,8 +138,8 @@ func (d *Decisions) countOrdinary(ops []*failure.Operation, decided failure.Deci
 	}
 }
 
-// countOther counts what was decided without the store.
-func (d *Decisions) countOther(ops []*failure.Operation, decided failure.Decision) {
+// countWithoutStore counts what was decided without the store.
+func (d *Decisions) countWithoutStore(ops []*failure.Operation, decided failure.Decision) {
 	governing := ops[decided.Governing].Endpoint
 	d.decisions(governing, decided).Add(1)
 	c := d.countersOf(governing)
@@ -214,7 +215,7 @@ func denialBy(i int, ops []*failure.Operation, decided failure.Decision) failure
 	if ops[i].Shadow {
 		reason, governing = decided.ShadowReason, decided.ShadowGoverning
 	}
-	// A shadow denial is of a request that was allowed, as in the metrics.
+	// As in the metrics, a shadow denial counts only if the request was allowed.
 	isFull := decided.Cause == failure.CauseNone && !ops[i].Result.Allowed
 	if decided.Allowed == ops[i].Shadow && (i == governing || isFull) {
 		return reason
@@ -240,8 +241,8 @@ func (d *Decisions) countTop(now time.Time, c *failure.Operation, kind top.Kind,
 	}
 }
 
-// Configure tells which endpoints there are, at the start and after every reload. They have series from then on, and
-// those of endpoints that are gone disappear. It must not be called from two goroutines at once.
+// Configure sets the endpoints, at the start and after every reload. It creates their series, and deletes the series of
+// removed endpoints. It must not be called from two goroutines at once.
 func (d *Decisions) Configure(endpoints []*limit.Endpoint) {
 	now, before := make(map[endpointName]endpointCounters, len(endpoints)), *d.endpoints.Load()
 	for _, e := range endpoints {
@@ -308,7 +309,7 @@ func (d *Decisions) logDecision(c *failure.Operation, decided failure.Decision, 
 		Stringer("answer", decided.Answer()).
 		Str("bucket", top.Hash(c.Key)).
 		Int64("cost", c.Cost)
-	if c.IsSlot() { // else endpoint_id and cost tell enough
+	if c.IsSlot() { // For other limits, endpoint_id and cost are enough.
 		line = line.Stringer("limit", c.Limits[0])
 	}
 	if why := decided.Cause.Meaning(); why != "" {

@@ -74,7 +74,7 @@ func (o *Overrides) denylistedIn(domain string) *atomic.Int64 {
 	return count.(*atomic.Int64)
 }
 
-// Counting returns an Executor that has next decide, and counts the requests that a denylist denies.
+// Counting returns an Executor that wraps next, and counts the requests that a denylist denies.
 func (o *Overrides) Counting(next failure.Executor) failure.Executor {
 	return denylistCounter{o, next}
 }

@@ -43,7 +43,7 @@ func (t *Traces) Close(timeout time.Duration) {
 	}
 }
 
-// Unary makes the span of a request. Decisions describe themselves in it.
+// Unary makes the span of a request. Decisions.Execute adds the result to the span.
 func (t *Traces) Unary(
 	ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
 ) (any, error) {

@@ -206,7 +206,7 @@ func generated(v *evaluator.Verdict) *ratelimitv3.RateLimitResponse {
 	}
 	if d.ShadowReason != 0 {
 		fields[metadataShadow] = d.ShadowReason.String()
-		fields[metadataTried] = v.ShadowPolicy.Endpoint.ID
+		fields[metadataShadowID] = v.ShadowPolicy.Endpoint.ID
 	}
 	metadata, err := structpb.NewStruct(fields)
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/intake"
 )
 
-// Register makes a gRPC server answer ShouldRateLimit by s. The server must have been made with ServerCodec.
+// Register registers s as the rate limit service of a gRPC server. The server must have been made with ServerCodec.
 func Register(r grpc.ServiceRegistrar, s *Server) {
 	desc := ratelimitv3.RateLimitService_ServiceDesc
 	desc.Methods = []grpc.MethodDesc{{MethodName: "ShouldRateLimit", Handler: shouldRateLimit}}
@@ -61,7 +61,7 @@ func (r *request) read(ctx context.Context) (context.Context, error) {
 	r.encoded, ctx, err = r.call.Read(ctx)
 	switch {
 	case errors.Is(err, intake.ErrTooLarge), errors.Is(err, intake.ErrNoRoom):
-		r.unread = err
+		r.readErr = err
 		return ctx, nil
 	case err != nil:
 		return ctx, err
@@ -103,7 +103,7 @@ func EncodedResponse(out any) []byte {
 	return nil
 }
 
-// InShadow returns the indexes of the descriptors whose policies are only tried out. The response hides their limits.
+// InShadow returns the indexes of the descriptors whose policies are in shadow mode. The response hides their limits.
 func InShadow(out any) (descriptors []int) {
 	r, ok := out.(*request)
 	if !ok {
@@ -148,11 +148,11 @@ func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
 // RecoveryInterceptor turns a panic of a handler into the gRPC error INTERNAL, which Envoy handles by the filter's
 // failure_mode_deny. It must be the last interceptor. The zero value is usable.
 type RecoveryInterceptor struct {
-	// OnPanic is told what a handler panicked with, and its stack, before the caller is answered. May be nil.
+	// OnPanic is called with the value and the stack of a panic, before the caller is answered. May be nil.
 	OnPanic func(value any, stack []byte)
 }
 
-// Unary guards the unary methods of a server.
+// Unary recovers from panics in the unary methods of a server.
 func (i *RecoveryInterceptor) Unary(
 	ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
 ) (resp any, err error) {
@@ -160,7 +160,7 @@ func (i *RecoveryInterceptor) Unary(
 	return handler(ctx, req)
 }
 
-// Stream guards the streaming methods of a server.
+// Stream recovers from panics in the streaming methods of a server.
 func (i *RecoveryInterceptor) Stream(
 	srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handler grpc.StreamHandler,
 ) (err error) {

@@ -17,14 +17,14 @@ import (
 // policy with 8 selectors each.
 const maxDescriptors = 2048
 
-// request is one call of ShouldRateLimit, with the memory that it needs: requests are used again. It implements
+// request is one call of ShouldRateLimit, with the memory that it needs. Requests are pooled. It implements
 // evaluator.HitsList.
 type request struct {
 	server      *Server
 	call        *intake.Call // nil unless the gRPC server has an intake
 	policies    *policy.Set
-	encoded     string // the RateLimitRequest as it came
-	unread      error  // why there is none
+	encoded     string // the RateLimitRequest as it was received
+	readErr     error  // why the message could not be read
 	domain      string
 	hits        uint64
 	descriptors []string       // encoded
@@ -41,7 +41,7 @@ func (r *request) free() {
 	clear(r.descriptors)
 	clear(r.entries)
 	r.evaluation.Reset()
-	r.call, r.unread, r.policies = nil, nil, nil
+	r.call, r.readErr, r.policies = nil, nil, nil
 	r.encoded, r.domain, r.descriptors, r.entries, r.response = "", "", r.descriptors[:0], r.entries[:0], r.response[:0]
 	r.server.requests.Put(r)
 }
@@ -81,8 +81,8 @@ var errBroken = errors.New("the message is no envoy.service.ratelimit.v3.RateLim
 
 // parse reads the fields of the request. Its errors never quote a value: values are identities.
 func (r *request) parse() error {
-	if r.unread != nil {
-		return r.unread
+	if r.readErr != nil {
+		return r.readErr
 	}
 	r.hits, r.descriptors = 1, r.descriptors[:0]
 	m := message{rest: r.encoded}
@@ -125,14 +125,14 @@ func (r *request) At(i int) (evaluator.Hits, error) {
 		switch m.field {
 		case descriptorEntries:
 			entry := parseEntry(m.text, &m.broken)
-			if len(r.entries) <= policy.MaxEntries { // with one more than that no policy matches
+			if len(r.entries) <= policy.MaxEntries { // One extra entry is enough to make sure that no policy matches.
 				r.entries = append(r.entries, entry)
 			}
 		case descriptorLimit:
 			o.parse(m.text, &m.broken)
 		case descriptorHitsAddend:
-			if !hasHits { // a message that comes twice is merged
-				addend, hasHits = 0, true // here 0 means 0
+			if !hasHits { // Protobuf merges a message field that occurs twice.
+				addend, hasHits = 0, true // Unlike in the request, 0 does not mean "unset" here.
 			}
 			parseNumber(m.text, &addend, &m.broken)
 		case descriptorNegativeHits:

@@ -39,14 +39,14 @@ const (
 	metadataRemaining = "remaining"
 	metadataLimit     = "limit"
 	metadataShadow    = "shadow_decision"
-	metadataTried     = "shadow_endpoint_id"
+	metadataShadowID  = "shadow_endpoint_id"
 	metadataError     = "error"
-	metadataPolicies  = "metadata" // what the policies say themselves
+	metadataPolicies  = "metadata" // the metadata field of the policies
 	// metadataPassed has the groups of quotas that have room. Envoy's load balancing policy host_allowlist reads it.
 	metadataPassed = "passedBackends"
 	// metadataCharged has the entries of derived descriptors, by endpoint id and key.
 	metadataCharged = "charged"
-	// metadataRunning is below metadataPolicies. Envoy gives back this number when the request ends.
+	// metadataRunning is below metadataPolicies. It has the slot ID, which Envoy sends back when the request ends.
 	metadataRunning = "running"
 )
 
@@ -122,7 +122,7 @@ func (r *request) respond(v *evaluator.Verdict) {
 	}
 	if d.ShadowReason != 0 {
 		b = appendTextField(b, metadataShadow, d.ShadowReason.String())
-		b = appendTextField(b, metadataTried, v.ShadowPolicy.Endpoint.ID)
+		b = appendTextField(b, metadataShadowID, v.ShadowPolicy.Endpoint.ID)
 	}
 	if r.server.cfg.RequestMetadata {
 		b = r.appendRequest(b)
@@ -167,7 +167,7 @@ func (r *request) beginResponse(code uint64, d failure.Decision) []byte {
 	return b
 }
 
-// appendLimitHeaders appends the headers that tell of the limit to a field, if there are names and numbers for them.
+// appendLimitHeaders appends the rate limit headers to a field, if they have names and clients may see the numbers.
 func appendLimitHeaders(b []byte, u *evaluator.Usage, field protowire.Number, names *[3]string) []byte {
 	if names[0] == "" || !u.Public {
 		return b
@@ -248,8 +248,8 @@ func appendPassedBackends(b []byte, groups []map[string]any) []byte {
 	return append(b, field...)
 }
 
-// appendPolicyMetadata appends the metadata of all policies that admit the request. If several have a field, that of
-// the first holds: it is written last, and replaces the others when the message is read. Mappings are merged.
+// appendPolicyMetadata appends the metadata of all policies that admit the request. If several set the same field, the
+// first policy wins: its value is written last, and protobuf keeps the last value. Mappings are merged.
 func appendPolicyMetadata(b []byte, v *evaluator.Verdict) []byte {
 	parts, nested := v.Metadata, 0
 	for _, m := range parts {
@@ -316,7 +316,7 @@ func appendStatus(b []byte, s *evaluator.Status) []byte {
 		code = codeOverLimit
 	}
 	b = appendVarint(b, statusCode, code)
-	if s.Exempt { // Clients that are not Envoy take 0 for a limit that is used up.
+	if s.Exempt { // Clients other than Envoy would read 0 as an exhausted limit.
 		return appendVarint(b, statusRemaining, math.MaxUint32)
 	}
 	if !u.Public {
@@ -328,7 +328,8 @@ func appendStatus(b []byte, s *evaluator.Status) []byte {
 	b = appendVarint(b, statusRemaining, uint64(min(u.Remaining, math.MaxUint32)))
 	b = begin(b, statusReset)
 	start = len(b)
-	return end(appendVarint(b, durationSeconds, uint64(ceilSeconds(u.Reset))), start) // whole ones: Envoy drops fractions
+	// Round up, because Envoy drops fractions of a second.
+	return end(appendVarint(b, durationSeconds, uint64(ceilSeconds(u.Reset))), start)
 }
 
 // units are the units of an answer, the longest first, in the seconds that Envoy counts for them.
@@ -385,7 +386,7 @@ func appendDecision(b []byte, d failure.Decision) []byte {
 	return appendVarint(beginField(b, metadataDegraded, 2), valueBool, degraded)
 }
 
-// appendHeader appends a header to a field: that for the response to the client, or for the request to the upstream.
+// appendHeader appends a header to a field, which is responseHeaders or responseUpstreamHeaders.
 func appendHeader(b []byte, field protowire.Number, key, value string) []byte {
 	b = begin(b, field)
 	start := len(b)

@@ -1,8 +1,8 @@
 // Package rls implements Envoy's rate limit protocol, envoy.service.ratelimit.v3.
 //
-// A Server decodes a ShouldRateLimit request (request.go), has it evaluated against the policies by way of a Decider,
-// and encodes the verdict (response.go). It accepts what a real Envoy sends, even where the protocol's own
-// validation rules forbid it: empty values, descriptors without entries, repeated keys.
+// A Server decodes a ShouldRateLimit request (request.go), evaluates it against the policies with a Decider, and
+// encodes the verdict (response.go). It accepts what a real Envoy sends, even where the protocol's own validation rules
+// forbid it: empty values, descriptors without entries, repeated keys.
 package rls
 
 import (
@@ -21,7 +21,7 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// Policies gives the policies in force.
+// Policies provides the active policies.
 //
 // Current must not block, and a set that it returned must never change. It may return nil while there are none: the
 // server then answers UNAVAILABLE.
@@ -29,7 +29,7 @@ type Policies interface {
 	Current() *policy.Set
 }
 
-// Decider decides a request; failure.Guard does.
+// Decider decides a request. failure.Guard implements it.
 //
 // Decide gets at least one charge, all with distinct keys, and as many results. It must always return a decision, must
 // fill the results if the decision's cause is CauseNone, and must keep neither slice after it returned.
@@ -44,10 +44,11 @@ type Config struct {
 	// failure_mode_deny and status_on_error make it a 503. With DenyOverLimit the answer is OVER_LIMIT, which denies
 	// without failure_mode_deny; a local reply mapper on the metadata must then make it the 503.
 	DenyOverLimit bool
-	// Shadow has every policy tried out and none enforced: no request is denied.
+	// Shadow puts every policy into shadow mode, so that no request is denied.
 	Shadow bool
-	// LimitHeaders are the names of response headers for the limit, for what is left of it, and for the seconds until it
-	// is new. They tell of the policy with the least left. Without names there are none: Envoy's filter can add its own.
+	// LimitHeaders are the names of response headers for the limit, the remaining tokens, and the seconds until the reset.
+	// They describe the policy with the fewest remaining tokens. Without names the server adds no headers, but Envoy's
+	// filter can add its own.
 	LimitHeaders [3]string
 	// UpstreamHeaders are like LimitHeaders, but Envoy adds them to the request that it passes on.
 	UpstreamHeaders [3]string
@@ -69,7 +70,7 @@ type Server struct {
 
 var _ ratelimitv3.RateLimitServiceServer = (*Server)(nil)
 
-// New returns a Server that looks requests up in policies and has them decided by decider. With a *failure.Guard, it
+// New returns a Server that looks requests up in policies and asks decider for the decision. With a *failure.Guard, it
 // runs the same code as the service. Any other Decider is asked through failure.DecideFunc.
 func New(policies Policies, decider Decider, cfg Config) (*Server, error) {
 	if policies == nil || decider == nil {

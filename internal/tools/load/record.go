@@ -327,7 +327,7 @@ type CPU struct {
 	MicrosecondsPerRequest float64 `json:"cpu_microseconds_per_request"`
 }
 
-// meter measures processes, the own one last if this system can tell.
+// meter measures the CPU time of processes. This process is last, where the system reports it.
 type meter struct {
 	processes []process
 	err       error

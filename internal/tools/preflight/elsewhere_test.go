@@ -71,8 +71,8 @@ func TestRun_SaysWhichSchemeFits(t *testing.T) {
 	}
 }
 
-// TestRun_FindsOutWhatNobodyTells: the account may send neither ROLE nor INFO, and the service does without both.
-func TestRun_FindsOutWhatNobodyTells(t *testing.T) {
+// The ACL user may send neither ROLE nor INFO, and the service does without both.
+func TestRun_WorksWithoutROLEAndINFO(t *testing.T) {
 	t.Parallel()
 	server := lab.NewServer(t, lab.Config{})
 	server.SetUser("ratelimit", "s3cret", "~rl:*", "+evalsha", "+script|load", "+ping", "+time", "+get", "+set")

@@ -34,7 +34,7 @@ func nameInLog(a match.Attribute) string {
 
 // attributesOf returns what the policies of a domain, which can be nil, read beyond the fields of a request.
 func attributesOf(domain *policy.Domain) (all []match.Attribute) {
-	for _, p := range described(domain) {
+	for _, p := range policiesWithMatch(domain) {
 		all = append(all, extraAttributes(p.Spec)...)
 	}
 	return match.Sorted(all)
@@ -46,8 +46,8 @@ func extraAttributes(s *match.Spec) []match.Attribute {
 	})
 }
 
-// described returns the policies with match or per.
-func described(domain *policy.Domain) []*policy.Policy {
+// policiesWithMatch returns the policies with match or per.
+func policiesWithMatch(domain *policy.Domain) []*policy.Policy {
 	if domain == nil {
 		return nil
 	}
@@ -92,7 +92,7 @@ func newDescriber(domain *policy.Domain, names []string) *describer {
 		d.columns = append(d.columns, c)
 	}
 	var numbers []match.Attribute
-	for _, p := range described(domain) {
+	for _, p := range policiesWithMatch(domain) {
 		if terms := p.Spec.Cost.Usage.Terms(); len(terms) == 1 {
 			numbers = append(numbers, terms[0].Attribute)
 		}
@@ -136,7 +136,7 @@ func (d *describer) skip(skipped map[string]bool, p *policy.Policy, lacking []st
 func (d *describer) findGaps(format *accesslog.Format) *gaps {
 	g := &gaps{lacking: map[string][]string{}, always: map[string]bool{}}
 	var partly []*match.Spec
-	for _, p := range described(d.domain) {
+	for _, p := range policiesWithMatch(d.domain) {
 		lacking := d.lacking(p, p.Spec, format)
 		if len(lacking) == 0 {
 			continue

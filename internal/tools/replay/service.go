@@ -38,7 +38,7 @@ type service struct {
 // newService returns a service without an executor.
 func newService(set *policy.Set, domain *policy.Domain, attributes []string) *service {
 	s := &service{describer: newDescriber(domain, attributes), set: set, stages: []match.Stage{match.Late}}
-	if slices.ContainsFunc(described(domain), func(p *policy.Policy) bool { return p.Spec.BeforeAuth }) {
+	if slices.ContainsFunc(policiesWithMatch(domain), func(p *policy.Policy) bool { return p.Spec.BeforeAuth }) {
 		s.stages = []match.Stage{match.Early, match.Late}
 	}
 	return s
