@@ -3,6 +3,7 @@ package evaluator
 import (
 	"slices"
 
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -14,7 +15,7 @@ type Coverage struct {
 	// Entries are the derived descriptor. A list for the whole request has none.
 	Entries []policy.Entry
 	// MissingKeys are the keys of per that the request lacks, whatever their if_missing says.
-	MissingKeys []policy.Key
+	MissingKeys []match.Key
 	// IsSkipped is true if the policy does not apply for lack of such a key.
 	IsSkipped bool
 	// CostTooHigh is the cost of the request, if the policy never allows that much.
@@ -58,11 +59,11 @@ func (e *Evaluation) Cover(domain *policy.Domain) ([]Coverage, error) {
 }
 
 // MissingKeys returns the keys without a value in a descriptor that is derived from p, which can be nil.
-func MissingKeys(p *policy.Policy, entries []policy.Entry) (missing []policy.Key) {
+func MissingKeys(p *policy.Policy, entries []policy.Entry) (missing []match.Key) {
 	if p == nil {
 		return nil
 	}
-	for i, key := range p.Route.Keys {
+	for i, key := range p.Spec.Keys {
 		if entries[1+i].Value == "" {
 			missing = append(missing, key)
 		}

@@ -152,7 +152,7 @@ func (g *Generator) warnOfGaps(descriptors [][]plainEntry) error {
 		errs = append(errs, request.SetPlain(e.key, e.value))
 	}
 	for _, p := range g.domain.Policies() {
-		i := slices.IndexFunc(g.rules, func(r *policy.Policy) bool { return r == p || p.Route == nil && isRefinedBy(r, p) })
+		i := slices.IndexFunc(g.rules, func(r *policy.Policy) bool { return r == p || p.Spec == nil && isRefinedBy(r, p) })
 		if i < 0 {
 			continue
 		}

@@ -88,9 +88,9 @@ func surelyIs(p *match.Path, asWritten bool) condition {
 
 // hasKeys returns the condition that a request has the keys without which a rule does not apply.
 func (s *stage) hasKeys(r *policy.Policy) (c condition) {
-	for i, k := range r.Route.Keys {
-		isSkipped := k.IfMissing == policy.MissingSkip || k.IfMissing == policy.MissingDeny && r.Kind() == policy.Admitting
-		if a := r.Spec.Keys[i].Attribute; isSkipped && !a.IsAlwaysSent() {
+	for _, k := range r.Spec.Keys {
+		isSkipped := k.IfMissing == match.MissingSkip || k.IfMissing == match.MissingDeny && r.Kind() == policy.Admitting
+		if a := k.Attribute; isSkipped && !a.IsAlwaysSent() {
 			c = allOf(c, s.holds("!(("+s.valueOf(a)+") in ['', b''])").commented("has its "+a.String()))
 		}
 	}

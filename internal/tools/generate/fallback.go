@@ -54,8 +54,8 @@ func (s *stage) bucketsOfTeam(team string, rules []*policy.Policy) (all []*bucke
 			if i > 0 {
 				b.id += "/" + strconv.Itoa(1+i)
 			}
-			for k, key := range r.Spec.Keys {
-				if isOwn && !r.Route.Keys[k].Shared {
+			for _, key := range r.Spec.Keys {
+				if isOwn && !key.Shared {
 					b.keys = append(b.keys, key)
 				}
 			}
@@ -151,8 +151,8 @@ func headerCost(name string, minCost, maxCost int64) string {
 
 // fallbackCost returns the hits_addend with the bounds that the service would apply.
 func fallbackCost(r *policy.Policy) string {
-	if r.Route.Cost.Header != "" {
-		return headerCost(r.Route.Cost.Header, r.MinCost, r.MaxCost)
+	if header := r.Spec.Cost.Header; header.IsSet() {
+		return headerCost(header.Field, r.MinCost, r.MaxCost)
 	}
 	return fixedCost(max(r.MinCost, r.Spec.Cost.Fixed))
 }

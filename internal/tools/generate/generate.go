@@ -175,7 +175,7 @@ func (g *Generator) warn(format string, args ...any) {
 func (g *Generator) checkDescriptors() error {
 	var errs []error
 	for _, p := range g.domain.Policies() {
-		if p.Route != nil {
+		if p.Spec != nil {
 			continue
 		}
 		i := slices.IndexFunc(g.rules, func(r *policy.Policy) bool { return isRefinedBy(r, p) })

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -37,7 +38,7 @@ func Keys(domain *policy.Domain, d evaluator.Descriptor, opts Options) ([]evalua
 			template(domain.Match(entries).Pattern))
 	}
 	// --limit gives any keys a bucket, also misspelt ones.
-	if p := domain.Policy(policy.ValueOf(entries, policy.RouteKey)); p != nil && p.Route != nil {
+	if p := domain.Policy(policy.ValueOf(entries, policy.RouteKey)); p != nil && p.Spec != nil {
 		if d.Override.Set && domain.Match(entries) == nil {
 			return nil, NoPolicyError(domain, entries)
 		}
@@ -45,7 +46,7 @@ func Keys(domain *policy.Domain, d evaluator.Descriptor, opts Options) ([]evalua
 	d.Entries = entries
 	missing := evaluator.MissingKeys(domain.Routed(entries), entries)
 	for _, key := range missing {
-		if key.IfMissing != policy.MissingShare {
+		if key.IfMissing != match.MissingShare {
 			return nil, fmt.Errorf("%s is empty: give the value of the client's %v", key.Name, key)
 		}
 	}

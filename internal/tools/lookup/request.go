@@ -33,7 +33,7 @@ func Request(domain *policy.Domain, request *match.Description) ([]evaluator.Cov
 	if len(x.Misses) > maxHints {
 		text += "\nratelimit explain shows the other policies."
 	}
-	if slices.ContainsFunc(domain.Policies(), func(p *policy.Policy) bool { return p.Route == nil }) {
+	if slices.ContainsFunc(domain.Policies(), func(p *policy.Policy) bool { return p.Spec == nil }) {
 		text += "\nFor a policy with a descriptor, give its entries as KEY=VALUE."
 	}
 	return nil, errors.New(text)
@@ -41,7 +41,7 @@ func Request(domain *policy.Domain, request *match.Description) ([]evaluator.Cov
 
 // UnmatchedError says what it means that no policy of a domain matches a request.
 func UnmatchedError(domain *policy.Domain) error {
-	if slices.ContainsFunc(domain.Policies(), func(p *policy.Policy) bool { return p.Route == nil }) {
+	if slices.ContainsFunc(domain.Policies(), func(p *policy.Policy) bool { return p.Spec == nil }) {
 		return errors.New("no policy with match or per matches this request. Policies with a descriptor depend on " +
 			"what Envoy sends: to explain those, give its entries as KEY=VALUE")
 	}
@@ -71,7 +71,7 @@ func Explain(explanation *describe.Explanation, domain *policy.Domain, request *
 	}
 	explanation.Always = x.Listed
 	for _, p := range domain.Policies() {
-		if p.Route != nil && !isExplained[p.Endpoint.ID] {
+		if p.Spec != nil && !isExplained[p.Endpoint.ID] {
 			explanation.AddMiss(p, whyNot(p, domain, &e.Request, x))
 		}
 	}
@@ -86,7 +86,7 @@ func whyNot(p *policy.Policy, domain *policy.Domain, r *match.Request, x evaluat
 	case i >= 0 && len(evaluator.Lookup(domain, x.Descriptors[i])) > 0:
 		return "another policy replaces it"
 	case i >= 0:
-		return fmt.Sprintf("the request has no %v", p.Route.Normalize(x.Descriptors[i]))
+		return fmt.Sprintf("the request has no %v", evaluator.Normalize(p.Spec, x.Descriptors[i]))
 	case differs != "":
 		return differs
 	case spec.IsExemption:
