@@ -20,6 +20,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 var slotSeed = flag.Uint64("slot-seed", 1, "seed of the histories in TestSlots_AreFreeAfterAFailover")
@@ -227,7 +228,7 @@ func startReplica(t *testing.T, redisURL string) string {
 	must(t, err)
 	s, err := New(Config{
 		Policies: policies, GRPC: "127.0.0.1:0", Admin: "127.0.0.1:0", HTTP: api[0],
-		Store: StoreConfig{Redis: Deployment{URL: url}, Budget: 500 * time.Millisecond},
+		Store: StoreConfig{Redis: Deployment{URL: url}, Budget: kit.RedisTimeout},
 	})
 	must(t, err)
 	var running sync.WaitGroup

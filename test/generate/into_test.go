@@ -46,7 +46,7 @@ func newSite(t *testing.T, policies string) *site {
 		b:     client{t: t, addr: addrs[1]}, c: client{t: t, addr: addrs[2]}, dir: dir, envoyAdmin: addrs[3],
 	}
 	s.policies = s.write("policies.yaml", policies)
-	s.service = lab.NewService(t, lab.ServiceConfig{Flags: []string{"--policies", s.policies, "--budget", "10s"}})
+	s.service = lab.NewService(t, lab.ServiceConfig{Flags: []string{"--policies", s.policies, kit.Budget(kit.RedisTimeout)}})
 	at := func(addr string) string {
 		return `{"socket_address": {"address": "127.0.0.1", "port_value": ` + kit.Port(addr) + "}}"
 	}
@@ -403,7 +403,7 @@ policies:
 				policies = append(policies, "endpoint_id: open, match: {path: /open}, "+daily(2)+", fail_mode: fail_open")
 			}
 			s := newSite(t, file(policies...))
-			theirs := lab.NewService(t, lab.ServiceConfig{Policies: own, Flags: []string{"--budget", "10s"}})
+			theirs := lab.NewService(t, lab.ServiceConfig{Policies: own, Flags: []string{kit.Budget(kit.RedisTimeout)}})
 			s.serve(bootstrapOf(staticCluster("own", "{socket_address: {address: 127.0.0.1, port_value: "+strings.TrimPrefix(theirs.GRPC, "127.0.0.1:")+"}}", http2), httpListener{
 				filters: httpFilter("ratelimit.v3.RateLimit", `domain: own, timeout: 30s, failure_mode_deny: true,
   rate_limit_service: {transport_api_version: V3, grpc_service: {envoy_grpc: {cluster_name: own}}}`),

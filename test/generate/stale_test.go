@@ -21,7 +21,7 @@ func startAlone(t *testing.T, policies string) *stack {
 		t.Skip("needs Envoy")
 	}
 	s := &stack{client: client{t: t}, policies: kit.TempFile(t, "policies.yaml", policies)}
-	s.service = lab.NewService(t, lab.ServiceConfig{Flags: []string{"--policies", s.policies, "--budget", "10s"}})
+	s.service = lab.NewService(t, lab.ServiceConfig{Flags: []string{"--policies", s.policies, kit.Budget(kit.RedisTimeout)}})
 	return s
 }
 

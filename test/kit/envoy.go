@@ -59,11 +59,11 @@ static_resources:
 `
 
 // Generate returns the text of a configuration with the filters that a ratelimit binary generates for a policy file.
-// They wait up to 30 s for the service at grpc, so that a busy machine changes no answer.
+// They wait up to EnvoyTimeout for the service at grpc.
 func Generate(t testing.TB, binary, policyFile, grpc, config string, flags ...string) string {
 	t.Helper()
 	return Output(t, binary, append([]string{
-		"generate", "envoy", "--policies", policyFile, "--service", grpc, "--timeout", "30s",
+		"generate", "envoy", "--policies", policyFile, "--service", grpc, "--timeout", EnvoyTimeout.String(),
 		"--into", TempFile(t, "base.yaml", config),
 	}, flags...)...)
 }

@@ -33,6 +33,18 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 )
 
+// The timeouts of a test. They are so long that a busy machine changes no answer.
+const (
+	// RedisTimeout is the service's --budget, at the highest value that it accepts. Only a test whose subject is time,
+	// such as one that waits for a frozen Redis to time out, uses another.
+	RedisTimeout = 10 * time.Second
+	// EnvoyTimeout is how long Envoy waits for the service. Envoy must not give up before the service does.
+	EnvoyTimeout = 3 * RedisTimeout
+)
+
+// Budget returns the flag that sets the service's Redis timeout. Of several such flags, the last one counts.
+func Budget(timeout time.Duration) string { return "--budget=" + timeout.String() }
+
 // Check ends the test if there is an error.
 func Check(t testing.TB, err error) {
 	t.Helper()
@@ -56,11 +68,11 @@ func Redis(t testing.TB) *lab.Server {
 }
 
 // Service starts a replica that listens at grpc and watches a policy file. It asks Redis about every request and waits
-// up to 10 s for it, so that a busy machine changes no answer.
+// up to RedisTimeout for it.
 func Service(t testing.TB, grpc, policyFile string, redis *lab.Server, flags ...string) *lab.Service {
 	t.Helper()
 	return lab.NewService(t, lab.ServiceConfig{GRPC: grpc, Flags: append([]string{
-		"--policies", policyFile, "--redis", redis.URL(), "--budget", "10s", "--no-bucket-cache",
+		"--policies", policyFile, "--redis", redis.URL(), Budget(RedisTimeout), "--no-bucket-cache",
 	}, flags...)})
 }
 
