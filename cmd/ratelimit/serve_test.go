@@ -7,16 +7,23 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"os/signal"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
+	"github.com/rs/zerolog"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
+
+	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/internal/server"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 func TestServe_HasNoFlagForThePassword(t *testing.T) {
@@ -301,7 +308,7 @@ func TestServe_CountsWhatCostsTooMuch(t *testing.T) {
 // Like Envoy, the clients send requests until the health check fails. None of the requests may fail.
 func TestServe_LosesNoRequestOnSIGTERM(t *testing.T) {
 	t.Parallel()
-	s := startServe(t, nil, "--policies", policyFile(t, mesh), "--drain-delay", "1s")
+	s := startServe(t, nil, "--policies", policyFile(t, mesh), "--drain-delay", "1h")
 	conn := dial(t, s.GRPC, nil)
 	mustDecide(t, conn, "elsewhere", tenant, "ALLOWED")
 	draining, stop := context.WithCancel(t.Context())
@@ -333,10 +340,11 @@ func TestServe_LosesNoRequestOnSIGTERM(t *testing.T) {
 	mustDecide(t, conn, "elsewhere", tenant, "ALLOWED")
 	stop()
 	clients.Wait()
+	kit.Check(t, s.Signal(syscall.SIGTERM)) // The second signal ends the drain delay.
 	s.exited(t)
 }
 
-// A request that waits for Redis when the signal comes is answered when its budget ends. A client that watches the health
+// A request that waits for Redis when the signal comes goes on waiting, and is answered. A client that watches the health
 // for ever does not delay the stop.
 func TestServe_FinishesRequestsInFlight(t *testing.T) {
 	t.Parallel()
@@ -346,7 +354,7 @@ func TestServe_FinishesRequestsInFlight(t *testing.T) {
 	}
 	defer silent.Close()
 	s := startServe(t, nil, "--policies", policyFile(t, mesh), "--redis", "redis://"+silent.Addr().String(),
-		"--budget", "2s", "--breaker-failures", "1000000", "--shutdown-timeout", "30s")
+		kit.Budget(kit.RedisTimeout), "--breaker-failures", "1000000", "--shutdown-timeout", "30s")
 	conn := dial(t, s.GRPC, nil)
 	watch, err := grpc_health_v1.NewHealthClient(conn).Watch(t.Context(), &grpc_health_v1.HealthCheckRequest{})
 	if err != nil {
@@ -356,7 +364,6 @@ func TestServe_FinishesRequestsInFlight(t *testing.T) {
 		t.Fatal(err)
 	}
 	answered := make(chan error, 1)
-	began := time.Now()
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	asking.Go(func() {
@@ -369,19 +376,22 @@ func TestServe_FinishesRequestsInFlight(t *testing.T) {
 		}
 		return nil
 	})
+	kit.Check(t, s.Signal(syscall.SIGTERM))
+	lab.Eventually(t, "the service to refuse new connections", func() bool {
+		probe, err := net.Dial("tcp", s.GRPC)
+		if err == nil {
+			probe.Close()
+		}
+		return err != nil
+	})
 	select {
 	case err := <-answered:
-		t.Fatalf("the request is answered before the budget ends: %v", err)
+		t.Fatalf("the request is answered while it should wait for Redis: %v", err)
 	default:
 	}
-	if err := s.Signal(syscall.SIGTERM); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, silent.Close()) // This resets the connections, which ends the wait.
 	if err := <-answered; status.Code(err) != codes.FailedPrecondition {
 		t.Errorf("the request in flight is answered %v, want FAILED_PRECONDITION", err)
-	}
-	if took := time.Since(began); took < 100*time.Millisecond {
-		t.Errorf("the request in flight is answered after %v, want it to use its budget", took)
 	}
 	s.exited(t)
 	if cut := s.Lines(map[string]any{"message": "requests in flight are cut off"}); len(cut) > 0 {
@@ -408,22 +418,43 @@ func TestServe_StopsAtOnceOnASecondSignal(t *testing.T) {
 	s.exited(t)
 }
 
-// A load of many policies may take seconds, and must not keep the service from stopping.
+// A load of many policies may take seconds, and must not keep the service from stopping. No file can block a load, so
+// the service runs in the test's own process, where a hook can. The signals go to that process, so the test runs alone.
 func TestServe_StopsWhileItReloads(t *testing.T) {
-	var policies strings.Builder
-	policies.WriteString("domain: big\npolicies:\n")
-	for i := range 20_000 {
-		fmt.Fprintf(&policies, "  - {endpoint_id: e%d, descriptor: [{key: path, value: p%d}], "+
-			"token_bucket: {rate: 1/s}, fail_mode: fail_closed}\n", i, i)
+	// With these variables, serve leaves the settings of the runtime alone.
+	t.Setenv("GOGC", "100")
+	t.Setenv("GOMAXPROCS", "2")
+	reloading, release := make(chan struct{}), make(chan struct{})
+	defer close(release)
+	var hasStarted atomic.Bool
+	admin, notifyOnce := kit.Address(t), sync.OnceFunc(func() { close(reloading) })
+	srv, err := server.New(server.Config{
+		Policies: policyFile(t, mesh), GRPC: "127.0.0.1:0", Admin: admin,
+		BeforeReload: func() {
+			if hasStarted.Load() { // The first load must pass.
+				notifyOnce()
+				<-release
+			}
+		},
+	})
+	kit.Check(t, err)
+	hasStarted.Store(true)
+	defer signal.Reset(syscall.SIGHUP, syscall.SIGINT, syscall.SIGTERM)
+	stopped := make(chan error, 1)
+	go func() { stopped <- serve(srv, zerolog.Nop(), nil) }()
+	kit.AwaitPage(t, admin, "/readyz", "") // By now serve handles the signals.
+
+	kit.Check(t, syscall.Kill(os.Getpid(), syscall.SIGHUP))
+	select {
+	case <-reloading:
+	case <-time.After(testTimeout):
+		t.Fatal("SIGHUP starts no reload")
 	}
-	s := startServe(t, nil, "--policies", policyFile(t, policies.String()))
-	for _, signal := range []os.Signal{syscall.SIGHUP, syscall.SIGTERM} {
-		if err := s.Signal(signal); err != nil {
-			t.Fatal(err)
-		}
-	}
-	s.exited(t)
-	if len(s.Lines(map[string]any{"message": "policies reloaded"})) > 0 {
-		t.Error("the service stops only after the load")
+	kit.Check(t, syscall.Kill(os.Getpid(), syscall.SIGTERM))
+	select {
+	case err := <-stopped:
+		kit.Check(t, err)
+	case <-time.After(testTimeout):
+		t.Error("the service does not stop before the load ends")
 	}
 }
