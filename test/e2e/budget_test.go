@@ -50,13 +50,12 @@ func TestBudget_RedisIsDown(t *testing.T) {
 	}
 }
 
-// newTimedMesh runs a service with the default budget and a breaker that stays closed. It does not use mesh.serve,
-// which fails if a single request is slow.
+// newTimedMesh runs a service with the default budget and a breaker that stays closed.
 func newTimedMesh(t *testing.T) (*mesh, *store) {
 	t.Helper()
 	m := newMesh(t, meshConfig{})
 	st := newStore(t, m.secrets)
-	m.service = startService(t, m.grpc, m.secrets, append(st.at(st.URL()), "--policies", m.policies, breakerStaysClosed)...)
+	m.service = startWithDefaultBudget(t, m.grpc, m.secrets, append(st.at(st.URL()), "--policies", m.policies, breakerStaysClosed)...)
 	return m, st
 }
 

@@ -108,7 +108,7 @@ func TestCounting(t *testing.T) {
 	for i, c := range cases {
 		trial.text = c.text(t)
 		found := trial.add(t, mistake{name: c.name}, []edit{
-			{"timeout: 0.25s", "timeout: 10s\n              enable_x_ratelimit_headers: DRAFT_VERSION_03"},
+			{"timeout: 0.25s", "timeout: " + kit.EnvoyTimeout.String() + "\n              enable_x_ratelimit_headers: DRAFT_VERSION_03"},
 			{"route: {cluster: pdftalk}", "route: {cluster: pdftalk, internal_redirect_policy: {}}"},
 		}, edges[i])
 		var checks []string
@@ -125,7 +125,7 @@ func TestCounting(t *testing.T) {
 		}
 	}
 	service := lab.NewService(t, lab.ServiceConfig{GRPC: grpc, Flags: []string{
-		"--policies", trial.policies, "--redis", kit.Redis(t).URL(), "--budget", "2s",
+		"--policies", trial.policies, "--redis", kit.Redis(t).URL(), kit.Budget(kit.RedisTimeout),
 	}})
 	file := filepath.Join(t.TempDir(), "envoy.yaml")
 	trial.write(t, file, admin)

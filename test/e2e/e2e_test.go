@@ -6,8 +6,11 @@
 // the backend was called, Envoy's access log, and the service's metrics and log.
 //
 // Beside test/kit, the helpers are in mesh_test.go (Envoy, backends and service), service_test.go (log and metrics),
-// request_test.go and store_test.go (Redis and its faults). Tests run one after the other, because they measure how long
+// request_test.go and store_test.go (Redis and its faults). Tests run one after the other, because some measure how long
 // answers take.
+//
+// The service waits kit.RedisTimeout for Redis. A test that needs a timeout passes shortBudget, and accepts every cause
+// in the table's row for timeouts: which timer fires first depends on the machine.
 package e2e_test
 
 import (

@@ -157,8 +157,8 @@ func TestIdentity_LongSubject(t *testing.T) {
 func TestForgottenRoute(t *testing.T) {
 	m := newMesh(t, meshConfig{Policies: strings.Replace(complete, "burst: 100", "burst: 5", 1)})
 	st := newStore(t, m.secrets)
-	// The check whether it serves takes the first of the 5. One that timed out would take another, hence the budget.
-	m.serve(t, append(st.at(st.URL()), breakerStaysClosed, "--budget", "300ms")...)
+	// The check whether it serves takes the first of the 5.
+	m.serve(t, append(st.at(st.URL()), breakerStaysClosed)...)
 	const daily = `5, 5;w=432000;name="default"`
 	for _, left := range []string{"3", "2", "1", "0"} {
 		got, where := m.count(t, request{Path: metered.path, Headers: m.as(t, m.newTenant(t), "x-pages", "400")})

@@ -141,7 +141,7 @@ func TestUnmatched(t *testing.T) {
 
 // The embedded store decides as Redis does.
 func TestEmbeddedStore(t *testing.T) {
-	m := newMesh(t, meshConfig{Policies: tight, Timeout: productTimeout})
+	m := newMesh(t, meshConfig{Policies: tight})
 	m.serve(t)
 	m.checkSteps(t, pdftalk, m.newTenant(t), pdftalkSteps)
 	m.checkSteps(t, resumint, m.newTenant(t), resumintSteps)
@@ -150,7 +150,7 @@ func TestEmbeddedStore(t *testing.T) {
 // The policy file of the trial, as it stands, with envoy.yaml as it stands.
 func TestProduct(t *testing.T) {
 	text := kit.Read(t, "../../envoy/policies/mesh.yaml")
-	m := newMesh(t, meshConfig{Policies: text, Timeout: productTimeout})
+	m := newMesh(t, meshConfig{Policies: text, ProductTimes: true})
 	st := newStore(t, m.secrets)
 	m.serve(t, st.at(st.URL())...)
 	for _, e := range []endpoint{pdftalk, resumint, forgotten} {

@@ -186,7 +186,7 @@ func mistakes(ratelimitFilter string) []mistake {
 			bad: []edit{atTheEnd(theNumber)},
 		},
 		{
-			check: "timeout", name: "the default", service: behindDelay, bad: []edit{{"timeout: " + longTimeout, "timeout: 0.020s"}},
+			check: "timeout", name: "the default", service: behindDelay, bad: []edit{{"timeout: " + lintTimeout, "timeout: 0.020s"}},
 			steps: []lintStep{{delay: 100 * time.Millisecond, bad: 503, good: 429}},
 		},
 		{
@@ -213,7 +213,7 @@ func mistakes(ratelimitFilter string) []mistake {
 		},
 		{
 			check: "retries", name: "a slow moment", service: behindDelay,
-			both: []edit{limitOf(2, "fail_closed"), {"timeout: " + longTimeout, "timeout: 2s"}, {"authority: ratelimit}", retry("RETRY_ON, num_retries: 1, retry_back_off: {base_interval: 0.001s, max_interval: 0.2s}}")}},
+			both: []edit{limitOf(2, "fail_closed"), {"timeout: " + lintTimeout, "timeout: 2s"}, {"authority: ratelimit}", retry("RETRY_ON, num_retries: 1, retry_back_off: {base_interval: 0.001s, max_interval: 0.2s}}")}},
 			bad:  []edit{{"RETRY_ON", "5xx"}}, good: []edit{{"RETRY_ON", `"connect-failure,refused-stream"`}},
 			steps: []lintStep{{delay: time.Second, bad: 503, good: 503}, {bad: 429, good: 200}},
 		},
@@ -298,11 +298,14 @@ func bypasses() []mistake {
 	}
 }
 
+// lintTimeout is how long Envoy waits for the service. Some findings are about that time, and delay answers beyond it.
+const lintTimeout = "0.400s"
+
 // Every finding of ratelimit lint is true: a real Envoy does what it says, and does well with the remedy. One Envoy has a
 // listener for each configuration.
 func TestLint_FindingsAreTrue(t *testing.T) {
 	trial := &lintTrial{
-		text:     countedAreDenied + strings.Replace(readExample(t, "minimal-envoy"), "timeout: 0.25s", "timeout: "+longTimeout, 1),
+		text:     countedAreDenied + strings.Replace(readExample(t, "minimal-envoy"), "timeout: 0.25s", "timeout: "+lintTimeout, 1),
 		policies: t.TempDir(), backend: kit.Backend(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})),
 	}
 	all := mistakes(regexp.MustCompile(`(?s)          - name: envoy\.filters\.http\.ratelimit\n.*?remote_address: {}\n`).FindString(trial.text))

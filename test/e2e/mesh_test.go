@@ -5,7 +5,7 @@ package e2e_test
 import (
 	"fmt"
 	"path/filepath"
-	"slices"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -42,21 +42,20 @@ var often = []edit{
 	{"unhealthy_interval: 0.25s", "unhealthy_interval: 0.05s"},
 }
 
-// Timeout of Envoy with the service (envoy.yaml [4]). While a machine is so busy that the service is not scheduled,
-// Envoy gives up after the product's 250 ms, and then the answer is Envoy's own, not the one under test. Most tests
-// therefore let it wait longer. It stays below atMost, so no test passes by Envoy's giving up.
-const (
-	productTimeout = "0.250s"
-	longTimeout    = "0.400s"
-)
+// patient returns an Envoy configuration in which a call to the service, a connection to it and a health check may each
+// take kit.EnvoyTimeout. Otherwise Envoy gives up on a busy machine, and the answer is its own, not the one under test.
+func patient(config string) string {
+	return shortTimeouts.ReplaceAllString(config, "${1}"+kit.EnvoyTimeout.String())
+}
+
+var shortTimeouts = regexp.MustCompile(`(timeout: (?:&timeout )?)0\.\d+s`)
 
 // meshConfig describes a trial. Every field is optional.
 type meshConfig struct {
 	// Policies is the text of the policy file; default neverLimits.
 	Policies string
-	// Timeout is how long Envoy waits for the service; default longTimeout. With productTimeout, it also checks the
-	// health of the service as seldom as envoy.yaml says.
-	Timeout string
+	// ProductTimes keeps the timeouts of envoy.yaml, and its intervals between health checks.
+	ProductTimes bool
 	// Edits change envoy.yaml, as somebody might who takes over only parts of it.
 	Edits []edit
 }
@@ -86,9 +85,6 @@ func newMesh(t *testing.T, cfg meshConfig) *mesh {
 	t.Helper()
 	if cfg.Policies == "" {
 		cfg.Policies = neverLimits
-	}
-	if cfg.Timeout == "" {
-		cfg.Timeout = longTimeout
 	}
 	m := &mesh{
 		policies: writePolicies(t, cfg.Policies), secrets: &secrets{},
@@ -132,12 +128,14 @@ func (m *mesh) startEnvoy(t *testing.T, cfg meshConfig) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	edits := cfg.Edits
-	if cfg.Timeout != productTimeout {
-		edits = slices.Concat(edits, often, []edit{{productTimeout, cfg.Timeout}})
-	}
-	for _, e := range edits {
+	for _, e := range cfg.Edits {
 		text = e.apply(t, text, addrs[2])
+	}
+	if !cfg.ProductTimes {
+		for _, e := range often {
+			text = e.apply(t, text, addrs[2])
+		}
+		text = patient(text)
 	}
 	m.edge, m.admin, m.grpc = "http://"+addrs[0], addrs[1], addrs[2]
 	m.envoy = kit.Envoy(t, m.admin, text)

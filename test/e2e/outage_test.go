@@ -19,20 +19,23 @@ import (
 // decision table, fail_closed is refused and fail_open admitted meanwhile, and the next master decides without anybody
 // being told.
 func TestMasterFailsOver(t *testing.T) {
-	for name, lose := range map[string]func(*lab.Node) error{
-		"killed": (*lab.Node).Kill,
-		"frozen": (*lab.Node).Freeze,
+	for name, c := range map[string]struct {
+		lose  func(*lab.Node) error
+		flags []string
+	}{
+		"killed": {lose: (*lab.Node).Kill},
+		"frozen": {lose: (*lab.Node).Freeze, flags: []string{shortBudget}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newMesh(t, meshConfig{})
 			set := lab.NewSentinel(t, lab.Config{})
-			s := m.serve(t, "--redis", set.URL())
+			s := m.serve(t, append([]string{"--redis", set.URL()}, c.flags...)...)
 			m.awaitHealthy(t)
 			old, err := set.Master(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := lose(old); err != nil {
+			if err := c.lose(old); err != nil {
 				t.Fatal(err)
 			}
 			refused, admitted := 0, 0
@@ -173,12 +176,12 @@ func (m *mesh) sendMany(t *testing.T, e endpoint, n int) ([]seen, []time.Duratio
 	return answers, took
 }
 
-// 200 requests at once find a frozen Redis: all are answered as the table says, about when the budget ends.
+// 200 requests at once find a frozen Redis: all are answered as the table says of a timeout.
 func TestCrowd_OnFrozenRedis(t *testing.T) {
 	const people = 200
-	m := newMesh(t, meshConfig{Timeout: "0.900s"})
+	m := newMesh(t, meshConfig{})
 	st := newStore(t, m.secrets)
-	s := m.serve(t, append(st.at(st.URL()), breakerStaysClosed)...)
+	s := m.serve(t, append(st.at(st.URL()), breakerStaysClosed, shortBudget)...)
 	m.awaitHealthy(t)
 	for _, e := range endpoints {
 		m.sendMany(t, e, people) // opens the connections, to Envoy and from it
@@ -194,13 +197,10 @@ func TestCrowd_OnFrozenRedis(t *testing.T) {
 		if got := after.Sum(decisionsTotal) - before.Sum(decisionsTotal); got != people {
 			t.Errorf("%s: %v decisions counted, want %d", e.id, got, people)
 		}
-		// These are the causes of a request that the timer of its budget ends, and not the timeout of a socket.
-		gained, inTime := after.Since(before, decisionsTotal), 0.0
-		for _, cause := range []string{"deadline", "stalled", "dropped"} {
-			inTime += gained.Sum(decisionsTotal, `cause="`+cause+`"`)
-		}
-		if inTime == 0 {
-			t.Errorf("%s: no request was ended by its budget: %v", e.id, gained)
+		for series, n := range after.Since(before, decisionsTotal) {
+			if cause := labels.FindStringSubmatch(series)[2]; !isTimeout(cause) {
+				t.Errorf("%s: %v requests have the cause %s, want a timeout", e.id, n, cause)
+			}
 		}
 		st.Thaw()
 		m.awaitHealthy(t)
@@ -214,14 +214,18 @@ func TestCrowd_IsShed(t *testing.T) {
 	s := m.serve(t, append(st.at(st.URL()), breakerStaysClosed, "--max-in-flight", "1")...)
 	m.awaitHealthy(t)
 	st.Freeze()
+	var waiting sync.WaitGroup
+	defer waiting.Wait()
+	waiting.Go(func() { m.sendMany(t, pdftalk, 1) }) // It has the only place until Redis thaws.
+	s.awaitMetric(t, 1, "ratelimit_decisions_in_flight")
 	for e, want := range map[endpoint]string{
 		pdftalk:  decided(pdftalk.id, failClosed, "overload", "unavailable"),
 		resumint: decided(resumint.id, timeout, "overload", "ok"),
 	} {
 		before := s.metrics(t)
 		m.crowd(t, e, 8)
-		if got := s.metrics(t).Since(before, decisionsTotal); got[want] == 0 {
-			t.Errorf("%s: counted %v, want some of %s", e.id, got, want)
+		if got := s.metrics(t).Since(before, decisionsTotal); got[want] != 8 {
+			t.Errorf("%s: counted %v, want 8 of %s", e.id, got, want)
 			continue
 		}
 		covered.add(kit.Samples{want: 1})
@@ -234,8 +238,7 @@ func TestCrowd_IsShed(t *testing.T) {
 func TestClientGone(t *testing.T) {
 	m := newMesh(t, meshConfig{})
 	st := newStore(t, m.secrets)
-	// The budget leaves the client the time to go.
-	s := m.serve(t, append(st.at(st.URL()), breakerStaysClosed, "--budget", "200ms")...)
+	s := m.serve(t, append(st.at(st.URL()), breakerStaysClosed)...)
 	m.awaitHealthy(t)
 	st.Freeze()
 	for _, e := range endpoints {

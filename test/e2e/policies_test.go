@@ -103,7 +103,7 @@ func TestPolicies_Examples(t *testing.T) {
 				}
 			}
 			e := runExample(t, strings.NewReplacer(q.lower...).Replace(parts[1]), parts[2], "--redis", redis.URL(),
-				"--redis-key-prefix", fmt.Sprint("example-", found, ":"), "--budget", "45ms")
+				"--redis-key-prefix", fmt.Sprint("example-", found, ":"))
 			for i, a := range q.asks {
 				if got := e.get(t, a); got != a.want {
 					t.Errorf("request %d, %+v, is answered %d", i+1, a, got)
@@ -195,14 +195,14 @@ func runExample(t *testing.T, policies, rateLimits string, flags ...string) *run
 }
 
 // runEnvoy starts the service, and an Envoy with a configuration that withAddresses can move. The backend answers with the
-// headers of the request.
+// headers of the request. The timeouts are the long ones, unless the flags set another.
 func runEnvoy(t *testing.T, policies, config string, flags ...string) *running {
 	t.Helper()
 	backend := kit.Backend(t, http.HandlerFunc(echo))
-	service := lab.NewService(t, lab.ServiceConfig{Policies: policies, Flags: flags})
+	service := lab.NewService(t, lab.ServiceConfig{Policies: policies, Flags: withLongBudget(flags)})
 	addrs := kit.Addresses(t, 2)
 	lintExample(t, policies, config)
-	config = withAddresses(config, addrs[0], service.GRPC, backend) +
+	config = withAddresses(patient(config), addrs[0], service.GRPC, backend) +
 		"admin: {address: {socket_address: " + kit.SocketAddress(addrs[1]) + "}}\n"
 	kit.Envoy(t, addrs[1], config)
 	tellsEnd := strings.Contains(config, ":metadata:running)")

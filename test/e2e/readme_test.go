@@ -45,8 +45,9 @@ func TestReadme_FirstLimit(t *testing.T) {
 			kit.Write(t, filepath.Join(sh.dir, "policies/first.yaml"), codeBlocks(t, "README.md", "yaml")[0])
 			kit.Write(t, filepath.Join(sh.dir, "envoy.yaml"), sh.ports.Replace(codeBlocks(t, page, "yaml")[0]))
 			sh.run(t, readmeGenerate+"\n"+guide[0])
-			sh.run(t, "sed -i 's/timeout: 0.25s/timeout: "+longTimeout+"/' envoy.limited.yaml")
-			sh.env = append(sh.env, "RATELIMIT_BUDGET=300ms")
+			limited := filepath.Join(sh.dir, "envoy.limited.yaml")
+			kit.Write(t, limited, patient(kit.Read(t, limited)))
+			sh.env = append(sh.env, "RATELIMIT_BUDGET="+kit.RedisTimeout.String())
 
 			prepare, backend, _ := strings.Cut(servers[0], " && ")
 			sh.run(t, prepare)
@@ -78,7 +79,7 @@ func TestGuide_HTTPAPI(t *testing.T) {
 	const page = "docs/guides/http-api.md"
 	sh, commands := newGuideShell(t), codeBlocks(t, page, "sh")
 	kit.Write(t, filepath.Join(sh.dir, "shop.yaml"), codeBlocks(t, page, "yaml")[0])
-	sh.env = append(sh.env, "RATELIMIT_BUDGET=10s", "RATELIMIT_DRAIN_DELAY=0s")
+	sh.env = append(sh.env, "RATELIMIT_BUDGET="+kit.RedisTimeout.String(), "RATELIMIT_DRAIN_DELAY=0s")
 	sh.start(t, commands[0], "http://127.0.0.1:9090/readyz")
 	want := strings.Join(codeBlocks(t, page, "text"), "")
 	if diff := cmp.Diff(want, sh.run(t, strings.Join(commands[1:], ""))); diff != "" {
@@ -136,8 +137,7 @@ func TestReadme_FirstLimitByHand(t *testing.T) {
 
 func checkFirstLimit(t *testing.T, policy, config string) {
 	t.Helper()
-	config = strings.Replace(config, "timeout: 0.25s", "timeout: "+longTimeout, 1)
-	e := runEnvoy(t, policy, config, "--redis", kit.Redis(t).URL(), "--budget", "300ms")
+	e := runEnvoy(t, policy, config, "--redis", kit.Redis(t).URL())
 	status := func() int { // e.get counts the service's calls, which include the cluster's health checks.
 		return kit.Client{URL: e.url}.Send(t, "/ocr").Status
 	}

@@ -145,7 +145,7 @@ func atMostMetered(in time.Duration) int {
 // A killed service is noticed at once: fail_closed is refused, fail_open metered by Envoy alone. A new process goes on
 // from what the store remembers.
 func TestServiceKilled(t *testing.T) {
-	m := newMesh(t, meshConfig{Policies: complete, Timeout: productTimeout})
+	m := newMesh(t, meshConfig{Policies: complete, ProductTimes: true})
 	st := newStore(t, m.secrets)
 	s := m.serveUntilStopped(t, st.at(st.URL())...)
 	for _, e := range endpoints {
@@ -190,7 +190,7 @@ func (m *mesh) checkDecidedFreely(t *testing.T) {
 // A frozen service keeps its connections and says nothing. Each request waits for Envoy's timeout, until
 // the health check has noticed; then none waits. Thawed, the service goes on.
 func TestServiceFrozen(t *testing.T) {
-	m := newMesh(t, meshConfig{Policies: complete, Timeout: productTimeout})
+	m := newMesh(t, meshConfig{Policies: complete, ProductTimes: true})
 	s := m.serve(t)
 	tenant := m.newTenant(t)
 	m.checkLeft(t, pdftalk, tenant, "999")
@@ -375,9 +375,8 @@ func TestReplicaTerminated(t *testing.T) {
 		Policies: strings.Replace(neverLimits, "window: 60s", "window: 24h", 1), Edits: []edit{{one, one + ", " + other}},
 	})
 	st := newStore(t, m.secrets)
-	// The budget is large, so that a slow moment of the store is not taken for a request that got lost. Nothing is charged
-	// in advance, so that Redis has counted exactly the requests that were answered.
-	flags := append(st.at(st.URL()), "--policies", m.policies, "--budget", "200ms", "--no-bucket-cache")
+	// Nothing is charged in advance, so that Redis has counted exactly the requests that were answered.
+	flags := append(st.at(st.URL()), "--policies", m.policies, "--no-bucket-cache")
 	leaving := startUntilStopped(t, m.grpc, m.secrets, append(flags, "--drain-delay", "3s")...)
 	m.service = startService(t, addr, m.secrets, flags...)
 	lab.Eventually(t, "Envoy to find both replicas", func() bool { return kit.Stat(t, m.admin, healthyReplicas) == 2 })

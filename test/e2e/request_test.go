@@ -150,10 +150,9 @@ func parseRoute(text string) route {
 	return route{Name: words["route"], Flags: words["flags"], Details: words["details"]}
 }
 
-// atMost bounds every single request that these tests make. The budget of the store is 20 ms and the rest takes about
-// one; the margin is for a machine that is busy with something else. A request that waited for a socket, a dial or a
-// full retry would take longer than this.
-const atMost = 500 * time.Millisecond
+// atMost bounds every single request that these tests make. A request that has waited for the long Redis timeout, for a
+// socket's or for Envoy's takes longer. budget_test.go checks the milliseconds.
+const atMost = kit.RedisTimeout / 2
 
 // endpoint is a protected service, as a client, the service and the backend know it.
 type endpoint struct {

@@ -81,12 +81,14 @@ type slowMesh struct {
 	envoys   []*lab.Process
 	replicas []*lab.Service
 	redis    *lab.Server
+	flags    []string // of the replicas
 	asked    atomic.Int64
 }
 
-func newSlowMesh(t *testing.T) *slowMesh {
+func newSlowMesh(t *testing.T, flags ...string) *slowMesh {
 	t.Helper()
 	m := &slowMesh{
+		flags:   flags,
 		backend: &slowBackend{end: make(chan struct{})},
 		redis:   lab.NewServer(t, lab.Config{RedisLines: []string{"appendonly yes", "appendfsync always"}}),
 	}
@@ -105,9 +107,11 @@ func newSlowMesh(t *testing.T) *slowMesh {
 
 func (m *slowMesh) startReplica(t *testing.T, grpc string) *lab.Service {
 	t.Helper()
-	// The budget leaves a busy machine the time to ask Redis, so that only faults make decisions without it.
-	flags := []string{"--redis", m.redis.URL(), "--drain-delay", "1s", "--budget", "200ms"}
-	return lab.NewService(t, lab.ServiceConfig{GRPC: grpc, Policies: runningPolicies, Flags: flags})
+	// Only a second signal ends the drain delay, so that it cannot end before Envoy has noticed.
+	flags := append([]string{"--redis", m.redis.URL(), "--drain-delay", "1h"}, m.flags...)
+	replica := lab.NewService(t, lab.ServiceConfig{GRPC: grpc, Policies: runningPolicies, Flags: withLongBudget(flags)})
+	t.Cleanup(func() { kit.Check(t, replica.Kill()) })
+	return replica
 }
 
 // awaitReplicas waits until both Envoys ask so many replicas.
@@ -153,7 +157,7 @@ func (m *slowMesh) envoyConfig(t *testing.T, edge, admin, backend string) string
 	} {
 		text = e.apply(t, text, "")
 	}
-	text = strings.ReplaceAll(text, "timeout: 0.25s ", "timeout: "+longTimeout+" ")
+	text = patient(text)
 	return withAddresses(text, edge, m.replicas[0].GRPC, backend) + "admin: {address: {socket_address: " + kit.SocketAddress(admin) + "}}\n"
 }
 
@@ -253,6 +257,24 @@ func (m *slowMesh) awaitRedis(t *testing.T) {
 	}
 }
 
+// Requests that end while Redis is frozen free their slots once it thaws. This needs timeouts, and so has its own mesh.
+func TestRunning_WhileRedisIsFrozen(t *testing.T) {
+	m, headers := newSlowMesh(t, shortBudget), []string{"alone", "e"}
+	m.fill(t, atOnce, headers...)
+	m.redis.Freeze()
+	m.end(t, atOnce)
+	pace := time.NewTicker(50 * time.Millisecond)
+	defer pace.Stop()
+	for began := time.Now(); time.Since(began) < 2500*time.Millisecond; <-pace.C {
+		if got := m.ask(t, headers...); got != http.StatusServiceUnavailable {
+			t.Errorf("without Redis a request is answered %d", got)
+		}
+	}
+	m.redis.Thaw()
+	m.fill(t, atOnce, headers...)
+	m.end(t, atOnce)
+}
+
 // However requests end, and whatever fails meanwhile, no more than the limit run at once, and afterwards as many can run
 // again.
 func TestRunning(t *testing.T) {
@@ -276,18 +298,6 @@ func TestRunning(t *testing.T) {
 			m.end(t, atOnce)
 			m.runOnce(t, append(headers, "later", "b")...)
 		}},
-		{"Redis freezes", []string{"alone", "e"}, func(t *testing.T, headers []string) {
-			m.redis.Freeze()
-			m.end(t, atOnce)
-			pace := time.NewTicker(50 * time.Millisecond)
-			defer pace.Stop()
-			for began := time.Now(); time.Since(began) < 2500*time.Millisecond; <-pace.C {
-				if got := m.ask(t, headers...); got != http.StatusServiceUnavailable {
-					t.Errorf("without Redis a request is answered %d", got)
-				}
-			}
-			m.redis.Thaw()
-		}},
 		{"Redis is killed and comes back with its data", []string{"alone", "f"}, func(t *testing.T, _ []string) {
 			m.redis.Kill()
 			m.end(t, 1)
@@ -301,6 +311,10 @@ func TestRunning(t *testing.T) {
 			m.end(t, 1)
 			m.awaitReplicas(t, 1)
 			m.end(t, 1)
+			for _, admin := range m.admins {
+				lab.Eventually(t, "Envoy's calls to end", func() bool { return kit.Stat(t, admin, "cluster.ratelimit.upstream_rq_active") == 0 })
+			}
+			kit.Check(t, old.Signal(syscall.SIGTERM))
 			<-old.Done()
 			m.replicas[0] = m.startReplica(whole, old.GRPC)
 			m.end(t, 1)

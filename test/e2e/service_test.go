@@ -27,9 +27,20 @@ type service struct {
 }
 
 // startService runs the product so that Envoy finds it at grpc, and waits until it is ready. It must not end by itself.
+// Its Redis timeout is kit.RedisTimeout, unless the flags set another.
 func startService(t *testing.T, grpc string, secrets *secrets, flags ...string) *service {
 	t.Helper()
-	s := startUntilStopped(t, grpc, secrets, flags...)
+	return startWithDefaultBudget(t, grpc, secrets, withLongBudget(flags)...)
+}
+
+func withLongBudget(flags []string) []string {
+	return append([]string{kit.Budget(kit.RedisTimeout)}, flags...)
+}
+
+// startWithDefaultBudget is startService with the product's own Redis timeout.
+func startWithDefaultBudget(t *testing.T, grpc string, secrets *secrets, flags ...string) *service {
+	t.Helper()
+	s := startProcess(t, grpc, secrets, flags...)
 	t.Cleanup(func() {
 		if err := s.Exited(); err != nil {
 			t.Error(err)
@@ -44,6 +55,11 @@ func startService(t *testing.T, grpc string, secrets *secrets, flags ...string) 
 
 // startUntilStopped is startService for a service whose end is the test's own affair.
 func startUntilStopped(t *testing.T, grpc string, secrets *secrets, flags ...string) *service {
+	t.Helper()
+	return startProcess(t, grpc, secrets, withLongBudget(flags)...)
+}
+
+func startProcess(t *testing.T, grpc string, secrets *secrets, flags ...string) *service {
 	t.Helper()
 	s := &service{secrets: secrets}
 	t.Cleanup(func() { // after the end

@@ -5,12 +5,14 @@ package e2e_test
 import (
 	"net/http"
 	"net/url"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/test/kit"
 )
 
@@ -35,8 +37,47 @@ const (
 	emergencyLimit = "EMERGENCY_LOCAL_LIMIT"
 )
 
-// longBudget keeps a busy machine from turning every cause into a timeout, and a timeout into a stall of the service.
-const longBudget = "--budget=150ms"
+// shortBudget is the Redis timeout of the tests that wait for it to pass. Sockets time out after twice as long.
+var shortBudget = kit.Budget(150 * time.Millisecond)
+
+// tooLate is a delay between those two timeouts.
+const tooLate = 230 * time.Millisecond
+
+// anyTimeout is the cause that a test expects if Redis does not answer. It stands for each cause of that row.
+const anyTimeout = "deadline"
+
+func isTimeout(cause string) bool { return outcomeOf(cause) == failure.Timeout }
+
+// isCause tells whether a test that expects one cause accepts the other.
+func isCause(want, got string) bool { return got == want || want == anyTimeout && isTimeout(got) }
+
+// acceptedCause returns the cause that was counted for a request if it may stand for want, and otherwise want.
+func acceptedCause(want string, got seen) string {
+	for series := range got.Counted {
+		if m := labels.FindStringSubmatch(series); m != nil && isCause(want, m[2]) {
+			return m[2]
+		}
+	}
+	return want
+}
+
+// flags are those of a service that meets the fault of the row.
+func (r row) flags(st faultyStore, more ...string) []string {
+	if r.open == timeout {
+		more = append(more, shortBudget)
+	}
+	return slices.Concat(st.flags, more)
+}
+
+// awaitOpened waits for the log to say that failures with this cause have opened the breaker.
+func (s *service) awaitOpened(t *testing.T, cause string) {
+	t.Helper()
+	lab.Eventually(t, "the log to say that the breaker has opened for "+cause, func() bool {
+		return slices.ContainsFunc(s.Lines(moved("closed", "open", "failures", nil)), func(l map[string]any) bool {
+			return isCause(cause, line(l).text("cause"))
+		})
+	})
+}
 
 // lost waits until the service has no connection left, and has then failed for that cause to get another.
 func lost(cause string) func(*testing.T, *service) {
@@ -51,16 +92,16 @@ func lost(cause string) func(*testing.T, *service) {
 
 var rows = []row{
 	// Timeouts: the budget cannot be met.
-	{"frozen Redis", frozen, timeout, failClosed, "deadline", nil},
+	{"frozen Redis", frozen, timeout, failClosed, anyTimeout, nil},
 	{
-		"always too late", networkFault(func(p *lab.Proxy) { p.Delay(230 * time.Millisecond) }),
-		timeout, failClosed, "deadline", nil,
+		"always too late", networkFault(func(p *lab.Proxy) { p.Delay(tooLate) }),
+		timeout, failClosed, anyTimeout, nil,
 	},
 	{
 		"replies drip byte by byte", networkFault(func(p *lab.Proxy) { p.Drip(12 * time.Millisecond) }),
-		timeout, failClosed, "deadline", nil,
+		timeout, failClosed, anyTimeout, nil,
 	},
-	{"half-open connection", networkFault((*lab.Proxy).Blackhole), timeout, failClosed, "deadline", nil},
+	{"half-open connection", networkFault((*lab.Proxy).Blackhole), timeout, failClosed, anyTimeout, nil},
 
 	// The store cannot be reached.
 	{"killed Redis", killed, connection, failClosed, "dial", lost("dial")},
@@ -175,38 +216,38 @@ func TestTable_ForeignKeys(t *testing.T) {
 func TestDenyOverLimit(t *testing.T) {
 	m := newMesh(t, meshConfig{})
 	st := newStore(t, m.secrets)
-	m.serve(t, append(st.at(st.URL()), breakerStaysClosed, longBudget, "--deny", "over_limit")...)
+	m.serve(t, append(st.at(st.URL()), breakerStaysClosed, shortBudget, "--deny", "over_limit")...)
 	m.awaitHealthy(t)
 	st.Freeze()
-	want := unavailable(pdftalk, failClosed, "deadline")
-	want.Metadata = metadata{failClosed, "deadline", pdftalk.id}
+	got := m.watch(t, pdftalk)
+	cause := acceptedCause(anyTimeout, got)
+	want := unavailable(pdftalk, failClosed, cause)
+	want.Metadata = metadata{failClosed, cause, pdftalk.id}
 	want.Decision, want.Limited = failClosed, "true"
-	check(t, "fail_closed", want, m.watch(t, pdftalk))
-	check(t, "fail_open", admittedWithoutStore(resumint, timeout, "deadline"), m.watch(t, resumint))
+	check(t, "fail_closed", want, got)
+	got = m.watch(t, resumint)
+	check(t, "fail_open", admittedWithoutStore(resumint, timeout, acceptedCause(anyTimeout, got)), got)
 	st.Thaw()
 	m.awaitHealthy(t)
 }
 
 // testRow asks once for each endpoint, with a breaker that further flags may change; it must never move.
 func (m *mesh) testRow(t *testing.T, r row, st faultyStore, flags ...string) {
-	s := m.serve(t, append(append(st.flags, longBudget), flags...)...)
+	s := m.serve(t, r.flags(st, flags...)...)
 	m.awaitHealthy(t)
 	st.fail()
 	if r.noticed != nil {
 		r.noticed(t, s)
 	}
 	denied := s.denials()
-	check(t, "fail_closed", unavailable(pdftalk, r.closed, r.cause), m.watch(t, pdftalk))
-	if r.cause == "deadline" {
-		// Connections that hang for two budgets are closed, and the cause becomes io_timeout. The first request has used
-		// half of that time, so the fault starts again for the second.
-		st.repair()
-		m.awaitAllowed(t, resumint)
-		st.fail()
-	}
-	check(t, "fail_open", admittedWithoutStore(resumint, r.open, r.cause), m.watch(t, resumint))
+	got := m.watch(t, pdftalk)
+	cause := acceptedCause(r.cause, got)
+	check(t, "fail_closed", unavailable(pdftalk, r.closed, cause), got)
+	got = m.watch(t, resumint)
+	check(t, "fail_open", admittedWithoutStore(resumint, r.open, acceptedCause(r.cause, got)), got)
 	// What is admitted is no denial, whatever the reason; of denials the log shows a sample, and the first one always.
-	want := []denial{{pdftalk.id, r.closed, r.cause, "unavailable"}}
+	lab.Eventually(t, "the denial to be logged", func() bool { return len(s.denials()) > len(denied) })
+	want := []denial{{pdftalk.id, r.closed, cause, "unavailable"}}
 	if diff := cmp.Diff(want, s.denials()[len(denied):]); diff != "" {
 		t.Errorf("denials in the log (-want +got):\n%s", diff)
 	}
@@ -219,13 +260,13 @@ func (m *mesh) testRow(t *testing.T, r row, st faultyStore, flags ...string) {
 
 // testOpening lets the breaker open after its five failures. Every answer until then is one of the row's reason.
 func (m *mesh) testOpening(t *testing.T, r row, st faultyStore) {
-	s := m.serve(t, append(st.flags, longBudget, "--breaker-early-end-after", earlyEnd.String())...)
+	s := m.serve(t, r.flags(st, "--breaker-early-end-after", earlyEnd.String())...)
 	m.awaitHealthy(t)
 	st.fail()
 	m.askUntilOpen(t, r)
 	check(t, "fail_closed", unavailable(pdftalk, circuit, "breaker_open"), m.watch(t, pdftalk))
 	check(t, "fail_open", admittedWithoutStore(resumint, circuit, "breaker_open"), m.watch(t, resumint))
-	s.awaitLog(t, moved("closed", "open", "failures", line{"cause": r.cause}))
+	s.awaitOpened(t, r.cause)
 	st.repair()
 	m.awaitHealthy(t)
 	s.awaitLog(t, moved("open", "closed", "proof", nil))
@@ -257,10 +298,10 @@ func TestBreaker_HalfOpenLetsOneThrough(t *testing.T) {
 	st := newStore(t, m.secrets)
 	network := lab.NewProxy(t, st.Network(), st.Addr())
 	s := m.serve(t, append(st.at("redis://"+network.Addr()),
-		"--breaker-quarantine", "100ms", "--no-breaker-early-end")...)
+		shortBudget, "--breaker-quarantine", "100ms", "--no-breaker-early-end")...)
 	m.awaitHealthy(t)
 	// A store so slow keeps each probe waiting for the whole budget, and its connections.
-	network.Delay(100 * time.Millisecond)
+	network.Delay(tooLate)
 	for e, want := range map[endpoint]string{
 		pdftalk:  decided(pdftalk.id, circuit, "probing", "unavailable"),
 		resumint: decided(resumint.id, circuit, "probing", "ok"),
@@ -281,10 +322,10 @@ func TestBreaker_HalfOpenLetsOneThrough(t *testing.T) {
 func TestBreaker_QuarantineEnds(t *testing.T) {
 	m := newMesh(t, meshConfig{})
 	st := newStore(t, m.secrets)
-	s := m.serve(t, append(st.at(st.URL()), "--breaker-quarantine", "3s", "--no-breaker-early-end")...)
+	s := m.serve(t, append(st.at(st.URL()), shortBudget, "--breaker-quarantine", "3s", "--no-breaker-early-end")...)
 	m.awaitHealthy(t)
 	st.Freeze()
-	m.askUntilOpen(t, row{closed: failClosed, cause: "deadline"})
+	m.askUntilOpen(t, row{closed: failClosed, cause: anyTimeout})
 	st.Thaw()
 	// The store answers again long before the quarantine ends, which is at least 2.4 s: three tenths of a second are
 	// enough to see that nobody is told.
@@ -301,7 +342,7 @@ func TestBreaker_QuarantineEnds(t *testing.T) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("moves (-want +got):\n%s", diff)
 	}
-	s.awaitLog(t, moved("closed", "open", "failures", line{"cause": "deadline"}))
+	s.awaitOpened(t, anyTimeout)
 	s.awaitLog(t, moved("open", "half_open", "quarantine_over", nil))
 	// Either a request or a connection of the service's own is the first to succeed.
 	s.awaitLog(t, line{"from": "half_open", "to": "closed"})

@@ -142,7 +142,7 @@ func TestTraces(t *testing.T) {
 				t.Setenv("OTEL_TRACES_EXPORTER", "otlp")
 				t.Setenv("OTEL_EXPORTER_OTLP_PROTOCOL", protocol)
 			}
-			e := runEnvoy(t, policy, c.withTracing(config), "--redis", redis.URL(), "--redis-key-prefix", protocol, "--budget", "45ms")
+			e := runEnvoy(t, policy, c.withTracing(config), "--redis", redis.URL(), "--redis-key-prefix", protocol)
 			trace := strings.Repeat(protocol[:1], 16)
 			const client = "b7ad6b7169203331"
 			e.get(t, ask{want: 200, headers: "traceparent: 00-" + hex.EncodeToString([]byte(trace)) + "-" + client + "-01\ntracestate: name=alice\nbaggage: name=alice"})
@@ -244,8 +244,7 @@ func TestTraces_OfATimeout(t *testing.T) {
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", c.url)
 	t.Setenv("OTEL_TRACES_EXPORTER", "otlp")
 	t.Setenv("OTEL_BSP_SCHEDULE_DELAY", "20")
-	config := strings.Replace(readExample(t, "minimal-envoy"), "timeout: 0.25s", "timeout: 10s", 1) // Envoy must not give up first.
-	e := runEnvoy(t, readExample(t, "minimal-policy"), config, "--redis", redis.URL(), "--budget", "45ms")
+	e := runEnvoy(t, readExample(t, "minimal-policy"), readExample(t, "minimal-envoy"), "--redis", redis.URL(), shortBudget)
 	e.get(t, ask{})
 	redis.Freeze()
 	e.get(t, ask{})
@@ -256,7 +255,7 @@ func TestTraces_OfATimeout(t *testing.T) {
 		trip = c.find(func(s span) bool { return decided.Span != nil && string(s.ParentSpanId) == string(decided.SpanId) })
 		return trip.Span != nil
 	})
-	if decided.Status.GetCode() != tracepb.Status_STATUS_CODE_ERROR || attributes(decided.Attributes)["ratelimit.cause"] != "deadline" {
+	if decided.Status.GetCode() != tracepb.Status_STATUS_CODE_ERROR || !isTimeout(attributes(decided.Attributes)["ratelimit.cause"]) {
 		t.Errorf("the decision is %v", decided)
 	}
 	if trip.EndTimeUnixNano <= decided.EndTimeUnixNano {
