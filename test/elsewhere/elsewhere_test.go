@@ -89,12 +89,11 @@ var (
 // service is the product.
 type service struct{ *lab.Service }
 
-// serve starts the product. Later flags override earlier ones. The budget is larger than the default, because what a busy
-// machine delays is no failure of the service.
+// serve starts the product. Later flags override earlier ones.
 func serve(t *testing.T, flags ...string) *service {
 	t.Helper()
 	return &service{lab.NewService(t, lab.ServiceConfig{
-		Policies: policies, Flags: append([]string{"--log-format", "json", "--budget", "400ms"}, flags...),
+		Policies: policies, Flags: append([]string{"--log-format", "json", kit.Budget(kit.RedisTimeout)}, flags...),
 		Env: []string{"GODEBUG=netdns=go"}, // as in the image
 	})}
 }

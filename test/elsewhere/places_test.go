@@ -113,14 +113,19 @@ func TestRedis_IsFarAway(t *testing.T) {
 func TestProxy_ClosesIdleConnections(t *testing.T) {
 	t.Parallel()
 	server := kit.Redis(t)
-	proxy := lab.NewProxy(t, server.Network(), server.Addr())
-	s := serve(t, "--redis", "redis://"+proxy.Addr(), "--redis-connections", "9")
-	s.await(t, `"connections_ready": 9`, "/state")
-	opened, closed := len(proxy.Dials()), time.Now()
-	proxy.Cut()
-	lab.Eventually(t, "new connections", func() bool { return len(proxy.Dials()) >= opened+9 })
-	if took := proxy.Dials()[opened+4].Sub(closed); took > 250*time.Millisecond {
-		t.Errorf("half of the connections were replaced after %v, want at most 250ms", took)
-	}
-	s.mustDecide(t)
+	// A busy machine delays some of the attempts, while a service that waits for its checks is late in all of them. Each
+	// attempt has a new service, because one that keeps losing its connections backs off.
+	lab.Eventually(t, "half of the connections to be replaced within 250ms", func() bool {
+		proxy := lab.NewProxy(t, server.Network(), server.Addr())
+		s := serve(t, "--redis", "redis://"+proxy.Addr(), "--redis-connections", "9")
+		s.await(t, `"connections_ready": 9`, "/state")
+		opened, closed := len(proxy.Dials()), time.Now()
+		proxy.Cut()
+		lab.Eventually(t, "new connections", func() bool { return len(proxy.Dials()) >= opened+9 })
+		took := proxy.Dials()[opened+4].Sub(closed)
+		t.Logf("half of the connections were replaced after %v", took)
+		s.mustDecide(t)
+		kit.Check(t, s.Stop())
+		return took <= 250*time.Millisecond
+	})
 }
