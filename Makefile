@@ -25,8 +25,8 @@ TAGS := slow,alone,controlplane
 # This is `go test`, with a line for each package as soon as that is done.
 TEST := $(BIN)/gotestsum --format pkgname --format-hide-empty-pkg --hide-summary skipped --
 # The race detector runs the product's own tests a second time. It would only slow down these, which use one goroutine.
-SEQUENTIAL := ./internal/chart ./internal/match ./internal/tools/generate ./internal/tools/lint ./internal/yamlfile \
-              ./pkg/limit ./pkg/policy
+SEQUENTIAL := ./internal/chart ./internal/match ./internal/tools/generate ./internal/tools/lint ./internal/tools/yamledit \
+              ./internal/yamlfile ./pkg/limit ./pkg/policy
 CONCURRENT  = $(filter-out $(shell $(GO) list $(SEQUENTIAL)),$(shell $(GO) list ./cmd/... ./internal/... ./pkg/...))
 
 .DEFAULT_GOAL := help

@@ -20,7 +20,7 @@ func Spend(b limit.Bucket, tokens int64, lifetime time.Duration) limit.Charge {
 	window := limit.NewSlidingWindow(limit.MaxCapacity, min(lifetime, refundableFor(b.Limits)))
 	b.Key, b.MirrorKey, b.Limits = b.Key+suffix.Reserved, "", []limit.Limit{window}
 	c := b.Spend(0, tokens, limit.IfAdmitted)
-	c.Shadow, c.IsEstimate = true, true
+	c.Shadow, c.IsEstimate = true, true // Like any shadow charge, it cannot deny the request.
 	return c
 }
 
@@ -40,7 +40,9 @@ func refundableFor(limits []limit.Limit) time.Duration {
 }
 
 // Is tells whether c makes or ends a reservation.
-func Is(c *limit.Charge) bool { return c.Shadow && strings.HasSuffix(c.Key, suffix.Reserved) }
+func Is(c *limit.Charge) bool {
+	return strings.HasSuffix(c.Key, suffix.Reserved) && len(c.Limits) == 1 && c.Limits[0].Capacity == limit.MaxCapacity
+}
 
 // IsFor tells whether c makes or ends a reservation in the bucket of another charge.
 func IsFor(c, other *limit.Charge) bool {

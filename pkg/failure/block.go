@@ -37,7 +37,7 @@ func (p *Plan) addChecks() {
 type starter func(c limit.Charge, inFallback bool) (limit.Result, bool)
 
 // applyBlocks takes a decision about p.all, starts the blocks that it calls for, and returns the decision about
-// p.Operations. In that, a blocked key looks like one whose rate limits deny for that long.
+// p.Operations. There, a block appears as a denial by the rate limits that lasts as long as the block.
 func (p *Plan) applyBlocks(d Decision, start starter) Decision {
 	if d.Cause == CauseNone {
 		for i := range p.checks {
@@ -49,7 +49,7 @@ func (p *Plan) applyBlocks(d Decision, start starter) Decision {
 	for i := range p.checks {
 		check := &p.checks[i]
 		op := p.Operations[check.index]
-		// A fallback rate says nothing about this key.
+		// All keys share a fallback rate, so its denial must not block this key.
 		if isDeniedByFallback && d.Governing == check.index && hasOwnFallback(op.Endpoint) && !op.lacksReserved {
 			d.RetryAfter = max(d.RetryAfter, check.start(start, true))
 		}

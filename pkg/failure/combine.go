@@ -9,10 +9,10 @@ import (
 
 // The results of a call combine by three rules:
 //
-//   - An ordinary bucket that denies denies the request. The caller has to wait for the one that takes longest.
+//   - If an ordinary bucket has no room, the request is denied. The longest wait counts.
 //   - Quotas are alternatives. They deny only if each limit.Charge.QuotaGroup has one that denies, and then the group
 //     that has room first counts. A quota without a group is a group by itself.
-//   - Shadow policies never change the decision. It only notes what they would have decided.
+//   - Shadow policies never change the decision. The decision only notes what they would have decided.
 
 // combine returns the decision for operations that have their results.
 func combine(ops []*Operation) Decision {
@@ -85,8 +85,8 @@ func bestQuota(ops []*Operation, counts func(*Operation) bool) (best *Operation)
 	return best
 }
 
-// certainDenial looks for an operation that denies the request whatever the buckets hold: an ordinary one with a fixed
-// result, or such a quota if no group of quotas can allow the request.
+// certainDenial looks for an operation that denies the request whatever the buckets hold, such as a limit of 0. A quota
+// does that only if no other group of quotas can allow the request.
 func certainDenial(ops []*Operation, counts func(*Operation) bool) (index int, found bool) {
 	if !slices.ContainsFunc(ops, func(op *Operation) bool { return counts(op) && op.neverFits() }) {
 		return 0, false

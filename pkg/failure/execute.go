@@ -13,8 +13,8 @@ import (
 // did.
 func (g *Guard) Execute(ctx context.Context, p *Plan) Decision { return g.executor.Execute(ctx, p) }
 
-// Use has Execute and Decide go through the Executor that wrap returns, which can count or log what next decides. It
-// must be called before the first request.
+// Use wraps the decisions of Execute and Decide, for example to count or log them. The Executor that wrap returns must
+// call next. Use must be called before the first request.
 func (g *Guard) Use(wrap func(next Executor) Executor) { g.executor = wrap(g.executor) }
 
 // unwrapped is the Executor of a guard before any Use.
@@ -96,7 +96,7 @@ func (op *Operation) neverFits() bool { return !op.needsStore() && !op.Result.Al
 // isFixedVeto tells whether op denies the request, whatever any bucket holds.
 func (op *Operation) isFixedVeto() bool { return op.neverFits() && op.Votes() }
 
-// settles tells whether op concerns a request that was allowed earlier, so that it is due even if the call is denied.
+// settles tells whether op concerns a request that was allowed earlier, and so must be made even if the call is denied.
 func (op *Operation) settles() bool {
 	return op.needsStore() && (op.Returns() || op.Operation() == limit.Report)
 }
@@ -107,7 +107,7 @@ func (op *Operation) releasesInFallback() bool {
 	return op.Operation() == limit.Release && op.Endpoint.FailMode == limit.FailOpen
 }
 
-// ask has the store decide the chosen operations, and returns what kept it from that.
+// ask sends the chosen operations to the store. It returns the cause if that fails.
 func (g *Guard) ask(ctx context.Context, p *Plan, chosen func(*Operation) bool) Cause {
 	b := p.choose(chosen, (*batch).addForStore)
 	if len(b.charges) == 0 {

@@ -49,7 +49,7 @@ func (e *exhausted) shard(key string) (s *exhaustedShard, hash uint64) {
 	return &e.shards[hash%exhaustedShards], hash
 }
 
-// note takes note of what the store has decided.
+// note remembers the buckets that these results show to be empty, and forgets the others.
 func (e *exhausted) note(charges []limit.Charge, results []limit.Result) {
 	isSettled := !reserve.Any(charges, results)
 	for i := range charges {

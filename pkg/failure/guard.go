@@ -1,4 +1,8 @@
-// Package failure decides requests within a time budget, whatever the store does.
+// Package failure executes the operations of a request, and decides it within a timeout whatever the store does.
+//
+// It has three jobs. It bounds the wait for a store, and applies the fail modes. It gives quotas, shadow mode,
+// block_for and reservations their meaning, because they need the store's results and share its timeout. And it settles
+// the calls that have failed or were answered too late.
 //
 // A Guard asks a Store, as long as its Breaker allows that. What goes wrong has a Cause, and the decision Table says
 // what becomes of the request then. A Redis timeout, for example, is CauseDeadline: if the endpoint fails closed, the
@@ -19,7 +23,8 @@
 //	owner.go        what is repeated or given back if a call fails, is late, or is denied in part
 //	deferred.go     sends that, and keeps it while the store is down (pending.go has the refunds that are still open)
 //
-// The package knows no policies, no Redis and no gRPC. All types are safe for concurrent use unless they say otherwise.
+// The package reads no policy files and speaks no protocol. But the causes name the failures of Redis, and Route has
+// what a Redis Cluster needs. All types are safe for concurrent use unless they say otherwise.
 package failure
 
 import (
@@ -41,7 +46,7 @@ const DefaultBudget = 20 * time.Millisecond
 // callerMargin is how long before the caller's own deadline the decision is ready.
 const callerMargin = 2 * time.Millisecond
 
-// Emergency limits fail_open endpoints while the store is away; emergency.Limiter does.
+// Emergency limits fail_open endpoints while the store is unavailable. emergency.Limiter implements it.
 //
 // Take must admit all charges or none, must never block, and must charge nothing when it denies. If it denies,
 // retryAfter is its estimate of when the same charges would be admitted, and denied the index of the charge that has to
@@ -58,7 +63,7 @@ type GuardConfig struct {
 	MaxInFlight int
 }
 
-// Guard stands between requests and a store. It implements rls.Decider.
+// Guard decides requests with a store, or by their fail modes if the store fails. It implements rls.Decider.
 type Guard struct {
 	store     Store
 	breaker   *Breaker
@@ -105,8 +110,8 @@ func (g *Guard) newOwner() *owner { return &owner{deferred: &g.deferred, open: 1
 // InFlight is the number of requests that wait for the store now.
 func (g *Guard) InFlight() int { return int(g.inFlight.Load()) }
 
-// askStore has the store decide charges with distinct keys, all or nothing, and returns what kept it from that. If
-// that is CauseNone, it has filled results, of the same length. It panics only if the store did.
+// askStore sends charges with distinct keys to the store, which makes all of them or none. It returns CauseNone after
+// it has filled results, and otherwise the cause of the failure. It panics only if the store did.
 //
 // It returns within the budget, which counts from p.began, unless the call waits for its turn: see Call.WaitFor. If the
 // call fails, p.conclude must follow.
@@ -194,20 +199,20 @@ func (g *Guard) await(ctx context.Context, c *Call, began time.Time) Cause {
 	if cause != CauseDeadline {
 		return cause
 	}
-	if late := c.wait.extend(); late != nil {
+	if slow := c.wait.extend(); slow != nil {
 		due = c.wait.latest
-		if cause = c.awaitUntil(ctx, due, late); cause != CauseDeadline {
+		if cause = c.awaitUntil(ctx, due, slow); cause != CauseDeadline {
 			return cause
 		}
 	}
 	if time.Since(due) > g.cfg.Budget {
-		return CauseStalled // Its timer would have ended this long ago if this process had run.
+		return CauseStalled // The timer has fired so late that this process cannot have been running.
 	}
-	return c.wait.blame(cause, time.Since(began))
+	return c.wait.timeoutCause(cause, time.Since(began))
 }
 
-// awaitUntil returns CauseNone when c is complete, and CauseDeadline when it is due or late is closed.
-func (c *Call) awaitUntil(ctx context.Context, due time.Time, late <-chan struct{}) Cause {
+// awaitUntil returns CauseNone when c is complete, and CauseDeadline when it is due or slow is closed.
+func (c *Call) awaitUntil(ctx context.Context, due time.Time, slow <-chan struct{}) Cause {
 	c.timer.Reset(time.Until(due))
 	defer c.timer.Stop()
 	select {
@@ -215,14 +220,14 @@ func (c *Call) awaitUntil(ctx context.Context, due time.Time, late <-chan struct
 		return CauseNone
 	case <-c.timer.C:
 		return CauseDeadline
-	case <-late:
+	case <-slow:
 		return CauseDeadline
 	case <-ctx.Done():
 		return CauseCanceled
 	}
 }
 
-// finish takes the results of a call that is complete.
+// finish copies the results of a complete call, releases it, and returns its cause.
 func (g *Guard) finish(ctx context.Context, c *Call, began time.Time, results []limit.Result) Cause {
 	cause, bug := c.cause, c.panicked
 	copy(results, c.Results)
@@ -231,7 +236,7 @@ func (g *Guard) finish(ctx context.Context, c *Call, began time.Time, results []
 	case cause == CauseDropped && hasGone:
 		cause = CauseCanceled
 	case cause == CauseDropped || cause == CauseQueueFull:
-		cause = c.wait.blame(cause, time.Since(began))
+		cause = c.wait.timeoutCause(cause, time.Since(began))
 	case cause == CauseNone && hasGone && slices.ContainsFunc(c.Charges, needsEnd) && !Vetoed(c.Charges, c.Results):
 		c.state.Store(callAbandoned) // The end of the request will not be reported.
 		cause = CauseCanceled

@@ -97,7 +97,7 @@ func (c *Call) Split(s Splitter, charges []limit.Charge, done func(*Call)) *Call
 
 // Unanswered is for a store that is about to fail c, although its server may still run it. It returns a copy of c, or
 // nil if the answer would change nothing. The store must finish the copy if it gets the answer after all, and fail it
-// when it stops waiting.
+// when it stops waiting. A store that completes each call only when its outcome is known does not need this.
 func (c *Call) Unanswered() *Call {
 	hasEnds := slices.ContainsFunc(c.Charges, isEnd)
 	hasChecks := !c.Route.Denied && slices.ContainsFunc(c.Charges, isConditional)

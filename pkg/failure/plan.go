@@ -56,6 +56,9 @@ func neverFits(c *limit.Charge) Cause {
 
 // Plan has the operations of one request. Those that go to the store have distinct keys. The zero value is empty. A
 // Plan is not safe for concurrent use.
+//
+// This project's evaluator builds plans, with Add, Reset and Operation.CheckCost. Other programs only read them, in an
+// Executor that they pass to Guard.Use.
 type Plan struct {
 	Operations []*Operation
 
@@ -107,7 +110,7 @@ type batch struct {
 	results    []limit.Result
 }
 
-// choose returns the batch of the chosen operations, among which can be checks. It is valid until the next call.
+// choose returns the batch of the chosen operations, which can include block checks. It is valid until the next call.
 func (p *Plan) choose(chosen func(*Operation) bool, add func(*batch, *Operation, limit.Charge)) *batch {
 	p.batch = p.batch.emptied()
 	for _, op := range p.all {

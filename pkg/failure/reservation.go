@@ -10,7 +10,8 @@ import (
 )
 
 // Reservation is the estimate of a request that is running. It counts against the limits, but only usage starts a
-// block or gives a long retry time. A Spend makes it, and the Report or Refund at the end of the request ends it.
+// block or gives a long retry time. A Spend makes it, and the Report or Refund at the end of the request ends it. Only
+// this project's evaluator makes reservations.
 type Reservation struct {
 	// Tokens is the estimate, and 0 if there is no reservation.
 	Tokens int64
@@ -42,7 +43,8 @@ func (b *batch) addForStore(op *Operation, c limit.Charge) {
 	case op.Reservation.At != 0:
 		b.add(op, op.unreserve())
 	case op.endsReservation():
-		// The store has no reservation of this request. But without those of others, an empty bucket would look used up.
+		// This request has no reservation in the store, so this only reads those of others. Without them, a bucket that is
+		// full of estimates would be remembered as used up.
 		b.add(op, reserve.Spend(op.Bucket(), 0, op.Reservation.Lifetime).Inverse())
 	}
 }

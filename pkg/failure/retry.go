@@ -16,7 +16,7 @@ var retryPauses = [...]time.Duration{2 * time.Millisecond, 6 * time.Millisecond,
 const maxWaiters = 8
 
 // UseSleep replaces time.Sleep for those pauses, for a store whose clock is not the real one. It must be called before
-// the first request.
+// the first request. It exists for `ratelimit replay`, and other programs do not need it.
 func (g *Guard) UseSleep(sleep func(time.Duration)) { g.sleep = sleep }
 
 // holds tells whether op takes something that the end of its request gives back.
@@ -71,8 +71,8 @@ func waitsForOthers(ops []*Operation) *Operation {
 	return ops[i]
 }
 
-// retry repeats what the store has not charged of a denied request, for as long as that waits for others. A failure of
-// the store leaves the request denied.
+// retry sends the uncharged operations of a denied request again, while only running requests are in its way. If the
+// store fails, the request stays denied.
 func (g *Guard) retry(ctx context.Context, p *Plan) {
 	var again batch
 	for _, op := range p.all {
@@ -96,8 +96,8 @@ func (g *Guard) retry(ctx context.Context, p *Plan) {
 		if ctx.Err() != nil || g.askStore(ctx, p, again.charges, again.results) != CauseNone {
 			return
 		}
-		// Of a denied attempt, only a denied estimate counts, whose reserved tokens may have become usage. Another bucket
-		// can deny for what the first attempt has paid.
+		// If this attempt is denied, the first results stay: a bucket that the first attempt has charged can now deny for
+		// that very charge. Only a denied estimate is updated, because reserved tokens may have become usage.
 		isCharged := !Vetoed(again.charges, again.results)
 		again.keepResults(func(op *Operation) bool {
 			return isCharged || op.reserves() && op.Votes() && !again.results[slices.Index(again.operations, op)].Allowed

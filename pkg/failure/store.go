@@ -81,7 +81,7 @@ const (
 	callAbandoned // The request goes on without the results.
 )
 
-// NewCall returns a call without a Guard, for tests of stores. Done reports its completion.
+// NewCall returns a call that is submitted to a store directly, without a Guard. Done reports its completion.
 func NewCall(charges []limit.Charge, deadline time.Time) *Call {
 	return &Call{
 		Charges: charges, Results: make([]limit.Result, len(charges)), Deadline: deadline,

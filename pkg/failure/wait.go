@@ -13,13 +13,13 @@ import (
 const maxWait = time.Second
 
 // Server is what a store with a queue knows about the server behind it. With that, the budget measures the server and
-// not the queue: see Call.WaitFor.
+// not the queue: see Call.WaitFor. It connects this project's Redis store, and other stores can do without it.
 type Server interface {
 	// InTime returns a context that ends as soon as a round trip takes longer than the budget. It has ended already if
 	// none has been in time since.
 	InTime() context.Context
 	// Silence is how long the server has left a round trip without an answer by now. An answer that this process has
-	// not read yet is no silence.
+	// not read yet does not count as silence.
 	Silence() time.Duration
 }
 
@@ -32,8 +32,8 @@ type wait struct {
 	servers  []awaited
 	isOver   bool
 	hasParts bool
-	onLate   func()        // is set while the guard waits beyond budgetEnd
-	stops    []func() bool // of the calls of onLate
+	onSlow   func()        // is set while the guard waits beyond budgetEnd
+	stops    []func() bool // of the calls of onSlow
 }
 
 // awaited is a server, and its InTime as of the moment at which the call reached its queue.
@@ -53,8 +53,8 @@ func (c *Call) WaitFor(s Server) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.servers = append(w.servers, awaited{s, inTime})
-	if w.onLate != nil {
-		w.stops = append(w.stops, context.AfterFunc(inTime, w.onLate))
+	if w.onSlow != nil {
+		w.stops = append(w.stops, context.AfterFunc(inTime, w.onSlow))
 	}
 }
 
@@ -93,25 +93,25 @@ func (c *Call) Part(charges []limit.Charge, done func(*Call)) *Call {
 	return part
 }
 
-// areInTime tells whether the call is queued for servers, and none of them has been late since. The caller holds w.mu.
+// areInTime tells whether the call is queued for servers, and none of them has been slow since. The caller holds w.mu.
 func (w *wait) areInTime() bool {
-	isLate := func(a awaited) bool { return a.inTime.Err() != nil }
-	return len(w.servers) > 0 && !slices.ContainsFunc(w.servers, isLate)
+	isSlow := func(a awaited) bool { return a.inTime.Err() != nil }
+	return len(w.servers) > 0 && !slices.ContainsFunc(w.servers, isSlow)
 }
 
-// extend returns a channel that is closed when a server is late, or nil if the guard must not wait beyond the budget.
+// extend returns a channel that is closed when a server is slow, or nil if the guard must not wait beyond the budget.
 func (w *wait) extend() <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.areInTime() || !w.latest.After(w.budgetEnd) {
 		return nil
 	}
-	late := make(chan struct{})
-	w.onLate = sync.OnceFunc(func() { close(late) })
+	slow := make(chan struct{})
+	w.onSlow = sync.OnceFunc(func() { close(slow) })
 	for _, a := range w.servers {
-		w.stops = append(w.stops, context.AfterFunc(a.inTime, w.onLate))
+		w.stops = append(w.stops, context.AfterFunc(a.inTime, w.onSlow))
 	}
-	return late
+	return slow
 }
 
 // end notes that the guard no longer waits.
@@ -121,15 +121,15 @@ func (w *wait) end() {
 	for _, stop := range w.stops {
 		stop()
 	}
-	w.isOver, w.onLate, w.stops = true, nil, nil
+	w.isOver, w.onSlow, w.stops = true, nil, nil
 }
 
-// blame returns why a call that has waited so long has no answer: because of a server, or of the load on this process.
+// timeoutCause tells whether a call has timed out because of a server, or because this process is overloaded.
 // If the store has named no server, the cause stays as it is.
-func (w *wait) blame(cause Cause, waited time.Duration) Cause {
+func (w *wait) timeoutCause(cause Cause, waited time.Duration) Cause {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	// A caller's deadline can pass before a server counts as late.
+	// A caller's deadline can pass before a server counts as slow.
 	isSilent := func(a awaited) bool { return a.server.Silence() > waited/2 }
 	switch {
 	case len(w.servers) == 0:

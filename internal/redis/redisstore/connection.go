@@ -202,7 +202,7 @@ func (c *connection) answersInTime(ctx context.Context) error {
 		if err := c.decideNothing(); err != nil {
 			return err
 		}
-		if c.watch.wasLate() {
+		if c.watch.wasSlow() {
 			inTime = 0
 		} else if inTime++; inTime == answersInTime {
 			return c.ping()

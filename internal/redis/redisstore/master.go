@@ -136,8 +136,8 @@ func (s *Store) dialNewMaster(ctx context.Context) {
 	}
 }
 
-// takeOver opens a connection to a new master, and then has the workers go there, whatever they wait for at the old
-// one.
+// takeOver opens a connection to a new master, and then switches the workers to it, even if they are waiting for the
+// old master.
 func (s *Store) takeOver(ctx context.Context, o *opener, current *master, target redisconn.Target) error {
 	s.backoff.wait(ctx, target.Address)
 	start := time.Now()

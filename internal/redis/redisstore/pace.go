@@ -18,7 +18,7 @@ type pace struct {
 	serving []*connection
 }
 
-// period is a time in which no round trip is late.
+// period is a time in which no round trip is slow.
 type period struct {
 	context.Context
 	end context.CancelFunc
@@ -27,7 +27,7 @@ type period struct {
 func newPace() *pace {
 	p := &pace{}
 	p.current.Store(newPeriod())
-	p.late() // Without a connection, calls wait no longer than the budget.
+	p.endPeriod() // Without a connection, calls wait no longer than the budget.
 	return p
 }
 
@@ -49,10 +49,10 @@ func (p *pace) Silence() (longest time.Duration) {
 	return longest
 }
 
-func (p *pace) late() { p.current.Load().end() }
+func (p *pace) endPeriod() { p.current.Load().end() }
 
 // resume begins a new period if the last one has ended. It is called when a connection is free: that takes the calls
-// that wait, and finds out within the budget whether the server is late.
+// that wait, and finds out within the budget whether the server is slow.
 func (p *pace) resume() {
 	if last := p.current.Load(); last.Err() != nil {
 		p.current.CompareAndSwap(last, newPeriod())
@@ -73,10 +73,10 @@ func (p *pace) remove(c *connection) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.serving = slices.DeleteFunc(p.serving, func(other *connection) bool { return other == c })
-	p.late()
+	p.endPeriod()
 }
 
-// watch finds out whether the round trips of one connection are late because of the server. The time that the worker
+// watch finds out whether the round trips of one connection are slow because of the server. The time that the worker
 // sees does not tell: in a burst, it waits for a CPU behind thousands of requests.
 type watch struct {
 	store *Store
@@ -87,7 +87,7 @@ type watch struct {
 	isServing  bool // Only then do the round trips tell of the server that calls wait for.
 	isUnderWay bool
 	began      time.Time
-	isLate     bool
+	isSlow     bool
 }
 
 func (w *watch) init(s *Store, conn *redisconn.Conn) {
@@ -102,14 +102,14 @@ func (w *watch) serve() {
 	w.isServing = true
 }
 
-// patience is the silence after which a round trip is late. Calls learn of it in time to end within the budget.
+// patience is the silence after which a round trip is slow. Calls learn of it in time to end within the budget.
 func (w *watch) patience() time.Duration { return w.store.cfg.Budget - w.store.cfg.Budget/10 }
 
 // begin watches a round trip until end or the next begin.
 func (w *watch) begin() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.isUnderWay, w.began, w.isLate = true, time.Now(), false
+	w.isUnderWay, w.began, w.isSlow = true, time.Now(), false
 	w.timer.Reset(w.patience())
 }
 
@@ -122,12 +122,12 @@ func (w *watch) check() {
 	}
 	// A timer is up to a millisecond late, so one that is nearly due is not set again.
 	silence := w.conn.Silence()
-	w.isLate = silence > w.patience()-w.patience()/20
-	if !w.isLate {
+	w.isSlow = silence > w.patience()-w.patience()/20
+	if !w.isSlow {
 		w.timer.Reset(min(w.patience()-silence, w.patience()/2))
 	}
-	if w.isServing && w.isLate {
-		w.store.pace.late()
+	if w.isServing && w.isSlow {
+		w.store.pace.endPeriod()
 	}
 }
 
@@ -141,9 +141,9 @@ func (w *watch) end() {
 	}
 }
 
-// wasLate tells whether the server took longer than the budget for the last round trip.
-func (w *watch) wasLate() bool {
+// wasSlow tells whether the server took longer than the budget for the last round trip.
+func (w *watch) wasSlow() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.isLate && time.Since(w.began) > w.store.cfg.Budget
+	return w.isSlow && time.Since(w.began) > w.store.cfg.Budget
 }

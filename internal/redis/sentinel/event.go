@@ -14,9 +14,9 @@ type Event struct {
 	Sentinel string
 	// Name is the event, such as "+odown". It is one of EventNames.
 	Name string
-	// Kind is what it is about: "master", "slave" or "sentinel"; empty for the Sentinel itself.
+	// Kind is the role of that server: "master", "slave" or "sentinel"; empty for the Sentinel itself.
 	Kind string
-	// Address is host:port of what it is about, and the new master of a +switch-master; empty if it is about none.
+	// Address is the server that the event concerns, if any. For +switch-master it is the new master.
 	Address string
 	// Master is host:port of the master at that moment, and the old one of a +switch-master; empty if not said.
 	Master string
