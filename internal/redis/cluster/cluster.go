@@ -30,7 +30,7 @@ import (
 const (
 	// maxHops is how often a call is sent on from one node to another.
 	maxHops = 4
-	// maxNodes bounds what a node that lies can cause: how many nodes it may list, and how many shards may be open. Redis
+	// maxNodes bounds the damage of a wrong topology: how many nodes it may list, and how many shards may be open. Redis
 	// Cluster is made for up to 1000 nodes.
 	maxNodes = 1000
 	// maxSpare is how many shards that own no slot may be open: of masters that may soon take over a slot, and of nodes
@@ -59,9 +59,9 @@ type Config struct {
 	OnTopology func(TopologyReport)
 }
 
-// TopologyReport says what became of asking the nodes who owns the slots.
+// TopologyReport is the result of a reload of the topology.
 type TopologyReport struct {
-	// Err is why no node said it; nil if one did.
+	// Err is why no node has returned the topology, and nil if one has.
 	Err error
 	// Moved counts the slots that have another owner than before, Owned those that have one.
 	Moved, Owned int
@@ -88,7 +88,7 @@ func (c Config) Validate() error {
 	return errors.Join(append(errs, c.Access.Validate(), c.Breaker.Validate())...)
 }
 
-// reachedAt is where a node is reached that announces this address.
+// reachedAt returns the address to dial for a node that announces this one.
 func (c *Config) reachedAt(announced string) string { return cmp.Or(c.NAT[announced], announced) }
 
 // Store is a failure.Store in a Redis Cluster. It is safe for concurrent use.
@@ -102,11 +102,11 @@ type Store struct {
 	proofKeys sync.Map               // string by slot
 	releases  *releases.Repeater     // in front of route
 	counts    counts
-	doubt     chan struct{} // has a token if the topology is to be asked for soon
+	doubt     chan struct{} // has a token if the topology must be reloaded soon
 
 	mu      sync.Mutex
 	running context.Context // of Run; nil unless it runs
-	// noTopology is why no node said who owns the slots, when that last happened.
+	// noTopology is the error of the last reload that failed.
 	noTopology redisstore.LastError
 	workers    sync.WaitGroup
 	open       int // shards that run
@@ -146,7 +146,7 @@ func (s *Store) Run(ctx context.Context) {
 	s.workers.Wait()
 }
 
-// Submit has the shards decide c that own its buckets.
+// Submit sends c to the shards that own its buckets.
 func (s *Store) Submit(c *failure.Call) { s.releases.Submit(c) }
 
 func (s *Store) route(c *failure.Call) {
@@ -170,7 +170,7 @@ func (s *Store) route(c *failure.Call) {
 	}
 }
 
-// suspect has the topology asked for soon. It does not block.
+// suspect schedules a reload of the topology. It does not block.
 func (s *Store) suspect() {
 	select {
 	case s.doubt <- struct{}{}:
@@ -214,7 +214,7 @@ func (s *Store) follow(from *shard, c *failure.Call, to redisstore.Redirection) 
 	switch {
 	case sh == nil:
 		c.Fail(to.Cause)
-	case sh.breaker.State() != failure.Closed: // a probe must not come by way of another shard
+	case sh.breaker.State() != failure.Closed: // A redirected call has no permit to probe this shard.
 		c.Fail(failure.CauseBreakerOpen)
 	default:
 		c.Route.Asking = to.Kind == redisstore.Ask

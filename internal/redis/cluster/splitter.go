@@ -43,7 +43,7 @@ func (s *Splitter) Run(ctx context.Context) { s.slots.releases.Run(ctx) }
 // RepeatReleases is for the server's redisstore.Config.MayHaveLostWrites.
 func (s *Splitter) RepeatReleases() { s.slots.releases.Repeat() }
 
-// Submit has the server decide c.
+// Submit sends c to the server.
 func (s *Splitter) Submit(c *failure.Call) { s.slots.releases.Submit(c) }
 
 func (s *Splitter) route(c *failure.Call) {

@@ -58,7 +58,7 @@ func (w *connWorker) roundTrip() (lost failure.Cause) {
 			}
 			lost = failure.CauseOther
 		}
-		// What was completed belongs to others.
+		// Completed calls are reused by the guard, so keep no references to them.
 		clear(w.calls)
 		clear(w.entries)
 		clear(w.commands)
@@ -121,8 +121,8 @@ func (w *connWorker) keep(f func(e *entry) bool) {
 	w.entries = kept
 }
 
-// exchange makes one round trip with the entries and finds out what became of each call. It completes none. A failure
-// of the cause forgiven is no evidence against the store.
+// exchange makes one round trip with the entries and notes the result of each call. It completes none. A failure with
+// the cause forgiven is not reported to the breaker.
 func (w *connWorker) exchange(forgiven failure.Cause) (lost failure.Cause) {
 	s := w.store
 	if len(w.entries) == 0 {
@@ -174,7 +174,7 @@ func (w *connWorker) exchange(forgiven failure.Cause) (lost failure.Cause) {
 	return lost
 }
 
-// prefetch has the tokens of the next requests of hot keys charged as well. Unused tokens of an earlier prefetch are
+// prefetch makes the calls of hot keys charge tokens for later requests too. Unused tokens of an earlier prefetch are
 // refunded first.
 func (w *connWorker) prefetch() {
 	var refunds []entry
@@ -263,7 +263,7 @@ func (c *connection) send(commands []command) {
 }
 
 // read finds out what the reply means for the calls of the command. It returns CauseNone if they were decided or sent
-// elsewhere. Denials are remembered as of the time at which they were asked for.
+// elsewhere. A cached denial is timed from asked, when the command was sent.
 func (s *Store) read(c *command, asked time.Duration) failure.Cause {
 	if c.err == nil && !decode(c.entries, c.reply) {
 		c.err = errShape
@@ -327,8 +327,8 @@ func setCause(entries []entry, c failure.Cause) {
 	}
 }
 
-// complete ends every call, or hands it on if it was not executed. Calls that failed of the cause retry stay, unless
-// that is CauseNone.
+// complete ends every call, or redirects it if it was not executed. Calls that have failed with the cause retry stay in
+// the batch. Pass CauseNone to keep none.
 func (w *connWorker) complete(retry failure.Cause) {
 	w.keep(func(e *entry) bool {
 		switch {

@@ -15,7 +15,7 @@ import (
 type class uint8
 
 const (
-	// settling calls give back or report, or no request waits for them. They would cost more if they were shed.
+	// settling calls are releases, refunds and reports, or no request waits for them. Shedding one would spoil a count.
 	settling class = iota
 	plain
 	// costly calls have more than plainLimits limits.
@@ -92,7 +92,7 @@ func (l *line) takeNewest() queued {
 
 // queue holds the calls that wait for a connection. Its lock is never held while anything waits.
 type queue struct {
-	// wake has a token while there may be calls that no worker has been woken for.
+	// wake has a token if a worker should look for calls.
 	wake chan struct{}
 	size int
 
