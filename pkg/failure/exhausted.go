@@ -85,7 +85,8 @@ func (s *exhaustedShard) note(hash uint64, c *limit.Charge, r *limit.Result, isS
 	if !known.until.After(now) {
 		known.since = now
 	}
-	s.buckets[hash] = emptyBucket{limits: c.Limits, need: need, since: known.since, until: now.Add(min(wait, exhaustedFor))}
+	until := now.Add(min(wait, exhaustedFor))
+	s.buckets[hash] = emptyBucket{limits: c.Limits, need: need, since: known.since, until: until}
 }
 
 // emptySince returns when the bucket was first seen empty, and false if it is not taken to be empty.

@@ -26,7 +26,7 @@ func TestServer_FollowsItsScriptOnTheFakeClock(t *testing.T) {
 		ask := func(want string, after time.Duration) {
 			t.Helper()
 			start := time.Now()
-			io.WriteString(conn, "*2\r\n$4\r\nECHO\r\n$2\r\n A\r\n")
+			_, _ = io.WriteString(conn, "*2\r\n$4\r\nECHO\r\n$2\r\n A\r\n") // The read shows whether it has arrived.
 			if got, err := replies.ReadString('\n'); got != want || time.Since(start) != after {
 				t.Errorf("got %q, %v after %v, want %q after %v", got, err, time.Since(start), want, after)
 			}
