@@ -18,13 +18,13 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/honestlimit/ratelimit/envoy"
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
 // wait is the longest time that these tests wait for something. All of it takes about a second.
-const wait = lab.Timeout
+const wait = labtest.Timeout
 
 // Bodies of answers that Envoy makes itself.
 const (

@@ -15,6 +15,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/refund"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/scripts"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // takeLua decides like limit.Limit.Take, with limit.lua. Its arguments are the limit as the script gets it, the time,
@@ -119,7 +120,7 @@ func (s step) inGo() (limit.State, outcome) {
 func TestLimit_LuaAgreesWithGo(t *testing.T) {
 	const walks, stepsEach = 1000, 50
 	random := seeded(t)
-	client := lab.NewServer(t, lab.Config{}).Client()
+	client := labtest.NewServer(t, lab.Config{}).Client()
 	seen := map[string]int{}
 	for range walks {
 		var steps []step

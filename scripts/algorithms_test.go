@@ -8,6 +8,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/scripts"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // Other programs build their scripts on this text. It is scripts/limit.lua of the release c859401.
@@ -32,7 +33,7 @@ end
 return results`
 
 func TestAlgorithms_CanBeCalledByAnotherScript(t *testing.T) {
-	client := lab.NewServer(t, lab.Config{}).Client()
+	client := labtest.NewServer(t, lab.Config{}).Client()
 	for _, c := range []struct {
 		function string
 		limit    string // algorithm, capacity, refill, period

@@ -10,12 +10,13 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/scripts"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // What a decision costs Redis in CPU, by how many share a call and a bucket: system calls, finding the script and TIME
 // are paid for each call, reading and writing for each bucket of it.
 func BenchmarkDecide(b *testing.B) {
-	server := lab.NewServer(b, lab.Config{})
+	server := labtest.NewServer(b, lab.Config{})
 	client := server.Client()
 	sha, err := client.ScriptLoad(b.Context(), scripts.Decide()).Result()
 	if err != nil {

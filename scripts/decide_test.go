@@ -17,6 +17,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/storetest"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/scripts"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 func charge(key string, l limit.Limit, cost int64) limit.Charge {
@@ -221,7 +222,7 @@ func steppedBack(s limit.State, now int64) bool {
 func TestDecide_FollowsTheModel(t *testing.T) {
 	const batches = 2000
 	ctx, random := t.Context(), seeded(t)
-	client := lab.NewServer(t, lab.Config{}).Client()
+	client := labtest.NewServer(t, lab.Config{}).Client()
 	sha, err := client.ScriptLoad(ctx, storetest.ClockInArgument+scripts.Decide()).Result()
 	if err != nil {
 		t.Fatal(err)
@@ -343,7 +344,7 @@ func TestDecide_FollowsTheModel(t *testing.T) {
 // again after the time that its first denial says, and not when the clock has caught up.
 func TestDecide_AClockThatStepsBackLocksNoBucket(t *testing.T) {
 	ctx := t.Context()
-	client := lab.NewServer(t, lab.Config{}).Client()
+	client := labtest.NewServer(t, lab.Config{}).Client()
 	sha, err := client.ScriptLoad(ctx, storetest.ClockInArgument+scripts.Decide()).Result()
 	if err != nil {
 		t.Fatal(err)
@@ -451,7 +452,7 @@ var (
 // TestDecide_DeniedAndAskedWriteNothing looks at the command count, the value and the moment of expiry.
 func TestDecide_DeniedAndAskedWriteNothing(t *testing.T) {
 	ctx := t.Context()
-	client := lab.NewServer(t, lab.Config{}).Client()
+	client := labtest.NewServer(t, lab.Config{}).Client()
 	for name, l := range map[string]limit.Limit{"token bucket": minutely, "sliding window": windowed} {
 		t.Run(name, func(t *testing.T) {
 			client.FlushAll(ctx)
@@ -513,7 +514,7 @@ func writes(t *testing.T, client *redis.Client) string {
 }
 
 func TestDecide_OneSetWithLifetimePerChargedBucket(t *testing.T) {
-	client := lab.NewServer(t, lab.Config{}).Client()
+	client := labtest.NewServer(t, lab.Config{}).Client()
 	charges := []limit.Charge{charge("a", minutely, 3), charge("b", windowed, 1), charge("c", yearly, limit.MaxTokens), charge("d", minutely, 0)}
 	decide(t, client, charges...)
 	if got, want := writes(t, client), "cmdstat_set:calls=3"; got != want {
@@ -537,7 +538,7 @@ func TestDecide_OneSetWithLifetimePerChargedBucket(t *testing.T) {
 }
 
 func TestDecide_StateOfAnotherAlgorithmStartsAnew(t *testing.T) {
-	client := lab.NewServer(t, lab.Config{}).Client()
+	client := labtest.NewServer(t, lab.Config{}).Client()
 	decide(t, client, charge("k", minutely, 10))
 	if got := decide(t, client, charge("k", windowed, 4)); !got[0].Allowed || got[0].Remaining != 6 {
 		t.Errorf("first charge after the switch: %+v; want it allowed, 6 remaining", got[0])
@@ -549,7 +550,7 @@ func TestDecide_StateOfAnotherAlgorithmStartsAnew(t *testing.T) {
 
 // It may be of a newer release, and is no full bucket.
 func TestDecide_AnUnknownValueIsUnreadable(t *testing.T) {
-	client := lab.NewServer(t, lab.Config{}).Client()
+	client := labtest.NewServer(t, lab.Config{}).Client()
 	numbers := strings.Repeat("\x00", 21)
 	for _, value := range []string{
 		"", "rubbish", "\x05" + numbers, "\x83" + numbers, "\x03" + numbers[:14], "\x00", "\x00\x00\x16\x05" + numbers,
@@ -570,7 +571,7 @@ func TestDecide_AnUnknownValueIsUnreadable(t *testing.T) {
 func TestDecide_OrdinaryTrafficFollowsTheModel(t *testing.T) {
 	const batches = 3000
 	ctx, random := t.Context(), seeded(t)
-	client := lab.NewServer(t, lab.Config{}).Client()
+	client := labtest.NewServer(t, lab.Config{}).Client()
 	counting := strings.Replace(scripts.Decide(), "local function old_bucket", "redis.call('INCR', 'converted') local function old_bucket", 1)
 	sha, err := client.ScriptLoad(ctx, storetest.ClockInArgument+counting).Result()
 	if err != nil {
@@ -622,7 +623,7 @@ func TestDecide_OrdinaryTrafficFollowsTheModel(t *testing.T) {
 }
 
 func TestDecide_HugeNumbersSurviveStorage(t *testing.T) {
-	client := lab.NewServer(t, lab.Config{}).Client()
+	client := labtest.NewServer(t, lab.Config{}).Client()
 	reply := decide(t, client, charge("k", yearly, 1))
 	s, _ := stored(t, client, "k")
 	if want := int64(limit.MaxTokens-1) * limit.Micro; s.Level != want {
@@ -644,7 +645,7 @@ func TestDecide_HugeNumbersSurviveStorage(t *testing.T) {
 // A bucket that many requests of a batch charge is read once and written once, and each sees what the ones before it
 // left.
 func TestDecide_ABatchReadsAndWritesABucketOnce(t *testing.T) {
-	client := lab.NewServer(t, lab.Config{}).Client()
+	client := labtest.NewServer(t, lab.Config{}).Client()
 	batch := make([][]limit.Charge, 12)
 	for i := range batch {
 		batch[i] = []limit.Charge{charge("hot", minutely, 1)}
@@ -664,7 +665,7 @@ func TestDecide_ABatchReadsAndWritesABucketOnce(t *testing.T) {
 
 // A request that is denied leaves no trace for the next one of its batch.
 func TestDecide_ADeniedRequestIsInvisibleToTheNext(t *testing.T) {
-	client := lab.NewServer(t, lab.Config{}).Client()
+	client := labtest.NewServer(t, lab.Config{}).Client()
 	got := decideBatch(t, client,
 		[]limit.Charge{charge("a", minutely, 4), charge("b", minutely, 11)},
 		[]limit.Charge{charge("a", minutely, 10)},
@@ -676,7 +677,7 @@ func TestDecide_ADeniedRequestIsInvisibleToTheNext(t *testing.T) {
 
 // A key that holds something else fails its own request, and charges nothing for it; its neighbours are decided.
 func TestDecide_AnUnreadableKeyFailsOnlyItsOwnRequest(t *testing.T) {
-	client := lab.NewServer(t, lab.Config{}).Client()
+	client := labtest.NewServer(t, lab.Config{}).Client()
 	client.LPush(t.Context(), "list", "x")
 	batch := [][]limit.Charge{
 		{charge("a", minutely, 1)},
@@ -703,7 +704,7 @@ func TestDecide_AnUnreadableKeyFailsOnlyItsOwnRequest(t *testing.T) {
 
 func TestReadResults_RefusesWhatTheScriptNeverSays(t *testing.T) {
 	one := []limit.Charge{charge("k", minutely, 1)}
-	good := raw(t, lab.NewServer(t, lab.Config{}).Client(), one)
+	good := raw(t, labtest.NewServer(t, lab.Config{}).Client(), one)
 	result := good[:len(good)-7] // without the time
 	for name, reply := range map[string]string{
 		"nothing":                "",
@@ -728,7 +729,7 @@ func TestReadResults_RefusesWhatTheScriptNeverSays(t *testing.T) {
 
 // Envoy Gateway can make a request with 256 rules of a policy, and several descriptors for each.
 func TestDecide_ARequestOfManyBuckets(t *testing.T) {
-	client := lab.NewServer(t, lab.Config{}).Client()
+	client := labtest.NewServer(t, lab.Config{}).Client()
 	many := make([]limit.Charge, 2048)
 	for i := range many {
 		many[i] = charge(fmt.Sprint(i), minutely, 1)
@@ -746,7 +747,7 @@ func TestDecide_ARequestOfManyBuckets(t *testing.T) {
 
 // The service checks a connection in this way. Some providers reject a script call without keys.
 func TestDecide_AKeyWithoutAnArgumentDecidesNothing(t *testing.T) {
-	client := lab.NewServer(t, lab.Config{}).Client()
+	client := labtest.NewServer(t, lab.Config{}).Client()
 	client.LPush(t.Context(), "list", "x")
 	before := snapshot(t, client)
 	for _, key := range []string{"missing", "list"} {

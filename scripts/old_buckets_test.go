@@ -14,6 +14,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/storetest"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/scripts"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // oldScript is the script of release 9bc9875, without its comments.
@@ -32,7 +33,7 @@ type releases struct {
 
 func startReleases(t *testing.T) releases {
 	t.Helper()
-	r := releases{T: t, client: lab.NewServer(t, lab.Config{}).Client()}
+	r := releases{T: t, client: labtest.NewServer(t, lab.Config{}).Client()}
 	r.oldSHA = r.client.ScriptLoad(t.Context(), storetest.ClockInArgument+oldScript).Val()
 	r.todaySHA = r.client.ScriptLoad(t.Context(), storetest.ClockInArgument+scripts.Decide()).Val()
 	return r

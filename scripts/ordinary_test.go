@@ -13,6 +13,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/storetest"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/scripts"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // Most requests here are ordinary, and the others fail one condition. They share a few buckets, alone and in batches.
@@ -84,7 +85,7 @@ func startEdited(t *testing.T, line, edited string) (client *redis.Client, run f
 	if n := strings.Count(scripts.Decide(), line); n != 1 {
 		t.Fatalf("the script has %q %d times, want once", line, n)
 	}
-	ctx, client := t.Context(), lab.NewServer(t, lab.Config{}).Client()
+	ctx, client := t.Context(), labtest.NewServer(t, lab.Config{}).Client()
 	sha := client.ScriptLoad(ctx, storetest.ClockInArgument+strings.Replace(scripts.Decide(), line, edited+"\n", 1)).Val()
 	return client, func(requests [][]limit.Charge, now int64) []any {
 		pipe := client.Pipeline()

@@ -10,12 +10,13 @@ import (
 	"testing"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // Two installations share a Redis. One of them looks at a bucket that denies, and makes it new.
 func TestBucket_ShowsAndResets(t *testing.T) {
 	t.Parallel()
-	redis, policies := lab.NewServer(t, lab.Config{}), policyFile(t, mesh)
+	redis, policies := labtest.NewServer(t, lab.Config{}), policyFile(t, mesh)
 	redis.SetUser("mine", "s3cret", "~mine:rl:*", "+evalsha", "+script|load", "+ping", "+role", "+time", "+get", "+set")
 	flags := []string{"--policies", policies, "--redis", redis.URL()}
 	mine := append(flags, "--redis-key-prefix", "mine:", "--redis-username", "mine", "--redis-password-file", passwordFile(t, "s3cret"))
@@ -37,7 +38,7 @@ func TestBucket_ShowsAndResets(t *testing.T) {
 	if got = ratelimit(t, command...); got.code != 0 || !strings.Contains(got.out, "2 of 2") {
 		t.Errorf("a new bucket is shown as:\n%s%s", got.out, got.errOut)
 	}
-	lab.Eventually(t, "the service admits again", func() bool {
+	labtest.Eventually(t, "the service admits again", func() bool {
 		answer, err := ask(t.Context(), conn, "pdftalk.ingest", tenant)
 		return err == nil && decision(answer) == "ALLOWED"
 	})
@@ -46,7 +47,7 @@ func TestBucket_ShowsAndResets(t *testing.T) {
 // Two of three documents are read. The commands, the page and the log say so in the same words.
 func TestRunning_IsShown(t *testing.T) {
 	t.Parallel()
-	redis, policies := lab.NewServer(t, lab.Config{}), policyFile(t, strings.Replace(mesh, "limit: 2, window: 1h}",
+	redis, policies := labtest.NewServer(t, lab.Config{}), policyFile(t, strings.Replace(mesh, "limit: 2, window: 1h}",
 		"limit: 20, window: 1h}\n    running: {limit: 3, for_at_most: 10min}", 1))
 	s := startServe(t, nil, "--policies", policies, "--redis", redis.URL(), "--budget", "2s")
 	conn := dial(t, s.GRPC, nil)
@@ -83,7 +84,7 @@ func TestRunning_IsShown(t *testing.T) {
 
 func TestShadow_IsShownBesideTheEnforcedPolicy(t *testing.T) {
 	t.Parallel()
-	redis, policies := lab.NewServer(t, lab.Config{}), policyFile(t, mesh+`  - endpoint_id: trial
+	redis, policies := labtest.NewServer(t, lab.Config{}), policyFile(t, mesh+`  - endpoint_id: trial
     descriptor: [{key: endpoint_id, value: pdftalk.ingest}, {key: tenant, value: acme}]
     sliding_window: {limit: 1, window: 1h}
     fail_mode: fail_closed
@@ -131,7 +132,7 @@ const inlineDaily = "sliding_window: {limit: 9, window: 1d}, fail_mode: fail_ope
 // The steps run in order, so those that show usage also prove that no rejected reset has changed it.
 func TestBucket_FindsACustomerOrNamesWhatIsMissing(t *testing.T) {
 	t.Parallel()
-	flags := []string{"--redis", lab.NewServer(t, lab.Config{}).URL(), "--policies", policyFile(t, lookupPolicies)}
+	flags := []string{"--redis", labtest.NewServer(t, lab.Config{}).URL(), "--policies", policyFile(t, lookupPolicies)}
 	_, address := startAPI(t, flags...)
 	for _, path := range []string{"/api", "/api", "/guests"} {
 		fetch(t, http.MethodPost, "http://"+address+"/v1/check",

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // startPeer starts the program as envoyproxy/ratelimit is started.
@@ -71,7 +72,7 @@ descriptors:
 `), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s, port := startPeer(t, "RUNTIME_ROOT="+dir, "REDIS_URL="+lab.NewServer(t, lab.Config{}).Addr(), "USE_PROMETHEUS=true",
+	s, port := startPeer(t, "RUNTIME_ROOT="+dir, "REDIS_URL="+labtest.NewServer(t, lab.Config{}).Addr(), "USE_PROMETHEUS=true",
 		"REDIS_POOL_SIZE=20", "REDIS_PIPELINE_WINDOW=150us", "RATELIMIT_BUDGET=5s")
 
 	client := ratelimitv3.NewRateLimitServiceClient(dial(t, s.GRPC, nil))
@@ -222,7 +223,7 @@ func startWithEveryKey(t *testing.T, env ...string) (*service, func(key, more st
 	if err := os.WriteFile(filepath.Join(dir, "config.yaml"), []byte(everyKey), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s, port := startPeer(t, append(env, "RUNTIME_ROOT="+dir, "REDIS_URL="+lab.NewServer(t, lab.Config{}).Addr(),
+	s, port := startPeer(t, append(env, "RUNTIME_ROOT="+dir, "REDIS_URL="+labtest.NewServer(t, lab.Config{}).Addr(),
 		"USE_PROMETHEUS=true", "RATELIMIT_BUDGET=5s")...)
 	return s, func(key, more string) *ratelimitv3.RateLimitResponse {
 		_, body := fetch(t, http.MethodPost, "http://"+port+"/json",
@@ -299,7 +300,7 @@ func TestServe_HasOrNamesEverythingOfThePeer(t *testing.T) {
 
 func TestTools_PreferFlagsThenVariablesOfThePeer(t *testing.T) {
 	t.Setenv("RUNTIME_ROOT", t.TempDir())
-	t.Setenv("REDIS_URL", lab.NewServer(t, lab.Config{Password: "s3cret"}).Addr())
+	t.Setenv("REDIS_URL", labtest.NewServer(t, lab.Config{Password: "s3cret"}).Addr())
 	t.Setenv("REDIS_AUTH", "s3cret")
 	t.Setenv("RATELIMIT_REDIS", "redis://"+deadAddress(t))
 	t.Setenv("RATELIMIT_REDIS_PASSWORD", "wrong")
@@ -361,7 +362,7 @@ func (s *service) editRules(t *testing.T, root string, rules ...string) {
 	t.Helper()
 	_, before := s.get(t, "/rlconfig")
 	writeRules(t, root, rules...)
-	lab.Eventually(t, "the rules to be active", func() bool {
+	labtest.Eventually(t, "the rules to be active", func() bool {
 		_, now := s.get(t, "/rlconfig")
 		return now != before
 	})
@@ -370,7 +371,7 @@ func (s *service) editRules(t *testing.T, root string, rules ...string) {
 // startOnCluster starts drop-in mode on three masters, and waits until it is connected to all. Every rule fails closed.
 func startOnCluster(t *testing.T, root string) (*service, *lab.Cluster) {
 	t.Helper()
-	set := lab.NewCluster(t, lab.Config{Replicas: lab.None, NodeTimeout: lab.Timeout})
+	set := labtest.NewCluster(t, lab.Config{Replicas: lab.None, NodeTimeout: labtest.Timeout})
 	s, _ := startPeer(t, "RUNTIME_ROOT="+root, "REDIS_TYPE=cluster", "REDIS_URL="+strings.TrimPrefix(set.URL(), "cluster://"),
 		"USE_PROMETHEUS=true", "RATELIMIT_BUDGET=4s", "RATELIMIT_REDIS_CONNECTIONS=1",
 		"RATELIMIT_OVERLAY="+policyFile(t, "[{fail_mode: fail_closed}]"))
@@ -383,7 +384,7 @@ func TestDropIn_CountersSurviveEditsOfTheRules(t *testing.T) {
 	root := t.TempDir()
 	base := []string{yearly("tenant", "", 100), yearly("path", "/export", 100), yearly("url", "/export/", 100)}
 	writeRules(t, root, base...)
-	s, _ := startPeer(t, "RUNTIME_ROOT="+root, "REDIS_URL="+lab.NewServer(t, lab.Config{}).Addr(), "USE_PROMETHEUS=true", "RATELIMIT_BUDGET=2s")
+	s, _ := startPeer(t, "RUNTIME_ROOT="+root, "REDIS_URL="+labtest.NewServer(t, lab.Config{}).Addr(), "USE_PROMETHEUS=true", "RATELIMIT_BUDGET=2s")
 	type left struct {
 		key, value string
 		want       uint32 // after a cost of 10
@@ -400,7 +401,7 @@ func TestDropIn_CountersSurviveEditsOfTheRules(t *testing.T) {
 		{nil, []left{{"tenant", "acme", 70}, {"path", "/export", 70}, {"url", "/export/", 70}}},
 	} {
 		writeRules(t, root, append(step.added, base...)...)
-		lab.Eventually(t, "the rules to be active", func() bool {
+		labtest.Eventually(t, "the rules to be active", func() bool {
 			_, rules := s.get(t, "/rlconfig")
 			return strings.Count(rules, "\n") == len(base)+len(step.added)
 		})
@@ -481,7 +482,7 @@ func TestDropIn_SecondKeysFailNoRequestWhenAMasterIsLost(t *testing.T) {
 // After an edit, only the second key has the usage.
 func TestDropIn_BucketAndHTTPAPIUseTheSecondKey(t *testing.T) {
 	t.Parallel()
-	root, redis := t.TempDir(), lab.NewServer(t, lab.Config{})
+	root, redis := t.TempDir(), labtest.NewServer(t, lab.Config{})
 	writeRules(t, root, yearly("tenant", "", 100))
 	s, _ := startPeer(t, "RUNTIME_ROOT="+root, "REDIS_URL="+redis.Addr(), "USE_PROMETHEUS=true", "RATELIMIT_BUDGET=5s",
 		"RATELIMIT_HTTP=127.0.0.1:0", "LOG_LEVEL=info")
@@ -509,7 +510,7 @@ func TestDropIn_EnforcesALimitAboveABillion(t *testing.T) {
 	t.Parallel()
 	root := t.TempDir()
 	writeRules(t, root, yearly("team", "", 4e9))
-	s, _ := startPeer(t, "RUNTIME_ROOT="+root, "REDIS_URL="+lab.NewServer(t, lab.Config{}).Addr(), "RATELIMIT_BUDGET=2s")
+	s, _ := startPeer(t, "RUNTIME_ROOT="+root, "REDIS_URL="+labtest.NewServer(t, lab.Config{}).Addr(), "RATELIMIT_BUDGET=2s")
 	for _, c := range []struct {
 		cost, left uint32
 		code       string
@@ -522,7 +523,7 @@ func TestDropIn_EnforcesALimitAboveABillion(t *testing.T) {
 
 func TestDropIn_OverlayAcceptsBothSpellings(t *testing.T) {
 	t.Parallel()
-	root, redis := t.TempDir(), lab.NewServer(t, lab.Config{})
+	root, redis := t.TempDir(), labtest.NewServer(t, lab.Config{})
 	redis.Kill()
 	writeRules(t, root, yearly("host", "a.example", 9), yearly("host", "b.example", 9), yearly("host", "c.example", 9))
 	overlay := policyFile(t, "[{rule: host_a.example, fail_mode: fail_closed}, {rule: host_b_example, fail_mode: fail_closed}]")

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // connect opens connections that say nothing.
@@ -189,7 +190,7 @@ func TestServe_RemovesNoFileThatIsNoSocket(t *testing.T) {
 
 func TestServe_SpeaksMutualTLSAndRotatesCertificates(t *testing.T) {
 	t.Parallel()
-	certs, next := lab.NewCertificates(t), lab.NewCertificates(t)
+	certs, next := labtest.NewCertificates(t), labtest.NewCertificates(t)
 	dir := t.TempDir()
 	cert, key, ca := filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key"), filepath.Join(dir, "ca.crt")
 	install := func(c *lab.Certificates) {
@@ -207,9 +208,9 @@ func TestServe_SpeaksMutualTLSAndRotatesCertificates(t *testing.T) {
 	install(certs)
 	s := startServe(t, nil, "--policies", policyFile(t, mesh),
 		"--grpc-cert", cert, "--grpc-key", key, "--grpc-client-ca", ca)
-	mustDecide(t, dial(t, s.GRPC, credentials.NewTLS(certs.ClientConfig(t))), "elsewhere", tenant, "ALLOWED")
+	mustDecide(t, dial(t, s.GRPC, credentials.NewTLS(labtest.ClientConfig(t, certs))), "elsewhere", tenant, "ALLOWED")
 
-	anonymous := certs.ClientConfig(t)
+	anonymous := labtest.ClientConfig(t, certs)
 	anonymous.Certificates = nil
 	for name, creds := range map[string]credentials.TransportCredentials{
 		"without a certificate": credentials.NewTLS(anonymous), "in plain text": nil,
@@ -222,11 +223,11 @@ func TestServe_SpeaksMutualTLSAndRotatesCertificates(t *testing.T) {
 	if err := os.WriteFile(key, []byte("not a key"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	mustDecide(t, dial(t, s.GRPC, credentials.NewTLS(certs.ClientConfig(t))), "elsewhere", tenant, "ALLOWED")
+	mustDecide(t, dial(t, s.GRPC, credentials.NewTLS(labtest.ClientConfig(t, certs))), "elsewhere", tenant, "ALLOWED")
 	s.awaitLog(t, map[string]any{"level": "error", "message": "new certificates cannot be used, the old ones stay"})
 	install(next)
-	mustDecide(t, dial(t, s.GRPC, credentials.NewTLS(next.ClientConfig(t))), "elsewhere", tenant, "ALLOWED")
-	if _, err := ask(t.Context(), dial(t, s.GRPC, credentials.NewTLS(certs.ClientConfig(t))), "elsewhere", tenant); err == nil {
+	mustDecide(t, dial(t, s.GRPC, credentials.NewTLS(labtest.ClientConfig(t, next))), "elsewhere", tenant, "ALLOWED")
+	if _, err := ask(t.Context(), dial(t, s.GRPC, credentials.NewTLS(labtest.ClientConfig(t, certs))), "elsewhere", tenant); err == nil {
 		t.Error("the old client certificate is still let in")
 	}
 }

@@ -24,6 +24,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // asProgram in the environment makes the test binary run as the program under test. It is built only once, with the race
@@ -49,7 +50,7 @@ func TestMain(m *testing.M) {
 }
 
 // testTimeout is how long a condition may take to come true. A healthy machine needs milliseconds.
-const testTimeout = lab.Timeout
+const testTimeout = labtest.Timeout
 
 // mesh is the policy file that the tests serve.
 const mesh = `domain: mesh
@@ -112,7 +113,7 @@ type service struct{ *lab.Service }
 // startServe starts serve on free ports, unless flags say otherwise, and waits until it is ready.
 func startServe(t *testing.T, env []string, flags ...string) *service {
 	t.Helper()
-	s := &service{lab.NewService(t, lab.ServiceConfig{
+	s := &service{labtest.NewService(t, lab.ServiceConfig{
 		Program: os.Args[0], Env: append(env, program()...), Flags: append([]string{"--log-level", "debug"}, flags...),
 	})}
 	t.Cleanup(func() {

@@ -17,6 +17,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/usage"
 	"github.com/honestlimit/ratelimit/pkg/policy"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 func startAPI(t *testing.T, flags ...string) (s *service, address string) {
@@ -33,7 +34,7 @@ func apiBody(tenant, limit string) string {
 // Each tenant makes one request by RLS and one by HTTP.
 func TestHTTPAPI_AgreesWithRLSAndBucket(t *testing.T) {
 	t.Parallel()
-	redis := lab.NewServer(t, lab.Config{})
+	redis := labtest.NewServer(t, lab.Config{})
 	flags := []string{"--redis", redis.URL(), "--policies", policyFile(t, mesh+`overrides:
   - {policy: pdftalk.ingest, when: {tenant: [id-raised]}, limits: {pdftalk.ingest: 50}}
   - {when: {tenant: [id-friend]}, always: admit}
@@ -88,10 +89,10 @@ func TestHTTPAPI_AgreesWithRLSAndBucket(t *testing.T) {
 
 func TestHTTPAPI_NeedsClientCertificateAndToken(t *testing.T) {
 	t.Parallel()
-	certs := lab.NewCertificates(t)
+	certs := labtest.NewCertificates(t)
 	s, address := startAPI(t, "--policies", policyFile(t, mesh), "--http-token-file", passwordFile(t, "s3cret"),
 		"--grpc-cert", certs.ServerCertFile, "--grpc-key", certs.ServerKeyFile, "--grpc-client-ca", certs.CAFile)
-	known, anonymous := certs.ClientConfig(t), certs.ClientConfig(t)
+	known, anonymous := labtest.ClientConfig(t, certs), labtest.ClientConfig(t, certs)
 	anonymous.Certificates = nil
 	for _, c := range []struct {
 		config *tls.Config
@@ -140,7 +141,7 @@ func TestHTTPAPI_FinishesRequestsOnShutdown(t *testing.T) {
 	if err := s.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	lab.Eventually(t, "the port closes", func() bool {
+	labtest.Eventually(t, "the port closes", func() bool {
 		other, err := net.Dial("tcp", address)
 		if err == nil {
 			other.Close()

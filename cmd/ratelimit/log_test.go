@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // startUnread starts serve on unix sockets, with its log in a pipe that has no room left and that nobody reads.
@@ -45,7 +45,7 @@ func startUnread(t *testing.T, flags ...string) (cmd *exec.Cmd, reader *os.File,
 		DialContext: func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", adminSocket) },
 	}}
 	t.Cleanup(admin.CloseIdleConnections)
-	lab.Eventually(t, "the service is ready", func() bool {
+	labtest.Eventually(t, "the service is ready", func() bool {
 		resp, err := admin.Get("http://localhost/readyz")
 		if err != nil {
 			return false

@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // brief keeps the measurement short and accepts a slow machine.
@@ -23,7 +24,7 @@ func examine(t *testing.T, args ...string) result {
 
 func TestPreflight_ExitsByTheWorst(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{RedisLines: []string{"maxmemory 64mb", "maxmemory-policy volatile-ttl"}, Password: "0p3rator"})
+	server := labtest.NewServer(t, lab.Config{RedisLines: []string{"maxmemory 64mb", "maxmemory-policy volatile-ttl"}, Password: "0p3rator"})
 	server.SetUser("ratelimit", "s3cret", "~rl:*", "+evalsha", "+script|load", "+ping", "+role", "+time", "+get", "+set")
 	dir := t.TempDir()
 	ours, admin := filepath.Join(dir, "ours"), filepath.Join(dir, "admin")
@@ -72,7 +73,7 @@ func TestPreflight_ExitsByTheWorst(t *testing.T) {
 
 func TestPreflight_PrintsJSON(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{RedisLines: []string{"maxmemory 0"}})
+	server := labtest.NewServer(t, lab.Config{RedisLines: []string{"maxmemory 0"}})
 	got := examine(t, "--json", "--redis", server.URL())
 	var report struct {
 		Schema       int

@@ -21,9 +21,9 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/server"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 func TestServe_HasNoFlagForThePassword(t *testing.T) {
@@ -377,7 +377,7 @@ func TestServe_FinishesRequestsInFlight(t *testing.T) {
 		return nil
 	})
 	kit.Check(t, s.Signal(syscall.SIGTERM))
-	lab.Eventually(t, "the service to refuse new connections", func() bool {
+	labtest.Eventually(t, "the service to refuse new connections", func() bool {
 		probe, err := net.Dial("tcp", s.GRPC)
 		if err == nil {
 			probe.Close()

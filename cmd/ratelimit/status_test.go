@@ -15,12 +15,13 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // What a browser does with the page is tested in tools/trial.
 func TestStatusPage_SaysTheSameAsStateAndLog(t *testing.T) {
 	t.Parallel()
-	redis := lab.NewServer(t, lab.Config{})
+	redis := labtest.NewServer(t, lab.Config{})
 	s := startServe(t, nil, "--policies", policyFile(t, mesh), "--redis", redis.URL(), "--budget", "2s")
 	s.awaitMetric(t, "ratelimit_store_connections_ready", 2)
 	if _, page := s.get(t, "/"); !strings.Contains(page, "Limits are enforced") {
@@ -49,13 +50,13 @@ func TestStatusPage_SaysTheSameAsStateAndLog(t *testing.T) {
 
 func TestStatusPage_ShowsWhyNoMasterIsKnown(t *testing.T) {
 	t.Parallel()
-	redis := lab.NewServer(t, lab.Config{}).Addr()
+	redis := labtest.NewServer(t, lab.Config{}).Addr()
 	for url, want := range map[string]string{
 		"cluster://" + redis:              "cluster support disabled",
 		"sentinel://" + redis + "/master": "unknown command",
 	} {
 		s := startServe(t, nil, "--policies", policyFile(t, mesh), "--redis", url)
-		lab.Eventually(t, "the page shows: "+want, func() bool {
+		labtest.Eventually(t, "the page shows: "+want, func() bool {
 			_, page := s.get(t, "/")
 			return strings.Contains(page, want) && strings.Contains(page, failure.CauseOther.Meaning())
 		})
@@ -116,7 +117,7 @@ func TestStatusPage_ShowsTheTextOfAProxyAsText(t *testing.T) {
 		proxies.NameHeader, markup+strings.Repeat("x", 9000), proxies.ManifestHeader, manifest.String())
 	health := grpc_health_v1.NewHealthClient(dial(t, s.GRPC, nil))
 	var page string
-	lab.Eventually(t, "the page and the log show the proxy", func() bool {
+	labtest.Eventually(t, "the page and the log show the proxy", func() bool {
 		got, err := health.Check(ctx, &grpc_health_v1.HealthCheckRequest{})
 		if got.GetStatus() != grpc_health_v1.HealthCheckResponse_SERVING {
 			t.Fatalf("the health check is answered %v, %v", got, err)
@@ -158,7 +159,7 @@ func TestStatusPage_ShowsANormalDay(t *testing.T) {
 		}
 	}
 	for _, want := range []string{">1,250<", `"share">20%</span> 250<`, "pdftalk.ingest: most denied"} {
-		lab.Eventually(t, "the page shows "+want, func() bool {
+		labtest.Eventually(t, "the page shows "+want, func() bool {
 			_, page := s.get(t, "/")
 			return strings.Contains(page, want)
 		})

@@ -17,12 +17,13 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // Redis is not asked again about a tenant that is over its limit, unless a flag says so.
 func TestServe_RemembersDenials(t *testing.T) {
 	t.Parallel()
-	redis := lab.NewServer(t, lab.Config{})
+	redis := labtest.NewServer(t, lab.Config{})
 	for name, c := range map[string]struct {
 		flags []string
 		cache bool
@@ -146,7 +147,7 @@ func TestServe_ToleratesAsManyFailuresAsItIsTold(t *testing.T) {
 func TestServe_ReadsThePasswordFromItsFileAnew(t *testing.T) {
 	t.Parallel()
 	const first, second = "pa55word-1-Zx81", "pa55word-2-Zx81"
-	redis := lab.NewServer(t, lab.Config{
+	redis := labtest.NewServer(t, lab.Config{
 		Password: second, Users: []string{"user limiter on >" + first + " ~* &* +@all"},
 	})
 	for flag, reason := range map[string]string{"--breaker-early-end": "ALLOWED", "--no-breaker-early-end": "CIRCUIT_OPEN"} {
@@ -175,7 +176,7 @@ func TestServe_ReadsThePasswordFromItsFileAnew(t *testing.T) {
 func TestServe_KeepsThePasswordOfRedisToItself(t *testing.T) {
 	t.Parallel()
 	const password = "pa55word-Zx81"
-	redis := lab.NewServer(t, lab.Config{Password: password})
+	redis := labtest.NewServer(t, lab.Config{Password: password})
 	s := startServe(t, []string{"RATELIMIT_REDIS_PASSWORD=" + password},
 		"--policies", policyFile(t, mesh), "--redis", "redis://"+redis.Addr(), "--budget", "2s")
 	conn := dial(t, s.GRPC, nil)
@@ -192,7 +193,7 @@ func TestServe_KeepsThePasswordOfRedisToItself(t *testing.T) {
 func TestServe_FollowsTheMasterOfSentinels(t *testing.T) {
 	t.Parallel()
 	secrets := lab.NewSecrets()
-	set := lab.NewSentinel(t, lab.Config{Secrets: secrets})
+	set := labtest.NewSentinel(t, lab.Config{Secrets: secrets})
 	data, sentinels := set.ServiceLogin(), set.SentinelLogin()
 	s := startServe(t, []string{
 		"RATELIMIT_REDIS_PASSWORD=" + data.Password, "RATELIMIT_SENTINEL_PASSWORD=" + sentinels.Password,
@@ -238,7 +239,7 @@ func TestServe_FollowsTheMasterOfSentinels(t *testing.T) {
 func TestServe_DecidesInACluster(t *testing.T) {
 	t.Parallel()
 	secrets := lab.NewSecrets()
-	set := lab.NewCluster(t, lab.Config{Secrets: secrets})
+	set := labtest.NewCluster(t, lab.Config{Secrets: secrets})
 	login := set.ServiceLogin()
 	s := startServe(t, []string{"RATELIMIT_REDIS_PASSWORD=" + login.Password}, "--policies", policyFile(t, mesh),
 		"--redis", "cluster://"+set.Nodes()[0].Addr(), "--redis-username", login.Username, "--budget", "2s")
@@ -247,7 +248,7 @@ func TestServe_DecidesInACluster(t *testing.T) {
 		got, err := ask(t.Context(), conn, "pdftalk.ingest", tenant)
 		return err == nil && decision(got) == "ALLOWED"
 	}
-	lab.Eventually(t, "every slot is served", func() bool {
+	labtest.Eventually(t, "every slot is served", func() bool {
 		var state struct {
 			Cluster struct {
 				Slots int `json:"slots_owned"`
@@ -294,7 +295,7 @@ func TestServe_SaysWhyAClusterIsOfNoUse(t *testing.T) {
 		"it quotes commands": {"-ERR unknown command 'AUTH', with args beginning with: 'svc' 'hunter2'", "unknown command"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			node := lab.NewFake(t, func([]string) string { return c.reply + "\r\n" })
+			node := labtest.NewFake(t, func([]string) string { return c.reply + "\r\n" })
 			s := startServe(t, []string{"RATELIMIT_REDIS_PASSWORD=hunter2"}, "--policies", policyFile(t, mesh),
 				"--redis", "cluster://"+node.Addr(), "--redis-username", "svc")
 			line := s.awaitLog(t, map[string]any{"message": "no Cluster node returned the slot map"})

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // OpenTelemetry gives up an export after ten seconds. Neither requests nor the stop wait for that.
@@ -83,7 +83,7 @@ func TestServe_PrefersTheTracingVariablesOfThePeer(t *testing.T) {
 	if _, err := ask(t.Context(), dial(t, s.GRPC, nil), "elsewhere", tenant); err != nil {
 		t.Fatal(err)
 	}
-	lab.Eventually(t, "a span is exported", func() bool { return exported.Load() != nil })
+	labtest.Eventually(t, "a span is exported", func() bool { return exported.Load() != nil })
 	for text, want := range map[string]bool{"peer-name": true, "peer,namespace": true, "zone-1": true, "overridden": false} {
 		if got := strings.Contains(exported.Load().(string), text); got != want {
 			t.Errorf("the export contains %q: %v, want %v", text, got, want)

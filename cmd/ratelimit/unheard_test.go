@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // busyConn holds back what it reads while it is locked, as an Envoy does that is behind.
@@ -65,7 +65,7 @@ func TestServe_GivesBackWhatAnAnswerTookThatItsCallerHasNotRead(t *testing.T) {
 			impatient, giveUp := context.WithCancel(t.Context())
 			var calling sync.WaitGroup
 			calling.Go(func() { isAllowed(impatient) })
-			lab.Eventually(t, "the service to answer", func() bool {
+			labtest.Eventually(t, "the service to answer", func() bool {
 				_, metrics := s.get(t, "/metrics")
 				return strings.Contains(metrics, `ratelimit_rpcs_total{code="OK"} 2`)
 			})
@@ -73,7 +73,7 @@ func TestServe_GivesBackWhatAnAnswerTookThatItsCallerHasNotRead(t *testing.T) {
 			calling.Wait()
 			busy.Unlock()
 
-			lab.Eventually(t, "the next request to be allowed", func() bool { return isAllowed(t.Context()) })
+			labtest.Eventually(t, "the next request to be allowed", func() bool { return isAllowed(t.Context()) })
 			if isAllowed(t.Context()) {
 				t.Error("a request is allowed while the one before it runs")
 			}

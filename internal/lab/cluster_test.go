@@ -9,12 +9,13 @@ import (
 	"testing"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 func TestCluster_KilledMasterComesBackAsReplica(t *testing.T) {
 	t.Parallel()
 	ctx := within(t)
-	s := lab.NewCluster(t, lab.Config{})
+	s := labtest.NewCluster(t, lab.Config{})
 	old := owner(t, s, 0)
 	if err := old.Kill(); err != nil {
 		t.Fatal(err)
@@ -37,7 +38,7 @@ func TestCluster_KilledMasterComesBackAsReplica(t *testing.T) {
 
 func TestCluster_PartitionIsolatesAMaster(t *testing.T) {
 	t.Parallel()
-	s := lab.NewCluster(t, lab.Config{Proxied: true})
+	s := labtest.NewCluster(t, lab.Config{Proxied: true})
 	old := owner(t, s, 0)
 	listsByAnnounced(t, s, old)
 	if err := s.Network().Isolate(old.Name()); err != nil {
@@ -70,7 +71,7 @@ func listsByAnnounced(t *testing.T, s *lab.Cluster, master *lab.Node) {
 func TestCluster_SlotMigratesWithItsKeys(t *testing.T) {
 	t.Parallel()
 	ctx := within(t)
-	s := lab.NewCluster(t, lab.Config{Secrets: lab.NewSecrets()})
+	s := labtest.NewCluster(t, lab.Config{Secrets: lab.NewSecrets()})
 	from := owner(t, s, 0)
 	to, err := s.AddNode(ctx)
 	if err != nil {
@@ -127,7 +128,7 @@ func TestCluster_SlotMigratesWithItsKeys(t *testing.T) {
 
 func TestCluster_HealthyMissesSlots(t *testing.T) {
 	t.Parallel()
-	s := lab.NewCluster(t, lab.Config{Replicas: lab.None})
+	s := labtest.NewCluster(t, lab.Config{Replicas: lab.None})
 	lost := owner(t, s, 0)
 	if err := lost.Kill(); err != nil {
 		t.Fatal(err)

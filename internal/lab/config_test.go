@@ -17,12 +17,13 @@ import (
 	"github.com/honestlimit/ratelimit/internal/redis/sentinel"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // The accounts in deploy/redis are all that the service needs: nothing that it does is refused.
 func TestAccounts_SufficeUnderSentinels(t *testing.T) {
 	t.Parallel()
-	s := lab.NewSentinel(t, lab.Config{Secrets: lab.NewSecrets()})
+	s := labtest.NewSentinel(t, lab.Config{Secrets: lab.NewSecrets()})
 	url, err := redisconn.ParseURL(s.URL())
 	if err != nil {
 		t.Fatal(err)
@@ -53,7 +54,7 @@ func TestAccounts_SufficeUnderSentinels(t *testing.T) {
 
 func TestAccounts_SufficeInACluster(t *testing.T) {
 	t.Parallel()
-	s := lab.NewCluster(t, lab.Config{Secrets: lab.NewSecrets()})
+	s := labtest.NewCluster(t, lab.Config{Secrets: lab.NewSecrets()})
 	url, err := redisconn.ParseURL(s.URL())
 	if err != nil {
 		t.Fatal(err)
@@ -86,7 +87,7 @@ func TestAccounts_SufficeInACluster(t *testing.T) {
 
 func TestAccounts_AreNarrow(t *testing.T) {
 	t.Parallel()
-	s := lab.NewSentinel(t, lab.Config{Secrets: lab.NewSecrets()})
+	s := labtest.NewSentinel(t, lab.Config{Secrets: lab.NewSecrets()})
 	data, watch := s.Node("redis-0").Addr(), s.Node("sentinel-0").Addr()
 	for name, c := range map[string]struct {
 		addr    string

@@ -48,24 +48,6 @@ func StartEnvoy(ctx context.Context, cfg EnvoyConfig) (*Process, error) {
 	return p, nil
 }
 
-// NewEnvoy is StartEnvoy for a test, which finds Program itself.
-func NewEnvoy(t T, cfg EnvoyConfig) *Process {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
-	defer cancel()
-	path, err := EnvoyProgram(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	cfg.Program = path
-	p, err := StartEnvoy(ctx, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { stop(t, p) })
-	return p
-}
-
 // EnvoyProgram is the path of an Envoy that envoy/envoy.yaml was tried with. scripts/envoy.sh fetches it on first use.
 func EnvoyProgram(ctx context.Context) (string, error) {
 	root, err := Root()

@@ -1,9 +1,21 @@
-// Package lab starts what drills and tests need on this machine, and breaks it on purpose: Redis alone, under Sentinels
-// or as a Cluster, other programs, faulty networks and servers that answer wrongly.
+// Package lab starts what drills, tests and the programs in tools need on this machine, and breaks it on purpose: Redis
+// alone, under Sentinels or as a Cluster, other programs, and faulty networks. It is part of the binary, so helpers
+// that only tests need belong in test/labtest.
 //
-// Functions that begin with Start take a context and return an error. Functions that begin with New are for tests: they
-// end the test when something does not start, and the test's Cleanup stops it. Everything listens on loopback, and
-// every process is ended by its id. All types are safe for concurrent use.
+//	lab.go       free ports, and waiting until something is ready
+//	process.go   a child process and its log
+//	service.go   ratelimit serve, and building it from the checkout
+//	envoy.go     Envoy, and finding its program
+//	config.go    the settings and accounts of a set of Redis nodes
+//	tls.go       the certificate files of a set
+//	node.go      one Redis or Sentinel process, and its configuration
+//	set.go       what all sets have in common, and the set of one Redis
+//	sentinel.go  a master with replicas under Sentinels
+//	cluster.go   a Cluster, and the migration of its slots
+//	network.go   partitions, delays and throttling, by a proxy in front of each node
+//	listener.go  the TCP listener of a proxy, which can close all its connections
+//
+// Everything listens on loopback, and every process is ended by its id. All types are safe for concurrent use.
 package lab
 
 import (
@@ -79,14 +91,14 @@ func Await(ctx context.Context, what string, check func(context.Context) error) 
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("lab: waited for %s: %w, last seen: %w", what, ctx.Err(), err)
-		case <-time.After(pause(pollInterval, time.Since(asked))):
+		case <-time.After(Pause(pollInterval, time.Since(asked))):
 		}
 	}
 }
 
-// pause is how long to wait between two questions, of which the last one took that long. It leaves most of the CPU to
+// Pause is how long to wait between two questions, of which the last one took that long. It leaves most of the CPU to
 // what is awaited: on a busy machine, questions without a pause would delay the answer.
-func pause(least, took time.Duration) time.Duration {
+func Pause(least, took time.Duration) time.Duration {
 	return max(least, min(3*took, 50*time.Millisecond))
 }
 

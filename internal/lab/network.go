@@ -205,7 +205,7 @@ func (n *Network) close() error {
 const proxyBuffer = 16 << 10
 
 // Proxy is the network between one server and its clients, on a loopback port of its own. Every node of a set with
-// Config.Proxied has one, which Set.Network controls; NewProxy makes one for any other server.
+// Config.Proxied has one, which Set.Network controls; StartProxy makes one for any other server.
 type Proxy struct {
 	*Listener
 	net      *Network
@@ -215,18 +215,14 @@ type Proxy struct {
 	open     atomic.Int64
 }
 
-// server is the name of the only node in the Network of a proxy that NewProxy has made.
+// server is the name of the only node in the Network of a proxy that StartProxy has made.
 const server = "server"
 
-// NewProxy starts a proxy in front of the address.
-func NewProxy(t T, network, addr string) *Proxy {
-	t.Helper()
-	p, err := newNetwork().add(server, network, addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = p.net.close() })
-	return p
+// StartProxy starts a proxy in front of the address. The caller must call stop, which also ends what a fault holds up.
+func StartProxy(network, addr string) (p *Proxy, stop func() error, err error) {
+	n := newNetwork()
+	p, err = n.add(server, network, addr)
+	return p, n.close, err
 }
 
 // Delay holds every answer back for d.
@@ -272,10 +268,10 @@ func (p *Proxy) serve(client net.Conn) {
 		reset(client)
 		return
 	}
-	if !p.add(server) {
+	if !p.Track(server) {
 		return
 	}
-	defer p.drop(server)
+	defer p.Drop(server)
 	p.open.Add(1)
 	defer p.open.Add(-1)
 	limitBuffers(client)
@@ -336,7 +332,7 @@ func limitBuffers(c net.Conn) {
 
 // add puts a proxy in front of the address of the node called owner.
 func (n *Network) add(owner, network, addr string) (*Proxy, error) {
-	l, err := listen()
+	l, err := Listen()
 	if err != nil {
 		return nil, err
 	}
@@ -344,6 +340,6 @@ func (n *Network) add(owner, network, addr string) (*Proxy, error) {
 	n.mu.Lock()
 	n.proxies = append(n.proxies, p)
 	n.mu.Unlock()
-	l.accept(p.serve)
+	l.Accept(p.serve)
 	return p, nil
 }

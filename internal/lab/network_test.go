@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 func TestNetwork_CutSwallowsAndHealDelivers(t *testing.T) {
@@ -76,7 +77,7 @@ func TestNetwork_EndsReachTheOtherSide(t *testing.T) {
 
 func TestNetwork_ThrottledReplicaLags(t *testing.T) {
 	t.Parallel()
-	s := lab.NewSentinel(t, lab.Config{Proxied: true})
+	s := labtest.NewSentinel(t, lab.Config{Proxied: true})
 	slow, swift := s.Node("redis-1"), s.Node("redis-2")
 	// A report of what arrived takes 30 bytes a second, too.
 	if err := s.Network().Throttle(slow.Name(), 1000); err != nil {

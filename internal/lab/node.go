@@ -85,9 +85,9 @@ func (n *Node) Tail() string { return n.current().Tail() }
 // yourself.
 func (n *Node) Client() *redis.Client { return n.client }
 
-// newClient logs in as the operator, or as the default user where there are no accounts. A timeout of 0 stands for the
-// defaults of go-redis.
-func (n *Node) newClient(timeout time.Duration) *redis.Client {
+// NewClient logs in as the operator, or as the default user where there are no accounts. A timeout of 0 stands for the
+// defaults of go-redis. The caller must close the client.
+func (n *Node) NewClient(timeout time.Duration) *redis.Client {
 	return redis.NewClient(&redis.Options{
 		Network: n.spec.network, Addr: n.spec.direct, Username: n.login.Username, Password: n.login.Password,
 		TLSConfig: n.tls.Clone(), Protocol: 2, DisableIdentity: true, MaxRetries: -1, DialerRetries: 1,
@@ -161,7 +161,7 @@ func (n *Node) ready(ctx context.Context, p *Process) error {
 		if err := listens(ctx, n.spec.network, n.spec.direct); err != nil {
 			return err
 		}
-		client := n.newClient(clientTimeout)
+		client := n.NewClient(clientTimeout)
 		defer client.Close()
 		if err := client.Ping(ctx).Err(); err != nil {
 			return err
@@ -216,7 +216,7 @@ func (s *Set) run(ctx context.Context, name string, r recipe) (*Node, error) {
 	if err := s.prepare(n, r); err != nil {
 		return nil, err
 	}
-	n.client = n.newClient(clientTimeout)
+	n.client = n.NewClient(clientTimeout)
 	p, err := n.launch()
 	if err != nil {
 		return nil, errors.Join(err, n.client.Close())

@@ -10,10 +10,11 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // wait is how long these tests wait for what takes milliseconds.
-const wait = lab.Timeout
+const wait = labtest.Timeout
 
 func TestProcess_StopEndsIt(t *testing.T) {
 	p := start(t, lab.Command{Path: "sh", Args: []string{"-c", "echo up; exec sleep 60"}})

@@ -9,12 +9,13 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 func TestSentinel_KilledMasterComesBackAsReplica(t *testing.T) {
 	t.Parallel()
 	ctx := within(t)
-	s := lab.NewSentinel(t, lab.Config{Secrets: lab.NewSecrets()})
+	s := labtest.NewSentinel(t, lab.Config{Secrets: lab.NewSecrets()})
 	old := master(t, s)
 	if err := old.Kill(); err != nil {
 		t.Fatal(err)
@@ -36,7 +37,7 @@ func TestSentinel_KilledMasterComesBackAsReplica(t *testing.T) {
 
 func TestSentinel_FrozenMasterIsReplaced(t *testing.T) {
 	t.Parallel()
-	s := lab.NewSentinel(t, lab.Config{})
+	s := labtest.NewSentinel(t, lab.Config{})
 	old := master(t, s)
 	if err := old.Freeze(); err != nil {
 		t.Fatal(err)
@@ -56,7 +57,7 @@ func TestSentinel_FrozenMasterIsReplaced(t *testing.T) {
 func TestSentinel_PartitionIsolatesTheMaster(t *testing.T) {
 	t.Parallel()
 	ctx := within(t)
-	s := lab.NewSentinel(t, lab.Config{Proxied: true})
+	s := labtest.NewSentinel(t, lab.Config{Proxied: true})
 	old := master(t, s)
 	alone := strings.Replace(old.Name(), "redis", "sentinel", 1)
 	if err := s.Network().Isolate(old.Name(), alone); err != nil {
@@ -92,7 +93,7 @@ func TestSentinel_PartitionIsolatesTheMaster(t *testing.T) {
 
 func TestSentinel_HealthyTellsWhoIsSick(t *testing.T) {
 	t.Parallel()
-	s := lab.NewSentinel(t, lab.Config{})
+	s := labtest.NewSentinel(t, lab.Config{})
 	for _, name := range []string{"redis-2", "sentinel-2"} {
 		n := s.Node(name)
 		if err := n.Freeze(); err != nil {

@@ -70,39 +70,6 @@ func StartService(ctx context.Context, cfg ServiceConfig) (*Service, error) {
 	return s, nil
 }
 
-// NewService is StartService for a test.
-func NewService(t T, cfg ServiceConfig) *Service {
-	t.Helper()
-	if cfg.Dir == "" {
-		cfg.Dir = t.TempDir()
-	}
-	if cfg.Program == "" {
-		var err error
-		if cfg.Program, err = BuildService(); err != nil { // which may take longer than a start
-			t.Fatal(err)
-		}
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
-	defer cancel()
-	s, err := StartService(ctx, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { stop(t, s.Process) })
-	return s
-}
-
-// stop ends the process, and shows the end of its log if the test has failed.
-func stop(t T, p *Process) {
-	t.Helper()
-	if err := p.Stop(); err != nil {
-		t.Error(err)
-	}
-	if t.Failed() {
-		t.Logf("the log of %s ends with:\n%s", p.Name(), p.Tail())
-	}
-}
-
 // BuildService builds the service from this checkout, once for each process, and returns its path. Test programs that
 // run at the same time share the file, which the go command leaves alone while it is up to date.
 var BuildService = sync.OnceValues(func() (string, error) {

@@ -30,7 +30,7 @@ func newSet(cfg Config, replicas int) (*Set, error) {
 		return nil, err
 	}
 	cfg = cfg.withDefaults(replicas)
-	clientTLS, err := cfg.TLS.client()
+	clientTLS, err := cfg.TLS.ClientConfig()
 	if err != nil {
 		return nil, err
 	}

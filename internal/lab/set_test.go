@@ -13,6 +13,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -47,7 +48,7 @@ func refused(err error, kind string) error {
 
 func TestTopologies_StartHealthyInEveryDress(t *testing.T) {
 	t.Parallel()
-	certs := lab.NewCertificates(t)
+	certs := labtest.NewCertificates(t)
 	secure := &lab.Certificates{
 		CAFile: certs.CAFile, ServerCertFile: certs.ServerCertFile, ServerKeyFile: certs.ServerKeyFile,
 		ClientCertFile: certs.ClientCertFile, ClientKeyFile: certs.ClientKeyFile,
@@ -61,10 +62,10 @@ func TestTopologies_StartHealthyInEveryDress(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			ctx := within(t)
-			if err := lab.NewSentinel(t, cfg).Healthy(ctx); err != nil {
+			if err := labtest.NewSentinel(t, cfg).Healthy(ctx); err != nil {
 				t.Errorf("sentinel: %v", err)
 			}
-			if err := lab.NewCluster(t, cfg).Healthy(ctx); err != nil {
+			if err := labtest.NewCluster(t, cfg).Healthy(ctx); err != nil {
 				t.Errorf("cluster: %v", err)
 			}
 			alone := cfg
@@ -82,7 +83,7 @@ func TestTopologies_StartHealthyInEveryDress(t *testing.T) {
 
 func TestSet_CloseEndsEveryProcess(t *testing.T) {
 	t.Parallel()
-	s := lab.NewSentinel(t, lab.Config{Proxied: true})
+	s := labtest.NewSentinel(t, lab.Config{Proxied: true})
 	if err := s.Node("redis-1").Freeze(); err != nil {
 		t.Fatal(err)
 	}
@@ -127,7 +128,7 @@ func TestSet_CancelledStartLeavesNothing(t *testing.T) {
 
 func TestSet_SickOnPurpose(t *testing.T) {
 	t.Parallel()
-	s := lab.NewSentinel(t, lab.Config{
+	s := labtest.NewSentinel(t, lab.Config{
 		Sentinels: 1, Quorum: 2, Replicas: 1, Unchecked: true,
 		RedisLines: []string{"maxmemory-policy noeviction"},
 		NodeLines:  map[string][]string{"redis-1": {"replica-priority 0"}},

@@ -18,13 +18,13 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/rlqs"
 	"github.com/honestlimit/ratelimit/pkg/emergency"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/memstore"
 	"github.com/honestlimit/ratelimit/pkg/policy"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // mesh is Envoys, replicas and their store, in the time of a bubble. test/quotas holds its Envoys against real ones.
@@ -174,7 +174,7 @@ type envoy struct {
 }
 
 type tokens struct {
-	lab.QuotaBucket
+	labtest.QuotaBucket
 	reported        time.Time
 	allowed, denied uint64
 }
@@ -277,7 +277,7 @@ func (c *connection) Send(response *rlqsv3.RateLimitQuotaResponse) error {
 			delete(c.envoy.buckets, tenant)
 			continue
 		}
-		b.Assign(lab.QuotaAssignment{
+		b.Assign(labtest.QuotaAssignment{
 			Size: next.GetMaxTokens(), PerFill: next.GetTokensPerFill().GetValue(), FillSeconds: next.GetFillInterval().GetSeconds(),
 			AllowAll: next == nil && a.GetRateLimitStrategy().GetBlanketRule() == typev3.RateLimitStrategy_ALLOW_ALL,
 			TTL:      a.GetAssignmentTimeToLive().AsDuration(),

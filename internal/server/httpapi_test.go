@@ -10,6 +10,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/usage"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // Redis logs every command with its connection, so the test needs no clock.
@@ -17,15 +18,15 @@ func TestUsage_IsReadInSmallStepsOnAConnectionOfItsOwn(t *testing.T) {
 	logAll := lab.Config{RedisLines: []string{"slowlog-log-slower-than 0", "slowlog-max-len 1000000"}}
 	for name, deploy := range map[string]func(*testing.T) (url string, nodes []*lab.Node){
 		"Standalone": func(t *testing.T) (string, []*lab.Node) {
-			server := lab.NewServer(t, logAll)
+			server := labtest.NewServer(t, logAll)
 			return server.URL(), []*lab.Node{server.Node}
 		},
 		"Sentinel": func(t *testing.T) (string, []*lab.Node) {
-			set := lab.NewSentinel(t, logAll)
+			set := labtest.NewSentinel(t, logAll)
 			return set.URL(), set.Data()
 		},
 		"Cluster": func(t *testing.T) (string, []*lab.Node) {
-			set := lab.NewCluster(t, logAll)
+			set := labtest.NewCluster(t, logAll)
 			return set.URL(), set.Data()
 		},
 	} {
@@ -38,7 +39,7 @@ func TestUsage_IsReadInSmallStepsOnAConnectionOfItsOwn(t *testing.T) {
 				for i := range count {
 					request.Descriptors = append(request.Descriptors, descriptor(key, first+i))
 				}
-				lab.Eventually(t, operation, func() bool { return post(t, replica, operation, request, new(any)) != http.StatusServiceUnavailable })
+				labtest.Eventually(t, operation, func() bool { return post(t, replica, operation, request, new(any)) != http.StatusServiceUnavailable })
 			}
 			var callers sync.WaitGroup
 			for i := range 32 {
@@ -49,7 +50,7 @@ func TestUsage_IsReadInSmallStepsOnAConnectionOfItsOwn(t *testing.T) {
 
 			reads, checks := map[string]int{}, map[string]int{} // keys by connection
 			for _, node := range nodes {
-				commands, err := node.Client().WithTimeout(lab.Timeout).SlowLogGet(t.Context(), -1).Result()
+				commands, err := node.Client().WithTimeout(labtest.Timeout).SlowLogGet(t.Context(), -1).Result()
 				must(t, err)
 				for _, c := range commands {
 					if c.Args[0] != "evalsha" {

@@ -24,13 +24,13 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/internal/redis/cluster"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/pkg/memstore"
 	"github.com/honestlimit/ratelimit/pkg/rls"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // bareService returns a service that has only what its parts need to be made.
@@ -149,7 +149,7 @@ func TestRun_ServesWithDefaultsUntilItsContextEnds(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	stopped := make(chan error, 1)
 	go func() { stopped <- s.Run(ctx) }()
-	lab.Eventually(t, "the server is ready", s.ready.Load)
+	labtest.Eventually(t, "the server is ready", s.ready.Load)
 	cancel()
 	if err := <-stopped; err != nil || s.ready.Load() {
 		t.Errorf("Run() = %v, ready = %v, want nil and false", err, s.ready.Load())

@@ -21,6 +21,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 var slotSeed = flag.Uint64("slot-seed", 1, "seed of the histories in TestSlots_AreFreeAfterAFailover")
@@ -107,20 +108,20 @@ func cutReplication(t *testing.T, network *lab.Network, master, replica *lab.Nod
 		return offset
 	}
 	var written int64
-	lab.Eventually(t, "the master tells its offset", func() bool { written = offset(master); return written > 0 })
-	lab.Eventually(t, "the replica has caught up", func() bool { return offset(replica) >= written })
+	labtest.Eventually(t, "the master tells its offset", func() bool { written = offset(master); return written > 0 })
+	labtest.Eventually(t, "the replica has caught up", func() bool { return offset(replica) >= written })
 	must(t, network.Partition([]string{master.Name()}, []string{replica.Name()}))
 }
 
 func sentinelFailover(t *testing.T, begin func(*testing.T, *lab.Sentinel)) failover {
-	set := lab.NewSentinel(t, lab.Config{Replicas: 1, Sentinels: 1, Proxied: true, FailoverTimeout: 3 * time.Second})
+	set := labtest.NewSentinel(t, lab.Config{Replicas: 1, Sentinels: 1, Proxied: true, FailoverTimeout: 3 * time.Second})
 	master, replica := set.Data()[0], set.Data()[1]
 	return failover{
 		url:        set.URL(),
 		fallBehind: func() { cutReplication(t, set.Network(), master, replica) },
 		replaceMaster: func() {
 			begin(t, set)
-			lab.Eventually(t, "the replica is promoted", func() bool {
+			labtest.Eventually(t, "the replica is promoted", func() bool {
 				now, _ := set.Master(t.Context())
 				return now == replica
 			})
@@ -129,7 +130,7 @@ func sentinelFailover(t *testing.T, begin func(*testing.T, *lab.Sentinel)) failo
 }
 
 func askSentinel(t *testing.T, set *lab.Sentinel) {
-	lab.Eventually(t, "the Sentinel begins a failover", func() bool {
+	labtest.Eventually(t, "the Sentinel begins a failover", func() bool {
 		return set.Sentinels()[0].Client().Do(t.Context(), "sentinel", "failover", lab.MasterName).Err() == nil
 	})
 }
@@ -138,12 +139,12 @@ func killMaster(t *testing.T, set *lab.Sentinel) { must(t, set.Data()[0].Kill())
 
 func clusterFailover(t *testing.T, begin func(t *testing.T, master, replica *lab.Node)) failover {
 	// The replica may be promoted however long it has not heard from its master.
-	set := lab.NewCluster(t, lab.Config{Proxied: true, RedisLines: []string{"cluster-replica-validity-factor 0"}})
+	set := labtest.NewCluster(t, lab.Config{Proxied: true, RedisLines: []string{"cluster-replica-validity-factor 0"}})
 	var master, replica *lab.Node
 	return failover{
 		url: set.URL(),
 		fallBehind: func() {
-			lab.Eventually(t, "a master and its replica are known", func() bool {
+			labtest.Eventually(t, "a master and its replica are known", func() bool {
 				if master, _ = set.Owner(t.Context(), 0); master == nil {
 					return false
 				}
@@ -157,7 +158,7 @@ func clusterFailover(t *testing.T, begin func(t *testing.T, master, replica *lab
 		},
 		replaceMaster: func() {
 			begin(t, master, replica)
-			lab.Eventually(t, "the replica is promoted", func() bool {
+			labtest.Eventually(t, "the replica is promoted", func() bool {
 				now, _ := set.Owner(t.Context(), 0)
 				return now == replica
 			})
@@ -166,17 +167,17 @@ func clusterFailover(t *testing.T, begin func(t *testing.T, master, replica *lab
 }
 
 func takeOver(t *testing.T, _, replica *lab.Node) {
-	must(t, replica.Client().WithTimeout(lab.Timeout).Do(t.Context(), "cluster", "failover", "takeover").Err())
+	must(t, replica.Client().WithTimeout(labtest.Timeout).Do(t.Context(), "cluster", "failover", "takeover").Err())
 }
 
 func killNode(t *testing.T, master, _ *lab.Node) { must(t, master.Kill()) }
 
 // balancerFailover has one address for both masters. The old one is demoted, and its connections stay open.
 func balancerFailover(t *testing.T) failover {
-	old, next := lab.NewServer(t, lab.Config{}), lab.NewServer(t, lab.Config{})
-	var current atomic.Pointer[lab.Server]
+	old, next := labtest.NewServer(t, lab.Config{}), labtest.NewServer(t, lab.Config{})
+	var current atomic.Pointer[labtest.Server]
 	current.Store(old)
-	balancer := lab.NewListener(t, func(client net.Conn) {
+	balancer := labtest.NewListener(t, func(client net.Conn) {
 		server, err := net.Dial("tcp", current.Load().Addr())
 		if err != nil {
 			return
@@ -194,7 +195,7 @@ func balancerFailover(t *testing.T) failover {
 			keys, err := client.Keys(t.Context(), "*").Result()
 			must(t, err)
 			host, port, _ := net.SplitHostPort(next.Addr())
-			migrate := []any{"migrate", host, port, "", 0, lab.Timeout.Milliseconds(), "copy", "keys"}
+			migrate := []any{"migrate", host, port, "", 0, labtest.Timeout.Milliseconds(), "copy", "keys"}
 			for _, key := range keys {
 				migrate = append(migrate, key)
 			}
@@ -209,7 +210,7 @@ func balancerFailover(t *testing.T) failover {
 }
 
 func restartFromFile(t *testing.T) failover {
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	return failover{
 		url:           server.URL(),
 		fallBehind:    func() { must(t, server.Client().Save(t.Context()).Err()) },
@@ -238,7 +239,7 @@ func startReplica(t *testing.T, redisURL string) string {
 		}
 	})
 	t.Cleanup(running.Wait)
-	lab.Eventually(t, "the replica is ready", s.ready.Load)
+	labtest.Eventually(t, "the replica is ready", s.ready.Load)
 	return api[0]
 }
 
@@ -339,7 +340,7 @@ func (p *player) endAll() {
 
 // warmUp plays until some requests were allowed, some were denied, and some are running.
 func (p *player) warmUp() {
-	ctx, cancel := context.WithTimeout(p.t.Context(), lab.Timeout)
+	ctx, cancel := context.WithTimeout(p.t.Context(), labtest.Timeout)
 	defer cancel()
 	p.allowed, p.denied = 0, 0
 	p.playWhile(func() bool { return ctx.Err() == nil && (p.allowed < 10 || p.denied < 10 || len(p.running) < 3) })
@@ -373,7 +374,7 @@ func awaitFreeSlots(t *testing.T, replica string) {
 			t.Logf("seed %d, taken: %v", *slotSeed, taken)
 		}
 	}()
-	lab.Eventually(t, "all slots are free", func() bool {
+	labtest.Eventually(t, "all slots are free", func() bool {
 		var usage struct {
 			Descriptors []struct {
 				Policies []struct {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 const (
@@ -54,7 +55,7 @@ func startCluster(t *testing.T) *cluster {
 		fmt.Fprintf(w, "%q", r.Header["X-Tenant"])
 	}))
 
-	pem := lab.NewCertificates(t)
+	pem := labtest.NewCertificates(t)
 	c := &cluster{certificates: pem, kubeconfig: kit.TempFile(t, "kubeconfig", `{kind: Config, apiVersion: v1, current-context: test,
   clusters: [{name: test, cluster: {server: "https://127.0.0.1:6443", certificate-authority: `+pem.CAFile+`}}],
   users: [{name: test, user: {token: test}}], contexts: [{name: test, context: {cluster: test, user: test}}]}`)}
@@ -64,7 +65,7 @@ func startCluster(t *testing.T) *cluster {
 		"--tls-cert-file", pem.ServerCertFile, "--tls-private-key-file", pem.ServerKeyFile,
 		"--service-account-issuer", "https://kubernetes.default.svc", "--service-cluster-ip-range", "10.96.0.0/16",
 		"--service-account-key-file", pem.ServerCertFile, "--service-account-signing-key-file", pem.ServerKeyFile)
-	lab.Eventually(t, "the API server", func() bool {
+	labtest.Eventually(t, "the API server", func() bool {
 		return exec.CommandContext(t.Context(), kubernetes+"kubectl", "--kubeconfig", c.kubeconfig, "get", "namespace", "default").Run() == nil
 	})
 	c.kubectl(t, "create", "--filename", "../../.cache/contour/crds.yaml")
@@ -87,7 +88,7 @@ type stack struct {
 	t         *testing.T
 	ratelimit string // the binary
 	policies  string // the path
-	redis     *lab.Server
+	redis     *labtest.Server
 	service   *lab.Service
 	contour   *lab.Process
 	client    kit.Client
@@ -97,14 +98,14 @@ func (c *cluster) startService(t *testing.T, policies string) *stack {
 	t.Helper()
 	s := &stack{cluster: c, t: t, ratelimit: kit.Binary(t), policies: kit.TempFile(t, "policies.yaml", policies), redis: kit.Redis(t)}
 	s.service = kit.Service(t, node+":8081", s.policies, s.redis)
-	transport := &http.Transport{TLSClientConfig: c.certificates.ClientConfig(t), DisableKeepAlives: true}
+	transport := &http.Transport{TLSClientConfig: labtest.ClientConfig(t, c.certificates), DisableKeepAlives: true}
 	transport.Dial = func(network, addr string) (net.Conn, error) { //nolint:staticcheck // The client has a timeout.
 		if strings.HasSuffix(addr, ":443") {
 			return net.Dial(network, "127.0.0.1:8443")
 		}
 		return net.Dial(network, "127.0.0.1:8080")
 	}
-	s.client = kit.Client{HTTP: &http.Client{Transport: transport, Timeout: lab.Timeout}}
+	s.client = kit.Client{HTTP: &http.Client{Transport: transport, Timeout: labtest.Timeout}}
 	return s
 }
 
@@ -134,7 +135,7 @@ func (s *stack) startProxy(config string) {
 	bootstrap["node"] = map[string]string{"id": "envoy", "cluster": "projectcontour"}
 	text, err := json.Marshal(bootstrap)
 	kit.Check(s.t, err)
-	lab.NewEnvoy(s.t, lab.EnvoyConfig{Config: kit.TempFile(s.t, "envoy.json", string(text)), Admin: envoyAdmin})
+	labtest.NewEnvoy(s.t, lab.EnvoyConfig{Config: kit.TempFile(s.t, "envoy.json", string(text)), Admin: envoyAdmin})
 	s.await("200", plainURL)
 	s.await("200", secureURL)
 }
@@ -170,7 +171,7 @@ func (s *stack) want(replies, url string, tenants ...string) (body string) {
 // await repeats a request until its reply begins with a text.
 func (s *stack) await(want, url string, tenants ...string) {
 	s.t.Helper()
-	lab.Eventually(s.t, want+" for "+url, func() bool {
+	labtest.Eventually(s.t, want+" for "+url, func() bool {
 		got, err := s.client.Try(s.t.Context(), url, tenantHeaders(tenants)...)
 		return err == nil && strings.HasPrefix(got.String(), want)
 	})

@@ -17,6 +17,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // exporter is built into .cache/bin on first use, which takes a minute.
@@ -138,7 +139,7 @@ func exporterMetrics(t *testing.T) map[string][]string {
 
 	master := kit.Redis(t)
 	host, port, _ := strings.Cut(master.Addr(), ":")
-	lab.NewServer(t, lab.Config{RedisLines: []string{"replicaof " + host + " " + port}})
+	labtest.NewServer(t, lab.Config{RedisLines: []string{"replicaof " + host + " " + port}})
 	account := regexp.MustCompile(`ACL SETUSER exporter on '>PASSWORD' (.+)`).FindStringSubmatch(kit.Read(t, "../../docs/alerts.md"))
 	if account == nil {
 		t.Fatal("docs/alerts.md does not say which account redis_exporter needs")
@@ -152,7 +153,7 @@ func exporterMetrics(t *testing.T) map[string][]string {
 		Env:  []string{"REDIS_PASSWORD=secret"},
 	})
 	var page string
-	lab.Eventually(t, "redis_exporter shows the replica", func() bool {
+	labtest.Eventually(t, "redis_exporter shows the replica", func() bool {
 		if err := p.Exited(); err != nil {
 			t.Fatal(err)
 		}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 const dashboardPolicies = `domain: mesh
@@ -32,11 +33,11 @@ func TestDashboard_ShowsRunningServices(t *testing.T) {
 	run(t, ".", nil, "scripts/needs.sh", "prometheus", "redis-server")
 	dead := kit.Address(t)
 	var services []*lab.Service
-	for _, redis := range []string{lab.NewSentinel(t, lab.Config{}).URL(), "redis://" + dead} {
-		services = append(services, lab.NewService(t, lab.ServiceConfig{Policies: dashboardPolicies, Flags: []string{"--redis", redis}}))
+	for _, redis := range []string{labtest.NewSentinel(t, lab.Config{}).URL(), "redis://" + dead} {
+		services = append(services, labtest.NewService(t, lab.ServiceConfig{Policies: dashboardPolicies, Flags: []string{"--redis", redis}}))
 	}
 	p := newPrometheus(t, services[0].Admin, services[1].Admin)
-	lab.Eventually(t, "Prometheus has seen both services", func() bool {
+	labtest.Eventually(t, "Prometheus has seen both services", func() bool {
 		return strings.Contains(p.query(t, "count(ratelimit_build_info)"), `"2"`)
 	})
 	for _, s := range services {
@@ -45,13 +46,13 @@ func TestDashboard_ShowsRunningServices(t *testing.T) {
 	}
 	for _, expr := range expressions(t) {
 		expr = strings.ReplaceAll(expr, "$__rate_interval", "1m")
-		lab.Eventually(t, "a result of "+expr, func() bool {
+		labtest.Eventually(t, "a result of "+expr, func() bool {
 			got := p.query(t, expr)
 			return strings.Contains(got, `"value"`) && !strings.Contains(got, "NaN")
 		})
 	}
 
-	lab.Eventually(t, "every alert is evaluated, and one sees that Redis is gone", func() bool {
+	labtest.Eventually(t, "every alert is evaluated, and one sees that Redis is gone", func() bool {
 		var answer struct {
 			Data struct {
 				Groups []struct {

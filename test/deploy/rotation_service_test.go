@@ -14,6 +14,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/tools/load"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // rotationPolicies never deny, so that whatever is not an OK is a failure; and the endpoint fails open, so that not even one of
@@ -43,7 +44,7 @@ var allowed = answer{"OK", "ALLOWED"}
 
 func startService(t *testing.T, set *lab.Sentinel, passwords string) *service {
 	t.Helper()
-	return &service{answers: map[answer]int{}, Service: lab.NewService(t, lab.ServiceConfig{
+	return &service{answers: map[answer]int{}, Service: labtest.NewService(t, lab.ServiceConfig{
 		Policies: rotationPolicies, Flags: []string{
 			// A test shares its machine: what a busy moment delays is no failure of a rotation.
 			"--budget", "200ms",

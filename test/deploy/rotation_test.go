@@ -13,6 +13,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // wait bounds whatever is awaited here; a healthy machine needs a few seconds at most.
@@ -23,7 +24,7 @@ const wait = time.Minute
 func TestRotation_WorksAsDocumented(t *testing.T) {
 	steps := readPage(t)
 	old := lab.NewSecrets()
-	set := lab.NewSentinel(t, lab.Config{Secrets: old})
+	set := labtest.NewSentinel(t, lab.Config{Secrets: old})
 	passwords := passwordFiles(t, old)
 	machines := map[string]string{
 		"NODES": addresses(set.Data()), "SENTINELS": addresses(set.Sentinels()), "MASTER": lab.MasterName,

@@ -19,6 +19,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/tools/drill"
 	"github.com/honestlimit/ratelimit/internal/tools/load"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // testTimeout is how long a condition may take to come true that needs seconds.
@@ -37,10 +38,10 @@ policies:
 // carry no reason.
 func TestAttach_SeesAFailoverOfSomebodyElse(t *testing.T) {
 	t.Parallel()
-	set := lab.NewSentinel(t, lab.Config{
+	set := labtest.NewSentinel(t, lab.Config{
 		DownAfter: 1500 * time.Millisecond, FailoverTimeout: 3 * time.Second, Secrets: lab.NewSecrets(),
 	})
-	service := lab.NewService(t, lab.ServiceConfig{
+	service := labtest.NewService(t, lab.ServiceConfig{
 		Policies: somebodysPolicies, Flags: []string{
 			"--redis", set.URL(), "--redis-username", set.ServiceLogin().Username,
 			"--sentinel-username", set.SentinelLogin().Username,

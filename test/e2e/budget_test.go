@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 const (
@@ -27,7 +27,7 @@ func TestBudget_RedisHangs(t *testing.T) {
 			checkFastest(t, promisedWait+overhead, func() (time.Duration, bool) {
 				// A Redis that stays frozen loses its connections, and then requests no longer wait for it. So each
 				// sample starts with a Redis that works.
-				lab.Eventually(t, "Redis to decide", func() bool {
+				labtest.Eventually(t, "Redis to decide", func() bool {
 					_, ok := m.timeDecision(t, e, "none")
 					return ok
 				})
@@ -75,11 +75,11 @@ func (m *mesh) timeDecision(t *testing.T, e endpoint, cause string) (time.Durati
 // checkFastest fails unless the fastest sample is within bound. Samples that return false do not count.
 //
 // A busy machine delays some requests, while a service that waits too long delays all of them. So sampling continues
-// until one is fast enough, for up to lab.Timeout.
+// until one is fast enough, for up to labtest.Timeout.
 func checkFastest(t *testing.T, bound time.Duration, sample func() (time.Duration, bool)) {
 	t.Helper()
 	var times []time.Duration
-	for start := time.Now(); time.Since(start) < lab.Timeout; {
+	for start := time.Now(); time.Since(start) < labtest.Timeout; {
 		if took, ok := sample(); ok {
 			times = append(times, took)
 		}

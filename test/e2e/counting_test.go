@@ -13,6 +13,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // countingCase is a combination of policy features and of rate limits in Envoy, and how it counts.
@@ -124,12 +125,12 @@ func TestCounting(t *testing.T) {
 			t.Errorf("%s: lint finds %+v, want %q", c.name, found, c.finding)
 		}
 	}
-	service := lab.NewService(t, lab.ServiceConfig{GRPC: grpc, Flags: []string{
+	service := labtest.NewService(t, lab.ServiceConfig{GRPC: grpc, Flags: []string{
 		"--policies", trial.policies, "--redis", kit.Redis(t).URL(), kit.Budget(kit.RedisTimeout),
 	}})
 	file := filepath.Join(t.TempDir(), "envoy.yaml")
 	trial.write(t, file, admin)
-	lab.NewEnvoy(t, lab.EnvoyConfig{Config: file, Admin: admin})
+	labtest.NewEnvoy(t, lab.EnvoyConfig{Config: file, Admin: admin})
 	e := &running{service: service, tellsEnd: true, tellsDenied: true}
 	for i, c := range cases {
 		e.url = "http://" + edges[i]
@@ -185,7 +186,7 @@ func resetsInADay(t *testing.T, e *running) {
 func followsRedirects(t *testing.T, e *running) {
 	const series = 10
 	allowed := 0
-	lab.Eventually(t, fmt.Sprintf("%d redirected requests in a row to be allowed", series), func() bool {
+	labtest.Eventually(t, fmt.Sprintf("%d redirected requests in a row to be allowed", series), func() bool {
 		e.calls += 2 // The request passes the filter twice.
 		if allowed++; e.get(t, ask{path: "/moved"}) != http.StatusOK {
 			allowed = 0
@@ -201,11 +202,11 @@ func acrossWindows(usedNothing, usedAll string, want int) func(*testing.T, *runn
 	return func(t *testing.T, e *running) {
 		nextWindow := func() int64 {
 			now := window()
-			lab.Eventually(t, "the next window", func() bool { return window() > now })
+			labtest.Eventually(t, "the next window", func() bool { return window() > now })
 			return window()
 		}
 		var got [3]int
-		lab.Eventually(t, "two requests in one window", func() bool {
+		labtest.Eventually(t, "two requests in one window", func() bool {
 			got[0] = e.get(t, ask{headers: usedNothing, stays: true})
 			began := nextWindow()
 			got[1] = e.get(t, ask{headers: usedAll})

@@ -17,8 +17,8 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	istio "istio.io/api/networking/v1alpha3"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // Each directory of deploy/ that connects an Envoy does what its guide says, with the policies of the Helm chart
@@ -70,7 +70,7 @@ func TestDeploy(t *testing.T) {
 // pause, because a limit may have to be reached first.
 func (r *running) awaitStatus(t *testing.T, tenant string, status int) {
 	t.Helper()
-	lab.Eventually(t, fmt.Sprintf("%d for the tenant %q", status, tenant), func() bool {
+	labtest.Eventually(t, fmt.Sprintf("%d for the tenant %q", status, tenant), func() bool {
 		for range 100 {
 			if r.status(t, tenant) == status {
 				return true
@@ -88,7 +88,7 @@ func (r *running) awaitGuideOutput(t *testing.T, page string) {
 		t.Fatal(err)
 	}
 	tenant := 0
-	lab.Eventually(t, "the output of the guide", func() bool {
+	labtest.Eventually(t, "the output of the guide", func() bool {
 		tenant++
 		resp := r.response(t, fmt.Sprint("new", tenant))
 		return strings.Contains(string(guide),

@@ -12,8 +12,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/grpc/codes"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // tight is a policy file whose limits are reached at once, with numbers that come out whole.
@@ -155,7 +155,7 @@ func TestProduct(t *testing.T) {
 	m.serve(t, st.at(st.URL())...)
 	for _, e := range []endpoint{pdftalk, resumint, forgotten} {
 		m.awaitAllowed(t, e)
-		lab.Eventually(t, e.path+" to be limited", func() bool {
+		labtest.Eventually(t, e.path+" to be limited", func() bool {
 			got := m.ask(t, e)
 			return got.Status == 429 && got.Metadata.Decision == "RATE_LIMITED" && !got.Reached
 		})

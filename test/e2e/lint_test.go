@@ -22,6 +22,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/tools/report"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // mistake is an Envoy configuration that ratelimit lint has a finding about, and the same with the remedy. Both are the
@@ -312,7 +313,7 @@ func TestLint_FindingsAreTrue(t *testing.T) {
 	all = append(all, bypasses()...)
 	addrs := kit.Addresses(t, 4+2*len(all))
 	admin, live, noRedis, edges := addrs[0], addrs[1], addrs[2], addrs[4:]
-	slow := lab.NewProxy(t, "tcp", live)
+	slow := labtest.NewProxy(t, "tcp", live)
 	trial.services = map[string]string{"": live, withoutRedis: noRedis, gone: addrs[3], behindDelay: slow.Addr()}
 	for i, m := range all {
 		if found := trial.add(t, m, m.bad, edges[2*i]); !slices.ContainsFunc(found, func(r report.Result) bool { return r.Check == m.check && r.Remedy != "" }) {
@@ -322,11 +323,11 @@ func TestLint_FindingsAreTrue(t *testing.T) {
 			t.Errorf("%s, %s: with the remedy, lint finds %+v", m.check, m.name, found)
 		}
 	}
-	lab.NewService(t, lab.ServiceConfig{GRPC: live, Flags: []string{"--policies", trial.policies}})
-	lab.NewService(t, lab.ServiceConfig{GRPC: noRedis, Flags: []string{"--policies", trial.policies, "--redis", "redis://" + addrs[3]}})
+	labtest.NewService(t, lab.ServiceConfig{GRPC: live, Flags: []string{"--policies", trial.policies}})
+	labtest.NewService(t, lab.ServiceConfig{GRPC: noRedis, Flags: []string{"--policies", trial.policies, "--redis", "redis://" + addrs[3]}})
 	file := filepath.Join(t.TempDir(), "envoy.yaml")
 	trial.write(t, file, admin)
-	lab.NewEnvoy(t, lab.EnvoyConfig{Config: file, Admin: admin})
+	labtest.NewEnvoy(t, lab.EnvoyConfig{Config: file, Admin: admin})
 
 	for i, m := range all {
 		t.Run(m.check+", "+m.name, func(t *testing.T) {
@@ -337,7 +338,7 @@ func TestLint_FindingsAreTrue(t *testing.T) {
 				slow.Delay(s.delay)
 				good := s.get(t, edges[2*i+1])
 				if s.ends && good != s.good {
-					lab.Eventually(t, "the service learns that a request has ended", func() bool {
+					labtest.Eventually(t, "the service learns that a request has ended", func() bool {
 						good = s.get(t, edges[2*i+1])
 						return good == s.good
 					})
@@ -415,8 +416,8 @@ policies:
 				kit.Write(t, policyFile, c.policy.apply(t, policies, ""))
 			}
 			kit.Write(t, file, config)
-			service := lab.NewService(t, lab.ServiceConfig{GRPC: grpc, Flags: []string{"--policies", policyFile}})
-			lab.NewEnvoy(t, lab.EnvoyConfig{Config: file, Admin: admin})
+			service := labtest.NewService(t, lab.ServiceConfig{GRPC: grpc, Flags: []string{"--policies", policyFile}})
+			labtest.NewEnvoy(t, lab.EnvoyConfig{Config: file, Admin: admin})
 
 			found := findings(t, policyFile, file)
 			if c.check == "" && len(found) > 0 || c.check != "" && (len(found) == 0 || found[0].Check != c.check) {
@@ -429,7 +430,7 @@ policies:
 			if got := (lintStep{path: c.path}).get(t, edge); got != c.status {
 				t.Errorf("%s is answered %d, want %d", c.path, got, c.status)
 			}
-			lab.Eventually(t, "the service to see the proxy as "+cmp.Or(c.state, "nothing"), func() bool {
+			labtest.Eventually(t, "the service to see the proxy as "+cmp.Or(c.state, "nothing"), func() bool {
 				seen := regexp.MustCompile(`ratelimit_proxies\{.*state="(\w+)"\} 1`).FindStringSubmatch(kit.Page(t, service.Admin, "/metrics"))
 				return seen == nil && c.state == "" || seen != nil && seen[1] == c.state
 			})

@@ -23,6 +23,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // product runs the program to its end, and returns its exit code and all that it printed.
@@ -180,13 +181,13 @@ func upstreamTLS(c *lab.Certificates) edit {
 
 // Envoy and the service know each other by their certificates; whoever has none that counts is not heard.
 func TestMutualTLS(t *testing.T) {
-	certs, strangers := lab.NewCertificates(t), lab.NewCertificates(t)
+	certs, strangers := labtest.NewCertificates(t), labtest.NewCertificates(t)
 	m := newMesh(t, meshConfig{Policies: complete, Edits: []edit{upstreamTLS(certs)}})
 	m.serve(t, "--grpc-cert", certs.ServerCertFile, "--grpc-key", certs.ServerKeyFile, "--grpc-client-ca", certs.CAFile)
 	m.checkLeft(t, pdftalk, m.newTenant(t), "999")
 	m.checkDecidedFreely(t)
 
-	friend, anonymous, stranger := certs.ClientConfig(t), certs.ClientConfig(t), strangers.ClientConfig(t)
+	friend, anonymous, stranger := labtest.ClientConfig(t, certs), labtest.ClientConfig(t, certs), labtest.ClientConfig(t, strangers)
 	anonymous.Certificates = nil
 	stranger.RootCAs = friend.RootCAs
 	for name, c := range map[string]struct {
@@ -210,7 +211,7 @@ func TestMutualTLS(t *testing.T) {
 
 // An Envoy whose certificate the service does not know gets no answer: fail_closed is refused, fail_open metered.
 func TestMutualTLS_StrangerIsAnOutage(t *testing.T) {
-	certs, strangers := lab.NewCertificates(t), lab.NewCertificates(t)
+	certs, strangers := labtest.NewCertificates(t), labtest.NewCertificates(t)
 	other := *certs
 	other.ClientCertFile, other.ClientKeyFile = strangers.ClientCertFile, strangers.ClientKeyFile
 	m := newMesh(t, meshConfig{Policies: complete, Edits: []edit{upstreamTLS(&other)}})

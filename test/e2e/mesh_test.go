@@ -15,6 +15,7 @@ import (
 	"github.com/honestlimit/ratelimit/envoy"
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
@@ -165,7 +166,7 @@ func (m *mesh) serve(t *testing.T, flags ...string) *service {
 // at the latest. No store is needed for that, and no emergency token is spent.
 func (m *mesh) awaitDecided(t *testing.T) {
 	t.Helper()
-	lab.Eventually(t, "Envoy to be answered by the service", func() bool {
+	labtest.Eventually(t, "Envoy to be answered by the service", func() bool {
 		return m.ask(t, forgotten).Metadata.Decision == "ALLOWED"
 	})
 }
@@ -181,7 +182,7 @@ func (m *mesh) awaitHealthy(t *testing.T) {
 // awaitAllowed waits until the store admits a request of e.
 func (m *mesh) awaitAllowed(t *testing.T, e endpoint) {
 	t.Helper()
-	lab.Eventually(t, e.id+" to be decided by the store", func() bool {
+	labtest.Eventually(t, e.id+" to be decided by the store", func() bool {
 		return m.ask(t, e).Metadata.Decision == "ALLOWED"
 	})
 }
@@ -220,7 +221,7 @@ func (m *mesh) serveUntilStopped(t *testing.T, flags ...string) *service {
 // awaitExit waits until the service has ended by itself, and checks that it calls that a success.
 func (s *service) awaitExit(t *testing.T) {
 	t.Helper()
-	lab.Eventually(t, "the service to end", func() bool { return s.Exited() != nil })
+	labtest.Eventually(t, "the service to end", func() bool { return s.Exited() != nil })
 	if err := s.Exited(); !strings.Contains(err.Error(), "exit status 0") {
 		t.Errorf("the service ended badly: %v", err)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // TestMasterFailsOver loses the master under Sentinels, and goes on asking through Envoy: every answer is one of the
@@ -28,7 +29,7 @@ func TestMasterFailsOver(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newMesh(t, meshConfig{})
-			set := lab.NewSentinel(t, lab.Config{})
+			set := labtest.NewSentinel(t, lab.Config{})
 			s := m.serve(t, append([]string{"--redis", set.URL()}, c.flags...)...)
 			m.awaitHealthy(t)
 			old, err := set.Master(t.Context())
@@ -39,7 +40,7 @@ func TestMasterFailsOver(t *testing.T) {
 				t.Fatal(err)
 			}
 			refused, admitted := 0, 0
-			lab.Eventually(t, "the next master to decide", func() bool {
+			labtest.Eventually(t, "the next master to decide", func() bool {
 				closed, open := m.ask(t, pdftalk), m.ask(t, resumint)
 				refused += inTable(t, closed, 503, none) // a gRPC error has no metadata
 				admitted += inTable(t, open, 200, "REDIS_TIMEOUT", "REDIS_CONNECTION_ERROR", "CIRCUIT_OPEN")
@@ -72,7 +73,7 @@ func inTable(t *testing.T, got seen, status int, decisions ...string) int {
 // awaitCause asks the fail_closed endpoint until the store's absence shows as cause.
 func (m *mesh) awaitCause(t *testing.T, cause string) {
 	t.Helper()
-	lab.Eventually(t, "the cause to be "+cause, func() bool {
+	labtest.Eventually(t, "the cause to be "+cause, func() bool {
 		got := m.watch(t, pdftalk)
 		return got.Counted.Sum(decisionsTotal, `cause="`+cause+`"`) == 1
 	})

@@ -13,6 +13,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // ask is one request through Envoy, and its status.
@@ -170,7 +171,7 @@ func (r *running) get(t *testing.T, a ask) int {
 
 func (r *running) awaitCalls(t *testing.T) {
 	t.Helper()
-	lab.Eventually(t, fmt.Sprintf("Envoy has asked %v times", r.calls), func() bool {
+	labtest.Eventually(t, fmt.Sprintf("Envoy has asked %v times", r.calls), func() bool {
 		return r.metrics(t).Sum("ratelimit_rpcs_total") == r.calls
 	})
 }
@@ -199,7 +200,7 @@ func runExample(t *testing.T, policies, rateLimits string, flags ...string) *run
 func runEnvoy(t *testing.T, policies, config string, flags ...string) *running {
 	t.Helper()
 	backend := kit.Backend(t, http.HandlerFunc(echo))
-	service := lab.NewService(t, lab.ServiceConfig{Policies: policies, Flags: withLongBudget(flags)})
+	service := labtest.NewService(t, lab.ServiceConfig{Policies: policies, Flags: withLongBudget(flags)})
 	addrs := kit.Addresses(t, 2)
 	lintExample(t, policies, config)
 	config = withAddresses(patient(config), addrs[0], service.GRPC, backend) +

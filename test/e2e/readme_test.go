@@ -14,6 +14,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // codeBlocks returns the blocks of a page that are in a language.
@@ -59,7 +60,7 @@ func TestReadme_FirstLimit(t *testing.T) {
 			}
 			edit, _, _ := strings.Cut(guide[3], " && sleep")
 			sh.run(t, edit)
-			lab.Eventually(t, "the edit", func() bool { return sh.run(t, guide[2]) == strings.Repeat("200\n", 6) })
+			labtest.Eventually(t, "the edit", func() bool { return sh.run(t, guide[2]) == strings.Repeat("200\n", 6) })
 			if got := sh.run(t, strings.ReplaceAll(guide[2], "/ocr", "/scan")); !strings.HasSuffix(got, "429\n") {
 				t.Errorf("on the new path, want a 429 at the end, got:\n%s", got)
 			}

@@ -15,8 +15,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // others is the policy file of a domain that Envoy does not ask for.
@@ -69,7 +69,7 @@ func (s *service) domain(t *testing.T, name string) policiesFor {
 // must agree on it.
 func (s *service) awaitVersion(t *testing.T, domain, old string) string {
 	t.Helper()
-	lab.Eventually(t, "another version of "+domain, func() bool { return s.domain(t, domain).Version != old })
+	labtest.Eventually(t, "another version of "+domain, func() bool { return s.domain(t, domain).Version != old })
 	now := s.domain(t, domain).Version
 	want := kit.Samples{`ratelimit_policy_info{domain="` + domain + `",version="` + now + `"}`: 1}
 	got := s.metrics(t).Since(kit.Samples{}, "ratelimit_policy_info")
@@ -217,7 +217,7 @@ func TestReload_ConfigMap(t *testing.T) {
 	m.checkLimit(t, tenant, limits{`6, 6;w=360;name="resumint.tailor"`, "4", "60"})
 
 	swap("..2026_03", map[string]string{"mesh.yaml": strings.Replace(complete, "burst: 3", "burst: -3", 1)})
-	lab.Eventually(t, "the bad swap to be told of", func() bool { return s.policies(t).LastError != "" })
+	labtest.Eventually(t, "the bad swap to be told of", func() bool { return s.policies(t).LastError != "" })
 	if got := s.domain(t, "mesh").Version; got != second {
 		t.Errorf("version %s is in force, want the last good one, %s", got, second)
 	}

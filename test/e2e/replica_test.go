@@ -12,8 +12,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // bodyEmergency is what Envoy answers for a request that it has metered itself.
@@ -64,7 +64,7 @@ func (m *mesh) checkUndecided(t *testing.T) {
 // awaitPass waits until Envoy's own bucket admits a request, which it does by the second.
 func (m *mesh) awaitPass(t *testing.T) {
 	t.Helper()
-	lab.Eventually(t, "Envoy to admit a request by itself", func() bool {
+	labtest.Eventually(t, "Envoy to admit a request by itself", func() bool {
 		got, _, _ := m.run(t, m.by(t, resumint, m.tenant))
 		if got.Status == 429 {
 			return false
@@ -203,7 +203,7 @@ func TestServiceFrozen(t *testing.T) {
 		t.Errorf("fail_closed in the access log: %+v, want %+v", where, want)
 	}
 	m.awaitPass(t)
-	lab.Eventually(t, "Envoy to notice", func() bool { return kit.Stat(t, m.admin, healthyReplicas) == 0 })
+	labtest.Eventually(t, "Envoy to notice", func() bool { return kit.Stat(t, m.admin, healthyReplicas) == 0 })
 	asked := kit.Stat(t, m.admin, questions)
 	m.checkUndecided(t)
 	if got := kit.Stat(t, m.admin, questions); got != asked {
@@ -301,7 +301,7 @@ func (f *traffic) await(t *testing.T, what string, kind map[string]*atomic.Int64
 	for id, n := range kind {
 		want[id] = n.Load() + more
 	}
-	lab.Eventually(t, what, func() bool {
+	labtest.Eventually(t, what, func() bool {
 		for id, n := range kind {
 			if n.Load() < want[id] {
 				return false
@@ -342,7 +342,7 @@ func TestServiceTerminated(t *testing.T) {
 	}
 	s.awaitLog(t, line{"message": "draining"})
 	drained := sumOf(f.decided)
-	lab.Eventually(t, "Envoy to notice", func() bool { return kit.Stat(t, m.admin, healthyReplicas) == 0 })
+	labtest.Eventually(t, "Envoy to notice", func() bool { return kit.Stat(t, m.admin, healthyReplicas) == 0 })
 	f.await(t, "answers without the service", f.undecided, 20)
 	f.end()
 	if sumOf(f.decided) == drained {
@@ -379,7 +379,7 @@ func TestReplicaTerminated(t *testing.T) {
 	flags := append(st.at(st.URL()), "--policies", m.policies, "--no-bucket-cache")
 	leaving := startUntilStopped(t, m.grpc, m.secrets, append(flags, "--drain-delay", "3s")...)
 	m.service = startService(t, addr, m.secrets, flags...)
-	lab.Eventually(t, "Envoy to find both replicas", func() bool { return kit.Stat(t, m.admin, healthyReplicas) == 2 })
+	labtest.Eventually(t, "Envoy to find both replicas", func() bool { return kit.Stat(t, m.admin, healthyReplicas) == 2 })
 	m.awaitHealthy(t)
 	left, said := m.left(t, m.tenant), len(m.envoy.Log())
 	f := m.flow(t)

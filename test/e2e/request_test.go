@@ -15,8 +15,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // request is a request of which the client decides everything. A question (answer_test.go) is always an honest one.
@@ -83,7 +83,7 @@ func (m *mesh) as(t *testing.T, tenant string, headers ...string) []string {
 }
 
 func (e request) send(ctx context.Context, edge, mark string) (seen, http.Header, time.Duration, error) {
-	ctx, cancel := context.WithTimeout(ctx, lab.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, labtest.Timeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, edge, http.NoBody)
 	if err != nil {
@@ -127,7 +127,7 @@ func opaque(host, path string) string {
 // traceOf waits for the line of the access log whose path ends with mark.
 func (m *mesh) traceOf(t *testing.T, mark string) (p metadata, r route) {
 	t.Helper()
-	lab.Eventually(t, "the access log to tell of the request "+mark, func() bool {
+	labtest.Eventually(t, "the access log to tell of the request "+mark, func() bool {
 		for l := range strings.Lines(m.envoy.Log()) {
 			if before, rest, ok := strings.Cut(l, mark+" "); ok && strings.HasSuffix(l, "\n") {
 				_, path, _ := strings.Cut(strings.TrimSpace(before), " ")

@@ -14,6 +14,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // atOnce is how many requests of a tenant every policy here lets run at once.
@@ -80,7 +81,7 @@ type slowMesh struct {
 	admins   []string // host:port of their admin ports
 	envoys   []*lab.Process
 	replicas []*lab.Service
-	redis    *lab.Server
+	redis    *labtest.Server
 	flags    []string // of the replicas
 	asked    atomic.Int64
 }
@@ -90,7 +91,7 @@ func newSlowMesh(t *testing.T, flags ...string) *slowMesh {
 	m := &slowMesh{
 		flags:   flags,
 		backend: &slowBackend{end: make(chan struct{})},
-		redis:   lab.NewServer(t, lab.Config{RedisLines: []string{"appendonly yes", "appendfsync always"}}),
+		redis:   labtest.NewServer(t, lab.Config{RedisLines: []string{"appendonly yes", "appendfsync always"}}),
 	}
 	for range 2 {
 		m.replicas = append(m.replicas, m.startReplica(t, ""))
@@ -109,7 +110,7 @@ func (m *slowMesh) startReplica(t *testing.T, grpc string) *lab.Service {
 	t.Helper()
 	// Only a second signal ends the drain delay, so that it cannot end before Envoy has noticed.
 	flags := append([]string{"--redis", m.redis.URL(), "--drain-delay", "1h"}, m.flags...)
-	replica := lab.NewService(t, lab.ServiceConfig{GRPC: grpc, Policies: runningPolicies, Flags: withLongBudget(flags)})
+	replica := labtest.NewService(t, lab.ServiceConfig{GRPC: grpc, Policies: runningPolicies, Flags: withLongBudget(flags)})
 	t.Cleanup(func() { kit.Check(t, replica.Kill()) })
 	return replica
 }
@@ -118,7 +119,7 @@ func (m *slowMesh) startReplica(t *testing.T, grpc string) *lab.Service {
 func (m *slowMesh) awaitReplicas(t *testing.T, n int) {
 	t.Helper()
 	for _, admin := range m.admins {
-		lab.Eventually(t, fmt.Sprintf("Envoy to ask %d replicas", n), func() bool {
+		labtest.Eventually(t, fmt.Sprintf("Envoy to ask %d replicas", n), func() bool {
 			return strings.Contains(kit.Page(t, admin, "/stats?filter=ratelimit.membership_healthy"), fmt.Sprint("healthy: ", n))
 		})
 	}
@@ -199,12 +200,12 @@ func (m *slowMesh) fill(t *testing.T, limit int, headers ...string) {
 		all.Wait()
 		return n.Load()
 	}
-	lab.Eventually(t, fmt.Sprintf("%d requests to run", limit), func() bool {
+	labtest.Eventually(t, fmt.Sprintf("%d requests to run", limit), func() bool {
 		crowd()
 		running, _ := m.backend.counts()
 		return running >= limit
 	})
-	lab.Eventually(t, "all others to be refused", func() bool { return crowd() == 6 })
+	labtest.Eventually(t, "all others to be refused", func() bool { return crowd() == 6 })
 	if _, most := m.backend.counts(); most > limit {
 		t.Errorf("%d requests ran at once, want at most %d", most, limit)
 	}
@@ -222,7 +223,7 @@ func (m *slowMesh) end(t *testing.T, n int) {
 
 func (m *slowMesh) awaitRunning(t *testing.T, n int) {
 	t.Helper()
-	lab.Eventually(t, fmt.Sprintf("the backend to have %d requests", n), func() bool {
+	labtest.Eventually(t, fmt.Sprintf("the backend to have %d requests", n), func() bool {
 		running, _ := m.backend.counts()
 		return running == n
 	})
@@ -241,7 +242,7 @@ func (m *slowMesh) refuse(t *testing.T, headers ...string) {
 // runOnce lets one request with these headers run, after which a limit refuses all others.
 func (m *slowMesh) runOnce(t *testing.T, headers ...string) {
 	t.Helper()
-	lab.Eventually(t, "a request to run", func() bool { return m.ask(t, headers...) == http.StatusOK })
+	labtest.Eventually(t, "a request to run", func() bool { return m.ask(t, headers...) == http.StatusOK })
 	m.end(t, 1)
 	m.refuse(t, headers...)
 }
@@ -250,7 +251,7 @@ func (m *slowMesh) runOnce(t *testing.T, headers ...string) {
 func (m *slowMesh) awaitRedis(t *testing.T) {
 	t.Helper()
 	for _, r := range m.replicas {
-		lab.Eventually(t, "the replica to decide with Redis", func() bool {
+		labtest.Eventually(t, "the replica to decide with Redis", func() bool {
 			now := kit.Metrics(t, r.Admin)
 			return now[`ratelimit_breaker_state{state="closed"}`] == 1 && now["ratelimit_store_connections_ready"] > 0
 		})
@@ -312,7 +313,7 @@ func TestRunning(t *testing.T) {
 			m.awaitReplicas(t, 1)
 			m.end(t, 1)
 			for _, admin := range m.admins {
-				lab.Eventually(t, "Envoy's calls to end", func() bool { return kit.Stat(t, admin, "cluster.ratelimit.upstream_rq_active") == 0 })
+				labtest.Eventually(t, "Envoy's calls to end", func() bool { return kit.Stat(t, admin, "cluster.ratelimit.upstream_rq_active") == 0 })
 			}
 			kit.Check(t, old.Signal(syscall.SIGTERM))
 			<-old.Done()
@@ -357,7 +358,7 @@ func TestRunning(t *testing.T) {
 		m.awaitRunning(t, 0)
 		m.edges = edges[:1]
 		for i := range atOnce {
-			lab.Eventually(t, "a place to come back", func() bool { return m.ask(t, "short", "a") == http.StatusOK })
+			labtest.Eventually(t, "a place to come back", func() bool { return m.ask(t, "short", "a") == http.StatusOK })
 			if took := time.Since(began); i == 0 && took < 2*time.Second {
 				t.Errorf("a place came back after %v, want for_at_most", took)
 			}

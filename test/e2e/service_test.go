@@ -17,6 +17,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // service is one run of the product, which the test's Cleanup ends. Its log, and what it tells on its admin port, are
@@ -71,7 +72,7 @@ func startProcess(t *testing.T, grpc string, secrets *secrets, flags ...string) 
 		}
 		s.secrets.search(t, "the service: the log", s.Log())
 	})
-	s.Service = lab.NewService(t, lab.ServiceConfig{
+	s.Service = labtest.NewService(t, lab.ServiceConfig{
 		GRPC: grpc, Flags: append([]string{"--log-format", "json", "--log-level", "debug"}, flags...),
 	})
 	return s
@@ -95,7 +96,7 @@ var noRedirects = &http.Client{CheckRedirect: func(*http.Request, []*http.Reques
 func (s *service) awaitLog(t *testing.T, want line) line {
 	t.Helper()
 	var found line
-	lab.Eventually(t, fmt.Sprintf("a line of the log with %v", want), func() bool {
+	labtest.Eventually(t, fmt.Sprintf("a line of the log with %v", want), func() bool {
 		var ok bool
 		found, ok = s.find(want)
 		return ok
@@ -106,7 +107,7 @@ func (s *service) awaitLog(t *testing.T, want line) line {
 // awaitMetric waits until the metric's samples with these labels add up to at least most.
 func (s *service) awaitMetric(t *testing.T, least float64, name string, labels ...string) {
 	t.Helper()
-	lab.Eventually(t, fmt.Sprintf("%s%v to reach %v", name, labels, least), func() bool {
+	labtest.Eventually(t, fmt.Sprintf("%s%v to reach %v", name, labels, least), func() bool {
 		return s.metrics(t).Sum(name, labels...) >= least
 	})
 }
@@ -156,7 +157,7 @@ func writePolicies(t *testing.T, text string) string {
 // deadline bounds waits that a healthy machine ends in milliseconds.
 func deadline(t *testing.T) (context.Context, context.CancelFunc) {
 	t.Helper()
-	return context.WithTimeout(t.Context(), lab.Timeout)
+	return context.WithTimeout(t.Context(), labtest.Timeout)
 }
 
 // line is one structured line of a log.

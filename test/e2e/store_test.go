@@ -15,6 +15,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // faultyStore is a store that works until fail breaks it; repair makes it work again.
@@ -31,7 +32,7 @@ var permissions = []string{"~rl:*", "+ping", "+role", "+script|load", "+evalsha"
 
 // store is a real Redis, and a connection of its administrator that is open before anything fails.
 type store struct {
-	*lab.Server
+	*labtest.Server
 	admin        *redis.Conn
 	password     string
 	passwordFile string
@@ -45,7 +46,7 @@ func newStore(t *testing.T, s *secrets, lines ...string) *store {
 		passwordFile: filepath.Join(t.TempDir(), "password"),
 	}
 	account := "user " + user + " on >" + st.password + " " + strings.Join(permissions, " ")
-	st.Server = lab.NewServer(t, lab.Config{Users: []string{account}, RedisLines: lines})
+	st.Server = labtest.NewServer(t, lab.Config{Users: []string{account}, RedisLines: lines})
 	kit.Write(t, st.passwordFile, st.password+"\n")
 	st.connect(t)
 	return st
@@ -114,7 +115,7 @@ func killed(t *testing.T, s *secrets) faultyStore {
 func networkFault(fail func(*lab.Proxy)) newFaultyStore {
 	return func(t *testing.T, s *secrets) faultyStore {
 		st := newStore(t, s)
-		p := lab.NewProxy(t, st.Network(), st.Addr())
+		p := labtest.NewProxy(t, st.Network(), st.Addr())
 		return faultyStore{flags: st.at("redis://" + p.Addr()), fail: func() { fail(p) }, repair: p.Heal}
 	}
 }
@@ -123,11 +124,11 @@ func networkFault(fail func(*lab.Proxy)) newFaultyStore {
 func says(reply string) newFaultyStore {
 	return func(t *testing.T, _ *secrets) faultyStore {
 		t.Helper()
-		f := lab.NewFake(t, lab.Healthy(admit))
+		f := labtest.NewFake(t, labtest.Healthy(admit))
 		return faultyStore{
 			flags:  []string{"--redis", f.URL()},
-			fail:   func() { f.Say(lab.Healthy(func([]string) string { return reply })) },
-			repair: func() { f.Say(lab.Healthy(admit)) },
+			fail:   func() { f.Say(labtest.Healthy(func([]string) string { return reply })) },
+			repair: func() { f.Say(labtest.Healthy(admit)) },
 		}
 	}
 }
@@ -186,7 +187,7 @@ func failedSnapshot(t *testing.T, s *secrets) faultyStore {
 			}
 			st.do(t, "CONFIG", "SET", "save", "3600 1")
 			st.do(t, "BGSAVE")
-			lab.Eventually(t, "the snapshot to fail", func() bool {
+			labtest.Eventually(t, "the snapshot to fail", func() bool {
 				info, err := st.admin.Info(context.Background(), "persistence").Result()
 				return err == nil && strings.Contains(info, "rdb_last_bgsave_status:err")
 			})
@@ -215,7 +216,7 @@ func hungScript(t *testing.T, s *secrets) faultyStore {
 			}()
 			t.Cleanup(func() { <-ended })
 			t.Cleanup(func() { _ = st.admin.ScriptKill(context.Background()).Err() }) // also if the test has failed
-			lab.Eventually(t, "the script to hang", func() bool {
+			labtest.Eventually(t, "the script to hang", func() bool {
 				err := st.admin.Ping(context.Background()).Err()
 				return err != nil && strings.HasPrefix(err.Error(), "BUSY")
 			})

@@ -14,6 +14,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // row is a way in which a store fails, and what then becomes of requests. The reasons are those of the decision table, copied
@@ -72,7 +73,7 @@ func (r row) flags(st faultyStore, more ...string) []string {
 // awaitOpened waits for the log to say that failures with this cause have opened the breaker.
 func (s *service) awaitOpened(t *testing.T, cause string) {
 	t.Helper()
-	lab.Eventually(t, "the log to say that the breaker has opened for "+cause, func() bool {
+	labtest.Eventually(t, "the log to say that the breaker has opened for "+cause, func() bool {
 		return slices.ContainsFunc(s.Lines(moved("closed", "open", "failures", nil)), func(l map[string]any) bool {
 			return isCause(cause, line(l).text("cause"))
 		})
@@ -84,7 +85,7 @@ func lost(cause string) func(*testing.T, *service) {
 	return func(t *testing.T, s *service) {
 		t.Helper()
 		const dials = "ratelimit_store_dials_total"
-		lab.Eventually(t, "the connections to be lost", func() bool { return s.connected(t) == 0 })
+		labtest.Eventually(t, "the connections to be lost", func() bool { return s.connected(t) == 0 })
 		label := `cause="` + cause + `"`
 		s.awaitMetric(t, s.metrics(t).Sum(dials, label)+1, dials, label)
 	}
@@ -105,7 +106,7 @@ var rows = []row{
 
 	// The store cannot be reached.
 	{"killed Redis", killed, connection, failClosed, "dial", lost("dial")},
-	{"hangs up", says(lab.HangUp), connection, failClosed, "reset", nil},
+	{"hangs up", says(labtest.HangUp), connection, failClosed, "reset", nil},
 	{
 		"no room for a client", byCommand(
 			[]string{"CONFIG SET maxclients 1", "CLIENT KILL USER " + user}, []string{"CONFIG SET maxclients 1000"}),
@@ -246,7 +247,7 @@ func (m *mesh) testRow(t *testing.T, r row, st faultyStore, flags ...string) {
 	got = m.watch(t, resumint)
 	check(t, "fail_open", admittedWithoutStore(resumint, r.open, acceptedCause(r.cause, got)), got)
 	// What is admitted is no denial, whatever the reason; of denials the log shows a sample, and the first one always.
-	lab.Eventually(t, "the denial to be logged", func() bool { return len(s.denials()) > len(denied) })
+	labtest.Eventually(t, "the denial to be logged", func() bool { return len(s.denials()) > len(denied) })
 	want := []denial{{pdftalk.id, r.closed, cause, "unavailable"}}
 	if diff := cmp.Diff(want, s.denials()[len(denied):]); diff != "" {
 		t.Errorf("denials in the log (-want +got):\n%s", diff)
@@ -278,7 +279,7 @@ const earlyEnd = 200 * time.Millisecond
 func (m *mesh) askUntilOpen(t *testing.T, r row) {
 	t.Helper()
 	open := `reason="` + circuit + `"`
-	lab.Eventually(t, "the breaker to open", func() bool {
+	labtest.Eventually(t, "the breaker to open", func() bool {
 		got := m.watch(t, pdftalk)
 		if got.Counted.Sum(decisionsTotal, open) > 0 {
 			return true
@@ -296,7 +297,7 @@ func (m *mesh) askUntilOpen(t *testing.T, r row) {
 func TestBreaker_HalfOpenLetsOneThrough(t *testing.T) {
 	m := newMesh(t, meshConfig{})
 	st := newStore(t, m.secrets)
-	network := lab.NewProxy(t, st.Network(), st.Addr())
+	network := labtest.NewProxy(t, st.Network(), st.Addr())
 	s := m.serve(t, append(st.at("redis://"+network.Addr()),
 		shortBudget, "--breaker-quarantine", "100ms", "--no-breaker-early-end")...)
 	m.awaitHealthy(t)
@@ -306,7 +307,7 @@ func TestBreaker_HalfOpenLetsOneThrough(t *testing.T) {
 		pdftalk:  decided(pdftalk.id, circuit, "probing", "unavailable"),
 		resumint: decided(resumint.id, circuit, "probing", "ok"),
 	} {
-		lab.Eventually(t, e.id+" to meet somebody else's probe", func() bool {
+		labtest.Eventually(t, e.id+" to meet somebody else's probe", func() bool {
 			before := s.metrics(t)
 			m.crowd(t, e, 8)
 			return s.metrics(t).Since(before, decisionsTotal)[want] > 0

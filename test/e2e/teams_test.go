@@ -14,6 +14,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 const platformWithTeams = `domain: mesh
@@ -49,7 +50,7 @@ func newGateway(t *testing.T, flags ...string) *gateway {
 
 func (g *gateway) start(t *testing.T, flags ...string) {
 	t.Helper()
-	g.service = lab.NewService(t, lab.ServiceConfig{GRPC: g.grpc, Flags: append([]string{"--policies", g.dir}, flags...)})
+	g.service = labtest.NewService(t, lab.ServiceConfig{GRPC: g.grpc, Flags: append([]string{"--policies", g.dir}, flags...)})
 }
 
 // restart replaces the replica. The new one has empty buckets.
@@ -62,7 +63,7 @@ func (g *gateway) restart(t *testing.T, flags ...string) {
 
 func (g *gateway) awaitEnvoy(t *testing.T) {
 	t.Helper()
-	lab.Eventually(t, "Envoy to ask the replica", func() bool {
+	labtest.Eventually(t, "Envoy to ask the replica", func() bool {
 		return g.Send(t, "/", "x-user: probe").Header.Get("X-Ratelimit-Remaining") != ""
 	})
 }
@@ -78,7 +79,7 @@ func (g *gateway) setLimit(t *testing.T, team, limit string) {
 func (g *gateway) awaitTeams(t *testing.T, want string) {
 	t.Helper()
 	series := kit.Samples{}
-	lab.Eventually(t, want+" in /state", func() bool {
+	labtest.Eventually(t, want+" in /state", func() bool {
 		var page struct {
 			Limits struct{ Enforced string }
 			Teams  []struct{ Domain, Name, State string }
@@ -107,7 +108,7 @@ func (g *gateway) wantStale(t *testing.T, want float64) {
 // awaitOneLine waits for a line with these fields in the log, and wants no second one.
 func (g *gateway) awaitOneLine(t *testing.T, fields map[string]any) {
 	t.Helper()
-	lab.Eventually(t, fmt.Sprint(fields, " in the log"), func() bool { return g.service.Lines(fields) != nil })
+	labtest.Eventually(t, fmt.Sprint(fields, " in the log"), func() bool { return g.service.Lines(fields) != nil })
 	if lines := g.service.Lines(fields); len(lines) != 1 {
 		t.Errorf("the log has %v, want one such line", lines)
 	}

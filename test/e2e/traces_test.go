@@ -21,8 +21,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // collector is an OpenTelemetry collector that keeps the spans it gets, over HTTP and gRPC.
@@ -98,7 +98,7 @@ func (c *collector) find(wanted func(span) bool) span {
 // await waits for a span of a trace by its name.
 func (c *collector) await(t *testing.T, trace, name string) (found span) {
 	t.Helper()
-	lab.Eventually(t, "the span "+name, func() bool {
+	labtest.Eventually(t, "the span "+name, func() bool {
 		found = c.find(func(s span) bool { return string(s.TraceId) == trace && strings.Contains(s.Name, name) })
 		return found.Span != nil
 	})
@@ -151,7 +151,7 @@ func TestTraces(t *testing.T) {
 				return
 			}
 			var request span
-			lab.Eventually(t, "the span of the request, which ends later", func() bool {
+			labtest.Eventually(t, "the span of the request, which ends later", func() bool {
 				request = c.find(func(s span) bool { return string(s.SpanId) == string(asked.ParentSpanId) })
 				return request.Span != nil
 			})
@@ -159,7 +159,7 @@ func TestTraces(t *testing.T) {
 				t.Fatalf("Envoy asks in %v, and that belongs to %v", asked, request)
 			}
 			var decided, trip span
-			lab.Eventually(t, "both spans of the service", func() bool {
+			labtest.Eventually(t, "both spans of the service", func() bool {
 				decided = c.find(func(s span) bool { return string(s.ParentSpanId) == string(asked.SpanId) })
 				trip = c.find(func(s span) bool { return decided.Span != nil && string(s.ParentSpanId) == string(decided.SpanId) })
 				return trip.Span != nil
@@ -250,7 +250,7 @@ func TestTraces_OfATimeout(t *testing.T) {
 	e.get(t, ask{})
 	redis.Thaw()
 	var decided, trip span
-	lab.Eventually(t, "a decision without Redis", func() bool {
+	labtest.Eventually(t, "a decision without Redis", func() bool {
 		decided = c.find(func(s span) bool { return attributes(s.Attributes)["ratelimit.reason"] == "FAIL_CLOSED" })
 		trip = c.find(func(s span) bool { return decided.Span != nil && string(s.ParentSpanId) == string(decided.SpanId) })
 		return trip.Span != nil

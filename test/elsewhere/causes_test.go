@@ -13,6 +13,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // Whatever keeps Redis from deciding, people read the same true cause in the log, on the status page and in /state.
@@ -23,20 +24,20 @@ func TestCauses(t *testing.T) {
 		trouble    func(t *testing.T) *service
 	}{
 		{"the certificate of Redis has expired", "The Redis TLS certificate is invalid.", func(t *testing.T) *service {
-			certs := lab.NewCertificates(t)
-			server := lab.NewServer(t, lab.Config{TLS: certs})
-			certs.ExpireServer(t)
+			certs := labtest.NewCertificates(t)
+			server := labtest.NewServer(t, lab.Config{TLS: certs})
+			labtest.ExpireServer(t, certs)
 			do(t, server, "config set tls-cert-file "+certs.ServerCertFile)
 			return serve(t, "--redis", server.URL(), "--redis-ca", certs.CAFile,
 				"--redis-cert", certs.ClientCertFile, "--redis-key", certs.ClientKeyFile)
 		}},
 		{"Redis wants a certificate", "Redis rejects the mTLS client certificate", func(t *testing.T) *service {
-			certs := lab.NewCertificates(t)
-			server := lab.NewServer(t, lab.Config{TLS: certs})
+			certs := labtest.NewCertificates(t)
+			server := labtest.NewServer(t, lab.Config{TLS: certs})
 			return serve(t, "--redis", server.URL(), "--redis-ca", certs.CAFile)
 		}},
 		{"the password file is gone", "A file with the password", func(t *testing.T) *service {
-			server, password := lab.NewServer(t, lab.Config{Password: "secret"}), filepath.Join(t.TempDir(), "password")
+			server, password := labtest.NewServer(t, lab.Config{Password: "secret"}), filepath.Join(t.TempDir(), "password")
 			kit.Write(t, password, "secret")
 			s := serve(t, "--redis", server.URL(), "--redis-password-file", password)
 			s.mustDecide(t)
@@ -50,7 +51,7 @@ func TestCauses(t *testing.T) {
 			return serve(t, "--redis", "redis://nobody.test:6379")
 		}},
 		{"Redis is in protected mode", "(protected mode)", func(t *testing.T) *service {
-			server := lab.NewServer(t, lab.Config{RedisLines: []string{"bind 127.0.0.1 10.9.0.1"}})
+			server := labtest.NewServer(t, lab.Config{RedisLines: []string{"bind 127.0.0.1 10.9.0.1"}})
 			return serve(t, "--redis", strings.Replace(server.URL(), "127.0.0.1", "10.9.0.1", 1))
 		}},
 		{"a key holds something else", "A Redis key holds an unrecognized value.", func(t *testing.T) *service {
@@ -65,7 +66,7 @@ func TestCauses(t *testing.T) {
 			return s
 		}},
 		{"a Cluster lacks a master", "The Cluster does not serve some of its slots.", func(t *testing.T) *service {
-			cluster := lab.NewCluster(t, lab.Config{
+			cluster := labtest.NewCluster(t, lab.Config{
 				Replicas: lab.None, RedisLines: []string{"cluster-require-full-coverage yes"},
 			})
 			s := serve(t, "--redis", cluster.URL())
@@ -78,7 +79,7 @@ func TestCauses(t *testing.T) {
 			return s
 		}},
 		{"the service gets too little CPU", "The service is CPU-starved or throttled", func(t *testing.T) *service {
-			redis := lab.NewProxy(t, "tcp", kit.Redis(t).Addr())
+			redis := labtest.NewProxy(t, "tcp", kit.Redis(t).Addr())
 			s := serve(t, "--redis", "redis://"+redis.Addr(), "--budget", "40ms")
 			s.await(t, `"enforced": "yes"`, "/state")
 			redis.Delay(timeSlice) // This is well within the budget, but no request ends before the next pause.
@@ -95,7 +96,7 @@ func TestCauses(t *testing.T) {
 	}
 }
 
-func do(t *testing.T, server *lab.Server, command string) {
+func do(t *testing.T, server *labtest.Server, command string) {
 	t.Helper()
 	var args []any
 	for word := range strings.FieldsSeq(command) {
@@ -109,7 +110,7 @@ func do(t *testing.T, server *lab.Server, command string) {
 // Every server of a set has started anew with another address. The Sentinels live on, and know only the old ones.
 func TestSentinels_KnowOnlyOldAddresses(t *testing.T) {
 	t.Parallel()
-	set := lab.NewSentinel(t, lab.Config{Replicas: 1})
+	set := labtest.NewSentinel(t, lab.Config{Replicas: 1})
 	s := serve(t, "--redis", set.URL())
 	s.await(t, `"enforced": "yes"`, "/state")
 	for _, node := range set.Data() {

@@ -23,19 +23,20 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/tools/load"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // inside is set in the environment of the process that runs the tests.
 const inside = "ELSEWHERE_TEST_INSIDE"
 
 // names is who the service asks for the addresses of Redis.
-var names *lab.NameServer
+var names *labtest.NameServer
 
 func TestMain(m *testing.M) {
 	var err error
 	if os.Getenv(inside) == "" {
 		err = runInside()
-	} else if names, err = lab.StartNameServer("127.0.0.1:53"); err == nil {
+	} else if names, err = labtest.StartNameServer("127.0.0.1:53"); err == nil {
 		os.Exit(m.Run())
 	}
 	if err != nil {
@@ -92,7 +93,7 @@ type service struct{ *lab.Service }
 // serve starts the product. Later flags override earlier ones.
 func serve(t *testing.T, flags ...string) *service {
 	t.Helper()
-	return &service{lab.NewService(t, lab.ServiceConfig{
+	return &service{labtest.NewService(t, lab.ServiceConfig{
 		Policies: policies, Flags: append([]string{"--log-format", "json", kit.Budget(kit.RedisTimeout)}, flags...),
 		Env: []string{"GODEBUG=netdns=go"}, // as in the image
 	})}
@@ -151,7 +152,7 @@ func (s *service) keepAskingWithin(t *testing.T, timeout time.Duration) {
 // await waits until each of the pages has the words.
 func (s *service) await(t *testing.T, words string, paths ...string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), lab.Timeout)
+	ctx, cancel := context.WithTimeout(t.Context(), labtest.Timeout)
 	defer cancel()
 	for _, path := range paths {
 		err := s.AwaitReady(ctx, func(context.Context) error {

@@ -10,25 +10,26 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // Redis decides whatever a provider keeps to itself, and also where it has shards behind its one address.
 func TestProviders(t *testing.T) {
 	t.Parallel()
 	server := kit.Redis(t).Node
-	shards := lab.NewCluster(t, lab.Config{Masters: 1, Replicas: lab.None}).Data()[0]
-	for provider, node := range map[lab.Provider]*lab.Node{
-		lab.ElastiCacheServerless: shards,
-		lab.ElastiCache:           server,
-		lab.MemoryDB:              shards,
-		lab.Memorystore:           server,
-		lab.RedisCloud:            shards,
-		lab.Upstash:               server,
-		lab.Aiven:                 server,
+	shards := labtest.NewCluster(t, lab.Config{Masters: 1, Replicas: lab.None}).Data()[0]
+	for provider, node := range map[labtest.Provider]*lab.Node{
+		labtest.ElastiCacheServerless: shards,
+		labtest.ElastiCache:           server,
+		labtest.MemoryDB:              shards,
+		labtest.Memorystore:           server,
+		labtest.RedisCloud:            shards,
+		labtest.Upstash:               server,
+		labtest.Aiven:                 server,
 	} {
 		t.Run(provider.String(), func(t *testing.T) {
 			t.Parallel()
-			serve(t, "--redis", lab.NewManaged(t, provider, node.Network(), node.Addr()).URL()).mustDecide(t)
+			serve(t, "--redis", labtest.NewManaged(t, provider, node.Network(), node.Addr()).URL()).mustDecide(t)
 		})
 	}
 }
@@ -45,14 +46,14 @@ const (
 func TestNames(t *testing.T) {
 	t.Parallel()
 	redis := port(kit.Redis(t).Addr())
-	lab.NewServer(t, lab.Config{
+	labtest.NewServer(t, lab.Config{
 		Addr: replica + redis, RedisLines: []string{"bind " + replica, "replicaof " + master + " " + redis[1:]},
 	})
-	sentinel := port(lab.NewSentinel(t, lab.Config{Sentinels: 1, Replicas: lab.None}).Node("sentinel-0").Addr())
-	node := port(lab.NewCluster(t, lab.Config{Masters: 1, Replicas: lab.None}).Data()[0].Addr())
+	sentinel := port(labtest.NewSentinel(t, lab.Config{Sentinels: 1, Replicas: lab.None}).Node("sentinel-0").Addr())
+	node := port(labtest.NewCluster(t, lab.Config{Masters: 1, Replicas: lab.None}).Data()[0].Addr())
 	for _, port := range []string{redis, sentinel, node} {
-		lab.NewDead(t, dead+port)
-		lab.NewDead(t, "["+dead6+"]"+port)
+		labtest.NewDead(t, dead+port)
+		labtest.NewDead(t, "["+dead6+"]"+port)
 	}
 	const slow = 400 * time.Millisecond
 	for i, tt := range []struct {
@@ -85,12 +86,12 @@ func port(address string) string { return address[strings.LastIndex(address, ":"
 func TestName_Moves(t *testing.T) {
 	t.Parallel()
 	before := kit.Redis(t)
-	after := lab.NewServer(t, lab.Config{Addr: replica + port(before.Addr()), RedisLines: []string{"bind " + replica}})
+	after := labtest.NewServer(t, lab.Config{Addr: replica + port(before.Addr()), RedisLines: []string{"bind " + replica}})
 	names.Set("moving.test", 0, master)
 	s := serve(t, "--redis", "redis://moving.test"+port(before.Addr()))
 	s.mustDecide(t)
 	names.Set("moving.test", 0, replica)
-	lab.Eventually(t, "the new server to decide", func() bool {
+	labtest.Eventually(t, "the new server to decide", func() bool {
 		s.mustAnswer(t, 20, 1, customer)
 		return after.Client().DBSize(t.Context()).Val() > 0
 	})
@@ -101,7 +102,7 @@ func TestName_Moves(t *testing.T) {
 func TestRedis_IsFarAway(t *testing.T) {
 	t.Parallel()
 	server := kit.Redis(t)
-	far := lab.NewProxy(t, server.Network(), server.Addr())
+	far := labtest.NewProxy(t, server.Network(), server.Addr())
 	far.Delay(150 * time.Millisecond)
 	s := serve(t, "--redis", "redis://"+far.Addr())
 	s.await(t, `"enforced": "yes"`, "/state")
@@ -115,13 +116,13 @@ func TestProxy_ClosesIdleConnections(t *testing.T) {
 	server := kit.Redis(t)
 	// A busy machine delays some of the attempts, while a service that waits for its checks is late in all of them. Each
 	// attempt has a new service, because one that keeps losing its connections backs off.
-	lab.Eventually(t, "half of the connections to be replaced within 250ms", func() bool {
-		proxy := lab.NewProxy(t, server.Network(), server.Addr())
+	labtest.Eventually(t, "half of the connections to be replaced within 250ms", func() bool {
+		proxy := labtest.NewProxy(t, server.Network(), server.Addr())
 		s := serve(t, "--redis", "redis://"+proxy.Addr(), "--redis-connections", "9")
 		s.await(t, `"connections_ready": 9`, "/state")
 		opened, closed := len(proxy.Dials()), time.Now()
 		proxy.Cut()
-		lab.Eventually(t, "new connections", func() bool { return len(proxy.Dials()) >= opened+9 })
+		labtest.Eventually(t, "new connections", func() bool { return len(proxy.Dials()) >= opened+9 })
 		took := proxy.Dials()[opened+4].Sub(closed)
 		t.Logf("half of the connections were replaced after %v", took)
 		s.mustDecide(t)

@@ -26,6 +26,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
@@ -67,7 +68,7 @@ func TestGenerated(t *testing.T) {
 func startPatched(t *testing.T) *patched {
 	t.Helper()
 	p := &patched{gateway: prepare(t), issuer: kit.Issuer(t, t.TempDir())}
-	certificates := lab.NewCertificates(t)
+	certificates := labtest.NewCertificates(t)
 	encoded := func(file string) string { return base64.StdEncoding.EncodeToString([]byte(kit.Read(t, file))) }
 	values := strings.NewReplacer("$JWKS", strconv.Quote(string(p.issuer.KeySet)),
 		"$CERTIFICATE", encoded(certificates.ServerCertFile), "$KEY", encoded(certificates.ServerKeyFile))
@@ -87,7 +88,7 @@ func startPatched(t *testing.T) *patched {
 	p.generate(t)
 	p.startController(t)
 	p.startEnvoys(t, 3)
-	lab.NewEnvoy(t, lab.EnvoyConfig{Config: "testdata/generated/http3.yaml", Admin: "127.0.0.1:8445"})
+	labtest.NewEnvoy(t, lab.EnvoyConfig{Config: "testdata/generated/http3.yaml", Admin: "127.0.0.1:8445"})
 	p.awaitLimits(t)
 	await(t, "the limits of the BackendTrafficPolicy", func() error {
 		if loaded := get(t, "http://127.0.0.1:6070/policies"); !strings.Contains(loaded, "default/edge/http") {

@@ -22,6 +22,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // peer is the absolute path of envoyproxy/ratelimit, to be tested instead of the service of this checkout. It shows that
@@ -108,7 +109,7 @@ const (
 type gateway struct {
 	t          *testing.T // at whose end the processes end
 	dir        string
-	redis      *lab.Server
+	redis      *labtest.Server
 	service    *lab.Process
 	controller *lab.Process
 	flags      string   // the runtime flags of Envoy Gateway that are enabled

@@ -12,8 +12,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 const burstSize = 3000
@@ -68,7 +68,7 @@ func (s *site) burst() map[int]int {
 			})
 		}
 	}
-	lab.Eventually(s.t, "Envoy to make all calls", func() bool {
+	labtest.Eventually(s.t, "Envoy to make all calls", func() bool {
 		return kit.Stat(s.t, s.envoyAdmin, clusterStats+"upstream_rq_active") == burstSize || s.failedCalls() > 0
 	})
 	kit.Check(s.t, s.service.Thaw())

@@ -27,6 +27,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
@@ -38,7 +39,7 @@ type stack struct {
 	config   string // what was generated
 	envoy    string // the address of its admin interface
 	service  *lab.Service
-	redis    *lab.Server
+	redis    *labtest.Server
 	issuer   *standin.Issuer
 }
 
@@ -70,9 +71,9 @@ func (o setup) start(t *testing.T, policies string) *stack {
 	if testing.Short() {
 		t.Skip("needs Envoy and Redis")
 	}
-	dir, addrs, certificates := t.TempDir(), kit.Addresses(t, 3), lab.NewCertificates(t)
+	dir, addrs, certificates := t.TempDir(), kit.Addresses(t, 3), labtest.NewCertificates(t)
 	s := &stack{
-		client: client{t: t, addr: addrs[0]}, edge: client{t: t, addr: addrs[1], tls: certificates.ClientConfig(t)},
+		client: client{t: t, addr: addrs[0]}, edge: client{t: t, addr: addrs[1], tls: labtest.ClientConfig(t, certificates)},
 		policies: kit.TempFile(t, "policies.yaml", policies), redis: kit.Redis(t),
 		issuer: kit.Issuer(t, dir),
 	}
@@ -133,7 +134,7 @@ func (s *stack) reload(policies string) {
 	before := s.admin("/policies")
 	kit.Write(s.t, s.policies, policies)
 	version := regexp.MustCompile(`"version": *"\w+"`)
-	lab.Eventually(s.t, "a reload", func() bool { return version.FindString(s.admin("/policies")) != version.FindString(before) })
+	labtest.Eventually(s.t, "a reload", func() bool { return version.FindString(s.admin("/policies")) != version.FindString(before) })
 }
 
 // admin returns a page of the admin port.
@@ -145,7 +146,7 @@ func (s *stack) admin(path string) string {
 // awaitMetric waits for a line of the metrics that matches a regular expression.
 func (s *stack) awaitMetric(line string) {
 	s.t.Helper()
-	lab.Eventually(s.t, line, func() bool { return regexp.MustCompile(line + "\n").MatchString(s.admin("/metrics")) })
+	labtest.Eventually(s.t, line, func() bool { return regexp.MustCompile(line + "\n").MatchString(s.admin("/metrics")) })
 }
 
 func (s *stack) killService() {
@@ -268,7 +269,7 @@ func (c client) send(request string, headers ...string) reply {
 		conn = tls.Client(conn, c.tls)
 	}
 	c.t.Cleanup(func() { conn.Close() })
-	_ = conn.SetDeadline(time.Now().Add(lab.Timeout))
+	_ = conn.SetDeadline(time.Now().Add(labtest.Timeout))
 	method, host, path := split(request)
 	fmt.Fprintf(conn, "%s %s HTTP/1.1\r\n%s\r\n\r\n", method, path, strings.Join(append(headers, "host: "+host), "\r\n"))
 	response, err := http.ReadResponse(bufio.NewReader(conn), nil)
@@ -291,7 +292,7 @@ func (c client) want(replies, request string, headers ...string) (last reply) {
 // await repeats a request until it gets a reply, because Envoy reports the end of a stream asynchronously.
 func (c client) await(want, request string, headers ...string) {
 	c.t.Helper()
-	lab.Eventually(c.t, fmt.Sprintf("%s for %q %q", want, request, headers), func() bool {
+	labtest.Eventually(c.t, fmt.Sprintf("%s for %q %q", want, request, headers), func() bool {
 		r := c.send(request, headers...)
 		defer r.Close()
 		return r.String() == want

@@ -16,8 +16,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // application calls the HTTP API of a second service replica, with the policies and the Redis of a stack.
@@ -84,7 +84,7 @@ type outcome struct {
 }
 
 func (s *stack) outcome(send func() (status int, header func(string) string)) (o outcome) {
-	redis := s.redis.Client().WithTimeout(lab.Timeout)
+	redis := s.redis.Client().WithTimeout(labtest.Timeout)
 	must(redis.FlushAll(s.t.Context()).Result())
 	status, header := send()
 	for _, name := range []string{"x-ratelimit-limit", "x-ratelimit-remaining", "x-ratelimit-reset", "x-ratelimit-decision"} {
@@ -186,7 +186,7 @@ func TestTheHTTPAPISettlesAndDeniesLikeEnvoy(t *testing.T) {
 	s.want("200 9", "/")
 
 	var denied verdict
-	lab.Eventually(t, "the block starts", func() bool { denied = a.post("check", request); return denied.Response.Headers["retry-after"] != "" })
+	labtest.Eventually(t, "the block starts", func() bool { denied = a.post("check", request); return denied.Response.Headers["retry-after"] != "" })
 	r := s.want("429", "/")
 	if body := string(must(io.ReadAll(r.body))); denied.Response.Body != body || denied.Response.Headers["content-type"] != r.header.Get("Content-Type") {
 		t.Errorf("the API tells %+v, and Envoy %v %s", denied, r.header, body)

@@ -24,6 +24,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // site is a stack whose files of Envoy the test writes. In them, $A, $B and $C are free addresses, and $ADMIN, $BACKEND
@@ -46,7 +47,7 @@ func newSite(t *testing.T, policies string) *site {
 		b:     client{t: t, addr: addrs[1]}, c: client{t: t, addr: addrs[2]}, dir: dir, envoyAdmin: addrs[3],
 	}
 	s.policies = s.write("policies.yaml", policies)
-	s.service = lab.NewService(t, lab.ServiceConfig{Flags: []string{"--policies", s.policies, kit.Budget(kit.RedisTimeout)}})
+	s.service = labtest.NewService(t, lab.ServiceConfig{Flags: []string{"--policies", s.policies, kit.Budget(kit.RedisTimeout)}})
 	at := func(addr string) string {
 		return `{"socket_address": {"address": "127.0.0.1", "port_value": ` + kit.Port(addr) + "}}"
 	}
@@ -85,7 +86,7 @@ func (s *site) again(name string, flags ...string) string {
 
 func (s *site) boot(name string) {
 	s.t.Helper()
-	lab.NewEnvoy(s.t, lab.EnvoyConfig{Config: filepath.Join(s.dir, name), Admin: s.envoyAdmin})
+	labtest.NewEnvoy(s.t, lab.EnvoyConfig{Config: filepath.Join(s.dir, name), Admin: s.envoyAdmin})
 }
 
 // serve runs a bootstrap with the generated parts.
@@ -235,7 +236,7 @@ func TestInto_PROXYProtocolClientsHaveTheirOwnAddress(t *testing.T) {
 		t.Helper()
 		conn := must(net.Dial("tcp", to.addr))
 		defer conn.Close()
-		_ = conn.SetDeadline(time.Now().Add(lab.Timeout))
+		_ = conn.SetDeadline(time.Now().Add(labtest.Timeout))
 		fmt.Fprintf(conn, "PROXY TCP4 %s 127.0.0.1 1000 80\r\nGET / HTTP/1.1\r\nhost: a.test\r\n%s\r\n\r\n", address, from+forged)
 		if got := must(http.ReadResponse(bufio.NewReader(conn), nil)).StatusCode; got != status {
 			t.Errorf("%s as %s: got %d, want %d", address, forged, got, status)
@@ -329,7 +330,7 @@ func TestInto_HealthChecksCarryTheManifestOfEachDomain(t *testing.T) {
 	s.policies = s.write("shop.yaml", strings.Replace(policies, "mesh", "shop", 1))
 	s.again("envoy.yaml", "--listener", "b", "--service", socket.Addr().String())
 	s.boot("envoy.yaml")
-	lab.Eventually(t, "a health check", func() bool { return sent.Load() != nil })
+	labtest.Eventually(t, "a health check", func() bool { return sent.Load() != nil })
 	var domains []string
 	for text := range strings.SplitSeq(strings.Join(*sent.Load(), ","), ",") {
 		domains = append(domains, must(proxies.ParseManifest(text)).Domain)
@@ -403,7 +404,7 @@ policies:
 				policies = append(policies, "endpoint_id: open, match: {path: /open}, "+daily(2)+", fail_mode: fail_open")
 			}
 			s := newSite(t, file(policies...))
-			theirs := lab.NewService(t, lab.ServiceConfig{Policies: own, Flags: []string{kit.Budget(kit.RedisTimeout)}})
+			theirs := labtest.NewService(t, lab.ServiceConfig{Policies: own, Flags: []string{kit.Budget(kit.RedisTimeout)}})
 			s.serve(bootstrapOf(staticCluster("own", "{socket_address: {address: 127.0.0.1, port_value: "+strings.TrimPrefix(theirs.GRPC, "127.0.0.1:")+"}}", http2), httpListener{
 				filters: httpFilter("ratelimit.v3.RateLimit", `domain: own, timeout: 30s, failure_mode_deny: true,
   rate_limit_service: {transport_api_version: V3, grpc_service: {envoy_grpc: {cluster_name: own}}}`),

@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 const failOpen = ", fail_mode: fail_open"
@@ -269,7 +269,7 @@ func TestAnEstimateIsSettled(t *testing.T) {
 		s := start(t, file("endpoint_id: chat, cost: {"+source+", times: 100, estimate: 20}, fixed_window: {limit: 200, window: 12mo}"+failOpen))
 		wantLeft := func(want int) {
 			t.Helper()
-			lab.Eventually(t, fmt.Sprint(want, " left"), func() bool {
+			labtest.Eventually(t, fmt.Sprint(want, " left"), func() bool {
 				out, _, _ := s.run("bucket", "--redis", s.redis.URL(), "endpoint_id=chat")
 				return strings.Contains(out, fmt.Sprintf(" %d of 200", want))
 			})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // contour starts another Envoy, with the actions that Contour makes of `ratelimit generate contour`. Its backend tells
@@ -50,7 +51,7 @@ func (s *stack) contour(flags ...string) (c client, config string) {
 		"$RATE_LIMITS", "["+strings.Join(limits, ", ")+"]", "$HEADERS", "["+strings.Join(headers, ", ")+"]",
 		"$DENY", fmt.Sprint(!settings.Service.FailOpen), "$TYPE", "type.googleapis.com/envoy.extensions",
 	).Replace(policyFile("plain.yaml")))
-	lab.NewEnvoy(s.t, lab.EnvoyConfig{Config: config, Admin: addrs[1]})
+	labtest.NewEnvoy(s.t, lab.EnvoyConfig{Config: config, Admin: addrs[1]})
 	return client{t: s.t, addr: addrs[0]}, config
 }
 
@@ -135,7 +136,7 @@ func TestWhatThePlainFormCannotEnforceIsReported(t *testing.T) {
 	plain.want("429", "/token"+secret)
 	s.shows("cannot enforce all policies", "makes no call at the end of a request", "does not send header x-key",
 		"has no filter before authentication", "change the policy")
-	lab.Eventually(t, "an error in the log", func() bool { return len(s.service.Lines(map[string]any{"state": "cannot_enforce"})) > 0 })
+	labtest.Eventually(t, "an error in the log", func() bool { return len(s.service.Lines(map[string]any{"state": "cannot_enforce"})) > 0 })
 	s.awaitMetric(`ratelimit_proxies\{domain="mesh",state="cannot_enforce"\} [1-9]`)
 	if out, _, err := s.run("lint", config); err == nil || strings.Count(out, "is not enforced") != 5 {
 		t.Errorf("lint: %v, want five policies that are not enforced:\n%s", err, out)

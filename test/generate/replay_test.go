@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // Nothing here refills while the test runs, so the speed of the machine changes no decision.
@@ -76,7 +76,7 @@ func TestAReplayDeniesTheRequestsThatEnvoyHasDenied(t *testing.T) {
 	statuses := sendMixedTraffic(s, callers)
 
 	var lines []string
-	lab.Eventually(t, "a line for each request", func() bool {
+	labtest.Eventually(t, "a line for each request", func() bool {
 		log := kit.Read(t, path)
 		lines = slices.Collect(strings.Lines(log))
 		return strings.Count(log, "\n") == len(statuses)
@@ -158,7 +158,7 @@ func sendMixedTraffic(s *stack, callers []tls.Certificate) (statuses []int) {
 
 // settle waits until so many requests are open, and the service has answered the calls at the end of the others.
 func (s *stack) settle(open int) {
-	lab.Eventually(s.t, "requests to end", func() bool {
+	labtest.Eventually(s.t, "requests to end", func() bool {
 		return kit.Stat(s.t, s.envoy, `http\.(proxied|edge)\.downstream_rq_active`) == open
 	})
 	// Envoy's only worker counts the end before it makes the call, and closes this connection after both.
@@ -168,6 +168,6 @@ func (s *stack) settle(open int) {
 	must(io.ReadAll(conn))
 	const calls = `cluster\.ratelimit_generated\.upstream_rq_`
 	total := kit.Stat(s.t, s.envoy, calls+"total")
-	lab.Eventually(s.t, "answers", func() bool { return kit.Stat(s.t, s.envoy, calls+"completed") == total })
+	labtest.Eventually(s.t, "answers", func() bool { return kit.Stat(s.t, s.envoy, calls+"completed") == total })
 	time.Sleep(3 * time.Millisecond) // The log rounds starts and durations to milliseconds, which must not reorder them.
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // startAlone runs the service without a proxy, for tests that start and stop their own.
@@ -21,7 +22,7 @@ func startAlone(t *testing.T, policies string) *stack {
 		t.Skip("needs Envoy")
 	}
 	s := &stack{client: client{t: t}, policies: kit.TempFile(t, "policies.yaml", policies)}
-	s.service = lab.NewService(t, lab.ServiceConfig{Flags: []string{"--policies", s.policies, kit.Budget(kit.RedisTimeout)}})
+	s.service = labtest.NewService(t, lab.ServiceConfig{Flags: []string{"--policies", s.policies, kit.Budget(kit.RedisTimeout)}})
 	return s
 }
 
@@ -82,7 +83,7 @@ func (s *stack) awaitProxies(domain, state string, count int) {
 // awaitLine waits for a line of the log, and checks that there is only one.
 func (s *stack) awaitLine(fields map[string]any) string {
 	s.t.Helper()
-	lab.Eventually(s.t, fmt.Sprint("a line with ", fields), func() bool { return len(s.service.Lines(fields)) > 0 })
+	labtest.Eventually(s.t, fmt.Sprint("a line with ", fields), func() bool { return len(s.service.Lines(fields)) > 0 })
 	lines := s.service.Lines(fields)
 	if len(lines) > 1 {
 		s.t.Errorf("the log repeats itself: %v", lines)

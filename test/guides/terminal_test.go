@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/tools/playground"
 )
 
@@ -38,7 +38,7 @@ func transcript(t *testing.T, console, policies string) (text string) {
 func startPlayground(t *testing.T, checkout, policies string) *playground.Playground {
 	envoy := kit.EnvoyBinary(t)
 	service := kit.Binary(t)
-	ctx, cancel := context.WithTimeout(t.Context(), lab.Timeout)
+	ctx, cancel := context.WithTimeout(t.Context(), labtest.Timeout)
 	defer cancel()
 	var warnings strings.Builder
 	p, err := playground.Start(ctx, playground.Config{
@@ -76,7 +76,7 @@ func newTerminal(t *testing.T, dir string, p *playground.Playground) *terminal {
 	}
 	defer writer.Close()
 	t.Cleanup(func() { output.Close() })
-	if err := output.SetReadDeadline(time.Now().Add(lab.Timeout)); err != nil {
+	if err := output.SetReadDeadline(time.Now().Add(labtest.Timeout)); err != nil {
 		t.Fatal(err)
 	}
 	shell := exec.CommandContext(t.Context(), "sh")
@@ -130,13 +130,13 @@ func (term *terminal) withAddresses(command string) string {
 // for the call at the end of its request, but a reader types more slowly than that arrives. Envoy's statistics tell,
 // because the service cannot know of a call that is yet to come.
 func (term *terminal) settle() {
-	lab.Eventually(term.t, "only background requests to be open, and at the backend", func() bool {
+	labtest.Eventually(term.t, "only background requests to be open, and at the backend", func() bool {
 		return term.stat(`http\.(main|cdn|proxy_protocol)\.downstream_rq_active`) == term.background &&
 			term.stat(`cluster\.backend\.upstream_rq_active`) == term.background
 	})
 	term.awaitWorker()
 	calls := term.stat(`cluster\.ratelimit_generated\.upstream_rq_total`)
-	lab.Eventually(term.t, fmt.Sprintf("the service to answer %d calls", calls), func() bool {
+	labtest.Eventually(term.t, fmt.Sprintf("the service to answer %d calls", calls), func() bool {
 		return term.stat(`cluster\.ratelimit_generated\.upstream_rq_completed`) == calls
 	})
 }
@@ -149,7 +149,7 @@ func (term *terminal) awaitWorker() {
 		term.t.Fatal(err)
 	}
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(lab.Timeout))
+	_ = conn.SetDeadline(time.Now().Add(labtest.Timeout))
 	_ = conn.(*net.TCPConn).CloseWrite() // If this fails, so does the read.
 	if _, err := io.ReadAll(conn); err != nil {
 		term.t.Fatal(err)

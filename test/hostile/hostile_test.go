@@ -28,6 +28,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 var program = flag.String("program", "", "the ratelimit binary to attack; the default is built from this checkout")
@@ -67,7 +68,7 @@ func start(t *testing.T, shell string, flags ...string) *victim {
 	if shell != "" {
 		cfg.Program, cfg.Args = "sh", []string{"-c", shell, path}
 	}
-	return &victim{Service: lab.NewService(t, cfg), maxMemory: 100 << 20}
+	return &victim{Service: labtest.NewService(t, cfg), maxMemory: 100 << 20}
 }
 
 // mustHold checks everything that an attack must not take away.

@@ -10,20 +10,20 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // badReplies are answers that no Redis gives.
 var badReplies = map[string]string{
 	"a string of a terabyte":        "$999999999999\r\n",
 	"a list of a billion":           "*999999999\r\n",
-	"a string without end":          lab.Forever("$536870912\r\n", "x"),
-	"a line without end":            lab.Forever("+", "x"),
-	"an error without end":          lab.Forever("-ERR ", "x"),
-	"a list without end":            lab.Forever("*999999999\r\n", "$1\r\nx\r\n"),
-	"lists in lists":                lab.Forever("", "*1\r\n"),
-	"more answers than questions":   lab.Forever("", "+OK\r\n"),
+	"a string without end":          labtest.Forever("$536870912\r\n", "x"),
+	"a line without end":            labtest.Forever("+", "x"),
+	"an error without end":          labtest.Forever("-ERR ", "x"),
+	"a list without end":            labtest.Forever("*999999999\r\n", "$1\r\nx\r\n"),
+	"lists in lists":                labtest.Forever("", "*1\r\n"),
+	"more answers than questions":   labtest.Forever("", "+OK\r\n"),
 	"no protocol":                   "HTTP/1.1 400 Bad Request\r\n\r\n",
 	"a negative length":             "$-5\r\n",
 	"the wrong type":                ":42\r\n",
@@ -34,13 +34,13 @@ var badReplies = map[string]string{
 func TestRedis_AnswersBadly(t *testing.T) {
 	t.Parallel()
 	for name, reply := range badReplies {
-		for when, answer := range map[string]lab.Answer{
+		for when, answer := range map[string]labtest.Answer{
 			"at once":              func([]string) string { return reply },
-			"when it is to decide": lab.Healthy(func([]string) string { return reply }),
+			"when it is to decide": labtest.Healthy(func([]string) string { return reply }),
 		} {
 			t.Run(name+" "+when, func(t *testing.T) {
 				t.Parallel()
-				v := start(t, "", "--redis", lab.NewFake(t, answer).URL())
+				v := start(t, "", "--redis", labtest.NewFake(t, answer).URL())
 				length := 300 * time.Millisecond
 				if strings.Contains(name, "without end") {
 					length = time.Second
@@ -56,12 +56,12 @@ func TestRedis_AnswersBadly(t *testing.T) {
 func TestCluster_DescribesItselfBadly(t *testing.T) {
 	t.Parallel()
 	badReplies := maps.Clone(badReplies)
-	badReplies["a million nodes"] = lab.Forever("$100000000\r\n", "a 127.0.0.1:1@1 master - 0 0 1 connected 0-16383\n")
+	badReplies["a million nodes"] = labtest.Forever("$100000000\r\n", "a 127.0.0.1:1@1 master - 0 0 1 connected 0-16383\n")
 	badReplies["a node without a name"] = bulk("\n\n - - - - - - - 0-99999999999999999999\n")
 	for name, reply := range badReplies {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			node := lab.NewFake(t, lab.Healthy(func([]string) string { return reply }))
+			node := labtest.NewFake(t, labtest.Healthy(func([]string) string { return reply }))
 			v := start(t, "", "--redis", "cluster://"+node.Addr())
 			v.attack(t, 500*time.Millisecond)
 			v.mustHold(t)
@@ -73,7 +73,7 @@ func TestCluster_DescribesItselfBadly(t *testing.T) {
 func TestRedis_AnswersLate(t *testing.T) {
 	t.Parallel()
 	server := kit.Redis(t)
-	proxy := lab.NewProxy(t, server.Network(), server.Addr())
+	proxy := labtest.NewProxy(t, server.Network(), server.Addr())
 	v := start(t, "", "--redis", "redis://"+proxy.Addr())
 	proxy.Delay(200 * time.Millisecond)
 	v.mustHold(t)
@@ -82,21 +82,21 @@ func TestRedis_AnswersLate(t *testing.T) {
 // A Sentinel leads the service to a server that kills its clients, or kills them itself.
 func TestSentinel_Lies(t *testing.T) {
 	t.Parallel()
-	trap := lab.NewFake(t, lab.Healthy(func([]string) string { return badReplies["a string of a terabyte"] }))
-	endless := lab.NewFake(t, lab.Healthy(func([]string) string { return badReplies["a string without end"] }))
+	trap := labtest.NewFake(t, labtest.Healthy(func([]string) string { return badReplies["a string of a terabyte"] }))
+	endless := labtest.NewFake(t, labtest.Healthy(func([]string) string { return badReplies["a string without end"] }))
 	for name, override := range map[string]map[string]string{
 		"names a trap":                {},
 		"answers without end":         {"": badReplies["a list without end"]},
 		"announces a string of a TB":  {"": badReplies["a string of a terabyte"]},
 		"answers lists in lists":      {"": badReplies["lists in lists"]},
-		"has a million friends":       {"sentinels": lab.Forever("*1000000\r\n", sentinelEntry)},
+		"has a million friends":       {"sentinels": labtest.Forever("*1000000\r\n", sentinelEntry)},
 		"has another master each ms":  {"psubscribe": flapping(trap.Addr(), endless.Addr())},
 		"names nobody":                {"get-master-addr-by-name": "*2\r\n$0\r\n\r\n$0\r\n\r\n"},
 		"names a master with a space": {"get-master-addr-by-name": "*2\r\n$3\r\na b\r\n$5\r\n99999\r\n"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			sentinel := lab.NewFake(t, func(args []string) string {
+			sentinel := labtest.NewFake(t, func(args []string) string {
 				command := args[0]
 				if command == "sentinel" && len(args) > 1 {
 					command = strings.ToLower(args[1])
@@ -146,7 +146,7 @@ func flapping(a, b string) string {
 		payload := "mymaster " + strings.ReplaceAll(from+":"+to, ":", " ")
 		return array("pmessage", "*", "+switch-master", payload)
 	}
-	return lab.Forever(array("psubscribe", "*"), moved(a, b)+moved(b, a))
+	return labtest.Forever(array("psubscribe", "*"), moved(a, b)+moved(b, a))
 }
 
 func array(words ...string) string {

@@ -24,6 +24,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
@@ -109,7 +110,7 @@ func (p pod) calls(t *testing.T) string {
 func (p pod) awaitIdle(t *testing.T) {
 	t.Helper()
 	isBusy := regexp.MustCompile(`(?m)^(http\.(in|out)bound.*downstream|cluster\.ratelimit_generated\.upstream)_rq_active: [^0]`)
-	lab.Eventually(t, p.name+" to be idle", func() bool { return !isBusy.MatchString(p.admin(t, "/stats?filter=rq_active")) })
+	labtest.Eventually(t, p.name+" to be idle", func() bool { return !isBusy.MatchString(p.admin(t, "/stats?filter=rq_active")) })
 }
 
 // setup is what differs between scenarios.
@@ -278,7 +279,7 @@ func (m *mesh) startProxy(t *testing.T, p pod, kind string) {
 func (m *mesh) awaitHealthy(t *testing.T, n int) {
 	t.Helper()
 	for _, p := range m.enforcing {
-		lab.Eventually(t, fmt.Sprintf("%d healthy replicas in %s", n, p.name), func() bool {
+		labtest.Eventually(t, fmt.Sprintf("%d healthy replicas in %s", n, p.name), func() bool {
 			return strings.HasSuffix(p.admin(t, "/stats?filter=generated.membership_healthy"), fmt.Sprintf(": %d\n", n))
 		})
 	}

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
@@ -206,7 +206,7 @@ func upgrade(t *testing.T) {
 	outside := caller{to: gateway}
 	outside.expectRemaining(t, "[19]", "/", "x-tenant: acme")
 	m.apply(t, m.generate(t))
-	lab.Eventually(t, "the new listener", func() bool {
+	labtest.Eventually(t, "the new listener", func() bool {
 		return strings.Contains(gateway.admin(t, "/config_dump?resource=dynamic_listeners&mask=active_state"), ".note")
 	})
 	m.awaitHealthy(t, 2)
@@ -284,14 +284,14 @@ func callAtEnd(t *testing.T, c caller) {
 	c.expect(t, "429", "/running", tenant)
 	held.Body.Close()
 	for range 3 {
-		lab.Eventually(t, "the only slot to be free", func() bool {
+		labtest.Eventually(t, "the only slot to be free", func() bool {
 			status, _, _ := c.get(t, "/running", tenant)
 			return status == http.StatusOK
 		})
 	}
 
 	c.expectRemaining(t, "[100]", "/usage", tenant, "x-used: 30")
-	lab.Eventually(t, "the usage to be charged", func() bool {
+	labtest.Eventually(t, "the usage to be charged", func() bool {
 		_, header, _ := c.get(t, "/usage", tenant)
 		return header.Get("x-ratelimit-remaining") == "70"
 	})

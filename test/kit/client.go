@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // Client sends HTTP requests without a body. A request is written "/path" or "POST /path", and a header "name: value".
@@ -44,9 +44,9 @@ func (c Client) Send(t testing.TB, request string, headers ...string) Reply {
 	return reply
 }
 
-// Try sends a request that may get no response, in which case the status is 0. It waits for at most lab.Timeout.
+// Try sends a request that may get no response, in which case the status is 0. It waits for at most labtest.Timeout.
 func (c Client) Try(ctx context.Context, request string, headers ...string) (Reply, error) {
-	ctx, cancel := context.WithTimeout(ctx, lab.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, labtest.Timeout)
 	defer cancel()
 	response, err := c.do(ctx, request, headers)
 	if err != nil {
@@ -118,7 +118,7 @@ func Page(t testing.TB, admin, path string) string {
 // AwaitPage waits until a page of the admin port at host:port has a text. The port need not listen yet.
 func AwaitPage(t testing.TB, admin, path, text string) {
 	t.Helper()
-	lab.Eventually(t, fmt.Sprintf("%q in %s%s", text, admin, path), func() bool {
+	labtest.Eventually(t, fmt.Sprintf("%q in %s%s", text, admin, path), func() bool {
 		reply, err := Client{URL: "http://" + admin}.Try(t.Context(), path)
 		return err == nil && reply.Status == http.StatusOK && strings.Contains(reply.Body, text)
 	})

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
@@ -22,7 +23,7 @@ func EnvoyBinary(t testing.TB) string {
 // Envoy runs the text of a configuration whose admin port is at admin, and waits until Envoy is ready.
 func Envoy(t testing.TB, admin, config string) *lab.Process {
 	t.Helper()
-	return lab.NewEnvoy(t, lab.EnvoyConfig{Config: TempFile(t, "envoy.yaml", config), Admin: admin})
+	return labtest.NewEnvoy(t, lab.EnvoyConfig{Config: TempFile(t, "envoy.yaml", config), Admin: admin})
 }
 
 // SocketAddress returns host:port as the value of a socket_address, in the form that envoy.Render writes.

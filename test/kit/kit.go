@@ -17,8 +17,8 @@
 //		}
 //	}
 //
-// The kit is built on internal/lab. Use that package for a service or a Redis with other settings, for Sentinels,
-// Clusters and faulty networks, and for lab.Eventually.
+// The kit is built on test/labtest. Use that package for a service or a Redis with other settings, for Sentinels,
+// Clusters and faulty networks, and for labtest.Eventually.
 package kit
 
 import (
@@ -31,6 +31,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // The timeouts of a test. They are so long that a busy machine changes no answer.
@@ -62,16 +63,16 @@ func Binary(t testing.TB) string {
 }
 
 // Redis starts one server without a password.
-func Redis(t testing.TB) *lab.Server {
+func Redis(t testing.TB) *labtest.Server {
 	t.Helper()
-	return lab.NewServer(t, lab.Config{})
+	return labtest.NewServer(t, lab.Config{})
 }
 
 // Service starts a replica that listens at grpc and watches a policy file. It asks Redis about every request and waits
 // up to RedisTimeout for it.
-func Service(t testing.TB, grpc, policyFile string, redis *lab.Server, flags ...string) *lab.Service {
+func Service(t testing.TB, grpc, policyFile string, redis *labtest.Server, flags ...string) *lab.Service {
 	t.Helper()
-	return lab.NewService(t, lab.ServiceConfig{GRPC: grpc, Flags: append([]string{
+	return labtest.NewService(t, lab.ServiceConfig{GRPC: grpc, Flags: append([]string{
 		"--policies", policyFile, "--redis", redis.URL(), Budget(RedisTimeout), "--no-bucket-cache",
 	}, flags...)})
 }
@@ -114,10 +115,10 @@ func Output(t testing.TB, program string, args ...string) string {
 	return string(out)
 }
 
-// AwaitReady waits until check returns nil. It ends the test if the process exits first, or after lab.Timeout.
+// AwaitReady waits until check returns nil. It ends the test if the process exits first, or after labtest.Timeout.
 func AwaitReady(t testing.TB, p *lab.Process, check func(context.Context) error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), lab.Timeout)
+	ctx, cancel := context.WithTimeout(t.Context(), labtest.Timeout)
 	defer cancel()
 	Check(t, p.AwaitReady(ctx, check))
 }

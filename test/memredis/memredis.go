@@ -1,7 +1,7 @@
 // Package memredis is a scripted Redis on a network in memory, for tests that run in a synctest bubble.
 //
-// It is to the fake clock what lab.Fake is to the real one, and takes the same answers, such as lab.Healthy. It stores
-// nothing and runs no Lua.
+// It is to the fake clock what labtest.Fake is to the real one, and takes the same answers, such as labtest.Healthy.
+// It stores nothing and runs no Lua.
 package memredis
 
 import (
@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/test/memnet"
 )
 
@@ -43,7 +43,7 @@ func New(t testing.TB) *Network {
 }
 
 // NewServer starts a server that says what answer returns: raw bytes of the protocol, "" to say nothing, or
-// lab.HangUp. The first word of a command is in lower case. The server ends with the test, which waits for answer.
+// labtest.HangUp. The first word of a command is in lower case. The server ends with the test, which waits for answer.
 func (n *Network) NewServer(answer func(args []string) string) *Server {
 	n.mu.Lock()
 	ip := netip.AddrFrom4([4]byte{192, 0, 2, byte(len(n.servers) + 1)})
@@ -241,7 +241,7 @@ func (s *Server) serve(c net.Conn) {
 			return
 		}
 		reply := answer(args)
-		if reply == lab.HangUp || s.write(c, reply) != nil {
+		if reply == labtest.HangUp || s.write(c, reply) != nil {
 			return
 		}
 	}

@@ -27,6 +27,7 @@ import (
 	product "github.com/honestlimit/ratelimit/pkg/policy"
 	"github.com/honestlimit/ratelimit/pkg/rls"
 	"github.com/honestlimit/ratelimit/scripts"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // setup says where the service keeps its buckets.
@@ -183,7 +184,7 @@ type clockedRedis struct {
 }
 
 func newClockedRedis(t *testing.T) *clockedRedis {
-	server := lab.NewServer(t, lab.Config{Unix: true})
+	server := labtest.NewServer(t, lab.Config{Unix: true})
 	client := server.Client()
 	return &clockedRedis{server.Addr(), client, must(client.ScriptLoad(t.Context(), clockAndTTL+scripts.Decide()).Result())}
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/quota"
 	"github.com/honestlimit/ratelimit/internal/tools/load"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // These benchmarks play one scene each, and report the figures of docs/internals/benchmarks.md.
@@ -44,7 +45,7 @@ func BenchmarkLatency(b *testing.B) {
 }
 
 // threeEnvoys returns Envoys that know the tenant acme, and whose reports are spread over the interval.
-func threeEnvoys(b *testing.B, edits ...string) (envoys []envoy, service *lab.Service, redis *lab.Server) {
+func threeEnvoys(b *testing.B, edits ...string) (envoys []envoy, service *lab.Service, redis *labtest.Server) {
 	policies, filter := example(b, edits...)
 	redis = kit.Redis(b)
 	service = serve(b, policies, redis)
@@ -135,7 +136,7 @@ func BenchmarkManyEnvoys(b *testing.B) {
 // Each client has its own connection and one bucket.
 func BenchmarkMostStreams(b *testing.B) {
 	policies, _ := example(b)
-	service := lab.NewService(b, lab.ServiceConfig{
+	service := labtest.NewService(b, lab.ServiceConfig{
 		Policies: policies, Flags: []string{"--redis", kit.Redis(b).URL()},
 		Env: []string{"GOMEMLIMIT=230MiB"}, // The service sets this under the chart's limit of 256 MiB.
 	})

@@ -17,6 +17,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/rlqs"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 func TestMain(m *testing.M) {
@@ -45,9 +46,9 @@ func example(t testing.TB, edits ...string) (policies, filter string) {
 // theLimit is that of the example.
 const theLimit = `token_bucket: \{rate: 10/s\}`
 
-func serve(t testing.TB, policies string, redis *lab.Server) *lab.Service {
+func serve(t testing.TB, policies string, redis *labtest.Server) *lab.Service {
 	t.Helper()
-	return lab.NewService(t, lab.ServiceConfig{Policies: policies, Flags: []string{"--redis", redis.URL(), "--budget", "500ms"}})
+	return labtest.NewService(t, lab.ServiceConfig{Policies: policies, Flags: []string{"--redis", redis.URL(), "--budget", "500ms"}})
 }
 
 func stats(t testing.TB, s *lab.Service) rlqs.Stats {
@@ -71,7 +72,7 @@ func startEnvoy(t testing.TB, filter, service string) envoy {
 		"EDGE", kit.Port(addrs[0]), "ADMIN", kit.Port(addrs[1]), "BACKEND", kit.Port(addrs[2]), "SERVICE", kit.Port(service),
 		"# filter", strings.ReplaceAll(filter, "\n", "\n          "),
 	).Replace(kit.Read(t, "envoy.yaml")))
-	return envoy{lab.NewEnvoy(t, lab.EnvoyConfig{Config: config, Admin: addrs[1]}), "http://" + addrs[0], config}
+	return envoy{labtest.NewEnvoy(t, lab.EnvoyConfig{Config: config, Admin: addrs[1]}), "http://" + addrs[0], config}
 }
 
 var client = &http.Client{Transport: &http.Transport{}}

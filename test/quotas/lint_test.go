@@ -19,6 +19,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/tools/lint"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // Parts of the example.
@@ -92,7 +93,7 @@ func TestLint_FindsWhatEnvoyDoes(t *testing.T) {
 			case v.status == 0:
 				e = startEnvoy(t, filter, "127.0.0.1:1") // No assignment comes.
 			default:
-				e = startEnvoy(t, filter, lab.NewService(t, lab.ServiceConfig{Policies: policies}).GRPC)
+				e = startEnvoy(t, filter, labtest.NewService(t, lab.ServiceConfig{Policies: policies}).GRPC)
 			}
 			if found := findings(t, kit.TempFile(t, "policies.yaml", policies), e.config); found != "["+v.check+"]" {
 				t.Errorf("lint finds %s, want [%s]", found, v.check)
@@ -134,7 +135,7 @@ func findings(t *testing.T, policies, config string) string {
 // await waits until n requests in a row get a status, each for another path.
 func (e envoy) await(t *testing.T, status, n int) {
 	t.Helper()
-	lab.Eventually(t, fmt.Sprint("status ", status), func() bool {
+	labtest.Eventually(t, fmt.Sprint("status ", status), func() bool {
 		for range n {
 			if e.get(fmt.Sprint("/", rand.Int()), "") != status {
 				return false

@@ -10,6 +10,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // refusesAtFirst keeps requests from passing before the first answer, so that counts are exact on any machine.
@@ -23,11 +24,11 @@ func TestLeases_ShareOneBucketInRedis(t *testing.T) {
 	one, two := startEnvoy(t, filter, replicas[0].GRPC), startEnvoy(t, filter, replicas[1].GRPC)
 	one.send("not \xff UTF-8", 1) // It is in every report from now on.
 	admitted := 0
-	lab.Eventually(t, "the quota to be used up", func() bool {
+	labtest.Eventually(t, "the quota to be used up", func() bool {
 		admitted += one.send("globex", 2) + two.send("globex", 2)
 		return admitted >= 60
 	})
-	lab.Eventually(t, "both Envoys to have reported that", func() bool {
+	labtest.Eventually(t, "both Envoys to have reported that", func() bool {
 		admitted += one.send("globex", 2) + two.send("globex", 2)
 		return stats(t, replicas[0]).Assigned[0].Tokens+stats(t, replicas[1]).Assigned[0].Tokens == 0
 	})
@@ -59,7 +60,7 @@ func TestShares_AreDividedAmongReplicasAndOutliveThem(t *testing.T) {
 	replicas := []*lab.Service{serve(t, policies, redis), serve(t, policies, redis)}
 	busy, idle := startEnvoy(t, filter, replicas[0].GRPC), startEnvoy(t, filter, replicas[1].GRPC)
 	idle.send("globex", 1)
-	lab.Eventually(t, "the busy Envoy to have nearly all of the rate", func() bool {
+	labtest.Eventually(t, "the busy Envoy to have nearly all of the rate", func() bool {
 		busy.send("globex", 5)
 		all := append(stats(t, replicas[0]).Assigned, stats(t, replicas[1]).Assigned...)
 		return len(all) == 2 && all[0].Rate > 0.9*rate && all[1].Rate > 0 && all[0].Rate+all[1].Rate < 1.01*rate
@@ -70,7 +71,7 @@ func TestShares_AreDividedAmongReplicasAndOutliveThem(t *testing.T) {
 		}
 	}
 	admitted, start := 0, time.Now()
-	lab.Eventually(t, "requests to be admitted without the service", func() bool {
+	labtest.Eventually(t, "requests to be admitted without the service", func() bool {
 		admitted += busy.send("globex", 5) + idle.send("globex", 5)
 		return admitted > 6*rate
 	})

@@ -6,8 +6,8 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // The simulation assumes that Envoy sends its address, and the same one on each stream.
@@ -16,11 +16,11 @@ func TestLeases_AreDepositedUnderTheAddressOfTheirEnvoy(t *testing.T) {
 	policies, filter := example(t, theLimit, "sliding_window: {limit: 60, window: 1d}", "fail_open", "fail_closed")
 	redis := kit.Redis(t)
 	service, admin := serve(t, policies, redis), redis.Client()
-	balancer := lab.NewProxy(t, "tcp", service.GRPC)
+	balancer := labtest.NewProxy(t, "tcp", service.GRPC)
 	startEnvoy(t, filter, balancer.Addr()).send("globex", 1)
 	deposits := map[string]bool{}
 	// Two streams whose reports are close together have one deposit, so this can take more than two.
-	lab.Eventually(t, "two streams have deposited their lease", func() bool {
+	labtest.Eventually(t, "two streams have deposited their lease", func() bool {
 		if assigned := stats(t, service).Assigned; len(assigned) == 1 && assigned[0].Tokens > 0 {
 			balancer.Cut()
 		}

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 type quotaStream = rlqsv3.RateLimitQuotaService_StreamRateLimitQuotasServer
@@ -50,7 +50,7 @@ func TestSimulatedEnvoy_AllowsWhatEnvoyAllows(t *testing.T) {
 	e := startEnvoy(t, filter, listener.Addr().String())
 	e.send("acme", 1)
 	e.send("marker", 1)
-	lab.Eventually(t, "both buckets to be reported", func() bool { return len(streams) > 0 })
+	labtest.Eventually(t, "both buckets to be reported", func() bool { return len(streams) > 0 })
 	stream, marker := <-streams, 1
 
 	rules := []string{`"blanketRule": "DENY_ALL"`, `"blanketRule": "ALLOW_ALL"`}
@@ -58,7 +58,7 @@ func TestSimulatedEnvoy_AllowsWhatEnvoyAllows(t *testing.T) {
 		return fmt.Sprintf(`"tokenBucket": {"maxTokens": %d, "tokensPerFill": %d, "fillInterval": "%ds"}`, size, perFill, seconds)
 	}
 	// Each message also toggles the marker bucket, which shows when Envoy has applied it.
-	assign := func(strategy string) lab.QuotaAssignment {
+	assign := func(strategy string) labtest.QuotaAssignment {
 		const action = `{"bucketId": {"bucket": {"endpoint_id": "search", "tenant": %q}},
 			"quotaAssignmentAction": {"assignmentTimeToLive": "3600s", "rateLimitStrategy": {%s}}}`
 		marker = 1 - marker
@@ -70,16 +70,16 @@ func TestSimulatedEnvoy_AllowsWhatEnvoyAllows(t *testing.T) {
 		if err := stream.Send(response); err != nil {
 			t.Fatal(err)
 		}
-		lab.Eventually(t, "the assignment to apply", func() bool { return e.send("marker", 1) == marker })
+		labtest.Eventually(t, "the assignment to apply", func() bool { return e.send("marker", 1) == marker })
 		next := response.GetBucketAction()[0].GetQuotaAssignmentAction().GetRateLimitStrategy().GetTokenBucket()
-		return lab.QuotaAssignment{
+		return labtest.QuotaAssignment{
 			Size: next.GetMaxTokens(), PerFill: next.GetTokensPerFill().GetValue(), FillSeconds: next.GetFillInterval().GetSeconds(),
 			AllowAll: strategy == rules[1], TTL: time.Hour,
 		}
 	}
 
 	// These buckets refill too slowly for timing to matter.
-	var simulated lab.QuotaBucket
+	var simulated labtest.QuotaBucket
 	random := rand.New(rand.NewPCG(34, 0))
 	for step := range 150 {
 		strategy := bucket([]int{2, 3, 7, 10, 40}[random.IntN(5)], 1+random.IntN(2), 86400)
@@ -97,17 +97,17 @@ func TestSimulatedEnvoy_AllowsWhatEnvoyAllows(t *testing.T) {
 	}
 
 	// Envoy starts to refill between two known times, so its count lies between those of two simulations.
-	var early, late lab.QuotaBucket
+	var early, late labtest.QuotaBucket
 	empty := assign(bucket(500, 1, 86400))
 	before := time.Now()
 	refilling := assign(bucket(500, 5*3600, 3600))
-	for b, at := range map[*lab.QuotaBucket]time.Time{&early: before, &late: time.Now()} {
+	for b, at := range map[*labtest.QuotaBucket]time.Time{&early: before, &late: time.Now()} {
 		b.Assign(empty, at)
 		b.Take(500, at)
 		b.Assign(refilling, at)
 	}
 	allowed, denied := 0, time.Time{}
-	lab.Eventually(t, "10 tokens to be refilled and used", func() bool {
+	labtest.Eventually(t, "10 tokens to be refilled and used", func() bool {
 		for denied = time.Now(); e.send("acme", 1) == 1; denied = time.Now() {
 			allowed++
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // Rules for the descriptors path=... tenant=... The value "path" equals its key, as in the rules of Envoy Gateway.
@@ -62,7 +63,7 @@ func TestDropIn_SharesCountersWithReleases(t *testing.T) {
 		monthly = `"hitsAddend": 10, "limit": {"requestsPerUnit": 500, "unit": "MONTH"}`
 	)
 	program := kit.Binary(t)
-	set := lab.NewCluster(t, lab.Config{Replicas: lab.None, NodeTimeout: lab.Timeout})
+	set := labtest.NewCluster(t, lab.Config{Replicas: lab.None, NodeTimeout: labtest.Timeout})
 	latest, latestEdited := startDropIn(t, program, set, rules), startDropIn(t, program, set, editedRules)
 	for _, r := range since("a62d1ed") {
 		old := startDropIn(t, r.program, set, rules)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
@@ -83,7 +84,7 @@ type answer struct {
 // answers are those of the program to a series of requests. It gets the command line of the release.
 func (m *mesh) answers(t *testing.T, program, redis string) []answer {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), lab.Timeout)
+	ctx, cancel := context.WithTimeout(t.Context(), labtest.Timeout)
 	defer cancel()
 	s, err := lab.StartService(ctx, lab.ServiceConfig{
 		Program: program, GRPC: m.grpc, Flags: append(m.release.commandLine(t),
@@ -98,7 +99,7 @@ func (m *mesh) answers(t *testing.T, program, redis string) []answer {
 			t.Error(err)
 		}
 	}()
-	lab.Eventually(t, "Envoy to ask the service", func() bool {
+	labtest.Eventually(t, "Envoy to ask the service", func() bool {
 		return m.ask(t, "/pdftalk/ingest", "somebody else", 1).Status == http.StatusOK
 	})
 	return []answer{

@@ -14,6 +14,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // format4 is the first release that labels the states of a bucket. It also has concurrency limits, overrides, the HTTP API,
@@ -27,7 +28,7 @@ type api string
 func startAPI(t *testing.T, program, url, policies string) api {
 	t.Helper()
 	addr := kit.Address(t)
-	awaitConnections(t, 1, lab.NewService(t, lab.ServiceConfig{
+	awaitConnections(t, 1, labtest.NewService(t, lab.ServiceConfig{
 		Program: program, Policies: "domain: shop\n" + policies,
 		Flags: []string{"--redis", url, "--redis-connections", "1", "--budget", "10s", "--no-bucket-cache", "--http", addr},
 	}))

@@ -12,6 +12,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/tools/standin"
 )
 
@@ -36,7 +37,7 @@ func newSite(t *testing.T, policies string) *site {
 // serve runs a version of the service. Without a program, it is that of this checkout.
 func (s *site) serve(t *testing.T, program string) *lab.Service {
 	t.Helper()
-	return lab.NewService(t, lab.ServiceConfig{
+	return labtest.NewService(t, lab.ServiceConfig{
 		Program: program, GRPC: s.grpc, Flags: []string{"--policies", s.policies, "--redis", s.redis, "--budget", "10s"},
 	})
 }
@@ -80,7 +81,7 @@ func (p proxy) want(t *testing.T, want, path string, headers ...string) {
 // await repeats a request until it gets an answer, because Envoy reports the end of a stream after the response.
 func (p proxy) await(t *testing.T, want, path string, headers ...string) {
 	t.Helper()
-	lab.Eventually(t, fmt.Sprintf("%q for %s with %q", want, path, headers), func() bool {
+	labtest.Eventually(t, fmt.Sprintf("%q for %s with %q", want, path, headers), func() bool {
 		return p.ask(t, path, headers...) == want
 	})
 }
@@ -284,7 +285,7 @@ func useGenerated(t *testing.T, edge proxy, earlier int) {
 		return edge.ask(t, path, "x-tenant: "+tenant, "x-pages: "+pages, "x-tokens: "+tokens)
 	}
 	tenant := fmt.Sprint("tenant-", earlier)
-	lab.Eventually(t, "Envoy to ask the service", func() bool { return strings.HasPrefix(ask("/pages", tenant, "1", "0"), "200") })
+	labtest.Eventually(t, "Envoy to ask the service", func() bool { return strings.HasPrefix(ask("/pages", tenant, "1", "0"), "200") })
 	running := edge.open(t, "/running", "x-tenant: "+tenant)
 	for _, c := range []struct{ path, tenant, pages, tokens, want string }{
 		{"/pages", "acme", "30", "0", fmt.Sprint("200 ", 70-30*earlier)},
@@ -301,7 +302,7 @@ func useGenerated(t *testing.T, edge proxy, earlier int) {
 	}
 	running.Body.Close()
 	// Envoy makes these calls after the response.
-	lab.Eventually(t, "the slot to be released", func() bool { return ask("/running", tenant, "1", "0") == "200" })
-	lab.Eventually(t, "the usage to be charged", func() bool { return ask("/reported", tenant, "1", "0") == "200 40" })
-	lab.Eventually(t, "the refund", func() bool { return ask("/refunded", tenant, "40", "0") == "200 0" })
+	labtest.Eventually(t, "the slot to be released", func() bool { return ask("/running", tenant, "1", "0") == "200" })
+	labtest.Eventually(t, "the usage to be charged", func() bool { return ask("/reported", tenant, "1", "0") == "200 40" })
+	labtest.Eventually(t, "the refund", func() bool { return ask("/refunded", tenant, "40", "0") == "200 0" })
 }

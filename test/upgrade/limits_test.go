@@ -15,6 +15,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/tools/load"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // Requests cost 100 where turns are taken. So 12 of them use up the quota and the tokens, which hardly come back.
@@ -49,7 +50,7 @@ func start(t *testing.T, program, url string) replica {
 
 func startWith(t *testing.T, program, url, policies string) replica {
 	t.Helper()
-	r := replica{lab.NewService(t, lab.ServiceConfig{
+	r := replica{labtest.NewService(t, lab.ServiceConfig{
 		Program: program, Policies: policies, Flags: []string{"--redis", url, "--budget", "400ms", "--log-format", "json"},
 	})}
 	r.awaitDecision(t)
@@ -59,7 +60,7 @@ func startWith(t *testing.T, program, url, policies string) replica {
 // awaitDecision waits until Redis decides.
 func (r replica) awaitDecision(t *testing.T) {
 	t.Helper()
-	lab.Eventually(t, "Redis to decide", func() bool { return r.ask(t, "busy-tokens", r.Admin, 1) == 1 })
+	labtest.Eventually(t, "Redis to decide", func() bool { return r.ask(t, "busy-tokens", r.Admin, 1) == 1 })
 }
 
 // ask sends requests of a customer one after the other, and returns how many were admitted.
@@ -193,7 +194,7 @@ func TestReplicas_ShareOneRedis(t *testing.T) {
 
 func TestReplicas_ShareACluster(t *testing.T) {
 	t.Parallel()
-	for _, r := range rollouts(t, lab.NewCluster(t, lab.Config{Replicas: lab.None}).URL()) {
+	for _, r := range rollouts(t, labtest.NewCluster(t, lab.Config{Replicas: lab.None}).URL()) {
 		r.useHalf(t)
 		r.useRest(t)
 		r.keepBusy(t)
@@ -204,13 +205,13 @@ func TestReplicas_ShareACluster(t *testing.T) {
 // The master dies after its replicas have got everything, so that nothing is lost.
 func TestReplicas_ShareSentinelsThroughAFailover(t *testing.T) {
 	t.Parallel()
-	set := lab.NewSentinel(t, lab.Config{})
+	set := labtest.NewSentinel(t, lab.Config{})
 	list := rollouts(t, set.URL())
 	for _, r := range list {
 		r.useHalf(t)
 		r.comparePages(t)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), lab.Timeout)
+	ctx, cancel := context.WithTimeout(t.Context(), labtest.Timeout)
 	defer cancel()
 	master, err := set.Master(ctx)
 	if err != nil {
@@ -220,7 +221,7 @@ func TestReplicas_ShareSentinelsThroughAFailover(t *testing.T) {
 	if err := conn.Set(ctx, "written", "last", time.Minute).Err(); err != nil {
 		t.Fatal(err)
 	}
-	lab.Eventually(t, "the replicas to have everything", func() bool {
+	labtest.Eventually(t, "the replicas to have everything", func() bool {
 		return conn.Wait(ctx, 2, 100*time.Millisecond).Val() == 2
 	})
 	_ = conn.Close()

@@ -18,6 +18,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 var update = flag.Bool("update", false, "take the screenshot of docs/redis-down.md, which needs a minute of traffic")
@@ -55,7 +56,7 @@ func TestPage_ExplainsThatRedisIsGone(t *testing.T) {
 			b.shows("CIRCUIT_OPEN") // in the legend of the plot
 			b.screenshot()
 		}
-		lab.Eventually(t, "the page no longer says that Redis is gone", func() bool {
+		labtest.Eventually(t, "the page no longer says that Redis is gone", func() bool {
 			text := b.text()
 			return strings.Contains(text, "Are limits enforced?") && !strings.Contains(text, "Redis is unavailable")
 		})
@@ -192,7 +193,7 @@ func (b *browser) text() string {
 // run lets the browser do something.
 func run[T any](b *browser, action chromedp.Action[T]) T {
 	b.t.Helper()
-	ctx, cancel := context.WithTimeout(b.tab, lab.Timeout)
+	ctx, cancel := context.WithTimeout(b.tab, labtest.Timeout)
 	defer cancel()
 	result, err := chromedp.Run(ctx, action)
 	if err != nil {
@@ -205,7 +206,7 @@ func run[T any](b *browser, action chromedp.Action[T]) T {
 func (b *browser) shows(texts ...string) {
 	b.t.Helper()
 	for _, want := range texts {
-		lab.Eventually(b.t, "the page says "+want, func() bool {
+		labtest.Eventually(b.t, "the page says "+want, func() bool {
 			return strings.Contains(b.text(), want)
 		})
 	}

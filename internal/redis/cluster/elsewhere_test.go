@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
@@ -55,7 +55,7 @@ func TestStore_DistantNodes(t *testing.T) {
 		}
 		r := run(t, cfg).serving()
 		seen := r.Stats().Seen
-		lab.Eventually(t, "the nodes are asked again", func() bool { return r.Stats().Seen.Sub(seen) > 2*time.Second })
+		labtest.Eventually(t, "the nodes are asked again", func() bool { return r.Stats().Seen.Sub(seen) > 2*time.Second })
 		mu.Lock()
 		defer mu.Unlock()
 		if len(reports) != 1 || reports[0].Owned != Slots {
@@ -70,7 +70,7 @@ func TestStore_SaysWhyNobodyAnswers(t *testing.T) {
 		f := startFakes(t, 1)
 		f.nodes[0].Say(func([]string) string { return "-NOAUTH Authentication required.\r\n" })
 		r := run(t, f.config())
-		lab.Eventually(t, "the login is the reason", func() bool { return r.Stats().Store.LastError.Cause == failure.CauseAuth })
+		labtest.Eventually(t, "the login is the reason", func() bool { return r.Stats().Store.LastError.Cause == failure.CauseAuth })
 		if got := r.cause(r.submit(one("x"))); got != failure.CauseAuth {
 			t.Errorf("a call ended with %v", got)
 		}
@@ -86,7 +86,7 @@ func TestStore_AClusterWithoutFullCoverage(t *testing.T) {
 		r := run(t, cfg).serving()
 		for node := range f.nodes {
 			f.answer(node, fails("CLUSTERDOWN The cluster is down"))
-			lab.Eventually(t, "the breaker is open", func() bool {
+			labtest.Eventually(t, "the breaker is open", func() bool {
 				return r.cause(r.submit(one(f.key(node, 1)))) == failure.CauseBreakerOpen
 			})
 		}
@@ -122,10 +122,10 @@ func TestStore_AShardGoesAway(t *testing.T) {
 			}
 		}
 		run(t, cfg)
-		lab.Eventually(t, "the late node fails", is(failure.Open))
+		labtest.Eventually(t, "the late node fails", is(failure.Open))
 		f.mu.Lock()
 		f.late, f.promoted = "", false
 		f.mu.Unlock()
-		lab.Eventually(t, "the all-clear is given", is(failure.Closed))
+		labtest.Eventually(t, "the all-clear is given", is(failure.Closed))
 	})
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
@@ -131,11 +132,11 @@ func TestStore_AMasterIsGone(t *testing.T) {
 				cfg.Breaker.Budget, cfg.Breaker.EarlyEnd = budget, 500*time.Millisecond
 				r := run(t, cfg).serving()
 				dying, living := beat(r, f.key(0, 1), budget), beat(r, f.key(1, 1), budget)
-				lab.Eventually(t, "calls succeed", func() bool {
+				labtest.Eventually(t, "calls succeed", func() bool {
 					return dying.count(failure.CauseNone) > 20 && living.count(failure.CauseNone) > 20
 				})
 				c.gone(f.nodes[0])
-				lab.Eventually(t, "the breaker of the shard is open", func() bool {
+				labtest.Eventually(t, "the breaker of the shard is open", func() bool {
 					return dying.count(failure.CauseBreakerOpen) > 0
 				})
 				start := time.Now()
@@ -143,14 +144,14 @@ func TestStore_AMasterIsGone(t *testing.T) {
 					t.Errorf("a call ended with %v after %v, want an open breaker at once", got, time.Since(start))
 				}
 				f.promote(replica.Addr())
-				lab.Eventually(t, "calls succeed again", func() bool { return !dying.recovered().IsZero() })
+				labtest.Eventually(t, "calls succeed again", func() bool { return !dying.recovered().IsZero() })
 				// A question that just missed the promotion ends, and the next one follows after a pause.
 				if got, most := dying.recovered().Sub(start), 2*mergeTime+cfg.spacing+beatInterval; got > most {
 					t.Errorf("the promoted replica decided after %v, want %v at most", got, most)
 				}
 				before, succeeded := dying.failures(), dying.count(failure.CauseNone)
 				c.back(f.nodes[0])
-				lab.Eventually(t, "more calls succeed", func() bool { return dying.count(failure.CauseNone) > succeeded+100 })
+				labtest.Eventually(t, "more calls succeed", func() bool { return dying.count(failure.CauseNone) > succeeded+100 })
 				dying.stop()
 				living.stop()
 				if got := dying.failures(); got > before {
@@ -172,7 +173,7 @@ func TestStore_FollowsARealFailover(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			// Without full coverage, which deploy/redis turns off as well, the other masters go on.
-			set := lab.NewCluster(t, lab.Config{RedisLines: []string{"cluster-require-full-coverage no"}})
+			set := labtest.NewCluster(t, lab.Config{RedisLines: []string{"cluster-require-full-coverage no"}})
 			cfg := patient(addresses(set)...)
 			cfg.spacing, cfg.poll = 100*time.Millisecond, 100*time.Millisecond
 			r := run(t, cfg).serving()
@@ -182,29 +183,29 @@ func TestStore_FollowsARealFailover(t *testing.T) {
 				t.Fatal(err)
 			}
 			// A frozen master never answers, so its callers have to give up.
-			dying, living := beat(r, lost, 300*time.Millisecond), beat(r, keyIn(6000, 16383, 1), lab.Timeout)
-			lab.Eventually(t, "calls succeed", func() bool {
+			dying, living := beat(r, lost, 300*time.Millisecond), beat(r, keyIn(6000, 16383, 1), labtest.Timeout)
+			labtest.Eventually(t, "calls succeed", func() bool {
 				return dying.count(failure.CauseNone) > 20 && living.count(failure.CauseNone) > 20
 			})
 			before := dying.failures()
 			if err := c.gone(master); err != nil {
 				t.Fatal(err)
 			}
-			lab.Eventually(t, "calls fail", func() bool { return dying.failures() > before })
-			lab.Eventually(t, "a replica owns the slots", func() bool {
+			labtest.Eventually(t, "calls fail", func() bool { return dying.failures() > before })
+			labtest.Eventually(t, "a replica owns the slots", func() bool {
 				owner := r.routes.Load().owner(0)
 				return owner != nil && slices.ContainsFunc(replicas, func(n *lab.Node) bool { return n.Addr() == owner.address })
 			})
 			dying.stop()
-			lab.Eventually(t, "the replica decides", func() bool {
+			labtest.Eventually(t, "the replica decides", func() bool {
 				return r.cause(r.submit(r.charges(lost)...)) == failure.CauseNone
 			})
 			if err := c.back(master); err != nil {
 				t.Fatal(err)
 			}
-			lab.Eventually(t, "the Cluster is whole again", func() bool { return set.Healthy(t.Context()) == nil })
-			after := beat(r, lost, lab.Timeout)
-			lab.Eventually(t, "more calls succeed", func() bool { return after.count(failure.CauseNone) > 100 })
+			labtest.Eventually(t, "the Cluster is whole again", func() bool { return set.Healthy(t.Context()) == nil })
+			after := beat(r, lost, labtest.Timeout)
+			labtest.Eventually(t, "more calls succeed", func() bool { return after.count(failure.CauseNone) > 100 })
 			after.stop()
 			living.stop()
 			if after.failures() > 0 {
@@ -220,7 +221,7 @@ func TestStore_FollowsARealFailover(t *testing.T) {
 // TestStore_OneSeedIsEnough checks that a shard decides what is its own, wherever the topology was learnt.
 func TestStore_OneSeedIsEnough(t *testing.T) {
 	set := sharedCluster(t)
-	hangsUp := lab.NewListener(t, func(net.Conn) {})
+	hangsUp := labtest.NewListener(t, func(net.Conn) {})
 	r := run(t, patient(hangsUp.Addr(), addresses(set)[1])).serving()
 	var submitted atomic.Int64
 	for n := range 200 {
@@ -243,12 +244,12 @@ func TestStore_OneSeedIsEnough(t *testing.T) {
 // TestStore_EachShardProvesToWrite: a shard that answers everything but decisions is not tried in vain, whichever slots
 // it owns, and is tried as soon as it can write.
 func TestStore_EachShardProvesToWrite(t *testing.T) {
-	set := lab.NewCluster(t, lab.Config{})
+	set := labtest.NewCluster(t, lab.Config{})
 	steady(t, set)
 	mute := nodeOf(t, set, 16383)
 	cfg := patient(addresses(set)...)
 	// Only a proof can close the breaker in the time of a test.
-	cfg.Breaker.EarlyEnd, cfg.Breaker.Quarantine = time.Millisecond, 10*lab.Timeout
+	cfg.Breaker.EarlyEnd, cfg.Breaker.Quarantine = time.Millisecond, 10*labtest.Timeout
 	var tries atomic.Int64
 	cfg.Breaker.OnTransition = func(m failure.Transition) {
 		if m.Address == mute.Addr() && m.To == failure.Closed {
@@ -272,18 +273,18 @@ func TestStore_EachShardProvesToWrite(t *testing.T) {
 	r.take(r.charges(key)...)
 	before := tries.Load()
 	unable("3")
-	load := beat(r, key, lab.Timeout)
-	lab.Eventually(t, "the breaker of the shard is open", func() bool {
+	load := beat(r, key, labtest.Timeout)
+	labtest.Eventually(t, "the breaker of the shard is open", func() bool {
 		return load.count(failure.CauseBreakerOpen) > 0
 	})
 	// Of those under way when the breaker opened, none is a proof.
 	refused := refusals(t, mute) + 2
-	lab.Eventually(t, "several proofs have failed", func() bool { return refusals(t, mute) > refused+5 })
+	labtest.Eventually(t, "several proofs have failed", func() bool { return refusals(t, mute) > refused+5 })
 	if got := tries.Load() - before; got > 0 {
 		t.Errorf("the breaker was closed %d times for a shard that cannot write", got)
 	}
 	unable("0")
-	lab.Eventually(t, "calls succeed", func() bool { return !load.recovered().IsZero() })
+	labtest.Eventually(t, "calls succeed", func() bool { return !load.recovered().IsZero() })
 }
 
 // failedCalls is where INFO counts scripts that ended in an error.
@@ -310,7 +311,7 @@ func TestStore_ANodeThatLies(t *testing.T) {
 		f := startFakes(t, 1)
 		honest := f.nodes[0].Addr()
 		var asked atomic.Int64
-		f.nodes[0].Say(lab.Healthy(func(args []string) string {
+		f.nodes[0].Say(labtest.Healthy(func(args []string) string {
 			if args[0] != "cluster" || !strings.EqualFold(args[1], "nodes") {
 				return f.say(0, args)
 			}
@@ -331,13 +332,13 @@ func TestStore_ANodeThatLies(t *testing.T) {
 		cfg.Store.Timing.BackoffMin, cfg.Store.Timing.BackoffMax = time.Minute, time.Minute // most of the nodes are not there
 		r := run(t, cfg)
 		most := 0
-		lab.Eventually(t, "the topology has changed several times", func() bool {
+		labtest.Eventually(t, "the topology has changed several times", func() bool {
 			r.mu.Lock()
 			defer r.mu.Unlock()
 			most = max(most, r.open)
 			return asked.Load() > 3
 		})
-		lab.Eventually(t, "the honest shard serves", func() bool { return r.cause(r.submit(one(keyIn(0, 9999, 1)))) == 0 })
+		labtest.Eventually(t, "the honest shard serves", func() bool { return r.cause(r.submit(one(keyIn(0, 9999, 1)))) == 0 })
 		if most > 1000 {
 			t.Errorf("%d shards were open", most)
 		}

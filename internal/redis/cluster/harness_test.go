@@ -16,13 +16,14 @@ import (
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
 func TestMain(m *testing.M) {
 	// The first lookup makes channels that all resolvers share. They must not belong to a synctest bubble.
-	_, _ = lab.Names(0, "127.0.0.1").LookupHost(context.Background(), "node.test.")
-	net.DefaultResolver = lab.Names(400*time.Millisecond, "127.0.0.1")
+	_, _ = labtest.Names(0, "127.0.0.1").LookupHost(context.Background(), "node.test.")
+	net.DefaultResolver = labtest.Names(400*time.Millisecond, "127.0.0.1")
 	goleak.VerifyTestMain(tests{m})
 }
 
@@ -75,7 +76,7 @@ func sharedCluster(t testing.TB) *lab.Cluster {
 func steady(t testing.TB, set *lab.Cluster) {
 	t.Helper()
 	for _, n := range set.Data() {
-		err := n.Client().ConfigSet(t.Context(), "cluster-node-timeout", fmt.Sprint(lab.Timeout.Milliseconds())).Err()
+		err := n.Client().ConfigSet(t.Context(), "cluster-node-timeout", fmt.Sprint(labtest.Timeout.Milliseconds())).Err()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -130,9 +131,9 @@ func quick(seeds ...string) config {
 // patient is for real servers. It has short pauses, and timeouts that a busy machine does not reach.
 func patient(seeds ...string) config {
 	cfg := quick(seeds...)
-	cfg.connect, cfg.timeout = 2*lab.Timeout, lab.Timeout
-	cfg.Store.Timing.Timeout, cfg.Store.Timing.OpenTimeout = lab.Timeout, lab.Timeout
-	cfg.Store.Budget, cfg.Breaker.Budget = lab.Timeout, lab.Timeout
+	cfg.connect, cfg.timeout = 2*labtest.Timeout, labtest.Timeout
+	cfg.Store.Timing.Timeout, cfg.Store.Timing.OpenTimeout = labtest.Timeout, labtest.Timeout
+	cfg.Store.Budget, cfg.Breaker.Budget = labtest.Timeout, labtest.Timeout
 	return cfg
 }
 
@@ -166,7 +167,7 @@ func (r *rig) serving() *rig {
 			r.t.Logf("stats: %+v", r.Stats())
 		}
 	}()
-	lab.Eventually(r.t, "every shard serves", func() bool {
+	labtest.Eventually(r.t, "every shard serves", func() bool {
 		s := r.Stats()
 		return s.Slots == Slots && s.Store.Connected == s.Store.Connections
 	})
@@ -175,7 +176,7 @@ func (r *rig) serving() *rig {
 
 // submit hands over a call whose caller would wait for a long time.
 func (r *rig) submit(charges ...limit.Charge) *failure.Call {
-	c := failure.NewCall(charges, time.Now().Add(lab.Timeout))
+	c := failure.NewCall(charges, time.Now().Add(labtest.Timeout))
 	r.Submit(c)
 	return c
 }
@@ -183,7 +184,7 @@ func (r *rig) submit(charges ...limit.Charge) *failure.Call {
 // cause waits for c and returns what it failed of.
 func (r *rig) cause(c *failure.Call) failure.Cause {
 	r.t.Helper()
-	timeout := time.NewTimer(lab.Timeout)
+	timeout := time.NewTimer(labtest.Timeout)
 	defer timeout.Stop()
 	select {
 	case <-c.Done():
@@ -248,8 +249,8 @@ func startFakesOn(network *memredis.Network, n int) *fakes {
 }
 
 // as returns the answers of a node.
-func (f *fakes) as(node int) lab.Answer {
-	return lab.Healthy(func(args []string) string { return f.say(node, args) })
+func (f *fakes) as(node int) labtest.Answer {
+	return labtest.Healthy(func(args []string) string { return f.say(node, args) })
 }
 
 // config is that of a store which has every node as a seed.
@@ -349,11 +350,11 @@ func (f *fakes) key(node, n int) string {
 
 // admits is the script's reply that so many buckets have 9 tokens left.
 func admits(buckets int) string {
-	_, one, _ := strings.Cut(lab.Decided(1, 9, 1000), "\r\n")
+	_, one, _ := strings.Cut(labtest.Decided(1, 9, 1000), "\r\n")
 	return bulk(strings.Repeat(strings.TrimSuffix(one, "\r\n"), buckets))
 }
 
 // denies is the reply that one bucket denies.
-func denies() string { return lab.Decided(0, 0, 1000) }
+func denies() string { return labtest.Decided(0, 0, 1000) }
 
 func bulk(text string) string { return fmt.Sprintf("$%d\r\n%s\r\n", len(text), text) }

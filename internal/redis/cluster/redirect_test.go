@@ -15,6 +15,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // one is a charge whose numbers do not matter.
@@ -171,7 +172,7 @@ func TestStore_ABatchIsTakenApart(t *testing.T) {
 		first := f.key(0, 2)
 		f.answer(0, holding(f, first, release, here, there))
 		hold := r.submit(one(first))
-		lab.Eventually(t, "the connection waits", func() bool { return r.Stats().Store.InFlight == 1 })
+		labtest.Eventually(t, "the connection waits", func() bool { return r.Stats().Store.InFlight == 1 })
 		calls := []*failure.Call{r.submit(one(here)), r.submit(one(there)), r.submit(one(here))}
 		close(release)
 		r.cause(hold)
@@ -255,7 +256,7 @@ func offer(r *rig, callers int, requests ...[]limit.Charge) *load {
 }
 
 func (l *load) once(r *rig, charges []limit.Charge) {
-	c := failure.NewCall(slices.Clone(charges), time.Now().Add(lab.Timeout))
+	c := failure.NewCall(slices.Clone(charges), time.Now().Add(labtest.Timeout))
 	r.Submit(c)
 	<-c.Done()
 	switch {
@@ -328,7 +329,7 @@ func TestStore_ASlotMigratesUnderLoad(t *testing.T) {
 		}
 		for moved := 1; moved > 0; {
 			met := l.admitted.Load() + l.denied.Load()
-			lab.Eventually(t, "requests meet this state", func() bool {
+			labtest.Eventually(t, "requests meet this state", func() bool {
 				return l.admitted.Load()+l.denied.Load() > met+200
 			})
 			if moved, err = m.MoveKeys(t.Context(), 1); err != nil {
@@ -340,7 +341,7 @@ func TestStore_ASlotMigratesUnderLoad(t *testing.T) {
 		}
 		from, to = to, from
 	}
-	lab.Eventually(t, "every bucket is empty", func() bool { return r.areEmpty(singles) })
+	labtest.Eventually(t, "every bucket is empty", func() bool { return r.areEmpty(singles) })
 	l.stop()
 	pairs.stop()
 	l.unharmed(t)
@@ -362,7 +363,7 @@ func TestStore_ASlotMigratesUnderLoad(t *testing.T) {
 func TestStore_ANodeIsAdded(t *testing.T) {
 	t.Parallel()
 	const capacity, moved = 150, 40
-	set := lab.NewCluster(t, lab.Config{Replicas: lab.None})
+	set := labtest.NewCluster(t, lab.Config{Replicas: lab.None})
 	cfg := patient(addresses(set)...)
 	cfg.poll = time.Hour
 	r := run(t, cfg).serving()
@@ -379,7 +380,7 @@ func TestStore_ANodeIsAdded(t *testing.T) {
 	if err := set.Reshard(t.Context(), moved, nodeOf(t, set, 0), added); err != nil {
 		t.Fatal(err)
 	}
-	lab.Eventually(t, "everybody is sent straight to the new node", func() bool {
+	labtest.Eventually(t, "everybody is sent straight to the new node", func() bool {
 		for _, s := range r.Stats().Shards {
 			if s.Address == added.Addr() {
 				return s.Slots == moved
@@ -387,8 +388,8 @@ func TestStore_ANodeIsAdded(t *testing.T) {
 		}
 		return false
 	})
-	lab.Eventually(t, "every bucket is empty", func() bool { return r.areEmpty(requests) })
-	lab.Eventually(t, "many requests are denied", func() bool { return l.denied.Load() > 500 })
+	labtest.Eventually(t, "every bucket is empty", func() bool { return r.areEmpty(requests) })
+	labtest.Eventually(t, "many requests are denied", func() bool { return l.denied.Load() > 500 })
 	l.stop()
 	l.unharmed(t)
 	t.Logf("%d admitted, %d denied, %+v", l.admitted.Load(), l.denied.Load(), r.Stats().Redirects)

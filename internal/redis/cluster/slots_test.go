@@ -10,6 +10,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // twoMasters has a concurrency limit of 1 on one master, and a token bucket on another. Each is behind a proxy.
@@ -30,7 +31,7 @@ func oneSlot(key string) limit.Bucket {
 func startTwoMasters(t *testing.T) *twoMasters {
 	set := sharedCluster(t)
 	m := &twoMasters{slotNode: nodeOf(t, set, 0), tokenNode: nodeOf(t, set, Slots-1)}
-	m.slotProxy, m.tokenProxy = lab.NewProxy(t, "tcp", m.slotNode.Addr()), lab.NewProxy(t, "tcp", m.tokenNode.Addr())
+	m.slotProxy, m.tokenProxy = labtest.NewProxy(t, "tcp", m.slotNode.Addr()), labtest.NewProxy(t, "tcp", m.tokenNode.Addr())
 	m.slots = oneSlot(keyIn(0, 5000, 1))
 	m.tokens = limit.Bucket{Key: "rl:v1:" + keyIn(12000, Slots-1, 1), Limits: []limit.Limit{yearly(1)}, Endpoint: endpoint}
 	cfg := patient(addresses(set)...)
@@ -47,7 +48,7 @@ func (m *twoMasters) spend() limit.Charge { return m.tokens.Spend(1, 1, limit.If
 // awaitSlot waits until Redis has the slot taken, or free.
 func (m *twoMasters) awaitSlot(taken bool) {
 	m.t.Helper()
-	lab.Eventually(m.t, map[bool]string{true: "the slot is taken", false: "the slot is free"}[taken], func() bool {
+	labtest.Eventually(m.t, map[bool]string{true: "the slot is taken", false: "the slot is free"}[taken], func() bool {
 		n, err := m.slotNode.Client().Exists(m.t.Context(), m.slots.Key).Result()
 		return err == nil && (n == 1) == taken
 	})
@@ -56,7 +57,7 @@ func (m *twoMasters) awaitSlot(taken bool) {
 // refuseWrites makes a master fail every charge, until allow is called.
 func (m *twoMasters) refuseWrites(node *lab.Node) (allow func()) {
 	need := func(replicas string) {
-		if err := node.Client().WithTimeout(lab.Timeout).ConfigSet(context.Background(), "min-replicas-to-write", replicas).Err(); err != nil {
+		if err := node.Client().WithTimeout(labtest.Timeout).ConfigSet(context.Background(), "min-replicas-to-write", replicas).Err(); err != nil {
 			m.t.Error(err)
 		}
 	}
@@ -68,13 +69,13 @@ func (m *twoMasters) refuseWrites(node *lab.Node) (allow func()) {
 
 func (m *twoMasters) awaitRefusal() {
 	m.t.Helper()
-	lab.Eventually(m.t, "a write is refused", func() bool { return m.Stats().Store.LastError.Cause == failure.CauseNoReplicas })
+	labtest.Eventually(m.t, "a write is refused", func() bool { return m.Stats().Store.LastError.Cause == failure.CauseNoReplicas })
 }
 
 func TestSplit_ReleasesTheSlotOfADeniedRequestWhenItsMasterIsBack(t *testing.T) {
 	m := startTwoMasters(t)
 	m.take(m.spend())
-	m.tokenProxy.Delay(lab.Timeout)
+	m.tokenProxy.Delay(labtest.Timeout)
 	call := m.submit(m.slots.Acquire(slotID), m.spend())
 	m.awaitSlot(true)
 	allow := m.refuseWrites(m.slotNode)
@@ -92,7 +93,7 @@ func TestSplit_ReleasesASlotWhoseAnswerWasLost(t *testing.T) {
 	t.Run("another part has failed", func(t *testing.T) {
 		m := startTwoMasters(t)
 		m.refuseWrites(m.tokenNode)
-		m.slotProxy.Delay(lab.Timeout)
+		m.slotProxy.Delay(labtest.Timeout)
 		call := m.submit(m.spend(), m.slots.Acquire(slotID))
 		m.awaitSlot(true)
 		if cause := m.cause(call); cause != failure.CauseNoReplicas {
@@ -105,7 +106,7 @@ func TestSplit_ReleasesASlotWhoseAnswerWasLost(t *testing.T) {
 	t.Run("it is in shadow mode, and another part denies", func(t *testing.T) {
 		m := startTwoMasters(t)
 		m.take(m.spend())
-		m.slotProxy.Delay(lab.Timeout)
+		m.slotProxy.Delay(labtest.Timeout)
 		shadow := m.slots.Acquire(slotID)
 		shadow.Shadow = true
 		call := m.submit(shadow, m.spend())
@@ -141,6 +142,6 @@ func TestStore_RepeatsReleasesAtTheNewOwnerOfAHashSlot(t *testing.T) {
 		r, key := run(t, cfg).serving(), f.key(0, 1)
 		r.take(oneSlot(key).Release(slotID))
 		f.promote(f.late)
-		lab.Eventually(t, "the new owner gets the release", func() bool { return slices.Contains(f.log(), "2: "+key) })
+		labtest.Eventually(t, "the new owner gets the release", func() bool { return slices.Contains(f.log(), "2: "+key) })
 	})
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/scripts"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // held answers only when release is closed.
@@ -33,7 +34,7 @@ func held(f *fakes, release <-chan struct{}, reply string) func([]string) string
 // awaitLog waits until so many commands were logged, and returns them in order of the alphabet.
 func (f *fakes) awaitLog(t *testing.T, n int) (all []string) {
 	t.Helper()
-	lab.Eventually(t, "the nodes are asked", func() bool { all = append(all, f.log()...); return len(all) >= n })
+	labtest.Eventually(t, "the nodes are asked", func() bool { all = append(all, f.log()...); return len(all) >= n })
 	slices.Sort(all)
 	return all
 }
@@ -64,7 +65,7 @@ func TestStore_OneSlotFails(t *testing.T) {
 						t.Errorf("the call ended with %v", got)
 					}
 				} else {
-					lab.Eventually(t, "one has answered", func() bool { return r.Stats().Store.InFlight == 1 })
+					labtest.Eventually(t, "one has answered", func() bool { return r.Stats().Store.InFlight == 1 })
 				}
 				f.answer(1, nil)
 				close(order[1])
@@ -76,7 +77,7 @@ func TestStore_OneSlotFails(t *testing.T) {
 				if diff := cmp.Diff([]string{"1: " + admitting}, f.awaitLog(t, 1)); diff != "" {
 					t.Errorf("asked afterwards (-want +got):\n%s", diff)
 				}
-				lab.Eventually(t, "it is counted", func() bool { return r.Stats().Refunds.Done == 1 })
+				labtest.Eventually(t, "it is counted", func() bool { return r.Stats().Refunds.Done == 1 })
 			})
 		})
 	}
@@ -118,7 +119,7 @@ func TestStore_ARefundThatFails(t *testing.T) {
 		})
 		f.answer(1, func([]string) string { return denies() })
 		r.take(one(f.key(0, 1)), one(f.key(1, 1)))
-		lab.Eventually(t, "the refund is lost", func() bool { return r.Stats().Refunds.Lost == 1 })
+		labtest.Eventually(t, "the refund is lost", func() bool { return r.Stats().Refunds.Lost == 1 })
 	})
 }
 
@@ -131,14 +132,14 @@ func TestStore_APromotedReplicaStartsAnew(t *testing.T) {
 			if args[0] == "role" {
 				return "*5\r\n$5\r\nslave\r\n$1\r\nh\r\n:1\r\n$9\r\nconnected\r\n:0\r\n"
 			}
-			return lab.Healthy(func([]string) string { return "-ERR no\r\n" })(args)
+			return labtest.Healthy(func([]string) string { return "-ERR no\r\n" })(args)
 		})
 		f.late = late.Addr()
 		cfg := f.config()
 		cfg.poll = 20 * time.Millisecond
 		// Nothing but a new start brings decisions back in the time of a test.
-		cfg.Breaker.Quarantine, cfg.Breaker.EarlyEnd = 10*lab.Timeout, 10*lab.Timeout
-		cfg.Store.Timing.BackoffMax = 10 * lab.Timeout
+		cfg.Breaker.Quarantine, cfg.Breaker.EarlyEnd = 10*labtest.Timeout, 10*labtest.Timeout
+		cfg.Store.Timing.BackoffMax = 10 * labtest.Timeout
 		r := run(t, cfg)
 		promoted := func() (ShardStats, bool) {
 			for _, sh := range r.Stats().Shards {
@@ -148,13 +149,13 @@ func TestStore_APromotedReplicaStartsAnew(t *testing.T) {
 			}
 			return ShardStats{}, false
 		}
-		lab.Eventually(t, "the replica was given up", func() bool {
+		labtest.Eventually(t, "the replica was given up", func() bool {
 			sh, found := promoted()
 			return found && sh.Breaker.State == failure.Open
 		})
 		late.Say(f.as(2))
 		f.promote(late.Addr())
-		lab.Eventually(t, "the promoted node decides", func() bool {
+		labtest.Eventually(t, "the promoted node decides", func() bool {
 			sh, _ := promoted()
 			return sh.Slots > 0 && r.cause(r.submit(one(f.key(0, 1)))) == failure.CauseNone
 		})
@@ -168,7 +169,7 @@ func TestStore_APromotedReplicaStartsAnew(t *testing.T) {
 func breaks(t *testing.T, f *fakes, r *rig) {
 	t.Helper()
 	f.answer(0, fails("OOM command not allowed"))
-	lab.Eventually(t, "the breaker is open", func() bool {
+	labtest.Eventually(t, "the breaker is open", func() bool {
 		return r.cause(r.submit(one(f.key(0, 1)))) == failure.CauseBreakerOpen
 	})
 	f.log()
@@ -250,7 +251,7 @@ func TestStore_AnyRequestProbes(t *testing.T) {
 				}
 				// What is sent elsewhere is no answer to whether the shard works, and must not use up the only permit.
 				f.answer(0, fails("CLUSTERDOWN it is"))
-				lab.Eventually(t, "probes get through", func() bool { return ask() == failure.CauseClusterDown })
+				labtest.Eventually(t, "probes get through", func() bool { return ask() == failure.CauseClusterDown })
 				before := opened()
 				// A permit comes back with the answer to the part that had it, so no probe has to wait for the clock.
 				for n := range 20 {
@@ -263,7 +264,7 @@ func TestStore_AnyRequestProbes(t *testing.T) {
 					t.Errorf("%d openings after answers that are no evidence", got-before)
 				}
 				f.answer(0, nil)
-				lab.Eventually(t, "a probe succeeds", func() bool { return ask() == failure.CauseNone })
+				labtest.Eventually(t, "a probe succeeds", func() bool { return ask() == failure.CauseNone })
 				for _, s := range r.Stats().Shards {
 					if s.Breaker.State != failure.Closed {
 						t.Errorf("the breaker of %s is %v", s.Address, s.Breaker.State)
@@ -296,7 +297,7 @@ func TestStore_Close(t *testing.T) {
 		f.awaitLog(t, 2)
 		stopped := make(chan struct{})
 		go func() { r.stop(); close(stopped) }()
-		lab.Eventually(t, "the store is closed", func() bool {
+		labtest.Eventually(t, "the store is closed", func() bool {
 			return r.cause(r.submit(one(f.key(1, 1)))) == failure.CauseClosed
 		})
 		close(release)
@@ -321,7 +322,7 @@ func TestStore_NobodyAnswers(t *testing.T) {
 		cfg.Addresses = append(cfg.Addresses, "127.0.0.1:1")
 		cfg.timeout = 50 * time.Millisecond
 		r := run(t, cfg)
-		lab.Eventually(t, "it was tried in vain", func() bool { return r.Stats().ReloadsFailed > 0 })
+		labtest.Eventually(t, "it was tried in vain", func() bool { return r.Stats().ReloadsFailed > 0 })
 		if got := r.cause(r.submit(one("x"))); got != failure.CauseDial {
 			t.Errorf("a call ended with %v", got)
 		}
@@ -336,7 +337,7 @@ func TestStore_NobodyAnswers(t *testing.T) {
 // settle waits until nothing is being given back.
 func (r *rig) settle() {
 	r.t.Helper()
-	lab.Eventually(r.t, "refunds arrive", func() bool { return r.Stats().Refunds.InFlight == 0 })
+	labtest.Eventually(r.t, "refunds arrive", func() bool { return r.Stats().Refunds.InFlight == 0 })
 }
 
 // bucket is what a model knows of one.
@@ -421,7 +422,7 @@ func TestStore_WhatIsKnownToDenyChargesNobody(t *testing.T) {
 		cached  uint64
 	)
 	// A denial is cached for a second of real time, so a round that took longer is made again with other buckets.
-	lab.Eventually(t, "a round takes less than a second", func() bool {
+	labtest.Eventually(t, "a round takes less than a second", func() bool {
 		r.settle()
 		start := time.Now()
 		bucket := func(name string, tokens int64) limit.Charge {
@@ -478,7 +479,7 @@ func TestStore_ManyNeverAdmitMore(t *testing.T) {
 						picked := random.Perm(len(admitted))[:2]
 						c := failure.NewCall([]limit.Charge{
 							charge(fmt.Sprint(name, picked[0]), l, 1), charge(fmt.Sprint(name, picked[1]), l, 1),
-						}, time.Now().Add(lab.Timeout))
+						}, time.Now().Add(labtest.Timeout))
 						r.Submit(c)
 						<-c.Done()
 						if c.Cause() != failure.CauseNone {
@@ -502,7 +503,7 @@ func TestStore_ManyNeverAdmitMore(t *testing.T) {
 					t.Errorf("bucket %d admitted %d of %d", n, got, capacity)
 				}
 				// A store may believe in a denial for a second that another one's refund has ended.
-				lab.Eventually(t, "the bucket holds what was not admitted", func() bool {
+				labtest.Eventually(t, "the bucket holds what was not admitted", func() bool {
 					return got+stores[0].left(fmt.Sprint(name, n), l) == capacity
 				})
 			}
@@ -523,7 +524,7 @@ func TestStore_NothingIsExecutedTwice(t *testing.T) {
 	cfg.NAT = map[string]string{}
 	proxies := map[string]*lab.Proxy{}
 	for _, n := range set.Data() {
-		p := lab.NewProxy(t, "tcp", n.Addr())
+		p := labtest.NewProxy(t, "tcp", n.Addr())
 		cfg.NAT[n.Addr()], proxies[n.Addr()] = p.Addr(), p
 	}
 	cfg.Store.Timing.CheckInterval = time.Hour
@@ -535,15 +536,15 @@ func TestStore_NothingIsExecutedTwice(t *testing.T) {
 	}
 	first, second := keyIn(0, 5000, 1), keyIn(6000, 10000, 2)
 	cut := proxies[nodeOf(t, set, 0).Addr()]
-	cut.Delay(lab.Timeout)
+	cut.Delay(labtest.Timeout)
 	alone := r.submit(charge(first, yearly(10), 1))
 	crossed := r.submit(charge(first, yearly(10), 1), charge(second, yearly(10), 1))
 	admin := nodeOf(t, set, 0).Client()
-	lab.Eventually(t, "both were executed", func() bool {
+	labtest.Eventually(t, "both were executed", func() bool {
 		stored := scripts.ReadBucket(admin.Get(t.Context(), "rl:v1:"+first).Val())
 		return len(stored) == 1 && stored[0].State.Level == 8*limit.Micro
 	})
-	lab.Eventually(t, "the other slot has answered", func() bool { return r.Stats().Store.InFlight == 2 })
+	labtest.Eventually(t, "the other slot has answered", func() bool { return r.Stats().Store.InFlight == 2 })
 	cut.Cut()
 	cut.Heal()
 	for name, c := range map[string]*failure.Call{"one slot": alone, "two slots": crossed} {
@@ -551,7 +552,7 @@ func TestStore_NothingIsExecutedTwice(t *testing.T) {
 			t.Errorf("the call of %s ended with %v, want reset", name, got)
 		}
 	}
-	lab.Eventually(t, "the shard is back", func() bool {
+	labtest.Eventually(t, "the shard is back", func() bool {
 		return r.cause(r.submit(charge(first, yearly(10), 0))) == failure.CauseNone
 	})
 	r.settle()
@@ -579,7 +580,7 @@ func TestStore_AsksABucketWithABlockLastWhileItsSlotMoves(t *testing.T) {
 				return admits(1)
 			}
 		})
-		guard, err := failure.NewGuard(r, nil, emergency.New(), failure.GuardConfig{Budget: lab.Timeout})
+		guard, err := failure.NewGuard(r, nil, emergency.New(), failure.GuardConfig{Budget: labtest.Timeout})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/storetest"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // front is a running Splitter. Like settled, it waits for refunds before it asks.
@@ -22,12 +23,12 @@ type front struct {
 }
 
 func (f front) Submit(c *failure.Call) {
-	lab.Eventually(f.t, "refunds arrive", func() bool { return f.slots.refunding.Load() == 0 })
+	labtest.Eventually(f.t, "refunds arrive", func() bool { return f.slots.refunding.Load() == 0 })
 	f.Splitter.Submit(c)
 }
 
 // inFront runs a Splitter in front of a server.
-func inFront(t *testing.T, server *lab.Server) front {
+func inFront(t *testing.T, server *labtest.Server) front {
 	t.Helper()
 	cfg := patient("unused:1")
 	breaker, err := failure.NewBreaker(cfg.Breaker)
@@ -43,7 +44,7 @@ func inFront(t *testing.T, server *lab.Server) front {
 		cancel()
 		running.Wait()
 	})
-	lab.Eventually(t, "the server is connected", func() bool { return store.Stats().Connected > 0 })
+	labtest.Eventually(t, "the server is connected", func() bool { return store.Stats().Connected > 0 })
 	times := &atomic.Int64{}
 	return front{NewSplitter(store, func() { times.Add(1) }), t, times}
 }
@@ -52,7 +53,7 @@ func inFront(t *testing.T, server *lab.Server) front {
 // script in one slot.
 func TestSplitter_ConformsWithAShardedServer(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{RedisLines: []string{"cluster-enabled yes"}})
+	server := labtest.NewServer(t, lab.Config{RedisLines: []string{"cluster-enabled yes"}})
 	if err := server.Client().Do(t.Context(), "cluster", "addslotsrange", 0, Slots-1).Err(); err != nil {
 		t.Fatal(err)
 	}
@@ -66,8 +67,8 @@ func TestSplitter_ConformsWithAShardedServer(t *testing.T) {
 // TestSplitter_LeavesOtherServersAlone: a call with several buckets stays one atomic step.
 func TestSplitter_LeavesOtherServersAlone(t *testing.T) {
 	t.Parallel()
-	f := inFront(t, lab.NewServer(t, lab.Config{}))
-	call := failure.NewCall([]limit.Charge{one("a"), one("b")}, time.Now().Add(lab.Timeout))
+	f := inFront(t, labtest.NewServer(t, lab.Config{}))
+	call := failure.NewCall([]limit.Charge{one("a"), one("b")}, time.Now().Add(labtest.Timeout))
 	f.Submit(call)
 	<-call.Done()
 	if call.Cause() != failure.CauseNone || f.times.Load() != 0 || f.slots.counts.crossSlot.Load() != 0 {

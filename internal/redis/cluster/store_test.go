@@ -18,6 +18,7 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/emergency"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // TestStore_Conforms runs the suite that every store passes.
@@ -55,7 +56,7 @@ func (s tagged) Submit(c *failure.Call) {
 type settled struct{ *rig }
 
 func (s settled) Submit(c *failure.Call) {
-	lab.Eventually(s.t, "refunds arrive", func() bool { return s.Stats().Refunds.InFlight == 0 })
+	labtest.Eventually(s.t, "refunds arrive", func() bool { return s.Stats().Refunds.InFlight == 0 })
 	s.rig.Submit(c)
 }
 
@@ -87,8 +88,8 @@ func followed(t *testing.T, set *lab.Cluster, r *rig) {
 
 // TestStore_AsTheServiceMay talks TLS, with the account that deploy/redis gives the service, and no other.
 func TestStore_AsTheServiceMay(t *testing.T) {
-	certs := lab.NewCertificates(t)
-	set := lab.NewCluster(t, lab.Config{
+	certs := labtest.NewCertificates(t)
+	set := labtest.NewCluster(t, lab.Config{
 		Replicas: lab.None, Secrets: lab.NewSecrets(),
 		TLS: &lab.Certificates{
 			CAFile: certs.CAFile, ServerCertFile: certs.ServerCertFile, ServerKeyFile: certs.ServerKeyFile,
@@ -117,7 +118,7 @@ func TestStore_AsTheServiceMay(t *testing.T) {
 // TestStore_CallsNodesByName uses the names that nodes announce, if that is what the operator prefers.
 func TestStore_CallsNodesByName(t *testing.T) {
 	t.Parallel()
-	set := lab.NewCluster(t, lab.Config{
+	set := labtest.NewCluster(t, lab.Config{
 		Replicas:   lab.None,
 		RedisLines: []string{"cluster-announce-hostname localhost", "cluster-preferred-endpoint-type hostname"},
 	})
@@ -139,7 +140,7 @@ func numbered(keys []string) string {
 	for _, key := range keys {
 		var n int64
 		_, _ = fmt.Sscanf(key[strings.LastIndexByte(key, ':')+1:], "%d", &n)
-		_, rest, _ := strings.Cut(lab.Decided(1, n, 1000), "\r\n")
+		_, rest, _ := strings.Cut(labtest.Decided(1, n, 1000), "\r\n")
 		all.WriteString(strings.TrimSuffix(rest, "\r\n"))
 	}
 	return bulk(all.String())
@@ -210,7 +211,7 @@ func TestStore_UnderAGuard(t *testing.T) {
 		if admitted.Load() < callers || failed.Load() < callers {
 			t.Errorf("%d admitted, %d failed: this tests little", admitted.Load(), failed.Load())
 		}
-		lab.Eventually(t, "every call has ended", func() bool {
+		labtest.Eventually(t, "every call has ended", func() bool {
 			s := r.Stats()
 			return s.Store.Queued+s.Store.InFlight+s.Refunds.InFlight == 0
 		})
@@ -281,7 +282,7 @@ func BenchmarkStore_Submit(b *testing.B) {
 						}
 						charges[i] = charge(key, yearly(limit.MaxTokens), 1)
 					}
-					c := failure.NewCall(charges, time.Now().Add(lab.Timeout))
+					c := failure.NewCall(charges, time.Now().Add(labtest.Timeout))
 					r.Submit(c)
 					if <-c.Done(); c.Cause() != failure.CauseNone {
 						b.Errorf("a call failed of %v", c.Cause())

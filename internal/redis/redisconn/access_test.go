@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 func TestAccess_ValidateReportsEveryContradiction(t *testing.T) {
@@ -54,7 +54,7 @@ func TestAccess_ReadsTheUserOfThePasswordFile(t *testing.T) {
 }
 
 func TestAccess_ReadsCertificatesAnew(t *testing.T) {
-	first, second := lab.NewCertificates(t), lab.NewCertificates(t)
+	first, second := labtest.NewCertificates(t), labtest.NewCertificates(t)
 	a := redisconn.Access{TLS: true, CAFile: first.CAFile, CertFile: first.ClientCertFile, KeyFile: first.ClientKeyFile}
 	before, err := a.Target("h:1")
 	if err != nil || len(before.TLS.Certificates) != 1 || before.TLS.ServerName != "h" {
@@ -80,7 +80,7 @@ func TestAccess_ReadsCertificatesAnew(t *testing.T) {
 }
 
 func TestAccess_AnyNameStillNeedsATrustedAuthority(t *testing.T) {
-	certs, strangers := lab.NewCertificates(t), lab.NewCertificates(t)
+	certs, strangers := labtest.NewCertificates(t), labtest.NewCertificates(t)
 	pair, err := tls.LoadX509KeyPair(certs.ServerCertFile, certs.ServerKeyFile)
 	if err != nil {
 		t.Fatal(err)

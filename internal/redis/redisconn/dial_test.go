@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // stagger is that of dial.go.
@@ -20,7 +20,7 @@ const stagger = 50 * time.Millisecond
 // resolve has every name of the test stand for the addresses. The name server takes delay for each answer.
 func resolve(t *testing.T, delay time.Duration, addresses ...string) {
 	before := net.DefaultResolver
-	net.DefaultResolver = lab.Names(delay, addresses...)
+	net.DefaultResolver = labtest.Names(delay, addresses...)
 	t.Cleanup(func() { net.DefaultResolver = before })
 }
 
@@ -53,7 +53,7 @@ func TestDial_SecondAddress(t *testing.T) {
 	}
 	defer func() { _ = silent.Close() }()
 	_, port, _ := net.SplitHostPort(silent.Addr().String())
-	certs := lab.NewCertificates(t)
+	certs := labtest.NewCertificates(t)
 	pair, err := tls.LoadX509KeyPair(certs.ServerCertFile, certs.ServerKeyFile)
 	if err != nil {
 		t.Fatal(err)
@@ -74,7 +74,7 @@ func TestDial_SecondAddress(t *testing.T) {
 		t.Fatal(err)
 	}
 	target.TLS.ServerName = "localhost" // the only name in the certificate
-	ctx, cancel := context.WithTimeout(t.Context(), lab.Timeout)
+	ctx, cancel := context.WithTimeout(t.Context(), labtest.Timeout)
 	defer cancel()
 	conn, err := redisconn.Dial(ctx, target)
 	if err != nil {

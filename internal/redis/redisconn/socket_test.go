@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // pinged returns a connection that has sent a command, and the server's end of it.
@@ -39,7 +39,7 @@ func TestConn_IsSilentOnlyWhileItWaitsForTheServer(t *testing.T) {
 	}
 	read := make(chan error)
 	go func() { _, err := conn.Read(make([]byte, 16)); read <- err }()
-	lab.Eventually(t, "the silence to grow", func() bool { return conn.Silence() > 5*time.Millisecond })
+	labtest.Eventually(t, "the silence to grow", func() bool { return conn.Silence() > 5*time.Millisecond })
 	if _, err := server.Write([]byte("+PONG\r\n")); err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +53,7 @@ func TestConn_ReadsAReplyThatHasArrivedAlsoAfterTheDeadline(t *testing.T) {
 	if _, err := server.Write([]byte("+PONG\r\n")); err != nil {
 		t.Fatal(err)
 	}
-	lab.Eventually(t, "the reply to arrive", conn.HasUnread)
+	labtest.Eventually(t, "the reply to arrive", conn.HasUnread)
 	for i, wantErr := range []bool{false, true} {
 		if err := conn.SetReadDeadline(time.Now().Add(-time.Second)); err != nil {
 			t.Fatal(err)

@@ -9,10 +9,11 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // user gives a test an account that may do what rules say, and nothing else.
-func user(server *lab.Server, rules ...string) redisconn.Access {
+func user(server *labtest.Server, rules ...string) redisconn.Access {
 	server.SetUser("limiter", "s3cret", append(rules, "~rl:*")...)
 	return redisconn.Access{Username: "limiter", Password: "s3cret"}
 }
@@ -22,14 +23,14 @@ var least = []string{"+evalsha", "+script|load", "+ping", "+role", "+time", "+ge
 
 func TestStore_LeastPrivilege(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	r := run(t, standalone(t, server.URL(), user(server, least...)), quick()).serving()
 	r.take(charge("k", 1))
 }
 
 func TestStore_PasswordRotation(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	admin := server.Client()
 	file := filepath.Join(t.TempDir(), "password")
 	write := func(password string) {
@@ -56,10 +57,10 @@ func TestStore_PasswordRotation(t *testing.T) {
 
 func TestStore_RefusedCredentials(t *testing.T) {
 	t.Parallel()
-	locked := lab.NewServer(t, lab.Config{Password: "s3cret"})
-	open := lab.NewServer(t, lab.Config{})
+	locked := labtest.NewServer(t, lab.Config{Password: "s3cret"})
+	open := labtest.NewServer(t, lab.Config{})
 	for name, c := range map[string]struct {
-		server *lab.Server
+		server *labtest.Server
 		access redisconn.Access
 		want   failure.Cause
 	}{
@@ -80,7 +81,7 @@ func TestStore_RefusedCredentials(t *testing.T) {
 // TestStore_LastErrorIsDiscreet: a server that does not know AUTH quotes it, with the account, in its error.
 func TestStore_LastErrorIsDiscreet(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{RedisLines: []string{`rename-command HELLO ""`, `rename-command AUTH ""`}})
+	server := labtest.NewServer(t, lab.Config{RedisLines: []string{`rename-command HELLO ""`, `rename-command AUTH ""`}})
 	access := redisconn.Access{Username: "accounting", Password: "hunter2"}
 	r := run(t, standalone(t, server.URL(), access), quick())
 	r.fails(failure.CauseOther)
@@ -99,7 +100,7 @@ func TestStore_RefusedPermissions(t *testing.T) {
 		"the keys":                {"resetkeys", "~rl:*"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			server := lab.NewServer(t, lab.Config{})
+			server := labtest.NewServer(t, lab.Config{})
 			r := run(t, standalone(t, server.URL(), user(server, least...)), quick()).serving()
 			server.ACL("limiter", rules[0])
 			r.fails(failure.CauseNoPerm)
@@ -112,16 +113,16 @@ func TestStore_RefusedPermissions(t *testing.T) {
 // TestStore_OneConnectionIsEnough: while one connection serves, another that cannot connect is no evidence.
 func TestStore_OneConnectionIsEnough(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{RedisLines: []string{"maxclients 2"}})
+	server := labtest.NewServer(t, lab.Config{RedisLines: []string{"maxclients 2"}})
 	admin := server.Client()
 	do(t, admin, "ping")
 	r := run(t, at(t, server.URL()), quick())
-	lab.Eventually(t, "one connection serves, the other fails again and again", func() bool {
+	labtest.Eventually(t, "one connection serves, the other fails again and again", func() bool {
 		return r.Stats().Connected == 1 && r.hooks.count("dialed max_clients") > 3
 	})
 	r.health.reset()
 	before := r.hooks.count("dialed max_clients")
-	lab.Eventually(t, "the other fails some more", func() bool {
+	labtest.Eventually(t, "the other fails some more", func() bool {
 		return r.hooks.count("dialed max_clients") > before+3
 	})
 	if got := r.health.count("failed max_clients"); got != 0 {
@@ -132,7 +133,7 @@ func TestStore_OneConnectionIsEnough(t *testing.T) {
 
 func TestStore_FullServer(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{RedisLines: []string{"maxclients 1"}})
+	server := labtest.NewServer(t, lab.Config{RedisLines: []string{"maxclients 1"}})
 	admin := server.Client()
 	do(t, admin, "ping")
 	r := run(t, at(t, server.URL()), quick())
@@ -144,7 +145,7 @@ func TestStore_FullServer(t *testing.T) {
 // A Secret made with echo ends in a newline, which the server's password may or may not include.
 func TestStore_PasswordWithFinalNewline(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	for password, want := range map[string]failure.Cause{
 		"s3cret": failure.CauseNone, "s3cret\n": failure.CauseNone, "other": failure.CauseAuth,
 	} {

@@ -10,6 +10,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // roundRobin is one address whose connections go to each backend in turn.
@@ -28,9 +29,9 @@ func (b *roundRobin) DialContext(ctx context.Context, network, _ string) (net.Co
 
 func TestStore_BehindLoadBalancer(t *testing.T) {
 	t.Parallel()
-	master := lab.NewServer(t, lab.Config{}).Addr()
+	master := labtest.NewServer(t, lab.Config{}).Addr()
 	host, port, _ := net.SplitHostPort(master)
-	replica := lab.NewServer(t, lab.Config{RedisLines: []string{"replicaof " + host + " " + port}}).Addr()
+	replica := labtest.NewServer(t, lab.Config{RedisLines: []string{"replicaof " + host + " " + port}}).Addr()
 	cfg := quick()
 	cfg.Timing.BackoffMin, cfg.Timing.BackoffMax = time.Hour, time.Hour
 

@@ -18,6 +18,7 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/scripts"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // model is a store that decides by pkg/limit, at the time of the bubble it lives in.
@@ -510,7 +511,7 @@ func TestBucketCache_AsksBeforeTokensRunOut(t *testing.T) {
 
 // The prefetch is the last that the fixed window grants, and the sliding window has an admission just before it.
 func TestBucketCache_ARequestFromPrefetchedTokensCanBeRefunded(t *testing.T) {
-	client := lab.NewServer(t, lab.Config{}).Client()
+	client := labtest.NewServer(t, lab.Config{}).Client()
 	b := limit.Bucket{Key: "k", Limits: []limit.Limit{limit.NewSlidingWindow(1000, 400*time.Millisecond), limit.NewFixedWindow(1000, time.Second)}}
 	const windowEnd = 1_800_000_000 * limit.Micro
 	decide := func(before time.Duration, charge limit.Charge) limit.Result {

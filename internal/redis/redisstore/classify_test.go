@@ -18,13 +18,14 @@ import (
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // reply brings an error reply through go-redis, which gives some of them types of their own.
 func replies(t *testing.T, texts []string) map[string]error {
 	t.Helper()
 	out := map[string]error{}
-	fake := lab.NewFake(t, func(args []string) string {
+	fake := labtest.NewFake(t, func(args []string) string {
 		if args[0] == "hello" {
 			return "*0\r\n"
 		}
@@ -159,12 +160,12 @@ func TestClassify_Transport(t *testing.T) {
 // client's certificate only after the handshake.
 func TestStore_TellsWhatIsWrongWithFilesAndCertificates(t *testing.T) {
 	t.Parallel()
-	certs, strangers := lab.NewCertificates(t), lab.NewCertificates(t)
-	server := lab.NewServer(t, lab.Config{TLS: certs})
-	older := lab.NewServer(t, lab.Config{TLS: certs, RedisLines: []string{"tls-protocols TLSv1.2"}})
+	certs, strangers := labtest.NewCertificates(t), labtest.NewCertificates(t)
+	server := labtest.NewServer(t, lab.Config{TLS: certs})
+	older := labtest.NewServer(t, lab.Config{TLS: certs, RedisLines: []string{"tls-protocols TLSv1.2"}})
 	trusted := redisconn.Access{CAFile: certs.CAFile, CertFile: certs.ClientCertFile, KeyFile: certs.ClientKeyFile}
 	for name, c := range map[string]struct {
-		server *lab.Server
+		server *labtest.Server
 		change func(*redisconn.Access)
 		want   failure.Cause
 	}{

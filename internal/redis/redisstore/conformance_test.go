@@ -7,11 +7,12 @@ import (
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/storetest"
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 func TestStore_Conforms(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	for name, n := range map[string]int{"one connection": 1, "three connections": 3} {
 		t.Run(name, func(t *testing.T) {
 			storetest.Run(t, func(t *testing.T) failure.Store {
@@ -26,7 +27,7 @@ func TestStore_Conforms(t *testing.T) {
 // TestStore_SpeaksEveryTransport checks each way to reach a server with the credentials it asks for.
 func TestStore_SpeaksEveryTransport(t *testing.T) {
 	t.Parallel()
-	certs := lab.NewCertificates(t)
+	certs := labtest.NewCertificates(t)
 	for name, c := range map[string]struct {
 		server lab.Config
 		access redisconn.Access
@@ -43,7 +44,7 @@ func TestStore_SpeaksEveryTransport(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			server := lab.NewServer(t, c.server)
+			server := labtest.NewServer(t, c.server)
 			r := run(t, standalone(t, server.URL(), c.access), quick()).serving()
 			if got := r.ask(); got != failure.CauseNone {
 				t.Errorf("a call failed of %v: %+v", got, r.Stats().LastError)

@@ -10,10 +10,10 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
@@ -29,12 +29,12 @@ func TestStore_ProvesWhileOpen(t *testing.T) {
 			t.Errorf("proved %d times although the breaker is closed", got)
 		}
 		r.health.set(failure.Open)
-		lab.Eventually(t, "proof comes in", func() bool { return r.health.count("proved") >= 4 })
+		labtest.Eventually(t, "proof comes in", func() bool { return r.health.count("proved") >= 4 })
 		server.Freeze()
-		lab.Eventually(t, "the connections notice", func() bool { return r.Stats().Connected == 0 })
+		labtest.Eventually(t, "the connections notice", func() bool { return r.Stats().Connected == 0 })
 		r.health.reset()
 		server.Thaw()
-		lab.Eventually(t, "new connections prove it", func() bool { return r.health.count("proved") >= 4 })
+		labtest.Eventually(t, "new connections prove it", func() bool { return r.health.count("proved") >= 4 })
 	})
 }
 
@@ -97,9 +97,9 @@ func TestStore_WithBreaker(t *testing.T) {
 			t.Errorf("first decision: %+v", d)
 		}
 		server.Kill()
-		lab.Eventually(t, "the breaker is open", func() bool { return g.decide().Cause == failure.CauseBreakerOpen })
+		labtest.Eventually(t, "the breaker is open", func() bool { return g.decide().Cause == failure.CauseBreakerOpen })
 		server.Accept()
-		lab.Eventually(t, "the quarantine ends early", func() bool { return g.decide().Allowed })
+		labtest.Eventually(t, "the quarantine ends early", func() bool { return g.decide().Allowed })
 		g.moved("closed to open: failures", "open to closed: proof")
 	})
 }
@@ -113,9 +113,9 @@ func TestStore_ABurstAfterAnOutageWithoutRequests(t *testing.T) {
 			t.Errorf("first decision: %+v", d)
 		}
 		server.Freeze()
-		lab.Eventually(t, "the breaker is open", func() bool { return g.breaker.State() == failure.Open })
+		labtest.Eventually(t, "the breaker is open", func() bool { return g.breaker.State() == failure.Open })
 		server.Thaw()
-		lab.Eventually(t, "the breaker is closed", func() bool { return g.breaker.State() == failure.Closed })
+		labtest.Eventually(t, "the breaker is closed", func() bool { return g.breaker.State() == failure.Closed })
 		var refused atomic.Int64
 		var requests sync.WaitGroup
 		for range 200 {

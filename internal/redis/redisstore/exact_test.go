@@ -20,6 +20,7 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/scripts"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // TestBucketCache_IsExact has several processes with a cache each share a bucket. The time is that of a bubble, also
@@ -27,7 +28,7 @@ import (
 // was admitted must be what a bucket without a cache would have admitted, and what was charged for nothing must be
 // little.
 func TestBucketCache_IsExact(t *testing.T) {
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	sha, err := server.Client().ScriptLoad(t.Context(), storetest.ClockInArgument+scripts.Decide()).Result()
 	if err != nil {
 		t.Fatal(err)

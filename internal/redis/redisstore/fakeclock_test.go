@@ -7,10 +7,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
@@ -21,9 +21,9 @@ func onFakeClock(t *testing.T, test func(*testing.T, *memredis.Server)) {
 }
 
 // admitting answers as a master that admits every bucket of a command.
-var admitting = lab.Healthy(func(args []string) string {
+var admitting = labtest.Healthy(func(args []string) string {
 	buckets, _ := strconv.Atoi(args[2])
-	_, one, _ := strings.Cut(strings.TrimSuffix(lab.Decided(1, 9, 1000), "\r\n"), "\r\n")
+	_, one, _ := strings.Cut(strings.TrimSuffix(labtest.Decided(1, 9, 1000), "\r\n"), "\r\n")
 	return "$" + strconv.Itoa(buckets*len(one)) + "\r\n" + strings.Repeat(one, buckets) + "\r\n"
 })
 

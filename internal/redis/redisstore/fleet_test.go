@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
@@ -30,7 +30,7 @@ func TestStore_AFleetReconnectsWithoutAStorm(t *testing.T) {
 			r.serving()
 		}
 
-		first.Say(func([]string) string { return lab.HangUp }) // It still accepts, as a load balancer would.
+		first.Say(func([]string) string { return labtest.HangUp }) // It still accepts, as a load balancer would.
 		first.Cut()
 		lost := time.Now()
 		time.Sleep(outage * 100 * time.Millisecond)
@@ -53,7 +53,7 @@ func TestStore_AFleetReconnectsWithoutAStorm(t *testing.T) {
 				t.Errorf("%d dials in the %d. stretch of 100 ms, want at most %d", n, i+5, most)
 			}
 		}
-		lab.Eventually(t, "no connection is kept to spare", func() bool { return second.Conns() == services*connections })
+		labtest.Eventually(t, "no connection is kept to spare", func() bool { return second.Conns() == services*connections })
 
 		// One connection each connection, and one to spare where every connection had found its own way.
 		if got, most := sum(up), services*(connections+1); got > most {

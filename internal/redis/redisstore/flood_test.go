@@ -16,6 +16,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
@@ -38,7 +39,7 @@ func scriptCalls(t testing.TB, client *redis.Client) (calls int64) {
 
 // TestStore_FloodDoesNotReachRedis: one tenant sends far more than it may. Others are decided as ever.
 func TestStore_FloodDoesNotReachRedis(t *testing.T) {
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	client := server.Client()
 	cfg := quick()
 	cfg.Timing.CheckInterval = time.Hour
@@ -66,7 +67,7 @@ func TestStore_FloodDoesNotReachRedis(t *testing.T) {
 		t.Error("a neighbour of the flood was denied")
 	}
 	do(t, client, "flushall")
-	lab.Eventually(t, "the reset is noticed", func() bool { return r.take(flooding)[0].Allowed })
+	labtest.Eventually(t, "the reset is noticed", func() bool { return r.take(flooding)[0].Allowed })
 
 	cfg.NoCache = true
 	r = run(t, at(t, server.URL()), cfg).serving()
@@ -77,7 +78,7 @@ func TestStore_FloodDoesNotReachRedis(t *testing.T) {
 
 // TestStore_ConcurrentFlood has every connection and many callers meet in one bucket, beside requests for two.
 func TestStore_ConcurrentFlood(t *testing.T) {
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	r := run(t, at(t, server.URL()), quick()).serving()
 	one, other := charge("one", 1), charge("other", 1)
 	one.Limits, other.Limits = []limit.Limit{hourly(100)}, []limit.Limit{hourly(1_000_000)}
@@ -102,7 +103,7 @@ func TestStore_ConcurrentFlood(t *testing.T) {
 		t.Errorf("%d admitted by a bucket of 100", got)
 	}
 	other.Cost = 0
-	lab.Eventually(t, "the other bucket was charged for the requests that were admitted, and for no others", func() bool {
+	labtest.Eventually(t, "the other bucket was charged for the requests that were admitted, and for no others", func() bool {
 		return 1_000_000-r.take(other)[0].Remaining == both.Load()
 	})
 	if r.Stats().Cache.Denied == 0 {
@@ -122,9 +123,9 @@ type denying struct {
 func newDenying(t *testing.T, cfg redisstore.Config) *denying {
 	d := &denying{ch: charge("denied", 1)}
 	d.ch.Limits = []limit.Limit{limit.NewSlidingWindow(1, time.Hour)}
-	d.fake = memredis.New(t).NewServer(lab.Healthy(func([]string) string {
+	d.fake = memredis.New(t).NewServer(labtest.Healthy(func([]string) string {
 		d.asked.Add(1)
-		return lab.Decided(0, 0, 3600e6)
+		return labtest.Decided(0, 0, 3600e6)
 	}))
 	cfg.Timing.CheckInterval = time.Hour
 	d.rig = run(t, inMemory(d.fake), cfg).serving()
@@ -169,19 +170,19 @@ func TestStore_BreakerHasTheCacheAside(t *testing.T) {
 func TestStore_FailureEmptiesTheCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDenying(t, quick())
-		denies := func(args []string) string { d.asked.Add(1); return lab.Decided(0, 0, 3600e6) }
+		denies := func(args []string) string { d.asked.Add(1); return labtest.Decided(0, 0, 3600e6) }
 		for trouble, want := range map[string]failure.Cause{
 			"-OOM command not allowed\r\n": failure.CauseOOM, "$1\r\nx\r\n": failure.CauseProtocol,
 		} {
 			d.known()
-			d.fake.Say(lab.Healthy(func([]string) string { return trouble }))
+			d.fake.Say(labtest.Healthy(func([]string) string { return trouble }))
 			if got := d.cause(d.submit(charge("other", 1))); got != want {
 				t.Errorf("%q: the call ended with %v, want %v", trouble, got, want)
 			}
 			if got := d.cause(d.submit(d.ch)); got != want {
 				t.Errorf("%q: a call for the denied bucket ended with %v, want %v", trouble, got, want)
 			}
-			d.fake.Say(lab.Healthy(denies))
+			d.fake.Say(labtest.Healthy(denies))
 			d.serving()
 		}
 	})
@@ -192,14 +193,14 @@ func TestStore_CountsFromTheQuestion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDenying(t, quick())
 		const wait = 20 * time.Millisecond
-		d.fake.Say(lab.Healthy(func([]string) string {
+		d.fake.Say(labtest.Healthy(func([]string) string {
 			time.Sleep(wait + time.Microsecond)
-			return lab.Decided(0, 0, wait.Microseconds())
+			return labtest.Decided(0, 0, wait.Microseconds())
 		}))
 		d.take(d.ch)
-		d.fake.Say(lab.Healthy(func([]string) string {
+		d.fake.Say(labtest.Healthy(func([]string) string {
 			d.asked.Add(1)
-			return lab.Decided(1, 9, 1000)
+			return labtest.Decided(1, 9, 1000)
 		}))
 		if !d.reaches() {
 			t.Error("a denial that was over when its reply came was kept")
@@ -209,12 +210,12 @@ func TestStore_CountsFromTheQuestion(t *testing.T) {
 
 // TestStore_NoConnectionNoCache: a store that cannot be asked does not answer, and a new one knows nothing yet.
 func TestStore_NoConnectionNoCache(t *testing.T) {
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	r := run(t, at(t, server.URL()), quick()).serving()
 	ch := charge("denied", 1)
 	ch.Limits = []limit.Limit{hourly(1)}
 	r.take(ch)
-	lab.Eventually(t, "a denial is answered from the cache", func() bool {
+	labtest.Eventually(t, "a denial is answered from the cache", func() bool {
 		return !r.take(ch)[0].Allowed && r.Stats().Cache.Denied > 0
 	})
 	server.Kill()
@@ -238,12 +239,12 @@ func TestStore_FullQueueStillDenies(t *testing.T) {
 		d := newDenying(t, cfg)
 		hanging := make(chan struct{})
 		d.known()
-		d.fake.Say(lab.Healthy(func([]string) string {
+		d.fake.Say(labtest.Healthy(func([]string) string {
 			<-hanging
-			return lab.Decided(1, 9, 1000)
+			return labtest.Decided(1, 9, 1000)
 		}))
 		waiting := []*failure.Call{d.submit(charge("a", 1))}
-		lab.Eventually(t, "the connection hangs", func() bool { return d.Stats().InFlight == 1 })
+		labtest.Eventually(t, "the connection hangs", func() bool { return d.Stats().InFlight == 1 })
 		waiting = append(waiting, d.submit(charge("b", 1)))
 		if got := d.cause(d.submit(charge("c", 1))); got != failure.CauseQueueFull {
 			t.Errorf("a call beyond the queue ended with %v", got)

@@ -15,21 +15,22 @@ import (
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
 // TestStore_BatchesWhatHasGathered holds the only connection's answer back while more calls come.
 func TestStore_BatchesWhatHasGathered(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
-	proxy := lab.NewProxy(t, server.Network(), server.Addr())
+	server := labtest.NewServer(t, lab.Config{})
+	proxy := labtest.NewProxy(t, server.Network(), server.Addr())
 	cfg := quick()
 	cfg.Connections, cfg.NoCache, cfg.Timing.CheckInterval = 1, true, time.Hour
 	cfg.SetBounds(0, 30)
 	r := run(t, at(t, "redis://"+proxy.Addr()), cfg).serving()
-	proxy.Delay(lab.Timeout)
+	proxy.Delay(labtest.Timeout)
 	calls := []*failure.Call{r.submit(charge("k", 1))}
-	lab.Eventually(t, "the first call is sent", func() bool { return r.Stats().InFlight == 1 })
+	labtest.Eventually(t, "the first call is sent", func() bool { return r.Stats().InFlight == 1 })
 	for range 50 {
 		calls = append(calls, r.submit(charge("k", 1)))
 	}
@@ -53,15 +54,15 @@ func TestStore_BatchesWhatHasGathered(t *testing.T) {
 
 func TestStore_FullQueue(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
-	proxy := lab.NewProxy(t, server.Network(), server.Addr())
+	server := labtest.NewServer(t, lab.Config{})
+	proxy := labtest.NewProxy(t, server.Network(), server.Addr())
 	cfg := quick()
 	cfg.Connections, cfg.Timing.CheckInterval = 1, time.Hour
 	cfg.SetBounds(3, 0)
 	r := run(t, at(t, "redis://"+proxy.Addr()), cfg).serving()
-	proxy.Delay(lab.Timeout)
+	proxy.Delay(labtest.Timeout)
 	calls := []*failure.Call{r.submit(charge("k", 1))}
-	lab.Eventually(t, "the first call is sent", func() bool { return r.Stats().InFlight == 1 })
+	labtest.Eventually(t, "the first call is sent", func() bool { return r.Stats().InFlight == 1 })
 	for range 3 {
 		calls = append(calls, r.submit(charge("k", 1)))
 	}
@@ -82,7 +83,7 @@ func TestStore_FullQueue(t *testing.T) {
 // TestStore_LateCallsAreNotSent: what waited too long would charge for nobody.
 func TestStore_LateCallsAreNotSent(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	r := run(t, at(t, server.URL()), quick()).serving()
 	late := failure.NewCall([]limit.Charge{charge("late", 1)}, time.Now())
 	r.Submit(late)
@@ -92,7 +93,7 @@ func TestStore_LateCallsAreNotSent(t *testing.T) {
 	if n := server.Client().Exists(t.Context(), charge("late", 1).Key).Val(); n != 0 {
 		t.Error("a dropped call was charged")
 	}
-	lab.Eventually(t, "the hook, which runs after the call has ended", func() bool { return r.hooks.count("dropped dropped") > 0 })
+	labtest.Eventually(t, "the hook, which runs after the call has ended", func() bool { return r.hooks.count("dropped dropped") > 0 })
 	if r.hooks.count("dropped dropped") != 1 || r.health.count("answered none") != 0 {
 		t.Errorf("hooks: %v, evidence: %v", r.hooks.all(), r.health.all())
 	}
@@ -100,7 +101,7 @@ func TestStore_LateCallsAreNotSent(t *testing.T) {
 
 func TestStore_PanicCostsOneBatch(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	r := run(t, at(t, server.URL()), quick()).serving()
 	r.health.explode(true)
 	if got := r.ask(); got != failure.CauseOther {
@@ -130,7 +131,7 @@ func (e exploding) Resolve(ctx context.Context) (redisconn.Target, error) {
 
 func TestStore_PanicWhileConnecting(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	cfg := quick()
 	cfg.Connections = 1
 	left := 3
@@ -143,7 +144,7 @@ func TestStore_PanicWhileConnecting(t *testing.T) {
 
 // TestStore_PanicWhileOpening: the name of the server has two addresses, and the attempt at the first one meets a bug.
 func TestStore_PanicWhileOpening(t *testing.T) {
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	_, port, _ := net.SplitHostPort(server.Addr())
 	newNames(t, 0, "127.0.0.1", "127.0.0.2")
 	cfg := quick()
@@ -170,7 +171,7 @@ func TestStore_Close(t *testing.T) {
 		r := run(t, inMemory(server), cfg).serving()
 		server.Delay(20 * time.Millisecond)
 		inFlight := r.submit(charge("k", 1))
-		lab.Eventually(t, "the first call is sent", func() bool { return r.Stats().InFlight == 1 })
+		labtest.Eventually(t, "the first call is sent", func() bool { return r.Stats().InFlight == 1 })
 		queued := r.submit(charge("k", 1))
 		r.stop()
 		if got := r.cause(inFlight); got != failure.CauseNone {
@@ -182,7 +183,7 @@ func TestStore_Close(t *testing.T) {
 		if got := r.ask(); got != failure.CauseClosed {
 			t.Errorf("a call after the end failed of %v, want closed", got)
 		}
-		lab.Eventually(t, "the connections are gone", func() bool { return server.Conns() == 0 })
+		labtest.Eventually(t, "the connections are gone", func() bool { return server.Conns() == 0 })
 	})
 }
 

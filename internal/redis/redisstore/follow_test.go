@@ -14,6 +14,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
@@ -26,7 +27,7 @@ type mover struct {
 	unknown  bool // nobody knows where the master is
 }
 
-func newMover(s *lab.Server) *mover {
+func newMover(s *labtest.Server) *mover {
 	return &mover{target: target(s), moved: make(chan struct{})}
 }
 
@@ -34,7 +35,7 @@ func newMoverInMemory(s *memredis.Server) *mover {
 	return &mover{target: redisconn.Target{Address: s.Addr(), Dialer: s.Network}, moved: make(chan struct{})}
 }
 
-func target(s *lab.Server) redisconn.Target {
+func target(s *labtest.Server) redisconn.Target {
 	return redisconn.Target{Address: s.Addr()}
 }
 
@@ -69,7 +70,7 @@ func (m *mover) suspected() bool {
 }
 
 // move is what Sentinels would announce.
-func (m *mover) move(to *lab.Server) { m.moveTo(to.Addr()) }
+func (m *mover) move(to *labtest.Server) { m.moveTo(to.Addr()) }
 
 func (m *mover) moveTo(address string) {
 	m.mu.Lock()
@@ -80,10 +81,10 @@ func (m *mover) moveTo(address string) {
 }
 
 // decides waits until calls are decided at s, and fails if one is decided elsewhere after that.
-func (r *rig) decides(at *lab.Server) {
+func (r *rig) decides(at *labtest.Server) {
 	r.t.Helper()
 	probe := charge("where", 1)
-	lab.Eventually(r.t, "a call is decided there", func() bool {
+	labtest.Eventually(r.t, "a call is decided there", func() bool {
 		r.cause(r.submit(probe))
 		return at.Client().Exists(r.t.Context(), probe.Key).Val() == 1
 	})
@@ -93,7 +94,7 @@ func (r *rig) decides(at *lab.Server) {
 // another, and soon all of them are decided at the new one.
 func TestStore_FollowsTheMaster(t *testing.T) {
 	t.Parallel()
-	first, second := lab.NewServer(t, lab.Config{}), lab.NewServer(t, lab.Config{})
+	first, second := labtest.NewServer(t, lab.Config{}), labtest.NewServer(t, lab.Config{})
 	m := newMover(first)
 	r := run(t, m, quick()).serving()
 	var failed []failure.Cause
@@ -111,7 +112,7 @@ func TestStore_FollowsTheMaster(t *testing.T) {
 	r.decides(first)
 	m.move(second)
 	r.decides(second)
-	lab.Eventually(t, "every connection has left the old master", func() bool {
+	labtest.Eventually(t, "every connection has left the old master", func() bool {
 		return len(first.Client().ClientList(t.Context()).Val()) > 0 && r.Stats().Connected == 2 && connections(t, first) == 0
 	})
 	stop()
@@ -151,20 +152,20 @@ func (m *answersOnce) Resolve(ctx context.Context) (redisconn.Target, error) {
 // TestStore_ServesWhileItTellsOfANewMaster holds up the goroutine that switches, as a busy machine may do.
 func TestStore_ServesWhileItTellsOfANewMaster(t *testing.T) {
 	onFakeClock(t, func(t *testing.T, first *memredis.Server) {
-		second := first.Network.NewServer(lab.Healthy(func([]string) string { return lab.Decided(1, 77, 1000) }))
+		second := first.Network.NewServer(labtest.Healthy(func([]string) string { return labtest.Decided(1, 77, 1000) }))
 		m := &answersOnce{mover: newMoverInMemory(first), first: first.Addr()}
 		cfg := quick()
 		cfg.Hooks.MasterChanged = func(string, string) { <-t.Context().Done() }
 		r := run(t, m, cfg).serving()
 		m.moveTo(second.Addr())
-		lab.Eventually(t, "a call is decided at the new master", func() bool {
+		labtest.Eventually(t, "a call is decided at the new master", func() bool {
 			return r.take(charge("k", 1))[0].Remaining == 77
 		})
 	})
 }
 
 // connections is the number of connections to s that have run the script.
-func connections(t *testing.T, s *lab.Server) int {
+func connections(t *testing.T, s *labtest.Server) int {
 	t.Helper()
 	return strings.Count(s.Client().ClientList(t.Context()).Val(), "cmd=evalsha")
 }
@@ -212,13 +213,13 @@ func TestStore_LeavesAHungMaster(t *testing.T) {
 // TestStore_PassesAHungMaster: a new master that hangs does not keep the connections from the one after it.
 func TestStore_PassesAHungMaster(t *testing.T) {
 	t.Parallel()
-	first, third := lab.NewServer(t, lab.Config{}), lab.NewServer(t, lab.Config{})
+	first, third := labtest.NewServer(t, lab.Config{}), labtest.NewServer(t, lab.Config{})
 	m := newMover(first)
 	cfg := quick()
-	cfg.Timing.Timeout = 10 * lab.Timeout
+	cfg.Timing.Timeout = 10 * labtest.Timeout
 	r := run(t, m, cfg).serving()
 	asked := make(chan struct{}, 100)
-	second := lab.NewFake(t, func([]string) string {
+	second := labtest.NewFake(t, func([]string) string {
 		asked <- struct{}{}
 		return ""
 	})
@@ -232,13 +233,13 @@ func TestStore_PassesAHungMaster(t *testing.T) {
 // as it is one.
 func TestStore_WaitsForTheNewMaster(t *testing.T) {
 	t.Parallel()
-	first, second := lab.NewServer(t, lab.Config{}), lab.NewServer(t, lab.Config{})
+	first, second := labtest.NewServer(t, lab.Config{}), labtest.NewServer(t, lab.Config{})
 	host, port, _ := net.SplitHostPort(first.Addr())
 	do(t, second.Client(), "replicaof", host, port)
 	m := newMover(first)
 	r := run(t, m, quick()).serving()
 	m.move(second)
-	lab.Eventually(t, "the replica is refused", func() bool { return r.hooks.count("dialed readonly") > 0 })
+	labtest.Eventually(t, "the replica is refused", func() bool { return r.hooks.count("dialed readonly") > 0 })
 	do(t, second.Client(), "replicaof", "no", "one")
 	r.decides(second)
 }
@@ -247,47 +248,47 @@ func TestStore_WaitsForTheNewMaster(t *testing.T) {
 // the breaker is not told to try it.
 func TestStore_VouchesOnlyForAMasterThatWrites(t *testing.T) {
 	t.Parallel()
-	first := lab.NewServer(t, lab.Config{})
-	second := lab.NewServer(t, lab.Config{RedisLines: []string{"min-replicas-to-write 1"}})
+	first := labtest.NewServer(t, lab.Config{})
+	second := labtest.NewServer(t, lab.Config{RedisLines: []string{"min-replicas-to-write 1"}})
 	m := newMover(first)
 	r := run(t, m, quick()).serving()
 	r.health.set(failure.Open)
 	m.move(second)
-	lab.Eventually(t, "every connection is at the new master", func() bool {
+	labtest.Eventually(t, "every connection is at the new master", func() bool {
 		return r.Stats().Address == second.Addr() && connections(t, second) == 2
 	})
-	lab.Eventually(t, "a proof has failed", func() bool { return r.Stats().LastError.Cause == failure.CauseNoReplicas })
+	labtest.Eventually(t, "a proof has failed", func() bool { return r.Stats().LastError.Cause == failure.CauseNoReplicas })
 	if got := r.health.count("moved"); got != 0 {
 		t.Errorf("it was called proved: %v", r.health.all())
 	}
 	do(t, second.Client(), "config", "set", "min-replicas-to-write", "0")
-	lab.Eventually(t, "the breaker is told of the move", func() bool { return r.health.count("moved") == 1 })
+	labtest.Eventually(t, "the breaker is told of the move", func() bool { return r.health.count("moved") == 1 })
 }
 
 // TestStore_ProofWrites: a server that cannot write proves nothing while the breaker is open.
 func TestStore_ProofWrites(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	r := run(t, at(t, server.URL()), quick()).serving()
 	do(t, server.Client(), "config", "set", "min-replicas-to-write", "1")
 	r.health.set(failure.Open)
-	lab.Eventually(t, "a proof has failed", func() bool { return r.Stats().LastError.Cause == failure.CauseNoReplicas })
+	labtest.Eventually(t, "a proof has failed", func() bool { return r.Stats().LastError.Cause == failure.CauseNoReplicas })
 	r.health.reset()
 	do(t, server.Client(), "config", "set", "min-replicas-to-write", "0")
-	lab.Eventually(t, "a proof succeeds", func() bool { return r.health.count("proved") > 0 })
-	lab.Eventually(t, "the proof leaves nothing behind", func() bool {
+	labtest.Eventually(t, "a proof succeeds", func() bool { return r.health.count("proved") > 0 })
+	labtest.Eventually(t, "the proof leaves nothing behind", func() bool {
 		return server.Client().DBSize(t.Context()).Val() == 0
 	})
 }
 
 func TestStore_SuspectsTheMaster(t *testing.T) {
 	t.Parallel()
-	server, other := lab.NewServer(t, lab.Config{}), lab.NewServer(t, lab.Config{})
+	server, other := labtest.NewServer(t, lab.Config{}), labtest.NewServer(t, lab.Config{})
 	m := newMover(server)
 	r := run(t, m, quick()).serving()
 	host, port, _ := net.SplitHostPort(other.Addr())
 	do(t, server.Client(), "replicaof", host, port)
-	lab.Eventually(t, "a demoted master is suspected", func() bool {
+	labtest.Eventually(t, "a demoted master is suspected", func() bool {
 		r.ask()
 		return m.suspected()
 	})
@@ -295,7 +296,7 @@ func TestStore_SuspectsTheMaster(t *testing.T) {
 	r.serving()
 	m.suspected()
 	server.Kill()
-	lab.Eventually(t, "a dead master is suspected", m.suspected)
+	labtest.Eventually(t, "a dead master is suspected", m.suspected)
 }
 
 // TestStore_DoesNotWaitForNews: while nobody knows where the master is, calls fail at once, as if it were known to be
@@ -309,6 +310,6 @@ func TestStore_DoesNotWaitForNews(t *testing.T) {
 		r := run(t, m, cfg)
 		r.endsAfter(cfg.Timing.Timeout, failure.CauseDial) // The first attempt to connect is waited for.
 		r.endsAfter(0, failure.CauseDial)
-		lab.Eventually(t, "the breaker is told", func() bool { return r.health.count("failed dial") > 0 })
+		labtest.Eventually(t, "the breaker is told", func() bool { return r.health.count("failed dial") > 0 })
 	})
 }

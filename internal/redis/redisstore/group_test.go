@@ -13,6 +13,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // elsewhere is a Redirect that writes down what it is given, and fails it.
@@ -41,17 +42,17 @@ func node(t *testing.T, url string) (r *rig, e *elsewhere, hold, release func())
 	e = &elsewhere{seen: map[string]redisstore.Redirection{}}
 	network, address, _ := strings.Cut(url, "://")
 	_ = network
-	proxy := lab.NewProxy(t, "tcp", address)
+	proxy := labtest.NewProxy(t, "tcp", address)
 	cfg := quick()
 	cfg.Connections, cfg.Timing.CheckInterval = 1, time.Hour
 	cfg.Redirect = e.redirect
 	r = run(t, at(t, "redis://"+proxy.Addr()), cfg).serving()
-	return r, e, func() { proxy.Delay(lab.Timeout) }, proxy.Heal
+	return r, e, func() { proxy.Delay(labtest.Timeout) }, proxy.Heal
 }
 
 // in returns a call for one bucket in a slot.
 func in(slot uint16, key string) *failure.Call {
-	c := failure.NewCall([]limit.Charge{{Key: key, Limits: []limit.Limit{hourly(10)}, Cost: 1, Endpoint: endpoint}}, time.Now().Add(lab.Timeout))
+	c := failure.NewCall([]limit.Charge{{Key: key, Limits: []limit.Limit{hourly(10)}, Cost: 1, Endpoint: endpoint}}, time.Now().Add(labtest.Timeout))
 	c.Route.Slot = slot
 	return c
 }
@@ -62,7 +63,7 @@ func together(r *rig, hold, release func(), calls ...*failure.Call) {
 	hold()
 	first := in(0, "first")
 	r.Submit(first)
-	lab.Eventually(r.t, "the first call is sent", func() bool { return r.Stats().InFlight == 1 })
+	labtest.Eventually(r.t, "the first call is sent", func() bool { return r.Stats().InFlight == 1 })
 	for _, c := range calls {
 		r.Submit(c)
 	}
@@ -76,7 +77,7 @@ func together(r *rig, hold, release func(), calls ...*failure.Call) {
 // TestStore_OneCommandPerSlot has calls of three slots share a round trip.
 func TestStore_OneCommandPerSlot(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	r, _, hold, release := node(t, server.URL())
 	var calls []*failure.Call
 	for n := range 30 {
@@ -102,7 +103,7 @@ func TestStore_OneCommandPerSlot(t *testing.T) {
 	}
 }
 
-func evalshas(t *testing.T, server *lab.Server) (calls int) {
+func evalshas(t *testing.T, server *labtest.Server) (calls int) {
 	t.Helper()
 	stats := server.Client().InfoMap(t.Context(), "commandstats").Val()["Commandstats"]["cmdstat_evalsha"]
 	if _, err := fmt.Sscanf(stats, "calls=%d", &calls); err != nil {
@@ -112,10 +113,10 @@ func evalshas(t *testing.T, server *lab.Server) (calls int) {
 }
 
 // byKey is a fake that answers each bucket as it is told, and "asking" with OK. It does not record proofs.
-func byKey(t *testing.T, answers map[string]string) (fake *lab.Fake, commands func() []string) {
+func byKey(t *testing.T, answers map[string]string) (fake *labtest.Fake, commands func() []string) {
 	var mu sync.Mutex
 	var seen []string
-	fake = lab.NewFake(t, lab.Healthy(func(args []string) string {
+	fake = labtest.NewFake(t, labtest.Healthy(func(args []string) string {
 		mu.Lock()
 		defer mu.Unlock()
 		if args[0] == "asking" {
@@ -127,7 +128,7 @@ func byKey(t *testing.T, answers map[string]string) (fake *lab.Fake, commands fu
 		}
 		answer, ok := answers[args[3]]
 		if !ok {
-			return lab.Decided(1, 9, 1000)
+			return labtest.Decided(1, 9, 1000)
 		}
 		if answer == noScriptOnce {
 			delete(answers, args[3])
@@ -222,7 +223,7 @@ func TestStore_AskingGoesAhead(t *testing.T) {
 // TestStore_AConnectionBreaksBetweenAnswers: what was answered counts, and nothing is sent again.
 func TestStore_AConnectionBreaksBetweenAnswers(t *testing.T) {
 	t.Parallel()
-	fake, commands := byKey(t, map[string]string{"two": "", "three": lab.HangUp})
+	fake, commands := byKey(t, map[string]string{"two": "", "three": labtest.HangUp})
 	r, _, hold, release := node(t, fake.URL())
 	one, two, three := in(1, "one"), in(2, "two"), in(3, "three")
 	together(r, hold, release, one, two, three)
@@ -238,7 +239,7 @@ func TestStore_AConnectionBreaksBetweenAnswers(t *testing.T) {
 // TestStore_DeniedCallsChargeNothing: another part of the request has been denied.
 func TestStore_DeniedCallsChargeNothing(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	r, _, _, _ := node(t, server.URL())
 	for range 3 {
 		c := in(1, "denied")
@@ -256,11 +257,11 @@ func TestStore_DeniedCallsChargeNothing(t *testing.T) {
 // TestStore_RefundClearsACachedDenial: a bucket that is known to deny still takes back what it was charged, and admits
 // again at once.
 func TestStore_RefundClearsACachedDenial(t *testing.T) {
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	r := run(t, at(t, server.URL()), quick()).serving()
 	full := limit.Charge{Key: "rl:back", Limits: []limit.Limit{hourly(3)}, Cost: 3}
 	r.take(full)
-	lab.Eventually(t, "the bucket is known to deny", func() bool { // A slow machine may let a denial expire.
+	labtest.Eventually(t, "the bucket is known to deny", func() bool { // A slow machine may let a denial expire.
 		if got := r.take(full)[0]; got.Allowed {
 			t.Fatalf("an empty bucket admits: %+v", got)
 		}

@@ -10,11 +10,11 @@ import (
 	"github.com/redis/go-redis/v9"
 	"go.uber.org/goleak"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -140,9 +140,9 @@ type rig struct {
 // reach them: a test that needs them to run out sets its own, on the fake clock if it can.
 func quick() redisstore.Config {
 	return redisstore.Config{
-		Budget: lab.Timeout,
+		Budget: labtest.Timeout,
 		Timing: redisstore.Timing{
-			Timeout: lab.Timeout, BackoffMin: 5 * time.Millisecond, BackoffMax: 50 * time.Millisecond,
+			Timeout: labtest.Timeout, BackoffMin: 5 * time.Millisecond, BackoffMax: 50 * time.Millisecond,
 			CheckInterval: 50 * time.Millisecond, ProofInterval: 20 * time.Millisecond,
 		},
 	}
@@ -212,7 +212,7 @@ func (r *rig) serving() *rig {
 			r.t.Logf("stats: %+v", r.Stats())
 		}
 	}()
-	lab.Eventually(r.t, "every connection serves", func() bool {
+	labtest.Eventually(r.t, "every connection serves", func() bool {
 		s := r.Stats()
 		return s.Connected == s.Connections
 	})
@@ -221,7 +221,7 @@ func (r *rig) serving() *rig {
 
 // submit hands a call to the store; its caller would wait for a long time.
 func (r *rig) submit(charges ...limit.Charge) *failure.Call {
-	c := failure.NewCall(charges, time.Now().Add(lab.Timeout))
+	c := failure.NewCall(charges, time.Now().Add(labtest.Timeout))
 	r.Submit(c)
 	return c
 }
@@ -229,7 +229,7 @@ func (r *rig) submit(charges ...limit.Charge) *failure.Call {
 // cause waits for c and returns what it failed of.
 func (r *rig) cause(c *failure.Call) failure.Cause {
 	r.t.Helper()
-	timeout := time.NewTimer(lab.Timeout)
+	timeout := time.NewTimer(labtest.Timeout)
 	defer timeout.Stop()
 	select {
 	case <-c.Done():
@@ -249,7 +249,7 @@ func (r *rig) ask() failure.Cause {
 // heals waits until calls succeed.
 func (r *rig) heals() {
 	r.t.Helper()
-	lab.Eventually(r.t, "calls succeed again", func() bool { return r.ask() == failure.CauseNone })
+	labtest.Eventually(r.t, "calls succeed again", func() bool { return r.ask() == failure.CauseNone })
 }
 
 // fails waits until calls fail of c.
@@ -261,7 +261,7 @@ func (r *rig) fails(c failure.Cause) {
 			r.t.Logf("calls end with %v; stats: %+v", last, r.Stats())
 		}
 	}()
-	lab.Eventually(r.t, "calls fail of "+c.String(), func() bool { last = r.ask(); return last == c })
+	labtest.Eventually(r.t, "calls fail of "+c.String(), func() bool { last = r.ask(); return last == c })
 }
 
 func do(t testing.TB, c *redis.Client, args ...any) {

@@ -13,6 +13,7 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/emergency"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
@@ -47,7 +48,7 @@ func estimate(t *testing.T, guard *failure.Guard) (failure.Decision, *failure.Op
 
 func TestStore_GivesBackWhatAFrozenServerChargesAfterTheConnectionWasReplaced(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	cfg := pausable()
 	r := run(t, at(t, server.URL()), cfg).serving()
 	guard := guardFor(t, r, cfg.Budget)
@@ -55,9 +56,9 @@ func TestStore_GivesBackWhatAFrozenServerChargesAfterTheConnectionWasReplaced(t 
 	if d, _ := estimate(t, guard); d.Answer() != failure.Unavailable {
 		t.Fatalf("got %+v, want a 503", d)
 	}
-	lab.Eventually(t, "the connection times out", func() bool { return r.health.count("answered io_timeout") > 0 })
+	labtest.Eventually(t, "the connection times out", func() bool { return r.health.count("answered io_timeout") > 0 })
 	server.Thaw()
-	lab.Eventually(t, "the estimate and its reservation are given back", func() bool { return guard.Late().Made == 2 })
+	labtest.Eventually(t, "the estimate and its reservation are given back", func() bool { return guard.Late().Made == 2 })
 	if d, op := estimate(t, guard); !d.Allowed || op.Result.Remaining != 400 {
 		t.Errorf("got %+v with %d left, want 400", d, op.Result.Remaining)
 	}
@@ -65,9 +66,9 @@ func TestStore_GivesBackWhatAFrozenServerChargesAfterTheConnectionWasReplaced(t 
 
 func TestStore_CachesTheDenialOfAnEstimateOnlyIfNothingIsReserved(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	r := run(t, at(t, server.URL()), quick()).serving()
-	guard := guardFor(t, r, lab.Timeout)
+	guard := guardFor(t, r, labtest.Timeout)
 	_, running := estimate(t, guard)
 	for range 3 {
 		if d, _ := estimate(t, guard); d.Allowed || d.RetryAfter != time.Second {
@@ -77,7 +78,7 @@ func TestStore_CachesTheDenialOfAnEstimateOnlyIfNothingIsReserved(t *testing.T) 
 	var end failure.Plan
 	end.Add(running.Bucket().Refund(0)).Reservation = running.Reservation
 	guard.Execute(t.Context(), &end)
-	lab.Eventually(t, "a denial comes from the cache", func() bool {
+	labtest.Eventually(t, "a denial comes from the cache", func() bool {
 		if d, _ := estimate(t, guard); d.Allowed || d.RetryAfter < time.Minute {
 			t.Fatalf("got %+v, want a long denial", d)
 		}
@@ -87,7 +88,7 @@ func TestStore_CachesTheDenialOfAnEstimateOnlyIfNothingIsReserved(t *testing.T) 
 
 func TestStore_SettlesEachEndOnceAfterAPause(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	cfg := pausable()
 	r := run(t, at(t, server.URL()), cfg).serving()
 	guard := guardFor(t, r, cfg.Budget)
@@ -101,14 +102,14 @@ func TestStore_SettlesEachEndOnceAfterAPause(t *testing.T) {
 	reports := int64(0) // Each takes a connection, until none is left.
 	for ; r.Stats().Connected > 0; reports++ {
 		end(running.Bucket().Report(10))
-		lab.Eventually(t, "the connection times out", func() bool { return r.health.count("answered io_timeout") > int(reports) })
-		lab.Eventually(t, "it is out of use", func() bool { return r.Stats().Connected <= 1-int(reports) })
+		labtest.Eventually(t, "the connection times out", func() bool { return r.health.count("answered io_timeout") > int(reports) })
+		labtest.Eventually(t, "it is out of use", func() bool { return r.Stats().Connected <= 1-int(reports) })
 	}
 	refund := running.Bucket().Refund(500)
 	refund.ChargedAt = running.Result.ChargedAt
 	end(refund)
 	server.Thaw()
-	lab.Eventually(t, "all ends are settled", func() bool { return guard.Late().Made == uint64(reports)+1 })
+	labtest.Eventually(t, "all ends are settled", func() bool { return guard.Late().Made == uint64(reports)+1 })
 	r.heals()
 	if got, want := r.take(running.Bucket().Read())[0].Remaining, 900-10*reports; got != want || guard.Late().Waiting > 0 {
 		t.Errorf("%d are left and %d charges wait, want %d and none", got, guard.Late().Waiting, want)
@@ -118,7 +119,7 @@ func TestStore_SettlesEachEndOnceAfterAPause(t *testing.T) {
 // A paused Redis drops the commands of a connection that is closed meanwhile.
 func TestStore_KeepsTheConnectionOfARefundOpenDuringClientPause(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	cfg := pausable()
 	r := run(t, at(t, server.URL()), cfg).serving()
 	guard := guardFor(t, r, cfg.Budget)
@@ -130,11 +131,11 @@ func TestStore_KeepsTheConnectionOfARefundOpenDuringClientPause(t *testing.T) {
 	refund := end.Add(running.Bucket().Refund(500))
 	refund.ChargedAt, refund.Reservation = running.Result.ChargedAt, running.Reservation
 	guard.Execute(t.Context(), &end)
-	lab.Eventually(t, "the connection is out of use", func() bool { return r.Stats().Connected < 2 })
+	labtest.Eventually(t, "the connection is out of use", func() bool { return r.Stats().Connected < 2 })
 	if err := server.Client().Do(t.Context(), "client", "unpause").Err(); err != nil {
 		t.Fatal(err)
 	}
-	lab.Eventually(t, "the end is settled", func() bool { late := guard.Late(); return late.Made+late.Lost == 2 })
+	labtest.Eventually(t, "the end is settled", func() bool { late := guard.Late(); return late.Made+late.Lost == 2 })
 	r.heals()
 	if got := r.take(running.Bucket().Read())[0].Remaining; got != 900 || guard.Late().Lost > 0 {
 		t.Errorf("%d are left after %+v, want 900", got, guard.Late())
@@ -144,16 +145,16 @@ func TestStore_KeepsTheConnectionOfARefundOpenDuringClientPause(t *testing.T) {
 func TestStore_RepeatsAReportOfADeadConnectionOnceAnotherOneWorks(t *testing.T) {
 	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
 		var reports atomic.Int64
-		server.Say(lab.Healthy(func(args []string) string {
+		server.Say(labtest.Healthy(func(args []string) string {
 			if slices.Contains(args, "budget") && reports.Add(1) == 1 {
 				return ""
 			}
-			return lab.Decided(1, 9, 1000)
+			return labtest.Decided(1, 9, 1000)
 		}))
 		guard := guardFor(t, run(t, inMemory(server), redisstore.Config{}).serving(), failure.DefaultBudget)
 		var end failure.Plan
 		end.Add(limit.Bucket{Key: "budget", Limits: []limit.Limit{hourly(1000)}, Endpoint: new(limit.Endpoint)}.Report(10))
 		guard.Execute(t.Context(), &end)
-		lab.Eventually(t, "the report is repeated", func() bool { return reports.Load() == 2 && guard.Late().Made == 1 })
+		labtest.Eventually(t, "the report is repeated", func() bool { return reports.Load() == 2 && guard.Late().Made == 1 })
 	})
 }

@@ -6,11 +6,12 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 func TestStore_TellsWhenTheServerMayHaveLostWrites(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	var told atomic.Int64
 	cfg := quick()
 	cfg.Connections, cfg.MayHaveLostWrites = 1, func() { told.Add(1) }
@@ -18,7 +19,7 @@ func TestStore_TellsWhenTheServerMayHaveLostWrites(t *testing.T) {
 	r := run(t, at(t, server.URL()), cfg)
 	await := func(what string, times int64) {
 		t.Helper()
-		lab.Eventually(t, what, func() bool { return told.Load() == times })
+		labtest.Eventually(t, what, func() bool { return told.Load() == times })
 	}
 	r.heals()
 	await("the first connection is told, and no round trip", 1)

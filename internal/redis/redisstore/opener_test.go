@@ -12,6 +12,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
@@ -24,7 +25,7 @@ type names struct {
 // newNames makes it the name server of the process until the test ends.
 func newNames(t *testing.T, delay time.Duration, addresses ...string) *names {
 	n := &names{}
-	n.answer.Store(lab.Names(delay, addresses...))
+	n.answer.Store(labtest.Names(delay, addresses...))
 	before := net.DefaultResolver
 	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		n.asked.Add(1)
@@ -36,14 +37,14 @@ func newNames(t *testing.T, delay time.Duration, addresses ...string) *names {
 
 // set changes the answer, and waits until the store must have heard it.
 func (n *names) set(t *testing.T, addresses ...string) {
-	n.answer.Store(lab.Names(0, addresses...))
+	n.answer.Store(labtest.Names(0, addresses...))
 	before := n.asked.Load()
-	lab.Eventually(t, "the name is looked up again", func() bool { return n.asked.Load() > before+10 })
+	labtest.Eventually(t, "the name is looked up again", func() bool { return n.asked.Load() > before+10 })
 }
 
 // twins are two servers with the same port, so that one name can stand for both: at 127.0.0.1 and at 127.0.0.2.
 func twins(t *testing.T) (port string, first, second *redis.Client) {
-	a, b := lab.NewServer(t, lab.Config{}), lab.NewServer(t, lab.Config{})
+	a, b := labtest.NewServer(t, lab.Config{}), labtest.NewServer(t, lab.Config{})
 	_, port, _ = net.SplitHostPort(a.Addr())
 	do(t, b.Client(), "config", "set", "bind", "127.0.0.2", "port", port)
 	second = redis.NewClient(&redis.Options{Addr: "127.0.0.2:" + port})
@@ -60,7 +61,7 @@ func named(port string) redisstore.Standalone {
 func (r *rig) decidesAt(server *redis.Client) {
 	r.t.Helper()
 	probe := charge(server.Options().Addr, 1) // A replica has the keys of its master.
-	lab.Eventually(r.t, "a call is decided there", func() bool {
+	labtest.Eventually(r.t, "a call is decided there", func() bool {
 		r.take(probe)
 		return server.Exists(r.t.Context(), probe.Key).Val() == 1
 	})
@@ -90,7 +91,7 @@ func TestStore_FollowsTheName(t *testing.T) {
 	}
 	do(t, second, "replicaof", "127.0.0.1", port)
 	n.set(t, "127.0.0.2")
-	lab.Eventually(t, "the replica is refused", func() bool { return r.hooks.count("dialed readonly") > 0 })
+	labtest.Eventually(t, "the replica is refused", func() bool { return r.hooks.count("dialed readonly") > 0 })
 	r.take(charge("k", 1))
 	do(t, second, "replicaof", "no", "one")
 	r.decidesAt(second)
@@ -111,7 +112,7 @@ func TestStore_FindsTheMasterOfAName(t *testing.T) {
 // TestStore_SlowNameServer: a look-up takes longer than a round trip to Redis may.
 func TestStore_SlowNameServer(t *testing.T) {
 	// Package net makes its channels at the first look-up, and they must not belong to a bubble.
-	if _, err := lab.Names(0, "127.0.0.1").LookupHost(t.Context(), "redis.test."); err != nil {
+	if _, err := labtest.Names(0, "127.0.0.1").LookupHost(t.Context(), "redis.test."); err != nil {
 		t.Fatal(err)
 	}
 	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
@@ -132,7 +133,7 @@ func TestStore_DistantServer(t *testing.T) {
 	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
 		const distance = 260 * time.Millisecond // more than the default timeout
 		server.Delay(distance)
-		run(t, inMemory(server), redisstore.Config{Budget: lab.Timeout, Connections: 1}).serving().endsAfter(distance, failure.CauseNone)
+		run(t, inMemory(server), redisstore.Config{Budget: labtest.Timeout, Connections: 1}).serving().endsAfter(distance, failure.CauseNone)
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
@@ -50,7 +51,7 @@ func TestStore_FrozenServer(t *testing.T) {
 
 func TestStore_KilledAndRestartedServer(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	r := run(t, at(t, server.URL()), quick()).serving()
 	server.Kill()
 	r.fails(failure.CauseDial)
@@ -72,7 +73,7 @@ func TestStore_StartsWithoutServer(t *testing.T) {
 		}
 		server.Accept()
 		// No call comes before this: one that succeeds first makes the proof needless.
-		lab.Eventually(t, "a connection proves the store", func() bool { return r.health.count("proved") > 0 })
+		labtest.Eventually(t, "a connection proves the store", func() bool { return r.health.count("proved") > 0 })
 		r.endsAfter(0, failure.CauseNone)
 	})
 }
@@ -80,11 +81,11 @@ func TestStore_StartsWithoutServer(t *testing.T) {
 // TestStore_FirstConnectionIsWaitedFor: calls that come while the first connection is being made are not failed.
 func TestStore_FirstConnectionIsWaitedFor(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	server.Freeze()
 	r := run(t, at(t, server.URL()), quick())
 	c := r.submit(charge("k", 1))
-	lab.Eventually(t, "a dial is under way", func() bool { return r.Stats().Address != "" })
+	labtest.Eventually(t, "a dial is under way", func() bool { return r.Stats().Address != "" })
 	select {
 	case <-c.Done():
 		t.Errorf("the call did not wait for the first connection: %v", c.Cause())
@@ -98,7 +99,7 @@ func TestStore_FirstConnectionIsWaitedFor(t *testing.T) {
 
 func TestStore_LoadingServerIsNotServed(t *testing.T) {
 	t.Parallel()
-	fake := lab.NewFake(t, func(args []string) string {
+	fake := labtest.NewFake(t, func(args []string) string {
 		if args[0] == "hello" {
 			return "*0\r\n"
 		}
@@ -149,7 +150,7 @@ func TestStore_HalfOpenConnection(t *testing.T) {
 		cfg.Timing.Timeout = 50 * time.Millisecond
 		r := run(t, inMemory(server), cfg).serving()
 		server.Say(func([]string) string { return "" })
-		lab.Eventually(t, "both connections have noticed", func() bool { return r.Stats().Connected == 0 })
+		labtest.Eventually(t, "both connections have noticed", func() bool { return r.Stats().Connected == 0 })
 		synctest.Wait()
 		if got := r.health.count("failed io_timeout"); got < 2 {
 			t.Errorf("evidence: %v, want two checks without an answer", r.health.all())
@@ -165,21 +166,21 @@ func TestStore_StuckConnectionIsAvoided(t *testing.T) {
 	t.Parallel()
 	hangs, stuck := make(chan struct{}), make(chan struct{})
 	var once sync.Once
-	fake := lab.NewFake(t, lab.Healthy(func([]string) string {
+	fake := labtest.NewFake(t, labtest.Healthy(func([]string) string {
 		first := false
 		once.Do(func() { first = true })
 		if first {
 			close(hangs)
 			<-stuck
 		}
-		return lab.Decided(1, 9, 1000)
+		return labtest.Decided(1, 9, 1000)
 	}))
 	defer close(stuck)
 	cfg := quick()
 	cfg.Timing.CheckInterval = time.Hour
 	r := run(t, at(t, fake.URL()), cfg).serving()
 	hanging := r.submit(charge("k", 1))
-	lab.Eventually(t, "a connection hangs", func() bool { return r.Stats().InFlight == 1 })
+	labtest.Eventually(t, "a connection hangs", func() bool { return r.Stats().InFlight == 1 })
 	<-hangs // else the server might meet the next call first, and hang on that one
 	for range 100 {
 		r.take(charge("k", 1))
@@ -208,7 +209,7 @@ func TestStore_LateChecksAreNoEvidence(t *testing.T) {
 		r.health.reset()
 		server.Delay(2 * cfg.Budget)
 		before := checks.Load()
-		lab.Eventually(t, "many checks were late", func() bool { return checks.Load() >= before+10 })
+		labtest.Eventually(t, "many checks were late", func() bool { return checks.Load() >= before+10 })
 		if got := r.health.all(); len(got) != 0 || r.health.owes(0) != 0 {
 			t.Errorf("evidence of late checks: %v", got)
 		}
@@ -225,8 +226,8 @@ func TestStore_HostileReplies(t *testing.T) {
 	} {
 		for _, command := range []string{"hello", "ping", "role", "script", "evalsha"} {
 			t.Run(name+" to "+command, func(t *testing.T) {
-				healthy := lab.Healthy(func([]string) string { return lab.Decided(1, 9, 1000) })
-				fake := lab.NewFake(t, func(args []string) string {
+				healthy := labtest.Healthy(func([]string) string { return labtest.Decided(1, 9, 1000) })
+				fake := labtest.NewFake(t, func(args []string) string {
 					if args[0] == command {
 						return reply
 					}

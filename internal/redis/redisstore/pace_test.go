@@ -11,14 +11,15 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/emergency"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // askSlowly asks through a guard whose budget has been spent by the time the worker goes on: the first call holds the
 // worker up until then. It returns the cause of the second call, which has waited in the queue.
-func askSlowly(t *testing.T, meanwhile func(*lab.Server)) failure.Cause {
+func askSlowly(t *testing.T, meanwhile func(*labtest.Server)) failure.Cause {
 	t.Helper()
 	const storeBudget, guardBudget = 300 * time.Millisecond, 10 * time.Millisecond
-	redis, cfg := lab.NewServer(t, lab.Config{}), quick()
+	redis, cfg := labtest.NewServer(t, lab.Config{}), quick()
 	cfg.Connections, cfg.Budget, cfg.NoCache = 1, storeBudget, true
 	isHeld, goOn := make(chan struct{}), make(chan struct{})
 	hold := sync.OnceFunc(func() { close(isHeld); <-goOn })
@@ -36,13 +37,13 @@ func askSlowly(t *testing.T, meanwhile func(*lab.Server)) failure.Cause {
 }
 
 func TestStore_ACallWaitsBeyondTheBudgetForAWorkerThatIsBehind(t *testing.T) {
-	if got := askSlowly(t, func(*lab.Server) {}); got != failure.CauseNone {
+	if got := askSlowly(t, func(*labtest.Server) {}); got != failure.CauseNone {
 		t.Errorf("the call failed of %v, although Redis answered each round trip", got)
 	}
 }
 
 func TestStore_AWaitingCallEndsWhenRedisStopsAnswering(t *testing.T) {
-	freeze := func(redis *lab.Server) {
+	freeze := func(redis *labtest.Server) {
 		redis.Freeze()
 		t.Cleanup(redis.Thaw)
 	}
@@ -53,9 +54,9 @@ func TestStore_AWaitingCallEndsWhenRedisStopsAnswering(t *testing.T) {
 
 func TestStore_SendsNothingForACallerThatHasGone(t *testing.T) {
 	t.Parallel()
-	redis := lab.NewServer(t, lab.Config{})
+	redis := labtest.NewServer(t, lab.Config{})
 	r := run(t, at(t, redis.URL()), quick()).serving()
-	guard, err := failure.NewGuard(r.Store, nil, emergency.New(), failure.GuardConfig{Budget: lab.Timeout})
+	guard, err := failure.NewGuard(r.Store, nil, emergency.New(), failure.GuardConfig{Budget: labtest.Timeout})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +66,7 @@ func TestStore_SendsNothingForACallerThatHasGone(t *testing.T) {
 	for i := range calls {
 		guard.Decide(gone, []limit.Charge{charge(fmt.Sprint(i), 1)}, make([]limit.Result, 1))
 	}
-	lab.Eventually(t, "all calls to be dropped", func() bool { return r.hooks.count("dropped dropped") == calls })
+	labtest.Eventually(t, "all calls to be dropped", func() bool { return r.hooks.count("dropped dropped") == calls })
 	if keys := redis.Client().Keys(t.Context(), "*{test}*").Val(); len(keys) > 0 {
 		t.Errorf("Redis has charged %v", keys)
 	}

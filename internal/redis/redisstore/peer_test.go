@@ -11,6 +11,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
@@ -26,7 +27,7 @@ func unchecked() redisstore.Config {
 // same instant waits for that. Nothing is held against the server.
 func TestStore_ServerClosesIdleConnections(t *testing.T) {
 	t.Parallel()
-	certs := lab.NewCertificates(t)
+	certs := labtest.NewCertificates(t)
 	trusted := redisconn.Access{CAFile: certs.CAFile, CertFile: certs.ClientCertFile, KeyFile: certs.ClientKeyFile}
 	for name, c := range map[string]struct {
 		server lab.Config
@@ -35,11 +36,11 @@ func TestStore_ServerClosesIdleConnections(t *testing.T) {
 		"tcp": {}, "unix socket": {server: lab.Config{Unix: true}}, "tls": {server: lab.Config{TLS: certs}, access: trusted},
 	} {
 		t.Run(name, func(t *testing.T) {
-			server := lab.NewServer(t, c.server)
+			server := labtest.NewServer(t, c.server)
 			r := run(t, standalone(t, server.URL(), c.access), unchecked()).serving()
 			closeAll := func() { do(t, server.Client(), "client", "kill", "type", "normal", "skipme", "yes") }
 			closeAll()
-			lab.Eventually(t, "they are replaced", func() bool { return r.hooks.count("dialed none") == 4 })
+			labtest.Eventually(t, "they are replaced", func() bool { return r.hooks.count("dialed none") == 4 })
 			r.serving()
 			closeAll()
 			r.take(charge("k", 1))
@@ -66,9 +67,9 @@ func TestStore_NoReplacementForClosedConnections(t *testing.T) {
 // TestStore_UnaskedReply: a reply that nobody has asked for must not be taken for that of the next request.
 func TestStore_UnaskedReply(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	clients := make(chan net.Conn, 2)
-	relay := lab.NewListener(t, func(client net.Conn) {
+	relay := labtest.NewListener(t, func(client net.Conn) {
 		upstream, err := net.Dial("tcp", server.Addr())
 		if err != nil {
 			t.Error(err)

@@ -15,6 +15,7 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/scripts"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 func ExampleNew() {
@@ -32,7 +33,7 @@ func ExampleNew() {
 
 // BenchmarkStore compares decisions of a store with one pooled EVALSHA each, from many callers at once.
 func BenchmarkStore(b *testing.B) {
-	server := lab.NewServer(b, lab.Config{})
+	server := labtest.NewServer(b, lab.Config{})
 	b.Run("client=store", func(b *testing.B) {
 		r := run(b, at(b, server.URL()), redisstore.Config{NoCache: true})
 		r.serving()
@@ -58,7 +59,7 @@ func BenchmarkStore(b *testing.B) {
 
 // BenchmarkStore_Flood is a flood of one tenant that is allowed a token an hour.
 func BenchmarkStore_Flood(b *testing.B) {
-	server := lab.NewServer(b, lab.Config{})
+	server := labtest.NewServer(b, lab.Config{})
 	flooding := charge("flood", 1)
 	flooding.Limits = []limit.Limit{hourly(1)}
 	for _, cache := range []string{"on", "off"} {
@@ -83,7 +84,7 @@ func (r *rig) decide(ch limit.Charge) error {
 }
 
 // concurrently makes b.N decisions from 64 goroutines a core. It reports what they cost Redis and this process in CPU.
-func concurrently(b *testing.B, server *lab.Server, decide func() error) {
+func concurrently(b *testing.B, server *labtest.Server, decide func() error) {
 	b.ReportAllocs()
 	before, own := server.CPU(), ownCPU(b)
 	b.SetParallelism(64)

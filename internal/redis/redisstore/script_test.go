@@ -10,6 +10,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 func loads(t testing.TB, c *redis.Client) string {
@@ -28,9 +29,9 @@ func loads(t testing.TB, c *redis.Client) string {
 }
 
 func TestStore_LostScriptIsLoadedAgain(t *testing.T) {
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	admin := server.Client()
-	proxy := lab.NewProxy(t, server.Network(), server.Addr())
+	proxy := labtest.NewProxy(t, server.Network(), server.Addr())
 	cfg := quick()
 	cfg.Connections, cfg.NoCache, cfg.Timing.CheckInterval = 3, true, time.Hour
 	cfg.SetBounds(0, 40)
@@ -73,13 +74,13 @@ func TestStore_LostScriptIsLoadedAgain(t *testing.T) {
 
 func TestStore_ScriptThatMayNotBeLoaded(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	admin := server.Client()
 	cfg := user(server, "+evalsha", "+ping", "+role", "+time", "+get", "+set")
 	t.Run("at start", func(t *testing.T) {
 		r := run(t, standalone(t, server.URL(), cfg), quick())
 		r.fails(failure.CauseNoScript)
-		lab.Eventually(t, "the breaker is told", func() bool { return r.health.count("failed noscript") > 0 })
+		labtest.Eventually(t, "the breaker is told", func() bool { return r.health.count("failed noscript") > 0 })
 	})
 	t.Run("somebody else has loaded it", func(t *testing.T) {
 		run(t, at(t, server.URL()), quick()).serving()

@@ -11,6 +11,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // TestStore_ShardedServer has many calls with buckets in different slots share round trips.
@@ -18,7 +19,7 @@ func TestStore_ShardedServer(t *testing.T) {
 	t.Parallel()
 	for name, prefix := range map[string]string{"plain": "", "prefix": "staging:x:"} {
 		t.Run(name, func(t *testing.T) {
-			server := lab.NewServer(t, lab.Config{RedisLines: []string{"cluster-enabled yes"}})
+			server := labtest.NewServer(t, lab.Config{RedisLines: []string{"cluster-enabled yes"}})
 			do(t, server.Client(), "cluster", "addslotsrange", 0, 16383)
 			cfg := quick()
 			cfg.KeyPrefix = prefix
@@ -28,7 +29,7 @@ func TestStore_ShardedServer(t *testing.T) {
 			}
 			var calls []*failure.Call
 			for n := range 200 {
-				c := failure.NewCall([]limit.Charge{charge(fmt.Sprint("{", n, "}"), 1)}, time.Now().Add(lab.Timeout))
+				c := failure.NewCall([]limit.Charge{charge(fmt.Sprint("{", n, "}"), 1)}, time.Now().Add(labtest.Timeout))
 				c.Charges[0].Key = fmt.Sprint("rl:bucket:", n)
 				r.Submit(c) // Nobody has set its slot.
 				calls = append(calls, c)
@@ -48,8 +49,8 @@ func TestStore_NodeOfACluster(t *testing.T) {
 	t.Parallel()
 	for _, own := range [][2]uint16{{0, 8191}, {8192, 16383}, {0, 5460}, {5461, 10922}, {10923, 16383}, {1, 2}} {
 		t.Run(fmt.Sprint(own), func(t *testing.T) {
-			healthy := lab.Healthy(func([]string) string { return lab.Decided(1, 9, 1000) })
-			fake := lab.NewFake(t, func(args []string) string {
+			healthy := labtest.Healthy(func([]string) string { return labtest.Decided(1, 9, 1000) })
+			fake := labtest.NewFake(t, func(args []string) string {
 				if args[0] != "evalsha" {
 					return healthy(args)
 				}
@@ -78,15 +79,15 @@ func TestStore_ServerWithoutRole(t *testing.T) {
 	t.Parallel()
 	without := lab.Config{RedisLines: []string{`rename-command ROLE ""`}}
 	t.Run("unknown", func(t *testing.T) {
-		run(t, at(t, lab.NewServer(t, without).URL()), quick()).serving().take(charge("k", 1))
+		run(t, at(t, labtest.NewServer(t, without).URL()), quick()).serving().take(charge("k", 1))
 	})
 	t.Run("forbidden", func(t *testing.T) {
-		server := lab.NewServer(t, lab.Config{})
+		server := labtest.NewServer(t, lab.Config{})
 		access := user(server, "+evalsha", "+script|load", "+ping", "+time", "+get", "+set")
 		run(t, standalone(t, server.URL(), access), quick()).serving().take(charge("k", 1))
 	})
 	t.Run("replica", func(t *testing.T) {
-		server := lab.NewServer(t, without)
+		server := labtest.NewServer(t, without)
 		do(t, server.Client(), "replicaof", "127.0.0.1", 1)
 		r := run(t, at(t, server.URL()), quick())
 		r.fails(failure.CauseReadOnly)
@@ -98,8 +99,8 @@ func TestStore_ServerWithoutRole(t *testing.T) {
 // TestStore_ServerThatWantsKeys: ElastiCache Serverless refuses scripts without keys.
 func TestStore_ServerThatWantsKeys(t *testing.T) {
 	t.Parallel()
-	healthy := lab.Healthy(func([]string) string { return lab.Decided(1, 9, 1000) })
-	fake := lab.NewFake(t, func(args []string) string {
+	healthy := labtest.Healthy(func([]string) string { return labtest.Decided(1, 9, 1000) })
+	fake := labtest.NewFake(t, func(args []string) string {
 		if args[0] == "evalsha" && args[2] == "0" {
 			return "-ERR Lua scripts without any input keys are not supported.\r\n"
 		}
@@ -111,7 +112,7 @@ func TestStore_ServerThatWantsKeys(t *testing.T) {
 // A master answers CLUSTERDOWN for 2 s after each start. If dials failed meanwhile, their back-off would delay recovery.
 func TestStore_ConnectsToAClusterThatIsDown(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{RedisLines: []string{"cluster-enabled yes", "cluster-require-full-coverage yes"}})
+	server := labtest.NewServer(t, lab.Config{RedisLines: []string{"cluster-enabled yes", "cluster-require-full-coverage yes"}})
 	do(t, server.Client(), "cluster", "addslotsrange", 1, 16383)
 	cfg := quick()
 	cfg.Redirect = func(c *failure.Call, r redisstore.Redirection) { c.Fail(r.Cause) }

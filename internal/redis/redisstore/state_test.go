@@ -13,22 +13,23 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
 func TestStore_NeverServesFromReplica(t *testing.T) {
 	t.Parallel()
-	master := lab.NewServer(t, lab.Config{})
+	master := labtest.NewServer(t, lab.Config{})
 	host, port, _ := strings.Cut(master.Addr(), ":")
 	t.Run("at start", func(t *testing.T) {
-		replica := lab.NewServer(t, lab.Config{RedisLines: []string{"replicaof " + host + " " + port}})
+		replica := labtest.NewServer(t, lab.Config{RedisLines: []string{"replicaof " + host + " " + port}})
 		r := run(t, at(t, replica.URL()), quick())
 		r.fails(failure.CauseReadOnly)
 		do(t, replica.Client(), "replicaof", "no", "one")
 		r.heals()
 	})
 	t.Run("demoted while running, met by a write", func(t *testing.T) {
-		server := lab.NewServer(t, lab.Config{})
+		server := labtest.NewServer(t, lab.Config{})
 		cfg := quick()
 		cfg.Timing.CheckInterval = time.Hour
 		r := run(t, at(t, server.URL()), cfg).serving()
@@ -40,10 +41,10 @@ func TestStore_NeverServesFromReplica(t *testing.T) {
 		r.fails(failure.CauseReadOnly)
 	})
 	t.Run("demoted while running, met by reads only", func(t *testing.T) {
-		server := lab.NewServer(t, lab.Config{})
+		server := labtest.NewServer(t, lab.Config{})
 		r := run(t, at(t, server.URL()), quick()).serving()
 		do(t, server.Client(), "replicaof", host, port)
-		lab.Eventually(t, "calls that only read fail too", func() bool {
+		labtest.Eventually(t, "calls that only read fail too", func() bool {
 			return r.cause(r.submit(charge("k", 0))) == failure.CauseReadOnly
 		})
 	})
@@ -73,7 +74,7 @@ func TestStore_ServerStates(t *testing.T) {
 			breaks: func(t *testing.T, admin *redis.Client) {
 				obstruct(t, admin)
 				do(t, admin, "bgsave")
-				lab.Eventually(t, "the snapshot has failed", func() bool {
+				labtest.Eventually(t, "the snapshot has failed", func() bool {
 					return strings.Contains(admin.Info(t.Context(), "persistence").Val(), "rdb_last_bgsave_status:err")
 				})
 			},
@@ -84,7 +85,7 @@ func TestStore_ServerStates(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			server := lab.NewServer(t, lab.Config{RedisLines: c.lines})
+			server := labtest.NewServer(t, lab.Config{RedisLines: c.lines})
 			admin := server.Client()
 			r := run(t, at(t, server.URL()), quick()).serving()
 			r.take(charge("k", 1))
@@ -106,7 +107,7 @@ func TestStore_ServerStates(t *testing.T) {
 // A key that holds something else is the trouble of those who ask for it, and no evidence against the store.
 func TestStore_ABucketThatIsNoStringFailsOnlyItsOwn(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	admin := server.Client()
 	r := run(t, at(t, server.URL()), quick()).serving()
 	do(t, admin, "lpush", charge("k", 1).Key, "x")
@@ -133,7 +134,7 @@ func obstruct(t *testing.T, admin *redis.Client) {
 
 func TestStore_BusyServer(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{RedisLines: []string{"lua-time-limit 5"}})
+	server := labtest.NewServer(t, lab.Config{RedisLines: []string{"lua-time-limit 5"}})
 	admin := server.Client()
 	r := run(t, at(t, server.URL()), quick()).serving()
 	ended := make(chan struct{})
@@ -144,7 +145,7 @@ func TestStore_BusyServer(t *testing.T) {
 		endless.Eval(t.Context(), "while true do end", nil)
 	}()
 	r.fails(failure.CauseBusy)
-	lab.Eventually(t, "the endless script is ended", func() bool {
+	labtest.Eventually(t, "the endless script is ended", func() bool {
 		return admin.Do(t.Context(), "script", "kill").Err() == nil
 	})
 	<-ended
@@ -169,15 +170,15 @@ func TestStore_AnswersOfAFake(t *testing.T) {
 		"another type":     {"*2\r\n:1\r\n:2\r\n", failure.CauseProtocol, false},
 		"too short":        {"$2\r\nhi\r\n", failure.CauseProtocol, false},
 		"too long":         {"$30\r\n" + strings.Repeat("\x01", 30) + "\r\n", failure.CauseProtocol, false},
-		"impossible value": {lab.Decided(7, 2, 4), failure.CauseProtocol, false},
+		"impossible value": {labtest.Decided(7, 2, 4), failure.CauseProtocol, false},
 		"no reply at all":  {"$-1\r\n", failure.CauseProtocol, true},
-		"hangs up":         {lab.HangUp, failure.CauseReset, false},
+		"hangs up":         {labtest.HangUp, failure.CauseReset, false},
 		"truncated":        {"$22\r\n\x01", failure.CauseIOTimeout, false},
 		"silence":          {"", failure.CauseIOTimeout, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			onFakeClock(t, func(t *testing.T, fake *memredis.Server) {
-				fake.Say(lab.Healthy(func([]string) string { return c.answer }))
+				fake.Say(labtest.Healthy(func([]string) string { return c.answer }))
 				cfg := quick()
 				cfg.Connections, cfg.Timing.CheckInterval = 1, time.Hour
 				cfg.Timing.Timeout = 50 * time.Millisecond
@@ -202,8 +203,8 @@ func TestStore_AnswersOfAFake(t *testing.T) {
 
 func TestStore_HugeRetryAfter(t *testing.T) {
 	t.Parallel()
-	fake := lab.NewFake(t, lab.Healthy(func([]string) string {
-		return lab.Decided(0, 0, 1<<52)
+	fake := labtest.NewFake(t, labtest.Healthy(func([]string) string {
+		return labtest.Decided(0, 0, 1<<52)
 	}))
 	r := run(t, at(t, fake.URL()), quick()).serving()
 	want := []limit.Result{{RetryAfter: limit.Forever, ResetAfter: limit.Forever}}

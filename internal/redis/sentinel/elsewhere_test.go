@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
@@ -38,7 +38,7 @@ func TestWatcher_ReachesADistantSentinel(t *testing.T) {
 		}
 		r.await("it is subscribed to", func(s Stats) bool { return s.Sentinels[0].Subscribed })
 		asked := r.answeredAt()
-		lab.Eventually(t, "it is asked again and again", func() bool { return r.answeredAt().Sub(asked) > 2*time.Second })
+		labtest.Eventually(t, "it is asked again and again", func() bool { return r.answeredAt().Sub(asked) > 2*time.Second })
 		if s := r.Stats(); s.Reachable != 1 || s.Sentinels[0].LastError != "" {
 			t.Errorf("Stats = %+v", s)
 		}
@@ -58,7 +58,7 @@ func TestWatcher_BelievesADiscoveryService(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t)
 		unknown := "-ERR unknown command\r\n"
-		service := func(master string) lab.Answer {
+		service := func(master string) labtest.Answer {
 			host, port, _ := net.SplitHostPort(master)
 			return acting(play{master: master, override: map[string]string{
 				"sentinel master": array("name", name, "ip", host, "port", port, "flags", "master,disconnected",
@@ -74,7 +74,7 @@ func TestWatcher_BelievesADiscoveryService(t *testing.T) {
 		}
 		moved := r.Moved()
 		f.Say(service("10.0.0.2:12000"))
-		lab.Eventually(t, "the move is followed", func() bool { return isClosed(moved) })
+		labtest.Eventually(t, "the move is followed", func() bool { return isClosed(moved) })
 		if got := r.resolve(); got != "10.0.0.2:12000" {
 			t.Errorf("Resolve = %s after the move", got)
 		}

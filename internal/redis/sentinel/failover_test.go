@@ -9,6 +9,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // deployment is a real master with replicas and Sentinels, and a watcher of it.
@@ -21,7 +22,7 @@ type deployment struct {
 func deploy(t testing.TB, cfg lab.Config) *deployment {
 	t.Helper()
 	cfg.FailoverTimeout = 3 * time.Second
-	return &deployment{Sentinel: lab.NewSentinel(t, cfg), t: t}
+	return &deployment{Sentinel: labtest.NewSentinel(t, cfg), t: t}
 }
 
 // watch has one Sentinel as its seed: the others must be learnt.
@@ -51,7 +52,7 @@ func (d *deployment) watched(n int) {
 
 func (d *deployment) healthy() {
 	d.t.Helper()
-	lab.Eventually(d.t, "the deployment is healthy", func() bool { return d.Healthy(d.t.Context()) == nil })
+	labtest.Eventually(d.t, "the deployment is healthy", func() bool { return d.Healthy(d.t.Context()) == nil })
 }
 
 func (d *deployment) master() *lab.Node {
@@ -84,19 +85,19 @@ func (d *deployment) failsOver(what string, breaks func(master *lab.Node) error)
 	moved := d.Moved()
 	start := time.Now()
 	must(d.t, breaks(old))
-	timeout := time.NewTimer(lab.Timeout)
+	timeout := time.NewTimer(labtest.Timeout)
 	defer timeout.Stop()
 	select {
 	case <-moved:
 	case <-timeout.C:
-		d.t.Fatalf("%s: not moved after %v; stats: %+v", what, lab.Timeout, d.Stats())
+		d.t.Fatalf("%s: not moved after %v; stats: %+v", what, labtest.Timeout, d.Stats())
 	}
 	at := time.Now()
 	d.t.Logf("%s: moved after %v, %v after the first +switch-master", what, at.Sub(start), at.Sub(<-announced))
 	if now := d.resolve(); now == old.Addr() {
 		d.t.Fatalf("%s: Resolve still names %s", what, now)
 	}
-	lab.Eventually(d.t, "the hook hears of the switch", func() bool { return len(d.switched()) > count })
+	labtest.Eventually(d.t, "the hook hears of the switch", func() bool { return len(d.switched()) > count })
 }
 
 // firstSwitch tells when any Sentinel announced the switch from this master. Others may still announce the one before.
@@ -195,7 +196,7 @@ func checkEvents(t *testing.T, events []Event) {
 
 func TestWatcher_SurvivesTheLossOfSentinelsAndMaster(t *testing.T) {
 	t.Parallel()
-	certs := lab.NewCertificates(t)
+	certs := labtest.NewCertificates(t)
 	d := deploy(t, lab.Config{Secrets: lab.NewSecrets(), TLS: &lab.Certificates{
 		CAFile: certs.CAFile, ServerCertFile: certs.ServerCertFile, ServerKeyFile: certs.ServerKeyFile,
 		ClientCertFile: certs.ClientCertFile, ClientKeyFile: certs.ClientKeyFile,

@@ -13,15 +13,15 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+	"github.com/honestlimit/ratelimit/test/labtest"
 	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
 func TestMain(m *testing.M) {
 	// The first lookup makes channels that all resolvers share. They must not belong to a synctest bubble.
-	_, _ = lab.Names(0, "127.0.0.1").LookupHost(context.Background(), "sentinel.test.")
-	net.DefaultResolver = lab.Names(400*time.Millisecond, "127.0.0.1")
+	_, _ = labtest.Names(0, "127.0.0.1").LookupHost(context.Background(), "sentinel.test.")
+	net.DefaultResolver = labtest.Names(400*time.Millisecond, "127.0.0.1")
 	goleak.VerifyTestMain(m)
 }
 
@@ -91,7 +91,7 @@ type rig struct {
 
 // patient is for real servers. A busy machine does not reach its timeouts.
 var patient = timing{
-	poll: defaultTiming.poll, alert: defaultTiming.alert, connect: lab.Timeout, timeout: lab.Timeout,
+	poll: defaultTiming.poll, alert: defaultTiming.alert, connect: labtest.Timeout, timeout: labtest.Timeout,
 	forget: time.Minute,
 }
 
@@ -144,7 +144,7 @@ func (r *rig) resolve() string {
 // target waits for the master.
 func (r *rig) target() redisconn.Target {
 	r.t.Helper()
-	ctx, cancel := context.WithTimeout(r.t.Context(), lab.Timeout)
+	ctx, cancel := context.WithTimeout(r.t.Context(), labtest.Timeout)
 	defer cancel()
 	target, err := r.Resolve(ctx)
 	if err != nil {
@@ -161,7 +161,7 @@ func (r *rig) await(what string, condition func(s Stats) bool) {
 			r.t.Logf("stats: %+v", r.Stats())
 		}
 	}()
-	lab.Eventually(r.t, what, func() bool { return condition(r.Stats()) })
+	labtest.Eventually(r.t, what, func() bool { return condition(r.Stats()) })
 }
 
 // play is how a fake Sentinel behaves.
@@ -177,7 +177,7 @@ type play struct {
 	override map[string]string // raw replies by "command subcommand", in lower case
 }
 
-func acting(p play) lab.Answer {
+func acting(p play) labtest.Answer {
 	return func(args []string) string {
 		if args[0] == "auth" && p.password != "" {
 			if args[len(args)-1] == p.password {

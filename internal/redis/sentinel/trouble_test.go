@@ -16,6 +16,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 func TestWatcher_ExplainsWhyNoMasterIsKnown(t *testing.T) {
@@ -82,8 +83,8 @@ func checkExplanation(t *testing.T, r *rig, is error, mentions string) {
 
 // TestWatcher_TellsTheCause: a store that cannot find its master says what the Sentinels lack, and not that Redis is away.
 func TestWatcher_TellsTheCause(t *testing.T) {
-	certs := lab.NewCertificates(t)
-	secure, locked := lab.NewServer(t, lab.Config{TLS: certs}).Addr(), lab.NewServer(t, lab.Config{Password: "right"}).Addr()
+	certs := labtest.NewCertificates(t)
+	secure, locked := labtest.NewServer(t, lab.Config{TLS: certs}).Addr(), labtest.NewServer(t, lab.Config{Password: "right"}).Addr()
 	for want, cfg := range map[failure.Cause]Config{
 		failure.CauseCertificate: {Addresses: []string{secure}, Sentinels: redisconn.Access{TLS: true}},
 		failure.CauseCredentials: {Addresses: []string{locked}, Sentinels: redisconn.Access{PasswordFile: "/nonexistent"}},
@@ -102,7 +103,7 @@ func TestWatcher_TellsTheCause(t *testing.T) {
 			running.Go(func() { s.Run(ctx) })
 			defer running.Wait()
 			defer cancel()
-			lab.Eventually(t, "the store knows the cause", func() bool { return s.Stats().LastError.Cause == want })
+			labtest.Eventually(t, "the store knows the cause", func() bool { return s.Stats().LastError.Cause == want })
 		})
 	}
 }
@@ -110,13 +111,13 @@ func TestWatcher_TellsTheCause(t *testing.T) {
 func TestWatcher_ExplainsThatNobodyAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t)
-		f := n.fake(play{override: map[string]string{"sentinel myid": lab.HangUp}})
+		f := n.fake(play{override: map[string]string{"sentinel myid": labtest.HangUp}})
 		r := n.watch(Config{Addresses: []string{f.Addr(), "127.0.0.1:1"}})
 		r.await("both were tried", func(s Stats) bool {
 			return s.Sentinels[0].LastError != "" && s.Sentinels[1].LastError != ""
 		})
 		checkExplanation(t, r, ErrNoSentinel, "0 of 2 Sentinels")
-		lab.Eventually(t, "both are reported, and that there is no quorum", func() bool {
+		labtest.Eventually(t, "both are reported, and that there is no quorum", func() bool {
 			return len(r.problems()) == 2 && len(r.quorumsTold()) == 1
 		})
 	})
@@ -132,7 +133,7 @@ func TestWatcher_ReportsOnceThatItIsRefused(t *testing.T) {
 			return "-NOAUTH Authentication required.\r\n"
 		})
 		r := n.watch(Config{Addresses: []string{f.Addr()}})
-		lab.Eventually(t, "it is refused again and again", func() bool { return refusals.Load() > 20 })
+		labtest.Eventually(t, "it is refused again and again", func() bool { return refusals.Load() > 20 })
 		if told := r.problems()[f.Addr()]; len(told) != 1 {
 			t.Errorf("reported %q, want one line", told)
 		}

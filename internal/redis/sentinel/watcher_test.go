@@ -14,8 +14,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 func isClosed(ch <-chan struct{}) bool {
@@ -48,7 +48,7 @@ func TestWatcher_ResolvesAndTellsOfTheFirstMaster(t *testing.T) {
 		if diff := cmp.Diff([]redisconn.Target{wanted}, r.Replicas()); diff != "" {
 			t.Errorf("Replicas (-want +got):\n%s", diff)
 		}
-		lab.Eventually(t, "the hook hears of the master", func() bool { return len(r.switched()) == 1 })
+		labtest.Eventually(t, "the hook hears of the master", func() bool { return len(r.switched()) == 1 })
 		if diff := cmp.Diff([]Switch{{To: "10.0.0.1:6379", Epoch: 3}}, r.switched()); diff != "" {
 			t.Errorf("Switched (-want +got):\n%s", diff)
 		}
@@ -84,7 +84,7 @@ func TestWatcher_MovesOnAnAnnouncement(t *testing.T) {
 			return acting(p)(args)
 		})
 		f.Cut()
-		timeout := time.NewTimer(lab.Timeout)
+		timeout := time.NewTimer(labtest.Timeout)
 		defer timeout.Stop()
 		select {
 		case <-moved:
@@ -246,7 +246,7 @@ func TestWatcher_ASentinelThatHangsDelaysNobody(t *testing.T) {
 		a := n.fake(play{id: id("a"), master: "10.0.0.1:6379"})
 		b := n.fake(play{id: id("b"), master: "10.0.0.1:6379"})
 		times := defaultTiming
-		times.timeout = lab.Timeout
+		times.timeout = labtest.Timeout
 		r := n.watchWith(Config{Addresses: []string{hung.Addr(), a.Addr(), b.Addr()}}, times)
 		start := time.Now()
 		if got := r.resolve(); got != "10.0.0.1:6379" || time.Since(start) != 0 {
@@ -316,7 +316,7 @@ func TestWatcher_ShowsNothingThatAnAdministratorSet(t *testing.T) {
 		p.events = pmessage("+set", "master mymaster 10.0.0.1 6379 auth-pass s3cret") +
 			pmessage("+s3cret", "s3cret s3cret") + pmessage("+sdown", "master mymaster 10.0.0.1 6379")
 		r := n.watch(Config{Addresses: []string{n.fake(p).Addr()}})
-		lab.Eventually(t, "all three are heard", func() bool { return len(r.told()) >= 3 })
+		labtest.Eventually(t, "all three are heard", func() bool { return len(r.told()) >= 3 })
 		if all := fmt.Sprintf("%+v", r.told()); strings.Contains(all, "s3cret") {
 			t.Errorf("events = %s", all)
 		}

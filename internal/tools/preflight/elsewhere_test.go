@@ -11,21 +11,22 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/tools/report"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // TestRun_FailsNothingAtAProvider: the commands that a provider keeps to itself are no fault of the deployment.
 func TestRun_FailsNothingAtAProvider(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{RedisLines: []string{"maxmemory 64mb"}})
-	for _, provider := range lab.Providers() {
+	server := labtest.NewServer(t, lab.Config{RedisLines: []string{"maxmemory 64mb"}})
+	for _, provider := range labtest.Providers() {
 		t.Run(provider.String(), func(t *testing.T) {
-			managed := lab.NewManaged(t, provider, "tcp", server.Addr())
+			managed := labtest.NewManaged(t, provider, "tcp", server.Addr())
 			got := run(t, patient(managed.URL()))
 			s := statuses(got)
 			if got.Worst == report.Fail || s["latency"] != 0 || s["script"] != 0 || s["role"] != 0 || s["acl"] != 0 {
 				t.Error(printed(t, got))
 			}
-			if provider != lab.Upstash && !strings.Contains(printed(t, got), "look in the console of its provider") &&
+			if provider != labtest.Upstash && !strings.Contains(printed(t, got), "look in the console of its provider") &&
 				!strings.Contains(printed(t, got), "may not send CONFIG GET") {
 				t.Errorf("does not say where else to look:\n%s", printed(t, got))
 			}
@@ -36,8 +37,8 @@ func TestRun_FailsNothingAtAProvider(t *testing.T) {
 // TestRun_SaysWhichSchemeFits: the service cannot use a Cluster as one server, nor one server as a Cluster.
 func TestRun_SaysWhichSchemeFits(t *testing.T) {
 	t.Parallel()
-	single := lab.NewServer(t, lab.Config{})
-	one := lab.NewServer(t, lab.Config{RedisLines: []string{"cluster-enabled yes"}})
+	single := labtest.NewServer(t, lab.Config{})
+	one := labtest.NewServer(t, lab.Config{RedisLines: []string{"cluster-enabled yes"}})
 	client := one.Client()
 	err := lab.Await(t.Context(), "the Cluster", func(ctx context.Context) error {
 		_ = client.Do(ctx, "cluster", "addslotsrange", 0, 16383).Err() // It fails the second time.
@@ -46,8 +47,8 @@ func TestRun_SaysWhichSchemeFits(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, provider := range []lab.Provider{lab.ElastiCache, lab.MemoryDB} {
-		managed := lab.NewManaged(t, provider, "tcp", one.Addr())
+	for _, provider := range []labtest.Provider{labtest.ElastiCache, labtest.MemoryDB} {
+		managed := labtest.NewManaged(t, provider, "tcp", one.Addr())
 		_, port, _ := net.SplitHostPort(managed.Addr())
 		if err := client.ConfigSet(t.Context(), "cluster-announce-port", port).Err(); err != nil {
 			t.Fatal(err)
@@ -74,7 +75,7 @@ func TestRun_SaysWhichSchemeFits(t *testing.T) {
 // The ACL user may send neither ROLE nor INFO, and the service does without both.
 func TestRun_WorksWithoutROLEAndINFO(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	server.SetUser("ratelimit", "s3cret", "~rl:*", "+evalsha", "+script|load", "+ping", "+time", "+get", "+set")
 	cfg := patient(server.URL())
 	cfg.Data = redisconn.Access{Username: "ratelimit", Password: "s3cret"}
@@ -88,13 +89,13 @@ func TestRun_WorksWithoutROLEAndINFO(t *testing.T) {
 // by its address, and by a name that has a dead address, too.
 func TestRun_DiscoveryService(t *testing.T) {
 	before := net.DefaultResolver // also of the goroutines that the servers below start
-	net.DefaultResolver = lab.Names(0, "127.0.0.9", "127.0.0.1")
+	net.DefaultResolver = labtest.Names(0, "127.0.0.9", "127.0.0.1")
 	t.Cleanup(func() { net.DefaultResolver = before })
-	server := lab.NewServer(t, lab.Config{})
-	managed := lab.NewManaged(t, lab.RedisCloud, "tcp", server.Addr())
+	server := labtest.NewServer(t, lab.Config{})
+	managed := labtest.NewManaged(t, labtest.RedisCloud, "tcp", server.Addr())
 	host, master, _ := net.SplitHostPort(managed.Addr())
 	text := func(s string) string { return fmt.Sprintf("$%d\r\n%s\r\n", len(s), s) }
-	service := lab.NewFake(t, func(args []string) string {
+	service := labtest.NewFake(t, func(args []string) string {
 		switch question := strings.ToLower(strings.Join(args[:min(2, len(args))], " ")); question {
 		case "ping":
 			return "+PONG\r\n"
@@ -117,8 +118,8 @@ func TestRun_DiscoveryService(t *testing.T) {
 // TestRun_DistantServer: opening a connection, the questions and the calls all take longer.
 func TestRun_DistantServer(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
-	proxy := lab.NewProxy(t, "tcp", server.Addr())
+	server := labtest.NewServer(t, lab.Config{})
+	proxy := labtest.NewProxy(t, "tcp", server.Addr())
 	proxy.Delay(20 * time.Millisecond)
 	cfg := patient("redis://" + proxy.Addr())
 	cfg.Calls = 2000 // which would take a minute

@@ -20,10 +20,11 @@ import (
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/tools/preflight"
 	"github.com/honestlimit/ratelimit/internal/tools/report"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // testTimeout is how long something that was planted may take to show. Sentinels look every 100 ms here.
-const testTimeout = lab.Timeout
+const testTimeout = labtest.Timeout
 
 // quick examines in a fraction of a second. Its budget is generous: these tests are not about this machine's speed.
 func quick(url string) preflight.Config {
@@ -158,7 +159,7 @@ func TestRun_FindsEachFaultUnderSentinels(t *testing.T) {
 
 func TestRun_FindsEachFaultInACluster(t *testing.T) {
 	t.Parallel()
-	set := lab.NewCluster(t, lab.Config{Secrets: lab.NewSecrets(), NodeTimeout: 5 * time.Second})
+	set := labtest.NewCluster(t, lab.Config{Secrets: lab.NewSecrets(), NodeTimeout: 5 * time.Second})
 	cfg := quick(set.URL())
 	cfg.Data, cfg.Admin = access(set.ServiceLogin()), access(set.OperatorLogin())
 	healthy := status{"master-hosts": report.Warn, "replica-hosts": report.Warn}
@@ -344,7 +345,7 @@ func send(t *testing.T, n *lab.Node, c command) {
 // sentinelSet is patient: no failover may happen while things are planted.
 func sentinelSet(t *testing.T) *lab.Sentinel {
 	t.Helper()
-	return lab.NewSentinel(t, lab.Config{
+	return labtest.NewSentinel(t, lab.Config{
 		Secrets: lab.NewSecrets(), DownAfter: 5 * time.Second, FailoverTimeout: 30 * time.Second,
 	})
 }
@@ -466,8 +467,8 @@ func offset(t *testing.T, n *lab.Node) int64 {
 }
 
 func TestRun_ChecksCertificates(t *testing.T) {
-	certificates := lab.NewCertificates(t) // which are good for a day
-	server := lab.NewServer(t, lab.Config{
+	certificates := labtest.NewCertificates(t) // which are good for a day
+	server := labtest.NewServer(t, lab.Config{
 		TLS: certificates, RedisLines: []string{"maxmemory 0", "maxmemory-policy noeviction"},
 	})
 	cfg := quick(server.URL())
@@ -486,7 +487,7 @@ func TestRun_ChecksCertificates(t *testing.T) {
 		t.Errorf("%s connections were rejected", stats["rejected_connections"])
 	}
 
-	cfg.Data.CAFile = lab.NewCertificates(t).CAFile
+	cfg.Data.CAFile = labtest.NewCertificates(t).CAFile
 	got := run(t, cfg)
 	if s := statuses(got); s["reachable"] != report.Fail || s["tls"] != report.Fail {
 		t.Errorf("another authority:\n%s", printed(t, got))
@@ -524,8 +525,8 @@ func TestRun_EndsSoonWhenNobodyAnswers(t *testing.T) {
 // A server that falls silent in the middle of it costs one time-out for each account, and not one for each question.
 func TestRun_WaitsOnceForAServerThatFallsSilent(t *testing.T) {
 	t.Parallel()
-	greets := lab.Healthy(func([]string) string { return "" })
-	fake := lab.NewFake(t, func(args []string) string {
+	greets := labtest.Healthy(func([]string) string { return "" })
+	fake := labtest.NewFake(t, func(args []string) string {
 		if args[0] == "ping" || args[0] == "hello" || args[0] == "auth" {
 			return greets(args)
 		}
@@ -552,13 +553,13 @@ func TestRun_SurvivesWhateverServersSay(t *testing.T) {
 		"+OK\r\n", "-ERR \x1b[31mred\ttab\r\n", ":1\r\n", "$-1\r\n", "*0\r\n", "*-1\r\n",
 		"*2\r\n$1\r\nx\r\n*1\r\n:7\r\n", "$7\r\na:1\r\nb:\r\n", "-ERR got " + secret + "\r\n",
 		"-NOPERM this user may not\r\n", "-LOADING not yet\r\n", "-MOVED 1 127.0.0.1:1\r\n", "?what\r\n",
-		lab.HangUp,
+		labtest.HangUp,
 	}
 	for _, all := range everything {
 		for _, scheme := range []string{"redis://", "cluster://", "sentinel://"} {
-			fake := lab.NewFake(t, lab.Healthy(func([]string) string { return all }))
-			rude := lab.NewFake(t, func([]string) string { return all })
-			for _, server := range []*lab.Fake{fake, rude} {
+			fake := labtest.NewFake(t, labtest.Healthy(func([]string) string { return all }))
+			rude := labtest.NewFake(t, func([]string) string { return all })
+			for _, server := range []*labtest.Fake{fake, rude} {
 				url := scheme + server.Addr()
 				if scheme == "sentinel://" {
 					url += "/mymaster"

@@ -11,6 +11,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/scripts"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // wrapper runs the service's script with the time of the bubble, and on values that the simulation keeps. ARGV has the
@@ -47,7 +48,7 @@ type engine struct {
 
 func newEngine(t testing.TB) *engine {
 	t.Helper()
-	conn, err := net.Dial("unix", lab.NewServer(t, lab.Config{Unix: true}).Addr())
+	conn, err := net.Dial("unix", labtest.NewServer(t, lab.Config{Unix: true}).Addr())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,6 +1,7 @@
-package lab
+package labtest
 
 import (
+	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -8,87 +9,55 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
-	"errors"
-	"fmt"
 	"math/big"
 	"net"
 	"os"
 	"path/filepath"
+	"testing"
 	"time"
+
+	"github.com/honestlimit/ratelimit/internal/lab"
 )
 
-// Certificates are the PEM files of a CA, and of a server and a client whose certificates it has signed. Servers ask
-// their clients, and each other, for a certificate of the CA.
-type Certificates struct {
-	CAFile string
-	// ServerCertFile must be good for 127.0.0.1, and for clients as well: replicas and Sentinels present it.
-	ServerCertFile, ServerKeyFile string
-	ClientCertFile, ClientKeyFile string
-
-	ca authority
-}
-
 // NewCertificates makes a CA and both pairs in a directory of the test.
-func NewCertificates(t T) *Certificates {
+func NewCertificates(t testing.TB) *lab.Certificates {
 	t.Helper()
 	dir := t.TempDir()
 	ca := newAuthority(t)
-	c := &Certificates{
+	c := &lab.Certificates{
 		CAFile:         filepath.Join(dir, "ca.crt"),
 		ServerCertFile: filepath.Join(dir, "server.crt"), ServerKeyFile: filepath.Join(dir, "server.key"),
-		ClientCertFile: filepath.Join(dir, "client.crt"), ClientKeyFile: filepath.Join(dir, "client.key"), ca: ca,
+		ClientCertFile: filepath.Join(dir, "client.crt"), ClientKeyFile: filepath.Join(dir, "client.key"),
 	}
 	writePEM(t, c.CAFile, "CERTIFICATE", ca.cert.Raw)
+	writeKey(t, caKeyFile(c), ca.key)
 	ca.issue(t, "server", time.Now().Add(lifetime), c.ServerCertFile, c.ServerKeyFile)
 	ca.issue(t, "client", time.Now().Add(lifetime), c.ClientCertFile, c.ClientKeyFile)
 	return c
 }
 
+func caKeyFile(c *lab.Certificates) string { return filepath.Join(filepath.Dir(c.CAFile), "ca.key") }
+
 // ExpireServer replaces the certificate of the server by one that has expired. A running server has to read it first.
-func (c *Certificates) ExpireServer(t T) {
+// The certificates must be from NewCertificates.
+func ExpireServer(t testing.TB, c *lab.Certificates) {
 	t.Helper()
-	c.ca.issue(t, "server", time.Now().Add(-time.Minute), c.ServerCertFile, c.ServerKeyFile)
+	pair, err := tls.LoadX509KeyPair(c.CAFile, caKeyFile(c))
+	if err != nil {
+		t.Fatal(err)
+	}
+	ca := authority{cert: pair.Leaf, key: pair.PrivateKey}
+	ca.issue(t, "server", time.Now().Add(-time.Minute), c.ServerCertFile, c.ServerKeyFile)
 }
 
 // ClientConfig trusts the CA and presents the client's certificate.
-func (c *Certificates) ClientConfig(t T) *tls.Config {
+func ClientConfig(t testing.TB, c *lab.Certificates) *tls.Config {
 	t.Helper()
-	config, err := c.client()
+	config, err := c.ClientConfig()
 	if err != nil {
 		t.Fatal(err)
 	}
 	return config
-}
-
-// client is nil for a nil receiver.
-func (c *Certificates) client() (*tls.Config, error) {
-	if c == nil {
-		return nil, nil
-	}
-	pair, err := tls.LoadX509KeyPair(c.ClientCertFile, c.ClientKeyFile)
-	if err != nil {
-		return nil, fmt.Errorf("lab: %w", err)
-	}
-	ca, err := os.ReadFile(c.CAFile)
-	if err != nil {
-		return nil, fmt.Errorf("lab: %w", err)
-	}
-	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(ca) {
-		return nil, errors.New("lab: no certificate in the CA file")
-	}
-	return &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}, nil
-}
-
-// lines make a server speak TLS only, at port. A nil receiver means plain text.
-func (c *Certificates) lines(port string) []string {
-	if c == nil {
-		return []string{"port " + port}
-	}
-	return []string{
-		"port 0", "tls-port " + port, "tls-replication yes", "tls-ca-cert-file " + c.CAFile,
-		"tls-cert-file " + c.ServerCertFile, "tls-key-file " + c.ServerKeyFile,
-	}
 }
 
 // lifetime is that of certificates that have not expired.
@@ -96,10 +65,10 @@ const lifetime = 24 * time.Hour
 
 type authority struct {
 	cert *x509.Certificate
-	key  *ecdsa.PrivateKey
+	key  crypto.PrivateKey
 }
 
-func newAuthority(t T) authority {
+func newAuthority(t testing.TB) authority {
 	t.Helper()
 	template := newTemplate("test CA")
 	template.IsCA, template.BasicConstraintsValid = true, true
@@ -116,7 +85,7 @@ func newAuthority(t T) authority {
 	return authority{cert: cert, key: key}
 }
 
-func (a authority) issue(t T, name string, end time.Time, certFile, keyFile string) {
+func (a authority) issue(t testing.TB, name string, end time.Time, certFile, keyFile string) {
 	t.Helper()
 	template := newTemplate(name)
 	template.NotAfter = end
@@ -129,11 +98,16 @@ func (a authority) issue(t T, name string, end time.Time, certFile, keyFile stri
 	if err != nil {
 		t.Fatal(err)
 	}
+	writePEM(t, certFile, "CERTIFICATE", der)
+	writeKey(t, keyFile, key)
+}
+
+func writeKey(t testing.TB, keyFile string, key crypto.PrivateKey) {
+	t.Helper()
 	secret, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	writePEM(t, certFile, "CERTIFICATE", der)
 	writePEM(t, keyFile, "PRIVATE KEY", secret)
 }
 
@@ -145,7 +119,7 @@ func newTemplate(name string) *x509.Certificate {
 	}
 }
 
-func newKey(t T) *ecdsa.PrivateKey {
+func newKey(t testing.TB) *ecdsa.PrivateKey {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -154,7 +128,7 @@ func newKey(t T) *ecdsa.PrivateKey {
 	return key
 }
 
-func writePEM(t T, path, kind string, der []byte) {
+func writePEM(t testing.TB, path, kind string, der []byte) {
 	t.Helper()
 	data := pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
 	if err := os.WriteFile(path, data, 0o600); err != nil {

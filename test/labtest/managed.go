@@ -1,4 +1,4 @@
-package lab
+package labtest
 
 import (
 	"bufio"
@@ -10,6 +10,9 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"testing"
+
+	"github.com/honestlimit/ratelimit/internal/lab"
 )
 
 // Provider is a company's Redis, which lacks some commands.
@@ -80,21 +83,21 @@ func (p Provider) refusal(args []string) string {
 // Managed is a server as a provider offers it: it refuses what the provider refuses, in the provider's words, and the
 // server behind it answers everything else. Subscriptions do not work through it.
 type Managed struct {
-	*Listener
+	*lab.Listener
 	provider Provider
 	network  string // of the server: tcp or unix
 	upstream string
 }
 
 // NewManaged puts the provider in front of the server at the address.
-func NewManaged(t T, provider Provider, network, addr string) *Managed {
+func NewManaged(t testing.TB, provider Provider, network, addr string) *Managed {
 	t.Helper()
-	l, err := listen()
+	l, err := lab.Listen()
 	if err != nil {
 		t.Fatal(err)
 	}
 	m := &Managed{Listener: l, provider: provider, network: network, upstream: addr}
-	l.accept(m.serve)
+	l.Accept(m.serve)
 	t.Cleanup(func() { _ = l.Close() })
 	return m
 }
@@ -106,10 +109,12 @@ func (m *Managed) URL() string { return "redis://" + m.Addr() }
 func (m *Managed) serve(client net.Conn) {
 	server, err := net.Dial(m.network, m.upstream)
 	if err != nil {
-		reset(client)
+		if tcp, ok := client.(*net.TCPConn); ok {
+			_ = tcp.SetLinger(0) // The client sees a reset, as if nothing listened.
+		}
 		return
 	}
-	if !m.add(server) {
+	if !m.Track(server) {
 		return
 	}
 	refusals := make(chan string, 1024) // one for each command, "" if the server answers it
@@ -122,7 +127,7 @@ func (m *Managed) serve(client net.Conn) {
 		}
 	})
 	_ = m.pass(server, client, refusals) // Both ends may close at any time.
-	m.drop(server)
+	m.Drop(server)
 	close(refusals)
 	answering.Wait()
 }

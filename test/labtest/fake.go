@@ -1,4 +1,4 @@
-package lab
+package labtest
 
 import (
 	"bufio"
@@ -6,149 +6,13 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
-	"time"
+	"testing"
+
+	"github.com/honestlimit/ratelimit/internal/lab"
 )
-
-// maxDials bounds how many times a Listener remembers: the newest are kept.
-const maxDials = 1 << 16
-
-// Listener accepts connections on a free port of 127.0.0.1 and gives each one to a function. Closing it ends all of
-// them, and waits for the function.
-type Listener struct {
-	listener net.Listener
-	handling sync.WaitGroup
-
-	mu     sync.Mutex
-	closed bool
-	conns  map[net.Conn]struct{}
-	dials  []time.Time
-}
-
-// NewListener starts a Listener. handle has a connection for itself until it returns.
-func NewListener(t T, handle func(net.Conn)) *Listener {
-	t.Helper()
-	l, err := listen()
-	if err != nil {
-		t.Fatal(err)
-	}
-	l.accept(handle)
-	t.Cleanup(func() { _ = l.Close() })
-	return l
-}
-
-func listen() (*Listener, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return nil, fmt.Errorf("lab: %w", err)
-	}
-	return &Listener{listener: l, conns: map[net.Conn]struct{}{}}, nil
-}
-
-func (l *Listener) accept(handle func(net.Conn)) {
-	l.handling.Go(func() {
-		for {
-			c, err := l.listener.Accept()
-			if err != nil {
-				return
-			}
-			l.record()
-			if !l.add(c) {
-				return
-			}
-			l.handling.Go(func() {
-				defer l.drop(c)
-				handle(c)
-			})
-		}
-	})
-}
-
-// Addr is the host:port to connect to.
-func (l *Listener) Addr() string { return l.listener.Addr().String() }
-
-// Dials are the times at which connections were accepted, the oldest first.
-func (l *Listener) Dials() []time.Time {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return slices.Clone(l.dials)
-}
-
-// Cut closes every connection there is. New ones are accepted.
-func (l *Listener) Cut() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for c := range l.conns {
-		_ = c.Close()
-	}
-}
-
-// Close ends it.
-func (l *Listener) Close() error {
-	err := l.listener.Close()
-	l.mu.Lock()
-	l.closed = true
-	l.mu.Unlock()
-	l.Cut()
-	l.handling.Wait()
-	return err
-}
-
-func (l *Listener) record() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if len(l.dials) == maxDials {
-		l.dials = slices.Delete(l.dials, 0, maxDials/2)
-	}
-	l.dials = append(l.dials, time.Now())
-}
-
-// add makes Cut and Close end the connection too. It is false if Close was called before, and then c is closed.
-func (l *Listener) add(c net.Conn) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.closed {
-		_ = c.Close()
-		return false
-	}
-	l.conns[c] = struct{}{}
-	return true
-}
-
-func (l *Listener) drop(c net.Conn) {
-	_ = c.Close()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	delete(l.conns, c)
-}
-
-// NewDead makes the host:port behave as if its machine were gone: it loses what is sent to it, and refuses nothing.
-func NewDead(t T, addr string) {
-	t.Helper()
-	l, err := net.Listen("tcp", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = l.Close() })
-	// The kernel drops the packets of new clients while a listener has as many waiting as it may.
-	raw, err := l.(*net.TCPListener).SyscallConn()
-	if err != nil {
-		t.Fatal(err)
-	}
-	var listen error
-	if err := raw.Control(func(fd uintptr) { listen = syscall.Listen(int(fd), 0) }); err != nil || listen != nil {
-		t.Fatal(err, listen)
-	}
-	c, err := net.Dial("tcp", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = c.Close() })
-}
 
 // Answer is what a Fake says to one command: raw bytes of the protocol, "" to say nothing. args are the words of the
 // command, the first one in lower case.
@@ -164,14 +28,14 @@ const forever = "\x00forever"
 
 // Fake is a server that answers whatever a test wants, for the states that are hard to bring a real Redis into.
 type Fake struct {
-	*Listener
+	*lab.Listener
 
 	mu     sync.Mutex
 	answer Answer
 }
 
 // NewFake starts a fake on a free loopback port.
-func NewFake(t T, answer Answer) *Fake {
+func NewFake(t testing.TB, answer Answer) *Fake {
 	t.Helper()
 	f := &Fake{answer: answer}
 	f.Listener = NewListener(t, f.serve)

@@ -1,4 +1,4 @@
-package lab_test
+package labtest_test
 
 import (
 	"context"
@@ -7,13 +7,17 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"go.uber.org/goleak"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestServer_Lifecycle(t *testing.T) {
 	ctx := t.Context()
-	s := lab.NewServer(t, lab.Config{Password: "s3cret"})
+	s := labtest.NewServer(t, lab.Config{Password: "s3cret"})
 	c := s.Client()
 	if err := c.Set(ctx, "k", "v", 0).Err(); err != nil {
 		t.Fatal(err)
@@ -41,12 +45,12 @@ func TestServer_Lifecycle(t *testing.T) {
 }
 
 func TestServer_SpeaksEveryTransport(t *testing.T) {
-	certs := lab.NewCertificates(t)
+	certs := labtest.NewCertificates(t)
 	for name, cfg := range map[string]lab.Config{
 		"tcp": {}, "unix socket": {Unix: true}, "tls": {TLS: certs}, "tls with password": {TLS: certs, Password: "p"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := lab.NewServer(t, cfg)
+			s := labtest.NewServer(t, cfg)
 			if err := s.Client().Ping(t.Context()).Err(); err != nil {
 				t.Errorf("%s: %v", s.URL(), err)
 			}
@@ -56,8 +60,8 @@ func TestServer_SpeaksEveryTransport(t *testing.T) {
 
 func TestProxy_Weather(t *testing.T) {
 	ctx := t.Context()
-	s := lab.NewServer(t, lab.Config{})
-	p := lab.NewProxy(t, s.Network(), s.Addr())
+	s := labtest.NewServer(t, lab.Config{})
+	p := labtest.NewProxy(t, s.Network(), s.Addr())
 	c := redis.NewClient(&redis.Options{Addr: p.Addr(), Protocol: 2, DisableIdentity: true, MaxRetries: -1})
 	defer func() { _ = c.Close() }()
 
@@ -95,7 +99,7 @@ func TestProxy_Weather(t *testing.T) {
 
 func TestFake_Answers(t *testing.T) {
 	ctx := t.Context()
-	f := lab.NewFake(t, lab.Healthy(func(args []string) string {
+	f := labtest.NewFake(t, labtest.Healthy(func(args []string) string {
 		return "-LOADING the test wants it so, " + args[0] + "\r\n"
 	}))
 	c := redis.NewClient(&redis.Options{Addr: f.Addr(), DisableIdentity: true, MaxRetries: -1})
@@ -103,7 +107,7 @@ func TestFake_Answers(t *testing.T) {
 	if err := c.Get(ctx, "k").Err(); !redis.IsLoadingError(err) {
 		t.Errorf("Get: %v, want LOADING", err)
 	}
-	f.Say(func([]string) string { return lab.HangUp })
+	f.Say(func([]string) string { return labtest.HangUp })
 	if err := c.Ping(ctx).Err(); err == nil {
 		t.Error("Ping succeeded although the server hung up")
 	}

@@ -1,4 +1,4 @@
-package lab_test
+package labtest_test
 
 import (
 	"strings"
@@ -7,33 +7,34 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 // A provider refuses its commands in its own words, and passes on all others, several at a time as well.
 func TestManaged(t *testing.T) {
 	t.Parallel()
-	server := lab.NewServer(t, lab.Config{})
+	server := labtest.NewServer(t, lab.Config{})
 	for _, tt := range []struct {
-		provider lab.Provider
+		provider labtest.Provider
 		command  string
 		refusal  string // How the error begins; "" if the server answers.
 	}{
-		{lab.ElastiCacheServerless, "EVAL return{} 0", "ERR Lua scripts without any input keys are not supported."},
-		{lab.ElastiCacheServerless, "EVAL return{KEYS[1],{}} 1 k", ""},
-		{lab.ElastiCacheServerless, "ROLE", ""},
-		{lab.ElastiCache, "CONFIG GET port", "ERR unknown command 'config', with args beginning with: 'GET' 'port'"},
-		{lab.ElastiCache, "EVAL return{} 0", ""},
-		{lab.MemoryDB, "SAVE", "ERR unknown command 'save'"},
-		{lab.Memorystore, "CONFIG GET port", "NOPERM User default has no permissions to run the 'config|get' command"},
-		{lab.RedisCloud, "ROLE", "ERR unknown command 'role'"},
-		{lab.RedisCloud, "PING", ""},
-		{lab.Upstash, "ROLE", "ERR unknown command 'role'"},
-		{lab.Upstash, "ACL WHOAMI", ""},
-		{lab.Aiven, "ACL WHOAMI", "ERR unknown command 'acl'"},
+		{labtest.ElastiCacheServerless, "EVAL return{} 0", "ERR Lua scripts without any input keys are not supported."},
+		{labtest.ElastiCacheServerless, "EVAL return{KEYS[1],{}} 1 k", ""},
+		{labtest.ElastiCacheServerless, "ROLE", ""},
+		{labtest.ElastiCache, "CONFIG GET port", "ERR unknown command 'config', with args beginning with: 'GET' 'port'"},
+		{labtest.ElastiCache, "EVAL return{} 0", ""},
+		{labtest.MemoryDB, "SAVE", "ERR unknown command 'save'"},
+		{labtest.Memorystore, "CONFIG GET port", "NOPERM User default has no permissions to run the 'config|get' command"},
+		{labtest.RedisCloud, "ROLE", "ERR unknown command 'role'"},
+		{labtest.RedisCloud, "PING", ""},
+		{labtest.Upstash, "ROLE", "ERR unknown command 'role'"},
+		{labtest.Upstash, "ACL WHOAMI", ""},
+		{labtest.Aiven, "ACL WHOAMI", "ERR unknown command 'acl'"},
 	} {
 		t.Run(tt.provider.String()+": "+tt.command, func(t *testing.T) {
 			t.Parallel()
-			managed := lab.NewManaged(t, tt.provider, server.Network(), server.Addr())
+			managed := labtest.NewManaged(t, tt.provider, server.Network(), server.Addr())
 			client := redis.NewClient(&redis.Options{Addr: managed.Addr(), MaxRetries: -1})
 			defer client.Close()
 			var args []any

@@ -1,4 +1,4 @@
-package lab
+package labtest
 
 import (
 	"context"
@@ -59,7 +59,7 @@ type hostName struct {
 func StartNameServer(addr string) (*NameServer, error) {
 	socket, err := net.ListenPacket("udp", addr)
 	if err != nil {
-		return nil, fmt.Errorf("lab: %w", err)
+		return nil, fmt.Errorf("labtest: %w", err)
 	}
 	n := &NameServer{socket: socket, names: map[string]hostName{}}
 	n.serving.Go(n.serve)

@@ -1,65 +1,32 @@
-package lab
+package labtest
 
 import (
 	"context"
-	"flag"
 	"os/exec"
 	"strconv"
+	"testing"
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/honestlimit/ratelimit/internal/lab"
 )
-
-// T is what the functions that begin with New need of a testing.TB. It keeps package testing out of
-// the service's binary.
-type T interface {
-	Helper()
-	Context() context.Context
-	TempDir() string
-	Cleanup(func())
-	Failed() bool
-	Logf(format string, args ...any)
-	Error(args ...any)
-	Fatal(args ...any)
-	Fatalf(format string, args ...any)
-	Skip(args ...any)
-}
-
-// Timeout is how long a helper waits for something that a healthy machine does in milliseconds. It is no bound that
-// a test asserts: only a broken test reaches it, however busy the machine is.
-const Timeout = time.Minute
-
-// Eventually waits until condition holds, and fails the test if it does not within Timeout. The condition is asked
-// from the test's goroutine, every few milliseconds.
-func Eventually(t T, what string, condition func() bool) {
-	t.Helper()
-	for began := time.Now(); ; {
-		asked := time.Now()
-		if condition() {
-			return
-		}
-		if time.Since(began) > Timeout {
-			t.Fatalf("waited %v in vain: %s", Timeout, what)
-		}
-		time.Sleep(pause(2*time.Millisecond, time.Since(asked)))
-	}
-}
 
 // Server is one Redis for a test. Its methods end the test where those of a Node return an error.
 type Server struct {
-	*Node
-	t   T
-	set *Standalone
+	*lab.Node
+	t   testing.TB
+	set *lab.Standalone
 }
 
 // NewServer starts a server and waits until it answers. Config.Dir may be empty. With -short, the test is skipped where
 // Redis is not installed.
-func NewServer(t T, cfg Config) *Server {
+func NewServer(t testing.TB, cfg lab.Config) *Server {
 	t.Helper()
-	if _, err := exec.LookPath("redis-server"); err != nil && isShort() {
+	if _, err := exec.LookPath("redis-server"); err != nil && testing.Short() {
 		t.Skip("left out by -short: redis-server is not installed")
 	}
-	s := launch(t, cfg, StartStandalone)
+	s := launch(t, cfg, lab.StartStandalone)
 	return &Server{Node: s.Data(), t: t, set: s}
 }
 
@@ -68,7 +35,7 @@ func (s *Server) URL() string { return s.set.URL() }
 
 // Client is a new client of the default user, with the usual timeouts of go-redis. The test's Cleanup closes it.
 func (s *Server) Client() *redis.Client {
-	c := s.newClient(0)
+	c := s.NewClient(0)
 	s.t.Cleanup(func() { _ = c.Close() })
 	return c
 }
@@ -138,36 +105,30 @@ func (s *Server) must(err error) {
 
 // NewSentinel starts a master with replicas under Sentinels. Config.Dir may be empty. If the test fails, it shows how
 // the logs end. With -short, the test is skipped, because a set takes seconds to start.
-func NewSentinel(t T, cfg Config) *Sentinel {
+func NewSentinel(t testing.TB, cfg lab.Config) *lab.Sentinel {
 	t.Helper()
-	if isShort() {
+	if testing.Short() {
 		t.Skip("left out by -short")
 	}
-	return launch(t, cfg, StartSentinel)
+	return launch(t, cfg, lab.StartSentinel)
 }
 
 // NewCluster starts a Cluster, as NewSentinel starts its set.
-func NewCluster(t T, cfg Config) *Cluster {
+func NewCluster(t testing.TB, cfg lab.Config) *lab.Cluster {
 	t.Helper()
-	if isShort() {
+	if testing.Short() {
 		t.Skip("left out by -short")
 	}
-	return launch(t, cfg, StartCluster)
-}
-
-// isShort is testing.Short, without package testing.
-func isShort() bool {
-	f := flag.Lookup("test.short")
-	return f != nil && f.Value.String() == "true"
+	return launch(t, cfg, lab.StartCluster)
 }
 
 // started is what sets have in common.
 type started interface {
 	Close() error
-	Nodes() []*Node
+	Nodes() []*lab.Node
 }
 
-func launch[S started](t T, cfg Config, start func(context.Context, Config) (S, error)) S {
+func launch[S started](t testing.TB, cfg lab.Config, start func(context.Context, lab.Config) (S, error)) S {
 	t.Helper()
 	if cfg.Dir == "" {
 		cfg.Dir = t.TempDir()
