@@ -135,6 +135,7 @@ func (s *stack) reload(policies string) {
 	kit.Write(s.t, s.policies, policies)
 	version := regexp.MustCompile(`"version": *"\w+"`)
 	labtest.Eventually(s.t, "a reload", func() bool { return version.FindString(s.admin("/policies")) != version.FindString(before) })
+	s.admin("/state") // The tracker of proxies records no call until it knows the new policies, and this makes it look.
 }
 
 // admin returns a page of the admin port.
