@@ -50,7 +50,7 @@ func (p *Plan) applyBlocks(d Decision, start starter) Decision {
 		check := &p.checks[i]
 		op := p.Operations[check.index]
 		// All keys share a fallback rate, so its denial must not block this key.
-		if isDeniedByFallback && d.Governing == check.index && hasOwnFallback(op.Endpoint) && !op.lacksReserved {
+		if isDeniedByFallback && d.Governing == check.index && hasOwnFallback(op.Endpoint) && !op.awaitsRefund {
 			d.RetryAfter = max(d.RetryAfter, check.start(start, true))
 		}
 	}
@@ -61,7 +61,7 @@ func (p *Plan) applyBlocks(d Decision, start starter) Decision {
 // apply starts the block if the rate limits of op have denied it, and denies op if its key is blocked.
 func (check *blockCheck) apply(op *Operation, start starter) {
 	wait := check.Result.RetryAfter
-	isOverLimit := !op.Result.Allowed && op.Result.RetryAfter != limit.Never && !op.lacksReserved
+	isOverLimit := !op.Result.Allowed && op.Result.RetryAfter != limit.Never && !op.awaitsRefund
 	if check.Result.Allowed && isOverLimit {
 		wait = check.start(start, false)
 	}

@@ -160,8 +160,8 @@ func (g *Guard) askFailMode(p *Plan, cause Cause, chosen func(*Operation) bool) 
 	if len(b.operations) > 0 {
 		op := b.operations[d.Governing]
 		isAfterTimeout := d.Reason == EmergencyLocalLimit && cause.Outcome() == Timeout
-		op.lacksReserved = d.Governing >= ordinary || isAfterTimeout && g.mayBeRefilled(op.Key, p.began)
-		if op.lacksReserved {
+		op.awaitsRefund = d.Governing >= ordinary || isAfterTimeout && g.mayBeRefilled(op.Key, p.began)
+		if op.awaitsRefund {
 			d.RetryAfter = min(d.RetryAfter, briefRetry)
 		}
 		d.Governing = slices.Index(ops, op)

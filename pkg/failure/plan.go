@@ -25,7 +25,7 @@ type Operation struct {
 	HadRoom bool
 
 	reservedByOthers int64 // tokens of the bucket, if op makes a reservation
-	lacksReserved    bool  // op is denied only for those, or for tokens that are about to be refunded
+	awaitsRefund     bool  // op is denied only for those, or for other tokens that are about to be refunded
 }
 
 // CheckCost sets Fixed and Result if op is denied whatever its bucket holds: by a limit of 0, by a cost that no limit
@@ -142,7 +142,7 @@ func (op *Operation) setResult(r limit.Result) {
 	if op.IsSlot() {
 		r.RetryAfter, r.ResetAfter = 0, 0 // Another request can end at any moment.
 	}
-	op.Result, op.lacksReserved = r, false
+	op.Result, op.awaitsRefund = r, false
 }
 
 func (b *batch) emptied() batch {

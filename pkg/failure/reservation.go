@@ -83,13 +83,13 @@ func (g *Guard) discountReserved(ctx context.Context, p *Plan) {
 	}
 	if len(reads.charges) > 0 && g.askStore(ctx, p, reads.charges, reads.results) == CauseNone {
 		for i, op := range reads.operations {
-			if op.lacksReserved = reads.results[i].Allowed; !op.lacksReserved {
+			if op.awaitsRefund = reads.results[i].Allowed; !op.awaitsRefund {
 				op.Result = reads.results[i]
 			}
 		}
 	}
 	for _, op := range p.Operations {
-		if op.isDeniedBesideOthers() && (op.lacksReserved || g.owesOnlyReserved(ctx, p, op)) {
+		if op.isDeniedBesideOthers() && (op.awaitsRefund || g.owesOnlyReserved(ctx, p, op)) {
 			op.denyBriefly()
 		}
 	}
@@ -98,7 +98,7 @@ func (g *Guard) discountReserved(ctx context.Context, p *Plan) {
 // denyBriefly is for an operation that is denied only for tokens that can come back at any moment.
 func (op *Operation) denyBriefly() {
 	wait := min(op.Result.RetryAfter, briefRetry)
-	op.lacksReserved, op.Result.RetryAfter, op.Result.ResetAfter = true, wait, wait
+	op.awaitsRefund, op.Result.RetryAfter, op.Result.ResetAfter = true, wait, wait
 }
 
 func (op *Operation) isDeniedBesideOthers() bool {

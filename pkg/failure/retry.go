@@ -60,7 +60,7 @@ func (g *Guard) giveBackUnused(ctx context.Context, p *Plan, isAllowed bool) {
 func (op *Operation) vetoes() bool { return op.Votes() && !op.Result.Allowed }
 
 // isHeldUp tells whether op denies its request only for what running requests hold.
-func (op *Operation) isHeldUp() bool { return op.vetoes() && (op.acquires() || op.lacksReserved) }
+func (op *Operation) isHeldUp() bool { return op.vetoes() && (op.acquires() || op.awaitsRefund) }
 
 // waitsForOthers returns an operation that is held up, if the request lacks nothing else.
 func waitsForOthers(ops []*Operation) *Operation {
@@ -77,7 +77,7 @@ func (g *Guard) retry(ctx context.Context, p *Plan) {
 	var again batch
 	for _, op := range p.all {
 		uncharged, ok := op.Conditional()
-		if ok && op.needsStore() && (op.Result.Allowed || op.IsSlot() || op.lacksReserved) {
+		if ok && op.needsStore() && (op.Result.Allowed || op.IsSlot() || op.awaitsRefund) {
 			again.addForStore(op, uncharged)
 		}
 	}

@@ -175,7 +175,7 @@ func denies(accounts []*account, has func(*account) bool) bool {
 	return quotas > 0 && full == quotas
 }
 
-// checkAllowed holds the service to its first promise: nobody over a limit passes.
+// checkAllowed checks the first promise: no client over a limit passes.
 func (l *ledger) checkAllowed(r record, enforced []*account) {
 	var counts []string
 	isFull := func(a *account) bool {
@@ -274,7 +274,7 @@ func (a *account) seen(r record) span {
 	return s
 }
 
-// checkDenied holds the service to its second promise: nobody within a limit is denied, except for a moment.
+// checkDenied checks the second promise: no client within a limit is denied, except for a moment.
 func (l *ledger) checkDenied(r record, enforced []*account) {
 	switch {
 	case !denies(enforced, func(a *account) bool { return a.mayDeny(r) }):

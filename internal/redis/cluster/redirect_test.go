@@ -148,7 +148,7 @@ func TestStore_FollowsToAnUnlistedNode(t *testing.T) {
 		if got := len(r.Stats().Shards); got != 3 {
 			t.Errorf("%d shards, want 3", got)
 		}
-		// Nobody can make us open any number of connections.
+		// Redirects cannot make us open any number of connections.
 		for n := range 40 {
 			f.answer(0, sends("ASK", fmt.Sprintf("127.0.0.1:%d", 1+n)))
 			r.cause(r.submit(one(key)))
@@ -350,8 +350,8 @@ func TestStore_ASlotMigratesUnderLoad(t *testing.T) {
 	t.Logf("%d admitted alone, %d as pairs; redirects %+v, refunds %+v", l.admitted.Load(), pairs.admitted.Load(),
 		stats.Redirects, stats.Refunds)
 	got := l.admitted.Load() + 2*pairs.admitted.Load()
-	if got > buckets*capacity || got < buckets*capacity*95/100 && stats.Refunds.Lost == 0 {
-		t.Errorf("%d tokens admitted, the buckets held %d", got, buckets*capacity)
+	if lost := int64(stats.Refunds.Lost); got > buckets*capacity || got+lost < buckets*capacity*95/100 {
+		t.Errorf("%d tokens admitted and %d refunds lost, the buckets held %d", got, lost, buckets*capacity)
 	}
 	if stats.Redirects.Ask == 0 || stats.Redirects.Moved == 0 || stats.Redirects.TryAgain == 0 {
 		t.Errorf("redirects %+v: this test does not meet all kinds", stats.Redirects)

@@ -17,13 +17,16 @@ import (
 	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
-// pausable is for a real Redis that a test stops, so that a timeout must run out on the real clock. The timeout is
-// long, because the round trips before and after the pause must not reach it.
-func pausable() redisstore.Config {
+// pausable starts a real Redis that the test will stop, so that a timeout must run out on the real clock. The timeout
+// is long, because the round trips before and after the pause must not reach it.
+func pausable(t *testing.T) (*labtest.Server, *rig, *failure.Guard) {
+	t.Parallel()
+	server := labtest.NewServer(t, lab.Config{})
 	cfg := quick()
 	cfg.Budget, cfg.Timing.Timeout = 2*time.Second, 2*time.Second
 	cfg.Timing.CheckInterval = time.Hour // A check must not take the connection during the pause.
-	return cfg
+	r := run(t, at(t, server.URL()), cfg).serving()
+	return server, r, guardFor(t, r, cfg.Budget)
 }
 
 func guardFor(t *testing.T, r *rig, budget time.Duration) *failure.Guard {
@@ -47,11 +50,7 @@ func estimate(t *testing.T, guard *failure.Guard) (failure.Decision, *failure.Op
 }
 
 func TestStore_GivesBackWhatAFrozenServerChargesAfterTheConnectionWasReplaced(t *testing.T) {
-	t.Parallel()
-	server := labtest.NewServer(t, lab.Config{})
-	cfg := pausable()
-	r := run(t, at(t, server.URL()), cfg).serving()
-	guard := guardFor(t, r, cfg.Budget)
+	server, r, guard := pausable(t)
 	server.Freeze()
 	if d, _ := estimate(t, guard); d.Answer() != failure.Unavailable {
 		t.Fatalf("got %+v, want a 503", d)
@@ -87,11 +86,7 @@ func TestStore_CachesTheDenialOfAnEstimateOnlyIfNothingIsReserved(t *testing.T) 
 }
 
 func TestStore_SettlesEachEndOnceAfterAPause(t *testing.T) {
-	t.Parallel()
-	server := labtest.NewServer(t, lab.Config{})
-	cfg := pausable()
-	r := run(t, at(t, server.URL()), cfg).serving()
-	guard := guardFor(t, r, cfg.Budget)
+	server, r, guard := pausable(t)
 	_, running := estimate(t, guard)
 	end := func(c limit.Charge) {
 		var plan failure.Plan
@@ -118,11 +113,7 @@ func TestStore_SettlesEachEndOnceAfterAPause(t *testing.T) {
 
 // A paused Redis drops the commands of a connection that is closed meanwhile.
 func TestStore_KeepsTheConnectionOfARefundOpenDuringClientPause(t *testing.T) {
-	t.Parallel()
-	server := labtest.NewServer(t, lab.Config{})
-	cfg := pausable()
-	r := run(t, at(t, server.URL()), cfg).serving()
-	guard := guardFor(t, r, cfg.Budget)
+	server, r, guard := pausable(t)
 	_, running := estimate(t, guard)
 	if err := server.Client().Do(t.Context(), "client", "pause", time.Hour.Milliseconds(), "write").Err(); err != nil {
 		t.Fatal(err)
