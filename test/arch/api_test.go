@@ -36,7 +36,7 @@ func TestPublicAPI_IsAsListed(t *testing.T) {
 	}
 	for _, line := range now {
 		if !slices.Contains(released, line) {
-			t.Errorf("newly exported, for ever; list it if that is intended: %s", line)
+			t.Errorf("newly exported, for ever; list it in testdata/api.txt if that is intended: %s", line)
 		}
 	}
 }

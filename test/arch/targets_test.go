@@ -24,7 +24,7 @@ func TestMakefile_ReachesEveryTest(t *testing.T) {
 	}
 	for _, file := range all {
 		if !slices.Contains(reached, file) {
-			t.Errorf("make test-all does not run the tests in %s", file)
+			t.Errorf("make test-all does not run the tests in %s: use the tag slow, or name the package in the Makefile", file)
 		}
 	}
 }
