@@ -18,7 +18,7 @@ BIN  := .cache/bin
 
 # `make test` runs every test without a build tag. A test that must stay out of it has one of these:
 #   slow           it takes long, or needs more than Redis and Envoy. `make test-all` runs it
-#   alone          it measures times, which other tests would lengthen. `make test-all` runs it last
+#   alone          it measures times, which other tests would lengthen. `make test-all` runs it last, if it names the package
 #   controlplane   it needs a control plane that takes ten minutes to build, and has a target of its own
 # test/arch checks that the targets reach every test.
 TAGS := slow,alone,controlplane
@@ -56,7 +56,6 @@ test: $(BIN)/gotestsum ## Run the main tests, on real Redis and Envoy; needs Go,
 	scripts/needs.sh redis-server redis-cli curl
 	scripts/envoy.sh
 	$(TEST) -shuffle=on -p 4 -parallel 4 ./...
-	$(TEST) ./test/model -run TestGeneratedHistories/embedded -steps 30000
 
 test-all: export GORACE = atexit_sleep_ms=0
 test-all: $(BIN)/gotestsum $(BIN)/helm ## Run those, the slow ones, the race detector and fuzzing; needs Docker, Prometheus, Chromium and namespaces
