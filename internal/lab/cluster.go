@@ -110,7 +110,7 @@ func (t *Cluster) Healthy(ctx context.Context) error {
 
 // whole checks what the node thinks of the Cluster, and its link to its master.
 func (n *Node) whole(ctx context.Context) error {
-	text, err := n.client.ClusterInfo(ctx).Result()
+	text, err := n.observer.ClusterInfo(ctx).Result()
 	if err != nil {
 		return fmt.Errorf("lab: %s: %w", n.name, err)
 	}
@@ -232,7 +232,7 @@ type view []redisconn.ClusterNode
 
 // view asks the node.
 func (n *Node) view(ctx context.Context) (view, error) {
-	text, err := n.client.ClusterNodes(ctx).Result()
+	text, err := n.observer.ClusterNodes(ctx).Result()
 	if err != nil {
 		return nil, fmt.Errorf("lab: %s: %w", n.name, err)
 	}
@@ -306,7 +306,7 @@ func (m *Migration) MoveKeys(ctx context.Context, n int) (int, error) {
 		return 0, m.fault(err)
 	}
 	host, port, _ := net.SplitHostPort(m.to.Direct())
-	args := []any{"migrate", host, port, "", 0, clientTimeout.Milliseconds()}
+	args := []any{"migrate", host, port, "", 0, commandTimeout.Milliseconds()}
 	if login := m.cluster.OperatorLogin(); login != (Login{}) {
 		args = append(args, "auth2", login.Username, login.Password)
 	}

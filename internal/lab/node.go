@@ -23,17 +23,21 @@ import (
 // grace is longer than the 10 s for which a server that is told to end waits for replicas that lag.
 const grace = 15 * time.Second
 
-// clientTimeout is what this package's own clients wait for a dial, a read or a write: nodes that are frozen on purpose
-// must not hold an observer up for long.
-const clientTimeout = 500 * time.Millisecond
+const (
+	// commandTimeout bounds a dial, a read or a write for a command that must succeed, also on a busy machine.
+	commandTimeout = time.Minute
+	// pollTimeout is the same for a question that is repeated. A node that is frozen on purpose must not hold that up.
+	pollTimeout = 500 * time.Millisecond
+)
 
 // Node is one Redis server or Sentinel of a set. It keeps its addresses and its files when it is restarted.
 type Node struct {
-	name   string
-	spec   nodeSpec
-	login  Login
-	tls    *tls.Config
-	client *redis.Client
+	name     string
+	spec     nodeSpec
+	login    Login
+	tls      *tls.Config
+	client   *redis.Client
+	observer *redis.Client
 
 	mu      sync.Mutex
 	process *Process
@@ -85,13 +89,16 @@ func (n *Node) Tail() string { return n.current().Tail() }
 // yourself.
 func (n *Node) Client() *redis.Client { return n.client }
 
-// NewClient logs in as the operator, or as the default user where there are no accounts. A timeout of 0 stands for the
-// defaults of go-redis. The caller must close the client.
+// Observer is Client for a node that may be frozen. It gives up after half a second.
+func (n *Node) Observer() *redis.Client { return n.observer }
+
+// NewClient logs in as the operator, or as the default user where there are no accounts. The caller must close
+// the client.
 func (n *Node) NewClient(timeout time.Duration) *redis.Client {
 	return redis.NewClient(&redis.Options{
 		Network: n.spec.network, Addr: n.spec.direct, Username: n.login.Username, Password: n.login.Password,
 		TLSConfig: n.tls.Clone(), Protocol: 2, DisableIdentity: true, MaxRetries: -1, DialerRetries: 1,
-		ContextTimeoutEnabled: timeout > 0, DialTimeout: timeout, ReadTimeout: timeout, WriteTimeout: timeout,
+		ContextTimeoutEnabled: true, DialTimeout: timeout, ReadTimeout: timeout, WriteTimeout: timeout,
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
 	})
 }
@@ -161,7 +168,7 @@ func (n *Node) ready(ctx context.Context, p *Process) error {
 		if err := listens(ctx, n.spec.network, n.spec.direct); err != nil {
 			return err
 		}
-		client := n.NewClient(clientTimeout)
+		client := n.NewClient(pollTimeout)
 		defer client.Close()
 		if err := client.Ping(ctx).Err(); err != nil {
 			return err
@@ -178,7 +185,7 @@ func (n *Node) close() error {
 	n.ended = true
 	p := n.process
 	n.mu.Unlock()
-	return errors.Join(p.Kill(), n.client.Close())
+	return errors.Join(p.Kill(), n.client.Close(), n.observer.Close())
 }
 
 // write puts the configuration and files beside it in place.
@@ -216,10 +223,10 @@ func (s *Set) run(ctx context.Context, name string, r recipe) (*Node, error) {
 	if err := s.prepare(n, r); err != nil {
 		return nil, err
 	}
-	n.client = n.NewClient(clientTimeout)
+	n.client, n.observer = n.NewClient(commandTimeout), n.NewClient(pollTimeout)
 	p, err := n.launch()
 	if err != nil {
-		return nil, errors.Join(err, n.client.Close())
+		return nil, errors.Join(err, n.client.Close(), n.observer.Close())
 	}
 	s.mu.Lock()
 	s.nodes = append(s.nodes, n)

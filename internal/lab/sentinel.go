@@ -254,12 +254,12 @@ func (t *Sentinel) sees(ctx context.Context, s, master *Node) error {
 			return fmt.Errorf("thinks that %s is %q", n.name, sentinels[n.Addr()])
 		}
 	}
-	return s.client.Do(ctx, "sentinel", "ckquorum", MasterName).Err()
+	return s.observer.Do(ctx, "sentinel", "ckquorum", MasterName).Err()
 }
 
 // names is the address of the master in a Sentinel's eyes.
 func (n *Node) names(ctx context.Context) (string, error) {
-	addr, err := n.client.Do(ctx, "sentinel", "get-master-addr-by-name", MasterName).StringSlice()
+	addr, err := n.observer.Do(ctx, "sentinel", "get-master-addr-by-name", MasterName).StringSlice()
 	if err != nil {
 		return "", err
 	}
@@ -271,7 +271,7 @@ func (n *Node) names(ctx context.Context) (string, error) {
 
 // flags is what a Sentinel thinks of its replicas or its fellow Sentinels, by address.
 func (n *Node) flags(ctx context.Context, of string) (map[string]string, error) {
-	reply, err := n.client.Do(ctx, "sentinel", of, MasterName).Result()
+	reply, err := n.observer.Do(ctx, "sentinel", of, MasterName).Result()
 	if err != nil {
 		return nil, err
 	}
@@ -288,7 +288,7 @@ func (n *Node) flags(ctx context.Context, of string) (map[string]string, error) 
 
 // info is a section of INFO.
 func (n *Node) info(ctx context.Context, section string) (redisconn.Fields, error) {
-	text, err := n.client.Info(ctx, section).Result()
+	text, err := n.observer.Info(ctx, section).Result()
 	if err != nil {
 		return nil, fmt.Errorf("lab: %s: %w", n.name, err)
 	}

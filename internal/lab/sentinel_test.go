@@ -43,7 +43,7 @@ func TestSentinel_FrozenMasterIsReplaced(t *testing.T) {
 		t.Fatal(err)
 	}
 	awaitMaster(t, s, old)
-	if err := old.Client().Ping(within(t)).Err(); err == nil {
+	if err := old.Observer().Ping(within(t)).Err(); err == nil {
 		t.Error("a frozen node answers")
 	}
 	if err := old.Thaw(); err != nil {

@@ -33,9 +33,9 @@ func NewServer(t testing.TB, cfg lab.Config) *Server {
 // URL is the address as the service takes it, without credentials.
 func (s *Server) URL() string { return s.set.URL() }
 
-// Client is a new client of the default user, with the usual timeouts of go-redis. The test's Cleanup closes it.
+// Client is a new client of the default user, which waits up to Timeout for a reply. The test's Cleanup closes it.
 func (s *Server) Client() *redis.Client {
-	c := s.NewClient(0)
+	c := s.NewClient(Timeout)
 	s.t.Cleanup(func() { _ = c.Close() })
 	return c
 }

@@ -57,7 +57,7 @@ func (m *twoMasters) awaitSlot(taken bool) {
 // refuseWrites makes a master fail every charge, until allow is called.
 func (m *twoMasters) refuseWrites(node *lab.Node) (allow func()) {
 	need := func(replicas string) {
-		if err := node.Client().WithTimeout(labtest.Timeout).ConfigSet(context.Background(), "min-replicas-to-write", replicas).Err(); err != nil {
+		if err := node.Client().ConfigSet(context.Background(), "min-replicas-to-write", replicas).Err(); err != nil {
 			m.t.Error(err)
 		}
 	}

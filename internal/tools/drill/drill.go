@@ -245,9 +245,9 @@ func (r *run) keepEvidence(ctx context.Context) error {
 	for _, n := range r.set.Nodes() {
 		log, err := n.Log()
 		write(n.Name()+".log", []byte(log), err)
-		info, err := n.Client().Info(ctx).Result()
+		info, err := n.Observer().Info(ctx).Result()
 		write(n.Name()+".info.txt", []byte(info), err)
-		clients, err := n.Client().ClientList(ctx).Result()
+		clients, err := n.Observer().ClientList(ctx).Result()
 		write(n.Name()+".clients.txt", []byte(clients), err)
 	}
 	return errors.Join(errs...)

@@ -167,7 +167,7 @@ func (r *run) slot(ctx context.Context, endpoint, tenant string) (int, error) {
 	}
 	descriptor := []policy.Entry{{Key: entryKey, Value: endpoint}, {Key: tenantKey, Value: tenant}}
 	key := set.Domain(domain).Match(descriptor).BucketKey(descriptor)
-	slot, err := r.set.Node(master).Client().ClusterKeySlot(ctx, key).Result()
+	slot, err := r.set.Node(master).Observer().ClusterKeySlot(ctx, key).Result()
 	if err != nil {
 		return 0, fmt.Errorf("drill: %w", err)
 	}

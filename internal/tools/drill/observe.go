@@ -43,7 +43,7 @@ func (r *run) observe(ctx context.Context) *observers {
 	ctx, o := newObservers(ctx, r.rec)
 	var data, sentinels []server
 	for _, n := range r.set.Nodes() {
-		s := server{name: n.Name(), address: n.Addr(), client: n.Client()}
+		s := server{name: n.Name(), address: n.Addr(), client: n.Observer()}
 		if strings.HasPrefix(s.name, "sentinel") {
 			sentinels = append(sentinels, s)
 		} else {

@@ -98,7 +98,7 @@ func send(ctx context.Context, n *lab.Node, words ...string) error {
 	for i, w := range words {
 		args[i] = w
 	}
-	if err := n.Client().Do(ctx, args...).Err(); err != nil {
+	if err := n.Observer().Do(ctx, args...).Err(); err != nil {
 		return fmt.Errorf("%s refuses %s: %w", n.Name(), words[0], err)
 	}
 	return nil
@@ -206,7 +206,7 @@ func servesSlots(ctx context.Context, r *run) bool {
 	if r.drill.On != Cluster {
 		return true
 	}
-	text, err := r.set.Node(master).Client().ClusterInfo(ctx).Result()
+	text, err := r.set.Node(master).Observer().ClusterInfo(ctx).Result()
 	return err == nil && strings.Contains(text, "cluster_state:ok")
 }
 
@@ -219,7 +219,7 @@ func replicasCounted(ctx context.Context, r *run) bool {
 
 // goodReplicas is how many replicas the master counts for min-replicas-to-write.
 func goodReplicas(ctx context.Context, r *run) string {
-	text, _ := r.set.Node(master).Client().Info(ctx, "replication").Result()
+	text, _ := r.set.Node(master).Observer().Info(ctx, "replication").Result()
 	_, rest, _ := strings.Cut(text, "min_slaves_good_slaves:")
 	count, _, _ := strings.Cut(rest, "\r")
 	return count
@@ -241,7 +241,7 @@ func comesTrue(name string, within time.Duration, condition func(context.Context
 // refusesWrites follows the cut between the old master and its replicas. It writes by a way that is not cut off.
 var refusesWrites = comesTrue("the old master stops taking writes (min-replicas-to-write)",
 	minReplicasMaxLag+2*time.Second, func(ctx context.Context, r *run) bool {
-		err := r.set.Node(master).Client().Set(ctx, "drill:probe", 1, time.Second).Err()
+		err := r.set.Node(master).Observer().Set(ctx, "drill:probe", 1, time.Second).Err()
 		return err != nil && strings.HasPrefix(err.Error(), "NOREPLICAS")
 	})
 
