@@ -409,18 +409,21 @@ func replicationStream(t *testing.T, set *lab.Sentinel, cfg preflight.Config) {
 	t.Run("a decision writes as much as the advice on the backlog assumes", func(t *testing.T) {
 		cfg := cfg
 		cfg.Calls, cfg.Pace = 1000, time.Microsecond
-		bytesBefore, callsBefore := offset(t, master), scriptCalls(t, master)
+		// The hellos of the Sentinels are in the stream too, and there are more of them the longer the test takes.
+		const helloBytes = 130
+		written := func() int64 { return offset(t, master) - helloBytes*int64(callsOf(t, master, "publish")) }
+		bytesBefore, callsBefore := written(), callsOf(t, master, "evalsha")
 		// A measurement ends after some seconds, so on a busy machine it makes fewer calls than it was asked to.
 		calls := 0
 		for calls < cfg.Calls {
 			run(t, cfg)
-			made := scriptCalls(t, master) - callsBefore
+			made := callsOf(t, master, "evalsha") - callsBefore
 			if made == calls {
 				t.Fatal("preflight has not called the script")
 			}
 			calls = made
 		}
-		if each := float64(offset(t, master)-bytesBefore) / float64(calls); each < 65 || each > 130 {
+		if each := float64(written()-bytesBefore) / float64(calls); each < 65 || each > 130 {
 			t.Errorf("a decision adds %.0f bytes to the stream, the checks assume at most 130", each)
 		}
 	})
@@ -444,9 +447,9 @@ func replicationStream(t *testing.T, set *lab.Sentinel, cfg preflight.Config) {
 }
 
 // scriptCalls is how often the node has been sent EVALSHA.
-func scriptCalls(t *testing.T, n *lab.Node) (calls int) {
+func callsOf(t *testing.T, n *lab.Node, command string) (calls int) {
 	t.Helper()
-	stats := n.Client().InfoMap(t.Context(), "commandstats").Val()["Commandstats"]["cmdstat_evalsha"]
+	stats := n.Client().InfoMap(t.Context(), "commandstats").Val()["Commandstats"]["cmdstat_"+command]
 	if stats == "" {
 		return 0
 	}
