@@ -63,7 +63,7 @@ test-all: $(BIN)/gotestsum $(BIN)/helm ## Run those, the slow ones, the race det
 	scripts/envoy.sh
 	$(TEST) -tags slow -shuffle=on -timeout 15m ./...
 	@echo "The tests of cmd, internal and pkg, with the race detector"
-	@$(TEST) -race -shuffle=on -timeout 20m -skip Fit100Columns $(CONCURRENT)
+	@$(TEST) -tags slow -race -shuffle=on -timeout 20m -skip Fit100Columns $(CONCURRENT)
 	$(TEST) -race -shuffle=on -run 'TestSource|TestLoad' ./pkg/policy
 	scripts/fuzz.sh 2000x blind # a count: at the end of a duration, Go sometimes reports its own deadline as a failure
 	$(TEST) ./test/model -run TestGeneratedHistories/embedded -steps 30000
