@@ -16,11 +16,6 @@ const (
 	bucketFormat = "<BddBHc0"      // operation, prefetch, charged_at, number of limits, labels
 	limitFormat  = "<BBBBdddddBc0" // algorithm, charging, action, check, capacity, refill, period, need, amount, calendar
 
-	// An ordinary request has the same bytes, but the script skips the fields that are the same in all of them.
-	ordinaryBucketOffset = 3 + 2*8 // role, place, operation, prefetch, charged_at
-	ordinaryBucketFormat = "<BHc0"
-	ordinaryLimitFormat  = "<BxxxdddddBc0"
-
 	// A calendar is empty, or its kind and the numbers of that kind.
 	weeksFormat      = "<BB"   // days after Monday
 	monthsFormat     = "<BBB"  // length in months, months after January
@@ -35,10 +30,9 @@ const (
 
 // The roles of a bucket in its request.
 const (
-	roleVotes    = 1 + iota // It denies the request if it has no room.
-	roleAdvises             // It cannot deny the request alone.
-	roleDenies              // Another server has denied the request already.
-	roleOrdinary            // It votes, and is the only bucket of an ordinary request.
+	roleVotes   = 1 + iota // It denies the request if it has no room.
+	roleAdvises            // It cannot deny the request alone.
+	roleDenies             // Another server has denied the request already.
 )
 
 // The operations on a bucket as a whole.
@@ -87,8 +81,6 @@ func AppendRequest(packed []byte, charges []limit.Charge, isDenied bool) []byte 
 			role = roleDenies
 		} else if !c.Votes() {
 			role = roleAdvises
-		} else if len(charges) == 1 && isOrdinary(c) {
-			role = roleOrdinary
 		}
 		if i == len(charges)-1 {
 			place = placeLast
@@ -96,22 +88,6 @@ func AppendRequest(packed []byte, charges []limit.Charge, isDenied bool) []byte 
 		packed = appendBucket(append(packed, role, place), c)
 	}
 	return packed
-}
-
-// isOrdinary reports whether c only spends from each of its limits if all have room, as ordinary.lua does.
-func isOrdinary(c *limit.Charge) bool {
-	if c.Ahead != 0 {
-		return false
-	}
-	for i := range c.Limits {
-		l, demand := &c.Limits[i], c.Demand(i)
-		action, _ := actionOf(c, l, demand.Amount)
-		check, _ := checkOf(l, demand.Need)
-		if demand.When != limit.IfAdmitted || action != actionSpend || check != checkNeed {
-			return false
-		}
-	}
-	return true
 }
 
 func appendBucket(b []byte, c *limit.Charge) []byte {

@@ -51,10 +51,8 @@ var luaNumbers = map[string]float64{
 
 	// The argument: see argument.go.
 	"ROLE_AND_PLACE_SIZE":      2,
-	"ORDINARY_BUCKET_OFFSET":   ordinaryBucketOffset,
 	"ROLE_ADVISES":             roleAdvises,
 	"ROLE_DENIES":              roleDenies,
-	"ROLE_ORDINARY":            roleOrdinary,
 	"PLACE_LAST":               placeLast,
 	"OPERATION_REQUEST":        operationRequest,
 	"OPERATION_END":            operationEnd,
@@ -119,15 +117,13 @@ var luaNumbers = map[string]float64{
 // luaStrings are the strings that the Lua files use by name. Formats are those of Redis's struct library.
 var luaStrings = map[string]string{
 	// The argument and the reply.
-	"BUCKET_FORMAT":          bucketFormat,
-	"LIMIT_FORMAT":           limitFormat,
-	"ORDINARY_BUCKET_FORMAT": ordinaryBucketFormat,
-	"ORDINARY_LIMIT_FORMAT":  ordinaryLimitFormat,
-	"WEEKS_FORMAT":           weeksFormat,
-	"MONTHS_FORMAT":          monthsFormat,
-	"TWO_WINDOWS_FORMAT":     twoWindowsFormat,
-	"NO_CALENDAR":            "",
-	"RESULT_FORMAT":          resultFormat,
+	"BUCKET_FORMAT":      bucketFormat,
+	"LIMIT_FORMAT":       limitFormat,
+	"WEEKS_FORMAT":       weeksFormat,
+	"MONTHS_FORMAT":      monthsFormat,
+	"TWO_WINDOWS_FORMAT": twoWindowsFormat,
+	"NO_CALENDAR":        "",
+	"RESULT_FORMAT":      resultFormat,
 
 	// Stored values.
 	"VALUE_PREFIX":          valuePrefix,

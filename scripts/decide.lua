@@ -6,8 +6,7 @@
 --
 --   decide.lua                           requests, GET and SET
 --     arithmetic.lua
---     ordinary.lua                       the short path for most requests, which also includes limit.lua
---     trial.lua                          one bucket of any other request
+--     trial.lua                          one bucket of a request
 --       bucket.lua                       its stored value, and its limits
 --         convert.lua, old_buckets.lua   values that were written under other limits, or by older releases
 --         limit.lua                      one limit
@@ -53,20 +52,7 @@ for k = 1, #keys do
   end
 
   local role, place = argument:byte(position, position + 1)
-  local reply, new_value, ttl -- what the short path has decided
-  if role == ROLE_ORDINARY then
-    --#include ordinary.lua
-  end
-
-  if not reply then
-    --#include trial.lua
-  elseif #keys > 1 then
-    replies[k], values[key] = reply, new_value or value
-    if new_value then ttls[key] = ttl end
-  else -- A lone request need not fill the tables.
-    if new_value then redis.call('SET', key, new_value, 'PX', ('%d'):format(ttl)) end
-    return reply .. pack(TIME_FORMAT, now)
-  end
+  --#include trial.lua
 end
 
 -- Redis would format a number as a fraction, which is slow. Buckets of one policy often have the same TTL.

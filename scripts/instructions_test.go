@@ -31,12 +31,12 @@ func BenchmarkDecide_Instructions(b *testing.B) {
 		cost           int64
 		alone, inBatch int
 	}{
-		{"token bucket", []limit.Limit{rate}, nil, 1, 72_000, 43_000},
-		{"fixed window", []limit.Limit{daily}, nil, 1, 70_000, 41_000},
-		{"sliding window", []limit.Limit{sliding}, nil, 1, 81_000, 49_000},
-		{"monthly window", []limit.Limit{limit.NewCalendarWindow(100, 1)}, nil, 1, 76_000, 47_000},
-		{"rate and daily quota", []limit.Limit{rate, daily}, nil, 1, 92_000, 59_000},
-		{"denied by rate and quota", []limit.Limit{rate, daily}, nil, 60, 73_000, 44_000},
+		{"token bucket", []limit.Limit{rate}, nil, 1, 81_000, 46_000},
+		{"fixed window", []limit.Limit{daily}, nil, 1, 78_000, 44_000},
+		{"sliding window", []limit.Limit{sliding}, nil, 1, 89_000, 51_000},
+		{"monthly window", []limit.Limit{limit.NewCalendarWindow(100, 1)}, nil, 1, 84_000, 50_000},
+		{"rate and daily quota", []limit.Limit{rate, daily}, nil, 1, 101_000, 62_000},
+		{"denied by rate and quota", []limit.Limit{rate, daily}, nil, 60, 81_000, 49_000},
 		{"window and running", []limit.Limit{sliding}, running, 1, 155_000, 110_000},
 	} {
 		for _, size := range []struct{ batch, most int }{{1, c.alone}, {32, c.inBatch}} {

@@ -1,4 +1,4 @@
--- Tries one bucket of any request. A trial assumes that its request is allowed. The verdict on the request is known after its
+-- Tries one bucket of a request. A trial assumes that its request is allowed. The verdict on the request is known after its
 -- last bucket, and trials that may not hold wait for that.
 --
 -- Reads: k, key, value, role, place

@@ -9,7 +9,6 @@
 //
 // These files adjust the process while it serves:
 //
-//	threads.go       sets GOMAXPROCS by the load
 //	collector.go     paces the garbage collector, and divides the memory limit
 //	stderr_linux.go  keeps a full standard error from blocking a crash; stderr_other.go is for other systems
 //

@@ -102,26 +102,21 @@ func (c *serveCmd) Run(env environment) error {
 	if _, err := memlimit.Set(memlimit.WithRatio(0.9)); err != nil {
 		logger.Debug().Err(err).Msg("the container has no known memory limit")
 	}
-	cfg, busy := c.config(redis, logger, out), make(busySignal, 1)
-	cfg.BeforeReload = busy.send
-	srv, err := server.New(cfg)
+	srv, err := server.New(c.config(redis, logger, out))
 	if err != nil {
 		return err
 	}
-	return serve(srv, logger, busy)
+	return serve(srv, logger)
 }
 
 // serve runs the server, and passes signals on to it.
-func serve(srv *server.Server, logger zerolog.Logger, busy busySignal) error {
+func serve(srv *server.Server, logger zerolog.Logger) error {
 	var workers sync.WaitGroup
 	defer workers.Wait()
 	running, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	if os.Getenv("GOGC") == "" {
 		workers.Go(func() { paceCollector(running) })
-	}
-	if os.Getenv("GOMAXPROCS") == "" {
-		workers.Go(func() { paceThreads(running, busy) })
 	}
 	// Separate channels: a signal that finds its channel full is lost.
 	stop, reload := make(chan os.Signal, 2), make(chan os.Signal, 1)

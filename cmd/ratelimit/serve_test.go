@@ -421,9 +421,7 @@ func TestServe_StopsAtOnceOnASecondSignal(t *testing.T) {
 // A load of many policies may take seconds, and must not keep the service from stopping. No file can block a load, so
 // the service runs in the test's own process, where a hook can. The signals go to that process, so the test runs alone.
 func TestServe_StopsWhileItReloads(t *testing.T) {
-	// With these variables, serve leaves the settings of the runtime alone.
-	t.Setenv("GOGC", "100")
-	t.Setenv("GOMAXPROCS", "2")
+	t.Setenv("GOGC", "100") // Then serve leaves the garbage collector alone.
 	reloading, release := make(chan struct{}), make(chan struct{})
 	defer close(release)
 	var hasStarted atomic.Bool
@@ -441,7 +439,7 @@ func TestServe_StopsWhileItReloads(t *testing.T) {
 	hasStarted.Store(true)
 	defer signal.Reset(syscall.SIGHUP, syscall.SIGINT, syscall.SIGTERM)
 	stopped := make(chan error, 1)
-	go func() { stopped <- serve(srv, zerolog.Nop(), nil) }()
+	go func() { stopped <- serve(srv, zerolog.Nop()) }()
 	kit.AwaitPage(t, admin, "/readyz", "") // By now serve handles the signals.
 
 	kit.Check(t, syscall.Kill(os.Getpid(), syscall.SIGHUP))

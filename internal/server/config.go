@@ -20,7 +20,7 @@ type Config struct {
 	MorePolicies []string
 	// PolicyCache is a directory for a copy of the last valid policy files. Drop-in mode ignores it. Default: none.
 	PolicyCache string
-	// BeforeReload is called when a reload begins, which can take seconds of CPU. It can be nil.
+	// BeforeReload is called when a reload begins, so that a test can hold it up. It can be nil.
 	BeforeReload func()
 	// Shadow decides, charges and logs, but denies no request. Default false.
 	Shadow bool
