@@ -29,7 +29,7 @@ type bucketCmd struct {
 	Limit  string `env:"-" placeholder:"RATE" help:"The rate limit override that Envoy sends with the descriptor, like 100/h."`
 	JSON   bool   `name:"json" env:"-" help:"Print JSON, as the HTTP API does for one descriptor."`
 	Reset  bool   `env:"-" help:"Reset the bucket to full and clear its debt."`
-	Shared bool   `env:"-" help:"Let --reset reset a bucket that many clients share, by a shared key or an empty one."`
+	Shared bool   `env:"-" help:"Do not warn if --reset resets a bucket that many clients share."`
 }
 
 // Help implements kong.HelpProvider.
@@ -77,16 +77,14 @@ func (c *bucketCmd) Run(s *streams, env environment) error {
 	if err != nil {
 		return err
 	}
-	if c.Reset && !c.Shared {
-		for i := range covered {
-			if err := lookup.CheckNotShared(&covered[i]); err != nil {
-				return err
-			}
-		}
-	}
 	found, err := c.read(redis, covered)
 	if err != nil {
 		return err
+	}
+	for i := range covered {
+		if why := lookup.WhyShared(&covered[i]); why != "" && c.Reset && !c.Shared {
+			fmt.Fprint(s.err, wrapFor(s.err, "warning: "+why+", so it was reset for all of them\n"))
+		}
 	}
 	if c.JSON {
 		encoder := json.NewEncoder(s.out)

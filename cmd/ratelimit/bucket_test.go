@@ -161,8 +161,6 @@ func TestBucket_FindsACustomerOrNamesWhatIsMissing(t *testing.T) {
 		{"b=2 a=1 c=3 --reset", 1, "several policies"},
 		{"endpoint_id=api plan=free tenant=", 1, "tenant is empty"},
 		{"endpoint_id=optional user=", 1, "user is empty"},
-		{"endpoint_id=pool tenant=acme --reset", 1, "all values of tenant share.*--shared"},
-		{"endpoint_id=guests user= --reset", 1, "all requests without it share.*--shared"},
 		{"endpoint_id=api plan=free tenant=acme -H x-key:other", 2, "need a method and a URL"},
 		{request + " --reset", 2, "--reset: needs KEY=VALUE"},
 		{request, 0, "^endpoint_id=api plan=free tenant=acme\n.*0 of 2.*\n\nendpoint_id=pool tenant=acme\n.*7 of 9"},
@@ -176,7 +174,9 @@ func TestBucket_FindsACustomerOrNamesWhatIsMissing(t *testing.T) {
 		{"GET /other", 1, "no policy covers.*\n  api: "},
 		{"tenant=acme endpoint_id=api plan= --reset", 0, "2 of 2"},
 		{request, 0, "2 of 2.*7 of 9"},
-		{"endpoint_id=pool tenant=acme --reset --shared", 0, "9 of 9"},
+		{"endpoint_id=pool tenant=acme --reset", 0, "9 of 9.*warning: all values of tenant share"},
+		{"endpoint_id=guests user= --reset", 0, "9 of 9.*warning: user is empty, and all requests without it share"},
+		{"endpoint_id=pool tenant=acme --reset --shared", 0, "9 of 9[ 0s]*\n$"},
 	} {
 		got := ratelimit(t, slices.Concat([]string{"bucket"}, flags, strings.Fields(c.args))...)
 		text := got.out + got.errOut

@@ -191,21 +191,20 @@ func template(p policy.Pattern) string {
 	return strings.Join(words, " ")
 }
 
-// CheckNotShared returns an error if the keys look like those of one client, but name a bucket of many.
-func CheckNotShared(c *evaluator.Coverage) error {
-	const remedy = ", so nothing was reset. To reset it for all of them, add --shared"
+// WhyShared returns a reason if the keys look like those of one client, but name a bucket of many.
+func WhyShared(c *evaluator.Coverage) string {
 	if len(c.Buckets()) == 0 {
-		return nil
+		return ""
 	}
 	p := c.Policy
 	for _, key := range c.MissingKeys {
 		if !key.Shared {
-			return fmt.Errorf("%s is empty, and all requests without it share a bucket of %s"+remedy, key.Name, p.Endpoint.ID)
+			return fmt.Sprintf("%s is empty, and all requests without it share a bucket of %s", key.Name, p.Endpoint.ID)
 		}
 	}
 	i := slices.IndexFunc(p.Pattern, policy.Matcher.Shared)
 	if ignoresValues := i >= 0 && p.BucketKey(c.Entries) == p.BucketKey(p.Pattern.Order(nil)); ignoresValues {
-		return fmt.Errorf("all values of %s share the bucket of %s"+remedy, p.Pattern[i].Key(), p.Endpoint.ID)
+		return fmt.Sprintf("all values of %s share the bucket of %s", p.Pattern[i].Key(), p.Endpoint.ID)
 	}
-	return nil
+	return ""
 }
