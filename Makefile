@@ -30,7 +30,7 @@ SEQUENTIAL := ./internal/chart ./internal/match ./internal/tools/generate ./inte
 CONCURRENT  = $(filter-out $(shell $(GO) list $(SEQUENTIAL)),$(shell $(GO) list ./cmd/... ./internal/... ./pkg/...))
 
 .DEFAULT_GOAL := help
-.PHONY: help run try quick test test-all check build lint vet tidy api workflows fmt docs contour gateway istio kubernetes bench matrix microbench fuzz simulate image compose release clean
+.PHONY: help run try quick test test-all check build lint vet tidy api cross workflows fmt docs contour gateway istio kubernetes bench matrix microbench fuzz simulate image compose release clean
 
 help: ## Show this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | awk -F'\t' '{printf "  make %-10s %s\n", $$1, $$2}'
@@ -72,7 +72,7 @@ test-all: $(BIN)/gotestsum $(BIN)/helm ## Run those, the slow ones, the race det
 	ENVOY=$$(scripts/envoy.sh 1.36.4) $(TEST) -tags slow -count 1 -parallel 4 ./test/generate # the oldest that generate supports
 	$(TEST) -tags alone -race -shuffle=on -timeout 15m -p 1 -parallel 1 ./test/drill ./tools/trial
 
-check: vet lint tidy api workflows ## Vet, lint, formatting, tidy go.mod, the exported Go API unchanged, GitHub workflows
+check: vet lint tidy api cross workflows ## Vet, lint, formatting, go.mod, the exported Go API on other systems too, GitHub workflows
 
 vet:
 	$(GO) vet -tags $(TAGS) ./...
@@ -86,6 +86,12 @@ tidy:
 
 api:
 	$(GO) test ./test/arch -run PublicAPI
+
+# Programs that embed the public packages run on other systems too. Without optimization, this takes half the time.
+cross:
+	for system in windows/amd64 darwin/arm64; do \
+	  GOOS=$${system%/*} GOARCH=$${system#*/} $(GO) build -gcflags 'all=-N -l' ./pkg/... ./envoy ./scripts ./deploy/redis || exit; \
+	done
 
 workflows: $(BIN)/actionlint
 	$(BIN)/actionlint .github/workflows/*.yaml

@@ -94,8 +94,5 @@ func (h handshake) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo
 		return nil, nil, err
 	}
 	c := &connection{AuthInfo: info, intake: h.intake, large: semaphore.NewWeighted(MaxMessage)}
-	if conn != raw { // Hide the socket of a TLS connection, because the bytes on it are encrypted.
-		conn = struct{ net.Conn }{conn}
-	}
 	return scanning(conn, c), c, nil
 }

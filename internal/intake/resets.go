@@ -67,14 +67,13 @@ type scanningConn struct {
 // scanning wraps a connection from which nothing has been read.
 func scanning(conn net.Conn, of *connection) net.Conn {
 	scanner := &scanningConn{Conn: conn, of: of, skip: len(http2.ClientPreface)}
-	if system, ok := conn.(syscall.Conn); ok {
-		if raw, err := system.SyscallConn(); err == nil {
-			s := &scanningSocket{scanningConn: scanner, raw: raw, writer: rawio.NewWriter(raw)}
-			s.read = s.tryRead
-			return s
-		}
+	raw := rawio.SocketOf(conn)
+	if raw == nil {
+		return scanner
 	}
-	return scanner
+	s := &scanningSocket{scanningConn: scanner, raw: raw, writer: rawio.NewWriter(raw)}
+	s.read = s.tryRead
+	return s
 }
 
 // Read implements net.Conn.

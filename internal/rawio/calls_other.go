@@ -1,17 +1,14 @@
-//go:build !linux || !(amd64 || arm64) || race
+//go:build !unix
 
 package rawio
 
-import "syscall"
+import "errors"
 
-// These are ordinary system calls. The race detector knows only of those that a read follows the write that it sees.
+// SocketOf finds no socket on these systems, so the functions below are never called.
+const isSupported = false
 
-func read(fd uintptr, b []byte) (int, error)  { return syscall.Read(int(fd), b) }
-func write(fd uintptr, b []byte) (int, error) { return syscall.Write(int(fd), b) }
+func read(uintptr, []byte) (int, error)  { return 0, errors.ErrUnsupported }
+func write(uintptr, []byte) (int, error) { return 0, errors.ErrUnsupported }
 
 // IsReadable tells whether Read would return something else than syscall.EAGAIN.
-func IsReadable(fd uintptr) bool {
-	var first [1]byte
-	_, _, err := syscall.Recvfrom(int(fd), first[:], syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
-	return err != syscall.EAGAIN
-}
+func IsReadable(uintptr) bool { return true }

@@ -12,6 +12,18 @@ import (
 	"syscall"
 )
 
+// SocketOf returns the socket of a plain TCP or Unix connection, and nil for any other. A wrapper can offer its socket
+// too, as gRPC's TLS connection does, but reading and writing there would bypass the wrapper.
+func SocketOf(conn net.Conn) syscall.RawConn {
+	switch conn.(type) {
+	case *net.TCPConn, *net.UnixConn:
+		if socket, err := conn.(syscall.Conn).SyscallConn(); err == nil && isSupported {
+			return socket
+		}
+	}
+	return nil
+}
+
 // Writer writes to a socket of package net, within its deadline. It is not safe for concurrent use.
 type Writer struct {
 	socket syscall.RawConn

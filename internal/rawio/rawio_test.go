@@ -25,8 +25,18 @@ func pair(t *testing.T) (near, far net.Conn, socket syscall.RawConn) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _, _ = near.Close(), far.Close() })
-	socket, _ = near.(syscall.Conn).SyscallConn()
-	return near, far, socket
+	return near, far, SocketOf(near)
+}
+
+func TestSocketOf_DoesNotReachThroughAWrapper(t *testing.T) {
+	near, _, socket := pair(t)
+	if socket == nil {
+		t.Error("a TCP connection has no socket")
+	}
+	type encrypting struct{ *net.TCPConn }
+	if SocketOf(encrypting{near.(*net.TCPConn)}) != nil {
+		t.Error("a wrapper has given its socket away")
+	}
 }
 
 func TestWriter_WritesMoreThanTheSocketHolds(t *testing.T) {

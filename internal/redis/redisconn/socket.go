@@ -41,11 +41,8 @@ type memorySocket interface {
 }
 
 func newSocket(conn net.Conn) *socket {
-	s := &socket{Conn: conn, opened: time.Now(), writer: conn}
-	if system, ok := conn.(syscall.Conn); ok {
-		s.raw, _ = system.SyscallConn() // Without it, a late read counts as silence.
-	}
-	if s.raw != nil {
+	s := &socket{Conn: conn, opened: time.Now(), writer: conn, raw: rawio.SocketOf(conn)}
+	if s.raw != nil { // Without it, a late read counts as silence.
 		s.writer, s.read = rawio.NewWriter(s.raw), s.tryRead
 	}
 	return s
