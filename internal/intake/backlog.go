@@ -1,6 +1,7 @@
 package intake
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -21,8 +22,10 @@ const (
 
 // backlog notices when more calls arrive than the CPU can answer, even by their fail modes, which cost as much as a
 // decision. To work on all of them would make every one miss its deadline. So while the backlog stands, a call is
-// admitted only if those ahead of it will end within a third of its time.
+// admitted only if those ahead of it will end within a third of its time, not counting their way to Redis and back.
 type backlog struct {
+	roundTrips *RoundTrips
+
 	arrived, running    atomic.Int64              // calls whose handler has not begun, and has
 	ended, missed, shed atomic.Int64              // in this interval
 	perSecond           atomic.Int64              // how many calls end while the backlog stands; 0 if it does not
@@ -35,13 +38,20 @@ type backlog struct {
 
 // isHopeless tells whether a call that arrives now should be shed.
 func (b *backlog) isHopeless(ctx context.Context) bool {
-	perSecond := b.perSecond.Load()
-	if perSecond == 0 {
+	if b.perSecond.Load() == 0 {
 		return false
 	}
+	now := time.Now()
+	b.tick(now)
+	perSecond, ahead := b.perSecond.Load(), b.arrived.Load()+b.running.Load()
 	deadline, ok := ctx.Deadline()
-	ahead := b.arrived.Load() + b.running.Load()
-	return ok && ahead > minCalls && float64(ahead) > float64(perSecond)*time.Until(deadline).Seconds()/3
+	if !ok || perSecond == 0 || ahead <= minCalls {
+		return false
+	}
+	// Even with CPU to spare, a call waits for the round trip that is under way, and then for its own.
+	left := deadline.Sub(now)
+	allowed := min(left/3+2*b.roundTrips.shortest(), left*3/4)
+	return float64(ahead) > float64(perSecond)*allowed.Seconds()
 }
 
 // begin notes that the handler of a call has begun.
@@ -53,13 +63,12 @@ func (b *backlog) begin() {
 }
 
 // end notes that the handler of a call has ended, with an answer unless the call was shed.
-func (b *backlog) end(ctx context.Context, wasShed bool) {
+// Only a missed deadline is a sign of overload: a client can cancel its call at any time.
+func (b *backlog) end(now time.Time, wasShed, isLate bool) {
 	b.running.Add(-1)
-	now := time.Now()
 	if !wasShed {
 		b.ended.Add(1)
-		// Only a missed deadline is a sign of overload: a client can cancel its call at any time.
-		if deadline, ok := ctx.Deadline(); ok && now.After(deadline) {
+		if isLate {
 			b.missed.Add(1)
 		}
 	}
@@ -79,6 +88,9 @@ func (b *backlog) endInterval(now time.Time, length time.Duration) {
 	defer b.mu.Unlock()
 	ended, missed, shed := b.ended.Swap(0), b.missed.Swap(0), b.shed.Swap(0)
 	b.late++
+	if length > standingFor { // No call has ended for so long, so these counts are those of an overload that is over.
+		missed, shed = 0, 0
+	}
 	if missed < minCalls || 4*missed < ended {
 		b.late = 0
 	}
@@ -90,4 +102,31 @@ func (b *backlog) endInterval(now time.Time, length time.Duration) {
 		b.perSecond.Store(0)
 		b.arrived.Store(0) // gRPC itself rejects some malformed calls after they have arrived.
 	}
+}
+
+// rememberFor is the shortest time for which RoundTrips remembers one, while others follow.
+const rememberFor = 30 * time.Second
+
+// RoundTrips finds the shortest recent round trip to Redis. Unlike the others, that one has not waited for the CPU.
+// It is safe for concurrent use, and its zero value is usable.
+type RoundTrips struct {
+	mu             sync.Mutex
+	began          time.Time     // of the current period
+	current, older time.Duration // the shortest of a period; 0 before the first
+}
+
+// Note is for each round trip that has succeeded.
+func (r *RoundTrips) Note(took time.Duration) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if now := time.Now(); now.Sub(r.began) > rememberFor {
+		r.began, r.current, r.older = now, took, cmp.Or(r.current, took)
+	}
+	r.current = min(r.current, took)
+}
+
+func (r *RoundTrips) shortest() time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return min(r.current, r.older)
 }

@@ -38,7 +38,7 @@ func (in *Intake) ServerOptions(method string, security credentials.TransportCre
 		grpc.StaticConnWindowSize(connWindow),
 		grpc.InTapHandle(func(ctx context.Context, info *tap.Info) (context.Context, error) {
 			if info.FullMethodName == method {
-				return ctx, in.admit(ctx)
+				return in.admit(ctx, info.Header)
 			}
 			return ctx, connectionOf(ctx).admitOther(ctx)
 		}),

@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"io"
+	"math/rand/v2"
 	"net"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -13,13 +15,18 @@ import (
 	"testing/iotest"
 	"testing/synctest"
 	"time"
+	"weak"
 
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
@@ -33,6 +40,9 @@ type rig struct {
 	listener *bufconn.Listener
 	work     func()
 
+	headers metadata.MD
+	options []grpc.CallOption
+	read    atomic.Int64 // bytes of messages
 	undone  atomic.Int64
 	calling sync.WaitGroup
 	mu      sync.Mutex
@@ -53,21 +63,24 @@ func start(t *testing.T, cfg Config, work func()) *rig {
 //nolint:revive // the order of its arguments is gRPC's
 func (r *rig) handle(_ any, ctx context.Context, _ func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
 	call := Begin(ctx)
-	defer call.Done(ctx)
+	defer call.Done()
 	message, decideIn, err := call.Read(ctx)
 	switch {
 	case errors.Is(err, ErrTooLarge), errors.Is(err, ErrNoRoom):
 		return wrapperspb.String("denied"), nil
 	case err != nil:
 		return nil, err
-	case decideIn != ctx:
+	}
+	if _, isCrowded := decideIn.(noWait); isCrowded {
+		call.IfUnheard(func() { r.undone.Add(1) })
 		return wrapperspb.String("fail mode"), nil
 	}
+	r.read.Add(int64(len(message)))
 	if err := call.Shed(ctx, func() bool { return strings.HasSuffix(message, "end") }); err != nil {
 		return nil, err
 	}
 	r.work()
-	call.IfUnheard(ctx, func() { r.undone.Add(1) })
+	call.IfUnheard(func() { r.undone.Add(1) })
 	return wrapperspb.String("decided"), nil
 }
 
@@ -86,10 +99,10 @@ func (r *rig) dial() *grpc.ClientConn {
 func (r *rig) send(conn *grpc.ClientConn, name string, n int, message string, timeout time.Duration) {
 	for range n {
 		r.calling.Go(func() {
-			ctx, cancel := context.WithTimeout(context.Background(), timeout)
+			ctx, cancel := context.WithTimeout(metadata.NewOutgoingContext(context.Background(), r.headers), timeout)
 			defer cancel()
 			var answer wrapperspb.StringValue
-			if err := conn.Invoke(ctx, method, wrapperspb.String(message), &answer); err != nil {
+			if err := conn.Invoke(ctx, method, wrapperspb.String(message), &answer, r.options...); err != nil {
 				answer.Value = status.Code(err).String()
 			}
 			r.mu.Lock()
@@ -129,7 +142,7 @@ func TestIntake_ThousandsOfLargeCallsTakeTurnsAndPlainOnesOvertakeThem(t *testin
 
 func TestIntake_BeyondItsMemoryNoCallGetsAnError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t, Config{MaxBytes: 100 * (callBytes + 200)}, sleep(time.Second))
+		r := start(t, Config{MaxBytes: 100 * (callBytes + 3)}, sleep(time.Second))
 		flooding, other := r.dial(), r.dial()
 		for range 150 {
 			r.send(flooding, "flood", 1, "x", time.Minute)
@@ -145,7 +158,152 @@ func TestIntake_BeyondItsMemoryNoCallGetsAnError(t *testing.T) {
 		if diff := cmp.Diff(want, got); diff != "" || decided < 95 || decided > 105 {
 			t.Errorf("%d of the flood were decided, want about 100; results (-want +got):\n%s", decided, diff)
 		}
+		if n := r.undone.Load(); n > 0 {
+			t.Errorf("%d calls were undone, although each client has read its answer", n)
+		}
 	})
+}
+
+func TestIntake_CountsLongHeaders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := start(t, Config{MaxBytes: 100 * (callBytes + 60_000)}, sleep(time.Second))
+		r.headers = metadata.Pairs("tracestate", strings.Repeat("x", 60_000))
+		conn := r.dial()
+		for range 150 {
+			r.send(conn, "long", 1, "x", time.Minute)
+		}
+		if diff := cmp.Diff(map[string]int{"long decided": 99, "long fail mode": 51}, r.ended()); diff != "" {
+			t.Errorf("results (-want +got):\n%s", diff)
+		}
+	})
+}
+
+func TestIntake_ReadsCompressedCallsWithinItsMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := start(t, Config{}, sleep(time.Second))
+		r.options = []grpc.CallOption{grpc.UseCompressor("gzip")}
+		conn, random, want := r.dial(), rand.New(rand.NewPCG(1, 2)), 0
+		varied := make([]byte, 100_000) // It exceeds the window even when it is compressed.
+		for i := range varied {
+			varied[i] = 'a' + byte(random.IntN(26))
+		}
+		for _, message := range []string{"x", strings.Repeat("x", 10_000), strings.Repeat("x", 100_000), string(varied)} {
+			r.send(conn, "fits", 3, message, time.Minute)
+			want += 3 * proto.Size(wrapperspb.String(message))
+		}
+		r.send(conn, "huge", 1, strings.Repeat("x", MaxMessage), time.Minute)
+		if diff := cmp.Diff(map[string]int{"fits decided": 12, "huge denied": 1}, r.ended()); diff != "" {
+			t.Errorf("results (-want +got):\n%s", diff)
+		}
+		if got := r.read.Load(); got != int64(want) {
+			t.Errorf("the messages have %d bytes, want %d", got, want)
+		}
+	})
+}
+
+// rawCalls returns the bytes of a connection with so many calls. Unless they are complete, they lack their messages.
+func rawCalls(n int, areComplete bool) []byte {
+	var all, block bytes.Buffer
+	all.WriteString(http2.ClientPreface)
+	framer, encoder := http2.NewFramer(&all, nil), hpack.NewEncoder(&block)
+	_ = framer.WriteSettings() // A buffer takes every write.
+	for i := range uint32(n) {
+		block.Reset()
+		for name, value := range map[string]string{":method": "POST", ":scheme": "http", ":path": method, ":authority": "a"} {
+			_ = encoder.WriteField(hpack.HeaderField{Name: name, Value: value})
+		}
+		_ = encoder.WriteField(hpack.HeaderField{Name: "content-type", Value: "application/grpc"})
+		_ = framer.WriteHeaders(http2.HeadersFrameParam{StreamID: 1 + 2*i, BlockFragment: block.Bytes(), EndHeaders: true})
+		if areComplete {
+			_ = framer.WriteData(1+2*i, true, []byte("\x00\x00\x00\x00\x01x"))
+		}
+	}
+	return all.Bytes()
+}
+
+func TestIntake_ReadsWhatHasArrivedFromAClientThatHasGone(t *testing.T) {
+	for areComplete, want := range map[bool]int64{true: 300, false: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			r := start(t, Config{ExpectsEnds: func() bool { return true }}, func() {})
+			conn, err := r.listener.Dial()
+			if err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait() // for the server's half of the handshake
+			if _, err := conn.Write(rawCalls(300, areComplete)); errors.Join(err, conn.Close()) != nil {
+				t.Fatal(err)
+			}
+			if r.ended(); r.read.Load() != want {
+				t.Errorf("%d messages were read, want %d", r.read.Load(), want)
+			}
+		})
+	}
+}
+
+func TestResets_AQuietConnectionForgetsItsAnswers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r resets
+		for range 2 {
+			policies := new([1 << 10]byte)
+			isKept := weak.Make(policies)
+			r.pair(1, func() { policies[0]++ })
+			time.Sleep(2 * generationTime)
+			synctest.Wait()
+			if runtime.GC(); isKept.Value() != nil {
+				t.Error("the undo function is still referred to")
+			}
+		}
+		runtime.KeepAlive(&r)
+	})
+}
+
+func TestCheckGRPC_AcceptsThisVersion(t *testing.T) {
+	if err := CheckGRPC(); err != nil {
+		t.Error(err)
+	}
+}
+
+// keepingHandshake passes on the connection that gRPC gets.
+type keepingHandshake struct {
+	handshake
+	kept chan net.Conn
+}
+
+func (k keepingHandshake) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	conn, info, err := k.handshake.ServerHandshake(raw)
+	k.kept <- conn
+	return conn, info, err
+}
+
+// Otherwise each idle connection would hold a read buffer.
+func TestScanning_GRPCCallsReadOnReady(t *testing.T) {
+	keeping := keepingHandshake{handshake{insecure.NewCredentials(), New(Config{})}, make(chan net.Conn, 1)}
+	server := grpc.NewServer(grpc.Creds(keeping))
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	go func() { _ = server.Serve(listener) }()
+	client, err := grpc.NewClient(listener.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	err = client.Invoke(t.Context(), method, wrapperspb.String("x"), &wrapperspb.StringValue{})
+	server.GracefulStop()
+	if socket := (<-keeping.kept).(*scanningSocket); socket.pool == nil {
+		t.Errorf("gRPC has answered %q without calling ReadOnReady", err)
+	}
+}
+
+func TestCheckGRPC_NamesWhatAStreamLacks(t *testing.T) {
+	type withoutMethods struct{ id uint32 }
+	type withoutID struct{ stream }
+	for name, s := range map[string]any{"ReadMessageHeader": &withoutMethods{id: 1}, "field id": &withoutID{}} {
+		if err := checkFirstStream(s); err == nil || !strings.Contains(err.Error(), name) {
+			t.Errorf("got %v, want an error about %s", err, name)
+		}
+	}
 }
 
 func TestIntake_ALargeCallWithoutRoomIsDeniedBeforeItsDeadline(t *testing.T) {
@@ -230,11 +388,8 @@ func TestIntake_KeepsDecidingUnderOverload(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			r := start(t, Config{ExpectsEnds: func() bool { return expectsEnds }}, oneCore())
 			conn := r.dial()
-			offer := func(name string, perMillisecond, milliseconds int) {
-				for range milliseconds {
-					r.send(conn, name, perMillisecond, "x", 50*time.Millisecond)
-					time.Sleep(time.Millisecond)
-				}
+			offer := func(name string, perMillisecond int, milliseconds int) {
+				r.offer(conn, name, perMillisecond, time.Duration(milliseconds)*time.Millisecond, 50*time.Millisecond)
 			}
 			offer("onset", 15, 400)
 			offer("standing", 15, 200)
@@ -250,6 +405,46 @@ func TestIntake_KeepsDecidingUnderOverload(t *testing.T) {
 			}
 		})
 	}
+}
+
+// offer sends so many calls each millisecond, for a time.
+func (r *rig) offer(conn *grpc.ClientConn, name string, perMillisecond int, length, timeout time.Duration) {
+	for range length / time.Millisecond {
+		r.send(conn, name, perMillisecond, "x", timeout)
+		time.Sleep(time.Millisecond)
+	}
+}
+
+func TestIntake_ShedsNothingAfterAPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := start(t, Config{}, oneCore())
+		conn := r.dial()
+		r.offer(conn, "flood", 15, 410*time.Millisecond, 50*time.Millisecond)
+		time.Sleep(3 * time.Second)
+		r.send(conn, "burst", 2000, "x", time.Second/2)
+		if got := r.ended(); got["flood ResourceExhausted"] == 0 || got["burst decided"] != 2000 {
+			t.Errorf("results %v, want some of the flood shed, and all of the burst decided", got)
+		}
+	})
+}
+
+func TestIntake_DoesNotTakeADistantRedisForALackOfCPU(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const roundTrip, timeout = 100 * time.Millisecond, 350 * time.Millisecond
+		compute, roundTrips := oneCore(), new(RoundTrips)
+		r := start(t, Config{RoundTrips: roundTrips}, func() {
+			compute()
+			time.Sleep(2 * roundTrip) // It waits for the round trip that is under way.
+			roundTrips.Note(roundTrip)
+		})
+		conn := r.dial()
+		r.offer(conn, "flood", 20, 600*time.Millisecond, timeout)
+		r.offer(conn, "drain", 6, time.Second, timeout)
+		r.offer(conn, "after", 6, time.Second/4, timeout)
+		if got := r.ended(); got["drain ResourceExhausted"] == 0 || got["after decided"] != 1500 {
+			t.Errorf("results %v, want some shed while the flood drains, and all decided afterwards", got)
+		}
+	})
 }
 
 func TestIntake_ShedsNoBurstThatIsInTime(t *testing.T) {

@@ -31,7 +31,7 @@ const (
 // resets matches RST_STREAM frames with the undo functions of answered calls. Either can arrive first.
 type resets struct {
 	mu             sync.Mutex
-	began          time.Time         // the current generation
+	timer          *time.Timer       // ends the current generation, while any stream is remembered
 	current, older map[uint32]func() // by stream ID; nil for a stream that was reset
 }
 
@@ -50,10 +50,28 @@ func (r *resets) pair(stream uint32, undo func()) {
 			return
 		}
 	}
-	if now := time.Now(); now.Sub(r.began) > generationTime || len(r.current) == generationSize {
-		r.began, r.current, r.older = now, map[uint32]func(){}, r.current
+	if r.current == nil && r.older == nil {
+		r.timer = time.AfterFunc(generationTime, r.expire)
 	}
-	r.current[stream] = undo
+	if r.current == nil {
+		r.current = map[uint32]func(){}
+	}
+	if r.current[stream] = undo; len(r.current) == generationSize {
+		r.endGeneration()
+	}
+}
+
+// expire forgets streams on a quiet connection too. An undo function keeps all policies of its time in memory.
+func (r *resets) expire() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.endGeneration()
+}
+
+func (r *resets) endGeneration() {
+	if r.current, r.older = nil, r.current; r.older != nil {
+		r.timer.Reset(generationTime)
+	}
 }
 
 // scanningConn is a connection that follows the frames which gRPC reads from it.
@@ -115,7 +133,8 @@ type scanningSocket struct {
 	err    error
 }
 
-// ReadOnReady is the method by which gRPC reads, if a connection has it.
+// ReadOnReady is the method by which gRPC reads, if a connection has it. A gRPC that did not would call Read, which
+// only takes more memory.
 func (s *scanningSocket) ReadOnReady(size int, pool mem.BufferPool) (*[]byte, int, error) {
 	s.of.intake.pace()
 	s.pool, s.size = pool, size

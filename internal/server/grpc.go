@@ -76,6 +76,9 @@ func GRPCOptions(calls intake.Config, secure *tls.Config) []grpc.ServerOption {
 
 // newGRPC makes the server for Envoy.
 func (s *Server) newGRPC() error {
+	if err := intake.CheckGRPC(); err != nil {
+		return err
+	}
 	interceptors, err := s.interceptors()
 	if err != nil {
 		return err
@@ -88,7 +91,9 @@ func (s *Server) newGRPC() error {
 		return err
 	}
 	s.shedding = telemetry.NewShedding(s.registry, s.log)
-	calls := intake.Config{MaxBytes: s.cfg.CallBytes, ExpectsEnds: s.expectsEnds.Load, OnShed: s.shedding.Count}
+	calls := intake.Config{
+		MaxBytes: s.cfg.CallBytes, ExpectsEnds: s.expectsEnds.Load, OnShed: s.shedding.Count, RoundTrips: s.store.roundTrips,
+	}
 	options := append(GRPCOptions(calls, config),
 		grpc.ChainUnaryInterceptor(append(interceptors, recovery.Unary)...),
 		grpc.ChainStreamInterceptor(recovery.Stream, endWith(draining)),

@@ -3,10 +3,12 @@ package server
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/honestlimit/ratelimit/internal/intake"
 	"github.com/honestlimit/ratelimit/internal/redis/cluster"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
@@ -23,6 +25,8 @@ type Store struct {
 	breaker *failure.Breaker // nil in memory, which cannot fail, and for a Cluster, where each shard has one
 	memory  *memstore.Store  // nil with Redis
 	state   func(*statePage) // adds what /state shows of it
+
+	roundTrips *intake.RoundTrips
 }
 
 // OpenStore opens a store without a server, a log or metrics. It connects in the background, until stop is called.
@@ -72,10 +76,18 @@ type storeBuilder struct {
 	traces   *telemetry.Traces // nil unless tracing is on
 
 	background []func(context.Context) // what the caller of open must run while it uses the store
+	roundTrips *intake.RoundTrips
 }
 
 // open makes the store. Nothing is connected before it runs.
 func (b *storeBuilder) open() (Store, error) {
+	b.roundTrips = new(intake.RoundTrips)
+	store, err := b.openTopology()
+	store.roundTrips = b.roundTrips
+	return store, err
+}
+
+func (b *storeBuilder) openTopology() (Store, error) {
 	switch redis := b.cfg.Redis; redis.URL.Topology {
 	case redisconn.Cluster:
 		return b.openCluster(redis)
@@ -174,6 +186,12 @@ func (b *storeBuilder) breakerConfig() failure.BreakerConfig {
 
 func (b *storeBuilder) redisConfig(where Deployment) redisstore.Config {
 	hooks := b.events.StoreHooks()
+	count := hooks.RoundTrip
+	hooks.RoundTrip = func(took time.Duration, calls int, cause failure.Cause) {
+		if count(took, calls, cause); cause == failure.CauseNone {
+			b.roundTrips.Note(took)
+		}
+	}
 	if b.traces != nil {
 		hooks.Traced = b.traces.RoundTrip
 	}

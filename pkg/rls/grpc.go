@@ -39,7 +39,7 @@ func shouldRateLimit(
 	r := srv.(*Server).newRequest()
 	var err error
 	if r.call = intake.Begin(ctx); r.call != nil {
-		defer r.call.Done(ctx)
+		defer r.call.Done()
 		ctx, err = r.read(ctx)
 	} else {
 		err = decode(r)
@@ -79,7 +79,7 @@ func handle(ctx context.Context, in any) (any, error) {
 	}
 	if r.call != nil {
 		if undo := r.server.evaluator.Undo(r.policies, r.domain, &r.evaluation); undo != nil {
-			r.call.IfUnheard(ctx, undo)
+			r.call.IfUnheard(undo)
 		}
 	}
 	return r, nil
