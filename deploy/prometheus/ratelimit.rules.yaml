@@ -59,10 +59,10 @@ groups:
           summary: "{{ $labels.instance }} has no room for the buckets of {{ $labels.endpoint_id }}, which start full again"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
 
-      # The share of requests that are decided without Redis, unless the service or an invalid team is at fault.
+      # The share of requests that are decided without Redis, unless the service or an invalid team is at fault, or the client has hung up.
       - record: ratelimit:degraded:ratio_rate2m
         expr: |
-          sum by (domain, endpoint_id) (rate(ratelimit_decisions_total{reason!~"ALLOWED|RATE_LIMITED", cause!~"overload|queue_full|dropped|stalled", endpoint_id!~".+[(]invalid[)]"}[2m]))
+          sum by (domain, endpoint_id) (rate(ratelimit_decisions_total{reason!~"ALLOWED|RATE_LIMITED", cause!~"overload|queue_full|dropped|stalled|canceled", endpoint_id!~".+[(]invalid[)]"}[2m]))
           / sum by (domain, endpoint_id) (rate(ratelimit_decisions_total[2m]))
 
       - alert: RatelimitDegraded

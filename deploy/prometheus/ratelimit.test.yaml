@@ -591,6 +591,14 @@ tests:
             exp_annotations:
               summary: "other: 2 proxies cannot enforce all policies. Run ratelimit generate again"
               runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/stale-proxies.md
+  - name: clients that hang up are no fault of Redis
+    interval: 1m
+    input_series:
+      - series: 'ratelimit_decisions_total{instance="a",domain="mesh",endpoint_id="login",reason="FAIL_CLOSED",cause="canceled"}'
+        values: '0+100x5'
+    alert_rule_test:
+      - {eval_time: 4m, alertname: RatelimitDegraded, exp_alerts: []}
+
   - name: a budget gets no usage, and others have canceled streams or an outage of their backend
     interval: 1m
     input_series:

@@ -9,6 +9,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/rlqs"
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 const daily = "fixed_window: {limit: 1000, window: 1d}, fail_mode: "
@@ -163,6 +164,19 @@ func TestServer_FollowsOverridesUntilTheyExpire(t *testing.T) {
 			m.within("after "+override, sum(m.run(120, 20)), want[1], want[1])
 		})
 	}
+}
+
+func TestStats_ForgetARemovedPolicy(t *testing.T) {
+	simulate(t, daily+"fail_closed", 1, 1, func(m *mesh) {
+		m.run(10, 20)
+		if len(m.replicas[0].Stats().Counts) == 0 {
+			m.Fatal("nothing was counted")
+		}
+		m.set.Store(new(policy.Set))
+		if counts := m.replicas[0].Stats().Counts; len(counts) > 0 {
+			m.Errorf("the counts are %v, want none", counts)
+		}
+	})
 }
 
 func TestServer_BoundsTheBucketsOfAnEnvoy(t *testing.T) {

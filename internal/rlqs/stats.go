@@ -50,7 +50,9 @@ type Assigned struct {
 
 // Stats returns the numbers as they stand. It does not wait for the store.
 func (s *Server) Stats() Stats {
+	set := s.cfg.Policies()
 	s.mu.Lock()
+	maps.DeleteFunc(s.counts, func(c Count, _ uint64) bool { return c.isOfRemovedPolicy(set) })
 	maps.DeleteFunc(s.problems, func(_ string, seen time.Time) bool { return time.Since(seen) > time.Minute })
 	stats := Stats{Envoys: len(s.streams), Counts: maps.Clone(s.counts), Problems: slices.Sorted(maps.Keys(s.problems))}
 	streams := slices.Collect(maps.Keys(s.streams))
@@ -62,6 +64,10 @@ func (s *Server) Stats() Stats {
 		return cmp.Or(cmp.Compare(a.Domain, b.Domain), cmp.Compare(a.EndpointID, b.EndpointID), cmp.Compare(a.Envoy, b.Envoy))
 	})
 	return stats
+}
+
+func (c Count) isOfRemovedPolicy(set *policy.Set) bool {
+	return c.EndpointID != "" && set.Domain(c.Domain).Policy(c.EndpointID) == nil
 }
 
 // assigned adds up what an Envoy has, by endpoint id.

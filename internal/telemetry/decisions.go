@@ -11,6 +11,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/top"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 // Decisions is an Executor that wraps another one, and counts, times and logs its decisions.
@@ -87,6 +88,9 @@ func (d *Decisions) Execute(ctx context.Context, plan *failure.Plan) failure.Dec
 		d.countFromStore(ops, decided)
 	} else {
 		d.countWithoutStore(ops, decided)
+	}
+	if decided.Cause == failure.CauseCanceled { // The client has hung up. Redis has not failed, and no client is denied.
+		return decided
 	}
 	d.countRecent(start, ops, decided)
 	switch {
@@ -264,11 +268,11 @@ func (d *Decisions) Configure(endpoints []*limit.Endpoint) {
 		}
 	}
 	d.endpoints.Store(&now)
-	for name := range before {
-		if _, still := now[name]; !still {
-			d.table.endpoints.Delete(name)
-		}
-	}
+	// A request in flight can still count for a removed endpoint, and so create its series again.
+	d.table.keepOnly(func(name endpointName) bool {
+		_, isConfigured := now[name]
+		return isConfigured || name.id == policy.OverrideID
+	})
 }
 
 func (d *Decisions) countersOf(e *limit.Endpoint) endpointCounters {

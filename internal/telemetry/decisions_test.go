@@ -147,6 +147,7 @@ func TestDecisions_KnowOnlyConfiguredNames(t *testing.T) {
 		decidedSeries("resumint.tailor", "ok", "deadline", "REDIS_TIMEOUT")
 	want(t, reg, map[string]float64{allowed: 0, timeout: 1})
 	d.Configure([]*limit.Endpoint{{Domain: "edge", ID: "x"}})
+	execute(t.Context(), d, []limit.Charge{charge(tailor())}, []limit.Result{{Allowed: true}}) // It was in flight.
 	for s := range samples(t, reg) {
 		if strings.Contains(s, `domain="mesh"`) {
 			t.Errorf("%s is still there", s)

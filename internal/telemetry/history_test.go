@@ -68,6 +68,21 @@ func TestHistory_CountsInSteps(t *testing.T) {
 	})
 }
 
+func TestHistory_LeavesOutClientsThatHangUp(t *testing.T) {
+	historyTest(t, func(h *telemetry.History, decide func(int, failure.Decision)) {
+		decide(3, admitted)
+		decide(5, failure.Decision{Reason: failure.FailClosed, Cause: failure.CauseCanceled})
+		time.Sleep(telemetry.HistoryStep)
+		recent := h.Recent()
+		if got, want := recent.LastMinute("mesh", "pdftalk.ingest"), (telemetry.Counts{Total: 3}); got != want {
+			t.Errorf("LastMinute() = %+v, want %+v", got, want)
+		}
+		if got := telemetry.Enforced(nil, recent); got.Enforced != "yes" {
+			t.Errorf("the status is %+v, want yes", got)
+		}
+	})
+}
+
 // After a day, a History holds a quarter of an hour, and knows nothing of an endpoint but for the last minute.
 func TestHistory_Forgets(t *testing.T) {
 	historyTest(t, func(h *telemetry.History, decide func(int, failure.Decision)) {

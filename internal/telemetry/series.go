@@ -14,8 +14,9 @@ import (
 // seriesTable is a collector of the counters whose first labels are domain and endpoint_id. Unlike a CounterVec, it
 // stores these labels once for each endpoint, and removes an endpoint without visiting the series of the others.
 type seriesTable struct {
-	families  []*family // fixed once the table is registered
-	endpoints sync.Map  // from endpointName to *endpointSeries
+	families  []*family                               // fixed once the table is registered
+	endpoints sync.Map                                // from endpointName to *endpointSeries
+	isShown   atomic.Pointer[func(endpointName) bool] // nil until keepOnly is called
 }
 
 // family is one metric of a seriesTable.
@@ -65,6 +66,16 @@ func (t *seriesTable) endpoint(domain, id string) *endpointSeries {
 	return e.(*endpointSeries)
 }
 
+// keepOnly deletes the series of all other endpoints. If they are created again, they stay hidden.
+func (t *seriesTable) keepOnly(isWanted func(endpointName) bool) {
+	t.isShown.Store(&isWanted)
+	for name := range t.endpoints.Range {
+		if !isWanted(name.(endpointName)) {
+			t.endpoints.Delete(name)
+		}
+	}
+}
+
 // with returns the series with these label values, and creates it if it is new.
 func (f *family) with(domain, id string, others ...string) *series {
 	var values labelValues
@@ -91,7 +102,11 @@ func (t *seriesTable) Describe(out chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (t *seriesTable) Collect(out chan<- prometheus.Metric) {
-	for _, value := range t.endpoints.Range {
+	isShown := t.isShown.Load()
+	for name, value := range t.endpoints.Range {
+		if isShown != nil && !(*isShown)(name.(endpointName)) {
+			continue
+		}
 		e := value.(*endpointSeries)
 		e.mu.Lock()
 		list := e.list
