@@ -324,8 +324,8 @@ static_resources:
         "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
         explicit_http_config:
           http2_protocol_options:
-            # Replicas up to 0.3.0 reset further streams. Envoy opens more connections instead.
-            max_concurrent_streams: 128
+            # An Envoy that stops opens no further connection, so all its releases of slots must fit on one.
+            max_concurrent_streams: 65536
             # Notice within seconds that a replica is gone without closing its connections.
             connection_keepalive: {interval: 10s, timeout: 2s, connection_idle_interval: 5s}
     # If all replicas are unhealthy, fail at once. By default Envoy would ask them nevertheless, and every request would
@@ -352,7 +352,7 @@ static_resources:
       max_ejection_percent: 50       # Never eject a single replica, or more than half of them.
     # Requests above these numbers fail. A burst or one slow moment reaches the default of 1024.
     circuit_breakers:
-      thresholds: [{max_connections: 1024, max_pending_requests: 65536, max_requests: 65536, track_remaining: true}]
+      thresholds: [{max_connections: 1024, max_pending_requests: 65536, max_requests: 65536, max_retries: 65536, track_remaining: true}]
 
   - name: pdftalk
     type: STRICT_DNS

@@ -52,6 +52,7 @@ spec:
                       value: {present_match: true}
 ---
 # Envoy Gateway allows 1,024 concurrent calls to the service, and the other requests of a burst are not counted.
+# Nor does it repeat a call that no replica has got, such as one that meets a GOAWAY.
 apiVersion: gateway.envoyproxy.io/v1alpha1
 kind: EnvoyPatchPolicy
 metadata: {name: bursts, namespace: default}
@@ -64,4 +65,11 @@ spec:
     operation:
       op: add
       path: /circuit_breakers
-      value: {thresholds: [{max_requests: 65536, max_pending_requests: 65536}]}
+      value: {thresholds: [{max_requests: 65536, max_pending_requests: 65536, max_retries: 65536}]}
+  - type: type.googleapis.com/envoy.config.listener.v3.Listener
+    name: default/eg/http
+    operation:
+      op: add
+      jsonPath: "..http_filters[?(@.name=='envoy.filters.http.ratelimit')]"
+      path: /typed_config/rate_limit_service/grpc_service/initial_metadata
+      value: [{key: x-envoy-retry-on, value: refused-stream}]

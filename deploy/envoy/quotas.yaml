@@ -52,7 +52,11 @@ static_resources:
               failure_mode_deny: true
               status_on_error: {code: ServiceUnavailable}
               enable_x_ratelimit_headers: DRAFT_VERSION_03
-              rate_limit_service: {transport_api_version: V3, grpc_service: {envoy_grpc: {cluster_name: ratelimit, authority: ratelimit}}}
+              rate_limit_service:
+                transport_api_version: V3
+                grpc_service:
+                  envoy_grpc: {cluster_name: ratelimit, authority: ratelimit}
+                  initial_metadata: [{key: x-envoy-retry-on, value: refused-stream}] # Repeats a call that has met a GOAWAY.
               rate_limits:
               - actions: &ingest
                 - generic_key: {descriptor_key: endpoint_id, descriptor_value: pdftalk.ingest}
@@ -149,9 +153,9 @@ static_resources:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
         "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
         explicit_http_config:
-          http2_protocol_options: {max_concurrent_streams: 128, connection_keepalive: {interval: 10s, timeout: 2s}}
+          http2_protocol_options: {max_concurrent_streams: 65536, connection_keepalive: {interval: 10s, timeout: 2s}}
     # With Envoy's default of 1,024, the calls of a larger burst fail.
-    circuit_breakers: {thresholds: [{max_requests: 65536, max_pending_requests: 65536}]}
+    circuit_breakers: {thresholds: [{max_requests: 65536, max_pending_requests: 65536, max_retries: 65536}]}
     health_checks:
     - {timeout: 0.5s, interval: 1s, no_traffic_interval: 1s, unhealthy_threshold: 2, healthy_threshold: 1, grpc_health_check: {}}
     common_lb_config: {healthy_panic_threshold: {value: 0}}

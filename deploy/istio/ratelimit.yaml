@@ -66,8 +66,8 @@ spec:
           envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
             "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
             explicit_http_config:
-              http2_protocol_options: {max_concurrent_streams: 128, connection_keepalive: {interval: 10s, timeout: 2s}}
-        circuit_breakers: {thresholds: [{max_requests: 65536, max_pending_requests: 65536}]}
+              http2_protocol_options: {max_concurrent_streams: 65536, connection_keepalive: {interval: 10s, timeout: 2s}}
+        circuit_breakers: {thresholds: [{max_requests: 65536, max_pending_requests: 65536, max_retries: 65536}]}
         health_checks:
         - timeout: 0.5s
           interval: 1s
@@ -146,7 +146,9 @@ spec:
           rate_limited_as_resource_exhausted: true
           rate_limit_service:
             transport_api_version: V3
-            grpc_service: {envoy_grpc: {cluster_name: ratelimit.generated, authority: ratelimit}}
+            grpc_service:
+              envoy_grpc: {cluster_name: ratelimit.generated, authority: ratelimit, skip_envoy_headers: true}
+              initial_metadata: [{key: x-envoy-retry-on, value: refused-stream}] # Repeats a call that has met a GOAWAY.
           rate_limits:
           - actions:
             - generic_key: {descriptor_key: ratelimit.request, descriptor_value: "late"}

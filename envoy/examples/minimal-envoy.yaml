@@ -19,7 +19,9 @@ static_resources:
               status_on_error: {code: ServiceUnavailable}
               rate_limit_service:
                 transport_api_version: V3
-                grpc_service: {envoy_grpc: {cluster_name: ratelimit, authority: ratelimit}}
+                grpc_service:
+                  envoy_grpc: {cluster_name: ratelimit, authority: ratelimit}
+                  initial_metadata: [{key: x-envoy-retry-on, value: refused-stream}] # Repeats a call that has met a GOAWAY.
               rate_limits:
               - actions:
                 - generic_key: {descriptor_key: endpoint_id, descriptor_value: pdftalk.ingest}
@@ -34,8 +36,8 @@ static_resources:
     typed_extension_protocol_options:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
         "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
-        explicit_http_config: {http2_protocol_options: {max_concurrent_streams: 128}}
+        explicit_http_config: {http2_protocol_options: {max_concurrent_streams: 65536}}
     # With Envoy's default of 1,024, the calls of a larger burst fail.
-    circuit_breakers: {thresholds: [{max_requests: 65536, max_pending_requests: 65536}]}
+    circuit_breakers: {thresholds: [{max_requests: 65536, max_pending_requests: 65536, max_retries: 65536}]}
   - name: pdftalk
     load_assignment: {cluster_name: pdftalk, endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: 127.0.0.1, port_value: 8080}}}}]}]}

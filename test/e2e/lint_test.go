@@ -106,7 +106,9 @@ func mistakes(ratelimitFilter string) []mistake {
 	strict := `{"@type": ` + httpFilters + `ratelimit.v3.RateLimitPerRoute, rate_limits: [{actions: [{generic_key: {descriptor_key: endpoint_id, descriptor_value: strict}}]}]}`
 	off := `{"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}`
 	open := strings.NewReplacer("http.ratelimit\n", "http.ratelimit.open\n", failsOpen.from, failsOpen.to, "pdftalk.ingest", "resumint.tailor").Replace(ratelimitFilter)
-	retry := func(on string) string { return "authority: ratelimit}, retry_policy: {retry_on: " + on }
+	retry := func(on string) string {
+		return "authority: ratelimit}\n                  retry_policy: {retry_on: " + on
+	}
 	oneRuns := edit{"always: deny", "running: {limit: 1, for_at_most: 1h}, fail_mode: fail_closed"}
 	atTheEnd := func(hits string) edit {
 		return edit{lastLine, lastLine + "              - actions: [{generic_key: {descriptor_key: endpoint_id, descriptor_value: pdftalk.ingest}}, {remote_address: {}}]\n" +
@@ -199,7 +201,7 @@ func mistakes(ratelimitFilter string) []mistake {
 			steps: []lintStep{{bad: 200, good: 200}, {bad: 200, good: 429}},
 		},
 		{check: "cluster", name: "a misspelt name", bad: []edit{{"envoy_grpc: {cluster_name: ratelimit,", "envoy_grpc: {cluster_name: ratelimits,"}}, steps: []lintStep{{bad: 503, good: 429}}},
-		{check: "cluster", name: "HTTP/1.1", bad: []edit{{"{http2_protocol_options: {max_concurrent_streams: 128}}", "{http_protocol_options: {}}"}}, steps: []lintStep{{bad: 503, good: 429}}},
+		{check: "cluster", name: "HTTP/1.1", bad: []edit{{"{http2_protocol_options: {max_concurrent_streams: 65536}}", "{http_protocol_options: {}}"}}, steps: []lintStep{{bad: 503, good: 429}}},
 		{
 			check: "health-check", name: "HTTP", steps: []lintStep{{bad: 503, good: 429}},
 			both: []edit{{cluster, cluster + "    common_lb_config: {healthy_panic_threshold: {value: 0}}\n    health_checks: [{timeout: 1s, interval: 1s, no_traffic_interval: 1s, unhealthy_threshold: 1, healthy_threshold: 1, CHECK}]\n"}},

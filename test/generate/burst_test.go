@@ -28,9 +28,6 @@ func TestBurst_EveryRequestIsDecided(t *testing.T) {
 	if n := s.failedCalls(); n > 0 {
 		t.Errorf("Envoy counts %d resets and overflows, want none", n)
 	}
-	if n := kit.Stat(t, s.envoyAdmin, clusterStats+"upstream_cx_total"); n*128 < burstSize {
-		t.Errorf("Envoy opened %d connections for %d calls, but released replicas take 128 on each", n, burstSize)
-	}
 }
 
 func TestBurst_ExceedsTheDefaultCircuitBreakersAsLintSays(t *testing.T) {

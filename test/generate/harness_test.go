@@ -110,13 +110,19 @@ func tapped(t *testing.T, address string, tap io.Writer) string {
 	t.Cleanup(func() { listener.Close() })
 	go func() {
 		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
-			if server, err := net.Dial("tcp", address); err == nil {
-				go func() { _, _ = io.Copy(server, io.TeeReader(client, tap)); server.Close() }()
-				go func() { _, _ = io.Copy(client, server); client.Close() }()
-			}
+			go relay(client, address, tap)
 		}
 	}()
 	return listener.Addr().String()
+}
+
+// relay connects a client with an address until either leaves, and copies what the client sends to tap.
+func relay(client net.Conn, address string, tap io.Writer) {
+	defer client.Close()
+	if server, err := net.Dial("tcp", address); err == nil {
+		go func() { _, _ = io.Copy(server, io.TeeReader(client, tap)); server.Close() }()
+		_, _ = io.Copy(client, server)
+	}
 }
 
 // run runs a command on the policies.

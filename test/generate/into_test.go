@@ -84,9 +84,9 @@ func (s *site) again(name string, flags ...string) string {
 	return warnings
 }
 
-func (s *site) boot(name string) {
+func (s *site) boot(name string) *lab.Process {
 	s.t.Helper()
-	labtest.NewEnvoy(s.t, lab.EnvoyConfig{Config: filepath.Join(s.dir, name), Admin: s.envoyAdmin})
+	return labtest.NewEnvoy(s.t, lab.EnvoyConfig{Config: filepath.Join(s.dir, name), Admin: s.envoyAdmin})
 }
 
 // serve runs a bootstrap with the generated parts.
@@ -215,7 +215,7 @@ func TestInto_AListenerWithoutClientAddressesIsStillLimited(t *testing.T) {
 func TestInto_TheAdminInterfaceAndTheServiceStayReachable(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, file(everyRequest+daily(1)))
-	s.into("envoy.yaml", bootstrapOf(staticCluster("admin", "$ADMIN", "")+staticCluster("limits", "$SERVICE", http2),
+	s.into("envoy.yaml", bootstrapOf(staticCluster("admin", "$ADMIN", "")+staticCluster("limits", "$SERVICE", speaksHTTP2),
 		httpListener{}, httpListener{fields: "address: $B,", route: "cluster: admin"}, httpListener{fields: "address: $C,", route: "cluster: limits"},
 	), "--service", s.c.addr)
 	s.boot("envoy.yaml")
@@ -224,7 +224,7 @@ func TestInto_TheAdminInterfaceAndTheServiceStayReachable(t *testing.T) {
 	s.b.want("200, 200", "/server_info")
 }
 
-const http2 = `typed_extension_protocol_options: {envoy.extensions.upstreams.http.v3.HttpProtocolOptions: {
+const speaksHTTP2 = `typed_extension_protocol_options: {envoy.extensions.upstreams.http.v3.HttpProtocolOptions: {
   "@type": $TYPE.upstreams.http.v3.HttpProtocolOptions, explicit_http_config: {http2_protocol_options: {}}}},`
 
 func TestInto_PROXYProtocolClientsHaveTheirOwnAddress(t *testing.T) {
@@ -405,7 +405,7 @@ policies:
 			}
 			s := newSite(t, file(policies...))
 			theirs := labtest.NewService(t, lab.ServiceConfig{Policies: own, Flags: []string{kit.Budget(kit.RedisTimeout)}})
-			s.serve(bootstrapOf(staticCluster("own", "{socket_address: {address: 127.0.0.1, port_value: "+strings.TrimPrefix(theirs.GRPC, "127.0.0.1:")+"}}", http2), httpListener{
+			s.serve(bootstrapOf(staticCluster("own", "{socket_address: {address: 127.0.0.1, port_value: "+strings.TrimPrefix(theirs.GRPC, "127.0.0.1:")+"}}", speaksHTTP2), httpListener{
 				filters: httpFilter("ratelimit.v3.RateLimit", `domain: own, timeout: 30s, failure_mode_deny: true,
   rate_limit_service: {transport_api_version: V3, grpc_service: {envoy_grpc: {cluster_name: own}}}`),
 				route: "cluster: backend, rate_limits: [{actions: [{request_headers: {header_name: x-tenant, descriptor_key: tenant}}]}]",

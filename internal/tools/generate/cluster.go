@@ -8,14 +8,9 @@ import (
 	"github.com/honestlimit/ratelimit/internal/proxies"
 )
 
-const (
-	// maxStreams is what replicas up to 0.3.0 accept on a connection. Envoy sends calls before it has learned that, and
-	// they reset the others.
-	maxStreams = 128
-	// maxCalls replaces Envoy's default of 1,024, above which the calls of a burst fail. They fit into half of the 1,024
-	// connections that Envoy allows.
-	maxCalls = 512 * maxStreams
-)
+// maxCalls replaces Envoy's defaults of 1,024 concurrent calls and 3 concurrent retries, above which calls fail. All of
+// them may use one connection, because an Envoy that stops opens no other for the releases of its slots.
+const maxCalls = 65536
 
 // serviceCluster returns the cluster of the service. It uses no replica that is down, and does not wait if all are.
 // Its health checks tell the service what the proxy was generated for, also while there is no traffic.
@@ -46,7 +41,7 @@ typed_extension_protocol_options:
     "@type": %supstreams.http.v3.HttpProtocolOptions
     explicit_http_config:
       http2_protocol_options: {max_concurrent_streams: %[12]d, connection_keepalive: {interval: 10s, timeout: %[8]s}}
-circuit_breakers: {thresholds: [{max_requests: %[13]d, max_pending_requests: %[13]d}]}
+circuit_breakers: {thresholds: [{max_requests: %[12]d, max_pending_requests: %[12]d, max_retries: %[12]d}]}
 health_checks:
 - timeout: %[6]s
   interval: 1s
@@ -62,11 +57,11 @@ health_checks:
     receive: [{text: "00000000020801"}] # SERVING
     request_headers_to_add:
     - header: {key: content-type, value: application/grpc}
-    - header: {key: %[14]s, value: "true"}
+    - header: {key: %[13]s, value: "true"}
     - header: {key: %[9]s, value: "%%HOSTNAME%%"}
     - header: {key: %s, value: %s}
 common_lb_config: {healthy_panic_threshold: {value: 0}}`,
 		Name, discovery, quote(c.cfg.Host), c.cfg.Port, extensions, seconds(max(c.cfg.Timeout, time.Second/2)),
 		seconds(max(c.cfg.Timeout, time.Second)), seconds(max(c.cfg.Timeout, 2*time.Second)),
-		proxies.NameHeader, proxies.ManifestHeader, c.manifest(), maxStreams, maxCalls, proxies.DegradedHeader)
+		proxies.NameHeader, proxies.ManifestHeader, c.manifest(), maxCalls, proxies.DegradedHeader)
 }

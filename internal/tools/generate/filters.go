@@ -184,6 +184,8 @@ func (s *stage) failing(mode limit.FailMode) []*policy.Policy {
 	return filtered(s.decidable, func(r *policy.Policy) bool { return fails(r, mode) })
 }
 
+// rateLimit returns the filter that calls the service. A retry_policy would cost Envoy twice as many instructions as
+// the header that asks for a retry.
 func (s *stage) rateLimit() string {
 	onError := "failure_mode_deny: false # The filters below apply each policy's fail_mode."
 	if s.deniesOnError() {
@@ -205,7 +207,9 @@ timeout: %s
 rate_limited_as_resource_exhausted: true
 rate_limit_service:
   transport_api_version: V3
-  grpc_service: {envoy_grpc: {cluster_name: %s, authority: ratelimit}}
+  grpc_service:
+    envoy_grpc: {cluster_name: %s, authority: ratelimit, skip_envoy_headers: true}
+    initial_metadata: [{key: x-envoy-retry-on, value: refused-stream}] # Repeats a call that has met a GOAWAY.
 rate_limits:%s`, quote(s.domain.Name()), statPrefix, seconds(s.cfg.Timeout), onError, Name, list(entries)))
 }
 

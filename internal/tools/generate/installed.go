@@ -157,7 +157,9 @@ func keepSettings(cluster, old *yaml.Node) {
 		}
 	}
 	for _, limit := range findAll(old, "max_concurrent_streams") {
-		set(findAll(cluster, "http2_protocol_options")[0], "max_concurrent_streams", limit)
+		if limit.Value != "128" { // Release 0.4.0 has generated that value.
+			set(findAll(cluster, "http2_protocol_options")[0], "max_concurrent_streams", limit)
+		}
 	}
 	if breakers := get(old, "circuit_breakers"); breakers != nil && breakers.Kind == yaml.MappingNode {
 		completeThresholds(ensureList(breakers, "thresholds"), findAll(cluster, "thresholds")[0])

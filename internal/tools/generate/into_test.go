@@ -287,8 +287,8 @@ func TestInto_ReplacesWhatItGeneratedBeforeAndKeepsTLS(t *testing.T) {
 
 func TestInto_KeepsTheUsersStreamLimitAndCircuitBreakers(t *testing.T) {
 	const (
-		streams  = "max_concurrent_streams: 128"
-		ours     = "{max_requests: 65536, max_pending_requests: 65536}"
+		streams  = "max_concurrent_streams: 65536"
+		ours     = "{max_requests: 65536, max_pending_requests: 65536, max_retries: 65536}"
 		breakers = "circuit_breakers: {thresholds: [" + ours + "]}"
 	)
 	first := mustInsert(t, byPath, usersFile)
@@ -297,11 +297,12 @@ func TestInto_KeepsTheUsersStreamLimitAndCircuitBreakers(t *testing.T) {
 	}
 	for _, c := range []struct{ generated, edited, want string }{
 		{streams, "max_concurrent_streams: 16", "max_concurrent_streams: 16"},
+		{streams, "max_concurrent_streams: 128", streams}, // from an earlier release
 		{streams, "maxConcurrentStreams: {value: 16}", "max_concurrent_streams: {value: 16}"},
 		{streams + ", ", "", streams + ", "},
 		{breakers, "", breakers},
 		{ours, "{max_requests: 9, max_pending_requests: 0, max_retries: 1}", "{max_requests: 9, max_pending_requests: 0, max_retries: 1}"},
-		{ours, "{priority: DEFAULT, maxRequests: 9}", "{priority: DEFAULT, maxRequests: 9, max_pending_requests: 65536}"},
+		{ours, "{priority: DEFAULT, maxRequests: 9}", "{priority: DEFAULT, maxRequests: 9, max_pending_requests: 65536, max_retries: 65536}"},
 		{ours, "{priority: HIGH, max_requests: 9}", "{priority: HIGH, max_requests: 9}, " + ours},
 		{"thresholds: [" + ours + "]", "per_host_thresholds: [{max_connections: 9}]", "per_host_thresholds: [{max_connections: 9}], thresholds: [" + ours + "]"},
 	} {
@@ -315,7 +316,7 @@ func TestInto_KeepsTheUsersStreamLimitAndCircuitBreakers(t *testing.T) {
 func TestInto_ChangesNoOtherClusterOfTheService(t *testing.T) {
 	const own = "{name: ratelimit, http2_protocol_options: {max_concurrent_streams: 7}, circuit_breakers: {thresholds: [{max_requests: 9}]}}"
 	out := mustInsert(t, byPath, strings.Replace(usersFile, "name: backend", own, 1))
-	if !strings.Contains(out, own) || !strings.Contains(out, "max_concurrent_streams: 128") {
+	if !strings.Contains(out, own) || !strings.Contains(out, "max_concurrent_streams: 65536") {
 		t.Errorf("want the user's cluster beside the generated one:\n%s", out)
 	}
 }
