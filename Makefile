@@ -87,7 +87,7 @@ tidy:
 api:
 	$(GO) test ./test/arch -run PublicAPI
 
-# Programs that embed the public packages run on other systems too. Without optimization, this takes half the time.
+# Programs that embed the public packages run on other systems too. The result is not used, so it is not optimized.
 cross:
 	for system in windows/amd64 darwin/arm64; do \
 	  GOOS=$${system%/*} GOARCH=$${system#*/} $(GO) build -gcflags 'all=-N -l' ./pkg/... ./envoy ./scripts ./deploy/redis || exit; \
@@ -170,9 +170,9 @@ matrix: build ## Break Redis in every way, alone, under Sentinels and as a Clust
 	scripts/needs.sh redis-server
 	@$(GO) build -o $(BIN)/matrix ./tools/matrix && exec $(BIN)/matrix $(MATRIX_FLAGS)
 
-microbench: ## Run the benchmarks of single functions, and count the instructions of Redis for a decision
+microbench: ## Run the benchmarks of single functions, and count the instructions of Redis and Envoy for a request
 	scripts/needs.sh redis-server valgrind
-	$(GO) test -run '^$$' -bench . -benchmem ./cmd/... ./internal/... ./pkg/... ./scripts/...
+	$(GO) test -run '^$$' -bench . -benchmem ./cmd/... ./internal/... ./pkg/... ./scripts/... ./tools/bench
 
 fuzz: ## Run every fuzz target for FUZZTIME (20s) each
 	scripts/fuzz.sh $(FUZZTIME)

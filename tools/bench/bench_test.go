@@ -40,6 +40,21 @@ func TestRows_TableShowsMedians(t *testing.T) {
 	}
 }
 
+func TestHeadline_RepeatsCellsOfTheOtherTables(t *testing.T) {
+	table := func(requests float64) string {
+		r := &rows{comparisons: []comparison{{toPeer.title, ours, []kind{plainPeer}}}}
+		r.row(ours.name).add(perSecond, requests)
+		r.row(plainPeer.name).add(perSecond, 10)
+		return r.table(perSecond)
+	}
+	got := headline("<!-- throughput -->\n" + table(20) + "\n" + table(30) + "<!-- end of throughput -->\n" + table(40))
+	want := "|  | ratio to the peer | better is |\n|---|---|---|\n" +
+		"| throughput of gRPC calls | 2.00 (2.00–2.00); 3.00 (3.00–3.00) | higher |\n"
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("table (-want +got):\n%s", diff)
+	}
+}
+
 // Every section runs against real programs, and finds its place in the page.
 func TestBench_WritesThePage(t *testing.T) {
 	root := t.TempDir()

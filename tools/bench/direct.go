@@ -26,6 +26,7 @@ const (
 	serviceCPU = "service CPU, µs/request"
 	redisCPU   = "Redis CPU, µs/request"
 	bothCPU    = "both"
+	totalCPU   = "all three"
 	allowed    = "allowed/s"
 	mean       = "mean, µs"
 	p50        = "p50, ms"

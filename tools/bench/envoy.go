@@ -150,9 +150,13 @@ func (t traffic) measure(ctx context.Context, duration time.Duration, f figures)
 	if len(t.processes) > 0 {
 		f.add(decided, 100*float64(succeeded.Load())/n)
 	}
+	total := 0.0
 	for column := range after {
-		f.add(column, float64((after[column]-before[column]).Microseconds())/n)
+		each := float64((after[column] - before[column]).Microseconds()) / n
+		f.add(column, each)
+		total += each
 	}
+	f.add(totalCPU, total)
 	return nil
 }
 

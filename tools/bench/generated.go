@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -135,24 +136,28 @@ func compactJSON(config string) ([]byte, error) {
 
 // generated measures what describing and matching a request costs Envoy and the service.
 func (b *bench) generated(ctx context.Context) (string, error) {
-	return b.compareEdges(ctx, []kind{byHand, generatedOne, generatedMany},
+	return b.compareEdges(ctx, []kind{byHand, generatedOne, generatedMany}, []int{16},
 		comparison{"ratio of 1 policy to hand-written", generatedOne, []kind{byHand}},
 		comparison{"ratio of 1,000 policies to hand-written", generatedMany, []kind{byHand}})
 }
 
+const onePolicyToPeer = "ratio of 1 policy to the better peer setting"
+
 // generatedAgainstPeer compares the two ways to get a limit: generated for this service, or by hand for the peer.
 func (b *bench) generatedAgainstPeer(ctx context.Context) (string, error) {
-	return b.compareEdges(ctx, b.withPeers(generatedOne, generatedMany),
-		comparison{"ratio of 1 policy to the better peer setting", generatedOne, toPeer.others},
+	return b.compareEdges(ctx, b.withPeers(generatedOne, generatedMany), []int{1, 16},
+		comparison{onePolicyToPeer, generatedOne, toPeer.others},
 		comparison{"ratio of 1,000 policies to the better peer setting", generatedMany, toPeer.others})
 }
 
-// compareEdges sends requests to each kind of service through its own configuration of Envoy.
-func (b *bench) compareEdges(ctx context.Context, kinds []kind, comparisons ...comparison) (string, error) {
-	const parallel = 16
+// compareEdges sends requests to each kind of service through its own configuration of Envoy. It returns a table for
+// each number of concurrent requests.
+func (b *bench) compareEdges(
+	ctx context.Context, kinds []kind, parallel []int, comparisons ...comparison,
+) (string, error) {
 	backend := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer backend.Close()
-	r := &rows{comparisons: comparisons}
+	tables := newTables(len(parallel), comparisons...)
 	err := b.inTurns(ctx, kinds, oneLimit, func(s *subject) error {
 		at, err := freeAddresses(s)
 		if err != nil {
@@ -165,20 +170,30 @@ func (b *bench) compareEdges(ctx context.Context, kinds []kind, comparisons ...c
 		}
 		return b.withEnvoy(ctx, config, at, func(envoy *lab.Process) error {
 			t := traffic{
-				parallel: parallel, processes: append(s.processes(), process{envoyCPU, envoy.PID()}),
+				parallel: slices.Max(parallel), processes: append(s.processes(), process{envoyCPU, envoy.PID()}),
 				send: func(ctx context.Context, client *http.Client) error { return s.sendCounted(ctx, client, at.edge) },
 			}
 			if err := t.measure(ctx, b.duration/4, figures{}); err != nil { // The Envoy is new, and has no connections.
 				return err
 			}
-			return t.measure(ctx, b.duration, r.row(s.name))
+			for i := range parallel {
+				t.parallel = parallel[i]
+				if err := t.measure(ctx, b.duration, tables[i].row(s.name)); err != nil {
+					return err
+				}
+			}
+			return nil
 		})
 	})
 	if err != nil {
 		return "", err
 	}
-	return fmt.Sprintf("%s, %d at a time:\n\n%s", oneLimit.name, parallel,
-		r.table(perSecond, envoyCPU, serviceCPU, redisCPU, decided)), nil
+	var texts []string
+	for i, n := range parallel {
+		texts = append(texts, fmt.Sprintf("%s, %d at a time:\n\n%s", oneLimit.name, n,
+			tables[i].table(mean, perSecond, envoyCPU, serviceCPU, redisCPU, totalCPU, decided)))
+	}
+	return strings.Join(texts, "\n"), nil
 }
 
 // sendCounted sends a request, and returns an error unless it was counted and allowed. Each key belongs to one policy,

@@ -134,11 +134,23 @@ func (b *bench) measure(ctx context.Context, asked []string) (err error) {
 		if b.subject != "" {
 			continue
 		}
-		if err := replaceBlock(filepath.Join(b.root, "docs", "internals", "benchmarks.md"), s.name, text); err != nil {
+		if err := updatePage(filepath.Join(b.root, "docs", "internals", "benchmarks.md"), s.name, text); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// updatePage puts the text of a section into the page, and writes the first table again.
+func updatePage(path, section, text string) error {
+	if err := replaceBlock(path, section, text); err != nil {
+		return err
+	}
+	page, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	return replaceBlock(path, "headline", headline(string(page)))
 }
 
 // replaceBlock replaces what stands between <!-- name --> and <!-- end of name --> in a file.
