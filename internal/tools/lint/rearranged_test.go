@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-
 )
 
 func TestRun_FindsEachGeneratedFilterThatWasRemoved(t *testing.T) {
