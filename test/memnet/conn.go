@@ -59,7 +59,7 @@ func (c *Conn) CloseWrite() error {
 	if !s.hasEnded {
 		s.hasEnded = true
 		s.send(nil, arrival)
-		time.AfterFunc(time.Until(s.lastArrival), func() { close(s.ended) })
+		after(time.Until(s.lastArrival), func() { close(s.ended) })
 	}
 	return nil
 }
@@ -127,7 +127,8 @@ func hasPassed(deadline, now time.Time) bool { return !deadline.IsZero() && !dea
 
 // stream is one direction of a connection.
 type stream struct {
-	wake  *time.Timer   // fires when a waiting reader has something to return
+	wake  chan struct{} // has an element when a waiting reader may have something to return
+	timer *time.Timer   // adds that element later; nil if it need not
 	ended chan struct{} // closed when the end has arrived
 
 	mu            sync.Mutex
@@ -145,7 +146,7 @@ type packet struct {
 	arrival time.Time
 }
 
-func newStream() *stream { return &stream{wake: time.NewTimer(0), ended: make(chan struct{})} }
+func newStream() *stream { return &stream{wake: make(chan struct{}, 1), ended: make(chan struct{})} }
 
 func (s *stream) send(data []byte, arrival time.Time) {
 	if arrival.After(s.lastArrival) {
@@ -175,7 +176,7 @@ func (s *stream) take(b []byte) (int, error) {
 func (s *stream) wait() {
 	s.readers++
 	s.unlock()
-	<-s.wake.C
+	<-s.wake
 	s.mu.Lock()
 	s.readers--
 }
@@ -190,12 +191,19 @@ func (s *stream) unlock() {
 	if len(s.packets) > 0 && !hasPassed(next, s.packets[0].arrival) {
 		next = s.packets[0].arrival
 	}
-	switch {
-	case s.isAbandoned:
-		s.wake.Reset(0)
-	case next.IsZero():
-		s.wake.Stop()
+	if s.timer != nil {
+		s.timer.Stop()
+	}
+	if s.isAbandoned {
+		s.wakeReader()
+	} else if !next.IsZero() {
+		s.timer = after(time.Until(next), s.wakeReader)
+	}
+}
+
+func (s *stream) wakeReader() {
+	select {
+	case s.wake <- struct{}{}:
 	default:
-		s.wake.Reset(time.Until(next))
 	}
 }

@@ -130,11 +130,23 @@ func (h *Host) connect(to netip.AddrPort) *Conn {
 }
 
 func sleep(ctx context.Context, d time.Duration) error {
+	done := make(chan struct{})
+	after(d, func() { close(done) })
 	select {
-	case <-time.After(d):
+	case <-done:
 	case <-ctx.Done():
 	}
 	return ctx.Err()
+}
+
+// after is time.AfterFunc, but calls f itself and returns nil if that is due already. In a bubble, Go 1.26 runs such a
+// timer on the caller's thread, and its race detector can crash when two threads do so at once.
+func after(d time.Duration, f func()) *time.Timer {
+	if d <= 0 {
+		f()
+		return nil
+	}
+	return time.AfterFunc(d, f)
 }
 
 func systemError(op string, errno syscall.Errno) error {
