@@ -32,16 +32,19 @@ var luaNumbers = map[string]float64{
 	"DAYS_FROM_YEAR_ZERO_TO_EPOCH": 719_468, // from March 1
 
 	// The algorithms.
-	"TOKEN_BUCKET":    float64(limit.TokenBucket),
-	"SLIDING_WINDOW":  float64(limit.SlidingWindow),
-	"FIXED_WINDOW":    float64(limit.FixedWindow),
-	"RUNNING":         float64(limit.Running),
-	"SUM":             float64(limit.Sum),
-	"MICRO":           limit.Micro,
-	"MAX_DEBT":        limit.MaxTokens,
-	"MAX_DEBT_FACTOR": 10, // A limit owes at most so many times its capacity.
-	"WINDOW_PARTS":    refund.WindowParts,
-	"TERM_BASE":       limit.MaxTerm + 1,
+	"TOKEN_BUCKET":     float64(limit.TokenBucket),
+	"SLIDING_WINDOW":   float64(limit.SlidingWindow),
+	"FIXED_WINDOW":     float64(limit.FixedWindow),
+	"RUNNING":          float64(limit.Running),
+	"SUM":              float64(limit.Sum),
+	"MICRO":            limit.Micro,
+	"MAX_DEBT":         limit.MaxTokens,
+	"MAX_DEBT_FACTOR":  10, // A limit owes at most so many times its capacity.
+	"WINDOW_PARTS":     refund.WindowParts,
+	"LIMIT_PARTS":      16, // This and the next two are as in pkg/limit.
+	"CROWDED_LOG_SIZE": 57 * admissionSize,
+	"FULL_LOG_SIZE":    99 * admissionSize,
+	"TERM_BASE":        limit.MaxTerm + 1,
 
 	// Prefetching.
 	"PREFETCH_TIME":           float64(limit.AheadTime / time.Microsecond),
@@ -99,7 +102,7 @@ var luaNumbers = map[string]float64{
 	"NUMBERS_STATE_SIZE":      numbersStateSize,
 	"TIME_SIZE":               timeSize,
 	"ADMISSION_SIZE":          admissionSize,
-	"MAX_SLIDING_WINDOW_SIZE": 100 * admissionSize, // far more than a window has
+	"MAX_SLIDING_WINDOW_SIZE": algorithmSize + 99*admissionSize,
 	"MAX_RUNNING_SIZE":        algorithmSize + limit.MaxRunning*admissionSize,
 	"LABEL_SIZE":              labelSize,
 	"LENGTH_OF_LABELS":        0xffff, // what labelsPrefix has where a state has its length

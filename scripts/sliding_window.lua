@@ -1,7 +1,8 @@
 -- A sliding window allows up to capacity tokens in any span of one period. The number of an admission is its tokens.
 --
 -- Tokens that were spent within a short time are joined into one admission at the end of that time, which bounds the log. They
--- count for up to 1/WINDOW_PARTS of the period too long, and never too short.
+-- count for up to 1/WINDOW_PARTS of the period too long, and never too short. Unless the log is crowded, that concerns at most
+-- 1/LIMIT_PARTS of the capacity at one time. pkg/limit/bucket.go explains the numbers.
 --
 -- Reads and sets what limit.lua and admissions.lua list.
 
@@ -26,6 +27,8 @@ if action == ACTION_SPEND then
       if #log >= 2 * ADMISSION_SIZE then
         local second_newest_at, _, _, newest_tokens = unpack(TWO_ADMISSIONS_FORMAT, log, #log - 2 * ADMISSION_SIZE + 1)
         local joins_newest = (at - second_newest_at) * WINDOW_PARTS < period
+          and (newest_tokens * LIMIT_PARTS <= capacity or #log >= CROWDED_LOG_SIZE)
+          or #log >= FULL_LOG_SIZE
         if joins_newest then log, tokens = log:sub(1, #log - ADMISSION_SIZE), newest_tokens + tokens end
       end
       log, oldest_at, newest_at = log .. pack(ADMISSION_FORMAT, at, tokens), oldest_at or at, at

@@ -214,9 +214,18 @@ func (tokenBucket) untilLevel(l Limit, s State, level int64) int64 {
 // Such tokens count a little longer than one Period, and never less.
 type slidingWindow struct{}
 
-// windowParts bounds the memory of a sliding window: a token counts for at most 1/windowParts of the period too long,
-// and there are at most 2*windowParts+2 admissions.
-const windowParts = 20
+// These decide whether a charge is joined with the newest admission of a sliding window.
+const (
+	// windowParts bounds how late a token returns: by at most 1/windowParts of the period.
+	windowParts = 20
+	// limitParts bounds how many tokens are late at one time: at most 1/limitParts of the capacity.
+	limitParts = 16
+	// crowdedLog is the number of admissions from which only windowParts counts. The two bounds alone open at most 42 and
+	// 15 admissions, so a log gets there only by refunds, debt or an edit.
+	crowdedLog = 57
+	// fullLog is the most admissions that released versions read. Only an edit of the period can lead beyond it.
+	fullLog = 99
+)
 
 func (slidingWindow) advance(l Limit, s State, now int64) State {
 	a := s.Admitted
@@ -253,12 +262,23 @@ func (w slidingWindow) charge(l Limit, s State, now, cost int64) State {
 	if last >= 0 {
 		now = max(now, next[last].At) // it may have been charged in advance
 	}
-	if last > 0 && (now-next[last-1].At)*windowParts < l.Period {
+	if w.joinsNewest(l, next, now) {
 		next[last] = Admission{At: now, Tokens: next[last].Tokens + cost}
 	} else {
 		next = append(next, Admission{At: now, Tokens: cost})
 	}
 	return State{Admitted: next}
+}
+
+// joinsNewest tells whether a charge at now is joined with the newest admission, whose tokens then return later.
+func (slidingWindow) joinsNewest(l Limit, log []Admission, now int64) bool {
+	n := len(log)
+	if n < 2 {
+		return false
+	}
+	isSoon := (now-log[n-2].At)*windowParts < l.Period
+	isSmall := log[n-1].Tokens*limitParts <= l.Capacity
+	return isSoon && (isSmall || n >= crowdedLog) || n >= fullLog
 }
 
 // giveBack takes cost off the latest admissions, for that is where a cost is that is given back soon.

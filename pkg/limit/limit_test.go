@@ -164,12 +164,18 @@ func TestLimit_TakeFromSlidingWindow(t *testing.T) {
 			{-3600 * second, 1, denied(0, time.Minute)},
 			{-3600*second + minute, 1, allowed(9, time.Minute)},
 		}},
-		"a short time is remembered as its end": {perMinute, []step{
+		"a short time is remembered as its end": {limit.NewSlidingWindow(48, time.Minute), []step{
+			{0, 4, allowed(44, time.Minute)},
+			{1 * second, 3, allowed(41, 59*time.Second)},
+			{2 * second, 41, allowed(0, 58*time.Second)}, // joined with the one before
+			{minute, 5, denied(4, 2*time.Second)},
+			{minute + 2*second, 48, allowed(0, time.Minute)},
+		}},
+		"more than a sixteenth of the limit is not held back": {perMinute, []step{
 			{0, 4, allowed(6, time.Minute)},
 			{1 * second, 3, allowed(3, 59*time.Second)},
-			{2 * second, 3, allowed(0, 58*time.Second)}, // joined with the one before
-			{minute, 5, denied(4, 2*time.Second)},
-			{minute + 2*second, 10, allowed(0, time.Minute)},
+			{2 * second, 3, allowed(0, 58*time.Second)},
+			{minute, 5, denied(4, time.Second)},
 		}},
 	}
 	for name, tt := range tests {
@@ -315,6 +321,8 @@ func TestLimit_SlidingWindowHoldsInEveryWindow(t *testing.T) {
 			var got limit.Result
 			if s, got = l.Take(s, now, cost); got.Allowed {
 				seen.admit(now, cost)
+			} else if counted := seen.counted(now); 16*(counted+cost) <= 15*l.Capacity {
+				t.Fatalf("seed %d: a cost of %d is denied beside %d of %d tokens", seed, cost, counted, l.Capacity)
 			}
 			if counted := seen.counted(now); counted > l.Capacity {
 				t.Fatalf("seed %d: %d tokens in one window of %d", seed, counted, l.Capacity)
@@ -322,7 +330,7 @@ func TestLimit_SlidingWindowHoldsInEveryWindow(t *testing.T) {
 			if ideal.counted(now)+cost <= l.Capacity {
 				ideal.admit(now, cost)
 			}
-			if len(s.Admitted) > 42 {
+			if len(s.Admitted) > 57 {
 				t.Fatalf("seed %d: %d admissions are remembered", seed, len(s.Admitted))
 			}
 		}
@@ -331,6 +339,35 @@ func TestLimit_SlidingWindowHoldsInEveryWindow(t *testing.T) {
 	t.Logf("%d tokens admitted, %.1f %% of what an exact window admits", admitted, 100*float64(admitted)/float64(possible))
 	if admitted < possible*95/100 {
 		t.Errorf("%d tokens admitted, where an exact window admits %d", admitted, possible)
+	}
+}
+
+func TestLimit_SlidingWindowAllowsARecurringBatch(t *testing.T) {
+	l := limit.NewSlidingWindow(1000, time.Hour)
+	var s limit.State
+	for i := range int64(5 * 600) {
+		var got limit.Result
+		if s, got = l.Take(s, epoch+i/600*60*minute+i%600*second/5, 1); !got.Allowed {
+			t.Fatalf("request %d of run %d is denied", i%600, i/600)
+		}
+	}
+}
+
+// Refunds keep admissions small, and each longer window has room for more of them.
+func TestLimit_SlidingWindowKeepsALogThatReleasesRead(t *testing.T) {
+	var s limit.State
+	now, longest := epoch, 0
+	for window := time.Millisecond; window < 1000*time.Hour; window *= 20 {
+		l := limit.NewSlidingWindow(1000, window)
+		for range 360 {
+			now += l.Period / 400
+			s = l.Charge(l.Advance(s, now), now, -99)
+			s = l.Charge(s, now, 100)
+			longest = max(longest, len(s.Admitted))
+		}
+	}
+	if longest != 99 {
+		t.Errorf("the longest log has %d admissions, want 99", longest)
 	}
 }
 

@@ -28,6 +28,9 @@ type usage struct {
 	spent  *big.Rat // of a token bucket
 	held   holder   // of a fixed window
 
+	// mayBeLate is how many tokens a sliding window can count at one time although their window is over.
+	mayBeLate int64
+
 	isForgiven bool // The bucket had more debt than a request finds.
 }
 
@@ -116,8 +119,21 @@ func (u usage) under(l limit, now time.Time, isEnd, most bool) usage {
 		}
 	default:
 		next.events = slices.DeleteFunc(slices.Clone(u.events), func(e event) bool { return now.Sub(e.from) >= l.period })
+		next.mayBeLate = u.mayBeLate
+		next.dropLateTokens()
 	}
 	return next
+}
+
+// dropLateTokens keeps only the latest of the tokens whose window is over. It changes the events in place.
+func (u usage) dropLateTokens() {
+	room := u.mayBeLate
+	for i := len(u.events) - 1; i >= 0; i-- {
+		if e := &u.events[i]; u.now.Sub(e.at) >= u.period {
+			e.tokens = min(e.tokens, room)
+			room -= e.tokens
+		}
+	}
 }
 
 func (u usage) spend(tokens *big.Rat) usage {
@@ -213,13 +229,18 @@ func (u usage) refund(tokens int64, chargedAt time.Time, most bool) usage {
 	return u
 }
 
-// postpone has a sliding window count the events of the last 5 % of its length from a later time.
+// postpone has a sliding window count the events of the last 5 % of its length from a later time. That concerns a
+// sixteenth of its limit, except with prefetched tokens or in a crowded log.
 func (u usage) postpone(to time.Time) usage {
 	u.events = slices.Clone(u.events)
 	for _, e := range u.events {
 		if e.from.After(to) {
 			to = e.from // Tokens were prefetched a moment ago.
 		}
+	}
+	u.mayBeLate = max(u.mayBeLate, u.size/16)
+	if to.After(u.now) || len(u.events) > 57 {
+		u.mayBeLate = 1 << 60
 	}
 	for i, e := range u.events {
 		if u.now.Sub(e.at) <= u.period/20+to.Sub(u.now) && e.from.Before(to) {

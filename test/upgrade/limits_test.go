@@ -7,7 +7,9 @@ package upgrade_test
 
 import (
 	"context"
+	"encoding/binary"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -74,6 +76,28 @@ func (r replica) ask(t *testing.T, limit, customer string, requests int64) int64
 		t.Fatal(err)
 	}
 	return report.All.Admitted
+}
+
+// After an edit of the window, a replica checks the length of a log before it uses it.
+func TestTheLongestLogOfASlidingWindow_IsReadByEveryRelease(t *testing.T) {
+	t.Parallel()
+	const header, admission = 4, 12 // bytes; see scripts/bucket.lua
+	for _, r := range since(newForm) {
+		server := kit.Redis(t)
+		url, client := "redis://"+server.Addr(), server.Client()
+		start(t, "", url).ask(t, "quota", "ann", 1)
+		key := client.Keys(t.Context(), "*quota*").Val()[0]
+		value := []byte(client.Get(t.Context(), key).Val())
+		log := slices.Repeat(append(value[header:header+admission-1:header+admission-1], 10), 99) // 10 tokens each
+		binary.BigEndian.PutUint16(value[1:], uint16(1+len(log)))
+		value = slices.Concat(value[:header], log, value[header+admission:])
+		kit.Check(t, client.Set(t.Context(), key, value, time.Hour).Err())
+
+		old := startWith(t, r.program, url, strings.Replace(policies, "30d", "29d", 1))
+		if got := old.ask(t, "quota", "ann", 5); got != 2 {
+			t.Errorf("%s allows %d requests of 100 beside 990 of 1200 tokens", r.name, got)
+		}
+	}
 }
 
 // rollout is an old and a new replica that run side by side, as in the middle of an upgrade or of its way back.
