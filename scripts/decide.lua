@@ -17,6 +17,7 @@
 --             running.lua
 --             sum.lua
 --           old_sliding_window.lua
+--       expiry.lua                       shortens the waits of a bucket that expires sooner
 --       settle.lua                       buckets that have waited for the verdict on their request
 --
 -- KEYS are the buckets of all requests, in order. ARGV[1] is described in argument.go, and the reply in reply.go.

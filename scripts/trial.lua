@@ -17,6 +17,9 @@ end
 
 local bucket_position = position + ROLE_AND_PLACE_SIZE
 local next_position, outcome, reply, new_value, ttl = evaluate(bucket_position, value)
+if outcome == OUTCOME_NO_ROOM then
+  --#include expiry.lua
+end
 position, replies[k] = next_position, reply
 
 if outcome == OUTCOME_UNREADABLE then

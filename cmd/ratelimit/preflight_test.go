@@ -25,7 +25,7 @@ func examine(t *testing.T, args ...string) result {
 func TestPreflight_ExitsByTheWorst(t *testing.T) {
 	t.Parallel()
 	server := labtest.NewServer(t, lab.Config{RedisLines: []string{"maxmemory 64mb", "maxmemory-policy volatile-ttl"}, Password: "0p3rator"})
-	server.SetUser("ratelimit", "s3cret", "~rl:*", "+evalsha", "+script|load", "+ping", "+role", "+time", "+get", "+set")
+	server.SetUser("ratelimit", "s3cret", "~rl:*", "+evalsha", "+script|load", "+ping", "+role", "+time", "+get", "+set", "+pttl")
 	dir := t.TempDir()
 	ours, admin := filepath.Join(dir, "ours"), filepath.Join(dir, "admin")
 	writeSecret(t, ours, "s3cret\n")

@@ -411,7 +411,7 @@ data:
     # The service. It sees no keys but its buckets.
     user ratelimit on >${RATELIMIT_REDIS_PASSWORD} resetkeys ~rl:* resetchannels -@all
     	# For decisions: the script, and the commands in it.
-    	+evalsha +time +get +set
+    	+evalsha +time +get +set +pttl
     	# For each new connection: load the script, and make sure that the server is a master.
     	+script|load +ping +role
     	# Optional: `ratelimit preflight` can then check more without the account "operator".

@@ -52,6 +52,7 @@ func Run(t *testing.T, newStore func(t *testing.T) failure.Store) {
 		{"a token bucket refills", (*suite).refills},
 		{"a sliding window slides", (*suite).slides},
 		{"a changed limit keeps its bucket", (*suite).changedLimit},
+		{"no wait is longer than the bucket lives", (*suite).waitEndsWithTheBucket},
 		{"an end under a smaller limit erases no usage", (*suite).endUnderSmallerLimit},
 		{"only a request that has room forgives debt for good", (*suite).forgivenDebt},
 		{"usage follows the name of a limit", (*suite).namedLimits},
@@ -432,7 +433,13 @@ func (s *suite) changedLimit() {
 	s.take(s.charge("window", limit.NewSlidingWindow(10, day), 4))
 	s.want(s.take(s.charge("window", limit.NewSlidingWindow(20, day), 1)),
 		limit.Result{Allowed: true, Remaining: 15, ResetAfter: day})
-	s.want(s.take(s.charge("window", limit.NewSlidingWindow(3, 2*day), 0)), denied(-2, 2*day))
+	s.want(s.take(s.charge("window", limit.NewSlidingWindow(3, 2*day), 0)), denied(-2, day))
+}
+
+// The usage of a large plan would take long to regain at the rate of a small one, but its bucket expires before that.
+func (s *suite) waitEndsWithTheBucket() {
+	s.take(s.charge("k", tokens(200, time.Hour), 48))
+	s.want(s.take(s.charge("k", tokens(10, day), 1)), denied(-38, 2*day))
 }
 
 func (s *suite) changedAlgorithm() {

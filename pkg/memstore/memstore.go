@@ -170,12 +170,18 @@ func (s *Store) decide(now int64, charges []limit.Charge, results []limit.Result
 					p.wait = l.Wait(p.state, now, d.Need) // it has become longer
 				}
 			}
-			r := l.Report(p.state, now, p.wait)
-			r.Limit, r.ChargedAt = at, now
-			c.Merge(&results[i], r)
 		}
 		if changed {
 			s.write(work, limits, c, now)
+		}
+		for at, l := range c.Limits {
+			p := &limits[at]
+			if p.wait > 0 { // After an edit, the bucket can be forgotten before the new limit would have room.
+				p.wait = min(p.wait, p.bucket.full-now)
+			}
+			r := l.Report(p.state, now, p.wait)
+			r.Limit, r.ChargedAt = at, now
+			c.Merge(&results[i], r)
 		}
 	}
 }

@@ -574,6 +574,19 @@ func (m *model) settle(k call, claims []claim) {
 		if !c.cached {
 			c.readings = m.read(k, c, s)
 			m.shortenWaits(k, c, s)
+			if c.after.most == nil {
+				m.buckets[c.name].endWaits(c.readings, k.now.Add(c.delay))
+			}
+		}
+	}
+}
+
+// endWaits ends the waits of a request that has written nothing when s expires, or within a second after that.
+func (s state) endWaits(readings []reading, now time.Time) {
+	expiry := times{s.least.untilUnused(now), s.most.untilUnused(now) + time.Second + prefetchLoss}
+	for i := range readings {
+		if wait := &readings[i].wait; !s.unknown && wait.high > 0 && wait.low != never {
+			*wait = times{min(wait.low, max(expiry.low, time.Microsecond)), min(wait.high, expiry.high)}
 		}
 	}
 }

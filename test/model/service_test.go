@@ -169,8 +169,9 @@ local function clocked(command, key, value, px, ttl)
   if command == 'SET' and px == 'PX' and tonumber(ttl) > 0 then
     return real.call('HSET', key, 'value', value, 'expires', ('%.0f'):format(clock + ttl * 1000))
   end
-  assert(command == 'GET', command)
   local stored = real.call('HMGET', key, 'value', 'expires')
+  if command == 'PTTL' then return stored[1] and math.floor((stored[2] - clock) / 1000) or -2 end
+  assert(command == 'GET', command)
   return stored[1] and clock < tonumber(stored[2]) and stored[1]
 end
 local redis = {call = clocked, pcall = clocked}

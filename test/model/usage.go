@@ -253,6 +253,14 @@ func (u usage) postpone(to time.Time) usage {
 // bucket is the usage of each limit of a policy.
 type bucket []usage
 
+// untilUnused is the time after which the bucket expires.
+func (b bucket) untilUnused(now time.Time) (longest time.Duration) {
+	for _, u := range b {
+		longest = max(longest, u.wait(u.size)-now.Sub(u.now))
+	}
+	return longest
+}
+
 // under returns the bucket at a later time, by the rules of "Editing limits". Most chooses the upper bound.
 func (b bucket) under(c *claim, now time.Time, most bool) bucket {
 	old, limits := slices.Clone(b), c.held

@@ -49,6 +49,7 @@ func (s *survey) nodeCommands() []command {
 		{needed, "TIME", "", nil},
 		{needed, "GET", " of rl:*", []any{key}},
 		{needed, "SET", " of rl:*", []any{key, "", "px", 1000}},
+		{useful, "PTTL", " of rl:*", []any{key}},
 		{excess, "FLUSHALL", "", nil},
 		{excess, "KEYS", "", []any{"*"}},
 		{excess, "GET", " of any key", []any{"preflight:of:somebody:else"}},

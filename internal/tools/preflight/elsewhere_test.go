@@ -76,7 +76,7 @@ func TestRun_SaysWhichSchemeFits(t *testing.T) {
 func TestRun_WorksWithoutROLEAndINFO(t *testing.T) {
 	t.Parallel()
 	server := labtest.NewServer(t, lab.Config{})
-	server.SetUser("ratelimit", "s3cret", "~rl:*", "+evalsha", "+script|load", "+ping", "+time", "+get", "+set")
+	server.SetUser("ratelimit", "s3cret", "~rl:*", "+evalsha", "+script|load", "+ping", "+time", "+get", "+set", "+pttl")
 	cfg := patient(server.URL())
 	cfg.Data = redisconn.Access{Username: "ratelimit", Password: "s3cret"}
 	got := run(t, cfg)

@@ -15,15 +15,16 @@ import (
 )
 
 // wrapper runs the service's script with the time of the bubble, and on values that the simulation keeps. ARGV has the
-// script's argument, the time in microseconds, and the value of each key, which is empty if there is none. It returns
-// the script's reply, and then the key, the value and the TTL of each SET.
+// script's argument, the time in microseconds, and for each key its value, which is empty if there is none, and its TTL.
+// It returns the script's reply, and then the key, the value and the TTL of each SET.
 const wrapper = `
-local clock, stored, results = tonumber(ARGV[2]), {}, {''}
-for i, key in ipairs(KEYS) do stored[key] = ARGV[2 + i] ~= '' and ARGV[2 + i] end
+local clock, stored, ttls, results = tonumber(ARGV[2]), {}, {}, {''}
+for i, key in ipairs(KEYS) do stored[key], ttls[key] = ARGV[1 + 2 * i] ~= '' and ARGV[1 + 2 * i], ARGV[2 + 2 * i] end
 local function call(command, key, value, unit, ttl)
   if command == 'TIME' then return {tostring(math.floor(clock / 1000000)), tostring(clock % 1000000)} end
   assert(stored[key] ~= nil, 'the key is not among KEYS')
   if command == 'GET' then return stored[key] end
+  if command == 'PTTL' then return tonumber(ttls[key]) end
   assert(command == 'SET' and unit == 'PX', 'the command is not simulated')
   stored[key] = value
   results[#results + 1], results[#results + 2], results[#results + 3] = key, value, ttl
@@ -75,7 +76,7 @@ type write struct {
 	ttl        time.Duration
 }
 
-// decide runs the script on keys that have these values.
+// decide runs the script on keys. Values has a value and a TTL for each.
 func (e *engine) decide(keys, values []string, argument string) (reply string, writes []write, err error) {
 	clock := strconv.FormatInt(time.Now().UnixMicro(), 10)
 	command := slices.Concat([]string{"evalsha", e.sha, strconv.Itoa(len(keys))}, keys, []string{argument, clock}, values)

@@ -171,9 +171,10 @@ func (c *session) evaluate(call *call, isAsking bool) any {
 	if call.argument == "" {
 		return ""
 	}
-	values := make([]string, len(call.keys))
-	for i, key := range call.keys {
-		values[i] = m.get(key)
+	var values []string
+	for _, key := range call.keys {
+		ttl := m.keys[key].expires - now().Truncate(time.Millisecond)
+		values = append(values, m.get(key), strconv.FormatInt(ttl.Milliseconds(), 10))
 	}
 	reply, writes, err := m.engine.decide(call.keys, values, call.argument)
 	// The script declares no flags, so Redis runs it until its first write.
