@@ -14,9 +14,9 @@
 //	plan.go         a transaction becomes operations on its buckets, which pkg/failure executes
 //	verdict.go      the decision becomes what the caller is told (undo.go takes it back if the caller has gone)
 //
-// mode.go has shadow mode, and ends.go what an overloaded service must know. cover.go finds the buckets of a request
-// without charging them, and replay.go decides those of a log. test/model compares the package with a reference model
-// of the documentation.
+// denial.go has what a denied client gets, mode.go shadow mode, and ends.go what an overloaded service must know.
+// cover.go finds the buckets of a request without charging them, and replay.go decides those of a log. test/model
+// compares the package with a reference model of the documentation.
 package evaluator
 
 import (

@@ -185,14 +185,12 @@ func (e *Evaluation) addLists(domain *policy.Domain) error {
 			}
 		}
 	}
-	r := Rule{Mode: Enforced}
+	r := Rule{Mode: Enforced, listing: unlisted}
 	switch {
 	case e.Request.IsRedirected:
 		return nil
-	case e.isListed(domain, e.derived, policy.Deny):
-		r.listing = denylisted
-	case len(e.transactions.all) > 0 && e.isListed(domain, e.derived[:addresses], policy.Admit):
-		r.listing, r.exemptsCall = allowlisted, true
+	case e.applyList(&r, domain, e.derived, policy.Deny):
+	case len(e.transactions.all) > 0 && e.applyList(&r, domain, e.derived[:addresses], policy.Admit):
 	default:
 		return nil
 	}
@@ -203,10 +201,14 @@ func (e *Evaluation) addLists(domain *policy.Domain) error {
 	return nil
 }
 
-func (e *Evaluation) isListed(domain *policy.Domain, entries []policy.Entry, answer policy.Always) bool {
-	return slices.ContainsFunc(e.resolver.overridesOf(domain, entries), func(o *policy.Override) bool {
-		return o.Policy == nil && o.Always == answer
-	})
+// applyList applies the overrides with this answer that name no policy, and tells whether there are any.
+func (e *Evaluation) applyList(r *Rule, domain *policy.Domain, entries []policy.Entry, answer policy.Always) bool {
+	for _, o := range e.resolver.overridesOf(domain, entries) {
+		if o.Policy == nil && o.Always == answer {
+			r.apply(o)
+		}
+	}
+	return r.listing != unlisted
 }
 
 // Explanation is how the policies of a domain apply to a request.

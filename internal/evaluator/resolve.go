@@ -1,9 +1,11 @@
 package evaluator
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/internal/dropin/mirror"
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/suffix"
@@ -40,8 +42,9 @@ type Rule struct {
 	Missing *match.Key
 
 	listing     listing
-	exemptsCall bool        // The descriptor is on an allowlist that names no policy.
-	derivedFrom *match.Spec // nil unless the descriptor is derived from match and per
+	response    *denial.Response // of the last override that has one; on a denylist, only of that
+	exemptsCall bool             // The descriptor is on an allowlist that names no policy.
+	derivedFrom *match.Spec      // nil unless the descriptor is derived from match and per
 	// liftsNothing is true if the policy may not cover the request after all, so that it must not replace others.
 	liftsNothing bool
 }
@@ -271,7 +274,10 @@ func bucketOf(p *policy.Policy, entries []policy.Entry) limit.Bucket {
 func (r *Rule) apply(o *policy.Override) {
 	switch o.Always {
 	case policy.Deny:
-		r.listing = denylisted
+		if r.listing != denylisted {
+			r.response = nil
+		}
+		r.listing, r.response = denylisted, cmp.Or(o.Response, r.response)
 	case policy.Admit:
 		if r.listing != denylisted {
 			r.listing = allowlisted
@@ -283,5 +289,8 @@ func (r *Rule) apply(o *policy.Override) {
 		r.Tokens.Limits, r.Slots.Limits = slices.Clone(r.Tokens.Limits), slices.Clone(r.Slots.Limits)
 		o.Apply(r.Tokens.Limits)
 		o.Apply(r.Slots.Limits)
+		if r.listing != denylisted {
+			r.response = cmp.Or(o.Response, r.response)
+		}
 	}
 }

@@ -127,6 +127,9 @@ func (i Intent) spends() bool { return i.kind == request || i.kind == report }
 // addRule merges r into tx, and keeps the stricter setting where they differ. An allowlisted value does not exempt
 // another that shares its bucket.
 func (tx *transaction) addRule(r *Rule, intent Intent) {
+	if r.listing > tx.listing || r.listing == tx.listing && tx.response == nil {
+		tx.response = r.response
+	}
 	tx.listing = max(tx.listing, r.listing)
 	tx.Missing = cmp.Or(tx.Missing, r.Missing)
 	tx.exemptsCall = tx.exemptsCall || r.exemptsCall

@@ -20,6 +20,8 @@ type Verdict struct {
 	// Policy is the one that denied or has the least left, and Usage is its usage. It is nil if no policy applied.
 	Policy *policy.Policy
 	Usage  Usage
+	// Denial is zero unless the request is over a limit.
+	Denial Denial
 	// ShadowPolicy would have denied the request, if Decision.ShadowReason is set.
 	ShadowPolicy *policy.Policy
 	// Statuses has one entry for each descriptor.
@@ -100,6 +102,7 @@ func (u *Usage) AppendLimitText(b []byte) []byte {
 // conclude fills the verdict from the decision and the results.
 func (e *Evaluation) conclude(showShadow bool) {
 	e.nameGoverning(showShadow)
+	e.describeDenial()
 	exhaustedFor := e.exhaustedFor()
 	e.Tightest = e.tightest(exhaustedFor, showShadow)
 	for _, s := range e.subjects {

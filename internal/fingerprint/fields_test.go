@@ -15,7 +15,9 @@ import (
 // addedLater has the fields that are hashed only where they are set.
 var addedLater = []string{
 	"match.Spec.IsUnavailable", "match.Spec.Team", "match.Term.Attribute", "match.Term.Times", "match.Usage.Plus",
-	"match.Usage.Resets",
+	"match.Usage.Resets", "policy.Policy.Denial", "denial.Response.Status", "denial.Response.Body",
+	"denial.Response.ContentType", "denial.Response.Headers", "denial.Response.Jitter", "denial.Header.Name",
+	"denial.Header.Value",
 }
 
 // clearedFirst has the fields that pkg/policy sets to zero before it encodes a policy, so that their names are not

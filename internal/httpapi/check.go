@@ -205,6 +205,8 @@ type nearestLimit struct {
 
 // reply is what an application passes on to its client. It is what Envoy would send.
 type reply struct {
+	// Status is that of a request over a limit.
+	Status  int               `json:"status,omitempty"`
 	Headers map[string]string `json:"headers"`
 	Body    string            `json:"body,omitempty"`
 }
@@ -214,7 +216,7 @@ func newVerdict(v *evaluator.Verdict, shown *evaluator.Usage) verdict {
 	d := v.Decision
 	out := verdict{
 		Allowed: d.Allowed, Decision: d.Reason.String(), Cause: d.Cause.String(), Degraded: d.Degraded(),
-		ShadowDecision: d.ShadowReason.String(), RetryAfter: usage.Seconds(d.RetryAfter), Receipt: v.Receipt,
+		ShadowDecision: d.ShadowReason.String(), RetryAfter: usage.Seconds(v.Denial.Wait), Receipt: v.Receipt,
 		Response: newReply(v, shown),
 	}
 	if v.Policy != nil {
@@ -249,11 +251,15 @@ func newReply(v *evaluator.Verdict, shown *evaluator.Usage) reply {
 		return out
 	}
 	out.Headers["x-ratelimit-decision"] = d.Reason.String()
-	if d.RetryAfter > 0 {
-		out.Headers["retry-after"] = strconv.FormatInt(usage.Seconds(d.RetryAfter), 10)
+	out.Status = cmp.Or(v.Denial.Status, http.StatusTooManyRequests)
+	if v.Denial.Wait > 0 {
+		out.Headers["retry-after"] = strconv.FormatInt(usage.Seconds(v.Denial.Wait), 10)
 	}
-	if v.Policy != nil && v.Policy.Body != "" {
-		out.Body, out.Headers["content-type"] = v.Policy.Body, v.Policy.ContentType
+	for _, h := range v.Denial.Headers {
+		out.Headers[h.Name] = h.Value
+	}
+	if v.Denial.Body != "" {
+		out.Body, out.Headers["content-type"] = v.Denial.Body, v.Denial.ContentType
 	}
 	return out
 }

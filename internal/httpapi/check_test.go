@@ -76,7 +76,7 @@ func TestCheck_ProtectsALogin(t *testing.T) {
 			}
 			f.finish(v.Receipt, 204, `"status":`+status)
 		}
-		want := reply{Body: `{"error": "locked"}`, Headers: map[string]string{
+		want := reply{Status: 429, Body: `{"error": "locked"}`, Headers: map[string]string{
 			"content-type": "application/json", "retry-after": "3600", "x-ratelimit-decision": "RATE_LIMITED",
 		}}
 		v := f.checkURL("/login", 429, client)

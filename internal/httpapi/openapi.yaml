@@ -347,6 +347,10 @@ components:
       description: What the application passes on to its client.
       required: [headers]
       properties:
+        status:
+          type: integer
+          enum: [401, 402, 403, 429]
+          description: The response.status of the policy that denied. The check itself has the status 429.
         headers:
           type: object
           description: 'Those that Envoy would add. They have no numbers of a policy with "headers: false".'

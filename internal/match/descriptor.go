@@ -19,6 +19,8 @@ const (
 	KeyClient = string(ClientAddress)
 	// KeyPreflight is present if the request has the header access-control-request-method.
 	KeyPreflight = "preflight"
+	// KeyContentType has the header content-type, which tells a gRPC call from other requests.
+	KeyContentType = "content_type"
 	// KeyRedirects is present if Envoy follows a redirect of the backend.
 	KeyRedirects = "redirects"
 	// KeyEarly has the mark of the early stage, if that has decided the request.
@@ -177,6 +179,8 @@ func (r *Request) Set(key, value string) {
 		r.Client = value
 	case KeyPreflight:
 		r.asksForMethod = true
+	case KeyContentType:
+		r.contentType = value
 	case KeyRedirects:
 		r.IsRedirected = value != "0"
 	case KeyEarly:

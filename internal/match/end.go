@@ -24,8 +24,9 @@ const (
 func (r *Request) Used(u *Usage) (tokens uint64, ok bool) {
 	if u.Statuses != nil {
 		status := r.status()
-		// The denial of another limit is no failure of the client, unless the policy names that very status.
-		isLimited := strings.HasSuffix(r.details(), "_rate_limited") && !slices.Contains(u.Statuses, status)
+		// The denial of another limit is no failure of the client, even as a 401, unless the policy names 429 itself.
+		countsDenials := status == http.StatusTooManyRequests && slices.Contains(u.Statuses, status)
+		isLimited := strings.HasSuffix(r.details(), "_rate_limited") && !countsDenials
 		if u.counts(status) && !r.isOutage() && !isLimited {
 			return 1, true
 		}

@@ -27,6 +27,7 @@ type Request struct {
 	IsComplete bool
 
 	asksForMethod bool
+	contentType   string
 	earlyMark     string
 	atEnd         string
 	entries       []entry
@@ -99,6 +100,18 @@ func (r *Request) SetHeaders(headers http.Header) {
 
 // IsPreflight tells whether r is a CORS preflight. A browser sends neither credentials nor custom headers with it.
 func (r *Request) IsPreflight() bool { return r.asksForMethod && r.Method == http.MethodOptions }
+
+// ContentTypeHeader is how the plain form sends KeyContentType.
+var ContentTypeHeader = Attribute{Header, "content-type"}
+
+// ContentType returns that header, if the proxy has sent it.
+func (r *Request) ContentType() string {
+	if r.IsPlain() {
+		text, _ := r.Lookup(ContentTypeHeader)
+		return text
+	}
+	return r.contentType
+}
 
 // Lookup returns the text of an entry, and whether the descriptor has it.
 func (r *Request) Lookup(a Attribute) (text string, found bool) {

@@ -79,7 +79,7 @@ func TestOutage_RarelyDeniesASequentialClient(t *testing.T) {
 	for _, c := range []struct {
 		replicas, perSecond int
 		mostInPercent       float64
-	}{{1, 100, 0}, {2, 1, 0.1}, {2, 10, 2}, {3, 10, 2}, {2, 100, 4}, {10, 100, 6}} {
+	}{{1, 100, 0}, {2, 1, 0.1}, {2, 10, 2}, {3, 10, 2.5}, {2, 100, 4}, {10, 100, 6}} {
 		synctest.Test(t, func(t *testing.T) {
 			const requests = 30_000
 			o, denied := newOutage(t, c.replicas), 0

@@ -32,14 +32,17 @@ const (
 
 // reader and mapping add the fields of a policy file to the types of yamlfile, as methods.
 type (
-	reader  struct{ yamlfile.Reader }
+	reader struct {
+		yamlfile.Reader
+		notes Faults // of the policy that is being read
+	}
 	mapping struct {
 		*reader
 		*yamlfile.Mapping
 	}
 )
 
-func newReader(file string) *reader { return &reader{yamlfile.Reader{File: file}} }
+func newReader(file string) *reader { return &reader{Reader: yamlfile.Reader{File: file}} }
 
 // mapping reads n as a mapping. If it is none, the fault shows the example, and the result is false.
 func (r *reader) mapping(n *yaml.Node, name, example string) (*mapping, bool) {
@@ -129,6 +132,7 @@ func (r *reader) policy(n *yaml.Node, domain string) *Policy {
 	}
 	m.running(p)
 	m.onDenial(p)
+	p.notes, r.notes = r.notes, nil
 	p.id, p.descriptor = positionOf(m.Fields["endpoint_id"].Value), positionOf(cmp.Or(m.Fields["descriptor"].Key, n))
 	m.Done()
 	return p
@@ -356,6 +360,7 @@ func (r *reader) tokenBucket(n *yaml.Node) limit.Limit {
 	case rate.Micro == 0:
 		return limit.None
 	default:
+		m.noteDefaultBurst(rate)
 		return limit.NewTokenBucket(capacity, rate)
 	}
 }
@@ -410,6 +415,7 @@ func (r *reader) window(n *yaml.Node, algorithm string) limit.Limit {
 	}
 	zone, startDay := m.billingPeriod(l)
 	l.Calendar.Zone, l.Calendar.DayShift = zone, max(1, startDay)-1
+	m.noteDriftingWindow(l)
 	return l
 }
 

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
@@ -29,6 +30,9 @@ type Override struct {
 	// Policy is the one that it concerns, nil for the whole call.
 	Policy *Policy
 	Always Always
+	// Response changes what a denied client gets, unless it is nil. It is exported for the packages of this module. Its
+	// type is internal, so its members can change in any release.
+	Response *denial.Response
 	// Until is when it expires, zero for never.
 	Until time.Time
 	// File and Line tell where it is.
@@ -86,7 +90,10 @@ type linkedOverride struct {
 }
 
 func (o *linkedOverride) export() *Override {
-	x := &Override{Policy: o.policy, Always: o.form.always, File: o.form.file, Line: o.line, patches: o.patches}
+	x := &Override{
+		Policy: o.policy, Always: o.form.always, Response: o.form.response, File: o.form.file, Line: o.line,
+		patches: o.patches,
+	}
 	if o.until != nil {
 		x.Until = *o.until
 	}
@@ -112,15 +119,16 @@ func (o *linkedOverride) appendMeaning(b []byte) []byte {
 		b = binary.AppendVarint(binary.AppendVarint(b, p.rate.Micro), p.rate.Period)
 		b = appendPacked(binary.AppendVarint(b, p.size), p.zone)
 	}
-	return b
+	return append(b, o.form.responseText...)
 }
 
 // overrides finds the overrides of a domain by the entries of a descriptor.
 type overrides struct {
-	all      []linkedOverride // in the order of their precedence
-	byKey    map[string]*keyIndex
-	postings []posting // The first is unused, so that 0 ends a chain.
-	expiries []*time.Time
+	all       []linkedOverride // in the order of their precedence
+	byKey     map[string]*keyIndex
+	postings  []posting // The first is unused, so that 0 ends a chain.
+	expiries  []*time.Time
+	summaries map[*Policy]*OverrideSummary
 }
 
 // keyIndex has the overrides whose most selective key this is.
@@ -134,6 +142,7 @@ type posting struct{ override, next int32 }
 
 func indexOverrides(all []linkedOverride) overrides {
 	x := overrides{all: all, byKey: map[string]*keyIndex{}, postings: make([]posting, 1, 1+len(all))}
+	x.summaries = summarize(all)
 	uses := countSharedValues(all)
 	for i, o := range all {
 		selective := o.mostSelectiveKey(uses)

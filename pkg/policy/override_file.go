@@ -13,6 +13,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/honestlimit/ratelimit/internal/denial"
+	"github.com/honestlimit/ratelimit/internal/fingerprint"
 	"github.com/honestlimit/ratelimit/internal/yamlfile"
 )
 
@@ -46,8 +48,11 @@ type overrideForm struct {
 	policy   *word // nil for the whole call
 	always   Always
 	keys     []word // of when, sorted
-	identity string // equal for forms that say the same
+	identity string // equal for forms that say the same, apart from their response
 	uses     int
+
+	response     *denial.Response // nil if there is none
+	responseText string           // its fingerprint
 }
 
 // word is a text and where the file has it.
@@ -127,7 +132,7 @@ func checkEnd(name string, root *yaml.Node, content []byte) Faults {
 
 var endMarker = regexp.MustCompile(`^\n\.\.\.(\s|#.*)*$`)
 
-var overrideKeys = []string{"policy", "when", "limits", "always", "until"}
+var overrideKeys = []string{"policy", "when", "limits", "always", "response", "until"}
 
 // add reads one item. It keeps no node.
 func (l *overrideList) add(n *yaml.Node) {
@@ -155,9 +160,23 @@ func (l *overrideList) add(n *yaml.Node) {
 	case !m.Has("always"):
 		m.Require("limits", "the new values by limit name (or use always)")
 	}
+	m.overrideResponse(&form)
 	if form.policy == nil || yamlfile.IsText(m.Get("policy")) {
 		e.form = l.intern(form)
 		l.entries = append(l.entries, e)
+	}
+}
+
+// overrideResponse reads the response of an override into its form.
+func (m *mapping) overrideResponse(form *overrideForm) {
+	if form.always == Admit {
+		m.Refuse("has no effect with always: admit, which denies nothing: remove it", "response")
+	} else if fields, ok := m.child("response", responseExample); ok {
+		if fields.Fields["headers"].Key != nil {
+			fields.Refuse("is a field of the policy's response: move it there, or write add_headers", "headers")
+		}
+		form.response = new(fields.response())
+		form.responseText = fingerprint.Of(form.response)
 	}
 }
 
@@ -176,7 +195,7 @@ func (l *overrideList) fields(n *yaml.Node) (*mapping, bool) {
 	}
 	m, _ := l.faults.mapping(n, "an override", "")
 	m.Known = overrideKeys
-	for _, name := range [...]string{"limits", "always", "until"} {
+	for _, name := range [...]string{"limits", "always", "response", "until"} {
 		if m.Has(name) && yamlfile.IsNull(m.Get(name)) {
 			delete(m.Fields, name)
 		}
@@ -193,11 +212,12 @@ func (l *overrideList) intern(f overrideForm) *overrideForm {
 	if f.policy != nil {
 		identity = appendPacked(append(identity, 'p'), f.policy.text)
 	}
-	form := l.formsByIdentity[string(identity)]
+	withResponse := append(identity, f.responseText...)
+	form := l.formsByIdentity[string(withResponse)]
 	if form == nil {
 		form = new(f)
 		form.identity = string(identity)
-		l.formsByIdentity[form.identity], l.forms = form, append(l.forms, form)
+		l.formsByIdentity[string(withResponse)], l.forms = form, append(l.forms, form)
 	}
 	form.uses++
 	return form

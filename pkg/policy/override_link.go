@@ -96,7 +96,7 @@ type target struct {
 }
 
 func (l *linker) linkList(list *overrideList, chosen func(*overrideForm) bool) Faults {
-	r := &reader{list.faults.Clone()} // The list is linked again at the next load.
+	r := &reader{Reader: list.faults.Clone()} // The list is linked again at the next load.
 	targets := make(map[*overrideForm]*target, len(list.forms))
 	for _, form := range list.forms {
 		if chosen(form) {

@@ -6,7 +6,8 @@
 //	              with match_file.go, key_file.go and cost_file.go. denial_file.go reads block_for and response
 //	override.go   other numbers or fixed answers for some descriptors. override_file.go reads them;
 //	              override_link.go finds their policies; override_values.go and address.go respell their values;
-//	              override_warnings.go finds those without effect; override_diff.go compares two versions
+//	              override_warnings.go finds those without effect; override_diff.go compares two versions;
+//	              override_summary.go tells the most that they allow
 //	fault.go      a mistake in a file, and its position
 //	parse.go      parses the files that have changed. internal/yamlfile reads their YAML or JSON
 //	configmap.go  unpacks the policy files in a Kubernetes ConfigMap
@@ -14,6 +15,7 @@
 //	unordered.go  the same for the buckets of Envoy's quota filter
 //	bucketkey.go  the names of buckets in Redis
 //	warnings.go   valid policies that may not count as their author expects
+//	notes.go      numbers that do not mean what they seem
 //	read.go       finds the files of some paths, and reads them as they were at one moment
 //	load.go       Load, Parse and Format: compiles the documents of all files into domains
 //	validate.go   errors that only show in a whole domain, such as duplicates
@@ -37,6 +39,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/internal/fingerprint"
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -92,8 +95,11 @@ type Policy struct {
 	// spent. Its endpoint has no fallback rate, so the fallback limiter keeps blocks by key. It is zero without block_for.
 	// It is exported for the packages of this module.
 	Block limit.Bucket
-	// Body is that of a 429, and ContentType says what it is.
+	// Body is that of a denial, and ContentType says what it is.
 	Body, ContentType string
+	// Denial has the other fields of response. It is exported for the packages of this module. Its type is internal, so
+	// its members can change in any release.
+	Denial denial.Response
 	// HidesNumbers keeps the limit and what is left of it from clients.
 	HidesNumbers bool
 	// File and Line tell where the policy begins.
@@ -104,6 +110,8 @@ type Policy struct {
 	replaces       []position // where it has each of Replaces
 	hasCounts      bool       // some limit says what it counts
 	bucket         bucketKey  // how the buckets are named
+
+	notes Faults `fingerprint:"-"` // see Domain.Notes
 }
 
 // Kind says whether a policy counts requests.

@@ -104,7 +104,7 @@ func (p *Policy) NeedsQuestions() string {
 		return "min_cost or max_cost"
 	case p.Block.Limits != nil:
 		return "block_for"
-	case p.Body != "":
+	case p.Body != "" || p.Denial.HasOwnStatus() || p.Denial.Headers != nil || p.Denial.Jitter > 0:
 		return "response"
 	case p.Quota:
 		return "quota: true"

@@ -171,6 +171,7 @@ func TestRequest_RespondsLikeGeneratedCode(t *testing.T) {
 			Cause:   failure.Causes()[random.IntN(len(failure.Causes()))],
 			Allowed: random.IntN(2) == 0, RetryAfter: time.Duration(random.IntN(3)) * 1500 * time.Millisecond,
 		}}
+		v.Denial.Wait = v.Decision.RetryAfter
 		for range 1 + random.IntN(5) {
 			v.Statuses = append(v.Statuses, evaluator.Status{Denied: random.IntN(2) == 0, Usage: someUsage()})
 		}

@@ -14,18 +14,11 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
-)
-
-// Headers that a denied request's response gets.
-const (
-	// headerDecision carries the reason.
-	headerDecision = "x-ratelimit-decision"
-	// headerRetryAfter says when to try again, in seconds.
-	headerRetryAfter = "retry-after"
 )
 
 // Keys of the dynamic metadata. Envoy configurations refer to them: the presence of a decision proves that a request
@@ -94,11 +87,8 @@ func (r *request) respond(v *evaluator.Verdict) {
 	if d.Answer() == failure.OverLimit || d.Answer() == failure.Unavailable && !r.hasOutageFilter() {
 		code = codeOverLimit
 	}
-	b := appendLimitHeaders(r.beginResponse(code, d), &v.Usage, responseHeaders, &r.server.cfg.LimitHeaders)
+	b := appendLimitHeaders(r.beginResponse(code, d, &v.Denial), &v.Usage, responseHeaders, &r.server.cfg.LimitHeaders)
 	b = appendLimitHeaders(b, &v.Usage, responseUpstreamHeaders, &r.server.cfg.UpstreamHeaders)
-	if d.Answer() == failure.OverLimit && v.Policy != nil {
-		b = appendBody(b, v.Policy)
-	}
 	// There is one status for each descriptor, in order: Envoy aligns them by index.
 	for i := 0; i < len(v.Statuses) && !r.marksInMetadata(); i++ {
 		b = begin(b, responseStatuses)
@@ -120,6 +110,9 @@ func (r *request) respond(v *evaluator.Verdict) {
 			b = appendTextField(b, metadataLimit, cmp.Or(v.Usage.Name, p.Endpoint.ID))
 		}
 	}
+	if v.Denial.HasOwnStatus() {
+		b = appendTextField(b, denial.MetadataStatus, strconv.Itoa(v.Denial.Status))
+	}
 	if d.ShadowReason != 0 {
 		b = appendTextField(b, metadataShadow, d.ShadowReason.String())
 		b = appendTextField(b, metadataShadowID, v.ShadowPolicy.Endpoint.ID)
@@ -131,28 +124,20 @@ func (r *request) respond(v *evaluator.Verdict) {
 	r.response = end(appendPolicyMetadata(appendPassedBackends(b, v.OpenGroups), v), start)
 }
 
-// appendBody appends the body of a 429, if its policy has one.
-func appendBody(b []byte, p *policy.Policy) []byte {
-	if p.Body == "" {
-		return b
-	}
-	return appendText(appendHeader(b, responseHeaders, "content-type", p.ContentType), responseBody, p.Body)
-}
-
 // respondInvalid encodes the answer to a request that cannot be decided because of err.
 func (r *request) respondInvalid(err error) {
 	d, code := failure.Decision{Reason: failure.RateLimited, Cause: failure.CauseInvalid}, codeOverLimit
 	if r.server.cfg.Shadow {
 		d.Reason, d.Allowed, code = failure.Allowed, true, codeOK
 	}
-	b, start := r.beginMetadata(r.beginResponse(code, d), code, d)
+	b, start := r.beginMetadata(r.beginResponse(code, d, &evaluator.Denial{}), code, d)
 	b = appendTextField(appendDecision(b, d), metadataError, err.Error())
 	r.response = end(b, start)
 }
 
-// beginResponse appends the overall code and the headers of a denied request. Envoy would add them to the upstream's
+// beginResponse appends the overall code and what a denied request gets. Envoy would add that to the upstream's
 // response if the code were OK.
-func (r *request) beginResponse(code uint64, d failure.Decision) []byte {
+func (r *request) beginResponse(code uint64, d failure.Decision, reply *evaluator.Denial) []byte {
 	b := appendVarint(r.response[:0], responseCode, code)
 	if code == codeOK && r.isStaged() && !r.marksInMetadata() {
 		return appendHeader(b, responseUpstreamHeaders, r.evaluation.Request.Stage.MarkHeader(), r.mark(d))
@@ -160,11 +145,7 @@ func (r *request) beginResponse(code uint64, d failure.Decision) []byte {
 	if code == codeOK {
 		return b
 	}
-	b = appendHeader(b, responseHeaders, headerDecision, d.Reason.String())
-	if d.RetryAfter > 0 {
-		b = appendHeader(b, responseHeaders, headerRetryAfter, strconv.FormatInt(ceilSeconds(d.RetryAfter), 10))
-	}
-	return b
+	return r.appendDenial(b, d, reply)
 }
 
 // appendLimitHeaders appends the rate limit headers to a field, if they have names and clients may see the numbers.

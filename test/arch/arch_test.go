@@ -28,10 +28,11 @@ var allowedImports = map[string][]string{
 	"envoy":                  {},
 	"internal/chart":         {"pkg/failure"},
 	"internal/compare":       {"pkg/rls"},
+	"internal/denial":        {},
 	"internal/dropin":        {"internal/redis/redisconn", "pkg/failure", "pkg/limit", "pkg/policy"},
 	"internal/dropin/mirror": {"pkg/failure", "pkg/limit", "pkg/policy"},
 	"internal/evaluator": {
-		"internal/dropin/mirror", "internal/match", "internal/receipt", "internal/suffix", "pkg/failure", "pkg/limit", "pkg/policy",
+		"internal/denial", "internal/dropin/mirror", "internal/match", "internal/receipt", "internal/suffix", "pkg/failure", "pkg/limit", "pkg/policy",
 	},
 	"internal/fingerprint": {},
 	"internal/httpapi": {
@@ -75,7 +76,7 @@ var allowedImports = map[string][]string{
 	},
 	"internal/tools/drill/page": {"internal/chart", "internal/tools/drill"},
 	"internal/tools/envoyconf":  {"internal/yamlfile"},
-	"internal/tools/generate":   {"internal/match", "internal/proxies", "internal/tools/envoyconf", "internal/tools/yamledit", "pkg/limit", "pkg/policy"},
+	"internal/tools/generate":   {"internal/denial", "internal/match", "internal/proxies", "internal/tools/envoyconf", "internal/tools/yamledit", "pkg/limit", "pkg/policy"},
 	"internal/tools/yamledit":   {"internal/tools/envoyconf"},
 	"internal/tools/lint": {
 		"internal/match", "internal/proxies", "internal/tools/envoyconf", "internal/tools/report", "pkg/failure",
@@ -106,8 +107,8 @@ var allowedImports = map[string][]string{
 	"pkg/failure":           {"internal/reserve", "internal/suffix", "pkg/limit"},
 	"pkg/limit":             {},
 	"pkg/memstore":          {"internal/refund", "internal/suffix", "pkg/failure", "pkg/limit"},
-	"pkg/policy":            {"internal/fingerprint", "internal/match", "internal/yamlfile", "internal/suffix", "pkg/limit"},
-	"pkg/rls":               {"internal/evaluator", "internal/intake", "internal/match", "pkg/failure", "pkg/limit", "pkg/policy"},
+	"pkg/policy":            {"internal/denial", "internal/fingerprint", "internal/match", "internal/yamlfile", "internal/suffix", "pkg/limit"},
+	"pkg/rls":               {"internal/denial", "internal/evaluator", "internal/intake", "internal/match", "pkg/failure", "pkg/limit", "pkg/policy"},
 	"scripts":               {"internal/refund", "pkg/limit"},
 }
 

@@ -20,6 +20,9 @@ type answer struct {
 	first             string   // the policy whose metadata holds
 	all               []string // the policies whose metadata was merged, sorted
 	body, contentType string
+	status            int64 // 0 for 429
+	link              string
+	jitter            int64 // that was taken off retryAfter
 	// These are for a described request. Mark is the header by which the late stage learns of the early one.
 	receipt, mark string
 	headers       *status // nil if the stage sets no x-ratelimit headers

@@ -20,7 +20,7 @@ func eachMapping(name string, value any, visit func(name string, mapping map[str
 			eachMapping(name, element, visit)
 		}
 	case map[string]any:
-		if slices.Contains([]string{"metadata", "when", "response_header", "response_metadata"}, name) { // The author chooses their keys, as in per and in conditions.
+		if slices.Contains([]string{"metadata", "when", "add_headers", "response_header", "response_metadata"}, name) { // The author chooses their keys, as in per and in conditions.
 			return
 		}
 		if name == "per" || name == "headers" || name == "query" || name == "claims" {

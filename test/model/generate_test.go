@@ -72,7 +72,14 @@ func (p policy) yaml() string {
 	add(p.micro, "fallback_rate_per_process_micro", p.fallback*1e6)
 	add(p.metadata, "metadata", fmt.Sprintf("{first: %s, all: {%[1]s: true}}", p.id))
 	add(p.blockFor > 0, "block_for", limit{period: p.blockFor}.window())
-	add(p.body != "" || p.headers != "", "response", "{"+fields("body", fmt.Sprintf("%q", p.body), "headers", p.headers)+"}")
+	response := []any{"body", fmt.Sprintf("%q", p.body), "headers", p.headers, "status", p.status}
+	if p.jitter > 0 {
+		response = append(response, "jitter", limit{period: p.jitter}.window())
+	}
+	if p.link != "" {
+		response = append(response, "add_headers", "{link: "+p.link+"}")
+	}
+	add(fields(response...) != "", "response", "{"+fields(response...)+"}")
 	if p.minCost != nil {
 		add(true, "min_cost", fmt.Sprint(*p.minCost))
 	}
@@ -258,6 +265,7 @@ func (g generator) written(id string) policy {
 	}
 	if p.always != "admit" {
 		p.body, p.headers = oneIn(g, 3, `{"by": "`+id+`"}`, "denied by "+id), oneIn(g, 5, "false", "false", "true")
+		p.status, p.jitter, p.link = oneIn[int64](g, 4, 401, 402, 403, 429), oneIn(g, 8, 3*time.Second), oneIn(g, 4, "/"+id)
 	}
 	if p.always != "" {
 		return p

@@ -103,11 +103,14 @@ func (s *service) send(ctx context.Context, k call, earlier answer) answer {
 		all: slices.Sorted(maps.Keys(metadata["all"].GetStructValue().GetFields())),
 	}
 	a.body, a.receipt, a.headers = string(out.GetRawBody()), fields[string(k.stage)].GetStringValue(), limitHeaders(fields)
+	a.status, _ = strconv.ParseInt(fields["denial_status"].GetStringValue(), 10, 64)
 	a.mark = fields[string(k.stage)+"_mark"].GetStringValue()
 	for _, h := range slices.Concat(out.GetResponseHeadersToAdd(), out.GetRequestHeadersToAdd()) {
 		switch h.GetKey() {
 		case "retry-after":
 			a.retryAfter = must(strconv.ParseInt(h.GetValue(), 10, 64))
+		case "link":
+			a.link = h.GetValue()
 		case "content-type":
 			a.contentType = h.GetValue()
 		case "x-ratelimit-own-" + string(k.stage):
@@ -286,6 +289,7 @@ var simplerPolicy = []func(*policy){
 	func(p *policy) { p.metadata = false },
 	func(p *policy) { p.blockFor = 0 },
 	func(p *policy) { p.body, p.headers = "", "" },
+	func(p *policy) { p.status, p.jitter, p.link = 0, 0, "" },
 	func(p *policy) { p.limits = p.limits[min(1, len(p.limits)):] },
 	func(p *policy) { p.limits = p.limits[:max(0, len(p.limits)-1)] },
 	func(p *policy) {

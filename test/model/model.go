@@ -15,7 +15,7 @@
 //	reservation.go  the estimates of running requests
 //	receipt.go      what the end of a described request settles
 //	answer.go       what Envoy is told
-//	reply.go        the body and the headers that the client gets
+//	reply.go        the status, the body and the headers that the client gets
 //	cache.go        the documented inaccuracy of the bucket cache
 //
 // Where the documentation gives only bounds, the model keeps the least and the most that a bucket can have used, and
@@ -117,6 +117,8 @@ type claim struct {
 	asks     bool    // It is a request or a report, and so can be denied.
 	denied   bool    // It is on a denylist.
 	isBlock  bool    // Its bucket is that of block_for.
+
+	overridden int64 // the status that an override sets
 
 	described *route    // by which a described request has come to it
 	chargedAt time.Time // of the tokens that a receipt refunds
@@ -227,6 +229,7 @@ func (m *model) claims(items []item) (claims []*claim) {
 					c.cost = 0 // A described request is charged once.
 				}
 				o.items, o.cost, o.asks = append(o.items, i), o.cost+c.cost, o.asks || c.asks
+				o.overridden = cmp.Or(o.overridden, c.overridden)
 				o.requests = cmp.Or(min(c.requests, 0), o.requests, c.requests)
 				for at, a := range c.held {
 					if b := o.held[at]; a.size < b.size || a.size == b.size && a.fillTime() > b.fillTime() {
@@ -267,6 +270,9 @@ func (m *model) claim(p policy, it item) claim {
 	for _, o := range m.overridesOf(p.id, it) {
 		for _, n := range o.limits {
 			c.set(n)
+		}
+		if o.always == "" {
+			c.overridden = cmp.Or(o.status, c.overridden)
 		}
 	}
 	if it.override.period > 0 && len(p.limits) > 0 && !c.held[0].isFinal() {
@@ -368,7 +374,9 @@ func (m *model) check(k call, got answer) (exact bool, err error) {
 		claims = filter(claims, func(c *claim) bool { return c.requests >= 0 }) // There is nothing to release.
 	}
 	agrees := func(settled []claim) error {
-		return got.agrees(k, withBlocksApplied(settled), m.policies(k.items), m.headers[k.request])
+		return got.withSomeJitter(func(a answer) error {
+			return a.agrees(k, withBlocksApplied(settled), m.policies(k.items), m.headers[k.request])
+		})
 	}
 	if hopeless := filter(claims, func(c *claim) bool { return c.votes() && c.impossible() }); len(hopeless) > 0 {
 		claims = filter(claims, func(c *claim) bool { return c.requests < 1 }) // Such a request is charged nowhere.

@@ -68,7 +68,7 @@ func TestShadowPolicies_ChangeNoAnswer(t *testing.T) {
 						if _, known := shadows[p.id]; !known {
 							shadows[p.id] = p.shadow
 						}
-						f.policies[i].shadow = shadows[p.id]
+						f.policies[i].shadow, f.policies[i].jitter = shadows[p.id], 0 // Two runs would differ in their jitter.
 					}
 				})
 				h = h.withFiles((*file).removeWhatShadowsEnable)

@@ -14,6 +14,7 @@ type override struct {
 	when   map[string][]string
 	limits []numbers
 	always string
+	status int64 // of response
 	until  time.Time
 	short  bool // Values, numbers and dates are written in their short form where they have one.
 }
@@ -98,7 +99,12 @@ func (m *model) denials(items []item) (claims []*claim) {
 	for _, it := range filter(items, func(it item) bool { return it.action == request || it.action == report }) {
 		for _, p := range append(m.match(it), policy{}) {
 			if m.lists("deny", p.id, it) || m.lists("deny", "", it) {
-				p = policy{always: "deny", shadow: p.shadow, body: p.body}
+				for _, o := range m.file.overrides {
+					if o.always == "deny" && (o.policy == "" || o.policy == p.id) && o.matches(it.entries, m.now) {
+						p.status = cmp.Or(o.status, p.status)
+					}
+				}
+				p = policy{always: "deny", shadow: p.shadow, body: p.body, status: p.status, link: p.link}
 				claims = append(claims, &claim{policy: p, name: "denylist", held: p.active(), requests: 1, asks: true})
 			}
 		}

@@ -25,6 +25,9 @@ func (o override) yaml() string {
 	if o.always == "" {
 		all = append(all, "limits", "{"+strings.Join(limits, ", ")+"}")
 	}
+	if o.status != 0 {
+		all = append(all, "response", fmt.Sprintf("{status: %d}", o.status))
+	}
 	switch {
 	case o.until.IsZero():
 	case o.short:
@@ -124,6 +127,9 @@ func (g generator) override(f *file, now time.Time) override {
 		o.policy, o.limits, o.always = pick(g, p.id, p.id, ""), nil, pick(g, "admit", "admit", "deny")
 	} else if oneIn(g, 2, true) {
 		o.limits = []numbers{pick(g, o.limits...)}
+	}
+	if o.always != "admit" {
+		o.status = oneIn[int64](g, 3, 402, 403, 429)
 	}
 	return o
 }

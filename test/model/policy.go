@@ -56,6 +56,9 @@ type policy struct {
 	blockFor   time.Duration
 	body       string // of response
 	headers    string // of response: "true" or "false"
+	status     int64  // of response
+	jitter     time.Duration
+	link       string // of add_headers
 }
 
 // clients are addresses, and the client that each of them stands for.

@@ -19,7 +19,19 @@ func (a answer) deniers(claims []claim) []claim {
 	})
 }
 
-// bodyAgrees checks that an answer has the body of one of the policies that deny it.
+// withSomeJitter checks an answer with each number of seconds that a jitter can have added to its retry-after.
+func (a answer) withSomeJitter(check func(answer) error) error {
+	const longest = 3
+	err := check(a)
+	for a.jitter < longest && a.retryAfter > 1 && err != nil {
+		if a.jitter, a.retryAfter = a.jitter+1, a.retryAfter-1; check(a) == nil {
+			return nil
+		}
+	}
+	return err
+}
+
+// bodyAgrees checks that an answer has the response of one of the policies that deny it.
 func (a answer) bodyAgrees(deniers []claim) error {
 	contentType := ""
 	if json.Valid([]byte(a.body)) {
@@ -27,9 +39,12 @@ func (a answer) bodyAgrees(deniers []claim) error {
 	} else if a.body != "" {
 		contentType = "text/plain; charset=utf-8"
 	}
-	isOfDenier := slices.ContainsFunc(deniers, func(c claim) bool { return c.body == a.body })
-	if a.contentType != contentType || !isOfDenier && (a.body != "" || !a.allowed) {
-		return errors.New("want the body of the policy that denies, and its content type")
+	isOfDenier := slices.ContainsFunc(deniers, func(c claim) bool {
+		return c.body == a.body && c.link == a.link && cmp.Or(c.overridden, c.status, 429) == cmp.Or(a.status, 429) &&
+			time.Duration(a.jitter)*time.Second <= c.jitter
+	})
+	if a.contentType != contentType || !isOfDenier && (a.body+a.link != "" || a.status != 0 || !a.allowed) {
+		return errors.New("want the status, the body and the headers of the policy that denies")
 	}
 	return nil
 }

@@ -263,6 +263,9 @@ func (g *generator) drawPolicy(i int, failsOpen bool) policy {
 	if g.oneIn(3) {
 		p.BlockFor = pick(g, 3*time.Second, time.Hour, time.Hour)
 	}
+	if g.oneIn(8) {
+		p.Status, p.Jitter = pick(g, 401, 402, 403), 2*time.Second
+	}
 	if i > 0 && g.oneIn(8) {
 		p.FailsOpen = !failsOpen
 	}

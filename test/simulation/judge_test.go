@@ -37,6 +37,8 @@ func TestJudge(t *testing.T) {
 	export.Running, export.ForAtMost = 1, time.Hour
 	refilling.Algorithm, refilling.Window = tokenBucket, 8*time.Second
 	closed.FailsOpen = false
+	paid := two
+	paid.Status = 402
 	outage := []world.Fault{{Kind: world.Restart, For: 9 * time.Second}}
 	first, second, third := allowed(1, 0, 200), allowed(2, 0, 200), allowed(3, 0, 200)
 	slow := first
@@ -59,6 +61,7 @@ func TestJudge(t *testing.T) {
 		"faster than the refill":       {policy: refilling, records: records{first, second, allowed(4, 0, 200)}, want: "over-limit"},
 		"one too many in an outage":    {policy: two, faults: outage, records: records{degraded(first), degraded(second), degraded(third)}, want: "over-limit-in-outage"},
 		"too many guesses in it":       {policy: logins, faults: outage, records: slices.Repeat(records{degraded(allowed(1, 1, 400))}, 3), want: "too-many-estimates-in-outage"},
+		"a denial with another status": {policy: paid, records: records{first, second, denied(3, time.Hour)}, used: 2, want: "wrong-status"},
 		"a denial beside room":         {policy: two, records: records{first, denied(2, time.Second)}, used: 1, want: "denied-within-limit"},
 		"a wait beyond the window":     {policy: two, records: records{first, second, denied(3, 2*time.Hour)}, used: 2, want: "long-wait"},
 		"a brief wait for estimates":   {policy: logins, records: records{allowed(1, 5, 200), allowed(2, 5, 200), denied(3, time.Second)}},

@@ -276,7 +276,14 @@ func (a *account) seen(r record) span {
 
 // checkDenied checks the second promise: no client within a limit is denied, except for a moment.
 func (l *ledger) checkDenied(r record, enforced []*account) {
+	var denier policy
+	if i := slices.IndexFunc(l.Policies, func(p policy) bool { return p.ID == r.Policy }); i >= 0 {
+		denier = l.Policies[i]
+	}
+	r.RetryAfter -= denier.Jitter
 	switch {
+	case r.DeniedWith != denier.Status:
+		l.reportAnswer("wrong-status", r, "was denied by %s with the status %d", r.Policy, r.DeniedWith)
 	case !denies(enforced, func(a *account) bool { return a.mayDeny(r) }):
 		l.reportAnswer("denied-within-limit", r, "was denied by %s, although there is room beside all that may run", r.Policy)
 	case r.RetryAfter > time.Second && !denies(enforced, func(a *account) bool { return a.mayAskToWait(r) }):
@@ -327,6 +334,7 @@ func (a *account) checkBlocksHold() {
 	for _, denial := range a.records {
 		// The wait for a limit can be as long as a block by chance, and then its block may have failed to start.
 		isBlock := denial.Answer == world.Denied && denial.Policy == a.ID && a.BlockFor > 0 && denial.RetryAfter == a.BlockFor
+		isBlock = isBlock && a.Jitter == 0
 		if !isBlock || denial.Degraded || a.isTroubled(denial.Replica, span{denial.At - time.Second, denial.Answered}) {
 			continue
 		}

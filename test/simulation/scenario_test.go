@@ -46,6 +46,9 @@ type policy struct {
 	FailsOpen bool          `yaml:"fails_open,omitempty"`
 	Quota     bool          `yaml:"quota,omitempty"`
 	Shadow    bool          `yaml:"shadow,omitempty"`
+	// Status and Jitter are those of response.
+	Status int           `yaml:"status,omitempty"`
+	Jitter time.Duration `yaml:"jitter,omitempty"`
 }
 
 type cost string
@@ -156,6 +159,7 @@ func (p policy) text(limit int64) string {
 	add(!p.FailsOpen, "fail_mode: fail_closed")
 	add(p.Quota, "quota: true")
 	add(p.Shadow, "shadow: true")
+	add(p.Status != 0, "response: {status: %d, jitter: %s}", p.Status, seconds(p.Jitter))
 	return "{" + strings.Join(fields, ", ") + "}"
 }
 

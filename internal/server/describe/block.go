@@ -3,6 +3,7 @@ package describe
 import (
 	"cmp"
 	"fmt"
+	"net/http"
 	"strings"
 	"unicode/utf8"
 
@@ -161,15 +162,35 @@ func (b *block) limitRows(p *policy.Policy) {
 	if p.Shadow {
 		b.row("shadow mode", "counts requests, but does not deny them")
 	}
-	if p.Body != "" {
-		b.row("429 body", fmt.Sprintf("%q (%s)", p.Body, p.ContentType))
-	}
+	b.responseRows(p)
 	if p.HidesNumbers {
 		b.row("headers", "no x-ratelimit-* headers")
 	}
 	if !p.Shadow && fixedAnswer(p) == "" {
 		b.row("if Redis is down", describeFailMode(p))
 	}
+}
+
+// responseRows writes what a client gets that p denies, where that differs from the default.
+func (b *block) responseRows(p *policy.Policy) {
+	status := cmp.Or(p.Denial.Status, http.StatusTooManyRequests)
+	if p.Denial.HasOwnStatus() {
+		b.row("status", fmt.Sprint(status, " ", http.StatusText(status)))
+	}
+	if p.Body != "" {
+		b.row(fmt.Sprint(status, " body"), fmt.Sprintf("%q (%s)", p.Body, p.ContentType))
+	}
+	b.row(fmt.Sprint(status, " headers"), headerTexts(p)...)
+	if p.Denial.Jitter > 0 {
+		b.row("jitter", "retry-after is up to "+duration(p.Denial.Jitter.Microseconds())+" longer")
+	}
+}
+
+func headerTexts(p *policy.Policy) (texts []string) {
+	for _, h := range p.Denial.Headers {
+		texts = append(texts, h.Name+": "+h.Value)
+	}
+	return texts
 }
 
 // costSourceRows writes where the cost and the refund come from, unless describeCost names that.

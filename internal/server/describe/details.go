@@ -110,20 +110,20 @@ type costDetails struct {
 }
 
 type responseDetails struct {
-	Body         string `json:"body,omitempty"`
-	ContentType  string `json:"content_type,omitempty"`
-	HidesHeaders bool   `json:"hides_headers,omitempty"`
+	Status        int               `json:"status,omitempty"`
+	AddHeaders    map[string]string `json:"add_headers,omitempty"`
+	JitterSeconds float64           `json:"jitter_seconds,omitempty"`
+	Body          string            `json:"body,omitempty"`
+	ContentType   string            `json:"content_type,omitempty"`
+	HidesHeaders  bool              `json:"hides_headers,omitempty"`
 }
 
 // DetailsOf returns the fields of p.
 func DetailsOf(p *policy.Policy) Details {
 	d := Details{
 		EndpointID: p.Endpoint.ID, Position: Position{p.File, p.Line}, Version: p.Version,
-		Always: fixedAnswer(p), Limits: []limitDetails{}, Response: responseDetails{HidesHeaders: p.HidesNumbers},
+		Always: fixedAnswer(p), Limits: []limitDetails{}, Response: responseOf(p),
 		Replaces: p.Replaces, Shadow: p.Shadow, Quota: p.Quota, QuotaBy: p.QuotaBy, NotSharded: p.OwnSlot(),
-	}
-	if p.Body != "" {
-		d.Response.Body, d.Response.ContentType = p.Body, p.ContentType
 	}
 	for _, m := range p.Pattern {
 		d.Descriptor = append(d.Descriptor, entryDetails{Key: m.Key(), Value: m.Value(), Shared: m.Shared()})
@@ -150,6 +150,20 @@ func DetailsOf(p *policy.Policy) Details {
 	}
 	if p.Block.Limits != nil {
 		d.BlockForSeconds = fromMicros(p.Block.Limits[0].Period)
+	}
+	return d
+}
+
+func responseOf(p *policy.Policy) responseDetails {
+	d := responseDetails{Status: p.Denial.Status, JitterSeconds: p.Denial.Jitter.Seconds(), HidesHeaders: p.HidesNumbers}
+	if p.Body != "" {
+		d.Body, d.ContentType = p.Body, p.ContentType
+	}
+	for _, h := range p.Denial.Headers {
+		if d.AddHeaders == nil {
+			d.AddHeaders = map[string]string{}
+		}
+		d.AddHeaders[h.Name] = h.Value
 	}
 	return d
 }

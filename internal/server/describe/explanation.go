@@ -153,6 +153,7 @@ func (e *Explanation) AddMatches(d *policy.Domain, descriptor []policy.Entry) {
 		m := Match{Overrides: overrides, Listed: rule.Listed(), Buckets: []string{}, policy: rule.Policy}
 		switch {
 		case m.Listed != "":
+			m.policy = withResponse(&rule)
 		case rule.Missing != nil:
 			m.MissingKey, m.missing = rule.Missing.Name, rule.Missing
 		default:
@@ -173,14 +174,22 @@ func (e *Explanation) AddMatches(d *policy.Domain, descriptor []policy.Entry) {
 
 // overridden returns the policy of a rule with the numbers that its overrides leave.
 func overridden(rule *evaluator.Rule) *policy.Policy {
-	p := *rule.Policy
+	p := withResponse(rule)
 	if p.IsRunning() {
 		p.Limits = rule.Slots.Limits
-		return &p
+		return p
 	}
 	if p.Limits = rule.Tokens.Limits; p.Running != nil {
 		p.Running = &policy.Policy{Endpoint: p.Running.Endpoint, Limits: rule.Slots.Limits}
 	}
+	return p
+}
+
+// withResponse returns a copy of the policy of a rule, with the response that its overrides leave.
+func withResponse(rule *evaluator.Rule) *policy.Policy {
+	p := *rule.Policy
+	p.Denial = rule.Response()
+	p.Body, p.ContentType = p.Denial.Body, p.Denial.ContentType
 	return &p
 }
 
@@ -241,6 +250,7 @@ func (m *Match) block(shardBy []string) string {
 	case m.Listed == policy.Admit:
 		b.row("skipped", "the request is on an allowlist")
 	case m.Listed != "":
+		b.responseRows(m.policy)
 	case m.CostTooHigh > 0:
 		b.row("denied", fmt.Sprintf("the request costs %d, which never fits", m.CostTooHigh))
 		b.limitRows(m.policy)

@@ -176,6 +176,8 @@ func TestFate_FollowsFlagsDetailsAndUpstream(t *testing.T) {
 		`"status":200,"response_flags":"DC,RL"`:                           Limited,
 		`"status":500,"response_flags":"RLSE"`:                            Unreached,
 		`"status":302,"response_flags":"UAEX"`:                            Rejected,
+		`"status":402`:                                                    Limited,
+		`"status":401,"response_flags":"RL"`:                              Limited,
 		`"status":401`:                                                    Rejected,
 		`"status":401,"upstream_host":"a:1"`:                              Served,
 		`"status":404,"response_flags":"NR"`:                              Unrouted,

@@ -252,6 +252,8 @@ func fate(r *Request, flags []byte) Fate {
 // localFate goes by the status of a request for which Envoy has selected no upstream host.
 func localFate(status int) Fate {
 	switch {
+	case status == 402: // Only a policy makes Envoy send that.
+		return Limited
 	case status == 401 || status == 403:
 		return Rejected
 	case status == 0 || status == 408 || status >= 500:

@@ -6,6 +6,7 @@
 - {match: [{query: {a: [b, {wildcard: "*c"}]}, claims: {a: b}, client_address: [10.0.0.0/8]}], always: deny}
 - {except: {hosts: [a], methods: [GET], headers: {a: b}, path: "/a/{b}", client_address: "::1"}, always: deny}
 - {except: [{path_prefix: /a, query: {a: b}, claims: {a: b}}], always: deny, response: {body: a, headers: false}}
+- {match: {}, always: deny, response: {status: 402, add_headers: {a: b}, jitter: 1s}}
 - {match: {path: "/{a}"}, per: {a: {path_param: a}}, always: deny}
 - {per: {a: {query: a}, b: {cookie: a}, c: {metadata: "a:b"}, d: {host: true}, e: {jwt_claim: [a]}}, always: deny}
 - {match: {cost: 1}, cost: 1, fixed_window: {limit: 4294967295, window: 1s}, fail_mode: fail_open, block_for: 1h}
@@ -30,7 +31,7 @@
     - {endpoint_id: a, descriptor: [{key: k}], limits: [{name: r, token_bucket: {rate: 1/s}}], fail_mode: fail_open}
     - {endpoint_id: b, descriptor: [{key: l}], fixed_window: {limit: 1, window: 1mo}, fail_mode: fail_open, replaces: [a]}
   overrides:
-    - {when: {k: [v]}, always: deny, until: "2030-01-01"}
+    - {when: {k: [v]}, always: deny, until: "2030-01-01", response: {status: 403}}
     - {policy: a, when: {k: v}, limits: {r: {rate: 1/s, burst: 1}}}
     - {policy: b, when: {l: v}, limits: {b: {limit: 1, time_zone: UTC, start_day: 2}}}
 - domain: d

@@ -89,6 +89,7 @@ func (r *run) decide(record *Record) (receipt string) {
 		p.mustBeDead(err)
 	case response.GetOverallCode() == ratelimitv3.RateLimitResponse_OVER_LIMIT:
 		record.Answer, record.RetryAfter = Denied, r.retryAfter(response)
+		record.DeniedWith, _ = strconv.Atoi(metadata["denial_status"].GetStringValue())
 	case metadata["late_mark"].GetStringValue() == "refused":
 		record.Answer = Unavailable
 	default:

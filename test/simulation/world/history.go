@@ -134,6 +134,8 @@ type Record struct {
 	// RetryAfter is the header, and Policy the endpoint ID that the answer names.
 	RetryAfter time.Duration
 	Policy     string
+	// DeniedWith is the status of a denial, and 0 for 429.
+	DeniedWith int
 	// Answered is when the decision arrived. The call at the end is sent at Ended, and answered at Settled.
 	Answered, Ended, Settled time.Duration
 	// Degraded is true if the request was decided without Redis, and EndDegraded if the call at its end was or has failed.

@@ -1,0 +1,79 @@
+package denial
+
+import (
+	"encoding/base64"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protowire"
+)
+
+// LongWait is the longest that a gRPC client is asked to wait. One that waited longer would report DEADLINE_EXCEEDED,
+// which hides the denial.
+const LongWait = time.Minute
+
+// The headers from which gRPC clients learn when to retry. A retry policy reads the first, and OpenTelemetry's exporters
+// read the second.
+const (
+	PushbackHeader = "grpc-retry-pushback-ms"
+	DetailsHeader  = "grpc-status-details-bin"
+)
+
+// NoRetry is the value of PushbackHeader that tells a client to give up.
+const NoRetry = "-1"
+
+// IsGRPC tells whether Envoy answers a request of this content type in gRPC.
+func IsGRPC(contentType string) bool {
+	rest, ok := strings.CutPrefix(contentType, "application/grpc")
+	return ok && (rest == "" || rest[0] == '+')
+}
+
+// Code is the status code of a gRPC call.
+type Code uint64
+
+// The codes of denials.
+const (
+	PermissionDenied  Code = 7
+	ResourceExhausted Code = 8
+	Unauthenticated   Code = 16
+)
+
+// CodeOf returns the equivalent of an HTTP status.
+func CodeOf(status int) Code {
+	switch status {
+	case http.StatusUnauthorized:
+		return Unauthenticated
+	case http.StatusForbidden:
+		return PermissionDenied
+	default:
+		return ResourceExhausted
+	}
+}
+
+// Pushback returns the value of PushbackHeader for a wait.
+func Pushback(wait time.Duration) string {
+	return strconv.FormatInt(int64((wait+time.Millisecond-1)/time.Millisecond), 10)
+}
+
+// maxMessage keeps the headers of a denial below 8 KiB, the most that many gRPC clients accept. They have the whole
+// message already, as grpc-message.
+const maxMessage = 1024
+
+// Details returns the value of DetailsHeader: a google.rpc.Status with a google.rpc.RetryInfo. Clients prefer its message
+// to grpc-message.
+func Details(code Code, message string, wait time.Duration) string {
+	number := func(b []byte, field protowire.Number, n uint64) []byte {
+		return protowire.AppendVarint(protowire.AppendTag(b, field, protowire.VarintType), n)
+	}
+	text := func(b []byte, field protowire.Number, value []byte) []byte {
+		return protowire.AppendBytes(protowire.AppendTag(b, field, protowire.BytesType), value)
+	}
+	message = strings.ToValidUTF8(message[:min(len(message), maxMessage)], "")
+	duration := number(number(nil, 1, uint64(wait/time.Second)), 2, uint64(wait%time.Second))
+	retryInfo := text(nil, 1, duration)
+	detail := text(text(nil, 1, []byte("type.googleapis.com/google.rpc.RetryInfo")), 2, retryInfo)
+	status := text(text(number(nil, 1, uint64(code)), 2, []byte(message)), 3, detail)
+	return base64.RawStdEncoding.EncodeToString(status)
+}

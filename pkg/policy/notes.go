@@ -1,0 +1,136 @@
+package policy
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// Notes returns advice on numbers that are valid, but may not mean what they seem. Unlike Warnings, they can stay in a
+// file that is as its author wants it. A domain of NewDomain has none.
+//
+// It is exported for the packages of this module, and a program that embeds the service does not need it.
+func (d *Domain) Notes() (found Faults) {
+	if _, isFile := d.rules.(*tree); !isFile {
+		return nil
+	}
+	for _, p := range d.policies {
+		notes := slices.Clone(p.notes)
+		for _, text := range []string{
+			p.noteOnRefill(), p.noteOnSlots(), p.noteOnStatus(), p.noteOnFallbackRate(), d.noteOnIdleLimit(p),
+		} {
+			if text != "" {
+				notes = append(notes, Fault{File: p.File, Line: p.Line, Text: text})
+			}
+		}
+		for _, f := range notes {
+			f.Text = p.Endpoint.ID + ": " + f.Text
+			found = append(found, f)
+		}
+	}
+	return found
+}
+
+// noteDefaultBurst notes a token bucket without a burst whose rate is written for more than a second, like 1000/d.
+func (m *mapping) noteDefaultBurst(rate limit.Rate) {
+	burst, written := oneSecondOf(rate), rate.Micro/limit.Micro
+	if m.Has("burst") || m.Has("capacity_micro") || written <= burst {
+		return
+	}
+	requests := "one request or token"
+	if burst > 1 {
+		requests = fmt.Sprint(burst, " requests or tokens")
+	}
+	m.notes = append(m.notes, positionOf(m.Node).fault(m.File, "without burst, the rate %s allows only %s at a time, "+
+		"evenly spaced. To allow all %d together, write burst: %[3]d or use sliding_window. To confirm, write burst: %d",
+		m.Text("rate"), requests, written, burst))
+}
+
+// noteDriftingWindow notes a fixed window of days that is about as long as some months.
+func (m *mapping) noteDriftingWindow(l limit.Limit) {
+	if l.Algorithm != limit.FixedWindow || l.Calendar.Months > 0 {
+		return
+	}
+	for _, months := range [...]int64{1, 2, 3, 6, 12} {
+		if days := l.Period / day; l.Period%day == 0 && days >= 30*months && days <= 31*months {
+			_, end := l.Around(time.Now().UnixMicro())
+			m.notes = append(m.notes, positionOf(m.Node).fault(m.File, "a fixed window of %d days does not follow the "+
+				"calendar: the current one ends on %s. For calendar months, write window: %dmo",
+				days, time.UnixMicro(end).UTC().Format(time.DateOnly), months))
+		}
+	}
+}
+
+func (p *Policy) noteOnRefill() string {
+	isBucket := func(l limit.Limit) bool { return l.Algorithm == limit.TokenBucket && !l.CountsRequests }
+	if p.Spec == nil || p.Spec.Cost.Usage.Statuses == nil || p.Spec.Cost.Estimate == 0 ||
+		!slices.ContainsFunc(p.Limits, isBucket) {
+		return ""
+	}
+	return "a token bucket refills while a request runs, and then gets the refund of its estimate too. " +
+		"So slow successful requests let a client fail more often than the rate says. Use sliding_window to count failures"
+}
+
+func (p *Policy) noteOnSlots() string {
+	slots := p.Running
+	if p.IsRunning() {
+		slots = p
+	}
+	if slots == nil || len(slots.Limits) == 0 || slots.Limits[0].Window() <= time.Hour {
+		return ""
+	}
+	return fmt.Sprintf("if an Envoy dies, the slots of its requests stay taken for up to %s. Shorten for_at_most, "+
+		"and end longer streams with max_stream_duration in Envoy", limit.FormatPeriod(slots.Limits[0].Period))
+}
+
+func (p *Policy) noteOnStatus() string {
+	isShort := func(l limit.Limit) bool { return l.Tokens() > 0 && l.Window() <= time.Minute }
+	hasShortWait := p.Running != nil || p.IsRunning() || slices.ContainsFunc(p.Limits, isShort)
+	if !p.Denial.HasOwnStatus() || !hasShortWait {
+		return ""
+	}
+	return fmt.Sprintf("clients do not retry a %d, and they also get it from a limit that has room again within a minute. "+
+		"Use 429 for that limit, in a policy of its own", p.Denial.Status)
+}
+
+func (p *Policy) noteOnFallbackRate() string {
+	fallback := p.Endpoint.Fallback
+	if fallback.Period == 0 || !slices.ContainsFunc(p.Pattern, Matcher.hasBuckets) {
+		return ""
+	}
+	isSlower := func(l limit.Limit) bool { return perSecond(l) < float64(fallback.Micro)/float64(fallback.Period) }
+	if slices.ContainsFunc(p.Limits, isSlower) {
+		return ""
+	}
+	return "all keys share fallback_rate_per_process, and one key within its limit can use all of it. " +
+		"Raise it, or remove it to keep the limit for each key while Redis is down"
+}
+
+// noteOnIdleLimit notes a window that never fills, because another limit of the policy allows less.
+func (d *Domain) noteOnIdleLimit(p *Policy) string {
+	if p.Charging != limit.IfAdmitted || p.Spec != nil && p.Spec.Cost.IsReported() {
+		return "" // A cost can exceed the other limit.
+	}
+	highest := d.SummarizeOverrides(p).Highest
+	for i, idle := range p.Limits {
+		for j, other := range highest {
+			most := 2*float64(other.Tokens()) + perSecond(other)*idle.Window().Seconds()
+			isComparable := idle.Algorithm != limit.TokenBucket && idle.CountsRequests == other.CountsRequests
+			if isComparable && other.Tokens() > 0 && most < float64(idle.Tokens()) {
+				return fmt.Sprintf("no client can reach the limit %s, because the limit %s allows less in that time. "+
+					"Correct one of them", p.Endpoint.LimitNames[i], p.Endpoint.LimitNames[j])
+			}
+		}
+	}
+	return ""
+}
+
+// perSecond returns the tokens per second that a limit allows in the long run.
+func perSecond(l limit.Limit) float64 {
+	if l.Algorithm == limit.TokenBucket {
+		return float64(l.Refill) / float64(l.Period)
+	}
+	return float64(l.Capacity) / l.Window().Seconds()
+}

@@ -1,0 +1,85 @@
+package policy_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+func parseOne(fields, overrides string) (*policy.Set, error) {
+	return policy.Parse("p.yaml", []byte("domain: d\npolicies:\n- {endpoint_id: a, per: {k: {header: k}}, fail_mode: fail_open, "+
+		fields+"}\noverrides: ["+overrides+"]"))
+}
+
+func TestNotes_ExplainNumbersThatMislead(t *testing.T) {
+	const twoLimits = "limits: [{name: r, token_bucket: {rate: 1/s}}, {name: q, fixed_window: {limit: 100000, window: 1d}}]"
+	for _, c := range []struct{ fields, overrides, want string }{
+		{"token_bucket: {rate: 1000/d}", "", "only one request or token at a time, evenly spaced. To allow all 1000 together, write burst: 1000"},
+		{"token_bucket: {rate: 100/min}", "", "only 2 requests or tokens at a time"},
+		{"token_bucket: {rate: 1000/d, burst: 1}", "", ""},
+		{"token_bucket: {rate: 10/s}", "", ""},
+		{"token_bucket: {rate: 1/h}", "", ""},
+		{"fixed_window: {limit: 9, window: 1y}", "", "write window: 12mo"},
+		{"fixed_window: {limit: 9, window: 30d}", "", "write window: 1mo"},
+		{"fixed_window: {limit: 9, window: 1mo}", "", ""},
+		{"sliding_window: {limit: 9, window: 30d}", "", ""},
+		{"token_bucket: {rate: 1/s}, cost: {response_status: [401], estimate: 1}", "", "Use sliding_window to count failures"},
+		{"running: {limit: 1, for_at_most: 1d}", "", "stay taken for up to 1d"},
+		{"running: {limit: 1, for_at_most: 1h}", "", ""},
+		{"token_bucket: {rate: 1/s}, response: {status: 402}", "", "clients do not retry a 402"},
+		{"fixed_window: {limit: 9, window: 1mo}, response: {status: 402}", "", ""},
+		{"token_bucket: {rate: 5/s}, fallback_rate_per_process: 5/s", "", "all keys share fallback_rate_per_process"},
+		{"token_bucket: {rate: 5/s}, fallback_rate_per_process: 50/s", "", ""},
+		{twoLimits, "", "no client can reach the limit q, because the limit r allows less"},
+		{twoLimits, "{policy: a, when: {k: x}, limits: {r: 2/s}}", ""},
+	} {
+		set, err := parseOne(c.fields, c.overrides)
+		must(t, err)
+		notes := set.Domain("d").Notes()
+		if c.want == "" && notes != nil || c.want != "" && (len(notes) != 1 || !strings.Contains(notes[0].Text, c.want)) {
+			t.Errorf("%s: got %v, want %q", c.fields, notes, c.want)
+		}
+		if warnings := set.Domain("d").Warnings(); warnings != nil {
+			t.Errorf("%s: check --strict would fail: %v", c.fields, warnings)
+		}
+	}
+}
+
+func TestResponse_RejectsWhatWouldBreakIt(t *testing.T) {
+	for response, want := range map[string]string{
+		"status: 503":                                         "want 401, 402, 403 or 429",
+		"jitter: 2h":                                          "want at most 1h",
+		"add_headers: {Content-Length: 5}":                    "would break the response",
+		"add_headers: {':status': 200}":                       "is no name of a header",
+		"add_headers: {retry-after: 5}":                       "is set by the service",
+		"add_headers: {grpc-status: 0}":                       "is set by the service",
+		"add_headers: {a-bin: x}":                             "gRPC clients",
+		`add_headers: {a: "x\r\nb: y"}`:                       "printable ASCII",
+		"add_headers: {a: é}":                                 "percent-encode",
+		"add_headers: {a: x, A: y}":                           "twice",
+		"add_headers: {content-type: text/html}":              "needs a body",
+		"add_headers: {a: " + strings.Repeat("x", 2048) + "}": "want at most 16 with 2048",
+	} {
+		for _, c := range [][2]string{
+			{"token_bucket: {rate: 1/s}, response: {" + response + "}", ""},
+			{"token_bucket: {rate: 1/s}", "{when: {k: x}, always: deny, response: {" + response + "}}"},
+		} {
+			if _, err := parseOne(c[0], c[1]); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("%.80q: got %v, want %q", c, err, want)
+			}
+		}
+	}
+}
+
+func TestResponse_OfAnOverrideIsPartOfTheVersion(t *testing.T) {
+	versions := map[string]bool{}
+	for _, response := range []string{"null", "{status: 402}", "{status: 403}", "{add_headers: {}}"} {
+		set, err := parseOne("token_bucket: {rate: 1/s}", "{when: {k: x}, always: deny, response: "+response+"}")
+		must(t, err)
+		versions[set.Version()] = true
+	}
+	if len(versions) != 4 {
+		t.Errorf("four responses give %d versions", len(versions))
+	}
+}

@@ -1,0 +1,58 @@
+package rls
+
+import (
+	"cmp"
+	"strconv"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/denial"
+	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/pkg/failure"
+)
+
+// This file has what an answer with OVER_LIMIT tells the client.
+
+// Headers that a denied request's response gets.
+const (
+	// headerDecision carries the reason.
+	headerDecision = "x-ratelimit-decision"
+	// headerRetryAfter says when to try again, in seconds.
+	headerRetryAfter = "retry-after"
+)
+
+// appendDenial appends the headers and the body of a denied request.
+func (r *request) appendDenial(b []byte, d failure.Decision, reply *evaluator.Denial) []byte {
+	b = appendHeader(b, responseHeaders, headerDecision, d.Reason.String())
+	if reply.Wait > 0 {
+		b = appendHeader(b, responseHeaders, headerRetryAfter, strconv.FormatInt(ceilSeconds(reply.Wait), 10))
+	}
+	for _, h := range reply.Headers {
+		b = appendHeader(b, responseHeaders, h.Name, h.Value)
+	}
+	if reply.Body != "" {
+		b = appendText(appendHeader(b, responseHeaders, "content-type", reply.ContentType), responseBody, reply.Body)
+	}
+	if d.Answer() == failure.OverLimit && denial.IsGRPC(r.evaluation.Request.ContentType()) {
+		b = appendRetryAdvice(b, d, reply)
+	}
+	return b
+}
+
+// appendRetryAdvice appends the status of a gRPC call, and whether and when to retry it.
+func appendRetryAdvice(b []byte, d failure.Decision, reply *evaluator.Denial) []byte {
+	code := denial.CodeOf(reply.Status)
+	if code != denial.ResourceExhausted { // Envoy's filter would send that one.
+		b = appendHeader(b, responseHeaders, "grpc-status", strconv.FormatUint(uint64(code), 10))
+	}
+	isFinal := d.Cause == failure.CauseBlocked || d.Cause == failure.CauseCostAboveMax || d.Cause == failure.CauseInvalid
+	if isFinal || d.RetryAfter > denial.LongWait {
+		return appendHeader(b, responseHeaders, denial.PushbackHeader, denial.NoRetry)
+	}
+	// Nobody knows when a concurrency slot is free. A retry policy then uses its own backoff, but an exporter would drop
+	// its batch without a RetryInfo.
+	if reply.Wait > 0 {
+		b = appendHeader(b, responseHeaders, denial.PushbackHeader, denial.Pushback(reply.Wait))
+	}
+	details := denial.Details(code, reply.Body, cmp.Or(reply.Wait, time.Second))
+	return appendHeader(b, responseHeaders, denial.DetailsHeader, details)
+}
