@@ -47,7 +47,7 @@ func (f *generateFlags) run(
 	return f.generate(s, cfg, write)
 }
 
-// generate prints what write makes of the policies, and then the warnings.
+// generate prints what write makes of the policies, and then the notes and warnings.
 func (c *domainFlags) generate(s *streams, cfg generate.Config, write func(*generate.Generator) (string, error)) error {
 	domain, err := c.load(s)
 	if err != nil {
@@ -62,6 +62,9 @@ func (c *domainFlags) generate(s *streams, cfg generate.Config, write func(*gene
 		return err
 	}
 	_, err = fmt.Fprint(s.out, text)
+	for _, note := range g.Notes {
+		fmt.Fprintln(s.err, "note:", note)
+	}
 	for _, w := range g.Warnings {
 		fmt.Fprintln(s.err, "warning:", w)
 	}

@@ -5,6 +5,7 @@
 // about, and its rules for an outage of the service. Its Manifest says what those are.
 //
 //	manifest.go  what a proxy was generated for, and how that compares with the policies
+//	ceiling.go   the buckets by which it stops floods while the service is down
 //	plain.go     the same for a proxy that sends the plain form of the request descriptor, and has no manifest
 //	tracker.go   records the health checks and calls of running proxies
 //	status.go    tells from those which proxies are stale
@@ -42,8 +43,14 @@ type Manifest struct {
 	Domain string `json:"domain"`
 	// Hash is that of the function Hash. The proxy also sends it with each call.
 	Hash string `json:"hash"`
-	// Outage is a hash of what the outage rules depend on.
+	// Outage is that of the function OutageHash. Replicas and proxies up to 0.4.0 have only this for the outage rules.
 	Outage string `json:"outage"`
+	// Rules is a hash of the outage rules without their Ceilings. Those are in the order of OutageLimits. If there are more
+	// than maxCeilings, they are part of Rules instead.
+	Rules    string    `json:"rules,omitempty"`
+	Ceilings []Ceiling `json:"ceilings,omitempty"`
+	// MapsStatuses is true if the proxy has the reply mappers for response.status.
+	MapsStatuses bool `json:"maps_statuses,omitempty"`
 	// Attributes are those that the proxy sends beyond the fixed ones, by their match.Attribute.Key.
 	Attributes []string `json:"attributes,omitempty"`
 	// Part is set if the proxy leaves some policies to another.
@@ -63,9 +70,21 @@ type Selection struct {
 	Prefixes []string `json:"prefixes,omitempty"`
 }
 
+// NewManifest returns that of a proxy which is generated now, without its attributes and selections.
+func NewManifest(d *policy.Domain) *Manifest {
+	limits := OutageLimits(d)
+	m := &Manifest{Domain: d.Name(), Hash: Hash(d), Outage: OutageHash(d), Rules: rulesHash(d, limits), MapsStatuses: true}
+	if len(limits) <= maxCeilings {
+		for _, l := range limits {
+			m.Ceilings = append(m.Ceilings, l.Ceiling)
+		}
+	}
+	return m
+}
+
 // String encodes the manifest for a header, without any character that means something in Envoy's format strings.
 func (m *Manifest) String() string {
-	text, _ := json.Marshal(m) // It has only strings, booleans and lists.
+	text, _ := json.Marshal(m) // It has only strings, booleans, finite numbers and lists.
 	return base64.RawURLEncoding.EncodeToString(text)
 }
 
@@ -74,6 +93,8 @@ const (
 	maxManifestBytes = 16 << 10
 	// maxItems bounds the work of Compare. A generated manifest has less than a third of it.
 	maxItems = 1024
+	// maxCeilings keeps them within a quarter of a manifest.
+	maxCeilings = 64
 )
 
 // ParseManifest is the inverse of Manifest.String.
@@ -111,8 +132,29 @@ func Hash(d *policy.Domain) string {
 	return short(hash.Sum(nil))
 }
 
-// OutageHash returns a hash of what a proxy does while the service is down.
+// OutageHash returns a hash of the policies as they concern an outage of the service, without their overrides.
 func OutageHash(d *policy.Domain) string {
+	return hashOutageRules(d, func(p *policy.Policy) string {
+		return fingerprint.Of(p.Limits, p.Endpoint.Fallback, p.Spec.Cost, p.MinCost, p.MaxCost)
+	})
+}
+
+// rulesHash returns Manifest.Rules.
+func rulesHash(d *policy.Domain, limits []OutageLimit) string {
+	byPolicy := map[*policy.Policy]OutageLimit{}
+	for _, l := range limits {
+		if len(limits) <= maxCeilings {
+			l.Ceiling = Ceiling{}
+		}
+		byPolicy[l.Policy] = l
+	}
+	return hashOutageRules(d, func(p *policy.Policy) string {
+		return fingerprint.Of(byPolicy[p].Ceiling, byPolicy[p].IsForAllKeys, p.Spec.Cost, p.MinCost, p.MaxCost)
+	})
+}
+
+// hashOutageRules hashes which requests each policy covers in an outage, and the text for how it fails open.
+func hashOutageRules(d *policy.Domain, failOpen func(*policy.Policy) string) string {
 	hash := sha256.New()
 	for _, p := range Matched(d) {
 		if p.Shadow || p.Kind() == policy.Admitting && len(p.Replaces) == 0 {
@@ -124,7 +166,7 @@ func OutageHash(d *policy.Domain) string {
 		fmt.Fprintf(hash, "%v %q ", s.BeforeAuth, p.Replaces)
 		fmt.Fprintln(hash, p.Kind() != policy.Admitting, p.Endpoint.FailMode)
 		if p.Endpoint.FailMode == limit.FailOpen {
-			fmt.Fprintf(hash, "%s\n", fingerprint.Of(p.Limits, p.Endpoint.Fallback, s.Cost, p.MinCost, p.MaxCost))
+			fmt.Fprintln(hash, failOpen(p))
 		}
 	}
 	return short(hash.Sum(nil))
@@ -147,17 +189,40 @@ type Report struct {
 	Gaps []Gap
 	// HasOldOutageRules is true if the proxy would follow older policies while the service is down.
 	HasOldOutageRules bool
+	// IgnoresStatuses is true if it answers 429 where a policy or an override has chosen another status.
+	IgnoresStatuses bool
 }
 
 // Compare holds the manifest against the policies of its domain.
 func (m *Manifest) Compare(d *policy.Domain) (r Report) {
-	r.HasOldOutageRules = m.Outage != OutageHash(d)
+	r.HasOldOutageRules, r.IgnoresStatuses = m.hasOldOutageRules(d), !m.MapsStatuses && HasOwnStatus(d)
 	for _, p := range Matched(d) {
 		if why := m.gap(p); why != "" {
 			r.Gaps = append(r.Gaps, Gap{Policy: p.Endpoint.ID, Why: why})
 		}
 	}
 	return r
+}
+
+func (m *Manifest) hasOldOutageRules(d *policy.Domain) bool {
+	limits := OutageLimits(d)
+	if isReleased := m.Rules == ""; isReleased { // It has the policies' own numbers, and denies the clients of larger plans.
+		return m.Outage != OutageHash(d) || slices.ContainsFunc(limits, func(l OutageLimit) bool {
+			return !l.IsForAllKeys && !slices.Equal(d.SummarizeOverrides(l.Policy).Highest, l.Policy.Limits)
+		})
+	}
+	if m.Rules != rulesHash(d, limits) {
+		return true
+	}
+	isMet := func(l OutageLimit, has Ceiling) bool { return l.isMetBy(has) }
+	return len(limits) <= maxCeilings && !slices.EqualFunc(limits, m.Ceilings, isMet)
+}
+
+// HasOwnStatus tells whether a policy or an override denies with another status than 429.
+func HasOwnStatus(d *policy.Domain) bool {
+	return d.SummarizeOverrides(nil).HasOwnStatus || slices.ContainsFunc(d.Policies(), func(p *policy.Policy) bool {
+		return !p.Shadow && (p.Denial.HasOwnStatus() || d.SummarizeOverrides(p).HasOwnStatus)
+	})
 }
 
 // Gaps returns every reason why the proxy cannot enforce a policy with a Spec. Compare has only the first.

@@ -18,6 +18,8 @@ const (
 	Current State = 1 + iota
 	// OldOutageRules is a proxy that would follow older policies while the service is down.
 	OldOutageRules
+	// IgnoresStatuses is a proxy that answers 429 where a policy has chosen another status.
+	IgnoresStatuses
 	// Unverified is a proxy that was generated for other policies, and whose manifest is not known.
 	Unverified
 	// DerivedDescriptors is a proxy that matches requests itself, and sends the descriptors of policies with match.
@@ -35,6 +37,8 @@ func (s State) String() string {
 		return "current"
 	case OldOutageRules:
 		return "old_outage_rules"
+	case IgnoresStatuses:
+		return "ignores_statuses"
 	case Unverified:
 		return "unverified"
 	case DerivedDescriptors:
@@ -62,6 +66,8 @@ func (s State) explain() (text, remedy string) {
 	switch s {
 	case OldOutageRules:
 		return "follows older policies while the service is down", Regenerate
+	case IgnoresStatuses:
+		return "answers 429 where a policy has chosen another status", Regenerate
 	case Unverified:
 		return "may not enforce all policies: it was generated for others, and no health check tells for which",
 			Regenerate + ", both the filters and the cluster"
@@ -189,6 +195,8 @@ func (r Report) state() State {
 	switch {
 	case len(r.Gaps) > 0:
 		return CannotEnforce
+	case r.IgnoresStatuses:
+		return IgnoresStatuses
 	case r.HasOldOutageRules:
 		return OldOutageRules
 	default:
@@ -357,7 +365,7 @@ func (s *survey) status() Status {
 func (s *survey) zeroCounts() map[Count]int {
 	counts := map[Count]int{{policy.OtherDomain, Unverified}: 0, {policy.OtherDomain, UnknownDomain}: 0}
 	for d := range s.hashes {
-		for _, state := range [...]State{Current, OldOutageRules, Unverified, DerivedDescriptors, CannotEnforce} {
+		for state := Current; state < UnknownDomain; state++ {
 			counts[Count{d.Name(), state}] = 0
 		}
 	}

@@ -289,7 +289,7 @@ func TestTracker_BoundsWhatProxiesSend(t *testing.T) {
 		if len(s.manifests) != maxManifests || len(s.checks) != maxProxies || len(s.calls) != maxProxies {
 			t.Errorf("%d manifests, %d health checks and %d calls are kept", len(s.manifests), len(s.checks), len(s.calls))
 		}
-		if !status.Incomplete || len(status.Stale) != maxGroupsShown || status.MoreStale == 0 || len(status.Counts) != 7 {
+		if !status.Incomplete || len(status.Stale) != maxGroupsShown || status.MoreStale == 0 || len(status.Counts) != 8 {
 			t.Errorf("incomplete: %t, %d groups and %d more, counts %v", status.Incomplete, len(status.Stale), status.MoreStale, status.Counts)
 		}
 		time.Sleep(2 * callTTL)

@@ -206,7 +206,8 @@ var (
 
 	proxyCount = gauge("ratelimit_proxies",
 		"Proxies that enforce policies with match, by state: current, cannot_enforce and unknown_domain (limits are not "+
-			"enforced), or old_outage_rules, derived_descriptors and unverified (notices). /state names them.",
+			"enforced), or old_outage_rules, ignores_statuses, derived_descriptors and unverified (notices). "+
+			"/state names them.",
 		"domain", "state")
 
 	overrideCount = gauge("ratelimit_overrides", "Overrides in the active policies, by state (active, expired).",

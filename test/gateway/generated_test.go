@@ -238,6 +238,7 @@ func (p *patched) testListeners(t *testing.T) {
 		edge.want(t, "200 1", "/limited", user)
 		e.want(t, "200 0, 429 0", "/limited", user)
 		e.want(t, "200", "/free")
+		e.want(t, "402", "/paid")
 	}
 	for _, replica := range p.replicas {
 		await(t, "calls to "+replica.GRPC, func() error {
@@ -492,7 +493,9 @@ func (p *patched) testServiceDown(t *testing.T) {
 		_ = replica.Kill() // One may have ended.
 	}
 	wantUnavailable(t)
-	edge.want(t, "200, 200, 429", "/open", newUser())
+	if got := edge.want(t, "200, 200, 429", "/open", newUser()); got.header.Get("retry-after") != "60" {
+		t.Errorf("the outage rules answer with %v, want retry-after", got.header)
+	}
 	edge.want(t, "200, 200, 429", "/jwt", p.bearer(t, "staff", org("acme")))
 	edge.want(t, "200", "/jwt", p.bearer(t, "customers", org("other")))
 	p.startReplicas(t)

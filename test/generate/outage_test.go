@@ -126,7 +126,7 @@ func fallbackLimits(s *stack) {
 	s.want("429", "/rate", other)
 	s.want("200", "/fast")
 	s.want("200, 200, 200, 429", "/several", acme, "x-pages: 2")
-	s.want("200, 429", "/several", other, "x-pages: 6")
+	s.want("200, 200, 200, 429", "/several", other, "x-pages: 6") // Only the shortest window counts.
 	s.want("429", "/cost", acme, "x-pages: 7")
 	s.want("429", "/cost", acme, "x-pages: +5")
 	s.want("200, 200, 429", "/cost", acme, "x-pages: 0")

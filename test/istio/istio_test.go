@@ -57,6 +57,7 @@ func gateways(t *testing.T) {
 	outside := caller{to: gateway}
 	m.keys(t, outside)
 	m.neighbours(t, outside)
+	outside.expect(t, "402", "/paid")
 	m.peer(t, "cart").expect(t, unlimited, "/tenant", "x-tenant: acme")
 	m.edit(t, "/new", outside)
 	m.outages(t, outside)
@@ -82,6 +83,7 @@ func sidecars(t *testing.T) {
 	m.neighbours(t, plain)
 	caller{to: gateway}.expect(t, limited, "/tenant", "x-tenant: outside")
 	plain.expect(t, missingKey, "/caller")
+	plain.expect(t, "402", "/paid")
 	m.edit(t, "/usage/new", plain) // The sidecar asks about everything below /usage.
 	m.outages(t, plain)
 }
@@ -158,6 +160,9 @@ func loginAndExports(t *testing.T) {
 			c.expect(t, "503", "POST /login")
 			c.expect(t, "200 429", "POST "+users+"/export", user)
 			c.expect(t, "200 200 429", users+"/files/a?format=pdf")
+			if _, header, _ := c.get(t, users+"/files/a?format=pdf"); header.Get("retry-after") != "60" {
+				t.Errorf("the outage rules answer with %v, want retry-after", header)
+			}
 			c.expect(t, unlimited, users+"/files/a?format=csv")
 			c.expect(t, unlimited, "POST "+users+"/export", admin)
 		}

@@ -48,7 +48,10 @@ func (g *Generator) Contour(c Contour) (string, error) {
 		return "", err
 	}
 	headers := g.plainHeaders()
-	descriptors := contourDescriptors(c, headers, failsOpen)
+	descriptors := contourDescriptors(c, match.Sorted(append(slices.Clone(headers), match.ContentTypeHeader)), failsOpen)
+	if proxies.HasOwnStatus(g.domain) {
+		g.warn("Contour has no reply mappers, so HTTP clients get 429 where response.status has another status")
+	}
 	if err := g.warnOfGaps(descriptors); err != nil {
 		return "", err
 	}
@@ -138,9 +141,7 @@ func contourDescriptors(c Contour, headers []match.Attribute, failsOpen bool) []
 	for _, h := range headers {
 		keys, optional = append(keys, h.Key()), append(optional, []plainEntry{first, plainHeader(h.Key(), h.Field, "x")})
 	}
-	if keys != nil {
-		always = append(always, plainConstant(match.KeySends, strings.Join(keys, " ")))
-	}
+	always = append(always, plainConstant(match.KeySends, strings.Join(keys, " ")))
 	return append([][]plainEntry{always}, optional...)
 }
 

@@ -24,6 +24,6 @@ http_filters:%s
 
 # A field of static_resources.
 clusters:%s
-`, indent(list([]string{c.mapper()})), list(slices.Concat(f.first, f.early)), list(f.last),
+`, indent(list(c.mappers())), list(slices.Concat(f.first, f.early)), list(f.last),
 		list([]string{c.serviceCluster()}))
 }

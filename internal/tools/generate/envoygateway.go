@@ -86,7 +86,7 @@ func unlessTighter(key string) string {
 }
 
 // patchPolicy has the lowest priority, so that the user's own patches can neither displace the filters nor replace the
-// reply mapper.
+// reply mappers.
 func (c *chain) patchPolicy(f *fleet, listeners []string) string {
 	patches := []string{jsonPatch("cluster.v3.Cluster", Name, `path: ""`, c.serviceCluster())}
 	insertions := c.insertions()
@@ -138,7 +138,11 @@ typed_config: {"@type": ` + extensions + `filters.http.rbac.v3.RBAC}`
 type insertion struct{ where, value string }
 
 func (c *chain) insertions() []insertion {
-	all, f := []insertion{{asFirstMapper, c.mapper()}}, c.filters()
+	var all []insertion
+	for _, text := range slices.Backward(c.mappers()) {
+		all = append(all, insertion{asFirstMapper, text})
+	}
+	f := c.filters()
 	if f.early != nil {
 		f.first = append(f.first, earlyCORS)
 	}

@@ -4,11 +4,14 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -20,66 +23,108 @@ const (
 	sharedBuckets = 8
 )
 
-// minFloodRate is how many requests per second a key can make at least, if only their responses tell what they cost.
-const minFloodRate = 100
-
 // bucket is a token bucket in Envoy that limits the requests of some rules while the service is down.
 type bucket struct {
-	id    string
+	proxies.Ceiling
+	// name is that of its rbac policies, which Envoy tests in the order of their names.
+	name  string
 	rules []*policy.Policy
-	limit limit.Limit
 	keys  []match.Key
-	cost  string // the hits_addend, "" for 1
-	// countsCost tells whether the cost of an alternative takes the place of that.
-	countsCost bool
+	cost  cost
 }
 
-// buckets returns a bucket for each limit of the rules, or fewer if there are many. Teams never share one.
+// cost is what a request takes from a bucket.
+type cost struct {
+	hitsAddend string // "" for 1
+	most       int64
+}
+
+// buckets returns a bucket for each rule, or fewer if there are many. Teams never share one.
 func (s *stage) buckets(rules []*policy.Policy) (all []*bucket) {
-	byTeam := map[string][]*policy.Policy{}
+	byTeam := map[string][]*bucket{}
 	for _, r := range rules {
-		byTeam[r.Spec.Team] = append(byTeam[r.Spec.Team], r)
+		l := s.outageLimits[r]
+		byTeam[r.Spec.Team] = append(byTeam[r.Spec.Team], newBucket(l))
+		if l.HasAllowlist && l.Burst > 0 {
+			s.warn("while the service is down, Envoy knows no allowlist: clients on one meet the same ceiling as all " +
+				"others. Check that the numbers in the notes are enough for them")
+		}
 	}
 	for _, team := range slices.Sorted(maps.Keys(byTeam)) {
-		all = append(all, s.bucketsOfTeam(team, byTeam[team])...)
+		if len(byTeam[team]) <= maxOwnBuckets {
+			all = append(all, byTeam[team]...)
+			continue
+		}
+		all = append(all, shared(byTeam[team])...)
+		if team != "" {
+			team = " of the team " + team
+		}
+		s.warn("more than %d policies%s fail open, so while the service is down several share a bucket, which has the sum "+
+			"of their numbers", maxOwnBuckets, team)
+	}
+	for _, b := range all {
+		s.note("while the service is down, %s", b)
 	}
 	return all
 }
 
-func (s *stage) bucketsOfTeam(team string, rules []*policy.Policy) (all []*bucket) {
-	for _, r := range rules {
-		limits, isOwn := fallback(r)
-		for i, l := range limits {
-			b := &bucket{id: r.Endpoint.ID, rules: []*policy.Policy{r}, limit: l}
-			if i > 0 {
-				b.id += "/" + strconv.Itoa(1+i)
-			}
-			for _, key := range r.Spec.Keys {
-				if isOwn && !key.Shared {
-					b.keys = append(b.keys, key)
-				}
-			}
-			if l.Tokens() == 0 { // Before 1.39, Envoy rejects an empty bucket.
-				b.limit, b.cost = limit.NewFixedWindow(1, time.Second), "\nhits_addend: {number: 2} # never fits"
-			} else if isOwn && !l.CountsRequests {
-				b.cost, b.countsCost = fallbackCost(r), true
-			}
-			all = append(all, b)
-		}
+func newBucket(l proxies.OutageLimit) *bucket {
+	r := l.Policy
+	b := &bucket{Ceiling: l.Ceiling, name: r.Endpoint.ID, rules: []*policy.Policy{r}, cost: fixedCost(1)}
+	if !l.IsForAllKeys {
+		b.keys = filtered(r.Spec.Keys, func(k match.Key) bool { return !k.Shared })
 	}
-	if len(rules) <= maxOwnBuckets {
-		return all
+	switch header := r.Spec.Cost.Header; {
+	case b.Burst == 0: // Before 1.39, Envoy rejects an empty bucket, so it gets one token.
+		b.cost, b.CountsRequests = fixedCost(2), true
+	case b.CountsRequests:
+	case header.IsSet():
+		b.cost = cost{headerCost(header.Field, r.MinCost, r.MaxCost), min(cmp.Or(r.MaxCost, b.Burst), b.Burst)}
+	default:
+		b.cost = fixedCost(max(r.MinCost, r.Spec.Cost.Fixed))
 	}
-	if team != "" {
-		team = " of the team " + team
-	}
-	s.warn("more than %d policies%s fail open, so while the service is down several share the bucket of the strictest",
-		maxOwnBuckets, team)
-	return shared(all)
+	return b
 }
 
-// shared merges buckets with the same keys and the same cost. Neighbours by rate share the lowest rate and the smallest
-// burst among them, so no policy gets more than its own limit.
+// String tells what the bucket allows.
+func (b *bucket) String() string {
+	who := b.rules[0].Endpoint.ID
+	if len(b.rules) > 1 {
+		who += fmt.Sprintf(" and %d more policies together", len(b.rules)-1)
+	}
+	if b.Burst == 0 {
+		return "Envoy denies all requests of " + who
+	}
+	unit, keys := "requests", []string{}
+	if b.cost.hitsAddend != "" {
+		unit = "tokens"
+	}
+	for _, k := range b.keys {
+		keys = append(keys, k.Name)
+	}
+	scope := "for all clients together"
+	if len(keys) > 0 {
+		scope = "for each " + strings.Join(keys, " and ")
+	}
+	return fmt.Sprintf("each Envoy allows %s a burst of %d %s and then %s, %s", who, b.Burst, unit, b.rate(), scope)
+}
+
+// rate writes the rate in the shortest unit that has a whole token, with up to two decimals.
+func (b *bucket) rate() (text string) {
+	for _, unit := range [...]struct {
+		name    string
+		seconds float64
+	}{{"s", 1}, {"min", 60}, {"h", 3600}, {"d", 86400}, {"30d", 30 * 86400}} {
+		tokens := strconv.FormatFloat(b.PerSecond*unit.seconds, 'f', 2, 64)
+		if text = strings.TrimSuffix(strings.TrimRight(tokens, "0"), ".") + "/" + unit.name; tokens[0] != '0' {
+			break
+		}
+	}
+	return text
+}
+
+// shared merges buckets with the same keys and the same cost. Neighbours by rate share the sum of their numbers, because
+// one client can use all of their policies.
 func shared(all []*bucket) (fewer []*bucket) {
 	type kind struct{ buckets []*bucket }
 	kinds := make([]*kind, len(all))
@@ -87,37 +132,28 @@ func shared(all []*bucket) (fewer []*bucket) {
 		kinds[i] = &kind{[]*bucket{b}}
 	}
 	identity := func(k *kind) any {
-		attributes := make([]match.Attribute, len(k.buckets[0].keys))
-		for i, key := range k.buckets[0].keys {
+		b := k.buckets[0]
+		attributes := make([]match.Attribute, len(b.keys))
+		for i, key := range b.keys {
 			attributes[i] = key.Attribute
 		}
-		return []any{match.Sorted(attributes), k.buckets[0].cost, k.buckets[0].countsCost}
+		return []any{match.Sorted(attributes), b.cost.hitsAddend, b.CountsRequests}
 	}
 	for _, k := range merged(kinds, identity, func(into, k *kind) { into.buckets = append(into.buckets, k.buckets...) }) {
-		slices.SortStableFunc(k.buckets, func(a, b *bucket) int { return cmp.Compare(a.perSecond(), b.perSecond()) })
+		slices.SortStableFunc(k.buckets, byRate)
 		for group := range slices.Chunk(k.buckets, (len(k.buckets)+sharedBuckets-1)/sharedBuckets) {
-			fewer = append(fewer, strictest(group))
+			sum := group[0]
+			for _, b := range group[1:] {
+				sum.Burst, sum.PerSecond = min(sum.Burst+b.Burst, limit.MaxCapacity), sum.PerSecond+b.PerSecond
+				sum.rules, sum.cost.most = append(sum.rules, b.rules...), max(sum.cost.most, b.cost.most)
+			}
+			fewer = append(fewer, sum)
 		}
 	}
 	return fewer
 }
 
-func (b *bucket) perSecond() float64 { return float64(b.limit.Tokens()) / b.limit.Window().Seconds() }
-
-// strictest returns one bucket for several, of which the first has the lowest rate.
-func strictest(group []*bucket) *bucket {
-	one := *group[0]
-	burst := one.limit.Tokens()
-	for _, b := range group[1:] {
-		burst = min(burst, b.limit.Tokens())
-		if !slices.Contains(one.rules, b.rules[0]) {
-			one.rules = append(one.rules, b.rules[0])
-		}
-	}
-	window := time.Duration(float64(one.limit.Window()) * float64(burst) / float64(one.limit.Tokens()))
-	one.limit = limit.NewFixedWindow(burst, max(window, time.Microsecond))
-	return &one
-}
+func byRate(a, b *bucket) int { return cmp.Compare(a.PerSecond, b.PerSecond) }
 
 // fallbackKey returns the actions for a key that no service normalizes, and the entries that match any of their values.
 func (s *stage) fallbackKey(r *policy.Policy, k match.Key) (actions []string, entries string) {
@@ -149,56 +185,24 @@ func headerCost(name string, minCost, maxCost int64) string {
 		"%%CEL(%s in request.headers ? (%s ? %s : '1000000000') : '%d')%%", celString(name), isValid, value, max(1, minCost)))
 }
 
-// fallbackCost returns the hits_addend with the bounds that the service would apply.
-func fallbackCost(r *policy.Policy) string {
-	if header := r.Spec.Cost.Header; header.IsSet() {
-		return headerCost(header.Field, r.MinCost, r.MaxCost)
-	}
-	return fixedCost(max(r.MinCost, r.Spec.Cost.Fixed))
-}
-
-func fixedCost(tokens int64) string {
+func fixedCost(tokens int64) cost {
 	if tokens <= 1 {
-		return ""
+		return cost{most: 1}
 	}
-	return fmt.Sprintf("\nhits_addend: {number: %d}", min(tokens, limit.MaxTokens))
+	return cost{fmt.Sprintf("\nhits_addend: {number: %d}", min(tokens, limit.MaxTokens)), tokens}
 }
 
-// fallback returns the limits of a rule without the service, and whether they are its own, with a bucket for each key.
-func fallback(r *policy.Policy) (limits []limit.Limit, isOwn bool) {
-	isZero := func(l limit.Limit) bool { return l.Tokens() == 0 }
-	if rate := r.Endpoint.Fallback; rate.Period > 0 && !slices.ContainsFunc(r.Limits, isZero) {
-		return []limit.Limit{limit.NewTokenBucket(max(1, rate.Micro/rate.Period)*limit.Micro, rate)}, false
+// tokenBucket writes the bucket as a TokenBucket of Envoy. Its interval has whole milliseconds, so it is rounded down,
+// and is at least a second to keep that error small.
+func (b *bucket) tokenBucket() string {
+	if b.Burst == 0 {
+		return "{max_tokens: 1, tokens_per_fill: 1, fill_interval: 1s}"
 	}
-	if r.IsRunning() { // Envoy cannot count concurrent requests, so it allows as many per second.
-		return []limit.Limit{limit.NewFixedWindow(r.Limits[0].Capacity, time.Second)}, true
-	}
-	limits = slices.Clone(r.Limits)
-	cost := &r.Spec.Cost
-	mayBeFree := cost.IsReported() || cost.Refund.IsSet()
-	for i, l := range limits {
-		if mayBeFree && !l.CountsRequests && !isZero(l) {
-			limits[i] = floodLimit(l, max(1, cost.Estimate))
-		}
-	}
-	return limits, true
-}
-
-// floodLimit replaces a limit on usage that Envoy can neither learn nor refund. It allows as many requests as estimates
-// fit into l, but its burst and its rate per second are at least minFloodRate.
-func floodLimit(l limit.Limit, estimate int64) limit.Limit {
-	requests := max(minFloodRate, l.Tokens()/estimate)
-	flood := limit.NewFixedWindow(requests, min(l.Window(), time.Duration(requests)*(time.Second/minFloodRate)))
-	flood.CountsRequests = true
-	return flood
-}
-
-// tokenBucket writes a limit as a TokenBucket of Envoy, whose interval is at least 50 ms.
-func tokenBucket(l limit.Limit) string {
-	tokens, interval := l.Tokens(), l.Window()
-	for ; interval < 50*time.Millisecond; interval *= 10 {
+	tokens, micros := b.Burst, float64(b.Burst)/b.PerSecond*limit.Micro
+	for ; math.Round(micros) < limit.Micro; micros *= 10 {
 		tokens = min(10*tokens, limit.MaxCapacity)
 	}
+	interval := time.Duration(min(math.Round(micros), float64(limit.Forever.Microseconds()))) * time.Microsecond
 	return fmt.Sprintf("{max_tokens: %d, tokens_per_fill: %d, fill_interval: %s}",
-		l.Tokens(), tokens, seconds((interval + time.Millisecond - 1).Truncate(time.Millisecond)))
+		b.Burst, tokens, seconds(interval.Truncate(time.Millisecond)))
 }

@@ -3,9 +3,11 @@ package generate
 import (
 	"cmp"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 
+	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -19,6 +21,8 @@ const (
 	extensions = "type.googleapis.com/envoy.extensions."
 	// answers is the namespace of the dynamic metadata that the service returns.
 	answers = "envoy.filters.http.ratelimit"
+	// rbacMetadata is that of the rbac filter. After a prefix, shadowPolicyKey has the first shadow rule that has matched.
+	rbacMetadata, shadowPolicyKey = "envoy.filters.http.rbac", "shadow_effective_policy_id"
 )
 
 // Formats of the client's address.
@@ -228,6 +232,7 @@ func (s *stage) requestActions() []string {
 		s.fromNote(match.KeyClient, clientNote),
 		s.fromNote(match.KeyRedirects, redirectsNote),
 		fromHeader(match.KeyPreflight, "access-control-request-method"),
+		fromHeader(match.KeyContentType, "content-type"),
 	)
 	if s.deniesOnError() {
 		actions = append(actions, constant(match.KeyOnError, "deny"))
@@ -306,7 +311,7 @@ func shadowRules(statPrefix string, policies []string) string {
 
 // fromShadowRules returns the action that sends that name. It drops the descriptor if no policy has matched.
 func fromShadowRules(key, statPrefix string) string {
-	return fromMetadata(key, "envoy.filters.http.rbac", []string{statPrefix + "shadow_effective_policy_id"}, "")
+	return fromMetadata(key, rbacMetadata, []string{statPrefix + shadowPolicyKey}, "")
 }
 
 // endActions returns the actions for the call at the end of the stream. Envoy makes none if the first has no value.
@@ -327,7 +332,8 @@ func (s *stage) endActions() []string {
 
 // manifest tells the service what the filters were generated for.
 func (c *chain) manifest() *proxies.Manifest {
-	m := &proxies.Manifest{Domain: c.domain.Name(), Hash: c.hash, Outage: proxies.OutageHash(c.domain), Part: c.part}
+	m := proxies.NewManifest(c.domain)
+	m.Part = c.part
 	for _, a := range attributesOf(c.rules) {
 		m.Attributes = append(m.Attributes, a.Key())
 	}
@@ -341,20 +347,35 @@ func (c *chain) manifest() *proxies.Manifest {
 	return m
 }
 
-// mapper returns the local reply mapper that makes the JSON 503.
-func (c *chain) mapper() string {
+// mappers returns the local reply mappers. No reply matches more than one.
+func (c *chain) mappers() []string { return append(statusMappers(), c.unavailableMapper()) }
+
+// statusMappers returns the mappers that give a denial the status which its policy has chosen.
+func statusMappers() (all []string) {
+	chosen, hasChosen := metadataValue([]string{answers, denial.MetadataStatus})
+	for _, status := range denial.Statuses {
+		all = append(all, mapper(fmt.Sprintf("%s && %s == '%d'", hasChosen, chosen, status), status))
+	}
+	return all
+}
+
+// unavailableMapper returns the mapper that makes the JSON 503.
+func (c *chain) unavailableMapper() string {
 	cause := "response.code_details.startsWith('rbac_access_denied_matched_policy[" + Name + "')"
 	if slices.ContainsFunc(c.stages(), (*stage).deniesOnError) {
 		// The error of another ratelimit filter has the same details, and by default the status 500.
 		cause += " || response.code_details == 'rate_limiter_error' && response.code == 503"
 	}
+	return mapper(cause, http.StatusServiceUnavailable) +
+		"\nbody_format_override: {json_format: {detail: rate limiter unavailable}}"
+}
+
+func mapper(cel string, status int) string {
 	return fmt.Sprintf(`filter:
   extension_filter:
     name: %s
     typed_config:
       "@type": %saccess_loggers.filters.cel.v3.ExpressionFilter
       expression: %s
-status_code: 503
-body_format_override: {json_format: {detail: rate limiter unavailable}}`,
-		Name, extensions, quote(cause))
+status_code: %d`, Name, extensions, quote(cel), status)
 }

@@ -4,7 +4,7 @@
 // service is down, are compiled from the policies.
 //
 //	generate.go    which policies are enforced, and what they need of Envoy
-//	filters.go     the HTTP filters and the reply mapper: the one description that all targets share
+//	filters.go     the HTTP filters and the reply mappers: the one description that all targets share
 //	notes.go       the filter state in which the first filter notes the request
 //	attributes.go  how each attribute of a request gets out of Envoy
 //	pick.go        the same for query parameters and cookies
@@ -19,6 +19,7 @@
 //	exceptions.go  what lifts a rule: a missing key, except, or a rule that replaces it
 //	fallback.go    the buckets that limit what fails open
 //	layers.go      the filters that choose and charge those buckets
+//	retryafter.go  the wait that they tell a denied client
 //	condition.go   the conditions of Envoy's rbac filter, and how they are written
 //
 // The targets:
@@ -100,12 +101,18 @@ type Config struct {
 type Generator struct {
 	// Warnings are what the user must know or do beyond applying the output.
 	Warnings []string
+	// Notes tell the numbers that the output has and the policies do not show.
+	Notes []string
 
 	cfg    Config
 	domain *policy.Domain
 	hash   string
 	// rules are the policies with match, per or cost.
 	rules []*policy.Policy
+	// outageLimits has those of the rules that fail open.
+	outageLimits map[*policy.Policy]proxies.OutageLimit
+	// said has the warnings and notes, so that none is repeated.
+	said map[string]bool
 	// anchors are the names that YAML anchors of the output were given, without their numbers.
 	anchors []string
 }
@@ -144,6 +151,10 @@ func New(domain *policy.Domain, cfg Config) (*Generator, error) {
 	if faults := CheckAttributes(domain); faults != nil {
 		return nil, faults
 	}
+	g.outageLimits, g.said = map[*policy.Policy]proxies.OutageLimit{}, map[string]bool{}
+	for _, l := range proxies.OutageLimits(domain) {
+		g.outageLimits[l.Policy] = l
+	}
 	for _, r := range g.rules {
 		for _, k := range r.Spec.Keys {
 			switch k.Source {
@@ -160,13 +171,19 @@ func New(domain *policy.Domain, cfg Config) (*Generator, error) {
 
 // Manifest returns that of a proxy which is generated for all policies of a domain.
 func Manifest(domain *policy.Domain, send Send) *proxies.Manifest {
-	g := &Generator{cfg: Config{Send: send}, domain: domain, hash: proxies.Hash(domain), rules: proxies.Matched(domain)}
+	g := &Generator{cfg: Config{Send: send}, domain: domain, rules: proxies.Matched(domain), said: map[string]bool{}}
 	return g.newChain().manifest()
 }
 
 func (g *Generator) warn(format string, args ...any) {
-	if text := fmt.Sprintf(format, args...); !slices.Contains(g.Warnings, text) {
-		g.Warnings = append(g.Warnings, text)
+	g.say(&g.Warnings, fmt.Sprintf(format, args...))
+}
+
+func (g *Generator) note(format string, args ...any) { g.say(&g.Notes, fmt.Sprintf(format, args...)) }
+
+func (g *Generator) say(list *[]string, text string) {
+	if !g.said[text] {
+		g.said[text], *list = true, append(*list, text)
 	}
 }
 

@@ -71,7 +71,7 @@ var (
 
 // Istio applies EnvoyFilters by ascending priority, which is 0 by default, and then by their age.
 const (
-	// repliesPriority puts the reply mapper ahead of the user's. Envoy uses only the first that matches.
+	// repliesPriority puts the reply mappers ahead of the user's. Envoy uses only the first that matches.
 	repliesPriority = -1000
 	// filtersPriority puts the filters around the user's, which may authenticate, set a key or change the path.
 	filtersPriority = 1000
@@ -228,14 +228,14 @@ spec:
 `, f.comment, quote(f.name), quote(namespace), indent(spec))
 }
 
-// replies returns the resource with the reply mapper of a chain, whose filters are in the resource with that name.
+// replies returns the resource with the reply mappers of a chain, whose filters are in the resource with that name.
 func (at patchScope) replies(name string, w selector, c *chain) envoyFilter {
 	manager := fmt.Sprintf(`typed_config:
   "@type": %sfilters.network.http_connection_manager.v3.HttpConnectionManager
   local_reply_config:
-    mappers:%s`, extensions, indent(indent(list([]string{c.mapper()}))))
+    mappers:%s`, extensions, indent(indent(list(c.mappers()))))
 	return envoyFilter{
-		comment: "Makes the 503 of the next resource. It is apart so that it precedes the reply mappers of others.",
+		comment: "Sets the statuses of the next resource. It is apart so that it precedes the reply mappers of others.",
 		name:    name + "-replies", workloads: w, priority: repliesPriority,
 		patches: []string{at.patch("NETWORK_FILTER", at.inManager(), "MERGE", manager)},
 	}

@@ -1,7 +1,6 @@
 package generate
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,7 +9,7 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// The local_ratelimit filter cannot test a note. So the shadow rules of an rbac filter name the policy whose buckets a
+// The local_ratelimit filter cannot test a note. So the shadow rules of an rbac filter name the policy whose bucket a
 // request is charged to. They name only the first that matches, so policies that overlap need different filters, which
 // are called layers here.
 
@@ -21,43 +20,40 @@ const maxOwnLayers = 4
 // fallbackLimits limit the requests of a stage that fail open.
 type fallbackLimits struct {
 	*stage
-	groups []*bucketGroup
-	layers [][]*bucketRule
-}
-
-// bucketGroup has the buckets of one policy, or one bucket that several share.
-type bucketGroup struct {
-	name    string // of its rbac policies, which Envoy tests in the order of their names
 	buckets []*bucket
+	layers  [][]*bucketRule
 }
 
-// bucketRule has the requests that are charged the same cost in the buckets of a group.
+// bucketRule has the requests that are charged the same cost in a bucket.
 type bucketRule struct {
-	group     *bucketGroup
+	bucket    *bucket
 	coverages []*coverage
 }
 
-func (s *stage) fallbackLimits(rules []*policy.Policy) *fallbackLimits {
-	f := &fallbackLimits{stage: s}
-	for _, b := range s.buckets(rules) {
-		if last := len(f.groups) - 1; last >= 0 && slices.Equal(f.groups[last].buckets[0].rules, b.rules) {
-			f.groups[last].buckets = append(f.groups[last].buckets, b)
-		} else {
-			f.groups = append(f.groups, &bucketGroup{name: b.id, buckets: []*bucket{b}})
-		}
+// cost returns that of the rule's alternatives, if they have their own, and otherwise that of the policy.
+func (r *bucketRule) cost() cost {
+	if own := r.coverages[0].cost; own > 0 && !r.bucket.CountsRequests {
+		return fixedCost(max(own, r.bucket.rules[0].MinCost))
 	}
+	return r.bucket.cost
+}
+
+func (s *stage) fallbackLimits(rules []*policy.Policy) *fallbackLimits {
+	f := &fallbackLimits{stage: s, buckets: s.buckets(rules)}
 	var bucketRules []*bucketRule
-	for _, g := range f.groups {
-		var ofGroup []*bucketRule
-		for _, c := range s.coverages(g.buckets[0].rules) {
-			ofGroup = append(ofGroup, &bucketRule{g, []*coverage{c}})
+	for _, b := range f.buckets {
+		var ofBucket []*bucketRule
+		for _, c := range s.coverages(b.rules) {
+			ofBucket = append(ofBucket, &bucketRule{b, []*coverage{c}})
 		}
-		bucketRules = append(bucketRules, merged(ofGroup, func(s *bucketRule) any { return s.coverages[0].cost },
+		bucketRules = append(bucketRules, merged(ofBucket, func(s *bucketRule) any { return s.coverages[0].cost },
 			func(into, s *bucketRule) { into.coverages = append(into.coverages, s.coverages...) })...)
 	}
 	sharesLayers := len(bucketRules) > maxOwnLayers
-	if sharesLayers {
-		f.rankGroups()
+	if sharesLayers { // The strictest is tested first.
+		for rank, b := range slices.SortedStableFunc(slices.Values(f.buckets), byRate) {
+			b.name = fmt.Sprintf("%03d/%s", 1+rank, b.name)
+		}
 	}
 	for _, next := range bucketRules {
 		i := slices.IndexFunc(f.layers, func(layer []*bucketRule) bool {
@@ -71,20 +67,9 @@ func (s *stage) fallbackLimits(rules []*policy.Policy) *fallbackLimits {
 	return f
 }
 
-// rankGroups renames the groups so that the strictest is tested first.
-func (f *fallbackLimits) rankGroups() {
-	byRate := func(a, b *bucket) int { return cmp.Compare(a.perSecond(), b.perSecond()) }
-	strictestFirst := slices.SortedStableFunc(slices.Values(f.groups), func(a, b *bucketGroup) int {
-		return byRate(slices.MinFunc(a.buckets, byRate), slices.MinFunc(b.buckets, byRate))
-	})
-	for rank, g := range strictestFirst {
-		g.name = fmt.Sprintf("%03d/%s", 1+rank, g.name)
-	}
-}
-
 // overlaps tells whether two rules have the same name, or an ordinary request may belong to both.
 func (s *bucketRule) overlaps(other *bucketRule) bool {
-	return s.group == other.group || anyPair(s.coverages, other.coverages, func(a, b *coverage) bool {
+	return s.bucket == other.bucket || anyPair(s.coverages, other.coverages, func(a, b *coverage) bool {
 		hostsOverlap := func(a, b string) bool { return match.CoversHost(a, b) || match.CoversHost(b, a) }
 		return anyPair(a.hosts, b.hosts, hostsOverlap) && anyPair(a.paths, b.paths, pathPattern.overlaps)
 	})
@@ -117,7 +102,7 @@ func (f *fallbackLimits) layerRules(i int, w *rbacWriter) string {
 	var policies []string
 	for _, s := range f.layers[i] {
 		policies = append(policies, fmt.Sprintf("%s:\n  permissions: %s\n  principals:%s",
-			quote(s.group.name), f.undecided(w), indent(w.principals(f.covers(s.coverages)))))
+			quote(s.bucket.name), f.undecided(w), indent(w.principals(f.covers(s.coverages)))))
 	}
 	return shadowRules(f.layerPrefix(i), policies)
 }
@@ -126,24 +111,16 @@ func (f *fallbackLimits) layerRules(i int, w *rbacWriter) string {
 func (f *fallbackLimits) limiter() string {
 	var entries, descriptors []string
 	for i, layer := range f.layers {
-		for _, s := range layer {
-			for _, b := range s.group.buckets {
-				actions, _ := f.bucketKey(b)
-				cost := b.cost
-				if ofAlternative := s.coverages[0].cost; ofAlternative > 0 && b.countsCost {
-					cost = fixedCost(max(ofAlternative, b.rules[0].MinCost))
-				}
-				actions = slices.Insert(actions, 0, fromShadowRules(policy.RouteKey, f.layerPrefix(i)))
-				entries = append(entries, "actions:"+list(actions)+cost)
-			}
+		for _, r := range layer {
+			actions, _ := f.bucketKey(r.bucket)
+			actions = slices.Insert(actions, 0, fromShadowRules(policy.RouteKey, f.layerPrefix(i)))
+			entries = append(entries, "actions:"+list(actions)+r.cost().hitsAddend)
 		}
 	}
-	for _, g := range f.groups {
-		for _, b := range g.buckets {
-			_, keys := f.bucketKey(b)
-			descriptors = append(descriptors, fmt.Sprintf("entries: [{key: %s, value: %s}, %s]\ntoken_bucket: %s",
-				policy.RouteKey, quote(g.name), strings.Join(keys, ", "), tokenBucket(b.limit)))
-		}
+	for _, b := range f.buckets {
+		_, keys := f.bucketKey(b)
+		descriptors = append(descriptors, fmt.Sprintf("entries: [{key: %s, value: %s}, %s]\ntoken_bucket: %s",
+			policy.RouteKey, quote(b.name), strings.Join(keys, ", "), b.tokenBucket()))
 	}
 	return filter(f.suffix()+".fail_open", "Limits the requests that were given a bucket, in this Envoy.",
 		"local_ratelimit.v3.LocalRateLimit", fmt.Sprintf(`stat_prefix: ratelimit_fallback
@@ -151,15 +128,17 @@ filter_enabled: {default_value: {numerator: 100}}
 filter_enforced: {default_value: {numerator: 100}}
 rate_limited_as_resource_exhausted: true
 max_dynamic_descriptors: 10000
+response_headers_to_add:%s
 rate_limits:%s
-descriptors:%s`, list(entries), list(descriptors)))
+descriptors:%s`, list(f.denialHeaders()), list(entries), list(descriptors)))
 }
 
-// bucketKey returns the actions that follow the name of the group, and the entries of the descriptor that they match.
+// bucketKey returns the actions that follow the name of the bucket, and the entries of the descriptor that they match.
 // A request counts if it goes to a cluster, and not for the second time after an internal redirect.
 func (f *fallbackLimits) bucketKey(b *bucket) (actions, entries []string) {
-	counts := fmt.Sprintf("has(xds.cluster_name) && size(%s) == 0 ? %s : ''", redirectsNote.inCEL(), celString(b.id))
-	actions, entries = []string{expression("bucket", counts)}, []string{"{key: bucket, value: " + quote(b.id) + "}"}
+	id := b.rules[0].Endpoint.ID
+	counts := fmt.Sprintf("has(xds.cluster_name) && size(%s) == 0 ? %s : ''", redirectsNote.inCEL(), celString(id))
+	actions, entries = []string{expression("bucket", counts)}, []string{"{key: bucket, value: " + quote(id) + "}"}
 	for _, k := range b.keys {
 		ofKey, keys := f.fallbackKey(b.rules[0], k)
 		actions, entries = append(actions, ofKey...), append(entries, keys)

@@ -14,8 +14,8 @@ import (
 )
 
 // Envoy applies only the first local reply mapper that matches, and the outage filter's reply is a 403 until ours has
-// changed it. So ours go first: a variant of each mapper of the user's that would match the 503 of
-// failure_mode_deny, with the flag RLSE, and then the plain one.
+// changed it. So ours go first: those for the statuses of policies, a variant of each mapper of the user's that would
+// match the 503 of failure_mode_deny, with the flag RLSE, and then the plain one for the 503.
 
 // intoMappers puts the generated mappers ahead of those of the user.
 func (c *chain) intoMappers(m *manager) error {
@@ -23,12 +23,15 @@ func (c *chain) intoMappers(m *manager) error {
 	if err != nil {
 		return err
 	}
-	mappers, plain := ensureList(replies, "mappers"), parseGenerated(c.mapper())
+	mappers, plain := ensureList(replies, "mappers"), parseGenerated(c.unavailableMapper())
 	if get(replies, "body_format") != nil {
 		unset(plain, "body_format_override")
 		set(plain, "body", plainBody())
 	}
 	var generated []*yaml.Node
+	for _, text := range statusMappers() {
+		generated = append(generated, parseGenerated(text))
+	}
 	for _, own := range mappers.Content {
 		variant := envoyconf.Clone(own)
 		envoyconf.Walk(variant, func(n *yaml.Node) { n.Anchor = "" })

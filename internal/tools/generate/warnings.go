@@ -168,6 +168,6 @@ func (g *Generator) warnOfFile(f *envoyFile) {
 		g.warn("the listeners in %s are not edited: run this command with --into %[1]s", f.ldsPath())
 	case f.discovers("lds"):
 		g.warn("the listeners from the xDS management server (LDS or ADS) are not edited: " +
-			"run this command without --into, and give the filters and the mapper to that server")
+			"run this command without --into, and give the filters and the mappers to that server")
 	}
 }

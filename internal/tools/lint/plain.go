@@ -151,7 +151,7 @@ func (l *linter) plainEntries(r *route, q question) {
 				l.warn("forgeable", r.name, "a client avoids its limit by changing "+e.chosen+": another value, another bucket")
 			}
 		default:
-			l.repeatable(r, e)
+			l.repeatable(r, e, l.domain(q))
 		}
 	}
 }
@@ -171,9 +171,13 @@ func (l *linter) unsentInList(r *route, list string, entries []entry) {
 }
 
 // repeatable finds a header of which the backend gets more values than the service.
-func (l *linter) repeatable(r *route, e entry) {
+func (l *linter) repeatable(r *route, e entry, d *policy.Domain) {
 	if e.header == "" || e.header == match.PreflightHeader || alwaysThere.MatchString(e.header) {
 		return
+	}
+	reads := func(p *policy.Policy) bool { return slices.Contains(p.Spec.Attributes(), match.ContentTypeHeader) }
+	if e.header == match.ContentTypeHeader.Field && (d == nil || !slices.ContainsFunc(proxies.Matched(d), reads)) {
+		return // It only tells the service to answer in gRPC.
 	}
 	overwrites := func(o *corev3.HeaderValueOption) bool {
 		isSet := o.GetAppendAction() == corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD ||

@@ -164,6 +164,9 @@ func (l *linter) outdated(of *listener, r proxies.Report) {
 	for _, gap := range r.Gaps[:min(len(r.Gaps), most)] {
 		l.fail("stale", of.name, "policy "+gap.Policy+" is not enforced: the proxy "+gap.Why)
 	}
+	if r.IgnoresStatuses {
+		l.warn("stale", of.name, "the proxy answers 429 where a policy has chosen another status")
+	}
 	switch {
 	case len(r.Gaps) > most:
 		l.fail("stale", of.name, fmt.Sprintf("%d more policies are not enforced", len(r.Gaps)-most))

@@ -44,6 +44,10 @@ policies:
     per: {tenant: {header: x-tenant}}
     running: {limit: 1, for_at_most: 10min}
     fail_mode: fail_closed
+  - endpoint_id: paid
+    match: {path_prefix: /paid}
+    always: deny
+    response: {status: 402}
   # These match the calls to the service, so every scenario with sidecars fails if those of the service enforce them.
   - endpoint_id: service
     match: {hosts: [ratelimit]}

@@ -1,6 +1,7 @@
 # The test appends the LLM budget of the guide.
 domain: gateway
 policies:
+- {endpoint_id: paid, match: {path_prefix: /paid}, always: deny, response: {status: 402}}
 - {endpoint_id: blocked, match: {path: /blocked}, always: deny}
 - endpoint_id: limited
   match: [{path_prefix: /limited}, {path: /global}, {path: /local}]
