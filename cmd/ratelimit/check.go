@@ -30,7 +30,7 @@ func (checkCmd) Help() string {
 	return `Reads the files as serve does and shows what they enforce. If anything is wrong it ends with exit code 1 and
 prints every error: its position, what is wrong and what would be right. Check all files of a domain together, or
 their directory. Files of envoyproxy/ratelimit can be checked as well. Warnings change the exit code only with
---strict.
+--strict. Notes point out numbers that may not mean what they seem, and never change it.
 
   ratelimit check policies/
   ratelimit check policies/*.yaml && git commit
@@ -43,6 +43,7 @@ type checkReport struct {
 	Valid   bool            `json:"valid"`
 	Domains []checkedDomain `json:"domains"`
 	Changes *preview.Report `json:"changes,omitempty"`
+	Notes   []diagnostic    `json:"notes,omitempty"`
 	diagnostics
 }
 
@@ -81,11 +82,13 @@ func (c *checkCmd) Run(s *streams) error {
 
 func printChanges(s *streams, set *policy.Set, changes *preview.Report) error {
 	fmt.Fprint(s.err, warningLines(s.err, set.Warnings()))
-	var warnings policy.Faults
+	var notes, warnings policy.Faults
 	for _, name := range set.Domains() {
+		notes = append(notes, set.Domain(name).Notes()...)
 		warnings = append(warnings, domainWarnings(set.Domain(name))...)
 	}
-	_, err := fmt.Fprint(s.out, changes, warningLines(s.out, append(warnings, changes.Warnings...)))
+	warnings = append(warnings, changes.Warnings...)
+	_, err := fmt.Fprint(s.out, changes, labelledLines(s.out, "note:", notes), warningLines(s.out, warnings))
 	return err
 }
 
@@ -98,8 +101,8 @@ func printPolicies(s *streams, set *policy.Set) error {
 		for _, p := range d.Policies() {
 			blocks = append(blocks, describe.Block(p))
 		}
-		if warnings := domainWarnings(d); len(warnings) > 0 {
-			blocks = append(blocks, warningLines(s.out, warnings))
+		if text := labelledLines(s.out, "note:", d.Notes()) + warningLines(s.out, domainWarnings(d)); text != "" {
+			blocks = append(blocks, text)
 		}
 	}
 	_, err := fmt.Fprint(s.out, strings.Join(blocks, "\n"))
@@ -144,7 +147,7 @@ func newCheckReport(set *policy.Set, err error) checkReport {
 		for _, p := range d.Policies() {
 			checked.Policies = append(checked.Policies, describe.DetailsOf(p))
 		}
-		report.Domains = append(report.Domains, checked)
+		report.Domains, report.Notes = append(report.Domains, checked), appendFaults(report.Notes, d.Notes())
 		report.Warnings = appendFaults(report.Warnings, domainWarnings(d))
 	}
 	return report
@@ -184,9 +187,13 @@ func appendFaults(list []diagnostic, faults policy.Faults) []diagnostic {
 }
 
 func warningLines(to io.Writer, warnings policy.Faults) string {
+	return labelledLines(to, "warning:", warnings)
+}
+
+func labelledLines(to io.Writer, label string, faults policy.Faults) string {
 	var text strings.Builder
-	for _, w := range warnings {
-		fmt.Fprintln(&text, "warning:", w)
+	for _, f := range faults {
+		fmt.Fprintln(&text, label, f)
 	}
 	return wrapFor(to, text.String())
 }
