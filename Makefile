@@ -40,10 +40,10 @@ run: build ## Try it: service, Envoy and backends on this machine; REDIS=1 keeps
 	@$(GO) build -o $(BIN)/trial ./tools/trial
 	@exec $(BIN)/trial run --ratelimit $(BIN)/ratelimit $(if $(REDIS),--redis) $(if $(QUOTAS),--quotas deploy/envoy/quotas.yaml)
 
-try: build ## Run Envoy, the service and a backend with POLICIES=file-or-directory, as the guides in docs/guides do
+try: build ## Run Envoy, the service and a backend with POLICIES=file-or-directory, as the guides do; REDIS=1 adds Redis
 	@scripts/envoy.sh >/dev/null
 	@$(GO) build -o $(BIN)/trial ./tools/trial
-	@exec $(BIN)/trial try --ratelimit $(BIN)/ratelimit --policies "$(POLICIES)"
+	@exec $(BIN)/trial try --ratelimit $(BIN)/ratelimit --policies "$(POLICIES)" $(if $(REDIS),--redis)
 
 build: ## Build the service into .cache/bin
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w -X main.version=$(VERSION)' -o $(BIN)/ratelimit ./cmd/ratelimit

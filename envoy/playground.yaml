@@ -1,4 +1,4 @@
-# The Envoy of the guides in docs/guides, without rate limits. `make try` passes it through
+# The Envoy of the guides and runbooks, without rate limits. `make try` passes it through
 # `ratelimit generate envoy --into`, and runs the result. It needs Envoy 1.38 or later, for sse_to_metadata.
 admin:
   address: {socket_address: {address: 127.0.0.1, port_value: 9901}}
@@ -20,7 +20,36 @@ static_resources:
             typed_config:
               "@type": type.googleapis.com/envoy.extensions.access_loggers.stream.v3.StdoutAccessLog
               log_format: {text_format_source: {inline_string: "%REQ(:method)% %REQ(:path)% %RESPONSE_CODE% %RESPONSE_CODE_DETAILS%\n"}}
+          - name: envoy.access_loggers.file
+            typed_config:
+              "@type": type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog
+              path: access.log
+              log_format:
+                json_format:
+                  start_time: "%START_TIME%"
+                  method: "%REQ(:method)%"
+                  path: "%REQ(:path)%"
+                  client_address: "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%"
+                  response_code: "%RESPONSE_CODE%"
+                  response_code_details: "%RESPONSE_CODE_DETAILS%"
+                  denied_for: "%DYNAMIC_METADATA(envoy.filters.http.ratelimit:denied_for)%"
+                  endpoint_id: "%DYNAMIC_METADATA(envoy.filters.http.ratelimit:endpoint_id)%"
           http_filters: &filters
+          # It stops a flood from one address before the service is called.
+          - name: ceiling
+            typed_config:
+              "@type": type.googleapis.com/envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit
+              stat_prefix: ceiling
+              filter_enabled: {default_value: {numerator: 100}}
+              filter_enforced: {default_value: {numerator: 100}}
+              rate_limited_as_resource_exhausted: true
+              response_headers_to_add: [{header: {key: retry-after, value: "1"}}]
+              max_dynamic_descriptors: 10000
+              rate_limits: [{actions: [{remote_address: {}}]}]
+              descriptors:
+              - entries: [{key: remote_address}]
+                token_bucket: {max_tokens: 1000, tokens_per_fill: 200, fill_interval: 1s}
+
           - name: envoy.filters.http.cors
             typed_config: {"@type": type.googleapis.com/envoy.extensions.filters.http.cors.v3.Cors}
 
@@ -40,6 +69,18 @@ static_resources:
             typed_config:
               "@type": type.googleapis.com/envoy.extensions.filters.http.basic_auth.v3.BasicAuth
               users: {inline_string: "alice:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ="}
+
+          # The route /partner enables it.
+          - name: envoy.filters.http.api_key_auth
+            disabled: true
+            typed_config:
+              "@type": type.googleapis.com/envoy.extensions.filters.http.api_key_auth.v3.ApiKeyAuth
+              key_sources: [{header: x-api-key}]
+              credentials:
+              - {key: old-key-of-acme, client: acme}
+              - {key: new-key-of-acme, client: acme}
+              - {key: key-of-globex, client: globex}
+              forwarding: {header: x-customer, hide_credentials: true}
 
           # These two copy the usage from a JSON body or an event stream to the metadata llm. The first would
           # skip a content type with a charset by default, and the second an event above 8 KiB. The route /v1/chat
@@ -91,6 +132,10 @@ static_resources:
                 route: {cluster: backend}
                 typed_per_filter_config:
                   envoy.filters.http.basic_auth: {"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, config: {}}
+              - match: {prefix: /partner}
+                route: {cluster: backend}
+                typed_per_filter_config:
+                  envoy.filters.http.api_key_auth: {"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, config: {}}
               - match: {prefix: /}
                 route: {cluster: backend, timeout: 0s}
 

@@ -24,7 +24,7 @@ import (
 type bucketCmd struct {
 	redisFlags
 	descriptorFlags
-	requestFlags `set:"client_address="` // An invented address would show the bucket of somebody else.
+	requestFlags
 
 	Limit  string `env:"-" placeholder:"RATE" help:"The rate limit override that Envoy sends with the descriptor, like 100/h."`
 	JSON   bool   `name:"json" env:"-" help:"Print JSON, as the HTTP API does for one descriptor."`
@@ -94,7 +94,11 @@ func (c *bucketCmd) Run(s *streams, env environment) error {
 		err = writeUsage(s.out, redis.KeyPrefix, found, covered, request != nil)
 	}
 	if request != nil {
+		s.printUnchecked(lookup.UncheckedFor(domain, request)...)
 		return errors.Join(err, missingKeys(covered))
+	}
+	if !c.Reset {
+		s.printUnchecked(lookup.UncheckedBeside(domain, descriptor.Entries)...)
 	}
 	if descriptor.Override.Set && domain.Match(covered[0].Entries) == nil {
 		fmt.Fprintf(s.err, "This bucket is used only if Envoy sends these keys in this order, with a limit, because %v\n",
@@ -105,7 +109,7 @@ func (c *bucketCmd) Run(s *streams, env environment) error {
 
 // arguments returns the request that the arguments describe, or else their descriptor.
 func (c *bucketCmd) arguments() (request *match.Description, d evaluator.Descriptor, err error) {
-	if isRequest(c.Entries) {
+	if lookup.IsRequest(c.Entries) {
 		request, err = c.request(c.Entries[0], c.Entries[1])
 		return request, d, errors.Join(err,
 			refuse(c.Limit != "", "--limit: is only for KEY=VALUE"),
@@ -234,6 +238,9 @@ func notes(c *evaluator.Coverage, p *usage.Policy) (all []string) {
 		all = append(all, "denies a request without "+c.Missing.Name)
 	case p.CostTooHigh > 0:
 		all = append(all, fmt.Sprintf("denies the request, whose cost of %d never fits", p.CostTooHigh))
+	case p.Always != "" && c.ListedBy != nil && c.ListedBy.Always == p.Always:
+		all = append(all, fmt.Sprintf("%s, regardless of usage, by the override at %s:%d",
+			describe.Always(p.Always), c.ListedBy.File, c.ListedBy.Line))
 	case p.Always != "":
 		all = append(all, describe.Always(p.Always)+", regardless of usage")
 	case missing != "":

@@ -129,6 +129,8 @@ overrides: [{when: {tenant: friend}, always: admit}, {when: {tenant: abuser}, al
 
 const inlineDaily = "sliding_window: {limit: 9, window: 1d}, fail_mode: fail_open"
 
+var saysAllowed = regexp.MustCompile(`allow(ed|s)?\b`)
+
 // The steps run in order, so those that show usage also prove that no rejected reset has changed it.
 func TestBucket_FindsACustomerOrNamesWhatIsMissing(t *testing.T) {
 	t.Parallel()
@@ -147,7 +149,8 @@ func TestBucket_FindsACustomerOrNamesWhatIsMissing(t *testing.T) {
 		{"tenant=acme plan=free endpoint_id=api", 0, "0 of 2"},
 		{"tenant=acme plan=free endpoint_id=api --limit 5/d", 0, "3 of 5"},
 		{"tenant=acme plan=free endpoint_id=api --limit 5/d --reset", 1, "give endpoint_id=api plan=VALUE tenant=VALUE"},
-		{"endpoint_id=api tenant=acme --reset", 1, `take:\n  api: endpoint_id=api plan=VALUE tenant=VALUE \(plan is missing\)`},
+		{"endpoint_id=api plan=free --reset", 1, `take:\n  api: endpoint_id=api plan=VALUE tenant=VALUE \(tenant is missing\)`},
+		{"endpoint_id=api tenant=acme", 1, "plan is missing"},
 		{"endpoint_id=api tenat=acme plan=free", 1, `tenant is missing, leave out "tenat"`},
 		{"endpoint_id=api tenant=acme tenant=other plan=free --reset", 1, `leave out "tenant"`},
 		{"endpoint_id=apy tenant=acme plan=free", 1, "take:\n  api: [^\n]*endpoint_id has another value"},
@@ -170,8 +173,10 @@ func TestBucket_FindsACustomerOrNamesWhatIsMissing(t *testing.T) {
 		{"GET /guests", 1, "8 of 9.*for requests without user.*no header x-user"},
 		{"GET /optional", 1, "no header x-user"},
 		{"GET /login", 1, "no client_address"},
-		{"GET /login --client-address 192.0.2.7 -H x-key:abuser", 0, "9 of 9.*always deny"},
+		{"GET /login --client-address 192.0.2.7 -H x-key:abuser", 0, `9 of 9.*always deny.*mesh.yaml:\d+`},
 		{"GET /other", 1, "no policy covers.*\n  api: "},
+		{"GET /login --client-address 192.0.2.7", 0, "9 of 9.*not checked: .*add -H 'x-key: VALUE'"},
+		{"tenant=acme endpoint_id=api --reset", 0, "2 of 2"},
 		{"tenant=acme endpoint_id=api plan= --reset", 0, "2 of 2"},
 		{request, 0, "2 of 2.*7 of 9"},
 		{"endpoint_id=pool tenant=acme --reset", 0, "9 of 9.*warning: all values of tenant share"},
@@ -180,7 +185,7 @@ func TestBucket_FindsACustomerOrNamesWhatIsMissing(t *testing.T) {
 	} {
 		got := ratelimit(t, slices.Concat([]string{"bucket"}, flags, strings.Fields(c.args))...)
 		text := got.out + got.errOut
-		if got.code != c.code || !regexp.MustCompile("(?s)"+c.want).MatchString(text) || strings.Contains(text, "allow") {
+		if got.code != c.code || !regexp.MustCompile("(?s)"+c.want).MatchString(text) || saysAllowed.MatchString(text) {
 			t.Errorf("%s: want exit code %d and %q, got %d:\n%s", c.args, c.code, c.want, got.code, text)
 		}
 	}

@@ -18,11 +18,13 @@ import (
 )
 
 type checkCmd struct {
-	Against []string      `placeholder:"OLD" sep:"none" env:"-" help:"Show what changes from this old file or directory. Repeatable."`
-	Send    generate.Send `enum:"all,matching" default:"all" env:"-" help:"With --against: the --send of your proxies, all or matching."`
-	Strict  bool          `env:"-" help:"Exit with code 1 if there is a warning."`
-	JSON    bool          `name:"json" env:"-" help:"Print the policies, warnings and errors as JSON."`
-	Files   []string      `arg:"" name:"FILE" help:"Policy file, or directory of *.yaml and *.yml files."`
+	Against     []string      `placeholder:"OLD" sep:"none" env:"-" help:"Show what changes from this old file or directory. Repeatable."`
+	Send        generate.Send `enum:"all,matching" default:"all" env:"-" help:"With --against: the --send of your proxies, all or matching."`
+	Regenerated bool          `env:"-" help:"With --against: the proxies are generated again before the edit is deployed, so that is no warning."`
+	Strict      bool          `env:"-" help:"Exit with code 1 if there is a warning."`
+	JSON        bool          `name:"json" env:"-" help:"Print the policies, warnings and errors as JSON."`
+	Files       []string      `arg:"" optional:"" name:"FILE" help:"Policy file, or directory of *.yaml and *.yml files."`
+	Policies    []string      `sep:"none" env:"-" placeholder:"PATH" help:"The same as FILE, as the other commands take it. Repeatable."`
 }
 
 // Help implements kong.HelpProvider.
@@ -56,12 +58,23 @@ type checkedDomain struct {
 	Policies         []describe.Details `json:"policies"`
 }
 
+func (d checkedDomain) hasMatch() bool {
+	return slices.ContainsFunc(d.Policies, func(p describe.Details) bool { return p.Match != nil })
+}
+
 // Run prints the policies or what changes in them, or every error.
 func (c *checkCmd) Run(s *streams) error {
-	set, err := policy.LoadAs(limitFiles(), c.Files...)
-	report := newCheckReport(set, err)
+	paths := slices.Concat(c.Files, c.Policies)
+	if len(paths) == 0 {
+		return &usageError{command: "check", err: errors.New("name a policy file or a directory")}
+	}
+	set, err := policy.LoadAs(limitFiles(), paths...)
+	report, teams := newCheckReport(set, err), teamsWithoutPlatform(paths)
+	if report.Warnings = appendFaults(report.Warnings, teams); !c.JSON {
+		fmt.Fprint(s.err, warningLines(s.err, teams))
+	}
 	if err == nil && len(c.Against) > 0 {
-		report.Changes = preview.Against(limitFiles(), c.Against, set, c.Send)
+		report.Changes = preview.Against(limitFiles(), c.Against, set, preview.Proxies{Send: c.Send, AreRegenerated: c.Regenerated})
 		report.Warnings = appendFaults(report.Warnings, report.Changes.Warnings)
 	}
 	switch {
@@ -73,6 +86,9 @@ func (c *checkCmd) Run(s *streams) error {
 		err = printChanges(s, set, report.Changes)
 	default:
 		err = printPolicies(s, set)
+	}
+	if err == nil && !c.JSON && slices.ContainsFunc(report.Domains, checkedDomain.hasMatch) {
+		s.printUnchecked("whether your proxies enforce these policies. ratelimit lint checks that")
 	}
 	if err == nil && c.Strict && len(report.Warnings) > 0 {
 		return fmt.Errorf("--strict: %s", counted(len(report.Warnings), "warning", "warnings"))

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 )
 
 // unwrapped replaces line breaks and alignment by single spaces.
@@ -229,6 +230,28 @@ func TestCheck_StrictFailsOnlyOnAWarning(t *testing.T) {
 		got := ratelimit(t, append([]string{"check"}, c.args...)...)
 		if got.code != c.code || !strings.Contains(got.out, c.out) {
 			t.Errorf("%v: got exit code %d and\n%s%s\nwant %d and %q", c.args, got.code, got.out, got.errOut, c.code, c.out)
+		}
+	}
+}
+
+func TestCheck_TakesThePoliciesAsTheOtherCommandsDo(t *testing.T) {
+	path := policyFile(t, mesh)
+	if got, want := ratelimit(t, "check", "--policies", path), ratelimit(t, "check", path); got != want || got.code != 0 {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+	if got := ratelimit(t, "check"); got.code != exitUsage {
+		t.Errorf("without a file: %+v", got)
+	}
+}
+
+func TestCheck_PrintsTheTimestampForARelativeUntil(t *testing.T) {
+	for _, until := range []string{"2h", "+2h", "in 2 hours", "120min"} {
+		earliest := time.Now().Add(2 * time.Hour).Truncate(time.Second)
+		got := ratelimit(t, "check", policyFile(t, mesh+"overrides: [{when: {tenant: a}, always: deny, until: "+until+"}]"))
+		_, text, _ := strings.Cut(strings.TrimSpace(got.errOut), "write until: ")
+		at, err := time.Parse(time.RFC3339, strings.SplitN(text, "\n", 2)[0])
+		if got.code != 1 || err != nil || at.Before(earliest) || at.After(time.Now().Add(2*time.Hour)) {
+			t.Errorf("%s: %+v", until, got)
 		}
 	}
 }

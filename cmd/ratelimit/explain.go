@@ -13,7 +13,7 @@ import (
 
 type explainCmd struct {
 	descriptorFlags
-	requestFlags `set:"client_address=192.0.2.1"`
+	requestFlags
 
 	JSON bool `name:"json" env:"-" help:"Print the explanation, warnings and errors as JSON."`
 }
@@ -40,7 +40,7 @@ Give the entries in the order of Envoy's actions.
   ratelimit explain --policies policies/ --domain mesh endpoint_id=resumint.tailor tenant=acme
   ratelimit explain --policies policies/ --domain mesh path=/api/v1/users 'note=a value may hold = and spaces'
 
-For policies with match and per, give a method and a URL instead:
+For policies with match and per, give a method and a URL instead. The client's address is 192.0.2.1 unless you give it:
 
   ratelimit explain --policies policies/ POST https://api.example.com/ocr -H 'x-tenant: acme'
 
@@ -58,7 +58,7 @@ type explainReport struct {
 func (c *explainCmd) Run(s *streams) error {
 	descriptor, err := describe.ParseDescriptor(c.Entries)
 	var request *match.Description
-	if isRequest(c.Entries) {
+	if lookup.IsRequest(c.Entries) {
 		request, err = c.request(c.Entries[0], c.Entries[1])
 	}
 	if err != nil {
@@ -70,18 +70,16 @@ func (c *explainCmd) Run(s *streams) error {
 	if err == nil {
 		domain, err = c.choose(set)
 	}
-	unmatched := describe.ErrUnmatched
 	switch {
 	case err != nil:
 	case request != nil:
-		e, unmatched = describe.NewExplanation(domain), lookup.UnmatchedError(domain)
-		err = lookup.Explain(e, domain, request)
+		e, err = lookup.Explain(domain, request)
 	default:
-		e = describe.Explain(domain, descriptor)
+		e = lookup.ExplainDescriptor(domain, descriptor)
 	}
 	printErr := c.print(s, e, set, err)
 	if err == nil && !e.IsMatched() {
-		err = unmatched
+		err = lookup.UnmatchedError(domain, request != nil)
 	}
 	return s.wrapError(errors.Join(err, printErr))
 }
@@ -95,6 +93,7 @@ func (c *explainCmd) print(s *streams, e *describe.Explanation, set *policy.Set,
 		fmt.Fprint(s.err, warningLines(s.err, set.Warnings()))
 	}
 	_, err := fmt.Fprint(s.out, e)
+	s.printUnchecked(e.Unchecked...)
 	return err
 }
 

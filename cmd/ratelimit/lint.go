@@ -44,5 +44,11 @@ func (c *lintCmd) Run(s *streams) error {
 	if err != nil {
 		return err
 	}
+	if cfg.Policies == nil {
+		found.Results = append(found.Results, report.Result{
+			Check: "policies", Status: report.Skip, Remedy: "add --policies with the files of the service",
+			Reason: "no policies were given, so it is not checked whether this configuration enforces them or is stale",
+		})
+	}
 	return c.print(s.out, found, found.Results)
 }

@@ -66,10 +66,13 @@ func TestLint_PrintsJSON(t *testing.T) {
 	if err := json.Unmarshal([]byte(got.out), &report); err != nil {
 		t.Fatalf("%v:\n%s", err, got.out)
 	}
-	if got.code != 1 || report.Schema != 1 || report.Routes != 3 || report.Worst != "fail" || len(report.Results) != 1 {
+	if got.code != 1 || report.Schema != 1 || report.Routes != 3 || report.Worst != "fail" || len(report.Results) != 2 {
 		t.Fatalf("exit code %d, %+v", got.code, report)
 	}
 	if r := report.Results[0]; r.Check != "timeout" || r.Status != "fail" || r.Reason == "" || r.Remedy == "" || len(r.Where) != 2 {
 		t.Errorf("%+v", r)
+	}
+	if r := report.Results[1]; r.Check != "policies" || r.Status != "skip" || !strings.Contains(r.Remedy, "--policies") {
+		t.Errorf("without --policies: %+v", r)
 	}
 }

@@ -15,7 +15,7 @@
 // The other commands are in the files of their names: bucket.go, check.go, drill.go, explain.go, generate.go,
 // health.go, import.go, lint.go, load.go, preflight.go, replay.go, top.go and version.go. The targets of generate are
 // in generate_contour.go, generate_envoy.go, generate_envoygateway.go and generate_istio.go. request.go has the flags
-// that describe an HTTP request to bucket and explain.
+// that describe an HTTP request to bucket and explain, and check_team.go notices a team that checks only its own files.
 package main
 
 import (
@@ -23,10 +23,13 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/alecthomas/kong"
+	kongcompletion "github.com/jotaen/kong-completion"
 	_ "golang.org/x/crypto/x509roots/fallback" // the image has no certificates of public authorities
 )
 
@@ -68,6 +71,8 @@ type cli struct {
 	Drill     drillCmd     `cmd:"" help:"Inject a Redis failure and report what happens to requests."`
 	Load      loadCmd      `cmd:"" help:"Measure a rate limit service under load."`
 	Version   versionCmd   `cmd:"" help:"Show the version (also --version)."`
+
+	Completion kongcompletion.Completion `cmd:"" help:"Show how to turn on tab completion in bash, zsh or fish."`
 }
 
 // streams are where a command writes.
@@ -96,11 +101,11 @@ func run(args []string, stdout, stderr io.Writer) int {
 	if err != nil {
 		return fail(stderr, exitFault, err.Error())
 	}
-	// This is not a flag of the parser, which would also read it from RATELIMIT_VERSION.
-	if len(args) > 0 && args[0] == "--version" {
-		args = append([]string{"version"}, args[1:]...)
+	if os.Getenv("COMP_LINE") != "" { // A shell asks for completions.
+		kongcompletion.Register(parser, kongcompletion.WithExitFunc(func(int) {}))
+		return exitOK
 	}
-	args = acceptOldNames(args)
+	args = acceptOldNames(acceptHabits(args))
 	command := commandOf(parser, args)
 	env, err := c.Serve.readPeer(parser, command)
 	if err != nil {
@@ -108,13 +113,15 @@ func run(args []string, stdout, stderr io.Writer) int {
 	}
 	if command == "" && (c.Serve.peer != nil || len(args) == 0 && os.Getenv("RATELIMIT_POLICIES") != "") {
 		args = []string{"serve"}
+	} else if len(args) == 0 {
+		args = []string{"--help"}
 	}
 	ctx, err := parser.Parse(args)
 	if helped {
 		return exitOK
 	}
 	if err != nil {
-		return fail(stderr, exitUsage, fmt.Sprintf("ratelimit: %v\nTry: ratelimit --help", err))
+		return fail(stderr, exitUsage, explainUsage(err, command))
 	}
 	err = ctx.Run(env)
 	var usage *usageError
@@ -126,6 +133,28 @@ func run(args []string, stdout, stderr io.Writer) int {
 	default:
 		return fail(stderr, exitFault, err.Error())
 	}
+}
+
+// acceptHabits turns "help COMMAND" and "--version" into what the parser knows. As a flag, the parser would also read
+// the latter from RATELIMIT_VERSION.
+func acceptHabits(args []string) []string {
+	switch {
+	case len(args) > 0 && args[0] == "help":
+		return append(slices.Clone(args[1:]), "--help")
+	case len(args) > 0 && args[0] == "--version":
+		return append([]string{"version"}, args[1:]...)
+	default:
+		return args
+	}
+}
+
+// explainUsage returns the text for a command line that the parser has rejected.
+func explainUsage(err error, command string) string {
+	text := err.Error()
+	if regexp.MustCompile(`^unknown flag --policy(,|$)`).MatchString(text) { // The parser would suggest --policy-cache.
+		text = "unknown flag --policy, did you mean \"--policies\"?"
+	}
+	return fmt.Sprintf("ratelimit: %s\nTry: %s --help", text, strings.TrimSpace("ratelimit "+command))
 }
 
 // commandOf returns the command that args ask for, "" if there is none.

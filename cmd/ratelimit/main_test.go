@@ -27,6 +27,9 @@ func TestHelp_Teaches(t *testing.T) {
 			"--redis-password-file", "RATELIMIT_REDIS_PASSWORD", "--budget=20ms", "SIGHUP", "rediss://",
 			"--deny", "--[no-]breaker-early-end", "--[no-]bucket-cache", "--grpc-cert is RATELIMIT_GRPC_CERT",
 		}},
+		{nil, []string{"serve", "check", "explain", "version"}},
+		{[]string{"help"}, []string{"serve", "check", "explain", "version"}},
+		{[]string{"help", "generate", "istio"}, []string{"Usage: ratelimit generate istio"}},
 		{[]string{"check", "--help"}, []string{"FILE", "exit code 1", "ratelimit check policies/"}},
 		{[]string{"explain", "--help"}, []string{"KEY=VALUE", "--domain", "ratelimit explain"}},
 	} {
@@ -52,6 +55,28 @@ func TestVersion_SaysWhatWasBuilt(t *testing.T) {
 func TestVersion_IsAlsoAFlag(t *testing.T) {
 	if got, want := ratelimit(t, "--version"), ratelimit(t, "version"); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+func TestVersion_NamesTheCommitAfterGoInstall(t *testing.T) {
+	info := &debug.BuildInfo{Main: debug.Module{Version: "v0.0.0-20261226120000-0123456789ab"}}
+	if got := buildOf(info).Revision; got != "0123456789ab" {
+		t.Errorf("the revision is %q", got)
+	}
+}
+
+func TestCompletion_OffersCommandsAndFlags(t *testing.T) {
+	for line, want := range map[string]string{"ratelimit bu": "bucket\n", "ratelimit check --reg": "--regenerated\n"} {
+		t.Setenv("COMP_LINE", line)
+		if got := ratelimit(t); got.out != want {
+			t.Errorf("%s: %+v", line, got)
+		}
+	}
+}
+
+func TestUsage_SuggestsPoliciesForPolicy(t *testing.T) {
+	if got := ratelimit(t, "serve", "--policy", "x"); got.code != exitUsage || !strings.Contains(got.errOut, `"--policies"`) {
+		t.Errorf("%+v", got)
 	}
 }
 

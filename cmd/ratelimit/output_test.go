@@ -253,19 +253,22 @@ func TestExplain_JSONKeepsItsFields(t *testing.T) {
 	const rest = `"domain": "shop", "warnings": [], "errors": []`
 	for header, want := range map[string]string{
 		"x-tenant: acme": `"matches": [{` + fmt.Sprintf(shopAPI, 5000) + `, "overrides": [{"file": "mesh.yaml", "line": 16}],
-			"buckets": ["rl:v1:HASH:api:1", "rl:v1:HASH:api:1:block"], "derived_descriptor": ["endpoint_id=api", "tenant=acme"]}]`,
+			"buckets": ["rl:v1:HASH:api:1", "rl:v1:HASH:api:1:block"], "derived_descriptor": ["endpoint_id=api", "tenant=acme"]}],
+			"not_checked": ["how much the client has used, and whether block_for denies it now. ratelimit bucket shows that"]`,
 		"x-tenant: abuser": `"always": "deny", "matches": [{` + fmt.Sprintf(shopAPI, 1000) + `, "listed": "deny", "buckets": [],
 			"overrides": [{"file": "mesh.yaml", "line": 17, "always": "deny", "whole_request": true}],
 			"derived_descriptor": ["endpoint_id=api", "tenant=abuser"]}]`,
 		"x-other: a": `"matches": [{` + fmt.Sprintf(shopAPI, 1000) + `, "missing_key": "tenant", "buckets": [],
-			"derived_descriptor": ["endpoint_id=api", "tenant="]}]`,
+			"derived_descriptor": ["endpoint_id=api", "tenant="]}], "not_checked": [` +
+			`"the rules of allowlists and denylists that depend on the header x-tenant. If the client has one, add -H 'x-tenant: VALUE'"]`,
 	} {
 		mustPrintJSON(t, 0, `{"matched": true, `+want+`, "misses": [`+old+`], `+rest+`}`, append(request, "-H", header)...)
 	}
 	mustPrintJSON(t, 1, `{"matched": false, "matches": [], "misses": [
 		{"endpoint_id": "api", "file": "mesh.yaml", "line": 3, "reason": "entry 1 must have the key \"endpoint_id\""},
 		{"endpoint_id": "old", "file": "mesh.yaml", "line": 14, "reason": "entry 1 must have the key \"endpoint_id\""}],
-		`+rest+`}`, append(explain, "user=ann")...)
+		"not_checked": ["the other policies and lists for the client's requests. To check them, describe a request, `+
+		`like GET /path, in place of KEY=VALUE"], `+rest+`}`, append(explain, "user=ann")...)
 	mustPrintJSON(t, 1, `{"matched": false, "matches": [], "misses": [], "warnings": [], "errors": [
 		{"message": "--domain: \"edge\" is not configured, so all its requests are allowed. Configured: shop"}]}`,
 		append(explain, "--domain", "edge", "user=ann")...)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -146,6 +147,46 @@ func TestStatusPage_ExplainsADescriptor(t *testing.T) {
 		if _, page := s.get(t, "/?"+url.Values{"domain": {"mesh"}, "descriptor": {descriptor}}.Encode()); !strings.Contains(page, want) {
 			t.Errorf("%q is not explained by %q:\n%s", descriptor, want, page)
 		}
+	}
+}
+
+func TestStatusPage_ExplainsARequestAndShowsWarnings(t *testing.T) {
+	t.Parallel()
+	s := startServe(t, nil, "--policies", policyFile(t, `{domain: mesh,
+policies: [{endpoint_id: api, match: {path: /api}, per: {tenant: {header: x-tenant}}, `+inlineDaily+`}],
+overrides: [{when: {tenant: abuser}, always: deny}, {when: {client_address: [203.0.113.0/24, 198.51.100.x]}, always: deny}]}`))
+	for _, c := range []struct {
+		form url.Values
+		want string
+	}{
+		{url.Values{"request": {"GET /other"}, "headers": {"x-tenant: abuser"}}, "always deny"},
+		{url.Values{"request": {"/other"}, "client_address": {"203.0.113.9"}}, "always deny"},
+		{url.Values{"descriptor": {"GET /api\r\nx-tenant: abuser"}}, "always deny"},
+		{url.Values{"request": {"GET /api"}, "headers": {"x-tenant: acme"}}, "not checked: .*--client-address"},
+		{url.Values{"descriptor": {"tenant=acme"}}, "That says nothing about"},
+		{url.Values{"request": {`GET /"><script>`}, "headers": {"</textarea>"}}, `value="GET /&#34;&gt;&lt;script&gt;".*&lt;/textarea&gt;`},
+		{url.Values{}, `id="warnings".*mesh.yaml:3`},
+	} {
+		_, page := s.get(t, "/?"+c.form.Encode())
+		if !regexp.MustCompile("(?s)"+c.want).MatchString(page) || strings.Contains(page, "198.51.100") {
+			t.Errorf("%v: want %q, and no value of a list:\n%s", c.form, c.want, page[strings.Index(page, "<main>"):])
+		}
+	}
+}
+
+func TestStatusPage_TellsWhatEnforcesTheLimitsWithoutRedis(t *testing.T) {
+	t.Parallel()
+	for policies, want := range map[string]string{
+		mesh: ">by each replica, or with 503<",
+		strings.Replace(mesh, "fail_closed", "fail_open", 1): ">by each replica<",
+	} {
+		redis := labtest.NewServer(t, lab.Config{})
+		s := startServe(t, nil, "--policies", policyFile(t, policies), "--redis", redis.URL())
+		redis.Kill()
+		labtest.Eventually(t, want, func() bool {
+			_, page := s.get(t, "/")
+			return strings.Contains(page, want)
+		})
 	}
 }
 

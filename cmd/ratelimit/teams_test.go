@@ -57,3 +57,18 @@ func TestTeams_ShareNoBucketInAnOutage(t *testing.T) {
 		t.Errorf("the team b has no bucket of its own: %s", got.errOut)
 	}
 }
+
+func TestTeams_CheckOfOnlyATeamsDirectorySaysHowToCheckIt(t *testing.T) {
+	platform := withTeams(t, hourly("a", 1, 5, "x-key"), "")
+	team := filepath.Join(platform, "a")
+	for _, text := range []string{"policies: []", "{domain: mesh, policies: [" + hourly("other", 1, 5, "x-key") + "]}"} {
+		if err := os.WriteFile(filepath.Join(team, "p.yaml"), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		for _, path := range []string{team, filepath.Join(team, "p.yaml")} {
+			if got := ratelimit(t, "check", "--strict", path); got.code != 1 || !strings.Contains(got.errOut, "run ratelimit check "+platform) {
+				t.Errorf("%s: %+v", text, got)
+			}
+		}
+	}
+}

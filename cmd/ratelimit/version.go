@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"runtime"
 	"runtime/debug"
 
@@ -22,14 +23,24 @@ func (versionCmd) Run(s *streams) error {
 	return err
 }
 
-// build returns the version, and the revision if the Go toolchain found a repository to read it from.
+// pseudoVersion is what go install makes of a commit without a tag. It builds without the repository.
+var pseudoVersion = regexp.MustCompile(`\d{14}-([0-9a-f]{12})$`)
+
 func build() telemetry.Build {
+	info, _ := debug.ReadBuildInfo()
+	return buildOf(info)
+}
+
+// buildOf returns the version, and the revision if the Go toolchain has noted it. Info can be nil.
+func buildOf(info *debug.BuildInfo) telemetry.Build {
 	b := telemetry.Build{Version: version, Revision: "unknown", GoVersion: runtime.Version()}
-	info, ok := debug.ReadBuildInfo()
-	if !ok {
+	if info == nil {
 		return b
 	}
 	b.Version = cmp.Or(version, info.Main.Version)
+	if commit := pseudoVersion.FindStringSubmatch(info.Main.Version); commit != nil {
+		b.Revision = commit[1]
+	}
 	for _, s := range info.Settings {
 		switch {
 		case s.Key == "vcs.revision":

@@ -52,7 +52,7 @@ func (e *Evaluation) Cover(domain *policy.Domain) ([]Coverage, error) {
 			all = append(all, c)
 		}
 	}
-	if x.Listed != "" {
+	if x.List != nil {
 		all = append(all, Coverage{Rule: e.transactions.find(policy.OverrideID).Rule})
 	}
 	return all, nil

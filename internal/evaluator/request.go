@@ -217,8 +217,8 @@ type Explanation struct {
 	Descriptors [][]policy.Entry
 	// Replaced has the endpoint ids of the policies that another one replaces.
 	Replaced []string
-	// Listed is the answer of an allowlist or a denylist for the whole request, if it is on one.
-	Listed policy.Always
+	// List is the allowlist or the denylist for the whole request, if it is on one.
+	List *policy.Override
 	// Allowlisted has the endpoint ids of the policies that an allowlist lifts.
 	Allowlisted []string
 	// CostTooHigh has the cost of the request, by endpoint id, in each policy that never allows that much.
@@ -244,8 +244,8 @@ func (e *Evaluation) Explain(domain *policy.Domain) (Explanation, error) {
 		if tx.isReplaced && !tx.isDenylisted() {
 			x.Replaced = append(x.Replaced, tx.Policy.Endpoint.ID)
 		}
-		if tx.Policy.Endpoint.ID == policy.OverrideID {
-			x.Listed = tx.Listed()
+		if tx.Policy.Endpoint.ID == policy.OverrideID && tx.Listed() != "" {
+			x.List = tx.ListedBy
 		}
 	}
 	return x, nil

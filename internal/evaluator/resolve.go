@@ -40,6 +40,8 @@ type Rule struct {
 	Tokens, Slots limit.Bucket
 	// Missing is a key of per that the request lacks, and for which it is denied.
 	Missing *match.Key
+	// ListedBy is the last override that has given the answer of Listed, if that is known.
+	ListedBy *policy.Override
 
 	listing     listing
 	response    *denial.Response // of the last override that has one; on a denylist, only of that
@@ -277,10 +279,10 @@ func (r *Rule) apply(o *policy.Override) {
 		if r.listing != denylisted {
 			r.response = nil
 		}
-		r.listing, r.response = denylisted, cmp.Or(o.Response, r.response)
+		r.listing, r.ListedBy, r.response = denylisted, o, cmp.Or(o.Response, r.response)
 	case policy.Admit:
 		if r.listing != denylisted {
-			r.listing = allowlisted
+			r.listing, r.ListedBy = allowlisted, o
 		}
 		if o.Policy == nil {
 			r.exemptsCall = true

@@ -2,7 +2,6 @@ package evaluator
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 
 	"github.com/honestlimit/ratelimit/internal/match"
@@ -130,7 +129,9 @@ func (tx *transaction) addRule(r *Rule, intent Intent) {
 	if r.listing > tx.listing || r.listing == tx.listing && tx.response == nil {
 		tx.response = r.response
 	}
-	tx.listing = max(tx.listing, r.listing)
+	if r.listing > tx.listing {
+		tx.listing, tx.ListedBy = r.listing, r.ListedBy
+	}
 	tx.Missing = cmp.Or(tx.Missing, r.Missing)
 	tx.exemptsCall = tx.exemptsCall || r.exemptsCall
 	tx.liftsNothing = tx.liftsNothing || r.liftsNothing
@@ -201,8 +202,7 @@ func (txs *transactions) finish() error {
 	txs.extendAllowlist()
 	for _, tx := range txs.all {
 		if tx.Missing != nil && tx.counts() && tx.Mode != DryRun {
-			return fmt.Errorf("a request for %s has no %v: make sure that it is set, or change if_missing",
-				tx.Policy.Endpoint.ID, tx.Missing)
+			return &missingKeyError{tx.Policy, tx.Missing}
 		}
 	}
 	return nil

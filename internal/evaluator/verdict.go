@@ -20,7 +20,7 @@ type Verdict struct {
 	// Policy is the one that denied or has the least left, and Usage is its usage. It is nil if no policy applied.
 	Policy *policy.Policy
 	Usage  Usage
-	// Denial is zero unless the request is over a limit.
+	// Denial is zero unless the request is denied.
 	Denial Denial
 	// ShadowPolicy would have denied the request, if Decision.ShadowReason is set.
 	ShadowPolicy *policy.Policy

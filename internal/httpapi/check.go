@@ -108,13 +108,13 @@ func (h *Handler) checkDescribed(
 	if err != nil {
 		return response{}, fmt.Errorf("request.%w", err)
 	}
-	if description.HasSeveralHosts() {
-		return h.denyInvalid(errors.New("a request has several hosts")), nil
-	}
 	var e evaluator.Evaluation
+	if description.HasSeveralHosts() {
+		return h.denyInvalid(ctx, set.Domain(domain), &e, errors.New("a request has several hosts")), nil
+	}
 	e.Request.Describe(description)
 	if err := h.cfg.Evaluator.EvaluateRequest(ctx, set, domain, &e); err != nil {
-		return h.denyInvalid(err), nil
+		return h.denyInvalid(ctx, set.Domain(domain), &e, err), nil
 	}
 	out := newVerdict(&e.Verdict, &e.Tightest.Usage)
 	out.Descriptors = []status{newStatus(e.Tightest, e.Policy)}
@@ -123,15 +123,12 @@ func (h *Handler) checkDescribed(
 
 // denyInvalid answers for a request that cannot be counted, for example because it lacks a key. The application's
 // client has caused that, so it is a denial, as it is behind Envoy, and no error of the call.
-func (h *Handler) denyInvalid(err error) response {
+func (h *Handler) denyInvalid(ctx context.Context, d *policy.Domain, e *evaluator.Evaluation, err error) response {
 	h.cfg.Invalid(fmt.Errorf("/v1/check: %w", err))
-	d := failure.Decision{Reason: failure.RateLimited, Cause: failure.CauseInvalid}
-	if h.cfg.Evaluator.Shadow {
-		d.Reason, d.Allowed = failure.Allowed, true
-	}
-	out := newVerdict(&evaluator.Verdict{Decision: d}, &evaluator.Usage{})
-	out.Detail, out.Descriptors = err.Error(), []status{{Allowed: d.Allowed}}
-	return out.response(d)
+	h.cfg.Evaluator.Reject(ctx, d, e, err)
+	out := newVerdict(&e.Verdict, &evaluator.Usage{})
+	out.Detail, out.Descriptors = err.Error(), []status{{Allowed: out.Allowed}}
+	return out.response(e.Decision)
 }
 
 var urlStart = regexp.MustCompile(`^(/|[A-Za-z]+://)`)
@@ -179,6 +176,7 @@ type verdict struct {
 	Allowed        bool     `json:"allowed"`
 	Decision       string   `json:"decision"`
 	Cause          string   `json:"cause"`
+	DeniedFor      string   `json:"denied_for,omitempty"`
 	Detail         string   `json:"detail,omitempty"`
 	Degraded       bool     `json:"degraded"`
 	Policy         string   `json:"policy,omitempty"`
@@ -217,7 +215,7 @@ func newVerdict(v *evaluator.Verdict, shown *evaluator.Usage) verdict {
 	out := verdict{
 		Allowed: d.Allowed, Decision: d.Reason.String(), Cause: d.Cause.String(), Degraded: d.Degraded(),
 		ShadowDecision: d.ShadowReason.String(), RetryAfter: usage.Seconds(v.Denial.Wait), Receipt: v.Receipt,
-		Response: newReply(v, shown),
+		DeniedFor: string(v.Denial.For), Response: newReply(v, shown),
 	}
 	if v.Policy != nil {
 		out.Policy = v.Policy.Endpoint.ID

@@ -341,6 +341,7 @@ components:
           type: array
           description: One item for each descriptor, or one for the request.
           items: {$ref: "#/components/schemas/Status"}
+        denied_for: {type: string, description: "Why the request is denied, such as rate_limit or missing_key."}
         response: {$ref: "#/components/schemas/Response"}
     Response:
       type: object

@@ -71,3 +71,31 @@ func splitURL(url string) (host, target string) {
 	}
 	return host[strings.LastIndexByte(host, '@')+1:], "/" + strings.TrimPrefix(target, "/")
 }
+
+// Lacks tells whether a described request has no value for an attribute.
+func (r *Request) Lacks(a Attribute) bool {
+	if a.Source == ClaimValues {
+		return r.claim(a.Field) == nil
+	}
+	values, err := r.Values(Key{Attribute: a})
+	return err == nil && !slices.ContainsFunc(values, func(value string) bool { return value != "" })
+}
+
+// Lacking returns an attribute that a matched request lacks, and with which s might cover it. It is zero if s covers the
+// request, or if that differs in something that it has.
+func (s *Spec) Lacking(r *Request) (lacking Attribute) {
+	var b budget
+	for _, a := range s.Alternatives {
+		i := slices.IndexFunc(a.Conditions, func(c Condition) bool { return r.Lacks(c.Attribute) })
+		given := a
+		given.Conditions = slices.DeleteFunc(slices.Clone(a.Conditions), func(c Condition) bool { return r.Lacks(c.Attribute) })
+		switch holds, _ := given.holds(r, &b, s.IsExemption); {
+		case holds == never:
+		case i < 0:
+			return Attribute{}
+		default:
+			lacking = a.Conditions[i].Attribute
+		}
+	}
+	return lacking
+}

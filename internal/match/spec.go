@@ -78,6 +78,10 @@ type Key struct {
 	Shared bool `fingerprint:"-"`
 }
 
+// InvalidTeamSuffix ends the ID of the Spec that stands in for a team without valid files. No policy can have
+// parentheses.
+const InvalidTeamSuffix = ".(invalid)"
+
 // WrittenField returns Field as the policy file has it.
 func (k Key) WrittenField() string { return cmp.Or(k.ClaimName, k.Field) }
 

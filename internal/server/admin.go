@@ -1,7 +1,9 @@
 package server
 
 import (
+	"cmp"
 	"encoding/json"
+	"fmt"
 	"net"
 	"net/http"
 	"net/netip"
@@ -125,6 +127,8 @@ type statePage struct {
 	Evictions []telemetry.Eviction                `json:"evictions"`
 	Overrides map[string]telemetry.OverrideCounts `json:"overrides"` // by domain
 	Teams     []telemetry.Team                    `json:"teams"`
+	Denials   []telemetry.DenialCount             `json:"denials"`
+	Warnings  []string                            `json:"warnings"`
 }
 
 func (s *Server) statePage(recent telemetry.Recent) statePage {
@@ -145,8 +149,26 @@ func (s *Server) statePage(recent telemetry.Recent) statePage {
 	case s.cfg.Shadow:
 		page.Limits = telemetry.Enforcement{Enforced: "no", Text: DeniesNothing, Why: "The service runs with --shadow."}
 	}
-	page.Overrides = s.overrides.Counts()
+	page.Overrides, page.Denials = s.overrides.Counts(), s.denials.List()
+	page.Warnings = *cmp.Or(s.warnings.Load(), &[]string{})
+	page.Limits = page.Limits.ConsideringFailModes(s.Current())
 	return page
+}
+
+// warningsOf returns what check would warn of in the active files.
+func warningsOf(set *policy.Set) []string {
+	const most = 100
+	all, texts := set.Warnings(), []string{}
+	for _, name := range set.Domains() {
+		all = slices.Concat(all, set.Domain(name).Warnings())
+	}
+	for _, w := range all[:min(len(all), most)] {
+		texts = append(texts, w.Error())
+	}
+	if len(all) > most {
+		texts = append(texts, fmt.Sprintf("and %d more, which ratelimit check shows", len(all)-most))
+	}
+	return texts
 }
 
 // Servers are the Redis servers that decide; none in memory.

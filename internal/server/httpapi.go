@@ -33,6 +33,7 @@ func (s *Server) newAPI() error {
 			Observe: func(_ context.Context, d *policy.Domain, e *evaluator.Evaluation) {
 				s.proxies.Used(d)
 				s.budgets.Count(e.Ends)
+				s.denials.Count(d, &e.Verdict)
 			},
 		},
 		Usage:     reader,

@@ -29,6 +29,7 @@ func (s *Server) trackProxies() {
 func (s *Server) observe(ctx context.Context, domain *policy.Domain, e *evaluator.Evaluation) {
 	s.proxies.Called(peerAddress(ctx), domain, e)
 	s.budgets.Count(e.Ends)
+	s.denials.Count(domain, &e.Verdict)
 }
 
 // trackingHealth is a health service for generated clusters. It tells a tracker what they send with their checks.

@@ -67,6 +67,7 @@ type Server struct {
 	proxies    *proxies.Tracker
 	proxyLog   *telemetry.ProxyLog
 	overrides  *telemetry.Overrides
+	denials    *telemetry.Denials
 	evictions  *telemetry.Evictions
 	shedding   *telemetry.Shedding
 	background []func(context.Context) // what runs until the service stops
@@ -80,7 +81,8 @@ type Server struct {
 	// isDraining is true once a replica that was ready has begun to stop.
 	isDraining atomic.Bool
 
-	expectsEnds atomic.Bool // see intake.Config
+	expectsEnds atomic.Bool              // see intake.Config
+	warnings    atomic.Pointer[[]string] // about the active files
 
 	reload, skipDrain chan struct{} // each holds at most one pending request
 }
@@ -175,7 +177,8 @@ func (s *Server) newGuard(limiter *emergency.Limiter) (parts []configurable, err
 	}
 	s.history = telemetry.NewHistory(decisions)
 	s.background = append(s.background, s.guard.Run, s.history.Run)
-	parts = []configurable{limiter, decisions}
+	s.denials = telemetry.NewDenials(s.registry, decisions)
+	parts = []configurable{limiter, decisions, s.denials}
 	if s.cfg.DropIn != nil {
 		s.guard.Use(func(next failure.Executor) failure.Executor {
 			hits := s.peerMetrics(next)
@@ -209,6 +212,7 @@ func (s *Server) loadPolicies(parts []configurable) error {
 			}
 		}
 		warned, active = set.Warnings(), set
+		s.warnings.Store(new(warningsOf(set)))
 		for _, name := range set.Domains() {
 			for _, p := range set.Domain(name).Policies() {
 				endpoints = append(endpoints, &p.Endpoint)

@@ -75,6 +75,9 @@ func (p statusPage) Unmatched() bool {
 	return len(last) > 0 && p.Ago(last[0].Last) < time.Minute
 }
 
+// Docs is the address of the documentation.
+func (statusPage) Docs() string { return telemetry.Docs }
+
 // InvalidTeams returns the teams whose newest files were rejected.
 func (p statusPage) InvalidTeams() []telemetry.Team {
 	return slices.DeleteFunc(slices.Clone(p.State.Teams), telemetry.Team.IsValid)
@@ -91,9 +94,6 @@ type endpointRow struct {
 	LastMinute telemetry.Counts
 }
 
-// question is a descriptor to explain, one entry a line.
-type question struct{ Domain, Descriptor, Answer string }
-
 // showTop answers with the top lists of this replica.
 func (s *Server) showTop(w http.ResponseWriter, _ *http.Request) {
 	if s.top == nil {
@@ -107,7 +107,7 @@ func (s *Server) showTop(w http.ResponseWriter, _ *http.Request) {
 func (s *Server) showStatus(w http.ResponseWriter, r *http.Request) {
 	t, err := statusTemplate()
 	var out bytes.Buffer
-	data := s.status(question{Domain: r.FormValue("domain"), Descriptor: r.FormValue("descriptor")})
+	data := s.status(newQuestion(r.URL.Query()))
 	if err == nil {
 		err = t.Execute(&out, data)
 	}
@@ -121,7 +121,7 @@ func (s *Server) showStatus(w http.ResponseWriter, r *http.Request) {
 	h.Set("Content-Security-Policy", fmt.Sprintf("default-src 'none'; style-src 'nonce-%s'; script-src 'nonce-%[1]s'; "+
 		"connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'", data.Nonce))
 	h.Set("X-Content-Type-Options", "nosniff")
-	h.Set("Referrer-Policy", "no-referrer") // the address may have a descriptor in it
+	h.Set("Referrer-Policy", "no-referrer") // the address may have a request or a descriptor in it
 	h.Set("Cache-Control", "no-store")
 	_, _ = out.WriteTo(w) // a client that hung up needs no answer
 }
@@ -138,7 +138,7 @@ func (s *Server) status(q question) statusPage {
 		shown := largestLists(p.Top.Lists)
 		p.Top.Lists, p.MoreTop = shown, len(p.Top.Lists)-len(shown)
 	}
-	if q.Descriptor != "" {
+	if q.Descriptor+q.Request != "" {
 		p.Question.Answer = s.explain(q)
 	}
 	for _, d := range policies.Domains {
@@ -176,27 +176,4 @@ func timeline(recent telemetry.Recent) chart.Decisions {
 		d.Bars = append(d.Bars, chart.Bar{At: d.Length - time.Duration(len(recent.Steps)-i)*step, Reasons: reasons})
 	}
 	return d
-}
-
-// explain answers as the command explain does.
-func (s *Server) explain(q question) string {
-	set := s.Current()
-	if set == nil || set.Domain(q.Domain) == nil {
-		return "This domain is not configured: all its requests are allowed."
-	}
-	var entries []string
-	for _, line := range strings.Split(q.Descriptor, "\n") {
-		if line = strings.TrimSpace(line); line != "" {
-			entries = append(entries, line)
-		}
-	}
-	descriptor, err := describe.ParseDescriptor(entries)
-	if err != nil {
-		return err.Error()
-	}
-	explanation := describe.Explain(set.Domain(q.Domain), descriptor)
-	if !explanation.IsMatched() {
-		return fmt.Sprintf("%v\n\n%v", describe.ErrUnmatched, explanation)
-	}
-	return explanation.String()
 }

@@ -20,7 +20,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/honestlimit/ratelimit/internal/compare"
+	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/internal/dropin/mirror"
+	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/internal/redis/cluster"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
@@ -82,6 +84,7 @@ func everything(t *testing.T) *prometheus.Registry {
 	d := newDecisions(reg, deciding{Reason: failure.Allowed, Allowed: true})
 	d.Configure(endpoints)
 	execute(t.Context(), d, []limit.Charge{charge(tailor())}, []limit.Result{{Allowed: true}})
+	telemetry.NewDenials(reg, d).Count(nil, &evaluator.Verdict{Denial: evaluator.Denial{For: denial.InvalidRequest}})
 	telemetry.WatchRequests(reg, func() rls.Stats { return rls.Stats{Unmatched: map[string]uint64{"mesh": 1}} })
 	breaker, err := failure.NewBreaker(failure.BreakerConfig{})
 	if err != nil {

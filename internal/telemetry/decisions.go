@@ -2,12 +2,15 @@ package telemetry
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/honestlimit/ratelimit/internal/denial"
+	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/top"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -37,7 +40,7 @@ type Decisions struct {
 	reasons [len(failure.Reasons) + 1]atomic.Int64
 	causes  [failure.NumCauses]atomic.Int64 // of decisions without the store
 
-	samples [len(failure.Reasons) + 1]sampler // by reason: a flood of one reason must not hide another
+	samples [len(failure.Reasons) + 1][len(denial.Kinds) + 1]sampler // A flood of one cause must not hide another.
 }
 
 type endpointName struct{ domain, id string }
@@ -185,14 +188,14 @@ func (d *Decisions) countRecent(now time.Time, ops []*failure.Operation, decided
 		d.causes[decided.Cause].Add(1)
 	}
 	for i := range ops {
-		c, denial := ops[i], denialBy(i, ops, decided)
+		c, reason := ops[i], denialBy(i, ops, decided)
 		if c.Returns() {
 			continue
 		}
 		// A policy with a concurrency limit beside rate limits has two charges in a row, which count as one request.
 		if c.IsSlot() && i+1 < len(ops) && ops[i+1].Endpoint.ID == c.Endpoint.ID && !ops[i+1].IsSlot() {
-			if denial != 0 && denialBy(i+1, ops, decided) == 0 {
-				d.countDenial(now, c, denial)
+			if reason != 0 && denialBy(i+1, ops, decided) == 0 {
+				d.countDenial(now, c, reason)
 			}
 			continue
 		}
@@ -202,11 +205,11 @@ func (d *Decisions) countRecent(now time.Time, ops []*failure.Operation, decided
 			if decided.Degraded() {
 				recent.withoutRedis.Add(1)
 			}
-			if denial != 0 {
-				d.countDenial(now, c, denial)
+			if reason != 0 {
+				d.countDenial(now, c, reason)
 			}
 		}
-		fits := denial == 0 && (decided.Cause != failure.CauseNone || ops[i].Result.Allowed)
+		fits := reason == 0 && (decided.Cause != failure.CauseNone || ops[i].Result.Allowed)
 		if c.Cost > 0 && c.IsCharged(decided.Allowed, fits) {
 			d.countTop(now, c, top.Charged, c.Cost)
 		}
@@ -300,8 +303,17 @@ func (d *Decisions) decisions(e *limit.Endpoint, decided failure.Decision) *seri
 		e.Domain, e.ID, decided.Reason.String(), decided.Cause.String(), decided.Answer().String())
 }
 
+// sampler returns that of a reason and a kind of denial, which can be empty.
+func (d *Decisions) sampler(reason failure.Reason, kind denial.Kind) *sampler {
+	return &d.samples[reason][1+slices.Index(denial.Kinds[:], kind)]
+}
+
 func (d *Decisions) logDecision(c *failure.Operation, decided failure.Decision, message string) {
-	suppressed, ok := d.samples[decided.Reason].take(time.Now())
+	var kind denial.Kind
+	if !decided.Allowed {
+		kind = evaluator.DeniedFor(c, decided)
+	}
+	suppressed, ok := d.sampler(decided.Reason, kind).take(time.Now())
 	if !ok {
 		return
 	}
@@ -313,6 +325,9 @@ func (d *Decisions) logDecision(c *failure.Operation, decided failure.Decision, 
 		Stringer("answer", decided.Answer()).
 		Str("bucket", top.Hash(c.Key)).
 		Int64("cost", c.Cost)
+	if kind != "" {
+		line = line.Str("denied_for", string(kind))
+	}
 	if c.IsSlot() { // For other limits, endpoint_id and cost are enough.
 		line = line.Stringer("limit", c.Limits[0])
 	}

@@ -224,7 +224,7 @@ func TestDecisions_LogWhoWasDeniedAsAHash(t *testing.T) {
 	wanted := []map[string]any{{
 		"level": "warn", "message": "request denied", "domain": "mesh", "endpoint_id": "pdftalk.ingest",
 		"reason": "FAIL_CLOSED", "cause": "deadline", "answer": "unavailable", "bucket": "c0moEZm_bUv1", "cost": 2.0,
-		"retry_after_ms": 1500.0, "why": failure.CauseDeadline.Meaning(),
+		"denied_for": "fail_closed", "retry_after_ms": 1500.0, "why": failure.CauseDeadline.Meaning(),
 	}}
 	if diff := cmp.Diff(wanted, got); diff != "" {
 		t.Errorf("log (-want +got):\n%s", diff)

@@ -2,21 +2,29 @@ package telemetry
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/internal/redis/cluster"
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
+// Docs is the address of the documentation.
+const Docs = "https://github.com/honestlimit/ratelimit/blob/main/docs/"
+
 // Runbook says what to do when limits are not enforced.
-const Runbook = "https://github.com/honestlimit/ratelimit/blob/main/docs/redis-down.md"
+const Runbook = Docs + "redis-down.md"
 
 // Enforcement answers whether limits are enforced now. The admin page, /state and the log say it in the same words.
 type Enforcement struct {
 	// Enforced is "yes", "partly" or "no", and Text says it in a sentence.
 	Enforced string `json:"enforced"`
 	Text     string `json:"text"`
+	// Instead says what takes the place of the shared limits while Redis does not decide.
+	Instead string `json:"instead,omitempty"`
 	// Since is when that began, if it is known.
 	Since time.Time `json:"since,omitzero"`
 	// Cause and Why tell what is wrong, and Runbook where to read what to do.
@@ -91,6 +99,29 @@ func (e Enforcement) Considering(status proxies.Status) Enforcement {
 		text = fmt.Sprintf("%d proxies cannot enforce all policies", count)
 	}
 	return Enforcement{Enforced: "partly", Text: text, Why: "The configuration of Envoy was generated for other policies."}
+}
+
+// ConsideringFailModes tells whether each replica enforces the limits while Redis does not. The set can be nil.
+func (e Enforcement) ConsideringFailModes(set *policy.Set) Enforcement {
+	if e.Runbook != Runbook || set == nil {
+		return e
+	}
+	has := func(mode limit.FailMode) bool {
+		return slices.ContainsFunc(set.Domains(), func(name string) bool {
+			return slices.ContainsFunc(set.Domain(name).Policies(), func(p *policy.Policy) bool {
+				return p.Kind() == policy.Counting && !p.Shadow && p.Endpoint.FailMode == mode
+			})
+		})
+	}
+	switch open, closed := has(limit.FailOpen), has(limit.FailClosed); {
+	case open && closed:
+		e.Instead = "by each replica, or with 503"
+	case open:
+		e.Instead = "by each replica"
+	case closed:
+		e.Instead = "with 503"
+	}
+	return e
 }
 
 // last counts the requests of the last step, all and those decided without Redis, and tells why most of these were.

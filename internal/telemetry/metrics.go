@@ -51,6 +51,10 @@ var (
 		"Descriptors that matched no policy, and so were not limited, by domain; \"other\" is every domain that is not "+
 			"configured. /state on the admin port shows the keys of the last ones.",
 		"domain")
+	denialsTotal = counter("ratelimit_denials_total",
+		"Requests that were denied, for any cause and with any status, by policy and by cause. The endpoint_id is "+
+			"(override) for a denylist that names no policy, and (none) for an invalid request.",
+		"domain", "endpoint_id", "denied_for")
 	invalidRequestsTotal = counter("ratelimit_invalid_requests_total",
 		"Requests that were denied because they cannot be decided. /state on the admin port says why.")
 	httpRejectionsTotal = counter("ratelimit_http_rejections_total",

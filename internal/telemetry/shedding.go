@@ -12,7 +12,7 @@ import (
 )
 
 // overloadRunbook says what to do when the service is overloaded.
-const overloadRunbook = "https://github.com/honestlimit/ratelimit/blob/main/docs/operate/overload.md"
+const overloadRunbook = Docs + "operate/overload.md"
 
 // overloaded begins the status of a service that gets more than it can decide.
 const overloaded = "the service is overloaded"

@@ -83,7 +83,8 @@ func readDocument(from origin, root *yaml.Node, list *overrideList, domain strin
 		_, hasCount := m.Fields[overrideCount]
 		d.anyDomain = hasOverrides && (len(m.Fields) == 1 || hasCount && len(m.Fields) == 2)
 		if !d.anyDomain && domain == "" {
-			m.Require("domain", "the domain configured in Envoy's rate limit filter")
+			m.Require("domain", "the domain configured in Envoy's rate limit filter. A team's file needs none, "+
+				"but is read only through the platform's directory")
 		}
 		d.domain, d.domainAt = cmp.Or(m.boundedText("domain", maxDomainLength), domain), positionOf(m.Get("domain"))
 		d.shardBy = m.shardBy()

@@ -307,6 +307,17 @@ func withWholeNumbers(n *yaml.Node) *yaml.Node {
 var timeForm = regexp.MustCompile(
 	`^(\d{4}-\d\d-\d\d)[Tt ](\d\d:\d\d)(:\d\d(?:\.\d+)?)? ?(?:([Zz]|UTC)|([+-]\d\d)(?::?(\d\d))?)?$`)
 
+// durationPrefix is what people write before a duration from now.
+var durationPrefix = regexp.MustCompile(`^(in |now ?)?\+? ?`)
+
+// durationFromNow reads a text like "1h" or "in 2 days". Dates are far more common, so it rejects those quickly.
+func durationFromNow(text string) (micros int64, err error) {
+	if strings.Contains(text, "-") {
+		return 0, errDuration
+	}
+	return parseDuration(durationPrefix.ReplaceAllString(text, ""))
+}
+
 // until reads when an override expires, nil for never.
 func (m *mapping) until() *time.Time {
 	n := m.Get("until")
@@ -314,6 +325,12 @@ func (m *mapping) until() *time.Time {
 		return nil
 	}
 	text := n.Value
+	if micros, err := durationFromNow(text); err == nil {
+		at := time.Now().Add(time.Duration(micros) * time.Microsecond).UTC()
+		m.Fault(n, "until is %v, but a duration would begin again at each reload. For that long from now, write until: %s",
+			yamlfile.Describe(n), at.Format(time.RFC3339))
+		return nil
+	}
 	if parts := timeForm.FindStringSubmatch(text); parts != nil {
 		zone := "Z"
 		switch {

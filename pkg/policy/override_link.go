@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"math/big"
+	"regexp"
 	"slices"
 	"strconv"
 
@@ -18,7 +19,7 @@ import (
 // linkOverrides checks the overrides of some documents against the policies of d, and adds them to d. It changes no
 // document, because other versions of the domain share them.
 func (d *Domain) linkOverrides(documents []document) (faults, warnings Faults) {
-	keys := keysOf(d.policies...)
+	keys := d.keys()
 	l, faults := d.link(documents, func(f *overrideForm) bool { return !d.needsTeams(f, keys) })
 	if faults != nil {
 		return faults, nil
@@ -26,6 +27,7 @@ func (d *Domain) linkOverrides(documents []document) (faults, warnings Faults) {
 	l.addWarningsOf(documents)
 	d.overrides, d.version = indexOverrides(l.linked), l.version()
 	d.Index().List(l.callKeys)
+	d.listAddress(l.callKeys)
 	return nil, l.warn()
 }
 
@@ -42,7 +44,7 @@ func (d *Domain) link(documents []document, chosen func(*overrideForm) bool) (l 
 		}
 	}
 	l = &linker{
-		domain: d, keys: keysOf(d.policies...), linked: make([]linkedOverride, 0, count), callKeys: map[string]bool{},
+		domain: d, keys: d.keys(), linked: make([]linkedOverride, 0, count), callKeys: map[string]bool{},
 	}
 	for _, doc := range documents {
 		faults = append(faults, l.linkList(doc.overrides, chosen)...)
@@ -140,8 +142,8 @@ func (l *linker) target(r *reader, form *overrideForm) *target {
 	for _, key := range form.keys {
 		reading, found := keys[key.text]
 		if !found {
-			r.Fault(key.node(), "unknown key in when%s: %s", others,
-				yamlfile.Suggest(key.text, slices.Sorted(maps.Keys(keys))))
+			r.Fault(key.node(), "unknown key in when%s: %s%s", others,
+				yamlfile.Suggest(key.text, slices.Sorted(maps.Keys(keys))), l.addressHint(key.text))
 			return nil
 		}
 		t.keys = append(t.keys, reading)
@@ -154,6 +156,16 @@ func (l *linker) target(r *reader, form *overrideForm) *target {
 	}
 	return t
 }
+
+// addressHint tells how to list the client's address, if an unknown key is likely meant as that.
+func (l *linker) addressHint(key string) string {
+	if _, exists := l.keys[addressKey.Name]; !exists || !addressLike.MatchString(key) {
+		return ""
+	}
+	return ". For the address of the client, write client_address, in an override with always and without policy"
+}
+
+var addressLike = regexp.MustCompile(`(?i)client|addr|\bip\b|_ip|cidr|source`)
 
 func (d *Domain) endpointIDs() []string {
 	ids := make([]string, len(d.policies))

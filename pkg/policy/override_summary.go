@@ -12,8 +12,10 @@ import (
 type OverrideSummary struct {
 	// Highest has Policy.Limits with the highest size and the highest rate that the policy or any override gives each.
 	Highest []limit.Limit
-	// HasAllowlist is true if an override has always: admit, and HasOwnStatus if one denies with another status than 429.
-	HasAllowlist, HasOwnStatus bool
+	// HasAllowlist and HasDenylist tell whether an override has that fixed answer.
+	HasAllowlist, HasDenylist bool
+	// HasOwnStatus is true if one denies with another status than 429.
+	HasOwnStatus bool
 }
 
 // SummarizeOverrides returns the summary for a policy. For nil, it is that of the overrides which name no policy.
@@ -44,6 +46,7 @@ func summarize(all []linkedOverride) map[*Policy]*OverrideSummary {
 			summaries[o.policy] = s
 		}
 		s.HasAllowlist = s.HasAllowlist || o.form.always == Admit
+		s.HasDenylist = s.HasDenylist || o.form.always == Deny
 		s.HasOwnStatus = s.HasOwnStatus || o.form.response != nil && o.form.response.HasOwnStatus()
 		if o.patches != nil {
 			limits = append(limits[:0], o.policy.Limits...)

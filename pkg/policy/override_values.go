@@ -15,6 +15,27 @@ type keyReading struct {
 	isOnlyDerived, sharesMissing bool
 }
 
+// addressKey is the key by which an override without a policy can name the client's address, whatever keys the
+// policies have.
+var addressKey = match.Key{Name: string(match.ClientAddress), Attribute: match.Attribute{Source: match.ClientAddress}}
+
+// keys returns those that an override without a policy can name. Only a described request is sure to have an address.
+func (d *Domain) keys() map[string]keyReading {
+	keys := keysOf(d.policies...)
+	isDescribed := len(d.policies) == 0 || d.teams != nil || len(d.routed) > 0
+	if _, isTaken := keys[addressKey.Name]; !isTaken && isDescribed {
+		keys[addressKey.Name] = keyReading{sources: []match.Source{match.ClientAddress}, isOnlyDerived: true}
+	}
+	return keys
+}
+
+// listAddress has requests matched against the overrides with addressKey, if the listed keys have it and no policy does.
+func (d *Domain) listAddress(listed map[string]bool) {
+	if _, isTaken := keysOf(d.policies...)[addressKey.Name]; listed[addressKey.Name] && !isTaken {
+		d.index.ListKey(addressKey)
+	}
+}
+
 // keysOf returns the keys of some policies.
 func keysOf(policies ...*Policy) map[string]keyReading {
 	keys := map[string]keyReading{}

@@ -40,7 +40,7 @@ func isDenylisted(t *testing.T, d *policy.Domain, r match.Request) bool {
 	r.IsComplete = true
 	x, err := (&evaluator.Evaluation{Request: r}).Explain(d)
 	must(t, err)
-	return x.Listed == policy.Deny
+	return x.List != nil && x.List.Always == policy.Deny
 }
 
 func TestOverrides_MatchAddressesAsPeopleTypeThem(t *testing.T) {

@@ -76,7 +76,8 @@ func (l *linker) warnOfSeparateKeys(form *overrideForm) {
 		return !slices.ContainsFunc(form.keys, func(key word) bool { return !p.Pattern.hasKey(key.text) })
 	}
 	needsOnePolicy := form.always == Admit || slices.ContainsFunc(form.keys, isNotDerived)
-	if needsOnePolicy && !slices.ContainsFunc(l.domain.policies, hasAll) {
+	isAddress := len(form.keys) == 1 && form.keys[0].text == addressKey.Name
+	if needsOnePolicy && !isAddress && !slices.ContainsFunc(l.domain.policies, hasAll) {
 		l.warnings.add(form.file, form.keys[0].position, "all keys of when must be in one descriptor, and no policy has "+
 			"them together: write one override for each key")
 	}

@@ -172,8 +172,8 @@ func TestPatternsThatAreTakenLiterallyGetAWarningWithTheRightSpelling(t *testing
 		"match: {path: '/users/:id/export'}":        `"/users/{id}/export"`,
 		"match: {methods: [any]}":                   "leave out methods",
 		"match: {path_prefix: /shop.v1.}":           `"/shop.v1.{rest}"`,
-		"match: {headers: {user-agent: '*bot*'}}":   `{wildcard: "*bot*"}`,
-		"except: {claims: {role: [a, '*']}}":        `{wildcard: "*"}`,
+		"match: {headers: {user-agent: '*bot*'}}":   "header user-agent is compared as text. For a wildcard, write {wildcard: VALUE}",
+		"except: {claims: {role: [a, '*']}}":        "jwt_claim role is compared as text. For a wildcard, write {wildcard: VALUE}",
 		"match: {path: '/v1/a:b', headers: {a: b}}": "",
 	} {
 		set, err := policy.Parse("p.yaml", []byte("{domain: d, policies: [{endpoint_id: e, always: deny, "+fields+"}]}"))

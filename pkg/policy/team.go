@@ -266,7 +266,7 @@ func compileTeam(spec *teamSpec, platform *Domain, documents []document) (part *
 
 // standIn returns the part that answers 503 to the requests of a team.
 func standIn(spec *teamSpec, platform *Domain) *Domain {
-	id := spec.name + ".(invalid)" // No policy can have parentheses.
+	id := spec.name + match.InvalidTeamSuffix
 	p := &Policy{
 		Endpoint: limit.Endpoint{Domain: platform.name, ID: id, FailMode: limit.FailClosed, LimitNames: []string{id}},
 		Limits:   []limit.Limit{limit.NewSlidingWindow(1, time.Second)}, MinCost: 1, Version: 1,

@@ -23,7 +23,7 @@ func join(platform *Domain, parts []*Domain) (d *Domain, warnings Faults) {
 	d.indexPolicies()
 	d.orders, d.version = keyOrders(d.policies), short(hash.Sum(nil))
 
-	ownKeys := keysOf(platform.policies...)
+	ownKeys := platform.keys()
 	l, warnings := d.link(platform.documents, func(f *overrideForm) bool { return platform.needsTeams(f, ownKeys) })
 	for i := range warnings {
 		warnings[i].Text = "this override has no effect: " + warnings[i].Text
@@ -34,6 +34,7 @@ func join(platform *Domain, parts []*Domain) (d *Domain, warnings Faults) {
 	listed := maps.Clone(l.callKeys)
 	for _, k := range platform.index.Listed() {
 		listed[k.Name] = true
+		d.index.ListKey(k)
 	}
 	for _, p := range d.policies {
 		spec := cmp.Or(p.Spec, &match.Spec{})

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/match"
-	"github.com/honestlimit/ratelimit/internal/yamlfile"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -137,7 +136,7 @@ func literalsIn(a *match.Alternative) (texts []string) {
 		for _, value := range c.Values {
 			if strings.Contains(value, "*") && value != "*/*" { // That is a value of the header accept.
 				texts = append(texts, fmt.Sprintf("the * in the value of %v is compared as text. "+
-					"For a wildcard, write {wildcard: %s}", c.Attribute, yamlfile.Quote(value)))
+					"For a wildcard, write {wildcard: VALUE}", c.Attribute)) // The value may be a credential.
 			}
 		}
 	}

@@ -38,6 +38,17 @@ func (r *request) appendDenial(b []byte, d failure.Decision, reply *evaluator.De
 	return b
 }
 
+// appendDenialMetadata appends the cause of a denial for the access log, and its status for the reply mappers.
+func appendDenialMetadata(b []byte, reply *evaluator.Denial) []byte {
+	if reply.For != "" {
+		b = appendTextField(b, denial.MetadataKind, string(reply.For))
+	}
+	if reply.HasOwnStatus() {
+		b = appendTextField(b, denial.MetadataStatus, strconv.Itoa(reply.Status))
+	}
+	return b
+}
+
 // appendRetryAdvice appends the status of a gRPC call, and whether and when to retry it.
 func appendRetryAdvice(b []byte, d failure.Decision, reply *evaluator.Denial) []byte {
 	code := denial.CodeOf(reply.Status)

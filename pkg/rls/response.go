@@ -14,7 +14,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -110,9 +109,7 @@ func (r *request) respond(v *evaluator.Verdict) {
 			b = appendTextField(b, metadataLimit, cmp.Or(v.Usage.Name, p.Endpoint.ID))
 		}
 	}
-	if v.Denial.HasOwnStatus() {
-		b = appendTextField(b, denial.MetadataStatus, strconv.Itoa(v.Denial.Status))
-	}
+	b = appendDenialMetadata(b, &v.Denial)
 	if d.ShadowReason != 0 {
 		b = appendTextField(b, metadataShadow, d.ShadowReason.String())
 		b = appendTextField(b, metadataShadowID, v.ShadowPolicy.Endpoint.ID)
@@ -126,13 +123,16 @@ func (r *request) respond(v *evaluator.Verdict) {
 
 // respondInvalid encodes the answer to a request that cannot be decided because of err.
 func (r *request) respondInvalid(err error) {
-	d, code := failure.Decision{Reason: failure.RateLimited, Cause: failure.CauseInvalid}, codeOverLimit
-	if r.server.cfg.Shadow {
-		d.Reason, d.Allowed, code = failure.Allowed, true, codeOK
+	v, code := &r.evaluation.Verdict, codeOverLimit
+	if v.Decision.Allowed {
+		code = codeOK
 	}
-	b, start := r.beginMetadata(r.beginResponse(code, d, &evaluator.Denial{}), code, d)
-	b = appendTextField(appendDecision(b, d), metadataError, err.Error())
-	r.response = end(b, start)
+	b, start := r.beginMetadata(r.beginResponse(code, v.Decision, &v.Denial), code, v.Decision)
+	b = appendTextField(appendDecision(b, v.Decision), metadataError, err.Error())
+	if v.Policy != nil {
+		b = appendTextField(b, metadataEndpoint, v.Policy.Endpoint.ID)
+	}
+	r.response = end(appendDenialMetadata(b, &v.Denial), start)
 }
 
 // beginResponse appends the overall code and what a denied request gets. Envoy would add that to the upstream's

@@ -141,8 +141,8 @@ func (r *request) answer(ctx context.Context) error {
 		err = r.server.evaluator.EvaluateHits(ctx, r.policies, r.domain, r, &r.evaluation)
 	}
 	if err != nil {
-		// An error would let the request pass where Envoy's filter has failure_mode_deny: false, which is the default.
 		r.server.undecided.countInvalid(err)
+		r.server.evaluator.Reject(ctx, r.policies.Domain(r.domain), &r.evaluation, err)
 		r.respondInvalid(err)
 		return nil
 	}

@@ -253,7 +253,7 @@ func TestServer_DeniesWithTheNumbersOfTheStore(t *testing.T) {
 	}
 	wantData := map[string]any{
 		"decision": "RATE_LIMITED", "cause": "none", "endpoint_id": "pdftalk.ingest", "policy_version": 3.0,
-		"degraded": false, "remaining": 0.0, "limit": "pdftalk.ingest",
+		"degraded": false, "remaining": 0.0, "limit": "pdftalk.ingest", "denied_for": "rate_limit",
 	}
 	if diff := cmp.Diff(wantData, got.GetDynamicMetadata().AsMap()); diff != "" {
 		t.Errorf("metadata (-want +got):\n%s", diff)
@@ -468,7 +468,7 @@ func TestServer_DeniesWhatCostsTooMuch(t *testing.T) {
 	}
 	want := map[string]any{
 		"decision": "RATE_LIMITED", "cause": "cost_above_max", "endpoint_id": "peek", "policy_version": 1.0,
-		"degraded": false,
+		"degraded": false, "denied_for": "cost_too_high",
 	}
 	if diff := cmp.Diff(want, got.GetDynamicMetadata().AsMap()); diff != "" {
 		t.Errorf("metadata (-want +got):\n%s", diff)
@@ -703,7 +703,9 @@ func TestServer_DeniesWhatCannotBeDecided(t *testing.T) {
 				t.Errorf("the error is %q, want it to begin with %q and not to have the value", text, c.fault)
 			}
 			delete(metadata, "error")
-			want := map[string]any{"decision": "RATE_LIMITED", "cause": "invalid_request", "degraded": false}
+			want := map[string]any{
+				"decision": "RATE_LIMITED", "cause": "invalid_request", "degraded": false, "denied_for": "invalid_request",
+			}
 			if diff := cmp.Diff(want, metadata); diff != "" {
 				t.Errorf("metadata (-want +got):\n%s", diff)
 			}

@@ -140,6 +140,9 @@ func (r row) compare(
 		"decision": reason, "cause": r.cause.String(), "endpoint_id": endpoint, "policy_version": version,
 		"degraded": true,
 	}
+	if code == ratelimitv3.RateLimitResponse_OVER_LIMIT {
+		wantData["denied_for"] = map[string]string{"resumint.tailor": "fallback_limiter", "pdftalk.ingest": "fail_closed"}[endpoint]
+	}
 	if diff := cmp.Diff(wantData, got.GetDynamicMetadata().AsMap()); diff != "" {
 		r.Errorf("metadata (-want +got):\n%s", diff)
 	}

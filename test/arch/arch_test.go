@@ -58,7 +58,7 @@ var allowedImports = map[string][]string{
 	"internal/reserve":          {"internal/suffix", "pkg/limit"},
 	"internal/rlqs":             {"internal/evaluator", "internal/quota", "internal/suffix", "pkg/failure", "pkg/limit", "pkg/policy"},
 	"internal/server": {
-		"internal/chart", "internal/compare", "internal/dropin", "internal/dropin/mirror", "internal/evaluator",
+		"internal/tools/lookup", "internal/chart", "internal/compare", "internal/dropin", "internal/dropin/mirror", "internal/evaluator",
 		"internal/httpapi", "internal/intake", "internal/proxies", "internal/redis/cluster", "internal/redis/redisconn",
 		"internal/redis/redisstore", "internal/redis/sentinel", "internal/rlqs", "internal/server/describe",
 		"internal/telemetry", "internal/top", "internal/usage", "pkg/emergency", "pkg/failure", "pkg/limit",
@@ -66,7 +66,7 @@ var allowedImports = map[string][]string{
 	},
 	"internal/server/describe": {"internal/evaluator", "internal/match", "pkg/limit", "pkg/policy"},
 	"internal/telemetry": {
-		"internal/compare", "internal/dropin/mirror", "internal/evaluator", "internal/intake", "internal/match",
+		"internal/denial", "internal/compare", "internal/dropin/mirror", "internal/evaluator", "internal/intake", "internal/match",
 		"internal/proxies", "internal/redis/cluster", "internal/redis/redisstore", "internal/redis/sentinel",
 		"internal/rlqs", "internal/top", "pkg/failure", "pkg/limit", "pkg/memstore", "pkg/policy", "pkg/rls",
 	},

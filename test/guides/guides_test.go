@@ -1,4 +1,4 @@
-// Package guides_test follows the pages of docs/guides as a reader would, in the playground of `make try`.
+// Package guides_test follows the pages of docs/guides and docs/runbooks as a reader would, in the playground of `make try`.
 package guides_test
 
 import (
@@ -25,14 +25,19 @@ var runElsewhere = map[string]string{
 	"overrides-from-a-database.md": "cmd/ratelimit/overrides_test.go",
 }
 
-var makeTry = regexp.MustCompile("`make try POLICIES=([^`]+)`")
+var (
+	makeTry = regexp.MustCompile("`make try POLICIES=([^` ]+)( REDIS=1)?`")
+	// clock matches what differs from run to run: a time of day, or a wait that ratelimit bucket shows.
+	clock = regexp.MustCompile(`\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d(\.\d+)?|(\d+h)?\d+m[\d.]+s\b`)
+)
 
 func TestGuides(t *testing.T) {
-	paths, err := filepath.Glob(root + "docs/guides/*.md")
-	if err != nil || len(paths) == 0 {
-		t.Fatalf("found no guides: %v", err)
+	guides, _ := filepath.Glob(root + "docs/guides/*.md") // Only a malformed pattern is an error.
+	runbooks, _ := filepath.Glob(root + "docs/runbooks/*.md")
+	if len(guides) == 0 || len(runbooks) == 0 {
+		t.Fatal("found no guides or no runbooks")
 	}
-	for _, path := range paths {
+	for _, path := range append(guides, runbooks...) {
 		name := filepath.Base(path)
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -40,7 +45,7 @@ func TestGuides(t *testing.T) {
 			switch try := makeTry.FindStringSubmatch(page); {
 			case try != nil:
 				checkYAML(t, page, root+try[1])
-				checkConsole(t, page, root+try[1])
+				checkConsole(t, page, playground.Config{Policies: try[1], Redis: try[2] != ""})
 			case runElsewhere[name] == "":
 				t.Error("no test runs this page: have it use `make try POLICIES=FILE`, or add its test to runElsewhere")
 			case !strings.Contains(kit.Read(t, root+runElsewhere[name]), name):
@@ -88,19 +93,19 @@ func containsIndented(text, block string) bool {
 }
 
 // checkConsole runs the commands of the console blocks, and wants exactly the output that they show.
-func checkConsole(t *testing.T, page, policies string) {
+func checkConsole(t *testing.T, page string, cfg playground.Config) {
 	want := strings.Join(blocks(page, "console"), "")
 	if !strings.HasPrefix(want, prompt) {
 		t.Fatal("the page has no console block that begins with a command")
 	}
 	began := time.Now()
-	got := transcript(t, want, policies)
+	got := transcript(t, want, cfg)
 	// Hours, days and months begin at a quarter of an hour in every time zone. If a fixed window may have ended during
 	// the run, the next run is far from such a moment.
 	if !time.Now().Truncate(15 * time.Minute).Before(began) {
-		got = transcript(t, want, policies)
+		got = transcript(t, want, cfg)
 	}
-	if diff := cmp.Diff(want, got); diff != "" {
+	if diff := cmp.Diff(clock.ReplaceAllString(want, "TIME"), clock.ReplaceAllString(got, "TIME")); diff != "" {
 		t.Errorf("the commands print something else (-page +shell):\n%s", diff)
 	}
 }

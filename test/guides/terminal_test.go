@@ -23,10 +23,10 @@ import (
 const prompt = "$ "
 
 // transcript runs the commands of a console block against a new playground. It returns them, each with its output.
-func transcript(t *testing.T, console, policies string) (text string) {
+func transcript(t *testing.T, console string, cfg playground.Config) (text string) {
 	checkout := t.TempDir() // The commands may edit the policies.
-	kit.Check(t, os.CopyFS(filepath.Join(checkout, "docs/guides"), os.DirFS(root+"docs/guides")))
-	term := newTerminal(t, checkout, startPlayground(t, checkout, strings.TrimPrefix(policies, root)))
+	kit.Check(t, os.CopyFS(filepath.Join(checkout, "docs"), os.DirFS(root+"docs")))
+	term := newTerminal(t, checkout, startPlayground(t, checkout, cfg))
 	for line := range strings.Lines(console) {
 		if command, ok := strings.CutPrefix(line, prompt); ok {
 			text += line + term.run(strings.TrimSpace(command))
@@ -35,16 +35,14 @@ func transcript(t *testing.T, console, policies string) (text string) {
 	return text
 }
 
-func startPlayground(t *testing.T, checkout, policies string) *playground.Playground {
-	envoy := kit.EnvoyBinary(t)
-	service := kit.Binary(t)
+func startPlayground(t *testing.T, checkout string, cfg playground.Config) *playground.Playground {
+	var warnings strings.Builder
+	policies := cfg.Policies
+	cfg.Dir, cfg.Policies = filepath.Join(checkout, ".cache/try"), filepath.Join(checkout, policies)
+	cfg.Envoy, cfg.RateLimit, cfg.FreePorts, cfg.Warnings = kit.EnvoyBinary(t), kit.Binary(t), true, &warnings
 	ctx, cancel := context.WithTimeout(t.Context(), labtest.Timeout)
 	defer cancel()
-	var warnings strings.Builder
-	p, err := playground.Start(ctx, playground.Config{
-		Dir: t.TempDir(), Envoy: envoy, RateLimit: service, Policies: filepath.Join(checkout, policies),
-		FreePorts: true, Warnings: &warnings,
-	})
+	p, err := playground.Start(ctx, cfg)
 	if err != nil {
 		t.Fatalf("%v\n%s", err, &warnings)
 	}
@@ -139,6 +137,7 @@ func (term *terminal) settle() {
 	labtest.Eventually(term.t, fmt.Sprintf("the service to answer %d calls", calls), func() bool {
 		return term.stat(`cluster\.ratelimit_generated\.upstream_rq_completed`) == calls
 	})
+	labtest.Eventually(term.t, "the access log", func() bool { return term.stat(`filesystem\.write_total_buffered`) == 0 })
 }
 
 // awaitWorker returns when Envoy's only worker thread has finished the event that it is handling. It counts a request

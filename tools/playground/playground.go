@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -37,10 +38,14 @@ const (
 	Backend       Port = 7001
 	ServiceGRPC   Port = 8081
 	ServiceAdmin  Port = 9090
+	Redis         Port = 6379
 )
 
-// Ports lists all of them.
+// Ports lists those that are always used.
 var Ports = []Port{Main, CDN, ProxyProtocol, RLQS, EnvoyAdmin, Backend, ServiceGRPC, ServiceAdmin}
+
+// accessLog is the file in Config.Dir that has a line of JSON for each request.
+const accessLog = "access.log"
 
 // Usual is the address that the port has unless it is taken.
 func (p Port) Usual() string { return fmt.Sprintf("127.0.0.1:%d", p) }
@@ -53,6 +58,8 @@ type Config struct {
 	Envoy, RateLimit string
 	// Policies is the file or directory that the service enforces.
 	Policies string
+	// Redis keeps the buckets in a Redis, where ratelimit bucket can read them.
+	Redis bool
 	// FreePorts replaces all ports by free ones, and not only those that are taken.
 	FreePorts bool
 	// Warnings receives those of `ratelimit generate`, and AccessLog that of Envoy.
@@ -61,11 +68,12 @@ type Config struct {
 
 // Playground is everything that runs.
 type Playground struct {
-	// Addresses has the host:port of each of Ports.
+	// Addresses has the host:port of each port that is used.
 	Addresses map[Port]string
 
 	cfg     Config
 	backend *http.Server
+	redis   *lab.Standalone
 	service *lab.Service
 	envoy   *lab.Process
 }
@@ -73,11 +81,15 @@ type Playground struct {
 // Start returns when Envoy answers. The caller must Stop the playground, unless there is an error.
 func Start(ctx context.Context, cfg Config) (*Playground, error) {
 	p := &Playground{Addresses: map[Port]string{}, cfg: cfg}
-	free, err := lab.FreeAddresses(len(Ports))
+	ports := Ports
+	if cfg.Redis {
+		ports = append(slices.Clip(ports), Redis)
+	}
+	free, err := lab.FreeAddresses(len(ports))
 	if err != nil {
 		return nil, err
 	}
-	for i, port := range Ports {
+	for i, port := range ports {
 		p.Addresses[port] = free[i]
 		if !cfg.FreePorts && lab.IsFree(port.Usual()) {
 			p.Addresses[port] = port.Usual()
@@ -94,6 +106,9 @@ func (p *Playground) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := os.WriteFile(filepath.Join(p.cfg.Dir, accessLog), nil, 0o644); err != nil { // Envoy would append to an old one.
+		return err
+	}
 	config, err := p.writeEnvoyConfig(ctx)
 	if err != nil {
 		return err
@@ -105,10 +120,17 @@ func (p *Playground) start(ctx context.Context) error {
 	p.backend = newBackend(issuer)
 	go func() { _ = p.backend.Serve(listener) }() // It returns when Stop closes the server.
 
+	flags := []string{"--policies", p.cfg.Policies, "--log-format", "console", "--top", "--budget", "10s"}
+	if p.cfg.Redis {
+		p.redis, err = lab.StartStandalone(ctx, lab.Config{Dir: filepath.Join(p.cfg.Dir, "redis"), Addr: p.Addresses[Redis]})
+		if err != nil {
+			return err
+		}
+		flags = append(flags, "--redis", p.redis.URL())
+	}
 	p.service, err = lab.StartService(ctx, lab.ServiceConfig{
 		Program: p.cfg.RateLimit, GRPC: p.Addresses[ServiceGRPC], Admin: p.Addresses[ServiceAdmin],
-		Flags:   []string{"--policies", p.cfg.Policies, "--log-format", "console", "--top", "--budget", "10s"},
-		LogFile: filepath.Join(p.cfg.Dir, "ratelimit.log"),
+		Flags: flags, LogFile: filepath.Join(p.cfg.Dir, "ratelimit.log"),
 	})
 	if err != nil {
 		return err
@@ -147,7 +169,7 @@ func (p *Playground) writeEnvoyConfig(ctx context.Context) (string, error) {
 	return limited, os.WriteFile(limited, text, 0o644)
 }
 
-// copyEnvoyFile writes EnvoyFile with the ports and the keys of this playground.
+// copyEnvoyFile writes EnvoyFile with the ports and the files of this playground.
 func (p *Playground) copyEnvoyFile(path string) error {
 	root, err := lab.Root()
 	if err != nil {
@@ -157,7 +179,10 @@ func (p *Playground) copyEnvoyFile(path string) error {
 	if err != nil {
 		return err
 	}
-	pairs := []string{standin.KeySetFile, strconv.Quote(filepath.Join(p.cfg.Dir, standin.KeySetFile))}
+	var pairs []string
+	for _, name := range []string{standin.KeySetFile, accessLog} {
+		pairs = append(pairs, name, strconv.Quote(filepath.Join(p.cfg.Dir, name)))
+	}
 	for port, address := range p.Addresses {
 		_, number, _ := strings.Cut(address, ":")
 		pairs = append(pairs, fmt.Sprintf("port_value: %d}", port), "port_value: "+number+"}")
@@ -195,6 +220,9 @@ func (p *Playground) Stop() error {
 	}
 	if p.service != nil {
 		errs = append(errs, p.service.Stop())
+	}
+	if p.redis != nil {
+		errs = append(errs, p.redis.Close())
 	}
 	if p.backend != nil {
 		errs = append(errs, p.backend.Close())

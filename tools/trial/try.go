@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/tools/playground"
@@ -13,6 +15,7 @@ import (
 type tryCmd struct {
 	Policies  string `help:"The file or directory that the service enforces." required:""`
 	RateLimit string `help:"The service's program." name:"ratelimit" default:".cache/bin/ratelimit" type:"path"`
+	Redis     bool   `help:"Keep the buckets in a Redis."`
 	Dir       string `help:"Where keys, Envoy's configuration and logs go." default:".cache/try"`
 }
 
@@ -25,12 +28,13 @@ func (c *tryCmd) Run(ctx context.Context, stdout io.Writer) error {
 	starting, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	p, err := playground.Start(starting, playground.Config{
-		Dir: c.Dir, Envoy: envoy, RateLimit: c.RateLimit, Policies: c.Policies, Warnings: stdout, AccessLog: stdout,
+		Dir: c.Dir, Envoy: envoy, RateLimit: c.RateLimit, Policies: c.Policies, Redis: c.Redis,
+		Warnings: stdout, AccessLog: stdout,
 	})
 	if err != nil {
 		return err
 	}
-	for _, port := range playground.Ports {
+	for _, port := range slices.Sorted(maps.Keys(p.Addresses)) {
 		if address := p.Addresses[port]; address != port.Usual() {
 			fmt.Fprintf(stdout, "warning: port %d is in use: write %s in place of localhost:%[1]d\n", port, address)
 		}

@@ -46,6 +46,8 @@ type Explanation struct {
 	Misses    []Miss     `json:"misses"`
 	// OmittedMisses counts the policies that are further from a match than those in Misses.
 	OmittedMisses int `json:"omitted_misses,omitempty"`
+	// Unchecked has a sentence for each thing that can deny the request, and that the explanation leaves out.
+	Unchecked []string `json:"not_checked,omitempty"`
 }
 
 // Match is a policy that applies, with the limits that its overrides leave.
@@ -132,6 +134,35 @@ func Explain(d *policy.Domain, descriptor []policy.Entry) *Explanation {
 // IsMatched tells whether a policy, an allowlist or a denylist applies.
 func (e *Explanation) IsMatched() bool { return len(e.Matches)+len(e.Overrides) > 0 || e.Always != "" }
 
+// HasBuckets tells whether the answer to the request depends on its usage.
+func (e *Explanation) HasBuckets() bool {
+	return e.Always != policy.Deny && slices.ContainsFunc(e.Matches, func(m Match) bool {
+		return len(m.Buckets) > 0 && m.policy.Kind() == policy.Counting
+	})
+}
+
+// UncheckedLines shows Unchecked, after an empty line.
+func (e *Explanation) UncheckedLines() (text string) {
+	for _, sentence := range e.Unchecked {
+		text += "\nnot checked: " + sentence
+	}
+	return text
+}
+
+// SetList notes the list that decides the whole request. It is nil if there is none.
+func (e *Explanation) SetList(o *policy.Override) {
+	if o == nil {
+		e.Always = ""
+		return
+	}
+	e.Always = o.Always
+	isIt := func(other Override) bool { return other.Position == Position{o.File, o.Line} }
+	isShown := func(m Match) bool { return slices.ContainsFunc(m.Overrides, isIt) }
+	if !slices.ContainsFunc(e.Matches, isShown) && !slices.ContainsFunc(e.Overrides, isIt) {
+		e.Overrides = append(e.Overrides, overrideOf(o))
+	}
+}
+
 // AddMiss adds a policy that does not apply.
 func (e *Explanation) AddMiss(p *policy.Policy, reason string) {
 	e.Misses = append(e.Misses, Miss{EndpointID: p.Endpoint.ID, Position: Position{p.File, p.Line}, Reason: reason})
@@ -193,12 +224,16 @@ func withResponse(rule *evaluator.Rule) *policy.Policy {
 	return &p
 }
 
+func overrideOf(o *policy.Override) Override {
+	return Override{Position: Position{o.File, o.Line}, Always: o.Always, WholeRequest: o.Policy == nil, Until: o.Until}
+}
+
 func overridesOf(d *policy.Domain, rule *evaluator.Rule, descriptor []policy.Entry) (all []Override) {
 	for _, o := range d.Overrides(nil, descriptor) {
 		if o.Policy != nil && o.Policy != rule.Policy {
 			continue
 		}
-		found := Override{Position: Position{o.File, o.Line}, Always: o.Always, WholeRequest: o.Policy == nil, Until: o.Until}
+		found := overrideOf(o)
 		if o.Always != rule.Listed() {
 			found.LosesTo = cmp.Or(rule.Listed(), policy.Deny)
 		}

@@ -115,10 +115,12 @@ var remedies = map[string]string{
 
 	"request-descriptor": "use ratelimit generate, or correct the entries as in " + report.Docs +
 		"reference/request-descriptor.md",
-	"stale/plain":        proxies.PlainRemedy,
-	"dropped/plain":      "give each header that a request can lack a descriptor of its own, and list it in sends",
-	"fail-mode/plain":    "set failure_mode_deny: true, or in Contour failOpen: false",
-	"no-fallback/plain":  "add a local_ratelimit filter, or in Contour rateLimitPolicy.local to the HTTPProxy",
+	"stale/plain":       proxies.PlainRemedy,
+	"dropped/plain":     "give each header that a request can lack a descriptor of its own, and list it in sends",
+	"fail-mode/plain":   "set failure_mode_deny: true, or in Contour failOpen: false",
+	"no-fallback/plain": "add a local_ratelimit filter, or in Contour rateLimitPolicy.local to the HTTPProxy",
+	"forgeable/made-up": "verify it in a filter, such as api_key_auth or ext_authz, or keep the other limit: see " +
+		report.Docs + "guides/api-keys.md",
 	"forgeable/repeated": "have the route overwrite the header with %REQ(NAME)%, as ratelimit generate contour does",
 }
 
@@ -135,6 +137,7 @@ type linter struct {
 	compared map[generation]map[limit.FailMode]string
 	hashes   map[*policy.Domain]string
 	reports  map[*proxies.Manifest]proxies.Report
+	escapes  map[*policy.Domain][]escape
 }
 
 // warn and fail report what happens to requests.

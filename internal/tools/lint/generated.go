@@ -79,6 +79,7 @@ func (l *linter) generated(r *route) {
 		l.position(r, s, where)
 		l.aheadOfAIGateway(r, s, where)
 		l.readers(r, s, where)
+		l.madeUpValues(r, s)
 		l.end(r, s, where)
 		l.replyHeaders(r, s, where)
 		l.outageFilters(r, s, where, l.stale(r.listener, s, stages))

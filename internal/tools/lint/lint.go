@@ -19,6 +19,7 @@
 //	quota.go         those of the rate_limit_quota filter, which test/quotas proves
 //	generated.go     those of the filters of ratelimit generate
 //	position.go      finds filters of the user's that defeat the generated ones, or that these disturb
+//	madeup.go        finds values that a client can make up to get out of a limit
 //	notes.go         follows the notes of the generated filters from filter to filter
 //	private.go       follows the headers that 0.3.0 has in place of notes
 //	stale.go         compares the generated filters with the policies
@@ -73,7 +74,7 @@ func Run(cfg Config) (Report, error) {
 		config: newConfig(),
 		set:    cfg.Policies, budget: cmp.Or(cfg.Budget, failure.DefaultBudget), sent: map[*policy.Policy]bool{},
 		compared: map[generation]map[limit.FailMode]string{}, hashes: map[*policy.Domain]string{},
-		reports: map[*proxies.Manifest]proxies.Report{},
+		reports: map[*proxies.Manifest]proxies.Report{}, escapes: map[*policy.Domain][]escape{},
 	}
 	for _, file := range cfg.Files {
 		content, err := readBounded(file)

@@ -3,6 +3,8 @@
 //
 //	keys.go     entries as KEY=VALUE, in any order, and the policies that are nearest to them
 //	request.go  an HTTP request, and why each other policy does not cover it
+//	fields.go   such a request as a person types it
+//	unchecked.go  what a look-up could not check
 package lookup
 
 import (
@@ -29,6 +31,9 @@ type Options struct {
 
 // Keys returns the policies that the arguments KEY=VALUE name.
 func Keys(domain *policy.Domain, d evaluator.Descriptor, opts Options) ([]evaluator.Coverage, error) {
+	if opts.Reset && !d.Override.Set {
+		d.Entries = withSharedKeys(domain, d.Entries)
+	}
 	entries, err := inPolicyOrder(domain, d.Entries)
 	if err != nil {
 		return nil, err
@@ -64,6 +69,20 @@ func Keys(domain *policy.Domain, d evaluator.Descriptor, opts Options) ([]evalua
 		all = append(all, evaluator.Coverage{Rule: r, Entries: entries, MissingKeys: missing})
 	}
 	return all, nil
+}
+
+// withSharedKeys adds the shared keys that the entries leave out. Those are no part of a bucket's name.
+func withSharedKeys(domain *policy.Domain, entries []policy.Entry) []policy.Entry {
+	p := domain.Policy(policy.ValueOf(entries, policy.RouteKey))
+	if p == nil || p.Spec == nil || !slices.ContainsFunc(p.Spec.Keys, func(k match.Key) bool { return !k.Shared }) {
+		return entries
+	}
+	for _, k := range p.Spec.Keys {
+		if k.Shared && !slices.ContainsFunc(entries, func(e policy.Entry) bool { return e.Key == k.Name }) {
+			entries = append(slices.Clip(entries), policy.Entry{Key: k.Name, Value: policy.MissingValue})
+		}
+	}
+	return entries
 }
 
 // inPolicyOrder returns entries in the order in which a policy matches them. They stay as they are if one matches them

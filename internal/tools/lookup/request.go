@@ -1,6 +1,7 @@
 package lookup
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -22,8 +23,8 @@ func Request(domain *policy.Domain, request *match.Description) ([]evaluator.Cov
 	if len(covered) > 0 {
 		return covered, nil
 	}
-	x := describe.NewExplanation(domain)
-	if err := Explain(x, domain, request); err != nil {
+	x, err := Explain(domain, request)
+	if err != nil {
 		return nil, err
 	}
 	text := "no policy covers the request as you describe it."
@@ -39,22 +40,49 @@ func Request(domain *policy.Domain, request *match.Description) ([]evaluator.Cov
 	return nil, errors.New(text)
 }
 
-// UnmatchedError says what it means that no policy of a domain matches a request.
-func UnmatchedError(domain *policy.Domain) error {
-	if slices.ContainsFunc(domain.Policies(), func(p *policy.Policy) bool { return p.Spec == nil }) {
+// UnmatchedError says what it means that no policy of a domain matches a request, or else a descriptor.
+func UnmatchedError(domain *policy.Domain, isRequest bool) error {
+	has := func(spec bool) bool {
+		return slices.ContainsFunc(domain.Policies(), func(p *policy.Policy) bool { return (p.Spec != nil) == spec })
+	}
+	switch {
+	case !isRequest && has(true):
+		return errors.New("no policy matches this descriptor. That says nothing about the client's requests, because " +
+			"policies with match or per depend on the whole request")
+	case !isRequest:
+		return describe.ErrUnmatched
+	case has(false):
 		return errors.New("no policy with match or per matches this request. Policies with a descriptor depend on " +
 			"what Envoy sends: to explain those, give its entries as KEY=VALUE")
+	default:
+		return errors.New("no policy with match or per matches this request: as you describe it, it is allowed " +
+			"without a limit")
 	}
-	return errors.New("no policy with match or per matches this request: it is allowed without a limit")
 }
 
-// Explain adds to an explanation each policy that matches a request, and why the others do not.
-func Explain(explanation *describe.Explanation, domain *policy.Domain, request *match.Description) error {
+// exampleAddress stands for the client's address if that is not given, because every real request has one.
+const exampleAddress = "192.0.2.1"
+
+const uncheckedUsage = "how much the client has used, and whether block_for denies it now. ratelimit bucket shows that"
+
+// ExplainDescriptor returns each policy that matches a descriptor, and why the others do not.
+func ExplainDescriptor(domain *policy.Domain, descriptor []policy.Entry) *describe.Explanation {
+	e := describe.Explain(domain, descriptor)
+	if e.Unchecked = UncheckedBeside(domain, descriptor); e.HasBuckets() {
+		e.Unchecked = append(e.Unchecked, uncheckedUsage)
+	}
+	return e
+}
+
+// Explain returns each policy that matches a request, and why the others do not. After an error, it has none.
+func Explain(domain *policy.Domain, given *match.Description) (*describe.Explanation, error) {
+	explanation, request := describe.NewExplanation(domain), *given
+	request.ClientAddress = cmp.Or(request.ClientAddress, exampleAddress)
 	var e evaluator.Evaluation
-	e.Request.Describe(request)
+	e.Request.Describe(&request)
 	x, err := e.Explain(domain)
 	if err != nil {
-		return fmt.Errorf("the request is denied: %w", err)
+		return explanation, fmt.Errorf("the request is denied: %w", err)
 	}
 	isExplained := map[string]bool{}
 	for _, entries := range x.Descriptors {
@@ -69,13 +97,16 @@ func Explain(explanation *describe.Explanation, domain *policy.Domain, request *
 			explanation.Matches[i].SetRequest(entries, &x)
 		}
 	}
-	explanation.Always = x.Listed
+	explanation.SetList(x.List)
 	for _, p := range domain.Policies() {
 		if p.Spec != nil && !isExplained[p.Endpoint.ID] {
 			explanation.AddMiss(p, whyNot(p, domain, &e.Request, x))
 		}
 	}
-	return nil
+	if explanation.Unchecked = UncheckedFor(domain, given); explanation.HasBuckets() {
+		explanation.Unchecked = append(explanation.Unchecked, uncheckedUsage)
+	}
+	return explanation, nil
 }
 
 // whyNot says why a policy with match or per does not apply to a request.

@@ -46,9 +46,16 @@ type Counts struct {
 	Removed int `json:"removed"`
 }
 
-// Against compares policies with their old version in some files and directories. Send is what the proxies were
-// generated with.
-func Against(format policy.Format, oldPaths []string, next *policy.Set, send generate.Send) *Report {
+// Proxies describes those that enforce the policies.
+type Proxies struct {
+	// Send is what they were generated with.
+	Send generate.Send
+	// AreRegenerated is true if they are generated again before the edit is deployed.
+	AreRegenerated bool
+}
+
+// Against compares policies with their old version in some files and directories.
+func Against(format policy.Format, oldPaths []string, next *policy.Set, running Proxies) *Report {
 	r := &Report{Policies: []PolicyChange{}, Domains: []DomainChange{}, Notes: []string{}}
 	old := r.load(format, oldPaths)
 	if r.IsCompared = old != nil; !r.IsCompared {
@@ -65,7 +72,7 @@ func Against(format policy.Format, oldPaths []string, next *policy.Set, send gen
 		case after == nil:
 			r.note("domain %s is removed: the requests of a proxy that still uses it pass without a limit", name)
 		case before != nil:
-			r.compareProxies(before, after, send)
+			r.compareProxies(before, after, running)
 		case len(old.Domains()) > 0:
 			r.warnOfNewDomain(after, pairs)
 		}
@@ -159,18 +166,21 @@ var overrideKinds = []struct {
 }{{"", "limits", "overrides"}, {policy.Admit, "admit", "allowlist"}, {policy.Deny, "deny", "denylist"}}
 
 // compareProxies judges a proxy that was generated for the old version, as the service will.
-func (r *Report) compareProxies(old, next *policy.Domain, send generate.Send) {
-	rules := proxies.Matched(next)
+func (r *Report) compareProxies(old, next *policy.Domain, running Proxies) {
+	rules, warn := proxies.Matched(next), r.warn
+	if running.AreRegenerated {
+		warn = func(_ *policy.Policy, format string, args ...any) { r.note(format, args...) }
+	}
 	if len(proxies.Matched(old)) == 0 {
 		if len(rules) > 0 {
-			r.warn(rules[0], "generate the proxies first: domain %s had no policy with match or per", next.Name())
+			warn(rules[0], "generate the proxies first: domain %s had no policy with match or per", next.Name())
 		}
 		return
 	}
-	proxy, sidecar := generate.Manifest(old, send), generate.Manifest(old, generate.SendMatching)
+	proxy, sidecar := generate.Manifest(old, running.Send), generate.Manifest(old, generate.SendMatching)
 	for _, p := range rules {
 		if gaps := proxy.Gaps(p); len(gaps) > 0 {
-			r.warn(p, "generate the proxies again first: for %s, a proxy %s", p.Endpoint.ID, strings.Join(gaps, ", and "))
+			warn(p, "generate the proxies again first: for %s, a proxy %s", p.Endpoint.ID, strings.Join(gaps, ", and "))
 		} else if gaps := sidecar.Gaps(p); len(gaps) > 0 {
 			r.note("generate sidecars again first: for %s, a proxy with --send matching %s", p.Endpoint.ID, gaps[0])
 		}

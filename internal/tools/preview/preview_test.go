@@ -35,7 +35,7 @@ func against(t *testing.T, next string, send generate.Send, old ...string) *Repo
 	if err != nil {
 		t.Fatal(err)
 	}
-	return Against(dropin.Either{}, old, set, send)
+	return Against(dropin.Either{}, old, set, Proxies{Send: send})
 }
 
 // edit applies pairs of old and new text to shop.

@@ -1,0 +1,7 @@
+domain: shop
+policies:
+  - endpoint_id: api
+    match: {path_prefix: /api}
+    per: {tenant: {header: x-tenant}}
+    sliding_window: {limit: 3, window: 1h}
+    fail_mode: fail_open
