@@ -44,6 +44,15 @@ func TestDocuments_LinksLeadSomewhere(t *testing.T) {
 	}
 }
 
+func TestDocuments_TheIndexListsEveryPage(t *testing.T) {
+	index := read(t, root+"docs/README.md")
+	for path := range documents(t) {
+		if page, isInDocs := strings.CutPrefix(path, root+"docs/"); isInDocs && page != "README.md" && !strings.Contains(index, "("+page+")") {
+			t.Errorf("docs/README.md does not list %s", page)
+		}
+	}
+}
+
 // Files, make targets and metrics that a document names exist.
 func TestDocuments_NameWhatExists(t *testing.T) {
 	makefile, metrics := read(t, root+"Makefile"), read(t, root+"docs/reference/metrics.md")+read(t, root+"docs/reference/drop-in.md")

@@ -39,12 +39,15 @@ func TestReadme_FirstLimit(t *testing.T) {
 	readme, guide := codeBlocks(t, "README.md", "sh"), codeBlocks(t, page, "sh")
 	servers := strings.Split(guide[1], "\n")
 	readmeGenerate, readmeServe, _ := strings.Cut(readme[0], "\n")
-	for name, serve := range map[string]string{"GettingStarted": servers[1], "README": readmeServe} {
+	for name, c := range map[string]struct{ policy, serve, withoutService string }{
+		"GettingStarted": {codeBlocks(t, page, "yaml")[0], servers[1], strings.Repeat("503\n", 6)},
+		"README":         {codeBlocks(t, "README.md", "yaml")[0], readmeServe, codeBlocks(t, page, "text")[0]},
+	} {
 		t.Run(name, func(t *testing.T) {
 			sh := newGuideShell(t)
 			sh.run(t, "mkdir policies")
-			kit.Write(t, filepath.Join(sh.dir, "policies/first.yaml"), codeBlocks(t, "README.md", "yaml")[0])
-			kit.Write(t, filepath.Join(sh.dir, "envoy.yaml"), sh.ports.Replace(codeBlocks(t, page, "yaml")[0]))
+			kit.Write(t, filepath.Join(sh.dir, "policies/first.yaml"), c.policy)
+			kit.Write(t, filepath.Join(sh.dir, "envoy.yaml"), sh.ports.Replace(codeBlocks(t, page, "yaml")[1]))
 			sh.run(t, readmeGenerate+"\n"+guide[0])
 			limited := filepath.Join(sh.dir, "envoy.limited.yaml")
 			kit.Write(t, limited, patient(kit.Read(t, limited)))
@@ -53,7 +56,7 @@ func TestReadme_FirstLimit(t *testing.T) {
 			prepare, backend, _ := strings.Cut(servers[0], " && ")
 			sh.run(t, prepare)
 			sh.start(t, backend, "http://127.0.0.1:8080/")
-			service := sh.start(t, serve, "http://127.0.0.1:9090/readyz")
+			service := sh.start(t, c.serve, "http://127.0.0.1:9090/readyz")
 			sh.start(t, servers[2]+" --disable-hot-restart", "http://127.0.0.1:10000/")
 			if diff := cmp.Diff(codeBlocks(t, page, "text")[0], sh.run(t, guide[2])); diff != "" {
 				t.Errorf("output (-documented +got):\n%s", diff)
@@ -67,8 +70,8 @@ func TestReadme_FirstLimit(t *testing.T) {
 			if err := service.Stop(); err != nil {
 				t.Fatal(err)
 			}
-			if got := sh.run(t, guide[2]); got != strings.Repeat("503\n", 6) {
-				t.Errorf("without the service, want 503, got:\n%s", got)
+			if got := sh.run(t, guide[2]); got != c.withoutService {
+				t.Errorf("without the service, want:\n%sgot:\n%s", c.withoutService, got)
 			}
 			sh.run(t, "curl --fail http://127.0.0.1:10000/")
 		})
