@@ -74,7 +74,8 @@ func (c *checkCmd) Run(s *streams) error {
 		fmt.Fprint(s.err, warningLines(s.err, teams))
 	}
 	if err == nil && len(c.Against) > 0 {
-		report.Changes = preview.Against(limitFiles(), c.Against, set, preview.Proxies{Send: c.Send, AreRegenerated: c.Regenerated})
+		running := preview.Proxies{Send: c.Send, AreRegenerated: c.Regenerated}
+		report.Changes = preview.Against(limitFiles(), c.Against, set, running)
 		report.Warnings = appendFaults(report.Warnings, report.Changes.Warnings)
 	}
 	switch {

@@ -36,7 +36,8 @@ func teamsWithoutPlatform(paths []string) (warnings policy.Faults) {
 // fileThatLists returns the file in a directory that has a team with this name, or "". It searches the text, because the
 // platform's files may have errors.
 func fileThatLists(dir, team string) string {
-	entry := regexp.MustCompile(`(?s)\bteams["']?\s*:.*\bdirectory["']?\s*:\s*["']?` + regexp.QuoteMeta(team) + `(["',}\s]|$)`)
+	entry := regexp.MustCompile(`(?s)\bteams["']?\s*:.*\bdirectory["']?\s*:\s*["']?` +
+		regexp.QuoteMeta(team) + `(["',}\s]|$)`)
 	entries, _ := os.ReadDir(dir) // A directory that cannot be read has no platform.
 	for _, e := range entries {
 		const largest = 1 << 20

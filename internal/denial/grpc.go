@@ -14,8 +14,8 @@ import (
 // which hides the denial.
 const LongWait = time.Minute
 
-// The headers from which gRPC clients learn when to retry. A retry policy reads the first, and OpenTelemetry's exporters
-// read the second.
+// The headers from which gRPC clients learn when to retry. A retry policy reads the first, and OpenTelemetry's
+// exporters read the second.
 const (
 	PushbackHeader = "grpc-retry-pushback-ms"
 	DetailsHeader  = "grpc-status-details-bin"
@@ -61,8 +61,8 @@ func Pushback(wait time.Duration) string {
 // message already, as grpc-message.
 const maxMessage = 1024
 
-// Details returns the value of DetailsHeader: a google.rpc.Status with a google.rpc.RetryInfo. Clients prefer its message
-// to grpc-message.
+// Details returns the value of DetailsHeader: a google.rpc.Status with a google.rpc.RetryInfo. Clients prefer its
+// message to grpc-message.
 func Details(code Code, message string, wait time.Duration) string {
 	number := func(b []byte, field protowire.Number, n uint64) []byte {
 		return protowire.AppendVarint(protowire.AppendTag(b, field, protowire.VarintType), n)

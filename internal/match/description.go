@@ -85,10 +85,11 @@ func (r *Request) Lacks(a Attribute) bool {
 // request, or if that differs in something that it has.
 func (s *Spec) Lacking(r *Request) (lacking Attribute) {
 	var b budget
+	isLacking := func(c Condition) bool { return r.Lacks(c.Attribute) }
 	for _, a := range s.Alternatives {
-		i := slices.IndexFunc(a.Conditions, func(c Condition) bool { return r.Lacks(c.Attribute) })
+		i := slices.IndexFunc(a.Conditions, isLacking)
 		given := a
-		given.Conditions = slices.DeleteFunc(slices.Clone(a.Conditions), func(c Condition) bool { return r.Lacks(c.Attribute) })
+		given.Conditions = slices.DeleteFunc(slices.Clone(a.Conditions), isLacking)
 		switch holds, _ := given.holds(r, &b, s.IsExemption); {
 		case holds == never:
 		case i < 0:

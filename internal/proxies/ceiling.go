@@ -103,7 +103,8 @@ func ceilingsOf(p *policy.Policy, limits []limit.Limit) (all []Ceiling) {
 		return []Ceiling{{}}
 	}
 	if l := limits[0]; l.Algorithm == limit.Running {
-		return []Ceiling{{Burst: l.Capacity * minFloodRate, PerSecond: float64(l.Capacity * minFloodRate), CountsRequests: true}}
+		requests := l.Capacity * minFloodRate
+		return []Ceiling{{Burst: requests, PerSecond: float64(requests), CountsRequests: true}}
 	}
 	limits = slices.SortedStableFunc(slices.Values(limits), func(a, b limit.Limit) int {
 		return cmp.Compare(a.Window(), b.Window())

@@ -106,7 +106,8 @@ func (p *Playground) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(p.cfg.Dir, accessLog), nil, 0o644); err != nil { // Envoy would append to an old one.
+	// Envoy would append to the log of the last run.
+	if err := os.WriteFile(filepath.Join(p.cfg.Dir, accessLog), nil, 0o644); err != nil {
 		return err
 	}
 	config, err := p.writeEnvoyConfig(ctx)

@@ -31,9 +31,9 @@ type Mover interface {
 
 // Standalone resolves to one server. If its address is a name, the store notices when that stands for another server.
 //
-// The account needs no more than "~rl:* +evalsha +script|load +ping +role +time +get +set +pttl", and +select for a database
-// other than 0. Without +script|load somebody else must load the script. Without +role a replica is only found by a
-// charge now and then.
+// The account needs no more than "~rl:* +evalsha +script|load +ping +role +time +get +set +pttl", and +select for a
+// database other than 0. Without +script|load somebody else must load the script. Without +role a replica is only found
+// by a charge now and then.
 type Standalone struct {
 	Address string
 	Access  redisconn.Access

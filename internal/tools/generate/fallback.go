@@ -123,8 +123,8 @@ func (b *bucket) rate() (text string) {
 	return text
 }
 
-// shared merges buckets with the same keys and the same cost. Neighbours by rate share the sum of their numbers, because
-// one client can use all of their policies.
+// shared merges buckets with the same keys and the same cost. Neighbours by rate share the sum of their numbers,
+// because one client can use all of their policies.
 func shared(all []*bucket) (fewer []*bucket) {
 	type kind struct{ buckets []*bucket }
 	kinds := make([]*kind, len(all))

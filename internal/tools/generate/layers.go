@@ -68,8 +68,8 @@ func (s *stage) fallbackLimits(rules []*policy.Policy) *fallbackLimits {
 }
 
 // overlaps tells whether two rules have the same name, or an ordinary request may belong to both.
-func (s *bucketRule) overlaps(other *bucketRule) bool {
-	return s.bucket == other.bucket || anyPair(s.coverages, other.coverages, func(a, b *coverage) bool {
+func (r *bucketRule) overlaps(other *bucketRule) bool {
+	return r.bucket == other.bucket || anyPair(r.coverages, other.coverages, func(a, b *coverage) bool {
 		hostsOverlap := func(a, b string) bool { return match.CoversHost(a, b) || match.CoversHost(b, a) }
 		return anyPair(a.hosts, b.hosts, hostsOverlap) && anyPair(a.paths, b.paths, pathPattern.overlaps)
 	})

@@ -12,8 +12,8 @@ import (
 	"github.com/honestlimit/ratelimit/internal/denial"
 )
 
-// Envoy does not tell which of a request's buckets has denied it, or when that has room. So the wait is the time in which
-// the likeliest of them regains the cost: the slowest of the small ones, or else the smallest. It is at most
+// Envoy does not tell which of a request's buckets has denied it, or when that has room. So the wait is the time in
+// which the likeliest of them regains the cost: the slowest of the small ones, or else the smallest. It is at most
 // denial.LongWait, because a bucket counts only until the service is back.
 
 // smallBucket is the most requests that a small bucket holds. A larger one, such as that of a monthly quota, is rarely

@@ -27,7 +27,9 @@ func (l *linter) madeUpValues(r *route, s stage) {
 	if _, isKnown := l.escapes[d]; !isKnown {
 		l.escapes[d] = escapesOf(d)
 	}
-	own := slices.DeleteFunc(slices.Clone(s.ahead), func(f *hcmv3.HttpFilter) bool { return isGenerated(f) || strings.Contains(f.GetName(), generatedName) })
+	own := slices.DeleteFunc(slices.Clone(s.ahead), func(f *hcmv3.HttpFilter) bool {
+		return isGenerated(f) || strings.Contains(f.GetName(), generatedName)
+	})
 	for _, e := range l.escapes[d] {
 		switch reason := "a client can make up its " + e.String() + ", " + e.effect; {
 		case r.handled(own, e.Field), r.listener.verifiesElsewhere(e.Field):

@@ -42,7 +42,8 @@ func UncheckedFor(domain *policy.Domain, request *match.Description) (sentences 
 			add(a, "policy "+p.Endpoint.ID)
 		}
 		hasLists := domain.SummarizeOverrides(p).HasAllowlist || domain.SummarizeOverrides(p).HasDenylist
-		if hasLists && request.ClientAddress == "" && p.Spec.HasKey(match.ClientAddress) && p.Spec.Mismatch(&e.Request) == "" {
+		lacksAddress := request.ClientAddress == "" && p.Spec.HasKey(match.ClientAddress)
+		if hasLists && lacksAddress && p.Spec.Mismatch(&e.Request) == "" {
 			add(match.Attribute{Source: match.ClientAddress}, "allowlists and denylists")
 		}
 	}
