@@ -70,6 +70,7 @@ func (c *bucketCmd) Run(s *streams, env environment) error {
 	}
 	var covered []evaluator.Coverage
 	if request != nil {
+		defer s.printUnchecked(lookup.UncheckedFor(domain, request)...) // also if no policy covers the request
 		covered, err = lookup.Request(domain, request)
 	} else {
 		covered, err = lookup.Keys(domain, descriptor, lookup.Options{Reset: c.Reset, AcceptUnlimited: c.JSON})
@@ -94,7 +95,6 @@ func (c *bucketCmd) Run(s *streams, env environment) error {
 		err = writeUsage(s.out, redis.KeyPrefix, found, covered, request != nil)
 	}
 	if request != nil {
-		s.printUnchecked(lookup.UncheckedFor(domain, request)...)
 		return errors.Join(err, missingKeys(covered))
 	}
 	if !c.Reset {

@@ -174,7 +174,7 @@ func TestBucket_FindsACustomerOrNamesWhatIsMissing(t *testing.T) {
 		{"GET /optional", 1, "no header x-user"},
 		{"GET /login", 1, "no client_address"},
 		{"GET /login --client-address 192.0.2.7 -H x-key:abuser", 0, `9 of 9.*always deny.*mesh.yaml:\d+`},
-		{"GET /other", 1, "no policy covers.*\n  api: "},
+		{"GET /other", 1, "not checked: .*x-key.*no policy covers.*\n  api: "},
 		{"GET /login --client-address 192.0.2.7", 0, "9 of 9.*not checked: .*add -H 'x-key: VALUE'"},
 		{"tenant=acme endpoint_id=api --reset", 0, "2 of 2"},
 		{"tenant=acme endpoint_id=api plan= --reset", 0, "2 of 2"},

@@ -121,6 +121,7 @@ var remedies = map[string]string{
 	"no-fallback/plain": "add a local_ratelimit filter, or in Contour rateLimitPolicy.local to the HTTPProxy",
 	"forgeable/made-up": "verify it in a filter, such as api_key_auth or ext_authz, or keep the other limit: see " +
 		report.Docs + "guides/api-keys.md",
+	"no-limit/backend":   "route to a cluster: Envoy does not limit a direct_response or a redirect",
 	"forgeable/repeated": "have the route overwrite the header with %REQ(NAME)%, as ratelimit generate contour does",
 }
 
@@ -138,6 +139,8 @@ type linter struct {
 	hashes   map[*policy.Domain]string
 	reports  map[*proxies.Manifest]proxies.Report
 	escapes  map[*policy.Domain][]escape
+
+	withoutBackend string // a listener with a route that Envoy answers itself
 }
 
 // warn and fail report what happens to requests.
@@ -158,6 +161,9 @@ func (l *linter) run() (found bool) {
 		found = l.listener(listener) || found
 	}
 	l.unusedPolicies()
+	if l.set != nil && l.checked == 0 && l.withoutBackend != "" {
+		l.warn("no-limit/backend", l.withoutBackend, "no route leads to a backend, so no policy limits a request")
+	}
 	return found
 }
 
@@ -196,6 +202,7 @@ func (l *linter) listener(listener *listener) bool {
 		l.route(r)
 	}
 	for _, r := range unproxied {
+		l.withoutBackend = listener.name
 		l.unproxied(r)
 	}
 	l.catchAll(routes)

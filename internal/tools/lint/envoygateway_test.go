@@ -46,6 +46,7 @@ func TestRun_FindsAListenerWithoutThePatch(t *testing.T) {
 	finds(t, "another control plane", load(t, bothModes), gatewayDump, own)
 	redirects := edited(t, dump, "route: {cluster: free}", "redirect: {}", "route: {cluster: limited}", "redirect: {}")
 	finds(t, "only redirects", nil, redirects+cluster, "")
+	finds(t, "only redirects, with policies", load(t, "{domain: mesh, policies: []}"), redirects+cluster, "no-limit")
 }
 
 func TestRun_FindsAIGatewayBehindTheLateStage(t *testing.T) {
