@@ -74,7 +74,7 @@ func (r results) conclusion() string {
 	if failed > 0 {
 		return fmt.Sprintf("**%d of %d rows FAILED**, and the tables say which.", failed, len(r))
 	}
-	return fmt.Sprintf("**%d rows, %d,%03d requests: every answer was one of the decision table, and no bucket allowed\n"+
+	return fmt.Sprintf("**%d rows, %d,%03d requests: every answer matched the decision table, and no bucket allowed\n"+
 		"more than its bound.** The slowest answer took %v. The load generator itself never waited longer than\n"+
 		"%v for a processor.", len(r), requests/1000, requests%1000, worst, stall)
 }
