@@ -265,7 +265,7 @@ func checkLabels(t *testing.T, page string) {
 		"from": word, "to": word, "state": word, "why": word, "outcome": word, "le": number, "quantile": number,
 		"code": regexp.MustCompile(`^[A-Za-z]+$`), "version": regexp.MustCompile(`^(go[0-9.]+|[0-9a-f]{12}|\(devel\)|v[0-9].*)$`),
 		"revision": regexp.MustCompile(`^[0-9a-z]*$`), "go_version": regexp.MustCompile(`^go[0-9.]+`),
-		"lacking": regexp.MustCompile(`^(cpu|memory)$`),
+		"lacking": regexp.MustCompile(`^(cpu|memory)$`), "denied_for": regexp.MustCompile(`^(cost_too_high|fail_closed|fallback_limiter|rate_limit)$`),
 	}
 	seen := 0
 	for l := range strings.Lines(page) {

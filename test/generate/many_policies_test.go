@@ -4,8 +4,24 @@ package generate_test
 
 import (
 	"fmt"
+	"net/http"
 	"testing"
 )
+
+// wantSharedLimit sends a request until it is denied. Many fail-open policies share 8 buckets, each with the sum of
+// their limits.
+func (s *stack) wantSharedLimit(limit, highest, policies int, request, client string) {
+	s.t.Helper()
+	const buckets = 8
+	allowed, most := 0, highest*((policies+buckets-1)/buckets)
+	for allowed <= most && s.send(request, client).status == http.StatusOK {
+		allowed++
+	}
+	if allowed < limit || allowed > most {
+		s.t.Errorf("%s: %d requests are allowed, want from %d to %d", request, allowed, limit, most)
+	}
+	s.want("429", request, client)
+}
 
 func TestManyPoliciesWithTheirOwnHostAndPathKeepTheirFailModes(t *testing.T) {
 	t.Parallel()
@@ -20,7 +36,11 @@ func TestManyPoliciesWithTheirOwnHostAndPathKeepTheirFailModes(t *testing.T) {
 		client := fmt.Sprintf("%s10.0.0.%d", from, i)
 		s.want("200, 200", fmt.Sprintf("t%d.test/s%d", i, i+1), client)
 		s.want("200, 200", fmt.Sprintf("t%d.test:80/x/s%[1]d", i), client)
-		s.want([]string{"200, 429", "503"}[i%2], fmt.Sprintf("T%d.test.:80/S%[1]d/x", i), client)
+		if request := fmt.Sprintf("T%d.test.:80/S%[1]d/x", i); i%2 == 0 {
+			s.wantSharedLimit(1, 1, 60, request, client)
+		} else {
+			s.want("503", request, client)
+		}
 	}
 	s.want("503", "t1.test/x/../s1")
 }
@@ -42,9 +62,7 @@ func TestManyPoliciesShareFallbackBucketsAndNoneIsUnmetered(t *testing.T) {
 			s.want("503", method+path, client)
 			continue
 		}
-		s.want("200, 200", method+path, client)
-		s.send(method+path, client) // Some share the bucket of a stricter policy.
-		s.want("429", method+path, client)
+		s.wantSharedLimit(2+i/100, 3, 100, method+path, client)
 	}
 	s.want("200, 200, 200, 200", "/api/s200")
 }
