@@ -69,7 +69,8 @@ func TestPage_ExplainsThatRedisIsGone(t *testing.T) {
 	}
 
 	form := chromedp.CSS("form")
-	run(b, chromedp.SetValue(form+" textarea", "endpoint_id=pdftalk.ingest\ntenant=acme"))
+	run(b, chromedp.Click(form+" summary"))
+	run(b, chromedp.SetValue(form+" [name=descriptor]", "endpoint_id=pdftalk.ingest\ntenant=acme"))
 	run(b, chromedp.Click(form+" button"))
 	b.shows("matches policy pdftalk.ingest", "20 per minute, sliding window")
 
