@@ -230,8 +230,16 @@ func (p *Policy) sharesMissing(key string) bool {
 
 // holds tells whether a descriptor has a value of o for each of its keys, except one that is known to match.
 func (d *Domain) holds(o *linkedOverride, descriptor []Entry, matched string) bool {
+	var routed *Policy
+	if d.teams != nil && o.policy == nil { // Only these overrides have values that depend on the source.
+		routed, matched = d.Routed(descriptor), ""
+	}
 	for i, key := range o.form.keys {
-		has := func(value string) bool { return o.has(int32(i), value) }
+		source := idOf(match.ClientAddress) // No other key of a team is read from requests outside its policies.
+		if routed != nil {
+			source = idOf(routed.sourceOf(key.text))
+		}
+		has := func(value string) bool { return o.accepts(int32(i), value, source) }
 		if key.text != matched && !slices.ContainsFunc(descriptor, func(e Entry) bool {
 			return e.Key == key.text && slices.ContainsFunc(d.spellings(make([]string, 0, 4), descriptor, e), has)
 		}) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/internal/fingerprint"
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/yamlfile"
 )
 
@@ -70,6 +71,14 @@ type term struct {
 	key          int32  // an index of overrideForm.keys
 	line, column int32
 	isRange      bool
+	source       sourceID // The term holds only for a key from this source. It is 0 for all sources.
+}
+
+// sourceID is a short form of a match.Source, because there can be very many terms.
+type sourceID uint8
+
+func idOf(source match.Source) sourceID {
+	return sourceID(1 + slices.Index(keySources, string(source)))
 }
 
 func (t term) position() position { return position{int(t.line), int(t.column)} }
@@ -81,6 +90,17 @@ func compareTerms(a, b term) int {
 func (e *overrideEntry) has(key int32, value string) bool {
 	_, found := slices.BinarySearchFunc(e.when, term{key: key, value: value}, compareTerms)
 	return found
+}
+
+// accepts is has for a key that a policy reads from a source.
+func (e *overrideEntry) accepts(key int32, value string, source sourceID) bool {
+	i, _ := slices.BinarySearchFunc(e.when, term{key: key, value: value}, compareTerms)
+	for ; i < len(e.when) && e.when[i].key == key && e.when[i].value == value; i++ {
+		if e.when[i].source == 0 || e.when[i].source == source {
+			return true
+		}
+	}
+	return false
 }
 
 func newOverrideList(file string) *overrideList {

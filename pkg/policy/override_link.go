@@ -20,7 +20,7 @@ import (
 // document, because other versions of the domain share them.
 func (d *Domain) linkOverrides(documents []document) (faults, warnings Faults) {
 	keys := d.keys()
-	l, faults := d.link(documents, func(f *overrideForm) bool { return !d.needsTeams(f, keys) })
+	l, faults := d.link(documents, keys, func(f *overrideForm) bool { return !d.needsTeams(f, keys) })
 	if faults != nil {
 		return faults, nil
 	}
@@ -31,8 +31,11 @@ func (d *Domain) linkOverrides(documents []document) (faults, warnings Faults) {
 	return nil, l.warn()
 }
 
-// link links the overrides of the chosen forms. It leaves out those with faults.
-func (d *Domain) link(documents []document, chosen func(*overrideForm) bool) (l *linker, faults Faults) {
+// link links the overrides of the chosen forms. It leaves out those with faults. An override without a policy can name
+// the given keys.
+func (d *Domain) link(
+	documents []document, keys map[string]keyReading, chosen func(*overrideForm) bool,
+) (l *linker, faults Faults) {
 	documents = slices.Clone(documents)
 	slices.SortStableFunc(documents, func(a, b document) int { return cmp.Compare(a.baseName(), b.baseName()) })
 	count := 0
@@ -44,7 +47,7 @@ func (d *Domain) link(documents []document, chosen func(*overrideForm) bool) (l 
 		}
 	}
 	l = &linker{
-		domain: d, keys: d.keys(), linked: make([]linkedOverride, 0, count), callKeys: map[string]bool{},
+		domain: d, keys: keys, linked: make([]linkedOverride, 0, count), callKeys: map[string]bool{},
 	}
 	for _, doc := range documents {
 		faults = append(faults, l.linkList(doc.overrides, chosen)...)

@@ -13,6 +13,8 @@ type keyReading struct {
 	sources []match.Source // distinct; a descriptor that Envoy sends as it is has the empty one
 	// isOnlyDerived is true if all of them have it in per, and sharesMissing if one has if_missing: share there.
 	isOnlyDerived, sharesMissing bool
+	// isOfTeams is true if only teams have the key. The source that one team chooses must not matter to the others.
+	isOfTeams bool
 }
 
 // addressKey is the key by which an override without a policy can name the client's address, whatever keys the
@@ -103,12 +105,30 @@ func (k keyReading) spell(t term) (terms []term, warning string) {
 		}
 		return nil, ""
 	}
+	if k.isOfTeams {
+		return spellForEach(k.sources, t)
+	}
 	terms, warning = spellFor(k.sources[0], t)
 	for _, source := range k.sources[1:] {
 		if others, _ := spellFor(source, t); !slices.Equal(terms, others) {
 			return nil, "the policies with this key read it from different sources, and only some have this value: " +
 				"write one override for each policy"
 		}
+	}
+	return terms, warning
+}
+
+// spellForEach returns terms that hold for one source each. It warns only if the value suits none of the sources.
+func spellForEach(sources []match.Source, t term) (terms []term, warning string) {
+	suitsOne := false
+	for _, source := range sources {
+		t.source = idOf(source)
+		var spelled []term
+		spelled, warning = spellFor(source, t)
+		terms, suitsOne = append(terms, spelled...), suitsOne || warning == ""
+	}
+	if suitsOne {
+		return terms, ""
 	}
 	return terms, warning
 }

@@ -255,7 +255,7 @@ func compileTeam(spec *teamSpec, platform *Domain, documents []document) (part *
 		return nil, faults, nil
 	}
 	part = newDomain(platform.name, platform.shardBy, policies)
-	l, unlinked := part.link(documents, func(*overrideForm) bool { return true })
+	l, unlinked := part.link(documents, part.keys(), func(*overrideForm) bool { return true })
 	if faults == nil {
 		faults = unlinked
 	}

@@ -24,7 +24,8 @@ func join(platform *Domain, parts []*Domain) (d *Domain, warnings Faults) {
 	d.orders, d.version = keyOrders(d.policies), short(hash.Sum(nil))
 
 	ownKeys := platform.keys()
-	l, warnings := d.link(platform.documents, func(f *overrideForm) bool { return platform.needsTeams(f, ownKeys) })
+	needsTeams := func(f *overrideForm) bool { return platform.needsTeams(f, ownKeys) }
+	l, warnings := d.link(platform.documents, d.keysBeside(ownKeys), needsTeams)
 	for i := range warnings {
 		warnings[i].Text = "this override has no effect: " + warnings[i].Text
 	}
@@ -46,6 +47,20 @@ func join(platform *Domain, parts []*Domain) (d *Domain, warnings Faults) {
 		}
 	}
 	return d, slices.Concat(warnings, l.warn(), d.idleReplaces(platform))
+}
+
+// keysBeside returns the keys of a joined domain. Those of the platform keep their sources, whatever teams call so.
+func (d *Domain) keysBeside(ownKeys map[string]keyReading) map[string]keyReading {
+	keys := d.keys()
+	for name, k := range keys {
+		if own, isOwn := ownKeys[name]; isOwn {
+			k.sources = own.sources
+		} else {
+			k.isOfTeams = true
+		}
+		keys[name] = k
+	}
+	return keys
 }
 
 // needsTeams tells whether overrides of the platform name a policy or a key that only a team can have.

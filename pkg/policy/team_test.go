@@ -249,3 +249,38 @@ func TestSource_WaitsForEachTeamApart(t *testing.T) {
 		m.want(s, "valid valid pdftalk.a(/ocr) search.a(/search/**)")
 	})
 }
+
+func TestTeams_TheKeysOfOneChangeNoOverrideForAnother(t *testing.T) {
+	m := newTeamsDir(t)
+	m.put("all.yaml", limited("all", "per: {ip: client_address}")+`overrides:
+- {when: {org: Abuser}, always: deny}
+- {when: {user: Mallory}, always: deny}
+- {when: {client: 192.0.2.1-192.0.2.9}, always: deny}
+- {when: {endpoint_id: all, ip: 192.0.2.1-192.0.2.9}, always: deny}`)
+	m.put("search/a.yaml", limited("search.a",
+		`match: {path: "/search/{o}"}, per: {client: client_address, org: {path_param: o}, user: {header: x-user}}`))
+	search := func(client, org, user string) []policy.Entry {
+		return []policy.Entry{{Key: "endpoint_id", Value: "search.a"}, {Key: "client", Value: client}, {Key: "org", Value: org}, {Key: "user", Value: user}}
+	}
+	for _, name := range []string{"other", "org", "user", "client", "ip", "client_address"} {
+		for _, source := range []string{"{header: x-k}", "{path_param: p}", "client_address", "host"} {
+			m.put("pdftalk/a.yaml", limited("pdftalk.a", `match: {path: "/ocr/{p}"}, per: {`+name+": "+source+"}"))
+			set, err := policy.Load(m.dir)
+			must(t, err)
+			d := set.Domain("mesh")
+			var got []int
+			for _, descriptor := range [][]policy.Entry{
+				search("192.0.2.7", "a", "a"), search("192.0.2.10", "abuser", "a"), search("192.0.2.10", "a", "Mallory"),
+				search("192.0.2.10", "a", "mallory"), {{Key: "endpoint_id", Value: "all"}, {Key: "ip", Value: "192.0.2.7"}},
+				{{Key: "client", Value: "192.0.2.7"}}, // of a request that no policy covers
+			} {
+				got = append(got, len(d.Overrides(nil, descriptor)))
+			}
+			isNoAddress := func(k match.Key) bool { return k.Source != match.ClientAddress }
+			listed := d.Index().Listed()
+			if want := []int{1, 1, 1, 0, 1, 1}; !slices.Equal(got, want) || len(listed) == 0 || slices.ContainsFunc(listed, isNoAddress) {
+				t.Errorf("beside %s: %s, got %v overrides, want %v. All requests are compared by %v", name, source, got, want, listed)
+			}
+		}
+	}
+}
