@@ -16,8 +16,22 @@ const (
 // maxPairs bounds the parameters of a query, the cookies, and the elements of a repeated header that are read.
 const maxPairs = 4096
 
-// budget counts the steps for the conditions and keys of one request.
-type budget struct{ steps int }
+// budget counts the steps for the conditions and keys of one request, and its buckets.
+type budget struct {
+	steps int
+	// buckets are those of the team of the latest match. The matches of a team follow each other, as their IDs do.
+	team    string
+	buckets int
+}
+
+// addBuckets counts buckets of a team, or of the platform for "", and tells whether the request may have them.
+func (b *budget) addBuckets(team string, count int) bool {
+	if team != b.team {
+		b.team, b.buckets = team, 0
+	}
+	b.buckets += count
+	return team == "" || b.buckets <= MaxTeamLimits
+}
 
 // spend tells whether there is room for so many steps, and counts them if there is.
 func (b *budget) spend(steps int) bool {

@@ -10,8 +10,8 @@ import (
 type Index struct {
 	specs   []*Spec
 	shadows map[*Spec]bool
-	// byHost has a tree for each pattern of hosts: a hostname, the suffix of a wildcard with its dot, or "" for all.
-	byHost      map[string]*node
+	// byHost has the trees of each pattern of hosts: a hostname, the suffix of a wildcard with its dot, or "" for all.
+	byHost      map[string][]*node
 	longestHost int
 	// paths is a tree of the paths in match and except, whatever their hosts. enforcedPaths lacks the shadow policies.
 	paths, enforcedPaths node
@@ -35,16 +35,15 @@ type candidate int
 
 // NewIndex returns the index of some specs. Matches are in their order. Shadows marks the specs of shadow policies.
 func NewIndex(specs []*Spec, shadows map[*Spec]bool) *Index {
-	x := &Index{specs: specs, shadows: shadows, byHost: map[string]*node{}}
+	x := &Index{specs: specs, shadows: shadows, byHost: map[string][]*node{}}
+	lists, trees := countHostLists(specs), map[string]*node{}
 	for i, s := range specs {
 		for _, a := range s.Alternatives {
-			hosts := a.Hosts
-			if hosts == nil {
-				hosts = []string{""}
-			}
-			for _, host := range hosts {
-				x.longestHost = max(x.longestHost, len(host))
-				n := child(x.byHost, strings.TrimPrefix(host, "*"))
+			for _, name := range lists.treesOf(a.Hosts) {
+				if trees[name] == nil {
+					trees[name] = x.addTree(name)
+				}
+				n := trees[name]
 				for _, segment := range a.Path.segments {
 					n = n.below(segment)
 				}
@@ -59,6 +58,40 @@ func NewIndex(specs []*Spec, shadows map[*Spec]bool) *Index {
 		}
 	}
 	return x
+}
+
+// addTree returns a new tree for the hosts that its name lists.
+func (x *Index) addTree(name string) *node {
+	tree := &node{}
+	for host := range strings.SplitSeq(name, ",") {
+		x.longestHost = max(x.longestHost, len(host))
+		host = strings.TrimPrefix(host, "*")
+		x.byHost[host] = append(x.byHost[host], tree)
+	}
+	return tree
+}
+
+// hostLists counts the alternatives that have each list of hosts, joined by commas.
+type hostLists map[string]int
+
+func countHostLists(specs []*Spec) hostLists {
+	lists := hostLists{}
+	for _, s := range specs {
+		for i := range s.Alternatives {
+			lists[strings.Join(s.Alternatives[i].Hosts, ",")]++
+		}
+	}
+	return lists
+}
+
+// treesOf names the trees for an alternative with these hosts. A common list, such as that of a team, has one tree for
+// all of its hosts, which saves memory. A rare list uses the tree of each host, so that a lookup visits few trees.
+func (l hostLists) treesOf(hosts []string) []string {
+	const common = 32
+	if list := strings.Join(hosts, ","); hosts == nil || l[list] >= common {
+		return []string{list}
+	}
+	return hosts
 }
 
 // addPath adds a path to a tree, and sets hasMore on each node where the path depends on the following segment.
@@ -152,8 +185,8 @@ func (x *Index) findCandidates(r *Request) {
 			r.candidates = append(r.candidates, candidate(i))
 		}
 	case !r.Sends(requestHost):
-		for _, tree := range x.byHost {
-			tree.collect(r)
+		for _, trees := range x.byHost {
+			collect(trees, r)
 		}
 	default:
 		x.collectByHost(r)
@@ -163,23 +196,22 @@ func (x *Index) findCandidates(r *Request) {
 }
 
 func (x *Index) collectByHost(r *Request) {
-	x.byHost[""].collect(r)
+	collect(x.byHost[""], r)
 	name := r.hostname
 	for i := max(0, len(name)-x.longestHost); i < len(name); i++ {
 		if i == 0 || name[i] == '.' {
-			x.byHost[name[i:]].collect(r)
+			collect(x.byHost[name[i:]], r)
 		}
 	}
 }
 
 // collect adds the specs along each reading of the path.
-func (n *node) collect(r *Request) {
-	if n == nil {
-		return
-	}
-	r.candidates = append(r.candidates, n.specs...)
-	for _, path := range r.readings {
-		n.collectBelow(r, path)
+func collect(trees []*node, r *Request) {
+	for _, n := range trees {
+		r.candidates = append(r.candidates, n.specs...)
+		for _, path := range r.readings {
+			n.collectBelow(r, path)
+		}
 	}
 }
 

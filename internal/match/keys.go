@@ -36,6 +36,10 @@ func (m *Match) Combinations(r *Request) (Combinations, error) {
 			return Combinations{}, fmt.Errorf("a request for %s has too many different values for %v", m.ID, k.Attribute)
 		}
 	}
+	if !b.addBuckets(m.Team, count) {
+		return Combinations{}, fmt.Errorf("a request has more than %d buckets of the team %s: send each header, "+
+			"parameter and cookie once", MaxTeamLimits, m.Team)
+	}
 	c := Combinations{r.keyValues}
 	if !b.spend(c.steps()) {
 		return Combinations{}, fmt.Errorf("a request for %s has too much to hash for its keys", m.ID)

@@ -14,6 +14,7 @@
 //	unsent.go      what holds if the proxy does not send an attribute
 //	address.go     which addresses are one client
 //	budget.go      how much work one request can cause
+//	bounds.go      the memory of some specs, and how many of them can cover one request
 //
 // A client chooses how it spells a request, and backends read spellings differently. So a limit applies if it covers
 // any reading of the request, and lifts other limits only if it covers all of them.

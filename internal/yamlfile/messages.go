@@ -1,7 +1,10 @@
 package yamlfile
 
 import (
+	"cmp"
 	"fmt"
+	"iter"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -64,6 +67,22 @@ func Suggest(word string, known []string) string {
 	default:
 		return "want one of " + strings.Join(known, ", ")
 	}
+}
+
+// Suggester is Suggest for a list of known words that grows with the files. A search reads the whole list, so it is
+// made only for the first few distinct words. All calls must have the same list.
+type Suggester struct{ answers map[string]string }
+
+// Suggest ends the message about an unknown word.
+func (s *Suggester) Suggest(word string, known iter.Seq[string]) string {
+	const most = 10
+	if s.answers == nil {
+		s.answers = map[string]string{}
+	}
+	if s.answers[word] == "" && len(s.answers) < most {
+		s.answers[word] = Suggest(word, slices.Sorted(known))
+	}
+	return cmp.Or(s.answers[word], "correct it, or remove it")
 }
 
 // distance is the number of bytes to insert, delete or replace that makes a into b (Levenshtein). A much longer word is

@@ -91,6 +91,8 @@ type linker struct {
 	linked   []linkedOverride
 	callKeys map[string]bool // the keys of the overrides that name no policy
 	warnings warningList
+
+	idSuggester, keySuggester yamlfile.Suggester
 }
 
 // target is what the overrides of one form refer to.
@@ -133,20 +135,20 @@ func (l *linker) target(r *reader, form *overrideForm) *target {
 	if form.uses > 1 {
 		others = fmt.Sprintf(" (also in %d later overrides)", form.uses-1)
 	}
-	t, keys := &target{}, l.keys
+	t, keys, suggester := &target{}, l.keys, &l.keySuggester
 	if id := form.policy; id != nil {
 		if t.policy = l.domain.Policy(id.text); t.policy == nil {
 			r.Fault(id.node(), "no policy of this domain has the endpoint_id %s%s: %s", yamlfile.Quote(id.text), others,
-				yamlfile.Suggest(id.text, l.domain.endpointIDs()))
+				l.idSuggester.Suggest(id.text, l.domain.endpointIDs))
 			return nil
 		}
-		keys, t.probe = keysOf(t.policy), t.policy.Pattern.probe()
+		keys, t.probe, suggester = keysOf(t.policy), t.policy.Pattern.probe(), &yamlfile.Suggester{}
 	}
 	for _, key := range form.keys {
 		reading, found := keys[key.text]
 		if !found {
 			r.Fault(key.node(), "unknown key in when%s: %s%s", others,
-				yamlfile.Suggest(key.text, slices.Sorted(maps.Keys(keys))), l.addressHint(key.text))
+				suggester.Suggest(key.text, maps.Keys(keys)), l.addressHint(key.text))
 			return nil
 		}
 		t.keys = append(t.keys, reading)
@@ -170,12 +172,12 @@ func (l *linker) addressHint(key string) string {
 
 var addressLike = regexp.MustCompile(`(?i)client|addr|\bip\b|_ip|cidr|source`)
 
-func (d *Domain) endpointIDs() []string {
-	ids := make([]string, len(d.policies))
-	for i, p := range d.policies {
-		ids[i] = p.Endpoint.ID
+func (d *Domain) endpointIDs(yield func(string) bool) {
+	for _, p := range d.policies {
+		if !yield(p.Endpoint.ID) {
+			return
+		}
 	}
-	return ids
 }
 
 // patches reads the limits of an override of p.

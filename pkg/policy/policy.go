@@ -21,7 +21,7 @@
 //	validate.go   errors that only show in a whole domain, such as duplicates
 //	source.go     Source activates what was loaded. watch.go reloads changed files; copies.go keeps the last valid ones
 //	team.go       loads each team apart. team_file.go reads teams and confines their policies; team_join.go makes
-//	              one domain of them
+//	              one domain of them; team_bounds.go bounds what a team can cost the others
 //	held.go       which domains a load with errors must not change
 //
 // docs/reference/policy.md describes the files for those who write them.
@@ -258,22 +258,34 @@ func newDomain(name string, shardBy []string, policies []*Policy) *Domain {
 
 // indexPolicies makes what finds the policies of a descriptor or a request.
 func (d *Domain) indexPolicies() {
-	root := &tree{domain: d.name}
-	d.routed = map[string]*Policy{}
+	d.indexDescriptors()
 	var specs []*match.Spec
 	shadows := map[*match.Spec]bool{}
 	for _, p := range d.policies {
 		if p.Spec != nil {
-			d.routed[p.Endpoint.ID], specs = p, append(specs, p.Spec)
+			specs = append(specs, p.Spec)
+		}
+		if p.Shadow {
+			shadows[p.Spec] = true
+		}
+	}
+	d.index = match.NewIndex(specs, shadows)
+}
+
+// indexDescriptors makes what finds the policies of a descriptor.
+func (d *Domain) indexDescriptors() {
+	root := &tree{domain: d.name}
+	d.rules, d.routed = root, map[string]*Policy{}
+	for _, p := range d.policies {
+		if p.Spec != nil {
+			d.routed[p.Endpoint.ID] = p
 		}
 		if p.Shadow {
 			d.shadows.insert(p)
-			shadows[p.Spec] = true
 		} else {
 			root.insert(p)
 		}
 	}
-	d.rules, d.index = root, match.NewIndex(specs, shadows)
 }
 
 // compileDomain makes all of a domain but its rules. Salt is what the version depends on besides the policies.

@@ -57,7 +57,9 @@ type team struct {
 
 	parsed  []*parsedFile // at the last read
 	context string        // what the platform's files said of the team at the last compilation
+	share   int64         // of the memory at that time
 
+	hasVersion       bool
 	valid            []document // of the last valid version
 	part             *Domain    // made of those; nil if there is none
 	faults, warnings Faults
@@ -67,6 +69,9 @@ type team struct {
 type teams struct {
 	known  map[teamKey]*team
 	copies copies
+	// restored counts the copies that were read. Each was within its team's share when it was written. The shares may
+	// have changed since, so the copies only have to fit into the memory together.
+	restored *yamlfile.MemoryBudget
 	// skipsInvalid treats if_invalid: deny as skip.
 	skipsInvalid bool
 }
@@ -84,7 +89,7 @@ func (ts *teams) load(platform *Domain) joined {
 		return joined{Domain: platform}
 	}
 	if ts.known == nil {
-		ts.known = map[teamKey]*team{}
+		ts.known, ts.restored = map[teamKey]*team{}, yamlfile.NewMemoryBudget()
 	}
 	var j joined
 	var parts []*Domain
@@ -95,7 +100,7 @@ func (ts *teams) load(platform *Domain) joined {
 			ts.known[key] = &team{teamKey: key, cache: fileCache{domain: platform.name}}
 		}
 		t := ts.known[key]
-		t.update(spec, platform, &ts.copies)
+		t.update(spec, platform, ts)
 		status := TeamStatus{Name: spec.name, State: TeamValid, LastError: t.faults.Error()}
 		switch {
 		case t.part != nil:
@@ -109,7 +114,7 @@ func (ts *teams) load(platform *Domain) joined {
 			status.State = TeamSkipped
 		}
 		j.statuses, j.faults = append(j.statuses, status), append(j.faults, t.faults...)
-		j.warnings = slices.Concat(j.warnings, t.read.skipped, t.warnings)
+		j.warnings = append(append(j.warnings, t.read.skipped...), t.warnings...)
 	}
 	var warnings Faults
 	j.Domain, warnings = join(platform, parts)
@@ -119,9 +124,14 @@ func (ts *teams) load(platform *Domain) joined {
 
 // forgetAllBut drops the teams that these domains do not have.
 func (ts *teams) forgetAllBut(platforms *Set) {
+	wanted := map[teamKey]bool{}
+	for name, d := range platforms.domains {
+		for i := range d.teams {
+			wanted[teamKey{name, d.teams[i].directory()}] = true
+		}
+	}
 	for key := range ts.known {
-		isIt := func(t teamSpec) bool { return t.directory() == key.directory }
-		if d := platforms.Domain(key.domain); d == nil || !slices.ContainsFunc(d.teams, isIt) {
+		if !wanted[key] {
 			delete(ts.known, key)
 			ts.copies.remove(key.String())
 		}
@@ -142,32 +152,35 @@ func (ts *teams) isAboutTeamDirectory(warning Fault) bool {
 }
 
 // update reads the team's files, and compiles them if they or the platform's have changed.
-func (t *team) update(spec *teamSpec, platform *Domain, copies *copies) {
+func (t *team) update(spec *teamSpec, platform *Domain, ts *teams) {
 	context := fmt.Sprint(fingerprint.Of(spec.scope, platform.shardBy), spec.file, spec.line)
 	isSameContext := context == t.context
 	if t.isChanging && isSameContext {
 		return
 	}
 	files := t.readFiles(spec, platform.teamMemory)
-	parsed, faults := t.cache.parse(files, yamlfile.NewMemoryShare(platform.teamMemory))
-	if isSameContext && faults == nil && t.parsed != nil && slices.Equal(parsed, t.parsed) {
+	budget := yamlfile.NewMemoryShare(platform.teamMemory)
+	parsed, faults := t.cache.parse(files, budget)
+	hasSameFiles := faults == nil && t.parsed != nil && slices.Equal(parsed, t.parsed)
+	if hasSameFiles && isSameContext && t.share == platform.teamMemory {
 		return
 	}
-	t.parsed, t.context, t.warnings = parsed, context, nil
+	t.parsed, t.context, t.share, t.warnings = parsed, context, platform.teamMemory, nil
 	var documents []document
 	for _, f := range parsed {
 		documents, faults = append(documents, f.documents...), append(faults, f.unclear...)
 		t.warnings = append(t.warnings, f.warnings...)
 	}
-	part, more, warnings := compileTeam(spec, platform, documents)
-	if t.faults = distinct(append(faults, more...)); t.faults == nil {
-		t.valid, t.part, t.warnings = documents, part, append(t.warnings, warnings...)
-		copies.write(t.String(), files)
+	part, more, warnings := compileTeam(spec, platform, documents, budget.Spare())
+	if t.faults = firstFaults(distinct(append(faults, more...))); t.faults == nil {
+		t.hasVersion, t.valid, t.part, t.warnings = true, documents, part, append(t.warnings, warnings...)
+		ts.copies.write(t.String(), files)
 		return
 	}
-	hasVersion := t.part != nil || t.restore(copies, platform.teamMemory)
-	if hasVersion && (t.part == nil || !isSameContext) {
-		t.part, _, _ = compileTeam(spec, platform, t.valid) // What now lies outside the team's match is left out.
+	t.hasVersion = t.hasVersion || t.restore(&ts.copies, ts.restored)
+	if t.hasVersion && (t.part == nil || !isSameContext) {
+		// What now lies outside the team's match is left out. The version was valid with the share of its time.
+		t.part, _, _ = compileTeam(spec, platform, t.valid, ts.restored.Spare())
 	}
 }
 
@@ -177,9 +190,10 @@ func distinct(faults Faults) Faults {
 }
 
 // restore takes the last valid version from the copy of an earlier process, and returns false if there is none.
-func (t *team) restore(copies *copies, memory int64) bool {
+func (t *team) restore(copies *copies, restored *yamlfile.MemoryBudget) bool {
 	files, found := copies.read(t.String())
-	parsed, faults := (&fileCache{domain: t.domain}).parse(files, yamlfile.NewMemoryShare(memory))
+	budget := *restored // A copy that is not used must take no room from the others.
+	parsed, faults := (&fileCache{domain: t.domain}).parse(files, &budget)
 	var documents []document
 	for _, f := range parsed {
 		documents, faults = append(documents, f.documents...), append(faults, f.unclear...)
@@ -187,8 +201,11 @@ func (t *team) restore(copies *copies, memory int64) bool {
 	for _, doc := range documents { // A later release may have written the copy.
 		faults = slices.Concat(faults, doc.faults, faultsOf(doc.overrides.faults.Result()))
 	}
-	t.valid = documents
-	return found && faults == nil
+	if !found || faults != nil {
+		return false
+	}
+	t.valid, *restored = documents, budget
+	return true
 }
 
 // teamFormat is that of a team's directory, which may be empty.
@@ -231,20 +248,27 @@ func (t *team) readFiles(spec *teamSpec, memory int64) (files []File) {
 	return files
 }
 
-// compileTeam makes a domain of what a team's documents say within its bounds. It does so even if there are faults.
-func compileTeam(spec *teamSpec, platform *Domain, documents []document) (part *Domain, faults, warnings Faults) {
+// compileTeam makes a domain of what a team's documents say within its bounds. It does so even if there are faults,
+// unless it would cost other teams too much. Room is the memory that the files leave of the team's share, in bytes.
+func compileTeam(
+	spec *teamSpec, platform *Domain, documents []document, room int64,
+) (part *Domain, faults, warnings Faults) {
 	var policies []*Policy
 	for i := range documents {
 		doc := &documents[i]
-		faults = slices.Concat(faults, doc.faults, spec.checkDocument(doc, platform.name))
+		faults = append(append(faults, doc.faults...), spec.checkDocument(doc, platform.name)...)
 		for _, p := range doc.policies {
 			p = p.clone()
 			outside, remains := spec.confine(p)
 			if doc.faults == nil { // An invalid field is zero, which would only give more errors.
 				faults = append(faults, outside...)
 			}
-			if remains {
-				policies = append(policies, p)
+			if !remains {
+				continue
+			}
+			policies, room = append(policies, p), room-p.Spec.ExtraMemory()
+			if room < 0 {
+				return nil, append(faults, spec.tooLargeToCompile()...), nil
 			}
 		}
 	}
@@ -254,7 +278,11 @@ func compileTeam(spec *teamSpec, platform *Domain, documents []document) (part *
 	if slices.ContainsFunc(documents, func(doc document) bool { return doc.faults != nil }) {
 		return nil, faults, nil
 	}
-	part = newDomain(platform.name, platform.shardBy, policies)
+	if tooCostly := spec.checkCost(policies, room); tooCostly != nil {
+		return nil, append(faults, tooCostly...), nil
+	}
+	part = compileDomain(platform.name, platform.shardBy, policies, platform.shardBy)
+	part.indexDescriptors() // Only the joined domain gets requests.
 	l, unlinked := part.link(documents, part.keys(), func(*overrideForm) bool { return true })
 	if faults == nil {
 		faults = unlinked

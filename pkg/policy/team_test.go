@@ -284,3 +284,127 @@ func TestTeams_TheKeysOfOneChangeNoOverrideForAnother(t *testing.T) {
 		}
 	}
 }
+
+// many returns a file with n policies of the team search. In fields, # stands for the number of the policy.
+func many(n int, fields string) string {
+	var file strings.Builder
+	file.WriteString("policies:\n")
+	for i := range n {
+		fmt.Fprintf(&file, "- {endpoint_id: search.p%d, %s, sliding_window: {limit: 5, window: 1h}, fail_mode: fail_open}\n",
+			i, strings.ReplaceAll(fields, "#", fmt.Sprint(i)))
+	}
+	return file.String()
+}
+
+func TestTeams_ManyErrorsGetFewSuggestionsAndLines(t *testing.T) {
+	overrides := many(1, "per: {k: host}") + "overrides:\n"
+	for i := range 300 {
+		overrides += fmt.Sprintf("- {policy: search.q%d, when: {k: a}, always: deny}\n", i)
+	}
+	for _, content := range []string{many(300, "match: {path: /search/#}, replaces: [search.q#]"), overrides} {
+		m := newTeamsDir(t)
+		m.put("search/a.yaml", content)
+		text := m.start("").Status().LastError
+		suggestions, lines := strings.Count(text, "did you mean"), 1+strings.Count(text, "\n")
+		if suggestions != 10 || lines != 101 || !strings.HasSuffix(text, "200 more errors") {
+			t.Errorf("%d suggestions in %d lines that end with %s", suggestions, lines, text[len(text)-40:])
+		}
+	}
+}
+
+func TestTeams_BoundTheLimitsOfOneRequest(t *testing.T) {
+	const running = ", running: {limit: 1, for_at_most: 1s}"
+	for _, c := range []struct {
+		count   int
+		fields  string
+		isValid bool
+	}{
+		{500, "match: {}", true},
+		{501, "match: {}", false},
+		{251, "match: {}" + running, false},
+		{501, `match: {path: "/search/{p#}"}`, false},
+		{501, "match: {hosts: [all.test, h#.test]}", false},
+		{501, "match: {headers: {x-#: a}}", false},
+		{501, "match: [{path: /search/#}, {methods: [GET]}]", false},
+		{600, "match: {path_prefix: /search/#}", true},
+		{600, `match: {path: "/search/{p}/#"}`, true},
+		{600, `match: {path: "/search/{p}:a#"}`, true},
+		{600, `match: {hosts: ["*.h#.test"], methods: [GET]}`, true},
+		{600, "match: {headers: {x-a: same, x-customer: c#}}", true},
+		{600, `match: {client_address: "2001:db8:#::/48"}`, true},
+	} {
+		m := newTeamsDir(t)
+		m.put("search/a.yaml", many(c.count, c.fields))
+		_, err := policy.Load(m.dir)
+		if (err == nil) != c.isValid || err != nil && !strings.Contains(err.Error(), "at most 500 may: give each policy") {
+			t.Errorf("%d policies with %s: %.300v", c.count, c.fields, err)
+		}
+	}
+}
+
+func TestTeams_BoundTheBucketsOfARequestThatRepeatsAKey(t *testing.T) {
+	m := newTeamsDir(t)
+	m.put("search/a.yaml", many(300, "per: {k: {query: k}}"))
+	index := m.start("").Current().Domain("mesh").Index()
+	var r match.Request
+	for _, c := range []struct {
+		path    string
+		isValid bool
+	}{{"/search?k=1", true}, {"/search?k=1&k=2", false}, {"/search?k=1", true}} {
+		r.Method, r.Path = "GET", c.path
+		matches, err := index.Match(&r)
+		for i := 0; err == nil && i < len(matches); i++ {
+			_, err = matches[i].Combinations(&r)
+		}
+		if len(matches) != 300 || (err == nil) != c.isValid {
+			t.Errorf("%s has %d matches: %v", c.path, len(matches), err)
+		}
+	}
+}
+
+func TestTeams_TheShareBoundsTheCompiledPolicies(t *testing.T) {
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(64 << 20))
+	list := func(item string) string {
+		items := make([]string, 60)
+		for i := range items {
+			items[i] = fmt.Sprintf(item, i)
+		}
+		return strings.Join(items, ", ")
+	}
+	for _, c := range []struct {
+		scope, own string
+		isValid    bool
+	}{
+		{"{hosts: [" + list("h%d.test") + "]}", "{path: /a/#/b}", true},
+		{"[" + list("{hosts: [h%d.test]}") + "]", "{path: /a/#/b}", false},
+		{"{}", "{hosts: [c#.test, " + list("h%d") + "], path: /a/#/b/c/d}", false},
+	} {
+		m := newTeamsDir(t)
+		m.put("teams.yaml", "{domain: mesh, teams: [{directory: search, if_invalid: skip, match: "+c.scope+"}]}")
+		m.put("search/a.yaml", many(1000, "match: "+c.own))
+		set, err := policy.Load(m.dir)
+		if (err == nil) != c.isValid || err != nil && !strings.Contains(err.Error(), "hosts and alternatives") {
+			t.Errorf("%.40s within %.40s: %.300v", c.own, c.scope, err)
+		}
+		matches, _ := set.Domain("mesh").Index().Match(&match.Request{Method: "GET", Host: "h59.test", Path: "/a/7/b"})
+		if c.isValid && len(matches) != 1 {
+			t.Errorf("got %d matches, want 1", len(matches))
+		}
+	}
+}
+
+func TestTeams_ASmallerShareKeepsTheCopy(t *testing.T) {
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(64 << 20))
+	m, copies := newTeamsDir(t), t.TempDir()
+	m.put("search/a.yaml", many(600, "match: {path: /search/#}"))
+	m.start(copies)
+	teams := twoTeams
+	for i := range 40 {
+		teams += fmt.Sprintf("- {directory: t%d, match: {path: /t}, if_invalid: skip}\n", i)
+		must(t, os.Mkdir(filepath.Join(m.dir, fmt.Sprint("t", i)), 0o700))
+	}
+	m.put("teams.yaml", teams)
+	if got := m.start(copies).Status().Domains[0].Teams[1]; got.State != policy.TeamKept || got.Policies != 600 {
+		t.Errorf("got %+v, want the 600 policies of the copy", got)
+	}
+}

@@ -41,6 +41,7 @@ func unknownReplaced(policies []*Policy, teams []teamSpec) (faults Faults) {
 		ids[p.Endpoint.ID] = p
 	}
 	delete(ids, "") // A policy with an invalid endpoint_id has an empty one.
+	var suggester yamlfile.Suggester
 	for _, p := range policies {
 		for i, id := range p.Replaces {
 			switch {
@@ -49,7 +50,7 @@ func unknownReplaced(policies []*Policy, teams []teamSpec) (faults Faults) {
 			case ownerOf(teams, id) != nil:
 			case ids[id] == nil:
 				faults = append(faults, p.replaces[i].fault(p.File, "replaces names %s, but no policy of this domain has that "+
-					"endpoint_id: %s", yamlfile.Quote(id), yamlfile.Suggest(id, slices.Sorted(maps.Keys(ids)))))
+					"endpoint_id: %s", yamlfile.Quote(id), suggester.Suggest(id, maps.Keys(ids))))
 			case ids[id].isBeforeAuth() && p.Spec != nil && !p.isBeforeAuth():
 				faults = append(faults, p.replaces[i].fault(p.File, "%s is decided before authentication, and so before "+
 					"this policy could replace it: add before_auth: true here", yamlfile.Quote(id)))
@@ -72,6 +73,7 @@ func commonShardBy(documents []document, policies []*Policy, hasTeams bool) (key
 		}
 	}
 	var first document
+	var suggester yamlfile.Suggester
 	for _, d := range documents {
 		if d.shardBy.at == nil {
 			continue
@@ -89,7 +91,7 @@ func commonShardBy(documents []document, policies []*Policy, hasTeams bool) (key
 			if complete && len(known) > 0 && !known[n.Value] {
 				faults = append(faults, positionOf(n).fault(d.file,
 					"shard_by names %s, but no descriptor of this domain has an entry with that key: %s",
-					yamlfile.Quote(n.Value), yamlfile.Suggest(n.Value, slices.Sorted(maps.Keys(known)))))
+					yamlfile.Quote(n.Value), suggester.Suggest(n.Value, maps.Keys(known))))
 			}
 		}
 	}

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -148,22 +149,42 @@ func (d *Domain) weakDenials() (found Faults) {
 	denies := func(p *Policy) bool {
 		return slices.ContainsFunc(p.Limits, func(l limit.Limit) bool { return l.Tokens() == 0 })
 	}
-	others := slices.DeleteFunc(d.Policies(), func(p *Policy) bool { return p.Shadow || denies(p) })
+	// The descriptors of two policies with a Spec never overlap, so most policies need no comparison.
+	var others, rivalsOfSpecs []*Policy
+	replacers := map[string]*Policy{}
+	for _, p := range d.policies {
+		if p.Shadow || denies(p) {
+			continue
+		}
+		if others = append(others, p); p.Spec == nil || p.Quota {
+			rivalsOfSpecs = append(rivalsOfSpecs, p)
+		}
+		for _, id := range p.Replaces {
+			replacers[id] = cmp.Or(replacers[id], p)
+		}
+	}
 	for _, p := range d.policies {
 		if p.Shadow || !denies(p) {
 			continue
 		}
-		if i := slices.IndexFunc(others, func(other *Policy) bool { return other.lifts(p) }); i >= 0 {
+		winner, rivals := replacers[p.Endpoint.ID], others
+		if p.Spec != nil {
+			rivals = rivalsOfSpecs
+		}
+		if i := slices.IndexFunc(rivals, func(other *Policy) bool { return other.lifts(p) }); i >= 0 {
+			winner = cmp.Or(winner, rivals[i])
+		}
+		if winner != nil {
 			found = append(found, Fault{File: p.File, Line: p.Line, Text: fmt.Sprintf(
-				"%s can lose to %s. An override with always: deny always wins", p.Endpoint.ID, others[i].Endpoint.ID)})
+				"%s can lose to %s. An override with always: deny always wins", p.Endpoint.ID, winner.Endpoint.ID)})
 		}
 	}
 	return found
 }
 
-// lifts tells whether p can allow a request that a deny policy matches.
+// lifts tells whether p can allow a request that a deny policy matches, without replacing that policy.
 func (p *Policy) lifts(deny *Policy) bool {
-	return p.Quota && deny.Quota || slices.Contains(p.Replaces, deny.Endpoint.ID) ||
+	return p.Quota && deny.Quota ||
 		slices.EqualFunc(p.Pattern, deny.Pattern, Matcher.overlaps) && p.Pattern.compare(deny.Pattern) < 0
 }
 
