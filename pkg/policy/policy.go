@@ -21,7 +21,7 @@
 //	validate.go   errors that only show in a whole domain, such as duplicates
 //	source.go     Source activates what was loaded. watch.go reloads changed files; copies.go keeps the last valid ones
 //	team.go       loads each team apart. team_file.go reads teams and confines their policies; team_join.go makes
-//	              one domain of them; team_bounds.go bounds what a team can cost the others
+//	              one domain of them; team_bounds.go bounds what a team can cost the others; team_list.go lists them
 //	held.go       which domains a load with errors must not change
 //
 // docs/reference/policy.md describes the files for those who write them.
