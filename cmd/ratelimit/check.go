@@ -73,18 +73,18 @@ func (c *checkCmd) Run(s *streams) error {
 	if report.Warnings = appendFaults(report.Warnings, teams); !c.JSON {
 		fmt.Fprint(s.err, warningLines(s.err, teams))
 	}
-	if err == nil && len(c.Against) > 0 {
+	if set != nil && len(c.Against) > 0 { // There is a set if all errors are those of teams.
 		running := preview.Proxies{Send: c.Send, AreRegenerated: c.Regenerated}
-		report.Changes = preview.Against(limitFiles(), c.Against, set, running)
+		report.Changes = preview.Against(limitFiles(), c.Against, set, err, running)
 		report.Warnings = appendFaults(report.Warnings, report.Changes.Warnings)
 	}
 	switch {
 	case c.JSON:
 		err = errors.Join(s.wrapError(err), printJSON(s.out, report))
+	case report.Changes != nil:
+		err = errors.Join(s.wrapError(err), printChanges(s, set, report.Changes))
 	case err != nil:
 		return s.wrapError(err)
-	case report.Changes != nil:
-		err = printChanges(s, set, report.Changes)
 	default:
 		err = printPolicies(s, set)
 	}

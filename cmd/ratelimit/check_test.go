@@ -255,3 +255,12 @@ func TestCheck_PrintsTheTimestampForARelativeUntil(t *testing.T) {
 		}
 	}
 }
+
+func TestCheck_ComparesTheOtherTeamsIfOneHasAnError(t *testing.T) {
+	old := withTeams(t, hourly("a", 1, 5, "x-key"), hourly("b", 1, 5, "x-key"))
+	got := ratelimit(t, "check", "--against", old, withTeams(t, "typo", hourly("b", 1, 2, "x-key")))
+	if got.code != 1 || !strings.Contains(got.errOut, "a/p.yaml") || strings.Contains(got.out, "removed") ||
+		!strings.Contains(got.out, "tightened policy b.p0") || !strings.Contains(got.out, "team a in domain mesh are not") {
+		t.Errorf("got %+v", got)
+	}
+}

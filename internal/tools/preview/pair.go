@@ -36,21 +36,27 @@ func requestsOf(p *policy.Policy) string {
 	return fmt.Sprint(p.Kind(), p.Spec, p.Spec.Keys)
 }
 
-// pairUp returns all policies of both versions, by domain and endpoint ID.
-func pairUp(oldSet, nextSet *policy.Set) (pairs []pair) {
-	old, next := policiesOf(oldSet), policiesOf(nextSet)
+// maxTries bounds the candidates that a policy is held against, so that the time grows linearly. A rename that is
+// missed for this still gets the warning of warnOfPossibleRenames.
+const maxTries = 64
+
+// pairUp returns all policies of both versions, by domain and endpoint ID. It overwrites both lists.
+func pairUp(old, next []*policy.Policy) (pairs []pair) {
 	isPaired := map[*policy.Policy]bool{}
 	for _, like := range likenesses {
 		candidates := map[string][]*policy.Policy{}
 		for _, p := range old {
-			candidates[like.key(p)] = append(candidates[like.key(p)], p)
+			key := like.key(p)
+			candidates[key] = append(candidates[key], p)
 		}
 		for _, p := range next {
-			for _, o := range candidates[like.key(p)] {
-				if !isPaired[o] && (!like.needsOverlap || overlap(o, p)) {
-					pairs, isPaired[o], isPaired[p] = append(pairs, pair{o, p}), true, true
-					break
-				}
+			key := like.key(p)
+			list := candidates[key]
+			fits := func(o *policy.Policy) bool { return !like.needsOverlap || overlap(o, p) }
+			if i := slices.IndexFunc(list[:min(len(list), maxTries)], fits); i >= 0 {
+				pairs, isPaired[list[i]], isPaired[p] = append(pairs, pair{list[i], p}), true, true
+				list[i] = list[0]
+				candidates[key] = list[1:]
 			}
 		}
 		isDone := func(p *policy.Policy) bool { return isPaired[p] }

@@ -32,16 +32,26 @@ type FieldChange struct {
 	Old   []string `json:"old"`
 	New   []string `json:"new"`
 	// Effect is "tightened" or "loosened" for limits, "wider" or "narrower" for match and except, and "enforced" or
-	// "not enforced" for shadow. It is empty if neither is certain.
+	// "not enforced" for shadow. It is empty if neither is certain, and "reordered" if only the order changes.
 	Effect string `json:"effect,omitempty"`
 }
 
-// compareField returns nil if the values differ at most in their order.
+const reordered = "reordered"
+
+// otherField stands for the parts of a compiled policy that differ and have no words. New has their names.
+const otherField = "other"
+
+// compareField returns nil if the values are the same. Their order counts: the first mapping of match that holds sets
+// the cost, and a limit that Envoy sends replaces the first limit.
 func compareField(name string, old, next []string) *FieldChange {
-	if slices.Equal(slices.Sorted(slices.Values(old)), slices.Sorted(slices.Values(next))) {
+	if slices.Equal(old, next) {
 		return nil
 	}
-	return &FieldChange{Field: name, Old: append([]string{}, old...), New: append([]string{}, next...)}
+	c := &FieldChange{Field: name, Old: append([]string{}, old...), New: append([]string{}, next...)}
+	if slices.Equal(slices.Sorted(slices.Values(old)), slices.Sorted(slices.Values(next))) {
+		c.Effect = reordered
+	}
+	return c
 }
 
 func (r *Report) comparePolicy(p pair) {
@@ -56,7 +66,7 @@ func (r *Report) comparePolicy(p pair) {
 		if c.ResetsUsage = r.compareUsage(p); len(c.Fields) == 0 && !c.ResetsUsage {
 			return
 		}
-		if len(c.Fields) == 1 && c.Fields[0].Field == "limit" {
+		if len(c.Fields) == 1 && c.Fields[0].Field == "limit" && c.Fields[0].Effect != reordered {
 			c.Change = cmp.Or(c.Fields[0].Effect, c.Change)
 		}
 		if p.old.Endpoint.Domain != c.Domain {
@@ -79,7 +89,7 @@ func (p pair) fields() []FieldChange {
 	changes := []FieldChange{}
 	add := func(name string, old, next []string) {
 		if c := compareField(name, old, next); c != nil {
-			c.Effect = p.effect(name)
+			c.Effect = cmp.Or(c.Effect, p.effect(name))
 			changes = append(changes, *c)
 		}
 	}
@@ -101,6 +111,7 @@ func (p pair) fields() []FieldChange {
 				add(f.Name, old[i].Values, f.Values)
 			}
 		}
+		add(otherField, nil, p.unexplained(changes))
 	}
 	return changes
 }

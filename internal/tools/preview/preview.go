@@ -1,10 +1,12 @@
 // Package preview tells what an edit of the policies changes, and what to do before it is applied.
 //
-//	preview.go  loads the old version, and compares domains and their proxies
-//	pair.go     finds the old version of each policy, also if it was renamed or moved
-//	policy.go   compares two versions of a policy
-//	usage.go    tells whether stored usage survives
-//	text.go     the report as text
+//	preview.go   loads the old version, and compares the proxies
+//	pair.go      finds the old version of each policy, also if it was renamed or moved
+//	policy.go    compares two versions of a policy in words
+//	compiled.go  finds what differs in the compiled policy beyond those words
+//	usage.go     tells whether stored usage survives
+//	domain.go    compares overrides, teams and the rest of a domain
+//	text.go      the report as text
 package preview
 
 import (
@@ -29,21 +31,8 @@ type Report struct {
 	// Notes need no action before the edit is applied, and Warnings do.
 	Notes    []string      `json:"notes"`
 	Warnings policy.Faults `json:"-"`
-}
 
-// DomainChange is what changes in a domain outside its policies.
-type DomainChange struct {
-	Name    string       `json:"name"`
-	ShardBy *FieldChange `json:"shard_by,omitempty"`
-	// Overrides are counted by what they do: "limits", "admit" or "deny". Their values are identities.
-	Overrides map[string]Counts `json:"overrides,omitempty"`
-}
-
-// Counts are numbers of overrides.
-type Counts struct {
-	Added   int `json:"added"`
-	Changed int `json:"changed"`
-	Removed int `json:"removed"`
+	invalidTeams map[teamKey]bool // of the new version
 }
 
 // Proxies describes those that enforce the policies.
@@ -54,17 +43,21 @@ type Proxies struct {
 	AreRegenerated bool
 }
 
-// Against compares policies with their old version in some files and directories.
-func Against(format policy.Format, oldPaths []string, next *policy.Set, running Proxies) *Report {
+// Against compares policies with their old version in some files and directories. It leaves out the teams that
+// have errors in loadErr, which came with next and can be nil.
+func Against(format policy.Format, oldPaths []string, next *policy.Set, loadErr error, running Proxies) *Report {
 	r := &Report{Policies: []PolicyChange{}, Domains: []DomainChange{}, Notes: []string{}}
 	old := r.load(format, oldPaths)
 	if r.IsCompared = old != nil; !r.IsCompared {
 		return r
 	}
-	pairs := pairUp(old, next)
+	faults, _ := errors.AsType[policy.Faults](loadErr)
+	r.findInvalidTeams(next, faults)
+	pairs := pairUp(slices.DeleteFunc(policiesOf(old), r.isOfInvalidTeam), policiesOf(next))
 	for _, p := range pairs {
 		r.comparePolicy(p)
 	}
+	r.warnOfPossibleRenames(pairs)
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(append(old.Domains(), next.Domains()...)))) {
 		before, after := old.Domain(name), next.Domain(name)
 		r.compareDomain(name, before, after)
@@ -127,43 +120,6 @@ func IsEmpty(path string) bool {
 	info, err := os.Stat(path)
 	return path == os.DevNull || err == nil && info.Mode().IsRegular() && info.Size() == 0
 }
-
-// compareDomain adds what changes outside the policies, which must have been compared. One version can be nil.
-func (r *Report) compareDomain(name string, old, next *policy.Domain) {
-	c := DomainChange{Name: name, Overrides: map[string]Counts{}}
-	added, changed, removed := next.DiffOverrides(old)
-	for _, kind := range overrideKinds {
-		count := func(all []*policy.Override) (n int) {
-			for _, o := range all {
-				if o.Always == kind.always {
-					n++
-				}
-			}
-			return n
-		}
-		if counts := (Counts{count(added), count(changed), count(removed)}); counts != (Counts{}) {
-			c.Overrides[kind.key] = counts
-		}
-	}
-	hasBoth := old != nil && next != nil
-	if hasBoth {
-		c.ShardBy = compareField("shard_by", old.ShardBy(), next.ShardBy())
-	}
-	isListed := func(p PolicyChange) bool { return p.Domain == name || p.OldDomain == name }
-	switch {
-	case c.ShardBy != nil || len(c.Overrides) > 0:
-		r.Domains = append(r.Domains, c)
-	case hasBoth && old.Version() != next.Version() && !slices.ContainsFunc(r.Policies, isListed):
-		r.note("domain %s differs only in order, names or spelling. Order decides among overrides, and among "+
-			"wildcards of envoyproxy/ratelimit", name)
-	}
-}
-
-// overrideKinds has the key of each kind of override in JSON, and its label in text.
-var overrideKinds = []struct {
-	always     policy.Always
-	key, label string
-}{{"", "limits", "overrides"}, {policy.Admit, "admit", "allowlist"}, {policy.Deny, "deny", "denylist"}}
 
 // compareProxies judges a proxy that was generated for the old version, as the service will.
 func (r *Report) compareProxies(old, next *policy.Domain, running Proxies) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -35,7 +36,7 @@ func against(t *testing.T, next string, send generate.Send, old ...string) *Repo
 	if err != nil {
 		t.Fatal(err)
 	}
-	return Against(dropin.Either{}, old, set, Proxies{Send: send})
+	return Against(dropin.Either{}, old, set, nil, Proxies{Send: send})
 }
 
 // edit applies pairs of old and new text to shop.
@@ -60,11 +61,16 @@ func check(t *testing.T, r *Report, text string, warnings ...string) {
 func TestAgainst_TellsWhatAnEditDoes(t *testing.T) {
 	const (
 		a, b      = "{name: a, " + hourly + "}", "{name: b, token_bucket: {rate: 5/s}}"
+		costly    = "{path_prefix: /api, cost: 10}"
 		exemption = "- {endpoint_id: health, match: {path: /api/health}, always: admit, replaces: [api]}\n"
 	)
 	limits := func(list string) string { return edit(hourly, "limits: ["+list+"]") }
 	fixed := func(window string) string { return edit(hourly, "fixed_window: {limit: 100, window: "+window+"}") }
 	with := func(field string) string { return edit("fail_mode", field+", fail_mode") }
+	byPath := func(path string) string { return edit("/api", "'"+path+"'", "header: x-user", "path_param: u") }
+	wildcard := func(value string) string {
+		return "- {key: path, value: " + value + ", rate_limit: {unit: hour, requests_per_unit: 1}}\n"
+	}
 	configMap := "apiVersion: v1\nkind: ConfigMap\ndata:\n  shop.yaml: |\n    " + strings.ReplaceAll(shop, "\n", "\n    ")
 	for name, c := range map[string]struct {
 		old, next, text string
@@ -80,7 +86,7 @@ func TestAgainst_TellsWhatAnEditDoes(t *testing.T) {
 		"admit":            {shop, edit(hourly+", fail_mode: fail_closed", "always: admit"), "loosened exemption api", nil},
 		"another limit":    {shop, limits(b + "," + a), "tightened policy api", nil},
 		"a limit less":     {limits(a + "," + b), limits(b), "loosened policy api", nil},
-		"order of limits":  {limits(a + "," + b), limits(b + "," + a), "differs only in order", nil},
+		"order of limits":  {limits(a + "," + b), limits(b + "," + a), "(reordered)", nil},
 		"concurrency":      {shop, with("running: {limit: 3, for_at_most: 1min}"), "tightened policy api", nil},
 		"wider":            {shop, edit("{path_prefix: /api}", "{}"), "/api/** -> all requests (wider)", nil},
 		"narrower":         {shop, edit("/api", "/api/v1"), "(narrower)", nil},
@@ -95,7 +101,7 @@ func TestAgainst_TellsWhatAnEditDoes(t *testing.T) {
 		"renamed, limited": {shop, edit("id: api", "id: v2", "/api", "/api/v2"), "api -> v2", []string{"endpoint_id was api"}},
 		"version":          {shop, with("policy_version: 2"), "changed policy", []string{"policy_version changes"}},
 		"key":              {shop, edit("user:", "person:"), "changed policy", []string{"keys change"}},
-		"source of a key":  {shop, edit("{header: x-user}", "client_address"), "keeps a client's usage only if", nil},
+		"source of a key":  {shop, edit("{header: x-user}", "client_address"), "changed policy", []string{"keeps a client's usage only if"}},
 		"shard_by":         {shop, shop + "shard_by: [tenant]", "shard_by not set -> tenant", []string{"shard_by changes"}},
 		"shard_by all":     {shop, shop + "shard_by: [tenant, user]", "shard_by not set -> tenant; user", nil},
 		"algorithm":        {shop, fixed("1h"), "changed policy", []string{"starts unused"}},
@@ -103,6 +109,19 @@ func TestAgainst_TellsWhatAnEditDoes(t *testing.T) {
 		"longer fixed":     {fixed("1h"), fixed("1d"), "tightened policy", nil},
 		"shorter fixed":    {fixed("1d"), fixed("1h"), "loosened policy", []string{"drops a count"}},
 		"start_day":        {fixed("1mo"), fixed("1mo, start_day: 15"), "changed policy", nil},
+		"order of mappings": {
+			edit("{path_prefix: /api}", "["+costly+", {}]"), edit("{path_prefix: /api}", "[{}, "+costly+"]"), "(reordered)", nil,
+		},
+		"name of a limit": {limits(a), limits("{name: c, " + hourly + "}"), "differs in Endpoint.LimitNames", nil},
+		"renamed and more": {
+			shop, edit("id: api", "id: v2", "/api", "/v2", "100", "50"), "added policy v2", []string{"such as api"},
+		},
+		"moved parameter": {byPath("/{u}/{v}"), byPath("/{v}/{u}"), "changed policy", []string{"another part"}},
+		"other path":      {byPath("/a/{u}"), byPath("/b/c/{u}"), "changed policy", nil},
+		"order of wildcards": {
+			peer + wildcard("a*") + wildcard("ab*"), strings.Replace(peer, "100", "5", 1) + wildcard("ab*") + wildcard("a*"),
+			"have another order", nil,
+		},
 		"headers": {
 			shop, edit("/api}", "/api, headers: {user-agent: '*bot*', x-plan: free}}"), "(narrower)",
 			[]string{"does not send header user-agent, and does not send header x-plan"},
@@ -146,5 +165,50 @@ func TestAgainst_CountsOverridesWithoutTheirValues(t *testing.T) {
 	check(t, r, "overrides 0 added, 1 changed, 1 removed allowlist 1 added, 0 changed, 0 removed")
 	if text, err := json.Marshal(r); err != nil || strings.Contains(string(text)+r.String(), "secret") {
 		t.Errorf("got %s, %v", text, err)
+	}
+}
+
+func TestAgainst_CountsAMovedOverrideOnlyIfItsPlaceCanDecide(t *testing.T) {
+	sized := func(when string) string { return "- {policy: api, when: {" + when + "}, limits: {api: 5}}\n" }
+	const denied = "- {when: {tenant: [a, b]}, always: deny}\n"
+	for _, c := range []struct {
+		first, second string
+		decides       bool
+	}{
+		{sized("tenant: a"), sized("tenant: b"), false},
+		{sized("tenant: a, user: u"), sized("tenant: a, user: v"), false},
+		{sized("tenant: a"), denied, false},
+		{"- {when: {tenant: a}, always: deny}\n", denied, false},
+		{sized("tenant: a"), sized("tenant: [a, b]"), true},
+		{sized("tenant: a"), sized("user: u"), true},
+		{sized("user: 192.0.2.1"), sized("user: 192.0.2.0/24"), true},
+		{"- {when: {tenant: a}, always: deny, response: {status: 403}}\n", denied, true},
+	} {
+		old, next := shop+"overrides:\n"+c.first+c.second, edit("100", "50")+"overrides:\n"+c.second+c.first
+		if r := against(t, next, generate.SendAll, write(t, old)); strings.Contains(r.String(), " 1 changed") != c.decides {
+			t.Errorf("%s%sgot\n%v", c.first, c.second, r)
+		}
+	}
+}
+
+// Allocations stand for the work, because they do not depend on the load of the machine.
+func TestPairUp_GrowsLinearly(t *testing.T) {
+	work := func(n int) float64 {
+		policies := func(name string) []*policy.Policy {
+			text := "domain: shop\npolicies:\n"
+			for i := range n {
+				text += fmt.Sprintf("- {endpoint_id: %s%d, match: {path_prefix: /%[1]s%d}, %s, fail_mode: fail_closed}\n", name, i, hourly)
+			}
+			set, err := policy.Parse("shop.yaml", []byte(text))
+			if err != nil {
+				t.Fatal(err)
+			}
+			return policiesOf(set)
+		}
+		old, next := policies("a"), policies("b")
+		return testing.AllocsPerRun(1, func() { pairUp(slices.Clone(old), slices.Clone(next)) })
+	}
+	if few, many := work(100), work(400); many > 5*few {
+		t.Errorf("%v allocations for 100 renamed policies, and %v for 400", few, many)
 	}
 }

@@ -54,10 +54,26 @@ func (c *DomainChange) String() string {
 			text += row(kind.label, fmt.Sprintf("%d added, %d changed, %d removed", n.Added, n.Changed, n.Removed))
 		}
 	}
-	return text
+	const most = 10
+	for _, o := range c.OverridePlaces[:min(most, len(c.OverridePlaces))] {
+		text += row("", fmt.Sprintf("%s at %s:%d", o.Change, o.File, o.Line))
+	}
+	if more := len(c.OverridePlaces) - most; more > 0 {
+		text += row("", fmt.Sprintf("and %d more, which --json lists", more))
+	}
+	for _, t := range c.Teams {
+		text += fmt.Sprintf("\n%s team %s of domain %s\n", t.Change, t.Name, c.Name)
+		for _, f := range t.Fields {
+			text += f.String()
+		}
+	}
+	return strings.TrimPrefix(text, "domain "+c.Name+"\n\n") // The heading is left out if only teams change.
 }
 
 func (f *FieldChange) String() string {
+	if f.Field == otherField {
+		return row(f.Field, "the compiled policy differs in "+strings.Join(f.New, ", "))
+	}
 	values := func(all []string) string { return cmp.Or(strings.Join(all, "; "), "not set") }
 	text := values(f.Old) + " -> " + values(f.New)
 	if f.Effect != "" {

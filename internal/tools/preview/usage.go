@@ -29,13 +29,64 @@ func (r *Report) compareUsage(p pair) (isReset bool) {
 		return isReset
 	}
 	for _, k := range p.next.Spec.Keys {
-		if slices.ContainsFunc(p.old.Spec.Keys, func(o match.Key) bool {
-			return o.Name == k.Name && !k.Shared && o.String() != k.String()
-		}) {
-			r.note("%s keeps a client's usage only if %v has the value that the key %s had", id, k, k.Name)
+		i := slices.IndexFunc(p.old.Spec.Keys, func(o match.Key) bool { return o.Name == k.Name })
+		switch {
+		case i < 0 || k.Shared:
+		case p.old.Spec.Keys[i].Attribute != k.Attribute:
+			r.warn(p.next, "usage is reset: %s keeps a client's usage only if %v has the value that %v had",
+				id, k, p.old.Spec.Keys[i])
+			isReset = true
+		case k.Source == match.PathParam && p.movesParameter(k.Field):
+			r.warn(p.next, "usage is reset: %s can read {%s} from another part of the same path", id, k.Field)
+			isReset = true
 		}
 	}
 	return isReset
+}
+
+// movesParameter tells whether a path may give a parameter another value than before.
+func (p pair) movesParameter(name string) bool {
+	for _, old := range p.old.Spec.Alternatives {
+		for _, next := range p.next.Spec.Alternatives {
+			if readsElsewhere(old.Path.Text, next.Path.Text, "{"+name+"}") {
+				isSamePath := func(a, b match.Alternative) bool { return a.Path.Text == b.Path.Text }
+				return !slices.EqualFunc(p.old.Spec.Alternatives, p.next.Spec.Alternatives, isSamePath)
+			}
+		}
+	}
+	return false
+}
+
+// readsElsewhere tells whether two patterns may cover one path, and have a parameter in different places.
+func readsElsewhere(a, b, parameter string) (isElsewhere bool) {
+	x, y := strings.Split(a, "/"), strings.Split(b, "/")
+	for i := range min(len(x), len(y)) {
+		if !strings.Contains(x[i]+y[i], "{") && !strings.EqualFold(x[i], y[i]) {
+			return false
+		}
+		isElsewhere = isElsewhere || x[i] != y[i] && strings.Contains(x[i]+y[i], parameter)
+	}
+	return isElsewhere
+}
+
+// warnOfPossibleRenames warns of each added policy whose owner also removes one. If more than the name changes, nothing
+// tells a renamed policy from a new one.
+func (r *Report) warnOfPossibleRenames(pairs []pair) {
+	removed := map[teamKey]*policy.Policy{}
+	for _, p := range pairs {
+		if p.next == nil && counts(p.old) {
+			removed[teamOf(p.old)] = p.old
+		}
+	}
+	for _, p := range pairs {
+		if p.old != nil || !counts(p.next) {
+			continue
+		}
+		if old := removed[teamOf(p.next)]; old != nil {
+			r.warn(p.next, "usage is reset if %s takes the place of a removed policy, such as %s: keep the old "+
+				"endpoint_id, or add and remove unrelated policies in separate edits", p.next.Endpoint.ID, old.Endpoint.ID)
+		}
+	}
 }
 
 // buckets returns the parts with buckets of their own that both versions have: rate limits, and a concurrency limit.
