@@ -197,7 +197,8 @@ func TestPairUp_GrowsLinearly(t *testing.T) {
 		policies := func(name string) []*policy.Policy {
 			text := "domain: shop\npolicies:\n"
 			for i := range n {
-				text += fmt.Sprintf("- {endpoint_id: %s%d, match: {path_prefix: /%[1]s%d}, %s, fail_mode: fail_closed}\n", name, i, hourly)
+				text += fmt.Sprintf("- {endpoint_id: %s%d, match: {path_prefix: /%[1]s%[2]d/%s}, %s, fail_mode: fail_closed}\n",
+					name, i, strings.Repeat("x", 40), hourly) // Go compares short paths without allocating.
 			}
 			set, err := policy.Parse("shop.yaml", []byte(text))
 			if err != nil {

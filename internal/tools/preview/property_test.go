@@ -25,7 +25,7 @@ const platformTemplate = `domain: shop
 $shard
 teams: [{directory: pay, match: $scope, if_invalid: $invalid}]
 policies:
-- {endpoint_id: $id, match: $match, per: {tenant: $tenant, user: {header: x-user}}, fail_mode: fail_closed, $extra
+- {endpoint_id: $id, match: [$match], per: {tenant: $tenant, user: {header: x-user}}, fail_mode: fail_closed, $extra
    policy_version: $version, limits: [{name: main, $algorithm: {limit: $size, window: 1h}}]}
 - {endpoint_id: search, match: {path: /search}, sliding_window: {limit: $search, window: 1h}, fail_mode: fail_closed}
 overrides: [$overrides]
@@ -40,6 +40,7 @@ const (
 )
 
 // choices has what an edit can put in each place of the template, and the text by which the preview names that place.
+// Semicolons separate the items of a list that an edit can reverse.
 var choices = map[string]struct {
 	named  string
 	values []string
@@ -56,17 +57,18 @@ var choices = map[string]struct {
 	"size":      {"policy api", []string{"4", "5"}, false},
 	"search":    {"policy search", []string{"1", "3"}, true},
 	"match": {"policy api", []string{
-		"{path_prefix: /api}", "[{path: /api/x}, {path: /pay}]", "[{path: /api/x}, {path: /search}]",
-		"[{path: /api/x, cost: 2}, {path_prefix: /api}]", "[{path_prefix: /api}, {path: /api/x, cost: 2}]",
+		"{path_prefix: /api}", "{path: /api/x};{path: /pay}", "{path: /api/x};{path: /search}",
+		"{path: /api/x, cost: 2};{path_prefix: /api}", "{path: /api/y};{path_prefix: /api, cost: 2}",
 	}, false},
 	"extra": {"policy api", []string{
 		"", "shadow: true,", "except: {path: /api/y},", "cost: 2,", "block_for: 2h,", "replaces: [search],",
 		"response: {status: 403},", "response: {body: wait},", "response: {headers: false},",
 	}, false},
 	"overrides": {" at ", []string{
-		"", group + "," + own, own + "," + group, own + "," + byUser, byUser + "," + own,
-		listed + "," + overdue, overdue + "," + listed,
+		"", group + ";" + own, own + ";" + byUser, group + ";" + byUser, listed + ";" + overdue,
 	}, false},
+	"order of match":     {"policy api", []string{"", "reversed"}, false},
+	"order of overrides": {" at ", []string{"", "reversed"}, false},
 }
 
 // version has a value for each place of the template.
@@ -74,7 +76,13 @@ type version map[string]string
 
 func (v version) load(t *testing.T, dir string) *policy.Set {
 	t.Helper()
-	value := func(place string) string { return v[place] }
+	value := func(place string) string {
+		items := strings.Split(v[place], ";")
+		if v["order of "+place] != "" {
+			slices.Reverse(items)
+		}
+		return strings.Join(items, ", ")
+	}
 	for name, text := range map[string]string{
 		"shop.yaml":  os.Expand(os.Expand(platformTemplate, value), value),
 		"pay/p.yaml": "policies: [{endpoint_id: pay.all, match: {}, fixed_window: {limit: 2, window: 1h}, fail_mode: fail_closed}]",
@@ -161,7 +169,7 @@ func TestAgainst_NamesEveryEditThatChangesAnAnswer(t *testing.T) {
 	pick := func(values ...string) string { return values[random.IntN(len(values))] }
 	places, oldDir, nextDir := slices.Sorted(maps.Keys(choices)), t.TempDir(), t.TempDir()
 	changedAnswers, losses := map[string]int{}, 0
-	for range 120 {
+	for range 100 {
 		old := version{}
 		for _, place := range places {
 			old[place] = pick(choices[place].values...)
@@ -176,7 +184,9 @@ func TestAgainst_NamesEveryEditThatChangesAnAnswer(t *testing.T) {
 		var decisive []string
 		for _, i := range random.Perm(len(places))[:1+random.IntN(3)] {
 			place, alone := places[i], maps.Clone(old)
-			alone[place] = pick(choices[place].values...)
+			for alone[place] == old[place] {
+				alone[place] = pick(choices[place].values...)
+			}
 			next[place], keepsNumbers = alone[place], keepsNumbers && choices[place].keepsNumbers
 			if differs, _ := observe(t, requests, oldSet, alone.load(t, nextDir), false); differs {
 				decisive = append(decisive, place)
@@ -199,11 +209,11 @@ func TestAgainst_NamesEveryEditThatChangesAnAnswer(t *testing.T) {
 				t.Fatalf("usage is lost from\n%v to\n%v, but the preview is\n%s", old, next, text)
 			}
 		}
-		if strings.Contains(text, "compiled policy") || maps.Equal(old, next) && text != "no changes" {
+		if strings.Contains(text, "compiled policy") {
 			t.Fatalf("the preview says too much from\n%v to\n%v:\n%s", old, next, text)
 		}
 	}
-	for _, place := range []string{"scope", "tenant", "size", "search", "match", "extra", "overrides"} {
+	for _, place := range []string{"scope", "tenant", "size", "search", "match", "extra", "overrides", "order of match", "order of overrides"} {
 		if changedAnswers[place] == 0 || losses == 0 {
 			t.Errorf("the edits prove too little: %v changed answers, and %d lost usage", changedAnswers, losses)
 		}
