@@ -23,6 +23,12 @@ const (
 	atUserAgent
 	atRequestID
 	atReferer
+	atQuery
+	atRequestTime
+	atCluster
+	atLocal
+	atUpstreamLocal
+	atWrapped
 	commonFields
 )
 
@@ -31,13 +37,13 @@ var jsonNames = [commonFields][]string{
 	atTime:   {"start_time", "@timestamp", "timestamp", "time", "time_iso8601", "time_local", "ts"},
 	atMethod: {"method", ":method", "request_method"},
 	atPath:   {"path", "x-envoy-origin-path", "x-envoy-original-path", ":path", "request_uri", "uri", "url"},
-	atHost:   {"authority", ":authority", "host", "http_host", "header.host"},
+	atHost:   {"authority", ":authority", "host", "http_host", "header.host", "vhost"},
 	atRemote: {
 		"client_address", "downstream_remote_address", "downstream_remote_address_without_port", "remote_address",
 		"client_ip", "remote_addr", "remote_ip",
 	},
 	atStatus:       {"response_code", "status", "status_code"},
-	atDuration:     {"duration", "duration_ms"},
+	atDuration:     {"duration_ms", "duration"},
 	atFlags:        {"response_flags"},
 	atDetails:      {"response_code_details"},
 	atGRPCStatus:   {"grpc_status_number", "grpc_status"},
@@ -45,7 +51,15 @@ var jsonNames = [commonFields][]string{
 	atForwardedFor: {"header.x-forwarded-for", "x-forwarded-for", "x_forwarded_for", "http_x_forwarded_for"},
 	atUserAgent:    {"header.user-agent", "user-agent", "user_agent", "http_user_agent"},
 	atRequestID:    {"header.x-request-id", "x-request-id", "x_request_id", "request_id"},
-	atReferer:      {"header.referer", "referer", "http_referer"},
+	atReferer:      {"header.referer", "referer", "http_referer", "http_referrer"},
+
+	atQuery:         {FieldQuery, "request_query", "query_string", "args"},
+	atRequestTime:   {"request_time"},
+	atCluster:       {"upstream_cluster"},
+	atLocal:         {"downstream_local_address"},
+	atUpstreamLocal: {"upstream_local_address"},
+	// Log collectors put the line of the proxy into one of these.
+	atWrapped: {"jsonpayload", "textpayload", "log_processed", "message", "line", "log"},
 }
 
 // field is a part of the current line.
@@ -71,6 +85,9 @@ type parser struct {
 	formats     map[string]*Format
 	// isNumeric has the fields that a log lacks unless some line has a number there. A wrong operator logs only "-".
 	isNumeric map[int]bool
+
+	// hasAddressList is true if the current line has several addresses in the place of the client.
+	hasAddressList bool
 
 	fields    []field
 	lastKeys  []cachedKey
@@ -112,11 +129,30 @@ func foldHeader(name string) string {
 	return strings.ToLower(name)
 }
 
+// maxWrappers bounds how often a line is unwrapped.
+const maxWrappers = 4
+
+// parse makes a request of a line. If a JSON line is no request, the line that it wraps may be one.
+func (p *parser) parse(line []byte) (e entry, format, clientField string, ok bool) {
+	for range 1 + maxWrappers {
+		if format, ok = p.split(line); !ok {
+			break
+		}
+		if e, clientField, ok = p.entry(format); ok {
+			return e, format, clientField, true
+		}
+		if line = p.fields[atWrapped].text; len(line) > 0 && line[0] == '"' {
+			line = bytes.TrimSpace(unquote(line))
+		}
+	}
+	return entry{}, "", "", false
+}
+
 // split fills p.fields and names the format. It recognizes a format by what precedes the first quote, and so ignores
 // any prefix that kubectl, Compose or a container runtime has added.
 func (p *parser) split(line []byte) (format string, ok bool) {
 	clear(p.fields)
-	p.unescaped = p.unescaped[:0]
+	p.unescaped, p.hasAddressList = p.unescaped[:0], false
 	quote := bytes.IndexByte(line, '"')
 	if quote < 0 {
 		return "", false
@@ -149,13 +185,19 @@ type layout struct {
 	name   string
 	parser *parser
 	has    []bool
+	// hasUnknownUnit is true if a line has shown that the durations may not be milliseconds.
+	hasUnknownUnit bool
 	// These are computed when needed.
 	withClient, withoutClient *Format
 }
 
-func (l *layout) learn(fields []field) {
+func (l *layout) learn(fields []field, e entry) {
+	if e.hasUnknownUnit && !l.hasUnknownUnit {
+		l.hasUnknownUnit = true
+		l.withClient, l.withoutClient = nil, nil
+	}
 	for at := range fields {
-		if fields[at].logged && !l.has[at] && (!l.parser.isNumeric[at] || beginsWithDigit(fields[at].text)) {
+		if !l.has[at] && fields[at].logged && (!l.parser.isNumeric[at] || beginsWithDigit(fields[at].text)) {
 			l.has[at] = true
 			l.withClient, l.withoutClient = nil, nil
 		}
@@ -170,7 +212,7 @@ func (l *layout) complete(e entry) *Request {
 		var lacks []string
 		always := []attribute{{FieldHost, atHost}, {FieldDuration, atDuration}, {FieldStatus, atStatus}}
 		for _, a := range slices.Concat(always, l.parser.attributes) {
-			if !l.has[a.at] {
+			if !l.has[a.at] || a.at == atDuration && l.hasUnknownUnit {
 				lacks = append(lacks, a.name)
 			}
 		}

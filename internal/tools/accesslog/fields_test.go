@@ -245,3 +245,82 @@ func TestUsage_IsLackingUnlessALineHasANumber(t *testing.T) {
 		}
 	}
 }
+
+func TestClient_IsFoundOrUnknown(t *testing.T) {
+	const client = "203.0.113.9"
+	for head, want := range map[string][2]string{ // without --trusted-hops, and with 1
+		"Mar  1 10:00:00 10.0.0.7 nginx[3]: 203.0.113.9 - -":             {client, ""},
+		"<190>1 2026-03-01T10:00:00Z 10.0.0.7 web - - - 203.0.113.9 - -": {client, ""},
+		"Mar  1 10:00:00 10.0.0.7 nginx: 203.0.113.9 ident ann":          {client, ""},
+		"Mar  1 10:00:00 10.0.0.7 nginx: client.example - -":             {"", ""},
+		"10.0.0.7 203.0.113.9 - -":                                       {client, ""},
+		"10.0.0.7 203.0.113.9 ident ann":                                 {"", ""},
+		"192.0.2.1, 203.0.113.9, 10.0.0.3 - -":                           {"", client},
+		"api.example:443 203.0.113.9,10.0.0.3 - -":                       {"", client},
+	} {
+		line := strings.Replace(combinedLine, client+" - -", head, 1)
+		plain, summary := readAll(t, Config{}, line)
+		behind, _ := readAll(t, Config{TrustedHops: new(1)}, line)
+		if got := [2]string{plain[0].Client, behind[0].Client}; got != want || (summary.AddressLists == 1) != (want[1] != "") {
+			t.Errorf("%s: got %q and %+v, want %q", head, got, summary, want)
+		}
+	}
+}
+
+func TestWrappedLines_AreRead(t *testing.T) {
+	quote := func(line string) string {
+		quoted, _ := json.Marshal(line + "\n")
+		return string(quoted)
+	}
+	for _, line := range []string{envoyLine, combinedLine, istioJSON} {
+		want, _ := readAll(t, Config{}, line)
+		wrapped := []string{
+			`{"log":` + quote(line) + `,"stream":"stdout","time":"2026-03-01T11:00:00Z"}`,
+			`{"host":"node-1","message":` + quote(line) + `,"log":{"offset":1}}`,
+			`{"labels":{"app":"a"},"line":` + quote(`{"log":`+quote(line)+`}`) + `}`,
+			`{"textPayload":` + quote(line) + `}`,
+			`{"jsonPayload":{"message":` + quote(line) + `}}`,
+		}
+		if line == istioJSON {
+			wrapped = append(wrapped, `{"jsonPayload":`+line+`}`, `{"log_processed": `+line+`}`)
+		}
+		for _, log := range wrapped {
+			if got, _ := readAll(t, Config{}, log); !cmp.Equal(want, got) {
+				t.Errorf("%s:\n%s", log, cmp.Diff(want, got))
+			}
+		}
+	}
+}
+
+func TestOutboundLines_AreLeftOutForASidecarOnly(t *testing.T) {
+	for _, format := range []string{
+		envoyLine + " %s %s %s %s - default\n",
+		jsonLine(`"upstream_cluster":%q,"upstream_local_address":%q,"downstream_local_address":%q,"downstream_remote_address":%q`),
+	} {
+		log := fmt.Sprintf(format, "outbound|80||db", "10.1.0.2:1", "10.96.0.9:80", "10.1.0.2:2") +
+			fmt.Sprintf(format, "inbound|80||", "127.0.0.6:1", "10.1.0.3:80", "192.0.2.1:2") +
+			fmt.Sprintf(format, "outbound|80||db", "-", "10.96.0.9:80", "10.1.0.3:2") +
+			fmt.Sprintf(format, "PassthroughCluster", "-", "192.0.2.9:80", "10.1.0.4:2") +
+			fmt.Sprintf(format, "outbound|80||api", "10.1.0.8:1", "10.1.0.8:8080", "10.1.0.3:2") + // a gateway
+			fmt.Sprintf(format, "outbound|80||api", "-", "10.1.0.8:8080", "192.0.2.1:2")
+		if got, summary := readAll(t, Config{}, log); len(got) != 3 || summary.Outbound != 3 || summary.Skipped != 0 {
+			t.Errorf("got %d requests and %+v from\n%s", len(got), summary, log)
+		}
+	}
+}
+
+func TestJSON_GuessesNoUnitAndDropsNoQuery(t *testing.T) {
+	for fields, want := range map[string]string{
+		`"request_time":30.000,"duration":30.000,"request_query":"k=1"`: "09:59:30 30s /?k=1 []",
+		`"request_time":"2","args":""`:                                  "09:59:58 2s / []",
+		`"request_time":2,"duration":7.5,"response_flags":"-"`:          "10:00:00 7.5ms / []",
+		`"duration":30.000,"args":"-"`:                                  "10:00:00 30ms / [duration]",
+		`"duration_ms":1.5`:                                             "10:00:00 1.5ms / [query]",
+	} {
+		got, _ := readAll(t, Config{Attributes: []string{FieldQuery}}, jsonLine(`"vhost":"h","status":200,"remote_addr":"::1",`+fields))
+		r := got[0]
+		if text := fmt.Sprintf("%s %s %s %s", time.UnixMicro(r.Start).UTC().Format(time.TimeOnly), r.Duration, r.Path, r.Format.Lacks); text != want {
+			t.Errorf("%s: got %s, want %s", fields, text, want)
+		}
+	}
+}

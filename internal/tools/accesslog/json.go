@@ -61,7 +61,7 @@ func (p *parser) lookUp(name []byte, position int) *jsonKey {
 
 func (p *parser) setJSON(key *jsonKey, value []byte) {
 	switch {
-	case value[0] == '"':
+	case value[0] == '"' && key.at != atWrapped: // A wrapped line is unquoted only if it is needed.
 		value = unquote(value)
 	case string(value) == "null":
 		value = nil

@@ -31,7 +31,13 @@ type Config struct {
 type Summary struct {
 	// Skipped lines are no requests. TooLate requests began before one that had been returned, and were left out.
 	Lines, Skipped, TooLate int64
-	Inputs                  []InputSummary
+	// Outbound requests left a pod through its sidecar, and were left out.
+	Outbound int64
+	// AddressLists counts the requests without a client because their line has a list of addresses in its place.
+	AddressLists int64
+	// Forwarded counts the requests whose client has a private address and has named another one in X-Forwarded-For.
+	Forwarded int64
+	Inputs    []InputSummary
 }
 
 // InputSummary says how an input was understood.
@@ -133,6 +139,9 @@ func (r *Reader) merge(inputs []Input, p *parser) error {
 	for _, s := range all {
 		r.summary.Lines += s.lines
 		r.summary.Skipped += s.skipped
+		r.summary.Outbound += s.outbound
+		r.summary.AddressLists += s.addressLists
+		r.summary.Forwarded += s.forwarded
 		r.summary.Inputs = append(r.summary.Inputs, s.summary())
 	}
 	return io.EOF
@@ -166,6 +175,8 @@ type entry struct {
 	bytes           int32
 	// fateWithoutUpstream applies if the line has no upstream host although its format has that field.
 	fateWithoutUpstream Fate
+	// hasFraction is about the time as it was logged, and hasUnknownUnit about the duration.
+	hasFraction, hasUnknownUnit bool
 }
 
 // buffer sorts requests within a bounded amount of memory.

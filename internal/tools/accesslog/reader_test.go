@@ -113,15 +113,26 @@ func TestReader_DecodesFiles(t *testing.T) {
 	}
 }
 
+func TestReader_TakesAnyLineEnd(t *testing.T) {
+	for _, end := range []string{"\n", "\r", "\r\n", "\r\r\n"} {
+		log := strings.Repeat(envoyLine+end, 3)
+		inputs := append(inputsOf(log), Input{Reader: iotest.OneByteReader(strings.NewReader(log))})
+		if got, summary := drain(t, NewReader(inputs, Config{})); len(got) != 6 || summary.Lines != 6 {
+			t.Errorf("%q: got %d requests in %d lines, want 6", end, len(got), summary.Lines)
+		}
+	}
+}
+
 func TestReader_NamesABadInput(t *testing.T) {
 	whole := zipped(logOf(1000, func(i int) int { return i }))
 	for want, bad := range map[string]io.Reader{
 		`bad has no requests: it is empty`:                        strings.NewReader(""),
 		`bad has no requests: its first line is "\x1b[2Jhello". `: strings.NewReader("\n\x1b[2Jhello\nworld\n"),
-		`xxx...". Use`:                   strings.NewReader(strings.Repeat("x", 1<<20)),
-		`bad is truncated after 0 lines`: strings.NewReader(whole[:5]),
-		`bad is truncated after`:         strings.NewReader(whole[:len(whole)/2]),
-		`read bad after 0 lines: broken`: iotest.ErrReader(errors.New("broken")),
+		`bad has only outbound`:                                   strings.NewReader(jsonLine(`"upstream_cluster":"PassthroughCluster"`)),
+		`xxx...". Use`:                                            strings.NewReader(strings.Repeat("x", 1<<20)),
+		`bad is truncated after 0 lines`:                          strings.NewReader(whole[:5]),
+		`bad is truncated after`:                                  strings.NewReader(whole[:len(whole)/2]),
+		`read bad after 0 lines: broken`:                          iotest.ErrReader(errors.New("broken")),
 	} {
 		r := NewReader(append(inputsOf(envoyLine), Input{Name: "bad", Reader: bad}), Config{})
 		if _, err := r.Next(); err == nil || !strings.Contains(err.Error(), want) || len(err.Error()) > 500 {

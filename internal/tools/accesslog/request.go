@@ -1,4 +1,13 @@
 // Package accesslog reads the requests in access logs, in the order in which they began.
+//
+//	request.go  what a line says about a request
+//	reader.go   merging and sorting the inputs
+//	source.go   the lines of one input
+//	decode.go   gzip, UTF-16 and line ends
+//	fields.go   the fields that all formats are split into, and which of them a log lacks
+//	text.go     the text formats
+//	json.go     the JSON formats
+//	values.go   the meaning of each field
 package accesslog
 
 import "time"
@@ -44,6 +53,10 @@ const (
 	FieldDuration = "duration"
 	FieldStatus   = "status"
 )
+
+// FieldQuery is lacking if the paths of a log may have lost their queries. It is reported only if Config.Attributes
+// has it.
+const FieldQuery = "query"
 
 // Format is what some lines have in common. It is immutable, and there are few, so its address can be a key.
 type Format struct {

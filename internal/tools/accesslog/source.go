@@ -3,16 +3,12 @@ package accesslog
 import (
 	"bufio"
 	"bytes"
-	"compress/gzip"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"math"
 	"slices"
 	"strings"
-	"unicode/utf16"
-	"unicode/utf8"
 )
 
 const (
@@ -41,6 +37,11 @@ type source struct {
 	layouts        []*layout
 	clientFields   []string
 	hasFractions   bool
+
+	// These are as in Summary.
+	outbound, addressLists, forwarded int64
+	// pod is the address of the latest pod whose sidecar has written a line.
+	pod []byte
 }
 
 // openSource reads the first requests of an input, and fails if there is none.
@@ -55,35 +56,15 @@ func openSource(input Input, p *parser) (*source, error) {
 		return nil, err
 	case s.lines == 0:
 		return nil, fmt.Errorf("%s has no requests: it is empty", s.name)
+	case len(s.ahead) == 0 && s.outbound > 0:
+		return nil, fmt.Errorf("%s has only outbound requests of a sidecar, and no rate limit applies to those: "+
+			"pass the log of the gateway or of the pod that receives them", s.name)
 	case len(s.ahead) == 0:
 		return nil, fmt.Errorf("%s has no requests: its first line is %q. Use a default access log format of Envoy, Istio, "+
-			"Envoy Gateway, Contour, nginx or Apache, or JSON lines with start_time, method and path", s.name, s.firstLine)
+			"Envoy Gateway, Contour, nginx or Apache, or JSON lines with start_time, method and path. "+
+			"If the lines are inside another format, extract them first, for example with jq", s.name, s.firstLine)
 	}
 	return s, nil
-}
-
-// decode recognizes gzip and UTF-16 by their first bytes.
-func decode(r io.Reader) (*bufio.Reader, error) {
-	text := bufio.NewReaderSize(r, readBytes)
-	magic, err := text.Peek(2)
-	if string(magic) == "\x1f\x8b" {
-		var unzipped *gzip.Reader
-		if unzipped, err = gzip.NewReader(text); err != nil {
-			return nil, err
-		}
-		text = bufio.NewReaderSize(unzipped, readBytes)
-		magic, err = text.Peek(2)
-	}
-	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, err
-	}
-	switch string(magic) {
-	case "\xff\xfe":
-		text = bufio.NewReaderSize(&utf16Reader{from: text, order: binary.LittleEndian}, readBytes)
-	case "\xfe\xff":
-		text = bufio.NewReaderSize(&utf16Reader{from: text, order: binary.BigEndian}, readBytes)
-	}
-	return text, nil
 }
 
 func (s *source) explain(err error) error {
@@ -141,13 +122,19 @@ func (s *source) readLine() ([]byte, error) {
 // add reports whether the line is a request.
 func (s *source) add(line []byte) bool {
 	p := s.parser
-	name, ok := p.split(line)
+	e, name, clientField, ok := p.parse(line)
 	if !ok {
 		return false
 	}
-	e, clientField, ok := p.entry(name)
-	if !ok {
-		return false
+	if s.isOutbound(p.fields) {
+		s.outbound++
+		return true
+	}
+	if p.hasAddressList && p.trustedHops == nil {
+		s.addressLists++
+	}
+	if isForwarded(e.request.Client, p.fields[atForwardedFor].text) {
+		s.forwarded++
 	}
 	i := slices.IndexFunc(s.layouts, func(l *layout) bool { return l.name == name })
 	if i < 0 {
@@ -155,14 +142,37 @@ func (s *source) add(line []byte) bool {
 		s.layouts = append(s.layouts, &layout{name: name, parser: p, has: make([]bool, len(p.fields))})
 	}
 	e.layout = s.layouts[i]
-	e.layout.learn(p.fields)
+	e.layout.learn(p.fields, e)
 	if e.request.Client != "" && !slices.Contains(s.clientFields, clientField) {
 		s.clientFields = append(s.clientFields, clientField)
 	}
-	s.hasFractions = s.hasFractions || e.start%1e6 != 0
+	s.hasFractions = s.hasFractions || e.hasFraction
 	s.earliest = min(s.earliest, e.start)
 	s.ahead = append(s.ahead, e)
 	return true
+}
+
+// isOutbound tells whether a request has left a pod through Istio's sidecar, which has our filters only for inbound
+// requests. The clusters of a gateway are also named outbound, but there the client is not the pod itself.
+func (s *source) isOutbound(f []field) bool {
+	switch direction, _, _ := bytes.Cut(f[atCluster].text, []byte("|")); string(direction) {
+	case "PassthroughCluster", "BlackHoleCluster":
+		return true
+	case "inbound":
+		s.pod = append(s.pod[:0], withoutPort(f[atLocal].text)...)
+	case "outbound":
+		// The proxy connects from the address of its pod. A request that has failed early has no such address.
+		own := withoutPort(f[atUpstreamLocal].text)
+		if len(own) == 0 {
+			own = s.pod
+		}
+		if len(own) > 0 && bytes.Equal(withoutPort(f[atRemote].text), own) &&
+			!bytes.Equal(withoutPort(f[atLocal].text), own) {
+			s.pod = append(s.pod[:0], own...)
+			return true
+		}
+	}
+	return false
 }
 
 func (s *source) summary() InputSummary {
@@ -171,37 +181,4 @@ func (s *source) summary() InputSummary {
 		summary.Formats = append(summary.Formats, l.name)
 	}
 	return summary
-}
-
-// utf16Reader converts to UTF-8 what Windows PowerShell writes when output is redirected.
-type utf16Reader struct {
-	from  *bufio.Reader
-	order binary.ByteOrder
-	// written is how many bytes of the next character have been returned.
-	written int
-}
-
-func (u *utf16Reader) Read(p []byte) (int, error) {
-	n := 0
-	for n < len(p) {
-		units, err := u.from.Peek(4)
-		if len(units) < 2 {
-			return n, err
-		}
-		r, size := rune(u.order.Uint16(units)), 2
-		if utf16.IsSurrogate(r) && len(units) == 4 {
-			if pair := utf16.DecodeRune(r, rune(u.order.Uint16(units[2:]))); pair != utf8.RuneError {
-				r, size = pair, 4
-			}
-		}
-		var encoded [utf8.UTFMax]byte
-		rest := encoded[u.written:utf8.EncodeRune(encoded[:], r)]
-		copied := copy(p[n:], rest)
-		n += copied
-		if u.written += copied; copied == len(rest) {
-			u.written = 0
-			_, _ = u.from.Discard(size) // These bytes are buffered.
-		}
-	}
-	return n, nil
 }

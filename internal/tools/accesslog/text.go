@@ -86,10 +86,13 @@ func (p *parser) splitEnvoyHeaders(rest []byte) (format string, ok bool) {
 	p.set(atUpstream, upstream)
 
 	// Istio adds the cluster, the local addresses of both connections, and the remote address.
-	_, rest = cutWord(skipSpace(rest))
-	_, rest = cutWord(rest)
+	cluster, rest := cutWord(skipSpace(rest))
+	upstreamLocal, rest := cutWord(rest)
 	local, rest := cutWord(rest)
 	if remote, _ := cutWord(rest); len(remote) > 0 && bytes.IndexByte(local, ':') >= 0 {
+		p.set(atCluster, cluster)
+		p.set(atUpstreamLocal, upstreamLocal)
+		p.set(atLocal, local)
 		p.set(atRemote, remote)
 		return formatIstio, true
 	}
@@ -107,18 +110,7 @@ func (p *parser) splitCombined(head, rest []byte) (format string, ok bool) {
 	if i := bytes.Index(head, []byte(resetColor)); i >= 0 {
 		head = head[i+len(resetColor):]
 	}
-	var previous []byte
-	for word := range bytes.FieldsSeq(head) {
-		// The first address counts, because a client can put another one into its user name.
-		if bytes.Count(word, []byte(":")) != 1 && isAddress(word) {
-			p.set(atRemote, word)
-			if host, port, _ := bytes.Cut(previous, []byte(":")); isNumber(port) {
-				p.set(atHost, host)
-			}
-			break
-		}
-		previous = word
-	}
+	p.splitClient(head)
 	request, rest, _ := p.cutEscaped(rest)
 	method, request := cutWord(request)
 	path, _, _ := bytes.Cut(request, []byte(" HTTP/"))
@@ -137,13 +129,64 @@ func (p *parser) splitCombined(head, rest []byte) (format string, ok bool) {
 			return "", false
 		}
 		// Other formats have something else after the user agent.
-		if at != atForwardedFor || string(value) == "-" || isAddress(value[bytes.LastIndexByte(value, ',')+1:]) {
+		if at != atForwardedFor || !p.hasAddressList && (string(value) == "-" || isAddress(lastOfList(value))) {
 			p.set(at, value)
 		}
 		format = formatCombined
 	}
 	return format, isNumber(status)
 }
+
+// splitClient reads the client, and the host before it. Some formats have a list of addresses in place of the client.
+func (p *parser) splitClient(head []byte) {
+	words := slices.AppendSeq(p.parts[:0], bytes.FieldsSeq(head))
+	p.parts = words
+	last := findClient(words)
+	if last < 0 {
+		return
+	}
+	first, list := last, words[last]
+	for first > 0 && bytes.HasSuffix(words[first-1], []byte(",")) {
+		first--
+	}
+	if first < last {
+		list = bytes.Join(words[first:last+1], nil)
+	}
+	p.set(atRemote, lastOfList(list))
+	if comma := bytes.LastIndexByte(list, ','); comma >= 0 {
+		p.set(atForwardedFor, list[:comma])
+		p.hasAddressList = true
+	}
+	if first > 0 {
+		if host, port, _ := bytes.Cut(words[first-1], []byte(":")); isNumber(port) {
+			p.set(atHost, host)
+		}
+	}
+}
+
+// findClient returns the index of the word that ends with the client's address, or -1 if that is not certain.
+// It is the first address before a dash: a prefix can have addresses too, and a client can put one into its user name.
+// Without a dash, it is the only address after the tag of syslog.
+func findClient(words [][]byte) int {
+	found, addresses := -1, 0
+	for i, word := range words {
+		switch address := lastOfList(word); {
+		case bytes.Count(address, []byte(":")) != 1 && isAddress(address):
+			if i+1 < len(words) && string(words[i+1]) == "-" {
+				return i
+			}
+			found, addresses = i, addresses+1
+		case bytes.HasSuffix(word, []byte(":")):
+			addresses = 0
+		}
+	}
+	if addresses != 1 {
+		return -1
+	}
+	return found
+}
+
+func lastOfList(list []byte) []byte { return list[bytes.LastIndexByte(list, ',')+1:] }
 
 // cutEscaped returns the text up to the closing quote. nginx writes \x22 for a quote, and Apache \".
 func (p *parser) cutEscaped(b []byte) (text, rest []byte, closed bool) {

@@ -28,6 +28,8 @@ func (p *parser) entry(format string) (e entry, clientField string, ok bool) {
 		host = f[atHost].text
 	}
 	client, clientField := p.client(format)
+	mayBeNginx := format == formatJSON && !f[atFlags].logged && f[atTime].key.name != "start_time"
+	path = p.withQuery(path, mayBeNginx)
 
 	// All strings share one allocation.
 	size := len(f[atMethod].text) + len(host) + len(path) + len(client) + len(f[atDetails].text)
@@ -41,7 +43,8 @@ func (p *parser) entry(format string) (e entry, clientField string, ok bool) {
 		return all.String()[all.Len()-len(text):]
 	}
 	r := &Request{
-		Start: start, Duration: parseDuration(f[atDuration].text), Status: parseStatus(f[atStatus].text),
+		Start: start, Duration: parseDuration(f[atDuration].text, time.Millisecond),
+		Status: parseStatus(f[atStatus].text),
 		Method: keep(f[atMethod].text), Host: keep(host), Path: keep(path), Client: canonicalAddress(keep(client)),
 		Details: keep(f[atDetails].text), GRPCStatus: parseGRPCStatus(f[atGRPCStatus].text),
 		Values: make([]string, len(p.attributes)),
@@ -50,12 +53,45 @@ func (p *parser) entry(format string) (e entry, clientField string, ok bool) {
 		r.Values[i] = keep(f[a.at].text)
 	}
 	e = entry{start: start, request: r, bytes: int32(min(requestBytes+valueBytes*len(r.Values)+size, math.MaxInt32))}
+	e.hasFraction = start%1e6 != 0
+	if mayBeNginx {
+		p.correctTimes(&e)
+	}
 	r.Fate = fate(r, f[atFlags].text)
 	e.fateWithoutUpstream = r.Fate
 	if r.Fate == Served && len(f[atUpstream].text) == 0 && r.Details != "via_upstream" {
 		e.fateWithoutUpstream = localFate(r.Status)
 	}
 	return e, clientField, true
+}
+
+// withQuery appends a query that has a field of its own. In nginx, a path without one may have lost its query.
+func (p *parser) withQuery(path []byte, mayBeNginx bool) []byte {
+	query := &p.fields[atQuery]
+	if !mayBeNginx && len(query.text) == 0 || bytes.IndexByte(path, '?') >= 0 {
+		query.logged = true
+		return path
+	}
+	if text := bytes.TrimPrefix(query.text, []byte("?")); len(text) > 0 {
+		return slices.Concat(path, []byte("?"), text)
+	}
+	query.logged = query.logged || p.fields[atPath].key.name == "request_uri"
+	return path
+}
+
+// correctTimes is for JSON that is not Envoy's. nginx logs when a request has ended, and its request_time in seconds.
+// Without that field, a duration with decimals can be in seconds or in milliseconds.
+func (p *parser) correctTimes(e *entry) {
+	duration, requestTime := &p.fields[atDuration], p.fields[atRequestTime]
+	if beginsWithDigit(requestTime.text) {
+		*duration = requestTime
+		e.request.Duration = parseDuration(requestTime.text, time.Second)
+		e.start -= e.request.Duration.Microseconds()
+		e.request.Start = e.start
+		return
+	}
+	_, decimals, _ := bytes.Cut(duration.text, []byte("."))
+	e.hasUnknownUnit = isNumber(decimals) && string(decimals) != "0" && duration.key.name == "duration"
 }
 
 func isMethod(b []byte) bool {
@@ -110,14 +146,14 @@ func parseTime(b []byte) (int64, bool) {
 	return micros, micros >= earliest && micros <= latest
 }
 
-// parseDuration takes milliseconds, or a number with a unit.
-func parseDuration(b []byte) time.Duration {
+// parseDuration takes a number with a unit of its own, or one in the given unit.
+func parseDuration(b []byte, unit time.Duration) time.Duration {
 	const longest = 365 * 24 * time.Hour
 	if len(b) == 0 {
 		return 0
 	}
-	if millis, err := strconv.ParseFloat(string(b), 64); err == nil && millis >= 0 {
-		return time.Duration(min(millis*float64(time.Millisecond), float64(longest)))
+	if number, err := strconv.ParseFloat(string(b), 64); err == nil && number >= 0 {
+		return time.Duration(min(number*float64(unit), float64(longest)))
 	}
 	d, _ := time.ParseDuration(string(b))
 	return min(max(d, 0), longest)
@@ -163,6 +199,9 @@ func (p *parser) client(format string) (address []byte, name string) {
 	}
 	isWebServer := format == formatCommon || format == formatCombined
 	hasRemote := remote.logged || isWebServer
+	if p.trustedHops == nil && p.hasAddressList {
+		return nil, "" // The last address is a proxy, and a client can forge the first.
+	}
 	if p.trustedHops == nil && hasRemote {
 		return address, name
 	}
@@ -196,6 +235,16 @@ func (p *parser) client(format string) (address []byte, name string) {
 		name = forwardedFor
 	}
 	return chain[i], name
+}
+
+// isForwarded tells whether a client looks like a load balancer: its address is private, and it speaks for another.
+func isForwarded(client string, forwardedFor []byte) bool {
+	first, _, _ := bytes.Cut(forwardedFor, []byte(","))
+	if client == "" || len(first) == 0 || string(withoutPort(first)) == client {
+		return false
+	}
+	address, _ := netip.ParseAddr(client) // It is canonical.
+	return address.IsPrivate() || address.IsLoopback()
 }
 
 func withoutPort(address []byte) []byte {
