@@ -12,11 +12,13 @@ import (
 	"regexp"
 	"runtime/debug"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/mattn/go-isatty"
 
 	"github.com/honestlimit/ratelimit/internal/tools/accesslog"
@@ -31,7 +33,7 @@ type replayCmd struct {
 
 	Against     []string  `env:"-" placeholder:"OLD" sep:"none" help:"Show who is newly denied or allowed, compared with this old file or directory. Repeatable."`
 	MaxDenied   maxDenied `env:"-" placeholder:"N|N%" help:"Exit with code 1 if more requests are denied, such as 0.1% or 20. With --against, only new denials count."`
-	Strict      bool      `env:"-" help:"Exit with code 1 if the result may lack denials, such as for a policy that is not judged."`
+	Strict      bool      `env:"-" help:"Exit with code 1 if the result may lack denials, such as for a policy that is not judged or matches no request."`
 	TrustedHops *int      `env:"-" placeholder:"N" help:"Number of proxies in front of the one that wrote the log, to find the client in x-forwarded-for."`
 	MaxKeys     int       `env:"-" default:"1000000" help:"Stop with an error at more keys than this, which bounds the memory."`
 	JSON        bool      `env:"-" name:"json" help:"Print the report as JSON."`
@@ -62,6 +64,7 @@ func (c *replayCmd) Run(s *streams) error {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(50) // The keys stay until the end, and by default garbage would take as much again.
 	}
+	cfg.MemoryLimit = limitReplayMemory()
 	result, err := c.replay(s, cfg)
 	if err != nil {
 		return err
@@ -82,6 +85,27 @@ func (c *replayCmd) Run(s *streams) error {
 		}
 	}
 	return errors.Join(err, c.MaxDenied.check(result))
+}
+
+// limitReplayMemory sets Go's memory limit from the container and from ulimit -d, and returns it. It is 0 without one.
+func limitReplayMemory() int64 {
+	_, _ = memlimit.Set(memlimit.WithRatio(0.9))  // It fails outside a container.
+	limits, _ := os.ReadFile("/proc/self/limits") // Only Linux has this file.
+	if most := usableData(limits); most > 0 && most < debug.SetMemoryLimit(-1) {
+		debug.SetMemoryLimit(most)
+	}
+	return memoryLimit()
+}
+
+// usableData returns how many bytes Go may use under the data size in /proc/self/limits, or 0 if that is unlimited.
+// That size also counts the stacks of threads, and memory that Go has mapped but does not use.
+func usableData(limits []byte) int64 {
+	found := regexp.MustCompile(`Max data size +(\d+)`).FindSubmatch(limits)
+	if found == nil {
+		return 0
+	}
+	size, _ := strconv.ParseInt(string(found[1]), 10, 64)
+	return size / 3 * 2
 }
 
 func (c *replayCmd) checkFlags() error {

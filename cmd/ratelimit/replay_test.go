@@ -111,3 +111,78 @@ func TestReplay_StrictFailsIfTheResultMayLackDenials(t *testing.T) {
 		}
 	}
 }
+
+// clientLog returns a log in Envoy's format with 40 requests, whose x-forwarded-for is made from their number.
+func clientLog(t *testing.T, forwardedFor func(i int) string) string {
+	var log strings.Builder
+	for i := range 40 {
+		fmt.Fprintf(&log, `[2026-05-04T08:00:00.250Z] "GET /x HTTP/1.1" 200 - 0 0 4 1 %q "-" "-" "a.test" "10.0.1.1:80"`+"\n", forwardedFor(i))
+	}
+	return policyFile(t, log.String())
+}
+
+func clientPolicy(t *testing.T, path string) string {
+	return policyFile(t, "{domain: d, policies: [{endpoint_id: api, match: {path: "+path+"}, per: {ip: client_address}, "+
+		"sliding_window: {limit: 1, window: 1h}, fail_mode: fail_open}]}")
+}
+
+func TestReplay_WarnsOfALoadBalancer(t *testing.T) {
+	for want, forwardedFor := range map[string]func(int) string{
+		"one address, 203.0.113.9": func(i int) string { return fmt.Sprintf("192.0.2.%d,203.0.113.%d", i, 9+i/37) },
+		"private addresses":        func(i int) string { return fmt.Sprintf("192.0.2.%d,10.0.0.%d", i, i%3) },
+	} {
+		args := []string{"replay", "--policies", clientPolicy(t, "/x"), clientLog(t, forwardedFor)}
+		if got := ratelimit(t, args...); !strings.Contains(got.out, want) {
+			t.Errorf("want %q: got %+v", want, got)
+		}
+		if got := ratelimit(t, append(args, "--trusted-hops=1")...); got.code != exitOK || strings.Contains(got.out, "Warning") {
+			t.Errorf("with --trusted-hops: got %+v", got)
+		}
+	}
+}
+
+func TestReplay_WarnsOfAPolicyThatMatchesNoRequest(t *testing.T) {
+	log := clientLog(t, func(i int) string { return fmt.Sprint("192.0.2.", i) })
+	args := []string{"replay", "--policies", clientPolicy(t, "/api/x"), log}
+	if got := ratelimit(t, args...); got.code != exitOK || !strings.Contains(got.out, "rewritten paths or hosts") {
+		t.Errorf("got %+v", got)
+	}
+	got := ratelimit(t, append(args, "--strict", "--json")...)
+	if got.code != exitFault || !strings.Contains(got.out, "rewritten") || !strings.Contains(got.out, `"most_denied": []`) {
+		t.Errorf("with --strict: got %+v", got)
+	}
+	for _, policies := range []string{
+		"policies: [{endpoint_id: open, match: {path: /x}, always: admit}]",
+		"policies: [{endpoint_id: closed, match: {path: /x}, always: deny}]",
+	} {
+		if got := ratelimit(t, "replay", "--strict", "--policies", policyFile(t, "{domain: d, "+policies+"}"), log); got.code != exitOK {
+			t.Errorf("%s: got %+v", policies, got)
+		}
+	}
+}
+
+func TestReplay_SaysHowManyKeysAListLeavesOut(t *testing.T) {
+	log, page := clientLog(t, func(i int) string { return fmt.Sprint("192.0.2.", i%13) }), filepath.Join(t.TempDir(), "replay.html")
+	got := ratelimit(t, "replay", "--policies", clientPolicy(t, "/x"), "--against", t.TempDir(), "--html", page, log)
+	html, _ := os.ReadFile(page)
+	if strings.Count(got.out, "and 3 more keys") != 2 || strings.Count(string(html), "and 3 more keys") != 2 {
+		t.Errorf("want it for the most denied and the newly denied, in the text and the page: got %+v", got)
+	}
+}
+
+func TestReplay_DoesNotJudgeAQueryThatTheLogMayHaveDropped(t *testing.T) {
+	policies := policyFile(t, "{domain: d, policies: [{endpoint_id: api, per: {k: {query: key}}, "+
+		"sliding_window: {limit: 1, window: 1h}, fail_mode: fail_open}]}")
+	got := ratelimit(t, "replay", "--policies", policies, policyFile(t, `{"time":"2026-05-04T08:00:00Z","method":"GET","uri":"/"}`))
+	if !strings.Contains(got.out, "not judged: the log lacks query") {
+		t.Errorf("got %+v", got)
+	}
+}
+
+func TestReplay_ReadsTheLimitOfTheDataSize(t *testing.T) {
+	for soft, want := range map[string]int64{"unlimited": 0, "3000": 2000} {
+		if got := usableData([]byte("Max file size  9  9  bytes\nMax data size   " + soft + "  unlimited  bytes\n")); got != want {
+			t.Errorf("%s: got %d, want %d", soft, got, want)
+		}
+	}
+}

@@ -4,15 +4,14 @@ import (
 	"context"
 	"slices"
 
-	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/refund"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// demand finds the peak of each key. It is a failure.Executor that charges every request, to limits that are as large
-// as limits can be.
+// demand finds the peak of each key. It is a failure.Executor that charges every request that some limit could
+// allow, to limits that are as large as limits can be.
 type demand struct {
 	service *service
 	// next decides the requests. If it is nil, all are allowed.
@@ -33,9 +32,11 @@ type level struct {
 
 // Execute implements failure.Executor.
 func (d *demand) Execute(ctx context.Context, p *failure.Plan) failure.Decision {
-	isListed := slices.ContainsFunc(p.Operations, evaluator.IsDenylist)
+	isStopped := slices.ContainsFunc(p.Operations, stopsRequest)
 	for _, op := range p.Operations {
-		if b := d.bucketOf(op); b != nil && !isListed {
+		// A limit of 0 stops a request for the other policies, but its own peak is still of use.
+		isCharged := !isStopped || op.Fixed == failure.CauseBlocked
+		if b := d.bucketOf(op); b != nil && isCharged && !exceedsMaxCost(op) {
 			b.charge(&op.Charge, d.service.now)
 		}
 	}
@@ -43,9 +44,19 @@ func (d *demand) Execute(ctx context.Context, p *failure.Plan) failure.Decision 
 		return d.next.Execute(ctx, p)
 	}
 	for _, op := range p.Operations {
-		op.Fixed, op.Result = failure.CauseNone, limit.Result{Allowed: !isListed, Remaining: 1, ChargedAt: d.service.now}
+		op.Fixed, op.Result = failure.CauseNone, limit.Result{Allowed: !isStopped, Remaining: 1, ChargedAt: d.service.now}
 	}
-	return failure.Decision{Reason: failure.Allowed, Allowed: !isListed}
+	return failure.Decision{Reason: failure.Allowed, Allowed: !isStopped}
+}
+
+// stopsRequest tells whether op denies its request whatever the buckets hold: by a denylist, always: deny, a limit of 0
+// or max_cost.
+func stopsRequest(op *failure.Operation) bool {
+	return !op.Shadow && (op.Fixed == failure.CauseBlocked || exceedsMaxCost(op))
+}
+
+func exceedsMaxCost(op *failure.Operation) bool {
+	return op.Fixed == failure.CauseCostAboveMax && op.MaxCost > 0 && op.Need() > op.MaxCost
 }
 
 // bucketOf returns nil if op is not about a number that a user could choose.

@@ -19,6 +19,9 @@ func Attributes(cfg Config) []string {
 		for _, a := range attributesOf(domain) {
 			names = append(names, nameInLog(a))
 		}
+		if slices.ContainsFunc(policiesWithMatch(domain), func(p *policy.Policy) bool { return readsQuery(p.Spec) }) {
+			names = append(names, accesslog.FieldQuery)
+		}
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
@@ -173,14 +176,10 @@ func (d *describer) lacking(p *policy.Policy, s *match.Spec, format *accesslog.F
 			names = append(names, name)
 		}
 	}
-	tests := func(has func(match.Alternative) bool) bool {
-		return slices.ContainsFunc(s.Alternatives, has) || slices.ContainsFunc(s.Except, has)
-	}
-	isAddress := func(c match.Condition) bool { return c.Source == match.ClientAddress }
 	for name, isNeeded := range map[string]bool{
-		accesslog.FieldHost: s.HasKey(match.Host) || tests(func(a match.Alternative) bool { return a.Hosts != nil }),
-		accesslog.FieldClient: s.HasKey(match.ClientAddress) ||
-			tests(func(a match.Alternative) bool { return slices.ContainsFunc(a.Conditions, isAddress) }),
+		accesslog.FieldHost:     s.HasKey(match.Host) || tests(s, func(a match.Alternative) bool { return a.Hosts != nil }),
+		accesslog.FieldClient:   readsClient(s),
+		accesslog.FieldQuery:    readsQuery(s),
 		accesslog.FieldDuration: p.IsRunning() || p.Running != nil,
 		accesslog.FieldStatus:   s.Cost.Usage.Statuses != nil,
 	} {
@@ -189,6 +188,20 @@ func (d *describer) lacking(p *policy.Policy, s *match.Spec, format *accesslog.F
 		}
 	}
 	return slices.DeleteFunc(names, func(name string) bool { return !slices.Contains(format.Lacks, name) })
+}
+
+func tests(s *match.Spec, has func(match.Alternative) bool) bool {
+	return slices.ContainsFunc(s.Alternatives, has) || slices.ContainsFunc(s.Except, has)
+}
+
+func readsClient(s *match.Spec) bool {
+	isAddress := func(c match.Condition) bool { return c.Source == match.ClientAddress }
+	return s.HasKey(match.ClientAddress) ||
+		tests(s, func(a match.Alternative) bool { return slices.ContainsFunc(a.Conditions, isAddress) })
+}
+
+func readsQuery(s *match.Spec) bool {
+	return slices.ContainsFunc(s.Attributes(), func(a match.Attribute) bool { return a.Source == match.Query })
 }
 
 // describeStart fills a request that is empty.

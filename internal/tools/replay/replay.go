@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"runtime/metrics"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
@@ -20,6 +21,8 @@ type Config struct {
 	Domain   string
 	// MaxKeys bounds the keys of all policies together. Default 1,000,000.
 	MaxKeys int
+	// MemoryLimit is that of the process in bytes, or 0. Run fails before it needs that much.
+	MemoryLimit int64
 }
 
 func (c *Config) oldDomain() *policy.Domain {
@@ -62,8 +65,21 @@ func Run(ctx context.Context, cfg Config, requests Requests) (*Report, error) {
 				"replay a shorter log or fewer policies, or raise --max-keys",
 				most, time.UnixMicro(logged.Start).UTC().Format(time.RFC3339))
 		}
+		if r.tally.totals.Requests%256 == 0 && isAlmostFull(cfg.MemoryLimit) {
+			return nil, fmt.Errorf("the policies have %d keys by %s, and more do not fit into the memory limit of %d MiB: "+
+				"replay a shorter log or fewer policies, or allow more memory",
+				len(r.tally.keys), r.tally.totals.To.Format(time.RFC3339), cfg.MemoryLimit>>20)
+		}
 	}
 	return nil, ctx.Err()
+}
+
+// isAlmostFull tells whether the data in use take two thirds of a memory limit. The rest is for garbage and for the report.
+// It measures, because the size of a key depends on its values and its limits.
+func isAlmostFull(memoryLimit int64) bool {
+	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+	metrics.Read(live)
+	return memoryLimit > 0 && int64(live[0].Value.Uint64()) > memoryLimit/3*2
 }
 
 func newReplay(ctx context.Context, cfg *Config) *replay {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -189,6 +190,34 @@ func TestRun_JudgesTheRequestsForWhichTheLogIsEnough(t *testing.T) {
 			"sliding_window: {limit: 1, window: 1h}"), line{}, line{})
 		if got := fmt.Sprint(r.Policies[0].Missing, r.Denied); got != want {
 			t.Errorf("with the condition for %s: got %s, want %s", path, got, want)
+		}
+	}
+}
+
+func TestRun_ThePeakLeavesOutWhatNoLimitWouldAllow(t *testing.T) {
+	const hourly = "sliding_window: {limit: 9, window: 1h}"
+	stopped := line{attributes: map[string]string{"header.x": "5"}}
+	for other, want := range map[string]int64{
+		"always: deny":                    1,
+		"always: deny, before_auth: true": 1,
+		"always: deny, shadow: true":      3,
+		"fail_mode: fail_open, sliding_window: {limit: 0, window: 1h}":    1,
+		"fail_mode: fail_open, cost: {header: x}, max_cost: 4, " + hourly: 1,
+	} {
+		r := mustRun(t, "policies: [{endpoint_id: a, match: {}, fail_mode: fail_open, "+hourly+"}, "+
+			"{endpoint_id: b, match: {headers: {x: '5'}}, "+other+"}]", line{}, stopped, stopped)
+		if got := r.Policies[0].Limits[0].Highest; got != want {
+			t.Errorf("beside %s: got a peak of %d, want %d", other, got, want)
+		}
+	}
+}
+
+func TestRun_StopsBeforeTheMemoryLimit(t *testing.T) {
+	runtime.GC() // The size of the live heap is known only after a collection.
+	for limit, fails := range map[int64]bool{0: false, 1 << 10: true, 1 << 40: false} {
+		cfg := Config{Set: parse(t, byClient("sliding_window: {limit: 1, window: 1h}")), MemoryLimit: limit}
+		if _, err := run(t, cfg, make([]line, 300)...); strings.Contains(fmt.Sprint(err), "memory limit") != fails {
+			t.Errorf("with %d bytes: got %v", limit, err)
 		}
 	}
 }

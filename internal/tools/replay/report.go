@@ -1,4 +1,11 @@
 // Package replay decides the requests of access logs with the real evaluator, on the clock of the logs.
+//
+//	report.go   the result
+//	replay.go   the run, and its bounds
+//	service.go  a proxy and a replica on the clock of the logs
+//	needs.go    what the policies read from a log, and what it lacks
+//	demand.go   the peak of each key
+//	tally.go    the counts of requests and denials
 package replay
 
 import (
@@ -31,6 +38,14 @@ type Report struct {
 	// NewlyDeniedKeys and NewlyAllowedKeys have the keys with the most such requests, the most first.
 	NewlyDeniedKeys  []Key `json:"newly_denied_keys,omitempty"`
 	NewlyAllowedKeys []Key `json:"newly_allowed_keys,omitempty"`
+	// MoreNewlyDeniedKeys and MoreNewlyAllowedKeys count the keys for which those lists have no room.
+	MoreNewlyDeniedKeys  int `json:"more_newly_denied_keys,omitempty"`
+	MoreNewlyAllowedKeys int `json:"more_newly_allowed_keys,omitempty"`
+
+	// ReadsClient is true if a policy counts by the client address or tests it.
+	ReadsClient bool `json:"-"`
+	// SoleClient is the address that nearly all requests have, if there is one.
+	SoleClient string `json:"-"`
 
 	// Timeline has at most 120 equal steps from TimelineStart on.
 	Timeline      []Step        `json:"-"`
@@ -53,10 +68,13 @@ type Policy struct {
 	// Missing has what the policy needs and a log lacks: an accesslog field, an attribute as the plain form names it,
 	// Usage, or Descriptor. It is never nil. The numbers leave out the requests of such a log.
 	Missing []string `json:"missing"`
-	// MostDenied has up to ten keys, the most denied first.
-	MostDenied []Key   `json:"most_denied,omitempty"`
+	// MostDenied has up to ten keys, the most denied first. It is never nil.
+	MostDenied []Key   `json:"most_denied"`
 	Limits     []Limit `json:"limits,omitempty"`
 }
+
+// MoreDeniedKeys counts the keys for which MostDenied has no room.
+func (p Policy) MoreDeniedKeys() int { return p.DeniedKeys - len(p.MostDenied) }
 
 // What a policy can miss, besides the fields and attributes of a request.
 const (

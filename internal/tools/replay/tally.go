@@ -24,6 +24,7 @@ type tally struct {
 	totals   Report
 	policies map[string]*policyTally // by endpoint id
 	keys     map[string]*keyTally    // by evaluator.Outcome.Key
+	clients  majority
 
 	// The keys that have denied the current request, under the new policies and the old ones.
 	denyingNow, denyingBefore []*keyTally
@@ -42,6 +43,32 @@ type keyTally struct {
 	requests, denied, newlyDenied, newlyAllowed int
 }
 
+// majority finds the address of most requests in constant memory, by the vote of Boyer and Moore.
+type majority struct {
+	address     string
+	lead, votes int
+}
+
+func (m *majority) vote(address string) {
+	m.votes++
+	switch {
+	case address == m.address:
+		m.lead++
+	case m.lead == 0:
+		m.address, m.lead = address, 1
+	default:
+		m.lead--
+	}
+}
+
+// sole returns an address that has 90 % of the votes, and never one that has less than 80 %. A few votes show nothing.
+func (m *majority) sole() string {
+	if m.votes < 20 || m.lead*5 < m.votes*4 {
+		return ""
+	}
+	return m.address
+}
+
 func newTally() tally {
 	return tally{policies: map[string]*policyTally{}, keys: map[string]*keyTally{}}
 }
@@ -51,6 +78,9 @@ func (t *tally) begin(logged *accesslog.Request) {
 	r.Requests++
 	if r.To = time.UnixMicro(logged.Start).UTC(); r.Requests == 1 {
 		r.From, r.TimelineStart, r.StepLength = r.To, r.To.Truncate(time.Second), time.Second
+	}
+	if logged.Client != "" {
+		t.clients.vote(logged.Client)
 	}
 	switch logged.Fate {
 	case accesslog.Limited:
@@ -164,6 +194,10 @@ func (t *tally) step() *Step {
 
 func (t *tally) report(domain *policy.Domain) *Report {
 	r := t.totals
+	r.SoleClient = t.clients.sole()
+	r.ReadsClient = slices.ContainsFunc(policiesWithMatch(domain), func(p *policy.Policy) bool {
+		return readsClient(p.Spec)
+	})
 	for _, p := range domain.Policies() {
 		t.policy(p.Endpoint.ID).IsShadow = p.Shadow
 	}
@@ -179,17 +213,19 @@ func (t *tally) report(domain *policy.Domain) *Report {
 	r.Policies = []Policy{}
 	for _, id := range slices.Sorted(maps.Keys(t.policies)) {
 		if p := t.policies[id]; domain.Policy(id) != nil || p.Denied > 0 {
-			p.DeniedKeys, p.MostDenied = len(denied[p]), top(denied[p], func(k *keyTally) int { return k.denied })
+			p.DeniedKeys = len(denied[p])
+			p.MostDenied, _ = top(denied[p], func(k *keyTally) int { return k.denied })
 			r.Policies = append(r.Policies, p.Policy)
 		}
 	}
-	r.NewlyDeniedKeys = top(all, func(k *keyTally) int { return k.newlyDenied })
-	r.NewlyAllowedKeys = top(all, func(k *keyTally) int { return k.newlyAllowed })
+	r.NewlyDeniedKeys, r.MoreNewlyDeniedKeys = top(all, func(k *keyTally) int { return k.newlyDenied })
+	r.NewlyAllowedKeys, r.MoreNewlyAllowedKeys = top(all, func(k *keyTally) int { return k.newlyAllowed })
 	return &r
 }
 
-// top returns the keys with the highest counts.
-func top(keys []*keyTally, count func(*keyTally) int) (list []Key) {
+// top returns the keys with the highest counts, and how many more have a count.
+func top(keys []*keyTally, count func(*keyTally) int) (list []Key, more int) {
+	list = []Key{}
 	keys = slices.DeleteFunc(slices.Clone(keys), func(k *keyTally) bool { return count(k) == 0 })
 	slices.SortFunc(keys, func(a, b *keyTally) int {
 		return cmp.Or(cmp.Compare(count(b), count(a)), cmp.Compare(a.policy.EndpointID, b.policy.EndpointID),
@@ -204,5 +240,5 @@ func top(keys []*keyTally, count func(*keyTally) int) (list []Key) {
 		}
 		list = append(list, Key{EndpointID: k.policy.EndpointID, Values: values, Requests: k.requests, Count: count(k)})
 	}
-	return list
+	return list, len(keys) - len(list)
 }

@@ -15,6 +15,7 @@ var standardFields = map[string]string{
 	accesslog.FieldHost:     `"authority": "%REQ(:AUTHORITY)%"`,
 	accesslog.FieldClient:   `"downstream_remote_address": "%DOWNSTREAM_REMOTE_ADDRESS%"`,
 	accesslog.FieldDuration: `"duration": "%DURATION%"`,
+	accesslog.FieldQuery:    `"path": "%REQ(X-ENVOY-ORIGINAL-PATH?:PATH)%"  # in nginx, "request_query": "$args"`,
 	accesslog.FieldStatus:   `"response_code": "%RESPONSE_CODE%"`,
 }
 

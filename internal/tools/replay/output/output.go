@@ -40,7 +40,9 @@ func (r Result) WriteJSON(out io.Writer) error {
 		SkippedLines  int64    `json:"skipped_lines"`
 		TooLate       int64    `json:"too_late"`
 		ClientAddress []string `json:"client_address_from"`
-	}{r.Report, r.Logs.Skipped, r.Logs.TooLate, r.clientFields()}, "", "  ")
+		Outbound      int64    `json:"outbound"`
+		Warnings      []string `json:"warnings"`
+	}{r.Report, r.Logs.Skipped, r.Logs.TooLate, r.clientFields(), r.Logs.Outbound, r.Warnings()}, "", "  ")
 	if err != nil {
 		return fmt.Errorf("encode the report: %w", err)
 	}
@@ -59,8 +61,39 @@ func (r Result) WriteJSON(out io.Writer) error {
 	return err
 }
 
+// Warnings returns a sentence for each sign that the log does not show the requests as the rate limit filters see them.
+func (r Result) Warnings() []string {
+	sentences := append([]string{}, r.unmatched()...)
+	const remedy = "set --trusted-hops to the number of proxies in front, such as --trusted-hops 1"
+	switch {
+	case !r.ReadsClient:
+	case r.Logs.AddressLists > 0:
+		sentences = append(sentences, "the client is unknown in "+counted(int(r.Logs.AddressLists), "line")+
+			" with a list of addresses: "+remedy)
+	case r.SoleClient != "":
+		sentences = append(sentences, "nearly all requests have one address, "+r.SoleClient+
+			": if that is a load balancer, "+remedy)
+	case r.Logs.Forwarded > int64(r.Requests)/2:
+		sentences = append(sentences, "most requests come from private addresses that name another client in "+
+			"x-forwarded-for: if those are load balancers, "+remedy)
+	}
+	return sentences
+}
+
+// unmatched returns a sentence for each policy that the log could judge, and that has had no request.
+func (r Result) unmatched() (sentences []string) {
+	for _, p := range r.Policies {
+		if p.Requests == 0 && len(p.Missing) == 0 {
+			sentences = append(sentences, "policy "+p.EndpointID+" matches no request: check whether the log has "+
+				"rewritten paths or hosts, because a policy sees those that the client has sent")
+		}
+	}
+	return sentences
+}
+
 // Doubts returns a sentence for each reason why there may be more denials than the totals have.
-func (r Result) Doubts() (sentences []string) {
+func (r Result) Doubts() []string {
+	sentences := r.unmatched()
 	for _, p := range r.Policies {
 		if len(p.Missing) > 0 {
 			sentences = append(sentences, "policy "+p.EndpointID+" is "+lack(p))
@@ -149,6 +182,7 @@ func (r Result) Notes() (notes []string) {
 	}
 	note(int(r.Logs.Skipped), "line", "Skipped: %s without a request.")
 	note(int(r.Logs.TooLate), "line", "Left out, because they came too late to be sorted: %s.")
+	note(int(r.Logs.Outbound), "outbound request", "Left out, because a sidecar limits only inbound requests: %s.")
 	note(r.AlreadyLimited, "request", "Already limited in the log: %s, with an unknown duration, status and usage.")
 	note(r.Rejected, "request", "Rejected by authentication: %s, counted only by policies with before_auth.")
 	note(r.Unrouted, "request", "Without a route to a backend: %s, counted by no policy.")
@@ -233,6 +267,9 @@ func keyText(k replay.Key) string {
 	}
 	return strings.Join(pairs, " ")
 }
+
+// moreKeys ends a list that has no room for n keys.
+func moreKeys(n int) string { return "and " + counted(n, "more key") }
 
 // escape clips a value, and quotes it unless it is one word of printable characters.
 func escape(value string) string {

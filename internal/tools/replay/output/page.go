@@ -22,7 +22,7 @@ var pageText string
 func (r Result) WriteHTML(out io.Writer) error {
 	page, err := chart.Parse(pageText, template.FuncMap{
 		"advice": advice, "denials": denials, "drawPeaks": drawPeaks, "hasNumbers": hasNumbers, "keyText": keyText,
-		"lack": lack, "limitText": limitText, "peaks": peaks, "title": title,
+		"lack": lack, "limitText": limitText, "moreKeys": moreKeys, "peaks": peaks, "title": title,
 	})
 	if err != nil {
 		return err

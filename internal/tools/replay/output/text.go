@@ -13,11 +13,14 @@ import (
 func (r Result) WriteText(out io.Writer) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\n%s\n", r.Period(), r.Verdict())
+	for _, sentence := range r.Warnings() {
+		fmt.Fprintf(&b, "Warning: %s.\n", sentence)
+	}
 	if r.IsCompared() {
 		fmt.Fprintf(&b, "\nnewly denied: %s\n", share(r.NewlyDenied, r.Requests))
-		writeKeys(&b, r.NewlyDeniedKeys, true)
+		writeKeys(&b, r.NewlyDeniedKeys, r.MoreNewlyDeniedKeys, true)
 		fmt.Fprintf(&b, "newly allowed: %s\n", share(r.NewlyAllowed, r.Requests))
-		writeKeys(&b, r.NewlyAllowedKeys, true)
+		writeKeys(&b, r.NewlyAllowedKeys, r.MoreNewlyAllowedKeys, true)
 	}
 	for _, p := range r.Policies {
 		fmt.Fprintf(&b, "\n%s\n", title(p))
@@ -45,11 +48,11 @@ func writeNumbers(b *strings.Builder, p replay.Policy) {
 	}
 	if len(p.MostDenied) > 0 {
 		fmt.Fprintln(b, "  most denied")
-		writeKeys(b, p.MostDenied, false)
+		writeKeys(b, p.MostDenied, p.MoreDeniedKeys(), false)
 	}
 }
 
-func writeKeys(b *strings.Builder, keys []replay.Key, namesPolicy bool) {
+func writeKeys(b *strings.Builder, keys []replay.Key, more int, namesPolicy bool) {
 	countWidth, requestsWidth := 0, 0
 	for _, k := range keys {
 		countWidth = max(countWidth, len(chart.Grouped(k.Count)))
@@ -62,5 +65,8 @@ func writeKeys(b *strings.Builder, keys []replay.Key, namesPolicy bool) {
 		}
 		fmt.Fprintf(b, "    %*s of %*s  %s\n", countWidth, chart.Grouped(k.Count), requestsWidth,
 			chart.Grouped(k.Requests), text)
+	}
+	if more > 0 {
+		fmt.Fprintf(b, "    %s\n", moreKeys(more))
 	}
 }
