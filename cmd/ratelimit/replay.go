@@ -105,7 +105,7 @@ func usableData(limits []byte) int64 {
 		return 0
 	}
 	size, _ := strconv.ParseInt(string(found[1]), 10, 64)
-	return size / 3 * 2
+	return size / 4 * 3
 }
 
 func (c *replayCmd) checkFlags() error {

@@ -180,7 +180,7 @@ func TestReplay_DoesNotJudgeAQueryThatTheLogMayHaveDropped(t *testing.T) {
 }
 
 func TestReplay_ReadsTheLimitOfTheDataSize(t *testing.T) {
-	for soft, want := range map[string]int64{"unlimited": 0, "3000": 2000} {
+	for soft, want := range map[string]int64{"unlimited": 0, "4000": 3000} {
 		if got := usableData([]byte("Max file size  9  9  bytes\nMax data size   " + soft + "  unlimited  bytes\n")); got != want {
 			t.Errorf("%s: got %d, want %d", soft, got, want)
 		}

@@ -168,7 +168,7 @@ func BenchmarkReader(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			b.SetBytes(int64(len(line) + 1))
 			b.ReportAllocs()
-			log := io.LimitReader(&endless{line: line + "\n"}, int64(b.N*(len(line)+1)))
+			log := io.LimitReader(&endless{line: strings.Repeat(line+"\n", 1000)}, int64(b.N*(len(line)+1)))
 			r := NewReader([]Input{{Reader: log}}, Config{Attributes: []string{"header.user-agent"}})
 			defer r.Close()
 			for range b.N {

@@ -155,7 +155,7 @@ func (s *source) add(line []byte) bool {
 // isOutbound tells whether a request has left a pod through Istio's sidecar, which has our filters only for inbound
 // requests. The clusters of a gateway are also named outbound, but there the client is not the pod itself.
 func (s *source) isOutbound(f []field) bool {
-	switch direction, _, _ := bytes.Cut(f[atCluster].text, []byte("|")); string(direction) {
+	switch direction, _ := cutByte(f[atCluster].text, '|'); string(direction) {
 	case "PassthroughCluster", "BlackHoleCluster":
 		return true
 	case "inbound":

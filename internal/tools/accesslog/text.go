@@ -215,8 +215,15 @@ func (p *parser) cutEscaped(b []byte) (text, rest []byte, closed bool) {
 }
 
 func cutWord(b []byte) (word, rest []byte) {
-	word, rest, _ = bytes.Cut(b, []byte(" "))
-	return word, rest
+	return cutByte(b, ' ')
+}
+
+// cutByte is a faster bytes.Cut for one byte.
+func cutByte(b []byte, separator byte) (before, after []byte) {
+	if i := bytes.IndexByte(b, separator); i >= 0 {
+		return b[:i], b[i+1:]
+	}
+	return b, nil
 }
 
 func cutLastWord(b []byte) (rest, word []byte) {

@@ -239,7 +239,7 @@ func (p *parser) client(format string) (address []byte, name string) {
 
 // isForwarded tells whether a client looks like a load balancer: its address is private, and it speaks for another.
 func isForwarded(client string, forwardedFor []byte) bool {
-	first, _, _ := bytes.Cut(forwardedFor, []byte(","))
+	first, _ := cutByte(forwardedFor, ',')
 	if client == "" || len(first) == 0 || string(withoutPort(first)) == client {
 		return false
 	}
@@ -251,7 +251,7 @@ func withoutPort(address []byte) []byte {
 	address = bytes.TrimSpace(address)
 	if inner, bracketed := bytes.CutPrefix(address, []byte("[")); bracketed {
 		address, _, _ = bytes.Cut(inner, []byte("]"))
-	} else if host, port, _ := bytes.Cut(address, []byte(":")); bytes.IndexByte(port, ':') < 0 {
+	} else if host, port := cutByte(address, ':'); bytes.IndexByte(port, ':') < 0 {
 		address = host
 	}
 	return address
@@ -286,6 +286,8 @@ func fate(r *Request, flags []byte) Fate {
 		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(r.Details, prefix) })
 	}
 	switch {
+	case r.Status != 429 && len(flags) == 0 && (r.Details == "" || r.Details == "via_upstream"):
+		return Served // Most lines end here.
 	case r.Status == 429 || flagged("RL") || detailed("request_rate_limited", "local_rate_limited"):
 		return Limited
 	case flagged("UAEX") || detailed("ext_authz_", "jwt_authn_access_denied", "rbac_access_denied"):

@@ -74,12 +74,12 @@ func Run(ctx context.Context, cfg Config, requests Requests) (*Report, error) {
 	return nil, ctx.Err()
 }
 
-// isAlmostFull tells whether the data in use take two thirds of a memory limit. The rest is for garbage and for the report.
-// It measures, because the size of a key depends on its values and its limits.
+// isAlmostFull tells whether the data in use take 80 % of a memory limit. The rest is for garbage and for the
+// report. It measures, because the size of a key depends on its values and its limits.
 func isAlmostFull(memoryLimit int64) bool {
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	metrics.Read(live)
-	return memoryLimit > 0 && int64(live[0].Value.Uint64()) > memoryLimit/3*2
+	return memoryLimit > 0 && int64(live[0].Value.Uint64()) > memoryLimit/5*4
 }
 
 func newReplay(ctx context.Context, cfg *Config) *replay {
