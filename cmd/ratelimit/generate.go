@@ -4,11 +4,15 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/tools/generate"
+	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 type generateCmd struct {
@@ -20,9 +24,42 @@ type generateCmd struct {
 	Contour generateContourCmd `cmd:"" help:"Print the settings with which Contour describes each request to the service."`
 }
 
-// generateFlags are common to all targets.
-type generateFlags struct {
+// sourceFlags name the policies that any target is generated for.
+type sourceFlags struct {
 	domainFlags
+
+	SkipTeam []string `env:"-" placeholder:"NAME" help:"Generate nothing for this team, whose files or policies keep you from generating for the others. Its policies then do not apply while the service is down. Repeatable."`
+}
+
+// load returns the domain. It accepts errors in the files of the skipped teams.
+func (c *sourceFlags) load(s *streams) (*policy.Domain, error) {
+	set, err := policy.LoadAs(limitFiles(), c.Policies...)
+	faults, _ := errors.AsType[policy.Faults](err)
+	if set == nil {
+		return nil, err
+	}
+	var invalid []string
+	for _, f := range faults { // With a set, each is about the directory of a team or a file in it.
+		team := filepath.Base(f.File)
+		if strings.Contains(team, ".") {
+			team = filepath.Base(filepath.Dir(f.File))
+		}
+		if !slices.Contains(c.SkipTeam, team) && !slices.Contains(invalid, team) {
+			invalid = append(invalid, team)
+		}
+	}
+	if invalid != nil {
+		return nil, fmt.Errorf("%w\n%s", err, generate.SkipAdvice(invalid))
+	}
+	for _, w := range set.Warnings() {
+		fmt.Fprintln(s.err, "warning:", w)
+	}
+	return c.choose(set)
+}
+
+// generateFlags are common to the targets with filters.
+type generateFlags struct {
+	sourceFlags
 
 	Timeout time.Duration `env:"-" default:"250ms" help:"How long Envoy waits for the service, which matters in a burst or if the service hangs. It must exceed the service's --budget."`
 	Send    *string       `env:"-" enum:"all,matching" placeholder:"all|matching" help:"Call the service for all requests, or only for those that a policy may cover. With matching, a new path needs generating again. Default: matching for sidecars, otherwise all."`
@@ -48,11 +85,12 @@ func (f *generateFlags) run(
 }
 
 // generate prints what write makes of the policies, and then the notes and warnings.
-func (c *domainFlags) generate(s *streams, cfg generate.Config, write func(*generate.Generator) (string, error)) error {
+func (c *sourceFlags) generate(s *streams, cfg generate.Config, write func(*generate.Generator) (string, error)) error {
 	domain, err := c.load(s)
 	if err != nil {
 		return err
 	}
+	cfg.SkippedTeams = c.SkipTeam
 	g, err := generate.New(domain, cfg)
 	if err != nil {
 		return err

@@ -8,7 +8,7 @@ import (
 )
 
 type generateContourCmd struct {
-	domainFlags
+	sourceFlags
 
 	ExtensionService namespacedName `env:"-" default:"ratelimit/ratelimit" help:"NAMESPACE/NAME of the ExtensionService that leads to the rate limit service."`
 	LocalLimit       uint32         `env:"-" placeholder:"N" help:"Let requests pass while the service is down, up to N per second for each HTTPProxy in each Envoy. That limit always applies. Every policy must fail open."`

@@ -39,10 +39,10 @@ type OutageLimit struct {
 }
 
 // OutageLimits returns one for each enforced policy with match or per that fails open, in the order of their IDs.
-func OutageLimits(d *policy.Domain) (all []OutageLimit) {
+func OutageLimits(d *policy.Domain, skippedTeams ...string) (all []OutageLimit) {
 	refinements := refinementsOf(d)
 	quotas := map[string]Ceiling{} // the highest of each team
-	for _, p := range Matched(d) {
+	for _, p := range Matched(d, skippedTeams...) {
 		if p.Shadow || p.Kind() == policy.Admitting || p.Endpoint.FailMode != limit.FailOpen {
 			continue
 		}

@@ -71,9 +71,12 @@ type Selection struct {
 }
 
 // NewManifest returns that of a proxy which is generated now, without its attributes and selections.
-func NewManifest(d *policy.Domain) *Manifest {
-	limits := OutageLimits(d)
-	m := &Manifest{Domain: d.Name(), Hash: Hash(d), Outage: OutageHash(d), Rules: rulesHash(d, limits), MapsStatuses: true}
+func NewManifest(d *policy.Domain, skippedTeams ...string) *Manifest {
+	limits := OutageLimits(d, skippedTeams...)
+	m := &Manifest{
+		Domain: d.Name(), Hash: Hash(d, skippedTeams...), Outage: OutageHash(d, skippedTeams...),
+		Rules: rulesHash(Matched(d, skippedTeams...), limits), MapsStatuses: true,
+	}
 	if len(limits) <= maxCeilings {
 		for _, l := range limits {
 			m.Ceilings = append(m.Ceilings, l.Ceiling)
@@ -115,17 +118,21 @@ func (s *Selection) len() int {
 	return len(s.Hosts) + len(s.Paths) + len(s.Prefixes)
 }
 
-// Matched returns the policies of a domain that have match, per or cost.
-func Matched(d *policy.Domain) []*policy.Policy {
-	return slices.DeleteFunc(d.Policies(), func(p *policy.Policy) bool { return p.Spec == nil })
+// Matched returns the policies of a domain that have match, per or cost, except those of the skipped teams.
+func Matched(d *policy.Domain, skippedTeams ...string) []*policy.Policy {
+	return slices.DeleteFunc(d.Policies(), func(p *policy.Policy) bool { return p.Spec == nil || isOf(p, skippedTeams) })
+}
+
+func isOf(p *policy.Policy, teams []string) bool {
+	return p.Spec != nil && p.Spec.Team != "" && slices.Contains(teams, p.Spec.Team)
 }
 
 // Hash returns a hash of all that the configuration of a proxy depends on in the policies. A proxy that sends it is
 // current. One that sends another may be so too, which only its Manifest tells.
-func Hash(d *policy.Domain) string {
+func Hash(d *policy.Domain, skippedTeams ...string) string {
 	hash := sha256.New()
-	fmt.Fprintln(hash, OutageHash(d))
-	for _, p := range Matched(d) {
+	fmt.Fprintln(hash, OutageHash(d, skippedTeams...))
+	for _, p := range Matched(d, skippedTeams...) {
 		s := p.Spec
 		fmt.Fprintf(hash, "%s %v %v %v\n", fingerprint.Of(s.Alternatives), s.Attributes(), s.BeforeAuth, NeedsCall(p))
 	}
@@ -133,14 +140,14 @@ func Hash(d *policy.Domain) string {
 }
 
 // OutageHash returns a hash of the policies as they concern an outage of the service, without their overrides.
-func OutageHash(d *policy.Domain) string {
-	return hashOutageRules(d, func(p *policy.Policy) string {
+func OutageHash(d *policy.Domain, skippedTeams ...string) string {
+	return hashOutageRules(Matched(d, skippedTeams...), func(p *policy.Policy) string {
 		return fingerprint.Of(p.Limits, p.Endpoint.Fallback, p.Spec.Cost, p.MinCost, p.MaxCost)
 	})
 }
 
 // rulesHash returns Manifest.Rules.
-func rulesHash(d *policy.Domain, limits []OutageLimit) string {
+func rulesHash(matched []*policy.Policy, limits []OutageLimit) string {
 	byPolicy := map[*policy.Policy]OutageLimit{}
 	for _, l := range limits {
 		if len(limits) <= maxCeilings {
@@ -148,15 +155,15 @@ func rulesHash(d *policy.Domain, limits []OutageLimit) string {
 		}
 		byPolicy[l.Policy] = l
 	}
-	return hashOutageRules(d, func(p *policy.Policy) string {
+	return hashOutageRules(matched, func(p *policy.Policy) string {
 		return fingerprint.Of(byPolicy[p].Ceiling, byPolicy[p].IsForAllKeys, p.Spec.Cost, p.MinCost, p.MaxCost)
 	})
 }
 
 // hashOutageRules hashes which requests each policy covers in an outage, and the text for how it fails open.
-func hashOutageRules(d *policy.Domain, failOpen func(*policy.Policy) string) string {
+func hashOutageRules(matched []*policy.Policy, failOpen func(*policy.Policy) string) string {
 	hash := sha256.New()
-	for _, p := range Matched(d) {
+	for _, p := range matched {
 		if p.Shadow || p.Kind() == policy.Admitting && len(p.Replaces) == 0 {
 			continue
 		}
@@ -211,7 +218,7 @@ func (m *Manifest) hasOldOutageRules(d *policy.Domain) bool {
 			return !l.IsForAllKeys && !slices.Equal(d.SummarizeOverrides(l.Policy).Highest, l.Policy.Limits)
 		})
 	}
-	if m.Rules != rulesHash(d, limits) {
+	if m.Rules != rulesHash(Matched(d), limits) {
 		return true
 	}
 	isMet := func(l OutageLimit, has Ceiling) bool { return l.isMetBy(has) }

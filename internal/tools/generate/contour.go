@@ -76,11 +76,13 @@ func (g *Generator) Contour(c Contour) (string, error) {
 // no policy fails closed, and Envoy meters those that some policy limits.
 func (g *Generator) contourFailsOpen(c Contour) (bool, error) {
 	const denied = "while the service is down, every request to an HTTPProxy gets 500, whatever policy covers it"
-	closed, open := proxies.FirstFailing(g.domain, limit.FailClosed), proxies.FirstFailing(g.domain, limit.FailOpen)
+	closed := proxies.FirstFailing(g.domain, limit.FailClosed, g.cfg.SkippedTeams...)
+	open := proxies.FirstFailing(g.domain, limit.FailOpen)
 	switch {
 	case closed != nil && c.LocalLimit > 0:
+		causes := filtered(g.rules, func(r *policy.Policy) bool { return fails(r, limit.FailClosed) })
 		return false, fmt.Errorf("%s fails closed, and Contour has one fail mode for all requests: "+
-			"remove --local-limit, or make every policy fail open", where(closed))
+			"remove --local-limit, or make every policy fail open%s", where(closed), blame(append(causes, closed)))
 	case closed != nil:
 		g.warn("%s fails closed, and Contour has one fail mode: %s", where(closed), denied)
 		return false, nil
@@ -88,7 +90,7 @@ func (g *Generator) contourFailsOpen(c Contour) (bool, error) {
 		g.warn("while the service is down, requests pass, and only the local limit applies: " +
 			"give it to every HTTPProxy first, with the command in the output")
 		return true, nil
-	case open != nil:
+	case open != nil || len(g.cfg.SkippedTeams) > 0:
 		g.warn("%s. To fail open, Contour needs a limit in Envoy: pass --local-limit", denied)
 		return false, nil
 	default: // No policy denies anything.
@@ -153,11 +155,14 @@ func (g *Generator) warnOfGaps(descriptors [][]plainEntry) error {
 		errs = append(errs, request.SetPlain(e.key, e.value))
 	}
 	for _, p := range g.domain.Policies() {
-		i := slices.IndexFunc(g.rules, func(r *policy.Policy) bool { return r == p || p.Spec == nil && isRefinedBy(r, p) })
-		if i < 0 {
-			continue
+		spec := p.Spec
+		if spec == nil {
+			i := slices.IndexFunc(g.rules, func(r *policy.Policy) bool { return isRefinedBy(r, p) })
+			if i < 0 {
+				continue
+			}
+			spec = g.rules[i].Spec
 		}
-		spec := g.rules[i].Spec
 		why, result := proxies.PlainGap(&request, spec, p)
 		if why == "" {
 			continue

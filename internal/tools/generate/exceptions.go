@@ -14,8 +14,8 @@ func (s *stage) exceptions(r *policy.Policy) condition {
 	for i := range r.Spec.Except {
 		all = append(all, not(s.surelyCovers(&r.Spec.Except[i], true)).commented("except"))
 	}
-	for _, by := range s.decidable {
-		if by.Shadow || !slices.Contains(by.Replaces, r.Endpoint.ID) {
+	for _, by := range s.replacers[r.Endpoint.ID] {
+		if by.Shadow {
 			continue
 		}
 		applies := s.hasKeys(by)
@@ -30,11 +30,22 @@ func (s *stage) exceptions(r *policy.Policy) condition {
 	return allOf(all...)
 }
 
+// replacersOf returns the rules by the IDs of the policies that they replace.
+func replacersOf(rules []*policy.Policy) map[string][]*policy.Policy {
+	replacers := map[string][]*policy.Policy{}
+	for _, r := range rules {
+		for _, id := range slices.Compact(slices.Sorted(slices.Values(r.Replaces))) {
+			replacers[id] = append(replacers[id], r)
+		}
+	}
+	return replacers
+}
+
 // possiblyCovers accepts every request that an alternative covers in some reading.
 func (s *stage) possiblyCovers(a *match.Alternative) condition {
 	c := coverageOf(a)
 	c.rest = s.possiblyMeets(a)
-	return c.withPath(anySpelling)
+	return c.withPath(c.anySpelling)
 }
 
 // possiblyMeets is possiblyCovers without the hosts and the path.

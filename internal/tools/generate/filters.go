@@ -75,18 +75,17 @@ func (g *Generator) newChain() *chain {
 // isConsumedByUnknownFilters is for a proxy whose other filters are not known. Those often put an identity into a
 // header, and remove what the client has sent there.
 func (g *Generator) isConsumedByUnknownFilters(header string) bool {
-	isKey := func(k match.Key) bool { return k.Attribute == match.Attribute{Source: match.Header, Field: header} }
-	return header == "authorization" ||
-		!slices.ContainsFunc(g.rules, func(r *policy.Policy) bool { return slices.ContainsFunc(r.Spec.Keys, isKey) })
+	return header == "authorization" || !g.keyHeaders[header]
 }
 
 // uses tells whether a policy reads a source.
 func (c *chain) uses(source match.Source) bool {
-	isFrom := func(a match.Attribute) bool {
+	return slices.ContainsFunc(c.rules, func(r *policy.Policy) bool { return reads(r, source) })
+}
+
+func reads(r *policy.Policy, source match.Source) bool {
+	return r.Spec.HasKey(source) || slices.ContainsFunc(r.Spec.Attributes(), func(a match.Attribute) bool {
 		return a.Source == source || source == match.Claim && a.Source == match.ClaimValues
-	}
-	return slices.ContainsFunc(c.rules, func(r *policy.Policy) bool {
-		return r.Spec.HasKey(source) || slices.ContainsFunc(r.Spec.Attributes(), isFrom)
 	})
 }
 
@@ -137,6 +136,7 @@ type stage struct {
 	// decidable are the rules that the stage may have to decide. The late stage has those of the early one too,
 	// because Envoy makes no call for a request that has no route yet.
 	decidable []*policy.Policy
+	replacers map[string][]*policy.Policy // among the decidable rules
 	selection proxies.Selection
 	facts     []string // see fact
 }
@@ -150,6 +150,7 @@ func (c *chain) stages() (all []*stage) {
 
 func (c *chain) newStage(name match.Stage, rules []*policy.Policy) *stage {
 	s := &stage{chain: c, name: name, decidable: rules, selection: proxies.Selection{All: true}}
+	s.replacers = replacersOf(rules)
 	var specs []*match.Spec
 	for _, r := range rules {
 		if proxies.NeedsCall(r) {
@@ -332,7 +333,7 @@ func (s *stage) endActions() []string {
 
 // manifest tells the service what the filters were generated for.
 func (c *chain) manifest() *proxies.Manifest {
-	m := proxies.NewManifest(c.domain)
+	m := proxies.NewManifest(c.domain, c.cfg.SkippedTeams...)
 	m.Part = c.part
 	for _, a := range attributesOf(c.rules) {
 		m.Attributes = append(m.Attributes, a.Key())

@@ -9,6 +9,7 @@
 //	attributes.go  how each attribute of a request gets out of Envoy
 //	pick.go        the same for query parameters and cookies
 //	cluster.go     the cluster of the service
+//	teams.go       keeps the outage rules and the errors of a team from reaching the other teams
 //	text.go        writes lists, strings and durations for YAML and CEL
 //
 // The outage filters:
@@ -53,7 +54,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -95,6 +95,8 @@ type Config struct {
 	Timeout time.Duration
 	// Send defaults to SendMatching for sidecars, and to SendAll for other proxies.
 	Send Send
+	// SkippedTeams are those for whose policies nothing is generated.
+	SkippedTeams []string
 }
 
 // Generator writes the configuration for one domain.
@@ -111,6 +113,8 @@ type Generator struct {
 	rules []*policy.Policy
 	// outageLimits has those of the rules that fail open.
 	outageLimits map[*policy.Policy]proxies.OutageLimit
+	// keyHeaders are the headers that are keys of the rules.
+	keyHeaders map[string]bool
 	// said has the warnings and notes, so that none is repeated.
 	said map[string]bool
 	// anchors are the names that YAML anchors of the output were given, without their numbers.
@@ -119,22 +123,22 @@ type Generator struct {
 
 // CheckAttributes reports policies that read more than a proxy can send, at the file that reads the most.
 func CheckAttributes(domain *policy.Domain) policy.Faults {
-	rules := proxies.Matched(domain)
+	faults, _ := checkAttributes(proxies.Matched(domain))
+	return faults
+}
+
+// checkAttributes also returns the rule that reads the most, in the file and the team that do.
+func checkAttributes(rules []*policy.Policy) (policy.Faults, []*policy.Policy) {
 	total := len(attributesOf(rules))
 	if total <= maxAttributes {
-		return nil
+		return nil, nil
 	}
-	byFile, file, most := map[string][]*policy.Policy{}, "", 0
-	for _, r := range rules {
-		byFile[r.File] = append(byFile[r.File], r)
-	}
-	for _, name := range slices.Sorted(maps.Keys(byFile)) {
-		if count := len(attributesOf(byFile[name])); count > most {
-			file, most = name, count
-		}
-	}
-	return policy.Faults{{File: file, Text: fmt.Sprintf("the policies read %d headers, claims and the like, %d in this "+
-		"file, but a proxy can send %d: read fewer, or split them into domains", total, most, maxAttributes)}}
+	rules = greediest(rules, func(r *policy.Policy) string { return r.Spec.Team })
+	rules = greediest(rules, func(r *policy.Policy) string { return r.File })
+	text := fmt.Sprintf("the policies read %d headers, claims and the like, %d in this file, but a proxy can send %d: "+
+		"read fewer, or split them into domains", total, len(attributesOf(rules)), maxAttributes)
+	return policy.Faults{{File: rules[0].File, Text: text}},
+		greediest(rules, func(r *policy.Policy) string { return r.Endpoint.ID })
 }
 
 // New checks that Envoy can enforce the policies of a domain.
@@ -144,21 +148,27 @@ func New(domain *policy.Domain, cfg Config) (*Generator, error) {
 		return nil, fmt.Errorf("the generated filter needs Envoy 1.%d (Istio 1.%d) or newer, but the target is "+
 			"Envoy 1.%d (Istio 1.%d)", oldestEnvoy, oldestEnvoy-IstioBehind, cfg.Envoy, cfg.Envoy-IstioBehind)
 	}
-	g := &Generator{cfg: cfg, domain: domain, hash: proxies.Hash(domain), rules: proxies.Matched(domain)}
-	if len(g.rules) == 0 && len(domain.Policies()) > 0 { // Proxies can be set up before any team has a policy.
+	skipped := cfg.SkippedTeams
+	g := &Generator{cfg: cfg, domain: domain, hash: proxies.Hash(domain, skipped...)}
+	g.rules = proxies.Matched(domain, skipped...)
+	// Proxies can be set up before any team has a policy.
+	if len(proxies.Matched(domain)) == 0 && len(domain.Policies()) > 0 {
 		return nil, fmt.Errorf("no policy of domain %q has match or per: write them in place of descriptor", domain.Name())
 	}
-	if faults := CheckAttributes(domain); faults != nil {
-		return nil, faults
+	if faults, causes := checkAttributes(g.rules); faults != nil {
+		return nil, fmt.Errorf("%w%s", faults, blame(causes))
 	}
 	g.outageLimits, g.said = map[*policy.Policy]proxies.OutageLimit{}, map[string]bool{}
-	for _, l := range proxies.OutageLimits(domain) {
+	g.keyHeaders = map[string]bool{}
+	g.skipTeams()
+	for _, l := range proxies.OutageLimits(domain, skipped...) {
 		g.outageLimits[l.Policy] = l
 	}
 	for _, r := range g.rules {
 		for _, k := range r.Spec.Keys {
 			switch k.Source {
 			case match.Header:
+				g.keyHeaders[k.Field] = true
 				g.warn("a client can choose the header %s: set it in a trusted proxy or filter, or use jwt_claim", k.Field)
 			case match.Query, match.Cookie:
 				g.warn("a client can choose its %v: have the backend verify it, and also limit each client_address", k.Attribute)
@@ -235,4 +245,13 @@ func attributesOf(rules []*policy.Policy) (all []match.Attribute) {
 // filtered returns the elements that keep accepts.
 func filtered[T any](all []T, keep func(T) bool) []T {
 	return slices.DeleteFunc(slices.Clone(all), func(element T) bool { return !keep(element) })
+}
+
+// grouped returns the elements by their keys.
+func grouped[T any](all []T, key func(T) string) map[string][]T {
+	groups := map[string][]T{}
+	for _, element := range all {
+		groups[key(element)] = append(groups[key(element)], element)
+	}
+	return groups
 }

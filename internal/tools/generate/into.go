@@ -10,6 +10,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
+	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 // Into returns a bootstrap, LDS or CDS file with the generated parts inserted, in place of those of an earlier run. It
@@ -191,8 +192,8 @@ func (c *chain) adaptTo(own []*yaml.Node) error {
 		}
 	}
 	if c.uses(match.Claim) && len(c.payloads) == 0 {
-		return errors.New("jwt_claim needs a jwt_authn filter with a provider, in http_filters and in the filters of " +
-			"upgrade_configs: add one, or choose other listeners with --listener")
+		return fmt.Errorf("jwt_claim needs a jwt_authn filter with a provider, in http_filters and in the filters of "+
+			"upgrade_configs: add one, or choose other listeners with --listener%s", c.blameClaims())
 	}
 	return nil
 }
@@ -217,7 +218,7 @@ func (c *chain) checkResponseHeaders(m *manager) error {
 		for _, r := range c.rules {
 			if slices.Contains(r.Spec.Attributes(), match.Attribute{Source: match.ResponseHeader, Field: name}) {
 				return fmt.Errorf("response_headers_to_remove has %s, which %s needs at the end of the stream: "+
-					"keep the header, or use response_metadata", name, r.Endpoint.ID)
+					"keep the header, or use response_metadata%s", name, r.Endpoint.ID, blame([]*policy.Policy{r}))
 			}
 		}
 	}

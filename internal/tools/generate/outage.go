@@ -2,6 +2,7 @@ package generate
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/honestlimit/ratelimit/internal/match"
@@ -32,6 +33,9 @@ func (s *stage) deniesOnError() bool {
 	all := pathPattern{isPrefix: true}
 	if s.selection.All {
 		return coveredBy("", all)
+	}
+	if slices.ContainsFunc(s.decidable, isOfTeam) { // The selection has ambiguous paths of other teams.
+		return false
 	}
 	return !slices.ContainsFunc(s.selection.Hosts, func(host string) bool { return !coveredBy(host, all) }) &&
 		!slices.ContainsFunc(s.selection.Paths, func(p string) bool { return !coveredBy("", pathPattern{p, false}) }) &&
@@ -121,6 +125,7 @@ func earlyMark() string {
 // coverage is some requests: those with one of the hosts and one of the paths that meet the rest.
 type coverage struct {
 	name  string        // of the policy
+	team  string        // "" for the platform
 	hosts []string      // nil for all
 	paths []pathPattern // nil for all
 	rest  condition
@@ -128,7 +133,7 @@ type coverage struct {
 }
 
 func coverageOf(a *match.Alternative) *coverage {
-	c := &coverage{hosts: a.Hosts, cost: a.Cost}
+	c := &coverage{hosts: slices.Clip(a.Hosts), cost: a.Cost}
 	if a.Path.IsSet() {
 		c.paths = []pathPattern{patternOf(&a.Path)}
 	}
@@ -147,7 +152,19 @@ func (c *coverage) withPath(test func([]pathPattern) condition) condition {
 	return allOf(append(whole, c.rest)...)
 }
 
-func anySpelling(paths []pathPattern) condition { return ambiguityOf(paths).anySpelling(paths) }
+// near accepts the ambiguous paths that may be one of the paths of c.
+func (c *coverage) near(paths []pathPattern) condition {
+	near := ambiguityOf(paths).near(paths)
+	if c.team == "" {
+		return near
+	}
+	return anyOf(mayClimb, allOf(near, mayBeginLike(paths)))
+}
+
+// anySpelling accepts every spelling of the paths of c.
+func (c *coverage) anySpelling(paths []pathPattern) condition {
+	return anyOf(pathIn(paths), allOf(ambiguityOf(paths).holds(), c.near(paths)))
+}
 
 // coverages returns one coverage for each alternative of some rules.
 func (s *stage) coverages(rules []*policy.Policy) (all []*coverage) {
@@ -155,19 +172,33 @@ func (s *stage) coverages(rules []*policy.Policy) (all []*coverage) {
 		for i := range r.Spec.Alternatives {
 			c := coverageOf(&r.Spec.Alternatives[i])
 			c.name, c.rest = r.Endpoint.ID, allOf(s.isOurs(r), s.possiblyMeets(&r.Spec.Alternatives[i]), s.exceptions(r))
+			c.team = r.Spec.Team
 			all = append(all, c)
 		}
 	}
 	return all
 }
 
-// covers returns the condition for some coverages. Each stands by itself, with the name of its policy, and the
-// ambiguous spellings of all of them follow. If there are too many for that, they are merged.
+// covers returns the condition for some coverages. Those of a team do not depend on those of another.
 func (s *stage) covers(all []*coverage) condition {
+	var tests []condition
+	byTeam := grouped(all, func(c *coverage) string { return c.team })
+	for _, team := range slices.Sorted(maps.Keys(byTeam)) {
+		tests = append(tests, s.coversOfTeam(byTeam[team]))
+	}
+	if len(tests) == 1 {
+		return tests[0]
+	}
+	return anyOf(tests...)
+}
+
+// coversOfTeam is covers for one team, or for the platform. Each coverage stands by itself, with the name of its
+// policy, and the ambiguous spellings of all of them follow. If there are too many for that, they are merged.
+func (s *stage) coversOfTeam(all []*coverage) condition {
 	var tests, near []condition
 	if len(all) > maxListed {
 		for _, c := range s.paired(mergedCoverages(all)) {
-			tests = append(tests, c.withPath(anySpelling))
+			tests = append(tests, c.withPath(c.anySpelling))
 		}
 		return anyOf(tests...)
 	}
@@ -176,7 +207,7 @@ func (s *stage) covers(all []*coverage) condition {
 		tests, paths = append(tests, c.withPath(pathIn).commented(c.name)), append(paths, c.paths...)
 	}
 	for _, c := range mergedCoverages(filtered(all, func(c *coverage) bool { return c.paths != nil })) {
-		near = append(near, c.withPath(ambiguityOf(c.paths).near))
+		near = append(near, c.withPath(c.near))
 	}
 	ambiguous := allOf(ambiguityOf(paths).holds(), anyOf(near...))
 	return anyOf(append(tests, ambiguous.commented("ambiguous spellings that may be one of the paths above"))...)
@@ -187,11 +218,11 @@ func mergedCoverages(all []*coverage) []*coverage {
 	all = merged(all, func(c *coverage) any { return []any{c.hosts, c.rest, c.paths == nil} },
 		func(into, c *coverage) { into.paths = append(into.paths, c.paths...) })
 	return merged(all, func(c *coverage) any { return []any{c.paths, c.rest, c.hosts == nil} },
-		func(into, c *coverage) { into.hosts = slices.Concat(into.hosts, c.hosts) })
+		func(into, c *coverage) { into.hosts = append(into.hosts, c.hosts...) })
 }
 
 // paired merges the coverages with hosts and paths of their own if there are many, by testing the host and the path as
-// one text. Every ambiguous path is then covered, on any host.
+// one text. The platform then covers every ambiguous path on any host, and a team only those near its own.
 func (s *stage) paired(all []*coverage) []*coverage {
 	pairs := filtered(all, func(c *coverage) bool { return c.urlExpressions() != nil })
 	if len(pairs) <= maxListed {
@@ -202,13 +233,22 @@ func (s *stage) paired(all []*coverage) []*coverage {
 	for _, c := range pairs {
 		paths = append(paths, c.paths...)
 	}
-	urls := map[*coverage][]string{}
+	others := map[*coverage][]*coverage{}
 	groups := merged(pairs, func(c *coverage) any { return c.rest },
-		func(into, c *coverage) { urls[into] = append(urls[into], c.urlExpressions()...) })
+		func(into, c *coverage) { others[into] = append(others[into], c) })
 	url := s.formatted(hostNote.inFormat() + pathNote.inFormat())
+	isAnyUnclear := allOf(ambiguityOf(paths).holds(), s.selected())
 	for _, c := range groups {
-		isListed := packed(url, "(?i)", append(urls[c], c.urlExpressions()...), "", none)
-		isUnclear := allOf(ambiguityOf(paths).holds(), s.selected())
+		var urls []string
+		whole := coverage{team: c.team}
+		for _, pair := range append(others[c], c) {
+			urls = append(urls, pair.urlExpressions()...)
+			whole.hosts, whole.paths = append(whole.hosts, pair.hosts...), append(whole.paths, pair.paths...)
+		}
+		isListed, isUnclear := packed(url, "(?i)", urls, "", none), isAnyUnclear
+		if c.team != "" {
+			isUnclear = allOf(isUnclear, whole.withPath(whole.near))
+		}
 		all = append(all, &coverage{rest: allOf(c.rest, anyOf(isListed, isUnclear))})
 	}
 	return all

@@ -51,7 +51,7 @@ func (c *chain) checkBehind(l *listener, m *manager, behind []*yaml.Node) error 
 		name, first := getText(element, "name"), getText(behind[0], "name")
 		if runs(element, "jwt_authn") && c.uses(match.Claim) {
 			return fmt.Errorf("the limits must go ahead of the cache %s, where they would lack the claims of the filter %s: "+
-				"move %[2]s ahead of %[1]s", first, name)
+				"move %[2]s ahead of %[1]s%[3]s", first, name, c.blameClaims())
 		}
 		if effect := c.effectOfBeingBehind(element, m); effect != "" {
 			c.warn("the limits of %v must go ahead of the filter %s, and so of %s. %s: move %[3]s ahead of %[2]s",

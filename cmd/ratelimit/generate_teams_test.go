@@ -1,0 +1,51 @@
+package main
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/honestlimit/ratelimit/internal/proxies"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+	"github.com/honestlimit/ratelimit/test/kit"
+)
+
+func TestGenerate_NamesTheTeamThatIsInTheWayAndCanSkipIt(t *testing.T) {
+	base := kit.TempFile(t, "envoy.yaml", kit.Bootstrap("127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"))
+	envoy := []string{"generate", "envoy", "--service", "127.0.0.1:8081", "--into", base}
+	one := hourly("a", 1, 5, "x-own")
+	for _, c := range []struct {
+		policies, want string
+		command        []string
+	}{
+		{strings.Replace(one, "header", "jwt_claim", 1), "a.p0 of the team a", envoy},
+		{hourly("a", 60, 5, "x-own#"), "a.p0 of the team a", envoy},
+		{"typo", filepath.Join("a", "p.yaml"), envoy},
+		{
+			strings.Replace(one, "fail_open", "fail_closed", 1), "a.p0 of the team a",
+			[]string{"generate", "contour", "--local-limit", "10"},
+		},
+	} {
+		args := append(c.command, "--policies", withTeams(t, c.policies, hourly("b", 1, 5, "x-key")))
+		for _, more := range [][]string{nil, {"--skip-team", "b2"}} {
+			got := ratelimit(t, append(args, more...)...)
+			if got.code != 1 || !strings.Contains(got.errOut, c.want) || !strings.Contains(got.errOut, "pass --skip-team a\n") {
+				t.Errorf("%.60s: exit code %d: %s", c.policies, got.code, got.errOut)
+			}
+		}
+		got := ratelimit(t, append(args, "--skip-team", "a")...)
+		if got.code != 0 || !strings.Contains(got.out, "x-key") || strings.Contains(got.out, "x-own") ||
+			!strings.Contains(got.errOut, "warning: the team a is skipped") {
+			t.Errorf("%.60s, skipped: exit code %d: %s", c.policies, got.code, got.errOut)
+		}
+	}
+}
+
+func TestGenerate_AProxyWithoutATeamIsStale(t *testing.T) {
+	set, err := policy.Load(withTeams(t, hourly("a", 1, 5, "x-own"), hourly("b", 1, 5, "x-key")))
+	kit.Check(t, err)
+	d := set.Domain("mesh")
+	if m := proxies.NewManifest(d, "a"); m.Hash == proxies.Hash(d) || !m.Compare(d).HasOldOutageRules {
+		t.Errorf("the service would take this proxy for a current one: %+v", m)
+	}
+}
