@@ -515,7 +515,8 @@ spec:
         ports:
         - {name: grpc, containerPort: 8081}
         - {name: admin, containerPort: 9090}
-        # Neither needs Redis: the service decides without it.
+        # No probe needs Redis: the service decides without it. Loading the policies may take five minutes.
+        startupProbe: {httpGet: {path: /healthz, port: admin}, periodSeconds: 2, failureThreshold: 150}
         readinessProbe: {httpGet: {path: /readyz, port: admin}, periodSeconds: 5}
         livenessProbe: {httpGet: {path: /healthz, port: admin}}
         lifecycle: {preStop: {sleep: {seconds: 7}}} # A drain does not wait for minReadySeconds.

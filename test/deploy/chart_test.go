@@ -152,3 +152,10 @@ func TestManifests(t *testing.T) {
 		}
 	}
 }
+
+func TestChart_LetsTheServiceLoadManyPolicies(t *testing.T) {
+	probe := get[*appsv1.Deployment](render(t, ""), "ratelimit").Spec.Template.Spec.Containers[0].StartupProbe
+	if probe == nil || probe.PeriodSeconds*probe.FailureThreshold < 300 {
+		t.Errorf("the startup probe is %v, want one that waits for five minutes", probe)
+	}
+}

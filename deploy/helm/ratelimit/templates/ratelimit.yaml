@@ -89,7 +89,8 @@ spec:
         {{- if $http.enabled }}
         - {name: http, containerPort: {{ $httpPort }}}
         {{- end }}
-        # Neither needs Redis: the service decides without it.
+        # No probe needs Redis: the service decides without it. Loading the policies may take five minutes.
+        startupProbe: {httpGet: {path: /healthz, port: admin}, periodSeconds: 2, failureThreshold: 150}
         readinessProbe: {httpGet: {path: /readyz, port: admin}, periodSeconds: 5}
         livenessProbe: {httpGet: {path: /healthz, port: admin}}
         {{- if semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version }}
