@@ -126,3 +126,25 @@ func TestOutputDependsNeitherOnTheRunNorOnTheOrderOfFields(t *testing.T) {
 		}
 	}
 }
+
+func TestNotAllPairsOfPoliciesAreCompared(t *testing.T) {
+	allocations := func(count int) float64 {
+		var policies []string
+		for i := range count {
+			policies = append(policies, fmt.Sprintf(hourly+"match: {path: /%04d/a/long/path/of/which/few/fit/together}", i))
+		}
+		domain := domainOf(t, policies...)
+		return testing.AllocsPerRun(1, func() {
+			g, err := generate.New(domain, generate.Config{Host: "ratelimit", Port: 8081})
+			if err != nil {
+				t.Fatal(err)
+			}
+			g.Envoy()
+		})
+	}
+	// With fewer policies, the paths of a bucket are not packed into regular expressions, which is much less work.
+	// The factor is about 4, and above 6 if all pairs of policies are compared.
+	if few, many := allocations(440), allocations(1320); many > 5*few {
+		t.Errorf("%.0f allocations for 440 policies, and %.0f for three times as many", few, many)
+	}
+}

@@ -69,10 +69,43 @@ func (s *stage) fallbackLimits(rules []*policy.Policy) *fallbackLimits {
 
 // overlaps tells whether two rules have the same name, or an ordinary request may belong to both.
 func (r *bucketRule) overlaps(other *bucketRule) bool {
-	return r.bucket == other.bucket || anyPair(r.coverages, other.coverages, func(a, b *coverage) bool {
-		hostsOverlap := func(a, b string) bool { return match.CoversHost(a, b) || match.CoversHost(b, a) }
-		return anyPair(a.hosts, b.hosts, hostsOverlap) && anyPair(a.paths, b.paths, pathPattern.overlaps)
-	})
+	return r.bucket == other.bucket || anyOverlap(r.coverages, other.coverages, 0)
+}
+
+// anyOverlap tells whether a coverage of each list overlap. To avoid testing all pairs, it divides long lists by their
+// parts, from this one on.
+func anyOverlap(as, bs []*coverage, part int) bool {
+	const fewPairs, maxParts = 16, 16
+	if len(as)*len(bs) <= fewPairs || part == maxParts {
+		return len(as) > 0 && len(bs) > 0 && anyPair(as, bs, (*coverage).overlaps)
+	}
+	key := func(c *coverage) string { return c.part(part) }
+	others := grouped(bs, key)
+	for text, group := range grouped(as, key) {
+		if text == "" && anyOverlap(group, bs, part+1) ||
+			text != "" && (anyOverlap(group, others[text], part+1) || anyOverlap(group, others[""], part+1)) {
+			return true
+		}
+	}
+	return false
+}
+
+// part returns the host for 0, and otherwise that segment of the path. It is "" if c has no single text there.
+func (c *coverage) part(i int) (text string) {
+	if i == 0 && len(c.hosts) == 1 {
+		text = c.hosts[0]
+	} else if i > 0 && len(c.paths) == 1 && i <= strings.Count(c.paths[0].text, "/") {
+		text = strings.Split(c.paths[0].text, "/")[i]
+	}
+	if strings.ContainsAny(text, "*{") {
+		return ""
+	}
+	return text
+}
+
+func (c *coverage) overlaps(other *coverage) bool {
+	hostsOverlap := func(a, b string) bool { return match.CoversHost(a, b) || match.CoversHost(b, a) }
+	return anyPair(c.hosts, other.hosts, hostsOverlap) && anyPair(c.paths, other.paths, pathPattern.overlaps)
 }
 
 // anyPair tells whether an element of each list overlap. An empty list stands for everything.

@@ -41,11 +41,13 @@ func packed(s subject, before string, expressions []string, after string, tooLon
 
 func none(int) condition { return never }
 
+// forGo replaces \C for any byte, which Go does not have.
+var forGo = strings.NewReplacer(`\\`, `\\`, `\C`, `(?s:.)`)
+
 // isSmall tells whether Envoy accepts a regular expression, whose RE2 program may have 100 instructions by default. RE2
 // needs up to three more than Go for k and s, which also have a case outside ASCII, and one for each byte.
 func isSmall(expression string) bool {
-	inGo := strings.NewReplacer(`\\`, `\\`, `\C`, `(?s:.)`).Replace(expression) // Go has no \C for any byte.
-	parsed, err := syntax.Parse(inGo, syntax.Perl)
+	parsed, err := syntax.Parse(forGo.Replace(expression), syntax.Perl)
 	if err != nil {
 		return false
 	}

@@ -68,9 +68,10 @@ func (g *Generator) warnOfReplaced(l *listener) {
 // warnOfAuthentication names the policies that stand on the wrong side of the first filter that may authenticate.
 // Effects are those of that filter and the later ones.
 func (c *chain) warnOfAuthentication(l fmt.Stringer, name string, effects *headerEffects) {
+	replacers := replacersOf(c.rules)
 	for _, r := range c.rules {
 		limitsAddresses := r.Kind() != policy.Admitting && r.Spec.HasKey(match.ClientAddress)
-		if limitsAddresses && !r.Spec.SaysBeforeAuth && !c.mustFollowAuth(r) {
+		if limitsAddresses && !r.Spec.SaysBeforeAuth && !mustFollowAuth(r, replacers[r.Endpoint.ID]) {
 			c.warn("%s:%d: %s does not count requests that the filter %s rejects, such as wrong passwords: "+
 				"write before_auth: true to count them, or before_auth: false", r.File, r.Line, r.Endpoint.ID, name)
 		}
@@ -85,11 +86,8 @@ func (c *chain) warnOfAuthentication(l fmt.Stringer, name string, effects *heade
 
 // mustFollowAuth tells whether before_auth is impossible for a policy: it reads what authentication finds out, or one
 // that replaces it does.
-func (c *chain) mustFollowAuth(r *policy.Policy) bool {
-	return slices.ContainsFunc(c.rules, func(other *policy.Policy) bool {
-		decidesAboutIt := other == r || slices.Contains(other.Replaces, r.Endpoint.ID)
-		return decidesAboutIt && slices.ContainsFunc(other.Spec.Attributes(), match.Attribute.NeedsAuth)
-	})
+func mustFollowAuth(r *policy.Policy, replacers []*policy.Policy) bool {
+	return slices.ContainsFunc(attributesOf(append([]*policy.Policy{r}, replacers...)), match.Attribute.NeedsAuth)
 }
 
 // warnOfCompression tells if a filter that reads usage from a response can get a compressed body. It finds no usage
