@@ -129,13 +129,13 @@ func clientPolicy(t *testing.T, path string) string {
 func TestReplay_WarnsOfALoadBalancer(t *testing.T) {
 	for want, forwardedFor := range map[string]func(int) string{
 		"one address, 203.0.113.9": func(i int) string { return fmt.Sprintf("192.0.2.%d,203.0.113.%d", i, 9+i/37) },
-		"private addresses":        func(i int) string { return fmt.Sprintf("192.0.2.%d,10.0.0.%d", i, i%3) },
+		"name another client":      func(i int) string { return fmt.Sprintf("192.0.2.%d,198.51.100.%d", i, i%3) },
 	} {
 		args := []string{"replay", "--policies", clientPolicy(t, "/x"), clientLog(t, forwardedFor)}
-		if got := ratelimit(t, args...); !strings.Contains(got.out, want) {
+		if got := ratelimit(t, append(args, "--strict")...); got.code != exitFault || !strings.Contains(got.out, want) {
 			t.Errorf("want %q: got %+v", want, got)
 		}
-		if got := ratelimit(t, append(args, "--trusted-hops=1")...); got.code != exitOK || strings.Contains(got.out, "Warning") {
+		if got := ratelimit(t, append(args, "--strict", "--trusted-hops=1")...); got.code != exitOK || strings.Contains(got.out, "Warning") {
 			t.Errorf("with --trusted-hops: got %+v", got)
 		}
 	}

@@ -35,7 +35,7 @@ type Summary struct {
 	Outbound int64
 	// AddressLists counts the requests without a client because their line has a list of addresses in its place.
 	AddressLists int64
-	// Forwarded counts the requests whose client has a private address and has named another one in X-Forwarded-For.
+	// Forwarded counts the requests whose client has named another one in X-Forwarded-For.
 	Forwarded int64
 	Inputs    []InputSummary
 }

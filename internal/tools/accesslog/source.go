@@ -133,7 +133,8 @@ func (s *source) add(line []byte) bool {
 	if p.hasAddressList && p.trustedHops == nil {
 		s.addressLists++
 	}
-	if isForwarded(e.request.Client, p.fields[atForwardedFor].text) {
+	hasNoProxy := p.trustedHops != nil && *p.trustedHops == 0
+	if !hasNoProxy && isForwarded(e.request.Client, p.fields[atForwardedFor].text) {
 		s.forwarded++
 	}
 	i := slices.IndexFunc(s.layouts, func(l *layout) bool { return l.name == name })

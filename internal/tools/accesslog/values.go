@@ -237,14 +237,10 @@ func (p *parser) client(format string) (address []byte, name string) {
 	return chain[i], name
 }
 
-// isForwarded tells whether a client looks like a load balancer: its address is private, and it speaks for another.
+// isForwarded tells whether a client looks like a load balancer, because it speaks for another.
 func isForwarded(client string, forwardedFor []byte) bool {
 	first, _ := cutByte(forwardedFor, ',')
-	if client == "" || len(first) == 0 || string(withoutPort(first)) == client {
-		return false
-	}
-	address, _ := netip.ParseAddr(client) // It is canonical.
-	return address.IsPrivate() || address.IsLoopback()
+	return client != "" && len(first) > 0 && string(withoutPort(first)) != client
 }
 
 func withoutPort(address []byte) []byte {

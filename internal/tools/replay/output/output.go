@@ -73,11 +73,17 @@ func (r Result) Warnings() []string {
 	case r.SoleClient != "":
 		sentences = append(sentences, "nearly all requests have one address, "+r.SoleClient+
 			": if that is a load balancer, "+remedy)
-	case r.Logs.Forwarded > int64(r.Requests)/2:
-		sentences = append(sentences, "most requests come from private addresses that name another client in "+
-			"x-forwarded-for: if those are load balancers, "+remedy)
+	case r.isMostlyForwarded():
+		sentences = append(sentences, mostlyForwarded)
 	}
 	return sentences
+}
+
+const mostlyForwarded = "most requests come from addresses that name another client in x-forwarded-for: if those are " +
+	"load balancers, set --trusted-hops to the number of proxies in front, or else to 0"
+
+func (r Result) isMostlyForwarded() bool {
+	return r.ReadsClient && r.Logs.Forwarded > int64(r.Requests)/2
 }
 
 // unmatched returns a sentence for each policy that the log could judge, and that has had no request.
@@ -94,6 +100,9 @@ func (r Result) unmatched() (sentences []string) {
 // Doubts returns a sentence for each reason why there may be more denials than the totals have.
 func (r Result) Doubts() []string {
 	sentences := r.unmatched()
+	if r.isMostlyForwarded() {
+		sentences = append(sentences, mostlyForwarded)
+	}
 	for _, p := range r.Policies {
 		if len(p.Missing) > 0 {
 			sentences = append(sentences, "policy "+p.EndpointID+" is "+lack(p))
