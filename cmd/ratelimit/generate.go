@@ -90,6 +90,11 @@ func (c *sourceFlags) generate(s *streams, cfg generate.Config, write func(*gene
 	if err != nil {
 		return err
 	}
+	for _, name := range c.SkipTeam {
+		if _, exists := domain.Teams()[name]; !exists {
+			return fmt.Errorf("--skip-team: domain %s has no team %q", domain.Name(), name)
+		}
+	}
 	cfg.SkippedTeams = c.SkipTeam
 	g, err := generate.New(domain, cfg)
 	if err != nil {

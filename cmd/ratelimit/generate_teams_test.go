@@ -27,13 +27,14 @@ func TestGenerate_NamesTheTeamThatIsInTheWayAndCanSkipIt(t *testing.T) {
 		},
 	} {
 		args := append(c.command, "--policies", withTeams(t, c.policies, hourly("b", 1, 5, "x-key")))
-		for _, more := range [][]string{nil, {"--skip-team", "b2"}} {
-			got := ratelimit(t, append(args, more...)...)
-			if got.code != 1 || !strings.Contains(got.errOut, c.want) || !strings.Contains(got.errOut, "pass --skip-team a\n") {
-				t.Errorf("%.60s: exit code %d: %s", c.policies, got.code, got.errOut)
-			}
+		got := ratelimit(t, args...)
+		if got.code != 1 || !strings.Contains(got.errOut, c.want) || !strings.Contains(got.errOut, "pass --skip-team a\n") {
+			t.Errorf("%.60s: exit code %d: %s", c.policies, got.code, got.errOut)
 		}
-		got := ratelimit(t, append(args, "--skip-team", "a")...)
+		if got := ratelimit(t, append(args, "--skip-team", "a", "--skip-team", "typo")...); !strings.Contains(got.errOut, `no team "typo"`) {
+			t.Errorf("a misspelt team: %+v", got)
+		}
+		got = ratelimit(t, append(args, "--skip-team", "a")...)
 		if got.code != 0 || !strings.Contains(got.out, "x-key") || strings.Contains(got.out, "x-own") ||
 			!strings.Contains(got.errOut, "warning: the team a is skipped") {
 			t.Errorf("%.60s, skipped: exit code %d: %s", c.policies, got.code, got.errOut)
