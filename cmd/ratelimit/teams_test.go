@@ -72,3 +72,20 @@ func TestTeams_CheckOfOnlyATeamsDirectorySaysHowToCheckIt(t *testing.T) {
 		}
 	}
 }
+
+func TestTeams_CheckWarnsIfATeamsKeyChangesWhereAListApplies(t *testing.T) {
+	const policy = "{endpoint_id: %s.ip, per: {c: %s}, " + inlineDaily + "}"
+	b := fmt.Sprintf(policy, "b", "{header: x-c}")
+	with, without := withTeams(t, fmt.Sprintf(policy, "a", "client_address"), b), withTeams(t, "", b)
+	for _, dir := range []string{with, without} {
+		list := "overrides: [{when: {c: 198.51.100.0/24}, always: deny}]"
+		if err := os.WriteFile(filepath.Join(dir, "lists.yaml"), []byte(list), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for want, dirs := range map[string][]string{"are no longer checked": {with, without}, "are now checked": {without, with}} {
+		if got := ratelimit(t, "check", "--strict", "--against", dirs[0], dirs[1]); got.code != 1 || !strings.Contains(got.out, want) {
+			t.Errorf("want %q: %+v", want, got)
+		}
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -59,6 +60,12 @@ func (r *Report) compareDomain(name string, old, next *policy.Domain) {
 	if isOtherVersion {
 		c.ShardBy = compareField("shard_by", old.ShardBy(), next.ShardBy())
 	}
+	isForAllPolicies := func(o *policy.Override) bool { return o.Policy == nil }
+	hasSameLists := !slices.ContainsFunc(slices.Concat(added, removed), isForAllPolicies)
+	if isOtherVersion && len(r.invalidTeams) == 0 && hasSameLists {
+		r.warnOfListedKeys(old, next, "are no longer checked against the %v on all routes, as no policy has this key")
+		r.warnOfListedKeys(next, old, "are now checked against the %v on all routes, as a policy has this key")
+	}
 	isListed := func(p PolicyChange) bool { return p.Domain == name || p.OldDomain == name }
 	switch {
 	case c.ShardBy != nil || len(c.Overrides) > 0 || len(c.Teams) > 0:
@@ -68,6 +75,24 @@ func (r *Report) compareDomain(name string, old, next *policy.Domain) {
 	}
 	if isOtherVersion && hasOtherWildcardOrder(old, next) {
 		r.note("the wildcards of domain %s have another order, and the first one that matches applies", name)
+	}
+}
+
+// warnOfListedKeys warns of each key by which only one version applies its lists on all routes. So the edit of one
+// policy can change the answers for the requests of others.
+func (r *Report) warnOfListedKeys(one, other *policy.Domain, effect string) {
+	if one.Index() == nil || other.Index() == nil {
+		return
+	}
+	for _, k := range one.Index().Listed() {
+		i := slices.IndexFunc(one.Policies(), func(p *policy.Policy) bool {
+			return p.Spec != nil && slices.ContainsFunc(p.Spec.Keys, func(o match.Key) bool {
+				return o.Name == k.Name && o.Attribute == k.Attribute
+			})
+		})
+		if i >= 0 && !slices.Contains(other.Index().Listed(), k) {
+			r.warn(one.Policies()[i], "allowlists and denylists with the key %s "+effect, k.Name, k.Attribute)
+		}
 	}
 }
 
