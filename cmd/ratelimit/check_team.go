@@ -33,8 +33,8 @@ func teamsWithoutPlatform(paths []string) (warnings policy.Faults) {
 	return warnings
 }
 
-// fileThatLists returns the file in a directory that has a team with this name, or "". It searches the text, because the
-// platform's files may have errors.
+// fileThatLists returns the file in a directory that has a team with this name, or "". It searches the text, because
+// the platform's files may have errors.
 func fileThatLists(dir, team string) string {
 	entry := regexp.MustCompile(`(?s)\bteams["']?\s*:.*\bdirectory["']?\s*:\s*["']?` +
 		regexp.QuoteMeta(team) + `(["',}\s]|$)`)

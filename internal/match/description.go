@@ -81,8 +81,8 @@ func (r *Request) Lacks(a Attribute) bool {
 	return err == nil && !slices.ContainsFunc(values, func(value string) bool { return value != "" })
 }
 
-// Lacking returns an attribute that a matched request lacks, and with which s might cover it. It is zero if s covers the
-// request, or if that differs in something that it has.
+// Lacking returns an attribute that a matched request lacks, and with which s might cover it. It is zero if s covers
+// the request, or if that differs in something that it has.
 func (s *Spec) Lacking(r *Request) (lacking Attribute) {
 	var b budget
 	isLacking := func(c Condition) bool { return r.Lacks(c.Attribute) }

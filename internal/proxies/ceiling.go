@@ -9,9 +9,9 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// While the service is down, a proxy knows no overrides. So it only stops floods: it gives each key of a fail-open policy
-// one token bucket, which no client within its plan can empty. Such a client is within each limit of the policy, so the
-// bucket needs to cover only one of them.
+// While the service is down, a proxy knows no overrides. So it only stops floods: it gives each key of a fail-open
+// policy one token bucket, which no client within its plan can empty. Such a client is within each limit of the policy,
+// so the bucket needs to cover only one of them.
 
 // minFloodRate is how many requests per second a key can make at least, if a proxy cannot count what its limit counts.
 const minFloodRate = 100

@@ -213,7 +213,7 @@ func (m *Manifest) Compare(d *policy.Domain) (r Report) {
 
 func (m *Manifest) hasOldOutageRules(d *policy.Domain) bool {
 	limits := OutageLimits(d)
-	if isReleased := m.Rules == ""; isReleased { // It has the policies' own numbers, and denies the clients of larger plans.
+	if isReleased := m.Rules == ""; isReleased { // It has the policies' own numbers, and denies larger plans.
 		return m.Outage != OutageHash(d) || slices.ContainsFunc(limits, func(l OutageLimit) bool {
 			return !l.IsForAllKeys && !slices.Equal(d.SummarizeOverrides(l.Policy).Highest, l.Policy.Limits)
 		})

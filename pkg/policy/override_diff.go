@@ -107,7 +107,10 @@ func (l *latestPlaces) add(o *linkedOverride, place int) {
 	for _, t := range o.when {
 		e, isExact := o.entryOf(t)
 		if isExact {
-			l.byValue[e], l.ofRanges[e.Key] = max(l.byValue[e], place), l.ofRanges[e.Key]
+			l.byValue[e] = max(l.byValue[e], place)
+			if _, hasKey := l.ofRanges[e.Key]; !hasKey {
+				l.ofRanges[e.Key] = 0
+			}
 		} else {
 			l.ofRanges[e.Key] = max(l.ofRanges[e.Key], place)
 		}

@@ -157,7 +157,7 @@ func TestOverrides_WithoutEffectGetAWarningWithTheirLine(t *testing.T) {
 		customer + strings.Replace(customer, "5000", "6000", 1):       "same when as the one at f.yaml:11",
 		"- {when: {tenant: s3cret}, always: deny}\noverride_count: 1": "write it before overrides",
 
-		plan + customer + customer:                                                         "",
+		plan + customer + customer: "",
 		customer + strings.Replace(plan, "monthly: 1000", "rate: 5/s", 1):                  "",
 		customer + strings.Replace(plan, "1000", "{start_day: 2}", 1):                      "",
 		strings.Replace(customer, "{tenant", "{plan: free, tenant", 1) + plan:              "",

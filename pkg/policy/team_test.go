@@ -271,7 +271,8 @@ func TestTeams_TheKeysOfOneChangeNoOverrideForAnother(t *testing.T) {
 			var got []int
 			for _, descriptor := range [][]policy.Entry{
 				search("192.0.2.7", "a", "a"), search("192.0.2.10", "abuser", "a"), search("192.0.2.10", "a", "Mallory"),
-				search("192.0.2.10", "a", "mallory"), {{Key: "endpoint_id", Value: "all"}, {Key: "ip", Value: "192.0.2.7"}},
+				search("192.0.2.10", "a", "mallory"),
+				{{Key: "endpoint_id", Value: "all"}, {Key: "ip", Value: "192.0.2.7"}},
 				{{Key: "client", Value: "192.0.2.7"}}, // of a request that no policy covers
 			} {
 				got = append(got, len(d.Overrides(nil, descriptor)))

@@ -15,8 +15,8 @@ import (
 )
 
 // wrapper runs the service's script with the time of the bubble, and on values that the simulation keeps. ARGV has the
-// script's argument, the time in microseconds, and for each key its value, which is empty if there is none, and its TTL.
-// It returns the script's reply, and then the key, the value and the TTL of each SET.
+// script's argument, the time in microseconds, and for each key its value, which is empty if there is none, and its
+// TTL. It returns the script's reply, and then the key, the value and the TTL of each SET.
 const wrapper = `
 local clock, stored, ttls, results = tonumber(ARGV[2]), {}, {}, {''}
 for i, key in ipairs(KEYS) do stored[key], ttls[key] = ARGV[1 + 2 * i] ~= '' and ARGV[1 + 2 * i], ARGV[2 + 2 * i] end
