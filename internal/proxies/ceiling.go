@@ -96,8 +96,8 @@ func outageLimitOf(d *policy.Domain, p *policy.Policy, refinements []*policy.Pol
 	return l
 }
 
-// ceilingsOf returns a ceiling for each limit that a proxy can count for the requests of p, from the shortest window on.
-// If there is none, it returns one that bounds a flood.
+// ceilingsOf returns a ceiling for each limit that a proxy can count for the requests of p, from the shortest window
+// on. If there is none, it returns one that bounds a flood.
 func ceilingsOf(p *policy.Policy, limits []limit.Limit) (all []Ceiling) {
 	if slices.ContainsFunc(limits, func(l limit.Limit) bool { return l.Tokens() == 0 }) {
 		return []Ceiling{{}}

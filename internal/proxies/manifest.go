@@ -45,8 +45,8 @@ type Manifest struct {
 	Hash string `json:"hash"`
 	// Outage is that of the function OutageHash. Replicas and proxies up to 0.4.0 have only this for the outage rules.
 	Outage string `json:"outage"`
-	// Rules is a hash of the outage rules without their Ceilings. Those are in the order of OutageLimits. If there are more
-	// than maxCeilings, they are part of Rules instead.
+	// Rules is a hash of the outage rules without their Ceilings. Those are in the order of OutageLimits. If there are
+	// more than maxCeilings, they are part of Rules instead.
 	Rules    string    `json:"rules,omitempty"`
 	Ceilings []Ceiling `json:"ceilings,omitempty"`
 	// MapsStatuses is true if the proxy has the reply mappers for response.status.

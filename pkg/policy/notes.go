@@ -91,8 +91,8 @@ func (p *Policy) noteOnStatus() string {
 	if !p.Denial.HasOwnStatus() || !hasShortWait {
 		return ""
 	}
-	return fmt.Sprintf("clients do not retry a %d, and they also get it from a limit that has room again within a minute. "+
-		"Use 429 for that limit, in a policy of its own", p.Denial.Status)
+	return fmt.Sprintf("clients do not retry a %d, and they also get it from a limit that has room again within a "+
+		"minute. Use 429 for that limit, in a policy of its own", p.Denial.Status)
 }
 
 func (p *Policy) noteOnFallbackRate() string {

@@ -31,7 +31,8 @@ func (d *Domain) keys() map[string]keyReading {
 	return keys
 }
 
-// listAddress has requests matched against the overrides with addressKey, if the listed keys have it and no policy does.
+// listAddress has requests matched against the overrides with addressKey, if the listed keys have it and no policy
+// does.
 func (d *Domain) listAddress(listed map[string]bool) {
 	if _, isTaken := keysOf(d.policies...)[addressKey.Name]; listed[addressKey.Name] && !isTaken {
 		d.index.ListKey(addressKey)
