@@ -214,7 +214,9 @@ func (m *model) claims(items []item) (claims []*claim) {
 	for i, it := range items {
 		for _, p := range matched[i] {
 			c, listed := m.claim(p, it), m.listed(p, it, items)
-			c.denied = listed == "deny"
+			if c.denied = listed == "deny"; c.denied {
+				c.overridden = m.statusOfDenylist(p, c.name, items)
+			}
 			for _, c := range c.split(it, isReport[c.name], hasEnded(p)) {
 				if c.requests >= 0 && (listed == "admit" || c.denied && c.isSlot()) {
 					continue

@@ -94,6 +94,23 @@ func (m *model) listed(p policy, of item, items []item) string {
 	return ""
 }
 
+// statusOfDenylist returns the status that a denylist sets for a bucket of p, or 0. Any descriptor of the bucket can be
+// on the list, also a refund.
+func (m *model) statusOfDenylist(p policy, bucket string, items []item) (status int64) {
+	for _, it := range items {
+		isOfPolicy := slices.ContainsFunc(m.match(it), func(o policy) bool { return o.id == p.id })
+		if status != 0 || !isOfPolicy || m.claim(p, it).name != bucket {
+			continue
+		}
+		for _, o := range m.file.overrides {
+			if o.always == "deny" && (o.policy == "" || o.policy == p.id) && o.matches(it.entries, m.now) {
+				status = cmp.Or(o.status, status)
+			}
+		}
+	}
+	return status
+}
+
 // denials returns a claim that never fits for each denylist that a call is on, also those of replaced policies.
 func (m *model) denials(items []item) (claims []*claim) {
 	for _, it := range filter(items, func(it item) bool { return it.action == request || it.action == report }) {
