@@ -31,7 +31,7 @@ type OutageLimit struct {
 	Policy *policy.Policy
 	// IsForAllKeys is true if the ceiling is the policy's fallback_rate_per_process, which all keys share.
 	IsForAllKeys bool
-	// HasAllowlist is true if the service exempts some clients, whom a proxy cannot tell from the others.
+	// HasAllowlist is true if the policy has allowlisted clients. In an outage, the proxy limits those too.
 	HasAllowlist bool
 
 	// sufficient has Ceiling, and the others that would do as well.

@@ -59,8 +59,8 @@ func appendRetryAdvice(b []byte, d failure.Decision, reply *evaluator.Denial) []
 	if isFinal || d.RetryAfter > denial.LongWait {
 		return appendHeader(b, responseHeaders, denial.PushbackHeader, denial.NoRetry)
 	}
-	// Nobody knows when a concurrency slot is free. A retry policy then uses its own backoff, but an exporter would drop
-	// its batch without a RetryInfo.
+	// A concurrency limit has no known wait, so its denial has no pushback and gRPC clients use their own backoff.
+	// It still gets a RetryInfo of one second, because OpenTelemetry's exporters drop their batch without one.
 	if reply.Wait > 0 {
 		b = appendHeader(b, responseHeaders, denial.PushbackHeader, denial.Pushback(reply.Wait))
 	}
