@@ -13,6 +13,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/refund"
+	"github.com/honestlimit/ratelimit/internal/slidinglog"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/scripts"
 	"github.com/honestlimit/ratelimit/test/labtest"
@@ -330,7 +331,7 @@ func randomClock(random *rand.Rand, now int64, l limit.Limit) int64 {
 func nearACharge(random *rand.Rand, steps []step, s step) int64 {
 	at := steps[len(steps)-1-random.IntN(min(len(steps), 4))].now
 	start, end := s.limit.Around(s.now)
-	joined := at - s.limit.Period/refund.WindowParts
+	joined := at - s.limit.Period/slidinglog.WindowParts
 	edges := []int64{at, start, end, s.now - s.limit.Period, joined, joined - aheadMicros}
 	if random.IntN(2) == 0 {
 		at = edges[random.IntN(len(edges))] + random.Int64N(3) - 1

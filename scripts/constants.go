@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/refund"
+	"github.com/honestlimit/ratelimit/internal/slidinglog"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -40,10 +41,10 @@ var luaNumbers = map[string]float64{
 	"MICRO":            limit.Micro,
 	"MAX_DEBT":         limit.MaxTokens,
 	"MAX_DEBT_FACTOR":  10, // A limit owes at most so many times its capacity.
-	"WINDOW_PARTS":     refund.WindowParts,
-	"LIMIT_PARTS":      16, // This and the next two are as in pkg/limit.
-	"CROWDED_LOG_SIZE": 57 * admissionSize,
-	"FULL_LOG_SIZE":    99 * admissionSize,
+	"WINDOW_PARTS":     slidinglog.WindowParts,
+	"LIMIT_PARTS":      slidinglog.LimitParts,
+	"CROWDED_LOG_SIZE": slidinglog.LongLog * admissionSize,
+	"FULL_LOG_SIZE":    slidinglog.MaxAdmissions * admissionSize,
 	"TERM_BASE":        limit.MaxTerm + 1,
 
 	// Prefetching.
@@ -102,7 +103,7 @@ var luaNumbers = map[string]float64{
 	"NUMBERS_STATE_SIZE":      numbersStateSize,
 	"TIME_SIZE":               timeSize,
 	"ADMISSION_SIZE":          admissionSize,
-	"MAX_SLIDING_WINDOW_SIZE": algorithmSize + 99*admissionSize,
+	"MAX_SLIDING_WINDOW_SIZE": algorithmSize + slidinglog.MaxAdmissions*admissionSize,
 	"MAX_RUNNING_SIZE":        algorithmSize + limit.MaxRunning*admissionSize,
 	"LABEL_SIZE":              labelSize,
 	"LENGTH_OF_LABELS":        0xffff, // what labelsPrefix has where a state has its length

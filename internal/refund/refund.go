@@ -7,6 +7,7 @@ package refund
 import (
 	"cmp"
 
+	"github.com/honestlimit/ratelimit/internal/slidinglog"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -41,14 +42,9 @@ func Timed(l limit.Limit, s limit.State, now, tokens, chargedAt int64) limit.Sta
 	return l.Charge(s, now, -tokens)
 }
 
-// How much later than a charge the admission that holds it can be.
-const (
-	// WindowParts: a sliding window joins the admissions of one such part of its period.
-	WindowParts = 20
-	// MinPrefetchWindow is the shortest sliding window that grants a prefetch. A charge that follows one is admitted at
-	// the time of the prefetched tokens, up to limit.AheadTime later.
-	MinPrefetchWindow = 8 * limit.AheadTime
-)
+// MinPrefetchWindow is the shortest sliding window that grants a prefetch. A charge that follows one is admitted at the
+// time of the prefetched tokens, up to limit.AheadTime later.
+const MinPrefetchWindow = 8 * limit.AheadTime
 
 // fromSlidingWindow takes the tokens off the admissions that can hold the charge. It begins with the oldest, so that a
 // wrong choice frees the tokens that would expire first.
@@ -62,7 +58,7 @@ func fromSlidingWindow(l limit.Limit, s limit.State, now, tokens, chargedAt int6
 	}
 	kept := make([]limit.Admission, 0, len(s.Admitted))
 	for _, a := range s.Admitted {
-		if canHold := a.At >= chargedAt && (a.At-latestAdmitted)*WindowParts < l.Period; canHold {
+		if canHold := a.At >= chargedAt && (a.At-latestAdmitted)*slidinglog.WindowParts < l.Period; canHold {
 			returned := min(tokens, a.Tokens)
 			a.Tokens, tokens = a.Tokens-returned, tokens-returned
 		}

@@ -5,6 +5,8 @@ import (
 	"math/bits"
 	"slices"
 	"time"
+
+	"github.com/honestlimit/ratelimit/internal/slidinglog"
 )
 
 // State is what a store keeps of a bucket for one of its limits. The zero value was never charged: it is full.
@@ -214,19 +216,6 @@ func (tokenBucket) untilLevel(l Limit, s State, level int64) int64 {
 // Such tokens count a little longer than one Period, and never less.
 type slidingWindow struct{}
 
-// These decide whether a charge is joined with the newest admission of a sliding window.
-const (
-	// windowParts bounds how late a token returns: by at most 1/windowParts of the period.
-	windowParts = 20
-	// limitParts bounds how many tokens are late at one time: at most 1/limitParts of the capacity.
-	limitParts = 16
-	// crowdedLog is the number of admissions from which only windowParts counts. The two bounds alone open at most 42 and
-	// 15 admissions, so a log gets there only by refunds, debt or an edit.
-	crowdedLog = 57
-	// fullLog is the most admissions that released versions read. Only an edit of the period can lead beyond it.
-	fullLog = 99
-)
-
 func (slidingWindow) advance(l Limit, s State, now int64) State {
 	a := s.Admitted
 	for len(a) > 0 && a[0].At+l.Period <= now {
@@ -276,9 +265,9 @@ func (slidingWindow) joinsNewest(l Limit, log []Admission, now int64) bool {
 	if n < 2 {
 		return false
 	}
-	isSoon := (now-log[n-2].At)*windowParts < l.Period
-	isSmall := log[n-1].Tokens*limitParts <= l.Capacity
-	return isSoon && (isSmall || n >= crowdedLog) || n >= fullLog
+	isSoon := (now-log[n-2].At)*slidinglog.WindowParts < l.Period
+	isSmall := log[n-1].Tokens*slidinglog.LimitParts <= l.Capacity
+	return isSoon && (isSmall || n >= slidinglog.LongLog) || n >= slidinglog.MaxAdmissions
 }
 
 // giveBack takes cost off the latest admissions, for that is where a cost is that is given back soon.

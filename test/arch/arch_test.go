@@ -55,7 +55,7 @@ var allowedImports = map[string][]string{
 	"internal/redis/redisstore": {"internal/redis/redisconn", "internal/reserve", "pkg/failure", "pkg/limit", "scripts"},
 	"internal/redis/releases":   {"internal/redis/redisconn", "pkg/failure", "pkg/limit"},
 	"internal/redis/sentinel":   {"internal/redis/redisconn"},
-	"internal/refund":           {"pkg/limit"},
+	"internal/refund":           {"internal/slidinglog", "pkg/limit"},
 	"internal/reserve":          {"internal/suffix", "pkg/limit"},
 	"internal/rlqs":             {"internal/evaluator", "internal/quota", "internal/suffix", "pkg/failure", "pkg/limit", "pkg/policy"},
 	"internal/server": {
@@ -106,11 +106,12 @@ var allowedImports = map[string][]string{
 	"internal/yamlfile":     {},
 	"pkg/emergency":         {"pkg/failure", "pkg/limit", "pkg/memstore"},
 	"pkg/failure":           {"internal/queue", "internal/reserve", "internal/suffix", "pkg/limit"},
-	"pkg/limit":             {},
+	"pkg/limit":             {"internal/slidinglog"},
+	"internal/slidinglog":   {},
 	"pkg/memstore":          {"internal/refund", "internal/suffix", "pkg/failure", "pkg/limit"},
 	"pkg/policy":            {"internal/denial", "internal/fingerprint", "internal/match", "internal/queue", "internal/yamlfile", "internal/suffix", "pkg/limit"},
 	"pkg/rls":               {"internal/denial", "internal/evaluator", "internal/intake", "internal/match", "pkg/failure", "pkg/limit", "pkg/policy"},
-	"scripts":               {"internal/refund", "pkg/limit"},
+	"scripts":               {"internal/refund", "internal/slidinglog", "pkg/limit"},
 }
 
 // allowedLibraries lists which packages may import a library that the others do not need.
