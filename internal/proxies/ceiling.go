@@ -3,7 +3,6 @@ package proxies
 import (
 	"cmp"
 	"slices"
-	"time"
 
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -124,12 +123,7 @@ func ceilingsOf(p *policy.Policy, limits []limit.Limit) (all []Ceiling) {
 
 // ceilingOf returns the smallest token bucket that allows all that l does.
 func ceilingOf(l limit.Limit) Ceiling {
-	c := Ceiling{Burst: l.Tokens(), CountsRequests: l.CountsRequests}
-	if l.Algorithm == limit.TokenBucket {
-		c.PerSecond = float64(l.Refill) / float64(l.Period)
-		return c
-	}
-	c.PerSecond = float64(l.Capacity) / (time.Duration(l.Period) * time.Microsecond).Seconds()
+	c := Ceiling{Burst: l.Tokens(), PerSecond: l.PerSecond(), CountsRequests: l.CountsRequests}
 	if l.Algorithm == limit.FixedWindow { // A client can use the end of one window and the start of the next.
 		c.Burst = min(2*c.Burst, limit.MaxCapacity)
 	}

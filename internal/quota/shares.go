@@ -35,11 +35,10 @@ func IsPaced(l limit.Limit) bool {
 }
 
 func paceOf(l limit.Limit) Pace {
-	tokens := float64(l.Tokens())
+	rate, tokens := l.PerSecond(), float64(l.Tokens())
 	if l.Algorithm == limit.TokenBucket {
-		return Pace{float64(l.Refill) / float64(l.Period), tokens}
+		return Pace{rate, tokens}
 	}
-	rate := tokens / l.Window().Seconds()
 	return Pace{rate, min(tokens, max(rate, few))}
 }
 

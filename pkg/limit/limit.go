@@ -168,6 +168,14 @@ func (l Limit) Window() time.Duration {
 	return micros(l.Period)
 }
 
+// PerSecond is how many tokens l allows per second in the long run.
+func (l Limit) PerSecond() float64 {
+	if l.Algorithm == TokenBucket {
+		return float64(l.Refill) / float64(l.Period)
+	}
+	return float64(l.Capacity) / l.Window().Seconds()
+}
+
 // String writes l as short as a policy file might: 50/s for a token bucket, 1000/1h for a window.
 func (l Limit) String() string {
 	switch l.Algorithm {

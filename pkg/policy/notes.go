@@ -100,7 +100,7 @@ func (p *Policy) noteOnFallbackRate() string {
 	if fallback.Period == 0 || !slices.ContainsFunc(p.Pattern, Matcher.hasBuckets) {
 		return ""
 	}
-	isSlower := func(l limit.Limit) bool { return perSecond(l) < float64(fallback.Micro)/float64(fallback.Period) }
+	isSlower := func(l limit.Limit) bool { return l.PerSecond() < float64(fallback.Micro)/float64(fallback.Period) }
 	if slices.ContainsFunc(p.Limits, isSlower) {
 		return ""
 	}
@@ -116,7 +116,7 @@ func (d *Domain) noteOnIdleLimit(p *Policy) string {
 	highest := d.SummarizeOverrides(p).Highest
 	for i, idle := range p.Limits {
 		for j, other := range highest {
-			most := 2*float64(other.Tokens()) + perSecond(other)*idle.Window().Seconds()
+			most := 2*float64(other.Tokens()) + other.PerSecond()*idle.Window().Seconds()
 			isComparable := idle.Algorithm != limit.TokenBucket && idle.CountsRequests == other.CountsRequests
 			if isComparable && other.Tokens() > 0 && most < float64(idle.Tokens()) {
 				return fmt.Sprintf("no client can reach the limit %s, because the limit %s allows less in that time. "+
@@ -125,12 +125,4 @@ func (d *Domain) noteOnIdleLimit(p *Policy) string {
 		}
 	}
 	return ""
-}
-
-// perSecond returns the tokens per second that a limit allows in the long run.
-func perSecond(l limit.Limit) float64 {
-	if l.Algorithm == limit.TokenBucket {
-		return float64(l.Refill) / float64(l.Period)
-	}
-	return float64(l.Capacity) / l.Window().Seconds()
 }

@@ -206,7 +206,7 @@ func limitOf(l limit.Limit, name string) limitDetails {
 	}
 	switch {
 	case l.Algorithm == limit.TokenBucket:
-		d.Limit, d.RatePerSecond = fromMicros(l.Capacity), float64(l.Refill)/float64(l.Period)
+		d.Limit, d.RatePerSecond = fromMicros(l.Capacity), l.PerSecond()
 	case l.Algorithm == limit.Running:
 		d.ForAtMostSeconds = fromMicros(l.Period)
 	case l.Calendar.Months > 0:
