@@ -114,8 +114,24 @@ func (g *Guard) useCredit(op *Operation) {
 	}
 }
 
-// reserveInFallback turns the estimates of a batch into checks, and appends a charge for each running request.
-func (g *Guard) reserveInFallback(b *batch) {
+// fallbackBatch is a batch for the fallback limiter. It has a charge for each operation, and then the reservations:
+// one more charge for each operation that counts as a running request.
+type fallbackBatch struct {
+	*batch
+	firstReservation int
+}
+
+func (b fallbackBatch) isReservation(i int) bool { return i >= b.firstReservation }
+
+// checks returns the charges without the reservations.
+func (b fallbackBatch) checks() []limit.Charge { return b.charges[:b.firstReservation] }
+
+// reserving returns the operations that have a reservation.
+func (b fallbackBatch) reserving() []*Operation { return b.operations[b.firstReservation:] }
+
+// newFallbackBatch turns the estimates of a batch into checks, and appends the reservations.
+func (g *Guard) newFallbackBatch(b *batch) fallbackBatch {
+	firstReservation := len(b.charges)
 	for i, op := range b.operations {
 		if op.Operation() == limit.Refund && op.ChargedAt != 0 {
 			b.charges[i].Cost = 0 // The store has charged these tokens, so here the refund would erase other usage.
@@ -135,6 +151,7 @@ func (g *Guard) reserveInFallback(b *batch) {
 		}
 		b.add(op, place)
 	}
+	return fallbackBatch{b, firstReservation}
 }
 
 // waitForUsage returns how long a denied request must wait for usage alone, and at least briefRetry. The fallback

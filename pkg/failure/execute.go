@@ -147,29 +147,41 @@ func (g *Guard) byFailMode(p *Plan, cause Cause, counts func(*Operation) bool) D
 	})
 }
 
+// askFailMode decides the chosen operations by their fail modes.
 func (g *Guard) askFailMode(p *Plan, cause Cause, chosen func(*Operation) bool) Decision {
-	ops, b := p.all, p.choose(chosen, (*batch).add)
-	ordinary := len(b.charges)
-	g.reserveInFallback(b)
+	b := g.newFallbackBatch(p.choose(chosen, (*batch).add))
 	d := g.failMode(b.charges, cause)
 	if d.Allowed {
-		for _, op := range b.operations[ordinary:] {
+		for _, op := range b.reserving() {
 			g.useCredit(op)
 		}
 	}
 	if len(b.operations) > 0 {
 		op := b.operations[d.Governing]
-		isAfterTimeout := d.Reason == EmergencyLocalLimit && cause.Outcome() == Timeout
-		op.awaitsRefund = d.Governing >= ordinary || isAfterTimeout && g.mayBeRefilled(op.Key, p.began)
-		if op.awaitsRefund {
-			d.RetryAfter = min(d.RetryAfter, briefRetry)
-		} else if op.Quota && hasOwnFallback(op.Endpoint) && len(b.charges) > ordinary {
-			d.RetryAfter = min(d.RetryAfter, g.waitForUsage(b.charges[:ordinary]))
-		}
-		d.Governing = slices.Index(ops, op)
+		op.awaitsRefund = b.isReservation(d.Governing) || g.mayBeRefundedAfterTimeout(p, op, d)
+		d.RetryAfter = g.waitWithoutStore(op, b, d.RetryAfter)
+		d.Governing = slices.Index(p.all, op)
 	}
-	if ops[d.Governing].IsSlot() {
+	if p.all[d.Governing].IsSlot() {
 		d.RetryAfter = 0 // Another request can end at any moment.
 	}
 	return d
+}
+
+// mayBeRefundedAfterTimeout tells whether op was denied after a timeout, while tokens of its bucket may come back.
+func (g *Guard) mayBeRefundedAfterTimeout(p *Plan, op *Operation, d Decision) bool {
+	return d.Reason == EmergencyLocalLimit && d.Cause.Outcome() == Timeout && g.mayBeRefilled(op.Key, p.began)
+}
+
+// waitWithoutStore returns the retry time for the operation that governs a decision of the fail modes. It shortens the
+// fallback limiter's wait if that includes tokens which can come back at any moment.
+func (g *Guard) waitWithoutStore(op *Operation, b fallbackBatch, wait time.Duration) time.Duration {
+	switch {
+	case op.awaitsRefund:
+		return min(wait, briefRetry)
+	case op.Quota && hasOwnFallback(op.Endpoint) && len(b.reserving()) > 0:
+		return min(wait, g.waitForUsage(b.checks()))
+	default:
+		return wait
+	}
 }
