@@ -38,10 +38,10 @@ type OutageLimit struct {
 }
 
 // OutageLimits returns one for each enforced policy with match or per that fails open, in the order of their IDs.
-func OutageLimits(d *policy.Domain, skippedTeams ...string) (all []OutageLimit) {
+func OutageLimits(d Domain) (all []OutageLimit) {
 	refinements := refinementsOf(d)
 	quotas := map[string]Ceiling{} // the highest of each team
-	for _, p := range Matched(d, skippedTeams...) {
+	for _, p := range Matched(d) {
 		if p.Shadow || p.Kind() == policy.Admitting || p.Endpoint.FailMode != limit.FailOpen {
 			continue
 		}
@@ -60,7 +60,7 @@ func OutageLimits(d *policy.Domain, skippedTeams ...string) (all []OutageLimit) 
 }
 
 // refinementsOf returns the enforced policies with a written descriptor, by the policy whose derived one they refine.
-func refinementsOf(d *policy.Domain) map[*policy.Policy][]*policy.Policy {
+func refinementsOf(d Domain) map[*policy.Policy][]*policy.Policy {
 	refinements := map[*policy.Policy][]*policy.Policy{}
 	for _, p := range d.Policies() {
 		if p.Spec != nil || p.Shadow {
@@ -76,7 +76,7 @@ func refinementsOf(d *policy.Domain) map[*policy.Policy][]*policy.Policy {
 	return refinements
 }
 
-func outageLimitOf(d *policy.Domain, p *policy.Policy, refinements []*policy.Policy) OutageLimit {
+func outageLimitOf(d Domain, p *policy.Policy, refinements []*policy.Policy) OutageLimit {
 	summary := d.SummarizeOverrides(p)
 	l := OutageLimit{Policy: p, sufficient: ceilingsOf(p, summary.Highest)}
 	l.Ceiling, l.HasAllowlist = l.sufficient[0], summary.HasAllowlist || d.SummarizeOverrides(nil).HasAllowlist

@@ -5,6 +5,7 @@
 // about, and its rules for an outage of the service. Its Manifest says what those are.
 //
 //	manifest.go  what a proxy was generated for, and how that compares with the policies
+//	domain.go    the policies that a proxy is generated for
 //	ceiling.go   the buckets by which it stops floods while the service is down
 //	plain.go     the same for a proxy that sends the plain form of the request descriptor, and has no manifest
 //	timeout.go   the timeouts of a proxy that end the wait of max_delay
@@ -72,11 +73,10 @@ type Selection struct {
 }
 
 // NewManifest returns that of a proxy which is generated now, without its attributes and selections.
-func NewManifest(d *policy.Domain, skippedTeams ...string) *Manifest {
-	limits := OutageLimits(d, skippedTeams...)
+func NewManifest(d Domain) *Manifest {
+	limits := OutageLimits(d)
 	m := &Manifest{
-		Domain: d.Name(), Hash: Hash(d, skippedTeams...), Outage: OutageHash(d, skippedTeams...),
-		Rules: rulesHash(Matched(d, skippedTeams...), limits), MapsStatuses: true,
+		Domain: d.Name(), Hash: Hash(d), Outage: OutageHash(d), Rules: rulesHash(Matched(d), limits), MapsStatuses: true,
 	}
 	if len(limits) <= maxCeilings {
 		for _, l := range limits {
@@ -119,21 +119,17 @@ func (s *Selection) len() int {
 	return len(s.Hosts) + len(s.Paths) + len(s.Prefixes)
 }
 
-// Matched returns the policies of a domain that have match, per or cost, except those of the skipped teams.
-func Matched(d *policy.Domain, skippedTeams ...string) []*policy.Policy {
-	return slices.DeleteFunc(d.Policies(), func(p *policy.Policy) bool { return p.Spec == nil || isOf(p, skippedTeams) })
-}
-
-func isOf(p *policy.Policy, teams []string) bool {
-	return p.Spec != nil && p.Spec.Team != "" && slices.Contains(teams, p.Spec.Team)
+// Matched returns the policies of a domain that have match, per or cost.
+func Matched(d Domain) []*policy.Policy {
+	return slices.DeleteFunc(d.Policies(), func(p *policy.Policy) bool { return p.Spec == nil })
 }
 
 // Hash returns a hash of all that the configuration of a proxy depends on in the policies. A proxy that sends it is
 // current. One that sends another may be so too, which only its Manifest tells.
-func Hash(d *policy.Domain, skippedTeams ...string) string {
+func Hash(d Domain) string {
 	hash := sha256.New()
-	fmt.Fprintln(hash, OutageHash(d, skippedTeams...))
-	for _, p := range Matched(d, skippedTeams...) {
+	fmt.Fprintln(hash, OutageHash(d))
+	for _, p := range Matched(d) {
 		s := p.Spec
 		fmt.Fprintf(hash, "%s %v %v %v\n", fingerprint.Of(s.Alternatives), s.Attributes(), s.BeforeAuth, NeedsCall(p))
 	}
@@ -141,8 +137,8 @@ func Hash(d *policy.Domain, skippedTeams ...string) string {
 }
 
 // OutageHash returns a hash of the policies as they concern an outage of the service, without their overrides.
-func OutageHash(d *policy.Domain, skippedTeams ...string) string {
-	return hashOutageRules(Matched(d, skippedTeams...), func(p *policy.Policy) string {
+func OutageHash(d Domain) string {
+	return hashOutageRules(Matched(d), func(p *policy.Policy) string {
 		return fingerprint.Of(p.Limits, p.Endpoint.Fallback, p.Spec.Cost, p.MinCost, p.MaxCost)
 	})
 }

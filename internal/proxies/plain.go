@@ -62,9 +62,9 @@ func unsettled(c *match.Cost) string {
 
 // FirstFailing returns a policy that can deny a request and has this fail mode, nil if there is none. A proxy that
 // sends the plain form has one fail mode for all of them.
-func FirstFailing(d *policy.Domain, mode limit.FailMode, skippedTeams ...string) *policy.Policy {
+func FirstFailing(d Domain, mode limit.FailMode) *policy.Policy {
 	for _, p := range d.Policies() {
-		if p.Kind() != policy.Admitting && !p.Shadow && p.Endpoint.FailMode == mode && !isOf(p, skippedTeams) {
+		if p.Kind() != policy.Admitting && !p.Shadow && p.Endpoint.FailMode == mode {
 			return p
 		}
 	}

@@ -76,7 +76,7 @@ func (g *Generator) Contour(c Contour) (string, error) {
 // no policy fails closed, and Envoy meters those that some policy limits.
 func (g *Generator) contourFailsOpen(c Contour) (bool, error) {
 	const denied = "while the service is down, every request to an HTTPProxy gets 500, whatever policy covers it"
-	closed := proxies.FirstFailing(g.domain, limit.FailClosed, g.cfg.SkippedTeams...)
+	closed := proxies.FirstFailing(g.included, limit.FailClosed)
 	open := proxies.FirstFailing(g.domain, limit.FailOpen)
 	switch {
 	case closed != nil && c.LocalLimit > 0:

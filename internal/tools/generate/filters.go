@@ -333,7 +333,7 @@ func (s *stage) endActions() []string {
 
 // manifest tells the service what the filters were generated for.
 func (c *chain) manifest() *proxies.Manifest {
-	m := proxies.NewManifest(c.domain, c.cfg.SkippedTeams...)
+	m := proxies.NewManifest(c.included)
 	m.Part = c.part
 	for _, a := range attributesOf(c.rules) {
 		m.Attributes = append(m.Attributes, a.Key())

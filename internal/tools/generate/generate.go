@@ -109,7 +109,9 @@ type Generator struct {
 
 	cfg    Config
 	domain *policy.Domain
-	hash   string
+	// included is the domain without the skipped teams.
+	included proxies.Domain
+	hash     string
 	// rules are the policies with match, per or cost.
 	rules []*policy.Policy
 	// outageLimits has those of the rules that fail open.
@@ -149,9 +151,8 @@ func New(domain *policy.Domain, cfg Config) (*Generator, error) {
 		return nil, fmt.Errorf("the generated filter needs Envoy 1.%d (Istio 1.%d) or newer, but the target is "+
 			"Envoy 1.%d (Istio 1.%d)", oldestEnvoy, oldestEnvoy-IstioBehind, cfg.Envoy, cfg.Envoy-IstioBehind)
 	}
-	skipped := cfg.SkippedTeams
-	g := &Generator{cfg: cfg, domain: domain, hash: proxies.Hash(domain, skipped...)}
-	g.rules = proxies.Matched(domain, skipped...)
+	g := &Generator{cfg: cfg, domain: domain, included: proxies.WithoutTeams(domain, cfg.SkippedTeams...)}
+	g.hash, g.rules = proxies.Hash(g.included), proxies.Matched(g.included)
 	// Proxies can be set up before any team has a policy.
 	if len(proxies.Matched(domain)) == 0 && len(domain.Policies()) > 0 {
 		return nil, fmt.Errorf("no policy of domain %q has match or per: write them in place of descriptor", domain.Name())
@@ -162,7 +163,7 @@ func New(domain *policy.Domain, cfg Config) (*Generator, error) {
 	g.outageLimits, g.said = map[*policy.Policy]proxies.OutageLimit{}, map[string]bool{}
 	g.keyHeaders = map[string]bool{}
 	g.skipTeams()
-	for _, l := range proxies.OutageLimits(domain, skipped...) {
+	for _, l := range proxies.OutageLimits(g.included) {
 		g.outageLimits[l.Policy] = l
 	}
 	for _, r := range g.rules {
@@ -182,7 +183,8 @@ func New(domain *policy.Domain, cfg Config) (*Generator, error) {
 
 // Manifest returns that of a proxy which is generated for all policies of a domain.
 func Manifest(domain *policy.Domain, send Send) *proxies.Manifest {
-	g := &Generator{cfg: Config{Send: send}, domain: domain, rules: proxies.Matched(domain), said: map[string]bool{}}
+	g := &Generator{cfg: Config{Send: send}, domain: domain, included: domain, said: map[string]bool{}}
+	g.rules = proxies.Matched(domain)
 	return g.newChain().manifest()
 }
 
