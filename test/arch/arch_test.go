@@ -76,7 +76,7 @@ var allowedImports = map[string][]string{
 		"internal/lab", "internal/redis/redisconn", "internal/tools/load", "pkg/failure", "pkg/policy", "scripts",
 	},
 	"internal/tools/drill/page": {"internal/chart", "internal/tools/drill"},
-	"internal/tools/envoyconf":  {"internal/yamlfile"},
+	"internal/tools/envoyconf":  {"internal/match", "internal/yamlfile"},
 	"internal/tools/generate":   {"internal/denial", "internal/match", "internal/proxies", "internal/tools/envoyconf", "internal/tools/yamledit", "pkg/limit", "pkg/policy"},
 	"internal/tools/yamledit":   {"internal/tools/envoyconf"},
 	"internal/tools/lint": {

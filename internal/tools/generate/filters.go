@@ -10,19 +10,17 @@ import (
 	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/proxies"
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 // Name is that of the generated filter and cluster, and begins the name of everything else that is generated.
-const Name = "ratelimit.generated"
+const Name = envoyconf.Generated
 
 const (
 	extensions = "type.googleapis.com/envoy.extensions."
-	// answers is the namespace of the dynamic metadata that the service returns.
-	answers = "envoy.filters.http.ratelimit"
-	// rbacMetadata is that of the rbac filter. After a prefix, shadowPolicyKey has the first shadow rule that has matched.
-	rbacMetadata, shadowPolicyKey = "envoy.filters.http.rbac", "shadow_effective_policy_id"
+	answers    = envoyconf.Answers
 )
 
 // Formats of the client's address.
@@ -222,7 +220,7 @@ rate_limits:%s`, quote(s.domain.Name()), statPrefix, seconds(s.cfg.Timeout), onE
 func (s *stage) requestActions() []string {
 	actions := []string{constant(match.KeyRequest, string(s.name))}
 	if !s.selected().isAlways() {
-		actions = append(actions, fromShadowRules(match.KeySelected, s.statPrefix("selected")))
+		actions = append(actions, fromShadowRules(match.KeySelected, s.selectedPrefix()))
 	}
 	actions = append(actions,
 		constant(match.KeyGenerated, s.hash),
@@ -298,11 +296,13 @@ func (s *stage) selector() []string {
 	w := &rbacWriter{Generator: s.Generator}
 	rule := fmt.Sprintf("%s:\n  permissions: [{any: true}]\n  principals:%s", s.name, indent(w.principals(selected)))
 	return []string{filter(s.suffix()+".select", "Finds the requests to ask the service about. It denies none.",
-		"rbac.v3.RBAC", w.expand(shadowRules(s.statPrefix("selected"), []string{rule})))}
+		"rbac.v3.RBAC", w.expand(shadowRules(s.selectedPrefix(), []string{rule})))}
 }
 
-// statPrefix returns the prefix of the statistics and the metadata of some shadow rules.
-func (s *stage) statPrefix(name string) string { return fmt.Sprintf("ratelimit_%s_%s_", s.name, name) }
+// selectedPrefix begins the statistics and the metadata of the selector.
+func (s *stage) selectedPrefix() string {
+	return envoyconf.ShadowPrefix(s.name, envoyconf.Selected) + "_"
+}
 
 // shadowRules returns the fields of an rbac filter that only write the name of the first matching policy to metadata.
 func shadowRules(statPrefix string, policies []string) string {
@@ -312,7 +312,7 @@ func shadowRules(statPrefix string, policies []string) string {
 
 // fromShadowRules returns the action that sends that name. It drops the descriptor if no policy has matched.
 func fromShadowRules(key, statPrefix string) string {
-	return fromMetadata(key, rbacMetadata, []string{statPrefix + shadowPolicyKey}, "")
+	return fromMetadata(key, envoyconf.ShadowResults, []string{statPrefix + envoyconf.ShadowPolicyKey}, "")
 }
 
 // endActions returns the actions for the call at the end of the stream. Envoy makes none if the first has no value.

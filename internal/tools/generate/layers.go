@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -128,7 +129,9 @@ func (p pathPattern) overlaps(other pathPattern) bool {
 	return p.isPrefix || len(short) == len(long)
 }
 
-func (f *fallbackLimits) layerPrefix(i int) string { return f.statPrefix(fmt.Sprint("fallback", 1+i)) }
+func (f *fallbackLimits) layerPrefix(i int) string {
+	return fmt.Sprint(envoyconf.ShadowPrefix(f.name, envoyconf.Fallback), 1+i, "_")
+}
 
 // layerRules returns the shadow rules of a layer.
 func (f *fallbackLimits) layerRules(i int, w *rbacWriter) string {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/denial"
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 )
 
 // Envoy does not tell which of a request's buckets has denied it, or when that has room. So the wait is the time in
@@ -83,7 +84,8 @@ func (f *fallbackLimits) isChargedTo(rules []*bucketRule) string {
 		for _, r := range filtered(rules, func(r *bucketRule) bool { return slices.Contains(layer, r) }) {
 			names = append(names, r.bucket.name)
 		}
-		if name, hasName := metadataValue([]string{rbacMetadata, f.layerPrefix(i) + shadowPolicyKey}); names != nil {
+		name, hasName := metadataValue([]string{envoyconf.ShadowResults, f.layerPrefix(i) + envoyconf.ShadowPolicyKey})
+		if names != nil {
 			tests = append(tests, fmt.Sprintf("%s && %s in %s", hasName, name, celList(names)))
 		}
 	}

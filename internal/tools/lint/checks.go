@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/honestlimit/ratelimit/internal/proxies"
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 	"github.com/honestlimit/ratelimit/internal/tools/report"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -548,7 +549,7 @@ func (l *linter) cluster(r *route, service *corev3.GrpcService) {
 // sites, so the check passes, also with --strict.
 func (l *linter) circuitBreakers(name string) {
 	c := l.clusters[name]
-	if c == nil || name == generatedName {
+	if c == nil || name == envoyconf.Generated {
 		return
 	}
 	var limits *clusterv3.CircuitBreakers_Thresholds

@@ -12,14 +12,11 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/proxies"
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 )
 
-const (
-	// generatedName begins the names of the generated filters and cluster.
-	generatedName = "ratelimit.generated"
-	// gatewayCluster is the rate limit service that Envoy Gateway runs for BackendTrafficPolicies.
-	gatewayCluster = "ratelimit_cluster"
-)
+// gatewayCluster is the rate limit service that Envoy Gateway runs for BackendTrafficPolicies.
+const gatewayCluster = "ratelimit_cluster"
 
 // addPatchPolicy reads what ratelimit generate has put into an EnvoyPatchPolicy: the cluster, and filters that go to
 // the front or before the router.
@@ -40,7 +37,7 @@ func (c *config) addPatchPolicy(resource map[string]any) error {
 	managers := map[string]*hcmv3.HttpConnectionManager{}
 	for _, p := range policy.Spec.JSONPatches {
 		value, _ := p.Operation.Value.(map[string]any)
-		if name, _ := value["name"].(string); !strings.HasPrefix(name, generatedName) {
+		if name, _ := value["name"].(string); !strings.HasPrefix(name, envoyconf.Generated) {
 			continue
 		}
 		if strings.HasSuffix(p.Type, ".Cluster") {
@@ -92,7 +89,7 @@ func (l *linter) unpatched(listener *listener) {
 
 func (l *linter) expectsGenerated() bool {
 	hasMatch := func(domain string) bool { return len(proxies.Matched(l.set.Domain(domain))) > 0 }
-	return l.clusters[generatedName] != nil || l.set != nil && slices.ContainsFunc(l.set.Domains(), hasMatch)
+	return l.clusters[envoyconf.Generated] != nil || l.set != nil && slices.ContainsFunc(l.set.Domains(), hasMatch)
 }
 
 // aheadOfAIGateway finds a late stage in front of the filter that chooses the route by the model in the request's body.

@@ -71,7 +71,7 @@ func (l *linter) generated(r *route) {
 		if s.name == match.Early && !slices.ContainsFunc(stages, isLate) {
 			l.fail("generated", where, "the filter behind "+s.filter+" is missing, so only policies with before_auth count")
 		}
-		if s.request.unwritten != "" && s.request.unwritten != shadowResults {
+		if s.request.unwritten != "" && s.request.unwritten != envoyconf.ShadowResults {
 			l.fail("metadata", r.name, "no filter in front of "+s.filter+" writes the metadata "+s.request.unwritten+
 				", so every request lacks its claims")
 		}
@@ -107,7 +107,7 @@ func authenticates(f *hcmv3.HttpFilter) bool {
 
 // mayAuthenticate tells whether a filter of the user's has rules or a program that can reject a request.
 func mayAuthenticate(f *hcmv3.HttpFilter) bool {
-	isOurs := isGenerated(f) || strings.HasPrefix(f.GetName(), compiledFilter)
+	isOurs := isGenerated(f) || strings.HasPrefix(f.GetName(), envoyconf.Generated)
 	return !isOurs && maybeAuthenticating.MatchString(typeOf(f))
 }
 
@@ -252,7 +252,7 @@ func (r *route) chargesNamedBuckets(s stage, local *localv3.LocalRateLimit) (cha
 	}
 	for _, f := range s.behind {
 		prefix := r.rbac[f].GetShadowRulesStatPrefix()
-		if !strings.HasPrefix(prefix, shadowPrefix(s.name, "fallback")) {
+		if !strings.HasPrefix(prefix, envoyconf.ShadowPrefix(s.name, envoyconf.Fallback)) {
 			continue
 		}
 		if !mentionedIn(local, prefix) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/proxies"
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 	"github.com/honestlimit/ratelimit/internal/tools/report"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -28,7 +29,7 @@ func (l *linter) madeUpValues(r *route, s stage) {
 		l.escapes[d] = escapesOf(d)
 	}
 	own := slices.DeleteFunc(slices.Clone(s.ahead), func(f *hcmv3.HttpFilter) bool {
-		return isGenerated(f) || strings.Contains(f.GetName(), generatedName)
+		return isGenerated(f) || strings.Contains(f.GetName(), envoyconf.Generated)
 	})
 	for _, e := range l.escapes[d] {
 		switch reason := "a client can make up its " + e.String() + ", " + e.effect; {

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 )
 
 // The generated filters depend on each other through notes: keys of the filter state, the results of shadow rules, and
@@ -18,21 +19,14 @@ import (
 const (
 	pathNote = match.NotePrefix + match.KeyPath
 	hostNote = match.NotePrefix + match.KeyHost
-	// shadowResults is the namespace of the dynamic metadata in which shadow rules name the policy that has matched.
-	shadowResults = "envoy.filters.http.rbac"
 )
-
-// shadowPrefix begins the keys of that metadata for the rules of a stage, which are "selected" or "fallback".
-func shadowPrefix(name match.Stage, rules string) string {
-	return "ratelimit_" + string(name) + "_" + rules
-}
 
 // signs are texts of which each filter with notes has at least one.
 var signs = []string{
 	match.PrivateHeader, match.NotePrefix + match.KeyRedirects,
 	match.NotePrefix + string(match.Early) + ".0", match.NotePrefix + string(match.Late) + ".0",
-	shadowPrefix(match.Early, "selected"), shadowPrefix(match.Late, "selected"),
-	shadowPrefix(match.Early, "fallback"), shadowPrefix(match.Late, "fallback"),
+	envoyconf.ShadowPrefix(match.Early, envoyconf.Selected), envoyconf.ShadowPrefix(match.Late, envoyconf.Selected),
+	envoyconf.ShadowPrefix(match.Early, envoyconf.Fallback), envoyconf.ShadowPrefix(match.Late, envoyconf.Fallback),
 }
 
 func hasSign(config string) bool {
@@ -65,7 +59,7 @@ var (
 		regexp.MustCompile(`filter_state\['(` + stateKey + `)`),
 		regexp.MustCompile(`FILTER_STATE\((` + stateKey + `)`),
 		regexp.MustCompile(`ratelimit'\]\['((?:early|late)_mark)'`),
-		regexp.MustCompile(`"(ratelimit_(?:early|late)_\w+_)shadow_effective_policy_id"`),
+		regexp.MustCompile(`"(ratelimit_(?:early|late)_\w+_)` + envoyconf.ShadowPolicyKey + `"`),
 	}
 )
 

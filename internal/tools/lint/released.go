@@ -15,15 +15,14 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/proxies"
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 // Commit c859401 compiled each policy into entries of rate_limits, with matchers for its match. Such a filter has no
 // manifest, so this file compares its entries with the policies. All other checks take it for one written by hand.
-
-// compiledFilter is its name. A filter with another one may differ from the policies on purpose.
-const compiledFilter = "ratelimit.generated"
+// A filter with another name than the generated one may differ from the policies on purpose.
 
 // compiled is the entries of one policy in such a filter.
 type compiled struct {
@@ -35,7 +34,8 @@ type compiled struct {
 func (l *linter) compiledStale(r *route, q question) {
 	key := generation{listener: r.listener, filter: q.filter, domain: q.domain}
 	isOwn := len(q.descriptors) > 0 && slices.Contains(q.config.GetRateLimits(), q.descriptors[0].source)
-	if _, isDone := l.compared[key]; isDone || l.set == nil || q.filter != compiledFilter || q.request != nil || !isOwn {
+	_, isDone := l.compared[key]
+	if isDone || l.set == nil || q.filter != envoyconf.Generated || q.request != nil || !isOwn {
 		return
 	}
 	l.compared[key] = nil

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 )
 
 // route is a route with the filters that its requests pass on the way.
@@ -61,7 +62,7 @@ func (q question) denies() bool {
 
 // answers is where the filter puts the metadata of the service's answers.
 func (q question) answers() string {
-	return cmp.Or(q.config.GetMetadataNamespace(), "envoy.filters.http.ratelimit")
+	return cmp.Or(q.config.GetMetadataNamespace(), envoyconf.Answers)
 }
 
 // always tells whether every request is counted, whatever it leaves out, and whether there is a limit for each client

@@ -11,6 +11,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/proxies"
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 	"github.com/honestlimit/ratelimit/internal/tools/report"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -63,7 +64,7 @@ func (s stage) selects() bool {
 	// In a sidecar, the shadow rules may only leave out what a gateway has decided.
 	return s.request.valueOf(match.KeySelected) != "" && slices.ContainsFunc(s.ahead, func(f *hcmv3.HttpFilter) bool {
 		config := rbacOf(f.GetTypedConfig())
-		return strings.HasPrefix(config.GetShadowRulesStatPrefix(), shadowPrefix(s.name, "selected")) &&
+		return strings.HasPrefix(config.GetShadowRulesStatPrefix(), envoyconf.ShadowPrefix(s.name, envoyconf.Selected)) &&
 			(mentionedIn(config, pathNote) || mentionedIn(config, hostNote))
 	})
 }
