@@ -5,8 +5,8 @@ import (
 	"net/url"
 	"strings"
 
+	"github.com/honestlimit/ratelimit/internal/lookup"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
-	"github.com/honestlimit/ratelimit/internal/tools/lookup"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 

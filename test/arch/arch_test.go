@@ -21,7 +21,7 @@ var allowedImports = map[string][]string{
 		"internal/dropin", "internal/evaluator", "internal/match", "internal/redis/redisconn", "internal/server",
 		"internal/server/describe", "internal/telemetry", "internal/tools/drill", "internal/tools/drill/page",
 		"internal/tools/generate", "internal/tools/lint", "internal/tools/load", "internal/tools/preflight",
-		"internal/tools/accesslog", "internal/tools/lookup", "internal/tools/replay", "internal/tools/replay/output",
+		"internal/tools/accesslog", "internal/lookup", "internal/tools/replay", "internal/tools/replay/output",
 		"internal/tools/preview", "internal/tools/report", "internal/top", "internal/usage", "pkg/failure", "pkg/limit", "pkg/policy",
 	},
 	"deploy/redis":           {},
@@ -59,7 +59,7 @@ var allowedImports = map[string][]string{
 	"internal/reserve":          {"internal/suffix", "pkg/limit"},
 	"internal/rlqs":             {"internal/evaluator", "internal/quota", "internal/suffix", "pkg/failure", "pkg/limit", "pkg/policy"},
 	"internal/server": {
-		"internal/tools/lookup", "internal/chart", "internal/compare", "internal/dropin", "internal/dropin/mirror", "internal/evaluator",
+		"internal/lookup", "internal/chart", "internal/compare", "internal/dropin", "internal/dropin/mirror", "internal/evaluator",
 		"internal/httpapi", "internal/intake", "internal/proxies", "internal/redis/cluster", "internal/redis/redisconn",
 		"internal/redis/redisstore", "internal/redis/sentinel", "internal/rlqs", "internal/server/describe",
 		"internal/telemetry", "internal/top", "internal/usage", "pkg/emergency", "pkg/failure", "pkg/limit",
@@ -83,8 +83,8 @@ var allowedImports = map[string][]string{
 		"internal/match", "internal/proxies", "internal/tools/envoyconf", "internal/tools/report", "pkg/failure",
 		"pkg/limit", "pkg/policy",
 	},
-	"internal/tools/load":   {},
-	"internal/tools/lookup": {"internal/evaluator", "internal/match", "internal/server/describe", "pkg/policy"},
+	"internal/tools/load": {},
+	"internal/lookup":     {"internal/evaluator", "internal/match", "internal/server/describe", "pkg/policy"},
 	"internal/tools/preflight": {
 		"internal/redis/redisconn", "internal/tools/report", "pkg/failure", "pkg/limit", "scripts",
 	},
@@ -203,6 +203,15 @@ func TestPackages_KeepLibrariesOut(t *testing.T) {
 					t.Errorf("%s imports %s, only %v may", p.ImportPath, imported, users)
 				}
 			}
+		}
+	}
+}
+
+// The tools are commands for operators, and the service must work without them.
+func TestServer_DependsOnNoTool(t *testing.T) {
+	for _, path := range strings.Fields(output(t, "go", "list", "-deps", "./internal/server")) {
+		if strings.HasPrefix(path, module+"internal/tools/") {
+			t.Errorf("internal/server depends on %s: move what both need out of internal/tools", path)
 		}
 	}
 }
