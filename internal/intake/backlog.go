@@ -36,8 +36,8 @@ type backlog struct {
 	lastShed time.Time // the end of the last interval in which calls were shed or late
 }
 
-// isHopeless tells whether a call that arrives now should be shed.
-func (b *backlog) isHopeless(ctx context.Context) bool {
+// willMissDeadline tells whether a call that arrives now should be shed.
+func (b *backlog) willMissDeadline(ctx context.Context) bool {
 	if b.perSecond.Load() == 0 {
 		return false
 	}

@@ -24,10 +24,10 @@ type Call struct {
 	deadline time.Time // the client's; zero if it has none
 	prefix   [prefix]byte
 
-	isShed    bool
-	isCrowded bool // The calls in flight held more than their memory when this one was read.
-	held      int64
-	large     int64 // bytes taken from the memory for large messages
+	isShed       bool
+	isOverMemory bool // The calls in flight held more than their memory when this one was read.
+	held         int64
+	large        int64 // bytes taken from the memory for large messages
 }
 
 var calls = sync.Pool{New: func() any { return new(Call) }}
@@ -49,15 +49,15 @@ func Begin(ctx context.Context) *Call {
 // waits for an answer.
 func (c *Call) Read(ctx context.Context) (string, context.Context, error) {
 	decideIn := ctx
-	if p := patientOf(ctx); p != nil {
-		defer p.watchClient()()
-		decideIn = p.endingWithClient(ctx)
+	if grace := graceOf(ctx); grace != nil {
+		defer grace.watchClient()()
+		decideIn = grace.withClientCancel(ctx)
 	}
 	message, err := c.read(ctx)
 	if errors.Is(err, ErrNoRoom) {
 		c.conn.intake.cfg.OnShed(Memory)
 	}
-	if c.isCrowded {
+	if c.isOverMemory {
 		decideIn = noWait{decideIn}
 	}
 	return message, decideIn, err
@@ -68,8 +68,9 @@ func (c *Call) read(ctx context.Context) (string, error) {
 	if all, exceedsShare := c.hold(callBytes); exceedsShare && all > bound+bound/16 {
 		return "", ErrNoRoom // Only calls that withhold their messages get this far beyond the bound.
 	}
-	headers, _ := ctx.Value(headerBytesKey{}).(int)
-	c.hold(headers)
+	if headers, areLong := ctx.Value(headerBytesKey{}).(int); areLong {
+		c.hold(headers)
+	}
 	if err := c.stream.ReadMessageHeader(c.prefix[:]); err != nil {
 		return "", err
 	}
@@ -78,13 +79,13 @@ func (c *Call) read(ctx context.Context) (string, error) {
 		return "", ErrTooLarge
 	}
 	all, exceedsShare := c.hold(min(size, window))
-	c.isCrowded = exceedsShare && all > bound || all > bound+bound/8
+	c.isOverMemory = exceedsShare && all > bound || all > bound+bound/8
 	if size > window-prefix {
 		room := size
 		if isCompressed {
 			room = MaxMessage
 		}
-		if err := c.awaitRoom(ctx, room); err != nil {
+		if err := c.acquireLarge(ctx, room); err != nil {
 			return "", err
 		}
 	}
@@ -102,9 +103,9 @@ func (c *Call) hold(bytes int) (all int64, exceedsShare bool) {
 	return c.conn.intake.held.Add(int64(bytes)), c.conn.held.Add(int64(bytes)) > share
 }
 
-// awaitRoom reserves memory for a large message. It gives up while there is still time to answer.
-func (c *Call) awaitRoom(ctx context.Context, bytes int) error {
-	if c.isCrowded {
+// acquireLarge reserves memory for a large message. It gives up while there is still time to answer.
+func (c *Call) acquireLarge(ctx context.Context, bytes int) error {
+	if c.isOverMemory {
 		return ErrNoRoom
 	}
 	size, wait := int64(bytes), maxWait
@@ -124,12 +125,12 @@ func (c *Call) awaitRoom(ctx context.Context, bytes int) error {
 	return nil
 }
 
-// keepRoom releases what awaitRoom has reserved beyond so many bytes.
-func (c *Call) keepRoom(bytes int) {
-	if surplus := c.large - int64(bytes); surplus > 0 {
-		c.conn.intake.large.Release(surplus)
-		c.conn.large.Release(surplus)
-		c.large -= surplus
+// releaseLarge releases some of the bytes that acquireLarge has reserved.
+func (c *Call) releaseLarge(bytes int64) {
+	if bytes > 0 {
+		c.conn.intake.large.Release(bytes)
+		c.conn.large.Release(bytes)
+		c.large -= bytes
 	}
 }
 
@@ -162,12 +163,12 @@ func (c *Call) decompress(ctx context.Context, compressed string) (string, error
 			c.hold(max(0, len(message)-len(compressed)))
 			return message, err
 		}
-		if err := c.awaitRoom(ctx, MaxMessage); err != nil {
+		if err := c.acquireLarge(ctx, MaxMessage); err != nil {
 			return "", err
 		}
 	}
 	message, err := expand(compressor, compressed, MaxMessage)
-	c.keepRoom(len(message))
+	c.releaseLarge(c.large - int64(len(message)))
 	return message, err
 }
 
@@ -195,7 +196,7 @@ func expand(compressor encoding.Compressor, compressed string, most int) (string
 // whether the call may report the end of a request.
 func (c *Call) Shed(ctx context.Context, mayEnd func() bool) error {
 	in := c.conn.intake
-	if c.isShed = in.backlog.isHopeless(ctx) && in.cfg.ExpectsEnds() && !mayEnd(); c.isShed {
+	if c.isShed = in.backlog.willMissDeadline(ctx) && in.cfg.ExpectsEnds() && !mayEnd(); c.isShed {
 		return in.shed()
 	}
 	return nil
@@ -219,7 +220,7 @@ func (c *Call) Done() {
 	c.conn.intake.backlog.end(now, c.isShed, c.isLate(now))
 	c.conn.intake.held.Add(-c.held)
 	c.conn.held.Add(-c.held)
-	c.keepRoom(0)
+	c.releaseLarge(c.large)
 	*c = Call{}
 	calls.Put(c)
 }

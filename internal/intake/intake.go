@@ -14,7 +14,7 @@
 //	intake.go      the settings, and what happens when the headers of a call arrive
 //	connection.go  the options of the gRPC server, and the memory of one connection
 //	call.go        reads a message, within the memory
-//	patient.go     lets a call be read after its client has gone
+//	grace.go       lets a call be read after its client has gone
 //	backlog.go     sheds calls if there is too little CPU
 //	resets.go      finds the answers that a client has not read
 //	private.go     what all this needs beyond gRPC's public API, and the check of that at the start
@@ -113,7 +113,7 @@ func New(cfg Config) *Intake {
 // admit is called when the headers of a call arrive. It returns the context for the call, and an error if that is shed.
 func (in *Intake) admit(ctx context.Context, headers metadata.MD) (context.Context, error) {
 	expectsEnds := in.cfg.ExpectsEnds()
-	if in.backlog.isHopeless(ctx) && !expectsEnds {
+	if in.backlog.willMissDeadline(ctx) && !expectsEnds {
 		return ctx, in.shed()
 	}
 	in.backlog.arrived.Add(1)
@@ -121,7 +121,7 @@ func (in *Intake) admit(ctx context.Context, headers metadata.MD) (context.Conte
 		ctx = context.WithValue(ctx, headerBytesKey{}, size)
 	}
 	if expectsEnds {
-		ctx = newPatient(ctx)
+		ctx = withReadGrace(ctx)
 	}
 	return ctx, nil
 }

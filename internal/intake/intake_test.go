@@ -71,7 +71,7 @@ func (r *rig) handle(_ any, ctx context.Context, _ func(any) error, _ grpc.Unary
 	case err != nil:
 		return nil, err
 	}
-	if _, isCrowded := decideIn.(noWait); isCrowded {
+	if _, isOverMemory := decideIn.(noWait); isOverMemory {
 		call.IfUnheard(func() { r.undone.Add(1) })
 		return wrapperspb.String("fail mode"), nil
 	}
