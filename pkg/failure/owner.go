@@ -86,8 +86,8 @@ func (c *Call) Split(s Splitter, charges []limit.Charge, done func(*Call)) *Call
 	})
 	part.splitter = s
 	c.handOver(part)
-	// While a slot moves, its keys are asked one by one. The denial of an estimate then proves no usage, because the
-	// reservations are read at another moment.
+	// During a slot migration, a bucket and its reservations are read at different times, so a denial must not start a
+	// block.
 	isReservation := func(other limit.Charge) bool { return reserve.IsFor(&other, &charges[0]) }
 	if len(charges) == 1 && slices.ContainsFunc(c.Charges, isReservation) {
 		c.owner.expectRefunds(charges[0].Key)
@@ -143,16 +143,20 @@ func needsEnd(c limit.Charge) bool { return c.IsEstimate || c.Operation() == lim
 // owner settles the parts of one call.
 type owner struct {
 	deferred *deferred
-	followUp *followUp // what the call is an attempt at; nil if a request has made the call
+	// followUp is the refund, release or report that the call tries to deliver. It is nil if a request has made the call.
+	followUp *followUp
 	// isAlone is true if no guard has made the call. Nothing is repeated then, and a part that fails gives the verdict.
 	isAlone  bool
 	hasParts atomic.Bool
 
-	mu      sync.Mutex
-	open    int // The call and its parts that have not reported yet.
+	mu sync.Mutex
+	// open counts the call and those of its parts that have not reported an outcome yet.
+	open    int
 	verdict verdict
-	waiting []*Call  // copies of the parts that wait for the verdict
-	pending []string // see expectRefunds
+	// waiting has copies of the parts that cannot be settled before the verdict is known.
+	waiting []*Call
+	// pending has the keys that expectRefunds has registered.
+	pending []string
 }
 
 // report takes the outcome of a call or a part that is complete. It does not keep c.

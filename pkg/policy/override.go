@@ -44,13 +44,16 @@ type Override struct {
 
 // patch has new numbers for one limit. Fields that are zero stay as they are.
 type patch struct {
-	isSlots  bool // it concerns the concurrency limit
-	hasSize  bool
+	// isSlots is true if the patch is for the concurrency limit.
+	isSlots bool
+	hasSize bool
+	// index is the position of the limit in its policy.
 	index    uint8
 	startDay uint8
-	size     int64 // the limit or burst, in tokens
-	rate     limit.Rate
-	zone     string
+	// size is the new limit or burst, in tokens.
+	size int64
+	rate limit.Rate
+	zone string
 }
 
 // Apply puts the numbers of o into a copy of its policy's rate limits, or of its concurrency limit.
@@ -124,7 +127,7 @@ func (o *linkedOverride) appendMeaning(b []byte) []byte {
 
 // overrides finds the overrides of a domain by the entries of a descriptor.
 type overrides struct {
-	all       []linkedOverride // in the order of their precedence
+	all       []linkedOverride // They are sorted by their precedence.
 	byKey     map[string]*keyIndex
 	postings  []posting // The first is unused, so that 0 ends a chain.
 	expiries  []*time.Time
@@ -133,8 +136,10 @@ type overrides struct {
 
 // keyIndex has the overrides whose most selective key this is.
 type keyIndex struct {
-	chains  map[string]int32 // by value: the first of its postings
-	lengths []int            // of the address ranges that any override has for the key
+	// chains maps a value to the index of its first entry in postings.
+	chains map[string]int32
+	// lengths has the prefix lengths of all address ranges that overrides have for the key.
+	lengths []int
 }
 
 // posting is an element of a chain of overrides. A slice for each value would take three times the memory.

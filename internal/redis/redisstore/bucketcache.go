@@ -33,38 +33,52 @@ const (
 // So Redis has charged for every request that is admitted. Requests and workers use the cache without locks: a race
 // between them costs at most a question to Redis or a few unused tokens.
 type bucketCache struct {
-	started  time.Time    // all times count from here
-	seed     maphash.Seed // random, so that a client cannot choose keys that share a place
-	size     int          // 0 if the cache is off
-	places   atomic.Pointer[[]place]
+	// started is the origin of all times in the cache.
+	started time.Time
+	// seed is random, so that a client cannot choose keys that share a place.
+	seed maphash.Seed
+	// size is the number of places, and 0 if the cache is off.
+	size   int
+	places atomic.Pointer[[]place]
+	// giveBack sends the refunds of unused prefetched tokens to Redis.
 	giveBack func(refunds []*failure.Call)
 
-	forgotten atomic.Int64 // what Redis was asked up to this time no longer counts
+	// forgotten is the time of the last forgetAll. Replies to calls that were sent up to then are ignored.
+	forgotten atomic.Int64
 
-	_                [64]byte // keeps the counters off the cache line above
+	_                [64]byte // The padding keeps the counters off the cache line above.
 	denied, admitted atomic.Uint64
 }
 
 // place remembers one bucket, the latest of those whose keys have this place.
 type place struct {
 	bucket atomic.Pointer[knownBucket]
-	asked  atomic.Int64 // when Redis was last asked; lies in the future while it is asked to charge in advance
-	asks   atomic.Int64 // how often in a row, with at most busyGap in between
+	// asked is when the last call for this place went to Redis. It lies in the future while a prefetch is in flight.
+	asked atomic.Int64
+	// asks counts the consecutive calls that were at most busyGap apart.
+	asks atomic.Int64
 }
 
 // knownBucket is what Redis said of a bucket.
 type knownBucket struct {
-	key          string
-	limits       []limit.Limit
-	endpoint     *limit.Endpoint
-	slot         uint16 // in a Cluster
+	key      string
+	limits   []limit.Limit
+	endpoint *limit.Endpoint
+	// slot is the hash slot of the key in a Cluster.
+	slot uint16
+	// asked is when the call was sent, and until is when its result expires.
 	asked, until time.Duration
-	need         int64 // what was denied, if that is the result
-	result       limit.Result
-	left         atomic.Int64                // of the tokens that were charged in advance
-	inRedis      atomic.Int64                // what Redis last said is left besides those
-	renewed      atomic.Bool                 // a request was sent for the next ones while some were left
-	before       atomic.Pointer[knownBucket] // has older tokens, which are used first
+	// need is the cost that Redis has denied, if the result is a denial.
+	need   int64
+	result limit.Result
+	// left counts the prefetched tokens that no request has used yet.
+	left atomic.Int64
+	// inRedis is what the bucket had left in Redis at the last reply, without the prefetched tokens.
+	inRedis atomic.Int64
+	// renewed is true once a request has gone to Redis to prefetch more tokens.
+	renewed atomic.Bool
+	// before is the previous prefetch of this bucket. Its tokens are used first.
+	before atomic.Pointer[knownBucket]
 }
 
 // newBucketCache returns a cache for size buckets. It is off if that is 0.

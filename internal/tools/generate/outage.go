@@ -158,7 +158,7 @@ func (c *coverage) near(paths []pathPattern) condition {
 	if c.team == "" {
 		return near
 	}
-	return anyOf(mayClimb, allOf(near, mayBeginLike(paths)))
+	return anyOf(mayHaveDotSegment, allOf(near, mayBeginLike(paths)))
 }
 
 // anySpelling accepts every spelling of the paths of c.

@@ -15,8 +15,8 @@ import (
 
 func isOfTeam(r *policy.Policy) bool { return r.Spec != nil && r.Spec.Team != "" }
 
-// mayClimb is narrower than mayGoUp: the dots must begin a segment, or an escape must have an escaped digit.
-var mayClimb = sharedPathTest("path_may_climb", "Decoding may make a segment begin with \"..\".",
+// mayHaveDotSegment is narrower than mayGoUp: the dots must begin a segment, or an escape have an escaped digit.
+var mayHaveDotSegment = sharedPathTest("path_may_climb", "Decoding may make a segment begin with \"..\".",
 	`(?i)\C*(?:(?:[/\\]|%(?:25)*(?:2f|5c))(?:\.|%(?:25)*2e){2}|%(?:25)*[[:xdigit:]]?%)\C*`)
 
 // A word is a segment that every backend reads in the same way.

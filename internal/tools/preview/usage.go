@@ -48,7 +48,7 @@ func (r *Report) compareUsage(p pair) (isReset bool) {
 func (p pair) movesParameter(name string) bool {
 	for _, old := range p.old.Spec.Alternatives {
 		for _, next := range p.next.Spec.Alternatives {
-			if readsElsewhere(old.Path.Text, next.Path.Text, "{"+name+"}") {
+			if parameterMoved(old.Path.Text, next.Path.Text, "{"+name+"}") {
 				isSamePath := func(a, b match.Alternative) bool { return a.Path.Text == b.Path.Text }
 				return !slices.EqualFunc(p.old.Spec.Alternatives, p.next.Spec.Alternatives, isSamePath)
 			}
@@ -57,16 +57,16 @@ func (p pair) movesParameter(name string) bool {
 	return false
 }
 
-// readsElsewhere tells whether two patterns may cover one path, and have a parameter in different places.
-func readsElsewhere(a, b, parameter string) (isElsewhere bool) {
+// parameterMoved tells whether two patterns may cover one path, and have a parameter in different places.
+func parameterMoved(a, b, parameter string) (hasMoved bool) {
 	x, y := strings.Split(a, "/"), strings.Split(b, "/")
 	for i := range min(len(x), len(y)) {
 		if !strings.Contains(x[i]+y[i], "{") && !strings.EqualFold(x[i], y[i]) {
 			return false
 		}
-		isElsewhere = isElsewhere || x[i] != y[i] && strings.Contains(x[i]+y[i], parameter)
+		hasMoved = hasMoved || x[i] != y[i] && strings.Contains(x[i]+y[i], parameter)
 	}
-	return isElsewhere
+	return hasMoved
 }
 
 // warnOfPossibleRenames warns of each added policy whose owner also removes one. If more than the name changes, nothing

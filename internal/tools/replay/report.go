@@ -59,7 +59,7 @@ type Step struct{ Requests, Denied int }
 // Policy is the result for one policy.
 type Policy struct {
 	EndpointID string `json:"endpoint_id"`
-	// IsShadow is true if its denials are only those that it would make.
+	// IsShadow is true in shadow mode. Denied then counts what the policy would deny.
 	IsShadow   bool `json:"shadow,omitempty"`
 	Requests   int  `json:"requests"`
 	Denied     int  `json:"denied"`
