@@ -97,15 +97,6 @@ func (c *explainCmd) print(s *streams, e *describe.Explanation, set *policy.Set,
 	return err
 }
 
-// load returns the domain.
-func (c *domainFlags) load(s *streams) (*policy.Domain, error) {
-	set, err := loadLimits(s, limitFiles(), c.Policies)
-	if err != nil {
-		return nil, err
-	}
-	return c.choose(set)
-}
-
 // loadValidTeams loads policies for a look-up, which the errors of a team must not prevent for all others.
 func loadValidTeams(s *streams, paths []string) (*policy.Set, error) {
 	set, err := policy.LoadAs(limitFiles(), paths...)

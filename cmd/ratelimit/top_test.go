@@ -63,13 +63,13 @@ func TestTop_MergesReplicasAndResolvesNames(t *testing.T) {
 }
 
 func TestTop_ResolvesPairsAndOddValues(t *testing.T) {
-	flags := domainFlags{Policies: []string{policyFile(t, `domain: d
+	flags := sourceFlags{domainFlags: domainFlags{Policies: []string{policyFile(t, `domain: d
 shard_by: [tenant]
 policies:
   - {endpoint_id: a, descriptor: [{key: tenant}, {key: user}], token_bucket: {rate: 1/s}, fail_mode: fail_closed}
   - {endpoint_id: b, descriptor: [{key: p, value: 'a\*'}, {key: tenant}], token_bucket: {rate: 1/s}, fail_mode: fail_closed}
   - {endpoint_id: c, descriptor: [{key: tenant, value: big}], token_bucket: {rate: 1/s}, fail_mode: fail_closed}
-`)}}
+`)}}}
 	domain, err := flags.load(&streams{err: t.Output()})
 	if err != nil {
 		t.Fatal(err)

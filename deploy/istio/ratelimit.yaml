@@ -321,7 +321,7 @@ spec:
           response_headers_to_add:
           - header: {key: retry-after, value: "%CEL('1')%"}
           - header: {key: grpc-retry-pushback-ms, value: "%CEL(('content-type' in request.headers ? request.headers['content-type'] : '').startsWith('application/grpc') ? ('1000') : '')%"}
-          - header: {key: grpc-status-details-bin, value: "%CEL(('content-type' in request.headers ? request.headers['content-type'] : '').startsWith('application/grpc') ? ('CAgSEmxvY2FsX3JhdGVfbGltaXRlZBoyCih0eXBlLmdvb2dsZWFwaXMuY29tL2dvb2dsZS5ycGMuUmV0cnlJbmZvEgYKBAgBEAA') : '')%"}
+          - header: {key: grpc-status-details-bin, value: "%CEL(('content-type' in request.headers ? request.headers['content-type'] : '').startsWith('application/grpc') ? ('CAgSEmxvY2FsX3JhdGVfbGltaXRlZBowCih0eXBlLmdvb2dsZWFwaXMuY29tL2dvb2dsZS5ycGMuUmV0cnlJbmZvEgQKAggB') : '')%"}
           rate_limits:
           - actions:
             - metadata: {descriptor_key: "endpoint_id", metadata_key: {key: "envoy.filters.http.rbac", path: [{key: "ratelimit_late_fallback1_shadow_effective_policy_id"}]}}

@@ -7,7 +7,11 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/genproto/googleapis/rpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/durationpb"
 )
 
 // LongWait is the longest that a gRPC client is asked to wait. One that waited longer would report DEADLINE_EXCEEDED,
@@ -65,16 +69,11 @@ const maxMessage = 1024
 // Details returns the value of DetailsHeader: a google.rpc.Status with a google.rpc.RetryInfo. Clients prefer its
 // message to grpc-message.
 func Details(code Code, message string, wait time.Duration) string {
-	number := func(b []byte, field protowire.Number, n uint64) []byte {
-		return protowire.AppendVarint(protowire.AppendTag(b, field, protowire.VarintType), n)
-	}
-	text := func(b []byte, field protowire.Number, value []byte) []byte {
-		return protowire.AppendBytes(protowire.AppendTag(b, field, protowire.BytesType), value)
-	}
-	message = strings.ToValidUTF8(message[:min(len(message), maxMessage)], "")
-	duration := number(number(nil, 1, uint64(wait/time.Second)), 2, uint64(wait%time.Second))
-	retryInfo := text(nil, 1, duration)
-	detail := text(text(nil, 1, []byte("type.googleapis.com/google.rpc.RetryInfo")), 2, retryInfo)
-	status := text(text(number(nil, 1, uint64(code)), 2, []byte(message)), 3, detail)
-	return base64.RawStdEncoding.EncodeToString(status)
+	// Neither call can fail, because the only text is valid UTF-8.
+	retry, _ := anypb.New(&errdetails.RetryInfo{RetryDelay: durationpb.New(wait)})
+	encoded, _ := proto.Marshal(&status.Status{
+		Code: int32(code), Message: strings.ToValidUTF8(message[:min(len(message), maxMessage)], ""),
+		Details: []*anypb.Any{retry},
+	})
+	return base64.RawStdEncoding.EncodeToString(encoded)
 }

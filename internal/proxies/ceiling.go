@@ -33,8 +33,8 @@ type OutageLimit struct {
 	// HasAllowlist is true if the policy has allowlisted clients. In an outage, the proxy limits those too.
 	HasAllowlist bool
 
-	// sufficient has Ceiling, and the others that would do as well.
-	sufficient []Ceiling
+	// alternatives are other ceilings that would do as well.
+	alternatives []Ceiling
 }
 
 // OutageLimits returns one for each enforced policy with match or per that fails open, in the order of their IDs.
@@ -78,8 +78,9 @@ func refinementsOf(d Domain) map[*policy.Policy][]*policy.Policy {
 
 func outageLimitOf(d Domain, p *policy.Policy, refinements []*policy.Policy) OutageLimit {
 	summary := d.SummarizeOverrides(p)
-	l := OutageLimit{Policy: p, sufficient: ceilingsOf(p, summary.Highest)}
-	l.Ceiling, l.HasAllowlist = l.sufficient[0], summary.HasAllowlist || d.SummarizeOverrides(nil).HasAllowlist
+	ceilings := ceilingsOf(p, summary.Highest)
+	l := OutageLimit{Policy: p, Ceiling: ceilings[0], alternatives: ceilings[1:]}
+	l.HasAllowlist = summary.HasAllowlist || d.SummarizeOverrides(nil).HasAllowlist
 	for _, other := range refinements {
 		summary := d.SummarizeOverrides(other)
 		l.HasAllowlist = l.HasAllowlist || summary.HasAllowlist || other.Kind() == policy.Admitting
@@ -89,8 +90,7 @@ func outageLimitOf(d Domain, p *policy.Policy, refinements []*policy.Policy) Out
 	}
 	if rate := p.Endpoint.Fallback; rate.Period > 0 && l.Burst > 0 {
 		l.Ceiling = ceilingOf(limit.NewTokenBucket(max(1, rate.Micro/rate.Period)*limit.Micro, rate))
-		l.CountsRequests, l.IsForAllKeys = true, true
-		l.sufficient = []Ceiling{l.Ceiling}
+		l.CountsRequests, l.IsForAllKeys, l.alternatives = true, true, nil
 	}
 	return l
 }
@@ -145,16 +145,17 @@ func (c Ceiling) raisedTo(other Ceiling) Ceiling {
 }
 
 func (l *OutageLimit) raiseTo(other Ceiling) {
-	for i, c := range l.sufficient {
-		l.sufficient[i] = c.raisedTo(other)
+	l.Ceiling = l.raisedTo(other)
+	for i, c := range l.alternatives {
+		l.alternatives[i] = c.raisedTo(other)
 	}
-	l.Ceiling = l.sufficient[0]
 }
 
 // isMetBy tells whether a proxy with this ceiling denies no client within the limits, and all if those allow nothing.
 func (l *OutageLimit) isMetBy(has Ceiling) bool {
-	return slices.ContainsFunc(l.sufficient, func(needed Ceiling) bool {
+	meets := func(needed Ceiling) bool {
 		return has.raisedTo(needed) == has && has.CountsRequests == needed.CountsRequests &&
 			(has.Burst == 0) == (needed.Burst == 0)
-	})
+	}
+	return meets(l.Ceiling) || slices.ContainsFunc(l.alternatives, meets)
 }

@@ -92,7 +92,7 @@ func (s *Server) newGRPC() error {
 	}
 	s.shedding = telemetry.NewShedding(s.registry, s.log)
 	calls := intake.Config{
-		MaxBytes: s.cfg.CallBytes, ExpectsEnds: s.expectsEnds.Load, OnShed: s.shedding.Count, RoundTrips: s.store.roundTrips,
+		MaxBytes: s.cfg.CallBytes, ExpectsEnds: s.expectsEnds.Load, OnShed: s.shedding.Count, RoundTrips: s.roundTrips,
 	}
 	options := append(GRPCOptions(calls, config),
 		grpc.ChainUnaryInterceptor(append(interceptors, recovery.Unary)...),

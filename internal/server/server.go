@@ -35,6 +35,7 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/internal/intake"
 	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/internal/rlqs"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
@@ -59,6 +60,7 @@ type Server struct {
 	policies   *policy.Source
 	configured chan struct{} // closed when there are policies
 	store      Store
+	roundTrips *intake.RoundTrips
 	guard      *failure.Guard
 	server     *rls.Server
 	quotas     *rlqs.Server
@@ -115,7 +117,7 @@ func New(cfg Config) (*Server, error) {
 	if cfg.DropIn != nil {
 		s.store.Store = s.withSecondKeys(s.store.Store)
 	}
-	s.background = builder.background
+	s.background, s.roundTrips = builder.background, &builder.roundTrips
 	limiter := emergency.NewSized(cfg.Store.BucketBytes)
 	parts, err := s.newGuard(limiter)
 	if err != nil {

@@ -25,8 +25,6 @@ type Store struct {
 	breaker *failure.Breaker // nil in memory, which cannot fail, and for a Cluster, where each shard has one
 	memory  *memstore.Store  // nil with Redis
 	state   func(*statePage) // adds what /state shows of it
-
-	roundTrips *intake.RoundTrips
 }
 
 // OpenStore opens a store without a server, a log or metrics. It connects in the background, until stop is called.
@@ -76,18 +74,11 @@ type storeBuilder struct {
 	traces   *telemetry.Traces // nil unless tracing is on
 
 	background []func(context.Context) // what the caller of open must run while it uses the store
-	roundTrips *intake.RoundTrips
+	roundTrips intake.RoundTrips
 }
 
 // open makes the store. Nothing is connected before it runs.
 func (b *storeBuilder) open() (Store, error) {
-	b.roundTrips = new(intake.RoundTrips)
-	store, err := b.openTopology()
-	store.roundTrips = b.roundTrips
-	return store, err
-}
-
-func (b *storeBuilder) openTopology() (Store, error) {
 	switch redis := b.cfg.Redis; redis.URL.Topology {
 	case redisconn.Cluster:
 		return b.openCluster(redis)
