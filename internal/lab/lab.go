@@ -26,6 +26,8 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"runtime"
+	"syscall"
 	"time"
 )
 
@@ -69,6 +71,12 @@ func reserve(addr string) error {
 
 // IsFree is whether nothing listens on the TCP address addr now.
 func IsFree(addr string) bool {
+	// A child that is forked meanwhile would keep the port until it has started its program. On other systems,
+	// net.Listen takes this lock itself, and taking it twice could deadlock.
+	if runtime.GOOS == "linux" {
+		syscall.ForkLock.RLock()
+		defer syscall.ForkLock.RUnlock()
+	}
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
 		return false

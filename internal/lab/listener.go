@@ -23,9 +23,14 @@ type Listener struct {
 	dials  []time.Time
 }
 
-// Listen returns a Listener that has its port, and accepts nothing before Accept. The caller must Close it.
+// Listen returns a Listener that has its port, and accepts nothing before Accept. The caller must Close it. The port
+// is reserved, so that a client of a closed Listener reaches no other server.
 func Listen() (*Listener, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	addrs, err := FreeAddresses(1)
+	if err != nil {
+		return nil, err
+	}
+	l, err := net.Listen("tcp", addrs[0])
 	if err != nil {
 		return nil, fmt.Errorf("lab: %w", err)
 	}

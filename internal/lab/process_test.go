@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"os"
+	"os/exec"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -137,4 +139,29 @@ func awaitTail(t *testing.T, p *lab.Process, want string) {
 func alive(p *lab.Process) bool {
 	other, err := os.FindProcess(p.PID())
 	return err == nil && other.Signal(syscall.Signal(0)) == nil
+}
+
+// FreeAddresses tries each port by listening on it. No child may inherit that socket, or the caller cannot listen.
+func TestFreeAddresses_AreFreeWhileChildrenStart(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithCancel(t.Context())
+	var children sync.WaitGroup
+	defer children.Wait()
+	defer cancel()
+	for range 4 {
+		children.Go(func() {
+			for ctx.Err() == nil {
+				_ = exec.Command("true").Run()
+			}
+		})
+	}
+	addrs, err := lab.FreeAddresses(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range 3000 {
+		if !lab.IsFree(addrs[0]) {
+			t.Fatalf("the port is in use after %d tries", i)
+		}
+	}
 }

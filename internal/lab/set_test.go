@@ -93,9 +93,11 @@ func TestSet_CloseEndsEveryProcess(t *testing.T) {
 		}
 	}
 	for _, n := range s.Nodes() {
-		if n.Running() || !lab.IsFree(n.Direct()) || !lab.IsFree(n.Addr()) {
+		if n.Running() || !lab.IsFree(n.Direct()) {
 			t.Errorf("%s is still there", n.Name())
 		}
+		// The proxy listens in this process. A child that another test is just starting has a copy of its socket.
+		labtest.Eventually(t, "the proxy of "+n.Name()+" to free its port", func() bool { return lab.IsFree(n.Addr()) })
 	}
 	if err := s.Node("redis-0").Restart(within(t)); err == nil {
 		t.Error("a node of a closed set starts")

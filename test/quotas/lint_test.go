@@ -148,7 +148,7 @@ func (e envoy) await(t *testing.T, status, n int) {
 // afterAnAssignment returns an Envoy whose assignment has ended. Those of the service last too long for a test.
 func afterAnAssignment(t *testing.T, filter string) envoy {
 	t.Helper()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	listener, err := net.Listen("tcp", kit.Address(t)) // Envoy goes on calling it after the server has stopped.
 	if err != nil {
 		t.Fatal(err)
 	}
