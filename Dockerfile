@@ -1,6 +1,6 @@
 # The service as an image of one static program: no shell, no package manager, no root.
 #
-#   docker build --target ratelimit --build-arg VERSION="$(git describe --tags --always --dirty)" -t ratelimit .
+#   docker build --pull --target ratelimit --build-arg VERSION="$(git describe --tags --always --dirty)" -t ratelimit .
 #
 # Targets: ratelimit (the product), trial (stand-in backends and keys for docker-compose.yaml). Each has a twin,
 # ratelimit-prebuilt and trial-prebuilt, that takes the program from .cache/bin instead of building it, for where the
@@ -38,7 +38,7 @@ ENV CGO_ENABLED=0
 # What `ratelimit version` says. The build has no .git to find it out.
 ARG VERSION=unknown
 RUN go build -trimpath -ldflags "-s -w -X main.version=${VERSION}" -o /out/ratelimit ./cmd/ratelimit \
- && go build -trimpath -ldflags '-s -w' -o /out/trial ./tools/trial
+ && go -C tools build -trimpath -ldflags '-s -w' -o /out/trial ./trial
 
 FROM scratch AS trial
 COPY --from=build /out/trial /trial

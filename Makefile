@@ -2,8 +2,9 @@
 
 GO            ?= go
 GOLANGCI_LINT := github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0
-ACTIONLINT    := github.com/rhysd/actionlint/cmd/actionlint@v1.7.7
+ACTIONLINT    := github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
 GOTESTSUM     := gotest.tools/gotestsum@v1.13.0
+GOVULNCHECK   := golang.org/x/vuln/cmd/govulncheck@v1.10.0
 ENVOY_GATEWAY := github.com/envoyproxy/gateway/cmd/envoy-gateway@v1.9.1
 ISTIOD        := istio.io/istio/pilot/cmd/pilot-discovery@v0.0.0-20260827124520-eed52ebb66ad
 CONTOUR       := github.com/projectcontour/contour@v1.33.8
@@ -15,34 +16,50 @@ FOR           ?= 10m
 POLICIES      ?= docs/guides/per-user.yaml
 
 BIN  := .cache/bin
+# What only tests and developers need has modules of its own, so that it stays out of the builds of embedders.
+MODULES := . tools test/deploy
 
 # `make test` runs every test without a build tag. A test that must stay out of it has one of these:
-#   slow           it takes long, or needs more than Redis and Envoy. `make test-all` runs it
-#   alone          it measures times, which other tests would lengthen. `make test-all` runs it last, if it names the package
+#   slow           it takes long, or needs more than Redis and Envoy. `make gate` runs it
+#   alone          it measures times, which other tests would lengthen. It needs a step of its own in `make test-all`
 #   controlplane   it needs a control plane that takes ten minutes to build, and has a target of its own
 # test/arch checks that the targets reach every test.
 TAGS := slow,alone,controlplane
 # This is `go test`, with a line for each package as soon as that is done.
-TEST := $(BIN)/gotestsum --format pkgname --format-hide-empty-pkg --hide-summary skipped --
-# The race detector runs the product's own tests a second time. It would only slow down these, which use one goroutine.
+TEST := $(abspath $(BIN))/gotestsum --format pkgname --format-hide-empty-pkg --hide-summary skipped --
+# Tests under a control plane take minutes, so they show their progress.
+SCENES := $(abspath $(BIN))/gotestsum --format standard-verbose -- -tags controlplane -count 1
+# Most tests wait for Redis or Envoy, so more of them run at a time than a small machine has cores.
+WAITING := -shuffle=on -p 4 -parallel 4
+RACE    := GORACE=atexit_sleep_ms=0 $(TEST) -race -shuffle=on
+# The race detector runs the product's own tests a second time. The gate has the packages in which the goroutines of
+# requests meet. SEQUENTIAL are those with one goroutine, which it would only slow down.
+CONCURRENT := ./internal/intake ./internal/proxies ./internal/redis/... ./internal/rlqs ./internal/server ./internal/telemetry \
+              ./internal/top ./pkg/emergency ./pkg/failure ./pkg/memstore ./pkg/rls
 SEQUENTIAL := ./internal/chart ./internal/match ./internal/tools/generate ./internal/tools/lint ./internal/tools/yamledit \
               ./internal/yamlfile ./pkg/limit ./pkg/policy
-CONCURRENT  = $(filter-out $(shell $(GO) list $(SEQUENTIAL)),$(shell $(GO) list ./cmd/... ./internal/... ./pkg/...))
+OTHERS      = $(filter-out $(shell $(GO) list $(CONCURRENT) $(SEQUENTIAL)),$(shell $(GO) list ./cmd/... ./internal/... ./pkg/...))
+
+# Each step is a target that also runs alone. scripts/steps.sh goes on after a failure, and sums up at the end.
+CHECKS     := pages gofmt vet lint tidy api cross workflows
+GATE_TESTS := test-slow test-tools test-deploy test-race test-race-reload
+MORE_TESTS := test-race-others test-fuzz test-model test-model-embedded test-simulation test-old-envoy test-drill test-trial
 
 .DEFAULT_GOAL := help
-.PHONY: help run try quick test test-all check build lint vet tidy api cross workflows fmt docs contour gateway istio kubernetes bench matrix microbench fuzz simulate image compose release clean
+.PHONY: help run try build quick test check gate test-all ci $(CHECKS) $(GATE_TESTS) $(MORE_TESTS) vulnerabilities fmt docs \
+        contour gateway istio kubernetes bench matrix microbench fuzz simulate image compose release clean
 
 help: ## Show this list
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | awk -F'\t' '{printf "  make %-10s %s\n", $$1, $$2}'
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | awk -F'\t' '{printf "  make %-15s %s\n", $$1, $$2}'
 
 run: build ## Try it: service, Envoy and backends on this machine; REDIS=1 keeps the limits in Redis, QUOTAS=1 shows quotas
 	@scripts/envoy.sh >/dev/null
-	@$(GO) build -o $(BIN)/trial ./tools/trial
+	@$(GO) -C tools build -o $(abspath $(BIN))/trial ./trial
 	@exec $(BIN)/trial run --ratelimit $(BIN)/ratelimit $(if $(REDIS),--redis) $(if $(QUOTAS),--quotas deploy/envoy/quotas.yaml)
 
 try: build ## Run Envoy, the service and a backend with POLICIES=file-or-directory, as the guides do; REDIS=1 adds Redis
 	@scripts/envoy.sh >/dev/null
-	@$(GO) build -o $(BIN)/trial ./tools/trial
+	@$(GO) -C tools build -o $(abspath $(BIN))/trial ./trial
 	@exec $(BIN)/trial try --ratelimit $(BIN)/ratelimit --policies "$(POLICIES)" $(if $(REDIS),--redis)
 
 build: ## Build the service into .cache/bin
@@ -51,37 +68,94 @@ build: ## Build the service into .cache/bin
 quick: $(BIN)/gotestsum ## Run the tests for daily work, in about a minute; those that need Redis only if it is installed
 	$(TEST) -short ./cmd/... ./internal/... ./pkg/... ./scripts/...
 
-# Most tests wait for Redis or Envoy, so more of them run at a time than a small machine has cores.
 test: $(BIN)/gotestsum ## Run the main tests, on real Redis and Envoy; needs Go, Python, Redis and curl, and no root
 	scripts/needs.sh redis-server redis-cli curl
 	scripts/envoy.sh
-	$(TEST) -shuffle=on -p 4 -parallel 4 ./...
+	$(TEST) $(WAITING) ./...
+	cd tools && $(TEST) $(WAITING) ./...
 
-test-all: export GORACE = atexit_sleep_ms=0
-test-all: $(BIN)/gotestsum $(BIN)/helm ## Run those, the slow ones, the race detector and fuzzing; needs Docker, Prometheus, Chromium and namespaces
-	scripts/needs.sh redis-server redis-cli curl gcc jq ip promtool chromium dockerd docker-compose
-	scripts/envoy.sh
-	$(TEST) -tags slow -shuffle=on -timeout 15m ./...
-	@echo "The tests of cmd, internal and pkg, with the race detector"
-	@$(TEST) -tags slow -race -shuffle=on -timeout 20m -skip Fit100Columns $(CONCURRENT)
-	$(TEST) -race -shuffle=on -run 'TestSource|TestLoad' ./pkg/policy
-	scripts/fuzz.sh 2000x blind # a count: at the end of a duration, Go sometimes reports its own deadline as a failure
-	$(TEST) ./test/model -run TestGeneratedHistories/embedded -steps 30000
+check: ## Check the docs, formatting, vet, lint, go.mod, the exported Go API on other systems too, GitHub workflows
+	@scripts/steps.sh $(CHECKS)
+
+gate: ## Before a push: the checks, the main and the slow tests, and the race detector; needs Docker, Prometheus and namespaces
+	@scripts/steps.sh $(CHECKS) $(GATE_TESTS)
+
+test-all: ## Run the tests of the gate, and also fuzzing, long random runs, the oldest Envoy and the drills; needs Chromium too
+	@scripts/steps.sh $(GATE_TESTS) $(MORE_TESTS)
+
+ci:
+	@scripts/steps.sh $(CHECKS) $(GATE_TESTS) $(MORE_TESTS) gateway kubernetes
+
+.PHONY: programs
+$(GATE_TESTS) $(MORE_TESTS): $(BIN)/gotestsum programs
+programs:
+	@scripts/needs.sh redis-server redis-cli curl gcc jq ip
+	@scripts/envoy.sh >/dev/null
+
+# This includes all tests of `make test`.
+test-slow:
+	scripts/needs.sh dockerd docker-compose
+	$(TEST) -tags slow $(WAITING) -timeout 15m ./...
+
+test-tools:
+	cd tools && $(TEST) -tags slow $(WAITING) ./...
+
+test-deploy: $(BIN)/helm
+	scripts/needs.sh promtool
+	cd test/deploy && $(TEST) -tags slow $(WAITING) ./...
+
+test-race:
+	$(RACE) -tags slow -p 3 -timeout 15m $(CONCURRENT)
+
+test-race-reload:
+	$(RACE) -run 'TestSource|TestLoad' ./pkg/policy
+
+test-race-others:
+	@$(RACE) -tags slow -timeout 15m -skip Fit100Columns $(OTHERS)
+
+# A count: at the end of a duration, Go sometimes reports its own deadline as a failure.
+test-fuzz:
+	scripts/fuzz.sh 2000x blind
+
+test-model:
 	$(TEST) ./test/model -skip TestGeneratedHistories/embedded -steps 20000
-	$(GO) test ./test/simulation -run TestSeeds -seed 100 -seeds 500
-	ENVOY=$$(scripts/envoy.sh 1.36.4) $(TEST) -tags slow -count 1 -parallel 4 ./test/generate # the oldest that generate supports
-	$(TEST) -tags alone -race -shuffle=on -timeout 15m -p 1 -parallel 1 ./test/drill ./tools/trial
 
-check: vet lint tidy api cross workflows ## Vet, lint, formatting, go.mod, the exported Go API on other systems too, GitHub workflows
+test-model-embedded:
+	$(TEST) ./test/model -run TestGeneratedHistories/embedded -steps 30000
+
+test-simulation:
+	$(TEST) ./test/simulation -run TestSeeds -seed 100 -seeds 500
+
+# This is the oldest Envoy that generate supports.
+test-old-envoy:
+	ENVOY=$$(scripts/envoy.sh 1.36.4) $(TEST) -tags slow -count 1 -parallel 4 ./test/generate
+
+test-drill:
+	$(RACE) -tags alone -timeout 15m -parallel 1 ./test/drill
+
+test-trial:
+	scripts/needs.sh chromium
+	cd tools && $(RACE) -tags alone -timeout 15m -parallel 1 ./trial
+
+# $(call each,COMMAND) runs a command in every module, and fails if it has failed in any.
+each = status=0; for module in $(MODULES); do (cd $$module && $(1)) || status=1; done; exit $$status
+
+pages:
+	$(GO) test ./test/arch ./test/excerpt -run 'Documents|Reference|Excerpts'
+
+# The linter's gofumpt has the printer of another Go version, which aligns some tables differently. If the two disagree,
+# an empty line in the table ends that.
+gofmt:
+	@! "$$($(GO) env GOROOT)/bin/gofmt" -l $(wildcard */) | sed 's/$$/: run gofmt -w/' | grep .
 
 vet:
-	$(GO) vet -tags $(TAGS) ./...
+	$(call each,$(GO) vet -tags $(TAGS) ./...)
 
 lint: $(BIN)/golangci-lint
-	$(BIN)/golangci-lint run ./...
+	$(call each,$(abspath $(BIN))/golangci-lint run ./...)
 
 tidy:
-	$(GO) mod tidy -diff
+	$(call each,$(GO) mod tidy -diff)
 	$(GO) mod verify
 
 api:
@@ -99,8 +173,12 @@ workflows: $(BIN)/actionlint
 fmt: $(BIN)/golangci-lint ## Format the code
 	$(BIN)/golangci-lint fmt ./...
 
+vulnerabilities: ## Look for known vulnerabilities in the service, its libraries and Go; needs Go's online database
+	$(GO) run $(GOVULNCHECK) ./cmd/... ./pkg/...
+
 docs: $(BIN)/helm ## Write what is generated: tables in docs/, deploy/istio, and deploy/kubernetes from the Helm chart
-	$(GO) test -tags slow ./cmd/ratelimit ./internal/telemetry ./pkg/failure ./test/deploy -run 'Reference|Catalogue|Causes|Table|Manifests' -update
+	$(GO) test -tags slow ./cmd/ratelimit ./internal/telemetry ./pkg/failure -run 'Reference|Catalogue|Causes|Table|Manifests' -update
+	$(GO) -C test/deploy test -tags slow -run Manifests -update
 
 # Rebuilt when the Makefile, and so perhaps the pinned version, changes. It takes a minute or two, once.
 $(BIN)/golangci-lint: Makefile
@@ -121,27 +199,27 @@ $(BIN)/helm: Makefile
 	@touch $@
 
 # PEER=/path/to/ratelimit runs them with envoyproxy/ratelimit, GATEWAY_FLAGS='-run Gateway/Redis' only some.
-gateway: $(BIN)/envoy-gateway ## Run the tests under a real Envoy Gateway, which is built once, in ten minutes
+gateway: $(BIN)/gotestsum $(BIN)/envoy-gateway ## Run the tests under a real Envoy Gateway, which is built once, in ten minutes
 	scripts/needs.sh redis-server ip
-	$(GO) test -tags controlplane -count 1 $(GATEWAY_FLAGS) ./test/gateway
+	$(SCENES) $(GATEWAY_FLAGS) ./test/gateway
 
 # Not rebuilt when the Makefile changes: remove it after a change of its version.
 $(BIN)/envoy-gateway:
 	GOBIN=$(abspath $(BIN)) $(GO) install $(ENVOY_GATEWAY)
 
-# ISTIO_FLAGS='-v -run Istio/Both' runs only some.
-istio: $(BIN)/pilot-discovery ## Run the generated resources under a real istiod, which is built once, in ten minutes
+# ISTIO_FLAGS='-run Istio/Both' runs only some.
+istio: $(BIN)/gotestsum $(BIN)/pilot-discovery ## Run the generated resources under a real istiod, which is built once, in ten minutes
 	scripts/needs.sh redis-server ip iptables
-	$(GO) test -tags controlplane -count 1 $(ISTIO_FLAGS) ./test/istio
+	$(SCENES) $(ISTIO_FLAGS) ./test/istio
 
 # Istio 1.31. Not rebuilt when the Makefile changes: remove it after a change of its version.
 $(BIN)/pilot-discovery:
 	CGO_ENABLED=0 GOBIN=$(abspath $(BIN)) $(GO) install -tags vtprotobuf,disable_pgv $(ISTIOD)
 
-# CONTOUR_FLAGS='-v -run Contour/Limits' runs only some. Contour 1.33 comes with Envoy 1.38.
-contour: $(BIN)/contour .cache/contour/crds.yaml ## Run the generated settings under a real Contour, which is built once; needs micromamba
+# CONTOUR_FLAGS='-run Contour/Limits' runs only some. Contour 1.33 comes with Envoy 1.38.
+contour: $(BIN)/gotestsum $(BIN)/contour .cache/contour/crds.yaml ## Run the generated settings under a real Contour, which is built once; needs micromamba
 	scripts/needs.sh redis-server ip
-	ENVOY=$$(scripts/envoy.sh 1.38.3) $(GO) test -tags controlplane -count 1 -exec $(abspath test/contour/network.sh) $(CONTOUR_FLAGS) ./test/contour
+	ENVOY=$$(scripts/envoy.sh 1.38.3) $(SCENES) -exec $(abspath test/contour/network.sh) $(CONTOUR_FLAGS) ./test/contour
 
 # These two are not rebuilt when the Makefile changes: remove them after a change of a version.
 $(BIN)/contour:
@@ -152,9 +230,9 @@ $(BIN)/contour:
 	cp "$$($(GO) env GOMODCACHE)/$(CONTOUR)/examples/contour/01-crds.yaml" $@
 
 # KUBERNETES_FLAGS='-run /SideBySide/EnvoyGateway' runs only some. CONTRIBUTING.md says how to get a shell in the cluster.
-kubernetes: build $(BIN)/helm $(BIN)/envoy-gateway $(BIN)/kube-router ## Try the chart and Envoy Gateway in a real Kubernetes; needs root
+kubernetes: build $(BIN)/gotestsum $(BIN)/helm $(BIN)/envoy-gateway $(BIN)/kube-router ## Try the chart and Envoy Gateway in a real Kubernetes; needs root
 	test/kubernetes/prepare.sh
-	$(GO) test -tags controlplane -count 1 -v -parallel 4 -timeout 20m -exec $(abspath test/kubernetes/cluster.sh) $(KUBERNETES_FLAGS) ./test/kubernetes
+	$(SCENES) -parallel 4 -timeout 20m -exec $(abspath test/kubernetes/cluster.sh) $(KUBERNETES_FLAGS) ./test/kubernetes
 
 $(BIN)/kube-router:
 	GOBIN=$(abspath $(BIN)) $(GO) install $(KUBE_ROUTER)
@@ -163,16 +241,17 @@ $(BIN)/kube-router:
 # BENCH_FLAGS='-only latency' measures less. '-only flood' is bursts, overload and bystander; '-subject this' floods one service.
 bench: build ## Measure latency, throughput, outages and floods (20 minutes) into docs/internals/benchmarks.md
 	scripts/needs.sh redis-server
-	@$(GO) build -o $(BIN)/bench ./tools/bench && exec $(BIN)/bench $(BENCH_FLAGS)
+	@$(GO) -C tools build -o $(abspath $(BIN))/bench ./bench && exec $(BIN)/bench $(BENCH_FLAGS)
 
 # MATRIX_FLAGS='-only sentinel' plays a part of it.
 matrix: build ## Break Redis in every way, alone, under Sentinels and as a Cluster (10 minutes), into docs/internals/failure-matrix.md
 	scripts/needs.sh redis-server
-	@$(GO) build -o $(BIN)/matrix ./tools/matrix && exec $(BIN)/matrix $(MATRIX_FLAGS)
+	@$(GO) -C tools build -o $(abspath $(BIN))/matrix ./matrix && exec $(BIN)/matrix $(MATRIX_FLAGS)
 
 microbench: ## Run the benchmarks of single functions, and count the instructions of Redis and Envoy for a request
 	scripts/needs.sh redis-server valgrind
-	$(GO) test -run '^$$' -bench . -benchmem ./cmd/... ./internal/... ./pkg/... ./scripts/... ./tools/bench
+	$(GO) test -run '^$$' -bench . -benchmem ./cmd/... ./internal/... ./pkg/... ./scripts/...
+	$(GO) -C tools test -run '^$$' -bench . -benchmem ./bench
 
 fuzz: ## Run every fuzz target for FUZZTIME (20s) each
 	scripts/fuzz.sh $(FUZZTIME)
@@ -182,8 +261,8 @@ simulate: ## Play new random histories of failures for FOR (10m), or SEEDS of th
 	scripts/needs.sh redis-server
 	$(GO) -C test/simulation test -run TestSeeds -timeout 0 -seed 0 $(if $(SEEDS),-seeds $(SEEDS),-for $(FOR))
 
-image: ## Build the container image
-	docker build --target ratelimit --build-arg VERSION=$(VERSION) -t $(IMAGE) .
+image: ## Build the container image, with the newest patch of Go
+	docker build --pull --target ratelimit --build-arg VERSION=$(VERSION) -t $(IMAGE) .
 
 # Docker has Compose as a plugin (docker compose) or as a program of its own (docker-compose).
 COMPOSE = $(shell docker compose version >/dev/null 2>&1 && echo docker compose || echo docker-compose)

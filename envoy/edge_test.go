@@ -20,7 +20,7 @@ import (
 	"github.com/honestlimit/ratelimit/envoy"
 	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/test/labtest"
-	"github.com/honestlimit/ratelimit/tools/standin"
+	"github.com/honestlimit/ratelimit/test/standin"
 )
 
 // wait is the longest time that these tests wait for something. All of it takes about a second.

@@ -14,16 +14,16 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with: {fetch-depth: 0, persist-credentials: false}
       - name: Check that the tag is the chart's version
         run: |
           grep -Fx "version: ${GITHUB_REF_NAME#v}" deploy/helm/ratelimit/Chart.yaml
           grep -Fx "appVersion: ${GITHUB_REF_NAME#v}" deploy/helm/ratelimit/Chart.yaml
-      - uses: actions/setup-go@v5
-        with: {go-version-file: go.mod, cache: false}
+      - uses: actions/setup-go@v7
+        with: {go-version: "1.26", check-latest: true, cache: false}
       - run: sudo scripts/needs.sh buildah skopeo redis-server redis-cli
-      - run: make test
+      - run: make vulnerabilities test
       - run: make release VERSION="$GITHUB_REF_NAME"
       - name: Publish
         env:

@@ -14,12 +14,12 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
-      - uses: actions/setup-go@v5
-        with: {go-version-file: go.mod}
+      - uses: actions/setup-go@v7
+        with: {go-version: "1.26", check-latest: true}
       - run: sudo scripts/needs.sh redis-server
       - run: make simulate FOR=40m
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with: {name: findings, path: .cache/findings, include-hidden-files: true}

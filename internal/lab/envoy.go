@@ -64,14 +64,14 @@ func EnvoyProgram(ctx context.Context) (string, error) {
 	return strings.TrimSpace(string(path)), nil
 }
 
-// Root is the directory of the checkout: the nearest one upwards from the working directory that holds go.mod.
+// Root is the directory of the checkout: the nearest one upwards from the working directory that has cmd/ratelimit.
 func Root() (string, error) {
 	dir, err := os.Getwd()
 	if err != nil {
 		return "", fmt.Errorf("lab: %w", err)
 	}
 	for {
-		_, err := os.Stat(filepath.Join(dir, "go.mod"))
+		_, err := os.Stat(filepath.Join(dir, "cmd", "ratelimit"))
 		if err == nil {
 			return dir, nil
 		}
@@ -80,7 +80,7 @@ func Root() (string, error) {
 		}
 		parent := filepath.Dir(dir)
 		if parent == dir {
-			return "", errors.New("lab: the working directory is not inside the checkout: no go.mod above it")
+			return "", errors.New("lab: the working directory is not inside the checkout: no cmd/ratelimit above it")
 		}
 		dir = parent
 	}

@@ -158,6 +158,7 @@ func TestOverrides_WithoutEffectGetAWarningWithTheirLine(t *testing.T) {
 		"- {when: {tenant: s3cret}, always: deny}\noverride_count: 1": "write it before overrides",
 
 		plan + customer + customer: "",
+
 		customer + strings.Replace(plan, "monthly: 1000", "rate: 5/s", 1):                  "",
 		customer + strings.Replace(plan, "1000", "{start_day: 2}", 1):                      "",
 		strings.Replace(customer, "{tenant", "{plan: free, tenant", 1) + plan:              "",

@@ -1,12 +1,15 @@
 package arch_test
 
 import (
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/honestlimit/ratelimit/internal/denial"
 )
 
 const root = "../../"
@@ -18,7 +21,7 @@ var (
 	dropped = regexp.MustCompile(`[^\p{L}\p{N} _-]`)
 
 	file   = regexp.MustCompile("`((?:cmd|deploy|docs|envoy|internal|pkg|scripts|test|tools)/[^`\\s]*)")
-	target = regexp.MustCompile("(?m)(?:^|`)make ([a-z]+)")
+	target = regexp.MustCompile("(?m)(?:^|`)make ([a-z-]+)")
 	metric = regexp.MustCompile(`\bratelimit_[a-z_]+[a-z]\b`)
 	series = regexp.MustCompile(`_(bucket|count|sum)$`)
 )
@@ -134,6 +137,15 @@ func TestDocuments_PrintedLinksKeepWorking(t *testing.T) {
 	} {
 		if !strings.Contains(read(t, root+"docs/alerts.md"), `<a id="`+anchor+`">`) {
 			t.Errorf("docs/alerts.md has lost the anchor %s", anchor)
+		}
+	}
+}
+
+func TestDocuments_TheRunbookHasARowForEachCauseOfADenial(t *testing.T) {
+	runbook := read(t, root+"docs/runbooks/wrong-429.md")
+	for _, kind := range denial.Kinds {
+		if !strings.Contains(runbook, fmt.Sprintf("| `%s` |", kind)) {
+			t.Errorf("docs/runbooks/wrong-429.md has no row for %s", kind)
 		}
 	}
 }

@@ -3,14 +3,20 @@ package arch_test
 import (
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 // A build tag or a list of packages in the Makefile can drop tests without any failure.
 func TestMakefile_ReachesEveryTest(t *testing.T) {
-	reached := testFilesOf(t, "test-all")
+	var reached []string
+	for _, step := range strings.Fields(output(t, "make", "--no-print-directory", "--dry-run", "test-all"))[1:] {
+		reached = append(reached, testFilesOf(t, step)...)
+	}
 	for _, target := range []string{"contour", "gateway", "istio", "kubernetes"} {
 		for _, file := range testFilesOf(t, target) {
 			if filepath.Dir(file) == "test/"+target {
@@ -34,11 +40,14 @@ func testFilesOf(t *testing.T, target string) (files []string) {
 	const format = `{{range .TestGoFiles}}{{$.ImportPath}}/{{.}} {{end}}{{range .XTestGoFiles}}{{$.ImportPath}}/{{.}} {{end}}`
 	for line := range strings.Lines(output(t, "make", "--dry-run", target)) {
 		words := strings.Fields(line)
-		isTest := strings.Contains(line, "go test ") || strings.Contains(line, "/gotestsum ")
+		isTest := strings.Contains(line, "/gotestsum ")
 		if !isTest || slices.Contains(words, "-run") || slices.Contains(words, "-skip") {
 			continue
 		}
 		list := []string{"list", "-find", "-f", format}
+		if words[0] == "cd" {
+			list = append([]string{"-C", words[1]}, list...)
+		}
 		if i := slices.Index(words, "-tags"); i >= 0 {
 			list = append(list, words[i:i+2]...)
 		}
@@ -58,4 +67,39 @@ func output(t *testing.T, program string, args ...string) string {
 		t.Fatalf("%v: %v", cmd, err)
 	}
 	return string(out)
+}
+
+func TestSteps_GoOnAfterAFailureAndEndWithItsReason(t *testing.T) {
+	dir := t.TempDir()
+	kit.Write(t, filepath.Join(dir, "Makefile"), `
+compile:
+	@echo 'a.go:1: undefined: x'; false
+tests:
+	@echo '=== FAIL: pkg TestA'; echo 'got 1, want 2'; seq 1000 2000; echo 'the last words'; false
+fine:
+	@echo 'has run'
+`)
+	cmd := exec.CommandContext(t.Context(), filepath.Join(kit.Root(t), "scripts", "steps.sh"), "compile", "tests", "fine")
+	cmd.Dir = dir
+	out, err := cmd.CombinedOutput()
+	_, summary, _ := strings.Cut(string(out), "has run")
+	want := regexp.MustCompile(`(?s)undefined: x.*TestA\ngot 1, want 2.*the last words.*` +
+		`s  FAILED  make compile\n.*s  FAILED  make tests\n.*s  ok +make fine\n`)
+	if err == nil || !want.MatchString(summary) || strings.Contains(summary, "1500") {
+		t.Errorf("want a failure and a short summary, got %v:\n%s", err, summary)
+	}
+}
+
+// go.mod has the oldest Go that builds the service. A release needs the newest patch of that version.
+func TestWorkflows_BuildWithTheNewestPatchOfGo(t *testing.T) {
+	version := regexp.MustCompile(`\ngo (\d+\.\d+)`).FindStringSubmatch(read(t, root+"go.mod"))[1]
+	workflows, _ := filepath.Glob(root + ".github/workflows/*")
+	for _, path := range workflows {
+		if want := `go-version: "` + version + `", check-latest: true`; !strings.Contains(read(t, path), want) {
+			t.Errorf("%s does not say %s", path, want)
+		}
+	}
+	if want := "FROM golang:" + version + "-"; len(workflows) == 0 || !strings.Contains(read(t, root+"Dockerfile"), want) {
+		t.Errorf("there are no workflows, or the Dockerfile does not say %s", want)
+	}
 }

@@ -3,9 +3,7 @@
 package deploy_test
 
 import (
-	"os"
 	"path"
-	"regexp"
 	"slices"
 	"testing"
 
@@ -13,16 +11,11 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/excerpt"
 )
 
 func TestValues_OfTheGuideAddASidecarForOverrides(t *testing.T) {
-	page, err := os.ReadFile("../../docs/guides/overrides-from-a-database.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	values := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindSubmatch(page)[1]
-	pod := get[*appsv1.Deployment](render(t, string(values)), "ratelimit").Spec.Template.Spec
+	pod := get[*appsv1.Deployment](render(t, excerpt.ValuesForOverrides.Text(t)), "ratelimit").Spec.Template.Spec
 	mounts := map[string][]string{}
 	for _, c := range slices.Concat(pod.InitContainers, pod.Containers) {
 		for _, m := range c.VolumeMounts {
@@ -51,7 +44,7 @@ func TestValues_OfTheGuideAddASidecarForOverrides(t *testing.T) {
 }
 
 func TestValues_OfTheGuideMountEachTeamAndThePolicyCache(t *testing.T) {
-	values := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindStringSubmatch(kit.Read(t, "../../docs/install/kubernetes.md"))[1]
+	values := excerpt.ValuesForTeams.Text(t)
 	pod := get[*appsv1.Deployment](render(t, values), "ratelimit").Spec.Template.Spec
 	container, got := pod.Containers[0], map[string]corev1.VolumeSource{}
 	for _, m := range container.VolumeMounts {

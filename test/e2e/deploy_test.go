@@ -14,9 +14,8 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
-	"google.golang.org/protobuf/encoding/protojson"
-	istio "istio.io/api/networking/v1alpha3"
 
+	"github.com/honestlimit/ratelimit/test/excerpt"
 	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/test/labtest"
 )
@@ -27,7 +26,7 @@ func TestDeploy(t *testing.T) {
 	var chart struct{ Policies string }
 	readYAML(t, "helm/ratelimit/values.yaml", &chart)
 	own := kit.Read(t, "../../deploy/istio/policies.yaml")
-	released := istioPatches(t, "../test/e2e/testdata/istio-released.yaml")[istio.EnvoyFilter_HTTP_FILTER][0]
+	released := istioPatches(t, "../test/e2e/testdata/istio-released.yaml")["HTTP_FILTER"][0]
 	for name, c := range map[string]struct {
 		policies, config string
 		unavailable      int  // the status of a refusal for want of Redis or of the service
@@ -43,8 +42,9 @@ func TestDeploy(t *testing.T) {
 			redis := kit.Redis(t)
 			e := runEnvoy(t, c.policies, c.config, "--redis", redis.URL())
 			e.awaitStatus(t, "acme", http.StatusOK)
-			if page := map[string]string{"envoy": "kubernetes", "istio": "istio"}[name]; page != "" {
-				e.awaitGuideOutput(t, page)
+			answers := map[string]excerpt.Excerpt{"envoy": excerpt.KubernetesAnswer, "istio": excerpt.IstioAnswer}
+			if answer, isDocumented := answers[name]; isDocumented {
+				e.awaitGuideOutput(t, answer.Text(t))
 			}
 			e.awaitStatus(t, "acme", http.StatusTooManyRequests)
 			e.awaitStatus(t, "", http.StatusOK)
@@ -81,18 +81,13 @@ func (r *running) awaitStatus(t *testing.T, tenant string, status int) {
 }
 
 // awaitGuideOutput waits until the first request of a new tenant gets the output that a page in docs/install shows.
-func (r *running) awaitGuideOutput(t *testing.T, page string) {
+func (r *running) awaitGuideOutput(t *testing.T, want string) {
 	t.Helper()
-	guide, err := os.ReadFile("../../docs/install/" + page + ".md")
-	if err != nil {
-		t.Fatal(err)
-	}
 	tenant := 0
 	labtest.Eventually(t, "the output of the guide", func() bool {
 		tenant++
 		resp := r.response(t, fmt.Sprint("new", tenant))
-		return strings.Contains(string(guide),
-			fmt.Sprintf("%s %s\nx-ratelimit-remaining: %s\n", resp.Proto, resp.Status, resp.Header.Get("x-ratelimit-remaining")))
+		return want == fmt.Sprintf("%s %s\nx-ratelimit-remaining: %s\n", resp.Proto, resp.Status, resp.Header.Get("x-ratelimit-remaining"))
 	})
 }
 
@@ -160,47 +155,46 @@ func istioConfig(t *testing.T) string {
 	const line = "\n          "
 	patches := istioPatches(t, "istio/ratelimit.yaml")
 	var manager strings.Builder
-	for name, value := range patches[istio.EnvoyFilter_NETWORK_FILTER][0]["typed_config"].(map[string]any) {
+	for name, value := range patches["NETWORK_FILTER"][0]["typed_config"].(map[string]any) {
 		if name != "@type" {
 			manager.WriteString(name + ": " + flow(value) + line)
 		}
 	}
 	manager.WriteString("http_filters:" + line)
-	for _, filter := range patches[istio.EnvoyFilter_HTTP_FILTER] {
+	for _, filter := range patches["HTTP_FILTER"] {
 		manager.WriteString("- " + flow(filter) + line)
 	}
 	const router = "- name: envoy.filters.http.router"
 	config := regexp.MustCompile(`(?s)http_filters:.*`+router).
 		ReplaceAllLiteralString(envoyConfig(t), manager.String()+router)
-	return config + "  - " + flow(patches[istio.EnvoyFilter_CLUSTER][0]) + "\n"
+	return config + "  - " + flow(patches["CLUSTER"][0]) + "\n"
 }
 
 // istioPatches returns the values of the patches of the EnvoyFilters in a file, by what they apply to.
-func istioPatches(t *testing.T, name string) map[istio.EnvoyFilter_ApplyTo][]map[string]any {
+func istioPatches(t *testing.T, name string) map[string][]map[string]any {
 	t.Helper()
 	file, err := os.Open("../../deploy/" + name)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer file.Close()
-	patches := map[istio.EnvoyFilter_ApplyTo][]map[string]any{}
+	patches := map[string][]map[string]any{}
 	for documents := yaml.NewDecoder(file); ; {
-		var object struct{ Spec any }
+		var object struct {
+			Spec struct {
+				Patches []struct {
+					ApplyTo string `yaml:"applyTo"`
+					Patch   struct{ Value map[string]any }
+				} `yaml:"configPatches"`
+			}
+		}
 		if err := documents.Decode(&object); errors.Is(err, io.EOF) {
 			return patches
 		} else if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		text, err := json.Marshal(object.Spec)
-		if err != nil {
-			t.Fatal(err)
-		}
-		var spec istio.EnvoyFilter
-		if err := protojson.Unmarshal(text, &spec); err != nil {
-			t.Fatal(err)
-		}
-		for _, p := range spec.ConfigPatches {
-			patches[p.ApplyTo] = append(patches[p.ApplyTo], p.Patch.Value.AsMap())
+		for _, p := range object.Spec.Patches {
+			patches[p.ApplyTo] = append(patches[p.ApplyTo], p.Patch.Value)
 		}
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/test/labtest"
-	"github.com/honestlimit/ratelimit/tools/standin"
+	"github.com/honestlimit/ratelimit/test/standin"
 )
 
 // neverLimits is a policy file whose limits no test reaches, so that only faults decide.

@@ -16,6 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/honestlimit/ratelimit/internal/tools/lint"
+	"github.com/honestlimit/ratelimit/test/excerpt"
 	"github.com/honestlimit/ratelimit/test/kit"
 )
 
@@ -299,7 +300,7 @@ spec:
 	await(t, "the output of the guide", func() error {
 		first := request{path: "/api", user: fmt.Sprint(time.Now().UnixNano())}.send(t)
 		output := fmt.Sprintf("`%d OK` with `x-ratelimit-remaining: %s`", first.status, first.remaining)
-		if !strings.Contains(kit.Read(t, guide), output) {
+		if output != excerpt.GatewayDropInAnswer.Text(t) {
 			return fmt.Errorf("the guide does not show %q", output)
 		}
 		return nil

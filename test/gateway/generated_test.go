@@ -25,12 +25,11 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/excerpt"
 	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/test/labtest"
-	"github.com/honestlimit/ratelimit/tools/standin"
+	"github.com/honestlimit/ratelimit/test/standin"
 )
-
-const guide = "../../docs/install/envoy-gateway.md"
 
 // patched is an Envoy Gateway with the generated patches, and two replicas of the service that they call.
 type patched struct {
@@ -76,10 +75,8 @@ func startPatched(t *testing.T) *patched {
 	for _, name := range []string{"edge.yaml", "jwt.yaml", "merged.yaml"} {
 		kit.Write(t, p.dir+"/resources/"+name, values.Replace(kit.Read(t, "testdata/generated/"+name)))
 	}
-	_, example, _ := strings.Cut(kit.Read(t, guide), "```yaml\n")
-	example, _, _ = strings.Cut(example, "```")
 	p.policies = p.dir + "/policies.yaml"
-	kit.Write(t, p.policies, kit.Read(t, "testdata/generated/policies.yaml")+example)
+	kit.Write(t, p.policies, kit.Read(t, "testdata/generated/policies.yaml")+excerpt.GatewayBudget.Text(t))
 	kit.Write(t, "/etc/hosts", kit.Read(t, "/etc/hosts")+"127.0.0.11 ratelimit.test\n127.0.0.12 ratelimit.test\n")
 
 	startProcessor(t)

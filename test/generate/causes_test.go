@@ -11,6 +11,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/excerpt"
 	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/test/labtest"
 )
@@ -71,11 +72,10 @@ func TestEveryDenialCanBeFound(t *testing.T) {
 		denial.StaleProxy:       {"stale", "503", "/stale", nil},
 		denial.InvalidTeam:      {"team.(invalid)", "503", "/team", nil},
 	}
-	runbook := kit.Read(t, "../../docs/runbooks/wrong-429.md")
 	for _, kind := range denial.Kinds {
 		c, isTested := causes[kind]
-		if !isTested || !strings.Contains(runbook, fmt.Sprintf("| `%s` |", kind)) {
-			t.Fatalf("%s has no case here, or no row in the runbook", kind)
+		if !isTested {
+			t.Fatalf("%s has no case here", kind)
 		}
 		if kind == denial.FallbackLimiter {
 			s.redis.Kill()
@@ -97,11 +97,9 @@ func TestEveryDenialCanBeFound(t *testing.T) {
 	s.killService() // The runbook tells these denials by the details that Envoy gives them.
 	s.want("200, 429", "/open")
 	s.want("503", "/rate", acme)
-	for _, details := range []string{"local_rate_limited", "ratelimit.generated.undecided"} {
+	for _, explained := range []excerpt.Excerpt{excerpt.DeniedByEnvoy, excerpt.UndecidedInEnvoy} {
+		details := explained.Text(t)
 		labtest.Eventually(t, details, func() bool { return strings.Contains(kit.Read(t, accessLog), details) })
-		if !strings.Contains(runbook, details) {
-			t.Errorf("the runbook does not explain %s", details)
-		}
 	}
 }
 
@@ -126,8 +124,7 @@ overrides:
 // The filter is that of the runbook, with a burst of 2 and no refill while the test runs.
 func TestTheCeilingDeniesAFloodWithoutACall(t *testing.T) {
 	t.Parallel()
-	ceiling := regexp.MustCompile("(?s)```yaml\n(- name: ceiling.*?)```").FindStringSubmatch(kit.Read(t, "../../docs/runbooks/under-attack.md"))[1]
-	ceiling = strings.Replace(ceiling, "max_tokens: 1000, tokens_per_fill: 200, fill_interval: 1s", "max_tokens: 2, fill_interval: 3600s", 1)
+	ceiling := strings.Replace(excerpt.AttackCeiling.Text(t), "max_tokens: 1000, tokens_per_fill: 200, fill_interval: 1s", "max_tokens: 2, fill_interval: 3600s", 1)
 	s := setup{filters: ceiling}.start(t, file("endpoint_id: all, before_auth: false, "+perAddress+daily(9)))
 	if r := s.want("200 8, 200 7, 429, 429", "/", "x-forwarded-for: 203.0.113.9"); r.header.Get("Retry-After") != "1" {
 		t.Errorf("the denial has the headers %v", r.header)

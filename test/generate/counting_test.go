@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/tools/standin"
+	"github.com/honestlimit/ratelimit/test/standin"
 )
 
 const (

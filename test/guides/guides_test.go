@@ -13,7 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/honestlimit/ratelimit/test/kit"
-	"github.com/honestlimit/ratelimit/tools/playground"
+	"github.com/honestlimit/ratelimit/test/playground"
 )
 
 const root = "../../"

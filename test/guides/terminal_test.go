@@ -17,7 +17,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/test/labtest"
-	"github.com/honestlimit/ratelimit/tools/playground"
+	"github.com/honestlimit/ratelimit/test/playground"
 )
 
 const prompt = "$ "

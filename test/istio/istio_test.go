@@ -13,9 +13,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/honestlimit/ratelimit/test/excerpt"
 	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/test/labtest"
-	"github.com/honestlimit/ratelimit/tools/standin"
+	"github.com/honestlimit/ratelimit/test/standin"
 )
 
 const (
@@ -219,7 +220,7 @@ func guide(t *testing.T) {
 	status, header, _ := caller{to: gateway}.get(t, "/", "x-tenant: acme")
 	got := fmt.Sprintf("HTTP/1.1 %d %s\nx-ratelimit-remaining: %s\n",
 		status, http.StatusText(status), header.Get("x-ratelimit-remaining"))
-	if !strings.Contains(fill(t, "../../docs/install/istio.md"), got) {
+	if got != excerpt.IstioAnswer.Text(t) {
 		t.Errorf("the guide does not show:\n%s", got)
 	}
 }

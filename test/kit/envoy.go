@@ -9,7 +9,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/labtest"
-	"github.com/honestlimit/ratelimit/tools/standin"
+	"github.com/honestlimit/ratelimit/test/standin"
 )
 
 // EnvoyBinary returns the path of Envoy, which is fetched on first use.

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/honestlimit/ratelimit/test/kit"
-	"github.com/honestlimit/ratelimit/tools/standin"
+	"github.com/honestlimit/ratelimit/test/standin"
 )
 
 func TestThirdRequestIsDenied(t *testing.T) {

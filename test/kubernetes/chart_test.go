@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/honestlimit/ratelimit/test/excerpt"
 )
 
 const values = " --values test/kubernetes/testdata/values.yaml"
@@ -39,7 +41,7 @@ func TestKubernetes(t *testing.T) {
 
 func chart(t *testing.T) {
 	s := &site{namespace: "ratelimit"}
-	install := documented(t, "docs/install/kubernetes.md", "helm install") + values
+	install := strings.TrimSpace(excerpt.HelmInstall.Text(t)) + values
 	s.scene(t, "Install", nil, func(t *testing.T) {
 		s.run(t, install)
 		s.startEnvoy(t)
@@ -69,7 +71,7 @@ func chart(t *testing.T) {
 		s.run(t, remedy+"\n"+install+" --dry-run=server")
 	})
 	s.scene(t, "WithoutHelm", nil, func(t *testing.T) {
-		s.run(t, "kubectl delete namespace $NS\n"+documented(t, "docs/install/kubernetes.md", "kubectl apply"))
+		s.run(t, "kubectl delete namespace $NS\n"+excerpt.InstallWithoutHelm.Text(t))
 		s.startEnvoy(t)
 		s.awaitRefusal(t)
 		s.run(t, "kubectl delete namespace $NS --wait=false")

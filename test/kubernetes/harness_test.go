@@ -64,19 +64,6 @@ func (s *site) await(t *testing.T, script string) {
 	s.run(t, "until "+script+"; do sleep 2; done")
 }
 
-// documented returns the block of commands in a page that has this text.
-func documented(t *testing.T, page, text string) string {
-	t.Helper()
-	content := kit.Read(t, page)
-	for _, part := range strings.Split(content, "```sh\n")[1:] {
-		if block, _, _ := strings.Cut(part, "\n```"); strings.Contains(block, text) {
-			return block
-		}
-	}
-	t.Fatalf("%s has no commands with %q", page, text)
-	return ""
-}
-
 var client = &http.Client{Timeout: 10 * time.Second}
 
 // get returns the status of a request, 0 if there is no answer. With the chart, only one of a tenant fails closed.
@@ -133,7 +120,10 @@ func (s *site) scene(t *testing.T, name string, visitors []visitor, play func(t 
 		return
 	}
 	logs, _ := s.try(t.Context(), `k get pods -o wide; for p in $(k get pods -o name); do k logs $p --all-containers --prefix --tail 40 || true; done`)
-	t.Fatal(logs)
+	// In the test's output, these would hide the reason of the failure.
+	file := ".cache/kubernetes/log/pods-of-" + s.namespace
+	kit.Write(t, file, logs)
+	t.Fatalf("the scene %s has failed, and later ones build on it. The logs of its pods are in %s", name, file)
 }
 
 // visit sends requests at a steady rate, however long they take. The function that it returns stops and judges them.

@@ -6,11 +6,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-)
 
-const (
-	gatewayGuide = "docs/install/envoy-gateway.md"
-	gatewayChart = "oci://docker.io/envoyproxy/gateway-helm"
+	"github.com/honestlimit/ratelimit/test/excerpt"
 )
 
 func envoyGateway(t *testing.T) {
@@ -29,9 +26,9 @@ func envoyGateway(t *testing.T) {
 	})
 	s.generatedPatches(t, chart, others)
 	s.scene(t, "DropIn", others, func(t *testing.T) {
-		s.run(t, strings.Replace(documented(t, gatewayGuide, "deployment/envoy-ratelimit"),
-			gatewayChart, chart+" --set config.envoyGateway.rateLimit.timeout=5s", 1))
-		s.run(t, "URL=http://"+s.envoy+":10000\n"+documented(t, gatewayGuide, "limit.yaml"))
+		s.run(t, strings.Replace(excerpt.GatewayDropIn.Text(t),
+			excerpt.GatewayChart, chart+" --set config.envoyGateway.rateLimit.timeout=5s", 1))
+		s.run(t, "URL=http://"+s.envoy+":10000\n"+excerpt.GatewayDropInLimit.Text(t))
 		s.awaitRefusal(t)
 		s.awaitStatus(t, named(""), http.StatusForbidden)
 	})
@@ -48,12 +45,12 @@ func envoyGateway(t *testing.T) {
 // generatedPatches follows the guide from its Install to its Uninstall. Another test has the namespace of the service.
 func (s *site) generatedPatches(t *testing.T, chart string, others []visitor) {
 	dir := t.TempDir()
-	ours := strings.NewReplacer(gatewayChart, chart, "-n ratelimit", "-n limits",
+	ours := strings.NewReplacer(excerpt.GatewayChart, chart, "-n ratelimit", "-n limits",
 		"generate envoy-gateway", "generate envoy-gateway --service ratelimit.limits.svc.cluster.local:8081 --timeout 5s")
-	commands := func(text string) string {
+	commands := func(e excerpt.Excerpt) string {
 		return `cd ` + dir + `; URL=http://` + s.envoy + `:10000/address
 			POD=$(k get pods --selector app.kubernetes.io/name=envoy -o name)
-			` + ours.Replace(documented(t, gatewayGuide, text)) + "\n"
+			` + ours.Replace(e.Text(t))
 	}
 	awaitPath := func(t *testing.T, path, status string) {
 		t.Helper()
@@ -64,15 +61,15 @@ func (s *site) generatedPatches(t *testing.T, chart string, others []visitor) {
 			helm install ratelimit deploy/helm/ratelimit -n limits --create-namespace --wait --set image=$IMAGE \
 				--set redis.url=redis://redis.redis.svc.cluster.local:6379 --set 'flags={--budget=900ms}' \
 				--set-file policies=`+dir+`/policies.yaml`)
-		s.run(t, commands("enableEnvoyPatchPolicy")+commands("generate envoy-gateway"))
+		s.run(t, commands(excerpt.GatewayEnablePatches)+commands(excerpt.GatewayGenerate))
 		s.awaitOneEach(t)
-		s.run(t, commands("config_dump"))
-		if got := s.run(t, commands("seq 10")); !strings.HasPrefix(got, "200\n") || !strings.HasSuffix(got, "\n429") {
+		s.run(t, commands(excerpt.GatewayLint))
+		if got := s.run(t, commands(excerpt.GatewayRequests)); !strings.HasPrefix(got, "200\n") || !strings.HasSuffix(got, "\n429") {
 			t.Errorf("the requests of the guide get %q", got)
 		}
 	})
 	s.scene(t, "ChangePolicy", others, func(t *testing.T) {
-		s.run(t, "sed -i s/blocked-before/blocked-now/ "+dir+"/policies.yaml\n"+commands("--set-file")+
+		s.run(t, "sed -i s/blocked-before/blocked-now/ "+dir+"/policies.yaml\n"+commands(excerpt.GatewayChangePolicy)+
 			"kubectl annotate pods -n limits --all touched=yes # The kubelet then updates their files immediately.")
 		awaitPath(t, "/blocked-now", "429")
 	})
@@ -86,12 +83,12 @@ func (s *site) generatedPatches(t *testing.T, chart string, others []visitor) {
 		})
 	}
 	s.scene(t, "PatchFails", others, func(t *testing.T) {
-		s.run(t, strings.Replace(commands("generate envoy-gateway"), "--policies", "--name-scheme v2 --policies", 1))
+		s.run(t, strings.Replace(commands(excerpt.GatewayGenerate), "--policies", "--name-scheme v2 --policies", 1))
 		awaitPath(t, "/blocked-now", "200")
 		s.await(t, `kubectl get envoypatchpolicy/ratelimit-eg --no-headers | grep 'True *False'`)
 	})
 	s.scene(t, "Uninstall", others, func(t *testing.T) {
-		s.run(t, commands("kubectl delete")+"helm uninstall ratelimit -n limits")
+		s.run(t, commands(excerpt.GatewayUninstall)+"helm uninstall ratelimit -n limits")
 	})
 }
 

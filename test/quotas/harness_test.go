@@ -16,6 +16,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/rlqs"
+	"github.com/honestlimit/ratelimit/test/excerpt"
 	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/test/labtest"
 )
@@ -30,8 +31,7 @@ func TestMain(m *testing.M) {
 // replaces it.
 func example(t testing.TB, edits ...string) (policies, filter string) {
 	t.Helper()
-	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(kit.Read(t, "../../docs/guides/rlqs.md"), 2)
-	text := blocks[0][1] + "---\n" + blocks[1][1]
+	text := excerpt.QuotaPolicies.Text(t) + "---\n" + excerpt.QuotaFilter.Text(t)
 	for edit := range slices.Chunk(edits, 2) {
 		form := regexp.MustCompile(edit[0])
 		if !form.MatchString(text) {

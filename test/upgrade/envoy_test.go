@@ -17,7 +17,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/test/labtest"
-	"github.com/honestlimit/ratelimit/tools/standin"
+	"github.com/honestlimit/ratelimit/test/standin"
 )
 
 // Clients get the same answers when the service is replaced, and its command line, its policies and Envoy's configuration

@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/tools/playground"
+	"github.com/honestlimit/ratelimit/test/playground"
 )
 
 type tryCmd struct {

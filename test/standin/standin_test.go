@@ -13,7 +13,7 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 
 	"github.com/honestlimit/ratelimit/test/kit"
-	"github.com/honestlimit/ratelimit/tools/standin"
+	"github.com/honestlimit/ratelimit/test/standin"
 )
 
 // Envoy goes on accepting the tokens of an issuer that was opened again, and nobody else can read its key.

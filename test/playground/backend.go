@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/honestlimit/ratelimit/tools/standin"
+	"github.com/honestlimit/ratelimit/test/standin"
 )
 
 // Every LLM response reports this usage.

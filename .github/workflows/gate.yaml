@@ -1,0 +1,29 @@
+# Checks every push and pull request. CONTRIBUTING.md says what the gate covers.
+name: Gate
+
+on:
+  push:
+    branches: ["**"]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: gate-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  gate:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v7
+        with: {fetch-depth: 0, persist-credentials: false} # The tests of upgrades build the released commits.
+      - uses: actions/setup-go@v7
+        with: {go-version: "1.26", check-latest: true, cache-dependency-path: "**/go.sum"}
+      # The slow tests install packages, and start a Docker engine and network namespaces.
+      - run: sudo --preserve-env env "PATH=$PATH" make gate
+      - if: failure()
+        uses: actions/upload-artifact@v7
+        with: {name: steps, path: .cache/steps, include-hidden-files: true}

@@ -1,0 +1,84 @@
+// Package excerpt lists the parts of the docs that slow tests run or look for. Its own test finds all of them in
+// seconds, so that a rewording does not fail a test only after a control plane has started.
+package excerpt
+
+import (
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/honestlimit/ratelimit/test/kit"
+)
+
+const (
+	kubernetes = "docs/install/kubernetes.md"
+	gateway    = "docs/install/envoy-gateway.md"
+	istio      = "docs/install/istio.md"
+
+	// GatewayChart is how the commands name the Helm chart of Envoy Gateway.
+	GatewayChart = "oci://docker.io/envoyproxy/gateway-helm"
+)
+
+// The excerpts. A block lists every phrase that a test replaces in it.
+var (
+	BuildImage         = block(kubernetes, "sh", "docker build --tag", "docker push") // for test/kubernetes/prepare.sh
+	HelmInstall        = block(kubernetes, "sh", "helm install")
+	InstallWithoutHelm = block(kubernetes, "sh", "kubectl apply")
+	ValuesForTeams     = block(kubernetes, "yaml", "teams:")
+	KubernetesAnswer   = phrase(kubernetes, "HTTP/1.1 200 OK\nx-ratelimit-remaining: 19\n")
+
+	IstioAnswer = phrase(istio, "HTTP/1.1 200 OK\nx-ratelimit-remaining: 19\n")
+
+	GatewayEnablePatches = block(gateway, "sh", "enableEnvoyPatchPolicy", GatewayChart)
+	GatewayGenerate      = block(gateway, "sh", "generate envoy-gateway", "--policies")
+	GatewayLint          = block(gateway, "sh", "config_dump")
+	GatewayRequests      = block(gateway, "sh", "seq 10")
+	GatewayChangePolicy  = block(gateway, "sh", "--set-file", "-n ratelimit")
+	GatewayUninstall     = block(gateway, "sh", "kubectl delete")
+	GatewayBudget        = block(gateway, "yaml", "endpoint_id: tokens")
+	GatewayDropIn        = block(gateway, "sh", "deployment/envoy-ratelimit", GatewayChart)
+	GatewayDropInLimit   = block(gateway, "sh", "limit.yaml")
+	GatewayDropInAnswer  = phrase(gateway, "`200 OK` with `x-ratelimit-remaining: 9`")
+
+	AttackCeiling = block("docs/runbooks/under-attack.md", "yaml",
+		"- name: ceiling", "max_tokens: 1000, tokens_per_fill: 200, fill_interval: 1s")
+	DeniedByEnvoy      = phrase("docs/runbooks/wrong-429.md", "local_rate_limited")
+	UndecidedInEnvoy   = phrase("docs/runbooks/wrong-429.md", "ratelimit.generated.undecided")
+	QuotaPolicies      = block("docs/guides/rlqs.md", "yaml", "policies:")
+	QuotaFilter        = block("docs/guides/rlqs.md", "yaml", "envoy.filters.http.rate_limit_quota")
+	ValuesForOverrides = block("docs/guides/overrides-from-a-database.md", "yaml", "extraPolicyPaths")
+)
+
+// Excerpt is the first block of code in a page that has some phrases. Without a language, it is one phrase.
+type Excerpt struct {
+	page, language string
+	phrases        []string
+}
+
+var all []Excerpt
+
+func block(page, language string, phrases ...string) Excerpt {
+	all = append(all, Excerpt{page, language, phrases})
+	return all[len(all)-1]
+}
+
+func phrase(page, text string) Excerpt { return block(page, "", text) }
+
+// Text returns the excerpt as the page has it. It ends the test if the page does not have it.
+func (e Excerpt) Text(t testing.TB) string {
+	t.Helper()
+	page := kit.Read(t, filepath.Join(kit.Root(t), e.page))
+	if e.language == "" && strings.Contains(page, e.phrases[0]) {
+		return e.phrases[0]
+	}
+	for _, found := range regexp.MustCompile("(?s)```(\\w*)\n(.*?)```").FindAllStringSubmatch(page, -1) {
+		isMissing := func(phrase string) bool { return !strings.Contains(found[2], phrase) }
+		if found[1] == e.language && !slices.ContainsFunc(e.phrases, isMissing) {
+			return found[2]
+		}
+	}
+	t.Fatalf("a slow test needs %q in %s: restore that, or change test/excerpt and its users", e.phrases, e.page)
+	return ""
+}
