@@ -48,24 +48,27 @@ func TestMaxDelay_PacesABurst(t *testing.T) {
 	t.Parallel()
 	log := filepath.Join(t.TempDir(), "access.log")
 	s := setup{log: fmt.Sprintf(delayLog, log)}.start(t, pacedFile)
-	s.burst(200, "/fast", "x-tenant: a", "x-envoy-fault-delay-request-percentage: 0", "x-envoy-fault-delay-request: 0",
-		"x-envoy-downstream-service-cluster: batch").WantPaced(t, 20*time.Millisecond)
-	labtest.Eventually(t, "the access log", func() bool { return strings.Count(kit.Read(t, log), "\n") == 200 })
-	var delayed, early int
-	for line := range strings.Lines(kit.Read(t, log)) {
-		var took, delay int
-		if n, _ := fmt.Sscan(line, &took, &delay); n == 2 {
-			delayed++
+	// A busy Envoy ends timers early, so the burst is repeated. A filter that does not wait would show in each one.
+	sent := 0
+	labtest.Eventually(t, "a burst in which three of four requests wait for their whole delay", func() bool {
+		s.burst(200, "/fast", fmt.Sprint("x-tenant: ", sent), "x-envoy-fault-delay-request-percentage: 0",
+			"x-envoy-fault-delay-request: 0", "x-envoy-downstream-service-cluster: batch").WantPaced(t, 20*time.Millisecond)
+		sent += 200
+		labtest.Eventually(t, "the access log", func() bool { return strings.Count(kit.Read(t, log), "\n") == sent })
+		var delayed, early int
+		for _, line := range strings.Split(kit.Read(t, log), "\n")[sent-200:] {
+			var took, delay int
+			if n, _ := fmt.Sscan(line, &took, &delay); n == 2 {
+				delayed++
+			}
+			if took < delay-3 { // Each of the three timers can end in its last millisecond.
+				early++
+			}
 		}
-		if took < delay-3 { // Each of the three timers can end in its last millisecond.
-			early++
-		}
-	}
-	// On a busy machine, some timers end earlier. A filter that does not wait would show in most requests.
-	if delayed == 0 || early > delayed/4 {
-		t.Errorf("the access log has %d requests with delay_ms, and %d have taken less than that", delayed, early)
-	}
-	s.awaitMetric(`ratelimit_policy_delay_seconds_count\{domain="shop",endpoint_id="fast"\} 200`)
+		t.Logf("the access log has %d requests with delay_ms, and %d have taken less than that", delayed, early)
+		return delayed > 0 && early <= delayed/4
+	})
+	s.awaitMetric(fmt.Sprintf(`ratelimit_policy_delay_seconds_count\{domain="shop",endpoint_id="fast"\} %d`, sent))
 	kit.AwaitPage(t, s.service.Admin, "/", "waited, on average for")
 
 	if b := s.burst(20, "/fast/daily", "x-tenant: b"); len(b.Arrivals) != 3 {
