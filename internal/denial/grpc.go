@@ -3,6 +3,7 @@ package denial
 import (
 	"encoding/base64"
 	"net/http"
+	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -33,6 +34,14 @@ func IsGRPC(contentType string) bool {
 	rest, ok := strings.CutPrefix(contentType, "application/grpc")
 	return ok && (rest == "" || rest[0] == '+')
 }
+
+// IsGRPCWeb tells whether a content type is one of gRPC-Web. Envoy answers such a request in plain HTTP.
+func IsGRPCWeb(contentType string) bool {
+	return strings.HasPrefix(contentType, "application/grpc-web")
+}
+
+// Message returns the value of grpc-message for the body of a denial.
+func Message(body string) string { return url.PathEscape(body) }
 
 // Code is the status code of a gRPC call.
 type Code uint64

@@ -29,13 +29,29 @@ func (r *request) appendDenial(b []byte, d failure.Decision, reply *evaluator.De
 	for _, h := range reply.Headers {
 		b = appendHeader(b, responseHeaders, h.Name, h.Value)
 	}
-	if reply.Body != "" {
-		b = appendText(appendHeader(b, responseHeaders, "content-type", reply.ContentType), responseBody, reply.Body)
+	described := &r.evaluation.Request
+	isWeb := denial.IsGRPCWeb(described.ContentType())
+	if d.Answer() != failure.OverLimit || !isWeb && !denial.IsGRPC(described.ContentType()) {
+		return appendBody(b, reply)
 	}
-	if d.Answer() == failure.OverLimit && denial.IsGRPC(r.evaluation.Request.ContentType()) {
-		b = appendRetryAdvice(b, d, reply)
+	// Only a generated filter is known to give a gRPC call RESOURCE_EXHAUSTED, and to tell it from gRPC-Web.
+	isKnown, code := described.Stage.IsGenerated() && !isWeb, denial.CodeOf(reply.Status)
+	if !isKnown || code != denial.ResourceExhausted {
+		b = appendHeader(b, responseHeaders, "grpc-status", strconv.FormatUint(uint64(code), 10))
 	}
-	return b
+	if isKnown {
+		b = appendBody(b, reply)
+	} else if reply.Body != "" { // Envoy's grpc_web filter replaces the status of a reply that has a body.
+		b = appendHeader(b, responseHeaders, "grpc-message", denial.Message(reply.Body))
+	}
+	return appendRetryAdvice(b, d, reply)
+}
+
+func appendBody(b []byte, reply *evaluator.Denial) []byte {
+	if reply.Body == "" {
+		return b
+	}
+	return appendText(appendHeader(b, responseHeaders, "content-type", reply.ContentType), responseBody, reply.Body)
 }
 
 // appendDenialMetadata appends the cause of a denial for the access log, and its status for the reply mappers.
@@ -49,12 +65,8 @@ func appendDenialMetadata(b []byte, reply *evaluator.Denial) []byte {
 	return b
 }
 
-// appendRetryAdvice appends the status of a gRPC call, and whether and when to retry it.
+// appendRetryAdvice appends whether and when to retry a gRPC call.
 func appendRetryAdvice(b []byte, d failure.Decision, reply *evaluator.Denial) []byte {
-	code := denial.CodeOf(reply.Status)
-	if code != denial.ResourceExhausted { // Envoy's filter would send that one.
-		b = appendHeader(b, responseHeaders, "grpc-status", strconv.FormatUint(uint64(code), 10))
-	}
 	isFinal := d.Cause == failure.CauseBlocked || d.Cause == failure.CauseCostAboveMax || d.Cause == failure.CauseInvalid
 	if isFinal || d.RetryAfter > denial.LongWait {
 		return appendHeader(b, responseHeaders, denial.PushbackHeader, denial.NoRetry)
@@ -64,6 +76,6 @@ func appendRetryAdvice(b []byte, d failure.Decision, reply *evaluator.Denial) []
 	if reply.Wait > 0 {
 		b = appendHeader(b, responseHeaders, denial.PushbackHeader, denial.Pushback(reply.Wait))
 	}
-	details := denial.Details(code, reply.Body, cmp.Or(reply.Wait, time.Second))
+	details := denial.Details(denial.CodeOf(reply.Status), reply.Body, cmp.Or(reply.Wait, time.Second))
 	return appendHeader(b, responseHeaders, denial.DetailsHeader, details)
 }
