@@ -151,6 +151,9 @@ static_resources:
               # The default is 500.
               status_on_error: {code: ServiceUnavailable}
               stat_prefix: fail_closed
+              # Without these, a runtime key could switch the filter off, and the rbac filter would deny all.
+              filter_enabled: &always {default_value: {numerator: 100}}
+              filter_enforced: *always
               # Time for a burst, and for the 20 ms that the service may wait for Redis. Envoy's default of 20 ms is too short.
               timeout: &timeout 0.250s
               enable_x_ratelimit_headers: DRAFT_VERSION_03
@@ -172,6 +175,8 @@ static_resources:
               domain: mesh
               failure_mode_deny: false
               stat_prefix: fail_open
+              filter_enabled: *always
+              filter_enforced: *always
               timeout: *timeout
               enable_x_ratelimit_headers: DRAFT_VERSION_03
               rate_limited_as_resource_exhausted: true
