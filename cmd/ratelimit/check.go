@@ -11,6 +11,7 @@ import (
 
 	"github.com/mattn/go-isatty"
 
+	"github.com/honestlimit/ratelimit/internal/lookup"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/internal/tools/generate"
 	"github.com/honestlimit/ratelimit/internal/tools/preview"
@@ -46,6 +47,8 @@ type checkReport struct {
 	Domains []checkedDomain `json:"domains"`
 	Changes *preview.Report `json:"changes,omitempty"`
 	Notes   []diagnostic    `json:"notes,omitempty"`
+	// Unchecked has a sentence for each thing that only a look at the proxies can tell.
+	Unchecked []string `json:"not_checked,omitempty"`
 	diagnostics
 }
 
@@ -74,6 +77,7 @@ func (c *checkCmd) Run(s *streams) error {
 		fmt.Fprint(s.err, warningLines(s.err, teams))
 	}
 	if set != nil && len(c.Against) > 0 { // There is a set if all errors are those of teams.
+		report.Unchecked = report.Unchecked[max(0, len(report.Unchecked)-1):] // The preview says what the proxies lack.
 		running := preview.Proxies{Send: c.Send, AreRegenerated: c.Regenerated}
 		report.Changes = preview.Against(limitFiles(), c.Against, set, err, running)
 		report.Warnings = appendFaults(report.Warnings, report.Changes.Warnings)
@@ -88,8 +92,8 @@ func (c *checkCmd) Run(s *streams) error {
 	default:
 		err = printPolicies(s, set)
 	}
-	if err == nil && !c.JSON && slices.ContainsFunc(report.Domains, checkedDomain.hasMatch) {
-		s.printUnchecked("whether your proxies enforce these policies. ratelimit lint checks that")
+	if err == nil && !c.JSON {
+		s.printUnchecked(report.Unchecked...)
 	}
 	if err == nil && c.Strict && len(report.Warnings) > 0 {
 		return fmt.Errorf("--strict: %s", counted(len(report.Warnings), "warning", "warnings"))
@@ -166,6 +170,10 @@ func newCheckReport(set *policy.Set, err error) checkReport {
 		}
 		report.Domains, report.Notes = append(report.Domains, checked), appendFaults(report.Notes, d.Notes())
 		report.Warnings = appendFaults(report.Warnings, domainWarnings(d))
+		report.Unchecked = append(report.Unchecked, lookup.UncheckedProxies(d.Policies())...)
+	}
+	if slices.ContainsFunc(report.Domains, checkedDomain.hasMatch) {
+		report.Unchecked = append(report.Unchecked, "whether your proxies enforce these policies. ratelimit lint checks that")
 	}
 	return report
 }

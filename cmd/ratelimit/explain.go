@@ -74,6 +74,11 @@ func (c *explainCmd) Run(s *streams) error {
 	case err != nil:
 	case request != nil:
 		e, err = lookup.Explain(domain, request)
+		var matched []*policy.Policy
+		for _, m := range e.Matches {
+			matched = append(matched, domain.Policy(m.EndpointID))
+		}
+		e.Unchecked = append(e.Unchecked, lookup.UncheckedProxies(matched)...)
 	default:
 		e = lookup.ExplainDescriptor(domain, descriptor)
 	}

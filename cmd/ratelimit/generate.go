@@ -63,6 +63,9 @@ type generateFlags struct {
 
 	Timeout time.Duration `env:"-" default:"250ms" help:"How long Envoy waits for the service, which matters in a burst or if the service hangs. It must exceed the service's --budget."`
 	Send    *string       `env:"-" enum:"all,matching" placeholder:"all|matching" help:"Call the service for all requests, or only for those that a policy may cover. With matching, a new path needs generating again. Default: matching for sidecars, otherwise all."`
+
+	OnlyClusters   bool `env:"-" help:"Print the same resources without the filters. Apply that first when you install or remove the limits under traffic."`
+	DenyBeforeAuth bool `env:"-" help:"Apply denylists of addresses before authentication, so that a denied address cannot go on guessing keys. It costs a second call for each request."`
 }
 
 // run is generate for a target with filters. The service is HOST:PORT, and envoy a minor version.
@@ -77,7 +80,10 @@ func (f *generateFlags) run(
 	case f.Timeout < time.Millisecond:
 		return &usageError{command: "generate", err: errors.New("--timeout: must be at least 1ms")}
 	}
-	cfg := generate.Config{Host: host, Port: int(port), Envoy: envoy, Timeout: f.Timeout}
+	cfg := generate.Config{
+		Host: host, Port: int(port), Envoy: envoy, Timeout: f.Timeout,
+		OnlyClusters: f.OnlyClusters, DeniesBeforeAuth: f.DenyBeforeAuth,
+	}
 	if f.Send != nil {
 		cfg.Send = generate.Send(*f.Send)
 	}

@@ -4,6 +4,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -46,7 +47,7 @@ func TestGenerate_AProxyWithoutATeamIsStale(t *testing.T) {
 	set, err := policy.Load(withTeams(t, hourly("a", 1, 5, "x-own"), hourly("b", 1, 5, "x-key")))
 	kit.Check(t, err)
 	d := set.Domain("mesh")
-	if m := proxies.NewManifest(proxies.WithoutTeams(d, "a")); m.Hash == proxies.Hash(d) || !m.Compare(d).HasOldOutageRules {
+	if m := proxies.NewManifest(proxies.WithoutTeams(d, "a"), time.Now()); m.Hash == proxies.Hash(d) || !m.Compare(d, time.Now()).HasOldOutageRules {
 		t.Errorf("the service would take this proxy for a current one: %+v", m)
 	}
 }

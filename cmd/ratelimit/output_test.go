@@ -216,6 +216,9 @@ const shopAPI = `"endpoint_id": "api", "file": "mesh.yaml", "line": 3, "policy_v
 	"cost": {"charge": "after_response", "min": 0, "response_header": "x-tokens", "estimate": 5},
 	"fail_mode": "fail_open", "fallback_rate_per_second": 2, "block_for_seconds": 3600`
 
+const shopNeeds = `"whether the proxies were generated for api. A hot reload is not enough if a proxy does not send ` +
+	`header x-plan, header x-tenant, response_header x-tokens"`
+
 // hashes finds the version of a domain, and the hash in a bucket's key.
 var hashes = regexp.MustCompile(`\b[0-9a-f]{12}\b|\{[\w-]{22}\}`)
 
@@ -237,6 +240,7 @@ func mustPrintJSON(t *testing.T, code int, want string, args ...string) {
 func TestCheck_JSONKeepsItsFields(t *testing.T) {
 	t.Chdir(filepath.Dir(policyFile(t, shop)))
 	mustPrintJSON(t, 0, `{"valid": true, "errors": [],
+		"not_checked": [`+shopNeeds+`, "whether your proxies enforce these policies. ratelimit lint checks that"],
 		"domains": [{"name": "shop", "version": "HASH", "overrides": 2, "expired_overrides": 0, "policies": [
 			{`+fmt.Sprintf(shopAPI, 1000)+`},
 			{"endpoint_id": "old", "file": "mesh.yaml", "line": 14, "policy_version": 1, "always": "deny", "limits": [],
@@ -254,13 +258,15 @@ func TestExplain_JSONKeepsItsFields(t *testing.T) {
 	for header, want := range map[string]string{
 		"x-tenant: acme": `"matches": [{` + fmt.Sprintf(shopAPI, 5000) + `, "overrides": [{"file": "mesh.yaml", "line": 16}],
 			"buckets": ["rl:v1:HASH:api:1", "rl:v1:HASH:api:1:block"], "derived_descriptor": ["endpoint_id=api", "tenant=acme"]}],
-			"not_checked": ["how much the client has used, and whether block_for denies it now. ratelimit bucket shows that"]`,
+			"not_checked": ["how much the client has used, and whether block_for denies it now. ratelimit bucket shows that",
+				` + shopNeeds + "]",
 		"x-tenant: abuser": `"always": "deny", "matches": [{` + fmt.Sprintf(shopAPI, 1000) + `, "listed": "deny", "buckets": [],
 			"overrides": [{"file": "mesh.yaml", "line": 17, "always": "deny", "whole_request": true}],
-			"derived_descriptor": ["endpoint_id=api", "tenant=abuser"]}]`,
+			"derived_descriptor": ["endpoint_id=api", "tenant=abuser"]}], "not_checked": [` + shopNeeds + "]",
 		"x-other: a": `"matches": [{` + fmt.Sprintf(shopAPI, 1000) + `, "missing_key": "tenant", "buckets": [],
 			"derived_descriptor": ["endpoint_id=api", "tenant="]}], "not_checked": [` +
-			`"the rules of allowlists and denylists that depend on the header x-tenant. If the client has one, add -H 'x-tenant: VALUE'"]`,
+			`"the rules of allowlists and denylists that depend on the header x-tenant. If the client has one, add -H 'x-tenant: VALUE'", ` +
+			shopNeeds + "]",
 	} {
 		mustPrintJSON(t, 0, `{"matched": true, `+want+`, "misses": [`+old+`], `+rest+`}`, append(request, "-H", header)...)
 	}

@@ -106,6 +106,9 @@ func Explain(domain *policy.Domain, given *match.Description) (*describe.Explana
 	if explanation.Unchecked = UncheckedFor(domain, given); explanation.HasBuckets() {
 		explanation.Unchecked = append(explanation.Unchecked, uncheckedUsage)
 	}
+	if x.List != nil && x.List.Always == policy.Deny && given.ClientAddress != "" {
+		explanation.Unchecked = append(explanation.Unchecked, uncheckedAuthentication)
+	}
 	return explanation, nil
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -53,6 +54,32 @@ func UncheckedFor(domain *policy.Domain, request *match.Description) (sentences 
 	}
 	return sentences
 }
+
+// UncheckedProxies returns what policies need of a proxy beyond what every generated one does.
+func UncheckedProxies(policies []*policy.Policy) (sentences []string) {
+	var ids, needs []string
+	for _, p := range policies {
+		if p.Spec != nil && len(proxies.Needs(p)) > 0 {
+			ids, needs = append(ids, p.Endpoint.ID), append(needs, proxies.Needs(p)...)
+		}
+	}
+	if ids == nil {
+		return nil
+	}
+	slices.Sort(needs)
+	needs = slices.Compact(needs)
+	for i := len(needs) - 1; i > 0; i-- {
+		if value, ok := strings.CutPrefix(needs[i], "does not send "); ok && strings.HasPrefix(needs[i-1], "does not send ") {
+			needs[i] = value
+		}
+	}
+	return []string{fmt.Sprintf("whether the proxies were generated for %s. A hot reload is not enough if a proxy %s",
+		enumerated(slices.Compact(ids)), enumerated(needs))}
+}
+
+// uncheckedAuthentication is for a request that is on a denylist.
+const uncheckedAuthentication = "whether the proxy authenticates. If it does, a denied client can go on guessing keys, " +
+	"unless the proxy was generated with --deny-before-auth"
 
 func enumerated(texts []string) string {
 	if more := len(texts) - maxHints; more > 0 {

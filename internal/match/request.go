@@ -101,6 +101,9 @@ func (r *Request) SetHeaders(headers http.Header) {
 // IsPreflight tells whether r is a CORS preflight. A browser sends neither credentials nor custom headers with it.
 func (r *Request) IsPreflight() bool { return r.asksForMethod && r.Method == http.MethodOptions }
 
+// UserAgent is sent by every generated proxy, so that a hot reload can deny a crawler.
+var UserAgent = Attribute{Header, "user-agent"}
+
 // ContentTypeHeader is how the plain form sends KeyContentType.
 var ContentTypeHeader = Attribute{Header, "content-type"}
 

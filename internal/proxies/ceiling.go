@@ -3,6 +3,7 @@ package proxies
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -37,15 +38,16 @@ type OutageLimit struct {
 	alternatives []Ceiling
 }
 
-// OutageLimits returns one for each enforced policy with match or per that fails open, in the order of their IDs.
-func OutageLimits(d Domain) (all []OutageLimit) {
+// OutageLimits returns one for each enforced policy with match or per that fails open, in the order of their IDs. It
+// ignores the overrides that have expired at a time.
+func OutageLimits(d Domain, at time.Time) (all []OutageLimit) {
 	refinements := refinementsOf(d)
 	quotas := map[string]Ceiling{} // the highest of each team
 	for _, p := range Matched(d) {
 		if p.Shadow || p.Kind() == policy.Admitting || p.Endpoint.FailMode != limit.FailOpen {
 			continue
 		}
-		l := outageLimitOf(d, p, refinements[p])
+		l := outageLimitOf(d, at, p, refinements[p])
 		if p.Quota && !l.IsForAllKeys {
 			quotas[p.Spec.Team] = l.raisedTo(quotas[p.Spec.Team])
 		}
@@ -76,13 +78,13 @@ func refinementsOf(d Domain) map[*policy.Policy][]*policy.Policy {
 	return refinements
 }
 
-func outageLimitOf(d Domain, p *policy.Policy, refinements []*policy.Policy) OutageLimit {
-	summary := d.SummarizeOverrides(p)
+func outageLimitOf(d Domain, at time.Time, p *policy.Policy, refinements []*policy.Policy) OutageLimit {
+	summary := d.SummarizeOverridesAt(at, p)
 	ceilings := ceilingsOf(p, summary.Highest)
 	l := OutageLimit{Policy: p, Ceiling: ceilings[0], alternatives: ceilings[1:]}
-	l.HasAllowlist = summary.HasAllowlist || d.SummarizeOverrides(nil).HasAllowlist
+	l.HasAllowlist = summary.HasAllowlist || d.SummarizeOverridesAt(at, nil).HasAllowlist
 	for _, other := range refinements {
-		summary := d.SummarizeOverrides(other)
+		summary := d.SummarizeOverridesAt(at, other)
 		l.HasAllowlist = l.HasAllowlist || summary.HasAllowlist || other.Kind() == policy.Admitting
 		if other.Kind() == policy.Counting {
 			l.raiseTo(ceilingsOf(p, summary.Highest)[0])

@@ -46,7 +46,7 @@ func TestOutageLimits_CoverTheHighestNumbers(t *testing.T) {
 			"- {endpoint_id: b, per: {k: {header: k}}, quota: true, token_bucket: {rate: 9/s}, fail_mode: fail_open}", "{9 9 false}",
 		},
 	} {
-		if got := fmt.Sprint(OutageLimits(failingOpen(t, c.fields, c.more))[0].Ceiling); got != c.want {
+		if got := fmt.Sprint(OutageLimits(failingOpen(t, c.fields, c.more), time.Now())[0].Ceiling); got != c.want {
 			t.Errorf("%s\n%s\ngot %s, want %s", c.fields, c.more, got, c.want)
 		}
 	}
@@ -76,7 +76,7 @@ func TestCeiling_AllowsAllThatItsLimitDoes(t *testing.T) {
 }
 
 func TestCompare_AcceptsEditsBelowTheCeilings(t *testing.T) {
-	m := NewManifest(failingOpen(t, rateAndQuota, largePlan))
+	m := NewManifest(failingOpen(t, rateAndQuota, largePlan), time.Now())
 	m, err := ParseManifest(m.String())
 	if err != nil {
 		t.Fatal(err)
@@ -96,7 +96,7 @@ func TestCompare_AcceptsEditsBelowTheCeilings(t *testing.T) {
 		{rateAndQuota + ", cost: 2", largePlan, true},
 		{rateAndQuota + ", fallback_rate_per_process: 1/s", largePlan, true},
 	} {
-		if got := m.Compare(failingOpen(t, c.fields, c.more)).HasOldOutageRules; got != c.isStale {
+		if got := m.Compare(failingOpen(t, c.fields, c.more), time.Now()).HasOldOutageRules; got != c.isStale {
 			t.Errorf("%s\n%s\nis stale: %v", c.fields, c.more, got)
 		}
 	}
@@ -107,9 +107,9 @@ func TestCompare_FindsAHigherLimitAmongManyPolicies(t *testing.T) {
 	for i := range maxCeilings {
 		more += fmt.Sprintf("- {endpoint_id: p%d, match: {}, token_bucket: {rate: 1/s}, fail_mode: fail_open}\n", i)
 	}
-	m := NewManifest(failingOpen(t, rateAndQuota, more))
-	if m.Compare(failingOpen(t, rateAndQuota, more)).HasOldOutageRules ||
-		!m.Compare(failingOpen(t, rateAndQuota, more+largePlan)).HasOldOutageRules || m.Ceilings != nil {
+	m := NewManifest(failingOpen(t, rateAndQuota, more), time.Now())
+	if m.Compare(failingOpen(t, rateAndQuota, more), time.Now()).HasOldOutageRules ||
+		!m.Compare(failingOpen(t, rateAndQuota, more+largePlan), time.Now()).HasOldOutageRules || m.Ceilings != nil {
 		t.Errorf("the manifest is %+v", m)
 	}
 }
@@ -127,8 +127,37 @@ func TestCompare_TellsWhatAReleasedProxyLacks(t *testing.T) {
 	} {
 		d := failingOpen(t, c.fields, c.more)
 		m := Manifest{Hash: Hash(d), Outage: OutageHash(d), Attributes: []string{"header.k"}, Late: Selection{All: true}}
-		if got := m.Compare(d).state(); got != c.want {
+		if got := m.Compare(d, time.Now()).state(); got != c.want {
 			t.Errorf("%s\n%s\ngot %v, want %v", c.fields, c.more, got, c.want)
+		}
+	}
+}
+
+func TestExpiredOverride_RaisesNoCeilingAndMakesNoProxyStale(t *testing.T) {
+	year := func(y int) time.Time { return time.Date(y, time.June, 1, 0, 0, 0, 0, time.UTC) }
+	const overrides = `overrides:
+- {policy: a, when: {k: x}, limits: {a: 900}, until: 2020-01-01T00:00:00Z}
+- {policy: a, when: {k: y}, limits: {a: 70}, until: 2030-01-01T00:00:00Z}
+- {policy: a, when: {k: z}, limits: {a: 50}, until: 2025-01-01T00:00:00Z}`
+	var many string
+	for i := range maxCeilings {
+		many += fmt.Sprintf("- {endpoint_id: p%d, match: {}, token_bucket: {rate: 1/s}, fail_mode: fail_open}\n", i)
+	}
+	for _, others := range []string{"", many} {
+		d := failingOpen(t, "sliding_window: {limit: 0, window: 1s}", others+overrides)
+		for generated, want := range map[int]int64{2019: 900, 2020: 70, 2026: 70, 2030: 0} {
+			if got := OutageLimits(d, year(generated))[0].Burst; got != want {
+				t.Errorf("in %d, the burst is %d, want %d", generated, got, want)
+			}
+			m, _ := ParseManifest(NewManifest(d, year(generated)).String())
+			for now := generated; now < 2032; now++ {
+				if m.Compare(d, year(now)).HasOldOutageRules {
+					t.Errorf("a proxy of %d is stale in %d", generated, now)
+				}
+			}
+		}
+		if !NewManifest(d, year(2030)).Compare(failingOpen(t, "sliding_window: {limit: 5, window: 1s}", others), year(2030)).HasOldOutageRules {
+			t.Error("a higher limit does not make the proxy stale")
 		}
 	}
 }

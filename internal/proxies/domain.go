@@ -2,6 +2,7 @@ package proxies
 
 import (
 	"slices"
+	"time"
 
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -11,7 +12,7 @@ type Domain interface {
 	Name() string
 	Policies() []*policy.Policy
 	Routed(descriptor []policy.Entry) *policy.Policy
-	SummarizeOverrides(p *policy.Policy) policy.OverrideSummary
+	SummarizeOverridesAt(at time.Time, p *policy.Policy) policy.OverrideSummary
 }
 
 // WithoutTeams returns a domain that does not list the policies of these teams.

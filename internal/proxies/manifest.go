@@ -23,6 +23,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/honestlimit/ratelimit/internal/fingerprint"
 	"github.com/honestlimit/ratelimit/internal/match"
@@ -51,6 +52,8 @@ type Manifest struct {
 	// more than maxCeilings, they are part of Rules instead.
 	Rules    string    `json:"rules,omitempty"`
 	Ceilings []Ceiling `json:"ceilings,omitempty"`
+	// AsOf is when the last override has expired that the outage rules leave out. It is zero if they have all.
+	AsOf time.Time `json:"as_of,omitzero"`
 	// MapsStatuses is true if the proxy has the reply mappers for response.status.
 	MapsStatuses bool `json:"maps_statuses,omitempty"`
 	// Attributes are those that the proxy sends beyond the fixed ones, by their match.Attribute.Key.
@@ -73,10 +76,15 @@ type Selection struct {
 }
 
 // NewManifest returns that of a proxy which is generated now, without its attributes and selections.
-func NewManifest(d Domain) *Manifest {
-	limits := OutageLimits(d)
+func NewManifest(d Domain, now time.Time) *Manifest {
+	limits := OutageLimits(d, now)
 	m := &Manifest{
 		Domain: d.Name(), Hash: Hash(d), Outage: OutageHash(d), Rules: rulesHash(Matched(d), limits), MapsStatuses: true,
+	}
+	for _, p := range d.Policies() {
+		if since := d.SummarizeOverridesAt(now, p).Since; p.Endpoint.FailMode == limit.FailOpen && since.After(m.AsOf) {
+			m.AsOf = since.UTC()
+		}
 	}
 	if len(limits) <= maxCeilings {
 		for _, l := range limits {
@@ -197,9 +205,11 @@ type Report struct {
 	IgnoresStatuses bool
 }
 
-// Compare holds the manifest against the policies of its domain.
-func (m *Manifest) Compare(d *policy.Domain) (r Report) {
-	r.HasOldOutageRules, r.IgnoresStatuses = m.hasOldOutageRules(d), !m.MapsStatuses && HasOwnStatus(d)
+// Compare holds the manifest against the policies of its domain. Its outage rules may fit the overrides of now or of
+// the time when they were generated, so that no expiry makes a proxy stale.
+func (m *Manifest) Compare(d *policy.Domain, now time.Time) (r Report) {
+	r.HasOldOutageRules = m.hasOldOutageRules(d, now) && m.hasOldOutageRules(d, m.AsOf)
+	r.IgnoresStatuses = !m.MapsStatuses && HasOwnStatus(d, now)
 	for _, p := range Matched(d) {
 		if why := m.gap(p); why != "" {
 			r.Gaps = append(r.Gaps, Gap{Policy: p.Endpoint.ID, Why: why})
@@ -208,11 +218,11 @@ func (m *Manifest) Compare(d *policy.Domain) (r Report) {
 	return r
 }
 
-func (m *Manifest) hasOldOutageRules(d *policy.Domain) bool {
-	limits := OutageLimits(d)
+func (m *Manifest) hasOldOutageRules(d *policy.Domain, at time.Time) bool {
+	limits := OutageLimits(d, at)
 	if isReleased := m.Rules == ""; isReleased { // It has the policies' own numbers, and denies larger plans.
 		return m.Outage != OutageHash(d) || slices.ContainsFunc(limits, func(l OutageLimit) bool {
-			return !l.IsForAllKeys && !slices.Equal(d.SummarizeOverrides(l.Policy).Highest, l.Policy.Limits)
+			return !l.IsForAllKeys && !slices.Equal(d.SummarizeOverridesAt(at, l.Policy).Highest, l.Policy.Limits)
 		})
 	}
 	if m.Rules != rulesHash(Matched(d), limits) {
@@ -223,10 +233,16 @@ func (m *Manifest) hasOldOutageRules(d *policy.Domain) bool {
 }
 
 // HasOwnStatus tells whether a policy or an override denies with another status than 429.
-func HasOwnStatus(d *policy.Domain) bool {
-	return d.SummarizeOverrides(nil).HasOwnStatus || slices.ContainsFunc(d.Policies(), func(p *policy.Policy) bool {
-		return !p.Shadow && (p.Denial.HasOwnStatus() || d.SummarizeOverrides(p).HasOwnStatus)
+func HasOwnStatus(d *policy.Domain, now time.Time) bool {
+	isOverridden := func(p *policy.Policy) bool { return d.SummarizeOverridesAt(now, p).HasOwnStatus }
+	return isOverridden(nil) || slices.ContainsFunc(d.Policies(), func(p *policy.Policy) bool {
+		return !p.Shadow && (p.Denial.HasOwnStatus() || isOverridden(p))
 	})
+}
+
+// Needs returns what a proxy lacks for a policy with a Spec, unless it was generated for one that needs the same.
+func Needs(p *policy.Policy) (reasons []string) {
+	return (&Manifest{Attributes: []string{match.UserAgent.Key()}, Late: Selection{All: true}}).Gaps(p)
 }
 
 // Gaps returns every reason why the proxy cannot enforce a policy with a Spec. Compare has only the first.

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -18,14 +19,14 @@ func TestSelect_KeepsTheManifestWithinAHeaderOfEnvoy(t *testing.T) {
 	set := load(t, policies...)
 	m := sidecar(set)
 	m.Early = &m.Late
-	if size, gaps := len(m.String()), m.Compare(set.Domain("mesh")).Gaps; size > maxManifestBytes || m.Late.All || gaps != nil {
+	if size, gaps := len(m.String()), m.Compare(set.Domain("mesh"), time.Now()).Gaps; size > maxManifestBytes || m.Late.All || gaps != nil {
 		t.Errorf("the manifest has %d bytes, the selection %+v, and the gaps %v", size, m.Late, gaps)
 	}
 }
 
 func TestCompare_NamesNoValueOfAHeader(t *testing.T) {
 	const key = "endpoint_id: key, match: {path: /a, headers: {x-api-key: secret}}"
-	gaps := sidecar(load(t, key)).Compare(load(t, strings.Replace(key, "/a", "/b", 1)).Domain("mesh")).Gaps
+	gaps := sidecar(load(t, key)).Compare(load(t, strings.Replace(key, "/a", "/b", 1)).Domain("mesh"), time.Now()).Gaps
 	if got := fmt.Sprint(gaps); got != "[{key does not call the service for /b}]" {
 		t.Errorf("the gaps are %s", got)
 	}
@@ -38,7 +39,7 @@ func TestCompare_FindsWhatANewCostNeedsAtTheEnd(t *testing.T) {
 		{"response_header: b", "response_header: {b: 1, c: 2}", "[{a does not send response_header c}]"},
 	} {
 		m := sidecar(load(t, "endpoint_id: a, cost: {"+c.before+"}"))
-		if got := fmt.Sprint(m.Compare(load(t, "endpoint_id: a, cost: {"+c.after+"}").Domain("mesh")).Gaps); got != c.gaps {
+		if got := fmt.Sprint(m.Compare(load(t, "endpoint_id: a, cost: {"+c.after+"}").Domain("mesh"), time.Now()).Gaps); got != c.gaps {
 			t.Errorf("%s: the gaps are %s, want %s", c.after, got, c.gaps)
 		}
 	}

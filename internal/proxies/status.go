@@ -172,10 +172,11 @@ func newVerdict(domain string, state State, gaps []Gap) *verdict {
 	return v
 }
 
-// judge compares a manifest with the policies, once for each version of its domain.
-func (m *manifest) judge(set *policy.Set) *verdict {
+// judge compares a manifest with the policies, once for each version of its domain. An expiry can make a stale proxy
+// current, so that is compared again every minute.
+func (m *manifest) judge(set *policy.Set, now time.Time) *verdict {
 	d := set.Domain(m.Domain)
-	if m.judged != nil && m.judgedFor == d {
+	if m.judged != nil && m.judgedFor == d && (m.judged.State == Current || now.Sub(m.judgedAt) < time.Minute) {
 		return m.judged
 	}
 	switch {
@@ -184,10 +185,10 @@ func (m *manifest) judge(set *policy.Set) *verdict {
 	case d == nil:
 		m.judged = newVerdict(printable(m.Domain), UnknownDomain, nil)
 	default:
-		r := m.Compare(d)
+		r := m.Compare(d, now)
 		m.judged = newVerdict(m.Domain, r.state(), r.Gaps)
 	}
-	m.judgedFor = d
+	m.judgedFor, m.judgedAt = d, now
 	return m.judged
 }
 
@@ -269,7 +270,7 @@ func (s *survey) addCheck(c check, last time.Time) {
 	if s.now.Sub(last) > checkTTL {
 		return
 	}
-	s.add(Proxy{c.name, c.address}, c.manifest.judge(s.set))
+	s.add(Proxy{c.name, c.address}, c.manifest.judge(s.set, s.now))
 	h := host{c.address, o.domain}
 	if name, hasOne := s.names[h]; hasOne && name != c.name {
 		s.names[h] = ""
@@ -294,7 +295,7 @@ func (s *survey) addCalls(o origin, c calls) {
 		if s.now.Sub(checkedAt) > checkTTL && c.last.Sub(checkedAt) <= lastCalls {
 			return // The proxy has stopped, or has got another configuration.
 		}
-		p.Name, v = last.name, last.manifest.judge(s.set)
+		p.Name, v = last.name, last.manifest.judge(s.set, s.now)
 	case d == nil:
 		v = s.plainVerdict(o.domain, UnknownDomain)
 	case o.isDerived:

@@ -76,6 +76,7 @@ type manifest struct {
 	// judged is the verdict for the domain judgedFor.
 	judged    *verdict
 	judgedFor *policy.Domain
+	judgedAt  time.Time
 }
 
 // check is one manifest in the health checks of a proxy.

@@ -131,7 +131,7 @@ type overrides struct {
 	byKey     map[string]*keyIndex
 	postings  []posting // The first is unused, so that 0 ends a chain.
 	expiries  []*time.Time
-	summaries map[*Policy]*OverrideSummary
+	summaries map[*Policy][]OverrideSummary
 }
 
 // keyIndex has the overrides whose most selective key this is.

@@ -84,7 +84,7 @@ var allowedImports = map[string][]string{
 		"pkg/limit", "pkg/policy",
 	},
 	"internal/tools/load": {},
-	"internal/lookup":     {"internal/evaluator", "internal/match", "internal/server/describe", "pkg/policy"},
+	"internal/lookup":     {"internal/evaluator", "internal/match", "internal/proxies", "internal/server/describe", "pkg/policy"},
 	"internal/tools/preflight": {
 		"internal/redis/redisconn", "internal/tools/report", "pkg/failure", "pkg/limit", "scripts",
 	},

@@ -167,7 +167,11 @@ func istioConfig(t *testing.T) string {
 	const router = "- name: envoy.filters.http.router"
 	config := regexp.MustCompile(`(?s)http_filters:.*`+router).
 		ReplaceAllLiteralString(envoyConfig(t), manager.String()+router)
-	return config + "  - " + flow(patches["CLUSTER"][0]) + "\n"
+	var clusters strings.Builder
+	for _, added := range patches["CLUSTER"] {
+		clusters.WriteString("  - " + flow(added) + "\n")
+	}
+	return config + clusters.String()
 }
 
 // istioPatches returns the values of the patches of the EnvoyFilters in a file, by what they apply to.

@@ -369,7 +369,7 @@ func TestLint_FindingsAreTrue(t *testing.T) {
 	})
 	t.Run("documented", func(t *testing.T) {
 		page := kit.Read(t, "../../docs/lint.md")
-		documented, tried := map[string]bool{}, map[string]bool{"unknown-field": true, "generated": true, "manifest": true, "stale": true} // in the next tests
+		documented, tried := map[string]bool{}, map[string]bool{"unknown-field": true, "generated": true, "manifest": true, "stale": true, "denylist": true} // in the next tests
 		// These need a control plane: test/gateway and test/contour try them.
 		tried["patch"], tried["request-descriptor"] = true, true
 		tried["circuit-breakers"] = true // It needs a burst: test/generate tries it.
@@ -445,6 +445,70 @@ policies:
 				seen := regexp.MustCompile(`ratelimit_proxies\{.*state="(\w+)"\} 1`).FindStringSubmatch(kit.Page(t, service.Admin, "/metrics"))
 				return seen == nil && c.state == "" || seen != nil && seen[1] == c.state
 			})
+		})
+	}
+}
+
+// An address on a denylist can tell a right key from a wrong one exactly if lint says so. Other addresses are not
+// affected by the remedy.
+func TestLint_DenylistFindingIsTrue(t *testing.T) {
+	const policies = `domain: mesh
+policies:
+- {endpoint_id: api, match: {path: /api}, sliding_window: {limit: 99, window: 1h}, fail_mode: fail_closed}
+overrides: [{when: {client_address: 203.0.113.9}, always: deny}]
+`
+	const checksKeys = `          - name: keys
+            typed_config:
+              "@type": ` + httpFilters + `api_key_auth.v3.ApiKeyAuth
+              key_sources: [{header: x-api-key}]
+              credentials: [{key: right, client: acme}]
+`
+	const behindProxy = "          use_remote_address: true\n          xff_num_trusted_hops: 1\n"
+	const denied, other = "203.0.113.9", "192.0.2.7"
+	backend := kit.Backend(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	for _, c := range []struct {
+		name       string
+		flags      []string // of generate
+		findings   []string
+		wrongGuess int // the status of a wrong key from the denied address
+	}{
+		{name: "the default", findings: []string{"denylist: pass"}, wrongGuess: 401},
+		{name: "the remedy", flags: []string{"--deny-before-auth"}, wrongGuess: 429},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			addrs := kit.Addresses(t, 3)
+			edge, admin, grpc := addrs[0], addrs[1], addrs[2]
+			policyFile := kit.TempFile(t, "policies.yaml", policies)
+			base := edit{inFront, behindProxy + inFront + checksKeys}.apply(t, kit.Bootstrap(admin, edge, backend), "")
+			file := kit.TempFile(t, "envoy.yaml", kit.Generate(t, kit.Binary(t), policyFile, grpc, base, c.flags...))
+			labtest.NewService(t, lab.ServiceConfig{GRPC: grpc, Flags: []string{"--policies", policyFile}})
+			labtest.NewEnvoy(t, lab.EnvoyConfig{Config: file, Admin: admin})
+
+			found := findings(t, policyFile, file)
+			var checks []string
+			for _, r := range found {
+				checks = append(checks, fmt.Sprintf("%s: %s", r.Check, r.Status))
+				if !strings.Contains(r.Remedy, "--deny-before-auth") {
+					t.Errorf("the remedy of %s is %q, want --deny-before-auth", r.Check, r.Remedy)
+				}
+			}
+			if !slices.Equal(checks, c.findings) {
+				t.Errorf("lint finds %+v, want %q", found, c.findings)
+			}
+			dump := kit.TempFile(t, "dump.json", kit.Page(t, admin, "/config_dump"))
+			if diff := gocmp.Diff(found, findings(t, policyFile, dump)); diff != "" {
+				t.Errorf("findings in the file (-) and in the dump (+):\n%s", diff)
+			}
+			for _, r := range []struct {
+				address, key string
+				status       int
+			}{{denied, "right", 429}, {denied, "wrong", c.wrongGuess}, {other, "right", 200}, {other, "wrong", 401}} {
+				resp := kit.Client{URL: "http://" + edge}.Open(t, "/api", "x-forwarded-for: "+r.address, "x-api-key: "+r.key)
+				resp.Body.Close()
+				if resp.StatusCode != r.status {
+					t.Errorf("the %s key from %s is answered %d, want %d", r.key, r.address, resp.StatusCode, r.status)
+				}
+			}
 		})
 	}
 }

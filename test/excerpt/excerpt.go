@@ -13,6 +13,7 @@ import (
 )
 
 const (
+	envoy      = "docs/install/envoy.md"
 	kubernetes = "docs/install/kubernetes.md"
 	gateway    = "docs/install/envoy-gateway.md"
 	istio      = "docs/install/istio.md"
@@ -29,14 +30,22 @@ var (
 	ValuesForTeams     = block(kubernetes, "yaml", "teams:")
 	KubernetesAnswer   = phrase(kubernetes, "HTTP/1.1 200 OK\nx-ratelimit-remaining: 19\n")
 
-	IstioAnswer = phrase(istio, "HTTP/1.1 200 OK\nx-ratelimit-remaining: 19\n")
+	EnvoyAwaitClusters = block(envoy, "sh", "healthy", "localhost:9901")
+	EnvoyAwaitDrain    = block(envoy, "sh", "draining", "localhost:9901")
+
+	IstioAnswer    = phrase(istio, "HTTP/1.1 200 OK\nx-ratelimit-remaining: 19\n")
+	IstioClusters  = block(istio, "sh", "--only-clusters", "localhost:9090", "deploy/istio/policies.yaml")
+	IstioFilters   = block(istio, "sh", "1.28 | kubectl apply", "deploy/istio/policies.yaml")
+	IstioUninstall = block(istio, "sh", "kubectl delete", "localhost:15000", "deploy/istio/policies.yaml")
 
 	GatewayEnablePatches = block(gateway, "sh", "enableEnvoyPatchPolicy", GatewayChart)
-	GatewayGenerate      = block(gateway, "sh", "generate envoy-gateway", "--policies")
+	GatewayObjects       = block(gateway, "sh", "kubectl get gatewayclasses")
+	GatewayClusters      = block(gateway, "sh", "--only-clusters", "localhost:9090", "-n ratelimit")
+	GatewayGenerate      = block(gateway, "sh", "generate envoy-gateway --policies")
 	GatewayLint          = block(gateway, "sh", "config_dump")
 	GatewayRequests      = block(gateway, "sh", "seq 10")
 	GatewayChangePolicy  = block(gateway, "sh", "--set-file", "-n ratelimit")
-	GatewayUninstall     = block(gateway, "sh", "kubectl delete")
+	GatewayUninstall     = block(gateway, "sh", "kubectl delete", "localhost:19000")
 	GatewayBudget        = block(gateway, "yaml", "endpoint_id: tokens")
 	GatewayDropIn        = block(gateway, "sh", "deployment/envoy-ratelimit", GatewayChart)
 	GatewayDropInLimit   = block(gateway, "sh", "limit.yaml")
@@ -79,6 +88,7 @@ func (e Excerpt) Text(t testing.TB) string {
 			return found[2]
 		}
 	}
-	t.Fatalf("a slow test needs %q in %s: restore that, or change test/excerpt and its users", e.phrases, e.page)
+	t.Fatalf("a slow test needs one %s block with all of %q in %s: restore that, or change test/excerpt and its users",
+		e.language, e.phrases, e.page)
 	return ""
 }

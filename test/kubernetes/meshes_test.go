@@ -48,7 +48,7 @@ func (s *site) generatedPatches(t *testing.T, chart string, others []visitor) {
 	ours := strings.NewReplacer(excerpt.GatewayChart, chart, "-n ratelimit", "-n limits",
 		"generate envoy-gateway", "generate envoy-gateway --service ratelimit.limits.svc.cluster.local:8081 --timeout 5s")
 	commands := func(e excerpt.Excerpt) string {
-		return `cd ` + dir + `; URL=http://` + s.envoy + `:10000/address
+		return `cd ` + dir + `; URL=http://` + s.envoy + `:10000/address PROXIES=1
 			POD=$(k get pods --selector app.kubernetes.io/name=envoy -o name)
 			` + ours.Replace(e.Text(t))
 	}
@@ -61,7 +61,8 @@ func (s *site) generatedPatches(t *testing.T, chart string, others []visitor) {
 			helm install ratelimit deploy/helm/ratelimit -n limits --create-namespace --wait --set image=$IMAGE \
 				--set redis.url=redis://redis.redis.svc.cluster.local:6379 --set 'flags={--budget=900ms}' \
 				--set-file policies=`+dir+`/policies.yaml`)
-		s.run(t, commands(excerpt.GatewayEnablePatches)+commands(excerpt.GatewayGenerate))
+		s.run(t, commands(excerpt.GatewayEnablePatches)+commands(excerpt.GatewayObjects)+
+			commands(excerpt.GatewayClusters)+commands(excerpt.GatewayGenerate))
 		s.awaitOneEach(t)
 		s.run(t, commands(excerpt.GatewayLint))
 		if got := s.run(t, commands(excerpt.GatewayRequests)); !strings.HasPrefix(got, "200\n") || !strings.HasSuffix(got, "\n429") {

@@ -6,6 +6,8 @@ import "github.com/honestlimit/ratelimit/internal/match"
 const (
 	// Generated is the name of the generated filter and cluster, and begins the name of everything else that is generated.
 	Generated = "ratelimit.generated"
+	// Calls is the cluster that the generated filters call. It hands each call to the cluster Generated.
+	Calls = Generated + ".calls"
 	// Answers is the namespace of the dynamic metadata that the service returns.
 	Answers = "envoy.filters.http.ratelimit"
 	// ShadowResults is that of the rbac filter.

@@ -6,11 +6,20 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/proxies"
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 )
 
 // maxCalls replaces Envoy's defaults of 1,024 concurrent calls and 3 concurrent retries, above which calls fail. All of
 // them may use one connection, because an Envoy that stops opens no other for the releases of its slots.
 const maxCalls = 65536
+
+// callsCluster is the one that the filters call. Envoy resets the calls of a cluster that it replaces, but not those
+// that have only passed through it. So the cluster of the service can change under traffic, and this text never may.
+var callsCluster = fmt.Sprintf(`name: %s # Never changes, so that no call fails when the other cluster does.
+alt_stat_name: ratelimit_generated
+lb_policy: CLUSTER_PROVIDED
+cluster_type: {name: aggregate, typed_config: {"@type": %sclusters.aggregate.v3.ClusterConfig, clusters: [%s]}}
+circuit_breakers: {thresholds: [{max_retries: 65536}]}`, envoyconf.Calls, extensions, Name)
 
 // serviceCluster returns the cluster of the service. It uses no replica that is down, and does not wait if all are.
 // Its health checks tell the service what the proxy was generated for, also while there is no traffic.

@@ -47,9 +47,10 @@ func (g *Generator) Contour(c Contour) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	g.warnOfChosenHeaders(nil)
 	headers := g.plainHeaders()
 	descriptors := contourDescriptors(c, match.Sorted(append(slices.Clone(headers), match.ContentTypeHeader)), failsOpen)
-	if proxies.HasOwnStatus(g.domain) {
+	if proxies.HasOwnStatus(g.domain, g.now) {
 		g.warn("Contour has no reply mappers, so HTTP clients get 429 where response.status has another status")
 	}
 	if err := g.warnOfGaps(descriptors); err != nil {

@@ -10,6 +10,12 @@ import (
 // Envoy returns the parts to put into a configuration of Envoy.
 func (g *Generator) Envoy() string {
 	c := g.newChain()
+	clusters := "# A field of static_resources.\nclusters:" + list([]string{c.serviceCluster(), callsCluster}) + "\n"
+	if g.cfg.OnlyClusters {
+		return clusters
+	}
+	c.warnOfChosenHeaders(nil)
+	g.noteDenylistsOfUnknownProxy()
 	if c.uses(match.Claim) {
 		g.warn("jwt_claim needs a jwt_authn filter, whose providers have payload_in_metadata: payload")
 	}
@@ -22,8 +28,5 @@ http_filters:%s
 # Your own filters go here, such as authentication.%s
 # The router goes here, behind any cache, signer or credential injector.
 
-# A field of static_resources.
-clusters:%s
-`, indent(list(c.mappers())), list(slices.Concat(f.first, f.early)), list(f.last),
-		list([]string{c.serviceCluster()}))
+%s`, indent(list(c.mappers())), list(slices.Concat(f.first, f.early)), list(f.last), clusters)
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 )
 
 // EnvoyGateway returns an EnvoyPatchPolicy for each Gateway, or for each GatewayClass that merges its Gateways. If
@@ -66,6 +67,7 @@ func (g *Generator) gatewayChain(m *Manifests) *chain {
 	c.isConsumed = func(header string) bool {
 		return slices.Contains(removed, header) && !slices.Contains(set, header) || g.isConsumedByUnknownFilters(header)
 	}
+	c.warnOfChosenHeaders(set)
 	c.warnOfGatewayFilters(m)
 	g.warnOfGatewayTimeouts(m)
 	hasJWT := slices.ContainsFunc(m.ofKind("SecurityPolicy"), func(p *object) bool { return p.Spec.JWT != nil })
@@ -89,8 +91,14 @@ func unlessTighter(key string) string {
 // patchPolicy has the lowest priority, so that the user's own patches can neither displace the filters nor replace the
 // reply mappers.
 func (c *chain) patchPolicy(f *fleet, listeners []string) string {
-	patches := []string{jsonPatch("cluster.v3.Cluster", Name, `path: ""`, c.serviceCluster())}
-	insertions := c.insertions()
+	patches := []string{
+		jsonPatch("cluster.v3.Cluster", Name, `path: ""`, c.serviceCluster()),
+		jsonPatch("cluster.v3.Cluster", envoyconf.Calls, `path: ""`, callsCluster),
+	}
+	var insertions []insertion
+	if !c.cfg.OnlyClusters {
+		insertions = c.insertions()
+	}
 	for _, name := range listeners {
 		for _, in := range insertions {
 			patches = append(patches, jsonPatch("listener.v3.Listener", name, in.where, in.value))

@@ -69,7 +69,7 @@ type patchPolicy struct {
 
 func (p patchPolicy) String() string {
 	var listeners []string
-	for _, patch := range p.Spec.Patches[1:] {
+	for _, patch := range p.Spec.Patches[2:] {
 		listeners = append(listeners, patch.Name)
 	}
 	return fmt.Sprintf("%s/%s for %s %s: %s", p.Metadata.Namespace, p.Metadata.Name, p.Spec.Target.Kind, p.Spec.Target.Name,
@@ -111,7 +111,7 @@ func (r gatewayRun) run(t *testing.T) (all []patchPolicy, warnings []string, err
 		}
 		all = append(all, p)
 	}
-	return all, g.Warnings, nil
+	return all, slices.DeleteFunc(g.Warnings, isOfChosenHeader), nil
 }
 
 func TestEnvoyGateway_PatchesEveryListener(t *testing.T) {
@@ -271,7 +271,7 @@ func TestEnvoyGateway_KeepsAIGatewayAheadOfTheLateStage(t *testing.T) {
 		t.Fatal(err)
 	}
 	var names []string
-	for _, patch := range all[0].Spec.Patches[1:] {
+	for _, patch := range all[0].Spec.Patches[2:] {
 		names = append(names, patch.Operation.Value.Name)
 	}
 	isRBAC := func(name string) bool { return strings.HasPrefix(name, "envoy.filters.http.rbac") }

@@ -47,6 +47,8 @@ type chain struct {
 	hasOtherLimits bool
 	// mayLackIP is true on a pipe or an internal listener, where only a header can give a request an IP address.
 	mayLackIP bool
+	// keepsContentType is true if no filter ahead of the stages can make a gRPC call of another request.
+	keepsContentType bool
 	// payloads are the values of payload_in_metadata in the jwt_authn filter.
 	payloads []string
 	// isConsumed tells whether a filter may remove a header that the client has to send, such as a credential. The
@@ -135,22 +137,27 @@ type stage struct {
 	// because Envoy makes no call for a request that has no route yet.
 	decidable []*policy.Policy
 	replacers map[string][]*policy.Policy // among the decidable rules
+	// selecting are the rules about whose requests the stage asks, at least. They include the decidable ones.
+	selecting []*policy.Policy
 	selection proxies.Selection
 	facts     []string // see fact
 }
 
 func (c *chain) stages() (all []*stage) {
-	if early := filtered(c.rules, func(r *policy.Policy) bool { return r.Spec.BeforeAuth }); len(early) > 0 {
-		all = append(all, c.newStage(match.Early, early))
+	early := filtered(c.rules, func(r *policy.Policy) bool { return r.Spec.BeforeAuth })
+	if c.cfg.DeniesBeforeAuth {
+		all = append(all, c.newStage(match.Early, early, c.rules))
+	} else if len(early) > 0 {
+		all = append(all, c.newStage(match.Early, early, early))
 	}
-	return append(all, c.newStage(match.Late, c.rules))
+	return append(all, c.newStage(match.Late, c.rules, c.rules))
 }
 
-func (c *chain) newStage(name match.Stage, rules []*policy.Policy) *stage {
-	s := &stage{chain: c, name: name, decidable: rules, selection: proxies.Selection{All: true}}
-	s.replacers = replacersOf(rules)
+func (c *chain) newStage(name match.Stage, decidable, selecting []*policy.Policy) *stage {
+	s := &stage{chain: c, name: name, decidable: decidable, selecting: selecting, selection: proxies.Selection{All: true}}
+	s.replacers = replacersOf(decidable)
 	var specs []*match.Spec
-	for _, r := range rules {
+	for _, r := range selecting {
 		if proxies.NeedsCall(r) {
 			specs = append(specs, r.Spec)
 		}
@@ -188,7 +195,8 @@ func (s *stage) failing(mode limit.FailMode) []*policy.Policy {
 }
 
 // rateLimit returns the filter that calls the service. A retry_policy would cost Envoy twice as many instructions as
-// the header that asks for a retry.
+// the header that asks for a retry. If a runtime key could switch the filter off, the outage filters would take that
+// for an outage.
 func (s *stage) rateLimit() string {
 	onError := "failure_mode_deny: false # The filters below apply each policy's fail_mode."
 	if s.deniesOnError() {
@@ -207,13 +215,15 @@ func (s *stage) rateLimit() string {
 	return filter(s.suffix(), "Describes the request to the service.", "ratelimit.v3.RateLimit", fmt.Sprintf(`domain: %s%s
 timeout: %s
 %s
+filter_enabled: {default_value: {numerator: 100}} # Ignores the runtime keys ratelimit.http_filter_*.
+filter_enforced: {default_value: {numerator: 100}}
 rate_limited_as_resource_exhausted: true
 rate_limit_service:
   transport_api_version: V3
   grpc_service:
     envoy_grpc: {cluster_name: %s, authority: ratelimit, skip_envoy_headers: true}
     initial_metadata: [{key: x-envoy-retry-on, value: refused-stream}] # Repeats a call that has met a GOAWAY.
-rate_limits:%s`, quote(s.domain.Name()), statPrefix, seconds(s.cfg.Timeout), onError, Name, list(entries)))
+rate_limits:%s`, quote(s.domain.Name()), statPrefix, seconds(s.cfg.Timeout), onError, envoyconf.Calls, list(entries)))
 }
 
 // requestActions returns the actions that make the request descriptor.
@@ -231,8 +241,11 @@ func (s *stage) requestActions() []string {
 		s.fromNote(match.KeyClient, clientNote),
 		s.fromNote(match.KeyRedirects, redirectsNote),
 		fromHeader(match.KeyPreflight, "access-control-request-method"),
-		fromHeader(match.KeyContentType, "content-type"),
+		s.contentTypeAction(),
 	)
+	if !slices.Contains(attributesOf(s.rules), match.UserAgent) {
+		actions = append(actions, expression(match.UserAgent.Key(), "has(request.useragent) ? request.useragent : ''"))
+	}
 	if s.deniesOnError() {
 		actions = append(actions, constant(match.KeyOnError, "deny"))
 	}
@@ -279,7 +292,7 @@ func (s *stage) selected() condition {
 	if paths == nil {
 		return allOf(isOurs, hostIn(s.selection.Hosts))
 	}
-	for _, r := range s.decidable {
+	for _, r := range s.selecting {
 		for i := range r.Spec.Alternatives {
 			ofRules = append(ofRules, patternOf(&r.Spec.Alternatives[i].Path))
 		}
@@ -333,9 +346,9 @@ func (s *stage) endActions() []string {
 
 // manifest tells the service what the filters were generated for.
 func (c *chain) manifest() *proxies.Manifest {
-	m := proxies.NewManifest(c.included)
+	m := proxies.NewManifest(c.included, c.now)
 	m.Part = c.part
-	for _, a := range attributesOf(c.rules) {
+	for _, a := range match.Sorted(append(attributesOf(c.rules), match.UserAgent)) {
 		m.Attributes = append(m.Attributes, a.Key())
 	}
 	for _, s := range c.stages() {

@@ -98,6 +98,10 @@ type Config struct {
 	Send Send
 	// SkippedTeams are those for whose policies nothing is generated.
 	SkippedTeams []string
+	// OnlyClusters leaves out the filters and the reply mappers, for the first step of an installation or a removal.
+	OnlyClusters bool
+	// DeniesBeforeAuth adds the early stage even if no policy needs it, so that denylists hold ahead of authentication.
+	DeniesBeforeAuth bool
 }
 
 // Generator writes the configuration for one domain.
@@ -112,6 +116,7 @@ type Generator struct {
 	// included is the domain without the skipped teams.
 	included proxies.Domain
 	hash     string
+	now      time.Time
 	// rules are the policies with match, per or cost.
 	rules []*policy.Policy
 	// outageLimits has those of the rules that fail open.
@@ -151,7 +156,7 @@ func New(domain *policy.Domain, cfg Config) (*Generator, error) {
 		return nil, fmt.Errorf("the generated filter needs Envoy 1.%d (Istio 1.%d) or newer, but the target is "+
 			"Envoy 1.%d (Istio 1.%d)", oldestEnvoy, oldestEnvoy-IstioBehind, cfg.Envoy, cfg.Envoy-IstioBehind)
 	}
-	g := &Generator{cfg: cfg, domain: domain, included: proxies.WithoutTeams(domain, cfg.SkippedTeams...)}
+	g := &Generator{cfg: cfg, domain: domain, included: proxies.WithoutTeams(domain, cfg.SkippedTeams...), now: time.Now()}
 	g.hash, g.rules = proxies.Hash(g.included), proxies.Matched(g.included)
 	// Proxies can be set up before any team has a policy.
 	if len(proxies.Matched(domain)) == 0 && len(domain.Policies()) > 0 {
@@ -163,7 +168,11 @@ func New(domain *policy.Domain, cfg Config) (*Generator, error) {
 	g.outageLimits, g.said = map[*policy.Policy]proxies.OutageLimit{}, map[string]bool{}
 	g.keyHeaders = map[string]bool{}
 	g.skipTeams()
-	for _, l := range proxies.OutageLimits(g.included) {
+	if cfg.OnlyClusters {
+		g.note("this output limits nothing. To install the filters, generate without --only-clusters when every proxy " +
+			"has the clusters. To uninstall, remove the clusters " + afterDrain)
+	}
+	for _, l := range proxies.OutageLimits(g.included, g.now) {
 		g.outageLimits[l.Policy] = l
 	}
 	for _, r := range g.rules {
@@ -171,7 +180,6 @@ func New(domain *policy.Domain, cfg Config) (*Generator, error) {
 			switch k.Source {
 			case match.Header:
 				g.keyHeaders[k.Field] = true
-				g.warn("a client can choose the header %s: set it in a trusted proxy or filter, or use jwt_claim", k.Field)
 			case match.Query, match.Cookie:
 				g.warn("a client can choose its %v: have the backend verify it, and also limit each client_address", k.Attribute)
 			default:
@@ -183,7 +191,7 @@ func New(domain *policy.Domain, cfg Config) (*Generator, error) {
 
 // Manifest returns that of a proxy which is generated for all policies of a domain.
 func Manifest(domain *policy.Domain, send Send) *proxies.Manifest {
-	g := &Generator{cfg: Config{Send: send}, domain: domain, included: domain, said: map[string]bool{}}
+	g := &Generator{cfg: Config{Send: send}, domain: domain, included: domain, said: map[string]bool{}, now: time.Now()}
 	g.rules = proxies.Matched(domain)
 	return g.newChain().manifest()
 }

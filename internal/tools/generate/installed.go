@@ -1,6 +1,8 @@
 package generate
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
 	"slices"
 	"strings"
 
@@ -16,6 +18,8 @@ type installation struct {
 	domain string
 	// hash is that of the policies. It is empty in filters that have one descriptor for each policy.
 	hash string
+	// manifestID is that of its manifest. It is empty in the output of releases up to 0.5.0.
+	manifestID string
 	// isSelective is true if a stage asks only about some requests.
 	isSelective bool
 	hasFallback bool
@@ -23,7 +27,7 @@ type installation struct {
 
 func (m *manager) installations() (all []installation) {
 	for _, filters := range m.filterLists() {
-		var in installation
+		in := installation{manifestID: m.manifestID()}
 		for _, f := range filtered(envoyconf.Items(filters), hasOurName) {
 			in.hasFallback = in.hasFallback || configOf(f, "LocalRateLimit") != nil
 			if config := configOf(f, "RateLimit"); config != nil {
@@ -84,12 +88,47 @@ func (l *listener) uninstall(domain string) {
 	}
 }
 
-// isInUse tells whether a listener of the file has the filters that a manifest describes.
-func (f *envoyFile) isInUse(m *proxies.Manifest) bool {
-	isSelective := !m.Late.All || m.Early != nil && !m.Early.All
-	return slices.ContainsFunc(installationsOf(f.listeners...), func(in installation) bool {
+// manifestPrefix begins the name of one generated reply mapper, which ends with the ID of the filters' manifest. Envoy
+// ignores that name. It tells the next run which of several manifests in the cluster a listener still needs.
+const manifestPrefix = Name + ".manifest_"
+
+func manifestID(manifest string) string {
+	sum := sha256.Sum256([]byte(manifest))
+	return hex.EncodeToString(sum[:5])
+}
+
+func (m *manager) manifestID() string {
+	for _, filter := range findAll(get(m.config, "local_reply_config"), "extension_filter") {
+		if id, ok := strings.CutPrefix(getText(filter, "name"), manifestPrefix); ok {
+			return id
+		}
+	}
+	return ""
+}
+
+// isDescribedBy tells whether a header of the health check has a manifest for these filters.
+func (in installation) isDescribedBy(header *yaml.Node) bool {
+	m := manifestIn(header)
+	switch {
+	case m == nil:
+		return false
+	case in.manifestID != "":
+		return in.manifestID == manifestID(getText(header, "header", "value"))
+	default:
+		isSelective := !m.Late.All || m.Early != nil && !m.Early.All
 		return in.domain == m.Domain && in.hash == m.Hash && in.isSelective == isSelective
-	})
+	}
+}
+
+// manifestsInUse returns the headers with the manifests of the file's listeners. If several fit a listener, it has the
+// last, which is the oldest.
+func (f *envoyFile) manifestsInUse(cluster *yaml.Node) (headers []*yaml.Node) {
+	for _, in := range installationsOf(f.listeners...) {
+		if fitting := filtered(healthHeaders(cluster).Content, in.isDescribedBy); len(fitting) > 0 {
+			headers = append(headers, fitting[len(fitting)-1])
+		}
+	}
+	return headers
 }
 
 // healthHeaders returns the list of headers in the health check of the generated cluster. Earlier releases have
@@ -115,37 +154,49 @@ func manifestIn(header *yaml.Node) *proxies.Manifest {
 	return m
 }
 
-// intoClusters adds the cluster of the service. The user's settings in it stay, and so do the manifests of listeners
-// that this run has not edited.
+// intoClusters adds the clusters. The user's settings in them stay, and so do the manifests of listeners that this run
+// has not edited.
 func (g *Generator) intoClusters(f *envoyFile) error {
-	c := g.newChain()
-	cluster, old := parseGenerated(c.serviceCluster()), f.cluster(Name)
-	if f.kind == cdsFile {
-		cluster = parseGenerated("\"@type\": type.googleapis.com/envoy.config.cluster.v3.Cluster\n" + c.serviceCluster())
-	}
-	if old == nil {
-		clusters, err := f.editClusters()
-		if err == nil {
-			clusters.Content = slices.Insert(clusters.Content, 0, cluster)
-		}
+	clusters, err := f.editClusters()
+	if err != nil {
 		return err
 	}
+	c, typeURL := g.newChain(), ""
+	if f.kind == cdsFile {
+		typeURL = `"@type": type.googleapis.com/envoy.config.cluster.v3.Cluster` + "\n"
+	}
+	cluster := parseGenerated(typeURL + c.serviceCluster())
+	if old := f.cluster(Name); old != nil {
+		c.replaceCluster(f, old, cluster)
+	} else {
+		clusters.Content = slices.Insert(clusters.Content, 0, cluster)
+	}
+	if f.cluster(envoyconf.Calls) == nil {
+		calls := parseGenerated(typeURL + callsCluster)
+		set(calls, "alt_stat_name", envoyconf.Clone(get(cluster, "alt_stat_name")))
+		i := slices.IndexFunc(clusters.Content, func(c *yaml.Node) bool { return hasOurName(unwrapped(c)) })
+		clusters.Content = slices.Insert(clusters.Content, i+1, calls)
+	}
+	return nil
+}
+
+func (c *chain) replaceCluster(f *envoyFile, old, cluster *yaml.Node) {
 	keepSettings(cluster, old)
+	inUse := f.manifestsInUse(old)
 	kept := filtered(healthHeaders(old).Content, func(header *yaml.Node) bool {
 		m := manifestIn(header)
 		if m == nil || m.String() == c.manifest().String() {
 			return false
 		}
-		return f.isInUse(m) || f.lacksListeners() && m.Domain != g.domain.Name()
+		return slices.Contains(inUse, header) || f.lacksListeners() && m.Domain != c.domain.Name()
 	})
 	if len(kept) > 0 && !slices.Equal(endpointsOf(old), endpointsOf(cluster)) {
-		g.warn("all listeners share the cluster %s, so those of earlier runs now call this --service too", Name)
+		c.warn("all listeners share the cluster %s, so those of earlier runs now call this --service too", Name)
 	}
 	headers := healthHeaders(cluster)
 	headers.Content = append(headers.Content, kept...)
 	cluster.HeadComment = old.HeadComment
 	*old = *cluster
-	return nil
 }
 
 // keepSettings copies what a user may set in the generated cluster: TLS, the name in statistics, the stream limit and

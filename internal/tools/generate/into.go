@@ -25,21 +25,13 @@ func (g *Generator) Into(content []byte, listeners []string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	for _, l := range chosen {
-		g.warnOfReplaced(l)
-		for _, m := range l.managers {
-			if err := g.intoManager(l, m); err != nil {
-				return "", fmt.Errorf("%v: %w", l, err)
-			}
+	if g.cfg.OnlyClusters {
+		for _, l := range chosen {
+			l.uninstall(g.domain.Name())
 		}
+	} else if err := g.intoListeners(t, chosen, len(listeners) > 0); err != nil {
+		return "", err
 	}
-	for _, l := range chosen {
-		g.warnOfChaining(t, l, len(listeners) > 0)
-		g.warnOfAddress(t, l)
-		g.warnOfRoutes(l)
-	}
-	g.warnOfFile(f)
-	g.warnOfRuntime(f)
 	if f.kind != ldsFile {
 		if err := g.intoClusters(f); err != nil {
 			return "", err
@@ -48,6 +40,25 @@ func (g *Generator) Into(content []byte, listeners []string) (string, error) {
 	text, warnings, err := f.text()
 	g.Warnings = append(g.Warnings, warnings...)
 	return text, err
+}
+
+func (g *Generator) intoListeners(t *topology, chosen []*listener, isUsersChoice bool) error {
+	for _, l := range chosen {
+		g.warnOfReplaced(l)
+		for _, m := range l.managers {
+			if err := g.intoManager(l, m); err != nil {
+				return fmt.Errorf("%v: %w", l, err)
+			}
+		}
+	}
+	for _, l := range chosen {
+		g.warnOfChaining(t, l, isUsersChoice)
+		g.warnOfAddress(t, l)
+		g.warnOfRoutes(l)
+	}
+	g.warnOfFile(t.envoyFile)
+	g.warnOfRuntime(t.envoyFile)
+	return nil
 }
 
 // StandardJSON prepares the content of a .json file for Into and Remove, which do not know the name of the file.
@@ -158,7 +169,9 @@ func (c *chain) intoFilters(filters *yaml.Node, l *listener, m *manager) error {
 		return err
 	}
 	c.warnOfSigners(l, ahead)
+	c.warnOfChosenHeaders(verifiedBy(ahead, m))
 	c.isConsumed = c.consumedBy(effectsOf(ahead, m))
+	c.keepsContentType = !slices.ContainsFunc(ahead, mayTranslateToGRPC)
 	// The early stage goes as late as it can. So it sees the headers that other filters set, and the cors filter sees it.
 	before, after := ahead, []*yaml.Node(nil)
 	if i := slices.IndexFunc(ahead, mayAuthenticate); i >= 0 {

@@ -58,6 +58,12 @@ type intoRun struct {
 	fields, domain string
 	listeners      []string
 	send           generate.Send
+	// tellsOfChosenHeaders keeps the warning that most policies with a header as their key cause.
+	tellsOfChosenHeaders bool
+}
+
+func isOfChosenHeader(warning string) bool {
+	return strings.HasPrefix(warning, "a client can choose the header")
 }
 
 func (r intoRun) try(t *testing.T, file string) (out, warnings string, err error) {
@@ -75,6 +81,9 @@ func (r intoRun) try(t *testing.T, file string) (out, warnings string, err error
 	}
 	g.Warnings = nil
 	out, err = g.Into([]byte(file), r.listeners)
+	if !r.tellsOfChosenHeaders {
+		g.Warnings = slices.DeleteFunc(g.Warnings, isOfChosenHeader)
+	}
 	return out, strings.Join(g.Warnings, "\n"), err
 }
 
@@ -593,7 +602,8 @@ func manifestsIn(t *testing.T, file string) string {
 		if err != nil {
 			t.Fatal(err)
 		}
-		all = append(all, m.Domain+map[bool]string{true: ":all", false: ":matching"}[m.Late.All]+strings.Join(m.Attributes, ""))
+		all = append(all, m.Domain+map[bool]string{true: ":all", false: ":matching"}[m.Late.All]+
+			strings.Replace(strings.Join(m.Attributes, ""), "header.user-agent", "", 1))
 	}
 	slices.Sort(all)
 	return strings.Join(all, " ")
@@ -684,5 +694,33 @@ func TestInto_SaysWhyItCannotEditAFile(t *testing.T) {
 		if _, _, err := (intoRun{fields: c.fields, listeners: strings.Fields(c.listeners)}).try(t, c.file); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("got %v, want an error with %q", err, c.want)
 		}
+	}
+}
+
+func TestInto_KeepsOneManifestForEachListener(t *testing.T) {
+	file := bootstrapWith("", httpAt("a", "80", "app"), httpAt("b", "81", "app"))
+	// An override changes the manifest, but not the hash of the policies.
+	for burst, step := range []struct {
+		listeners string
+		want      int
+	}{{"a b", 1}, {"a b", 1}, {"a", 2}, {"a", 2}, {"b", 2}, {"a b", 1}} {
+		fields := fmt.Sprintf("per: {k: client_address}, fail_mode: fail_open}], "+
+			"overrides: [{policy: a, when: {k: 192.0.2.1}, limits: {a: {burst: %d}}", 10+burst)
+		file = mustInsert(t, fields, file, strings.Fields(step.listeners)...)
+		if got := strings.Count(file, proxies.ManifestHeader); got != step.want {
+			t.Errorf("step %d: there are %d manifests, want %d", burst, got, step.want)
+		}
+	}
+}
+
+func TestInto_WarnsOfAKeyHeaderUnlessAuthenticationOverwritesIt(t *testing.T) {
+	const warning = "a client can choose the header x-customer"
+	keys := ownFilter("api_key_auth", "forwarding: {header: X-Customer}")
+	for filter, want := range map[string]string{
+		keys: "", strings.Replace(keys, "{", "{disabled: true, ", 1): warning, strings.Replace(keys, "X-Customer", "x-other", 1): warning,
+	} {
+		run := intoRun{fields: quietly + ", per: {c: {header: x-customer}}", tellsOfChosenHeaders: true}
+		_, warnings := run.on(t, bootstrapWith("", httpAt("a", "80", "app", filter)))
+		wantWarning(t, filter, warnings, want)
 	}
 }

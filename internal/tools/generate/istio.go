@@ -125,6 +125,13 @@ func (g *Generator) Istio(m Mesh) (string, error) {
 		resources = append(resources, g.waypointResources(m, transport)...)
 	}
 	g.warnOfMesh(m)
+	return g.istioText(resources)
+}
+
+func (g *Generator) istioText(resources []envoyFilter) (string, error) {
+	if g.cfg.OnlyClusters { // In a removal, the filters must go before their reply mappers do.
+		slices.Reverse(resources)
+	}
 	texts := make([]string, len(resources))
 	for i, r := range resources {
 		texts[i] = r.String()
@@ -171,6 +178,8 @@ func (g *Generator) meshChains(m Mesh) (gateway, sidecar *chain) {
 
 func (g *Generator) warnOfMesh(m Mesh) {
 	c := g.newChain()
+	c.warnOfChosenHeaders(nil)
+	g.noteDenylistsOfUnknownProxy()
 	if c.uses(match.Claim) {
 		g.warn("jwt_claim needs a RequestAuthentication on every proxy that gets these filters")
 		g.warnOfRejectedLogins()
@@ -216,7 +225,7 @@ func (g *Generator) servicePods(m Mesh) *Workloads {
 // String writes the resource as YAML.
 func (f envoyFilter) String() string {
 	namespace, selection := f.workloads.selection()
-	spec := fmt.Sprintf("priority: %d\n%sconfigPatches:%s", f.priority, selection, list(f.patches))
+	spec := fmt.Sprintf("priority: %d\n%sconfigPatches:%s", f.priority, selection, cmp.Or(list(f.patches), " []"))
 	return fmt.Sprintf(`# %s
 apiVersion: networking.istio.io/v1alpha3
 kind: EnvoyFilter
@@ -234,16 +243,24 @@ func (at patchScope) replies(name string, w selector, c *chain) envoyFilter {
   "@type": %sfilters.network.http_connection_manager.v3.HttpConnectionManager
   local_reply_config:
     mappers:%s`, extensions, indent(indent(list(c.mappers()))))
-	return envoyFilter{
-		comment: "Sets the statuses of the next resource. It is apart so that it precedes the reply mappers of others.",
+	resource := envoyFilter{
+		comment: "Sets the statuses of " + name + ". It is apart so that it precedes the reply mappers of others.",
 		name:    name + "-replies", workloads: w, priority: repliesPriority,
-		patches: []string{at.patch("NETWORK_FILTER", at.inManager(), "MERGE", manager)},
 	}
+	if !c.cfg.OnlyClusters {
+		resource.patches = []string{at.patch("NETWORK_FILTER", at.inManager(), "MERGE", manager)}
+	}
+	return resource
 }
 
-// patches adds the cluster with its transport socket, and the filters of a chain.
+// patches adds the clusters, with the transport socket to the service, and the filters of a chain.
 func (at patchScope) patches(c *chain, transport string) []string {
-	all := []string{at.patch("CLUSTER", "", "ADD", c.serviceCluster()+transport)}
+	all := []string{
+		at.patch("CLUSTER", "", "ADD", c.serviceCluster()+transport), at.patch("CLUSTER", "", "ADD", callsCluster),
+	}
+	if c.cfg.OnlyClusters {
+		return all
+	}
 	f := c.filters()
 	for _, text := range slices.Backward(slices.Concat(f.first, f.early)) {
 		all = append(all, at.patch("HTTP_FILTER", at.inManager(), "INSERT_FIRST", text))

@@ -19,6 +19,7 @@ var (
 	clientNote    = note(match.KeyClient)
 	redirectsNote = note(match.KeyRedirects)
 	partNote      = note(match.KeyPart)
+	typeNote      = note(match.KeyContentType)
 	identityNote  = note("identity")
 	// plainHostNote is not empty if the host has no port and is spelled as the service would normalize it.
 	plainHostNote = note("plain_host")
@@ -57,6 +58,9 @@ func (c *chain) notes() string {
 		clientNote.write(c.address),
 		redirectsNote.write("%FILTER_STATE(num_internal_redirects:PLAIN)%"),
 	}
+	if !c.keepsContentType {
+		entries = append(entries, typeNote.write("%REQ(content-type)%"))
+	}
 	if c.isFallbackKey(match.Attribute{Source: match.Host}) { // CEL cannot search the bytes of a note.
 		entries = append(entries, plainHostNote.write("%CEL(request.host.matches('^[a-z0-9._-]*[a-z0-9]$') ? 'yes' : '')%"))
 	}
@@ -79,6 +83,23 @@ func (c *chain) fromNote(key string, n subject) string {
 			"%smatching.common_inputs.network.v3.FilterStateInput, key: %s}}", key, extensions, n.name)
 	}
 	return optional(key, fmt.Sprintf("size(%s) > 0", n.inCEL()), n.inCEL())
+}
+
+// contentTypeAction sends the content type as the client has sent it, because Envoy chooses the form of a denial by that.
+func (c *chain) contentTypeAction() string {
+	if c.keepsContentType {
+		return fromHeader(match.KeyContentType, "content-type")
+	}
+	return c.fromNote(match.KeyContentType, typeNote)
+}
+
+// isGRPC returns the CEL expression for denial.IsGRPC. CEL can compare the bytes of a note, but cannot search them.
+func (c *chain) isGRPC() string {
+	value := typeNote.inCEL()
+	if c.keepsContentType {
+		value = "bytes(" + headerValue("content-type", "''") + ")"
+	}
+	return fmt.Sprintf("(%s == b'application/grpc' || %[1]s >= b'application/grpc+' && %[1]s < b'application/grpc,')", value)
 }
 
 // optional returns the action that sends the value of a CEL expression if a condition holds. Only an error leaves an

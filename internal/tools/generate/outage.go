@@ -34,7 +34,7 @@ func (s *stage) deniesOnError() bool {
 	if s.selection.All {
 		return coveredBy("", all)
 	}
-	if slices.ContainsFunc(s.decidable, isOfTeam) { // The selection has ambiguous paths of other teams.
+	if slices.ContainsFunc(s.selecting, isOfTeam) { // The selection has ambiguous paths of other teams.
 		return false
 	}
 	return !slices.ContainsFunc(s.selection.Hosts, func(host string) bool { return !coveredBy(host, all) }) &&

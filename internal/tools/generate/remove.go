@@ -6,6 +6,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/honestlimit/ratelimit/internal/proxies"
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 )
 
 // Remove returns a file of Envoy without what Into has inserted, and warnings. A domain, or the names or ports of
@@ -22,45 +23,53 @@ func Remove(content []byte, domain string, listeners []string) (text string, war
 	for _, l := range chosen {
 		l.uninstall(domain)
 	}
-	isNeeded := func(m *proxies.Manifest) bool {
-		isSpared := len(listeners) > 0 || domain != "" && m.Domain != domain
-		return f.isInUse(m) || f.lacksListeners() && isSpared
+	isSpared := func(m *proxies.Manifest) bool {
+		return f.lacksListeners() && (len(listeners) > 0 || domain != "" && m.Domain != domain)
 	}
 	switch cluster := f.cluster(Name); {
 	case f.kind == ldsFile:
-		warnings = append(warnings, "to remove the cluster "+Name+", run this command with --into and the file that has it")
-	case cluster == nil:
-	case keepManifests(cluster, isNeeded) == 0 && !f.callsService():
-		f.removeCluster()
+		warnings = append(warnings, "to remove the clusters, run this command with --into and the file that has them. "+
+			"Deploy that "+afterDrain)
+	case cluster == nil && f.cluster(envoyconf.Calls) == nil:
+	case f.keepManifests(cluster, isSpared) == 0 && !f.callsService():
+		f.removeClusters()
 		if f.lacksListeners() {
-			warnings = append(warnings, "the cluster "+Name+" is removed: deploy the listeners without its filters first")
+			warnings = append(warnings, "the cluster "+Name+" is removed: deploy the listeners without its filters first, "+
+				"and this file "+afterDrain)
 		}
 	}
 	text, ofLayout, err := f.text()
 	return text, append(warnings, ofLayout...), err
 }
 
-// keepManifests removes the manifests that are not needed from a cluster, and returns how many are left.
-func keepManifests(cluster *yaml.Node, isNeeded func(*proxies.Manifest) bool) (left int) {
-	headers := healthHeaders(cluster)
+const afterDrain = "only after Envoy's drain time, because open connections keep the old filters until then"
+
+// keepManifests leaves a cluster with the manifests that are in use or spared, and returns how many those are.
+func (f *envoyFile) keepManifests(cluster *yaml.Node, isSpared func(*proxies.Manifest) bool) (left int) {
+	headers, inUse := healthHeaders(cluster), f.manifestsInUse(cluster)
 	headers.Content = filtered(headers.Content, func(header *yaml.Node) bool {
 		m := manifestIn(header)
-		return m == nil || isNeeded(m)
+		return m == nil || slices.Contains(inUse, header) || isSpared(m)
 	})
 	return len(filtered(headers.Content, func(header *yaml.Node) bool { return manifestIn(header) != nil }))
 }
 
-// callsService tells whether a listener names the generated cluster. A filter or route of the user's may do so too.
+func isOurCluster(name string) bool { return name == Name || name == envoyconf.Calls }
+
+// callsService tells whether a listener names a generated cluster. A filter or route of the user's may do so too.
 func (f *envoyFile) callsService() bool {
+	namesOurs := func(n *yaml.Node) bool { return isOurCluster(n.Value) }
 	return slices.ContainsFunc(f.listeners, func(l *listener) bool {
-		isOurCluster := func(n *yaml.Node) bool { return n.Value == Name }
-		return slices.Contains(l.routedClusters(), Name) || slices.ContainsFunc(findAll(l.node, "cluster_name"), isOurCluster)
+		return slices.ContainsFunc(l.routedClusters(), isOurCluster) ||
+			slices.ContainsFunc(findAll(l.node, "cluster_name"), namesOurs)
 	})
 }
 
-func (f *envoyFile) removeCluster() {
+func (f *envoyFile) removeClusters() {
 	clusters, _ := f.editClusters() // The file has a cluster, so it has the list.
-	clusters.Content = filtered(clusters.Content, func(c *yaml.Node) bool { return getText(unwrapped(c), "name") != Name })
+	clusters.Content = slices.DeleteFunc(clusters.Content, func(c *yaml.Node) bool {
+		return isOurCluster(getText(unwrapped(c), "name"))
+	})
 	unsetIfEmpty(get(f.Root, "static_resources"), "clusters")
 	unsetIfEmpty(f.Root, "static_resources")
 }

@@ -37,11 +37,10 @@ func (r *bucketRule) wait() time.Duration {
 
 // denialHeaders returns the headers that tell HTTP and gRPC clients when to retry. An empty value adds no header.
 func (f *fallbackLimits) denialHeaders() []string {
-	isGRPC := "(" + headerValue("content-type", "''") + ").startsWith('application/grpc')"
 	header := func(name, cel string) string {
 		return fmt.Sprintf("header: {key: %s, value: %s}", name, quote("%CEL("+cel+")%"))
 	}
-	forGRPC := func(cel string) string { return isGRPC + " ? (" + cel + ") : ''" }
+	forGRPC := func(cel string) string { return f.isGRPC() + " ? (" + cel + ") : ''" }
 	return []string{
 		header("retry-after", f.byWait("", func(wait time.Duration) string { return strconv.Itoa(int(wait.Seconds())) })),
 		header(denial.PushbackHeader, forGRPC(f.byWait(denial.NoRetry, denial.Pushback))),

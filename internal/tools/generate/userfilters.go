@@ -73,6 +73,23 @@ func runs(element *yaml.Node, kinds ...string) bool {
 
 func mayAuthenticate(element *yaml.Node) bool { return runs(element, authenticating...) }
 
+// mayTranslateToGRPC tells whether an element of http_filters can make a gRPC call of another request.
+func mayTranslateToGRPC(element *yaml.Node) bool {
+	return runs(element, "grpc_web", "grpc_json_transcoder", "grpc_http1_bridge", "connect_grpc_bridge", unknownKind)
+}
+
+// verifiedBy returns the headers into which some elements of a manager's http_filters write who the client is. It
+// leaves out a filter that can be switched off, because the client's own value passes then.
+func verifiedBy(elements []*yaml.Node, m *manager) []string {
+	routes, _ := m.routes()
+	return effectsOf(filtered(elements, func(element *yaml.Node) bool {
+		isOff := func(onRoute *yaml.Node) bool { return isTrue(onRoute, "disabled") }
+		mayBeOff := isOff(element) || slices.ContainsFunc(findAll(routes, getText(element, "name")), isOff)
+		typeURL, _ := unpack(get(element, "typed_config"))
+		return slices.Contains([]string{"api_key_auth", "basic_auth", "jwt_authn"}, kindOf(typeURL)) && !mayBeOff
+	}), m).set
+}
+
 // readsResponseBody tells whether an element of http_filters copies a value from a response's body to metadata.
 func readsResponseBody(element *yaml.Node) bool {
 	return slices.ContainsFunc(filtersOf(element), func(f userFilter) bool {

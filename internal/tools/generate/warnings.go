@@ -3,6 +3,7 @@ package generate
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 
 	"go.yaml.in/yaml/v3"
@@ -65,9 +66,34 @@ func (g *Generator) warnOfReplaced(l *listener) {
 	}
 }
 
+// warnOfChosenHeaders names the headers that are keys, except those which authentication overwrites.
+func (g *Generator) warnOfChosenHeaders(verified []string) {
+	for _, header := range slices.Sorted(maps.Keys(g.keyHeaders)) {
+		if !slices.Contains(verified, header) {
+			g.warn("a client can choose the header %s: set it in a trusted proxy or filter, or use jwt_claim", header)
+		}
+	}
+}
+
+// noteDenylists tells of --deny-before-auth, if a request meets a filter that authenticates before any stage.
+func (g *Generator) noteDenylists(filter string) {
+	if len(g.newChain().stages()) == 1 {
+		g.note("an address on a denylist still reaches %s, and can go on guessing keys or passwords. "+
+			"--deny-before-auth prevents that, for a second call in each request", filter)
+	}
+}
+
+// noteDenylistsOfUnknownProxy concludes from the policies that a proxy authenticates.
+func (g *Generator) noteDenylistsOfUnknownProxy() {
+	if slices.ContainsFunc(attributesOf(g.rules), match.Attribute.NeedsAuth) {
+		g.noteDenylists("authentication")
+	}
+}
+
 // warnOfAuthentication names the policies that stand on the wrong side of the first filter that may authenticate.
 // Effects are those of that filter and the later ones.
 func (c *chain) warnOfAuthentication(l fmt.Stringer, name string, effects *headerEffects) {
+	c.noteDenylists("the filter " + name)
 	replacers := replacersOf(c.rules)
 	for _, r := range c.rules {
 		limitsAddresses := r.Kind() != policy.Admitting && r.Spec.HasKey(match.ClientAddress)

@@ -69,6 +69,7 @@ var remedies = map[string]string{
 	"generated/order":   "restore the order of the filters that ratelimit generate prints",
 	"generated/private": "run ratelimit generate again: its filters no longer use request headers",
 	"manifest":          "apply the filters and the cluster of the same run of ratelimit generate",
+	"denylist":          "generate with --deny-before-auth, which costs a second call in each request",
 	"stale":             proxies.Regenerate,
 	"cluster/type":      "add a STRICT_DNS cluster for the service, or in Istio use a Service that is not headless",
 	"cluster/authority": "set authority: ratelimit beside cluster_name",
@@ -508,7 +509,7 @@ func (l *linter) retries(r *route, q question) {
 
 // cluster looks at how Envoy reaches the service.
 func (l *linter) cluster(r *route, service *corev3.GrpcService) {
-	name := service.GetEnvoyGrpc().GetClusterName()
+	name := l.behind(service.GetEnvoyGrpc().GetClusterName())
 	where, c := "cluster "+name, l.clusters[name]
 	mayUseSidecar := c == nil || c.GetTransportSocket() != nil || len(c.GetTransportSocketMatches()) > 0
 	if strings.Contains(name, "|") && service.GetEnvoyGrpc().GetAuthority() == "" && mayUseSidecar {
@@ -548,6 +549,7 @@ func (l *linter) cluster(r *route, service *corev3.GrpcService) {
 // circuitBreakers notes a hand-written cluster that leaves the number of calls to Envoy's default. That suits many
 // sites, so the check passes, also with --strict.
 func (l *linter) circuitBreakers(name string) {
+	name = l.behind(name)
 	c := l.clusters[name]
 	if c == nil || name == envoyconf.Generated {
 		return

@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	rbacconfigv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
@@ -76,6 +77,9 @@ func (l *linter) generated(r *route) {
 				", so every request lacks its claims")
 		}
 		l.placement(r, s, where)
+		if len(stages) == 1 {
+			l.denylists(s, where)
+		}
 		l.position(r, s, where)
 		l.aheadOfAIGateway(r, s, where)
 		l.readers(r, s, where)
@@ -124,6 +128,18 @@ func (l *linter) placement(r *route, s stage, where string) {
 	if i := slices.IndexFunc(behind, authenticates); i >= 0 && s.name == match.Late {
 		l.warn("generated/order", where, s.filter+" is in front of "+behind[i].GetName()+
 			", so it counts requests by headers that are not verified yet")
+	}
+}
+
+// denylists notes authentication ahead of the only stage. That is a choice, so the check passes, also with --strict.
+func (l *linter) denylists(s stage, where string) {
+	i := slices.IndexFunc(s.ahead, authenticates)
+	if i < 0 || l.set == nil || l.set.Domain(s.domain) == nil {
+		return
+	}
+	if l.set.Domain(s.domain).SummarizeOverridesAt(time.Now(), nil).HasDenylist {
+		l.add(report.Pass, "denylist", where, "an address on a denylist still reaches "+s.ahead[i].GetName()+
+			", and can go on guessing keys or passwords")
 	}
 }
 

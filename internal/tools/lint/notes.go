@@ -49,7 +49,7 @@ type notes struct{ written, read []string }
 
 // stateKey matches the key of a note in the filter state.
 const stateKey = `ratelimit\.(?:method|host|path|client_address|redirects|part|identity|(?:early|late)\.\d+|` +
-	`plain_host|sent\w*\.[\w.-]*)`
+	`content_type|plain_host|sent\w*\.[\w.-]*)`
 
 // These match in JSON, and have the name of the note as their group. Each begins with fixed text, which makes it fast.
 var (

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
@@ -73,7 +74,7 @@ func (s stage) selects() bool {
 func (l *linter) manifestOf(s stage, shown *proxies.Manifest) *proxies.Manifest {
 	selects := s.selects()
 	isUnsent := func(key string) bool { return !slices.Contains(shown.Attributes, key) }
-	for _, m := range l.manifests[s.cluster()] {
+	for _, m := range l.manifests[l.behind(s.cluster())] {
 		isSame := m.Domain == shown.Domain && m.Hash == shown.Hash && m.Part == shown.Part
 		fitsLate := (m.Early != nil) == (shown.Early != nil) && m.Late.All != selects &&
 			!slices.ContainsFunc(m.Attributes, isUnsent)
@@ -86,6 +87,15 @@ func (l *linter) manifestOf(s stage, shown *proxies.Manifest) *proxies.Manifest 
 
 func (q question) cluster() string {
 	return q.config.GetRateLimitService().GetGrpcService().GetEnvoyGrpc().GetClusterName()
+}
+
+// behind returns the name of the cluster to which the generated aggregate cluster hands its calls. Any other cluster
+// stands for itself.
+func (c *config) behind(name string) string {
+	if c.clusters[name].GetClusterType() == nil {
+		return name
+	}
+	return strings.TrimSuffix(name, strings.TrimPrefix(envoyconf.Calls, envoyconf.Generated))
 }
 
 // generation is a stage of a listener. Each is compared with the policies once, and not for each route.
@@ -112,7 +122,7 @@ func (l *linter) compare(of *listener, s stage, all []stage) map[limit.FailMode]
 	m := l.manifestOf(s, shown)
 	hasCluster := l.clusters[s.cluster()] != nil
 	if m == nil && shown.Hash != "" && hasCluster && s.name != match.Early {
-		l.warn("manifest", of.name, "the health checks of cluster "+s.cluster()+" have no manifest that belongs to "+
+		l.warn("manifest", of.name, "the health checks of cluster "+l.behind(s.cluster())+" have no manifest that belongs to "+
 			s.filter+", so the service cannot tell whether this proxy is stale")
 	}
 	if l.set == nil {
@@ -129,7 +139,7 @@ func (l *linter) compare(of *listener, s stage, all []stage) map[limit.FailMode]
 		if m != nil {
 			l.outdated(of, l.reportOn(m, d))
 		} else {
-			l.outdated(of, proxies.Report{Gaps: shown.Compare(d).Gaps})
+			l.outdated(of, proxies.Report{Gaps: shown.Compare(d, time.Now()).Gaps})
 		}
 		if m == nil && !isCurrent && shown.Hash != "" {
 			l.add(report.Skip, "stale", of.name, s.filter+" was generated for other policies: without its manifest, "+
@@ -153,7 +163,7 @@ func (l *linter) hashOf(d *policy.Domain) string {
 func (l *linter) reportOn(m *proxies.Manifest, d *policy.Domain) proxies.Report {
 	r, isDone := l.reports[m]
 	if !isDone {
-		r = m.Compare(d)
+		r = m.Compare(d, time.Now())
 		l.reports[m] = r
 	}
 	return r

@@ -16,6 +16,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/internal/tools/generate"
@@ -141,7 +142,7 @@ func (r *Report) compareProxies(old, next *policy.Domain, running Proxies) {
 			r.note("generate sidecars again first: for %s, a proxy with --send matching %s", p.Endpoint.ID, gaps[0])
 		}
 	}
-	if proxy.Compare(next).HasOldOutageRules {
+	if proxy.Compare(next, time.Now()).HasOldOutageRules {
 		r.note("until they are generated again, the proxies of domain %s follow the old policies while the service is down",
 			next.Name())
 	}

@@ -125,7 +125,7 @@ func TestAgainst_TellsWhatAnEditDoes(t *testing.T) {
 		},
 		"headers": {
 			shop, edit("/api}", "/api, headers: {user-agent: '*bot*', x-plan: free}}"), "(narrower)",
-			[]string{"does not send header user-agent, and does not send header x-plan"},
+			[]string{"for api, a proxy does not send header x-plan"},
 		},
 		"before_auth": {shop, with("before_auth: true"), "changed policy", []string{"no filter before authentication"}},
 		"the first max_delay": {
