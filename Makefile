@@ -129,6 +129,7 @@ test-simulation:
 # This is the oldest Envoy that generate supports.
 test-old-envoy:
 	ENVOY=$$(scripts/envoy.sh 1.36.4) $(TEST) -tags slow -count 1 -parallel 4 ./test/generate
+	ENVOY=$$(scripts/envoy.sh 1.36.4) $(TEST) -tags slow -count 1 ./test/upgrade -run LifeCycle_Fails -seed 2
 
 test-drill:
 	$(RACE) -tags alone -timeout 15m -parallel 1 ./test/drill
@@ -146,7 +147,7 @@ pages:
 # The linter's gofumpt has the printer of another Go version, which aligns some tables differently. If the two disagree,
 # an empty line in the table ends that.
 gofmt:
-	@! "$$($(GO) env GOROOT)/bin/gofmt" -l $(wildcard */) | sed 's/$$/: run gofmt -w/' | grep .
+	@! "$$($(GO) env GOROOT)/bin/gofmt" -l $(wildcard */) | sed 's/$$/: run make fmt, or else gofmt -w/' | grep .
 
 vet:
 	$(call each,$(GO) vet -tags $(TAGS) ./...)

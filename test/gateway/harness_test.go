@@ -226,6 +226,7 @@ func (g *gateway) startEnvoys(t *testing.T, count int) {
 	})
 	for _, file := range files {
 		args := strings.Split(strings.TrimSuffix(kit.Read(t, file), "\x00"), "\x00")
+		args[slices.Index(args, "--drain-time-s")+1] = "10"
 		g.admins = append(g.admins, args[slices.Index(args, "--admin-address-path")+1])
 		kit.Start(g.t, lab.Command{Name: "Envoy", Path: kit.EnvoyBinary(t), Args: args})
 	}

@@ -154,7 +154,8 @@ func start(t *testing.T, s setup) *mesh {
 	for _, p := range replicas {
 		m.services = append(m.services, run(t, lab.HTTPOK("http://"+p.ip+":9090/readyz"), lab.Command{
 			Name: p.name, Path: "nsenter", Drop: "RATELIMIT_", Args: p.enter(service, "serve", "--policies", m.policyFile,
-				"--grpc=:8081", "--admin=:9090", "--redis=redis://192.0.2.1:6379", "--budget=1s", "--drain-delay=0s"),
+				"--grpc=:8081", "--admin=:9090", "--redis=redis://192.0.2.1:6379", "--budget=1s", "--drain-delay=0s",
+				"--no-bucket-cache"), // Prefetched tokens would blur x-ratelimit-remaining.
 		}))
 		if s.serviceSidecars {
 			m.startSidecar(t, p, "8081")
@@ -174,7 +175,9 @@ func start(t *testing.T, s setup) *mesh {
 		for _, p := range s.enforcing {
 			args = append(args, file(t, p.admin(t, "/config_dump")))
 		}
-		kit.Output(t, service, args...)
+		if s.enforcing != nil {
+			kit.Output(t, service, args...)
+		}
 	})
 	return m
 }
@@ -269,7 +272,7 @@ func (m *mesh) startProxy(t *testing.T, p pod, kind string) {
 	run(t, lab.HTTPOK("http://"+p.ip+":15000/ready"), lab.Command{
 		Name: "the Envoy of " + p.name, Path: "nsenter", Args: p.enter(envoy,
 			"-c", file(t, bootstrap), "--concurrency", "1", "--disable-hot-restart", "--log-level", "warn",
-			"--skip-deprecated-logs"),
+			"--skip-deprecated-logs", "--drain-time-s", "10"),
 	})
 	if rejected := p.admin(t, "/stats?usedonly&filter=update_rejected"); rejected != "" {
 		t.Fatalf("%s rejected its configuration: %s", p.name, rejected)

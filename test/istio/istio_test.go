@@ -45,6 +45,7 @@ func TestIstio(t *testing.T) {
 	t.Run("SidecarWithTunnels", sidecarWithTunnels)
 	t.Run("Guide", guide)
 	t.Run("Upgrade", upgrade)
+	t.Run("LifeCycle", lifeCycle)
 }
 
 // startShop runs testdata/policies.yaml and those of s, beside the EnvoyFilters of testdata/others.yaml.

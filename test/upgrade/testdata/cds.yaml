@@ -1,0 +1,6 @@
+resources:
+- "@type": type.googleapis.com/envoy.config.cluster.v3.Cluster
+  name: backend
+  load_assignment:
+    cluster_name: backend
+    endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: $BACKEND}}}]}]
