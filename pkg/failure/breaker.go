@@ -5,10 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/honestlimit/ratelimit/internal/jitter"
 )
 
 // BreakerConfig has the settings of a Breaker. Zero values mean the defaults.
@@ -35,8 +36,8 @@ const (
 	silenceInterval = 25 * time.Millisecond
 	// probeTimeout is when the next probe may go if the last one was never heard of again.
 	probeTimeout = 250 * time.Millisecond
-	// jitter is the largest part of a quarantine that is taken off at random, so that replicas do not probe in step.
-	jitter = 0.2
+	// maxJitter is the largest part of a quarantine that is taken off at random, so that replicas do not probe in step.
+	maxJitter = 0.2
 )
 
 // Validate reports every setting that is out of range.
@@ -212,7 +213,7 @@ func NewBreaker(cfg BreakerConfig) (*Breaker, error) {
 	cfg.Quarantine = cmp.Or(cfg.Quarantine, 30*time.Second)
 	cfg.Budget = cmp.Or(cfg.Budget, DefaultBudget)
 	cfg.EarlyEnd = cmp.Or(cfg.EarlyEnd, 500*time.Millisecond)
-	b := &Breaker{cfg: cfg, rand: rand.Float64, wake: make(chan struct{}, 1), since: time.Now()}
+	b := &Breaker{cfg: cfg, rand: jitter.Fraction, wake: make(chan struct{}, 1), since: time.Now()}
 	b.current.Store(uint64(Closed))
 	return b, nil
 }
@@ -469,7 +470,7 @@ func (b *Breaker) setState(now time.Time, to State, why Trigger) *Transition {
 	if to == Open {
 		b.opened++
 		b.minimum = b.minQuarantine(now)
-		keep := 1 - jitter*b.rand()
+		keep := 1 - maxJitter*b.rand()
 		t.Cause = b.lastCause
 		t.Quarantine = time.Duration(float64(b.cfg.Quarantine) * keep)
 		t.EarliestProof = time.Duration(float64(b.minimum) * keep)

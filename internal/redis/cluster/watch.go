@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/honestlimit/ratelimit/internal/jitter"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
@@ -259,7 +259,7 @@ func (s *Store) nodesToAsk(clients map[string]*nodeClient) []string {
 	if len(known) == 0 {
 		return seeds[:min(len(seeds), 2*maxAsked)]
 	}
-	return append(known[:min(len(known), maxAsked-1)], seeds[rand.IntN(len(seeds))])
+	return append(known[:min(len(known), maxAsked-1)], seeds[jitter.Below(len(seeds))])
 }
 
 // nodeClient asks one node for the topology, one question at a time.

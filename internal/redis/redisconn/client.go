@@ -2,13 +2,14 @@ package redisconn
 
 import (
 	"context"
-	"math/rand/v2"
 	"net"
 	"sync"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/maintnotifications"
+
+	"github.com/honestlimit/ratelimit/internal/jitter"
 )
 
 // Silence keeps go-redis from writing to the standard error output by itself, for the whole process: what fails is told
@@ -84,7 +85,7 @@ func (t Target) handshake(ctx context.Context, conn *redis.Conn) error {
 
 // Jitter takes up to half of d off at random, so that neither connections nor processes act in step.
 func Jitter(d time.Duration) time.Duration {
-	return d - rand.N(d/2+1)
+	return d - jitter.Below(d/2+1)
 }
 
 // Sleep waits for d. It returns false if ctx ended before.

@@ -2,11 +2,11 @@ package redisstore
 
 import (
 	"context"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/jitter"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 )
@@ -127,7 +127,7 @@ func (s *Store) followMaster(ctx context.Context, m Mover) {
 func (s *Store) dialNewMaster(ctx context.Context) {
 	o := opener{store: s}
 	defer o.stop()
-	for pause := rand.N(dialSpread); redisconn.Sleep(ctx, pause); pause = redisconn.Jitter(s.cfg.Timing.BackoffMin) {
+	for pause := jitter.Below(dialSpread); redisconn.Sleep(ctx, pause); pause = redisconn.Jitter(s.cfg.Timing.BackoffMin) {
 		target, err := s.resolve(ctx)
 		current := s.master.Load()
 		if err == nil && (target.Address == current.address || s.takeOver(ctx, &o, current, target) == nil) {
