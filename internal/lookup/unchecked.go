@@ -78,8 +78,8 @@ func UncheckedProxies(policies []*policy.Policy) (sentences []string) {
 }
 
 // uncheckedAuthentication is for a request that is on a denylist.
-const uncheckedAuthentication = "whether the proxy authenticates. If it does, a denied client can go on guessing keys, " +
-	"unless the proxy was generated with --deny-before-auth"
+const uncheckedAuthentication = "whether the proxy authenticates. If it does, a denied client can go on guessing " +
+	"keys, unless the proxy was generated with --deny-before-auth"
 
 func enumerated(texts []string) string {
 	if more := len(texts) - maxHints; more > 0 {

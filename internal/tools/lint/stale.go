@@ -122,8 +122,8 @@ func (l *linter) compare(of *listener, s stage, all []stage) map[limit.FailMode]
 	m := l.manifestOf(s, shown)
 	hasCluster := l.clusters[s.cluster()] != nil
 	if m == nil && shown.Hash != "" && hasCluster && s.name != match.Early {
-		l.warn("manifest", of.name, "the health checks of cluster "+l.behind(s.cluster())+" have no manifest that belongs to "+
-			s.filter+", so the service cannot tell whether this proxy is stale")
+		l.warn("manifest", of.name, "the health checks of cluster "+l.behind(s.cluster())+
+			" have no manifest that belongs to "+s.filter+", so the service cannot tell whether this proxy is stale")
 	}
 	if l.set == nil {
 		return nil
