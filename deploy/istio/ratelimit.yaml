@@ -106,7 +106,7 @@ spec:
             - header: {key: content-type, value: application/grpc}
             - header: {key: x-ratelimit-accept-degraded, value: "true"}
             - header: {key: x-ratelimit-proxy, value: "%HOSTNAME%"}
-            - header: {key: x-ratelimit-generated, value: eyJkb21haW4iOiJpc3RpbyIsImhhc2giOiJiOGEwNGVmZDVlIiwib3V0YWdlIjoiNGU5ZmIxM2ZiOSIsInJ1bGVzIjoiN2M0N2UxNDNlZSIsImNlaWxpbmdzIjpbeyJiIjo1MCwiciI6NTAsInEiOnRydWV9XSwibWFwc19zdGF0dXNlcyI6dHJ1ZSwiYXR0cmlidXRlcyI6WyJoZWFkZXIudXNlci1hZ2VudCIsImhlYWRlci54LXRlbmFudCJdLCJsYXRlIjp7ImFsbCI6dHJ1ZX19}
+            - header: {key: x-ratelimit-generated, value: eyJkb21haW4iOiJpc3RpbyIsImhhc2giOiJiOGEwNGVmZDVlIiwib3V0YWdlIjoiNGU5ZmIxM2ZiOSIsInJ1bGVzIjoiN2M0N2UxNDNlZSIsImNlaWxpbmdzIjpbeyJiIjo1MCwiciI6NTAsInEiOnRydWV9XSwibWFwc19zdGF0dXNlcyI6dHJ1ZSwiZW5kc19zdHJheSI6dHJ1ZSwiYXR0cmlidXRlcyI6WyJoZWFkZXIudXNlci1hZ2VudCIsImhlYWRlci54LXRlbmFudCJdLCJsYXRlIjp7ImFsbCI6dHJ1ZX19}
         common_lb_config: {healthy_panic_threshold: {value: 0}}
   - applyTo: CLUSTER
     match:

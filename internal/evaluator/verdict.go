@@ -144,7 +144,8 @@ func (e *Evaluation) conclude(showShadow bool) {
 
 // delayIn returns how long a transaction makes the request wait, or would but for shadow mode.
 func (e *Evaluation) delayIn(tx *transaction) time.Duration {
-	if d := e.Decision; !d.Allowed || d.Cause != failure.CauseNone || tx.tokens == nil || !tx.tokens.Result.Allowed {
+	d := e.Decision
+	if !d.Allowed || tx.tokens == nil || d.Cause == failure.CauseNone && !tx.tokens.Result.Allowed {
 		return 0
 	}
 	return tx.tokens.Delay

@@ -31,18 +31,19 @@ func TestCheck_ReturnsTheDelayOnlyToACallerThatCanWait(t *testing.T) {
 	}
 }
 
-func TestCheck_NobodyWaitsWithoutTheStore(t *testing.T) {
+func TestCheck_TheFallbackLimiterHasAQueueOfItsOwn(t *testing.T) {
 	run(t, func(f *fixture) {
-		f.use("{endpoint_id: mail, match: {}, token_bucket: {rate: 1/s, burst: 1}, max_delay: 9s, fail_mode: fail_open}")
+		f.use("{endpoint_id: mail, match: {}, token_bucket: {rate: 1/s, burst: 1}, max_delay: 1s, fail_mode: fail_open}")
 		const patient = `{"can_wait":true,"domain":"mesh","request":{"method":"POST","url":"/"}}`
 		f.post("check", patient, 200)
 		f.post("check", patient, 200, `"delay_ms":1000,`)
 		f.hangs = true
-		f.post("check", patient, 429, `"degraded":true`, `"retry_after_seconds":2,`) // The queue is remembered.
+		f.post("check", patient, 429, `"degraded":true`, `"retry_after_seconds":1,`) // The full queue is remembered.
 		time.Sleep(2 * time.Second)
 		if got := f.post("check", patient, 200, `"degraded":true`).Body.String(); strings.Contains(got, "delay_ms") {
-			t.Errorf("a request has to wait: %s", got)
+			t.Errorf("the first request has to wait: %s", got)
 		}
+		f.post("check", patient, 200, `"degraded":true`, `"delay_ms":981,`) // Its check has taken 19 ms.
 		f.post("check", patient, 429)
 	})
 }

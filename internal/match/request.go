@@ -20,6 +20,8 @@ type Request struct {
 	AllowsOnError bool
 	// WantsMarkInMetadata is true if the proxy has sent KeyMark.
 	WantsMarkInMetadata bool
+	// SendsEndsBack is true if the proxy has sent KeyEndsBack.
+	SendsEndsBack bool
 	// Generated is the hash of the policies that the proxy was generated for.
 	Generated string
 	// IsComplete is true if the caller has given all attributes that the request has, so that any other is absent. A

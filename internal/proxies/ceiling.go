@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/queue"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -114,7 +115,9 @@ func ceilingsOf(p *policy.Policy, limits []limit.Limit) (all []Ceiling) {
 	mayBeFree := cost.IsReported() || cost.Refund.IsSet()
 	for _, l := range limits {
 		if l.CountsRequests || !mayBeFree {
-			all = append(all, ceilingOf(l))
+			c := ceilingOf(l)
+			c.Burst += queue.Size(l, p.MaxDelay()) // A proxy cannot tell a request its turn, so the queue passes at once.
+			all = append(all, c)
 		}
 	}
 	if all == nil {

@@ -33,6 +33,7 @@ func TestOutageLimits_CoverTheHighestNumbers(t *testing.T) {
 		{rateAndQuota, largePlan, "{90 60 false}"},
 		{rateAndQuota + ", fallback_rate_per_process: 7/s", largePlan, "{7 7 true}"},
 		{"fixed_window: {limit: 10, window: 2s}", "", "{20 5 false}"},
+		{"token_bucket: {rate: 10/s, burst: 1}, max_delay: 3s", "", "{31 10 false}"},
 		{"sliding_window: {limit: 0, window: 2s}", "", "{0 0 false}"},
 		{"sliding_window: {limit: 0, window: 2s}", "overrides: [{policy: a, when: {k: x}, limits: {a: 8}}]", "{8 4 false}"},
 		{"running: {limit: 2, for_at_most: 1h}", "overrides: [{policy: a, when: {k: x}, limits: {running: 5}}]", "{500 500 true}"},

@@ -56,6 +56,9 @@ type Manifest struct {
 	AsOf time.Time `json:"as_of,omitzero"`
 	// MapsStatuses is true if the proxy has the reply mappers for response.status.
 	MapsStatuses bool `json:"maps_statuses,omitempty"`
+	// EndsStray is true if the proxy sends the end of a request to any replica, because no policy has needed more.
+	// Releases up to 0.5.0 do that too, and do not say so.
+	EndsStray bool `json:"ends_stray,omitempty"`
 	// Attributes are those that the proxy sends beyond the fixed ones, by their match.Attribute.Key.
 	Attributes []string `json:"attributes,omitempty"`
 	// Part is set if the proxy leaves some policies to another.
@@ -80,6 +83,7 @@ func NewManifest(d Domain, now time.Time) *Manifest {
 	limits := OutageLimits(d, now)
 	m := &Manifest{
 		Domain: d.Name(), Hash: Hash(d), Outage: OutageHash(d), Rules: rulesHash(Matched(d), limits), MapsStatuses: true,
+		EndsStray: !NeedsEndsBack(d),
 	}
 	for _, p := range d.Policies() {
 		if since := d.SummarizeOverridesAt(now, p).Since; p.Endpoint.FailMode == limit.FailOpen && since.After(m.AsOf) {
@@ -189,6 +193,15 @@ func short(hash []byte) string { return hex.EncodeToString(hash[:5]) }
 // NeedsCall tells whether a request needs a call because p covers it. An exemption matters only beside another policy.
 func NeedsCall(p *policy.Policy) bool { return p.Kind() != policy.Admitting || p.Metadata != nil }
 
+// NeedsEndsBack tells whether a fallback limiter counts something that the end of a request settles. That end must then
+// return to the replica which has allowed the request.
+func NeedsEndsBack(d Domain) bool {
+	return slices.ContainsFunc(Matched(d), func(p *policy.Policy) bool {
+		hasOwnFallback := p.Endpoint.FailMode == limit.FailOpen && p.Endpoint.Fallback.Period == 0
+		return hasOwnFallback && !p.Shadow && (p.IsRunning() || p.Running != nil || p.Spec.Cost.IsReported())
+	})
+}
+
 // Gap is a policy that a proxy cannot enforce.
 type Gap struct {
 	Policy string `json:"policy"`
@@ -208,7 +221,8 @@ type Report struct {
 // Compare holds the manifest against the policies of its domain. Its outage rules may fit the overrides of now or of
 // the time when they were generated, so that no expiry makes a proxy stale.
 func (m *Manifest) Compare(d *policy.Domain, now time.Time) (r Report) {
-	r.HasOldOutageRules = m.hasOldOutageRules(d, now) && m.hasOldOutageRules(d, m.AsOf)
+	r.HasOldOutageRules = m.hasOldOutageRules(d, now) && m.hasOldOutageRules(d, m.AsOf) ||
+		m.EndsStray && NeedsEndsBack(d)
 	r.IgnoresStatuses = !m.MapsStatuses && HasOwnStatus(d, now)
 	for _, p := range Matched(d) {
 		if why := m.gap(p); why != "" {

@@ -11,16 +11,21 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
-// What is reported while the store is away is charged when it is back, once, and given up after ten seconds. Some calls
-// fail at once, and the answer to others comes long after the guard has stopped waiting.
+// What is reported while the store is away is charged when it is back, once, and given up when it no longer counts or
+// after ten minutes. Some calls fail at once, and the answer to others comes long after the guard has stopped waiting.
 func TestGuard_ChargesLateReports(t *testing.T) {
 	for name, c := range map[string]struct {
 		away    time.Duration
+		limit   limit.Limit
 		charged int64
 		want    failure.LateStats
 	}{
-		"a short outage": {3 * time.Second, 210, failure.LateStats{Made: 20}},
-		"a long outage":  {11 * time.Second, 0, failure.LateStats{Lost: 20}},
+		"a short outage":            {3 * time.Second, limit.NewSlidingWindow(900, time.Second), 210, failure.LateStats{Made: 20}},
+		"beyond a short window":     {11 * time.Second, limit.NewSlidingWindow(900, time.Second), 0, failure.LateStats{Lost: 20}},
+		"within a long window":      {9 * time.Minute, limit.NewSlidingWindow(900, time.Hour), 210, failure.LateStats{Made: 20}},
+		"into the next fixed one":   {61 * time.Second, limit.NewFixedWindow(900, time.Minute), 0, failure.LateStats{Lost: 20}},
+		"within a fixed one":        {50 * time.Second, limit.NewFixedWindow(900, time.Minute), 210, failure.LateStats{Made: 20}},
+		"for more than ten minutes": {11 * time.Minute, limit.NewSlidingWindow(900, time.Hour), 0, failure.LateStats{Lost: 20}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -44,10 +49,11 @@ func TestGuard_ChargesLateReports(t *testing.T) {
 				for cost := range int64(20) {
 					report := charges(open)
 					report[0].Cost, report[0].MaxCost, report[0].Charging = cost+1, 0, limit.AfterResponse
+					report[0].Limits = []limit.Limit{c.limit}
 					decide(t.Context(), guard, report)
 				}
 				decide(t.Context(), guard, charges(open)) // an ordinary request, which the emergency limiter has counted
-				time.Sleep(15 * time.Second)
+				time.Sleep(c.away + 5*time.Second)
 				if got := guard.Late(); got != c.want || charged.Load() != c.charged {
 					t.Errorf("%+v, and %d tokens were charged; want %+v and %d", got, charged.Load(), c.want, c.charged)
 				}

@@ -17,12 +17,13 @@ import (
 // apart: as many as estimates fit into its limits.
 //
 // Each end frees exactly one place, at the replica that gets it. So no mix of requests gains places, and the bound
-// holds for all replicas together. The count of one replica then follows a random walk, and a client that sends one
-// request after the other can reach the bound. Two things make that rare: a larger bound among several replicas, and a
-// credit for each end that finds no request counted, which pays for a later request.
+// holds for all replicas together. Generated filters return the end to the replica that has allowed the request. With
+// other proxies, the count of one replica follows a random walk, and a client that sends one request after the other
+// can reach the bound. Two things make that rare once a replica has seen such an end: a larger bound, and a credit for
+// each end that finds no request counted, which pays for a later request.
 const (
 	minRunningWithPeers = 20
-	// peersFor is how long the end of another replica's request shows that there are peers.
+	// peersFor is how long an end that belongs to another fallback limiter shows that ends stray.
 	peersFor = 10 * time.Minute
 )
 
@@ -30,7 +31,8 @@ const (
 type replica struct {
 	id         uint32
 	peersUntil atomic.Int64 // in nanoseconds since the epoch
-	counting   sync.Mutex   // is held between a look at the running requests or the credits, and their change
+	// counting is held between a look at the running requests, the credits or a queue, and their change.
+	counting sync.Mutex
 }
 
 func newReplicaID() uint32 { return max(1, rand.Uint32()) }
@@ -44,7 +46,7 @@ func (g *Guard) noteReservations(p *Plan) {
 		case op.reserves():
 			r.Replica = g.replica.id
 		case op.endsReservation():
-			if r.Replica != g.replica.id {
+			if r.At == 0 && r.Replica != g.replica.id {
 				g.replica.peersUntil.Store(time.Now().Add(peersFor).UnixNano())
 			}
 			if r.At == 0 && op.isCountedAsRunning() {

@@ -74,7 +74,7 @@ func TestOutage_OtherRequestsGainNoGuesses(t *testing.T) {
 	}
 }
 
-// docs/reference/accuracy.md has these numbers.
+// docs/internals/rare-cases.md has these numbers.
 func TestOutage_RarelyDeniesASequentialClient(t *testing.T) {
 	for _, c := range []struct {
 		replicas, perSecond int

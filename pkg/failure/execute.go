@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/queue"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -77,7 +78,7 @@ func (g *Guard) execute(ctx context.Context, p *Plan) Decision {
 		}
 	}
 	if cause := g.ask(ctx, p, (*Operation).needsStore); cause != CauseNone {
-		return g.decideWithoutStore(p, cause)
+		return g.decideWithoutStore(ctx, p, cause)
 	}
 	if slices.ContainsFunc(ops, (*Operation).holds) {
 		g.resolveHeld(ctx, p)
@@ -127,8 +128,8 @@ func (g *Guard) decideUnsent(p *Plan) Decision {
 
 // decideWithoutStore decides by the decision table. Shadow policies are decided apart from the others, so that they
 // cannot affect them.
-func (g *Guard) decideWithoutStore(p *Plan, cause Cause) Decision {
-	d := g.byFailMode(p, cause, isEnforced)
+func (g *Guard) decideWithoutStore(ctx context.Context, p *Plan, cause Cause) Decision {
+	d := g.retryWithoutStore(ctx, p, g.byFailMode(p, cause, isEnforced))
 	if d.Allowed && slices.ContainsFunc(p.all, isShadow) {
 		noteShadow(&d, g.byFailMode(p, cause, isShadow))
 	}
@@ -149,8 +150,8 @@ func (g *Guard) byFailMode(p *Plan, cause Cause, counts func(*Operation) bool) D
 
 // askFailMode decides the chosen operations by their fail modes.
 func (g *Guard) askFailMode(p *Plan, cause Cause, chosen func(*Operation) bool) Decision {
-	b := g.newFallbackBatch(p.choose(chosen, (*batch).add))
-	d := g.failMode(b.charges, cause)
+	b := g.newFallbackBatch(p.choose(chosen, (*batch).addForFallback))
+	d := g.takeTurns(b, cause)
 	if d.Allowed {
 		for _, op := range b.reserving() {
 			g.useCredit(op)
@@ -164,6 +165,31 @@ func (g *Guard) askFailMode(p *Plan, cause Cause, chosen func(*Operation) bool) 
 	}
 	if p.all[d.Governing].IsSlot() {
 		d.RetryAfter = 0 // Another request can end at any moment.
+	}
+	return d
+}
+
+// addForFallback adds a charge of op. The fallback limiter has the same queue for max_delay as the store.
+func (b *batch) addForFallback(op *Operation, c limit.Charge) {
+	if hasOwnFallback(op.Endpoint) {
+		c = queue.Extend(c, op.MaxDelay, op.CanWait)
+	}
+	b.add(op, c)
+}
+
+// takeTurns is failMode, and also sets the delay of each operation that has joined a queue.
+func (g *Guard) takeTurns(b fallbackBatch, cause Cause) Decision {
+	if !slices.ContainsFunc(b.charges, func(c limit.Charge) bool { return c.Queue > 0 }) {
+		return g.failMode(b.charges, cause)
+	}
+	g.replica.counting.Lock() // No other request may join between the charge and the reading.
+	defer g.replica.counting.Unlock()
+	d := g.failMode(b.charges, cause)
+	for i, c := range b.charges {
+		if op := b.operations[i]; d.Allowed && c.Queue > 0 && op.CanWait { // Its turn comes when the queue is empty again.
+			op.Delay, _, _ = g.emergency.Take([]limit.Charge{c.Bucket().Read().WithNeed(c.Queue)})
+			op.Delay = min(op.Delay, op.MaxDelay)
+		}
 	}
 	return d
 }

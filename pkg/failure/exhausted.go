@@ -52,19 +52,29 @@ func (e *exhausted) shard(key string) (s *exhaustedShard, hash uint64) {
 
 // note remembers the buckets that these results show to be empty, and forgets the others.
 func (e *exhausted) note(charges []limit.Charge, results []limit.Result) {
-	isSettled := !reserve.Any(charges, results)
+	anyReserved := reserve.Any(charges, results)
 	for i := range charges {
 		c, r := &charges[i], results[i]
 		if !isRemembered(c) || c.Operation() == limit.Read {
 			continue
 		}
-		if c.Queue > 0 { // The fallback limiter has no queue.
+		if c.Queue > 0 && !hasOwnFallback(c.Endpoint) { // A fallback rate has no queue.
 			r, _ = queue.Result(c, r)
 			c = new(queue.Original(*c))
 		}
 		s, hash := e.shard(c.Key)
-		s.note(hash, c, &r, isSettled)
+		s.note(hash, c, &r, !anyReserved || !hasReserved(c, charges, results))
 	}
+}
+
+// hasReserved tells whether a call shows reserved tokens in the bucket of c. They can come back at any moment.
+func hasReserved(c *limit.Charge, charges []limit.Charge, results []limit.Result) bool {
+	for i := range charges {
+		if reserve.IsFor(&charges[i], c) && reserve.Tokens(results[i]) > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 func (s *exhaustedShard) note(hash uint64, c *limit.Charge, r *limit.Result, isSettled bool) {

@@ -20,13 +20,13 @@ type Operation struct {
 	// Reservation is made or ended together with the charge, by a Guard.
 	Reservation Reservation
 	// MaxDelay is max_delay of a token bucket. If CanWait is set, a Guard allows a request that has to wait up to that
-	// long for its tokens, and sets Delay. The fallback limiter and a DecideFunc never make a request wait.
+	// long for its tokens, and sets Delay. A fallback rate and a DecideFunc never make a request wait.
 	MaxDelay time.Duration
 	CanWait  bool
 
 	// Result is valid if the cause of the decision is CauseNone.
 	Result limit.Result
-	// Delay is how long the request must wait, if the store has allowed it.
+	// Delay is how long the request must wait, if this operation has allowed it.
 	Delay time.Duration
 	// HadRoom is true if only a block has made Result a denial. The store charges a shadow policy even then.
 	HadRoom bool

@@ -85,7 +85,7 @@ func (g *Guard) discountReserved(ctx context.Context, p *Plan) {
 	if len(reads.charges) > 0 && g.askStore(ctx, p, reads.charges, reads.results) == CauseNone {
 		for i, op := range reads.operations {
 			if op.awaitsRefund = reads.results[i].Allowed; !op.awaitsRefund {
-				op.Result = reads.results[i]
+				g.denyForUsage(ctx, p, op, reads.results[i])
 			}
 		}
 	}
@@ -93,6 +93,21 @@ func (g *Guard) discountReserved(ctx context.Context, p *Plan) {
 		if op.isDeniedBesideOthers() && (op.awaitsRefund || g.owesOnlyReserved(ctx, p, op)) {
 			op.denyBriefly()
 		}
+	}
+}
+
+// denyForUsage gives op the result of a read without the reserved tokens. In a sliding window, that read has taken them
+// off twice if they expire before the usage does. So the wait there is that of the limit with all its tokens.
+func (g *Guard) denyForUsage(ctx context.Context, p *Plan, op *Operation, read limit.Result) {
+	whole := []limit.Result{op.Result}
+	op.Result = read
+	if op.Limits[read.Limit].Algorithm != limit.SlidingWindow || op.Limits[read.Limit].CountsRequests {
+		return
+	}
+	isKnown := whole[0].Limit == read.Limit ||
+		g.askStore(ctx, p, []limit.Charge{op.Bucket().Read(read.Limit).WithNeed(op.Cost)}, whole) == CauseNone
+	if isKnown && !whole[0].Allowed {
+		op.Result.RetryAfter = max(read.RetryAfter, whole[0].RetryAfter)
 	}
 }
 

@@ -88,16 +88,8 @@ func (g *Guard) retry(ctx context.Context, p *Plan) {
 	for i := range p.checks { // A block may start meanwhile, and a Cluster finds by the check which bucket to ask last.
 		again.add(&p.checks[i].Operation, p.checks[i].Charge)
 	}
-	until, deadline := p.began.Add(g.cfg.Budget/2), p.began.Add(g.cfg.Budget)
-	if callers, ok := ctx.Deadline(); ok && callers.Before(deadline) {
-		deadline = callers
-	}
 	for _, pause := range retryPauses {
-		if hasTime := time.Until(until) >= pause && time.Until(deadline) >= pause+2*callerMargin; !hasTime {
-			return
-		}
-		g.sleep(pause)
-		if ctx.Err() != nil || g.askStore(ctx, p, again.charges, again.results) != CauseNone {
+		if !g.pause(ctx, p, pause) || g.askStore(ctx, p, again.charges, again.results) != CauseNone {
 			return
 		}
 		// If this attempt is denied, the first results stay: a bucket that the first attempt has charged can now deny for
@@ -111,6 +103,38 @@ func (g *Guard) retry(ctx context.Context, p *Plan) {
 			return
 		}
 	}
+}
+
+// retryWithoutStore asks the fallback limiter again after it has denied a request for what running requests hold.
+func (g *Guard) retryWithoutStore(ctx context.Context, p *Plan, d Decision) Decision {
+	isHeldUp := func() bool {
+		op := p.all[d.Governing]
+		return d.Reason == EmergencyLocalLimit && hasOwnFallback(op.Endpoint) && (op.acquires() || op.awaitsRefund)
+	}
+	if !isHeldUp() || !g.waiters.enter(p.all[d.Governing]) {
+		return d
+	}
+	defer g.waiters.leave(p.all[d.Governing])
+	for _, pause := range retryPauses {
+		if !isHeldUp() || !g.pause(ctx, p, pause) {
+			break
+		}
+		d = g.byFailMode(p, d.Cause, isEnforced)
+	}
+	return d
+}
+
+// pause waits before a retry. It returns false if there is no time for that, or the caller has gone.
+func (g *Guard) pause(ctx context.Context, p *Plan, pause time.Duration) bool {
+	until, deadline := p.began.Add(g.cfg.Budget/2), p.began.Add(g.cfg.Budget)
+	if callers, ok := ctx.Deadline(); ok && callers.Before(deadline) {
+		deadline = callers
+	}
+	if time.Until(until) < pause || time.Until(deadline) < pause+2*callerMargin {
+		return false
+	}
+	g.sleep(pause)
+	return ctx.Err() == nil
 }
 
 // waiters counts the requests that retry, by bucket.

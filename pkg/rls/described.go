@@ -1,7 +1,10 @@
 package rls
 
 import (
+	"context"
 	"strconv"
+
+	"google.golang.org/grpc/peer"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/match"
@@ -62,11 +65,22 @@ func appendDelay(b []byte, v *evaluator.Verdict) []byte {
 	return appendNumberField(b, match.MetadataDelay, float64(v.DelayMillis()))
 }
 
+// localAddress returns the IP address and port at which a call has arrived, and "" if it has none.
+func localAddress(ctx context.Context) string {
+	if p, ok := peer.FromContext(ctx); ok && p.LocalAddr != nil && p.LocalAddr.Network() == "tcp" {
+		return p.LocalAddr.String()
+	}
+	return ""
+}
+
 // appendStaged appends the metadata with the delay, the receipt and the values of the x-ratelimit headers.
 func (r *request) appendStaged(b []byte, v *evaluator.Verdict) []byte {
 	b = appendDelay(b, v)
-	if v.Receipt != "" {
-		b = appendTextField(b, string(r.evaluation.Request.Stage), v.Receipt)
+	switch stage := r.evaluation.Request.Stage; {
+	case r.home != "":
+		b = appendTextField(appendTextField(b, stage.ReplicaKey(), r.home), stage.ReplicaReceiptKey(), v.Receipt)
+	case v.Receipt != "":
+		b = appendTextField(b, string(stage), v.Receipt)
 	}
 	u := &v.Tightest.Usage
 	earlier, hasEarlier := r.evaluation.Request.RemainingEarly()

@@ -31,6 +31,8 @@ type request struct {
 	entries     []policy.Entry // of the descriptor that was decoded last
 	evaluation  evaluator.Evaluation
 	response    []byte // the encoded RateLimitResponse
+	// home is the address of this replica, if it has decided without Redis and so needs the end of the request.
+	home string
 }
 
 func (s *Server) newRequest() *request { return s.requests.Get().(*request) }

@@ -153,6 +153,10 @@ func (r *request) answer(ctx context.Context) error {
 			"%v: the store cannot decide (%v) and endpoint %s is denied without it",
 			d.Reason, d.Cause, v.Policy.Endpoint.ID)
 	}
+	r.home = ""
+	if r.evaluation.Request.SendsEndsBack && v.Receipt != "" && v.Decision.Cause != failure.CauseNone {
+		r.home = localAddress(ctx)
+	}
 	r.respond(v)
 	return nil
 }

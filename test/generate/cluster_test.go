@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/http"
 	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
 const clusterStats = "cluster.ratelimit_generated."
@@ -95,4 +97,45 @@ func TestCluster_CallsOnlyTheHealthyReplicaIfThereIsOne(t *testing.T) {
 		t.Errorf("the healthy replica has not got all calls:\n%s", kit.Page(t, admin, "/clusters"))
 	}
 	kit.Check(t, draining.Kill())
+}
+
+func TestCluster_ReturnsTheEndToItsReplicaWhileRedisIsDown(t *testing.T) {
+	t.Parallel()
+	policies, redis := kit.TempFile(t, "policies.yaml", file(
+		"endpoint_id: one, match: {path: /one}, running: {limit: 1, for_at_most: 1h}"+failOpen,
+		"endpoint_id: used, match: {path: /used}, cost: {response_header: x-used}, "+daily(1000)+failOpen,
+	)), kit.Redis(t)
+	var replicas []*lab.Service
+	for range 3 {
+		replicas = append(replicas, kit.Service(t, kit.Address(t), policies, redis))
+	}
+	c, admin := proxyFor(t, policies, replicas[0].GRPC, replicas[1].GRPC, replicas[2].GRPC)
+	kit.AwaitPage(t, admin, "/stats", clusterStats+"membership_healthy: 3")
+	dump := kit.TempFile(t, "dump.json", kit.Page(t, admin, "/config_dump"))
+	kit.Output(t, kit.Binary(t), "lint", "--strict", "--policies", policies, dump)
+	redis.Kill()
+	awaitCalls := func(n int) {
+		labtest.Eventually(t, "the answers", func() bool { return kit.Stat(t, admin, clusterStats+"upstream_rq_200") == n })
+	}
+	for i := range 60 {
+		if c.want("200", "/one").Close(); t.Failed() {
+			return
+		}
+		awaitCalls(2 * (i + 1))
+	}
+
+	// The end of a request whose replica has died goes to another one.
+	running := c.want("200", "/used", "x-hold: yes", "x-used: 7")
+	awaitCalls(121)
+	i := slices.IndexFunc(replicas, func(s *lab.Service) bool {
+		return kit.Metrics(t, s.Admin).Sum("ratelimit_decisions_total", `endpoint_id="used"`) > 0
+	})
+	kit.Check(t, replicas[i].Kill())
+	kit.AwaitPage(t, admin, "/stats", clusterStats+"membership_healthy: 2")
+	running.Close()
+	labtest.Eventually(t, "the report at another replica", func() bool {
+		return slices.ContainsFunc(slices.Delete(slices.Clone(replicas), i, i+1), func(s *lab.Service) bool {
+			return kit.Metrics(t, s.Admin).Sum("ratelimit_policy_ends_total", `usage="reported"`) > 0
+		})
+	})
 }

@@ -38,9 +38,10 @@ func (s *stack) burst(n int, request string, headers ...string) kit.Burst {
 
 // leaveWaiting sends a request that has to wait, and returns when Envoy holds it.
 func (s *stack) leaveWaiting(request string, headers ...string) {
+	before := kit.Stat(s.t, s.envoy, `.*fault\.active_faults`)
 	go s.burst(1, request, headers...)
 	labtest.Eventually(s.t, "a request that waits", func() bool {
-		return kit.Stat(s.t, s.envoy, `.*fault\.active_faults`) > 0
+		return kit.Stat(s.t, s.envoy, `.*fault\.active_faults`) > before
 	})
 }
 
@@ -105,7 +106,9 @@ func TestMaxDelay_DeniesBeyondTheQueue(t *testing.T) {
 	s.want("200 0", "/slow", "x-tenant: b")
 
 	kit.Check(t, s.redis.Stop())
-	s.want("200, 429", "/slow", "x-tenant: c")
+	s.want("200", "/slow", "x-tenant: c")
+	s.leaveWaiting("/slow", "x-tenant: c")
+	s.want("429", "/slow", "x-tenant: c")
 	s.want("503", "/fast", "x-tenant: c")
 }
 

@@ -50,6 +50,10 @@ func TestIncident_ADeniedAddressLearnsNothingFromItsGuesses(t *testing.T) {
 		if _, said, err := s.run("lint", "--strict", kit.TempFile(t, "envoy.yaml", s.config)); err != nil {
 			t.Errorf("lint: %v\n%s", err, said)
 		}
+		_, said, _ := s.run("generate", "envoy", "--service", "a:1", "--into", kit.TempFile(t, "envoy.yaml", s.config))
+		if !strings.Contains(said, "no longer applies denylists") {
+			t.Errorf("generating without the flag only says:\n%s", said)
+		}
 		s.killService()
 		s.want("200", "/api", right)
 	}

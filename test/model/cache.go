@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// The bounds of docs/reference/accuracy.md, and what makes a key hot (docs/internals/decisions.md).
+// The bounds of accuracy.md and rare-cases.md, and what makes a key hot (docs/internals/decisions.md).
 const (
 	prefetchShare = 16
 	prefetchUse   = 50 * time.Millisecond

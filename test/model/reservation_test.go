@@ -16,9 +16,8 @@ import (
 // regains no token within a history, so a ledger of the requests tells what each answer must be.
 
 const (
-	reportWait = 10 * time.Second // for a store that is down
-	refundWait = 10 * time.Minute
-	// A replica that has got the end of another replica's request allows sharedRunning requests, for sharedLife.
+	endWait = 10 * time.Minute // for a store that is down
+	// A replica that has got an end from another fallback limiter allows sharedRunning requests, for sharedLife.
 	sharedLife    = 10 * time.Minute
 	sharedRunning = 20
 	emptyLife     = time.Minute // After a timeout, a replica denies a bucket that it has seen empty so long ago.
@@ -155,7 +154,7 @@ func (l *ledger) checkFallback(f *fallback, got answer) error {
 // end notes the end of a request. It arrives at a replica now.
 func (l *ledger) end(v *visit, replica int, used int64) {
 	f := &l.fallbacks[replica]
-	if v.replica != replica {
+	if v.replica != replica && v.charged == 0 {
 		f.sharedUntil = time.Now().Add(sharedLife)
 	}
 	f.used.high += used
@@ -177,10 +176,8 @@ func (l *ledger) end(v *visit, replica int, used int64) {
 func (l *ledger) settle() {
 	for _, v := range filter(l.visits, func(v *visit) bool { return v.isPending && l.health != down }) {
 		v.isPending = false
-		if waited := time.Since(v.endAt); waited < reportWait {
+		if time.Since(v.endAt) < endWait {
 			v.paid, v.isSettled = v.used, true
-		} else if waited < refundWait {
-			v.paid, v.isSettled = min(v.used, v.charged), true
 		}
 	}
 }
@@ -188,8 +185,7 @@ func (l *ledger) settle() {
 // isAboutToGiveUp tells whether it depends on the moment of the next attempt if an end reaches the store.
 func (l *ledger) isAboutToGiveUp() bool {
 	return slices.ContainsFunc(l.visits, func(v *visit) bool {
-		waited := time.Since(v.endAt)
-		return v.isPending && min((waited-reportWait).Abs(), (waited-refundWait).Abs()) < time.Second
+		return v.isPending && (time.Since(v.endAt)-endWait).Abs() < time.Second
 	})
 }
 

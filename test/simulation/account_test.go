@@ -1,18 +1,21 @@
 package simulation
 
 import (
+	"math"
 	"slices"
 	"time"
 
 	"github.com/honestlimit/ratelimit/test/simulation/world"
 )
 
-// account is what one user has done under one policy.
+// account is what one user has done under one limit of a policy.
 type account struct {
 	*ledger
 	policy
-	records []record
-	doubts  []world.Doubt
+	// position is that of the limit in the policy.
+	position int
+	records  []record
+	doubts   []world.Doubt
 	// redis is what Redis may count, and fallbacks what the fallback limiter of each replica may.
 	redis     book
 	fallbacks []book
@@ -27,13 +30,22 @@ type book struct {
 	blocks []span
 }
 
-func (l *ledger) newAccount(user int, p policy) *account {
-	a := &account{ledger: l, policy: p}
-	for i, r := range l.result.Records {
-		if r.User == user && p.covers(r.Request) {
-			a.records = append(a.records, record{r, i})
-		}
+// newAccounts returns one for each limit of a policy. They have the same blocks.
+func (l *ledger) newAccounts(user int, p policy) []*account {
+	first := l.newAccount(user, p, 0)
+	if p.Second.Limit == 0 {
+		return []*account{first}
 	}
+	p.Algorithm, p.Limit, p.Window = p.Second.Algorithm, p.Second.Limit, p.Second.Window
+	second := l.newAccount(user, p, 1)
+	second.redis.blocks = append(second.redis.blocks, first.redis.blocks...)
+	first.redis.blocks = second.redis.blocks
+	return []*account{first, second}
+}
+
+func (l *ledger) newAccount(user int, p policy, position int) *account {
+	a := &account{ledger: l, policy: p, position: position}
+	a.records = l.recordsOf(p, func(u int) bool { return u == user })
 	for _, d := range l.result.Doubts {
 		if d.User == user && d.Policy == p.ID {
 			a.doubts = append(a.doubts, d)
@@ -48,19 +60,32 @@ func (l *ledger) newAccount(user int, p policy) *account {
 	return a
 }
 
+func (l *ledger) recordsOf(p policy, isUser func(int) bool) (all []record) {
+	for i, r := range l.result.Records {
+		if isUser(r.User) && p.covers(r.Request) {
+			all = append(all, record{r, i})
+		}
+	}
+	return all
+}
+
 func (a *account) newBook() book {
 	tokens := counter{algorithm: a.Algorithm, window: a.Window, start: a.result.Start, refundsErased: a.grants(refundAfterReset)}
 	switch {
 	case a.Algorithm == tokenBucket:
 		tokens.refill, tokens.refundsRefill = float64(a.Limit)/a.Window.Seconds(), a.grants(refundAfterRefill)
 	case a.Algorithm == slidingWindow && a.grants(busyWindow):
-		tokens.overstay = a.Window / 20
+		_, limit := a.limits(span{0, never})
+		tokens.overstay, tokens.overstayTokens = a.Window/20, int64(limit)/16
+		if (a.mayPrefetch() || len(a.records) > 56/2) && a.grants(crowdedWindow) && limit >= 16 {
+			tokens.overstayTokens = math.MaxInt32
+		}
 	}
 	placeFor := min(a.reservationTime(), a.Window)
 	return book{
 		tokens: tokens,
 		slots:  counter{algorithm: slidingWindow, window: a.ForAtMost},
-		places: counter{algorithm: slidingWindow, window: placeFor, overstay: placeFor / 20},
+		places: counter{algorithm: slidingWindow, window: placeFor, overstay: placeFor / 20, overstayTokens: math.MaxInt32},
 	}
 }
 
@@ -108,7 +133,7 @@ func (a *account) limits(s span) (lowest, highest float64) {
 	limits := []int64{a.Limit}
 	for _, e := range a.Edits {
 		switch {
-		case e.Policy != a.ID || e.At > s.to:
+		case e.Policy != a.ID || a.position > 0 || e.At > s.to:
 		case a.reload(e).to < s.from:
 			limits = []int64{e.Limit}
 		default:
@@ -116,6 +141,14 @@ func (a *account) limits(s span) (lowest, highest float64) {
 		}
 	}
 	return float64(slices.Min(limits)), float64(slices.Max(limits))
+}
+
+// limitsOf is limits for one of the counters.
+func (a *account) limitsOf(c counter, s span) (lowest, highest float64) {
+	if c.capacity > 0 {
+		return c.capacity, c.capacity
+	}
+	return a.limits(s)
 }
 
 func (a *account) fillRedis() {
@@ -135,6 +168,12 @@ func (a *account) fillRedis() {
 			end, isSure := a.ending(r)
 			isLost := r.EndDegraded && a.grants(lostReset) || a.isLostInFailover(end)
 			a.redis.tokens.erase(end, isSure && !isLost && !a.isOptional())
+		}
+	}
+	for _, f := range a.Faults {
+		if f.Kind == world.RestartEmpty && a.grants(restartsEmpty) {
+			a.redis.tokens.erase(span{f.At, f.At}, true)
+			a.redis.slots.erase(span{f.At, f.At}, true)
 		}
 	}
 	if a.isOptional() {
@@ -201,7 +240,8 @@ func (a *account) addUnserved(r record) {
 		taken.refunded.to = never
 	}
 	isDeniedByRedis := r.Answer == world.Denied && !r.Degraded
-	isDeniedByQuotas := isDeniedByRedis && !a.Quota && len(a.covering(r, func(p policy) bool { return p.Quota })) > 0
+	isDeniedByQuotas := isDeniedByRedis && !a.Quota && len(a.covering(r, func(p policy) bool { return p.Quota })) > 0 &&
+		a.grants(quotaDenial)
 	// If a retry fails, the denial of the attempt before it is the answer.
 	mayHaveFailed := r.Answered-r.At > firstRetry && a.isTroubled(r.Replica, r.check()) && a.grants(lateGiveBack)
 	switch {
@@ -249,18 +289,34 @@ func (a *account) excess(r record) int64 {
 
 func (a *account) addReport(r record) {
 	end, isSure := a.ending(r)
-	if end.to-end.from > 10*time.Second && a.grants(expiredReport) {
+	if end.to-end.from > max(10*time.Second, min(10*time.Minute, a.countsFor(end.from))) && a.grants(expiredReport) {
 		isSure = false
 	}
 	a.redis.tokens.add(charge{request: r.index, tokens: a.excess(r), made: end, refunded: notAtAll, isSure: isSure, isReport: true})
 }
 
+// countsFor returns how long the limit would at least count usage that is charged at t.
+func (a *account) countsFor(t time.Duration) time.Duration {
+	if a.Algorithm == tokenBucket {
+		limit, _ := a.limits(span{0, t})
+		return time.Duration(limit / a.redis.tokens.refill * float64(time.Second))
+	}
+	return a.redis.tokens.expiry(t) - t
+}
+
+// heldFor is how long a replica keeps prefetched tokens.
+const heldFor = 75 * ms
+
+func (a *account) mayPrefetch() bool {
+	return a.Cache && a.Cost == plain && a.MaxDelay == 0 && a.grants(prefetch)
+}
+
 // addPrefetches adds the tokens that a replica can hold while requests follow each other closely.
 func (a *account) addPrefetches() {
-	const heldFor = 75 * ms
-	if !a.Cache || a.Cost != plain || a.MaxDelay > 0 || !a.grants(prefetch) {
+	if !a.mayPrefetch() {
 		return
 	}
+	used := a.redis.tokens
 	for replica := range a.Replicas {
 		var runs []span
 		for _, r := range a.records {
@@ -274,8 +330,9 @@ func (a *account) addPrefetches() {
 		}
 		for _, run := range runs {
 			_, limit := a.limits(run)
-			held := charge{request: -1, tokens: int64(limit) / 16, made: run, refunded: span{run.from, run.to + heldFor + lateWork}}
-			if a.isTroubled(replica, held.refunded) || a.dies(replica, held.refunded) {
+			left := limit - used.least(span{run.from, run.from})
+			held := charge{request: -1, tokens: int64(left) / 16, made: run, refunded: span{run.from, run.to + heldFor + roundTrip}}
+			if a.isTroubled(replica, held.refunded) {
 				held.refunded.to = never
 			}
 			a.redis.tokens.add(held)
@@ -364,8 +421,12 @@ func (a *account) forgiveDebt(c *counter) {
 // newFallback returns what the fallback limiter of a replica counts: the requests that it has allowed, and the usage of
 // the ends that have not reached Redis.
 func (a *account) newFallback(replica int) book {
-	b := a.newBook()
-	for _, r := range a.records {
+	b, records := a.newBook(), a.records
+	if a.FallbackRate > 0 {
+		b.tokens = counter{algorithm: tokenBucket, refill: float64(a.FallbackRate), capacity: float64(a.FallbackRate)}
+		records = a.recordsOf(a.policy, func(int) bool { return true })
+	}
+	for _, r := range records {
 		if r.Replica == replica && (r.Degraded && r.Answer == world.Allowed || r.isAbandoned()) {
 			a.addToFallback(&b, r)
 		}
@@ -381,9 +442,9 @@ func (a *account) newFallback(replica int) book {
 		}
 	}
 	for _, f := range a.Faults {
-		if f.Kind == world.ReplicaDeath && f.Replica == replica {
+		if f.Kind.EndsProcess() && f.Replica == replica {
 			for _, c := range []*counter{&b.tokens, &b.slots, &b.places} {
-				c.erase(span{f.At, f.At}, true)
+				c.erase(span{f.At, f.At + f.For}, true)
 			}
 		}
 	}
@@ -418,7 +479,7 @@ func (a *account) addToFallback(b *book, r record) {
 
 // mayBeFull tells whether the others can have left no room for r at some time in s, and still none at a later time.
 func (a *account) mayBeFull(c counter, r record, s span, later time.Duration) bool {
-	limit, _ := a.limits(s)
+	limit, _ := a.limitsOf(c, span{r.At, max(r.Answered, s.to)})
 	return c.without(r.owns).most(s, later)+a.need() > limit+a.overdraft(r)
 }
 

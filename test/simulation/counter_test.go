@@ -42,6 +42,10 @@ type counter struct {
 	window    time.Duration
 	// overstay is how much longer than its window a sliding window can count a charge.
 	overstay time.Duration
+	// overstayTokens is the most tokens that do so at one time.
+	overstayTokens int64
+	// capacity takes the place of the policy's limit, unless it is 0.
+	capacity float64
 	// refill is what a token bucket regains per second.
 	refill float64
 	// start is the clock at the start of the history, to which fixed windows are aligned.
@@ -130,11 +134,19 @@ func (c counter) isErasedBeforeRefund(ch charge) bool {
 }
 
 // most returns what the limit can have counted at some time in s, less what expires or is regained until a later time.
-func (c counter) most(s span, later time.Duration) (most float64) {
+func (c counter) most(s span, later time.Duration) float64 {
+	most := c.mostWith(c.overstay, s, later)
+	if c.overstay > 0 {
+		most = min(most, c.mostWith(0, s, later)+float64(c.overstayTokens))
+	}
+	return most
+}
+
+func (c counter) mostWith(overstay time.Duration, s span, later time.Duration) (most float64) {
 	var counted []charge
 	for _, ch := range c.charges {
 		ch.made.to = min(ch.made.to, s.to)
-		if ch.made.from <= s.to && s.from <= min(ch.refunded.to, ch.erased.to) && later <= c.expiry(ch.made.to)+c.overstay {
+		if ch.made.from <= s.to && s.from <= min(ch.refunded.to, ch.erased.to) && later <= c.expiry(ch.made.to)+overstay {
 			counted = append(counted, ch)
 		}
 	}

@@ -14,9 +14,9 @@ import (
 // delayStep is what a delay is rounded up to.
 const delayStep = 5 * ms
 
-// overdraft is the debt into which Redis may let a request take the bucket.
+// overdraft is the debt into which a limiter may let a request take the bucket.
 func (a *account) overdraft(r record) float64 {
-	if r.Degraded || r.isAbandoned() || r.CannotWait && !a.Shadow {
+	if r.isAbandoned() || r.CannotWait && !a.Shadow {
 		return 0
 	}
 	return math.Floor(a.redis.tokens.refill * a.MaxDelay.Seconds())
@@ -30,7 +30,7 @@ func (l *ledger) checkDelay(r record, enforced []*account) {
 			continue
 		}
 		limit, _ := a.limits(r.check())
-		if debt := a.redis.tokens.without(r.owns).most(r.check(), r.At) + a.need() - limit; debt > 0 {
+		if debt := a.bookFor(r).tokens.without(r.owns).most(r.check(), r.At) + a.need() - limit; debt > 0 {
 			longest = min(a.MaxDelay, time.Duration(debt/a.redis.tokens.refill*float64(time.Second))+delayStep+ms)
 		}
 	}
@@ -53,7 +53,7 @@ func (a *account) checkPace() {
 			arrived.to = max(arrived.to, r.Answered+r.Delay)
 			_, burst := a.limits(decided)
 			most := burst + a.redis.tokens.refill*(arrived.to-arrived.from).Seconds() + a.turnsGivenBack(decided)
-			if sent := float64(n+1) * a.need(); sent > most+rounding && !a.isLostInFailover(span{0, decided.to}) {
+			if sent := float64(n+1) * a.need(); sent > most+rounding && !a.losesData(span{0, decided.to}) {
 				a.reportAnswer("too-fast", r, "makes %.0f tokens at the backend since %v, and %s allows %.2f", sent, arrived.from, a.ID, most)
 			}
 		}

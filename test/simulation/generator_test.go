@@ -14,6 +14,12 @@ const (
 	day = 24 * time.Hour
 )
 
+var allFaults = []world.FaultKind{
+	world.Freeze, world.ClientPause, world.Restart, world.RestartEmpty, world.RefuseWrites, world.Delay, world.DropBefore,
+	world.DropAfter, world.Partition, world.CrashFailover, world.FreezeFailover, world.MoveSlots, world.ReplicaDeath,
+	world.ReplicaStop,
+}
+
 // generator draws a scenario. Its lists are what it picks from, so a value that stands twice is twice as likely.
 type generator struct {
 	*rand.Rand
@@ -22,6 +28,7 @@ type generator struct {
 	traffic    time.Duration // Requests and faults begin within this time.
 	topologies []world.Topology
 	faults     []world.FaultKind // The empty kind is a healthy Redis.
+	lags       []time.Duration   // of a Redis replica
 	lengths    []time.Duration   // the longest that a fault lasts
 	policies   []int
 	costs      []cost
@@ -57,9 +64,20 @@ var themes = []theme{
 	{weight: 3, narrow: (*generator).shortWindows},
 	{weight: 2, narrow: (*generator).severalPolicies, adjust: (*generator).makeQuotas},
 	{weight: 1, narrow: (*generator).severalPolicies, adjust: (*generator).makeShadow},
-	{weight: 1, narrow: (*generator).hotKeys, adjust: (*generator).raiseLimits},
+	{weight: 2, narrow: (*generator).hotKeys, adjust: (*generator).raiseLimits},
 	{weight: 1, narrow: (*generator).expiringReservations},
 	{weight: 4, narrow: (*generator).queues, adjust: (*generator).addDelay},
+	{weight: 1, narrow: (*generator).queuesInOutage, adjust: (*generator).addDelay},
+	{weight: 3, narrow: (*generator).heavyUsage, adjust: (*generator).addSecondLimit},
+	{weight: 1, narrow: (*generator).longOutage, adjust: (*generator).addFallbackRate},
+	{weight: 1, narrow: (*generator).quotasInOutage, adjust: (*generator).addSmallQuotas},
+	{weight: 2, narrow: (*generator).plainCosts, adjust: (*generator).writeByHand},
+	{weight: 2, narrow: (*generator).windowEdges, adjust: (*generator).useWindow},
+	{weight: 1, narrow: (*generator).timeouts},
+	{weight: 1, narrow: (*generator).movingSlots},
+	{weight: 1, narrow: (*generator).failovers, adjust: (*generator).addSlots},
+	{weight: 1, narrow: (*generator).brokenConnections},
+	{weight: 1, narrow: (*generator).deniedBeforeAnEdit, adjust: (*generator).raiseLimit},
 }
 
 // longOutage lets the fallback limiters decide nearly all requests.
@@ -161,12 +179,13 @@ func (g *generator) makeShadow() {
 // hotKeys makes the bucket cache prefetch tokens.
 func (g *generator) hotKeys() {
 	g.Cache, g.costs, g.policies = true, []cost{plain}, []int{1}
-	g.counts, g.bursts, g.windows = []int{0, 0, 60, 120}, []int{40}, []time.Duration{day}
+	g.counts, g.bursts, g.windows = []int{0, 60, 120}, []int{40, 120}, []time.Duration{day}
+	g.faults, g.nearEdges = append(g.faults, slices.Repeat([]world.FaultKind{"", world.ReplicaStop}, 12)...), 0.7
 }
 
 func (g *generator) raiseLimits() {
 	p := &g.Policies[0]
-	p.Limit, p.Tokens, p.Running, p.ForAtMost = 100, 1, 0, 0
+	p.Limit, p.Tokens, p.Running, p.ForAtMost = pick[int64](g, 100, 1000), 1, 0, 0
 }
 
 // expiringReservations lets requests outlast their reservations. Idle minutes are slow to simulate, so it has one Redis.
@@ -201,32 +220,120 @@ func (g *generator) addDelay() {
 	}
 }
 
+func (g *generator) queuesInOutage() {
+	g.queues()
+	g.longOutage()
+	g.counts, g.bursts = []int{0, 20, 50}, []int{8, 40}
+}
+
+// addSecondLimit gives the first policy a short limit beside its long one.
+func (g *generator) addSecondLimit() {
+	p := &g.Policies[0]
+	p.Second = rateLimit{pick(g, slidingWindow, fixedWindow, tokenBucket), p.Limit * 3 / 5, pick(g, 2*time.Second, 5*time.Second)}
+	if p.Limit *= 2; g.oneIn(3) {
+		g.addEdits()
+	}
+}
+
+func (g *generator) addFallbackRate() {
+	p := &g.Policies[0]
+	*p = policy{ID: p.ID, Cost: plain, Tokens: pick[int64](g, 1, 2), Algorithm: p.Algorithm, Limit: 5, Window: p.Window}
+	p.FailsOpen, p.FallbackRate = true, pick[int64](g, 2, 5)
+}
+
+func (g *generator) quotasInOutage() {
+	g.longOutage()
+	g.policies, g.costs, g.counts = []int{3}, []cost{plain}, []int{10, 20}
+}
+
+// addSmallQuotas lets quotas deny the requests for one path, while the first policy has room for those of the other.
+func (g *generator) addSmallQuotas() {
+	g.makeQuotas()
+	for i := 1; i < len(g.Policies); i++ {
+		g.Policies[i].Path, g.Policies[i].Limit = "/a", 2
+	}
+	g.Policies[0].Limit = 10
+}
+
+func (g *generator) plainCosts() { g.costs = []cost{plain} }
+
+func (g *generator) writeByHand() { g.HandWritten, g.EndsGoBack = true, false }
+
+// windowEdges lets requests with an estimate outlast their windows.
+func (g *generator) windowEdges() {
+	g.policies, g.costs, g.faults = []int{1}, []cost{login, reported}, []world.FaultKind{""}
+	g.windows, g.runs = []time.Duration{2 * time.Second, 5 * time.Second}, []time.Duration{5 * ms, 5 * ms, 4 * time.Second}
+	g.counts, g.tokens, g.statuses = []int{30, 50}, []int64{0, 0, 610, 900}, [][]int{{401, 401, 400}}
+}
+
+func (g *generator) useWindow() {
+	p := &g.Policies[0]
+	p.Algorithm, p.Running, p.ForAtMost, p.BlockFor = pick(g, fixedWindow, slidingWindow), 0, 0, 0
+}
+
+func (g *generator) movingSlots() {
+	g.twoMasters()
+	g.faults = []world.FaultKind{world.MoveSlots}
+}
+
+// timeouts lets Redis hang while users are over a limit that fails open.
+func (g *generator) timeouts() {
+	g.policies, g.costs, g.failsOpen = []int{1}, []cost{plain}, []bool{true}
+	g.faults, g.lengths = []world.FaultKind{world.Freeze, world.ClientPause}, []time.Duration{100 * ms}
+	g.counts, g.bursts, g.nearEdges = []int{40}, []int{1, 2}, 0.6
+}
+
+// failovers lets requests end in the last moments of a master.
+func (g *generator) failovers() {
+	g.topologies, g.faults = []world.Topology{world.Sentinel}, []world.FaultKind{world.CrashFailover, world.FreezeFailover}
+	g.policies, g.lags, g.nearEdges = []int{1}, []time.Duration{50 * ms, 500 * ms}, 0.2
+	g.counts, g.runs, g.lostEnds = []int{60}, []time.Duration{time.Second}, []float64{0}
+}
+
+func (g *generator) addSlots() {
+	p := &g.Policies[0]
+	p.Limit, p.Running, p.ForAtMost = 100*p.Limit, 3, 10*time.Minute
+}
+
+// brokenConnections loses the replies to refunds, in buckets that have other usage.
+func (g *generator) brokenConnections() {
+	g.faults, g.lengths, g.nearEdges = []world.FaultKind{world.DropAfter}, []time.Duration{100 * ms}, 0.6
+	g.policies, g.costs, g.counts = []int{1}, []cost{reported}, []int{6, 10}
+	g.runs, g.tokens = []time.Duration{8 * time.Second}, []int64{30, 130}
+}
+
+func (g *generator) deniedBeforeAnEdit() {
+	g.Cache, g.policies, g.costs, g.faults = true, []int{1}, []cost{plain}, []world.FaultKind{""}
+	g.counts, g.nearEdges = []int{20, 40}, 0.6
+}
+
+func (g *generator) raiseLimit() {
+	g.Edits = []edit{{At: g.traffic / 2, Policy: g.Policies[0].ID, Limit: 100, IsOverride: g.oneIn(2)}}
+}
+
 // draw returns the scenario of a seed.
 func draw(seed uint64) scenario {
 	g := &generator{
 		Rand:       rand.New(rand.NewPCG(seed, 1)),
 		traffic:    10 * time.Second,
 		topologies: []world.Topology{world.Standalone, world.Standalone, world.Sentinel, world.Cluster},
-		faults: []world.FaultKind{
-			"", world.Freeze, world.Freeze, world.ClientPause, world.ClientPause, world.Restart, world.Restart,
-			world.RefuseWrites, world.RefuseWrites, world.Delay, world.DropBefore, world.DropAfter, world.Partition,
-			world.CrashFailover, world.FreezeFailover, world.MoveSlots, world.ReplicaDeath,
-		},
-		lengths:   []time.Duration{100 * ms, time.Second, 4 * time.Second, 4 * time.Second, 15 * time.Second},
-		policies:  []int{1, 1, 2, 2, 3},
-		costs:     []cost{plain, login, login, reported, reported},
-		windows:   []time.Duration{day},
-		failsOpen: []bool{false, true},
-		counts:    []int{3, 5, 6, 10, 20, 40},
-		statuses:  [][]int{{200}, {200, 401}, {401, 401, 401, 200}, {401, 400, 400}},
-		bursts:    []int{1, 1, 2, 8},
-		runs:      []time.Duration{5 * ms, 500 * ms, 8 * time.Second},
-		lostEnds:  []float64{0, 0, 0, 0, 0, 0.2},
-		tokens:    []int64{0, 30, 130, 200, 350, 610},
-		nearEdges: 0.3,
+		faults:     append([]world.FaultKind{"", world.Freeze, world.ClientPause, world.Restart, world.RefuseWrites}, allFaults...),
+		lags:       []time.Duration{0, 5 * ms, 500 * ms},
+		lengths:    []time.Duration{100 * ms, time.Second, 4 * time.Second, 4 * time.Second, 15 * time.Second},
+		policies:   []int{1, 1, 2, 2, 3},
+		costs:      []cost{plain, login, login, reported, reported},
+		windows:    []time.Duration{day},
+		failsOpen:  []bool{false, true},
+		counts:     []int{3, 5, 6, 10, 20, 40},
+		statuses:   [][]int{{200}, {200, 401}, {401, 401, 401, 200}, {401, 400, 400}},
+		bursts:     []int{1, 1, 2, 8},
+		runs:       []time.Duration{5 * ms, 500 * ms, 8 * time.Second},
+		lostEnds:   []float64{0, 0, 0, 0, 0, 0.2},
+		tokens:     []int64{0, 30, 130, 200, 350, 610},
+		nearEdges:  0.3,
 	}
-	g.Replicas, g.Cache = 1+g.IntN(3), g.oneIn(2)
-	theme := g.drawTheme()
+	g.Replicas, g.Cache, g.EndsGoBack = 1+g.IntN(3), g.oneIn(2), !g.oneIn(4)
+	theme := themeOf(seed)
 	if theme.narrow != nil {
 		theme.narrow(g)
 	}
@@ -259,12 +366,13 @@ func (g *generator) upTo(d time.Duration) time.Duration {
 	return step * time.Duration(1+g.Int64N(max(1, int64(d/step))))
 }
 
-func (g *generator) drawTheme() theme {
+// themeOf takes the themes in turn, so that any 60 consecutive seeds have all of them.
+func themeOf(seed uint64) theme {
 	var weighted []theme
 	for _, t := range themes {
 		weighted = append(weighted, slices.Repeat([]theme{t}, t.weight)...)
 	}
-	return pick(g, weighted...)
+	return weighted[seed%uint64(len(weighted))]
 }
 
 var policyIDs = []string{"first", "second", "third"}
@@ -320,8 +428,10 @@ func (g *generator) drawFaults() {
 			f.For = min(f.For, g.upTo(time.Second))
 		case world.Partition, world.ReplicaDeath:
 			f.Replica = g.IntN(g.Replicas)
+		case world.ReplicaStop: // The old process has exited before the new one starts.
+			f.Replica, f.For = g.IntN(g.Replicas), f.For+500*ms
 		case world.CrashFailover, world.FreezeFailover:
-			f.Lag = pick(g, 0, 5*ms, 500*ms)
+			f.Lag = pick(g, g.lags...)
 		default:
 		}
 		g.Faults = append(g.Faults, f)
@@ -344,6 +454,8 @@ func isPossible(kind world.FaultKind, redis world.Topology) bool {
 		return redis != world.Standalone
 	case world.MoveSlots:
 		return redis == world.Cluster
+	case world.RestartEmpty:
+		return redis == world.Standalone
 	default:
 		return true
 	}

@@ -20,6 +20,8 @@ const (
 	firstRetry = 2 * ms
 	// lateWork is how long a replica takes to give something back if Redis is healthy.
 	lateWork = 150 * ms
+	// roundTrip is the longest that a call to a healthy Redis takes.
+	roundTrip = 2 * ms
 	// recovery is how long after a fault a replica may still do without Redis. It doubles with each fault in a row.
 	recovery = 1500 * ms
 	// startUp is how long a new process gets no requests.
@@ -33,7 +35,15 @@ type ledger struct {
 	result world.Result
 	// withheld names a tolerance that the ledger does not grant.
 	withheld string
+	verdict
+}
+
+// verdict is what the ledger has made of a history.
+type verdict struct {
+	// findings has the first for each rule and user.
 	findings []finding
+	// decided counts the requests that were allowed or denied, and exact those for which no other answer would do.
+	decided, exact int
 }
 
 // finding is a broken promise.
@@ -60,13 +70,12 @@ func (r record) isAbandoned() bool { return r.Answer == world.HungUp || r.Answer
 
 func (r record) owns(ch charge) bool { return ch.request == r.index }
 
-// judge returns the first finding for each rule and user.
-func judge(s scenario, result world.Result, withheld string) []finding {
+func judge(s scenario, result world.Result, withheld string) verdict {
 	l := &ledger{scenario: s, result: result, withheld: withheld}
 	for user := range users {
 		var accounts []*account
 		for _, p := range s.Policies {
-			accounts = append(accounts, l.newAccount(user, p))
+			accounts = append(accounts, l.newAccounts(user, p)...)
 		}
 		for i, r := range result.Records {
 			if r.User == user {
@@ -77,9 +86,10 @@ func judge(s scenario, result world.Result, withheld string) []finding {
 			a.checkBlocksHold()
 			a.checkPace()
 			a.checkStored(user)
+			a.checkObligations()
 		}
 	}
-	return l.findings
+	return l.verdict
 }
 
 func (l *ledger) grants(t tolerance) bool { return t.name != l.withheld }
@@ -108,9 +118,15 @@ func (l *ledger) reload(e edit) span { return span{e.At, e.At + time.Duration(l.
 // troubles returns the times in which a replica may be unable to use Redis, or to rely on its writes.
 func (l *ledger) troubles(replica int) (troubles []span) {
 	for i, f := range l.Faults {
-		if isLocal := f.Kind == world.Partition || f.Kind == world.ReplicaDeath; !isLocal || f.Replica == replica {
-			troubles = append(troubles, span{f.At - f.Lag, f.At + f.For + recovery<<i})
+		isLocal := f.Kind == world.Partition || f.Kind == world.ReplicaDeath
+		if f.Kind == world.ReplicaStop || isLocal && f.Replica != replica {
+			continue
 		}
+		trouble := span{f.At - f.Lag, f.At + f.For}
+		if l.grants(slowRecovery) {
+			trouble.to += recovery << i
+		}
+		troubles = append(troubles, trouble)
 	}
 	return troubles
 }
@@ -132,7 +148,7 @@ func (l *ledger) caughtUp(replica int, t time.Duration) time.Duration {
 
 func (l *ledger) dies(replica int, s span) bool {
 	return slices.ContainsFunc(l.Faults, func(f world.Fault) bool {
-		return f.Kind == world.ReplicaDeath && f.Replica == replica && s.overlaps(span{f.At, f.At + f.For + startUp})
+		return f.Kind.EndsProcess() && f.Replica == replica && s.overlaps(span{f.At, f.At + f.For + startUp})
 	})
 }
 
@@ -146,7 +162,7 @@ func (l *ledger) checkAnswer(r record, accounts []*account) {
 	if isWithoutRedis && !l.isTroubled(r.Replica, r.check()) {
 		l.report("needless-outage", r.User, "the request at %v was decided without a healthy Redis: %s", r.At, r.Cause)
 	}
-	if r.hasEnd() && r.EndDegraded && !l.isTroubled(r.EndReplica, span{r.Ended, r.Settled}) {
+	if end := (span{r.Ended, r.Settled}); r.hasEnd() && r.EndDegraded && !l.isTroubled(r.EndReplica, end) && !l.dies(r.EndReplica, end) {
 		l.report("needless-outage", r.User, "the end at %v has not reached a healthy Redis: %s", r.Ended, r.EndCause)
 	}
 	l.checkDelay(r, enforced)
@@ -155,8 +171,16 @@ func (l *ledger) checkAnswer(r record, accounts []*account) {
 		l.report("wrong-fail-mode", r.User, "the request at %v was %s", r.At, r.Answer)
 	case r.Answer == world.Allowed:
 		l.checkAllowed(r, enforced)
+		l.count(!denies(enforced, func(a *account) bool { return a.mayDeny(r) }))
 	case r.Answer == world.Denied:
 		l.checkDenied(r, enforced)
+		l.count(denies(enforced, func(a *account) bool { return a.isFull(r) }))
+	}
+}
+
+func (l *ledger) count(isExact bool) {
+	if l.decided++; isExact {
+		l.exact++
 	}
 }
 
@@ -181,10 +205,8 @@ func denies(accounts []*account, has func(*account) bool) bool {
 func (l *ledger) checkAllowed(r record, enforced []*account) {
 	var counts []string
 	isFull := func(a *account) bool {
-		_, limit := a.limits(r.check())
-		least := a.leastBeside(r)
-		counts = append(counts, fmt.Sprintf("%s counts at least %.2f of %.0f", a.ID, least, limit))
-		return least+a.need() > limit+a.overdraft(r)+rounding
+		counts = append(counts, fmt.Sprintf("%s counts at least %.2f", a.ID, a.leastBeside(r)))
+		return a.isFull(r)
 	}
 	if denies(enforced, isFull) {
 		l.reportAnswer("over-limit", r, "was allowed, although %s", counts[len(counts)-1])
@@ -195,6 +217,12 @@ func (l *ledger) checkAllowed(r record, enforced []*account) {
 			a.checkEstimates(r)
 		}
 	}
+}
+
+// isFull tells whether the other requests have certainly left no room for r.
+func (a *account) isFull(r record) bool {
+	_, limit := a.limitsOf(a.bookFor(r).tokens, r.check())
+	return a.leastBeside(r)+a.need() > limit+a.overdraft(r)+rounding
 }
 
 // leastBeside returns what a limit must have counted for the other requests when it has allowed r.
@@ -238,8 +266,8 @@ func (a *account) ofAllFallbacks(of func(book) counter) counter {
 func (a *account) checkEstimates(r record) {
 	_, limit := a.limits(span{0, r.Answered})
 	places, replicas := math.Floor(limit/a.need()), float64(a.Replicas)
-	hasRestarted := slices.ContainsFunc(a.Faults, func(f world.Fault) bool { return f.Kind == world.ReplicaDeath })
-	if (a.Replicas > 1 || hasRestarted) && a.grants(runningWithPeers) {
+	hasRestarted := slices.ContainsFunc(a.Faults, func(f world.Fault) bool { return f.Kind.EndsProcess() })
+	if (a.Replicas > 1 && !a.EndsGoBack || hasRestarted) && a.grants(runningWithPeers) {
 		places = max(places, 20)
 	}
 	running := 1 + a.ofAllFallbacks(func(b book) counter { return b.places }).without(r.owns).least(r.check())
@@ -268,8 +296,9 @@ func (a *account) checkEstimates(r record) {
 // seen returns the time in which Redis has been in the state on which the answer to r rests.
 func (a *account) seen(r record) span {
 	s := r.check()
-	remembers := r.Degraded && a.grants(seenEmpty) || !r.Degraded && a.Cache && a.grants(cachedDenial)
 	for _, earlier := range a.records {
+		mayBeDenial := earlier.Answer != world.Allowed || earlier.Degraded || a.isOptional()
+		remembers := r.Degraded && a.grants(seenEmpty) || !r.Degraded && a.Cache && mayBeDenial && a.grants(cachedDenial)
 		if remembers && earlier.Replica == r.Replica && earlier.Answered >= r.At-time.Second {
 			s.from = min(s.from, earlier.At)
 		}
@@ -307,11 +336,11 @@ func (r record) hasTimedOut() bool { return r.Cause == "deadline" || r.Cause == 
 
 func (a *account) mayDeny(r record) bool {
 	for b, s := range a.sources(r) {
-		limit, _ := a.limits(s)
+		limit, _ := a.limits(r.check())
 		lacksSlot := a.Running > 0 && b.slots.without(r.owns).most(s, s.from) >= float64(a.Running)
 		lacksPlace := b.places.most(s, s.from) >= math.Floor(limit/a.need())
 		// A bucket can be seen empty while it holds the charge of the very request that then times out.
-		isSeenEmpty := r.Degraded && b == &a.redis && b.tokens.most(s, s.from)+a.need() > limit
+		isSeenEmpty := r.Degraded && b == &a.redis && b.tokens.most(s, s.from)+a.need() > limit+a.overdraft(r)
 		if lacksSlot || lacksPlace || isSeenEmpty || a.mayBeFull(b.tokens, r, s, s.from) || slices.ContainsFunc(b.blocks, s.overlaps) {
 			return true
 		}
@@ -344,16 +373,23 @@ func (a *account) checkBlocksHold() {
 		}
 		block := span{denial.Answered, denial.At + a.BlockFor - time.Second}
 		for _, r := range a.records {
-			if r.Answer == world.Allowed && !r.Degraded && block.contains(r.At) && !a.mayPrefetch(denial, r) {
+			if r.Answer == world.Allowed && !r.Degraded && block.contains(r.At) && !a.mayHavePrefetched(denial, r) &&
+				!a.losesData(span{denial.At, r.Answered}) {
 				a.reportAnswer("passed-block", r, "was allowed, although %s has blocked the user at %v", a.ID, denial.At)
 			}
 		}
 	}
 }
 
-// mayPrefetch tells whether r can have been allowed with tokens that were fetched before a denial.
-func (a *account) mayPrefetch(denial, r record) bool {
-	return a.Cache && a.grants(prefetch) && r.At < denial.Answered+75*ms
+// mayHavePrefetched tells whether r can have been allowed with tokens that were fetched before a denial.
+func (a *account) mayHavePrefetched(denial, r record) bool {
+	return a.mayPrefetch() && r.At < denial.Answered+heldFor
+}
+
+// losesData tells whether Redis forgets something that it has stored in s.
+func (a *account) losesData(s span) bool {
+	return a.isLostInFailover(s) || a.grants(restartsEmpty) &&
+		slices.ContainsFunc(a.Faults, func(f world.Fault) bool { return f.Kind == world.RestartEmpty && s.contains(f.At) })
 }
 
 // checkStored checks what Redis holds after the history. The service reports whole tokens.
@@ -367,15 +403,16 @@ func (a *account) checkStored(user int) {
 		return
 	}
 	stored, s := a.result.Usage[i], span{a.result.ReadAt - longestWait, a.result.ReadAt + longestWait}
-	if most := math.Ceil(a.redis.tokens.most(s, s.from) + a.redis.tokens.refill*ms.Seconds()); float64(stored.Used[0]) > most {
-		a.report("counted-too-much", user, "%s counts %d, and at most %.0f were used", a.ID, stored.Used[0], most)
+	if most := math.Ceil(a.redis.tokens.most(s, s.from) + a.redis.tokens.refill*ms.Seconds()); float64(stored.Used[a.position]) > most {
+		a.report("counted-too-much", user, "%s counts %d, and at most %.0f were used", a.ID, stored.Used[a.position], most)
 	}
-	if least := math.Floor(a.redis.tokens.least(s)); float64(stored.Used[0]) < least {
-		a.report("counted-too-little", user, "%s counts %d, and at least %.0f were used", a.ID, stored.Used[0], least)
+	if least := math.Floor(a.redis.tokens.least(s)); float64(stored.Used[a.position]) < least {
+		a.report("counted-too-little", user, "%s counts %d, and at least %.0f were used", a.ID, stored.Used[a.position], least)
 	}
 	if most := a.redis.slots.most(s, s.from); float64(stored.Running) > most {
 		a.report("slot-leaked", user, "%s has %d slots taken, and at most %.0f releases were lost", a.ID, stored.Running, most)
 	}
+	a.checkBlockStarts(stored)
 	if stored.Blocked && !slices.ContainsFunc(a.redis.blocks, s.overlaps) {
 		a.report("blocked-within-limit", user, "%s blocks, although its usage has denied no request", a.ID)
 	}

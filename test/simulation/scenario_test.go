@@ -15,16 +15,21 @@ import (
 
 // scenario is a history whose policies are data, so that the ledger can read them and the shrinker can simplify them.
 type scenario struct {
-	Replicas int             `yaml:"replicas"`
-	Redis    world.Topology  `yaml:"redis"`
-	Cache    bool            `yaml:"cache"`
+	Replicas int            `yaml:"replicas"`
+	Redis    world.Topology `yaml:"redis"`
+	Cache    bool           `yaml:"cache"`
+	// EndsGoBack is true for filters that return the end of a request to its replica, and HandWritten for a filter that
+	// sends a descriptor for each policy.
+	EndsGoBack  bool `yaml:"ends_go_back,omitempty"`
+	HandWritten bool `yaml:"hand_written,omitempty"`
+
 	Policies []policy        `yaml:"policies"`
 	Edits    []edit          `yaml:"edits,omitempty"`
 	Faults   []world.Fault   `yaml:"faults,omitempty"`
 	Requests []world.Request `yaml:"requests"`
 }
 
-// policy has one rate limit for each user. A new field needs a line in text, in drawPolicy and in simplifyPolicy, and
+// policy has one or two rate limits for each user. A new field needs a line in text, in drawPolicy and in simplifyPolicy, and
 // its effect in account_test.go.
 type policy struct {
 	// ID is the endpoint_id. The policy belongs to the team if it begins with teamPrefix.
@@ -47,9 +52,27 @@ type policy struct {
 	FailsOpen bool          `yaml:"fails_open,omitempty"`
 	Quota     bool          `yaml:"quota,omitempty"`
 	Shadow    bool          `yaml:"shadow,omitempty"`
+	// Second is another limit, which no edit changes. Its zero value is none.
+	Second rateLimit `yaml:"second,omitempty"`
+	// FallbackRate is fallback_rate_per_process, in tokens per second.
+	FallbackRate int64 `yaml:"fallback_rate,omitempty"`
 	// Status and Jitter are those of response.
 	Status int           `yaml:"status,omitempty"`
 	Jitter time.Duration `yaml:"jitter,omitempty"`
+}
+
+type rateLimit struct {
+	Algorithm algorithm     `yaml:"algorithm"`
+	Limit     int64         `yaml:"limit"`
+	Window    time.Duration `yaml:"window"`
+}
+
+// text returns the limit with a size, which does not change the rate of a token bucket.
+func (l rateLimit) text(size int64) string {
+	if l.Algorithm == tokenBucket {
+		return fmt.Sprintf("token_bucket: {rate: %d/%s, burst: %d}", l.Limit, seconds(l.Window), size)
+	}
+	return fmt.Sprintf("%s: {limit: %d, window: %s}", l.Algorithm, size, seconds(l.Window))
 }
 
 type cost string
@@ -93,7 +116,13 @@ func (s scenario) clone() scenario {
 
 func (s scenario) history() world.History {
 	h := world.History{Replicas: s.Replicas, Redis: s.Redis, Cache: s.Cache, Faults: s.Faults, Requests: s.Requests}
-	h.Files = s.files(nil)
+	h.Files, h.EndsGoBack = s.files(nil), s.EndsGoBack
+	for _, p := range s.Policies {
+		if s.HandWritten {
+			d := world.Descriptor{Path: p.Path, Policy: p.ID, Key: p.key(), Hits: p.Tokens, Releases: p.Running > 0}
+			h.Descriptors = append(h.Descriptors, d)
+		}
+	}
 	for i, e := range s.Edits {
 		h.Edits = append(h.Edits, world.Edit{At: e.At, Stagger: e.Stagger, Files: s.files(s.Edits[:i+1])})
 	}
@@ -152,8 +181,10 @@ func (p policy) text(limit int64) string {
 	add(p.Cost == plain, "cost: %d", p.Tokens)
 	add(p.Cost == login, "cost: {response_status: [401]%s}", options)
 	add(p.Cost == reported, "cost: {response_header: x-tokens%s}", options)
-	add(p.Algorithm == tokenBucket, "token_bucket: {rate: %s, burst: %d}", p.rate(), limit)
-	add(p.Algorithm != tokenBucket, "%s: {limit: %d, window: %s}", p.Algorithm, limit, seconds(p.Window))
+	first, hasSecond := rateLimit{p.Algorithm, p.Limit, p.Window}.text(limit), p.Second.Limit > 0
+	add(!hasSecond, "%s", first)
+	add(hasSecond, "limits: [{name: %s, %s}, {name: more, %s}]", p.ID, first, p.Second.text(p.Second.Limit))
+	add(p.FallbackRate > 0, "fallback_rate_per_process: %d/s", p.FallbackRate)
 	add(p.Running > 0, "running: {limit: %d, for_at_most: %s}", p.Running, seconds(p.ForAtMost))
 	add(p.BlockFor > 0, "block_for: %s", seconds(p.BlockFor))
 	add(p.MaxDelay > 0, "max_delay: %s", seconds(p.MaxDelay))

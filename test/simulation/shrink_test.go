@@ -76,7 +76,7 @@ func (k *shrinker) simplifySetup() {
 		k.try(func(s *scenario) { s.Edits = slices.Delete(s.Edits, i, i+1) })
 	}
 	for i, p := range slices.Backward(k.Policies) {
-		if len(k.Policies) > 1 {
+		if len(k.Policies) > 1 && (i > 0 || !k.HandWritten) { // The first policy gives every request a descriptor.
 			k.try(func(s *scenario) {
 				s.Policies = slices.Delete(s.Policies, i, i+1)
 				s.Edits = slices.DeleteFunc(s.Edits, func(e edit) bool { return e.Policy == p.ID })
@@ -107,6 +107,8 @@ func (k *shrinker) simplifyPolicy(i int) {
 		func(p *policy) { p.BlockFor = 0 },
 		func(p *policy) { p.Status, p.Jitter = 0, 0 },
 		func(p *policy) { p.Resets = false },
+		func(p *policy) { p.Second = rateLimit{} },
+		func(p *policy) { p.FallbackRate = 0 },
 		func(p *policy) { p.Quota = false },
 		func(p *policy) { p.Shadow = false },
 		func(p *policy) { p.MaxDelay = 0 },

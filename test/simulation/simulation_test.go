@@ -26,9 +26,15 @@ import (
 	"github.com/honestlimit/ratelimit/test/simulation/world"
 )
 
+const (
+	defaultSeeds = 120
+	// leastExactShare keeps a wider tolerance from passing unnoticed.
+	leastExactShare = 0.65
+)
+
 var (
 	firstSeed = flag.Uint64("seed", 1, "the first seed, or 0 for a random one")
-	seeds     = flag.Uint64("seeds", 60, "how many seeds to play")
+	seeds     = flag.Uint64("seeds", defaultSeeds, "how many seeds to play")
 	playFor   = flag.Duration("for", 0, "play seeds for this long, in place of -seeds")
 	shrinks   = flag.Int("shrink", 2, "how many findings of each rule to shrink")
 	findings  = flag.String("findings", "../../.cache/findings", "the directory to which histories with findings are saved")
@@ -54,7 +60,7 @@ func TestSaved(t *testing.T) {
 				t.Fatal(err)
 			}
 			result := w.Play(t, s.history(), true)
-			for _, f := range judge(s, result, *without) {
+			for _, f := range judge(s, result, *without).findings {
 				t.Error(f)
 			}
 			if t.Failed() || len(paths) == 1 {
@@ -81,9 +87,43 @@ func TestSeeds(t *testing.T) {
 		}
 	})
 	fmt.Printf("%d histories from seed %d on, with %d requests, in %v\n", s.played, s.first, s.requests, time.Since(s.began).Round(time.Second))
+	share := float64(s.exact) / float64(s.decided)
+	fmt.Printf("%.1f %% of the answers were judged exactly\n", 100*share)
+	if (s.first == 1 || s.played >= 500) && s.played >= defaultSeeds && *without == "" && share < leastExactShare {
+		t.Errorf("the ledger would accept the opposite of too many answers: want at least %.0f %% judged exactly", 100*leastExactShare)
+	}
 	for _, rule := range slices.Sorted(maps.Keys(s.broken)) {
 		seeds := s.broken[rule]
 		fmt.Printf("%s in %d, such as the seeds %v\n", rule, len(seeds), seeds[:min(len(seeds), 10)])
+	}
+}
+
+func TestDefaultSeeds_HaveEveryKindOfFault(t *testing.T) {
+	missing := append(slices.Clone(allFaults), "")
+	for seed := range uint64(defaultSeeds) {
+		faults := draw(1 + seed).Faults
+		missing = slices.DeleteFunc(missing, func(kind world.FaultKind) bool {
+			return kind == "" && faults == nil || slices.ContainsFunc(faults, func(f world.Fault) bool { return f.Kind == kind })
+		})
+	}
+	if len(missing) > 0 {
+		t.Errorf("no default seed has the faults %q", missing)
+	}
+}
+
+// Goroutines that wake in the same instant run in any order, so a few histories can differ.
+func TestHistories_Repeat(t *testing.T) {
+	const played, mayDiffer = 20, 3
+	w, differing := world.New(t), []uint64{}
+	for seed := uint64(0); seed < 3*played; seed += 3 {
+		h := draw(seed).history()
+		isSame := func(a, b world.Record) bool { return a.Answer == b.Answer && a.Degraded == b.Degraded }
+		if !slices.EqualFunc(w.Play(t, h, false).Records, w.Play(t, h, false).Records, isSame) {
+			differing = append(differing, seed)
+		}
+	}
+	if t.Logf("the seeds %v differ", differing); len(differing) > mayDiffer {
+		t.Errorf("that is more than %d of %d: look for a new random call in the service", mayDiffer, played)
 	}
 }
 
@@ -95,7 +135,9 @@ type search struct {
 	mu       sync.Mutex
 	played   uint64
 	requests int
-	broken   map[string][]uint64 // the seeds, by rule
+	// decided and exact add up those of the verdicts.
+	decided, exact int
+	broken         map[string][]uint64 // the seeds, by rule
 }
 
 func (s *search) next() (seed uint64, ok bool) {
@@ -109,11 +151,11 @@ func (s *search) next() (seed uint64, ok bool) {
 }
 
 // note counts a history, and returns one finding for each rule that it breaks.
-func (s *search) note(seed uint64, requests int, found []finding) (toShrink, others []finding) {
+func (s *search) note(seed uint64, requests int, v verdict) (toShrink, others []finding) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.requests += requests
-	for _, f := range found {
+	s.requests, s.decided, s.exact = s.requests+requests, s.decided+v.decided, s.exact+v.exact
+	for _, f := range v.findings {
 		if slices.Contains(s.broken[f.rule], seed) {
 			continue
 		}
@@ -146,12 +188,12 @@ type evidence struct {
 	finding  finding
 }
 
-// explain shrinks the evidence. The scheduler and the service's jitter have no seed, so a finding may not recur. The
+// explain shrinks the evidence. The scheduler has no seed, so a finding may not recur. The
 // evidence then stays as it is.
 func explain(t *testing.T, w *world.World, e evidence) evidence {
 	recurs := func(s scenario) bool {
 		result := w.Play(t, s.history(), true)
-		for _, f := range judge(s, result, *without) {
+		for _, f := range judge(s, result, *without).findings {
 			if f.rule == e.finding.rule && f.user == e.finding.user {
 				e = evidence{s, result, f}
 				return true

@@ -1,12 +1,13 @@
 package simulation
 
 import (
-	"os"
 	"strings"
 	"testing"
+
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
-// tolerance is an exception to the promises. The ledger grants only those that accuracy.md tells the users.
+// tolerance is an exception to the promises. The ledger grants only those that the docs tell.
 type tolerance struct{ name, sentence string }
 
 var tolerances []tolerance
@@ -20,7 +21,9 @@ var (
 	cachedDenial = tolerate("cached-denial",
 		"A replica repeats a denial for up to a second, even after a refund or reset elsewhere.")
 	prefetch = tolerate("prefetch",
-		"A replica prefetches at most a sixteenth of the tokens that are left. Other replicas cannot use those for up to 75 ms.")
+		"A replica prefetches at most a sixteenth of the tokens that are left. Other replicas cannot use those for up to 75 ms. "+
+			"The count of a hot key, and its `x-ratelimit-remaining`, can be off by that much. "+
+			"If the replica is killed or Redis fails meanwhile, the prefetched tokens count as used.")
 	lateGiveBack = tolerate("late-give-back",
 		"The charge counts until it is given back.")
 	keptPlainCost = tolerate("kept-plain-cost",
@@ -32,7 +35,7 @@ var (
 	seenEmpty = tolerate("seen-empty",
 		"There is one exception. If Redis times out, the replica denies a bucket that Redis has shown to be empty in the last minute.")
 	busyWindow = tolerate("busy-window",
-		"If many requests arrive close together, that takes up to 5 % of the window longer.")
+		"If many requests arrive close together, that takes up to 5 % of the window longer. At any time, this delay affects at most a sixteenth of the limit.")
 	lostRelease = tolerate("lost-release",
 		"If a release is lost, the slot stays taken until it expires. That happens when Envoy or a service replica dies")
 	releaseElsewhere = tolerate("release-elsewhere",
@@ -42,7 +45,7 @@ var (
 	doubleReport = tolerate("double-report",
 		"A report is counted twice if the connection breaks before Redis's reply.")
 	expiredReport = tolerate("expired-report",
-		"In each replica, up to 10,000 reports wait for Redis, for ten seconds. After that they are lost.")
+		"A report waits for ten minutes, or until its limits would no longer count it, but at least for ten seconds. After that it is lost.")
 	expiredReservation = tolerate("expired-reservation",
 		"A reservation becomes usage after one minute for `response_status`, and after ten minutes for other costs.")
 	refundAfterRefill = tolerate("refund-after-refill",
@@ -71,19 +74,26 @@ var (
 		"Each end frees a slot in the replica that gets it, even if Redis or another replica has allowed its request.")
 	sameTurn = tolerate("same-turn",
 		"If a turn is given back, two later requests can get the same turn.")
+	briefWait = tolerate("brief-wait",
+		"While a reservation is open, a retry after one second can be denied again, and a block can start late.")
+	crowdedWindow = tolerate("crowded-window",
+		"More tokens can be late if the key is hot, or if the bucket remembers 57 separate charges.")
+	quotaDenial = tolerate("quota-denial",
+		"A request that its quotas deny is still charged the plain cost of its other policies.")
+	slowRecovery = tolerate("slow-recovery",
+		"A replica uses Redis again within 1.5 s. That time doubles with each outage in quick succession.")
+	restartsEmpty = tolerate("restarts-empty",
+		"If Redis restarts without its data, or evicts a key, those buckets start full, and their blocks and slots are gone.")
 	lostWithReplica = tolerate("lost-with-replica",
-		"A service replica that dies loses what waits in it, and gives back nothing for its open checks.")
+		"A service replica that dies or stops loses what waits in it, and gives back nothing for its open checks.")
 )
 
 func TestTolerances_AreDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../docs/reference/accuracy.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	text := strings.Join(strings.Fields(string(page)), " ")
+	pages := kit.Read(t, "../../docs/reference/accuracy.md") + kit.Read(t, "../../docs/internals/rare-cases.md")
+	text := strings.Join(strings.Fields(pages), " ")
 	for _, tolerance := range tolerances {
 		if !strings.Contains(text, tolerance.sentence) {
-			t.Errorf("the ledger tolerates %s, but accuracy.md does not say %q", tolerance.name, tolerance.sentence)
+			t.Errorf("the ledger tolerates %s, but neither accuracy.md nor rare-cases.md says %q", tolerance.name, tolerance.sentence)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 )
@@ -23,8 +24,6 @@ circuit_breakers: {thresholds: [{max_retries: 65536}]}`, envoyconf.Calls, extens
 
 // serviceCluster returns the cluster of the service. It uses no replica that is down, and does not wait if all are.
 // Its health checks tell the service what the proxy was generated for, also while there is no traffic.
-// With round robin, one of two replicas could get all checks and the other all usage reports. Without Redis, the first
-// would then never see a charge.
 //
 // The health check is a gRPC call written as HTTP, because only Envoy's HTTP checker reads x-envoy-degraded. It passes
 // only for SERVING, so a replica that is starting gets no calls, and neither does an older one that drains.
@@ -38,7 +37,7 @@ func (c *chain) serviceCluster() string {
 alt_stat_name: ratelimit_generated
 type: %s
 connect_timeout: %[7]s
-lb_policy: RANDOM
+%[14]s
 load_assignment:
   cluster_name: %[1]s
   policy: {overprovisioning_factor: 100000} # A draining replica gets calls only if no other is healthy.
@@ -72,5 +71,25 @@ health_checks:
 common_lb_config: {healthy_panic_threshold: {value: 0}}`,
 		Name, discovery, quote(c.cfg.Host), c.cfg.Port, extensions, seconds(max(c.cfg.Timeout, time.Second/2)),
 		seconds(max(c.cfg.Timeout, time.Second)), seconds(max(c.cfg.Timeout, 2*time.Second)),
-		proxies.NameHeader, proxies.ManifestHeader, c.manifest(), maxCalls, proxies.DegradedHeader)
+		proxies.NameHeader, proxies.ManifestHeader, c.manifest(), maxCalls, proxies.DegradedHeader, c.balancer())
+}
+
+// balancer returns the field that chooses a replica for each call: the one that a header names, if the policies need
+// that, and otherwise any. With round robin, one of two replicas could get all checks and the other all usage reports.
+func (c *chain) balancer() string {
+	if !proxies.NeedsEndsBack(c.included) {
+		return "lb_policy: RANDOM"
+	}
+	return fmt.Sprintf(`load_balancing_policy: # While Redis is down, the end of a request returns to its replica.
+  policies:
+  - typed_extension_config:
+      name: envoy.load_balancing_policies.override_host
+      typed_config:
+        "@type": %sload_balancing_policies.override_host.v3.OverrideHost
+        override_host_sources: [{header: %s}]
+        fallback_policy:
+          policies:
+          - typed_extension_config:
+              name: envoy.load_balancing_policies.random
+              typed_config: {"@type": %[1]sload_balancing_policies.random.v3.Random}`, extensions, match.ReplicaHeader)
 }

@@ -187,7 +187,7 @@ func (s *stage) filters() []string {
 	}
 	// The first of these stays beside failure_mode_deny, for an OK from a service too old to know the descriptor.
 	outage := s.outageFilters(open)
-	return slices.Concat(s.selector(), []string{s.rateLimit()}, s.factNotes(), outage)
+	return slices.Concat(s.selector(), []string{s.rateLimit()}, s.endFilters(), s.factNotes(), outage)
 }
 
 func (s *stage) failing(mode limit.FailMode) []*policy.Policy {
@@ -210,7 +210,8 @@ func (s *stage) rateLimit() string {
 	}
 	entries := []string{
 		"actions:" + list(s.requestActions()),
-		"apply_on_stream_done: true # Only if the service has returned a receipt.\nactions:" + list(s.endActions()),
+		"apply_on_stream_done: true # Only if the service has returned a receipt.\nactions:" +
+			list(s.endActions(string(s.name))),
 	}
 	return filter(s.suffix(), "Describes the request to the service.", "ratelimit.v3.RateLimit", fmt.Sprintf(`domain: %s%s
 timeout: %s
@@ -224,6 +225,30 @@ rate_limit_service:
     envoy_grpc: {cluster_name: %s, authority: ratelimit, skip_envoy_headers: true}
     initial_metadata: [{key: x-envoy-retry-on, value: refused-stream}] # Repeats a call that has met a GOAWAY.
 rate_limits:%s`, quote(s.domain.Name()), statPrefix, seconds(s.cfg.Timeout), onError, envoyconf.Calls, list(entries)))
+}
+
+// endFilters returns the filter for the end of a request that a replica has allowed without Redis, if the policies need
+// it. It calls the cluster of the service directly, because the balancer sees no header behind an aggregate cluster.
+// The balancer ignores the health of the replica, so a call that cannot connect is repeated, and goes to any other.
+func (s *stage) endFilters() []string {
+	if !proxies.NeedsEndsBack(s.included) {
+		return nil
+	}
+	return []string{filter(s.suffix()+".end", "While Redis is down, reports the end of a request to its own replica.",
+		"ratelimit.v3.RateLimit", fmt.Sprintf(`domain: %s
+timeout: %s
+filter_enabled: {default_value: {numerator: 100}}
+rate_limit_service:
+  transport_api_version: V3
+  grpc_service:
+    envoy_grpc: {cluster_name: %s, authority: ratelimit, skip_envoy_headers: true}
+    initial_metadata:
+    - {key: x-envoy-retry-on, value: "refused-stream,connect-failure"}
+    - {key: %s, value: "%%DYNAMIC_METADATA(%s:%s)%%"}
+rate_limits:
+- apply_on_stream_done: true
+  actions:%s`, quote(s.domain.Name()), seconds(s.cfg.Timeout), Name, match.ReplicaHeader, answers, s.name.ReplicaKey(),
+			indent(list(s.endActions(s.name.ReplicaReceiptKey())))))}
 }
 
 // requestActions returns the actions that make the request descriptor.
@@ -248,6 +273,9 @@ func (s *stage) requestActions() []string {
 	}
 	if s.deniesOnError() {
 		actions = append(actions, constant(match.KeyOnError, "deny"))
+	}
+	if proxies.NeedsEndsBack(s.included) {
+		actions = append(actions, constant(match.KeyEndsBack, "true"))
 	}
 	if s.name == match.Late && len(s.stages()) > 1 {
 		actions = append(actions, earlyMark())
@@ -329,9 +357,9 @@ func fromShadowRules(key, statPrefix string) string {
 }
 
 // endActions returns the actions for the call at the end of the stream. Envoy makes none if the first has no value.
-func (s *stage) endActions() []string {
+func (s *stage) endActions(receiptKey string) []string {
 	actions := []string{
-		fromMetadata(match.KeyReceipt, answers, []string{string(s.name)}, ""),
+		fromMetadata(match.KeyReceipt, answers, []string{receiptKey}, ""),
 		expression(match.KeyStatus, "has(response.code) ? response.code : 0"),
 		expression(match.KeyDetails, "has(response.code_details) ? response.code_details : ''"),
 		// Envoy describes only the last attempt. After a retry, an earlier one may have reached the backend.

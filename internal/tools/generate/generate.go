@@ -169,8 +169,8 @@ func New(domain *policy.Domain, cfg Config) (*Generator, error) {
 	g.keyHeaders = map[string]bool{}
 	g.skipTeams()
 	if cfg.OnlyClusters {
-		g.note("this output limits nothing. To install the filters, generate without --only-clusters when every proxy " +
-			"has the clusters. To uninstall, remove the clusters " + afterDrain)
+		g.note("this output has no filters for the domain %s. To install them, generate without --only-clusters when "+
+			"every proxy has the clusters. To uninstall, remove the clusters %s", domain.Name(), afterDrain)
 	}
 	for _, l := range proxies.OutageLimits(g.included, g.now) {
 		g.outageLimits[l.Policy] = l

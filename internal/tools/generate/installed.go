@@ -23,6 +23,8 @@ type installation struct {
 	// isSelective is true if a stage asks only about some requests.
 	isSelective bool
 	hasFallback bool
+	// hasEarly is true if it has a stage before authentication.
+	hasEarly bool
 }
 
 func (m *manager) installations() (all []installation) {
@@ -30,6 +32,7 @@ func (m *manager) installations() (all []installation) {
 		in := installation{manifestID: m.manifestID()}
 		for _, f := range filtered(envoyconf.Items(filters), hasOurName) {
 			in.hasFallback = in.hasFallback || configOf(f, "LocalRateLimit") != nil
+			in.hasEarly = in.hasEarly || getText(f, "name") == Name+".early"
 			if config := configOf(f, "RateLimit"); config != nil {
 				in.domain = getText(config, "domain")
 				in.isSelective = in.isSelective || findAll(config, "header_value_match") != nil || // up to 0.3.0
@@ -192,6 +195,10 @@ func (c *chain) replaceCluster(f *envoyFile, old, cluster *yaml.Node) {
 	})
 	if len(kept) > 0 && !slices.Equal(endpointsOf(old), endpointsOf(cluster)) {
 		c.warn("all listeners share the cluster %s, so those of earlier runs now call this --service too", Name)
+	}
+	if balancer := get(old, "load_balancing_policy"); balancer != nil && len(kept) > 0 { // Other listeners may need it.
+		unset(cluster, "lb_policy")
+		set(cluster, "load_balancing_policy", balancer)
 	}
 	headers := healthHeaders(cluster)
 	headers.Content = append(headers.Content, kept...)

@@ -275,7 +275,7 @@ func (at patchScope) patches(c *chain, transport string) []string {
 // that the service stays reachable while the resources are updated one by one.
 func (at patchScope) removals() (all []string) {
 	for _, name := range []string{Name, Name + ".early"} {
-		for _, outage := range []string{"", ".fail_closed", ".fail_open"} {
+		for _, outage := range []string{"", ".end", ".fail_closed", ".fail_open"} {
 			all = append(all, at.patch("HTTP_FILTER", at.inFilter(name+outage), "REMOVE", ""))
 		}
 	}

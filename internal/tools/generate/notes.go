@@ -85,7 +85,7 @@ func (c *chain) fromNote(key string, n subject) string {
 	return optional(key, fmt.Sprintf("size(%s) > 0", n.inCEL()), n.inCEL())
 }
 
-// contentTypeAction sends the content type as the client has sent it, because Envoy chooses the form of a denial by that.
+// contentTypeAction sends the content type as the client has sent it. Envoy chooses the form of a denial by that.
 func (c *chain) contentTypeAction() string {
 	if c.keepsContentType {
 		return fromHeader(match.KeyContentType, "content-type")
@@ -99,7 +99,7 @@ func (c *chain) isGRPC() string {
 	if c.keepsContentType {
 		value = "bytes(" + headerValue("content-type", "''") + ")"
 	}
-	return fmt.Sprintf("(%s == b'application/grpc' || %[1]s >= b'application/grpc+' && %[1]s < b'application/grpc,')", value)
+	return fmt.Sprintf("(%s == b'%s' || %[1]s >= b'%[2]s+' && %[1]s < b'%[2]s,')", value, "application/grpc")
 }
 
 // optional returns the action that sends the value of a CEL expression if a condition holds. Only an error leaves an

@@ -9,6 +9,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -57,6 +58,9 @@ func (g *Generator) warnOfReplaced(l *listener) {
 			if in.domain != g.domain.Name() {
 				g.warn("%v had the filters of the domain %q, which are replaced: to keep them, choose others with --listener",
 					l, in.domain)
+			}
+			if in.hasEarly && len(g.newChain().stages()) == 1 {
+				g.warn("%v no longer applies denylists before authentication: to keep that, add --deny-before-auth", l)
 			}
 			if in.hash == "" && isTrue(m.config, "merge_slashes") {
 				g.warn("%v no longer needs normalize_path, merge_slashes and path_with_escaped_slashes_action for its limits: "+
@@ -185,7 +189,7 @@ func (g *Generator) warnOfFile(f *envoyFile) {
 	switch {
 	case f.kind == ldsFile:
 		g.warn("these listeners need the cluster %s: run this command with --into and the CDS file or the bootstrap, "+
-			"without --listener, and deploy that first", Name)
+			"without --listener. If Envoy lacks that cluster, deploy it first", envoyconf.Calls)
 	case f.kind == cdsFile:
 		g.warn("this file has only the cluster: run this command with --into and the file that has the listeners")
 	case f.ldsPath() != "":

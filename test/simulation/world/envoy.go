@@ -15,9 +15,12 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/structpb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// This file plays the generated filters of the stage after authentication. test/generate has the real ones.
+// This file plays the generated filters of the stage after authentication, or a hand-written one.
+// test/generate has the real ones.
 
 // envoyTimeout is the timeout of those filters.
 const envoyTimeout = 250 * time.Millisecond
@@ -46,21 +49,26 @@ func (r *run) connectEnvoy(address string) (*grpc.ClientConn, error) {
 // proxy does what Envoy does for one request.
 func (r *run) proxy(request Request) Record {
 	record := Record{Request: request}
-	receipt := r.decide(&record)
+	metadata := r.decide(&record)
 	if record.Answer != Allowed {
 		return record
 	}
 	time.Sleep(record.Delay + request.Runs)
 	record.Ended = now()
-	if receipt != "" && !request.LosesEnd {
-		r.reportEnd(&record, receipt)
+	for i, replica := range r.replicas {
+		if metadata["late_replica"].GetStringValue() == replica.address(grpcPort) {
+			record.EndReplica = i
+		}
+	}
+	if end := r.endDescriptors(&record, metadata); end != nil && !request.LosesEnd {
+		r.reportEnd(&record, end)
 	}
 	record.Settled = now()
 	return record
 }
 
-// decide makes the call at the start of a request, and returns the receipt, if there is one.
-func (r *run) decide(record *Record) (receipt string) {
+// decide makes the call at the start of a request, and returns the metadata of the answer.
+func (r *run) decide(record *Record) map[string]*structpb.Value {
 	ctx, hangUp := context.WithCancel(context.Background())
 	defer hangUp()
 	if record.HangsUp > 0 {
@@ -69,18 +77,9 @@ func (r *run) decide(record *Record) (receipt string) {
 	p := r.choose(record.Replica)
 	if p == nil {
 		record.Answer, record.Answered = Unanswered, now()
-		return ""
+		return nil
 	}
-	user := userName(record.User)
-	entries := []string{
-		"ratelimit.request", "late", "mark", "metadata", "method", "POST", "host", domain, "path", record.Path,
-		"client_address", clientAddress, "header.x-user", user, "first.x-user", user,
-		"at_end", "response_header.x-tokens response_header.grpc-status details",
-	}
-	if !record.CannotWait {
-		entries = append(entries, "can_wait", "true")
-	}
-	response, err := p.call(ctx, entries...)
+	response, err := p.call(ctx, r.requestDescriptors(record))
 	metadata := response.GetDynamicMetadata().GetFields()
 	for _, key := range []string{"delay_2", "delay_1", "delay_0"} {
 		digit, _ := strconv.Atoi(metadata[key].GetStringValue())
@@ -92,6 +91,8 @@ func (r *run) decide(record *Record) (receipt string) {
 	switch {
 	case err != nil && ctx.Err() != nil:
 		record.Answer = HungUp
+	case status.Code(err) == codes.FailedPrecondition:
+		record.Answer, record.Degraded, record.Cause = Unavailable, true, causeOf(err)
 	case err != nil:
 		record.Answer = Unanswered
 		p.mustBeDead(err)
@@ -103,7 +104,70 @@ func (r *run) decide(record *Record) (receipt string) {
 	default:
 		record.Answer = Allowed
 	}
-	return metadata["late"].GetStringValue()
+	return metadata
+}
+
+// causeOf reads the error by which a policy fails closed. Its message has the cause in parentheses.
+func causeOf(err error) string {
+	_, rest, _ := strings.Cut(status.Convert(err).Message(), "(")
+	cause, _, _ := strings.Cut(rest, ")")
+	return cause
+}
+
+func (r *run) requestDescriptors(record *Record) []*commonv3.RateLimitDescriptor {
+	if r.history.Descriptors != nil {
+		return r.handWritten(record, func(d Descriptor) int64 { return d.Hits })
+	}
+	user := userName(record.User)
+	entries := []string{
+		"ratelimit.request", "late", "mark", "metadata", "method", "POST", "host", domain, "path", record.Path,
+		"client_address", clientAddress, "header.x-user", user, "first.x-user", user,
+		"at_end", "response_header.x-tokens response_header.grpc-status details",
+	}
+	if r.history.EndsGoBack {
+		entries = append(entries, "ends_back", "true")
+	}
+	if !record.CannotWait {
+		entries = append(entries, "can_wait", "true")
+	}
+	return []*commonv3.RateLimitDescriptor{descriptor(entries...)}
+}
+
+// endDescriptors returns those of the call at the end of a request, and nil if Envoy makes none.
+func (r *run) endDescriptors(record *Record, metadata map[string]*structpb.Value) []*commonv3.RateLimitDescriptor {
+	if receipt := metadata["late"].GetStringValue() + metadata["late_replica_receipt"].GetStringValue(); receipt != "" {
+		return []*commonv3.RateLimitDescriptor{descriptor(
+			"ratelimit.receipt", receipt, "status", strconv.Itoa(record.Status), "details", "via_upstream", "reached", "true",
+			"method", "POST", "response_header.x-tokens", strconv.FormatInt(record.Tokens, 10),
+		)}
+	}
+	return r.handWritten(record, func(d Descriptor) int64 {
+		if !d.Releases {
+			return 0
+		}
+		return -int64(metadata["metadata"].GetStructValue().GetFields()["running"].GetNumberValue())
+	})
+}
+
+// handWritten returns the descriptors of the history for a request, except those without hits.
+func (r *run) handWritten(record *Record, hitsOf func(Descriptor) int64) (all []*commonv3.RateLimitDescriptor) {
+	for _, d := range r.history.Descriptors {
+		if hits := hitsOf(d); hits != 0 && (d.Path == "" || d.Path == record.Path) {
+			sent := descriptor("endpoint_id", d.Policy, d.Key, userName(record.User))
+			sent.HitsAddend, sent.IsNegativeHits = wrapperspb.UInt64(uint64(max(hits, -hits))), hits < 0
+			all = append(all, sent)
+		}
+	}
+	return all
+}
+
+// descriptor takes keys and values in turn.
+func descriptor(entries ...string) *commonv3.RateLimitDescriptor {
+	d := &commonv3.RateLimitDescriptor{}
+	for entry := range slices.Chunk(entries, 2) {
+		d.Entries = append(d.Entries, &commonv3.RateLimitDescriptor_Entry{Key: entry[0], Value: entry[1]})
+	}
+	return d
 }
 
 func (r *run) retryAfter(response *ratelimitv3.RateLimitResponse) time.Duration {
@@ -118,25 +182,20 @@ func (r *run) retryAfter(response *ratelimitv3.RateLimitResponse) time.Duration 
 }
 
 // reportEnd makes the call at the end of a request.
-func (r *run) reportEnd(record *Record, receipt string) {
+func (r *run) reportEnd(record *Record, end []*commonv3.RateLimitDescriptor) {
 	p := r.choose(record.EndReplica)
 	if p == nil {
 		record.EndDegraded, record.EndCause = true, causeDead
 		return
 	}
 	record.EndReplica = p.index
-	response, err := p.call(context.Background(),
-		"ratelimit.receipt", receipt, "status", strconv.Itoa(record.Status), "details", "via_upstream", "reached", "true",
-		"method", "POST", "response_header.x-tokens", strconv.FormatInt(record.Tokens, 10),
-	)
+	response, err := p.call(context.Background(), end)
 	switch status.Code(err) {
 	case codes.OK:
 		metadata := response.GetDynamicMetadata().GetFields()
 		record.EndDegraded, record.EndCause = metadata["degraded"].GetBoolValue(), metadata["cause"].GetStringValue()
-	case codes.FailedPrecondition: // This is how a policy fails closed. The message has the cause in parentheses.
-		_, rest, _ := strings.Cut(status.Convert(err).Message(), "(")
-		record.EndCause, _, _ = strings.Cut(rest, ")")
-		record.EndDegraded = true
+	case codes.FailedPrecondition:
+		record.EndDegraded, record.EndCause = true, causeOf(err)
 	default:
 		record.EndDegraded, record.EndCause = true, causeDead
 		p.mustBeDead(err)
@@ -146,23 +205,20 @@ func (r *run) reportEnd(record *Record, receipt string) {
 // choose returns the process of the first replica from the preferred one on that is ready, or nil if none is.
 func (r *run) choose(preferred int) *process {
 	for i := range r.replicas {
-		if p := r.replicas[(preferred+i)%len(r.replicas)].current(); p != nil && p.readyAt <= now() {
+		if p := r.replicas[(preferred+i)%len(r.replicas)].current(); p != nil && p.readyAt <= now() && !p.isDead.Load() {
 			return p
 		}
 	}
 	return nil
 }
 
-// call sends one descriptor, which is given as keys and values in turn.
-func (p *process) call(ctx context.Context, entries ...string) (*ratelimitv3.RateLimitResponse, error) {
-	descriptor := &commonv3.RateLimitDescriptor{}
-	for entry := range slices.Chunk(entries, 2) {
-		descriptor.Entries = append(descriptor.Entries, &commonv3.RateLimitDescriptor_Entry{Key: entry[0], Value: entry[1]})
-	}
+func (p *process) call(
+	ctx context.Context, descriptors []*commonv3.RateLimitDescriptor,
+) (*ratelimitv3.RateLimitResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, envoyTimeout)
 	defer cancel()
 	return ratelimitv3.NewRateLimitServiceClient(p.envoy).ShouldRateLimit(ctx,
-		&ratelimitv3.RateLimitRequest{Domain: domain, Descriptors: []*commonv3.RateLimitDescriptor{descriptor}})
+		&ratelimitv3.RateLimitRequest{Domain: domain, Descriptors: descriptors})
 }
 
 // mustBeDead fails the test if a call has failed although the process lives.

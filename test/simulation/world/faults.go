@@ -1,14 +1,15 @@
 package world
 
 import (
+	"maps"
 	"slices"
 	"time"
 )
 
 // schedule makes a fault begin and end.
 func (r *run) schedule(f Fault) {
-	if f.Kind == ReplicaDeath {
-		r.at(f.At, r.replicas[f.Replica].kill)
+	if f.Kind.EndsProcess() {
+		r.at(f.At, func() { r.replicas[f.Replica].end(f.Kind) })
 		r.at(f.At+f.For, r.replicas[f.Replica].start)
 		return
 	}
@@ -43,6 +44,9 @@ func (m *master) begin(f *Fault) {
 	switch f.Kind {
 	case Restart, CrashFailover:
 		s.crash()
+	case RestartEmpty:
+		s.crash()
+		maps.DeleteFunc(m.keys, func(_ string, e entry) bool { return e.master == m })
 	case FreezeFailover:
 		s.isGone = true
 	case Partition:
@@ -67,7 +71,7 @@ func (m *master) end(f *Fault) {
 	s := m.server()
 	s.faults = slices.DeleteFunc(s.faults, func(other *Fault) bool { return other == f })
 	switch f.Kind {
-	case Restart:
+	case Restart, RestartEmpty:
 		s.listen()
 	case Freeze, ClientPause:
 		s.resume()

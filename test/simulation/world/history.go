@@ -11,11 +11,23 @@ type History struct {
 	Redis    Topology
 	// Cache is false for --no-bucket-cache.
 	Cache bool
+	// EndsGoBack is true if the proxy returns the end of a request to the replica that the answer has named.
+	EndsGoBack bool
+	// Descriptors are what a hand-written filter sends. Without any, the proxy has the generated filters.
+	Descriptors []Descriptor
 	// Files are the policy files at the start, by their path below --policies. Their domain is "shop".
 	Files    map[string]string
 	Edits    []Edit
 	Faults   []Fault
 	Requests []Request
+}
+
+// Descriptor is sent for the requests with a path, or for all if that is empty. Its key has the user.
+type Descriptor struct {
+	Path, Policy, Key string
+	Hits              int64
+	// Releases is true if it is sent again at the end of the request, with the slot ID.
+	Releases bool
 }
 
 // Topology is how Redis is deployed.
@@ -39,9 +51,9 @@ type Fault struct {
 	Kind FaultKind     `yaml:"kind"`
 	At   time.Duration `yaml:"at"`
 	For  time.Duration `yaml:"for,omitempty"`
-	// Master is the Redis master that has the fault. ReplicaDeath has none.
+	// Master is the Redis master that has the fault. ReplicaDeath and ReplicaStop have none.
 	Master int `yaml:"master,omitempty"`
-	// Replica is the service replica that Partition and ReplicaDeath concern.
+	// Replica is the service replica that Partition, ReplicaDeath and ReplicaStop concern.
 	Replica int `yaml:"replica,omitempty"`
 	// Lag is how much of its last writes the master has not replicated when a failover begins.
 	Lag time.Duration `yaml:"lag,omitempty"`
@@ -50,7 +62,7 @@ type Fault struct {
 // FaultKind says what goes wrong.
 type FaultKind string
 
-// The kinds of faults. Only the failovers lose data.
+// The kinds of faults. Only the failovers and RestartEmpty lose data.
 const (
 	// Freeze is SIGSTOP: Redis later runs what it has received, even from closed connections.
 	Freeze FaultKind = "freeze"
@@ -58,6 +70,8 @@ const (
 	ClientPause FaultKind = "client-pause"
 	// Restart closes all connections, refuses new ones, and forgets the script.
 	Restart FaultKind = "restart"
+	// RestartEmpty is Restart for a Redis without persistence.
+	RestartEmpty FaultKind = "restart-empty"
 	// RefuseWrites is an unmet min-replicas-to-write.
 	RefuseWrites FaultKind = "refuse-writes"
 	// Delay makes round trips about as long as the Redis timeout.
@@ -76,7 +90,12 @@ const (
 	// ReplicaDeath is SIGKILL for a service replica. A new process starts when the fault ends, and gets requests
 	// 100 ms later. The late charges that wait in the killed process are lost, and are not in Result.Lost.
 	ReplicaDeath FaultKind = "replica-death"
+	// ReplicaStop is the same with SIGTERM, and no drain delay.
+	ReplicaStop FaultKind = "replica-stop"
 )
+
+// EndsProcess tells whether a service replica is replaced by a new process.
+func (k FaultKind) EndsProcess() bool { return k == ReplicaDeath || k == ReplicaStop }
 
 // Request is one HTTP request of a client. It has the host "shop" and the header x-user: u0 for the User 0.
 type Request struct {
@@ -84,6 +103,7 @@ type Request struct {
 	User int           `yaml:"user,omitempty"`
 	Path string        `yaml:"path,omitempty"`
 	// Replica decides the request, and EndReplica gets the call at its end. If one is known to be dead, the next one does.
+	// History.EndsGoBack takes precedence over EndReplica.
 	Replica    int `yaml:"replica,omitempty"`
 	EndReplica int `yaml:"end_replica,omitempty"`
 	// HangsUp is when the client disconnects, counted from At, if there is no decision by then. It is 0 for never.

@@ -49,7 +49,9 @@ type process struct {
 	cancel  context.CancelFunc
 	envoy   *grpc.ClientConn
 	readyAt time.Duration
-	isDead  atomic.Bool
+	// isDead is set as soon as calls to the process may fail.
+	isDead    atomic.Bool
+	hasExited chan struct{}
 }
 
 func (r *replica) address(port uint16) string {
@@ -63,7 +65,7 @@ func (r *replica) start() {
 	if r.process != nil {
 		return
 	}
-	p := &process{replica: r, host: r.run.network.Host(ipOf(replicaRole, r.index, 0))}
+	p := &process{replica: r, host: r.run.network.Host(ipOf(replicaRole, r.index, 0)), hasExited: make(chan struct{})}
 	if now() >= 0 {
 		p.readyAt = now() + warmUp
 		r.run.trace.add(now(), "replica %d starts", r.index)
@@ -84,6 +86,7 @@ func (r *replica) start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	r.process, p.cancel = p, cancel
 	r.run.background.Go(func() {
+		defer close(p.hasExited)
 		if err := p.server.Run(ctx); !p.isDead.Load() {
 			r.run.t.Errorf("replica %d has stopped by itself: %v", r.index, err)
 		}
@@ -101,13 +104,19 @@ func (r *replica) current() *process {
 	return r.process
 }
 
-// kill is SIGKILL.
-func (r *replica) kill() {
-	if r.current() == nil {
+// end is SIGKILL for ReplicaDeath, and SIGTERM for ReplicaStop.
+func (r *replica) end(kind FaultKind) {
+	p := r.current()
+	if p == nil {
 		return
 	}
-	r.run.trace.add(now(), "replica %d is killed", r.index)
+	r.run.trace.add(now(), "fault %s of replica %d", kind, r.index)
 	late := r.lateCharges()
+	if kind == ReplicaStop {
+		p.isDead.Store(true)
+		p.cancel()
+		<-p.hasExited
+	}
 	r.stop()
 	r.mu.Lock()
 	defer r.mu.Unlock()

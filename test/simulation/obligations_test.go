@@ -1,0 +1,89 @@
+package simulation
+
+import (
+	"slices"
+	"time"
+
+	"github.com/honestlimit/ratelimit/test/simulation/world"
+)
+
+// The other rules say which answers are possible. These say what must follow from a denial.
+
+// isUsedUp tells whether usage that was settled before r leaves no room for it at a later time.
+func (a *account) isUsedUp(r record, later time.Duration) bool {
+	usage := a.bookFor(r).tokens.without(func(ch charge) bool {
+		return (ch.made.to >= r.At || ch.reservedUntil > r.At-lateWork) && ch.refunded.from > later
+	})
+	_, limit := a.limitsOf(usage, r.check())
+	return usage.least(span{later, later})+a.need() > limit+a.overdraft(r)+rounding
+}
+
+// isClearDenial tells whether a Redis that has been healthy for a second has denied r.
+func (a *account) isClearDenial(r record) bool {
+	return r.Answer == world.Denied && !r.Degraded && !a.isOptional() && !a.isTroubled(r.Replica, span{r.At - time.Second, r.Answered})
+}
+
+func (a *account) checkObligations() {
+	for _, r := range a.records {
+		isByFallback := r.Answer == world.Denied && r.Degraded && !r.hasTimedOut() && !a.isOptional() && r.Policy == a.ID
+		if a.isClearDenial(r) || isByFallback && r.RetryAfter > time.Second+a.Jitter {
+			a.checkWait(r)
+		}
+		if a.isClearDenial(r) && r.Policy == a.ID && a.FailsOpen {
+			a.checkStaysEmpty(r)
+		}
+	}
+}
+
+// checkWait checks that a client who waits as it was told finds room.
+func (a *account) checkWait(r record) {
+	isBrief := r.RetryAfter <= time.Second+a.Jitter
+	if until := r.Answered + r.RetryAfter; a.isUsedUp(r, until) && (!isBrief || !a.mayBeSplit(r) && !a.mayHaveReserved(r)) && !a.isEditedIn(span{0, until}) {
+		a.reportAnswer("short-wait", r, "was told by %s to wait %v, and %s has no room then", r.Policy, r.RetryAfter, a.ID)
+	}
+}
+
+// mayHaveReserved tells whether Redis can hold the reservation of another request when it decides r.
+func (a *account) mayHaveReserved(r record) bool {
+	return a.Cost != plain && a.grants(briefWait) && slices.ContainsFunc(a.records, func(o record) bool {
+		until := o.At + a.reservationTime()
+		if end, isSure := a.ending(o); o.hasEnd() && isSure && !o.EndDegraded {
+			until = end.to
+		}
+		return o.index != r.index && o.Answer != world.Denied && span{o.At, until}.overlaps(r.check())
+	})
+}
+
+func (a *account) isEditedIn(s span) bool {
+	return slices.ContainsFunc(a.Edits, func(e edit) bool { return e.Policy == a.ID && a.reload(e).overlaps(s) })
+}
+
+// checkBlockStarts checks that a denial for usage has started a block, if that would last until the usage is read.
+func (a *account) checkBlockStarts(stored world.Usage) {
+	if a.BlockFor <= a.result.ReadAt || stored.Blocked {
+		return
+	}
+	for _, r := range a.records {
+		mayStartLate := r.RetryAfter <= time.Second+a.Jitter && a.mayHaveReserved(r)
+		if a.isClearDenial(r) && !a.mayBeSplit(r) && !mayStartLate && a.isUsedUp(r, r.Answered) && !a.losesData(span{r.At, never}) {
+			a.reportAnswer("no-block", r, "was denied for usage, and %s has started no block", a.ID)
+		}
+	}
+}
+
+// checkStaysEmpty checks that a timeout does not refill a bucket for which the same replica has just denied a request.
+func (a *account) checkStaysEmpty(denial record) {
+	for _, r := range a.records {
+		since := span{denial.At - lateWork, r.Answered}
+		isAfterTimeout := r.Answer == world.Allowed && r.Degraded && r.hasTimedOut() && r.Replica == denial.Replica
+		if !isAfterTimeout || r.At <= denial.Answered || r.At > denial.At+time.Minute || r.CannotWait != denial.CannotWait {
+			continue
+		}
+		mayBeRefilled := slices.ContainsFunc(a.redis.tokens.charges, func(ch charge) bool {
+			return ch.made.from <= denial.Answered && (ch.refunded.overlaps(since) || ch.erased.overlaps(since) || ch.reservedUntil > since.from)
+		})
+		if a.isUsedUp(denial, r.Answered) && !mayBeRefilled && !a.isEditedIn(since) && !a.dies(r.Replica, since) {
+			a.reportAnswer("forgot-empty", r, "was allowed, although Redis has shown %s to be empty at %v", a.ID, denial.At)
+		}
+	}
+}
