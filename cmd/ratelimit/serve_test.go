@@ -15,12 +15,14 @@ import (
 	"testing"
 	"time"
 
+	commonv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/common/ratelimit/v3"
 	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 	"github.com/rs/zerolog"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
+	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/internal/server"
 	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/test/labtest"
@@ -454,5 +456,24 @@ func TestServe_StopsWhileItReloads(t *testing.T) {
 		kit.Check(t, err)
 	case <-time.After(testTimeout):
 		t.Error("the service does not stop before the load ends")
+	}
+}
+
+func TestServe_LogsTheUsageThatAStopLoses(t *testing.T) {
+	t.Parallel()
+	redis := labtest.NewServer(t, lab.Config{})
+	s := startServe(t, nil, "--redis", redis.URL(), "--policies", policyFile(t, `{domain: mesh, policies: [{endpoint_id: chat,
+descriptor: [{key: tenant}], sliding_window: {limit: 100, window: 1h}, charge: after_response, fail_mode: fail_open}]}`))
+	redis.Kill()
+	s.awaitLog(t, map[string]any{"level": "error"})
+	_, err := ratelimitv3.NewRateLimitServiceClient(dial(t, s.GRPC, nil)).ShouldRateLimit(t.Context(), &ratelimitv3.RateLimitRequest{
+		Domain: "mesh", HitsAddend: 30,
+		Descriptors: []*commonv3.RateLimitDescriptor{{Entries: []*commonv3.RateLimitDescriptor_Entry{{Key: "tenant", Value: tenant}}}},
+	})
+	kit.Check(t, err)
+	kit.Check(t, s.Signal(syscall.SIGTERM))
+	s.exited(t)
+	if len(s.Lines(map[string]any{"level": "warn", "lost": 1.0})) != 1 {
+		t.Errorf("the log does not say that a report is lost:\n%s", s.Log())
 	}
 }

@@ -435,6 +435,9 @@ func (s *Server) stop() {
 	if err := s.admin.Close(); err != nil {
 		s.log.Error().Err(err).Msg("closing the admin port")
 	}
+	if waiting := s.guard.Late().Waiting; waiting > 0 {
+		s.log.Warn().Int("lost", waiting).Msg("releases, usage reports and refunds still wait for Redis, and are lost")
+	}
 	s.log.Info().Msg("stopped")
 }
 
