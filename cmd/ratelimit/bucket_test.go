@@ -73,7 +73,7 @@ func TestRunning_IsShown(t *testing.T) {
 			t.Errorf("%s does not say %q:\n%s%s", c.args[0], c.want, got.out, got.errOut)
 		}
 	}
-	if _, page := s.get(t, "/"); !strings.Contains(page, words) {
+	if _, page := s.get(t, "/policy?domain=mesh&id=pdftalk.ingest"); !strings.Contains(page, words) {
 		t.Errorf("the page does not say %q:\n%s", words, page)
 	}
 	for _, reason := range []string{"ALLOWED", "ALLOWED", "ALLOWED", "RATE_LIMITED"} {

@@ -64,6 +64,7 @@ type cli struct {
 	Generate generateCmd `cmd:"" help:"Generate the Envoy or Istio configuration that enforces the policies."`
 	Import   importCmd   `cmd:"" help:"Convert an envoyproxy/ratelimit configuration to policies."`
 	Bucket   bucketCmd   `cmd:"" help:"Show what is left of a limit in Redis, or reset it."`
+	Console  consoleCmd  `cmd:"" help:"Serve pages that show all replicas, and why a client is denied."`
 	Top      topCmd      `cmd:"" help:"Show the top consumers and the most denied clients of running replicas."`
 
 	Lint      lintCmd      `cmd:"" help:"Find requests that an Envoy configuration would not count."`

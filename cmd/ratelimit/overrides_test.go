@@ -80,7 +80,7 @@ func TestServe_CountsOverridesAndShowsTheirLoss(t *testing.T) {
 	s.wantOnPage(t, "/metrics", `ratelimit_overrides{domain="mesh",state="active"} 1234 `,
 		`ratelimit_overrides{domain="mesh",state="expired"} 1 `, `ratelimit_denylisted_total{domain="mesh"} 2 `)
 	s.wantOnPage(t, "/state", `"overrides": { "mesh": { "active": 1234, "expired": 1, "denylisted_requests": 2 } }`)
-	s.wantOnPage(t, "/", "Overrides: 1,234 active, 1 expired. Requests denied by a denylist since the start: 2.")
+	s.wantOnPage(t, "/", "Overrides: 1,234 active, 1 expired.")
 
 	if err := os.WriteFile(filepath.Join(dir, "tenants.yaml"), []byte("overrides:\n"), 0o600); err != nil {
 		t.Fatal(err)

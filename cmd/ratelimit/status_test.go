@@ -39,7 +39,7 @@ func TestStatusPage_SaysTheSameAsStateAndLog(t *testing.T) {
 			t.Errorf("the page or /state does not say %q", want)
 		}
 	}
-	for _, want := range []string{"<b>pdftalk.ingest</b>: denies requests", "<b>resumint.tailor</b>: the fallback limiter allows a total of 3 per hour in each service replica"} {
+	for _, want := range []string{"Now, without Redis", "Denies requests", "Allows 3 per hour in each replica"} {
 		if !strings.Contains(page, want) {
 			t.Errorf("the page does not say %q:\n%s", want, page)
 		}
@@ -85,7 +85,7 @@ func TestStatusPage_IsSafe(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, page := s.get(t, "/")
-	if !strings.Contains(page, "Some descriptors <a") {
+	if !strings.Contains(page, "Notice: some descriptors match no policy") {
 		t.Errorf("the first answer does not mention them:\n%s", page)
 	}
 	if !strings.Contains(page, "alert(1)") || strings.Contains(page, "<script>") || strings.Contains(page, tenant) {
@@ -177,8 +177,8 @@ overrides: [{when: {tenant: abuser}, always: deny}, {when: {client_address: [203
 func TestStatusPage_TellsWhatEnforcesTheLimitsWithoutRedis(t *testing.T) {
 	t.Parallel()
 	for policies, want := range map[string]string{
-		mesh: ">by each replica, or with 503<",
-		strings.Replace(mesh, "fail_closed", "fail_open", 1): ">by each replica<",
+		mesh: "Limits are enforced by each replica, or with 503.",
+		strings.Replace(mesh, "fail_closed", "fail_open", 1): "Limits are enforced by each replica.",
 	} {
 		redis := labtest.NewServer(t, lab.Config{})
 		s := startServe(t, nil, "--policies", policyFile(t, policies), "--redis", redis.URL())
@@ -199,7 +199,7 @@ func TestStatusPage_ShowsANormalDay(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, want := range []string{">1,250<", `"share">20%</span> 250<`, "pdftalk.ingest: most denied"} {
+	for _, want := range []string{">1,250 in all<", "<b>20%</b><small>250 of 1,250<", `</code></td><td>pdftalk.ingest</td><td class="n">250<`} {
 		labtest.Eventually(t, "the page shows "+want, func() bool {
 			_, page := s.get(t, "/")
 			return strings.Contains(page, want)

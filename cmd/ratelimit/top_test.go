@@ -8,7 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/honestlimit/ratelimit/internal/console"
 	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/internal/summary"
 	"github.com/honestlimit/ratelimit/internal/top"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -63,18 +65,18 @@ func TestTop_MergesReplicasAndResolvesNames(t *testing.T) {
 }
 
 func TestTop_ResolvesPairsAndOddValues(t *testing.T) {
-	flags := sourceFlags{domainFlags: domainFlags{Policies: []string{policyFile(t, `domain: d
+	policies := policyFile(t, `domain: d
 shard_by: [tenant]
 policies:
   - {endpoint_id: a, descriptor: [{key: tenant}, {key: user}], token_bucket: {rate: 1/s}, fail_mode: fail_closed}
   - {endpoint_id: b, descriptor: [{key: p, value: 'a\*'}, {key: tenant}], token_bucket: {rate: 1/s}, fail_mode: fail_closed}
   - {endpoint_id: c, descriptor: [{key: tenant, value: big}], token_bucket: {rate: 1/s}, fail_mode: fail_closed}
-`)}}}
-	domain, err := flags.load(&streams{err: t.Output()})
+`)
+	set, err := policy.LoadAs(policy.Own, policies)
 	if err != nil {
 		t.Fatal(err)
 	}
-	clients, err := readClients(namesFile(t, "# clients\n\nuser=7 tenant=acme\r\nx y==\n"))
+	names, err := console.OpenNames(namesFile(t, "# clients\n\nuser=7 tenant=acme\r\nx y==\n"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,9 +85,10 @@ policies:
 		"tenant=x y==":       {{Key: "p", Value: "a*"}, {Key: "tenant", Value: "x y=="}},
 		"tenant=big":         {{Key: "tenant", Value: "big"}},
 	} {
-		m := evaluator.Lookup(domain, entries)[0]
-		if got := bucketNames(domain, m.Policy, clients)[top.Hash(m.Tokens.Key)]; got != want {
-			t.Errorf("got %q, want %q", got, want)
+		m := evaluator.Lookup(set.Domain("d"), entries)[0]
+		got, _ := names.Find(set, summary.Query{Domain: "d", Policy: m.Policy.Endpoint.ID}, top.Hash(m.Tokens.Key))
+		if got.Descriptor != want {
+			t.Errorf("got %q, want %q", got.Descriptor, want)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-// Package chart draws decisions over time as SVG, for the status page and the reports of drills and replays. It also
+// Package chart draws decisions over time as SVG, for the reports of drills and replays. It also
 // has the style sheet and the template functions that those pages share.
 package chart
 

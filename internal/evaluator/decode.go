@@ -92,6 +92,7 @@ func (ev *Evaluator) addHits(e *Evaluation, set *policy.Set, domain string, hits
 		e.addReceipt(set.Domain(domain), &r, &e.ending)
 		return nil
 	default:
+		e.isEnd = e.isEnd || hits.Negative // also if no policy matches
 		return ev.add(e, set, domain, hits.Descriptor, func(r *Rule) Intent { return hits.intent(r, ended) })
 	}
 }

@@ -15,8 +15,8 @@
 //	verdict.go      the decision becomes what the caller is told (undo.go takes it back if the caller has gone)
 //
 // denial.go has what a denied client gets, mode.go shadow mode, and ends.go what an overloaded service must know.
-// cover.go finds the buckets of a request without charging them, and replay.go decides those of a log. test/model
-// compares the package with a reference model of the documentation.
+// cover.go finds the buckets of a request without charging them, and replay.go decides those of a log. tally.go
+// has what the metrics count. test/model compares the package with a reference model of the documentation.
 package evaluator
 
 import (
@@ -56,6 +56,9 @@ type Evaluation struct {
 	ending  match.Request  // what the call at the end of a request says
 	derived []policy.Entry // the descriptor that is being resolved
 	receipt receipt.Receipt
+	// These are for tally.go. If isEnd is set, the call has a receipt, a report, a refund or a release.
+	isEnd   bool
+	settled []Settlement
 	// If explains is set, described collects a copy of each derived descriptor.
 	explains  bool
 	described [][]policy.Entry
@@ -87,7 +90,7 @@ func (e *Evaluation) Reset() {
 	e.ending.Reset()
 	e.HasDerived, e.derived, e.receipt = false, emptied(e.derived), receipt.Receipt{Lines: emptied(e.receipt.Lines)}
 	e.resolver, e.subjects = resolver{}, emptied(e.subjects)
-	e.values = emptied(e.values)
+	e.values, e.isEnd, e.settled = emptied(e.values), false, emptied(e.settled)
 	e.transactions.reset()
 	e.plan.reset()
 	e.governing = nil
@@ -121,7 +124,9 @@ func (ev *Evaluator) add(
 	}
 	var first *transaction
 	for i := range rules {
-		tx := e.transactions.add(&rules[i], intentFor(&rules[i]), d.Entries)
+		intent := intentFor(&rules[i])
+		e.isEnd = e.isEnd || intent.kind != request || intent.hasEnded
+		tx := e.transactions.add(&rules[i], intent, d.Entries)
 		if first == nil {
 			first = tx
 		}

@@ -38,6 +38,8 @@ type transaction struct {
 	neverEnds bool
 	// cost says how such a request is settled at its end. It is nil if this call does not settle it.
 	cost *match.Cost
+	// isOnReceipt is true if a receipt says what its tokens are in the end.
+	isOnReceipt bool
 
 	// The operations that the plan has for the transaction. Each can be nil.
 	tokens, slots, denial, exemption *failure.Operation

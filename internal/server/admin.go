@@ -4,22 +4,20 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"net"
 	"net/http"
-	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
-	"golang.org/x/net/publicsuffix"
 
+	"github.com/honestlimit/ratelimit/internal/console"
 	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/internal/redis/cluster"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/internal/redis/sentinel"
 	"github.com/honestlimit/ratelimit/internal/rlqs"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
+	"github.com/honestlimit/ratelimit/internal/summary"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/memstore"
@@ -48,7 +46,11 @@ func (s *Server) newAdmin() {
 		answerJSON(w, s.statePage(s.history.Recent()))
 	}))
 	mux.Handle("GET /top", s.onlyOwnNames(s.showTop))
-	mux.Handle("GET /{$}", s.onlyOwnNames(s.showStatus))
+	mux.Handle("GET /summary", s.onlyOwnNames(s.showSummary))
+	pages := s.onlyOwnNames(s.newPages().ServeHTTP)
+	for _, route := range console.Routes {
+		mux.Handle(route, pages)
+	}
 	s.admin = &http.Server{
 		Handler:           s.withPeerPages(mux),
 		ReadHeaderTimeout: 5 * time.Second,
@@ -72,11 +74,16 @@ func answerJSON(w http.ResponseWriter, page any) {
 	_ = enc.Encode(page) // as above
 }
 
+func answerCompactJSON(w http.ResponseWriter, page any) {
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(page) // as above
+}
+
 // onlyOwnNames refuses requests for a host name that is not the service's. A web page can have its own name resolve to
 // the admin port (DNS rebinding), and would then read it through its visitor's browser.
 func (s *Server) onlyOwnNames(next http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !s.cfg.isOwnName(r.Host) {
+		if !console.IsOwnName(r.Host, append(slices.Clip(s.cfg.AdminNames), s.cfg.Admin)) {
 			answer(w, http.StatusMisdirectedRequest,
 				"Unknown host name. Use the IP address of the service, or start it with --admin-name.")
 			return
@@ -85,31 +92,12 @@ func (s *Server) onlyOwnNames(next http.HandlerFunc) http.Handler {
 	})
 }
 
-// isOwnName tells whether the Host header names this service: by an IP address, by a name that the public DNS does not
-// have, so that an attacker cannot point it elsewhere, or by one that the operator has given. Names in Kubernetes are
-// not public: ratelimit, ratelimit.monitoring, ratelimit.monitoring.svc.cluster.local.
-func (c *Config) isOwnName(host string) bool {
-	name := hostOf(host)
-	if _, err := netip.ParseAddr(name); err == nil {
-		return true
-	}
-	if suffix, public := publicsuffix.PublicSuffix(name); !public && !strings.Contains(suffix, ".") {
-		return true
-	}
-	return slices.ContainsFunc(append(c.AdminNames, c.Admin), func(own string) bool { return hostOf(own) == name })
-}
-
-// hostOf returns the host of host or host:port in a form that can be compared.
-func hostOf(address string) string {
-	if host, _, err := net.SplitHostPort(address); err == nil {
-		address = host
-	}
-	return strings.ToLower(strings.TrimSuffix(strings.Trim(address, "[]"), "."))
-}
-
 // statePage is what /state shows. Only one of Redis, Cluster and Memory is there.
 type statePage struct {
 	Limits    telemetry.Enforcement `json:"limits"`
+	Problems  []summary.Problem     `json:"problems"`
+	Notices   []summary.Problem     `json:"notices"`
+	Replica   summary.Replica       `json:"replica"`
 	Serving   bool                  `json:"serving"`
 	Store     string                `json:"store"`
 	InFlight  int                   `json:"decisions_in_flight"`
@@ -137,7 +125,8 @@ func (s *Server) statePage(recent telemetry.Recent) statePage {
 		Late: s.guard.Late(), Quotas: s.quotas.Stats(), Proxies: s.proxies.Status(), Uncharged: s.budgets.Uncharged(),
 	}
 	s.store.state(&page)
-	page.Limits = s.shedding.Judge(telemetry.Enforced(page.Servers(), recent)).Considering(page.Proxies)
+	counting := s.shedding.Judge(telemetry.Enforced(page.Servers(), recent))
+	page.Replica, page.Limits = s.replica, counting.Considering(page.Proxies)
 	page.Teams, page.Evictions = telemetry.Teams(s.policies.Status()), s.evictions.List()
 	page.Limits = page.Limits.ConsideringTeams(page.Teams).ConsideringEvictions(page.Evictions, time.Now())
 	switch {
@@ -152,6 +141,7 @@ func (s *Server) statePage(recent telemetry.Recent) statePage {
 	page.Overrides, page.Denials = s.overrides.Counts(), s.denials.List()
 	page.Warnings = *cmp.Or(s.warnings.Load(), &[]string{})
 	page.Limits = page.Limits.ConsideringFailModes(s.Current())
+	s.findProblems(&page, counting.ConsideringFailModes(s.Current()))
 	return page
 }
 

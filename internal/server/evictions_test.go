@@ -49,7 +49,7 @@ policies:
 		}
 		const text, remedy = "clients of policy daily in domain site can exceed its limit", "Raise the memory limit"
 		for path, wanted := range map[string][]string{
-			"/":        {text, remedy, "<li><b>daily</b>: 1"},
+			"/":        {text, remedy, "daily in site: 1"},
 			"/state":   {text, remedy, `"enforced": "partly"`, `"store": "memory"`},
 			"/metrics": {`ratelimit_evicted_buckets_total{domain="site",endpoint_id="daily",store="memory"} 1`},
 		} {

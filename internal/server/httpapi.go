@@ -32,8 +32,7 @@ func (s *Server) newAPI() error {
 			Executor: s.guard, Unmatched: s.server.CountUnmatched, Shadow: s.cfg.Shadow, ShowShadow: s.cfg.DropIn != nil,
 			Observe: func(_ context.Context, d *policy.Domain, e *evaluator.Evaluation) {
 				s.proxies.Used(d)
-				s.budgets.Count(e.Ends)
-				s.denials.Count(d, &e.Verdict)
+				s.count(d, e)
 			},
 		},
 		Usage:     reader,

@@ -28,7 +28,13 @@ func (s *Server) trackProxies() {
 // observe is told of each RLS call that was decided.
 func (s *Server) observe(ctx context.Context, domain *policy.Domain, e *evaluator.Evaluation) {
 	s.proxies.Called(peerAddress(ctx), domain, e)
+	s.count(domain, e)
+}
+
+// count counts a call of RLS or of the HTTP API.
+func (s *Server) count(domain *policy.Domain, e *evaluator.Evaluation) {
 	s.budgets.Count(e.Ends)
+	s.requests.Count(domain, e)
 	s.denials.Count(domain, &e.Verdict)
 }
 

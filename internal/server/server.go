@@ -5,7 +5,9 @@
 //	store.go     where buckets are kept
 //	grpc.go      the port for Envoy
 //	proxies.go   what health checks and calls tell of the proxies
-//	admin.go     the port for operators, with the page of status.go
+//	admin.go     the port for operators
+//	problems.go  what needs a person, for that port
+//	summary.go   the state and the traffic, for the pages of the console
 //	httpapi.go   the optional port for applications
 //	pprof.go     the optional port for profiles
 //	traces.go    sends traces
@@ -39,6 +41,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/internal/rlqs"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
+	"github.com/honestlimit/ratelimit/internal/summary"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/internal/top"
 	"github.com/honestlimit/ratelimit/pkg/emergency"
@@ -51,6 +54,7 @@ import (
 // Server is a running `ratelimit serve`.
 type Server struct {
 	cfg      Config
+	replica  summary.Replica
 	log      zerolog.Logger
 	registry *prometheus.Registry
 	events   *telemetry.Events
@@ -70,6 +74,7 @@ type Server struct {
 	proxyLog   *telemetry.ProxyLog
 	overrides  *telemetry.Overrides
 	denials    *telemetry.Denials
+	requests   *telemetry.Requests
 	evictions  *telemetry.Evictions
 	shedding   *telemetry.Shedding
 	background []func(context.Context) // what runs until the service stops
@@ -85,6 +90,8 @@ type Server struct {
 
 	expectsEnds atomic.Bool              // see intake.Config
 	warnings    atomic.Pointer[[]string] // about the active files
+	// rejectedSince is nil unless the newest files have errors.
+	rejectedSince atomic.Pointer[time.Time]
 
 	reload, skipDrain chan struct{} // each holds at most one pending request
 }
@@ -97,8 +104,8 @@ func New(cfg Config) (*Server, error) {
 	cfg.ShutdownTimeout = cmp.Or(cfg.ShutdownTimeout, 10*time.Second)
 	log, registry := cfg.Log, prometheus.NewRegistry()
 	s := &Server{
-		cfg: cfg, log: log, registry: registry, events: telemetry.NewEvents(log, registry),
-		budgets:    telemetry.NewBudgets(registry, log),
+		cfg: cfg, replica: newReplica(cfg.Build.Version), log: log, registry: registry,
+		events: telemetry.NewEvents(log, registry), budgets: telemetry.NewBudgets(registry, log),
 		configured: make(chan struct{}), reload: make(chan struct{}, 1), skipDrain: make(chan struct{}, 1),
 	}
 	telemetry.WatchProcess(s.registry, cfg.Build)
@@ -177,10 +184,10 @@ func (s *Server) newGuard(limiter *emergency.Limiter) (parts []configurable, err
 		s.top = top.New(time.Now())
 		decisions.Top = s.top
 	}
-	s.history = telemetry.NewHistory(decisions)
+	s.denials, s.requests = telemetry.NewDenials(s.registry, decisions), telemetry.NewRequests(s.registry, s.top)
+	s.history = telemetry.NewHistory(decisions, s.denials, s.requests)
 	s.background = append(s.background, s.guard.Run, s.history.Run)
-	s.denials = telemetry.NewDenials(s.registry, decisions)
-	parts = []configurable{limiter, decisions, s.denials}
+	parts = []configurable{limiter, decisions, s.denials, s.requests}
 	if s.cfg.DropIn != nil {
 		s.guard.Use(func(next failure.Executor) failure.Executor {
 			hits := s.peerMetrics(next)
@@ -231,6 +238,11 @@ func (s *Server) loadPolicies(parts []configurable) error {
 	}
 	reloaded := func(now policy.Status) {
 		before := active
+		if len(telemetry.PlatformFaults(now)) == 0 {
+			s.rejectedSince.Store(nil)
+		} else {
+			s.rejectedSince.CompareAndSwap(nil, new(time.Now().UTC()))
+		}
 		configure()
 		s.events.Reloaded(now, before, active)
 		s.proxyLog.Update()

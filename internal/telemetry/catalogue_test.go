@@ -86,6 +86,7 @@ func everything(t *testing.T) *prometheus.Registry {
 	execute(t.Context(), d, []limit.Charge{charge(tailor())}, []limit.Result{{Allowed: true}})
 	executeDelayed(t.Context(), d, 0)
 	telemetry.NewDenials(reg, d).Count(nil, &evaluator.Verdict{Denial: evaluator.Denial{For: denial.InvalidRequest}})
+	telemetry.NewRequests(reg, nil).Configure(endpoints)
 	telemetry.WatchRequests(reg, func() rls.Stats { return rls.Stats{Unmatched: map[string]uint64{"mesh": 1}} })
 	breaker, err := failure.NewBreaker(failure.BreakerConfig{})
 	if err != nil {

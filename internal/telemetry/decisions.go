@@ -21,7 +21,7 @@ import (
 type Decisions struct {
 	// Traced adds each decision to the span of its request. It must be set before the first request.
 	Traced bool
-	// Top counts by bucket, unless it is nil. It must be set before the first request.
+	// Top counts denials by bucket, unless it is nil. It must be set before the first request.
 	Top *top.Tracker
 
 	next failure.Executor
@@ -29,7 +29,7 @@ type Decisions struct {
 
 	table                       *seriesTable
 	total, requests, tokens     *family
-	nearLimit                   *family
+	refunded, nearLimit         *family
 	limitDenials, shadowDenials *family
 	emergency, emergencyTokens  *family
 	latency                     [failure.Unavailable + 1]prometheus.Observer // by answer
@@ -38,8 +38,8 @@ type Decisions struct {
 	endpoints                   atomic.Pointer[map[endpointName]endpointCounters]
 
 	// A History reads these.
-	reasons [len(failure.Reasons) + 1]atomic.Int64
-	causes  [failure.NumCauses]atomic.Int64 // of decisions without the store
+	checks atomic.Int64
+	causes [failure.NumCauses]atomic.Int64 // of decisions without the store
 
 	samples [len(failure.Reasons) + 1][len(denial.Kinds) + 1]sampler // A flood of one cause must not hide another.
 }
@@ -50,12 +50,12 @@ type endpointName struct{ domain, id string }
 type endpointCounters struct {
 	allowed, limited        *series // decisions
 	charged, denied, tokens *series
-	nearLimit               *series
+	refunded, nearLimit     *series
 	recent                  *recentCounters
 }
 
 // recentCounters count the requests of one endpoint for a History.
-type recentCounters struct{ total, denied, shadowDenied, withoutRedis, delayed, waited atomic.Int64 }
+type recentCounters struct{ total, denied, failed, withoutRedis, delayed, waited atomic.Int64 }
 
 // NewDecisions returns a Decisions that asks next, counts in reg and writes a sample of the denials to log.
 func NewDecisions(reg prometheus.Registerer, log zerolog.Logger, next failure.Executor) *Decisions {
@@ -66,7 +66,7 @@ func NewDecisions(reg prometheus.Registerer, log zerolog.Logger, next failure.Ex
 		tokens: table.add(policyTokensTotal), emergency: table.add(emergencyTotal),
 		emergencyTokens: table.add(emergencyTokensTotal), shadowDenials: table.add(shadowDenialsTotal),
 		limitDenials: table.add(limitDenialsTotal), nearLimit: table.add(policyNearLimitTotal),
-		delays: policyDelaySeconds.histogramVec(reg),
+		refunded: table.add(policyRefundedTokensTotal), delays: policyDelaySeconds.histogramVec(reg),
 	}
 	reg.MustRegister(table)
 	latency := decisionSeconds.histogramVec(reg)
@@ -89,15 +89,13 @@ func (d *Decisions) Execute(ctx context.Context, plan *failure.Plan) failure.Dec
 	} else {
 		latency.Observe(seconds)
 	}
-	if decided.Cause == failure.CauseNone {
-		d.countFromStore(ops, decided)
-	} else {
-		d.countWithoutStore(ops, decided)
-	}
+	d.countCall(ops, decided)
 	if decided.Cause == failure.CauseCanceled { // The client has hung up. Redis has not failed, and no client is denied.
 		return decided
 	}
-	d.countRecent(start, ops, decided)
+	for i := range ops {
+		d.countOperation(start, ops, i, decided)
+	}
 	switch {
 	case !decided.Allowed:
 		d.logDecision(ops[decided.Governing], decided, "request denied")
@@ -111,160 +109,6 @@ func (d *Decisions) Execute(ctx context.Context, plan *failure.Plan) failure.Dec
 		d.logDecision(ops[decided.Governing], decided, "request allowed without Redis")
 	}
 	return decided
-}
-
-// countFromStore counts what the store decided.
-func (d *Decisions) countFromStore(ops []*failure.Operation, decided failure.Decision) {
-	for i := range ops {
-		c := d.countersOf(ops[i].Endpoint)
-		switch {
-		case !ops[i].Result.Allowed && ops[i].Shadow:
-		case !ops[i].Result.Allowed:
-			c.denied.Add(1)
-			e := ops[i].Endpoint
-			isSlotBesideRates := ops[i].IsSlot() && e.LimitNames[0] != e.ID
-			if len(e.LimitNames) > 1 || isSlotBesideRates {
-				d.limitDenials.with(e.Domain, e.ID, e.LimitNames[ops[i].Result.Limit]).Add(1)
-			}
-		case decided.Allowed:
-			c.charged.Add(1)
-			if isNearLimit(ops[i]) {
-				c.nearLimit.Add(1)
-			}
-			d.countDelay(ops[i])
-		}
-		isCharged := ops[i].IsCharged(decided.Allowed, ops[i].Result.Allowed)
-		if cost := ops[i].Cost; cost > 0 && !ops[i].IsSlot() && isCharged {
-			c.tokens.Add(uint64(cost))
-		}
-		if i != decided.Governing {
-			continue
-		}
-		if decided.Allowed {
-			c.allowed.Add(1)
-		} else {
-			c.limited.Add(1)
-		}
-	}
-}
-
-// countDelay counts how long an allowed request waits, if its policy has max_delay.
-func (d *Decisions) countDelay(op *failure.Operation) {
-	if op.MaxDelay == 0 {
-		return
-	}
-	c, isConfigured := (*d.endpoints.Load())[endpointName{op.Endpoint.Domain, op.Endpoint.ID}]
-	if !isConfigured {
-		return
-	}
-	d.delays.WithLabelValues(op.Endpoint.Domain, op.Endpoint.ID).Observe(op.Delay.Seconds())
-	if op.Delay > 0 {
-		c.recent.delayed.Add(1)
-		c.recent.waited.Add(op.Delay.Microseconds())
-	}
-}
-
-// countWithoutStore counts what was decided without the store.
-func (d *Decisions) countWithoutStore(ops []*failure.Operation, decided failure.Decision) {
-	governing := ops[decided.Governing].Endpoint
-	d.decisions(governing, decided).Add(1)
-	c := d.countersOf(governing)
-	switch {
-	case decided.Cause == failure.CauseCostAboveMax || decided.Cause == failure.CauseBlocked:
-		c.denied.Add(1)
-	case decided.Cause == failure.CauseCanceled, decided.Cause == failure.CauseExempt: // no limiter was asked
-	case decided.Reason == failure.EmergencyLocalLimit:
-		d.emergency.with(governing.Domain, governing.ID, "denied").Add(1)
-	case decided.Allowed:
-		for i := range ops {
-			e := ops[i].Endpoint
-			if ops[i].Shadow {
-				continue
-			}
-			d.emergency.with(e.Domain, e.ID, "admitted").Add(1)
-			d.emergencyTokens.with(e.Domain, e.ID).Add(uint64(max(ops[i].Cost, 0)))
-		}
-	}
-}
-
-// isNearLimit tells whether less than a fifth of the limit was left before the charge.
-func isNearLimit(c *failure.Operation) bool {
-	r := &c.Result
-	if r.Limit >= len(c.Limits) {
-		return false
-	}
-	l, charged := &c.Limits[r.Limit], c.Cost
-	if l.CountsRequests {
-		charged = c.Requests
-	}
-	return 5*(r.Remaining+charged) < l.Tokens()
-}
-
-// countRecent counts a call for the History and the top lists, in every policy that it applies to.
-func (d *Decisions) countRecent(now time.Time, ops []*failure.Operation, decided failure.Decision) {
-	d.reasons[decided.Reason].Add(1)
-	if decided.Degraded() {
-		d.causes[decided.Cause].Add(1)
-	}
-	for i := range ops {
-		c, reason := ops[i], denialBy(i, ops, decided)
-		if c.Returns() {
-			continue
-		}
-		// A policy with a concurrency limit beside rate limits has two charges in a row, which count as one request.
-		if c.IsSlot() && i+1 < len(ops) && ops[i+1].Endpoint.ID == c.Endpoint.ID && !ops[i+1].IsSlot() {
-			if reason != 0 && denialBy(i+1, ops, decided) == 0 {
-				d.countDenial(now, c, reason)
-			}
-			continue
-		}
-		if c.Op != limit.Report { // The request was counted when it began.
-			recent := d.countersOf(c.Endpoint).recent
-			recent.total.Add(1)
-			if decided.Degraded() {
-				recent.withoutRedis.Add(1)
-			}
-			if reason != 0 {
-				d.countDenial(now, c, reason)
-			}
-		}
-		fits := reason == 0 && (decided.Cause != failure.CauseNone || ops[i].Result.Allowed)
-		if c.Cost > 0 && c.IsCharged(decided.Allowed, fits) {
-			d.countTop(now, c, top.Charged, c.Cost)
-		}
-	}
-}
-
-// denialBy returns why charge i denied the request, or would have without shadow mode, and 0 if it did not.
-func denialBy(i int, ops []*failure.Operation, decided failure.Decision) failure.Reason {
-	reason, governing := decided.Reason, decided.Governing
-	if ops[i].Shadow {
-		reason, governing = decided.ShadowReason, decided.ShadowGoverning
-	}
-	// As in the metrics, a shadow denial counts only if the request was allowed.
-	isFull := decided.Cause == failure.CauseNone && !ops[i].Result.Allowed
-	if decided.Allowed == ops[i].Shadow && (i == governing || isFull) {
-		return reason
-	}
-	return 0
-}
-
-func (d *Decisions) countDenial(now time.Time, c *failure.Operation, reason failure.Reason) {
-	recent := d.countersOf(c.Endpoint).recent
-	counter, kind := &recent.denied, top.Denied
-	if c.Shadow {
-		counter, kind = &recent.shadowDenied, top.ShadowDenied
-	}
-	counter.Add(1)
-	if reason == failure.RateLimited || reason == failure.EmergencyLocalLimit { // A 503 says nothing about the client.
-		d.countTop(now, c, kind, 1)
-	}
-}
-
-func (d *Decisions) countTop(now time.Time, c *failure.Operation, kind top.Kind, n int64) {
-	if d.Top != nil {
-		d.Top.Add(now, top.Name{Domain: c.Endpoint.Domain, EndpointID: c.Endpoint.ID, Kind: kind}, c.Key, n)
-	}
 }
 
 // Configure sets the endpoints, at the start and after every reload. It creates their series, and deletes the series of
@@ -318,7 +162,7 @@ func (d *Decisions) newCounters(e *limit.Endpoint) endpointCounters {
 		tokens:  d.tokens.with(e.Domain, e.ID),
 		recent:  new(recentCounters),
 
-		nearLimit: d.nearLimit.with(e.Domain, e.ID),
+		refunded: d.refunded.with(e.Domain, e.ID), nearLimit: d.nearLimit.with(e.Domain, e.ID),
 	}
 }
 

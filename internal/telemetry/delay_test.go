@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/honestlimit/ratelimit/internal/telemetry"
+	"github.com/honestlimit/ratelimit/internal/summary"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
@@ -18,7 +18,7 @@ func TestDecisions_CountsDelaysWhileThePolicyExists(t *testing.T) {
 		reg := prometheus.NewRegistry()
 		d := newDecisions(reg, deciding{Reason: failure.Allowed, Allowed: true})
 		d.Configure([]*limit.Endpoint{tailor()})
-		history := telemetry.NewHistory(d)
+		history := newHistory(d)
 		go history.Run(t.Context())
 		synctest.Wait()
 
@@ -28,9 +28,9 @@ func TestDecisions_CountsDelaysWhileThePolicyExists(t *testing.T) {
 			executeDelayed(t.Context(), d, delay)
 		}
 		want(t, reg, map[string]float64{series: 3})
-		time.Sleep(telemetry.HistoryStep)
+		time.Sleep(summary.Step)
 		synctest.Wait()
-		if got := history.Recent().LastMinute("mesh", "resumint.tailor"); got.Delayed != 2 || got.MeanDelay() != 1500*time.Millisecond {
+		if got := history.Recent().LastMinute("mesh", "resumint.tailor"); got.Delayed != 2 || got.Waited != 3*time.Second {
 			t.Errorf("the last minute has %+v, want two requests that have waited for 1.5 s on average", got)
 		}
 

@@ -106,7 +106,7 @@ func (d *Denials) Configure(endpoints []*limit.Endpoint) {
 
 // countUndecided shows a request that is denied without a plan in the history, the top lists and the log.
 func (d *Decisions) countUndecided(now time.Time, name denialName, detail string) {
-	d.reasons[failure.RateLimited].Add(1)
+	d.checks.Add(1)
 	if c, isPolicy := (*d.endpoints.Load())[name.endpointName]; isPolicy {
 		c.recent.total.Add(1)
 		c.recent.denied.Add(1)

@@ -7,16 +7,14 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/internal/redis/cluster"
+	"github.com/honestlimit/ratelimit/internal/summary"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// Docs is the address of the documentation.
-const Docs = "https://github.com/honestlimit/ratelimit/blob/main/docs/"
-
 // Runbook says what to do when limits are not enforced.
-const Runbook = Docs + "redis-down.md"
+const Runbook = summary.Docs + "redis-down.md"
 
 // Enforcement answers whether limits are enforced now. The admin page, /state and the log say it in the same words.
 type Enforcement struct {
@@ -63,7 +61,7 @@ func Enforced(servers []cluster.ShardStats, recent Recent) Enforcement {
 			e.Cause = cause
 		}
 	}
-	switch total, without, cause := recent.last(); {
+	switch total, without, cause := recent.Checks(1); {
 	case down > 0 && down == len(servers):
 		e.Enforced, e.Text = "no", away
 	case down > 0:
@@ -122,22 +120,4 @@ func (e Enforcement) ConsideringFailModes(set *policy.Set) Enforcement {
 		e.Instead = "with 503"
 	}
 	return e
-}
-
-// last counts the requests of the last step, all and those decided without Redis, and tells why most of these were.
-func (r Recent) last() (total, without int64, cause failure.Cause) {
-	if len(r.Steps) > 0 {
-		for _, n := range r.Steps[len(r.Steps)-1] {
-			total += int64(n)
-		}
-	}
-	most := int64(0)
-	for _, c := range failure.Causes() {
-		n := r.causes[c]
-		without += n
-		if n > most && c.Meaning() != "" {
-			most, cause = n, c
-		}
-	}
-	return total, without, cause
 }

@@ -3,142 +3,236 @@ package telemetry
 import (
 	"context"
 	"slices"
-	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+
+	"github.com/honestlimit/ratelimit/internal/summary"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
-// HistoryStep is the time between two snapshots of a History.
-const HistoryStep = 5 * time.Second
-
-const (
-	historySteps = int(15 * time.Minute / HistoryStep)
-	minuteSteps  = int(time.Minute / HistoryStep)
-)
-
-// History remembers how requests were decided in the last quarter of an hour, for people to look at.
+// History remembers how the counters have grown in the last quarter of an hour, for people to look at. It only reads
+// them, so it costs a decision nothing.
 type History struct {
 	decisions *Decisions
-
-	mu        sync.Mutex
-	snapshots []snapshot // the oldest first, at most historySteps+1
+	denials   *Denials
+	requests  *Requests
+	recent    atomic.Pointer[Recent]
 }
 
-// snapshot has the numbers of decisions since the service started, as they stood at one moment.
-type snapshot struct {
-	at        time.Time
-	reasons   [len(failure.Reasons) + 1]int64
-	causes    [failure.NumCauses]int64
-	endpoints map[endpointName]Counts // nil once the snapshot is older than a minute
-}
-
-// Counts are numbers of requests.
-type Counts struct {
-	Total, Denied, ShadowDenied, WithoutRedis int64
-	// Delayed requests have waited for their turn, and Waited is the sum of their delays in microseconds.
-	Delayed, Waited int64
-}
-
-// MeanDelay is how long the delayed requests have waited on average.
-func (c Counts) MeanDelay() time.Duration {
-	return (time.Duration(c.Waited/max(1, c.Delayed)) * time.Microsecond).Round(time.Millisecond)
-}
-
-// Recent is what a History knows.
+// Recent is what a History knows at one moment. It does not change.
 type Recent struct {
-	// Steps has the decisions by reason, for each HistoryStep, the oldest first.
-	Steps []map[string]int
-	// Ended is the end of the last step, and zero if there is none.
-	Ended time.Time
+	// Steps is how many steps have ended, up to summary.TrendSteps.
+	Steps int
 
-	began          time.Time                // when the last step did
-	causes         [failure.NumCauses]int64 // of the decisions of the last step that were made without Redis
-	now, minuteAgo map[endpointName]Counts
+	began, ended time.Time // of the last step
+	counters     map[counterName]growth
 }
 
-// NewHistory returns a History of what d counts.
-func NewHistory(d *Decisions) *History { return &History{decisions: d} }
+// counterName names a counter of a policy or, without an endpoint, of the whole replica.
+type counterName struct {
+	endpointName
+	counts counted
+	label  string
+}
 
-// Run takes snapshots until ctx ends.
+type counted uint8
+
+const (
+	requests counted = iota
+	denied
+	failed
+	withoutRedis
+	nearLimit
+	charged
+	refunded
+	delayed
+	waited
+	checks
+	causes       // by failure.Cause
+	limitDenials // by the name of the limit
+	deniedFor    // by denial.Kind
+	latencies    // by the index of the bucket
+)
+
+// growth is the value of a counter, and what it has gained in each step, without zeros at the start.
+type growth struct {
+	total int64
+	steps []int64
+}
+
+// NewHistory returns a History of what its arguments count.
+func NewHistory(decisions *Decisions, denials *Denials, requests *Requests) *History {
+	h := &History{decisions: decisions, denials: denials, requests: requests}
+	h.recent.Store(&Recent{ended: time.Now()})
+	return h
+}
+
+// Run ends a step whenever the clock says so, until ctx ends.
 func (h *History) Run(ctx context.Context) {
-	next := time.NewTicker(HistoryStep)
-	defer next.Stop()
 	for {
-		h.add(h.decisions.snapshot())
 		select {
-		case <-next.C:
+		case <-time.After(time.Until(time.Now().Truncate(summary.Step).Add(summary.Step))):
+			h.recent.Store(h.next(h.recent.Load()))
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-func (h *History) add(s snapshot) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.snapshots = append(h.snapshots, s)
-	if n := len(h.snapshots); n > minuteSteps+1 {
-		h.snapshots[n-minuteSteps-2].endpoints = nil
-	}
-	if len(h.snapshots) > historySteps+1 {
-		h.snapshots = append(h.snapshots[:0], h.snapshots[1:]...)
-	}
-}
-
-func (d *Decisions) snapshot() snapshot {
-	endpoints := *d.endpoints.Load()
-	s := snapshot{at: time.Now(), endpoints: make(map[endpointName]Counts, len(endpoints))}
-	for i := range s.reasons {
-		s.reasons[i] = d.reasons[i].Load()
-	}
-	for i := range s.causes {
-		s.causes[i] = d.causes[i].Load()
-	}
-	for name, c := range endpoints {
-		if r := c.recent; r.total.Load() > 0 {
-			s.endpoints[name] = Counts{
-				r.total.Load(), r.denied.Load(), r.shadowDenied.Load(), r.withoutRedis.Load(), r.delayed.Load(), r.waited.Load(),
-			}
-		}
-	}
-	return s
-}
-
 // Recent returns what is known now.
-func (h *History) Recent() Recent {
-	h.mu.Lock()
-	snapshots := slices.Clone(h.snapshots) // the maps in them do not change any more
-	h.mu.Unlock()
-	var r Recent
-	for i := 1; i < len(snapshots); i++ {
-		step := map[string]int{}
-		for _, reason := range failure.Reasons {
-			if n := snapshots[i].reasons[reason] - snapshots[i-1].reasons[reason]; n > 0 {
-				step[reason.String()] = int(n)
-			}
-		}
-		r.Steps = append(r.Steps, step)
-		r.began, r.Ended = snapshots[i-1].at, snapshots[i].at
-		for c := range r.causes {
-			r.causes[c] = snapshots[i].causes[c] - snapshots[i-1].causes[c]
-		}
+func (h *History) Recent() Recent { return *h.recent.Load() }
+
+// next returns what is known after one more step. The counters of removed policies are gone then.
+func (h *History) next(before *Recent) *Recent {
+	r := &Recent{
+		Steps: min(before.Steps+1, summary.TrendSteps), began: before.ended, ended: time.Now(),
+		counters: make(map[counterName]growth, len(before.counters)),
 	}
-	if n := len(snapshots); n > 0 {
-		r.now, r.minuteAgo = snapshots[n-1].endpoints, snapshots[max(0, n-1-minuteSteps)].endpoints
+	record := func(name counterName, total int64, keep int) {
+		if total == 0 {
+			return
+		}
+		old := before.counters[name]
+		if total < old.total { // The policy was removed, and added again.
+			old = growth{}
+		}
+		steps := append(old.steps, total-old.total) // Readers of before do not see beyond its length.
+		steps = steps[max(0, len(steps)-keep):]
+		for len(steps) > 0 && steps[0] == 0 {
+			steps = steps[1:]
+		}
+		if len(steps) == 0 {
+			steps = nil
+		}
+		r.counters[name] = growth{total, steps}
 	}
+	h.readReplica(record)
+	h.readPolicies(record)
 	return r
 }
 
-// LastMinute returns the requests that a policy applied to in about the last minute.
-func (r Recent) LastMinute(domain, endpointID string) Counts {
-	name := endpointName{domain, endpointID}
-	now, before := r.now[name], r.minuteAgo[name]
-	if now.Total < before.Total { // The endpoint was removed, and added again.
-		before = Counts{}
+type recorder func(name counterName, total int64, keep int)
+
+func (h *History) readReplica(record recorder) {
+	// A request is counted before its denial, so no total has more denials than requests in this order.
+	record(counterName{counts: failed}, h.requests.failed.Load(), summary.TrendSteps)
+	record(counterName{counts: denied}, h.requests.denied.Load(), summary.TrendSteps)
+	record(counterName{counts: requests}, h.requests.total(), summary.TrendSteps)
+	for _, c := range failure.Causes() {
+		record(counterName{counts: causes, label: c.String()}, h.decisions.causes[c].Load(), summary.MinuteSteps)
 	}
-	return Counts{
-		now.Total - before.Total, now.Denied - before.Denied, now.ShadowDenied - before.ShadowDenied,
-		now.WithoutRedis - before.WithoutRedis, now.Delayed - before.Delayed, now.Waited - before.Waited,
+	record(counterName{counts: checks}, h.decisions.checks.Load(), summary.MinuteSteps)
+	faster := make([]int64, len(latencyBuckets)+1)
+	for _, observer := range h.decisions.latency {
+		var m dto.Metric
+		if histogram, ok := observer.(prometheus.Metric); ok && histogram.Write(&m) == nil {
+			for i := range latencyBuckets {
+				faster[i] += int64(m.GetHistogram().GetBucket()[i].GetCumulativeCount())
+			}
+			faster[len(latencyBuckets)] += int64(m.GetHistogram().GetSampleCount())
+		}
 	}
+	for i, n := range faster {
+		record(latencyName(i), n, summary.MinuteSteps)
+	}
+}
+
+func latencyName(bucket int) counterName {
+	return counterName{counts: latencies, label: string(rune('a' + bucket))}
+}
+
+func (h *History) readPolicies(record recorder) {
+	for name, c := range *h.decisions.endpoints.Load() {
+		of := func(what counted) counterName { return counterName{endpointName: name, counts: what} }
+		record(of(failed), c.recent.failed.Load(), summary.TrendSteps)
+		record(of(denied), c.recent.denied.Load(), summary.TrendSteps)
+		record(of(withoutRedis), c.recent.withoutRedis.Load(), summary.MinuteSteps)
+		record(of(nearLimit), int64(c.nearLimit.Load()), summary.MinuteSteps)
+		record(of(requests), c.recent.total.Load(), summary.TrendSteps)
+		record(of(refunded), int64(c.refunded.Load()), summary.MinuteSteps)
+		record(of(charged), int64(c.tokens.Load()), summary.MinuteSteps)
+		record(of(delayed), c.recent.delayed.Load(), summary.MinuteSteps)
+		record(of(waited), c.recent.waited.Load(), summary.MinuteSteps)
+		for _, s := range h.decisions.limitDenials.of(name) {
+			record(counterName{name, limitDenials, s.values[0]}, int64(s.Load()), summary.DenialSteps)
+		}
+	}
+	for _, d := range h.denials.List() {
+		record(counterName{endpointName{d.Domain, d.EndpointID}, deniedFor, string(d.For)}, d.Count, summary.DenialSteps)
+	}
+}
+
+func (r Recent) sum(name counterName, steps int) int64 {
+	return summary.Sum(r.counters[name].steps, steps)
+}
+
+// LastMinute returns the requests that a policy has applied to.
+func (r Recent) LastMinute(domain, endpointID string) summary.Counts {
+	sum := func(what counted) int64 {
+		return r.sum(counterName{endpointName: endpointName{domain, endpointID}, counts: what}, summary.MinuteSteps)
+	}
+	return summary.Counts{
+		Requests: sum(requests), Denied: sum(denied), WithoutRedis: sum(withoutRedis), NearLimit: sum(nearLimit),
+		Used: sum(charged) - sum(refunded), Delayed: sum(delayed), Waited: time.Duration(sum(waited)) * time.Microsecond,
+	}
+}
+
+// Trend returns the requests of a policy or, if both arguments are empty, of the replica.
+func (r Recent) Trend(domain, endpointID string) summary.Trend {
+	steps := func(what counted) []int64 {
+		return slices.Clip(r.counters[counterName{endpointName: endpointName{domain, endpointID}, counts: what}].steps)
+	}
+	return summary.Trend{Requests: steps(requests), Denied: steps(denied), Failed: steps(failed)}
+}
+
+// LimitDenials returns the recent denials of a policy with several limits, by the name of the limit.
+func (r Recent) LimitDenials(domain, endpointID string) map[string]int64 {
+	byName := map[string]int64{}
+	for name, c := range r.counters {
+		if name.counts == limitDenials && name.endpointName == (endpointName{domain, endpointID}) && c.steps != nil {
+			byName[name.label] = r.sum(name, summary.DenialSteps)
+		}
+	}
+	return byName
+}
+
+// Denials returns how many of these denials were recent. It leaves out the causes that had none.
+func (r Recent) Denials(all []DenialCount) (recent []summary.Denial) {
+	for _, d := range all {
+		name := counterName{endpointName{d.Domain, d.EndpointID}, deniedFor, string(d.For)}
+		if n := r.sum(name, summary.DenialSteps); n > 0 {
+			recent = append(recent, summary.Denial{
+				Domain: d.Domain, EndpointID: d.EndpointID, For: d.For, Count: n, Detail: d.Detail,
+			})
+		}
+	}
+	return recent
+}
+
+// Latency counts the checks of the last minute by the microseconds that they took at most. The slowest count as an
+// hour.
+func (r Recent) Latency() map[int64]int64 {
+	byBound, faster := map[int64]int64{}, int64(0)
+	for i, seconds := range append(slices.Clip(latencyBuckets), time.Hour.Seconds()) {
+		if n := r.sum(latencyName(i), summary.MinuteSteps); n > faster {
+			byBound[int64(seconds*1e6+0.5)], faster = n-faster, n
+		}
+	}
+	return byBound
+}
+
+// Checks counts the checks of the last steps, all and those without Redis, and tells why most of these were.
+func (r Recent) Checks(steps int) (total, without int64, cause failure.Cause) {
+	most := int64(0)
+	for _, c := range failure.Causes() {
+		n := r.sum(counterName{counts: causes, label: c.String()}, steps)
+		without += n
+		if n > most && c.Meaning() != "" {
+			most, cause = n, c
+		}
+	}
+	return r.sum(counterName{counts: checks}, steps), without, cause
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/redis/cluster"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
+	"github.com/honestlimit/ratelimit/internal/summary"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -29,14 +30,19 @@ var (
 	timedOut = failure.Decision{Reason: failure.FailClosed, Cause: failure.CauseDeadline}
 )
 
-// historyTest runs f in a bubble, a second after a History has taken its first sample.
+func newHistory(d *telemetry.Decisions) *telemetry.History {
+	reg := prometheus.NewRegistry()
+	return telemetry.NewHistory(d, telemetry.NewDenials(reg, d), telemetry.NewRequests(reg, nil))
+}
+
+// historyTest runs f in a bubble, a second after a History has started.
 func historyTest(t *testing.T, f func(h *telemetry.History, decide func(n int, as failure.Decision))) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		s := new(script)
 		d := telemetry.NewDecisions(prometheus.NewRegistry(), zerolog.Nop(), s)
 		d.Configure([]*limit.Endpoint{ingest()})
-		h := telemetry.NewHistory(d)
+		h := newHistory(d)
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		go h.Run(ctx)
@@ -53,16 +59,16 @@ func historyTest(t *testing.T, f func(h *telemetry.History, decide func(n int, a
 func TestHistory_CountsInSteps(t *testing.T) {
 	historyTest(t, func(h *telemetry.History, decide func(int, failure.Decision)) {
 		decide(3, admitted)
-		time.Sleep(telemetry.HistoryStep)
+		time.Sleep(summary.Step)
 		decide(1, admitted)
 		decide(2, timedOut)
-		time.Sleep(telemetry.HistoryStep)
+		time.Sleep(summary.Step)
 		recent := h.Recent()
-		want := []map[string]int{{"ALLOWED": 3}, {"ALLOWED": 1, "FAIL_CLOSED": 2}}
-		if diff := cmp.Diff(want, recent.Steps); diff != "" {
+		want := summary.Trend{Requests: []int64{3, 3}, Denied: []int64{2}, Failed: []int64{2}}
+		if diff := cmp.Diff(want, recent.Trend("mesh", "pdftalk.ingest")); diff != "" {
 			t.Errorf("steps (-want +got):\n%s", diff)
 		}
-		if got, want := recent.LastMinute("mesh", "pdftalk.ingest"), (telemetry.Counts{Total: 6, Denied: 2, WithoutRedis: 2}); got != want {
+		if got, want := recent.LastMinute("mesh", "pdftalk.ingest"), (summary.Counts{Requests: 6, Denied: 2, WithoutRedis: 2, Used: 8}); got != want {
 			t.Errorf("LastMinute() = %+v, want %+v", got, want)
 		}
 	})
@@ -72,9 +78,9 @@ func TestHistory_LeavesOutClientsThatHangUp(t *testing.T) {
 	historyTest(t, func(h *telemetry.History, decide func(int, failure.Decision)) {
 		decide(3, admitted)
 		decide(5, failure.Decision{Reason: failure.FailClosed, Cause: failure.CauseCanceled})
-		time.Sleep(telemetry.HistoryStep)
+		time.Sleep(summary.Step)
 		recent := h.Recent()
-		if got, want := recent.LastMinute("mesh", "pdftalk.ingest"), (telemetry.Counts{Total: 3}); got != want {
+		if got, want := recent.LastMinute("mesh", "pdftalk.ingest"), (summary.Counts{Requests: 3, Used: 6}); got != want {
 			t.Errorf("LastMinute() = %+v, want %+v", got, want)
 		}
 		if got := telemetry.Enforced(nil, recent); got.Enforced != "yes" {
@@ -83,18 +89,18 @@ func TestHistory_LeavesOutClientsThatHangUp(t *testing.T) {
 	})
 }
 
-// After a day, a History holds a quarter of an hour, and knows nothing of an endpoint but for the last minute.
+// After a day, a History holds a quarter of an hour.
 func TestHistory_Forgets(t *testing.T) {
 	historyTest(t, func(h *telemetry.History, decide func(int, failure.Decision)) {
 		decide(5, admitted)
 		time.Sleep(24 * time.Hour)
 		decide(1, admitted)
-		time.Sleep(telemetry.HistoryStep)
+		time.Sleep(summary.Step)
 		recent := h.Recent()
-		if n := len(recent.Steps); n != 180 {
-			t.Errorf("there are %d steps, want 180", n)
+		if n := summary.Sum(recent.Trend("mesh", "pdftalk.ingest").Requests, 1e6); recent.Steps != 180 || n != 1 {
+			t.Errorf("there are %d steps with %d requests, want 180 with 1", recent.Steps, n)
 		}
-		if got := recent.LastMinute("mesh", "pdftalk.ingest").Total; got != 1 {
+		if got := recent.LastMinute("mesh", "pdftalk.ingest").Requests; got != 1 {
 			t.Errorf("%d requests in the last minute, want 1", got)
 		}
 	})
@@ -146,13 +152,13 @@ func TestEnforced_NoticesTimeouts(t *testing.T) {
 	historyTest(t, func(h *telemetry.History, decide func(int, failure.Decision)) {
 		decide(99, admitted)
 		decide(1, timedOut)
-		time.Sleep(telemetry.HistoryStep)
+		time.Sleep(summary.Step)
 		if got := telemetry.Enforced(nil, h.Recent()); got.Enforced != "yes" {
 			t.Errorf("one timeout in a hundred: %+v", got)
 		}
 		decide(18, admitted)
 		decide(2, timedOut)
-		time.Sleep(telemetry.HistoryStep)
+		time.Sleep(summary.Step)
 		got := telemetry.Enforced(nil, h.Recent())
 		if got.Enforced != "partly" || got.Text != "2 of the last 20 requests were decided without Redis" ||
 			got.Cause != failure.CauseDeadline {
@@ -173,12 +179,12 @@ func TestEnforced_NoticesAKeyOfAnotherType(t *testing.T) {
 		refused := failure.Decision{Reason: failure.FailClosed, Cause: failure.CauseWrongType}
 		decide(999, admitted)
 		decide(1, refused)
-		time.Sleep(telemetry.HistoryStep)
+		time.Sleep(summary.Step)
 		if got := telemetry.Enforced(nil, h.Recent()); got.Enforced != "partly" || got.Why != failure.CauseWrongType.Meaning() {
 			t.Errorf("one request in a thousand: %+v", got)
 		}
 		decide(3, refused)
-		time.Sleep(telemetry.HistoryStep)
+		time.Sleep(summary.Step)
 		if got := telemetry.Enforced(nil, h.Recent()); got.Enforced != "no" {
 			t.Errorf("every request: %+v", got)
 		}

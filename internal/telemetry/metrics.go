@@ -22,16 +22,19 @@ var (
 
 // The metrics, in the order in which docs/reference/metrics.md shows them.
 var (
+	requestsTotal = counter("ratelimit_requests_total",
+		"Requests, each counted once whatever its policies are. Those that were denied are in ratelimit_denials_total too.",
+		"domain")
 	decisionsTotal = counter("ratelimit_decisions_total",
-		"Requests decided, by the endpoint that decided the outcome, one of the eight reasons, the exact cause, and the "+
-			"answer (ok, over_limit, unavailable).",
+		"Calls decided, by the endpoint that decided the outcome, one of the eight reasons, the exact cause, and the "+
+			"answer (ok, over_limit, unavailable). The end of a request is a call too.",
 		"domain", "endpoint_id", "reason", "cause", "answer")
 	decisionSeconds = histogram("ratelimit_decision_seconds",
 		"Time to decide a request, with Redis or without.", latencyBuckets, "answer")
 	decisionsInFlight   = gauge("ratelimit_decisions_in_flight", "Requests being decided now.")
 	policyRequestsTotal = counter("ratelimit_policy_requests_total",
-		"Requests that each policy charged or denied, by result (charged, denied). A request under several policies "+
-			"counts for each of them.",
+		"Requests that each policy charged or denied while Redis decided, by result (charged, denied). A request under "+
+			"several policies counts once for each of them.",
 		"domain", "endpoint_id", "result")
 	limitDenialsTotal = counter("ratelimit_limit_denials_total",
 		"Requests denied by policies with several limits, by the name of the limit that denied for the longest time.",
@@ -40,7 +43,10 @@ var (
 		"Requests that were allowed, but would have been denied if the policies in shadow mode were enforced, by the "+
 			"endpoint that would have denied them and the reason.",
 		"domain", "endpoint_id", "reason")
-	policyTokensTotal = counter("ratelimit_policy_tokens_total", "Tokens that each policy charged.",
+	policyTokensTotal = counter("ratelimit_policy_tokens_total",
+		"Tokens that each policy charged in Redis, including estimates.", "domain", "endpoint_id")
+	policyRefundedTokensTotal = counter("ratelimit_policy_refunded_tokens_total",
+		"Tokens that each policy gave back, because a request used less. Usage is ratelimit_policy_tokens_total less this.",
 		"domain", "endpoint_id")
 	policyNearLimitTotal = counter("ratelimit_policy_near_limit_total",
 		"Requests that each policy charged although less than a fifth of its limit was left.", "domain", "endpoint_id")

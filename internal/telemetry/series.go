@@ -93,6 +93,19 @@ func (f *family) with(domain, id string, others ...string) *series {
 	return s
 }
 
+// of returns the series that an endpoint has in f.
+func (f *family) of(name endpointName) (all []*series) {
+	e := f.table.endpoint(name.domain, name.id)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, s := range e.list {
+		if s.family == f {
+			all = append(all, s)
+		}
+	}
+	return all
+}
+
 // Describe implements prometheus.Collector.
 func (t *seriesTable) Describe(out chan<- *prometheus.Desc) {
 	for _, f := range t.families {

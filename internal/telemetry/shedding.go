@@ -8,11 +8,12 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/honestlimit/ratelimit/internal/intake"
+	"github.com/honestlimit/ratelimit/internal/summary"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 // overloadRunbook says what to do when the service is overloaded.
-const overloadRunbook = Docs + "operate/overload.md"
+const overloadRunbook = summary.Docs + "operate/overload.md"
 
 // overloaded begins the status of a service that gets more than it can decide.
 const overloaded = "the service is overloaded"
@@ -67,7 +68,7 @@ func (s *Shedding) Judge(e Enforcement) Enforcement {
 		return e
 	}
 	for _, short := range [...]*shortage{&s.cpu, &s.memory} {
-		if last := short.logged.Load(); last != nil && time.Since(*last) < HistoryStep {
+		if last := short.logged.Load(); last != nil && time.Since(*last) < summary.Step {
 			return Enforcement{
 				Enforced: "partly", Text: overloaded + ": it sheds calls", Cause: failure.CauseOverload, Why: short.why,
 				Runbook: overloadRunbook,

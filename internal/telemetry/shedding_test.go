@@ -12,6 +12,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/intake"
 	"github.com/honestlimit/ratelimit/internal/redis/cluster"
+	"github.com/honestlimit/ratelimit/internal/summary"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 )
@@ -20,7 +21,7 @@ func TestEnforced_DoesNotBlameRedisForOverload(t *testing.T) {
 	historyTest(t, func(h *telemetry.History, decide func(int, failure.Decision)) {
 		decide(18, admitted)
 		decide(2, failure.Decision{Reason: failure.FailClosed, Cause: failure.CauseOverload})
-		time.Sleep(telemetry.HistoryStep)
+		time.Sleep(summary.Step)
 		got := telemetry.Enforced(nil, h.Recent())
 		if got.Text != "the service is overloaded: 2 of the last 20 requests followed their fail mode" ||
 			!got.IsOverload() || strings.Contains(got.Why, "Redis") {
@@ -45,7 +46,7 @@ func TestShedding_ShowsInTheStatusAndOnceASecondInTheLog(t *testing.T) {
 		if n := strings.Count(log.String(), "the service is overloaded"); n != 2 {
 			t.Errorf("%d lines in 1.5 s, want 2", n)
 		}
-		time.Sleep(telemetry.HistoryStep)
+		time.Sleep(summary.Step)
 		if got := shedding.Judge(well); got != well {
 			t.Errorf("the status stays %+v", got)
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/honestlimit/ratelimit/internal/summary"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/internal/top"
 	"github.com/honestlimit/ratelimit/pkg/failure"
@@ -31,7 +32,7 @@ func TestDecisions_CountEveryPolicyOfARequestOnce(t *testing.T) {
 		d := telemetry.NewDecisions(prometheus.NewRegistry(), zerolog.Nop(), s)
 		d.Top = top.New(time.Now())
 		d.Configure([]*limit.Endpoint{both.Endpoint, wide.Endpoint, tried.Endpoint})
-		h := telemetry.NewHistory(d)
+		h := newHistory(d)
 		go h.Run(t.Context())
 		time.Sleep(time.Second)
 		decide := func(as failure.Decision, charges []limit.Charge, room ...bool) {
@@ -53,11 +54,11 @@ func TestDecisions_CountEveryPolicyOfARequestOnce(t *testing.T) {
 		decide(limited, request, false, false, true, true)
 		decide(timedOut, request)
 		decide(admitted, []limit.Charge{both.Release(1), wide.Report(100)}, true, true)
-		time.Sleep(telemetry.HistoryStep)
-		for id, want := range map[string]telemetry.Counts{
-			"both":  {Total: 4, Denied: 3, WithoutRedis: 1},
-			"wide":  {Total: 4, WithoutRedis: 1},
-			"tried": {Total: 4, ShadowDenied: 1, WithoutRedis: 1},
+		time.Sleep(summary.Step)
+		for id, want := range map[string]summary.Counts{
+			"both":  {Requests: 4, Denied: 3, WithoutRedis: 1, Used: 5},
+			"wide":  {Requests: 4, WithoutRedis: 1, Used: 101},
+			"tried": {Requests: 4, Denied: 1, WithoutRedis: 1},
 		} {
 			if got := h.Recent().LastMinute("mesh", id); got != want {
 				t.Errorf("%s has %+v, want %+v", id, got, want)
@@ -67,7 +68,7 @@ func TestDecisions_CountEveryPolicyOfARequestOnce(t *testing.T) {
 		for _, l := range d.Top.Report(time.Now(), 1).Lists {
 			got = append(got, fmt.Sprintf("%s %s %d", l.EndpointID, l.Kind, l.Total))
 		}
-		if diff := cmp.Diff([]string{"both charged 5", "both denied 2", "tried shadow_denied 1", "wide charged 101"}, got); diff != "" {
+		if diff := cmp.Diff([]string{"both denied 2", "tried shadow_denied 1"}, got); diff != "" {
 			t.Errorf("lists (-want +got):\n%s", diff)
 		}
 	})
@@ -91,11 +92,11 @@ func BenchmarkTop(b *testing.B) {
 		for i := range policies {
 			endpoints = append(endpoints, namedBucket(strconv.Itoa(i)).Endpoint)
 		}
-		d := telemetry.NewDecisions(prometheus.NewRegistry(), zerolog.Nop(), &script{admitted})
+		d := telemetry.NewDecisions(prometheus.NewRegistry(), zerolog.Nop(), &script{failure.Decision{Reason: failure.RateLimited}})
 		d.Configure(endpoints)
 		for _, d.Top = range []*top.Tracker{nil, top.New(time.Now())} {
 			b.Run(fmt.Sprintf("policies=%d/top=%v", policies, d.Top != nil), func(b *testing.B) {
-				charges, results, before := []limit.Charge{{Op: limit.Spend, Cost: 1}}, []limit.Result{{Allowed: true}}, cpu()
+				charges, results, before := []limit.Charge{{Op: limit.Spend, Cost: 1}}, []limit.Result{{}}, cpu()
 				for i := 0; b.Loop(); i++ {
 					charges[0].Key, charges[0].Endpoint = keys[i%len(keys)], endpoints[i%policies]
 					execute(b.Context(), d, charges, results)

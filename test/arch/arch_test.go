@@ -18,6 +18,7 @@ const module = "github.com/honestlimit/ratelimit/"
 // docs/internals/architecture.md.
 var allowedImports = map[string][]string{
 	"cmd/ratelimit": {
+		"internal/console", "internal/summary",
 		"internal/dropin", "internal/evaluator", "internal/match", "internal/redis/redisconn", "internal/server",
 		"internal/server/describe", "internal/telemetry", "internal/tools/drill", "internal/tools/drill/page",
 		"internal/tools/generate", "internal/tools/lint", "internal/tools/load", "internal/tools/preflight",
@@ -60,15 +61,20 @@ var allowedImports = map[string][]string{
 	"internal/reserve":          {"internal/suffix", "pkg/limit"},
 	"internal/rlqs":             {"internal/evaluator", "internal/quota", "internal/suffix", "pkg/failure", "pkg/limit", "pkg/policy"},
 	"internal/server": {
-		"internal/lookup", "internal/chart", "internal/compare", "internal/dropin", "internal/dropin/mirror", "internal/evaluator",
+		"internal/console", "internal/summary", "internal/chart", "internal/compare", "internal/dropin", "internal/dropin/mirror", "internal/evaluator",
 		"internal/httpapi", "internal/intake", "internal/proxies", "internal/redis/cluster", "internal/redis/redisconn",
 		"internal/redis/redisstore", "internal/redis/sentinel", "internal/rlqs", "internal/server/describe",
 		"internal/telemetry", "internal/top", "internal/usage", "pkg/emergency", "pkg/failure", "pkg/limit",
 		"pkg/memstore", "pkg/policy", "pkg/rls",
 	},
-	"internal/server/describe": {"internal/evaluator", "internal/match", "internal/queue", "pkg/limit", "pkg/policy"},
+	"internal/summary": {"internal/denial", "internal/top"},
+	"internal/console": {
+		"internal/chart", "internal/evaluator", "internal/lookup", "internal/match", "internal/server/describe",
+		"internal/summary", "internal/top", "internal/usage", "pkg/failure", "pkg/limit", "pkg/policy",
+	},
+	"internal/server/describe": {"internal/summary", "internal/evaluator", "internal/match", "internal/queue", "pkg/limit", "pkg/policy"},
 	"internal/telemetry": {
-		"internal/denial", "internal/compare", "internal/dropin/mirror", "internal/evaluator", "internal/intake", "internal/match",
+		"internal/summary", "internal/denial", "internal/compare", "internal/dropin/mirror", "internal/evaluator", "internal/intake", "internal/match",
 		"internal/proxies", "internal/redis/cluster", "internal/redis/redisstore", "internal/redis/sentinel",
 		"internal/rlqs", "internal/top", "pkg/failure", "pkg/limit", "pkg/memstore", "pkg/policy", "pkg/rls",
 	},

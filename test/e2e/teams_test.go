@@ -127,7 +127,7 @@ func TestTeams_ATypoHoldsNoOtherEdit(t *testing.T) {
 	g.Want(t, "200 1, 200 0, 429", "/shop", "x-user: ada")
 	g.Want(t, "200 0, 429", "/search", "x-user: ada")
 	g.Want(t, "429", "/search", "x-user: mallory")
-	kit.AwaitPage(t, g.service.Admin, "/", "Team search</h3>\n<p>Its last valid policies stay active.")
+	kit.AwaitPage(t, g.service.Admin, "/", "Team search in domain mesh: its last valid policies stay active.")
 
 	g.setLimit(t, "search", "1")
 	g.awaitTeams(t, "yes: ocr valid, search valid, shop valid")
@@ -147,9 +147,9 @@ func TestTeams_AStartWithoutAValidVersionFollowsIfInvalid(t *testing.T) {
 	g.wantStale(t, 0)
 	g.awaitOneLine(t, map[string]any{"level": "error", "team": "ocr", "state": "denied"})
 	g.awaitOneLine(t, map[string]any{"level": "error", "team": "search", "state": "skipped"})
-	page := kit.Page(t, g.service.Admin, "/?domain=mesh&descriptor=endpoint_id=ocr.(invalid)")
+	page := kit.Page(t, g.service.Admin, "/") + kit.Page(t, g.service.Admin, "/?domain=mesh&descriptor=endpoint_id=ocr.(invalid)")
 	for _, text := range []string{
-		"<h1>2 teams have no valid policies", "ocr/limits.yaml:2:", "<td>503 until the team", "  503 until the team",
+		"<h1>2 teams have no valid policies", "ocr/limits.yaml:2:", `"limit">503 until the team`, "  503 until the team",
 	} {
 		if !strings.Contains(page, text) {
 			t.Errorf("the status page lacks %q", text)

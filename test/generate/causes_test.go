@@ -72,6 +72,7 @@ func TestEveryDenialCanBeFound(t *testing.T) {
 		denial.StaleProxy:       {"stale", "503", "/stale", nil},
 		denial.InvalidTeam:      {"team.(invalid)", "503", "/team", nil},
 	}
+	var rows []string
 	for _, kind := range denial.Kinds {
 		c, isTested := causes[kind]
 		if !isTested {
@@ -83,15 +84,16 @@ func TestEveryDenialCanBeFound(t *testing.T) {
 		s.want(c.replies, c.request, c.headers...)
 		s.awaitMetric(regexp.QuoteMeta(fmt.Sprintf(`ratelimit_denials_total{denied_for="%s",domain="mesh",endpoint_id="%s"} %d`,
 			kind, c.policy, max(1, strings.Count(c.replies, "429")))))
-		row := fmt.Sprintf("<td>%s</td><td><code>%s</code> %s", c.policy, kind, html.EscapeString(kind.Meaning()))
-		if !strings.Contains(s.admin("/"), row) {
-			t.Errorf("the status page lacks %s", row)
-		}
+		rows = append(rows, fmt.Sprintf("<code>%s</code><small>%s[^<]*</small></td><td>%s</td>",
+			kind, regexp.QuoteMeta(html.EscapeString(kind.Meaning())), regexp.QuoteMeta(c.policy)))
 		labtest.Eventually(t, fmt.Sprintf("%s in the log", kind), func() bool {
 			return len(s.service.Lines(map[string]any{"endpoint_id": c.policy, "denied_for": string(kind)})) > 0
 		})
 		line := fmt.Sprintf(" %s %s\n", strings.Replace(c.policy, "(none)", "-", 1), kind)
 		labtest.Eventually(t, "the access log to end with"+line, func() bool { return strings.HasSuffix(kit.Read(t, accessLog), line) })
+	}
+	for _, row := range rows {
+		labtest.Eventually(t, "the status page has "+row, func() bool { return regexp.MustCompile(row).MatchString(s.admin("/")) })
 	}
 
 	s.killService() // The runbook tells these denials by the details that Envoy gives them.

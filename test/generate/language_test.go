@@ -195,7 +195,7 @@ func TestOf100ParallelWrongPasswords5AreChecked(t *testing.T) {
 		if r := s.want("200", "/login"); r.header.Get("X-Ratelimit-Limit") != "" {
 			t.Errorf("the numbers show: %v", r.header)
 		}
-		s.awaitMetric(fmt.Sprint(`ratelimit_decisions_total{answer="ok".*"login".*} `, 2*(i+1)))
+		s.awaitMetric(fmt.Sprint(`ratelimit_decision_seconds_count{answer="ok"} `, 2*(i+1)))
 	}
 	var checked atomic.Int64
 	var clients sync.WaitGroup
@@ -238,12 +238,13 @@ func TestALoginThatFailsOpenIsProtectedWithoutRedisAndLocksNobodyOut(t *testing.
 	s.redis.Kill()
 	for i := range 8 {
 		s.want("200", "/login")
-		s.awaitMetric(fmt.Sprint(`ratelimit_emergency_total{.*"login".*"admitted".*} `, 2*(i+1)))
+		s.awaitMetric(fmt.Sprint(`ratelimit_decision_seconds_count{answer="ok"} `, 2*(i+1)))
 	}
 	for i := range 5 {
 		s.want("403", "/login", "x-status: 403")
-		s.awaitMetric(fmt.Sprint(`ratelimit_emergency_total{.*"login".*"admitted".*} `, 16+2*(i+1)))
+		s.awaitMetric(fmt.Sprint(`ratelimit_decision_seconds_count{answer="ok"} `, 16+2*(i+1)))
 	}
+	s.awaitMetric(`ratelimit_emergency_total{.*"login".*"admitted".*} 13`)
 	if r := s.want("429, 429", "/login"); must(strconv.Atoi(r.header.Get("Retry-After"))) < 3000 {
 		t.Errorf("got %v, want to be blocked for an hour", r.header)
 	}

@@ -204,7 +204,7 @@ func TestABudgetThatGetsNoUsageIsVisible(t *testing.T) {
 	if line := s.awaitLine(map[string]any{"level": "warn", "source": "response_metadata llm:total_tokens"}); !strings.Contains(line, "misspelt") {
 		t.Errorf("the log does not name the policy: %s", line)
 	}
-	const notice = "The last 20 requests have ended without <code>response_metadata llm:total_tokens</code>"
+	const notice = "the last 20 requests have ended without response_metadata llm:total_tokens"
 	if page, state := s.admin("/"), s.admin("/state"); !strings.Contains(page, notice) || !strings.Contains(state, `"misspelt"`) || strings.Contains(state, `"right"`) {
 		t.Errorf("the budget is not shown:\n%s\n%s", page, state)
 	}

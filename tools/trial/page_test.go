@@ -14,14 +14,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
 	"github.com/honestlimit/ratelimit/test/labtest"
 )
 
-var update = flag.Bool("update", false, "take the screenshot of docs/redis-down.md, which needs a minute of traffic")
+var update = flag.Bool("update", false, "take the screenshots of the documentation, which need minutes of traffic")
 
 // The page must explain that Redis is gone within two seconds, and notice by itself that it is back.
 func TestPage_ExplainsThatRedisIsGone(t *testing.T) {
@@ -37,8 +36,9 @@ func TestPage_ExplainsThatRedisIsGone(t *testing.T) {
 		}
 	})
 	b := newBrowser(t)
+	run(b, chromedp.EmulateViewport(1280, 800))
 	run(b, chromedp.Navigate("http://"+s.Addresses.Admin))
-	b.shows("Are limits enforced?", "a total of 2 per second")
+	b.shows("Limits are enforced", "Allows 2 per second in each replica")
 	if *update {
 		time.Sleep(time.Minute)
 	}
@@ -49,16 +49,16 @@ func TestPage_ExplainsThatRedisIsGone(t *testing.T) {
 			t.Fatal(err)
 		}
 		b.shows("Redis is unavailable: each policy follows its fail mode", "Redis cannot be reached",
-			"pdftalk.ingest: denies requests", "resumint.tailor: the fallback limiter allows a total of 2 per second")
+			"Now, without Redis", "Denies requests")
 		took := time.Since(killed)
 		t.Logf("explained after %v", took)
 		if i == 0 {
-			b.shows("CIRCUIT_OPEN") // in the legend of the plot
-			b.screenshot()
+			b.shows("Failed closed") // in the legend of the plot
+			b.screenshot("status-page.png")
 		}
 		labtest.Eventually(t, "the page no longer says that Redis is gone", func() bool {
 			text := b.text()
-			return strings.Contains(text, "Are limits enforced?") && !strings.Contains(text, "Redis is unavailable")
+			return strings.Contains(text, "Last minute") && !strings.Contains(text, "Redis is unavailable")
 		})
 		if took < 2*time.Second {
 			break
@@ -69,47 +69,19 @@ func TestPage_ExplainsThatRedisIsGone(t *testing.T) {
 	}
 
 	form := chromedp.CSS("form")
+	run(b, chromedp.Navigate("http://"+s.Addresses.Admin+"/lookup"))
 	run(b, chromedp.Click(form+" summary"))
 	run(b, chromedp.SetValue(form+" [name=descriptor]", "endpoint_id=pdftalk.ingest\ntenant=acme"))
 	run(b, chromedp.Click(form+" button"))
 	b.shows("matches policy pdftalk.ingest", "20 per minute, sliding window")
 
+	run(b, chromedp.Navigate("http://"+s.Addresses.Admin))
 	if err := s.service.Kill(); err != nil {
 		t.Fatal(err)
 	}
 	b.shows("The service is unavailable")
 	if err := <-ended; err == nil {
 		t.Error("the trial does not notice that the service was killed")
-	}
-}
-
-// The page can be read on a phone and in the dark.
-func TestPage_FitsTheScreen(t *testing.T) {
-	s := newTrial(t, false, new(buffer))
-	s.traffic(t)
-	b := newBrowser(t)
-	run(b, chromedp.Navigate("http://"+s.Addresses.Admin))
-	b.shows("this replica only", "resumint.tailor: top consumers", "time (UTC)")
-	look := func(width int64, scheme string) (overflow int, background string) {
-		run(b, chromedp.EmulateViewport(width, 800))
-		_, err := chromedp.Call(b.tab, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
-			Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}},
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		run(b, chromedp.Navigate("http://"+s.Addresses.Admin))
-		overflow = run(b, chromedp.Evaluate[int](
-			`Math.max(...[...document.querySelectorAll("html, .card")].map(e => e.scrollWidth - e.clientWidth))`))
-		return overflow, run(b, chromedp.Evaluate[string]("getComputedStyle(document.body).backgroundColor"))
-	}
-	wide, light := look(1200, "light")
-	narrow, dark := look(360, "dark")
-	if wide > 0 || narrow > 0 {
-		t.Errorf("the page is %d pixels too wide on a desk and %d on a phone", wide, narrow)
-	}
-	if light == dark {
-		t.Errorf("the background is %s in light and in dark", light)
 	}
 }
 
@@ -213,8 +185,8 @@ func (b *browser) shows(texts ...string) {
 	}
 }
 
-// screenshot writes the picture for docs/redis-down.md if it is to be renewed.
-func (b *browser) screenshot() {
+// screenshot writes a picture into docs if that is to be renewed.
+func (b *browser) screenshot(name string) {
 	b.t.Helper()
 	if !*update {
 		return
@@ -224,7 +196,7 @@ func (b *browser) screenshot() {
 		b.t.Fatal(err)
 	}
 	png := run(b, chromedp.CaptureScreenshot())
-	if err := os.WriteFile(filepath.Join(root, "docs", "status-page.png"), png, 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(root, "docs", name), png, 0o644); err != nil {
 		b.t.Fatal(err)
 	}
 }

@@ -49,20 +49,20 @@ type config struct {
 
 // addresses are host:port. An empty one stands for a free port.
 type addresses struct {
-	Edge, EnvoyAdmin, GRPC, Admin, Redis, PDFTalk, Resumint string
+	Edge, EnvoyAdmin, GRPC, Admin, Console, Redis, PDFTalk, Resumint string
 }
 
 // usualAddresses are the ones that documentation names.
 func usualAddresses() addresses {
 	return addresses{
 		Edge: "127.0.0.1:10000", EnvoyAdmin: "127.0.0.1:9901", GRPC: "127.0.0.1:8081", Admin: "127.0.0.1:9090",
-		Redis: "127.0.0.1:6390", PDFTalk: "127.0.0.1:7001", Resumint: "127.0.0.1:7002",
+		Redis: "127.0.0.1:6390", PDFTalk: "127.0.0.1:7001", Resumint: "127.0.0.1:7002", Console: "127.0.0.1:9091",
 	}
 }
 
 // fill replaces every address that is empty or taken by a free one.
 func (a *addresses) fill() error {
-	all := []*string{&a.Edge, &a.EnvoyAdmin, &a.GRPC, &a.Admin, &a.Redis, &a.PDFTalk, &a.Resumint}
+	all := []*string{&a.Edge, &a.EnvoyAdmin, &a.GRPC, &a.Admin, &a.Console, &a.Redis, &a.PDFTalk, &a.Resumint}
 	free, err := lab.FreeAddresses(len(all))
 	if err != nil {
 		return err
@@ -82,6 +82,7 @@ type trial struct {
 	backends []*http.Server
 	redis    *lab.Standalone // nil if the service keeps the limits itself
 	service  *lab.Service
+	console  *lab.Process
 	envoy    *lab.Process
 }
 
@@ -101,7 +102,7 @@ func (t *trial) start(ctx context.Context) (err error) {
 	if t.issuer, err = standin.OpenIssuer(t.Dir); err != nil {
 		return err
 	}
-	for _, program := range []string{"ratelimit", "envoy"} {
+	for _, program := range []string{"ratelimit", "console", "envoy"} {
 		if err := os.Remove(t.log(program)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err // the log of an older trial, which this one would continue
 		}
@@ -117,6 +118,9 @@ func (t *trial) start(ctx context.Context) (err error) {
 		}
 	}
 	if err := t.startService(ctx); err != nil {
+		return err
+	}
+	if err := t.startConsole(ctx); err != nil {
 		return err
 	}
 	return t.startEnvoy(ctx)
@@ -146,6 +150,21 @@ func (t *trial) startService(ctx context.Context) (err error) {
 		Program: t.RateLimit, GRPC: t.Addresses.GRPC, Admin: t.Addresses.Admin, Flags: flags, LogFile: t.log("ratelimit"),
 	})
 	return err
+}
+
+func (t *trial) startConsole(ctx context.Context) (err error) {
+	names := filepath.Join(t.Dir, "tenants.txt")
+	if err := os.WriteFile(names, []byte("acme\nglobex\n"), 0o644); err != nil {
+		return err
+	}
+	args := []string{"console", t.Addresses.Admin, "--listen", t.Addresses.Console, "--policies", t.Policies}
+	if args = append(args, "--names", names); t.redis != nil {
+		args = append(args, "--redis", t.redis.URL())
+	}
+	if t.console, err = lab.Start(lab.Command{Path: t.RateLimit, Args: args, LogFile: t.log("console")}); err != nil {
+		return err
+	}
+	return t.console.AwaitReady(ctx, lab.HTTPOK("http://"+t.Addresses.Console+"/healthz"))
 }
 
 func (t *trial) envoyConfig() (string, error) {
@@ -194,7 +213,7 @@ func (t *trial) wait(ctx context.Context) error {
 			return nil
 		case <-redisDone:
 			fmt.Fprintf(t.Decisions, "\nRedis has ended, and starts again in %v. http://%s/ says what that means.\n\n",
-				redisPause, t.Addresses.Admin)
+				redisPause, t.Addresses.Console)
 			redisDone, restart = nil, time.After(redisPause)
 		case <-restart:
 			if err := t.redis.Data().Restart(ctx); err != nil {
@@ -214,6 +233,9 @@ func (t *trial) stop() error {
 	var errs []error
 	if t.envoy != nil {
 		errs = append(errs, t.envoy.Stop())
+	}
+	if t.console != nil {
+		errs = append(errs, t.console.Stop())
 	}
 	if t.service != nil {
 		errs = append(errs, t.service.Stop())
@@ -256,7 +278,7 @@ func (t *trial) examples() ([]example, error) {
 	if t.Quotas != "" {
 		return []example{
 			{"PDFTalk uses RLS, one call per request: 200 with x-ratelimit headers", pages(acme)},
-			{"Resumint uses RLQS: about ten times 200, and then mostly 429. The status page shows the share", tailor(20)},
+			{"Resumint uses RLQS: about ten times 200, and then mostly 429. The console shows the share", tailor(20)},
 			{store + " stops answering. PDFTalk fails closed: 503", fmt.Sprintf("kill -STOP %d; %s", pid, pages(globex))},
 			{"Envoy keeps limiting Resumint as before", "sleep 2; " + tailor(20)},
 			{store + " answers again: 200", fmt.Sprintf("kill -CONT %d; sleep 3; %s", pid, pages(globex))},
@@ -302,8 +324,8 @@ func (t *trial) guide() (string, error) {
 	var b strings.Builder
 	fmt.Fprintf(&b, "\nPDFTalk and Resumint are behind Envoy at http://%s. The service keeps its limits in %s.\n",
 		t.Addresses.Edge, keeper)
-	fmt.Fprintf(&b, "Its status: http://%s/, its metrics: http://%[1]s/metrics, its log: %s\n",
-		t.Addresses.Admin, t.log("ratelimit"))
+	fmt.Fprintf(&b, "Its console: http://%s/, its metrics: http://%s/metrics, its log: %s\n",
+		t.Addresses.Console, t.Addresses.Admin, t.log("ratelimit"))
 	fmt.Fprintln(&b, "\nTry these in another terminal:")
 	for i, e := range examples {
 		fmt.Fprintf(&b, "\n%d. %s\n   %s\n", i+1, e.shows, e.command)

@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/summary"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -58,7 +59,10 @@ func lineBreak(text []rune, room int) (end, next int) {
 }
 
 // block is a heading and rows, each with a label.
-type block struct{ strings.Builder }
+type block struct {
+	strings.Builder
+	rows []summary.Row
+}
 
 func (b *block) heading(format string, args ...any) {
 	b.WriteString(Wrap(fmt.Sprintf(format, args...)) + "\n")
@@ -66,6 +70,9 @@ func (b *block) heading(format string, args ...any) {
 
 // row writes each value on a line of its own. Without values, it writes nothing.
 func (b *block) row(label string, values ...string) {
+	if len(values) > 0 {
+		b.rows = append(b.rows, summary.Row{Label: label, Values: values})
+	}
 	for _, value := range values {
 		prefix := fmt.Sprintf("  %-*s  ", labelWidth, label)
 		b.WriteString(wrapLine(prefix, value, strings.Repeat(" ", len(prefix)+2)) + "\n")
@@ -74,8 +81,10 @@ func (b *block) row(label string, values ...string) {
 }
 
 // Block shows a policy as check does.
-func Block(p *policy.Policy) string {
-	var b block
+func Block(p *policy.Policy) string { return blockOf(p).String() }
+
+func blockOf(p *policy.Policy) *block {
+	b := new(block)
 	b.heading("%s", title(p))
 	if p.Spec == nil {
 		b.row("descriptor", p.Pattern.String())
@@ -88,7 +97,7 @@ func Block(p *policy.Policy) string {
 	if why := p.OwnSlot(); why != "" {
 		b.row("Cluster slot", "not sharded: "+why)
 	}
-	return b.String()
+	return b
 }
 
 func title(p *policy.Policy) string {

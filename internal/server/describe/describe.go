@@ -4,6 +4,7 @@
 //	details.go      a policy as JSON
 //	fields.go       a policy as a list of fields, to compare two versions
 //	block.go        a policy as a block of text, and the wrapping of lines
+//	summary.go      a policy for the pages of the console
 //	explanation.go  the policies that match a descriptor or a request, in both forms
 package describe
 
@@ -19,7 +20,7 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// PolicyText is a policy in words, as /policies, the status page and the log show it.
+// PolicyText is a policy in words, as /policies and the log show it.
 type PolicyText struct {
 	EndpointID string `json:"endpoint_id"`
 	Descriptor string `json:"descriptor"`

@@ -1,20 +1,21 @@
-package server
+package console
 
 import (
 	"fmt"
 	"net/url"
 	"strings"
 
+	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/lookup"
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// question is the form of the status page. It has a request or a descriptor, with one entry or header in each line.
+// question is the form of a look-up. It has a client, a request or a descriptor, with one entry or header in each line.
 type question struct {
-	Domain, Descriptor                                              string
+	Domain, Client, Descriptor                                      string
 	Request, Headers, ClientAddress, Claims, Metadata, MTLSIdentity string
-	Answer                                                          string
 }
 
 func newQuestion(form url.Values) question {
@@ -22,7 +23,7 @@ func newQuestion(form url.Values) question {
 	q := question{
 		Domain: form.Get("domain"), Descriptor: field("descriptor"), Request: field("request"), Headers: field("headers"),
 		ClientAddress: field("client_address"), Claims: field("claims"), Metadata: field("metadata"),
-		MTLSIdentity: field("mtls_identity"),
+		MTLSIdentity: field("mtls_identity"), Client: field("client"),
 	}
 	if first, headers, _ := strings.Cut(q.Descriptor, "\n"); q.Request == "" && lookup.IsRequest(strings.Fields(first)) {
 		q.Request, q.Headers, q.Descriptor = strings.TrimSpace(first), headers, ""
@@ -31,15 +32,7 @@ func newQuestion(form url.Values) question {
 }
 
 // explain answers as the command explain does.
-func (s *Server) explain(q question) string {
-	set := s.Current()
-	if set != nil && q.Domain == "" && len(set.Domains()) == 1 {
-		q.Domain = set.Domains()[0]
-	}
-	if set == nil || set.Domain(q.Domain) == nil {
-		return "This domain is not configured: all its requests are allowed."
-	}
-	domain := set.Domain(q.Domain)
+func (q *question) explain(domain *policy.Domain) string {
 	e, err := q.explanation(domain)
 	switch {
 	case err != nil:
@@ -59,6 +52,38 @@ func (q *question) explanation(domain *policy.Domain) (*describe.Explanation, er
 		}
 		return lookup.ExplainDescriptor(domain, descriptor), nil
 	}
+	request, err := q.request()
+	if err != nil {
+		return nil, err
+	}
+	return lookup.Explain(domain, request)
+}
+
+// cover returns the policies of the request or the descriptor, and what could not be checked. It leaves it to explain
+// to say why there are none.
+func (q *question) cover(domain *policy.Domain) (covered []evaluator.Coverage, unchecked []string, err error) {
+	if q.Request == "" {
+		entries, err := describe.ParseDescriptor(lines(q.Descriptor))
+		if err == nil {
+			covered, _ = lookup.Keys(domain, evaluator.Descriptor{Entries: entries}, lookup.Options{AcceptUnlimited: true})
+		}
+		return covered, lookup.UncheckedBeside(domain, entries), err
+	}
+	request, err := q.request()
+	if err != nil {
+		return nil, nil, err
+	}
+	var e evaluator.Evaluation
+	e.Request.Describe(request)
+	covered, err = e.Cover(domain)
+	for _, sentence := range lookup.UncheckedFor(domain, request) {
+		what, _, _ := strings.Cut(sentence, ". If the client has one") // The rest names a flag.
+		unchecked = append(unchecked, what+". Add it if the client has one")
+	}
+	return covered, unchecked, err
+}
+
+func (q *question) request() (*match.Description, error) {
 	method, target, hasMethod := strings.Cut(q.Request, " ")
 	if !hasMethod {
 		method, target = "GET", q.Request
@@ -67,11 +92,7 @@ func (q *question) explanation(domain *policy.Domain) (*describe.Explanation, er
 		Header: lines(q.Headers), Claim: pairs(q.Claims), Metadata: pairs(q.Metadata),
 		ClientAddress: q.ClientAddress, MTLSIdentity: q.MTLSIdentity,
 	}
-	request, err := fields.Describe(method, strings.TrimSpace(target))
-	if err != nil {
-		return nil, err
-	}
-	return lookup.Explain(domain, request)
+	return fields.Describe(method, strings.TrimSpace(target))
 }
 
 // lines returns the lines of a text that are not empty, without spaces at their ends.

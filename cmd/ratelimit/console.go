@@ -1,0 +1,116 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/console"
+	"github.com/honestlimit/ratelimit/internal/server"
+	"github.com/honestlimit/ratelimit/internal/usage"
+	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// maxLookups is how many look-ups can wait for Redis at a time.
+const maxLookups = 16
+
+type consoleCmd struct {
+	Replicas []string `arg:"" name:"ADMIN" help:"Admin address of the replicas: host:port, unix:PATH or a URL. A DNS name stands for all its addresses."`
+
+	Listen    string   `default:"127.0.0.1:9091" placeholder:"ADDRESS" help:"Address of the pages, which have no login (${default})."`
+	AdminName []string `placeholder:"HOST" help:"Public DNS name under which the pages are reached. May be repeated."`
+	Policies  []string `sep:"none" placeholder:"PATH" help:"Policy file or directory that the replicas run with, for look-ups and names. Repeatable."`
+	Names     string   `placeholder:"FILE" help:"Clients to show by name, one per line, or by a label after a tab. Needs --policies."`
+	redisFlags
+}
+
+// Help implements kong.HelpProvider.
+func (consoleCmd) Help() string {
+	return `Serves read-only pages for all replicas: whether limits are enforced, what needs a person, who is denied, and
+why. With --policies and --redis, a look-up shows each limit of a client with its usage.
+
+  ratelimit console ratelimit:9090
+  ratelimit console 10.0.0.1:9090 10.0.0.2:9090 --policies policies/ --redis redis://redis:6379 --names tenants.txt
+
+The replicas list clients only if they run with --top. The names are hashed here, and never sent.`
+}
+
+// Run serves the pages until a signal arrives.
+func (c *consoleCmd) Run(s *streams, env environment) error {
+	redis, err := c.deployment(env)
+	hasPolicies := cmp.Or(c.Policies...) != ""
+	if err := errors.Join(err, refuse(c.Names != "" && !hasPolicies, "--names: needs --policies")); err != nil {
+		return &usageError{command: "console", err: err}
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	defer stop()
+	cfg := console.Config{Read: console.Replicas(c.Replicas), Policies: func() *policy.Set { return nil }}
+	if hasPolicies {
+		source, err := policy.NewSourceOf(limitFiles(), c.Policies, nil)
+		if err == nil {
+			err = source.Load()
+		}
+		if err != nil {
+			return fmt.Errorf("--policies: %w", err)
+		}
+		go source.Watch(ctx)
+		cfg.Policies = source.Current
+	}
+	if c.Names != "" {
+		if cfg.Names, err = console.OpenNames(c.Names); err != nil {
+			return fmt.Errorf("--names: %w", err)
+		}
+	}
+	if c.Redis != "" {
+		store, closeStore, err := server.OpenStore(server.StoreConfig{
+			Redis: redis, Connections: 1, Budget: time.Second, NoCache: true, Breaker: failure.BreakerConfig{NoEarlyEnd: true},
+		})
+		if err != nil {
+			return fmt.Errorf("--redis: %w", err)
+		}
+		defer closeStore()
+		cfg.Usage = &usage.Reader{Store: store, Timeout: time.Second, Throttle: usage.NewThrottle(maxLookups)}
+	}
+	return c.serve(ctx, s, console.New(cfg))
+}
+
+func (c *consoleCmd) serve(ctx context.Context, s *streams, pages http.Handler) error {
+	l, err := new(net.ListenConfig).Listen(ctx, "tcp", c.Listen)
+	if err != nil {
+		return fmt.Errorf("--listen: %w", err)
+	}
+	if at, ok := l.Addr().(*net.TCPAddr); ok && !at.IP.IsLoopback() {
+		fmt.Fprintln(s.err, "warning: the console has no login, and shows all that it knows to whoever can reach --listen")
+	}
+	fmt.Fprintf(s.out, "The console is at http://%s/\n", l.Addr())
+	names := append(c.AdminName, c.Listen)
+	web := &http.Server{
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			switch {
+			case r.URL.Path == "/healthz":
+				fmt.Fprintln(w, "alive")
+			case console.IsOwnName(r.Host, names):
+				pages.ServeHTTP(w, r)
+			default:
+				http.Error(w, "Unknown host name. Use the IP address of the console, or start it with --admin-name.",
+					http.StatusMisdirectedRequest)
+			}
+		}),
+		ReadTimeout: 10 * time.Second, WriteTimeout: 30 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 16 << 10,
+		ErrorLog: log.New(io.Discard, "", 0), // It would name the addresses of visitors.
+	}
+	defer context.AfterFunc(ctx, func() { web.Close() })()
+	if err := web.Serve(l); !errors.Is(err, http.ErrServerClosed) {
+		return fmt.Errorf("--listen: %w", err)
+	}
+	return nil
+}

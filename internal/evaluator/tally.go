@@ -1,0 +1,53 @@
+package evaluator
+
+import (
+	"slices"
+
+	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// BeginsRequest tells whether the call is the first one that a proxy or an application makes for a request.
+func (e *Evaluation) BeginsRequest() bool {
+	switch {
+	case e.Request.Stage != "":
+		return !e.Request.WasDecidedEarly() && !e.Request.IsRedirected
+	case e.Denial.Detail != "":
+		return true
+	default:
+		return !e.isEnd || slices.ContainsFunc(e.transactions.all, func(tx *transaction) bool {
+			return tx.request.isSet() && !tx.request.hasEnded && !tx.report.isSet() && !tx.release.isSet()
+		})
+	}
+}
+
+// Settlement is what a request has used of a bucket in the end.
+type Settlement struct {
+	Endpoint *limit.Endpoint
+	Key      string
+	// Tokens is positive.
+	Tokens int64
+}
+
+// Settled yields the costs that are final with this call. That of a request with a receipt is final at its end.
+func (e *Evaluation) Settled(yield func(Settlement) bool) {
+	for _, s := range e.settled {
+		if !yield(s) {
+			return
+		}
+	}
+	d := e.Decision
+	for _, tx := range e.transactions.all {
+		op := tx.tokens
+		if op == nil || op.Cost <= 0 || op.Fixed != failure.CauseNone || tx.isOnReceipt || d.Cause == failure.CauseCanceled {
+			continue
+		}
+		fits := op.Result.Allowed || op.HadRoom
+		if d.Cause != failure.CauseNone {
+			fits = d.Allowed
+		}
+		if op.IsCharged(d.Allowed, fits) && !yield(Settlement{op.Endpoint, op.Key, op.Cost}) {
+			return
+		}
+	}
+}

@@ -1,0 +1,198 @@
+package summary
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// maxAnswer is the size of the largest page that is read.
+const maxAnswer = 64 << 20
+
+// Port is the admin port of one replica.
+type Port struct {
+	// Name is the address as it was given or, if that stands for several, the IP address and the port.
+	Name string
+
+	base          string // the URL that paths are added to
+	network, dial string // where to connect, unless they are empty
+}
+
+// errNoPage means that a port answers, but not for that path.
+var errNoPage = errors.New("HTTP 404")
+
+// Get decodes a page of the port.
+func (p Port) Get(ctx context.Context, path string, into any) error {
+	transport := &http.Transport{DisableKeepAlives: true}
+	if p.dial != "" {
+		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, p.network, p.dial)
+		}
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, p.base+path, nil)
+	if err != nil {
+		return err
+	}
+	resp, err := transport.RoundTrip(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		text, _ := io.ReadAll(io.LimitReader(resp.Body, 200)) // Without it, the status is still reported.
+		if err = fmt.Errorf("HTTP %d", resp.StatusCode); resp.StatusCode == http.StatusNotFound {
+			err = errNoPage
+		}
+		return fmt.Errorf("%w: %q", err, strings.TrimSpace(string(text)))
+	}
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxAnswer)).Decode(into); err != nil {
+		return fmt.Errorf("reading %s: %.200s", req.URL.Path, err.Error())
+	}
+	return nil
+}
+
+// ErrNoReplica is for a port that answers with JSON of another kind.
+var ErrNoReplica = errors.New("this is not the admin port of a rate limit service")
+
+// Answer is what a port has answered. Value is valid if Err is nil.
+type Answer[T any] struct {
+	Port  Port
+	Value T
+	Err   error
+}
+
+// Ask calls read for all ports at once, and returns when ctx ends at the latest. An address is host:port, unix:PATH or
+// a URL. A DNS name stands for all its addresses.
+func Ask[T any](ctx context.Context, addresses []string, read func(context.Context, Port) (T, error)) []Answer[T] {
+	answers := make([][]Answer[T], len(addresses))
+	var readers sync.WaitGroup
+	for i, address := range addresses {
+		readers.Go(func() {
+			families, err := expand(ctx, address)
+			if err != nil {
+				answers[i] = []Answer[T]{{Port: Port{Name: address}, Err: err}}
+			}
+			// The IPv6 addresses of a name are those of the same replicas, so they count only if no other one answers.
+			for _, ports := range families {
+				found := askAll(ctx, ports, read)
+				isAnswered := slices.ContainsFunc(found, func(a Answer[T]) bool { return a.Err == nil })
+				if isAnswered || answers[i] == nil {
+					answers[i] = found
+				}
+				if isAnswered {
+					return
+				}
+			}
+		})
+	}
+	readers.Wait()
+	return slices.Concat(answers...)
+}
+
+func askAll[T any](ctx context.Context, ports []Port, read func(context.Context, Port) (T, error)) []Answer[T] {
+	done := make([]chan Answer[T], len(ports))
+	for i, port := range ports {
+		done[i] = make(chan Answer[T], 1)
+		go func() {
+			value, err := read(ctx, port)
+			done[i] <- Answer[T]{port, value, err}
+		}()
+	}
+	answers := make([]Answer[T], len(ports))
+	for i, port := range ports {
+		select {
+		case answers[i] = <-done[i]:
+		case <-ctx.Done(): // Decoding a huge answer does not notice that.
+			answers[i] = Answer[T]{Port: port, Err: ctx.Err()}
+			if len(done[i]) > 0 {
+				answers[i] = <-done[i]
+			}
+		}
+	}
+	return answers
+}
+
+// expand returns the ports of an address: first those of IPv4, and then those of IPv6.
+func expand(ctx context.Context, address string) (families [][]Port, err error) {
+	if path, ok := strings.CutPrefix(address, "unix:"); ok {
+		return [][]Port{{{Name: address, base: "http://localhost", network: "unix", dial: path}}}, nil
+	}
+	base := strings.TrimSuffix(address, "/")
+	if !strings.Contains(base, "://") {
+		base = "http://" + base
+	}
+	u, err := url.Parse(base)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := netip.ParseAddr(u.Hostname()); err == nil || u.Hostname() == "" {
+		return [][]Port{{{Name: address, base: base}}}, nil
+	}
+	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", u.Hostname())
+	if err != nil {
+		return nil, err
+	}
+	slices.SortFunc(ips, netip.Addr.Compare)
+	number := u.Port()
+	if number == "" {
+		number = u.Scheme // The dialer knows the ports of http and https.
+	}
+	families = make([][]Port, 2)
+	for _, ip := range slices.Compact(ips) {
+		dial, family := net.JoinHostPort(ip.Unmap().String(), number), 1
+		if ip.Unmap().Is4() {
+			family = 0
+		}
+		families[family] = append(families[family], Port{Name: dial, base: base, network: "tcp", dial: dial})
+	}
+	for _, ports := range families {
+		if len(ports) == 1 {
+			ports[0].Name = address
+		}
+	}
+	return slices.DeleteFunc(families, func(ports []Port) bool { return ports == nil }), nil
+}
+
+// Fetch reads the summaries of replicas, and adds them up.
+func Fetch(ctx context.Context, addresses []string, q Query) *Service {
+	path := "/summary?" + url.Values{"domain": {q.Domain}, "policy": {q.Policy}}.Encode()
+	return Merge(Ask(ctx, addresses, func(ctx context.Context, p Port) (*Summary, error) {
+		s := new(Summary)
+		switch err := p.Get(ctx, path, s); {
+		case errors.Is(err, errNoPage):
+			return fetchOld(ctx, p)
+		case err == nil && s.Replica.ID == "":
+			return nil, ErrNoReplica
+		default:
+			return s, err
+		}
+	}))
+}
+
+// fetchOld reads what a release without /summary tells in /state. Its summary has no ID.
+func fetchOld(ctx context.Context, p Port) (*Summary, error) {
+	var state struct {
+		Store  string
+		Limits struct{ Enforced, Text, Why string }
+	}
+	if err := p.Get(ctx, "/state", &state); err != nil {
+		return nil, err
+	}
+	if state.Store == "" {
+		return nil, ErrNoReplica
+	}
+	s := new(Summary)
+	if l := state.Limits; l.Enforced != "" && l.Enforced != "yes" {
+		s.Problems = []Problem{{Kind: "not_enforced", Severity: Failure, Title: l.Text, Why: l.Why}}
+	}
+	return s, nil
+}
