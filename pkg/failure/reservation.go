@@ -90,8 +90,18 @@ func (g *Guard) discountReserved(ctx context.Context, p *Plan) {
 		}
 	}
 	for _, op := range p.Operations {
-		if op.isDeniedBesideOthers() && (op.awaitsRefund || g.owesOnlyReserved(ctx, p, op)) {
+		if !op.isDeniedBesideOthers() {
+			continue
+		}
+		if op.awaitsRefund {
 			op.denyBriefly()
+			continue
+		}
+		switch read, isUsedUp := g.findUsedUpLimit(ctx, p, op); {
+		case !isUsedUp:
+			op.denyBriefly()
+		case read.Limit != op.Result.Limit:
+			g.denyForUsage(ctx, p, op, read)
 		}
 	}
 }
@@ -129,9 +139,9 @@ func (op *Operation) readWithoutOthers(limits ...int) limit.Charge {
 	return op.Bucket().Read(limits...).WithNeed(max(0, op.Cost-op.reservedByOthers))
 }
 
-// owesOnlyReserved tells whether all limits that deny op would have room if nothing were reserved. A limit in debt
+// findUsedUpLimit returns the result of a limit that would deny op even if nothing were reserved. A limit in debt
 // denies any read, and its result can hide that of another limit, so the others are read again without it.
-func (g *Guard) owesOnlyReserved(ctx context.Context, p *Plan, op *Operation) bool {
+func (g *Guard) findUsedUpLimit(ctx context.Context, p *Plan, op *Operation) (_ limit.Result, found bool) {
 	unread, results := make([]int, len(op.Limits)), []limit.Result{op.Result}
 	for i := range unread {
 		unread[i] = i
@@ -139,12 +149,12 @@ func (g *Guard) owesOnlyReserved(ctx context.Context, p *Plan, op *Operation) bo
 	for op.fitsWithoutOthers(results[0]) {
 		unread = slices.DeleteFunc(unread, func(i int) bool { return i == results[0].Limit })
 		if len(unread) == 0 {
-			return true
+			return limit.Result{}, false
 		}
 		cause := g.askStore(ctx, p, []limit.Charge{op.readWithoutOthers(unread...)}, results)
 		if cause != CauseNone || results[0].Allowed {
-			return true
+			return limit.Result{}, false
 		}
 	}
-	return false
+	return results[0], true
 }

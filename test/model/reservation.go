@@ -105,10 +105,16 @@ func (m *model) shortenWaits(k call, c *claim, s state) {
 		return
 	}
 	excused := span[int64]{min(c.reserved.low, c.cost), min(c.reserved.high, c.cost)}
+	forUsage := m.waitsWithout(k, *c, c.before, c.reserved)
 	for i, wait := range m.waitsWithout(k, *c, s, excused) {
 		r := &c.readings[i]
-		if c.lacksOnlyReserved {
+		switch {
+		case c.lacksOnlyReserved:
 			wait = times{min(r.wait.low, time.Microsecond), min(r.wait.high, time.Second)}
+		case forUsage[i].high == 0: // This limit lacks only reserved tokens, so another one sets the wait.
+			wait = times{0, min(wait.high, time.Second)}
+		case forUsage[i].low == 0:
+			wait.low = 0
 		}
 		r.wait = wait
 	}

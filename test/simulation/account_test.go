@@ -255,6 +255,9 @@ func (a *account) addUnserved(r record) {
 
 	taken.tokens, taken.reservedUntil = a.Tokens, r.At+a.reservationTime()
 	mayHavePassed := (r.Answer == world.Allowed || r.isAbandoned()) && a.grants(keptPlainCost)
+	if a.Cost == plain && late.to-late.from > 10*time.Second && a.grants(expiredRefund) {
+		taken.refunded.to = never
+	}
 	switch {
 	case a.Cost == plain && (isDeniedByQuotas && a.MaxDelay == 0 || mayHavePassed):
 		taken.refunded, taken.isUnserved = notAtAll, false

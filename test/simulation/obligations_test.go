@@ -37,21 +37,50 @@ func (a *account) checkObligations() {
 
 // checkWait checks that a client who waits as it was told finds room.
 func (a *account) checkWait(r record) {
-	isBrief := r.RetryAfter <= time.Second+a.Jitter
-	if until := r.Answered + r.RetryAfter; a.isUsedUp(r, until) && (!isBrief || !a.mayBeSplit(r) && !a.mayHaveReserved(r)) && !a.isEditedIn(span{0, until}) {
+	reserved, until := a.reservedBeside(r), r.Answered+r.RetryAfter
+	if isBrief := r.RetryAfter <= time.Second+a.Jitter; isBrief && (a.mayBeSplit(r) || reserved > 0) {
+		return
+	}
+	// A token bucket has refilled for the reserved tokens too, and the wait assumes that they come back.
+	if a.Algorithm == tokenBucket && reserved > 0 {
+		until += time.Duration(float64(reserved) / a.redis.tokens.refill * float64(time.Second))
+	}
+	read := r
+	read.At = a.cachedSince(r)
+	if a.isUsedUp(read, until) && !a.isEditedIn(span{0, until}) {
 		a.reportAnswer("short-wait", r, "was told by %s to wait %v, and %s has no room then", r.Policy, r.RetryAfter, a.ID)
 	}
 }
 
-// mayHaveReserved tells whether Redis can hold the reservation of another request when it decides r.
-func (a *account) mayHaveReserved(r record) bool {
-	return a.Cost != plain && a.grants(briefWait) && slices.ContainsFunc(a.records, func(o record) bool {
+// cachedSince returns when the replica can first have learned the denial of r, from a request or from an end.
+func (a *account) cachedSince(r record) time.Duration {
+	if r.Degraded || !a.Cache || !a.grants(cachedDenial) {
+		return r.At
+	}
+	since := a.seen(r).from
+	for _, o := range a.records {
+		if o.hasEnd() && o.EndReplica == r.Replica && o.Settled >= r.At-time.Second {
+			since = min(since, o.Ended)
+		}
+	}
+	return since
+}
+
+// reservedBeside returns the most tokens that other requests can have reserved when Redis decides r.
+func (a *account) reservedBeside(r record) (tokens int64) {
+	if a.Cost == plain || !a.grants(briefWait) {
+		return 0
+	}
+	for _, o := range a.records {
 		until := o.At + a.reservationTime()
 		if end, isSure := a.ending(o); o.hasEnd() && isSure && !o.EndDegraded {
 			until = end.to
 		}
-		return o.index != r.index && o.Answer != world.Denied && span{o.At, until}.overlaps(r.check())
-	})
+		if o.index != r.index && o.Answer != world.Denied && (span{o.At, until}).overlaps(r.check()) {
+			tokens += max(1, a.Tokens)
+		}
+	}
+	return tokens
 }
 
 func (a *account) isEditedIn(s span) bool {
@@ -64,7 +93,7 @@ func (a *account) checkBlockStarts(stored world.Usage) {
 		return
 	}
 	for _, r := range a.records {
-		mayStartLate := r.RetryAfter <= time.Second+a.Jitter && a.mayHaveReserved(r)
+		mayStartLate := r.RetryAfter <= time.Second+a.Jitter && a.reservedBeside(r) > 0
 		if a.isClearDenial(r) && !a.mayBeSplit(r) && !mayStartLate && a.isUsedUp(r, r.Answered) && !a.losesData(span{r.At, never}) {
 			a.reportAnswer("no-block", r, "was denied for usage, and %s has started no block", a.ID)
 		}

@@ -19,7 +19,7 @@ func tolerate(name, sentence string) tolerance {
 
 var (
 	cachedDenial = tolerate("cached-denial",
-		"A replica repeats a denial for up to a second, even after a refund or reset elsewhere.")
+		"A replica repeats a denial and its `retry-after` for up to a second, even after a report, refund or reset elsewhere.")
 	prefetch = tolerate("prefetch",
 		"A replica prefetches at most a sixteenth of the tokens that are left. Other replicas cannot use those for up to 75 ms. "+
 			"The count of a hot key, and its `x-ratelimit-remaining`, can be off by that much. "+
@@ -46,6 +46,8 @@ var (
 		"A report is counted twice if the connection breaks before Redis's reply.")
 	expiredReport = tolerate("expired-report",
 		"A report waits for ten minutes, or until its limits would no longer count it, but at least for ten seconds. After that it is lost.")
+	expiredRefund = tolerate("expired-refund",
+		"The refund of an estimate waits for ten minutes, and that of a plain cost for ten seconds.")
 	expiredReservation = tolerate("expired-reservation",
 		"A reservation becomes usage after one minute for `response_status`, and after ten minutes for other costs.")
 	refundAfterRefill = tolerate("refund-after-refill",
@@ -57,7 +59,7 @@ var (
 	refundAfterReset = tolerate("refund-after-reset",
 		"If such an attempt then costs nothing, its refund can come off a later failure.")
 	lostReset = tolerate("lost-reset",
-		"In an outage, a reset that does not reach Redis refunds only its own estimate. The earlier failures stay counted.")
+		"In an outage, a reset that does not reach Redis refunds only its own estimate. The earlier failures stay counted")
 	twoBlocks = tolerate("two-blocks",
 		"A request can have two such buckets in different slots. Then one of them can be charged briefly, and another request can start a block in that moment.")
 	blockByPeer = tolerate("block-by-peer",
@@ -75,7 +77,7 @@ var (
 	sameTurn = tolerate("same-turn",
 		"If a turn is given back, two later requests can get the same turn.")
 	briefWait = tolerate("brief-wait",
-		"While a reservation is open, a retry after one second can be denied again, and a block can start late.")
+		"While a reservation is open, a retry can be denied again, and a block can start late.")
 	crowdedWindow = tolerate("crowded-window",
 		"More tokens can be late if the key is hot, or if the bucket remembers 57 separate charges.")
 	quotaDenial = tolerate("quota-denial",
@@ -85,7 +87,7 @@ var (
 	restartsEmpty = tolerate("restarts-empty",
 		"If Redis restarts without its data, or evicts a key, those buckets start full, and their blocks and slots are gone.")
 	lostWithReplica = tolerate("lost-with-replica",
-		"A service replica that dies or stops loses what waits in it, and gives back nothing for its open checks.")
+		"A service replica that dies or stops loses what waits in it, and gives back nothing for checks that Redis has not answered.")
 )
 
 func TestTolerances_AreDocumented(t *testing.T) {
