@@ -97,6 +97,8 @@ func (d *Decisions) Execute(ctx context.Context, plan *failure.Plan) failure.Dec
 		d.countOperation(start, ops, i, decided)
 	}
 	switch {
+	case !decided.Allowed && decided.Cause == failure.CauseNone && !isRequest(ops[decided.Governing]):
+		// A usage report has left its bucket in debt. No client sees that answer.
 	case !decided.Allowed:
 		d.logDecision(ops[decided.Governing], decided, "request denied")
 	case decided.ShadowReason != 0:

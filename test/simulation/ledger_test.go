@@ -89,6 +89,7 @@ func judge(s scenario, result world.Result, withheld string) verdict {
 			a.checkObligations()
 		}
 	}
+	l.checkMetrics()
 	return l.verdict
 }
 

@@ -132,6 +132,8 @@ type Result struct {
 	ReadAt time.Duration
 	// Lost is the sum of ratelimit_late_charges_total{result="lost"} over all processes.
 	Lost int
+	// Metrics has the series with labels, added up over the processes that run at the end.
+	Metrics map[string]float64
 	// Trace describes each script call for a reader: time, server, service replica, buckets, charges and reply.
 	Trace []string
 }

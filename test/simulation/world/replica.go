@@ -5,12 +5,14 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/netip"
 	"os"
 	"path/filepath"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -199,12 +201,29 @@ func (r *replica) lateCharges() failure.LateStats {
 	var state struct {
 		Late failure.LateStats `json:"late_charges"`
 	}
+	r.run.must(json.Unmarshal(r.page("/state"), &state))
+	return state.Late
+}
+
+// addMetrics adds the samples of /metrics to sums, by their name and labels.
+func (r *replica) addMetrics(sums map[string]float64) {
+	for line := range strings.Lines(string(r.page("/metrics"))) {
+		series, value, _ := strings.Cut(strings.TrimSpace(line), "} ")
+		if n, err := strconv.ParseFloat(value, 64); err == nil {
+			sums[series+"}"] += n
+		}
+	}
+}
+
+func (r *replica) page(path string) []byte {
 	operator := r.run.network.Host(ipOf(operatorRole, 0, 0))
 	client := http.Client{Transport: &http.Transport{DialContext: operator.DialContext, DisableKeepAlives: true}}
-	response, err := client.Get(fmt.Sprintf("http://%s/state", r.address(adminPort)))
-	if r.run.must(err) {
-		defer response.Body.Close()
-		r.run.must(json.NewDecoder(response.Body).Decode(&state))
+	response, err := client.Get("http://" + r.address(adminPort) + path)
+	if !r.run.must(err) {
+		return nil
 	}
-	return state.Late
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	r.run.must(err)
+	return body
 }

@@ -88,7 +88,7 @@ func newRun(t *testing.T, w *World, h History, withTrace bool) *run {
 }
 
 func (r *run) play() Result {
-	result := Result{Start: start, Records: make([]Record, len(r.history.Requests))}
+	result := Result{Start: start, Records: make([]Record, len(r.history.Requests)), Metrics: map[string]float64{}}
 	for _, replica := range r.replicas {
 		replica.writeFiles(r.history.Files)
 		r.at(-warmUp+time.Duration(replica.index)*7*time.Microsecond, replica.start)
@@ -114,6 +114,7 @@ func (r *run) play() Result {
 	time.Sleep(quietTime)
 	for _, replica := range r.replicas {
 		result.Lost += replica.awaitLateCharges()
+		replica.addMetrics(result.Metrics)
 	}
 	result.Usage, result.ReadAt = r.readUsage()
 	result.Doubts, result.Trace = r.reviewCalls()
