@@ -5,6 +5,7 @@ package deploy_test
 import (
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"net/url"
 	"path/filepath"
 	"strings"
@@ -25,6 +26,9 @@ import (
 const dashboardPolicies = `domain: mesh
 policies:
   - {endpoint_id: e, descriptor: [{key: e}], sliding_window: {limit: 10, window: 1h}, fail_mode: fail_closed}
+  - {endpoint_id: s, descriptor: [{key: s}], sliding_window: {limit: 1, window: 1h}, shadow: true, fail_mode: fail_open}
+  - {endpoint_id: o, descriptor: [{key: o}], sliding_window: {limit: 10, window: 1h}, fail_mode: fail_open}
+  - {endpoint_id: w, match: {path: /w}, token_bucket: {burst: 1, rate: 100/s}, max_delay: 5s, fail_mode: fail_open}
 `
 
 // Every query of the dashboard, and every alert, is run by a real Prometheus on the metrics of two services: one under
@@ -33,8 +37,10 @@ func TestDashboard_ShowsRunningServices(t *testing.T) {
 	run(t, ".", nil, "scripts/needs.sh", "prometheus", "redis-server")
 	dead := kit.Address(t)
 	var services []*lab.Service
-	for _, redis := range []string{labtest.NewSentinel(t, lab.Config{}).URL(), "redis://" + dead} {
-		services = append(services, labtest.NewService(t, lab.ServiceConfig{Policies: dashboardPolicies, Flags: []string{"--redis", redis}}))
+	apis := kit.Addresses(t, 2)
+	for i, redis := range []string{labtest.NewSentinel(t, lab.Config{}).URL(), "redis://" + dead} {
+		flags := []string{"--redis", redis, "--http", apis[i]}
+		services = append(services, labtest.NewService(t, lab.ServiceConfig{Policies: dashboardPolicies, Flags: flags}))
 	}
 	p := newPrometheus(t, services[0].Admin, services[1].Admin)
 	labtest.Eventually(t, "Prometheus has seen both services", func() bool {
@@ -43,10 +49,14 @@ func TestDashboard_ShowsRunningServices(t *testing.T) {
 	for _, s := range services {
 		request(t, s.GRPC, "e", 12)
 		request(t, s.GRPC, "misspelt", 1)
+		request(t, s.GRPC, "s", 2)
+		request(t, s.GRPC, "o", 1)
 	}
+	variables := strings.NewReplacer("$__rate_interval", "1m", "$domain", "mesh", "$policy", ".*")
 	for _, expr := range expressions(t) {
-		expr = strings.ReplaceAll(expr, "$__rate_interval", "1m")
+		expr = variables.Replace(expr)
 		labtest.Eventually(t, "a result of "+expr, func() bool {
+			requestThatMayWait(t, apis[0]) // A quantile needs observations between two scrapes.
 			got := p.query(t, expr)
 			return strings.Contains(got, `"value"`) && !strings.Contains(got, "NaN")
 		})
@@ -122,6 +132,14 @@ func request(t *testing.T, addr, key string, n int) {
 			},
 		})
 	}
+}
+
+func requestThatMayWait(t *testing.T, api string) {
+	t.Helper()
+	const check = `{"domain": "mesh", "can_wait": true, "request": {"method": "GET", "url": "/w"}}`
+	response, err := http.Post("http://"+api+"/v1/check", "application/json", strings.NewReader(check))
+	kit.Check(t, err)
+	response.Body.Close()
 }
 
 // prometheus is a Prometheus with the alerts of deploy/prometheus.
