@@ -3,7 +3,7 @@
 #   docker compose up --build
 #   docker compose run --rm keys token --dir /keys --tenant acme                # prints a token of the tenant acme
 #   curl -i http://127.0.0.1:10000/pdftalk/ingest -H "authorization: Bearer $TOKEN"
-#   docker compose pause redis                                                  # see http://127.0.0.1:9090/ meanwhile
+#   docker compose pause redis                                                  # see http://127.0.0.1:9091/ meanwhile
 #
 # With deploy/compose/ha.env, there are a master, replicas and Sentinels instead, and with cluster.env a Redis Cluster:
 #
@@ -29,6 +29,12 @@ x-replica: &replica {<<: *node, profiles: [ha], entrypoint: [sh, /deploy/redis/n
 x-sentinel: &sentinel {<<: *node, profiles: [ha], entrypoint: [sh, /deploy/redis/node.sh, sentinel]}
 x-cluster: &cluster {<<: *node, profiles: [cluster], entrypoint: [sh, /deploy/redis/node.sh, cluster]}
 
+x-redis-settings: &redis-settings
+  RATELIMIT_REDIS: "${RATELIMIT_REDIS:-redis://redis:6379}"
+  RATELIMIT_REDIS_PASSWORD_FILE: "${RATELIMIT_REDIS_PASSWORD_FILE:-}"
+  RATELIMIT_SENTINEL_USERNAME: "${RATELIMIT_SENTINEL_USERNAME:-}"
+  RATELIMIT_SENTINEL_PASSWORD_FILE: "${RATELIMIT_SENTINEL_PASSWORD_FILE:-}"
+
 services:
   envoy:
     image: envoyproxy/envoy:v1.40.0
@@ -48,11 +54,7 @@ services:
   ratelimit:
     build: {context: ., target: "ratelimit${TARGET_SUFFIX:-}", args: {VERSION: "${VERSION:-unknown}"}}
     command: [serve]
-    environment:
-      RATELIMIT_REDIS: "${RATELIMIT_REDIS:-redis://redis:6379}"
-      RATELIMIT_REDIS_PASSWORD_FILE: "${RATELIMIT_REDIS_PASSWORD_FILE:-}"
-      RATELIMIT_SENTINEL_USERNAME: "${RATELIMIT_SENTINEL_USERNAME:-}"
-      RATELIMIT_SENTINEL_PASSWORD_FILE: "${RATELIMIT_SENTINEL_PASSWORD_FILE:-}"
+    environment: {<<: *redis-settings, RATELIMIT_TOP: "true"}
     ports: ["127.0.0.1:${ADMIN_PORT:-9090}:9090"]
     volumes: ["./envoy/policies:/etc/ratelimit:ro", "service-passwords:/run/passwords:ro"]
     networks: [mesh, store]
@@ -61,6 +63,23 @@ services:
     security_opt: ["no-new-privileges:true"]
     # After SIGTERM, it goes on answering until Envoy has noticed.
     stop_grace_period: 30s
+    restart: unless-stopped
+
+  # The pages for all replicas. The image's RATELIMIT_POLICIES names the policies.
+  console:
+    build: {context: ., target: "ratelimit${TARGET_SUFFIX:-}", args: {VERSION: "${VERSION:-unknown}"}}
+    command: [console, "ratelimit:9090", --listen, "0.0.0.0:9091"]
+    environment: *redis-settings
+    # It has no login, so publish it only on loopback.
+    ports: ["127.0.0.1:${CONSOLE_PORT:-9091}:9091"]
+    volumes: ["./envoy/policies:/etc/ratelimit:ro", "service-passwords:/run/passwords:ro"]
+    # Not on "mesh", where the backends could reach it.
+    networks: [console, store]
+    # The image's health check calls the gRPC port, which the console does not have.
+    healthcheck: {disable: true}
+    read_only: true
+    cap_drop: [ALL]
+    security_opt: ["no-new-privileges:true"]
     restart: unless-stopped
 
   redis:
@@ -78,7 +97,7 @@ services:
       - 256mb
       - --maxmemory-policy
       - volatile-ttl
-      # There is no password, because only the service is on the network "store".
+      # There is no password, because only the service and the console are on the network "store".
       - --protected-mode
       - "no"
     networks: [store]
@@ -144,6 +163,8 @@ services:
 
 networks:
   mesh: {}
+  # A container that is only on an internal network cannot publish a port.
+  console: {}
   store:
     internal: true
     # Set STORE_NET if another network has these addresses.

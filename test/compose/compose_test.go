@@ -38,6 +38,9 @@ func (p *project) decidesAloneAndWithout(t *testing.T) {
 	})
 	p.awaitDecisions(t, p.acme)
 	p.check(t, request{path: "/pdftalk/ingest", token: p.globex, pages: 1}, http.StatusOK)
+	kit.Await(t, wait, "the console to show that limits are enforced", func(ctx context.Context) error {
+		return p.consoleShows(ctx, "/", "Limits are enforced")
+	})
 
 	p.compose(t, "pause", "redis")
 	p.check(t, request{path: "/pdftalk/ingest", token: p.globex, pages: 1}, http.StatusServiceUnavailable)
@@ -59,13 +62,23 @@ func (p *project) awaitDecisions(t *testing.T, token string) {
 	p.check(t, request{path: "/pdftalk/ingest", token: token, pages: 20}, http.StatusTooManyRequests)
 }
 
+// consoleShows looks for text in a page of the console.
+func (p *project) consoleShows(ctx context.Context, path, text string) error {
+	reply, err := kit.Client{URL: p.console}.Try(ctx, path)
+	if err == nil && !strings.Contains(reply.Body, text) {
+		return fmt.Errorf("no %q in %s", text, reply.Body)
+	}
+	return err
+}
+
 // project is docker-compose.yaml with an engine, on ports of this test's own.
 type project struct {
 	engine  *engine
 	command []string
 	root    string
 	env     []string
-	url     string
+	url     string   // of Envoy
+	console string   // its URL
 	options []string // of every compose command
 	// Tokens of tenants.
 	acme, globex string
@@ -73,10 +86,10 @@ type project struct {
 
 func newProject(t *testing.T) *project {
 	t.Helper()
-	addrs := kit.Addresses(t, 2)
-	p := &project{command: composeCommand(t), root: kit.Root(t), url: "http://" + addrs[0]}
+	addrs := kit.Addresses(t, 3)
+	p := &project{command: composeCommand(t), root: kit.Root(t), url: "http://" + addrs[0], console: "http://" + addrs[2]}
 	p.env = append(os.Environ(), "COMPOSE_PROJECT_NAME=ratelimit-test", "EDGE_PORT="+kit.Port(addrs[0]),
-		"ADMIN_PORT="+kit.Port(addrs[1]))
+		"ADMIN_PORT="+kit.Port(addrs[1]), "CONSOLE_PORT="+kit.Port(addrs[2]))
 	p.engine = newEngine(t)
 	if p.engine.host != "" {
 		p.env = append(p.env, "DOCKER_HOST="+p.engine.host)

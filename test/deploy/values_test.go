@@ -84,6 +84,7 @@ redis:
 func TestValues_NewerOnesMayBeAbsent(t *testing.T) {
 	got := render(t, `
 http: null
+console: null
 autoscaling: null
 podLabels: null
 podAnnotations: null
@@ -106,7 +107,7 @@ func TestValues_SchemaRejectsInvalidOnes(t *testing.T) {
 		"podLabels.app=other", "redis.storageclass=fast", "http.port=9090", "autoscaling.minReplicas=0",
 		"policyConfigMaps[0].name=team", "imagePullSecrets={registry}", "extraPolicyPaths={overrides}",
 		"extraContainers[0].name=export", "extraVolumeMounts[0].name=overrides", "teamConfigMaps.a/b=limits",
-		"teamConfigMaps.search=Limits",
+		"teamConfigMaps.search=Limits", "console.enable=true",
 	} {
 		cmd := exec.CommandContext(t.Context(), "../../.cache/bin/helm", "template", chart, "--set", value)
 		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "schema") {

@@ -56,6 +56,11 @@ http:
   port: 8082
   clients: []                              # empty: the same as "clients"
 
+# One more pod, whose pages show all replicas (docs/operate/console.md). It has their policies, Redis, volumes, extra
+# containers and pod settings. Open it with: kubectl port-forward deployment/RELEASE-console 9091
+console:
+  enabled: false
+
 # Set this to your own image: see the project's docs/install/kubernetes.md. The default, ghcr.io/honestlimit/ratelimit
 # in the version of this chart, is not published.
 image: ""

@@ -6,3 +6,125 @@
       {{- end }}
       {{- end }}
 {{- end }}
+
+{{- /* The replicas and the console share the templates below. */}}
+
+{{- /* The fields of a pod that say where it runs and with which rights. */}}
+{{- define "ratelimit.podSettings" }}
+      {{- with .Values.imagePullSecrets }}
+      imagePullSecrets: {{ toJson . }}
+      {{- end }}
+      {{- include "ratelimit.scheduling" .Values }}
+      automountServiceAccountToken: false
+      enableServiceLinks: false            # variables RATELIMIT_... are flags of the service
+      securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
+{{- end }}
+
+{{- /* The image of the container. */}}
+{{- define "ratelimit.image" }}
+        {{- if not .Values.image }}
+        # This image is not published. Replace it with your own: see the project's docs/install/kubernetes.md.
+        {{- end }}
+        image: {{ .Values.image | default (printf "ghcr.io/honestlimit/ratelimit:%s" .Chart.AppVersion) }}
+        {{- with .Values.imagePullPolicy }}
+        imagePullPolicy: {{ . }}
+        {{- end }}
+{{- end }}
+
+{{- /* The arguments that name the policy files. */}}
+{{- define "ratelimit.policyArgs" }}
+        - --policies=/etc/ratelimit
+        {{- range .Values.extraPolicyPaths }}
+        - {{ printf "--policies=%s" . | quote }}
+        {{- end }}
+{{- end }}
+
+{{- /* The arguments that name Redis and its accounts. */}}
+{{- define "ratelimit.redisArgs" }}
+{{- $redis := printf "%s-redis" .Release.Name }}
+        {{- if .Values.redis.url }}
+        - --redis={{ .Values.redis.url }}
+        {{- else }}
+        {{- $host := printf "%s-%%d.%s.%s.svc.cluster.local" $redis $redis .Release.Namespace }}
+        - --redis=sentinel://{{ printf $host 0 }},{{ printf $host 1 }},{{ printf $host 2 }}/mymaster
+        - --redis-username=ratelimit
+        - --redis-password-file=/passwords/redis
+        - --sentinel-username=ratelimit
+        - --sentinel-password-file=/passwords/sentinel
+        {{- end }}
+{{- end }}
+
+{{- /* The resources, the rights and the volume mounts of the container. */}}
+{{- define "ratelimit.containerSettings" }}
+{{- $teams := .Values.teamConfigMaps | default dict }}
+        resources: {{ toJson .Values.resources }}
+        securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+        volumeMounts:
+        - {name: policies, mountPath: /etc/ratelimit}
+        {{- range $i, $directory := keys $teams | sortAlpha }}
+        - {name: policy-team-{{ $i }}, mountPath: /etc/ratelimit/{{ $directory }}}
+        {{- end }}
+        - {name: policy-cache, mountPath: /var/cache/ratelimit}
+        {{- if not .Values.redis.url }}
+        - {name: passwords, mountPath: /passwords}
+        {{- end }}
+        {{- range .Values.secrets }}
+        - {name: {{ . }}, mountPath: /secrets/{{ . }}}
+        {{- end }}
+        {{- range .Values.extraVolumeMounts }}
+        - {{ toJson . }}
+        {{- end }}
+{{- end }}
+
+{{- /* The volumes of the pod. */}}
+{{- define "ratelimit.volumes" }}
+{{- $name := .Release.Name }}
+{{- $redis := printf "%s-redis" .Release.Name }}
+{{- $teams := .Values.teamConfigMaps | default dict }}
+      volumes:
+      {{- if .Values.policyConfigMaps }}
+      # File names begin with the ConfigMap's name, because Kubernetes silently keeps only one of two files with the same name.
+      - name: policies
+        projected:
+          sources:
+          - configMap: {name: {{ $name }}}
+          {{- range $map := .Values.policyConfigMaps }}
+          - configMap:
+              name: {{ quote $map.name }}
+              items:
+              {{- range $map.keys }}
+              - {key: {{ quote . }}, path: {{ printf "%s_%s" $map.name . | quote }}}
+              {{- end }}
+          {{- end }}
+      {{- else }}
+      - {name: policies, configMap: {name: {{ $name }}}}
+      {{- end }}
+      {{- /* Volumes are numbered, because a directory's name need not be a valid name for one. */}}
+      {{- range $i, $directory := keys $teams | sortAlpha }}
+      - {name: policy-team-{{ $i }}, configMap: {name: {{ get $teams $directory | quote }}, optional: true}}
+      {{- end }}
+      - {name: policy-cache, emptyDir: {}}
+      {{- if not .Values.redis.url }}
+      - name: passwords
+        secret:
+          secretName: {{ .Values.redis.passwords | default $redis }}
+          items:
+          - {key: RATELIMIT_REDIS_PASSWORD, path: redis}
+          - {key: RATELIMIT_SENTINEL_PASSWORD, path: sentinel}
+      {{- end }}
+      {{- range .Values.secrets }}
+      - {name: {{ . }}, secret: {secretName: {{ . }}}}
+      {{- end }}
+      {{- range .Values.extraVolumes }}
+      - {{ toJson . }}
+      {{- end }}
+{{- end }}
+
+{{- /* The annotations of the pod. */}}
+{{- define "ratelimit.podAnnotations" }}
+{{- $annotations := dict "checksum/policies" (sha256sum .Values.policies) }}
+{{- /* Without this, older Cluster Autoscalers keep the node of a pod with an emptyDir. */}}
+{{- $evictable := dict "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes" "policy-cache" }}
+      # New policies get new replicas, which is faster than Kubernetes updates their file. With a mistake, the old ones stay.
+      annotations: {{ merge $annotations (.Values.podAnnotations | default dict) $evictable | toJson }}
+{{- end }}

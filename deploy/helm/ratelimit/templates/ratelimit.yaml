@@ -1,13 +1,9 @@
 {{- $name := .Release.Name }}
-{{- $redis := printf "%s-redis" $name }}
 {{- /* With "helm upgrade --reuse-values", values that the installed chart lacks have no defaults. */}}
 {{- $http := .Values.http | default dict }}
 {{- $httpPort := $http.port | default 8082 }}
 {{- $autoscaling := .Values.autoscaling | default dict }}
-{{- $teams := .Values.teamConfigMaps | default dict }}
-{{- $annotations := dict "checksum/policies" (sha256sum .Values.policies) }}
-{{- /* Without this, older Cluster Autoscalers keep the node of a pod with an emptyDir. */}}
-{{- $evictable := dict "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes" "policy-cache" }}
+{{- $console := .Values.console | default dict }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -24,16 +20,9 @@ spec:
   template:
     metadata:
       labels: {{ merge (dict "app" $name) (.Values.podLabels | default dict) | toJson }}
-      # New policies get new replicas, which is faster than Kubernetes updates their file. With a mistake, the old ones stay.
-      annotations: {{ merge $annotations (.Values.podAnnotations | default dict) $evictable | toJson }}
+      {{- include "ratelimit.podAnnotations" . }}
     spec:
-      {{- with .Values.imagePullSecrets }}
-      imagePullSecrets: {{ toJson . }}
-      {{- end }}
-      {{- include "ratelimit.scheduling" .Values }}
-      automountServiceAccountToken: false
-      enableServiceLinks: false            # variables RATELIMIT_... are flags of the service
-      securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
+      {{- include "ratelimit.podSettings" . }}
       topologySpreadConstraints:
       {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
       - topologyKey: {{ . }}
@@ -46,40 +35,25 @@ spec:
       {{- end }}
       containers:
       - name: ratelimit
-        {{- if not .Values.image }}
-        # This image is not published. Replace it with your own: see the project's docs/install/kubernetes.md.
-        {{- end }}
-        image: {{ .Values.image | default (printf "ghcr.io/honestlimit/ratelimit:%s" .Chart.AppVersion) }}
-        {{- with .Values.imagePullPolicy }}
-        imagePullPolicy: {{ . }}
-        {{- end }}
+        {{- include "ratelimit.image" . }}
         args:
         - serve
-        - --policies=/etc/ratelimit
-        {{- range .Values.extraPolicyPaths }}
-        - {{ printf "--policies=%s" . | quote }}
-        {{- end }}
+        {{- include "ratelimit.policyArgs" . }}
         - --grpc=:8081
         - --admin=:9090
         {{- if $http.enabled }}
         - --http=:{{ $httpPort }}
         {{- end }}
-        {{- if .Values.redis.url }}
-        - --redis={{ .Values.redis.url }}
-        {{- else }}
-        {{- $host := printf "%s-%%d.%s.%s.svc.cluster.local" $redis $redis .Release.Namespace }}
-        - --redis=sentinel://{{ printf $host 0 }},{{ printf $host 1 }},{{ printf $host 2 }}/mymaster
-        - --redis-username=ratelimit
-        - --redis-password-file=/passwords/redis
-        - --sentinel-username=ratelimit
-        - --sentinel-password-file=/passwords/sentinel
-        {{- end }}
+        {{- include "ratelimit.redisArgs" . }}
         {{- range .Values.flags }}
         - {{ . | quote }}
         {{- end }}
         env:
         # An older image ignores this variable, but would reject the flag --policy-cache.
         - {name: RATELIMIT_POLICY_CACHE, value: /var/cache/ratelimit/policies}
+        {{- if $console.enabled }}
+        - {name: RATELIMIT_TOP, value: "true"} # for the console's lists of clients
+        {{- end }}
         {{- range .Values.env }}
         - {{ toJson . }}
         {{- end }}
@@ -96,63 +70,11 @@ spec:
         {{- if semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version }}
         lifecycle: {preStop: {sleep: {seconds: 7}}} # A drain does not wait for minReadySeconds.
         {{- end }}
-        resources: {{ toJson .Values.resources }}
-        securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
-        volumeMounts:
-        - {name: policies, mountPath: /etc/ratelimit}
-        {{- range $i, $directory := keys $teams | sortAlpha }}
-        - {name: policy-team-{{ $i }}, mountPath: /etc/ratelimit/{{ $directory }}}
-        {{- end }}
-        - {name: policy-cache, mountPath: /var/cache/ratelimit}
-        {{- if not .Values.redis.url }}
-        - {name: passwords, mountPath: /passwords}
-        {{- end }}
-        {{- range .Values.secrets }}
-        - {name: {{ . }}, mountPath: /secrets/{{ . }}}
-        {{- end }}
-        {{- range .Values.extraVolumeMounts }}
-        - {{ toJson . }}
-        {{- end }}
+        {{- include "ratelimit.containerSettings" . }}
       {{- range .Values.extraContainers }}
       - {{ toJson . }}
       {{- end }}
-      volumes:
-      {{- if .Values.policyConfigMaps }}
-      # File names begin with the ConfigMap's name, because Kubernetes silently keeps only one of two files with the same name.
-      - name: policies
-        projected:
-          sources:
-          - configMap: {name: {{ $name }}}
-          {{- range $map := .Values.policyConfigMaps }}
-          - configMap:
-              name: {{ quote $map.name }}
-              items:
-              {{- range $map.keys }}
-              - {key: {{ quote . }}, path: {{ printf "%s_%s" $map.name . | quote }}}
-              {{- end }}
-          {{- end }}
-      {{- else }}
-      - {name: policies, configMap: {name: {{ $name }}}}
-      {{- end }}
-      {{- /* Volumes are numbered, because a directory's name need not be a valid name for one. */}}
-      {{- range $i, $directory := keys $teams | sortAlpha }}
-      - {name: policy-team-{{ $i }}, configMap: {name: {{ get $teams $directory | quote }}, optional: true}}
-      {{- end }}
-      - {name: policy-cache, emptyDir: {}}
-      {{- if not .Values.redis.url }}
-      - name: passwords
-        secret:
-          secretName: {{ .Values.redis.passwords | default $redis }}
-          items:
-          - {key: RATELIMIT_REDIS_PASSWORD, path: redis}
-          - {key: RATELIMIT_SENTINEL_PASSWORD, path: sentinel}
-      {{- end }}
-      {{- range .Values.secrets }}
-      - {name: {{ . }}, secret: {secretName: {{ . }}}}
-      {{- end }}
-      {{- range .Values.extraVolumes }}
-      - {{ toJson . }}
-      {{- end }}
+      {{- include "ratelimit.volumes" . }}
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -203,6 +125,10 @@ spec:
   # Prometheus. The admin port has no login.
   - ports: [{port: admin}]
     from: [{namespaceSelector: {}, podSelector: {matchLabels: {app.kubernetes.io/name: prometheus}}}]
+  {{- if $console.enabled }}
+  - ports: [{port: admin}]
+    from: [{podSelector: {matchLabels: {app: {{ $name }}-console}}}]
+  {{- end }}
 {{- if $autoscaling.enabled }}
 ---
 apiVersion: autoscaling/v2

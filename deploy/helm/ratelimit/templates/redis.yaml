@@ -123,6 +123,9 @@ spec:
   - from:
     - podSelector: {matchLabels: {app: {{ .Release.Name }}}}
     - podSelector: {matchLabels: {app: {{ $name }}}}
+    {{- if (.Values.console | default dict).enabled }}
+    - podSelector: {matchLabels: {app: {{ .Release.Name }}-console}}
+    {{- end }}
 {{- if not .Values.redis.passwords }}
 ---
 # Made up by the first installation, and kept like the volumes that have them, too. docs/operate/rotation.md says how to change them.
