@@ -75,7 +75,10 @@ func (g *Guard) discountRefunds(p *Plan) {
 		if op.Operation() != limit.Spend || !op.needsStore() || !refunds.wasOpenSince(op.Key, p.began) {
 			continue
 		}
-		g.exhausted.forget(op.Key)
+		// A bucket that was empty before this request stays so until the refund has been made.
+		if since, _ := g.exhausted.emptySince(op.Key); !since.Before(p.began) {
+			g.exhausted.forget(op.Key)
+		}
 		if !op.Result.Allowed && op.Result.RetryAfter != limit.Never {
 			op.denyBriefly()
 		}

@@ -226,6 +226,9 @@ func (a *account) addAllowed(r record) {
 
 	taken.tokens = min(a.Tokens, a.used(r))
 	returned.tokens = a.Tokens - taken.tokens
+	if a.Cost != plain && r.hasEnd() && a.mayBeSkipped(r.Replica, r.check()) { // Its end then charges all.
+		taken.made.to = returned.refunded.to
+	}
 	returned.reservedUntil = r.At + a.reservationTime()
 	taken.reservedUntil = min(returned.reservedUntil, returned.refunded.from)
 	a.redis.tokens.add(taken)

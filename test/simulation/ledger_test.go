@@ -354,12 +354,22 @@ func (a *account) mayAskToWait(r record) bool {
 	until := r.At + r.RetryAfter - time.Second
 	for b, s := range a.sources(r) {
 		usage := b.tokens.without(func(ch charge) bool { return ch.reservedUntil > s.to || a.isKnownAsUnserved(ch, r) })
+		if b == &a.redis && a.mayHaveLostReservations(r) {
+			usage = b.tokens
+		}
 		isUsedUp := a.mayBeFull(usage, r, s, s.from) && a.mayBeFull(b.tokens, r, s, until)
 		if isUsedUp || slices.ContainsFunc(b.blocks, func(block span) bool { return block.overlaps(s) && block.to >= until }) {
 			return true
 		}
 	}
 	return false
+}
+
+// mayHaveLostReservations tells whether a request that ran while Redis lost its data has ended before r.
+func (a *account) mayHaveLostReservations(r record) bool {
+	return a.Cost != plain && a.grants(lostReservation) && slices.ContainsFunc(a.records, func(o record) bool {
+		return o.hasEnd() && o.Ended <= r.Answered && a.losesData(span{o.At, o.Ended})
+	})
 }
 
 // checkBlocksHold checks that Redis allows nothing after an answer that has announced a block.

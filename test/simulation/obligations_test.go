@@ -38,7 +38,7 @@ func (a *account) checkObligations() {
 // checkWait checks that a client who waits as it was told finds room.
 func (a *account) checkWait(r record) {
 	reserved, until := a.reservedBeside(r), r.Answered+r.RetryAfter
-	if isBrief := r.RetryAfter <= time.Second+a.Jitter; isBrief && (a.mayBeSplit(r) || reserved > 0) {
+	if a.isBrief(r) && a.mayBeSplit(r) || a.mayDenyBriefly(r) {
 		return
 	}
 	// A token bucket has refilled for the reserved tokens too, and the wait assumes that they come back.
@@ -50,6 +50,14 @@ func (a *account) checkWait(r record) {
 	if a.isUsedUp(read, until) && !a.isEditedIn(span{0, until}) {
 		a.reportAnswer("short-wait", r, "was told by %s to wait %v, and %s has no room then", r.Policy, r.RetryAfter, a.ID)
 	}
+}
+
+func (a *account) isBrief(r record) bool { return r.RetryAfter <= time.Second+a.Jitter }
+
+// mayDenyBriefly tells whether this policy can have denied r for reserved tokens. The longer wait of another policy
+// hides that.
+func (a *account) mayDenyBriefly(r record) bool {
+	return (a.isBrief(r) || r.Policy != a.ID) && a.reservedBeside(r) > 0
 }
 
 // cachedSince returns when the replica can first have learned the denial of r, from a request or from an end.
@@ -93,7 +101,7 @@ func (a *account) checkBlockStarts(stored world.Usage) {
 		return
 	}
 	for _, r := range a.records {
-		mayStartLate := r.RetryAfter <= time.Second+a.Jitter && a.reservedBeside(r) > 0
+		mayStartLate := a.mayDenyBriefly(r)
 		if a.isClearDenial(r) && !a.mayBeSplit(r) && !mayStartLate && a.isUsedUp(r, r.Answered) && !a.losesData(span{r.At, never}) {
 			a.reportAnswer("no-block", r, "was denied for usage, and %s has started no block", a.ID)
 		}

@@ -86,6 +86,8 @@ var (
 		"A replica uses Redis again within 1.5 s. That time doubles with each outage in quick succession.")
 	restartsEmpty = tolerate("restarts-empty",
 		"If Redis restarts without its data, or evicts a key, those buckets start full, and their blocks and slots are gone.")
+	lostReservation = tolerate("lost-reservation",
+		"If Redis loses its data while a request runs, the end of that request can close the reservation of a later one, whose estimate then counts as usage.")
 	lostWithReplica = tolerate("lost-with-replica",
 		"A service replica that dies or stops loses what waits in it, and gives back nothing for checks that Redis has not answered.")
 )
