@@ -78,6 +78,7 @@ func (c *consoleCmd) Run(s *streams, env environment) error {
 			return fmt.Errorf("--redis: %w", err)
 		}
 		defer closeStore()
+		cfg.Keyspace = redis.Keyspace()
 		cfg.Usage = &usage.Reader{Store: store, Timeout: time.Second, Throttle: usage.NewThrottle(maxLookups)}
 	}
 	return c.serve(ctx, s, console.New(cfg))

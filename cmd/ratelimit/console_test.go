@@ -172,7 +172,7 @@ func TestConsole_IsNotGreenAfterARejectedEdit(t *testing.T) {
 
 func TestConsole_LooksUpAClient(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 1, "")
+	f := newFleet(t, 1, "globex\tGlobex\racme\tAcme Inc\rsk-1\tInitech\r")
 	f.send(21, "/ocr", "acme", 0)
 	f.send(1, "/chat", "acme", 70)
 	f.send(2, "/login", "acme", 0)
@@ -186,6 +186,10 @@ func TestConsole_LooksUpAClient(t *testing.T) {
 		}},
 		{url.Values{"client": {"plan=pro tenant=globex"}}, []string{"is within its limits", "0 of 20"}},
 		{url.Values{"client": {"2001:db8::99"}}, []string{"is denied by login", "is blocked for another 60 min", `client: "2001:db8::/64"`}},
+		{url.Values{"client": {"Acme Inc"}}, []string{"Acme Inc is denied by ocr", "Replace VALUE"}},
+		{url.Values{"client": {"acme plan=pro"}}, []string{"This cannot be looked up"}},
+		{url.Values{"client": {"tenant=acme, plan=pro"}}, []string{"This cannot be looked up"}},
+		{url.Values{"client": {"tenant=Initech"}}, []string{"This cannot be looked up"}},
 		{url.Values{"client": {"abuser"}}, []string{"It is on a denylist.", "Edit the override at", "mesh.yaml:18"}},
 		{url.Values{"client": {"tennant=acme"}}, []string{"No policy applies", "Add tenant=VALUE"}},
 		{url.Values{"request": {"GET /ocr"}, "headers": {"x-tenant: acme"}}, []string{"This request is denied by ocr", "20 of 20"}},
@@ -196,6 +200,15 @@ func TestConsole_LooksUpAClient(t *testing.T) {
 	if allowed := f.send(21, "/ocr", "globex", 0); allowed != 20 {
 		t.Errorf("after its look-up, a client is allowed %d requests, want 20", allowed)
 	}
+}
+
+func TestConsole_ReadsNoUsageFromAnotherKeyspace(t *testing.T) {
+	t.Parallel()
+	f, address := newFleet(t, 1, ""), kit.Address(t)
+	args := []string{"console", "--listen", address, "--policies", f.dir, "--redis", f.redis + "/3", f.replicas[0].Admin}
+	f.url = "http://" + address
+	kit.AwaitReady(t, kit.Start(t, lab.Command{Path: os.Args[0], Args: args, Env: program()}), lab.HTTPOK(f.url+"/healthz"))
+	f.shows("/lookup", url.Values{"client": {"acme"}}, "The usage is not known", "The replicas use database 0")
 }
 
 // The remedies are copied as they stand, for a name that YAML, a shell and HTML would each misread.

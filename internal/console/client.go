@@ -58,7 +58,7 @@ func coverClient(domain *policy.Domain, given keys) (covered []evaluator.Coverag
 			users = append(users[:listRows], fmt.Sprintf("%d more", more))
 		}
 		unchecked = append(unchecked,
-			fmt.Sprintf("what depends on %s in %s. Add %[1]s=VALUE", key, strings.Join(users, ", ")))
+			fmt.Sprintf("what depends on %s in %s. Add %[1]s=VALUE, and write every key so", key, strings.Join(users, ", ")))
 	}
 	return covered, unchecked
 }

@@ -44,6 +44,8 @@ type Config struct {
 	// Usage and Names can be nil.
 	Usage *usage.Reader
 	Names *Names
+	// Keyspace is the one that Usage reads, in the words of summary.Store.
+	Keyspace string
 }
 
 //go:embed *.gohtml style.css refresh.js

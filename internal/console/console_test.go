@@ -33,7 +33,7 @@ func replica(tb testing.TB, pages map[string]string) string {
 
 func healthy(id, version string) map[string]string {
 	return map[string]string{"/summary": fmt.Sprintf(`{"replica": {"id": %q, "host": %[1]q}, "policy_version": %q, "steps": 12,
-		"store": {"name": "Redis", "servers": [{}]}, "trend": {"requests": [7, 3]}}`, id, version)}
+		"store": {"name": "Redis", "servers": [{}], "keyspace": "0"}, "trend": {"requests": [7, 3]}}`, id, version)}
 }
 
 func show(addresses ...string) string {
@@ -58,10 +58,15 @@ func TestOverview_SaysWhatIsWrongWithAReplica(t *testing.T) {
 		"older":          {map[string]string{"/state": `{"store": "Redis"}`}, []string{"<h1>An older release runs on 1 of 2 replicas"}},
 		"older, without Redis": {
 			map[string]string{"/state": `{"store": "Redis", "limits": {"enforced": "no", "text": "it is gone"}}`},
-			[]string{"<h1>It is gone", "2 problems need you"},
+			[]string{"<h1>It is gone, on 1 of 2 replicas", "2 problems need you"},
+		},
+		"no Redis": {
+			map[string]string{"/summary": `{"replica": {"id": "b", "host": "b"}, "policy_version": "v1"}`},
+			[]string{"<h1>The replicas do not share their counts", "no Redis: b"},
 		},
 		"nonsense": {
 			map[string]string{"/summary": strings.ReplaceAll(`{"replica": {"id": "b", "host": "@"}, "steps": -5, "policy_version": "v1",
+				"store": {"keyspace": "0"},
 				"problems": [{"severity": "@", "title": "@", "page": "@", "details": ["@"]}], "latency": {"-1": -1},
 				"trend": {"requests": [-9000000000000000000], "denied": [9000000000000000000]},
 				"domains": [{"name": "@", "policies": [{"endpoint_id": "@", "last_minute": {"requests": -1, "denied": 5}}]}],

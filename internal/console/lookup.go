@@ -62,6 +62,9 @@ func (h *handler) showLookup(w http.ResponseWriter, r *http.Request) {
 	case q.Client+q.Request+q.Descriptor == "":
 	case set == nil:
 		p.Verdict = "No policies are loaded yet: every request gets an error"
+	case q.Request+q.Descriptor == "" && !who.HasLabel && h.Names.isMixed(q.Client):
+		p.Verdict = "This cannot be looked up"
+		p.Reason = "Type one value or label alone, or else only pairs between spaces, like tenant=acme plan=pro."
 	case set.Domain(q.Domain) == nil:
 		p.Verdict = "This domain is not configured: all its requests are allowed."
 	default:
@@ -96,20 +99,24 @@ func (h *handler) answer(ctx context.Context, p *lookupPage, domain *policy.Doma
 		}
 		return
 	}
-	found, whyNot := h.readUsage(ctx, covered)
+	found, whyNot := h.readUsage(ctx, covered, p.Store.Keyspace)
 	if whyNot != "" {
 		p.Unchecked = append(p.Unchecked, "usage and blocks. "+whyNot)
 	}
 	p.judge(domain, who, covered, found)
 }
 
-// readUsage returns one policy for each of covered, or nil and the reason.
-func (h *handler) readUsage(ctx context.Context, covered []evaluator.Coverage) (found []usage.Policy, whyNot string) {
+// readUsage returns one policy for each of covered, or nil and the reason. The keyspace is that of the replicas.
+func (h *handler) readUsage(
+	ctx context.Context, covered []evaluator.Coverage, keyspace string,
+) (found []usage.Policy, whyNot string) {
 	switch {
 	case h.IsReplica:
 		return nil, "ratelimit console and ratelimit bucket show them"
 	case h.Usage == nil:
 		return nil, "Start the console with --redis"
+	case keyspace != "" && keyspace != h.Keyspace:
+		return nil, fmt.Sprintf("The replicas use %s, but the console reads %s", keyspace, h.Keyspace)
 	}
 	ctx, cancel := context.WithTimeout(ctx, usagePatience)
 	defer cancel()
@@ -130,7 +137,7 @@ func (p *lookupPage) judge(domain *policy.Domain, who Client, covered []evaluato
 	if found == nil {
 		p.Verdict, p.Tone, p.Reason = "The usage is not known", "warn", "These limits apply, and none of them always denies."
 	}
-	hasQuota, isDenied := false, false
+	hasQuota, isDeniedByOwn := false, false
 	rows := make([][]limitRow, len(covered))
 	for i := range covered {
 		var used *usage.Policy
@@ -147,9 +154,15 @@ func (p *lookupPage) judge(domain *policy.Domain, who Client, covered []evaluato
 			continue
 		}
 		p.Rows = append(rows[i], p.Rows...)
-		if !isDenied || c.Listed() == policy.Deny {
-			p.Verdict, p.Tone, p.Reason = who.Name+" is denied by "+rows[i][0].Policy, "denied", rows[i][first].Reason
-			p.Remedies, isDenied = remedies(domain, c, who.HasLabel, p.Now), true
+		if isDeniedByOwn && c.Listed() != policy.Deny {
+			continue
+		}
+		p.Verdict, p.Tone, p.Reason = who.Name+" is denied by "+rows[i][0].Policy, "denied", rows[i][first].Reason
+		p.Remedies = remedies(domain, c, who.HasLabel, p.Now)
+		// A limit that all clients share is the verdict only if none of the client's own denies it.
+		_, open := entriesOf(c.Policy)
+		if isDeniedByOwn = len(open) > 0 || c.Listed() == policy.Deny; !isDeniedByOwn {
+			p.Reason += " This policy treats all clients alike, and only for the requests that it matches."
 		}
 	}
 }

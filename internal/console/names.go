@@ -1,8 +1,11 @@
 package console
 
 import (
+	"bytes"
 	"cmp"
+	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -64,8 +67,11 @@ func (n *Names) load() error {
 	if err != nil {
 		return err
 	}
+	if bytes.IndexByte(text, 0) >= 0 {
+		return fmt.Errorf("%s seems to be UTF-16: save it as UTF-8", n.path)
+	}
 	n.modified, n.clients, n.hashes = info.ModTime(), nil, nil
-	for line := range strings.Lines(strings.TrimPrefix(string(text), "\ufeff")) {
+	for line := range strings.Lines(strings.ReplaceAll(strings.TrimPrefix(string(text), "\ufeff"), "\r", "\n")) {
 		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
 			continue
 		}
@@ -115,6 +121,22 @@ func (n *Names) labelled(label string) (Client, bool) {
 		}
 	}
 	return Client{}, false
+}
+
+// isMixed tells whether a text has pairs beside a bare value, a comma or a label. Its buckets would be those of nobody.
+func (n *Names) isMixed(text string) bool {
+	words, given := strings.Fields(text), parseKeys(text)
+	if len(given) == 1 {
+		return len(words) > 1 && strings.Contains(text, "=")
+	}
+	for i, pair := range given[1:] {
+		c, isLabel := n.labelled(pair.Value)
+		isOwnKey := isLabel && slices.ContainsFunc(c.keys, func(e policy.Entry) bool { return e.Value == pair.Value })
+		if isLabel && !isOwnKey || i < len(words)-1 && strings.HasSuffix(pair.Value, ",") {
+			return true
+		}
+	}
+	return false
 }
 
 // entriesOf returns a descriptor that p matches, and the entries in it whose values are the client's to choose.

@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"net/http"
 	"slices"
@@ -51,6 +52,9 @@ func (h *handler) showOverview(w http.ResponseWriter, r *http.Request) {
 	o := overview{page: h.newPage(r, summary.Query{}), Tone: "good"}
 	if o.Title = "Limits are enforced"; len(o.Problems) > 0 {
 		o.Title, o.Tone = chart.Capital(o.Problems[0].Title), tone(cmp.Or(o.Problems[0].Severity, summary.Failure))
+		if some := len(o.Problems[0].Replicas); some > 0 {
+			o.Title += fmt.Sprintf(", on %d of %d replicas", some, len(o.Members))
+		}
 	}
 	o.Requests = summary.Sum(o.Trend.Requests, summary.MinuteSteps)
 	o.Denied = summary.Sum(o.Trend.Denied, summary.MinuteSteps)

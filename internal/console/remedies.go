@@ -45,8 +45,13 @@ func remedies(domain *policy.Domain, c *evaluator.Coverage, hidesKeys bool, now 
 	for _, e := range entries {
 		words = append(words, e.Key+"="+e.Value)
 	}
+	var replace string
+	if hidesKeys && when != nil {
+		replace = " Replace VALUE with the client's key, which this page does not show."
+	}
 	reset := remedy{
-		Title: "Reset its usage", Advice: "If that was an accident. It also ends a block. Set the two variables first.",
+		Title:  "Reset its usage",
+		Advice: "If that was an accident. It also ends a block. Set the two variables first." + replace,
 		Text: `ratelimit bucket --policies "$policies" --redis "$redis" --reset \` + "\n  " +
 			describe.ShellWords(append([]string{"--domain", domain.Name(), "--"}, words...)),
 	}
@@ -56,7 +61,7 @@ func remedies(domain *policy.Domain, c *evaluator.Coverage, hidesKeys bool, now 
 	}
 	return []remedy{{
 		Title:  "Raise its limits for an hour",
-		Advice: "Choose the numbers, and add this to the policies as zz-incident.yaml.",
+		Advice: "Choose the numbers, and add this to the policies as zz-incident.yaml. It ends no block." + replace,
 		Text: fmt.Sprintf("domain: %s\noverrides:\n  - policy: %s\n    when: {%s}\n    limits: {%s}\n    until: %s",
 			yamlText(domain.Name()), yamlText(c.Policy.Endpoint.ID), strings.Join(when, ", "), doubled(c),
 			now.Add(time.Hour).Format(time.RFC3339)),

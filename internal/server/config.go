@@ -1,6 +1,7 @@
 package server
 
 import (
+	"fmt"
 	"net"
 	"time"
 
@@ -107,4 +108,9 @@ type Deployment struct {
 	NAT map[string]string
 	// KeyPrefix is put before every key. Default: none.
 	KeyPrefix string
+}
+
+// Keyspace names the keys that d uses in its Redis. Processes with different ones do not see each other's counts.
+func (d *Deployment) Keyspace() string {
+	return fmt.Sprintf("database %d, key prefix %q", d.URL.DB, d.KeyPrefix)
 }

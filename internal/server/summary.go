@@ -62,6 +62,9 @@ func (s *Server) summary(q summary.Query) *summary.Summary {
 		Steps:   recent.Steps, Trend: recent.Trend("", ""), Latency: recent.Latency(), Denials: recent.Denials(state.Denials),
 		Top: s.topLists(q), Store: describeStore(&state),
 	}
+	if len(sum.Store.Servers) > 0 {
+		sum.Store.Keyspace = s.cfg.Store.Redis.Keyspace()
+	}
 	sum.Checks, sum.WithoutRedis, _ = recent.Checks(summary.MinuteSteps)
 	for _, g := range state.Proxies.Stale {
 		sum.Proxies.Stale += g.Count

@@ -192,7 +192,10 @@ func fetchOld(ctx context.Context, p Port) (*Summary, error) {
 	}
 	s := new(Summary)
 	if l := state.Limits; l.Enforced != "" && l.Enforced != "yes" {
-		s.Problems = []Problem{{Kind: "not_enforced", Severity: Failure, Title: l.Text, Why: l.Why}}
+		s.Problems = []Problem{{
+			Kind: "not_enforced", Severity: Failure, Title: l.Text, Why: l.Why,
+			Remedy: "Open the admin port of that replica, whose page has the remedy.",
+		}}
 	}
 	return s, nil
 }

@@ -253,7 +253,12 @@ func (s *Service) addDisagreements(counted []*Summary, silent, old []string) {
 		Why:    "A client gets other limits from each. That is normal for a minute after an edit.",
 		Remedy: "Check that the same files have reached every replica.",
 	})
-	add(len(counted) > 1 && len(s.Store.Servers) == 0, Problem{
+	stores := differences(counted, func(r *Summary) string { return cmp.Or(r.Store.Keyspace, "no Redis") })
+	add(stores != nil, Problem{
+		Kind: "other_stores", Severity: Failure, Title: "the replicas do not share their counts", Details: stores,
+		Why: "A client gets its limit more than once.", Remedy: "Give them the same --redis and --redis-key-prefix.",
+	})
+	add(stores == nil && len(counted) > 1 && len(s.Store.Servers) == 0, Problem{
 		Kind: "no_shared_store", Title: "each replica counts on its own",
 		Why: "A client gets its limit from each of them.", Remedy: "Start the replicas with --redis.",
 	})

@@ -95,8 +95,9 @@ type Store struct {
 	State    string   `json:"state"`
 	Severity Severity `json:"severity,omitempty"`
 	Note     string   `json:"note,omitempty"`
-	// Servers is empty if the counts are in memory.
-	Servers []Server `json:"servers"`
+	// Servers and Keyspace, which names the database and the key prefix, are empty if the counts are in memory.
+	Servers  []Server `json:"servers"`
+	Keyspace string   `json:"keyspace,omitempty"`
 }
 
 // Server is a Redis server.
