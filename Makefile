@@ -34,7 +34,7 @@ WAITING := -shuffle=on -p 4 -parallel 4
 RACE    := GORACE=atexit_sleep_ms=0 $(TEST) -race -shuffle=on
 # The race detector runs the product's own tests a second time. The gate has the packages in which the goroutines of
 # requests meet. SEQUENTIAL are those with one goroutine, which it would only slow down.
-CONCURRENT := ./internal/coalesce ./internal/intake ./internal/proxies ./internal/redis/... ./internal/rlqs ./internal/server ./internal/telemetry \
+CONCURRENT := ./internal/intake ./internal/proxies ./internal/redis/... ./internal/rlqs ./internal/server ./internal/telemetry \
               ./internal/top ./pkg/emergency ./pkg/failure ./pkg/memstore ./pkg/rls
 SEQUENTIAL := ./internal/chart ./internal/match ./internal/tools/generate ./internal/tools/lint ./internal/tools/yamledit \
               ./internal/yamlfile ./pkg/limit ./pkg/policy

@@ -36,9 +36,6 @@ type backlog struct {
 	lastShed time.Time // the end of the last interval in which calls were shed or late
 }
 
-// calls returns the number of calls in flight.
-func (b *backlog) calls() int64 { return b.arrived.Load() + b.running.Load() }
-
 // willMissDeadline tells whether a call that arrives now should be shed.
 func (b *backlog) willMissDeadline(ctx context.Context) bool {
 	if b.perSecond.Load() == 0 {
@@ -46,7 +43,7 @@ func (b *backlog) willMissDeadline(ctx context.Context) bool {
 	}
 	now := time.Now()
 	b.tick(now)
-	perSecond, ahead := b.perSecond.Load(), b.calls()
+	perSecond, ahead := b.perSecond.Load(), b.arrived.Load()+b.running.Load()
 	deadline, ok := ctx.Deadline()
 	if !ok || perSecond == 0 || ahead <= minCalls {
 		return false

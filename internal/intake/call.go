@@ -15,15 +15,12 @@ import (
 	"google.golang.org/grpc/encoding"
 	_ "google.golang.org/grpc/encoding/gzip" // Envoy's google_grpc client can compress its calls.
 	"google.golang.org/grpc/status"
-
-	"github.com/honestlimit/ratelimit/internal/coalesce"
 )
 
 // Call is one unary call.
 type Call struct {
 	conn     *connection
 	stream   stream
-	member   *coalesce.Member
 	deadline time.Time // the client's; zero if it has none
 	prefix   [prefix]byte
 
@@ -43,7 +40,6 @@ func Begin(ctx context.Context) *Call {
 	}
 	c := calls.Get().(*Call)
 	c.conn, c.stream = conn, grpc.ServerTransportStreamFromContext(ctx).(stream) // CheckGRPC has tried this.
-	c.member = coalesce.MemberOf(ctx)
 	c.deadline, _ = ctx.Deadline()
 	conn.intake.backlog.begin()
 	return c
@@ -218,9 +214,8 @@ func (c *Call) IfUnheard(undo func()) {
 
 func (c *Call) isLate(now time.Time) bool { return !c.deadline.IsZero() && !now.Before(c.deadline) }
 
-// Done releases the memory of the call, and the calls of its group that wait for it.
+// Done releases the memory of the call.
 func (c *Call) Done() {
-	c.member.Leave()
 	now := time.Now()
 	c.conn.intake.backlog.end(now, c.isShed, c.isLate(now))
 	c.conn.intake.held.Add(-c.held)

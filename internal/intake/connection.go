@@ -13,9 +13,6 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/tap"
-
-	"github.com/honestlimit/ratelimit/internal/coalesce"
-	"github.com/honestlimit/ratelimit/internal/rawio"
 )
 
 const (
@@ -29,8 +26,6 @@ const (
 	// maxOtherCalls bounds the calls of other methods on one connection: health checks, reflection and RLQS. A sidecar in
 	// front of the service puts up to that many on one connection.
 	maxOtherCalls = 1024
-	// maxGrouped is the number of calls in flight up to which new ones join a group. With more, batches are large anyway.
-	maxGrouped = 64
 )
 
 // ServerOptions returns the options of a gRPC server whose method, such as /package.Service/Method, reads its calls
@@ -42,14 +37,10 @@ func (in *Intake) ServerOptions(method string, security credentials.TransportCre
 		grpc.StaticStreamWindowSize(defaultWindow),
 		grpc.StaticConnWindowSize(connWindow),
 		grpc.InTapHandle(func(ctx context.Context, info *tap.Info) (context.Context, error) {
-			if info.FullMethodName != method {
-				return ctx, connectionOf(ctx).admitOther(ctx)
+			if info.FullMethodName == method {
+				return in.admit(ctx, info.Header)
 			}
-			ctx, err := in.admit(ctx, info.Header)
-			if err != nil || in.backlog.calls() > maxGrouped {
-				return ctx, err
-			}
-			return connectionOf(ctx).groups.Add(ctx), nil
+			return ctx, connectionOf(ctx).admitOther(ctx)
 		}),
 	}
 }
@@ -63,7 +54,6 @@ type connection struct {
 	large  *semaphore.Weighted
 	others atomic.Int64
 	resets resets
-	groups coalesce.Reader
 }
 
 // connectionOf returns nil if the call has not come through an Intake.
@@ -95,10 +85,6 @@ type handshake struct {
 // ServerHandshake announces the window, which gRPC has no option to lower. Its own SETTINGS frame follows, and leaves
 // the window out because that is the default.
 func (h handshake) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	c := &connection{intake: h.intake, large: semaphore.NewWeighted(MaxMessage)}
-	if h.Info().SecurityProtocol == "tls" || rawio.SocketOf(raw) == nil { // Otherwise scanningSocket ends the groups.
-		raw = groupingConn{raw, &c.groups}
-	}
 	conn, info, err := h.TransportCredentials.ServerHandshake(raw)
 	if err != nil {
 		return nil, nil, err
@@ -107,18 +93,6 @@ func (h handshake) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo
 	if err != nil {
 		return nil, nil, err
 	}
-	c.AuthInfo = info
+	c := &connection{AuthInfo: info, intake: h.intake, large: semaphore.NewWeighted(MaxMessage)}
 	return scanning(conn, c), c, nil
-}
-
-// groupingConn ends a group of calls before each read. It lies below TLS, from which gRPC reads frame by frame.
-type groupingConn struct {
-	net.Conn
-	groups *coalesce.Reader
-}
-
-// Read implements net.Conn.
-func (c groupingConn) Read(b []byte) (int, error) {
-	c.groups.EndGroup()
-	return c.Conn.Read(b)
 }

@@ -12,7 +12,7 @@
 // A call gets an error only if it would miss its deadline anyway, because Envoy treats a timeout like an error.
 //
 //	intake.go      the settings, and what happens when the headers of a call arrive
-//	connection.go  the options of the gRPC server, and the memory and the groups of calls of one connection
+//	connection.go  the options of the gRPC server, and the memory of one connection
 //	call.go        reads a message, within the memory
 //	grace.go       lets a call be read after its client has gone
 //	backlog.go     sheds calls if there is too little CPU

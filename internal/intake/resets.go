@@ -136,7 +136,6 @@ type scanningSocket struct {
 // ReadOnReady is the method by which gRPC reads, if a connection has it. A gRPC that did not would call Read, which
 // only takes more memory.
 func (s *scanningSocket) ReadOnReady(size int, pool mem.BufferPool) (*[]byte, int, error) {
-	s.of.groups.EndGroup()
 	s.of.intake.pace()
 	s.pool, s.size = pool, size
 	err := s.raw.Read(s.read)

@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/coalesce"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
@@ -30,9 +29,6 @@ const (
 	plainLimits = 16
 	// slotsPerLimit is how many taken slots of a concurrency limit cost Redis as much time as one more limit.
 	slotsPerLimit = 50
-	// minToCoalesce is the time that a call must have left to wait for its group. That wait, even with a timer that is a
-	// millisecond late, then fits into the tenth of the budget that watch.patience leaves.
-	minToCoalesce = 15 * time.Millisecond
 )
 
 // queued is a call in the queue.
@@ -123,12 +119,7 @@ func (q *queue) push(c *failure.Call) failure.Cause {
 	}
 	q.lines[class].add(entry)
 	q.count++
-	if member := coalesce.MemberOf(c.Context); c.Deadline.Sub(entry.since) >= minToCoalesce {
-		member.Wake(q.wake)
-	} else {
-		member.Leave()
-		q.signal()
-	}
+	q.signal()
 	return failure.CauseNone
 }
 

@@ -9,7 +9,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/honestlimit/ratelimit/internal/coalesce"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
@@ -27,27 +26,6 @@ func TestQueue_ABatchIsWhatHasArrivedAndWaitsForNothing(t *testing.T) {
 			}
 		}
 	})
-}
-
-func TestQueue_ACallWaitsForItsGroupOnlyIfItHasTime(t *testing.T) {
-	for left, wantsWait := range map[time.Duration]bool{failure.DefaultBudget: true, 5 * time.Millisecond: false} {
-		synctest.Test(t, func(t *testing.T) {
-			q, reader := newQueue(queueSize), new(coalesce.Reader)
-			first, last := reader.Add(t.Context()), reader.Add(t.Context())
-			reader.EndGroup()
-			q.push(&failure.Call{Context: first, Deadline: time.Now().Add(left)})
-			if waits := len(q.wake) == 0; waits != wantsWait {
-				t.Fatalf("with %v left, waiting is %t, want %t", left, waits, wantsWait)
-			}
-			if !wantsWait {
-				<-q.wake
-			}
-			q.push(&failure.Call{Context: last, Deadline: time.Now().Add(failure.DefaultBudget)})
-			if len(q.wake) == 0 {
-				t.Errorf("after a call with %v left, the last call has woken no worker", left)
-			}
-		})
-	}
 }
 
 // call returns a request with so many buckets, whose caller waits for so long.
