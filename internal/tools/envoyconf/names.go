@@ -32,6 +32,9 @@ func ShadowPrefix(stage match.Stage, rules ShadowRules) string {
 	return "ratelimit_" + string(stage) + "_" + string(rules)
 }
 
+// UndecidedPattern is the regular expression for the OutageNote of a request that needs the outage filters.
+func UndecidedPattern(s match.Stage) string { return string(s) + ":(" + match.Refused + ")?" }
+
 // OutageAction names the action of the composite filter that has the outage filters.
 const OutageAction = "ratelimit_outage_rules"
 

@@ -95,5 +95,6 @@ func (s *stage) isUndecidedByNote() (filters []string, predicate string) {
 	return []string{noting(s.suffix()+".mark", "Notes whether the service has decided.", []string{entry})},
 		fmt.Sprintf(`single_predicate:
   input: {name: mark, typed_config: {"@type": %sFilterStateInput, key: %s}}
-  value_match: {safe_regex: {google_re2: {}, regex: "%s:(%s)?"}}`, networkInputs, state.name, s.name, match.Refused)
+  value_match: {safe_regex: {google_re2: {}, regex: %q}}`,
+			networkInputs, state.name, envoyconf.UndecidedPattern(s.name))
 }

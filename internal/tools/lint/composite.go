@@ -7,6 +7,7 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 )
 
@@ -40,6 +41,26 @@ func (l *linter) wrappedSettings(r *route) {
 		if isWrapper && (config != nil || isDisabled) && strings.Contains(typeOf(f), envoyconf.OutageAction) {
 			l.warn("filter-name/composite", r.name, "Envoy ignores its typed_per_filter_config for "+stage+
 				".fail_open, because that filter is inside "+f.GetName())
+		}
+	}
+}
+
+// wrapperCondition finds a composite filter that no longer tests for the mark of its stage. It can skip the outage
+// filters although they are intact.
+func (l *linter) wrapperCondition(of *listener, s stage) {
+	for _, f := range s.behind {
+		if l.wrappers[f] || !strings.Contains(typeOf(f), envoyconf.OutageAction) {
+			continue
+		}
+		l.wrappers[f] = true
+		text := protojson.MarshalOptions{UseProtoNames: true}.Format(f)
+		has := func(word string) bool { return strings.Contains(text, `"`+word+`"`) }
+		isNegated := has("not_matcher") || has("notMatcher")
+		testsMetadata := isNegated && has(s.name.MarkKey()) && has(match.Decided)
+		testsNote := !isNegated && has(envoyconf.UndecidedPattern(s.name))
+		if !testsMetadata && !testsNote {
+			l.fail("generated", of.name, "the matcher of "+f.GetName()+" does not test whether the service has decided, "+
+				"so requests can pass without a limit in an outage")
 		}
 	}
 }

@@ -126,6 +126,13 @@ func TestRun_FindsSettingsOfARouteThatACompositeFilterHides(t *testing.T) {
 	finds(t, "generated again, so that the setting holds", set, file, "no-fallback")
 }
 
+func TestRun_FindsACompositeFilterThatSkipsTheOutageRules(t *testing.T) {
+	set := load(t, bothModes)
+	files := generatedFor(t, set, 40)
+	finds(t, "another mark", set, edited(t, files["edge"], "prefix: decided", "prefix: refused"), "generated")
+	finds(t, "another note", set, edited(t, files["istio"], "late:(refused)?", "late:refused"), "generated")
+}
+
 // rearranged returns a file in which change has edited each list of filters, or of patches that add them. It gets the
 // position of the filter whose name ends with a suffix.
 func rearranged(t *testing.T, file, suffix string, change func(list []any, i int) []any) (changed string) {

@@ -42,6 +42,8 @@ import (
 	"strings"
 	"time"
 
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+
 	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/internal/tools/report"
 	"github.com/honestlimit/ratelimit/pkg/failure"
@@ -75,6 +77,7 @@ func Run(cfg Config) (Report, error) {
 	l := &linter{
 		config: newConfig(),
 		set:    cfg.Policies, budget: cmp.Or(cfg.Budget, failure.DefaultBudget), sent: map[*policy.Policy]bool{},
+		wrappers: map[*hcmv3.HttpFilter]bool{},
 		compared: map[generation]map[limit.FailMode]string{}, hashes: map[*policy.Domain]string{},
 		reports: map[*proxies.Manifest]proxies.Report{}, escapes: map[*policy.Domain][]escape{},
 	}
