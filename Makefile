@@ -246,7 +246,7 @@ $(BIN)/kube-router:
 
 # PEER=/path/to/ratelimit measures envoyproxy/ratelimit in the same rounds, and RELEASE=/path/to/ratelimit an earlier release in the floods.
 # BENCH_FLAGS='-only headline' measures less. '-only flood' is bursts, overload and bystander; '-subject this' floods one service.
-bench: build ## Measure latency, throughput, outages and floods (13 minutes) into docs/internals/benchmarks.md
+bench: build ## Measure latency, throughput, outages and floods (20 minutes) into docs/internals/benchmarks.md
 	scripts/needs.sh redis-server
 	@$(GO) -C tools build -o $(abspath $(BIN))/bench ./bench && exec $(BIN)/bench $(BENCH_FLAGS)
 

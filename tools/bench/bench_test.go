@@ -26,6 +26,15 @@ func TestFigures_RatioComparesWithinRounds(t *testing.T) {
 	}
 }
 
+func TestRows_ARoundIncludesItsCostliestTurn(t *testing.T) {
+	var rounds, turns rows
+	turns.row("a")[totalCPU] = []float64{1, 1, 10}
+	rounds.addMeans(&turns)
+	if got := rounds.row("a")[totalCPU]; !slices.Equal(got, []float64{4}) {
+		t.Errorf("the rounds are %v, want one of 4", got)
+	}
+}
+
 func TestRows_TableShowsMedians(t *testing.T) {
 	r := &rows{}
 	r.row("one").add("a", 1234.5)

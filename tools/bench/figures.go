@@ -80,6 +80,19 @@ func (r *rows) row(name string) figures {
 	return r.by[name]
 }
 
+// addMeans adds one round with the means of its turns. Medians would leave out rare work, such as garbage collection.
+func (r *rows) addMeans(turns *rows) {
+	for _, name := range turns.names {
+		for column, values := range turns.by[name] {
+			sum := 0.0
+			for _, v := range values {
+				sum += v
+			}
+			r.row(name).add(column, sum/float64(len(values)))
+		}
+	}
+}
+
 // table shows medians.
 func (r *rows) table(columns ...string) string {
 	t := pages.NewTable(append([]string{""}, columns...)...)

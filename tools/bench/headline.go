@@ -60,8 +60,10 @@ func (b *bench) headline(ctx context.Context) (string, error) {
 	parts := pages.NewTable("", envoyCPU, serviceCPU, redisCPU, "shares, %")
 	var loaded, serial rows
 	for _, c := range comparisons() {
-		if err := b.compare(ctx, c, &loaded, &serial); err != nil {
-			return "", err
+		for range 2 * b.rounds {
+			if err := b.compare(ctx, c, &loaded, &serial); err != nil {
+				return "", err
+			}
 		}
 		peer, serialPeer := loaded.by[c.peer.name], serial.by[c.peer.name]
 		for _, k := range c.ours {
@@ -83,8 +85,10 @@ func shares(f figures) string {
 	return fmt.Sprintf("%.0f/%.0f/%.0f", envoy/percent, service/percent, redis/percent)
 }
 
-// compare runs many short rounds, so that a change in the machine's speed affects all services alike.
+// compare adds one round. It starts new processes, because two Envoys with the same configuration can differ by 5 %.
+// They take many short turns, so that a change in the machine's speed affects all of them alike.
 func (b *bench) compare(ctx context.Context, c comparison, loaded, serial *rows) error {
+	const turns = 20
 	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: concurrency}}
 	defer client.CloseIdleConnections()
 	prepare := func(s *subject) error {
@@ -97,12 +101,16 @@ func (b *bench) compare(ctx context.Context, c comparison, loaded, serial *rows)
 		}
 		return s.sendFor(ctx, client, concurrency, b.duration/2, figures{})
 	}
-	return b.inTurns(ctx, b.withPeer(c.peer, c.ours...), 4*b.rounds, prepare, func(s *subject) error {
-		if err := s.sendFor(ctx, client, concurrency, b.duration/3, loaded.row(s.name)); err != nil {
+	var loadedTurns, serialTurns rows
+	err := b.inTurns(ctx, b.withPeer(c.peer, c.ours...), turns, prepare, func(s *subject) error {
+		if err := s.sendFor(ctx, client, concurrency, b.duration/turns, loadedTurns.row(s.name)); err != nil {
 			return err
 		}
-		return s.sendFor(ctx, client, 1, b.duration/6, serial.row(s.name))
+		return s.sendFor(ctx, client, 1, b.duration/turns/3, serialTurns.row(s.name))
 	})
+	loaded.addMeans(&loadedTurns)
+	serial.addMeans(&serialTurns)
+	return err
 }
 
 // checkBuckets returns an error unless each request of a new client adds the Redis keys of all rules that apply.

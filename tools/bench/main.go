@@ -72,7 +72,7 @@ func run(ctx context.Context, args []string) error {
 	b := &bench{peer: os.Getenv("PEER"), release: os.Getenv("RELEASE")}
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	flags.StringVar(&b.binary, "binary", ".cache/bin/ratelimit", "the ratelimit program to measure")
-	flags.IntVar(&b.rounds, "rounds", 5, "number of rounds; throughput has twice as many, and headline four times")
+	flags.IntVar(&b.rounds, "rounds", 5, "number of rounds; doubled for headline and throughput, tripled for overload")
 	flags.DurationVar(&b.duration, "duration", 2*time.Second, "scales the length of each measurement")
 	only := flags.String("only", strings.Join(names, ","), "sections to measure; flood stands for "+floodSections)
 	flags.StringVar(&b.subject, "subject", "", "flood only one service (this, peer or release), and leave the page alone")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"slices"
@@ -19,6 +20,8 @@ const (
 	sentRate     = "sent/s"
 	inTimeRate   = "decided in time/s"
 	inTimeShare  = "decided in time, % of capacity"
+	inTimeWorst  = "worst round, %"
+	inTimeBest   = "best round, %"
 	normalAfter  = "normal again after, s"
 	normalWorst  = "normal again after, worst round"
 	// If these two add up to nearly all of their cores, the figures are not about the service.
@@ -26,11 +29,17 @@ const (
 	redisBusy     = "Redis, % of a core"
 )
 
-// overload offers each service more than it can decide.
+// overload offers each service more than it can decide. It needs many rounds: if the machine is fast while the
+// capacity is measured and slow afterwards, the service gets far more than intended.
 func (b *bench) overload(ctx context.Context) (string, error) {
 	r := &rows{}
-	for range b.rounds {
-		for _, k := range b.floodKinds() {
+	kinds := b.floodKinds()
+	for _, k := range kinds {
+		r.row(k.name) // The table keeps this order.
+	}
+	for range 3 * b.rounds {
+		for _, i := range rand.Perm(len(kinds)) {
+			k := kinds[i]
 			k.env = append(k.env, "GOMAXPROCS=1")
 			if err := b.withSubject(ctx, k, func(s *subject) error {
 				measure := func() error { return b.overloadOnce(ctx, s, r.row(k.name)) }
@@ -41,10 +50,12 @@ func (b *bench) overload(ctx context.Context) (string, error) {
 		}
 	}
 	for _, f := range r.by {
+		f.add(inTimeWorst, slices.Min(f[inTimeShare]))
+		f.add(inTimeBest, slices.Max(f[inTimeShare]))
 		f.add(normalWorst, slices.Max(f[normalAfter]))
 	}
 	fmt.Println(r.table(sentRate, inTimeRate, normalWorst, generatorBusy, redisBusy))
-	return r.table(capacityRate, inTimeShare, normalAfter), nil
+	return r.table(capacityRate, inTimeShare, inTimeWorst, inTimeBest, normalAfter), nil
 }
 
 func (b *bench) overloadOnce(ctx context.Context, s *subject, f figures) error {
