@@ -9,7 +9,7 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// WindowRemedy is the remedy for Windows that waiting uploads can use up. GatewayWindowRemedy is that in Envoy Gateway.
+// The remedies for a connection window that is too small, in Envoy and in Envoy Gateway.
 const (
 	WindowRemedy        = "raise initial_connection_window_size in http2_protocol_options, or lower max_concurrent_streams"
 	GatewayWindowRemedy = "raise http2.initialConnectionWindowSize in its ClientTrafficPolicy, " +
@@ -39,7 +39,7 @@ func (w Windows) or(d Windows) Windows {
 	return Windows{cmp.Or(w.Stream, d.Stream), cmp.Or(w.Connection, d.Connection), cmp.Or(w.MaxStreams, d.MaxStreams)}
 }
 
-// Problem says whose waiting uploads can use up the connection window, and is empty if there is no such policy.
+// Problem returns a warning if uploads that wait for max_delay can use up the connection window, and otherwise "".
 //
 // Envoy buffers one stream window of a waiting request. The client can then send up to another one, which stays charged
 // to the connection. With Envoy's default, few uploads are that large, so it is not reported.

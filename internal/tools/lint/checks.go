@@ -145,7 +145,7 @@ type linter struct {
 
 	// These keep work that would be the same for many routes or listeners.
 	compared map[generation]map[limit.FailMode]string
-	wrappers map[*hcmv3.HttpFilter]bool // that wrapperCondition has checked
+	matchers map[*hcmv3.HttpFilter]bool // the composite filters whose matcher has been checked
 	hashes   map[*policy.Domain]string
 	reports  map[*proxies.Manifest]proxies.Report
 	escapes  map[*policy.Domain][]escape

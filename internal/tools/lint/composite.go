@@ -11,11 +11,16 @@ import (
 	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 )
 
+// wrapsOutageFilters tells whether f is the generated composite filter that has the outage filters.
+func wrapsOutageFilters(f *hcmv3.HttpFilter) bool {
+	return strings.Contains(typeOf(f), envoyconf.OutageAction)
+}
+
 // unwrapOutageFilters lists the outage filters of a generated composite filter behind it, so that the checks read both
 // forms alike. They get its name, because a route can switch them off only together.
 func unwrapOutageFilters(filters []*hcmv3.HttpFilter) (all []*hcmv3.HttpFilter) {
 	for _, f := range filters {
-		if !strings.Contains(typeOf(f), envoyconf.OutageAction) {
+		if !wrapsOutageFilters(f) {
 			all = append(all, f)
 			continue
 		}
@@ -38,21 +43,21 @@ func (l *linter) wrappedSettings(r *route) {
 	for _, f := range r.filters {
 		stage, isWrapper := strings.CutSuffix(f.GetName(), ".fail_closed")
 		config, isDisabled := r.own(stage + ".fail_open")
-		if isWrapper && (config != nil || isDisabled) && strings.Contains(typeOf(f), envoyconf.OutageAction) {
+		if isWrapper && (config != nil || isDisabled) && wrapsOutageFilters(f) {
 			l.warn("filter-name/composite", r.name, "Envoy ignores its typed_per_filter_config for "+stage+
 				".fail_open, because that filter is inside "+f.GetName())
 		}
 	}
 }
 
-// wrapperCondition finds a composite filter that no longer tests for the mark of its stage. It can skip the outage
-// filters although they are intact.
-func (l *linter) wrapperCondition(of *listener, s stage) {
+// compositeMatcher finds a composite filter that no longer tests for the mark of its stage. Envoy may then skip the
+// outage filters inside it.
+func (l *linter) compositeMatcher(of *listener, s stage) {
 	for _, f := range s.behind {
-		if l.wrappers[f] || !strings.Contains(typeOf(f), envoyconf.OutageAction) {
+		if l.matchers[f] || !wrapsOutageFilters(f) {
 			continue
 		}
-		l.wrappers[f] = true
+		l.matchers[f] = true
 		text := protojson.MarshalOptions{UseProtoNames: true}.Format(f)
 		has := func(word string) bool { return strings.Contains(text, `"`+word+`"`) }
 		isNegated := has("not_matcher") || has("notMatcher")

@@ -88,7 +88,7 @@ func (l *linter) generated(r *route) {
 		l.delays(r, s, where)
 		l.end(r, s, where)
 		l.replyHeaders(r, s, where)
-		l.wrapperCondition(r.listener, s)
+		l.compositeMatcher(r.listener, s)
 		l.outageFilters(r, s, where, l.stale(r.listener, s, stages))
 	}
 }

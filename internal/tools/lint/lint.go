@@ -77,7 +77,7 @@ func Run(cfg Config) (Report, error) {
 	l := &linter{
 		config: newConfig(),
 		set:    cfg.Policies, budget: cmp.Or(cfg.Budget, failure.DefaultBudget), sent: map[*policy.Policy]bool{},
-		wrappers: map[*hcmv3.HttpFilter]bool{},
+		matchers: map[*hcmv3.HttpFilter]bool{},
 		compared: map[generation]map[limit.FailMode]string{}, hashes: map[*policy.Domain]string{},
 		reports: map[*proxies.Manifest]proxies.Report{}, escapes: map[*policy.Domain][]escape{},
 	}
