@@ -68,12 +68,18 @@ var client = &http.Client{Timeout: 10 * time.Second}
 
 // get returns the status of a request, 0 if there is no answer. With the chart, only one of a tenant fails closed.
 func (s *site) get(tenant string) int {
+	status, _ := s.send(tenant)
+	return status
+}
+
+// send is like get, but also returns why there is no answer.
+func (s *site) send(tenant string) (int, error) {
 	var headers []string
 	if tenant != "" {
 		headers = append(headers, "x-tenant: "+tenant)
 	}
-	reply, _ := kit.Client{URL: "http://" + s.envoy + ":10000", HTTP: client}.Try(context.Background(), "/", headers...)
-	return reply.Status
+	reply, err := kit.Client{URL: "http://" + s.envoy + ":10000", HTTP: client}.Try(context.Background(), "/", headers...)
+	return reply.Status, err
 }
 
 // awaitStatus waits until so many requests in a row get a status that they have been at all replicas.
@@ -130,6 +136,7 @@ func (s *site) scene(t *testing.T, name string, visitors []visitor, play func(t 
 func (s *site) visit(t *testing.T, v visitor) (stop func()) {
 	var requests sync.WaitGroup
 	var mu sync.Mutex
+	var firstError sync.Once
 	statuses, tick, done := map[int]int{}, time.Tick(interval), make(chan struct{})
 	requests.Go(func() {
 		for {
@@ -139,7 +146,10 @@ func (s *site) visit(t *testing.T, v visitor) (stop func()) {
 			case <-tick:
 			}
 			requests.Go(func() {
-				status := s.get(v.tenant())
+				status, err := s.send(v.tenant())
+				if err != nil {
+					firstError.Do(func() { t.Logf("%s: the first error: %v", v.name, err) })
+				}
 				mu.Lock()
 				defer mu.Unlock()
 				statuses[status]++

@@ -45,8 +45,9 @@ func envoyGateway(t *testing.T) {
 // generatedPatches follows the guide from its Install to its Uninstall. Another test has the namespace of the service.
 func (s *site) generatedPatches(t *testing.T, chart string, others []visitor) {
 	dir := t.TempDir()
+	// With before_auth, a request can wait for the timeout twice. That must fit well into the timeout of the client.
 	ours := strings.NewReplacer(excerpt.GatewayChart, chart, "-n ratelimit", "-n limits",
-		"generate envoy-gateway", "generate envoy-gateway --service ratelimit.limits.svc.cluster.local:8081 --timeout 5s")
+		"generate envoy-gateway", "generate envoy-gateway --service ratelimit.limits.svc.cluster.local:8081 --timeout 3s")
 	commands := func(e excerpt.Excerpt) string {
 		return `cd ` + dir + `; URL=http://` + s.envoy + `:10000/address PROXIES=1
 			POD=$(k get pods --selector app.kubernetes.io/name=envoy -o name)
