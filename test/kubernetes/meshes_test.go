@@ -3,11 +3,16 @@
 package kubernetes_test
 
 import (
+	"context"
+	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/honestlimit/ratelimit/test/excerpt"
+	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 func envoyGateway(t *testing.T) {
@@ -34,11 +39,11 @@ func envoyGateway(t *testing.T) {
 	})
 	s.scene(t, "ChangeLimit", others, func(t *testing.T) {
 		s.run(t, `sed 's/requests: 10, unit: Second/requests: 1, unit: Year/' deploy/envoy-gateway/limit.yaml | kubectl apply -f -`)
-		s.awaitOneEach(t)
+		s.awaitLimit(t, 1)
 	})
 	s.scene(t, "RedisAway", others, func(t *testing.T) {
 		s.run(t, `kubectl delete deployment/redis --namespace redis --cascade=foreground`)
-		s.awaitOneEach(t)
+		s.awaitLimit(t, 1)
 	})
 }
 
@@ -65,7 +70,7 @@ func (s *site) generatedPatches(t *testing.T, chart string, others []visitor) {
 		// Helm ignores --version for a chart in a directory.
 		s.run(t, commands(excerpt.GatewayEnablePatches)+`grep -x "version: $installed" `+chart+"/Chart.yaml")
 		s.run(t, commands(excerpt.GatewayObjects)+commands(excerpt.GatewayClusters)+commands(excerpt.GatewayGenerate))
-		s.awaitOneEach(t)
+		s.awaitLimit(t, 1)
 		s.run(t, commands(excerpt.GatewayLint))
 		if got := s.run(t, commands(excerpt.GatewayRequests)); !strings.HasPrefix(got, "200\n") || !strings.HasSuffix(got, "\n429") {
 			t.Errorf("the requests of the guide get %q", got)
@@ -76,12 +81,18 @@ func (s *site) generatedPatches(t *testing.T, chart string, others []visitor) {
 			"kubectl annotate pods -n limits --all touched=yes # The kubelet then updates their files immediately.")
 		awaitPath(t, "/blocked-now", "429")
 	})
-	for _, outage := range [][2]string{{"RedisDown", "redis -n redis"}, {"ServiceDown", "ratelimit -n limits"}} {
-		s.scene(t, outage[0], others, func(t *testing.T) {
-			s.run(t, "kubectl scale --replicas 0 deployment/"+outage[1])
+	for _, outage := range []struct {
+		name, deployment string
+		allowed          int
+	}{
+		{"RedisDown", "redis -n redis", 2}, // Each of the two replicas allows the whole limit.
+		{"ServiceDown", "ratelimit -n limits", 1},
+	} {
+		s.scene(t, outage.name, others, func(t *testing.T) {
+			s.run(t, "kubectl scale --replicas 0 deployment/"+outage.deployment)
 			awaitPath(t, "/closed", "503")
-			s.awaitOneEach(t)
-			s.run(t, "kubectl scale --replicas 1 deployment/"+outage[1])
+			s.awaitLimit(t, outage.allowed)
+			s.run(t, "kubectl scale --replicas 1 deployment/"+outage.deployment)
 			awaitPath(t, "/closed", "200")
 		})
 	}
@@ -95,14 +106,22 @@ func (s *site) generatedPatches(t *testing.T, chart string, others []visitor) {
 	})
 }
 
-// awaitOneEach waits until the second request of each tenant is refused.
-func (s *site) awaitOneEach(t *testing.T) {
+// awaitLimit waits until 20 new tenants in a row are allowed at first, and denied after at most so many requests.
+func (s *site) awaitLimit(t *testing.T, allowed int) {
 	t.Helper()
-	s.awaitStatus(t, func() string {
-		tenant := newTenant()
-		s.get(tenant)
-		return tenant
-	}, http.StatusTooManyRequests)
+	kit.Await(t, 3*time.Minute, fmt.Sprint("a limit of ", allowed), func(context.Context) error {
+		for range 20 {
+			tenant, statuses := newTenant(), make([]int, allowed+1)
+			for i := range statuses {
+				statuses[i] = s.get(tenant)
+			}
+			if statuses[0] != http.StatusOK || !slices.Contains(statuses, http.StatusTooManyRequests) {
+				time.Sleep(interval)
+				return fmt.Errorf("statuses %v", statuses)
+			}
+		}
+		return nil
+	})
 }
 
 // The API server takes our files by the real CRDs, and refuses them with a misspelt field.
