@@ -93,7 +93,7 @@ node() {
 	ip address add "10.77.0.$n/24" dev eth0
 	ip route add default via $control
 	for other in 1 2 3; do [ $other = "$n" ] || ip route add 10.244.$other.0/24 via 10.77.0.$other; done
-	# Connections to a deleted pod always time out. Otherwise most would fail early, by an ICMP error.
+	# Drop packets to deleted pods without an ICMP error, so that connections to them always time out.
 	ip route add blackhole "10.244.$n.0/24"
 	echo 1 >/proc/sys/net/ipv4/ip_forward
 

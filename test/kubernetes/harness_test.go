@@ -85,11 +85,22 @@ func (s *site) send(tenant string) (int, error) {
 // awaitStatus waits until so many requests in a row get a status that they have been at all replicas.
 func (s *site) awaitStatus(t *testing.T, tenant func() string, want int) {
 	t.Helper()
-	kit.Await(t, 3*time.Minute, fmt.Sprint("status ", want), func(context.Context) error {
-		for range 8 {
-			if got := s.get(tenant()); got != want {
+	awaitInARow(t, 8, fmt.Sprint("status ", want), func() error {
+		if got := s.get(tenant()); got != want {
+			return fmt.Errorf("status %d", got)
+		}
+		return nil
+	})
+}
+
+// awaitInARow waits until check succeeds n times in a row.
+func awaitInARow(t *testing.T, n int, what string, check func() error) {
+	t.Helper()
+	kit.Await(t, 3*time.Minute, what, func(context.Context) error {
+		for range n {
+			if err := check(); err != nil {
 				time.Sleep(interval)
-				return fmt.Errorf("status %d", got)
+				return err
 			}
 		}
 		return nil

@@ -3,16 +3,13 @@
 package kubernetes_test
 
 import (
-	"context"
 	"fmt"
 	"net/http"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/honestlimit/ratelimit/test/excerpt"
-	"github.com/honestlimit/ratelimit/test/kit"
 )
 
 func envoyGateway(t *testing.T) {
@@ -50,7 +47,7 @@ func envoyGateway(t *testing.T) {
 // generatedPatches follows the guide from its Install to its Uninstall. Another test has the namespace of the service.
 func (s *site) generatedPatches(t *testing.T, chart string, others []visitor) {
 	dir := t.TempDir()
-	// With before_auth, a request can wait for the timeout twice. That must fit well into the timeout of the client.
+	// With before_auth, a request makes two calls. So keep --timeout well below half of client.Timeout.
 	ours := strings.NewReplacer(excerpt.GatewayChart, chart, "-n ratelimit", "-n limits",
 		"generate envoy-gateway", "generate envoy-gateway --service ratelimit.limits.svc.cluster.local:8081 --timeout 3s")
 	commands := func(e excerpt.Excerpt) string {
@@ -106,19 +103,16 @@ func (s *site) generatedPatches(t *testing.T, chart string, others []visitor) {
 	})
 }
 
-// awaitLimit waits until 20 new tenants in a row are allowed at first, and denied after at most so many requests.
+// awaitLimit waits until each new tenant gets 200 for its first request, and 429 within allowed+1 requests.
 func (s *site) awaitLimit(t *testing.T, allowed int) {
 	t.Helper()
-	kit.Await(t, 3*time.Minute, fmt.Sprint("a limit of ", allowed), func(context.Context) error {
-		for range 20 {
-			tenant, statuses := newTenant(), make([]int, allowed+1)
-			for i := range statuses {
-				statuses[i] = s.get(tenant)
-			}
-			if statuses[0] != http.StatusOK || !slices.Contains(statuses, http.StatusTooManyRequests) {
-				time.Sleep(interval)
-				return fmt.Errorf("statuses %v", statuses)
-			}
+	awaitInARow(t, 20, fmt.Sprint("a limit of ", allowed), func() error {
+		tenant, statuses := newTenant(), make([]int, allowed+1)
+		for i := range statuses {
+			statuses[i] = s.get(tenant)
+		}
+		if statuses[0] != http.StatusOK || !slices.Contains(statuses, http.StatusTooManyRequests) {
+			return fmt.Errorf("statuses %v", statuses)
 		}
 		return nil
 	})
