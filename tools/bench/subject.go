@@ -124,9 +124,9 @@ func (b *bench) withPeer(peer kind, kinds ...kind) []kind {
 	return append(kinds, peer)
 }
 
-// inTurns starts and prepares the services. Then it measures each once a round, in shuffled order.
+// inTurns starts and prepares the services. Then they take turns at being measured, in shuffled order.
 func (b *bench) inTurns(
-	ctx context.Context, kinds []kind, rounds int, prepare, measure func(*subject) error,
+	ctx context.Context, kinds []kind, turns int, prepare, measure func(*subject) error,
 ) (err error) {
 	var subjects []*subject
 	defer func() {
@@ -144,7 +144,7 @@ func (b *bench) inTurns(
 			return errors.Join(fmt.Errorf("%s: %w", s.name, err), s.server.Exited())
 		}
 	}
-	for range rounds {
+	for range turns {
 		for _, i := range rand.Perm(len(subjects)) {
 			if err := measure(subjects[i]); err != nil {
 				return fmt.Errorf("%s: %w", subjects[i].name, err)
