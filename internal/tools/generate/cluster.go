@@ -14,6 +14,9 @@ import (
 // them may use one connection, because an Envoy that stops opens no other for the releases of its slots.
 const maxCalls = 65536
 
+// lookupFamily resolves the service's name to IPv6 addresses only if it has no others.
+const lookupFamily = "V4_PREFERRED"
+
 // callsCluster is the one that the filters call. Envoy resets the calls of a cluster that it replaces, but not those
 // that have only passed through it. So the cluster of the service can change under traffic, and this text never may.
 var callsCluster = fmt.Sprintf(`name: %s # Never changes, so that no call fails when the other cluster does.
@@ -29,7 +32,7 @@ circuit_breakers: {thresholds: [{max_retries: 65536}]}`, envoyconf.Calls, extens
 // only for SERVING, so a replica that is starting gets no calls, and neither does an older one that drains.
 // Without alt_stat_name, Envoy would take the part of the name after the dot for a part of each metric's name.
 func (c *chain) serviceCluster() string {
-	discovery := "STRICT_DNS\ndns_lookup_family: V4_PREFERRED"
+	discovery := "STRICT_DNS\ndns_lookup_family: " + lookupFamily
 	if _, err := netip.ParseAddr(c.cfg.Host); err == nil {
 		discovery = "STATIC"
 	}
@@ -77,10 +80,15 @@ common_lb_config: {healthy_panic_threshold: {value: 0}}`,
 // balancer returns the field that chooses a replica for each call: the one that a header names, if the policies need
 // that, and otherwise any. With round robin, one of two replicas could get all checks and the other all usage reports.
 func (c *chain) balancer() string {
-	if !proxies.NeedsEndsBack(c.included) {
-		return "lb_policy: RANDOM"
+	if proxies.NeedsEndsBack(c.included) {
+		return namedReplica
 	}
-	return fmt.Sprintf(`load_balancing_policy: # While Redis is down, the end of a request returns to its replica.
+	return anyReplica
+}
+
+const anyReplica = "lb_policy: RANDOM"
+
+var namedReplica = fmt.Sprintf(`load_balancing_policy: # While Redis is down, the end of a request returns to its replica.
   policies:
   - typed_extension_config:
       name: envoy.load_balancing_policies.override_host
@@ -92,4 +100,3 @@ func (c *chain) balancer() string {
           - typed_extension_config:
               name: envoy.load_balancing_policies.random
               typed_config: {"@type": %[1]sload_balancing_policies.random.v3.Random}`, extensions, match.ReplicaHeader)
-}

@@ -42,6 +42,7 @@
 //	into.go         which listeners get the filters, and where in them
 //	remove.go       takes out what into.go has inserted
 //	installed.go    what earlier runs have inserted, and the cluster that describes it
+//	settings.go     which settings of the user's in that cluster stay, and the warning for the others
 //	resources.go    the listeners and clusters of a bootstrap, LDS or CDS file
 //	topology.go     which listeners pass requests to which others
 //	userfilters.go  which filters of the user's authenticate, and what they do to headers

@@ -157,8 +157,8 @@ func manifestIn(header *yaml.Node) *proxies.Manifest {
 	return m
 }
 
-// intoClusters adds the clusters. The user's settings in them stay, and so do the manifests of listeners that this run
-// has not edited.
+// intoClusters adds the clusters. The user's settings in them stay or cause a warning. The manifests of listeners that
+// this run has not edited stay too.
 func (g *Generator) intoClusters(f *envoyFile) error {
 	clusters, err := f.editClusters()
 	if err != nil {
@@ -200,47 +200,11 @@ func (c *chain) replaceCluster(f *envoyFile, old, cluster *yaml.Node) {
 		unset(cluster, "lb_policy")
 		set(cluster, "load_balancing_policy", balancer)
 	}
+	c.warnOfReplacedSettings(cluster, old)
 	headers := healthHeaders(cluster)
 	headers.Content = append(headers.Content, kept...)
 	cluster.HeadComment = old.HeadComment
 	*old = *cluster
-}
-
-// keepSettings copies what a user may set in the generated cluster: TLS, the name in statistics, the stream limit and
-// the circuit breakers.
-func keepSettings(cluster, old *yaml.Node) {
-	for _, name := range []string{"transport_socket", "alt_stat_name"} {
-		if value := get(old, name); value != nil {
-			set(cluster, name, value)
-		}
-	}
-	for _, limit := range findAll(old, "max_concurrent_streams") {
-		if limit.Value != "128" { // Release 0.4.0 has generated that value.
-			set(findAll(cluster, "http2_protocol_options")[0], "max_concurrent_streams", limit)
-		}
-	}
-	if breakers := get(old, "circuit_breakers"); breakers != nil && breakers.Kind == yaml.MappingNode {
-		completeThresholds(ensureList(breakers, "thresholds"), findAll(cluster, "thresholds")[0])
-		set(cluster, "circuit_breakers", breakers)
-	}
-}
-
-// completeThresholds adds the generated values that a list of thresholds lacks. Calls have the default priority, and
-// Envoy reads only the first entry for that.
-func completeThresholds(thresholds, generated *yaml.Node) {
-	i := slices.IndexFunc(thresholds.Content, func(t *yaml.Node) bool {
-		priority := strings.ToUpper(getText(t, "priority"))
-		return t.Kind == yaml.MappingNode && slices.Contains([]string{"", "DEFAULT", "0"}, priority)
-	})
-	if i < 0 {
-		thresholds.Content = append(thresholds.Content, generated)
-		return
-	}
-	for field := range slices.Chunk(generated.Content, 2) {
-		if name, value := field[0].Value, field[1]; get(thresholds.Content[i], name) == nil {
-			set(thresholds.Content[i], name, value)
-		}
-	}
 }
 
 // editClusters returns the list of clusters, for a caller that changes its content.
