@@ -34,12 +34,18 @@ var (
 	KubernetesAnswer   = phrase(kubernetes, "HTTP/1.1 200 OK\nx-ratelimit-remaining: 19\n")
 
 	EnvoyAwaitClusters = block(envoy, "sh", "healthy", "localhost:9901")
-	EnvoyAwaitDrain    = block(envoy, "sh", "draining", "localhost:9901")
+	EnvoyAwaitDrain    = block(envoy, "sh", "draining", "localhost:9901", "ENVOY_ADMIN")
+	EnvoyServeMTLS     = block(envoy, "sh", "--grpc-client-ca", "/etc/ratelimit/tls")
+	EnvoyMTLSCluster   = block(envoy, "yaml", "transport_socket", "/etc/envoy")
+	EnvoyMTLSClient    = block(envoy, "yaml", "# /etc/envoy/ratelimit-client.yaml", "/etc/envoy/tls")
+	EnvoyMTLSCA        = block(envoy, "yaml", "# /etc/envoy/ratelimit-ca.yaml", "/etc/envoy/tls", "ratelimit.internal")
+	EnvoyNode          = phrase(envoy, "node: {id: edge, cluster: edge}")
 
 	IstioAnswer    = phrase(istio, "HTTP/1.1 200 OK\nx-ratelimit-remaining: 19\n")
 	IstioClusters  = block(istio, "sh", "--only-clusters", "localhost:9090", "deploy/istio/policies.yaml")
 	IstioFilters   = block(istio, "sh", "1.28 | kubectl apply", "deploy/istio/policies.yaml")
-	IstioUninstall = block(istio, "sh", "kubectl delete", "localhost:15000", "deploy/istio/policies.yaml")
+	IstioUninstall = block(istio, "sh", "ENVOY_ADMIN=localhost:15000", "deploy/istio/policies.yaml").
+			then(EnvoyAwaitDrain, block(istio, "sh", "kubectl delete", "deploy/istio/policies.yaml"))
 
 	GatewayEnablePatches = block(gateway, "sh", "enableEnvoyPatchPolicy", GatewayChart, installedVersion)
 	GatewayObjects       = block(gateway, "sh", "kubectl get gatewayclasses")
@@ -48,11 +54,16 @@ var (
 	GatewayLint          = block(gateway, "sh", "config_dump")
 	GatewayRequests      = block(gateway, "sh", "seq 10")
 	GatewayChangePolicy  = block(gateway, "sh", "--set-file", "-n ratelimit")
-	GatewayUninstall     = block(gateway, "sh", "kubectl delete", "localhost:19000")
-	GatewayBudget        = block(gateway, "yaml", "endpoint_id: tokens")
-	GatewayDropIn        = block(gateway, "sh", "deployment/envoy-ratelimit", GatewayChart, installedVersion)
-	GatewayDropInLimit   = block(gateway, "sh", "limit.yaml")
-	GatewayDropInAnswer  = phrase(gateway, "`200 OK` with `x-ratelimit-remaining: 9`")
+	GatewayUninstall     = block(gateway, "sh", "ENVOY_ADMIN=localhost:19000").
+				then(EnvoyAwaitDrain, block(gateway, "sh", "kubectl delete"))
+	GatewayBudget       = block(gateway, "yaml", "endpoint_id: tokens")
+	GatewayDropIn       = block(gateway, "sh", "deployment/envoy-ratelimit", GatewayChart, installedVersion)
+	GatewayDropInLimit  = block(gateway, "sh", "limit.yaml")
+	GatewayDropInAnswer = phrase(gateway, "`200 OK` with `x-ratelimit-remaining: 9`")
+
+	GatewayMTLSValues = block(gateway, "yaml", "--grpc-client-ca", "secrets: [ratelimit-tls]")
+	GatewayMTLSMount  = block(gateway, "yaml", "volumeMounts")
+	GatewayMTLSPolicy = block(gateway, "yaml", "transport_socket", "ratelimit.ratelimit.svc.cluster.local")
 
 	AttackCeiling = block("docs/runbooks/under-attack.md", "yaml",
 		"- name: ceiling", "max_tokens: 1000, tokens_per_fill: 200, fill_interval: 1s")
@@ -67,19 +78,34 @@ var (
 type Excerpt struct {
 	page, language string
 	phrases        []string
+	next           []Excerpt // what the reader runs afterwards, in the same shell
 }
 
 var all []Excerpt
 
 func block(page, language string, phrases ...string) Excerpt {
-	all = append(all, Excerpt{page, language, phrases})
+	all = append(all, Excerpt{page: page, language: language, phrases: phrases})
 	return all[len(all)-1]
 }
 
 func phrase(page, text string) Excerpt { return block(page, "", text) }
 
-// Text returns the excerpt as the page has it. It ends the test if the page does not have it.
+func (e Excerpt) then(next ...Excerpt) Excerpt {
+	e.next = next
+	return e
+}
+
+// Text returns the excerpt as the pages have it. It ends the test if they do not have it.
 func (e Excerpt) Text(t testing.TB) string {
+	t.Helper()
+	text := e.find(t)
+	for _, next := range e.next {
+		text += next.Text(t)
+	}
+	return text
+}
+
+func (e Excerpt) find(t testing.TB) string {
 	t.Helper()
 	page := kit.Read(t, filepath.Join(kit.Root(t), e.page))
 	if e.language == "" && strings.Contains(page, e.phrases[0]) {
