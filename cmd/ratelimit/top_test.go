@@ -64,6 +64,26 @@ func TestTop_MergesReplicasAndResolvesNames(t *testing.T) {
 	}
 }
 
+func TestTop_CountsTheAllowedRequestsOfAConcurrencyLimit(t *testing.T) {
+	t.Parallel()
+	policies := policyFile(t, `domain: mesh
+policies:
+  - {endpoint_id: slots, per: {tenant: {header: x-tenant}}, running: {limit: 3, for_at_most: 1h}, fail_mode: fail_closed}
+  - {endpoint_id: both, per: {tenant: {header: x-tenant}}, cost: 2, running: {limit: 9, for_at_most: 1h}, `+inlineDaily+`}
+`)
+	s, address := startAPI(t, "--policies", policies, "--top")
+	for range 5 {
+		fetch(t, http.MethodPost, "http://"+address+"/v1/check",
+			`{"domain": "mesh", "request": {"method": "GET", "url": "/", "headers": {"x-tenant": "acme"}}}`)
+	}
+	for id, want := range map[string]string{"slots": "3 3", "both": "6 6"} {
+		got := ratelimit(t, "top", "--timeout=1m", "--policies", policies, "--names", namesFile(t, "acme\n"), "--policy", id, s.Admin)
+		if want = "top consumers TOKENS AT MOST SHARE BUCKET " + want + " 100.0% tenant=acme"; !strings.Contains(strings.Join(strings.Fields(got.out), " "), want) {
+			t.Errorf("%s: want %q: %+v", id, want, got)
+		}
+	}
+}
+
 func TestTop_ResolvesPairsAndOddValues(t *testing.T) {
 	policies := policyFile(t, `domain: d
 shard_by: [tenant]

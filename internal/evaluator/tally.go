@@ -30,6 +30,7 @@ type Settlement struct {
 }
 
 // Settled yields the costs that are final with this call. That of a request with a receipt is final at its end.
+// A policy that only has a concurrency limit counts one token for each request that it allows.
 func (e *Evaluation) Settled(yield func(Settlement) bool) {
 	for _, s := range e.settled {
 		if !yield(s) {
@@ -38,8 +39,11 @@ func (e *Evaluation) Settled(yield func(Settlement) bool) {
 	}
 	d := e.Decision
 	for _, tx := range e.transactions.all {
-		op := tx.tokens
-		if op == nil || op.Cost <= 0 || op.Fixed != failure.CauseNone || tx.isOnReceipt || d.Cause == failure.CauseCanceled {
+		op, isFinal := tx.tokens, !tx.isOnReceipt
+		if !tx.hasTokens() && tx.needsSlot() {
+			op, isFinal = tx.slots, true
+		}
+		if op == nil || op.Cost <= 0 || op.Fixed != failure.CauseNone || !isFinal || d.Cause == failure.CauseCanceled {
 			continue
 		}
 		fits := op.Result.Allowed || op.HadRoom
