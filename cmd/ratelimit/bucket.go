@@ -82,17 +82,16 @@ func (c *bucketCmd) Run(s *streams, env environment) error {
 	if err != nil {
 		return err
 	}
-	for i := range covered {
-		if why := lookup.WhyShared(&covered[i]); why != "" && c.Reset && !c.Shared {
-			fmt.Fprint(s.err, wrapFor(s.err, "warning: "+why+", so it was reset for all of them\n"))
-		}
+	if c.Reset {
+		c.warnOfReset(s, covered)
 	}
 	if c.JSON {
 		encoder := json.NewEncoder(s.out)
 		encoder.SetIndent("", "  ")
 		err = encoder.Encode(found)
 	} else {
-		err = writeUsage(s.out, redis.KeyPrefix, found, covered, request != nil)
+		hasSeveral := !slices.Equal(covered[0].Entries, covered[len(covered)-1].Entries)
+		err = writeUsage(s.out, redis.KeyPrefix, found, covered, request != nil || hasSeveral)
 	}
 	if request != nil {
 		return errors.Join(err, missingKeys(covered))
@@ -105,6 +104,18 @@ func (c *bucketCmd) Run(s *streams, env environment) error {
 			lookup.NoPolicyError(domain, covered[0].Entries))
 	}
 	return err
+}
+
+// warnOfReset says where a reset has reached more clients than the keys suggest, or fewer.
+func (c *bucketCmd) warnOfReset(s *streams, covered []evaluator.Coverage) {
+	for i := range covered {
+		if why := lookup.WhyShared(&covered[i]); why != "" && !c.Shared {
+			fmt.Fprint(s.err, wrapFor(s.err, "warning: "+why+", so it was reset for all of them\n"))
+		}
+		for _, sentence := range lookup.UncheckedRanges(covered[i].Policy, covered[i].Entries) {
+			fmt.Fprint(s.err, wrapFor(s.err, "warning: not reset: "+sentence+".\n"))
+		}
+	}
 }
 
 // arguments returns the request that the arguments describe, or else their descriptor.
@@ -179,17 +190,17 @@ func (c *bucketCmd) read(redis server.Deployment, covered []evaluator.Coverage) 
 	}
 }
 
-// writeUsage prints each policy. For a request, it adds the arguments that name each bucket.
+// writeUsage prints each policy. If withKeys is true, it adds the arguments that name each bucket.
 func writeUsage(
-	out io.Writer, keyPrefix string, found usage.Descriptor, covered []evaluator.Coverage, isRequest bool,
+	out io.Writer, keyPrefix string, found usage.Descriptor, covered []evaluator.Coverage, withKeys bool,
 ) error {
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	for i := range covered {
 		c, p := &covered[i], &found.Policies[i]
-		if isRequest && i > 0 {
+		if withKeys && i > 0 {
 			fmt.Fprintln(table)
 		}
-		if isRequest && len(p.Limits) > 0 {
+		if withKeys && len(p.Limits) > 0 {
 			var words []string
 			for _, e := range c.Entries {
 				words = append(words, e.Key+"="+e.Value)

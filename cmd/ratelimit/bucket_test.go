@@ -191,6 +191,33 @@ func TestBucket_FindsACustomerOrNamesWhatIsMissing(t *testing.T) {
 	}
 }
 
+// The steps run in order.
+func TestBucket_ReachesEveryBucketThatARangeCanMean(t *testing.T) {
+	t.Parallel()
+	flags := []string{"--redis", labtest.NewServer(t, lab.Config{}).URL(), "--policies", policyFile(t, lookupPolicies)}
+	_, address := startAPI(t, flags...)
+	for _, ip := range []string{"192.0.2.7", "192.0.2.7", "192.0.2.7/32", "192.0.2.0/24", "2001:db8::/48", "2001:db8::1"} {
+		fetch(t, http.MethodPost, "http://"+address+"/v1/check", `{"domain": "mesh", "descriptors": [{"entries": [
+			{"key": "endpoint_id", "value": "login"}, {"key": "ip", "value": "`+ip+`"}]}]}`)
+	}
+	for _, c := range []struct{ args, want string }{
+		{"ip=192.0.2.0/24", "8 of 9.*not checked: the buckets of the addresses in 192.0.2.0/24"},
+		{"ip=192.0.2.0/24 --reset", "9 of 9.*warning: not reset: the buckets of the addresses in 192.0.2.0/24"},
+		{"ip=2001:db8::/48", "8 of 9"},
+		{"ip=192.0.2.7/32", "ip=192.0.2.7/32.*8 of 9.*ip=192.0.2.7\n.*7 of 9"},
+		{"ip=192.0.2.7/32 --reset", "9 of 9.*9 of 9[ 0s]*\n$"},
+		{"ip=192.0.2.7", "9 of 9"},
+		{"ip=2001:db8::/64", "^rl:[^=]*8 of 9"},
+		{"ip=2001:db8::5/128 --reset", "9 of 9"},
+		{"ip=2001:db8::1", "9 of 9"},
+	} {
+		got := ratelimit(t, slices.Concat([]string{"bucket"}, flags, strings.Fields("endpoint_id=login "+c.args))...)
+		if text := got.out + got.errOut; got.code != exitOK || !regexp.MustCompile("(?s)"+c.want).MatchString(text) {
+			t.Errorf("%s: want %q, got exit code %d:\n%s", c.args, c.want, got.code, text)
+		}
+	}
+}
+
 // showsBucket tells whether the command finds a bucket from which one of two tokens was taken.
 func showsBucket(t *testing.T, login lab.Login, tenant string, flags ...string) {
 	t.Helper()

@@ -186,6 +186,8 @@ func TestConsole_LooksUpAClient(t *testing.T) {
 		}},
 		{url.Values{"client": {"plan=pro tenant=globex"}}, []string{"is within its limits", "0 of 20"}},
 		{url.Values{"client": {"2001:db8::99"}}, []string{"is denied by login", "is blocked for another 60 min", `client: "2001:db8::/64"`}},
+		{url.Values{"client": {"2001:db8::99/128"}}, []string{"is denied by login"}},
+		{url.Values{"client": {"2001:db8::/48"}}, []string{"login", "Not checked: the buckets of the addresses in 2001:db8::/48"}},
 		{url.Values{"client": {"Acme Inc"}}, []string{"Acme Inc is denied by ocr", "Replace VALUE"}},
 		{url.Values{"client": {"acme plan=pro"}}, []string{"This cannot be looked up"}},
 		{url.Values{"client": {"tenant=acme, plan=pro"}}, []string{"This cannot be looked up"}},

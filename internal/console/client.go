@@ -35,7 +35,12 @@ func coverClient(domain *policy.Domain, given keys) (covered []evaluator.Coverag
 			need(key, p.Endpoint.ID)
 		}
 		if entries != nil && (hasOwnBucket || p.Kind() == policy.Counting) {
-			add(entries, func(found *policy.Policy) bool { return found == p })
+			isThis := func(found *policy.Policy) bool { return found == p }
+			add(entries, isThis)
+			if ofClient := lookup.WithAddresses(p, entries); ofClient != nil {
+				add(ofClient, isThis)
+			}
+			unchecked = append(unchecked, lookup.UncheckedRanges(p, entries)...)
 			fits = fits || hasOwnBucket
 		}
 	}
@@ -83,9 +88,6 @@ func (k keys) descriptorFor(p *policy.Policy) (entries []policy.Entry, lacking [
 		case m.Shared() && p.Spec != nil:
 			lacking, entries[i].Value = append(lacking, m.Key()), policy.MissingValue
 		}
-	}
-	if key := lookup.SeveralClients(p, entries); key != nil {
-		lacking, isComplete = append(lacking, key.Name), false
 	}
 	if !isComplete {
 		return nil, lacking, false

@@ -2,6 +2,7 @@
 // errors say what to type instead.
 //
 //	keys.go     entries as KEY=VALUE, in any order, and the policies that are nearest to them
+//	ranges.go   a CIDR range in place of a client's address
 //	request.go  an HTTP request, and why each other policy does not cover it
 //	fields.go   such a request as a person types it
 //	unchecked.go  what a look-up could not check
@@ -55,9 +56,6 @@ func Keys(domain *policy.Domain, d evaluator.Descriptor, opts Options) ([]evalua
 			return nil, fmt.Errorf("%s is empty: give the value of the client's %v", key.Name, key)
 		}
 	}
-	if key := SeveralClients(domain.Routed(entries), entries); key != nil {
-		return nil, fmt.Errorf("%s is the %v, so this range has several buckets: give one of its addresses", key.Name, key)
-	}
 	rules, err := evaluator.LookupDescriptor(domain, domain.Name(), d)
 	if err != nil {
 		return nil, err
@@ -71,20 +69,11 @@ func Keys(domain *policy.Domain, d evaluator.Descriptor, opts Options) ([]evalua
 	for _, r := range rules {
 		all = append(all, evaluator.Coverage{Rule: r, Entries: entries, MissingKeys: missing})
 	}
-	return all, nil
-}
-
-// SeveralClients returns a key for which a descriptor of p, which can be nil, has a range with several buckets.
-func SeveralClients(p *policy.Policy, entries []policy.Entry) *match.Key {
-	if p == nil || p.Spec == nil {
-		return nil
+	if d.Entries = WithAddresses(domain.Routed(entries), entries); d.Entries == nil {
+		return all, nil
 	}
-	for _, k := range p.Spec.Keys {
-		if k.Source == match.ClientAddress && !k.Shared && k.Prefixes.IsSeveral(policy.ValueOf(entries, k.Name)) {
-			return &k
-		}
-	}
-	return nil
+	ofClient, err := Keys(domain, d, opts)
+	return append(all, ofClient...), err
 }
 
 // withSharedKeys adds the shared keys that the entries leave out. Those are no part of a bucket's name.

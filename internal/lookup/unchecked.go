@@ -113,9 +113,10 @@ func UncheckedBeside(domain *policy.Domain, entries []policy.Entry) []string {
 		return p.Spec != nil && !p.Shadow && p.Kind() != policy.Admitting && p != domain.Routed(entries)
 	}
 	isAbsent := func(k match.Key) bool { return policy.ValueOf(entries, k.Name) == "" }
+	sentences := UncheckedRanges(domain.Routed(entries), entries)
 	if !slices.ContainsFunc(domain.Policies(), isOther) && !slices.ContainsFunc(domain.Index().Listed(), isAbsent) {
-		return nil
+		return sentences
 	}
-	return []string{"the other policies and lists for the client's requests. To check them, describe a request, " +
-		"like GET /path, in place of KEY=VALUE"}
+	return append(sentences, "the other policies and lists for the client's requests. To check them, describe a "+
+		"request, like GET /path, in place of KEY=VALUE")
 }

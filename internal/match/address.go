@@ -54,7 +54,7 @@ func (p Prefixes) around(text string) string {
 	return networkText(p.networkOf(given.Addr()))
 }
 
-// IsSeveral tells whether a text is a CIDR range that has several clients, and so no bucket of its own.
+// IsSeveral tells whether a text is a CIDR range that has several clients, each with a bucket of its own.
 func (p Prefixes) IsSeveral(text string) bool {
 	given, err := netip.ParsePrefix(text)
 	return err == nil && p.networkOf(given.Addr()).Bits() > given.Bits()
