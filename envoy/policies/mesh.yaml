@@ -1,5 +1,8 @@
 # The policies of `make run` and docker-compose.yaml. envoy/envoy.yaml sends the descriptors. The limits are small, so that a
 # person with curl reaches them. `ratelimit check FILE` says what a file would enforce.
+#
+# For your own Envoy, start from docs/guides/pdftalk-and-resumint.yaml. It has the same limits with `match` and `per`, from
+# which `ratelimit generate` makes the filters.
 domain: mesh
 policies:
   # PDFTalk reads scanned pages, which is expensive: 20 pages per minute and 3 concurrent requests per tenant, and none

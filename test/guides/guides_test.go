@@ -2,6 +2,7 @@
 package guides_test
 
 import (
+	"fmt"
 	"io/fs"
 	"path/filepath"
 	"regexp"
@@ -12,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"github.com/honestlimit/ratelimit/pkg/policy"
 	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/test/playground"
 )
@@ -54,6 +56,23 @@ func TestGuides(t *testing.T) {
 				t.Errorf("%s does not name this page", runElsewhere[name])
 			}
 		})
+	}
+}
+
+func TestDemo_HasTheLimitsOfItsGuide(t *testing.T) {
+	limits := func(path string) (all []string) {
+		set, err := policy.Load(root + path)
+		kit.Check(t, err)
+		for _, p := range set.Domain("mesh").Policies() {
+			all = append(all, fmt.Sprint(p.Endpoint, p.Limits))
+			if p.Running != nil {
+				all = append(all, fmt.Sprint(p.Running.Limits))
+			}
+		}
+		return all
+	}
+	if diff := cmp.Diff(limits("envoy/policies"), limits("docs/guides/pdftalk-and-resumint.yaml")); diff != "" {
+		t.Errorf("(-demo +guide):\n%s", diff)
 	}
 }
 

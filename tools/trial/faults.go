@@ -49,6 +49,7 @@ func (t *trial) faultsGuide() (string, error) {
 	fmt.Fprintf(&b, "\nEnvoy    http://%s\nConsole  http://%s\nMetrics  http://%s/metrics\nFiles    %s\n\n",
 		t.Addresses.Edge, t.Addresses.Console, t.Addresses.Admin, t.Dir)
 	fmt.Fprintf(&b, "Follow %s in another terminal, with the ports above.\n", faultsPage)
-	fmt.Fprintln(&b, "Every decision shows below. Ctrl-C stops everything.")
+	fmt.Fprint(&b, nextStep)
+	fmt.Fprintln(&b, "\nEvery decision shows below. Ctrl-C stops everything.")
 	return b.String(), nil
 }

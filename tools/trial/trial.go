@@ -364,6 +364,11 @@ func (t *trial) headerFile(tenant string) (string, error) {
 	return path, os.WriteFile(path, []byte("authorization: Bearer "+text+"\n"), 0o600)
 }
 
+// nextStep leads on from the hand-written descriptors, which `ratelimit generate` rejects.
+const nextStep = `
+For your own Envoy, start from the same limits with match and per: make try POLICIES=docs/guides/pdftalk-and-resumint.yaml
+`
+
 // guide is the text that is printed once everything runs.
 func (t *trial) guide() (string, error) {
 	if t.Sentinel {
@@ -386,6 +391,7 @@ func (t *trial) guide() (string, error) {
 	for i, e := range examples {
 		fmt.Fprintf(&b, "\n%d. %s\n   %s\n", i+1, e.shows, e.command)
 	}
+	fmt.Fprint(&b, nextStep)
 	fmt.Fprintln(&b, "\nEvery decision shows below. Ctrl-C stops everything.")
 	return b.String(), nil
 }
