@@ -79,11 +79,12 @@ check: ## Check the docs, formatting, vet, lint, go.mod, the exported Go API on 
 	@scripts/steps.sh $(CHECKS)
 
 gate: ## Before a push: the checks, the main and the slow tests, and the race detector; needs Docker, Prometheus and namespaces
-	@scripts/steps.sh $(CHECKS) $(GATE_TESTS)
+	@scripts/steps.sh $(CHECKS) test $(GATE_TESTS)
 
 test-all: ## Run the tests of the gate, and also fuzzing, long random runs, the oldest Envoy and the drills; needs Chromium too
-	@scripts/steps.sh $(GATE_TESTS) $(MORE_TESTS)
+	@scripts/steps.sh test $(GATE_TESTS) $(MORE_TESTS)
 
+# .ci/run makes this after `make test`.
 ci:
 	@scripts/steps.sh $(CHECKS) $(GATE_TESTS) $(MORE_TESTS) gateway kubernetes
 
@@ -93,13 +94,12 @@ programs:
 	@scripts/needs.sh redis-server redis-cli curl gcc jq ip
 	@scripts/envoy.sh >/dev/null
 
-# This includes all tests of `make test`.
 test-slow:
 	scripts/needs.sh dockerd docker-compose
-	$(TEST) -tags slow $(WAITING) -timeout 15m ./...
+	@$(TEST) -tags slow $(WAITING) -timeout 15m $(shell scripts/slow.sh .)
 
 test-tools:
-	cd tools && $(TEST) -tags slow $(WAITING) ./...
+	@cd tools && $(TEST) -tags slow $(WAITING) $(shell scripts/slow.sh tools)
 
 test-deploy: $(BIN)/helm
 	scripts/needs.sh promtool

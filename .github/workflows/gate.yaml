@@ -1,10 +1,11 @@
-# Checks every push and pull request. CONTRIBUTING.md says what the gate covers.
+# Checks every push and pull request, and every tag before it is released. CONTRIBUTING.md says what the gate covers.
 name: Gate
 
 on:
   push:
     branches: ["**"]
   pull_request:
+  workflow_call:
 
 permissions:
   contents: read

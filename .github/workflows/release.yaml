@@ -10,7 +10,11 @@ permissions:
   packages: write
 
 jobs:
+  gate:
+    uses: ./.github/workflows/gate.yaml
+    permissions: {contents: read}
   release:
+    needs: gate
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
@@ -22,8 +26,8 @@ jobs:
           grep -Fx "appVersion: ${GITHUB_REF_NAME#v}" deploy/helm/ratelimit/Chart.yaml
       - uses: actions/setup-go@v7
         with: {go-version: "1.26", check-latest: true, cache: false}
-      - run: sudo scripts/needs.sh buildah skopeo redis-server redis-cli
-      - run: make vulnerabilities test
+      - run: sudo scripts/needs.sh buildah skopeo
+      - run: make vulnerabilities
       - run: make release VERSION="$GITHUB_REF_NAME"
       - name: Publish
         env:

@@ -35,7 +35,22 @@ func TestMakefile_ReachesEveryTest(t *testing.T) {
 	}
 }
 
-// testFilesOf returns the files whose tests a target runs without choosing among them by name.
+func TestMakefile_RunsNoMainTestAgainAsASlowOne(t *testing.T) {
+	main := testFilesOf(t, "test")
+	for _, file := range slices.Concat(testFilesOf(t, "test-slow"), testFilesOf(t, "test-tools")) {
+		if slices.Contains(main, file) && testFunction.MatchString(read(t, root+file)) {
+			t.Errorf("the gate runs the tests in %s twice", file)
+		}
+	}
+}
+
+var (
+	testFunction = regexp.MustCompile(`(?m)^func ((?:Test|Fuzz|Example)\w*)\((?:[tf] \*|\))`)
+	// slowTests matches the first argument from scripts/slow.sh.
+	slowTests = regexp.MustCompile(`-run='(\S+)'`)
+)
+
+// testFilesOf returns the files of which a target runs all tests.
 func testFilesOf(t *testing.T, target string) (files []string) {
 	const format = `{{range .TestGoFiles}}{{$.ImportPath}}/{{.}} {{end}}{{range .XTestGoFiles}}{{$.ImportPath}}/{{.}} {{end}}`
 	for line := range strings.Lines(output(t, "make", "--dry-run", target)) {
@@ -52,9 +67,17 @@ func testFilesOf(t *testing.T, target string) (files []string) {
 			list = append(list, words[i:i+2]...)
 		}
 		packages := slices.DeleteFunc(words, func(word string) bool { return !strings.HasPrefix(word, "./") })
-		files = append(files, strings.Fields(strings.ReplaceAll(output(t, "go", append(list, packages...)...), module, ""))...)
+		for _, file := range strings.Fields(strings.ReplaceAll(output(t, "go", append(list, packages...)...), module, "")) {
+			if run := slowTests.FindStringSubmatch(line); run == nil || matchesAllTests(regexp.MustCompile(run[1]), read(t, root+file)) {
+				files = append(files, file)
+			}
+		}
 	}
 	return files
+}
+
+func matchesAllTests(run *regexp.Regexp, source string) bool {
+	return !slices.ContainsFunc(testFunction.FindAllStringSubmatch(source, -1), func(m []string) bool { return !run.MatchString(m[1]) })
 }
 
 // output runs a program at the top of the repository.
