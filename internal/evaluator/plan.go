@@ -153,7 +153,7 @@ func (p *plan) planTokens(tx *transaction) {
 		tx.tokens.ChargedAt, tx.tokens.Reservation = tx.refund.chargedAt, tx.refund.ends
 	case tx.report.isSet():
 		tx.tokens = p.addLimited(tx, tx.Tokens.Report(min(spent-refunded, maxTokens)))
-		tx.tokens.Reservation = tx.report.ends
+		tx.tokens.Reservation, tx.tokens.IsResettable = tx.report.ends, tx.isResettable || hasResetStatus(tx.Policy)
 	case tx.request.isSet() && !tx.isDenylisted():
 		tx.tokens = p.addLimited(tx, tx.Tokens.Spend(1, min(spent-refunded, maxTokens), tx.request.charging(tx.Policy)))
 		tx.tokens.Block, tx.tokens.MaxDelay = tx.Block(), tx.Policy.MaxDelay()

@@ -49,6 +49,8 @@ type Rule struct {
 	derivedFrom *match.Spec      // nil unless the descriptor is derived from match and per
 	// liftsNothing is true if the policy may not cover the request after all, so that it must not replace others.
 	liftsNothing bool
+	// isResettable is true for the rule of a receipt whose policy has reset_status, or had it when the request began.
+	isResettable bool
 }
 
 // listing says whether an override has put a descriptor on a list. The stricter value is the larger one.

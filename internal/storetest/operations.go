@@ -137,3 +137,14 @@ func (s *suite) forgivenDebt() {
 	s.take(small.Spend(1, 0, limit.AfterResponse))
 	s.wantLeft(large, 1000)
 }
+
+func (s *suite) skippedLimits() {
+	b := s.bucket("a b c", tokens(100, day), limit.NewSlidingWindow(100, day), limit.NewFixedWindow(100, 366*day))
+	s.take(b.Report(10))
+	s.take(b.Report(20).Skipping(0).Skipping(2))
+	s.wantLeft(b, 90, 70, 90)
+	s.take(b.Report(100).Skipping(1))
+	s.wantLeft(b, -10, 70, -10)
+	s.take(b.Report(5).Skipping(0).Skipping(2)) // The skipped limits have no room.
+	s.wantLeft(b, -10, 65, -10)
+}

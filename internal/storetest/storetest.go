@@ -55,6 +55,7 @@ func Run(t *testing.T, newStore func(t *testing.T) failure.Store) {
 		{"no wait is longer than the bucket lives", (*suite).waitEndsWithTheBucket},
 		{"an end under a smaller limit erases no usage", (*suite).endUnderSmallerLimit},
 		{"only a request that has room forgives debt for good", (*suite).forgivenDebt},
+		{"a report leaves the limits that it skips as they are", (*suite).skippedLimits},
 		{"usage follows the name of a limit", (*suite).namedLimits},
 		{"a limit counts requests beside one that counts cost", (*suite).requestsBesideCost},
 		{"a reset forgets usage, debt and slots", (*suite).reset},

@@ -180,6 +180,7 @@ func WatchLate(reg prometheus.Registerer, stats func() failure.LateStats) {
 		now := stats()
 		emit(lateChargesTotal, float64(now.Made), "made")
 		emit(lateChargesTotal, float64(now.Lost), "lost")
+		emit(latePartialReportsTotal, float64(now.Partial))
 	}))
 }
 

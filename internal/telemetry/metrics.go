@@ -90,6 +90,8 @@ var (
 		"Releases, usage reports and refunds that Redis did not take in time: made later, or lost because that took too "+
 			"long or could have counted twice.",
 		"result")
+	latePartialReportsTotal = counter("ratelimit_late_partial_reports_total",
+		"Usage reports that were made later, but were too old by then for some limits of their policy.")
 
 	quotaRequestsTotal = counter("ratelimit_quota_requests_total",
 		"Requests that RLQS clients have reported, by result (admitted, refused, and shadow_refused for those "+

@@ -2,6 +2,7 @@ package failure_test
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -11,8 +12,8 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
-// What is reported while the store is away is charged when it is back, once, and given up when it no longer counts or
-// after ten minutes. Some calls fail at once, and the answer to others comes long after the guard has stopped waiting.
+// What is reported while the store is away is charged when it is back, once, and given up when it is too old for its
+// limit. Some calls fail at once, and the answer to others comes long after the guard has stopped waiting.
 func TestGuard_ChargesLateReports(t *testing.T) {
 	for name, c := range map[string]struct {
 		away    time.Duration
@@ -22,10 +23,12 @@ func TestGuard_ChargesLateReports(t *testing.T) {
 	}{
 		"a short outage":            {3 * time.Second, limit.NewSlidingWindow(900, time.Second), 210, failure.LateStats{Made: 20}},
 		"beyond a short window":     {11 * time.Second, limit.NewSlidingWindow(900, time.Second), 0, failure.LateStats{Lost: 20}},
-		"within a long window":      {9 * time.Minute, limit.NewSlidingWindow(900, time.Hour), 210, failure.LateStats{Made: 20}},
+		"within a long window":      {9 * time.Minute, limit.NewSlidingWindow(900, 24*time.Hour), 210, failure.LateStats{Made: 20}},
+		"under a hundredth of it":   {35 * time.Second, limit.NewSlidingWindow(900, time.Hour), 210, failure.LateStats{Made: 20}},
+		"over a hundredth of it":    {37 * time.Second, limit.NewSlidingWindow(900, time.Hour), 0, failure.LateStats{Lost: 20}},
 		"into the next fixed one":   {61 * time.Second, limit.NewFixedWindow(900, time.Minute), 0, failure.LateStats{Lost: 20}},
 		"within a fixed one":        {50 * time.Second, limit.NewFixedWindow(900, time.Minute), 210, failure.LateStats{Made: 20}},
-		"for more than ten minutes": {11 * time.Minute, limit.NewSlidingWindow(900, time.Hour), 0, failure.LateStats{Lost: 20}},
+		"for more than ten minutes": {11 * time.Minute, limit.NewSlidingWindow(900, 24*time.Hour), 0, failure.LateStats{Lost: 20}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -62,6 +65,98 @@ func TestGuard_ChargesLateReports(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestGuard_JudgesALateReportForEachLimit(t *testing.T) {
+	limits := []limit.Limit{
+		limit.NewTokenBucket(2000*limit.Micro, limit.Rate{Micro: 1, Period: 1}), // It refills in 2000 s.
+		limit.NewFixedWindow(900, time.Minute),
+		limit.NewSlidingWindow(900, 24*time.Hour),
+	}
+	for name, c := range map[string]struct {
+		away         time.Duration
+		isResettable bool
+		isUnanswered bool // The store waits for a reply throughout the outage.
+		charged      [3]int64
+		want         failure.LateStats
+	}{
+		"young enough for all":    {away: 19 * time.Second, charged: [3]int64{7, 7, 7}, want: failure.LateStats{Made: 1}},
+		"too old for the rate":    {away: 21 * time.Second, charged: [3]int64{0, 7, 7}, want: failure.LateStats{Made: 1, Partial: 1}},
+		"and the fixed window":    {away: 61 * time.Second, charged: [3]int64{0, 0, 7}, want: failure.LateStats{Made: 1, Partial: 1}},
+		"aged without a reply":    {away: 61 * time.Second, isUnanswered: true, charged: [3]int64{0, 0, 7}, want: failure.LateStats{Made: 1, Partial: 1}},
+		"resettable, and young":   {away: 9 * time.Second, isResettable: true, charged: [3]int64{7, 7, 7}, want: failure.LateStats{Made: 1}},
+		"resettable, and too old": {away: 11 * time.Second, isResettable: true, want: failure.LateStats{Lost: 1}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				start := time.Now()
+				var charged [3]int64
+				guard, _ := newGuard(t, storeFunc(func(call *failure.Call) {
+					switch {
+					case time.Since(start) >= c.away:
+						for i := range charged {
+							charged[i] += call.Charges[0].Demand(i).Amount
+						}
+						call.Finish()
+					case c.isUnanswered:
+						overdue := call.Unanswered()
+						call.Fail(failure.CauseIOTimeout)
+						time.AfterFunc(c.away, func() { overdue.Fail(failure.CauseIOTimeout) })
+					default:
+						call.Fail(failure.CauseDial)
+					}
+				}), nil, 100, failure.GuardConfig{})
+				var running sync.WaitGroup
+				ctx, stop := context.WithCancel(t.Context())
+				running.Go(func() { guard.Run(ctx) })
+				report := limit.Bucket{Key: "k", Limits: limits, Endpoint: open}.Report(7)
+				report.IsResettable = c.isResettable
+				decide(t.Context(), guard, []limit.Charge{report})
+				time.Sleep(c.away + time.Second)
+				stop()
+				running.Wait()
+				if got := guard.Late(); got != c.want || charged != c.charged {
+					t.Errorf("%+v, and the limits were charged %v; want %+v and %v", got, charged, c.want, c.charged)
+				}
+			})
+		})
+	}
+}
+
+// While a Cluster moves a slot, a report can be made and the end of its reservation fail.
+func TestGuard_EndsTheReservationOfAnOldReport(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start := time.Now()
+		var ended int64
+		guard, _ := newGuard(t, storeFunc(func(call *failure.Call) {
+			switch {
+			case time.Since(start) < time.Minute:
+				call.Refuse(failure.CauseDial)
+			case len(call.Charges) == 2:
+				ignore := func(*failure.Call) {}
+				call.Split(new(servers), call.Charges[:1], ignore).Finish()
+				call.Split(new(servers), call.Charges[1:], ignore).Refuse(failure.CauseDial)
+				call.Fail(failure.CauseDial)
+			default:
+				ended -= call.Charges[0].Demand(0).Amount
+				call.Finish()
+			}
+		}), nil, 100, failure.GuardConfig{})
+		var running sync.WaitGroup
+		ctx, stop := context.WithCancel(t.Context())
+		running.Go(func() { guard.Run(ctx) })
+		var plan failure.Plan
+		limits := []limit.Limit{limit.NewSlidingWindow(900, time.Minute), limit.NewSlidingWindow(900, 24*time.Hour)}
+		report := plan.Add(limit.Bucket{Key: "k", Limits: limits, Endpoint: closed}.Report(7))
+		report.Reservation = failure.Reservation{Tokens: 5, Lifetime: time.Hour, At: start.UnixMicro()}
+		guard.Execute(t.Context(), &plan)
+		time.Sleep(time.Minute + time.Second)
+		stop()
+		running.Wait()
+		if got, want := guard.Late(), (failure.LateStats{Made: 2, Partial: 1}); got != want || ended != 5 {
+			t.Errorf("%+v, and %d reserved tokens were freed; want %+v and 5", got, ended, want)
+		}
+	})
 }
 
 // A policy in shadow mode denies nothing. The decision tells what it would have done.

@@ -161,6 +161,9 @@ type Charge struct {
 	// IsEstimate marks a Spend whose cost is corrected when the request ends. It is refunded if the caller does not get
 	// the decision, and so will not report the end. No store reads it.
 	IsEstimate bool
+	// IsResettable marks a Report whose usage the end of a later request can clear, as reset_status does. No store reads
+	// it.
+	IsResettable bool
 	// Unsure marks a Release whose ID may never have held a slot. The fallback limiter cannot check IDs, and ignores it.
 	// No store reads it.
 	Unsure bool
@@ -181,6 +184,7 @@ type Charge struct {
 	Endpoint *Endpoint
 
 	only    uint64 // a bit for each limit that Read asks about; 0 for all
+	skipped uint64 // a bit for each limit that is not charged: see Skipping
 	need    int64  // see WithNeed
 	hasNeed bool
 }
@@ -188,6 +192,13 @@ type Charge struct {
 // WithNeed returns c with this Need, whatever it costs. The tokens must not be negative.
 func (c Charge) WithNeed(tokens int64) Charge {
 	c.need, c.hasNeed = tokens, true
+	return c
+}
+
+// Skipping returns a Report that charges nothing to limit i, which must be one of the first 64. The limit stays among
+// Limits, because a store drops the usage of a limit that a charge does not have.
+func (c Charge) Skipping(i int) Charge {
+	c.skipped |= 1 << i
 	return c
 }
 
@@ -279,6 +290,9 @@ func (c *Charge) Demand(i int) Demand {
 	}
 	if c.Returns() {
 		d.When = Always
+	}
+	if c.skipped&(1<<i) != 0 {
+		d.Amount = 0
 	}
 	return d
 }

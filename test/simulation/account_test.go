@@ -295,19 +295,52 @@ func (a *account) excess(r record) int64 {
 
 func (a *account) addReport(r record) {
 	end, isSure := a.ending(r)
-	if end.to-end.from > max(10*time.Second, min(10*time.Minute, a.countsFor(end.from))) && a.grants(expiredReport) {
+	soonest, latest := a.reportExpiry(r)
+	if end.to > soonest && a.grants(expiredReport) {
 		isSure = false
+	}
+	if waits := (span{r.Ended, latest + lateWork}); end.to > waits.to && !a.mayHangInRedis(r, waits) {
+		if a.isDownThroughout(waits) {
+			return
+		}
+		end.to = waits.to
 	}
 	a.redis.tokens.add(charge{request: r.index, tokens: a.excess(r), made: end, refunded: notAtAll, isSure: isSure, isReport: true})
 }
 
-// countsFor returns how long the limit would at least count usage that is charged at t.
-func (a *account) countsFor(t time.Duration) time.Duration {
-	if a.Algorithm == tokenBucket {
-		limit, _ := a.limits(span{0, t})
-		return time.Duration(limit / a.redis.tokens.refill * float64(time.Second))
+// reportExpiry returns the bounds of the time from which the report of r no longer goes to this limit.
+func (a *account) reportExpiry(r record) (soonest, latest time.Duration) {
+	expiry := func(reported time.Duration, limit float64) time.Duration {
+		var wait time.Duration
+		switch {
+		case a.Resets:
+		case a.Algorithm == fixedWindow:
+			wait = a.redis.tokens.expiry(reported) - reported
+		case a.Algorithm == tokenBucket:
+			wait = time.Duration(limit/a.redis.tokens.refill*float64(time.Second)) / 100
+		default:
+			wait = a.Window / 100
+		}
+		return reported + max(10*time.Second, min(10*time.Minute, wait))
 	}
-	return a.redis.tokens.expiry(t) - t
+	lowest, highest := a.limits(span{0, r.Settled})
+	return expiry(r.Ended, lowest), expiry(r.Settled, highest)
+}
+
+// mayHangInRedis tells whether the report of r can have been sent in s to a Redis that runs it only after a fault.
+func (a *account) mayHangInRedis(r record, s span) bool {
+	return a.grants(hangingReport) && slices.ContainsFunc(a.Faults, func(f world.Fault) bool {
+		hangs := f.Kind == world.Freeze || f.Kind == world.FreezeFailover || f.Kind == world.ClientPause ||
+			f.Kind == world.Partition || f.Kind == world.Delay
+		return hangs && s.overlaps(span{f.At, f.At + f.For})
+	})
+}
+
+// isDownThroughout tells whether Redis certainly takes no write in s.
+func (a *account) isDownThroughout(s span) bool {
+	return a.Redis == world.Standalone && slices.ContainsFunc(a.Faults, func(f world.Fault) bool {
+		return (f.Kind == world.Restart || f.Kind == world.RefuseWrites) && f.At < s.from && s.to < f.At+f.For
+	})
 }
 
 // heldFor is how long a replica keeps prefetched tokens.

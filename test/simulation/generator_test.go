@@ -78,6 +78,7 @@ var themes = []theme{
 	{weight: 1, narrow: (*generator).failovers, adjust: (*generator).addSlots},
 	{weight: 1, narrow: (*generator).brokenConnections},
 	{weight: 1, narrow: (*generator).deniedBeforeAnEdit, adjust: (*generator).raiseLimit},
+	{weight: 2, narrow: (*generator).lateReports, adjust: (*generator).addLongLimit},
 }
 
 // longOutage lets the fallback limiters decide nearly all requests.
@@ -309,6 +310,21 @@ func (g *generator) deniedBeforeAnEdit() {
 
 func (g *generator) raiseLimit() {
 	g.Edits = []edit{{At: g.traffic / 2, Policy: g.Policies[0].ID, Limit: 100, IsOverride: g.oneIn(2)}}
+}
+
+// lateReports lets users go on through an outage that outlasts the ten seconds in which a report goes to every limit.
+func (g *generator) lateReports() {
+	g.topologies = []world.Topology{world.Standalone, world.Standalone, world.Cluster}
+	g.faults, g.failsOpen = []world.FaultKind{world.Restart, world.RefuseWrites}, []bool{true}
+	g.traffic, g.lengths = time.Minute, []time.Duration{time.Minute}
+	g.policies, g.costs = []int{1, 1, 2}, []cost{login, reported, reported}
+	g.windows, g.counts = []time.Duration{20 * time.Second, 30 * time.Minute}, []int{0, 10, 30}
+}
+
+func (g *generator) addLongLimit() {
+	if p := &g.Policies[0]; !g.oneIn(3) {
+		p.Second = rateLimit{pick(g, slidingWindow, fixedWindow, tokenBucket), 20 * p.Limit, day}
+	}
 }
 
 // draw returns the scenario of a seed.

@@ -45,7 +45,9 @@ var (
 	doubleReport = tolerate("double-report",
 		"A report is counted twice if the connection breaks before Redis's reply.")
 	expiredReport = tolerate("expired-report",
-		"A report waits for ten minutes, or until its limits would no longer count it, but at least for ten seconds. After that it is lost.")
+		"A limit that does not get a report never counts that usage, beyond an `estimate` that Redis has charged.")
+	hangingReport = tolerate("hanging-report",
+		"A report that was sent to a Redis that hangs is charged when Redis continues, however old it is by then.")
 	expiredRefund = tolerate("expired-refund",
 		"The refund of an estimate waits for ten minutes, and that of a plain cost for ten seconds.")
 	expiredReservation = tolerate("expired-reservation",
