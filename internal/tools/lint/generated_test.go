@@ -44,6 +44,8 @@ policies:
    cost: {response_status: [4xx], reset_status: 200, estimate: 1}, sliding_window: {limit: 5, window: 1h}, block_for: 1h, fail_mode: fail_closed}
 - {endpoint_id: keys, per: {a: {query: key}, b: {cookie: sid}, c: host, d: {metadata: "auth:user"}, e: {jwt_claim: org.id}},
    cost: {response_metadata: "llm:tokens", times: 100, estimate: 20}, fixed_window: {limit: 99, window: 1h}, fail_mode: fail_open}
+- {endpoint_id: api, match: {claims: {plan: {wildcard: "*"}}}, except: {headers: {user-agent: {wildcard: "kube-probe/*"}}},
+   token_bucket: {rate: 5/s}, fail_mode: fail_closed}
 `
 )
 

@@ -93,6 +93,9 @@ func (l *linter) followNotes(r *route, where string) {
 	isWritten, stages := map[string]bool{}, r.stages()
 	for i, f := range r.filters {
 		n := l.notesIn(r.inForce(f))
+		for _, name := range n.written { // An entry of a filter can read the note of an earlier one.
+			isWritten[name] = true
+		}
 		lacks := slices.IndexFunc(n.read, func(name string) bool { return !isWritten[name] })
 		if lacks >= 0 && (stages != nil || !onlyNotes(f)) { // The sidecars of the service keep those that only note.
 			l.fail("generated", where, f.GetName()+" reads "+n.read[lacks]+", which no filter in front of it "+
@@ -100,9 +103,6 @@ func (l *linter) followNotes(r *route, where string) {
 		}
 		if slices.Contains(n.written, pathNote) {
 			l.notedLate(r.filters[:i], f, where)
-		}
-		for _, name := range n.written {
-			isWritten[name] = true
 		}
 		if config := r.rbac[f]; len(config.GetShadowRules().GetPolicies()) > 0 {
 			isWritten[config.GetShadowRulesStatPrefix()] = true
