@@ -1,8 +1,10 @@
 package kit
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/url"
+	"os/exec"
 	"regexp"
 	"strconv"
 	"strings"
@@ -67,13 +69,40 @@ static_resources:
 `
 
 // Generate returns the text of a configuration with the filters that a ratelimit binary generates for a policy file.
-// They wait up to EnvoyTimeout for the service at grpc, and have the form for the version of EnvoyBinary.
+// They wait up to EnvoyTimeout for the service at grpc, and have the form for the version of EnvoyBinary. A bootstrap
+// that this checkout generates must pass Lint.
 func Generate(t testing.TB, binary, policyFile, grpc, config string, flags ...string) string {
 	t.Helper()
-	return Output(t, binary, append([]string{
+	generated := Output(t, binary, append([]string{
 		"generate", "envoy", "--policies", policyFile, "--service", grpc, "--timeout", EnvoyTimeout.String(),
 		"--into", TempFile(t, "base.yaml", config), "--envoy-version", EnvoyVersion(t),
 	}, flags...)...)
+	if isBootstrap := strings.Contains(config, "static_resources"); isBootstrap && binary == Binary(t) {
+		Lint(t, policyFile, generated)
+	}
+	return generated
+}
+
+// Lint fails the test if `ratelimit lint` fails a configuration that has just been generated for a policy file. It
+// ignores faults of the user's own filters, which generate cannot mend. It runs the binary, because the other modules
+// that use the kit would otherwise need all of Envoy's API.
+func Lint(t testing.TB, policyFile, generated string) {
+	t.Helper()
+	var stderr strings.Builder
+	cmd := exec.Command(Binary(t), "lint", "--json", "--policies", policyFile, TempFile(t, "generated.yaml", generated))
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	var found struct {
+		Results []struct{ Check, Status, Reason string }
+	}
+	if json.Unmarshal(out, &found) != nil {
+		t.Fatalf("%s: %v\n%s%s", cmd, err, out, &stderr)
+	}
+	for _, r := range found.Results {
+		if r.Status == "fail" && r.Check != "metadata" && r.Check != "position" {
+			t.Errorf("lint fails fresh output of generate: %s: %s", r.Check, r.Reason)
+		}
+	}
 }
 
 // Issuer returns an issuer of JWTs. Its public keys, for Envoy, are in the file standin.KeySetFile in dir.
