@@ -47,6 +47,14 @@ func (c *Condition) Add(p Pattern) {
 	}
 }
 
+// Fits tells whether the pattern accepts a value that is not empty.
+func (p Pattern) Fits(value string) bool {
+	if p.IgnoresCase {
+		value = lowerASCII(value)
+	}
+	return p.fits(value)
+}
+
 // Patterns returns Wildcards and AnyCase.
 func (c *Condition) Patterns() (all []Pattern) {
 	for _, w := range c.Wildcards {

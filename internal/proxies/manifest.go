@@ -184,8 +184,18 @@ func hashOutageRules(matched []*policy.Policy, failOpen func(*policy.Policy) str
 		if p.Endpoint.FailMode == limit.FailOpen {
 			fmt.Fprintln(hash, failOpen(p))
 		}
+		if hasJSONWildcard(s) { // The rules of releases up to 0.6.0 miss numbers and booleans, so those proxies are stale.
+			fmt.Fprintln(hash, "wildcards for every JSON type")
+		}
 	}
 	return short(hash.Sum(nil))
+}
+
+// hasJSONWildcard tells whether match or except has a wildcard for a claim or for metadata.
+func hasJSONWildcard(s *match.Spec) bool {
+	return slices.ContainsFunc(slices.Concat(s.Alternatives, s.Except), func(a match.Alternative) bool {
+		return slices.ContainsFunc(a.Conditions, func(c match.Condition) bool { return c.IsJSON() && c.HasPatterns() })
+	})
 }
 
 func short(hash []byte) string { return hex.EncodeToString(hash[:5]) }

@@ -62,3 +62,16 @@ func TestHash_StaysAsItWasReleased(t *testing.T) {
 		t.Errorf("the hashes are %s, want %s", got, want)
 	}
 }
+
+// The hashes of other policies stay as they were released.
+func TestHasJSONWildcard_NamesThePoliciesWhoseReleasedOutageRulesMissNumbers(t *testing.T) {
+	for fields, want := range map[string]bool{
+		`match: {claims: {a: {wildcard: "*"}}}`:                                    true,
+		`match: {}, except: {metadata: {"a:b": {wildcard: c, ignore_case: true}}}`: true,
+		`match: {claims: {a: 42}, headers: {b: {wildcard: "*"}}}`:                  false,
+	} {
+		if got := hasJSONWildcard(Matched(load(t, "endpoint_id: a, "+fields).Domain("mesh"))[0].Spec); got != want {
+			t.Errorf("%s: got %t, want %t", fields, got, want)
+		}
+	}
+}

@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/match"
@@ -145,7 +144,7 @@ func valueIn(of subject, before string, c *match.Condition, after string, isWide
 	}
 	for _, w := range c.Patterns() {
 		expressions = append(expressions, wildcardExpression(w, star))
-		longest = append(longest, slices.MaxFunc(w.Wildcard, func(a, b string) int { return len(a) - len(b) }))
+		longest = append(longest, longestText(w))
 	}
 	return packed(of, before, expressions, after, func(i int) condition {
 		switch {
@@ -176,36 +175,6 @@ func wildcardExpression(p match.Pattern, star string) string {
 }
 
 var letter = regexp.MustCompile(`[a-z]`)
-
-// claimTest tests a claim or metadata. Envoy has no loops, so only a wide test accepts a list for a wildcard.
-func (s *stage) claimTest(c *match.Condition, isWide bool) condition {
-	claim := "(" + s.wholeValue(c.Attribute) + ")"
-	var values, ofList []string
-	for _, value := range c.Values {
-		values = append(values, celString(value))
-		if number, err := strconv.ParseFloat(value, 64); err == nil && strconv.FormatFloat(number, 'f', -1, 64) == value &&
-			strings.Trim(value, "-.0123456789") == "" {
-			values = append(values, strconv.FormatFloat(number, 'e', -1, 64))
-		} else if value == "true" || value == "false" {
-			values = append(values, value)
-		}
-	}
-	for _, value := range values {
-		ofList = append(ofList, value+" in "+claim)
-	}
-	ofText := []string{claim + " in [" + strings.Join(values, ", ") + "]"}
-	for _, w := range c.Patterns() {
-		expression := "^(?s:" + wildcardExpression(w, ".*") + ")$"
-		if isSmall(expression) {
-			ofText = append(ofText, fmt.Sprintf("type(%s) == string && %[1]s.matches(%s)", claim, celString(expression)))
-		} else if isWide {
-			ofText = append(ofText, "!("+claim+" in [''])")
-		}
-	}
-	ofList = append(ofList, strconv.FormatBool(isWide && c.HasPatterns()))
-	ifList, ifText := strings.Join(ofList, " || "), strings.Join(ofText, " || ")
-	return s.holds(fmt.Sprintf("(type(%s) == list ? %s : %s)", claim, ifList, ifText))
-}
 
 // addressIn accepts the text of the addresses in some ranges. That is exact for IPv4. An IPv6 range is widened, or
 // left out, unless it is one address or whole groups without zeros, because Envoy shortens zeros.

@@ -20,6 +20,7 @@
 //	spelling.go    hosts, methods and paths as an outage rule can test them
 //	span.go        the same for a path with a {name...}
 //	facts.go       what a rule can test only after a filter has evaluated it into a note
+//	claims.go      the conditions on claims and metadata, for values of every JSON type
 //	exceptions.go  what lifts a rule: a missing key, except, or a rule that replaces it
 //	fallback.go    the buckets that limit what fails open
 //	layers.go      the filters that choose and charge those buckets

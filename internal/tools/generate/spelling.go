@@ -61,6 +61,9 @@ func isSmall(expression string) bool {
 			size += 3
 		}
 		size += max(0, len(inst.Rune)/2-1) // one for each further range of a class
+		if len(inst.Rune) > 2 && slices.Contains(inst.Rune, unicode.MaxRune) {
+			size += 7 // A negated class has the bytes of every character outside ASCII.
+		}
 	}
 	return size <= 90
 }
