@@ -20,10 +20,12 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -119,7 +121,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 	} else if len(args) == 0 {
 		args = []string{"--help"}
 	}
-	ctx, err := parser.Parse(args)
+	ctx, err := parse(parser, args, env)
 	if helped {
 		return exitOK
 	}
@@ -136,6 +138,32 @@ func run(args []string, stdout, stderr io.Writer) int {
 	default:
 		return fail(stderr, exitFault, err.Error())
 	}
+}
+
+// parse reads the flags. One that has a default counts as unset if it is empty, as from an unset variable in a template.
+// Otherwise an empty address would mean a random port on all interfaces.
+//
+// The parser has already rejected an empty number, time, name or choice. An empty map of labels selects all pods.
+func parse(parser *kong.Kong, args []string, env environment) (*kong.Context, error) {
+	ctx, err := parser.Parse(args)
+	if err != nil {
+		return nil, err
+	}
+	for _, flag := range ctx.Flags() {
+		kind := flag.Target.Kind()
+		isEmpty := (kind == reflect.String || kind == reflect.Slice) && flag.Target.Len() == 0
+		if !isEmpty || !flag.HasDefault {
+			continue
+		}
+		value := kong.Token{Type: kong.FlagValueToken, Value: flag.Default}
+		if len(flag.Envs) > 0 {
+			value.Value = cmp.Or(env.get(flag.Envs[0]), flag.Default)
+		}
+		if err := flag.Parse(kong.ScanFromTokens(value), flag.Target); err != nil {
+			return nil, err
+		}
+	}
+	return ctx, nil
 }
 
 // acceptHabits turns "help COMMAND" and "--version" into what the parser knows. As a flag, the parser would also read

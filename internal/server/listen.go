@@ -51,6 +51,9 @@ const UnixPrefix = "unix:"
 func (c *Config) listen(flag, address string) (net.Listener, error) {
 	network := "tcp"
 	if path, ok := strings.CutPrefix(address, UnixPrefix); ok {
+		if path == "" { // Linux would choose an abstract address, which no file permissions protect.
+			return nil, fmt.Errorf("%s: unix: needs a path, such as unix:/run/ratelimit.sock", flag)
+		}
 		network, address = "unix", path
 		if err := removeStaleSocket(path); err != nil {
 			return nil, fmt.Errorf("%s: %w", flag, err)

@@ -1,0 +1,95 @@
+package main
+
+import (
+	"io"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/alecthomas/kong"
+)
+
+// valueOf parses a command line, and returns the value of one flag.
+func valueOf(t *testing.T, name string, env environment, args ...string) (any, error) {
+	t.Helper()
+	ctx, err := parse(lenientParser(t), args, env)
+	if err != nil {
+		return nil, err
+	}
+	flags := ctx.Flags()
+	return flags[slices.IndexFunc(flags, func(f *kong.Flag) bool { return f.Name == name })].Target.Interface(), nil
+}
+
+// lenientParser returns a parser for which no flag or argument is required.
+func lenientParser(t *testing.T) *kong.Kong {
+	t.Helper()
+	parser, err := newParser(&cli{}, &streams{out: io.Discard, err: io.Discard}, func(int) {})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, command := range parser.Model.Leaves(false) {
+		for _, value := range command.Values() {
+			value.Required = false
+		}
+	}
+	return parser
+}
+
+func TestFlags_EmptyValueReplacesNoDefault(t *testing.T) {
+	for _, command := range lenientParser(t).Model.Leaves(false) {
+		path := strings.Fields(command.Path())
+		for _, flag := range slices.Concat(command.AllFlags(false)...) {
+			if !flag.HasDefault || flag.Name == "gateway-labels" { // Without labels, that selects all gateways.
+				continue
+			}
+			t.Run(command.Path()+" --"+flag.Name, func(t *testing.T) {
+				want, err := valueOf(t, flag.Name, nil, path...)
+				if err != nil {
+					t.Fatal(err)
+				}
+				mayFail := flag.Target.Type() != reflect.TypeFor[string]() || flag.Enum != ""
+				check := func(how string, args ...string) {
+					got, err := valueOf(t, flag.Name, nil, slices.Concat(path, args)...)
+					if err != nil && !mayFail || err == nil && !reflect.DeepEqual(got, want) {
+						t.Errorf("with an empty %s, it is %#v, %v, want %#v", how, got, err, want)
+					}
+				}
+				check("flag", "--"+flag.Name+"=")
+				for _, variable := range flag.Envs {
+					t.Setenv(variable, "")
+					check("variable")
+				}
+			})
+		}
+	}
+}
+
+func TestFlags_EmptyAddressYieldsToTheEnvironment(t *testing.T) {
+	t.Setenv("RATELIMIT_GRPC", "unix:own")
+	t.Setenv("RATELIMIT_PPROF", "unix:profiles")
+	for _, c := range []struct {
+		command, flag string
+		env           environment
+		want          string
+	}{
+		{"serve", "grpc", nil, "unix:own"},
+		{"health", "grpc", environment{"RATELIMIT_GRPC": "unix:peer"}, "unix:peer"},
+		{"serve", "pprof", nil, ""}, // It has no default, and empty means off.
+	} {
+		if got, err := valueOf(t, c.flag, c.env, c.command, "--"+c.flag, ""); got != c.want {
+			t.Errorf("%s --%s is %q, %v, want %q", c.command, c.flag, got, err, c.want)
+		}
+	}
+}
+
+func TestServe_RejectsAUnixSocketWithoutAPath(t *testing.T) {
+	t.Parallel()
+	for _, flag := range []string{"--grpc", "--admin", "--http", "--pprof"} {
+		got := ratelimit(t, "serve", "--policies", policyFile(t, mesh), "--grpc", "127.0.0.1:0", "--admin", "127.0.0.1:0",
+			flag, "unix:")
+		if got.code != exitFault || !strings.Contains(got.errOut, flag+": unix: needs a path") {
+			t.Errorf("%s: exit code %d, stderr %q", flag, got.code, got.errOut)
+		}
+	}
+}
