@@ -18,7 +18,8 @@ EXPOSE 8081 9090
 # Without a command it serves these policies, or takes the place of envoyproxy/ratelimit if its variables are set. That is
 # also why it is at this path.
 ENTRYPOINT ["/bin/ratelimit"]
-# Healthy means that it answers Envoy, whether or not its store does.
+# Healthy means that it answers Envoy, whether or not its store does. The check also works with TLS and mTLS. It finds
+# the ports by the variables, so move them with RATELIMIT_GRPC and RATELIMIT_ADMIN instead of flags.
 HEALTHCHECK --interval=5s --timeout=2s --start-period=5s CMD ["/bin/ratelimit", "health"]
 
 FROM ratelimit-base AS ratelimit-prebuilt

@@ -1,0 +1,85 @@
+package main
+
+import (
+	"encoding/json"
+	"net"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
+)
+
+// imageHealth runs the health check of the Dockerfile.
+func imageHealth(t *testing.T, flags ...string) result {
+	t.Helper()
+	var command []string
+	line := regexp.MustCompile(`(?m)^HEALTHCHECK .* CMD (.*)`).FindStringSubmatch(kit.Read(t, "../../Dockerfile"))
+	kit.Check(t, json.Unmarshal([]byte(line[1]), &command))
+	return ratelimit(t, append(append(command[1:], "--timeout", testTimeout.String()), flags...)...)
+}
+
+func TestHealth_OfTheImageWorksWithTLS(t *testing.T) {
+	certs := labtest.NewCertificates(t)
+	addresses, root, sockets := kit.Addresses(t, 3), t.TempDir(), t.TempDir()
+	writeRules(t, root, yearly("tenant", "", 100))
+	own := " RATELIMIT_POLICIES=" + policyFile(t, mesh) +
+		" RATELIMIT_GRPC_CERT=" + certs.ServerCertFile + " RATELIMIT_GRPC_KEY=" + certs.ServerKeyFile
+	ports, mutual := " RATELIMIT_GRPC="+addresses[0]+" RATELIMIT_ADMIN="+addresses[1], " RATELIMIT_GRPC_CLIENT_CA="+certs.CAFile
+	peer := " RUNTIME_ROOT=" + root + " REDIS_URL=unix://" + filepath.Join(sockets, "redis") + " USE_STATSD=false" +
+		" GRPC_SERVER_USE_TLS=true GRPC_SERVER_TLS_CERT=" + certs.ServerCertFile + " GRPC_SERVER_TLS_KEY=" + certs.ServerKeyFile
+	for i, prefix := range []string{"GRPC_", "DEBUG_", ""} {
+		host, port, _ := net.SplitHostPort(addresses[i])
+		peer += " " + prefix + "HOST=" + host + " " + prefix + "PORT=" + port
+	}
+	for name, variables := range map[string]string{
+		"TLS":          own + ports,
+		"mTLS":         own + ports + mutual,
+		"unix sockets": own + mutual + " RATELIMIT_GRPC=unix:" + sockets + "/grpc RATELIMIT_ADMIN=unix:" + sockets + "/admin",
+		"drop-in TLS":  peer,
+		"drop-in mTLS": peer + " GRPC_CLIENT_TLS_CACERT=" + certs.CAFile,
+	} {
+		t.Run(name, func(t *testing.T) {
+			for _, variable := range strings.Fields(variables + " RATELIMIT_DRAIN_DELAY=1h") {
+				name, value, _ := strings.Cut(variable, "=")
+				t.Setenv(name, value)
+			}
+			p, err := lab.Start(lab.Command{Name: "ratelimit", Path: os.Args[0], Env: program()})
+			kit.Check(t, err)
+			t.Cleanup(func() { kit.Check(t, p.Kill()) })
+			labtest.Eventually(t, "the check to pass", func() bool { return imageHealth(t) == result{out: "serving\n"} })
+			kit.Check(t, p.Signal(syscall.SIGTERM))
+			labtest.Eventually(t, "the check to fail in the drain", func() bool {
+				got := imageHealth(t)
+				return got.code == exitFault && regexp.MustCompile("503|NOT_SERVING").MatchString(got.errOut)
+			})
+		})
+	}
+}
+
+func TestHealth_TakesNoAdminPortForAnotherService(t *testing.T) {
+	certs := labtest.NewCertificates(t)
+	s := startServe(t, nil, "--policies", policyFile(t, mesh),
+		"--grpc-cert", certs.ServerCertFile, "--grpc-key", certs.ServerKeyFile, "--grpc-client-ca", certs.CAFile)
+	t.Setenv("RATELIMIT_ADMIN", s.Admin)
+	for _, c := range []struct {
+		grpc  string
+		flags []string
+		want  int
+	}{
+		{s.GRPC, nil, exitOK},
+		{s.GRPC, []string{"--grpc", s.GRPC}, exitFault},
+		{s.GRPC, []string{"--tls"}, exitFault},
+		{kit.Address(t), nil, exitFault},
+	} {
+		t.Setenv("RATELIMIT_GRPC", c.grpc)
+		if got := imageHealth(t, c.flags...); got.code != c.want {
+			t.Errorf("RATELIMIT_GRPC=%s, flags %q: %+v, want exit code %d", c.grpc, c.flags, got, c.want)
+		}
+	}
+}
