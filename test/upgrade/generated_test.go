@@ -53,8 +53,22 @@ func (s *site) startProxy(t *testing.T, program string) proxy {
 		"$EDGE", kit.SocketAddress(edge), "$ADMIN", kit.SocketAddress(admin), "$BACKEND", kit.SocketAddress(echo),
 		"$JWKS", filepath.Join(s.keys, standin.KeySetFile),
 	).Replace(kit.Read(t, "testdata/envoy.yaml"))
-	kit.Envoy(t, admin, kit.Generate(t, program, s.policies, s.grpc, base, "--envoy-version", "1.40"))
+	config := kit.Generate(t, program, s.policies, s.grpc, base, "--envoy-version", "1.40")
+	if program == kit.Binary(t) {
+		lint(t, s.policies, config)
+	}
+	kit.Envoy(t, admin, config)
 	return proxy("http://" + edge)
+}
+
+// lint ends the test if lint fails the files of one Envoy, which are given as texts.
+func lint(t *testing.T, policies string, texts ...string) {
+	t.Helper()
+	args := []string{"lint", "--policies", policies}
+	for _, text := range texts {
+		args = append(args, kit.TempFile(t, "envoy.yaml", text))
+	}
+	kit.Output(t, kit.Binary(t), args...)
 }
 
 // open sends a request with headers like "name: value".
@@ -114,8 +128,8 @@ func TestGeneratedConfiguration_IsNotStale(t *testing.T) {
 		kit.AwaitPage(t, service.Admin, "/metrics", `ratelimit_proxies{domain="shop",state="current"} 1`)
 
 		config := kit.Output(t, r.program, "generate", "envoy", "--policies", s.policies, "--service", s.grpc)
-		lint := []string{"lint", "--policies", s.policies, kit.TempFile(t, "envoy.yaml", config)}
-		if before, now := run(r.program, nil, lint...), run(kit.Binary(t), nil, lint...); now != before {
+		args := []string{"lint", "--policies", s.policies, kit.TempFile(t, "envoy.yaml", config)}
+		if before, now := run(r.program, nil, args...), run(kit.Binary(t), nil, args...); now != before {
 			t.Errorf("lint of %s says:\n%s\nand now:\n%s", r.name, before, now)
 		}
 	}

@@ -12,7 +12,9 @@ import (
 	"net/http"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -20,6 +22,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 	"github.com/honestlimit/ratelimit/test/excerpt"
 	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/test/labtest"
@@ -37,6 +40,8 @@ type lifeCycle struct {
 	dir     string
 	admin   string // of Envoy
 	relay   string
+	grpc    atomic.Pointer[string] // where the relay sends new connections
+	redis   *labtest.Server
 	service *lab.Service
 	traffic *kit.Traffic
 	edits   int
@@ -94,10 +99,43 @@ func TestLifeCycle_StartsFromEachRelease(t *testing.T) {
 	}
 }
 
+// lastWithoutCalls is release 0.5.0, whose configuration lacks the cluster that later filters call.
+const lastWithoutCalls = "7eafa96"
+
+// These are the steps of the page on upgrades.
+func TestLifeCycle_RollsBackWithoutAFailedRequest(t *testing.T) {
+	t.Parallel()
+	for i, r := range since(lastWithoutCalls) {
+		t.Run(r.name, func(t *testing.T) {
+			t.Parallel()
+			c := newLifeCycle(t, uint64(100+i))
+			c.start(c.generate(kit.Binary(t), c.plain))
+			c.traffic.AwaitLimits(t)
+
+			c.edit() // So the cluster of the service changes even if the release generates what this version does.
+			old := c.generateForRollback(r)
+			c.deliver(files{old.clusters, c.deployed.listeners})
+			c.deliver(old)
+			c.traffic.Await(t, 500)
+			if r.name == lastWithoutCalls {
+				c.follow(excerpt.RollbackAwaitDrain)
+				c.deliver(files{c.without(envoyconf.Calls, old.clusters), old.listeners})
+			}
+			c.traffic.Await(t, 500)
+
+			c.replaceService(r)
+			c.traffic.Await(t, 500)
+			c.traffic.Stop(t)
+		})
+	}
+}
+
 func newLifeCycle(t *testing.T, stream uint64) *lifeCycle {
 	c := &lifeCycle{t: t, random: rand.New(rand.NewPCG(*lifeCycleSeed, stream)), dir: t.TempDir(), admin: kit.Address(t)}
 	kit.Write(t, c.path("policies.yaml"), "domain: shop\npolicies:\n- "+kit.TrafficPolicy+"\n")
-	c.service = kit.Service(t, kit.Address(t), c.path("policies.yaml"), kit.Redis(t))
+	c.redis = kit.Redis(t)
+	c.service = kit.Service(t, kit.Address(t), c.path("policies.yaml"), c.redis)
+	c.grpc.Store(&c.service.GRPC)
 	c.relay = labtest.NewListener(t, c.connectSlowly).Addr()
 	backend := kit.Backend(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	fill := strings.NewReplacer("$BACKEND", kit.SocketAddress(backend),
@@ -112,7 +150,7 @@ func (c *lifeCycle) path(name string) string { return filepath.Join(c.dir, name)
 func (c *lifeCycle) connectSlowly(envoy net.Conn) {
 	defer envoy.Close()
 	time.Sleep(300 * time.Millisecond)
-	service, err := net.Dial("tcp", c.service.GRPC)
+	service, err := net.Dial("tcp", *c.grpc.Load())
 	if err != nil {
 		return
 	}
@@ -150,10 +188,45 @@ func (c *lifeCycle) startTraffic() {
 
 func (c *lifeCycle) generate(program string, into files, flags ...string) files {
 	c.t.Helper()
-	return files{
+	f := files{
 		kit.Generate(c.t, program, c.path("policies.yaml"), c.relay, into.clusters, flags...),
 		kit.Generate(c.t, program, c.path("policies.yaml"), c.relay, into.listeners, flags...),
 	}
+	if program == kit.Binary(c.t) && !slices.Contains(flags, "--only-clusters") && !slices.Contains(flags, "--remove") {
+		lint(c.t, c.path("policies.yaml"), f.clusters, f.listeners)
+	}
+	return f
+}
+
+// generateForRollback runs the page's commands with a release, in the directory of Envoy's files.
+func (c *lifeCycle) generateForRollback(r release) files {
+	c.t.Helper()
+	usualFlags := fmt.Sprintf("--service %s --timeout %v", c.relay, kit.EnvoyTimeout)
+	commands := strings.ReplaceAll(excerpt.RollbackGenerate.Text(c.t), "--service ratelimit:8081", usualFlags)
+	kit.Output(c.t, "env", "--chdir", c.dir, "OLD="+r.program, "bash", "-ec", commands)
+	return files{kit.Read(c.t, c.path("cds.old.yaml")), kit.Read(c.t, c.path("lds.old.yaml"))}
+}
+
+// without returns a CDS file without one of its clusters.
+func (c *lifeCycle) without(name, clusters string) string {
+	c.t.Helper()
+	var file struct{ Resources []map[string]any }
+	kit.Check(c.t, yaml.Unmarshal([]byte(clusters), &file))
+	file.Resources = slices.DeleteFunc(file.Resources, func(cluster map[string]any) bool { return cluster["name"] == name })
+	text, err := yaml.Marshal(file)
+	kit.Check(c.t, err)
+	return string(text)
+}
+
+// replaceService is a rolling update to a release, behind one address.
+func (c *lifeCycle) replaceService(r release) {
+	c.t.Helper()
+	previous := c.service
+	c.service = labtest.NewService(c.t, lab.ServiceConfig{Program: r.program, Flags: []string{
+		"--policies", c.path("policies.yaml"), "--redis", c.redis.URL(), kit.Budget(kit.RedisTimeout), "--no-bucket-cache",
+	}})
+	c.grpc.Store(&c.service.GRPC)
+	kit.Check(c.t, previous.Stop())
 }
 
 // generateWith returns the output of a release. The first one with generate edits only a bootstrap.
@@ -232,7 +305,7 @@ overrides:
 	kit.AwaitPage(c.t, c.service.Admin, "/policies", `"`+id+`"`)
 }
 
-// follow runs commands of the page on installing in Envoy.
+// follow runs commands of a page that read the admin port of Envoy.
 func (c *lifeCycle) follow(e excerpt.Excerpt) {
 	c.t.Helper()
 	kit.Output(c.t, "timeout", "120", "bash", "-c", strings.ReplaceAll(e.Text(c.t), "localhost:9901", c.admin))
