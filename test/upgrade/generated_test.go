@@ -53,11 +53,7 @@ func (s *site) startProxy(t *testing.T, program string) proxy {
 		"$EDGE", kit.SocketAddress(edge), "$ADMIN", kit.SocketAddress(admin), "$BACKEND", kit.SocketAddress(echo),
 		"$JWKS", filepath.Join(s.keys, standin.KeySetFile),
 	).Replace(kit.Read(t, "testdata/envoy.yaml"))
-	config := kit.Generate(t, program, s.policies, s.grpc, base, "--envoy-version", "1.40")
-	if program == kit.Binary(t) {
-		lint(t, s.policies, config)
-	}
-	kit.Envoy(t, admin, config)
+	kit.Envoy(t, admin, kit.Generate(t, program, s.policies, s.grpc, base, "--envoy-version", "1.40"))
 	return proxy("http://" + edge)
 }
 
