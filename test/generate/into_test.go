@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"os/exec"
@@ -34,6 +35,7 @@ type site struct {
 	b, c            client
 	dir, envoyAdmin string
 	variables       *strings.Replacer
+	generated       map[string]string // the last output of --into for each file
 }
 
 func newSite(t *testing.T, policies string) *site {
@@ -45,6 +47,7 @@ func newSite(t *testing.T, policies string) *site {
 	s := &site{
 		stack: &stack{client: client{t: t, addr: addrs[0]}, issuer: kit.Issuer(t, dir)},
 		b:     client{t: t, addr: addrs[1]}, c: client{t: t, addr: addrs[2]}, dir: dir, envoyAdmin: addrs[3],
+		generated: map[string]string{},
 	}
 	s.policies = s.write("policies.yaml", policies)
 	s.service = labtest.NewService(t, lab.ServiceConfig{Flags: []string{"--policies", s.policies, kit.Budget(kit.RedisTimeout)}})
@@ -81,11 +84,13 @@ func (s *site) again(name string, flags ...string) string {
 		s.t.Fatalf("generate: %v\n%s", err, warnings)
 	}
 	s.write(name, out)
+	s.generated[name] = out
 	return warnings
 }
 
 func (s *site) boot(name string) *lab.Process {
 	s.t.Helper()
+	kit.Lint(s.t, s.policies, slices.Collect(maps.Values(s.generated))...)
 	return labtest.NewEnvoy(s.t, lab.EnvoyConfig{Config: filepath.Join(s.dir, name), Admin: s.envoyAdmin})
 }
 

@@ -38,6 +38,7 @@ func (s *stack) fragment(flags ...string) (f fragment) {
 	if err != nil || yaml.Unmarshal([]byte(out), &f) != nil {
 		s.t.Fatalf("generate: %v\n%s%s", err, stderr, out)
 	}
+	kit.Lint(s.t, s.policies, out)
 	return f
 }
 

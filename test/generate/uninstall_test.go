@@ -45,8 +45,10 @@ func TestUninstall_LoopEndsBesideARateLimitFilterOfTheUser(t *testing.T) {
 	lds := kit.TempFile(t, "lds.yaml", generate(plain))
 	bootstrap := fmt.Sprintf("node: {id: edge, cluster: edge}\ndynamic_resources: {lds_config: {path_config_source: {path: %q}}}\n", lds) +
 		kit.Bootstrap(admin, at[2], kit.Backend(t, http.HandlerFunc(backend)))
+	bootstrap = generate(bootstrap, "--only-clusters")
+	kit.Lint(t, policies, bootstrap, kit.Read(t, lds))
 	envoy := kit.Start(t, lab.Command{Name: "Envoy", Path: kit.EnvoyBinary(t), Args: []string{
-		"--config-yaml", generate(bootstrap, "--only-clusters"), "--disable-hot-restart", "--concurrency", "1", "--drain-time-s", "2",
+		"--config-yaml", bootstrap, "--disable-hot-restart", "--concurrency", "1", "--drain-time-s", "2",
 	}})
 	kit.AwaitReady(t, envoy, lab.HTTPOK("http://"+admin+"/ready"))
 	kit.AwaitPage(t, admin, "/stats", clusterStats+"membership_healthy: 1")

@@ -54,6 +54,9 @@ func startPlayground(t *testing.T, checkout string, cfg playground.Config) *play
 	if strings.Contains(warnings.String(), policies) {
 		t.Errorf("ratelimit generate warns of the policies:\n%s", &warnings)
 	}
+	if generated, err := os.ReadFile(filepath.Join(cfg.Dir, "envoy.limited.yaml")); err == nil { // RLQS alone needs none.
+		kit.Lint(t, cfg.Policies, string(generated))
+	}
 	return p
 }
 

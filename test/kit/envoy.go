@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -69,27 +70,33 @@ static_resources:
 `
 
 // Generate returns the text of a configuration with the filters that a ratelimit binary generates for a policy file.
-// They wait up to EnvoyTimeout for the service at grpc, and have the form for the version of EnvoyBinary. A bootstrap
-// that this checkout generates must pass Lint.
+// They wait up to EnvoyTimeout for the service at grpc, and have the form for the version of EnvoyBinary. A static
+// bootstrap that this checkout generates must pass Lint. The caller lints files that only work together.
 func Generate(t testing.TB, binary, policyFile, grpc, config string, flags ...string) string {
 	t.Helper()
 	generated := Output(t, binary, append([]string{
 		"generate", "envoy", "--policies", policyFile, "--service", grpc, "--timeout", EnvoyTimeout.String(),
 		"--into", TempFile(t, "base.yaml", config), "--envoy-version", EnvoyVersion(t),
 	}, flags...)...)
-	if isBootstrap := strings.Contains(config, "static_resources"); isBootstrap && binary == Binary(t) {
+	isWhole := strings.Contains(config, "static_resources") && !strings.Contains(config, "dynamic_resources")
+	if isWhole && binary == Binary(t) {
 		Lint(t, policyFile, generated)
 	}
 	return generated
 }
 
-// Lint fails the test if `ratelimit lint` fails a configuration that has just been generated for a policy file. It
-// ignores faults of the user's own filters, which generate cannot mend. It runs the binary, because the other modules
-// that use the kit would otherwise need all of Envoy's API.
-func Lint(t testing.TB, policyFile, generated string) {
+// checksOfOwnFilters are those of lint that concern the user's own filters and descriptors, which generate cannot mend.
+var checksOfOwnFilters = []string{"metadata", "position", "dropped", "quota-dropped", "no-policy"}
+
+// Lint fails the test if `ratelimit lint` fails the texts of one Envoy's files, which have just been generated for a
+// policy file. It runs the binary, because the other modules that use the kit would otherwise need all of Envoy's API.
+func Lint(t testing.TB, policyFile string, generated ...string) {
 	t.Helper()
 	var stderr strings.Builder
-	cmd := exec.Command(Binary(t), "lint", "--json", "--policies", policyFile, TempFile(t, "generated.yaml", generated))
+	cmd := exec.Command(Binary(t), "lint", "--json", "--policies", policyFile)
+	for _, text := range generated {
+		cmd.Args = append(cmd.Args, TempFile(t, "generated.yaml", text))
+	}
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	var found struct {
@@ -99,7 +106,7 @@ func Lint(t testing.TB, policyFile, generated string) {
 		t.Fatalf("%s: %v\n%s%s", cmd, err, out, &stderr)
 	}
 	for _, r := range found.Results {
-		if r.Status == "fail" && r.Check != "metadata" && r.Check != "position" {
+		if r.Status == "fail" && !slices.Contains(checksOfOwnFilters, r.Check) {
 			t.Errorf("lint fails fresh output of generate: %s: %s", r.Check, r.Reason)
 		}
 	}

@@ -57,16 +57,6 @@ func (s *site) startProxy(t *testing.T, program string) proxy {
 	return proxy("http://" + edge)
 }
 
-// lint ends the test if lint fails the files of one Envoy, which are given as texts.
-func lint(t *testing.T, policies string, texts ...string) {
-	t.Helper()
-	args := []string{"lint", "--policies", policies}
-	for _, text := range texts {
-		args = append(args, kit.TempFile(t, "envoy.yaml", text))
-	}
-	kit.Output(t, kit.Binary(t), args...)
-}
-
 // open sends a request with headers like "name: value".
 func (p proxy) open(t *testing.T, path string, headers ...string) *http.Response {
 	t.Helper()

@@ -193,7 +193,7 @@ func (c *lifeCycle) generate(program string, into files, flags ...string) files 
 		kit.Generate(c.t, program, c.path("policies.yaml"), c.relay, into.listeners, flags...),
 	}
 	if program == kit.Binary(c.t) && !slices.Contains(flags, "--only-clusters") && !slices.Contains(flags, "--remove") {
-		lint(c.t, c.path("policies.yaml"), f.clusters, f.listeners)
+		kit.Lint(c.t, c.path("policies.yaml"), f.clusters, f.listeners)
 	}
 	return f
 }

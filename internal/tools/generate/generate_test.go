@@ -2,12 +2,16 @@ package generate_test
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/honestlimit/ratelimit/internal/tools/generate"
+	"github.com/honestlimit/ratelimit/internal/tools/lint"
+	"github.com/honestlimit/ratelimit/internal/tools/report"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -15,6 +19,11 @@ const hourly = "fixed_window: {limit: 10, window: 1h}, fail_mode: fail_open, "
 
 // domainOf returns policies with these fields, which are called p0, p1 and so on. They begin in line 3 of p.yaml.
 func domainOf(t *testing.T, policies ...string) *policy.Domain {
+	t.Helper()
+	return setOf(t, policies...).Domain("d")
+}
+
+func setOf(t *testing.T, policies ...string) *policy.Set {
 	t.Helper()
 	text := "domain: d\npolicies:\n"
 	for i, fields := range policies {
@@ -24,15 +33,33 @@ func domainOf(t *testing.T, policies ...string) *policy.Domain {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return set.Domain("d")
+	return set
+}
+
+// mustPassLint fails the test if lint finds a fault in the generated filters. The other parts of a test's file are often
+// too short for Envoy, so their faults do not count.
+func mustPassLint(t *testing.T, set *policy.Set, generated string) {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "generated.yaml")
+	if err := os.WriteFile(file, []byte(generated), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	found, _ := lint.Run(lint.Config{Policies: set, Files: []string{file}})
+	for _, r := range found.Results {
+		if r.Status == report.Fail && r.Check == "generated" {
+			t.Errorf("lint fails fresh output: %s", r.Reason)
+		}
+	}
 }
 
 func fragmentFor(t *testing.T, envoy int, policies ...string) (string, error) {
 	t.Helper()
-	g, err := generate.New(domainOf(t, policies...), generate.Config{Host: "ratelimit", Port: 8081, Envoy: envoy})
+	set := setOf(t, policies...)
+	g, err := generate.New(set.Domain("d"), generate.Config{Host: "ratelimit", Port: 8081, Envoy: envoy})
 	if err != nil {
 		return "", err
 	}
+	mustPassLint(t, set, g.Envoy())
 	return g.Envoy(), nil
 }
 

@@ -81,6 +81,9 @@ func (r intoRun) try(t *testing.T, file string) (out, warnings string, err error
 	}
 	g.Warnings = nil
 	out, err = g.Into([]byte(file), r.listeners)
+	if err == nil {
+		mustPassLint(t, set, out)
+	}
 	if !r.tellsOfChosenHeaders {
 		g.Warnings = slices.DeleteFunc(g.Warnings, isOfChosenHeader)
 	}
