@@ -112,7 +112,7 @@ func (c *bucketCmd) warnOfReset(s *streams, covered []evaluator.Coverage) {
 		if why := lookup.WhyShared(&covered[i]); why != "" && !c.Shared {
 			fmt.Fprint(s.err, wrapFor(s.err, "warning: "+why+", so it was reset for all of them\n"))
 		}
-		for _, sentence := range lookup.UncheckedRanges(covered[i].Policy, covered[i].Entries) {
+		for _, sentence := range lookup.UncheckedAddresses(covered[i].Policy, covered[i].Entries) {
 			fmt.Fprint(s.err, wrapFor(s.err, "warning: not reset: "+sentence+".\n"))
 		}
 	}

@@ -83,6 +83,14 @@ func TestFlags_EmptyAddressYieldsToTheEnvironment(t *testing.T) {
 	}
 }
 
+func TestServe_TakesAColonForAnUnsetAddress(t *testing.T) {
+	t.Parallel()
+	s := startServe(t, nil, "--policies", policyFile(t, mesh), "--http", ":")
+	if strings.Contains(s.Log(), "HTTP API") {
+		t.Errorf("the HTTP API is on:\n%s", s.Log())
+	}
+}
+
 func TestServe_RejectsAUnixSocketWithoutAPath(t *testing.T) {
 	t.Parallel()
 	for _, flag := range []string{"--grpc", "--admin", "--http", "--pprof"} {

@@ -151,6 +151,9 @@ func parse(parser *kong.Kong, args []string, env environment) (*kong.Context, er
 	}
 	for _, flag := range ctx.Flags() {
 		kind := flag.Target.Kind()
+		if kind == reflect.String && flag.PlaceHolder == "ADDRESS" && flag.Target.String() == ":" { // from $HOST:$PORT
+			flag.Target.SetString("")
+		}
 		isEmpty := (kind == reflect.String || kind == reflect.Slice) && flag.Target.Len() == 0
 		if !isEmpty || !flag.HasDefault {
 			continue

@@ -91,12 +91,13 @@ policies:
   - {endpoint_id: a, descriptor: [{key: tenant}, {key: user}], token_bucket: {rate: 1/s}, fail_mode: fail_closed}
   - {endpoint_id: b, descriptor: [{key: p, value: 'a\*'}, {key: tenant}], token_bucket: {rate: 1/s}, fail_mode: fail_closed}
   - {endpoint_id: c, descriptor: [{key: tenant, value: big}], token_bucket: {rate: 1/s}, fail_mode: fail_closed}
+  - {endpoint_id: d, per: {tenant: client_address}, token_bucket: {rate: 1/s}, fail_mode: fail_closed}
 `)
 	set, err := policy.LoadAs(policy.Own, policies)
 	if err != nil {
 		t.Fatal(err)
 	}
-	names, err := console.OpenNames(namesFile(t, "# clients\n\nuser=7 tenant=acme\r\nx y==\n"))
+	names, err := console.OpenNames(namesFile(t, "# clients\n\nuser=7 tenant=acme\r\nx y==\n192.0.2.7/32\n"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,6 +105,8 @@ policies:
 		"tenant=acme user=7": {{Key: "tenant", Value: "acme"}, {Key: "user", Value: "7"}},
 		"tenant=x y==":       {{Key: "p", Value: "a*"}, {Key: "tenant", Value: "x y=="}},
 		"tenant=big":         {{Key: "tenant", Value: "big"}},
+
+		"tenant=192.0.2.7/32": {{Key: policy.RouteKey, Value: "d"}, {Key: "tenant", Value: "192.0.2.7"}},
 	} {
 		m := evaluator.Lookup(set.Domain("d"), entries)[0]
 		got, _ := names.Find(set, summary.Query{Domain: "d", Policy: m.Policy.Endpoint.ID}, top.Hash(m.Tokens.Key))

@@ -36,11 +36,11 @@ func coverClient(domain *policy.Domain, given keys) (covered []evaluator.Coverag
 		}
 		if entries != nil && (hasOwnBucket || p.Kind() == policy.Counting) {
 			isThis := func(found *policy.Policy) bool { return found == p }
-			add(entries, isThis)
 			if ofClient := lookup.WithAddresses(p, entries); ofClient != nil {
 				add(ofClient, isThis)
 			}
-			unchecked = append(unchecked, lookup.UncheckedRanges(p, entries)...)
+			add(entries, isThis)
+			unchecked = append(unchecked, lookup.UncheckedAddresses(p, entries)...)
 			fits = fits || hasOwnBucket
 		}
 	}

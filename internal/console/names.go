@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/internal/lookup"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/internal/summary"
 	"github.com/honestlimit/ratelimit/internal/top"
@@ -169,7 +170,11 @@ func bucketsOf(domain *policy.Domain, p *policy.Policy, clients []Client) map[st
 		if c.Descriptor = strings.Join(pairs, " "); c.HasLabel {
 			c.Descriptor = c.Name
 		}
-		for _, m := range evaluator.Lookup(domain, entries) {
+		rules := evaluator.Lookup(domain, entries)
+		if ofClient := lookup.WithAddresses(p, entries); ofClient != nil {
+			rules = append(rules, evaluator.Lookup(domain, ofClient)...)
+		}
+		for _, m := range rules {
 			if m.Policy == p {
 				byHash[top.Hash(cmp.Or(m.Tokens.Key, m.Slots.Key))] = c
 			}

@@ -73,7 +73,7 @@ func Keys(domain *policy.Domain, d evaluator.Descriptor, opts Options) ([]evalua
 		return all, nil
 	}
 	ofClient, err := Keys(domain, d, opts)
-	return append(all, ofClient...), err
+	return append(ofClient, all...), err
 }
 
 // withSharedKeys adds the shared keys that the entries leave out. Those are no part of a bucket's name.

@@ -45,13 +45,28 @@ func WithAddresses(p *policy.Policy, entries []policy.Entry) []policy.Entry {
 	return out
 }
 
-// UncheckedRanges returns a sentence for each entry that is a range whose addresses have several buckets in p.
-func UncheckedRanges(p *policy.Policy, entries []policy.Entry) (sentences []string) {
+// UncheckedAddresses returns a sentence for each entry that should be a client's address in p, but is a range of several
+// clients, or no address at all.
+func UncheckedAddresses(p *policy.Policy, entries []policy.Entry) (sentences []string) {
 	for _, k := range addressKeys(p) {
-		if value := policy.ValueOf(entries, k.Name); k.Prefixes.IsSeveral(value) {
-			sentences = append(sentences, fmt.Sprintf("the buckets of the addresses in %s. The bucket of this range counts "+
-				"only in descriptors of %s that name it. For a client, give one address as %s", value, p.Endpoint.ID, k.Name))
+		value := policy.ValueOf(entries, k.Name)
+		var what string
+		switch {
+		case k.Prefixes.IsSeveral(value):
+			what = "the buckets of the addresses in " + value
+		case value != "" && value != match.MissingValue && !isAddressOrRange(k.Normalize(value)):
+			what = "the bucket of any client, because " + value + " is not an address"
+		default:
+			continue
 		}
+		sentences = append(sentences, fmt.Sprintf("%s. This bucket of %s counts only descriptors with that very text. "+
+			"For a client, give one address as %s", what, p.Endpoint.ID, k.Name))
 	}
 	return sentences
+}
+
+func isAddressOrRange(text string) bool {
+	_, addressErr := netip.ParseAddr(text)
+	_, rangeErr := netip.ParsePrefix(text)
+	return addressErr == nil || rangeErr == nil
 }

@@ -113,7 +113,7 @@ func UncheckedBeside(domain *policy.Domain, entries []policy.Entry) []string {
 		return p.Spec != nil && !p.Shadow && p.Kind() != policy.Admitting && p != domain.Routed(entries)
 	}
 	isAbsent := func(k match.Key) bool { return policy.ValueOf(entries, k.Name) == "" }
-	sentences := UncheckedRanges(domain.Routed(entries), entries)
+	sentences := UncheckedAddresses(domain.Routed(entries), entries)
 	if !slices.ContainsFunc(domain.Policies(), isOther) && !slices.ContainsFunc(domain.Index().Listed(), isAbsent) {
 		return sentences
 	}
