@@ -83,11 +83,14 @@ func TestFlags_EmptyAddressYieldsToTheEnvironment(t *testing.T) {
 	}
 }
 
-func TestServe_TakesAColonForAnUnsetAddress(t *testing.T) {
-	t.Parallel()
-	s := startServe(t, nil, "--policies", policyFile(t, mesh), "--http", ":")
-	if strings.Contains(s.Log(), "HTTP API") {
-		t.Errorf("the HTTP API is on:\n%s", s.Log())
+func TestFlags_AColonIsAnEmptyAddress(t *testing.T) {
+	for flag, want := range map[string]string{
+		"serve grpc": "127.0.0.1:8081", "serve admin": "127.0.0.1:9090", "serve http": "", "serve pprof": "", "console listen": "127.0.0.1:9091",
+	} {
+		command, name, _ := strings.Cut(flag, " ")
+		if got, err := valueOf(t, name, nil, command, "--"+name, ":"); got != want {
+			t.Errorf("%s is %q, %v, want %q", flag, got, err, want)
+		}
 	}
 }
 

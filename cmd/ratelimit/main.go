@@ -151,7 +151,8 @@ func parse(parser *kong.Kong, args []string, env environment) (*kong.Context, er
 	}
 	for _, flag := range ctx.Flags() {
 		kind := flag.Target.Kind()
-		if kind == reflect.String && flag.PlaceHolder == "ADDRESS" && flag.Target.String() == ":" { // from $HOST:$PORT
+		isAddress := slices.Contains([]string{"grpc", "admin", "http", "pprof", "listen"}, flag.Name)
+		if isAddress && flag.Target.String() == ":" { // That is $HOST:$PORT without either.
 			flag.Target.SetString("")
 		}
 		isEmpty := (kind == reflect.String || kind == reflect.Slice) && flag.Target.Len() == 0
