@@ -83,7 +83,7 @@ spec:
         lb_policy: RANDOM
         load_assignment:
           cluster_name: ratelimit.generated
-          policy: {overprovisioning_factor: 100000} # A draining replica gets calls only if no other is healthy.
+          policy: {overprovisioning_factor: 100000} # A degraded replica gets calls only if no other is healthy.
           endpoints:
           - lb_endpoints:
             - endpoint: {address: {socket_address: {address: "ratelimit.ratelimit.svc.cluster.local", port_value: 8081}}}
@@ -99,7 +99,7 @@ spec:
           no_traffic_interval: 1s
           unhealthy_threshold: 2
           healthy_threshold: 1
-          http_health_check: # A gRPC health check, sent as HTTP so that a draining replica can answer "degraded".
+          http_health_check: # A gRPC health check, sent as HTTP so that a replica can answer "degraded".
             host: ratelimit
             method: POST
             path: /grpc.health.v1.Health/Check
@@ -108,7 +108,7 @@ spec:
             receive: [{text: "00000000020801"}] # SERVING
             request_headers_to_add:
             - header: {key: content-type, value: application/grpc}
-            - header: {key: x-ratelimit-accept-degraded, value: "true"}
+            - header: {key: x-ratelimit-accept-degraded, value: 0.25s}
             - header: {key: x-ratelimit-proxy, value: "%HOSTNAME%"}
             - header: {key: x-ratelimit-generated, value: eyJkb21haW4iOiJpc3RpbyIsImhhc2giOiJiOGEwNGVmZDVlIiwib3V0YWdlIjoiNGU5ZmIxM2ZiOSIsInJ1bGVzIjoiN2M0N2UxNDNlZSIsImNlaWxpbmdzIjpbeyJiIjo1MCwiciI6NTAsInEiOnRydWV9XSwibWFwc19zdGF0dXNlcyI6dHJ1ZSwiZW5kc19zdHJheSI6dHJ1ZSwiYXR0cmlidXRlcyI6WyJoZWFkZXIudXNlci1hZ2VudCIsImhlYWRlci54LXRlbmFudCJdLCJsYXRlIjp7ImFsbCI6dHJ1ZX19}
         common_lb_config: {healthy_panic_threshold: {value: 0}}
@@ -187,7 +187,9 @@ spec:
             transport_api_version: V3
             grpc_service:
               envoy_grpc: {cluster_name: ratelimit.generated.calls, authority: ratelimit, skip_envoy_headers: true}
-              initial_metadata: [{key: x-envoy-retry-on, value: refused-stream}] # Repeats a call that has met a GOAWAY.
+              initial_metadata:
+              - {key: x-envoy-retry-on, value: "refused-stream,connect-failure"} # Repeats a call that no replica has read.
+              - {key: x-envoy-max-retries, value: "10"}
           rate_limits:
           - actions:
             - generic_key: {descriptor_key: ratelimit.request, descriptor_value: "late"}

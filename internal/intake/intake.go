@@ -110,6 +110,13 @@ func New(cfg Config) *Intake {
 	return in
 }
 
+// IsOverloaded tells whether calls are being shed, or more are in flight than are always admitted.
+func (in *Intake) IsOverloaded() bool {
+	b := &in.backlog
+	b.tick(time.Now())
+	return b.perSecond.Load() > 0 || b.arrived.Load()+b.running.Load() > minCalls
+}
+
 // admit is called when the headers of a call arrive. It returns the context for the call, and an error if that is shed.
 func (in *Intake) admit(ctx context.Context, headers metadata.MD) (context.Context, error) {
 	expectsEnds := in.cfg.ExpectsEnds()

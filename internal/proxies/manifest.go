@@ -10,6 +10,7 @@
 //	plain.go     the same for a proxy that sends the plain form of the request descriptor, and has no manifest
 //	timeout.go   the timeouts of a proxy that end the wait of max_delay
 //	tracker.go   records the health checks and calls of running proxies
+//	latency.go   tells from the health checks which proxies get their answers too late
 //	status.go    tells from those which proxies are stale
 //	unused.go    tells which domains have no proxy and no other client
 package proxies
@@ -37,7 +38,8 @@ const (
 	ManifestHeader = "x-ratelimit-generated"
 	// NameHeader has the host name of the proxy.
 	NameHeader = "x-ratelimit-proxy"
-	// DegradedHeader asks a replica that drains to answer SERVING with x-envoy-degraded, and not NOT_SERVING.
+	// DegradedHeader says that the proxy understands SERVING with x-envoy-degraded. It has the timeout of the proxy's
+	// calls, or "true" in the output of 0.6.0 and older.
 	DegradedHeader = "x-ratelimit-accept-degraded"
 )
 

@@ -51,7 +51,7 @@ const (
 
 // GRPCOptions returns the options of the gRPC server, except for interceptors. The TLS configuration is nil for plain
 // text.
-func GRPCOptions(calls intake.Config, secure *tls.Config) []grpc.ServerOption {
+func GRPCOptions(calls *intake.Intake, secure *tls.Config) []grpc.ServerOption {
 	var options []grpc.ServerOption
 	security := insecure.NewCredentials()
 	if secure != nil {
@@ -59,7 +59,7 @@ func GRPCOptions(calls intake.Config, secure *tls.Config) []grpc.ServerOption {
 		options, security = append(options, grpc.ReadBufferSize(0)), credentials.NewTLS(secure)
 	}
 	const method = ratelimitv3.RateLimitService_ShouldRateLimit_FullMethodName
-	return append(append(options, intake.New(calls).ServerOptions(method, security)...),
+	return append(append(options, calls.ServerOptions(method, security)...),
 		rls.ServerCodec(),
 		// Requests that find a free worker need no goroutine, whose stack would have to grow first.
 		grpc.NumStreamWorkers(256),
@@ -91,9 +91,9 @@ func (s *Server) newGRPC() error {
 		return err
 	}
 	s.shedding = telemetry.NewShedding(s.registry, s.log)
-	calls := intake.Config{
+	calls := intake.New(intake.Config{
 		MaxBytes: s.cfg.CallBytes, ExpectsEnds: s.expectsEnds.Load, OnShed: s.shedding.Count, RoundTrips: s.roundTrips,
-	}
+	})
 	options := append(GRPCOptions(calls, config),
 		grpc.ChainUnaryInterceptor(append(interceptors, recovery.Unary)...),
 		grpc.ChainStreamInterceptor(recovery.Stream, endWith(draining)),
@@ -101,7 +101,10 @@ func (s *Server) newGRPC() error {
 	s.grpc, s.health = grpc.NewServer(options...), health.NewServer()
 	rls.Register(s.grpc, s.server)
 	rlqsv3.RegisterRateLimitQuotaServiceServer(s.grpc, s.quotas)
-	grpc_health_v1.RegisterHealthServer(s.grpc, trackingHealth{s.health, s.proxies, &s.isDraining})
+	grpc_health_v1.RegisterHealthServer(s.grpc, &proxyHealth{
+		HealthServer: s.health, server: s, isOverloaded: calls.IsOverloaded,
+		degraded: telemetry.NewDegradedChecks(s.registry),
+	})
 	reflection.Register(s.grpc)
 	s.setReady(false)
 	return nil

@@ -4,11 +4,7 @@ import (
 	"context"
 	"net"
 	"net/netip"
-	"sync/atomic"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/health/grpc_health_v1"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
@@ -36,28 +32,6 @@ func (s *Server) count(domain *policy.Domain, e *evaluator.Evaluation) {
 	s.budgets.Count(e.Ends)
 	s.requests.Count(domain, e)
 	s.denials.Count(domain, &e.Verdict)
-}
-
-// trackingHealth is a health service for generated clusters. It tells a tracker what they send with their checks.
-type trackingHealth struct {
-	grpc_health_v1.HealthServer
-	tracker    *proxies.Tracker
-	isDraining *atomic.Bool
-}
-
-// Check implements grpc_health_v1.HealthServer.
-func (h trackingHealth) Check(
-	ctx context.Context, in *grpc_health_v1.HealthCheckRequest,
-) (*grpc_health_v1.HealthCheckResponse, error) {
-	h.tracker.Checked(peerAddress(ctx), metadata.ValueFromIncomingContext(ctx, proxies.NameHeader),
-		metadata.ValueFromIncomingContext(ctx, proxies.ManifestHeader))
-	out, err := h.HealthServer.Check(ctx, in)
-	if err != nil || !h.isDraining.Load() || metadata.ValueFromIncomingContext(ctx, proxies.DegradedHeader) == nil {
-		return out, err
-	}
-	// Envoy calls a degraded host only if it has no healthy one. That is so if all replicas share one address.
-	out = &grpc_health_v1.HealthCheckResponse{Status: grpc_health_v1.HealthCheckResponse_SERVING}
-	return out, grpc.SetHeader(ctx, metadata.Pairs("x-envoy-degraded", "draining"))
 }
 
 // peerAddress returns the IP address of a gRPC client, and the zero value for a Unix socket. Envoy's health checks and

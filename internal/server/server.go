@@ -4,6 +4,7 @@
 //	server.go    connects the parts; starts and stops them
 //	store.go     where buckets are kept
 //	grpc.go      the port for Envoy
+//	health.go    when a health check gets the answer "degraded"
 //	proxies.go   what health checks and calls tell of the proxies
 //	admin.go     the port for operators
 //	problems.go  what needs a person, for that port

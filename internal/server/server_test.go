@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"net"
 	"os"
 	"path/filepath"
@@ -21,10 +20,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/internal/redis/cluster"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
@@ -154,45 +151,4 @@ func TestRun_ServesWithDefaultsUntilItsContextEnds(t *testing.T) {
 	if err := <-stopped; err != nil || s.ready.Load() {
 		t.Errorf("Run() = %v, ready = %v, want nil and false", err, s.ready.Load())
 	}
-}
-
-func TestHealth_OnlyAReplicaThatWasReadyIsDegradedWhileItDrains(t *testing.T) {
-	for _, c := range []struct {
-		wasReady bool
-		header   string
-		want     string
-	}{
-		{true, proxies.DegradedHeader, "SERVING [draining]"},
-		{true, "other", "NOT_SERVING []"},
-		{false, proxies.DegradedHeader, "NOT_SERVING []"},
-	} {
-		path := filepath.Join(t.TempDir(), "mesh.yaml")
-		const text = "{domain: mesh, policies: [{endpoint_id: e, token_bucket: {rate: 1/s}, match: {}, fail_mode: fail_closed}]}"
-		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		s, err := New(Config{Policies: path})
-		if err != nil {
-			t.Fatal(err)
-		}
-		s.setReady(c.wasReady)
-		s.stop()
-		stream := &headerStream{}
-		ctx := metadata.NewIncomingContext(grpc.NewContextWithServerTransportStream(t.Context(), stream), metadata.Pairs(c.header, "true"))
-		out, err := trackingHealth{s.health, s.proxies, &s.isDraining}.Check(ctx, &grpc_health_v1.HealthCheckRequest{})
-		if got := fmt.Sprint(out.GetStatus(), " ", stream.header["x-envoy-degraded"]); got != c.want || err != nil {
-			t.Errorf("%+v: got %s, %v", c, got, err)
-		}
-	}
-}
-
-// headerStream keeps the headers of a response.
-type headerStream struct {
-	grpc.ServerTransportStream
-	header metadata.MD
-}
-
-func (s *headerStream) SetHeader(header metadata.MD) error {
-	s.header = header
-	return nil
 }

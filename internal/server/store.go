@@ -25,6 +25,8 @@ type Store struct {
 	breaker *failure.Breaker // nil in memory, which cannot fail, and for a Cluster, where each shard has one
 	memory  *memstore.Store  // nil with Redis
 	state   func(*statePage) // adds what /state shows of it
+	// canDecide is false while calls follow their fail mode because this process lacks Redis.
+	canDecide func() bool
 }
 
 // OpenStore opens a store without a server, a log or metrics. It connects in the background, until stop is called.
@@ -98,9 +100,10 @@ func (b *storeBuilder) openMemory() (Store, error) {
 		return Store{}, err
 	}
 	telemetry.WatchMemory(b.registry, memory.Stats)
-	return Store{Store: memory, Name: "memory of this process", memory: memory, state: func(page *statePage) {
-		page.Memory = new(memory.Stats())
-	}}, nil
+	return Store{
+		Store: memory, Name: "memory of this process", memory: memory, canDecide: func() bool { return true },
+		state: func(page *statePage) { page.Memory = new(memory.Stats()) },
+	}, nil
 }
 
 // openRedis makes a store where one server at a time decides: that which resolver names.
@@ -126,6 +129,7 @@ func (b *storeBuilder) openRedis(name string, resolver redisstore.Resolver, wher
 	b.background = append(b.background, breaker.Run, redis.Run, splitter.Run)
 	return Store{
 		Store: splitter, Name: name, breaker: breaker,
+		canDecide: func() bool { return breaker.State() == failure.Closed && redis.Stats().Connected > 0 },
 		state: func(page *statePage) {
 			page.Redis, page.Breaker = new(redis.Stats()), new(breaker.Snapshot())
 		},
@@ -164,7 +168,7 @@ func (b *storeBuilder) openCluster(redis Deployment) (Store, error) {
 	telemetry.WatchStore(b.registry, func() redisstore.Stats { return shards.Stats().Store })
 	b.background = append(b.background, shards.Run)
 	return Store{
-		Store: shards, Name: "redis cluster of " + redis.URL.String(),
+		Store: shards, Name: "redis cluster of " + redis.URL.String(), canDecide: shards.ReachesMasters,
 		state: func(page *statePage) { page.Cluster = new(shards.Stats()) },
 	}, nil
 }

@@ -130,6 +130,7 @@ func everything(t *testing.T) *prometheus.Registry {
 	telemetry.WatchHTTPAPI(reg, func() map[string]uint64 { return map[string]uint64{"path": 1} })
 	telemetry.NewRPCs(reg)
 	telemetry.NewShedding(reg, zerolog.Nop())
+	telemetry.NewDegradedChecks(reg)
 	telemetry.WatchProcess(reg, telemetry.Build{Version: "v", Revision: "r", GoVersion: "g"})
 	return reg
 }

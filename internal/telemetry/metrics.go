@@ -86,6 +86,9 @@ var (
 	shedCallsTotal = counter("ratelimit_shed_calls_total",
 		"Calls that an overloaded replica ended without matching them: with an error because it lacked cpu, or with a "+
 			"denial because it lacked memory.", "lacking")
+	degradedChecksTotal = counter("ratelimit_degraded_health_checks_total",
+		"Health checks in which the replica asked a proxy to prefer other replicas: because it was draining, had "+
+			"no_redis, or was too slow for that proxy's timeout.", "reason")
 	lateChargesTotal = counter("ratelimit_late_charges_total",
 		"Releases, usage reports and refunds that Redis did not take in time: made later, or lost because that took too "+
 			"long or could have counted twice.",

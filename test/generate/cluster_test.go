@@ -25,9 +25,17 @@ const clusterStats = "cluster.ratelimit_generated."
 // proxyFor runs an Envoy whose generated cluster has these addresses.
 func proxyFor(t *testing.T, policies string, replicas ...string) (c client, admin string) {
 	t.Helper()
+	return setup{}.proxyFor(t, policies, replicas...)
+}
+
+func (o setup) proxyFor(t *testing.T, policies string, replicas ...string) (c client, admin string) {
+	t.Helper()
 	at := kit.Addresses(t, 2)
 	base := kit.Bootstrap(at[0], at[1], kit.Backend(t, http.HandlerFunc(backend)))
-	config := kit.Generate(t, kit.Binary(t), policies, replicas[0], base)
+	config := kit.Generate(t, kit.Binary(t), policies, replicas[0], base, o.flags...)
+	if o.edit != nil {
+		config = o.edit.Replace(config)
+	}
 	first := kit.Port(replicas[0])
 	endpoint := regexp.MustCompile(`(?m)^.*- endpoint: .*port_value: ` + first + `\b.*\n`)
 	kit.Envoy(t, at[0], endpoint.ReplaceAllStringFunc(config, func(line string) (lines string) {
@@ -114,6 +122,7 @@ func TestCluster_ReturnsTheEndToItsReplicaWhileRedisIsDown(t *testing.T) {
 	dump := kit.TempFile(t, "dump.json", kit.Page(t, admin, "/config_dump"))
 	kit.Output(t, kit.Binary(t), "lint", "--strict", "--policies", policies, dump)
 	redis.Kill()
+	kit.AwaitPage(t, admin, "/stats", clusterStats+"membership_degraded: 3")
 	awaitCalls := func(n int) {
 		labtest.Eventually(t, "the answers", func() bool { return kit.Stat(t, admin, clusterStats+"upstream_rq_200") == n })
 	}
@@ -131,7 +140,7 @@ func TestCluster_ReturnsTheEndToItsReplicaWhileRedisIsDown(t *testing.T) {
 		return kit.Metrics(t, s.Admin).Sum("ratelimit_decisions_total", `endpoint_id="used"`) > 0
 	})
 	kit.Check(t, replicas[i].Kill())
-	kit.AwaitPage(t, admin, "/stats", clusterStats+"membership_healthy: 2")
+	kit.AwaitPage(t, admin, "/stats", clusterStats+"membership_degraded: 2")
 	running.Close()
 	labtest.Eventually(t, "the report at another replica", func() bool {
 		return slices.ContainsFunc(slices.Delete(slices.Clone(replicas), i, i+1), func(s *lab.Service) bool {

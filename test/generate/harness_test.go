@@ -58,6 +58,7 @@ type setup struct {
 	log     string            // the access_log of both listeners, as YAML
 	trusted []tls.Certificate // by the listener "edge"
 	tap     io.Writer         // gets all that Envoy sends to the service
+	edit    *strings.Replacer // changes the output of generate, in proxyFor
 }
 
 // start runs a policy file.

@@ -43,7 +43,7 @@ connect_timeout: %[7]s
 %[14]s
 load_assignment:
   cluster_name: %[1]s
-  policy: {overprovisioning_factor: 100000} # A draining replica gets calls only if no other is healthy.
+  policy: {overprovisioning_factor: 100000} # A degraded replica gets calls only if no other is healthy.
   endpoints:
   - lb_endpoints:
     - endpoint: {address: {socket_address: {address: %[3]s, port_value: %d}}}
@@ -55,11 +55,11 @@ typed_extension_protocol_options:
 circuit_breakers: {thresholds: [{max_requests: %[12]d, max_pending_requests: %[12]d, max_retries: %[12]d}]}
 health_checks:
 - timeout: %[6]s
-  interval: 1s
-  no_traffic_interval: 1s
+  interval: %[15]s
+  no_traffic_interval: %[15]s
   unhealthy_threshold: 2
   healthy_threshold: 1
-  http_health_check: # A gRPC health check, sent as HTTP so that a draining replica can answer "degraded".
+  http_health_check: # A gRPC health check, sent as HTTP so that a replica can answer "degraded".
     host: ratelimit
     method: POST
     path: /grpc.health.v1.Health/Check
@@ -68,13 +68,14 @@ health_checks:
     receive: [{text: "00000000020801"}] # SERVING
     request_headers_to_add:
     - header: {key: content-type, value: application/grpc}
-    - header: {key: %[13]s, value: "true"}
+    - header: {key: %[13]s, value: %[16]s}
     - header: {key: %[9]s, value: "%%HOSTNAME%%"}
     - header: {key: %s, value: %s}
 common_lb_config: {healthy_panic_threshold: {value: 0}}`,
-		Name, discovery, quote(c.cfg.Host), c.cfg.Port, extensions, seconds(max(c.cfg.Timeout, time.Second/2)),
-		seconds(max(c.cfg.Timeout, time.Second)), seconds(max(c.cfg.Timeout, 2*time.Second)),
-		proxies.NameHeader, proxies.ManifestHeader, c.manifest(), maxCalls, proxies.DegradedHeader, c.balancer())
+		Name, discovery, quote(c.cfg.Host), c.cfg.Port, extensions,
+		seconds(max(c.cfg.Timeout, proxies.MinCheckTimeout)), seconds(max(c.cfg.Timeout, time.Second)),
+		seconds(max(c.cfg.Timeout, 2*time.Second)), proxies.NameHeader, proxies.ManifestHeader, c.manifest(), maxCalls,
+		proxies.DegradedHeader, c.balancer(), seconds(proxies.CheckInterval), seconds(c.cfg.Timeout))
 }
 
 // balancer returns the field that chooses a replica for each call: the one that a header names, if the policies need

@@ -196,9 +196,14 @@ func (s *stage) failing(mode limit.FailMode) []*policy.Policy {
 	return filtered(s.decidable, func(r *policy.Policy) bool { return fails(r, mode) })
 }
 
-// rateLimit returns the filter that calls the service. A retry_policy would cost Envoy twice as many instructions as
-// the header that asks for a retry. If a runtime key could switch the filter off, the outage filters would take that
-// for an outage.
+// retryHeaders make Envoy repeat a call that no replica has read, until its timeout ends. Each try chooses a replica at
+// random. A retry_policy could avoid the failed one, but would cost every request 4 % more instructions.
+const retryHeaders = `
+    - {key: x-envoy-retry-on, value: "refused-stream,connect-failure"} # Repeats a call that no replica has read.
+    - {key: x-envoy-max-retries, value: "10"}`
+
+// rateLimit returns the filter that calls the service. If a runtime key could switch the filter off, the outage filters
+// would take that for an outage.
 func (s *stage) rateLimit() string {
 	onError := "failure_mode_deny: false # The filters below apply each policy's fail_mode."
 	if s.deniesOnError() {
@@ -225,8 +230,9 @@ rate_limit_service:
   transport_api_version: V3
   grpc_service:
     envoy_grpc: {cluster_name: %s, authority: ratelimit, skip_envoy_headers: true}
-    initial_metadata: [{key: x-envoy-retry-on, value: refused-stream}] # Repeats a call that has met a GOAWAY.
-rate_limits:%s`, quote(s.domain.Name()), statPrefix, seconds(s.cfg.Timeout), onError, envoyconf.Calls, list(entries)))
+    initial_metadata:%s
+rate_limits:%s`, quote(s.domain.Name()), statPrefix, seconds(s.cfg.Timeout), onError, envoyconf.Calls, retryHeaders,
+		list(entries)))
 }
 
 // endFilters returns the filter for the end of a request that a replica has allowed without Redis, if the policies need
@@ -244,13 +250,12 @@ rate_limit_service:
   transport_api_version: V3
   grpc_service:
     envoy_grpc: {cluster_name: %s, authority: ratelimit, skip_envoy_headers: true}
-    initial_metadata:
-    - {key: x-envoy-retry-on, value: "refused-stream,connect-failure"}
+    initial_metadata:%s
     - {key: %s, value: "%%DYNAMIC_METADATA(%s:%s)%%"}
 rate_limits:
 - apply_on_stream_done: true
-  actions:%s`, quote(s.domain.Name()), seconds(s.cfg.Timeout), Name, match.ReplicaHeader, answers, s.name.ReplicaKey(),
-			indent(list(s.endActions(s.name.ReplicaReceiptKey())))))}
+  actions:%s`, quote(s.domain.Name()), seconds(s.cfg.Timeout), Name, retryHeaders, match.ReplicaHeader, answers,
+			s.name.ReplicaKey(), indent(list(s.endActions(s.name.ReplicaReceiptKey())))))}
 }
 
 // requestActions returns the actions that make the request descriptor.

@@ -72,7 +72,7 @@ func (c *chain) warnOfReplacedSettings(cluster, old *yaml.Node) {
 	}
 }
 
-// settingsOf returns a copy of the cluster without the parts that are generated from the policies.
+// settingsOf returns a copy of the cluster without the parts that describe the proxy to the service.
 func settingsOf(cluster *yaml.Node) *yaml.Node {
 	settings := envoyconf.Clone(cluster)
 	for _, text := range []string{anyReplica, namedReplica} {
@@ -83,7 +83,7 @@ func settingsOf(cluster *yaml.Node) *yaml.Node {
 	}
 	headers := healthHeaders(settings)
 	headers.Content = slices.DeleteFunc(headers.Content, func(header *yaml.Node) bool {
-		return getText(header, "header", "key") == proxies.ManifestHeader
+		return slices.Contains([]string{proxies.ManifestHeader, proxies.DegradedHeader}, getText(header, "header", "key"))
 	})
 	return settings
 }

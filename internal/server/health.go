@@ -1,0 +1,89 @@
+package server
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/honestlimit/ratelimit/internal/proxies"
+	"github.com/honestlimit/ratelimit/internal/telemetry"
+)
+
+// reachTTL is how long health checks share what the store has said. A large mesh sends thousands per second.
+const reachTTL = 100 * time.Millisecond
+
+// proxyHealth is the health service. It tells the tracker what generated clusters send with their checks, and answers
+// them "degraded" if another replica would serve them better. Envoy calls a degraded replica only if it has no healthy
+// one, so the fail modes stay with the service when Redis is down for all, or when all share one address.
+type proxyHealth struct {
+	grpc_health_v1.HealthServer
+	server       *Server
+	isOverloaded func() bool
+	degraded     telemetry.DegradedChecks
+	latencies    proxies.Latencies
+	reach        atomic.Pointer[reach]
+}
+
+// reach is whether the store could decide at some time.
+type reach struct {
+	at        time.Time
+	canDecide bool
+}
+
+// Check implements grpc_health_v1.HealthServer.
+func (h *proxyHealth) Check(
+	ctx context.Context, in *grpc_health_v1.HealthCheckRequest,
+) (*grpc_health_v1.HealthCheckResponse, error) {
+	h.server.proxies.Checked(peerAddress(ctx), metadata.ValueFromIncomingContext(ctx, proxies.NameHeader),
+		metadata.ValueFromIncomingContext(ctx, proxies.ManifestHeader))
+	out, err := h.HealthServer.Check(ctx, in)
+	if err != nil || firstValue(ctx, proxies.DegradedHeader) == "" {
+		return out, err
+	}
+	var reason telemetry.Degradation
+	switch now := time.Now(); {
+	case h.server.isDraining.Load():
+		reason = telemetry.Draining
+	case out.GetStatus() != grpc_health_v1.HealthCheckResponse_SERVING:
+		return out, nil
+	case !h.canDecide(now):
+		reason = telemetry.NoRedis
+	case h.isSlow(ctx, now):
+		reason = telemetry.Slow
+	default:
+		return out, nil
+	}
+	h.degraded.Count(reason)
+	out = &grpc_health_v1.HealthCheckResponse{Status: grpc_health_v1.HealthCheckResponse_SERVING}
+	return out, grpc.SetHeader(ctx, metadata.Pairs("x-envoy-degraded", string(reason)))
+}
+
+func (h *proxyHealth) canDecide(now time.Time) bool {
+	r := h.reach.Load()
+	if r == nil || now.Sub(r.at) > reachTTL {
+		r = &reach{at: now, canDecide: h.server.store.canDecide()}
+		h.reach.Store(r)
+	}
+	return r.canDecide
+}
+
+// isSlow tells whether the answers reach this proxy too late. An overloaded replica stays in use, because its calls
+// would overload the others.
+func (h *proxyHealth) isSlow(ctx context.Context, now time.Time) bool {
+	timeout, err := time.ParseDuration(firstValue(ctx, proxies.DegradedHeader))
+	if err != nil || h.isOverloaded() {
+		return false
+	}
+	return h.latencies.IsSlow(now, peerAddress(ctx), firstValue(ctx, proxies.NameHeader), timeout)
+}
+
+func firstValue(ctx context.Context, header string) string {
+	if values := metadata.ValueFromIncomingContext(ctx, header); len(values) > 0 {
+		return values[0]
+	}
+	return ""
+}

@@ -1,0 +1,125 @@
+package server
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/honestlimit/ratelimit/internal/proxies"
+	"github.com/honestlimit/ratelimit/internal/telemetry"
+)
+
+func newHealth(t *testing.T) *proxyHealth {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "mesh.yaml")
+	const text = "{domain: mesh, policies: [{endpoint_id: e, token_bucket: {rate: 1/s}, match: {}, fail_mode: fail_closed}]}"
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s, err := New(Config{Policies: path})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &proxyHealth{
+		HealthServer: s.health, server: s, isOverloaded: func() bool { return false },
+		degraded: telemetry.NewDegradedChecks(prometheus.NewRegistry()),
+	}
+}
+
+// want sends a check with headers, and compares the status and the reason for which the replica is degraded.
+func (h *proxyHealth) want(t *testing.T, want string, headers ...string) {
+	t.Helper()
+	stream := &headerStream{}
+	ctx := metadata.NewIncomingContext(grpc.NewContextWithServerTransportStream(t.Context(), stream), metadata.Pairs(headers...))
+	out, err := h.Check(ctx, &grpc_health_v1.HealthCheckRequest{})
+	if got := fmt.Sprint(out.GetStatus(), " ", stream.header["x-envoy-degraded"]); got != want || err != nil {
+		t.Errorf("%q: got %s, %v, want %s", headers, got, err, want)
+	}
+}
+
+func TestHealth_OnlyAReplicaThatWasReadyIsDegradedWhileItDrains(t *testing.T) {
+	for _, c := range []struct {
+		wasReady bool
+		header   string
+		want     string
+	}{
+		{true, proxies.DegradedHeader, "SERVING [draining]"},
+		{true, "other", "NOT_SERVING []"},
+		{false, proxies.DegradedHeader, "NOT_SERVING []"},
+	} {
+		h := newHealth(t)
+		h.server.setReady(c.wasReady)
+		h.server.stop()
+		h.want(t, c.want, c.header, "true")
+	}
+}
+
+func TestHealth_AReplicaWithoutRedisIsDegradedOnlyForGeneratedClusters(t *testing.T) {
+	h := newHealth(t)
+	synctest.Test(t, func(t *testing.T) {
+		asked, canDecide := 0, false
+		h.server.store.canDecide = func() bool { asked++; return canDecide }
+		h.want(t, "NOT_SERVING []", proxies.DegradedHeader, "true")
+		h.server.setReady(true)
+		h.want(t, "SERVING []")
+		h.want(t, "SERVING [no_redis]", proxies.DegradedHeader, "true")
+		h.want(t, "SERVING [no_redis]", proxies.DegradedHeader, "0.25s")
+		if asked != 1 {
+			t.Errorf("checks at the same time have asked the store %d times", asked)
+		}
+		canDecide = true
+		time.Sleep(proxies.CheckInterval)
+		h.want(t, "SERVING []", proxies.DegradedHeader, "true")
+	})
+}
+
+func TestHealth_ASlowReplicaIsDegradedUnlessItIsOverloaded(t *testing.T) {
+	const ms, well, slow = time.Millisecond, "SERVING []", "SERVING [slow]"
+	for name, c := range map[string]struct {
+		timeout      string
+		isOverloaded bool
+		roundTrips   []time.Duration // between the checks
+		want         string          // a letter for each check after the first: s if slow
+	}{
+		"slow, and well again":          {"0.25s", false, []time.Duration{330 * ms, 330 * ms, 0, 0, 0, 0, 0}, ".sssss."},
+		"overloaded":                    {"0.25s", true, []time.Duration{330 * ms, 330 * ms, 330 * ms}, "..."},
+		"within the timeout":            {"0.25s", false, []time.Duration{240 * ms, 240 * ms, 240 * ms}, "..."},
+		"single stalls":                 {"0.25s", false, []time.Duration{330 * ms, 0, 330 * ms, 0}, "...."},
+		"late timers":                   {"0.02s", false, []time.Duration{50 * ms, 50 * ms, 50 * ms}, "..."},
+		"every other check":             {"0.25s", false, []time.Duration{time.Second, time.Second, time.Second}, "..."},
+		"a proxy that sends no timeout": {"true", false, []time.Duration{330 * ms, 330 * ms, 330 * ms}, "..."},
+	} {
+		h := newHealth(t)
+		h.server.setReady(true)
+		h.isOverloaded = func() bool { return c.isOverloaded }
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				h.want(t, well, proxies.DegradedHeader, c.timeout, proxies.NameHeader, "far")
+				for i, took := range c.roundTrips {
+					time.Sleep(proxies.CheckInterval + took)
+					h.want(t, map[byte]string{'.': well, 's': slow}[c.want[i]], proxies.DegradedHeader, c.timeout, proxies.NameHeader, "far")
+					h.want(t, well, proxies.DegradedHeader, "0.45s", proxies.NameHeader, "patient")
+				}
+			})
+		})
+	}
+}
+
+// headerStream keeps the headers of a response.
+type headerStream struct {
+	grpc.ServerTransportStream
+	header metadata.MD
+}
+
+func (s *headerStream) SetHeader(header metadata.MD) error {
+	s.header = header
+	return nil
+}
