@@ -16,6 +16,8 @@ const (
 	standingAfter = 2
 	// standingFor is how long the backlog counts as standing after the last call was shed or missed its deadline.
 	standingFor = 500 * time.Millisecond
+	// overloadedFor is how long the service counts as overloaded after a call was shed or missed its deadline.
+	overloadedFor = 10 * time.Second
 	// minCalls can always be in flight.
 	minCalls = 128
 )
@@ -30,6 +32,7 @@ type backlog struct {
 	ended, missed, shed atomic.Int64              // in this interval
 	perSecond           atomic.Int64              // how many calls end while the backlog stands; 0 if it does not
 	began               atomic.Pointer[time.Time] // of this interval
+	lastFailure         atomic.Pointer[time.Time] // the end of the last interval in which any call was shed or late
 
 	mu       sync.Mutex
 	late     int       // intervals in a row in which many calls missed their deadline
@@ -52,6 +55,12 @@ func (b *backlog) willMissDeadline(ctx context.Context) bool {
 	left := deadline.Sub(now)
 	allowed := min(left/3+2*b.roundTrips.shortest(), left*3/4)
 	return float64(ahead) > float64(perSecond)*allowed.Seconds()
+}
+
+func (b *backlog) isOverloaded(now time.Time) bool {
+	b.tick(now)
+	last := b.lastFailure.Load()
+	return last != nil && now.Sub(*last) < overloadedFor || b.arrived.Load()+b.running.Load() > minCalls
 }
 
 // begin notes that the handler of a call has begun.
@@ -87,6 +96,9 @@ func (b *backlog) endInterval(now time.Time, length time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	ended, missed, shed := b.ended.Swap(0), b.missed.Swap(0), b.shed.Swap(0)
+	if missed+shed > 0 {
+		b.lastFailure.Store(new(now))
+	}
 	b.late++
 	if length > standingFor { // No call has ended for so long, so these counts are those of an overload that is over.
 		missed, shed = 0, 0

@@ -110,12 +110,9 @@ func New(cfg Config) *Intake {
 	return in
 }
 
-// IsOverloaded tells whether calls are being shed, or more are in flight than are always admitted.
-func (in *Intake) IsOverloaded() bool {
-	b := &in.backlog
-	b.tick(time.Now())
-	return b.perSecond.Load() > 0 || b.arrived.Load()+b.running.Load() > minCalls
-}
+// IsOverloaded tells whether many calls are in flight, or one has lately been shed or missed its deadline. The time that
+// a call spends in the network does not count, because its deadline begins when it arrives.
+func (in *Intake) IsOverloaded() bool { return in.backlog.isOverloaded(time.Now()) }
 
 // admit is called when the headers of a call arrive. It returns the context for the call, and an error if that is shed.
 func (in *Intake) admit(ctx context.Context, headers metadata.MD) (context.Context, error) {
