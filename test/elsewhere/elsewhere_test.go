@@ -54,10 +54,13 @@ func runInside() error {
 	if err != nil {
 		return err
 	}
-	// Clients at 10.9.0.1 are no clients of Redis' own machine, in its eyes.
+	// Clients at 10.9.0.1 are no clients of Redis' own machine, in its eyes. Rules for packet loss must come before
+	// the table of local addresses.
 	const script = `set -e
 ip link set lo up
 ip address add 10.9.0.1/32 dev lo
+ip rule add priority 2 table local
+ip rule delete priority 0
 echo nameserver 127.0.0.1 >"$0/resolv.conf"
 mount --bind "$0/resolv.conf" /etc/resolv.conf
 exec "$@"`

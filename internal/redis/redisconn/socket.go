@@ -124,6 +124,20 @@ func (s *socket) hasUnread() (found bool) {
 // client's deadlines, which a busy process can miss before it has written anything.
 func (c *Conn) SetTimeout(d time.Duration) { c.socket.timeout = d }
 
+// SetAbortOnClose says whether closing the connection, or the end of the process, discards what the server has not
+// received yet. By default, the kernel goes on sending that for minutes.
+func (c *Conn) SetAbortOnClose(abort bool) {
+	tcp, ok := c.socket.Conn.(*net.TCPConn)
+	if !ok {
+		return
+	}
+	seconds := -1 // the default
+	if abort {
+		seconds = 0
+	}
+	_ = tcp.SetLinger(seconds) // It fails only if the socket is closed already.
+}
+
 // HasUnread tells whether the server has sent something that is not read yet, or has closed the connection. Any
 // goroutine may call it.
 func (c *Conn) HasUnread() bool { return c.socket.hasUnread() }

@@ -93,6 +93,7 @@ func open(
 		return nil, err
 	}
 	netConn.SetTimeout(s.cfg.Timing.Timeout)
+	netConn.SetAbortOnClose(true) // A check that was given up must not arrive after the release of its slot.
 	c.peer = watchPeer(netConn)
 	return c, nil
 }

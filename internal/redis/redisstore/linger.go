@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/scripts"
 )
 
@@ -62,6 +63,18 @@ func (c *connection) noteUnanswered(commands []command) {
 	}
 }
 
+// hasCheck tells whether the command does more than settle earlier requests.
+func (u unanswered) hasCheck() bool {
+	for _, call := range u.calls {
+		for i := range call.Charges {
+			if op := call.Charges[i].Operation(); op != limit.Release && op != limit.Report && op != limit.Refund {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // lingering has the connections of a worker that wait for such replies.
 type lingering struct {
 	sync.WaitGroup
@@ -70,6 +83,8 @@ type lingering struct {
 
 // close closes a connection to a master, now or when its missing replies have arrived.
 func (l *lingering) close(ctx context.Context, c *connection, m *master) {
+	// Without a check, the kernel may go on sending: nobody repeats a release once this process has stopped.
+	c.watch.conn.SetAbortOnClose(slices.ContainsFunc(c.unanswered, unanswered.hasCheck))
 	giveUp := func() {
 		c.close()
 		for _, u := range c.unanswered {
