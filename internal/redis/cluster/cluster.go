@@ -17,6 +17,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -210,14 +211,22 @@ func (s *Store) follow(from *shard, c *failure.Call, to redisstore.Redirection) 
 		c.Fail(to.Cause)
 		return
 	}
-	sh := s.shardAt(redisconn.FullAddress(to.Address, from.address))
+	var sh *shard
+	isAsking := to.Kind == redisstore.Ask
+	if port, isUnnamed := strings.CutPrefix(to.Address, unknownHost); !isUnnamed {
+		sh = s.shardAt(redisconn.FullAddress(to.Address, from.address))
+	} else if r := s.routes.Load(); r != nil {
+		s.suspect()
+		sh = r.unnamed.next(from, c.Route.Slot, port)
+		isAsking = isAsking || c.Route.Asking // A node that was tried in vain answers MOVED.
+	}
 	switch {
 	case sh == nil:
 		c.Fail(to.Cause)
 	case sh.breaker.State() != failure.Closed: // A redirected call has no permit to probe this shard.
 		c.Fail(failure.CauseBreakerOpen)
 	default:
-		c.Route.Asking = to.Kind == redisstore.Ask
+		c.Route.Asking = isAsking
 		sh.store.Submit(c)
 	}
 }

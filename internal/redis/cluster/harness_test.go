@@ -230,6 +230,8 @@ func (r *rig) charges(key string) []limit.Charge {
 type fakes struct {
 	network *memredis.Network
 	nodes   []*memredis.Server
+	// migrating is what CLUSTER NODES lists after the slots of a node, by its id. Set it before a store runs.
+	migrating map[string]string
 
 	mu       sync.Mutex
 	answers  map[int]func(keys []string) string // of some nodes, to the script; the others admit everything
@@ -328,7 +330,8 @@ func (f *fakes) topology(self int) string {
 		if f.promoted && i == 0 {
 			slots = ""
 		}
-		fmt.Fprintf(&b, "node%d %s@1 %s - 0 0 %d connected %s\n", i, n.Addr(), flags, epoch, slots)
+		fmt.Fprintf(&b, "node%d %s@1 %s - 0 0 %d connected %s %s\n", i, n.Addr(), flags, epoch, slots,
+			f.migrating[fmt.Sprint("node", i)])
 	}
 	flags := "master"
 	if self == len(f.nodes) {

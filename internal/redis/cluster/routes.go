@@ -82,6 +82,8 @@ type routes struct {
 	shards []*shard
 	counts []int             // the slots of each shard
 	named  map[string]*shard // by every address that nodes use for them, after NAT
+
+	unnamed unnamedShards
 }
 
 // owner returns the shard of a slot, nil if there is none.
@@ -175,6 +177,7 @@ func (s *Store) newRoutes(t *topology, before *routes) *routes {
 			next = next.with(sh)
 		}
 	}
+	next.unnamed = s.findUnnamed(t, next)
 	return next
 }
 

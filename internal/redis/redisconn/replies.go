@@ -208,15 +208,15 @@ func ParseClusterSlots(reply any, asked string) map[string]string {
 	return endpoints
 }
 
-// FullAddress makes host:port of an address as nodes write it: an IPv6 host may lack its brackets. An unknown host,
-// which is empty or a question mark, means the host of the node that was asked.
+// FullAddress makes host:port of an address as nodes write it: an IPv6 host may lack its brackets. An empty host means
+// the host of the node that was asked.
 func FullAddress(address, asked string) string {
 	colon := strings.LastIndexByte(address, ':')
 	if colon < 0 {
 		return address
 	}
 	host, port := strings.Trim(address[:colon], "[]"), address[colon+1:]
-	if host == "" || host == "?" {
+	if host == "" {
 		host, _, _ = net.SplitHostPort(asked)
 	}
 	return net.JoinHostPort(host, port)

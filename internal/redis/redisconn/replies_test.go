@@ -96,11 +96,11 @@ func TestParseClusterNodes_RefusesWhatIsNone(t *testing.T) {
 
 func TestFullAddress(t *testing.T) {
 	got := map[string]string{}
-	for _, address := range []string{"10.0.0.1:7000", ":7000", "?:7000", "fd00::1:7000", "[fd00::1]:7000", "a.example:7000", "odd"} {
+	for _, address := range []string{"10.0.0.1:7000", ":7000", "fd00::1:7000", "[fd00::1]:7000", "a.example:7000", "odd"} {
 		got[address] = redisconn.FullAddress(address, "10.0.0.99:6379")
 	}
 	want := map[string]string{
-		"10.0.0.1:7000": "10.0.0.1:7000", ":7000": "10.0.0.99:7000", "?:7000": "10.0.0.99:7000",
+		"10.0.0.1:7000": "10.0.0.1:7000", ":7000": "10.0.0.99:7000",
 		"fd00::1:7000": "[fd00::1]:7000", "[fd00::1]:7000": "[fd00::1]:7000", "a.example:7000": "a.example:7000", "odd": "odd",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
