@@ -29,14 +29,7 @@ import (
 func (s *Server) newAdmin() {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { answer(w, http.StatusOK, "alive") })
-	// It does not depend on Redis: the service is made to answer without it.
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
-		if s.ready.Load() {
-			answer(w, http.StatusOK, "ready")
-		} else {
-			answer(w, http.StatusServiceUnavailable, "draining, or without policies yet")
-		}
-	})
+	mux.HandleFunc("GET /readyz", s.showReadiness)
 	// Prometheus may know the service by any name, and a web page that reads metrics learns nothing of use.
 	mux.Handle("GET /metrics", promhttp.HandlerFor(s.registry, promhttp.HandlerOpts{EnableOpenMetrics: true}))
 	mux.Handle("GET /policies", s.onlyOwnNames(func(w http.ResponseWriter, _ *http.Request) {

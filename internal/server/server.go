@@ -88,6 +88,7 @@ type Server struct {
 	ready  atomic.Bool
 	// isDraining is true once a replica that was ready has begun to stop.
 	isDraining atomic.Bool
+	startup    startup
 
 	expectsEnds atomic.Bool              // see intake.Config
 	warnings    atomic.Pointer[[]string] // about the active files
@@ -334,6 +335,7 @@ func (s *Server) serve(ctx context.Context, apiFailed <-chan error) error {
 	var workers sync.WaitGroup
 	defer workers.Wait()
 	defer cancel()
+	s.startup.began = time.Now()
 	for _, run := range s.background {
 		workers.Go(func() { run(background) })
 	}

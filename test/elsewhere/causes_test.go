@@ -96,6 +96,12 @@ func TestCauses(t *testing.T) {
 	}
 }
 
+// In a first installation, the name of Redis appears only after the service has started.
+func TestStartup_PassesWhileTheNameOfRedisIsUnknown(t *testing.T) {
+	t.Parallel()
+	serve(t, "--redis", "sentinel://nobody.test/mymaster", kit.Budget(20*time.Millisecond)).await(t, "ready", "/readyz?startup")
+}
+
 func do(t *testing.T, server *labtest.Server, command string) {
 	t.Helper()
 	var args []any

@@ -67,8 +67,9 @@ func TestStore_DistantNodes(t *testing.T) {
 // TestStore_SaysWhyNobodyAnswers: what the log and the status page tell is the reason, and not only that there is none.
 func TestStore_SaysWhyNobodyAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := startFakes(t, 1)
-		f.nodes[0].Say(func([]string) string { return "-NOAUTH Authentication required.\r\n" })
+		f := startFakes(t, 2)
+		f.nodes[0].Kill()
+		f.nodes[1].Say(func([]string) string { return "-NOAUTH Authentication required.\r\n" })
 		r := run(t, f.config())
 		labtest.Eventually(t, "the login is the reason", func() bool { return r.Stats().Store.LastError.Cause == failure.CauseAuth })
 		if got := r.cause(r.submit(one("x"))); got != failure.CauseAuth {

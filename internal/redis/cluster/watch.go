@@ -218,12 +218,18 @@ func (s *Store) askNodes(ctx context.Context, clients map[string]*nodeClient, as
 	if len(views) > 0 {
 		return views, nil
 	}
+	var first error
 	for _, address := range addresses {
-		if failed := clients[address].failed.Load(); failed != nil && *failed != nil {
-			return nil, *failed
+		failed := clients[address].failed.Load()
+		if failed == nil || *failed == nil {
+			continue
 		}
+		if (redisstore.LastError{Cause: redisstore.CauseOf(*failed)}).Rejection() != failure.CauseNone {
+			return nil, *failed // A node that is down must not hide this.
+		}
+		first = cmp.Or(first, *failed)
 	}
-	return nil, errSilence
+	return nil, cmp.Or(first, errSilence)
 }
 
 // nodesToAsk returns a random choice of nodes, masters first because they know best, and one of the configured

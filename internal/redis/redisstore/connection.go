@@ -230,11 +230,18 @@ func (c *connection) prove(ctx context.Context) error {
 	return err
 }
 
-// charge makes a charge that no request asked for. Its bucket is full again, and gone, after a millisecond.
-func (c *connection) charge() error {
+// proofKey is the default of Config.ProofKey.
+const proofKey = "rl:proof"
+
+// NewProof returns a call that tells whether a store can charge. Its bucket is full again, and gone, after a millisecond.
+func NewProof(deadline time.Time) *failure.Call {
 	bucket := limit.NewTokenBucket(limit.Micro, limit.Rate{Micro: limit.MaxRate * limit.Micro, Period: limit.Micro})
-	key := c.store.cfg.KeyPrefix + c.store.cfg.ProofKey()
-	call := failure.NewCall([]limit.Charge{{Key: key, Limits: []limit.Limit{bucket}, Cost: 1}}, time.Time{})
+	return failure.NewCall([]limit.Charge{{Key: proofKey, Limits: []limit.Limit{bucket}, Cost: 1}}, deadline)
+}
+
+// charge makes a charge that no request asked for.
+func (c *connection) charge() error {
+	key, call := c.store.cfg.KeyPrefix+c.store.cfg.ProofKey(), NewProof(time.Time{})
 	reply, err := c.decide([]any{"evalsha", c.store.sha, 1, key, scripts.AppendRequest(nil, call.Charges, false)})
 	if err == nil && !decode([]entry{{call: call}}, reply) {
 		return errShape
