@@ -14,6 +14,7 @@ import (
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
 )
 
 func TestValues_ConfigureEachKindOfPod(t *testing.T) {
@@ -76,6 +77,33 @@ redis:
 	} {
 		if fmt.Sprint(c.got) != fmt.Sprint(c.want) {
 			t.Errorf("%s: got %v, want %v", c.name, c.got, c.want)
+		}
+	}
+}
+
+// A Secret's name may be longer than a volume's, and have dots.
+func TestValues_MountSecretsOfAnyName(t *testing.T) {
+	secrets := []string{"my-redis", "redis.tls", "redis-tls", strings.Repeat("a", 64), "passwords", "2026"}
+	all := render(t, `{console: {enabled: true}, secrets: ["`+strings.Join(secrets, `", "`)+`"]}`)
+	for _, name := range []string{"ratelimit", "ratelimit-console"} {
+		pod := get[*appsv1.Deployment](all, name).Spec.Template.Spec
+		volumes, mounted := map[string]*corev1.SecretVolumeSource{}, map[string]*corev1.SecretVolumeSource{}
+		for _, v := range pod.Volumes {
+			if _, isTaken := volumes[v.Name]; isTaken || validation.IsDNS1123Label(v.Name) != nil {
+				t.Errorf("%s: the volume name %s is invalid or taken", name, v.Name)
+			}
+			volumes[v.Name] = v.Secret
+		}
+		for _, m := range pod.Containers[0].VolumeMounts {
+			mounted[m.MountPath] = volumes[m.Name]
+		}
+		for _, secret := range secrets {
+			if got := mounted["/secrets/"+secret]; got == nil || got.SecretName != secret {
+				t.Errorf("%s: /secrets/%s has %v", name, secret, got)
+			}
+		}
+		if volumes["my-redis"] == nil {
+			t.Errorf("%s: extraContainers cannot mount a Secret by its name", name)
 		}
 	}
 }

@@ -67,6 +67,15 @@ The label is not set by default, because an existing installation may need the m
         {{- end }}
 {{- end }}
 
+{{- /*
+The name of the volume for an entry of "secrets", from its index and its name. It is the Secret's name, which
+extraVolumeMounts and extraContainers may use, unless that is no valid name for a volume or is taken by the chart.
+*/}}
+{{- define "ratelimit.secretVolume" }}
+{{- $isTaken := regexMatch "^(policies|policy-cache|policy-team-[0-9]+|passwords)$" .name }}
+{{- if or $isTaken (contains "." .name) (gt (len .name) 63) }}secret-volume-{{ .index }}{{ else }}{{ quote .name }}{{ end }}
+{{- end }}
+
 {{- /* The resources, the rights and the volume mounts of the container. */}}
 {{- define "ratelimit.containerSettings" }}
 {{- $teams := .Values.teamConfigMaps | default dict }}
@@ -81,8 +90,8 @@ The label is not set by default, because an existing installation may need the m
         {{- if not .Values.redis.url }}
         - {name: passwords, mountPath: /passwords}
         {{- end }}
-        {{- range .Values.secrets }}
-        - {name: {{ . }}, mountPath: /secrets/{{ . }}}
+        {{- range $i, $secret := .Values.secrets }}
+        - {name: {{ include "ratelimit.secretVolume" (dict "index" $i "name" $secret) }}, mountPath: /secrets/{{ $secret }}}
         {{- end }}
         {{- range .Values.extraVolumeMounts }}
         - {{ toJson . }}
@@ -125,8 +134,8 @@ The label is not set by default, because an existing installation may need the m
           - {key: RATELIMIT_REDIS_PASSWORD, path: redis}
           - {key: RATELIMIT_SENTINEL_PASSWORD, path: sentinel}
       {{- end }}
-      {{- range .Values.secrets }}
-      - {name: {{ . }}, secret: {secretName: {{ . }}}}
+      {{- range $i, $secret := .Values.secrets }}
+      - {name: {{ include "ratelimit.secretVolume" (dict "index" $i "name" $secret) }}, secret: {secretName: {{ quote $secret }}}}
       {{- end }}
       {{- range .Values.extraVolumes }}
       - {{ toJson . }}
