@@ -18,13 +18,34 @@ has_both_replicas() { [ "$(redis info replication | grep -c state=online)" -ge 2
 is_refused() { has_both_replicas && [ "$(sentinel failover mymaster)" != OK ]; }
 fails_over() { sentinel master mymaster | grep failover_in_progress; }
 answers() { redis ping; }
+server_info() { redis info server | sed -n "s/^$1:\([0-9a-f]*\).*/\1/p"; }
+is_new() { [ "$(server_info uptime_in_seconds)" -lt 30 ]; }
 cpu() { awk '{print $14 + $15}' /proc/1/stat; } # of the container's server, in hundredths of a second
+
+# is_known: every Sentinel has seen that this very process is a replica with a link to the master.
+is_known() {
+	id=$(server_info run_id)
+	for host in 127.0.0.1 $(sentinel sentinels mymaster | awk 'name == "ip"; {name = $0}'); do
+		redis -h "$host" -p 26379 sentinel replicas mymaster | awk -v id="$id" '
+			name == "runid" {is_this = $0 == id}
+			name == "flags" && $0 != "slave" {is_this = 0}
+			name == "master-link-status" && $0 == "ok" && is_this {found = 1}
+			{name = $0}
+			END {exit !found}' || return
+	done
+}
 
 case $1 in
 probe-redis)
 	# The disruption budget must not let the next pod go before this one has a copy of the buckets. A password that is
 	# being changed says nothing about that.
-	redis info replication | grep -q -e master_link_status:up -e state=online -e NOAUTH
+	case $(redis info replication) in
+	# The Sentinels must also be able to promote a new replica, and minReadySeconds delays neither a drain nor a rolling
+	# update before Kubernetes 1.34. The wait ends, so that a Sentinel that is down keeps no other pod unready.
+	*master_link_status:up*) ! is_new || is_known ;;
+	*state=online* | *NOAUTH*) ;;
+	*) exit 1 ;;
+	esac
 	;;
 probe-sentinel)
 	# If a network policy rejects a connection at first, as it can while a pod is new, Sentinel tries the same socket again

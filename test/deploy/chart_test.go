@@ -159,3 +159,11 @@ func TestChart_LetsTheServiceLoadManyPolicies(t *testing.T) {
 		t.Errorf("the startup probe is %v, want one that waits for five minutes", probe)
 	}
 }
+
+// Released images ignore the parameter.
+func TestChart_StartsNoReplicaThatRedisRejects(t *testing.T) {
+	probe := get[*appsv1.Deployment](render(t, ""), "ratelimit").Spec.Template.Spec.Containers[0].StartupProbe
+	if probe.HTTPGet.Path != "/readyz?startup" {
+		t.Errorf("the startup probe asks %s", probe.HTTPGet.Path)
+	}
+}

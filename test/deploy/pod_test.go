@@ -41,10 +41,22 @@ func TestChart_SurvivesTheLossOfAPod(t *testing.T) {
 	publish(t, pods)
 	for _, p := range pods[1:] {
 		p.start("redis", "--bind", p.ip)
+	}
+	service, first, last := pods[0], pods[1], pods[3]
+	process := service.start("ratelimit", "--grpc", service.ip+":8081", "--admin", service.ip+":9090", "--drain-delay", "0s")
+	// A replica waits for the Sentinels to know it, but not for ever.
+	last.awaitReadyRedis(time.Minute)
+	if last.probeRedis(0) == nil {
+		t.Error("a new replica is ready although no Sentinel knows it")
+	}
+	for _, p := range pods[1:] {
 		p.start("sentinel", "--bind", p.ip)
 	}
-	service, first := pods[0], pods[1]
-	process := service.start("ratelimit", "--grpc", service.ip+":8081", "--admin", service.ip+":9090", "--drain-delay", "0s")
+	for _, p := range pods[1:] {
+		p.awaitReadyRedis(0)
+	}
+	startup := get[*appsv1.Deployment](all, "ratelimit").Spec.Template.Spec.Containers[0].StartupProbe.HTTPGet.Path
+	kit.Await(t, time.Minute, "the startup probe", lab.HTTPOK("http://"+service.ip+":9090"+startup))
 	password := "RATELIMIT_ADMIN_PASSWORD=" + string(get[*corev1.Secret](all, "ratelimit-redis").Data["OPERATOR_PASSWORD"])
 	service.awaitPreflight(password)
 
@@ -65,6 +77,7 @@ func TestChart_SurvivesTheLossOfAPod(t *testing.T) {
 	publish(t, pods)
 	first.start("redis", "--bind", first.ip)
 	first.start("sentinel", "--bind", first.ip)
+	first.awaitReadyRedis(0)
 	service.awaitPreflight(password)
 }
 
@@ -167,6 +180,26 @@ exec chroot . env -i PATH=/usr/bin:/bin "$@"`
 	})
 	p.processes = append(p.processes, process)
 	return process
+}
+
+// probeRedis runs the readiness probe of the pod's Redis, which claims to have this uptime.
+func (p *pod) probeRedis(uptime time.Duration) error {
+	p.t.Helper()
+	// The servers of this pod listen at its address, and not at 127.0.0.1.
+	p.write("/probe", map[string]string{"redis-cli": fmt.Sprintf(`#!/bin/sh
+/usr/bin/redis-cli -h %[1]s $(echo "$@" | sed s/127.0.0.1/%[1]s/) | sed 's/^uptime_in_seconds:[0-9]*/uptime_in_seconds:%.0[2]f/'
+`, p.ip, uptime.Seconds())})
+	probe := p.run(append([]string{"PATH=/probe:/usr/bin:/bin"}, p.spec.Containers[0].ReadinessProbe.Exec.Command...)...)
+	<-probe.Done()
+	if err := probe.Exited(); !strings.Contains(err.Error(), "(exit status 0)") {
+		return err
+	}
+	return nil
+}
+
+func (p *pod) awaitReadyRedis(uptime time.Duration) {
+	p.t.Helper()
+	kit.Await(p.t, time.Minute, "the readiness of "+p.name, func(context.Context) error { return p.probeRedis(uptime) })
 }
 
 // awaitPreflight runs preflight with the flags of the service until every check passes.

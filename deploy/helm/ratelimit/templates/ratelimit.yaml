@@ -63,8 +63,9 @@ spec:
         {{- if $http.enabled }}
         - {name: http, containerPort: {{ $httpPort }}}
         {{- end }}
-        # No probe needs Redis: the service decides without it. Loading the policies may take five minutes.
-        startupProbe: {httpGet: {path: /healthz, port: admin}, periodSeconds: 2, failureThreshold: 150}
+        # No probe needs Redis: the service decides without it. But a replica does not start while Redis rejects its
+        # credentials. Loading the policies may take five minutes.
+        startupProbe: {httpGet: {path: "/readyz?startup", port: admin}, periodSeconds: 2, failureThreshold: 150}
         readinessProbe: {httpGet: {path: /readyz, port: admin}, periodSeconds: 5}
         livenessProbe: {httpGet: {path: /healthz, port: admin}}
         {{- if semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version }}

@@ -12,7 +12,7 @@ spec:
   serviceName: {{ $name }}
   replicas: 3
   podManagementPolicy: Parallel
-  # A pod is ready when it has copied the buckets. The Sentinels look every ten seconds, and must know it, too.
+  # A pod is ready when it has copied the buckets and the Sentinels know it. From Kubernetes 1.34, this adds a margin.
   minReadySeconds: 12
   selector: {matchLabels: {app: {{ $name }}}}
   template:
