@@ -487,15 +487,18 @@ func (b *Breaker) newGeneration(s State) {
 	b.checkNow()
 }
 
-// minQuarantine is how long the breaker that opens now stays open at least. The time doubles if the store failed its
-// probe or soon after it was well again, and halves if it was well for at least four times as long as it had been left
-// alone. A store that only hiccups is therefore away for a fifth of the time at most.
+// minQuarantine is how long the breaker that opens now stays open at least. The time doubles if the store failed soon
+// after it was well again, and halves if it was well for at least four times as long as it had been left alone. A store
+// that only hiccups is therefore away for a fifth of the time at most. A failed probe changes nothing: the outage only
+// goes on, and its end must be noticed as soon as that of a short one.
 func (b *Breaker) minQuarantine(now time.Time) time.Duration {
 	shortest, well := min(b.cfg.EarlyEnd, b.cfg.Quarantine), now.Sub(b.since)
 	switch {
-	case b.State() != HalfOpen && (b.opened == 1 || well >= b.cfg.Quarantine):
+	case b.State() == HalfOpen:
+		return b.minimum
+	case b.opened == 1 || well >= b.cfg.Quarantine:
 		return shortest
-	case b.State() == HalfOpen, well < 4*b.minimum:
+	case well < 4*b.minimum:
 		return min(2*b.minimum, b.cfg.Quarantine)
 	default:
 		return max(b.minimum/2, shortest)

@@ -468,6 +468,21 @@ func TestBreaker_AFlappingStoreIsLeftAlone(t *testing.T) {
 	}
 }
 
+func TestBreaker_TheEndOfALongOutageIsNoticedAsSoonAsThatOfAShortOne(t *testing.T) {
+	breakerTest(t, failure.BreakerConfig{}, func(r *rig) {
+		r.open()
+		for range 10 {
+			time.Sleep(30 * time.Second)
+			synctest.Wait()
+			r.want(failure.HalfOpen)
+			r.Failed(failure.CauseDial)
+		}
+		if got := r.untilProved(); got != 500*ms {
+			t.Errorf("quarantine ended after %v, want 500 ms", got)
+		}
+	})
+}
+
 func TestBreaker_ResultsOfAnOlderGenerationAreIgnored(t *testing.T) {
 	breakerTest(t, failure.BreakerConfig{}, func(r *rig) {
 		early, failing := r.Sent(), r.Sent()
