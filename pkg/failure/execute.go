@@ -129,7 +129,7 @@ func (g *Guard) decideUnsent(p *Plan) Decision {
 // decideWithoutStore decides by the decision table. Shadow policies are decided apart from the others, so that they
 // cannot affect them.
 func (g *Guard) decideWithoutStore(ctx context.Context, p *Plan, cause Cause) Decision {
-	d := g.retryWithoutStore(ctx, p, g.byFailMode(p, cause, isEnforced))
+	d := g.chargeOnceWithoutStore(ctx, p, cause)
 	if d.Allowed && slices.ContainsFunc(p.all, isShadow) {
 		noteShadow(&d, g.byFailMode(p, cause, isShadow))
 	}

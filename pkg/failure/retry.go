@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
 // retryPauses are the times between the attempts to get a slot or reserved tokens, as far as they fit into half of the
@@ -103,6 +105,25 @@ func (g *Guard) retry(ctx context.Context, p *Plan) {
 			return
 		}
 	}
+}
+
+// chargeOnceWithoutStore decides the enforced operations by their fail modes. A bucket that charges denied requests must
+// not be charged for each retry, so the retries spare it, and one more attempt follows if they all fail.
+func (g *Guard) chargeOnceWithoutStore(ctx context.Context, p *Plan, cause Cause) Decision {
+	mayRetry, spared := slices.ContainsFunc(p.all, (*Operation).holds), map[*Operation]limit.Charging{}
+	for _, op := range p.all {
+		if mayRetry && (op.Charging == limit.Always || op.Charging == limit.WhereDenied) {
+			spared[op], op.Charging = op.Charging, limit.IfAdmitted
+		}
+	}
+	d := g.retryWithoutStore(ctx, p, g.byFailMode(p, cause, isEnforced))
+	for op, charging := range spared {
+		op.Charging = charging
+	}
+	if !d.Allowed && len(spared) > 0 {
+		return g.byFailMode(p, cause, isEnforced)
+	}
+	return d
 }
 
 // retryWithoutStore asks the fallback limiter again after it has denied a request for what running requests hold.
