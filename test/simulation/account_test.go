@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"time"
@@ -12,10 +13,14 @@ import (
 type account struct {
 	*ledger
 	policy
+	// whole is the policy as it is written. The embedded one has only what concerns this limit.
+	whole policy
 	// position is that of the limit in the policy.
 	position int
-	records  []record
-	doubts   []world.Doubt
+	// edits are those that change this limit for the user. The expiry of an override is one too.
+	edits   []edit
+	records []record
+	doubts  []world.Doubt
 	// redis is what Redis may count, and fallbacks what the fallback limiter of each replica may.
 	redis     book
 	fallbacks []book
@@ -34,9 +39,9 @@ type book struct {
 func (l *ledger) newAccounts(user int, p policy) []*account {
 	first := l.newAccount(user, p, 0)
 	if p.Second.Limit == 0 {
+		first.dropRestartedBlocks(first.sureBlocks())
 		return []*account{first}
 	}
-	p.Algorithm, p.Limit, p.Window = p.Second.Algorithm, p.Second.Limit, p.Second.Window
 	second := l.newAccount(user, p, 1)
 	second.redis.blocks = append(second.redis.blocks, first.redis.blocks...)
 	first.redis.blocks = second.redis.blocks
@@ -44,7 +49,21 @@ func (l *ledger) newAccounts(user int, p policy) []*account {
 }
 
 func (l *ledger) newAccount(user int, p policy, position int) *account {
-	a := &account{ledger: l, policy: p, position: position}
+	a := &account{ledger: l, policy: p, whole: p, position: position}
+	if position > 0 {
+		a.rateLimit = p.Second
+	}
+	if a.CountsRequests {
+		a.Cost, a.Tokens, a.ByPages, a.Refunds, a.MinCost, a.Resets = plain, 1, false, false, 0, false
+	}
+	for _, e := range l.Edits {
+		if e.concerns(p.ID, user) && position == 0 {
+			a.edits = append(a.edits, e)
+			if e.Until > 0 && e.Limit > 0 {
+				a.edits = append(a.edits, edit{At: e.Until, Limit: p.Limit})
+			}
+		}
+	}
 	a.records = l.recordsOf(p, func(u int) bool { return u == user })
 	for _, d := range l.result.Doubts {
 		if d.User == user && d.Policy == p.ID {
@@ -62,7 +81,7 @@ func (l *ledger) newAccount(user int, p policy, position int) *account {
 
 func (l *ledger) recordsOf(p policy, isUser func(int) bool) (all []record) {
 	for i, r := range l.result.Records {
-		if isUser(r.User) && p.covers(r.Request) {
+		if isUser(r.User) && l.covers(p, r.Request) && !l.isRefused(r.Request) {
 			all = append(all, record{r, i})
 		}
 	}
@@ -70,13 +89,19 @@ func (l *ledger) recordsOf(p policy, isUser func(int) bool) (all []record) {
 }
 
 func (a *account) newBook() book {
-	tokens := counter{algorithm: a.Algorithm, window: a.Window, start: a.result.Start, refundsErased: a.grants(refundAfterReset)}
+	tokens := counter{algorithm: a.Algorithm, window: a.Window, calendar: a.calendar, start: a.result.Start}
+	tokens.refundsErased = a.grants(refundAfterReset)
+	for _, e := range a.edits {
+		if e.Window > 0 {
+			tokens.editedWindow, tokens.edited = e.Window, span{e.At, a.reload(e).to + lateWork}
+		}
+	}
 	switch {
 	case a.Algorithm == tokenBucket:
-		tokens.refill, tokens.refundsRefill = float64(a.Limit)/a.Window.Seconds(), a.grants(refundAfterRefill)
+		tokens.refill, tokens.refundsRefill = float64(a.rate())/a.Window.Seconds(), a.grants(refundAfterRefill)
 	case a.Algorithm == slidingWindow && a.grants(busyWindow):
 		_, limit := a.limits(span{0, never})
-		tokens.overstay, tokens.overstayTokens = a.Window/20, int64(limit)/16
+		tokens.overstay, tokens.overstayTokens = max(a.Window, tokens.editedWindow)/20, int64(limit)/16
 		if (a.mayPrefetch() || len(a.records) > 56/2) && a.grants(crowdedWindow) && limit >= 16 {
 			tokens.overstayTokens = math.MaxInt32
 		}
@@ -97,15 +122,17 @@ func (a *account) bookFor(r record) *book {
 }
 
 // need is the room that a request must find.
-func (a *account) need() float64 { return float64(max(1, a.Tokens)) }
+func (a *account) need(r record) float64 { return float64(max(1, a.price(r.Request))) }
 
 // used is what an allowed request costs in the end.
 func (a *account) used(r record) int64 {
 	switch {
-	case a.Cost == plain, r.LosesEnd:
-		return a.Tokens
+	case a.Refunds && !r.LosesEnd && !r.LacksTokens:
+		return max(0, a.price(r.Request)-r.Tokens)
+	case a.Cost == plain, r.LosesEnd, a.Cost == reported && r.LacksTokens:
+		return a.price(r.Request)
 	case a.Cost == reported:
-		return r.Tokens
+		return min(r.Tokens*max(1, a.Times), cmp.Or(a.MaxCost, math.MaxInt64))
 	case r.Status == 401:
 		return 1
 	default:
@@ -115,13 +142,16 @@ func (a *account) used(r record) int64 {
 
 func (a *account) resets(r record) bool { return a.Resets && r.hasEnd() && r.Status == 200 }
 
-func (a *account) reservationTime() time.Duration {
+func (a *account) reservationTime() time.Duration { return a.lifetime(a.Cost) }
+
+// lifetime is that of the reservations for a kind of cost.
+func (l *ledger) lifetime(c cost) time.Duration {
 	switch {
-	case a.Cost == plain:
+	case c == plain:
 		return 0
-	case !a.grants(expiredReservation):
+	case !l.grants(expiredReservation):
 		return never
-	case a.Cost == login:
+	case c == login:
 		return time.Minute
 	default:
 		return 10 * time.Minute
@@ -131,9 +161,9 @@ func (a *account) reservationTime() time.Duration {
 // limits returns the lowest and the highest limit that a replica can apply in s.
 func (a *account) limits(s span) (lowest, highest float64) {
 	limits := []int64{a.Limit}
-	for _, e := range a.Edits {
+	for _, e := range a.edits {
 		switch {
-		case e.Policy != a.ID || a.position > 0 || e.At > s.to:
+		case e.Limit == 0 || e.At > s.to:
 		case a.reload(e).to < s.from:
 			limits = []int64{e.Limit}
 		default:
@@ -161,8 +191,10 @@ func (a *account) fillRedis() {
 		}
 		a.addReport(r)
 	}
+	a.addPenalties(&a.redis.tokens, func(r record) bool { return !r.Degraded })
 	a.addPrefetches()
 	a.addDoubts()
+	a.dropPenaltiesBesideRoom(&a.redis.tokens)
 	for _, r := range a.records {
 		if a.resets(r) {
 			end, isSure := a.ending(r)
@@ -214,7 +246,7 @@ func (a *account) addAllowed(r record) {
 	returned := taken
 	if r.hasEnd() {
 		end, isSure := a.ending(r)
-		if returned.refunded = end; !isSure {
+		if returned.refunded = end; !isSure || end.to-end.from > longestLateWait && a.grants(expiredRefund) {
 			returned.refunded.to = never
 		}
 	}
@@ -224,8 +256,8 @@ func (a *account) addAllowed(r record) {
 	}
 	a.redis.slots.add(slot)
 
-	taken.tokens = min(a.Tokens, a.used(r))
-	returned.tokens = a.Tokens - taken.tokens
+	taken.tokens = min(a.price(r.Request), a.used(r))
+	returned.tokens = a.price(r.Request) - taken.tokens
 	if a.Cost != plain && r.hasEnd() && a.mayBeSkipped(r.Replica, r.check()) { // Its end then charges all.
 		taken.made.to = returned.refunded.to
 	}
@@ -256,13 +288,15 @@ func (a *account) addUnserved(r record) {
 	}
 	a.redis.slots.add(taken)
 
-	taken.tokens, taken.reservedUntil = a.Tokens, r.At+a.reservationTime()
+	taken.tokens, taken.reservedUntil = a.price(r.Request), r.At+a.reservationTime()
 	mayHavePassed := (r.Answer == world.Allowed || r.isAbandoned()) && a.grants(keptPlainCost)
-	if a.Cost == plain && late.to-late.from > 10*time.Second && a.grants(expiredRefund) {
+	if wait := late.to - late.from; (a.Cost == plain && wait > 10*time.Second || wait > longestLateWait) && a.grants(expiredRefund) {
 		taken.refunded.to = never
 	}
 	switch {
-	case a.Cost == plain && (isDeniedByQuotas && a.MaxDelay == 0 || mayHavePassed):
+	case a.Charge == always && isDeniedByRedis && !mayHaveFailed: // addPenalties has that charge.
+		return
+	case a.Charge != "" && !isDeniedByRedis, a.Cost == plain && (isDeniedByQuotas && a.MaxDelay == 0 || mayHavePassed):
 		taken.refunded, taken.isUnserved = notAtAll, false
 	case isDeniedByRedis && !isDeniedByQuotas && !mayHaveFailed && a.isSentLast(r):
 		return
@@ -270,15 +304,39 @@ func (a *account) addUnserved(r record) {
 	a.redis.tokens.add(taken)
 }
 
+// addPenalties adds the costs of the requests that a limiter has denied, and charges all the same.
+func (a *account) addPenalties(c *counter, hasDecided func(record) bool) {
+	for _, r := range a.records {
+		if a.Charge == "" || r.Answer != world.Denied || !hasDecided(r) {
+			continue
+		}
+		ch := charge{request: r.index, tokens: a.price(r.Request), made: r.check(), refunded: notAtAll, isReport: true, isPenalty: true}
+		// If no other limit can have denied the request, this one has.
+		isOnlyLimit := a.Running == 0 && len(a.covering(r, func(policy) bool { return true })) == 1
+		mayBeCached := a.Cache && a.Algorithm == fixedWindow && a.grants(unchargedDenial)
+		ch.isSure = (a.Charge == always || isOnlyLimit) && (r.Degraded && isOnlyLimit && !r.hasTimedOut() || !r.Degraded && !mayBeCached)
+		c.add(ch)
+	}
+}
+
+// dropPenaltiesBesideRoom removes those that where_denied does not charge, because only another limit can have denied.
+func (a *account) dropPenaltiesBesideRoom(c *counter) {
+	for _, r := range a.records {
+		if a.Charge == whereDenied && !a.mayBeFull(*c, r, a.seen(r), a.seen(r).from) {
+			*c = c.without(func(ch charge) bool { return ch.isPenalty && r.owns(ch) })
+		}
+	}
+}
+
 // mayBeSplit tells whether the buckets of a request can be on several masters. The slots of a policy are not.
 func (a *account) mayBeSplit(r record) bool {
-	return a.Redis == world.Cluster && a.grants(briefCharge) && len(a.covering(r, func(policy) bool { return true })) > 1
+	return a.Redis == world.Cluster && !a.IsSharded && a.grants(briefCharge) && len(a.covering(r, func(policy) bool { return true })) > 1
 }
 
 // isSentLast tells whether a Cluster gets the bucket only when the others have allowed the request.
 func (a *account) isSentLast(r record) bool {
 	isLast := func(p policy) bool { return p.BlockFor > 0 && p.Cost == plain || p.MaxDelay > 0 }
-	return isLast(a.policy) && (len(a.covering(r, isLast)) == 1 || !a.grants(twoBlocks))
+	return isLast(a.whole) && (len(a.covering(r, isLast)) == 1 || !a.grants(twoBlocks))
 }
 
 // excess is what the end of a request has to charge.
@@ -315,13 +373,13 @@ func (a *account) reportExpiry(r record) (soonest, latest time.Duration) {
 		switch {
 		case a.Resets:
 		case a.Algorithm == fixedWindow:
-			wait = a.redis.tokens.expiry(reported) - reported
+			wait = a.redis.tokens.expiry(reported, reported).to - reported
 		case a.Algorithm == tokenBucket:
 			wait = time.Duration(limit/a.redis.tokens.refill*float64(time.Second)) / 100
 		default:
 			wait = a.Window / 100
 		}
-		return reported + max(10*time.Second, min(10*time.Minute, wait))
+		return reported + max(10*time.Second, min(longestLateWait, wait))
 	}
 	lowest, highest := a.limits(span{0, r.Settled})
 	return expiry(r.Ended, lowest), expiry(r.Settled, highest)
@@ -339,7 +397,8 @@ func (a *account) mayHangInRedis(r record, s span) bool {
 // isDownThroughout tells whether Redis certainly takes no write in s.
 func (a *account) isDownThroughout(s span) bool {
 	return a.Redis == world.Standalone && slices.ContainsFunc(a.Faults, func(f world.Fault) bool {
-		return (f.Kind == world.Restart || f.Kind == world.RefuseWrites) && f.At < s.from && s.to < f.At+f.For
+		refuses := f.Kind == world.Restart || f.Kind == world.RefuseWrites || f.Kind == world.OutOfMemory || f.Kind == world.Loading
+		return refuses && f.At < s.from && s.to < f.At+f.For
 	})
 }
 
@@ -430,15 +489,16 @@ func (a *account) doubtWhereFull() {
 func (a *account) dropWhereFull() {
 	for _, r := range a.records {
 		_, limit := a.limits(r.check())
-		if !r.Degraded && !a.mayBeSkipped(r.Replica, r.check()) && r.Answer == world.Allowed && a.leastBeside(r)+a.need() > limit+a.overdraft(r)+rounding {
+		if !r.Degraded && !a.mayBeSkipped(r.Replica, r.check()) && r.Answer == world.Allowed && a.leastBeside(r)+a.need(r) > limit+a.overdraft(r)+rounding {
 			a.redis.tokens = a.redis.tokens.without(r.owns)
 		}
 	}
 }
 
-// forgiveDebt marks what a token bucket may drop, because it owes more than ten times its burst.
+// forgiveDebt marks what a limit may drop, because it owes more than ten times its size.
 func (a *account) forgiveDebt(c *counter) {
-	if a.Algorithm != tokenBucket || !a.grants(forgivenDebt) {
+	isCapped := a.Algorithm == tokenBucket && a.grants(forgivenDebt) || a.Charge != "" && a.grants(cappedPenalty)
+	if !isCapped {
 		return
 	}
 	isBeyondCap := func(s span) bool {
@@ -450,8 +510,8 @@ func (a *account) forgiveDebt(c *counter) {
 			c.charges[i].isSure = false
 		}
 	}
-	for _, e := range a.Edits {
-		if e.Policy == a.ID && isBeyondCap(a.reload(e)) {
+	for _, e := range a.edits {
+		if a.Algorithm == tokenBucket && isBeyondCap(a.reload(e)) {
 			c.erase(a.reload(e), false)
 		}
 	}
@@ -463,7 +523,7 @@ func (a *account) newFallback(replica int) book {
 	b, records := a.newBook(), a.records
 	if a.FallbackRate > 0 {
 		b.tokens = counter{algorithm: tokenBucket, refill: float64(a.FallbackRate), capacity: float64(a.FallbackRate)}
-		records = a.recordsOf(a.policy, func(int) bool { return true })
+		records = a.recordsOf(a.whole, func(int) bool { return true })
 	}
 	for _, r := range records {
 		if r.Replica == replica && (r.Degraded && r.Answer == world.Allowed || r.isAbandoned()) {
@@ -471,10 +531,12 @@ func (a *account) newFallback(replica int) book {
 		}
 		if r.EndReplica == replica && r.EndDegraded && a.excess(r) > 0 {
 			end := span{r.Ended, r.Settled}
-			isSure := a.FailsOpen && !a.isOptional() && !a.dies(replica, end)
+			isSure := a.failsOpen(a.whole, r.Request) && a.failsOpen(a.whole, world.Request{At: r.Ended, Replica: replica}) &&
+				a.hasPolicy(a.whole, replica, r.Settled) && !a.isOptional() && !a.dies(replica, end)
 			b.tokens.add(charge{request: r.index, tokens: a.excess(r), made: end, refunded: notAtAll, isSure: isSure, isReport: true})
 		}
 	}
+	a.addPenalties(&b.tokens, func(r record) bool { return r.Degraded && r.Replica == replica })
 	for _, r := range a.records {
 		if a.resets(r) && r.EndReplica == replica {
 			b.tokens.erase(span{r.Ended, r.Settled}, r.EndDegraded && !a.isOptional())
@@ -492,7 +554,7 @@ func (a *account) newFallback(replica int) book {
 }
 
 func (a *account) addToFallback(b *book, r record) {
-	taken := charge{request: r.index, tokens: a.Tokens, made: r.check(), refunded: notAtAll}
+	taken := charge{request: r.index, tokens: a.price(r.Request), made: r.check(), refunded: notAtAll}
 	taken.isSure = r.Answer == world.Allowed && !a.isOptional()
 	held := taken
 	switch held.tokens = 1; {
@@ -519,7 +581,7 @@ func (a *account) addToFallback(b *book, r record) {
 // mayBeFull tells whether the others can have left no room for r at some time in s, and still none at a later time.
 func (a *account) mayBeFull(c counter, r record, s span, later time.Duration) bool {
 	limit, _ := a.limitsOf(c, span{r.At, max(r.Answered, s.to)})
-	return c.without(r.owns).most(s, later)+a.need() > limit+a.overdraft(r)
+	return c.without(r.owns).most(s, later)+a.need(r) > limit+a.overdraft(r)
 }
 
 // findBlocks notes each request that may have started a block.

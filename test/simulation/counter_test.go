@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"slices"
 	"time"
 )
@@ -28,6 +29,8 @@ type charge struct {
 	isSure bool
 	// isReport is true for usage that is charged without a check.
 	isReport bool
+	// isPenalty is true for the cost of a denied request that stays charged. It has no check either, so it is a report too.
+	isPenalty bool
 	// isUnserved is true if the store should not keep the charge, because it has not allowed the request.
 	isUnserved bool
 	// reservedUntil is the time before which the tokens are an estimate, and no usage.
@@ -40,6 +43,10 @@ type charge struct {
 type counter struct {
 	algorithm algorithm
 	window    time.Duration
+	calendar  calendar
+	// editedWindow takes the place of window at some time in edited, unless it is 0.
+	editedWindow time.Duration
+	edited       span
 	// overstay is how much longer than its window a sliding window can count a charge.
 	overstay time.Duration
 	// overstayTokens is the most tokens that do so at one time.
@@ -81,15 +88,38 @@ func (c counter) without(isLeftOut func(charge) bool) counter {
 	return c
 }
 
-// expiry returns when a charge that is made at t leaves the window.
-func (c counter) expiry(t time.Duration) time.Duration {
+// windows returns the shortest and the longest window that the limit can have in s.
+func (c *counter) windows(s span) (shortest, longest time.Duration) {
+	switch {
+	case c.editedWindow == 0 || s.to < c.edited.from:
+		return c.window, c.window
+	case s.from > c.edited.to:
+		return c.editedWindow, c.editedWindow
+	default:
+		return min(c.window, c.editedWindow), max(c.window, c.editedWindow)
+	}
+}
+
+// refills returns the least and the most that a token bucket regains per second in s.
+func (c *counter) refills(s span) (slowest, fastest float64) {
+	if c.editedWindow == 0 {
+		return c.refill, c.refill
+	}
+	shortest, longest := c.windows(s)
+	return c.refill * c.window.Seconds() / longest.Seconds(), c.refill * c.window.Seconds() / shortest.Seconds()
+}
+
+// expiry returns the bounds of the time at which a charge that is made at t leaves the window, by the limits until now.
+func (c *counter) expiry(t, now time.Duration) span {
 	switch c.algorithm {
 	case slidingWindow:
-		return t + c.window
+		shortest, longest := c.windows(span{t, now})
+		return span{t + shortest, t + longest}
 	case fixedWindow:
-		return t + c.window - time.Duration(c.start.Add(t).UnixNano())%c.window
+		end := c.calendar.end(c.start.Add(t), c.window).Sub(c.start)
+		return span{end, end}
 	default:
-		return never
+		return notAtAll
 	}
 }
 
@@ -105,7 +135,7 @@ func (c counter) least(s span) (least float64) {
 		switch {
 		case ch.refunded.from <= s.to:
 			refunded = append(refunded, ch)
-		case ch.isSure && isMade && s.to < min(ch.erased.from, c.expiry(ch.made.from)):
+		case ch.isSure && isMade && s.to < min(ch.erased.from, c.expiry(ch.made.from, s.to).from):
 			counted = append(counted, ch)
 		}
 	}
@@ -123,7 +153,8 @@ func (c counter) least(s span) (least float64) {
 				sum -= ch.tokens
 			}
 		}
-		least = max(least, float64(sum)-c.refill*(s.to-since).Seconds())
+		_, refill := c.refills(span{since, s.to})
+		least = max(least, float64(sum)-refill*(s.to-since).Seconds())
 	}
 	return least
 }
@@ -146,18 +177,16 @@ func (c counter) mostWith(overstay time.Duration, s span, later time.Duration) (
 	var counted []charge
 	for _, ch := range c.charges {
 		ch.made.to = min(ch.made.to, s.to)
-		if ch.made.from <= s.to && s.from <= min(ch.refunded.to, ch.erased.to) && later <= c.expiry(ch.made.to)+overstay {
+		if ch.made.from <= s.to && s.from <= min(ch.refunded.to, ch.erased.to) && later <= c.expiry(ch.made.to, s.to).to+overstay {
 			counted = append(counted, ch)
 		}
 	}
-	for _, first := range counted {
-		since, sum := first.made.to, int64(0)
-		for _, ch := range counted {
-			if ch.made.to >= since {
-				sum += ch.tokens
-			}
-		}
-		most = max(most, float64(sum)-c.refill*max(0, later-since).Seconds())
+	slices.SortFunc(counted, func(x, y charge) int { return cmp.Compare(y.made.to, x.made.to) })
+	var sum int64
+	for _, ch := range counted {
+		sum += ch.tokens
+		refill, _ := c.refills(span{ch.made.to, s.to})
+		most = max(most, float64(sum)-refill*max(0, later-ch.made.to).Seconds())
 	}
 	return most
 }

@@ -30,7 +30,7 @@ func (l *ledger) checkDelay(r record, enforced []*account) {
 			continue
 		}
 		limit, _ := a.limits(r.check())
-		if debt := a.bookFor(r).tokens.without(r.owns).most(r.check(), r.At) + a.need() - limit; debt > 0 {
+		if debt := a.bookFor(r).tokens.without(r.owns).most(r.check(), r.At) + a.need(r) - limit; debt > 0 {
 			longest = min(a.MaxDelay, time.Duration(debt/a.redis.tokens.refill*float64(time.Second))+delayStep+ms)
 		}
 	}
@@ -39,21 +39,31 @@ func (l *ledger) checkDelay(r record, enforced []*account) {
 	}
 }
 
-// checkPace checks that the requests which Redis has allowed reach the backend within the burst and the rate.
-func (a *account) checkPace() {
+// checkPaces checks that the requests which each limiter has allowed reach the backend within the burst and the rate.
+func (a *account) checkPaces() {
 	if a.MaxDelay == 0 || a.Shadow {
 		return
 	}
-	served := slices.DeleteFunc(slices.Clone(a.records), func(r record) bool { return r.Answer != world.Allowed || r.Degraded })
+	a.checkPace(func(r record) bool { return !r.Degraded })
+	for replica := range a.Replicas {
+		if !a.dies(replica, span{0, never}) {
+			a.checkPace(func(r record) bool { return r.Degraded && r.Replica == replica })
+		}
+	}
+}
+
+func (a *account) checkPace(hasDecided func(record) bool) {
+	served := slices.DeleteFunc(slices.Clone(a.records), func(r record) bool { return r.Answer != world.Allowed || !hasDecided(r) })
 	slices.SortFunc(served, func(x, y record) int { return cmp.Compare(x.At+x.Delay, y.At+y.Delay) })
 	for i, first := range served {
 		decided, arrived := first.check(), span{first.At + first.Delay - delayStep, 0}
-		for n, r := range served[i:] {
+		var sent float64
+		for _, r := range served[i:] {
 			decided = span{min(decided.from, r.At), max(decided.to, r.Answered)}
 			arrived.to = max(arrived.to, r.Answered+r.Delay)
 			_, burst := a.limits(decided)
 			most := burst + a.redis.tokens.refill*(arrived.to-arrived.from).Seconds() + a.turnsGivenBack(decided)
-			if sent := float64(n+1) * a.need(); sent > most+rounding && !a.losesData(span{0, decided.to}) {
+			if sent += a.need(r); sent > most+rounding && !a.losesData(span{0, decided.to}) {
 				a.reportAnswer("too-fast", r, "makes %.0f tokens at the backend since %v, and %s allows %.2f", sent, arrived.from, a.ID, most)
 			}
 		}

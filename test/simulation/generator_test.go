@@ -17,7 +17,7 @@ const (
 var allFaults = []world.FaultKind{
 	world.Freeze, world.ClientPause, world.Restart, world.RestartEmpty, world.RefuseWrites, world.Delay, world.DropBefore,
 	world.DropAfter, world.Partition, world.CrashFailover, world.FreezeFailover, world.MoveSlots, world.ReplicaDeath,
-	world.ReplicaStop,
+	world.ReplicaStop, world.OutOfMemory, world.Loading,
 }
 
 // generator draws a scenario. Its lists are what it picks from, so a value that stands twice is twice as likely.
@@ -25,23 +25,31 @@ type generator struct {
 	*rand.Rand
 	scenario
 
-	traffic    time.Duration // Requests and faults begin within this time.
-	topologies []world.Topology
-	faults     []world.FaultKind // The empty kind is a healthy Redis.
-	lags       []time.Duration   // of a Redis replica
-	lengths    []time.Duration   // the longest that a fault lasts
-	policies   []int
-	costs      []cost
-	windows    []time.Duration
-	failsOpen  []bool
-	counts     []int           // the requests of a user
-	statuses   [][]int         // those of a user's requests
-	bursts     []int           // the most requests that a user sends together
-	runs       []time.Duration // the longest that a request runs
-	lostEnds   []float64       // the share of a user's requests
-	tokens     []int64
-	cannotWait float64 // the share of the requests
-	nearEdges  float64 // the share of the bursts that are close to a fault's edge or an edit
+	traffic     time.Duration // Requests and faults begin within this time.
+	topologies  []world.Topology
+	faults      []world.FaultKind // The empty kind is a healthy Redis.
+	lags        []time.Duration   // of a Redis replica
+	lengths     []time.Duration   // the longest that a fault lasts
+	shortest    time.Duration     // what is added to the length of each fault
+	overlaps    []int             // the faults that begin during others
+	gaps        int               // the idle times
+	policies    []int
+	costs       []cost
+	windows     []time.Duration
+	failsOpen   []bool
+	counts      []int           // the requests of a user
+	statuses    [][]int         // those of a user's requests
+	bursts      []int           // the most requests that a user sends together
+	runs        []time.Duration // the longest that a request runs
+	lostEnds    []float64       // the share of a user's requests
+	tokens      []int64
+	paths       []string
+	pages       []int64
+	lacksTokens float64 // the share of the responses
+	cannotWait  float64 // the share of the requests
+	nearEdges   float64 // the share of the bursts that are close to a fault's edge or an edit
+	// quietBeforeEdits is a time without requests.
+	quietBeforeEdits time.Duration
 }
 
 // A theme narrows the choices, and adjusts what was drawn. If every history had every feature, most requests would be
@@ -50,6 +58,7 @@ type theme struct {
 	weight int
 	narrow func(*generator)
 	adjust func(*generator)
+	vary   []variation
 }
 
 var themes = []theme{
@@ -79,6 +88,21 @@ var themes = []theme{
 	{weight: 1, narrow: (*generator).brokenConnections},
 	{weight: 1, narrow: (*generator).deniedBeforeAnEdit, adjust: (*generator).raiseLimit},
 	{weight: 2, narrow: (*generator).lateReports, adjust: (*generator).addLongLimit},
+	{weight: 6, narrow: (*generator).idleGaps, vary: []variation{(*generator).separateRates}},
+	{weight: 6, narrow: (*generator).idleGaps, vary: []variation{(*generator).useCalendar}},
+	{weight: 2, narrow: (*generator).idleGaps, adjust: (*generator).addEndingBlock},
+	{weight: 2, narrow: (*generator).idleGaps, adjust: (*generator).addExpiringSlots},
+	{weight: 4, narrow: (*generator).plainAndCalm, vary: []variation{(*generator).costByPages}},
+	{weight: 4, narrow: (*generator).plainAndCalm, vary: []variation{(*generator).chargeDenials}},
+	{weight: 1, narrow: (*generator).plainAndCalm, vary: []variation{(*generator).enlarge}},
+	{weight: 3, narrow: (*generator).calm, vary: []variation{(*generator).costByPages, (*generator).countRequests}},
+	{weight: 2, narrow: (*generator).calm, vary: []variation{(*generator).varyUsage, (*generator).enlarge}},
+	{weight: 2, narrow: (*generator).severalPolicies, vary: []variation{(*generator).exempt}},
+	{weight: 4, narrow: (*generator).plainAndCalm, vary: []variation{(*generator).editAnyhow}},
+	{weight: 3, vary: []variation{(*generator).editAnyhow}},
+	{weight: 3, narrow: (*generator).overlappingFaults},
+	{weight: 2, narrow: (*generator).outageOfMinutes},
+	{weight: 2, narrow: (*generator).longOutage, adjust: (*generator).addEndingBlock},
 }
 
 // longOutage lets the fallback limiters decide nearly all requests.
@@ -91,6 +115,7 @@ func (g *generator) longOutage() {
 // guessing is a long outage, in which a client keeps its guesses open and sends requests that cost nothing in between.
 func (g *generator) guessing() {
 	g.longOutage()
+	g.windows = []time.Duration{day}
 	g.Replicas, g.costs, g.counts, g.traffic = pick(g, 1, 2, 2), []cost{login}, []int{0, 0, 0, 200}, 3*time.Second
 	g.statuses, g.runs = [][]int{{401, 400, 400}}, []time.Duration{5 * ms, 8 * time.Second}
 }
@@ -230,7 +255,7 @@ func (g *generator) queuesInOutage() {
 // addSecondLimit gives the first policy a short limit beside its long one.
 func (g *generator) addSecondLimit() {
 	p := &g.Policies[0]
-	p.Second = rateLimit{pick(g, slidingWindow, fixedWindow, tokenBucket), p.Limit * 3 / 5, pick(g, 2*time.Second, 5*time.Second)}
+	p.Second = rateLimit{Algorithm: g.drawAlgorithm(), Limit: p.Limit * 3 / 5, Window: pick(g, 2*time.Second, 5*time.Second)}
 	if p.Limit *= 2; g.oneIn(3) {
 		g.addEdits()
 	}
@@ -238,8 +263,8 @@ func (g *generator) addSecondLimit() {
 
 func (g *generator) addFallbackRate() {
 	p := &g.Policies[0]
-	*p = policy{ID: p.ID, Cost: plain, Tokens: pick[int64](g, 1, 2), Algorithm: p.Algorithm, Limit: 5, Window: p.Window}
-	p.FailsOpen, p.FallbackRate = true, pick[int64](g, 2, 5)
+	*p = policy{ID: p.ID, Cost: plain, Tokens: pick[int64](g, 1, 2), rateLimit: p.rateLimit}
+	p.Limit, p.FailsOpen, p.FallbackRate = 5, true, pick[int64](g, 2, 5)
 }
 
 func (g *generator) quotasInOutage() {
@@ -323,8 +348,53 @@ func (g *generator) lateReports() {
 
 func (g *generator) addLongLimit() {
 	if p := &g.Policies[0]; !g.oneIn(3) {
-		p.Second = rateLimit{pick(g, slidingWindow, fixedWindow, tokenBucket), 20 * p.Limit, day}
+		p.Second = rateLimit{Algorithm: g.drawAlgorithm(), Limit: 20 * p.Limit, Window: day}
 	}
+}
+
+// calm has few faults, so that nearly every answer is judged exactly.
+func (g *generator) calm() {
+	g.topologies = []world.Topology{world.Standalone, world.Standalone, world.Standalone, world.Cluster}
+	g.faults = []world.FaultKind{"", "", "", "", "", world.Restart, world.Freeze}
+	g.policies, g.counts, g.Replicas = []int{1, 1, 2}, []int{6, 10, 20, 30}, pick(g, 1, 2)
+	g.windows = []time.Duration{3 * time.Second, 7 * time.Second, time.Minute, time.Hour}
+}
+
+func (g *generator) plainAndCalm() {
+	g.calm()
+	g.plainCosts()
+}
+
+// idleGaps lets buckets refill and windows end between spells of traffic.
+func (g *generator) idleGaps() {
+	g.calm()
+	g.gaps, g.counts, g.costs = pick(g, 1, 2, 2), []int{10, 20, 30}, []cost{plain, plain, login, reported}
+	g.windows = []time.Duration{time.Minute, 7 * time.Minute, time.Hour, 6 * time.Hour, day, week}
+}
+
+func (g *generator) addEndingBlock() {
+	p := &g.Policies[0]
+	p.Window, p.BlockFor, p.Running = pick(g, 2*time.Second, 5*time.Second), pick(g, 3*time.Second, time.Minute, 2*time.Hour), 0
+	p.Limit = max(2, p.Limit/2)
+}
+
+func (g *generator) addExpiringSlots() {
+	p := &g.Policies[0]
+	p.Limit, p.Running, p.ForAtMost, p.BlockFor = 20*p.Limit, pick[int64](g, 1, 2, 5), pick(g, time.Minute, 10*time.Minute), 0
+	p.Window, g.lostEnds = p.ForAtMost, []float64{0.2, 0.5}
+}
+
+func (g *generator) overlappingFaults() {
+	g.faults, g.overlaps, g.lengths = allFaults, []int{2, 3}, []time.Duration{time.Second, 4 * time.Second}
+}
+
+// outageOfMinutes can outlast all that waits for Redis. Those minutes are slow to simulate, so it has one replica.
+func (g *generator) outageOfMinutes() {
+	g.topologies, g.Replicas, g.policies, g.overlaps = []world.Topology{world.Standalone}, 1, []int{1}, []int{0}
+	g.faults, g.failsOpen = []world.FaultKind{world.Restart, world.Restart, world.RefuseWrites, world.Freeze}, []bool{true, true, false}
+	g.shortest = pick(g, 40*time.Second, 90*time.Second, 4*time.Minute, 11*time.Minute)
+	g.traffic, g.counts, g.costs = g.shortest*8/5, []int{10, 20, 30}, []cost{plain, login, reported, reported}
+	g.windows, g.nearEdges = []time.Duration{time.Minute, time.Hour, day, day}, 0.15
 }
 
 // draw returns the scenario of a seed.
@@ -338,7 +408,10 @@ func draw(seed uint64) scenario {
 		lengths:    []time.Duration{100 * ms, time.Second, 4 * time.Second, 4 * time.Second, 15 * time.Second},
 		policies:   []int{1, 1, 2, 2, 3},
 		costs:      []cost{plain, login, login, reported, reported},
-		windows:    []time.Duration{day},
+		overlaps:   []int{0, 0, 0, 0, 0, 0, 1},
+		paths:      []string{"/a", "/a", "/b"},
+		pages:      []int64{0},
+		windows:    []time.Duration{time.Minute, 10 * time.Minute, time.Hour, day, day},
 		failsOpen:  []bool{false, true},
 		counts:     []int{3, 5, 6, 10, 20, 40},
 		statuses:   [][]int{{200}, {200, 401}, {401, 401, 401, 200}, {401, 400, 400}},
@@ -349,6 +422,9 @@ func draw(seed uint64) scenario {
 		nearEdges:  0.3,
 	}
 	g.Replicas, g.Cache, g.EndsGoBack = 1+g.IntN(3), g.oneIn(2), !g.oneIn(4)
+	if g.oneIn(12) {
+		g.gaps = 1
+	}
 	theme := themeOf(seed)
 	if theme.narrow != nil {
 		theme.narrow(g)
@@ -358,20 +434,27 @@ func draw(seed uint64) scenario {
 	for i := range pick(g, g.policies...) {
 		g.Policies = append(g.Policies, g.drawPolicy(i, failsOpen))
 	}
-	if g.oneIn(5) {
+	if g.oneIn(5) && theme.vary == nil {
 		g.Edits = []edit{{At: g.upTo(g.traffic), Stagger: pick(g, 0, 500*ms)}}
 	}
 	if theme.adjust != nil {
 		theme.adjust(g)
 	}
 	g.drawFaults()
+	g.vary(theme.vary)
+	g.drawStart()
 	for user := range users {
 		g.drawRequests(user)
 	}
+	var idle time.Duration
+	for i := range g.gaps {
+		idle += g.addGap(idle + g.traffic*time.Duration(i+1)/time.Duration(g.gaps+1))
+	}
+	g.avoidEdits()
 	slices.SortStableFunc(g.Requests, func(a, b world.Request) int { return cmp.Compare(a.At, b.At) })
 	for i := range g.Policies {
 		p := &g.Policies[i]
-		p.Selector, p.ByNetwork = pick[selector](g, "", "span", "agent", "metadata"), !g.HandWritten && g.oneIn(4)
+		p.Selector, p.ByNetwork = pick[selector](g, "", "span", "agent", "metadata"), !g.HandWritten && !g.IsSharded && g.oneIn(4)
 	}
 	return g.scenario
 }
@@ -386,7 +469,7 @@ func (g *generator) upTo(d time.Duration) time.Duration {
 	return step * time.Duration(1+g.Int64N(max(1, int64(d/step))))
 }
 
-// themeOf takes the themes in turn, so that any 60 consecutive seeds have all of them.
+// themeOf takes the themes in turn, so that any 100 consecutive seeds have all of them.
 func themeOf(seed uint64) theme {
 	var weighted []theme
 	for _, t := range themes {
@@ -398,8 +481,8 @@ func themeOf(seed uint64) theme {
 var policyIDs = []string{"first", "second", "third"}
 
 func (g *generator) drawPolicy(i int, failsOpen bool) policy {
-	p := policy{ID: policyIDs[i], Cost: pick(g, g.costs...), Tokens: 1, Limit: 5, FailsOpen: failsOpen}
-	p.Algorithm = pick(g, slidingWindow, slidingWindow, fixedWindow, tokenBucket, tokenBucket)
+	p := policy{ID: policyIDs[i], Cost: pick(g, g.costs...), Tokens: 1, FailsOpen: failsOpen, HidesHeaders: g.oneIn(12)}
+	p.Limit, p.Algorithm = 5, pick(g, slidingWindow, slidingWindow, fixedWindow, tokenBucket, tokenBucket)
 	p.Window = pick(g, g.windows...)
 	switch p.Cost {
 	case plain:
@@ -430,39 +513,52 @@ func (g *generator) drawPolicy(i int, failsOpen bool) policy {
 	return p
 }
 
-// drawFaults draws faults that follow each other. Most histories have only one kind.
+func (g *generator) drawAlgorithm() algorithm {
+	return pick(g, slidingWindow, fixedWindow, tokenBucket)
+}
+
+// drawFaults draws faults that follow each other, and then some that overlap those. Most histories have only one kind.
 func (g *generator) drawFaults() {
-	kinds := []world.FaultKind{g.drawKind()}
+	kinds := []world.FaultKind{g.drawKind(g.faults)}
 	if g.oneIn(4) {
-		kinds = append(kinds, g.drawKind())
+		kinds = append(kinds, g.drawKind(g.faults))
 	}
 	for at := g.upTo(g.traffic / 3); at < g.traffic && len(g.Faults) < 3; {
-		f := world.Fault{Kind: pick(g, kinds...), At: at, For: g.upTo(pick(g, g.lengths...))}
-		if g.Redis == world.Cluster {
-			f.Master = g.IntN(2)
-		}
-		switch f.Kind {
-		case "":
-			return
-		case world.Delay, world.DropBefore, world.DropAfter: // Replicas reconnect all the time, which is slow to simulate.
-			f.For = min(f.For, g.upTo(time.Second))
-		case world.Partition, world.ReplicaDeath:
-			f.Replica = g.IntN(g.Replicas)
-		case world.ReplicaStop: // The old process has exited before the new one starts.
-			f.Replica, f.For = g.IntN(g.Replicas), f.For+500*ms
-		case world.CrashFailover, world.FreezeFailover:
-			f.Lag = pick(g, g.lags...)
-		default:
+		f := g.newFault(pick(g, kinds...), at)
+		if f.Kind == "" {
+			break
 		}
 		g.Faults = append(g.Faults, f)
 		at += f.For + time.Second + g.upTo(g.traffic/2)
 	}
+	for range pick(g, g.overlaps...) {
+		g.overlapFault()
+	}
+}
+
+func (g *generator) newFault(kind world.FaultKind, at time.Duration) world.Fault {
+	f := world.Fault{Kind: kind, At: at, For: g.shortest + g.upTo(pick(g, g.lengths...))}
+	if g.Redis == world.Cluster {
+		f.Master = g.IntN(2)
+	}
+	switch f.Kind {
+	case world.Delay, world.DropBefore, world.DropAfter: // Replicas reconnect all the time, which is slow to simulate.
+		f.For = min(f.For, g.upTo(time.Second))
+	case world.Partition, world.ReplicaDeath:
+		f.Replica = g.IntN(g.Replicas)
+	case world.ReplicaStop: // The old process has exited before the new one starts.
+		f.Replica, f.For = g.IntN(g.Replicas), f.For+500*ms
+	case world.CrashFailover, world.FreezeFailover:
+		f.Lag = pick(g, g.lags...)
+	default:
+	}
+	return f
 }
 
 // drawKind returns a kind of fault that the topology can have.
-func (g *generator) drawKind() world.FaultKind {
+func (g *generator) drawKind(from []world.FaultKind) world.FaultKind {
 	for {
-		if kind := pick(g, g.faults...); isPossible(kind, g.Redis) {
+		if kind := pick(g, from...); isPossible(kind, g.Redis) {
 			return kind
 		}
 	}
@@ -492,7 +588,8 @@ func (g *generator) drawRequests(user int) {
 	for left := pick(g, g.counts...); left > 0; {
 		at := g.drawMoment()
 		for range min(left, 1+g.IntN(burst)) {
-			q := world.Request{At: at + g.upTo(spread), User: user, Path: pick(g, "/a", "/a", "/b")}
+			q := world.Request{At: at + g.upTo(spread), User: user, Path: pick(g, g.paths...), Pages: pick(g, g.pages...)}
+			q.LacksTokens = g.Float64() < g.lacksTokens
 			q.Replica, q.EndReplica = g.IntN(g.Replicas), g.IntN(g.Replicas)
 			q.Status, q.Tokens, q.LosesEnd = pick(g, statuses...), pick(g, g.tokens...), g.Float64() < lostEnds
 			q.Runs = runs[q.Status] - g.upTo(runs[q.Status]/variation)

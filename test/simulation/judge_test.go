@@ -34,8 +34,17 @@ func degraded(r world.Record) world.Record {
 	return r
 }
 
+// shownWith adds the three headers for a limit of two in an hour.
+func shownWith(r world.Record, remaining, reset string) world.Record {
+	r.Headers = map[string]string{
+		"x-ratelimit-limit": `2, 2;w=3600;name="first"`, "x-ratelimit-remaining": remaining, "x-ratelimit-reset": reset,
+	}
+	return r
+}
+
 func TestJudge(t *testing.T) {
-	two := policy{ID: "first", Cost: plain, Tokens: 1, Algorithm: slidingWindow, Limit: 2, Window: time.Hour, FailsOpen: true}
+	two := policy{ID: "first", Cost: plain, Tokens: 1, FailsOpen: true}
+	two.rateLimit = rateLimit{Algorithm: slidingWindow, Limit: 2, Window: time.Hour}
 	logins, blocking, export, refilling, closed := two, two, two, two, two
 	logins.Cost, logins.BlockFor = login, 2*time.Hour
 	blocking.Window, blocking.BlockFor = 2*time.Second, time.Hour
@@ -46,10 +55,14 @@ func TestJudge(t *testing.T) {
 	paid.Status = 402
 	paced := refilling
 	paced.Window, paced.MaxDelay = 2*time.Second, 2*time.Second
+	paged, punishing := two, two
+	paged.ByPages, punishing.Charge = true, always
 	outage := []world.Fault{{Kind: world.Restart, For: 9 * time.Second}}
 	first, second, third := allowed(1, 0, 200), allowed(2, 0, 200), allowed(3, 0, 200)
 	slow := first
 	slow.Answered += time.Second
+	bare, huge := first, first
+	bare.Headers, huge.Pages = map[string]string{}, tooManyPages
 	type records = []world.Record
 
 	for name, c := range map[string]struct {
@@ -91,6 +104,14 @@ func TestJudge(t *testing.T) {
 		"two refunds for one doubt":     {policy: logins, records: records{first, first}, doubts: []world.Doubt{{At: first.Ended, Policy: "first"}}, used: 2, want: "counted-too-much"},
 		"no Redis without a fault":      {policy: two, records: records{degraded(first)}, want: "needless-outage"},
 		"failing open, not closed":      {policy: closed, faults: outage, records: records{degraded(first)}, want: "wrong-fail-mode"},
+		"the right headers":             {policy: two, records: records{shownWith(first, "1", "3600")}, used: 1},
+		"too many remaining":            {policy: two, records: records{shownWith(first, "2", "3600")}, used: 1, want: "wrong-headers"},
+		"too few remaining":             {policy: two, records: records{shownWith(first, "0", "3600")}, used: 1, want: "wrong-headers"},
+		"an early reset":                {policy: two, records: records{shownWith(first, "1", "3599")}, used: 1, want: "wrong-headers"},
+		"headers without Redis":         {policy: two, faults: outage, records: records{degraded(shownWith(first, "1", "3600"))}, want: "wrong-headers-in-outage"},
+		"no headers":                    {policy: two, records: records{bare}, used: 1, want: "no-headers"},
+		"a cost above the limit":        {policy: paged, records: records{huge}, want: "not-refused"},
+		"a denial that is not charged":  {policy: punishing, records: records{first, second, denied(3, time.Hour)}, used: 2, want: "counted-too-little"},
 		"an answer after a second":      {policy: two, records: records{slow}, used: 1, want: "slow-answer"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -16,14 +16,17 @@ import (
 const (
 	// longestWait is the Redis timeout, the retries of a request that running ones hold up, and the network.
 	longestWait = 60 * ms
-	// firstRetry is when a request that running ones hold up is sent again.
-	firstRetry = 2 * ms
+	// firstRetry and secondRetry are when a request that running ones hold up is sent again.
+	firstRetry  = 2 * ms
+	secondRetry = 8 * ms
 	// lateWork is how long a replica takes to give something back if Redis is healthy.
 	lateWork = 150 * ms
 	// roundTrip is the longest that a call to a healthy Redis takes.
 	roundTrip = 2 * ms
 	// recovery is how long after a fault a replica may still do without Redis. It doubles with each fault in a row.
 	recovery = 1500 * ms
+	// longestLateWait is how long a report or a refund waits for Redis at most.
+	longestLateWait = 10 * time.Minute
 	// startUp is how long a new process gets no requests.
 	startUp = 100 * ms
 	// rounding is less than any token, and more than the error of a float64.
@@ -55,6 +58,9 @@ type finding struct {
 
 func (f finding) String() string { return fmt.Sprintf("%s: user %d: %s", f.rule, f.user, f.text) }
 
+// noRequest is the index of no record.
+const noRequest = -2
+
 // record is a record and its index.
 type record struct {
 	world.Record
@@ -84,7 +90,8 @@ func judge(s scenario, result world.Result, withheld string) verdict {
 		}
 		for _, a := range accounts {
 			a.checkBlocksHold()
-			a.checkPace()
+			a.checkSureBlocks()
+			a.checkPaces()
 			a.checkStored(user)
 			a.checkObligations()
 		}
@@ -111,25 +118,35 @@ func (l *ledger) reportAnswer(rule string, r record, format string, args ...any)
 
 // covering returns the policies of a kind that cover a request.
 func (l *ledger) covering(r record, isOfKind func(policy) bool) []policy {
-	return slices.DeleteFunc(slices.Clone(l.Policies), func(p policy) bool { return !p.covers(r.Request) || !isOfKind(p) })
+	return slices.DeleteFunc(slices.Clone(l.Policies), func(p policy) bool { return !l.covers(p, r.Request) || !isOfKind(p) })
 }
 
 func (l *ledger) reload(e edit) span { return span{e.At, e.At + time.Duration(l.Replicas-1)*e.Stagger} }
 
 // troubles returns the times in which a replica may be unable to use Redis, or to rely on its writes.
 func (l *ledger) troubles(replica int) (troubles []span) {
-	for i, f := range l.Faults {
+	for _, f := range l.Faults {
 		isLocal := f.Kind == world.Partition || f.Kind == world.ReplicaDeath
 		if f.Kind == world.ReplicaStop || isLocal && f.Replica != replica {
 			continue
 		}
 		trouble := span{f.At - f.Lag, f.At + f.For}
 		if l.grants(slowRecovery) {
-			trouble.to += recovery << i
+			trouble.to += recovery << l.faultsBefore(f)
 		}
 		troubles = append(troubles, trouble)
 	}
 	return troubles
+}
+
+// faultsBefore counts the other faults that can have opened a breaker in the minutes before f ends.
+func (l *ledger) faultsBefore(f world.Fault) (n int) {
+	for _, o := range l.Faults {
+		if o != f && o.Kind != world.ReplicaStop && o.At <= f.At+f.For && o.At+o.For > f.At-2*time.Minute {
+			n++
+		}
+	}
+	return n
 }
 
 func (l *ledger) isTroubled(replica int, s span) bool {
@@ -154,8 +171,8 @@ func (l *ledger) dies(replica int, s span) bool {
 }
 
 func (l *ledger) checkAnswer(r record, accounts []*account) {
-	enforced := slices.DeleteFunc(slices.Clone(accounts), func(a *account) bool { return a.Shadow || !a.covers(r.Request) })
-	failsClosed := slices.ContainsFunc(enforced, func(a *account) bool { return !a.FailsOpen })
+	enforced := slices.DeleteFunc(slices.Clone(accounts), func(a *account) bool { return a.Shadow || !l.covers(a.whole, r.Request) })
+	failsClosed := slices.ContainsFunc(enforced, func(a *account) bool { return !l.failsOpen(a.whole, r.Request) })
 	if wait := r.Answered - r.At; wait > longestWait {
 		l.report("slow-answer", r.User, "the request at %v has waited %v", r.At, wait)
 	}
@@ -168,13 +185,20 @@ func (l *ledger) checkAnswer(r record, accounts []*account) {
 	}
 	l.checkDelay(r, enforced)
 	switch {
+	case l.isRefused(r.Request):
+		if !r.isAbandoned() && (r.Answer != world.Denied || r.RetryAfter != 0) {
+			l.report("not-refused", r.User, "the request at %v can never pass, and was %s with a wait of %v", r.At, r.Answer, r.RetryAfter)
+		}
 	case r.Answer == world.Allowed && r.Degraded && failsClosed, r.Answer == world.Unavailable && !failsClosed:
 		l.report("wrong-fail-mode", r.User, "the request at %v was %s", r.At, r.Answer)
 	case r.Answer == world.Allowed:
 		l.checkAllowed(r, enforced)
+		l.checkHeaders(r, enforced)
 		l.count(!denies(enforced, func(a *account) bool { return a.mayDeny(r) }))
 	case r.Answer == world.Denied:
 		l.checkDenied(r, enforced)
+		l.checkQuotaWait(r, enforced)
+		l.checkHeaders(r, enforced)
 		l.count(denies(enforced, func(a *account) bool { return a.isFull(r) }))
 	}
 }
@@ -223,7 +247,7 @@ func (l *ledger) checkAllowed(r record, enforced []*account) {
 // isFull tells whether the other requests have certainly left no room for r.
 func (a *account) isFull(r record) bool {
 	_, limit := a.limitsOf(a.bookFor(r).tokens, r.check())
-	return a.leastBeside(r)+a.need() > limit+a.overdraft(r)+rounding
+	return a.leastBeside(r)+a.need(r) > limit+a.overdraft(r)+rounding
 }
 
 // leastBeside returns what a limit must have counted for the other requests when it has allowed r.
@@ -266,7 +290,7 @@ func (a *account) ofAllFallbacks(of func(book) counter) counter {
 // checkEstimates bounds the estimates that run in an outage, and with them the guesses of a password.
 func (a *account) checkEstimates(r record) {
 	_, limit := a.limits(span{0, r.Answered})
-	places, replicas := math.Floor(limit/a.need()), float64(a.Replicas)
+	places, replicas := math.Floor(limit/a.need(r)), float64(a.Replicas)
 	hasRestarted := slices.ContainsFunc(a.Faults, func(f world.Fault) bool { return f.Kind.EndsProcess() })
 	if (a.Replicas > 1 && !a.EndsGoBack || hasRestarted) && a.grants(runningWithPeers) {
 		places = max(places, 20)
@@ -275,7 +299,8 @@ func (a *account) checkEstimates(r record) {
 	if running > places*replicas && !a.isOptional() {
 		a.reportAnswer("too-many-estimates", r, "is one of %.0f that run, and %s allows %.0f", running, a.ID, places*replicas)
 	}
-	if a.Cost != login || a.Resets || a.isOptional() || hasRestarted || a.Window < day {
+	if a.Cost != login || a.Resets || a.isOptional() || hasRestarted || a.Window < day || a.redis.tokens.expiry(0, 0).to < r.Answered ||
+		r.Answered > time.Hour {
 		return
 	}
 	var guesses float64
@@ -309,19 +334,26 @@ func (a *account) seen(r record) span {
 
 // checkDenied checks the second promise: no client within a limit is denied, except for a moment.
 func (l *ledger) checkDenied(r record, enforced []*account) {
-	var denier policy
-	if i := slices.IndexFunc(l.Policies, func(p policy) bool { return p.ID == r.Policy }); i >= 0 {
-		denier = l.Policies[i]
-	}
+	denier := l.denier(r)
 	r.RetryAfter -= denier.Jitter
 	switch {
 	case r.DeniedWith != denier.Status:
 		l.reportAnswer("wrong-status", r, "was denied by %s with the status %d", r.Policy, r.DeniedWith)
 	case !denies(enforced, func(a *account) bool { return a.mayDeny(r) }):
 		l.reportAnswer("denied-within-limit", r, "was denied by %s, although there is room beside all that may run", r.Policy)
+	case !slices.ContainsFunc(enforced, func(a *account) bool { return a.ID == r.Policy && a.mayDeny(r) }):
+		l.reportAnswer("wrong-policy", r, "was denied by %s, which has room", r.Policy)
 	case r.RetryAfter > time.Second && !denies(enforced, func(a *account) bool { return a.mayAskToWait(r) }):
 		l.reportAnswer("long-wait", r, "was told by %s to wait %v, which the usage does not explain", r.Policy, r.RetryAfter)
 	}
+}
+
+// denier returns the policy that a denial names, or the zero value if that does not cover the request.
+func (l *ledger) denier(r record) (p policy) {
+	if named := l.covering(r, func(p policy) bool { return p.ID == r.Policy }); len(named) > 0 {
+		p = named[0]
+	}
+	return p
 }
 
 // sources returns the books that can have denied a request, each with the time in which it was read.
@@ -339,9 +371,9 @@ func (a *account) mayDeny(r record) bool {
 	for b, s := range a.sources(r) {
 		limit, _ := a.limits(r.check())
 		lacksSlot := a.Running > 0 && b.slots.without(r.owns).most(s, s.from) >= float64(a.Running)
-		lacksPlace := b.places.most(s, s.from) >= math.Floor(limit/a.need())
+		lacksPlace := b.places.most(s, s.from) >= math.Floor(limit/a.need(r))
 		// A bucket can be seen empty while it holds the charge of the very request that then times out.
-		isSeenEmpty := r.Degraded && b == &a.redis && b.tokens.most(s, s.from)+a.need() > limit+a.overdraft(r)
+		isSeenEmpty := r.Degraded && b == &a.redis && b.tokens.most(s, s.from)+a.need(r) > limit+a.overdraft(r)
 		if lacksSlot || lacksPlace || isSeenEmpty || a.mayBeFull(b.tokens, r, s, s.from) || slices.ContainsFunc(b.blocks, s.overlaps) {
 			return true
 		}
@@ -358,11 +390,24 @@ func (a *account) mayAskToWait(r record) bool {
 			usage = b.tokens
 		}
 		isUsedUp := a.mayBeFull(usage, r, s, s.from) && a.mayBeFull(b.tokens, r, s, until)
-		if isUsedUp || slices.ContainsFunc(b.blocks, func(block span) bool { return block.overlaps(s) && block.to >= until }) {
+		if a.Charge != "" { // The wait is for the request's own charge too.
+			isUsedUp = a.mayBeFull(b.tokens, record{r.Record, noRequest}, s, until)
+		}
+		if isUsedUp && until-r.At <= a.longestDebt(r) || slices.ContainsFunc(b.blocks, func(block span) bool { return block.overlaps(s) && block.to >= until }) {
 			return true
 		}
 	}
 	return false
+}
+
+// longestDebt is the time in which a token bucket pays off ten times its burst, and regains what r needs.
+func (a *account) longestDebt(r record) time.Duration {
+	if a.Algorithm != tokenBucket || a.MaxDelay > 0 || a.FallbackRate > 0 {
+		return never
+	}
+	_, burst := a.limits(span{0, r.Answered})
+	slowest, _ := a.redis.tokens.refills(span{0, r.Answered})
+	return time.Duration((10*burst+a.need(r))/slowest*float64(time.Second)) + ms
 }
 
 // mayHaveLostReservations tells whether a request that ran while Redis lost its data has ended before r.
@@ -405,7 +450,7 @@ func (a *account) losesData(s span) bool {
 
 // checkStored checks what Redis holds after the history. The service reports whole tokens.
 func (a *account) checkStored(user int) {
-	if len(a.records) == 0 {
+	if len(a.records) == 0 || a.Until > 0 {
 		return
 	}
 	i := slices.IndexFunc(a.result.Usage, func(u world.Usage) bool { return u.User == user && u.Policy == a.ID })
@@ -414,7 +459,8 @@ func (a *account) checkStored(user int) {
 		return
 	}
 	stored, s := a.result.Usage[i], span{a.result.ReadAt - longestWait, a.result.ReadAt + longestWait}
-	if most := math.Ceil(a.redis.tokens.most(s, s.from) + a.redis.tokens.refill*ms.Seconds()); float64(stored.Used[a.position]) > most {
+	_, refill := a.redis.tokens.refills(s)
+	if most := math.Ceil(a.redis.tokens.most(s, s.from) + refill*ms.Seconds()); float64(stored.Used[a.position]) > most {
 		a.report("counted-too-much", user, "%s counts %d, and at most %.0f were used", a.ID, stored.Used[a.position], most)
 	}
 	if least := math.Floor(a.redis.tokens.least(s)); float64(stored.Used[a.position]) < least {

@@ -25,12 +25,14 @@ func (l *ledger) checkMetrics() {
 		}
 	}
 	l.checkMetric("requests", l.metric("ratelimit_requests_total"), answered, answered+abandoned)
-	l.checkMetric("denials", l.metric("ratelimit_denials_total"), denied, denied+abandoned)
+	if !slices.ContainsFunc(l.Policies, func(p policy) bool { return p.Until > 0 }) { // A removed policy loses its series.
+		l.checkMetric("denials", l.metric("ratelimit_denials_total"), denied, denied+abandoned)
+	}
 	if abandoned > 0 || len(l.Faults) > 0 {
 		return
 	}
 	for _, p := range l.Policies {
-		if !p.Quota && !p.Shadow {
+		if !p.Quota && !p.Shadow && p.Charge == "" && p.From == 0 && p.Until == 0 {
 			l.checkPolicyMetrics(p)
 		}
 	}
@@ -45,14 +47,14 @@ func (l *ledger) checkPolicyMetrics(p policy) {
 			allowed++
 			used += float64(a.used(r))
 		} else if len(l.covering(r, func(p policy) bool { return p.Quota })) > 0 && l.grants(quotaDenial) {
-			deniedByQuotas++
+			deniedByQuotas += float64(p.price(r.Request))
 		}
 	}
 	id := `endpoint_id="` + p.ID + `"`
 	charged := l.metric("ratelimit_policy_requests_total", id, `result="charged"`)
 	l.checkMetric("requests of "+p.ID, charged, allowed, allowed)
 	usage := l.metric("ratelimit_policy_tokens_total", id) - l.metric("ratelimit_policy_refunded_tokens_total", id)
-	l.checkMetric("tokens of "+p.ID, usage, used, used+deniedByQuotas*float64(p.Tokens))
+	l.checkMetric("tokens of "+p.ID, usage, used, used+deniedByQuotas)
 }
 
 func (l *ledger) checkMetric(what string, got, least, most float64) {

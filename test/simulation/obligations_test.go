@@ -15,7 +15,7 @@ func (a *account) isUsedUp(r record, later time.Duration) bool {
 		return (ch.made.to >= r.At || ch.reservedUntil > r.At-lateWork) && ch.refunded.from > later
 	})
 	_, limit := a.limitsOf(usage, r.check())
-	return usage.least(span{later, later})+a.need() > limit+a.overdraft(r)+rounding
+	return usage.least(span{later, later})+a.need(r) > limit+a.overdraft(r)+rounding
 }
 
 // isClearDenial tells whether a Redis that has been healthy for a second has denied r.
@@ -29,9 +29,67 @@ func (a *account) checkObligations() {
 		if a.isClearDenial(r) || isByFallback && r.RetryAfter > time.Second+a.Jitter {
 			a.checkWait(r)
 		}
-		if a.isClearDenial(r) && r.Policy == a.ID && a.FailsOpen {
+		if a.isClearDenial(r) && r.Policy == a.ID && a.failsOpen(a.whole, r.Request) {
 			a.checkStaysEmpty(r)
 		}
+		if a.isClearDenial(r) && r.Policy == a.ID && r.RetryAfter == 0 {
+			a.checkSlotWasAwaited(r)
+		}
+		if isByFallback && a.BlockFor > 0 && a.FallbackRate == 0 {
+			a.checkFallbackBlocks(r)
+		}
+	}
+}
+
+// checkSlotWasAwaited checks that a request that lacks only a slot is checked again, unless others wait for that.
+func (a *account) checkSlotWasAwaited(r record) {
+	isAlone := !slices.ContainsFunc(a.records, func(o record) bool {
+		return o.index != r.index && (span{o.At, o.Answered + longestWait}).overlaps(r.check())
+	})
+	if isAlone && len(a.covering(r, func(policy) bool { return true })) == 1 && a.Charge == "" && r.Answered-r.At < secondRetry {
+		a.reportAnswer("no-retry", r, "was denied a slot after %v", r.Answered-r.At)
+	}
+}
+
+// checkFallbackBlocks checks that a denial for usage starts a block in its replica, which holds while Redis stays down.
+func (a *account) checkFallbackBlocks(denial record) {
+	block := span{denial.Answered, a.earliestBlock(a.bookFor(denial), denial) + a.BlockFor}
+	if !a.isUsedUp(denial, denial.Answered) || a.mayDenyBriefly(denial) || !a.isDownThroughout(denial.check()) {
+		return
+	}
+	if denial.Answered+denial.RetryAfter < block.to {
+		a.reportAnswer("no-block", denial, "was told to wait %v, and %s must block until %v", denial.RetryAfter, a.ID, block.to)
+	}
+	for _, r := range a.records {
+		since := span{denial.At, r.Answered}
+		isInBlock := r.Replica == denial.Replica && r.At > block.from && r.Answered < block.to
+		if isInBlock && r.Answer == world.Allowed && r.Degraded && a.isDownThroughout(since) && !a.dies(r.Replica, since) {
+			a.reportAnswer("passed-block", r, "was allowed, although %s has blocked the user at %v", a.ID, denial.At)
+		}
+	}
+}
+
+// earliestBlock returns when a block that has denied r can have begun.
+func (a *account) earliestBlock(b *book, r record) time.Duration {
+	began := r.At
+	for _, possible := range b.blocks {
+		if possible.overlaps(a.seen(r)) {
+			began = min(began, possible.from)
+		}
+	}
+	return began
+}
+
+// checkQuotaWait checks that one of the quotas has room after the wait.
+func (l *ledger) checkQuotaWait(r record, enforced []*account) {
+	until := r.Answered + r.RetryAfter
+	if !r.Degraded && l.denier(r).Quota && denies(enforced, func(a *account) bool {
+		read := r
+		read.At = a.cachedSince(r)
+		return a.Quota && a.Cost == plain && !a.isTroubled(r.Replica, span{r.At - time.Second, r.Answered}) &&
+			a.isUsedUp(read, until) && !a.isEditedIn(span{0, until})
+	}) {
+		l.reportAnswer("short-wait", r, "was told to wait %v, and no quota has room then", r.RetryAfter)
 	}
 }
 
@@ -75,16 +133,18 @@ func (a *account) cachedSince(r record) time.Duration {
 }
 
 // reservedBeside returns the most tokens that other requests can have reserved when Redis decides r.
-func (a *account) reservedBeside(r record) (tokens int64) {
-	if a.Cost == plain || !a.grants(briefWait) {
+func (a *account) reservedBeside(r record) int64 { return a.reservedIn(r.check(), r.index) }
+
+func (a *account) reservedIn(s span, except int) (tokens int64) {
+	if a.whole.Cost == plain || !a.grants(briefWait) {
 		return 0
 	}
 	for _, o := range a.records {
-		until := o.At + a.reservationTime()
+		until := o.At + a.lifetime(a.whole.Cost)
 		if end, isSure := a.ending(o); o.hasEnd() && isSure && !o.EndDegraded {
 			until = end.to
 		}
-		if o.index != r.index && o.Answer != world.Denied && (span{o.At, until}).overlaps(r.check()) {
+		if o.index != except && o.Answer != world.Denied && (span{o.At, until}).overlaps(s) {
 			tokens += max(1, a.Tokens)
 		}
 	}
@@ -92,18 +152,58 @@ func (a *account) reservedBeside(r record) (tokens int64) {
 }
 
 func (a *account) isEditedIn(s span) bool {
-	return slices.ContainsFunc(a.Edits, func(e edit) bool { return e.Policy == a.ID && a.reload(e).overlaps(s) })
+	return slices.ContainsFunc(a.Edits, func(e edit) bool {
+		return e.Policy == a.ID && (a.reload(e).overlaps(s) || e.Until > 0 && s.contains(e.Until))
+	})
 }
 
 // checkBlockStarts checks that a denial for usage has started a block, if that would last until the usage is read.
 func (a *account) checkBlockStarts(stored world.Usage) {
-	if a.BlockFor <= a.result.ReadAt || stored.Blocked {
-		return
+	for _, b := range a.sureBlocks() {
+		if !stored.Blocked && b.to > a.result.ReadAt+time.Second && !a.losesData(span{b.denial.At, never}) {
+			a.reportAnswer("no-block", b.denial, "was denied for usage, and %s has started no block", a.ID)
+		}
 	}
+}
+
+// sureBlock is the time in which a block must be in force after a denial for usage.
+type sureBlock struct {
+	span
+	denial record
+}
+
+func (a *account) sureBlocks() (all []sureBlock) {
 	for _, r := range a.records {
-		mayStartLate := a.mayDenyBriefly(r)
-		if a.isClearDenial(r) && !a.mayBeSplit(r) && !mayStartLate && a.isUsedUp(r, r.Answered) && !a.losesData(span{r.At, never}) {
-			a.reportAnswer("no-block", r, "was denied for usage, and %s has started no block", a.ID)
+		if a.BlockFor == 0 || !a.isClearDenial(r) || a.mayBeSplit(r) || a.mayDenyBriefly(r) || !a.isUsedUp(r, r.Answered) {
+			continue
+		}
+		began := a.earliestBlock(&a.redis, r)
+		if block := (span{r.Answered, began + a.BlockFor}); !a.losesData(span{began, block.to}) {
+			all = append(all, sureBlock{block, r})
+		}
+	}
+	return all
+}
+
+// dropRestartedBlocks removes the blocks that would have begun during another one, because no denial extends a block.
+func (a *account) dropRestartedBlocks(sure []sureBlock) {
+	a.redis.blocks = slices.DeleteFunc(a.redis.blocks, func(possible span) bool {
+		return slices.ContainsFunc(sure, func(b sureBlock) bool { return b.from < possible.from && possible.to-a.BlockFor < b.to })
+	})
+}
+
+// checkSureBlocks checks that a block lasts for block_for, and that its denials tell so.
+func (a *account) checkSureBlocks() {
+	for _, b := range a.sureBlocks() {
+		for _, r := range a.records {
+			isLater := r.At >= b.from && !r.Degraded && !a.mayHavePrefetched(b.denial, r)
+			switch {
+			case !isLater && r.index != b.denial.index, r.Answered > b.to:
+			case r.Answer == world.Allowed:
+				a.reportAnswer("passed-block", r, "was allowed, although %s has blocked the user at %v", a.ID, b.denial.At)
+			case a.isClearDenial(r) && !a.mayBeSplit(r) && r.Answered+r.RetryAfter < b.to:
+				a.reportAnswer("no-block", r, "was told to wait %v, and %s must block until %v", r.RetryAfter, a.ID, b.to)
+			}
 		}
 	}
 }
@@ -113,12 +213,16 @@ func (a *account) checkStaysEmpty(denial record) {
 	for _, r := range a.records {
 		since := span{denial.At - lateWork, r.Answered}
 		isAfterTimeout := r.Answer == world.Allowed && r.Degraded && r.hasTimedOut() && r.Replica == denial.Replica
-		if !isAfterTimeout || r.At <= denial.Answered || r.At > denial.At+time.Minute || r.CannotWait != denial.CannotWait {
+		if !isAfterTimeout || r.At <= denial.Answered || r.At > denial.At+time.Minute || r.CannotWait != denial.CannotWait ||
+			a.need(r) < a.need(denial) {
 			continue
 		}
 		mayBeRefilled := slices.ContainsFunc(a.redis.tokens.charges, func(ch charge) bool {
 			return ch.made.from <= denial.Answered && (ch.refunded.overlaps(since) || ch.erased.overlaps(since) || ch.reservedUntil > since.from)
 		})
+		if a.CountsRequests && a.grants(emptyBesideReservation) {
+			mayBeRefilled = mayBeRefilled || a.reservedIn(since, noRequest) > 0
+		}
 		if a.isUsedUp(denial, r.Answered) && !mayBeRefilled && !a.isEditedIn(since) && !a.dies(r.Replica, since) {
 			a.reportAnswer("forgot-empty", r, "was allowed, although Redis has shown %s to be empty at %v", a.ID, denial.At)
 		}

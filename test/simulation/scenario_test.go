@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"os"
 	"slices"
@@ -15,6 +16,7 @@ import (
 
 // scenario is a history whose policies are data, so that the ledger can read them and the shrinker can simplify them.
 type scenario struct {
+	Start    time.Time      `yaml:"start,omitempty"`
 	Replicas int            `yaml:"replicas"`
 	Redis    world.Topology `yaml:"redis"`
 	Cache    bool           `yaml:"cache"`
@@ -22,6 +24,8 @@ type scenario struct {
 	// sends a descriptor for each policy.
 	EndsGoBack  bool `yaml:"ends_go_back,omitempty"`
 	HandWritten bool `yaml:"hand_written,omitempty"`
+	// IsSharded gives all policies the same key, and names that in shard_by.
+	IsSharded bool `yaml:"sharded,omitempty"`
 
 	Policies []policy        `yaml:"policies"`
 	Edits    []edit          `yaml:"edits,omitempty"`
@@ -29,26 +33,38 @@ type scenario struct {
 	Requests []world.Request `yaml:"requests"`
 }
 
-// policy has one or two rate limits for each user. A new field needs a line in text, in drawPolicy and in simplifyPolicy, and
-// its effect in account_test.go.
+// policy has one or two rate limits for each user. A new field needs a line in text, in the generator and in
+// simplifyPolicy, and its effect in account_test.go.
 type policy struct {
 	// ID is the endpoint_id. The policy belongs to the team if it begins with teamPrefix.
 	ID string `yaml:"id"`
 	// Path is the only path that the policy covers, or empty for all.
 	Path string `yaml:"path,omitempty"`
-	Cost cost   `yaml:"cost"`
+	// Except is a path that it does not cover, and Replaces the ID of a policy that does not apply beside it.
+	Except   string `yaml:"except,omitempty"`
+	Replaces string `yaml:"replaces,omitempty"`
+	// From and Until are the times of the edits that add and remove the policy, or 0. Its successor can have the same ID.
+	From    time.Duration `yaml:"from,omitempty"`
+	Until   time.Duration `yaml:"until,omitempty"`
+	Version int           `yaml:"version,omitempty"`
+	Cost    cost          `yaml:"cost"`
 	// Tokens is what a request is charged when it is allowed: the plain cost, or the estimate, which can be 0.
 	Tokens int64 `yaml:"tokens"`
+	// ByPages takes a plain cost from the header x-pages, and Refunds gives back the number in x-tokens.
+	ByPages bool `yaml:"by_pages,omitempty"`
+	Refunds bool `yaml:"refunds,omitempty"`
+	// Times multiplies the reported usage. Like the next three, it has its default if it is zero.
+	Times   int64    `yaml:"times,omitempty"`
+	MinCost int64    `yaml:"min_cost,omitempty"`
+	MaxCost int64    `yaml:"max_cost,omitempty"`
+	Charge  charging `yaml:"charge,omitempty"`
 	// Selector is how the policy tells the requests for its Path from others.
 	Selector selector `yaml:"selector,omitempty"`
 	// ByNetwork tells the users apart by their networks, and not by a header.
 	ByNetwork bool `yaml:"by_network,omitempty"`
 	// Resets is reset_status: [200].
-	Resets    bool      `yaml:"resets,omitempty"`
-	Algorithm algorithm `yaml:"algorithm"`
-	Limit     int64     `yaml:"limit"`
-	// Window is, for a token bucket, the time in which it regains Limit tokens. No edit changes that rate.
-	Window    time.Duration `yaml:"window"`
+	Resets    bool `yaml:"resets,omitempty"`
+	rateLimit `yaml:",inline"`
 	Running   int64         `yaml:"running,omitempty"`
 	ForAtMost time.Duration `yaml:"for_at_most,omitempty"`
 	BlockFor  time.Duration `yaml:"block_for,omitempty"`
@@ -60,24 +76,30 @@ type policy struct {
 	Second rateLimit `yaml:"second,omitempty"`
 	// FallbackRate is fallback_rate_per_process, in tokens per second.
 	FallbackRate int64 `yaml:"fallback_rate,omitempty"`
-	// Status and Jitter are those of response.
-	Status int           `yaml:"status,omitempty"`
-	Jitter time.Duration `yaml:"jitter,omitempty"`
+	// HidesHeaders, Status and Jitter are those of response. A policy with a status has a body and a header of its own too.
+	HidesHeaders bool          `yaml:"hides_headers,omitempty"`
+	Status       int           `yaml:"status,omitempty"`
+	Jitter       time.Duration `yaml:"jitter,omitempty"`
 }
 
 type rateLimit struct {
-	Algorithm algorithm     `yaml:"algorithm"`
-	Limit     int64         `yaml:"limit"`
-	Window    time.Duration `yaml:"window"`
+	Algorithm algorithm `yaml:"algorithm"`
+	Limit     int64     `yaml:"limit"`
+	// Window has 30 days for each month, and 365 for twelve. A token bucket regains Rate tokens in it, or Limit if that is 0.
+	Window         time.Duration `yaml:"window"`
+	Rate           int64         `yaml:"rate,omitempty"`
+	calendar       `yaml:",inline"`
+	CountsRequests bool `yaml:"counts_requests,omitempty"`
 }
 
-// text returns the limit with a size, which does not change the rate of a token bucket.
-func (l rateLimit) text(size int64) string {
-	if l.Algorithm == tokenBucket {
-		return fmt.Sprintf("token_bucket: {rate: %d/%s, burst: %d}", l.Limit, seconds(l.Window), size)
-	}
-	return fmt.Sprintf("%s: {limit: %d, window: %s}", l.Algorithm, size, seconds(l.Window))
-}
+func (l rateLimit) rate() int64 { return cmp.Or(l.Rate, l.Limit) }
+
+type charging string
+
+const (
+	always      charging = "always"
+	whereDenied charging = "where_denied"
+)
 
 type selector string
 
@@ -89,7 +111,12 @@ var selectors = map[selector]string{
 	"metadata": `metadata: {"route:name": %s}`,
 }
 
-const pathEnding = "/files/1.pdf"
+const (
+	pathEnding = "/files/1.pdf"
+	// The requests for these paths are covered by a policy with always: admit that replaces all others, and by one with
+	// always: deny.
+	exemptPath, retiredPath = "/health", "/retired"
+)
 
 type cost string
 
@@ -109,20 +136,30 @@ const (
 
 const teamPrefix = "team."
 
-// edit gives a policy another limit. Without a policy, it is a reload that changes only a policy for other paths.
+// edit changes a policy. Without one, it changes only a policy for other paths, and adds and removes those that name its time.
 type edit struct {
 	At      time.Duration `yaml:"at"`
 	Stagger time.Duration `yaml:"stagger,omitempty"`
 	Policy  string        `yaml:"policy,omitempty"`
 	Limit   int64         `yaml:"limit,omitempty"`
-	// IsOverride makes the edit an override for all users, as for a new plan.
-	IsOverride bool `yaml:"override,omitempty"`
+	// Window is that of a sliding window, or changes the rate of a token bucket.
+	Window        time.Duration `yaml:"window,omitempty"`
+	FlipsFailMode bool          `yaml:"flips_fail_mode,omitempty"`
+	// IsInvalid adds an error to the file, so that the edit must have no effect.
+	IsInvalid bool `yaml:"invalid,omitempty"`
+	// IsOverride makes the edit an override for Users, or for all. It has a Limit or Always, and expires at Until, or never.
+	IsOverride bool          `yaml:"override,omitempty"`
+	Users      []int         `yaml:"users,omitempty"`
+	Always     string        `yaml:"always,omitempty"`
+	Until      time.Duration `yaml:"until,omitempty"`
+}
+
+func (e edit) concerns(id string, user int) bool {
+	return e.Policy == id && !e.IsInvalid && (e.Users == nil || slices.Contains(e.Users, user))
 }
 
 // users is the number of clients in a history.
 const users = 4
-
-func (p policy) covers(q world.Request) bool { return p.Path == "" || p.Path == q.Path }
 
 func (s scenario) clone() scenario {
 	s.Policies, s.Edits = slices.Clone(s.Policies), slices.Clone(s.Edits)
@@ -131,11 +168,11 @@ func (s scenario) clone() scenario {
 }
 
 func (s scenario) history() world.History {
-	h := world.History{Replicas: s.Replicas, Redis: s.Redis, Cache: s.Cache, Faults: s.Faults, Requests: s.Requests}
+	h := world.History{Start: s.Start, Replicas: s.Replicas, Redis: s.Redis, Cache: s.Cache, Faults: s.Faults, Requests: s.Requests}
 	h.Files, h.EndsGoBack, h.PathEnding = s.files(nil), s.EndsGoBack, pathEnding
 	for _, p := range s.Policies {
 		if s.HandWritten {
-			d := world.Descriptor{Path: p.Path, Policy: p.ID, Key: p.key(), Hits: p.Tokens, Releases: p.Running > 0}
+			d := world.Descriptor{Path: p.Path, Policy: p.ID, Key: s.key(p), Hits: p.Tokens, Releases: p.Running > 0}
 			h.Descriptors = append(h.Descriptors, d)
 		}
 	}
@@ -143,97 +180,6 @@ func (s scenario) history() world.History {
 		h.Edits = append(h.Edits, world.Edit{At: e.At, Stagger: e.Stagger, Files: s.files(s.Edits[:i+1])})
 	}
 	return h
-}
-
-// files returns the policy files after some edits.
-func (s scenario) files(edits []edit) map[string]string {
-	const other = "{endpoint_id: other, match: {path: /other}, sliding_window: {limit: %d, window: 1h}, fail_mode: fail_open}"
-	platform, team, overrides := []string{fmt.Sprintf(other, 1+len(edits))}, []string{}, []string{}
-	for _, p := range s.Policies {
-		limit := p.Limit
-		for _, e := range edits {
-			switch {
-			case e.Policy == p.ID && e.IsOverride:
-				overrides = append(overrides, p.override(e.Limit))
-			case e.Policy == p.ID:
-				limit = e.Limit
-			}
-		}
-		if strings.HasPrefix(p.ID, teamPrefix) {
-			team = append(team, p.text(limit))
-		} else {
-			platform = append(platform, p.text(limit))
-		}
-	}
-	files := map[string]string{"shop.yaml": "domain: shop\n" + list("policies", platform) + list("overrides", overrides)}
-	if len(team) > 0 {
-		files["shop.yaml"] += "teams: [{directory: team, match: {path_prefix: /a}, if_invalid: deny}]\n"
-		files["team/limits.yaml"] = list("policies", team)
-	}
-	return files
-}
-
-func list(name string, items []string) string {
-	return name + ": [\n  " + strings.Join(items, ",\n  ") + "]\n"
-}
-
-// text returns the policy as a policy file has it.
-func (p policy) text(limit int64) string {
-	var fields []string
-	add := func(isSet bool, format string, args ...any) {
-		if isSet {
-			fields = append(fields, fmt.Sprintf(format, args...))
-		}
-	}
-	var options string
-	if p.Tokens > 0 {
-		options = fmt.Sprint(", estimate: ", p.Tokens)
-	}
-	if p.Resets {
-		options += ", reset_status: [200]"
-	}
-	add(true, "endpoint_id: %s", p.ID)
-	add(!p.ByNetwork, "per: {%s: {header: x-user}}", p.key())
-	add(p.ByNetwork, "per: {%s: {client_address: true, ipv4_prefix: 24, ipv6_prefix: 48}}", p.key())
-	add(p.Path != "", "match: {"+selectors[p.Selector]+"}", p.Path)
-	add(p.Cost == plain, "cost: %d", p.Tokens)
-	add(p.Cost == login, "cost: {response_status: [401]%s}", options)
-	add(p.Cost == reported, "cost: {response_header: x-tokens%s}", options)
-	first, hasSecond := rateLimit{p.Algorithm, p.Limit, p.Window}.text(limit), p.Second.Limit > 0
-	add(!hasSecond, "%s", first)
-	add(hasSecond, "limits: [{name: %s, %s}, {name: more, %s}]", p.ID, first, p.Second.text(p.Second.Limit))
-	add(p.FallbackRate > 0, "fallback_rate_per_process: %d/s", p.FallbackRate)
-	add(p.Running > 0, "running: {limit: %d, for_at_most: %s}", p.Running, seconds(p.ForAtMost))
-	add(p.BlockFor > 0, "block_for: %s", seconds(p.BlockFor))
-	add(p.MaxDelay > 0, "max_delay: %s", seconds(p.MaxDelay))
-	add(p.FailsOpen, "fail_mode: fail_open")
-	add(!p.FailsOpen, "fail_mode: fail_closed")
-	add(p.Quota, "quota: true")
-	add(p.Shadow, "shadow: true")
-	add(p.Status != 0, "response: {status: %d, jitter: %s}", p.Status, seconds(p.Jitter))
-	return "{" + strings.Join(fields, ", ") + "}"
-}
-
-// key differs between policies, so that a Cluster can keep the buckets of one user on both masters.
-func (p policy) key() string { return "user_" + strings.TrimPrefix(p.ID, teamPrefix) }
-
-func (p policy) rate() string { return fmt.Sprintf("%d/%s", p.Limit, seconds(p.Window)) }
-
-func seconds(d time.Duration) string { return fmt.Sprintf("%.0fs", d.Seconds()) }
-
-func (p policy) override(limit int64) string {
-	numbers := fmt.Sprintf("limit: %d", limit)
-	if p.Algorithm == tokenBucket {
-		numbers = fmt.Sprintf("rate: %s, burst: %d", p.rate(), limit)
-	}
-	var names []string
-	for user := range users {
-		names = append(names, fmt.Sprint("u", user))
-	}
-	if p.ByNetwork {
-		names = []string{"10.0.0.0/8", `"2001:db8::/32"`}
-	}
-	return fmt.Sprintf("{policy: %s, when: {%s: [%s]}, limits: {%[1]s: {%[4]s}}}", p.ID, p.key(), strings.Join(names, ", "), numbers)
 }
 
 // encode returns the scenario as YAML, with one line for each policy, edit, fault and request.

@@ -4,7 +4,6 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/honestlimit/ratelimit/test/simulation/world"
 )
@@ -69,11 +68,15 @@ func (k *shrinker) simplifyRequests(change func(*world.Request)) {
 }
 
 func (k *shrinker) simplifySetup() {
-	for i := range slices.Backward(k.Faults) {
-		k.try(func(s *scenario) { s.Faults = slices.Delete(s.Faults, i, i+1) })
+	for i, f := range slices.Backward(k.Faults) {
+		if f.Kind != world.ReplicaStop || f.For < longestAwake/2 { // A replica that idles for days is slow to simulate.
+			k.try(func(s *scenario) { s.Faults = slices.Delete(s.Faults, i, i+1) })
+		}
 	}
-	for i := range slices.Backward(k.Edits) {
-		k.try(func(s *scenario) { s.Edits = slices.Delete(s.Edits, i, i+1) })
+	for i, e := range slices.Backward(k.Edits) {
+		if !slices.ContainsFunc(k.Policies, func(p policy) bool { return p.From == e.At || p.Until == e.At }) {
+			k.try(func(s *scenario) { s.Edits = slices.Delete(s.Edits, i, i+1) })
+		}
 	}
 	for i, p := range slices.Backward(k.Policies) {
 		if len(k.Policies) > 1 && (i > 0 || !k.HandWritten) { // The first policy gives every request a descriptor.
@@ -92,9 +95,7 @@ func (k *shrinker) simplifySetup() {
 	}
 	k.try(func(s *scenario) {
 		s.Replicas = 1
-		for i := range s.Faults {
-			s.Faults[i].Replica = 0
-		}
+		s.Faults = slices.DeleteFunc(s.Faults, func(f world.Fault) bool { return f.Replica > 0 })
 		for i := range s.Requests {
 			s.Requests[i].Replica, s.Requests[i].EndReplica = 0, 0
 		}
@@ -108,14 +109,17 @@ func (k *shrinker) simplifyPolicy(i int) {
 		func(p *policy) { p.Selector, p.ByNetwork = "", false },
 		func(p *policy) { p.Status, p.Jitter = 0, 0 },
 		func(p *policy) { p.Resets = false },
+		func(p *policy) { p.Except, p.Replaces, p.HidesHeaders = "", "", false },
+		func(p *policy) { p.ByPages, p.Refunds, p.MinCost, p.MaxCost = false, false, 0, 0 },
+		func(p *policy) { p.Charge = "" },
 		func(p *policy) { p.Second = rateLimit{} },
 		func(p *policy) { p.FallbackRate = 0 },
 		func(p *policy) { p.Quota = false },
 		func(p *policy) { p.Shadow = false },
 		func(p *policy) { p.MaxDelay = 0 },
-		func(p *policy) { p.Algorithm, p.MaxDelay = slidingWindow, 0 },
-		func(p *policy) { p.Window, p.MaxDelay = 24*time.Hour, 0 },
-		func(p *policy) { p.ID, p.Path = strings.TrimPrefix(p.ID, teamPrefix), "" },
+		func(p *policy) { p.Algorithm, p.calendar, p.MaxDelay = slidingWindow, calendar{}, 0 },
+		func(p *policy) { p.Window, p.calendar, p.MaxDelay = day, calendar{}, 0 },
+		func(p *policy) { p.Path, p.ID = "", strings.TrimPrefix(p.ID, teamPrefix) },
 	} {
 		k.try(func(s *scenario) { change(&s.Policies[i]) })
 	}

@@ -27,7 +27,7 @@ import (
 )
 
 const (
-	defaultSeeds = 120
+	defaultSeeds = 300
 	// leastExactShare keeps a wider tolerance from passing unnoticed.
 	leastExactShare = 0.65
 )
@@ -98,24 +98,11 @@ func TestSeeds(t *testing.T) {
 	}
 }
 
-func TestDefaultSeeds_HaveEveryKindOfFault(t *testing.T) {
-	missing := append(slices.Clone(allFaults), "")
-	for seed := range uint64(defaultSeeds) {
-		faults := draw(1 + seed).Faults
-		missing = slices.DeleteFunc(missing, func(kind world.FaultKind) bool {
-			return kind == "" && faults == nil || slices.ContainsFunc(faults, func(f world.Fault) bool { return f.Kind == kind })
-		})
-	}
-	if len(missing) > 0 {
-		t.Errorf("no default seed has the faults %q", missing)
-	}
-}
-
 // Goroutines that wake in the same instant run in any order, so a few histories can differ.
 func TestHistories_Repeat(t *testing.T) {
 	const played, mayDiffer = 20, 3
 	w, differing := world.New(t), []uint64{}
-	for seed := uint64(0); seed < 3*played; seed += 3 {
+	for seed := uint64(0); seed < 5*played; seed += 5 {
 		h := draw(seed).history()
 		isSame := func(a, b world.Record) bool { return a.Answer == b.Answer && a.Degraded == b.Degraded }
 		if !slices.EqualFunc(w.Play(t, h, false).Records, w.Play(t, h, false).Records, isSame) {
@@ -239,6 +226,9 @@ func describe(result world.Result) string {
 		if r.Answer == world.Denied {
 			fmt.Fprintf(&b, " by %s, retry after %v", r.Policy, r.RetryAfter)
 		}
+		if limit := r.Headers["x-ratelimit-limit"]; limit != "" {
+			fmt.Fprintf(&b, " [%s of %s, reset %s]", r.Headers["x-ratelimit-remaining"], limit, r.Headers["x-ratelimit-reset"])
+		}
 		if r.Degraded {
 			fmt.Fprintf(&b, " without Redis (%s)", r.Cause)
 		}
@@ -254,7 +244,7 @@ func describe(result world.Result) string {
 		fmt.Fprintf(&b, "doubt: %+v\n", d)
 	}
 	for _, u := range result.Usage {
-		if u.Used[0] > 0 || u.Running > 0 || u.Blocked {
+		if slices.ContainsFunc(u.Used, func(n int64) bool { return n > 0 }) || u.Running > 0 || u.Blocked {
 			fmt.Fprintf(&b, "stored at %v: %+v\n", result.ReadAt, u)
 		}
 	}

@@ -90,6 +90,12 @@ var (
 		"If Redis restarts without its data, or evicts a key, those buckets start full, and their blocks and slots are gone.")
 	lostReservation = tolerate("lost-reservation",
 		"If Redis loses its data while a request runs, the end of that request can close the reservation of a later one, whose estimate then counts as usage.")
+	unchargedDenial = tolerate("uncharged-denial",
+		"A cached denial of a fixed window is not charged, whatever `charge` says.")
+	cappedPenalty = tolerate("capped-penalty",
+		"With `charge: always` or `where_denied`, denied requests put a limit at most ten times its size in debt.")
+	emptyBesideReservation = tolerate("empty-beside-reservation",
+		"A replica does not remember a bucket as empty while a reservation is open in it, even if a limit with `counts: requests` is used up.")
 	lostWithReplica = tolerate("lost-with-replica",
 		"A service replica that dies or stops loses what waits in it, and gives back nothing for checks that Redis has not answered.")
 )

@@ -1,6 +1,7 @@
 package world
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -17,6 +18,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/honestlimit/ratelimit/internal/match"
 )
 
 // This file plays the generated filters of the stage after authentication, or a hand-written one.
@@ -60,7 +63,7 @@ func (r *run) proxy(request Request) Record {
 		return record
 	}
 	time.Sleep(record.Delay + request.Runs)
-	record.Ended = now()
+	record.Ended = r.now()
 	for i, replica := range r.replicas {
 		if metadata["late_replica"].GetStringValue() == replica.address(grpcPort) {
 			record.EndReplica = i
@@ -69,7 +72,7 @@ func (r *run) proxy(request Request) Record {
 	if end := r.endDescriptors(&record, metadata); end != nil && !request.LosesEnd {
 		r.reportEnd(&record, end)
 	}
-	record.Settled = now()
+	record.Settled = r.now()
 	return record
 }
 
@@ -82,7 +85,7 @@ func (r *run) decide(record *Record) map[string]*structpb.Value {
 	}
 	p := r.choose(record.Replica)
 	if p == nil {
-		record.Answer, record.Answered = Unanswered, now()
+		record.Answer, record.Answered = Unanswered, r.now()
 		return nil
 	}
 	response, err := p.call(ctx, r.requestDescriptors(record))
@@ -91,9 +94,10 @@ func (r *run) decide(record *Record) map[string]*structpb.Value {
 		digit, _ := strconv.Atoi(metadata[key].GetStringValue())
 		record.Delay = 16*record.Delay + time.Duration(digit)*5*time.Millisecond
 	}
-	record.Replica, record.Answered = p.index, now()
+	record.Replica, record.Answered = p.index, r.now()
 	record.Policy, record.Cause = metadata["endpoint_id"].GetStringValue(), metadata["cause"].GetStringValue()
 	record.Degraded = metadata["degraded"].GetBoolValue()
+	record.Headers, record.Body = headersOf(response), string(response.GetRawBody())
 	switch {
 	case err != nil && ctx.Err() != nil:
 		record.Answer = HungUp
@@ -103,7 +107,7 @@ func (r *run) decide(record *Record) map[string]*structpb.Value {
 		record.Answer = Unanswered
 		p.mustBeDead(err)
 	case response.GetOverallCode() == ratelimitv3.RateLimitResponse_OVER_LIMIT:
-		record.Answer, record.RetryAfter = Denied, r.retryAfter(response)
+		record.Answer, record.RetryAfter = Denied, r.retryAfter(record.Headers)
 		record.DeniedWith, _ = strconv.Atoi(metadata["denial_status"].GetStringValue())
 	case metadata["late_mark"].GetStringValue() == "refused":
 		record.Answer = Unavailable
@@ -111,6 +115,28 @@ func (r *run) decide(record *Record) map[string]*structpb.Value {
 		record.Answer = Allowed
 	}
 	return metadata
+}
+
+// headersOf returns the headers that the filters give the client.
+func headersOf(response *ratelimitv3.RateLimitResponse) map[string]string {
+	headers := map[string]string{}
+	for _, header := range response.GetResponseHeadersToAdd() {
+		headers[header.GetKey()] = header.GetValue()
+	}
+	for name, key := range map[string]string{"limit": match.MetadataLimit, "remaining": match.MetadataRemaining, "reset": match.MetadataReset} {
+		if value := response.GetDynamicMetadata().GetFields()[key]; value != nil {
+			headers["x-ratelimit-"+name] = value.GetStringValue()
+		}
+	}
+	return headers
+}
+
+// number returns the value of a header, which is empty if the header is missing.
+func number(n int64, isMissing bool) string {
+	if isMissing {
+		return ""
+	}
+	return strconv.FormatInt(n, 10)
 }
 
 // causeOf reads the error by which a policy fails closed. Its message has the cause in parentheses.
@@ -124,13 +150,17 @@ func (r *run) requestDescriptors(record *Record) []*commonv3.RateLimitDescriptor
 	if r.history.Descriptors != nil {
 		return r.handWritten(record, func(d Descriptor) int64 { return d.Hits })
 	}
-	user := userName(record.User)
+	user, pages := userName(record.User), number(record.Pages, record.Pages == 0)
 	entries := []string{
 		"ratelimit.request", "late", "mark", "metadata", "method", "POST", "host", domain,
 		"path", record.Path + r.history.PathEnding, "header.user-agent", "Bot" + record.Path,
 		"metadata_values.route:name", `{"value":"` + record.Path + `"}`,
 		"client_address", addressOf(record.User, record.At), "header.x-user", user, "first.x-user", user,
+		"header.x-pages", pages,
 		"at_end", "response_header.x-tokens response_header.grpc-status details",
+	}
+	if pages != "" {
+		entries = append(entries, "first.x-pages", pages)
 	}
 	if r.history.EndsGoBack {
 		entries = append(entries, "ends_back", "true")
@@ -146,7 +176,7 @@ func (r *run) endDescriptors(record *Record, metadata map[string]*structpb.Value
 	if receipt := metadata["late"].GetStringValue() + metadata["late_replica_receipt"].GetStringValue(); receipt != "" {
 		return []*commonv3.RateLimitDescriptor{descriptor(
 			"ratelimit.receipt", receipt, "status", strconv.Itoa(record.Status), "details", "via_upstream", "reached", "true",
-			"method", "POST", "response_header.x-tokens", strconv.FormatInt(record.Tokens, 10),
+			"method", "POST", "response_header.x-tokens", number(record.Tokens, record.LacksTokens),
 		)}
 	}
 	return r.handWritten(record, func(d Descriptor) int64 {
@@ -178,15 +208,10 @@ func descriptor(entries ...string) *commonv3.RateLimitDescriptor {
 	return d
 }
 
-func (r *run) retryAfter(response *ratelimitv3.RateLimitResponse) time.Duration {
-	for _, header := range response.GetResponseHeadersToAdd() {
-		if header.GetKey() == "retry-after" {
-			seconds, err := strconv.Atoi(header.GetValue())
-			r.must(err)
-			return time.Duration(seconds) * time.Second
-		}
-	}
-	return 0
+func (r *run) retryAfter(headers map[string]string) time.Duration {
+	seconds, err := strconv.Atoi(cmp.Or(headers["retry-after"], "0"))
+	r.must(err)
+	return time.Duration(seconds) * time.Second
 }
 
 // reportEnd makes the call at the end of a request.
@@ -213,7 +238,7 @@ func (r *run) reportEnd(record *Record, end []*commonv3.RateLimitDescriptor) {
 // choose returns the process of the first replica from the preferred one on that is ready, or nil if none is.
 func (r *run) choose(preferred int) *process {
 	for i := range r.replicas {
-		if p := r.replicas[(preferred+i)%len(r.replicas)].current(); p != nil && p.readyAt <= now() && !p.isDead.Load() {
+		if p := r.replicas[(preferred+i)%len(r.replicas)].current(); p != nil && p.readyAt <= r.now() && !p.isDead.Load() {
 			return p
 		}
 	}

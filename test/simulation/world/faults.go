@@ -30,7 +30,7 @@ func (k FaultKind) isFailover() bool { return k == CrashFailover || k == FreezeF
 // isDelayed tells whether the packets of a master are slow now.
 func (r *run) isDelayed(master int) bool {
 	return slices.ContainsFunc(r.history.Faults, func(f Fault) bool {
-		return f.Kind == Delay && f.Master == master && f.At <= now() && now() < f.At+f.For
+		return f.Kind == Delay && f.Master == master && f.At <= r.now() && r.now() < f.At+f.For
 	})
 }
 
@@ -38,7 +38,7 @@ func (r *run) isDelayed(master int) bool {
 func (m *master) begin(f *Fault) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.run.trace.add(now(), "fault %s of master %d begins", f.Kind, m.index)
+	m.run.trace.add(m.run.now(), "fault %s of master %d begins", f.Kind, m.index)
 	s := m.server()
 	s.faults = append(s.faults, f)
 	switch f.Kind {
@@ -67,7 +67,7 @@ func (m *master) begin(f *Fault) {
 func (m *master) end(f *Fault) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.run.trace.add(now(), "fault %s of master %d ends", f.Kind, m.index)
+	m.run.trace.add(m.run.now(), "fault %s of master %d ends", f.Kind, m.index)
 	s := m.server()
 	s.faults = slices.DeleteFunc(s.faults, func(other *Fault) bool { return other == f })
 	switch f.Kind {
@@ -86,7 +86,7 @@ func (m *master) end(f *Fault) {
 // loseWrites undoes the last writes, which no Redis replica has received.
 func (m *master) loseWrites(lag time.Duration) {
 	for _, c := range slices.Backward(m.unreplicated) {
-		if c.at <= now()-lag {
+		if c.at <= m.run.now()-lag {
 			break
 		}
 		c.isLost = true

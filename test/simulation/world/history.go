@@ -6,6 +6,8 @@ import "time"
 
 // History is all that happens in one run. Its times count from the moment at which the replicas are ready.
 type History struct {
+	// Start is the clock at that moment. It is after 2 January 2000, and by default a Monday at midnight in UTC.
+	Start time.Time
 	// Replicas is the number of service replicas.
 	Replicas int
 	Redis    Topology
@@ -48,7 +50,8 @@ type Edit struct {
 	Files       map[string]string
 }
 
-// Fault is something that goes wrong from At until At + For. The faults of one master do not overlap.
+// Fault is something that goes wrong from At until At + For. Faults can overlap, unless both end the same process,
+// or both stop, restart or replace the same master. No other fault of a master overlaps its failover.
 type Fault struct {
 	Kind FaultKind     `yaml:"kind"`
 	At   time.Duration `yaml:"at"`
@@ -76,6 +79,9 @@ const (
 	RestartEmpty FaultKind = "restart-empty"
 	// RefuseWrites is an unmet min-replicas-to-write.
 	RefuseWrites FaultKind = "refuse-writes"
+	// OutOfMemory is a reached maxmemory, and Loading a Redis that reads its data from disk.
+	OutOfMemory FaultKind = "out-of-memory"
+	Loading     FaultKind = "loading"
 	// Delay makes round trips about as long as the Redis timeout.
 	Delay FaultKind = "delay"
 	// DropBefore and DropAfter break a connection when the script of a request arrives, before or after Redis has run it.
@@ -113,17 +119,21 @@ type Request struct {
 	HangsUp time.Duration `yaml:"hangs_up,omitempty"`
 	// CannotWait is true if the request passes a proxy that lacks the filters for max_delay.
 	CannotWait bool `yaml:"cannot_wait,omitempty"`
+	// Pages is the header x-pages, which is missing if that is 0.
+	Pages int64 `yaml:"pages,omitempty"`
 	// Runs is how long the backend takes. It answers with Status, and with Tokens in the header x-tokens.
 	Runs   time.Duration `yaml:"runs,omitempty"`
 	Status int           `yaml:"status,omitempty"`
 	Tokens int64         `yaml:"tokens,omitempty"`
+	// LacksTokens is true if the response has no x-tokens.
+	LacksTokens bool `yaml:"lacks_tokens,omitempty"`
 	// LosesEnd is true if Envoy makes no call at the end of the request, as when it dies.
 	LosesEnd bool `yaml:"loses_end,omitempty"`
 }
 
 // Result is what was seen while a history was played.
 type Result struct {
-	// Start is the time of day at which the history begins. It is always the same: a Monday, at midnight in UTC.
+	// Start is the clock at the start of the history.
 	Start time.Time
 	// Records has one entry for each request, in the same order.
 	Records []Record
@@ -163,6 +173,9 @@ type Record struct {
 	Policy     string
 	// DeniedWith is the status of a denial, and 0 for 429.
 	DeniedWith int
+	// Headers has the x-ratelimit headers, and those of the policy's response. Body is that of a denial.
+	Headers map[string]string
+	Body    string
 	// Delay is how long the proxy has made the request wait after the decision.
 	Delay time.Duration
 	// Answered is when the decision arrived. The call at the end is sent at Ended, and answered at Settled.

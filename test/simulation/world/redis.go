@@ -145,7 +145,7 @@ func (m *master) server() *redisServer { return m.servers[m.failovers] }
 
 // get returns the value of a key, which is empty if m does not have it. Redis keeps a key during its last millisecond.
 func (m *master) get(key string) string {
-	if e := m.keys[key]; e.master == m && now().Truncate(time.Millisecond) <= e.expires {
+	if e := m.keys[key]; e.master == m && m.run.now().Truncate(time.Millisecond) <= e.expires {
 		return e.value
 	}
 	return ""
@@ -161,7 +161,7 @@ func (m *master) store(c *call, writes []write) {
 		c.overwritten[w.key] = m.keys[w.key]
 	}
 	for _, w := range writes {
-		m.keys[w.key] = entry{value: w.value, expires: now().Truncate(time.Millisecond) + w.ttl, master: m}
+		m.keys[w.key] = entry{value: w.value, expires: m.run.now().Truncate(time.Millisecond) + w.ttl, master: m}
 	}
 	m.unreplicated = append(m.unreplicated, c)
 }

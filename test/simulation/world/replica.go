@@ -68,9 +68,9 @@ func (r *replica) start() {
 		return
 	}
 	p := &process{replica: r, host: r.run.network.Host(ipOf(replicaRole, r.index, 0)), hasExited: make(chan struct{})}
-	if now() >= 0 {
-		p.readyAt = now() + warmUp
-		r.run.trace.add(now(), "replica %d starts", r.index)
+	if r.run.now() >= 0 {
+		p.readyAt = r.run.now() + warmUp
+		r.run.trace.add(r.run.now(), "replica %d starts", r.index)
 	}
 	var err error
 	p.server, err = server.New(server.Config{
@@ -112,7 +112,7 @@ func (r *replica) end(kind FaultKind) {
 	if p == nil {
 		return
 	}
-	r.run.trace.add(now(), "fault %s of replica %d", kind, r.index)
+	r.run.trace.add(r.run.now(), "fault %s of replica %d", kind, r.index)
 	late := r.lateCharges()
 	if kind == ReplicaStop {
 		p.isDead.Store(true)
@@ -122,7 +122,7 @@ func (r *replica) end(kind FaultKind) {
 	r.stop()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.deaths, r.lost = append(r.deaths, now()), r.lost+int(late.Lost)
+	r.deaths, r.lost = append(r.deaths, r.run.now()), r.lost+int(late.Lost)
 }
 
 // stop closes the sockets of the process first, so that nothing of its graceful shutdown has an effect.
@@ -152,10 +152,10 @@ func (p *process) DialContext(ctx context.Context, network, address string) (net
 // Write takes a line of the log.
 func (p *process) Write(line []byte) (int, error) {
 	if bytes.Contains(line, []byte(`"stack":`)) {
-		p.run.t.Errorf("replica %d has panicked at %v: %s", p.index, now(), line)
+		p.run.t.Errorf("replica %d has panicked at %v: %s", p.index, p.run.now(), line)
 	}
 	if !p.isDead.Load() {
-		p.run.trace.addLog(p.index, line)
+		p.run.trace.addLog(p.run.now(), p.index, line)
 	}
 	return len(line), nil
 }
@@ -164,7 +164,7 @@ func (p *process) Write(line []byte) (int, error) {
 func (r *replica) edit(files map[string]string) {
 	r.writeFiles(files)
 	if p := r.current(); p != nil {
-		r.run.trace.add(now(), "replica %d reloads", r.index)
+		r.run.trace.add(r.run.now(), "replica %d reloads", r.index)
 		p.server.Reload()
 		time.Sleep(time.Nanosecond) // The clock advances only after the reload.
 		r.run.activated(p.server.Current())
@@ -187,7 +187,7 @@ func (r *replica) writeFiles(files map[string]string) {
 // have given up.
 func (r *replica) awaitLateCharges() (lost int) {
 	const patience = 10 * time.Minute
-	for began := now(); now()-began < patience; time.Sleep(time.Second) {
+	for began := r.run.now(); r.run.now()-began < patience; time.Sleep(time.Second) {
 		if late := r.lateCharges(); late.Waiting == 0 {
 			return r.lost + int(late.Lost)
 		}

@@ -15,7 +15,10 @@ import (
 // noReplica stands for a client that is no service replica.
 const noReplica = -1
 
-var scriptSHA = scripts.SHA()
+var (
+	scriptSHA  = scripts.SHA()
+	errLoading = errorReply("LOADING Redis is loading the dataset in memory")
+)
 
 // session is a connection to a Redis server.
 type session struct {
@@ -34,7 +37,7 @@ type session struct {
 
 func (s *redisServer) serve(conn *memnet.Conn) {
 	c := &session{redisServer: s, conn: conn, client: conn.RemoteAddr().(*net.TCPAddr).AddrPort().Addr()}
-	c.replica, c.opened = noReplica, now()
+	c.replica, c.opened = noReplica, s.master.run.now()
 	if role, index := roleOf(c.client); role == replicaRole {
 		c.replica = index
 	}
@@ -94,6 +97,8 @@ func (c *session) answer(name string, args []string) any {
 	switch {
 	case name == "hello":
 		return []any{"server", "redis", "version", "7.0.15", "proto", 2}
+	case name == "ping" && c.has(Loading):
+		return errLoading
 	case name == "ping":
 		return encoded("+PONG\r\n")
 	case name == "role" && c.isMaster():
@@ -131,7 +136,7 @@ func (c *session) executeScript(command []string, isAsking bool) {
 		c.block()
 		c.isFreed = c.isFreed || wasPaused && c.hasClientLeft()
 	}
-	call.at = now()
+	call.at = m.run.now()
 	if call.isOfRequests() && c.has(DropBefore) {
 		c.cut()
 	}
@@ -145,7 +150,7 @@ func (c *session) executeScript(command []string, isAsking bool) {
 			c.cut()
 			return
 		}
-		call.replyArrives = now() + m.run.latency(c.address.Addr(), c.client)
+		call.replyArrives = m.run.now() + m.run.latency(c.address.Addr(), c.client)
 		c.reply(call.reply)
 	}
 }
@@ -162,6 +167,9 @@ func (c *session) hasClientLeft() bool {
 // evaluate returns the reply to a script call: a string, or an encoded error.
 func (c *session) evaluate(call *call, isAsking bool) any {
 	m := c.master
+	if c.has(Loading) {
+		return errLoading
+	}
 	if redirection := c.redirect(call.keys, isAsking); redirection != "" {
 		return redirection
 	}
@@ -173,7 +181,7 @@ func (c *session) evaluate(call *call, isAsking bool) any {
 	}
 	var values []string
 	for _, key := range call.keys {
-		ttl := m.keys[key].expires - now().Truncate(time.Millisecond)
+		ttl := m.keys[key].expires - m.run.now().Truncate(time.Millisecond)
 		values = append(values, m.get(key), strconv.FormatInt(ttl.Milliseconds(), 10))
 	}
 	reply, writes, err := m.engine.decide(call.keys, values, call.argument)
@@ -185,6 +193,8 @@ func (c *session) evaluate(call *call, isAsking bool) any {
 		return errorReply("READONLY You can't write against a read only replica. script: %s", scriptSHA)
 	case len(writes) > 0 && c.has(RefuseWrites):
 		return errorReply("NOREPLICAS Not enough good replicas to write. script: %s", scriptSHA)
+	case len(writes) > 0 && c.has(OutOfMemory):
+		return errorReply("OOM command not allowed when used memory > 'maxmemory'. script: %s", scriptSHA)
 	}
 	m.store(call, writes)
 	return reply

@@ -32,10 +32,10 @@ func (t *trace) add(at time.Duration, format string, args ...any) {
 }
 
 // addLog adds the message of a line of a replica's log.
-func (t *trace) addLog(replica int, line []byte) {
+func (t *trace) addLog(at time.Duration, replica int, line []byte) {
 	var fields struct{ Message string }
 	if t != nil && json.Unmarshal(line, &fields) == nil {
-		t.add(now(), "replica %d logs: %s", replica, fields.Message)
+		t.add(at, "replica %d logs: %s", replica, fields.Message)
 	}
 }
 

@@ -23,11 +23,11 @@ func (r *run) readUsage() (all []Usage, readAt time.Duration) {
 		Redis: r.redis.reachedBy(operator), Connections: 1, NoCache: true,
 	})
 	if !r.must(err) {
-		return nil, now()
+		return nil, r.now()
 	}
 	defer stop()
 	time.Sleep(warmUp)
-	readAt = now()
+	readAt = r.now()
 	reader := usage.Reader{Store: store.Store, Timeout: time.Second}
 	for _, user := range r.users() {
 		found, cause := reader.ReadCovered(context.Background(), r.cover(r.policies[len(r.policies)-1], user))

@@ -23,13 +23,8 @@ const (
 	quietTime = 5 * time.Second
 )
 
-// start is the time 0 of every history. The clock of a bubble begins two days earlier.
-var start = time.Date(2000, time.January, 3, 0, 0, 0, 0, time.UTC)
-
-// now returns the time in the history.
-func now() time.Duration { return time.Since(start) }
-
-func sleepUntil(at time.Duration) { time.Sleep(at - now()) }
+// defaultStart is a Monday. The clock of a bubble begins two days earlier.
+var defaultStart = time.Date(2000, time.January, 3, 0, 0, 0, 0, time.UTC)
 
 // World plays histories, one at a time. Tests that run in parallel need a World each.
 type World struct {
@@ -48,8 +43,9 @@ func New(t testing.TB) *World {
 func (w *World) Play(t *testing.T, h History, withTrace bool) (result Result) {
 	t.Helper()
 	defer os.RemoveAll(w.dir)
+	h.Start = cmp.Or(h.Start, defaultStart)
 	synctest.Test(t, func(t *testing.T) {
-		sleepUntil(-warmUp)
+		time.Sleep(time.Until(h.Start) - warmUp)
 		r := newRun(t, w, h, withTrace)
 		defer r.stop()
 		result = r.play()
@@ -87,8 +83,11 @@ func newRun(t *testing.T, w *World, h History, withTrace bool) *run {
 	return r
 }
 
+// now returns the time in the history.
+func (r *run) now() time.Duration { return time.Since(r.history.Start) }
+
 func (r *run) play() Result {
-	result := Result{Start: start, Records: make([]Record, len(r.history.Requests)), Metrics: map[string]float64{}}
+	result := Result{Start: r.history.Start, Records: make([]Record, len(r.history.Requests)), Metrics: map[string]float64{}}
 	for _, replica := range r.replicas {
 		replica.writeFiles(r.history.Files)
 		r.at(-warmUp+time.Duration(replica.index)*7*time.Microsecond, replica.start)
@@ -127,7 +126,7 @@ func (r *run) at(at time.Duration, event func()) {
 	at += time.Duration(r.scheduled)
 	r.scheduled++
 	r.events.Go(func() {
-		sleepUntil(at)
+		time.Sleep(at - r.now())
 		event()
 	})
 }
@@ -152,7 +151,7 @@ func (r *run) activated(set *policy.Set) {
 // must reports an error that no history can cause, and tells whether there was none.
 func (r *run) must(err error) bool {
 	if err != nil {
-		r.t.Errorf("at %v: %v", now(), err)
+		r.t.Errorf("at %v: %v", r.now(), err)
 	}
 	return err == nil
 }
@@ -178,7 +177,7 @@ func roleOf(ip netip.Addr) (r role, index int) { return role(ip.As4()[1]), int(i
 // latency differs for each pair of hosts, and a little for each packet, so that few things happen in the same instant.
 // It depends on nothing but the history and the time.
 func (r *run) latency(from, to netip.Addr) time.Duration {
-	noise := uint64(now()) * 0x9e3779b97f4a7c15 >> 32 // This is Fibonacci hashing.
+	noise := uint64(r.now()) * 0x9e3779b97f4a7c15 >> 32 // This is Fibonacci hashing.
 	latency := 150*time.Microsecond + time.Duration(noise)%(20*time.Microsecond)
 	for _, ip := range [...]netip.Addr{from, to} {
 		switch role, index := roleOf(ip); role {
