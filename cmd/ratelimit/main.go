@@ -140,7 +140,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 	}
 }
 
-// parse reads the flags. One that has a default counts as unset if it is empty, as from an unset variable in a template.
+// parse reads the flags. One that has a default counts as unset if it is empty, as from a template's unset variable.
 // Otherwise an empty address would mean a random port on all interfaces.
 //
 // The parser has already rejected an empty number, time, name or choice. An empty map of labels selects all pods.

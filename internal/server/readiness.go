@@ -11,7 +11,7 @@ import (
 
 const (
 	// startupWait is how long a new replica waits for Redis to accept or reject it, after the time that its first attempt
-	// to connect may take. A failed attempt does not end the wait: the network of a new pod can refuse connections at first.
+	// to connect may take. A failed attempt does not end the wait: a new pod's network can refuse connections at first.
 	startupWait = 5 * time.Second
 	// proofTimeout is how long one probe waits for Redis. Kubernetes gives a probe one second.
 	proofTimeout = 500 * time.Millisecond
@@ -43,8 +43,8 @@ type startup struct {
 	rejection failure.Cause // stays until Redis has made a charge, even if Redis becomes unavailable meanwhile
 }
 
-// checkStartup returns why the replica has not started yet, or nothing if it has. It has started when Redis has accepted
-// it, or has been unavailable for startupWait.
+// checkStartup returns why the replica has not started yet, or nothing if it has. It has started when Redis has
+// accepted it, or has been unavailable for startupWait.
 func (s *Server) checkStartup() (problem string) {
 	state := &s.startup
 	state.mu.Lock()

@@ -9,8 +9,8 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
-// With "cluster-preferred-endpoint-type hostname", a redirection to a node without a hostname names only its port, as in
-// "ASK 93 ?:6379". This file finds that node in the topology.
+// With "cluster-preferred-endpoint-type hostname", a redirection to a node without a hostname names only its port, as
+// in "ASK 93 ?:6379". This file finds that node in the topology.
 
 // unknownHost begins the address of such a redirection.
 const unknownHost = "?:"

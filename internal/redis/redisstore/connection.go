@@ -233,7 +233,7 @@ func (c *connection) prove(ctx context.Context) error {
 // proofKey is the default of Config.ProofKey.
 const proofKey = "rl:proof"
 
-// NewProof returns a call that tells whether a store can charge. Its bucket is full again, and gone, after a millisecond.
+// NewProof returns a call that tells whether a store can charge. Its bucket is gone after a millisecond.
 func NewProof(deadline time.Time) *failure.Call {
 	bucket := limit.NewTokenBucket(limit.Micro, limit.Rate{Micro: limit.MaxRate * limit.Micro, Period: limit.Micro})
 	return failure.NewCall([]limit.Charge{{Key: proofKey, Limits: []limit.Limit{bucket}, Cost: 1}}, deadline)
