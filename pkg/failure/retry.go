@@ -107,8 +107,8 @@ func (g *Guard) retry(ctx context.Context, p *Plan) {
 	}
 }
 
-// chargeOnceWithoutStore decides the enforced operations by their fail modes. A bucket that charges denied requests must
-// not be charged for each retry, so the retries spare it, and one more attempt follows if they all fail.
+// chargeOnceWithoutStore decides the enforced operations by their fail modes. A bucket that charges denied requests
+// must not be charged for each retry, so the retries spare it, and one more attempt follows if they all fail.
 func (g *Guard) chargeOnceWithoutStore(ctx context.Context, p *Plan, cause Cause) Decision {
 	mayRetry, spared := slices.ContainsFunc(p.all, (*Operation).holds), map[*Operation]limit.Charging{}
 	for _, op := range p.all {

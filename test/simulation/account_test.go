@@ -314,7 +314,11 @@ func (a *account) addPenalties(c *counter, hasDecided func(record) bool) {
 		// If no other limit can have denied the request, this one has.
 		isOnlyLimit := a.Running == 0 && len(a.covering(r, func(policy) bool { return true })) == 1
 		mayBeCached := a.Cache && a.Algorithm == fixedWindow && a.grants(unchargedDenial)
-		ch.isSure = (a.Charge == always || isOnlyLimit) && (r.Degraded && isOnlyLimit && !r.hasTimedOut() || !r.Degraded && !mayBeCached)
+		if r.Degraded { // After a timeout, the fallback limiter may not have been asked.
+			ch.isSure = isOnlyLimit && !r.hasTimedOut()
+		} else {
+			ch.isSure = (a.Charge == always || isOnlyLimit) && !mayBeCached
+		}
 		c.add(ch)
 	}
 }

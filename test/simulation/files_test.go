@@ -98,8 +98,8 @@ func (s scenario) text(p policy) string {
 	m.add(p.MinCost > 0, "min_cost: %d", p.MinCost)
 	m.add(p.MaxCost > 0, "max_cost: %d", p.MaxCost)
 	m.add(p.Charge != "", "charge: %s", p.Charge)
-	m.add(p.Second.Limit == 0, "%s", p.rateLimit.text())
-	m.add(p.Second.Limit > 0, "limits: [{name: %s, %s}, {name: %s, %s}]", p.ID, p.rateLimit.text(), secondName, p.Second.text())
+	m.add(p.Second.Limit == 0, "%s", p.limitText())
+	m.add(p.Second.Limit > 0, "limits: [{name: %s, %s}, {name: %s, %s}]", p.ID, p.limitText(), secondName, p.Second.limitText())
 	m.add(p.FallbackRate > 0, "fallback_rate_per_process: %d/s", p.FallbackRate)
 	m.add(p.Running > 0, "running: {limit: %d, for_at_most: %s}", p.Running, seconds(p.ForAtMost))
 	m.add(p.BlockFor > 0, "block_for: %s", seconds(p.BlockFor))
@@ -133,7 +133,7 @@ func (p policy) costText() string {
 // secondName is the name of a policy's second limit. The first has the ID of the policy.
 const secondName = "more"
 
-func (l rateLimit) text() string {
+func (l rateLimit) limitText() string {
 	var m mapping
 	m.add(l.Algorithm == tokenBucket, "rate: %d/%s, burst: %d", l.rate(), seconds(l.Window), l.Limit)
 	m.add(l.Algorithm != tokenBucket && l.Months == 0, "limit: %d, window: %s", l.Limit, seconds(l.Window))

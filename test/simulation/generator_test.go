@@ -88,12 +88,16 @@ var themes = []theme{
 	{weight: 1, narrow: (*generator).brokenConnections},
 	{weight: 1, narrow: (*generator).deniedBeforeAnEdit, adjust: (*generator).raiseLimit},
 	{weight: 2, narrow: (*generator).lateReports, adjust: (*generator).addLongLimit},
-	{weight: 6, narrow: (*generator).idleGaps, vary: []variation{(*generator).separateRates}},
-	{weight: 6, narrow: (*generator).idleGaps, vary: []variation{(*generator).useCalendar}},
+	{weight: 5, narrow: (*generator).idleGaps, vary: []variation{(*generator).separateRates}},
+	{weight: 1, narrow: (*generator).plainInOutage, vary: []variation{(*generator).separateRates}},
+	{weight: 5, narrow: (*generator).idleGaps, vary: []variation{(*generator).useCalendar}},
+	{weight: 1, narrow: (*generator).plainInOutage, vary: []variation{(*generator).useCalendar}},
 	{weight: 2, narrow: (*generator).idleGaps, adjust: (*generator).addEndingBlock},
 	{weight: 2, narrow: (*generator).idleGaps, adjust: (*generator).addExpiringSlots},
-	{weight: 4, narrow: (*generator).plainAndCalm, vary: []variation{(*generator).costByPages}},
-	{weight: 4, narrow: (*generator).plainAndCalm, vary: []variation{(*generator).chargeDenials}},
+	{weight: 3, narrow: (*generator).plainAndCalm, vary: []variation{(*generator).costByPages}},
+	{weight: 1, narrow: (*generator).plainInOutage, vary: []variation{(*generator).costByPages}},
+	{weight: 3, narrow: (*generator).plainAndCalm, vary: []variation{(*generator).chargeDenials}},
+	{weight: 1, narrow: (*generator).plainInOutage, vary: []variation{(*generator).chargeDenials}},
 	{weight: 1, narrow: (*generator).plainAndCalm, vary: []variation{(*generator).enlarge}},
 	{weight: 3, narrow: (*generator).calm, vary: []variation{(*generator).costByPages, (*generator).countRequests}},
 	{weight: 2, narrow: (*generator).calm, vary: []variation{(*generator).varyUsage, (*generator).enlarge}},
@@ -363,6 +367,13 @@ func (g *generator) calm() {
 func (g *generator) plainAndCalm() {
 	g.calm()
 	g.plainCosts()
+}
+
+// plainInOutage lets the buckets of the fallback limiters refill, and their windows end.
+func (g *generator) plainInOutage() {
+	g.longOutage()
+	g.plainCosts()
+	g.shortest, g.counts, g.windows = g.traffic, []int{10, 30, 50}, []time.Duration{2 * time.Second, 5 * time.Second}
 }
 
 // idleGaps lets buckets refill and windows end between spells of traffic.

@@ -50,9 +50,10 @@ func (l *ledger) checkHeaders(r record, enforced []*account) {
 	})
 	h := shownTo(r)
 	if h.text == "" {
-		if slices.ContainsFunc(visible, func(a *account) bool {
+		isDue := func(a *account) bool {
 			return r.Answer == world.Allowed && !a.Quota || r.Answer == world.Denied && a.Running == 0
-		}) {
+		}
+		if slices.ContainsFunc(visible, isDue) {
 			l.reportAnswer("no-headers", r, "has no x-ratelimit-limit")
 		}
 		return
@@ -156,7 +157,7 @@ func (a *account) objectTo(h shown, r record) string {
 // nextToken returns the bounds of x-ratelimit-reset for an allowed request.
 func (a *account) nextToken(h shown, r record) span {
 	c, s := &a.redis.tokens, a.read(r)
-	first := span{never, never} // when the count first goes down
+	var first span // when the count first goes down
 	switch a.Algorithm {
 	case tokenBucket:
 		slowest, _ := c.refills(s)

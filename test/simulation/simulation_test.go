@@ -29,7 +29,7 @@ import (
 const (
 	defaultSeeds = 300
 	// leastExactShare keeps a wider tolerance from passing unnoticed.
-	leastExactShare = 0.65
+	leastExactShare = 0.70
 )
 
 var (
@@ -102,7 +102,7 @@ func TestSeeds(t *testing.T) {
 func TestHistories_Repeat(t *testing.T) {
 	const played, mayDiffer = 20, 3
 	w, differing := world.New(t), []uint64{}
-	for seed := uint64(0); seed < 5*played; seed += 5 {
+	for seed := uint64(0); seed < 3*played; seed += 3 {
 		h := draw(seed).history()
 		isSame := func(a, b world.Record) bool { return a.Answer == b.Answer && a.Degraded == b.Degraded }
 		if !slices.EqualFunc(w.Play(t, h, false).Records, w.Play(t, h, false).Records, isSame) {

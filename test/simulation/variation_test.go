@@ -59,10 +59,10 @@ func (g *generator) useCalendar() {
 		return
 	}
 	c := calendar{Zone: pick(g, zones...)}
-	switch p.Window = pick(g, day, week, 30*day, 30*day); p.Window {
-	case week:
+	switch p.Window = pick(g, day, week, 30*day, 30*day); {
+	case p.Window == week:
 		c.Starts, c.Zone = g.IntN(7), pick(g, "", c.Zone)
-	case 30 * day:
+	case p.Window > week:
 		if c.Months = pick(g, 1, 1, 1, 2, 3, 12); g.oneIn(2) {
 			c.StartDay = pick(g, 2, 15, 29, 30, 31)
 		} else {

@@ -171,6 +171,8 @@ func (d *deployment) between(from, to *master, step func()) {
 }
 
 func (s *redisServer) canMigrate() bool {
-	obstacles := []FaultKind{Freeze, ClientPause, Restart, RefuseWrites, OutOfMemory, Loading, CrashFailover, FreezeFailover}
+	obstacles := []FaultKind{
+		Freeze, ClientPause, Restart, RefuseWrites, OutOfMemory, Loading, CrashFailover, FreezeFailover,
+	}
 	return !slices.ContainsFunc(obstacles, s.has)
 }

@@ -123,7 +123,9 @@ func headersOf(response *ratelimitv3.RateLimitResponse) map[string]string {
 	for _, header := range response.GetResponseHeadersToAdd() {
 		headers[header.GetKey()] = header.GetValue()
 	}
-	for name, key := range map[string]string{"limit": match.MetadataLimit, "remaining": match.MetadataRemaining, "reset": match.MetadataReset} {
+	for name, key := range map[string]string{
+		"limit": match.MetadataLimit, "remaining": match.MetadataRemaining, "reset": match.MetadataReset,
+	} {
 		if value := response.GetDynamicMetadata().GetFields()[key]; value != nil {
 			headers["x-ratelimit-"+name] = value.GetStringValue()
 		}

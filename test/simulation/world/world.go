@@ -87,7 +87,8 @@ func newRun(t *testing.T, w *World, h History, withTrace bool) *run {
 func (r *run) now() time.Duration { return time.Since(r.history.Start) }
 
 func (r *run) play() Result {
-	result := Result{Start: r.history.Start, Records: make([]Record, len(r.history.Requests)), Metrics: map[string]float64{}}
+	result := Result{Start: r.history.Start, Metrics: map[string]float64{}}
+	result.Records = make([]Record, len(r.history.Requests))
 	for _, replica := range r.replicas {
 		replica.writeFiles(r.history.Files)
 		r.at(-warmUp+time.Duration(replica.index)*7*time.Microsecond, replica.start)
