@@ -85,7 +85,7 @@ func (g *generator) costByPages() {
 	}
 	p.ByPages, p.Tokens, p.Limit = true, 1, p.Limit*pick[int64](g, 1, 2, 4)
 	p.MinCost, p.MaxCost = pick[int64](g, 0, 0, 2), pick[int64](g, 0, 0, 3)
-	if p.Refunds = g.isHealthy() && p.Running == 0 && g.oneIn(3); p.Refunds {
+	if p.Refunds = g.isHealthy() && p.Running == 0 && g.oneIn(3) && p.Until == 0; p.Refunds {
 		g.tokens, p.MinCost = []int64{0, 1, 2, 30}, 0
 	}
 	g.pages = []int64{0, 1, 1, 2, 2, 3, 3, mostPages, mostPages, tooManyPages}
@@ -115,7 +115,7 @@ func (g *generator) exempt() {
 	}
 	g.paths = []string{"/a", "/a", "/a", "/a", "/b", "/b", "/b", exemptPath, retiredPath}
 	first, last := &g.Policies[0], &g.Policies[len(g.Policies)-1]
-	if last != first && !last.Shadow && !g.oneIn(4) {
+	if last.ID != first.ID && !last.Shadow && !g.oneIn(4) {
 		last.ID, last.Path, last.Replaces = strings.TrimPrefix(last.ID, teamPrefix), "/a", first.ID
 		for i := range g.Edits {
 			if g.Edits[i].Policy == teamPrefix+last.ID {
