@@ -95,10 +95,12 @@ func (g *Guard) retry(ctx context.Context, p *Plan) {
 			return
 		}
 		// If this attempt is denied, the first results stay: a bucket that the first attempt has charged can now deny for
-		// that very charge. Only a denied estimate is updated, because reserved tokens may have become usage.
+		// that very charge. A denied estimate is updated, because reserved tokens may have become usage. So is a bucket
+		// that has just charged its own denial, because another attempt would charge that again.
 		isCharged := !Vetoed(again.charges, again.results)
 		again.keepResults(func(op *Operation) bool {
-			return isCharged || op.reserves() && op.Votes() && !again.results[slices.Index(again.operations, op)].Allowed
+			denies := op.Votes() && !again.results[slices.Index(again.operations, op)].Allowed
+			return isCharged || denies && (op.reserves() || op.Charging == limit.WhereDenied)
 		})
 		g.discountReserved(ctx, p)
 		if waitsForOthers(p.all) == nil {
