@@ -107,6 +107,9 @@ func (a *account) newBook() book {
 		}
 	}
 	placeFor := min(a.reservationTime(), a.Window)
+	if a.Algorithm == tokenBucket { // Its window is the time in which it fills.
+		placeFor = min(a.reservationTime(), time.Duration(float64(a.Window)*float64(a.Limit)/float64(a.rate())))
+	}
 	return book{
 		tokens: tokens,
 		slots:  counter{algorithm: slidingWindow, window: a.ForAtMost},
