@@ -59,6 +59,7 @@ func TestGenerated(t *testing.T) {
 	t.Run("the LLM budget of the guide", p.testBudget)
 	t.Run("a new path needs only a reload", p.testReload)
 	t.Run("Redis is down", p.testRedisDown)
+	t.Run("one replica lacks Redis", p.testReplicaWithoutRedis)
 	t.Run("one replica is down", p.testReplicaDown)
 	t.Run("the service is down", p.testServiceDown)
 	t.Run("the name scheme changes", p.testNameScheme)
@@ -476,6 +477,8 @@ func (p *patched) testRedisDown(t *testing.T) {
 		t.Errorf("with a responseOverride, the body of the 429 is %q", got.body)
 	}
 	p.redis.Kill()
+	defer p.awaitLimits(t)
+	defer p.redis.Restart()
 	wantUnavailable(t)
 	statuses, user := map[string]int{}, newUser()
 	for range 10 {
@@ -484,14 +487,54 @@ func (p *patched) testRedisDown(t *testing.T) {
 	if passed := statuses["200"]; passed < 1 || passed > 2*len(p.replicas) || passed+statuses["429"] != 10 {
 		t.Errorf("fail_open: got %v, want at most the limit from each replica, and then 429", statuses)
 	}
-	p.redis.Restart()
-	p.awaitLimits(t)
+	p.awaitStat(t, "membership_degraded", 2*len(p.admins))
+	for range 20 { // The end of each request returns to the replica that holds its slot.
+		calls := p.stat(t, "upstream_rq_200")
+		if got := edge.send("/one").summary; !strings.HasPrefix(got, "200") {
+			t.Fatalf("a sequential client gets %s", got)
+		}
+		p.awaitStat(t, "upstream_rq_200", calls+3) // before and after authentication, and at the end
+	}
+}
+
+// stat adds up a statistic of the service's cluster in all Envoys.
+func (p *patched) stat(t *testing.T, name string) (sum int) {
+	for _, file := range p.admins {
+		sum += kit.Stat(t, strings.TrimSpace(kit.Read(t, file)), "cluster.ratelimit_generated."+name)
+	}
+	return sum
+}
+
+func (p *patched) awaitStat(t *testing.T, name string, want int) {
+	t.Helper()
+	labtest.Eventually(t, fmt.Sprint(name, " to be ", want), func() bool { return p.stat(t, name) == want })
+}
+
+func wantCountedOnce(t *testing.T) {
+	t.Helper()
+	for range 3 {
+		edge.want(t, "200 1, 200 0, 429 0", "/limited", newUser())
+	}
+}
+
+func (p *patched) testReplicaWithoutRedis(t *testing.T) {
+	restartWith := func(redis *labtest.Server) {
+		kit.Check(t, p.replicas[0].Kill())
+		p.replicas[0] = kit.Service(p.t, p.replicas[0].GRPC, p.policies, redis)
+	}
+	p.awaitStat(t, "membership_degraded", 0)
+	gone := kit.Redis(t)
+	gone.Kill()
+	restartWith(gone)
+	p.awaitStat(t, "membership_degraded", len(p.admins))
+	wantCountedOnce(t)
+	restartWith(p.redis)
+	p.awaitStat(t, "membership_healthy", 2*len(p.admins))
 }
 
 func (p *patched) testReplicaDown(t *testing.T) {
-	if err := p.replicas[0].Kill(); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, p.replicas[0].Kill())
+	wantCountedOnce(t) // The health checks have not failed yet.
 	p.awaitLimits(t)
 }
 

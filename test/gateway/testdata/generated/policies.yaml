@@ -12,6 +12,7 @@ policies:
 - {endpoint_id: address, match: {path: /address}, per: {client: client_address}, sliding_window: *twice, fail_mode: fail_open}
 - {endpoint_id: key, match: {path: /key}, per: {key: {header: x-api-key}}, sliding_window: *twice, fail_mode: fail_closed}
 - {endpoint_id: running, match: {path: /running}, running: {limit: 1, for_at_most: 1h}, fail_mode: fail_closed}
+- {endpoint_id: one, match: {path: /one}, running: {limit: 1, for_at_most: 1h}, fail_mode: fail_open}
 - {endpoint_id: mail, match: {path: /mail}, token_bucket: {rate: 50/s, burst: 1}, max_delay: 5s, fail_mode: fail_closed}
 - endpoint_id: jwt
   match: {path: /jwt}
