@@ -188,7 +188,7 @@ spec:
             grpc_service:
               envoy_grpc: {cluster_name: ratelimit.generated.calls, authority: ratelimit, skip_envoy_headers: true}
               initial_metadata:
-              - {key: x-envoy-retry-on, value: "refused-stream,connect-failure"} # Repeats a call that no replica has read.
+              - {key: x-envoy-retry-on, value: "refused-stream,connect-failure,envoy-ratelimited"} # Never counts a request twice.
               - {key: x-envoy-max-retries, value: "10"}
           rate_limits:
           - actions:

@@ -16,7 +16,8 @@
 //
 // denial.go has what a denied client gets, mode.go shadow mode, and ends.go what an overloaded service must know.
 // cover.go finds the buckets of a request without charging them, and replay.go decides those of a log. tally.go
-// has what the metrics count. test/model compares the package with a reference model of the documentation.
+// has what the metrics count, and repeat.go the ends that a proxy should send again. test/model compares the package
+// with a reference model of the documentation.
 package evaluator
 
 import (
@@ -42,6 +43,8 @@ type Evaluator struct {
 	Shadow bool
 	// ShowShadow shows clients the numbers of policies in shadow mode.
 	ShowShadow bool
+
+	repeats repeats
 }
 
 // Evaluation holds the verdict on one call, and the working memory to compute it. After Reset it can be reused.
@@ -52,6 +55,10 @@ type Evaluation struct {
 	// HasDerived is true if the caller has sent the descriptor of a policy with match or per, instead of describing the
 	// request. An edit of match does not reach such a caller.
 	HasDerived bool
+	// NeedsRepeat is true if the proxy should send this call again, so that it reaches a replica that has Redis.
+	NeedsRepeat bool
+
+	hasReceipt bool
 
 	ending  match.Request  // what the call at the end of a request says
 	derived []policy.Entry // the descriptor that is being resolved
@@ -93,7 +100,7 @@ func (e *Evaluation) Reset() {
 	e.values, e.isEnd, e.settled = emptied(e.values), false, emptied(e.settled)
 	e.transactions.reset()
 	e.plan.reset()
-	e.governing = nil
+	e.governing, e.NeedsRepeat, e.hasReceipt = nil, false, false
 }
 
 // Item is a descriptor, and what the caller wants of its policies.
@@ -146,6 +153,11 @@ func (ev *Evaluator) decide(ctx context.Context, set *policy.Set, domain string,
 	if err := e.transactions.finish(); err != nil {
 		return err
 	}
+	end := e.onlyReleases()
+	if end.slot != 0 && ev.repeats.has(end) { // Its releases are waiting for Redis already.
+		e.NeedsRepeat = true
+		e.transactions.reset()
+	}
 	strongest := Enforced
 	if ev.Shadow {
 		strongest = Shadow
@@ -154,6 +166,7 @@ func (ev *Evaluator) decide(ctx context.Context, set *policy.Set, domain string,
 	e.Decision = failure.Decision{Reason: failure.Allowed, Cause: failure.CauseUnmatched, Allowed: true}
 	if len(e.plan.Operations) > 0 {
 		e.Decision = ev.Executor.Execute(ctx, &e.plan.Plan)
+		e.NeedsRepeat = end.slot != 0 && lacksRedis(e.Decision.Cause) && ev.repeats.add(end)
 	}
 	e.issueReceipt(domain) // This needs the cause as the store has given it, which conclude can change.
 	e.conclude(ev.ShowShadow)

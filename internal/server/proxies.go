@@ -5,6 +5,8 @@ import (
 	"net"
 	"net/netip"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
@@ -25,6 +27,9 @@ func (s *Server) trackProxies() {
 func (s *Server) observe(ctx context.Context, domain *policy.Domain, e *evaluator.Evaluation) {
 	s.proxies.Called(peerAddress(ctx), domain, e)
 	s.count(domain, e)
+	if e.NeedsRepeat { // The generated filters repeat a call whose answer has this header. Other callers ignore it.
+		_ = grpc.SetHeader(ctx, metadata.Pairs("x-envoy-ratelimited", "true")) // It fails if the caller has gone.
+	}
 }
 
 // count counts a call of RLS or of the HTTP API.

@@ -196,11 +196,20 @@ func (s *stage) failing(mode limit.FailMode) []*policy.Policy {
 	return filtered(s.decidable, func(r *policy.Policy) bool { return fails(r, mode) })
 }
 
-// retryHeaders make Envoy repeat a call that no replica has read, until its timeout ends. Each try chooses a replica at
-// random. A retry_policy could avoid the failed one, but would cost every request 4 % more instructions.
-const retryHeaders = `
-    - {key: x-envoy-retry-on, value: "refused-stream,connect-failure"} # Repeats a call that no replica has read.
-    - {key: x-envoy-max-retries, value: "10"}`
+// The conditions on which Envoy repeats a call.
+const (
+	ifUnread = "refused-stream,connect-failure"
+	// ifAsked is for an answer with the header x-envoy-ratelimited. Any other such condition needs a header of its own.
+	ifAsked = "envoy-ratelimited"
+)
+
+// retryHeaders make Envoy repeat a call until its timeout ends. Each try chooses a replica at random. A retry_policy could
+// avoid the failed one, but would cost every request 4 % more instructions.
+func retryHeaders(conditions ...string) string {
+	return fmt.Sprintf(`
+    - {key: x-envoy-retry-on, value: %q} # Never counts a request twice.
+    - {key: x-envoy-max-retries, value: "10"}`, strings.Join(conditions, ","))
+}
 
 // rateLimit returns the filter that calls the service. If a runtime key could switch the filter off, the outage filters
 // would take that for an outage.
@@ -231,8 +240,8 @@ rate_limit_service:
   grpc_service:
     envoy_grpc: {cluster_name: %s, authority: ratelimit, skip_envoy_headers: true}
     initial_metadata:%s
-rate_limits:%s`, quote(s.domain.Name()), statPrefix, seconds(s.cfg.Timeout), onError, envoyconf.Calls, retryHeaders,
-		list(entries)))
+rate_limits:%s`, quote(s.domain.Name()), statPrefix, seconds(s.cfg.Timeout), onError, envoyconf.Calls,
+		retryHeaders(ifUnread, ifAsked), list(entries)))
 }
 
 // endFilters returns the filter for the end of a request that a replica has allowed without Redis, if the policies need
@@ -254,8 +263,8 @@ rate_limit_service:
     - {key: %s, value: "%%DYNAMIC_METADATA(%s:%s)%%"}
 rate_limits:
 - apply_on_stream_done: true
-  actions:%s`, quote(s.domain.Name()), seconds(s.cfg.Timeout), Name, retryHeaders, match.ReplicaHeader, answers,
-			s.name.ReplicaKey(), indent(list(s.endActions(s.name.ReplicaReceiptKey())))))}
+  actions:%s`, quote(s.domain.Name()), seconds(s.cfg.Timeout), Name, retryHeaders(ifUnread), match.ReplicaHeader,
+			answers, s.name.ReplicaKey(), indent(list(s.endActions(s.name.ReplicaReceiptKey())))))}
 }
 
 // requestActions returns the actions that make the request descriptor.

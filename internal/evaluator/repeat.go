@@ -1,0 +1,86 @@
+package evaluator
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/honestlimit/ratelimit/pkg/failure"
+)
+
+// A release that waits in a replica without Redis keeps its client out of the other replicas too. Redis can get a release
+// any number of times, so the proxy is asked to send such an end again. A usage report or a refund would count twice, so
+// an end that has one is not repeated.
+
+const (
+	// repeatsFor is longer than Envoy repeats a call.
+	repeatsFor = 10 * time.Second
+	maxRepeats = 10_000
+)
+
+// releaseID names the end of a request by its slot in the first bucket. It is zero for a call that cannot be repeated.
+type releaseID struct {
+	key  string
+	slot int64
+}
+
+// onlyReleases returns the ID of a call with a receipt that releases slots and does nothing else.
+func (e *Evaluation) onlyReleases() releaseID {
+	all := e.transactions.all
+	if !e.hasReceipt || len(all) == 0 || slices.ContainsFunc(all, func(tx *transaction) bool {
+		return !tx.release.isSet() || tx.request.isSet() || tx.report.isSet() || tx.refund.isSet()
+	}) {
+		return releaseID{}
+	}
+	return releaseID{all[0].Slots.Key, all[0].release.slot}
+}
+
+// lacksRedis tells whether another replica may do better. It would not under overload.
+func lacksRedis(c failure.Cause) bool {
+	switch c {
+	case failure.CauseNone, failure.CauseCanceled,
+		failure.CauseOverload, failure.CauseQueueFull, failure.CauseDropped, failure.CauseStalled:
+		return false
+	default:
+		return true
+	}
+}
+
+// repeats has the ends that this replica has asked to be repeated. A proxy can send one here again, where it must not
+// free a second slot of the fallback limiter. It is safe for concurrent use.
+type repeats struct {
+	isUsed atomic.Bool
+
+	mu   sync.Mutex
+	ends map[releaseID]bool
+	last time.Time // when one was added
+}
+
+// add returns false if there is no room.
+func (r *repeats) add(id releaseID) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.ends) == maxRepeats {
+		return false
+	}
+	if r.ends == nil {
+		r.ends = map[releaseID]bool{}
+	}
+	r.ends[id], r.last = true, time.Now()
+	r.isUsed.Store(true)
+	return true
+}
+
+func (r *repeats) has(id releaseID) bool {
+	if !r.isUsed.Load() {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if time.Since(r.last) > repeatsFor {
+		r.ends = nil
+		r.isUsed.Store(false)
+	}
+	return r.ends[id]
+}

@@ -1,0 +1,50 @@
+package evaluator
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/honestlimit/ratelimit/pkg/failure"
+)
+
+func TestRepeat_IsAskedOnlyForReleasesThatLackRedis(t *testing.T) {
+	const slots, usage = "match: {}, running: {limit: 2, for_at_most: 1h}", ", cost: {response_header: x-n}, token_bucket: {rate: 9/s}"
+	for name, c := range map[string]struct {
+		fields string
+		cause  failure.Cause
+		want   bool
+	}{
+		"Redis is down":     {slots, failure.CauseDial, true},
+		"overload":          {slots, failure.CauseQueueFull, false},
+		"a report is in it": {slots + usage, failure.CauseDial, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			healthy := newReplica(t, nil, c.fields)
+			sick := newReplica(t, storeFunc(func(call *failure.Call) { call.Fail(c.cause) }), c.fields)
+			end := call("ratelimit.receipt=" + healthy.start(1)[0] + " status=200 " + healthy.set.Domain("shop").Policy("p").Spec.Cost.Usage.Key() + "=5")
+			if got := mustEvaluate(t, sick.ev, sick.set, end).NeedsRepeat; got != c.want {
+				t.Errorf("got %t, want %t", got, c.want)
+			}
+			if mustEvaluate(t, healthy.ev, healthy.set, end).NeedsRepeat {
+				t.Error("a replica that has Redis asks for a repeat")
+			}
+		})
+	}
+}
+
+func TestRepeat_FreesOneSlotOfTheFallbackLimiter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const fields = "match: {}, running: {limit: 2, for_at_most: 1h}"
+		r, fromRedis := newReplica(t, answering(t, "down"), fields), newReplica(t, nil, fields).start(1)[0]
+		r.start(2)
+		for range 3 {
+			if !mustEvaluate(t, r.ev, r.set, call("ratelimit.receipt="+fromRedis+" status=200")).NeedsRepeat {
+				t.Error("the end is not passed on")
+			}
+			time.Sleep(time.Second)
+		}
+		r.start(1)
+		r.denies(0)
+	})
+}
