@@ -14,7 +14,9 @@ import (
 
 // files returns the policy files after some edits.
 func (s scenario) files(edits []edit) map[string]string {
-	const other = "{endpoint_id: other, match: {path: /other}, sliding_window: {limit: %d, window: 1h}, fail_mode: fail_open}"
+	// Its key keeps shard_by valid while the files have no other policy.
+	const other = "{endpoint_id: other, match: {path: /other}, per: {user: {header: x-user}}, " +
+		"sliding_window: {limit: %d, window: 1h}, fail_mode: fail_open}"
 	platform, team, overrides := []string{fmt.Sprintf(other, 1+len(edits))}, []string{}, []string{}
 	var last edit
 	if len(edits) > 0 {
