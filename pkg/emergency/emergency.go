@@ -74,7 +74,7 @@ func (l *Limiter) Configure(endpoints []*limit.Endpoint) {
 func (l *Limiter) Evictions() []memstore.Eviction { return l.memory.Evictions() }
 
 // Take admits all charges or none. If it admits none, it returns when it would, and which charge has to wait that
-// long.
+// long. The wait for a concurrency slot counts as 0.
 //
 // A cost above the capacity of a bucket counts as the capacity. A cost of 0 counts as 1, because requests that cost
 // nothing would otherwise be unlimited while the store is away, and so does usage that is reported after the response.
@@ -84,6 +84,11 @@ func (l *Limiter) Take(charges []limit.Charge) (retryAfter time.Duration, denied
 	results := make([]limit.Result, len(own))
 	if len(own) > 0 {
 		l.decide(own, results)
+		for i, index := range indexes {
+			if charges[index].IsSlot() { // It can be free at any moment, so it must not hide the wait for a limit.
+				results[i].RetryAfter = 0
+			}
+		}
 		if d := failure.Summarize(own, results); !d.Allowed {
 			l.undo(own, results)
 			return d.RetryAfter, indexes[d.Governing], false
