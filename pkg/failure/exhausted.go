@@ -1,7 +1,9 @@
 package failure
 
 import (
+	"cmp"
 	"hash/maphash"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -15,9 +17,10 @@ const (
 	// exhaustedFor is the longest that a bucket is taken to be empty. It bounds how long a reset or a refund at another
 	// replica goes unnoticed.
 	exhaustedFor = time.Minute
-	// These remember up to 65,536 buckets, in about 6 MB.
+	// These remember up to 65,536 buckets, in about 8 MB, and in 14 MB if each has been denied many different costs.
 	exhaustedShards    = 64
 	exhaustedShardSize = 1024
+	maxShortages       = 4
 )
 
 // exhausted remembers the fail_open buckets that the store has found empty. The fallback limiter starts with full
@@ -32,11 +35,50 @@ type exhaustedShard struct {
 	buckets map[uint64]emptyBucket // by the hash of the key
 }
 
-// emptyBucket says that a bucket with these limits has fewer tokens than need, from one time until another.
+// emptyBucket says what a bucket with these limits has lacked since some time.
 type emptyBucket struct {
-	limits       []limit.Limit
-	need         int64
-	since, until time.Time
+	limits    []limit.Limit
+	since     time.Time
+	shortages []shortage // by need; that of a greater need lasts at least as long
+}
+
+// shortage says that a bucket has no room for need, or more, until some time.
+type shortage struct {
+	need  int64
+	until time.Time
+}
+
+func (s shortage) implies(o shortage) bool { return s.need <= o.need && !s.until.Before(o.until) }
+
+// wait returns how long the bucket has no room for need. That is not positive if it may have room.
+func (b emptyBucket) wait(need int64) time.Duration {
+	for _, s := range slices.Backward(b.shortages) {
+		if s.need <= need {
+			return time.Until(s.until)
+		}
+	}
+	return 0
+}
+
+// correct ends the shortages that the result of c disproves: at once, or when c has room.
+func (b *emptyBucket) correct(c *limit.Charge, r *limit.Result, now time.Time) {
+	hasRoom := now.Add(r.RetryAfter)
+	for i := range b.shortages {
+		if s := &b.shortages[i]; s.need <= c.Need() && s.until.After(hasRoom) && r.RetryAfter != limit.Never {
+			s.until = hasRoom
+		}
+	}
+	b.shortages = slices.DeleteFunc(b.shortages, func(s shortage) bool { return s.need <= r.Remaining || !s.until.After(now) })
+}
+
+// add inserts a shortage in place of those that follow from it. If there are too many, that of the greatest need goes.
+func (b *emptyBucket) add(added shortage) {
+	if slices.ContainsFunc(b.shortages, func(s shortage) bool { return s.implies(added) }) {
+		return
+	}
+	kept := slices.DeleteFunc(b.shortages, added.implies)
+	b.shortages = append(kept[:min(len(kept), maxShortages-1)], added)
+	slices.SortFunc(b.shortages, func(x, y shortage) int { return cmp.Compare(x.need, y.need) })
 }
 
 // isRemembered tells whether the bucket of c is of interest. A slot can be released at any moment, and an exhausted
@@ -50,7 +92,7 @@ func (e *exhausted) shard(key string) (s *exhaustedShard, hash uint64) {
 	return &e.shards[hash%exhaustedShards], hash
 }
 
-// note remembers the buckets that these results show to be empty, and forgets the others.
+// note remembers the buckets that these results show to be empty, and forgets what they disprove.
 func (e *exhausted) note(charges []limit.Charge, results []limit.Result) {
 	anyReserved := reserve.Any(charges, results)
 	for i := range charges {
@@ -80,13 +122,24 @@ func hasReserved(c *limit.Charge, charges []limit.Charge, results []limit.Result
 func (s *exhaustedShard) note(hash uint64, c *limit.Charge, r *limit.Result, isSettled bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	known := s.buckets[hash]
+	b, isKnown := s.buckets[hash]
 	delete(s.buckets, hash)
-	need, wait := int64(1), r.ResetAfter
-	if !r.Allowed {
-		need, wait = c.Need(), r.RetryAfter
+	need, wait := shownShortage(c, r)
+	if !isSettled || !isKnown && wait <= 0 {
+		return
 	}
-	if r.Allowed && r.Remaining > 0 || wait <= 0 || !isSettled {
+	now := time.Now()
+	if wait > 0 && b.wait(need) <= 0 {
+		b.since = now
+	}
+	if c.Returns() || !slices.Equal(c.Limits, b.limits) {
+		b.limits, b.shortages = c.Limits, b.shortages[:0]
+	}
+	b.correct(c, r, now)
+	if wait > 0 {
+		b.add(shortage{need, now.Add(min(wait, exhaustedFor))})
+	}
+	if len(b.shortages) == 0 {
 		return
 	}
 	if s.buckets == nil {
@@ -98,21 +151,31 @@ func (s *exhaustedShard) note(hash uint64, c *limit.Charge, r *limit.Result, isS
 			break
 		}
 	}
-	now := time.Now()
-	if !known.until.After(now) {
-		known.since = now
-	}
-	until := now.Add(min(wait, exhaustedFor))
-	s.buckets[hash] = emptyBucket{limits: c.Limits, need: need, since: known.since, until: until}
+	s.buckets[hash] = b
 }
 
-// emptySince returns when the bucket was first seen empty, and false if it is not taken to be empty.
+// shownShortage returns the least need for which the result of c shows no room, and for how long. The time is not
+// positive if it shows none.
+func shownShortage(c *limit.Charge, r *limit.Result) (need int64, wait time.Duration) {
+	switch {
+	case r.Allowed && r.Remaining > 0:
+		return 0, 0
+	case r.Allowed:
+		return 1, r.ResetAfter
+	case c.Limits[r.Limit].CountsRequests && c.Requests <= 1: // This limit denies any cost.
+		return min(1, c.Need()), r.RetryAfter
+	default:
+		return c.Need(), r.RetryAfter
+	}
+}
+
+// emptySince returns when the bucket was first seen as empty as it is, and false if it is not taken to be empty.
 func (e *exhausted) emptySince(key string) (time.Time, bool) {
 	s, hash := e.shard(key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	b := s.buckets[hash]
-	return b.since, time.Until(b.until) > 0
+	return b.since, b.wait(math.MaxInt64) > 0
 }
 
 func (e *exhausted) forget(key string) {
@@ -130,16 +193,19 @@ func (e *exhausted) denial(charges []limit.Charge) (index int, retryAfter time.D
 		if !isRemembered(c) || c.Operation() != limit.Spend {
 			continue
 		}
-		s, hash := e.shard(c.Key)
-		s.mu.Lock()
-		b, isKnown := s.buckets[hash]
-		s.mu.Unlock()
-		if !isKnown || c.Need() < b.need || !slices.Equal(c.Limits, b.limits) {
-			continue
-		}
-		if wait := time.Until(b.until); wait > retryAfter {
+		if wait := e.wait(c); wait > retryAfter {
 			index, retryAfter = i, wait
 		}
 	}
 	return index, retryAfter
+}
+
+func (e *exhausted) wait(c *limit.Charge) time.Duration {
+	s, hash := e.shard(c.Key)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if b := s.buckets[hash]; slices.Equal(c.Limits, b.limits) {
+		return b.wait(c.Need())
+	}
+	return 0
 }
