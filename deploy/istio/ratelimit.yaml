@@ -111,7 +111,7 @@ spec:
             - header: {key: x-ratelimit-accept-degraded, value: 0.25s}
             - header: {key: x-ratelimit-proxy, value: "%HOSTNAME%"}
             - header: {key: x-ratelimit-generated, value: eyJkb21haW4iOiJpc3RpbyIsImhhc2giOiJiOGEwNGVmZDVlIiwib3V0YWdlIjoiNGU5ZmIxM2ZiOSIsInJ1bGVzIjoiN2M0N2UxNDNlZSIsImNlaWxpbmdzIjpbeyJiIjo1MCwiciI6NTAsInEiOnRydWV9XSwibWFwc19zdGF0dXNlcyI6dHJ1ZSwiZW5kc19zdHJheSI6dHJ1ZSwiYXR0cmlidXRlcyI6WyJoZWFkZXIudXNlci1hZ2VudCIsImhlYWRlci54LXRlbmFudCJdLCJsYXRlIjp7ImFsbCI6dHJ1ZX19}
-        common_lb_config: {healthy_panic_threshold: {value: 0}}
+        common_lb_config: {healthy_panic_threshold: {value: 0}, update_merge_window: 0s}
   - applyTo: CLUSTER
     match:
       context: GATEWAY

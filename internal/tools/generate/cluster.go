@@ -30,6 +30,7 @@ circuit_breakers: {thresholds: [{max_retries: 65536}]}`, envoyconf.Calls, extens
 //
 // The health check is a gRPC call written as HTTP, because only Envoy's HTTP checker reads x-envoy-degraded. It passes
 // only for SERVING, so a replica that is starting gets no calls, and neither does an older one that drains.
+// With the default update_merge_window, a worker could go on calling a failed replica for another second.
 // Without alt_stat_name, Envoy would take the part of the name after the dot for a part of each metric's name.
 func (c *chain) serviceCluster() string {
 	discovery := "STRICT_DNS\ndns_lookup_family: " + lookupFamily
@@ -71,7 +72,7 @@ health_checks:
     - header: {key: %[13]s, value: %[16]s}
     - header: {key: %[9]s, value: "%%HOSTNAME%%"}
     - header: {key: %s, value: %s}
-common_lb_config: {healthy_panic_threshold: {value: 0}}`,
+common_lb_config: {healthy_panic_threshold: {value: 0}, update_merge_window: 0s}`,
 		Name, discovery, quote(c.cfg.Host), c.cfg.Port, extensions,
 		seconds(max(c.cfg.Timeout, proxies.MinCheckTimeout)), seconds(max(c.cfg.Timeout, time.Second)),
 		seconds(max(c.cfg.Timeout, 2*time.Second)), proxies.NameHeader, proxies.ManifestHeader, c.manifest(), maxCalls,

@@ -81,6 +81,9 @@ func settingsOf(cluster *yaml.Node) *yaml.Node {
 			unset(settings, name)
 		}
 	}
+	if getText(settings, "common_lb_config", "update_merge_window") == "0s" { // The output of 0.6.0 lacks it.
+		unset(get(settings, "common_lb_config"), "update_merge_window")
+	}
 	headers := healthHeaders(settings)
 	headers.Content = slices.DeleteFunc(headers.Content, func(header *yaml.Node) bool {
 		return slices.Contains([]string{proxies.ManifestHeader, proxies.DegradedHeader}, getText(header, "header", "key"))

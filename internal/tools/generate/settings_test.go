@@ -45,7 +45,7 @@ func TestInto_NamesTheSettingsThatItReplaces(t *testing.T) {
 		{"- lb_endpoints:", "- {}\n          - lb_endpoints:", "load_assignment.endpoints"},
 		{"lb_policy: RANDOM", "lb_policy: LEAST_REQUEST\n      least_request_lb_config: {}", "lb_policy, least_request_lb_config"},
 		{"type: STRICT_DNS", "clusterType: {name: dns}", "type, clusterType"},
-		{"common_lb_config: {healthy_panic_threshold: {value: 0}}", "", "common_lb_config"},
+		{"common_lb_config: {healthy_panic_threshold: {value: 0}, update_merge_window: 0s}", "", "common_lb_config"},
 	} {
 		out, warnings := intoRun{fields: quietly}.on(t, edited(t, c.generated, c.edited))
 		wantWarning(t, c.edited, warnings, "which are replaced: "+c.want+". ")
