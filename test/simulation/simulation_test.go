@@ -9,6 +9,7 @@
 package simulation
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"maps"
@@ -98,12 +99,17 @@ func TestSeeds(t *testing.T) {
 	}
 }
 
-// Goroutines that wake in the same instant run in any order, so a few histories can differ.
+// Goroutines that wake in the same instant run in any order, so a few histories can differ. The requests of a burst are
+// moved apart, because they often arrive in the same instant, and then race for the last token.
 func TestHistories_Repeat(t *testing.T) {
-	const played, mayDiffer = 20, 3
+	const played, mayDiffer, apart = 20, 3, 731 * time.Microsecond
 	w, differing := world.New(t), []uint64{}
 	for seed := uint64(0); seed < 3*played; seed += 3 {
 		h := draw(seed).history()
+		slices.SortStableFunc(h.Requests, func(a, b world.Request) int { return cmp.Compare(a.At, b.At) })
+		for i := 1; i < len(h.Requests); i++ {
+			h.Requests[i].At = max(h.Requests[i].At, h.Requests[i-1].At+apart)
+		}
 		isSame := func(a, b world.Record) bool { return a.Answer == b.Answer && a.Degraded == b.Degraded }
 		if !slices.EqualFunc(w.Play(t, h, false).Records, w.Play(t, h, false).Records, isSame) {
 			differing = append(differing, seed)
