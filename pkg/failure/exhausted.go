@@ -68,7 +68,9 @@ func (b *emptyBucket) correct(c *limit.Charge, r *limit.Result, now time.Time) {
 			s.until = hasRoom
 		}
 	}
-	b.shortages = slices.DeleteFunc(b.shortages, func(s shortage) bool { return s.need <= r.Remaining || !s.until.After(now) })
+	b.shortages = slices.DeleteFunc(b.shortages, func(s shortage) bool {
+		return s.need <= r.Remaining || !s.until.After(now)
+	})
 }
 
 // add inserts a shortage in place of those that follow from it. If there are too many, that of the greatest need goes.
