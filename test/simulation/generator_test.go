@@ -62,7 +62,10 @@ type theme struct {
 }
 
 var themes = []theme{
-	{weight: 5},
+	{weight: 2},
+	{weight: 1, narrow: (*generator).calmQuotas, adjust: (*generator).addSlotBesideQuotas},
+	{weight: 1, narrow: (*generator).calmQuotas, adjust: (*generator).addUnequalQuotas},
+	{weight: 1, narrow: (*generator).longRequests, adjust: (*generator).addBriefSlots},
 	{weight: 3, narrow: (*generator).longOutage},
 	{weight: 1, narrow: (*generator).guessing},
 	{weight: 5, narrow: (*generator).twoMasters},
@@ -283,6 +286,40 @@ func (g *generator) addSmallQuotas() {
 		g.Policies[i].Path, g.Policies[i].Limit = "/a", 2
 	}
 	g.Policies[0].Limit = 10
+}
+
+func (g *generator) calmQuotas() {
+	g.plainAndCalm()
+	g.policies, g.counts, g.lostEnds = []int{3}, []int{20, 30}, []float64{0}
+	g.runs = []time.Duration{5 * ms, 100 * ms}
+}
+
+// addSlotBesideQuotas lets the quotas deny requests that have taken a slot.
+func (g *generator) addSlotBesideQuotas() {
+	g.addSmallQuotas()
+	p := &g.Policies[0]
+	p.Limit, p.Running, p.ForAtMost, p.BlockFor = 100, 1, 10*time.Minute, 0
+}
+
+// addUnequalQuotas lets one quota pay for the usage that an exhausted one must not be charged.
+func (g *generator) addUnequalQuotas() {
+	g.makeQuotas()
+	g.Policies[0].Limit, g.Policies[0].Running, g.Policies[0].ForAtMost = 100, 0, 0
+	for i, limit := range []int64{500, 2000} {
+		p := &g.Policies[1+i]
+		p.Path, p.Cost, p.Tokens, p.Limit = "", reported, pick[int64](g, 0, 200), limit
+	}
+}
+
+// longRequests overlap, and some outlast their slots.
+func (g *generator) longRequests() {
+	g.plainAndCalm()
+	g.policies, g.counts, g.bursts, g.runs = []int{1}, []int{20, 30}, []int{1}, []time.Duration{8 * time.Second}
+}
+
+func (g *generator) addBriefSlots() {
+	p := &g.Policies[0]
+	p.Limit, p.Running, p.ForAtMost, p.BlockFor = 100, pick[int64](g, 2, 3), 3*time.Second, 0
 }
 
 func (g *generator) plainCosts() { g.costs = []cost{plain} }
