@@ -43,8 +43,8 @@ type Evaluator struct {
 	Shadow bool
 	// ShowShadow shows clients the numbers of policies in shadow mode.
 	ShowShadow bool
-
-	repeats repeats
+	// Repeats is nil if the callers cannot send a call to another replica.
+	Repeats *Repeats
 }
 
 // Evaluation holds the verdict on one call, and the working memory to compute it. After Reset it can be reused.
@@ -153,8 +153,9 @@ func (ev *Evaluator) decide(ctx context.Context, set *policy.Set, domain string,
 	if err := e.transactions.finish(); err != nil {
 		return err
 	}
-	end := e.onlyReleases()
-	if end.slot != 0 && ev.repeats.has(end) { // Its releases are waiting for Redis already.
+	end, mayRepeat := e.onlyReleases()
+	mayRepeat = mayRepeat && ev.Repeats != nil
+	if mayRepeat && ev.Repeats.has(end) { // Its releases are waiting for Redis already.
 		e.NeedsRepeat = true
 		e.transactions.reset()
 	}
@@ -166,7 +167,7 @@ func (ev *Evaluator) decide(ctx context.Context, set *policy.Set, domain string,
 	e.Decision = failure.Decision{Reason: failure.Allowed, Cause: failure.CauseUnmatched, Allowed: true}
 	if len(e.plan.Operations) > 0 {
 		e.Decision = ev.Executor.Execute(ctx, &e.plan.Plan)
-		e.NeedsRepeat = end.slot != 0 && lacksRedis(e.Decision.Cause) && ev.repeats.add(end)
+		e.NeedsRepeat = mayRepeat && lacksRedis(e.Decision.Cause) && ev.Repeats.add(end)
 	}
 	e.issueReceipt(domain) // This needs the cause as the store has given it, which conclude can change.
 	e.conclude(ev.ShowShadow)

@@ -9,9 +9,9 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
-// A release that waits in a replica without Redis keeps its client out of the other replicas too. Redis can get a release
-// any number of times, so the proxy is asked to send such an end again. A usage report or a refund would count twice, so
-// an end that has one is not repeated.
+// A release that waits in a replica without Redis keeps its client out of the other replicas too. Redis can get a
+// release any number of times, so the proxy is asked to send such an end again. A usage report or a refund would count
+// twice, so an end that has one is not repeated.
 
 const (
 	// repeatsFor is longer than Envoy repeats a call.
@@ -19,21 +19,21 @@ const (
 	maxRepeats = 10_000
 )
 
-// releaseID names the end of a request by its slot in the first bucket. It is zero for a call that cannot be repeated.
+// releaseID names the end of a request by its slot in the first bucket.
 type releaseID struct {
 	key  string
 	slot int64
 }
 
-// onlyReleases returns the ID of a call with a receipt that releases slots and does nothing else.
-func (e *Evaluation) onlyReleases() releaseID {
+// onlyReleases returns the ID of a call with a receipt that releases slots and does nothing else, or false.
+func (e *Evaluation) onlyReleases() (releaseID, bool) {
 	all := e.transactions.all
 	if !e.hasReceipt || len(all) == 0 || slices.ContainsFunc(all, func(tx *transaction) bool {
 		return !tx.release.isSet() || tx.request.isSet() || tx.report.isSet() || tx.refund.isSet()
 	}) {
-		return releaseID{}
+		return releaseID{}, false
 	}
-	return releaseID{all[0].Slots.Key, all[0].release.slot}
+	return releaseID{all[0].Slots.Key, all[0].release.slot}, true
 }
 
 // lacksRedis tells whether another replica may do better. It would not under overload.
@@ -47,9 +47,9 @@ func lacksRedis(c failure.Cause) bool {
 	}
 }
 
-// repeats has the ends that this replica has asked to be repeated. A proxy can send one here again, where it must not
-// free a second slot of the fallback limiter. It is safe for concurrent use.
-type repeats struct {
+// Repeats has the ends that this replica has asked to be repeated. A proxy can send one here again, where it must not
+// free a second slot of the fallback limiter. It is safe for concurrent use, and its zero value is usable.
+type Repeats struct {
 	isUsed atomic.Bool
 
 	mu   sync.Mutex
@@ -58,7 +58,7 @@ type repeats struct {
 }
 
 // add returns false if there is no room.
-func (r *repeats) add(id releaseID) bool {
+func (r *Repeats) add(id releaseID) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.ends) == maxRepeats {
@@ -72,7 +72,7 @@ func (r *repeats) add(id releaseID) bool {
 	return true
 }
 
-func (r *repeats) has(id releaseID) bool {
+func (r *Repeats) has(id releaseID) bool {
 	if !r.isUsed.Load() {
 		return false
 	}

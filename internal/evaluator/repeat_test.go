@@ -22,6 +22,7 @@ func TestRepeat_IsAskedOnlyForReleasesThatLackRedis(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			healthy := newReplica(t, nil, c.fields)
 			sick := newReplica(t, storeFunc(func(call *failure.Call) { call.Fail(c.cause) }), c.fields)
+			healthy.ev.Repeats, sick.ev.Repeats = new(Repeats), new(Repeats)
 			end := call("ratelimit.receipt=" + healthy.start(1)[0] + " status=200 " + healthy.set.Domain("shop").Policy("p").Spec.Cost.Usage.Key() + "=5")
 			if got := mustEvaluate(t, sick.ev, sick.set, end).NeedsRepeat; got != c.want {
 				t.Errorf("got %t, want %t", got, c.want)
@@ -37,6 +38,7 @@ func TestRepeat_FreesOneSlotOfTheFallbackLimiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const fields = "match: {}, running: {limit: 2, for_at_most: 1h}"
 		r, fromRedis := newReplica(t, answering(t, "down"), fields), newReplica(t, nil, fields).start(1)[0]
+		r.ev.Repeats = new(Repeats)
 		r.start(2)
 		for range 3 {
 			if !mustEvaluate(t, r.ev, r.set, call("ratelimit.receipt="+fromRedis+" status=200")).NeedsRepeat {

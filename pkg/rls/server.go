@@ -84,6 +84,7 @@ func New(policies Policies, decider Decider, cfg Config) (*Server, error) {
 		s.evaluator.Executor = failure.DecideFunc(decider.Decide)
 	}
 	s.evaluator.Unmatched, s.evaluator.Shadow, s.evaluator.ShowShadow = s.CountUnmatched, cfg.Shadow, cfg.ShowShadow
+	s.evaluator.Repeats = new(evaluator.Repeats)
 	s.requests.New = func() any { return &request{server: s} }
 	return s, nil
 }
