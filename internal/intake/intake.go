@@ -110,8 +110,8 @@ func New(cfg Config) *Intake {
 	return in
 }
 
-// IsOverloaded tells whether many calls are in flight, or one has lately been shed or missed its deadline. The time that
-// a call spends in the network does not count, because its deadline begins when it arrives.
+// IsOverloaded tells whether many calls are in flight, or one has lately been shed or missed its deadline. The time
+// that a call spends in the network does not count, because its deadline begins when it arrives.
 func (in *Intake) IsOverloaded() bool { return in.backlog.isOverloaded(time.Now()) }
 
 // admit is called when the headers of a call arrive. It returns the context for the call, and an error if that is shed.

@@ -45,8 +45,8 @@ func WithAddresses(p *policy.Policy, entries []policy.Entry) []policy.Entry {
 	return out
 }
 
-// UncheckedAddresses returns a sentence for each entry that should be a client's address in p, but is a range of several
-// clients, or no address at all.
+// UncheckedAddresses returns a sentence for each entry that should be a client's address in p, but is a range of
+// several clients, or no address at all.
 func UncheckedAddresses(p *policy.Policy, entries []policy.Entry) (sentences []string) {
 	for _, k := range addressKeys(p) {
 		value := policy.ValueOf(entries, k.Name)

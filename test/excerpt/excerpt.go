@@ -41,7 +41,8 @@ var (
 	EnvoyMTLSCA        = block(envoy, "yaml", "# /etc/envoy/ratelimit-ca.yaml", "/etc/envoy/tls", "ratelimit.internal")
 	EnvoyNode          = phrase(envoy, "node: {id: edge, cluster: edge}")
 
-	RollbackGenerate   = block("docs/operate/upgrades.md", "sh", "${OLD:?}", "--service ratelimit:8081", "cds.old.yaml", "lds.old.yaml")
+	RollbackGenerate = block("docs/operate/upgrades.md", "sh",
+		"${OLD:?}", "--service ratelimit:8081", "cds.old.yaml", "lds.old.yaml")
 	RollbackAwaitDrain = block("docs/operate/upgrades.md", "sh", "draining", "localhost:9901")
 
 	IstioAnswer    = phrase(istio, "HTTP/1.1 200 OK\nx-ratelimit-remaining: 19\n")

@@ -366,7 +366,8 @@ func (t *trial) headerFile(tenant string) (string, error) {
 
 // nextStep leads on from the hand-written descriptors, which `ratelimit generate` rejects.
 const nextStep = `
-For your own Envoy, start from the same limits with match and per: make try POLICIES=docs/guides/pdftalk-and-resumint.yaml
+For your own Envoy, start from the same limits with match and per:
+make try POLICIES=docs/guides/pdftalk-and-resumint.yaml
 `
 
 // guide is the text that is printed once everything runs.

@@ -203,8 +203,8 @@ const (
 	ifAsked = "envoy-ratelimited"
 )
 
-// retryHeaders make Envoy repeat a call until its timeout ends. Each try chooses a replica at random. A retry_policy could
-// avoid the failed one, but would cost every request 4 % more instructions.
+// retryHeaders make Envoy repeat a call until its timeout ends. Each try chooses a replica at random. A retry_policy
+// could avoid the failed one, but would cost every request 4 % more instructions.
 func retryHeaders(conditions ...string) string {
 	return fmt.Sprintf(`
     - {key: x-envoy-retry-on, value: %q} # Never counts a request twice.
