@@ -90,7 +90,8 @@ func (c *chain) balancer() string {
 
 const anyReplica = "lb_policy: RANDOM"
 
-var namedReplica = fmt.Sprintf(`load_balancing_policy: # While Redis is down, the end of a request returns to its replica.
+var namedReplica = fmt.Sprintf(
+	`load_balancing_policy: # While Redis is down, the end of a request returns to its replica.
   policies:
   - typed_extension_config:
       name: envoy.load_balancing_policies.override_host
