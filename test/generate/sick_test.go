@@ -50,7 +50,7 @@ func TestSickReplica_WithoutRedisGetsNoCallsUntilRedisIsBack(t *testing.T) {
 	redis.Kill()
 	kit.AwaitPage(t, admin, "/stats", clusterStats+"membership_degraded: 1")
 	wantCountedOnce(c)
-	if kit.Metrics(t, replicas[2].Admin).Sum(degradedChecks, `reason="no_redis"`) == 0 {
+	if kit.Metrics(t, replicas[2].Admin).Sum(degradedChecks, `why="no_redis"`) == 0 {
 		t.Errorf("%s does not show the replica", degradedChecks)
 	}
 	redis.Restart()
@@ -107,7 +107,7 @@ func TestSickReplica_ThatAnswersAfterTheTimeoutIsDegraded(t *testing.T) {
 	kit.AwaitPage(t, admin, "/stats", clusterStats+"membership_healthy: 3")
 	path.Delay(200 * time.Millisecond)
 	kit.AwaitPage(t, admin, "/clusters", path.Addr()+"::health_flags::/degraded_active_hc")
-	if kit.Metrics(t, replicas[2].Admin).Sum(degradedChecks, `reason="slow"`) == 0 {
+	if kit.Metrics(t, replicas[2].Admin).Sum(degradedChecks, `why="slow"`) == 0 {
 		t.Errorf("%s does not show the replica", degradedChecks)
 	}
 	path.Heal()
