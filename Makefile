@@ -94,9 +94,10 @@ programs:
 	@scripts/needs.sh redis-server redis-cli curl gcc jq ip
 	@scripts/envoy.sh >/dev/null
 
+# With cold caches, test/upgrade spends ten minutes on building the releases.
 test-slow:
 	scripts/needs.sh dockerd docker-compose
-	@$(TEST) -tags slow $(WAITING) -timeout 15m $(shell scripts/slow.sh .)
+	@$(TEST) -tags slow $(WAITING) -timeout 25m $(shell scripts/slow.sh .)
 
 test-tools:
 	@cd tools && $(TEST) -tags slow $(WAITING) $(shell scripts/slow.sh tools)
