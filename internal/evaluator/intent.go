@@ -28,6 +28,8 @@ type Intent struct {
 	askedBy Mode
 	// mayBeRefund marks a release whose number is a slot ID only if version 0.1.1 has given it out.
 	mayBeRefund bool
+	// isOnlyInStore marks the release of a slot that the fallback limiter has certainly not given out.
+	isOnlyInStore bool
 }
 
 type intentKind uint8

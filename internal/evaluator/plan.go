@@ -112,7 +112,7 @@ func (p *plan) planSlots(tx *transaction) {
 		// request.
 		tx.slots = p.addSlots(tx, tx.Slots.Release(tx.release.slot))
 		isOfAnotherPolicy := tx.release.askedBy == DryRun && tx.Mode != DryRun
-		tx.slots.Unsure = tx.release.mayBeRefund || isOfAnotherPolicy
+		tx.slots.Unsure = tx.release.mayBeRefund || tx.release.isOnlyInStore || isOfAnotherPolicy
 	}
 }
 
