@@ -43,9 +43,16 @@ func (l *ledger) newAccounts(user int, p policy) []*account {
 		return []*account{first}
 	}
 	second := l.newAccount(user, p, 1)
-	second.redis.blocks = append(second.redis.blocks, first.redis.blocks...)
-	first.redis.blocks = second.redis.blocks
+	shareBlocks(&first.redis, &second.redis)
+	for replica := range first.fallbacks {
+		shareBlocks(&first.fallbacks[replica], &second.fallbacks[replica])
+	}
 	return []*account{first, second}
+}
+
+func shareBlocks(a, b *book) {
+	a.blocks = append(a.blocks, b.blocks...)
+	b.blocks = a.blocks
 }
 
 func (l *ledger) newAccount(user int, p policy, position int) *account {
@@ -335,9 +342,15 @@ func (a *account) dropPenaltiesBesideRoom(c *counter) {
 	}
 }
 
-// mayBeSplit tells whether the buckets of a request can be on several masters. The slots of a policy are not.
+// mayBeSplit tells whether the buckets of a request can be on several masters. The slots of a policy are with its
+// tokens, except while their hash slot moves.
 func (a *account) mayBeSplit(r record) bool {
-	return a.Redis == world.Cluster && !a.IsSharded && a.grants(briefCharge) && len(a.covering(r, func(policy) bool { return true })) > 1
+	hasSeveralPolicies := len(a.covering(r, func(policy) bool { return true })) > 1
+	isMoving := slices.ContainsFunc(a.Faults, func(f world.Fault) bool {
+		return f.Kind == world.MoveSlots && r.check().overlaps(span{f.At, f.At + f.For})
+	})
+	return a.Redis == world.Cluster && a.grants(briefCharge) &&
+		(hasSeveralPolicies && !a.IsSharded || isMoving && (hasSeveralPolicies || a.whole.Running > 0))
 }
 
 // isSentLast tells whether a Cluster gets the bucket only when the others have allowed the request.
