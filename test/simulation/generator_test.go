@@ -68,7 +68,8 @@ var themes = []theme{
 	{weight: 1, narrow: (*generator).longRequests, adjust: (*generator).addBriefSlots},
 	{weight: 3, narrow: (*generator).longOutage},
 	{weight: 1, narrow: (*generator).guessing},
-	{weight: 5, narrow: (*generator).twoMasters},
+	{weight: 4, narrow: (*generator).twoMasters},
+	{weight: 1, narrow: (*generator).calmPair, adjust: (*generator).allowlistInReplacer},
 	{weight: 3, narrow: (*generator).blocks, adjust: (*generator).addBlock},
 	{weight: 2, narrow: (*generator).races, adjust: (*generator).narrowSecond},
 	{weight: 2, narrow: (*generator).logins},
@@ -78,7 +79,8 @@ var themes = []theme{
 	{weight: 1, narrow: (*generator).severalPolicies, adjust: (*generator).makeShadow},
 	{weight: 2, narrow: (*generator).hotKeys, adjust: (*generator).raiseLimits},
 	{weight: 1, narrow: (*generator).expiringReservations},
-	{weight: 4, narrow: (*generator).queues, adjust: (*generator).addDelay},
+	{weight: 3, narrow: (*generator).queues, adjust: (*generator).addDelay},
+	{weight: 1, narrow: (*generator).plainInOutage, adjust: (*generator).editFallbackRate},
 	{weight: 1, narrow: (*generator).queuesInOutage, adjust: (*generator).addDelay},
 	{weight: 3, narrow: (*generator).heavyUsage, adjust: (*generator).addSecondLimit},
 	{weight: 1, narrow: (*generator).longOutage, adjust: (*generator).addFallbackRate},
@@ -93,7 +95,8 @@ var themes = []theme{
 	{weight: 2, narrow: (*generator).lateReports, adjust: (*generator).addLongLimit},
 	{weight: 5, narrow: (*generator).idleGaps, vary: []variation{(*generator).separateRates}},
 	{weight: 1, narrow: (*generator).plainInOutage, vary: []variation{(*generator).separateRates}},
-	{weight: 5, narrow: (*generator).idleGaps, vary: []variation{(*generator).useCalendar}},
+	{weight: 4, narrow: (*generator).idleGaps, vary: []variation{(*generator).useCalendar}},
+	{weight: 1, narrow: (*generator).calmPair, adjust: (*generator).addRivalOverrides},
 	{weight: 1, narrow: (*generator).plainInOutage, vary: []variation{(*generator).useCalendar}},
 	{weight: 2, narrow: (*generator).idleGaps, adjust: (*generator).addEndingBlock},
 	{weight: 2, narrow: (*generator).idleGaps, adjust: (*generator).addExpiringSlots},
@@ -107,7 +110,8 @@ var themes = []theme{
 	{weight: 2, narrow: (*generator).severalPolicies, vary: []variation{(*generator).exempt}},
 	{weight: 4, narrow: (*generator).plainAndCalm, vary: []variation{(*generator).editAnyhow}},
 	{weight: 3, vary: []variation{(*generator).editAnyhow}},
-	{weight: 3, narrow: (*generator).overlappingFaults},
+	{weight: 2, narrow: (*generator).overlappingFaults},
+	{weight: 1, narrow: (*generator).timeouts, adjust: (*generator).addFallbackBelowLimit},
 	{weight: 2, narrow: (*generator).outageOfMinutes},
 	{weight: 2, narrow: (*generator).longOutage, adjust: (*generator).addEndingBlock},
 }
@@ -272,6 +276,47 @@ func (g *generator) addFallbackRate() {
 	p := &g.Policies[0]
 	*p = policy{ID: p.ID, Cost: plain, Tokens: pick[int64](g, 1, 2), rateLimit: p.rateLimit}
 	p.Limit, p.FailsOpen, p.FallbackRate = 5, true, pick[int64](g, 2, 5)
+}
+
+// addFallbackBelowLimit lets the fallback limiter deny requests for which Redis has room.
+func (g *generator) addFallbackBelowLimit() {
+	g.addFallbackRate()
+	p := &g.Policies[0]
+	p.Algorithm, p.Limit, p.Window, p.Tokens, p.FallbackRate = slidingWindow, 1000, day, 1, 1
+	g.Replicas, g.Cache, g.bursts, g.shortest = 1, false, []int{8}, 50*ms
+}
+
+// editFallbackRate also raises the policy_version, so that the ledger can count the new policy on its own.
+func (g *generator) editFallbackRate() {
+	g.addFallbackRate()
+	g.Edits, g.counts, g.bursts = nil, []int{50}, []int{8}
+	next := g.Policies[0]
+	next.Version, next.From, next.FallbackRate = 2, g.addEdit(edit{}), pick[int64](g, 3, 10)
+	g.Policies[0].Until = next.From
+	g.Policies = append(g.Policies, next)
+}
+
+func (g *generator) calmPair() {
+	g.plainAndCalm()
+	g.policies, g.counts, g.windows = []int{2}, []int{20, 30}, []time.Duration{time.Minute, time.Hour}
+}
+
+// allowlistInReplacer exempts a user from a policy, which still replaces the other one.
+func (g *generator) allowlistInReplacer() {
+	last := &g.Policies[1]
+	last.ID, last.Path, last.Replaces, g.Edits = policyIDs[1], "/a", policyIDs[0], nil
+	g.addEdit(edit{Policy: last.ID, Always: "admit", IsOverride: true, Users: []int{0, 1}})
+}
+
+// addRivalOverrides adds one override for all users and one for two of them, in either order. The later one wins.
+func (g *generator) addRivalOverrides() {
+	p := g.Policies[0]
+	forAll := edit{At: g.traffic / 10, Policy: p.ID, Limit: 2 * p.Limit, IsOverride: true}
+	forSome := edit{At: g.traffic / 4, Policy: p.ID, Limit: 3 * p.Limit, IsOverride: true, Users: []int{0, 1}}
+	if g.Edits = []edit{forAll, forSome}; g.oneIn(2) {
+		forAll.At, forSome.At = forSome.At, forAll.At
+		g.Edits = []edit{forSome, forAll}
+	}
 }
 
 func (g *generator) quotasInOutage() {

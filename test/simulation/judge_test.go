@@ -63,6 +63,9 @@ func TestJudge(t *testing.T) {
 	slow.Answered += time.Second
 	bare, huge := first, first
 	bare.Headers, huge.Pages = map[string]string{}, tooManyPages
+	last, timedOut := shownWith(second, "0", "3599"), degraded(third)
+	timedOut.Cause = "deadline"
+	freeze := []world.Fault{{Kind: world.Freeze, At: third.At, For: time.Second}}
 	type records = []world.Record
 
 	for name, c := range map[string]struct {
@@ -112,6 +115,7 @@ func TestJudge(t *testing.T) {
 		"no headers":                    {policy: two, records: records{bare}, used: 1, want: "no-headers"},
 		"a cost above the limit":        {policy: paged, records: records{huge}, want: "not-refused"},
 		"a denial that is not charged":  {policy: punishing, records: records{first, second, denied(3, time.Hour)}, used: 2, want: "counted-too-little"},
+		"a timeout refills the bucket":  {policy: two, faults: freeze, records: records{first, last, timedOut}, used: 2, want: "forgot-empty-in-outage"},
 		"an answer after a second":      {policy: two, records: records{slow}, used: 1, want: "slow-answer"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -23,6 +23,13 @@ func (a *account) isClearDenial(r record) bool {
 	return r.Answer == world.Denied && !r.Degraded && !a.isOptional() && !a.isTroubled(r.Replica, span{r.At - time.Second, r.Answered})
 }
 
+// hasSpentLastToken tells whether a healthy Redis has allowed r, and shown that nothing is left in this limit.
+func (a *account) hasSpentLastToken(r record) bool {
+	h := shownTo(r)
+	return r.Answer == world.Allowed && h.remaining == 0 && a.isDescribedBy(h, r) && a.whole.Cost == plain && a.MaxDelay == 0 &&
+		!a.isOptional() && !a.isTroubled(r.Replica, r.check())
+}
+
 func (a *account) checkObligations() {
 	for _, r := range a.records {
 		isByFallback := r.Answer == world.Denied && r.Degraded && !r.hasTimedOut() && !a.isOptional() && r.Policy == a.ID
@@ -30,6 +37,10 @@ func (a *account) checkObligations() {
 			a.checkWait(r)
 		}
 		if a.isClearDenial(r) && r.Policy == a.ID && a.failsOpen(a.whole, r.Request) {
+			a.checkStaysEmpty(r)
+		}
+		if a.hasSpentLastToken(r) && a.failsOpen(a.whole, r.Request) {
+			r.At, r.Answered = r.Answered+lateWork, r.Answered+lateWork // Its own charge counts as settled by then.
 			a.checkStaysEmpty(r)
 		}
 		if a.isClearDenial(r) && r.Policy == a.ID && r.RetryAfter == 0 {
@@ -208,7 +219,7 @@ func (a *account) checkSureBlocks() {
 	}
 }
 
-// checkStaysEmpty checks that a timeout does not refill a bucket for which the same replica has just denied a request.
+// checkStaysEmpty checks that a timeout does not refill a bucket that the same replica has just seen to be empty.
 func (a *account) checkStaysEmpty(denial record) {
 	for _, r := range a.records {
 		since := span{denial.At - lateWork, r.Answered}

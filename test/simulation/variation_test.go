@@ -254,7 +254,7 @@ func (g *generator) editAlgorithm() {
 	}
 }
 
-// avoidEdits delays the requests for which nobody could say whether an edit has been loaded, or an override has expired.
+// avoidEdits delays the requests that would arrive in the moment in which an edit is loaded, or an override expires.
 func (g *generator) avoidEdits() {
 	for _, e := range g.Edits {
 		moments := []time.Duration{e.Until}
