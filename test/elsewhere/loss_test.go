@@ -35,7 +35,7 @@ func TestPacketLoss_LeaksNoSlot(t *testing.T) {
 	})
 }
 
-// Nobody repeats the release of a replica that has stopped, so the kernel must go on sending it.
+// A replica that has stopped cannot repeat its release, so the kernel must go on sending it.
 func TestPacketLoss_AReleaseOutlivesTheShutdown(t *testing.T) {
 	t.Parallel()
 	withAndWithoutTLS(t, func(t *testing.T, server *labtest.Server, access redisconn.Access) {

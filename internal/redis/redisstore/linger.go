@@ -83,7 +83,7 @@ type lingering struct {
 
 // close closes a connection to a master, now or when its missing replies have arrived.
 func (l *lingering) close(ctx context.Context, c *connection, m *master) {
-	// Without a check, the kernel may go on sending: nobody repeats a release once this process has stopped.
+	// Without a check, the kernel may go on sending, because a release cannot be repeated after this process has stopped.
 	c.watch.conn.SetAbortOnClose(slices.ContainsFunc(c.unanswered, unanswered.hasCheck))
 	giveUp := func() {
 		c.close()
