@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -123,7 +124,7 @@ func (l *ledger) covering(r record, isOfKind func(policy) bool) []policy {
 
 func (l *ledger) reload(e edit) span { return span{e.At, e.At + time.Duration(l.Replicas-1)*e.Stagger} }
 
-// troubles returns the times in which a replica may be unable to use Redis, or to rely on its writes.
+// troubles returns the times in which a replica may be unable to use Redis, or to rely on its writes, the earliest first.
 func (l *ledger) troubles(replica int) (troubles []span) {
 	for _, f := range l.Faults {
 		isLocal := f.Kind == world.Partition || f.Kind == world.ReplicaDeath
@@ -136,6 +137,7 @@ func (l *ledger) troubles(replica int) (troubles []span) {
 		}
 		troubles = append(troubles, trouble)
 	}
+	slices.SortFunc(troubles, func(a, b span) int { return cmp.Compare(a.from, b.from) })
 	return troubles
 }
 
