@@ -61,6 +61,9 @@ func (d *Decisions) countOperation(now time.Time, ops []*failure.Operation, i in
 	c.recent.total.Add(1)
 	if decided.Degraded() {
 		c.recent.withoutRedis.Add(1)
+		if !isOverload(decided.Cause) {
+			c.recent.degraded.Add(1)
+		}
 	}
 	if o.reason != 0 {
 		d.countDenial(now, c, o.full, o.reason)

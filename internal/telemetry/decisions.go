@@ -54,8 +54,12 @@ type endpointCounters struct {
 	recent                  *recentCounters
 }
 
-// recentCounters count the requests of one endpoint for a History.
-type recentCounters struct{ total, denied, failed, withoutRedis, delayed, waited atomic.Int64 }
+// recentCounters count the requests of one endpoint for a History and for totals.
+type recentCounters struct {
+	total, denied, failed, withoutRedis, delayed, waited atomic.Int64
+	// degraded is the part of withoutRedis that is the fault of Redis.
+	degraded atomic.Int64
+}
 
 // NewDecisions returns a Decisions that asks next, counts in reg and writes a sample of the denials to log.
 func NewDecisions(reg prometheus.Registerer, log zerolog.Logger, next failure.Executor) *Decisions {
@@ -68,12 +72,12 @@ func NewDecisions(reg prometheus.Registerer, log zerolog.Logger, next failure.Ex
 		limitDenials: table.add(limitDenialsTotal), nearLimit: table.add(policyNearLimitTotal),
 		refunded: table.add(policyRefundedTokensTotal), delays: policyDelaySeconds.histogramVec(reg),
 	}
-	reg.MustRegister(table)
 	latency := decisionSeconds.histogramVec(reg)
 	for _, a := range [...]failure.Answer{failure.OK, failure.OverLimit, failure.Unavailable} {
 		d.latency[a] = latency.WithLabelValues(a.String())
 	}
 	d.endpoints.Store(&map[endpointName]endpointCounters{})
+	reg.MustRegister(table, totals{d})
 	return d
 }
 

@@ -31,7 +31,21 @@ var (
 		"domain", "endpoint_id", "reason", "cause", "answer")
 	decisionSeconds = histogram("ratelimit_decision_seconds",
 		"Time to decide a request, with Redis or without.", latencyBuckets, "answer")
-	decisionsInFlight   = gauge("ratelimit_decisions_in_flight", "Requests being decided now.")
+	decisionsInFlight = gauge("ratelimit_decisions_in_flight", "Requests being decided now.")
+	checksTotal       = counter("ratelimit_checks_total",
+		"Calls decided, except those whose client had hung up. The console calls them checks.")
+	checksWithoutRedisTotal = counter("ratelimit_checks_without_redis_total",
+		"Checks that followed their fail mode, because Redis failed (redis) or the replica was overloaded (overload).",
+		"why")
+	policyAppliedTotal = counter("ratelimit_policy_applied_total",
+		"Requests that each policy applied to, with Redis or without, as the console shows them.", "domain", "endpoint_id")
+	policyDeniedTotal = counter("ratelimit_policy_denied_total",
+		"Requests of ratelimit_policy_applied_total that the policy denied, for any cause. A policy in shadow mode counts "+
+			"those that it would have denied.",
+		"domain", "endpoint_id")
+	policyDegradedTotal = counter("ratelimit_policy_degraded_total",
+		"Requests of ratelimit_policy_applied_total that followed their fail mode because Redis failed.",
+		"domain", "endpoint_id")
 	policyRequestsTotal = counter("ratelimit_policy_requests_total",
 		"Requests that each policy charged or denied while Redis decided, by result (charged, denied). A request under "+
 			"several policies counts once for each of them.",
