@@ -1,0 +1,156 @@
+package redisstore
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+)
+
+const (
+	// idKey holds a random ID, which the first replica writes. Replicas that read different IDs do not share their counts,
+	// and an ID that changes shows that the server has lost its data.
+	idKey = "rl:store-id"
+	// The ID expires when no replica renews it any more. With its long TTL, volatile-ttl evicts most buckets first.
+	idTTL, renewIDAfter = 30 * 24 * time.Hour, 24 * time.Hour
+
+	inspectEvery = 5 * time.Second
+	// retryInfoAfter spares a server that refuses INFO.
+	retryInfoAfter = time.Minute
+	inspectTimeout = 2 * time.Second
+)
+
+// Inspection tells whether a server keeps what it gets. A zero time means never.
+type Inspection struct {
+	// ID is empty in a Cluster, except for the master that has its key. It was first read at IDSince, and last at ReadAt.
+	ID      string    `json:"id,omitempty"`
+	IDSince time.Time `json:"id_since,omitzero"`
+	ReadAt  time.Time `json:"read_at,omitzero"`
+	// LostAt is when the ID was found to be gone, and EvictedAt when evicted_keys was last found to have grown.
+	LostAt    time.Time `json:"lost_at,omitzero"`
+	EvictedAt time.Time `json:"evicted_at,omitzero"`
+	// EvictedKeys counts those that this process has noticed.
+	EvictedKeys int64 `json:"evicted_keys"`
+	// NoID and NoInfo say why the ID or the evictions cannot be checked.
+	NoID   string `json:"no_id,omitempty"`
+	NoInfo string `json:"no_info,omitempty"`
+}
+
+// SettledID returns the ID if it can be compared with that of another replica, and otherwise "". After a loss of data,
+// replicas differ until each has looked again. So a new ID counts only when an old one would be out of date.
+func (i Inspection) SettledID(now time.Time) string {
+	if now.Sub(i.ReadAt) > inspectEvery+inspectTimeout || now.Sub(i.IDSince) < 2*inspectEvery {
+		return ""
+	}
+	return i.ID
+}
+
+// inspector has a connection of its own, so that no request waits for it, and no failure of it opens the breaker.
+type inspector struct {
+	store  *Store
+	client *redis.Client // nil while there is no connection
+	master *master       // that the client leads to
+
+	found     Inspection
+	renewedAt time.Time
+	infoAfter time.Time
+	evicted   *int64 // evicted_keys of this master, as last read
+}
+
+// inspect looks at the master regularly while the store is connected, until ctx ends.
+func (s *Store) inspect(ctx context.Context) {
+	in := &inspector{store: s}
+	defer in.disconnect()
+	for pause := inspectEvery / 10; redisconn.Sleep(ctx, pause); {
+		if s.Stats().Connected == 0 || !in.connect(ctx) {
+			continue
+		}
+		if in.readID(ctx) && time.Now().After(in.infoAfter) {
+			in.readInfo(ctx)
+		}
+		s.mu.Lock()
+		s.inspection = in.found
+		s.mu.Unlock()
+		pause = inspectEvery
+	}
+}
+
+func (in *inspector) connect(ctx context.Context) bool {
+	if current := in.store.master.Load(); current != in.master {
+		in.disconnect()
+		in.master, in.evicted = current, nil
+	}
+	if in.client == nil {
+		target, err := in.store.resolve(ctx)
+		if err != nil {
+			return false
+		}
+		target.Address = in.master.remote
+		in.client = redisconn.NewClient(target, inspectTimeout)
+	}
+	return true
+}
+
+func (in *inspector) disconnect() {
+	if in.client != nil {
+		_ = in.client.Close() // It only forgets the connection.
+		in.client = nil
+	}
+}
+
+// readID tells whether the server has answered, even with an error.
+func (in *inspector) readID(ctx context.Context) bool {
+	key, now, found := in.store.cfg.KeyPrefix+idKey, time.Now().UTC(), &in.found
+	id, err := in.client.Get(ctx, key).Result()
+	if (err == nil || errors.Is(err, redis.Nil)) && found.ID != "" && id != found.ID {
+		found.ID, found.LostAt = "", now
+	}
+	if errors.Is(err, redis.Nil) {
+		err = in.client.Do(ctx, "set", key, rand.Text(), "nx", "px", idTTL.Milliseconds()).Err()
+		if err == nil || errors.Is(err, redis.Nil) { // Another replica may have been faster.
+			id, err = in.client.Get(ctx, key).Result()
+		}
+	}
+	switch {
+	case in.store.sendsElsewhere(err):
+		found.ID, found.NoID = "", ""
+	case isReply(err):
+		found.NoID = fmt.Sprintf("%.200s", err)
+	case err != nil:
+		found.NoID = fmt.Sprintf("%.200s", err)
+		in.disconnect() // The next connection reads the credentials anew.
+		return false
+	default:
+		if id != found.ID {
+			found.ID, found.IDSince = id, now
+		}
+		found.ReadAt, found.NoID = now, ""
+		if now.Sub(in.renewedAt) > renewIDAfter && in.client.Set(ctx, key, id, idTTL).Err() == nil {
+			in.renewedAt = now
+		}
+	}
+	return true
+}
+
+func (in *inspector) readInfo(ctx context.Context) {
+	text, err := in.client.Info(ctx, "stats").Result()
+	fields := redisconn.ParseInfo(text)
+	if _, isThere := fields["evicted_keys"]; err == nil && !isThere {
+		err = errors.New("INFO has no evicted_keys")
+	}
+	if err != nil { // Some proxies close the connection in place of an error.
+		in.found.NoInfo, in.infoAfter = fmt.Sprintf("%.200s", err), time.Now().Add(retryInfoAfter)
+		return
+	}
+	evicted := fields.Int("evicted_keys")
+	if in.evicted != nil && evicted > *in.evicted {
+		in.found.EvictedKeys += evicted - *in.evicted
+		in.found.EvictedAt = time.Now().UTC()
+	}
+	in.evicted, in.found.NoInfo = &evicted, ""
+}
