@@ -34,7 +34,9 @@ type answer struct {
 	replicas []Replica
 	// electable counts the replicas that can become the master, and is -1 if the Sentinel does not tell its replicas.
 	electable int
-	problem   error // why a part that is not vital is missing; the account may not ask for it
+	// allReplicas includes the unannounced ones, which have replica-announced no and are not listed.
+	allReplicas, unannounced int
+	problem                  error // why a part that is not vital is missing; the account may not ask for it
 }
 
 // peer is another Sentinel that one names.
@@ -110,7 +112,7 @@ func (a *answer) readDescription(reply any) error {
 	if a.epoch, err = strconv.ParseUint(epoch, 10, 64); err != nil {
 		return errors.New("SENTINEL MASTER with a configuration epoch that is no number")
 	}
-	a.flags, a.needed = fields.Flags(), int(fields.Int("quorum"))
+	a.flags, a.needed, a.allReplicas = fields.Flags(), int(fields.Int("quorum")), int(fields.Int("num-slaves"))
 	return nil
 }
 
@@ -125,11 +127,10 @@ func (a *answer) readRest(id, sentinels, replicas, quorum any) {
 		}
 	}
 	listed := a.readList(replicas)
-	if listed == nil {
-		a.electable = -1
-	}
 	for _, fields := range listed {
-		if !isDown(fields.Flags()) && fields["slave-priority"] != "0" {
+		// A replica that cannot follow a working master has been without it for too long when that fails.
+		isCurrent := fields["master-link-status"] == "ok" || isDown(a.flags)
+		if !isDown(fields.Flags()) && fields["slave-priority"] != "0" && isCurrent {
 			a.electable++
 		}
 		address, err := joinAddress(fields["ip"], fields["port"])
@@ -141,6 +142,12 @@ func (a *answer) readRest(id, sentinels, replicas, quorum any) {
 				LinkDown: time.Duration(fields.Int("master-link-down-time")) * time.Millisecond,
 			})
 		}
+	}
+	if listed != nil {
+		a.unannounced = max(0, a.allReplicas-len(listed))
+	}
+	if listed == nil || a.electable == 0 && a.unannounced > 0 {
+		a.electable = -1
 	}
 	switch q := quorum.(type) {
 	case string:

@@ -92,6 +92,10 @@ type Stats struct {
 	// NoReplacement: the master is down, and no Sentinel reaches a replica that could take its place. Waiting does not
 	// help then. Either no replica runs, or the Sentinels know only addresses that nobody has any more.
 	NoReplacement bool `json:"no_replacement"`
+	// Promotable counts the replicas that could take the place of the master. It is nil if the Sentinels do not tell.
+	Promotable *int `json:"promotable,omitempty"`
+	// Unannounced counts the replicas that the Sentinels know, but do not list.
+	Unannounced int `json:"unannounced"`
 	// Replicas are the replicas of Master, at most 64.
 	Replicas []Replica `json:"replicas"`
 	// FailoverTook is the time that the last failover took, from the first +odown or +try-failover to the first
@@ -159,12 +163,18 @@ func (w *Watcher) Stats() Stats {
 		s.Needed = max(s.Needed, c.answer.needed)
 		s.SDown = s.SDown || slices.Contains(c.answer.flags, "s_down")
 		s.ODown = s.ODown || slices.Contains(c.answer.flags, "o_down")
-		electable = max(electable, c.answer.electable)
+		electable, s.Unannounced = max(electable, c.answer.electable), max(s.Unannounced, c.answer.unannounced)
 		if s.Master != "" && c.answer.master == s.Master {
 			agreeing[c.id()] = true
 		}
 	}
 	s.Agreeing = len(agreeing)
 	s.NoReplacement = s.SDown && electable == 0
+	if electable >= 0 {
+		s.Promotable = &electable
+	}
 	return s
 }
+
+// HasNoCandidate tells whether a failover would certainly find no replica to promote.
+func (s Stats) HasNoCandidate() bool { return s.Promotable != nil && *s.Promotable == 0 }
