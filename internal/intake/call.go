@@ -218,6 +218,9 @@ func (c *Call) isLate(now time.Time) bool { return !c.deadline.IsZero() && !now.
 func (c *Call) Done() {
 	now := time.Now()
 	c.conn.intake.backlog.end(now, c.isShed, c.isLate(now))
+	if !c.isShed {
+		c.conn.watched.offer(now, c.deadline, c.stream, &c.conn.intake.lateCalls)
+	}
 	c.conn.intake.held.Add(-c.held)
 	c.conn.held.Add(-c.held)
 	c.releaseLarge(c.large)

@@ -54,6 +54,8 @@ type connection struct {
 	large  *semaphore.Weighted
 	others atomic.Int64
 	resets resets
+
+	watched watchedCall
 }
 
 // connectionOf returns nil if the call has not come through an Intake.
@@ -87,6 +89,7 @@ type handshake struct {
 func (h handshake) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	conn, info, err := h.TransportCredentials.ServerHandshake(raw)
 	if err != nil {
+		h.intake.cfg.OnFailedHandshake(raw.RemoteAddr(), err)
 		return nil, nil, err
 	}
 	err = http2.NewFramer(conn, nil).WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: window})

@@ -17,6 +17,7 @@
 //	grace.go       lets a call be read after its client has gone
 //	backlog.go     sheds calls if there is too little CPU
 //	resets.go      finds the answers that a client has not read
+//	late.go        finds out whether answers reach their callers in time
 //	private.go     what all this needs beyond gRPC's public API, and the check of that at the start
 package intake
 
@@ -25,6 +26,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"runtime"
 	"sync/atomic"
 	"time"
@@ -61,6 +63,7 @@ var (
 	// ErrNoRoom says that a message was not read, because other calls hold the memory.
 	ErrNoRoom = errors.New("the calls in flight have used up their memory: add replicas, or raise the memory limit")
 
+	errUnexpectedTLS = errors.New("the caller uses TLS, but this port has no --grpc-cert")
 	// RESOURCE_EXHAUSTED does not make Envoy eject the host.
 	errShed = status.Error(codes.ResourceExhausted, "the service is overloaded")
 )
@@ -83,6 +86,8 @@ type Config struct {
 	ExpectsEnds func() bool
 	// OnShed is called for each call that ends without being matched to its policies. Default: nothing.
 	OnShed func(lacking Resource)
+	// OnFailedHandshake is called for each connection that ends before HTTP/2 is spoken. Default: nothing.
+	OnFailedHandshake func(from net.Addr, err error)
 	// RoundTrips tells how far away Redis is. Default: a round trip takes no time.
 	RoundTrips *RoundTrips
 }
@@ -93,6 +98,8 @@ type Intake struct {
 	held    atomic.Int64
 	large   *semaphore.Weighted
 	backlog backlog
+
+	lateCalls, lateChecks recentLateness
 }
 
 // New returns an Intake. It takes effect through ServerOptions.
@@ -103,6 +110,9 @@ func New(cfg Config) *Intake {
 	}
 	if cfg.OnShed == nil {
 		cfg.OnShed = func(Resource) {}
+	}
+	if cfg.OnFailedHandshake == nil {
+		cfg.OnFailedHandshake = func(net.Addr, error) {}
 	}
 	in := &Intake{cfg: cfg, large: semaphore.NewWeighted(largeBytes)}
 	in.backlog.roundTrips = cmp.Or(cfg.RoundTrips, new(RoundTrips))

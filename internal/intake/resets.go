@@ -26,6 +26,8 @@ const (
 	generationSize = 16384
 
 	frameHeader = 9 // bytes
+	// tlsHandshake is the first byte of a connection with TLS.
+	tlsHandshake = 0x16
 )
 
 // resets matches RST_STREAM frames with the undo functions of answered calls. Either can arrive first.
@@ -80,6 +82,8 @@ type scanningConn struct {
 	of     *connection
 	header []byte // of the next frame, as far as it is read
 	skip   int    // bytes before that
+
+	hasBegun bool
 }
 
 // scanning wraps a connection from which nothing has been read.
@@ -103,6 +107,11 @@ func (c *scanningConn) Read(b []byte) (int, error) {
 }
 
 func (c *scanningConn) scan(b []byte) {
+	if !c.hasBegun && len(b) > 0 {
+		if c.hasBegun = true; b[0] == tlsHandshake {
+			c.of.intake.cfg.OnFailedHandshake(c.RemoteAddr(), errUnexpectedTLS)
+		}
+	}
 	for len(b) > c.skip {
 		b, c.skip = b[c.skip:], 0
 		n := min(frameHeader-len(c.header), len(b))
@@ -111,7 +120,9 @@ func (c *scanningConn) scan(b []byte) {
 		}
 		length, kind := binary.BigEndian.Uint32(c.header)>>8, http2.FrameType(c.header[3])
 		if kind == http2.FrameRSTStream {
-			c.of.resets.pair(binary.BigEndian.Uint32(c.header[5:])&(1<<31-1), nil)
+			stream := binary.BigEndian.Uint32(c.header[5:]) & (1<<31 - 1)
+			c.of.resets.pair(stream, nil)
+			c.of.watched.noteReset(stream)
 		}
 		c.header, c.skip = c.header[:0], int(length)
 	}
