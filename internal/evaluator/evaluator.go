@@ -55,6 +55,8 @@ type Evaluation struct {
 	// HasDerived is true if the caller has sent the descriptor of a policy with match or per, instead of describing the
 	// request. An edit of match does not reach such a caller.
 	HasDerived bool
+	// SentKeys has the keys of the policies that count the request.
+	SentKeys []SentKey
 	// NeedsRepeat is true if the proxy should send this call again, so that it reaches a replica that has Redis.
 	NeedsRepeat bool
 
@@ -98,6 +100,7 @@ func (e *Evaluation) Reset() {
 	e.HasDerived, e.derived, e.receipt = false, emptied(e.derived), receipt.Receipt{Lines: emptied(e.receipt.Lines)}
 	e.resolver, e.subjects = resolver{}, emptied(e.subjects)
 	e.values, e.isEnd, e.settled = emptied(e.values), false, emptied(e.settled)
+	e.SentKeys = emptied(e.SentKeys)
 	e.transactions.reset()
 	e.plan.reset()
 	e.governing, e.NeedsRepeat, e.hasReceipt = nil, false, false

@@ -102,6 +102,9 @@ func (e *Evaluation) addMatch(domain *policy.Domain, m *match.Match) error {
 		if lacksKey && e.Request.IsPreflight() {
 			continue
 		}
+		if i == 0 && duty == count {
+			e.noteKeys(m.Spec)
+		}
 		if e.explains {
 			e.described = append(e.described, slices.Clone(e.derived))
 		}

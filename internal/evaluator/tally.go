@@ -3,6 +3,7 @@ package evaluator
 import (
 	"slices"
 
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
@@ -18,6 +19,19 @@ func (e *Evaluation) BeginsRequest() bool {
 		return !e.isEnd || slices.ContainsFunc(e.transactions.all, func(tx *transaction) bool {
 			return tx.request.isSet() && !tx.request.hasEnded && !tx.report.isSet() && !tx.release.isSet()
 		})
+	}
+}
+
+// SentKey tells whether a request has a key of per.
+type SentKey struct {
+	Key       *match.Key
+	IsMissing bool
+}
+
+// noteKeys adds the keys of the descriptor that was just derived from s.
+func (e *Evaluation) noteKeys(s *match.Spec) {
+	for i := range s.Keys {
+		e.SentKeys = append(e.SentKeys, SentKey{Key: &s.Keys[i], IsMissing: e.derived[1+i].Value == ""})
 	}
 }
 

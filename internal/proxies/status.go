@@ -100,6 +100,10 @@ type Status struct {
 	Incomplete bool `json:"incomplete,omitempty"`
 	// Unused has the domains that nothing uses, although there are proxies.
 	Unused []Unused `json:"unused_domains,omitempty"`
+	// Gone has the domains whose proxies have all stopped their health checks and their calls.
+	Gone []string `json:"domains_without_proxies,omitempty"`
+	// Undescribed has the domains with policies with match or per, whose callers have only sent descriptors.
+	Undescribed []string `json:"undescribed_domains,omitempty"`
 	// Counts has the states that the proxies of each configured domain can have, and of policy.OtherDomain.
 	Counts map[Count]int `json:"-"`
 }
@@ -223,6 +227,7 @@ func (t *Tracker) Status() Status {
 	}
 	status := s.status()
 	status.Unused = t.unused(s)
+	status.Gone, status.Undescribed = s.unserved()
 	return status
 }
 

@@ -153,7 +153,9 @@ func (t *Tracker) record(c check, text string) {
 // Called records a decided call, whose domain is nil if it is not configured. The call of a current proxy takes no lock
 // and allocates nothing.
 func (t *Tracker) Called(address netip.Addr, domain *policy.Domain, e *evaluator.Evaluation) {
-	t.Used(domain)
+	if u := t.decided(domain, e); u != nil {
+		setOnce(&u.isCalledByProxy)
+	}
 	sent := clip(e.Request.Generated)
 	if sent == "" && len(e.Unsent) == 0 && !e.HasDerived && !e.Request.IsPlain() {
 		return

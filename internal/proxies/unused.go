@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -33,6 +34,14 @@ type use struct {
 	grace  time.Duration
 	// since is when the domain was first found unused while there were proxies. Tracker.judging protects it.
 	since time.Time
+
+	// isDescribed is set by the first call that describes a request, and hasDescriptors by the first that does not.
+	isDescribed, hasDescriptors atomic.Bool
+	// isCalledByProxy is set by each RLS call that describes a request, and cleared while health checks arrive.
+	isCalledByProxy atomic.Bool
+	// Tracker.judging protects these.
+	hadChecks        bool
+	undescribedSince time.Time
 }
 
 // useOf returns the use of a domain for the view that follows v.
@@ -55,6 +64,28 @@ func (t *Tracker) Used(d *policy.Domain) {
 	if u := t.view.Load().uses[d.Name()]; u != nil {
 		setOnce(&u.isUsed)
 	}
+}
+
+// Decided is Used for a call of RLS or of the HTTP API.
+func (t *Tracker) Decided(d *policy.Domain, e *evaluator.Evaluation) { t.decided(d, e) }
+
+// decided returns the use of the domain if the call has described a request, and otherwise nil.
+func (t *Tracker) decided(d *policy.Domain, e *evaluator.Evaluation) *use {
+	if d == nil {
+		return nil
+	}
+	u := t.view.Load().uses[d.Name()]
+	if u == nil {
+		return nil
+	}
+	if setOnce(&u.isUsed); e.Request.Stage != "" || e.HasDerived {
+		setOnce(&u.isDescribed)
+		return u
+	}
+	if !u.hasDescriptors.Load() && e.BeginsRequest() {
+		u.hasDescriptors.Store(true)
+	}
+	return nil
 }
 
 // setOnce sets a flag without writing to memory that all calls read.
@@ -90,4 +121,28 @@ func (t *Tracker) unused(s *survey) (all []Unused) {
 		}
 	}
 	return all
+}
+
+// unserved returns the domains whose proxies have all gone, and those whose callers have never described a request,
+// although policies need that. The caller holds Tracker.judging.
+func (s *survey) unserved() (gone, undescribed []string) {
+	isChecked := map[string]bool{}
+	for h := range s.names {
+		isChecked[h.domain] = true
+	}
+	for _, name := range s.set.Domains() {
+		switch u := s.uses[name]; {
+		case isChecked[name]:
+			u.hadChecks = true
+			u.isCalledByProxy.Store(false)
+		case u.hadChecks && !u.isCalledByProxy.Load():
+			gone = append(gone, name)
+		case u.hadChecks, u.isDescribed.Load(), !u.hasDescriptors.Load(), len(Matched(s.set.Domain(name))) == 0:
+		case u.undescribedSince.IsZero():
+			u.undescribedSince = s.now
+		case s.now.Sub(u.undescribedSince) >= graceAfterReload:
+			undescribed = append(undescribed, name)
+		}
+	}
+	return gone, undescribed
 }
