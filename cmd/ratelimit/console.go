@@ -10,11 +10,16 @@ import (
 	"net"
 	"net/http"
 	"os/signal"
+	"sync"
 	"syscall"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/honestlimit/ratelimit/internal/console"
 	"github.com/honestlimit/ratelimit/internal/server"
+	"github.com/honestlimit/ratelimit/internal/summary"
+	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/internal/usage"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -28,6 +33,7 @@ type consoleCmd struct {
 
 	Listen    string   `default:"127.0.0.1:9091" placeholder:"ADDRESS" help:"Address of the pages, which have no login (${default})."`
 	AdminName []string `placeholder:"HOST" help:"Public DNS name under which the pages are reached. May be repeated."`
+	Metrics   string   `placeholder:"ADDRESS" help:"Address for Prometheus. It has only /metrics, with the problems that no single replica can see."`
 	Policies  []string `sep:"none" placeholder:"PATH" help:"Policy file or directory that the replicas run with, for look-ups and names. Repeatable."`
 	Names     string   `placeholder:"FILE" help:"Clients to show by name, one per line, or by a label after a tab. Needs --policies."`
 	redisFlags
@@ -81,7 +87,34 @@ func (c *consoleCmd) Run(s *streams, env environment) error {
 		cfg.Keyspace = redis.Keyspace()
 		cfg.Usage = &usage.Reader{Store: store, Timeout: time.Second, Throttle: usage.NewThrottle(maxLookups)}
 	}
+	stopReports, err := c.reportProblems(ctx, cfg.Read)
+	if err != nil {
+		return err
+	}
+	defer stopReports()
 	return c.serve(ctx, s, console.New(cfg))
+}
+
+// reportProblems gives the log and Prometheus the problems of the first page, until stop is called.
+func (c *consoleCmd) reportProblems(
+	ctx context.Context, read func(context.Context, summary.Query) *summary.Service,
+) (stop func(), err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	find := func() []summary.Problem { return read(ctx, summary.Query{}).Problems }
+	var workers sync.WaitGroup
+	if c.Metrics != "" {
+		l, err := new(net.ListenConfig).Listen(ctx, "tcp", c.Metrics)
+		if err != nil {
+			cancel()
+			return nil, fmt.Errorf("--metrics: %w", err)
+		}
+		mux := http.NewServeMux()
+		mux.Handle("GET /metrics", telemetry.ConsoleMetrics(find))
+		workers.Go(func() { _ = serveHTTP(ctx, l, mux) }) // Prometheus notices if that fails.
+	}
+	out := telemetry.NewLogWriter(separateStderr())
+	workers.Go(func() { telemetry.LogProblems(ctx, telemetry.NewLogger(out, "auto", zerolog.InfoLevel), find) })
+	return func() { cancel(); workers.Wait(); out.Close(time.Second) }, nil
 }
 
 func (c *consoleCmd) serve(ctx context.Context, s *streams, pages http.Handler) error {
@@ -94,24 +127,33 @@ func (c *consoleCmd) serve(ctx context.Context, s *streams, pages http.Handler) 
 	}
 	fmt.Fprintf(s.out, "The console is at http://%s/\n", l.Addr())
 	names := append(c.AdminName, c.Listen)
+	err = serveHTTP(ctx, l, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.URL.Path == "/healthz":
+			fmt.Fprintln(w, "alive")
+		case console.IsOwnName(r.Host, names):
+			pages.ServeHTTP(w, r)
+		default:
+			http.Error(w, "Unknown host name. Use the IP address of the console, or start it with --admin-name.",
+				http.StatusMisdirectedRequest)
+		}
+	}))
+	if err != nil {
+		return fmt.Errorf("--listen: %w", err)
+	}
+	return nil
+}
+
+// serveHTTP returns nil when ctx ends.
+func serveHTTP(ctx context.Context, l net.Listener, handler http.Handler) error {
 	web := &http.Server{
-		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			switch {
-			case r.URL.Path == "/healthz":
-				fmt.Fprintln(w, "alive")
-			case console.IsOwnName(r.Host, names):
-				pages.ServeHTTP(w, r)
-			default:
-				http.Error(w, "Unknown host name. Use the IP address of the console, or start it with --admin-name.",
-					http.StatusMisdirectedRequest)
-			}
-		}),
+		Handler:     handler,
 		ReadTimeout: 10 * time.Second, WriteTimeout: 30 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 16 << 10,
 		ErrorLog: log.New(io.Discard, "", 0), // It would name the addresses of visitors.
 	}
 	defer context.AfterFunc(ctx, func() { web.Close() })()
 	if err := web.Serve(l); !errors.Is(err, http.ErrServerClosed) {
-		return fmt.Errorf("--listen: %w", err)
+		return err
 	}
 	return nil
 }

@@ -154,7 +154,7 @@ func (c *serveCmd) config(redis server.Deployment, logger zerolog.Logger, out *t
 		Shadow: c.Shadow, DenyOverLimit: c.Deny == "over_limit", Compare: c.Compare, DropIn: c.peer,
 		Store: server.StoreConfig{
 			Redis: redis, Connections: c.RedisConnections, Budget: c.Budget, NoCache: !c.BucketCache,
-			BucketBytes: bucketBytes(),
+			BucketBytes: bucketBytes(), Inspect: true,
 			Breaker: failure.BreakerConfig{
 				Failures: c.BreakerFailures, Quarantine: c.BreakerQuarantine,
 				EarlyEnd: c.BreakerEarlyEndAfter, NoEarlyEnd: !c.BreakerEarlyEnd,

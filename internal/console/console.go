@@ -81,6 +81,7 @@ func New(cfg Config) http.Handler {
 	for i, show := range [len(Routes)]http.HandlerFunc{h.showOverview, h.showPolicy, h.showLookup, h.showLookup} {
 		mux.HandleFunc(Routes[i], show)
 	}
+	mux.HandleFunc("GET /state", h.showProblems) // The admin port has its own, with more fields.
 	return http.NewCrossOriginProtection().Handler(mux)
 }
 

@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"net/http"
@@ -28,6 +29,8 @@ type overview struct {
 	Causes  []summary.Denial
 	// IsWithoutRedis is true while policies follow their fail mode.
 	IsWithoutRedis bool
+	// IsInDoubt is true unless the limits hold in spite of the problems.
+	IsInDoubt bool
 }
 
 // table has the policies of a domain, of which More are left out.
@@ -56,6 +59,7 @@ func (h *handler) showOverview(w http.ResponseWriter, r *http.Request) {
 			o.Title += fmt.Sprintf(", on %d of %d replicas", some, len(o.Members))
 		}
 	}
+	o.IsInDoubt = slices.ContainsFunc(o.Problems, summary.Problem.CastsDoubt)
 	o.Requests = summary.Sum(o.Trend.Requests, summary.MinuteSteps)
 	o.Denied = summary.Sum(o.Trend.Denied, summary.MinuteSteps)
 	o.Slowest, o.Plot = slowest(o.Latency), newPlot(o.Trend, o.Steps, o.Now)
@@ -68,6 +72,14 @@ func (h *handler) showOverview(w http.ResponseWriter, r *http.Request) {
 	}
 	o.Clients = h.clients(o.Top, top.Denied)
 	render(w, http.StatusOK, "overview.gohtml", o.Nonce, o)
+}
+
+// showProblems answers with the lists of the overview, for scripts.
+func (h *handler) showProblems(w http.ResponseWriter, r *http.Request) {
+	s, none := h.Read(r.Context(), summary.Query{}), []summary.Problem{}
+	w.Header().Set("Content-Type", "application/json")
+	lists := map[string][]summary.Problem{"problems": append(none, s.Problems...), "notices": append(none, s.Notices...)}
+	_ = json.NewEncoder(w).Encode(lists) // A client that has hung up needs no answer.
 }
 
 // byAttention puts the largest share denied first, then the busiest, and shadow policies last.

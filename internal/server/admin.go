@@ -96,6 +96,7 @@ type statePage struct {
 	InFlight  int                   `json:"decisions_in_flight"`
 	Requests  rls.Stats             `json:"requests"`
 	Proxies   proxies.Status        `json:"proxies"`
+	Callers   callers               `json:"callers"`
 	Late      failure.LateStats     `json:"late_charges"`
 	Quotas    rlqs.Stats            `json:"quotas"`
 	Redis     *redisstore.Stats     `json:"redis,omitempty"`
@@ -105,6 +106,7 @@ type statePage struct {
 	Memory    *memstore.Stats       `json:"memory,omitempty"`
 
 	Uncharged []telemetry.UnchargedBudget         `json:"uncharged_budgets"`
+	Keys      []telemetry.MissingKey              `json:"missing_keys"`
 	Evictions []telemetry.Eviction                `json:"evictions"`
 	Overrides map[string]telemetry.OverrideCounts `json:"overrides"` // by domain
 	Teams     []telemetry.Team                    `json:"teams"`
@@ -116,6 +118,7 @@ func (s *Server) statePage(recent telemetry.Recent) statePage {
 	page := statePage{
 		Serving: s.ready.Load(), Store: s.store.Name, InFlight: s.guard.InFlight(), Requests: s.server.Stats(),
 		Late: s.guard.Late(), Quotas: s.quotas.Stats(), Proxies: s.proxies.Status(), Uncharged: s.budgets.Uncharged(),
+		Callers: s.callers(), Keys: s.keys.Missing(),
 	}
 	s.store.state(&page)
 	counting := s.shedding.Judge(telemetry.Enforced(page.Servers(), recent))
@@ -134,7 +137,8 @@ func (s *Server) statePage(recent telemetry.Recent) statePage {
 	page.Overrides, page.Denials = s.overrides.Counts(), s.denials.List()
 	page.Warnings = *cmp.Or(s.warnings.Load(), &[]string{})
 	page.Limits = page.Limits.ConsideringFailModes(s.Current())
-	s.findProblems(&page, counting.ConsideringFailModes(s.Current()))
+	s.findProblems(&page, counting.ConsideringFailModes(s.Current()), recent)
+	page.Limits = page.Limits.ConsideringProblems(page.Problems)
 	return page
 }
 

@@ -94,6 +94,8 @@ type StoreConfig struct {
 	BucketBytes int64
 	// NoCache sends every request to Redis. Default: hot keys are decided from the bucket cache.
 	NoCache bool
+	// Inspect checks regularly whether Redis keeps what it gets. Commands that only visit a Redis leave it off.
+	Inspect bool
 	// Breaker configures the circuit breaker, with the defaults of its type. The store sets Budget and OnTransition.
 	Breaker failure.BreakerConfig
 }

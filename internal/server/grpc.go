@@ -3,10 +3,7 @@ package server
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"fmt"
-	"os"
-	"sync"
 	"time"
 
 	rlqsv3 "github.com/envoyproxy/go-control-plane/envoy/service/rate_limit_quota/v3"
@@ -91,20 +88,23 @@ func (s *Server) newGRPC() error {
 		return err
 	}
 	s.shedding = telemetry.NewShedding(s.registry, s.log)
-	calls := intake.New(intake.Config{
+	s.handshakes = telemetry.NewHandshakes(s.registry)
+	s.calls = intake.New(intake.Config{
 		MaxBytes: s.cfg.CallBytes, ExpectsEnds: s.expectsEnds.Load, OnShed: s.shedding.Count, RoundTrips: s.roundTrips,
+		OnFailedHandshake: s.handshakes.Failed,
 	})
-	options := append(GRPCOptions(calls, config),
+	options := append(GRPCOptions(s.calls, config),
 		grpc.ChainUnaryInterceptor(append(interceptors, recovery.Unary)...),
 		grpc.ChainStreamInterceptor(recovery.Stream, endWith(draining)),
 	)
 	s.grpc, s.health = grpc.NewServer(options...), health.NewServer()
 	rls.Register(s.grpc, s.server)
 	rlqsv3.RegisterRateLimitQuotaServiceServer(s.grpc, s.quotas)
-	grpc_health_v1.RegisterHealthServer(s.grpc, &proxyHealth{
-		HealthServer: s.health, server: s, isOverloaded: calls.IsOverloaded,
+	s.checks = &proxyHealth{
+		HealthServer: s.health, server: s, isOverloaded: s.calls.IsOverloaded,
 		degraded: telemetry.NewDegradedChecks(s.registry),
-	})
+	}
+	grpc_health_v1.RegisterHealthServer(s.grpc, s.checks)
 	reflection.Register(s.grpc)
 	s.setReady(false)
 	return nil
@@ -145,89 +145,3 @@ type boundedStream struct {
 }
 
 func (b boundedStream) Context() context.Context { return b.ctx }
-
-// tlsConfig returns the TLS settings of a port that speaks this ALPN protocol, or nil for plain text.
-func (s *Server) tlsConfig(protocol string) (*tls.Config, error) {
-	if s.cfg.GRPCCert == "" {
-		return nil, nil
-	}
-	certs := &certificates{cfg: &s.cfg, protocol: protocol}
-	if err := certs.load(); err != nil {
-		return nil, err
-	}
-	return &tls.Config{
-		MinVersion: tls.VersionTLS12, NextProtos: []string{protocol},
-		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
-			config, err := certs.current()
-			if err != nil {
-				s.log.Error().Err(err).Msg("new certificates cannot be used, the old ones stay")
-			}
-			return config, nil
-		},
-	}, nil
-}
-
-// certificates are the files of --grpc-cert, --grpc-key and --grpc-client-ca. They are read again when one has changed.
-type certificates struct {
-	cfg      *Config
-	protocol string
-
-	mu       sync.Mutex
-	modified [3]time.Time
-	config   *tls.Config
-}
-
-// current returns the newest certificates that can be used. It returns an error, too, if newer ones cannot, once for
-// each change of the files.
-func (c *certificates) current() (*tls.Config, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.modified == c.lastModified() {
-		return c.config, nil
-	}
-	err := c.load()
-	return c.config, err
-}
-
-// lastModified returns when each file changed; the zero time for one that is not there.
-func (c *certificates) lastModified() (times [3]time.Time) {
-	for i, path := range [...]string{c.cfg.GRPCCert, c.cfg.GRPCKey, c.cfg.GRPCClientCA} {
-		if info, err := os.Stat(path); err == nil {
-			times[i] = info.ModTime()
-		}
-	}
-	return times
-}
-
-func (c *certificates) load() error {
-	c.modified = c.lastModified()
-	pair, err := tls.LoadX509KeyPair(c.cfg.GRPCCert, c.cfg.GRPCKey)
-	if err != nil {
-		return fmt.Errorf("--grpc-cert, --grpc-key: %w", err)
-	}
-	// Envoy uses TLS 1.2 for its upstreams unless it is told otherwise.
-	config := &tls.Config{
-		MinVersion: tls.VersionTLS12, NextProtos: []string{c.protocol}, Certificates: []tls.Certificate{pair},
-	}
-	if c.cfg.GRPCClientCA != "" {
-		if config.ClientCAs, err = ReadAuthorities("--grpc-client-ca", c.cfg.GRPCClientCA); err != nil {
-			return err
-		}
-		config.ClientAuth = tls.RequireAndVerifyClientCert
-	}
-	c.config = config
-	return nil
-}
-
-// ReadAuthorities reads a file of certificates. The flag is for the error.
-func ReadAuthorities(flag, path string) (*x509.CertPool, error) {
-	pem, err := os.ReadFile(path)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", flag, err)
-	}
-	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("%s: %s holds no PEM certificate", flag, path)
-	}
-	return pool, nil
-}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/honestlimit/ratelimit/internal/intake"
 	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
 )
@@ -26,6 +28,8 @@ type proxyHealth struct {
 	degraded     telemetry.DegradedChecks
 	latencies    proxies.Latencies
 	reach        atomic.Pointer[reach]
+	// last is when Envoy has last checked this replica, and lastSlow when it was last told that this one is slow.
+	last, lastSlow atomic.Pointer[time.Time]
 }
 
 // reach is whether the store could decide at some time.
@@ -40,6 +44,10 @@ func (h *proxyHealth) Check(
 ) (*grpc_health_v1.HealthCheckResponse, error) {
 	h.server.proxies.Checked(peerAddress(ctx), metadata.ValueFromIncomingContext(ctx, proxies.NameHeader),
 		metadata.ValueFromIncomingContext(ctx, proxies.ManifestHeader))
+	if strings.HasPrefix(firstValue(ctx, "user-agent"), "Envoy/") { // The probes of Kubernetes are no callers.
+		h.last.Store(new(time.Now().UTC()))
+		intake.WatchCheck(ctx)
+	}
 	out, err := h.HealthServer.Check(ctx, in)
 	if err != nil || firstValue(ctx, proxies.DegradedHeader) == "" {
 		return out, err
@@ -54,6 +62,7 @@ func (h *proxyHealth) Check(
 		reason = telemetry.NoRedis
 	case h.isSlow(ctx, now):
 		reason = telemetry.Slow
+		h.lastSlow.Store(new(now.UTC()))
 	default:
 		return out, nil
 	}

@@ -31,7 +31,7 @@ func (s *Server) newAPI() error {
 		Evaluator: evaluator.Evaluator{
 			Executor: s.guard, Unmatched: s.server.CountUnmatched, Shadow: s.cfg.Shadow, ShowShadow: s.cfg.DropIn != nil,
 			Observe: func(_ context.Context, d *policy.Domain, e *evaluator.Evaluation) {
-				s.proxies.Used(d)
+				s.proxies.Decided(d, e)
 				s.count(d, e)
 			},
 		},

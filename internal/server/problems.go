@@ -2,6 +2,7 @@ package server
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/chart"
 	"github.com/honestlimit/ratelimit/internal/proxies"
+	"github.com/honestlimit/ratelimit/internal/redis/sentinel"
 	"github.com/honestlimit/ratelimit/internal/summary"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/pkg/failure"
@@ -42,8 +44,15 @@ func (f *findings) addListed(p summary.Problem) {
 	}
 }
 
+// reportProblems gives Prometheus and the log the same problems as the pages and /state.
+func (s *Server) reportProblems() {
+	find := func() []summary.Problem { return s.statePage(s.history.Recent()).Problems }
+	telemetry.WatchProblems(s.registry, summary.ReplicaKinds, find)
+	s.background = append(s.background, func(ctx context.Context) { telemetry.LogProblems(ctx, s.log, find) })
+}
+
 // findProblems fills the problems and notices of a page whose other fields are set. Counting judges only the store.
-func (s *Server) findProblems(page *statePage, counting telemetry.Enforcement) {
+func (s *Server) findProblems(page *statePage, counting telemetry.Enforcement, recent telemetry.Recent) {
 	f := findings{problems: []summary.Problem{}, notices: []summary.Problem{}}
 	switch {
 	case s.Current() == nil:
@@ -53,13 +62,18 @@ func (s *Server) findProblems(page *statePage, counting telemetry.Enforcement) {
 		})
 	case s.cfg.Shadow:
 		f.add(summary.Problem{
-			Kind: "shadow_mode", Severity: summary.Failure, Title: page.Limits.Text, Why: page.Limits.Why,
+			Kind: "shadow_mode", Severity: summary.Warning, Title: page.Limits.Text, Why: page.Limits.Why,
 			Remedy: "Start it without that flag when the shadow denials are as you want them.",
 		})
 	}
 	f.addStore(page, counting)
 	f.addFiles(s.policies.Status(), page, s.rejectedSince.Load())
+	f.addCallers(page, recent)
 	f.addProxies(page.Proxies)
+	f.addDomains(page)
+	f.addMissingKeys(page.Keys)
+	f.addUndecided(page, recent, s.Current())
+	f.addInspections(page)
 	f.addLosses(page)
 	f.addNotices(page)
 	summary.SortProblems(f.problems)
@@ -68,12 +82,7 @@ func (s *Server) findProblems(page *statePage, counting telemetry.Enforcement) {
 
 func (f *findings) addStore(page *statePage, counting telemetry.Enforcement) {
 	if counting.Enforced == "yes" {
-		if s := page.Sentinels; s != nil && (!s.Quorum.OK || s.NoReplacement) {
-			f.add(summary.Problem{
-				Kind: "no_failover", Severity: summary.Warning, Title: "Redis cannot fail over", Why: s.Quorum.Text,
-				Remedy: storeRemedy(page), Page: "operate/sentinel.md",
-			})
-		}
+		f.addFailover(page)
 		return
 	}
 	p := summary.Problem{
@@ -86,6 +95,9 @@ func (f *findings) addStore(page *statePage, counting telemetry.Enforcement) {
 	switch {
 	case counting.IsOverload():
 		p.Kind, p.Remedy = "overload", "Redis itself works. Add replicas or CPU."
+		if counting.DeniesOnlyLargeCalls {
+			p.Severity, p.Remedy = summary.Warning, "If those calls are wanted, add replicas or memory."
+		}
 	case counting.Cause == failure.CauseWrongType:
 		p.Remedy, p.Page = "Redis itself works. Delete that key.", p.Page+"#if-redis-itself-works"
 	default:
@@ -98,6 +110,24 @@ func (f *findings) addStore(page *statePage, counting telemetry.Enforcement) {
 	}
 	f.add(p)
 }
+
+func (f *findings) addFailover(page *statePage) {
+	s := page.Sentinels
+	if s == nil || canFailOver(s) {
+		return
+	}
+	p := summary.Problem{
+		Kind: "no_failover", Severity: summary.Warning, Title: "Redis cannot fail over", Why: s.Quorum.Text,
+		Remedy: storeRemedy(page), Page: "operate/sentinel.md",
+	}
+	if s.Quorum.OK && !s.NoReplacement {
+		p.Why = "No Redis replica is up, connected to the master, and has a replica-priority above 0."
+		p.Remedy = "Start a Redis replica, or correct its settings."
+	}
+	f.add(p)
+}
+
+func canFailOver(s *sentinel.Stats) bool { return s.Quorum.OK && !s.HasNoCandidate() }
 
 func storeRemedy(page *statePage) string {
 	switch s := page.Sentinels; {
@@ -165,7 +195,7 @@ func (f *findings) addProxies(status proxies.Status) {
 	f.addListed(lacking)
 	f.addListed(older)
 	unused := summary.Problem{
-		Kind: "unused_domains", Severity: summary.Notice, Title: "some domains are used by no proxy",
+		Kind: "unused_domains", Severity: summary.Warning, Title: "some domains are used by no proxy",
 		Why: "Their policies have limited nothing yet.", Page: page + "#domains-without-a-proxy",
 		Remedy: "Correct the name of the domain, or run ratelimit generate for it and apply the output.",
 	}
@@ -207,7 +237,7 @@ func (f *findings) addLosses(page *statePage) {
 	}
 	f.addListed(evictions)
 	budgets := summary.Problem{
-		Kind: "uncharged_budgets", Severity: summary.Failure, Title: "some token budgets are not charged",
+		Kind: "uncharged_budgets", Severity: summary.Warning, Title: "some token budgets are not charged",
 		Remedy: "Check that responses have this number, and that cost spells its name correctly.",
 		Page:   "guides/llm-budgets.md",
 	}
@@ -233,16 +263,6 @@ func (f *findings) addNotices(page *statePage) {
 		Kind: "warnings", Severity: summary.Notice, Title: "the active policy files have warnings", Details: page.Warnings,
 		Why: "These parts have no effect, or may not do what they seem to.",
 	})
-	unmatched := summary.Problem{
-		Kind: "unmatched", Severity: summary.Notice, Title: "some descriptors match no policy",
-		Why: "Their requests are not limited. Often a key is misspelt.",
-	}
-	for _, u := range page.Requests.LastUnmatched {
-		if time.Since(u.Last) < time.Duration(summary.TrendSteps)*summary.Step {
-			unmatched.Details = append(unmatched.Details, u.Domain+": "+strings.Join(u.Keys, ", "))
-		}
-	}
-	f.addListed(unmatched)
 	if page.Proxies.Incomplete {
 		f.add(summary.Problem{
 			Kind: "untracked_proxies", Severity: summary.Notice, Title: "there are too many proxies to track",

@@ -35,6 +35,7 @@ func (s *Server) observe(ctx context.Context, domain *policy.Domain, e *evaluato
 // count counts a call of RLS or of the HTTP API.
 func (s *Server) count(domain *policy.Domain, e *evaluator.Evaluation) {
 	s.budgets.Count(e.Ends)
+	s.keys.Count(e.SentKeys)
 	s.requests.Count(domain, e)
 	s.denials.Count(domain, &e.Verdict)
 }

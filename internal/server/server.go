@@ -4,10 +4,12 @@
 //	server.go    connects the parts; starts and stops them
 //	store.go     where buckets are kept
 //	grpc.go      the port for Envoy
+//	tls.go       the certificates of that port
 //	health.go    when a health check gets the answer "degraded"
 //	proxies.go   what health checks and calls tell of the proxies
 //	admin.go     the port for operators
 //	problems.go  what needs a person, for that port
+//	evidence.go  the problems that show only as missing evidence
 //	summary.go   the state and the traffic, for the pages of the console
 //	httpapi.go   the optional port for applications
 //	pprof.go     the optional port for profiles
@@ -78,7 +80,13 @@ type Server struct {
 	requests   *telemetry.Requests
 	evictions  *telemetry.Evictions
 	shedding   *telemetry.Shedding
+	keys       telemetry.Keys
 	background []func(context.Context) // what runs until the service stops
+
+	calls        *intake.Intake
+	checks       *proxyHealth
+	handshakes   *telemetry.Handshakes
+	certificates *certificates // nil without TLS
 
 	grpc   *grpc.Server
 	health *health.Server
@@ -155,6 +163,7 @@ func New(cfg Config) (*Server, error) {
 	})
 	telemetry.WatchQuotas(s.registry, s.quotas.Stats)
 	s.background = append(s.background, s.quotas.Run)
+	s.reportProblems()
 	s.newAdmin()
 	if err := s.newAPI(); err != nil {
 		return nil, err
@@ -236,6 +245,7 @@ func (s *Server) loadPolicies(parts []configurable) error {
 			s.store.memory.Configure(endpoints)
 		}
 		s.budgets.Configure(set)
+		s.keys.Configure(set)
 		s.expectsEnds.Store(evaluator.ExpectsEnds(set))
 	}
 	reloaded := func(now policy.Status) {

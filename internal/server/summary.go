@@ -153,6 +153,7 @@ func describeStore(page *statePage) summary.Store {
 			down++
 		}
 		store.Servers = append(store.Servers, server)
+		store.ID = cmp.Or(store.ID, shard.Store.Inspection.SettledID(time.Now()))
 	}
 	switch s := page.Sentinels; {
 	case len(store.Servers) == 0:
@@ -161,9 +162,9 @@ func describeStore(page *statePage) summary.Store {
 		store.State, store.Severity = "Unavailable", summary.Failure
 	case down > 0:
 		store.State, store.Severity = fmt.Sprintf("%d of %d masters down", down, len(store.Servers)), summary.Failure
-	case s != nil && (!s.Quorum.OK || s.NoReplacement):
+	case s != nil && !canFailOver(s):
 		store.State, store.Severity = "Cannot fail over", summary.Warning
-	case s != nil:
+	case s != nil && s.Promotable != nil:
 		store.State = "Can fail over"
 	}
 	if c := page.Cluster; c != nil {

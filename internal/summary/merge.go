@@ -44,6 +44,7 @@ func Merge(answers []Answer[*Summary]) *Service {
 	s := &Service{Summary: Summary{Latency: map[int64]int64{}}}
 	var silent, old []string
 	var counted []*Summary
+	answers = excuseIdleReplicas(answers)
 	for _, a := range answers {
 		m := Member{Name: a.Port.Name, State: "Silent", Severity: Warning}
 		switch {
@@ -76,6 +77,24 @@ func Merge(answers []Answer[*Summary]) *Service {
 		SortProblems(*list)
 	}
 	return s
+}
+
+// excuseIdleReplicas drops the problem NoCallers, unless all replicas that answer have it.
+func excuseIdleReplicas(answers []Answer[*Summary]) []Answer[*Summary] {
+	isIdle := func(p Problem) bool { return p.Kind == NoCallers }
+	if !slices.ContainsFunc(answers, func(a Answer[*Summary]) bool {
+		return a.Err == nil && !slices.ContainsFunc(a.Value.Problems, isIdle)
+	}) {
+		return answers
+	}
+	answers = slices.Clone(answers)
+	for i, a := range answers {
+		if a.Err == nil {
+			answers[i].Value = new(*a.Value)
+			answers[i].Value.Problems = slices.DeleteFunc(slices.Clone(a.Value.Problems), isIdle)
+		}
+	}
+	return answers
 }
 
 // SortProblems puts the worst first, and keeps the order of the others.
@@ -116,6 +135,9 @@ func (s *Service) addProblems(from *Summary, name string) {
 				i, all = len(all), append(all, p)
 			}
 			known := &all[i]
+			if p.Severity.rank() > known.Severity.rank() {
+				known.Severity, known.Title, known.Why, known.Remedy = p.Severity, p.Title, p.Why, p.Remedy
+			}
 			known.Replicas = append(known.Replicas, name)
 			if !p.Since.IsZero() && p.Since.Before(known.Since) {
 				known.Since = p.Since
@@ -254,6 +276,10 @@ func (s *Service) addDisagreements(counted []*Summary, silent, old []string) {
 		Remedy: "Check that the same files have reached every replica.",
 	})
 	stores := differences(counted, func(r *Summary) string { return cmp.Or(r.Store.Keyspace, "no Redis") })
+	if stores == nil {
+		identified := slices.DeleteFunc(slices.Clone(counted), func(r *Summary) bool { return r.Store.ID == "" })
+		stores = differences(identified, func(r *Summary) string { return fmt.Sprintf("the Redis with the ID %.8s", r.Store.ID) })
+	}
 	add(stores != nil, Problem{
 		Kind: "other_stores", Severity: Failure, Title: "the replicas do not share their counts", Details: stores,
 		Why: "A client gets its limit more than once.", Remedy: "Give them the same --redis and --redis-key-prefix.",

@@ -1,6 +1,7 @@
 // Package summary is what a replica tells about itself for the pages of the console, and the sum of several replicas.
 //
 //	summary.go  the JSON of /summary on the admin port
+//	kinds.go    the kinds of problems
 //	merge.go    adds up replicas, and finds where they disagree
 //	fetch.go    reads the admin ports of replicas
 package summary
@@ -64,7 +65,7 @@ type Replica struct {
 // Severity says how bad a problem is.
 type Severity string
 
-// The severities. With a Failure, some limit does not hold as it is written. With a Warning, all still do.
+// The severities. A Failure is harm that is certain. With a Warning, evidence is missing, or has an innocent reading.
 const (
 	Failure Severity = "failure"
 	Warning Severity = "warning"
@@ -98,6 +99,8 @@ type Store struct {
 	// Servers and Keyspace, which names the database and the key prefix, are empty if the counts are in memory.
 	Servers  []Server `json:"servers"`
 	Keyspace string   `json:"keyspace,omitempty"`
+	// ID is the same for replicas that use the same Redis, and empty while it is not known.
+	ID string `json:"id,omitempty"`
 }
 
 // Server is a Redis server.

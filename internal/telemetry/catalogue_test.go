@@ -28,6 +28,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/internal/redis/sentinel"
 	"github.com/honestlimit/ratelimit/internal/rlqs"
+	"github.com/honestlimit/ratelimit/internal/summary"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -101,7 +102,7 @@ func everything(t *testing.T) *prometheus.Registry {
 	events.StoreHooks()
 	telemetry.WatchStore(reg, func() redisstore.Stats { return redisstore.Stats{} })
 	telemetry.NewSentinelLog(zerolog.Nop(), reg)
-	telemetry.WatchSentinels(reg, func() sentinel.Stats { return sentinel.Stats{FailoverEnded: time.Now()} })
+	telemetry.WatchSentinels(reg, func() sentinel.Stats { return sentinel.Stats{FailoverEnded: time.Now(), Promotable: new(1)} })
 	telemetry.WatchCluster(reg, func() cluster.Stats { return cluster.Stats{Seen: time.Now()} })
 	telemetry.WatchMemory(reg, func() memstore.Stats { return memstore.Stats{} })
 	telemetry.NewEvictions(reg, nil, func() []memstore.Eviction { return []memstore.Eviction{{Buckets: 1}} })
@@ -131,6 +132,9 @@ func everything(t *testing.T) *prometheus.Registry {
 	telemetry.NewRPCs(reg)
 	telemetry.NewShedding(reg, zerolog.Nop())
 	telemetry.NewDegradedChecks(reg)
+	telemetry.NewHandshakes(reg)
+	telemetry.WatchCertificate(reg, time.Now)
+	telemetry.WatchProblems(reg, summary.ReplicaKinds, func() []summary.Problem { return nil })
 	telemetry.WatchProcess(reg, telemetry.Build{Version: "v", Revision: "r", GoVersion: "g"})
 	return reg
 }

@@ -128,6 +128,10 @@ func WatchSentinels(reg prometheus.Registerer, stats func() sentinel.Stats) {
 		emit(sentinelEpoch, float64(now.Epoch))
 		emit(sentinelReplicas, float64(len(now.Replicas)))
 		emit(sentinelReplicasHealthy, float64(now.HealthyReplicas()))
+		emit(sentinelReplicasUnannounced, float64(now.Unannounced))
+		if now.Promotable != nil {
+			emit(sentinelReplicasPromotable, float64(*now.Promotable))
+		}
 		emit(sentinelReplicaLag, float64(now.Lag()))
 		emit(sentinelReplicaLinkDown, now.LinkDown().Seconds())
 		if !now.FailoverEnded.IsZero() {

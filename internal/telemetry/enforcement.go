@@ -29,6 +29,8 @@ type Enforcement struct {
 	Cause   failure.Cause `json:"cause,omitzero"`
 	Why     string        `json:"why,omitempty"`
 	Runbook string        `json:"runbook,omitempty"`
+	// DeniesOnlyLargeCalls marks an overload that one client can cause without harm to the others.
+	DeniesOnlyLargeCalls bool `json:"-"`
 }
 
 // The sentences about one Redis server.
@@ -97,6 +99,20 @@ func (e Enforcement) Considering(status proxies.Status) Enforcement {
 		text = fmt.Sprintf("%d proxies cannot enforce all policies", count)
 	}
 	return Enforcement{Enforced: "partly", Text: text, Why: "The configuration of Envoy was generated for other policies."}
+}
+
+// ConsideringProblems also judges by the worst problem that casts doubt on the limits. A warning is no certain harm, so
+// it changes only the text.
+func (e Enforcement) ConsideringProblems(all []summary.Problem) Enforcement {
+	i := slices.IndexFunc(all, summary.Problem.CastsDoubt)
+	switch {
+	case i < 0 || e.Enforced != "yes":
+		return e
+	case all[i].Severity == summary.Warning:
+		return Enforcement{Enforced: "yes", Text: "limits may not be enforced: " + all[i].Title, Why: all[i].Why}
+	default:
+		return Enforcement{Enforced: "partly", Text: all[i].Title, Why: all[i].Why, Since: all[i].Since}
+	}
 }
 
 // ConsideringFailModes tells whether each replica enforces the limits while Redis does not. The set can be nil.

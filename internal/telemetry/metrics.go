@@ -22,6 +22,10 @@ var (
 
 // The metrics, in the order in which docs/reference/metrics.md shows them.
 var (
+	problems = gauge("ratelimit_problems",
+		"1 while the status page lists a problem of this kind and severity (failure is red, warning is amber), else 0. "+
+			"The console exports the kinds that only it can see.",
+		"kind", "severity")
 	requestsTotal = counter("ratelimit_requests_total",
 		"Requests, each counted once whatever its policies are. Those that were denied are in ratelimit_denials_total too.",
 		"domain")
@@ -88,6 +92,11 @@ var (
 			"redis (a read or refund), panic.",
 		"reason")
 	rpcsTotal = counter("ratelimit_rpcs_total", "gRPC calls answered, by status code. Internal is a bug.", "code")
+
+	failedHandshakesTotal = counter("ratelimit_failed_handshakes_total",
+		"Connections to the gRPC port that failed because of TLS. TCP probes are not counted.")
+	certificateExpiry = gauge("ratelimit_certificate_expiry_timestamp_seconds",
+		"When the certificate of --grpc-cert expires. Missing without TLS.")
 
 	panicsTotal    = counter("ratelimit_panics_total", "Panics that the service recovered from. Each one is a bug.")
 	emergencyTotal = counter("ratelimit_emergency_total",
@@ -181,6 +190,10 @@ var (
 	sentinelReplicas        = gauge("ratelimit_sentinel_replicas", "Replicas that the Sentinels know.")
 	sentinelReplicasHealthy = gauge("ratelimit_sentinel_replicas_healthy",
 		"Replicas that the Sentinels reach and that are connected to the master.")
+	sentinelReplicasPromotable = gauge("ratelimit_sentinel_replicas_promotable",
+		"Replicas that could replace the master. Missing if the Sentinels do not tell.")
+	sentinelReplicasUnannounced = gauge("ratelimit_sentinel_replicas_unannounced",
+		"Replicas with replica-announced no. The Sentinels can promote them, but tell nothing about them.")
 	sentinelReplicaLag = gauge("ratelimit_sentinel_replica_lag_bytes",
 		"How far the slowest replica is behind the fastest one. Sentinels refresh this every 10 s.")
 	sentinelReplicaLinkDown = gauge("ratelimit_sentinel_replica_link_down_seconds",

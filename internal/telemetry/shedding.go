@@ -68,10 +68,13 @@ func (s *Shedding) Judge(e Enforcement) Enforcement {
 		return e
 	}
 	for _, short := range [...]*shortage{&s.cpu, &s.memory} {
+		if short == &s.memory && e.IsOverload() { // Ordinary calls suffer too, which is worse.
+			break
+		}
 		if last := short.logged.Load(); last != nil && time.Since(*last) < summary.Step {
 			return Enforcement{
 				Enforced: "partly", Text: overloaded + ": it sheds calls", Cause: failure.CauseOverload, Why: short.why,
-				Runbook: overloadRunbook,
+				Runbook: overloadRunbook, DeniesOnlyLargeCalls: short == &s.memory,
 			}
 		}
 	}

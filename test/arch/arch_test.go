@@ -61,6 +61,7 @@ var allowedImports = map[string][]string{
 	"internal/reserve":          {"internal/suffix", "pkg/limit"},
 	"internal/rlqs":             {"internal/evaluator", "internal/quota", "internal/suffix", "pkg/failure", "pkg/limit", "pkg/policy"},
 	"internal/server": {
+		"internal/denial", "internal/match",
 		"internal/console", "internal/summary", "internal/chart", "internal/compare", "internal/dropin", "internal/dropin/mirror", "internal/evaluator",
 		"internal/httpapi", "internal/intake", "internal/proxies", "internal/redis/cluster", "internal/redis/redisconn",
 		"internal/redis/redisstore", "internal/redis/sentinel", "internal/rlqs", "internal/server/describe",
