@@ -1,11 +1,74 @@
 # Prometheus alerts for the rate limit service. runbook_url leads to what to do when one fires. Severity "page" wakes
 # somebody up, "ticket" waits for the morning. Each alert is tested in ratelimit.test.yaml.
+#
+# The labels namespace and job tell installations apart, so give all replicas of one the same values. The Helm chart
+# narrows each metric in these expressions to its release.
 groups:
+  # What the console shows in red pages, and what it shows in amber is a ticket. The label "after" keeps the
+  # rules apart, because promtool rejects two with the same name and labels.
+  - name: ratelimit-problems
+    interval: 5s
+    rules:
+      # A timeout or a failover is over before the delay is.
+      - alert: RatelimitProblem
+        expr: max by (namespace, job, kind) (ratelimit_problems{severity="failure", kind!~"stale_proxies|silent_replicas"}) == 1
+        for: 40s
+        labels: {severity: page, after: 40s}
+        annotations:
+          summary: "The rate limit service reports the failure {{ $labels.kind }}"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/problems.md
+
+      # A rollout passes through these. If no replica answers Prometheus either, RatelimitGone pages earlier.
+      - alert: RatelimitProblem
+        expr: max by (namespace, job, kind) (ratelimit_problems{severity="failure", kind=~"stale_proxies|silent_replicas"}) == 1
+        for: 5m
+        labels: {severity: page, after: 5m}
+        annotations:
+          summary: "The rate limit service reports the failure {{ $labels.kind }}"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/problems.md
+
+      # One replica without callers is normal.
+      - alert: RatelimitProblem
+        expr: |
+          max by (namespace, job, kind) (ratelimit_problems{
+            severity="warning", kind!~"no_callers|redis_evictions|redis_lost_data|silent_replicas|old_replicas|other_policies|no_shared_store"
+          }) == 1
+          or min by (namespace, job, kind) (ratelimit_problems{severity="warning", kind="no_callers"}) == 1
+        for: 1m
+        labels: {severity: ticket, after: 1m}
+        annotations:
+          summary: "The rate limit service reports the warning {{ $labels.kind }}"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/problems.md
+
+      # A loss is shown for only 90 s, and one is enough.
+      - alert: RatelimitProblem
+        expr: max by (namespace, job, kind) (ratelimit_problems{severity="warning", kind=~"redis_evictions|redis_lost_data"}) == 1
+        labels: {severity: ticket, after: 0s}
+        annotations:
+          summary: "The rate limit service reports the warning {{ $labels.kind }}"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/problems.md
+
+      # A rollout passes through these.
+      - alert: RatelimitProblem
+        expr: |
+          max by (namespace, job, kind) (ratelimit_problems{
+            severity="warning", kind=~"silent_replicas|old_replicas|other_policies|no_shared_store"
+          }) == 1
+        for: 10m
+        labels: {severity: ticket, after: 10m}
+        annotations:
+          summary: "The rate limit service reports the warning {{ $labels.kind }}"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/problems.md
+
   - name: ratelimit
     rules:
-      # The metrics of a process disappear when Prometheus does not reach it.
+      # The metrics of a process disappear when Prometheus does not reach it. The last line is for a service that was
+      # not seen for an hour.
       - alert: RatelimitGone
-        expr: absent(ratelimit_build_info)
+        expr: |
+          group by (namespace, job) (last_over_time(ratelimit_build_info[1h]))
+          unless group by (namespace, job) (ratelimit_build_info)
+          or on () absent(ratelimit_build_info)
         for: 1m
         labels: {severity: page}
         annotations:
@@ -20,17 +83,30 @@ groups:
           summary: "{{ $labels.instance }} does not answer Prometheus"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#the-service-does-not-answer
 
-      # The share of a replica's calls that it sheds, by their fail mode or before it has matched them.
+      - alert: RatelimitConsoleGone
+        expr: |
+          up == 0 and on (job, instance) last_over_time(ratelimit_problems{kind="other_stores"}[1h])
+          unless on (job, instance) last_over_time(ratelimit_build_info[1h])
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The console at {{ $labels.instance }} does not answer Prometheus, so nothing compares the replicas"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#the-service-does-not-answer
+
+      # The share of a replica's calls that it sheds, by their fail mode or before it has matched them. Versions up to
+      # 0.6.0 count the first kind only in series that appear with their first call.
       - record: ratelimit:shed:ratio_rate2m
         expr: |
           (
-            sum by (instance) (rate(ratelimit_shed_calls_total[2m]))
+            sum by (namespace, job, instance) (rate(ratelimit_shed_calls_total[2m]))
             + (
-              sum by (instance) (rate(ratelimit_decisions_total{cause=~"overload|queue_full|dropped|stalled"}[2m]))
-              or 0 * sum by (instance) (rate(ratelimit_shed_calls_total[2m]))
+              sum by (namespace, job, instance) (rate(ratelimit_checks_without_redis_total{why="overload"}[2m]))
+              or sum by (namespace, job, instance) (rate(ratelimit_decisions_total{cause=~"overload|queue_full|dropped|stalled"}[2m]))
+              or 0 * sum by (namespace, job, instance) (rate(ratelimit_shed_calls_total[2m]))
             )
           ) / (
-            sum by (instance) (rate(ratelimit_shed_calls_total[2m])) + sum by (instance) (rate(ratelimit_decisions_total[2m]))
+            sum by (namespace, job, instance) (rate(ratelimit_shed_calls_total[2m]))
+            + sum by (namespace, job, instance) (rate(ratelimit_decisions_total[2m]))
           )
 
       - alert: RatelimitOverloaded
@@ -41,8 +117,15 @@ groups:
           summary: "{{ $labels.instance }} is overloaded, and sheds {{ $value | humanizePercentage }} of its calls"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/overload.md
 
+      # An overload that is over pages nobody. irate stands in if there are no two scrapes within 30 s.
       - alert: RatelimitOverloaded
-        expr: ratelimit:shed:ratio_rate2m > 0.1
+        expr: |
+          ratelimit:shed:ratio_rate2m > 0.1
+          unless sum by (namespace, job, instance) (rate(ratelimit_shed_calls_total[30s]) or irate(ratelimit_shed_calls_total[2m]))
+          + sum by (namespace, job, instance) (
+            rate(ratelimit_checks_without_redis_total{why="overload"}[30s])
+            or irate(ratelimit_checks_without_redis_total{why="overload"}[2m])
+          ) == 0
         for: 1m
         labels: {severity: page}
         annotations:
@@ -60,10 +143,14 @@ groups:
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
 
       # The share of requests that are decided without Redis, unless the service or an invalid team is at fault, or the client has hung up.
+      # The second part is for versions up to 0.6.0. Its series appear with their first request, so it misses the first short outage.
       - record: ratelimit:degraded:ratio_rate2m
         expr: |
-          sum by (domain, endpoint_id) (rate(ratelimit_decisions_total{reason!~"ALLOWED|RATE_LIMITED", cause!~"overload|queue_full|dropped|stalled|canceled", endpoint_id!~".+[(]invalid[)]"}[2m]))
-          / sum by (domain, endpoint_id) (rate(ratelimit_decisions_total[2m]))
+          sum by (namespace, job, domain, endpoint_id) (rate(ratelimit_policy_degraded_total[2m]))
+          / sum by (namespace, job, domain, endpoint_id) (rate(ratelimit_policy_applied_total[2m]))
+          or
+          sum by (namespace, job, domain, endpoint_id) (rate(ratelimit_decisions_total{reason!~"ALLOWED|RATE_LIMITED", cause!~"overload|queue_full|dropped|stalled|canceled", endpoint_id!~".+[(]invalid[)]"}[2m]))
+          / sum by (namespace, job, domain, endpoint_id) (rate(ratelimit_decisions_total[2m]))
 
       - alert: RatelimitDegraded
         expr: ratelimit:degraded:ratio_rate2m > 0.01
@@ -73,8 +160,13 @@ groups:
           summary: "{{ $labels.endpoint_id }}: {{ $value | humanizePercentage }} of the requests are decided without Redis"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/redis-down.md
 
+      # An outage that is over pages nobody, however large its share of a quiet night is.
       - alert: RatelimitDegraded
-        expr: ratelimit:degraded:ratio_rate2m > 0.1
+        expr: |
+          ratelimit:degraded:ratio_rate2m > 0.1
+          unless sum by (namespace, job, domain, endpoint_id) (
+            rate(ratelimit_policy_degraded_total[30s]) or irate(ratelimit_policy_degraded_total[2m])
+          ) == 0
         for: 1m
         labels: {severity: page}
         annotations:
@@ -82,7 +174,7 @@ groups:
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/redis-down.md
 
       - alert: RatelimitBreakerOpen
-        expr: sum by (instance) (ratelimit_breaker_state{state!="closed"}) > 0
+        expr: sum by (namespace, job, instance) (ratelimit_breaker_state{state!="closed"}) > 0
         for: 30s
         labels: {severity: page}
         annotations:
@@ -90,7 +182,7 @@ groups:
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/redis-down.md
 
       - alert: RatelimitShardDown
-        expr: sum by (instance) (ratelimit_cluster_shards{state!="closed"}) > 0
+        expr: sum by (namespace, job, instance) (ratelimit_cluster_shards{state!="closed"}) > 0
         for: 30s
         labels: {severity: page}
         annotations:
@@ -98,18 +190,19 @@ groups:
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#requests-are-decided-without-redis
 
       - alert: RatelimitSlotsUnserved
-        expr: min by (instance) (ratelimit_cluster_slots) < 16384
+        expr: min by (namespace, job, instance) (ratelimit_cluster_slots) < 16384
         for: 30s
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }}: only {{ $value }} of 16384 slots have an owner"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#requests-are-decided-without-redis
 
-      # +odown: enough Sentinels agree that the master is down.
+      # o_down: enough Sentinels agree that the master is down. A failover ends that within seconds.
       - alert: RatelimitMasterDown
         expr: |
-          sum(increase(ratelimit_sentinel_events_total{event="+odown"}[2m])) > 0
-          and on () max(ratelimit:degraded:ratio_rate2m) > 0.01
+          max by (namespace, job) (ratelimit_sentinel_master_down{flag="o_down"}) == 1
+          and max by (namespace, job) (ratelimit:degraded:ratio_rate2m) > 0.01
+        for: 30s
         labels: {severity: page}
         annotations:
           summary: Sentinels say that the master is down, and requests are decided without Redis
@@ -117,23 +210,24 @@ groups:
 
       - alert: RatelimitMasterDownForSentinels
         expr: |
-          sum(increase(ratelimit_sentinel_events_total{event="+odown"}[2m])) > 0
-          unless on () max(ratelimit:degraded:ratio_rate2m) > 0.01
+          max by (namespace, job) (ratelimit_sentinel_master_down{flag="o_down"}) == 1
+          unless max by (namespace, job) (ratelimit:degraded:ratio_rate2m) > 0.01
+        for: 30s
         labels: {severity: ticket}
         annotations:
           summary: Sentinels say that the master is down, but it decides requests as usual
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#the-next-failure-would-hurt
 
       - alert: RatelimitNoFailoverPossible
-        expr: max(ratelimit_sentinel_quorum_ok) == 0
-        for: 10s
+        expr: max by (namespace, job) (ratelimit_sentinel_quorum_ok) == 0
+        for: 30s
         labels: {severity: page}
         annotations:
           summary: No Sentinel finds a quorum and a majority (CKQUORUM). If the master dies now, nobody replaces it
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#the-next-failure-would-hurt
 
       - alert: RatelimitSentinelMissing
-        expr: min by (instance) (ratelimit_sentinels_known - ratelimit_sentinels_reachable) > 0
+        expr: min by (namespace, job, instance) (ratelimit_sentinels_known - ratelimit_sentinels_reachable) > 0
         for: 2m
         labels: {severity: ticket}
         annotations:
@@ -141,15 +235,27 @@ groups:
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#the-next-failure-would-hurt
 
       - alert: RatelimitSentinelsDisagree
-        expr: min by (instance) (ratelimit_sentinels_reachable - ratelimit_sentinels_agreeing) > 0
+        expr: min by (namespace, job, instance) (ratelimit_sentinels_reachable - ratelimit_sentinels_agreeing) > 0
         for: 2m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $value }} Sentinels name another master than the one that {{ $labels.instance }} uses"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#the-next-failure-would-hurt
 
+      - alert: RatelimitNoReplicaToPromote
+        expr: max by (namespace, job) (ratelimit_sentinel_replicas_promotable) == 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: The Sentinels have no replica to promote. If the master dies now, nobody replaces it
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#the-next-failure-would-hurt
+
+      # The Sentinels tell nothing about a replica with "replica-announced no", but can promote it.
       - alert: RatelimitReplicaMissing
-        expr: max(ratelimit_sentinel_replicas_healthy) < 2
+        expr: |
+          max by (namespace, job) (
+            ratelimit_sentinel_replicas_healthy + ratelimit_sentinel_replicas_unannounced or ratelimit_sentinel_replicas_healthy
+          ) < 2
         for: 2m
         labels: {severity: ticket}
         annotations:
@@ -157,15 +263,19 @@ groups:
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#the-next-failure-would-hurt
 
       - alert: RatelimitReplicaLags
-        expr: max(ratelimit_sentinel_replica_lag_bytes) > 10e6
+        expr: max by (namespace, job) (ratelimit_sentinel_replica_lag_bytes) > 10e6
         for: 1m
         labels: {severity: ticket}
         annotations:
           summary: A replica is far behind. A failover to it would forget what it lacks
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#the-next-failure-would-hurt
 
+      # increase would extrapolate two changes to more than two. In a rolling update of Redis, each master hands its role
+      # over, and the Sentinels find none down.
       - alert: RatelimitMasterFlaps
-        expr: max(increase(ratelimit_store_master_changes_total[15m])) > 2
+        expr: |
+          max by (namespace, job) (ratelimit_store_master_changes_total - min_over_time(ratelimit_store_master_changes_total[15m])) > 2
+          unless max by (namespace, job) (increase(ratelimit_sentinel_events_total{event="+odown"}[15m])) == 0
         labels: {severity: page}
         annotations:
           summary: The master changed more than twice in a quarter of an hour
@@ -173,7 +283,7 @@ groups:
 
       - alert: RatelimitSlowRoundTrips
         expr: |
-          histogram_quantile(0.99, sum by (le, instance) (rate(ratelimit_store_round_trip_seconds_bucket[5m]))) > 0.01
+          histogram_quantile(0.99, sum by (namespace, job, le, instance) (rate(ratelimit_store_round_trip_seconds_bucket[5m]))) > 0.01
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -183,21 +293,21 @@ groups:
       # The first part finds a drop in one replica, and the second one that all replicas were restarted with.
       - alert: RatelimitOverridesDropped
         expr: |
-          max by (domain) (
+          max by (namespace, job, domain) (
             max_over_time(ratelimit_overrides{state="active"}[1h]) - ratelimit_overrides{state="active"}
             >= clamp_min(0.05 * max_over_time(ratelimit_overrides{state="active"}[1h]), 10)
           )
           or
-          max by (domain) (max_over_time(ratelimit_overrides{state="active"}[1h]))
-          - max by (domain) (ratelimit_overrides{state="active"})
-          >= clamp_min(0.05 * max by (domain) (max_over_time(ratelimit_overrides{state="active"}[1h])), 10)
+          max by (namespace, job, domain) (max_over_time(ratelimit_overrides{state="active"}[1h]))
+          - max by (namespace, job, domain) (ratelimit_overrides{state="active"})
+          >= clamp_min(0.05 * max by (namespace, job, domain) (max_over_time(ratelimit_overrides{state="active"}[1h])), 10)
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.domain }} has lost {{ $value }} active overrides within an hour"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
 
       - alert: RatelimitPoliciesStale
-        expr: max by (domain) (ratelimit_policy_stale) == 1
+        expr: max by (namespace, job, domain) (ratelimit_policy_stale) == 1
         for: 1m
         labels: {severity: ticket}
         annotations:
@@ -205,7 +315,7 @@ groups:
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
 
       - alert: RatelimitTeamStale
-        expr: max by (domain, team) (ratelimit_team_state{state="kept"}) == 1
+        expr: max by (namespace, job, domain, team) (ratelimit_team_state{state="kept"}) == 1
         for: 1m
         labels: {severity: ticket}
         annotations:
@@ -213,7 +323,7 @@ groups:
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#teams
 
       - alert: RatelimitTeamSkipped
-        expr: max by (domain, team) (ratelimit_team_state{state="skipped"}) == 1
+        expr: max by (namespace, job, domain, team) (ratelimit_team_state{state="skipped"}) == 1
         for: 1m
         labels: {severity: ticket}
         annotations:
@@ -221,7 +331,7 @@ groups:
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#teams
 
       - alert: RatelimitTeamDenied
-        expr: max by (domain, team) (ratelimit_team_state{state="denied"}) == 1
+        expr: max by (namespace, job, domain, team) (ratelimit_team_state{state="denied"}) == 1
         for: 1m
         labels: {severity: page}
         annotations:
@@ -230,7 +340,7 @@ groups:
 
       # Every replica sees the same proxies. The delay leaves time to apply a policy and the configuration for it.
       - alert: RatelimitProxyCannotEnforce
-        expr: max by (domain) (ratelimit_proxies{state=~"cannot_enforce|unknown_domain"}) > 0
+        expr: max by (namespace, job, domain) (ratelimit_proxies{state=~"cannot_enforce|unknown_domain"}) > 0
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -240,8 +350,8 @@ groups:
       # Canceled streams and errors have no usage either, so one request with usage in an hour is enough.
       - alert: RatelimitBudgetNotCharged
         expr: |
-          sum by (domain, endpoint_id) (increase(ratelimit_policy_ends_total{usage="missing"}[1h])) >= 20
-          unless sum by (domain, endpoint_id) (increase(ratelimit_policy_ends_total{usage="reported"}[1h])) > 0
+          sum by (namespace, job, domain, endpoint_id) (increase(ratelimit_policy_ends_total{usage="missing"}[1h])) >= 20
+          unless sum by (namespace, job, domain, endpoint_id) (increase(ratelimit_policy_ends_total{usage="reported"}[1h])) > 0
         for: 15m
         labels: {severity: ticket}
         annotations:
@@ -249,7 +359,7 @@ groups:
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
 
       - alert: RatelimitUnmatched
-        expr: sum by (domain) (rate(ratelimit_unmatched_total[5m])) > 0
+        expr: sum by (namespace, job, domain) (rate(ratelimit_unmatched_total[5m])) > 0
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -258,8 +368,8 @@ groups:
 
       - alert: RatelimitNearlyUsedUp
         expr: |
-          sum by (domain, endpoint_id) (rate(ratelimit_policy_near_limit_total[10m]))
-          / sum by (domain, endpoint_id) (rate(ratelimit_policy_requests_total{result="charged"}[10m])) > 0.5
+          sum by (namespace, job, domain, endpoint_id) (rate(ratelimit_policy_near_limit_total[10m]))
+          / sum by (namespace, job, domain, endpoint_id) (rate(ratelimit_policy_requests_total{result="charged"}[10m])) > 0.5
         for: 10m
         labels: {severity: ticket}
         annotations:

@@ -1,6 +1,6 @@
 # Tries every alert, once where it must fire and once where it must not:
 # promtool test rules ratelimit.test.yaml
-rule_files: [ratelimit.rules.yaml, redis.rules.yaml]
+rule_files: [ratelimit.rules.yaml, envoy.rules.yaml, redis.rules.yaml]
 evaluation_interval: 10s
 tests:
   - name: two percent are decided without Redis, later none
@@ -111,7 +111,7 @@ tests:
       - eval_time: 12m
         alertname: RatelimitGone
         exp_alerts:
-          - exp_labels: {severity: page}
+          - exp_labels: {severity: page, job: ratelimit}
             exp_annotations:
               summary: No replica of the rate limit service answers Prometheus
               runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#the-service-does-not-answer
@@ -206,11 +206,11 @@ tests:
             exp_annotations:
               summary: "a: only 10923 of 16384 slots have an owner"
               runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#requests-are-decided-without-redis
-  - name: a failover that requests notice
+  - name: a master is down for two minutes, and requests notice
     interval: 10s
     input_series:
-      - series: 'ratelimit_sentinel_events_total{event="+odown",instance="a"}'
-        values: '0x6 3x30'
+      - series: 'ratelimit_sentinel_master_down{flag="o_down",instance="a"}'
+        values: '0x6 1x12 0x18'
       - series: 'ratelimit_decisions_total{domain="mesh",endpoint_id="e",instance="a",reason="ALLOWED"}'
         values: '0+500x36'
       - series: 'ratelimit_decisions_total{domain="mesh",endpoint_id="e",instance="a",reason="CIRCUIT_OPEN"}'
@@ -229,11 +229,11 @@ tests:
       - eval_time: 5m
         alertname: RatelimitMasterDown
         exp_alerts: []
-  - name: a failover that they do not
+  - name: a master is down for the Sentinels alone
     interval: 10s
     input_series:
-      - series: 'ratelimit_sentinel_events_total{event="+odown",instance="a"}'
-        values: '0x6 3x30'
+      - series: 'ratelimit_sentinel_master_down{flag="o_down",instance="a"}'
+        values: '0x6 1x12 0x18'
       - series: 'ratelimit_decisions_total{domain="mesh",endpoint_id="e",instance="a",reason="ALLOWED"}'
         values: '0+500x36'
       - series: 'ratelimit_decisions_total{domain="mesh",endpoint_id="e",instance="a",reason="CIRCUIT_OPEN"}'
@@ -627,3 +627,422 @@ tests:
             exp_annotations:
               summary: "misspelt: its requests end without usage, so its budget is not charged"
               runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
+  - name: red pages and amber is a ticket, each until it is over
+    interval: 10s
+    input_series:
+      - series: 'ratelimit_problems{instance="a",kind="late_answers",severity="failure"}'
+        values: '0x5 1x11 0x10'
+      - series: 'ratelimit_problems{instance="b",kind="late_answers",severity="failure"}'
+        values: '0x30'
+      - series: 'ratelimit_problems{instance="a",kind="certificate",severity="failure"}'
+        values: '0x30'
+      - series: 'ratelimit_problems{instance="a",kind="certificate",severity="warning"}'
+        values: '0x5 1x11 0x10'
+    alert_rule_test:
+      - {eval_time: 90s, alertname: RatelimitProblem, exp_alerts: []}
+      - eval_time: 100s
+        alertname: RatelimitProblem
+        exp_alerts:
+          - exp_labels: {severity: page, after: 40s, kind: late_answers}
+            exp_annotations:
+              summary: "The rate limit service reports the failure late_answers"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/problems.md
+      - eval_time: 2m
+        alertname: RatelimitProblem
+        exp_alerts:
+          - exp_labels: {severity: page, after: 40s, kind: late_answers}
+            exp_annotations:
+              summary: "The rate limit service reports the failure late_answers"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/problems.md
+          - exp_labels: {severity: ticket, after: 1m, kind: certificate}
+            exp_annotations:
+              summary: "The rate limit service reports the warning certificate"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/problems.md
+      - {eval_time: 3m, alertname: RatelimitProblem, exp_alerts: []}
+  - name: a timeout, a failover, a rollout and one replica without callers are no alarm
+    interval: 10s
+    input_series:
+      - series: 'ratelimit_problems{instance="a",kind="overload",severity="failure"}'
+        values: '0 1 0x60'
+      - series: 'ratelimit_problems{instance="a",kind="without_redis",severity="failure"}'
+        values: '0 1 1 1 0x60'
+      - series: 'ratelimit_problems{instance="a",kind="stale_proxies",severity="failure"}'
+        values: '0 1x24 0x40'
+      - series: 'ratelimit_problems{instance="console",kind="silent_replicas",severity="failure"}'
+        values: '0 1x24 0x40'
+      - series: 'ratelimit_problems{instance="console",kind="silent_replicas",severity="warning"}'
+        values: '0 1x48 0x20'
+      - series: 'ratelimit_problems{instance="console",kind="old_replicas",severity="warning"}'
+        values: '0 1x48 0x20'
+      - series: 'ratelimit_problems{instance="console",kind="other_policies",severity="warning"}'
+        values: '0 1x48 0x20'
+      - series: 'ratelimit_problems{instance="console",kind="no_shared_store",severity="warning"}'
+        values: '0 1x48 0x20'
+      - series: 'ratelimit_problems{instance="a",kind="no_callers",severity="warning"}'
+        values: '1x70'
+      - series: 'ratelimit_problems{instance="b",kind="no_callers",severity="warning"}'
+        values: '0x70'
+    promql_expr_test:
+      - eval_time: 11m
+        expr: group by (kind) (last_over_time(ALERTS{alertstate="firing", alertname="RatelimitProblem"}[1h]))
+        exp_samples: []
+  - name: a rollout that does not end is an alarm, and so are no callers at all
+    interval: 1m
+    input_series:
+      - series: 'ratelimit_problems{instance="a",kind="stale_proxies",severity="failure"}'
+        values: '1x12'
+      - series: 'ratelimit_problems{instance="console",kind="silent_replicas",severity="failure"}'
+        values: '1x12'
+      - series: 'ratelimit_problems{instance="console",kind="silent_replicas",severity="warning"}'
+        values: '1x12'
+      - series: 'ratelimit_problems{instance="console",kind="old_replicas",severity="warning"}'
+        values: '1x12'
+      - series: 'ratelimit_problems{instance="console",kind="other_policies",severity="warning"}'
+        values: '1x12'
+      - series: 'ratelimit_problems{instance="console",kind="no_shared_store",severity="warning"}'
+        values: '1x12'
+      - series: 'ratelimit_problems{instance="a",kind="no_callers",severity="warning"}'
+        values: '1x12'
+      - series: 'ratelimit_problems{instance="b",kind="no_callers",severity="warning"}'
+        values: '1x12'
+    promql_expr_test:
+      - eval_time: 11m
+        expr: group by (kind, severity) (ALERTS{alertstate="firing", alertname="RatelimitProblem"})
+        exp_samples:
+          - {labels: '{kind="stale_proxies",severity="page"}', value: 1}
+          - {labels: '{kind="silent_replicas",severity="page"}', value: 1}
+          - {labels: '{kind="silent_replicas",severity="ticket"}', value: 1}
+          - {labels: '{kind="old_replicas",severity="ticket"}', value: 1}
+          - {labels: '{kind="other_policies",severity="ticket"}', value: 1}
+          - {labels: '{kind="no_shared_store",severity="ticket"}', value: 1}
+          - {labels: '{kind="no_callers",severity="ticket"}', value: 1}
+  - name: a loss in Redis that one scrape has seen
+    interval: 30s
+    input_series:
+      - series: 'ratelimit_problems{instance="a",kind="redis_evictions",severity="warning"}'
+        values: '0 1 0 0'
+      - series: 'ratelimit_problems{instance="a",kind="redis_lost_data",severity="warning"}'
+        values: '0 1 0 0'
+    alert_rule_test:
+      - eval_time: 30s
+        alertname: RatelimitProblem
+        exp_alerts:
+          - exp_labels: {severity: ticket, after: 0s, kind: redis_evictions}
+            exp_annotations:
+              summary: "The rate limit service reports the warning redis_evictions"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/problems.md
+          - exp_labels: {severity: ticket, after: 0s, kind: redis_lost_data}
+            exp_annotations:
+              summary: "The rate limit service reports the warning redis_lost_data"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/problems.md
+  - name: the console dies
+    interval: 1m
+    input_series:
+      - series: 'up{job="ratelimit",instance="console"}'
+        values: '1 1 0x10'
+      - series: 'ratelimit_problems{job="ratelimit",instance="console",kind="other_stores",severity="failure"}'
+        values: '0 0 stale'
+    alert_rule_test:
+      - {eval_time: 5m, alertname: RatelimitConsoleGone, exp_alerts: []}
+      - {eval_time: 8m, alertname: RatelimitReplicaGone, exp_alerts: []}
+      - eval_time: 8m
+        alertname: RatelimitConsoleGone
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: ratelimit, instance: console}
+            exp_annotations:
+              summary: "The console at console does not answer Prometheus, so nothing compares the replicas"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#the-service-does-not-answer
+  - name: a service that never started
+    interval: 1m
+    input_series:
+      - series: 'up{job="ratelimit",instance="a"}'
+        values: '0x5'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: RatelimitGone
+        exp_alerts:
+          - exp_labels: {severity: page}
+            exp_annotations:
+              summary: "No replica of the rate limit service answers Prometheus"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#the-service-does-not-answer
+  - name: a healthy installation hides nothing of another
+    interval: 1m
+    input_series:
+      - series: 'ratelimit_build_info{namespace="production",job="ratelimit",instance="production"}'
+        values: '1 1 1 stale'
+      - series: 'ratelimit_build_info{namespace="staging",job="ratelimit",instance="staging"}'
+        values: '1x10'
+      - series: 'ratelimit_sentinel_quorum_ok{namespace="production",job="ratelimit",instance="production"}'
+        values: '0x10'
+      - series: 'ratelimit_sentinel_quorum_ok{namespace="staging",job="ratelimit",instance="staging"}'
+        values: '1x10'
+      - series: 'ratelimit_sentinel_replicas_healthy{namespace="production",job="ratelimit",instance="production"}'
+        values: '0x10'
+      - series: 'ratelimit_sentinel_replicas_healthy{namespace="staging",job="ratelimit",instance="staging"}'
+        values: '2x10'
+      - series: 'ratelimit_sentinel_replicas_promotable{namespace="production",job="ratelimit",instance="production"}'
+        values: '0x10'
+      - series: 'ratelimit_sentinel_replicas_promotable{namespace="staging",job="ratelimit",instance="staging"}'
+        values: '2x10'
+      - series: 'ratelimit_problems{namespace="production",job="ratelimit",instance="production",kind="no_callers",severity="warning"}'
+        values: '1x10'
+      - series: 'ratelimit_problems{namespace="staging",job="ratelimit",instance="staging",kind="no_callers",severity="warning"}'
+        values: '0x10'
+    promql_expr_test:
+      - eval_time: 6m
+        expr: group by (alertname, namespace) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="RatelimitGone",namespace="production"}', value: 1}
+          - {labels: '{alertname="RatelimitNoFailoverPossible",namespace="production"}', value: 1}
+          - {labels: '{alertname="RatelimitReplicaMissing",namespace="production"}', value: 1}
+          - {labels: '{alertname="RatelimitNoReplicaToPromote",namespace="production"}', value: 1}
+          - {labels: '{alertname="RatelimitProblem",namespace="production"}', value: 1}
+  - name: the first failover and the first stall of a quiet night are tickets, with a scrape every 15s
+    interval: 15s
+    input_series:
+      - series: 'ratelimit_build_info{instance="a"}'
+        values: '1x32'
+      - series: 'ratelimit_policy_applied_total{domain="mesh",endpoint_id="e",instance="a"}'
+        values: '0x8 2 4x24'
+      - series: 'ratelimit_policy_degraded_total{domain="mesh",endpoint_id="e",instance="a"}'
+        values: '0x8 1 2x24'
+      - series: 'ratelimit_decisions_total{domain="mesh",endpoint_id="e",instance="a",reason="ALLOWED",cause="none"}'
+        values: '0x8 1x24'
+      - series: 'ratelimit_decisions_total{domain="mesh",endpoint_id="e",instance="a",reason="FAIL_CLOSED",cause="stalled"}'
+        values: '_x9 1x24'
+      - series: 'ratelimit_shed_calls_total{instance="a",lacking="cpu"}'
+        values: '0x32'
+      - series: 'ratelimit_checks_without_redis_total{instance="a",why="overload"}'
+        values: '0x8 1x24'
+      - series: 'ratelimit_sentinel_master_down{instance="a",flag="o_down"}'
+        values: '0x8 1 0x24'
+      - series: 'ratelimit_sentinel_events_total{instance="a",event="+odown"}'
+        values: '0x8 3x24'
+    promql_expr_test:
+      - eval_time: 8m
+        expr: group by (alertname, severity) (last_over_time(ALERTS{alertstate="firing"}[1h]))
+        exp_samples:
+          - {labels: '{alertname="RatelimitDegraded",severity="ticket"}', value: 1}
+          - {labels: '{alertname="RatelimitOverloaded",severity="ticket"}', value: 1}
+  - name: the first failover and the first stall of a quiet night are tickets, with a scrape every 30s
+    interval: 30s
+    input_series:
+      - series: 'ratelimit_build_info{instance="a"}'
+        values: '1x16'
+      - series: 'ratelimit_policy_applied_total{domain="mesh",endpoint_id="e",instance="a"}'
+        values: '0x4 2 4x12'
+      - series: 'ratelimit_policy_degraded_total{domain="mesh",endpoint_id="e",instance="a"}'
+        values: '0x4 1 2x12'
+      - series: 'ratelimit_decisions_total{domain="mesh",endpoint_id="e",instance="a",reason="ALLOWED",cause="none"}'
+        values: '0x4 1x12'
+      - series: 'ratelimit_decisions_total{domain="mesh",endpoint_id="e",instance="a",reason="FAIL_CLOSED",cause="stalled"}'
+        values: '_x5 1x12'
+      - series: 'ratelimit_shed_calls_total{instance="a",lacking="cpu"}'
+        values: '0x16'
+      - series: 'ratelimit_checks_without_redis_total{instance="a",why="overload"}'
+        values: '0x4 1x12'
+      - series: 'ratelimit_sentinel_master_down{instance="a",flag="o_down"}'
+        values: '0x4 1 0x12'
+      - series: 'ratelimit_sentinel_events_total{instance="a",event="+odown"}'
+        values: '0x4 3x12'
+    promql_expr_test:
+      - eval_time: 8m
+        expr: group by (alertname, severity) (last_over_time(ALERTS{alertstate="firing"}[1h]))
+        exp_samples:
+          - {labels: '{alertname="RatelimitDegraded",severity="ticket"}', value: 1}
+          - {labels: '{alertname="RatelimitOverloaded",severity="ticket"}', value: 1}
+  - name: an outage and an overload that go on page, also with a scrape every minute
+    interval: 1m
+    input_series:
+      - series: 'ratelimit_policy_applied_total{domain="mesh",endpoint_id="e",instance="a"}'
+        values: '0+10x5'
+      - series: 'ratelimit_policy_degraded_total{domain="mesh",endpoint_id="e",instance="a"}'
+        values: '0+5x5'
+      - series: 'ratelimit_decisions_total{domain="mesh",endpoint_id="e",instance="a",reason="ALLOWED",cause="none"}'
+        values: '0+10x5'
+      - series: 'ratelimit_build_info{instance="a"}'
+        values: '1x5'
+      - series: 'ratelimit_shed_calls_total{instance="a",lacking="cpu"}'
+        values: '0x5'
+      - series: 'ratelimit_checks_without_redis_total{instance="a",why="overload"}'
+        values: '0+5x5'
+    promql_expr_test:
+      - eval_time: 3m
+        expr: group by (alertname) (last_over_time(ALERTS{alertstate="firing", severity="page"}[1h]))
+        exp_samples:
+          - {labels: '{alertname="RatelimitDegraded"}', value: 1}
+          - {labels: '{alertname="RatelimitOverloaded"}', value: 1}
+  - name: Redis is rolled, fails over twice, or flaps
+    interval: 1m
+    input_series:
+      - series: 'ratelimit_store_master_changes_total{namespace="rolled",job="ratelimit",instance="rolled"}'
+        values: '0 0 1 2 3x20'
+      - series: 'ratelimit_store_master_changes_total{namespace="twice",job="ratelimit",instance="twice"}'
+        values: '0 0 1 2x20'
+      - series: 'ratelimit_store_master_changes_total{namespace="flaps",job="ratelimit",instance="flaps"}'
+        values: '0 0 1 2 3x20'
+      - series: 'ratelimit_sentinel_events_total{namespace="rolled",job="ratelimit",instance="rolled",event="+odown"}'
+        values: '0x24'
+      - series: 'ratelimit_sentinel_events_total{namespace="twice",job="ratelimit",instance="twice",event="+odown"}'
+        values: '0 0 3 6x20'
+      - series: 'ratelimit_sentinel_events_total{namespace="flaps",job="ratelimit",instance="flaps",event="+odown"}'
+        values: '0 0 3 6 9x20'
+    promql_expr_test:
+      - eval_time: 20m
+        expr: group by (namespace) (last_over_time(ALERTS{alertstate="firing", alertname="RatelimitMasterFlaps"}[1h]))
+        exp_samples:
+          - {labels: '{namespace="flaps"}', value: 1}
+  - name: healthy replicas cannot be promoted, and others are not announced
+    interval: 1m
+    input_series:
+      - series: 'ratelimit_sentinel_replicas_healthy{namespace="priority",job="ratelimit",instance="priority"}'
+        values: '2x5'
+      - series: 'ratelimit_sentinel_replicas_promotable{namespace="priority",job="ratelimit",instance="priority"}'
+        values: '2 0x4'
+      - series: 'ratelimit_sentinel_replicas_healthy{namespace="hidden",job="ratelimit",instance="hidden"}'
+        values: '0x5'
+      - series: 'ratelimit_sentinel_replicas_unannounced{namespace="hidden",job="ratelimit",instance="hidden"}'
+        values: '2x5'
+    alert_rule_test:
+      - {eval_time: 90s, alertname: RatelimitNoReplicaToPromote, exp_alerts: []}
+      - eval_time: 4m
+        alertname: RatelimitNoReplicaToPromote
+        exp_alerts:
+          - exp_labels: {severity: ticket, namespace: priority, job: ratelimit}
+            exp_annotations:
+              summary: "The Sentinels have no replica to promote. If the master dies now, nobody replaces it"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#the-next-failure-would-hurt
+      - {eval_time: 4m, alertname: RatelimitReplicaMissing, exp_alerts: []}
+  - name: the calls of one proxy time out for two minutes
+    interval: 10s
+    input_series:
+      - series: 'up{instance="a"}'
+        values: '1x40'
+      - series: 'envoy_cluster_ratelimit_ok{instance="a",envoy_cluster_name="backend"}'
+        values: '0+100x12 1200x11 1300+100x15'
+      - series: 'envoy_cluster_ratelimit_error{instance="a",envoy_cluster_name="backend"}'
+        values: '_x13 100+100x11 1200x15'
+      - series: 'envoy_cluster_membership_healthy{instance="a",envoy_cluster_name="ratelimit_generated"}'
+        values: '2x40'
+      - series: 'envoy_cluster_ratelimit_ok{instance="b",envoy_cluster_name="backend"}'
+        values: '0+10000x40'
+    alert_rule_test:
+      - {eval_time: 150s, alertname: RatelimitEnvoyGetsNoAnswer, exp_alerts: []}
+      - eval_time: 160s
+        alertname: RatelimitEnvoyGetsNoAnswer
+        exp_alerts:
+          - exp_labels: {severity: page, instance: a}
+            exp_annotations:
+              summary: "The proxy a gets no decision for 57.14% of its calls, and applies the fail modes"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#envoy
+      - {eval_time: 250s, alertname: RatelimitEnvoyGetsNoAnswer, exp_alerts: []}
+      - {eval_time: 4m, alertname: RatelimitEnvoyHasNoReplica, exp_alerts: []}
+  - name: the first failure of a proxy lasts seconds, and is a ticket
+    interval: 10s
+    input_series:
+      - series: 'up{instance="a"}'
+        values: '1x30'
+      - series: 'envoy_cluster_ratelimit_ok{instance="a",envoy_cluster_name="backend"}'
+        values: '5x30'
+      - series: 'envoy_cluster_ratelimit_error{instance="a",envoy_cluster_name="backend"}'
+        values: '_x12 20x18'
+    alert_rule_test:
+      - {eval_time: 110s, alertname: RatelimitEnvoyLosesCalls, exp_alerts: []}
+      - eval_time: 2m
+        alertname: RatelimitEnvoyLosesCalls
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: a}
+            exp_annotations:
+              summary: "The proxy a got no decision for 100% of its recent calls"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#envoy
+      - {eval_time: 190s, alertname: RatelimitEnvoyLosesCalls, exp_alerts: []}
+    promql_expr_test:
+      - eval_time: 5m
+        expr: group by (instance) (last_over_time(ALERTS{alertstate="firing", severity="page", instance="a"}[1h]))
+        exp_samples: []
+  - name: proxies reach no replica, with few requests or none
+    interval: 10s
+    input_series:
+      - series: 'up{instance="few"}'
+        values: '1x20'
+      - series: 'envoy_cluster_ratelimit_error{instance="few",envoy_cluster_name="backend"}'
+        values: '1x3 2x3 3x3 4x3'
+      - series: 'envoy_cluster_membership_healthy{instance="few",envoy_cluster_name="ratelimit"}'
+        values: '0x20'
+      - series: 'envoy_cluster_ratelimit_generated_membership_healthy{instance="istio"}'
+        values: '0x20'
+      - series: 'envoy_cluster_ratelimit_generated_membership_degraded{instance="istio"}'
+        values: '0x20'
+    alert_rule_test:
+      - {eval_time: 50s, alertname: RatelimitEnvoyHasNoReplica, exp_alerts: []}
+      - eval_time: 1m
+        alertname: RatelimitEnvoyHasNoReplica
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: few}
+            exp_annotations:
+              summary: "The proxy few reaches no replica of the rate limit service"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#envoy
+          - exp_labels: {severity: ticket, instance: istio}
+            exp_annotations:
+              summary: "The proxy istio reaches no replica of the rate limit service"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#envoy
+    promql_expr_test:
+      - eval_time: 2m
+        expr: group by (instance) (last_over_time(ALERTS{alertstate="firing", alertname="RatelimitEnvoyGetsNoAnswer"}[1h]))
+        exp_samples:
+          - {labels: '{instance="few"}', value: 1}
+  - name: errors have other names in Istio, with a stat_prefix and with a dot in a cluster, and a scrape every minute
+    interval: 1m
+    input_series:
+      - series: 'envoy_cluster_ratelimit_error{instance="istio",cluster_name="outbound|80||shop.default.svc.cluster.local"}'
+        values: '0+60x5'
+      - series: 'envoy_cluster_ratelimit_early_error{instance="prefix",envoy_cluster_name="backend"}'
+        values: '0+60x5'
+      - series: 'envoy_cluster_ratelimit_late_error{instance="prefix",envoy_cluster_name="backend"}'
+        values: '0+60x5'
+      - series: 'envoy_cluster_example_com_ratelimit_error{instance="dot",envoy_cluster_name="api"}'
+        values: '0+60x5'
+      - series: 'up{instance="istio"}'
+        values: '1x5'
+      - series: 'up{instance="prefix"}'
+        values: '1x5'
+      - series: 'up{instance="dot"}'
+        values: '1x5'
+    promql_expr_test:
+      - eval_time: 90s
+        expr: group by (instance) (ALERTS{alertstate="firing", alertname="RatelimitEnvoyGetsNoAnswer"})
+        exp_samples:
+          - {labels: '{instance="istio"}', value: 1}
+          - {labels: '{instance="prefix"}', value: 1}
+          - {labels: '{instance="dot"}', value: 1}
+      - eval_time: 3m
+        expr: group by (instance) (ALERTS{alertstate="firing", alertname="RatelimitEnvoyGetsNoAnswer"})
+        exp_samples:
+          - {labels: '{instance="istio"}', value: 1}
+          - {labels: '{instance="prefix"}', value: 1}
+          - {labels: '{instance="dot"}', value: 1}
+  - name: a flood, hang-ups, degraded replicas, a removed cluster and one replica with a bad certificate are no alarm of a proxy
+    interval: 10s
+    input_series:
+      - series: 'up{instance="a"}'
+        values: '1x30'
+      - series: 'envoy_cluster_ratelimit_over_limit{instance="a",envoy_cluster_name="backend"}'
+        values: '0+9000x30'
+      - series: 'envoy_cluster_ratelimit_error{instance="a",envoy_cluster_name="backend"}'
+        values: '50000+1x30'
+      - series: 'envoy_cluster_ratelimit_error{instance="a",envoy_cluster_name="removed"}'
+        values: '500x10 stale'
+      - series: 'envoy_cluster_upstream_rq_tx_reset{instance="a",envoy_cluster_name="ratelimit_generated"}'
+        values: '0+9000x30'
+      - series: 'envoy_cluster_membership_healthy{instance="a",envoy_cluster_name="ratelimit_generated"}'
+        values: '0x30'
+      - series: 'envoy_cluster_membership_degraded{instance="a",envoy_cluster_name="ratelimit_generated"}'
+        values: '2x30'
+      - series: 'envoy_cluster_membership_healthy{instance="other",envoy_cluster_name="backend"}'
+        values: '0x30'
+      - series: 'envoy_cluster_ratelimit_generated_ssl_fail_verify_error{instance="istio"}'
+        values: '0+10x30'
+    promql_expr_test:
+      - eval_time: 5m
+        expr: group by (alertname) (last_over_time(ALERTS{alertstate="firing", instance!=""}[1h]))
+        exp_samples: []

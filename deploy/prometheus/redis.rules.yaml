@@ -29,7 +29,7 @@ groups:
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
 
       - alert: RatelimitReplicaSilent
-        expr: max by (instance, slave_ip, slave_port) (redis_connected_slave_lag_seconds) > 5
+        expr: max by (namespace, job, instance, slave_ip, slave_port) (redis_connected_slave_lag_seconds) > 5
         for: 1m
         labels: {severity: ticket}
         annotations:

@@ -3,6 +3,7 @@
 package deploy_test
 
 import (
+	"fmt"
 	"maps"
 	"os"
 	"os/exec"
@@ -15,6 +16,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/internal/summary"
 	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/test/kit"
 	"github.com/honestlimit/ratelimit/test/labtest"
@@ -30,10 +32,12 @@ type rule struct {
 	Annotations map[string]string `yaml:"annotations"`
 }
 
-func readRules(t *testing.T) []rule {
+var ruleFiles = []string{"ratelimit.rules.yaml", "envoy.rules.yaml", "redis.rules.yaml"}
+
+func readRules(t *testing.T, files ...string) []rule {
 	t.Helper()
 	var rules []rule
-	for _, name := range [...]string{"ratelimit.rules.yaml", "redis.rules.yaml"} {
+	for _, name := range files {
 		var file struct {
 			Groups []struct {
 				Rules []rule `yaml:"rules"`
@@ -64,8 +68,9 @@ func run(t *testing.T, dir string, env []string, command ...string) {
 }
 
 func TestAlerts_PassPromtool(t *testing.T) {
+	t.Parallel()
 	run(t, ".", nil, "scripts/needs.sh", "promtool")
-	run(t, "deploy/prometheus", nil, "promtool", "check", "rules", "ratelimit.rules.yaml", "redis.rules.yaml")
+	run(t, "deploy/prometheus", nil, append([]string{"promtool", "check", "rules", "--lint-fatal"}, ruleFiles...)...)
 	run(t, "deploy/prometheus", nil, "promtool", "test", "rules", "ratelimit.test.yaml")
 }
 
@@ -76,11 +81,12 @@ var (
 	labelUse = regexp.MustCompile(`[{,]\s*([a-z_]+)\s*[=!]|\$labels\.([a-z_]+)`)
 )
 
+// The names of Envoy's statistics are checked in envoy_test.go.
 func TestAlerts_UseMetricsAndLabelsThatExist(t *testing.T) {
 	labels := serviceMetrics()
 	maps.Copy(labels, exporterMetrics(t))
-	for _, r := range readRules(t) {
-		known := []string{"instance"} // Prometheus adds it to every metric.
+	for _, r := range readRules(t, "ratelimit.rules.yaml", "redis.rules.yaml") {
+		known := []string{"namespace", "job", "instance"} // Prometheus adds them to every metric.
 		names := metricName.FindAllString(r.Expr, -1)
 		if len(names) == 0 {
 			t.Errorf("%s%s uses no metric of the service or of redis_exporter", r.Alert, r.Record)
@@ -113,6 +119,47 @@ func TestAlerts_UseMetricsAndLabelsThatExist(t *testing.T) {
 			t.Errorf("docs/alerts.md names %s, which redis_exporter does not export", name[1])
 		}
 	}
+}
+
+// The rules name kinds in their selectors, so a new kind or severity could fall between them.
+func TestAlerts_CoverEachKindOfProblemOnce(t *testing.T) {
+	t.Parallel()
+	input, want := map[string]string{}, []string{}
+	for _, kind := range slices.Concat(summary.ReplicaKinds, summary.ConsoleKinds) {
+		for _, severity := range kind.Severities {
+			label, alert := "warning", "ticket"
+			if severity == summary.Failure {
+				label, alert = "failure", "page"
+			}
+			input[fmt.Sprintf(`ratelimit_problems{kind=%q,severity=%q}`, kind.Name, label)] = "1x2"
+			want = append(want, fmt.Sprintf(`{kind=%q,severity=%q}`, kind.Name, alert))
+		}
+	}
+	wantFromRules(t, "../../deploy/prometheus/ratelimit.rules.yaml", input,
+		`count by (kind, severity) (ALERTS{alertname="RatelimitProblem"})`, "10s", want...)
+}
+
+// wantFromRules has promtool evaluate a rule file on series with a value every 10 s. At the given time, the query must
+// return exactly the wanted series, each with the value 1.
+func wantFromRules(t *testing.T, file string, input map[string]string, query, at string, want ...string) {
+	t.Helper()
+	type object = map[string]any
+	var series, samples []object
+	for name, values := range input {
+		series = append(series, object{"series": name, "values": values})
+	}
+	for _, labels := range want {
+		samples = append(samples, object{"labels": labels, "value": 1})
+	}
+	path, err := filepath.Abs(file)
+	kit.Check(t, err)
+	text, err := yaml.Marshal(object{"rule_files": []string{path}, "evaluation_interval": "10s", "tests": []object{{
+		"interval": "10s", "input_series": series,
+		"promql_expr_test": []object{{"expr": query, "eval_time": at, "exp_samples": samples}},
+	}}})
+	kit.Check(t, err)
+	run(t, ".", nil, "scripts/needs.sh", "promtool")
+	run(t, ".", nil, "promtool", "test", "rules", kit.TempFile(t, "test.yaml", string(text)))
 }
 
 // serviceMetrics returns the labels of every series that the service exports.
@@ -176,7 +223,7 @@ func exporterMetrics(t *testing.T) map[string][]string {
 func TestAlerts_AreTestedAndExplained(t *testing.T) {
 	tests, page := kit.Read(t, "../../deploy/prometheus/ratelimit.test.yaml"), kit.Read(t, "../../docs/alerts.md")
 	var names []string
-	for _, r := range readRules(t) {
+	for _, r := range readRules(t, ruleFiles...) {
 		if r.Alert == "" {
 			continue
 		}

@@ -4,7 +4,8 @@
 //
 //   - The Helm chart is rendered and decoded into the types of Kubernetes, and its pods run as processes of this machine.
 //   - promtool runs the tests of the alerts. Every metric and label that they use is exported by the service or by a real
-//     redis_exporter, and docs/alerts.md says what to do about each. Prometheus runs the queries of the dashboard.
+//     redis_exporter, and docs/alerts.md says what to do about each. The alerts on Envoy get the statistics of a real one.
+//     Prometheus runs the queries of the dashboard.
 //   - The commands of docs/operate/rotation.md change the passwords of Redis and its Sentinels, under load.
 package deploy_test
 

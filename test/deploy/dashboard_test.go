@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -62,6 +63,16 @@ func TestDashboard_ShowsRunningServices(t *testing.T) {
 		})
 	}
 
+	// Without Redis, the fallback limiter allows the requests of o, and those of e get 503.
+	queries := expressions(t)
+	share := queries[slices.IndexFunc(queries, func(q string) bool { return strings.Contains(q, "policy_denied_total") })]
+	for policy, want := range map[string]string{"o": `"0"]`, "e": `"1"]`} {
+		only := fmt.Sprintf(`endpoint_id=%q, instance=%q`, policy, services[1].Admin)
+		expr := variables.Replace(strings.ReplaceAll(share, `endpoint_id=~"$policy"`, only))
+		request(t, services[1].GRPC, policy, 1)
+		labtest.Eventually(t, "the share "+want+" for "+expr, func() bool { return strings.Contains(p.query(t, expr), want) })
+	}
+
 	labtest.Eventually(t, "every alert is evaluated, and one sees that Redis is gone", func() bool {
 		var answer struct {
 			Data struct {
@@ -73,7 +84,7 @@ func TestDashboard_ShowsRunningServices(t *testing.T) {
 		if err := json.Unmarshal([]byte(kit.Client{URL: p.url}.Send(t, "/api/v1/rules").Body), &answer); err != nil {
 			t.Fatal(err)
 		}
-		evaluated, pending := 0, false
+		evaluated, isSeen := 0, false
 		for _, g := range answer.Data.Groups {
 			for _, r := range g.Rules {
 				if r.Health == "err" {
@@ -82,10 +93,10 @@ func TestDashboard_ShowsRunningServices(t *testing.T) {
 				if r.Health == "ok" {
 					evaluated++
 				}
-				pending = pending || r.Name == "RatelimitBreakerOpen" && r.State == "pending"
+				isSeen = isSeen || r.Name == "RatelimitBreakerOpen" && r.State != "inactive"
 			}
 		}
-		return pending && evaluated == len(readRules(t))
+		return isSeen && evaluated == len(readRules(t, ruleFiles...))
 	})
 }
 

@@ -1,0 +1,65 @@
+# Alerts on Envoy's own statistics, for what the rate limit service cannot see: calls that never arrive, or whose answers
+# come too late. Prometheus must scrape /stats/prometheus of each proxy. docs/alerts.md has the setting that Istio needs.
+#
+# The filter counts under the cluster of the request's backend, as cluster.BACKEND.ratelimit.error. A stat_prefix, and the
+# parts of a cluster's name that no tag takes, become part of the metric's name. So names are matched by patterns.
+# The Helm chart adds monitoring.envoySelector to each selector that begins with __name__.
+groups:
+  - name: ratelimit-envoy
+    interval: 10s
+    rules:
+      # A call whose client has hung up is not counted.
+      - record: ratelimit:envoy_answers:sum
+        expr: sum by (namespace, job, instance, pod) ({__name__=~"envoy_cluster_(.+_)?ratelimit_(.+_)?(ok|over_limit)"})
+
+      # Envoy's counter appears with its first error, and this one starts at zero. In Istio, the first pattern also finds
+      # the connection errors of the cluster ratelimit_generated.
+      - record: ratelimit:envoy_errors:sum
+        expr: |
+          sum by (namespace, job, instance, pod) ({__name__=~"envoy_cluster_(.+_)?ratelimit_(.+_)?error", __name__!~".+_(ssl|http[123]|upstream_cx)_.+"})
+          or 0 * ratelimit:envoy_answers:sum
+
+      # The share of a proxy's calls that have failed. The sums fall when a cluster is removed, which rate would take for
+      # a restart and count as new calls. 75 s span two scrapes at Prometheus's default interval.
+      - record: ratelimit:envoy_errors:ratio
+        expr: |
+          (ratelimit:envoy_errors:sum - min_over_time(ratelimit:envoy_errors:sum[75s]) > 0)
+          / (
+            ratelimit:envoy_errors:sum - min_over_time(ratelimit:envoy_errors:sum[75s])
+            + (ratelimit:envoy_answers:sum - min_over_time(ratelimit:envoy_answers:sum[75s]) or 0 * ratelimit:envoy_errors:sum)
+          )
+
+      # The replicas that a proxy can call. The clusters are those of "ratelimit generate", deploy/envoy and Envoy Gateway.
+      # Istio's tags do not take the name of the generated one.
+      - record: ratelimit:envoy_replicas:sum
+        expr: |
+          sum by (namespace, job, instance, pod) ({__name__=~"envoy_cluster_membership_(healthy|degraded)", envoy_cluster_name=~"ratelimit(_generated|_cluster)?"})
+          or sum by (namespace, job, instance, pod) ({__name__=~"envoy_cluster_ratelimit_generated_membership_(healthy|degraded)"})
+
+      # Errors that a later scrape has found to be over, as after a failover of Redis, page nobody. The last line is for a
+      # proxy that is cut off and has few requests.
+      - alert: RatelimitEnvoyGetsNoAnswer
+        expr: |
+          ratelimit:envoy_errors:ratio > 0.1
+          unless (changes(ratelimit:envoy_errors:sum[15s]) == 0 and on (namespace, job, instance) count_over_time(up[9s]))
+          or ratelimit:envoy_errors:ratio and ratelimit:envoy_replicas:sum == 0
+        for: 30s
+        labels: {severity: page}
+        annotations:
+          summary: "The proxy {{ $labels.instance }} gets no decision for {{ $value | humanizePercentage }} of its calls, and applies the fail modes"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#envoy
+
+      - alert: RatelimitEnvoyLosesCalls
+        expr: ratelimit:envoy_errors:ratio > 0.01
+        labels: {severity: ticket}
+        annotations:
+          summary: "The proxy {{ $labels.instance }} got no decision for {{ $value | humanizePercentage }} of its recent calls"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#envoy
+
+      - alert: RatelimitEnvoyHasNoReplica
+        expr: ratelimit:envoy_replicas:sum == 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The proxy {{ $labels.instance }} reaches no replica of the rate limit service"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#envoy
