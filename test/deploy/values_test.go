@@ -135,7 +135,7 @@ func TestValues_SchemaRejectsInvalidOnes(t *testing.T) {
 		"podLabels.app=other", "redis.storageclass=fast", "http.port=9090", "autoscaling.minReplicas=0",
 		"policyConfigMaps[0].name=team", "imagePullSecrets={registry}", "extraPolicyPaths={overrides}",
 		"extraContainers[0].name=export", "extraVolumeMounts[0].name=overrides", "teamConfigMaps.a/b=limits",
-		"teamConfigMaps.search=Limits", "console.enable=true",
+		"teamConfigMaps.search=Limits", "console.enable=true", "monitoring.envoySelector.a/b=c",
 	} {
 		cmd := exec.CommandContext(t.Context(), "../../.cache/bin/helm", "template", chart, "--set", value)
 		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "schema") {

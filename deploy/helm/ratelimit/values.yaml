@@ -125,3 +125,6 @@ env: []
 monitoring:
   enabled: false
   labels: {}                               # that your Prometheus looks for, often {release: kube-prometheus-stack}
+  # The proxies that call this release, by a regular expression for each label in Prometheus, such as
+  # {namespace: "istio-system|shop"}. Empty: the alerts on Envoy's statistics cover all proxies (docs/alerts.md).
+  envoySelector: {}

@@ -1,7 +1,7 @@
 {{- if (.Values.console | default dict).enabled }}
 {{- $name := printf "%s-console" .Release.Name }}
-# The console has no login. It listens on loopback and has no Service, so only "kubectl port-forward" reaches it.
-# The kubelet cannot reach it either, so it has no probes.
+# The console has no login. Its pages are on loopback, so only "kubectl port-forward" reaches them.
+# The kubelet cannot reach them either, so it has no probes.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -34,12 +34,38 @@ spec:
         - {{ . | quote }}
         {{- end }}
         {{- end }}
-        {{- with .Values.env }}
-        env: {{ toJson . }}
+        {{- if .Values.monitoring.enabled }}
+        # An older image ignores this variable, but would reject the flag --metrics. The port has no pages.
+        env: {{ prepend (.Values.env | default list) (dict "name" "RATELIMIT_METRICS" "value" ":9092") | toJson }}
+        ports: [{name: metrics, containerPort: 9092}]
+        {{- else if .Values.env }}
+        env: {{ toJson .Values.env }}
         {{- end }}
         {{- include "ratelimit.containerSettings" . }}
       {{- range .Values.extraContainers }}
       - {{ toJson . }}
       {{- end }}
       {{- include "ratelimit.volumes" . }}
+{{- if .Values.monitoring.enabled }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  labels: {app: {{ $name }}}
+spec:
+  clusterIP: None
+  selector: {app: {{ $name }}}
+  ports: [{name: metrics, port: 9092}]
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ $name }}
+spec:
+  podSelector: {matchLabels: {app: {{ $name }}}}
+  ingress:
+  - ports: [{port: metrics}]
+    from: [{namespaceSelector: {}, podSelector: {matchLabels: {app.kubernetes.io/name: prometheus}}}]
+{{- end }}
 {{- end }}
