@@ -11,7 +11,10 @@ import (
 	"github.com/honestlimit/ratelimit/test/excerpt"
 )
 
-const values = " --values test/kubernetes/testdata/values.yaml"
+const (
+	values       = " --values test/kubernetes/testdata/values.yaml"
+	operatorCRDs = "test/kubernetes/testdata/operator-crds.yaml"
+)
 
 // How long requests that fail closed may be refused. A handover takes a second, and a failover more than four. One that
 // finds no leader, as happens on a busy machine, is tried again after a minute.
@@ -43,10 +46,15 @@ func chart(t *testing.T) {
 	s := &site{namespace: "ratelimit"}
 	install := strings.TrimSpace(excerpt.HelmInstall.Text(t)) + values + leaveAmbient
 	s.scene(t, "Install", nil, func(t *testing.T) {
-		s.run(t, install)
+		s.run(t, "kubectl create -f "+operatorCRDs+"\nkubectl wait --for condition=Established -f "+operatorCRDs)
+		s.run(t, install+" --set console.enabled=true,monitoring.enabled=true") // until the next upgrade
+		s.await(t, `k get serviceaccount default`)
+		s.run(t, `k run prometheus --image test.invalid/pause:1 --labels app.kubernetes.io/name=prometheus \
+			--overrides '{"spec": {"terminationGracePeriodSeconds": 1}}'`)
 		s.startEnvoy(t)
 	})
 	s.scene(t, "NetworkPolicies", both(0), s.networkPolicies)
+	s.scene(t, "Console", both(0), s.console)
 	s.scene(t, "ChangePolicy", both(0), func(t *testing.T) {
 		s.run(t, `sed s/blocked-before/blocked-now/ test/kubernetes/testdata/values.yaml |
 			helm upgrade ratelimit deploy/helm/ratelimit --namespace $NS --set image=$IMAGE --values -`+leaveAmbient)
