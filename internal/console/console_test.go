@@ -86,6 +86,32 @@ func TestOverview_SaysWhatIsWrongWithAReplica(t *testing.T) {
 	}
 }
 
+func TestOverview_WeighsTheEvidenceOfAllReplicas(t *testing.T) {
+	problem := func(kind, severity string) string {
+		return fmt.Sprintf(`"problems": [{"kind": %q, "severity": %q, "title": "%[1]s as %[2]s"}]`, kind, severity)
+	}
+	store := func(id string) string {
+		return fmt.Sprintf(`"store": {"servers": [{}], "keyspace": "0", "id": %q}`, id)
+	}
+	idle, none := problem("no_callers", "warning"), `"steps": 12`
+	for name, c := range map[string]struct{ first, second, want string }{
+		"one is idle":        {idle, none, "Nothing needs you"},
+		"both are idle":      {idle, idle, "Limits may not be enforced"},
+		"a harmless warning": {problem("no_failover", "warning"), none, "Limits are still enforced"},
+		"amber and then red": {problem("late_answers", "warning"), problem("late_answers", "failure"), "<h1>Late_answers as failure"},
+		"the same Redis":     {store("A"), store("A"), "Nothing needs you"},
+		"no ID yet":          {store("A"), store(""), "Nothing needs you"},
+		"two Redis servers":  {store("A"), store("B"), "<h1>The replicas do not share their counts"},
+	} {
+		with := func(id, fields string) string {
+			return replica(t, map[string]string{"/summary": strings.TrimSuffix(healthy(id, "v1")["/summary"], "}") + ", " + fields + "}"})
+		}
+		if page := show(with("a", c.first), with("b", c.second)); !strings.Contains(page, c.want) {
+			t.Errorf("%s: the page lacks %q:\n%s", name, c.want, page[strings.Index(page, "<body")+1:])
+		}
+	}
+}
+
 func TestOverview_IsRedIfNobodyAnswers(t *testing.T) {
 	page := show(replica(t, nil))
 	if !strings.Contains(page, "<h1>No replica answers") || strings.Contains(page, "still enforced") {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -55,5 +56,33 @@ func TestTracker_ReportsADomainThatNothingUses(t *testing.T) {
 		after(time.Second, "idle", "mseh")
 		s.Checked(address(3), nil, []string{(&Manifest{Domain: "idle"}).String()})
 		after(0, "mseh")
+	})
+}
+
+func TestTracker_ReportsADomainWhoseProxiesAreGoneOrDescribeNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t, ocr)
+		after := func(seconds int, eachSecond func(), want string) {
+			t.Helper()
+			for range seconds {
+				eachSecond()
+				time.Sleep(time.Second)
+				s.Status()
+			}
+			if status := s.Status(); fmt.Sprint(status.Gone, status.Undescribed) != want {
+				t.Fatalf("gone and undescribed are %v %v, want %s", status.Gone, status.Undescribed, want)
+			}
+		}
+		descriptor := func() { s.Called(address(1), s.set.Domain("mesh"), &evaluator.Evaluation{}) }
+		request := &evaluator.Evaluation{}
+		request.Request.Stage = match.Late
+		after(60, func() {}, "[] []")
+		after(10, descriptor, "[] []")
+		after(1, descriptor, "[] [mesh]")
+		after(1, func() { s.check(1, gateway(s.set)); s.check(2, gateway(s.set)) }, "[] []")
+		after(60, func() { s.check(1, gateway(s.set)) }, "[] []") // The second is scaled down.
+		after(9, func() {}, "[] []")
+		after(1, func() { s.Decided(s.set.Domain("mesh"), request) }, "[mesh] []") // The HTTP API is no proxy.
+		after(1, func() { s.Called(address(1), s.set.Domain("mesh"), request) }, "[] []")
 	})
 }

@@ -3,6 +3,7 @@ package sentinel
 import (
 	"context"
 	"net"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -105,4 +106,33 @@ func TestStats_NoReplacement(t *testing.T) {
 		f.Say(acting(p))
 		r.await("nobody can tell", func(s Stats) bool { return !s.NoReplacement && strings.Contains(s.Sentinels[0].LastError, "NOPERM") })
 	})
+}
+
+func TestStats_CountTheReplicasThatCanBePromoted(t *testing.T) {
+	for name, c := range map[string]struct{ flags, link, priority, known, want string }{
+		"healthy":           {"slave", "ok", "100", "1", "1"},
+		"dead":              {"s_down,slave,disconnected", "ok", "100", "1", "0"},
+		"priority 0":        {"slave", "ok", "0", "1", "0"},
+		"without its link":  {"slave", "err", "100", "1", "0"},
+		"one is not listed": {"slave", "ok", "0", "2", "unknown"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := newNetwork(t)
+				r := n.watch(Config{Addresses: []string{n.fake(play{id: id("a"), master: "10.0.0.1:6379", override: map[string]string{
+					"sentinel master": array("name", "m", "flags", "master", "config-epoch", "1", "num-slaves", c.known),
+					"sentinel replicas": "*1\r\n" +
+						array("ip", "10.0.0.2", "port", "6379", "flags", c.flags, "master-link-status", c.link, "slave-priority", c.priority),
+				}}).Addr()}})
+				r.await("the replica", func(s Stats) bool { return len(s.Replicas) == 1 })
+				got := "unknown"
+				if n := r.Stats().Promotable; n != nil {
+					got = strconv.Itoa(*n)
+				}
+				if got != c.want || (r.Stats().Unannounced == 1) != (c.known == "2") {
+					t.Errorf("%s can be promoted, want %s: %+v", got, c.want, r.Stats())
+				}
+			})
+		})
+	}
 }

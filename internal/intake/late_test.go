@@ -1,0 +1,68 @@
+package intake
+
+import (
+	"context"
+	"net"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+)
+
+// slowConn holds back what it reads.
+type slowConn struct {
+	net.Conn
+	delay time.Duration
+}
+
+func (c slowConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	time.Sleep(c.delay)
+	return n, err
+}
+
+func TestIntake_TellsATimeoutFromAHangUp(t *testing.T) {
+	const timeout, ms = 250 * time.Millisecond, time.Millisecond
+	for name, c := range map[string]struct {
+		work, delay, hangsUp time.Duration
+		wantLate             int
+	}{
+		"in time":            {delay: 200 * ms, hangsUp: time.Second},
+		"a slow network":     {delay: 300 * ms, hangsUp: time.Second, wantLate: 5},
+		"a slow handler":     {work: 300 * ms, hangsUp: time.Second, wantLate: 5},
+		"a hang-up":          {delay: 200 * ms, hangsUp: 190 * ms},
+		"a hang-up mid-call": {work: 200 * ms, hangsUp: 100 * ms},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := start(t, Config{}, sleep(c.work))
+				conn, err := grpc.NewClient("passthrough:///buffer", grpc.WithTransportCredentials(insecure.NewCredentials()),
+					grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
+						conn, err := r.listener.Dial()
+						return slowConn{conn, c.delay}, err
+					}))
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer conn.Close()
+				conn.Connect()
+				for range 5 {
+					time.Sleep(2 * time.Second)
+					ctx, cancel := context.WithTimeout(t.Context(), timeout)
+					time.AfterFunc(c.hangsUp, cancel)
+					_ = conn.Invoke(ctx, method, wrapperspb.String("x"), &wrapperspb.StringValue{}) // The service must know without that.
+				}
+				time.Sleep(time.Second)
+				if got, want := r.LateCalls(), (Lateness{Watched: 5, Late: c.wantLate}); got != want {
+					t.Errorf("got %+v, want %+v", got, want)
+				}
+				if r.ended(); r.LateCalls() != (Lateness{}) {
+					t.Errorf("a minute later, it still has %+v", r.LateCalls())
+				}
+			})
+		})
+	}
+}

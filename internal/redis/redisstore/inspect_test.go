@@ -1,0 +1,106 @@
+package redisstore_test
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
+	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/test/memredis"
+)
+
+// inspected is a server with the one key and the one statistic that an inspection reads.
+type inspected struct {
+	mu       sync.Mutex
+	id, info string
+}
+
+func (s *inspected) answer(args []string) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch command := args[0]; {
+	case command == "info":
+		return s.info
+	case command == "get" && s.id == "":
+		return "$-1\r\n"
+	case command == "get":
+		return fmt.Sprintf("$%d\r\n%s\r\n", len(s.id), s.id)
+	case command == "set" && args[3] == "nx" && s.id != "":
+		return "$-1\r\n"
+	case command == "set":
+		s.id = args[2]
+		return "+OK\r\n"
+	default:
+		return admitting(args)
+	}
+}
+
+func (s *inspected) change(do func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	do()
+}
+
+func evicted(keys int) string { return fmt.Sprintf("$16\r\nevicted_keys:%d\r\n\r\n", keys) }
+
+func startInspecting(t *testing.T, server *memredis.Server) *rig {
+	return run(t, inMemory(server), redisstore.Config{Inspect: true})
+}
+
+func TestInspection_ReplicasNeverDisagreeAboutOneServer(t *testing.T) {
+	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+		data := &inspected{info: evicted(0)}
+		server.Say(data.answer)
+		first := startInspecting(t, server)
+		time.Sleep(2300 * time.Millisecond)
+		second := startInspecting(t, server)
+		seen := map[string]bool{}
+		for tick := range 600 {
+			if tick == 177 || tick == 399 {
+				data.change(func() { data.id = "" })
+			}
+			time.Sleep(100 * time.Millisecond)
+			a, b := first.Stats().Inspection.SettledID(time.Now()), second.Stats().Inspection.SettledID(time.Now())
+			if a != "" && b != "" {
+				if seen[a] = true; a != b {
+					t.Fatalf("after %d ticks, one has the ID %s and the other %s", tick, a, b)
+				}
+			}
+		}
+		if len(seen) != 3 || first.Stats().Inspection.LostAt.IsZero() || second.Stats().Inspection.LostAt.IsZero() {
+			t.Errorf("after two flushes, they have agreed on %v, and know %+v and %+v", seen, first.Stats(), second.Stats())
+		}
+	})
+}
+
+func TestInspection_CountsOnlyNewEvictions(t *testing.T) {
+	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+		data := &inspected{info: evicted(5)}
+		server.Say(data.answer)
+		r := startInspecting(t, server)
+		for _, step := range []struct{ total, want int }{{5, 0}, {7, 2}, {0, 2}, {1, 3}} { // CONFIG RESETSTAT comes in between.
+			data.change(func() { data.info = evicted(step.total) })
+			time.Sleep(6 * time.Second)
+			if got := r.Stats().Inspection; got.EvictedKeys != int64(step.want) || got.EvictedAt.IsZero() != (step.want == 0) {
+				t.Fatalf("with evicted_keys %d: got %+v, want %d", step.total, got, step.want)
+			}
+		}
+	})
+}
+
+func TestInspection_SaysWhatItCannotCheck(t *testing.T) {
+	for info, want := range map[string]string{"-NOPERM no info\r\n": "NOPERM", "$0\r\n\r\n": "no evicted_keys", "nonsense\r\n": "protocol"} {
+		onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+			server.Say((&inspected{info: info}).answer)
+			r := startInspecting(t, server)
+			time.Sleep(time.Minute)
+			got := r.Stats().Inspection
+			if !strings.Contains(got.NoInfo, want) || got.SettledID(time.Now()) == "" || r.ask() != failure.CauseNone {
+				t.Errorf("INFO gives %q: got %+v, want an ID, working calls, and %q", info, r.Stats(), want)
+			}
+		})
+	}
+}
