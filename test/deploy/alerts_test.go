@@ -76,6 +76,7 @@ func TestAlerts_PassPromtool(t *testing.T) {
 
 var (
 	metricName = regexp.MustCompile(`\b(ratelimit|redis)[_:][a-z0-9_:]+`)
+	labelValue = regexp.MustCompile(`"[^"]*"`)
 	// grouping finds the labels of by (a, b), and labelUse those of {a="b"} and of {{ $labels.a }}.
 	grouping = regexp.MustCompile(`\bby \(([a-z_, ]+)\)`)
 	labelUse = regexp.MustCompile(`[{,]\s*([a-z_]+)\s*[=!]|\$labels\.([a-z_]+)`)
@@ -87,7 +88,7 @@ func TestAlerts_UseMetricsAndLabelsThatExist(t *testing.T) {
 	maps.Copy(labels, exporterMetrics(t))
 	for _, r := range readRules(t, "ratelimit.rules.yaml", "redis.rules.yaml") {
 		known := []string{"namespace", "job", "instance"} // Prometheus adds them to every metric.
-		names := metricName.FindAllString(r.Expr, -1)
+		names := metricName.FindAllString(labelValue.ReplaceAllString(r.Expr, ""), -1)
 		if len(names) == 0 {
 			t.Errorf("%s%s uses no metric of the service or of redis_exporter", r.Alert, r.Record)
 		}
@@ -115,7 +116,8 @@ func TestAlerts_UseMetricsAndLabelsThatExist(t *testing.T) {
 		}
 	}
 	for _, name := range regexp.MustCompile("`(redis_[a-z0-9_]+)`").FindAllStringSubmatch(kit.Read(t, "../../docs/alerts.md"), -1) {
-		if _, ok := labels[name[1]]; !ok {
+		isKind := slices.ContainsFunc(summary.ReplicaKinds, func(k summary.Kind) bool { return k.Name == name[1] })
+		if _, ok := labels[name[1]]; !ok && !isKind {
 			t.Errorf("docs/alerts.md names %s, which redis_exporter does not export", name[1])
 		}
 	}
