@@ -17,7 +17,7 @@ import (
 // console opens the pages as the guide does. Prometheus gets only the metrics, and other pods get nothing.
 func (s *site) console(t *testing.T) {
 	s.run(t, `k rollout status deployment/ratelimit-console; k wait pod/prometheus --for condition=Ready --timeout 3m`)
-	const scrape = `k exec prometheus -- wget -qO- -T 3 http://ratelimit-console:9092`
+	const scrape = `k exec prometheus -- wget -qO- http://ratelimit-console:9092`
 	// The console has no probe, and port-forward ends if it finds nothing listening.
 	s.await(t, `[[ $(`+scrape+`/metrics) == *'ratelimit_problems{kind="other_stores",severity="failure"} 0'* ]]`)
 	for _, script := range []string{
