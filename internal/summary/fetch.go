@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -20,11 +21,13 @@ const maxAnswer = 64 << 20
 
 // Port is the admin port of one replica.
 type Port struct {
-	// Name is the address as it was given or, if that stands for several, the IP address and the port.
+	// Name is the address as it was given, without its login. If that stands for several, Name is the IP address and
+	// the port.
 	Name string
 
-	base          string // the URL that paths are added to
-	network, dial string // where to connect, unless they are empty
+	base          string        // the URL that paths are added to, without its login
+	login         *url.Userinfo // nil if there is none
+	network, dial string        // where to connect, unless they are empty
 }
 
 // errNoPage means that a port answers, but not for that path.
@@ -42,16 +45,31 @@ func (p Port) Get(ctx context.Context, path string, into any) error {
 	if err != nil {
 		return err
 	}
+	if p.login != nil {
+		password, _ := p.login.Password()
+		req.SetBasicAuth(p.login.Username(), password)
+	}
 	resp, err := transport.RoundTrip(req)
+	// A replica takes ratelimit.prod for a public name, and refuses it. It accepts its IP address. The name comes first,
+	// because a proxy in front of the replica can need it.
+	if err == nil && resp.StatusCode == http.StatusMisdirectedRequest && p.network == "tcp" {
+		resp.Body.Close()
+		req = req.Clone(ctx)
+		req.Host = p.dial
+		resp, err = transport.RoundTrip(req)
+	}
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		text, _ := io.ReadAll(io.LimitReader(resp.Body, 200)) // Without it, the status is still reported.
 		if err = fmt.Errorf("HTTP %d", resp.StatusCode); resp.StatusCode == http.StatusNotFound {
 			err = errNoPage
 		}
+		if p.login != nil { // The error page of a proxy can quote the login, in any encoding.
+			return fmt.Errorf("%w %s", err, http.StatusText(resp.StatusCode))
+		}
+		text, _ := io.ReadAll(io.LimitReader(resp.Body, 200)) // Without it, the status is still reported.
 		return fmt.Errorf("%w: %q", err, strings.TrimSpace(string(text)))
 	}
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxAnswer)).Decode(into); err != nil {
@@ -79,7 +97,7 @@ func Ask[T any](ctx context.Context, addresses []string, read func(context.Conte
 		readers.Go(func() {
 			families, err := expand(ctx, address)
 			if err != nil {
-				answers[i] = []Answer[T]{{Port: Port{Name: address}, Err: err}}
+				answers[i] = []Answer[T]{{Port: Port{Name: withoutLogin(address)}, Err: err}}
 			}
 			// The IPv6 addresses of a name are those of the same replicas, so they count only if no other one answers.
 			for _, ports := range families {
@@ -121,21 +139,50 @@ func askAll[T any](ctx context.Context, ports []Port, read func(context.Context,
 	return answers
 }
 
+// withoutLogin removes the user and the password from an address, even from one that is no valid URL. A user alone can
+// be a token.
+func withoutLogin(address string) string {
+	at := strings.LastIndex(address, "@")
+	if at < 0 {
+		return address
+	}
+	return scheme.FindString(address) + address[at+1:]
+}
+
+var scheme = regexp.MustCompile(`^(?i)https?://`)
+
+// parseAddress returns the URL of an address without its login, and the login. Errors do not quote the login.
+func parseAddress(address string) (*url.URL, *url.Userinfo, error) {
+	parse := func(text string) (*url.URL, error) {
+		if !strings.Contains(text, "://") {
+			text = "http://" + text
+		}
+		return url.Parse(strings.TrimSuffix(text, "/"))
+	}
+	u, err := parse(withoutLogin(address))
+	if err != nil || !strings.Contains(address, "@") {
+		return u, nil, err
+	}
+	whole, err := parse(address)
+	if err != nil || whole.User == nil || whole.Host != u.Host || whole.Scheme != u.Scheme {
+		return nil, nil, errors.New("the URL must be like http://USER:PASSWORD@HOST:PORT. " +
+			"Percent-encode special characters, such as / as %2F and @ as %40")
+	}
+	return u, whole.User, nil
+}
+
 // expand returns the ports of an address: first those of IPv4, and then those of IPv6.
 func expand(ctx context.Context, address string) (families [][]Port, err error) {
 	if path, ok := strings.CutPrefix(address, "unix:"); ok {
 		return [][]Port{{{Name: address, base: "http://localhost", network: "unix", dial: path}}}, nil
 	}
-	base := strings.TrimSuffix(address, "/")
-	if !strings.Contains(base, "://") {
-		base = "http://" + base
-	}
-	u, err := url.Parse(base)
+	u, login, err := parseAddress(address)
 	if err != nil {
 		return nil, err
 	}
+	name, base := withoutLogin(address), u.String()
 	if _, err := netip.ParseAddr(u.Hostname()); err == nil || u.Hostname() == "" {
-		return [][]Port{{{Name: address, base: base}}}, nil
+		return [][]Port{{{Name: name, base: base, login: login}}}, nil
 	}
 	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", u.Hostname())
 	if err != nil {
@@ -152,11 +199,11 @@ func expand(ctx context.Context, address string) (families [][]Port, err error) 
 		if ip.Unmap().Is4() {
 			family = 0
 		}
-		families[family] = append(families[family], Port{Name: dial, base: base, network: "tcp", dial: dial})
+		families[family] = append(families[family], Port{Name: dial, base: base, login: login, network: "tcp", dial: dial})
 	}
 	for _, ports := range families {
 		if len(ports) == 1 {
-			ports[0].Name = address
+			ports[0].Name = name
 		}
 	}
 	return slices.DeleteFunc(families, func(ports []Port) bool { return ports == nil }), nil

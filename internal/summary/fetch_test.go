@@ -2,8 +2,12 @@ package summary
 
 import (
 	"context"
+	"fmt"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"slices"
+	"strings"
 	"testing"
 
 	"golang.org/x/net/dns/dnsmessage"
@@ -62,5 +66,54 @@ func TestAsk_ExpandsADNSName(t *testing.T) {
 		if !slices.Equal(got, want) {
 			t.Errorf("if %s answers, the replicas are %v, want %v", answering, got, want)
 		}
+	}
+}
+
+func TestFetch_SendsTheLoginAndNeverShowsIt(t *testing.T) {
+	resolveTo(t, [4]byte{127, 0, 0, 1})
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if user, password, _ := r.BasicAuth(); user != "oper" || password != "sesame/@" {
+			http.Error(w, "unknown login "+user+":"+password, http.StatusUnauthorized)
+			return
+		}
+		fmt.Fprint(w, `{"replica": {"id": "a"}}`)
+	}))
+	defer proxy.Close()
+	host := proxy.Listener.Addr().String()
+	named := strings.Replace(host, "127.0.0.1", "proxy.test", 1)
+	for address, want := range map[string]string{
+		"http://oper:sesame%2F%40@" + host:        "Enforcing",
+		"oper:sesame%2F@@" + host:                 "Enforcing",
+		"http://oper:sesame%2F%40@" + named + "/": "Enforcing",
+		"http://oper:sesame@" + host:              "HTTP 401",
+		"http://sesame@" + host:                   "HTTP 401",
+		"http://oper:sesame/@@" + host:            "Percent-encode",
+		"http://oper:sesame%zz@" + host:           "Percent-encode",
+		"http://oper:1#sesame@" + host:            "Percent-encode",
+		"oper:sesame://x@" + host:                 "Percent-encode",
+		"http://oper:sesame@" + host + "x":        "invalid port",
+	} {
+		got := fmt.Sprintf("%+v", *Fetch(t.Context(), []string{address}, Query{}))
+		if !strings.Contains(got, want) || strings.Contains(got, "sesame") || strings.Contains(got, "oper:") {
+			t.Errorf("%s: want %q and no login in %s", address, want, got)
+		}
+	}
+}
+
+func TestFetch_GivesTheAddressToAReplicaThatRefusesItsName(t *testing.T) {
+	resolveTo(t, [4]byte{127, 0, 0, 1})
+	// A replica accepts its address, and a proxy only the name that it routes by.
+	for accepted, refusal := range map[string]int{"127.0.0.1:": http.StatusMisdirectedRequest, "ratelimit.prod:": http.StatusNotFound} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if !strings.HasPrefix(r.Host, accepted) {
+				w.WriteHeader(refusal)
+			}
+			fmt.Fprint(w, `{"replica": {"id": "a"}}`)
+		}))
+		address := strings.Replace(server.Listener.Addr().String(), "127.0.0.1", "ratelimit.prod", 1)
+		if s := Fetch(t.Context(), []string{address}, Query{}); s.Counted != 1 {
+			t.Errorf("a server that accepts the host %s is not read: %+v", accepted, s.Problems)
+		}
+		server.Close()
 	}
 }
