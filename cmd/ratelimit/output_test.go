@@ -117,7 +117,7 @@ func TestExplain_SaysWhatHappensToTheRequest(t *testing.T) {
 		"/cost -H x-pages:11":                "denied the request costs 11,",
 		"/cost -H x-pages:10":                "descriptor endpoint_id=cost limit",
 		"/fixed":                             "cost in tokens 3, also if denied",
-		"/key?k=a%27%1b":                     `endpoint_id=key $'k=a\'\x1b'`,
+		"/key?k=a%27%1b":                     `endpoint_id=key "$(printf 'k=a\047\033')"`,
 		"localhost:10000/ip":                 "endpoint_id=ip c=192.0.2.1",
 		"/ip --client-address foo":           "must be an IP address",
 		"/other":                             "give its entries as KEY=VALUE",

@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -78,20 +76,6 @@ func (m *Match) SetRequest(descriptor []policy.Entry, x *evaluator.Explanation) 
 		m.Listed, m.MissingKey, m.missing, m.Buckets = policy.Admit, "", nil, []string{}
 	}
 	m.CostTooHigh = x.CostTooHigh[m.EndpointID]
-}
-
-var needsNoQuotes = regexp.MustCompile(`^[\pL\pN_=@%+:,./-]*$`)
-
-// ShellWords writes arguments so that bash reads them back, and a terminal shows no control character.
-func ShellWords(args []string) string {
-	words := slices.Clone(args)
-	for i, word := range words {
-		if !needsNoQuotes.MatchString(word) {
-			escaped := strconv.Quote(word)
-			words[i] = "$'" + strings.ReplaceAll(escaped[1:len(escaped)-1], "'", `\'`) + "'"
-		}
-	}
-	return strings.Join(words, " ")
 }
 
 // Override is an override that matches. Without Always, it sets limits.
