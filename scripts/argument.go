@@ -66,6 +66,10 @@ const (
 	calendarTwoWindows            // any other, as the two windows that are nearest to the service's time
 )
 
+// DryRun is an optional second argument of the script, with which it writes nothing. Each request of the run still sees
+// the charges of those before it.
+const DryRun = "dry run"
+
 // MaxAhead is the largest limit.Charge.Ahead.
 const MaxAhead = 1_000_000
 

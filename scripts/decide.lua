@@ -21,6 +21,7 @@
 --       expiry.lua                       shortens the waits of a bucket that expires sooner
 --
 -- KEYS are the buckets of all requests, in order. ARGV[1] is described in argument.go, and the reply in reply.go.
+-- With an ARGV[2], the run is a dry run: it gives the same reply, and writes nothing.
 --
 -- Redis TIME is the only clock, and it is read once for the whole batch. Times are in microseconds since the epoch. A Lua
 -- number is a double, which is exact up to 2^53, so every number here is an integer below that.
@@ -38,8 +39,9 @@ if not argument then return '' end -- This is a connection check.
 -- The TTL is nil for a key that is not written, and false for one that keeps its expiry, which is much cheaper to write.
 local values, ttls = {}, {}
 local replies = {''} -- for each of KEYS
+local key_count = #keys
 
-for k = 1, #keys do
+for k = 1, key_count do
   local key = keys[k]
   if values[key] == nil then
     local value = redis.pcall('GET', key)
@@ -54,11 +56,11 @@ end
 --#include request.lua
 
 local k, position = 1, 1
-while k <= #keys do k, position = decide(now, argument, k, position, REQUEST_ALLOWED) end
+while k <= key_count do k, position = decide(now, argument, k, position, REQUEST_ALLOWED) end
 
 -- Redis would format a number as a fraction, which is slow. Buckets of one policy often have the same TTL.
 local last_ttl, ttl_text
-for i = 1, #keys do
+for i = 1, ARGV[2] and 0 or key_count do
   local key = keys[i]
   local ttl = ttls[key]
   if ttl then
@@ -71,5 +73,5 @@ for i = 1, #keys do
   end
 end
 
-local results = #keys == 1 and replies[1] or table.concat(replies)
+local results = key_count == 1 and replies[1] or table.concat(replies)
 return results .. pack(TIME_FORMAT, now)

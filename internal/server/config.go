@@ -96,6 +96,8 @@ type StoreConfig struct {
 	NoCache bool
 	// Inspect checks regularly whether Redis keeps what it gets. Commands that only visit a Redis leave it off.
 	Inspect bool
+	// DryRun is for OpenStore: calls are decided, but nothing is written to Redis.
+	DryRun bool
 	// Breaker configures the circuit breaker, with the defaults of its type. The store sets Budget and OnTransition.
 	Breaker failure.BreakerConfig
 }

@@ -192,6 +192,6 @@ func (b *storeBuilder) redisConfig(where Deployment) redisstore.Config {
 	}
 	return redisstore.Config{
 		Connections: b.cfg.Connections, KeyPrefix: where.KeyPrefix, Budget: b.cfg.Budget,
-		NoCache: b.cfg.NoCache, Inspect: b.cfg.Inspect, Hooks: hooks,
+		NoCache: b.cfg.NoCache, Inspect: b.cfg.Inspect, DryRun: b.cfg.DryRun, Hooks: hooks,
 	}
 }

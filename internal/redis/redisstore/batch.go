@@ -189,6 +189,12 @@ func (w *connWorker) prefetch() {
 // encode makes the commands. If the server is sharded the calls of one slot share one, in their order.
 func (w *connWorker) encode() {
 	w.commands, w.args, w.packed = w.commands[:0], w.args[:0], w.packed[:0]
+	if w.store.cfg.DryRun { // In one command, a call would see the charges of another.
+		for i := range w.entries {
+			w.appendCommand(w.entries[i : i+1])
+		}
+		return
+	}
 	if w.store.cfg.Redirect == nil && !w.store.sharded.Load() {
 		w.appendCommand(w.entries)
 		return
@@ -228,6 +234,9 @@ func (w *connWorker) appendCommand(entries []entry) {
 	w.args[args+2] = keys
 	// Later commands may move both slices to larger memory; these parts stay as they are.
 	w.args = append(w.args, w.packed[packed:len(w.packed):len(w.packed)])
+	if w.store.cfg.DryRun {
+		w.args = append(w.args, scripts.DryRun)
+	}
 	w.commands = append(w.commands, command{
 		entries: entries, args: w.args[args:len(w.args):len(w.args)], asking: entries[0].call.Route.Asking,
 	})

@@ -242,7 +242,11 @@ func NewProof(deadline time.Time) *failure.Call {
 // charge makes a charge that no request asked for.
 func (c *connection) charge() error {
 	key, call := c.store.cfg.KeyPrefix+c.store.cfg.ProofKey(), NewProof(time.Time{})
-	reply, err := c.decide([]any{"evalsha", c.store.sha, 1, key, scripts.AppendRequest(nil, call.Charges, false)})
+	args := []any{"evalsha", c.store.sha, 1, key, scripts.AppendRequest(nil, call.Charges, false)}
+	if c.store.cfg.DryRun {
+		args = append(args, scripts.DryRun)
+	}
+	reply, err := c.decide(args)
 	if err == nil && !decode([]entry{{call: call}}, reply) {
 		return errShape
 	}
