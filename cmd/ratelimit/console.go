@@ -69,16 +69,19 @@ func (c *consoleCmd) Run(s *streams, env environment) error {
 			return fmt.Errorf("--policies: %w", err)
 		}
 		go source.Watch(ctx)
-		cfg.Policies = source.Current
+		cfg.Policies, cfg.Files = source.Current, console.PolicyFiles{Format: limitFiles(), Paths: c.Policies}
 	}
 	if c.Names != "" {
 		if cfg.Names, err = console.OpenNames(c.Names); err != nil {
 			return fmt.Errorf("--names: %w", err)
 		}
+		if warning := cfg.Names.Warning(nil, nil); warning != "" {
+			fmt.Fprintln(s.err, "warning:", warning)
+		}
 	}
 	if c.Redis != "" {
 		store, closeStore, err := server.OpenStore(server.StoreConfig{
-			Redis: redis, Connections: 1, Budget: time.Second, NoCache: true, Breaker: failure.BreakerConfig{NoEarlyEnd: true},
+			Redis: redis, Connections: 1, Budget: time.Second, DryRun: true, Breaker: failure.BreakerConfig{NoEarlyEnd: true},
 		})
 		if err != nil {
 			return fmt.Errorf("--redis: %w", err)

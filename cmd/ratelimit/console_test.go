@@ -182,10 +182,10 @@ func TestConsole_LooksUpAClient(t *testing.T) {
 	}{
 		{url.Values{"client": {"acme"}}, []string{
 			"acme is denied by ocr", "20 of 20", "20 of 90", "0 of 3", "70 of 200,000", "By the override at", "mesh.yaml:17",
-			"Not checked: what depends on plan in ocr", "what depends on client in login",
+			"Not checked: what depends on client in login",
 		}},
 		{url.Values{"client": {"plan=pro tenant=globex"}}, []string{"is within its limits", "0 of 20"}},
-		{url.Values{"client": {"2001:db8::99"}}, []string{"is denied by login", "is blocked for another 60 min", `client: "2001:db8::/64"`}},
+		{url.Values{"client": {"2001:db8::99"}}, []string{"is denied by login", "is blocked for another 60 min", "endpoint_id=login client=2001:db8::99"}},
 		{url.Values{"client": {"2001:db8::99/128"}}, []string{"is denied by login"}},
 		{url.Values{"client": {"2001:db8::/48"}}, []string{"login", "Not checked: the buckets of the addresses in 2001:db8::/48"}},
 		{url.Values{"client": {"Acme Inc"}}, []string{"Acme Inc is denied by ocr", "Replace VALUE"}},
@@ -224,7 +224,7 @@ func TestConsole_RemediesWork(t *testing.T) {
 	kit.Write(t, filepath.Join(f.dir, "zz-incident.yaml"), html.UnescapeString(texts[0][1]))
 	f.shows("/lookup", form, "is within its limits", "20 of 40", "20 of 180", "0 of 6", "zz-incident.yaml:3, until")
 
-	shell := exec.CommandContext(t.Context(), "bash", "-c", `ratelimit() { "$program" "$@"; }; `+html.UnescapeString(texts[1][1]))
+	shell := exec.CommandContext(t.Context(), "dash", "-c", `ratelimit() { "$program" "$@"; }; `+html.UnescapeString(texts[1][1]))
 	shell.Env = append(program(), "program="+os.Args[0], "policies="+f.dir, "redis="+f.redis)
 	if out, err := shell.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)

@@ -37,7 +37,8 @@ others are still shown.
   ratelimit top 10.0.0.1:9090 10.0.0.2:9090 --policies policies/ --names tenants.txt
 
 The service knows only hashes. The names are hashed locally and never sent. A line of the file is one value, such as
-"acme", or KEY=VALUE pairs, such as "tenant=acme user=7". A label after a tab is shown in its place.`
+"acme", or KEY=VALUE pairs, such as "tenant=acme user=7". A label after a tab is shown in its place. The file can also
+be CSV, with the value in the first column and the label in the second.`
 }
 
 // topResult is what --json prints.
@@ -139,6 +140,9 @@ func (c *topCmd) resolve(s *streams, lists []top.List) error {
 			client, _ := names.Find(set, summary.Query{Domain: l.Domain, Policy: l.EndpointID}, b.Hash)
 			l.Buckets[i].Descriptor = client.Descriptor
 		}
+	}
+	if warning := names.Warning(set, &top.Report{Lists: lists}); warning != "" {
+		fmt.Fprintln(s.err, "warning:", warning)
 	}
 	return nil
 }

@@ -9,100 +9,264 @@ import (
 	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/lookup"
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// coverClient returns the policies that count by the given keys or by none, and sentences about the other policies.
-func coverClient(domain *policy.Domain, given keys) (covered []evaluator.Coverage, unchecked []string) {
-	var needs []string
-	needing, fits := map[string][]string{}, false
-	need := func(key, user string) {
-		if needing[key] == nil {
-			needs = append(needs, key)
-		}
-		needing[key] = append(needing[key], user)
-	}
-	add := func(entries []policy.Entry, isWanted func(*policy.Policy) bool) {
-		for _, r := range evaluator.Lookup(domain, slices.Clone(entries)) {
-			if isWanted(r.Policy) {
-				covered = append(covered, evaluator.Coverage{Rule: r, Entries: entries})
-			}
-		}
-	}
-	for _, p := range domain.Policies() {
-		entries, lacking, hasOwnBucket := given.descriptorFor(p)
-		for _, key := range lacking {
-			need(key, p.Endpoint.ID)
-		}
-		if entries != nil && (hasOwnBucket || p.Kind() == policy.Counting) {
-			isThis := func(found *policy.Policy) bool { return found == p }
-			if ofClient := lookup.WithAddresses(p, entries); ofClient != nil {
-				add(ofClient, isThis)
-			}
-			add(entries, isThis)
-			unchecked = append(unchecked, lookup.UncheckedAddresses(p, entries)...)
-			fits = fits || hasOwnBucket
-		}
-	}
-	var listed []policy.Entry
-	for _, k := range domain.Index().Listed() {
-		if value := given.valueFor(k.Name, k.Source == match.ClientAddress); value != "" {
-			listed = append(listed, policy.Entry{Key: k.Name, Value: value})
-		} else {
-			need(k.Name, "allowlists and denylists")
-		}
-	}
-	if !fits { // The shared limits alone would look like an answer to a misspelt key.
-		covered = nil
-	}
-	if r := evaluator.Lookup(domain, listed); len(r) > 0 && r[0].Listed() == policy.Deny {
-		add(listed, func(p *policy.Policy) bool { return p.Endpoint.ID == policy.OverrideID })
-	}
-	for _, key := range needs[:min(len(needs), listRows)] {
-		users := needing[key]
-		if more := len(users) - listRows; more > 0 {
-			users = append(users[:listRows], fmt.Sprintf("%d more", more))
-		}
-		unchecked = append(unchecked,
-			fmt.Sprintf("what depends on %s in %s. Add %[1]s=VALUE, and write every key so", key, strings.Join(users, ", ")))
-	}
-	return covered, unchecked
+// keys are what a person gives for a client.
+type keys struct {
+	// value has no key, and is empty if there are only pairs.
+	value string
+	pairs []policy.Entry
 }
 
-// descriptorFor returns the client's descriptor in p, and the keys that are not given. The descriptor is nil if one of
-// those names the bucket.
-func (k keys) descriptorFor(p *policy.Policy) (entries []policy.Entry, lacking []string, hasOwnBucket bool) {
-	entries, open := entriesOf(p)
-	isComplete := true
-	for i, m := range p.Pattern {
-		isOpen := slices.Contains(open, i)
-		value := policy.ValueOf(k, m.Key())
-		if isOpen && len(open) == 1 {
-			value = k.valueFor(m.Key(), m.Key() == "remote_address" || p.Spec != nil && p.Spec.HasKey(match.ClientAddress))
-		}
-		switch {
-		case value != "":
-			entries[i].Value, hasOwnBucket = value, hasOwnBucket || m.Key() != policy.RouteKey
-		case isOpen:
-			lacking, isComplete = append(lacking, m.Key()), false
-		case m.Shared() && p.Spec != nil:
-			lacking, entries[i].Value = append(lacking, m.Key()), policy.MissingValue
-		}
+func parseKeys(text string) keys {
+	pairs, err := describe.ParseDescriptor(strings.Fields(text))
+	switch {
+	case err != nil:
+		return keys{value: text}
+	case len(pairs) == 1 && strings.HasSuffix(text, "="): // Base64 can end so.
+		return keys{value: text, pairs: pairs}
+	default:
+		return keys{pairs: pairs}
 	}
-	if !isComplete {
-		return nil, lacking, false
-	}
-	return entries, lacking, hasOwnBucket
 }
 
 // valueFor returns the value of a key. A value without a key stands for every key of its kind: addresses, or others.
 func (k keys) valueFor(key string, isAddress bool) string {
-	if len(k) > 1 && !strings.HasSuffix(k[0].Value, "=") { // Base64 can end so.
-		return policy.ValueOf(k, key)
+	if k.has(key) {
+		return policy.ValueOf(k.pairs, key)
 	}
-	address, _, _ := strings.Cut(k[0].Value, "/") // It can be a network.
+	address, _, _ := strings.Cut(k.value, "/") // It can be a network.
 	if _, err := netip.ParseAddr(address); isAddress == (err == nil) {
-		return k[0].Value
+		return k.value
 	}
 	return ""
+}
+
+// has tells whether there is a pair for the key. Its value can be empty, for a client that sends none.
+func (k keys) has(key string) bool {
+	return slices.ContainsFunc(k.pairs, func(e policy.Entry) bool { return e.Key == key })
+}
+
+// clientInquiry returns a call for each policy that counts by the given keys or by none, because it is not known which
+// policies cover the same requests. Only the quotas share a call, in which one of them with room is enough.
+func clientInquiry(domain *policy.Domain, given keys) inquiry {
+	var in inquiry
+	var lacking []dependency
+	quotas, seen, fits := call{isOfClient: true}, map[string]bool{}, false
+	listed, allowlisted, unlisted := given.listEntries(domain)
+	counted := countedKeys(domain)
+	for _, p := range domain.Policies() {
+		b := given.bind(domain, p, counted)
+		lacking, fits = append(lacking, b.lacking...), fits || b.isGiven && (b.entries != nil || b.undecided != nil)
+		if p.Quota && !p.Shadow && b.entries == nil {
+			quotas.alternatives = append(quotas.alternatives, b.lacking...)
+		}
+		if !b.isGiven && p.Kind() != policy.Counting {
+			continue
+		}
+		if in.undecided = append(in.undecided, b.undecided...); b.entries == nil {
+			continue
+		}
+		in.unchecked = append(in.unchecked, lookup.UncheckedAddresses(p, b.entries)...)
+		if p.Spec != nil && p.Spec.Cost.Header.IsSet() {
+			in.unchecked = append(in.unchecked,
+				fmt.Sprintf("requests that cost more in %s. Describe a request with its %v", p.Endpoint.ID, p.Spec.Cost.Header))
+		}
+		for _, entries := range [][]policy.Entry{lookup.WithAddresses(p, b.entries), b.entries} {
+			name := fmt.Sprintf("%q", entries)
+			if entries == nil || seen[name] {
+				continue
+			}
+			seen[name] = true
+			descriptors := [][]policy.Entry{entries}
+			if allowlisted != nil && domain.Routed(entries) != nil {
+				descriptors = append(descriptors, allowlisted)
+			}
+			if selected := domain.Match(entries); selected != nil && selected.Quota {
+				quotas.descriptors = append(quotas.descriptors, descriptors...)
+			} else {
+				in.calls = append(in.calls, call{descriptors: descriptors, isOfClient: true, isNamed: b.isGiven})
+			}
+		}
+	}
+	if quotas.descriptors != nil {
+		in.calls = append(in.calls, quotas)
+	}
+	if !fits { // The shared limits alone would look like an answer to a misspelt key.
+		in.calls, in.undecided = nil, nil
+	}
+	lists := evaluator.Lookup(domain, listed)
+	if len(lists) > 0 && lists[0].Listed() == policy.Deny && !seen[fmt.Sprintf("%q", listed)] {
+		in.calls = slices.Insert(in.calls, 0, call{descriptors: [][]policy.Entry{listed}, isOfClient: true})
+	}
+	in.unchecked = append(in.unchecked, askFor(append(lacking, unlisted...))...)
+	return in
+}
+
+// listEntries returns what k has for the keys of the lists for whole requests, its addresses if they are on such an
+// allowlist, and the keys that it lacks.
+func (k keys) listEntries(domain *policy.Domain) (listed, allowlisted []policy.Entry, lacking []dependency) {
+	var addresses []policy.Entry
+	for _, key := range domain.Index().Listed() {
+		e := policy.Entry{Key: key.Name, Value: k.valueFor(key.Name, key.Source == match.ClientAddress)}
+		switch {
+		case e.Value != "" && key.Source == match.ClientAddress:
+			listed, addresses = append(listed, e), append(addresses, e)
+		case e.Value != "":
+			listed = append(listed, e)
+		case !k.has(key.Name):
+			lacking = append(lacking, dependency{key: key.Name})
+		}
+	}
+	r := evaluator.Lookup(domain, addresses)
+	if len(r) == 1 && r[0].Listed() == policy.Admit && r[0].Policy.Endpoint.ID == policy.OverrideID {
+		allowlisted = addresses
+	}
+	return listed, allowlisted, lacking
+}
+
+// askFor returns a sentence for each key. A dependency without a policy is that of a list.
+func askFor(lacking []dependency) (sentences []string) {
+	var order []string
+	users := map[string][]string{}
+	for _, d := range lacking {
+		if users[d.key] == nil {
+			order = append(order, d.key)
+		}
+		user := "allowlists and denylists"
+		if d.policy != nil {
+			user = d.policy.Endpoint.ID
+		}
+		users[d.key] = append(users[d.key], user)
+	}
+	for _, key := range order[:min(len(order), listRows)] {
+		names := users[key]
+		if more := len(names) - listRows; more > 0 {
+			names = append(names[:listRows], fmt.Sprintf("%d more", more))
+		}
+		sentences = append(sentences,
+			fmt.Sprintf("what depends on %s in %s. Add %[1]s=VALUE, and write every key so", key, strings.Join(names, ", ")))
+	}
+	return sentences
+}
+
+// countedKeys returns the keys for whose values some policy has separate buckets.
+func countedKeys(domain *policy.Domain) map[string]bool {
+	counted := map[string]bool{}
+	for _, p := range domain.Policies() {
+		entries, open := entriesOf(p)
+		for _, i := range open {
+			counted[entries[i].Key] = true
+		}
+	}
+	return counted
+}
+
+// binding is what the keys of a client give for one policy. The zero value means that the policy is for other clients.
+type binding struct {
+	// entries is the descriptor, and nil if it would take a value that is not given.
+	entries []policy.Entry
+	// isGiven is true if the policy has one of the client's keys.
+	isGiven bool
+	// lacking has the keys that are not given. Undecided has those on which the limits of a known bucket depend.
+	lacking, undecided []dependency
+}
+
+// bind puts the client's values into the descriptor of p.
+func (k keys) bind(domain *policy.Domain, p *policy.Policy, counted map[string]bool) binding {
+	var b binding
+	var fixed, shared []int // the entries that are not given
+	entries, open := entriesOf(p)
+	at, hasBucket := k.placeOfValue(domain, p), true
+	for i, m := range p.Pattern {
+		value, isGiven := policy.ValueOf(k.pairs, m.Key()), k.has(m.Key())
+		if i == at {
+			value, isGiven = k.value, true
+		}
+		switch {
+		case isGiven && m.Value() != "*" && !m.Accepts(value):
+			return binding{}
+		case isGiven:
+			entries[i].Value, b.isGiven = value, b.isGiven || !namesRoute(m)
+		case namesRoute(m):
+		case slices.Contains(open, i):
+			b.lacking, hasBucket = append(b.lacking, dependency{p, m.Key()}), false
+		case m.Value() == "*":
+			shared, entries[i].Value = append(shared, i), policy.MissingValue
+		case k.value != "" && counted[m.Key()] && len(open) == 0: // The value is for this key, and is another.
+			return binding{}
+		default:
+			fixed = append(fixed, i)
+		}
+	}
+	// A fixed value, such as path=/login, can be taken for granted only if the client's own bucket then decides: that
+	// has usage only from requests with the value.
+	for _, i := range fixed {
+		key, rules := entries[i].Key, evaluator.Lookup(domain, entries)
+		isCounted := len(rules) > 0 && rules[0].Action() == evaluator.Enforce
+		if len(open) == 0 || counted[key] || domain.Routed(entries) != nil || !isCounted {
+			b.lacking, hasBucket = append(b.lacking, dependency{p, key}), false
+		}
+	}
+	// A shared key is no part of the bucket's name, so all its values are alike unless they select other limits.
+	for _, i := range shared {
+		if d := (dependency{p, entries[i].Key}); hasBucket && selectsLimits(domain, p, entries, i) {
+			b.lacking, b.undecided = append(b.lacking, d), append(b.undecided, d)
+		}
+	}
+	if hasBucket && b.undecided == nil {
+		b.entries = entries
+	}
+	return b
+}
+
+// placeOfValue returns the entry of p that a value without a key stands for, and -1 if there is none.
+func (k keys) placeOfValue(domain *policy.Domain, p *policy.Policy) int {
+	if k.value == "" {
+		return -1
+	}
+	entries, open := entriesOf(p)
+	for i, m := range p.Pattern {
+		if m.Value() != "*" && !namesRoute(m) && !k.has(m.Key()) && m.Accepts(k.value) {
+			return i
+		}
+	}
+	open = slices.DeleteFunc(open, func(i int) bool { return k.has(entries[i].Key) })
+	if len(open) == 1 && k.valueFor(entries[open[0]].Key, isAddress(domain, entries, open[0])) != "" {
+		return open[0]
+	}
+	return -1
+}
+
+// isAddress tells whether entry i of a descriptor is the address of the client.
+func isAddress(domain *policy.Domain, entries []policy.Entry, i int) bool {
+	if routed := domain.Routed(entries); routed != nil && i > 0 {
+		return routed.Spec.Keys[i-1].Source == match.ClientAddress
+	}
+	return entries[i].Key == "remote_address"
+}
+
+// namesRoute tells whether m has a value that a route of Envoy sets, whoever the client is.
+func namesRoute(m policy.Matcher) bool {
+	isRouteKey := m.Key() == policy.RouteKey || m.Key() == "generic_key" || m.Key() == "header_match"
+	return isRouteKey && !strings.Contains(m.Value(), "*")
+}
+
+// selectsLimits tells whether some value for entry i of a descriptor of p selects an override, or another policy.
+func selectsLimits(domain *policy.Domain, p *policy.Policy, entries []policy.Entry, i int) bool {
+	isSelected := func(other *policy.Policy) bool {
+		if other == p || other.Shadow || len(other.Pattern) != len(entries) || other.Pattern[i].Value() == "*" {
+			return false
+		}
+		for j, m := range other.Pattern {
+			isUnknown := j == i || entries[j].Value == policy.MissingValue
+			if m.Key() != entries[j].Key || !isUnknown && !m.Accepts(entries[j].Value) {
+				return false
+			}
+		}
+		return true
+	}
+	return domain.OverridesDependOn(p, entries[i].Key) || slices.ContainsFunc(domain.Policies(), isSelected)
 }

@@ -6,11 +6,12 @@
 //	chart.go     their drawings
 //	format.go    numbers and times as text
 //	question.go  the form of a look-up
-//	lookup.go    its answer
-//	client.go    the policies that count by the keys of a client
-//	rows.go      what each of them means for it
+//	client.go    the descriptors that the keys of a client give
+//	trial.go     has the evaluator decide them, or a request, without charging
+//	lookup.go    the answer (recent.go adds earlier denials)
+//	rows.go      each limit with its usage
 //	remedies.go  the text to copy that lets a client through
-//	names.go     the names of clients
+//	names.go     the names of clients (namesfile.go reads them)
 //	cache.go     spares the replicas
 //	host.go      which host names the pages are served for
 package console
@@ -27,6 +28,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/summary"
+	"github.com/honestlimit/ratelimit/internal/top"
 	"github.com/honestlimit/ratelimit/internal/usage"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -41,7 +43,9 @@ type Config struct {
 	Read      func(context.Context, summary.Query) *summary.Service
 	// Policies returns nil if there are none. Look-ups and names need them.
 	Policies func() *policy.Set
-	// Usage and Names can be nil.
+	// Files are those of Policies. Without them, a look-up offers no override.
+	Files PolicyFiles
+	// Usage and Names can be nil. The store of Usage must be a dry run, because look-ups send it real charges.
 	Usage *usage.Reader
 	Names *Names
 	// Keyspace is the one that Usage reads, in the words of summary.Store.
@@ -63,6 +67,8 @@ type page struct {
 	Title     string
 	IsReplica bool
 	HasNames  bool
+	// NamesWarning is Names.Warning. Only the pages that list clients call it.
+	NamesWarning func(*top.Report) string
 }
 
 // Clock is the time of day of t, with the date unless that is today.
@@ -88,7 +94,7 @@ func New(cfg Config) http.Handler {
 func (h *handler) newPage(r *http.Request, q summary.Query) page {
 	return page{
 		Service: h.Read(r.Context(), q), Nonce: rand.Text(), Now: time.Now().UTC(), IsReplica: h.IsReplica,
-		HasNames: h.Names != nil,
+		HasNames: h.Names != nil, NamesWarning: func(r *top.Report) string { return h.Names.Warning(h.Policies(), r) },
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/summary"
 	"github.com/honestlimit/ratelimit/internal/usage"
@@ -48,7 +49,7 @@ func (h *handler) showLookup(w http.ResponseWriter, r *http.Request) {
 		who, _ = h.Names.Find(set, summary.Query{Domain: q.Domain, Policy: r.Form.Get("policy")}, hash)
 		q.Client = who.Name
 	}
-	if who.keys == nil {
+	if who.Name == "" {
 		who = Client{Name: q.Client, keys: parseKeys(q.Client)}
 	}
 	if set != nil {
@@ -68,101 +69,208 @@ func (h *handler) showLookup(w http.ResponseWriter, r *http.Request) {
 	case set.Domain(q.Domain) == nil:
 		p.Verdict = "This domain is not configured: all its requests are allowed."
 	default:
-		h.answer(r.Context(), &p, set.Domain(q.Domain), who)
+		h.answer(r.Context(), &p, set, who)
 	}
 	render(w, http.StatusOK, "lookup.gohtml", p.Nonce, p)
 }
 
 // answer fills the page. A request or a descriptor takes the place of the client.
-func (h *handler) answer(ctx context.Context, p *lookupPage, domain *policy.Domain, who Client) {
-	var covered []evaluator.Coverage
-	var err error
-	if q := &p.Question; q.Request+q.Descriptor == "" {
-		covered, p.Unchecked = coverClient(domain, who.keys)
+func (h *handler) answer(ctx context.Context, p *lookupPage, set *policy.Set, who Client) {
+	q, domain := &p.Question, set.Domain(p.Question.Domain)
+	var in inquiry
+	if q.Request+q.Descriptor == "" {
+		in = clientInquiry(domain, who.keysIn(domain))
 	} else {
-		who = Client{Name: "This request"}
-		p.Explanation = q.explain(domain)
-		covered, p.Unchecked, err = q.cover(domain)
-	}
-	if len(covered) > maxCovered {
-		p.Unchecked = append(p.Unchecked, fmt.Sprintf("%d more policies. Use ratelimit bucket", len(covered)-maxCovered))
-		covered = covered[:maxCovered]
-	}
-	for _, d := range p.Domains {
-		if d.Name == domain.Name() && d.Version != domain.Version() {
-			p.Unchecked = append(p.Unchecked, "the policies of the replicas, which differ from the console's --policies")
-		}
-	}
-	if len(covered) == 0 {
-		if p.Verdict = "No policy applies to what you have given"; err != nil {
+		var err error
+		who, p.Explanation = Client{Name: "This request"}, q.explain(domain)
+		if in, err = q.inquiry(domain); err != nil {
 			p.Verdict, p.Reason = "This cannot be looked up", err.Error()
+			return
 		}
+	}
+	p.Unchecked = in.unchecked
+	if more := len(in.calls) - maxCovered; more > 0 {
+		p.Unchecked = append(p.Unchecked, fmt.Sprintf("%d more policies. Use ratelimit bucket", more))
+		in.calls = in.calls[:maxCovered]
+	}
+	d := decider{set: set, domain: domain.Name(), isShadow: p.compareReplicas(domain)}
+	f := h.find(ctx, d, in.calls, p.Store.Keyspace)
+	f.undecided = in.undecided
+	p.showRows(domain, f, h.recentDenials(ctx, p, f))
+	if len(p.Rows) == 0 && !slices.ContainsFunc(f.trials, func(t trial) bool { return !t.Decision.Allowed }) {
+		p.Verdict = "No policy applies to what you have given"
 		return
 	}
-	found, whyNot := h.readUsage(ctx, covered, p.Store.Keyspace)
-	if whyNot != "" {
-		p.Unchecked = append(p.Unchecked, "usage and blocks. "+whyNot)
+	if f.whyUnknown != "" {
+		p.Unchecked = append(p.Unchecked, "usage and blocks. "+f.whyUnknown)
 	}
-	p.judge(domain, who, covered, found)
+	if denied := f.denials(); denied != nil {
+		p.showDenial(domain, who, denied[0])
+		p.Remedies = h.remedies(ctx, f.decider, denied, who.HasLabel, p.Now)
+	} else {
+		p.showNoDenial(who, f)
+	}
 }
 
-// readUsage returns one policy for each of covered, or nil and the reason. The keyspace is that of the replicas.
-func (h *handler) readUsage(
-	ctx context.Context, covered []evaluator.Coverage, keyspace string,
-) (found []usage.Policy, whyNot string) {
+// compareReplicas notes if the replicas have other policies. It returns true if they run all of them in shadow mode.
+func (p *lookupPage) compareReplicas(domain *policy.Domain) (isShadow bool) {
+	for _, d := range p.Domains {
+		switch {
+		case d.Name != domain.Name():
+		case d.Version != domain.Version():
+			p.Unchecked = append(p.Unchecked, "the policies of the replicas, which differ from the console's --policies")
+		default:
+			isEnforced := func(s summary.Policy) bool { return !s.IsShadow }
+			isEnforcedInFile := func(own *policy.Policy) bool { return !own.Shadow }
+			isShadow = len(d.Policies) > 0 && !slices.ContainsFunc(d.Policies, isEnforced) &&
+				slices.ContainsFunc(domain.Policies(), isEnforcedInFile)
+		}
+	}
+	return isShadow
+}
+
+// findings are the decisions on the calls of a question, and the usage of their buckets.
+type findings struct {
+	decider   decider
+	trials    []trial
+	undecided []dependency
+	// used has the usage of the first maxCovered rules, by their keys.
+	used map[string]*usage.Policy
+	// whyUnknown is set if Redis was not read. The calls were then decided as those of a new client.
+	whyUnknown string
+}
+
+// find decides the calls. The keyspace is that of the replicas.
+func (h *handler) find(ctx context.Context, d decider, calls []call, keyspace string) findings {
+	var whyUnknown string
 	switch {
 	case h.IsReplica:
-		return nil, "ratelimit console and ratelimit bucket show them"
+		whyUnknown = "ratelimit console and ratelimit bucket show them"
 	case h.Usage == nil:
-		return nil, "Start the console with --redis"
+		whyUnknown = "Start the console with --redis"
 	case keyspace != "" && keyspace != h.Keyspace:
-		return nil, fmt.Sprintf("The replicas use %s, but the console reads %s", keyspace, h.Keyspace)
+		whyUnknown = fmt.Sprintf("The replicas use %s, but the console reads %s", keyspace, h.Keyspace)
+	default:
+		f, cause := h.findInRedis(ctx, d, calls)
+		switch cause {
+		case failure.CauseNone:
+			return f
+		case failure.CauseOverload, failure.CauseCanceled:
+			whyUnknown = "Too many look-ups are waiting: try again"
+		default:
+			whyUnknown = "The console cannot read Redis: " + cause.String()
+		}
 	}
+	f := findings{decider: d, whyUnknown: whyUnknown}
+	for _, c := range calls {
+		f.trials = append(f.trials, d.try(context.WithoutCancel(ctx), c))
+	}
+	return f
+}
+
+func (h *handler) findInRedis(ctx context.Context, d decider, calls []call) (findings, failure.Cause) {
 	ctx, cancel := context.WithTimeout(ctx, usagePatience)
 	defer cancel()
-	switch all, cause := h.Usage.ReadCovered(ctx, covered); cause {
-	case failure.CauseNone:
-		return all.Policies, ""
-	case failure.CauseOverload, failure.CauseCanceled:
-		return nil, "Too many look-ups are waiting: try again"
-	default:
-		return nil, "The console cannot read Redis: " + cause.String()
+	var covered []evaluator.Coverage
+	for _, c := range calls {
+		covered = append(covered, c.cover(d.set.Domain(d.domain))...)
+	}
+	covered = covered[:min(len(covered), maxCovered)]
+	read, cause := h.Usage.ReadCovered(ctx, covered)
+	if cause != failure.CauseNone {
+		return findings{}, cause
+	}
+	d.dryRun.Reader = h.Usage
+	f := findings{decider: d, used: map[string]*usage.Policy{}}
+	for i := range covered {
+		f.used[covered[i].Key()] = &read.Policies[i]
+	}
+	for _, c := range calls {
+		t := d.try(ctx, c)
+		if t.Decision.Degraded() {
+			return findings{}, t.Decision.Cause
+		}
+		f.trials = append(f.trials, t)
+	}
+	return f, failure.CauseNone
+}
+
+// denials returns the calls that are certainly denied: first by a denylist, then by the client's own limits, and then
+// by those that all clients share.
+func (f findings) denials() (denied []trial) {
+	for _, t := range f.trials {
+		if !t.Decision.Allowed && t.lacking() == nil {
+			denied = append(denied, t)
+		}
+	}
+	rank := func(t trial) int {
+		switch c := t.denier(); {
+		case t.Denial.For == denial.Denylist:
+			return 1
+		case c == nil || t.isOwn(c):
+			return 2
+		default:
+			return 3
+		}
+	}
+	slices.SortStableFunc(denied, func(a, b trial) int { return rank(a) - rank(b) })
+	return denied
+}
+
+// showDenial sets the verdict from a denied call. The rows must be there.
+func (p *lookupPage) showDenial(domain *policy.Domain, who Client, t trial) {
+	p.Verdict, p.Tone, p.Reason = who.Name+" is denied", "denied", t.Denial.Detail
+	c := t.denier()
+	if c == nil {
+		return
+	}
+	p.Verdict += " by " + nameOf(c.Policy)
+	if i := slices.IndexFunc(p.Rows, func(r limitRow) bool { return r.Denies && r.key == c.Key() }); i >= 0 {
+		p.Reason = p.Rows[i].reason
+	}
+	if !t.isOfClient || t.Denial.For == denial.Denylist {
+		return
+	}
+	if !t.isOwn(c) {
+		p.Reason += " This policy treats all clients alike, and only for the requests that it matches."
+	}
+	for _, other := range domain.Policies() {
+		if !other.Shadow && slices.Contains(other.Replaces, c.Policy.Endpoint.ID) {
+			p.Reason += fmt.Sprintf(" It does not apply to requests that %s covers.", other.Endpoint.ID)
+			break
+		}
 	}
 }
 
-// judge sets the rows, the verdict and the remedies. Found is nil if the usage is not known.
-func (p *lookupPage) judge(domain *policy.Domain, who Client, covered []evaluator.Coverage, found []usage.Policy) {
-	p.Verdict, p.Tone = who.Name+" is within its limits", "good"
-	p.Reason = "That is so now, and may not have been a moment ago."
-	if found == nil {
-		p.Verdict, p.Tone, p.Reason = "The usage is not known", "warn", "These limits apply, and none of them always denies."
+// showNoDenial sets the verdict if no call is certainly denied. The rows must be there.
+func (p *lookupPage) showNoDenial(who Client, f findings) {
+	lacking, delay := slices.Clone(f.undecided), time.Duration(0)
+	for _, t := range f.trials {
+		lacking, delay = append(lacking, t.lacking()...), max(delay, t.Delay)
 	}
-	hasQuota, isDeniedByOwn := false, false
-	rows := make([][]limitRow, len(covered))
-	for i := range covered {
-		var used *usage.Policy
-		if found != nil {
-			used = &found[i]
+	lacking = slices.DeleteFunc(lacking, func(d dependency) bool { return d.policy.Shadow || f.decider.isShadow })
+	recent := slices.IndexFunc(p.Rows, func(r limitRow) bool { return r.wasDenied })
+	switch {
+	case len(lacking) > 0:
+		d := lacking[0]
+		how := fmt.Sprintf("Add %s=VALUE, and write every key so. For a client that sends none, add %[1]s= alone.", d.key)
+		if d.key == addressField {
+			how = "Add it to the request."
+		} else if who.HasLabel {
+			how = fmt.Sprintf("Add %s to the client's line in the file of names, or type its keys.", d.key)
 		}
-		rows[i] = rowsOf(domain, &covered[i], used)
-		hasQuota = hasQuota || covered[i].Policy.Quota && !slices.ContainsFunc(rows[i], limitRow.denies)
-	}
-	for i := range covered {
-		c, first := &covered[i], slices.IndexFunc(rows[i], limitRow.denies)
-		if first < 0 || c.Policy.Quota && hasQuota && c.Listed() == "" {
-			p.Rows = append(p.Rows, rows[i]...)
-			continue
-		}
-		p.Rows = append(rows[i], p.Rows...)
-		if isDeniedByOwn && c.Listed() != policy.Deny {
-			continue
-		}
-		p.Verdict, p.Tone, p.Reason = who.Name+" is denied by "+rows[i][0].Policy, "denied", rows[i][first].Reason
-		p.Remedies = remedies(domain, c, who.HasLabel, p.Now)
-		// A limit that all clients share is the verdict only if none of the client's own denies it.
-		_, open := entriesOf(c.Policy)
-		if isDeniedByOwn = len(open) > 0 || c.Listed() == policy.Deny; !isDeniedByOwn {
-			p.Reason += " This policy treats all clients alike, and only for the requests that it matches."
+		p.Verdict = who.Name + " cannot be judged without " + d.key
+		p.Reason = fmt.Sprintf("The limits of %s depend on it. %s", d.policy.Endpoint.ID, how)
+	case f.whyUnknown != "":
+		p.Verdict, p.Reason = "The usage is not known", "These limits apply, and none of them always denies."
+	case recent >= 0:
+		p.Verdict = who.Name + " is within its limits now, but was denied recently"
+		p.Reason = fmt.Sprintf("Its next request would pass. In %s: %s.", p.Rows[recent].Policy, p.Rows[recent].Recent)
+	default:
+		p.Verdict, p.Tone = who.Name+" is within its limits", "good"
+		p.Reason = "Its next request would pass."
+		if delay > 0 {
+			p.Reason = "Its next request would pass, after waiting " + wait(delay) + " for its turn."
 		}
 	}
 }

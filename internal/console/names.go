@@ -1,10 +1,10 @@
 package console
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -12,7 +12,6 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/lookup"
-	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/internal/summary"
 	"github.com/honestlimit/ratelimit/internal/top"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -40,20 +39,43 @@ type Client struct {
 	Descriptor string
 
 	keys keys
+	// text is the line without its label. It can be one value even if it looks like pairs, as CN=acme does.
+	text string
+	// columns are the cells beside the label by their headings, if a CSV file has a header.
+	columns []policy.Entry
 }
 
-// keys are what a person gives for a client. The first has no key: it is the whole text, which may be one value.
-type keys []policy.Entry
-
-func parseKeys(text string) keys {
-	pairs, err := describe.ParseDescriptor(strings.Fields(text))
-	if err != nil { // It is one value.
-		pairs = nil
+// keysIn returns the keys of c. Columns that the header of a CSV file names after a key of the policies are pairs. The
+// first column is otherwise a value without a key.
+func (c Client) keysIn(domain *policy.Domain) keys {
+	k := c.keys
+	for i, column := range c.columns {
+		for _, p := range domain.Policies() {
+			at := slices.IndexFunc(p.Pattern, func(m policy.Matcher) bool { return strings.EqualFold(m.Key(), column.Key) })
+			if at < 0 {
+				continue
+			}
+			k.pairs = append(slices.Clip(k.pairs), policy.Entry{Key: p.Pattern[at].Key(), Value: column.Value})
+			if i == 0 {
+				k.value = ""
+			}
+			break
+		}
 	}
-	return append(keys{{Value: text}}, pairs...)
+	return k
 }
 
-// OpenNames reads a file with one client in each line, and after a tab its label.
+// column returns the cell under a heading, and "" if there is none.
+func (c Client) column(heading string) string {
+	for _, cell := range c.columns {
+		if strings.EqualFold(cell.Key, heading) {
+			return cell.Value
+		}
+	}
+	return ""
+}
+
+// OpenNames reads a file of clients: see namesfile.go.
 func OpenNames(path string) (*Names, error) {
 	n := &Names{path: path}
 	return n, n.load()
@@ -68,22 +90,39 @@ func (n *Names) load() error {
 	if err != nil {
 		return err
 	}
-	if bytes.IndexByte(text, 0) >= 0 {
-		return fmt.Errorf("%s seems to be UTF-16: save it as UTF-8", n.path)
+	clients, err := parseNames(text, strings.EqualFold(filepath.Ext(n.path), ".csv"))
+	if err != nil {
+		return fmt.Errorf("%s: %w", n.path, err)
 	}
-	n.modified, n.clients, n.hashes = info.ModTime(), nil, nil
-	for line := range strings.Lines(strings.ReplaceAll(strings.TrimPrefix(string(text), "\ufeff"), "\r", "\n")) {
-		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
-			continue
-		}
-		given, label, _ := strings.Cut(line, "\t")
-		if strings.Contains(given, "=") && len(parseKeys(line)) > 1 { // Tabs separate its pairs.
-			given, label = line, ""
-		}
-		given, label = strings.TrimSpace(given), strings.TrimSpace(label)
-		n.clients = append(n.clients, Client{Name: cmp.Or(label, given), HasLabel: label != "", keys: parseKeys(given)})
-	}
+	n.modified, n.clients, n.hashes = info.ModTime(), clients, nil
 	return nil
+}
+
+// Warning returns a sentence if the file has no client, or none of those that the report lists. Otherwise it returns
+// "". The set and the report can be nil.
+func (n *Names) Warning(set *policy.Set, r *top.Report) string {
+	const format = "A line is a value, or a value and its label with a tab, a comma or a semicolon between them."
+	n.mu.Lock()
+	_ = n.load() // as in Find
+	isEmpty := len(n.clients) == 0
+	n.mu.Unlock()
+	if isEmpty {
+		return "The file of --names has no client. " + format
+	}
+	hasUnnamed := false
+	for _, l := range cmp.Or(r, &top.Report{}).Lists {
+		for _, b := range l.Buckets {
+			c, isKnown := n.Find(set, summary.Query{Domain: l.Domain, Policy: l.EndpointID}, b.Hash)
+			if isKnown && c.text != "" {
+				return ""
+			}
+			hasUnnamed = hasUnnamed || !isKnown && b.Hash != top.Hash("")
+		}
+	}
+	if !hasUnnamed {
+		return ""
+	}
+	return "No line in the file of --names fits any of these clients. " + format
 }
 
 // Find returns the client that has a bucket of a policy. The set can be nil.
@@ -128,12 +167,13 @@ func (n *Names) labelled(label string) (Client, bool) {
 // Such a text would not match the buckets of any client.
 func (n *Names) isMixed(text string) bool {
 	words, given := strings.Fields(text), parseKeys(text)
-	if len(given) == 1 {
+	if given.pairs == nil {
 		return len(words) > 1 && strings.Contains(text, "=")
 	}
-	for i, pair := range given[1:] {
+	for i, pair := range given.pairs {
 		c, isLabel := n.labelled(pair.Value)
-		isOwnKey := isLabel && slices.ContainsFunc(c.keys, func(e policy.Entry) bool { return e.Value == pair.Value })
+		hasValue := func(e policy.Entry) bool { return e.Value == pair.Value }
+		isOwnKey := c.text == pair.Value || slices.ContainsFunc(slices.Concat(c.keys.pairs, c.columns), hasValue)
 		if isLabel && !isOwnKey || i < len(words)-1 && strings.HasSuffix(pair.Value, ",") {
 			return true
 		}
@@ -164,7 +204,7 @@ func bucketsOf(domain *policy.Domain, p *policy.Policy, clients []Client) map[st
 		var pairs []string
 		for _, i := range open {
 			e := &entries[i]
-			e.Value = cmp.Or(policy.ValueOf(c.keys, e.Key), c.keys[0].Value)
+			e.Value = cmp.Or(policy.ValueOf(c.keys.pairs, e.Key), c.column(e.Key), c.text)
 			pairs = append(pairs, e.Key+"="+e.Value)
 		}
 		if c.Descriptor = strings.Join(pairs, " "); c.HasLabel {

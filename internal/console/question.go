@@ -3,6 +3,7 @@ package console
 import (
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
@@ -59,28 +60,38 @@ func (q *question) explanation(domain *policy.Domain) (*describe.Explanation, er
 	return lookup.Explain(domain, request)
 }
 
-// cover returns the policies of the request or the descriptor, and what could not be checked. It leaves it to explain
-// to say why there are none.
-func (q *question) cover(domain *policy.Domain) (covered []evaluator.Coverage, unchecked []string, err error) {
+// inquiry returns the call that the request or the descriptor stands for.
+func (q *question) inquiry(domain *policy.Domain) (inquiry, error) {
 	if q.Request == "" {
 		entries, err := describe.ParseDescriptor(lines(q.Descriptor))
-		if err == nil {
-			covered, _ = lookup.Keys(domain, evaluator.Descriptor{Entries: entries}, lookup.Options{AcceptUnlimited: true})
-		}
-		return covered, lookup.UncheckedBeside(domain, entries), err
+		return descriptorInquiry(domain, entries), err
 	}
 	request, err := q.request()
 	if err != nil {
-		return nil, nil, err
+		return inquiry{}, err
 	}
-	var e evaluator.Evaluation
-	e.Request.Describe(request)
-	covered, err = e.Cover(domain)
+	in := inquiry{calls: []call{{request: request}}}
 	for _, sentence := range lookup.UncheckedFor(domain, request) {
 		what, _, _ := strings.Cut(sentence, ". If the client has one") // The rest names a flag.
-		unchecked = append(unchecked, what+". Add it if the client has one")
+		in.unchecked = append(in.unchecked, what+". Add it if the client has one")
 	}
-	return covered, unchecked, err
+	return in, nil
+}
+
+// descriptorInquiry accepts the entries as ratelimit bucket does: in any order, and with a range for an address.
+func descriptorInquiry(domain *policy.Domain, entries []policy.Entry) inquiry {
+	in := inquiry{unchecked: lookup.UncheckedBeside(domain, entries)}
+	// After an error, the entries are tried as they are. The explanation says what is wrong with them.
+	covered, _ := lookup.Keys(domain, evaluator.Descriptor{Entries: entries}, lookup.Options{AcceptUnlimited: true})
+	for i, c := range covered {
+		if i == 0 || !slices.Equal(c.Entries, covered[i-1].Entries) {
+			in.calls = append(in.calls, call{descriptors: [][]policy.Entry{c.Entries}})
+		}
+	}
+	if in.calls == nil {
+		in.calls = []call{{descriptors: [][]policy.Entry{entries}}}
+	}
+	return in
 }
 
 func (q *question) request() (*match.Description, error) {

@@ -2,70 +2,265 @@ package console
 
 import (
 	"cmp"
+	"context"
 	"fmt"
+	"maps"
+	"net/netip"
+	"os"
+	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/lookup"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
+// maxSteps bounds how often a remedy is extended and tried again.
+const maxSteps = 6
+
 // remedy is a way to let a client through. Text is to be copied, and can be empty.
 type remedy struct{ Title, Advice, Text string }
 
-// remedies returns what helps against the denial by c. If hidesKeys is set, VALUE stands for each of them.
-func remedies(domain *policy.Domain, c *evaluator.Coverage, hidesKeys bool, now time.Time) []remedy {
-	if c.Listed() == policy.Deny && c.ListedBy != nil {
+const replaceAdvice = " Replace VALUE with the client's key, which this page does not show."
+
+// remedies returns what lets all denied calls pass. Each remedy has been tried in a dry run. If hidesKeys is set, VALUE
+// stands for each key of the client.
+func (h *handler) remedies(ctx context.Context, d decider, denied []trial, hidesKeys bool, now time.Time) []remedy {
+	if c := denied[0].denier(); c != nil && c.Listed() == policy.Deny && c.ListedBy != nil {
 		return []remedy{{
 			Title:  "Remove it from the denylist",
 			Advice: "Edit the override at " + position(c.ListedBy) + ". An allowlist does not help, because the denylist wins.",
 		}}
 	}
-	if _, isFixed := fixedRow(c); isFixed {
+	// A route that is closed to all clients is not what keeps this one out.
+	denied = slices.DeleteFunc(slices.Clone(denied), func(t trial) bool {
+		return t.isOfClient && t.Denial.For == denial.AlwaysDeny && t.denier() != nil && !t.isOwn(t.denier())
+	})
+	if len(denied) == 0 || d.dryRun.Reader == nil {
 		return nil
 	}
-	_, open := entriesOf(c.Policy)
-	var words, when []string
-	entries := append([]policy.Entry(nil), c.Entries...)
-	for _, i := range open {
-		value := entries[i].Value
-		if spec := c.Policy.Spec; spec != nil && spec.Keys[i-1].Source == match.ClientAddress {
-			value = spec.Keys[i-1].Normalize(value) // The bucket can be that of a network.
+	ctx, cancel := context.WithTimeout(ctx, usagePatience)
+	defer cancel()
+	reset := tryReset(ctx, d, denied, hidesKeys) // It comes first, because loading the policies can use up the time.
+	return append(h.tryRaising(ctx, d, denied, hidesKeys, now), reset...)
+}
+
+// extend calls add with each rule that denies a call for its usage, and then has the calls decided by what next
+// returns, until all pass. It returns false if they do not, or if one of the functions does.
+func extend(
+	ctx context.Context, denied []trial, add func(trial, *evaluator.Coverage) bool, next func() (decider, bool),
+) bool {
+	trials := slices.Clone(denied)
+	for range maxSteps {
+		for _, t := range trials {
+			kind := t.Denial.For
+			isForUsage := kind == denial.RateLimit || kind == denial.ConcurrencyLimit || kind == denial.BlockFor
+			if !t.passes() && (!isForUsage || t.denier() == nil || !add(t, t.denier())) {
+				return false
+			}
 		}
-		if hidesKeys {
-			value, entries[i].Value = "VALUE", "VALUE"
+		d, ok := next()
+		if !ok {
+			return false
 		}
-		when = append(when, yamlText(entries[i].Key)+": "+yamlText(value))
+		for i, t := range trials {
+			trials[i] = d.try(ctx, t.call)
+		}
+		if !slices.ContainsFunc(trials, func(t trial) bool { return !t.passes() }) {
+			return true
+		}
 	}
-	for _, e := range entries {
-		words = append(words, e.Key+"="+e.Value)
+	return false
+}
+
+// tryReset returns the commands that reset the buckets which deny, unless that does not help.
+func tryReset(ctx context.Context, d decider, denied []trial, hidesKeys bool) []remedy {
+	domain := d.set.Domain(d.domain)
+	r := remedy{
+		Title: "Reset its usage", Advice: "If that was an accident. It also ends a block. Set the two variables first.",
 	}
-	var replace string
-	if hidesKeys && when != nil {
-		replace = " Replace VALUE with the client's key, which this page does not show."
+	var commands []string
+	add := func(t trial, c *evaluator.Coverage) bool {
+		// The command must find the same buckets, and a shell must be able to pass their keys.
+		found, err := lookup.Keys(domain, evaluator.Descriptor{Entries: c.Entries}, lookup.Options{Reset: true})
+		isFound := slices.ContainsFunc(found, func(other evaluator.Coverage) bool { return other.Key() == c.Key() })
+		words := []string{"--domain", d.domain, "--"}
+		for _, e := range shownEntries(c, c.Entries, hidesKeys) {
+			words = append(words, e.Key+"="+e.Value)
+		}
+		commands = append(commands,
+			`ratelimit bucket --policies "$policies" --redis "$redis" --reset \`+"\n  "+describe.ShellWords(words))
+		for _, b := range c.Buckets() {
+			d.dryRun.AsIfReset = append(d.dryRun.AsIfReset, b.Key)
+		}
+		if !t.isOwn(c) {
+			r.Title = "Reset the usage of all clients"
+		}
+		return err == nil && isFound && !strings.Contains(strings.Join(words, ""), "\x00")
 	}
-	reset := remedy{
-		Title:  "Reset its usage",
-		Advice: "If that was an accident. It also ends a block. Set the two variables first." + replace,
-		Text: `ratelimit bucket --policies "$policies" --redis "$redis" --reset \` + "\n  " +
-			describe.ShellWords(append([]string{"--domain", domain.Name(), "--"}, words...)),
+	if !extend(ctx, denied, add, func() (decider, bool) { return d, true }) {
+		return nil
 	}
-	if when == nil {
-		reset.Title = "Reset the usage of all clients"
-		return []remedy{reset}
+	if r.Text = strings.Join(commands, "\n"); hidesKeys && strings.Contains(r.Text, "=VALUE") {
+		r.Advice += replaceAdvice
 	}
-	return []remedy{{
-		Title:  "Raise its limits for an hour",
-		Advice: "Choose the numbers, and add this to the policies as zz-incident.yaml. It ends no block." + replace,
-		Text: fmt.Sprintf("domain: %s\noverrides:\n  - policy: %s\n    when: {%s}\n    limits: {%s}\n    until: %s",
-			yamlText(domain.Name()), yamlText(c.Policy.Endpoint.ID), strings.Join(when, ", "), doubled(c),
-			now.Add(time.Hour).Format(time.RFC3339)),
-	}, reset}
+	return []remedy{r}
+}
+
+// shownEntries returns a descriptor of c. If hidesKeys is set, VALUE stands for all that the policy does not name.
+func shownEntries(c *evaluator.Coverage, entries []policy.Entry, hidesKeys bool) []policy.Entry {
+	written, _ := entriesOf(c.Policy)
+	entries = slices.Clone(entries)
+	for i, e := range entries {
+		if hidesKeys && e != written[i] && e.Value != "" && e.Value != policy.MissingValue {
+			entries[i].Value = "VALUE"
+		}
+	}
+	return entries
+}
+
+// tryRaising returns a file of overrides that doubles the limits which deny, as often as it takes. It returns nothing
+// if the policies do not load with that file, as in drop-in mode, or if the file does not help.
+func (h *handler) tryRaising(ctx context.Context, d decider, denied []trial, hidesKeys bool, now time.Time) []remedy {
+	if h.Files.Format == nil {
+		return nil
+	}
+	select {
+	case loading <- struct{}{}:
+		defer func() { <-loading }()
+	case <-ctx.Done():
+		return nil
+	}
+	domain, name := d.set.Domain(d.domain), h.Files.unusedName()
+	raised := map[string]*evaluator.Coverage{} // by the keys of the rules, with the limits to double
+	text := func(hidesKeys bool) string {
+		file := fmt.Sprintf("domain: %s\noverrides:", yamlText(d.domain))
+		for _, key := range slices.Sorted(maps.Keys(raised)) {
+			c := raised[key]
+			file += fmt.Sprintf("\n  - policy: %s\n    when: {%s}\n    limits: {%s}\n    until: %s",
+				yamlText(c.Policy.Endpoint.ID), when(domain, c, hidesKeys), doubled(c), now.Add(time.Hour).Format(time.RFC3339))
+		}
+		return file
+	}
+	add := func(t trial, c *evaluator.Coverage) bool {
+		raised[c.Key()] = c
+		return t.isOwn(c) && !mayLower(domain, c)
+	}
+	next := func() (decider, bool) {
+		var err error
+		d.set, err = h.Files.loadWith(policy.File{Name: name, Content: []byte(text(false) + "\n")})
+		return d, err == nil && d.set.Domain(d.domain) != nil && ctx.Err() == nil
+	}
+	if !extend(ctx, denied, add, next) {
+		return nil
+	}
+	advice := "Add this to the policies as " + filepath.Base(name) + "."
+	if !h.Files.endWithDirectory() {
+		advice = "Add this override to the policies, after all others."
+	}
+	if hidesKeys {
+		advice += replaceAdvice
+	}
+	return []remedy{{Title: "Raise its limits for an hour", Advice: advice, Text: text(hidesKeys)}}
+}
+
+// loading lets one look-up at a time load the policies, because large ones take much memory.
+var loading = make(chan struct{}, 1)
+
+// when writes the condition of an override for the bucket of c. It also has each shared key that selects other
+// overrides, so that the client's requests with another plan keep their limits.
+func when(domain *policy.Domain, c *evaluator.Coverage, hidesKeys bool) string {
+	entries := slices.Clone(c.Entries)
+	if routed := domain.Routed(entries); routed != nil {
+		evaluator.Normalize(routed.Spec, entries) // The bucket can be that of a network.
+	}
+	var pairs []string
+	for i, e := range shownEntries(c, entries, hidesKeys) {
+		m := c.Policy.Pattern[i]
+		if !namesRoute(m) && (!m.Shared() || domain.OverridesDependOn(domain.Policy(c.Policy.Endpoint.ID), e.Key)) {
+			pairs = append(pairs, yamlText(e.Key)+": "+yamlText(e.Value))
+		}
+	}
+	return strings.Join(pairs, ", ")
+}
+
+// mayLower tells whether doubling the limits of c can lower those of another address in the same network, which an
+// override has raised further.
+func mayLower(domain *policy.Domain, c *evaluator.Coverage) bool {
+	p, entries := domain.Policy(c.Policy.Endpoint.ID), slices.Clone(c.Entries)
+	if routed := domain.Routed(entries); routed != nil {
+		evaluator.Normalize(routed.Spec, entries)
+	}
+	hasNetwork := slices.ContainsFunc(entries, func(e policy.Entry) bool {
+		_, err := netip.ParsePrefix(e.Value)
+		return err == nil && domain.OverridesDependOn(p, e.Key)
+	})
+	if p == nil || !hasNetwork {
+		return p == nil
+	}
+	if c.Slots.Key != "" { // The summary does not tell the highest concurrency limit beside rate limits.
+		return true
+	}
+	return !slices.EqualFunc(c.Tokens.Limits, domain.SummarizeOverrides(p).Highest, func(l, highest limit.Limit) bool {
+		isSlower := 2*float64(l.Refill)*float64(highest.Period) < float64(highest.Refill)*float64(l.Period)
+		return 2*l.Tokens() >= highest.Tokens() && !isSlower
+	})
+}
+
+// PolicyFiles says where the policies come from.
+type PolicyFiles struct {
+	Format policy.Format
+	Paths  []string
+}
+
+func (f PolicyFiles) endWithDirectory() bool {
+	info, err := os.Stat(f.Paths[len(f.Paths)-1])
+	return err == nil && info.IsDir()
+}
+
+// unusedName returns the path for a file of overrides. It is not that of an earlier remedy, which must stay in force.
+func (f PolicyFiles) unusedName() string {
+	dir := f.Paths[len(f.Paths)-1]
+	if !f.endWithDirectory() {
+		dir = filepath.Dir(dir)
+	}
+	name := filepath.Join(dir, "zz-incident.yaml")
+	for n := 2; ; n++ {
+		if _, err := os.Lstat(name); err != nil {
+			return name
+		}
+		name = filepath.Join(dir, fmt.Sprintf("zz-incident_%03d.yaml", n))
+	}
+}
+
+// loadWith loads the policies as they would be with one more file.
+func (f PolicyFiles) loadWith(file policy.File) (*policy.Set, error) {
+	return policy.LoadAs(withFile{f.Format, file, f.endWithDirectory()}, f.Paths...)
+}
+
+type withFile struct {
+	policy.Format
+	file policy.File
+	// isInDirectory is true if the file takes its place by its name, and false if it is the last.
+	isInDirectory bool
+}
+
+// Compile implements policy.Format.
+func (w withFile) Compile(files []policy.File) policy.Loaded {
+	at := slices.IndexFunc(files, func(f policy.File) bool {
+		return w.isInDirectory && filepath.Dir(f.Name) == filepath.Dir(w.file.Name) && f.Name > w.file.Name
+	})
+	if at < 0 {
+		at = len(files)
+	}
+	return w.Format.Compile(slices.Insert(slices.Clone(files), at, w.file))
 }
 
 // doubled writes twice the limits of c, as an override has them.

@@ -15,9 +15,9 @@
 //	verdict.go      the decision becomes what the caller is told (undo.go takes it back if the caller has gone)
 //
 // denial.go has what a denied client gets, mode.go shadow mode, and ends.go what an overloaded service must know.
-// cover.go finds the buckets of a request without charging them, and replay.go decides those of a log. tally.go
-// has what the metrics count, and repeat.go the ends that a proxy should send again. test/model compares the package
-// with a reference model of the documentation.
+// cover.go finds the buckets of a request without charging them, replay.go decides those of a log, and client.go
+// those of a look-up. tally.go has what the metrics count, and repeat.go the ends that a proxy should send again.
+// test/model compares the package with a reference model of the documentation.
 package evaluator
 
 import (

@@ -45,20 +45,32 @@ func (r Reader) submitInSteps(ctx context.Context, operations []limit.Charge) ([
 
 	var all []limit.Result
 	for step := range slices.Chunk(operations, MaxInFlight) {
-		size := int64(len(step))
-		if r.Throttle.inFlight.Acquire(waiting, size) != nil {
+		done, ok := r.Throttle.takeTurn(waiting, len(step))
+		if !ok {
 			if ctx.Err() != nil {
 				return nil, failure.CauseCanceled
 			}
 			return nil, failure.CauseOverload
 		}
-		start := time.Now()
 		results, cause := r.Submit(context.WithoutCancel(ctx), step) // The store works on it even if the caller leaves.
-		time.AfterFunc(min(restFactor*time.Since(start), maxRest), func() { r.Throttle.inFlight.Release(size) })
+		done()
 		if cause != failure.CauseNone {
 			return nil, cause
 		}
 		all = append(all, results...)
 	}
 	return all, failure.CauseNone
+}
+
+// takeTurn waits until the store may be asked for so many limits, or for all of MaxInFlight if they are more. It
+// returns false if ctx ends first. Otherwise, done must be called when the store has answered.
+func (t *Throttle) takeTurn(ctx context.Context, limits int) (done func(), ok bool) {
+	size := int64(min(limits, MaxInFlight))
+	if t.inFlight.Acquire(ctx, size) != nil {
+		return nil, false
+	}
+	start := time.Now()
+	return func() {
+		time.AfterFunc(min(restFactor*time.Since(start), maxRest), func() { t.inFlight.Release(size) })
+	}, true
 }

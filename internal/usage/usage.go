@@ -1,4 +1,5 @@
-// Package usage reads what is left of limits without charging them, for the HTTP API and `ratelimit bucket`.
+// Package usage reads what is left of limits without charging them, for the HTTP API, `ratelimit bucket` and the
+// console. DryRun gives the console whole decisions in the same way.
 package usage
 
 import (

@@ -286,6 +286,27 @@ func (d *Domain) OverridesAt(at time.Time, room []*Override, descriptor []Entry)
 	return found
 }
 
+// OverridesDependOn tells whether an override for p, or one for the whole call, has the key in its when and has not
+// expired.
+func (d *Domain) OverridesDependOn(p *Policy, key string) bool {
+	if d.overrides.byKey[key] == nil {
+		return false
+	}
+	now := time.Now()
+	for i := range d.overrides.all {
+		o := &d.overrides.all[i]
+		if o.policy != nil && o.policy != p || o.until != nil && !now.Before(*o.until) {
+			continue
+		}
+		for _, k := range o.form.keys {
+			if k.text == key {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // CountOverrides returns how many overrides the domain has, and how many of them have expired at a time.
 func (d *Domain) CountOverrides(now time.Time) (all, expired int) {
 	x := &d.overrides

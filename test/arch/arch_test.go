@@ -70,7 +70,7 @@ var allowedImports = map[string][]string{
 	},
 	"internal/summary": {"internal/denial", "internal/top"},
 	"internal/console": {
-		"internal/chart", "internal/evaluator", "internal/lookup", "internal/match", "internal/server/describe",
+		"internal/chart", "internal/denial", "internal/evaluator", "internal/lookup", "internal/match", "internal/server/describe",
 		"internal/summary", "internal/top", "internal/usage", "pkg/failure", "pkg/limit", "pkg/policy",
 	},
 	"internal/server/describe": {"internal/summary", "internal/evaluator", "internal/match", "internal/queue", "pkg/limit", "pkg/policy"},
@@ -114,7 +114,7 @@ var allowedImports = map[string][]string{
 	"internal/tools/report": {},
 	"internal/suffix":       {},
 	"internal/top":          {},
-	"internal/usage":        {"internal/evaluator", "internal/queue", "pkg/failure", "pkg/limit", "pkg/policy"},
+	"internal/usage":        {"internal/evaluator", "internal/queue", "pkg/emergency", "pkg/failure", "pkg/limit", "pkg/memstore", "pkg/policy"},
 	"internal/yamlfile":     {},
 	"pkg/emergency":         {"pkg/failure", "pkg/limit", "pkg/memstore"},
 	"pkg/failure":           {"internal/jitter", "internal/queue", "internal/reserve", "internal/suffix", "pkg/limit"},

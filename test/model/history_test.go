@@ -184,6 +184,9 @@ func (s setup) play(t *testing.T, h history, compare bool) (r run) {
 			if r.steps = append(r.steps, st); st.isEmpty() {
 				continue
 			}
+			if s.beforeStart != nil && !st.ended {
+				s.beforeStart(ctx, svc, st.call)
+			}
 			st.now = time.Now()
 			got := svc.send(ctx, st.call, earlier)
 			if got.took = time.Since(st.now); !st.ended {

@@ -37,6 +37,8 @@ type setup struct {
 	down  bool
 	// With faults, there are three replicas, and they make up for what the store has missed.
 	faults *faults
+	// beforeStart is called ahead of each call that starts a request, unless it is nil.
+	beforeStart func(context.Context, *service, call)
 }
 
 func eachStore(t *testing.T, test func(*testing.T, setup)) {
