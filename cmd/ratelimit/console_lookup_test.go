@@ -195,6 +195,10 @@ func TestLookup_AsksForAKeyThatSelectsTheLimits(t *testing.T) {
 	f.looksUp("tenant=acme plan=pro", "is within its limits", "10 of 1,000")
 	f.looksUp("tenant=acme plan=", "is denied by api", "10 of 3")
 	f.shows("/lookup", url.Values{"request": {"GET /login"}}, "This request cannot be judged without the client address")
+	both := url.Values{"request": {"GET /"}, "headers": {"x-tenant: acme\nx-plan: pro\nx-plan: free"}}
+	if text := printed(f.shows("/lookup", both, "is denied by api"), "plan: pro"); text != "" {
+		t.Errorf("this lowers the limit of the larger plan:\n%s", text)
+	}
 
 	// Twice the limit would not help, and the remedy must not reach the requests with the larger plan.
 	kit.Write(t, filepath.Join(f.dir, "zz-incident.yaml"), printed(f.looksUp("tenant=acme plan=free", "{api: 12}"), "overrides:"))
@@ -229,13 +233,17 @@ func TestLookup_OffersOnlyRemediesThatHelp(t *testing.T) {
 
 func TestLookup_OffersNoOverrideThatLowersAnotherAddress(t *testing.T) {
 	t.Parallel()
-	f := newDesk(t, `{domain: shop, overrides: [{policy: api, when: {client: 192.0.2.9}, limits: {api: 1000}}], policies: [
-		{endpoint_id: api, per: {client: {client_address: true, ipv4_prefix: 24}}, sliding_window: {limit: 1, window: 24h}, fail_mode: fail_closed}]}`,
+	const policy = `{endpoint_id: api, per: {client: {client_address: true, ipv4_prefix: 24}}, sliding_window: {limit: 1, window: 24h}, fail_mode: fail_closed}`
+	f := newDesk(t, `{domain: shop, overrides: [{policy: api, when: {client: 192.0.2.9}, limits: {api: 1000}}], policies: [`+policy+`]}`,
 		labtest.NewServer(t, lab.Config{}).URL())
 	f.mustPass(1, 2, "/", "")
 	if text := printed(f.looksUp("192.0.2.1", "is denied by api", "Reset its usage"), "overrides:"); text != "" {
 		t.Errorf("this would lower the limit of 192.0.2.9:\n%s", text)
 	}
+	files, err := filepath.Glob(filepath.Join(f.dir, "*.yaml"))
+	kit.Check(t, err)
+	kit.Write(t, files[0], "{domain: shop, policies: ["+policy+"]}")
+	f.looksUp("192.0.2.1", `when: {client: "192.0.2.0/24"}`)
 }
 
 func TestLookup_KnowsThatTheReplicasRunInShadowMode(t *testing.T) {

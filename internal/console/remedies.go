@@ -177,12 +177,8 @@ var loading = make(chan struct{}, 1)
 // when writes the condition of an override for the bucket of c. It also has each shared key that selects other
 // overrides, so that the client's requests with another plan keep their limits.
 func when(domain *policy.Domain, c *evaluator.Coverage, hidesKeys bool) string {
-	entries := slices.Clone(c.Entries)
-	if routed := domain.Routed(entries); routed != nil {
-		evaluator.Normalize(routed.Spec, entries) // The bucket can be that of a network.
-	}
 	var pairs []string
-	for i, e := range shownEntries(c, entries, hidesKeys) {
+	for i, e := range shownEntries(c, normalized(domain, c.Entries), hidesKeys) {
 		m := c.Policy.Pattern[i]
 		if !namesRoute(m) && (!m.Shared() || domain.OverridesDependOn(domain.Policy(c.Policy.Endpoint.ID), e.Key)) {
 			pairs = append(pairs, yamlText(e.Key)+": "+yamlText(e.Value))
@@ -191,27 +187,39 @@ func when(domain *policy.Domain, c *evaluator.Coverage, hidesKeys bool) string {
 	return strings.Join(pairs, ", ")
 }
 
-// mayLower tells whether doubling the limits of c can lower those of another address in the same network, which an
-// override has raised further.
+// mayLower tells whether twice the limits of c can be less than some request has now. A request with several values
+// for a shared key gets the limits of the strictest. And an override can have raised those of one address in a network.
 func mayLower(domain *policy.Domain, c *evaluator.Coverage) bool {
-	p, entries := domain.Policy(c.Policy.Endpoint.ID), slices.Clone(c.Entries)
-	if routed := domain.Routed(entries); routed != nil {
-		evaluator.Normalize(routed.Spec, entries)
+	rules := evaluator.Lookup(domain, c.Entries)
+	i := slices.IndexFunc(rules, func(r evaluator.Rule) bool { return r.Key() == c.Key() })
+	if i < 0 || !areAtLeastHalf(c.Tokens.Limits, rules[i].Tokens.Limits) ||
+		!areAtLeastHalf(c.Slots.Limits, rules[i].Slots.Limits) {
+		return true
 	}
-	hasNetwork := slices.ContainsFunc(entries, func(e policy.Entry) bool {
+	p := rules[i].Policy
+	isRaisedInNetwork := slices.ContainsFunc(normalized(domain, c.Entries), func(e policy.Entry) bool {
 		_, err := netip.ParsePrefix(e.Value)
 		return err == nil && domain.OverridesDependOn(p, e.Key)
 	})
-	if p == nil || !hasNetwork {
-		return p == nil
-	}
-	if c.Slots.Key != "" { // The summary does not tell the highest concurrency limit beside rate limits.
-		return true
-	}
-	return !slices.EqualFunc(c.Tokens.Limits, domain.SummarizeOverrides(p).Highest, func(l, highest limit.Limit) bool {
-		isSlower := 2*float64(l.Refill)*float64(highest.Period) < float64(highest.Refill)*float64(l.Period)
-		return 2*l.Tokens() >= highest.Tokens() && !isSlower
+	highest := domain.SummarizeOverrides(p).Highest // It does not have a concurrency limit beside rate limits.
+	return isRaisedInNetwork && (c.Slots.Key != "" || !areAtLeastHalf(c.Tokens.Limits, highest))
+}
+
+// areAtLeastHalf tells whether each limit has at least half the size and half the rate of the other.
+func areAtLeastHalf(limits, others []limit.Limit) bool {
+	return slices.EqualFunc(limits, others, func(l, other limit.Limit) bool {
+		isSlower := 2*float64(l.Refill)*float64(other.Period) < float64(other.Refill)*float64(l.Period)
+		return 2*l.Tokens() >= other.Tokens() && !isSlower
 	})
+}
+
+// normalized returns the entries with the values that name their bucket, such as a network for an address.
+func normalized(domain *policy.Domain, entries []policy.Entry) []policy.Entry {
+	entries = slices.Clone(entries)
+	if routed := domain.Routed(entries); routed != nil {
+		evaluator.Normalize(routed.Spec, entries)
+	}
+	return entries
 }
 
 // PolicyFiles says where the policies come from.
