@@ -104,6 +104,9 @@ func (s setup) serve(t *testing.T, use func(context.Context, *service)) {
 				store = own
 			}
 			guard := must(failure.NewGuard(s.faults.before(store), nil, emergency.New(), failure.GuardConfig{}))
+			if s.beforeStart != nil { // While a request waits for a slot, a window could end that the look-up has still seen.
+				guard.UseSleep(func(time.Duration) {})
+			}
 			if s.faults != nil {
 				stores.Go(func() { guard.Run(t.Context()) })
 			}
