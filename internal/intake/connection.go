@@ -56,6 +56,7 @@ type connection struct {
 	resets resets
 
 	watched watchedCall
+	checks  atomic.Int64 // calls of WatchCheck
 }
 
 // connectionOf returns nil if the call has not come through an Intake.

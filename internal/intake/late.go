@@ -21,6 +21,9 @@ const (
 	lateSteps = 4
 )
 
+// wholeConnection is the stream ID that HTTP/2 reserves for the connection.
+const wholeConnection = 0
+
 // Lateness counts the watched calls of the last 15 to 20 s, and those of them whose answer has come too late.
 type Lateness struct {
 	Watched int `json:"watched"`
@@ -36,12 +39,28 @@ func (in *Intake) LateCalls() Lateness { return in.lateCalls.sum(time.Now()) }
 // LateChecks returns the Lateness of the calls that WatchCheck was called for.
 func (in *Intake) LateChecks() Lateness { return in.lateChecks.sum(time.Now()) }
 
-// WatchCheck is for a health check that is about to be answered.
-func WatchCheck(ctx context.Context) {
-	deadline, _ := ctx.Deadline()
-	if conn := connectionOf(ctx); conn != nil {
-		conn.watched.offer(time.Now(), deadline, grpc.ServerTransportStreamFromContext(ctx), &conn.intake.lateChecks)
+// WatchCheck is for a health check of Envoy that is about to be answered. An HTTP health check has no deadline, so the
+// caller tells its shortest timeout.
+func WatchCheck(ctx context.Context, timeout time.Duration) {
+	conn, now := connectionOf(ctx), time.Now()
+	if conn == nil {
+		return
 	}
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		deadline = now.Add(timeout)
+	}
+	conn.checks.Add(1)
+	conn.watched.offer(now, deadline, grpc.ServerTransportStreamFromContext(ctx), &conn.intake.lateChecks)
+}
+
+// Close implements net.Conn. When an HTTP health check times out, Envoy closes its connection in place of a reset. It
+// closes connections for other reasons too, but hardly after their first check.
+func (c *scanningConn) Close() error {
+	if c.of.checks.Load() == 1 {
+		c.of.watched.noteReset(wholeConnection)
+	}
+	return c.Conn.Close()
 }
 
 // watchedCall is the call that a connection watches.
@@ -79,7 +98,7 @@ func (w *watchedCall) offer(now, deadline time.Time, stream any, counts *recentL
 func (w *watchedCall) noteReset(stream uint32) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.counts == nil || stream != w.stream {
+	if w.counts == nil || stream != w.stream && stream != wholeConnection {
 		return
 	}
 	if now := time.Now(); !now.Before(w.lateFrom) {

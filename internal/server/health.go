@@ -46,7 +46,7 @@ func (h *proxyHealth) Check(
 		metadata.ValueFromIncomingContext(ctx, proxies.ManifestHeader))
 	if strings.HasPrefix(firstValue(ctx, "user-agent"), "Envoy/") { // The probes of Kubernetes are no callers.
 		h.last.Store(new(time.Now().UTC()))
-		intake.WatchCheck(ctx)
+		intake.WatchCheck(ctx, proxies.MinCheckTimeout)
 	}
 	out, err := h.HealthServer.Check(ctx, in)
 	if err != nil || firstValue(ctx, proxies.DegradedHeader) == "" {
