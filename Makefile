@@ -96,7 +96,7 @@ programs:
 
 # With cold caches, test/upgrade spends ten minutes on building the releases.
 test-slow:
-	scripts/needs.sh dockerd docker-compose
+	scripts/needs.sh dockerd docker-compose promtool
 	@$(TEST) -tags slow $(WAITING) -timeout 25m $(shell scripts/slow.sh .)
 
 test-tools:

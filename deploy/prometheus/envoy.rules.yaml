@@ -6,7 +6,7 @@
 # The Helm chart adds monitoring.envoySelector to each selector that begins with __name__.
 groups:
   - name: ratelimit-envoy
-    interval: 10s
+    interval: 5s
     rules:
       # A call whose client has hung up is not counted.
       - record: ratelimit:envoy_answers:sum

@@ -1,0 +1,371 @@
+//go:build slow
+
+// Package verdict breaks each link and each setting of a real deployment, and compares what clients get with what the
+// console and the alerts say.
+package verdict
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/internal/summary"
+	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
+)
+
+const (
+	red, amber = summary.Failure, summary.Warning
+	envoyAlert = "RatelimitEnvoyGetsNoAnswer"
+
+	// namedWithin is the promise, from the first harm on.
+	namedWithin = time.Minute
+	// calmFor is longer than any signal and any paging alert needs.
+	calmFor = 75 * time.Second
+	// patience is for what has no promised time.
+	patience = 4 * time.Minute
+)
+
+// fault is a way to break a deployment.
+type fault struct {
+	setup
+	begin, repair func(*deployment)
+	// kind and severity are those of the problem on the page, and cause is a text in it. Only Envoy knows a fault without one.
+	kind     string
+	severity summary.Severity
+	cause    string
+	// envoyPages is true if the alert on Envoy's statistics must fire.
+	envoyPages bool
+	// isLatent is true if clients notice nothing until something else fails.
+	isLatent bool
+}
+
+func eachLink(do func(*lab.Proxy)) func(*deployment) {
+	return func(d *deployment) {
+		for _, link := range d.proxies[0].links {
+			do(link)
+		}
+	}
+}
+
+func delay(by time.Duration) func(*deployment) { return eachLink(func(l *lab.Proxy) { l.Delay(by) }) }
+
+func editing(old, replacement string) func(*deployment) {
+	return func(d *deployment) {
+		d.editPolicies(old, replacement)
+		d.restartProxy(0, nil)
+	}
+}
+
+var (
+	heal        = eachLink((*lab.Proxy).Heal)
+	regenerate  = editing("", "")
+	doesNothing = func(*deployment) {}
+)
+
+var faults = map[string]fault{
+	"all proxies are cut off": {
+		setup: setup{timeout: time.Second}, begin: eachLink((*lab.Proxy).Blackhole), repair: heal,
+		kind: "proxies_gone", severity: amber, cause: "shop", envoyPages: true,
+	},
+	"one of two proxies is cut off": {
+		setup: setup{timeout: time.Second}, repair: heal, envoyPages: true,
+		begin: func(d *deployment) {
+			d.restartProxy(1, nil)
+			eachLink((*lab.Proxy).Blackhole)(d)
+		},
+	},
+	"the circuit breaker of Envoy overflows": {
+		repair: regenerate, envoyPages: true,
+		begin: func(d *deployment) {
+			d.restartProxy(0, func(c object) { c["circuit_breakers"] = d.parse(`{thresholds: [{max_requests: 0}]}`) })
+		},
+	},
+	"answers come after the timeout": {
+		setup: setup{timeout: 200 * time.Millisecond}, begin: delay(250 * time.Millisecond), repair: heal,
+		kind: "late_answers", severity: red, envoyPages: true,
+	},
+	"health checks time out": {
+		setup: setup{timeout: time.Second}, begin: delay(2 * time.Second), repair: heal,
+		kind: "avoided", severity: amber, envoyPages: true,
+	},
+	"Envoy has a certificate of another CA": {
+		setup: setup{hasTLS: true}, repair: regenerate,
+		begin: func(d *deployment) { d.restartProxy(0, d.presenting(labtest.NewCertificates(d))) },
+		kind:  "failed_handshakes", severity: red, cause: "unknown authority",
+	},
+	"Envoy uses no TLS": {
+		setup: setup{hasTLS: true}, repair: regenerate,
+		begin: func(d *deployment) { d.restartProxy(0, func(c object) { delete(c, "transport_socket") }) },
+		kind:  "failed_handshakes", severity: red, cause: "uses no TLS",
+	},
+	"only Envoy uses TLS": {
+		begin: func(d *deployment) { d.restartProxy(0, d.presenting(labtest.NewCertificates(d))) }, repair: regenerate,
+		kind: "failed_handshakes", severity: red, cause: "no --grpc-cert",
+	},
+	"the certificate of the service expires": {
+		setup: setup{hasTLS: true}, kind: "certificate", severity: red, cause: "expired",
+		begin: func(d *deployment) {
+			labtest.ExpireServer(d, d.certificates)
+			regenerate(d)
+		},
+		repair: func(d *deployment) { // The client's certificate is valid for a server too.
+			kit.Write(d, d.certificates.ServerKeyFile, kit.Read(d, d.certificates.ClientKeyFile))
+			kit.Write(d, d.certificates.ServerCertFile, kit.Read(d, d.certificates.ClientCertFile))
+		},
+	},
+	"a header in per is misspelt": {
+		begin: editing("x-tenant", "x-tennant"), repair: regenerate,
+		kind: "missing_keys", severity: amber, cause: "header x-tennant, so they are denied",
+	},
+	"an optional key in per is misspelt": {
+		begin: editing("header: x-tenant", "header: x-tennant, if_missing: skip"), repair: regenerate,
+		kind: "missing_keys", severity: amber, cause: "tennant, so the policy does not apply",
+	},
+	"the domain is renamed": {
+		begin: func(d *deployment) { d.editPolicies("shop", "store") }, repair: func(d *deployment) { d.editPolicies("", "") },
+		kind: "stale_proxies", severity: red, cause: "not configured",
+	},
+	"Envoy describes no requests": {
+		begin: func(d *deployment) {
+			d.runHandWritten("shop", "tenant")
+			d.restartReplica(0)
+		},
+		repair: regenerate, kind: "undescribed_requests", severity: amber, cause: "shop",
+	},
+	"a hand-written filter misspells the domain": {
+		begin: func(d *deployment) { d.runHandWritten("shopp", "tenant") }, repair: regenerate,
+		kind: "unmatched", severity: amber, cause: "shopp",
+	},
+	"the replicas use two Redis servers": {
+		begin:  func(d *deployment) { d.restartReplica(1, "--redis", kit.Redis(d).URL()) },
+		repair: func(d *deployment) { d.restartReplica(1) },
+		kind:   "other_stores", severity: red,
+	},
+	"Redis is down": {
+		begin: func(d *deployment) { d.redis.Kill() }, repair: func(d *deployment) { d.redis.Restart() },
+		kind: "without_redis", severity: red, cause: "refused",
+	},
+	"Redis evicts": {
+		begin: func(d *deployment) { // Each value needs all the memory, and then expires.
+			d.configureRedis("maxmemory-policy", "volatile-ttl", "maxmemory", "8mb")
+			d.repeat(time.Second, func(ctx context.Context) {
+				d.redis.Client().Do(ctx, "eval", `redis.call("setrange", KEYS[1], 9e6, "x") redis.call("pexpire", KEYS[1], 864e5 * 2)`, 1, "large")
+			})
+		},
+		repair: func(d *deployment) { d.configureRedis("maxmemory", "0") },
+		kind:   "redis_evictions", severity: amber,
+	},
+	"Redis is flushed": {
+		begin: func(d *deployment) { kit.Check(d, d.redis.Client().FlushAll(d.Context()).Err()) }, repair: doesNothing,
+		kind: "redis_lost_data", severity: amber,
+	},
+	"no Redis replica can be promoted": {
+		setup: setup{hasSentinel: true}, begin: prioritize("0"), repair: prioritize("100"),
+		kind: "no_failover", severity: amber, cause: "replica-priority", isLatent: true,
+	},
+}
+
+func prioritize(priority string) func(*deployment) {
+	return func(d *deployment) {
+		for _, node := range d.sentinel.Data() {
+			kit.Check(d, node.Client().ConfigSet(d.Context(), "replica-priority", priority).Err())
+		}
+	}
+}
+
+func (d *deployment) configureRedis(pairs ...string) {
+	for pair := range slices.Chunk(pairs, 2) {
+		kit.Check(d, d.redis.Client().ConfigSet(d.Context(), pair[0], pair[1]).Err())
+	}
+}
+
+// event is something ordinary, which must page no one.
+type event struct {
+	setup
+	begin func(*deployment)
+	// isQuiet is true if no orderly client calls meanwhile.
+	isQuiet bool
+	// disturbs is true if the page may show a problem for a while. Otherwise it must never be red.
+	disturbs bool
+	notice   string
+}
+
+var events = map[string]event{
+	"a quiet night": {begin: doesNothing, isQuiet: true},
+	"a rollout": {disturbs: true, begin: func(d *deployment) {
+		for i := range d.replicas {
+			d.restartReplica(i)
+			d.await("the new replica to serve", patience, d.isWell)
+		}
+		regenerate(d)
+	}},
+	"scaling down": {begin: func(d *deployment) {
+		d.restartProxy(1, nil)
+		kit.AwaitPage(d, d.replicas[0].admin, "/state", `"current": `)
+		kit.Check(d, d.proxies[1].Stop())
+	}},
+	"TCP probes and a port scanner": {setup: setup{hasTLS: true}, begin: func(d *deployment) {
+		d.repeat(time.Second, func(context.Context) {
+			for _, text := range []string{"", "GET / HTTP/1.1\r\n\r\n"} {
+				if conn, err := net.Dial("tcp", d.replicas[0].grpc); err == nil {
+					_, _ = conn.Write([]byte(text)) // The replica may have closed it.
+					conn.Close()
+				}
+			}
+		})
+	}},
+	"clients that hang up": {begin: func(d *deployment) {
+		delay(300 * time.Millisecond)(d)
+		d.repeat(10*time.Millisecond, func(ctx context.Context) {
+			ctx, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
+			defer cancel()
+			d.send(ctx, 0, "x-tenant: impatient")
+		})
+		d.await("Envoy to reset calls", patience, func() bool { return kit.Stat(d, d.proxies[0].admin, ".*ratelimit.*rq_tx_reset") > 5 })
+	}},
+	"a past failover": {setup: setup{hasSentinel: true}, disturbs: true, begin: func(d *deployment) {
+		old, err := d.sentinel.Master(d.Context())
+		kit.Check(d, err)
+		d.await("a failover", patience, func() bool {
+			return d.sentinel.Sentinels()[0].Client().Do(d.Context(), "sentinel", "failover", "mymaster").Err() == nil
+		})
+		d.await("another master", patience, func() bool {
+			master, err := d.sentinel.Master(d.Context())
+			return err == nil && master != old
+		})
+	}},
+	"a scanner without keys at night": {isQuiet: true, begin: func(d *deployment) {
+		d.repeat(100*time.Millisecond, func(ctx context.Context) { d.send(ctx, 0) })
+	}},
+	"a flood that is rightly denied": {begin: func(d *deployment) {
+		d.repeat(20*time.Millisecond, func(ctx context.Context) { d.send(ctx, 0, "x-tenant: "+d.exhausted) })
+	}},
+	"the ACL of the first release, without INFO": {
+		setup: setup{redisUser: "~rl:* +evalsha +time +get +set +pttl +script|load +ping +role"}, begin: doesNothing, notice: "unchecked",
+	},
+}
+
+// All rows run at once, whatever -parallel says, because they wait nearly all the time.
+func TestVerdict(t *testing.T) {
+	kit.Binary(t)
+	var rows sync.WaitGroup
+	starting := make(chan struct{}, 2)
+	run := func(name string, s setup, play func(*deployment)) {
+		rows.Go(func() {
+			t.Run(name, func(t *testing.T) {
+				starting <- struct{}{}
+				started := sync.OnceFunc(func() { <-starting })
+				defer started()
+				d := deploy(t, s)
+				started()
+				d.await("a green page", patience, d.isWell)
+				d.await("the replicas to know the ID of Redis", patience, d.knowsStore)
+				play(d)
+			})
+		})
+	}
+	for name, f := range faults {
+		run(name, f.setup, f.play)
+	}
+	for name, e := range events {
+		run(name, e.setup, e.play)
+	}
+	rows.Wait()
+}
+
+func (f fault) play(d *deployment) {
+	f.begin(d)
+	d.await("harm to clients", patience, func() bool { return f.isLatent || d.harm() != "" })
+	began := time.Now()
+	d.await("the harm to be named", namedWithin, func() bool {
+		d.harm()
+		if f.kind == "" {
+			return d.verdict().fires(isEnvoyAlert)
+		}
+		v := d.verdict()
+		return v.has(f.kind, f.severity) && strings.Contains(fmt.Sprint(v.Problems), f.cause) && !v.isGreen()
+	})
+	d.Logf("named after %v", time.Since(began).Round(time.Second))
+	d.await("the alerts and the log to say the same", patience, func() bool {
+		d.harm()
+		v := d.verdict()
+		return (f.kind == "" || f.isAlerted(v) && f.isLogged(d)) && (!f.envoyPages || v.fires(isEnvoyAlert))
+	})
+	f.repair(d)
+	d.await("green to return", patience, func() bool { return d.isWell() && !d.verdict().pages() })
+}
+
+func isEnvoyAlert(a alert) bool {
+	return a.Labels.Alertname == envoyAlert && a.Labels.Severity == "page"
+}
+
+// isAlerted accepts a pending alert for stale proxies, which get minutes to catch up with an edit.
+func (f fault) isAlerted(v verdict) bool {
+	severity := map[summary.Severity]string{red: "page", amber: "ticket"}[f.severity]
+	return slices.ContainsFunc(v.Alerts, func(a alert) bool {
+		return a.Labels.Kind == f.kind && a.Labels.Severity == severity && (a.State == "firing" || f.kind == "stale_proxies")
+	})
+}
+
+func (f fault) isLogged(d *deployment) bool {
+	line := map[string]any{"kind": f.kind, "message": "a problem has begun"}
+	return len(d.replicas[0].Lines(line))+len(d.consoleProcess.Lines(line)) > 0
+}
+
+func (e event) play(d *deployment) {
+	e.begin(d)
+	began := time.Now()
+	d.await("the time in which an alert would fire", calmFor+patience, func() bool {
+		if !e.isQuiet {
+			if harm := d.harm(); harm != "" && !e.disturbs {
+				d.Fatalf("clients get %s", harm)
+			}
+		}
+		v := d.verdict()
+		if v.pages() || !e.disturbs && slices.ContainsFunc(v.Problems, isCertainHarm) {
+			d.Fatalf("a false alarm: %v", v)
+		}
+		return time.Since(began) > calmFor && (e.isQuiet || v.isGreen())
+	})
+	d.await("green with orderly clients", patience, d.isWell)
+	if v := d.verdict(); e.notice != "" && !v.has(e.notice, summary.Notice) {
+		d.Errorf("no notice %s: %v", e.notice, v)
+	}
+}
+
+// isCertainHarm leaves out that no replica answers the console in time, which a busy machine can cause.
+func isCertainHarm(p summary.Problem) bool { return p.Severity == red && p.Kind != "silent_replicas" }
+
+func (d *deployment) isWell() bool { return d.harm() == "" && d.verdict().isGreen() }
+
+func (d *deployment) knowsStore() bool {
+	return !slices.ContainsFunc(d.replicas[:], func(r *replica) bool { return !strings.Contains(kit.Page(d, r.admin, "/state"), "read_at") })
+}
+
+// await checks a condition every second.
+func (d *deployment) await(what string, timeout time.Duration, condition func() bool) {
+	d.Helper()
+	for deadline := time.Now().Add(timeout); !condition(); time.Sleep(time.Second) {
+		if time.Now().After(deadline) {
+			d.Fatalf("waited %v for %s. Harm: %q. The verdict is %v", timeout, what, d.harm(), d.verdict())
+		}
+	}
+}
+
+// repeat calls do after each pause, until the test ends.
+func (d *deployment) repeat(pause time.Duration, do func(context.Context)) {
+	var running sync.WaitGroup
+	d.Cleanup(running.Wait)
+	running.Go(func() {
+		for ctx := d.Context(); ctx.Err() == nil; time.Sleep(pause) {
+			do(ctx)
+		}
+	})
+}
