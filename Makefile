@@ -43,7 +43,8 @@ OTHERS      = $(filter-out $(shell $(GO) list $(CONCURRENT) $(SEQUENTIAL)),$(she
 # Each step is a target that also runs alone. scripts/steps.sh goes on after a failure, and sums up at the end.
 CHECKS     := pages gofmt vet lint tidy api cross workflows
 GATE_TESTS := test-slow test-tools test-deploy test-race test-race-reload
-MORE_TESTS := test-race-others test-fuzz test-model test-model-embedded test-simulation test-old-envoy test-drill test-trial
+ALONE      := test-drill test-trial
+MORE_TESTS := test-race-others test-fuzz test-model test-model-embedded test-simulation test-old-envoy $(ALONE)
 
 .DEFAULT_GOAL := help
 .PHONY: help run try build quick test check gate test-all ci $(CHECKS) $(GATE_TESTS) $(MORE_TESTS) vulnerabilities fmt docs \
@@ -84,9 +85,9 @@ gate: ## Before a push: the checks, the main and the slow tests, and the race de
 test-all: ## Run the tests of the gate, and also fuzzing, long random runs, the oldest Envoy and the drills; needs Chromium too
 	@scripts/steps.sh test $(GATE_TESTS) $(MORE_TESTS)
 
-# .ci/run makes this after `make test`.
+# .ci/run makes this after `make test`. The steps that measure times come last, when its builds have ended.
 ci:
-	@scripts/steps.sh $(CHECKS) $(GATE_TESTS) $(MORE_TESTS) gateway kubernetes
+	@scripts/steps.sh $(CHECKS) $(GATE_TESTS) $(filter-out $(ALONE),$(MORE_TESTS)) gateway kubernetes $(ALONE)
 
 .PHONY: programs
 $(GATE_TESTS) $(MORE_TESTS): $(BIN)/gotestsum programs
@@ -211,9 +212,9 @@ gateway: $(BIN)/gotestsum $(BIN)/envoy-gateway ## Run the tests under a real Env
 	scripts/needs.sh redis-server ip
 	$(SCENES) $(GATEWAY_FLAGS) ./test/gateway
 
-# Not rebuilt when the Makefile changes: remove it after a change of its version.
+# Not rebuilt when the Makefile changes: remove it after a change of its version. The lock waits for .ci/run's build.
 $(BIN)/envoy-gateway:
-	GOBIN=$(abspath $(BIN)) $(GO) install $(ENVOY_GATEWAY)
+	GOBIN=$(abspath $(BIN)) flock Makefile $(GO) install $(ENVOY_GATEWAY)
 
 # ISTIO_FLAGS='-run Istio/Both' runs only some.
 istio: $(BIN)/gotestsum $(BIN)/pilot-discovery ## Run the generated resources under a real istiod, which is built once, in ten minutes
@@ -243,7 +244,7 @@ kubernetes: build $(BIN)/gotestsum $(BIN)/helm $(BIN)/envoy-gateway $(BIN)/kube-
 	$(SCENES) -parallel 4 -timeout 20m -exec $(abspath test/kubernetes/cluster.sh) $(KUBERNETES_FLAGS) ./test/kubernetes
 
 $(BIN)/kube-router:
-	GOBIN=$(abspath $(BIN)) $(GO) install $(KUBE_ROUTER)
+	GOBIN=$(abspath $(BIN)) flock Makefile $(GO) install $(KUBE_ROUTER)
 
 # PEER=/path/to/ratelimit measures envoyproxy/ratelimit in the same rounds, and RELEASE=/path/to/ratelimit an earlier release in the floods.
 # BENCH_FLAGS='-only headline' measures less. '-only flood' is bursts, overload and bystander; '-subject this' floods one service.
