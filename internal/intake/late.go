@@ -10,8 +10,8 @@ import (
 )
 
 // An answer can leave in time, and still reach its caller too late. Envoy then resets the stream, but it also does that
-// when its own client hangs up. Only a timeout makes the reset arrive at the deadline of the call. To tell the two apart
-// costs too much for every call, so each connection watches one call at a time.
+// when its own client hangs up. Only a timeout makes the reset arrive at the deadline of the call. To tell the two
+// apart costs too much for every call, so each connection watches one call at a time.
 
 const (
 	// resetSlack is how long after the deadline of a call its reset is expected at most.

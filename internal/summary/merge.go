@@ -278,7 +278,7 @@ func (s *Service) addDisagreements(counted []*Summary, silent, old []string) {
 	stores := differences(counted, func(r *Summary) string { return cmp.Or(r.Store.Keyspace, "no Redis") })
 	if stores == nil {
 		identified := slices.DeleteFunc(slices.Clone(counted), func(r *Summary) bool { return r.Store.ID == "" })
-		stores = differences(identified, func(r *Summary) string { return fmt.Sprintf("the Redis with the ID %.8s", r.Store.ID) })
+		stores = differences(identified, func(r *Summary) string { return fmt.Sprintf("Redis with ID %.8s", r.Store.ID) })
 	}
 	add(stores != nil, Problem{
 		Kind: "other_stores", Severity: Failure, Title: "the replicas do not share their counts", Details: stores,

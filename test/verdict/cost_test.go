@@ -39,8 +39,11 @@ func BenchmarkSignals(b *testing.B) {
 		callers.Go(func() {
 			call := &ratelimitv3.RateLimitRequest{Domain: "shop", Descriptors: []*commonv3.RateLimitDescriptor{{
 				Entries: []*commonv3.RateLimitDescriptor_Entry{
-					{Key: match.KeyRequest, Value: string(match.Late)}, {Key: match.KeyMethod, Value: "GET"}, {Key: match.KeyPath, Value: "/"},
-					{Key: "header.x-tenant", Value: strconv.Itoa(tenant)}, {Key: "first.x-tenant", Value: strconv.Itoa(tenant)},
+					{Key: match.KeyRequest, Value: string(match.Late)},
+					{Key: match.KeyMethod, Value: "GET"},
+					{Key: match.KeyPath, Value: "/"},
+					{Key: "header.x-tenant", Value: strconv.Itoa(tenant)},
+					{Key: "first.x-tenant", Value: strconv.Itoa(tenant)},
 				},
 			}}}
 			for err := error(nil); err == nil; {
