@@ -331,6 +331,9 @@ static_resources:
           http2_protocol_options:
             # An Envoy that stops opens no further connection, so all its releases of slots must fit on one.
             max_concurrent_streams: 65536
+            # With the defaults, a burst of 5,000 calls, or the resets of 1,000, can close the connection.
+            max_outbound_frames: 262144
+            max_outbound_control_frames: 262144
             # Notice within seconds that a replica is gone without closing its connections.
             connection_keepalive: {interval: 10s, timeout: 2s, connection_idle_interval: 5s}
     # If all replicas are unhealthy, fail at once. By default Envoy would ask them nevertheless, and every request would

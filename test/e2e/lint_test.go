@@ -203,7 +203,7 @@ func mistakes(ratelimitFilter string) []mistake {
 			steps: []lintStep{{bad: 200, good: 200}, {bad: 200, good: 429}},
 		},
 		{check: "cluster", name: "a misspelt name", bad: []edit{{"envoy_grpc: {cluster_name: ratelimit,", "envoy_grpc: {cluster_name: ratelimits,"}}, steps: []lintStep{{bad: 503, good: 429}}},
-		{check: "cluster", name: "HTTP/1.1", bad: []edit{{"{http2_protocol_options: {max_concurrent_streams: 65536}}", "{http_protocol_options: {}}"}}, steps: []lintStep{{bad: 503, good: 429}}},
+		{check: "cluster", name: "HTTP/1.1", bad: []edit{{"{http2_protocol_options: {max_concurrent_streams: 65536, max_outbound_frames: 262144, max_outbound_control_frames: 262144}}", "{http_protocol_options: {}}"}}, steps: []lintStep{{bad: 503, good: 429}}},
 		{
 			check: "health-check", name: "HTTP", steps: []lintStep{{bad: 503, good: 429}},
 			both: []edit{{cluster, cluster + "    common_lb_config: {healthy_panic_threshold: {value: 0}}\n    health_checks: [{timeout: 1s, interval: 1s, no_traffic_interval: 1s, unhealthy_threshold: 1, healthy_threshold: 1, CHECK}]\n"}},

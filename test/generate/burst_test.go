@@ -3,11 +3,14 @@
 package generate_test
 
 import (
+	"context"
 	"net/http"
+	"net/http/httptrace"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -30,6 +33,24 @@ func TestBurst_EveryRequestIsDecided(t *testing.T) {
 	}
 }
 
+// With its defaults, Envoy closes a connection to which it writes 10,000 frames at once, and a call has two.
+func TestBurst_ThatEnvoyReadsAtOnceIsDecided(t *testing.T) {
+	const size = 6000
+	s := newSite(t, file(everyRequest+daily(1)))
+	s.into("envoy.yaml", bootstrapOf("", httpListener{}))
+	envoy := s.boot("envoy.yaml")
+	s.await("200 0", "/")
+	var written atomic.Int64
+	ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{WroteHeaders: func() { written.Add(1) }})
+	kit.Check(t, envoy.Freeze())
+	wait := s.startBurst(ctx, size)
+	labtest.Eventually(t, "all requests to be written", func() bool { return written.Load() >= size })
+	kit.Check(t, envoy.Thaw())
+	if diff := cmp.Diff(map[int]int{http.StatusTooManyRequests: size}, wait()); diff != "" {
+		t.Errorf("requests by status (-want +got):\n%s", diff)
+	}
+}
+
 func TestBurst_ExceedsTheDefaultCircuitBreakersAsLintSays(t *testing.T) {
 	s := newSite(t, file(everyRequest+daily(1)))
 	s.into("envoy.yaml", bootstrapOf("", httpListener{}))
@@ -49,32 +70,40 @@ func TestBurst_ExceedsTheDefaultCircuitBreakersAsLintSays(t *testing.T) {
 // one has failed, so that they are concurrent on any machine.
 func (s *site) burst() map[int]int {
 	s.t.Helper()
-	const streams = 100 // on each connection
 	kit.Check(s.t, s.service.Freeze())
-	statuses := make([]int, burstSize)
+	wait := s.startBurst(s.t.Context(), burstSize)
+	labtest.Eventually(s.t, "Envoy to make all calls", func() bool {
+		return kit.Stat(s.t, s.envoyAdmin, clusterStats+"upstream_rq_active") == burstSize || s.failedCalls() > 0
+	})
+	kit.Check(s.t, s.service.Thaw())
+	return wait()
+}
+
+// startBurst sends concurrent requests. Wait counts their statuses.
+func (s *site) startBurst(ctx context.Context, size int) (wait func() map[int]int) {
+	const streams = 100 // on each connection
+	statuses := make([]int, size)
 	var clients sync.WaitGroup
-	for first := 0; first < burstSize; first += streams {
+	for first := 0; first < size; first += streams {
 		transport := &http.Transport{Protocols: new(http.Protocols), MaxConnsPerHost: 1}
 		transport.Protocols.SetUnencryptedHTTP2(true)
 		s.t.Cleanup(transport.CloseIdleConnections)
 		client := kit.Client{URL: "http://" + s.addr, HTTP: &http.Client{Transport: transport}}
 		for i := range streams {
 			clients.Go(func() {
-				reply, _ := client.Try(s.t.Context(), "/") // An error is the status 0.
+				reply, _ := client.Try(ctx, "/") // An error is the status 0.
 				statuses[first+i] = reply.Status
 			})
 		}
 	}
-	labtest.Eventually(s.t, "Envoy to make all calls", func() bool {
-		return kit.Stat(s.t, s.envoyAdmin, clusterStats+"upstream_rq_active") == burstSize || s.failedCalls() > 0
-	})
-	kit.Check(s.t, s.service.Thaw())
-	clients.Wait()
-	counts := map[int]int{}
-	for _, status := range statuses {
-		counts[status]++
+	return func() map[int]int {
+		clients.Wait()
+		counts := map[int]int{}
+		for _, status := range statuses {
+			counts[status]++
+		}
+		return counts
 	}
-	return counts
 }
 
 func (s *site) failedCalls() int {

@@ -14,6 +14,10 @@ import (
 // them may use one connection, because an Envoy that stops opens no other for the releases of its slots.
 const maxCalls = 65536
 
+// maxFrames is how many frames may wait for the socket, before Envoy closes the connection and fails all its calls.
+// A call has two, and a third if it is reset.
+const maxFrames = 4 * maxCalls
+
 // lookupFamily resolves the service's name to IPv6 addresses only if it has no others.
 const lookupFamily = "V4_PREFERRED"
 
@@ -52,7 +56,8 @@ typed_extension_protocol_options:
   envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
     "@type": %supstreams.http.v3.HttpProtocolOptions
     explicit_http_config:
-      http2_protocol_options: {max_concurrent_streams: %[12]d, connection_keepalive: {interval: 10s, timeout: %[8]s}}
+      http2_protocol_options: {max_concurrent_streams: %[12]d, max_outbound_frames: %[17]d,
+        max_outbound_control_frames: %[17]d, connection_keepalive: {interval: 10s, timeout: %[8]s}}
 circuit_breakers: {thresholds: [{max_requests: %[12]d, max_pending_requests: %[12]d, max_retries: %[12]d}]}
 health_checks:
 - timeout: %[6]s
@@ -76,7 +81,7 @@ common_lb_config: {healthy_panic_threshold: {value: 0}, update_merge_window: 0s}
 		Name, discovery, quote(c.cfg.Host), c.cfg.Port, extensions,
 		seconds(max(c.cfg.Timeout, proxies.MinCheckTimeout)), seconds(max(c.cfg.Timeout, time.Second)),
 		seconds(max(c.cfg.Timeout, 2*time.Second)), proxies.NameHeader, proxies.ManifestHeader, c.manifest(), maxCalls,
-		proxies.DegradedHeader, c.balancer(), seconds(proxies.CheckInterval), seconds(c.cfg.Timeout))
+		proxies.DegradedHeader, c.balancer(), seconds(proxies.CheckInterval), seconds(c.cfg.Timeout), maxFrames)
 }
 
 // balancer returns the field that chooses a replica for each call: the one that a header names, if the policies need
