@@ -254,11 +254,10 @@ func TestLookup_KnowsThatTheReplicasRunInShadowMode(t *testing.T) {
 	f.looksUp("acme", "acme is within its limits", "Would be denied, if enforced")
 }
 
-func TestLookup_InDropInMode(t *testing.T) {
-	t.Parallel()
-	const rules = `{domain: shop, descriptors: [{key: tenant, rate_limit: {unit: year, requests_per_unit: 3}},
-		{key: tenant, value: globex, rate_limit: {unit: year, requests_per_unit: 5}}]}`
-	f := &fleet{t: t, dir: filepath.Dir(policyFile(t, rules)), redis: labtest.NewServer(t, lab.Config{}).URL()}
+// newDropInDesk is newDesk in drop-in mode. Web is the address of its /json.
+func newDropInDesk(t *testing.T, rules string) (f *fleet, web string) {
+	t.Helper()
+	f = &fleet{t: t, dir: filepath.Dir(policyFile(t, rules)), redis: labtest.NewServer(t, lab.Config{}).URL()}
 	web, admin := kit.Address(t), kit.Address(t)
 	port := func(address string) string { return address[strings.LastIndex(address, ":")+1:] }
 	service := kit.Start(t, lab.Command{Path: os.Args[0], Env: append(program(),
@@ -269,6 +268,14 @@ func TestLookup_InDropInMode(t *testing.T) {
 	)})
 	kit.AwaitReady(t, service, lab.HTTPOK("http://"+web+"/healthcheck"))
 	f.startConsole(admin)
+	return f, web
+}
+
+func TestLookup_InDropInMode(t *testing.T) {
+	t.Parallel()
+	const rules = `{domain: shop, descriptors: [{key: tenant, rate_limit: {unit: year, requests_per_unit: 3}},
+		{key: tenant, value: globex, rate_limit: {unit: year, requests_per_unit: 5}}]}`
+	f, web := newDropInDesk(t, rules)
 	ask := func(tenant string) int {
 		code, _ := fetch(t, http.MethodPost, "http://"+web+"/json",
 			`{"domain": "shop", "descriptors": [{"entries": [{"key": "tenant", "value": "`+tenant+`"}]}]}`)

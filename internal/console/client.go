@@ -3,6 +3,7 @@ package console
 import (
 	"fmt"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -18,10 +19,30 @@ type keys struct {
 	// value has no key, and is empty if there are only pairs.
 	value string
 	pairs []policy.Entry
+	// isText is true if value stands for the keys that are no addresses, even if it is one.
+	isText bool
+}
+
+var (
+	// A word is in quotes as a whole, or after its key. Any other quote is part of the value, as in o'brien.
+	wordForm   = regexp.MustCompile(`([^\s='"]+=)?((?:'[^']*'|"[^"]*"|\\')+)(?:\s|$)|[^\s\pZ]+`)
+	quotedPart = regexp.MustCompile(`'([^']*)'|"([^"]*)"|\\(')`)
+)
+
+// splitWords splits a text at the spaces outside quotes, and removes those quotes.
+func splitWords(text string) (words []string) {
+	for _, found := range wordForm.FindAllStringSubmatch(text, -1) {
+		word, key, quoted := found[0], found[1], found[2]
+		if quoted != "" {
+			word = key + quotedPart.ReplaceAllString(quoted, "$1$2$3")
+		}
+		words = append(words, word)
+	}
+	return words
 }
 
 func parseKeys(text string) keys {
-	pairs, err := describe.ParseDescriptor(strings.Fields(text))
+	pairs, err := describe.ParseDescriptor(splitWords(text))
 	switch {
 	case err != nil:
 		return keys{value: text}
@@ -37,11 +58,26 @@ func (k keys) valueFor(key string, isAddress bool) string {
 	if k.has(key) {
 		return policy.ValueOf(k.pairs, key)
 	}
-	address, _, _ := strings.Cut(k.value, "/") // It can be a network.
-	if _, err := netip.ParseAddr(address); isAddress == (err == nil) {
+	if isAddress == k.isAddress() {
 		return k.value
 	}
 	return ""
+}
+
+// isAddress tells whether the value without a key stands for an address or a network.
+func (k keys) isAddress() bool {
+	address, _, _ := strings.Cut(k.value, "/")
+	_, err := netip.ParseAddr(address)
+	return err == nil && !k.isText
+}
+
+// asInRequest spells a value as a request has it, which is what overrides are compared with: 7 for the path
+// parameter 007. An address stays whole, because an override can name one address of a network.
+func asInRequest(key match.Key, value string) string {
+	if value == "" || key.Source == match.ClientAddress {
+		return value
+	}
+	return key.Normalize(value)
 }
 
 // has tells whether there is a pair for the key. Its value can be empty, for a client that sends none.
@@ -70,10 +106,7 @@ func clientInquiry(domain *policy.Domain, given keys) inquiry {
 			continue
 		}
 		in.unchecked = append(in.unchecked, lookup.UncheckedAddresses(p, b.entries)...)
-		if p.Spec != nil && p.Spec.Cost.Header.IsSet() {
-			in.unchecked = append(in.unchecked,
-				fmt.Sprintf("requests that cost more in %s. Describe a request with its %v", p.Endpoint.ID, p.Spec.Cost.Header))
-		}
+		in.unchecked = append(in.unchecked, uncheckedCosts(p)...)
 		for _, entries := range [][]policy.Entry{lookup.WithAddresses(p, b.entries), b.entries} {
 			name := fmt.Sprintf("%q", entries)
 			if entries == nil || seen[name] {
@@ -105,12 +138,29 @@ func clientInquiry(domain *policy.Domain, given keys) inquiry {
 	return in
 }
 
+// uncheckedCosts returns a sentence if the requests of p differ in their cost.
+func uncheckedCosts(p *policy.Policy) []string {
+	if p.Spec == nil {
+		return nil
+	}
+	sentence := fmt.Sprintf("requests that cost more in %s. Describe a request", p.Endpoint.ID)
+	differs := func(a match.Alternative) bool { return a.Cost != p.Spec.Alternatives[0].Cost }
+	switch {
+	case p.Spec.Cost.Header.IsSet():
+		return []string{fmt.Sprintf("%s with its %v", sentence, p.Spec.Cost.Header)}
+	case slices.ContainsFunc(p.Spec.Alternatives, differs):
+		return []string{sentence}
+	default:
+		return nil
+	}
+}
+
 // listEntries returns what k has for the keys of the lists for whole requests, its addresses if they are on such an
 // allowlist, and the keys that it lacks.
 func (k keys) listEntries(domain *policy.Domain) (listed, allowlisted []policy.Entry, lacking []dependency) {
 	var addresses []policy.Entry
 	for _, key := range domain.Index().Listed() {
-		e := policy.Entry{Key: key.Name, Value: k.valueFor(key.Name, key.Source == match.ClientAddress)}
+		e := policy.Entry{Key: key.Name, Value: asInRequest(key, k.valueFor(key.Name, key.Source == match.ClientAddress))}
 		switch {
 		case e.Value != "" && key.Source == match.ClientAddress:
 			listed, addresses = append(listed, e), append(addresses, e)
@@ -185,6 +235,9 @@ func (k keys) bind(domain *policy.Domain, p *policy.Policy, counted map[string]b
 		if i == at {
 			value, isGiven = k.value, true
 		}
+		if p.Spec != nil && i > 0 {
+			value = asInRequest(p.Spec.Keys[i-1], value)
+		}
 		switch {
 		case isGiven && m.Value() != "*" && !m.Accepts(value):
 			return binding{}
@@ -210,9 +263,13 @@ func (k keys) bind(domain *policy.Domain, p *policy.Policy, counted map[string]b
 			b.lacking, hasBucket = append(b.lacking, dependency{p, key}), false
 		}
 	}
-	// A shared key is no part of the bucket's name, so all its values are alike unless they select other limits.
-	for _, i := range shared {
-		if d := (dependency{p, entries[i].Key}); hasBucket && selectsLimits(domain, p, entries, i) {
+	// A shared key is no part of the bucket's name, so all its values are alike unless they select other limits. And
+	// the usage under plan=free says nothing about a client that now has plan=pro.
+	unknown := slices.Concat(fixed, shared)
+	for _, i := range unknown {
+		d := dependency{p, entries[i].Key}
+		selectsOverride := slices.Contains(shared, i) && domain.OverridesDependOn(p, d.key)
+		if hasBucket && (selectsOverride || selectsPolicy(domain, p, entries, unknown, i)) {
 			b.lacking, b.undecided = append(b.lacking, d), append(b.undecided, d)
 		}
 	}
@@ -254,19 +311,21 @@ func namesRoute(m policy.Matcher) bool {
 	return isRouteKey && !strings.Contains(m.Value(), "*")
 }
 
-// selectsLimits tells whether some value for entry i of a descriptor of p selects an override, or another policy.
-func selectsLimits(domain *policy.Domain, p *policy.Policy, entries []policy.Entry, i int) bool {
+// selectsPolicy tells whether some value for entry i of a descriptor of p selects another policy in its place. The
+// unknown entries can have any value.
+func selectsPolicy(domain *policy.Domain, p *policy.Policy, entries []policy.Entry, unknown []int, i int) bool {
+	own := p.Pattern[i].Value()
 	isSelected := func(other *policy.Policy) bool {
-		if other == p || other.Shadow || len(other.Pattern) != len(entries) || other.Pattern[i].Value() == "*" {
+		runsBeside := other.Shadow && own == "*"
+		if runsBeside || len(other.Pattern) != len(entries) || other.Pattern[i].Value() == own {
 			return false
 		}
 		for j, m := range other.Pattern {
-			isUnknown := j == i || entries[j].Value == policy.MissingValue
-			if m.Key() != entries[j].Key || !isUnknown && !m.Accepts(entries[j].Value) {
+			if m.Key() != entries[j].Key || !slices.Contains(unknown, j) && !m.Accepts(entries[j].Value) {
 				return false
 			}
 		}
 		return true
 	}
-	return domain.OverridesDependOn(p, entries[i].Key) || slices.ContainsFunc(domain.Policies(), isSelected)
+	return slices.ContainsFunc(domain.Policies(), isSelected)
 }

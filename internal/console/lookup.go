@@ -44,6 +44,7 @@ func (h *handler) showLookup(w http.ResponseWriter, r *http.Request) {
 	p, set := lookupPage{page: h.newPage(r, summary.Query{}), Question: newQuestion(r.Form)}, h.Policies()
 	p.Title, p.Tone = "Look up a client", "warn"
 	q := &p.Question
+	h.Names.follow(set)
 	who, _ := h.Names.labelled(q.Client)
 	if hash := r.Form.Get("bucket"); hash != "" {
 		who, _ = h.Names.Find(set, summary.Query{Domain: q.Domain, Policy: r.Form.Get("policy")}, hash)
@@ -65,7 +66,8 @@ func (h *handler) showLookup(w http.ResponseWriter, r *http.Request) {
 		p.Verdict = "No policies are loaded yet: every request gets an error"
 	case q.Request+q.Descriptor == "" && !who.HasLabel && h.Names.isMixed(q.Client):
 		p.Verdict = "This cannot be looked up"
-		p.Reason = "Type one value or label alone, or else only pairs between spaces, like tenant=acme plan=pro."
+		p.Reason = "Type one value or label alone, or else only pairs between spaces, like tenant=acme plan=pro. " +
+			`Put a value with a space between quotes, like tenant="Acme Inc".`
 	case set.Domain(q.Domain) == nil:
 		p.Verdict = "This domain is not configured: all its requests are allowed."
 	default:
@@ -77,9 +79,10 @@ func (h *handler) showLookup(w http.ResponseWriter, r *http.Request) {
 // answer fills the page. A request or a descriptor takes the place of the client.
 func (h *handler) answer(ctx context.Context, p *lookupPage, set *policy.Set, who Client) {
 	q, domain := &p.Question, set.Domain(p.Question.Domain)
+	d := decider{set: set, domain: domain.Name(), isShadow: p.compareReplicas(domain)}
 	var in inquiry
 	if q.Request+q.Descriptor == "" {
-		in = clientInquiry(domain, who.keysIn(domain))
+		in = clientInquiry(domain, h.withKeysOfAddress(ctx, d, who.keysIn(domain), p.Store.Keyspace))
 	} else {
 		var err error
 		who, p.Explanation = Client{Name: "This request"}, q.explain(domain)
@@ -88,12 +91,11 @@ func (h *handler) answer(ctx context.Context, p *lookupPage, set *policy.Set, wh
 			return
 		}
 	}
-	p.Unchecked = in.unchecked
+	p.Unchecked = append(in.unchecked, p.Unchecked...)
 	if more := len(in.calls) - maxCovered; more > 0 {
 		p.Unchecked = append(p.Unchecked, fmt.Sprintf("%d more policies. Use ratelimit bucket", more))
 		in.calls = in.calls[:maxCovered]
 	}
-	d := decider{set: set, domain: domain.Name(), isShadow: p.compareReplicas(domain)}
 	f := h.find(ctx, d, in.calls, p.Store.Keyspace)
 	f.undecided = in.undecided
 	p.showRows(domain, f, h.recentDenials(ctx, p, f))
@@ -110,6 +112,36 @@ func (h *handler) answer(ctx context.Context, p *lookupPage, set *policy.Set, wh
 	} else {
 		p.showNoDenial(who, f)
 	}
+}
+
+// withKeysOfAddress adds a pair for each key that has had the given address as its value, such as a header that a CDN
+// sets. The policies do not tell which keys have addresses, but a bucket in use or an override does.
+func (h *handler) withKeysOfAddress(ctx context.Context, d decider, given keys, keyspace string) keys {
+	if !given.isAddress() {
+		return given
+	}
+	domain := d.set.Domain(d.domain)
+	calls := clientInquiry(domain, keys{value: given.value, pairs: given.pairs, isText: true}).calls
+	if len(calls) == 0 {
+		return given
+	}
+	f := h.find(ctx, d, calls[:min(len(calls), maxCovered)], keyspace)
+	for _, t := range f.trials {
+		for _, c := range t.covered {
+			isKnown := isInUse(f.used[c.Key()]) || len(domain.Overrides(nil, c.Entries)) > 0
+			for _, e := range c.Entries {
+				if isKnown && e.Value == given.value && !given.has(e.Key) {
+					given.pairs = append(slices.Clip(given.pairs), e)
+				}
+			}
+		}
+	}
+	return given
+}
+
+func isInUse(u *usage.Policy) bool {
+	isUsed := func(l usage.Limit) bool { return l.Remaining < l.Limit }
+	return u != nil && (u.BlockedSeconds > 0 || slices.ContainsFunc(u.Limits, isUsed))
 }
 
 // compareReplicas notes if the replicas have other policies. It returns true if they run all of them in shadow mode.
@@ -268,9 +300,13 @@ func (p *lookupPage) showNoDenial(who Client, f findings) {
 		p.Reason = fmt.Sprintf("Its next request would pass. In %s: %s.", p.Rows[recent].Policy, p.Rows[recent].Recent)
 	default:
 		p.Verdict, p.Tone = who.Name+" is within its limits", "good"
-		p.Reason = "Its next request would pass."
+		p.Reason = "Its next request would pass"
 		if delay > 0 {
-			p.Reason = "Its next request would pass, after waiting " + wait(delay) + " for its turn."
+			p.Reason += ", after waiting " + wait(delay) + " for its turn"
 		}
+		if len(p.Unchecked) > 0 {
+			p.Reason += ", unless something that is not checked denies it"
+		}
+		p.Reason += "."
 	}
 }

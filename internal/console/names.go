@@ -24,6 +24,7 @@ type Names struct {
 
 	mu       sync.Mutex
 	modified time.Time
+	content  []byte
 	clients  []Client
 	set      *policy.Set
 	hashes   map[summary.Query]map[string]Client // of set, for the policies that were asked for
@@ -90,12 +91,53 @@ func (n *Names) load() error {
 	if err != nil {
 		return err
 	}
-	clients, err := parseNames(text, strings.EqualFold(filepath.Ext(n.path), ".csv"))
-	if err != nil {
+	if err := n.parse(text); err != nil {
 		return fmt.Errorf("%s: %w", n.path, err)
 	}
-	n.modified, n.clients, n.hashes = info.ModTime(), clients, nil
+	n.modified = info.ModTime()
 	return nil
+}
+
+func (n *Names) parse(content []byte) error {
+	clients, err := parseNames(content, strings.EqualFold(filepath.Ext(n.path), ".csv"), keyNames(n.set))
+	if err != nil {
+		return err
+	}
+	n.content, n.clients, n.hashes = content, clients, nil
+	return nil
+}
+
+// follow parses the file again if the policies are new, because a header can name their keys. The set can be nil.
+func (n *Names) follow(set *policy.Set) {
+	if n == nil || set == nil {
+		return
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.followLocked(set)
+}
+
+func (n *Names) followLocked(set *policy.Set) {
+	if n.set != set {
+		n.set, n.hashes = set, nil
+		_ = n.parse(n.content) // The policies have no part in its errors.
+	}
+}
+
+// keyNames returns the keys of all policies, in lower case. The set can be nil.
+func keyNames(set *policy.Set) map[string]bool {
+	if set == nil {
+		return nil
+	}
+	names := map[string]bool{}
+	for _, domain := range set.Domains() {
+		for _, p := range set.Domain(domain).Policies() {
+			for _, m := range p.Pattern {
+				names[strings.ToLower(m.Key())] = true
+			}
+		}
+	}
+	return names
 }
 
 // Warning returns a sentence if the file has no client, or none of those that the report lists. Otherwise it returns
@@ -132,9 +174,10 @@ func (n *Names) Find(set *policy.Set, q summary.Query, hash string) (Client, boo
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	n.followLocked(set)
 	_ = n.load() // While the file is being replaced, its last version holds.
-	if n.set != set || n.hashes == nil {
-		n.set, n.hashes = set, map[summary.Query]map[string]Client{}
+	if n.hashes == nil {
+		n.hashes = map[summary.Query]map[string]Client{}
 	}
 	if n.hashes[q] == nil {
 		for _, p := range set.Domain(q.Domain).Policies() {
@@ -166,7 +209,7 @@ func (n *Names) labelled(label string) (Client, bool) {
 // isMixed reports whether text mixes key=value pairs with a bare value, a comma or a label.
 // Such a text would not match the buckets of any client.
 func (n *Names) isMixed(text string) bool {
-	words, given := strings.Fields(text), parseKeys(text)
+	words, given := splitWords(text), parseKeys(text)
 	if given.pairs == nil {
 		return len(words) > 1 && strings.Contains(text, "=")
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/csv"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -28,8 +29,9 @@ var labelHeadings = []string{
 // maxTitleRows is how many rows can stand above the header.
 const maxTitleRows = 5
 
-// parseNames reads the file. IsCSV is true if its name says that it is a table.
-func parseNames(content []byte, isCSV bool) ([]Client, error) {
+// parseNames reads the file. IsCSV is true if its name says that it is a table. IsKey has the keys of the
+// policies, in lower case.
+func parseNames(content []byte, isCSV bool, isKey map[string]bool) ([]Client, error) {
 	decoded, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), content)
 	if err != nil || slices.Contains(decoded, 0) {
 		return nil, errors.New("this is no text in UTF-8, or in UTF-16 with a byte order mark: save it as CSV in UTF-8")
@@ -47,9 +49,9 @@ func parseNames(content []byte, isCSV bool) ([]Client, error) {
 	case err != nil:
 		return parseLines(text), nil
 	case separator == '\t':
-		return parseTable(rows), nil
+		return parseTable(rows, isKey), nil
 	default: // Of two clients with the same bucket, the later one counts.
-		return append(parseLines(text), parseTable(rows)...), nil
+		return append(parseLines(text), parseTable(rows, isKey)...), nil
 	}
 }
 
@@ -64,9 +66,23 @@ func parseLines(text string) (clients []Client) {
 		if strings.Contains(given, "=") && parseKeys(line).pairs != nil { // Tabs separate its pairs.
 			given, label = line, ""
 		}
-		clients = append(clients, newClient(strings.TrimSpace(given), strings.TrimSpace(label)))
+		given, label = strings.TrimSpace(given), unquote(strings.TrimSpace(label))
+		if value := unquote(given); value != given && value != "" { // The quotes can also be part of the value.
+			clients = append(clients, newClient(value, label))
+		}
+		clients = append(clients, newClient(given, label))
 	}
 	return clients
+}
+
+var quotedCell = regexp.MustCompile(`^"([^"]|"")*"$`)
+
+// unquote removes the quotes that a spreadsheet puts around a cell.
+func unquote(cell string) string {
+	if !quotedCell.MatchString(cell) {
+		return cell
+	}
+	return strings.ReplaceAll(cell[1:len(cell)-1], `""`, `"`)
 }
 
 func newClient(text, label string) Client {
@@ -121,8 +137,8 @@ func readRows(text string, separator rune) ([][]string, error) {
 }
 
 // parseTable takes the value from the first column and the label from the second, unless a header names the labels.
-func parseTable(rows [][]string) (clients []Client) {
-	header, labelAt, rows := cutHeader(rows)
+func parseTable(rows [][]string, isKey map[string]bool) (clients []Client) {
+	header, labelAt, rows := cutHeader(rows, isKey)
 	for _, row := range rows {
 		if all := strings.Join(row, " "); header == nil && strings.Contains(row[0], "=") && parseKeys(all).value == "" {
 			clients = append(clients, newClient(strings.TrimSpace(all), "")) // Each cell is a pair.
@@ -151,15 +167,24 @@ func parseTable(rows [][]string) (clients []Client) {
 	return clients
 }
 
-// cutHeader returns the header, the column of the labels and the rows below. A header without one of labelHeadings is
-// not recognized, and becomes a client that no request has.
-func cutHeader(rows [][]string) (header []string, labelAt int, rest [][]string) {
+// cutHeader returns the header, the column of the labels and the rows below. A header has one of labelHeadings, or
+// a key and a column left for the labels. Any other is not recognized, and becomes a client that no request has.
+func cutHeader(rows [][]string, isKey map[string]bool) (header []string, labelAt int, rest [][]string) {
 	spaced := strings.NewReplacer("_", " ", "-", " ")
 	for i, row := range rows[:min(len(rows), 1+maxTitleRows)] {
 		for _, heading := range labelHeadings {
 			at := slices.IndexFunc(row, func(cell string) bool { return strings.EqualFold(spaced.Replace(cell), heading) })
 			if at >= 0 && cmp.Or(slices.Delete(slices.Clone(row), at, at+1)...) != "" {
 				return row, at, rows[i+1:]
+			}
+		}
+	}
+	namesKey := func(cell string) bool { return isKey[strings.ToLower(cell)] }
+	top := slices.IndexFunc(rows, func(row []string) bool { return cmp.Or(row[1:]...) != "" }) // below any title
+	if top >= 0 && top <= maxTitleRows && slices.ContainsFunc(rows[top], namesKey) {
+		for at, cell := range rows[top] {
+			if at > 0 && cell != "" && !namesKey(cell) { // The first column has values, which can be secret.
+				return rows[top], at, rows[top+1:]
 			}
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/denial"
 	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/lookup"
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -28,10 +29,22 @@ const maxSteps = 6
 // remedy is a way to let a client through. Text is to be copied, and can be empty.
 type remedy struct{ Title, Advice, Text string }
 
-const replaceAdvice = " Replace VALUE with the client's key, which this page does not show."
+// placeholderPrefix and a key stand for a value that the page must not show.
+const placeholderPrefix = "VALUE_OF_"
 
-// remedies returns what lets all denied calls pass. Each remedy has been tried in a dry run. If hidesKeys is set, VALUE
-// stands for each key of the client.
+var placeholderForm = regexp.MustCompile(placeholderPrefix + `[^\s"',}]+`)
+
+// replaceAdvice returns a sentence if the text has placeholders.
+func replaceAdvice(text string, hidesKeys bool) string {
+	found := slices.Compact(slices.Sorted(slices.Values(placeholderForm.FindAllString(text, -1))))
+	if !hidesKeys || len(found) == 0 {
+		return ""
+	}
+	return " Replace " + strings.Join(found, " and ") + " with what the client sends, which this page does not show."
+}
+
+// remedies returns what lets all denied calls pass. Each remedy has been tried in a dry run. If hidesKeys is set, a
+// placeholder stands for each key of the client.
 func (h *handler) remedies(ctx context.Context, d decider, denied []trial, hidesKeys bool, now time.Time) []remedy {
 	if c := denied[0].denier(); c != nil && c.Listed() == policy.Deny && c.ListedBy != nil {
 		return []remedy{{
@@ -108,19 +121,18 @@ func tryReset(ctx context.Context, d decider, denied []trial, hidesKeys bool) []
 	if !extend(ctx, denied, add, func() (decider, bool) { return d, true }) {
 		return nil
 	}
-	if r.Text = strings.Join(commands, "\n"); hidesKeys && strings.Contains(r.Text, "=VALUE") {
-		r.Advice += replaceAdvice
-	}
+	r.Text = strings.Join(commands, "\n")
+	r.Advice += replaceAdvice(r.Text, hidesKeys)
 	return []remedy{r}
 }
 
-// shownEntries returns a descriptor of c. If hidesKeys is set, VALUE stands for all that the policy does not name.
+// shownEntries returns a descriptor of c. If hidesKeys is set, placeholders stand for what the policy does not name.
 func shownEntries(c *evaluator.Coverage, entries []policy.Entry, hidesKeys bool) []policy.Entry {
 	written, _ := entriesOf(c.Policy)
 	entries = slices.Clone(entries)
 	for i, e := range entries {
 		if hidesKeys && e != written[i] && e.Value != "" && e.Value != policy.MissingValue {
-			entries[i].Value = "VALUE"
+			entries[i].Value = placeholderPrefix + e.Key
 		}
 	}
 	return entries
@@ -139,19 +151,20 @@ func (h *handler) tryRaising(ctx context.Context, d decider, denied []trial, hid
 		return nil
 	}
 	domain, name := d.set.Domain(d.domain), h.Files.unusedName()
+	until := now.Add(time.Hour)
 	raised := map[string]*evaluator.Coverage{} // by the keys of the rules, with the limits to double
 	text := func(hidesKeys bool) string {
 		file := fmt.Sprintf("domain: %s\noverrides:", yamlText(d.domain))
 		for _, key := range slices.Sorted(maps.Keys(raised)) {
 			c := raised[key]
 			file += fmt.Sprintf("\n  - policy: %s\n    when: {%s}\n    limits: {%s}\n    until: %s",
-				yamlText(c.Policy.Endpoint.ID), when(domain, c, hidesKeys), doubled(c), now.Add(time.Hour).Format(time.RFC3339))
+				yamlText(c.Policy.Endpoint.ID), when(domain, c, hidesKeys), doubled(c), until.Format(time.RFC3339))
 		}
 		return file
 	}
 	add := func(t trial, c *evaluator.Coverage) bool {
 		raised[c.Key()] = c
-		return t.isOwn(c) && !mayLower(domain, c)
+		return t.isOwn(c) && !mayLower(domain, c, until)
 	}
 	next := func() (decider, bool) {
 		var err error
@@ -165,9 +178,7 @@ func (h *handler) tryRaising(ctx context.Context, d decider, denied []trial, hid
 	if !h.Files.endWithDirectory() {
 		advice = "Add this override to the policies, after all others."
 	}
-	if hidesKeys {
-		advice += replaceAdvice
-	}
+	advice += replaceAdvice(text(hidesKeys), hidesKeys)
 	return []remedy{{Title: "Raise its limits for an hour", Advice: advice, Text: text(hidesKeys)}}
 }
 
@@ -187,22 +198,62 @@ func when(domain *policy.Domain, c *evaluator.Coverage, hidesKeys bool) string {
 	return strings.Join(pairs, ", ")
 }
 
-// mayLower tells whether twice the limits of c can be less than some request has now. A request with several values
-// for a shared key gets the limits of the strictest. And an override can have raised those of one address in a network.
-func mayLower(domain *policy.Domain, c *evaluator.Coverage) bool {
+// mayLower tells whether twice the limits of c can be less than some request has, from now until a time.
+func mayLower(domain *policy.Domain, c *evaluator.Coverage, until time.Time) bool {
+	// If a request has several values for a shared key, c has the limits of the strictest, and these rules do not.
 	rules := evaluator.Lookup(domain, c.Entries)
 	i := slices.IndexFunc(rules, func(r evaluator.Rule) bool { return r.Key() == c.Key() })
-	if i < 0 || !areAtLeastHalf(c.Tokens.Limits, rules[i].Tokens.Limits) ||
-		!areAtLeastHalf(c.Slots.Limits, rules[i].Slots.Limits) {
+	if i < 0 {
 		return true
 	}
-	p := rules[i].Policy
-	isRaisedInNetwork := slices.ContainsFunc(normalized(domain, c.Entries), func(e policy.Entry) bool {
-		_, err := netip.ParsePrefix(e.Value)
-		return err == nil && domain.OverridesDependOn(p, e.Key)
-	})
+	p, entries := rules[i].Policy, normalized(domain, c.Entries)
+	viaNAT64, isRaisedInNetwork := slices.Clone(entries), false
+	for j, e := range entries {
+		address, _ := netip.ParseAddr(e.Value)
+		if address.Is4() { // An override for this address also matches its NAT64 form.
+			octets := match.NAT64.Addr().As16()
+			copy(octets[12:], address.AsSlice())
+			viaNAT64[j].Value = netip.AddrFrom16(octets).String()
+		}
+		// Other overrides can name a part of a network, or an address in a header with its port.
+		network, _ := netip.ParsePrefix(e.Value)
+		isWide := network.IsValid() || address.IsValid() && !isAddress(domain, entries, j)
+		isRaisedInNetwork = isRaisedInNetwork || isWide && domain.OverridesDependOn(p, e.Key)
+	}
+	for _, spelling := range [][]policy.Entry{c.Entries, entries, viaNAT64} {
+		if getsOverTwice(domain, p, spelling, c, until) {
+			return true
+		}
+	}
 	highest := domain.SummarizeOverrides(p).Highest // It does not have a concurrency limit beside rate limits.
 	return isRaisedInNetwork && (c.Slots.Key != "" || !areAtLeastHalf(c.Tokens.Limits, highest))
+}
+
+// getsOverTwice tells whether p gives a descriptor more than twice the limits of c: now, or when one of its overrides
+// expires before a time.
+func getsOverTwice(
+	domain *policy.Domain, p *policy.Policy, entries []policy.Entry, c *evaluator.Coverage, until time.Time,
+) bool {
+	times := []time.Time{{}} // The zero time is now.
+	for _, o := range domain.Overrides(nil, entries) {
+		if !o.Until.IsZero() && o.Until.Before(until) {
+			times = append(times, o.Until)
+		}
+	}
+	for _, at := range times {
+		for _, b := range c.Buckets() {
+			limits := writtenLimits(p, b)
+			for _, o := range domain.OverridesAt(at, nil, entries) {
+				if o.Policy == p {
+					o.Apply(limits)
+				}
+			}
+			if !areAtLeastHalf(b.Limits, limits) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // areAtLeastHalf tells whether each limit has at least half the size and half the rate of the other.

@@ -189,10 +189,7 @@ func (r *limitRow) setShortage(op *failure.Operation, u usage.Limit, isBlocked b
 
 // overriddenBy names the last override that changes limit i of a bucket.
 func overriddenBy(domain *policy.Domain, c *evaluator.Coverage, b limit.Bucket, i int) (note string) {
-	limits := slices.Clone(c.Policy.Limits)
-	if b.Limits[0].Algorithm == limit.Running && c.Policy.Running != nil {
-		limits = slices.Clone(c.Policy.Running.Limits)
-	}
+	limits := writtenLimits(c.Policy, b)
 	for _, o := range domain.Overrides(nil, c.Entries) {
 		if o.Policy != c.Policy {
 			continue
@@ -203,6 +200,14 @@ func overriddenBy(domain *policy.Domain, c *evaluator.Coverage, b limit.Bucket, 
 		}
 	}
 	return note
+}
+
+// writtenLimits returns a copy of the limits that a bucket of p has without overrides.
+func writtenLimits(p *policy.Policy, b limit.Bucket) []limit.Limit {
+	if b.Limits[0].Algorithm == limit.Running && p.Running != nil {
+		return slices.Clone(p.Running.Limits)
+	}
+	return slices.Clone(p.Limits)
 }
 
 func position(o *policy.Override) string {
