@@ -36,6 +36,19 @@ groups:
           sum by (namespace, job, instance, pod) ({__name__=~"envoy_cluster_membership_(healthy|degraded)", envoy_cluster_name=~"ratelimit(_generated|_cluster)?"})
           or sum by (namespace, job, instance, pod) ({__name__=~"envoy_cluster_ratelimit_generated_membership_(healthy|degraded)"})
 
+      - record: ratelimit:envoy_requests:sum
+        expr: |
+          sum by (namespace, job, instance, pod) ({__name__="envoy_http_downstream_rq_total", envoy_http_conn_manager_prefix!="admin"})
+
+      # The calls for each request of a proxy that has had at least 20 requests lately.
+      - record: ratelimit:envoy_calls:ratio
+        expr: |
+          (
+            ratelimit:envoy_errors:sum - min_over_time(ratelimit:envoy_errors:sum[40s])
+            + (ratelimit:envoy_answers:sum - min_over_time(ratelimit:envoy_answers:sum[40s]) or 0 * ratelimit:envoy_errors:sum)
+            or 0 * ratelimit:envoy_requests:sum
+          ) / (ratelimit:envoy_requests:sum - min_over_time(ratelimit:envoy_requests:sum[40s]) >= 20)
+
       # Errors that a later scrape has found to be over, as after a failover of Redis, page nobody. The last line is for a
       # proxy that is cut off and has few requests.
       - alert: RatelimitEnvoyGetsNoAnswer
@@ -54,6 +67,13 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The proxy {{ $labels.instance }} got no decision for {{ $value | humanizePercentage }} of its recent calls"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#envoy
+
+      - alert: RatelimitEnvoyStoppedCalling
+        expr: ratelimit:envoy_calls:ratio == 0 and max_over_time(ratelimit:envoy_calls:ratio[1h]) > 0.5
+        labels: {severity: ticket}
+        annotations:
+          summary: "The proxy {{ $labels.instance }} serves requests, but no longer asks the rate limit service about any"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#envoy
 
       - alert: RatelimitEnvoyHasNoReplica

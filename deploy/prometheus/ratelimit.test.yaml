@@ -937,6 +937,30 @@ tests:
               runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#envoy
       - {eval_time: 250s, alertname: RatelimitEnvoyGetsNoAnswer, exp_alerts: []}
       - {eval_time: 4m, alertname: RatelimitEnvoyHasNoReplica, exp_alerts: []}
+  - name: one proxy loses its filters, one has a quiet night, and one has never asked about many requests
+    interval: 10s
+    input_series:
+      - series: 'envoy_http_downstream_rq_total{instance="a",envoy_http_conn_manager_prefix="edge"}'
+        values: '0+100x20'
+      - series: 'envoy_cluster_ratelimit_ok{instance="a",envoy_cluster_name="backend"}'
+        values: '0+100x9 stale'
+      - series: 'envoy_http_downstream_rq_total{instance="quiet",envoy_http_conn_manager_prefix="edge"}'
+        values: '0+100x9 901+1x10'
+      - series: 'envoy_cluster_ratelimit_ok{instance="quiet",envoy_cluster_name="backend"}'
+        values: '0+100x9 900x10'
+      - series: 'envoy_http_downstream_rq_total{instance="few",envoy_http_conn_manager_prefix="edge"}'
+        values: '0+100x20'
+      - series: 'envoy_cluster_ratelimit_ok{instance="few",envoy_cluster_name="backend"}'
+        values: '0+1x9 9x10'
+    alert_rule_test:
+      - {eval_time: 90s, alertname: RatelimitEnvoyStoppedCalling, exp_alerts: []}
+      - eval_time: 3m
+        alertname: RatelimitEnvoyStoppedCalling
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: a}
+            exp_annotations:
+              summary: "The proxy a serves requests, but no longer asks the rate limit service about any"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#envoy
   - name: the first failure of a proxy lasts seconds, and is a ticket
     interval: 10s
     input_series:
