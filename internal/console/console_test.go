@@ -51,7 +51,7 @@ func TestOverview_SaysWhatIsWrongWithAReplica(t *testing.T) {
 	}{
 		"nothing":        {healthy("b", "v1"), []string{"Nothing needs you", "All 2 replicas", "20 in all"}},
 		"the same again": {healthy("a", "v1"), []string{"Nothing needs you", "1 replica", "10 in all"}},
-		"other policies": {healthy("b", "v2"), []string{"<h1>The replicas have different policies", "v1: a\nv2: b"}},
+		"other policies": {healthy("b", "v2"), []string{"<h1>The replicas have different policies", "v1: a (127.0.0.1:", ")\nv2: b (127.0.0.1:"}},
 		"hanging":        {map[string]string{"/summary": "hangs"}, []string{"<h1>No answer from 1 of 2 replicas", "no answer in time", "10 in all"}},
 		"no JSON":        {map[string]string{"/summary": script}, []string{"<h1>No answer from 1 of 2 replicas", "reading /summary"}},
 		"other JSON":     {map[string]string{"/summary": "null"}, []string{"not the admin port"}},
@@ -93,6 +93,7 @@ func TestOverview_WeighsTheEvidenceOfAllReplicas(t *testing.T) {
 	store := func(id string) string {
 		return fmt.Sprintf(`"store": {"servers": [{}], "keyspace": "0", "id": %q}`, id)
 	}
+	marks := func(all string) string { return `"store": {"marks": {` + all + `}}` }
 	idle, none := problem("no_callers", "warning"), `"steps": 12`
 	for name, c := range map[string]struct{ first, second, want string }{
 		"one is idle":        {idle, none, "Nothing needs you"},
@@ -100,6 +101,8 @@ func TestOverview_WeighsTheEvidenceOfAllReplicas(t *testing.T) {
 		"a harmless warning": {problem("no_failover", "warning"), none, "Limits are still enforced"},
 		"amber and then red": {problem("late_answers", "warning"), problem("late_answers", "failure"), "<h1>Late_answers as failure"},
 		"the same Redis":     {store("A"), store("A"), "Nothing needs you"},
+		"a lost mark":        {marks(`"1": "a", "2": "b"`), marks(`"2": "x", "3": "c"`), "Nothing needs you"},
+		"a copy":             {marks(`"1": "a", "2": "b"`), marks(`"1": "x", "2": "y"`), "use copies of one Redis"},
 		"no ID yet":          {store("A"), store(""), "Nothing needs you"},
 		"two Redis servers":  {store("A"), store("B"), "<h1>The replicas do not share their counts"},
 	} {

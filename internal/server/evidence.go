@@ -41,6 +41,9 @@ type callers struct {
 	Checks        intake.Lateness             `json:"health_checks"`
 	Handshakes    *telemetry.FailedHandshakes `json:"failed_handshakes,omitempty"`
 	Certificate   *certificateState           `json:"certificate,omitempty"`
+	// HasRequests tells whether any has come since the start. Rejections are the reasons of the HTTP API that keep rising.
+	HasRequests bool     `json:"has_requests"`
+	Rejections  []string `json:"http_rejections,omitempty"`
 }
 
 func (s *Server) callers() callers {
@@ -48,6 +51,9 @@ func (s *Server) callers() callers {
 		LastCheck:     *cmp.Or(s.checks.last.Load(), &time.Time{}),
 		LastSlowCheck: *cmp.Or(s.checks.lastSlow.Load(), &time.Time{}),
 		Calls:         s.calls.LateCalls(), Checks: s.calls.LateChecks(), Handshakes: s.handshakes.Failing(),
+	}
+	if c.HasRequests = s.requests.Any(); s.rejections != nil {
+		c.Rejections = s.rejections.Lasting()
 	}
 	if s.certificates != nil {
 		c.Certificate = new(s.certificates.state())
@@ -77,13 +83,14 @@ func (f *findings) addCallers(page *statePage, recent telemetry.Recent) {
 		}
 		f.add(p)
 	}
-	if isSilent && time.Since(page.Replica.Started) > graceAtStart {
-		f.add(summary.Problem{
-			Kind: summary.NoCallers, Severity: summary.Warning, Title: "no proxy or application calls the service",
-			Why:    "Either there is no traffic, or the callers cannot reach it.",
-			Remedy: "Check that Envoy runs, has the filters, and can connect to the gRPC port.", Page: problemsPage,
-		})
+	if isUnproven := !c.HasRequests && page.Quotas.Envoys == 0; isSilent || isUnproven {
+		f.addNoCallers(page, isSilent)
 	}
+	f.addListed(summary.Problem{
+		Kind: "rejected_calls", Severity: summary.Warning, Title: "the HTTP API keeps rejecting calls", Details: c.Rejections,
+		Why:    "If an application sends them, its requests are not limited, or fail.",
+		Remedy: "Check its token, its TLS and its calls. Each answer says what is wrong.", Page: problemsPage,
+	})
 	if c.Calls.Exceeds(1) {
 		p := summary.Problem{
 			Kind: "late_answers", Severity: summary.Warning, Title: "answers reach the proxies after their timeout",
@@ -105,6 +112,21 @@ func (f *findings) addCallers(page *statePage, recent telemetry.Recent) {
 	}
 	if c.Certificate != nil {
 		f.addCertificate(*c.Certificate)
+	}
+}
+
+func (f *findings) addNoCallers(page *statePage, isSilent bool) {
+	p := summary.Problem{
+		Kind: summary.NoCallers, Severity: summary.Warning, Title: "no proxy or application calls the service",
+		Why:    "Either there is no traffic, or the callers cannot reach it.",
+		Remedy: "Check that Envoy runs, has the filters, and can connect to the gRPC port.", Page: problemsPage,
+	}
+	if !isSilent {
+		p.Title = "proxies are connected, but no request has come yet"
+		p.Why = "Either there is no traffic, or they have only the cluster of the service, and not its filters."
+	}
+	if time.Since(page.Replica.Started) > graceAtStart {
+		f.add(p)
 	}
 }
 

@@ -61,6 +61,7 @@ func (s *Server) newAPI() error {
 	}
 	handler.Watch(s.api)
 	telemetry.WatchHTTPAPI(s.registry, handler.Rejections)
+	s.rejections = telemetry.NewRejections(handler.Rejections)
 	// With HTTP/1.1 only, the bound on connections is also one on concurrent requests.
 	s.api.TLSConfig, err = s.tlsConfig("http/1.1")
 	return err
@@ -71,7 +72,7 @@ func (s *Server) newAPI() error {
 func (s *Server) newUsageReader() (usage.Reader, error) {
 	store := s.store
 	if cfg := s.cfg.Store; len(cfg.Redis.URL.Addresses) > 0 { // A store in memory has to be shared.
-		cfg.Connections, cfg.NoCache = 1, true
+		cfg.Connections, cfg.NoCache, cfg.Inspect = 1, true, false
 		own, background, err := openQuietStore(cfg)
 		if err != nil {
 			return usage.Reader{}, fmt.Errorf("--redis: %w", err)

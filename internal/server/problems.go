@@ -73,6 +73,7 @@ func (s *Server) findProblems(page *statePage, counting telemetry.Enforcement, r
 	f.addDomains(page)
 	f.addMissingKeys(page.Keys)
 	f.addUndecided(page, recent, s.Current())
+	s.addTraffic(&f, recent, s.Current())
 	f.addInspections(page)
 	f.addLosses(page)
 	f.addNotices(page)

@@ -10,6 +10,7 @@
 //	admin.go     the port for operators
 //	problems.go  what needs a person, for that port
 //	evidence.go  the problems that show only as missing evidence
+//	traffic.go   those that show in the traffic of a policy
 //	summary.go   the state and the traffic, for the pages of the console
 //	httpapi.go   the optional port for applications
 //	pprof.go     the optional port for profiles
@@ -86,7 +87,8 @@ type Server struct {
 	calls        *intake.Intake
 	checks       *proxyHealth
 	handshakes   *telemetry.Handshakes
-	certificates *certificates // nil without TLS
+	certificates *certificates         // nil without TLS
+	rejections   *telemetry.Rejections // nil unless the HTTP API is on
 
 	grpc   *grpc.Server
 	health *health.Server
@@ -102,6 +104,8 @@ type Server struct {
 	warnings    atomic.Pointer[[]string] // about the active files
 	// rejectedSince is nil unless the newest files have errors.
 	rejectedSince atomic.Pointer[time.Time]
+	// removal is nil unless an edit has removed policies that were in use.
+	removal atomic.Pointer[removal]
 
 	reload, skipDrain chan struct{} // each holds at most one pending request
 }
@@ -255,6 +259,7 @@ func (s *Server) loadPolicies(parts []configurable) error {
 		} else {
 			s.rejectedSince.CompareAndSwap(nil, new(time.Now().UTC()))
 		}
+		s.noteRemoval(before)
 		configure()
 		s.events.Reloaded(now, before, active)
 		s.proxyLog.Update()

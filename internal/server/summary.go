@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"maps"
 	"net/http"
 	"os"
 	"slices"
@@ -144,7 +145,8 @@ func (s *Server) topLists(q summary.Query) *top.Report {
 
 func describeStore(page *statePage) summary.Store {
 	store := summary.Store{Name: page.Store, State: "Available", Servers: []summary.Server{}}
-	down := 0
+	store.Marks = map[int64]string{}
+	down, hasLosses := 0, false
 	for _, shard := range page.Servers() {
 		server := summary.Server{Address: cmp.Or(shard.Address, "unknown"), Role: "Master", State: "Unavailable"}
 		if server.IsHealthy = shard.Breaker.State == failure.Closed && shard.Store.Connected > 0; server.IsHealthy {
@@ -154,6 +156,11 @@ func describeStore(page *statePage) summary.Store {
 		}
 		store.Servers = append(store.Servers, server)
 		store.ID = cmp.Or(store.ID, shard.Store.Inspection.SettledID(time.Now()))
+		maps.Copy(store.Marks, shard.Store.Inspection.Marks)
+		hasLosses = hasLosses || shard.Store.Inspection.HasLostSince(time.Now().Add(-lossShownFor))
+	}
+	if hasLosses { // A replica may have read a mark that is gone, and another one its successor.
+		store.Marks = nil
 	}
 	switch s := page.Sentinels; {
 	case len(store.Servers) == 0:

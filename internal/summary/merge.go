@@ -59,7 +59,8 @@ func Merge(answers []Answer[*Summary]) *Service {
 			continue
 		default:
 			m = memberOf(a.Value, a.Port.Name)
-			counted = append(counted, a.Value)
+			counted = append(counted, new(*a.Value))
+			counted[len(counted)-1].Replica.Host = m.Name // Replicas can share a host.
 			s.addProblems(a.Value, m.Name)
 			s.addState(a.Value)
 		}
@@ -280,6 +281,9 @@ func (s *Service) addDisagreements(counted []*Summary, silent, old []string) {
 		identified := slices.DeleteFunc(slices.Clone(counted), func(r *Summary) bool { return r.Store.ID == "" })
 		stores = differences(identified, func(r *Summary) string { return fmt.Sprintf("Redis with ID %.8s", r.Store.ID) })
 	}
+	if stores == nil {
+		stores = copies(counted)
+	}
 	add(stores != nil, Problem{
 		Kind: "other_stores", Severity: Failure, Title: "the replicas do not share their counts", Details: stores,
 		Why: "A client gets its limit more than once.", Remedy: "Give them the same --redis and --redis-key-prefix.",
@@ -294,6 +298,27 @@ func (s *Service) addDisagreements(counted []*Summary, silent, old []string) {
 			Why: "Each replica keeps its own history, so the traffic of one that it has replaced is missing in the charts.",
 		})
 	}
+}
+
+// copies returns a line if two replicas have read different marks in all periods that both know. One period is not
+// enough, because a failover can lose a mark.
+func copies(replicas []*Summary) (lines []string) {
+	for i := 1; i < len(replicas); i++ {
+		a, b := replicas[i-1], replicas[i]
+		common, same := 0, 0
+		for period, mark := range a.Store.Marks {
+			if other, isKnown := b.Store.Marks[period]; isKnown {
+				if common++; other == mark {
+					same++
+				}
+			}
+		}
+		if common > 1 && same == 0 {
+			return []string{fmt.Sprintf("%s and %s use copies of one Redis, which no longer replicate",
+				a.Replica.Host, b.Replica.Host)}
+		}
+	}
+	return nil
 }
 
 // differences returns a line for each value with the hosts that have it, and nil if all have the same.

@@ -101,6 +101,8 @@ type Store struct {
 	Keyspace string   `json:"keyspace,omitempty"`
 	// ID is the same for replicas that use the same Redis, and empty while it is not known.
 	ID string `json:"id,omitempty"`
+	// Marks are random values that Redis had in the last periods, by their numbers. They tell a copy from its original.
+	Marks map[int64]string `json:"marks,omitempty"`
 }
 
 // Server is a Redis server.

@@ -13,12 +13,30 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Handshakes are failing if that has gone on for failingAfter, without a pause of failingPause. Envoy tries again with
-// each health check, or else with each request.
+// A Streak lasts if it has gone on for failingAfter, without a pause of failingPause. Envoy tries again with each health
+// check, and other callers with each request.
 const (
 	failingAfter = 5 * time.Second
 	failingPause = 15 * time.Second
 )
+
+// Streak is the time of failures that have followed each other closely.
+type Streak struct {
+	Since time.Time `json:"since"`
+	Last  time.Time `json:"last"`
+}
+
+// extended returns the streak after one more failure.
+func (s Streak) extended(now time.Time) Streak {
+	if now.Sub(s.Last) > failingPause {
+		s.Since = now
+	}
+	return Streak{Since: s.Since, Last: now}
+}
+
+func (s Streak) lasts(now time.Time) bool {
+	return now.Sub(s.Last) <= failingPause && s.Last.Sub(s.Since) >= failingAfter
+}
 
 // Handshakes notices callers that cannot connect to the gRPC port because of TLS. It is safe for concurrent use.
 type Handshakes struct {
@@ -28,10 +46,9 @@ type Handshakes struct {
 	streak FailedHandshakes
 }
 
-// FailedHandshakes are failures that have followed each other closely.
+// FailedHandshakes is a streak of them.
 type FailedHandshakes struct {
-	Since time.Time `json:"since"`
-	Last  time.Time `json:"last"`
+	Streak
 	// Error is that of the last one, with the address of its caller.
 	Error string `json:"error"`
 }
@@ -51,13 +68,9 @@ func (h *Handshakes) Failed(from net.Addr, err error) {
 		text = fmt.Sprintf("from %v: %s", tcp.IP, text)
 	}
 	h.failed.Inc()
-	now := time.Now().UTC()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if now.Sub(h.streak.Last) > failingPause {
-		h.streak.Since = now
-	}
-	h.streak.Last, h.streak.Error = now, text
+	h.streak = FailedHandshakes{h.streak.extended(time.Now().UTC()), text}
 }
 
 // describeHandshake returns false for the errors of TCP probes, and of peers that speak neither TLS nor HTTP/2.
@@ -76,7 +89,7 @@ func describeHandshake(err error) (text string, isCaller bool) {
 func (h *Handshakes) Failing() *FailedHandshakes {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if time.Since(h.streak.Last) > failingPause || h.streak.Last.Sub(h.streak.Since) < failingAfter {
+	if !h.streak.lasts(time.Now()) {
 		return nil
 	}
 	return new(h.streak)

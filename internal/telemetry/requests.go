@@ -48,6 +48,9 @@ func (r *Requests) of(domain string) *atomic.Int64 {
 	return n.(*atomic.Int64)
 }
 
+// Any tells whether there has been a request since the start.
+func (r *Requests) Any() bool { return r.total() > 0 }
+
 func (r *Requests) total() (sum int64) {
 	for _, n := range r.byDomain.Range {
 		sum += n.(*atomic.Int64).Load()

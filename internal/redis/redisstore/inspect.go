@@ -19,6 +19,10 @@ const (
 	// The ID expires when no replica renews it any more. With its long TTL, volatile-ttl evicts most buckets first.
 	idTTL, renewIDAfter = 30 * 24 * time.Hour, 24 * time.Hour
 
+	// A copy of a server has the same ID. So each period of markEvery also gets a key with a random mark.
+	markEvery, markTTL = 10 * time.Second, time.Minute
+	marksKept          = 3
+
 	inspectEvery = 5 * time.Second
 	// retryInfoAfter spares a server that refuses INFO.
 	retryInfoAfter = time.Minute
@@ -31,6 +35,8 @@ type Inspection struct {
 	ID      string    `json:"id,omitempty"`
 	IDSince time.Time `json:"id_since,omitzero"`
 	ReadAt  time.Time `json:"read_at,omitzero"`
+	// Marks has the marks of the last periods, by their numbers. It is replaced, and never changed.
+	Marks map[int64]string `json:"-"`
 	// LostAt is when the ID was found to be gone, and EvictedAt when evicted_keys was last found to have grown.
 	LostAt    time.Time `json:"lost_at,omitzero"`
 	EvictedAt time.Time `json:"evicted_at,omitzero"`
@@ -49,6 +55,9 @@ func (i Inspection) SettledID(now time.Time) string {
 	}
 	return i.ID
 }
+
+// HasLostSince tells whether the server has lost its data, or evicted keys, after t.
+func (i Inspection) HasLostSince(t time.Time) bool { return i.LostAt.After(t) || i.EvictedAt.After(t) }
 
 // inspector has a connection of its own, so that no request waits for it, and no failure of it opens the breaker.
 type inspector struct {
@@ -70,7 +79,8 @@ func (s *Store) inspect(ctx context.Context) {
 		if s.Stats().Connected == 0 || !in.connect(ctx) {
 			continue
 		}
-		if in.readID(ctx) && time.Now().After(in.infoAfter) {
+		if in.readID(ctx) {
+			in.readMark(ctx)
 			in.readInfo(ctx)
 		}
 		s.mu.Lock()
@@ -111,10 +121,7 @@ func (in *inspector) readID(ctx context.Context) bool {
 		found.ID, found.LostAt = "", now
 	}
 	if errors.Is(err, redis.Nil) {
-		err = in.client.Do(ctx, "set", key, rand.Text(), "nx", "px", idTTL.Milliseconds()).Err()
-		if err == nil || errors.Is(err, redis.Nil) { // Another replica may have been faster.
-			id, err = in.client.Get(ctx, key).Result()
-		}
+		id, err = in.create(ctx, key, idTTL)
 	}
 	switch {
 	case in.store.sendsElsewhere(err):
@@ -137,7 +144,35 @@ func (in *inspector) readID(ctx context.Context) bool {
 	return true
 }
 
+// create gives a key a random value unless another replica was faster, and returns the value that it has.
+func (in *inspector) create(ctx context.Context, key string, ttl time.Duration) (string, error) {
+	err := in.client.Do(ctx, "set", key, rand.Text(), "nx", "px", ttl.Milliseconds()).Err()
+	if err != nil && !errors.Is(err, redis.Nil) {
+		return "", err
+	}
+	return in.client.Get(ctx, key).Result()
+}
+
+// readMark leaves it to readID to report errors. In a Cluster, only one master has the key of a period.
+func (in *inspector) readMark(ctx context.Context) {
+	period, marks := time.Now().Unix()/int64(markEvery.Seconds()), map[int64]string{}
+	for p, mark := range in.found.Marks {
+		if p > period-marksKept {
+			marks[p] = mark
+		}
+	}
+	if in.found.Marks = marks; marks[period] != "" {
+		return
+	}
+	if mark, err := in.create(ctx, fmt.Sprint(in.store.cfg.KeyPrefix, idKey, ":", period), markTTL); err == nil {
+		marks[period] = mark
+	}
+}
+
 func (in *inspector) readInfo(ctx context.Context) {
+	if time.Now().Before(in.infoAfter) {
+		return
+	}
 	text, err := in.client.Info(ctx, "stats").Result()
 	fields := redisconn.ParseInfo(text)
 	if _, isThere := fields["evicted_keys"]; err == nil && !isThere {

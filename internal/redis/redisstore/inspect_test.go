@@ -12,7 +12,7 @@ import (
 	"github.com/honestlimit/ratelimit/test/memredis"
 )
 
-// inspected is a server with the one key and the one statistic that an inspection reads.
+// inspected is a server with the ID and the one statistic that an inspection reads. Its marks never change.
 type inspected struct {
 	mu       sync.Mutex
 	id, info string
@@ -24,6 +24,8 @@ func (s *inspected) answer(args []string) string {
 	switch command := args[0]; {
 	case command == "info":
 		return s.info
+	case len(args) > 1 && strings.HasPrefix(args[1], "rl:store-id:"):
+		return "$1\r\nm\r\n"
 	case command == "get" && s.id == "":
 		return "$-1\r\n"
 	case command == "get":
