@@ -156,6 +156,13 @@ func (d *deployment) runProxy(i int, config string) {
 	p.Process = kit.Envoy(d, p.admin, config)
 }
 
+// runWithoutFilters replaces the first Envoy by one that has only the cluster of the service.
+func (d *deployment) runWithoutFilters() {
+	p := d.proxies[0]
+	d.runProxy(0, kit.Output(d, kit.Binary(d), "generate", "envoy", "--policies", d.policyFile, "--service", p.links[0].Addr(),
+		"--only-clusters", "--into", kit.TempFile(d, "base.yaml", kit.Bootstrap(p.admin, p.edge, d.backend))))
+}
+
 // presenting makes a cluster trust the CA of the deployment, and present the client certificate of c.
 func (d *deployment) presenting(c *lab.Certificates) func(cluster object) {
 	return func(cluster object) {
@@ -206,7 +213,7 @@ rule_files: [%q]
 scrape_configs:
   - {job_name: ratelimit, static_configs: [{targets: [%q, %q]}]}
   - {job_name: console, static_configs: [{targets: [%q]}]}
-  - {job_name: envoy, metrics_path: /stats/prometheus, params: {filter: [ratelimit]}, static_configs: [{targets: [%q, %q]}]}
+  - {job_name: envoy, metrics_path: /stats/prometheus, params: {filter: [ratelimit|downstream_rq_total]}, static_configs: [{targets: [%q, %q]}]}
 `, filepath.Join(kit.Root(d), "deploy/prometheus/*.rules.yaml"), d.replicas[0].admin, d.replicas[1].admin, metrics,
 		d.proxies[0].admin, d.proxies[1].admin)
 	prometheus := kit.Start(d, lab.Command{Path: "prometheus", Args: []string{

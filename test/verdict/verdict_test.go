@@ -6,6 +6,7 @@ package verdict
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"net"
 	"slices"
@@ -22,7 +23,7 @@ import (
 
 const (
 	red, amber = summary.Failure, summary.Warning
-	envoyAlert = "RatelimitEnvoyGetsNoAnswer"
+	noAnswer   = "RatelimitEnvoyGetsNoAnswer"
 
 	// namedWithin is the promise, from the first harm on.
 	namedWithin = time.Minute
@@ -40,9 +41,9 @@ type fault struct {
 	kind     string
 	severity summary.Severity
 	cause    string
-	// envoyPages is true if the alert on Envoy's statistics must fire.
-	envoyPages bool
-	// isLatent is true if clients notice nothing until something else fails.
+	// envoyAlert is the alert on Envoy's statistics that must fire, if any.
+	envoyAlert string
+	// isLatent is true if the clients of Envoy notice nothing.
 	isLatent bool
 }
 
@@ -72,28 +73,28 @@ var (
 var faults = map[string]fault{
 	"all proxies are cut off": {
 		setup: setup{timeout: time.Second}, begin: eachLink((*lab.Proxy).Blackhole), repair: heal,
-		kind: "proxies_gone", severity: amber, cause: "shop", envoyPages: true,
+		kind: "proxies_gone", severity: amber, cause: "shop", envoyAlert: noAnswer,
 	},
 	"one of two proxies is cut off": {
-		setup: setup{timeout: time.Second}, repair: heal, envoyPages: true,
+		setup: setup{timeout: time.Second}, repair: heal, envoyAlert: noAnswer,
 		begin: func(d *deployment) {
 			d.restartProxy(1, nil)
 			eachLink((*lab.Proxy).Blackhole)(d)
 		},
 	},
 	"the circuit breaker of Envoy overflows": {
-		repair: regenerate, envoyPages: true,
+		repair: regenerate, envoyAlert: noAnswer,
 		begin: func(d *deployment) {
 			d.restartProxy(0, func(c object) { c["circuit_breakers"] = d.parse(`{thresholds: [{max_requests: 0}]}`) })
 		},
 	},
 	"answers come after the timeout": {
 		setup: setup{timeout: 200 * time.Millisecond}, begin: delay(250 * time.Millisecond), repair: heal,
-		kind: "late_answers", severity: red, envoyPages: true,
+		kind: "late_answers", severity: red, envoyAlert: noAnswer,
 	},
 	"health checks time out": {
 		setup: setup{timeout: time.Second}, begin: delay(2 * time.Second), repair: heal,
-		kind: "avoided", severity: amber, envoyPages: true,
+		kind: "avoided", severity: amber, envoyAlert: noAnswer,
 	},
 	"Envoy has a certificate of another CA": {
 		setup: setup{hasTLS: true}, repair: regenerate,
@@ -142,6 +143,63 @@ var faults = map[string]fault{
 	"a hand-written filter misspells the domain": {
 		begin: func(d *deployment) { d.runHandWritten("shopp", "tenant") }, repair: regenerate,
 		kind: "unmatched", severity: amber, cause: "shopp",
+	},
+	"Envoy loses its filters": {
+		repair: regenerate, envoyAlert: "RatelimitEnvoyStoppedCalling",
+		begin: func(d *deployment) {
+			d.await("Prometheus to see calls", patience, func() bool {
+				d.harm()
+				return strings.Contains(kit.Page(d, d.prometheus, "/api/v1/query?query=ratelimit:envoy_calls:ratio%3E0.5"), "instance")
+			})
+			d.runWithoutFilters()
+		},
+	},
+	"Envoy has never had the filters": {
+		repair: regenerate, kind: "no_callers", severity: amber,
+		begin: func(d *deployment) {
+			d.runWithoutFilters()
+			d.restartReplica(0)
+			d.restartReplica(1)
+		},
+	},
+	"all clients have the address of a load balancer": {
+		begin: editing("header: x-tenant", "client_address: true"), repair: regenerate,
+		kind: "private_addresses", severity: amber, cause: "api in shop",
+	},
+	"a path in match is misspelt": {
+		repair: regenerate, kind: "quiet_policies", severity: amber, cause: "api in shop",
+		begin: func(d *deployment) {
+			d.await("steady traffic", patience, d.hasSteadyTraffic)
+			editing("per:", "match: {path_prefix: /ipa}, per:")(d)
+		},
+	},
+	"a policy is lost from its file": {
+		repair: func(d *deployment) { d.editPolicies("", "") }, kind: "removed_policies", severity: amber, cause: "api in shop",
+		begin: func(d *deployment) {
+			d.await("steady traffic", patience, d.hasSteadyTraffic)
+			d.editPolicies("endpoint_id: api,", "endpoint_id: other, match: {path: /other},")
+		},
+	},
+	"an application has an old token": {
+		kind: "rejected_calls", severity: amber, cause: "unauthorized", isLatent: true,
+		begin: func(d *deployment) {
+			api := kit.Address(d)
+			d.restartReplica(0, "--http", api, "--http-token-file", kit.TempFile(d, "tokens", "the-new-token-0123456789\n"))
+			d.repeat(time.Second, func(ctx context.Context) {
+				_, _ = kit.Client{URL: "http://" + api}.Try(ctx, "POST /v1/check", "Authorization: Bearer old") // It gets 401.
+			})
+		},
+		repair: func(d *deployment) { d.restartReplica(0) },
+	},
+	"one replica uses a promoted copy of Redis": {
+		repair: func(d *deployment) { d.restartReplica(1) }, kind: "other_stores", severity: red, cause: "copies of one Redis",
+		begin: func(d *deployment) {
+			copied := kit.Redis(d)
+			kit.Check(d, copied.Client().Do(d.Context(), "replicaof", "127.0.0.1", kit.Port(d.redis.Addr())).Err())
+			d.await("the copy", patience, func() bool { return copied.Client().Exists(d.Context(), "rl:store-id").Val() == 1 })
+			kit.Check(d, copied.Client().Do(d.Context(), "replicaof", "no", "one").Err())
+			d.restartReplica(1, "--redis", copied.URL())
+		},
 	},
 	"the replicas use two Redis servers": {
 		begin:  func(d *deployment) { d.restartReplica(1, "--redis", kit.Redis(d).URL()) },
@@ -287,7 +345,7 @@ func (f fault) play(d *deployment) {
 	d.await("the harm to be named", namedWithin, func() bool {
 		d.harm()
 		if f.kind == "" {
-			return d.verdict().fires(isEnvoyAlert)
+			return d.verdict().fires(f.isEnvoyAlert)
 		}
 		v := d.verdict()
 		return v.has(f.kind, f.severity) && strings.Contains(fmt.Sprint(v.Problems), f.cause) && !v.isGreen()
@@ -296,14 +354,14 @@ func (f fault) play(d *deployment) {
 	d.await("the alerts and the log to say the same", patience, func() bool {
 		d.harm()
 		v := d.verdict()
-		return (f.kind == "" || f.isAlerted(v) && f.isLogged(d)) && (!f.envoyPages || v.fires(isEnvoyAlert))
+		return (f.kind == "" || f.isAlerted(v) && f.isLogged(d)) && (f.envoyAlert == "" || v.fires(f.isEnvoyAlert))
 	})
 	f.repair(d)
 	d.await("green to return", patience, func() bool { return d.isWell() && !d.verdict().pages() })
 }
 
-func isEnvoyAlert(a alert) bool {
-	return a.Labels.Alertname == envoyAlert && a.Labels.Severity == "page"
+func (f fault) isEnvoyAlert(a alert) bool {
+	return a.Labels.Alertname == f.envoyAlert && (a.Labels.Severity == "page") == (f.envoyAlert == noAnswer)
 }
 
 // isAlerted accepts a pending alert for stale proxies, which get minutes to catch up with an edit.
@@ -347,6 +405,15 @@ func (d *deployment) isWell() bool { return d.harm() == "" && d.verdict().isGree
 
 func (d *deployment) knowsStore() bool {
 	return !slices.ContainsFunc(d.replicas[:], func(r *replica) bool { return !strings.Contains(kit.Page(d, r.admin, "/state"), "read_at") })
+}
+
+// hasSteadyTraffic sends requests, and tells whether they fill nearly all of the history of the first replica.
+func (d *deployment) hasSteadyTraffic() bool {
+	d.harm()
+	var s summary.Summary
+	kit.Check(d, json.Unmarshal([]byte(kit.Page(d, d.replicas[0].admin, "/summary")), &s))
+	busy := len(slices.DeleteFunc(s.Trend.Requests, func(n int64) bool { return n == 0 }))
+	return busy > 6 && 6*busy > 5*s.Steps
 }
 
 // await checks a condition every second.
