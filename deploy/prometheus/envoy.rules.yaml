@@ -49,7 +49,7 @@ groups:
             or 0 * ratelimit:envoy_requests:sum
           ) / (ratelimit:envoy_requests:sum - min_over_time(ratelimit:envoy_requests:sum[40s]) >= 20)
 
-      # Errors that a later scrape has found to be over, as after a failover of Redis, page nobody. The last line is for a
+      # Errors that a later scrape has found to be over, as after a failover of Redis, page no one. The last line is for a
       # proxy that is cut off and has few requests.
       - alert: RatelimitEnvoyGetsNoAnswer
         expr: |

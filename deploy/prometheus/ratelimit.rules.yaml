@@ -117,7 +117,7 @@ groups:
           summary: "{{ $labels.instance }} is overloaded, and sheds {{ $value | humanizePercentage }} of its calls"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/overload.md
 
-      # An overload that is over pages nobody. irate stands in if there are no two scrapes within 30 s.
+      # An overload that is over pages no one. irate stands in if there are no two scrapes within 30 s.
       - alert: RatelimitOverloaded
         expr: |
           ratelimit:shed:ratio_rate2m > 0.1
@@ -160,7 +160,7 @@ groups:
           summary: "{{ $labels.endpoint_id }}: {{ $value | humanizePercentage }} of the requests are decided without Redis"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/redis-down.md
 
-      # An outage that is over pages nobody, however large its share of a quiet night is.
+      # An outage that is over pages no one, however large its share of a quiet night is.
       - alert: RatelimitDegraded
         expr: |
           ratelimit:degraded:ratio_rate2m > 0.1
@@ -247,7 +247,7 @@ groups:
         for: 1m
         labels: {severity: ticket}
         annotations:
-          summary: The Sentinels have no replica to promote. If the master dies now, nobody replaces it
+          summary: The Sentinels have no replica to promote. If the master dies now, it is not replaced
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#the-next-failure-would-hurt
 
       # The Sentinels tell nothing about a replica with "replica-announced no", but can promote it.
@@ -287,7 +287,7 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }}: the p99 latency of Redis is at least half of the Redis timeout"
+          summary: "{{ $labels.instance }}: the p99 latency of Redis is above 10 ms, half of the default Redis timeout"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#requests-are-decided-without-redis
 
       # The first part finds a drop in one replica, and the second one that all replicas were restarted with.
@@ -304,6 +304,17 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.domain }} has lost {{ $value }} active overrides within an hour"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
+
+      # A replica shows this for 90 s, and not after a restart. The last line needs a running replica with these metrics.
+      - alert: RatelimitPolicyRemoved
+        expr: |
+          sum by (namespace, job, domain, endpoint_id) (increase(ratelimit_policy_applied_total[1h])) > 0
+          unless on (namespace, job, domain, endpoint_id) ratelimit_policy_applied_total
+          and on (namespace, job) ratelimit_problems{kind="removed_policies"}
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.endpoint_id }} had requests in the last hour, but no replica has that policy any more"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
 
       - alert: RatelimitPoliciesStale

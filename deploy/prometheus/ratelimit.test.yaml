@@ -436,7 +436,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: a}
             exp_annotations:
-              summary: "a: the p99 latency of Redis is at least half of the Redis timeout"
+              summary: "a: the p99 latency of Redis is above 10 ms, half of the default Redis timeout"
               runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#requests-are-decided-without-redis
   - name: overrides vanish in one replica or with a restart, and change in ordinary ways
     interval: 1m
@@ -910,9 +910,31 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, namespace: priority, job: ratelimit}
             exp_annotations:
-              summary: "The Sentinels have no replica to promote. If the master dies now, nobody replaces it"
+              summary: "The Sentinels have no replica to promote. If the master dies now, it is not replaced"
               runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#the-next-failure-would-hurt
       - {eval_time: 4m, alertname: RatelimitReplicaMissing, exp_alerts: []}
+  - name: new replicas lack a policy that was in use, and one that was not
+    interval: 1m
+    input_series:
+      - series: 'ratelimit_policy_applied_total{instance="old",domain="shop",endpoint_id="pay"}'
+        values: '0+10x3 stale'
+      - series: 'ratelimit_policy_applied_total{instance="old",domain="shop",endpoint_id="unused"}'
+        values: '0x3 stale'
+      - series: 'ratelimit_policy_applied_total{instance="old",domain="shop",endpoint_id="api"}'
+        values: '0+10x3 stale'
+      - series: 'ratelimit_policy_applied_total{instance="new",domain="shop",endpoint_id="api"}'
+        values: '_x3 0x7'
+      - series: 'ratelimit_problems{instance="new",kind="removed_policies",severity="warning"}'
+        values: '_x3 0x7'
+    alert_rule_test:
+      - {eval_time: 3m, alertname: RatelimitPolicyRemoved, exp_alerts: []}
+      - eval_time: 10m
+        alertname: RatelimitPolicyRemoved
+        exp_alerts:
+          - exp_labels: {severity: ticket, domain: shop, endpoint_id: pay}
+            exp_annotations:
+              summary: "pay had requests in the last hour, but no replica has that policy any more"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
   - name: the calls of one proxy time out for two minutes
     interval: 10s
     input_series:

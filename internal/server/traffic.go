@@ -78,7 +78,7 @@ func (s *Server) addTraffic(f *findings, recent telemetry.Recent, set *policy.Se
 	private := summary.Problem{
 		Kind: "private_addresses", Severity: summary.Warning, Title: "a limit by client address denies private addresses",
 		Why:    "Either an internal client floods, or all clients share the address of a load balancer.",
-		Remedy: "Check xff_num_trusted_hops, or whatever tells Envoy the client's address.", Page: problemsPage,
+		Remedy: "Check Envoy's xff_num_trusted_hops, or the address that an application sends.", Page: problemsPage,
 	}
 	for _, q := range s.keys.DenyingPrivate() {
 		const leastDenied = 10
