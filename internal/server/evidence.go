@@ -51,8 +51,9 @@ func (s *Server) callers() callers {
 		LastCheck:     *cmp.Or(s.checks.last.Load(), &time.Time{}),
 		LastSlowCheck: *cmp.Or(s.checks.lastSlow.Load(), &time.Time{}),
 		Calls:         s.calls.LateCalls(), Checks: s.calls.LateChecks(), Handshakes: s.handshakes.Failing(),
+		HasRequests: s.requests.Any(),
 	}
-	if c.HasRequests = s.requests.Any(); s.rejections != nil {
+	if s.rejections != nil {
 		c.Rejections = s.rejections.Lasting()
 	}
 	if s.certificates != nil {

@@ -228,7 +228,6 @@ func (s *Server) loadPolicies(parts []configurable) error {
 	var warned policy.Faults
 	active := &policy.Set{}
 	configure := func() {
-		var endpoints []*limit.Endpoint
 		set := s.policies.Current()
 		for _, w := range set.Warnings() {
 			if !slices.Contains(warned, w) {
@@ -237,20 +236,7 @@ func (s *Server) loadPolicies(parts []configurable) error {
 		}
 		warned, active = set.Warnings(), set
 		s.warnings.Store(new(warningsOf(set)))
-		for _, name := range set.Domains() {
-			for _, p := range set.Domain(name).Policies() {
-				endpoints = append(endpoints, &p.Endpoint)
-			}
-		}
-		for _, part := range parts {
-			part.Configure(endpoints)
-		}
-		if s.store.memory != nil {
-			s.store.memory.Configure(endpoints)
-		}
-		s.budgets.Configure(set)
-		s.keys.Configure(set)
-		s.expectsEnds.Store(evaluator.ExpectsEnds(set))
+		s.configureParts(set, parts)
 	}
 	reloaded := func(now policy.Status) {
 		before := active
@@ -286,6 +272,25 @@ func (s *Server) loadPolicies(parts []configurable) error {
 	s.releaseParserMemory()
 	close(s.configured)
 	return nil
+}
+
+// configureParts tells all parts which policies there are.
+func (s *Server) configureParts(set *policy.Set, parts []configurable) {
+	var endpoints []*limit.Endpoint
+	for _, name := range set.Domains() {
+		for _, p := range set.Domain(name).Policies() {
+			endpoints = append(endpoints, &p.Endpoint)
+		}
+	}
+	for _, part := range parts {
+		part.Configure(endpoints)
+	}
+	if s.store.memory != nil {
+		s.store.memory.Configure(endpoints)
+	}
+	s.budgets.Configure(set)
+	s.keys.Configure(set)
+	s.expectsEnds.Store(evaluator.ExpectsEnds(set))
 }
 
 // openSource makes the source of policies. It also returns the setting that an error concerns.

@@ -13,8 +13,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// A Streak lasts if it has gone on for failingAfter, without a pause of failingPause. Envoy tries again with each health
-// check, and other callers with each request.
+// A Streak lasts if it has gone on for failingAfter, without a pause of failingPause. Envoy tries again with each
+// health check, and other callers with each request.
 const (
 	failingAfter = 5 * time.Second
 	failingPause = 15 * time.Second
