@@ -305,7 +305,7 @@ func isAddress(domain *policy.Domain, entries []policy.Entry, i int) bool {
 	return entries[i].Key == "remote_address"
 }
 
-// namesRoute tells whether m has a value that a route of Envoy sets, whoever the client is.
+// namesRoute tells whether m has a value that a route of Envoy sets, and that is the same for all clients.
 func namesRoute(m policy.Matcher) bool {
 	isRouteKey := m.Key() == policy.RouteKey || m.Key() == "generic_key" || m.Key() == "header_match"
 	return isRouteKey && !strings.Contains(m.Value(), "*")

@@ -65,8 +65,8 @@ func (s *Server) callers() callers {
 // hasNoCallers tells whether no request has come since the health checks have stopped. Callers that send no health
 // checks show only by their traffic, so they get all the time that the history covers.
 func hasNoCallers(page *statePage, recent telemetry.Recent) bool {
-	quietSteps := int((time.Since(page.Callers.LastCheck) - checksMissedAfter) / summary.Step)
-	return quietSteps > 0 && page.Quotas.Envoys == 0 && summary.Sum(recent.Trend("", "").Requests, quietSteps) == 0
+	steps := int((time.Since(page.Callers.LastCheck) - checksMissedAfter) / summary.Step)
+	return steps > 0 && page.Quotas.Envoys == 0 && summary.Sum(recent.Trend("", "").Requests, steps) == 0
 }
 
 func (f *findings) addCallers(page *statePage, recent telemetry.Recent) {
