@@ -2,6 +2,7 @@ package intake
 
 import (
 	"context"
+	"io"
 	"net"
 	"testing"
 	"testing/synctest"
@@ -12,16 +13,40 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// slowConn holds back what it reads.
+// slowConn delivers each byte a fixed time after it has arrived, however the bytes are split into reads.
 type slowConn struct {
 	net.Conn
-	delay time.Duration
+	delayed io.Reader
 }
 
-func (c slowConn) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
-	time.Sleep(c.delay)
-	return n, err
+func (c slowConn) Read(b []byte) (int, error) { return c.delayed.Read(b) }
+
+func slow(conn net.Conn, delay time.Duration) net.Conn {
+	type piece struct {
+		data []byte
+		due  time.Time
+	}
+	pieces := make(chan piece, 100)
+	go func() {
+		defer close(pieces)
+		for {
+			b := make([]byte, 1024)
+			n, err := conn.Read(b)
+			if err != nil {
+				return
+			}
+			pieces <- piece{b[:n], time.Now().Add(delay)}
+		}
+	}()
+	delayed, w := io.Pipe()
+	go func() {
+		defer w.Close()
+		for p := range pieces {
+			time.Sleep(time.Until(p.due))
+			_, _ = w.Write(p.data) // gRPC reads until the end.
+		}
+	}()
+	return slowConn{conn, delayed}
 }
 
 func TestIntake_TellsATimeoutFromAHangUp(t *testing.T) {
@@ -42,7 +67,10 @@ func TestIntake_TellsATimeoutFromAHangUp(t *testing.T) {
 				conn, err := grpc.NewClient("passthrough:///buffer", grpc.WithTransportCredentials(insecure.NewCredentials()),
 					grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
 						conn, err := r.listener.Dial()
-						return slowConn{conn, c.delay}, err
+						if err != nil {
+							return nil, err
+						}
+						return slow(conn, c.delay), nil
 					}))
 				if err != nil {
 					t.Fatal(err)
