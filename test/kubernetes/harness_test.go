@@ -64,7 +64,8 @@ func (s *site) await(t *testing.T, script string) {
 	s.run(t, "until "+script+"; do sleep 2; done")
 }
 
-var client = &http.Client{Timeout: 10 * time.Second}
+// client waits longer than all timeouts of Envoy together, so a call or a backend that hangs shows as Envoy's 503 or 504.
+var client = &http.Client{Timeout: 30 * time.Second}
 
 // get returns the status of a request, 0 if there is no answer. With the chart, only one of a tenant fails closed.
 func (s *site) get(tenant string) int {
@@ -148,6 +149,7 @@ func (s *site) visit(t *testing.T, v visitor) (stop func()) {
 	var requests sync.WaitGroup
 	var mu sync.Mutex
 	var firstError sync.Once
+	var slowest time.Duration
 	statuses, tick, done := map[int]int{}, time.Tick(interval), make(chan struct{})
 	requests.Go(func() {
 		for {
@@ -157,6 +159,7 @@ func (s *site) visit(t *testing.T, v visitor) (stop func()) {
 			case <-tick:
 			}
 			requests.Go(func() {
+				sent := time.Now()
 				status, err := s.send(v.tenant())
 				if err != nil {
 					firstError.Do(func() { t.Logf("%s: the first error: %v", v.name, err) })
@@ -164,6 +167,7 @@ func (s *site) visit(t *testing.T, v visitor) (stop func()) {
 				mu.Lock()
 				defer mu.Unlock()
 				statuses[status]++
+				slowest = max(slowest, time.Since(sent))
 			})
 		}
 	})
@@ -171,7 +175,7 @@ func (s *site) visit(t *testing.T, v visitor) (stop func()) {
 		close(done)
 		requests.Wait()
 		lost := time.Duration(statuses[http.StatusServiceUnavailable]) * interval
-		t.Logf("%s: 503 for %v; requests by status: %v", v.name, lost, statuses)
+		t.Logf("%s: 503 for %v; the slowest took %v; requests by status: %v", v.name, lost, slowest, statuses)
 		delete(statuses, http.StatusOK)
 		delete(statuses, http.StatusServiceUnavailable)
 		if lost > v.unavailable || len(statuses) > 0 {

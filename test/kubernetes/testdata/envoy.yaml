@@ -8,6 +8,7 @@ spec:
   - name: envoy
     image: test.invalid/envoy:1
     command: [envoy, --config-path, /etc/envoy/envoy.yaml, --concurrency, "1", --log-level, warning]
+    resources: {requests: {cpu: 250m}} # Without it, any busy pod of the node keeps Envoy from running for seconds.
     volumeMounts: [{name: config, mountPath: /etc/envoy}]
   volumes: [{name: config, configMap: {name: envoy}}]
 ---
