@@ -70,6 +70,7 @@ var remedies = map[string]string{
 	"filter-name/composite": "generate without --envoy-version or --istio-version, which keeps the outage filters apart",
 
 	"generated/order":   "restore the order of the filters that ratelimit generate prints",
+	"generated/partial": "set filter_enabled and filter_enforced to 100 %. To try a limit, write shadow: true in its policy",
 	"generated/private": "run ratelimit generate again: its filters no longer use request headers",
 	"manifest":          "apply the filters and the cluster of the same run of ratelimit generate",
 	"denylist":          "generate with --deny-before-auth, which costs a second call in each request",

@@ -77,6 +77,10 @@ func (l *linter) generated(r *route) {
 			l.fail("metadata", r.name, "no filter in front of "+s.filter+" writes the metadata "+s.request.unwritten+
 				", so every request lacks its claims")
 		}
+		if isPartial(s.config.GetFilterEnabled()) || isPartial(s.config.GetFilterEnforced()) {
+			l.fail("generated/partial", where, s.filter+" is not enabled and enforced for all requests, so limits are "+
+				"exceeded, or the outage rules deny requests")
+		}
 		l.placement(r, s, where)
 		if len(stages) == 1 {
 			l.denylists(s, where)

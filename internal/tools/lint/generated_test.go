@@ -197,6 +197,10 @@ func TestRun_FindsDamageToGeneratedFiles(t *testing.T) {
 	files := generated(t, set)
 	for kind, file := range files {
 		finds(t, kind+", renamed", set, edited(t, file, generate.Name, "mine"), "")
+		for _, field := range []string{"filter_enforced", "filter_enabled"} {
+			finds(t, kind+", "+field, set, edited(t, file, field+": {default_value: {numerator: 100}}",
+				field+": {default_value: {numerator: 99}}"), "generated")
+		}
 		finds(t, kind+", rbac only logs", set, edited(t, file, "DENY", "LOG"), "fail-mode")
 		finds(t, kind+", no fallback or policies", nil, edited(t, file, "local_ratelimit.v3.", "other."), "fail-mode")
 		finds(t, kind+", no fallback bucket", set, edited(t, file, "{key: bucket, value", "{key: other, value"), "no-fallback")
