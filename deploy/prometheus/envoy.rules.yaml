@@ -49,6 +49,13 @@ groups:
             or 0 * ratelimit:envoy_requests:sum
           ) / (ratelimit:envoy_requests:sum - min_over_time(ratelimit:envoy_requests:sum[40s]) >= 20)
 
+      - record: ratelimit:envoy_denials:sum
+        expr: sum by (namespace, job, instance, pod) ({__name__=~"envoy_cluster_(.+_)?ratelimit_(.+_)?over_limit"})
+
+      - record: ratelimit:envoy_refusals:sum
+        expr: |
+          sum by (namespace, job, instance, pod) ({__name__="envoy_http_downstream_rq_xx", envoy_response_code_class=~"4|5", envoy_http_conn_manager_prefix!="admin"})
+
       # Errors that a later scrape has found to be over, as after a failover of Redis, page no one. The last line is for a
       # proxy that is cut off and has few requests.
       - alert: RatelimitEnvoyGetsNoAnswer
@@ -74,6 +81,16 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The proxy {{ $labels.instance }} serves requests, but no longer asks the rate limit service about any"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#envoy
+
+      - alert: RatelimitEnvoyIgnoresDenials
+        expr: |
+          ratelimit:envoy_denials:sum - min_over_time(ratelimit:envoy_denials:sum[40s])
+          > 10 + 1.1 * (ratelimit:envoy_refusals:sum - min_over_time(ratelimit:envoy_refusals:sum[40s]))
+        for: 10s
+        labels: {severity: ticket}
+        annotations:
+          summary: "The proxy {{ $labels.instance }} serves requests that the rate limit service has denied"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#envoy
 
       - alert: RatelimitEnvoyHasNoReplica

@@ -983,6 +983,27 @@ tests:
             exp_annotations:
               summary: "The proxy a serves requests, but no longer asks the rate limit service about any"
               runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#envoy
+  - name: one proxy serves what is denied, and another denies a flood with 429 and 503
+    interval: 10s
+    input_series:
+      - series: 'envoy_cluster_ratelimit_over_limit{instance="a",envoy_cluster_name="backend"}'
+        values: '0+100x9'
+      - series: 'envoy_http_downstream_rq_xx{instance="a",envoy_http_conn_manager_prefix="edge",envoy_response_code_class="4"}'
+        values: '0+50x9'
+      - series: 'envoy_cluster_ratelimit_over_limit{instance="b",envoy_cluster_name="backend"}'
+        values: '0+100x9'
+      - series: 'envoy_http_downstream_rq_xx{instance="b",envoy_http_conn_manager_prefix="edge",envoy_response_code_class="4"}'
+        values: '0+50x9'
+      - series: 'envoy_http_downstream_rq_xx{instance="b",envoy_http_conn_manager_prefix="edge",envoy_response_code_class="5"}'
+        values: '0+50x9'
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: RatelimitEnvoyIgnoresDenials
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: a}
+            exp_annotations:
+              summary: "The proxy a serves requests that the rate limit service has denied"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#envoy
   - name: the first failure of a proxy lasts seconds, and is a ticket
     interval: 10s
     input_series:

@@ -22,16 +22,16 @@ func (e *Evaluation) BeginsRequest() bool {
 	}
 }
 
-// SentKey tells whether a request has a key of per.
+// SentKey is a key of per, and its value in a request. That is "" if it is missing.
 type SentKey struct {
-	Key       *match.Key
-	IsMissing bool
+	Key   *match.Key
+	Value string
 }
 
 // noteKeys adds the keys of the descriptor that was just derived from s.
 func (e *Evaluation) noteKeys(s *match.Spec) {
 	for i := range s.Keys {
-		e.SentKeys = append(e.SentKeys, SentKey{Key: &s.Keys[i], IsMissing: e.derived[1+i].Value == ""})
+		e.SentKeys = append(e.SentKeys, SentKey{Key: &s.Keys[i], Value: e.derived[1+i].Value})
 	}
 }
 

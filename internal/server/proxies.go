@@ -36,7 +36,7 @@ func (s *Server) observe(ctx context.Context, domain *policy.Domain, e *evaluato
 func (s *Server) count(domain *policy.Domain, e *evaluator.Evaluation) {
 	s.budgets.Count(e.Ends)
 	s.keys.Count(e.SentKeys)
-	s.keys.CountAddress(e)
+	s.keys.CountDenied(e)
 	s.requests.Count(domain, e)
 	s.denials.Count(domain, &e.Verdict)
 }

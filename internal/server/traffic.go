@@ -45,7 +45,6 @@ func (s *Server) addTraffic(f *findings, recent telemetry.Recent, set *policy.Se
 	if set == nil {
 		return
 	}
-	named := func(q summary.Query) string { return fmt.Sprintf("%s in %s", q.Policy, q.Domain) }
 	removed := summary.Problem{
 		Kind: "removed_policies", Severity: summary.Warning, Title: "an edit has removed policies that were in use",
 		Why:    "They no longer limit their requests.",
@@ -54,7 +53,7 @@ func (s *Server) addTraffic(f *findings, recent telemetry.Recent, set *policy.Se
 	if r := s.removal.Load(); r != nil && time.Since(r.at) < lossShownFor {
 		for _, q := range r.policies {
 			if set.Domain(q.Domain).Policy(q.Policy) == nil {
-				removed.Details = append(removed.Details, named(q))
+				removed.Details = append(removed.Details, policyName(q))
 			}
 		}
 	}
@@ -69,28 +68,45 @@ func (s *Server) addTraffic(f *findings, recent telemetry.Recent, set *policy.Se
 	for _, name := range set.Domains() {
 		for _, p := range set.Domain(name).Policies() {
 			if othersGoOn && hasGoneQuiet(recent.Trend(name, p.Endpoint.ID).Requests, recent.Steps) {
-				quiet.Details = append(quiet.Details, named(summary.Query{Domain: name, Policy: p.Endpoint.ID}))
+				quiet.Details = append(quiet.Details, policyName(summary.Query{Domain: name, Policy: p.Endpoint.ID}))
 			}
 		}
 	}
 	f.addListed(quiet)
+	s.addSharedBuckets(f, recent)
+}
 
-	private := summary.Problem{
+// addSharedBuckets adds the policies that deny most requests, and may take all their clients for one.
+func (s *Server) addSharedBuckets(f *findings, recent telemetry.Recent) {
+	mostlyDenying := func(policies []summary.Query) (names []string) {
+		const leastDenied = 10
+		for _, q := range policies {
+			t := recent.Trend(q.Domain, q.Policy)
+			denied := summary.Sum(t.Denied, recentSteps) - summary.Sum(t.Failed, recentSteps)
+			if denied >= leastDenied && 2*denied > summary.Sum(t.Requests, recentSteps) {
+				names = append(names, policyName(q))
+			}
+		}
+		slices.Sort(names)
+		return names
+	}
+	private := mostlyDenying(s.keys.DenyingPrivate())
+	f.addListed(summary.Problem{
 		Kind: "private_addresses", Severity: summary.Warning, Title: "a limit by client address denies private addresses",
 		Why:    "Either an internal client floods, or all clients share the address of a load balancer.",
 		Remedy: "Check Envoy's xff_num_trusted_hops, or the address that an application sends.", Page: problemsPage,
-	}
-	for _, q := range s.keys.DenyingPrivate() {
-		const leastDenied = 10
-		t := recent.Trend(q.Domain, q.Policy)
-		denied := summary.Sum(t.Denied, recentSteps) - summary.Sum(t.Failed, recentSteps)
-		if denied >= leastDenied && 2*denied > summary.Sum(t.Requests, recentSteps) {
-			private.Details = append(private.Details, named(q))
-		}
-	}
-	slices.Sort(private.Details)
-	f.addListed(private)
+		Details: private,
+	})
+	isPrivate := func(name string) bool { return slices.Contains(private, name) }
+	f.addListed(summary.Problem{
+		Kind: "same_key", Severity: summary.Warning, Title: "all requests of a policy have the same key, and most are denied",
+		Why:    "Either its only client floods, or a proxy gives all clients the same key.",
+		Remedy: "See that key among the most denied clients, and check where it comes from.", Page: problemsPage,
+		Details: slices.DeleteFunc(mostlyDenying(s.keys.DenyingTheOnlyClient()), isPrivate),
+	})
 }
+
+func policyName(q summary.Query) string { return fmt.Sprintf("%s in %s", q.Policy, q.Domain) }
 
 // hasGoneQuiet tells whether a trend had requests in nearly all the steps of the history, until they stopped. That is
 // not so for a client that comes and goes.

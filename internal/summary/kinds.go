@@ -40,6 +40,7 @@ var ReplicaKinds = []Kind{
 	{Name: "undescribed_requests", Severities: amber},
 	{Name: "missing_keys", Severities: amber},
 	{Name: "private_addresses", Severities: amber},
+	{Name: "same_key", Severities: amber},
 	{Name: "quiet_policies", Severities: amber},
 	{Name: "removed_policies", Severities: amber},
 	{Name: "unmatched", Severities: amber},

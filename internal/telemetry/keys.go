@@ -2,14 +2,12 @@ package telemetry
 
 import (
 	"cmp"
-	"net/netip"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/match"
-	"github.com/honestlimit/ratelimit/internal/summary"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -22,8 +20,8 @@ const (
 	missingShownFor = 5 * time.Minute
 )
 
-// Keys notices a key of per that requests do not have, whatever its if_missing says. It is safe for concurrent use, and
-// its zero value is usable.
+// Keys notices a key of per that requests do not have, whatever its if_missing says, or that does not tell their clients
+// apart. It is safe for concurrent use, and its zero value is usable.
 type Keys struct {
 	arrivals atomic.Pointer[map[*match.Key]*arrivals]
 }
@@ -42,6 +40,9 @@ type arrivals struct {
 	lacking, first, last atomic.Int64
 	// deniedPrivate is when a private address was last denied, in Unix seconds. It is 0 if a public one has come since.
 	deniedPrivate atomic.Int64
+	// denied is the hash of a value that was denied at the Unix second deniedSince. It is 0 if another has come since.
+	denied      atomic.Uint64
+	deniedSince atomic.Int64
 }
 
 // MissingKey is a key that the recent requests of a policy have lacked.
@@ -88,7 +89,7 @@ func (k *Keys) Count(keys []evaluator.SentKey) {
 	for _, sent := range keys {
 		switch a := k.all()[sent.Key]; {
 		case a == nil: // The policies are being reloaded.
-		case sent.IsMissing:
+		case sent.Value == "":
 			now := time.Now().Unix()
 			if a.last.Store(now); a.lacking.Load() == 0 {
 				a.first.Store(now)
@@ -99,37 +100,6 @@ func (k *Keys) Count(keys []evaluator.SentKey) {
 			a.lacking.Store(0)
 		}
 	}
-}
-
-// CountAddress notes whether a policy that counts by client_address denies private addresses.
-func (k *Keys) CountAddress(e *evaluator.Evaluation) {
-	for _, sent := range e.SentKeys {
-		if sent.Key.Source != match.ClientAddress || sent.Key.Shared {
-			continue
-		}
-		a := k.all()[sent.Key]
-		isDenied := a != nil && e.Denial.For != "" && e.Policy != nil && e.Policy.Endpoint.ID == a.id
-		if a == nil || !isDenied && a.deniedPrivate.Load() == 0 {
-			continue
-		}
-		switch address, err := netip.ParseAddr(e.Request.Client); {
-		case err != nil:
-		case address.IsGlobalUnicast() && !address.IsPrivate():
-			a.deniedPrivate.Store(0)
-		case isDenied:
-			a.deniedPrivate.Store(time.Now().Unix())
-		}
-	}
-}
-
-// DenyingPrivate returns the policies that have just denied a private address, and seen no public one since.
-func (k *Keys) DenyingPrivate() (policies []summary.Query) {
-	for _, a := range k.all() {
-		if time.Since(time.Unix(a.deniedPrivate.Load(), 0)) < failingAfter {
-			policies = append(policies, summary.Query{Domain: a.domain, Policy: a.id})
-		}
-	}
-	return policies
 }
 
 // Missing returns the keys that do not arrive, by name.

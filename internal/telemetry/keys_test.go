@@ -25,7 +25,10 @@ func TestKeys_AreMissingOnlyIfNoRequestHasThem(t *testing.T) {
 			for range requests {
 				var sent []evaluator.SentKey
 				for i, key := range spec.Keys {
-					sent = append(sent, evaluator.SentKey{Key: &spec.Keys[i], IsMissing: key.Name == "tenant" && !hasTenant})
+					sent = append(sent, evaluator.SentKey{Key: &spec.Keys[i]})
+					if key.Name != "tenant" || hasTenant {
+						sent[i].Value = "a"
+					}
 				}
 				keys.Count(sent)
 				time.Sleep(time.Second)
@@ -54,5 +57,36 @@ func TestKeys_AreMissingOnlyIfNoRequestHasThem(t *testing.T) {
 		load("header: x-plan, shared: true, if_missing: share")
 		send(1, true, false)
 		send(100, false, false)
+	})
+}
+
+func TestKeys_NoticeThatTheOnlyClientIsDenied(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var keys telemetry.Keys
+		set := loadMesh(t, "endpoint_id: api, per: {a: {header: x-a}, b: {header: x-b}, plan: {header: x-plan, shared: true}}")
+		keys.Configure(set)
+		p := set.Domain("mesh").Policies()[0]
+		// send sends a request with a letter for each key, waits, and checks whether the policy is returned.
+		send := func(values string, isDenied bool, wait time.Duration, want bool) {
+			t.Helper()
+			var e evaluator.Evaluation
+			for i := range p.Spec.Keys {
+				e.SentKeys = append(e.SentKeys, evaluator.SentKey{Key: &p.Spec.Keys[i], Value: values[i : i+1]})
+			}
+			if isDenied {
+				e.Policy, e.Denial.For = p, "rate"
+			}
+			keys.CountDenied(&e)
+			time.Sleep(wait)
+			if got := keys.DenyingTheOnlyClient(); want != (len(got) == 1) {
+				t.Fatalf("after %s, got %v, want the policy: %v", values, got, want)
+			}
+		}
+		send("abc", false, time.Minute, false)
+		send("abc", true, 29*time.Second, false)
+		send("abd", false, time.Second, true)
+		send("axc", false, time.Minute, false)
+		send("abc", true, time.Minute, true)
+		send("xbc", true, 0, false)
 	})
 }

@@ -122,8 +122,6 @@ func (d *deployment) restartReplica(i int, flags ...string) {
 // restartProxy starts an Envoy with filters for the current policies. Edit can change the cluster of the service.
 func (d *deployment) restartProxy(i int, edit func(cluster object)) {
 	p := d.proxies[i]
-	generated := kit.Generate(d, kit.Binary(d), d.policyFile, p.links[0].Addr(), kit.Bootstrap(p.admin, p.edge, d.backend),
-		"--timeout", cmp.Or(d.timeout, kit.EnvoyTimeout).String())
 	var config struct {
 		Admin  any `yaml:"admin"`
 		Static struct {
@@ -132,7 +130,7 @@ func (d *deployment) restartProxy(i int, edit func(cluster object)) {
 		} `yaml:"static_resources"`
 		Rest object `yaml:",inline"`
 	}
-	kit.Check(d, yaml.Unmarshal([]byte(generated), &config))
+	kit.Check(d, yaml.Unmarshal([]byte(d.generate(i)), &config))
 	cluster := config.Static.Clusters[slices.IndexFunc(config.Static.Clusters, func(c object) bool { return c["name"] == "ratelimit.generated" })]
 	cluster["load_assignment"] = d.parse(`{cluster_name: ratelimit.generated, endpoints: [{lb_endpoints: [
 		{endpoint: {address: {socket_address: %s}}}, {endpoint: {address: {socket_address: %s}}}]}]}`,
@@ -146,6 +144,13 @@ func (d *deployment) restartProxy(i int, edit func(cluster object)) {
 	text, err := yaml.Marshal(config)
 	kit.Check(d, err)
 	d.runProxy(i, string(text))
+}
+
+// generate returns a configuration for an Envoy that calls the first replica.
+func (d *deployment) generate(i int) string {
+	p := d.proxies[i]
+	return kit.Generate(d, kit.Binary(d), d.policyFile, p.links[0].Addr(), kit.Bootstrap(p.admin, p.edge, d.backend),
+		"--timeout", cmp.Or(d.timeout, kit.EnvoyTimeout).String())
 }
 
 func (d *deployment) runProxy(i int, config string) {
@@ -213,7 +218,7 @@ rule_files: [%q]
 scrape_configs:
   - {job_name: ratelimit, static_configs: [{targets: [%q, %q]}]}
   - {job_name: console, static_configs: [{targets: [%q]}]}
-  - {job_name: envoy, metrics_path: /stats/prometheus, params: {filter: [ratelimit|downstream_rq_total]}, static_configs: [{targets: [%q, %q]}]}
+  - {job_name: envoy, metrics_path: /stats/prometheus, params: {filter: [ratelimit|downstream_rq_(total|.xx)]}, static_configs: [{targets: [%q, %q]}]}
 `, filepath.Join(kit.Root(d), "deploy/prometheus/*.rules.yaml"), d.replicas[0].admin, d.replicas[1].admin, metrics,
 		d.proxies[0].admin, d.proxies[1].admin)
 	prometheus := kit.Start(d, lab.Command{Path: "prometheus", Args: []string{

@@ -64,6 +64,11 @@ func editing(old, replacement string) func(*deployment) {
 	}
 }
 
+// editingProxy changes the generated configuration by hand.
+func editingProxy(old, replacement string) func(*deployment) {
+	return func(d *deployment) { d.runProxy(0, strings.Replace(d.generate(0), old, replacement, 1)) }
+}
+
 var (
 	heal        = eachLink((*lab.Proxy).Heal)
 	regenerate  = editing("", "")
@@ -165,6 +170,20 @@ var faults = map[string]fault{
 	"all clients have the address of a load balancer": {
 		begin: editing("header: x-tenant", "client_address: true"), repair: regenerate,
 		kind: "private_addresses", severity: amber, cause: "api in shop",
+	},
+	"a proxy gives all clients the same key": {
+		repair: regenerate, kind: "same_key", severity: amber, cause: "api in shop",
+		begin: editingProxy("http_filters:\n", `http_filters:
+          - {name: login, typed_config: {"@type": type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutation,
+              mutations: {request_mutations: [{append: {header: {key: x-tenant, value: a}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}}]}}}
+`),
+	},
+	"Envoy does not enforce denials": {
+		begin: func(d *deployment) {
+			d.editPolicies("fail_closed", "fail_open")
+			editingProxy("filter_enforced: {default_value: {numerator: 100}}", "filter_enforced: {default_value: {numerator: 0}}")(d)
+		},
+		repair: regenerate, envoyAlert: "RatelimitEnvoyIgnoresDenials",
 	},
 	"a path in match is misspelt": {
 		repair: regenerate, kind: "quiet_policies", severity: amber, cause: "api in shop",
