@@ -238,7 +238,7 @@ func (f *findings) addInspections(page *statePage) {
 	}
 	unchecked := summary.Problem{
 		Kind: "unchecked", Severity: summary.Notice, Title: "some things cannot be checked in Redis",
-		Remedy: "Give the ACL user +info, +get and +set, or watch Redis itself.", Page: problemsPage,
+		Remedy: "If the error is about permissions, give the ACL user +info, +get and +set.", Page: problemsPage,
 	}
 	for _, server := range page.Servers() {
 		in, name := server.Store.Inspection, server.Address+": "

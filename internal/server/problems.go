@@ -67,6 +67,7 @@ func (s *Server) findProblems(page *statePage, counting telemetry.Enforcement, r
 		})
 	}
 	f.addStore(page, counting)
+	f.addFlapping(recent)
 	f.addFiles(s.policies.Status(), page, s.rejectedSince.Load())
 	f.addCallers(page, recent)
 	f.addProxies(page.Proxies)
@@ -74,6 +75,7 @@ func (s *Server) findProblems(page *statePage, counting telemetry.Enforcement, r
 	f.addMissingKeys(page.Keys)
 	f.addUndecided(page, recent, s.Current())
 	s.addTraffic(&f, recent, s.Current())
+	s.addSuspectDenials(&f, page, recent)
 	f.addInspections(page)
 	f.addLosses(page)
 	f.addNotices(page)
@@ -110,6 +112,26 @@ func (f *findings) addStore(page *statePage, counting telemetry.Enforcement) {
 		}
 	}
 	f.add(p)
+}
+
+// addFlapping lasts while a Redis keeps failing briefly. One outage, however long, is partly in only two steps.
+func (f *findings) addFlapping(recent telemetry.Recent) {
+	var partly int
+	var checks, failed int64
+	for step := 1; step <= recentSteps; step++ {
+		all, without, _ := recent.Checks(step)
+		if n := without - failed; 100*n > all-checks && n < all-checks {
+			partly++
+		}
+		checks, failed = all, without
+	}
+	if partly > 2 {
+		f.add(summary.Problem{
+			Kind: "flapping_redis", Severity: summary.Warning, Title: "Redis keeps failing for some requests",
+			Why:    fmt.Sprintf("%d of the last %d requests were decided without Redis.", failed, checks),
+			Remedy: "Look for slow commands, forks and a lack of CPU in Redis, and for packet loss.", Page: "redis-down.md",
+		})
+	}
 }
 
 func (f *findings) addFailover(page *statePage) {

@@ -106,6 +106,7 @@ type Server struct {
 	rejectedSince atomic.Pointer[time.Time]
 	// removal is nil unless an edit has removed policies that were in use.
 	removal atomic.Pointer[removal]
+	drops   drops
 
 	reload, skipDrain chan struct{} // each holds at most one pending request
 }

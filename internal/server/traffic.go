@@ -2,7 +2,6 @@ package server
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/summary"
@@ -73,37 +72,6 @@ func (s *Server) addTraffic(f *findings, recent telemetry.Recent, set *policy.Se
 		}
 	}
 	f.addListed(quiet)
-	s.addSharedBuckets(f, recent)
-}
-
-// addSharedBuckets adds the policies that deny most requests, and may take all their clients for one.
-func (s *Server) addSharedBuckets(f *findings, recent telemetry.Recent) {
-	mostlyDenying := func(policies []summary.Query) (names []string) {
-		const leastDenied = 10
-		for _, q := range policies {
-			t := recent.Trend(q.Domain, q.Policy)
-			denied := summary.Sum(t.Denied, recentSteps) - summary.Sum(t.Failed, recentSteps)
-			if denied >= leastDenied && 2*denied > summary.Sum(t.Requests, recentSteps) {
-				names = append(names, policyName(q))
-			}
-		}
-		slices.Sort(names)
-		return names
-	}
-	private := mostlyDenying(s.keys.DenyingPrivate())
-	f.addListed(summary.Problem{
-		Kind: "private_addresses", Severity: summary.Warning, Title: "a limit by client address denies private addresses",
-		Why:    "Either an internal client floods, or all clients share the address of a load balancer.",
-		Remedy: "Check Envoy's xff_num_trusted_hops, or the address that an application sends.", Page: problemsPage,
-		Details: private,
-	})
-	isPrivate := func(name string) bool { return slices.Contains(private, name) }
-	f.addListed(summary.Problem{
-		Kind: "same_key", Severity: summary.Warning, Title: "all requests of a policy have the same key, and most are denied",
-		Why:    "Either its only client floods, or a proxy gives all clients the same key.",
-		Remedy: "See that key among the most denied clients, and check where it comes from.", Page: problemsPage,
-		Details: slices.DeleteFunc(mostlyDenying(s.keys.DenyingTheOnlyClient()), isPrivate),
-	})
 }
 
 func policyName(q summary.Query) string { return fmt.Sprintf("%s in %s", q.Policy, q.Domain) }

@@ -23,6 +23,7 @@ var ReplicaKinds = []Kind{
 	{Name: "evictions", Severities: red},
 
 	{Name: "without_redis", Severities: red},
+	{Name: "flapping_redis", Severities: amber},
 	{Name: "no_failover", Severities: amber, limitsHold: true},
 	{Name: "redis_evictions", Severities: amber},
 	{Name: "redis_lost_data", Severities: amber},
@@ -41,6 +42,8 @@ var ReplicaKinds = []Kind{
 	{Name: "missing_keys", Severities: amber},
 	{Name: "private_addresses", Severities: amber},
 	{Name: "same_key", Severities: amber},
+	{Name: "stuck_slots", Severities: amber},
+	{Name: "fewer_allowed", Severities: amber},
 	{Name: "quiet_policies", Severities: amber},
 	{Name: "removed_policies", Severities: amber},
 	{Name: "unmatched", Severities: amber},

@@ -20,7 +20,7 @@ import (
 // a row have ended without usage, and none has had any for unchargedAfter.
 const (
 	unchargedEnds  = 20
-	unchargedAfter = 10 * time.Minute
+	unchargedAfter = 30 * time.Second
 )
 
 // Budgets counts whether the requests of policies that charge after the response end with usage, and notices a policy

@@ -39,7 +39,7 @@ func TestBudgets_NoticesOnlyALastingLackOfUsage(t *testing.T) {
 		end(1, true, "[]")
 
 		end(100, false, "[]") // The backend is down for a moment.
-		time.Sleep(10 * time.Minute)
+		time.Sleep(30 * time.Second)
 		end(1, false, "[{mesh chat response_metadata llm:tokens 101}]")
 		b.Configure(loadMesh(t, strings.Replace(chat, "tokens", "total", 1)))
 		end(1, false, "[]")

@@ -48,6 +48,8 @@ type deployment struct {
 	certificates *lab.Certificates // nil without TLS
 	policyFile   string
 	backend      string
+	// slowRequests gets a value for a request for /slow, which then runs until its connection ends.
+	slowRequests chan struct{}
 	replicas     [2]*replica
 	// proxies has a second Envoy only in some rows. Clients use the first.
 	proxies [2]*proxy
@@ -74,7 +76,16 @@ type object = map[string]any
 
 func deploy(t *testing.T, s setup) *deployment {
 	d := &deployment{T: t, setup: s, policyFile: kit.TempFile(t, "shop.yaml", policies), exhausted: rand.Text()}
-	d.backend = kit.Backend(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	d.slowRequests = make(chan struct{})
+	d.backend = kit.Backend(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/slow" {
+			select {
+			case d.slowRequests <- struct{}{}:
+				<-r.Context().Done()
+			case <-time.After(time.Second):
+			}
+		}
+	}))
 	if s.hasSentinel {
 		d.sentinel = labtest.NewSentinel(t, lab.Config{DownAfter: 5 * time.Second, MinReplicas: lab.None})
 		d.redisURL = d.sentinel.URL()

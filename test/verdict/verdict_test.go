@@ -6,6 +6,7 @@ package verdict
 
 import (
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"net"
@@ -62,6 +63,19 @@ func editing(old, replacement string) func(*deployment) {
 		d.editPolicies(old, replacement)
 		d.restartProxy(0, nil)
 	}
+}
+
+// addPolicy adds a policy for the path of its name, which all clients share.
+func (d *deployment) addPolicy(name, limits string) {
+	editing("policies:", fmt.Sprintf("policies:\n  - {endpoint_id: %s, match: {path: /%[1]s}, %s, fail_mode: fail_open}", name, limits))(d)
+	for _, r := range d.replicas {
+		kit.AwaitPage(d, r.admin, "/policies", `"`+name+`"`)
+	}
+}
+
+// visit sends a request of a new tenant.
+func (d *deployment) visit(ctx context.Context, path string) {
+	_, _ = kit.Client{URL: "http://" + d.proxies[0].edge}.Try(ctx, path, "x-tenant: "+rand.Text()) // The verdict tells.
 }
 
 // editingProxy changes the generated configuration by hand.
@@ -178,6 +192,28 @@ var faults = map[string]fault{
               mutations: {request_mutations: [{append: {header: {key: x-tenant, value: a}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}}]}}}
 `),
 	},
+	"Envoy is killed while requests run": {
+		kind: "stuck_slots", severity: amber, cause: "slow in shop", isLatent: true,
+		begin: func(d *deployment) {
+			d.addPolicy("slow", "running: {limit: 1, for_at_most: 1h}")
+			d.repeat(200*time.Millisecond, func(ctx context.Context) { d.visit(ctx, "/slow") })
+			<-d.slowRequests
+			kit.Check(d, d.proxies[0].Kill())
+			d.proxies[0].Process = nil
+			d.restartProxy(0, nil)
+		},
+		repair: regenerate,
+	},
+	"a limit is lowered by mistake": {
+		repair: regenerate, kind: "fewer_allowed", severity: amber, cause: "search in shop", isLatent: true,
+		begin: func(d *deployment) {
+			d.addPolicy("search", "token_bucket: {rate: 1000/s}")
+			d.repeat(50*time.Millisecond, func(ctx context.Context) { d.visit(ctx, "/search") })
+			from := d.summary().Steps
+			d.await("a minute of traffic", patience, func() bool { return d.summary().Steps > from+summary.MinuteSteps })
+			kit.Write(d, d.policyFile, strings.Replace(kit.Read(d, d.policyFile), "1000/s", "1/h", 1))
+		},
+	},
 	"Envoy does not enforce denials": {
 		begin: func(d *deployment) {
 			d.editPolicies("fail_closed", "fail_open")
@@ -228,6 +264,15 @@ var faults = map[string]fault{
 	"Redis is down": {
 		begin: func(d *deployment) { d.redis.Kill() }, repair: func(d *deployment) { d.redis.Restart() },
 		kind: "without_redis", severity: red, cause: "refused",
+	},
+	"Redis stalls again and again": {
+		kind: "flapping_redis", severity: amber,
+		begin: func(d *deployment) {
+			d.restartReplica(0, "--budget", "100ms")
+			d.repeat(50*time.Millisecond, func(ctx context.Context) { d.visit(ctx, "/") })
+			d.repeat(3*time.Second, func(ctx context.Context) { d.redis.Client().Do(ctx, "client", "pause", 800) })
+		},
+		repair: func(d *deployment) { d.restartReplica(0) },
 	},
 	"Redis evicts": {
 		begin: func(d *deployment) { // Each value needs all the memory, and then expires.
@@ -426,11 +471,15 @@ func (d *deployment) knowsStore() bool {
 	return !slices.ContainsFunc(d.replicas[:], func(r *replica) bool { return !strings.Contains(kit.Page(d, r.admin, "/state"), "read_at") })
 }
 
+func (d *deployment) summary() (s summary.Summary) {
+	kit.Check(d, json.Unmarshal([]byte(kit.Page(d, d.replicas[0].admin, "/summary")), &s))
+	return s
+}
+
 // hasSteadyTraffic sends requests, and tells whether they fill nearly all of the history of the first replica.
 func (d *deployment) hasSteadyTraffic() bool {
 	d.harm()
-	var s summary.Summary
-	kit.Check(d, json.Unmarshal([]byte(kit.Page(d, d.replicas[0].admin, "/summary")), &s))
+	s := d.summary()
 	busy := len(slices.DeleteFunc(s.Trend.Requests, func(n int64) bool { return n == 0 }))
 	return busy > 6 && 6*busy > 5*s.Steps
 }

@@ -1,0 +1,75 @@
+package server
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/summary"
+)
+
+// dropShownFor is when fewer allowed requests count as the new normal.
+const dropShownFor = 15 * time.Minute
+
+// drops notices that denials replace the allowed requests of a policy. Its zero value is usable.
+type drops struct {
+	mu    sync.Mutex
+	found map[summary.Query]drop
+}
+
+// drop keeps the usual traffic of a policy, because the history soon has too little of it.
+type drop struct {
+	usual period
+	began time.Time
+}
+
+// allowsFewer judges the trend of a policy, from a history of so many steps.
+func (d *drops) allowsFewer(q summary.Query, t summary.Trend, steps int) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	maps.DeleteFunc(d.found, func(_ summary.Query, old drop) bool { return time.Since(old.began) > dropShownFor })
+	found, isKnown := d.found[q]
+	if !isKnown {
+		found = drop{usualPeriod(t, steps), time.Now()}
+	}
+	now := periodOf(t, 0)
+	lost := found.usual.allowed - now.allowed
+	if 6*lost <= found.usual.allowed { // A smaller recovery may be chance.
+		delete(d.found, q)
+	}
+	if lost < 2*leastDenied || 3*lost <= found.usual.allowed || 2*(now.denied-found.usual.denied) <= lost {
+		return false
+	}
+	if d.found == nil {
+		d.found = map[summary.Query]drop{}
+	}
+	d.found[q] = found
+	return true
+}
+
+// usualPeriod returns one of the weaker periods before the last, because some windows are used up again and again.
+func usualPeriod(t summary.Trend, steps int) period {
+	var earlier []period
+	for back := 1; back < steps/recentSteps; back++ {
+		earlier = append(earlier, periodOf(t, back))
+	}
+	if earlier == nil {
+		return period{}
+	}
+	slices.SortFunc(earlier, func(a, b period) int { return cmp.Compare(a.allowed, b.allowed) })
+	return earlier[len(earlier)/4]
+}
+
+// period is the traffic of a policy in recentSteps. Requests that failed closed count as allowed.
+type period struct{ allowed, denied int64 }
+
+// periodOf returns the last period for 0, the one before it for 1, and so on.
+func periodOf(t summary.Trend, back int) period {
+	sum := func(steps []int64) int64 {
+		return summary.Sum(steps, (back+1)*recentSteps) - summary.Sum(steps, back*recentSteps)
+	}
+	denied := sum(t.Denied) - sum(t.Failed)
+	return period{sum(t.Requests) - denied, denied}
+}
