@@ -9,7 +9,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/telemetry"
 )
 
-// Denials are the service's job, so their number proves nothing. But some patterns suggest that they hit orderly clients.
+// Denials are the service's job, so their number proves nothing. But some patterns suggest a fault.
 
 // leastDenied is how many recent denials make a pattern.
 const leastDenied = 10

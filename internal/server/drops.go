@@ -49,11 +49,13 @@ func (d *drops) allowsFewer(q summary.Query, t summary.Trend, steps int) bool {
 	return true
 }
 
-// usualPeriod returns one of the weaker periods before the last, because some windows are used up again and again.
+// usualPeriod returns one of the weaker earlier periods with traffic, because some windows are used up again and again.
 func usualPeriod(t summary.Trend, steps int) period {
 	var earlier []period
 	for back := 1; back < steps/recentSteps; back++ {
-		earlier = append(earlier, periodOf(t, back))
+		if p := periodOf(t, back); p != (period{}) {
+			earlier = append(earlier, p)
+		}
 	}
 	if earlier == nil {
 		return period{}

@@ -16,6 +16,7 @@ func TestDrops_AreDenialsInPlaceOfAllowedRequests(t *testing.T) {
 		want    bool
 	}{
 		"clients share a key":              {slices.Concat(calm, halved), true},
+		"after a quiet time":               {slices.Concat(make([]period, 9), calm, halved), true},
 		"that lasts ten minutes":           {slices.Concat(calm, slices.Repeat(halved, 20)), true},
 		"that lasts twenty":                {slices.Concat(calm, slices.Repeat(halved, 40)), false},
 		"that is repaired":                 {slices.Concat(calm, halved, calm), false},

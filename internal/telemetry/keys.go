@@ -20,8 +20,8 @@ const (
 	missingShownFor = 5 * time.Minute
 )
 
-// Keys notices a key of per that requests do not have, whatever its if_missing says, or that does not tell their clients
-// apart. It is safe for concurrent use, and its zero value is usable.
+// Keys notices a key of per that requests do not have, whatever its if_missing says, or that does not tell their
+// clients apart. It is safe for concurrent use, and its zero value is usable.
 type Keys struct {
 	arrivals atomic.Pointer[map[*match.Key]*arrivals]
 }

@@ -65,6 +65,13 @@ func editing(old, replacement string) func(*deployment) {
 	}
 }
 
+// replacing edits the current policies, and leaves Envoy as it is.
+func replacing(old, replacement string) func(*deployment) {
+	return func(d *deployment) {
+		kit.Write(d, d.policyFile, strings.Replace(kit.Read(d, d.policyFile), old, replacement, 1))
+	}
+}
+
 // addPolicy adds a policy for the path of its name, which all clients share.
 func (d *deployment) addPolicy(name, limits string) {
 	editing("policies:", fmt.Sprintf("policies:\n  - {endpoint_id: %s, match: {path: /%[1]s}, %s, fail_mode: fail_open}", name, limits))(d)
@@ -205,13 +212,13 @@ var faults = map[string]fault{
 		repair: regenerate,
 	},
 	"a limit is lowered by mistake": {
-		repair: regenerate, kind: "fewer_allowed", severity: amber, cause: "search in shop", isLatent: true,
+		repair: replacing("1/h", "1000/s"), kind: "fewer_allowed", severity: amber, cause: "search in shop", isLatent: true,
 		begin: func(d *deployment) {
 			d.addPolicy("search", "token_bucket: {rate: 1000/s}")
 			d.repeat(50*time.Millisecond, func(ctx context.Context) { d.visit(ctx, "/search") })
 			from := d.summary().Steps
 			d.await("a minute of traffic", patience, func() bool { return d.summary().Steps > from+summary.MinuteSteps })
-			kit.Write(d, d.policyFile, strings.Replace(kit.Read(d, d.policyFile), "1000/s", "1/h", 1))
+			replacing("1000/s", "1/h")(d)
 		},
 	},
 	"Envoy does not enforce denials": {
