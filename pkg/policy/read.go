@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -186,6 +187,19 @@ func (s snapshot) hasFilesOf(o snapshot) bool {
 			if a == nil || b == nil {
 				return a == nil && b == nil
 			}
-			return os.SameFile(a, b) && a.Mode() == b.Mode() && a.Size() == b.Size() && a.ModTime().Equal(b.ModTime())
+			return os.SameFile(a, b) && a.Mode() == b.Mode() && a.Size() == b.Size() && a.ModTime().Equal(b.ModTime()) &&
+				changeTime(a) == changeTime(b)
 		})
+}
+
+// changeTime returns the ctime of a file, or nil if the system has none. Unlike the mtime, cp -p cannot keep it.
+func changeTime(info fs.FileInfo) any {
+	if stat := reflect.Indirect(reflect.ValueOf(info.Sys())); stat.Kind() == reflect.Struct {
+		for _, name := range []string{"Ctim", "Ctimespec"} { // on Linux, and on macOS
+			if field := stat.FieldByName(name); field.IsValid() {
+				return field.Interface()
+			}
+		}
+	}
+	return nil
 }

@@ -502,6 +502,27 @@ func TestSource_Watch_seesAFileWritten(t *testing.T) {
 	})
 }
 
+func TestSource_Watch_seesAnEditThatKeepsSizeAndTime(t *testing.T) {
+	dir := t.TempDir()
+	copyWithTime := func(rate int) {
+		write(t, dir, "a.yaml", domainFile("mesh", "a", rate))
+		must(t, os.Chtimes(filepath.Join(dir, "a.yaml"), time.Time{}, time.Unix(1, 0)))
+	}
+	fileSystemTime := func() time.Time {
+		write(t, dir, "clock", "x")
+		info, err := os.Stat(filepath.Join(dir, "clock"))
+		must(t, err)
+		return info.ModTime()
+	}
+	copyWithTime(1)
+	watching(t, dir, func(s *policy.Source) {
+		for before := fileSystemTime(); fileSystemTime().Equal(before); { // It ticks every few milliseconds.
+		}
+		copyWithTime(2)
+		wantSoon(t, s, 2)
+	})
+}
+
 func TestSource_Watch_seesAFileRenamedOver(t *testing.T) {
 	for _, tt := range []struct{ name, path string }{{"of a directory", "."}, {"a single file", "a.yaml"}} {
 		t.Run(tt.name, func(t *testing.T) {
