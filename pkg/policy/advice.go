@@ -47,7 +47,8 @@ var (
 
 // noteExpression notes a value or a wildcard that looks like a regular expression.
 func (r *reader) noteExpression(n *yaml.Node) {
-	if len(r.notes) < maxNotes && strings.ContainsAny(n.Value, "*+^$|?{") && valueExpression.MatchString(n.Value) {
+	if len(r.notes) < maxNotes && strings.ContainsAny(n.Value, "*+^$|?{") && valueExpression.MatchString(n.Value) &&
+		noteOnVariable(n.Value) == "" {
 		r.noteAt(n, "%s is not read as a regular expression. If it is meant as one, %s",
 			yamlfile.Quote(n.Value), wildcardAdvice(n.Value))
 	}

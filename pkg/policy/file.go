@@ -134,6 +134,7 @@ func (r *reader) policy(n *yaml.Node, domain string) *Policy {
 	m.running(p)
 	m.onDenial(p)
 	m.maxDelay(p)
+	r.noteVariables(n)
 	p.notes, r.notes = r.notes, nil
 	p.id, p.descriptor = positionOf(m.Fields["endpoint_id"].Value), positionOf(cmp.Or(m.Fields["descriptor"].Key, n))
 	m.Done()

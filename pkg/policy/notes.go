@@ -3,6 +3,7 @@ package policy
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/match"
@@ -24,7 +25,7 @@ func (d *Domain) Notes() (found Faults) {
 		notes := slices.Clone(p.notes)
 		for _, text := range []string{
 			p.noteOnRefill(), p.noteOnSlots(), p.noteOnStatus(), p.noteOnFallbackRate(), d.noteOnIdleLimit(p),
-			d.noteOnBan(p),
+			d.noteOnBan(p), d.noteOnExemption(p),
 		} {
 			if text != "" {
 				notes = append(notes, Fault{File: p.File, Line: p.Line, Text: text})
@@ -35,7 +36,7 @@ func (d *Domain) Notes() (found Faults) {
 			found = append(found, f)
 		}
 	}
-	return append(found, d.notesOnOverrideBodies()...)
+	return slices.Concat(found, d.notesOnOverrideBodies(), d.notesOnOtherVariables())
 }
 
 // noteDefaultBurst notes a token bucket without a burst whose rate is written for more than a second, like 1000/d.
@@ -129,6 +130,32 @@ func (d *Domain) noteOnBan(p *Policy) string {
 		}
 	}
 	return ""
+}
+
+// noteOnExemption notes an always: admit that exempts no request. With metadata, or with keys for overrides, it has
+// another use. With a descriptor, it wins against less specific ones.
+func (d *Domain) noteOnExemption(p *Policy) string {
+	if p.Spec == nil || !p.Spec.IsExemption || p.Shadow || p.Metadata != nil ||
+		len(p.Spec.Keys) > 0 && len(d.overrides.all) > 0 {
+		return ""
+	}
+	var overlapping []string
+	for _, other := range d.policies {
+		isReplaced := slices.Contains(p.Replaces, other.Endpoint.ID)
+		overlaps := other.Spec != nil && other.Kind() != Admitting && p.Spec.MayOverlap(other.Spec)
+		if isReplaced && (overlaps || other.Spec == nil) {
+			return ""
+		}
+		if overlaps {
+			overlapping = append(overlapping, other.Endpoint.ID)
+		}
+	}
+	if overlapping == nil {
+		return "always: admit exempts nothing, because no limit covers its requests"
+	}
+	const most = 5
+	return fmt.Sprintf("always: admit exempts its requests only from the policies in replaces, so it has no effect. "+
+		"Write replaces: [%s]", strings.Join(overlapping[:min(len(overlapping), most)], ", "))
 }
 
 // noteOnIdleLimit notes a window that never fills, because another limit of the policy allows less.

@@ -46,6 +46,33 @@ func TestNotes_ExplainNumbersThatMislead(t *testing.T) {
 	}
 }
 
+func TestNotes_FindValidFilesThatDoNothing(t *testing.T) {
+	const limited = "{endpoint_id: api, match: {path_prefix: /api}, per: {k: {header: k}}, token_bucket: {rate: 1/s}, fail_mode: fail_open}"
+	const exempt = "endpoint_id: b, always: admit, match: "
+	for _, c := range []struct{ domain, policy, override, want string }{
+		{"d", exempt + "{path: /api/health}", "", "p.yaml:2: b: always: admit exempts its requests only from the policies in replaces, so it has no effect. Write replaces: [api]"},
+		{"d", exempt + "{path: /health}, replaces: [api]", "", "no limit covers its requests"},
+		{"d", exempt + "{path: /api/health}, replaces: [api]", "", ""},
+		{"d", exempt + "{path: /api/health}, metadata: {probe: true}", "", ""},
+		{"d", exempt + "{}, per: {c: client_address}", "{when: {c: 192.0.2.1}, always: deny}", ""},
+		{"d", "endpoint_id: b, always: admit, descriptor: [{key: k}]", "", ""},
+		{"d", `endpoint_id: b, always: deny, match: {path_prefix: "/${PREFIX}/ocr"}`, "", "the variable PREFIX"},
+		{"d", `endpoint_id: b, always: deny, match: {headers: {k: [a, "secret-${key:-secret}"]}}`, "", "the variable key "},
+		{"d", `endpoint_id: b, always: deny, descriptor: [{key: k, value: "$(TENANT)"}]`, "", "the variable TENANT"},
+		{"d", `endpoint_id: b, always: deny, match: {path: "/odata/$metadata", query: {price: "$5"}}`, "", ""},
+		{"${DOMAIN}", "endpoint_id: b, always: deny, match: {path: /b}", "", "p.yaml: domain: nothing replaces the variable DOMAIN"},
+		{"d", "endpoint_id: b, always: deny, match: {path: /b}", `{when: {k: "${VIP}"}, always: admit}`, "p.yaml:3: nothing replaces the variable VIP"},
+	} {
+		set, err := policy.Parse("p.yaml", []byte("domain: "+c.domain+"\npolicies: ["+limited+", {"+c.policy+"}]\noverrides: ["+c.override+"]"))
+		must(t, err)
+		notes := set.Domain(c.domain).Notes()
+		if c.want == "" && notes != nil || c.want != "" && (len(notes) != 1 || !strings.Contains(notes.Error(), c.want)) ||
+			strings.Contains(notes.Error(), "secret") {
+			t.Errorf("%s: got %v, want %q", c.policy, notes, c.want)
+		}
+	}
+}
+
 func TestResponse_RejectsWhatWouldBreakIt(t *testing.T) {
 	for response, want := range map[string]string{
 		"status: 503":                                         "want 401, 402, 403 or 429",

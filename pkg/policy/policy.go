@@ -17,7 +17,7 @@
 //	bucketkey.go  the names of buckets in Redis
 //	warnings.go   valid policies that may not count as their author expects
 //	advice.go     what to write in place of a regular expression; denial_notes.go does so for a body
-//	notes.go      numbers that do not mean what they seem
+//	notes.go      numbers that do not mean what they seem; variables.go finds a ${NAME} that was not replaced
 //	read.go       finds the files of some paths, and reads them as they were at one moment
 //	load.go       Load, Parse and Format: compiles the documents of all files into domains
 //	validate.go   errors that only show in a whole domain, such as duplicates
