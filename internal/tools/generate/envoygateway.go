@@ -50,6 +50,7 @@ func (g *Generator) gatewayChain(m *Manifests) *chain {
 	for _, p := range m.ofKind("SecurityPolicy") {
 		if filter, effects := p.Spec.authentication(); filter != "" {
 			c.warnOfAuthentication(p, filter, effects)
+			c.warnOfLostExemptions(effects.removed, p.String(), "remove sanitize")
 			removed, set = append(removed, effects.removed...), append(set, effects.set...)
 			hasExtAuth = hasExtAuth || p.Spec.ExtAuth != nil
 		}

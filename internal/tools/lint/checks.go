@@ -69,8 +69,11 @@ var remedies = map[string]string{
 
 	"filter-name/composite": "generate without --envoy-version or --istio-version, which keeps the outage filters apart",
 
+	"removed-credential": "write before_auth: true in the policy, or keep the header: set forward: true in jwt_authn, " +
+		"or remove hide_credentials from api_key_auth",
+
 	"generated/order":   "restore the order of the filters that ratelimit generate prints",
-	"generated/partial": "set filter_enabled and filter_enforced to 100 %. To try a limit, write shadow: true in its policy",
+	"generated/partial": "set filter_enabled and filter_enforced to 100 %. To try a limit, write shadow: true",
 	"generated/private": "run ratelimit generate again: its filters no longer use request headers",
 	"manifest":          "apply the filters and the cluster of the same run of ratelimit generate",
 	"denylist":          "generate with --deny-before-auth, which costs a second call in each request",

@@ -88,6 +88,7 @@ func (l *linter) generated(r *route) {
 		l.position(r, s, where)
 		l.aheadOfAIGateway(r, s, where)
 		l.readers(r, s, where)
+		l.lostExemptions(s, where)
 		l.madeUpValues(r, s)
 		l.delays(r, s, where)
 		l.end(r, s, where)

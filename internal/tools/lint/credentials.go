@@ -1,0 +1,55 @@
+package lint
+
+import (
+	"slices"
+	"strings"
+
+	apikeyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/api_key_auth/v3"
+	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// lostExemptions finds policies that exempt requests by a credential which a filter in front of the stage removes.
+func (l *linter) lostExemptions(s stage, where string) {
+	if l.set == nil || l.set.Domain(s.domain) == nil {
+		return
+	}
+	for _, f := range s.ahead {
+		for _, header := range removedCredentials(f) {
+			loses := func(p *policy.Policy) bool {
+				return p.Spec != nil && p.Spec.LosesExemptionWith(header, len(p.Replaces) > 0)
+			}
+			all := l.set.Domain(s.domain).Policies()
+			if i := slices.IndexFunc(all, loses); i >= 0 {
+				l.warn("removed-credential", where, "policy "+all[i].Endpoint.ID+" exempts no request with a valid "+header+
+					", because "+f.GetName()+" removes that header")
+			}
+		}
+	}
+}
+
+// removedCredentials returns the headers that a filter removes once it has verified them.
+func removedCredentials(f *hcmv3.HttpFilter) (headers []string) {
+	tokens, keys := &jwtv3.JwtAuthentication{}, &apikeyv3.ApiKeyAuth{}
+	_, _ = f.GetTypedConfig().UnmarshalTo(tokens), f.GetTypedConfig().UnmarshalTo(keys) // Another type leaves them empty.
+	for _, p := range tokens.GetProviders() {
+		if p.GetForward() {
+			continue
+		}
+		if len(p.GetFromHeaders())+len(p.GetFromParams())+len(p.GetFromCookies()) == 0 {
+			headers = append(headers, "authorization")
+		}
+		for _, h := range p.GetFromHeaders() {
+			headers = append(headers, strings.ToLower(h.GetName()))
+		}
+	}
+	for _, source := range keys.GetKeySources() {
+		if keys.GetForwarding().GetHideCredentials() {
+			headers = append(headers, strings.ToLower(source.GetHeader()))
+		}
+	}
+	slices.Sort(headers)
+	return slices.Compact(headers)
+}
