@@ -94,8 +94,11 @@ var allowedImports = map[string][]string{
 	"internal/tools/load": {},
 	"internal/lookup":     {"internal/evaluator", "internal/match", "internal/proxies", "internal/server/describe", "pkg/policy"},
 	"internal/tools/policytest": {
-		"internal/denial", "internal/evaluator", "internal/lookup", "internal/match", "pkg/emergency",
-		"internal/receipt", "internal/server/describe", "internal/yamlfile", "pkg/failure", "pkg/limit", "pkg/memstore", "pkg/policy",
+		"internal/denial", "internal/evaluator", "internal/lookup", "internal/match", "internal/server/describe",
+		"internal/tools/proxymodel", "internal/yamlfile", "pkg/failure", "pkg/policy",
+	},
+	"internal/tools/proxymodel": {
+		"internal/evaluator", "internal/match", "internal/receipt", "pkg/emergency", "pkg/failure", "pkg/limit", "pkg/memstore", "pkg/policy",
 	},
 	"internal/tools/preflight": {
 		"internal/redis/redisconn", "internal/tools/report", "pkg/failure", "pkg/limit", "scripts",
@@ -104,8 +107,8 @@ var allowedImports = map[string][]string{
 		"internal/match", "internal/proxies", "internal/server/describe", "internal/tools/generate", "pkg/limit", "pkg/policy",
 	},
 	"internal/tools/replay": {
-		"internal/evaluator", "internal/match", "internal/receipt", "internal/refund", "internal/tools/accesslog",
-		"pkg/emergency", "pkg/failure", "pkg/limit", "pkg/memstore", "pkg/policy",
+		"internal/evaluator", "internal/match", "internal/refund", "internal/tools/accesslog", "internal/tools/proxymodel",
+		"pkg/failure", "pkg/limit", "pkg/policy",
 	},
 	"internal/tools/replay/output": {
 		"internal/chart", "internal/match", "internal/server/describe", "internal/tools/accesslog", "internal/tools/replay",

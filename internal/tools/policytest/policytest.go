@@ -2,8 +2,7 @@
 // fake clock, and compares what a client would get with what the files expect.
 //
 //	read.go     reads tests and their steps; values.go reads headers, claims, dates and durations
-//	proxy.go    does what Envoy does with the generated filters
-//	service.go  one replica, and a Redis that can be down
+//	exchange.go a request on its way through the model of the proxy
 //	reply.go    what the client gets, and why
 //	expect.go   reads an expectation, and compares a reply with it
 //	report.go   the results, for JSON and as text
@@ -17,6 +16,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/server/describe"
+	"github.com/honestlimit/ratelimit/internal/tools/proxymodel"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -70,7 +70,7 @@ func Run(ctx context.Context, set *policy.Set, tests []Test, now time.Time) *Rep
 	report, reached := NewReport(), map[*policy.Policy]bool{}
 	for _, t := range tests {
 		start := cmp.Or(t.date, now.UTC().Truncate(day))
-		failure := t.run(ctx, newProxy(set, t.domain, start), reached)
+		failure := t.run(ctx, proxymodel.New(ctx, proxymodel.Config{Set: set, Domain: t.domain, Start: start}), reached)
 		report.Tests = append(report.Tests, Result{t.name, t.position, failure == nil, failure})
 	}
 	report.noteUnreached(set, reached)
@@ -78,7 +78,7 @@ func Run(ctx context.Context, set *policy.Set, tests []Test, now time.Time) *Rep
 }
 
 // run stops at the first failure, because the later steps would find other buckets than they expect.
-func (t *Test) run(ctx context.Context, p *proxy, reached map[*policy.Policy]bool) *Failure {
+func (t *Test) run(ctx context.Context, p *proxymodel.Proxy, reached map[*policy.Policy]bool) *Failure {
 	for _, s := range t.steps {
 		switch {
 		case s.request != nil:
@@ -86,25 +86,24 @@ func (t *Test) run(ctx context.Context, p *proxy, reached map[*policy.Policy]boo
 				return failure
 			}
 		case s.redis != "":
-			p.service.isRedisDown = s.redis == redisDown
-			p.service.sendDeferred()
+			p.SetRedisDown(s.redis == redisDown)
 		default:
-			p.wait(ctx, s.wait)
+			p.Advance(ctx, p.Now().Add(s.wait))
 		}
 	}
 	return nil
 }
 
-func (t *Test) send(ctx context.Context, p *proxy, s *step, reached map[*policy.Policy]bool) *Failure {
+func (t *Test) send(ctx context.Context, p *proxymodel.Proxy, s *step, reached map[*policy.Policy]bool) *Failure {
 	for i := range s.repeat {
-		got := p.send(ctx, s.request)
+		got := s.request.sendTo(ctx, p)
 		for _, id := range got.applied {
 			reached[t.domain.Policy(id)] = true
 		}
 		if differences := s.expect.compare(got); len(differences) > 0 {
 			return &Failure{
 				Position: describe.Position{File: t.position.File, Line: s.line},
-				Request:  s.request.text, Number: i + 1, Repeat: s.repeat, Time: p.service.now,
+				Request:  s.request.text, Number: i + 1, Repeat: s.repeat, Time: p.Now(),
 				Differences: differences,
 				Why:         append(got.why(t.domain), s.expect.whyNotApplied(t.domain, s.request, got)...),
 			}

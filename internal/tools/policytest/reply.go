@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/receipt"
+	"github.com/honestlimit/ratelimit/internal/tools/proxymodel"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -33,7 +33,6 @@ type reply struct {
 
 	lists       []*policy.Override
 	isRedisDown bool
-	receipts    []*receipt.Receipt
 }
 
 // with adds a policy to a sorted set, unless it only stands in for an override without a policy.
@@ -47,7 +46,7 @@ func with(ids []string, p *policy.Policy) []string {
 	return ids
 }
 
-func (r *reply) noteOutcome(o evaluator.Outcome) {
+func (r *reply) NoteOutcome(o evaluator.Outcome) {
 	if o.Listed != "" && o.ListedBy != nil && !slices.Contains(r.lists, o.ListedBy) {
 		r.lists = append(r.lists, o.ListedBy)
 	}
@@ -62,7 +61,7 @@ func (r *reply) noteOutcome(o evaluator.Outcome) {
 	}
 }
 
-func (r *reply) noteVerdict(v *evaluator.Verdict) {
+func (r *reply) NoteVerdict(v *evaluator.Verdict) {
 	replaces := func(u, earlier evaluator.Usage) bool {
 		return !v.Decision.Allowed || u.Limit != nil && (earlier.Limit == nil || u.Remaining <= earlier.Remaining)
 	}
@@ -78,11 +77,8 @@ func (r *reply) noteVerdict(v *evaluator.Verdict) {
 		return
 	}
 	r.denial, r.reason, r.deniedBy = v.Denial, v.Decision.Reason, with(r.deniedBy, v.Policy)
-	if v.Decision.Answer() == failure.Unavailable {
-		r.status, r.details = http.StatusServiceUnavailable, byFailClosed
-		return
-	}
-	r.status, r.details = cmp.Or(v.Denial.Status, http.StatusTooManyRequests), byLimit
+	denied := proxymodel.Denial(v)
+	r.status, r.details = denied.Status, denied.Details
 	if r.denial.Wait > 0 { // A test must give the same result each time, so it gets the shortest wait that jitter allows.
 		r.denial.Wait = cmp.Or(v.Decision.RetryAfter, time.Second)
 	}
@@ -96,7 +92,9 @@ func detached(u evaluator.Usage) evaluator.Usage {
 	return u
 }
 
-func (r *reply) isDenied() bool { return r.details == byLimit || r.details == byFailClosed }
+func (r *reply) isDenied() bool {
+	return r.details == proxymodel.ByLimit || r.details == proxymodel.ByFailClosed
+}
 
 // headers returns those of the backend, with those that the rate limit filters set.
 func (r *reply) headers() http.Header {
@@ -107,7 +105,7 @@ func (r *reply) headers() http.Header {
 		h.Set("X-Ratelimit-Remaining", strconv.FormatInt(r.shown.Remaining, 10))
 		h.Set("X-Ratelimit-Reset", ceilSeconds(r.shown.Reset))
 	}
-	if r.details == byLimit {
+	if r.details == proxymodel.ByLimit {
 		h.Set("X-Envoy-Ratelimited", "true")
 		h.Set("X-Ratelimit-Decision", r.reason.String())
 	}
@@ -133,7 +131,7 @@ func (r *reply) why(domain *policy.Domain) (reasons []string) {
 	switch {
 	case r.isDenied():
 		add("denied for %s: %s", r.denial.For, cmp.Or(r.denial.Detail, r.denial.For.Meaning()))
-	case r.details == byAuthentication:
+	case r.details == proxymodel.ByAuthentication:
 		add("authentication rejects the request, so only policies with before_auth can apply")
 	case len(r.applied) == 0:
 		add("no policy applies")

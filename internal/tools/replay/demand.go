@@ -13,7 +13,7 @@ import (
 // demand finds the peak of each key. It is a failure.Executor that charges every request that some limit could
 // allow, to limits that are as large as limits can be.
 type demand struct {
-	service *service
+	player *player
 	// next decides the requests. If it is nil, all are allowed.
 	next    failure.Executor
 	buckets map[string]*bucket
@@ -32,19 +32,20 @@ type level struct {
 
 // Execute implements failure.Executor.
 func (d *demand) Execute(ctx context.Context, p *failure.Plan) failure.Decision {
+	now := d.player.proxy.Now().UnixMicro()
 	isStopped := slices.ContainsFunc(p.Operations, stopsRequest)
 	for _, op := range p.Operations {
 		// A limit of 0 stops a request for the other policies, but its own peak is still of use.
 		isCharged := !isStopped || op.Fixed == failure.CauseBlocked
 		if b := d.bucketOf(op); b != nil && isCharged && !exceedsMaxCost(op) {
-			b.charge(&op.Charge, d.service.now)
+			b.charge(&op.Charge, now)
 		}
 	}
 	if d.next != nil {
 		return d.next.Execute(ctx, p)
 	}
 	for _, op := range p.Operations {
-		op.Fixed, op.Result = failure.CauseNone, limit.Result{Allowed: !isStopped, Remaining: 1, ChargedAt: d.service.now}
+		op.Fixed, op.Result = failure.CauseNone, limit.Result{Allowed: !isStopped, Remaining: 1, ChargedAt: now}
 	}
 	return failure.Decision{Reason: failure.Allowed, Allowed: !isStopped}
 }
@@ -64,7 +65,7 @@ func (d *demand) bucketOf(op *failure.Operation) *bucket {
 	if b := d.buckets[op.Key]; b != nil || len(op.Limits) == 0 {
 		return b
 	}
-	p := d.service.domain.Policy(op.Endpoint.ID)
+	p := d.player.domain.Policy(op.Endpoint.ID)
 	if p == nil || p.Kind() != policy.Counting {
 		return nil
 	}
@@ -117,7 +118,7 @@ func (d *demand) limits() map[string][]Limit {
 		}
 	}
 	all := map[string][]Limit{}
-	for _, p := range d.service.domain.Policies() {
+	for _, p := range d.player.domain.Policies() {
 		for _, part := range []*policy.Policy{p, p.Running} {
 			for i, ofKeys := range peaks[part] {
 				if n := len(ofKeys); n > 0 {

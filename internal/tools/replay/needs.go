@@ -3,7 +3,7 @@ package replay
 import (
 	"maps"
 	"slices"
-	"strconv"
+	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/tools/accesslog"
@@ -81,14 +81,18 @@ type column struct {
 	match.Attribute
 	key   string
 	index int
+	// isLate is true for a claim or metadata, which no filter has set before authentication.
+	isLate bool
 }
 
 func newDescriber(domain *policy.Domain, names []string) *describer {
 	d := &describer{domain: domain, gaps: map[*accesslog.Format]*gaps{}, missing: map[string][]string{}}
 	for _, a := range attributesOf(domain) {
-		c := column{a, a.Key(), slices.Index(names, nameInLog(a))}
+		name := nameInLog(a)
+		c := column{Attribute: a, key: a.Key(), index: slices.Index(names, name)}
+		c.isLate = strings.HasPrefix(name, "jwt_claim.") || strings.HasPrefix(name, "metadata.")
 		if a.Source == match.Cookie || a.IsJSON() {
-			c.key = nameInLog(a)
+			c.key = name
 		}
 		d.columns = append(d.columns, c)
 	}
@@ -99,7 +103,7 @@ func newDescriber(domain *policy.Domain, names []string) *describer {
 		}
 	}
 	if numbers = match.Sorted(numbers); len(numbers) == 1 {
-		d.usage = column{numbers[0], numbers[0].Key(), slices.Index(names, Usage)}
+		d.usage = column{Attribute: numbers[0], key: numbers[0].Key(), index: slices.Index(names, Usage)}
 	}
 	return d
 }
@@ -202,41 +206,33 @@ func readsQuery(s *match.Spec) bool {
 	return slices.ContainsFunc(s.Attributes(), func(a match.Attribute) bool { return a.Source == match.Query })
 }
 
-// describeStart fills a request that is empty.
+// describeStart adds what the filters of r.Stage send.
 func (d *describer) describeStart(r *match.Request, logged *accesslog.Request) {
 	r.Method, r.Host, r.Path, r.Client, r.IsComplete = logged.Method, logged.Host, logged.Path, logged.Client, true
 	r.Set(match.KeyPreflight, "") // No log tells a preflight from another request with the method OPTIONS.
-	r.Set(match.KeyCanWait, "")
 	for _, c := range d.columns {
-		if value := logged.Values[c.index]; value != "" && !c.IsOfResponse() {
+		isKnown := !c.IsOfResponse() && (!c.isLate || r.Stage == match.Late)
+		if value := logged.Values[c.index]; value != "" && isKnown {
 			r.Set(c.key, value)
 		}
 	}
 }
 
-// describeEnd fills an empty request with the call at the end.
-func (d *describer) describeEnd(r *match.Request, logged *accesslog.Request) {
-	details := logged.Details
-	switch {
-	case details != "":
-	case logged.Fate == accesslog.Limited:
-		details = "request_rate_limited"
-	case logged.Fate == accesslog.Served:
-		details = "via_upstream"
-	}
-	r.Method = logged.Method
-	r.Set(match.KeyStatus, strconv.Itoa(logged.Status))
-	r.Set(match.KeyDetails, details)
-	r.Set(match.KeyReached, strconv.FormatBool(logged.Fate == accesslog.Served))
-	if logged.GRPCStatus != "" {
-		r.Set(match.GRPCStatus.Key(), logged.GRPCStatus)
-	}
-	for _, c := range d.columns {
-		if value := logged.Values[c.index]; value != "" && c.IsOfResponse() {
-			r.Set(c.key, value)
+// responseEntries returns what the policies read from a response, beyond its status.
+func (d *describer) responseEntries(logged *accesslog.Request) (entries []policy.Entry) {
+	add := func(key, value string) {
+		if value != "" {
+			entries = append(entries, policy.Entry{Key: key, Value: value})
 		}
 	}
-	if d.usage.IsSet() && logged.Values[d.usage.index] != "" {
-		r.Set(d.usage.key, logged.Values[d.usage.index])
+	add(match.GRPCStatus.Key(), logged.GRPCStatus)
+	for _, c := range d.columns {
+		if c.IsOfResponse() {
+			add(c.key, logged.Values[c.index])
+		}
 	}
+	if d.usage.IsSet() {
+		add(d.usage.key, logged.Values[d.usage.index])
+	}
+	return entries
 }

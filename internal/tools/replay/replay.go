@@ -40,10 +40,10 @@ type Requests interface {
 
 // replay is the state of Run.
 type replay struct {
-	enforced *service
-	old      *service // nil without old policies
+	enforced *player
+	old      *player // nil without old policies
 	// unlimited lets all requests run, for the demand. It is nil if the calls of enforced are the same.
-	unlimited *service
+	unlimited *player
 	demand    demand
 	tally     tally
 	compares  bool
@@ -83,17 +83,16 @@ func isAlmostFull(memoryLimit int64) bool {
 }
 
 func newReplay(ctx context.Context, cfg *Config) *replay {
-	domain, attributes := cfg.Set.Domain(cfg.Domain), Attributes(*cfg)
-	r := &replay{enforced: newService(cfg.Set, domain, attributes), tally: newTally(), compares: cfg.Old != nil}
-	r.demand = demand{service: r.enforced, next: r.enforced.enforce(ctx), buckets: map[string]*bucket{}}
-	if hasLaterCalls := evaluator.ExpectsEnds(cfg.Set) || len(r.enforced.stages) > 1; hasLaterCalls {
-		r.unlimited = newService(cfg.Set, domain, attributes)
-		r.demand.service, r.demand.next = r.unlimited, nil
+	r := &replay{tally: newTally(), compares: cfg.Old != nil}
+	r.enforced = newPlayer(ctx, cfg.Set, cfg, r.tally.noteNew)
+	r.demand = demand{player: r.enforced, next: r.enforced.proxy.Evaluator.Executor, buckets: map[string]*bucket{}}
+	if hasLaterCalls := evaluator.ExpectsEnds(cfg.Set) || r.enforced.proxy.HasEarlyStage(); hasLaterCalls {
+		r.unlimited = newPlayer(ctx, cfg.Set, cfg, func(evaluator.Outcome) {})
+		r.demand.player, r.demand.next = r.unlimited, nil
 	}
-	r.demand.service.evaluator.Executor = &r.demand
-	if old := cfg.oldDomain(); old != nil {
-		r.old = newService(cfg.Old, old, attributes)
-		r.old.enforce(ctx)
+	r.demand.player.proxy.Evaluator.Executor = &r.demand
+	if cfg.oldDomain() != nil {
+		r.old = newPlayer(ctx, cfg.Old, cfg, r.tally.noteOld)
 	}
 	return r
 }
@@ -101,14 +100,14 @@ func newReplay(ctx context.Context, cfg *Config) *replay {
 func (r *replay) play(ctx context.Context, logged *accesslog.Request) {
 	t := &r.tally
 	t.begin(logged)
-	isAllowed := r.enforced.decide(ctx, logged, t.noteNew)
+	isAllowed := r.enforced.play(ctx, logged)
 	wasAllowed := isAllowed
 	if r.compares {
-		wasAllowed = r.old == nil || r.old.decide(ctx, logged, t.noteOld)
+		wasAllowed = r.old == nil || r.old.play(ctx, logged)
 	}
 	t.finish(isAllowed, wasAllowed)
 	if r.unlimited != nil {
-		r.unlimited.decide(ctx, logged, func(evaluator.Outcome) {})
+		r.unlimited.play(ctx, logged)
 	}
 }
 

@@ -2,7 +2,7 @@
 //
 //	report.go   the result
 //	replay.go   the run, and its bounds
-//	service.go  a proxy and a replica on the clock of the logs
+//	player.go   a line of a log on its way through the model of the proxy
 //	needs.go    what the policies read from a log, and what it lacks
 //	demand.go   the peak of each key
 //	tally.go    the counts of requests and denials
