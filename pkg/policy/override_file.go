@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/binary"
+	"errors"
 	"math"
 	"net/netip"
 	"regexp"
@@ -322,11 +323,6 @@ func withWholeNumbers(n *yaml.Node) *yaml.Node {
 	return n
 }
 
-// timeForm is a time as RFC 3339, YAML and SQL write it. The groups are the date, the hour and minute, the seconds,
-// UTC, and the hours and minutes of an offset.
-var timeForm = regexp.MustCompile(
-	`^(\d{4}-\d\d-\d\d)[Tt ](\d\d:\d\d)(:\d\d(?:\.\d+)?)? ?(?:([Zz]|UTC)|([+-]\d\d)(?::?(\d\d))?)?$`)
-
 // durationPrefix is what people write before a duration from now.
 var durationPrefix = regexp.MustCompile(`^(in |now ?)?\+? ?`)
 
@@ -351,21 +347,10 @@ func (m *mapping) until() *time.Time {
 			yamlfile.Describe(n), at.Format(time.RFC3339))
 		return nil
 	}
-	if parts := timeForm.FindStringSubmatch(text); parts != nil {
-		zone := "Z"
-		switch {
-		case parts[5] != "":
-			zone = parts[5] + ":" + cmp.Or(parts[6], "00")
-		case parts[4] == "":
-			m.Fault(n, "until is %v, which has no time zone: add Z for UTC, or an offset like +01:00",
-				yamlfile.Describe(n))
-			return nil
-		}
-		text = parts[1] + "T" + parts[2] + cmp.Or(parts[3], ":00") + zone
-	}
-	until, err := time.Parse(time.RFC3339, text)
-	if err != nil {
-		until, err = time.Parse(time.DateOnly, text)
+	until, err := yamlfile.ParseTime(text)
+	if errors.Is(err, yamlfile.ErrNoZone) {
+		m.Fault(n, "until is %v, which %v", yamlfile.Describe(n), err)
+		return nil
 	}
 	if err != nil || until.IsZero() {
 		m.Fault(n, "until is %v, want a date, or a time with its zone like 2027-01-31T00:00:00Z", yamlfile.Describe(n))

@@ -98,7 +98,7 @@ func vary(v any, check func()) {
 			check()
 			for _, v[key] = range []any{
 				nil, true, 0, 1.5, 99, 100, 599, 600, 999_999, 1_000_001, "", "zzzzzz", "1h30m", "1.5min", "1mo", "::1", "1999-01-01",
-				"2100-01-01T00:00:00+01:00", "get https://a.test",
+				"2100-01-01T00:00:00+01:00", "2027-01-31 23:00+01", "2027-01-31 23:00:00", "get https://a.test",
 				[]any{},
 				[]any{nil},
 				map[string]any{},

@@ -2,6 +2,7 @@ package policytest
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 	"math"
 	"net/http"
@@ -135,10 +136,12 @@ func parseDuration(text string) (time.Duration, error) {
 }
 
 func parseDate(text string) (time.Time, error) {
-	for _, layout := range []string{time.DateOnly, time.RFC3339} {
-		if t, err := time.Parse(layout, text); err == nil && t.Year() >= firstYear && t.Year() <= lastYear {
-			return t, nil
-		}
+	t, err := yamlfile.ParseTime(text)
+	switch {
+	case errors.Is(err, yamlfile.ErrNoZone):
+		return time.Time{}, fmt.Errorf("it %w", err)
+	case err != nil || t.Year() < firstYear || t.Year() > lastYear:
+		return time.Time{}, errors.New("want a date from 2000 to 2100, like 2027-01-31 or 2027-01-31T23:59:00+01:00")
 	}
-	return time.Time{}, errors.New("want a date from 2000 to 2100, like 2027-01-31 or 2027-01-31T23:59:00+01:00")
+	return t, nil
 }
