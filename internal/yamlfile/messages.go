@@ -85,6 +85,16 @@ func (s *Suggester) Suggest(word string, known iter.Seq[string]) string {
 	return cmp.Or(s.answers[word], "correct it, or remove it")
 }
 
+// IsTypo tells whether word differs from known by one added, dropped or changed byte, or by two swapped neighbors.
+func IsTypo(word, known string) bool {
+	for i := 0; len(word) == len(known) && i+1 < len(word); i++ {
+		if word[i] != known[i] && word[:i]+word[i+1:i+2]+word[i:i+1]+word[i+2:] == known {
+			return true
+		}
+	}
+	return distance(word, known) == 1
+}
+
 // distance is the number of bytes to insert, delete or replace that makes a into b (Levenshtein). A much longer word is
 // no misspelling and not worth the time.
 func distance(a, b string) int {

@@ -5,6 +5,7 @@
 //	exchange.go a request on its way through the model of the proxy
 //	reply.go    what the client gets, and why
 //	expect.go   reads an expectation, and compares a reply with it
+//	missing.go  steps that are denied for a missing key without expecting that
 //	report.go   the results, for JSON and as text
 package policytest
 
@@ -12,6 +13,7 @@ import (
 	"cmp"
 	"context"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/match"
@@ -70,20 +72,22 @@ func Run(ctx context.Context, set *policy.Set, tests []Test, now time.Time) *Rep
 	report, reached := NewReport(), map[*policy.Policy]bool{}
 	for _, t := range tests {
 		start := cmp.Or(t.date, now.UTC().Truncate(day))
-		failure := t.run(ctx, proxymodel.New(ctx, proxymodel.Config{Set: set, Domain: t.domain, Start: start}), reached)
-		report.Tests = append(report.Tests, Result{t.name, t.position, failure == nil, failure})
+		result := Result{Name: t.name, Position: t.position}
+		t.run(ctx, proxymodel.New(ctx, proxymodel.Config{Set: set, Domain: t.domain, Start: start}), reached, &result)
+		result.Passed = result.Failure == nil
+		report.Tests = append(report.Tests, result)
 	}
 	report.noteUnreached(set, reached)
 	return report
 }
 
 // run stops at the first failure, because the later steps would find other buckets than they expect.
-func (t *Test) run(ctx context.Context, p *proxymodel.Proxy, reached map[*policy.Policy]bool) *Failure {
+func (t *Test) run(ctx context.Context, p *proxymodel.Proxy, reached map[*policy.Policy]bool, result *Result) {
 	for _, s := range t.steps {
 		switch {
 		case s.request != nil:
-			if failure := t.send(ctx, p, &s, reached); failure != nil {
-				return failure
+			if t.send(ctx, p, &s, reached, result); result.Failure != nil {
+				return
 			}
 		case s.redis != "":
 			p.SetRedisDown(s.redis == redisDown)
@@ -91,23 +95,31 @@ func (t *Test) run(ctx context.Context, p *proxymodel.Proxy, reached map[*policy
 			p.Advance(ctx, p.Now().Add(s.wait))
 		}
 	}
-	return nil
 }
 
-func (t *Test) send(ctx context.Context, p *proxymodel.Proxy, s *step, reached map[*policy.Policy]bool) *Failure {
+func (t *Test) send(ctx context.Context, p *proxymodel.Proxy, s *step, reached map[*policy.Policy]bool, to *Result) {
+	position, isNoted := describe.Position{File: t.position.File, Line: s.line}, false
 	for i := range s.repeat {
 		got := s.request.sendTo(ctx, p)
 		for _, id := range got.applied {
 			reached[t.domain.Policy(id)] = true
 		}
-		if differences := s.expect.compare(got); len(differences) > 0 {
-			return &Failure{
-				Position: describe.Position{File: t.position.File, Line: s.line},
-				Request:  s.request.text, Number: i + 1, Repeat: s.repeat, Time: p.Now(),
-				Differences: differences,
-				Why:         append(got.why(t.domain), s.expect.whyNotApplied(t.domain, s.request, got)...),
+		differences, hints := s.expect.compare(got), []string(nil)
+		if !isNoted && s.expect.lacksKeyUnasked(got) {
+			if hint := misspeltKey(t.domain, s.request, got); hint != "" {
+				differences = append(differences, Difference{"denied_for", "no missing key", string(got.denial.For)})
+				hints = append(hints, hint)
+			} else if len(differences) == 0 {
+				to.Notes, isNoted = append(to.Notes, Note{position, missingKeyNote(s.request, got)}), true
 			}
 		}
+		if len(differences) > 0 {
+			to.Failure = &Failure{
+				Position: position, Request: s.request.text, Number: i + 1, Repeat: s.repeat, Time: p.Now(),
+				Differences: differences,
+				Why:         slices.Concat(got.why(t.domain), hints, s.expect.whyNotApplied(t.domain, s.request, got)),
+			}
+			return
+		}
 	}
-	return nil
 }

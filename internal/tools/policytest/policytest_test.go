@@ -121,6 +121,41 @@ func TestRun_EachExpectationCanFail(t *testing.T) {
 	}
 }
 
+func TestRun_TellsOfADenialForAMissingKey(t *testing.T) {
+	set := policies(t, `{domain: shop, policies: [
+	  {endpoint_id: ocr, per: {tenant: {header: x-tenant}}, sliding_window: {limit: 9, window: 1h}, fail_mode: fail_open},
+	  {endpoint_id: other, match: {headers: {x-tenants: all}}, always: deny, shadow: true}]}`)
+	for fields, want := range map[string]struct {
+		failed, notes int
+		text          string
+	}{
+		"expect: 429":                                                {0, 1, "note: t.yaml:1: GET / is denied only because a key is missing"},
+		"headers: {accept: a}, expect: 429":                          {0, 1, "x-tenant"},
+		"headers: {x-tenants: a}, expect: 429":                       {0, 1, "denied_for: missing_key"},
+		"expect: 200":                                                {1, 0, "denied for missing_key"},
+		"headers: {x-tennant: a}, expect: 429":                       {1, 0, "no policy reads the header x-tennant: did you mean x-tenant?"},
+		"headers: {X-Tenatn: a}, expect: 429":                        {1, 0, "denied_for: expected no missing key, got missing_key"},
+		"headers: {x_tenant: a}, expect: 429":                        {1, 0, "did you mean x-tenant?"},
+		"headers: {x-tennant: a}, expect: {denied_for: missing_key}": {},
+		"headers: {x-tennant: a, x-tenant: a}, expect: 200":          {},
+	} {
+		report := run(t, set, "t.yaml", withSteps("{request: GET /, repeat: 2, "+fields+"}"))
+		if report.Failed() != want.failed || len(report.Tests[0].Notes) != want.notes || !strings.Contains(report.String(), want.text) {
+			t.Errorf("%s: want %+v, got\n%v", fields, want, report)
+		}
+	}
+}
+
+func TestRun_ADateIsWrittenLikeUntil(t *testing.T) {
+	want := time.Date(2027, time.January, 31, 23, 0, 0, 0, time.UTC)
+	for _, date := range []string{"2027-01-31 23:00:00Z", "2027-02-01 00:00+01", "2027-02-01t00:00:00.0+0100", "2027-01-31 23:00:00 UTC"} {
+		report := run(t, policies(t, shop), "t.yaml", "tests: [{name: a, date: "+date+", steps: [{request: GET /, expect: 418}]}]")
+		if got := report.Tests[0].Failure.Time; !got.Equal(want) {
+			t.Errorf("%s is read as %v", date, got)
+		}
+	}
+}
+
 func BenchmarkRun_100000Requests(b *testing.B) {
 	const (
 		step   = "{request: POST /chat, headers: {x-tenant: acme}, response: {headers: {x-tokens: 2}}, repeat: 100000, expect: 200}"

@@ -21,6 +21,13 @@ type Result struct {
 	describe.Position
 	Passed  bool     `json:"passed"`
 	Failure *Failure `json:"failure,omitempty"`
+	Notes   []Note   `json:"notes,omitempty"`
+}
+
+// Note is about a step that passes, but may not show what its author has meant.
+type Note struct {
+	describe.Position
+	Message string `json:"message"`
 }
 
 // Failure is the first request of a test that has not got what its step expects.
@@ -84,6 +91,9 @@ func (r *Report) String() string {
 			fmt.Fprintf(&b, "ok    %s\n", t.Name)
 		} else {
 			fmt.Fprintf(&b, "FAIL  %s\n%v", t.Name, t.Failure)
+		}
+		for _, n := range t.Notes {
+			fmt.Fprintf(&b, "note: %s:%d: %s\n", n.File, n.Line, n.Message)
 		}
 	}
 	for _, p := range r.Unreached {
