@@ -34,6 +34,9 @@ var replayed = file(
 	"endpoint_id: named, match: {path: /claim}, per: {org: {jwt_claim: 'https://a.test/org'}}, "+daily(1),
 	"endpoint_id: chat, match: {path: /chat}, "+perTenant+"cost: {response_metadata: 'llm:tokens', estimate: 10}, "+daily(100),
 	"endpoint_id: plan, match: {path: /plan}, per: {plan: {metadata: 'auth:plan'}}, "+daily(1),
+	"endpoint_id: ban, match: {path_prefix: /shop}, before_auth: true, "+perAddress+"cost: {response_status: [402, 429]}, block_for: 1h, "+daily(2),
+	"endpoint_id: search, match: {path: /shop/search}, "+daily(1),
+	"endpoint_id: paid, match: {path: /shop/paid}, response: {status: 402}, "+daily(1),
 	"endpoint_id: mtls, match: {path: /mtls}, per: {caller: mtls_identity}, "+daily(1),
 )
 
@@ -75,13 +78,13 @@ func TestAReplayDeniesTheRequestsThatEnvoyHasDenied(t *testing.T) {
 		log:     fmt.Sprintf(sparseLog, path, strings.Join(slices.Compact(slices.Sorted(slices.Values(fields))), "\n    ")[4:]),
 		filters: planFilter, trusted: callers,
 	}.start(t, replayed)
-	statuses := sendMixedTraffic(s, callers)
+	isDenied := sendMixedTraffic(s, callers)
 
 	var lines []string
 	labtest.Eventually(t, "a line for each request", func() bool {
 		log := kit.Read(t, path)
 		lines = slices.Collect(strings.Lines(log))
-		return strings.Count(log, "\n") == len(statuses)
+		return strings.Count(log, "\n") == len(isDenied)
 	})
 	denied := func(policies string, lines []string) int {
 		var report struct{ Denied int }
@@ -92,7 +95,7 @@ func TestAReplayDeniesTheRequestsThatEnvoyHasDenied(t *testing.T) {
 	began := regexp.MustCompile(`"start_time":"[^"]*"`).FindString
 	want := 0
 	for i, last := range slices.SortedFunc(slices.Values(lines), func(a, b string) int { return strings.Compare(began(a), began(b)) }) {
-		if statuses[i] == 429 {
+		if isDenied[i] {
 			want++
 		}
 		earlier := slices.DeleteFunc(slices.Clone(lines), func(line string) bool { return began(line) > began(last) })
@@ -105,13 +108,13 @@ func TestAReplayDeniesTheRequestsThatEnvoyHasDenied(t *testing.T) {
 	}
 }
 
-// sendMixedTraffic returns the status of each request.
-func sendMixedTraffic(s *stack, callers []tls.Certificate) (statuses []int) {
+// sendMixedTraffic tells for each request whether a policy has denied it.
+func sendMixedTraffic(s *stack, callers []tls.Certificate) (isDenied []bool) {
 	held := 0
 	send := func(c client, want, request string, headers ...string) (last reply) {
 		kit.Want(s.t, want, request, func() string {
 			last = c.send(request, headers...)
-			statuses = append(statuses, last.status)
+			isDenied = append(isDenied, last.header.Get("X-Envoy-Ratelimited") != "")
 			s.settle(held)
 			return fmt.Sprint(last.status)
 		})
@@ -155,7 +158,16 @@ func sendMixedTraffic(s *stack, callers []tls.Certificate) (statuses []int) {
 		send(s.edge.presenting(caller), "200, 429", "/mtls")
 	}
 	send(s.edge.presenting(), "429", "/mtls")
-	return statuses
+
+	// The ban counts the 429s of the backend and of a limit, but not the 402s of a limit.
+	const eve = from + "192.0.2.3"
+	send(c, "429, 429", "/shop", ann, "x-status: 429")
+	send(c, "429", "/shop", ann)
+	send(c, "200, 429, 429", "/shop/search", bob)
+	send(c, "429", "/shop", bob)
+	send(c, "200, 402, 402", "/shop/paid", eve)
+	send(c, "200", "/shop", eve)
+	return isDenied
 }
 
 // settle waits until so many requests are open, and the service has answered the calls at the end of the others.

@@ -227,6 +227,8 @@ func (l *layout) complete(e entry) *Request {
 	}
 	if l.has[atUpstream] {
 		r.Fate = e.fateWithoutUpstream
+	} else if r.IsFateAssumed && l.has[atFlags] { // Envoy has omitted the flags of this line, because it has none.
+		r.Fate, r.IsFateAssumed = Served, false
 	}
 	return r
 }

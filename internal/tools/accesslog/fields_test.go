@@ -196,6 +196,35 @@ func TestFate_FollowsFlagsDetailsAndUpstream(t *testing.T) {
 	}
 }
 
+func TestFate_TellsWhoHasSentA429(t *testing.T) {
+	with := func(fields string) string { return jsonLine(`"status":429` + fields) }
+	for log, want := range map[string]Request{
+		with(`,"response_flags":"RL"`):                        {Fate: Limited},
+		with(`,"response_flags":"RateLimited"`):               {Fate: Limited},
+		with(`,"response_code_details":"local_rate_limited"`): {Fate: Limited},
+		with(`,"response_flags":"-"`):                         {Fate: Served},
+		with(`,"response_flags":"URX"`):                       {Fate: Served},
+		with(`,"response_code_details":"via_upstream"`):       {Fate: Served},
+		with(`,"upstream_host":"a:1"`):                        {Fate: Served},
+		with(``) + jsonLine(`"response_flags":"RL"`):          {Fate: Served},
+		with(`,"response_flags":"UAEX"`):                      {Fate: Rejected},
+		with(`,"response_flags":"-","upstream_host":null`):    {Fate: Rejected},
+		with(`,"response_code_details":"direct_response"`):    {Fate: Unrouted},
+		with(``): {Fate: Limited, IsFateAssumed: true},
+		strings.Replace(combinedLine, `1" 200 `, `1" 429 `, 1): {Fate: Limited, IsFateAssumed: true},
+	} {
+		if got, _ := readAll(t, Config{}, log); got[0].Fate != want.Fate || got[0].IsFateAssumed != want.IsFateAssumed {
+			t.Errorf("%s: got %+v, want %+v", log, got[0], want)
+		}
+	}
+}
+
+func TestDetails_AnOutageIsKnownByItsFlag(t *testing.T) {
+	if got, _ := readAll(t, Config{}, jsonLine(`"status":503,"response_flags":"RLSE"`)); got[0].Details != "rate_limiter_error" {
+		t.Errorf("got %+v", got[0])
+	}
+}
+
 func TestGRPCStatus_IsANumber(t *testing.T) {
 	for _, fields := range []string{`"grpc_status":"NotFound"`, `"grpc_status":"NOT_FOUND"`, `"grpc_status_number":5`} {
 		if got, _ := readAll(t, Config{}, jsonLine(fields)); got[0].GRPCStatus != "5" {

@@ -8,6 +8,7 @@
 //	text.go     the text formats
 //	json.go     the JSON formats
 //	values.go   the meaning of each field
+//	fate.go     how far a request has got
 package accesslog
 
 import "time"
@@ -24,6 +25,8 @@ type Request struct {
 	Status              int
 	GRPCStatus, Details string
 	Fate                Fate
+	// IsFateAssumed is true if the request counts as Limited by its status alone.
+	IsFateAssumed bool
 	// Values has the text of each of Config.Attributes, which is empty if the request has none.
 	Values []string
 	Format *Format
@@ -40,7 +43,7 @@ const (
 	Unreached
 	// Limited requests were denied by a rate limit.
 	Limited
-	// Rejected requests were denied by authentication or authorization in the proxy.
+	// Rejected requests were denied by another filter of the proxy, such as authentication.
 	Rejected
 	// Unrouted requests had no route to a backend, such as a redirect. Envoy asks no rate limit service about those.
 	Unrouted

@@ -57,11 +57,7 @@ func (p *parser) entry(format string) (e entry, clientField string, ok bool) {
 	if mayBeNginx {
 		p.correctTimes(&e)
 	}
-	r.Fate = fate(r, f[atFlags].text)
-	e.fateWithoutUpstream = r.Fate
-	if r.Fate == Served && len(f[atUpstream].text) == 0 && r.Details != "via_upstream" {
-		e.fateWithoutUpstream = localFate(r.Status)
-	}
+	p.setFate(&e)
 	return e, clientField, true
 }
 
@@ -266,47 +262,4 @@ func canonicalAddress(text string) string {
 		return text
 	}
 	return address.Unmap().WithZone("").String()
-}
-
-// fate goes by Envoy's response flags and response code details.
-func fate(r *Request, flags []byte) Fate {
-	flagged := func(names ...string) bool {
-		for flag := range bytes.SplitSeq(flags, []byte(",")) {
-			if len(flag) > 0 && slices.Contains(names, string(flag)) {
-				return true
-			}
-		}
-		return false
-	}
-	detailed := func(prefixes ...string) bool {
-		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(r.Details, prefix) })
-	}
-	switch {
-	case r.Status != 429 && len(flags) == 0 && (r.Details == "" || r.Details == "via_upstream"):
-		return Served // Most lines end here.
-	case r.Status == 429 || flagged("RL") || detailed("request_rate_limited", "local_rate_limited"):
-		return Limited
-	case flagged("UAEX") || detailed("ext_authz_", "jwt_authn_access_denied", "rbac_access_denied"):
-		return Rejected
-	case flagged("NR", "NC") || detailed("direct_response", "route_not_found", "cluster_not_found"):
-		return Unrouted
-	case flagged("UH", "UF", "UO") || detailed("no_healthy_upstream"):
-		return Unreached
-	}
-	return Served
-}
-
-// localFate goes by the status of a request for which Envoy has selected no upstream host.
-func localFate(status int) Fate {
-	switch {
-	case status == 402: // Only a policy makes Envoy send that.
-		return Limited
-	case status == 401 || status == 403:
-		return Rejected
-	case status == 0 || status == 408 || status >= 500:
-		return Unreached
-	case status >= 300:
-		return Unrouted
-	}
-	return Served // A cache may have answered, behind the limits.
 }

@@ -248,6 +248,31 @@ func TestRun_AnEarlierDenialIsNoResponseOfTheBackend(t *testing.T) {
 	}
 }
 
+func TestRun_ABanCountsADenialByItsRealStatus(t *testing.T) {
+	const ban = "policies: [{endpoint_id: ban, before_auth: true, per: {ip: client_address}, cost: {response_status: [401, 429]}, " +
+		"sliding_window: {limit: 2, window: 1h}, fail_mode: fail_open}, "
+	for p, want := range map[string]int{
+		"always: deny":                          3,
+		"always: deny, response: {status: 402}": 0,
+		"always: deny, response: {status: 401}": 0,
+	} {
+		if got := mustRun(t, ban+"{endpoint_id: p, match: {}, "+p+"}]", make([]line, 5)...).Policies[0].Denied; got != want {
+			t.Errorf("beside %s, the ban denies %d, want %d", p, got, want)
+		}
+	}
+}
+
+func TestRun_ClaimsAreUnknownBeforeAuthentication(t *testing.T) {
+	mallory := line{attributes: map[string]string{"jwt_claim.sub": "mallory"}}
+	r := mustRun(t, "policies: [{endpoint_id: ban, before_auth: true, per: {ip: client_address}, cost: {response_status: [429]}, "+
+		"sliding_window: {limit: 1, window: 1h}, fail_mode: fail_open}, {endpoint_id: p, per: {user: {jwt_claim: sub}}, "+
+		"token_bucket: {rate: 9/s}, fail_mode: fail_open}], overrides: [{when: {user: mallory}, always: deny}]",
+		mallory, line{at: time.Second, attributes: map[string]string{"jwt_claim.sub": "ann"}})
+	if r.Denied != 2 {
+		t.Errorf("%d denied, want 2: the denylist denies after authentication, so the ban counts that", r.Denied)
+	}
+}
+
 func TestRun_GivesNoPeakForAPolicyThatCountsDenials(t *testing.T) {
 	const window = "per: {ip: client_address}, sliding_window: {limit: 2, window: 1h}, fail_mode: fail_open"
 	r := mustRun(t, "policies: [{endpoint_id: ban, before_auth: true, cost: {response_status: [429]}, "+window+"}, "+

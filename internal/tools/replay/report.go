@@ -24,6 +24,8 @@ type Report struct {
 	NewlyAllowed int `json:"newly_allowed"`
 	// AlreadyLimited counts the requests that were denied when they were logged.
 	AlreadyLimited int `json:"already_limited"`
+	// AssumedLimited counts those of them whose line shows no more than the status 429.
+	AssumedLimited int `json:"assumed_limited,omitempty"`
 	// Unrouted requests meet no policy, and Rejected ones only those with before_auth.
 	Unrouted int `json:"unrouted"`
 	Rejected int `json:"rejected"`

@@ -87,6 +87,9 @@ func (t *tally) begin(logged *accesslog.Request) {
 	switch logged.Fate {
 	case accesslog.Limited:
 		r.AlreadyLimited++
+		if logged.IsFateAssumed {
+			r.AssumedLimited++
+		}
 	case accesslog.Unrouted:
 		r.Unrouted++
 	case accesslog.Rejected:

@@ -193,6 +193,8 @@ func (r Result) Notes() (notes []string) {
 	note(int(r.Logs.TooLate), "line", "Left out, because they came too late to be sorted: %s.")
 	note(int(r.Logs.Outbound), "outbound request", "Left out, because a sidecar limits only inbound requests: %s.")
 	note(r.AlreadyLimited, "request", "Already limited in the log: %s, with an unknown duration, status and usage.")
+	note(r.AssumedLimited, "request", "Assumed to be limited, because the log has a 429 and no response_flags: %s. "+
+		"A 429 of the backend would count for response_status.")
 	note(r.Rejected, "request", "Rejected by authentication: %s, counted only by policies with before_auth.")
 	note(r.Unrouted, "request", "Without a route to a backend: %s, counted by no policy.")
 	for _, id := range slices.Sorted(maps.Keys(r.OldMissing)) {

@@ -1,0 +1,70 @@
+package accesslog
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+)
+
+// setFate goes by Envoy's response flags and response code details. If the line has neither, a 429 without an upstream
+// host is assumed to come from a rate limit.
+func (p *parser) setFate(e *entry) {
+	r, flags := e.request, p.fields[atFlags]
+	if r.Details == "" && hasFlag(flags.text, "RLSE", "RateLimitServiceError") {
+		r.Details = "rate_limiter_error" // The details keep an outage from counting as a failure of the client.
+	}
+	r.Fate = fate(r.Details, flags.text)
+	e.fateWithoutUpstream = r.Fate
+	if r.Fate != Served || len(p.fields[atUpstream].text) > 0 || r.Details == "via_upstream" {
+		return
+	}
+	showsLimits := flags.logged || r.Details != ""
+	e.fateWithoutUpstream = localFate(r.Status, showsLimits)
+	if r.Status == 429 && !showsLimits {
+		r.Fate, r.IsFateAssumed = Limited, true
+	}
+}
+
+func fate(details string, flags []byte) Fate {
+	detailed := func(prefixes ...string) bool {
+		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(details, prefix) })
+	}
+	switch {
+	case len(flags) == 0 && (details == "" || details == "via_upstream"):
+		return Served // Most lines end here.
+	case hasFlag(flags, "RL", "RateLimited") || detailed("request_rate_limited", "local_rate_limited"):
+		return Limited
+	case hasFlag(flags, "UAEX") || detailed("ext_authz_", "jwt_authn_access_denied", "rbac_access_denied"):
+		return Rejected
+	case hasFlag(flags, "NR", "NC") || detailed("direct_response", "route_not_found", "cluster_not_found"):
+		return Unrouted
+	case hasFlag(flags, "UH", "UF", "UO") || detailed("no_healthy_upstream", "rate_limiter_error"):
+		return Unreached
+	}
+	return Served
+}
+
+func hasFlag(flags []byte, names ...string) bool {
+	for flag := range bytes.SplitSeq(flags, []byte(",")) {
+		if len(flag) > 0 && slices.Contains(names, string(flag)) {
+			return true
+		}
+	}
+	return false
+}
+
+// localFate goes by the status of a request for which Envoy has selected no upstream host. ShowsLimits is true if the
+// line would have named a rate limit as the cause.
+func localFate(status int, showsLimits bool) Fate {
+	switch {
+	case (status == 402 || status == 429) && !showsLimits:
+		return Limited
+	case status >= 401 && status <= 403 || status == 429:
+		return Rejected
+	case status == 0 || status == 408 || status >= 500:
+		return Unreached
+	case status >= 300:
+		return Unrouted
+	}
+	return Served // A cache may have answered, behind the limits.
+}
