@@ -2,8 +2,7 @@
 // fake clock, and compares what a client would get with what the files expect.
 //
 //	read.go     reads tests and their steps; values.go reads headers, claims, dates and durations
-//	exchange.go a request on its way through the model of the proxy
-//	reply.go    what the client gets, and why
+//	reply.go    sends a request through the model of the proxy: what the client gets, and why
 //	expect.go   reads an expectation, and compares a reply with it
 //	missing.go  steps that are denied for a missing key without expecting that
 //	report.go   the results, for JSON and as text

@@ -2,21 +2,25 @@ package policytest
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/tools/proxymodel"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// reply is what a client gets, and what the stages have said about its request.
+// reply is what a client gets, and what the stages have said about its request. It implements proxymodel.Request.
 type reply struct {
+	request *request
 	response
 	details string
 	delay   time.Duration
@@ -34,6 +38,55 @@ type reply struct {
 	lists       []*policy.Override
 	isRedisDown bool
 }
+
+// sendTo returns the reply of a proxy. The clock does not move.
+func (r *request) sendTo(ctx context.Context, p *proxymodel.Proxy) *reply {
+	got := &reply{request: r, isRedisDown: p.IsRedisDown()}
+	if p.Send(ctx, p.Now(), got) {
+		got.response, got.details = r.answer()
+	}
+	return got
+}
+
+// answer returns the response to a request that no policy denies, and its response code details.
+func (r *request) answer() (response, string) {
+	if r.authStatus != 0 {
+		return response{status: r.authStatus}, proxymodel.ByAuthentication
+	}
+	return r.response, proxymodel.ByBackend
+}
+
+func (r *reply) Describe(call *match.Request) (skipped map[string]bool) {
+	described := r.request.Description
+	if call.Stage == match.Early {
+		described.Claims, described.Metadata = nil, nil // The filters that set them have not run yet.
+	}
+	call.Describe(&described)
+	return nil
+}
+
+func (r *reply) IsRejected() bool { return r.request.authStatus != 0 }
+
+func (r *reply) Response() proxymodel.Response {
+	answer, details := r.request.answer()
+	end := proxymodel.Response{
+		Status: answer.status, Details: details, IsReached: !r.IsRejected(), Duration: r.request.duration,
+	}
+	add := func(source match.Source, field, value string) {
+		key := match.Attribute{Source: source, Field: field}.Key()
+		end.Entries = append(end.Entries, policy.Entry{Key: key, Value: value})
+	}
+	for name := range answer.header {
+		add(match.ResponseHeader, strings.ToLower(name), joined(answer.header, name))
+	}
+	for field, value := range answer.metadata {
+		add(match.ResponseMetadata, field, fmt.Sprint(value))
+	}
+	return end
+}
+
+// joined returns the values of a header as Envoy reads them.
+func joined(h http.Header, name string) string { return strings.Join(h.Values(name), ",") }
 
 // with adds a policy to a sorted set, unless it only stands in for an override without a policy.
 func with(ids []string, p *policy.Policy) []string {

@@ -1,8 +1,7 @@
 // Package replay decides the requests of access logs with the real evaluator, on the clock of the logs.
 //
 //	report.go   the result
-//	replay.go   the run, and its bounds
-//	player.go   a line of a log on its way through the model of the proxy
+//	replay.go   the run, its bounds, and the way of a request through the model of the proxy
 //	needs.go    what the policies read from a log, and what it lacks
 //	demand.go   the peak of each key
 //	tally.go    the counts of requests and denials

@@ -1,23 +1,24 @@
 // Package proxymodel plays an Envoy with generated filters in front of the real evaluator, on a fake clock. It is how
 // `ratelimit test` and `ratelimit replay` decide requests.
-//
-//	proxy.go    the stages of a request, and the response to a denial
-//	ends.go     the clock, and the calls at the ends of requests
-//	service.go  one replica, and a Redis that can be down
 package proxymodel
 
 import (
 	"cmp"
 	"container/heap"
 	"context"
+	"math"
 	"net/http"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/evaluator"
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/receipt"
+	"github.com/honestlimit/ratelimit/pkg/emergency"
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/memstore"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -81,7 +82,11 @@ type Proxy struct {
 	set    *policy.Set
 	domain *policy.Domain
 	stages []match.Stage
-	redis  redis
+
+	// memory stands in for Redis.
+	memory      *memstore.Store
+	isRedisDown bool
+	sendByGuard func()
 
 	now time.Time
 	// retryAt is the start of the request that is being decided, plus the pauses before its retries.
@@ -163,5 +168,115 @@ func (p *Proxy) call(ctx context.Context, stage match.Stage, r Request) {
 		p.Evaluator.Reject(ctx, p.domain, e, err)
 	}
 	r.NoteVerdict(&e.Verdict)
-	p.redis.sendDeferred()
+	p.sendDeferred()
+}
+
+// Now returns the time of the clock.
+func (p *Proxy) Now() time.Time { return p.now }
+
+// Advance moves the clock, though never back, and settles the requests that end until then.
+func (p *Proxy) Advance(ctx context.Context, to time.Time) {
+	for len(p.running) > 0 && !p.running[0].at.After(to) {
+		next := heap.Pop(&p.running).(*end)
+		p.moveClock(next.at)
+		next.describe(&p.ending)
+		for _, due := range next.receipts {
+			p.end.Reset()
+			p.Evaluator.Settle(ctx, p.set, due, &p.ending, &p.end)
+		}
+		p.sendDeferred()
+	}
+	p.moveClock(to)
+}
+
+func (p *Proxy) moveClock(to time.Time) {
+	if to.After(p.now) {
+		p.now = to
+	}
+}
+
+// end is that of a running request.
+type end struct {
+	at       time.Time
+	order    int
+	method   string
+	response Response
+	receipts []*receipt.Receipt
+}
+
+// describe fills r with what the filters send beside a receipt.
+func (e *end) describe(r *match.Request) {
+	r.Reset()
+	r.Method = e.method
+	r.Set(match.KeyStatus, strconv.Itoa(e.response.Status))
+	r.Set(match.KeyDetails, e.response.Details)
+	r.Set(match.KeyReached, strconv.FormatBool(e.response.IsReached))
+	for _, entry := range e.response.Entries {
+		r.Set(entry.Key, entry.Value)
+	}
+}
+
+// ends is a heap (see container/heap) with the earliest first. Simultaneous ends keep the order of their requests.
+type ends []*end
+
+func (h ends) Len() int      { return len(h) }
+func (h ends) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
+func (h *ends) Push(x any)   { *h = append(*h, x.(*end)) }
+
+func (h ends) Less(i, j int) bool {
+	return cmp.Or(h[i].at.Compare(h[j].at), cmp.Compare(h[i].order, h[j].order)) < 0
+}
+
+func (h *ends) Pop() any {
+	last := len(*h) - 1
+	x := (*h)[last]
+	(*h)[last], *h = nil, (*h)[:last]
+	return x
+}
+
+// startService gives the evaluator the guard and the fallback limiter of a real replica.
+func (p *Proxy) startService(ctx context.Context, retriesTakeTime bool) {
+	var endpoints []*limit.Endpoint
+	for _, policy := range p.domain.Policies() {
+		endpoints = append(endpoints, &policy.Endpoint)
+	}
+	limiter := emergency.New()
+	limiter.UseClock(&p.now)
+	limiter.Configure(endpoints)
+	// Neither fails with these settings. The timeout is real time, which must not decide anything.
+	p.memory, _ = memstore.New(memstore.Config{MaxBuckets: math.MaxInt32})
+	guard, _ := failure.NewGuard(p, nil, limiter, failure.GuardConfig{Budget: 24 * time.Hour})
+	guard.UseSleep(func(pause time.Duration) {
+		if retriesTakeTime && pause < failure.DefaultBudget/2 { // The default timeout has no time for a longer one.
+			p.retryAt = p.retryAt.Add(pause)
+			p.Advance(ctx, p.retryAt)
+		}
+	})
+	p.Evaluator.Executor, p.sendByGuard = guard, guard.UseClock(&p.now)
+}
+
+// IsRedisDown tells whether the fail modes decide.
+func (p *Proxy) IsRedisDown() bool { return p.isRedisDown }
+
+// SetRedisDown starts or ends an outage. Redis keeps its data.
+func (p *Proxy) SetRedisDown(isDown bool) {
+	p.isRedisDown = isDown
+	p.sendDeferred()
+}
+
+// Submit implements failure.Store.
+func (p *Proxy) Submit(c *failure.Call) {
+	if p.isRedisDown {
+		c.Refuse(failure.CauseDial)
+		return
+	}
+	p.memory.DecideAt(p.now.UnixMicro(), c.Charges, c.Results)
+	c.Finish()
+}
+
+// sendDeferred makes the releases, usage reports and refunds that wait for Redis, unless it is down.
+func (p *Proxy) sendDeferred() {
+	if !p.isRedisDown {
+		p.sendByGuard()
+	}
 }
