@@ -1,0 +1,113 @@
+// Package agree_test compares what the tools say, and what the outage rules do, with a real Envoy and service. Package
+// draw gives it a policy set and requests for each seed.
+//
+//	agree_test.go    the seeds, and the report
+//	harness_test.go  runs many cases in one Envoy
+//	tools_test.go    the checks of lint, test, explain and replay
+//	outage_test.go   the check with the service stopped, and its excuses
+//	shrink_test.go   makes a case that fails small
+//
+// This runs one check on 200 cases:
+//
+//	go test ./test/agree -v -run Seeds//outage -seed 1000 -seeds 200
+package agree_test
+
+import (
+	"flag"
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/honestlimit/ratelimit/test/draw"
+)
+
+var (
+	firstSeed = flag.Uint64("seed", 1, "the first seed")
+	seedCount = flag.Uint64("seeds", 4, "the number of seeds")
+	toShrink  = flag.Int("shrink", 1, "the number of failures to make small, which takes some seconds for each")
+)
+
+// batchSize is the number of cases in one Envoy.
+const batchSize = 50
+
+// finding is a disagreement.
+type finding struct {
+	// kind stays the same while a case is made small.
+	kind, text string
+	// request is the index of the last request that matters.
+	request int
+}
+
+// check returns the first finding in a trial, or nil.
+type check struct {
+	name  string
+	judge func(*testing.T, *trial) *finding
+}
+
+// The last check stops the service.
+var checks = []check{
+	{"lint", checkLint}, {"test", checkTest}, {"explain", checkExplain}, {"replay", checkReplay}, {"outage", checkOutage},
+}
+
+// tally counts what the checks have compared and what they have left out.
+type tally map[string]int
+
+func TestSeeds(t *testing.T) {
+	if testing.Short() {
+		t.Skip("needs Envoy and Redis")
+	}
+	total, shrunk := tally{}, 0
+	for first, end := *firstSeed, *firstSeed+*seedCount; first < end; first += batchSize {
+		t.Run(fmt.Sprint(first), func(t *testing.T) {
+			var cases []*draw.Case
+			for seed := first; seed < min(first+batchSize, end); seed++ {
+				cases = append(cases, draw.New(t, seed))
+			}
+			trials := play(t, cases, total)
+			if i := slices.Index(trials, nil); i >= 0 {
+				t.Fatalf("generate rejects seed %d:\n%v", first+uint64(i), cases[i])
+			}
+			for _, c := range checks {
+				t.Run(c.name, func(t *testing.T) {
+					for i, f := range c.run(t, trials) {
+						if f == nil {
+							continue
+						}
+						small := ""
+						if shrunk++; shrunk <= *toShrink {
+							small, f = shrink(t, c, cases[i], f)
+						}
+						t.Errorf("-seed %d -seeds 1: %s: %s\n%s", first+uint64(i), f.kind, f.text, small)
+					}
+				})
+			}
+		})
+	}
+	total.log(t)
+}
+
+// run returns a finding or nil for each trial, which can be nil too.
+func (c check) run(t *testing.T, trials []*trial) []*finding {
+	findings := make([]*finding, len(trials))
+	for i, tr := range trials {
+		if tr != nil {
+			findings[i] = c.judge(t, tr)
+		}
+	}
+	return findings
+}
+
+func (counts tally) log(t *testing.T) {
+	var names []string
+	for name := range counts {
+		names = append(names, name)
+	}
+	slices.Sort(names)
+	for _, name := range names {
+		t.Logf("%7d %s", counts[name], name)
+	}
+	if sets := counts[outageSets]; sets > 0 {
+		t.Logf("generate has announced an inexact outage rule for %.1f %% of the sets",
+			100*float64(counts[announcedSets])/float64(sets))
+	}
+}

@@ -1,0 +1,191 @@
+package agree_test
+
+import (
+	"fmt"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+	"github.com/honestlimit/ratelimit/test/draw"
+)
+
+const (
+	outageSets    = "outage: sets"
+	announcedSets = "outage: sets with an announcement"
+)
+
+// checkOutage sends the requests again while the service is down. A request is orderly if the service has allowed it.
+// The service's evaluator says which policies cover a request, and checkExplain compares that with Envoy.
+//
+// The orderly requests go first, and without those that have an excuse, which could take the tokens of the others.
+// Then follow the other requests that a fail-closed policy covers.
+func checkOutage(t *testing.T, tr *trial) *finding {
+	tr.stopService()
+	tr.tally[outageSets]++
+	if tr.isAnnounced(limit.FailOpen) || tr.isAnnounced(limit.FailClosed) {
+		tr.tally[announcedSets]++
+	}
+	var mustFail []int
+	for i, x := range tr.exchanges {
+		covering := tr.cover(x)
+		failsClosed := slices.ContainsFunc(covering, func(c evaluator.Coverage) bool {
+			return !c.IsSkipped && fails(c.Policy, limit.FailClosed)
+		})
+		if failsClosed {
+			mustFail = append(mustFail, i)
+		}
+		if failsClosed || x.isDenied() {
+			continue
+		}
+		if why := tr.excuse(x, covering); why != "" {
+			tr.tally["outage: orderly requests excused by "+why]++
+			continue
+		}
+		reply := tr.send(t, x)
+		isClosed := reply.StatusCode == http.StatusServiceUnavailable
+		switch {
+		case reply.StatusCode == x.reply.StatusCode && hasPassed(reply) == hasPassed(x.reply):
+			tr.tally["outage: orderly requests that pass"]++
+		case isClosed && tr.isAnnounced(limit.FailClosed), !isClosed && tr.isAnnounced(limit.FailOpen):
+			tr.tally["outage: orderly requests excused by an announcement"]++
+		default:
+			return &finding{fmt.Sprintf("an orderly request gets %d in an outage", reply.StatusCode), x.String(), i}
+		}
+	}
+	for _, i := range mustFail {
+		if x := tr.exchanges[i]; hasPassed(tr.send(t, x)) {
+			return &finding{"a request passes a fail-closed policy", x.String(), i}
+		}
+		tr.tally["outage: requests that fail closed"]++
+	}
+	return nil
+}
+
+func hasPassed(reply *http.Response) bool { return reply.Header.Get("X-Backend") != "" }
+
+func fails(p *policy.Policy, mode limit.FailMode) bool {
+	return p.Spec != nil && !p.Shadow && p.Kind() != policy.Admitting && p.Endpoint.FailMode == mode
+}
+
+// cover returns the policies that cover a request in the service.
+func (tr *trial) cover(x *exchange) []evaluator.Coverage {
+	var e evaluator.Evaluation
+	e.Request.Describe(describe(x))
+	covering, _ := e.Cover(tr.domain) // After an error, the service has denied the request.
+	return covering
+}
+
+// isAnnounced tells whether generate has named a policy with this fail mode, because its outage rule is not exact.
+func (tr *trial) isAnnounced(mode limit.FailMode) bool {
+	return slices.ContainsFunc(tr.warnings, func(warning string) bool {
+		words := strings.FieldsFunc(warning, func(r rune) bool { return strings.ContainsRune(" ,:;'", r) })
+		return strings.HasPrefix(warning, "while the service is down") && slices.ContainsFunc(words, func(word string) bool {
+			p := tr.domain.Policy(strings.TrimSuffix(word, "."))
+			return p != nil && fails(p, mode)
+		})
+	})
+}
+
+// excuse names the approximation in docs/operate/service-down.md for which Envoy may deny an orderly request, if any.
+func (tr *trial) excuse(x *exchange, covering []evaluator.Coverage) string {
+	covers, quotas := map[*policy.Policy]bool{}, 0
+	isAllowlisted := slices.ContainsFunc(covering, func(c evaluator.Coverage) bool { return c.Listed() == policy.Admit })
+	for _, c := range covering {
+		if !fails(c.Policy, limit.FailOpen) && !fails(c.Policy, limit.FailClosed) {
+			continue
+		}
+		if c.Policy.Quota && !covers[c.Policy] {
+			quotas++
+		}
+		covers[c.Policy] = true
+		switch {
+		case c.IsSkipped:
+			return "a missing key for which the service skips the policy"
+		case isAllowlisted:
+			return "an allowlist"
+		case quotas > 1: // The client may be beyond one of them, and Envoy's bucket has only the highest numbers.
+			return "several quotas"
+		case hasAmbiguousKey(x, c):
+			return "an ambiguous key"
+		}
+	}
+	for _, p := range tr.domain.Policies() {
+		if !fails(p, limit.FailOpen) && !fails(p, limit.FailClosed) {
+			continue
+		}
+		// A policy that covers the request may be charged for another of its mappings, so it is not left out here.
+		mappings := slices.Concat(p.Spec.Alternatives, p.Spec.Except)
+		for _, other := range tr.domain.Policies() {
+			if slices.Contains(other.Replaces, p.Endpoint.ID) {
+				mappings = slices.Concat(mappings, other.Spec.Alternatives, other.Spec.Except)
+			}
+		}
+		for _, m := range mappings {
+			if why := undecidable(x, &m); why != "" && (!covers[p] || len(p.Spec.Alternatives) > 1) {
+				return why
+			}
+		}
+	}
+	return ""
+}
+
+// hasAmbiguousKey tells whether a request repeats a key, or spells it in another way than the service does.
+func hasAmbiguousKey(x *exchange, c evaluator.Coverage) bool {
+	for i, key := range c.Policy.Spec.Keys {
+		value, isAmbiguous := c.Entries[1+i].Value, false
+		switch key.Source {
+		case match.Header:
+			isAmbiguous = len(x.Header(key.Field)) > 1
+		case match.Host:
+			isAmbiguous = value != x.Host
+		case match.Query:
+			isAmbiguous = !slices.Contains(x.Query, key.Field+"="+value)
+		case match.Cookie:
+			isAmbiguous = !strings.HasSuffix(strings.Join(x.Header("cookie"), ""), key.Field+"="+value)
+		case match.PathParam:
+			isAmbiguous = ambiguity.MatchString(x.Path) || !strings.Contains(x.Path, "/"+value)
+		default:
+		}
+		if isAmbiguous && !key.Shared && !slices.Contains(c.MissingKeys, key) {
+			return true
+		}
+	}
+	return false
+}
+
+var (
+	// ambiguity finds the first segment of a path that backends read in different ways.
+	ambiguity = regexp.MustCompile(`(?i)//|/\.\.?(/|$)|/[^/]*(;|%2f|%25|%[46][1-9a-f])`)
+	// unreadableList is JSON that Envoy cannot search for an element.
+	unreadableList = regexp.MustCompile(`^\[.*[\[{\\]`)
+)
+
+// undecidable names the reason for which Envoy cannot tell whether a request matches a mapping, if there is one.
+func undecidable(x *exchange, m *match.Alternative) string {
+	if at := ambiguity.FindStringIndex(x.Path); at != nil && m.Path.IsSet() {
+		literal, _, _ := strings.Cut(strings.ToLower(m.Path.Text), "{")
+		plain := strings.ToLower(x.Path[:at[0]])
+		if strings.Contains(x.Path, "..") || strings.HasPrefix(plain, literal) || strings.HasPrefix(literal, plain) {
+			return "an ambiguous path"
+		}
+	}
+	for _, c := range m.Conditions {
+		text, value := c.String(), x.Claims[strings.TrimPrefix(c.Field, draw.PayloadMetadata)]
+		switch {
+		case c.Source == match.ClientAddress && strings.Contains(x.Address, ":") && strings.Contains(text, "::"):
+			return "an IPv6 range"
+		case !c.NeedsAuth() || !strings.Contains(text, "*"):
+		case unreadableList.MatchString(value):
+			return "a wildcard for a list with a list, an object or an escape"
+		case regexp.MustCompile(`^\d{7,}$`).MatchString(value) && regexp.MustCompile(`\d\*`).MatchString(text):
+			return "a wildcard for a number with an exponent"
+		}
+	}
+	return ""
+}

@@ -1,0 +1,198 @@
+package draw
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// key is one of per, for the overrides.
+type key struct {
+	*attribute
+	as, policy string
+	// limit is the name of a limit of the policy, and form writes a new number for it.
+	limit, form string
+}
+
+func (d *drawer) team() string {
+	match := pick(d, "{path_prefix: /api}", "{hosts: [api.example.com]}", "[{path_prefix: /orders}, {path_prefix: /v2}]")
+	d.read = append(d.read, host)
+	return mapping("directory: "+team, "match: "+match, "if_invalid: "+pick(d, "deny", "skip"))
+}
+
+func (d *drawer) policy(c *Case) string {
+	id := fmt.Sprint("p", len(c.Policies))
+	if len(c.Teams) > 0 && d.oneIn(2) {
+		id = team + "." + id
+	}
+	always, costsByMapping := d.rarely(6, pick(d, "admit", "admit", "deny")), d.oneIn(6)
+	match := "{}"
+	if always != "" || !d.oneIn(5) {
+		match = d.mappings(costsByMapping && always == "")
+	}
+	fields := []string{"endpoint_id: " + id, "match: " + match, d.rarely(5, "before_auth: true"), d.rarely(12, "shadow: true")}
+	if d.oneIn(3) {
+		fields = append(fields, "except: "+d.mappings(false))
+	}
+	if len(c.Policies) > 0 && (always == "admit" || d.oneIn(6)) {
+		fields = append(fields, "replaces: ["+endpointID(&c.Policies[d.IntN(len(c.Policies))])+"]")
+	}
+	if always != "deny" {
+		fields = append(fields, "metadata: {"+id+": applies}") // It shows in Envoy which policies have allowed a request.
+	}
+	if always != "" {
+		return mapping(append(fields, "always: "+always)...)
+	}
+	limits, first := d.limits(id)
+	fields = append(fields, limits, d.per(first, strings.Contains(match, "{id")), pick(d,
+		"fail_mode: fail_closed", "fail_mode: fail_open", "fail_mode: fail_open",
+		"fail_mode: fail_open"+d.rarely(4, ", fallback_rate_per_process: 1000/s")))
+	if strings.Contains(limits, "max_delay") {
+		return mapping(fields...)
+	}
+	if !costsByMapping && d.oneIn(3) {
+		fields = append(fields, "cost: "+d.cost(), d.rarely(6, "min_cost: 2"), d.rarely(6, "max_cost: 2"))
+	}
+	return mapping(append(fields,
+		d.rarely(8, "block_for: 1d"), d.rarely(10, "charge: "+pick(d, "always", "where_denied")),
+		d.rarely(12, "quota: true"+d.rarely(3, ", quota_by: [host]")), d.rarely(20, "policy_version: 2"),
+		d.rarely(5, "response: "+pick(d,
+			"{status: 402}", "{status: 403, body: closed}", "{status: 401, add_headers: {link: /plans}}", "{jitter: 5s}")),
+	)...)
+}
+
+// mappings returns the value of match or except.
+func (d *drawer) mappings(haveCosts bool) string {
+	var all []string
+	for range pick(d, 1, 1, 2, 3) {
+		var fields []string
+		example := draft{}
+		if !d.oneIn(3) {
+			c := pick(d, d.paths...)
+			fields, example[path] = append(fields, c.text), c.example
+		}
+		for len(fields) == 0 || d.oneIn(4) {
+			a := d.attribute()
+			if a.field == "" || slices.ContainsFunc(fields, func(f string) bool { return strings.HasPrefix(f, a.field) }) {
+				continue
+			}
+			c := pick(d, a.conditions...)
+			if a.name != "" {
+				c.text = fmt.Sprintf("{%q: %s}", a.name, c.text)
+			}
+			fields, example[a], d.read = append(fields, a.field+": "+c.text), c.example, append(d.read, a)
+		}
+		if haveCosts {
+			fields = append(fields, pick(d, "", "cost: 1", "cost: 2", "cost: 3"))
+		}
+		all, d.examples = append(all, mapping(fields...)), append(d.examples, example)
+	}
+	if len(all) == 1 {
+		return all[0]
+	}
+	return list(all)
+}
+
+func (d *drawer) attribute() *attribute {
+	if d.oneIn(4) {
+		return pick(d, attributes...)
+	}
+	return pick(d, d.topics...)
+}
+
+// limits returns the fields with the limits of a policy, and what an override needs to know of one.
+func (d *drawer) limits(id string) (string, key) {
+	one := func(days int) (text, form string) {
+		n := pick(d, 1, 2, 3, 3, 4, 6, 10, 1000)
+		switch d.IntN(3) {
+		case 0:
+			return fmt.Sprintf("token_bucket: {rate: 1/%dd, burst: %d}", days, n), "{rate: 1/d, burst: %d}"
+		case 1:
+			return fmt.Sprintf("sliding_window: {limit: %d, window: %dd}", n, days), "%d"
+		default:
+			month := strings.ToLower(time.Now().AddDate(0, 6, 0).Month().String()) // The window does not end soon.
+			return fmt.Sprintf("fixed_window: {limit: %d, window: 12mo, starts: %s%s}", n, month,
+				d.rarely(4, ", start_day: 15, time_zone: Asia/Tokyo")), "%d"
+		}
+	}
+	const running = "running: {limit: 1, for_at_most: 1h}"
+	text, form := one(1)
+	switch d.IntN(16) {
+	case 0:
+		return running, key{policy: id, limit: "running", form: "%d"}
+	case 1:
+		text += ", " + running
+	case 2: // Short waits depend on the speed of the machine, so this limit is never reached and shows no numbers.
+		return "token_bucket: {rate: 1000/s}, max_delay: 1s, response: {headers: false}",
+			key{policy: id, limit: id, form: "%d000/s"}
+	case 3, 4, 5:
+		second, _ := one(7)
+		text = "limits: " + list([]string{
+			mapping("name: first", text), mapping("name: second", second, d.rarely(3, "counts: requests")),
+		})
+		return text, key{policy: id, limit: "first", form: form}
+	}
+	return text, key{policy: id, limit: id, form: form}
+}
+
+// per draws the keys of the policy that k describes.
+func (d *drawer) per(k key, hasParam bool) string {
+	var fields []string
+	for range pick(d, 0, 1, 1, 1, 1, 2, 2) {
+		k.attribute = pick(d, d.attribute(), d.attribute(), d.attribute(), address)
+		if hasParam && d.oneIn(2) {
+			k.attribute = pathParam
+		}
+		if k.source == "" {
+			continue
+		}
+		source := k.source + ": true"
+		if k.as = k.source; k.name != "" {
+			source = fmt.Sprintf("%s: %q", k.source, k.name)
+			k.as = strings.NewReplacer("-", "_", ".", "_").Replace(k.name[strings.LastIndex(k.name, ":")+1:])
+		}
+		options := pick(d, "", "if_missing: deny", "if_missing: share", "if_missing: skip")
+		switch k.attribute {
+		case address:
+			options = d.rarely(3, "ipv4_prefix: 24, ipv6_prefix: 48")
+		case host, pathParam:
+			options = ""
+		}
+		fields = append(fields, k.as+": "+mapping(source, options, d.rarely(10, "shared: true")))
+		d.read, d.keys = append(d.read, k.attribute), append(d.keys, k)
+	}
+	if fields == nil {
+		return ""
+	}
+	return "per: " + mapping(fields...)
+}
+
+func (d *drawer) cost() string {
+	d.read = append(d.read, status, usage, pages)
+	estimate := d.rarely(2, fmt.Sprint("estimate: ", 1+d.IntN(2)))
+	return pick(d,
+		"2", "{header: x-pages}", "{header: x-pages}", "{header: x-pages, refund_header: x-used}",
+		mapping("response_header: x-used", estimate, d.rarely(4, "times: 2")),
+		mapping("response_metadata: "+pick(d, `"llm:tokens"`, `{"llm:tokens": 2, "llm:cached": 1}`), estimate),
+		mapping("response_status: "+pick(d, "[401, 403]", "[4xx]", "[5xx]"), estimate, d.rarely(3, "reset_status: [200]")),
+		mapping("response_status: "+pick(d, "[429]", "[402, 429]")),
+	)
+}
+
+func (d *drawer) override() string {
+	if len(d.keys) == 0 || d.oneIn(8) {
+		return mapping("when: {client_address: "+pick(d, address.conditions...).text+"}", "always: "+pick(d, "admit", "deny"))
+	}
+	k := pick(d, d.keys...)
+	value := fmt.Sprintf("%q", strings.Trim(pick(d, k.values...), `"`))
+	if k.attribute == address {
+		value = pick(d, address.conditions...).text
+	}
+	effect := fmt.Sprintf("policy: %s, limits: {%s: "+k.form+"}", k.policy, k.limit, pick(d, 0, 1, 5, 8, 20))
+	if d.oneIn(2) {
+		effect = d.rarely(2, "policy: "+k.policy+", ") +
+			pick(d, "always: admit", "always: deny", "always: deny, response: {status: 403}")
+	}
+	return mapping("when: {"+k.as+": "+value+"}", effect, d.rarely(5, "until: "+pick(d, "2020-01-01", "2099-01-01")))
+}
