@@ -31,6 +31,11 @@ type Pattern struct {
 // String writes the texts with their stars.
 func (w Wildcard) String() string { return strings.Join(w, "*") }
 
+// IsOneComparison tells whether w asks only for a whole text, a prefix, a suffix or a text anywhere.
+func (w Wildcard) IsOneComparison() bool {
+	return len(w) == 1 || len(w) == 2 && (w[0] == "" || w[1] == "") || len(w) == 3 && w[0]+w[2] == ""
+}
+
 // Add lets c accept a pattern.
 func (c *Condition) Add(p Pattern) {
 	switch {
@@ -64,6 +69,14 @@ func (c *Condition) Patterns() (all []Pattern) {
 		all = append(all, Pattern{Wildcard: w, IgnoresCase: true})
 	}
 	return all
+}
+
+// AsPatterns returns the Values as patterns without a star, and then the Patterns.
+func (c *Condition) AsPatterns() (all []Pattern) {
+	for _, value := range c.Values {
+		all = append(all, Pattern{Wildcard: Wildcard{value}})
+	}
+	return append(all, c.Patterns()...)
 }
 
 // HasPatterns tells whether Patterns returns any.

@@ -22,10 +22,25 @@ func (s *Spec) excepts(a *Alternative) bool {
 	return slices.ContainsFunc(s.Except, func(e Alternative) bool { return e.String() == a.String() })
 }
 
-func (a *Alternative) mayOverlap(b *Alternative) bool {
+// PricedAhead returns the alternatives ahead of one that have another cost, and that may cover some of its requests.
+func (s *Spec) PricedAhead(i int) (earlier []*Alternative) {
+	for j := range i {
+		if a := &s.Alternatives[j]; a.Cost != s.Alternatives[i].Cost && a.MayShareTarget(&s.Alternatives[i]) {
+			earlier = append(earlier, a)
+		}
+	}
+	return earlier
+}
+
+// MayShareTarget tells whether both may cover one method, host and path.
+func (a *Alternative) MayShareTarget(b *Alternative) bool {
 	_, shareHosts := common(a.Hosts, b.Hosts, CoversHost)
 	_, shareMethods := common(a.Methods, b.Methods, equalFold)
-	return shareHosts && shareMethods && a.Path.MayOverlap(&b.Path) &&
+	return shareHosts && shareMethods && a.Path.MayOverlap(&b.Path)
+}
+
+func (a *Alternative) mayOverlap(b *Alternative) bool {
+	return a.MayShareTarget(b) &&
 		!slices.ContainsFunc(a.Conditions, func(c Condition) bool { return slices.ContainsFunc(b.Conditions, c.excludes) })
 }
 

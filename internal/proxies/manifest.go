@@ -7,6 +7,7 @@
 //	manifest.go  what a proxy was generated for, and how that compares with the policies
 //	domain.go    the policies that a proxy is generated for
 //	ceiling.go   the buckets by which it stops floods while the service is down
+//	revised.go   the policies whose outage rules differ from those of earlier releases
 //	plain.go     the same for a proxy that sends the plain form of the request descriptor, and has no manifest
 //	timeout.go   the timeouts of a proxy that end the wait of max_delay
 //	tracker.go   records the health checks and calls of running proxies
@@ -173,7 +174,7 @@ func rulesHash(matched []*policy.Policy, limits []OutageLimit) string {
 
 // hashOutageRules hashes which requests each policy covers in an outage, and the text for how it fails open.
 func hashOutageRules(matched []*policy.Policy, failOpen func(*policy.Policy) string) string {
-	hash := sha256.New()
+	hash, replacers := sha256.New(), Replacers(matched)
 	for _, p := range matched {
 		if p.Shadow || p.Kind() == policy.Admitting && len(p.Replaces) == 0 {
 			continue
@@ -189,15 +190,11 @@ func hashOutageRules(matched []*policy.Policy, failOpen func(*policy.Policy) str
 		if hasJSONWildcard(s) { // The rules of releases up to 0.6.0 miss numbers and booleans, so those proxies are stale.
 			fmt.Fprintln(hash, "wildcards for every JSON type")
 		}
+		if hasRevisedRules(p, replacers[s.ID]) {
+			fmt.Fprintln(hash, "second revision")
+		}
 	}
 	return short(hash.Sum(nil))
-}
-
-// hasJSONWildcard tells whether match or except has a wildcard for a claim or for metadata.
-func hasJSONWildcard(s *match.Spec) bool {
-	return slices.ContainsFunc(slices.Concat(s.Alternatives, s.Except), func(a match.Alternative) bool {
-		return slices.ContainsFunc(a.Conditions, func(c match.Condition) bool { return c.IsJSON() && c.HasPatterns() })
-	})
 }
 
 func short(hash []byte) string { return hex.EncodeToString(hash[:5]) }

@@ -36,6 +36,7 @@ var allowedImports = map[string][]string{
 		"internal/denial", "internal/dropin/mirror", "internal/match", "internal/receipt", "internal/suffix", "pkg/failure", "pkg/limit", "pkg/policy",
 	},
 	"internal/fingerprint": {},
+	"internal/envoyregex":  {"internal/match"},
 	"internal/httpapi": {
 		"internal/evaluator", "internal/match", "internal/receipt", "internal/usage", "pkg/failure", "pkg/limit",
 		"pkg/policy",
@@ -44,7 +45,7 @@ var allowedImports = map[string][]string{
 	"internal/rawio":   {},
 	"internal/lab":     {"deploy/redis", "internal/redis/redisconn"},
 	"internal/match":   {},
-	"internal/proxies": {"internal/evaluator", "internal/fingerprint", "internal/match", "internal/queue", "pkg/limit", "pkg/policy"},
+	"internal/proxies": {"internal/envoyregex", "internal/evaluator", "internal/fingerprint", "internal/match", "internal/queue", "pkg/limit", "pkg/policy"},
 	"internal/queue":   {"pkg/limit"},
 	"internal/quota":   {"pkg/limit"},
 	"internal/receipt": {"internal/match", "pkg/limit"},
@@ -85,7 +86,7 @@ var allowedImports = map[string][]string{
 	},
 	"internal/tools/drill/page": {"internal/chart", "internal/tools/drill"},
 	"internal/tools/envoyconf":  {"internal/match", "internal/yamlfile"},
-	"internal/tools/generate":   {"internal/denial", "internal/match", "internal/proxies", "internal/tools/envoyconf", "internal/tools/yamledit", "pkg/limit", "pkg/policy"},
+	"internal/tools/generate":   {"internal/denial", "internal/envoyregex", "internal/match", "internal/proxies", "internal/tools/envoyconf", "internal/tools/yamledit", "pkg/limit", "pkg/policy"},
 	"internal/tools/yamledit":   {"internal/tools/envoyconf"},
 	"internal/tools/lint": {
 		"internal/match", "internal/proxies", "internal/tools/envoyconf", "internal/tools/report", "pkg/failure",

@@ -77,7 +77,7 @@ func TestConditionsSelectTheSameRequestsInEveryState(t *testing.T) {
 		for i, c := range cases {
 			for _, rest := range c.covered {
 				send("429", fmt.Sprint("/claim/match", i), rest)
-				isAmbiguous := strings.Contains(rest, "format=x") || strings.Contains(rest, "%") && !hasService
+				isAmbiguous := strings.Contains(rest, "format=x") || strings.Contains(rest, "f%6Frmat") && !hasService
 				send(map[bool]string{false: "200", true: "429"}[isAmbiguous], fmt.Sprint("/claim/except", i), rest)
 			}
 			for _, rest := range c.not {

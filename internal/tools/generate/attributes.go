@@ -91,7 +91,7 @@ func (c *chain) notedHeaders() (entries []string) {
 		entries = append(entries,
 			noteFor(a.As(match.SentHeader)).write("%CEL"+sent+"%"),
 			noteFor(a.As(match.SentFirstValue)).write("%REQ("+a.Field+")%"))
-		if c.isFallbackKey(a) { // CEL cannot search the bytes of a note.
+		if c.isFallbackKey(a) && a != match.UserAgent { // CEL cannot search the bytes of a note.
 			entries = append(entries, listNote(a).write("%CEL("+sent+".contains(',') ? 'yes' : '')%"))
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/honestlimit/ratelimit/internal/envoyregex"
 	"github.com/honestlimit/ratelimit/internal/match"
 )
 
@@ -50,7 +51,7 @@ func (s *stage) claimExpression(c *match.Condition, isWide bool) string {
 	}
 	ofText := []string{claim + " in [" + strings.Join(values, ", ") + "]"}
 	for _, p := range c.Patterns() {
-		if expression := "^" + wildcardExpression(p, `\C*`) + "$"; isSmall(expression) {
+		if expression := "^" + envoyregex.Wildcard(p, `\C*`) + "$"; envoyregex.IsSmall(expression) {
 			ofText = append(ofText, fmt.Sprintf("type(%s) == string && %[1]s.matches(%s)", claim, celString(expression)))
 		} else if isWide {
 			ofText = append(ofText, fmt.Sprintf("type(%s) == string && %[1]s != ''", claim))
@@ -87,10 +88,10 @@ func elementExpressions(p match.Pattern, isWide bool) (expressions []string) {
 	if texts == "" { // No text can be mistaken for a part of an escape.
 		expressions = append(expressions, `"(?:[^"\\]|\\\C)+"`)
 	} else if !strings.ContainsAny(texts, `"\`) {
-		expressions = append(expressions, `"`+wildcardExpression(p, `[^"\\]*`)+`"`)
+		expressions = append(expressions, `"`+envoyregex.Wildcard(p, `[^"\\]*`)+`"`)
 	}
 	if isNumeric(texts) {
-		expressions = append(expressions, wildcardExpression(p, `[-.\d]*`))
+		expressions = append(expressions, envoyregex.Wildcard(p, `[-.\d]*`))
 		if isWide || texts == "" {
 			expressions = append(expressions, withExponent)
 		}

@@ -1,18 +1,18 @@
 package generate
 
 import (
-	"slices"
 	"strings"
 
+	"github.com/honestlimit/ratelimit/internal/envoyregex"
 	"github.com/honestlimit/ratelimit/internal/match"
-	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 // exceptions returns what a request has to meet for a rule to apply, besides its match: it has the keys without which
 // the rule is skipped, except does not cover it, and no other rule replaces it.
 func (s *stage) exceptions(r *policy.Policy) condition {
-	all := []condition{s.hasKeys(r)}
+	all := []condition{s.hasKeys(r, true)}
 	for i := range r.Spec.Except {
 		all = append(all, not(s.surelyCovers(r, &r.Spec.Except[i], true)).commented("except"))
 	}
@@ -20,9 +20,10 @@ func (s *stage) exceptions(r *policy.Policy) condition {
 		if by.Shadow {
 			continue
 		}
-		applies := s.hasKeys(by)
+		applies := s.hasKeys(by, false)
 		for i := range by.Spec.Except {
 			applies = allOf(applies, not(s.possiblyCovers(&by.Spec.Except[i])))
+			s.warnOfLongPath(r, &by.Spec.Except[i].Path)
 		}
 		for i := range by.Spec.Alternatives {
 			replaces := allOf(s.surelyCovers(r, &by.Spec.Alternatives[i], by.Spec.IsExemption), applies)
@@ -30,17 +31,6 @@ func (s *stage) exceptions(r *policy.Policy) condition {
 		}
 	}
 	return allOf(all...)
-}
-
-// replacersOf returns the rules by the IDs of the policies that they replace.
-func replacersOf(rules []*policy.Policy) map[string][]*policy.Policy {
-	replacers := map[string][]*policy.Policy{}
-	for _, r := range rules {
-		for _, id := range slices.Compact(slices.Sorted(slices.Values(r.Replaces))) {
-			replacers[id] = append(replacers[id], r)
-		}
-	}
-	return replacers
 }
 
 // possiblyCovers accepts every request that an alternative covers in some reading.
@@ -67,7 +57,7 @@ func (s *stage) possiblyMeets(a *match.Alternative) condition {
 func (s *stage) surelyCovers(lifted *policy.Policy, a *match.Alternative, asWritten bool) condition {
 	var all []condition
 	if a.Path.IsSet() {
-		all = append(all, surelyIs(&a.Path, asWritten, fails(lifted, limit.FailOpen)))
+		all = append(all, s.surelyIs(lifted, &a.Path, asWritten))
 	}
 	if a.Hosts != nil {
 		all = append(all, hostIn(a.Hosts))
@@ -76,45 +66,53 @@ func (s *stage) surelyCovers(lifted *policy.Policy, a *match.Alternative, asWrit
 		all = append(all, methodIn(a.Methods))
 	}
 	for i := range a.Conditions {
-		all = append(all, s.surelyHolds(&a.Conditions[i]))
+		all = append(all, s.surelyHolds(lifted, &a.Conditions[i]))
 	}
 	return allOf(all...)
 }
 
-// surelyIs accepts only paths that p covers in every reading. It accepts none if a template is too long for Envoy,
-// but a few more if that template has a span and lifts a rule that fails open.
-func surelyIs(p *match.Path, asWritten, failsOpen bool) condition {
-	is, anyCase, below := pathNote.isInAnyCase, "(?i)", ""
+// surelyIs accepts only paths that p covers in every reading.
+func (s *stage) surelyIs(lifted *policy.Policy, p *match.Path, asWritten bool) condition {
+	is, isClear := pathNote.isInAnyCase, not(isAmbiguous)
 	if asWritten {
-		is, anyCase = pathNote.is, ""
-	}
-	if p.IsPrefix {
-		below = `(?:/\C*)?`
-	}
-	tooLong, isClear := none, not(isAmbiguous)
-	if p.HasSpan() && failsOpen {
-		tooLong = func(int) condition { return pathPattern{p.Text, p.IsPrefix}.withWords(is) }
+		is = pathNote.is
 	}
 	if p.HasSpan() && !strings.HasSuffix(p.Text, match.SpanEnd) {
 		isClear = allOf(isClear, not(mayLoseEnding))
 	}
 	switch {
 	case len(p.Parameters()) > 0:
-		return allOf(packed(pathNote, anyCase, []string{templateExpression(p.Text)}, below, tooLong), isClear)
+		if parts := (envoyregex.PathForm{IsPrefix: p.IsPrefix, AsWritten: asWritten}).Parts(p.Text); parts != nil {
+			return allOf(matchesAll(parts), isClear)
+		}
+		return allOf(s.liftsIfOpen(lifted, "path "+p.Text, pathPattern{p.Text, p.IsPrefix}.withWords(is)), isClear)
 	case p.IsPrefix:
 		return allOf(anyOf(is(exact, p.Text), is(prefix, p.Text+"/")), isClear)
-	default:
+	case asWritten || p.Text == "/":
 		return is(exact, p.Text)
+	default:
+		return anyOf(is(exact, p.Text), is(exact, p.Text+"/"))
 	}
 }
 
-// hasKeys returns the condition that a request has the keys without which a rule does not apply.
-func (s *stage) hasKeys(r *policy.Policy) (c condition) {
+// hasKeys returns the condition that a request has the keys without which a rule does not apply. A parameter or a
+// cookie can be there and have no value. A wide test accepts that, and one that lets the rule replace another does not.
+func (s *stage) hasKeys(r *policy.Policy, isWide bool) (c condition) {
 	for _, k := range r.Spec.Keys {
-		isSkipped := k.IfMissing == match.MissingSkip || k.IfMissing == match.MissingDeny && r.Kind() == policy.Admitting
-		if a := k.Attribute; isSkipped && !a.IsAlwaysSent() {
-			c = allOf(c, s.holds("!(("+s.valueOf(a)+") in ['', b''])").commented("has its "+a.String()))
+		a := k.Attribute
+		if !proxies.SkipsWithout(r, k) || a.IsAlwaysSent() {
+			continue
 		}
+		var has condition
+		switch isPicked := a.Source == match.Query || a.Source == match.Cookie; {
+		case !isPicked || len(r.Replaces) == 0:
+			has = s.holds("!((" + s.valueOf(a) + ") in ['', b''])")
+		case isWide: // Both tests read the same fact, because each fact costs every request some CPU.
+			has = s.fact(s.valueOf(a)).matches(`\C+`)
+		default:
+			has = hasOnce(s.fact(s.valueOf(a)), a)
+		}
+		c = allOf(c, has.commented("has its "+a.String()))
 	}
 	return c
 }

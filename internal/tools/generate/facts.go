@@ -3,11 +3,11 @@ package generate
 import (
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 // The outage filters can test only headers and notes. Anything else that they need to know is a fact: a filter
@@ -51,37 +51,33 @@ func (s *stage) possiblyHolds(c *match.Condition) condition {
 		return addressIn(c.Ranges, true)
 	case match.ClaimValues, match.MetadataValues:
 		return s.claimTest(c, true)
-	case match.Query: // A value with an escape may be any.
-		picked := s.fact(s.valueOf(c.Attribute))
-		return anyOf(valueIn(picked, `\C*=`, c, `(?:&\C*)?`, true), picked.matches(`\C*[%+]\C*|`+match.TooLong))
+	case match.Query:
+		return s.possiblyInQuery(c)
 	default: // A value may be one of several, and a filter may have removed the header.
-		const before, after = `(?:\C*,)?[ \t]*`, `[ \t]*(?:,\C*)?`
-		tests := valueIn(subject{name: c.Field}, before, c, after, true)
+		tests := inHeader.possibly(subject{name: c.Field}, c)
 		if s.isConsumed(c.Field) {
-			return anyOf(tests, valueIn(noteFor(c.As(match.SentHeader)), before, c, after, true))
+			return anyOf(tests, inHeader.possibly(noteFor(c.As(match.SentHeader)), c))
 		}
 		return tests
 	}
 }
 
 // surelyHolds accepts only requests that meet a condition in every reading. There may be none.
-func (s *stage) surelyHolds(c *match.Condition) condition {
+func (s *stage) surelyHolds(lifted *policy.Policy, c *match.Condition) condition {
 	switch c.Source {
 	case match.ClientAddress:
 		return addressIn(c.Ranges, false)
 	case match.ClaimValues, match.MetadataValues:
 		return s.claimTest(c, false)
 	case match.Query:
-		plain := *c
-		plain.Values = filtered(c.Values, func(value string) bool { return !strings.ContainsAny(value, "%+&") })
-		return valueIn(s.fact(s.valueOf(c.Attribute)), `[?&]`+regexp.QuoteMeta(c.Field)+"=", &plain, "", false)
+		return s.surelyInQuery(lifted, c)
 	default: // Newer Envoys match each value of a repeated header by itself, so that one of them would be enough.
 		var tests []condition
 		for _, value := range c.Values {
 			tests = append(tests, s.joinedHeader(c.Attribute).is(exact, value))
 		}
 		if c.HasPatterns() {
-			tests = append(tests, fitsWhole(s.singleHeader(c.Attribute), c.Patterns()))
+			tests = append(tests, s.fitsWhole(lifted, s.singleHeader(c.Attribute), c))
 		}
 		return anyOf(tests...)
 	}
@@ -103,78 +99,6 @@ func (s *stage) singleHeader(a match.Attribute) subject {
 	}
 	return s.fact(fmt.Sprintf("%s == %s ? %[1]s : b''", first.inCEL(), s.joinedHeader(a).inCEL()))
 }
-
-// fitsWhole accepts the values that fit one of the patterns. It leaves out one that is too long for Envoy, if that has
-// a star between two texts.
-func fitsWhole(of subject, patterns []match.Pattern) condition {
-	expressions := make([]string, len(patterns))
-	for i, p := range patterns {
-		expressions[i] = wildcardExpression(p, `\C*`)
-	}
-	return packed(of, "", expressions, "", func(i int) condition {
-		is := of.is
-		if patterns[i].IgnoresCase {
-			is = of.isInAnyCase
-		}
-		switch w := patterns[i].Wildcard; {
-		case len(w) == 1:
-			return is(exact, w[0])
-		case len(w) == 2 && w[1] == "":
-			return is(prefix, w[0])
-		case len(w) == 2 && w[0] == "":
-			return is(suffix, w[1])
-		case len(w) == 3 && w[0]+w[2] == "":
-			return is(contains, w[1])
-		default:
-			return never
-		}
-	})
-}
-
-// valueIn accepts the values and the wildcards of a condition between two regular expressions. Wide tests accept more
-// where they cannot be exact, and the others less: there, a star stands for nothing that separates or escapes values.
-func valueIn(of subject, before string, c *match.Condition, after string, isWide bool) condition {
-	star := `[ -$'-*\--~]*`
-	if isWide {
-		star = `\C*`
-	}
-	var expressions, longest []string
-	for _, value := range c.Values {
-		expressions, longest = append(expressions, regexp.QuoteMeta(value)), append(longest, value)
-	}
-	for _, w := range c.Patterns() {
-		expressions = append(expressions, wildcardExpression(w, star))
-		longest = append(longest, longestText(w))
-	}
-	return packed(of, before, expressions, after, func(i int) condition {
-		switch {
-		case !isWide:
-			return never
-		case longest[i] == "":
-			return of.isSet()
-		case i >= len(c.Values)+len(c.Wildcards):
-			return of.isInAnyCase(contains, longest[i])
-		default:
-			return of.is(contains, longest[i])
-		}
-	})
-}
-
-// wildcardExpression does not match the empty text, which stands for a missing header.
-func wildcardExpression(p match.Pattern, star string) string {
-	if strings.Join(p.Wildcard, "") == "" {
-		return strings.TrimSuffix(star, "*") + "+"
-	}
-	parts := make([]string, len(p.Wildcard))
-	for i, text := range p.Wildcard {
-		if parts[i] = regexp.QuoteMeta(text); p.IgnoresCase { // The flag (?i) would also fold letters outside ASCII.
-			parts[i] = letter.ReplaceAllStringFunc(parts[i], func(c string) string { return "[" + c + strings.ToUpper(c) + "]" })
-		}
-	}
-	return strings.Join(parts, star)
-}
-
-var letter = regexp.MustCompile(`[a-z]`)
 
 // addressIn accepts the text of the addresses in some ranges. That is exact for IPv4. An IPv6 range is widened, or
 // left out, unless it is one address or whole groups without zeros, because Envoy shortens zeros.

@@ -156,7 +156,7 @@ func (c *chain) stages() (all []*stage) {
 
 func (c *chain) newStage(name match.Stage, decidable, selecting []*policy.Policy) *stage {
 	s := &stage{chain: c, name: name, decidable: decidable, selecting: selecting, selection: proxies.Selection{All: true}}
-	s.replacers = replacersOf(decidable)
+	s.replacers = proxies.Replacers(decidable)
 	var specs []*match.Spec
 	for _, r := range selecting {
 		if proxies.NeedsCall(r) {

@@ -20,9 +20,11 @@
 //	spelling.go    hosts, methods and paths as an outage rule can test them
 //	span.go        the same for a path with a {name...}
 //	facts.go       what a rule can test only after a filter has evaluated it into a note
+//	values.go      the values and wildcards of headers and query parameters
 //	claims.go      the conditions on claims and metadata, for values of every JSON type
 //	exceptions.go  what lifts a rule: a missing key, except, or a rule that replaces it
 //	fallback.go    the buckets that limit what fails open
+//	pathkey.go     the key of such a bucket, if it is a part of the path
 //	layers.go      the filters that choose and charge those buckets
 //	retryafter.go  the wait that they tell a denied client
 //	composite.go   the filter that skips all of them for a request that the service has decided

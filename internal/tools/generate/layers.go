@@ -44,8 +44,11 @@ func (s *stage) fallbackLimits(rules []*policy.Policy) *fallbackLimits {
 	var bucketRules []*bucketRule
 	for _, b := range f.buckets {
 		var ofBucket []*bucketRule
-		for _, c := range s.coverages(b.rules) {
-			ofBucket = append(ofBucket, &bucketRule{b, []*coverage{c}})
+		for _, r := range b.rules {
+			for i, c := range s.coverages([]*policy.Policy{r}) {
+				c.rest = allOf(c.rest, s.isFirstMapping(r.Spec, i))
+				ofBucket = append(ofBucket, &bucketRule{b, []*coverage{c}})
+			}
 		}
 		bucketRules = append(bucketRules, merged(ofBucket, func(s *bucketRule) any { return s.coverages[0].cost },
 			func(into, s *bucketRule) { into.coverages = append(into.coverages, s.coverages...) })...)
@@ -66,6 +69,19 @@ func (s *stage) fallbackLimits(rules []*policy.Policy) *fallbackLimits {
 		f.layers[i] = append(f.layers[i], next)
 	}
 	return f
+}
+
+// isFirstMapping returns the condition that no earlier alternative with another cost takes the request. A path that
+// may lead anywhere is charged for both, so that no spelling makes a request cheaper.
+func (s *stage) isFirstMapping(spec *match.Spec, i int) (c condition) {
+	for _, earlier := range spec.PricedAhead(i) {
+		takes := coverageOf(earlier)
+		if takes.rest = s.possiblyMeets(earlier); earlier.Path.IsSet() {
+			takes.rest = allOf(takes.rest, not(allOf(isAmbiguous, mayGoUp)))
+		}
+		c = allOf(c, not(takes.withPath(pathIn)).commented("unless an earlier mapping has set the cost"))
+	}
+	return c
 }
 
 // overlaps tells whether two rules have the same name, or an ordinary request may belong to both.

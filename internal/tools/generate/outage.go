@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/honestlimit/ratelimit/internal/envoyregex"
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -173,6 +174,7 @@ func (s *stage) coverages(rules []*policy.Policy) (all []*coverage) {
 			c := coverageOf(&r.Spec.Alternatives[i])
 			c.name, c.rest = r.Endpoint.ID, allOf(s.isOurs(r), s.possiblyMeets(&r.Spec.Alternatives[i]), s.exceptions(r))
 			c.team = r.Spec.Team
+			s.warnOfLongPath(r, &r.Spec.Alternatives[i].Path)
 			all = append(all, c)
 		}
 	}
@@ -259,8 +261,8 @@ func (s *stage) paired(all []*coverage) []*coverage {
 func (c *coverage) urlExpressions() (all []string) {
 	for _, host := range c.hosts {
 		for _, p := range c.paths {
-			expression := hostExpression(host) + `\.?(?::[!-.0-~]*)?` + p.expression() + p.ending()
-			if !isSmall("(?i)(?:" + expression + ")") {
+			expression := hostExpression(host) + `\.?(?::[!-.0-~]*)?` + envoyregex.Path(p.text) + p.form().Ending()
+			if !envoyregex.IsSmall("(?i)(?:" + expression + ")") {
 				return nil
 			}
 			all = append(all, expression)

@@ -24,8 +24,13 @@ func picking(a match.Attribute) (header, expression string) {
 	if a.Source == match.Cookie {
 		return "cookie", `((?:^|[;,])[ \t]*` + regexp.QuoteMeta(a.Field) + `[ \t]*=([^;]*))|[;,]?[^;,]*`
 	}
-	name := strings.NewReplacer(`\[`, `(?:\[|%5[Bb])`, `\]`, `(?:\]|%5[Dd])`).Replace(regexp.QuoteMeta(a.Field))
+	name := parameterName(a.Field)
 	return ":path", `^[^?]*|([?&](?:` + name + `|[!-%'-<>-~]*` + needlessEscape + `[!-%'-<>-~]*)=([^&]*))|[?&][^&]*`
+}
+
+// parameterName returns the regular expression for the name of a query parameter, whose brackets may be escaped.
+func parameterName(name string) string {
+	return strings.NewReplacer(`\[`, `(?:\[|%5[Bb])`, `\]`, `(?:\]|%5[Dd])`).Replace(regexp.QuoteMeta(name))
 }
 
 // pickedValue returns the expression for what was picked. Envoy drops a value of 8 KiB or more, which must not look
@@ -89,31 +94,9 @@ func (c *chain) pickers() []string {
 
 func bareKey(a match.Attribute) string { return "value_of." + a.Key() }
 
-// parameterExpressions returns for each alternative of r the regular expression that finds a path parameter, if the
-// client has written it in the one spelling that the service would give it. Any other path becomes the empty text,
-// which Envoy does not store. An expression that is too long is left out.
-func parameterExpressions(r *policy.Policy, name string) (expressions []string) {
-	for _, a := range r.Spec.Alternatives {
-		if expression := parameterExpression(&a.Path, name); isSmall(expression) {
-			expressions = append(expressions, expression)
-		}
-	}
-	return expressions
-}
-
-func parameterExpression(p *match.Path, name string) string {
-	canonical, ending := `[1-9a-z][0-9a-z._~-]*`, `(?:[/?]\C*)?`
-	before, after, isOneSegment := strings.Cut(p.Text, "{"+name+"}")
-	if !isOneSegment {
-		before, after, _ = strings.Cut(p.Text, "{"+name+match.SpanEnd)
-		canonical += `(?:/[0-9a-z_-][0-9a-z._~-]*)*?`
-	}
-	if p.HasSpan() && !p.IsPrefix {
-		ending = `/?(?:\?\C*)?`
-	}
-	return fmt.Sprintf(`^(?i:%s)(%s)(?i:%s)%s$|^\C+`,
-		templateExpression(before), canonical, templateExpression(after), ending)
-}
+// plainPair matches one parameter or cookie in one of two spellings: without escapes, or with all its punctuation
+// escaped, as encodeURIComponent does.
+const plainPair = `^[?&;]? ?(?:[\w.\[\]-]|%5[BD])+=(?:[\w.~=/+@:|-]+|(?:[\w.~-]|%(?:2[BCF]|3[AD]|40|7C))+)$`
 
 // fallbackValue returns the expression for a key while no service normalizes it. A value with several spellings would
 // give a client several buckets, so its address stands in for such a value.
@@ -122,6 +105,9 @@ func (s *stage) fallbackValue(r *policy.Policy, a match.Attribute) string {
 	ifPlain := func(value, isPlain string) string { return fmt.Sprintf("%s ? %s : ", isPlain, value) }
 	switch value := "(" + s.valueOf(a) + ")"; a.Source {
 	case match.Header:
+		if a == match.UserAgent { // Envoy makes one value of several, so its commas separate nothing.
+			return value
+		}
 		isList := "(" + headerValue(a.Field, "''") + ").contains(',')"
 		if slices.Contains(s.injected, a.Field) {
 			isList = "(size(" + listNote(a).inCEL() + ") > 0)"
@@ -133,21 +119,10 @@ func (s *stage) fallbackValue(r *policy.Policy, a match.Attribute) string {
 		return ifPlain(value, "size("+plainHostNote.inCEL()+") > 0") + address
 	case match.Query, match.Cookie:
 		bare, exists := metadataValue([]string{notes, bareKey(a)})
-		isPlain := value + ".matches(" + celString(`^[?&;]? ?[\w.\[\]-]+=[\w.~=/-]+$`) + ")"
+		isPlain := value + ".matches(" + celString(plainPair) + ")"
 		return ifPlain("''", value+" == ''") + ifPlain(bare, exists+" && "+isPlain) + address
 	case match.PathParam:
-		var cel string
-		for _, expression := range parameterExpressions(r, a.Field) {
-			found, exists := metadataValue([]string{notes, expression})
-			cel += ifPlain(found, exists)
-		}
-		isLongSpan := func(alternative match.Alternative) bool {
-			return alternative.Path.HasSpan() && !isSmall(parameterExpression(&alternative.Path, a.Field))
-		}
-		if slices.ContainsFunc(r.Spec.Alternatives, isLongSpan) { // The address would join all values of a client.
-			return cel + pathNote.inCEL()
-		}
-		return cel + address
+		return s.parameterValue(r, a.Field)
 	default:
 		return value
 	}

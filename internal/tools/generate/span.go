@@ -4,19 +4,16 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/honestlimit/ratelimit/internal/envoyregex"
 	"github.com/honestlimit/ratelimit/internal/match"
 )
 
 // This file has the conditions for a path with a {name...}. Its leading segments rule out little, and nothing at all
 // in /{file...}.css. So these conditions also look for its later words.
 
-// anySegments is the regular expression for the value of a span. It does not reach into a query.
-const anySegments = `[!->@-~]+?`
-
 var (
-	spanForm = regexp.MustCompile(`\\\{\w+(?:\\\.){3}\\\}`)
 	// betweenWords is what a request can spell in several ordinary ways.
-	betweenWords = regexp.MustCompile(`\{[\w.]+\}|%..|` + punctuation.String())
+	betweenWords = regexp.MustCompile(`\{[\w.]+\}|%..|` + envoyregex.Punctuation.String())
 
 	hidesWord = sharedPathTest("path_hides_word", "The path escapes a letter, a digit or one of - . _",
 		`\C*%(?:25)*`+needlessEscape[1:]+`\C*`)

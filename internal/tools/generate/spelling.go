@@ -3,12 +3,10 @@ package generate
 import (
 	"fmt"
 	"regexp"
-	"regexp/syntax"
 	"slices"
 	"strings"
-	"unicode"
-	"unicode/utf8"
 
+	"github.com/honestlimit/ratelimit/internal/envoyregex"
 	"github.com/honestlimit/ratelimit/internal/match"
 )
 
@@ -17,7 +15,7 @@ import (
 // packed returns few tests of which one holds if the subject matches one of the regular expressions, between before and
 // after. It calls tooLong for the condition of an expression that does not fit into one of Envoy.
 func packed(s subject, before string, expressions []string, after string, tooLong func(i int) condition) condition {
-	whole := func(some []string) string { return before + "(?:" + strings.Join(some, "|") + ")" + after }
+	whole := func(some []string) string { return envoyregex.OneOf(before, some, after) }
 	var tests []condition
 	var group []string
 	flush := func() {
@@ -26,10 +24,10 @@ func packed(s subject, before string, expressions []string, after string, tooLon
 		}
 	}
 	for i, e := range expressions {
-		if !isSmall(whole(append(group, e))) {
+		if !envoyregex.IsSmall(whole(append(group, e))) {
 			flush()
 		}
-		if group != nil || isSmall(whole([]string{e})) {
+		if group != nil || envoyregex.IsSmall(whole([]string{e})) {
 			group = append(group, e)
 		} else {
 			tests = append(tests, tooLong(i))
@@ -40,33 +38,6 @@ func packed(s subject, before string, expressions []string, after string, tooLon
 }
 
 func none(int) condition { return never }
-
-// forGo replaces \C for any byte, which Go does not have.
-var forGo = strings.NewReplacer(`\\`, `\\`, `\C`, `(?s:.)`)
-
-// isSmall tells whether Envoy accepts a regular expression, whose RE2 program may have 100 instructions by default. RE2
-// needs up to three more than Go for k and s, which also have a case outside ASCII, and one for each byte.
-func isSmall(expression string) bool {
-	parsed, err := syntax.Parse(forGo.Replace(expression), syntax.Perl)
-	if err != nil {
-		return false
-	}
-	program, err := syntax.Compile(parsed.Simplify())
-	if err != nil {
-		return false
-	}
-	size := len(program.Inst) + len(expression) - utf8.RuneCountInString(expression)
-	for _, inst := range program.Inst {
-		if slices.ContainsFunc(inst.Rune, func(r rune) bool { return strings.ContainsRune("ks", unicode.ToLower(r)) }) {
-			size += 3
-		}
-		size += max(0, len(inst.Rune)/2-1) // one for each further range of a class
-		if len(inst.Rune) > 2 && slices.Contains(inst.Rune, unicode.MaxRune) {
-			size += 7 // A negated class has the bytes of every character outside ASCII.
-		}
-	}
-	return size <= 90
-}
 
 func hostExpression(host string) string {
 	return strings.ReplaceAll(regexp.QuoteMeta(host), `\*`, `\C*`)
@@ -98,45 +69,34 @@ func methodIn(methods []string) condition {
 	return anyOf(tests...)
 }
 
-var (
-	parameterForm = regexp.MustCompile(`\\\{\w+\\\}`)
-	// punctuation is what a path of a policy can have that clients also write as an escape.
-	punctuation = regexp.MustCompile(`[~!$&'()+,=:@]`)
-	quotedMark  = regexp.MustCompile(`\\?` + punctuation.String())
-)
-
-// templateExpression returns the regular expression for a path as it is written, with any value for its parameters.
-func templateExpression(path string) string { return withParameters(regexp.QuoteMeta(path)) }
-
-func withParameters(quoted string) string {
-	quoted = spanForm.ReplaceAllLiteralString(quoted, anySegments)
-	return parameterForm.ReplaceAllLiteralString(quoted, `[!-.0-~]+`)
-}
-
 // pathPattern is a path, or a prefix of whole segments. It may have parameters.
 type pathPattern struct {
 	text     string
 	isPrefix bool
 }
 
-// expression returns the regular expression for the text, in which each punctuation mark may be escaped.
-func (p pathPattern) expression() string {
-	return withParameters(quotedMark.ReplaceAllStringFunc(regexp.QuoteMeta(p.text), func(mark string) string {
-		return fmt.Sprintf("(?:%s|%%%x)", mark, mark[len(mark)-1])
-	}))
+// form returns how the ordinary spellings of p are matched.
+func (p pathPattern) form() envoyregex.PathForm { return envoyregex.PathForm{IsPrefix: p.isPrefix} }
+
+// matchesAll accepts the paths that match all of some regular expressions.
+func matchesAll(expressions []string) (c condition) {
+	for _, expression := range expressions {
+		c = allOf(c, pathNote.matches(expression))
+	}
+	return c
 }
 
-// ending returns the regular expression for what may follow the text.
-func (p pathPattern) ending() string {
-	if p.isPrefix {
-		return `(?:/\C*)?`
+// inParts accepts the ordinary spellings of a path that is too long for one regular expression.
+func (p pathPattern) inParts() condition {
+	if parts := p.form().Parts(p.text); parts != nil && strings.Contains(p.text, "{") {
+		return matchesAll(parts)
 	}
-	return "/?"
+	return p.withMatchers()
 }
 
 // isLiteral tells whether the text is the only ordinary spelling of p, apart from case.
 func (p pathPattern) isLiteral() bool {
-	return !strings.Contains(p.text, "{") && !punctuation.MatchString(p.text)
+	return !strings.Contains(p.text, "{") && !envoyregex.Punctuation.MatchString(p.text)
 }
 
 // withMatchers accepts the ordinary spellings of p without a regular expression. Unless p is literal, it accepts more.
@@ -156,7 +116,7 @@ func (p pathPattern) withMatchers() condition {
 	default:
 		tests = append(tests, pathNote.isInAnyCase(exact, literal), pathNote.isInAnyCase(exact, literal+"/"))
 	}
-	if mark := punctuation.FindStringIndex(literal); mark != nil {
+	if mark := envoyregex.Punctuation.FindStringIndex(literal); mark != nil {
 		tests = append(tests, allOf(pathNote.isInAnyCase(prefix, literal[:mark[0]]), pathNote.is(contains, "%")))
 	}
 	return anyOf(tests...)
@@ -181,10 +141,11 @@ func pathIn(paths []pathPattern) condition {
 		}
 		expressions := make([]string, len(some))
 		for i, p := range some {
-			expressions[i] = p.expression()
+			expressions[i] = envoyregex.Path(p.text)
 		}
-		tooLong := func(i int) condition { return some[i].withMatchers() }
-		tests = append(tests, packed(pathNote, "(?i)", expressions, pathPattern{isPrefix: isPrefix}.ending(), tooLong))
+		ending := envoyregex.PathForm{IsPrefix: isPrefix}.Ending()
+		tooLong := func(i int) condition { return some[i].inParts() }
+		tests = append(tests, packed(pathNote, "(?i)", expressions, ending, tooLong))
 	}
 	return anyOf(tests...)
 }
@@ -279,7 +240,7 @@ func (a ambiguity) nearBeginning(paths []pathPattern) condition {
 		}
 	}
 	isSimple := never
-	if expression := fmt.Sprintf(`(?:/[\w-][\w.-]*){%d}/\C*`, a.segments); isSmall(expression) {
+	if expression := fmt.Sprintf(`(?:/[\w-][\w.-]*){%d}/\C*`, a.segments); envoyregex.IsSmall(expression) {
 		isSimple = sharedPathTest(fmt.Sprint("plain_", a.segments, "_segments"),
 			fmt.Sprint("No backend reads the first ", a.segments, " segments differently."), expression)
 	}

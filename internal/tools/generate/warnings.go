@@ -9,9 +9,23 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
+
+// warnOfOutage tells that an outage rule cannot be exact for ordinary requests. The text follows the policy's name.
+func (g *Generator) warnOfOutage(r *policy.Policy, format string, args ...any) {
+	g.warn("while the service is down, %s (%s:%d) %s", r.Endpoint.ID, r.File, r.Line, fmt.Sprintf(format, args...))
+}
+
+// warnOfLongPath tells if a rule covers more than a path with parameters, because Envoy can test only some of its text.
+func (g *Generator) warnOfLongPath(r *policy.Policy, p *match.Path) {
+	if pattern := patternOf(p); p.Parameters() != nil && pattern.form().Parts(pattern.text) == nil {
+		g.warnOfOutage(r, "also applies to paths that only resemble %s, because that is too long for Envoy's "+
+			"regular expressions: shorten it", p.Text)
+	}
+}
 
 // warnOfOtherProtocols names a listener with traffic that HTTP filters cannot see, here or in another listener.
 func (g *Generator) warnOfOtherProtocols(t *topology, l *listener) {
@@ -98,7 +112,7 @@ func (g *Generator) noteDenylistsOfUnknownProxy() {
 // Effects are those of that filter and the later ones.
 func (c *chain) warnOfAuthentication(l fmt.Stringer, name string, effects *headerEffects) {
 	c.noteDenylists("the filter " + name)
-	replacers := replacersOf(c.rules)
+	replacers := proxies.Replacers(c.rules)
 	for _, r := range c.rules {
 		limitsAddresses := r.Kind() != policy.Admitting && r.Spec.HasKey(match.ClientAddress)
 		if limitsAddresses && !r.Spec.SaysBeforeAuth && !mustFollowAuth(r, replacers[r.Endpoint.ID]) {
