@@ -172,7 +172,11 @@ func (s *stack) prepare(t *testing.T, c *draw.Case, name string) *trial {
 	tokens := map[string]string{} // A client keeps its JWT, and each signature differs.
 	for _, r := range c.Requests {
 		r = r.WithDefaults()
-		r.Headers = append(slices.Clip(r.Headers), "x-forwarded-for: "+r.Address)
+		if r.Headers = slices.Clip(r.Headers); c.Proxy.IsInner {
+			r.Address = "127.0.0.1"
+		} else {
+			r.Headers = append(r.Headers, "x-forwarded-for: "+r.Address)
+		}
 		if payload := r.Payload(); payload != nil {
 			claims := string(must(json.Marshal(payload)))
 			if tokens[claims] == "" {

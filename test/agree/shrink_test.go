@@ -1,7 +1,10 @@
 package agree_test
 
 import (
+	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"testing"
 
 	"go.yaml.in/yaml/v3"
@@ -9,75 +12,118 @@ import (
 	"github.com/honestlimit/ratelimit/test/draw"
 )
 
+// shrinker has the smallest case so far, and its finding.
+type shrinker struct {
+	check
+	small   draw.Case
+	finding *finding
+	rounds  int
+}
+
 // shrink removes the parts of a case without which a finding of the same kind remains: first whole policies and
 // requests, and then their fields. It returns the text of what is left, and its finding.
-func shrink(t *testing.T, c check, large *draw.Case, f *finding) (string, *finding) {
-	small := *large
-	small.Requests = small.Requests[:f.request+1]
-	// attempt plays the case without each list of parts, all in one Envoy.
-	attempt := func(root *yaml.Node, removals [][]*yaml.Node) (cases []*draw.Case, findings []*finding) {
-		for _, parts := range removals {
-			cases = append(cases, new(draw.Case))
-			_ = without(root, parts).Decode(cases[len(cases)-1]) // Each part of a case is optional.
+func shrink(t *testing.T, c check, large *draw.Case, f *finding) (text string, last *finding) {
+	s := &shrinker{check: c, small: *large, finding: f}
+	s.small.Requests = s.small.Requests[:f.request+1]
+	t.Run("shrink", func(t *testing.T) {
+		var tails []*draw.Case
+		for n := 16; n > 0; n /= 2 {
+			tail := s.small
+			tail.Requests = tail.Requests[max(0, len(tail.Requests)-n):]
+			tails = append(tails, &tail)
 		}
-		t.Run("shrink", func(t *testing.T) { findings = c.run(t, play(t, cases, tally{})) })
-		return cases, findings
-	}
-	remains := func(other *finding) bool { return other != nil && other.kind == f.kind }
-	for depth := 2; ; {
-		var root yaml.Node
-		_ = root.Encode(small)
-		var singly, together [][]*yaml.Node
-		for _, part := range partsAt(&root, depth) {
-			singly = append(singly, []*yaml.Node{part})
-		}
-		if singly == nil {
-			return small.String(), f
-		}
-		var needless []*yaml.Node
-		_, findings := attempt(&root, singly)
-		for i, other := range findings {
-			if remains(other) {
-				needless = append(needless, singly[i][0])
-				together = append(together, slices.Clone(needless))
+		s.keepLast(t, tails)
+		for depth := 2; depth <= 5; depth++ {
+			for s.removeAt(t, depth) {
 			}
 		}
-		// Parts that can go one at a time may not all go together. The rest gets another turn.
-		removed := 0
-		if together != nil {
-			cases, findings := attempt(&root, together)
-			for i, other := range findings {
-				if remains(other) {
-					small, f, removed = *cases[i], other, i+1
-				}
-			}
-		}
-		if removed == 0 || removed == len(needless) {
-			depth++
-		}
-	}
+	})
+	return s.small.String(), s.finding
 }
 
-// partsAt returns the items of lists and the values of mappings that are so many levels below n.
-func partsAt(n *yaml.Node, depth int) (parts []*yaml.Node) {
+// findings plays cases in one Envoy. It returns nil for each that has no finding of the same kind.
+func (s *shrinker) findings(t *testing.T, cases []*draw.Case) (all []*finding) {
+	s.rounds++
+	t.Run(fmt.Sprint(s.rounds), func(t *testing.T) { all = s.run(t, play(t, cases, tally{})) })
+	for i, f := range all {
+		if f != nil && f.kind != s.finding.kind {
+			all[i] = nil
+		}
+	}
+	return all
+}
+
+// keepLast continues with the last of the cases that still fails, and returns its index or -1.
+func (s *shrinker) keepLast(t *testing.T, cases []*draw.Case) int {
+	for i, f := range slices.Backward(s.findings(t, cases)) {
+		if f != nil {
+			s.small, s.finding = *cases[i], f
+			return i
+		}
+	}
+	return -1
+}
+
+// removeAt removes parts that are so many levels deep. Those that can go one at a time may not all go together, and
+// it then returns true, because another turn may remove more.
+func (s *shrinker) removeAt(t *testing.T, depth int) (mayRemoveMore bool) {
+	var root yaml.Node
+	_ = root.Encode(s.small)
+	lacking := func(nodes []*yaml.Node) *draw.Case {
+		var c draw.Case
+		_ = without(&root, nodes).Decode(&c) // Each part of a case is optional.
+		return &c
+	}
+	parts := map[string][]*yaml.Node{}
+	collect(parts, &root, depth, "")
+	names := slices.Sorted(maps.Keys(parts))
+	var singly, together []*draw.Case
+	for _, name := range names {
+		singly = append(singly, lacking(parts[name]))
+	}
+	var needless []*yaml.Node
+	for i, f := range s.findings(t, singly) {
+		if f != nil {
+			needless = append(needless, parts[names[i]]...)
+			together = append(together, lacking(needless))
+		}
+	}
+	if together == nil || s.keepLast(t, together[len(together)-1:]) == 0 {
+		return false
+	}
+	return s.keepLast(t, together) >= 0
+}
+
+// collect adds the nodes that are so many levels below n to parts, by their place. The same field or header of all
+// requests is one part, so that requests that are alike stay alike.
+func collect(parts map[string][]*yaml.Node, n *yaml.Node, depth int, place string) {
 	if depth == 0 {
-		return []*yaml.Node{n}
+		parts[place] = append(parts[place], n)
+		return
 	}
 	for i, child := range n.Content {
-		if n.Kind != yaml.MappingNode || i%2 == 1 {
-			parts = append(parts, partsAt(child, depth-1)...)
+		name := fmt.Sprint(i)
+		switch {
+		case n.Kind == yaml.MappingNode && i%2 == 0:
+			continue
+		case n.Kind == yaml.MappingNode:
+			name = n.Content[i-1].Value
+		case place == "/requests" && depth > 1:
+			name = "all"
+		case strings.HasPrefix(place, "/requests/"):
+			name = child.Value[:max(0, strings.IndexAny(child.Value, ":="))]
 		}
+		collect(parts, child, depth-1, place+"/"+name)
 	}
-	return parts
 }
 
-// without returns a copy of n that lacks some parts.
-func without(n *yaml.Node, parts []*yaml.Node) *yaml.Node {
+// without returns a copy of n that lacks some nodes.
+func without(n *yaml.Node, nodes []*yaml.Node) *yaml.Node {
 	kept := *n
 	kept.Content = nil
 	for _, child := range n.Content {
-		if !slices.Contains(parts, child) {
-			kept.Content = append(kept.Content, without(child, parts))
+		if !slices.Contains(nodes, child) {
+			kept.Content = append(kept.Content, without(child, nodes))
 		} else if n.Kind == yaml.MappingNode {
 			kept.Content = kept.Content[:len(kept.Content)-1] // its key
 		}

@@ -37,7 +37,7 @@ type Proxy struct {
 	// Composite and SendsMatching stand for the flags --envoy-version and --send of generate.
 	Composite     bool `yaml:"composite,omitempty"`
 	SendsMatching bool `yaml:"sends_matching,omitempty"`
-	// IsInner turns use_remote_address off.
+	// IsInner turns use_remote_address off, so all requests have the address of their connection.
 	IsInner bool `yaml:"inner,omitempty"`
 	// RequiresJWT rejects requests without a JWT, and ForwardsJWT keeps the header that has it.
 	RequiresJWT bool `yaml:"requires_jwt,omitempty"`
