@@ -272,7 +272,7 @@ spec:
                 typed_config:
                   "@type": type.googleapis.com/envoy.extensions.rate_limit_descriptors.expr.v3.Descriptor
                   descriptor_key: "reached"
-                  text: "has(upstream.local_address) || has(upstream.request_attempt_count) && upstream.request_attempt_count > 1u"
+                  text: "has(upstream.local_address) ? 'true' : has(upstream.request_attempt_count) && upstream.request_attempt_count > 1u ? 'true' : has(upstream.cx_pool_ready_duration) && !has(upstream.port) ? 'tried' : 'false'"
   - applyTo: HTTP_FILTER
     match:
       context: GATEWAY

@@ -34,7 +34,7 @@ func (p *plan) build(transactions []*transaction, strongest Mode, canWait bool) 
 		p.planSlots(tx)
 		p.planTokens(tx)
 		for _, op := range p.Operations[first:] {
-			op.Shadow = min(tx.Mode, strongest) != Enforced
+			op.Shadow = min(tx.Mode, strongest) != Enforced || tx.isFollowed && op == tx.slots
 			op.CanWait = canWait || op.Shadow // Shadow mode shows what would be denied once the proxies can wait.
 			if tx.isUnsent && op.Fixed == failure.CauseNone {
 				op.Fixed, op.Result = failure.CauseInvalid, limit.Result{Allowed: true, Remaining: limit.MaxCapacity}
@@ -79,7 +79,12 @@ func (tx *transaction) isRequest() bool {
 
 func (tx *transaction) isDenylisted() bool { return tx.Listed() == policy.Deny }
 
-func (tx *transaction) takesSlot() bool { return tx.needsSlot() && !tx.neverEnds }
+func (tx *transaction) takesSlot() bool { return (tx.needsSlot() || tx.keepsSlot()) && !tx.neverEnds }
+
+// keepsSlot tells whether the request is running already, and goes on after an internal redirect.
+func (tx *transaction) keepsSlot() bool {
+	return tx.isFollowed && tx.hasSlots() && tx.counts() && !tx.isDenylisted()
+}
 
 func (tx *transaction) needsSlot() bool {
 	hasEnded := tx.request.hasEnded || tx.release.isSet()
@@ -103,6 +108,8 @@ func IsDenylist(op *failure.Operation) bool {
 
 func (p *plan) planSlots(tx *transaction) {
 	switch {
+	case tx.takesSlot() && tx.isFollowed:
+		tx.slots = p.addSlots(tx, widest(tx.Slots).Acquire(p.slot))
 	case tx.takesSlot():
 		tx.slots = p.addSlots(tx, tx.Slots.Acquire(p.slot))
 	case tx.needsSlot():
@@ -114,6 +121,14 @@ func (p *plan) planSlots(tx *transaction) {
 		isOfAnotherPolicy := tx.release.askedBy == DryRun && tx.Mode != DryRun
 		tx.slots.Unsure = tx.release.mayBeRefund || tx.release.isOnlyInStore || isOfAnotherPolicy
 	}
+}
+
+// widest raises a concurrency limit to the most that a bucket can hold. The target of an internal redirect must get its
+// slot even if the release of the first stream has not arrived yet.
+func widest(slots limit.Bucket) limit.Bucket {
+	slots.Limits = slices.Clone(slots.Limits)
+	slots.Limits[0].Capacity = limit.MaxRunning
+	return slots
 }
 
 // perSecond turns a concurrency limit of n into a limit of n requests per second. The fallback limiter counts that if

@@ -53,7 +53,7 @@ type duty uint8
 const (
 	// count decides the request.
 	count duty = 1 + iota
-	// follow charges nothing now, but settles the request at its end.
+	// follow charges nothing now and denies nothing, but holds a slot and settles the request at its end.
 	follow
 	// lift only applies the policy's replaces, and its allowlists.
 	lift
@@ -123,7 +123,7 @@ func (e *Evaluation) addMatch(domain *policy.Domain, m *match.Match) error {
 //	duty           now                                  at the end of the request
 //	count          charged                              settled by the receipt, if the proxy sends the cost
 //	count, unsent  decided by its fail mode             its usage is not charged
-//	follow         nothing                              settled by the receipt
+//	follow         takes a slot, even beyond the limit  settled by the receipt
 //	lift           only replaces and allowlists apply   nothing
 func (e *Evaluation) addDerived(r *Rule, m *match.Match, duty duty) {
 	r.derivedFrom = nil // The receipt takes the place of the descriptor at the end of the stream.
@@ -161,7 +161,7 @@ func (e *Evaluation) addDerived(r *Rule, m *match.Match, duty duty) {
 	}
 	tx := e.transactions.add(r, intent, e.derived)
 	tx.isUnsent, tx.isDescribed, tx.neverEnds = isUnsent || m.IsUnavailable, true, e.Request.IsPlain()
-	tx.isBeforeAuth = m.BeforeAuth
+	tx.isBeforeAuth, tx.isFollowed = m.BeforeAuth, duty == follow && !tx.isUnsent
 	e.keepValues(tx)
 	if duty != lift && isSettled {
 		tx.cost = &m.Cost

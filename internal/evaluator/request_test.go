@@ -1,6 +1,7 @@
 package evaluator
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -45,6 +46,24 @@ func TestADenylistedValue_CannotHideAmongTooManyOthers(t *testing.T) {
 		err := ev.EvaluateRequest(t.Context(), costlyPolicies(t), "shop", &e)
 		if (err != nil) != isError || err == nil && !slices.ContainsFunc(e.transactions.all, (*transaction).isDenylisted) {
 			t.Errorf("among %d parameters: got %v and %s", others, err, e.plan.describe())
+		}
+	}
+}
+
+func TestTheTargetOfAnInternalRedirect_HoldsASlotAndIsNeverDenied(t *testing.T) {
+	const load = "load policies: [{endpoint_id: p, match: {}, running: {limit: 1, for_at_most: 1h}, fail_mode: fail_closed}]"
+	const target = "get redirects=1"
+	for name, c := range map[string]struct {
+		steps []string
+		want  string
+	}{
+		"after the release":           {[]string{"get", "end 1", target, "get", "end 2", "get"}, "true true false true"},
+		"before the release":          {[]string{"get", target, "end 1", "get", "end 2", "get"}, "true true false true"},
+		"after another took its slot": {[]string{"get", "end 1", "get", target, "end 2", "get", "end 3", "get"}, "true true true false true"},
+	} {
+		got := strings.Join(played(t, append([]string{load}, c.steps...)...), " ")
+		if got = regexp.MustCompile(` \d+`).ReplaceAllString(got, ""); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}
 }

@@ -34,6 +34,9 @@ type transaction struct {
 	isBeforeAuth bool
 	// isUnsent is true if the proxy lacks a key or a call that the policy needs, so that its fail mode decides.
 	isUnsent bool
+	// isFollowed is true for the target of an internal redirect. The end of the first stream releases the slot of the
+	// request, so the target takes another.
+	isFollowed bool
 	// neverEnds is true if the proxy makes no call at the end of the request.
 	neverEnds bool
 	// cost says how such a request is settled at its end. It is nil if this call does not settle it.

@@ -46,6 +46,9 @@ const (
 	KeyDetails = "details"
 	// KeyReached is "false" in the call at the end if no backend can have got the request.
 	KeyReached = "reached"
+	// ReachedTried is the value of KeyReached if Envoy has either got a connection or failed to, and only KeyDetails tells
+	// which. A connection to a Unix socket leaves no other trace.
+	ReachedTried = "tried"
 )
 
 // The values of GRPCStatus for a call that has ended without a status.

@@ -119,11 +119,21 @@ func (r *Request) reported(a Attribute) (billionths uint64, ok bool) {
 // httpStatuses has the HTTP status for each gRPC status, as google.rpc.Code defines it.
 var httpStatuses = [...]int64{200, 499, 500, 400, 504, 404, 409, 403, 429, 400, 409, 400, 501, 500, 503, 500, 401}
 
-// status returns the status of the response, 0 if there was none.
-func (r *Request) status() int64 {
+// finalStatus returns the HTTP status of the response, 0 if there was none. Envoy also records an interim status, such
+// as 100 Continue, which says nothing about the outcome.
+func (r *Request) finalStatus() int64 {
 	text, _ := r.Lookup(Attribute{Source: KeyStatus})
 	status, _ := strconv.ParseInt(text, 10, 64)
-	text, _ = r.Lookup(GRPCStatus)
+	if status < http.StatusOK && status != http.StatusSwitchingProtocols {
+		return 0
+	}
+	return status
+}
+
+// status is finalStatus, or its equivalent for a gRPC call.
+func (r *Request) status() int64 {
+	status := r.finalStatus()
+	text, _ := r.Lookup(GRPCStatus)
 	switch code, err := strconv.ParseUint(text, 10, 64); {
 	case status != http.StatusOK:
 		return status
@@ -138,8 +148,12 @@ func (r *Request) status() int64 {
 	}
 }
 
-// viaUpstream are the details of a response that the backend has sent, and that nothing has interrupted.
-const viaUpstream = "via_upstream"
+const (
+	// viaUpstream are the details of a response that the backend has sent, and that nothing has interrupted.
+	viaUpstream = "via_upstream"
+	// internalRedirect are those of a redirect of the backend that Envoy follows.
+	internalRedirect = "internal_redirect"
+)
 
 // outages begin the details of replies by which a filter says that it could not judge the request.
 var outages = [...]string{
@@ -159,13 +173,45 @@ func (r *Request) isOutage() bool {
 	return slices.ContainsFunc(outages[:], func(prefix string) bool { return strings.HasPrefix(details, prefix) })
 }
 
+// isUnreached tells whether no backend can have got the request.
 func (r *Request) isUnreached() bool {
-	text, _ := r.Lookup(Attribute{Source: KeyReached})
-	return text == "false"
+	switch text, _ := r.Lookup(Attribute{Source: KeyReached}); text {
+	case ReachedTried:
+		return r.hadNoConnection()
+	case "false": // Filters of 0.6.0 also say this of every backend on a Unix socket.
+		return !r.showsBackend()
+	default:
+		return false
+	}
+}
+
+// earlyReset begins the details of an attempt that has failed before the response. The reason follows in braces.
+const earlyReset = "upstream_reset_before_response_started"
+
+// hadNoConnection tells whether the connection pool has failed the request.
+func (r *Request) hadNoConnection() bool {
+	reason, isReset := strings.CutPrefix(r.details(), earlyReset)
+	return isReset && slices.ContainsFunc([]string{"connection_failure", "connection_timeout", "overflow"},
+		func(failure string) bool { return strings.Contains(reason, failure) })
+}
+
+// showsBackend tells whether a request can end in this way only on a connection to a backend. A timeout or a hang-up
+// before the response does not show that, because Envoy may still have been connecting.
+func (r *Request) showsBackend() bool {
+	switch details, _, _ := strings.Cut(r.details(), "{"); details {
+	case viaUpstream, internalRedirect, "upstream_reset_after_response_started":
+		return true
+	case earlyReset:
+		return !r.hadNoConnection()
+	case "downstream_remote_disconnect", "http2.remote_reset":
+		return r.finalStatus() != 0
+	default:
+		return false
+	}
 }
 
 // wasCutOff tells whether the client, the backend or a timeout has ended the backend's response early.
 func (r *Request) wasCutOff() bool {
 	details := r.details()
-	return details != "" && details != viaUpstream && details != "internal_redirect" && !r.isUnreached()
+	return details != "" && details != viaUpstream && details != internalRedirect && !r.isUnreached()
 }

@@ -29,9 +29,6 @@ static_resources:
             - name: all
               domains: ["*"]
               routes:
-              - {match: {safe_regex: {regex: .*/down}}, route: {cluster: down}}
-              - match: {safe_regex: {regex: .*/retried}}
-                route: {cluster: then-down, retry_policy: {retry_on: 5xx, num_retries: 1}}
               - {match: {prefix: /}, route: {cluster: backend, timeout: 0s}}
           http_filters:
           - name: auth
@@ -58,52 +55,41 @@ static_resources:
             typed_config: {"@type": $TYPE.filters.http.router.v3.Router}
   clusters:
   - name: backend
-    typed_extension_protocol_options: &http2
+    typed_extension_protocol_options:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
         "@type": $TYPE.upstreams.http.v3.HttpProtocolOptions
         explicit_http_config: {http2_protocol_options: {}}
     load_assignment:
       cluster_name: backend
-      endpoints: [{lb_endpoints: [&up {endpoint: {address: {socket_address: {address: 127.0.0.1, port_value: $BACKEND}}}}]}]
+      endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: 127.0.0.1, port_value: $BACKEND}}}}]}]
   - name: down
     load_assignment:
       cluster_name: down
-      endpoints: [{lb_endpoints: [&down {endpoint: {address: {socket_address: {address: 127.0.0.1, port_value: $DOWN}}}}]}]
-  - name: then-down # After one 5xx, the retry goes to the endpoint that is down.
-    typed_extension_protocol_options: *http2
-    outlier_detection: {consecutive_5xx: 1, max_ejection_percent: 100}
-    load_assignment: {cluster_name: then-down, endpoints: [{lb_endpoints: [*up]}, {priority: 1, lb_endpoints: [*down]}]}
+      endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: 127.0.0.1, port_value: $DOWN}}}}]}]
 `
 
-// endingBackend answers as the query says. If it is to wait in ext_authz, it first calls hangUp.
-func endingBackend(hangUp <-chan context.CancelFunc) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		q, statusKey := r.URL.Query(), "status"
-		if strings.HasPrefix(r.URL.Path, "/auth") {
-			if q.Get("auth") == "wait" {
-				(<-hangUp)()
-				<-r.Context().Done()
-			}
-			q, statusKey = map[string][]string{"auth": q["auth"]}, "auth"
-		}
-		w.Header()["X-In"], w.Header()["X-Out"] = q["in"], q["out"]
-		if q.Has("grpc") {
-			w.Header().Set("Content-Type", "application/grpc")
-			defer w.Header().Set(http.TrailerPrefix+"Grpc-Status", q.Get("grpc"))
-		}
-		if status, err := strconv.Atoi(q.Get(statusKey)); err == nil {
-			w.WriteHeader(status)
-		}
-		fmt.Fprint(w, q.Get("body"))
-		_ = http.NewResponseController(w).Flush()
-		if q.Has("cancel") {
-			<-r.Context().Done()
-		} else if q.Has("abort") {
-			panic(http.ErrAbortHandler)
-		}
+// endingBackend answers as the query says.
+func endingBackend(w http.ResponseWriter, r *http.Request) {
+	q, statusKey := r.URL.Query(), "status"
+	if strings.HasPrefix(r.URL.Path, "/auth") {
+		q, statusKey = map[string][]string{"auth": q["auth"]}, "auth"
+	}
+	w.Header()["X-In"], w.Header()["X-Out"] = q["in"], q["out"]
+	if q.Has("grpc") {
+		w.Header().Set("Content-Type", "application/grpc")
+		defer w.Header().Set(http.TrailerPrefix+"Grpc-Status", q.Get("grpc"))
+	}
+	if status, err := strconv.Atoi(q.Get(statusKey)); err == nil {
+		w.WriteHeader(status)
+	}
+	fmt.Fprint(w, q.Get("body"))
+	_ = http.NewResponseController(w).Flush()
+	if q.Has("cancel") {
+		<-r.Context().Done()
 	}
 }
 
+// This test is about what a response says: gRPC statuses, reset_status and sums. endings_test.go has the ways to end.
 func TestTheEndOfARequestDecidesItsCost(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -113,18 +99,17 @@ func TestTheEndOfARequestDecidesItsCost(t *testing.T) {
 		return fmt.Sprintf("endpoint_id: %s, match: {path_prefix: /%[1]s}, before_auth: true, cost: {%s}, max_cost: 50, %s",
 			id, cost, daily(1000))
 	}
-	addrs, hangUp := kit.Addresses(t, 3), make(chan context.CancelFunc, 1)
+	addrs := kit.Addresses(t, 3)
 	s := &stack{client: client{t: t, addr: addrs[0]}, redis: kit.Redis(t), policies: kit.TempFile(t, "policies.yaml", file(
 		"endpoint_id: witness, match: {path_prefix: /}, before_auth: true, running: {limit: 9, for_at_most: 1h}", // It counts the ends.
 		policy("login", "response_status: [4xx], reset_status: [200, 404], estimate: 30"),
 		policy("chat", "response_metadata: {'llm:in': 0.5, 'llm:out': 1.5}, estimate: 20"),
 		policy("draft", "response_header: {x-in: 1, x-out: 2}, estimate: 20"),
-		policy("ocr", "refund_header: x-out"),
 	))}
 	s.service = kit.Service(t, kit.Address(t), s.policies, s.redis)
 	transport := &http.Transport{Protocols: new(http.Protocols)}
 	transport.Protocols.SetUnencryptedHTTP2(true)
-	server := httptest.NewUnstartedServer(endingBackend(hangUp))
+	server := httptest.NewUnstartedServer(http.HandlerFunc(endingBackend))
 	server.Config.Protocols = transport.Protocols
 	server.Start()
 	t.Cleanup(server.Close)
@@ -143,8 +128,6 @@ func TestTheEndOfARequestDecidesItsCost(t *testing.T) {
 		{"/login?auth=401", 1},
 		{"/login?auth=500", 0},
 		{"/login/jwt", 0},
-		{"/login?auth=wait", 30},
-		{"/login/down", 0},
 		{"/login?grpc=16", 1},
 		{"/login?grpc=16&body=message", 1},
 		{"/login?grpc=0&cancel", 30},
@@ -161,23 +144,11 @@ func TestTheEndOfARequestDecidesItsCost(t *testing.T) {
 		{"/chat?out=3", 5},
 		{"/chat", 20},
 		{"/chat?in=0", 0},
-		{"/chat?in=0&body=event&cancel", 20},
-		{"/chat?in=0&body=event&abort", 20},
 		{"/chat?in=60&body=event&cancel", 30},
-		{"/chat/down", 0},
-		{"/chat/retried?status=500", 20},
-		{"/chat?auth=401", 0},
-		{"/draft?in=1&out=2&body=event&cancel", 5},
-
-		{"/ocr/down", 0},
-		{"/ocr?auth=500", 0},
-		{"/ocr?auth=401", 1},
+		{"/draft?in=1&out=2", 5},
 	} {
 		method, _, path := split(c.request)
 		ctx, cancel := context.WithCancel(t.Context())
-		if strings.Contains(path, "wait") {
-			hangUp <- cancel
-		}
 		r := must(http.NewRequestWithContext(ctx, method, "http://"+s.addr+path, nil))
 		r.Header.Set("Authorization", "Bearer "+jwt)
 		client := http.DefaultTransport

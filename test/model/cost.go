@@ -62,11 +62,13 @@ type response struct {
 	// details are Envoy's response code details. Filters of 0.3.0 send neither them nor isUnreached.
 	details     string
 	isUnreached bool
+	// reached is what the filters say in place of true or false, if the backend is on a Unix socket.
+	reached string
 }
 
-// httpStatus is 0 if there was no response, or a gRPC call has got only headers.
+// httpStatus is 0 if there was no final response, or a gRPC call has got only headers.
 func (r response) httpStatus() int {
-	if r.grpcStatus == "pending" {
+	if r.grpcStatus == "pending" || r.status == 100 || r.status == 103 {
 		return 0
 	}
 	return cmp.Or(grpcStatuses[r.grpcStatus], r.status)

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"regexp"
@@ -101,7 +102,7 @@ func receiptEntries(receipt string, r response) (e entries) {
 	e.add("status", fmt.Sprint(r.status))
 	if r.details != "" {
 		e.add("details", r.details)
-		e.add("reached", fmt.Sprint(!r.isUnreached))
+		e.add("reached", cmp.Or(r.reached, fmt.Sprint(!r.isUnreached)))
 		e.add("method", "POST")
 	}
 	e.addUnlessEmpty("response_header.x-more", r.more)

@@ -157,10 +157,13 @@ func (g generator) response() *response {
 	}
 	r.more = amount()
 	r.details = pick(g, "", "via_upstream", "via_upstream", "via_upstream", "downstream_remote_disconnect")
+	r.reached = oneIn(g, 4, "tried", "false") // The filters of 0.6.0 say false.
+	interim := response{status: pick(g, 100, 103), details: "downstream_remote_disconnect"}
 	local := pick(g,
+		response{status: 503, details: "upstream_reset_before_response_started{remote_connection_failure}", reached: "tried"},
 		response{status: 503, details: "no_healthy_upstream"}, response{status: 200, details: "direct_response"},
 		response{status: 403, details: "ext_authz_error"}, response{status: 403, details: "ext_authz_denied"},
 		response{details: "downstream_remote_disconnect"})
 	local.isUnreached = true
-	return pick(g, r, r, r, r, &local, &response{})
+	return pick(g, r, r, r, r, &local, &interim, &response{})
 }

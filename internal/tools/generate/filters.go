@@ -378,9 +378,11 @@ func (s *stage) endActions(receiptKey string) []string {
 		fromMetadata(match.KeyReceipt, answers, []string{receiptKey}, ""),
 		expression(match.KeyStatus, "has(response.code) ? response.code : 0"),
 		expression(match.KeyDetails, "has(response.code_details) ? response.code_details : ''"),
-		// Envoy describes only the last attempt. After a retry, an earlier one may have reached the backend.
-		expression(match.KeyReached, "has(upstream.local_address) || "+
-			"has(upstream.request_attempt_count) && upstream.request_attempt_count > 1u"),
+		// Envoy describes only the last attempt. After a retry, an earlier one may have reached the backend. A Unix socket
+		// has no local address and no port. The pool's duration is known once the attempt to connect has ended.
+		expression(match.KeyReached, "has(upstream.local_address) ? 'true' : "+
+			"has(upstream.request_attempt_count) && upstream.request_attempt_count > 1u ? 'true' : "+
+			"has(upstream.cx_pool_ready_duration) && !has(upstream.port) ? '"+match.ReachedTried+"' : 'false'"),
 	}
 	for _, a := range filtered(attributesOf(s.rules), match.Attribute.IsOfResponse) {
 		actions = append(actions, s.actionsFor(a)...)

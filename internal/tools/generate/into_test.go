@@ -573,6 +573,8 @@ func TestInto_WarnsOfRoutesThatAreNotCountedInFull(t *testing.T) {
 	routed := func(routes string) string {
 		return bootstrapWith("", strings.Replace(httpAt("a", "80", "app"), "{route: {cluster: app}}", routes, 1))
 	}
+	const slots, edge = "running: {limit: 1, for_at_most: 1h}, fail_mode: fail_closed", "use_remote_address: true, "
+	const byAddress = "per: {ip: client_address}, before_auth: false, " + slots
 	const app, redirecting = "{route: {cluster: app}}", "{route: {cluster: app, internal_redirect_policy: {}}}"
 	for _, c := range []struct{ fields, file, want string }{
 		{quietly, routed("{direct_response: {status: 200}}"), "listener a limits nothing"},
@@ -580,6 +582,11 @@ func TestInto_WarnsOfRoutesThatAreNotCountedInFull(t *testing.T) {
 		{quietly, routed("{match: {path: /health}, direct_response: {status: 200}}, " + app), ""},
 		{usage, routed(redirecting), "after an internal redirect"},
 		{quietly, routed(redirecting), ""},
+		{"match: {path: /a}, " + slots, routed(redirecting), "keeps its slot in a only if that covers the target"},
+		{"match: {path: /a}, " + slots, routed(app), ""},
+		{"match: {}, " + slots, routed(redirecting), ""},
+		{byAddress, strings.Replace(routed(redirecting), "route_config:", edge+"route_config:", 1), ""},
+		{byAddress, strings.Replace(routed(redirecting), "route_config:", edge+"xff_num_trusted_hops: 1, route_config:", 1), "forgets a client address"},
 		{usage, routed(app), ""},
 	} {
 		_, warnings := intoRun{fields: c.fields}.on(t, c.file)

@@ -38,7 +38,8 @@ func (g *Generator) warnOfOtherProtocols(t *topology, l *listener) {
 	}
 }
 
-// warnOfRoutes warns of direct responses, which are not counted, and of internal redirects, which can lose usage.
+// warnOfRoutes warns of direct responses, which are not counted, and of internal redirects, which can lose usage
+// and slots.
 func (g *Generator) warnOfRoutes(l *listener) {
 	const uncounted = "Envoy never calls the service for a direct_response: route to a backend to limit such requests"
 	if l.proxiesNoRequests() && findAll(l.node, "direct_response") != nil {
@@ -55,6 +56,23 @@ func (g *Generator) warnOfRoutes(l *listener) {
 			g.warn("%s:%d: after an internal redirect of %v, %s is charged the usage only if it covers the target, "+
 				"with the same key: let it match both paths, and give it an estimate", r.File, r.Line, l, r.Endpoint.ID)
 		}
+		if followsRedirects && (r.IsRunning() || r.Running != nil) {
+			g.warnOfRedirectedSlots(l, r)
+		}
+	}
+}
+
+// warnOfRedirectedSlots warns if the target of an internal redirect may not get a slot in the bucket of its request.
+func (g *Generator) warnOfRedirectedSlots(l *listener, r *policy.Policy) {
+	hasEveryPath := func(a match.Alternative) bool { return a.Path.Text == "" || a.Path.Text == "/" && a.Path.IsPrefix }
+	switch {
+	case r.Spec.HasKey(match.ClientAddress) && slices.ContainsFunc(l.managers, (*manager).trustsProxies):
+		g.warn("%s:%d: after an internal redirect of %v, Envoy forgets a client address from a header, so the request "+
+			"no longer counts for running in %s: use another key, or let the client follow the redirect",
+			r.File, r.Line, l, r.Endpoint.ID)
+	case !slices.ContainsFunc(r.Spec.Alternatives, hasEveryPath):
+		g.warn("%s:%d: after an internal redirect of %v, a request keeps its slot in %s only if that covers the target, "+
+			"with the same key: let it match both paths", r.File, r.Line, l, r.Endpoint.ID)
 	}
 }
 

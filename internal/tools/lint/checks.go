@@ -63,6 +63,7 @@ var remedies = map[string]string{
 	"upgrade":           "remove filters from upgrade_configs, or repeat the ratelimit filter and its guards there",
 	"redirect":          "disable that filter on this route, or test has(xds.cluster_name), as ratelimit generate does",
 	"redirect/guard":    restore,
+	"redirect/slot":     "use another key than client_address, or let the client follow the redirect",
 	"fail-mode/guard":   restore,
 	"no-fallback/guard": restore,
 	"generated":         restore,

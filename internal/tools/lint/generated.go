@@ -92,6 +92,7 @@ func (l *linter) generated(r *route) {
 		l.madeUpValues(r, s)
 		l.delays(r, s, where)
 		l.end(r, s, where)
+		l.redirectedSlots(r, s)
 		l.replyHeaders(r, s, where)
 		l.compositeMatcher(r.listener, s)
 		l.outageFilters(r, s, where, l.stale(r.listener, s, stages))
@@ -194,6 +195,23 @@ func (l *linter) end(r *route, s stage, where string) {
 		if a := match.ParseKey(e.key); a.Source == match.ResponseHeader && !slices.ContainsFunc(r.filters, keeps) {
 			l.fail("generated", where, "no filter keeps the response header "+a.Field+" for "+s.filter+
 				", so its usage or refund is lost")
+		}
+	}
+}
+
+// redirectedSlots finds concurrency limits in which the target of an internal redirect takes the slot of another client.
+func (l *linter) redirectedSlots(r *route, s stage) {
+	m := r.listener.manager
+	trustsProxies := m.GetUseRemoteAddress().GetValue() && m.GetXffNumTrustedHops() > 0 ||
+		len(m.GetOriginalIpDetectionExtensions()) > 0
+	followsRedirects := r.action.GetInternalRedirectPolicy() != nil
+	if !trustsProxies || !followsRedirects || s.name != match.Late || l.set == nil || l.set.Domain(s.domain) == nil {
+		return
+	}
+	for _, p := range l.set.Domain(s.domain).Policies() {
+		if (p.IsRunning() || p.Running != nil) && p.Spec != nil && p.Spec.HasKey(match.ClientAddress) {
+			l.warn("redirect/slot", r.name, "after an internal redirect, Envoy forgets a client address from a header, "+
+				"so the request no longer counts for running in "+p.Endpoint.ID)
 		}
 	}
 }

@@ -192,6 +192,18 @@ func moveBy(steps int) func(list []any, i int) []any {
 	}
 }
 
+func TestRun_FindsSlotsThatAnInternalRedirectLoses(t *testing.T) {
+	for key, want := range map[string]string{"client_address": "redirect", "{header: x-user}": ""} {
+		set := load(t, "{domain: mesh, policies: [{endpoint_id: a, per: {k: "+key+"}, running: {limit: 1, for_at_most: 1h}, fail_mode: fail_closed}]}")
+		direct := generated(t, set)["edge"]
+		redirecting := edited(t, direct, "cluster: app,", "cluster: app, internal_redirect_policy: {},")
+		const edge, behindProxy = "use_remote_address: true", "xff_num_trusted_hops: 1, use_remote_address: true"
+		finds(t, key+" at the edge", set, redirecting, "")
+		finds(t, key+" behind a proxy", set, edited(t, direct, edge, behindProxy), "")
+		finds(t, key+" redirected behind a proxy", set, edited(t, redirecting, edge, behindProxy), want)
+	}
+}
+
 func TestRun_FindsDamageToGeneratedFiles(t *testing.T) {
 	set := load(t, bothModes)
 	files := generated(t, set)
