@@ -44,6 +44,17 @@ func ClaimPaths(field string) [][]string {
 // proxy.
 func (r *Request) SetClaims(claims map[string]any) { r.claims = claims }
 
+// SetJSON gives the request what the generated filters would send for a claim or metadata with this JSON value.
+func (r *Request) SetJSON(a Attribute, encoded string) {
+	if a.IsJSON() {
+		r.Set(a.Key(), `{"value":`+encoded+`}`)
+		return
+	}
+	var value any
+	_ = json.Unmarshal([]byte(encoded), &value) // After an error, the request has no value.
+	r.Set(a.Key(), scalarText(value))
+}
+
 // claim returns the value of a claim from SetClaims, nil if there is none.
 func (r *Request) claim(field string) any {
 	for _, path := range ClaimPaths(field) {

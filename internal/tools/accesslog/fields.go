@@ -67,6 +67,8 @@ type field struct {
 	// logged is true even if the value is absent, and then text is empty.
 	logged bool
 	text   []byte
+	// isJSON is true if text is a JSON value other than a string.
+	isJSON bool
 	// key is the name of a JSON field.
 	key *jsonKey
 }

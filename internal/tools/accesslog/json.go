@@ -60,8 +60,9 @@ func (p *parser) lookUp(name []byte, position int) *jsonKey {
 }
 
 func (p *parser) setJSON(key *jsonKey, value []byte) {
+	isString := value[0] == '"'
 	switch {
-	case value[0] == '"' && key.at != atWrapped: // A wrapped line is unquoted only if it is needed.
+	case isString && key.at != atWrapped: // A wrapped line is unquoted only if it is needed.
 		value = unquote(value)
 	case string(value) == "null":
 		value = nil
@@ -69,7 +70,7 @@ func (p *parser) setJSON(key *jsonKey, value []byte) {
 	f := &p.fields[key.at]
 	f.logged = true
 	if absent := len(value) == 0 || string(value) == "-"; !absent && (f.key == nil || key.rank <= f.key.rank) {
-		f.text, f.key = value, key
+		f.text, f.key, f.isJSON = value, key, !isString
 	}
 }
 

@@ -29,6 +29,8 @@ type Request struct {
 	IsFateAssumed bool
 	// Values has the text of each of Config.Attributes, which is empty if the request has none.
 	Values []string
+	// IsJSON tells which Values are JSON of another type than a string. It is nil if none is.
+	IsJSON []bool
 	Format *Format
 }
 

@@ -12,7 +12,7 @@ import (
 
 // The memory of a Request with its entry, and of each of its Values, without their text.
 const (
-	requestBytes = 224
+	requestBytes = 248
 	valueBytes   = 16
 )
 
@@ -51,6 +51,12 @@ func (p *parser) entry(format string) (e entry, clientField string, ok bool) {
 	}
 	for i, a := range p.attributes {
 		r.Values[i] = keep(f[a.at].text)
+		if f[a.at].isJSON {
+			if r.IsJSON == nil {
+				r.IsJSON = make([]bool, len(r.Values))
+			}
+			r.IsJSON[i] = true
+		}
 	}
 	e = entry{start: start, request: r, bytes: int32(min(requestBytes+valueBytes*len(r.Values)+size, math.MaxInt32))}
 	e.hasFraction = start%1e6 != 0

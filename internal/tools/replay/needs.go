@@ -10,9 +10,12 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
+// preflightField tells a CORS preflight from another request with the method OPTIONS. No policy fails without it.
+const preflightField = "header." + match.PreflightHeader
+
 // Attributes returns what Run reads of a request beyond its fields, for accesslog.Config.
 func Attributes(cfg Config) []string {
-	names := []string{Usage}
+	names := []string{Usage, preflightField}
 	for _, domain := range []*policy.Domain{cfg.Set.Domain(cfg.Domain), cfg.oldDomain()} {
 		for _, a := range attributesOf(domain) {
 			names = append(names, nameInLog(a))
@@ -62,7 +65,9 @@ type describer struct {
 	// usage is what the attribute Usage stands for. It is not set if the policies read several numbers, such as tokens
 	// and dollars.
 	usage column
-	gaps  map[*accesslog.Format]*gaps
+	// preflight is the index of preflightField.
+	preflight int
+	gaps      map[*accesslog.Format]*gaps
 	// missing has what each policy has lacked for some request, by endpoint id.
 	missing map[string][]string
 }
@@ -87,6 +92,7 @@ type column struct {
 
 func newDescriber(domain *policy.Domain, names []string) *describer {
 	d := &describer{domain: domain, gaps: map[*accesslog.Format]*gaps{}, missing: map[string][]string{}}
+	d.preflight = slices.Index(names, preflightField)
 	for _, a := range attributesOf(domain) {
 		name := nameInLog(a)
 		c := column{Attribute: a, key: a.Key(), index: slices.Index(names, name)}
@@ -209,10 +215,16 @@ func readsQuery(s *match.Spec) bool {
 // describeStart adds what the filters of r.Stage send.
 func (d *describer) describeStart(r *match.Request, logged *accesslog.Request) {
 	r.Method, r.Host, r.Path, r.Client, r.IsComplete = logged.Method, logged.Host, logged.Path, logged.Client, true
-	r.Set(match.KeyPreflight, "") // No log tells a preflight from another request with the method OPTIONS.
+	if logged.Values[d.preflight] != "" || slices.Contains(logged.Format.Lacks, preflightField) {
+		r.Set(match.KeyPreflight, "") // It matters only with the method OPTIONS.
+	}
 	for _, c := range d.columns {
 		isKnown := !c.IsOfResponse() && (!c.isLate || r.Stage == match.Late)
-		if value := logged.Values[c.index]; value != "" && isKnown {
+		switch value := logged.Values[c.index]; {
+		case value == "" || !isKnown:
+		case c.isLate && logged.IsJSON != nil && logged.IsJSON[c.index]:
+			r.SetJSON(c.Attribute, value)
+		default:
 			r.Set(c.key, value)
 		}
 	}
