@@ -44,10 +44,18 @@ func (f *Fields) Describe(method, url string) (*match.Description, error) {
 		}
 		request.Header.Add(name, value)
 	}
-	for name, value := range f.Metadata {
-		request.Metadata[name] = value
+	for name, text := range f.Metadata {
+		request.Metadata[name] = listOrText(text)
 	}
 	return request, nil
+}
+
+// listOrText returns the value of a claim or of metadata.
+func listOrText(text string) any {
+	if list := []any{}; strings.HasPrefix(text, "[") && json.Unmarshal([]byte(text), &list) == nil {
+		return list
+	}
+	return text
 }
 
 // claims returns the payload of the JWT. A name with dots stands both at the top and nested, so that it is found
@@ -55,10 +63,7 @@ func (f *Fields) Describe(method, url string) (*match.Description, error) {
 func (f *Fields) claims() map[string]any {
 	payload := map[string]any{}
 	for name, text := range f.Claim {
-		var value any = text
-		if list := []any{}; json.Unmarshal([]byte(text), &list) == nil && strings.HasPrefix(text, "[") {
-			value = list
-		}
+		value := listOrText(text)
 		object, names := payload, strings.Split(name, ".")
 		for _, step := range names[:len(names)-1] {
 			inner, ok := object[step].(map[string]any)
