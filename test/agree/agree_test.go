@@ -15,6 +15,8 @@ package agree_test
 import (
 	"flag"
 	"fmt"
+	"maps"
+	"runtime/debug"
 	"slices"
 	"testing"
 
@@ -23,7 +25,7 @@ import (
 
 var (
 	firstSeed = flag.Uint64("seed", 1, "the first seed")
-	seedCount = flag.Uint64("seeds", 4, "the number of seeds")
+	seedCount = flag.Uint64("seeds", 16, "the number of seeds")
 	toShrink  = flag.Int("shrink", 1, "the number of failures to make small, which takes some seconds for each")
 )
 
@@ -56,6 +58,7 @@ func TestSeeds(t *testing.T) {
 	if testing.Short() {
 		t.Skip("needs Envoy and Redis")
 	}
+	defer debug.SetGCPercent(debug.SetGCPercent(400)) // The tools make much garbage, and keep little.
 	total, shrunk := tally{}, 0
 	for first, end := *firstSeed, *firstSeed+*seedCount; first < end; first += batchSize {
 		t.Run(fmt.Sprint(first), func(t *testing.T) {
@@ -98,12 +101,7 @@ func (c check) run(t *testing.T, trials []*trial) []*finding {
 }
 
 func (counts tally) log(t *testing.T) {
-	var names []string
-	for name := range counts {
-		names = append(names, name)
-	}
-	slices.Sort(names)
-	for _, name := range names {
+	for _, name := range slices.Sorted(maps.Keys(counts)) {
 		t.Logf("%7d %s", counts[name], name)
 	}
 	if sets := counts[outageSets]; sets > 0 {

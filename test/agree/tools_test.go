@@ -37,16 +37,19 @@ func checkLint(t *testing.T, tr *trial) *finding {
 
 // describe returns a request as a user would give it to a tool.
 func describe(x *exchange) *match.Description {
-	fields := lookup.Fields{Header: x.Headers, ClientAddress: x.Address, MTLSIdentity: x.Identity}
-	d := must(fields.Describe(x.Method, x.Host+x.Target()))
-	d.Claims = x.Payload()
+	const groups = draw.PayloadMetadata + "groups"
+	fields := lookup.Fields{Header: x.Headers, ClientAddress: x.Address, MTLSIdentity: x.Identity, Metadata: map[string]string{}}
 	for _, tier := range x.Header("x-tier") {
-		d.Metadata[draw.TierMetadata] = tier
+		fields.Metadata[draw.TierMetadata] = tier
 	}
-	if groups := d.Claims["groups"]; groups != nil {
-		if _, isObject := groups.(map[string]any); !isObject { // The tools name each field of an object.
-			d.Metadata[draw.PayloadMetadata+"groups"] = groups
-		}
+	if strings.HasPrefix(x.Claims["groups"], "[") {
+		fields.Metadata[groups] = x.Claims["groups"]
+	}
+	d := must(fields.Describe(x.Method, x.Host+x.Target()))
+	d.Claims = x.Payload() // Flags have only text and lists, and a test file has all types.
+	switch value := d.Claims["groups"]; value.(type) {
+	case string, float64, bool:
+		d.Metadata[groups] = value
 	}
 	return d
 }
@@ -66,7 +69,7 @@ func (tr *trial) authStatus(x *exchange) int {
 // checkTest runs a test file that expects what Envoy has answered.
 func checkTest(t *testing.T, tr *trial) *finding {
 	type object = map[string]any
-	const head = "tests:\n- name: envoy\n  steps:\n"
+	head := "tests:\n- name: envoy\n  date: " + time.Now().Format(time.RFC3339) + "\n  steps:\n"
 	text := head
 	for _, x := range tr.exchanges {
 		d, headers, response := describe(x), object{}, object{}
@@ -189,18 +192,21 @@ func (tr *trial) logFields(t *testing.T) (fields []string) {
 func checkReplay(t *testing.T, tr *trial) *finding {
 	log, denied := "", 0
 	for i, x := range tr.exchanges {
-		if why := tr.unlogged(x); why != "" {
-			tr.tally["replay: left out from "+why+" on"] += len(tr.exchanges) - i
+		if why := unlogged(x); why != "" {
+			tr.tally["replay: requests left out after "+why] += len(tr.exchanges) - i
 			return nil
 		}
 		tr.tally["replay: requests"]++
 		if log += x.line; x.isDenied() {
 			denied++
 		}
-		if next := tr.exchanges[min(i+1, len(tr.exchanges)-1)]; next != x && next.isDenied() == x.isDenied() && tr.unlogged(next) == "" {
+		if next := tr.exchanges[min(i+1, len(tr.exchanges)-1)]; next != x && next.isDenied() == x.isDenied() && unlogged(next) == "" {
 			continue
 		}
-		if got := tr.replay(t, log).Denied; got != denied {
+		result := tr.replay(t, log)
+		if slices.ContainsFunc(result.Policies, lacksUsage) {
+			tr.tally["replay: comparisons left out, because no line has a usage yet"]++
+		} else if got := result.Denied; got != denied {
 			kind := map[int]string{-1: "replay denies too few", 1: "replay denies too many"}[cmp.Compare(got, denied)]
 			return &finding{kind, fmt.Sprintf("%d, and Envoy %d, up to %s", got, denied, x.line), i}
 		}
@@ -208,10 +214,21 @@ func checkReplay(t *testing.T, tr *trial) *finding {
 	return nil
 }
 
+// lacksUsage tells whether replay reports that it has not judged a policy, because no line has a number for it.
+func lacksUsage(p replay.Policy) bool {
+	return slices.ContainsFunc(p.Missing, func(name string) bool { return name == replay.Usage || strings.HasPrefix(name, "response_") })
+}
+
 // unlogged names what the policies read of a request, and replay.md says that a log does not have.
-func (tr *trial) unlogged(x *exchange) string {
-	if strings.Contains(x.line, `"header.authorization":null`) && x.Header("authorization") != nil {
-		return "a header that a filter has removed"
+func unlogged(x *exchange) string {
+	for _, header := range x.Headers {
+		name, _, _ := strings.Cut(header, ":")
+		switch field := `"header.` + name + `":`; {
+		case name == "authorization" && strings.Contains(x.line, field+"null"):
+			return "a header that jwt_authn has removed"
+		case len(x.Header(name)) > 1 && strings.Contains(x.line, field):
+			return "a repeated header"
+		}
 	}
 	return ""
 }

@@ -31,7 +31,9 @@ func (d *drawer) policy(c *Case) string {
 	if always != "" || !d.oneIn(5) {
 		match = d.mappings(costsByMapping && always == "")
 	}
-	fields := []string{"endpoint_id: " + id, "match: " + match, d.rarely(5, "before_auth: true"), d.rarely(12, "shadow: true")}
+	fields := []string{
+		"endpoint_id: " + id, "match: " + match, d.rarely(5, "before_auth: true"), d.rarely(12, "shadow: true"),
+	}
 	if d.oneIn(3) {
 		fields = append(fields, "except: "+d.mappings(false))
 	}
@@ -44,7 +46,9 @@ func (d *drawer) policy(c *Case) string {
 	if always != "" {
 		return mapping(append(fields, "always: "+always)...)
 	}
-	limits, first := d.limits(id)
+	// The longest wait decides what a denied client is told. So all periods differ by more than a test takes.
+	hours := [][]int{{5, 7, 11}, {13, 17, 19}, {23, 29, 31}, {37, 41, 43}, {47, 53, 59}}[len(c.Policies)]
+	limits, first := d.limits(id, hours[0], hours[1])
 	fields = append(fields, limits, d.per(first, strings.Contains(match, "{id")), pick(d,
 		"fail_mode: fail_closed", "fail_mode: fail_open", "fail_mode: fail_open",
 		"fail_mode: fail_open"+d.rarely(4, ", fallback_rate_per_process: 1000/s")))
@@ -55,7 +59,8 @@ func (d *drawer) policy(c *Case) string {
 		fields = append(fields, "cost: "+d.cost(), d.rarely(6, "min_cost: 2"), d.rarely(6, "max_cost: 2"))
 	}
 	return mapping(append(fields,
-		d.rarely(8, "block_for: 1d"), d.rarely(10, "charge: "+pick(d, "always", "where_denied")),
+		d.rarely(8, fmt.Sprintf("block_for: %dh", hours[2])),
+		d.rarely(10, "charge: "+pick(d, "always", "where_denied")),
 		d.rarely(12, "quota: true"+d.rarely(3, ", quota_by: [host]")), d.rarely(20, "policy_version: 2"),
 		d.rarely(5, "response: "+pick(d,
 			"{status: 402}", "{status: 403, body: closed}", "{status: 401, add_headers: {link: /plans}}", "{jitter: 5s}")),
@@ -102,14 +107,15 @@ func (d *drawer) attribute() *attribute {
 }
 
 // limits returns the fields with the limits of a policy, and what an override needs to know of one.
-func (d *drawer) limits(id string) (string, key) {
-	one := func(days int) (text, form string) {
+func (d *drawer) limits(id string, firstHours, secondHours int) (string, key) {
+	one := func(hours int) (text, form string) {
 		n := pick(d, 1, 2, 3, 3, 4, 6, 10, 1000)
 		switch d.IntN(3) {
 		case 0:
-			return fmt.Sprintf("token_bucket: {rate: 1/%dd, burst: %d}", days, n), "{rate: 1/d, burst: %d}"
+			return fmt.Sprintf("token_bucket: {rate: 1/%dh, burst: %d}", hours, n),
+				fmt.Sprintf("{rate: 1/%dh, burst: %%d}", hours)
 		case 1:
-			return fmt.Sprintf("sliding_window: {limit: %d, window: %dd}", n, days), "%d"
+			return fmt.Sprintf("sliding_window: {limit: %d, window: %dh}", n, hours), "%d"
 		default:
 			month := strings.ToLower(time.Now().AddDate(0, 6, 0).Month().String()) // The window does not end soon.
 			return fmt.Sprintf("fixed_window: {limit: %d, window: 12mo, starts: %s%s}", n, month,
@@ -117,7 +123,7 @@ func (d *drawer) limits(id string) (string, key) {
 		}
 	}
 	const running = "running: {limit: 1, for_at_most: 1h}"
-	text, form := one(1)
+	text, form := one(firstHours)
 	switch d.IntN(16) {
 	case 0:
 		return running, key{policy: id, limit: "running", form: "%d"}
@@ -127,7 +133,7 @@ func (d *drawer) limits(id string) (string, key) {
 		return "token_bucket: {rate: 1000/s}, max_delay: 1s, response: {headers: false}",
 			key{policy: id, limit: id, form: "%d000/s"}
 	case 3, 4, 5:
-		second, _ := one(7)
+		second, _ := one(secondHours)
 		text = "limits: " + list([]string{
 			mapping("name: first", text), mapping("name: second", second, d.rarely(3, "counts: requests")),
 		})

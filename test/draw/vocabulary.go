@@ -100,7 +100,8 @@ var attributes = []*attribute{
 	{
 		"headers", "header", "x-tenant",
 		[]condition{
-			{"acme", "acme"}, {"[globex, 7]", "7"}, {`{wildcard: "*"}`, "acme"}, {`{wildcard: "ac*"}`, "acme"}, {someUUID, someUUID},
+			{"acme", "acme"}, {"[globex, 7]", "7"}, {`{wildcard: "*"}`, "acme"}, {`{wildcard: "ac*"}`, "acme"},
+			{someUUID, someUUID},
 		},
 		[]string{"acme", "globex", "Acme", "7", "007", "$uuid", "$uuid", someUUID, "ann@example.com", "acme\nglobex"},
 	},
@@ -122,11 +123,16 @@ var attributes = []*attribute{
 		[]string{safari, safari, chrome, applebot, gptbot, "curl/8.5.0", "kube-probe/1.31"},
 	},
 	// Its value is that of the JWT, if the request has one.
-	{"headers", "header", "authorization", []condition{{`{wildcard: "Bearer *"}`, ""}, {`{wildcard: "*"}`, ""}}, []string{""}},
+	{
+		"headers", "header", "authorization",
+		[]condition{{`{wildcard: "Bearer *"}`, ""}, {`{wildcard: "*"}`, ""}},
+		[]string{""},
+	},
 	{
 		"query", "query", "format",
 		[]condition{
-			{"pdf", "pdf"}, {"[pdf, ps]", "ps"}, {"text/csv", "text%2Fcsv"}, {`{wildcard: "text/*"}`, "text/csv"}, {`"a b"`, "a+b"},
+			{"pdf", "pdf"}, {"[pdf, ps]", "ps"}, {"text/csv", "text%2Fcsv"}, {`{wildcard: "text/*"}`, "text/csv"},
+			{`"a b"`, "a+b"},
 		},
 		[]string{"pdf", "PDF", "%70df", "ps", "text%2Fcsv", "text/csv", "image%2Fpng", "a%20b", "", "pdf&format=csv"},
 	},

@@ -33,6 +33,7 @@ static_resources:
                   response_code: "%RESPONSE_CODE%"
                   response_flags: "%RESPONSE_FLAGS%"
                   response_code_details: "%RESPONSE_CODE_DETAILS%"
+                  header.access-control-request-method: "%REQ(access-control-request-method)%"
                   {{- range .LogFields}}
                   {{.}}
                   {{- end}}
