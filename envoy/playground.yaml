@@ -15,6 +15,7 @@ static_resources:
           stat_prefix: main
           use_remote_address: true
           xff_num_trusted_hops: 1
+          proxy_100_continue: true
           access_log: &log
           - name: envoy.access_loggers.stdout
             typed_config:
@@ -103,6 +104,13 @@ static_resources:
               - {key: key-of-globex, client: globex}
               forwarding: {header: x-customer, hide_credentials: true}
 
+          # The route /upload/buffered enables it.
+          - name: envoy.filters.http.buffer
+            disabled: true
+            typed_config:
+              "@type": type.googleapis.com/envoy.extensions.filters.http.buffer.v3.Buffer
+              max_request_bytes: 33554432
+
           # The virtual host mcp enables it. It copies the method, the tool and the id of a JSON-RPC request to metadata.
           - name: envoy.filters.http.mcp
             disabled: true
@@ -165,6 +173,10 @@ static_resources:
                 route: {cluster: backend}
                 typed_per_filter_config:
                   envoy.filters.http.api_key_auth: {"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, config: {}}
+              - match: {prefix: /upload/buffered}
+                route: {cluster: backend, timeout: 0s}
+                typed_per_filter_config:
+                  envoy.filters.http.buffer: {"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, config: {}}
               - match: {prefix: /}
                 route: {cluster: backend, timeout: 0s}
             - name: mcp

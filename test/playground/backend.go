@@ -4,6 +4,7 @@ import (
 	"compress/gzip"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -26,6 +27,8 @@ func newBackend(issuer *standin.Issuer) *http.Server {
 	mux.HandleFunc("/jwt", issueJWT(issuer))
 	mux.HandleFunc("/login", login)
 	mux.HandleFunc("/mcp", jsonRPC)
+	mux.HandleFunc("/upload", upload)
+	mux.HandleFunc("/upload/", upload)
 	mux.HandleFunc("/v1/chat", chat)
 	mux.HandleFunc("/v1/embeddings", embeddings)
 	mux.HandleFunc("/shop.Orders/", grpcMethod)
@@ -77,6 +80,12 @@ func jsonRPC(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("content-type", "application/json")
 	fmt.Fprintf(w, `{"jsonrpc":"2.0","id":%s,"result":{}}`+"\n", request.ID)
+}
+
+// upload reads the whole body before it answers.
+func upload(w http.ResponseWriter, r *http.Request) {
+	size, _ := io.Copy(io.Discard, r.Body) // After an error, the client has gone.
+	fmt.Fprintln(w, "got", size, "bytes")
 }
 
 // chat reports its usage in a JSON body, or with include_usage in an event of a stream. Like real APIs, it names a

@@ -1,0 +1,9 @@
+domain: shop
+policies:
+  - endpoint_id: uploads
+    match: {path_prefix: /upload}
+    per: {client: client_address}
+    before_auth: false   # the limit runs behind the buffer filter
+    cost: {header: content-length}
+    sliding_window: {limit: 50000000, window: 1h}
+    fail_mode: fail_closed
