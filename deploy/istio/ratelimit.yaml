@@ -266,7 +266,8 @@ spec:
                 typed_config:
                   "@type": type.googleapis.com/envoy.extensions.rate_limit_descriptors.expr.v3.Descriptor
                   descriptor_key: "details"
-                  text: "has(response.code_details) ? response.code_details : ''"
+                  text: "response.code_details"
+                  skip_if_error: true
             - extension:
                 name: expr
                 typed_config:

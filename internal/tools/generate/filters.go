@@ -377,7 +377,7 @@ func (s *stage) endActions(receiptKey string) []string {
 	actions := []string{
 		fromMetadata(match.KeyReceipt, answers, []string{receiptKey}, ""),
 		expression(match.KeyStatus, "has(response.code) ? response.code : 0"),
-		expression(match.KeyDetails, "has(response.code_details) ? response.code_details : ''"),
+		expression(match.KeyDetails, "response.code_details") + "\n    skip_if_error: true",
 		// Envoy describes only the last attempt. After a retry, an earlier one may have reached the backend. A Unix socket
 		// has no local address and no port. The pool's duration is known once the attempt to connect has ended.
 		expression(match.KeyReached, "has(upstream.local_address) ? 'true' : "+
