@@ -79,6 +79,12 @@ func (c *Condition) AsPatterns() (all []Pattern) {
 	return append(all, c.Patterns()...)
 }
 
+// AcceptsRepeats tells whether different values of a repeated header can all meet c. Envoy makes one value of several
+// user agents.
+func (c *Condition) AcceptsRepeats() bool {
+	return c.Source == Header && c.Attribute != UserAgent && (len(c.Values) > 1 || c.HasPatterns())
+}
+
 // HasPatterns tells whether Patterns returns any.
 func (c *Condition) HasPatterns() bool { return c.Wildcards != nil || c.AnyCase != nil }
 

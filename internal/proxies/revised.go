@@ -46,10 +46,17 @@ func hasRevisedRules(p *policy.Policy, replacers []*policy.Policy) bool {
 		return slices.ContainsFunc(all, func(a match.Alternative) bool { return isRevisedLift(&a, asWritten, failsOpen) })
 	}
 	isRevisedReplacer := func(by *policy.Policy) bool {
-		isNeeded := func(k match.Key) bool { return isPicked(k) && SkipsWithout(by, k) }
-		needsPickedKey := slices.ContainsFunc(by.Spec.Keys, isNeeded)
-		return !by.Shadow && (needsPickedKey || anyLift(by.Spec.Alternatives, by.Spec.IsExemption) ||
-			slices.ContainsFunc(by.Spec.Except, isRevisedCoverage))
+		isRevisedKey := func(k match.Key) bool {
+			if !SkipsWithout(by, k) {
+				return !failsOpen && !k.IsAlwaysSent()
+			}
+			return isPicked(k) || !failsOpen && k.Source == match.Header && k.Attribute != match.UserAgent
+		}
+		isRevisedException := func(a match.Alternative) bool {
+			return a.Path.IsSet() && !by.Spec.IsExemption || isRevisedCoverage(a)
+		}
+		return !by.Shadow && (slices.ContainsFunc(by.Spec.Keys, isRevisedKey) ||
+			anyLift(by.Spec.Alternatives, by.Spec.IsExemption) || slices.ContainsFunc(by.Spec.Except, isRevisedException))
 	}
 	return slices.ContainsFunc(p.Spec.Alternatives, isRevisedCoverage) || anyLift(p.Spec.Except, true) ||
 		slices.ContainsFunc(replacers, isRevisedReplacer) || failsOpen && hasRevisedBucket(p)
@@ -84,7 +91,8 @@ func isRevisedCoverage(a match.Alternative) bool {
 		})
 }
 
-// isRevisedLift is the same for one that lifts a rule. It also finds a path that may have a final slash.
+// isRevisedLift is the same for one that lifts a rule. It also finds a path that may have a final slash, and a
+// header that may be repeated.
 func isRevisedLift(a *match.Alternative, asWritten, failsOpen bool) bool {
 	isTooLong := func(p match.Pattern) bool {
 		expression := []string{envoyregex.Wildcard(p, `\C*`)}
@@ -92,7 +100,8 @@ func isRevisedLift(a *match.Alternative, asWritten, failsOpen bool) bool {
 	}
 	return isRevisedLiftingPath(&a.Path, asWritten, failsOpen) ||
 		slices.ContainsFunc(a.Conditions, func(c match.Condition) bool {
-			return c.Source == match.Query || c.Source == match.Header && slices.ContainsFunc(c.Patterns(), isTooLong)
+			return c.Source == match.Query || c.AcceptsRepeats() ||
+				c.Source == match.Header && slices.ContainsFunc(c.Patterns(), isTooLong)
 		})
 }
 

@@ -94,6 +94,9 @@ func (tr *trial) isAnnounced(mode limit.FailMode) bool {
 
 // excuse names the approximation in docs/operate/service-down.md for which Envoy may deny an orderly request, if any.
 func (tr *trial) excuse(x *exchange, covering []evaluator.Coverage) string {
+	if tr.isPreflightWithoutKey(x) {
+		return "a missing key for which the service skips the policy"
+	}
 	covers, quotas := map[*policy.Policy]bool{}, 0
 	isAllowlisted := slices.ContainsFunc(covering, func(c evaluator.Coverage) bool { return c.Listed() == policy.Admit })
 	for _, c := range covering {
@@ -133,6 +136,24 @@ func (tr *trial) excuse(x *exchange, covering []evaluator.Coverage) string {
 		}
 	}
 	return ""
+}
+
+// isPreflightWithoutKey tells whether the service skips a policy for that reason. Cover leaves such a policy out.
+func (tr *trial) isPreflightWithoutKey(x *exchange) bool {
+	var r match.Request
+	if r.Describe(describe(x)); !r.IsPreflight() {
+		return false
+	}
+	matches, _ := tr.domain.Index().Match(&r)
+	return slices.ContainsFunc(matches, func(m match.Match) bool {
+		values, err := m.Combinations(&r)
+		for k := range m.Keys {
+			if err == nil && values.Value(0, k) == "" {
+				return !tr.domain.Policy(m.ID).Shadow
+			}
+		}
+		return false
+	})
 }
 
 // hasAmbiguousKey tells whether a request repeats a key, or spells it in another way than the service does.

@@ -161,8 +161,24 @@ func TestOutageRulesMatchLongAndEscapedValues(t *testing.T) {
 	}
 }
 
+func TestOutageRulesExemptARepeatedHeaderOnlyIfBothValuesAreExempt(t *testing.T) {
+	t.Parallel()
+	s := start(t, file("endpoint_id: all, match: {}, except: {headers: {x-a: [b, {wildcard: 'c*'}]}}, "+daily(0)))
+	check := func(denied string) {
+		s.statuses("200", "/", "x-a: b", "x-a: cd")
+		s.statuses(denied, "/", "x-a: b,cd")
+		s.statuses(denied, "/", "x-a: b", "x-a: d")
+		s.statuses(denied, "/", "x-a: d", "x-a: b")
+		s.statuses(denied, "/", "x-a: b,c", "x-a: b")
+	}
+	check("429")
+	s.killService()
+	check("503")
+}
+
 func TestOutageRulesReplaceAPolicyWhenTheServiceDoes(t *testing.T) {
 	t.Parallel()
+	const preflight = "OPTIONS /\naccess-control-request-method: GET"
 	cases := []struct {
 		fields        string
 		replaces, not []string
@@ -170,6 +186,11 @@ func TestOutageRulesReplaceAPolicyWhenTheServiceDoes(t *testing.T) {
 		{"match: {$H, path: /login}", []string{"/login", "/Login/"}, []string{"/login/a"}},
 		{"match: {$H, path: '/a/{id}:get'}", []string{"/a/1:get/", "/a/1%3Aget"}, []string{"/a/1"}},
 		{"match: {$H}, per: {k: {query: key, if_missing: skip}}", []string{"/?key=a%2Fb"}, []string{"/", "/?key=", "/?%61=1", "/?key=a&key=b"}},
+		{"match: {$H}, except: {path: /a}", []string{"/a/", "/A"}, []string{"/a", "/%61"}},
+		{"match: {$H}, per: {k: {header: x-a, if_missing: share}}", []string{"/", "/\nx-a: 1", preflight + "\nx-a: 1"}, []string{preflight, "/\nx-a: 1\nx-a: 2"}},
+		{"match: {$H}, per: {k: {query: a, if_missing: share}}", []string{"/", "/?a=", "/?a=1"}, []string{preflight, "/?a=1&a=2"}},
+		{"match: {$H}, per: {k: {metadata: 'auth:user:id', if_missing: share}}", []string{"/", preflight + "\nx-user: ann"}, []string{preflight}},
+		{"match: {$H}, per: {k: {jwt_claim: a.b, if_missing: share}, m: {mtls_identity: true, if_missing: share}}", []string{"/"}, []string{preflight}},
 		{"match: {$H}, per: {k: {cookie: sid, if_missing: skip}}", []string{"/\ncookie: sid=a", "/\ncookie: b=c; sid=\"a\""}, []string{"/\ncookie: sid=", "/\ncookie: sid=\"\""}},
 	}
 	var policies []string
@@ -177,7 +198,7 @@ func TestOutageRulesReplaceAPolicyWhenTheServiceDoes(t *testing.T) {
 		policies = append(policies, onHostOnly(i, fmt.Sprintf("%s, replaces: [guest%d], %s%s", c.fields, i, daily(99), failOpen)),
 			fmt.Sprintf("endpoint_id: guest%d, match: {hosts: [h%[1]d.test]}, %s", i, daily(0)))
 	}
-	s := start(t, file(policies...))
+	s := setup{filters: userFilter}.start(t, file(policies...))
 	check := func(closed string) {
 		for i, c := range cases {
 			for _, request := range c.replaces {

@@ -71,6 +71,8 @@ func (c condition) commented(comment string) condition {
 type subject struct {
 	name   string
 	isNote bool
+	// isPicked is true for the metadata in which a filter has put a query parameter or a cookie.
+	isPicked bool
 }
 
 // The kinds of StringMatcher.
@@ -82,6 +84,9 @@ const (
 )
 
 func (s subject) matching(matcher string) condition {
+	if s.isPicked {
+		return metadataHas([]string{notes, s.name}, "string_match: {"+matcher+"}")
+	}
 	if s.isNote {
 		return condition{test: fmt.Sprintf("filter_state: {key: %s, string_match: {%s}}", s.name, matcher)}
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/envoyregex"
 	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/internal/proxies"
+	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -21,8 +22,11 @@ func (s *stage) exceptions(r *policy.Policy) condition {
 			continue
 		}
 		applies := s.hasKeys(by, false)
+		if fails(r, limit.FailClosed) {
+			applies = allOf(applies, s.hasOneBucket(by))
+		}
 		for i := range by.Spec.Except {
-			applies = allOf(applies, not(s.possiblyCovers(&by.Spec.Except[i])))
+			applies = allOf(applies, not(s.possiblyCovers(&by.Spec.Except[i], !by.Spec.IsExemption)))
 			s.warnOfLongPath(r, &by.Spec.Except[i].Path)
 		}
 		for i := range by.Spec.Alternatives {
@@ -34,9 +38,14 @@ func (s *stage) exceptions(r *policy.Policy) condition {
 }
 
 // possiblyCovers accepts every request that an alternative covers in some reading.
-func (s *stage) possiblyCovers(a *match.Alternative) condition {
+func (s *stage) possiblyCovers(a *match.Alternative, asWritten bool) condition {
 	c := coverageOf(a)
 	c.rest = s.possiblyMeets(a)
+	if asWritten && a.Path.IsSet() {
+		form := envoyregex.PathForm{IsPrefix: a.Path.IsPrefix, AsWritten: true}
+		c.rest = allOf(c.rest, anyOf(matchesAll(form.Parts(a.Path.Text)), isAmbiguous, pathNote.is(contains, "%"),
+			not(isASCII)))
+	}
 	return c.withPath(c.anySpelling)
 }
 

@@ -79,6 +79,9 @@ func (s *stage) surelyHolds(lifted *policy.Policy, c *match.Condition) condition
 		if c.HasPatterns() {
 			tests = append(tests, s.fitsWhole(lifted, s.singleHeader(c.Attribute), c))
 		}
+		if c.AcceptsRepeats() {
+			tests = append(tests, s.fitsTwice(c))
+		}
 		return anyOf(tests...)
 	}
 }

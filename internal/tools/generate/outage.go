@@ -69,6 +69,9 @@ func (s *stage) outageFilters(open *fallbackLimits) []string {
 	return append(all, open.limiter())
 }
 
+// hasCluster is the parsed expression has(xds.cluster_name).
+const hasCluster = "{select_expr: {operand: {ident_expr: {name: xds}}, field: cluster_name, test_only: true}}"
+
 // denials returns the rules that make the 503. Redirects and direct responses have no cluster, and Envoy never asks
 // about them.
 func (s *stage) denials(w *rbacWriter) string {
@@ -82,8 +85,9 @@ func (s *stage) denials(w *rbacWriter) string {
 		policies += fmt.Sprintf(`
 %s.undecided: # The service is down, and a policy fails closed.
   permissions: %s
-  condition: {select_expr: {operand: {ident_expr: {name: xds}}, field: cluster_name, test_only: true}}
-  principals:%s`, Name, s.undecided(w), indent(w.principals(s.covers(s.coverages(closed)))))
+  condition: %s
+  principals:%s`, Name, s.undecided(w), hasCluster, indent(w.principals(s.covers(s.coverages(closed)))))
+		policies += s.repeatedKeyDenial(closed, w)
 	}
 	return "rules_stat_prefix: ratelimit\nrules: # 503\n  action: DENY\n  policies:\n    " + indent(indent(policies))
 }

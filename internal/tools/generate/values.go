@@ -111,6 +111,26 @@ func (s *stage) fitsWhole(lifted *policy.Policy, of subject, c *match.Condition)
 	})
 }
 
+// fitsTwice accepts a header that is sent twice, if both of its values meet a condition.
+func (s *stage) fitsTwice(c *match.Condition) condition {
+	const star = `[ -+\--~]*` // It has no comma.
+	var isRepeated condition
+	switch {
+	case c.HasPatterns():
+		isRepeated = s.singleHeader(c.Attribute).is(exact, "")
+	case slices.Contains(s.injected, c.Field):
+		isRepeated = not(noteFor(c.As(match.SentFirstValue)).is(contains, ","))
+	default: // A note would cost every request some CPU. Older Envoys test the joined values, and so exempt nothing.
+		isRepeated = not(subject{name: c.Field}.is(contains, ","))
+	}
+	all := filtered(c.AsPatterns(), func(p match.Pattern) bool { return !strings.Contains(p.String(), ",") })
+	fits := func(before, after string) condition {
+		at := place{before: before, after: after, spell: envoyregex.Text}
+		return at.fitting(s.joinedHeader(c.Attribute), all, star, func(match.Pattern) condition { return never })
+	}
+	return allOf(isRepeated, fits("", ","+star), fits(star+",", ""))
+}
+
 // liftsIfOpen stands in for an exception whose value is too long to be tested exactly. No request may pass a rule that
 // fails closed, so only one that fails open is lifted by a test that accepts a little more.
 func (s *stage) liftsIfOpen(lifted *policy.Policy, what any, nearly condition) condition {
