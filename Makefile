@@ -44,7 +44,7 @@ OTHERS      = $(filter-out $(shell $(GO) list $(CONCURRENT) $(SEQUENTIAL)),$(she
 CHECKS     := pages gofmt vet lint tidy api cross workflows
 GATE_TESTS := test-slow test-tools test-deploy test-race test-race-reload
 ALONE      := test-drill test-trial
-MORE_TESTS := test-race-others test-fuzz test-model test-model-embedded test-simulation test-old-envoy $(ALONE)
+MORE_TESTS := test-race-others test-fuzz test-model test-model-embedded test-simulation test-agree test-old-envoy $(ALONE)
 
 .DEFAULT_GOAL := help
 .PHONY: help run try build quick test check gate test-all ci $(CHECKS) $(GATE_TESTS) $(MORE_TESTS) vulnerabilities fmt docs \
@@ -129,10 +129,14 @@ test-model-embedded:
 test-simulation:
 	$(TEST) ./test/simulation -run TestSeeds -seed 100 -seeds 500
 
+test-agree:
+	$(TEST) -count 1 ./test/agree -seed 56 -seeds 43
+
 # This is the oldest Envoy that generate supports.
 test-old-envoy:
 	ENVOY=$$(scripts/envoy.sh 1.36.4) $(TEST) -tags slow -count 1 -parallel 4 ./test/generate
 	ENVOY=$$(scripts/envoy.sh 1.36.4) $(TEST) -tags slow -count 1 ./test/upgrade -run LifeCycle_Fails -seed 2
+	ENVOY=$$(scripts/envoy.sh 1.36.4) $(TEST) -count 1 ./test/agree -seed 103 -seeds 30
 
 test-drill:
 	$(RACE) -tags alone -timeout 15m -parallel 1 ./test/drill

@@ -201,7 +201,7 @@ func (s *stack) prepare(t *testing.T, c *draw.Case, name string) *trial {
 	if c.Proxy.Composite {
 		cfg.Envoy = s.version
 	}
-	if c.Proxy.SendsMatching {
+	if c.Proxy.SendsMatching && !slices.ContainsFunc(c.Overrides, deniesOnAllRoutes) {
 		cfg.Send = generate.SendMatching
 	}
 	g, err := generate.New(tr.domain, cfg)
@@ -214,6 +214,12 @@ func (s *stack) prepare(t *testing.T, c *draw.Case, name string) *trial {
 	}
 	tr.warnings = g.Warnings
 	return tr
+}
+
+// deniesOnAllRoutes tells whether an override needs --send all, which the tools assume.
+func deniesOnAllRoutes(override yaml.Node) bool {
+	var fields struct{ Policy, Always string }
+	return override.Decode(&fields) == nil && fields.Policy == "" && fields.Always == "deny"
 }
 
 func (s *stack) logFile() string { return filepath.Join(s.dir, "access.log") }

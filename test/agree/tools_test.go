@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -192,15 +193,16 @@ func (tr *trial) logFields(t *testing.T) (fields []string) {
 func checkReplay(t *testing.T, tr *trial) *finding {
 	log, denied := "", 0
 	for i, x := range tr.exchanges {
-		if why := unlogged(x); why != "" {
-			tr.tally["replay: requests left out after "+why] += len(tr.exchanges) - i
+		if repeatsHeader(x) {
+			tr.tally["replay: requests left out after a repeated header"] += len(tr.exchanges) - i
 			return nil
 		}
 		tr.tally["replay: requests"]++
-		if log += x.line; x.isDenied() {
+		if log += withCredential(x); x.isDenied() {
 			denied++
 		}
-		if next := tr.exchanges[min(i+1, len(tr.exchanges)-1)]; next != x && next.isDenied() == x.isDenied() && unlogged(next) == "" {
+		next := tr.exchanges[min(i+1, len(tr.exchanges)-1)]
+		if next != x && next.isDenied() == x.isDenied() && !repeatsHeader(next) {
 			continue
 		}
 		result := tr.replay(t, log)
@@ -219,16 +221,16 @@ func lacksUsage(p replay.Policy) bool {
 	return slices.ContainsFunc(p.Missing, func(name string) bool { return name == replay.Usage || strings.HasPrefix(name, "response_") })
 }
 
-// unlogged names what the policies read of a request, and replay.md says that a log does not have.
-func unlogged(x *exchange) string {
-	for _, header := range x.Headers {
+// repeatsHeader tells whether a request has several values for a header of the log, which has only the first.
+func repeatsHeader(x *exchange) bool {
+	return slices.ContainsFunc(x.Headers, func(header string) bool {
 		name, _, _ := strings.Cut(header, ":")
-		switch field := `"header.` + name + `":`; {
-		case name == "authorization" && strings.Contains(x.line, field+"null"):
-			return "a header that jwt_authn has removed"
-		case len(x.Header(name)) > 1 && strings.Contains(x.line, field):
-			return "a repeated header"
-		}
-	}
-	return ""
+		return len(x.Header(name)) > 1 && strings.Contains(x.line, `"header.`+name+`":`)
+	})
+}
+
+// withCredential returns the line of a request. If jwt_authn has removed a header that the log should have, it is put back.
+func withCredential(x *exchange) string {
+	const field = `"header.authorization":`
+	return strings.Replace(x.line, field+"null", field+strconv.Quote(strings.Join(x.Header("authorization"), ",")), 1)
 }
