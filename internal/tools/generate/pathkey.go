@@ -17,6 +17,8 @@ import (
 const (
 	// plainParameter matches two spellings of a value in lower case: without escapes, or with all punctuation escaped.
 	plainParameter = `^(?:[0-9a-z._~/,:@|-]+|(?:[0-9a-z._~/-]|%(?:2[0C]|3A|40|7C))+)$`
+	// pathSegment ends before the query. A value with other than these characters is ambiguous, and not worth picking.
+	pathSegment, valueCharacters = `[!-.0->@-~]+`, `[!$-.0-;=@-Z_a-|~]+`
 	// oddParameter matches those of them that the service may read as another value.
 	oddParameter = `^0\d+$|(?:^|/)(?:\.\.?)?(?:/|$)`
 )
@@ -32,19 +34,18 @@ func parameterExpressions(r *policy.Policy, name string) (expressions []string) 
 // parameterExpression has the value of a parameter as its group. It turns any other path into the empty text, which
 // Envoy does not store.
 func parameterExpression(path string, isPrefix bool, name string) string {
-	const segment = `[!-.0->@-~]+` // It ends before the query.
-	value, ending := segment, `/?(?:\?\C*)?`
+	value, ending := valueCharacters, `/?(?:\?\C*)?`
 	before, after, isOneSegment := strings.Cut(path, "{"+name+"}")
 	if !isOneSegment {
 		before, after, _ = strings.Cut(path, "{"+name+match.SpanEnd)
-		value = envoyregex.AnySegments
+		value += "(?:/" + valueCharacters + ")*?"
 	}
 	if isPrefix {
 		ending = `(?:[/?]\C*)?`
 	}
 	whole := fmt.Sprintf(`^(?i:%s)(%s)(?i:%s)%s$|^\C+`,
 		envoyregex.Template(before), value, envoyregex.Template(after), ending)
-	return strings.ReplaceAll(whole, envoyregex.AnySegment, segment)
+	return strings.ReplaceAll(whole, envoyregex.AnySegment, pathSegment)
 }
 
 // reading is how one alternative reads a parameter, in CEL.
@@ -63,6 +64,7 @@ func readingOf(p *match.Path, name string) (reading, bool) {
 	}
 	before, _, _ := strings.Cut(strings.Replace(p.Text, "{"+name+match.SpanEnd, "{"+name+"}", 1), "{"+name+"}")
 	byPosition := parameterExpression(envoyregex.OnlySegment(p.Text, strings.Count(before, "/")-1), p.IsPrefix, name)
+	byPosition = strings.ReplaceAll(byPosition, valueCharacters, pathSegment) // It leaves room for more segments.
 	var tests []string
 	for _, part := range patternOf(p).form().Parts(patternOf(p).text) {
 		tests = append(tests, "request.url_path.matches("+celString("^"+part+"$")+")")
