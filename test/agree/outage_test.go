@@ -73,12 +73,29 @@ func fails(p *policy.Policy, mode limit.FailMode) bool {
 	return p.Spec != nil && !p.Shadow && p.Kind() != policy.Admitting && p.Endpoint.FailMode == mode
 }
 
-// cover returns the policies that cover a request in the service.
+// cover returns the policies that cover a request in the service. Those behind authentication may see the header of
+// the JWT only as one that a filter has removed.
 func (tr *trial) cover(x *exchange) []evaluator.Coverage {
-	var e evaluator.Evaluation
-	e.Request.Describe(describe(x))
-	covering, _ := e.Cover(tr.domain) // After an error, the service has denied the request.
-	return covering
+	coverWith := func(isRemoved bool) []evaluator.Coverage {
+		var e evaluator.Evaluation
+		d, header := describe(x), match.Attribute{Source: match.Header, Field: "authorization"}
+		var removed string
+		for name, values := range d.Header {
+			if isRemoved && strings.EqualFold(name, header.Field) {
+				removed = values[0]
+				delete(d.Header, name)
+			}
+		}
+		if e.Request.Describe(d); removed != "" {
+			e.Request.Set(header.As(match.SentHeader).Key(), removed)
+			e.Request.Set(header.As(match.SentFirstValue).Key(), removed)
+		}
+		covering, _ := e.Cover(tr.domain) // After an error, the service has denied the request.
+		return covering
+	}
+	isEarly := func(c evaluator.Coverage) bool { return c.Policy.Spec != nil && c.Policy.Spec.BeforeAuth }
+	early := slices.DeleteFunc(coverWith(false), func(c evaluator.Coverage) bool { return !isEarly(c) })
+	return append(early, slices.DeleteFunc(coverWith(!tr.Proxy.ForwardsJWT && len(x.Claims) > 0), isEarly)...)
 }
 
 // isAnnounced tells whether generate has named a policy with this fail mode, because its outage rule is not exact.
