@@ -146,7 +146,8 @@ func (r *Request) Sends(a Attribute) bool {
 	if r.IsPlain() && a.IsSet() {
 		return r.sendsPlainly(a)
 	}
-	if r.IsComplete || !a.IsSet() || a.IsAlwaysSent() {
+	isDescribed := r.IsComplete && (r.Stage != Early || !a.NeedsAuth()) // No filter has set those in the early stage.
+	if isDescribed || !a.IsSet() || a.IsAlwaysSent() {
 		return true
 	}
 	if !a.IsOfResponse() {
