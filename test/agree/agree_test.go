@@ -44,11 +44,14 @@ type finding struct {
 type check struct {
 	name  string
 	judge func(*testing.T, *trial) *finding
+	// knowsNoProxy is true for a tool that cannot know which headers Envoy removes.
+	knowsNoProxy bool
 }
 
 // The last check stops the service.
 var checks = []check{
-	{"lint", checkLint}, {"test", checkTest}, {"explain", checkExplain}, {"replay", checkReplay}, {"outage", checkOutage},
+	{"lint", checkLint, false}, {"test", checkTest, true}, {"explain", checkExplain, true}, {"replay", checkReplay, true},
+	{"outage", checkOutage, false},
 }
 
 // tally counts what the checks have compared and what they have left out.
@@ -93,7 +96,11 @@ func TestSeeds(t *testing.T) {
 func (c check) run(t *testing.T, trials []*trial) []*finding {
 	findings := make([]*finding, len(trials))
 	for i, tr := range trials {
-		if tr != nil {
+		switch {
+		case tr == nil:
+		case c.knowsNoProxy && tr.losesExemptions():
+			tr.tally[c.name+": sets excused by an announcement"]++
+		default:
 			findings[i] = c.judge(t, tr)
 		}
 	}
@@ -105,7 +112,7 @@ func (counts tally) log(t *testing.T) {
 		t.Logf("%7d %s", counts[name], name)
 	}
 	if sets := counts[outageSets]; sets > 0 {
-		t.Logf("generate has announced an inexact outage rule for %.1f %% of the sets",
+		t.Logf("generate has announced an inexact rule for %.1f %% of the sets",
 			100*float64(counts[announcedSets])/float64(sets))
 	}
 }

@@ -28,14 +28,14 @@ const (
 func checkOutage(t *testing.T, tr *trial) *finding {
 	tr.stopService()
 	tr.tally[outageSets]++
-	if tr.isAnnounced(limit.FailOpen) || tr.isAnnounced(limit.FailClosed) {
+	if tr.isAnnounced(limit.FailOpen) || tr.isAnnounced(limit.FailClosed) || tr.losesExemptions() {
 		tr.tally[announcedSets]++
 	}
 	var mustFail []int
 	for i, x := range tr.exchanges {
 		covering := tr.cover(x)
 		failsClosed := slices.ContainsFunc(covering, func(c evaluator.Coverage) bool {
-			return !c.IsSkipped && fails(c.Policy, limit.FailClosed)
+			return !c.IsSkipped && fails(c.Policy, limit.FailClosed) && !hasOnlyItsDenylist(c, covering)
 		})
 		if failsClosed {
 			mustFail = append(mustFail, i)
@@ -52,7 +52,8 @@ func checkOutage(t *testing.T, tr *trial) *finding {
 		switch {
 		case reply.StatusCode == x.reply.StatusCode && hasPassed(reply) == hasPassed(x.reply):
 			tr.tally["outage: orderly requests that pass"]++
-		case isClosed && tr.isAnnounced(limit.FailClosed), !isClosed && tr.isAnnounced(limit.FailOpen):
+		case isClosed && tr.isAnnounced(limit.FailClosed), !isClosed && tr.isAnnounced(limit.FailOpen),
+			tr.losesExemptions() && len(x.Claims) > 0:
 			tr.tally["outage: orderly requests excused by an announcement"]++
 		default:
 			return &finding{fmt.Sprintf("an orderly request gets %d in an outage", reply.StatusCode), x.String(), i}
@@ -67,35 +68,31 @@ func checkOutage(t *testing.T, tr *trial) *finding {
 	return nil
 }
 
+// hasOnlyItsDenylist tells whether a policy is replaced. The service still applies a denylist to its keys, but Envoy
+// knows none.
+func hasOnlyItsDenylist(c evaluator.Coverage, covering []evaluator.Coverage) bool {
+	return c.Listed() == policy.Deny && slices.ContainsFunc(covering, func(other evaluator.Coverage) bool {
+		return !other.IsSkipped && !other.Policy.Shadow && slices.Contains(other.Policy.Replaces, c.Policy.Endpoint.ID)
+	})
+}
+
+// losesExemptions tells whether generate has announced that the header of a JWT exempts no request.
+func (tr *trial) losesExemptions() bool {
+	return slices.ContainsFunc(tr.warnings, func(w string) bool { return strings.Contains(w, "exempts no request with a valid") })
+}
+
 func hasPassed(reply *http.Response) bool { return reply.Header.Get("X-Backend") != "" }
 
 func fails(p *policy.Policy, mode limit.FailMode) bool {
 	return p.Spec != nil && !p.Shadow && p.Kind() != policy.Admitting && p.Endpoint.FailMode == mode
 }
 
-// cover returns the policies that cover a request in the service. Those behind authentication may see the header of
-// the JWT only as one that a filter has removed.
+// cover returns the policies that cover a request in the service.
 func (tr *trial) cover(x *exchange) []evaluator.Coverage {
-	coverWith := func(isRemoved bool) []evaluator.Coverage {
-		var e evaluator.Evaluation
-		d, header := describe(x), match.Attribute{Source: match.Header, Field: "authorization"}
-		var removed string
-		for name, values := range d.Header {
-			if isRemoved && strings.EqualFold(name, header.Field) {
-				removed = values[0]
-				delete(d.Header, name)
-			}
-		}
-		if e.Request.Describe(d); removed != "" {
-			e.Request.Set(header.As(match.SentHeader).Key(), removed)
-			e.Request.Set(header.As(match.SentFirstValue).Key(), removed)
-		}
-		covering, _ := e.Cover(tr.domain) // After an error, the service has denied the request.
-		return covering
-	}
-	isEarly := func(c evaluator.Coverage) bool { return c.Policy.Spec != nil && c.Policy.Spec.BeforeAuth }
-	early := slices.DeleteFunc(coverWith(false), func(c evaluator.Coverage) bool { return !isEarly(c) })
-	return append(early, slices.DeleteFunc(coverWith(!tr.Proxy.ForwardsJWT && len(x.Claims) > 0), isEarly)...)
+	var e evaluator.Evaluation
+	e.Request.Describe(describe(x))
+	covering, _ := e.Cover(tr.domain) // After an error, the service has denied the request.
+	return covering
 }
 
 // isAnnounced tells whether generate has named a policy with this fail mode, because its outage rule is not exact.

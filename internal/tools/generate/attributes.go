@@ -49,7 +49,7 @@ func expression(key, cel string) string {
 func (s *stage) actionsFor(a match.Attribute) []string {
 	switch a.Source {
 	case match.Header:
-		if slices.Contains(s.injected, a.Field) {
+		if slices.Contains(s.asSent, a.Field) {
 			first := s.fromNote(a.As(match.FirstValue).Key(), noteFor(a.As(match.SentFirstValue)))
 			return []string{expression(a.Key(), s.valueOf(a)), first}
 		}
@@ -150,7 +150,7 @@ func (c *chain) responseReaders() (readers []string) {
 func (c *chain) valueOf(a match.Attribute) string {
 	switch a.Source {
 	case match.Header:
-		if slices.Contains(c.injected, a.Field) {
+		if slices.Contains(c.asSent, a.Field) {
 			return noteFor(a.As(match.SentHeader)).inCEL()
 		}
 		if c.isConsumed(a.Field) {

@@ -16,7 +16,7 @@ func (g *Generator) Envoy() string {
 	}
 	c.warnOfChosenHeaders(nil)
 	g.noteDenylistsOfUnknownProxy()
-	g.warnOfLostExemptions([]string{"authorization"}, "a jwt_authn filter by default", "set forward: true in its provider")
+	g.warnOfLostExemptions("authorization", "a jwt_authn filter by default", forwardToken)
 	if c.uses(match.Claim) {
 		g.warn("jwt_claim needs a jwt_authn filter, whose providers have payload_in_metadata: payload")
 	}

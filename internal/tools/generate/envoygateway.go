@@ -50,7 +50,9 @@ func (g *Generator) gatewayChain(m *Manifests) *chain {
 	for _, p := range m.ofKind("SecurityPolicy") {
 		if filter, effects := p.Spec.authentication(); filter != "" {
 			c.warnOfAuthentication(p, filter, effects)
-			c.warnOfLostExemptions(effects.removed, p.String(), "remove sanitize")
+			for _, header := range effects.removed {
+				c.warnOfLostExemptions(header, p.String(), "remove sanitize")
+			}
 			removed, set = append(removed, effects.removed...), append(set, effects.set...)
 			hasExtAuth = hasExtAuth || p.Spec.ExtAuth != nil
 		}
@@ -62,7 +64,7 @@ func (g *Generator) gatewayChain(m *Manifests) *chain {
 			g.warn("%v puts a credential into the header %s before the policies read it, so its clients share one bucket: "+
 				"use a claim or another header", f, header)
 		default:
-			c.injected, removed = append(c.injected, header), append(removed, header)
+			c.asSent, removed = append(c.asSent, header), append(removed, header)
 		}
 	}
 	c.isConsumed = func(header string) bool {

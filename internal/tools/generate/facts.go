@@ -88,7 +88,7 @@ func (s *stage) surelyHolds(lifted *policy.Policy, c *match.Condition) condition
 
 // joinedHeader returns the note that has all values of a header, between commas.
 func (s *stage) joinedHeader(a match.Attribute) subject {
-	if slices.Contains(s.injected, a.Field) {
+	if slices.Contains(s.asSent, a.Field) {
 		return noteFor(a.As(match.SentHeader))
 	}
 	return s.fact(headerValue(a.Field, "''"))
@@ -97,7 +97,7 @@ func (s *stage) joinedHeader(a match.Attribute) subject {
 // singleHeader returns the note that has the value of a header, and that is empty if the header is repeated.
 func (s *stage) singleHeader(a match.Attribute) subject {
 	first := noteFor(a.As(match.SentFirstValue))
-	if !slices.Contains(s.injected, a.Field) {
+	if !slices.Contains(s.asSent, a.Field) {
 		first = s.formatted("%REQ(" + a.Field + ")%")
 	}
 	return s.fact(fmt.Sprintf("%s == %s ? %[1]s : b''", first.inCEL(), s.joinedHeader(a).inCEL()))

@@ -55,8 +55,9 @@ type chain struct {
 	// isConsumed tells whether a filter may remove a header that the client has to send, such as a credential. The
 	// client's value counts then. It must be false for a header that a filter removes because a client could forge it.
 	isConsumed func(header string) bool
-	// injected are consumed headers into which a filter may put the backend's credential. Only their notes are read.
-	injected []string
+	// asSent are consumed headers of which only the notes are read: a filter may put the backend's credential into them,
+	// or removes them only if they are valid.
+	asSent []string
 	// replyHeader returns the format of the x-ratelimit header whose value the service has put under a key of answers.
 	replyHeader func(key string) string
 	// part is match.AtEdge if sidecars behind this proxy enforce the rest.

@@ -170,7 +170,7 @@ func (c *chain) intoFilters(filters *yaml.Node, l *listener, m *manager) error {
 		return err
 	}
 	c.warnOfSigners(l, ahead)
-	c.warnOfRemovedCredentials(ahead)
+	c.trustCredentials(ahead, m)
 	c.warnOfChosenHeaders(verifiedBy(ahead, m))
 	c.isConsumed = c.consumedBy(effectsOf(ahead, m))
 	c.keepsContentType = !slices.ContainsFunc(ahead, mayTranslateToGRPC)

@@ -180,8 +180,7 @@ func (g *Generator) warnOfMesh(m Mesh) {
 	c := g.newChain()
 	c.warnOfChosenHeaders(nil)
 	g.noteDenylistsOfUnknownProxy()
-	g.warnOfLostExemptions([]string{"authorization"}, "a RequestAuthentication by default",
-		"set forwardOriginalToken: true")
+	g.warnOfLostExemptions("authorization", "a RequestAuthentication by default", "set forwardOriginalToken: true")
 	if c.uses(match.Claim) {
 		g.warn("jwt_claim needs a RequestAuthentication on every proxy that gets these filters")
 		g.warnOfRejectedLogins()

@@ -109,7 +109,7 @@ func (s *stage) fallbackValue(r *policy.Policy, a match.Attribute) string {
 			return value
 		}
 		isList := "(" + headerValue(a.Field, "''") + ").contains(',')"
-		if slices.Contains(s.injected, a.Field) {
+		if slices.Contains(s.asSent, a.Field) {
 			isList = "(size(" + listNote(a).inCEL() + ") > 0)"
 		} else if s.isConsumed(a.Field) {
 			isList = fmt.Sprintf("(%s in request.headers ? %s : size(%s) > 0)", celString(a.Field), isList, listNote(a).inCEL())

@@ -34,7 +34,7 @@ func (s *stage) surelyHas(a match.Attribute) condition {
 	var paths [][]string
 	switch a.Source {
 	case match.Header:
-		if slices.Contains(s.injected, a.Field) {
+		if slices.Contains(s.asSent, a.Field) {
 			return noteFor(a.As(match.SentFirstValue)).isSet()
 		}
 		return subject{name: a.Field}.matches(`[!-+\--~]\C*`)

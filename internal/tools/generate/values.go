@@ -118,7 +118,7 @@ func (s *stage) fitsTwice(c *match.Condition) condition {
 	switch {
 	case c.HasPatterns():
 		isRepeated = s.singleHeader(c.Attribute).is(exact, "")
-	case slices.Contains(s.injected, c.Field):
+	case slices.Contains(s.asSent, c.Field):
 		isRepeated = not(noteFor(c.As(match.SentFirstValue)).is(contains, ","))
 	default: // A note would cost every request some CPU. Older Envoys test the joined values, and so exempt nothing.
 		isRepeated = not(subject{name: c.Field}.is(contains, ","))

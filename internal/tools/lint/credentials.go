@@ -8,6 +8,7 @@ import (
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 
+	"github.com/honestlimit/ratelimit/internal/match"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -19,15 +20,23 @@ func (l *linter) lostExemptions(s stage, where string) {
 	for _, f := range s.ahead {
 		for _, header := range removedCredentials(f) {
 			loses := func(p *policy.Policy) bool {
-				return p.Spec != nil && p.Spec.LosesExemptionWith(header, len(p.Replaces) > 0)
+				return p.Spec != nil && !p.Spec.BeforeAuth && p.Spec.ExemptsBy(header, len(p.Replaces) > 0)
 			}
 			all := l.set.Domain(s.domain).Policies()
-			if i := slices.IndexFunc(all, loses); i >= 0 {
+			if i := slices.IndexFunc(all, loses); i >= 0 && !s.sendsAsSent(header) {
 				l.warn("removed-credential", where, "policy "+all[i].Endpoint.ID+" exempts no request with a valid "+header+
 					", because "+f.GetName()+" removes that header")
 			}
 		}
 	}
+}
+
+// sendsAsSent tells whether the stage takes a header from a note, so that the service cannot tell that it is gone.
+func (s stage) sendsAsSent(header string) bool {
+	key := match.Attribute{Source: match.Header, Field: header}.Key()
+	return slices.ContainsFunc(s.request.entries, func(e entry) bool {
+		return e.key == key && !strings.Contains(e.cel, "request.headers")
+	})
 }
 
 // removedCredentials returns the headers that a filter removes once it has verified them.

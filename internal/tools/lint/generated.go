@@ -199,7 +199,7 @@ func (l *linter) end(r *route, s stage, where string) {
 	}
 }
 
-// redirectedSlots finds concurrency limits in which the target of an internal redirect takes the slot of another client.
+// redirectedSlots finds concurrency limits in which the target of an internal redirect takes another client's slot.
 func (l *linter) redirectedSlots(r *route, s stage) {
 	m := r.listener.manager
 	trustsProxies := m.GetUseRemoteAddress().GetValue() && m.GetXffNumTrustedHops() > 0 ||
