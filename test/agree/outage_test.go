@@ -206,7 +206,9 @@ func undecidable(x *exchange, m *match.Alternative) string {
 	if at := ambiguity.FindStringIndex(x.Path); at != nil && m.Path.IsSet() {
 		literal, _, _ := strings.Cut(strings.ToLower(m.Path.Text), "{")
 		plain := strings.ToLower(x.Path[:at[0]])
-		if strings.Contains(x.Path, "..") || strings.HasPrefix(plain, literal) || strings.HasPrefix(literal, plain) {
+		first, _, _ := strings.Cut(strings.TrimPrefix(plain, "/"), "/")
+		isEarly := strings.Count(plain, "/") < strings.Count(m.Path.Text, "/") && strings.HasPrefix(literal, "/"+first+"/")
+		if strings.Contains(x.Path, "..") || isEarly || strings.HasPrefix(plain, literal) || strings.HasPrefix(literal, plain) {
 			return "an ambiguous path"
 		}
 	}

@@ -191,7 +191,8 @@ func TestOutageRulesReplaceAPolicyWhenTheServiceDoes(t *testing.T) {
 		{"match: {$H}, per: {k: {query: a, if_missing: share}}", []string{"/", "/?a=", "/?a=1"}, []string{preflight, "/?a=1&a=2"}},
 		{"match: {$H}, per: {k: {metadata: 'auth:user:id', if_missing: share}}", []string{"/", preflight + "\nx-user: ann"}, []string{preflight}},
 		{"match: {$H}, per: {k: {jwt_claim: a.b, if_missing: share}, m: {mtls_identity: true, if_missing: share}}", []string{"/"}, []string{preflight}},
-		{"match: {$H}, per: {k: {cookie: sid, if_missing: skip}}", []string{"/\ncookie: sid=a", "/\ncookie: b=c; sid=\"a\""}, []string{"/\ncookie: sid=", "/\ncookie: sid=\"\""}},
+		{"match: {$H}, per: {k: {cookie: sid, if_missing: skip}}", []string{"/\ncookie: sid=a", "/\ncookie: b=c; sid=\"a\"", "/\ncookie: sid=v2,ann"},
+			[]string{"/\ncookie: sid=0123456789abcdef,ann", "/\ncookie: sid=a,sid=b", "/\ncookie: sid=", "/\ncookie: sid=\"\""}},
 	}
 	var policies []string
 	for i, c := range cases {

@@ -194,8 +194,10 @@ func hasLongValue(picked subject, name, value string) condition {
 func hasOnce(picked subject, a match.Attribute) condition {
 	isNamed := func(separator, name string) condition { return picked.is(prefix, separator+name+"=") }
 	if a.Source == match.Cookie {
+		// The part before a comma is a second value only from 16 bytes on.
+		hasEarlyComma := allOf(picked.matches(`(?:; ?)?[!-<>-~]*=[!#-:<>-~]+`), picked.matches(`[ -<>-~]*=\C{0,15},\C*`))
 		return allOf(anyOf(isNamed("", a.Field), isNamed(";", a.Field), isNamed("; ", a.Field)),
-			picked.matches(`(?:; ?)?[!-<>-~]*="?[!#-+\--:<-~]+"?`))
+			anyOf(picked.matches(`(?:; ?)?[!-<>-~]*="?[!#-+\--:<-~]+"?`), hasEarlyComma))
 	}
 	isThatName := packed(picked, "[?&]", []string{parameterName(a.Field)}, `=\C*`, func(int) condition {
 		escaped := url.QueryEscape(a.Field)
