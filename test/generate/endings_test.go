@@ -200,6 +200,7 @@ func allEndings() []ending {
 			name: "two_internal_redirects", backend: does{redirectWith(303), redirectWith(303), reportUsage},
 			statuses: []int{200}, bill: redirected,
 		},
+		{name: "internal_redirect_and_hang-up", backend: does{redirectWith(303), stall}, hangsUp: true, bill: leftWaiting},
 		{name: "retry", path: "retry", backend: does{answerWith(500), reportUsage}, statuses: []int{200}, bill: served},
 		{
 			name: "retry_without_a_connection", path: "retry", endpoints: "up down",
