@@ -50,6 +50,8 @@ type replay struct {
 	demand    demand
 	tally     tally
 	compares  bool
+	// matched has the policies that unlimited has applied.
+	matched map[*policy.Policy]bool
 }
 
 // Run decides all requests.
@@ -86,11 +88,11 @@ func isAlmostFull(memoryLimit int64) bool {
 }
 
 func newReplay(ctx context.Context, cfg *Config) *replay {
-	r := &replay{tally: newTally(), compares: cfg.Old != nil}
+	r := &replay{tally: newTally(), compares: cfg.Old != nil, matched: map[*policy.Policy]bool{}}
 	r.enforced = newPlayer(ctx, cfg.Set, cfg, r.tally.noteNew)
 	r.demand = demand{player: r.enforced, next: r.enforced.proxy.Evaluator.Executor, buckets: map[string]*bucket{}}
 	if hasLaterCalls := evaluator.ExpectsEnds(cfg.Set) || r.enforced.proxy.HasEarlyStage(); hasLaterCalls {
-		r.unlimited = newPlayer(ctx, cfg.Set, cfg, func(evaluator.Outcome) {})
+		r.unlimited = newPlayer(ctx, cfg.Set, cfg, func(o evaluator.Outcome) { r.matched[o.Policy] = true })
 		r.demand.player, r.demand.next = r.unlimited, nil
 	}
 	r.demand.player.proxy.Evaluator.Executor = &r.demand
@@ -120,7 +122,9 @@ func (r *replay) report() *Report {
 	for i := range report.Policies {
 		p := &report.Policies[i]
 		p.Limits, p.Missing = limits[p.EndpointID], append([]string{}, missing[p.EndpointID]...)
-		if written := r.enforced.domain.Policy(p.EndpointID); written != nil && written.Spec == nil && p.Requests == 0 {
+		written := r.enforced.domain.Policy(p.EndpointID)
+		p.IsUnreached = p.Requests == 0 && written != nil && r.matched[written]
+		if written != nil && written.Spec == nil && p.Requests == 0 {
 			p.Missing = append(p.Missing, Descriptor)
 		}
 	}

@@ -283,3 +283,13 @@ func TestRun_GivesNoPeakForAPolicyThatCountsDenials(t *testing.T) {
 		}
 	}
 }
+
+func TestRun_TellsAPolicyBehindADenialFromOneThatMatchesNothing(t *testing.T) {
+	const once = "sliding_window: {limit: 1, window: 1h}, fail_mode: fail_open"
+	r := mustRun(t, "policies: [{endpoint_id: a, before_auth: true, match: {}, "+once+"}, "+
+		"{endpoint_id: b, match: {client_address: 192.0.2.2}, "+once+"}, {endpoint_id: c, match: {path: /other}, "+once+"}]",
+		line{client: "192.0.2.1"}, line{client: "192.0.2.2"})
+	if b, c := r.Policies[1], r.Policies[2]; !b.IsUnreached || c.IsUnreached {
+		t.Errorf("got %+v and %+v", b, c)
+	}
+}

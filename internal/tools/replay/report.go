@@ -66,6 +66,8 @@ type Policy struct {
 	Denied     int  `json:"denied"`
 	Keys       int  `json:"keys"`
 	DeniedKeys int  `json:"denied_keys"`
+	// IsUnreached is true if all the requests that it matches are denied before authentication.
+	IsUnreached bool `json:"-"`
 	// Missing has what the policy needs and a log lacks: an accesslog field, an attribute as the plain form names it,
 	// Usage, or Descriptor. It is never nil. The numbers leave out the requests of such a log.
 	Missing []string `json:"missing"`

@@ -89,7 +89,7 @@ func (r Result) isMostlyForwarded() bool {
 // unmatched returns a sentence for each policy that the log could judge, and that has had no request.
 func (r Result) unmatched() (sentences []string) {
 	for _, p := range r.Policies {
-		if p.Requests == 0 && len(p.Missing) == 0 {
+		if p.Requests == 0 && len(p.Missing) == 0 && !p.IsUnreached {
 			sentences = append(sentences, "policy "+p.EndpointID+" matches no request: check whether the log has "+
 				"rewritten paths or hosts, because a policy sees those that the client has sent")
 		}
@@ -237,6 +237,9 @@ func title(p replay.Policy) string {
 }
 
 func denials(p replay.Policy) string {
+	if p.IsUnreached {
+		return "gets no request: policies with before_auth deny all that it matches"
+	}
 	if p.Requests == 0 {
 		return "matches no request"
 	}
