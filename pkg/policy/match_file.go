@@ -81,7 +81,7 @@ func (m *mapping) methods() (all []string) {
 
 func (m *mapping) path() match.Path {
 	name := m.Only("keep one, or write a list of two alternatives", "path", "path_prefix")
-	if name == "" || !m.checkPathPattern(name) {
+	if name == "" || !m.checkVariableInPath(name) || !m.checkPathPattern(name) {
 		return match.Path{}
 	}
 	p := match.NewPath(path.Clean("/"+m.formed(m.Get(name), name, pathForm)), name == "path_prefix")

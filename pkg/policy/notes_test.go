@@ -59,6 +59,8 @@ func TestNotes_FindValidFilesThatDoNothing(t *testing.T) {
 		{"d", `endpoint_id: b, always: deny, match: {path_prefix: "/${PREFIX}/ocr"}`, "", "the variable PREFIX"},
 		{"d", `endpoint_id: b, always: deny, match: {headers: {k: [a, "secret-${key:-secret}"]}}`, "", "the variable key "},
 		{"d", `endpoint_id: b, always: deny, descriptor: [{key: k, value: "$(TENANT)"}]`, "", "the variable TENANT"},
+		{"d", `endpoint_id: b, always: deny, match: {path: "/$PREFIX/a"}`, "", "the variable PREFIX"},
+		{"d", `endpoint_id: b, always: deny, match: {query: {env: "{{ .Values.env }}"}}`, "", "the variable .Values.env"},
 		{"d", `endpoint_id: b, always: deny, match: {path: "/odata/$metadata", query: {price: "$5"}}`, "", ""},
 		{"${DOMAIN}", "endpoint_id: b, always: deny, match: {path: /b}", "", "p.yaml: domain: nothing replaces the variable DOMAIN"},
 		{"d", "endpoint_id: b, always: deny, match: {path: /b}", `{when: {k: "${VIP}"}, always: admit}`, "p.yaml:3: nothing replaces the variable VIP"},
@@ -70,6 +72,13 @@ func TestNotes_FindValidFilesThatDoNothing(t *testing.T) {
 			strings.Contains(notes.Error(), "secret") {
 			t.Errorf("%s: got %v, want %q", c.policy, notes, c.want)
 		}
+	}
+}
+
+func TestParse_NamesAVariableThatMakesAPathInvalid(t *testing.T) {
+	_, err := parseOne(`match: {path_prefix: "${PREFIX}"}, token_bucket: {rate: 1/s}`, "")
+	if err == nil || !strings.Contains(err.Error(), "path_prefix: nothing replaces the variable PREFIX") {
+		t.Errorf("got %v", err)
 	}
 }
 

@@ -8,20 +8,21 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// variable matches what envsubst, a shell or Kubernetes would have replaced. The rest of a value may be a secret.
-var variable = regexp.MustCompile(`\$\{[A-Za-z_]\w*(:?[-=?]|\})|\$\([A-Z_][A-Z0-9_]*\)`)
+// variable matches what envsubst, Kubernetes or Helm would have replaced. The rest of a value may be a secret.
+var variable = regexp.MustCompile(
+	`\$\{[A-Za-z_]\w*(:?[-=?]|\})|\$\(?[A-Z][A-Z0-9_]{2,}\b|\{\{-? *\.Values\.[\w.]+`)
 
 // noteOnVariable returns "" if a text has no variable.
 func noteOnVariable(text string) string {
-	if !strings.Contains(text, "$") {
+	if !strings.ContainsAny(text, "${") {
 		return ""
 	}
-	name := strings.Trim(variable.FindString(text), "${}():-=?")
+	name := strings.Trim(variable.FindString(text), "${}():-=? ")
 	if name == "" {
 		return ""
 	}
 	return fmt.Sprintf("nothing replaces the variable %s here, so it is read as text. Write its value, "+
-		"or run envsubst on the file first", name)
+		"or render the file first", name)
 }
 
 // noteVariables notes the variables in all the text of a policy or a team.
@@ -47,4 +48,15 @@ func (d *Domain) notesOnOtherVariables() (notes Faults) {
 		}
 	}
 	return notes
+}
+
+// checkVariableInPath reports a path that a variable makes invalid. It returns false after an error.
+func (m *mapping) checkVariableInPath(name string) bool {
+	n := m.Get(name)
+	text := noteOnVariable(n.Value)
+	if text == "" || pathForm.MatchString(n.Value) {
+		return true
+	}
+	m.Fault(n, "%s: %s", name, text)
+	return false
 }
