@@ -104,7 +104,7 @@ func TestExplain_ShowsTheDescriptorThatBucketTakes(t *testing.T) {
 
 func TestExplain_SaysWhatHappensToTheRequest(t *testing.T) {
 	const hourly = "sliding_window: {limit: 10, window: 1h}, fail_mode: fail_open"
-	file := policyFile(t, `{domain: d, overrides: [{when: {c: 10.0.0.0/8}, always: admit}], policies: [
+	file := policyFile(t, `{domain: d, overrides: [{when: {c: 10.0.0.0/8}, always: admit}, {when: {k: vip}, always: admit}], policies: [
 		{endpoint_id: ip, match: {path: /ip}, per: {c: client_address}, `+hourly+`},
 		{endpoint_id: key, match: {path: /key}, per: {k: {query: k}}, `+hourly+`},
 		{endpoint_id: cost, match: {path: /cost}, cost: {header: x-pages}, `+hourly+`},
@@ -113,6 +113,7 @@ func TestExplain_SaysWhatHappensToTheRequest(t *testing.T) {
 		{endpoint_id: blocked, match: {path: /blocked}, always: deny}]}`)
 	for args, want := range map[string]string{
 		"/key?k=a --client-address 10.1.1.1": "skipped the request is on an allowlist",
+		"/key?k=a&k=vip":                     "descriptor endpoint_id=key k=a limit",
 		"/blocked --client-address 10.1.1.1": "denied an allowlist does not lift",
 		"/cost -H x-pages:11":                "denied the request costs 11,",
 		"/cost -H x-pages:10":                "descriptor endpoint_id=cost limit",

@@ -225,7 +225,7 @@ type Explanation struct {
 	Replaced []string
 	// List is the allowlist or the denylist for the whole request, if it is on one.
 	List *policy.Override
-	// Allowlisted has the endpoint ids of the policies that an allowlist lifts.
+	// Allowlisted has the endpoint ids of the policies that an allowlist lifts, for all the values of their keys.
 	Allowlisted []string
 	// CostTooHigh has the cost of the request, by endpoint id, in each policy that never allows that much.
 	CostTooHigh map[string]int64
@@ -241,7 +241,8 @@ func (e *Evaluation) Explain(domain *policy.Domain) (Explanation, error) {
 	e.plan.build(e.transactions.all, Enforced, true)
 	x := Explanation{Descriptors: e.described, CostTooHigh: map[string]int64{}}
 	for _, tx := range e.transactions.all {
-		if tx.Listed() == policy.Admit {
+		stillCounts := func(other *transaction) bool { return other.Policy == tx.Policy && other.Listed() != policy.Admit }
+		if !slices.ContainsFunc(e.transactions.all, stillCounts) {
 			x.Allowlisted = append(x.Allowlisted, tx.Policy.Endpoint.ID)
 		}
 		if tx.tokens != nil && tx.tokens.Fixed == failure.CauseCostAboveMax {
