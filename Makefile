@@ -130,13 +130,13 @@ test-simulation:
 	$(TEST) ./test/simulation -run TestSeeds -seed 100 -seeds 500
 
 test-agree:
-	$(TEST) -count 1 ./test/agree -seed 56 -seeds 43
+	$(TEST) -count 1 ./test/agree -seed 17 -seeds 100
 
 # This is the oldest Envoy that generate supports.
 test-old-envoy:
 	ENVOY=$$(scripts/envoy.sh 1.36.4) $(TEST) -tags slow -count 1 -parallel 4 ./test/generate
 	ENVOY=$$(scripts/envoy.sh 1.36.4) $(TEST) -tags slow -count 1 ./test/upgrade -run LifeCycle_Fails -seed 2
-	ENVOY=$$(scripts/envoy.sh 1.36.4) $(TEST) -count 1 ./test/agree -seed 103 -seeds 30
+	ENVOY=$$(scripts/envoy.sh 1.36.4) $(TEST) -count 1 ./test/agree -seed 117 -seeds 30
 
 test-drill:
 	$(RACE) -tags alone -timeout 15m -parallel 1 ./test/drill

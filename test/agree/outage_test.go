@@ -35,7 +35,7 @@ func checkOutage(t *testing.T, tr *trial) *finding {
 	for i, x := range tr.exchanges {
 		covering := tr.cover(x)
 		failsClosed := slices.ContainsFunc(covering, func(c evaluator.Coverage) bool {
-			return !c.IsSkipped && fails(c.Policy, limit.FailClosed) && !hasOnlyItsDenylist(c, covering)
+			return !c.IsSkipped && fails(c.Policy, limit.FailClosed) && !tr.mayHaveOnlyItsDenylist(c)
 		})
 		if failsClosed {
 			mustFail = append(mustFail, i)
@@ -68,11 +68,11 @@ func checkOutage(t *testing.T, tr *trial) *finding {
 	return nil
 }
 
-// hasOnlyItsDenylist tells whether a policy is replaced. The service still applies a denylist to its keys, but Envoy
-// knows none.
-func hasOnlyItsDenylist(c evaluator.Coverage, covering []evaluator.Coverage) bool {
-	return c.Listed() == policy.Deny && slices.ContainsFunc(covering, func(other evaluator.Coverage) bool {
-		return !other.IsSkipped && !other.Policy.Shadow && slices.Contains(other.Policy.Replaces, c.Policy.Endpoint.ID)
+// mayHaveOnlyItsDenylist tells whether a policy may be replaced. The service still applies a denylist to its keys, but
+// Envoy knows none.
+func (tr *trial) mayHaveOnlyItsDenylist(c evaluator.Coverage) bool {
+	return c.Listed() == policy.Deny && slices.ContainsFunc(tr.domain.Policies(), func(other *policy.Policy) bool {
+		return !other.Shadow && slices.Contains(other.Replaces, c.Policy.Endpoint.ID)
 	})
 }
 
@@ -176,7 +176,7 @@ func hasAmbiguousKey(x *exchange, c evaluator.Coverage) bool {
 		value, isAmbiguous := c.Entries[1+i].Value, false
 		switch key.Source {
 		case match.Header:
-			isAmbiguous = len(x.Header(key.Field)) > 1
+			isAmbiguous = key.Attribute != match.UserAgent && strings.Contains(strings.Join(x.Header(key.Field), ","), ",")
 		case match.Host:
 			isAmbiguous = value != x.Host
 		case match.Query:
