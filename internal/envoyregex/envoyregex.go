@@ -48,7 +48,10 @@ func OneOf(before string, expressions []string, after string) string {
 }
 
 // BeforeValue and AfterValue surround one of the values of a header.
-const BeforeValue, AfterValue = `(?:\C*,)?[ \t]*`, `[ \t]*(?:,\C*)?`
+const (
+	BeforeValue = `(?:\C*,)?[ \t]*`
+	AfterValue  = `[ \t]*(?:,\C*)?`
+)
 
 // Wildcard returns the expression for a pattern, with another in place of each star. It does not match the empty text,
 // which stands for a missing header.

@@ -50,7 +50,10 @@ type check struct {
 
 // The last check stops the service.
 var checks = []check{
-	{"lint", checkLint, false}, {"test", checkTest, true}, {"explain", checkExplain, true}, {"replay", checkReplay, true},
+	{"lint", checkLint, false},
+	{"test", checkTest, true},
+	{"explain", checkExplain, true},
+	{"replay", checkReplay, true},
 	{"outage", checkOutage, false},
 }
 

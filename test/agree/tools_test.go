@@ -110,8 +110,10 @@ func checkTest(t *testing.T, tr *trial) *finding {
 	}
 	tr.tally["test: requests"] += len(tr.exchanges)
 	if f := policytest.Run(t.Context(), tr.set, tests, time.Now()).Tests[0].Failure; f != nil {
-		return &finding{"test differs in " + f.Differences[0].Field, "Envoy's answer is the expected one\n" + f.String(),
-			f.Line - strings.Count(head, "\n") - 1}
+		return &finding{
+			"test differs in " + f.Differences[0].Field, "Envoy's answer is the expected one\n" + f.String(),
+			f.Line - strings.Count(head, "\n") - 1,
+		}
 	}
 	return nil
 }

@@ -100,7 +100,10 @@ var attributes = []*attribute{
 	{
 		"headers", "header", "x-tenant",
 		[]condition{
-			{"acme", "acme"}, {"[globex, 7]", "7"}, {`{wildcard: "*"}`, "acme"}, {`{wildcard: "ac*"}`, "acme"},
+			{"acme", "acme"},
+			{"[globex, 7]", "7"},
+			{`{wildcard: "*"}`, "acme"},
+			{`{wildcard: "ac*"}`, "acme"},
 			{someUUID, someUUID},
 		},
 		[]string{"acme", "globex", "Acme", "7", "007", "$uuid", "$uuid", someUUID, "ann@example.com", "acme\nglobex"},
@@ -131,7 +134,10 @@ var attributes = []*attribute{
 	{
 		"query", "query", "format",
 		[]condition{
-			{"pdf", "pdf"}, {"[pdf, ps]", "ps"}, {"text/csv", "text%2Fcsv"}, {`{wildcard: "text/*"}`, "text/csv"},
+			{"pdf", "pdf"},
+			{"[pdf, ps]", "ps"},
+			{"text/csv", "text%2Fcsv"},
+			{`{wildcard: "text/*"}`, "text/csv"},
 			{`"a b"`, "a+b"},
 		},
 		[]string{"pdf", "PDF", "%70df", "ps", "text%2Fcsv", "text/csv", "image%2Fpng", "a%20b", "", "pdf&format=csv"},

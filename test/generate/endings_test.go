@@ -257,7 +257,7 @@ func socketAt(address string) string { return "socket_address: " + kit.SocketAdd
 
 // serveTransports returns the places of each transport.
 func serveTransports(t *testing.T, handler http.Handler, down string) map[string]places {
-	dir := must(os.MkdirTemp("", "ends")) // The path of a socket must be short.
+	dir := must(os.MkdirTemp("", "ends")) //nolint:usetesting // a socket's path must be short
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	listen := func(network, address string) net.Listener {
 		listener := must(net.Listen(network, address))
