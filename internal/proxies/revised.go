@@ -24,6 +24,12 @@ func Replacers(policies []*policy.Policy) map[string][]*policy.Policy {
 	return replacers
 }
 
+// IsMatchedLate tells whether the stage behind authentication matches a policy, for itself or for one it replaces.
+func IsMatchedLate(d *policy.Domain, p *policy.Policy) bool {
+	isLate := func(id string) bool { p := d.Policy(id); return p != nil && p.Spec != nil && !p.Spec.BeforeAuth }
+	return isLate(p.Endpoint.ID) || slices.ContainsFunc(p.Replaces, isLate)
+}
+
 // SkipsWithout tells whether a policy does not apply to a request that lacks one of its keys.
 func SkipsWithout(p *policy.Policy, k match.Key) bool {
 	return k.IfMissing == match.MissingSkip || k.IfMissing == match.MissingDeny && p.Kind() == policy.Admitting

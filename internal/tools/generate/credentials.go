@@ -6,6 +6,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/honestlimit/ratelimit/internal/proxies"
 	"github.com/honestlimit/ratelimit/internal/tools/envoyconf"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -67,9 +68,10 @@ func (g *Generator) warnOfLostExemptions(header, by, keep string) {
 	for _, r := range g.rules {
 		switch {
 		case !exemptsBy(r, header):
-		case !r.Spec.BeforeAuth:
+		case proxies.IsMatchedLate(g.domain, r):
 			g.warn("%s:%d: %s exempts no request with a valid %s, because %s removes that header: %s, "+
-				"or write before_auth: true", r.File, r.Line, r.Endpoint.ID, header, by, keep)
+				"or write before_auth: true here and in any policy that it replaces",
+				r.File, r.Line, r.Endpoint.ID, header, by, keep)
 		case r.Kind() != policy.Denying: // The outage rules of the late stage apply it again.
 			lifted := r.Replaces
 			if r.Spec.ExemptsBy(header, false) {

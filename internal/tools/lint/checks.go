@@ -70,8 +70,8 @@ var remedies = map[string]string{
 
 	"filter-name/composite": "generate without --envoy-version or --istio-version, which keeps the outage filters apart",
 
-	"removed-credential": "generate again with --into. If that warns too, write before_auth: true in the policy, " +
-		"set forward: true in jwt_authn, or remove hide_credentials from api_key_auth",
+	"removed-credential": "generate again with --into. If that warns too, set forward: true in jwt_authn, " +
+		"or remove hide_credentials from api_key_auth",
 
 	"generated/order":   "restore the order of the filters that ratelimit generate prints",
 	"generated/partial": "set filter_enabled and filter_enforced to 100 %. To try a limit, write shadow: true",

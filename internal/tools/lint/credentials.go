@@ -9,7 +9,7 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 
 	"github.com/honestlimit/ratelimit/internal/match"
-	"github.com/honestlimit/ratelimit/pkg/policy"
+	"github.com/honestlimit/ratelimit/internal/proxies"
 )
 
 // lostExemptions finds policies that exempt requests by a credential which a filter in front of the stage removes.
@@ -17,15 +17,14 @@ func (l *linter) lostExemptions(s stage, where string) {
 	if l.set == nil || l.set.Domain(s.domain) == nil {
 		return
 	}
+	d := l.set.Domain(s.domain)
 	for _, f := range s.ahead {
-		for _, header := range removedCredentials(f) {
-			loses := func(p *policy.Policy) bool {
-				return p.Spec != nil && !p.Spec.BeforeAuth && p.Spec.ExemptsBy(header, len(p.Replaces) > 0)
-			}
-			all := l.set.Domain(s.domain).Policies()
-			if i := slices.IndexFunc(all, loses); i >= 0 && !s.sendsAsSent(header) {
-				l.warn("removed-credential", where, "policy "+all[i].Endpoint.ID+" exempts no request with a valid "+header+
-					", because "+f.GetName()+" removes that header")
+		for _, header := range slices.DeleteFunc(removedCredentials(f), s.sendsAsSent) {
+			for _, p := range d.Policies() {
+				if p.Spec != nil && proxies.IsMatchedLate(d, p) && p.Spec.ExemptsBy(header, len(p.Replaces) > 0) {
+					l.warn("removed-credential", where, "policy "+p.Endpoint.ID+" exempts no request with a valid "+header+
+						", because "+f.GetName()+" removes that header")
+				}
 			}
 		}
 	}

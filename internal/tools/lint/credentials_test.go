@@ -24,6 +24,7 @@ func TestGenerateAndLint_FindAnExemptionByARemovedCredential(t *testing.T) {
 		{required + ", before_auth: true", jwt + "}}", ""},
 		{partners, jwt + ", from_headers: [{name: X-Key}]}}", "removed-credential"},
 		{partners, apiKey + ", forwarding: {hide_credentials: true}", "removed-credential"},
+		{partners + ", before_auth: true", apiKey + ", forwarding: {hide_credentials: true}", "removed-credential"},
 		{partners, apiKey, ""},
 	} {
 		set := load(t, "domain: mesh\npolicies: ["+c.policies+"}]")
