@@ -2,6 +2,7 @@ package fingerprint_test
 
 import (
 	"os"
+	"strings"
 	"testing"
 
 	"github.com/honestlimit/ratelimit/internal/fingerprint"
@@ -10,20 +11,27 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// The values are those of release 0.3.0. If one changes, every deployed proxy looks stale after the upgrade.
+// If one of these values changes, every deployed proxy looks stale after the upgrade.
 func TestHashes_AreThoseThatDeployedProxiesCarry(t *testing.T) {
 	text, err := os.ReadFile("testdata/policies.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
-	set, err := policy.Parse("policies.yaml", text)
-	if err != nil {
-		t.Fatal(err)
-	}
-	d := set.Domain("shop")
-	got := [...]string{proxies.Hash(d), proxies.OutageHash(d), d.Version()}
-	if want := [...]string{"eca4d8e274", "9e69c09a95", "f34e9ca35ba0"}; got != want {
-		t.Errorf("hash, outage hash and version are %q, want %q", got, want)
+	// Up to 0.6.0, the outage rule of chat ignored that login also replaces it for a path with a final slash. Those
+	// proxies must look stale. With another replacer, the rules and all values are those of 0.6.0.
+	otherReplacer := strings.NewReplacer("    replaces: [chat]\n", "", "always: admit}", "always: admit, replaces: [chat]}")
+	for policies, want := range map[string][3]string{
+		string(text):                        {"837c89aa2a", "0e2c46d600", "f34e9ca35ba0"}, // The version is that of 0.3.0.
+		otherReplacer.Replace(string(text)): {"dc04823199", "a8fd8adf05", "af68658e22db"},
+	} {
+		set, err := policy.Parse("policies.yaml", []byte(policies))
+		if err != nil {
+			t.Fatal(err)
+		}
+		d := set.Domain("shop")
+		if got := [...]string{proxies.Hash(d), proxies.OutageHash(d), d.Version()}; got != want {
+			t.Errorf("hash, outage hash and version are %q, want %q", got, want)
+		}
 	}
 }
 
