@@ -67,7 +67,8 @@ var (
 	cutOff      = bill{asReported, price{reportedTokens, estimatedTokens}, exactly(1), pages - unreadPages}
 	// The first response reports nothing, so its estimate stays.
 	redirected = bill{
-		price{reportedTokens, estimatedTokens + reportedTokens}, price{reportedTokens, estimatedTokens + reportedTokens},
+		price{reportedTokens, estimatedTokens + reportedTokens},
+		price{reportedTokens, estimatedTokens + reportedTokens},
 		exactly(1), pages,
 	}
 )

@@ -63,8 +63,16 @@ func TestOutageRulesGiveEachOrdinaryKeyItsBucket(t *testing.T) {
 		buckets    [][]string // The requests in each list share a bucket.
 	}{
 		{"{$H, path: '/docs/{id}'}", inPath, [][]string{
-			{"/docs/" + uuid + "1"}, {"/docs/" + uuid + "2"}, {"/docs/0"}, {"/docs/0.5"}, {"/docs/_a"}, {"/docs/.env"},
-			{"/docs/a@b.test"}, {"/docs/c%40b.test"}, {"/docs/d%40b.test"}, {"/docs/007", "/docs/07", "/docs/+7"},
+			{"/docs/" + uuid + "1"},
+			{"/docs/" + uuid + "2"},
+			{"/docs/0"},
+			{"/docs/0.5"},
+			{"/docs/_a"},
+			{"/docs/.env"},
+			{"/docs/a@b.test"},
+			{"/docs/c%40b.test"},
+			{"/docs/d%40b.test"},
+			{"/docs/007", "/docs/07", "/docs/+7"},
 		}},
 		{"[{$H, path: '/orders/{id}'}, {$H, path: '/orders/archive/{id}'}]", inPath, [][]string{
 			{"/orders/archive/1", "/orders/1/?a=/b"}, {"/orders/archive/2"}, {"/orders/archive"},
@@ -77,7 +85,9 @@ func TestOutageRulesGiveEachOrdinaryKeyItsBucket(t *testing.T) {
 		}},
 		{"[{$H, path_prefix: '" + longPath + "'}, {$H, path: '/api/v1/workspaces/{a}/assistants/sessions/{id}.json'}]", inPath, [][]string{
 			{withID("1"), withID("1") + "/more", strings.ToUpper(withID("1")), "/api/v1/workspaces/2/assistants/sessions/1.json"},
-			{withID("2")}, {withID(uuid)}, {withID("03"), withID("003")},
+			{withID("2")},
+			{withID(uuid)},
+			{withID("03"), withID("003")},
 		}},
 		{"{$H, path: '/assistants/{id...}/workspaces/sessions/messages/{n}'}", inPath, [][]string{
 			{"/assistants/a/b/workspaces/sessions/messages/1", "/assistants/a/b/workspaces/sessions/messages/2"},
@@ -191,8 +201,11 @@ func TestOutageRulesReplaceAPolicyWhenTheServiceDoes(t *testing.T) {
 		{"match: {$H}, per: {k: {query: a, if_missing: share}}", []string{"/", "/?a=", "/?a=1"}, []string{preflight, "/?a=1&a=2"}},
 		{"match: {$H}, per: {k: {metadata: 'auth:user:id', if_missing: share}}", []string{"/", preflight + "\nx-user: ann"}, []string{preflight}},
 		{"match: {$H}, per: {k: {jwt_claim: a.b, if_missing: share}, m: {mtls_identity: true, if_missing: share}}", []string{"/"}, []string{preflight}},
-		{"match: {$H}, per: {k: {cookie: sid, if_missing: skip}}", []string{"/\ncookie: sid=a", "/\ncookie: b=c; sid=\"a\"", "/\ncookie: sid=v2,ann"},
-			[]string{"/\ncookie: sid=0123456789abcdef,ann", "/\ncookie: sid=a,sid=b", "/\ncookie: sid=", "/\ncookie: sid=\"\""}},
+		{
+			"match: {$H}, per: {k: {cookie: sid, if_missing: skip}}",
+			[]string{"/\ncookie: sid=a", "/\ncookie: b=c; sid=\"a\"", "/\ncookie: sid=v2,ann"},
+			[]string{"/\ncookie: sid=0123456789abcdef,ann", "/\ncookie: sid=a,sid=b", "/\ncookie: sid=", "/\ncookie: sid=\"\""},
+		},
 	}
 	var policies []string
 	for i, c := range cases {
