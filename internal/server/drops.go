@@ -10,8 +10,12 @@ import (
 	"github.com/honestlimit/ratelimit/internal/summary"
 )
 
-// dropShownFor is when fewer allowed requests count as the new normal.
-const dropShownFor = 15 * time.Minute
+const (
+	// dropShownFor is when fewer allowed requests count as the new normal.
+	dropShownFor = 15 * time.Minute
+	// leastLost is more requests than one client at a request a second sends in a period.
+	leastLost = 40
+)
 
 // drops notices that denials replace the allowed requests of a policy. Its zero value is usable.
 type drops struct {
@@ -39,7 +43,7 @@ func (d *drops) allowsFewer(q summary.Query, t summary.Trend, steps int) bool {
 	if 6*lost <= found.usual.allowed { // A smaller recovery may be chance.
 		delete(d.found, q)
 	}
-	if lost < 2*leastDenied || 3*lost <= found.usual.allowed || 2*(now.denied-found.usual.denied) <= lost {
+	if lost < leastLost || 3*lost <= found.usual.allowed || 2*(now.denied-found.usual.denied) <= lost {
 		return false
 	}
 	if d.found == nil {
@@ -64,7 +68,7 @@ func usualPeriod(t summary.Trend, steps int) period {
 	return earlier[len(earlier)/4]
 }
 
-// period is the traffic of a policy in recentSteps. Requests that failed closed count as allowed.
+// period is the traffic of a policy in recentSteps. Requests that failed closed are neither allowed nor denied.
 type period struct{ allowed, denied int64 }
 
 // periodOf returns the last period for 0, the one before it for 1, and so on.
@@ -72,6 +76,5 @@ func periodOf(t summary.Trend, back int) period {
 	sum := func(steps []int64) int64 {
 		return summary.Sum(steps, (back+1)*recentSteps) - summary.Sum(steps, back*recentSteps)
 	}
-	denied := sum(t.Denied) - sum(t.Failed)
-	return period{sum(t.Requests) - denied, denied}
+	return period{sum(t.Requests) - sum(t.Denied), sum(t.Denied) - sum(t.Failed)}
 }

@@ -42,3 +42,13 @@ func TestDrops_AreDenialsInPlaceOfAllowedRequests(t *testing.T) {
 		})
 	}
 }
+
+func TestDrops_TheEndOfAnOutageIsNone(t *testing.T) {
+	steps := func(during, after int64) []int64 {
+		return slices.Concat(slices.Repeat([]int64{during}, recentSteps), slices.Repeat([]int64{after}, recentSteps))
+	}
+	trend := summary.Trend{Requests: steps(100, 100), Denied: steps(100, 50), Failed: steps(100, 0)}
+	if new(drops).allowsFewer(summary.Query{}, trend, 2*recentSteps) {
+		t.Error("requests that failed closed count as allowed")
+	}
+}
