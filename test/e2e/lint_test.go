@@ -374,7 +374,7 @@ func TestLint_FindingsAreTrue(t *testing.T) {
 		tried["patch"], tried["request-descriptor"] = true, true
 		tried["circuit-breakers"] = true // It needs a burst: test/generate tries it.
 		// These need generated filters: test/generate tries them.
-		tried["position"], tried["delay"] = true, true
+		tried["position"], tried["delay"], tried["removed-credential"] = true, true, true
 		// These say what a file does not show: the tests of internal/tools/lint try them.
 		tried["routes"], tried["version"] = true, true
 		for _, row := range regexp.MustCompile(`(?m)^\t"([a-z0-9-]+)(/[a-z0-9-]+)?":`).FindAllStringSubmatch(remedies, -1) {

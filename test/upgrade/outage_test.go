@@ -51,7 +51,9 @@ func TestGeneratedConfiguration_IsStaleOnlyIfItsOutageRulesChange(t *testing.T) 
 		"match: {path: " + longPath + "}":                                   true,
 		"match: {path: /a}, except: {path: " + longPath + "}":               true,
 		"match: {path: '/a/{b}'}, except: {path: '/a/{b}.css'}":             false,
-		"match: " + crawler:                                                    true,
+
+		"match: " + crawler: true,
+
 		"match: {path: /a}, except: " + crawler + open:                         true,
 		"match: {path: /a}, except: " + crawler:                                false,
 		"match: {headers: {user-agent: {wildcard: '*bot*'}}}":                  false,
