@@ -56,7 +56,10 @@ func Result(extended *limit.Charge, r limit.Result) (_ limit.Result, delay time.
 	}
 	l := extended.Limits[0]
 	delay = r.ResetAfter + refillTime(l, missing-1) // ResetAfter is the time until the first of the missing tokens.
-	r.ResetAfter += refillTime(l, missing)
+	// ResetAfter is rounded up. If the rest were too, a whole second could become a little more, and be shown as two.
+	high, low := bits.Mul64(uint64(missing*limit.Micro), uint64(l.Period))
+	rest, _ := bits.Div64(high, low, uint64(l.Refill)) // It is at most max_delay.
+	r.ResetAfter += time.Duration(rest) * time.Microsecond
 	return r, delay
 }
 
