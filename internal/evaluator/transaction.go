@@ -131,7 +131,9 @@ func (i Intent) spends() bool { return i.kind == request || i.kind == report }
 // addRule merges r into tx, and keeps the stricter setting where they differ. An allowlisted value does not exempt
 // another that shares its bucket.
 func (tx *transaction) addRule(r *Rule, intent Intent) {
-	if r.listing > tx.listing || r.listing == tx.listing && tx.response == nil {
+	// The limits of an allowlisted value still hold for its bucket, and so does their response. That of a denylist wins.
+	if denies, denied := r.listing == denylisted, tx.listing == denylisted; denies && !denied ||
+		denies == denied && tx.response == nil {
 		tx.response = r.response
 	}
 	if r.listing > tx.listing {
