@@ -19,7 +19,8 @@ func envoyGateway(t *testing.T) {
 		s.run(t, `chart=`+chart+`
 			cp -r .cache/kubernetes/gateway/charts/gateway-helm/. $chart
 			sed 's|${GatewayImage}|test.invalid/envoy:1|; s|${GatewayImagePullPolicy}|Never|' $chart/values.tmpl.yaml >$chart/values.yaml
-			helm install eg $chart --namespace $NS --create-namespace --wait
+			install() { helm install eg $chart --namespace $NS --create-namespace --wait; }
+			install || install # A busy API server times out on the large CRDs, which come before all else.
 			sed s/CONTROL_PLANE/$CONTROL_PLANE/ test/kubernetes/testdata/gateway.yaml | kubectl create -f -
 			k wait deployment/envoy --for create --timeout 3m
 			k rollout status deployment/envoy`)
