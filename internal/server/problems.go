@@ -67,7 +67,7 @@ func (s *Server) findProblems(page *statePage, counting telemetry.Enforcement, r
 		})
 	}
 	f.addStore(page, counting)
-	f.addFlapping(recent)
+	f.addFlapping(recent.Checks)
 	f.addFiles(s.policies.Status(), page, s.rejectedSince.Load())
 	f.addCallers(page, recent)
 	f.addProxies(page.Proxies)
@@ -115,11 +115,11 @@ func (f *findings) addStore(page *statePage, counting telemetry.Enforcement) {
 }
 
 // addFlapping lasts while a Redis keeps failing briefly. One outage, however long, is partly in only two steps.
-func (f *findings) addFlapping(recent telemetry.Recent) {
+func (f *findings) addFlapping(checksIn func(steps int) (all, withoutRedis int64, _ failure.Cause)) {
 	var partly int
 	var checks, failed int64
 	for step := 1; step <= recentSteps; step++ {
-		all, without, _ := recent.Checks(step)
+		all, without, _ := checksIn(step)
 		if n := without - failed; 100*n > all-checks && n < all-checks {
 			partly++
 		}

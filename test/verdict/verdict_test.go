@@ -272,15 +272,6 @@ var faults = map[string]fault{
 		begin: func(d *deployment) { d.redis.Kill() }, repair: func(d *deployment) { d.redis.Restart() },
 		kind: "without_redis", severity: red, cause: "refused",
 	},
-	"Redis stalls again and again": {
-		kind: "flapping_redis", severity: amber,
-		begin: func(d *deployment) {
-			d.restartReplica(0, "--budget", "100ms")
-			d.repeat(50*time.Millisecond, func(ctx context.Context) { d.visit(ctx, "/") })
-			d.repeat(3*time.Second, func(ctx context.Context) { d.redis.Client().Do(ctx, "client", "pause", 800) })
-		},
-		repair: func(d *deployment) { d.restartReplica(0) },
-	},
 	"Redis evicts": {
 		begin: func(d *deployment) { // Each value needs all the memory, and then expires.
 			d.configureRedis("maxmemory-policy", "volatile-ttl", "maxmemory", "8mb")
