@@ -132,8 +132,8 @@ func (i Intent) spends() bool { return i.kind == request || i.kind == report }
 // another that shares its bucket.
 func (tx *transaction) addRule(r *Rule, intent Intent) {
 	// The limits of an allowlisted value still hold for its bucket, and so does their response. That of a denylist wins.
-	if denies, denied := r.listing == denylisted, tx.listing == denylisted; denies && !denied ||
-		denies == denied && tx.response == nil {
+	isOnDenylist, wasOnDenylist := r.listing == denylisted, tx.listing == denylisted
+	if isOnDenylist && !wasOnDenylist || isOnDenylist == wasOnDenylist && tx.response == nil {
 		tx.response = r.response
 	}
 	if r.listing > tx.listing {

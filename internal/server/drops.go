@@ -13,7 +13,7 @@ import (
 const (
 	// dropShownFor is when fewer allowed requests count as the new normal.
 	dropShownFor = 15 * time.Minute
-	// leastLost is more requests than one client at a request a second sends in a period.
+	// leastLost is the smallest drop that counts. One client at a request per second cannot cause it.
 	leastLost = 40
 )
 

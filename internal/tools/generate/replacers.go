@@ -11,9 +11,9 @@ import (
 )
 
 // A policy replaces no other if the request has several values for one of its keys, or is a CORS preflight that lacks
-// one. The tests of this file use no facts, so that they cost nothing while the service answers.
+// one. These conditions use no facts, so they cost nothing while the service answers.
 
-// hasOneBucket returns that condition for a rule, except for repeated headers: see repeatedKeyDenial.
+// hasOneBucket accepts the requests for which a rule can replace others. repeatedKeyDenial covers repeated headers.
 func (s *stage) hasOneBucket(r *policy.Policy) (c condition) {
 	isPreflight := allOf(methodNote.is(exact, "OPTIONS"), subject{name: match.PreflightHeader}.isSet())
 	for _, k := range r.Spec.Keys {
