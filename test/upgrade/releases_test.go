@@ -87,8 +87,9 @@ func build(root, commit, dir string) error {
 		return err
 	}
 	defer os.RemoveAll(unfinished)
-	// The files are inside another repository, whose version is not theirs.
-	const script = `git -C "$1" archive "$2" | tar -x -C "$3" && cd "$3" && go build -buildvcs=false -o ratelimit ./cmd/ratelimit`
+	// The files are inside another repository, whose version is not theirs. They compile much sooner unoptimized.
+	const script = `git -C "$1" archive "$2" | tar -x -C "$3" && cd "$3" &&
+		go build -buildvcs=false -gcflags './...=-N -l -dwarf=false' -ldflags '-s -w' -o ratelimit ./cmd/ratelimit`
 	if out, err := exec.Command("sh", "-c", script, "sh", root, commit, unfinished).CombinedOutput(); err != nil {
 		return fmt.Errorf("build the released commit %s: %w\n%s", commit, err, out)
 	}
