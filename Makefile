@@ -85,9 +85,13 @@ gate: ## Before a push: the checks, the main and the slow tests, and the race de
 test-all: ## Run the tests of the gate, and also fuzzing, long random runs, the oldest Envoy and the drills; needs Chromium too
 	@scripts/steps.sh test $(GATE_TESTS) $(MORE_TESTS)
 
-# .ci/run makes this after `make test`. The steps that measure times come last, when its builds have ended.
+# .ci/run makes this after `make test`. The steps that only compute run beside those that mostly wait. The steps that need
+# a quiet machine come last, when all builds have ended.
+COMPUTING := test-model test-model-embedded test-simulation test-fuzz $(CHECKS)
+IDLING    := test-tools test-deploy test-old-envoy gateway
 ci:
-	@scripts/steps.sh $(CHECKS) $(GATE_TESTS) $(filter-out $(ALONE),$(MORE_TESTS)) gateway kubernetes $(ALONE)
+	@scripts/steps.sh $(filter-out $(COMPUTING) $(IDLING) $(ALONE),$(GATE_TESTS) $(MORE_TESTS)) \
+	  "$(COMPUTING)" $(IDLING) wait kubernetes $(ALONE)
 
 .PHONY: programs
 $(GATE_TESTS) $(MORE_TESTS): $(BIN)/gotestsum programs

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/honestlimit/ratelimit/test/kit"
@@ -110,6 +111,30 @@ fine:
 		`s  FAILED  make compile\n.*s  FAILED  make tests\n.*s  ok +make fine\n`)
 	if err == nil || !want.MatchString(summary) || strings.Contains(summary, "1500") {
 		t.Errorf("want a failure and a short summary, got %v:\n%s", err, summary)
+	}
+}
+
+func TestSteps_RunSomeInTheBackgroundAndReportTheirFailure(t *testing.T) {
+	dir := t.TempDir()
+	kit.Write(t, filepath.Join(dir, "Makefile"), `
+read:
+	@cat pipe >received
+broken:
+	@echo 'broken behind'; false
+write:
+	@echo sent >pipe
+after:
+	@grep -q 'broken behind' .cache/steps/broken.log && grep sent received
+`)
+	if err := syscall.Mkfifo(filepath.Join(dir, "pipe"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.CommandContext(t.Context(), filepath.Join(kit.Root(t), "scripts", "steps.sh"), "read broken", "write", "wait", "after")
+	cmd.Dir = dir
+	out, err := cmd.CombinedOutput()
+	want := regexp.MustCompile(`(?s)broken behind.*FAILED  make broken\n.*ok +make after\n.*1 of 4 steps`)
+	if err == nil || !want.Match(out) {
+		t.Errorf("want one failure and its reason, got %v:\n%s", err, out)
 	}
 }
 
