@@ -224,7 +224,7 @@ func (e *Evaluation) status(tx *transaction, exhaustedFor time.Duration, showSha
 }
 
 func (e *Evaluation) usage(op *failure.Operation, p *policy.Policy, showShadow bool) Usage {
-	hasResult := e.Decision.Cause == failure.CauseNone && op.Fixed != failure.CauseInvalid
+	hasResult := e.Decision.Cause == failure.CauseNone && op.Fixed != failure.CauseInvalid && !op.Result.Unread
 	if !hasResult || len(op.Limits) == 0 {
 		return Usage{}
 	}
@@ -258,7 +258,7 @@ func (e *Evaluation) wasCharged(tx *transaction) bool {
 }
 
 // openGroups returns what the descriptors have for the keys of policy.Policy.QuotaBy, except for groups in which a
-// quota is exhausted. Envoy can then choose a backend that has room.
+// quota is exhausted or was not read. Envoy can then choose a backend that has room.
 func (e *Evaluation) openGroups(list HitsList) (open []map[string]any) {
 	first := slices.IndexFunc(e.transactions.all, func(tx *transaction) bool {
 		return tx.group != "" && tx.Mode != DryRun && cmp.Or(tx.tokens, tx.slots) != nil
@@ -268,7 +268,7 @@ func (e *Evaluation) openGroups(list HitsList) (open []map[string]any) {
 	}
 	by, done := e.transactions.all[first].Policy.QuotaBy, map[string]bool{}
 	for _, tx := range e.transactions.all {
-		if !e.allows(tx) {
+		if op := cmp.Or(tx.tokens, tx.slots); !e.allows(tx) || op != nil && op.Result.Unread {
 			done[tx.group] = true
 		}
 	}

@@ -65,3 +65,13 @@ func Any(charges []limit.Charge, results []limit.Result) bool {
 	}
 	return false
 }
+
+// AnyIn is Any for the bucket of c, which is one of the charges.
+func AnyIn(c *limit.Charge, charges []limit.Charge, results []limit.Result) bool {
+	for i := range charges {
+		if IsFor(&charges[i], c) && Tokens(results[i]) > 0 {
+			return true
+		}
+	}
+	return false
+}

@@ -99,7 +99,10 @@ func (s *suite) take(charges ...limit.Charge) []limit.Result {
 		s.Fatalf("the store failed: %v", c.Cause())
 	}
 	for _, r := range c.Results {
-		if time.Since(time.UnixMicro(r.ChargedAt)).Abs() > slack {
+		if r.Skipped && !failure.Vetoed(c.Charges, c.Results) {
+			s.Errorf("a bucket is skipped, although none denies the request: %+v", c.Results)
+		}
+		if !r.Unread && time.Since(time.UnixMicro(r.ChargedAt)).Abs() > slack {
 			s.Errorf("ChargedAt is not the time of the decision: %+v", r)
 		}
 	}
@@ -122,11 +125,17 @@ func (s *suite) await(c *failure.Call) {
 	}
 }
 
-// want compares results up to the time that has passed since. Take has checked ChargedAt.
+// want compares results up to the time that has passed since. A bucket with room can be unread. Take has checked
+// ChargedAt and Skipped.
 func (s *suite) want(got []limit.Result, want ...limit.Result) {
 	s.Helper()
+	for i := range min(len(got), len(want)) {
+		if got[i].Unread && want[i].Allowed {
+			want[i] = limit.Result{Allowed: true, Unread: true}
+		}
+	}
 	near := cmp.Comparer(func(a, b time.Duration) bool { return a == b || a > 0 && b > 0 && (a-b).Abs() <= slack })
-	if diff := cmp.Diff(want, got, near, cmpopts.IgnoreFields(limit.Result{}, "ChargedAt")); diff != "" {
+	if diff := cmp.Diff(want, got, near, cmpopts.IgnoreFields(limit.Result{}, "ChargedAt", "Skipped")); diff != "" {
 		s.Errorf("results differ (-want +got):\n%s", diff)
 	}
 }

@@ -99,7 +99,7 @@ func (e *exhausted) note(charges []limit.Charge, results []limit.Result) {
 	anyReserved := reserve.Any(charges, results)
 	for i := range charges {
 		c, r := &charges[i], results[i]
-		if !isRemembered(c) || c.Operation() == limit.Read {
+		if !isRemembered(c) || c.Operation() == limit.Read || r.Skipped {
 			continue
 		}
 		if c.Queue > 0 && !hasOwnFallback(c.Endpoint) { // A fallback rate has no queue.
@@ -107,18 +107,8 @@ func (e *exhausted) note(charges []limit.Charge, results []limit.Result) {
 			c = new(queue.Original(*c))
 		}
 		s, hash := e.shard(c.Key)
-		s.note(hash, c, &r, !anyReserved || !hasReserved(c, charges, results))
+		s.note(hash, c, &r, !anyReserved || !reserve.AnyIn(c, charges, results))
 	}
-}
-
-// hasReserved tells whether a call shows reserved tokens in the bucket of c. They can come back at any moment.
-func hasReserved(c *limit.Charge, charges []limit.Charge, results []limit.Result) bool {
-	for i := range charges {
-		if reserve.IsFor(&charges[i], c) && reserve.Tokens(results[i]) > 0 {
-			return true
-		}
-	}
-	return false
 }
 
 func (s *exhaustedShard) note(hash uint64, c *limit.Charge, r *limit.Result, isSettled bool) {

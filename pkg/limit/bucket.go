@@ -33,6 +33,10 @@ type Result struct {
 	Limit int
 	// Allowed tells whether this bucket admits the cost. A request is admitted only if every bucket of it does.
 	Allowed bool
+	// Skipped tells that the store has not asked this bucket, because it knew that another one denies the request. Allowed
+	// is true then, and the numbers are up to a second old. If Unread is set too, there are no numbers. Only
+	// internal/redis/redisstore sets them.
+	Skipped, Unread bool
 	// Remaining is the number of whole tokens left after this decision. It is negative if the bucket owes some.
 	Remaining int64
 	// RetryAfter is how long this cost must wait if nobody else charges the bucket: 0 when Allowed, exact when not,

@@ -197,6 +197,9 @@ func (s status) agrees(claims []claim, retryAfter int64, longest times) bool {
 	if i < 0 {
 		return s.limit == ""
 	}
+	if claims[i].skipped && claims[i].fits && s == (status{allowed: s.allowed}) {
+		return true
+	}
 	return s.describes(claims[i], retryAfter, longest)
 }
 

@@ -138,3 +138,58 @@ func (h *cache) repeated(k call, c claim) []claim {
 	}
 	return filter([]claim{c}, func(c claim) bool { return c.cached })
 }
+
+// vetoes returns the outcomes in which a repeated denial answers a call, and some of its buckets are skipped. There are
+// none if the denial would charge a bucket.
+func (h *cache) vetoes(k call, claims []claim) [][]claim {
+	isCharged := func(c claim) bool {
+		return c.isEnd() || c.charge != ifAdmitted && (c.charge != afterResponse || c.cost != 0)
+	}
+	if h == nil || slices.ContainsFunc(claims, isCharged) {
+		return nil
+	}
+	outcomes := [][]claim{nil}
+	for _, c := range claims {
+		options := []claim{c}
+		if !c.impossible() {
+			options = append(h.repeated(k, c), h.skipped(k, c))
+		}
+		var longer [][]claim
+		for _, option := range options {
+			for _, o := range outcomes {
+				longer = append(longer, append(slices.Clone(o), option))
+			}
+		}
+		outcomes = longer
+	}
+	return filter(outcomes, func(o []claim) bool {
+		// A policy that is known to deny starts its block.
+		lacksBlock := func(c claim) bool { b := blockOf(c, o); return c.cached && b != nil && b.skipped }
+		return slices.ContainsFunc(o, func(c claim) bool { return c.cached && c.votes() }) &&
+			slices.ContainsFunc(o, func(c claim) bool { return c.skipped }) && !slices.ContainsFunc(o, lacksBlock)
+	})
+}
+
+// skipped returns c as a claim that is not asked. It denies nothing, and may show only the numbers that it had in a
+// denial of the replica in the last second.
+func (h *cache) skipped(k call, c claim) claim {
+	c.skipped, c.fits = true, true
+	for _, l := range c.held {
+		c.readings = append(c.readings, reading{limit: l, left: span[int64]{1 << 60, -1 << 60}}) // No number is in there.
+	}
+	for i := range h.recent {
+		l := &h.recent[i]
+		if l.claim.name != c.name || l.call.replica != k.replica || k.now.Sub(l.call.now) >= denialLife ||
+			l.claim.skipped || !slices.Equal(l.claim.held, c.held) {
+			continue
+		}
+		for j, old := range l.claim.readings {
+			if r := &c.readings[j]; l.claim.retried {
+				r.left = r.left.with(span[int64]{1, r.size})
+			} else if l.claim.fits && l.claim.vetoed {
+				r.left = r.left.with(old.left)
+			}
+		}
+	}
+	return c
+}

@@ -136,6 +136,9 @@ type claim struct {
 	readings      []reading
 	prefetched    int64 // at most
 	cached        bool  // The readings are those of an earlier denial.
+	skipped       bool  // The cached denial of another claim has answered the call. The readings are old, or left out.
+	vetoed        bool  // Some claim of the call has denied it alone.
+	retried       bool  // The call was sent again, so the bucket was also read before and after the readings.
 }
 
 func (c *claim) isSlot() bool { return c.held[0].algorithm == running }
@@ -432,6 +435,7 @@ func (m *model) allowForRetries(k *call, claims []*claim, got answer) error {
 		k.now = k.now.Add(got.took)
 	}
 	for _, c := range claims {
+		c.retried = true
 		if !got.allowed && c.isEstimate() && c.votes() {
 			m.moveToLastDenial(*k, c, claims, got.took)
 		}
@@ -459,8 +463,9 @@ func (m *model) decide(k call, claims []*claim, agrees func([]claim) error) (set
 		}
 		outcomes = longer
 	}
+	exact = len(outcomes) == 1
 	var agreeing [][]claim
-	for _, o := range outcomes {
+	for _, o := range append(outcomes, m.cache.vetoes(k, values(claims))...) {
 		m.settle(k, o)
 		m.startBlocks(k, o)
 		if e := agrees(o); e != nil {
@@ -472,7 +477,6 @@ func (m *model) decide(k call, claims []*claim, agrees func([]claim) error) (set
 	if len(agreeing) == 0 {
 		return nil, false, err
 	}
-	exact = len(outcomes) == 1
 	for i, c := range agreeing[0] {
 		if c.after.most != nil {
 			m.buckets[c.name] = c.after
@@ -559,7 +563,7 @@ func (m *model) settle(k call, claims []claim) {
 	for i := range claims {
 		c := &claims[i]
 		isFixedWindow := len(c.held) == 1 && c.held[0].algorithm == fixedWindow
-		if c.impossible() || c.cached && isFixedWindow && c.charge != afterResponse {
+		if c.vetoed = !passes; c.impossible() || c.skipped || c.cached && isFixedWindow && c.charge != afterResponse {
 			continue
 		}
 		s := c.before.clone()

@@ -107,7 +107,7 @@ func (l *ledger) checkQuotaWait(r record, enforced []*account) {
 // checkWait checks that a client who waits as it was told finds room.
 func (a *account) checkWait(r record) {
 	reserved, until := a.reservedBeside(r), r.Answered+r.RetryAfter
-	if a.isBrief(r) && a.mayBeSplit(r) || a.mayDenyBriefly(r) {
+	if a.isBrief(r) && a.mayBeSplit(r) || a.mayDenyBriefly(r) || a.mayBeSkippedByVeto(r) {
 		return
 	}
 	// A token bucket has refilled for the reserved tokens too, and the wait assumes that they come back.
@@ -141,6 +141,27 @@ func (a *account) cachedSince(r record) time.Duration {
 		}
 	}
 	return since
+}
+
+// mayBeSkippedByVeto tells whether the cached denial of another policy can have answered r without this one.
+func (a *account) mayBeSkippedByVeto(r record) bool {
+	chargesDenials := len(a.covering(r, func(p policy) bool { return p.Charge != "" })) > 0
+	if !a.Cache || r.Degraded || r.Policy == a.ID || chargesDenials || !a.grants(skippedByVeto) {
+		return false
+	}
+	lastSecond := span{r.At - time.Second, r.Answered}
+	for i, o := range a.result.Records {
+		mayBeDenial := (o.Answer != world.Allowed || o.Degraded) && o.Replica == r.Replica && i != r.index
+		if mayBeDenial && o.User == r.User && lastSecond.overlaps(span{o.At, o.Answered}) {
+			return true
+		}
+		// A usage report shows a bucket without room too.
+		hasReported := (record{o, i}).hasEnd() && o.EndReplica == r.Replica && a.denier(r).Cost != plain
+		if hasReported && o.User == r.User && lastSecond.overlaps(span{o.Ended, o.Settled}) {
+			return true
+		}
+	}
+	return false
 }
 
 // reservedBeside returns the most tokens that other requests can have reserved when Redis decides r.
@@ -185,7 +206,8 @@ type sureBlock struct {
 
 func (a *account) sureBlocks() (all []sureBlock) {
 	for _, r := range a.records {
-		if a.BlockFor == 0 || !a.isClearDenial(r) || a.mayBeSplit(r) || a.mayDenyBriefly(r) || !a.isUsedUp(r, r.Answered) {
+		if a.BlockFor == 0 || !a.isClearDenial(r) || a.mayBeSplit(r) || a.mayDenyBriefly(r) || !a.isUsedUp(r, r.Answered) ||
+			a.mayBeSkippedByVeto(r) {
 			continue
 		}
 		began := a.earliestBlock(&a.redis, r)
@@ -212,7 +234,7 @@ func (a *account) checkSureBlocks() {
 			case !isLater && r.index != b.denial.index, r.Answered > b.to:
 			case r.Answer == world.Allowed:
 				a.reportAnswer("passed-block", r, "was allowed, although %s has blocked the user at %v", a.ID, b.denial.At)
-			case a.isClearDenial(r) && !a.mayBeSplit(r) && r.Answered+r.RetryAfter < b.to:
+			case a.isClearDenial(r) && !a.mayBeSplit(r) && !a.mayBeSkippedByVeto(r) && r.Answered+r.RetryAfter < b.to:
 				a.reportAnswer("no-block", r, "was told to wait %v, and %s must block until %v", r.RetryAfter, a.ID, b.to)
 			}
 		}

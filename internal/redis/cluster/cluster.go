@@ -4,6 +4,7 @@
 // affects only the requests whose buckets are there. A call whose buckets share a slot is decided by one shard,
 // atomically. A call with buckets in several slots is decided slot by slot, in parallel, and what the others have
 // charged is given back if one of them denies. A slot with a plain cost and block_for is asked after the others.
+// If one shard has a cached denial for the call, no shard is asked.
 //
 // When a node answers that it does not own a slot any more, the call is sent on to the node that it names. A call that
 // may have been executed is never sent again, except for releases (package releases). The topology is found out in the
@@ -159,6 +160,10 @@ func (s *Store) route(c *failure.Call) {
 	slot, common := commonSlot(c.Charges)
 	if !common {
 		s.counts.crossSlot.Add(1)
+		if redisstore.Veto(c.Charges, c.Results, r.storeOf) {
+			c.Finish()
+			return
+		}
 		c.Route = failure.Route{}
 		s.split(c, bySlot(c.Charges))
 		return

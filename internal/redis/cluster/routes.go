@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -93,6 +94,14 @@ func (r *routes) owner(slot uint16) *shard {
 		return nil
 	}
 	return r.shards[i-1]
+}
+
+// storeOf returns the store of the shard that owns a bucket, nil if there is none.
+func (r *routes) storeOf(key string) *redisstore.Store {
+	if sh := r.owner(Slot(key)); sh != nil {
+		return sh.store
+	}
+	return nil
 }
 
 // at returns the shard that nodes call by the address, nil if there is none.

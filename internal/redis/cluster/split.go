@@ -213,6 +213,9 @@ func (f *splitCall) finish() {
 					r.ResetAfter = 0
 				}
 			}
+			if isGivenBack {
+				p.shard.store.NoteRoom(charge, r)
+			}
 			f.call.Results[at] = r
 		}
 	}

@@ -411,7 +411,7 @@ func TestStore_ADenialChargesNothing(t *testing.T) {
 	}
 }
 
-// TestStore_WhatIsKnownToDenyChargesNobody: once a bucket is known to deny, the others of a request are only asked.
+// TestStore_WhatIsKnownToDenyChargesNobody: once a bucket is known to deny, the others of a request are skipped.
 func TestStore_WhatIsKnownToDenyChargesNobody(t *testing.T) {
 	set := sharedCluster(t)
 	r := run(t, patient(addresses(set)...)).serving()
@@ -443,7 +443,7 @@ func TestStore_WhatIsKnownToDenyChargesNobody(t *testing.T) {
 		return time.Since(start) < time.Second
 	})
 	for _, got := range answers {
-		want := []limit.Result{{Allowed: true, Remaining: 100, ChargedAt: got[0].ChargedAt}, denial}
+		want := []limit.Result{{Allowed: true, Skipped: true, Unread: true}, denial}
 		near := cmp.Comparer(func(a, b time.Duration) bool { return (a - b).Abs() < time.Minute })
 		if diff := cmp.Diff(want, got, near); diff != "" {
 			t.Fatalf("results (-want +got):\n%s", diff)
@@ -452,8 +452,8 @@ func TestStore_WhatIsKnownToDenyChargesNobody(t *testing.T) {
 	if got := r.Stats().Refunds; got != before.Refunds {
 		t.Errorf("refunds went from %+v to %+v for requests whose denial was known", before.Refunds, got)
 	}
-	if cached != 2 {
-		t.Errorf("a request of two buckets known to deny: %d answers of the cache, want 2", cached)
+	if cached != 1 {
+		t.Errorf("a request of two buckets known to deny: %d answers of the cache, want 1", cached)
 	}
 }
 

@@ -1,0 +1,187 @@
+package redisstore
+
+import (
+	"hash/maphash"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/reserve"
+	"github.com/honestlimit/ratelimit/internal/suffix"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// One cached denial of an enforced limit is a veto: it answers a request whatever the other buckets hold, because Redis
+// would charge none of them. Those buckets are skipped. They show the numbers that they had in a denial of the last
+// second, or none.
+//
+// Redis is asked all the same if a bucket charges denied requests, or if its answer is likely to matter: a bucket that
+// was last seen without room may call for a longer wait than the veto, or may have to start its block.
+
+// sighting is what a place remembers for the case that a bucket is skipped. It never decides a request, and it is kept
+// apart from the denials so that it evicts none.
+type sighting struct {
+	// room is the result of a bucket that had room for a denied request.
+	room atomic.Pointer[knownBucket]
+	// emptyKey is the hash of a bucket that has no room before emptyUntil. These are plain numbers because allowed
+	// requests write them too, and must not allocate.
+	emptyKey   atomic.Uint64
+	emptyUntil atomic.Int64
+}
+
+// sighting returns where a bucket is remembered, and its hash. That is another place than for its denial, so two
+// buckets of a request hardly ever share both.
+func (c *bucketCache) sighting(key string) (_ *sighting, hash uint64) {
+	hash = maphash.String(c.seed, key)
+	return &c.placeAt(hash >> 32).sighting, hash
+}
+
+// Veto fills results and returns true if a cached denial answers a request whose buckets are in several stores. StoreOf
+// returns the store of a bucket, or nil if it has none. If any of the stores has failed, the fail mode must decide.
+func Veto(charges []limit.Charge, results []limit.Result, storeOf func(key string) *Store) bool {
+	return veto(charges, results, func(key string) *bucketCache {
+		if s := storeOf(key); s != nil && s.isCacheInUse() {
+			return s.cache
+		}
+		return nil
+	})
+}
+
+// veto is Veto for the caches of the stores.
+func veto(charges []limit.Charge, results []limit.Result, cacheOf func(key string) *bucketCache) bool {
+	vetoing, wait := longestVeto(charges, cacheOf)
+	if vetoing == nil {
+		return false
+	}
+	for i := range charges {
+		ch, r := &charges[i], &results[i]
+		c := cacheOf(ch.Key)
+		if c == nil || !isFreeIfDenied(ch) {
+			return false
+		}
+		if reserve.Is(ch) {
+			*r = reserve.Nothing() // A denial beside reserved tokens is not cached.
+			continue
+		}
+		lacksRoom := c.repeatDenial(ch, r)
+		if !lacksRoom {
+			emptyFor := c.emptyFor(ch.Key)
+			if emptyFor > wait && !ch.Shadow {
+				return false
+			}
+			*r, lacksRoom = c.skip(ch), emptyFor > 0
+		}
+		if lacksRoom && c.mayStartBlock(ch, charges) {
+			return false
+		}
+	}
+	vetoing.denied.Add(1)
+	return true
+}
+
+// longestVeto returns the cache with the veto that has the longest wait, and that wait. The cache is nil if there is no
+// veto.
+func longestVeto(
+	charges []limit.Charge, cacheOf func(key string) *bucketCache,
+) (vetoing *bucketCache, wait time.Duration) {
+	for i := range charges {
+		ch := &charges[i]
+		if !ch.Votes() {
+			continue
+		}
+		var r limit.Result
+		if c := cacheOf(ch.Key); c != nil && c.repeatDenial(ch, &r) && r.RetryAfter > wait {
+			vetoing, wait = c, r.RetryAfter
+		}
+	}
+	return vetoing, wait
+}
+
+// isFreeIfDenied tells whether ch is the check of a request, and charges nothing if the request is denied.
+func isFreeIfDenied(ch *limit.Charge) bool {
+	isCheck := ch.Operation() == limit.Spend || ch.Operation() == limit.Acquire
+	return isCheck && (ch.Charging == limit.IfAdmitted || ch.Charging == limit.AfterResponse && ch.Cost == 0)
+}
+
+// repeatDenial fills r and returns true if the bucket of ch has a cached denial for it.
+func (c *bucketCache) repeatDenial(ch *limit.Charge, r *limit.Result) bool {
+	if c.places.Load() == nil {
+		return false
+	}
+	k := c.find(ch.Key)
+	if k == nil || k.result.Allowed {
+		return false
+	}
+	now := c.now()
+	if now >= k.until || !k.answer(ch, r) {
+		return false
+	}
+	k.countDown(r, now)
+	return true
+}
+
+// mayStartBlock tells whether the bucket of ch has block_for, and its block is not known to have begun. A bucket and
+// its block have the same hash slot, and so the same cache.
+func (c *bucketCache) mayStartBlock(ch *limit.Charge, charges []limit.Charge) bool {
+	i := slices.IndexFunc(charges, func(other limit.Charge) bool {
+		key, isBlock := strings.CutSuffix(other.Key, suffix.Block)
+		return isBlock && key == ch.Key
+	})
+	return i >= 0 && !c.repeatDenial(&charges[i], new(limit.Result))
+}
+
+// emptyFor returns how long a bucket has no room according to the last reply of Redis, however old that is. The time is
+// not positive if the bucket may have room.
+func (c *bucketCache) emptyFor(key string) time.Duration {
+	s, hash := c.sighting(key)
+	if s.emptyKey.Load() != hash {
+		return 0
+	}
+	return time.Duration(s.emptyUntil.Load()) - c.now()
+}
+
+// skip returns the result of a bucket that is not asked.
+func (c *bucketCache) skip(ch *limit.Charge) limit.Result {
+	s, _ := c.sighting(ch.Key)
+	k := s.room.Load()
+	isRecent := k != nil && k.key == ch.Key && c.counts(k.asked) && c.now() < k.until
+	if isRecent && k.hasLimitsOf(ch) && ch.Need() <= k.result.Remaining {
+		return k.result
+	}
+	return limit.Result{Allowed: true, Skipped: true, Unread: true}
+}
+
+// noteEmpty remembers until when the bucket of ch has no room, or forgets that if r shows room.
+func (c *bucketCache) noteEmpty(ch *limit.Charge, r *limit.Result, asked time.Duration) {
+	if ch.IsSlot() { // A request can end at any moment.
+		return
+	}
+	switch s, hash := c.sighting(ch.Key); {
+	case !r.Allowed || r.Remaining <= 0:
+		s.emptyUntil.Store(int64(asked + r.ResetAfter))
+		s.emptyKey.Store(hash)
+	case s.emptyKey.Load() == hash:
+		s.emptyKey.Store(0)
+	}
+}
+
+// noteRoom remembers the numbers of a bucket that had room for a denied request, and was not charged.
+func (c *bucketCache) noteRoom(ch *limit.Charge, r limit.Result, asked time.Duration) {
+	if !r.Allowed || !isFreeIfDenied(ch) || reserve.Is(ch) {
+		return
+	}
+	r.Skipped, r.Ahead = true, 0
+	s, _ := c.sighting(ch.Key)
+	s.room.Store(&knownBucket{
+		key: ch.Key, limits: ch.Limits, endpoint: ch.Endpoint, asked: asked, until: asked + denialLife, result: r,
+	})
+}
+
+// NoteRoom tells the cache that another store has just denied the request of ch. R is the result of ch without its
+// charge, which is given back.
+func (s *Store) NoteRoom(ch *limit.Charge, r limit.Result) {
+	if s.cache.size > 0 {
+		s.cache.noteRoom(ch, r, s.cache.now())
+	}
+}

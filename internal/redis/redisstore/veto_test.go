@@ -1,0 +1,191 @@
+package redisstore
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/suffix"
+	"github.com/honestlimit/ratelimit/pkg/emergency"
+	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/memstore"
+)
+
+// cachedMemory is the cache of a Store in front of buckets in memory.
+type cachedMemory struct {
+	Store
+	memory   *memstore.Store
+	calls    int
+	timesOut bool
+}
+
+func (m *cachedMemory) Submit(c *failure.Call) {
+	if m.timesOut {
+		c.Refuse(failure.CauseDeadline)
+		return
+	}
+	if !m.answerFromCache(c) {
+		m.calls++
+		m.memory.Decide(c.Charges, c.Results)
+		m.cache.learn(c.Charges, c.Results, c.Route, m.cache.now())
+	}
+	c.Finish()
+}
+
+// cacheWithoutCollisions returns a cache in which these keys, and those of their blocks, have places of their own.
+func cacheWithoutCollisions(keys ...string) *bucketCache {
+	for {
+		c, taken := newBucketCache(1024, func([]*failure.Call) {}), map[any]bool{}
+		for _, key := range keys {
+			for _, key := range []string{key, key + suffix.Block} {
+				s, _ := c.sighting(key)
+				taken[s], taken[c.place(key)] = true, true
+			}
+		}
+		if len(taken) == 4*len(keys) {
+			return c
+		}
+	}
+}
+
+// vetoOperation returns the operation that a word stands for: a key, or a key and a variant after a slash.
+func vetoOperation(p *failure.Plan, word string) {
+	key, variant, _ := strings.Cut(word, "/")
+	l := map[string]limit.Limit{
+		"minute": limit.NewSlidingWindow(1, time.Minute), "hour": limit.NewSlidingWindow(1, time.Hour),
+		"brief": limit.NewSlidingWindow(1, 100*time.Millisecond), "two": limit.NewSlidingWindow(2, time.Hour),
+		"wide": limit.NewSlidingWindow(9, time.Hour),
+	}[key]
+	b := limit.Bucket{Key: key, Limits: []limit.Limit{l}, Endpoint: &limit.Endpoint{FailMode: limit.FailOpen}}
+	op := p.Add(b.Spend(1, 1, limit.IfAdmitted))
+	switch variant {
+	case "raised":
+		op.Limits[0].Capacity += 10
+	case "shadow":
+		op.Shadow = true
+	case "quota":
+		op.Quota = true
+	case "always":
+		op.Charging = limit.Always
+	case "where_denied":
+		op.Charging = limit.WhereDenied
+	case "refund":
+		op.Charge = b.Refund(1)
+	case "estimate":
+		op.IsEstimate, op.Reservation = true, failure.Reservation{Tokens: 1, Lifetime: time.Minute}
+	case "blocks":
+		op.Block = limit.Bucket{
+			Key: key + suffix.Block, Limits: []limit.Limit{limit.NewSlidingWindow(1, 24*time.Hour)}, Endpoint: b.Endpoint,
+		}
+	}
+}
+
+func TestVeto(t *testing.T) {
+	// A history has requests and pauses. The answer to its last request has the wait, what each bucket has left, and who
+	// has answered.
+	for name, c := range map[string]struct{ history, want string }{
+		"other numbers are repeated":          {"minute wide, minute wide, minute wide", "1m0s [denied 8] cache"},
+		"an unread bucket has none":           {"minute, minute, wide minute", "1m0s [unread denied] cache"},
+		"numbers last for a second":           {"minute, minute wide, 1s, minute, minute wide", "59s [denied unread] cache"},
+		"numbers of other limits are dropped": {"minute, minute wide, minute wide/raised", "1m0s [denied unread] cache"},
+		"a veto lasts for a second":           {"minute, minute, 1s, minute wide", "59s [denied 9] store"},
+		"a veto ends with its wait":           {"brief, brief, 100ms, brief wide", "0s [0 8] store"},
+		"a raised limit ends it":              {"minute, minute, minute/raised wide", "0s [9 8] store"},
+		"a refund ends it":                    {"minute, minute, minute/refund, minute wide", "0s [0 8] store"},
+		"a shadow policy vetoes nothing":      {"minute/shadow, minute/shadow, minute/shadow wide", "0s [denied 8] store"},
+		"a quota vetoes nothing":              {"minute/quota, minute/quota, minute/quota wide", "1m0s [denied 8] store"},
+		"charge: always is charged":           {"minute, minute, minute wide/always", "1m0s [denied 8] store"},
+		"where_denied may be charged":         {"minute, minute, minute wide/where_denied", "1m0s [denied 9] store"},
+		"a refund is made":                    {"minute wide, minute, minute wide/refund", "1m0s [denied 9] store"},
+		"the longest cached wait counts":      {"minute hour, minute, hour, minute hour wide", "1h0m0s [denied denied unread] cache"},
+		"an old and longer wait is read":      {"minute hour, hour, 2s, minute, minute hour", "59m58s [denied denied] store"},
+		"a used up bucket is read":            {"minute, minute, hour, minute hour", "1h0m0s [denied denied] store"},
+		"but not for a shorter wait":          {"hour, hour, minute, minute hour", "1h0m0s [unread denied] cache"},
+		"nor in shadow mode":                  {"minute, minute, hour/shadow, minute hour/shadow", "1m0s [denied unread] cache"},
+		"a used up bucket starts its block":   {"hour, hour, brief, hour brief/blocks", "24h0m0s [denied denied] store"},
+		"so does a cached denial":             {"minute, minute, minute/blocks", "24h0m0s [denied] store"},
+		"a new block is read":                 {"minute brief, minute brief/blocks, 200ms, minute brief/blocks", "23h59m59.8s [denied denied] store"},
+		"a block vetoes":                      {"brief, brief/blocks, 2s, brief/blocks, brief/blocks wide", "23h59m58s [denied unread] cache"},
+		"estimates elsewhere do not matter":   {"minute wide/estimate, minute wide/estimate, minute wide/estimate", "1m0s [denied 8] cache"},
+		"a denial for estimates is no veto":   {"hour/estimate, hour/estimate, hour/estimate wide", "1s [denied 9] store"},
+		"old numbers refill no bucket":        {"hour two, hour two, two, 1ms, hour two, timeout, two", "59.999s [] cache"},
+		"an unread bucket is not empty":       {"minute, minute, minute wide, timeout, wide", "0s [] cache"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				store := &cachedMemory{Store: Store{cache: cacheWithoutCollisions("minute", "hour", "brief", "two", "wide")}}
+				store.memory, _ = memstore.New(memstore.Config{})
+				guard, err := failure.NewGuard(store, nil, emergency.New(), failure.GuardConfig{})
+				if err != nil {
+					t.Fatal(err)
+				}
+				var got string
+				for step := range strings.SplitSeq(c.history, ", ") {
+					if pause, err := time.ParseDuration(step); err == nil {
+						time.Sleep(pause)
+					} else if step == "timeout" {
+						store.timesOut = true
+					} else {
+						got = store.play(t, guard, step)
+					}
+				}
+				if got != c.want {
+					t.Errorf("got %s, want %s", got, c.want)
+				}
+			})
+		})
+	}
+}
+
+func (m *cachedMemory) play(t *testing.T, guard *failure.Guard, request string) string {
+	var p failure.Plan
+	for word := range strings.FieldsSeq(request) {
+		vetoOperation(&p, word)
+	}
+	calls, by := m.calls, "cache"
+	d := guard.Execute(t.Context(), &p)
+	if m.calls > calls {
+		by = "store"
+	}
+	var left []any
+	for _, op := range p.Operations {
+		switch {
+		case d.Degraded():
+		case !op.Result.Allowed:
+			left = append(left, "denied")
+		case op.Result.Unread:
+			left = append(left, "unread")
+		default:
+			left = append(left, op.Result.Remaining)
+		}
+	}
+	return fmt.Sprint(d.RetryAfter, " ", left, " ", by)
+}
+
+func TestVeto_AllocatesNothingForAnAllowedRequestOrAFlood(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &Store{cache: cacheWithoutCollisions("minute", "wide")}
+		var p failure.Plan
+		vetoOperation(&p, "minute")
+		vetoOperation(&p, "wide")
+		c := failure.NewCall([]limit.Charge{p.Operations[0].Charge, p.Operations[1].Charge}, time.Now())
+		allowed := []limit.Result{{Allowed: true, ResetAfter: time.Minute}, {Allowed: true, Remaining: 8}}
+		if n := testing.AllocsPerRun(100, func() {
+			s.answerFromCache(c)
+			s.cache.learn(c.Charges, allowed, c.Route, s.cache.now())
+		}); n != 0 {
+			t.Errorf("an allowed request makes %v allocations", n)
+		}
+		s.cache.learn(c.Charges, []limit.Result{{RetryAfter: time.Minute, ResetAfter: time.Minute}, allowed[1]}, c.Route, s.cache.now())
+		if n := testing.AllocsPerRun(100, func() {
+			if !s.answerFromCache(c) {
+				t.Error("the denial is not cached")
+			}
+		}); n != 0 {
+			t.Errorf("a veto makes %v allocations", n)
+		}
+	})
+}
