@@ -79,6 +79,11 @@ spec:
         alt_stat_name: ratelimit_generated
         type: STRICT_DNS
         dns_lookup_family: V4_PREFERRED
+        typed_dns_resolver_config: # The name is complete, so one query finds it.
+          name: envoy.network.dns_resolver.cares
+          typed_config:
+            "@type": type.googleapis.com/envoy.extensions.network.dns_resolver.cares.v3.CaresDnsResolverConfig
+            dns_resolver_options: {no_default_search_domain: true}
         connect_timeout: 1s
         lb_policy: RANDOM
         load_assignment:

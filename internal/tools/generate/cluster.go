@@ -2,7 +2,6 @@ package generate
 
 import (
 	"fmt"
-	"net/netip"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/match"
@@ -17,9 +16,6 @@ const maxCalls = 65536
 // maxFrames is how many frames may wait for the socket, before Envoy closes the connection and fails all its calls.
 // A call has two, and a third if it is reset.
 const maxFrames = 4 * maxCalls
-
-// lookupFamily resolves the service's name to IPv6 addresses only if it has no others.
-const lookupFamily = "V4_PREFERRED"
 
 // callsCluster is the one that the filters call. Envoy resets the calls of a cluster that it replaces, but not those
 // that have only passed through it. So the cluster of the service can change under traffic, and this text never may.
@@ -37,10 +33,6 @@ circuit_breakers: {thresholds: [{max_retries: 65536}]}`, envoyconf.Calls, extens
 // With the default update_merge_window, a worker could go on calling a failed replica for another second.
 // Without alt_stat_name, Envoy would take the part of the name after the dot for a part of each metric's name.
 func (c *chain) serviceCluster() string {
-	discovery := "STRICT_DNS\ndns_lookup_family: " + lookupFamily
-	if _, err := netip.ParseAddr(c.cfg.Host); err == nil {
-		discovery = "STATIC"
-	}
 	return fmt.Sprintf(`name: %s
 alt_stat_name: ratelimit_generated
 type: %s
@@ -78,7 +70,7 @@ health_checks:
     - header: {key: %[9]s, value: "%%HOSTNAME%%"}
     - header: {key: %s, value: %s}
 common_lb_config: {healthy_panic_threshold: {value: 0}, update_merge_window: 0s}`,
-		Name, discovery, quote(c.cfg.Host), c.cfg.Port, extensions,
+		Name, c.discovery(), quote(c.cfg.Host), c.cfg.Port, extensions,
 		seconds(max(c.cfg.Timeout, proxies.MinCheckTimeout)), seconds(max(c.cfg.Timeout, time.Second)),
 		seconds(max(c.cfg.Timeout, 2*time.Second)), proxies.NameHeader, proxies.ManifestHeader, c.manifest(), maxCalls,
 		proxies.DegradedHeader, c.balancer(), seconds(proxies.CheckInterval), seconds(c.cfg.Timeout), maxFrames)

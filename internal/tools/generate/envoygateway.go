@@ -42,6 +42,9 @@ func (g *Generator) EnvoyGateway(m *Manifests, scheme NameScheme, gateways []str
 func (g *Generator) gatewayChain(m *Manifests) *chain {
 	c := g.newChain()
 	c.payloads, c.replyHeader = []string{Name}, unlessTighter
+	hasBootstrap := func(o *object) bool { return o.Spec.Bootstrap != nil || o.EnvoyProxy.Bootstrap != nil }
+	settings := slices.Concat(m.ofKind("EnvoyProxy"), m.ofKind("EnvoyGateway"))
+	c.mayReplaceResolver = !slices.ContainsFunc(settings, hasBootstrap)
 	for _, p := range m.ofKind("BackendTrafficPolicy") {
 		c.hasOtherLimits = c.hasOtherLimits || p.Spec.RateLimit.Global != nil
 	}

@@ -42,6 +42,9 @@ type chain struct {
 	// isIstio is true for Istio's build of Envoy. It lacks DynamicMetadataInput, and is known to have FilterStateInput
 	// only in a matcher.
 	isIstio bool
+	// mayReplaceResolver is true if the cluster of the service need not follow DNS settings in the bootstrap. Istio's
+	// own clusters do not follow them either.
+	mayReplaceResolver bool
 	// hasOtherLimits is true beside a ratelimit filter of the user's, which keeps the counters without a prefix.
 	hasOtherLimits bool
 	// mayLackIP is true on a pipe or an internal listener, where only a header can give a request an IP address.

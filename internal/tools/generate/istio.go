@@ -164,6 +164,7 @@ func (g *Generator) checkSize(name, text string) error {
 func (g *Generator) meshChains(m Mesh) (gateway, sidecar *chain) {
 	gateway, sidecar = g.newChain(), g.newChain()
 	gateway.isIstio, sidecar.isIstio = true, true
+	gateway.mayReplaceResolver, sidecar.mayReplaceResolver = true, true
 	sidecar.address, sidecar.acceptsTunnels, sidecar.send = directAddress, true, cmp.Or(g.cfg.Send, SendMatching)
 	if m.Gateways == nil || m.Sidecars == nil {
 		return gateway, sidecar

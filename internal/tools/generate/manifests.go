@@ -60,6 +60,7 @@ type spec struct {
 	Controller string     `yaml:"controllerName"`
 	Parameters *reference `yaml:"parametersRef"`
 	Merges     *bool      `yaml:"mergeGateways"`
+	Bootstrap  *struct{}
 
 	// Gateway and ListenerSet
 	Class     string    `yaml:"gatewayClassName"`

@@ -55,6 +55,7 @@ func (g *Generator) waypointResources(m Mesh, transport string) []envoyFilter {
 	}
 	c, name := g.newChain(), m.Name+"-waypoints"
 	c.address, c.acceptsTunnels, c.isIstio = directAddress, true, true
+	c.mayReplaceResolver = true
 	return []envoyFilter{atWaypoint.replies(name, m.Waypoints, c), {
 		comment: "Waypoints check the requests that pass them, except those to the rate limit service. Experimental.",
 		name:    name, workloads: m.Waypoints, priority: filtersPriority,
