@@ -97,6 +97,7 @@ type statePage struct {
 	Requests  rls.Stats             `json:"requests"`
 	Proxies   proxies.Status        `json:"proxies"`
 	Callers   callers               `json:"callers"`
+	Resources resources             `json:"resources"`
 	Late      failure.LateStats     `json:"late_charges"`
 	Quotas    rlqs.Stats            `json:"quotas"`
 	Redis     *redisstore.Stats     `json:"redis,omitempty"`
@@ -118,7 +119,7 @@ func (s *Server) statePage(recent telemetry.Recent) statePage {
 	page := statePage{
 		Serving: s.ready.Load(), Store: s.store.Name, InFlight: s.guard.InFlight(), Requests: s.server.Stats(),
 		Late: s.guard.Late(), Quotas: s.quotas.Stats(), Proxies: s.proxies.Status(), Uncharged: s.budgets.Uncharged(),
-		Callers: s.callers(), Keys: s.keys.Missing(),
+		Callers: s.callers(), Keys: s.keys.Missing(), Resources: *cmp.Or(s.resources.Load(), &resources{}),
 	}
 	s.store.state(&page)
 	counting := s.shedding.Judge(telemetry.Enforced(page.Servers(), recent))

@@ -16,8 +16,9 @@ import (
 )
 
 // listen opens all listeners, or none. The first for HTTP is that of --admin.
-func (s *Server) listen() (grpc net.Listener, http []net.Listener, err error) {
-	if grpc, err = s.cfg.listen("--grpc", s.cfg.GRPC); err != nil {
+func (s *Server) listen() (_ *cappedListener, http []net.Listener, _ error) {
+	grpc, err := s.cfg.listen("--grpc", s.cfg.GRPC)
+	if err != nil {
 		return nil, nil, err
 	}
 	ports := []dropin.Port{{Variable: "--admin", Address: s.cfg.Admin}}
@@ -108,6 +109,8 @@ type cappedListener struct {
 	net.Listener
 	limit  int
 	closed atomic.Bool
+	// wasFull is set whenever Accept finds no room. Its reader resets it.
+	wasFull atomic.Bool
 
 	accepted []syscall.RawConn // may include closed connections
 	sweepAt  int               // length of accepted at which those are removed
@@ -125,6 +128,9 @@ func (l *cappedListener) Accept() (net.Conn, error) {
 		l.accepted = slices.DeleteFunc(l.accepted, func(c syscall.RawConn) bool {
 			return c.Control(func(uintptr) {}) != nil
 		})
+		if len(l.accepted) >= l.limit {
+			l.wasFull.Store(true)
+		}
 		l.sweepAt = min(2*len(l.accepted)+1, l.limit)
 	}
 	conn, err := l.Listener.Accept()

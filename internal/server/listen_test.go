@@ -17,7 +17,7 @@ func TestListen_CapsConnectionsWithoutWrappingThem(t *testing.T) {
 	}
 	defer admin[0].Close()
 	defer l.Close()
-	l.(*cappedListener).limit = 2
+	l.limit = 2
 	for range 4 {
 		client, err := net.Dial("tcp", l.Addr().String())
 		if err != nil {

@@ -68,6 +68,8 @@ func (s *Server) findProblems(page *statePage, counting telemetry.Enforcement, r
 	}
 	f.addStore(page, counting)
 	f.addFlapping(recent.Checks)
+	f.addMemory(page, s.policies.Status())
+	f.addOpenFiles(page.Resources)
 	f.addFiles(s.policies.Status(), page, s.rejectedSince.Load())
 	f.addCallers(page, recent)
 	f.addProxies(page.Proxies)

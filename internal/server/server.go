@@ -11,6 +11,7 @@
 //	problems.go  what needs a person, for that port
 //	evidence.go  the problems that show only as missing evidence
 //	traffic.go   those that show in the traffic of a policy
+//	resources.go those of memory and open files
 //	summary.go   the state and the traffic, for the pages of the console
 //	httpapi.go   the optional port for applications
 //	pprof.go     the optional port for profiles
@@ -107,6 +108,8 @@ type Server struct {
 	// removal is nil unless an edit has removed policies that were in use.
 	removal atomic.Pointer[removal]
 	drops   drops
+	// resources is nil until the ports are open.
+	resources atomic.Pointer[resources]
 
 	reload, skipDrain chan struct{} // each holds at most one pending request
 }
@@ -360,6 +363,7 @@ func (s *Server) serve(ctx context.Context, apiFailed <-chan error) error {
 	for _, run := range s.background {
 		workers.Go(func() { run(background) })
 	}
+	workers.Go(func() { s.watchResources(background, grpcListener) })
 	failed := make(chan error, 1+len(httpListeners))
 	workers.Go(func() {
 		if err := s.grpc.Serve(grpcListener); err != nil {

@@ -21,6 +21,8 @@ var ReplicaKinds = []Kind{
 	{Name: "invalid_teams", Severities: either, limitsHold: true},
 	{Name: "overload", Severities: either},
 	{Name: "evictions", Severities: red},
+	{Name: "memory", Severities: amber, limitsHold: true},
+	{Name: "open_files", Severities: either, limitsHold: true},
 
 	{Name: "without_redis", Severities: red},
 	{Name: "flapping_redis", Severities: amber},
