@@ -34,6 +34,9 @@ const (
 	// maxHeaders bounds the headers of a call. Envoy may pass on a client's trace state, which is as long as the client
 	// likes: a call that is refused for it would be a free pass.
 	maxHeaders = 128 << 10
+	// bufferSize is the size of a connection's buffers for reading and writing. An idle connection has none, but it holds
+	// them while it waits for a processor, as thousands do when a mesh connects. One still fits dozens of small frames.
+	bufferSize = 4 << 10
 	// handshakeTimeout is how long a new connection may take until HTTP/2 is spoken.
 	handshakeTimeout = 5 * time.Second
 	// maxConnectionAge makes long-lived connections of Envoy spread over replicas that started later.
@@ -49,15 +52,16 @@ const (
 // GRPCOptions returns the options of the gRPC server, except for interceptors. The TLS configuration is nil for plain
 // text.
 func GRPCOptions(calls *intake.Intake, secure *tls.Config) []grpc.ServerOption {
-	var options []grpc.ServerOption
-	security := insecure.NewCredentials()
+	security, readBuffer := insecure.NewCredentials(), bufferSize
 	if secure != nil {
-		// TLS has a read buffer of its own. That of gRPC would take 32 KiB more for each connection, also an idle one.
-		options, security = append(options, grpc.ReadBufferSize(0)), credentials.NewTLS(secure)
+		// TLS has a read buffer of its own. gRPC would add one for each connection, also an idle one.
+		security, readBuffer = credentials.NewTLS(secure), 0
 	}
 	const method = ratelimitv3.RateLimitService_ShouldRateLimit_FullMethodName
-	return append(append(options, calls.ServerOptions(method, security)...),
+	return append(calls.ServerOptions(method, security),
 		rls.ServerCodec(),
+		grpc.ReadBufferSize(readBuffer),
+		grpc.WriteBufferSize(bufferSize),
 		// Requests that find a free worker need no goroutine, whose stack would have to grow first.
 		grpc.NumStreamWorkers(256),
 		grpc.MaxRecvMsgSize(maxMessage),
