@@ -3,6 +3,7 @@ package intake
 import (
 	"context"
 	"net"
+	"slices"
 	"sync/atomic"
 
 	"golang.org/x/net/http2"
@@ -52,8 +53,9 @@ type connection struct {
 	intake *Intake
 	held   atomic.Int64
 	large  *semaphore.Weighted
-	others atomic.Int64
 	resets resets
+	// others has the Done channels of the calls of other methods. Only the goroutine that reads the connection uses it.
+	others []<-chan struct{}
 
 	watched watchedCall
 	checks  atomic.Int64 // calls of WatchCheck
@@ -69,14 +71,24 @@ func connectionOf(ctx context.Context) *connection {
 	return conn
 }
 
-// admitOther counts a call of another method until it ends.
+// admitOther counts a call of another method until it ends. It looks for calls that have ended, because
+// context.AfterFunc would start a goroutine for each health check.
 func (c *connection) admitOther(ctx context.Context) error {
-	if c.others.Add(1) > maxOtherCalls {
-		c.others.Add(-1)
+	c.others = slices.DeleteFunc(c.others, isClosed)
+	if len(c.others) >= maxOtherCalls {
 		return status.Errorf(codes.ResourceExhausted, "a connection can have %d such calls", maxOtherCalls)
 	}
-	context.AfterFunc(ctx, func() { c.others.Add(-1) })
+	c.others = append(c.others, ctx.Done())
 	return nil
+}
+
+func isClosed(done <-chan struct{}) bool {
+	select {
+	case <-done:
+		return true
+	default:
+		return false
+	}
 }
 
 // handshake wraps transport credentials, to set up each new connection after their handshake.
