@@ -27,10 +27,12 @@ func memoryLimit() int64 {
 // megabytes. With many quotas or buckets in memory it would cost hundreds, so it goes down to Go's default then.
 func paceCollector(ctx context.Context) {
 	const garbage = 160 << 20 // bytes
-	live, set := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}, 0
+	// Go applies the percentage to the stacks too, and each connection has three.
+	samples, set := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}}, 0
 	for tick := time.Tick(time.Second); ; {
-		metrics.Read(live)
-		if percent := int(min(400, max(100, 100*garbage/(1+live[0].Value.Uint64())))); percent != set {
+		metrics.Read(samples)
+		live := samples[0].Value.Uint64() + samples[1].Value.Uint64()
+		if percent := int(min(400, max(100, 100*garbage/(1+live)))); percent != set {
 			debug.SetGCPercent(percent)
 			set = percent
 		}
