@@ -574,7 +574,7 @@ spec:
         readinessProbe: {httpGet: {path: /readyz, port: admin}, periodSeconds: 5}
         livenessProbe: {httpGet: {path: /healthz, port: admin}}
         lifecycle: {preStop: {sleep: {seconds: 7}}} # A drain does not wait for minReadySeconds.
-        resources: {"limits":{"memory":"256Mi"},"requests":{"cpu":"100m","memory":"64Mi"}}
+        resources: {"limits":{"memory":"512Mi"},"requests":{"cpu":"350m","memory":"256Mi"}}
         securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
         volumeMounts:
         - {name: policies, mountPath: /etc/ratelimit}

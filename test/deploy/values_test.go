@@ -143,3 +143,19 @@ func TestValues_SchemaRejectsInvalidOnes(t *testing.T) {
 		}
 	}
 }
+
+// Values that set only a small limit must not collide with the default requests.
+func TestValues_NoRequestExceedsItsLimit(t *testing.T) {
+	t.Parallel()
+	for limits, want := range map[string]string{
+		"{cpu: 0.2, memory: 128Mi}":      "200m 128Mi",
+		"{cpu: 100m, memory: 100000000}": "100m 100M",
+		"{cpu: 2, memory: 1G}":           "350m 256Mi",
+	} {
+		all := render(t, "resources: {limits: "+limits+"}")
+		requests := get[*appsv1.Deployment](all, "ratelimit").Spec.Template.Spec.Containers[0].Resources.Requests
+		if got := fmt.Sprint(requests.Cpu(), requests.Memory()); got != want {
+			t.Errorf("with the limits %s, the requests are %s, want %s", limits, got, want)
+		}
+	}
+}

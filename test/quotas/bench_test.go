@@ -138,7 +138,7 @@ func BenchmarkMostStreams(b *testing.B) {
 	policies, _ := example(b)
 	service := labtest.NewService(b, lab.ServiceConfig{
 		Policies: policies, Flags: []string{"--redis", kit.Redis(b).URL()},
-		Env: []string{"GOMEMLIMIT=230MiB"}, // The service sets this under the chart's limit of 256 MiB.
+		Env: []string{"GOMEMLIMIT=230MiB"}, // The service sets this under a limit of 256 MiB.
 	})
 	var clients sync.WaitGroup
 	b.Cleanup(clients.Wait)

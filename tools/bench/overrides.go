@@ -53,7 +53,7 @@ func (f exportFormat) write(dir string, count, base int) error {
 	return os.WriteFile(filepath.Join(dir, "tenants.yaml"), []byte(text), 0o600)
 }
 
-// overrides measures loads and reloads under the memory limit that the service sets in the chart's 256 MiB.
+// overrides measures loads and reloads under the memory limit that the service sets in a container of 256 MiB.
 func (b *bench) overrides(ctx context.Context) (string, error) {
 	most := cmp.Or(b.mostOverrides, 200_000)
 	dir, err := os.MkdirTemp(b.dir, "redis")

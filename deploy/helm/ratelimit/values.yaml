@@ -82,9 +82,11 @@ nodeSelector: {}
 tolerations: []
 affinity: {}
 priorityClassName: ""
+# Enough for 2,000 sidecars. Each proxy connects to every replica, so more proxies need larger replicas, and not more of
+# them (docs/operate/sizing.md).
 resources:
-  requests: {cpu: 100m, memory: 64Mi}
-  limits: {memory: 256Mi}                  # none for CPU: a replica that is throttled decides too late
+  requests: {cpu: 350m, memory: 256Mi}     # lowered to the limit, if that is less
+  limits: {memory: 512Mi}                  # none for CPU: a replica that is throttled decides too late
 
 redis:
   # Where your Redis is, such as sentinel://s1,s2,s3/mymaster. Without it, the chart installs a master, two replicas and

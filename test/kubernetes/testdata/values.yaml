@@ -1,5 +1,6 @@
 # What the tests set. Their cluster shares two cores, so the budget is larger than it would be elsewhere.
 flags: [--budget=900ms]
+resources: {requests: {cpu: 100m}} # Several installations roll at the same time, and each Redis pod needs room on one node.
 clients: [{podSelector: {matchLabels: {app: envoy}}}]
 policies: |
   domain: mesh

@@ -76,10 +76,29 @@ extraVolumeMounts and extraContainers may use, unless that is no valid name for 
 {{- if or $isTaken (contains "." .name) (gt (len .name) 63) }}secret-volume-{{ .index }}{{ else }}{{ quote .name }}{{ end }}
 {{- end }}
 
+{{- /* A quantity of Kubernetes, such as 250m or 1Gi, as a number. */}}
+{{- define "ratelimit.number" }}
+{{- $units := dict "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 }}
+{{- $unit := regexFind "[A-Za-z]+$" (toString .) }}
+{{- mulf (trimSuffix $unit (toString .)) (get $units $unit | default 1) }}
+{{- end }}
+
+{{- /* Kubernetes rejects a request above its limit, which the default request can be if only the limit is set. */}}
+{{- define "ratelimit.resources" }}
+{{- $resources := deepCopy (.Values.resources | default dict) }}
+{{- range $name, $limit := $resources.limits }}
+{{- $request := get ($resources.requests | default dict) $name }}
+{{- if and $request $limit (gt (include "ratelimit.number" $request | float64) (include "ratelimit.number" $limit | float64)) }}
+{{- $_ := set $resources.requests $name $limit }}
+{{- end }}
+{{- end }}
+{{- toJson $resources }}
+{{- end }}
+
 {{- /* The resources, the rights and the volume mounts of the container. */}}
 {{- define "ratelimit.containerSettings" }}
 {{- $teams := .Values.teamConfigMaps | default dict }}
-        resources: {{ toJson .Values.resources }}
+        resources: {{ include "ratelimit.resources" . }}
         securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
         volumeMounts:
         - {name: policies, mountPath: /etc/ratelimit}
