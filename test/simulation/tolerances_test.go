@@ -21,7 +21,7 @@ var (
 	cachedDenial = tolerate("cached-denial",
 		"A replica repeats a denial and its `retry-after` for up to a second, even after a report, refund or reset elsewhere.")
 	skippedByVeto = tolerate("skipped-by-veto",
-		"If another replica has used up one of those policies, `retry-after` can be too short, and the request does not start that policy's block.")
+		"If one of those policies is used up and the replica has not seen that, `retry-after` can be too short, and the request does not start that policy's block.")
 	prefetch = tolerate("prefetch",
 		"A replica prefetches at most a sixteenth of the tokens that are left. Other replicas cannot use those for up to 75 ms. "+
 			"The count of a hot key, and its `x-ratelimit-remaining`, can be off by that much. "+

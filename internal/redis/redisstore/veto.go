@@ -146,19 +146,24 @@ func (c *bucketCache) skip(ch *limit.Charge) limit.Result {
 	s, _ := c.sighting(ch.Key)
 	k := s.room.Load()
 	isRecent := k != nil && k.key == ch.Key && c.counts(k.asked) && c.now() < k.until
-	if isRecent && k.hasLimitsOf(ch) && ch.Need() <= k.result.Remaining {
+	if isRecent && k.hasLimitsOf(ch) && fits(ch, &k.result) {
 		return k.result
 	}
 	return limit.Result{Allowed: true, Skipped: true, Unread: true}
 }
 
-// noteEmpty remembers until when the bucket of ch has no room, or forgets that if r shows room.
+// fits tells whether r leaves room for a request like that of ch.
+func fits(ch *limit.Charge, r *limit.Result) bool {
+	return r.Remaining >= max(ch.Demand(r.Limit).Need, 1)
+}
+
+// noteEmpty remembers how long at least the bucket of ch has no room, or forgets that if r shows room.
 func (c *bucketCache) noteEmpty(ch *limit.Charge, r *limit.Result, asked time.Duration) {
 	if ch.IsSlot() { // A request can end at any moment.
 		return
 	}
 	switch s, hash := c.sighting(ch.Key); {
-	case !r.Allowed || r.Remaining <= 0:
+	case !r.Allowed || !fits(ch, r):
 		s.emptyUntil.Store(int64(asked + r.ResetAfter))
 		s.emptyKey.Store(hash)
 	case s.emptyKey.Load() == hash:

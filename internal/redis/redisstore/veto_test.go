@@ -64,6 +64,8 @@ func vetoOperation(p *failure.Plan, word string) {
 	switch variant {
 	case "raised":
 		op.Limits[0].Capacity += 10
+	case "costly":
+		op.Cost = 5
 	case "shadow":
 		op.Shadow = true
 	case "quota":
@@ -103,6 +105,7 @@ func TestVeto(t *testing.T) {
 		"the longest cached wait counts":      {"minute hour, minute, hour, minute hour wide", "1h0m0s [denied denied unread] cache"},
 		"an old and longer wait is read":      {"minute hour, hour, 2s, minute, minute hour", "59m58s [denied denied] store"},
 		"a used up bucket is read":            {"minute, minute, hour, minute hour", "1h0m0s [denied denied] store"},
+		"also if less than its cost is left":  {"minute, minute, wide/costly, minute wide/costly", "1h0m0s [denied denied] store"},
 		"but not for a shorter wait":          {"hour, hour, minute, minute hour", "1h0m0s [unread denied] cache"},
 		"nor in shadow mode":                  {"minute, minute, hour/shadow, minute hour/shadow", "1m0s [denied unread] cache"},
 		"a used up bucket starts its block":   {"hour, hour, brief, hour brief/blocks", "24h0m0s [denied denied] store"},
