@@ -55,7 +55,7 @@ var allowedImports = map[string][]string{
 		"pkg/failure", "pkg/limit",
 	},
 	"internal/redis/redisconn":  {"internal/jitter", "internal/rawio"},
-	"internal/redis/redisstore": {"internal/jitter", "internal/redis/redisconn", "internal/reserve", "pkg/failure", "pkg/limit", "scripts"},
+	"internal/redis/redisstore": {"internal/jitter", "internal/redis/redisconn", "internal/reserve", "internal/suffix", "pkg/failure", "pkg/limit", "scripts"},
 	"internal/redis/releases":   {"internal/redis/redisconn", "pkg/failure", "pkg/limit"},
 	"internal/redis/sentinel":   {"internal/redis/redisconn"},
 	"internal/refund":           {"internal/slidinglog", "pkg/limit"},
