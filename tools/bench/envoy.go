@@ -84,8 +84,8 @@ func (b *bench) envoyConfig(ctx context.Context, k kind, at addresses, timeout s
 		return b.generate(ctx, k, at, timeout)
 	}
 	filters := handWrittenFilter(timeout, true, k.rules.rateLimits())
-	if k.flooded {
-		filters = floodFilters(timeout)
+	if k.extra.filters != nil {
+		filters = k.extra.filters(timeout)
 	}
 	return at.fill(strings.NewReplacer("# FILTER", filters, "# CLUSTER", handWrittenCluster).Replace(edgeConfig)), nil
 }
@@ -97,7 +97,11 @@ func (b *bench) startEnvoy(ctx context.Context, s *subject, timeout string) erro
 		return err
 	}
 	s.edge = addrs[0]
-	s.backend = httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	s.backend = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/login" { // Every password is wrong.
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+	}))
 	at := addresses{edge: s.edge, admin: addrs[1], backend: s.backend.Listener.Addr().String(), service: s.addr}
 	config, err := b.envoyConfig(ctx, s.kind, at, timeout)
 	if err != nil {

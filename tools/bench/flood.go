@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"strings"
 	"sync"
@@ -90,7 +91,7 @@ func (b *bench) floodKinds() []kind {
 	var kinds []kind
 	add := func(subject string, k kind, present bool) {
 		if present && (b.subject == "" || b.subject == subject) {
-			k.flooded, k.env = true, []string{"GOMEMLIMIT=230MiB"}
+			k.extra, k.env = extraLimits{floodPolicies, peerFloodConfig, floodFilters}, []string{"GOMEMLIMIT=230MiB"}
 			kinds = append(kinds, k)
 		}
 	}
@@ -128,25 +129,37 @@ type edgeClient struct {
 	edge string
 }
 
-// dialEdge returns once a request has been allowed. The caller must call CloseIdleConnections.
-func dialEdge(ctx context.Context, edge string) (edgeClient, error) {
+// newEdgeClient connects with the first request. The caller must call CloseIdleConnections.
+func newEdgeClient(edge string) edgeClient {
 	c := edgeClient{&http.Transport{Protocols: new(http.Protocols)}, edge}
 	c.Protocols.SetUnencryptedHTTP2(true)
+	return c
+}
+
+// dialEdge returns once a request has been allowed. The caller must call CloseIdleConnections.
+func dialEdge(ctx context.Context, edge string) (edgeClient, error) {
+	c := newEdgeClient(edge)
 	return c, c.await(ctx, "/closed?closed=first", http.StatusOK)
 }
 
 // gets reports whether a request is answered with this status.
 func (c edgeClient) gets(ctx context.Context, path string, status int) bool {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+c.edge+path, http.NoBody)
+	return c.status(ctx, http.MethodGet, path, nil) == status
+}
+
+// status returns that of a request, or 0 if it gets no answer.
+func (c edgeClient) status(ctx context.Context, method, path string, header http.Header) int {
+	req, err := http.NewRequestWithContext(ctx, method, "http://"+c.edge+path, http.NoBody)
 	if err != nil {
-		return false
+		return 0
 	}
+	maps.Copy(req.Header, header)
 	resp, err := c.RoundTrip(req)
 	if err != nil {
-		return false
+		return 0
 	}
 	defer resp.Body.Close()
-	return resp.StatusCode == status
+	return resp.StatusCode
 }
 
 // await repeats a request until it is answered with this status.

@@ -33,6 +33,7 @@ type bench struct {
 	root     string // of the checkout
 	dir      string // for temporary files
 	binary   string // the ratelimit program
+	redis    string // the program that starts Redis, or empty for redis-server
 	rounds   int
 	duration time.Duration // Each measurement takes a multiple or a fraction of it.
 	peer     string        // the envoyproxy/ratelimit binary, or empty

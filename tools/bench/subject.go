@@ -78,11 +78,17 @@ type kind struct {
 	peer     bool     // it is envoyproxy/ratelimit
 	released bool     // it is an earlier release of our service
 	dropIn   bool     // it is our service with the files and descriptors of the peer
-	flooded  bool     // it also has the limits of flood.go
 	env      []string // environment variables of either service
 
+	extra        extraLimits
 	rules        ruleSet // if there are any, it has no other limits
 	envoyVersion string  // for the generated filters; empty for the default
+}
+
+// extraLimits are those that a flood runs into.
+type extraLimits struct {
+	policies, peerConfig string                      // They continue the constants with these names.
+	filters              func(timeout string) string // Envoy's for peerConfig
 }
 
 var (
@@ -96,24 +102,18 @@ var (
 
 // policies returns the policy file of our service.
 func (k kind) policies() string {
-	switch {
-	case k.rules.count > 0:
+	if k.rules.count > 0 {
 		return k.rules.policies()
-	case k.flooded:
-		return policies + floodPolicies
 	}
-	return policies
+	return policies + k.extra.policies
 }
 
 // peerConfig returns the same limits for envoyproxy/ratelimit.
 func (k kind) peerConfig() string {
-	switch {
-	case k.rules.count > 0:
+	if k.rules.count > 0 {
 		return k.rules.peerConfig()
-	case k.flooded:
-		return peerConfig + peerFloodConfig
 	}
-	return peerConfig
+	return peerConfig + k.extra.peerConfig
 }
 
 // withPeer appends the peer, if there is a binary of it.
@@ -185,7 +185,7 @@ func (b *bench) start(ctx context.Context, k kind) (_ *subject, err error) {
 	if err != nil {
 		return nil, err
 	}
-	s.redis, err = lab.StartStandalone(ctx, lab.Config{Dir: dir, RedisLines: []string{"maxmemory 0"}})
+	s.redis, err = lab.StartStandalone(ctx, lab.Config{Dir: dir, Server: b.redis, RedisLines: []string{"maxmemory 0"}})
 	if errors.Is(err, exec.ErrNotFound) {
 		return nil, fmt.Errorf("%w (scripts/needs.sh redis-server installs it)", err)
 	}
