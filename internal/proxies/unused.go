@@ -78,7 +78,7 @@ func (t *Tracker) decided(d *policy.Domain, e *evaluator.Evaluation) *use {
 	if u == nil {
 		return nil
 	}
-	if setOnce(&u.isUsed); e.Request.Stage != "" || e.HasDerived {
+	if setOnce(&u.isUsed); e.Request.Stage != "" || e.Request.IsComplete || e.HasDerived {
 		setOnce(&u.isDescribed)
 		return u
 	}

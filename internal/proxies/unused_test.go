@@ -59,6 +59,20 @@ func TestTracker_ReportsADomainThatNothingUses(t *testing.T) {
 	})
 }
 
+func TestTracker_KnowsThatTheHTTPAPIDescribesRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, e := newService(t, ocr), &evaluator.Evaluation{}
+		e.Request.Describe(&match.Description{})
+		for range 3 {
+			s.Decided(s.set.Domain("mesh"), e)
+			time.Sleep(graceAfterReload)
+			if undescribed := s.Status().Undescribed; undescribed != nil {
+				t.Fatalf("the callers of %v are said to send only descriptors", undescribed)
+			}
+		}
+	})
+}
+
 func TestTracker_ReportsADomainWhoseProxiesAreGoneOrDescribeNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newService(t, ocr)
