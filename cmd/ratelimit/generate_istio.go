@@ -4,8 +4,12 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"regexp"
+	"slices"
+
+	"github.com/alecthomas/kong"
 
 	"github.com/honestlimit/ratelimit/internal/tools/generate"
 )
@@ -34,10 +38,11 @@ type generateIstioCmd struct {
 }
 
 // Run prints the resources.
-func (c *generateIstioCmd) Run(s *streams) error {
+func (c *generateIstioCmd) Run(s *streams, line *kong.Context) error {
 	if err := c.checkSelectors(); err != nil {
 		return &usageError{command: "generate istio", err: err}
 	}
+	warnOfDroppedSelectors(s.err, line)
 	m := generate.Mesh{
 		Name: string(c.Name), TrustDomain: string(c.TrustDomain), ServiceLabels: c.ServiceLabels, ServiceMTLS: c.ServiceMTLS,
 	}
@@ -78,6 +83,21 @@ func (c *generateIstioCmd) checkSelectors() error {
 		return errors.New("--sidecar-namespace and --sidecar-labels need --proxies sidecars or --proxies both")
 	default:
 		return nil
+	}
+}
+
+// warnOfDroppedSelectors names a flag that selects one thing, but was given twice. Only its last value counts.
+func warnOfDroppedSelectors(out io.Writer, line *kong.Context) {
+	given := map[string]int{}
+	for _, part := range line.Path {
+		if part.Flag == nil {
+			continue
+		}
+		name := part.Flag.Name
+		given[name]++
+		if given[name] == 2 && slices.Contains([]string{"gateway-namespace", "sidecar-namespace", "waypoint"}, name) {
+			fmt.Fprintf(out, "warning: only the last --%s gets limits: run the command once for each\n", name)
+		}
 	}
 }
 

@@ -130,6 +130,7 @@ func TestGenerateIstio_WaypointsExemptOnlyTheService(t *testing.T) {
 	}{
 		{"", "experimental", []string{service, "direct-http map[NAMESPACE:ratelimit]"}},
 		{"--waypoint shop/w", "8081 must be PERMISSIVE", []string{service}},
+		{"--waypoint ratelimit/w --waypoint shop/w", "only the last --waypoint gets limits", []string{service}},
 		{"--waypoint ratelimit/w", "none to pod addresses", []string{service, "direct-http map[NAMESPACE:ratelimit]"}},
 		{"--waypoint shop/w --service Ratelimit.ratelimit.svc.:8081 --service-mtls", "needs sidecars", []string{service}},
 		{"--service rls.example.com:1", "must not get these filters", nil},
