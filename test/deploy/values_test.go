@@ -135,7 +135,7 @@ func TestValues_SchemaRejectsInvalidOnes(t *testing.T) {
 		"podLabels.app=other", "redis.storageclass=fast", "http.port=9090", "autoscaling.minReplicas=0",
 		"policyConfigMaps[0].name=team", "imagePullSecrets={registry}", "extraPolicyPaths={overrides}",
 		"extraContainers[0].name=export", "extraVolumeMounts[0].name=overrides", "teamConfigMaps.a/b=limits",
-		"teamConfigMaps.search=Limits", "console.enable=true", "monitoring.envoySelector.a/b=c",
+		"teamConfigMaps.search=Limits", "console.enable=true", "monitoring.envoySelector.a/b=c", "env[0].value=1",
 	} {
 		cmd := exec.CommandContext(t.Context(), "../../.cache/bin/helm", "template", chart, "--set", value)
 		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "schema") {
@@ -157,5 +157,9 @@ func TestValues_NoRequestExceedsItsLimit(t *testing.T) {
 		if got := fmt.Sprint(requests.Cpu(), requests.Memory()); got != want {
 			t.Errorf("with the limits %s, the requests are %s, want %s", limits, got, want)
 		}
+	}
+	cmd := exec.CommandContext(t.Context(), "../../.cache/bin/helm", "template", chart, "--set", "resources.requests.memory=640Mi")
+	if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "raise resources.limits.memory") {
+		t.Errorf("a request that was raised above the limit: want an error with the remedy, got %v: %.200s", err, out)
 	}
 }

@@ -85,7 +85,7 @@ priorityClassName: ""
 # Enough for 2,000 sidecars. Each proxy connects to every replica, so more proxies need larger replicas, and not more of
 # them (docs/operate/sizing.md).
 resources:
-  requests: {cpu: 350m, memory: 256Mi}     # lowered to the limit, if that is less
+  requests: {cpu: 350m, memory: 256Mi}     # these two are lowered to the limit, if that is less
   limits: {memory: 512Mi}                  # none for CPU: a replica that is throttled decides too late
 
 redis:

@@ -89,6 +89,9 @@ extraVolumeMounts and extraContainers may use, unless that is no valid name for 
 {{- range $name, $limit := $resources.limits }}
 {{- $request := get ($resources.requests | default dict) $name }}
 {{- if and $request $limit (gt (include "ratelimit.number" $request | float64) (include "ratelimit.number" $limit | float64)) }}
+{{- if not (has $request (list "350m" "256Mi")) }}
+{{- fail (printf "resources.requests.%s is %v, above the limit of %v: raise resources.limits.%s too" $name $request $limit $name) }}
+{{- end }}
 {{- $_ := set $resources.requests $name $limit }}
 {{- end }}
 {{- end }}
