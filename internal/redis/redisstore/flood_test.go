@@ -82,6 +82,7 @@ func TestStore_ConcurrentFlood(t *testing.T) {
 	r := run(t, at(t, server.URL()), quick()).serving()
 	one, other := charge("one", 1), charge("other", 1)
 	one.Limits, other.Limits = []limit.Limit{hourly(100)}, []limit.Limit{hourly(1_000_000)}
+	unread := limit.Result{Allowed: true, Skipped: true, Unread: true} // beside a denial that was cached for one alone
 	var both, alone atomic.Int64
 	var callers sync.WaitGroup
 	for range 16 {
@@ -92,7 +93,7 @@ func TestStore_ConcurrentFlood(t *testing.T) {
 				}
 				if got := r.take(one, other); got[0].Allowed {
 					both.Add(1)
-				} else if !got[1].Allowed || got[1].Remaining < 1_000_000-100 {
+				} else if got[1] != unread && (!got[1].Allowed || got[1].Remaining < 1_000_000-100) {
 					t.Errorf("the other bucket says %+v", got[1])
 				}
 			}
