@@ -117,14 +117,29 @@ func (h *cache) widen(k call, c *claim, r *reading, most usage) {
 
 // repeated returns c as a repetition of the replica's denials of the last second, if there were any.
 func (h *cache) repeated(k call, c claim) []claim {
+	return h.repeatedIf(k, c, func(old *claim) bool {
+		return !slices.ContainsFunc(c.held, func(l limit) bool { return old.need(l) != c.need(l) })
+	})
+}
+
+// repeatedInBlock is repeated for a blocked key. It also repeats the denial of another cost, if a limit makes c wait at
+// least as long as that.
+func (h *cache) repeatedInBlock(k call, c claim) []claim {
+	return h.repeatedIf(k, c, func(old *claim) bool {
+		return slices.ContainsFunc(c.held, func(l limit) bool {
+			return old.need(l) <= c.need(l) || l.algorithm == fixedWindow
+		})
+	})
+}
+
+func (h *cache) repeatedIf(k call, c claim, applies func(old *claim) bool) []claim {
 	if h == nil || c.isSlot() || !c.asks {
 		return nil
 	}
 	for i := range h.recent {
 		old, age := &h.recent[i].claim, k.now.Sub(h.recent[i].call.now)
 		if old.name != c.name || old.fits || old.cached || h.recent[i].call.replica != k.replica || age >= denialLife ||
-			old.reserved.low > 0 ||
-			!slices.EqualFunc(old.held, c.held, func(a, b limit) bool { return a == b && old.need(a) == c.need(b) }) ||
+			old.reserved.low > 0 || !slices.Equal(old.held, c.held) || !applies(old) ||
 			!slices.ContainsFunc(old.readings, func(r reading) bool { return r.wait.high > age && r.wait.low != never }) {
 			continue
 		}
@@ -139,8 +154,8 @@ func (h *cache) repeated(k call, c claim) []claim {
 	return filter([]claim{c}, func(c claim) bool { return c.cached })
 }
 
-// vetoes returns the outcomes in which a repeated denial answers a call, and some of its buckets are skipped. There are
-// none if the denial would charge a bucket.
+// vetoes returns the outcomes in which a repeated denial answers a call, and some of its buckets are skipped or
+// blocked. There are none if the denial would charge a bucket.
 func (h *cache) vetoes(k call, claims []claim) [][]claim {
 	isCharged := func(c claim) bool {
 		return c.isEnd() || c.charge != ifAdmitted && (c.charge != afterResponse || c.cost != 0)
@@ -152,7 +167,11 @@ func (h *cache) vetoes(k call, claims []claim) [][]claim {
 	for _, c := range claims {
 		options := []claim{c}
 		if !c.impossible() {
-			options = append(h.repeated(k, c), h.skipped(k, c))
+			repeat := h.repeated
+			if b := blockOf(c, claims); b != nil && !c.shadow && len(h.repeated(k, *b)) > 0 {
+				repeat = h.repeatedInBlock
+			}
+			options = append(repeat(k, c), h.skipped(k, c))
 		}
 		var longer [][]claim
 		for _, option := range options {
@@ -166,7 +185,8 @@ func (h *cache) vetoes(k call, claims []claim) [][]claim {
 		// A policy that is known to deny starts its block.
 		lacksBlock := func(c claim) bool { b := blockOf(c, o); return c.cached && b != nil && b.skipped }
 		return slices.ContainsFunc(o, func(c claim) bool { return c.cached && c.votes() }) &&
-			slices.ContainsFunc(o, func(c claim) bool { return c.skipped }) && !slices.ContainsFunc(o, lacksBlock)
+			slices.ContainsFunc(o, func(c claim) bool { return c.skipped || c.isBlock && c.cached }) &&
+			!slices.ContainsFunc(o, lacksBlock)
 	})
 }
 

@@ -17,7 +17,8 @@ import (
 // second, or none.
 //
 // Redis is asked all the same if a bucket charges denied requests, or if its answer is likely to matter: a bucket that
-// was last seen without room may call for a longer wait than the veto, or may have to start its block.
+// was last seen without room may call for a longer wait than the veto, or may have to start its block. The exception is
+// a blocked key that has just been denied another cost: a client could otherwise reach Redis by varying its cost.
 
 // sighting is what a place remembers for the case that a bucket is skipped. It never decides a request, and it is kept
 // apart from the denials so that it evicts none.
@@ -66,6 +67,9 @@ func veto(charges []limit.Charge, results []limit.Result, cacheOf func(key strin
 		}
 		lacksRoom := c.repeatDenial(ch, r)
 		if !lacksRoom {
+			if c.answerBlocked(ch, charges, r) {
+				continue
+			}
 			emptyFor := c.emptyFor(ch.Key)
 			if emptyFor > wait && !ch.Shadow {
 				return false
@@ -121,14 +125,42 @@ func (c *bucketCache) repeatDenial(ch *limit.Charge, r *limit.Result) bool {
 	return true
 }
 
-// mayStartBlock tells whether the bucket of ch has block_for, and its block is not known to have begun. A bucket and
-// its block have the same hash slot, and so the same cache.
+// answerBlocked fills r and returns true if the key of ch is blocked, and its bucket has a cached denial of another
+// cost. That denial is repeated if ch has to wait at least as long. Otherwise the bucket is skipped, which leaves the
+// wait of the block.
+func (c *bucketCache) answerBlocked(ch *limit.Charge, charges []limit.Charge, r *limit.Result) bool {
+	if _, hasBegun := c.block(ch, charges); !hasBegun || ch.Shadow || !isCacheable(ch) {
+		return false
+	}
+	k := c.find(ch.Key)
+	now := c.now()
+	if k == nil || k.result.Allowed || now >= k.until || !k.hasLimitsOf(ch) {
+		return false
+	}
+	l := k.limits[k.result.Limit]
+	if k.need <= ch.Need() || l.CountsRequests || l.Algorithm == limit.FixedWindow && k.result.Remaining < ch.Need() {
+		*r = k.result
+		k.countDown(r, now)
+	} else {
+		*r = c.skip(ch)
+	}
+	return true
+}
+
+// mayStartBlock tells whether the bucket of ch has block_for, and its block is not known to have begun.
 func (c *bucketCache) mayStartBlock(ch *limit.Charge, charges []limit.Charge) bool {
+	exists, hasBegun := c.block(ch, charges)
+	return exists && !hasBegun
+}
+
+// block tells whether the bucket of ch has block_for, and whether its block is known to have begun. A bucket and its
+// block have the same hash slot, and so the same cache.
+func (c *bucketCache) block(ch *limit.Charge, charges []limit.Charge) (exists, hasBegun bool) {
 	i := slices.IndexFunc(charges, func(other limit.Charge) bool {
 		key, isBlock := strings.CutSuffix(other.Key, suffix.Block)
 		return isBlock && key == ch.Key
 	})
-	return i >= 0 && !c.repeatDenial(&charges[i], new(limit.Result))
+	return i >= 0, i >= 0 && c.repeatDenial(&charges[i], new(limit.Result))
 }
 
 // emptyFor returns how long a bucket has no room according to the last reply of Redis, however old that is. The time is

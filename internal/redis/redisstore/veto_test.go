@@ -143,6 +143,62 @@ func TestVeto(t *testing.T) {
 	}
 }
 
+func TestVeto_BlockAnswersAnyCost(t *testing.T) {
+	const blockFor = 15 * time.Minute
+	sliding, fixed := limit.NewSlidingWindow(1000, time.Hour), limit.NewFixedWindow(1000, time.Hour)
+	for name, c := range map[string]struct {
+		limit       limit.Limit
+		first, step int64
+		keepsWait   bool // that of the first cost, and not only that of the block
+	}{
+		"rising":                    {sliding, 1, 1, true},
+		"falling":                   {sliding, 400, -1, false},
+		"falling in a fixed window": {fixed, 400, -1, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				store := &cachedMemory{Store: Store{cache: cacheWithoutCollisions("key")}}
+				store.memory, _ = memstore.New(memstore.Config{})
+				guard, err := failure.NewGuard(store, nil, emergency.New(), failure.GuardConfig{})
+				if err != nil {
+					t.Fatal(err)
+				}
+				b := limit.Bucket{Key: "key", Limits: []limit.Limit{c.limit}, Endpoint: &limit.Endpoint{}}
+				send := func(cost int64) failure.Decision {
+					var p failure.Plan
+					p.Add(b.Spend(1, cost, limit.IfAdmitted)).Block = limit.Bucket{
+						Key: b.Key + suffix.Block, Limits: []limit.Limit{limit.NewSlidingWindow(1, blockFor)}, Endpoint: b.Endpoint,
+					}
+					return guard.Execute(t.Context(), &p)
+				}
+				for range 3 {
+					send(500)
+				}
+				before := store.calls
+				want := send(c.first).RetryAfter
+				if want <= blockFor {
+					t.Fatalf("the limit's wait of %v is no longer than the block", want)
+				}
+				if !c.keepsWait {
+					want = blockFor
+				}
+				for i := int64(1); i < 400; i++ {
+					if d := send(c.first + i*c.step); d.Allowed || d.RetryAfter != want {
+						t.Fatalf("cost %d: got %+v, want a wait of %v", c.first+i*c.step, d, want)
+					}
+				}
+				if calls := store.calls - before; calls != 1 {
+					t.Errorf("400 requests made %d calls, want 1", calls)
+				}
+				time.Sleep(denialLife)
+				if send(7); store.calls-before != 2 {
+					t.Error("the store was not asked again after a second")
+				}
+			})
+		})
+	}
+}
+
 func (m *cachedMemory) play(t *testing.T, guard *failure.Guard, request string) string {
 	var p failure.Plan
 	for word := range strings.FieldsSeq(request) {
