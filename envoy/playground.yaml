@@ -38,23 +38,45 @@ static_resources:
                   delay_ms: "%DYNAMIC_METADATA(envoy.filters.http.ratelimit:delay_ms)%"
           local_reply_config:
             mappers:
-            # A denial for the MCP server is a JSON-RPC error.
+            # The next three turn a denial for the MCP server into a JSON-RPC error.
+            # A denied call, also while the service is down.
             - filter:
                 and_filter:
                   filters:
-                  - response_flag_filter: {flags: [RL]}
-                  - header_filter: {header: {name: ":authority", string_match: {exact: mcp.example}}}
+                  - status_code_filter: {comparison: {op: EQ, value: {default_value: 429}}}
+                  - metadata_filter: {matcher: {filter: envoy.filters.http.mcp, path: [{key: id}], value: {present_match: true}}, match_if_key_not_found: false}
+              status_code: 200
               body_format_override:
                 json_format:
                   jsonrpc: "2.0"
                   id: "%DYNAMIC_METADATA(envoy.filters.http.mcp:id)%"
                   error: {code: 429, message: rate limit exceeded, data: {retry_after: "%RESP(retry-after)%"}}
+            # The 503 of a policy with fail_closed.
+            - filter:
+                and_filter:
+                  filters:
+                  - response_flag_filter: {flags: [RLSE]}
+                  - metadata_filter: {matcher: {filter: envoy.filters.http.mcp, path: [{key: id}], value: {present_match: true}}, match_if_key_not_found: false}
+              status_code: 200
+              body_format_override:
+                json_format:
+                  jsonrpc: "2.0"
+                  id: "%DYNAMIC_METADATA(envoy.filters.http.mcp:id)%"
+                  error: {code: 503, message: rate limiter unavailable}
+            # A denial without an id keeps its 429. After a 200, the client would go on waiting for its answer.
+            - filter:
+                and_filter:
+                  filters:
+                  - status_code_filter: {comparison: {op: EQ, value: {default_value: 429}}}
+                  - header_filter: {header: {name: ":authority", string_match: {safe_regex: {regex: '(?i)mcp\.example\.?(:.*)?'}}}}
+              body_format_override:
+                json_format: {jsonrpc: "2.0", id: null, error: {code: 429, message: rate limit exceeded}}
             # A denial for this host has the default status of ingress-nginx.
             - filter:
                 and_filter:
                   filters:
-                  - response_flag_filter: {flags: [RL]}
-                  - header_filter: {header: {name: ":authority", string_match: {exact: legacy.example}}}
+                  - status_code_filter: {comparison: {op: EQ, value: {default_value: 429}}}
+                  - header_filter: {header: {name: ":authority", string_match: {safe_regex: {regex: '(?i)legacy\.example\.?(:.*)?'}}}}
               status_code: 503
           http_filters: &filters
           # It stops a flood from one address before the service is called.
@@ -180,7 +202,7 @@ static_resources:
               - match: {prefix: /}
                 route: {cluster: backend, timeout: 0s}
             - name: mcp
-              domains: [mcp.example]
+              domains: [mcp.example, "mcp.example:*", mcp.example., "mcp.example.:*"]
               typed_per_filter_config:
                 envoy.filters.http.mcp: {"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, config: {}}
               routes: [{match: {prefix: /}, route: {cluster: backend, timeout: 0s}}]

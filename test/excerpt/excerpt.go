@@ -69,6 +69,11 @@ var (
 	GatewayMTLSMount  = block(gateway, "yaml", "volumeMounts")
 	GatewayMTLSPolicy = block(gateway, "yaml", "transport_socket", "ratelimit.ratelimit.svc.cluster.local")
 
+	MCPFilter     = block("docs/guides/mcp.md", "yaml", "traffic_mode")
+	MCPHost       = block("docs/guides/mcp.md", "yaml", "domains:")
+	MCPMappers    = block("docs/guides/mcp.md", "yaml", "body_format_override")
+	IngressMapper = block("docs/guides/ingress-nginx.md", "yaml", "status_code: 503")
+
 	AttackCeiling = block("docs/runbooks/under-attack.md", "yaml",
 		"- name: ceiling", "max_tokens: 1000, tokens_per_fill: 200, fill_interval: 1s")
 	DeniedByEnvoy      = phrase("docs/runbooks/wrong-429.md", "local_rate_limited")
