@@ -190,7 +190,7 @@ descriptors:
 }
 
 func TestCheck_WarnsOfInexactCounting(t *testing.T) {
-	const budget = "charge: after_response, limits: [{fixed_window: {limit: 9, window: 1d}}, {token_bucket: {rate: 1/s}"
+	const budget = "charge: after_response, limits: [{fixed_window: {limit: 9, window: 1d}}, {token_bucket: {rate: 1/s, burst: 1}"
 	for fields, want := range map[string]string{
 		budget + "}]":                                           "none counts requests",
 		budget + ", counts: requests}]":                         "does not mark usage reports",

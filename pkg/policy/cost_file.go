@@ -178,6 +178,6 @@ func (m *mapping) checkFixedCosts(p *Policy) {
 	case ofAlternatives > most:
 		m.Fault(m.Get("match"), tooHigh, ofAlternatives, most)
 	case cost > most:
-		m.Fault(m.Get("cost"), tooHigh, cost, most)
+		m.Fault(m.Get("cost"), tooHigh+"%s", cost, most, p.burstHint())
 	}
 }

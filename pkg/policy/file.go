@@ -34,7 +34,9 @@ const (
 type (
 	reader struct {
 		yamlfile.Reader
-		notes Faults // of the policy that is being read
+		// These belong to the policy that is being read.
+		notes         Faults
+		defaultBursts []defaultBurst
 	}
 	mapping struct {
 		*reader
@@ -134,6 +136,7 @@ func (r *reader) policy(n *yaml.Node, domain string) *Policy {
 	m.running(p)
 	m.onDenial(p)
 	m.maxDelay(p)
+	m.explainDefaultBursts(p)
 	r.noteVariables(n)
 	p.notes, r.notes = r.notes, nil
 	p.id, p.descriptor = positionOf(m.Fields["endpoint_id"].Value), positionOf(cmp.Or(m.Fields["descriptor"].Key, n))
@@ -329,7 +332,7 @@ func (m *mapping) always(p *Policy) {
 func (m *mapping) limit(chosen string) limit.Limit {
 	switch chosen {
 	case bucket:
-		return m.tokenBucket(m.Get(bucket))
+		return m.tokenBucket(m.Get(bucket), yamlfile.Child(m.Node, "counts").Value == "requests")
 	case sliding, fixed:
 		return m.window(m.Get(chosen), chosen)
 	}
@@ -341,7 +344,7 @@ func (m *mapping) limit(chosen string) limit.Limit {
 
 // tokenBucket reads a rate and a capacity. Without a capacity the bucket holds what the rate gives in a second,
 // rounded up to a whole token: "10/s" admits ten at once, "3/min" one.
-func (r *reader) tokenBucket(n *yaml.Node) limit.Limit {
+func (r *reader) tokenBucket(n *yaml.Node, countsRequests bool) limit.Limit {
 	m, ok := r.mapping(n, "token_bucket", "{rate: 10/s, burst: 20}")
 	if !ok {
 		return limit.Limit{}
@@ -366,7 +369,9 @@ func (r *reader) tokenBucket(n *yaml.Node) limit.Limit {
 	case rate.Micro == 0:
 		return limit.None
 	default:
-		m.noteDefaultBurst(rate)
+		if !m.Has("burst") && !m.Has("capacity_micro") {
+			r.defaultBursts = append(r.defaultBursts, defaultBurst{positionOf(m.Node), rate, m.Text("rate"), countsRequests})
+		}
 		return limit.NewTokenBucket(capacity, rate)
 	}
 }

@@ -39,21 +39,6 @@ func (d *Domain) Notes() (found Faults) {
 	return slices.Concat(found, d.notesOnOverrideBodies(), d.notesOnOtherVariables())
 }
 
-// noteDefaultBurst notes a token bucket without a burst whose rate is written for more than a second, like 1000/d.
-func (m *mapping) noteDefaultBurst(rate limit.Rate) {
-	burst, written := oneSecondOf(rate), rate.Micro/limit.Micro
-	if m.Has("burst") || m.Has("capacity_micro") || written <= burst {
-		return
-	}
-	requests := "one request or token"
-	if burst > 1 {
-		requests = fmt.Sprint(burst, " requests or tokens")
-	}
-	m.notes = append(m.notes, positionOf(m.Node).fault(m.File, "without burst, the rate %s allows only %s at a time, "+
-		"evenly spaced. To allow all %d together, write burst: %[3]d or use sliding_window. To confirm, write burst: %d",
-		m.Text("rate"), requests, written, burst))
-}
-
 // noteDriftingWindow notes a fixed window of days that is about as long as some months.
 func (m *mapping) noteDriftingWindow(l limit.Limit) {
 	if l.Algorithm != limit.FixedWindow || l.Calendar.Months > 0 {

@@ -47,6 +47,8 @@ type patch struct {
 	// isSlots is true if the patch is for the concurrency limit.
 	isSlots bool
 	hasSize bool
+	// hasBurst is true if the burst of a token bucket is written, and not derived from the rate.
+	hasBurst bool
 	// index is the position of the limit in its policy.
 	index    uint8
 	startDay uint8

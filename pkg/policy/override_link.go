@@ -81,6 +81,7 @@ func (l *linker) warn() Faults {
 	l.warnOfLatePlans()
 	l.warnOfRepeats()
 	l.warnOfSmallLimits()
+	l.warnOfSmallBursts()
 	return l.warnings.result()
 }
 
@@ -233,6 +234,7 @@ func (r *reader) patch(n *yaml.Node, l limit.Limit, index int) patch {
 	case limit.TokenBucket:
 		p.rate = yamlfile.Quantity(m.Mapping, main, ParseRate)
 		p.size = m.Integer("burst", 1, limit.MaxCapacity, scaledBurst(l, p.rate))
+		p.hasBurst = m.Has("burst")
 	case limit.Running:
 		p.size = m.Integer(main, 1, limit.MaxRunning, 0)
 	default:

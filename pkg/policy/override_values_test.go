@@ -184,7 +184,7 @@ func TestOverrides_BelowTheCostOfARequestGetAWarning(t *testing.T) {
 	warningsOf := func(fields string, limits ...string) string {
 		text := `{domain: shop, policies: [{endpoint_id: a, per: {org: host}, fail_mode: fail_open, ` + fields + `,
 			running: {limit: 9, for_at_most: 1s}, limits: [{name: day, fixed_window: {limit: 900, window: 1d}},
-			{name: rate, token_bucket: {rate: 900/s}}, {name: calls, token_bucket: {rate: 9/min}, counts: requests}]}], overrides: [`
+			{name: rate, token_bucket: {rate: 900/s, burst: 900}}, {name: calls, token_bucket: {rate: 9/min}, counts: requests}]}], overrides: [`
 		for i, l := range limits {
 			text += fmt.Sprintf("{policy: a, when: {org: o%d}, limits: {%s}},\n", i, l)
 		}

@@ -171,7 +171,10 @@ func (l *linker) warnOfRepeats() {
 
 func (o *linkedOverride) contradicts(earlier *linkedOverride) bool {
 	return slices.ContainsFunc(o.patches, func(p patch) bool {
-		return slices.ContainsFunc(earlier.patches, func(e patch) bool { return p.overlaps(e) && p != e })
+		return slices.ContainsFunc(earlier.patches, func(e patch) bool {
+			e.hasBurst = p.hasBurst // Only the numbers matter.
+			return p.overlaps(e) && p != e
+		})
 	})
 }
 
@@ -183,12 +186,15 @@ func (l *linker) warnOfSmallLimits() {
 		if o.patches == nil || o.policy.Spec == nil {
 			continue
 		}
-		what, cost := "estimate", o.policy.Spec.Cost.Estimate
+		what, cost := "estimate", o.policy.highestEstimate()
 		if cost == 0 {
 			what, cost = "cost", o.policy.highestFixedCost()
 		}
 		for _, p := range o.patches {
 			isZero := p.size == 0 || p.rate.Period > 0 && p.rate.Micro == 0
+			if o.policy.isBurstOfUsage(p) { // See warnOfSmallBursts.
+				continue
+			}
 			if !p.isSlots && !isZero && p.size < cost && !o.policy.Limits[p.index].CountsRequests {
 				l.warnAt(o, "this override allows at most %d, so a request with the %s of %d in %s is always denied: "+
 					"raise the limit, or lower the %[2]s", p.size, what, cost, o.policy.Endpoint.ID)

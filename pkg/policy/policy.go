@@ -16,6 +16,7 @@
 //	unordered.go  the same for the buckets of Envoy's quota filter
 //	bucketkey.go  the names of buckets in Redis
 //	warnings.go   valid policies that may not count as their author expects
+//	burst.go      token buckets whose burst is too small for their requests, or for reported usage
 //	advice.go     what to write in place of a regular expression; denial_notes.go does so for a body
 //	notes.go      numbers that do not mean what they seem; variables.go finds a ${NAME} that was not replaced
 //	read.go       finds the files of some paths, and reads them as they were at one moment
@@ -113,7 +114,8 @@ type Policy struct {
 	hasCounts      bool       // some limit says what it counts
 	bucket         bucketKey  // how the buckets are named
 
-	notes Faults `fingerprint:"-"` // see Domain.Notes
+	notes    Faults `fingerprint:"-"` // see Domain.Notes
+	warnings Faults `fingerprint:"-"` // see Set.Warnings
 }
 
 // Kind says whether a policy counts requests.
@@ -386,7 +388,7 @@ func (s *Set) Domain(name string) *Domain { return s.domains[name] }
 // Domains returns the names of all domains in order.
 func (s *Set) Domains() []string { return slices.Sorted(maps.Keys(s.domains)) }
 
-// Warnings name the input that has no effect, such as files that were skipped.
+// Warnings name the input that has no effect, such as files that were skipped, or less effect than it seems.
 func (s *Set) Warnings() Faults { return s.warnings }
 
 // Version is a hash of what all policies say.

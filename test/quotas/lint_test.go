@@ -75,7 +75,7 @@ var variants = []struct {
 	{"no matcher", "quota-dropped", 200, false, matching("PUT", "")},
 	{"a bucket for the rest", "", 429, false, append(matching("PUT", ""), "$", "      on_no_match: {action: *bucket}\n")},
 	{"path", "quota-buckets", 200, false, []string{"header_name: x-tenant", `header_name: ":path"`}},
-	{"costs", "quota-policy", 429, false, []string{"always: deny", "token_bucket: {rate: 100000/s}\n    fail_mode: fail_open\n    charge: after_response"}},
+	{"costs", "quota-policy", 429, false, []string{"always: deny", "token_bucket: {rate: 100000/s, burst: 100000}\n    fail_mode: fail_open\n    charge: after_response"}},
 	{"misspelt key", "no-policy", 200, false, []string{"key: tenant", "key: tennant"}},
 }
 

@@ -42,7 +42,9 @@ var explainedBy = map[string][]string{
 
 var (
 	// meaningless parts tell where and how a policy is written, or are computed from other parts.
-	meaningless = []string{"File", "Line", "id", "descriptor", "replaces", "notes", "hasCounts", "bucket", "Route"}
+	meaningless = []string{
+		"File", "Line", "id", "descriptor", "replaces", "notes", "warnings", "hasCounts", "bucket", "Route",
+	}
 	// onlyIfCounting are the parts that come and go with the limits.
 	onlyIfCounting = []string{"Spec.Cost", "Charging", "MinCost", "MaxCost", "Endpoint.FailMode", "Endpoint.Fallback"}
 	// withoutCopies names the original of a part that a policy has several times.

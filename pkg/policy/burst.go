@@ -1,0 +1,136 @@
+package policy
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// A token bucket forgives a debt above burstsOfDebt times its burst: see pkg/limit/debt.go. So a burst that is small
+// beside the usage of a response lets a client use more than the rate.
+const burstsOfDebt = 10
+
+func maxDebtOf(burst int64) int64 { return min(burstsOfDebt*burst, limit.MaxTokens) }
+
+// defaultBurst is a token bucket that is written without a burst.
+type defaultBurst struct {
+	at             position
+	rate           limit.Rate
+	rateText       string
+	countsRequests bool
+}
+
+// explainDefaultBursts gives p a warning or a note for each of its token buckets without a burst that needs one.
+func (m *mapping) explainDefaultBursts(p *Policy) {
+	for _, b := range m.defaultBursts {
+		burst := oneSecondOf(b.rate)
+		if !p.reportsNumber() || b.countsRequests {
+			m.noteDefaultBurst(b)
+			continue
+		}
+		p.warnings = append(p.warnings, b.at.fault(m.File, "%s: without burst, %s has a burst of %d, so usage beyond "+
+			"a debt of %d is forgiven and a client can exceed the rate. Write burst: %d, or what your largest response "+
+			"costs if that is more", p.Endpoint.ID, cmp.Or(b.rateText, "this rate"), burst, maxDebtOf(burst),
+			p.burstForUsage(b.rate)))
+	}
+	m.defaultBursts = nil
+}
+
+// noteDefaultBurst notes a token bucket whose rate is written for more than a second, like 1000/d.
+func (m *mapping) noteDefaultBurst(b defaultBurst) {
+	burst, written := oneSecondOf(b.rate), b.rate.Micro/limit.Micro
+	if written <= burst {
+		return
+	}
+	requests := "one request or token"
+	if burst > 1 {
+		requests = fmt.Sprint(burst, " requests or tokens")
+	}
+	m.notes = append(m.notes, b.at.fault(m.File, "without burst, the rate %s allows only %s at a time, "+
+		"evenly spaced. To allow all %d together, write burst: %[3]d or use sliding_window. To confirm, write burst: %d",
+		b.rateText, requests, written, burst))
+}
+
+// reportsNumber tells whether the end of a request can charge p any amount. A status costs at most 1.
+func (p *Policy) reportsNumber() bool {
+	return p.Charging == limit.AfterResponse && (p.Spec == nil || p.Spec.Cost.Usage.Statuses == nil)
+}
+
+// burstForUsage returns the burst to advise for a token bucket of p that counts reported usage. It holds the number in
+// the rate, a minute of the rate and every estimate, and the bucket can owe a report of max_cost.
+func (p *Policy) burstForUsage(rate limit.Rate) int64 {
+	ofMinute := int64(math.Ceil(60 * float64(rate.Micro) / float64(rate.Period)))
+	ofMaxCost := (p.MaxCost + burstsOfDebt - 1) / burstsOfDebt
+	return min(max(rate.Micro/limit.Micro, ofMinute, p.highestEstimate(), ofMaxCost), limit.MaxCapacity)
+}
+
+func (p *Policy) highestEstimate() int64 {
+	if p.Spec == nil {
+		return 0
+	}
+	return p.Spec.Cost.Estimate
+}
+
+// burstHint ends the error about an estimate that does not fit into a token bucket of p. It is empty if all fit.
+func (p *Policy) burstHint() string {
+	var burst int64
+	for _, l := range p.Limits {
+		if l.Algorithm == limit.TokenBucket && !l.CountsRequests && l.Tokens() > 0 && l.Tokens() < p.highestEstimate() {
+			burst = max(burst, p.burstForUsage(limit.Rate{Micro: l.Refill, Period: l.Period}))
+		}
+	}
+	if burst == 0 || p.Spec.Cost.Usage.Statuses != nil {
+		return ""
+	}
+	return fmt.Sprintf(". For the token bucket, write burst: %d", burst)
+}
+
+// warningsOfPolicies returns the warnings from reading the policies of some documents.
+func warningsOfPolicies(documents []document) (found Faults) {
+	for _, doc := range documents {
+		for _, p := range doc.policies {
+			found = append(found, p.warnings...)
+		}
+	}
+	return found
+}
+
+// warnOfSmallBursts warns of each override that leaves a token bucket with a burst that is too small for reported
+// usage: one below an estimate, or one that nobody has chosen.
+func (l *linker) warnOfSmallBursts() {
+	for i := range l.linked {
+		o := &l.linked[i]
+		for _, p := range o.patches {
+			if o.policy.isBurstOfUsage(p) {
+				l.warnOfSmallBurst(o, p)
+			}
+		}
+	}
+}
+
+// isBurstOfUsage tells whether a patch gives a burst to a token bucket of p that counts reported usage.
+func (p *Policy) isBurstOfUsage(change patch) bool {
+	if change.isSlots || !p.reportsNumber() || change.size == 0 || change.rate.Period > 0 && change.rate.Micro == 0 {
+		return false
+	}
+	l := p.Limits[change.index]
+	return l.Algorithm == limit.TokenBucket && !l.CountsRequests
+}
+
+func (l *linker) warnOfSmallBurst(o *linkedOverride, p patch) {
+	written, id := o.policy.Limits[p.index], o.policy.Endpoint.ID
+	advised := o.policy.burstForUsage(cmp.Or(p.rate, limit.Rate{Micro: written.Refill, Period: written.Period}))
+	// The author has accepted the burst of the policy, and so any that is scaled up from it.
+	isUnchosen := !p.hasBurst && (p.size < written.Tokens() || p.size == oneSecondOf(p.rate))
+	switch estimate := o.policy.highestEstimate(); {
+	case p.size < estimate:
+		l.warnAt(o, "this override allows at most %d, so a request with the estimate of %d in %s is always denied: "+
+			"write burst: %d in the override, or lower the estimate", p.size, estimate, id, advised)
+	case isUnchosen && p.size < advised:
+		l.warnAt(o, "without burst, this override of %s has a burst of %d, so usage beyond a debt of %d is forgiven and "+
+			"a client can exceed the rate. Write burst: %d beside its rate, or what your largest response costs if that "+
+			"is more", id, p.size, maxDebtOf(p.size), advised)
+	}
+}
