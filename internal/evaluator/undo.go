@@ -47,6 +47,8 @@ type unused struct{}
 
 func (unused) Used(*match.Usage) (uint64, bool) { return 0, true }
 
+func (unused) IsFullResponse() bool { return false }
+
 func (unused) Resets(*match.Usage) bool { return false }
 
 func (unused) Unused(match.Attribute) uint64 { return 0 }

@@ -63,8 +63,12 @@ type Unsent struct {
 
 // End is the end of a request in a policy that charges after the response.
 type End struct {
-	Policy   *policy.Policy
+	Policy *policy.Policy
+	// Key is that of the bucket.
+	Key      string
 	HasUsage bool
+	// IsFullResponse is true for a complete, successful response, which should have usage.
+	IsFullResponse bool
 }
 
 // Status is the verdict on one descriptor.

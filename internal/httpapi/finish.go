@@ -81,6 +81,9 @@ type ending struct {
 // Used implements evaluator.Ending.
 func (e *ending) Used(u *match.Usage) (uint64, bool) { return e.used.Used(u) }
 
+// IsFullResponse implements evaluator.Ending.
+func (e *ending) IsFullResponse() bool { return e.used.IsFullResponse() }
+
 // Resets implements evaluator.Ending.
 func (e *ending) Resets(u *match.Usage) bool { return e.used.Resets(u) }
 

@@ -1,6 +1,7 @@
 package match
 
 import (
+	"cmp"
 	"math"
 	"math/bits"
 	"net/http"
@@ -39,6 +40,18 @@ func (r *Request) Used(u *Usage) (tokens uint64, ok bool) {
 	}
 	// Metadata can come from the events of a stream, so it is final only if the stream was complete.
 	return tokens, u.Source != ResponseMetadata || !r.wasCutOff()
+}
+
+// IsFullResponse tells whether the backend has sent a successful response with content, to its end. Such a response
+// should have usage.
+func (r *Request) IsFullResponse() bool {
+	status := r.status()
+	if r.IsComplete { // The application itself says so, and need not give a status.
+		status = cmp.Or(status, http.StatusOK)
+	} else if r.details() != viaUpstream {
+		return false
+	}
+	return status/100 == 2 && status != http.StatusNoContent
 }
 
 // Resets tells whether the response is a success that clears the bucket.

@@ -263,12 +263,12 @@ func (f *findings) addLosses(page *statePage) {
 	f.addListed(evictions)
 	budgets := summary.Problem{
 		Kind: "uncharged_budgets", Severity: summary.Warning, Title: "some token budgets are not charged",
-		Remedy: "Check that responses have this number, and that cost spells its name correctly.",
-		Page:   "guides/llm-budgets.md",
+		Remedy: "Check that responses have this number, also streams and those of every API, and that cost spells its " +
+			"name correctly.",
+		Page: "guides/llm-budgets.md",
 	}
 	for _, b := range page.Uncharged {
-		budgets.Details = append(budgets.Details, fmt.Sprintf("%s in %s: the last %d requests have ended without %s",
-			b.EndpointID, b.Domain, b.Ends, b.Source))
+		budgets.Details = append(budgets.Details, b.String())
 	}
 	f.addListed(budgets)
 	f.addListed(summary.Problem{

@@ -2,6 +2,7 @@ package telemetry
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -17,14 +18,14 @@ import (
 )
 
 // Canceled streams and errors have no usage either. So a budget counts as uncharged only when unchargedEnds requests in
-// a row have ended without usage, and none has had any for unchargedAfter.
+// a row have ended without usage, and none has had any for unchargedAfter. It also does while usageShare is large.
 const (
 	unchargedEnds  = 20
 	unchargedAfter = 30 * time.Second
 )
 
 // Budgets counts whether the requests of policies that charge after the response end with usage, and notices a policy
-// that gets none. It is safe for concurrent use.
+// that gets none, or too little. It is safe for concurrent use.
 type Budgets struct {
 	log     zerolog.Logger
 	budgets atomic.Pointer[map[endpointName]*budget]
@@ -39,6 +40,8 @@ type budget struct {
 	source      match.Attribute
 	lastUsage   time.Time
 	endsSince   int
+	hasNoUsage  bool
+	share       usageShare
 	isUncharged bool
 }
 
@@ -49,6 +52,19 @@ type UnchargedBudget struct {
 	// Source is where the policy reads the usage, and Ends how many requests in a row have had none there.
 	Source string `json:"source"`
 	Ends   int    `json:"ends_without_usage"`
+	// Responses counts the complete, successful responses of the last minutes, and Missing those of them without usage.
+	// Both are 0 unless that share is large.
+	Responses int `json:"responses,omitempty"`
+	Missing   int `json:"responses_without_usage,omitempty"`
+}
+
+// String says what is wrong.
+func (b UnchargedBudget) String() string {
+	if b.Ends >= b.Responses {
+		return fmt.Sprintf("%s in %s: the last %d requests have ended without %s", b.EndpointID, b.Domain, b.Ends, b.Source)
+	}
+	return fmt.Sprintf("%s in %s: %d%% of the recent successful responses (%d of %d) have ended without %s",
+		b.EndpointID, b.Domain, 100*b.Missing/b.Responses, b.Missing, b.Responses, b.Source)
 }
 
 // NewBudgets returns a Budgets that counts in reg and writes to log.
@@ -101,7 +117,8 @@ func (b *budget) readFrom(source match.Attribute) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if source != b.source {
-		b.source, b.lastUsage, b.endsSince, b.isUncharged = source, time.Time{}, 0, false
+		b.source, b.lastUsage, b.endsSince, b.share = source, time.Time{}, 0, usageShare{}
+		b.hasNoUsage, b.isUncharged = false, false
 	}
 }
 
@@ -113,43 +130,60 @@ func (b *Budgets) Count(ends []evaluator.End) {
 		if one == nil { // The policy was removed while the request ran.
 			continue
 		}
-		switch source, hasChanged := one.count(time.Now(), end.HasUsage); {
-		case !hasChanged:
-		case end.HasUsage:
-			b.log.Info().Str("domain", e.Domain).Str("endpoint_id", e.ID).Msg("a budget is charged again")
-		default:
-			b.log.Warn().Str("domain", e.Domain).Str("endpoint_id", e.ID).Stringer("source", source).
-				Str("remedy", "check that responses have this number, and that cost spells its name correctly").
-				Msg("a budget is not charged: its requests end without usage")
-		}
+		one.count(time.Now(), end)
+		b.judge(endpointName{e.Domain, e.ID}, one)
 	}
 }
 
-// count counts an end, and tells whether that has changed isUncharged.
-func (b *budget) count(now time.Time, hasUsage bool) (source match.Attribute, hasChanged bool) {
+func (b *budget) count(now time.Time, end evaluator.End) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if hasUsage {
+	if end.HasUsage {
 		b.reported.Add(1)
 		b.lastUsage, b.endsSince = now, 0
 	} else {
 		b.missing.Add(1)
 		b.endsSince++
 	}
-	was := b.isUncharged
-	b.isUncharged = b.endsSince >= unchargedEnds && now.Sub(b.lastUsage) >= unchargedAfter
-	return b.source, b.isUncharged != was
+	b.hasNoUsage = b.endsSince >= unchargedEnds && now.Sub(b.lastUsage) >= unchargedAfter
+	if end.IsFullResponse {
+		b.share.count(now, end.Key, end.HasUsage)
+	}
 }
 
-// Uncharged returns the budgets that get no usage, by name.
+// judge returns the state of a budget and whether it is uncharged now, and logs if that has changed.
+func (b *Budgets) judge(name endpointName, one *budget) (state UnchargedBudget, isUncharged bool) {
+	one.mu.Lock()
+	one.share.advance(time.Now())
+	source, was := one.source, one.isUncharged
+	isUncharged = one.hasNoUsage || one.share.isLarge
+	one.isUncharged = isUncharged
+	state = UnchargedBudget{Domain: name.domain, EndpointID: name.id, Ends: one.endsSince}
+	if one.share.isLarge {
+		state.Responses, state.Missing = one.share.total.all, one.share.total.missing
+	}
+	one.mu.Unlock()
+	switch {
+	case isUncharged && !was:
+		b.log.Warn().Str("domain", name.domain).Str("endpoint_id", name.id).Stringer("source", source).
+			Str("remedy", "check that responses have this number, and that cost spells its name correctly").
+			Msg("a budget is not charged: its requests end without usage")
+	case was && !isUncharged:
+		b.log.Info().Str("domain", name.domain).Str("endpoint_id", name.id).Msg("a budget is charged again")
+	}
+	if isUncharged {
+		state.Source = source.String()
+	}
+	return state, isUncharged
+}
+
+// Uncharged returns the budgets that get no usage, or miss it in a large share of their responses, by name.
 func (b *Budgets) Uncharged() []UnchargedBudget {
 	all := []UnchargedBudget{}
 	for name, one := range *b.budgets.Load() {
-		one.mu.Lock()
-		if one.isUncharged {
-			all = append(all, UnchargedBudget{name.domain, name.id, one.source.String(), one.endsSince})
+		if state, isUncharged := b.judge(name, one); isUncharged {
+			all = append(all, state)
 		}
-		one.mu.Unlock()
 	}
 	slices.SortFunc(all, func(a, b UnchargedBudget) int {
 		return cmp.Or(cmp.Compare(a.Domain, b.Domain), cmp.Compare(a.EndpointID, b.EndpointID))
