@@ -19,6 +19,7 @@ var addedLater = []string{
 	"denial.Response.ContentType", "denial.Response.Headers", "denial.Response.Jitter", "denial.Header.Name",
 	"denial.Header.Value", "match.Condition.AnyCase", "match.Key.Prefixes", "match.Prefixes.IPv4", "match.Prefixes.IPv6",
 	"policy.Key.IPv4Prefix", "policy.Key.IPv6Prefix", "match.Path.span", "match.span.segment", "match.span.following",
+	"policy.Key.IgnoreCase",
 }
 
 // clearedFirst has the fields that pkg/policy sets to zero before it encodes a policy, so that their names are not

@@ -27,7 +27,7 @@ func (m *Match) Combinations(r *Request) (Combinations, error) {
 		if r.HidesValues(k.Attribute) {
 			return Combinations{}, fmt.Errorf("a request for %s has an empty %v", m.ID, k.InPlainForm())
 		}
-		values, ok := r.valuesOf(k.Attribute, m.Alternatives, b)
+		values, ok := r.valuesOf(&k, m.Alternatives, b)
 		if !ok {
 			return Combinations{}, fmt.Errorf("a request for %s has too much to read for %v", m.ID, k.Attribute)
 		}
@@ -41,7 +41,7 @@ func (m *Match) Combinations(r *Request) (Combinations, error) {
 			"parameter and cookie once", MaxTeamLimits, m.Team)
 	}
 	c := Combinations{r.keyValues}
-	if !b.spend(c.steps()) {
+	if !b.spend(c.steps() + c.stepsToFold(m.Keys)) {
 		return Combinations{}, fmt.Errorf("a request for %s has too much to hash for its keys", m.ID)
 	}
 	return c, nil
@@ -60,6 +60,18 @@ func (c Combinations) steps() (steps int) {
 			steps += (uses - 1) * (len(value) - short) / 3
 			if !utf8.ValidString(value) {
 				steps += uses * len(value) * 3
+			}
+		}
+	}
+	return steps
+}
+
+// stepsToFold estimates the work of Normalize for the keys with IgnoreCase. ASCII costs no more than its hash does.
+func (c Combinations) stepsToFold(keys []Key) (steps int) {
+	for i, values := range c.values {
+		for _, value := range values {
+			if keys[i].IgnoreCase && c.Len()*len(value) > ordinaryBytes && !isASCII(value) {
+				steps += c.Len() / len(values) * len(value) * 3
 			}
 		}
 	}
@@ -85,8 +97,8 @@ func (c Combinations) Value(combination, key int) string {
 
 // valuesOf returns the distinct values of a key, of which there is at least one. A path parameter is read by the
 // alternatives. It returns false if that costs too much.
-func (r *Request) valuesOf(name Attribute, alternatives []*Alternative, b *budget) (values []string, ok bool) {
-	start := len(r.values)
+func (r *Request) valuesOf(k *Key, alternatives []*Alternative, b *budget) (values []string, ok bool) {
+	name, start := k.Attribute, len(r.values)
 	switch {
 	case !r.Sends(name): // The address is the best that there is to tell clients apart.
 		r.values = append(r.values, "(unsent) "+Prefixes{}.ClientOf(r.Client))
@@ -96,8 +108,12 @@ func (r *Request) valuesOf(name Attribute, alternatives []*Alternative, b *budge
 		}
 	default:
 		a := r.read(name)
-		if a.keys != nil {
-			return a.keys, true
+		known := &a.keys
+		if k.IgnoreCase {
+			known = &a.foldedKeys
+		}
+		if *known != nil {
+			return *known, true
 		}
 		const stepsToSort = 12 // for each value
 		if a.hasTooMany || len(a.values) > 2*ordinaryValues && !b.spend(stepsToSort*len(a.values)) {
@@ -105,10 +121,10 @@ func (r *Request) valuesOf(name Attribute, alternatives []*Alternative, b *budge
 		}
 		start = len(r.values)
 		r.values = append(r.values, a.values...)
-		a.keys = r.distinct(name.Source, start)
-		return a.keys, true
+		*known = r.distinct(k, start)
+		return *known, true
 	}
-	return r.distinct(name.Source, start), true
+	return r.distinct(k, start), true
 }
 
 // addParameters appends the values of a path parameter to r.values. It returns false if they cost too much to decode.
@@ -146,13 +162,13 @@ func stepsToDecode(value string) int {
 }
 
 // distinct turns r.values[start:] into the values of a key.
-func (r *Request) distinct(source Source, start int) []string {
+func (r *Request) distinct(k *Key, start int) []string {
 	if len(r.values) == start {
 		r.values = append(r.values, "")
 	}
 	values := r.values[start:]
 	for i, value := range values {
-		values[i] = source.Canonical(value)
+		values[i] = k.fold(k.Source.Canonical(value))
 	}
 	slices.Sort(values)
 	if values = slices.Compact(values); len(values) > 1 && values[0] == "" {
@@ -194,14 +210,21 @@ func (k *Key) Normalize(value string) string {
 	case value == "":
 		return ""
 	case !utf8.ValidString(value): // Envoy's metadata could not hold it.
-		return strconv.Quote(value)
+		return k.fold(strconv.Quote(k.fold(value))) // Quote can write a capital U.
 	case k.Source == ClientAddress:
 		return k.Prefixes.ClientOf(value)
 	case strings.Contains(value, "%"): // A value from a request has been decoded, which must not happen twice.
-		return value
+		return k.fold(value)
 	default:
-		return k.Source.Canonical(value)
+		return k.fold(k.Source.Canonical(value))
 	}
+}
+
+func (k *Key) fold(value string) string {
+	if k.IgnoreCase {
+		return Fold(value)
+	}
+	return value
 }
 
 // List notes the names of the keys that allowlists and denylists for the whole request have. It must be called before
@@ -233,7 +256,7 @@ func (r *Request) Values(k Key) ([]string, error) {
 	if !r.Sends(k.Attribute) {
 		return nil, nil
 	}
-	values, ok := r.valuesOf(k.Attribute, nil, &r.budget)
+	values, ok := r.valuesOf(&k, nil, &r.budget)
 	if !ok {
 		return nil, fmt.Errorf("a request has too much to read for %v", k.Attribute)
 	}

@@ -10,6 +10,7 @@
 //	condition.go   conditions on other attributes; claims.go reads the values of claims and metadata
 //	index.go       which policies cover a request
 //	keys.go        the derived descriptors of a match
+//	fold.go        the spelling of a key with ignore_case
 //	cost.go        what a request costs, before its response; end.go has what it has used
 //	delay.go       how a proxy learns how long a request must wait
 //	unsent.go      what holds if the proxy does not send an attribute
@@ -85,6 +86,8 @@ type Key struct {
 	IfMissing IfMissing `fingerprint:"-"`
 	// Shared keeps the key out of the bucket's name. It is then only for overrides.
 	Shared bool `fingerprint:"-"`
+	// IgnoreCase makes one value of all that have the same result of Fold.
+	IgnoreCase bool `fingerprint:"-"`
 }
 
 // InvalidTeamSuffix ends the ID of the Spec that stands in for a team without valid files. No policy can have

@@ -20,6 +20,8 @@ type attribute struct {
 	isTooLong, hasTooMany bool
 	// keys are the distinct values in their canonical spelling. They are nil until a key needs them.
 	keys []string
+	// foldedKeys is the same for a key with IgnoreCase.
+	foldedKeys []string
 	// lowered has the values with their ASCII letters in lower case. It is nil until a condition needs it.
 	lowered []string
 }

@@ -181,7 +181,7 @@ func hashOutageRules(matched []*policy.Policy, failOpen func(*policy.Policy) str
 		}
 		s := p.Spec
 		// Deployed proxies carry a hash of if_missing and shared in the form that Route gives them.
-		fmt.Fprintf(hash, "%q %s ", s.ID, fingerprint.Of(s.Alternatives, s.Except, s.Keys, p.Route.Keys))
+		fmt.Fprintf(hash, "%q %s ", s.ID, fingerprint.Of(s.Alternatives, s.Except, s.Keys, outageKeys(p)))
 		fmt.Fprintf(hash, "%v %q ", s.BeforeAuth, p.Replaces)
 		fmt.Fprintln(hash, p.Kind() != policy.Admitting, p.Endpoint.FailMode)
 		if p.Endpoint.FailMode == limit.FailOpen {
@@ -195,6 +195,15 @@ func hashOutageRules(matched []*policy.Policy, failOpen func(*policy.Policy) str
 		}
 	}
 	return short(hash.Sum(nil))
+}
+
+// outageKeys returns the keys of a policy without ignore_case, which changes nothing in a proxy.
+func outageKeys(p *policy.Policy) []policy.Key {
+	keys := slices.Clone(p.Route.Keys)
+	for i := range keys {
+		keys[i].IgnoreCase = false
+	}
+	return keys
 }
 
 func short(hash []byte) string { return hex.EncodeToString(hash[:5]) }

@@ -40,6 +40,10 @@ func (m *mapping) keys(s *match.Spec) {
 			m.Fault(f.Key, "%s belongs inside a key, as in %s", name, networkExample)
 			continue
 		}
+		if name == ignoreCase && f.Value.ShortTag() == "!!bool" {
+			m.Fault(f.Key, "%s belongs inside a key, as in per: {user: {header: x-user, ignore_case: true}}", name)
+			continue
+		}
 		k := m.key(f.Value)
 		k.Name, k.IfMissing = m.formed(f.Key, "a key of per", nameForm), cmp.Or(k.IfMissing, match.MissingDeny)
 		lacksIt := func(a match.Alternative) bool { return !slices.Contains(a.Path.Parameters(), k.Field) }
@@ -84,9 +88,11 @@ func (r *reader) key(n *yaml.Node) (k match.Key) {
 		string(match.MissingDeny), string(match.MissingShare), string(match.MissingSkip)))
 	k.Shared = m.Flag("shared")
 	if k.Source == match.ClientAddress {
+		m.Refuse("has no effect on client_address, which is compared as an address: remove it", ignoreCase)
 		k.Prefixes.IPv4 = m.prefixLength(ipv4Prefix, 32, match.DefaultIPv4Prefix)
 		k.Prefixes.IPv6 = m.prefixLength(ipv6Prefix, 128, match.DefaultIPv6Prefix)
 	} else {
+		k.IgnoreCase = m.Flag(ignoreCase)
 		m.Refuse("needs the source client_address, as in "+networkExample, ipv4Prefix, ipv6Prefix)
 	}
 	m.Done()

@@ -108,8 +108,9 @@ func (o *linkedOverride) export() *Override {
 // appendSelector appends which requests o is for, in a form that can be compared.
 func (o *linkedOverride) appendSelector(b []byte) []byte {
 	b = appendPacked(b, o.form.identity)
-	b = binary.AppendUvarint(b, uint64(len(o.when)))
-	for _, t := range o.when {
+	terms := o.unfoldedTerms()
+	b = binary.AppendUvarint(b, uint64(len(terms)))
+	for _, t := range terms {
 		b = appendPacked(binary.AppendUvarint(b, uint64(t.key)), t.value)
 	}
 	return b
@@ -239,15 +240,22 @@ func (p *Policy) sharesMissing(key string) bool {
 func (d *Domain) holds(o *linkedOverride, descriptor []Entry, matched string) bool {
 	var routed *Policy
 	if d.teams != nil && o.policy == nil { // Only these overrides have values that depend on the source.
-		routed, matched = d.Routed(descriptor), ""
+		routed = d.Routed(descriptor)
+	}
+	if d.teams != nil || d.anyCase.ofAll[matched] { // The value may have matched in a case that does not count for o.
+		matched = ""
 	}
 	for i, key := range o.form.keys {
 		source := idOf(match.ClientAddress) // No other key of a team is read from requests outside its policies.
 		if routed != nil {
 			source = idOf(routed.sourceOf(key.text))
 		}
-		has := func(value string) bool { return o.accepts(int32(i), value, source) }
+		ignoresCase := d.ignoresCase(o, descriptor, key.text)
+		has := func(value string) bool { return o.accepts(int32(i), value, source, ignoresCase) }
 		if key.text != matched && !slices.ContainsFunc(descriptor, func(e Entry) bool {
+			if e.Key == key.text && ignoresCase {
+				e.Value = match.Fold(e.Value)
+			}
 			return e.Key == key.text && slices.ContainsFunc(d.spellings(make([]string, 0, 4), descriptor, e), has)
 		}) {
 			return false
@@ -272,7 +280,13 @@ func (d *Domain) OverridesAt(at time.Time, room []*Override, descriptor []Entry)
 	}
 	matches := make([]int32, 0, 8)
 	for _, e := range descriptor {
-		for _, value := range d.spellings(make([]string, 0, 4), descriptor, e) {
+		values := d.spellings(make([]string, 0, 4), descriptor, e)
+		if len(values) > 0 && d.anyCase.ofAll[e.Key] {
+			if folded := match.Fold(e.Value); folded != e.Value {
+				values = d.spellings(values, descriptor, Entry{e.Key, folded})
+			}
+		}
+		for _, value := range values {
 			for p := x.byKey[e.Key].chains[value]; p != 0; p = x.postings[p].next {
 				i := x.postings[p].override
 				if o := &x.all[i]; d.holds(o, descriptor, e.Key) && (o.until == nil || cmp.Or(at, time.Now()).Before(*o.until)) {

@@ -73,6 +73,7 @@ type term struct {
 	line, column int32
 	isRange      bool
 	source       sourceID // The term holds only for a key from this source. It is 0 for all sources.
+	isFolded     bool     // The term is another one in folded case, and holds only where case is ignored.
 }
 
 // sourceID is a short form of a match.Source, because there can be very many terms.
@@ -93,11 +94,11 @@ func (e *overrideEntry) has(key int32, value string) bool {
 	return found
 }
 
-// accepts is has for a key that a policy reads from a source.
-func (e *overrideEntry) accepts(key int32, value string, source sourceID) bool {
+// accepts is has for a key that a policy reads from a source, with or without ignore_case.
+func (e *overrideEntry) accepts(key int32, value string, source sourceID, ignoresCase bool) bool {
 	i, _ := slices.BinarySearchFunc(e.when, term{key: key, value: value}, compareTerms)
 	for ; i < len(e.when) && e.when[i].key == key && e.when[i].value == value; i++ {
-		if e.when[i].source == 0 || e.when[i].source == source {
+		if t := &e.when[i]; (t.source == 0 || t.source == source) && (ignoresCase || !t.isFolded) {
 			return true
 		}
 	}

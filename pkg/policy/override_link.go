@@ -118,7 +118,7 @@ func (l *linker) linkList(list *overrideList, chosen func(*overrideForm) bool) F
 		if t == nil {
 			continue
 		}
-		o := linkedOverride{overrideEntry: l.respell(e, t), policy: t.policy}
+		o := linkedOverride{overrideEntry: l.fold(l.respell(e, t), t.policy), policy: t.policy}
 		before := r.Count()
 		if e.limits != "" {
 			o.patches = r.patches(nodes.Unpack(e.limits), t.policy)

@@ -222,6 +222,9 @@ func (l *linker) unreachable(to *target, key string, t term, spellings []term) s
 	if t.isRange {
 		return ""
 	}
+	if l.domain.Routed(to.probe).ignoresCase(key) {
+		t.value = match.Fold(t.value)
+	}
 	p, warning := to.policy, ""
 	for i, m := range p.Pattern {
 		if m.key != key {

@@ -223,6 +223,7 @@ type Domain struct {
 	routed    map[string]*Policy // those with a Spec, by endpoint id
 	origins   []origin           // of its documents, if it is of the Own format
 	overrides overrides
+	anyCase   anyCaseKeys
 	rules     Rules
 	shadows   node                 // the shadow policies of a policy file, which rules does not have
 	orders    map[string][]Pattern // by some keys, sorted: one pattern for each order in which they occur
@@ -279,7 +280,7 @@ func (d *Domain) indexPolicies() {
 // indexDescriptors makes what finds the policies of a descriptor.
 func (d *Domain) indexDescriptors() {
 	root := &tree{domain: d.name}
-	d.rules, d.routed = root, map[string]*Policy{}
+	d.rules, d.routed, d.anyCase = root, map[string]*Policy{}, anyCaseKeysOf(d.policies)
 	for _, p := range d.policies {
 		if p.Spec != nil {
 			d.routed[p.Endpoint.ID] = p

@@ -52,7 +52,7 @@ func routeOf(s *match.Spec) *Route {
 	for _, k := range s.Keys {
 		r.Keys = append(r.Keys, Key{
 			Name: k.Name, Source: KeySource(k.Source), Field: k.WrittenField(), IfMissing: IfMissing(k.IfMissing),
-			Shared: k.Shared, IPv4Prefix: k.Prefixes.IPv4, IPv6Prefix: k.Prefixes.IPv6,
+			Shared: k.Shared, IPv4Prefix: k.Prefixes.IPv4, IPv6Prefix: k.Prefixes.IPv6, IgnoreCase: k.IgnoreCase,
 		})
 	}
 	if terms := s.Cost.Usage.Terms(); terms != nil {
@@ -110,6 +110,8 @@ type Key struct {
 	Shared bool
 	// IPv4Prefix and IPv6Prefix are how many bits of a client's address count. They are 0 for the defaults, 32 and 64.
 	IPv4Prefix, IPv6Prefix int
+	// IgnoreCase gives one bucket to the values that differ only in case.
+	IgnoreCase bool
 }
 
 // String names the source, as in "header x-tenant".
@@ -152,7 +154,7 @@ func (r *Route) Normalize(descriptor []Entry) (missing *Key) {
 			missing = k
 		}
 		key := match.Key{Attribute: match.Attribute{Source: match.Source(k.Source)}, IfMissing: match.IfMissing(k.IfMissing)}
-		key.Prefixes = match.Prefixes{IPv4: k.IPv4Prefix, IPv6: k.IPv6Prefix}
+		key.Prefixes, key.IgnoreCase = match.Prefixes{IPv4: k.IPv4Prefix, IPv6: k.IPv6Prefix}, k.IgnoreCase
 		*value = key.Normalize(*value)
 	}
 	return missing

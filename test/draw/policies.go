@@ -165,6 +165,9 @@ func (d *drawer) per(k key, hasParam bool) string {
 		case host, pathParam:
 			options = ""
 		}
+		if k.attribute != address {
+			source += d.rarely(3, ", ignore_case: true")
+		}
 		fields = append(fields, k.as+": "+mapping(source, options, d.rarely(10, "shared: true")))
 		d.read, d.keys = append(d.read, k.attribute), append(d.keys, k)
 	}

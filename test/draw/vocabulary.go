@@ -106,7 +106,7 @@ var attributes = []*attribute{
 			{`{wildcard: "ac*"}`, "acme"},
 			{someUUID, someUUID},
 		},
-		[]string{"acme", "globex", "Acme", "7", "007", "$uuid", "$uuid", someUUID, "ann@example.com", "acme\nglobex"},
+		[]string{"acme", "globex", "Acme", "7", "007", "$uuid", "$uuid", someUUID, "ann@example.com", "acme\nglobex", "ACME"},
 	},
 	{
 		"headers", "header", "x-features",

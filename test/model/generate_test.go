@@ -374,7 +374,7 @@ func (g generator) descriptors(f *file) (items []item) {
 		if p.descriptor[0].key == "endpoint_id" {
 			it.entries = []entry{p.descriptor[0]}
 			for _, e := range p.descriptor[1:] {
-				value := pick(g, append(slices.Clone(clients), "", "ab", "ab", "ab")...)
+				value := pick(g, append(slices.Clone(clients), "", "ab", "ab", "ab", "AB", "aB")...)
 				it.entries = append(it.entries, entry{key: e.key, value: value})
 			}
 			items = append(items, it)

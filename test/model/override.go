@@ -28,16 +28,28 @@ type numbers struct {
 // behindNAT64 has the IPv4 addresses by which an override can name some clients too.
 var behindNAT64 = map[string]string{"64:ff9b::c000:201": "192.0.2.1", "64:ff9b::c000:203": "192.0.2.3"}
 
-func (o override) matches(descriptor []entry, now time.Time) bool {
+// ignoresCase tells whether o compares a key of a descriptor in any case. The policy from which the descriptor is derived
+// decides that. For a denylist that names no policy, so does each policy of the platform.
+func (f file) ignoresCase(o override, descriptor []entry, name string) bool {
+	return slices.ContainsFunc(f.policies, func(p policy) bool {
+		return p.route != nil && slices.ContainsFunc(p.route.keys, func(k key) bool { return k.name == name && k.ignoresCase }) &&
+			(p.rank(descriptor) != nil || o.policy == "" && o.always == "deny" && p.route.team == nil)
+	})
+}
+
+func (m *model) matches(o override, descriptor []entry) bool {
 	for key, values := range o.when {
 		if !slices.ContainsFunc(descriptor, func(e entry) bool {
 			ipv4 := entry{value: cmp.Or(behindNAT64[e.value], e.value)}
-			return e.key == key && (slices.ContainsFunc(values, e.isIn) || slices.ContainsFunc(values, ipv4.isIn))
+			isIn := func(value string) bool {
+				return e.isIn(value) || folded(value) == folded(e.value) && m.file.ignoresCase(o, descriptor, key)
+			}
+			return e.key == key && (slices.ContainsFunc(values, isIn) || slices.ContainsFunc(values, ipv4.isIn))
 		}) {
 			return false
 		}
 	}
-	return o.until.IsZero() || now.Before(o.until)
+	return o.until.IsZero() || m.now.Before(o.until)
 }
 
 // isIn tells whether e has a value of when: the same text, the same address, or an address in the range.
@@ -52,7 +64,7 @@ func (e entry) isIn(value string) bool {
 
 // overridesOf returns the overrides that name a policy, or none if id is empty, and match a descriptor.
 func (m *model) overridesOf(id string, it item) []override {
-	return filter(m.file.overrides, func(o override) bool { return o.policy == id && o.matches(it.entries, m.now) })
+	return filter(m.file.overrides, func(o override) bool { return o.policy == id && m.matches(o, it.entries) })
 }
 
 // lists tells whether one of overridesOf has this fixed answer.
@@ -103,7 +115,7 @@ func (m *model) statusOfDenylist(p policy, bucket string, items []item) (status 
 			continue
 		}
 		for _, o := range m.file.overrides {
-			if o.always == "deny" && (o.policy == "" || o.policy == p.id) && o.matches(it.entries, m.now) {
+			if o.always == "deny" && (o.policy == "" || o.policy == p.id) && m.matches(o, it.entries) {
 				status = cmp.Or(o.status, status)
 			}
 		}
@@ -117,7 +129,7 @@ func (m *model) denials(items []item) (claims []*claim) {
 		for _, p := range append(m.match(it), policy{}) {
 			if m.lists("deny", p.id, it) || m.lists("deny", "", it) {
 				for _, o := range m.file.overrides {
-					if o.always == "deny" && (o.policy == "" || o.policy == p.id) && o.matches(it.entries, m.now) {
+					if o.always == "deny" && (o.policy == "" || o.policy == p.id) && m.matches(o, it.entries) {
 						p.status = cmp.Or(o.status, p.status)
 					}
 				}

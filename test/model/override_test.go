@@ -116,6 +116,9 @@ func (g generator) override(f *file, now time.Time) override {
 	if p.route != nil && (!g.describes || slices.ContainsFunc(p.route.keys, func(k key) bool { return k.kind == fromAddress })) {
 		values = append(slices.Clone(addresses), "ab")
 	}
+	if p.route != nil {
+		values = append(values, "AB", "Ab")
+	}
 	for range 2 {
 		o.when[pick(g, keys...).key] = []string{pick(g, values...), pick(g, values...)}[:pick(g, 0, 1, 1, 1, 2, 2, 2, 2)]
 	}

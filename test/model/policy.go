@@ -68,6 +68,9 @@ func (f file) normalize(descriptor []entry) (entries []entry, ifMissing string) 
 	entries = slices.Clone(descriptor)
 	for _, p := range filter(f.policies, func(p policy) bool { return p.route != nil && p.rank(descriptor) != nil }) {
 		for i, k := range p.route.keys {
+			if k.ignoresCase {
+				entries[1+i].value = folded(entries[1+i].value)
+			}
 			switch e := &entries[1+i]; {
 			case e.value != "" && k.kind == fromAddress:
 				e.value = k.client(e.value)

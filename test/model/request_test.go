@@ -90,7 +90,7 @@ func (g generator) vary(r *httpRequest) {
 
 // spellings returns values for a source: none, others, the usual one in another spelling, or several.
 func (g generator) spellings(s source) []string {
-	one := []string{"ab", "ab", "ac", "cb", "AB", "abb"}
+	one := []string{"ab", "ab", "ac", "cb", "AB", "aB", "abb"}
 	switch s.kind {
 	case fromHeader:
 		if oneIn(g, 8, true) {

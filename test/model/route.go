@@ -38,7 +38,11 @@ type key struct {
 	source
 	name, ifMissing        string
 	ipv4Prefix, ipv6Prefix int64
+	ignoresCase            bool
 }
+
+// folded is for the letters that generated values have.
+func folded(value string) string { return strings.ToLower(strings.ToUpper(value)) }
 
 // quantifier is some or every. It tells for how many readings of a request something has to be true.
 type quantifier func(readings []string, isTrue func(string) bool) bool
@@ -199,6 +203,11 @@ func (k key) values(r httpRequest, alternatives []alternative) []string {
 	}
 	if len(values) == 0 {
 		return []string{""}
+	}
+	for i := range values {
+		if k.ignoresCase {
+			values[i] = folded(values[i])
+		}
 	}
 	return slices.Compact(slices.Sorted(slices.Values(values)))
 }

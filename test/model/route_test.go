@@ -66,7 +66,8 @@ func (a alternative) yaml() string {
 }
 
 func (k key) yaml(shared bool) string {
-	options := fields("if_missing", k.ifMissing, "shared", shared, "ipv4_prefix", k.ipv4Prefix, "ipv6_prefix", k.ipv6Prefix)
+	options := fields("if_missing", k.ifMissing, "shared", shared, "ipv4_prefix", k.ipv4Prefix, "ipv6_prefix", k.ipv6Prefix,
+		"ignore_case", k.ignoresCase)
 	switch name := k.source.name; {
 	case name == "" && options == "":
 		return k.kind
@@ -147,6 +148,8 @@ func (g generator) route(p policy) *route {
 		k := key{source: pick(g, keySources...), name: e.key, ifMissing: pick(g, "", "", "deny", "share", "skip")}
 		if k.kind == fromAddress {
 			k.ipv4Prefix, k.ipv6Prefix = oneIn[int64](g, 2, 24, 31), oneIn[int64](g, 2, 48, 64, 128)
+		} else {
+			k.ignoresCase = oneIn(g, 3, true)
 		}
 		r.keys = append(r.keys, k)
 	}

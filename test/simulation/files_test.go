@@ -91,7 +91,8 @@ func (s scenario) text(p policy) string {
 	var m, response mapping
 	m.add(true, "endpoint_id: %s", p.ID)
 	m.add(p.Version > 0, "policy_version: %d", p.Version)
-	m.add(!p.ByNetwork, "per: {%s: {header: x-user}}", s.key(p))
+	m.add(!p.ByNetwork && !p.IgnoresCase, "per: {%s: {header: x-user}}", s.key(p))
+	m.add(p.IgnoresCase, "per: {%s: {header: x-account, ignore_case: true}}", s.key(p))
 	m.add(p.ByNetwork, "per: {%s: {client_address: true, ipv4_prefix: 24, ipv6_prefix: 48}}", s.key(p))
 	m.add(p.Path != "", "match: {"+selectors[p.Selector]+"}", p.Path)
 	m.add(p.Except != "", "except: {path_prefix: %s}", p.Except)
@@ -167,6 +168,8 @@ func (s scenario) override(p policy, e edit) string {
 		case !e.concerns(p.ID, user):
 		case p.ByNetwork:
 			names = append(names, fmt.Sprintf(`10.0.%d.0/24, "2001:db8:%[1]x::/48"`, user))
+		case p.IgnoresCase:
+			names = append(names, fmt.Sprint("U", user))
 		default:
 			names = append(names, fmt.Sprint("u", user))
 		}

@@ -548,6 +548,7 @@ func draw(seed uint64) scenario {
 	for i := range g.Policies {
 		p := &g.Policies[i]
 		p.Selector, p.ByNetwork = pick[selector](g, "", "span", "agent", "metadata"), !g.HandWritten && !g.IsSharded && g.oneIn(4)
+		p.IgnoresCase = !p.ByNetwork && g.oneIn(3)
 	}
 	return g.scenario
 }

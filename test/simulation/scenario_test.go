@@ -62,6 +62,8 @@ type policy struct {
 	Selector selector `yaml:"selector,omitempty"`
 	// ByNetwork tells the users apart by their networks, and not by a header.
 	ByNetwork bool `yaml:"by_network,omitempty"`
+	// IgnoresCase reads the user from a header whose case changes from request to request.
+	IgnoresCase bool `yaml:"ignores_case,omitempty"`
 	// Resets is reset_status: [200].
 	Resets    bool `yaml:"resets,omitempty"`
 	rateLimit `yaml:",inline"`
@@ -173,6 +175,7 @@ func (s scenario) history() world.History {
 	for _, p := range s.Policies {
 		if s.HandWritten {
 			d := world.Descriptor{Path: p.Path, Policy: p.ID, Key: s.key(p), Hits: p.Tokens, Releases: p.Running > 0}
+			d.ChangesCase = p.IgnoresCase
 			h.Descriptors = append(h.Descriptors, d)
 		}
 	}

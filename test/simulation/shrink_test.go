@@ -106,7 +106,7 @@ func (k *shrinker) simplifyPolicy(i int) {
 	for _, change := range []func(*policy){
 		func(p *policy) { p.Running, p.ForAtMost = 0, 0 },
 		func(p *policy) { p.BlockFor = 0 },
-		func(p *policy) { p.Selector, p.ByNetwork = "", false },
+		func(p *policy) { p.Selector, p.ByNetwork, p.IgnoresCase = "", false, false },
 		func(p *policy) { p.Status, p.Jitter = 0, 0 },
 		func(p *policy) { p.Resets = false },
 		func(p *policy) { p.Except, p.Replaces, p.HidesHeaders = "", "", false },

@@ -137,6 +137,9 @@ func alternativeTexts(alternatives []match.Alternative) (texts []string) {
 
 func describeKey(k match.Key) string {
 	text := fmt.Sprintf("%s: %v", k.Name, k)
+	if k.IgnoreCase {
+		text += ", ignoring case"
+	}
 	if k.Shared {
 		text += ", only for overrides"
 	}

@@ -78,6 +78,7 @@ type keyDetails struct {
 	Shared     bool            `json:"shared,omitempty"`
 	IPv4Prefix int             `json:"ipv4_prefix,omitempty"`
 	IPv6Prefix int             `json:"ipv6_prefix,omitempty"`
+	IgnoreCase bool            `json:"ignore_case,omitempty"`
 }
 
 type limitDetails struct {
@@ -136,7 +137,9 @@ func DetailsOf(p *policy.Policy) Details {
 		d.Match, d.Except, d.BeforeAuth = alternativesOf(spec.Alternatives), alternativesOf(spec.Except), spec.BeforeAuth
 		for _, k := range spec.Keys {
 			source := attributeDetails{string(k.Source), k.WrittenField()}
-			d.Per = append(d.Per, keyDetails{k.Name, source, k.IfMissing, k.Shared, k.Prefixes.IPv4, k.Prefixes.IPv6})
+			d.Per = append(d.Per, keyDetails{
+				k.Name, source, k.IfMissing, k.Shared, k.Prefixes.IPv4, k.Prefixes.IPv6, k.IgnoreCase,
+			})
 		}
 	}
 	if d.Always != "" {

@@ -39,6 +39,10 @@ func (r *Report) compareUsage(p pair) (isReset bool) {
 		case p.old.Spec.Keys[i].Prefixes != k.Prefixes:
 			r.warn(p.next, "usage is reset: %s gets new buckets for the addresses whose prefix length changes", id)
 			isReset = true
+		case p.old.Spec.Keys[i].IgnoreCase != k.IgnoreCase:
+			r.warn(p.next, "usage is reset: %s moves the clients whose %s has capitals to other buckets, because "+
+				"ignore_case changes", id, k.Name)
+			isReset = true
 		case k.Source == match.PathParam && p.movesParameter(k.Field):
 			r.warn(p.next, "usage is reset: %s can read {%s} from another part of the same path", id, k.Field)
 			isReset = true

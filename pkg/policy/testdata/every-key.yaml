@@ -15,7 +15,7 @@
 - {cost: {response_status: [4xx], reset_status: [2xx, 302]}, fixed_window: {limit: 1, window: 1s}, fail_mode: fail_open}
 - {cost: {response_header: a, times: 1}, fixed_window: {limit: 1, window: 1s}, fail_mode: fail_open}
 - {match: {path_prefix: /a}, running: {limit: 1, for_at_most: 1s}, fail_mode: fail_open}
-- {per: {a: {header: a, if_missing: skip, shared: true}, b: {jwt_claim: a}}, always: deny}
+- {per: {a: {header: a, if_missing: skip, shared: true, ignore_case: true}, b: {jwt_claim: a}}, always: deny}
 - {per: {a: {client_address: true, ipv4_prefix: 24, ipv6_prefix: 48}, b: {mtls_identity: true}, c: client_address}, always: deny}
 - {cost: {header: a, refund_header: b}, token_bucket: {rate: 1/s, burst: 1}, fail_mode: fail_open, fallback_rate_per_process: 1/s}
 - {cost: {response_header: a}, token_bucket: {refill_rate_micro_per_sec: 1, capacity_micro: 1000000}, fail_mode: fail_open}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math/bits"
 	"net"
 	"slices"
 	"strconv"
@@ -41,6 +42,11 @@ func addressOf(user int, at time.Duration) string {
 const causeDead = "replica-death"
 
 func userName(user int) string { return "u" + strconv.Itoa(user) }
+
+// accountName is the name of the user, in a case that depends on the time of the request.
+func accountName(record *Record) string {
+	return [...]string{"u", "U"}[bits.OnesCount64(uint64(record.At))%2] + strconv.Itoa(record.User)
+}
 
 // connectEnvoy returns Envoy's connection to a replica. It is opened by Connect.
 func (r *run) connectEnvoy(address string) (*grpc.ClientConn, error) {
@@ -158,7 +164,7 @@ func (r *run) requestDescriptors(record *Record) []*commonv3.RateLimitDescriptor
 		"path", record.Path + r.history.PathEnding, "header.user-agent", "Bot" + record.Path,
 		"metadata_values.route:name", `{"value":"` + record.Path + `"}`,
 		"client_address", addressOf(record.User, record.At), "header.x-user", user, "first.x-user", user,
-		"header.x-pages", pages,
+		"header.x-account", accountName(record), "first.x-account", accountName(record), "header.x-pages", pages,
 		"at_end", "response_header.x-tokens response_header.grpc-status details",
 	}
 	if pages != "" {
@@ -193,7 +199,11 @@ func (r *run) endDescriptors(record *Record, metadata map[string]*structpb.Value
 func (r *run) handWritten(record *Record, hitsOf func(Descriptor) int64) (all []*commonv3.RateLimitDescriptor) {
 	for _, d := range r.history.Descriptors {
 		if hits := hitsOf(d); hits != 0 && (d.Path == "" || d.Path == record.Path) {
-			sent := descriptor("endpoint_id", d.Policy, d.Key, userName(record.User))
+			user := userName(record.User)
+			if d.ChangesCase {
+				user = accountName(record)
+			}
+			sent := descriptor("endpoint_id", d.Policy, d.Key, user)
 			sent.HitsAddend, sent.IsNegativeHits = wrapperspb.UInt64(uint64(max(hits, -hits))), hits < 0
 			all = append(all, sent)
 		}

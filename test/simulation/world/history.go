@@ -32,6 +32,8 @@ type Descriptor struct {
 	Hits              int64
 	// Releases is true if it is sent again at the end of the request, with the slot ID.
 	Releases bool
+	// ChangesCase sends the value of x-account, and not that of x-user.
+	ChangesCase bool
 }
 
 // Topology is how Redis is deployed.
@@ -106,6 +108,7 @@ const (
 func (k FaultKind) EndsProcess() bool { return k == ReplicaDeath || k == ReplicaStop }
 
 // Request is one HTTP request of a client. It has the host "shop" and the header x-user: u0 for the User 0.
+// Its header x-account is u0 or U0.
 // Its user-agent and its metadata route:name also tell its Path.
 type Request struct {
 	At   time.Duration `yaml:"at"`

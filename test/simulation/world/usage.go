@@ -74,7 +74,7 @@ func (r *run) cover(set *policy.Set, user int) (all []evaluator.Coverage) {
 		e.Request.Describe(&match.Description{
 			Method: http.MethodPost, URL: "http://" + domain + request.Path + r.history.PathEnding,
 			ClientAddress: addressOf(user, 0), Metadata: map[string]any{"route:name": request.Path},
-			Header: http.Header{"X-User": {userName(user)}, "User-Agent": {"Bot" + request.Path}},
+			Header: http.Header{"X-User": {userName(user)}, "X-Account": {userName(user)}, "User-Agent": {"Bot" + request.Path}},
 		})
 		covered, err := e.Cover(set.Domain(domain))
 		r.must(err)
