@@ -92,6 +92,7 @@ func (e *Evaluation) addMatch(domain *policy.Domain, m *match.Match) error {
 		}
 		return err
 	}
+	m.ChooseCost(&e.Request, combinations)
 	isSure := m.IsSure && combinations.Len() == 1 && !guessesKey(&e.Request, m.Spec)
 	for i := range combinations.Len() {
 		e.derived = append(e.derived[:0], policy.Entry{Key: policy.RouteKey, Value: m.ID})
@@ -155,7 +156,7 @@ func (e *Evaluation) addDerived(r *Rule, m *match.Match, duty duty) {
 	case duty == count:
 		intent = Request(m.Price(&e.Request))
 	}
-	intent.price = &m.Cost
+	intent.price = m.ChosenCost()
 	if !isSettled {
 		intent.price = &finalCost
 	}
@@ -164,7 +165,7 @@ func (e *Evaluation) addDerived(r *Rule, m *match.Match, duty duty) {
 	tx.isBeforeAuth, tx.isFollowed = m.BeforeAuth, duty == follow && !tx.isUnsent
 	e.keepValues(tx)
 	if duty != lift && isSettled {
-		tx.cost = &m.Cost
+		tx.cost = m.ChosenCost()
 	}
 }
 

@@ -20,6 +20,9 @@ var addedLater = []string{
 	"denial.Header.Value", "match.Condition.AnyCase", "match.Key.Prefixes", "match.Prefixes.IPv4", "match.Prefixes.IPv6",
 	"policy.Key.IPv4Prefix", "policy.Key.IPv6Prefix", "match.Path.span", "match.span.segment", "match.span.following",
 	"policy.Key.IgnoreCase",
+	"match.Cost.Prices", "match.PriceList.Entries", "match.Price.When", "match.Price.Cost", "match.Choice.Key",
+	"match.Choice.Values", "match.Usage.IsFree", "match.Usage.Included", "match.Usage.Final", "match.Inclusion.Part",
+	"match.Inclusion.Whole",
 }
 
 // clearedFirst has the fields that pkg/policy sets to zero before it encodes a policy, so that their names are not

@@ -3,6 +3,7 @@ package match
 import (
 	"cmp"
 	"net/netip"
+	"strings"
 )
 
 // NAT64 has the addresses of RFC 6052, which end with an IPv4 address.
@@ -83,4 +84,49 @@ func networkText(network netip.Prefix) string {
 		return network.Addr().String()
 	}
 	return network.String()
+}
+
+// behindNAT64 returns the IPv4 range for which p stands. The result is invalid if there is none.
+func behindNAT64(p netip.Prefix) netip.Prefix {
+	if !NAT64.Contains(p.Addr()) {
+		return netip.Prefix{}
+	}
+	octets := p.Addr().As16()
+	return netip.PrefixFrom(netip.AddrFrom4([4]byte(octets[12:])), p.Bits()-NAT64.Bits())
+}
+
+// ParseRange reads an IP address, one with a port, or a CIDR range. IPv4-mapped ones become IPv4.
+func ParseRange(text string) (p netip.Prefix, ok bool) {
+	const longest = 256 // Parsing a long invalid value is slow, and clients choose these values.
+	switch {
+	case len(text) > longest || !strings.ContainsAny(text, ".:"):
+	case strings.Contains(text, "/"):
+		p, _ = netip.ParsePrefix(text)
+	case text[0] == '[' || strings.Count(text, ":") == 1:
+		a, _ := netip.ParseAddrPort(text)
+		p = netip.PrefixFrom(a.Addr(), a.Addr().BitLen())
+	default:
+		a, _ := netip.ParseAddr(text)
+		p = netip.PrefixFrom(a, a.BitLen())
+	}
+	if p.Addr().Is4In6() && p.Bits() >= 96 {
+		p = netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
+	}
+	return p.Masked(), p.IsValid()
+}
+
+// AppendRanges appends the ranges with these prefix lengths that contain a value, if that is an address or a range.
+func AppendRanges(ranges []string, value string, lengths []int) []string {
+	if lengths == nil {
+		return ranges
+	}
+	p, _ := ParseRange(value)
+	for _, p := range [...]netip.Prefix{p, behindNAT64(p)} {
+		for _, bits := range lengths {
+			if p.IsValid() && bits <= p.Bits() {
+				ranges = append(ranges, netip.PrefixFrom(p.Addr(), bits).Masked().String())
+			}
+		}
+	}
+	return ranges
 }

@@ -14,12 +14,12 @@ const (
 	bytesPerSegment     = 300 // in one tree of an Index
 )
 
-// ExtraMemory estimates the bytes of the alternatives of s after the first.
+// ExtraMemory estimates the bytes of the alternatives of s after the first, and of its prices.
 func (s *Spec) ExtraMemory() (bytes int64) {
 	for _, a := range s.Alternatives[1:] {
 		bytes += int64(bytesPerAlternative + len(a.Hosts)*bytesPerHost + len(a.Conditions)*bytesPerCondition)
 	}
-	return bytes
+	return bytes + s.Cost.Prices.memory()
 }
 
 // ExtraIndexMemory estimates the bytes that an Index needs for specs, beyond one path for each of them.

@@ -19,6 +19,8 @@ type Cost struct {
 	Estimate int64
 	// Refund has what the request has not used.
 	Refund Attribute
+	// Prices has another Usage or Estimate for some values of the keys. It is nil if there are none.
+	Prices *PriceList
 }
 
 // IsReported tells whether the cost is known only after the response.
@@ -30,12 +32,22 @@ type Usage struct {
 	Attribute
 	// Times scales the number in the attribute. It is in millionths, and 0 if the policy has none.
 	Times int64
+	// IsFree is true if the number in the attribute has the price 0. Times is 0 then.
+	IsFree bool
 	// Plus has the other terms of a sum.
 	Plus []Term
 	// Statuses cost 1, and all others 0. The attribute is GRPCStatus then. Resets clear the bucket. In both, a class such
 	// as 4xx is its first digit.
 	Statuses, Resets []int64
+	// Included has the terms that are counted within others, sorted by part. No part is also a whole.
+	Included []Inclusion
+	// Final is the metadata that only the last usage event of a stream writes.
+	Final Attribute
 }
+
+// Inclusion says that one number is a part of another. Both are indexes of Usage.Terms.
+// Its name and field names are hashed, so they must not change: see internal/fingerprint.
+type Inclusion struct{ Part, Whole int }
 
 // CountsDenials tells whether a 429 of a rate limit costs a token. A policy sees only those of a later stage.
 func (u *Usage) CountsDenials() bool { return slices.Contains(u.Statuses, http.StatusTooManyRequests) }
@@ -55,7 +67,19 @@ func (u *Usage) Terms() []Term {
 	if !u.IsSet() || u.Statuses != nil {
 		return nil
 	}
-	return append([]Term{{u.Attribute, cmp.Or(u.Times, million)}}, u.Plus...)
+	first := Term{u.Attribute, cmp.Or(u.Times, million)}
+	if u.IsFree {
+		first.Times = 0
+	}
+	return append([]Term{first}, u.Plus...)
+}
+
+// SetTerms is the inverse of Terms. There must be at least one.
+func (u *Usage) SetTerms(terms []Term) {
+	u.Attribute, u.Times, u.IsFree, u.Plus = terms[0].Attribute, terms[0].Times, terms[0].Times == 0, nil
+	if len(terms) > 1 {
+		u.Plus = terms[1:]
+	}
 }
 
 // StatusText returns an element of Statuses or Resets as a policy file has it.
@@ -79,11 +103,11 @@ const unreadableCost = 1_000_000_000
 
 // Price returns what the request costs before its response.
 func (m *Match) Price(r *Request) uint64 {
-	if m.Cost.IsReported() {
-		if m.Cost.Estimate == 0 && m.Cost.Unsent(r).IsSet() { // Its usage will not be charged later.
+	if c := m.ChosenCost(); c.IsReported() {
+		if c.Estimate == 0 && c.Unsent(r).IsSet() { // Its usage will not be charged later.
 			return 1
 		}
-		return uint64(m.Cost.Estimate)
+		return uint64(c.Estimate)
 	}
 	var price uint64
 	for _, a := range m.Alternatives { // If it is not sure which one applies, the most expensive does.

@@ -69,6 +69,8 @@ const (
 	SentFirstValue Source = "sent_first"
 	// Billionths has response metadata that is a number, which Envoy would print with only six digits.
 	Billionths Source = "billionths"
+	// Present is not empty if the metadata of Usage.Final has a value, whatever its type.
+	Present Source = "present"
 )
 
 // TooLong is the value of a query parameter or a cookie that Envoy could not send, because it has more than 8 KiB.

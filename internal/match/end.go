@@ -34,12 +34,20 @@ func (r *Request) Used(u *Usage) (tokens uint64, ok bool) {
 		// A client that hangs up may have had its password checked, even if no backend was reached.
 		return 0, status != 0
 	}
-	tokens, ok = r.sum(u.Terms())
+	tokens, ok = r.sum(u)
 	if !ok {
 		return 0, r.isUnreached()
 	}
-	// Metadata can come from the events of a stream, so it is final only if the stream was complete.
-	return tokens, u.Source != ResponseMetadata || !r.wasCutOff()
+	// Metadata can come from the events of a stream, so it is final only after the last one with usage.
+	return tokens, u.Source != ResponseMetadata || !r.wasCutOff() || r.hasMetadata(u.Final)
+}
+
+// hasMetadata tells whether the response has metadata with a value of any type.
+func (r *Request) hasMetadata(a Attribute) bool {
+	return a.IsSet() && slices.ContainsFunc([]Source{Present, ResponseMetadata, Billionths}, func(source Source) bool {
+		text, _ := r.Lookup(a.As(source))
+		return text != ""
+	})
 }
 
 // IsFullResponse tells whether the backend has sent a successful response with content, to its end. Such a response
@@ -91,15 +99,22 @@ func hasStatus(list []int64, status int64) bool {
 }
 
 // sum adds the terms that the response has, and rounds up. It returns false if there are none.
-func (r *Request) sum(terms []Term) (tokens uint64, hasAny bool) {
+func (r *Request) sum(u *Usage) (tokens uint64, hasAny bool) {
+	terms := u.Terms()
+	var billionths [MaxTerms]uint64
+	for i, t := range terms {
+		n, ok := r.reported(t.Attribute)
+		billionths[i], hasAny = n, hasAny || ok
+	}
+	for _, in := range u.Included {
+		billionths[in.Whole] -= min(billionths[in.Whole], billionths[in.Part])
+	}
 	var high, low uint64
-	for _, t := range terms {
-		billionths, ok := r.reported(t.Attribute)
-		termHigh, termLow := bits.Mul64(billionths, uint64(t.Times))
+	for i, t := range terms {
+		termHigh, termLow := bits.Mul64(billionths[i], uint64(t.Times))
 		var carry uint64
 		low, carry = bits.Add64(low, termLow, 0)
 		high += termHigh + carry
-		hasAny = hasAny || ok
 	}
 	tokens, rest := bits.Div64(high, low, billion*million)
 	if rest > 0 {

@@ -160,6 +160,8 @@ type Match struct {
 	IsSure bool
 
 	isShadow bool
+	// chosenCost is nil unless ChooseCost has selected one.
+	chosenCost *Cost
 }
 
 // Match returns the specs that cover a request. They are valid until r is reset. A nil index has none.

@@ -12,6 +12,7 @@
 //	keys.go        the derived descriptors of a match
 //	fold.go        the spelling of a key with ignore_case
 //	cost.go        what a request costs, before its response; end.go has what it has used
+//	prices.go      which entry of prices applies to it
 //	delay.go       how a proxy learns how long a request must wait
 //	unsent.go      what holds if the proxy does not send an attribute
 //	address.go     which addresses are one client
@@ -84,7 +85,7 @@ type Key struct {
 	// ClaimName is a claim as the policy file names it, with dots between nested names. It is empty for other sources.
 	ClaimName string    `fingerprint:"-"`
 	IfMissing IfMissing `fingerprint:"-"`
-	// Shared keeps the key out of the bucket's name. It is then only for overrides.
+	// Shared keeps the key out of the bucket's name. It is then only for overrides and prices.
 	Shared bool `fingerprint:"-"`
 	// IgnoreCase makes one value of all that have the same result of Fold.
 	IgnoreCase bool `fingerprint:"-"`
@@ -201,7 +202,7 @@ func (a Attribute) IsAlwaysSent() bool {
 
 // Attributes returns what a proxy has to send for s, beyond what it always sends.
 func (s *Spec) Attributes() []Attribute {
-	all := []Attribute{s.Cost.Header, s.Cost.Usage.Attribute, s.Cost.Refund}
+	all := []Attribute{s.Cost.Header, s.Cost.Usage.Attribute, s.Cost.Usage.Final, s.Cost.Refund}
 	for _, t := range s.Cost.Usage.Plus {
 		all = append(all, t.Attribute)
 	}

@@ -84,5 +84,5 @@ func (c *Cost) Unsent(r *Request) Attribute {
 			return t.Attribute
 		}
 	}
-	return Attribute{} // Without Responder nothing is reset, but the limit holds.
+	return Attribute{} // The limit holds without Responder and Final, which can only lower a charge.
 }

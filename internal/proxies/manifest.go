@@ -85,8 +85,8 @@ type Selection struct {
 func NewManifest(d Domain, now time.Time) *Manifest {
 	limits := OutageLimits(d, now)
 	m := &Manifest{
-		Domain: d.Name(), Hash: Hash(d), Outage: OutageHash(d), Rules: rulesHash(Matched(d), limits), MapsStatuses: true,
-		EndsStray: !NeedsEndsBack(d),
+		Domain: d.Name(), Hash: Hash(d), Outage: OutageHash(d), Rules: rulesHash(Matched(d), limits, outageCost),
+		MapsStatuses: true, EndsStray: !NeedsEndsBack(d),
 	}
 	for _, p := range d.Policies() {
 		if since := d.SummarizeOverridesAt(now, p).Since; p.Endpoint.FailMode == limit.FailOpen && since.After(m.AsOf) {
@@ -154,12 +154,28 @@ func Hash(d Domain) string {
 // OutageHash returns a hash of the policies as they concern an outage of the service, without their overrides.
 func OutageHash(d Domain) string {
 	return hashOutageRules(Matched(d), func(p *policy.Policy) string {
-		return fingerprint.Of(p.Limits, p.Endpoint.Fallback, p.Spec.Cost, p.MinCost, p.MaxCost)
+		return fingerprint.Of(p.Limits, p.Endpoint.Fallback, outageCost(p.Spec.Cost), p.MinCost, p.MaxCost)
 	})
 }
 
+// outageCost returns what the hashes have of a cost. No outage rule depends on a price, but deployed proxies carry
+// hashes with the prices of a cost that has neither prices, included nor final.
+func outageCost(c match.Cost) match.Cost {
+	if c.Prices == nil && c.Usage.Included == nil && !c.Usage.Final.IsSet() {
+		return c
+	}
+	return match.Cost{Usage: match.Usage{Attribute: c.Usage.Attribute}, Estimate: c.Estimate}
+}
+
+// earlierOutageCost returns what outageCost was before a cost got prices or included. With final, that makes no
+// difference.
+func earlierOutageCost(c match.Cost) match.Cost {
+	c.Prices, c.Usage.Included = nil, nil
+	return outageCost(c)
+}
+
 // rulesHash returns Manifest.Rules.
-func rulesHash(matched []*policy.Policy, limits []OutageLimit) string {
+func rulesHash(matched []*policy.Policy, limits []OutageLimit, hashed func(match.Cost) match.Cost) string {
 	byPolicy := map[*policy.Policy]OutageLimit{}
 	for _, l := range limits {
 		if len(limits) <= maxCeilings {
@@ -168,7 +184,7 @@ func rulesHash(matched []*policy.Policy, limits []OutageLimit) string {
 		byPolicy[l.Policy] = l
 	}
 	return hashOutageRules(matched, func(p *policy.Policy) string {
-		return fingerprint.Of(byPolicy[p].Ceiling, byPolicy[p].IsForAllKeys, p.Spec.Cost, p.MinCost, p.MaxCost)
+		return fingerprint.Of(byPolicy[p].Ceiling, byPolicy[p].IsForAllKeys, hashed(p.Spec.Cost), p.MinCost, p.MaxCost)
 	})
 }
 
@@ -257,7 +273,8 @@ func (m *Manifest) hasOldOutageRules(d *policy.Domain, at time.Time) bool {
 			return !l.IsForAllKeys && !slices.Equal(d.SummarizeOverridesAt(at, l.Policy).Highest, l.Policy.Limits)
 		})
 	}
-	if m.Rules != rulesHash(Matched(d), limits) {
+	matched := Matched(d)
+	if m.Rules != rulesHash(matched, limits, outageCost) && m.Rules != rulesHash(matched, limits, earlierOutageCost) {
 		return true
 	}
 	isMet := func(l OutageLimit, has Ceiling) bool { return l.isMetBy(has) }

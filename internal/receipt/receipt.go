@@ -104,7 +104,8 @@ func (w *writer) line(l *Line) {
 	w.bucket(l.Tokens)
 	w.bucket(l.Slots)
 	w.text(l.Usage.Key())
-	w.number(l.Usage.Times)
+	released := forReleases(l.Usage)
+	w.number(released.Times)
 	w.statuses(l.Usage.Statuses)
 	w.text(l.Refund.Key())
 	w.number(l.Charged)
@@ -113,10 +114,41 @@ func (w *writer) line(l *Line) {
 	w.number(l.ReservedAt)
 	w.statuses(l.Usage.Resets)
 	w.number(int64(len(l.Usage.Plus)))
-	for _, t := range l.Usage.Plus {
+	for _, t := range released.Plus {
 		w.text(t.Key())
 		w.number(t.Times)
 	}
+	if u := &l.Usage; u.IsFree || u.Included != nil || u.Final.IsSet() {
+		w.prices(u)
+	}
+}
+
+// forReleases returns the usage for replicas that skip what prices writes. It never costs less than u. They cannot take
+// a part out of its whole, so a part costs only what it costs more than that. They read a first price of 0 as 1, so that
+// is a millionth.
+func forReleases(u match.Usage) match.Usage {
+	if !u.IsFree && u.Included == nil {
+		return u
+	}
+	terms := u.Terms()
+	for _, in := range u.Included {
+		terms[in.Part].Times = max(0, terms[in.Part].Times-terms[in.Whole].Times)
+	}
+	terms[0].Times = max(1, terms[0].Times)
+	u.SetTerms(terms)
+	return u
+}
+
+func (w *writer) prices(u *match.Usage) {
+	for _, t := range u.Terms() {
+		w.number(t.Times)
+	}
+	w.number(int64(len(u.Included)))
+	for _, in := range u.Included {
+		w.number(int64(in.Part))
+		w.number(int64(in.Whole))
+	}
+	w.text(u.Final.Key())
 }
 
 func (w *writer) statuses(all []int64) {
@@ -251,7 +283,22 @@ func (r *reader) line() (l Line) {
 		source := match.ParseKey(r.text())
 		l.Usage.Plus = append(l.Usage.Plus, match.Term{Attribute: source, Times: r.number(limit.Micro * limit.Micro)})
 	}
+	if terms := l.Usage.Terms(); r.rest != "" && terms != nil {
+		r.prices(&l.Usage, terms)
+	}
 	return l
+}
+
+func (r *reader) prices(u *match.Usage, terms []match.Term) {
+	for i := range terms {
+		terms[i].Times = r.number(limit.Micro * limit.Micro)
+	}
+	u.SetTerms(terms)
+	last := int64(len(terms) - 1)
+	for range r.number(last) {
+		u.Included = append(u.Included, match.Inclusion{Part: int(r.number(last)), Whole: int(r.number(last))})
+	}
+	u.Final = match.ParseKey(r.text())
 }
 
 func (r *reader) statuses() (all []int64) {

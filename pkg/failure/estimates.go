@@ -14,9 +14,9 @@ import (
 
 // The fallback limiter cannot hold an estimate, because the end of the request may reach another replica, and the
 // estimate would stay. So it charges only the usage that ends report, and counts the running requests of a bucket
-// apart: as many as estimates fit into its limits.
+// apart. Each takes a place as large as its estimate, and all places must fit into the limits.
 //
-// Each end frees exactly one place, at the replica that gets it. So no mix of requests gains places, and the bound
+// Each end frees exactly its own place, at the replica that gets it. So no mix of requests gains places, and the bound
 // holds for all replicas together. Generated filters return the end to the replica that has allowed the request. With
 // other proxies, the count of one replica follows a random walk, and a client that sends one request after the other
 // can reach the bound. Two things make that rare once a replica has seen such an end: a larger bound, and a credit for
@@ -76,16 +76,17 @@ func (g *Guard) places(op *Operation, keySuffix string) limit.Bucket {
 	b := limit.Bucket{Key: op.Key + keySuffix, Endpoint: op.Endpoint}
 	for _, l := range op.Limits {
 		if r := &op.Reservation; !l.CountsRequests {
-			b.Limits = append(b.Limits, limit.NewSlidingWindow(max(least, l.Tokens()/r.Tokens), min(r.Lifetime, l.Window())))
+			size := min(max(least*r.Tokens, l.Tokens()), limit.MaxCapacity)
+			b.Limits = append(b.Limits, limit.NewSlidingWindow(size, min(r.Lifetime, l.Window())))
 		}
 	}
 	return b
 }
 
-// unusedLimits returns how many limits of such a bucket count nothing.
-func (g *Guard) unusedLimits(b limit.Bucket) (n int) {
+// limitsBelow returns how many limits of such a bucket count less than so many tokens.
+func (g *Guard) limitsBelow(b limit.Bucket, tokens int64) (n int) {
 	for i, l := range b.Limits {
-		if _, _, isUnused := g.emergency.Take([]limit.Charge{b.Read(i).WithNeed(l.Tokens())}); isUnused {
+		if _, _, isBelow := g.emergency.Take([]limit.Charge{b.Read(i).WithNeed(l.Tokens() - tokens + 1)}); isBelow {
 			n++
 		}
 	}
@@ -96,11 +97,11 @@ func (g *Guard) unusedLimits(b limit.Bucket) (n int) {
 func (g *Guard) freePlace(op *Operation) {
 	g.replica.counting.Lock()
 	defer g.replica.counting.Unlock()
-	running := g.places(op, suffix.Estimates)
-	if g.replica.hasPeers() && g.unusedLimits(running) == len(running.Limits) {
-		g.tellFallback(g.places(op, suffix.Credits).Spend(0, 1, limit.IfAdmitted))
+	running, tokens := g.places(op, suffix.Estimates), op.Reservation.Tokens
+	if g.replica.hasPeers() && g.limitsBelow(running, 1) == len(running.Limits) {
+		g.tellFallback(g.places(op, suffix.Credits).Spend(0, tokens, limit.IfAdmitted))
 	} else {
-		g.tellFallback(running.Refund(1))
+		g.tellFallback(running.Refund(tokens))
 	}
 }
 
@@ -111,8 +112,8 @@ func (g *Guard) useCredit(op *Operation) {
 	}
 	g.replica.counting.Lock()
 	defer g.replica.counting.Unlock()
-	if credits := g.places(op, suffix.Credits); g.unusedLimits(credits) == 0 {
-		g.emergency.Take([]limit.Charge{credits.Refund(1), g.places(op, suffix.Estimates).Refund(1)})
+	if credits, tokens := g.places(op, suffix.Credits), op.Reservation.Tokens; g.limitsBelow(credits, tokens) == 0 {
+		g.emergency.Take([]limit.Charge{credits.Refund(tokens), g.places(op, suffix.Estimates).Refund(tokens)})
 	}
 }
 
@@ -146,7 +147,7 @@ func (g *Guard) newFallbackBatch(b *batch) fallbackBatch {
 		if !op.isCountedAsRunning() {
 			continue
 		}
-		place := g.places(op, suffix.Estimates).Spend(0, 1, limit.IfAdmitted)
+		place := g.places(op, suffix.Estimates).Spend(0, op.Reservation.Tokens, limit.IfAdmitted)
 		if op.Quota { // A quota without a free place is exhausted, and another one can still allow the request.
 			place.Quota, place.QuotaGroup = true, cmp.Or(op.QuotaGroup, op.Key)
 			b.charges[i].QuotaGroup = place.QuotaGroup

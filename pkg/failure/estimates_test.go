@@ -164,3 +164,30 @@ func TestOutage_QuotasWaitOnlyForUsage(t *testing.T) {
 		})
 	}
 }
+
+func TestOutage_RunningRequestsCountByTheirOwnEstimates(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := newOutage(t, 1)
+		budget := limit.Bucket{Key: "chat", Limits: []limit.Limit{limit.NewSlidingWindow(100, time.Hour)}, Endpoint: open}
+		var started []failure.Reservation
+		start := func(estimate int64, want bool) {
+			t.Helper()
+			var check failure.Plan
+			op := check.Add(budget.Spend(1, estimate, limit.IfAdmitted))
+			op.IsEstimate, op.Reservation = true, failure.Reservation{Tokens: estimate, Lifetime: time.Minute}
+			if got := o.execute(&check); got != want {
+				t.Fatalf("an estimate of %d is allowed: %v", estimate, got)
+			}
+			started = append(started, op.Reservation)
+		}
+		start(10, true)
+		start(10, true)
+		start(80, true)
+		start(10, false)
+		var ending failure.Plan
+		ending.Add(budget.Refund(0)).Reservation = started[2]
+		o.execute(&ending)
+		start(81, false)
+		start(80, true)
+	})
+}

@@ -9,39 +9,10 @@ import (
 	"github.com/honestlimit/ratelimit/internal/match"
 )
 
-// behindNAT64 returns the IPv4 range for which p stands. The result is invalid if there is none.
-func behindNAT64(p netip.Prefix) netip.Prefix {
-	if !match.NAT64.Contains(p.Addr()) {
-		return netip.Prefix{}
-	}
-	octets := p.Addr().As16()
-	return netip.PrefixFrom(netip.AddrFrom4([4]byte(octets[12:])), p.Bits()-match.NAT64.Bits())
-}
-
-// parseRange reads an IP address, one with a port, or a CIDR range. IPv4-mapped ones become IPv4.
-func parseRange(text string) (p netip.Prefix, ok bool) {
-	const longest = 256 // Parsing a long invalid value is slow, and clients choose these values.
-	switch {
-	case len(text) > longest || !strings.ContainsAny(text, ".:"):
-	case strings.Contains(text, "/"):
-		p, _ = netip.ParsePrefix(text)
-	case text[0] == '[' || strings.Count(text, ":") == 1:
-		a, _ := netip.ParseAddrPort(text)
-		p = netip.PrefixFrom(a.Addr(), a.Addr().BitLen())
-	default:
-		a, _ := netip.ParseAddr(text)
-		p = netip.PrefixFrom(a, a.BitLen())
-	}
-	if p.Addr().Is4In6() && p.Bits() >= 96 {
-		p = netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
-	}
-	return p.Masked(), p.IsValid()
-}
-
 // rangeForm is what an author means as a CIDR range.
 var rangeForm = regexp.MustCompile(`^(\d+(\.\d+){2,3}|[[:xdigit:].]*:[[:xdigit:]:.]*:[[:xdigit:].]*)/\d+$`)
 
-// hasPort tells whether a text that parseRange accepts has a port.
+// hasPort tells whether a text that match.ParseRange accepts has a port.
 func hasPort(address string) bool { return address[0] == '[' || strings.Count(address, ":") == 1 }
 
 // How people and published blocklists write addresses.
@@ -75,7 +46,7 @@ func parseAddressWord(word string) []netip.Prefix {
 	if first, last, isInterval := strings.Cut(word, "-"); isInterval {
 		return rangesBetween(parseAddress(first), parseAddress(last))
 	}
-	p, ok := parseRange(word)
+	p, ok := match.ParseRange(word)
 	switch address, mask, hasMask := strings.Cut(word, "/"); {
 	case ok:
 	case hasMask:

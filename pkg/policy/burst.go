@@ -70,7 +70,7 @@ func (p *Policy) highestEstimate() int64 {
 	if p.Spec == nil {
 		return 0
 	}
-	return p.Spec.Cost.Estimate
+	return p.Spec.Cost.HighestEstimate()
 }
 
 // burstHint ends the error about an estimate that does not fit into a token bucket of p. It is empty if all fit.

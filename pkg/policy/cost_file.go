@@ -30,6 +30,7 @@ func (m *mapping) cost(s *match.Spec) {
 		Refund: attribute(match.ResponseHeader, cost.headerName("refund_header")),
 		Usage:  cost.usage(), Estimate: cost.Integer("estimate", 1, limit.MaxCapacity, 0),
 	}
+	cost.priceFields(s)
 	if !s.Cost.IsReported() {
 		cost.Refuse("needs a cost that the response reports: add response_header, response_metadata or response_status, "+
 			"or write cost as a number", "estimate")
@@ -64,14 +65,14 @@ func (m *mapping) usage() (u match.Usage) {
 		m.Refuse("scales the number in response_header or response_metadata: add one of them, or remove it", "times")
 		return u
 	}
-	u.Attribute, u.Times = terms[0].Attribute, terms[0].Times
-	if len(terms) > 1 {
-		u.Plus = terms[1:]
-	}
-	if u.Times > 0 {
+	if n := m.Get(string(terms[0].Source)); n.Kind == yaml.MappingNode {
+		u.SetTerms(terms)
 		m.Refuse("scales a single number, and a sum has a price for each: multiply the prices, and remove it", "times")
-	} else if n := m.Get("times"); n != nil {
-		u.Times = m.millionths(n, "times")
+		return u
+	}
+	u.Attribute = terms[0].Attribute
+	if n := m.Get("times"); n != nil {
+		u.Times = m.millionths(n, "times", 1)
 	}
 	return u
 }
@@ -80,12 +81,7 @@ func (m *mapping) usage() (u match.Usage) {
 func (m *mapping) terms(source match.Source) (all []match.Term) {
 	name := string(source)
 	add := func(n *yaml.Node, price int64) {
-		var field string
-		if source == match.ResponseHeader {
-			field = strings.ToLower(m.formed(n, name, nameForm))
-		} else {
-			field = m.metadataField(n, name)
-		}
+		field := m.termName(n, source, name)
 		if slices.ContainsFunc(all, func(t match.Term) bool { return t.Field == field }) {
 			m.Fault(n, "%s has %s twice: keep one", name, yamlfile.Quote(field))
 		} else if field != "" {
@@ -102,11 +98,23 @@ func (m *mapping) terms(source match.Source) (all []match.Term) {
 			if field := entry[0].Value; field == "estimate" || field == "times" {
 				m.Fault(entry[0], "%s is a field of cost: move it out of %s", field, name)
 			}
-			add(entry[0], m.millionths(entry[1], "a price in "+name))
+			add(entry[0], m.price(entry[1], name))
 		}
 	}
 	slices.SortFunc(all, func(a, b match.Term) int { return strings.Compare(a.Field, b.Field) })
 	return all
+}
+
+// termName reads the name of a number that a response reports. Errors call its place where.
+func (m *mapping) termName(n *yaml.Node, source match.Source, where string) string {
+	if source == match.ResponseHeader {
+		return strings.ToLower(m.formed(n, where, nameForm))
+	}
+	return m.metadataField(n, where)
+}
+
+func (r *reader) price(n *yaml.Node, where string) int64 {
+	return r.millionths(n, "a price in "+where, 0)
 }
 
 var statusClass = regexp.MustCompile(`^[1-5](xx|XX)$`)
@@ -131,16 +139,17 @@ func (m *mapping) statuses(name string, counted []int64) (all []int64) {
 	return all
 }
 
-// millionths reads a number from a millionth to a million.
-func (r *reader) millionths(n *yaml.Node, name string) int64 {
+// millionths reads a number from least millionths to a million.
+func (r *reader) millionths(n *yaml.Node, name string, least int64) int64 {
 	if decimalForm.MatchString(n.Value) {
 		number, _ := new(big.Rat).SetString(n.Value)
 		number.Mul(number, big.NewRat(limit.Micro, 1))
-		if millionths := number.Num().Int64(); millionths > 0 && millionths <= limit.Micro*limit.Micro {
+		if millionths := number.Num().Int64(); millionths >= least && millionths <= limit.Micro*limit.Micro {
 			return millionths
 		}
 	}
-	r.Fault(n, "%s is %v, want a number from 0.000001 to 1000000, like 100", name, yamlfile.Describe(n))
+	r.Fault(n, "%s is %v, want a number from %s to 1000000 with up to six decimals, like 100",
+		name, yamlfile.Describe(n), limit.FormatTokens(least))
 	return 0
 }
 
@@ -179,5 +188,10 @@ func (m *mapping) checkFixedCosts(p *Policy) {
 		m.Fault(m.Get("match"), tooHigh, ofAlternatives, most)
 	case cost > most:
 		m.Fault(m.Get("cost"), tooHigh+"%s", cost, most, p.burstHint())
+	case s.Cost.HighestEstimate() > most:
+		entries := s.Cost.Prices.Entries
+		i := slices.IndexFunc(entries, func(p match.Price) bool { return p.Cost.Estimate > most })
+		m.Fault(m.Get("cost"), "with the estimate in entry %d of prices, "+tooHigh+"%s",
+			1+i, entries[i].Cost.Estimate, most, p.burstHint())
 	}
 }

@@ -179,7 +179,7 @@ func (m *mapping) addresses() []match.Condition {
 	for _, n := range m.elements(name, "address", maxAccepted) {
 		text, isText := m.TextOf(n, name)
 		hasPort := strings.HasPrefix(text, "[") || strings.Count(text, ":") == 1
-		if addresses, ok := parseRange(text); ok && !hasPort {
+		if addresses, ok := match.ParseRange(text); ok && !hasPort {
 			c.Ranges = append(c.Ranges, match.Range{Prefix: addresses})
 		} else if isText {
 			m.Fault(n, "%s is %s, want an IP address or a CIDR range like 10.0.0.0/8, or a list of them",

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/binary"
 	"hash/maphash"
-	"net/netip"
 	"slices"
 	"sort"
 	"strconv"
@@ -157,7 +156,7 @@ func indexOverrides(all []linkedOverride) overrides {
 		for _, t := range o.when {
 			index := x.indexOf(o.form.keys[t.key].text)
 			if t.isRange {
-				if p, _ := parseRange(t.value); !slices.Contains(index.lengths, p.Bits()) {
+				if p, _ := match.ParseRange(t.value); !slices.Contains(index.lengths, p.Bits()) {
 					index.lengths = append(index.lengths, p.Bits())
 				}
 			}
@@ -216,18 +215,7 @@ func (d *Domain) spellings(values []string, descriptor []Entry, e Entry) []strin
 	if isMissing := e.Value == "" || e.Value == MissingValue; isMissing && d.Routed(descriptor).sharesMissing(e.Key) {
 		return append(values, "", MissingValue)
 	}
-	values = append(values, e.Value)
-	if index.lengths != nil {
-		p, _ := parseRange(e.Value)
-		for _, p := range [...]netip.Prefix{p, behindNAT64(p)} {
-			for _, bits := range index.lengths {
-				if p.IsValid() && bits <= p.Bits() {
-					values = append(values, netip.PrefixFrom(p.Addr(), bits).Masked().String())
-				}
-			}
-		}
-	}
-	return values
+	return match.AppendRanges(append(values, e.Value), e.Value, index.lengths)
 }
 
 // sharesMissing tells whether p, which can be nil, counts the requests without a key in one bucket.

@@ -285,7 +285,7 @@ func (l *overrideList) conditions(n *yaml.Node) (keys []word, terms []term) {
 
 func (l *overrideList) term(key int32, n *yaml.Node) term {
 	t := term{value: n.Value, key: key, line: int32(n.Line), column: int32(n.Column)} // Numbers count as they are written.
-	switch addresses, isRange := parseRange(n.Value); {
+	switch addresses, isRange := match.ParseRange(n.Value); {
 	case n.Kind != yaml.ScalarNode || yamlfile.IsNull(n):
 		l.faults.Fault(n, "a key of when must have a value or a list of values")
 	case isRange && !hasPort(n.Value):

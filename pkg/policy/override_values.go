@@ -195,7 +195,7 @@ func isMistypedAddress(value string) bool {
 	if strings.Count(value, ".") < 3 && strings.Count(value, ":") < 2 {
 		return false
 	}
-	_, isOneAddress := parseRange(value)
+	_, isOneAddress := match.ParseRange(value)
 	return !isOneAddress && parseAddresses(value) != nil
 }
 

@@ -88,7 +88,7 @@ func TestInvalidRoutesAreRejected(t *testing.T) {
 		{"cost: {response_header: a, reset_status: 200}", "clears what response_status has counted"},
 		{"cost: {response_header: {}}", "has 0 entries"},
 		{"cost: {response_header: {a: 1, A: 2}}", "twice"},
-		{"cost: {response_header: {a: 0}}", "from 0.000001"},
+		{"cost: {response_header: {a: -1}}", "from 0 to"},
 		{"cost: {response_metadata: {a: 1}}", "want namespace:key"},
 		{"cost: {response_header: {x-in: 3, estimate: 5}}", "estimate is a field of cost"},
 		{"cost: {response_header: {a: 1}, times: 2}", "multiply the prices"},

@@ -22,7 +22,8 @@ var beyondSchema = regexp.MustCompile(`no descriptor of this domain|no policy of
 	`unknown key in when|contradicts|allows at most|above max_cost|belong together|would charge|needs a fixed_window|` +
 	`shared needs a wildcard|needs a source|IANA|starts is "[a-zA-Z]+":|capacity_micro is 1,|need the policies|` +
 	`has no effect with|path_param needs|estimate needs|times scales|reset_status clears|is in both|but the list has|` +
-	`directory of this team|neither a cost|want at most 1h|is empty: give it one|at most 20s|less than one token`)
+	`directory of this team|neither a cost|want at most 1h|is empty: give it one|at most 20s|less than one token|` +
+	`no key of per|needs the numbers of|the cost's own|included is "[\w.-]+", want namespace:key`)
 
 var wantOneOf = regexp.MustCompile(`(?m)(?:zzzzzz|unknown key in an override).*want one of ([a-z0-9_, ]+?)(?: or (\d+) more)?$`)
 

@@ -51,6 +51,15 @@ static_resources:
               response_rules:
               - {header: x-in, on_header_present: {metadata_namespace: llm, key: in, type: NUMBER}}
               - {header: x-out, on_header_present: {metadata_namespace: llm, key: out, type: NUMBER}}
+          - name: done
+            typed_config:
+              "@type": $TYPE.filters.http.lua.v3.Lua
+              default_source_code:
+                inline_string: |
+                  function envoy_on_response(r)
+                    local value = ({zero = 0, negative = -1, empty = "", no = false, map = {a = 1}})[r:headers():get("x-done") or ""]
+                    if value ~= nil then r:streamInfo():dynamicMetadata():set("llm", "done", value) end
+                  end
           - name: router
             typed_config: {"@type": $TYPE.filters.http.router.v3.Router}
   clusters:
@@ -74,7 +83,7 @@ func endingBackend(w http.ResponseWriter, r *http.Request) {
 	if strings.HasPrefix(r.URL.Path, "/auth") {
 		q, statusKey = map[string][]string{"auth": q["auth"]}, "auth"
 	}
-	w.Header()["X-In"], w.Header()["X-Out"] = q["in"], q["out"]
+	w.Header()["X-In"], w.Header()["X-Out"], w.Header()["X-Done"] = q["in"], q["out"], q["done"]
 	if q.Has("grpc") {
 		w.Header().Set("Content-Type", "application/grpc")
 		defer w.Header().Set(http.TrailerPrefix+"Grpc-Status", q.Get("grpc"))
@@ -104,6 +113,7 @@ func TestTheEndOfARequestDecidesItsCost(t *testing.T) {
 		"endpoint_id: witness, match: {path_prefix: /}, before_auth: true, running: {limit: 9, for_at_most: 1h}", // It counts the ends.
 		policy("login", "response_status: [4xx], reset_status: [200, 404], estimate: 30"),
 		policy("chat", "response_metadata: {'llm:in': 0.5, 'llm:out': 1.5}, estimate: 20"),
+		policy("stream", "response_metadata: {'llm:in': 2, 'llm:out': 0}, included: {'llm:out': 'llm:in'}, final: 'llm:done', estimate: 20"),
 		policy("draft", "response_header: {x-in: 1, x-out: 2}, estimate: 20"),
 	))}
 	s.service = kit.Service(t, kit.Address(t), s.policies, s.redis)
@@ -146,6 +156,14 @@ func TestTheEndOfARequestDecidesItsCost(t *testing.T) {
 		{"/chat?in=0", 0},
 		{"/chat?in=60&body=event&cancel", 30},
 		{"/draft?in=1&out=2", 5},
+
+		{"/stream?in=5&out=2", 6},
+		{"/stream?in=1&body=event&cancel", 20},
+		{"/stream?in=1&body=event&cancel&done=zero", 2},
+		{"/stream?in=1&body=event&cancel&done=negative", 2},
+		{"/stream?in=1&body=event&cancel&done=empty", 2},
+		{"/stream?in=1&body=event&cancel&done=no", 2},
+		{"/stream?in=1&body=event&cancel&done=map", 2},
 	} {
 		method, _, path := split(c.request)
 		ctx, cancel := context.WithCancel(t.Context())

@@ -20,6 +20,44 @@ type cost struct {
 	times, plus      string
 	statuses, resets []string
 	estimate         int64
+	// included is "more" if that term is a part of the first one, or "used" for the reverse.
+	included string
+	hasFinal bool // final: a:done
+	prices   []price
+}
+
+// price is an entry of prices. What it leaves out is as in the policy.
+type price struct {
+	when        map[string][]string
+	times, plus string
+	estimate    int64
+}
+
+// costOf returns the cost of a request that these alternatives cover, by the first entry of prices that fits.
+func (rt *route) costOf(r httpRequest, alternatives []alternative, isSure bool) cost {
+	c := rt.cost
+	fitting := c.prices
+	for _, k := range rt.keys {
+		if !slices.ContainsFunc(c.prices, func(p price) bool { return p.when[k.name] != nil }) {
+			continue
+		}
+		values, sent := k.values(r, alternatives), slices.Compact(r.decoded(k.source))
+		isList := k.kind != fromClaim && (len(sent) > 1 || strings.Contains(strings.Join(sent, ""), ","))
+		wasRemoved := k.source == r.removed && sent != nil
+		if len(values) > 1 || isList || wasRemoved || k.source == r.unsent || k.kind == fromPath && !isSure {
+			return c
+		}
+		e, ipv4 := entry{value: values[0]}, entry{value: cmp.Or(behindNAT64[values[0]], values[0])}
+		fits := func(value string) bool {
+			return e.isIn(value) || ipv4.isIn(value) || k.ignoresCase && folded(value) == e.value
+		}
+		fitting = filter(fitting, func(p price) bool { return p.when[k.name] == nil || some(p.when[k.name], fits) })
+	}
+	if len(fitting) > 0 {
+		p := fitting[0]
+		c.times, c.plus, c.estimate = cmp.Or(p.times, c.times), cmp.Or(p.plus, c.plus), cmp.Or(p.estimate, c.estimate)
+	}
+	return c
 }
 
 var pagesHeader = source{fromHeader, "x-pages"}
@@ -59,6 +97,7 @@ type response struct {
 	metadata   string // a:used
 	unread     string // the header x-unread
 	more       string // the header x-more, and a:more
+	done       string // the entry that shows a:done, if there is that metadata
 	// details are Envoy's response code details. Filters of 0.3.0 send neither them nor isUnreached.
 	details     string
 	isUnreached bool
@@ -103,14 +142,21 @@ func number(text string) *big.Rat {
 
 // reported returns the sum of the numbers that a response has, nil if it has none.
 func (c cost) reported(r response) (sum *big.Rat) {
-	add := func(amount, price string) {
-		if decimal.MatchString(amount) && price != "" {
-			sum = cmp.Or(sum, new(big.Rat))
-			sum.Add(sum, new(big.Rat).Mul(number(amount), number(price)))
+	add := func(amount, part string, hasPart bool, price string) {
+		if !decimal.MatchString(amount) || price == "" {
+			return
+		}
+		rest := number(amount)
+		if hasPart && decimal.MatchString(part) {
+			rest.Sub(rest, number(part))
+		}
+		if sum = cmp.Or(sum, new(big.Rat)); rest.Sign() > 0 {
+			sum.Add(sum, rest.Mul(rest, number(price)))
 		}
 	}
-	add(map[string]string{"response_header": r.used, "response_metadata": r.metadata}[c.usage], cmp.Or(c.times, "1"))
-	add(r.more, c.plus)
+	used := map[string]string{"response_header": r.used, "response_metadata": r.metadata}[c.usage]
+	add(used, r.more, c.included == "more", cmp.Or(c.times, "1"))
+	add(r.more, used, c.included == "used", c.plus)
 	return sum
 }
 
@@ -118,6 +164,8 @@ func (c cost) reported(r response) (sum *big.Rat) {
 func (c cost) atEnd(r response, charged int64) int64 {
 	used, isOutage := c.reported(r), r.details == "ext_authz_error"
 	switch {
+	case used != nil && c.hasFinal && r.done != "":
+		return ceil(used)
 	case c.hasRefund && decimal.MatchString(r.unread):
 		unread := number(r.unread)
 		return max(0, ceil(unread.Sub(whole(charged), unread)))

@@ -20,7 +20,7 @@ func eachMapping(name string, value any, visit func(name string, mapping map[str
 			eachMapping(name, element, visit)
 		}
 	case map[string]any:
-		if slices.Contains([]string{"metadata", "when", "add_headers", "response_header", "response_metadata"}, name) { // The author chooses their keys, as in per and in conditions.
+		if slices.Contains([]string{"metadata", "when", "add_headers", "included", "response_header", "response_metadata"}, name) { // The author chooses their keys, as in per and in conditions.
 			return
 		}
 		if name == "per" || name == "headers" || name == "query" || name == "claims" {
@@ -133,7 +133,7 @@ func TestGenerator_WritesEveryValidPairOfFields(t *testing.T) {
 		fallbacks = "fallback_rate_per_process fallback_rate_per_process_micro"
 		reports   = "cost.response_header cost.response_metadata cost.response_status"
 		costs     = "cost.number cost.header " + reports
-		reported  = reports + " cost.times cost.estimate cost.reset_status"
+		reported  = reports + " cost.times cost.estimate cost.reset_status cost.prices cost.included cost.final"
 		known     = "cost.number cost.header cost.refund_header match.cost"
 		routed    = "match except per cost before_auth=true before_auth=false match.* per.* cost.*"
 	)
@@ -147,6 +147,9 @@ func TestGenerator_WritesEveryValidPairOfFields(t *testing.T) {
 		{costs, costs},
 		{"cost.number", "cost.refund_header"},
 		{"cost.response_status", "cost.times"},
+		{"cost.response_status cost.reset_status", "cost.prices cost.included cost.final"},
+		{"cost.included", "cost.times"},
+		{"cost.final", "cost.response_header"},
 		{"cost.reset_status", "cost.times cost.response_header cost.response_metadata"},
 		{"charge=after_response " + reported, "min_cost " + known},
 		{reported, strings.Replace(charges, "charge=after_response", "", 1)},

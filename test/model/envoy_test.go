@@ -53,7 +53,7 @@ func generatedEntries(k call, earlier answer) (e entries) {
 		return e
 	}
 	e.add("at_end", "response_header.grpc-status response_header.x-unread response_header.x-used response_metadata.a:used "+
-		"response_header.x-more response_metadata.a:more details")
+		"response_header.x-more response_metadata.a:more response_metadata.a:done details")
 	return e
 }
 
@@ -104,6 +104,9 @@ func receiptEntries(receipt string, r response) (e entries) {
 		e.add("details", r.details)
 		e.add("reached", cmp.Or(r.reached, fmt.Sprint(!r.isUnreached)))
 		e.add("method", "POST")
+	}
+	if r.done != "" {
+		e.add(r.done+".a:done", "0")
 	}
 	e.addUnlessEmpty("response_header.x-more", r.more)
 	e.addUnlessEmpty("response_metadata.a:more", r.more)

@@ -155,7 +155,7 @@ func (g generator) response() *response {
 	if r.status == 200 {
 		r.grpcStatus = oneIn(g, 2, append(slices.Sorted(maps.Keys(grpcStatuses)), "pending")...)
 	}
-	r.more = amount()
+	r.more, r.done = amount(), pick(g, "", "", "present", "present", pick(g, "response_metadata", "billionths"))
 	r.details = pick(g, "", "via_upstream", "via_upstream", "via_upstream", "downstream_remote_disconnect")
 	r.reached = oneIn(g, 4, "tried", "false") // The filters of 0.6.0 say false.
 	interim := response{status: pick(g, 100, 103), details: "downstream_remote_disconnect"}

@@ -3,6 +3,7 @@ package model
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 )
@@ -93,8 +94,20 @@ func (c cost) yaml() string {
 	add(c.hasHeader, "header", pagesHeader.name)
 	add(c.hasRefund, "refund_header", "x-unread")
 	prefix := map[string]string{"response_header": "x-", "response_metadata": "a:"}[c.usage]
-	add(c.usage != "" && c.plus == "", c.usage, quoted(prefix+"used"))
-	add(c.times != "" && c.plus == "", "times", c.times)
+	add(c.usage != "" && c.plus == "" && c.times != "0", c.usage, quoted(prefix+"used"))
+	add(c.times != "" && c.plus == "" && c.times != "0", "times", c.times)
+	add(c.plus == "" && c.times == "0", c.usage, mapping(quoted(prefix+"used"), "0"))
+	whole := map[string]string{"more": "used", "used": "more"}[c.included]
+	add(c.included != "", "included", mapping(quoted(prefix+c.included), quoted(prefix+whole)))
+	add(c.hasFinal, "final", quoted("a:done"))
+	add(c.prices != nil, "prices", listOf(each(c.prices, func(p price) string {
+		var when []any
+		for _, name := range slices.Sorted(maps.Keys(p.when)) {
+			when = append(when, name, oneOrList(each(p.when[name], quoted)))
+		}
+		numbers := mapping(quoted(prefix+"used"), p.times, quoted(prefix+"more"), p.plus)
+		return mapping("when", mapping(when...), c.usage, numbers, "estimate", p.estimate)
+	})))
 	add(c.plus != "", c.usage, fmt.Sprintf(`{"%sused": %s, "%[1]smore": %[3]s}`, prefix, cmp.Or(c.times, "1"), c.plus))
 	add(c.statuses != nil, "response_status", oneOrList(c.statuses))
 	add(c.resets != nil, "reset_status", oneOrList(c.resets))
@@ -174,6 +187,11 @@ func (g generator) route(p policy) *route {
 	if len(p.limits) > 0 {
 		r.cost = g.cost(p)
 	}
+	if r.cost.usage != "" && r.keys != nil {
+		for range pick(g, 0, 1, 2, 3) {
+			r.cost.prices = append(r.cost.prices, g.price(r))
+		}
+	}
 	for i := range r.match {
 		if len(p.limits) > 0 && !r.cost.isReported() {
 			r.match[i].cost = oneIn[int64](g, 2, 1, 2, 3)
@@ -188,8 +206,11 @@ func (g generator) cost(p policy) cost {
 		return pick(g, cost{}, cost{fixed: pick[int64](g, 1, 2, 3)}, cost{hasHeader: true}, cost{hasHeader: true, hasRefund: refunds},
 			cost{hasHeader: true, hasRefund: refunds}, cost{hasRefund: refunds})
 	}
-	c := cost{usage: pick(g, "response_header", "response_metadata"), times: oneIn(g, 2, "100", "2", "0.5")}
-	c.plus = oneIn(g, 3, "3", "0.25")
+	c := cost{usage: pick(g, "response_header", "response_metadata"), times: oneIn(g, 2, "100", "2", "0.5", pick(g, "2", "0"))}
+	if c.plus = oneIn(g, 2, "3", "0.25", pick(g, "3", "0")); c.plus != "" {
+		c.included = pick(g, "", "more", "more", "used")
+	}
+	c.hasFinal = c.usage == "response_metadata" && g.IntN(3) > 0
 	if g.IntN(5) < 2 {
 		c = cost{statuses: pick(g, []string{"401"}, []string{"401", "403"}, []string{"200", "403"}, []string{"4xx"})}
 		c.resets = oneIn(g, 2, []string{"2xx"}, []string{"2xx", "500"})
@@ -199,6 +220,25 @@ func (g generator) cost(p policy) cost {
 	}
 	c.estimate = pick[int64](g, 0, 0, 1, 1, 2, 3, 5)
 	return c
+}
+
+// price returns an entry of prices that often fits the usual request.
+func (g generator) price(r *route) price {
+	p := price{when: map[string][]string{}, times: pick(g, "", "0", "0.1", "1", "4"), estimate: oneIn[int64](g, 2, 1, 2, 3)}
+	for _, k := range oneOrTwo(g, r.keys...) {
+		if p.when[k.name] = oneOrTwo(g, "ab", "ab", "ab", "cb", pick(g, "ac", "7", "a.test")); k.kind == fromAddress {
+			p.when[k.name] = oneOrTwo(g, addresses...)
+		} else if k.ignoresCase {
+			p.when[k.name][0] = strings.ToUpper(p.when[k.name][0])
+		}
+	}
+	if r.cost.plus != "" {
+		p.plus = pick(g, "", "0", "0.5", "5")
+	}
+	if p.times == "" && p.plus == "" {
+		p.estimate = cmp.Or(p.estimate, 1)
+	}
+	return p
 }
 
 // simplerRoute has the simplifications of a policy that shrink tries beside simplerPolicy.
@@ -212,6 +252,8 @@ var simplerRoute = func() (all []func(*policy)) {
 		func(r *route) { r.cost.estimate = 0 },
 		func(r *route) { r.cost.times = "" },
 		func(r *route) { r.cost.plus, r.cost.resets = "", nil },
+		func(r *route) { r.cost.prices = nil },
+		func(r *route) { r.cost.included, r.cost.hasFinal = "", false },
 		func(r *route) { r.beforeAuth = "" },
 	} {
 		all = append(all, func(p *policy) {

@@ -41,14 +41,14 @@ func (m *model) derive(k call) (items []item, ok bool) {
 		if descriptors == nil && !p.shadow {
 			return nil, false
 		}
-		it := item{action: request, amount: p.route.cost.atStart(r, alternatives), route: p.route}
+		it := item{action: request, route: new(*p.route)}
+		it.route.cost = p.route.costOf(r, alternatives, isSure)
+		it.amount = it.route.cost.atStart(r, alternatives)
 		it.isUnsure = !isSure || len(descriptors) > 1
 		if it.isUnsure {
-			it.route = new(*it.route)
 			it.route.cost.resets = nil
 		}
-		if c := p.route.cost; c.isUnsent(r) {
-			it.route = new(*it.route)
+		if c := it.route.cost; c.isUnsent(r) {
 			it.route.cost = cost{}
 			if c.isReported() {
 				it.amount = cmp.Or(c.estimate, 1)

@@ -29,7 +29,7 @@ type account struct {
 // book is what one limiter counts for an account.
 type book struct {
 	tokens, slots counter
-	// places are the running estimates, which a fallback limiter counts apart from the usage.
+	// places are the tokens of the running estimates, which a fallback limiter counts apart from the usage.
 	places counter
 	// blocks are the times in which a block may be in force.
 	blocks []span
@@ -62,6 +62,7 @@ func (l *ledger) newAccount(user int, p policy, position int) *account {
 	}
 	if a.CountsRequests {
 		a.Cost, a.Tokens, a.ByPages, a.Refunds, a.MinCost, a.Resets = plain, 1, false, false, 0, false
+		a.PricesFrom = ""
 	}
 	for _, e := range l.Edits {
 		if e.concerns(p.ID, user) && position == 0 {
@@ -142,7 +143,7 @@ func (a *account) used(r record) int64 {
 	case a.Cost == plain, r.LosesEnd, a.Cost == reported && r.LacksTokens:
 		return a.price(r.Request)
 	case a.Cost == reported:
-		return min(r.Tokens*max(1, a.Times), cmp.Or(a.MaxCost, math.MaxInt64))
+		return min(a.usage(r.Request), cmp.Or(a.MaxCost, math.MaxInt64))
 	case r.Status == 401:
 		return 1
 	default:
@@ -367,7 +368,7 @@ func (a *account) excess(r record) int64 {
 	case r.Degraded:
 		return a.used(r)
 	default:
-		return a.used(r) - a.Tokens
+		return a.used(r) - a.price(r.Request)
 	}
 }
 
@@ -594,6 +595,7 @@ func (a *account) addToFallback(b *book, r record) {
 	if a.Cost == plain {
 		b.tokens.add(taken)
 	} else if a.Tokens > 0 {
+		held.tokens = a.price(r.Request)
 		b.places.add(held)
 	}
 }

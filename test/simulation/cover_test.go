@@ -57,5 +57,29 @@ func (p policy) price(q world.Request) int64 {
 	if p.ByPages {
 		return max(1, q.Pages, p.MinCost)
 	}
+	if p.PricesFrom != "" && q.Model == "small" {
+		return halfOf(p.Tokens)
+	}
 	return p.Tokens
+}
+
+// halfOf rounds up.
+func halfOf(n int64) int64 { return (n + 1) / 2 }
+
+// usage is what a request costs whose response has reported its tokens.
+func (p policy) usage(q world.Request) int64 {
+	tokens := q.Tokens
+	if p.PricesFrom == fromMetadata {
+		tokens = max(0, tokens-q.Cached)
+	}
+	switch tokens *= max(1, p.Times); {
+	case p.PricesFrom != "" && q.Model == "small":
+		tokens = halfOf(tokens)
+	case p.PricesFrom != "" && q.Model == "free":
+		tokens = 0
+	}
+	if p.PricesFrom == fromMetadata && q.IsCutOff && !q.IsDone {
+		return max(tokens, p.price(q))
+	}
+	return tokens
 }

@@ -88,12 +88,14 @@ func (m mapping) String() string { return "{" + strings.Join(m, ", ") + "}" }
 
 // text returns a policy as a policy file has it.
 func (s scenario) text(p policy) string {
-	var m, response mapping
+	var m, per, response mapping
 	m.add(true, "endpoint_id: %s", p.ID)
 	m.add(p.Version > 0, "policy_version: %d", p.Version)
-	m.add(!p.ByNetwork && !p.IgnoresCase, "per: {%s: {header: x-user}}", s.key(p))
-	m.add(p.IgnoresCase, "per: {%s: {header: x-account, ignore_case: true}}", s.key(p))
-	m.add(p.ByNetwork, "per: {%s: {client_address: true, ipv4_prefix: 24, ipv6_prefix: 48}}", s.key(p))
+	per.add(p.IgnoresCase, "%s: {header: x-account, ignore_case: true}", s.key(p))
+	per.add(!p.ByNetwork && !p.IgnoresCase, "%s: {header: x-user}", s.key(p))
+	per.add(p.ByNetwork, "%s: {client_address: true, ipv4_prefix: 24, ipv6_prefix: 48}", s.key(p))
+	per.add(p.PricesFrom != "", "model: {header: x-model, shared: true, if_missing: share}")
+	m.add(true, "per: %s", per)
 	m.add(p.Path != "", "match: {"+selectors[p.Selector]+"}", p.Path)
 	m.add(p.Except != "", "except: {path_prefix: %s}", p.Except)
 	m.add(p.Replaces != "", "replaces: [%s]", p.Replaces)
@@ -126,11 +128,23 @@ func (p policy) costText() string {
 	m.add(p.ByPages, "header: x-pages")
 	m.add(p.Refunds, "refund_header: x-tokens")
 	m.add(p.Cost == login, "response_status: [401]")
-	m.add(p.Cost == reported, "response_header: x-tokens")
-	m.add(p.Times > 0, "times: %d", p.Times)
+	m.add(p.Cost == reported && p.PricesFrom != fromMetadata, "response_header: x-tokens")
+	m.add(p.Times > 0 && p.PricesFrom != fromMetadata, "times: %d", p.Times)
+	m.add(p.PricesFrom == fromMetadata, `response_metadata: {"llm:tokens": %d, "llm:cached": 0}, `+
+		`included: {"llm:cached": "llm:tokens"}, final: "llm:done"`, max(1, p.Times))
+	m.add(p.PricesFrom != "", "prices: %s", p.pricesText())
 	m.add(p.Cost != plain && p.Tokens > 0, "estimate: %d", p.Tokens)
 	m.add(p.Resets, "reset_status: [200]")
 	return m.String()
+}
+
+// pricesText lets the small model cost half, with half of the estimate, and the free one nothing.
+func (p policy) pricesText() string {
+	name := map[string]string{fromHeader: "x-tokens", fromMetadata: "llm:tokens"}[p.PricesFrom]
+	var small mapping
+	small.add(true, "when: {model: small}, %s: {%q: %v}", p.PricesFrom, name, float64(max(1, p.Times))/2)
+	small.add(p.Tokens > 0, "estimate: %d", halfOf(p.Tokens))
+	return fmt.Sprintf("[%s, {when: {model: [free, small]}, %s: {%q: 0}}]", small, p.PricesFrom, name)
 }
 
 // secondName is the name of a policy's second limit. The first has the ID of the policy.

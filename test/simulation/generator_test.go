@@ -550,6 +550,7 @@ func draw(seed uint64) scenario {
 		p.Selector, p.ByNetwork = pick[selector](g, "", "span", "agent", "metadata"), !g.HandWritten && !g.IsSharded && g.oneIn(4)
 		p.IgnoresCase = !p.ByNetwork && g.oneIn(3)
 	}
+	g.addPrices()
 	return g.scenario
 }
 

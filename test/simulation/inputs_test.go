@@ -21,10 +21,10 @@ var notDrawn = map[string][]string{
 		"match.hosts", "match.methods", "match.query", "match.claims", "match.client_address",
 		"except.hosts", "except.methods", "except.path", "except.headers", "except.query", "except.claims", "except.metadata",
 		"except.client_address", "key.jwt_claim", "key.path_param", "key.query", "key.cookie", "key.metadata", "key.host",
-		"key.mtls_identity", "key.if_missing", "key.shared", "policy.descriptor", "entry.key", "entry.value", "entry.shared",
+		"key.mtls_identity", "policy.descriptor", "entry.key", "entry.value", "entry.shared",
 	},
 	"it is another source of a number that is drawn": {
-		"match.cost", "cost.response_metadata", "policy.fallback_rate_per_process_micro", "token_bucket.refill_rate_micro_per_sec",
+		"match.cost", "policy.fallback_rate_per_process_micro", "token_bucket.refill_rate_micro_per_sec",
 		"token_bucket.capacity_micro", "sliding_window.window_size_micro", "fixed_window.window_size_micro",
 	},
 	"it is passed on or checked, and changes no count":                 {"policy.metadata", "override.response", "file.override_count"},

@@ -294,12 +294,17 @@ func (a *account) checkEstimates(r record) {
 	_, limit := a.limits(span{0, r.Answered})
 	places, replicas := math.Floor(limit/a.need(r)), float64(a.Replicas)
 	hasRestarted := slices.ContainsFunc(a.Faults, func(f world.Fault) bool { return f.Kind.EndsProcess() })
+	least := 1.0
 	if (a.Replicas > 1 && !a.EndsGoBack || hasRestarted) && a.grants(runningWithPeers) {
-		places = max(places, 20)
+		places, least = max(places, 20), 20
 	}
-	running := 1 + a.ofAllFallbacks(func(b book) counter { return b.places }).without(r.owns).least(r.check())
-	if running > places*replicas && !a.isOptional() {
-		a.reportAnswer("too-many-estimates", r, "is one of %.0f that run, and %s allows %.0f", running, a.ID, places*replicas)
+	room := places * a.need(r) * replicas
+	if a.PricesFrom != "" { // The estimates differ, so they can fill the whole limit, and another replica can run larger ones.
+		room = max(limit, places*a.need(r)) + (replicas-1)*max(limit, least*float64(a.Tokens))
+	}
+	running := a.need(r) + a.ofAllFallbacks(func(b book) counter { return b.places }).without(r.owns).least(r.check())
+	if running > room && !a.isOptional() {
+		a.reportAnswer("too-many-estimates", r, "makes %.0f tokens of running estimates, and %s allows %.0f", running, a.ID, room)
 	}
 	if a.Cost != login || a.Resets || a.isOptional() || hasRestarted || a.Window < day || a.redis.tokens.expiry(0, 0).to < r.Answered ||
 		r.Answered > time.Hour {

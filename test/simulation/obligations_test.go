@@ -177,7 +177,7 @@ func (a *account) reservedIn(s span, except int) (tokens int64) {
 			until = end.to
 		}
 		if o.index != except && o.Answer != world.Denied && (span{o.At, until}).overlaps(s) {
-			tokens += max(1, a.Tokens)
+			tokens += max(1, a.price(o.Request))
 		}
 	}
 	return tokens

@@ -58,6 +58,8 @@ type policy struct {
 	MinCost int64    `yaml:"min_cost,omitempty"`
 	MaxCost int64    `yaml:"max_cost,omitempty"`
 	Charge  charging `yaml:"charge,omitempty"`
+	// PricesFrom gives a reported cost prices by model. With fromMetadata, it has included and final too.
+	PricesFrom string `yaml:"prices_from,omitempty"`
 	// Selector is how the policy tells the requests for its Path from others.
 	Selector selector `yaml:"selector,omitempty"`
 	// ByNetwork tells the users apart by their networks, and not by a header.
@@ -127,6 +129,8 @@ const (
 	login    cost = "login"    // 1 for the status 401
 	reported cost = "reported" // the header x-tokens
 )
+
+const fromHeader, fromMetadata = "response_header", "response_metadata"
 
 type algorithm string
 

@@ -173,6 +173,25 @@ func (g *generator) varyUsage() {
 	}
 }
 
+// addPrices gives most reported costs prices by model, and their requests models and streams that are cut off.
+func (g *generator) addPrices() {
+	from := pick(g, "", fromHeader, fromMetadata, fromMetadata)
+	for i := range g.Policies {
+		if p := &g.Policies[i]; p.Cost == reported {
+			p.PricesFrom = from
+		}
+	}
+	if !slices.ContainsFunc(g.Policies, func(p policy) bool { return p.PricesFrom != "" }) {
+		return
+	}
+	mayBeCutOff := !slices.ContainsFunc(g.Policies, func(p policy) bool { return p.Resets }) // That would reset nothing.
+	for i := range g.Requests {
+		q := &g.Requests[i]
+		q.Model, q.Cached = pick(g, "", "large", "large", "small", "small", "small", "free", "free,small"), pick[int64](g, 0, 0, 25, 150)
+		q.IsCutOff, q.IsDone = mayBeCutOff && g.oneIn(2), g.oneIn(2)
+	}
+}
+
 // editAnyhow makes an edit of any kind, unless the history has one.
 func (g *generator) editAnyhow() {
 	for tries := 0; len(g.Edits) == 0 && !g.HandWritten && tries < 10; tries++ {

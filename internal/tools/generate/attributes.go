@@ -73,9 +73,15 @@ func (s *stage) actionsFor(a match.Attribute) []string {
 		number, exists := metadataValue(path)
 		billionths := fmt.Sprintf("%s && type(%s) == double && %[2]s >= 0.0 ? "+
 			"int((%[2]s < %[3]d.0 ? %[2]s : %[3]d.0) * 1e9 + 0.5) : ''", exists, number, match.MaxReported)
-		return []string{
+		actions := []string{
 			fromMetadata(a.Key(), path[0], path[1:], ifPresent), expression(a.As(match.Billionths).Key(), billionths),
 		}
+		for _, r := range s.rules {
+			if r.Spec.Cost.Usage.Final == a {
+				return append(actions, expression(a.As(match.Present).Key(), exists+" ? 'true' : ''"))
+			}
+		}
+		return actions
 	default:
 		return []string{expression(a.Key(), s.valueOf(a))}
 	}

@@ -13,6 +13,8 @@
 - {match: {cost: 1}, cost: 1, fixed_window: {limit: 4294967295, window: 1s}, fail_mode: fail_open, block_for: 1h}
 - {cost: {response_status: [401], estimate: 1}, fixed_window: {limit: 4294967295, window: 1s}, fail_mode: fail_open}
 - {cost: {response_status: [4xx], reset_status: [2xx, 302]}, fixed_window: {limit: 1, window: 1s}, fail_mode: fail_open}
+- {per: {a: host}, cost: {response_metadata: {"a:b": 1, "a:c": 0}, included: {"a:c": "a:b"}, final: "a:d", prices: [{when: {a: b}, response_metadata: {"a:b": 1}}]}, fixed_window: {limit: 1, window: 1s}, fail_mode: fail_open}
+- {per: {a: host}, cost: {response_header: a, prices: [{when: {a: [b]}, response_header: {a: 0}, estimate: 1}]}, fixed_window: {limit: 4294967295, window: 1s}, fail_mode: fail_open}
 - {cost: {response_header: a, times: 1}, fixed_window: {limit: 1, window: 1s}, fail_mode: fail_open}
 - {match: {path_prefix: /a}, running: {limit: 1, for_at_most: 1s}, fail_mode: fail_open}
 - {per: {a: {header: a, if_missing: skip, shared: true, ignore_case: true}, b: {jwt_claim: a}}, always: deny}

@@ -164,8 +164,13 @@ func (r *run) requestDescriptors(record *Record) []*commonv3.RateLimitDescriptor
 		"path", record.Path + r.history.PathEnding, "header.user-agent", "Bot" + record.Path,
 		"metadata_values.route:name", `{"value":"` + record.Path + `"}`,
 		"client_address", addressOf(record.User, record.At), "header.x-user", user, "first.x-user", user,
-		"header.x-account", accountName(record), "first.x-account", accountName(record), "header.x-pages", pages,
-		"at_end", "response_header.x-tokens response_header.grpc-status details",
+		"header.x-account", accountName(record), "first.x-account", accountName(record),
+		"header.x-pages", pages, "header.x-model", record.Model,
+		"at_end", "response_header.x-tokens response_header.grpc-status details " +
+			"response_metadata.llm:tokens response_metadata.llm:cached response_metadata.llm:done",
+	}
+	if first, _, _ := strings.Cut(record.Model, ","); first != "" {
+		entries = append(entries, "first.x-model", first)
 	}
 	if pages != "" {
 		entries = append(entries, "first.x-pages", pages)
@@ -182,8 +187,15 @@ func (r *run) requestDescriptors(record *Record) []*commonv3.RateLimitDescriptor
 // endDescriptors returns those of the call at the end of a request, and nil if Envoy makes none.
 func (r *run) endDescriptors(record *Record, metadata map[string]*structpb.Value) []*commonv3.RateLimitDescriptor {
 	if receipt := metadata["late"].GetStringValue() + metadata["late_replica_receipt"].GetStringValue(); receipt != "" {
+		details := "via_upstream"
+		if record.IsCutOff {
+			details = "downstream_remote_disconnect"
+		}
 		return []*commonv3.RateLimitDescriptor{descriptor(
-			"ratelimit.receipt", receipt, "status", strconv.Itoa(record.Status), "details", "via_upstream", "reached", "true",
+			"ratelimit.receipt", receipt, "status", strconv.Itoa(record.Status), "details", details, "reached", "true",
+			"response_metadata.llm:tokens", number(record.Tokens, record.LacksTokens),
+			"response_metadata.llm:cached", number(record.Cached, record.LacksTokens),
+			"present.llm:done", number(1, !record.IsDone),
 			"method", "POST", "response_header.x-tokens", number(record.Tokens, record.LacksTokens),
 		)}
 	}

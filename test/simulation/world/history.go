@@ -130,6 +130,13 @@ type Request struct {
 	Tokens int64         `yaml:"tokens,omitempty"`
 	// LacksTokens is true if the response has no x-tokens.
 	LacksTokens bool `yaml:"lacks_tokens,omitempty"`
+	// Model is the header x-model, which is repeated if it has a comma. The metadata llm:tokens has Tokens too, of which
+	// llm:cached has Cached.
+	Model  string `yaml:"model,omitempty"`
+	Cached int64  `yaml:"cached,omitempty"`
+	// IsCutOff is true if the client disconnects during the response, and IsDone if the metadata llm:done is there by then.
+	IsCutOff bool `yaml:"cut_off,omitempty"`
+	IsDone   bool `yaml:"done,omitempty"`
 	// LosesEnd is true if Envoy makes no call at the end of the request, as when it dies.
 	LosesEnd bool `yaml:"loses_end,omitempty"`
 }
