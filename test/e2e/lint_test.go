@@ -137,6 +137,10 @@ func mistakes(ratelimitFilter string) []mistake {
 			both: []edit{{"{key: remote_address}", "{key: tenant}"}, {"remote_address: {}", "metadata: {descriptor_key: tenant, metadata_key: {key: tenants, path: [{key: id}]}}"}},
 		},
 		{
+			check: "metadata", name: "a part of the namespace", bad: []edit{{"metadata_key: {key: tenants", "metadata_key: {key: set_metadata"}},
+			both: []edit{{inFront, inFront + writesTenant}, {"{key: remote_address}", "{key: tenant}"}, {"remote_address: {}", "metadata: {descriptor_key: tenant, metadata_key: {key: tenants, path: [{key: id}]}}"}},
+		},
+		{
 			check: "forgeable", name: "a header", both: []edit{limitOf(1, "fail_closed")}, bad: []edit{byKey, keyHeader},
 			steps: []lintStep{{header: "x-api-key: a", bad: 200, good: 200}, {header: "x-api-key: b", bad: 200, good: 429}},
 		},
@@ -360,6 +364,7 @@ func TestLint_FindingsAreTrue(t *testing.T) {
 			}
 		})
 	}
+	t.Run("metadata, of generated filters", tryUnwrittenMetadata)
 	t.Run("a dump says the same", func(t *testing.T) {
 		dump := filepath.Join(t.TempDir(), "dump.json")
 		kit.Write(t, dump, `{"envoy-gateway-system": {"envoy-1": `+kit.Page(t, admin, "/config_dump")+"}}") // as egctl prints it

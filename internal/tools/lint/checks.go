@@ -49,6 +49,9 @@ var remedies = map[string]string{
 		"its version",
 	"metadata": "put the filter that writes it, such as jwt_authn, in front of the ratelimit filter. " +
 		"For a claim, begin the path with the provider's payload_in_metadata, which is payload in Istio",
+	"metadata/unwritten": "compare the namespace and the key with those that the filter writes, and enable the filter " +
+		"on the routes of the policy. The mcp filter writes envoy.filters.http.mcp, unless its request_storage_mode is " +
+		"FILTER_STATE",
 	"metadata/claim": "use per with jwt_claim in the policy, and ratelimit generate. Or use claim_to_headers of " +
 		"jwt_authn, and deny requests without the claim",
 	"route-cost": "move the rate limits " + whereCostsWork,
@@ -142,6 +145,7 @@ var remedies = map[string]string{
 // linter is a run.
 type linter struct {
 	config
+	usages  []usage
 	set     *policy.Set
 	budget  time.Duration
 	sent    map[*policy.Policy]bool // policies that govern something
@@ -176,6 +180,7 @@ func (l *linter) run() (found bool) {
 		found = l.listener(listener) || found
 	}
 	l.unusedPolicies()
+	l.unwrittenUsage()
 	if l.set != nil && l.checked == 0 && l.withoutBackend != "" {
 		l.warn("no-limit/backend", l.withoutBackend, "no route leads to a backend, so no policy limits a request")
 	}
@@ -204,6 +209,7 @@ func (l *linter) listener(listener *listener) bool {
 			anyRoute := &route{listener: listener, name: listener.name, action: &routev3.RouteAction{}}
 			anyRoute.ask()
 			l.route(anyRoute)
+			l.unwrittenMetadata(listener, []*route{anyRoute})
 		}
 	}
 	l.checked += len(routes)
@@ -221,6 +227,7 @@ func (l *linter) listener(listener *listener) bool {
 		l.withoutBackend = listener.name
 		l.unproxied(r)
 	}
+	l.unwrittenMetadata(listener, routes)
 	l.catchAll(routes)
 	l.upgrades(listener, routes)
 	return true

@@ -221,9 +221,12 @@ func (r *route) fromMetadata(
 
 // writerOf returns the index of the first filter that may write a namespace of dynamic metadata, or -1.
 func (r *route) writerOf(namespace string, filters []*hcmv3.HttpFilter) int {
-	filter := namespace[strings.LastIndexByte(namespace, '.')+1:]
 	return slices.IndexFunc(filters, func(f *hcmv3.HttpFilter) bool {
-		return strings.Contains(typeOf(f), "."+filter+".") || r.handled([]*hcmv3.HttpFilter{f}, namespace)
+		if isOurs(f) {
+			kind := strings.TrimPrefix(namespace, "envoy.filters.http.")
+			return strings.Contains(typeOf(f), ".http."+kind+".") || r.handled([]*hcmv3.HttpFilter{f}, namespace)
+		}
+		return r.mayWrite(f, wanted{namespace: namespace, atEnd: true})
 	})
 }
 

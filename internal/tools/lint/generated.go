@@ -166,19 +166,7 @@ func (l *linter) readers(r *route, s stage, where string) {
 		if needsReader && !slices.ContainsFunc(r.filters[:s.position], isReader) {
 			l.fail("generated", where, "no filter reads the "+a.String()+" for "+s.filter+", so every request lacks it")
 		}
-		if namespace, _, _ := strings.Cut(a.Field, ":"); a.Source == match.MetadataValues && !r.mayWrite(namespace, s) {
-			l.warn("metadata", r.listener.name, "no filter in front of "+s.filter+" writes the metadata "+namespace+
-				", so no request meets a condition on it")
-		}
 	}
-}
-
-// mayWrite tells whether a filter of the user's may write dynamic metadata ahead of a stage. It includes those that are
-// disabled, because the policy may be only for the routes that enable them.
-func (r *route) mayWrite(namespace string, s stage) bool {
-	all := r.listener.manager.GetHttpFilters()
-	ahead := slices.Clone(all[:slices.Index(all, r.filters[s.position])])
-	return r.listener.partial || r.writerOf(namespace, slices.DeleteFunc(ahead, isOurs)) >= 0
 }
 
 // end finds what keeps the end of a request from the service.

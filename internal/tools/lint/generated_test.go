@@ -66,8 +66,10 @@ func generatedFor(t *testing.T, set *policy.Set, envoy int) map[string]string {
 		t.Fatal(err)
 	}
 	const jwt = "{name: jwt, typed_config: {" + httpType + "jwt_authn.v3.JwtAuthentication, providers: {a: {issuer: a}}, rules: [{requires: {allow_missing: {}}}]}}"
-	own := edited(t, sound, "{name: limits, "+limiter+"}", jwt, "0.0.0.0", `"::"`,
-		"route_config:", "upgrade_configs: [{upgrade_type: websocket, filters: ["+jwt+", {name: router}]}], route_config:",
+	const writer = "{name: writer, typed_config: {" + httpType + "set_metadata.v3.Config, " +
+		"metadata: [{metadata_namespace: auth, value: {user: a}}, {metadata_namespace: llm, value: {tokens: 1}}]}}"
+	own := edited(t, sound, "{name: limits, "+limiter+"}", jwt+", "+writer, "0.0.0.0", `"::"`,
+		"route_config:", "upgrade_configs: [{upgrade_type: websocket, filters: ["+jwt+", "+writer+", {name: router}]}], route_config:",
 		"routes: [", "request_headers_to_remove: [x-tenant], routes: [{match: {path: /ocr/old}, redirect: {path_redirect: /}}, ",
 		"cluster: app", "cluster: app, prefix_rewrite: /v2/, host_rewrite_literal: app")
 	edge, edgeErr := g.Into([]byte(own), nil)
@@ -103,13 +105,6 @@ func TestRun_AcceptsGeneratedFiles(t *testing.T) {
 				}
 			}
 		}
-	}
-}
-
-func TestRun_FindsAConditionOnMetadataThatNoFilterWrites(t *testing.T) {
-	for filter, want := range map[string]string{"jwt_authn": "", "mcp": "metadata"} {
-		set := load(t, bothModes+"- {endpoint_id: m, match: {metadata: {'envoy.filters.http."+filter+":toolName': a}}, always: deny}")
-		finds(t, filter, set, generated(t, set)["edge"], want)
 	}
 }
 
