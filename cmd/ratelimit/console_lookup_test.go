@@ -246,6 +246,16 @@ func TestLookup_OffersNoOverrideThatLowersAnotherAddress(t *testing.T) {
 	f.looksUp("192.0.2.1", `when: {client: "192.0.2.0/24"}`)
 }
 
+func TestLookup_FindsAKeyWithIgnoreCaseInAnyCase(t *testing.T) {
+	t.Parallel()
+	const policy = `{endpoint_id: api, per: {tenant: {header: x-tenant, ignore_case: true}}, sliding_window: {limit: 1, window: 24h}, fail_mode: fail_closed}`
+	f := newDesk(t, `{domain: shop, overrides: [{when: {tenant: Spammer}, always: deny}], policies: [`+policy+`]}`,
+		labtest.NewServer(t, lab.Config{}).URL())
+	f.mustPass(1, 2, "/", acme)
+	f.looksUp("ACME", "is denied by api", "Reset its usage")
+	f.looksUp("sPAMMER", "denylist")
+}
+
 func TestLookup_KnowsThatTheReplicasRunInShadowMode(t *testing.T) {
 	t.Parallel()
 	f := newDesk(t, `{domain: shop, policies: [{endpoint_id: api, sliding_window: {limit: 1, window: 24h}, `+perTenant+`}]}`,

@@ -14,7 +14,7 @@ policies:
   - endpoint_id: account
     match: {path: /login, methods: [POST]}
     before_auth: true
-    per: {account: {header: x-account, if_missing: skip}}
+    per: {account: {header: x-account, ignore_case: true, if_missing: skip}}
     cost: {response_status: [401, 403], estimate: 1, reset_status: [200, 302]}
     sliding_window: {limit: 100, window: 1h}
     response: {headers: false}

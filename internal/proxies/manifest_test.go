@@ -63,6 +63,17 @@ func TestHash_StaysAsItWasReleased(t *testing.T) {
 	}
 }
 
+func TestHash_DoesNotDependOnIgnoreCase(t *testing.T) {
+	old := load(t, "endpoint_id: a, per: {user: {header: x-user}}").Domain("mesh")
+	next := load(t, "endpoint_id: a, per: {user: {header: x-user, ignore_case: true}}").Domain("mesh")
+	if Hash(old) != Hash(next) || OutageHash(old) != OutageHash(next) {
+		t.Error("ignore_case makes proxies stale, although their configuration is the same")
+	}
+	if old.Version() == next.Version() {
+		t.Error("ignore_case does not change the version of the domain")
+	}
+}
+
 // The hashes of other policies stay as they were released.
 func TestHasJSONWildcard_NamesThePoliciesWhoseReleasedOutageRulesMissNumbers(t *testing.T) {
 	for fields, want := range map[string]bool{

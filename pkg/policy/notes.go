@@ -36,7 +36,7 @@ func (d *Domain) Notes() (found Faults) {
 			found = append(found, f)
 		}
 	}
-	return slices.Concat(found, d.notesOnOverrideBodies(), d.notesOnOtherVariables())
+	return slices.Concat(found, d.notesOnOverrideBodies(), d.notesOnOtherVariables(), d.notesOnCapitals())
 }
 
 // noteDriftingWindow notes a fixed window of days that is about as long as some months.

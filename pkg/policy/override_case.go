@@ -58,7 +58,7 @@ func (l *linker) fold(e *overrideEntry, p *Policy) *overrideEntry {
 		if terms == nil {
 			terms = slices.Clone(e.when)
 		}
-		if hasPer {
+		if hasPer && noteOnVariable(e.when[i].value) == "" { // That note needs the value as it is written.
 			terms[i] = t
 		} else {
 			t.isFolded = true
@@ -74,6 +74,23 @@ func (l *linker) fold(e *overrideEntry, p *Policy) *overrideEntry {
 		folded.when = slices.CompactFunc(terms, func(a, b term) bool { return compareTerms(a, b) == 0 })
 	}
 	return &folded
+}
+
+// notesOnCapitals notes each written descriptor that refines a derived one with a value that no request has.
+func (d *Domain) notesOnCapitals() (notes Faults) {
+	for _, p := range d.policies {
+		if p.Spec != nil || len(d.anyCase.ofAll) == 0 {
+			continue
+		}
+		refined := d.Routed(p.Pattern.probe())
+		for _, m := range p.Pattern {
+			if refined.ignoresCase(m.key) && match.Fold(m.text) != m.text {
+				notes = append(notes, p.descriptor.fault(p.File, "%s never applies, because %s has ignore_case for the key "+
+					"%s: write its value in lower case", p.Endpoint.ID, refined.Endpoint.ID, m.key))
+			}
+		}
+	}
+	return notes
 }
 
 // unfoldedTerms returns the terms without those that fold has added, which say nothing of their own.

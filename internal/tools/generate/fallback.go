@@ -44,7 +44,13 @@ func (s *stage) buckets(rules []*policy.Policy) (all []*bucket) {
 	byTeam := map[string][]*bucket{}
 	for _, r := range rules {
 		l := s.outageLimits[r]
-		byTeam[r.Spec.Team] = append(byTeam[r.Spec.Team], newBucket(l))
+		b := newBucket(l)
+		byTeam[r.Spec.Team] = append(byTeam[r.Spec.Team], b)
+		// The CEL of a descriptor has no lowerAscii. To count capitals by address would deny clients that share one.
+		if b.Burst > 0 && slices.ContainsFunc(b.keys, func(k match.Key) bool { return k.IgnoreCase }) {
+			s.warn("while the service is down, Envoy cannot apply ignore_case: each spelling of a key has its own " +
+				"bucket. If that allows too much, use fail_closed or fallback_rate_per_process")
+		}
 		if l.HasAllowlist && l.Burst > 0 {
 			s.warn("while the service is down, Envoy knows no allowlist: clients on one meet the same ceiling as all " +
 				"others. Check that the numbers in the notes are enough for them")

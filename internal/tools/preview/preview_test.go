@@ -147,6 +147,13 @@ func TestAgainst_TellsWhatAnEditDoes(t *testing.T) {
 	}
 }
 
+func TestAgainst_WarnsThatIgnoreCaseMovesClients(t *testing.T) {
+	anyCase := edit("x-user}", "x-user, ignore_case: true}")
+	const warning = "usage is reset: api moves the clients whose user has capitals"
+	check(t, against(t, anyCase, generate.SendAll, write(t, shop)), "ignoring case", warning)
+	check(t, against(t, shop, generate.SendAll, write(t, anyCase)), "ignoring case", warning)
+}
+
 func TestAgainst_WarnsOfANewPathWithSendMatching(t *testing.T) {
 	r := against(t, edit("/api", "/scan"), generate.SendMatching, write(t, shop))
 	check(t, r, "changed policy", "does not call the service for /scan/**")
