@@ -174,7 +174,9 @@ func (c *replayCmd) replay(s *streams, cfg replay.Config) (output.Result, error)
 		defer close(done)
 		progress.Go(func() { showProgress(f, &read, opened, done) })
 	}
-	reader := accesslog.NewReader(inputs, accesslog.Config{Attributes: replay.Attributes(cfg), TrustedHops: c.TrustedHops})
+	reader := accesslog.NewReader(inputs, accesslog.Config{
+		Attributes: replay.Attributes(cfg), Optional: replay.Optional(cfg), TrustedHops: c.TrustedHops,
+	})
 	defer reader.Close()
 	report, err := replay.Run(context.Background(), cfg, reader)
 	if err != nil {

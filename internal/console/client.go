@@ -107,6 +107,7 @@ func clientInquiry(domain *policy.Domain, given keys) inquiry {
 		}
 		in.unchecked = append(in.unchecked, lookup.UncheckedAddresses(p, b.entries)...)
 		in.unchecked = append(in.unchecked, uncheckedCosts(p)...)
+		in.unchecked = append(in.unchecked, uncheckedEstimates(p, b.entries)...)
 		for _, entries := range [][]policy.Entry{lookup.WithAddresses(p, b.entries), b.entries} {
 			name := fmt.Sprintf("%q", entries)
 			if entries == nil || seen[name] {
@@ -153,6 +154,21 @@ func uncheckedCosts(p *policy.Policy) []string {
 	default:
 		return nil
 	}
+}
+
+// uncheckedEstimates returns a sentence if the estimate of p depends on a key that a descriptor has no value for.
+func uncheckedEstimates(p *policy.Policy, entries []policy.Entry) []string {
+	if p.Spec == nil || p.Spec.Cost.Prices == nil {
+		return nil
+	}
+	for _, price := range p.Spec.Cost.Prices.Entries {
+		for _, choice := range price.When {
+			if e := entries[1+choice.Key]; e.Value == policy.MissingValue && price.Cost.Estimate != p.Spec.Cost.Estimate {
+				return []string{fmt.Sprintf("requests with another estimate in %s. Add %s=VALUE", p.Endpoint.ID, e.Key)}
+			}
+		}
+	}
+	return nil
 }
 
 // listEntries returns what k has for the keys of the lists for whole requests, its addresses if they are on such an

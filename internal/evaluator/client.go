@@ -29,13 +29,20 @@ func (ev *Evaluator) EvaluateClient(
 		rules, _ := e.resolver.resolve(domain, name, Descriptor{Entries: e.derived}) // Only an Override can fail.
 		for i := range rules {
 			if routed := domain.Routed(entries); routed != nil {
-				e.addDerived(&rules[i], cheapestMatch(routed.Spec, &e.Request), count)
+				e.addDerived(&rules[i], cheapestMatch(pricedFor(routed.Spec, entries), &e.Request), count)
 			} else {
 				e.transactions.add(&rules[i], Request(1), e.derived)
 			}
 		}
 	}
 	return ev.decide(ctx, set, name, e)
+}
+
+// pricedFor returns s with the cost that its prices have for a derived descriptor.
+func pricedFor(s *match.Spec, entries []policy.Entry) *match.Spec {
+	priced := *s
+	priced.Cost = *s.CostFor(func(key int) string { return entries[1+key].Value })
+	return &priced
 }
 
 // cheapestMatch returns the match of the alternative in which r costs the least.

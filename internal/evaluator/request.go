@@ -230,6 +230,8 @@ type Explanation struct {
 	Allowlisted []string
 	// CostTooHigh has the cost of the request, by endpoint id, in each policy that never allows that much.
 	CostTooHigh map[string]int64
+	// Costs has what the request pays by, by endpoint id: the cost of the policy, or that of an entry of its prices.
+	Costs map[string]*match.Cost
 }
 
 // Explain matches e.Request as a call would, and charges nothing.
@@ -240,8 +242,9 @@ func (e *Evaluation) Explain(domain *policy.Domain) (Explanation, error) {
 	}
 	_ = e.transactions.finish() // It reports a missing key, which the descriptors show too.
 	e.plan.build(e.transactions.all, Enforced, true)
-	x := Explanation{Descriptors: e.described, CostTooHigh: map[string]int64{}}
+	x := Explanation{Descriptors: e.described, CostTooHigh: map[string]int64{}, Costs: map[string]*match.Cost{}}
 	for _, tx := range e.transactions.all {
+		x.Costs[tx.Policy.Endpoint.ID] = cmp.Or(x.Costs[tx.Policy.Endpoint.ID], tx.cost)
 		stillCounts := func(other *transaction) bool { return other.Policy == tx.Policy && other.Listed() != policy.Admit }
 		if !slices.ContainsFunc(e.transactions.all, stillCounts) {
 			x.Allowlisted = append(x.Allowlisted, tx.Policy.Endpoint.ID)

@@ -47,7 +47,7 @@ type unused struct{}
 
 func (unused) Used(*match.Usage) (uint64, bool) { return 0, true }
 
-func (unused) IsFullResponse() bool { return false }
+func (unused) IsFullResponse(*match.Usage) bool { return false }
 
 func (unused) Resets(*match.Usage) bool { return false }
 

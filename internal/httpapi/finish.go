@@ -82,7 +82,7 @@ type ending struct {
 func (e *ending) Used(u *match.Usage) (uint64, bool) { return e.used.Used(u) }
 
 // IsFullResponse implements evaluator.Ending.
-func (e *ending) IsFullResponse() bool { return e.used.IsFullResponse() }
+func (e *ending) IsFullResponse(u *match.Usage) bool { return e.used.IsFullResponse(u) }
 
 // Resets implements evaluator.Ending.
 func (e *ending) Resets(u *match.Usage) bool { return e.used.Resets(u) }
@@ -115,6 +115,7 @@ func (e *ending) read(in *finishRequest) error {
 		}
 		e.used.Set(match.KeyStatus, strconv.Itoa(int(*in.Status)))
 	}
+	e.takeFinal(in.Usage)
 	if err := e.readNumbers(&e.used, in.Usage, usageSource); err != nil {
 		return fmt.Errorf("usage %w", err)
 	}
@@ -122,6 +123,30 @@ func (e *ending) read(in *finishRequest) error {
 		return fmt.Errorf("unused %w", err)
 	}
 	return nil
+}
+
+// takeFinal reads the final of each policy from the field usage, and removes it unless it is a term too. Usage is final
+// unless the application says false there, which stands for a stream that was cut off before its last usage.
+func (e *ending) takeFinal(usage any) {
+	byPolicy, _ := usage.(map[string]any)
+	for id, sent := range byPolicy {
+		cost := e.costOf(id)
+		final := cost.Usage.Final
+		numbers, _ := sent.(map[string]any)
+		value, isSent := numbers[final.Field]
+		if !isSent || !final.IsSet() {
+			continue
+		}
+		isFinal, isFlag := value.(bool)
+		if isFlag && !isFinal {
+			e.used.SetCutOff()
+		} else {
+			e.used.Set(final.As(match.Present).Key(), "true")
+		}
+		if isFlag || !slices.Contains(usageSource(cost), final) {
+			delete(numbers, final.Field)
+		}
+	}
 }
 
 var errNumbers = errors.New("must be a number from 0 up, or an object with one for each endpoint_id")

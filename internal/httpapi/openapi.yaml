@@ -246,13 +246,15 @@ components:
         One number for all policies, or one for each endpoint_id. A single number is invalid if the enforced policies of
         the receipt read different headers or metadata. Policies that read the same share their number.
         A policy whose cost is a sum takes an object with a number for each header or metadata.
+        That object can also have the name in the final of the cost. With false there, the usage is that of a stream
+        that was cut off, which pays at least the estimate.
       oneOf:
         - {type: number, nullable: true, minimum: 0}
         - type: object
           additionalProperties:
             oneOf:
               - {type: number, minimum: 0}
-              - {type: object, additionalProperties: {type: number, minimum: 0}}
+              - {type: object, additionalProperties: {oneOf: [{type: number, minimum: 0}, {type: boolean}]}}
     ReportRequest:
       type: object
       additionalProperties: false

@@ -50,16 +50,14 @@ func (r *Request) hasMetadata(a Attribute) bool {
 	})
 }
 
-// IsFullResponse tells whether the backend has sent a successful response with content, to its end. Such a response
-// should have usage.
-func (r *Request) IsFullResponse() bool {
-	status := r.status()
+// IsFullResponse tells whether the backend has sent a successful response with content, to its end or to its
+// final usage. Such a response should have usage.
+func (r *Request) IsFullResponse(u *Usage) bool {
+	status, hasEnded := r.status(), r.details() == viaUpstream
 	if r.IsComplete { // The application itself says so, and need not give a status.
-		status = cmp.Or(status, http.StatusOK)
-	} else if r.details() != viaUpstream {
-		return false
+		status, hasEnded = cmp.Or(status, http.StatusOK), !r.wasCutOff()
 	}
-	return status/100 == 2 && status != http.StatusNoContent
+	return status/100 == 2 && status != http.StatusNoContent && (hasEnded || r.hasMetadata(u.Final))
 }
 
 // Resets tells whether the response is a success that clears the bucket.
@@ -237,6 +235,9 @@ func (r *Request) showsBackend() bool {
 		return false
 	}
 }
+
+// SetCutOff says that the client has ended the response early, for a caller that is no proxy.
+func (r *Request) SetCutOff() { r.Set(KeyDetails, "downstream_remote_disconnect") }
 
 // wasCutOff tells whether the client, the backend or a timeout has ended the backend's response early.
 func (r *Request) wasCutOff() bool {

@@ -19,6 +19,7 @@ func TestWarnings_AdviseABurstForReportedUsage(t *testing.T) {
 	const (
 		minute   = "token_bucket: {rate: 10000/min@}"
 		chosen   = "token_bucket: {rate: 10000/min, burst: 2000}"
+		priced   = "cost: {response_header: x-tokens, estimate: 100, prices: [{when: {k: large}, estimate: 30000}]}, "
 		estimate = "cost: {response_header: x-tokens, estimate: 2000}, "
 	)
 	override := func(fields string) string { return "{policy: a, when: {k: x}, limits: {a: " + fields + "}}" }
@@ -29,6 +30,8 @@ func TestWarnings_AdviseABurstForReportedUsage(t *testing.T) {
 		{reportedCost + "max_cost: 500000, " + minute, "", "burst: 50000,"},
 		{reportedCost + "limits: [{token_bucket: {rate: 5/s}, counts: requests}, {" + minute + "}, {token_bucket: {rate: 90000/h@}}]", "", "burst: 10000,.*\n.*burst: 90000,"},
 		{"cost: {response_header: x-tokens, estimate: 20000}, " + minute, "", "would cost 20000.* write burst: 20000"},
+		{priced + minute, "", "entry 1 of prices.* write burst: 30000"},
+		{priced + "token_bucket: {rate: 90000/min, burst: 90000}", override("{rate: 20000/min@}"), "estimate of 30000 .* write burst: 30000 "},
 		{reportedCost + chosen, "", ""},
 		{reportedCost + "sliding_window: {limit: 10000, window: 1min}", "", ""},
 		{"cost: {response_status: [401]}, token_bucket: {rate: 5/min}", "", ""},
@@ -46,7 +49,7 @@ func TestWarnings_AdviseABurstForReportedUsage(t *testing.T) {
 			if err != nil {
 				return err.Error()
 			}
-			if notes := set.Domain("d").Notes(); set.Warnings() != nil && notes != nil {
+			if notes := set.Domain("d").Notes(); set.Warnings() != nil && strings.Contains(notes.Error(), "burst") {
 				t.Errorf("%s: a note contradicts the warning: %v", fields, notes)
 			}
 			return set.Warnings().Error()

@@ -155,6 +155,7 @@ func backend(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("X-Backend", "reached")
 	w.Header()["X-Used"] = r.Header["X-Used"]
+	w.Header()["X-Cached"] = r.Header["X-Cached"]
 	if status, err := strconv.Atoi(r.Header.Get("X-Status")); err == nil {
 		w.WriteHeader(status)
 	}

@@ -82,8 +82,15 @@ func checkTest(t *testing.T, tr *trial) *finding {
 		for _, status := range x.Header("x-status") {
 			response["status"] = json.Number(status)
 		}
+		reported, metadata := object{}, object{}
 		for _, used := range x.Header("x-used") {
-			response["headers"], response["metadata"] = object{"x-used": used}, object{"llm:tokens": json.Number(used)}
+			reported["x-used"], metadata["llm:tokens"], metadata["llm:done"] = used, json.Number(used), "yes"
+		}
+		for _, cached := range x.Header("x-cached") {
+			reported["x-cached"], metadata["llm:cached"] = cached, json.Number(cached)
+		}
+		if len(reported) > 0 {
+			response["headers"], response["metadata"] = reported, metadata
 		}
 		step := object{
 			"request": x.Method + " " + d.URL, "headers": d.Header, "client_address": x.Address, "metadata": d.Metadata,
@@ -166,7 +173,7 @@ func checkExplain(_ *testing.T, tr *trial) *finding {
 func (tr *trial) replay(t *testing.T, log string) output.Result {
 	cfg := replay.Config{Set: tr.set, Domain: tr.domain.Name()}
 	inputs := []accesslog.Input{{Name: "access.log", Reader: strings.NewReader(log)}}
-	reader := accesslog.NewReader(inputs, accesslog.Config{Attributes: replay.Attributes(cfg)})
+	reader := accesslog.NewReader(inputs, accesslog.Config{Attributes: replay.Attributes(cfg), Optional: replay.Optional(cfg)})
 	defer reader.Close()
 	result, err := replay.Run(t.Context(), cfg, reader)
 	kit.Check(t, err)

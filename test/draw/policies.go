@@ -56,7 +56,7 @@ func (d *drawer) policy(c *Case) string {
 		return mapping(fields...)
 	}
 	if !costsByMapping && d.oneIn(3) {
-		fields = append(fields, "cost: "+d.cost(), d.rarely(6, "min_cost: 2"), d.rarely(6, "max_cost: 2"))
+		fields = append(fields, "cost: "+d.cost(id), d.rarely(6, "min_cost: 2"), d.rarely(6, "max_cost: 2"))
 	}
 	return mapping(append(fields,
 		d.rarely(8, fmt.Sprintf("block_for: %dh", hours[2])),
@@ -177,9 +177,12 @@ func (d *drawer) per(k key, hasParam bool) string {
 	return "per: " + mapping(fields...)
 }
 
-func (d *drawer) cost() string {
+func (d *drawer) cost(id string) string {
 	d.read = append(d.read, status, usage, pages)
 	estimate := d.rarely(2, fmt.Sprint("estimate: ", 1+d.IntN(2)))
+	if d.oneIn(3) {
+		return d.pricedCost(id, estimate)
+	}
 	return pick(d,
 		"2", "{header: x-pages}", "{header: x-pages}", "{header: x-pages, refund_header: x-used}",
 		mapping("response_header: x-used", estimate, d.rarely(4, "times: 2")),
@@ -189,19 +192,50 @@ func (d *drawer) cost() string {
 	)
 }
 
+// pricedCost draws a sum, with prices for some values of the keys of a policy.
+func (d *drawer) pricedCost(id, estimate string) string {
+	d.read = append(d.read, cached)
+	source, whole, part, final := "response_header", "x-used", "x-cached", ""
+	if d.oneIn(2) {
+		source, whole, part = "response_metadata", "llm:tokens", "llm:cached"
+		final = d.rarely(2, `final: "llm:done"`)
+	}
+	sum := func() string {
+		ofWhole, ofPart := pick(d, "0", "0.5", "1", "2"), pick(d, "0", "0.3", "3")
+		return fmt.Sprintf("%s: {%q: %s, %q: %s}", source, whole, ofWhole, part, ofPart)
+	}
+	var entries []string
+	for _, k := range d.keys {
+		for i := 0; k.policy == id && i < 2; i++ {
+			entries = append(entries, mapping(d.when(k), sum(), d.rarely(2, fmt.Sprint("estimate: ", 1+d.IntN(3)))))
+		}
+	}
+	prices := ""
+	if entries != nil {
+		prices = "prices: " + list(entries)
+	}
+	return mapping(sum(), estimate, d.rarely(2, fmt.Sprintf("included: {%q: %q}", part, whole)), final, prices)
+}
+
+// when draws the field when for a key.
+func (d *drawer) when(k key) string {
+	value := fmt.Sprintf("%q", strings.Trim(pick(d, k.values...), `"`))
+	if k.attribute == address {
+		value = pick(d, address.conditions...).text
+	}
+	return "when: {" + k.as + ": " + value + "}"
+}
+
 func (d *drawer) override() string {
 	if len(d.keys) == 0 || d.oneIn(8) {
 		return mapping("when: {client_address: "+pick(d, address.conditions...).text+"}", "always: "+pick(d, "admit", "deny"))
 	}
 	k := pick(d, d.keys...)
-	value := fmt.Sprintf("%q", strings.Trim(pick(d, k.values...), `"`))
-	if k.attribute == address {
-		value = pick(d, address.conditions...).text
-	}
+	when := d.when(k)
 	effect := fmt.Sprintf("policy: %s, limits: {%s: "+k.form+"}", k.policy, k.limit, pick(d, 0, 1, 5, 8, 20))
 	if d.oneIn(2) {
 		effect = d.rarely(2, "policy: "+k.policy+", ") +
 			pick(d, "always: admit", "always: deny", "always: deny, response: {status: 403}")
 	}
-	return mapping("when: {"+k.as+": "+value+"}", effect, d.rarely(5, "until: "+pick(d, "2020-01-01", "2099-01-01")))
+	return mapping(when, effect, d.rarely(5, "until: "+pick(d, "2020-01-01", "2099-01-01")))
 }

@@ -10,7 +10,8 @@ import (
 	"strings"
 )
 
-// Request is what a client sends. Its backend answers with the status in the header x-status, and returns x-used.
+// Request is what a client sends. Its backend answers with the status in the header x-status, and returns x-used
+// and x-cached.
 type Request struct {
 	Method  string   `yaml:",omitempty"`
 	Host    string   `yaml:",omitempty"`
@@ -126,7 +127,7 @@ func (d *drawer) request(values draft, hasJWT bool) Request {
 		Address: values[address], Identity: values[identity], Claims: map[string]string{"iss": `"shop"`},
 		IsExpired: d.oneIn(25),
 	}
-	for _, a := range slices.Concat(attributes, []*attribute{status, usage, pages}) {
+	for _, a := range slices.Concat(attributes, []*attribute{status, usage, cached, pages}) {
 		value, has := values[a]
 		switch {
 		case !has || a.name == "authorization":

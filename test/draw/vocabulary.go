@@ -70,6 +70,7 @@ var (
 	}}
 	// The backend answers as these headers tell it.
 	status = &attribute{source: "header", name: "x-status", values: []string{"200", "200", "401", "404", "429", "500"}}
+	cached = &attribute{source: "header", name: "x-cached", values: []string{"0", "1", "2", "50"}}
 	usage  = &attribute{source: "header", name: "x-used", values: []string{"0", "1", "2", "3", "1.5", "40"}}
 	pages  = &attribute{source: "header", name: "x-pages", values: []string{"1", "1", "2", "3", "0", "02", "50", "many"}}
 

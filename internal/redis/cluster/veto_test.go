@@ -48,7 +48,7 @@ func newShop(t *testing.T, store failure.Store, file string) *shop {
 type failedLogin struct{}
 
 func (failedLogin) Used(*match.Usage) (uint64, bool) { return 1, true }
-func (failedLogin) IsFullResponse() bool             { return false }
+func (failedLogin) IsFullResponse(*match.Usage) bool { return false }
 func (failedLogin) Resets(*match.Usage) bool         { return false }
 func (failedLogin) Unused(match.Attribute) uint64    { return 0 }
 

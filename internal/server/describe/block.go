@@ -162,6 +162,7 @@ func (b *block) limitRows(p *policy.Policy) {
 		b.row("cost in tokens", describeCost(p))
 	}
 	b.costSourceRows(p.Spec)
+	b.priceRows(p.Spec)
 	if delay := p.MaxDelay(); delay > 0 {
 		b.row("wait", describeWait(p.Limits[0], delay))
 	}

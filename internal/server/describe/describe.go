@@ -158,7 +158,7 @@ func describeStatedCost(s *match.Spec) (text string) {
 		if c.Usage.Resets != nil {
 			text += ", reset by status " + describeStatuses(c.Usage.Resets)
 		}
-	case c.Usage.Times > 0:
+	case c.Usage.Times > 0 || c.Usage.IsFree:
 		var terms []string
 		for _, t := range c.Usage.Terms() {
 			terms = append(terms, fmt.Sprintf("%v times %s", t.Attribute, limit.FormatTokens(t.Times)))

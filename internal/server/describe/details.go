@@ -112,6 +112,10 @@ type costDetails struct {
 	Estimate         int64   `json:"estimate,omitempty"`
 	// Sum has the price for each term, by a key like "response_header.x-input".
 	Sum map[string]float64 `json:"sum,omitempty"`
+	// Included has the whole for each part.
+	Included map[string]string `json:"included,omitempty"`
+	Final    string            `json:"final,omitempty"`
+	Prices   []priceDetails    `json:"prices,omitempty"`
 }
 
 type responseDetails struct {
@@ -235,14 +239,12 @@ func costOf(p *policy.Policy) *costDetails {
 	c := &spec.Cost
 	d.Fixed, d.Header, d.RefundHeader = c.Fixed, c.Header.Field, c.Refund.Field
 	d.Times, d.Estimate = fromMicros(c.Usage.Times), c.Estimate
+	d.addPrices(spec)
 	switch {
 	case c.Usage.Statuses != nil:
 		d.ResponseStatus, d.ResetStatus = statusDetails(c.Usage.Statuses), statusDetails(c.Usage.Resets)
-	case c.Usage.Plus != nil:
-		d.Times, d.Sum = 0, map[string]float64{}
-		for _, t := range c.Usage.Terms() {
-			d.Sum[t.Key()] = fromMicros(t.Times)
-		}
+	case c.Usage.Plus != nil || c.Usage.IsFree:
+		d.Times, d.Sum = 0, sumOf(&c.Usage)
 	case c.Usage.Source == match.ResponseHeader:
 		d.ResponseHeader = c.Usage.Field
 	case c.Usage.Source == match.ResponseMetadata:

@@ -62,8 +62,11 @@ type Match struct {
 	Derived []string `json:"derived_descriptor,omitempty"`
 	// CostTooHigh is the cost of an explained request, if the policy never allows that much.
 	CostTooHigh int64 `json:"cost_too_high,omitempty"`
+	// PriceEntry is the entry of prices that fits an explained request, counted from 1.
+	PriceEntry int `json:"price_entry,omitempty"`
 
 	policy  *policy.Policy
+	cost    *match.Cost // of an explained request, if the policy has prices
 	missing *match.Key
 }
 
@@ -76,6 +79,7 @@ func (m *Match) SetRequest(descriptor []policy.Entry, x *evaluator.Explanation) 
 		m.Listed, m.MissingKey, m.missing, m.Buckets = policy.Admit, "", nil, []string{}
 	}
 	m.CostTooHigh = x.CostTooHigh[m.EndpointID]
+	m.setCost(x.Costs[m.EndpointID])
 }
 
 // Override is an override that matches. Without Always, it sets limits.
@@ -272,11 +276,11 @@ func (m *Match) block(shardBy []string) string {
 		b.responseRows(m.policy)
 	case m.CostTooHigh > 0:
 		b.row("denied", fmt.Sprintf("the request costs %d, which never fits", m.CostTooHigh))
-		b.limitRows(m.policy)
+		m.pricedLimitRows(&b)
 	case m.missing != nil:
 		b.row("denied", fmt.Sprintf("the request has no %v", m.missing))
 	default:
-		b.limitRows(m.policy)
+		m.pricedLimitRows(&b)
 		b.row("bucket", m.Buckets...)
 		if m.NotSharded != "" {
 			b.row("Cluster slot", "not sharded: "+m.NotSharded)

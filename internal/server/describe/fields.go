@@ -90,14 +90,14 @@ func countingFields(p *policy.Policy) []Field {
 	if p.Endpoint.Fallback.Micro > 0 {
 		fallback = rate(p.Endpoint.Fallback)
 	}
-	return []Field{
-		{"cost", slices.DeleteFunc(cost, func(text string) bool { return text == "" })},
+	cost = slices.DeleteFunc(cost, func(text string) bool { return text == "" })
+	return slices.Concat([]Field{{"cost", cost}}, priceFields(p), []Field{
 		fieldIf(p.Charging != limit.IfAdmitted, "charge", p.Charging),
 		fieldIf(p.MinCost != 1 && p.Charging != limit.AfterResponse, "min_cost", p.MinCost),
 		fieldIf(p.MaxCost != 0 && !p.IsRunning(), "max_cost", p.MaxCost),
 		fieldIf(true, "fail_mode", p.Endpoint.FailMode),
 		fieldIf(fallback != "", "fallback_rate_per_process", fallback),
-	}
+	})
 }
 
 func metadataText(encoded []byte) string {

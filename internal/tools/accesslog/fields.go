@@ -118,7 +118,8 @@ func newParser(cfg Config) *parser {
 			p.fields = append(p.fields, field{})
 		}
 		p.attributes = append(p.attributes, attribute{name: name, at: p.keys[key].at})
-		p.isNumeric[p.keys[key].at] = name == "usage" || strings.HasPrefix(name, "response_")
+		isOfResponse := name == "usage" || strings.HasPrefix(name, "response_")
+		p.isNumeric[p.keys[key].at] = isOfResponse && !slices.Contains(cfg.Optional, name)
 	}
 	return p
 }

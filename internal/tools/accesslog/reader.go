@@ -22,6 +22,8 @@ type Input struct {
 type Config struct {
 	// Attributes are named as in the plain form of a request descriptor, such as "header.x-tenant".
 	Attributes []string
+	// Optional are those of a response that a log has even if no line has a number there.
+	Optional []string
 	// TrustedHops is how many addresses at the right of X-Forwarded-For belong to proxies, like Envoy's
 	// xff_num_trusted_hops. By default, the client is the address that the proxy has logged as such.
 	TrustedHops *int

@@ -35,9 +35,12 @@ func (c *PolicyChange) String() string {
 	}
 	text := fmt.Sprintf("%s %s %s of domain %s (%s:%d)\n", c.Change, noun, c.EndpointID, c.Domain, last.File, last.Line)
 	for _, f := range c.Fields {
-		if c.Old == nil || c.New == nil {
+		switch {
+		case f.Field == pricesField:
+			text += f.priceRows()
+		case c.Old == nil || c.New == nil:
 			text += row(f.Field, strings.Join(slices.Concat(f.Old, f.New), "; "))
-		} else {
+		default:
 			text += f.String()
 		}
 	}
@@ -112,6 +115,50 @@ func (f *FieldChange) String() string {
 		text += " (" + f.Effect + ")"
 	}
 	return row(f.Field, text)
+}
+
+const pricesField = "prices"
+
+// priceRows shows only the first few entries of prices that differ, because a list can have hundreds.
+func (f *FieldChange) priceRows() (text string) {
+	const most = 5
+	if f.Effect == reordered {
+		return row(f.Field, "the entries have another order, and the first that fits applies")
+	}
+	// An entry is written as "when: numbers".
+	var changes []string
+	gone, added := without(f.Old, f.New), without(f.New, f.Old)
+	for _, entry := range added {
+		when, numbers, _ := strings.Cut(entry, ": ")
+		i := slices.IndexFunc(gone, func(old string) bool { return strings.HasPrefix(old, when+": ") })
+		if i < 0 {
+			changes = append(changes, "added "+entry)
+			continue
+		}
+		changes, gone = append(changes, gone[i]+" -> "+numbers), slices.Delete(gone, i, i+1)
+	}
+	for _, entry := range gone {
+		changes = append(changes, "removed "+entry)
+	}
+	if len(changes) > most {
+		changes = append(changes[:most], fmt.Sprintf("and %d more, which --json lists", len(changes)-most))
+	}
+	label := f.Field
+	for _, change := range changes {
+		text, label = text+row(label, change), ""
+	}
+	return text
+}
+
+// without returns the elements of all that remain if each of others takes an equal one away.
+func without(all, others []string) []string {
+	rest := slices.Clone(all)
+	for _, other := range others {
+		if i := slices.Index(rest, other); i >= 0 {
+			rest = slices.Delete(rest, i, i+1)
+		}
+	}
+	return rest
 }
 
 func row(label, text string) string { return fmt.Sprintf("  %-14s  %s\n", label, text) }

@@ -28,6 +28,22 @@ func Attributes(cfg Config) []string {
 	return slices.Compact(names)
 }
 
+// Optional returns the Attributes that need no number in any line, for accesslog.Config: final can have any value, and
+// an included number, such as the cached tokens, may never occur.
+func Optional(cfg Config) (names []string) {
+	for _, p := range slices.Concat(policiesWithMatch(cfg.Set.Domain(cfg.Domain)), policiesWithMatch(cfg.oldDomain())) {
+		u := &p.Spec.Cost.Usage
+		for _, in := range u.Included {
+			names = append(names, nameInLog(u.Terms()[in.Part].Attribute))
+		}
+		isFinal := func(t match.Term) bool { return t.Attribute == u.Final }
+		if u.Final.IsSet() && !slices.ContainsFunc(u.Terms(), isFinal) {
+			names = append(names, nameInLog(u.Final))
+		}
+	}
+	return names
+}
+
 // nameInLog returns the field of a JSON line that an attribute is read from.
 func nameInLog(a match.Attribute) string {
 	if a.IsOfResponse() {

@@ -65,7 +65,10 @@ static_resources:
             typed_config:
               "@type": type.googleapis.com/envoy.extensions.filters.http.header_to_metadata.v3.Config
               request_rules: [{header: x-tier, on_header_present: {metadata_namespace: auth, key: tier}}]
-              response_rules: [{header: x-used, on_header_present: {metadata_namespace: llm, key: tokens, type: NUMBER}}]
+              response_rules:
+              - {header: x-used, on_header_present: {metadata_namespace: llm, key: tokens, type: NUMBER}}
+              - {header: x-used, on_header_present: {metadata_namespace: llm, key: done, value: "yes"}}
+              - {header: x-cached, on_header_present: {metadata_namespace: llm, key: cached, type: NUMBER}}
           - name: router
             typed_config: {"@type": type.googleapis.com/envoy.extensions.filters.http.router.v3.Router}
       {{- if .HasTLS}}
