@@ -16,6 +16,7 @@ func TestRun_FindsMetadataThatNoEnabledFilterWrites(t *testing.T) {
 		short   = "match: {metadata: {'mcp:method': a}}" + limited
 		model   = "per: {model: {metadata: 'llm:model'}}" + limited
 		usage   = "cost: {response_metadata: 'llm:model'}" + limited
+		final   = "cost: {response_metadata: 'llm:model', final: 'llm:done', estimate: 1}" + limited
 
 		mcp      = "typed_config: {" + httpType + "mcp.v3.Mcp}"
 		off      = "disabled: true, "
@@ -59,6 +60,8 @@ func TestRun_FindsMetadataThatNoEnabledFilterWrites(t *testing.T) {
 		"usage under another key":         {policy: usage, filter: edited(t, response, "model", "models"), isFound: true},
 		"usage beside a chain without it": {policy: usage, filter: response, before: upgrades},
 		"a key beside a chain without it": {policy: model, filter: request, before: upgrades, isFound: true},
+		"final":                           {policy: final, filter: edited(t, response, "{rules: [", "{rules: [{selectors: [{key: b}], on_present: {metadata_namespace: llm, key: done}}, ")},
+		"final that no rule writes":       {policy: final, filter: response, isFound: true},
 		"usage from an upstream filter": {
 			policy: usage, filter: mcp,
 			edits: []string{"{name: router}", "{name: router, typed_config: {" + httpType + "router.v3.Router, upstream_http_filters: [{name: a, " + wasm + "}]}}"},
