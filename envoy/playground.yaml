@@ -1,5 +1,5 @@
 # The Envoy of the guides and runbooks, without rate limits. `make try` passes it through
-# `ratelimit generate envoy --into`, and runs the result. It needs Envoy 1.38 or later, for sse_to_metadata.
+# `ratelimit generate envoy --into`, and runs the result. It needs Envoy 1.39 or later, for the mcp filter.
 admin:
   address: {socket_address: {address: 127.0.0.1, port_value: 9901}}
 static_resources:
@@ -141,32 +141,7 @@ static_resources:
               traffic_mode: REJECT_NO_MCP
               max_request_body_size: 1048576
 
-          # These two copy the usage from a JSON body or an event stream to the metadata llm. The first would
-          # skip a content type with a charset by default, and the second an event above 8 KiB. The route /v1/chat
-          # enables the first.
-          - name: envoy.filters.http.json_to_metadata
-            disabled: true
-            typed_config:
-              "@type": type.googleapis.com/envoy.extensions.filters.http.json_to_metadata.v3.JsonToMetadata
-              response_rules:
-                allow_content_types_regex: {regex: "application/json.*"}
-                rules:
-                - &input
-                  selectors: [{key: usage}, {key: prompt_tokens}]
-                  on_present: {metadata_namespace: llm, key: input}
-                - &output
-                  selectors: [{key: usage}, {key: completion_tokens}]
-                  on_present: {metadata_namespace: llm, key: output}
-          - name: envoy.filters.http.sse_to_metadata
-            typed_config:
-              "@type": type.googleapis.com/envoy.extensions.filters.http.sse_to_metadata.v3.SseToMetadata
-              response_rules:
-                max_event_size: 1048576
-                content_parser:
-                  name: json
-                  typed_config:
-                    "@type": type.googleapis.com/envoy.extensions.content_parsers.json.v3.JsonContentParser
-                    rules: [{rule: *input}, {rule: *output}]
+          # make try puts llm.buffer and llm.usage of docs/guides/llm-budgets/envoy.yaml here.
 
           - &router
             name: envoy.filters.http.router
@@ -182,11 +157,11 @@ static_resources:
                   allow_headers: authorization
                   expose_headers: retry-after,x-ratelimit-remaining
               routes:
-              - match: {prefix: /v1/chat}
+              - match: {safe_regex: {regex: "/v1/(chat/completions|responses)"}}
                 route: {cluster: backend, timeout: 0s}
-                request_headers_to_remove: [accept-encoding]
                 typed_per_filter_config:
-                  envoy.filters.http.json_to_metadata: {"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, config: {}}
+                  llm.buffer: {"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, config: {}}
+                  llm.usage: {"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, config: {}}
               - match: {path: /admin/login}
                 route: {cluster: backend}
                 typed_per_filter_config:

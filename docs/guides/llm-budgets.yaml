@@ -1,15 +1,19 @@
 domain: shop
 policies:
-  - endpoint_id: embeddings
-    match: {path: /v1/embeddings}
-    per: {org: {jwt_claim: org}}
-    cost: {response_header: x-tokens, estimate: 100}
-    sliding_window: {limit: 1000, window: 1h}
-    fail_mode: fail_closed
-  - endpoint_id: chat
-    match: {path: /v1/chat}
-    per: {org: {jwt_claim: org}}
-    # In millionths of a dollar: a million input tokens cost $3, and a million output tokens $15.
-    cost: {response_metadata: {"llm:input": 3, "llm:output": 15}, estimate: 5000}
+  - endpoint_id: llm
+    match: [{path: /v1/chat/completions}, {path: /v1/responses}]
+    per:
+      user: {jwt_claim: email, ignore_case: true}
+      model: {metadata: "llm:model", shared: true, if_missing: share}
+    # Prices are in dollars for a million tokens, so the budget is in millionths of a dollar.
+    cost:
+      response_metadata: {"llm:input": 3, "llm:cached": 0.3, "llm:output": 15}
+      included: {"llm:cached": "llm:input"}
+      final: "llm:done"
+      estimate: 5000
+      prices:
+        - when: {model: small}
+          response_metadata: {"llm:input": 1, "llm:cached": 0.1, "llm:output": 5}
+          estimate: 1000
     sliding_window: {limit: 10000, window: 1h}
     fail_mode: fail_closed

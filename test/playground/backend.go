@@ -13,8 +13,8 @@ import (
 	"github.com/honestlimit/ratelimit/test/standin"
 )
 
-// Every LLM response reports this usage.
-const inputTokens, outputTokens = 100, 200
+// Every LLM response reports this usage. The cached tokens are a part of the input.
+const inputTokens, cachedTokens, outputTokens = 100, 40, 200
 
 // newBackend returns the server behind Envoy. It speaks HTTP/2 without TLS too, as gRPC needs.
 func newBackend(issuer *standin.Issuer) *http.Server {
@@ -29,7 +29,7 @@ func newBackend(issuer *standin.Issuer) *http.Server {
 	mux.HandleFunc("/mcp", jsonRPC)
 	mux.HandleFunc("/upload", upload)
 	mux.HandleFunc("/upload/", upload)
-	mux.HandleFunc("/v1/chat", chat)
+	mux.HandleFunc("/v1/chat/completions", chat)
 	mux.HandleFunc("/v1/embeddings", embeddings)
 	mux.HandleFunc("/shop.Orders/", grpcMethod)
 
@@ -98,7 +98,9 @@ func chat(w http.ResponseWriter, r *http.Request) {
 		} `json:"stream_options"`
 	}
 	_ = json.NewDecoder(r.Body).Decode(&request) // A request needs no body.
-	usage := fmt.Sprintf(`{"usage":{"prompt_tokens":%d,"completion_tokens":%d}}`, inputTokens, outputTokens)
+	usage := fmt.Sprintf(
+		`{"usage":{"prompt_tokens":%d,"prompt_tokens_details":{"cached_tokens":%d},"completion_tokens":%d}}`,
+		inputTokens, cachedTokens, outputTokens)
 	w.Header().Set("content-type", "application/json; charset=utf-8")
 	switch {
 	case request.Stream:

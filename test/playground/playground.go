@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,6 +25,14 @@ import (
 
 // EnvoyFile is Envoy's configuration without rate limits, relative to the root of the checkout.
 const EnvoyFile = "envoy/playground.yaml"
+
+// llmFile has the filters of the LLM guide. They replace the comment llmPlace in EnvoyFile, so that they exist only once.
+const (
+	llmFile  = "docs/guides/llm-budgets/envoy.yaml"
+	llmPlace = "# make try puts llm.buffer and llm.usage of " + llmFile + " here."
+)
+
+var llmFilters = regexp.MustCompile(`(?s)(- name: llm\.buffer\n.*)- name: envoy\.filters\.http\.router\n`)
 
 // Port is a port as EnvoyFile and the guides name it.
 type Port int
@@ -170,7 +179,7 @@ func (p *Playground) writeEnvoyConfig(ctx context.Context) (string, error) {
 	return limited, os.WriteFile(limited, text, 0o644)
 }
 
-// copyEnvoyFile writes EnvoyFile with the ports and the files of this playground.
+// copyEnvoyFile writes EnvoyFile with the LLM filters, and with the ports and the files of this playground.
 func (p *Playground) copyEnvoyFile(path string) error {
 	root, err := lab.Root()
 	if err != nil {
@@ -180,7 +189,15 @@ func (p *Playground) copyEnvoyFile(path string) error {
 	if err != nil {
 		return err
 	}
-	var pairs []string
+	guide, err := os.ReadFile(filepath.Join(root, llmFile))
+	if err != nil {
+		return err
+	}
+	filters := llmFilters.FindSubmatch(guide)
+	if filters == nil {
+		return fmt.Errorf("%s has no filter llm.buffer before the router", llmFile)
+	}
+	pairs := []string{llmPlace, string(filters[1])}
 	for _, name := range []string{standin.KeySetFile, accessLog} {
 		pairs = append(pairs, name, strconv.Quote(filepath.Join(p.cfg.Dir, name)))
 	}

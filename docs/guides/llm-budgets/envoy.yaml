@@ -1,0 +1,230 @@
+# An Envoy in front of the APIs of OpenAI, Anthropic and Gemini, without rate limits. ../llm-budgets.md explains it.
+# Add the limits with: ratelimit generate envoy --policies policies.yaml --service HOST:8081 --into envoy.yaml
+admin:
+  address: {socket_address: {address: 127.0.0.1, port_value: 9901}}
+static_resources:
+  listeners:
+  - name: llm
+    address: {socket_address: {address: 127.0.0.1, port_value: 10000}}
+    filter_chains:
+    - filters:
+      - name: envoy.filters.network.http_connection_manager
+        typed_config:
+          "@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
+          stat_prefix: llm
+          use_remote_address: true
+          route_config:
+            virtual_hosts:
+            - name: llm
+              domains: ["*"]
+              routes:
+              # Only calls that the policy charges reach the backend. Unlike a match of the path, ":path" includes the query.
+              - match:
+                  prefix: /v1
+                  headers:
+                  - name: ":path"
+                    string_match: {safe_regex: {regex: '/v1/(chat/completions|responses|embeddings|messages(\?beta=true)?)'}}
+                route: {cluster: backend, timeout: 0s}
+                typed_per_filter_config: &filters
+                  llm.buffer: {"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, config: {}}
+                  llm.usage: {"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, config: {}}
+              - match:
+                  prefix: /v1
+                  headers:
+                  - name: ":path"
+                    string_match: {safe_regex: {regex: '/v1(beta)?/models/[\w.-]+:(g|streamG)enerateContent(\?alt=sse)?'}}
+                route: {cluster: backend, timeout: 0s}
+                request_headers_to_remove: [x-goog-fieldmask] # It selects the fields of Gemini's answer.
+                typed_per_filter_config: *filters
+          http_filters:
+          # Users give their JWT to the SDK as its API key. Each SDK sends it in another header.
+          - name: envoy.filters.http.jwt_authn
+            typed_config:
+              "@type": type.googleapis.com/envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication
+              providers:
+                users:
+                  local_jwks: {filename: jwks.json}
+                  from_headers: [{name: authorization, value_prefix: "Bearer "}, {name: x-api-key}, {name: x-goog-api-key}]
+              rules: [{match: {prefix: /}, requires: {provider_name: users}}]
+
+          # A request waits here until its body is complete. A larger one gets 413.
+          - name: llm.buffer
+            disabled: true
+            typed_config:
+              "@type": type.googleapis.com/envoy.extensions.filters.http.buffer.v3.Buffer
+              max_request_bytes: 33554432
+
+          # Writes the metadata llm: model from the request, and the token counts and done from the response.
+          - name: llm.usage
+            disabled: true
+            typed_config:
+              "@type": type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua
+              default_source_code:
+                inline_string: |
+                  local function set(list)
+                    local has = {}
+                    for _, item in ipairs(list) do has[item] = true end
+                    return has
+                  end
+
+                  local MODEL_IN_BODY = set {"/v1/chat/completions", "/v1/responses", "/v1/embeddings", "/v1/messages", "/v1/messages?beta=true"}
+                  local MODEL_IN_PATH = set {"generateContent", "streamGenerateContent", "streamGenerateContent?alt=sse"}
+                  local PLAIN_JSON = set {"application/json", "application/json;charset=utf-8"}
+                  -- A backend may choose the model by these fields, in any case and with any "_" or "-". "?" is an unusual name.
+                  local CHOOSES_MODEL = set {"model", "models", "fallbacks", "?"}
+                  local USAGE_OBJECTS = set {".usage", ".response.usage", ".message.usage", ".usageMetadata"}
+                  -- Gemini has no such event. Its SDK reads a stream to the end.
+                  local LAST_EVENTS = set {'"response.completed"', '"response.incomplete"', '"response.failed"', '"message_stop"'}
+
+                  -- Converts the numbers in a provider's usage. The input includes what is read from the cache or written to it.
+                  local function tokens(usage)
+                    local function n(name) return usage[name] or 0 end
+                    if usage.prompt_tokens then -- Chat completions and embeddings
+                      return {
+                        input = n "prompt_tokens", output = n "completion_tokens",
+                        cached = n "prompt_tokens_details.cached_tokens", cache_write = n "prompt_tokens_details.cache_write_tokens",
+                      }
+                    elseif usage["input_tokens_details.cached_tokens"] then -- Responses
+                      local long = n "input_tokens_details.cache_write_tokens_details.ttl_12h_tokens"
+                      return {
+                        input = n "input_tokens", output = n "output_tokens", cached = n "input_tokens_details.cached_tokens",
+                        cache_write = n "input_tokens_details.cache_write_tokens" - long, cache_write_long = long,
+                      }
+                    elseif usage.input_tokens then -- Anthropic
+                      local read, written = n "cache_read_input_tokens", n "cache_creation_input_tokens"
+                      local long = n "cache_creation.ephemeral_1h_input_tokens"
+                      return {
+                        input = n "input_tokens" + read + written, output = n "output_tokens", cached = read,
+                        cache_write = written - long, cache_write_long = long,
+                      }
+                    elseif usage.promptTokenCount then -- Gemini
+                      return {
+                        input = n "promptTokenCount" + n "toolUsePromptTokenCount", cached = n "cachedContentTokenCount",
+                        output = n "candidatesTokenCount" + n "thoughtsTokenCount",
+                      }
+                    end
+                    return {}
+                  end
+
+                  local QUOTE, BACKSLASH = string.byte('"\\', 1, 2)
+                  local OPENS, CLOSES = set {string.byte("{[", 1, 2)}, set {string.byte("}]", 1, 2)}
+                  local IS_MARK = set {string.byte("{}[]:,", 1, 6)}
+                  local LONGEST, PIECE = 256, 16384 -- bytes: what is kept of a name or a value, and what is read at once
+
+                  -- Returns a function that reads JSON objects in pieces, whatever stands between them, and returns how many
+                  -- marks it has handled. It calls visit(".usage.input_tokens", "12") for each field up to a depth, except in
+                  -- arrays. Outside of the objects the path is "", and "{" and "}" are the start and the end of one.
+                  local function json_reader(deepest, visit)
+                    local parents, path, marks = {}, "", 0
+                    local skipped = 0 -- how many brackets are open in a value that is not read
+                    local function on_mark(mark, word)
+                      marks = marks + 1
+                      local inside = #parents > 0
+                      if mark == ":" and inside then
+                        path = parents[#parents] .. "." .. (word:match('^"([%w_-]+)"$') or "?")
+                        return
+                      end
+                      local opens = mark == "{" or (mark == "[" and inside)
+                      if path then visit(path, opens and word .. mark or word) end
+                      if mark == "{" and path and #parents < deepest then
+                        table.insert(parents, path)
+                      elseif opens then
+                        skipped = 1
+                      elseif mark == "}" and inside then
+                        table.remove(parents)
+                        if #parents == 0 then visit("", "}") end
+                      end
+                      path = #parents == 0 and "" or nil
+                    end
+
+                    local unfinished, quoted, escaped = "", false, false
+                    return function(piece)
+                      local from = 1
+                      for i = 1, #piece do
+                        local byte = piece:byte(i)
+                        if escaped then
+                          escaped = false
+                        elseif quoted then
+                          quoted, escaped = byte ~= QUOTE, byte == BACKSLASH
+                        elseif byte == QUOTE then
+                          quoted = #parents > 0
+                        elseif skipped > 0 then
+                          skipped = skipped + (OPENS[byte] and 1 or CLOSES[byte] and -1 or 0)
+                          unfinished, from = "", i + 1
+                        elseif IS_MARK[byte] then
+                          local before = (unfinished .. piece:sub(from, i - 1)):sub(1, LONGEST)
+                          on_mark(string.char(byte), before:match("%S+") or "")
+                          unfinished, from = "", i + 1
+                        end
+                      end
+                      unfinished = (unfinished .. piece:sub(from)):sub(1, LONGEST)
+                      return marks
+                    end
+                  end
+
+                  -- Lists the fields that may choose the model, as name=value. Returns nil unless the body is one JSON object.
+                  local function model_fields(body)
+                    local outside, fields = {}, {}
+                    local read = json_reader(1, function(path, value)
+                      if path == "" then
+                        table.insert(outside, value)
+                      elseif CHOOSES_MODEL[path:lower():gsub("[._-]", "")] then
+                        table.insert(fields, path:sub(2) .. "=" .. value)
+                      end
+                    end)
+                    for at = 0, body:length() - 1, PIECE do
+                      local marks = read(body:getBytes(at, math.min(PIECE, body:length() - at)))
+                      if marks > 1000 then return nil end -- No API has so many fields, and they would keep Envoy busy.
+                    end
+                    return table.concat(outside, " ") == "{ }" and fields or nil
+                  end
+
+                  -- Returns nil if a backend could read another model from the request.
+                  local function model_of(request)
+                    local body, headers = request:body(), request:headers()
+                    local media_type = (headers:get("content-type") or ""):lower():gsub(" ", "")
+                    local fields = body and PLAIN_JSON[media_type] and not headers:get("content-encoding") and model_fields(body)
+                    if not fields then return nil end
+                    local path = headers:get(":path")
+                    if MODEL_IN_BODY[path] then
+                      return #fields == 1 and fields[1]:match('^model="([%w._:/@-]+)"$') or nil
+                    end
+                    local model, method = path:match("^/v1%a*/models/([%w._-]+):(.*)$")
+                    return MODEL_IN_PATH[method] and #fields == 0 and model or nil
+                  end
+
+                  function envoy_on_request(request)
+                    request:headers():replace("accept-encoding", "identity") -- Compression would hide the usage.
+                    local model = model_of(request)
+                    if model then request:streamInfo():dynamicMetadata():set("llm", "model", model) end
+                  end
+
+                  function envoy_on_response(response)
+                    local usage, usage_path, is_new, is_last = {}, nil, false, false
+                    local read = json_reader(5, function(path, value)
+                      if USAGE_OBJECTS[path] then
+                        usage_path = path .. "."
+                      elseif usage_path and path:sub(1, #usage_path) == usage_path and tonumber(value) then
+                        usage[path:sub(#usage_path + 1)], is_new = tonumber(value), true
+                      elseif (path == ".type" and LAST_EVENTS[value]) or (path == "" and value == "DONE") then
+                        is_last = true
+                      end
+                      -- Half an event could have the input without the output, so wait for its end.
+                      if path == "" and (is_new or is_last) then
+                        local metadata = response:streamInfo():dynamicMetadata()
+                        for key, count in pairs(tokens(usage)) do metadata:set("llm", key, count) end
+                        if is_last then metadata:set("llm", "done", 1) end
+                        is_new = false
+                      end
+                    end)
+                    for chunk in response:bodyChunks() do read(chunk:getBytes(0, chunk:length())) end
+                  end
+
+          - name: envoy.filters.http.router
+            typed_config: {"@type": type.googleapis.com/envoy.extensions.filters.http.router.v3.Router}
+  clusters:
+  # Your model server, or a gateway that has the providers' keys.
+  - name: backend
+    load_assignment:
+      cluster_name: backend
+      endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: 127.0.0.1, port_value: 7001}}}}]}]

@@ -1,0 +1,329 @@
+//go:build slow
+
+package sdk_test
+
+import (
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/standin"
+)
+
+const (
+	llmEnvoyFile    = "../../docs/guides/llm-budgets/envoy.yaml"
+	llmPolicies     = "../../docs/guides/llm-budgets/policies.yaml"
+	llmPagePolicies = "../../docs/guides/llm-budgets.yaml"
+)
+
+// What llmPolicies charges for 1,000 input and 200 output tokens, and its estimates.
+const (
+	smallCost, largeCost, highestCost = 1000*1 + 200*5, 1000*3 + 200*15, 1000*5 + 200*25
+	smallEstimate, highestEstimate    = 20_000, 100_000
+)
+
+// llmEvents has the number of events in a stream of each API.
+var llmEvents = map[string]int{"chat": 4, "responses": 3, "messages": 4, "gemini": 2}
+
+type llmHeaders = map[string]string
+
+func TestLLMGuide_ChargesWhatTheSDKsUse(t *testing.T) {
+	t.Parallel()
+	sdk := startLLMClient(t)
+	g := startLLMGateway(t, llmPolicies, kit.Read(t, llmEnvoyFile))
+	pays := func(name string, call llmCall, want int) {
+		t.Run(fmt.Sprintf("%s/stream=%t/%s", call.API, call.Stream, name), func(t *testing.T) { g.wantCall(t, sdk, call, want) })
+	}
+	for api, events := range llmEvents {
+		for _, stream := range []bool{false, true} {
+			call := func(model string, headers llmHeaders) llmCall {
+				return llmCall{API: api, Stream: stream, Model: model, Headers: headers}
+			}
+			pays("small", call("small", nil), smallCost)
+			pays("large", call("large", nil), largeCost)
+			pays("unlisted", call("newest", nil), highestCost)
+			pays("cached", call("large", llmHeaders{withCache: "read"}), 600*3+400*0.3+200*15)
+			switch writes := call("large", llmHeaders{withCache: "write"}); api {
+			case "chat":
+				pays("cache writes", writes, 480*3+400*0.3+120*3.75+200*15)
+			case "responses", "messages":
+				pays("cache writes", writes, 480*3+400*0.3+80*3.75+40*6+200*15)
+			}
+		}
+		pays("prompt of 5 MiB", llmCall{API: api, Model: "small", PromptBytes: 5 << 20}, smallCost)
+		pays("byte by byte", llmCall{API: api, Model: "small", Stream: true, Headers: llmHeaders{byteByByte: "1"}}, smallCost)
+
+		cancelled := llmCall{API: api, Model: "small", Stream: true, StopAfter: 1, Headers: llmHeaders{holdAfter: "1", runningUsage: "1"}}
+		pays("cancelled", cancelled, smallEstimate)
+		if api != "gemini" {
+			closed := llmCall{API: api, Model: "small", Stream: true, StopAfter: events, Headers: llmHeaders{holdAfter: strconv.Itoa(events)}}
+			pays("closed after the last event", closed, smallCost)
+		}
+	}
+	pays("small", llmCall{API: "embeddings", Model: "small"}, 1000)
+	pays("answer of 5 MiB", llmCall{API: "chat", Model: "small", Headers: llmHeaders{answerBytes: "5242880"}}, smallCost)
+	pays("event of 2 MiB", llmCall{API: "responses", Model: "small", Stream: true, Headers: llmHeaders{answerBytes: "2097152"}}, smallCost)
+	pays("usage in every chunk", llmCall{API: "chat", Model: "small", Stream: true, Headers: llmHeaders{runningUsage: "1", holdAfter: "4"}}, smallCost)
+	pays("usage not asked for", llmCall{API: "chat", Model: "small", Stream: true, NoUsage: true, Headers: llmHeaders{holdAfter: "3"}}, smallEstimate)
+	pays("cancelled above the estimate",
+		llmCall{API: "messages", Model: "small", Stream: true, StopAfter: 3, Headers: llmHeaders{outputTokens: "9000", holdAfter: "3"}}, 1000+9000*5)
+
+	t.Run("one budget for all APIs and spellings", func(t *testing.T) {
+		g.wantCall(t, sdk, llmCall{API: "chat", Model: "large", user: "Bob@example.com", Headers: llmHeaders{outputTokens: "4000000"}}, 1000*3+4_000_000*15)
+		for api, want := range map[string]string{"chat": "RateLimitError", "responses": "RateLimitError", "messages": "RateLimitError", "gemini": "ClientError"} {
+			got := sdk.call(t, g, llmCall{API: api, Model: "small", user: "bob@EXAMPLE.com"})
+			if got != (llmResult{http.StatusTooManyRequests, want}) {
+				t.Errorf("%s got %+v, want 429 as a %s", api, got, want)
+			}
+		}
+	})
+	t.Run("the policy of the page", func(t *testing.T) {
+		page := startLLMGateway(t, llmPagePolicies, kit.Read(t, llmEnvoyFile))
+		page.wantCall(t, sdk, llmCall{API: "chat", Model: "small", Stream: true, Headers: llmHeaders{holdAfter: "4"}}, 1000*1+200*5)
+		page.wantCall(t, sdk, llmCall{API: "responses", Model: "large", Headers: llmHeaders{withCache: "read"}}, 600*3+400*0.3+200*15)
+	})
+}
+
+func TestLLMGuide_UnclearModelPaysTheHighestPrices(t *testing.T) {
+	t.Parallel()
+	// The guide's route passes no odd path. These routes are a reader's own: one with the filters, and one without.
+	const on = `{"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, config: {}}`
+	const ownRoutes = `
+              - {match: {prefix: /, headers: [{name: x-route, string_match: {exact: bare}}]}, route: {cluster: backend}}
+              - match: {prefix: /, headers: [{name: x-route, string_match: {exact: wide}}]}
+                route: {cluster: backend}
+                typed_per_filter_config: {llm.buffer: ` + on + `, llm.usage: ` + on + `}`
+	g := startLLMGateway(t, llmPolicies, strings.Replace(kit.Read(t, llmEnvoyFile), " routes:", " routes:"+ownRoutes, 1))
+
+	const chat, gemini, small = "/v1/chat/completions", "/v1beta/models/small:generateContent", `{"model":"small"}`
+	var packed bytes.Buffer
+	packer, _ := gzip.NewWriterLevel(&packed, gzip.NoCompression) // The JSON stays visible.
+	fmt.Fprint(packer, small)
+	kit.Check(t, packer.Close())
+	wide := llmHeaders{"x-route": "wide"}
+	for _, c := range []struct {
+		name, path, body string
+		headers          llmHeaders
+		want             int
+	}{
+		{"plain", chat, small, nil, smallCost},
+		{"spaces", chat, " {\n\t\"a\" : [ ] , \"model\" : \"small\"\r\n}\n", nil, smallCost},
+		{"UTF-8", chat, small, llmHeaders{"content-type": "Application/JSON; charset=UTF-8"}, smallCost},
+		{"beta", "/v1/messages?beta=true", small, nil, smallCost},
+		{"nested beside the model", chat, `{"a":{"model":"small"},"model":"large","b":[{"model":"small"}]}`, nil, largeCost},
+		{"in a string", chat, `{"a":"\\\",\"model\":\"small\\","model":"large"}`, nil, largeCost},
+		{"across two pieces", chat, `{"a":"` + strings.Repeat("x", 16384-12) + `","model":"small"}`, nil, smallCost},
+		{"only nested", chat, `{"a":{"model":"small"}}`, nil, highestCost},
+		{"twice, small first", chat, `{"model":"small","model":"large"}`, nil, highestCost},
+		{"twice, small last", chat, `{"model":"large","model":"small"}`, nil, highestCost},
+		{"twice, far apart", chat, `{"model":"small",` + strings.Repeat(" ", 70000) + `"model":"large"}`, nil, highestCost},
+		{"another case", chat, `{"model":"small","Model":"large"}`, nil, highestCost},
+		{"only another case", chat, `{"MODEL":"small"}`, nil, highestCost},
+		{"an underscore", chat, `{"model":"small","mo_del":"large"}`, nil, highestCost},
+		{"an escape in the name", chat, `{"model":"small","mod\u0065l":"large"}`, nil, highestCost},
+		{"an escape in the value", chat, `{"model":"small\u0000"}`, nil, highestCost},
+		{"a space in the value", chat, `{"model":"small large"}`, nil, highestCost},
+		{"fallbacks", chat, `{"model":"small","fallbacks":[{"model":"large"}]}`, nil, highestCost},
+		{"an array", chat, `{"model":["small"]}`, nil, highestCost},
+		{"an object", chat, `{"model":{"model":"small"}}`, nil, highestCost},
+		{"a number", chat, `{"model":7}`, nil, highestCost},
+		{"null", chat, `{"model":"small","model":null}`, nil, highestCost},
+		{"two objects", chat, `{}` + small, nil, highestCost},
+		{"a list of requests", chat, "[" + small + "]", nil, highestCost},
+		{"unfinished", chat, `{"model":"small",`, nil, highestCost},
+		{"not JSON", chat, "model=large&a=" + small, nil, highestCost},
+		{"no body", chat, "", nil, highestCost},
+		{"very many fields", chat, "{" + strings.Repeat(`"a":1,`, 2000) + `"model":"small"}`, nil, highestCost},
+		{"a form", chat, `{"model":"small","a":"&model=large&"}`, llmHeaders{"content-type": "application/x-www-form-urlencoded"}, highestCost},
+		{"UTF-7", chat, small, llmHeaders{"content-type": "application/json; charset=utf-7"}, highestCost},
+		{"compressed", chat, packed.String(), llmHeaders{"content-encoding": "gzip"}, highestCost},
+		{"said to be compressed", chat, small, llmHeaders{"content-encoding": "br"}, highestCost},
+		{"Gemini", gemini, `{}`, nil, smallCost},
+		{"Gemini's stream as a JSON array", "/v1/models/small:streamGenerateContent", `{}`, nil, smallCost},
+		{"Gemini with large in the body", gemini, `{"model":"large"}`, nil, highestCost},
+		{"Gemini with small in the body", "/v1beta/models/large:generateContent", small, nil, highestCost},
+		{"a wide route", chat, small, wide, smallCost},
+		{"a route without the filters", chat, small, llmHeaders{"x-route": "bare"}, highestEstimate},
+	} {
+		t.Run(c.name, func(t *testing.T) { g.wantPost(t, c.path, c.body, c.headers, c.want) })
+	}
+	for path, body := range map[string]string{
+		"//v1/chat/completions": small, "/V1/chat/completions/": small, "/v1/x/../chat/%63ompletions": small, chat + "?model=large": small,
+		"/v1beta/models/large%3AgenerateContent": small, gemini + "/../large:generateContent": `{}`, gemini + "?model=large": `{}`,
+	} {
+		t.Run("path "+path, func(t *testing.T) {
+			if status := g.post(t, path, body, nil); status != http.StatusNotFound {
+				t.Errorf("the guide's route answers %d, want 404", status)
+			}
+			g.wantPost(t, path, body, wide, highestCost)
+		})
+	}
+	if status := g.post(t, chat, strings.Repeat(" ", 32<<20+1), nil); status != http.StatusRequestEntityTooLarge {
+		t.Errorf("a body above 32 MiB gets %d, want 413", status)
+	}
+}
+
+func TestLLMGuide_FilesPassStrictChecks(t *testing.T) {
+	t.Parallel()
+	for _, policies := range []string{llmPolicies, llmPagePolicies} {
+		kit.Output(t, kit.Binary(t), "check", "--strict", policies)
+		config := kit.Output(t, kit.Binary(t), "generate", "envoy", "--policies", policies, "--service", "127.0.0.1:8081", "--into", llmEnvoyFile)
+		kit.Output(t, kit.Binary(t), "lint", "--strict", "--policies", policies, kit.TempFile(t, "envoy.yaml", config))
+	}
+}
+
+// llmGateway is Envoy and the service in front of llmProvider. It serves one request at a time.
+type llmGateway struct {
+	url, metrics string
+	issuer       *standin.Issuer
+}
+
+func startLLMGateway(t *testing.T, policies, config string) *llmGateway {
+	dir, admin, edge := t.TempDir(), kit.Address(t), kit.Address(t)
+	issuer := kit.Issuer(t, dir)
+	service := kit.Service(t, kit.Address(t), policies, kit.Redis(t))
+	config = strings.NewReplacer(
+		"port_value: 9901", "port_value: "+kit.Port(admin),
+		"port_value: 10000", "port_value: "+kit.Port(edge),
+		"port_value: 7001", "port_value: "+kit.Port(kit.Backend(t, http.HandlerFunc(llmProvider))),
+		standin.KeySetFile, strconv.Quote(filepath.Join(dir, standin.KeySetFile)),
+	).Replace(config)
+	kit.Envoy(t, admin, kit.Generate(t, kit.Binary(t), policies, service.GRPC, config))
+	t.Cleanup(func() {
+		if n := kit.Stat(t, admin, `.*lua\..*errors`); n != 0 {
+			t.Errorf("the Lua filter has failed %d times", n)
+		}
+	})
+	return &llmGateway{url: "http://" + edge, metrics: service.Admin, issuer: issuer}
+}
+
+func (g *llmGateway) jwt(t *testing.T, user string) string {
+	token, err := g.issuer.Sign(map[string]any{"email": cmp.Or(user, "ann@example.com")})
+	kit.Check(t, err)
+	return token
+}
+
+// wantCharge runs one request, waits until the service has settled it, and checks what it has cost.
+func (g *llmGateway) wantCharge(t *testing.T, want int, request func()) {
+	t.Helper()
+	before := kit.Metrics(t, g.metrics)
+	request()
+	var now kit.Samples
+	gained := func(name string) int {
+		name = "ratelimit_policy_" + name + "_total"
+		return int(now.Sum(name) - before.Sum(name))
+	}
+	kit.Await(t, labtest.Timeout, "the charge", func(context.Context) error {
+		now = kit.Metrics(t, g.metrics)
+		if ends, got := gained("ends"), gained("tokens")-gained("refunded_tokens"); ends != 1 || got != want {
+			return fmt.Errorf("%d requests have ended and cost %d, want 1 that costs %d", ends, got, want)
+		}
+		return nil
+	})
+}
+
+func (g *llmGateway) wantCall(t *testing.T, sdk *llmClient, call llmCall, want int) {
+	t.Helper()
+	g.wantCharge(t, want, func() {
+		got := sdk.call(t, g, call)
+		extra, _ := strconv.Atoi(call.Headers[answerBytes])
+		hasText := call.API != "embeddings" && call.StopAfter != 1
+		if got.Status != http.StatusOK || hasText && got.Text != llmText+strings.Repeat("y", extra) {
+			t.Fatalf("the SDK got %d %.200q, want the provider's answer", got.Status, got.Text)
+		}
+	})
+}
+
+func (g *llmGateway) wantPost(t *testing.T, path, body string, headers llmHeaders, want int) {
+	t.Helper()
+	g.wantCharge(t, want, func() {
+		if status := g.post(t, path, body, headers); status != http.StatusOK {
+			t.Fatalf("got %d, want 200", status)
+		}
+	})
+}
+
+func (g *llmGateway) post(t *testing.T, path, body string, headers llmHeaders) (status int) {
+	t.Helper()
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, g.url+path, strings.NewReader(body))
+	kit.Check(t, err)
+	request.Header.Set("authorization", "Bearer "+g.jwt(t, ""))
+	request.Header.Set("content-type", "application/json")
+	for name, value := range headers {
+		request.Header.Set(name, value)
+	}
+	response, err := http.DefaultClient.Do(request)
+	kit.Check(t, err)
+	defer response.Body.Close()
+	_, err = io.Copy(io.Discard, response.Body)
+	kit.Check(t, err)
+	return response.StatusCode
+}
+
+// llmCall is the class Call of llm_client.py.
+type llmCall struct {
+	API         string     `json:"api"`
+	URL         string     `json:"url"`
+	Key         string     `json:"key"`
+	Model       string     `json:"model"`
+	PromptBytes int        `json:"prompt_bytes"`
+	Stream      bool       `json:"stream"`
+	NoUsage     bool       `json:"no_usage"`
+	StopAfter   int        `json:"stop_after"`
+	Headers     llmHeaders `json:"headers"`
+
+	user string
+}
+
+// llmResult has the text of an answer, or the class of the SDK's exception.
+type llmResult struct {
+	Status int
+	Text   string
+}
+
+// llmClient is the process of llm_client.py.
+type llmClient struct {
+	calls   *json.Encoder
+	results *json.Decoder
+}
+
+func startLLMClient(t *testing.T) *llmClient {
+	packages := strings.TrimSpace(kit.Output(t, "../../scripts/sdk.sh", "llm"))
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	cmd := exec.CommandContext(ctx, "python3", "llm_client.py")
+	// Other variables could give the SDKs a proxy or a real key.
+	cmd.Env = []string{"PYTHONPATH=" + packages, "PATH=" + os.Getenv("PATH"), "HOME=" + t.TempDir()}
+	cmd.Stderr = os.Stderr
+	in, err := cmd.StdinPipe()
+	kit.Check(t, err)
+	out, err := cmd.StdoutPipe()
+	kit.Check(t, err)
+	kit.Check(t, cmd.Start())
+	t.Cleanup(func() {
+		cancel()
+		_ = cmd.Wait() // It was killed.
+	})
+	return &llmClient{json.NewEncoder(in), json.NewDecoder(out)}
+}
+
+func (c *llmClient) call(t *testing.T, g *llmGateway, call llmCall) (result llmResult) {
+	t.Helper()
+	call.URL, call.Key, call.PromptBytes = g.url, g.jwt(t, call.user), max(call.PromptBytes, 1)
+	kit.Check(t, c.calls.Encode(call))
+	kit.Check(t, c.results.Decode(&result))
+	return result
+}
