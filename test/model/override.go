@@ -37,12 +37,29 @@ func (f file) ignoresCase(o override, descriptor []entry, name string) bool {
 	})
 }
 
+// lowersValues tells whether the values of o for a key also count in lower case, because each policy that o is checked
+// against reads that key from the path or the host. Those are the policy that it names, or else those of the platform, or
+// else the team's policy from which the descriptor is derived.
+func (f file) lowersValues(o override, descriptor []entry, name string) bool {
+	withKey := filter(f.policies, func(p policy) bool {
+		return (o.policy == "" || o.policy == p.id) && slices.ContainsFunc(p.descriptor, func(e entry) bool { return e.key == name })
+	})
+	readers := filter(withKey, func(p policy) bool { return p.route == nil || p.route.team == nil })
+	if len(readers) == 0 {
+		readers = filter(withKey, func(p policy) bool { return o.policy != "" || p.rank(descriptor) != nil })
+	}
+	isLowered := func(k key) bool { return k.name == name && (k.kind == fromPath || k.kind == fromHost) }
+	keepsCase := func(p policy) bool { return p.route == nil || !slices.ContainsFunc(p.route.keys, isLowered) }
+	return len(readers) > 0 && !slices.ContainsFunc(readers, keepsCase)
+}
+
 func (m *model) matches(o override, descriptor []entry) bool {
 	for key, values := range o.when {
 		if !slices.ContainsFunc(descriptor, func(e entry) bool {
 			ipv4 := entry{value: cmp.Or(behindNAT64[e.value], e.value)}
 			isIn := func(value string) bool {
-				return e.isIn(value) || folded(value) == folded(e.value) && m.file.ignoresCase(o, descriptor, key)
+				return e.isIn(value) || folded(value) == folded(e.value) && m.file.ignoresCase(o, descriptor, key) ||
+					folded(value) == e.value && m.file.lowersValues(o, descriptor, key)
 			}
 			return e.key == key && (slices.ContainsFunc(values, isIn) || slices.ContainsFunc(values, ipv4.isIn))
 		}) {
