@@ -124,8 +124,8 @@ func (w *writer) line(l *Line) {
 }
 
 // forReleases returns the usage for replicas that skip what prices writes. It never costs less than u. They cannot take
-// a part out of its whole, so a part costs only what it costs more than that. They read a first price of 0 as 1, so that
-// is a millionth.
+// a part out of its whole, so the part gets only the amount by which its price is higher. They read a first price of 0
+// as 1, so they get a millionth in its place.
 func forReleases(u match.Usage) match.Usage {
 	if !u.IsFree && u.Included == nil {
 		return u

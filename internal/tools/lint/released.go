@@ -108,7 +108,8 @@ func wasCompilable(s *match.Spec) bool {
 	hasNewMatch := len(s.Alternatives) > 1 || s.Except != nil || a.Path.Parameters() != nil ||
 		slices.ContainsFunc(a.Conditions, isNew)
 	hasNewCost := a.Cost > 0 || s.Cost.Fixed > 1 || s.Cost.Estimate > 0 || s.Cost.Usage.Times > 0
-	return !hasNewMatch && !hasNewCost
+	hasPrices := s.Cost.Usage.IsFree || s.Cost.Usage.Final.IsSet() || s.Cost.Prices != nil
+	return !hasNewMatch && !hasNewCost && !hasPrices
 }
 
 var responseCost = regexp.MustCompile(`^%(RESP|DYNAMIC_METADATA)\((.*)\)%$`)
