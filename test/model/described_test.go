@@ -133,6 +133,20 @@ func TestShortHistories_OfDescribedRequests(t *testing.T) {
 		{"usage of 0 and 1 is reported, and without usage the estimate stays", "++++-", []history{
 			load(policy{route: budget(2), limits: daily(5)}), get, used("0"), get, used("1"), get, used(""), get, get,
 		}},
+		{"an included number is taken out of its whole", "++-", []history{
+			load(policy{route: &route{cost: cost{usage: "response_metadata", plus: "0", included: "more"}}, limits: daily(5)}),
+			get, end(response{status: 200, metadata: "9", more: "5"}), get, end(response{status: 200, metadata: "1"}), get,
+		}},
+		{"a stream that is cut off pays less than the estimate only after final", "++-", []history{
+			load(policy{route: &route{cost: cost{usage: "response_metadata", hasFinal: true, estimate: 3}}, limits: daily(5)}),
+			get, end(response{status: 200, metadata: "1", details: "downstream_remote_disconnect", done: "present"}),
+			get, end(response{status: 200, metadata: "1", details: "downstream_remote_disconnect"}), get,
+		}},
+		{"a request with two values pays the policy's own estimate, once", "++-", []history{
+			load(policy{limits: daily(4), route: &route{keys: []key{{source: parameter, name: "plan"}}, cost: cost{
+				usage: "response_header", estimate: 3, prices: []price{{when: map[string][]string{"plan": {"a", "b"}}, estimate: 1}},
+			}}}), withValues("a"), withValues("ab"), withValues("a"),
+		}},
 		{"a refund does not reach the next window", "++-", []history{
 			load(policy{route: pages, limits: daily(3)}), get, pause(day), get, endOf(1, late, response{status: 200, unread: "3"}), get,
 		}},
