@@ -38,9 +38,14 @@ var (
 	// filterKind finds the kind in the type or the usual name of a filter of Envoy or Istio.
 	filterKind = regexp.MustCompile(`^(?:type\.googleapis\.com/)?(?:envoy\.(?:extensions\.)?filters\.http\.|` +
 		`istio\.envoy\.config\.filter\.http\.|io\.istio\.http\.)?(\w+)`)
-	// opaqueLua matches a Lua filter that has code elsewhere, or that computes a namespace.
-	opaqueLua = regexp.MustCompile(`filename|\b(require|dofile|loadfile)\b|:set\s*\(\s*([^"'\s]|["'][^"']*["']\s*\.\.)`)
+	// externalLua matches a Lua filter that has code elsewhere.
+	externalLua = regexp.MustCompile(`filename|\b(require|dofile|loadfile)\b`)
+	// computedNamespace matches a Lua script that computes the namespace that it writes.
+	computedNamespace = regexp.MustCompile(`:set\s*\(\s*([^"'\s]|["'][^"']*["']\s*\.\.)`)
 )
+
+// unlessComputed ends a warning, because the keys that a script puts together do not show in its text.
+const unlessComputed = ", unless a script computes that key"
 
 // wanted is dynamic metadata that a ratelimit filter sends.
 type wanted struct {
@@ -81,7 +86,7 @@ func (l *linter) unwrittenMetadata(listener *listener, routes []*route) {
 					l.usages = append(l.usages, usage{listener.name, a.Field, isWritten})
 				case !isWritten:
 					l.warn("metadata/unwritten", listener.name, "no enabled filter in front of "+s.filter+
-						" writes the metadata "+a.Field+", so every request lacks it")
+						" seems to write the metadata "+a.Field+", so every request lacks it"+unlessComputed)
 				}
 			}
 		}
@@ -103,8 +108,8 @@ func (l *linter) unwrittenUsage() {
 	}
 	for _, u := range l.usages {
 		if !isWritten[u.field] {
-			l.warn("metadata/unwritten", u.listener, "no enabled filter writes the metadata "+u.field+
-				", so it is missing from the cost of every response")
+			l.warn("metadata/unwritten", u.listener, "no enabled filter seems to write the metadata "+u.field+
+				", so it is missing from the cost of every response"+unlessComputed)
 		}
 	}
 }
@@ -174,8 +179,7 @@ func (r *route) mayWrite(f *hcmv3.HttpFilter, w wanted) bool {
 	case isHidden:
 		return true
 	case kind == "lua":
-		own, _ := r.own(f.GetName())
-		return r.mentions(f, strings.ToLower(w.namespace)) || opaqueLua.MatchString(typeOf(f)+string(own.GetValue()))
+		return r.scriptMayWrite(f, w)
 	case slices.Contains(writingByRules, kind):
 		isDefault := isOwn || kind == "sse_to_metadata" && strings.HasPrefix(w.namespace, "envoy.content_parsers.")
 		own, _ := r.own(f.GetName())
@@ -184,6 +188,26 @@ func (r *route) mayWrite(f *hcmv3.HttpFilter, w wanted) bool {
 	default:
 		return true
 	}
+}
+
+// scriptMayWrite is mayWrite for a Lua filter. A script that has the namespace as a literal must name the key too.
+func (r *route) scriptMayWrite(f *hcmv3.HttpFilter, w wanted) bool {
+	own, _ := r.own(f.GetName())
+	code := typeOf(f) + string(own.GetValue())
+	switch {
+	case externalLua.MatchString(code):
+		return true
+	case strings.Contains(code, `"`+w.namespace+`"`), strings.Contains(code, "'"+w.namespace+"'"):
+		return w.key == "" || hasWord(code, w.key)
+	default:
+		return r.mentions(f, strings.ToLower(w.namespace)) || computedNamespace.MatchString(code)
+	}
+}
+
+// hasWord tells whether a text has a word, and not only as a part of a longer one.
+func hasWord(text, word string) bool {
+	found, _ := regexp.MatchString(`(^|\W)`+regexp.QuoteMeta(word)+`(\W|$)`, text) // Only invalid UTF-8 fails.
+	return found
 }
 
 // kindOf returns a word like jwt_authn.

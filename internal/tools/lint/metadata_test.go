@@ -1,6 +1,7 @@
 package lint_test
 
 import (
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -67,7 +68,12 @@ func TestRun_FindsMetadataThatNoEnabledFilterWrites(t *testing.T) {
 			edits: []string{"{name: router}", "{name: router, typed_config: {" + httpType + "router.v3.Router, upstream_http_filters: [{name: a, " + wasm + "}]}}"},
 		},
 
-		"Lua":                      {policy: usage, filter: lua(`inline_string: 'm:set("llm", key, 1)'`)},
+		"Lua":                      {policy: usage, filter: lua(`inline_string: 'm:set("llm", "model", 1)'`)},
+		"Lua with a table of keys": {policy: usage, filter: lua(`inline_string: 'for k, v in pairs {model = 1} do m:set("llm", k, v) end'`)},
+		"Lua without the usage":    {policy: usage, filter: lua(`inline_string: 'm:set("llm", key, 1)'`), isFound: true},
+		"Lua without the key":      {policy: model, filter: lua(`inline_string: "m:set('llm', 'modle', 1)"`), isFound: true},
+		"Lua with longer keys":     {policy: usage, filter: lua(`inline_string: 'm:set("llm", "models", a_model)'`), isFound: true},
+		"Lua with a module":        {policy: usage, filter: lua(`inline_string: 'm:set("llm", require("a").key, 1)'`)},
 		"Lua with a variable":      {policy: usage, filter: lua(`inline_string: 'm:set(namespace, key, 1)'`)},
 		"Lua in a file":            {policy: model, filter: lua("filename: a.lua")},
 		"Lua of another namespace": {policy: usage, filter: lua(`inline_string: 'm:set("auth", key, 1)'`), isFound: true},
@@ -97,5 +103,34 @@ func TestRun_FindsMetadataThatNoEnabledFilterWrites(t *testing.T) {
 				t.Errorf("found it: %t, want %t: %v %+v", isFound, c.isFound, err, got.Results)
 			}
 		})
+	}
+}
+
+func TestRun_FindsATypoInThePoliciesOfTheLLMGuide(t *testing.T) {
+	t.Parallel()
+	read := func(name string) string {
+		text, err := os.ReadFile("../../../docs/guides/llm-budgets/" + name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
+	}
+	for typo, right := range map[string]string{"llm:input": "llm:input", "llm:ouput": "llm:output", "llm:modle": "llm:model"} {
+		set := load(t, strings.ReplaceAll(read("policies.yaml"), right, typo))
+		g, err := generate.New(set.Domain("shop"), generate.Config{Host: "ratelimit", Port: 8081, Envoy: 40})
+		if err != nil {
+			t.Fatal(err)
+		}
+		file, err := g.Into([]byte(read("envoy.yaml")), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := run(t, set, file)
+		isFound := slices.ContainsFunc(got.Results, func(r report.Result) bool {
+			return strings.Contains(r.Reason, typo) && strings.Contains(r.Reason, "unless a script computes")
+		})
+		if err != nil || typo == right && len(got.Results) > 0 || typo != right && !isFound {
+			t.Errorf("%s: %v %+v", typo, err, got.Results)
+		}
 	}
 }
