@@ -27,7 +27,11 @@ func (r *reader) noteAt(n *yaml.Node, format string, args ...any) {
 
 // metadataField reads a name like namespace:key.
 func (r *reader) metadataField(n *yaml.Node, name string) string {
-	field := r.formed(n, name, metadataForm)
+	f := metadataForm
+	if n != nil && n.Value != "" && strings.Trim(n.Value, "0123456789") == "" { // YAML splits {a: 0,075} at the comma.
+		f.want += ". In a price, write a decimal point, not a comma"
+	}
+	field := r.formed(n, name, f)
 	if namespace, keys, _ := strings.Cut(field, ":"); strings.Contains(keys, ".") {
 		r.noteAt(n, "the dot in %s is part of one name. For a nested field of metadata, write %q",
 			keys, namespace+":"+strings.ReplaceAll(keys, ".", ":"))

@@ -139,6 +139,8 @@ func (m *mapping) statuses(name string, counted []int64) (all []int64) {
 	return all
 }
 
+var exponentForm = regexp.MustCompile(`^[\d.]+[eE][+-]?\d+$`)
+
 // millionths reads a number from least millionths to a million.
 func (r *reader) millionths(n *yaml.Node, name string, least int64) int64 {
 	if decimalForm.MatchString(n.Value) {
@@ -148,8 +150,12 @@ func (r *reader) millionths(n *yaml.Node, name string, least int64) int64 {
 			return millionths
 		}
 	}
-	r.Fault(n, "%s is %v, want a number from %s to 1000000 with up to six decimals, like 100",
-		name, yamlfile.Describe(n), limit.FormatTokens(least))
+	hint := ""
+	if exponentForm.MatchString(n.Value) {
+		hint = " and without an exponent"
+	}
+	r.Fault(n, "%s is %v, want a number from %s to 1000000 with up to six decimals%s, like 100",
+		name, yamlfile.Describe(n), limit.FormatTokens(least), hint)
 	return 0
 }
 

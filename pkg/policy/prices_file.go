@@ -88,6 +88,7 @@ func (m *mapping) prices(s *match.Spec) *match.PriceList {
 			list.warnings.addOfKind(text, positionOf(n).fault(m.File, text, nodes[earlier].Line))
 		}
 	}
+	m.noteHigherPrice(&s.Cost.Usage, entries, nodes)
 	for key, k := range s.Keys {
 		isKey := func(c match.Choice) bool { return c.Key == key }
 		isNamed := slices.ContainsFunc(entries, func(p match.Price) bool { return slices.ContainsFunc(p.When, isKey) })
@@ -101,6 +102,21 @@ func (m *mapping) prices(s *match.Spec) *match.PriceList {
 		m.notes = append(m.notes, note)
 	}
 	return prices
+}
+
+// noteHigherPrice notes only the first price of an entry that is above the policy's own.
+func (m *mapping) noteHigherPrice(u *match.Usage, entries []match.Price, nodes []*yaml.Node) {
+	own := u.Terms()
+	for i := range entries {
+		for j, t := range entries[i].Cost.Usage.Terms() {
+			if t.Times > own[j].Times {
+				m.noteAt(nodes[i], "this entry of prices has %s for %s, but a request that fits no entry pays only %s, "+
+					"so a client gains by an unlisted or hidden value: make each of the policy's own prices the highest",
+					limit.FormatTokens(t.Times), t.Field, limit.FormatTokens(own[j].Times))
+				return
+			}
+		}
+	}
 }
 
 // choices reads when of an entry of prices, like that of an override.

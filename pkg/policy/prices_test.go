@@ -68,6 +68,34 @@ func TestPrices_EntriesThatMayNotMeanWhatTheySayGetANote(t *testing.T) {
 	}
 }
 
+func TestPrices_PricesAboveThePolicysOwnGetOneNote(t *testing.T) {
+	for prices, want := range map[string]int{"a: 1, b: 2": 0, "a: 0, b: 1.5": 0, "b: 2.000001": 1, "a: 2, b: 3": 1} {
+		entries := "{when: {m: first}, estimate: 1}"
+		for i := range 3 {
+			entries += fmt.Sprintf(",\n  {when: {m: m%d}, response_header: {%s}}", i, prices)
+		}
+		set, err := parsePrices("response_header: {a: 1, b: 2}, prices: [" + entries + "]")
+		if err != nil {
+			t.Fatal(err)
+		}
+		notes := fmt.Sprint(set.Domain("d").Notes())
+		if strings.Count(notes, "own prices the highest") != want || strings.Count(notes, "p.yaml:4") != want {
+			t.Errorf("%s: the notes are %s, want %d in line 4", prices, notes, want)
+		}
+	}
+}
+
+func TestPrices_OtherNotationsOfANumberGetAHint(t *testing.T) {
+	for price, want := range map[string]string{
+		"1e-6": "without an exponent", "2.5E3": "without an exponent", "free": "six decimals, like", "0,075": "decimal point",
+	} {
+		_, err := parsePrices(`response_metadata: {"a:a": 1}, prices: [{when: {m: a}, response_metadata: {"a:a": ` + price + "}}]")
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want an error with %q", price, err, want)
+		}
+	}
+}
+
 func TestPrices_EachEditChangesTheVersion(t *testing.T) {
 	seen := map[string]string{}
 	for _, fields := range []string{
