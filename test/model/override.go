@@ -28,11 +28,12 @@ type numbers struct {
 // behindNAT64 has the IPv4 addresses by which an override can name some clients too.
 var behindNAT64 = map[string]string{"64:ff9b::c000:201": "192.0.2.1", "64:ff9b::c000:203": "192.0.2.3"}
 
-// ignoresCase tells whether o compares a key of a descriptor in any case. The policy from which the descriptor is derived
-// decides that. For a denylist that names no policy, so does each policy of the platform.
+// ignoresCase tells whether o compares a key of a descriptor in any case. The policy from which the descriptor is
+// derived decides that. For a denylist that names no policy, so does each policy of the platform.
 func (f file) ignoresCase(o override, descriptor []entry, name string) bool {
 	return slices.ContainsFunc(f.policies, func(p policy) bool {
-		return p.route != nil && slices.ContainsFunc(p.route.keys, func(k key) bool { return k.name == name && k.ignoresCase }) &&
+		isFolded := func(k key) bool { return k.name == name && k.ignoresCase }
+		return p.route != nil && slices.ContainsFunc(p.route.keys, isFolded) &&
 			(p.rank(descriptor) != nil || o.policy == "" && o.always == "deny" && p.route.team == nil)
 	})
 }

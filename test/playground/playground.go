@@ -26,7 +26,7 @@ import (
 // EnvoyFile is Envoy's configuration without rate limits, relative to the root of the checkout.
 const EnvoyFile = "envoy/playground.yaml"
 
-// llmFile has the filters of the LLM guide. They replace the comment llmPlace in EnvoyFile, so that they exist only once.
+// llmFile has the filters of the LLM guide. They replace the comment llmPlace in EnvoyFile, so that they exist once.
 const (
 	llmFile  = "docs/guides/llm-budgets/envoy.yaml"
 	llmPlace = "# make try puts llm.buffer and llm.usage of " + llmFile + " here."

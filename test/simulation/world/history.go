@@ -134,7 +134,8 @@ type Request struct {
 	// llm:cached has Cached.
 	Model  string `yaml:"model,omitempty"`
 	Cached int64  `yaml:"cached,omitempty"`
-	// IsCutOff is true if the client disconnects during the response, and IsDone if the metadata llm:done is there by then.
+	// IsCutOff is true if the client disconnects during the response, and IsDone if the metadata llm:done is there
+	// by then.
 	IsCutOff bool `yaml:"cut_off,omitempty"`
 	IsDone   bool `yaml:"done,omitempty"`
 	// LosesEnd is true if Envoy makes no call at the end of the request, as when it dies.
