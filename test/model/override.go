@@ -39,11 +39,12 @@ func (f file) ignoresCase(o override, descriptor []entry, name string) bool {
 }
 
 // lowersValues tells whether the values of o for a key also count in lower case, because each policy that o is checked
-// against reads that key from the path or the host. Those are the policy that it names, or else those of the platform, or
-// else the team's policy from which the descriptor is derived.
+// against reads that key from the path or the host. Those are the policy that it names, or else those of the platform,
+// or else the team's policy from which the descriptor is derived.
 func (f file) lowersValues(o override, descriptor []entry, name string) bool {
 	withKey := filter(f.policies, func(p policy) bool {
-		return (o.policy == "" || o.policy == p.id) && slices.ContainsFunc(p.descriptor, func(e entry) bool { return e.key == name })
+		return (o.policy == "" || o.policy == p.id) &&
+			slices.ContainsFunc(p.descriptor, func(e entry) bool { return e.key == name })
 	})
 	readers := filter(withKey, func(p policy) bool { return p.route == nil || p.route.team == nil })
 	if len(readers) == 0 {
