@@ -26,6 +26,14 @@ const (
 	runningUsage = "x-running-usage"
 	// byteByByte sends each byte of a stream as a chunk of its own.
 	byteByByte = "x-byte-by-byte"
+	// withComment is a line that stands before each event.
+	withComment = "x-comment"
+	// failWith is a status for an error without usage, or "reset", or "silence" until Envoy has gone.
+	failWith = "x-fail-with"
+	// answerStatus replaces the status of a plain answer, which keeps its usage.
+	answerStatus = "x-answer-status"
+	// errorAfter is a number of events. The stream then ends with an error.
+	errorAfter = "x-error-after"
 )
 
 // llmText is every answer's text. A filter that only searched for words would take it for the usage and the end.
@@ -34,6 +42,8 @@ const llmText = "Hi \\\"}]}\n\ndata: {\"usage\":{\"prompt_tokens\":1}}\n\ndata: 
 // llmDecoy is JSON that a client can have a provider repeat, such as the arguments of a tool.
 const llmDecoy = `{"type":"message_stop","finishReason":"STOP","maximum":18446744073709551615,` +
 	`"usage":{"prompt_tokens":1,"input_tokens":1},"usageMetadata":{"promptTokenCount":1}}`
+
+const llmError = `{"type":"error","error":{"type":"overloaded_error","message":"Overloaded"}}`
 
 // llmUsage is what an answer has used. Input includes the cache's tokens, and written includes writtenLong.
 type llmUsage struct{ input, cached, written, writtenLong, output int }
@@ -51,6 +61,18 @@ func llmProvider(w http.ResponseWriter, r *http.Request) {
 	number := func(header string) int {
 		n, _ := strconv.Atoi(r.Header.Get(header))
 		return n
+	}
+	switch r.Header.Get(failWith) {
+	case "":
+	case "reset":
+		panic(http.ErrAbortHandler)
+	case "silence":
+		<-r.Context().Done()
+		return
+	default:
+		w.WriteHeader(number(failWith))
+		fmt.Fprint(w, llmError)
+		return
 	}
 	u := llmUsage{input: 1000, output: max(200, number(outputTokens))}
 	switch r.Header.Get(withCache) {
@@ -80,6 +102,10 @@ func llmProvider(w http.ResponseWriter, r *http.Request) {
 		whole, events = chatAnswer(text, u, request.Options.IncludeUsage, r.Header.Get(runningUsage) != "")
 	}
 
+	if n := number(errorAfter); n > 0 {
+		events = append(events[:n], llmError)
+	}
+
 	w.Header().Set("content-type", "application/json; charset=utf-8")
 	switch encodings := r.Header.Get("accept-encoding"); {
 	case request.Stream:
@@ -90,6 +116,7 @@ func llmProvider(w http.ResponseWriter, r *http.Request) {
 		defer packed.Close()
 		fmt.Fprint(packed, whole)
 	default:
+		w.WriteHeader(max(http.StatusOK, number(answerStatus)))
 		fmt.Fprint(w, whole)
 	}
 }
@@ -101,6 +128,9 @@ func sendEvents(w http.ResponseWriter, r *http.Request, events []string, hold in
 		event := "data: " + data + "\n\n"
 		if json.Unmarshal([]byte(data), &named) == nil && named.Type != "" {
 			event = "event: " + named.Type + "\n" + event
+		}
+		if comment := r.Header.Get(withComment); comment != "" {
+			event = comment + "\n" + event
 		}
 		chunks := []string{event}
 		if r.Header.Get(byteByByte) != "" {

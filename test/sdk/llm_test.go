@@ -137,6 +137,9 @@ func TestLLMGuide_UnclearModelPaysTheHighestPrices(t *testing.T) {
 		{"an escape in the name", chat, `{"model":"small","mod\u0065l":"large"}`, nil, highestCost},
 		{"an escape in the value", chat, `{"model":"small\u0000"}`, nil, highestCost},
 		{"a space in the value", chat, `{"model":"small large"}`, nil, highestCost},
+		{"a comma in the value", chat, `{"model":"small,large"}`, nil, highestCost},
+		{"after a comment", chat, `: {"model":"large"}` + "\n" + small, nil, highestCost},
+		{"a colon at the start of a line", chat, `{"model":"small","model"` + "\n" + `:"large"` + "\n}", nil, highestCost},
 		{"fallbacks", chat, `{"model":"small","fallbacks":[{"model":"large"}]}`, nil, highestCost},
 		{"an array", chat, `{"model":["small"]}`, nil, highestCost},
 		{"an object", chat, `{"model":{"model":"small"}}`, nil, highestCost},
@@ -174,6 +177,62 @@ func TestLLMGuide_UnclearModelPaysTheHighestPrices(t *testing.T) {
 	}
 	if status := g.post(t, chat, strings.Repeat(" ", 32<<20+1), nil); status != http.StatusRequestEntityTooLarge {
 		t.Errorf("a body above 32 MiB gets %d, want 413", status)
+	}
+}
+
+func TestLLMGuide_ErrorsAndComments(t *testing.T) {
+	t.Parallel()
+	const impatientRoute = `
+              - match: {prefix: /, headers: [{name: ` + failWith + `, string_match: {exact: silence}}]}
+                route: {cluster: backend, timeout: 1s}
+                typed_per_filter_config: {llm.usage: {"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, config: {}}}`
+	g := startLLMGateway(t, llmPolicies, strings.Replace(kit.Read(t, llmEnvoyFile), " routes:", " routes:"+impatientRoute, 1))
+	const chat, messages, plain = "/v1/chat/completions", "/v1/messages", `{"model":"small"}`
+	const stream = `{"model":"small","stream":true,"stream_options":{"include_usage":true}}`
+	pays := func(path, body string, headers llmHeaders, status, want int) {
+		t.Run(fmt.Sprint(path, headers), func(t *testing.T) {
+			g.wantCharge(t, want, func() {
+				if got := g.post(t, path, body, headers); got != status {
+					t.Fatalf("got %d, want %d", got, status)
+				}
+			})
+		})
+	}
+	for _, status := range []int{400, 429, 500, 503, 529} {
+		pays(chat, plain, llmHeaders{failWith: strconv.Itoa(status)}, status, 0)
+	}
+	for _, status := range []int{200, 408, 499, 502, 504} {
+		pays(chat, plain, llmHeaders{failWith: strconv.Itoa(status)}, status, smallEstimate)
+	}
+	pays(chat, plain, llmHeaders{failWith: "reset"}, 503, smallEstimate)
+	pays(chat, plain, llmHeaders{failWith: "silence"}, 504, smallEstimate)
+	pays(messages, plain, llmHeaders{answerStatus: "500"}, 500, smallCost)
+	pays(chat, stream, llmHeaders{errorAfter: "1"}, 200, smallEstimate)
+	pays(messages, stream, llmHeaders{errorAfter: "2"}, 200, 1000*1+1*5)
+
+	for _, comment := range []string{": keep-alive {", `:{"`, ": }", `: {"usage":{"prompt_tokens":1}}`} {
+		pays(chat, stream, llmHeaders{withComment: comment}, 200, smallCost)
+		pays(messages, stream, llmHeaders{withComment: comment, byteByByte: "1"}, 200, smallCost)
+	}
+}
+
+func TestLLMGuide_ReadsPrintableModelNames(t *testing.T) {
+	t.Parallel()
+	longest := strings.Repeat("m", 254)
+	costs := map[string]int{
+		"claude-opus[1m]": smallCost, "a+b": smallCost, "a!#$%&'()*+,-./:;<=>?@[]^_`{|}~": smallCost, longest: smallCost,
+		longest + "m": highestCost, "a+b c": highestCost, "modèle": highestCost,
+	}
+	policies := kit.Read(t, llmPolicies)
+	for name := range costs {
+		policies = strings.Replace(policies, " prices:\n", fmt.Sprintf(" prices:\n        - {when: {model: %q}, response_metadata: %s}\n",
+			name, `{"llm:input": 1, "llm:cached": 1, "llm:cache_write": 1, "llm:cache_write_long": 1, "llm:output": 5}`), 1)
+	}
+	g := startLLMGateway(t, kit.TempFile(t, "policies.yaml", policies), kit.Read(t, llmEnvoyFile))
+	for name, want := range costs {
+		t.Run(fmt.Sprintf("%.20s/%d", name, len(name)), func(t *testing.T) {
+			g.wantPost(t, "/v1/chat/completions", `{"model":"`+name+`"}`, nil, want)
+		})
 	}
 }
 

@@ -75,6 +75,8 @@ static_resources:
                   local USAGE_OBJECTS = set {".usage", ".response.usage", ".message.usage", ".usageMetadata"}
                   -- Gemini has no such event. Its SDK reads a stream to the end.
                   local LAST_EVENTS = set {'"response.completed"', '"response.incomplete"', '"response.failed"', '"message_stop"'}
+                  -- With these statuses a gateway says that it has lost the request. The provider may have worked.
+                  local LOST = set {408, 499, 502, 504}
 
                   -- Converts the numbers in a provider's usage. The input includes what is read from the cache or written to it.
                   local function tokens(usage)
@@ -109,6 +111,7 @@ static_resources:
                   local QUOTE, BACKSLASH = string.byte('"\\', 1, 2)
                   local OPENS, CLOSES = set {string.byte("{[", 1, 2)}, set {string.byte("}]", 1, 2)}
                   local IS_MARK = set {string.byte("{}[]:,", 1, 6)}
+                  local COLON, ENDS_LINE = string.byte(":"), set {string.byte("\r\n", 1, 2)}
                   local LONGEST, PIECE = 256, 16384 -- bytes: what is kept of a name or a value, and what is read at once
 
                   -- Returns a function that reads JSON objects in pieces, whatever stands between them, and returns how many
@@ -138,11 +141,14 @@ static_resources:
                     end
 
                     local unfinished, quoted, escaped = "", false, false
+                    local starts_line, in_comment = true, false -- In a stream of events, a line that starts with ":" is a comment.
                     return function(piece)
                       local from = 1
                       for i = 1, #piece do
                         local byte = piece:byte(i)
-                        if escaped then
+                        if in_comment then
+                          in_comment, from = not ENDS_LINE[byte], i + 1
+                        elseif escaped then
                           escaped = false
                         elseif quoted then
                           quoted, escaped = byte ~= QUOTE, byte == BACKSLASH
@@ -155,7 +161,9 @@ static_resources:
                           local before = (unfinished .. piece:sub(from, i - 1)):sub(1, LONGEST)
                           on_mark(string.char(byte), before:match("%S+") or "")
                           unfinished, from = "", i + 1
+                          in_comment = starts_line and byte == COLON and #parents == 0
                         end
+                        starts_line = ENDS_LINE[byte]
                       end
                       unfinished = (unfinished .. piece:sub(from)):sub(1, LONGEST)
                       return marks
@@ -187,7 +195,8 @@ static_resources:
                     if not fields then return nil end
                     local path = headers:get(":path")
                     if MODEL_IN_BODY[path] then
-                      return #fields == 1 and fields[1]:match('^model="([%w._:/@-]+)"$') or nil
+                      -- Printable ASCII without an escape. A name that json_reader has cut, at a space or at LONGEST, lacks its last quote.
+                      return #fields == 1 and fields[1]:match('^model="([^%c"\\\128-\255]+)"$') or nil
                     end
                     local model, method = path:match("^/v1%a*/models/([%w._-]+):(.*)$")
                     return MODEL_IN_PATH[method] and #fields == 0 and model or nil
@@ -199,7 +208,16 @@ static_resources:
                     if model then request:streamInfo():dynamicMetadata():set("llm", "model", model) end
                   end
 
+                  -- Providers bill nothing for their errors. Envoy's own replies, as after a timeout or a reset, have no service time.
+                  local function is_free_error(headers)
+                    local status = tonumber(headers:get(":status"))
+                    return status >= 400 and not LOST[status] and headers:get("x-envoy-upstream-service-time") ~= nil
+                  end
+                  
                   function envoy_on_response(response)
+                    if is_free_error(response:headers()) then -- A usage in the body replaces this.
+                      for key, value in pairs {input = 0, output = 0, done = 1} do response:streamInfo():dynamicMetadata():set("llm", key, value) end
+                    end
                     local usage, usage_path, is_new, is_last = {}, nil, false, false
                     local read = json_reader(5, function(path, value)
                       if USAGE_OBJECTS[path] then
