@@ -17,7 +17,7 @@ POLICIES      ?= docs/guides/per-user.yaml
 
 BIN  := .cache/bin
 # What only tests and developers need has modules of its own, so that it stays out of the builds of embedders.
-MODULES := . tools test/deploy
+MODULES := . tools test/platform/deploy
 
 # `make test` runs every test without a build tag. A test that must stay out of it has one of these:
 #   slow           it takes long, or needs more than Redis and Envoy. `make gate` runs it
@@ -34,10 +34,10 @@ WAITING := -shuffle=on -p 4 -parallel 4
 RACE    := GORACE=atexit_sleep_ms=0 $(TEST) -race -shuffle=on
 # The race detector runs the product's own tests a second time. The gate has the packages in which the goroutines of
 # requests meet. SEQUENTIAL are those with one goroutine, which it would only slow down.
-CONCURRENT := ./internal/intake ./internal/proxies ./internal/redis/... ./internal/rlqs ./internal/server ./internal/telemetry \
-              ./internal/top ./pkg/emergency ./pkg/failure ./pkg/memstore ./pkg/rls
-SEQUENTIAL := ./internal/chart ./internal/match ./internal/tools/generate ./internal/tools/lint ./internal/tools/yamledit \
-              ./internal/yamlfile ./pkg/limit ./pkg/policy
+CONCURRENT := ./internal/api/intake ./internal/observe/proxies ./internal/redis/... ./internal/api/rlqs ./internal/server ./internal/observe/telemetry \
+              ./internal/observe/top ./pkg/emergency ./pkg/failure ./pkg/memstore ./pkg/rls
+SEQUENTIAL := ./internal/observe/chart ./internal/policy/match ./internal/commands/generate ./internal/commands/lint ./internal/commands/yamledit \
+              ./internal/base/yamlfile ./pkg/limit ./pkg/policy
 OTHERS      = $(filter-out $(shell $(GO) list $(CONCURRENT) $(SEQUENTIAL)),$(shell $(GO) list ./cmd/... ./internal/... ./pkg/...))
 
 # Each step is a target that also runs alone. scripts/steps.sh goes on after a failure, and sums up at the end.
@@ -109,7 +109,7 @@ test-tools:
 
 test-deploy: $(BIN)/helm
 	scripts/needs.sh promtool
-	cd test/deploy && $(TEST) -tags slow $(WAITING) ./...
+	cd test/platform/deploy && $(TEST) -tags slow $(WAITING) ./...
 
 test-race:
 	$(RACE) -tags slow -p 3 -timeout 15m $(CONCURRENT)
@@ -153,7 +153,7 @@ test-trial:
 each = status=0; for module in $(MODULES); do (cd $$module && $(1)) || status=1; done; exit $$status
 
 pages:
-	$(GO) test ./test/arch ./test/excerpt -run 'Documents|Reference|Excerpts'
+	$(GO) test ./test/arch ./test/lib/excerpt -run 'Documents|Reference|Excerpts'
 
 # The linter's gofumpt has the printer of another Go version, which aligns some tables differently. If the two disagree,
 # an empty line in the table ends that.
@@ -189,8 +189,8 @@ vulnerabilities: ## Look for known vulnerabilities in the service, its libraries
 	$(GO) run $(GOVULNCHECK) ./cmd/... ./pkg/...
 
 docs: $(BIN)/helm ## Write what is generated: tables in docs/, deploy/istio, and deploy/kubernetes from the Helm chart
-	$(GO) test -tags slow ./cmd/ratelimit ./internal/telemetry ./pkg/failure -run 'Reference|Catalogue|Causes|Table|Manifests' -update
-	$(GO) -C test/deploy test -tags slow -run Manifests -update
+	$(GO) test -tags slow ./cmd/ratelimit ./internal/observe/telemetry ./pkg/failure -run 'Reference|Catalogue|Causes|Table|Manifests' -update
+	$(GO) -C test/platform/deploy test -tags slow -run Manifests -update
 
 # The pictures show the time to decide, so use an idle machine. They need the font Inter (Debian: fonts-inter).
 screenshot: ## Take docs/console.png and docs/status-page.png, of two minutes of traffic through Envoy with a Redis outage
@@ -218,7 +218,7 @@ $(BIN)/helm: Makefile
 # PEER=/path/to/ratelimit runs them with envoyproxy/ratelimit, GATEWAY_FLAGS='-run Gateway/Redis' only some.
 gateway: $(BIN)/gotestsum $(BIN)/envoy-gateway ## Run the tests under a real Envoy Gateway, which is built once, in ten minutes
 	scripts/needs.sh redis-server ip
-	$(SCENES) $(GATEWAY_FLAGS) ./test/gateway
+	$(SCENES) $(GATEWAY_FLAGS) ./test/platform/gateway
 
 # Not rebuilt when the Makefile changes: remove it after a change of its version. The lock waits for .ci/run's build.
 $(BIN)/envoy-gateway:
@@ -227,7 +227,7 @@ $(BIN)/envoy-gateway:
 # ISTIO_FLAGS='-run Istio/Both' runs only some.
 istio: $(BIN)/gotestsum $(BIN)/pilot-discovery ## Run the generated resources under a real istiod, which is built once, in ten minutes
 	scripts/needs.sh redis-server ip iptables
-	$(SCENES) $(ISTIO_FLAGS) ./test/istio
+	$(SCENES) $(ISTIO_FLAGS) ./test/platform/istio
 
 # Istio 1.31. Not rebuilt when the Makefile changes: remove it after a change of its version.
 $(BIN)/pilot-discovery:
@@ -236,7 +236,7 @@ $(BIN)/pilot-discovery:
 # CONTOUR_FLAGS='-run Contour/Limits' runs only some. Contour 1.33 comes with Envoy 1.38.
 contour: $(BIN)/gotestsum $(BIN)/contour .cache/contour/crds.yaml ## Run the generated settings under a real Contour, which is built once; needs micromamba
 	scripts/needs.sh redis-server ip
-	ENVOY=$$(scripts/envoy.sh 1.38.3) $(SCENES) -exec $(abspath test/contour/network.sh) $(CONTOUR_FLAGS) ./test/contour
+	ENVOY=$$(scripts/envoy.sh 1.38.3) $(SCENES) -exec $(abspath test/platform/contour/network.sh) $(CONTOUR_FLAGS) ./test/platform/contour
 
 # These two are not rebuilt when the Makefile changes: remove them after a change of a version.
 $(BIN)/contour:
@@ -248,8 +248,8 @@ $(BIN)/contour:
 
 # KUBERNETES_FLAGS='-run /SideBySide/EnvoyGateway' runs only some. CONTRIBUTING.md says how to get a shell in the cluster.
 kubernetes: build $(BIN)/gotestsum $(BIN)/helm $(BIN)/envoy-gateway $(BIN)/kube-router ## Try the chart and Envoy Gateway in a real Kubernetes; needs root
-	test/kubernetes/prepare.sh
-	$(SCENES) -parallel 4 -timeout 20m -exec $(abspath test/kubernetes/cluster.sh) $(KUBERNETES_FLAGS) ./test/kubernetes
+	test/platform/kubernetes/prepare.sh
+	$(SCENES) -parallel 4 -timeout 20m -exec $(abspath test/platform/kubernetes/cluster.sh) $(KUBERNETES_FLAGS) ./test/platform/kubernetes
 
 $(BIN)/kube-router:
 	GOBIN=$(abspath $(BIN)) flock Makefile $(GO) install $(KUBE_ROUTER)

@@ -11,12 +11,12 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/redis/go-redis/v9"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/internal/refund"
-	"github.com/honestlimit/ratelimit/internal/slidinglog"
+	"github.com/honestlimit/ratelimit/internal/bucket/refund"
+	"github.com/honestlimit/ratelimit/internal/bucket/slidinglog"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/scripts"
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // takeLua decides like limit.Limit.Take, with limit.lua. Its arguments are the limit as the script gets it, the time,

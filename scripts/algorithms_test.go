@@ -6,9 +6,9 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/scripts"
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // Other programs build their scripts on this text. It is scripts/limit.lua of the release c859401.

@@ -5,7 +5,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/refund"
+	"github.com/honestlimit/ratelimit/internal/bucket/refund"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -47,7 +47,7 @@ const (
 	actionNone             = 1 + iota
 	actionSpend            // Spend tokens, take a slot, or publish a term.
 	actionRefund           // Take tokens off the latest usage, or release a slot.
-	actionTimedRefund      // Take tokens off the charge at charged_at: see internal/refund.
+	actionTimedRefund      // Take tokens off the charge at charged_at: see internal/bucket/refund.
 	actionReturnPrefetched // Return the unused tokens of the prefetch at charged_at.
 	actionClear            // Release all slots.
 )

@@ -3,8 +3,8 @@ package scripts
 import (
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/refund"
-	"github.com/honestlimit/ratelimit/internal/slidinglog"
+	"github.com/honestlimit/ratelimit/internal/bucket/refund"
+	"github.com/honestlimit/ratelimit/internal/bucket/slidinglog"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 

@@ -11,12 +11,12 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/lookup"
-	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
+	"github.com/honestlimit/ratelimit/internal/engine/usage"
+	"github.com/honestlimit/ratelimit/internal/explain/describe"
+	"github.com/honestlimit/ratelimit/internal/explain/lookup"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/internal/server"
-	"github.com/honestlimit/ratelimit/internal/server/describe"
-	"github.com/honestlimit/ratelimit/internal/usage"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )

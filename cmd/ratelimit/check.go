@@ -11,10 +11,10 @@ import (
 
 	"github.com/mattn/go-isatty"
 
-	"github.com/honestlimit/ratelimit/internal/lookup"
-	"github.com/honestlimit/ratelimit/internal/server/describe"
-	"github.com/honestlimit/ratelimit/internal/tools/generate"
-	"github.com/honestlimit/ratelimit/internal/tools/preview"
+	"github.com/honestlimit/ratelimit/internal/commands/generate"
+	"github.com/honestlimit/ratelimit/internal/commands/preview"
+	"github.com/honestlimit/ratelimit/internal/explain/describe"
+	"github.com/honestlimit/ratelimit/internal/explain/lookup"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 

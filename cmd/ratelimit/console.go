@@ -16,11 +16,11 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/honestlimit/ratelimit/internal/console"
+	"github.com/honestlimit/ratelimit/internal/engine/usage"
+	"github.com/honestlimit/ratelimit/internal/explain/console"
+	"github.com/honestlimit/ratelimit/internal/observe/summary"
+	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
 	"github.com/honestlimit/ratelimit/internal/server"
-	"github.com/honestlimit/ratelimit/internal/summary"
-	"github.com/honestlimit/ratelimit/internal/telemetry"
-	"github.com/honestlimit/ratelimit/internal/usage"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )

@@ -12,8 +12,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/tools/drill"
-	"github.com/honestlimit/ratelimit/internal/tools/drill/page"
+	"github.com/honestlimit/ratelimit/internal/commands/drill"
+	"github.com/honestlimit/ratelimit/internal/commands/drill/page"
 )
 
 type drillCmd struct {

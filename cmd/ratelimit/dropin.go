@@ -7,7 +7,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/honestlimit/ratelimit/internal/dropin"
+	"github.com/honestlimit/ratelimit/internal/api/dropin"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 

@@ -19,8 +19,8 @@ import (
 	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // startPeer starts the program as envoyproxy/ratelimit is started.
@@ -284,7 +284,7 @@ func TestServe_HasOrNamesEverythingOfThePeer(t *testing.T) {
 			return code != http.StatusNotFound
 		},
 	}
-	list, err := os.ReadFile("../../internal/dropin/testdata/names.txt")
+	list, err := os.ReadFile("../../internal/api/dropin/testdata/names.txt")
 	if err != nil {
 		t.Fatal(err)
 	}

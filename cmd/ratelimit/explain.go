@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/honestlimit/ratelimit/internal/lookup"
-	"github.com/honestlimit/ratelimit/internal/match"
-	"github.com/honestlimit/ratelimit/internal/server/describe"
+	"github.com/honestlimit/ratelimit/internal/explain/describe"
+	"github.com/honestlimit/ratelimit/internal/explain/lookup"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 

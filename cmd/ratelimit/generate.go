@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/tools/generate"
+	"github.com/honestlimit/ratelimit/internal/commands/generate"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/honestlimit/ratelimit/internal/tools/generate"
+	"github.com/honestlimit/ratelimit/internal/commands/generate"
 )
 
 type generateContourCmd struct {

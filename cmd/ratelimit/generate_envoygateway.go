@@ -5,7 +5,7 @@ import (
 	"io"
 	"os"
 
-	"github.com/honestlimit/ratelimit/internal/tools/generate"
+	"github.com/honestlimit/ratelimit/internal/commands/generate"
 )
 
 type generateEnvoyGatewayCmd struct {

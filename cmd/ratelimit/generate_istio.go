@@ -11,7 +11,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/honestlimit/ratelimit/internal/tools/generate"
+	"github.com/honestlimit/ratelimit/internal/commands/generate"
 )
 
 type generateIstioCmd struct {

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/proxies"
+	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/pkg/policy"
-	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 func TestGenerate_NamesTheTeamThatIsInTheWayAndCanSkipIt(t *testing.T) {

@@ -3,8 +3,8 @@ package main
 import (
 	"io"
 
-	"github.com/honestlimit/ratelimit/internal/dropin"
-	"github.com/honestlimit/ratelimit/internal/tools/report"
+	"github.com/honestlimit/ratelimit/internal/api/dropin"
+	"github.com/honestlimit/ratelimit/internal/commands/report"
 )
 
 type importCmd struct {

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/tools/lint"
-	"github.com/honestlimit/ratelimit/internal/tools/report"
+	"github.com/honestlimit/ratelimit/internal/commands/lint"
+	"github.com/honestlimit/ratelimit/internal/commands/report"
 )
 
 type lintCmd struct {

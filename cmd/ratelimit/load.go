@@ -19,8 +19,8 @@ import (
 
 	"github.com/mattn/go-isatty"
 
+	"github.com/honestlimit/ratelimit/internal/commands/load"
 	"github.com/honestlimit/ratelimit/internal/server"
-	"github.com/honestlimit/ratelimit/internal/tools/load"
 )
 
 type loadCmd struct {

@@ -13,7 +13,7 @@ import (
 	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 	"google.golang.org/grpc"
 
-	"github.com/honestlimit/ratelimit/internal/tools/load"
+	"github.com/honestlimit/ratelimit/internal/commands/load"
 )
 
 // silent starts a service that answers every request with UNIMPLEMENTED, which is enough to test the command.

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // startUnread starts serve on unix sockets, with its log in a pipe that has no room left and that nobody reads.

@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/tools/preflight"
-	"github.com/honestlimit/ratelimit/internal/tools/report"
+	"github.com/honestlimit/ratelimit/internal/commands/preflight"
+	"github.com/honestlimit/ratelimit/internal/commands/report"
 )
 
 type preflightCmd struct {

@@ -21,10 +21,10 @@ import (
 	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/mattn/go-isatty"
 
-	"github.com/honestlimit/ratelimit/internal/tools/accesslog"
-	"github.com/honestlimit/ratelimit/internal/tools/preview"
-	"github.com/honestlimit/ratelimit/internal/tools/replay"
-	"github.com/honestlimit/ratelimit/internal/tools/replay/output"
+	"github.com/honestlimit/ratelimit/internal/commands/accesslog"
+	"github.com/honestlimit/ratelimit/internal/commands/preview"
+	"github.com/honestlimit/ratelimit/internal/commands/replay"
+	"github.com/honestlimit/ratelimit/internal/commands/replay/output"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 

@@ -3,8 +3,8 @@ package main
 import (
 	"fmt"
 
-	"github.com/honestlimit/ratelimit/internal/lookup"
-	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/explain/lookup"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
 )
 
 // requestFlags describe an HTTP request beyond its method and URL.

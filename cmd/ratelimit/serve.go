@@ -20,9 +20,9 @@ import (
 	"github.com/rs/zerolog"
 	"google.golang.org/grpc/grpclog"
 
-	"github.com/honestlimit/ratelimit/internal/dropin"
+	"github.com/honestlimit/ratelimit/internal/api/dropin"
+	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
 	"github.com/honestlimit/ratelimit/internal/server"
-	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 

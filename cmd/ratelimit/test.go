@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/tools/policytest"
-	"github.com/honestlimit/ratelimit/internal/tools/report"
+	"github.com/honestlimit/ratelimit/internal/commands/policytest"
+	"github.com/honestlimit/ratelimit/internal/commands/report"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 

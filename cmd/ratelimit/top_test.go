@@ -8,10 +8,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/internal/console"
-	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/summary"
-	"github.com/honestlimit/ratelimit/internal/top"
+	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
+	"github.com/honestlimit/ratelimit/internal/explain/console"
+	"github.com/honestlimit/ratelimit/internal/observe/summary"
+	"github.com/honestlimit/ratelimit/internal/observe/top"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 

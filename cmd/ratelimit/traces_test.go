@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // OpenTelemetry gives up an export after ten seconds. Neither requests nor the stop wait for that.

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // busyConn holds back what it reads while it is locked, as an Envoy does that is behind.

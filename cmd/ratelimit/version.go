@@ -7,7 +7,7 @@ import (
 	"runtime"
 	"runtime/debug"
 
-	"github.com/honestlimit/ratelimit/internal/telemetry"
+	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
 )
 
 // version is set by the Makefile and the Dockerfile: go build -ldflags '-X main.version=v1.2.3'.

@@ -11,9 +11,9 @@ import (
 	"github.com/rs/zerolog"
 	"google.golang.org/grpc/peer"
 
-	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/match"
-	"github.com/honestlimit/ratelimit/internal/proxies"
+	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
+	"github.com/honestlimit/ratelimit/internal/observe/proxies"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
 )
 
 func TestObserve_AllocatesNothingForACurrentProxy(t *testing.T) {

@@ -4,9 +4,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/denial"
-	"github.com/honestlimit/ratelimit/internal/summary"
-	"github.com/honestlimit/ratelimit/internal/telemetry"
+	"github.com/honestlimit/ratelimit/internal/observe/summary"
+	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
+	"github.com/honestlimit/ratelimit/internal/policy/denial"
 )
 
 // Denials are the service's job, so their number proves nothing. But some patterns suggest a fault.

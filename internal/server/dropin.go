@@ -6,10 +6,10 @@ import (
 	"net"
 	"net/http"
 
-	"github.com/honestlimit/ratelimit/internal/dropin"
-	"github.com/honestlimit/ratelimit/internal/dropin/mirror"
+	"github.com/honestlimit/ratelimit/internal/api/dropin"
+	"github.com/honestlimit/ratelimit/internal/engine/mirror"
+	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
-	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )

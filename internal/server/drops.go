@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/summary"
+	"github.com/honestlimit/ratelimit/internal/observe/summary"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/summary"
+	"github.com/honestlimit/ratelimit/internal/observe/summary"
 )
 
 func TestDrops_AreDenialsInPlaceOfAllowedRequests(t *testing.T) {

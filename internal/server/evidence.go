@@ -7,12 +7,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/chart"
-	"github.com/honestlimit/ratelimit/internal/denial"
-	"github.com/honestlimit/ratelimit/internal/intake"
-	"github.com/honestlimit/ratelimit/internal/match"
-	"github.com/honestlimit/ratelimit/internal/summary"
-	"github.com/honestlimit/ratelimit/internal/telemetry"
+	"github.com/honestlimit/ratelimit/internal/api/intake"
+	"github.com/honestlimit/ratelimit/internal/observe/chart"
+	"github.com/honestlimit/ratelimit/internal/observe/summary"
+	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
+	"github.com/honestlimit/ratelimit/internal/policy/denial"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/summary"
+	"github.com/honestlimit/ratelimit/internal/observe/summary"
 )
 
 func TestFindings_WarnOfACertificateByItsLifetime(t *testing.T) {

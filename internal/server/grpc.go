@@ -16,9 +16,9 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
 
-	"github.com/honestlimit/ratelimit/internal/compare"
-	"github.com/honestlimit/ratelimit/internal/intake"
-	"github.com/honestlimit/ratelimit/internal/telemetry"
+	"github.com/honestlimit/ratelimit/internal/api/compare"
+	"github.com/honestlimit/ratelimit/internal/api/intake"
+	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
 	"github.com/honestlimit/ratelimit/pkg/rls"
 )
 
@@ -29,7 +29,7 @@ var ratelimitService = ratelimitv3.RateLimitService_ServiceDesc.ServiceName
 var quotaService = rlqsv3.RateLimitQuotaService_ServiceDesc.ServiceName
 
 const (
-	// maxMessage bounds the messages of all methods but ShouldRateLimit, which internal/intake reads.
+	// maxMessage bounds the messages of all methods but ShouldRateLimit, which internal/api/intake reads.
 	maxMessage = 1 << 20
 	// maxHeaders bounds the headers of a call. Envoy may pass on a client's trace state, which is as long as the client
 	// likes: a call that is refused for it would be a free pass.

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/honestlimit/ratelimit/internal/intake"
+	"github.com/honestlimit/ratelimit/internal/api/intake"
 )
 
 // bufferWatch notes the largest buffers with which its only connection is read and written.

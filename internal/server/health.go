@@ -10,9 +10,9 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/honestlimit/ratelimit/internal/intake"
-	"github.com/honestlimit/ratelimit/internal/proxies"
-	"github.com/honestlimit/ratelimit/internal/telemetry"
+	"github.com/honestlimit/ratelimit/internal/api/intake"
+	"github.com/honestlimit/ratelimit/internal/observe/proxies"
+	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
 )
 
 // reachTTL is how long health checks share what the store has said. A large mesh sends thousands per second.

@@ -10,10 +10,10 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/httpapi"
-	"github.com/honestlimit/ratelimit/internal/telemetry"
-	"github.com/honestlimit/ratelimit/internal/usage"
+	"github.com/honestlimit/ratelimit/internal/api/httpapi"
+	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
+	"github.com/honestlimit/ratelimit/internal/engine/usage"
+	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 

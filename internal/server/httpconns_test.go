@@ -13,7 +13,7 @@ import (
 
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/honestlimit/ratelimit/internal/dropin"
+	"github.com/honestlimit/ratelimit/internal/api/dropin"
 )
 
 const wholeRequest = "POST /0s HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\n{}"

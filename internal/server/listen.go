@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/dropin"
+	"github.com/honestlimit/ratelimit/internal/api/dropin"
 )
 
 // listen opens all listeners, or none. The first for HTTP is that of --admin.

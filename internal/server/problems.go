@@ -8,11 +8,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/chart"
-	"github.com/honestlimit/ratelimit/internal/proxies"
+	"github.com/honestlimit/ratelimit/internal/observe/chart"
+	"github.com/honestlimit/ratelimit/internal/observe/proxies"
+	"github.com/honestlimit/ratelimit/internal/observe/summary"
+	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
 	"github.com/honestlimit/ratelimit/internal/redis/sentinel"
-	"github.com/honestlimit/ratelimit/internal/summary"
-	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )

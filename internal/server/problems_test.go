@@ -3,7 +3,7 @@ package server
 import (
 	"testing"
 
-	"github.com/honestlimit/ratelimit/internal/summary"
+	"github.com/honestlimit/ratelimit/internal/observe/summary"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/prometheus/procfs"
 
-	"github.com/honestlimit/ratelimit/internal/chart"
-	"github.com/honestlimit/ratelimit/internal/summary"
+	"github.com/honestlimit/ratelimit/internal/observe/chart"
+	"github.com/honestlimit/ratelimit/internal/observe/summary"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/summary"
+	"github.com/honestlimit/ratelimit/internal/observe/summary"
 )
 
 func TestGauge_IsScarceOnlyIfThatLasts(t *testing.T) {

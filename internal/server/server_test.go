@@ -22,12 +22,12 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
 	"github.com/honestlimit/ratelimit/internal/redis/cluster"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
-	"github.com/honestlimit/ratelimit/internal/telemetry"
 	"github.com/honestlimit/ratelimit/pkg/memstore"
 	"github.com/honestlimit/ratelimit/pkg/rls"
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // bareService returns a service that has only what its parts need to be made.

@@ -12,12 +12,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/chart"
-	"github.com/honestlimit/ratelimit/internal/console"
-	"github.com/honestlimit/ratelimit/internal/server/describe"
-	"github.com/honestlimit/ratelimit/internal/summary"
-	"github.com/honestlimit/ratelimit/internal/telemetry"
-	"github.com/honestlimit/ratelimit/internal/top"
+	"github.com/honestlimit/ratelimit/internal/explain/console"
+	"github.com/honestlimit/ratelimit/internal/explain/describe"
+	"github.com/honestlimit/ratelimit/internal/observe/chart"
+	"github.com/honestlimit/ratelimit/internal/observe/summary"
+	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
+	"github.com/honestlimit/ratelimit/internal/observe/top"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )

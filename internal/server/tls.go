@@ -10,7 +10,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/honestlimit/ratelimit/internal/telemetry"
+	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
 )
 
 // tlsConfig returns the TLS settings of a port that speaks this ALPN protocol, or nil for plain text.

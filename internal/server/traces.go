@@ -12,7 +12,7 @@ import (
 	"go.opentelemetry.io/otel/sdk/resource"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 
-	"github.com/honestlimit/ratelimit/internal/telemetry"
+	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
 )
 
 // TracesConfig says whether and how traces are sent. OpenTelemetry reads its other variables itself.

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/jitter"
+	"github.com/honestlimit/ratelimit/internal/base/jitter"
 )
 
 // BreakerConfig has the settings of a Breaker. Zero values mean the defaults.

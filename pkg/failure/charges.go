@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/honestlimit/ratelimit/internal/suffix"
+	"github.com/honestlimit/ratelimit/internal/bucket/suffix"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 

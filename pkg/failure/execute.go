@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/queue"
+	"github.com/honestlimit/ratelimit/internal/bucket/queue"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 

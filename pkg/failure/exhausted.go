@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/queue"
-	"github.com/honestlimit/ratelimit/internal/reserve"
+	"github.com/honestlimit/ratelimit/internal/bucket/queue"
+	"github.com/honestlimit/ratelimit/internal/bucket/reserve"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 

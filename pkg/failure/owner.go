@@ -6,7 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/honestlimit/ratelimit/internal/reserve"
+	"github.com/honestlimit/ratelimit/internal/bucket/reserve"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/queue"
-	"github.com/honestlimit/ratelimit/internal/reserve"
+	"github.com/honestlimit/ratelimit/internal/bucket/queue"
+	"github.com/honestlimit/ratelimit/internal/bucket/reserve"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/slidinglog"
+	"github.com/honestlimit/ratelimit/internal/bucket/slidinglog"
 )
 
 // State is what a store keeps of a bucket for one of its limits. The zero value was never charged: it is full.

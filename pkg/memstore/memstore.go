@@ -16,7 +16,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/honestlimit/ratelimit/internal/refund"
+	"github.com/honestlimit/ratelimit/internal/bucket/refund"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )

@@ -8,10 +8,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/storetest"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/memstore"
+	"github.com/honestlimit/ratelimit/test/lib/storetest"
 )
 
 func newStore(t testing.TB, cfg memstore.Config) *memstore.Store {

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
 )
 
 // rangeForm is what an author means as a CIDR range.

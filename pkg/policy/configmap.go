@@ -7,7 +7,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/honestlimit/ratelimit/internal/yamlfile"
+	"github.com/honestlimit/ratelimit/internal/base/yamlfile"
 )
 
 // topLevelKey finds a top-level key of either file format, also in text with a syntax error.

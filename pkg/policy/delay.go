@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/match"
-	"github.com/honestlimit/ratelimit/internal/queue"
-	"github.com/honestlimit/ratelimit/internal/yamlfile"
+	"github.com/honestlimit/ratelimit/internal/base/yamlfile"
+	"github.com/honestlimit/ratelimit/internal/bucket/queue"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 

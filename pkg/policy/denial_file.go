@@ -10,8 +10,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/honestlimit/ratelimit/internal/denial"
-	"github.com/honestlimit/ratelimit/internal/yamlfile"
+	"github.com/honestlimit/ratelimit/internal/base/yamlfile"
+	"github.com/honestlimit/ratelimit/internal/policy/denial"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 

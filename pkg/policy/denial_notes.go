@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/honestlimit/ratelimit/internal/denial"
+	"github.com/honestlimit/ratelimit/internal/policy/denial"
 )
 
 // notesOnOverrideBodies notes the bodies of overrides that are almost JSON. Each customer can have a body of their own

@@ -8,7 +8,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/honestlimit/ratelimit/internal/yamlfile"
+	"github.com/honestlimit/ratelimit/internal/base/yamlfile"
 )
 
 // Fault is one mistake in a policy file, or a file that could not be read.
@@ -77,7 +77,7 @@ func faultsOf(reported []yamlfile.Fault) (faults Faults) {
 func CheckYAML(name string, content []byte) Faults { return faultsOf(yamlfile.Check(name, content)) }
 
 // position is a place in a file.
-// Its name and field names are hashed, so they must not change: see internal/fingerprint.
+// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type position struct{ line, column int }
 
 func positionOf(n *yaml.Node) position {

@@ -12,7 +12,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/honestlimit/ratelimit/internal/yamlfile"
+	"github.com/honestlimit/ratelimit/internal/base/yamlfile"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 

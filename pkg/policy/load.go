@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/honestlimit/ratelimit/internal/yamlfile"
+	"github.com/honestlimit/ratelimit/internal/base/yamlfile"
 )
 
 // Load reads the policies of files, and of all *.yaml and *.yml files in directories. What several paths hold belongs

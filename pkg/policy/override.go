@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/denial"
-	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/policy/denial"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 

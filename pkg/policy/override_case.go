@@ -3,7 +3,7 @@ package policy
 import (
 	"slices"
 
-	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
 )
 
 // This file has what ignore_case means for overrides.

@@ -14,10 +14,10 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/honestlimit/ratelimit/internal/denial"
-	"github.com/honestlimit/ratelimit/internal/fingerprint"
-	"github.com/honestlimit/ratelimit/internal/match"
-	"github.com/honestlimit/ratelimit/internal/yamlfile"
+	"github.com/honestlimit/ratelimit/internal/base/yamlfile"
+	"github.com/honestlimit/ratelimit/internal/policy/denial"
+	"github.com/honestlimit/ratelimit/internal/policy/fingerprint"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
 )
 
 // overrideList has the overrides of one document, as far as they can be read without the policies. It is kept while

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 

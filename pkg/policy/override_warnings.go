@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/honestlimit/ratelimit/internal/yamlfile"
+	"github.com/honestlimit/ratelimit/internal/base/yamlfile"
 )
 
 // An export repeats its errors in every row, so a domain shows only some warnings of each kind.

@@ -10,7 +10,7 @@
 //	              override_warnings.go finds those without effect; override_diff.go compares two versions;
 //	              override_summary.go tells the most that they allow
 //	fault.go      a mistake in a file, and its position
-//	parse.go      parses the files that have changed. internal/yamlfile reads their YAML or JSON
+//	parse.go      parses the files that have changed. internal/base/yamlfile reads their YAML or JSON
 //	configmap.go  unpacks the policy files in a Kubernetes ConfigMap
 //	match.go      which policy governs a descriptor, and why no other does
 //	unordered.go  the same for the buckets of Envoy's quota filter
@@ -42,18 +42,18 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/honestlimit/ratelimit/internal/denial"
-	"github.com/honestlimit/ratelimit/internal/fingerprint"
-	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/policy/denial"
+	"github.com/honestlimit/ratelimit/internal/policy/fingerprint"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
 // Entry is one entry of a request's descriptor.
-// Its name and field names are hashed, so they must not change: see internal/fingerprint.
+// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Entry struct{ Key, Value string }
 
 // Policy is one policy. It is shared by all requests, so it must not be changed.
-// Its name and field names are hashed, so they must not change: see internal/fingerprint.
+// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Policy struct {
 	// Endpoint is the endpoint that the policy protects, and what happens to its requests while the store is away.
 	Endpoint limit.Endpoint

@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/honestlimit/ratelimit/internal/yamlfile"
+	"github.com/honestlimit/ratelimit/internal/base/yamlfile"
 )
 
 func (ownFormat) Files(dir string) (names []string, err error) {

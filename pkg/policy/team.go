@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/fingerprint"
-	"github.com/honestlimit/ratelimit/internal/match"
-	"github.com/honestlimit/ratelimit/internal/yamlfile"
+	"github.com/honestlimit/ratelimit/internal/base/yamlfile"
+	"github.com/honestlimit/ratelimit/internal/policy/fingerprint"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 

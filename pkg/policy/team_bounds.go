@@ -3,8 +3,8 @@ package policy
 import (
 	"fmt"
 
-	"github.com/honestlimit/ratelimit/internal/match"
-	"github.com/honestlimit/ratelimit/internal/yamlfile"
+	"github.com/honestlimit/ratelimit/internal/base/yamlfile"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
 )
 
 // checkCost reports confined policies that would cost other teams too much: the time of Redis for one request, or more

@@ -7,7 +7,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
 )
 
 // join makes one domain of the platform's and those of its teams. It changes none of them, and it cannot fail: an

@@ -1,6 +1,6 @@
 package policy
 
-import "github.com/honestlimit/ratelimit/internal/match"
+import "github.com/honestlimit/ratelimit/internal/policy/match"
 
 // Team is one entry of teams. It is exported for the packages of this module, and can change in any release.
 type Team struct {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/honestlimit/ratelimit/internal/yamlfile"
+	"github.com/honestlimit/ratelimit/internal/base/yamlfile"
 )
 
 // duplicates reports policies with the endpoint id or the descriptor of an earlier one.

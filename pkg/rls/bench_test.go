@@ -10,7 +10,7 @@ import (
 	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/pkg/emergency"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"

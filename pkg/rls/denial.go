@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/denial"
-	"github.com/honestlimit/ratelimit/internal/evaluator"
+	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
+	"github.com/honestlimit/ratelimit/internal/policy/denial"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 

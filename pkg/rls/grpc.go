@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
 
-	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/intake"
+	"github.com/honestlimit/ratelimit/internal/api/intake"
+	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
 )
 
 // Register registers s as the rate limit service of a gRPC server. The server must have been made with ServerCodec.

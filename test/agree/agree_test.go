@@ -20,7 +20,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/test/draw"
+	"github.com/honestlimit/ratelimit/test/lib/draw"
 )
 
 var (

@@ -8,11 +8,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
-	"github.com/honestlimit/ratelimit/test/draw"
+	"github.com/honestlimit/ratelimit/test/lib/draw"
 )
 
 const (

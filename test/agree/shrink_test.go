@@ -9,7 +9,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/honestlimit/ratelimit/test/draw"
+	"github.com/honestlimit/ratelimit/test/lib/draw"
 )
 
 // shrinker has the smallest case so far, and its finding.

@@ -11,17 +11,17 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/lookup"
-	"github.com/honestlimit/ratelimit/internal/match"
-	"github.com/honestlimit/ratelimit/internal/tools/accesslog"
-	"github.com/honestlimit/ratelimit/internal/tools/lint"
-	"github.com/honestlimit/ratelimit/internal/tools/policytest"
-	"github.com/honestlimit/ratelimit/internal/tools/replay"
-	"github.com/honestlimit/ratelimit/internal/tools/replay/output"
-	"github.com/honestlimit/ratelimit/internal/tools/report"
+	"github.com/honestlimit/ratelimit/internal/commands/accesslog"
+	"github.com/honestlimit/ratelimit/internal/commands/lint"
+	"github.com/honestlimit/ratelimit/internal/commands/policytest"
+	"github.com/honestlimit/ratelimit/internal/commands/replay"
+	"github.com/honestlimit/ratelimit/internal/commands/replay/output"
+	"github.com/honestlimit/ratelimit/internal/commands/report"
+	"github.com/honestlimit/ratelimit/internal/explain/lookup"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/pkg/policy"
-	"github.com/honestlimit/ratelimit/test/draw"
-	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/lib/draw"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 func checkLint(t *testing.T, tr *trial) *finding {

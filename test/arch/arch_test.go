@@ -18,144 +18,144 @@ const module = "github.com/honestlimit/ratelimit/"
 // docs/internals/architecture.md.
 var allowedImports = map[string][]string{
 	"cmd/ratelimit": {
-		"internal/console", "internal/summary", "internal/tools/policytest",
-		"internal/dropin", "internal/evaluator", "internal/match", "internal/redis/redisconn", "internal/server",
-		"internal/server/describe", "internal/telemetry", "internal/tools/drill", "internal/tools/drill/page",
-		"internal/tools/generate", "internal/tools/lint", "internal/tools/load", "internal/tools/preflight",
-		"internal/tools/accesslog", "internal/lookup", "internal/tools/replay", "internal/tools/replay/output",
-		"internal/tools/preview", "internal/tools/report", "internal/top", "internal/usage", "pkg/failure", "pkg/limit", "pkg/policy",
+		"internal/explain/console", "internal/observe/summary", "internal/commands/policytest",
+		"internal/api/dropin", "internal/engine/evaluator", "internal/policy/match", "internal/redis/redisconn", "internal/server",
+		"internal/explain/describe", "internal/observe/telemetry", "internal/commands/drill", "internal/commands/drill/page",
+		"internal/commands/generate", "internal/commands/lint", "internal/commands/load", "internal/commands/preflight",
+		"internal/commands/accesslog", "internal/explain/lookup", "internal/commands/replay", "internal/commands/replay/output",
+		"internal/commands/preview", "internal/commands/report", "internal/observe/top", "internal/engine/usage", "pkg/failure", "pkg/limit", "pkg/policy",
 	},
 	"deploy/redis":           {},
 	"envoy":                  {},
-	"internal/chart":         {"pkg/failure"},
-	"internal/compare":       {"pkg/rls"},
-	"internal/denial":        {},
-	"internal/dropin":        {"internal/redis/redisconn", "pkg/failure", "pkg/limit", "pkg/policy"},
-	"internal/dropin/mirror": {"pkg/failure", "pkg/limit", "pkg/policy"},
-	"internal/evaluator": {
-		"internal/denial", "internal/dropin/mirror", "internal/match", "internal/receipt", "internal/suffix", "pkg/failure", "pkg/limit", "pkg/policy",
+	"internal/observe/chart": {"pkg/failure"},
+	"internal/api/compare":   {"pkg/rls"},
+	"internal/policy/denial": {},
+	"internal/api/dropin":    {"internal/redis/redisconn", "pkg/failure", "pkg/limit", "pkg/policy"},
+	"internal/engine/mirror": {"pkg/failure", "pkg/limit", "pkg/policy"},
+	"internal/engine/evaluator": {
+		"internal/policy/denial", "internal/engine/mirror", "internal/policy/match", "internal/engine/receipt", "internal/bucket/suffix", "pkg/failure", "pkg/limit", "pkg/policy",
 	},
-	"internal/fingerprint": {},
-	"internal/envoyregex":  {"internal/match"},
-	"internal/httpapi": {
-		"internal/evaluator", "internal/match", "internal/receipt", "internal/usage", "pkg/failure", "pkg/limit",
+	"internal/policy/fingerprint": {},
+	"internal/policy/envoyregex":  {"internal/policy/match"},
+	"internal/api/httpapi": {
+		"internal/engine/evaluator", "internal/policy/match", "internal/engine/receipt", "internal/engine/usage", "pkg/failure", "pkg/limit",
 		"pkg/policy",
 	},
-	"internal/intake":  {"internal/rawio"},
-	"internal/rawio":   {},
-	"internal/lab":     {"deploy/redis", "internal/redis/redisconn"},
-	"internal/match":   {},
-	"internal/proxies": {"internal/envoyregex", "internal/evaluator", "internal/fingerprint", "internal/match", "internal/queue", "pkg/limit", "pkg/policy"},
-	"internal/queue":   {"pkg/limit"},
-	"internal/quota":   {"pkg/limit"},
-	"internal/receipt": {"internal/match", "pkg/limit"},
-	"internal/jitter":  {},
+	"internal/api/intake":      {"internal/base/rawio"},
+	"internal/base/rawio":      {},
+	"internal/commands/lab":    {"deploy/redis", "internal/redis/redisconn"},
+	"internal/policy/match":    {},
+	"internal/observe/proxies": {"internal/policy/envoyregex", "internal/engine/evaluator", "internal/policy/fingerprint", "internal/policy/match", "internal/bucket/queue", "pkg/limit", "pkg/policy"},
+	"internal/bucket/queue":    {"pkg/limit"},
+	"internal/api/quota":       {"pkg/limit"},
+	"internal/engine/receipt":  {"internal/policy/match", "pkg/limit"},
+	"internal/base/jitter":     {},
 	"internal/redis/cluster": {
-		"internal/jitter", "internal/redis/redisconn", "internal/redis/redisstore", "internal/redis/releases", "internal/suffix",
+		"internal/base/jitter", "internal/redis/redisconn", "internal/redis/redisstore", "internal/redis/releases", "internal/bucket/suffix",
 		"pkg/failure", "pkg/limit",
 	},
-	"internal/redis/redisconn":  {"internal/jitter", "internal/rawio"},
-	"internal/redis/redisstore": {"internal/jitter", "internal/redis/redisconn", "internal/reserve", "internal/suffix", "pkg/failure", "pkg/limit", "scripts"},
+	"internal/redis/redisconn":  {"internal/base/jitter", "internal/base/rawio"},
+	"internal/redis/redisstore": {"internal/base/jitter", "internal/redis/redisconn", "internal/bucket/reserve", "internal/bucket/suffix", "pkg/failure", "pkg/limit", "scripts"},
 	"internal/redis/releases":   {"internal/redis/redisconn", "pkg/failure", "pkg/limit"},
 	"internal/redis/sentinel":   {"internal/redis/redisconn"},
-	"internal/refund":           {"internal/slidinglog", "pkg/limit"},
-	"internal/reserve":          {"internal/suffix", "pkg/limit"},
-	"internal/rlqs":             {"internal/evaluator", "internal/quota", "internal/suffix", "pkg/failure", "pkg/limit", "pkg/policy"},
+	"internal/bucket/refund":    {"internal/bucket/slidinglog", "pkg/limit"},
+	"internal/bucket/reserve":   {"internal/bucket/suffix", "pkg/limit"},
+	"internal/api/rlqs":         {"internal/engine/evaluator", "internal/api/quota", "internal/bucket/suffix", "pkg/failure", "pkg/limit", "pkg/policy"},
 	"internal/server": {
-		"internal/denial", "internal/match",
-		"internal/console", "internal/summary", "internal/chart", "internal/compare", "internal/dropin", "internal/dropin/mirror", "internal/evaluator",
-		"internal/httpapi", "internal/intake", "internal/proxies", "internal/redis/cluster", "internal/redis/redisconn",
-		"internal/redis/redisstore", "internal/redis/sentinel", "internal/rlqs", "internal/server/describe",
-		"internal/telemetry", "internal/top", "internal/usage", "pkg/emergency", "pkg/failure", "pkg/limit",
+		"internal/policy/denial", "internal/policy/match",
+		"internal/explain/console", "internal/observe/summary", "internal/observe/chart", "internal/api/compare", "internal/api/dropin", "internal/engine/mirror", "internal/engine/evaluator",
+		"internal/api/httpapi", "internal/api/intake", "internal/observe/proxies", "internal/redis/cluster", "internal/redis/redisconn",
+		"internal/redis/redisstore", "internal/redis/sentinel", "internal/api/rlqs", "internal/explain/describe",
+		"internal/observe/telemetry", "internal/observe/top", "internal/engine/usage", "pkg/emergency", "pkg/failure", "pkg/limit",
 		"pkg/memstore", "pkg/policy", "pkg/rls",
 	},
-	"internal/summary": {"internal/denial", "internal/top"},
-	"internal/console": {
-		"internal/chart", "internal/denial", "internal/evaluator", "internal/lookup", "internal/match", "internal/server/describe",
-		"internal/summary", "internal/top", "internal/usage", "pkg/failure", "pkg/limit", "pkg/policy",
+	"internal/observe/summary": {"internal/policy/denial", "internal/observe/top"},
+	"internal/explain/console": {
+		"internal/observe/chart", "internal/policy/denial", "internal/engine/evaluator", "internal/explain/lookup", "internal/policy/match", "internal/explain/describe",
+		"internal/observe/summary", "internal/observe/top", "internal/engine/usage", "pkg/failure", "pkg/limit", "pkg/policy",
 	},
-	"internal/server/describe": {"internal/summary", "internal/evaluator", "internal/match", "internal/queue", "pkg/limit", "pkg/policy"},
-	"internal/telemetry": {
-		"internal/summary", "internal/denial", "internal/compare", "internal/dropin/mirror", "internal/evaluator", "internal/intake", "internal/match",
-		"internal/proxies", "internal/redis/cluster", "internal/redis/redisstore", "internal/redis/sentinel",
-		"internal/rlqs", "internal/top", "pkg/failure", "pkg/limit", "pkg/memstore", "pkg/policy", "pkg/rls",
+	"internal/explain/describe": {"internal/observe/summary", "internal/engine/evaluator", "internal/policy/match", "internal/bucket/queue", "pkg/limit", "pkg/policy"},
+	"internal/observe/telemetry": {
+		"internal/observe/summary", "internal/policy/denial", "internal/api/compare", "internal/engine/mirror", "internal/engine/evaluator", "internal/api/intake", "internal/policy/match",
+		"internal/observe/proxies", "internal/redis/cluster", "internal/redis/redisstore", "internal/redis/sentinel",
+		"internal/api/rlqs", "internal/observe/top", "pkg/failure", "pkg/limit", "pkg/memstore", "pkg/policy", "pkg/rls",
 	},
-	"internal/tools/accesslog": {},
-	"internal/tools/drill": {
-		"internal/lab", "internal/redis/redisconn", "internal/tools/load", "pkg/failure", "pkg/policy", "scripts",
+	"internal/commands/accesslog": {},
+	"internal/commands/drill": {
+		"internal/commands/lab", "internal/redis/redisconn", "internal/commands/load", "pkg/failure", "pkg/policy", "scripts",
 	},
-	"internal/tools/drill/page": {"internal/chart", "internal/tools/drill"},
-	"internal/tools/envoyconf":  {"internal/match", "internal/yamlfile"},
-	"internal/tools/generate":   {"internal/denial", "internal/envoyregex", "internal/match", "internal/proxies", "internal/tools/envoyconf", "internal/tools/yamledit", "pkg/limit", "pkg/policy"},
-	"internal/tools/yamledit":   {"internal/tools/envoyconf"},
-	"internal/tools/lint": {
-		"internal/match", "internal/proxies", "internal/tools/envoyconf", "internal/tools/report", "pkg/failure",
+	"internal/commands/drill/page": {"internal/observe/chart", "internal/commands/drill"},
+	"internal/commands/envoyconf":  {"internal/policy/match", "internal/base/yamlfile"},
+	"internal/commands/generate":   {"internal/policy/denial", "internal/policy/envoyregex", "internal/policy/match", "internal/observe/proxies", "internal/commands/envoyconf", "internal/commands/yamledit", "pkg/limit", "pkg/policy"},
+	"internal/commands/yamledit":   {"internal/commands/envoyconf"},
+	"internal/commands/lint": {
+		"internal/policy/match", "internal/observe/proxies", "internal/commands/envoyconf", "internal/commands/report", "pkg/failure",
 		"pkg/limit", "pkg/policy",
 	},
-	"internal/tools/load": {},
-	"internal/lookup":     {"internal/evaluator", "internal/match", "internal/proxies", "internal/server/describe", "pkg/policy"},
-	"internal/tools/policytest": {
-		"internal/denial", "internal/evaluator", "internal/lookup", "internal/match", "internal/server/describe",
-		"internal/tools/proxymodel", "internal/yamlfile", "pkg/failure", "pkg/policy",
+	"internal/commands/load":  {},
+	"internal/explain/lookup": {"internal/engine/evaluator", "internal/policy/match", "internal/observe/proxies", "internal/explain/describe", "pkg/policy"},
+	"internal/commands/policytest": {
+		"internal/policy/denial", "internal/engine/evaluator", "internal/explain/lookup", "internal/policy/match", "internal/explain/describe",
+		"internal/commands/proxymodel", "internal/base/yamlfile", "pkg/failure", "pkg/policy",
 	},
-	"internal/tools/proxymodel": {
-		"internal/evaluator", "internal/match", "internal/receipt", "pkg/emergency", "pkg/failure", "pkg/limit", "pkg/memstore", "pkg/policy",
+	"internal/commands/proxymodel": {
+		"internal/engine/evaluator", "internal/policy/match", "internal/engine/receipt", "pkg/emergency", "pkg/failure", "pkg/limit", "pkg/memstore", "pkg/policy",
 	},
-	"internal/tools/preflight": {
-		"internal/redis/redisconn", "internal/tools/report", "pkg/failure", "pkg/limit", "scripts",
+	"internal/commands/preflight": {
+		"internal/redis/redisconn", "internal/commands/report", "pkg/failure", "pkg/limit", "scripts",
 	},
-	"internal/tools/preview": {
-		"internal/match", "internal/proxies", "internal/server/describe", "internal/tools/generate", "pkg/limit", "pkg/policy",
+	"internal/commands/preview": {
+		"internal/policy/match", "internal/observe/proxies", "internal/explain/describe", "internal/commands/generate", "pkg/limit", "pkg/policy",
 	},
-	"internal/tools/replay": {
-		"internal/evaluator", "internal/match", "internal/refund", "internal/tools/accesslog", "internal/tools/proxymodel",
+	"internal/commands/replay": {
+		"internal/engine/evaluator", "internal/policy/match", "internal/bucket/refund", "internal/commands/accesslog", "internal/commands/proxymodel",
 		"pkg/failure", "pkg/limit", "pkg/policy",
 	},
-	"internal/tools/replay/output": {
-		"internal/chart", "internal/match", "internal/server/describe", "internal/tools/accesslog", "internal/tools/replay",
+	"internal/commands/replay/output": {
+		"internal/observe/chart", "internal/policy/match", "internal/explain/describe", "internal/commands/accesslog", "internal/commands/replay",
 		"pkg/failure", "pkg/limit", "pkg/policy",
 	},
-	"internal/tools/report": {},
-	"internal/suffix":       {},
-	"internal/top":          {},
-	"internal/usage":        {"internal/evaluator", "internal/queue", "pkg/emergency", "pkg/failure", "pkg/limit", "pkg/memstore", "pkg/policy"},
-	"internal/yamlfile":     {},
-	"pkg/emergency":         {"pkg/failure", "pkg/limit", "pkg/memstore"},
-	"pkg/failure":           {"internal/jitter", "internal/queue", "internal/reserve", "internal/suffix", "pkg/limit"},
-	"pkg/limit":             {"internal/slidinglog"},
-	"internal/slidinglog":   {},
-	"pkg/memstore":          {"internal/refund", "internal/suffix", "pkg/failure", "pkg/limit"},
-	"pkg/policy":            {"internal/denial", "internal/fingerprint", "internal/match", "internal/queue", "internal/yamlfile", "internal/suffix", "pkg/limit"},
-	"pkg/rls":               {"internal/denial", "internal/evaluator", "internal/intake", "internal/match", "pkg/failure", "pkg/limit", "pkg/policy"},
-	"scripts":               {"internal/refund", "internal/slidinglog", "pkg/limit"},
+	"internal/commands/report":   {},
+	"internal/bucket/suffix":     {},
+	"internal/observe/top":       {},
+	"internal/engine/usage":      {"internal/engine/evaluator", "internal/bucket/queue", "pkg/emergency", "pkg/failure", "pkg/limit", "pkg/memstore", "pkg/policy"},
+	"internal/base/yamlfile":     {},
+	"pkg/emergency":              {"pkg/failure", "pkg/limit", "pkg/memstore"},
+	"pkg/failure":                {"internal/base/jitter", "internal/bucket/queue", "internal/bucket/reserve", "internal/bucket/suffix", "pkg/limit"},
+	"pkg/limit":                  {"internal/bucket/slidinglog"},
+	"internal/bucket/slidinglog": {},
+	"pkg/memstore":               {"internal/bucket/refund", "internal/bucket/suffix", "pkg/failure", "pkg/limit"},
+	"pkg/policy":                 {"internal/policy/denial", "internal/policy/fingerprint", "internal/policy/match", "internal/bucket/queue", "internal/base/yamlfile", "internal/bucket/suffix", "pkg/limit"},
+	"pkg/rls":                    {"internal/policy/denial", "internal/engine/evaluator", "internal/api/intake", "internal/policy/match", "pkg/failure", "pkg/limit", "pkg/policy"},
+	"scripts":                    {"internal/bucket/refund", "internal/bucket/slidinglog", "pkg/limit"},
 }
 
 // allowedLibraries lists which packages may import a library that the others do not need.
 var allowedLibraries = map[string][]string{
 	"github.com/redis/go-redis/": {
-		"internal/redis/redisconn", "internal/redis/redisstore", "internal/redis/cluster", "internal/lab", "internal/tools/preflight",
-		"internal/tools/drill",
+		"internal/redis/redisconn", "internal/redis/redisstore", "internal/redis/cluster", "internal/commands/lab", "internal/commands/preflight",
+		"internal/commands/drill",
 	},
-	"github.com/prometheus/client_golang/": {"internal/telemetry", "internal/dropin", "internal/server"},
-	"github.com/rs/zerolog":                {"internal/telemetry", "internal/server", "cmd/ratelimit"},
-	"go.opentelemetry.io/":                 {"internal/telemetry", "internal/server"},
+	"github.com/prometheus/client_golang/": {"internal/observe/telemetry", "internal/api/dropin", "internal/server"},
+	"github.com/rs/zerolog":                {"internal/observe/telemetry", "internal/server", "cmd/ratelimit"},
+	"go.opentelemetry.io/":                 {"internal/observe/telemetry", "internal/server"},
 	"google.golang.org/grpc": {
-		"pkg/rls", "internal/intake", "internal/telemetry", "internal/tools/load", "internal/compare", "internal/dropin", "internal/rlqs", "internal/server", "cmd/ratelimit",
+		"pkg/rls", "internal/api/intake", "internal/observe/telemetry", "internal/commands/load", "internal/api/compare", "internal/api/dropin", "internal/api/rlqs", "internal/server", "cmd/ratelimit",
 	},
 	"github.com/envoyproxy/go-control-plane": {
-		"pkg/rls", "internal/tools/load", "internal/tools/lint", "internal/compare", "internal/dropin", "internal/rlqs", "internal/server",
+		"pkg/rls", "internal/commands/load", "internal/commands/lint", "internal/api/compare", "internal/api/dropin", "internal/api/rlqs", "internal/server",
 	},
 	"go.yaml.in/yaml/": {
-		"internal/tools/envoyconf", "internal/tools/generate", "pkg/policy", "internal/yamlfile", "internal/tools/lint", "internal/dropin",
-		"internal/tools/yamledit", "internal/tools/policytest",
+		"internal/commands/envoyconf", "internal/commands/generate", "pkg/policy", "internal/base/yamlfile", "internal/commands/lint", "internal/api/dropin",
+		"internal/commands/yamledit", "internal/commands/policytest",
 	},
-	"github.com/HdrHistogram/":   {"internal/tools/load"},
+	"github.com/HdrHistogram/":   {"internal/commands/load"},
 	"github.com/KimMachineGun/":  {"cmd/ratelimit"},
 	"github.com/alecthomas/kong": {"cmd/ratelimit"},
 }
 
 // testOnly are packages that exist for tests and for people who try things out; no product package may import them.
-var testOnly = []string{"internal/storetest", "test/", "tools/"}
+var testOnly = []string{"test/lib/storetest", "test/", "tools/"}
 
 type pkg struct {
 	ImportPath string
@@ -226,8 +226,8 @@ func TestPackages_KeepLibrariesOut(t *testing.T) {
 // The tools are commands for operators, and the service must work without them.
 func TestServer_DependsOnNoTool(t *testing.T) {
 	for _, path := range strings.Fields(output(t, "go", "list", "-deps", "./internal/server")) {
-		if strings.HasPrefix(path, module+"internal/tools/") {
-			t.Errorf("internal/server depends on %s: move what both need out of internal/tools", path)
+		if strings.HasPrefix(path, module+"internal/commands/") {
+			t.Errorf("internal/server depends on %s: move what both need out of internal/commands", path)
 		}
 	}
 }

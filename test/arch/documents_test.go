@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/internal/denial"
+	"github.com/honestlimit/ratelimit/internal/policy/denial"
 )
 
 const root = "../../"

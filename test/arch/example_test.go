@@ -54,7 +54,7 @@ func TestModule_RequiresOnlyWhatTheProductNeeds(t *testing.T) {
 	}
 	for _, r := range file.Require {
 		if !slices.Contains(slices.Concat(linked, forUnitTests, forOtherBuilds), r.Path) {
-			t.Errorf("only tests or tools need %s: move them into the module in tools or test/deploy", r.Path)
+			t.Errorf("only tests or tools need %s: move them into the module in tools or test/platform/deploy", r.Path)
 		}
 	}
 	if len(file.Replace)+len(file.Exclude) > 0 {

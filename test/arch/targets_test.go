@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 // A build tag or a list of packages in the Makefile can drop tests without any failure.
@@ -20,7 +20,7 @@ func TestMakefile_ReachesEveryTest(t *testing.T) {
 	}
 	for _, target := range []string{"contour", "gateway", "istio", "kubernetes"} {
 		for _, file := range testFilesOf(t, target) {
-			if filepath.Dir(file) == "test/"+target {
+			if filepath.Dir(file) == "test/platform/"+target {
 				reached = append(reached, file)
 			}
 		}

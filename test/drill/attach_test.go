@@ -14,12 +14,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/internal/commands/drill"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/internal/commands/load"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
-	"github.com/honestlimit/ratelimit/internal/tools/drill"
-	"github.com/honestlimit/ratelimit/internal/tools/load"
-	"github.com/honestlimit/ratelimit/test/kit"
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // testTimeout is how long a condition may take to come true that needs seconds.

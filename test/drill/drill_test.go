@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/tools/drill"
-	"github.com/honestlimit/ratelimit/internal/tools/drill/page"
-	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/internal/commands/drill"
+	"github.com/honestlimit/ratelimit/internal/commands/drill/page"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 // Bounds that hold on a machine that is busy with other things. The goals are those of docs/operate/drills.md.

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 // outcome is what happens to a request whose client claims some number of pages.

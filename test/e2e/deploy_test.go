@@ -15,9 +15,9 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/honestlimit/ratelimit/test/excerpt"
-	"github.com/honestlimit/ratelimit/test/kit"
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/excerpt"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // Each directory of deploy/ that connects an Envoy does what its guide says, with the policies of the Helm chart
@@ -140,7 +140,7 @@ func withFilter(t *testing.T, filter any) string {
 	return own.ReplaceAllString(envoyConfig(t), "- "+line+"$1")
 }
 
-// istioConfig is that Envoy with the patches of deploy/istio. test/istio has a real istiod apply them.
+// istioConfig is that Envoy with the patches of deploy/istio. test/platform/istio has a real istiod apply them.
 func istioConfig(t *testing.T) string {
 	t.Helper()
 	flow := func(value any) string {

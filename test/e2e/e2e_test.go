@@ -5,7 +5,7 @@
 // fault, sends requests through Envoy, and compares everything that can be seen of them: status, body, headers, whether
 // the backend was called, Envoy's access log, and the service's metrics and log.
 //
-// Beside test/kit, the helpers are in mesh_test.go (Envoy, backends and service), service_test.go (log and metrics),
+// Beside test/lib/kit, the helpers are in mesh_test.go (Envoy, backends and service), service_test.go (log and metrics),
 // request_test.go and store_test.go (Redis and its faults). Tests run one after the other, because some measure how long
 // answers take.
 //
@@ -24,7 +24,7 @@ import (
 	"testing"
 
 	"github.com/honestlimit/ratelimit/pkg/failure"
-	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 // TestMain runs the tests, and then checks that they have asserted the whole decision table.

@@ -17,12 +17,12 @@ import (
 	gocmp "github.com/google/go-cmp/cmp"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/internal/tools/lint"
-	"github.com/honestlimit/ratelimit/internal/tools/report"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/internal/commands/lint"
+	"github.com/honestlimit/ratelimit/internal/commands/report"
 	"github.com/honestlimit/ratelimit/pkg/policy"
-	"github.com/honestlimit/ratelimit/test/kit"
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // mistake is an Envoy configuration that ratelimit lint has a finding about, and the same with the remedy. Both are the
@@ -373,14 +373,14 @@ func TestLint_FindingsAreTrue(t *testing.T) {
 		}
 	})
 	t.Run("every check is tried", func(t *testing.T) {
-		remedies := kit.Read(t, "../../internal/tools/lint/checks.go")
+		remedies := kit.Read(t, "../../internal/commands/lint/checks.go")
 		known, tried := map[string]bool{}, map[string]bool{"unknown-field": true, "generated": true, "manifest": true, "stale": true, "denylist": true} // in the next tests
-		// These need a control plane: test/gateway and test/contour try them.
+		// These need a control plane: test/platform/gateway and test/platform/contour try them.
 		tried["patch"], tried["request-descriptor"] = true, true
 		tried["circuit-breakers"] = true // It needs a burst: test/generate tries it.
 		// These need generated filters: test/generate tries them.
 		tried["position"], tried["delay"], tried["removed-credential"] = true, true, true
-		// These say what a file does not show: the tests of internal/tools/lint try them.
+		// These say what a file does not show: the tests of internal/commands/lint try them.
 		tried["routes"], tried["version"] = true, true
 		for _, row := range regexp.MustCompile(`(?m)^\t"([a-z0-9-]+)(/[a-z0-9-]+)?":`).FindAllStringSubmatch(remedies, -1) {
 			if !strings.HasPrefix(row[1], "quota-") { // test/quotas tries those

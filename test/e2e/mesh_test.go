@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/envoy"
-	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/test/kit"
-	"github.com/honestlimit/ratelimit/test/labtest"
-	"github.com/honestlimit/ratelimit/test/standin"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/standin"
 )
 
 // neverLimits is a policy file whose limits no test reaches, so that only faults decide.

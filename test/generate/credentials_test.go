@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 // The recipe "401 if a header is missing" works behind jwt_authn, or else lint says that it does not.

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/test/kit"
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // pacedFile has a policy for each pace. The turns of slow are so far apart that no test gets to the next one.

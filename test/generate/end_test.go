@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 // endings is Envoy with ext_authz, and a backend that speaks HTTP/2. The query says what each of them does.

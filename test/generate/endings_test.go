@@ -23,8 +23,8 @@ import (
 
 	gocmp "github.com/google/go-cmp/cmp"
 
-	"github.com/honestlimit/ratelimit/test/kit"
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // Each request has 10 pages. A backend that reports says that it has used 7 tokens, and left 4 pages unread.

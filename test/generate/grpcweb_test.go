@@ -10,7 +10,7 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 const grpcWeb = `- {name: web, typed_config: {"@type": $TYPE.filters.http.grpc_web.v3.GrpcWeb}}`

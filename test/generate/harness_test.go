@@ -25,10 +25,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/test/kit"
-	"github.com/honestlimit/ratelimit/test/labtest"
-	"github.com/honestlimit/ratelimit/test/standin"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/standin"
 )
 
 // stack is testdata/envoy.yaml with everything behind it. It is a client of the listener "proxied".

@@ -5,10 +5,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/test/excerpt"
-	"github.com/honestlimit/ratelimit/test/kit"
-	"github.com/honestlimit/ratelimit/test/labtest"
-	"github.com/honestlimit/ratelimit/test/mtlstest"
+	"github.com/honestlimit/ratelimit/test/lib/excerpt"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/mtlstest"
 )
 
 // mtlsStack is an Envoy and a service with the blocks for mTLS of the page on installing in Envoy.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 // spyFilter tells in the response header x-saw which request headers it has seen, as a signer would sign them. Then it

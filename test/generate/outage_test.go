@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 func (c client) wantUnavailable(request string, headers ...string) {

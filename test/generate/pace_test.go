@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 // BenchmarkMaxDelay_LargeBurst sends 4,000 requests over HTTP/2 under 50/s, with and without the two settings of

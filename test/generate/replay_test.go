@@ -18,8 +18,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/test/kit"
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // Nothing here refills while the test runs, so the speed of the machine changes no decision.

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/test/excerpt"
-	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/lib/excerpt"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 // While the service is down, other filters deny than the one that the commands of the guides meet.

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/test/kit"
-	"github.com/honestlimit/ratelimit/test/playground"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
+	"github.com/honestlimit/ratelimit/test/lib/playground"
 )
 
 const stagedPolicies = `domain: shop

@@ -15,10 +15,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/console"
+	reader "github.com/honestlimit/ratelimit/internal/engine/usage"
+	"github.com/honestlimit/ratelimit/internal/explain/console"
+	"github.com/honestlimit/ratelimit/internal/observe/summary"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
-	"github.com/honestlimit/ratelimit/internal/summary"
-	reader "github.com/honestlimit/ratelimit/internal/usage"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 

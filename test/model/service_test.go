@@ -18,7 +18,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/emergency"
@@ -27,7 +27,7 @@ import (
 	product "github.com/honestlimit/ratelimit/pkg/policy"
 	"github.com/honestlimit/ratelimit/pkg/rls"
 	"github.com/honestlimit/ratelimit/scripts"
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // setup says where the service keeps its buckets.

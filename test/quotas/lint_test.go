@@ -15,11 +15,11 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/prototext"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/internal/tools/lint"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/internal/commands/lint"
 	"github.com/honestlimit/ratelimit/pkg/policy"
-	"github.com/honestlimit/ratelimit/test/kit"
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // Parts of the example.
@@ -101,7 +101,7 @@ func TestLint_FindsWhatEnvoyDoes(t *testing.T) {
 			e.await(t, v.status, 200)
 		})
 	}
-	remedies := regexp.MustCompile(`"(quota-[a-z]+)":`).FindAllStringSubmatch(kit.Read(t, "../../internal/tools/lint/checks.go"), -1)
+	remedies := regexp.MustCompile(`"(quota-[a-z]+)":`).FindAllStringSubmatch(kit.Read(t, "../../internal/commands/lint/checks.go"), -1)
 	if len(remedies) == 0 {
 		t.Error("checks.go has no remedy for a check of RLQS")
 	}

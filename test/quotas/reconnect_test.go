@@ -6,8 +6,8 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/test/kit"
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // The simulation assumes that Envoy sends its address, and the same one on each stream.

@@ -14,10 +14,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/test/excerpt"
-	"github.com/honestlimit/ratelimit/test/kit"
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/excerpt"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // With the blocks of the MCP guide, a denial fails one call and the session goes on, also while the service is down.

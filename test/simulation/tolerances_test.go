@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 // tolerance is an exception to the promises. The ledger grants only those that the docs tell.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 var (

@@ -16,7 +16,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 // comparePages checks that programs and dashboards find in the new version what they read in the old one.

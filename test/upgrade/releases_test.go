@@ -15,7 +15,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
 )
 
 //go:embed released.txt

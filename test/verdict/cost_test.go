@@ -15,8 +15,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/honestlimit/ratelimit/internal/match"
-	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 // signals matches the functions that gather the evidence, in requests and beside them.

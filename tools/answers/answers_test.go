@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 // intended are requests that this service answers differently on purpose. same has the differences that are found all

@@ -20,7 +20,7 @@ import (
 
 	"github.com/prometheus/procfs"
 
-	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 	"github.com/honestlimit/ratelimit/tools/pages"
 )
 

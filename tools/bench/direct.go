@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/internal/tools/load"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/internal/commands/load"
 	"github.com/honestlimit/ratelimit/tools/pages"
 )
 

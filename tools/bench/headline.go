@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/tools/pages"
 )
 

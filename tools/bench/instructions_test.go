@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 // BenchmarkEnvoy_Instructions counts what the worker of Envoy 1.40 executes for a request, which does not depend on

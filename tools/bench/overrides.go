@@ -15,8 +15,8 @@ import (
 
 	"github.com/prometheus/procfs"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/internal/tools/load"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/internal/commands/load"
 )
 
 // Columns of the table of overrides.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/prometheus/procfs"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/internal/tools/load"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/internal/commands/load"
 )
 
 // policies has limits that no measurement reaches.

@@ -17,7 +17,7 @@ import (
 	"gonum.org/v1/plot/palette/moreland"
 	"gonum.org/v1/plot/plotter"
 
-	"github.com/honestlimit/ratelimit/internal/tools/drill"
+	"github.com/honestlimit/ratelimit/internal/commands/drill"
 	"github.com/honestlimit/ratelimit/tools/pages"
 )
 

@@ -1,4 +1,4 @@
-// Command matrix plays every fault of internal/tools/drill on every topology that has it, one after the other, and
+// Command matrix plays every fault of internal/commands/drill on every topology that has it, one after the other, and
 // writes what became of the answers into docs/internals/failure-matrix.md.
 //
 //	matrix [flags]    plays the faults, keeps their reports in .cache/matrix/results.json, and renders
@@ -24,8 +24,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/internal/tools/drill"
+	"github.com/honestlimit/ratelimit/internal/commands/drill"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/tools/pages"
 )
 

@@ -11,13 +11,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/tools/drill"
+	"github.com/honestlimit/ratelimit/internal/commands/drill"
 )
 
-// report is the failover that internal/tools/drill tests its analysis with.
+// report is the failover that internal/commands/drill tests its analysis with.
 func report(t *testing.T) *drill.Report {
 	t.Helper()
-	text, err := os.ReadFile("../../internal/tools/drill/testdata/report.json")
+	text, err := os.ReadFile("../../internal/commands/drill/testdata/report.json")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,8 +21,8 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/test/standin"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/standin"
 )
 
 func main() {

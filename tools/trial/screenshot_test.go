@@ -14,7 +14,7 @@ import (
 
 	"github.com/chromedp/chromedp"
 
-	"github.com/honestlimit/ratelimit/test/kit"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 var update = flag.Bool("update", false, "take the screenshots of the documentation, which need minutes of traffic")

@@ -8,8 +8,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
-	"github.com/honestlimit/ratelimit/test/playground"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/playground"
 )
 
 type tryCmd struct {

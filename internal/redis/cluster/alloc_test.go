@@ -9,7 +9,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // TestStore_OneSlotAllocatesNothing follows a call of one slot into the queue of its shard, which is full, so that

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/pkg/failure"
-	"github.com/honestlimit/ratelimit/test/labtest"
-	"github.com/honestlimit/ratelimit/test/memredis"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/memredis"
 )
 
 // forwarder leads some addresses to others. Every name stands for 127.0.0.1 in these tests, where no fake is.

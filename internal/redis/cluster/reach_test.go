@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/honestlimit/ratelimit/test/labtest"
-	"github.com/honestlimit/ratelimit/test/memredis"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/memredis"
 )
 
 func TestReachesMasters_IgnoresOnlyAMasterThatHasFailedForAll(t *testing.T) {

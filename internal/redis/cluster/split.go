@@ -4,7 +4,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/honestlimit/ratelimit/internal/suffix"
+	"github.com/honestlimit/ratelimit/internal/bucket/suffix"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )

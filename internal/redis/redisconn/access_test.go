@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 func TestAccess_ValidateReportsEveryContradiction(t *testing.T) {

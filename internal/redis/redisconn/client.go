@@ -9,7 +9,7 @@ import (
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/maintnotifications"
 
-	"github.com/honestlimit/ratelimit/internal/jitter"
+	"github.com/honestlimit/ratelimit/internal/base/jitter"
 )
 
 // Silence keeps go-redis from writing to the standard error output by itself, for the whole process: what fails is told

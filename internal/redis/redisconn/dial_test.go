@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // stagger is that of dial.go.

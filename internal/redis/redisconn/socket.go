@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/rawio"
+	"github.com/honestlimit/ratelimit/internal/base/rawio"
 )
 
 // lateRead is the time to read a reply that has arrived, but was not read before the deadline.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // pinged returns a connection that has sent a command, and the server's end of it.

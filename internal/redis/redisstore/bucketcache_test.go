@@ -11,14 +11,14 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/internal/bucket/refund"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
-	"github.com/honestlimit/ratelimit/internal/refund"
-	"github.com/honestlimit/ratelimit/internal/storetest"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/scripts"
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/storetest"
 )
 
 // model is a store that decides by pkg/limit, at the time of the bubble it lives in.

@@ -14,11 +14,11 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // reply brings an error reply through go-redis, which gives some of them types of their own.

@@ -3,11 +3,11 @@ package redisstore_test
 import (
 	"testing"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
-	"github.com/honestlimit/ratelimit/internal/storetest"
 	"github.com/honestlimit/ratelimit/pkg/failure"
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/storetest"
 )
 
 func TestStore_Conforms(t *testing.T) {

@@ -16,13 +16,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/lab"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
-	"github.com/honestlimit/ratelimit/internal/storetest"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/scripts"
-	"github.com/honestlimit/ratelimit/test/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/storetest"
 )
 
 // TestBucketCache_IsExact has several processes with a cache each share a bucket. The time is that of a bubble, also

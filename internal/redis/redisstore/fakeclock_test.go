@@ -10,8 +10,8 @@ import (
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
-	"github.com/honestlimit/ratelimit/test/labtest"
-	"github.com/honestlimit/ratelimit/test/memredis"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/memredis"
 )
 
 // onFakeClock runs a test in a synctest bubble, with a healthy server in memory. Time passes there only while every

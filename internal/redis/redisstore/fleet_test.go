@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
-	"github.com/honestlimit/ratelimit/test/labtest"
-	"github.com/honestlimit/ratelimit/test/memredis"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/memredis"
 )
 
 // TestStore_AFleetReconnectsWithoutAStorm: 60 services lose their master, and find another one after two seconds. They

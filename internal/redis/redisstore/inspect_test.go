@@ -9,7 +9,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
-	"github.com/honestlimit/ratelimit/test/memredis"
+	"github.com/honestlimit/ratelimit/test/lib/memredis"
 )
 
 // inspected is a server with the ID and the one statistic that an inspection reads. Its marks never change.

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/jitter"
+	"github.com/honestlimit/ratelimit/internal/base/jitter"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 )

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/reserve"
-	"github.com/honestlimit/ratelimit/internal/suffix"
+	"github.com/honestlimit/ratelimit/internal/bucket/reserve"
+	"github.com/honestlimit/ratelimit/internal/bucket/suffix"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/suffix"
+	"github.com/honestlimit/ratelimit/internal/bucket/suffix"
 	"github.com/honestlimit/ratelimit/pkg/emergency"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
-	"github.com/honestlimit/ratelimit/test/labtest"
-	"github.com/honestlimit/ratelimit/test/memredis"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/memredis"
 )
 
 // loopback reaches a fake at the address that every name stands for in these tests.

@@ -1,4 +1,4 @@
-# What Contour makes of the output of "ratelimit generate contour". test/contour runs Contour itself.
+# What Contour makes of the output of "ratelimit generate contour". test/platform/contour runs Contour itself.
 admin: {address: {socket_address: {address: 127.0.0.1, port_value: $ADMIN}}}
 static_resources:
   listeners:

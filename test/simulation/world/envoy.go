@@ -20,7 +20,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
 )
 
 // This file plays the generated filters of the stage after authentication, or a hand-written one.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/server"
-	"github.com/honestlimit/ratelimit/test/memnet"
+	"github.com/honestlimit/ratelimit/test/lib/memnet"
 )
 
 const redisPort = 6379

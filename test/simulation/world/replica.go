@@ -23,7 +23,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/server"
 	"github.com/honestlimit/ratelimit/pkg/failure"
-	"github.com/honestlimit/ratelimit/test/memnet"
+	"github.com/honestlimit/ratelimit/test/lib/memnet"
 )
 
 const (

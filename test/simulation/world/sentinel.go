@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
-	"github.com/honestlimit/ratelimit/test/memnet"
+	"github.com/honestlimit/ratelimit/test/lib/memnet"
 )
 
 const (

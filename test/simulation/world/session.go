@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/scripts"
-	"github.com/honestlimit/ratelimit/test/memnet"
+	"github.com/honestlimit/ratelimit/test/lib/memnet"
 )
 
 // noReplica stands for a client that is no service replica.

@@ -7,10 +7,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/evaluator"
-	"github.com/honestlimit/ratelimit/internal/match"
+	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
+	"github.com/honestlimit/ratelimit/internal/engine/usage"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/internal/server"
-	"github.com/honestlimit/ratelimit/internal/usage"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"

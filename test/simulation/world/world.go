@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/pkg/policy"
-	"github.com/honestlimit/ratelimit/test/memnet"
+	"github.com/honestlimit/ratelimit/test/lib/memnet"
 )
 
 const (

@@ -1,0 +1,77 @@
+// Package reserve names the bucket that remembers the estimates of running requests.
+//
+// An estimate is charged to the bucket of its policy like any cost, so the limit holds however many requests overlap.
+// The same call to the store adds it to a second bucket, and the end of the request takes it off that one. Usage is
+// what the first bucket holds beyond the second. The second is a sliding window that never denies, so a reservation
+// whose end is lost expires there, and then counts as usage. Version 0.3.0 makes no reservations, so its estimates
+// count as usage at once.
+package reserve
+
+import (
+	"strings"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/bucket/suffix"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// Spend returns the charge that reserves tokens of b for at most the lifetime. Its Inverse ends the reservation.
+func Spend(b limit.Bucket, tokens int64, lifetime time.Duration) limit.Charge {
+	window := limit.NewSlidingWindow(limit.MaxCapacity, min(lifetime, refundableFor(b.Limits)))
+	b.Key, b.MirrorKey, b.Limits = b.Key+suffix.Reserved, "", []limit.Limit{window}
+	c := b.Spend(0, tokens, limit.IfAdmitted)
+	c.Shadow, c.IsEstimate = true, true // Like any shadow charge, it cannot deny the request.
+	return c
+}
+
+// refundableFor returns how long after a charge its refund can still make room in one of the limits.
+func refundableFor(limits []limit.Limit) time.Duration {
+	longest := time.Microsecond
+	for _, l := range limits {
+		switch {
+		case l.CountsRequests:
+		case l.Algorithm == limit.TokenBucket:
+			return limit.Forever
+		default:
+			longest = max(longest, l.Window())
+		}
+	}
+	return longest
+}
+
+// Is tells whether c makes or ends a reservation.
+func Is(c *limit.Charge) bool {
+	return strings.HasSuffix(c.Key, suffix.Reserved) && len(c.Limits) == 1 && c.Limits[0].Capacity == limit.MaxCapacity
+}
+
+// IsFor tells whether c makes or ends a reservation in the bucket of another charge.
+func IsFor(c, other *limit.Charge) bool {
+	return Is(c) && strings.TrimSuffix(c.Key, suffix.Reserved) == other.Key
+}
+
+// Tokens returns how many are reserved, from the result of such a charge.
+func Tokens(r limit.Result) int64 { return limit.MaxCapacity - r.Remaining }
+
+// Nothing is the result of such a charge if no tokens are reserved.
+func Nothing() limit.Result { return limit.Result{Allowed: true, Remaining: limit.MaxCapacity} }
+
+// Any tells whether a bucket of a call has reserved tokens. Its result can then change at any moment, so it must not be
+// remembered.
+func Any(charges []limit.Charge, results []limit.Result) bool {
+	for i := range charges {
+		if Is(&charges[i]) && Tokens(results[i]) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// AnyIn is Any for the bucket of c, which is one of the charges.
+func AnyIn(c *limit.Charge, charges []limit.Charge, results []limit.Result) bool {
+	for i := range charges {
+		if IsFor(&charges[i], c) && Tokens(results[i]) > 0 {
+			return true
+		}
+	}
+	return false
+}

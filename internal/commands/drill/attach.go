@@ -1,0 +1,177 @@
+package drill
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"regexp"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/internal/commands/load"
+	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+)
+
+// AttachConfig says which deployment to watch. Master and Addresses are required.
+type AttachConfig struct {
+	// Master is the name by which the Sentinels know the master, Addresses are host:port of those to listen to.
+	Master    string
+	Addresses []string
+	// Data and Sentinels are how the servers let us in; NAT maps announced addresses to those that reach them.
+	Data, Sentinels redisconn.Access
+	NAT             map[string]string
+
+	// Service is the gRPC address to offer load to, of requests with Domain and Descriptors; empty offers none.
+	Service     string
+	Domain      string
+	Descriptors [][]load.Entry
+	// Admin is the service's admin address; empty if it is not to be looked at.
+	Admin string
+	// Rate, Budget, Margin, Before and OnProgress are as those of Config.
+	Rate           float64
+	Budget, Margin time.Duration
+	Before         time.Duration
+	OnProgress     func(string)
+
+	// Inject breaks something of the caller's own after Before. Default: nothing is broken.
+	Inject func(context.Context) error
+	// Duration is how long to look; the default is until the context ends, which is no error.
+	Duration time.Duration
+}
+
+// failover finds the command that orders one.
+var failover = regexp.MustCompile(`(?i)\b(sentinel|cluster)['"]?\s+['"]?failover\b`)
+
+// SkipsDetection tells whether a command only orders a failover: that skips what a drill is for.
+func SkipsDetection(command string) bool { return failover.MatchString(command) }
+
+// Attach watches an existing deployment until Duration has passed or ctx ends, and says what it saw. It starts
+// nothing and, without Inject, breaks nothing. Checks are those that hold in any deployment.
+func Attach(ctx context.Context, cfg AttachConfig) (*Report, error) {
+	common := Config{
+		Rate: cfg.Rate, Budget: cfg.Budget, Margin: cfg.Margin, Before: cfg.Before, OnProgress: cfg.OnProgress,
+	}.WithDefaults()
+	redisconn.Silence()
+	sentinels, err := cfg.connect(cfg.Addresses, cfg.Sentinels)
+	defer closeAll(sentinels)
+	if err != nil {
+		return nil, err
+	}
+	addresses, err := cfg.discover(ctx, sentinels)
+	if err != nil {
+		return nil, err
+	}
+	data, err := cfg.connect(addresses, cfg.Data)
+	defer closeAll(data)
+	if err != nil {
+		return nil, err
+	}
+	o := &offer{target: cfg.Service, domain: cfg.Domain}
+	if cfg.Service != "" {
+		o.streams = []Stream{{Name: "the descriptor that was named", PerSecond: common.Rate, Steady: true}}
+		o.descriptors, o.keys = [][][]load.Entry{cfg.Descriptors}, []int{1}
+	}
+	rec := &recording{cfg: common, Report: Report{
+		Category: "attached", Title: "Somebody's own deployment, looked at.", Started: time.Now(),
+		Topology: fmt.Sprintf("%d data nodes and %d Sentinels", len(data), len(sentinels)),
+		Budget:   Time(common.Budget), Streams: o.streams,
+	}}
+	// Load and observers outlast Ctrl-C, else the last requests would look like failures of the service.
+	steady := context.WithoutCancel(ctx)
+	watching, observers := newObservers(steady, rec)
+	observers.stalls(watching)
+	observers.nodes(watching, data)
+	observers.sentinels(watching, cfg.Master, sentinels)
+	if cfg.Admin != "" {
+		observers.service(watching, service{&lab.Service{Admin: cfg.Admin}})
+	}
+	common.OnProgress("looking at " + cfg.Master + ", now at " + addresses[0])
+	err = cfg.look(ctx, common, rec, o)
+	rec.Length = rec.now()
+	observers.stop()
+	if err != nil && cfg.Service != "" && len(rec.answers) == 0 {
+		return nil, err // the load could not begin
+	}
+	return rec.analyse(), err
+}
+
+// look offers the load and injects the fault, and returns when it is time.
+func (c AttachConfig) look(ctx context.Context, common Config, rec *recording, o *offer) error {
+	if c.Duration > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, c.Duration)
+		defer cancel()
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stop, loaded := make(chan struct{}), make(chan error, 1)
+	go func() {
+		err := o.run(context.WithoutCancel(ctx), rec, stop)
+		if err != nil {
+			cancel() // there is nothing to see
+		}
+		loaded <- err
+	}()
+	var err error
+	if c.Inject != nil {
+		redisconn.Sleep(ctx, common.Before)
+		if ctx.Err() != nil {
+			err = errors.New("drill: it ended before the fault was to be injected")
+		} else {
+			rec.act(Injected, "the fault that was named")
+			err = c.Inject(ctx)
+			common.OnProgress("the fault's command has ended")
+		}
+	}
+	<-ctx.Done()
+	close(stop)
+	return errors.Join(err, <-loaded)
+}
+
+// connect makes clients for announced addresses.
+func (c AttachConfig) connect(addresses []string, access redisconn.Access) ([]server, error) {
+	var list []server
+	for _, address := range addresses {
+		target, err := access.Target(cmp.Or(c.NAT[address], address))
+		if err != nil {
+			return list, err
+		}
+		client := redisconn.NewClient(target, 500*time.Millisecond)
+		list = append(list, server{name: address, address: address, client: client})
+	}
+	return list, nil
+}
+
+func closeAll(servers []server) {
+	for _, s := range servers {
+		_ = s.client.Close() // nothing is under way
+	}
+}
+
+// discover asks the first Sentinel that answers for the addresses of the master and of its replicas, in this order.
+func (c AttachConfig) discover(ctx context.Context, sentinels []server) ([]string, error) {
+	var errs []error
+	for _, s := range sentinels {
+		words, err := s.client.Do(ctx, "sentinel", "get-master-addr-by-name", c.Master).StringSlice()
+		if err == nil && len(words) != 2 {
+			err = errors.New("it does not know that master")
+		}
+		var replies []any
+		if err == nil {
+			replies, err = s.client.Do(ctx, "sentinel", "replicas", c.Master).Slice()
+		}
+		replicas, listErr := redisconn.ParseList(replies)
+		if err = errors.Join(err, listErr); err != nil {
+			errs = append(errs, fmt.Errorf("drill: %s: %w", s.name, err))
+			continue
+		}
+		addresses := []string{net.JoinHostPort(words[0], words[1])}
+		for _, r := range replicas {
+			addresses = append(addresses, net.JoinHostPort(r["ip"], r["port"]))
+		}
+		return addresses, nil
+	}
+	return nil, errors.Join(errs...)
+}

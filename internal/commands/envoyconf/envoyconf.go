@@ -1,0 +1,119 @@
+// Package envoyconf reads the YAML and JSON files of Envoy as leniently as Envoy does, for generate and lint.
+//
+//	json.go     JSON, and what Envoy accepts beyond the standard
+//	aliases.go  aliases, merge keys and repeated keys in YAML
+//	filters.go  which HTTP filters authenticate
+//	runtime.go  which runtime keys change the wait of max_delay
+package envoyconf
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"io"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/base/yamlfile"
+)
+
+// TrimBOM returns the content of a file without the byte order mark of UTF-8.
+func TrimBOM(content []byte) []byte { return bytes.TrimPrefix(content, []byte("\ufeff")) }
+
+// IsJSON tells whether Read takes a file for JSON.
+func IsJSON(content []byte) bool { return json.Valid(TrimBOM(content)) }
+
+// Read parses a file of YAML or standard JSON. With an error, it returns the documents before the invalid one.
+//
+// Each mapping has one value for each key, and each alias has become a copy that has the name of its anchor. Nodes have
+// their line and column. A copy has those of the alias, and the nodes below it those of their originals. In YAML, each
+// \/ adds 8 to the columns after it in its line.
+func Read(content []byte) (documents []*yaml.Node, err error) {
+	documents, err = ReadAsWritten(content)
+	if IsJSON(content) {
+		return documents, err
+	}
+	isExpanded := map[*yaml.Node]bool{}
+	for i, document := range documents {
+		if err := expandAliases(document, isExpanded); err != nil {
+			return documents[:i], err
+		}
+	}
+	return documents, err
+}
+
+// ReadAsWritten is like Read, but leaves the aliases, merge keys and repeated keys of YAML as they are.
+func ReadAsWritten(content []byte) (documents []*yaml.Node, err error) {
+	if !IsJSON(content) {
+		return readYAML(TrimBOM(content))
+	}
+	document, err := readJSON(TrimBOM(content))
+	if err != nil {
+		return nil, err
+	}
+	return []*yaml.Node{document}, nil
+}
+
+// longSlash stands for the escape \/, which Envoy knows and the YAML library does not.
+const longSlash = `\U0000002f`
+
+func readYAML(content []byte) (documents []*yaml.Node, err error) {
+	escaped := strings.NewReplacer(`\\`, `\\`, `\/`, longSlash).Replace(string(content))
+	decoder := yaml.NewDecoder(strings.NewReader(escaped))
+	for {
+		document := &yaml.Node{}
+		if err := decoder.Decode(document); errors.Is(err, io.EOF) {
+			return documents, nil
+		} else if err != nil {
+			return documents, yamlfile.Explain(content, err)
+		}
+		Walk(document, func(n *yaml.Node) { // Outside double quotes, it was no escape.
+			for _, text := range []*string{&n.Value, &n.HeadComment, &n.LineComment, &n.FootComment} {
+				*text = strings.ReplaceAll(*text, longSlash, `\/`)
+			}
+		})
+		documents = append(documents, document)
+	}
+}
+
+// IgnoreTag marks a key that Envoy does not read. Users keep anchors under such keys.
+const IgnoreTag = "!ignore"
+
+// IsNull tells whether a value is missing or null.
+func IsNull(n *yaml.Node) bool { return n == nil || n.Tag == "!!null" }
+
+// Items returns the elements of a list. Envoy takes a single value for a list of one, and flattens nested lists.
+func Items(n *yaml.Node) (all []*yaml.Node) {
+	if IsNull(n) {
+		return nil
+	}
+	if n.Kind != yaml.SequenceNode {
+		return []*yaml.Node{n}
+	}
+	for _, element := range n.Content {
+		all = append(all, Items(element)...)
+	}
+	return all
+}
+
+// Walk calls visit with n and all nodes below it, the children first.
+func Walk(n *yaml.Node, visit func(*yaml.Node)) {
+	if n == nil {
+		return
+	}
+	for _, child := range n.Content {
+		Walk(child, visit)
+	}
+	visit(n)
+}
+
+// Clone returns a deep copy without comments.
+func Clone(n *yaml.Node) *yaml.Node {
+	c := &yaml.Node{Kind: n.Kind, Style: n.Style, Tag: n.Tag, Value: n.Value, Anchor: n.Anchor}
+	c.Line, c.Column = n.Line, n.Column
+	for _, child := range n.Content {
+		c.Content = append(c.Content, Clone(child))
+	}
+	return c
+}

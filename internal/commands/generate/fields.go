@@ -1,0 +1,137 @@
+package generate
+
+import (
+	"errors"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
+)
+
+// parseGenerated parses YAML that this package has written. As in a document, its aliases become copies.
+func parseGenerated(text string) *yaml.Node {
+	documents, err := envoyconf.Read([]byte(text))
+	if err != nil {
+		panic("generate: " + err.Error())
+	}
+	return documents[0].Content[0]
+}
+
+func isOurs(name string) bool { return name == Name || strings.HasPrefix(name, Name+".") }
+
+func hasOurName(n *yaml.Node) bool { return isOurs(getText(n, "name")) }
+
+// indexOf returns the index of a field's value in the content of a mapping. Envoy also accepts names in camel case.
+func indexOf(mapping *yaml.Node, name string) (i int, found bool) {
+	if mapping == nil || mapping.Kind != yaml.MappingNode {
+		return 0, false
+	}
+	camelCase := strings.ReplaceAll(name, "_", "")
+	for i := 0; i < len(mapping.Content); i += 2 {
+		key := mapping.Content[i]
+		if key.Tag != envoyconf.IgnoreTag && (key.Value == name || strings.EqualFold(key.Value, camelCase)) {
+			return i + 1, true
+		}
+	}
+	return 0, false
+}
+
+// get follows fields. It returns nil if one is missing or null.
+func get(n *yaml.Node, path ...string) *yaml.Node {
+	for _, name := range path {
+		i, found := indexOf(n, name)
+		if !found {
+			return nil
+		}
+		n = n.Content[i]
+	}
+	if envoyconf.IsNull(n) {
+		return nil
+	}
+	return n
+}
+
+func getText(n *yaml.Node, path ...string) string {
+	if n = get(n, path...); n == nil {
+		return ""
+	}
+	return n.Value
+}
+
+// isTrue reads a boolean as Envoy does.
+func isTrue(n *yaml.Node, path ...string) bool {
+	if wrapped := get(get(n, path...), "value"); wrapped != nil {
+		return isTrue(wrapped)
+	}
+	return slices.Contains([]string{"true", "yes", "y", "on"}, strings.ToLower(getText(n, path...)))
+}
+
+// set gives a field of a mapping a value.
+func set(mapping *yaml.Node, name string, value *yaml.Node) {
+	if i, found := indexOf(mapping, name); found {
+		mapping.Content[i] = value
+	} else {
+		mapping.Content = append(mapping.Content, &yaml.Node{Kind: yaml.ScalarNode, Value: name}, value)
+	}
+}
+
+func unset(mapping *yaml.Node, name string) {
+	if i, found := indexOf(mapping, name); found {
+		mapping.Content = slices.Delete(mapping.Content, i-1, i+1)
+	}
+}
+
+// unsetIfEmpty removes a field that is an empty mapping or list.
+func unsetIfEmpty(mapping *yaml.Node, name string) {
+	if n := get(mapping, name); n != nil && len(n.Content) == 0 {
+		unset(mapping, name)
+	}
+}
+
+// ensureMapping returns a field that must be a mapping. If it is missing, it is added.
+func ensureMapping(parent *yaml.Node, name string) (*yaml.Node, error) {
+	if get(parent, name) == nil {
+		set(parent, name, &yaml.Node{Kind: yaml.MappingNode})
+	}
+	if n := get(parent, name); n.Kind == yaml.MappingNode {
+		return n, nil
+	}
+	return nil, errors.New(name + " must be a mapping")
+}
+
+// ensureList returns a field of a mapping as a list whose content is its items. If it is missing, it is added.
+func ensureList(mapping *yaml.Node, name string) *yaml.Node {
+	n := get(mapping, name)
+	elements := envoyconf.Items(n)
+	if n == nil || n.Kind != yaml.SequenceNode {
+		n = &yaml.Node{Kind: yaml.SequenceNode}
+		set(mapping, name, n)
+	}
+	n.Content = elements
+	return n
+}
+
+// findAll returns the items of all fields with a name, at any depth.
+func findAll(n *yaml.Node, name string) (found []*yaml.Node) {
+	envoyconf.Walk(n, func(n *yaml.Node) { found = append(found, envoyconf.Items(get(n, name))...) })
+	return found
+}
+
+// unpack returns the type URL and the fields of a typed_config, which may be a TypedStruct.
+func unpack(config *yaml.Node) (typeURL string, fields *yaml.Node) {
+	if typeURL = getText(config, "@type"); strings.HasSuffix(typeURL, ".TypedStruct") {
+		return getText(config, "type_url"), get(config, "value")
+	}
+	return typeURL, config
+}
+
+// configOf returns the fields of an extension if its type has this name, and otherwise nil.
+func configOf(extension *yaml.Node, typeName string) *yaml.Node {
+	typeURL, fields := unpack(get(extension, "typed_config"))
+	if !strings.HasSuffix(typeURL, "."+typeName) {
+		return nil
+	}
+	return fields
+}

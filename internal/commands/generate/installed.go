@@ -1,0 +1,220 @@
+package generate
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
+	"github.com/honestlimit/ratelimit/internal/observe/proxies"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
+)
+
+// installation is what a run of generate has put into one list of HTTP filters.
+type installation struct {
+	domain string
+	// hash is that of the policies. It is empty in filters that have one descriptor for each policy.
+	hash string
+	// manifestID is that of its manifest. It is empty in the output of releases up to 0.5.0.
+	manifestID string
+	// isSelective is true if a stage asks only about some requests.
+	isSelective bool
+	hasFallback bool
+	// hasEarly is true if it has a stage before authentication.
+	hasEarly bool
+}
+
+func (m *manager) installations() (all []installation) {
+	for _, filters := range m.filterLists() {
+		in := installation{manifestID: m.manifestID()}
+		for _, f := range filtered(envoyconf.Items(filters), hasOurName) {
+			in.hasFallback = in.hasFallback || configOf(f, "LocalRateLimit") != nil || findAll(f, "token_bucket") != nil
+			in.hasEarly = in.hasEarly || getText(f, "name") == Name+".early"
+			if config := configOf(f, "RateLimit"); config != nil {
+				in.domain = getText(config, "domain")
+				in.isSelective = in.isSelective || findAll(config, "header_value_match") != nil || // up to 0.3.0
+					slices.ContainsFunc(findAll(config, "metadata"), isSelection)
+				for _, action := range findAll(config, "generic_key") {
+					if getText(action, "descriptor_key") == match.KeyGenerated {
+						in.hash = getText(action, "descriptor_value")
+					}
+				}
+			}
+		}
+		if in.domain != "" {
+			all = append(all, in)
+		}
+	}
+	return all
+}
+
+func isSelection(action *yaml.Node) bool {
+	return getText(action, "descriptor_key") == match.KeySelected
+}
+
+func installationsOf(listeners ...*listener) (all []installation) {
+	for _, l := range listeners {
+		for _, m := range l.managers {
+			all = append(all, m.installations()...)
+		}
+	}
+	return all
+}
+
+func hasDomain(all []installation, domain string) bool {
+	return slices.ContainsFunc(all, func(in installation) bool { return in.domain == domain })
+}
+
+// uninstall removes the generated filters and mappers.
+func (m *manager) uninstall() {
+	for _, filters := range append(m.editFilterLists(), ensureList(m.filterChain, "filters")) {
+		filters.Content = slices.DeleteFunc(filters.Content, hasOurName)
+	}
+	replies := get(m.config, "local_reply_config")
+	if slices.ContainsFunc(envoyconf.Items(get(replies, "mappers")), isOurMapper) {
+		mappers := ensureList(replies, "mappers")
+		mappers.Content = slices.DeleteFunc(mappers.Content, isOurMapper)
+	}
+}
+
+// uninstall removes what was generated for a domain, or for any if that is "", with the fields that had nothing else.
+func (l *listener) uninstall(domain string) {
+	for _, m := range l.managers {
+		if installed := m.installations(); hasDomain(installed, domain) || domain == "" && installed != nil {
+			m.uninstall()
+			unsetIfEmpty(get(m.config, "local_reply_config"), "mappers")
+			unsetIfEmpty(m.config, "local_reply_config")
+		}
+	}
+}
+
+// manifestPrefix begins the name of one generated reply mapper, which ends with the ID of the filters' manifest. Envoy
+// ignores that name. It tells the next run which of several manifests in the cluster a listener still needs.
+const manifestPrefix = Name + ".manifest_"
+
+func manifestID(manifest string) string {
+	sum := sha256.Sum256([]byte(manifest))
+	return hex.EncodeToString(sum[:5])
+}
+
+func (m *manager) manifestID() string {
+	for _, filter := range findAll(get(m.config, "local_reply_config"), "extension_filter") {
+		if id, ok := strings.CutPrefix(getText(filter, "name"), manifestPrefix); ok {
+			return id
+		}
+	}
+	return ""
+}
+
+// isDescribedBy tells whether a header of the health check has a manifest for these filters.
+func (in installation) isDescribedBy(header *yaml.Node) bool {
+	m := manifestIn(header)
+	switch {
+	case m == nil:
+		return false
+	case in.manifestID != "":
+		return in.manifestID == manifestID(getText(header, "header", "value"))
+	default:
+		isSelective := !m.Late.All || m.Early != nil && !m.Early.All
+		return in.domain == m.Domain && in.hash == m.Hash && in.isSelective == isSelective
+	}
+}
+
+// manifestsInUse returns the headers with the manifests of the file's listeners. If several fit a listener, it has the
+// last, which is the oldest.
+func (f *envoyFile) manifestsInUse(cluster *yaml.Node) (headers []*yaml.Node) {
+	for _, in := range installationsOf(f.listeners...) {
+		if fitting := filtered(healthHeaders(cluster).Content, in.isDescribedBy); len(fitting) > 0 {
+			headers = append(headers, fitting[len(fitting)-1])
+		}
+	}
+	return headers
+}
+
+// healthHeaders returns the list of headers in the health check of the generated cluster. Earlier releases have
+// generated a grpc_health_check.
+func healthHeaders(cluster *yaml.Node) *yaml.Node {
+	for _, check := range envoyconf.Items(get(cluster, "health_checks")) {
+		if http := get(check, "http_health_check"); http != nil && http.Kind == yaml.MappingNode {
+			return ensureList(http, "request_headers_to_add")
+		}
+		if grpc := get(check, "grpc_health_check"); grpc != nil && grpc.Kind == yaml.MappingNode {
+			return ensureList(grpc, "initial_metadata")
+		}
+	}
+	return &yaml.Node{Kind: yaml.SequenceNode}
+}
+
+// manifestIn returns the manifest in one of those headers, nil if it has none.
+func manifestIn(header *yaml.Node) *proxies.Manifest {
+	if getText(header, "header", "key") != proxies.ManifestHeader {
+		return nil
+	}
+	m, _ := proxies.ParseManifest(getText(header, "header", "value"))
+	return m
+}
+
+// intoClusters adds the clusters. The user's settings in them stay or cause a warning. The manifests of listeners that
+// this run has not edited stay too.
+func (g *Generator) intoClusters(f *envoyFile) error {
+	clusters, err := f.editClusters()
+	if err != nil {
+		return err
+	}
+	c, typeURL := g.newChain(), ""
+	if f.kind == cdsFile {
+		typeURL = `"@type": type.googleapis.com/envoy.config.cluster.v3.Cluster` + "\n"
+	}
+	cluster := parseGenerated(typeURL + c.serviceCluster())
+	if old := f.cluster(Name); old != nil {
+		c.replaceCluster(f, old, cluster)
+	} else {
+		clusters.Content = slices.Insert(clusters.Content, 0, cluster)
+	}
+	if f.cluster(envoyconf.Calls) == nil {
+		calls := parseGenerated(typeURL + callsCluster)
+		set(calls, "alt_stat_name", envoyconf.Clone(get(cluster, "alt_stat_name")))
+		i := slices.IndexFunc(clusters.Content, func(c *yaml.Node) bool { return hasOurName(unwrapped(c)) })
+		clusters.Content = slices.Insert(clusters.Content, i+1, calls)
+	}
+	return nil
+}
+
+func (c *chain) replaceCluster(f *envoyFile, old, cluster *yaml.Node) {
+	keepSettings(cluster, old)
+	inUse := f.manifestsInUse(old)
+	kept := filtered(healthHeaders(old).Content, func(header *yaml.Node) bool {
+		m := manifestIn(header)
+		if m == nil || m.String() == c.manifest().String() {
+			return false
+		}
+		return slices.Contains(inUse, header) || f.lacksListeners() && m.Domain != c.domain.Name()
+	})
+	if len(kept) > 0 && !slices.Equal(endpointsOf(old), endpointsOf(cluster)) {
+		c.warn("all listeners share the cluster %s, so those of earlier runs now call this --service too", Name)
+	}
+	if balancer := get(old, "load_balancing_policy"); balancer != nil && len(kept) > 0 { // Other listeners may need it.
+		unset(cluster, "lb_policy")
+		set(cluster, "load_balancing_policy", balancer)
+	}
+	c.warnOfReplacedSettings(cluster, old)
+	headers := healthHeaders(cluster)
+	headers.Content = append(headers.Content, kept...)
+	cluster.HeadComment = old.HeadComment
+	*old = *cluster
+}
+
+// editClusters returns the list of clusters, for a caller that changes its content.
+func (f *envoyFile) editClusters() (*yaml.Node, error) {
+	if f.kind == cdsFile {
+		return ensureList(f.Root, "resources"), nil
+	}
+	static, err := ensureMapping(f.Root, "static_resources")
+	if err != nil {
+		return nil, err
+	}
+	return ensureList(static, "clusters"), nil
+}

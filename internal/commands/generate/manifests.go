@@ -1,0 +1,285 @@
+package generate
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
+)
+
+// Groups of the Kubernetes API.
+const (
+	gatewayAPI      = "gateway.networking.k8s.io"
+	envoyGatewayAPI = "gateway.envoyproxy.io"
+)
+
+// groupOf has the kinds that tell which listeners Envoy Gateway makes, and what they do to a request.
+var groupOf = map[string]string{
+	"GatewayClass": gatewayAPI, "Gateway": gatewayAPI, "ListenerSet": gatewayAPI, "EnvoyGateway": envoyGatewayAPI,
+	"EnvoyProxy": envoyGatewayAPI, "ClientTrafficPolicy": envoyGatewayAPI, "SecurityPolicy": envoyGatewayAPI,
+	"BackendTrafficPolicy": envoyGatewayAPI, "EnvoyPatchPolicy": envoyGatewayAPI, "HTTPRouteFilter": envoyGatewayAPI,
+}
+
+// Manifests are the Kubernetes objects of an installation of Envoy Gateway. The zero value has none.
+type Manifests struct{ objects []*object }
+
+// object has the fields of all those kinds.
+type object struct {
+	Kind     string
+	Metadata struct {
+		Name, Namespace string
+		Labels          map[string]string
+		Created         string `yaml:"creationTimestamp"`
+	}
+	Spec   spec
+	Status struct {
+		Listeners []struct {
+			Name       string
+			Conditions []struct{ Type, Status string }
+		}
+	}
+
+	// The kind EnvoyGateway is the controller's configuration file, and has no spec.
+	Gateway       spec
+	EnvoyProxy    spec                                 `yaml:"envoyProxy"`
+	RuntimeFlags  struct{ Enabled, Disabled []string } `yaml:"runtimeFlags"`
+	ExtensionAPIs struct {
+		AllowsPatches bool `yaml:"enableEnvoyPatchPolicy"`
+	} `yaml:"extensionApis"`
+}
+
+type spec struct {
+	// GatewayClass and EnvoyProxy
+	Controller string     `yaml:"controllerName"`
+	Parameters *reference `yaml:"parametersRef"`
+	Merges     *bool      `yaml:"mergeGateways"`
+	Bootstrap  *struct{}
+
+	// Gateway and ListenerSet
+	Class     string    `yaml:"gatewayClassName"`
+	Parent    reference `yaml:"parentRef"`
+	Listeners []struct {
+		Name, Protocol string
+		Port           int
+	}
+	AllowedListeners struct{ Namespaces struct{ From string } } `yaml:"allowedListeners"`
+
+	// ClientTrafficPolicy
+	TargetRef  reference        `yaml:"targetRef"`
+	TargetRefs []reference      `yaml:"targetRefs"`
+	Selectors  []targetSelector `yaml:"targetSelectors"`
+	HTTP3      *struct{}
+	TLS        struct {
+		ClientValidation *struct{} `yaml:"clientValidation"`
+	}
+	HTTP2 struct {
+		StreamWindow     string `yaml:"initialStreamWindowSize"`
+		ConnectionWindow string `yaml:"initialConnectionWindowSize"`
+		MaxStreams       string `yaml:"maxConcurrentStreams"`
+	}
+
+	// ClientTrafficPolicy and BackendTrafficPolicy
+	Timeout yaml.Node
+
+	// BackendTrafficPolicy, EnvoyPatchPolicy and HTTPRouteFilter
+	RateLimit        struct{ Global *struct{} }     `yaml:"rateLimit"`
+	ResponseOverride []struct{ Redirect *struct{} } `yaml:"responseOverride"`
+	Patches          yaml.Node                      `yaml:"jsonPatches"`
+	Injection        *struct{ Header string }       `yaml:"credentialInjection"`
+
+	security `yaml:",inline"`
+}
+
+// injectedHeader returns the header into which an HTTPRouteFilter puts a credential, "" if there is none.
+func (s *spec) injectedHeader() string {
+	if s.Injection == nil {
+		return ""
+	}
+	return strings.ToLower(cmp.Or(s.Injection.Header, "authorization"))
+}
+
+type reference struct {
+	Kind, Name, Namespace string
+	Section               string `yaml:"sectionName"`
+}
+
+// Read adds the objects of a YAML or JSON file, which can have several documents, and lists as kubectl prints them.
+// Other kinds are ignored. An object takes the place of an earlier one with its name.
+func (m *Manifests) Read(content []byte) error {
+	decoder := yaml.NewDecoder(bytes.NewReader(content))
+	for {
+		var document yaml.Node
+		if err := decoder.Decode(&document); errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		if err := m.add(document.Content[0]); err != nil {
+			return err
+		}
+	}
+}
+
+func (m *Manifests) add(n *yaml.Node) error {
+	kind := getText(n, "kind")
+	group, _, _ := strings.Cut(getText(n, "apiVersion"), "/")
+	switch {
+	case strings.HasSuffix(kind, "List"):
+		for _, item := range envoyconf.Items(get(n, "items")) {
+			if err := m.add(item); err != nil {
+				return err
+			}
+		}
+	case kind == "ConfigMap":
+		return m.Read([]byte(getText(n, "data", "envoy-gateway.yaml")))
+	case group != "" && group == groupOf[kind]:
+		o := &object{}
+		if err := n.Decode(o); err != nil {
+			return fmt.Errorf("%s %s: %w", kind, getText(n, "metadata", "name"), err)
+		}
+		if o.Metadata.Name == "" && kind != "EnvoyGateway" {
+			return fmt.Errorf("line %d: the %s has no name", n.Line, kind)
+		}
+		m.objects = append(slices.DeleteFunc(m.objects, func(old *object) bool { return old.String() == o.String() }), o)
+	}
+	return nil
+}
+
+// ofKind returns objects in the order in which Envoy Gateway takes them: by age, and then by name.
+func (m *Manifests) ofKind(kind string) []*object {
+	found := filtered(m.objects, func(o *object) bool { return o.Kind == kind })
+	created := func(o *object) string { return cmp.Or(o.Metadata.Created, "not yet") } // sorts behind all times
+	slices.SortFunc(found, func(a, b *object) int {
+		return cmp.Or(cmp.Compare(created(a), created(b)), cmp.Compare(a.namespace(), b.namespace()),
+			cmp.Compare(a.Metadata.Name, b.Metadata.Name))
+	})
+	return found
+}
+
+// find returns nil if there is no such object. The namespace of a GatewayClass is "".
+func (m *Manifests) find(kind, namespace, name string) *object {
+	for _, o := range m.objects {
+		if o.Kind == kind && o.Metadata.Name == name && (namespace == "" || o.namespace() == namespace) {
+			return o
+		}
+	}
+	return nil
+}
+
+// config returns the configuration of Envoy Gateway, nil if it is not known.
+func (m *Manifests) config() *object { return m.find("EnvoyGateway", "", "") }
+
+func (o *object) namespace() string { return cmp.Or(o.Metadata.Namespace, "default") }
+
+func (o *object) id() string { return o.namespace() + "/" + o.Metadata.Name }
+
+func (o *object) String() string { return o.Kind + " " + o.id() }
+
+// targetSelector is an element of a policy's targetSelectors.
+type targetSelector struct {
+	Kind        string
+	Namespaces  struct{ From string }
+	Labels      map[string]string `yaml:"matchLabels"`
+	Expressions []struct {
+		Key, Operator string
+		Values        []string
+	} `yaml:"matchExpressions"`
+}
+
+// selects does not know the labels of namespaces, and takes a selector of those for one of all.
+func (s *targetSelector) selects(policy, o *object) bool {
+	isLocal := cmp.Or(s.Namespaces.From, "Same") == "Same"
+	if s.Kind != o.Kind || isLocal && policy.namespace() != o.namespace() {
+		return false
+	}
+	for key, want := range s.Labels {
+		if value, exists := o.Metadata.Labels[key]; !exists || value != want {
+			return false
+		}
+	}
+	for _, e := range s.Expressions {
+		value, exists := o.Metadata.Labels[e.Key]
+		isIn := exists && slices.Contains(e.Values, value)
+		holds := map[string]bool{"In": isIn, "NotIn": !isIn, "Exists": exists, "DoesNotExist": !exists}
+		if !holds[e.Operator] {
+			return false
+		}
+	}
+	return true
+}
+
+// targets tells whether a policy is attached to one listener of an object, or to all of it if section is "".
+func (o *object) targets(target *object, section string) bool {
+	isTarget := func(r reference) bool {
+		return r.Kind == target.Kind && r.Name == target.Metadata.Name && r.Section == section &&
+			o.namespace() == target.namespace()
+	}
+	return isTarget(o.Spec.TargetRef) || slices.ContainsFunc(o.Spec.TargetRefs, isTarget) ||
+		section == "" && slices.ContainsFunc(o.Spec.Selectors, func(s targetSelector) bool { return s.selects(o, target) })
+}
+
+// security is the spec of a SecurityPolicy.
+type security struct {
+	JWT *struct {
+		Providers []struct {
+			ClaimToHeaders []struct{ Header string } `yaml:"claimToHeaders"`
+		}
+	}
+	APIKeyAuth *struct {
+		ExtractFrom []struct{ Headers []string } `yaml:"extractFrom"`
+		Forwarded   string                       `yaml:"forwardClientIDHeader"`
+		Sanitize    bool
+	} `yaml:"apiKeyAuth"`
+	BasicAuth *struct {
+		Forwarded string `yaml:"forwardUsernameHeader"`
+	} `yaml:"basicAuth"`
+	ExtAuth *struct {
+		HTTP struct {
+			Forwarded []string `yaml:"headersToBackend"`
+		}
+	} `yaml:"extAuth"`
+	OIDC *struct{}
+}
+
+// authentication returns the first filter that authenticates for the policy, "" if none does, and the effects of all.
+func (s *security) authentication() (filter string, e *headerEffects) {
+	e = &headerEffects{}
+	if s.ExtAuth != nil {
+		filter, e.set = "ext_authz", slices.Clone(s.ExtAuth.HTTP.Forwarded)
+	}
+	if s.APIKeyAuth != nil {
+		filter, e.set = cmp.Or(filter, "api_key_auth"), append(e.set, s.APIKeyAuth.Forwarded)
+		for _, source := range s.APIKeyAuth.ExtractFrom {
+			if s.APIKeyAuth.Sanitize {
+				e.removed = append(e.removed, source.Headers...)
+			}
+		}
+	}
+	if s.BasicAuth != nil {
+		filter, e.set = cmp.Or(filter, "basic_auth"), append(e.set, s.BasicAuth.Forwarded)
+	}
+	if s.OIDC != nil {
+		filter = cmp.Or(filter, "oauth2")
+	}
+	if s.JWT != nil {
+		filter = cmp.Or(filter, "jwt_authn")
+		for _, provider := range s.JWT.Providers {
+			for _, claim := range provider.ClaimToHeaders {
+				e.set = append(e.set, claim.Header)
+			}
+		}
+	}
+	for _, names := range [][]string{e.set, e.removed} {
+		for i, name := range names {
+			names[i] = strings.ToLower(name)
+		}
+	}
+	return filter, e
+}

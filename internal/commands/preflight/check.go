@@ -1,0 +1,162 @@
+package preflight
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/commands/report"
+	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+)
+
+// check is one question about a deployment. Its reason and remedy are all that users read about it.
+type check struct {
+	// id names the check in reports and never changes.
+	id     string
+	setups []redisconn.Topology
+	// remedy is what to do about a problem, unless the check knows better.
+	remedy string
+	run    func(*deployment, *findings)
+}
+
+var (
+	everySetup   = []redisconn.Topology{redisconn.Standalone, redisconn.Sentinel, redisconn.Cluster}
+	redundant    = []redisconn.Topology{redisconn.Sentinel, redisconn.Cluster}
+	sentinelOnly = []redisconn.Topology{redisconn.Sentinel}
+	clusterOnly  = []redisconn.Topology{redisconn.Cluster}
+)
+
+// checks returns every check, in the order of reports.
+func checks() []check {
+	return slices.Concat(networkChecks, accessChecks, memoryChecks, replicationChecks, sentinelChecks, clusterChecks)
+}
+
+func runChecks(d *deployment) report.Results {
+	var results report.Results
+	setup := d.setup
+	if d.discovery() { // The provider has failovers of its own.
+		setup = redisconn.Standalone
+	}
+	for _, c := range checks() {
+		if slices.Contains(c.setups, setup) {
+			f := &findings{check: &c}
+			c.run(d, f)
+			results = append(results, f.conclude()...)
+		}
+	}
+	return results
+}
+
+// findings collects what one check finds.
+type findings struct {
+	check   *check
+	passed  string
+	results []report.Result
+}
+
+// pass sets what the report says if nothing is wrong anywhere.
+func (f *findings) pass(format string, args ...any) { f.passed = fmt.Sprintf(format, args...) }
+
+// warn and fail report a problem of the server at address, or of the whole deployment if address is empty. The caller
+// may replace the remedy.
+func (f *findings) warn(address, format string, args ...any) *report.Result {
+	return f.add(report.Warn, address, f.check.remedy, fmt.Sprintf(format, args...))
+}
+
+func (f *findings) fail(address, format string, args ...any) *report.Result {
+	return f.add(report.Fail, address, f.check.remedy, fmt.Sprintf(format, args...))
+}
+
+// skip reports what could not be found out, and why.
+func (f *findings) skip(address, reason string) { f.add(report.Skip, address, "", reason) }
+
+func (f *findings) add(status report.Status, address, remedy, reason string) *report.Result {
+	r := report.Result{Check: f.check.id, Status: status, Reason: reason, Remedy: remedy}
+	if address != "" {
+		r.Where = []string{address}
+	}
+	f.results = append(f.results, r)
+	return &f.results[len(f.results)-1]
+}
+
+// answered returns the servers that answered all of the commands. It reports a skip for each server that is up and
+// did not.
+func (f *findings) answered(servers []*server, commands ...string) []*server {
+	var answered []*server
+	for _, s := range up(servers) {
+		unknown := slices.IndexFunc(commands, func(command string) bool { return s.unknown[command] != "" })
+		if unknown >= 0 {
+			f.skip(s.address, s.unknown[commands[unknown]])
+			continue
+		}
+		answered = append(answered, s)
+	}
+	return answered
+}
+
+// nothingKnown is the reason of a check that found nothing to judge.
+const nothingKnown = "nothing to check"
+
+// conclude returns the results of the check. Those that differ only in the server become one.
+func (f *findings) conclude() report.Results {
+	var results report.Results
+	if f.passed != "" && !slices.ContainsFunc(f.results, func(r report.Result) bool { return r.Status >= report.Warn }) {
+		results.Add(report.Result{Check: f.check.id, Status: report.Pass, Reason: f.passed})
+	}
+	for _, r := range f.results {
+		results.Add(r)
+	}
+	if len(results) == 0 {
+		results.Add(report.Result{Check: f.check.id, Status: report.Skip, Reason: nothingKnown})
+	}
+	return results
+}
+
+// count returns "1 server" or "2 servers".
+func count(n int, what string) string {
+	if n == 1 {
+		return "1 " + what
+	}
+	return fmt.Sprintf("%d %ss", n, what)
+}
+
+// size rounds a number of bytes.
+func size(bytes int64) string {
+	switch {
+	case bytes >= 10<<30:
+		return fmt.Sprintf("%d GB", bytes>>30)
+	case bytes >= 1<<20:
+		return fmt.Sprintf("%d MB", bytes>>20)
+	case bytes >= 1<<10:
+		return fmt.Sprintf("%d kB", bytes>>10)
+	default:
+		return fmt.Sprintf("%d B", bytes)
+	}
+}
+
+// short rounds a duration to two or three digits.
+func short(d time.Duration) string {
+	switch abs := d.Abs(); {
+	case abs >= 10*time.Second:
+		d = d.Round(time.Second)
+	case abs >= time.Second:
+		d = d.Round(100 * time.Millisecond)
+	case abs >= 10*time.Millisecond:
+		d = d.Round(time.Millisecond)
+	default:
+		d = d.Round(10 * time.Microsecond)
+	}
+	if d >= time.Minute && d%time.Minute == 0 {
+		return strings.TrimSuffix(d.String(), "0s")
+	}
+	return d.String()
+}
+
+// percent returns the share of part in whole; 0 if whole is 0.
+func percent(part, whole int64) int64 {
+	if whole <= 0 {
+		return 0
+	}
+	return part * 100 / whole
+}

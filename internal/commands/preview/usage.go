@@ -1,0 +1,197 @@
+package preview
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/explain/describe"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// compareUsage warns if stored usage is lost, and tells whether it is. It has no rules of its own for that: it names
+// the buckets and converts their states as the stores do.
+func (r *Report) compareUsage(p pair) (isReset bool) {
+	id := p.next.Endpoint.ID
+	for _, b := range p.buckets() {
+		if !b.sharesKey() {
+			r.warn(p.next, "usage is reset: %s gets new buckets, because %s", id, p.causeOfNewKey())
+			return true
+		}
+		for _, text := range b.lostStates() {
+			r.warn(p.next, "usage is reset: in %s, %s", id, text)
+			isReset = true
+		}
+	}
+	if p.old.Spec == nil || p.next.Spec == nil || len(p.buckets()) == 0 {
+		return isReset
+	}
+	for _, k := range p.next.Spec.Keys {
+		i := slices.IndexFunc(p.old.Spec.Keys, func(o match.Key) bool { return o.Name == k.Name })
+		switch {
+		case i < 0 || k.Shared:
+		case p.old.Spec.Keys[i].Attribute != k.Attribute:
+			r.warn(p.next, "usage is reset: %s keeps a client's usage only if %v has the value that %v had",
+				id, k, p.old.Spec.Keys[i])
+			isReset = true
+		case p.old.Spec.Keys[i].Prefixes != k.Prefixes:
+			r.warn(p.next, "usage is reset: %s gets new buckets for the addresses whose prefix length changes", id)
+			isReset = true
+		case p.old.Spec.Keys[i].IgnoreCase != k.IgnoreCase:
+			r.warn(p.next, "usage is reset: %s moves the clients whose %s has capitals to other buckets, because "+
+				"ignore_case changes", id, k.Name)
+			isReset = true
+		case k.Source == match.PathParam && p.movesParameter(k.Field):
+			r.warn(p.next, "usage is reset: %s can read {%s} from another part of the same path", id, k.Field)
+			isReset = true
+		}
+	}
+	return isReset
+}
+
+// movesParameter tells whether a path may give a parameter another value than before.
+func (p pair) movesParameter(name string) bool {
+	for _, old := range p.old.Spec.Alternatives {
+		for _, next := range p.next.Spec.Alternatives {
+			if parameterMoved(old.Path.Text, next.Path.Text, "{"+name+"}") {
+				isSamePath := func(a, b match.Alternative) bool { return a.Path.Text == b.Path.Text }
+				return !slices.EqualFunc(p.old.Spec.Alternatives, p.next.Spec.Alternatives, isSamePath)
+			}
+		}
+	}
+	return false
+}
+
+// parameterMoved tells whether two patterns may cover one path, and have a parameter in different places.
+func parameterMoved(a, b, parameter string) (hasMoved bool) {
+	x, y := strings.Split(a, "/"), strings.Split(b, "/")
+	for i := range min(len(x), len(y)) {
+		if !strings.Contains(x[i]+y[i], "{") && !strings.EqualFold(x[i], y[i]) {
+			return false
+		}
+		if strings.Contains(x[i]+y[i], match.SpanEnd) { // From here on, no segment has a fixed place.
+			return hasMoved || !slices.Equal(x[i:], y[i:]) && !strings.Contains(strings.Join(x[:i], "/"), parameter)
+		}
+		hasMoved = hasMoved || x[i] != y[i] && strings.Contains(x[i]+y[i], parameter)
+	}
+	return hasMoved
+}
+
+// warnOfPossibleRenames warns of each added policy whose owner also removes one. If more than the name changes, nothing
+// tells a renamed policy from a new one.
+func (r *Report) warnOfPossibleRenames(pairs []pair) {
+	removed := map[teamKey]*policy.Policy{}
+	for _, p := range pairs {
+		if p.next == nil && counts(p.old) {
+			removed[teamOf(p.old)] = p.old
+		}
+	}
+	for _, p := range pairs {
+		if p.old != nil || !counts(p.next) {
+			continue
+		}
+		if old := removed[teamOf(p.next)]; old != nil {
+			r.warn(p.next, "usage is reset if %s takes the place of a removed policy, such as %s: keep the old "+
+				"endpoint_id, or add and remove unrelated policies in separate edits", p.next.Endpoint.ID, old.Endpoint.ID)
+		}
+	}
+}
+
+// buckets returns the parts with buckets of their own that both versions have: rate limits, and a concurrency limit.
+func (p pair) buckets() (both []pair) {
+	for _, old := range [...]*policy.Policy{p.old, p.old.Running} {
+		for _, next := range [...]*policy.Policy{p.next, p.next.Running} {
+			if counts(old) && counts(next) && old.IsRunning() == next.IsRunning() {
+				both = append(both, pair{old, next})
+			}
+		}
+	}
+	return both
+}
+
+func counts(p *policy.Policy) bool {
+	return p != nil && slices.ContainsFunc(p.Limits, func(l limit.Limit) bool { return l.Tokens() > 0 })
+}
+
+// sharesKey tells whether a client has the same bucket in both versions, or the same mirror.
+func (p pair) sharesKey() bool {
+	values := map[string]string{}
+	for _, m := range slices.Concat(p.old.Pattern, p.next.Pattern) {
+		if values[m.Key()] == "" || !strings.Contains(m.Value(), "*") {
+			values[m.Key()] = m.Value()
+		}
+	}
+	keysOf := func(version *policy.Policy) (keys []string) {
+		for ; version != nil; version = version.Mirror {
+			var descriptor []policy.Entry
+			for _, m := range version.Pattern {
+				descriptor = append(descriptor, policy.Entry{Key: m.Key(), Value: values[m.Key()]})
+			}
+			keys = append(keys, version.BucketKey(descriptor))
+		}
+		return keys
+	}
+	old := keysOf(p.old)
+	return slices.ContainsFunc(keysOf(p.next), func(key string) bool { return slices.Contains(old, key) })
+}
+
+func (p pair) causeOfNewKey() string {
+	switch {
+	case p.old.Endpoint.Domain != p.next.Endpoint.Domain:
+		return "its domain was " + p.old.Endpoint.Domain
+	case p.old.Endpoint.ID != p.next.Endpoint.ID:
+		return "its endpoint_id was " + p.old.Endpoint.ID
+	case p.old.Version != p.next.Version:
+		return "its policy_version changes"
+	case p.old.Pattern.String() != p.next.Pattern.String():
+		return "its keys change"
+	default:
+		return "shard_by changes"
+	}
+}
+
+// lostStates describes the limits that lose their usage within a bucket. To only add or remove a limit loses none.
+func (p pair) lostStates() (texts []string) {
+	old := limit.Charge{Limits: p.old.Limits, Endpoint: &p.old.Endpoint}
+	next := limit.Charge{Limits: p.next.Limits, Endpoint: &p.next.Endpoint}
+	// At numbers the states from 1, to show which limit inherits each.
+	stored := make([]limit.LabeledState, len(old.Limits))
+	for i := range stored {
+		stored[i] = limit.LabeledState{State: limit.State{At: int64(1 + i)}, Label: old.Label(i)}
+	}
+	var unused []string
+	inherited := 0
+	for i, state := range next.Inherit(stored) {
+		l := next.Limits[i]
+		if state.At == 0 {
+			unused = append(unused, "the limit of "+describe.Limit(l)+" starts unused: its algorithm or counts is new")
+			continue
+		}
+		inherited++
+		if l.Algorithm == limit.FixedWindow && dropsCount(old.Limits[state.At-1], l) {
+			texts = append(texts, "the limit of "+describe.Limit(l)+" drops a count that began before its window")
+		}
+	}
+	if inherited < len(stored) {
+		texts = append(texts, unused...)
+	}
+	return texts
+}
+
+// dropsCount tells whether a fixed window can lose its count. That depends on the time of the edit, so it tries times
+// all over a year. They are fixed, so that the result is the same on every run.
+func dropsCount(old, next limit.Limit) bool {
+	if old.Period == next.Period && old.Calendar == next.Calendar {
+		return false
+	}
+	const step = 37*time.Hour + 7*time.Minute + 11*time.Second + 13*time.Millisecond
+	for at := time.Date(2025, 1, 1, 0, 0, 0, 0, time.UTC); at.Year() == 2025; at = at.Add(step) {
+		now := at.UnixMicro()
+		if used := old.Charge(old.Advance(limit.State{}, now), now, 1); next.Advance(used, now).Level < used.Level {
+			return true
+		}
+	}
+	return false
+}

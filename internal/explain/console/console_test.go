@@ -1,0 +1,146 @@
+package console_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/honestlimit/ratelimit/internal/explain/console"
+	"github.com/honestlimit/ratelimit/internal/observe/summary"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// replica returns the address of an admin port that has these pages.
+func replica(tb testing.TB, pages map[string]string) string {
+	tb.Helper()
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch text, ok := pages[r.URL.Path]; {
+		case text == "hangs":
+			<-r.Context().Done()
+		case ok:
+			_, _ = io.WriteString(w, text)
+		default:
+			http.NotFound(w, r)
+		}
+	}))
+	tb.Cleanup(s.Close)
+	return s.Listener.Addr().String()
+}
+
+func healthy(id, version string) map[string]string {
+	return map[string]string{"/summary": fmt.Sprintf(`{"replica": {"id": %q, "host": %[1]q}, "policy_version": %q, "steps": 12,
+		"store": {"name": "Redis", "servers": [{}], "keyspace": "0"}, "trend": {"requests": [7, 3]}}`, id, version)}
+}
+
+func show(addresses ...string) string {
+	w := httptest.NewRecorder()
+	console.New(console.Config{Read: console.Replicas(addresses), Policies: func() *policy.Set { return nil }}).
+		ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
+	return w.Body.String()
+}
+
+func TestOverview_SaysWhatIsWrongWithAReplica(t *testing.T) {
+	const script = `</pre><script>alert(1)</script>`
+	for name, c := range map[string]struct {
+		pages map[string]string
+		want  []string
+	}{
+		"nothing":        {healthy("b", "v1"), []string{"Nothing needs you", "All 2 replicas", "20 in all"}},
+		"the same again": {healthy("a", "v1"), []string{"Nothing needs you", "1 replica", "10 in all"}},
+		"other policies": {healthy("b", "v2"), []string{"<h1>The replicas have different policies", "v1: a (127.0.0.1:", ")\nv2: b (127.0.0.1:"}},
+		"hanging":        {map[string]string{"/summary": "hangs"}, []string{"<h1>No answer from 1 of 2 replicas", "no answer in time", "10 in all"}},
+		"no JSON":        {map[string]string{"/summary": script}, []string{"<h1>No answer from 1 of 2 replicas", "reading /summary"}},
+		"other JSON":     {map[string]string{"/summary": "null"}, []string{"not the admin port"}},
+		"older":          {map[string]string{"/state": `{"store": "Redis"}`}, []string{"<h1>An older release runs on 1 of 2 replicas"}},
+		"older, without Redis": {
+			map[string]string{"/state": `{"store": "Redis", "limits": {"enforced": "no", "text": "it is gone"}}`},
+			[]string{"<h1>It is gone, on 1 of 2 replicas", "2 problems need you"},
+		},
+		"no Redis": {
+			map[string]string{"/summary": `{"replica": {"id": "b", "host": "b"}, "policy_version": "v1"}`},
+			[]string{"<h1>The replicas do not share their counts", "no Redis: b"},
+		},
+		"nonsense": {
+			map[string]string{"/summary": strings.ReplaceAll(`{"replica": {"id": "b", "host": "@"}, "steps": -5, "policy_version": "v1",
+				"store": {"keyspace": "0"},
+				"problems": [{"severity": "@", "title": "@", "page": "@", "details": ["@"]}], "latency": {"-1": -1},
+				"trend": {"requests": [-9000000000000000000], "denied": [9000000000000000000]},
+				"domains": [{"name": "@", "policies": [{"endpoint_id": "@", "last_minute": {"requests": -1, "denied": 5}}]}],
+				"top": {"lists": [{"kind": "denied", "buckets": [{"bucket": "@", "count": 1}]}]}}`, "@", script)},
+			[]string{"alert(1)", "1 problem needs you", "</html>"},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			page := show(replica(t, healthy("a", "v1")), replica(t, c.pages))
+			for _, want := range c.want {
+				if !strings.Contains(page, want) || strings.Contains(page, "<script>") || strings.Contains(page, "NaN") {
+					t.Fatalf("the page lacks %q, or has a script or no number:\n%s", want, page[strings.Index(page, "<body")+1:])
+				}
+			}
+		})
+	}
+}
+
+func TestOverview_WeighsTheEvidenceOfAllReplicas(t *testing.T) {
+	problem := func(kind, severity string) string {
+		return fmt.Sprintf(`"problems": [{"kind": %q, "severity": %q, "title": "%[1]s as %[2]s"}]`, kind, severity)
+	}
+	store := func(id string) string {
+		return fmt.Sprintf(`"store": {"servers": [{}], "keyspace": "0", "id": %q}`, id)
+	}
+	marks := func(all string) string { return `"store": {"marks": {` + all + `}}` }
+	idle, none := problem("no_callers", "warning"), `"steps": 12`
+	for name, c := range map[string]struct{ first, second, want string }{
+		"one is idle":        {idle, none, "Nothing needs you"},
+		"both are idle":      {idle, idle, "Limits may not be enforced"},
+		"a harmless warning": {problem("no_failover", "warning"), none, "Limits are still enforced"},
+		"amber and then red": {problem("late_answers", "warning"), problem("late_answers", "failure"), "<h1>Late_answers as failure"},
+		"the same Redis":     {store("A"), store("A"), "Nothing needs you"},
+		"a lost mark":        {marks(`"1": "a", "2": "b"`), marks(`"2": "x", "3": "c"`), "Nothing needs you"},
+		"a copy":             {marks(`"1": "a", "2": "b"`), marks(`"1": "x", "2": "y"`), "use copies of one Redis"},
+		"no ID yet":          {store("A"), store(""), "Nothing needs you"},
+		"two Redis servers":  {store("A"), store("B"), "<h1>The replicas do not share their counts"},
+	} {
+		with := func(id, fields string) string {
+			return replica(t, map[string]string{"/summary": strings.TrimSuffix(healthy(id, "v1")["/summary"], "}") + ", " + fields + "}"})
+		}
+		if page := show(with("a", c.first), with("b", c.second)); !strings.Contains(page, c.want) {
+			t.Errorf("%s: the page lacks %q:\n%s", name, c.want, page[strings.Index(page, "<body")+1:])
+		}
+	}
+}
+
+func TestOverview_IsRedIfNobodyAnswers(t *testing.T) {
+	page := show(replica(t, nil))
+	if !strings.Contains(page, "<h1>No replica answers") || strings.Contains(page, "still enforced") {
+		t.Errorf("the page is\n%s", page)
+	}
+}
+
+// BenchmarkOverview reads 50 replicas with 1,000 busy policies each, without the cache.
+func BenchmarkOverview(b *testing.B) {
+	s := summary.Summary{Steps: summary.TrendSteps, Domains: []summary.Domain{{Name: "mesh", Version: "v1"}}}
+	for i := range 1000 {
+		s.Domains[0].Policies = append(s.Domains[0].Policies, summary.Policy{
+			ID: fmt.Sprint("team.policy-", i), Match: fmt.Sprintf("POST /v1/team/resource-%d · per tenant", i),
+			Limits: []string{"600 per minute, sliding window"}, Outage: "Limits in each replica",
+			Counts: summary.Counts{Requests: 5000, Denied: int64(i), NearLimit: 40, Used: 5000},
+		})
+	}
+	var addresses []string
+	for i := range 50 {
+		s.Replica.ID = fmt.Sprint(i)
+		text, _ := json.Marshal(s)
+		addresses = append(addresses, replica(b, map[string]string{"/summary": string(text)}))
+	}
+	for b.Loop() {
+		if page := show(addresses...); !strings.Contains(page, "All 50 replicas") {
+			b.Fatal("not all replicas are on the page")
+		}
+	}
+}

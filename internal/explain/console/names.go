@@ -1,0 +1,267 @@
+package console
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
+	"github.com/honestlimit/ratelimit/internal/explain/lookup"
+	"github.com/honestlimit/ratelimit/internal/observe/summary"
+	"github.com/honestlimit/ratelimit/internal/observe/top"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// Names knows the clients of a file by the hashes of their buckets, so that no replica learns a name. It reads the file
+// again when that changes. It is safe for concurrent use, and a nil Names is empty.
+type Names struct {
+	path string
+
+	mu       sync.Mutex
+	modified time.Time
+	content  []byte
+	clients  []Client
+	set      *policy.Set
+	hashes   map[summary.Query]map[string]Client // of set, for the policies that were asked for
+}
+
+// Client is a line of the file.
+type Client struct {
+	// Name is the label if there is one, and otherwise the line.
+	Name string
+	// HasLabel is true if the keys must not be shown.
+	HasLabel bool
+	// Descriptor has the keys in one policy, as in "tenant=acme". Only Find sets it.
+	Descriptor string
+
+	keys keys
+	// text is the line without its label. It can be one value even if it looks like pairs, as CN=acme does.
+	text string
+	// columns are the cells beside the label by their headings, if a CSV file has a header.
+	columns []policy.Entry
+}
+
+// keysIn returns the keys of c. Columns that the header of a CSV file names after a key of the policies are pairs. The
+// first column is otherwise a value without a key.
+func (c Client) keysIn(domain *policy.Domain) keys {
+	k := c.keys
+	for i, column := range c.columns {
+		for _, p := range domain.Policies() {
+			at := slices.IndexFunc(p.Pattern, func(m policy.Matcher) bool { return strings.EqualFold(m.Key(), column.Key) })
+			if at < 0 {
+				continue
+			}
+			k.pairs = append(slices.Clip(k.pairs), policy.Entry{Key: p.Pattern[at].Key(), Value: column.Value})
+			if i == 0 {
+				k.value = ""
+			}
+			break
+		}
+	}
+	return k
+}
+
+// column returns the cell under a heading, and "" if there is none.
+func (c Client) column(heading string) string {
+	for _, cell := range c.columns {
+		if strings.EqualFold(cell.Key, heading) {
+			return cell.Value
+		}
+	}
+	return ""
+}
+
+// OpenNames reads a file of clients: see namesfile.go.
+func OpenNames(path string) (*Names, error) {
+	n := &Names{path: path}
+	return n, n.load()
+}
+
+func (n *Names) load() error {
+	info, err := os.Stat(n.path)
+	if err != nil || info.ModTime().Equal(n.modified) || n.clients != nil && !info.Mode().IsRegular() {
+		return err
+	}
+	text, err := os.ReadFile(n.path)
+	if err != nil {
+		return err
+	}
+	if err := n.parse(text); err != nil {
+		return fmt.Errorf("%s: %w", n.path, err)
+	}
+	n.modified = info.ModTime()
+	return nil
+}
+
+func (n *Names) parse(content []byte) error {
+	clients, err := parseNames(content, strings.EqualFold(filepath.Ext(n.path), ".csv"), keyNames(n.set))
+	if err != nil {
+		return err
+	}
+	n.content, n.clients, n.hashes = content, clients, nil
+	return nil
+}
+
+// follow parses the file again if the policies are new, because a header can name their keys. The set can be nil.
+func (n *Names) follow(set *policy.Set) {
+	if n == nil || set == nil {
+		return
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.followLocked(set)
+}
+
+func (n *Names) followLocked(set *policy.Set) {
+	if n.set != set {
+		n.set, n.hashes = set, nil
+		_ = n.parse(n.content) // The policies have no part in its errors.
+	}
+}
+
+// keyNames returns the keys of all policies, in lower case. The set can be nil.
+func keyNames(set *policy.Set) map[string]bool {
+	if set == nil {
+		return nil
+	}
+	names := map[string]bool{}
+	for _, domain := range set.Domains() {
+		for _, p := range set.Domain(domain).Policies() {
+			for _, m := range p.Pattern {
+				names[strings.ToLower(m.Key())] = true
+			}
+		}
+	}
+	return names
+}
+
+// Warning returns a sentence if the file has no client, or none of those that the report lists. Otherwise it returns
+// "". The set and the report can be nil.
+func (n *Names) Warning(set *policy.Set, r *top.Report) string {
+	const format = "A line is a value, or a value and its label with a tab, a comma or a semicolon between them."
+	n.mu.Lock()
+	_ = n.load() // as in Find
+	isEmpty := len(n.clients) == 0
+	n.mu.Unlock()
+	if isEmpty {
+		return "The file of --names has no client. " + format
+	}
+	hasUnnamed := false
+	for _, l := range cmp.Or(r, &top.Report{}).Lists {
+		for _, b := range l.Buckets {
+			c, isKnown := n.Find(set, summary.Query{Domain: l.Domain, Policy: l.EndpointID}, b.Hash)
+			if isKnown && c.text != "" {
+				return ""
+			}
+			hasUnnamed = hasUnnamed || !isKnown && b.Hash != top.Hash("")
+		}
+	}
+	if !hasUnnamed {
+		return ""
+	}
+	return "No line in the file of --names fits any of these clients. " + format
+}
+
+// Find returns the client that has a bucket of a policy. The set can be nil.
+func (n *Names) Find(set *policy.Set, q summary.Query, hash string) (Client, bool) {
+	if n == nil || set == nil || set.Domain(q.Domain) == nil {
+		return Client{}, false
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.followLocked(set)
+	_ = n.load() // While the file is being replaced, its last version holds.
+	if n.hashes == nil {
+		n.hashes = map[summary.Query]map[string]Client{}
+	}
+	if n.hashes[q] == nil {
+		for _, p := range set.Domain(q.Domain).Policies() {
+			if p.Endpoint.ID == q.Policy {
+				n.hashes[q] = bucketsOf(set.Domain(q.Domain), p, n.clients)
+			}
+		}
+	}
+	c, ok := n.hashes[q][hash]
+	return c, ok
+}
+
+// labelled returns the client with this label.
+func (n *Names) labelled(label string) (Client, bool) {
+	if n == nil {
+		return Client{}, false
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	_ = n.load() // as in Find
+	for _, c := range n.clients {
+		if c.HasLabel && strings.EqualFold(c.Name, label) {
+			return c, true
+		}
+	}
+	return Client{}, false
+}
+
+// isMixed reports whether text mixes key=value pairs with a bare value, a comma or a label.
+// Such a text would not match the buckets of any client.
+func (n *Names) isMixed(text string) bool {
+	words, given := splitWords(text), parseKeys(text)
+	if given.pairs == nil {
+		return len(words) > 1 && strings.Contains(text, "=")
+	}
+	for i, pair := range given.pairs {
+		c, isLabel := n.labelled(pair.Value)
+		hasValue := func(e policy.Entry) bool { return e.Value == pair.Value }
+		isOwnKey := c.text == pair.Value || slices.ContainsFunc(slices.Concat(c.keys.pairs, c.columns), hasValue)
+		if isLabel && !isOwnKey || i < len(words)-1 && strings.HasSuffix(pair.Value, ",") {
+			return true
+		}
+	}
+	return false
+}
+
+// entriesOf returns a descriptor that p matches, and the entries in it whose values are the client's to choose.
+func entriesOf(p *policy.Policy) (entries []policy.Entry, open []int) {
+	unescape, dropEscaped := strings.NewReplacer(`\\`, `\`, `\*`, `*`), strings.NewReplacer(`\\`, "", `\*`, "")
+	for i, m := range p.Pattern {
+		entries = append(entries, policy.Entry{Key: m.Key(), Value: unescape.Replace(m.Value())})
+		if !m.Shared() && strings.Contains(dropEscaped.Replace(m.Value()), "*") {
+			open = append(open, i)
+		}
+	}
+	return entries, open
+}
+
+// bucketsOf returns the clients by the hashes of their buckets in a policy.
+func bucketsOf(domain *policy.Domain, p *policy.Policy, clients []Client) map[string]Client {
+	entries, open := entriesOf(p)
+	if len(open) == 0 {
+		return map[string]Client{top.Hash(p.BucketKey(entries)): {Name: "All clients", Descriptor: p.Pattern.String()}}
+	}
+	byHash := map[string]Client{}
+	for _, c := range clients {
+		var pairs []string
+		for _, i := range open {
+			e := &entries[i]
+			e.Value = cmp.Or(policy.ValueOf(c.keys.pairs, e.Key), c.column(e.Key), c.text)
+			pairs = append(pairs, e.Key+"="+e.Value)
+		}
+		if c.Descriptor = strings.Join(pairs, " "); c.HasLabel {
+			c.Descriptor = c.Name
+		}
+		rules := evaluator.Lookup(domain, entries)
+		if ofClient := lookup.WithAddresses(p, entries); ofClient != nil {
+			rules = append(rules, evaluator.Lookup(domain, ofClient)...)
+		}
+		for _, m := range rules {
+			if m.Policy == p {
+				byHash[top.Hash(cmp.Or(m.Tokens.Key, m.Slots.Key))] = c
+			}
+		}
+	}
+	return byHash
+}

@@ -1,0 +1,109 @@
+package console
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"golang.org/x/text/encoding/unicode"
+
+	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
+	"github.com/honestlimit/ratelimit/internal/observe/summary"
+	"github.com/honestlimit/ratelimit/internal/observe/top"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+func openNames(t *testing.T, file, content string) (*Names, error) {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), file)
+	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return OpenNames(path)
+}
+
+func tenantPolicies(t *testing.T) *policy.Set {
+	t.Helper()
+	set, err := policy.Parse("shop.yaml", []byte(`{domain: shop, overrides: [{policy: api, when: {plan: pro}, limits: {api: 9}}],
+		policies: [{endpoint_id: api, per: {plan: {header: x-plan, shared: true}, tenant: {header: x-tenant}},
+		sliding_window: {limit: 1, window: 1h}, fail_mode: fail_open}]}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return set
+}
+
+func TestNames_ReadPlainLinesAndWhatSpreadsheetsSave(t *testing.T) {
+	t.Parallel()
+	set := tenantPolicies(t)
+	utf16 := func(order unicode.Endianness, text string) string {
+		encoded, _ := unicode.UTF16(order, unicode.UseBOM).NewEncoder().String(text)
+		return encoded
+	}
+	for _, c := range []struct{ file, content, tenant, want string }{
+		{"a.txt", "t-1\tAcme, Inc; \"A\"\nt-2\n", "t-1", `Acme, Inc; "A"`},
+		{"a.txt", "CN=a,O=b\nCN=c,O=d\n", "CN=a,O=b", "CN=a,O=b"},
+		{"a.txt", "t-1\nt-1,old\nt-2\n", "t-1", "t-1"},
+		{"a.csv", "plan=pro\ttenant=t-1\n", "t-1", "plan=pro tenant=t-1"},
+		{"a.txt", "t-1,Acme\nt-2,Globex", "t-1", "Acme"},
+		{"a.csv", "t-1, Acme\nt-2\nt-3\n", "t-1", "Acme"},
+		{"a.csv", "\ufeff\"t-1\",\"Acme, \"\"A\"\"\"\r\n,\r\n", "t-1", `Acme, "A"`},
+		{"a.csv", "\"t,1\"\r\n", "t,1", "t,1"},
+		{"a.csv", "t-1,\"Acme\r\nInc\"\r\n", "t-1", "Acme Inc"},
+		{"a.csv", "Kunde;Firma\rt-1;Acme, Inc\rt-2;Globex, Ltd\r", "t-1", "Acme, Inc"},
+		{"a.csv", "t-1;Acme, Inc\n", "t-1", "Acme, Inc"},
+		{"a.csv", "t-1,Acme; Inc\nt-2,Globex\n", "t-1", "Acme; Inc"},
+		{"a.csv", "sep=|\nt-1|Acme\n", "t-1", "Acme"},
+		{"a.csv", "t-1;M\xfcller\r\n", "t-1", "Müller"},
+		{"a.csv", "Customers,,\n,,\nName,ID,Since\nAcme,t-1,2020\n", "t-1", "Acme"},
+		{"a.csv", "plan,Tenant,customer_name\npro,t-1,Acme\n", "t-1", "Acme"},
+		{"a.csv", "tenant,plan,company\nt-1,pro,Acme\n", "t-1", "Acme"},
+		{"a.csv", "id;Plan;Firma\nt-1;pro;Acme\n", "t-1", "Acme"},
+		{"a.csv", "t-0,Plan\nt-1,Acme\n", "t-1", "Acme"},
+		{"a.txt", "\"t-1\"\t\"Acme \"\"A\"\"\"\n", "t-1", `Acme "A"`},
+		{"a.txt", "\"t-1\"\tAcme\n", `"t-1"`, "Acme"},
+		{"a.txt", "tenant='t 1' plan=pro\tAcme\n", "t 1", "Acme"},
+		{"a.csv", "c2VjcmV0==,Acme\n", "c2VjcmV0==", "Acme"},
+		{"a.txt", utf16(unicode.LittleEndian, "id\tname\r\nt-1\t\"Müller, Inc\"\r\n"), "t-1", "Müller, Inc"},
+		{"a.csv", utf16(unicode.BigEndian, "t-1;Müller\r\n"), "t-1", "Müller"},
+	} {
+		names, err := openNames(t, c.file, c.content)
+		if err != nil {
+			t.Errorf("%q: %v", c.content, err)
+			continue
+		}
+		entries := []policy.Entry{{Key: policy.RouteKey, Value: "api"}, {Key: "plan", Value: "pro"}, {Key: "tenant", Value: c.tenant}}
+		hash := top.Hash(evaluator.Lookup(set.Domain("shop"), entries)[0].Key())
+		if got, _ := names.Find(set, summary.Query{Domain: "shop", Policy: "api"}, hash); got.Name != c.want {
+			t.Errorf("%q names the client %q, want %q", c.content, got.Name, c.want)
+		}
+	}
+}
+
+func TestNames_GiveTheColumnsOfAHeaderToALookup(t *testing.T) {
+	t.Parallel()
+	domain := tenantPolicies(t).Domain("shop")
+	for _, content := range []string{"name,id,plan\nAcme,t-1,pro\n", "Plan,Tenant,Label\npro,t-1,Acme\n"} {
+		names, err := openNames(t, "a.csv", content)
+		if err != nil {
+			t.Fatal(err)
+		}
+		client, _ := names.labelled("acme")
+		in := clientInquiry(domain, client.keysIn(domain))
+		if len(in.calls) != 1 || in.calls[0].descriptors[0][1].Value != "pro" || in.calls[0].descriptors[0][2].Value != "t-1" {
+			t.Errorf("%q gives %+v", content, in)
+		}
+	}
+}
+
+func TestNames_RejectWhatTheyWouldMisread(t *testing.T) {
+	t.Parallel()
+	for content, want := range map[string]string{
+		"t-1,\"Acme\nsk-secret,Globex\n": "line 1", "t\x00-\x001\x00": "save it as CSV in UTF-8", "PK\x03\x04\x00": "save it as CSV",
+	} {
+		if _, err := openNames(t, "a.csv", content); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%q: got %v, want an error with %q", content, err, want)
+		}
+	}
+}

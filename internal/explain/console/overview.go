@@ -1,0 +1,173 @@
+package console
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+
+	"github.com/honestlimit/ratelimit/internal/observe/chart"
+	"github.com/honestlimit/ratelimit/internal/observe/summary"
+	"github.com/honestlimit/ratelimit/internal/observe/top"
+)
+
+// The overview shows maxRows policies of a domain, and listRows clients and causes.
+const maxRows, listRows = 100, 8
+
+type overview struct {
+	page
+	// Tone is the class of the verdict, which is the Title.
+	Tone             string
+	Requests, Denied int64
+	// Slowest is the time in milliseconds that 99 % of the checks took at most, and empty if there were none.
+	Slowest string
+	Plot    plot
+	Tables  []table
+	Clients []client
+	Causes  []summary.Denial
+	// IsWithoutRedis is true while policies follow their fail mode.
+	IsWithoutRedis bool
+	// IsInDoubt is true unless the limits hold in spite of the problems.
+	IsInDoubt bool
+}
+
+// table has the policies of a domain, of which More are left out.
+type table struct {
+	summary.Domain
+	More int
+}
+
+// client is a row of a top list. Its Name is empty if that is not known.
+type client struct {
+	top.Bucket
+	List  top.Name
+	Name  string
+	Total int64
+}
+
+func (h *handler) showOverview(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Query().Has("request") || r.URL.Query().Has("descriptor") { // as released versions have it
+		h.showLookup(w, r)
+		return
+	}
+	o := overview{page: h.newPage(r, summary.Query{}), Tone: "good"}
+	if o.Title = "Limits are enforced"; len(o.Problems) > 0 {
+		o.Title, o.Tone = chart.Capital(o.Problems[0].Title), tone(cmp.Or(o.Problems[0].Severity, summary.Failure))
+		if some := len(o.Problems[0].Replicas); some > 0 {
+			o.Title += fmt.Sprintf(", on %d of %d replicas", some, len(o.Members))
+		}
+	}
+	o.IsInDoubt = slices.ContainsFunc(o.Problems, summary.Problem.CastsDoubt)
+	o.Requests = summary.Sum(o.Trend.Requests, summary.MinuteSteps)
+	o.Denied = summary.Sum(o.Trend.Denied, summary.MinuteSteps)
+	o.Slowest, o.Plot = slowest(o.Latency), newPlot(o.Trend, o.Steps, o.Now)
+	o.Causes, o.IsWithoutRedis = o.Denials[:min(len(o.Denials), 2*listRows)], o.Store.Severity == summary.Failure
+	for _, d := range o.Domains {
+		d.Policies = slices.SortedStableFunc(slices.Values(d.Policies), byAttention)
+		shown := min(len(d.Policies), maxRows)
+		o.Tables = append(o.Tables, table{d, len(d.Policies) - shown})
+		o.Tables[len(o.Tables)-1].Policies = d.Policies[:shown]
+	}
+	o.Clients = h.clients(o.Top, top.Denied)
+	render(w, http.StatusOK, "overview.gohtml", o.Nonce, o)
+}
+
+// showProblems answers with the lists of the overview, for scripts.
+func (h *handler) showProblems(w http.ResponseWriter, r *http.Request) {
+	s, none := h.Read(r.Context(), summary.Query{}), []summary.Problem{}
+	w.Header().Set("Content-Type", "application/json")
+	lists := map[string][]summary.Problem{"problems": append(none, s.Problems...), "notices": append(none, s.Notices...)}
+	_ = json.NewEncoder(w).Encode(lists) // A client that has hung up needs no answer.
+}
+
+// byAttention puts the largest share denied first, then the busiest, and shadow policies last.
+func byAttention(a, b summary.Policy) int {
+	denied := func(p summary.Policy) float64 {
+		if p.IsShadow {
+			return -1
+		}
+		return float64(p.Counts.Denied) / float64(max(p.Counts.Requests, 1))
+	}
+	return cmp.Or(cmp.Compare(denied(b), denied(a)), cmp.Compare(b.Counts.Requests, a.Counts.Requests))
+}
+
+func slowest(latency map[int64]int64) string {
+	var all, faster int64
+	for _, n := range latency {
+		all += n
+	}
+	for _, micros := range slices.Sorted(maps.Keys(latency)) {
+		if faster += latency[micros]; 100*faster < 99*all {
+			continue
+		}
+		if micros > 50_000 {
+			return ">50"
+		}
+		return rounded(float64(micros) / 1000)
+	}
+	return ""
+}
+
+// clients returns the largest buckets of the lists of one kind. The report can be nil.
+func (h *handler) clients(r *top.Report, kind top.Kind) (all []client) {
+	for _, l := range cmp.Or(r, &top.Report{}).Lists {
+		for _, b := range l.Reliable() {
+			if l.Kind == kind {
+				all = append(all, client{Bucket: b, List: l.Name, Total: l.Total})
+			}
+		}
+	}
+	slices.SortStableFunc(all, func(a, b client) int { return cmp.Compare(b.Count, a.Count) })
+	all = all[:min(len(all), listRows)]
+	for i, c := range all {
+		known, _ := h.Names.Find(h.Policies(), summary.Query{Domain: c.List.Domain, Policy: c.List.EndpointID}, c.Hash)
+		all[i].Name = known.Name
+	}
+	return all
+}
+
+type policyPage struct {
+	page
+	Domain summary.Domain
+	// Policy is nil if no replica has it.
+	Policy *summary.Policy
+	Plot   plot
+	Lists  []clientList
+}
+
+type clientList struct {
+	Title, Unit, Class string
+	Clients            []client
+}
+
+func (h *handler) showPolicy(w http.ResponseWriter, r *http.Request) {
+	q := summary.Query{Domain: r.FormValue("domain"), Policy: r.FormValue("id")}
+	p := policyPage{page: h.newPage(r, q)}
+	for _, d := range p.Domains {
+		i := slices.IndexFunc(d.Policies, func(p summary.Policy) bool { return p.ID == q.Policy })
+		if d.Name == q.Domain && i >= 0 {
+			p.Domain, p.Policy = d, &d.Policies[i]
+		}
+	}
+	if p.Policy == nil {
+		p.Title = "No replica that answers has this policy"
+		render(w, http.StatusNotFound, "policy.gohtml", p.Nonce, p)
+		return
+	}
+	p.Title, p.Plot = q.Policy, newPlot(p.Policy.Trend, p.Steps, p.Now)
+	denials := clientList{"Most denied clients", "Requests", "denied", h.clients(p.Top, top.Denied)}
+	if p.Plot.IsShadow = p.Policy.IsShadow; p.Policy.IsShadow {
+		denials = clientList{"Clients that it would deny", "Requests", "shadow", h.clients(p.Top, top.ShadowDenied)}
+	}
+	p.Lists = []clientList{denials, {"Top consumers", "Tokens", "used", h.clients(p.Top, top.Charged)}}
+	render(w, http.StatusOK, "policy.gohtml", p.Nonce, p)
+}
+
+// Causes returns why the policy has denied requests.
+func (p policyPage) Causes() []summary.Denial {
+	return slices.DeleteFunc(slices.Clone(p.Denials), func(d summary.Denial) bool {
+		return d.Domain != p.Domain.Name || d.EndpointID != p.Policy.ID
+	})
+}

@@ -1,0 +1,122 @@
+package lookup
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
+	"github.com/honestlimit/ratelimit/internal/observe/proxies"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// A person describes a request in part, and the real one may have more. So a look-up says what it could not check.
+
+// UncheckedFor returns the lists and policies that depend on something which the description of a request leaves out.
+func UncheckedFor(domain *policy.Domain, request *match.Description) (sentences []string) {
+	var e evaluator.Evaluation
+	e.Request.Describe(request)
+	if _, err := e.Explain(domain); err != nil {
+		return nil // The look-up itself reports that.
+	}
+	var attributes []match.Attribute
+	users := map[match.Attribute][]string{}
+	add := func(a match.Attribute, user string) {
+		if users[a] == nil {
+			attributes = append(attributes, a)
+		}
+		if !slices.Contains(users[a], user) {
+			users[a] = append(users[a], user)
+		}
+	}
+	for _, k := range domain.Index().Listed() {
+		if e.Request.Lacks(k.Attribute) {
+			add(k.Attribute, "allowlists and denylists")
+		}
+	}
+	for _, p := range domain.Policies() {
+		if p.Spec == nil || p.Shadow {
+			continue
+		}
+		if a := p.Spec.Lacking(&e.Request); a.IsSet() {
+			add(a, "policy "+p.Endpoint.ID)
+		}
+		hasLists := domain.SummarizeOverrides(p).HasAllowlist || domain.SummarizeOverrides(p).HasDenylist
+		lacksAddress := request.ClientAddress == "" && p.Spec.HasKey(match.ClientAddress)
+		if hasLists && lacksAddress && p.Spec.Mismatch(&e.Request) == "" {
+			add(match.Attribute{Source: match.ClientAddress}, "allowlists and denylists")
+		}
+	}
+	for _, a := range attributes {
+		sentences = append(sentences, fmt.Sprintf("%s that depend on the %v. If the client has one, %s",
+			"the rules of "+enumerated(users[a]), a, howToGive(a)))
+	}
+	return sentences
+}
+
+// UncheckedProxies returns what policies need of a proxy beyond what every generated one does.
+func UncheckedProxies(policies []*policy.Policy) (sentences []string) {
+	var ids, needs []string
+	for _, p := range policies {
+		if p.Spec != nil && len(proxies.Needs(p)) > 0 {
+			ids, needs = append(ids, p.Endpoint.ID), append(needs, proxies.Needs(p)...)
+		}
+	}
+	if ids == nil {
+		return nil
+	}
+	slices.Sort(needs)
+	needs = slices.Compact(needs)
+	for i := len(needs) - 1; i > 0; i-- {
+		if value, ok := strings.CutPrefix(needs[i], "does not send "); ok && strings.HasPrefix(needs[i-1], "does not send ") {
+			needs[i] = value
+		}
+	}
+	return []string{fmt.Sprintf("whether the proxies were generated for %s. A hot reload is not enough if a proxy %s",
+		enumerated(slices.Compact(ids)), enumerated(needs))}
+}
+
+// uncheckedAuthentication is for a request that is on a denylist.
+const uncheckedAuthentication = "whether the proxy authenticates. If it does, a denied client can go on guessing " +
+	"keys, unless the proxy was generated with --deny-before-auth"
+
+func enumerated(texts []string) string {
+	if more := len(texts) - maxHints; more > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(texts[:maxHints], ", "), more)
+	}
+	return strings.Join(texts, ", ")
+}
+
+func howToGive(a match.Attribute) string {
+	switch a.Source {
+	case match.ClientAddress:
+		return "add --client-address"
+	case match.Header:
+		return fmt.Sprintf("add -H '%s: VALUE'", a.Field)
+	case match.Cookie:
+		return fmt.Sprintf("add -H 'cookie: %s=VALUE'", a.Field)
+	case match.Claim, match.ClaimValues:
+		return "add --claim"
+	case match.Metadata, match.MetadataValues:
+		return "add --metadata"
+	case match.MTLSIdentity:
+		return "add --mtls-identity"
+	default:
+		return "add it to the URL"
+	}
+}
+
+// UncheckedBeside returns what else can deny the requests of a client, of which a descriptor names only some keys.
+func UncheckedBeside(domain *policy.Domain, entries []policy.Entry) []string {
+	isOther := func(p *policy.Policy) bool {
+		return p.Spec != nil && !p.Shadow && p.Kind() != policy.Admitting && p != domain.Routed(entries)
+	}
+	isAbsent := func(k match.Key) bool { return policy.ValueOf(entries, k.Name) == "" }
+	sentences := UncheckedAddresses(domain.Routed(entries), entries)
+	if !slices.ContainsFunc(domain.Policies(), isOther) && !slices.ContainsFunc(domain.Index().Listed(), isAbsent) {
+		return sentences
+	}
+	return append(sentences, "the other policies and lists for the client's requests. To check them, describe a "+
+		"request, like GET /path, in place of KEY=VALUE")
+}

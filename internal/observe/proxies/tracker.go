@@ -1,0 +1,283 @@
+package proxies
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unicode"
+
+	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// How long the tracker remembers what it has seen.
+const (
+	// checkTTL is for health checks, which a generated cluster sends every second.
+	checkTTL = 10 * time.Second
+	// callTTL is for calls, which depend on traffic.
+	callTTL = 2 * time.Minute
+	// lastCalls is how long the calls of a proxy that stops may go on after its last health check.
+	lastCalls = 3 * time.Second
+)
+
+// Bounds of what proxies can make the tracker keep.
+const (
+	maxProxies           = 20_000 // for health checks, and again for calls
+	maxManifests         = 256
+	maxManifestsPerCheck = 32
+	maxText              = 100 // bytes of a name or a hash
+)
+
+// Tracker learns from health checks and calls which proxies there are. It is safe for concurrent use.
+type Tracker struct {
+	policies func() *policy.Set
+	// view is read by every call. Only Status replaces it.
+	view atomic.Pointer[view]
+	// judging serializes Status, and protects manifest.judged. No call and no health check waits for it.
+	judging sync.Mutex
+	// hasSeenProxy is set by the first proxy that describes itself or its requests.
+	hasSeenProxy atomic.Bool
+
+	mu         sync.Mutex
+	manifests  map[string]*manifest // by their text
+	checks     map[check]time.Time  // when each was last seen
+	calls      map[origin]calls
+	overflowAt time.Time // when a bound was last exceeded
+}
+
+// NewTracker returns a tracker that compares proxies with the policies that a function returns. It ignores the calls
+// for new policies until Status has been called.
+func NewTracker(policies func() *policy.Set) *Tracker {
+	t := &Tracker{
+		policies: policies, manifests: map[string]*manifest{}, checks: map[check]time.Time{}, calls: map[origin]calls{},
+	}
+	t.view.Store(&view{})
+	return t
+}
+
+// view is a version of the policies. It is immutable.
+type view struct {
+	set    *policy.Set
+	hashes map[*policy.Domain]string
+	// failsClosed has the domains with a policy that fails closed.
+	failsClosed map[*policy.Domain]bool
+	uses        map[string]*use // by domain
+}
+
+// manifest is one that some proxies send.
+type manifest struct {
+	Manifest // empty if it cannot be read
+
+	// judged is the verdict for the domain judgedFor.
+	judged    *verdict
+	judgedFor *policy.Domain
+	judgedAt  time.Time
+}
+
+// check is one manifest in the health checks of a proxy.
+type check struct {
+	address  netip.Addr
+	name     string
+	manifest *manifest
+}
+
+// origin is all that a call tells of its proxy.
+type origin struct {
+	address netip.Addr
+	// domain is empty if it is not configured.
+	domain, hash string
+	isDerived    bool
+	// isPlain marks the plain form, and allowsOnError a proxy that has no other outage rule than to allow everything.
+	isPlain, allowsOnError bool
+}
+
+func (c check) origin() origin {
+	return origin{address: c.address, domain: c.manifest.Domain, hash: clip(c.manifest.Hash)}
+}
+
+// calls is what the calls of an origin have shown.
+type calls struct {
+	last time.Time
+	// unsent has the policies that they could not count, the last of them at unsentAt. Its elements never change.
+	unsent   []Gap
+	unsentAt time.Time
+}
+
+// Checked records a health check with the values of its NameHeader and ManifestHeader.
+func (t *Tracker) Checked(address netip.Addr, names, manifests []string) {
+	c := check{address: address}
+	if len(names) > 0 {
+		c.name = printable(names[0])
+	}
+	count := 0
+	for _, joined := range manifests {
+		for text := range strings.SplitSeq(joined, ",") {
+			if count++; count > maxManifestsPerCheck {
+				return
+			}
+			t.record(c, strings.TrimSpace(text))
+		}
+	}
+}
+
+func (t *Tracker) record(c check, text string) {
+	if len(text) > maxManifestBytes {
+		text = "" // It cannot be read either, and takes no memory.
+	}
+	now := time.Now()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if c.manifest = t.manifests[text]; c.manifest == nil {
+		if len(t.manifests) >= maxManifests {
+			t.overflowAt = now
+			return
+		}
+		c.manifest = &manifest{}
+		if parsed, err := ParseManifest(text); err == nil {
+			c.manifest.Manifest = *parsed
+		}
+		t.manifests[strings.Clone(text)] = c.manifest
+	}
+	if _, isKnown := t.checks[c]; !isKnown && len(t.checks) >= maxProxies {
+		t.overflowAt = now
+		return
+	}
+	t.checks[c] = now
+}
+
+// Called records a decided call, whose domain is nil if it is not configured. The call of a current proxy takes no lock
+// and allocates nothing.
+func (t *Tracker) Called(address netip.Addr, domain *policy.Domain, e *evaluator.Evaluation) {
+	if u := t.decided(domain, e); u != nil {
+		setOnce(&u.isCalledByProxy)
+	}
+	sent := clip(e.Request.Generated)
+	if sent == "" && len(e.Unsent) == 0 && !e.HasDerived && !e.Request.IsPlain() {
+		return
+	}
+	setOnce(&t.hasSeenProxy)
+	if domain == nil {
+		t.recordCall(origin{address: address, hash: sent}, nil)
+		return
+	}
+	v := t.view.Load()
+	current, isKnown := v.hashes[domain]
+	if !isKnown { // The policies are being reloaded.
+		return
+	}
+	if e.HasDerived {
+		t.recordCall(origin{address: address, domain: domain.Name(), isDerived: true}, nil)
+	}
+	o := origin{
+		address: address, domain: domain.Name(), hash: sent,
+		isPlain: e.Request.IsPlain(), allowsOnError: e.Request.AllowsOnError,
+	}
+	isOutdated := sent != "" && sent != current || o.allowsOnError && v.failsClosed[domain]
+	if isOutdated || len(e.Unsent) > 0 {
+		t.recordCall(o, e.Unsent)
+	}
+}
+
+func (t *Tracker) recordCall(o origin, unsent []evaluator.Unsent) {
+	o.hash = strings.Clone(o.hash) // The map would otherwise keep the whole request in memory.
+	now := time.Now()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	c, isKnown := t.calls[o]
+	if !isKnown && len(t.calls) >= maxProxies {
+		t.overflowAt = now
+		return
+	}
+	c.last = now
+	if now.Sub(c.unsentAt) > callTTL {
+		c.unsent = nil
+	}
+	for _, u := range unsent {
+		c.unsentAt = now
+		id := u.Policy.Endpoint.ID
+		if len(c.unsent) < maxGapsShown && !slices.ContainsFunc(c.unsent, func(g Gap) bool { return g.Policy == id }) {
+			c.unsent = append(c.unsent, Gap{Policy: id, Why: doesNotSend(u.Attribute)})
+		}
+	}
+	t.calls[o] = c
+}
+
+// refresh returns the view of the current policies. If they have changed, it drops what calls have shown about the old
+// ones. The caller holds t.judging.
+func (t *Tracker) refresh() *view {
+	old, set := t.view.Load(), t.policies()
+	if set == old.set {
+		return old
+	}
+	v := &view{
+		set: set, hashes: map[*policy.Domain]string{}, failsClosed: map[*policy.Domain]bool{}, uses: map[string]*use{},
+	}
+	changed := map[string]bool{}
+	for _, name := range set.Domains() {
+		d := set.Domain(name)
+		hash, isSame := old.hashes[d]
+		if !isSame {
+			hash = Hash(d)
+		}
+		v.hashes[d], v.failsClosed[d] = hash, FirstFailing(d, limit.FailClosed) != nil
+		v.uses[name] = old.useOf(name)
+		changed[name] = old.set == nil || old.hashes[old.set.Domain(name)] != hash
+	}
+	hasNewDomains := old.set == nil || !slices.Equal(old.set.Domains(), set.Domains())
+	t.view.Store(v)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for o, c := range t.calls {
+		switch {
+		case o.domain == "" && hasNewDomains:
+			delete(t.calls, o)
+		case o.isPlain && old.set.Domain(o.domain) != set.Domain(o.domain): // The hash does not cover running.
+			delete(t.calls, o)
+		case changed[o.domain]:
+			t.calls[o] = calls{last: c.last}
+		}
+	}
+	return v
+}
+
+// seen is a copy of what the tracker knows.
+type seen struct {
+	checks       map[check]time.Time
+	calls        map[origin]calls
+	isIncomplete bool
+}
+
+// expire forgets the proxies that have gone, and returns the rest. It keeps the last health check of a proxy while
+// calls with its hash may still come, because only that has their manifest.
+func (t *Tracker) expire(now time.Time) seen {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.calls, func(_ origin, c calls) bool { return now.Sub(c.last) > callTTL })
+	used := map[*manifest]bool{}
+	for c, last := range t.checks {
+		if now.Sub(last) > callTTL && t.calls[c.origin()].last.IsZero() {
+			delete(t.checks, c)
+		} else {
+			used[c.manifest] = true
+		}
+	}
+	maps.DeleteFunc(t.manifests, func(_ string, m *manifest) bool { return !used[m] })
+	return seen{checks: maps.Clone(t.checks), calls: maps.Clone(t.calls), isIncomplete: now.Sub(t.overflowAt) <= checkTTL}
+}
+
+func clip(text string) string { return text[:min(len(text), maxText)] }
+
+// printable returns a short copy of a proxy's text that is safe in a log and on a terminal.
+func printable(text string) string {
+	return strings.Clone(strings.Map(func(r rune) rune {
+		if !unicode.IsPrint(r) {
+			return '?'
+		}
+		return r
+	}, clip(text)))
+}

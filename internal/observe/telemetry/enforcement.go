@@ -1,0 +1,139 @@
+package telemetry
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/observe/proxies"
+	"github.com/honestlimit/ratelimit/internal/observe/summary"
+	"github.com/honestlimit/ratelimit/internal/redis/cluster"
+	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// Runbook says what to do when limits are not enforced.
+const Runbook = summary.Docs + "redis-down.md"
+
+// Enforcement answers whether limits are enforced now. The admin page, /state and the log say it in the same words.
+type Enforcement struct {
+	// Enforced is "yes", "partly" or "no", and Text says it in a sentence.
+	Enforced string `json:"enforced"`
+	Text     string `json:"text"`
+	// Instead says what takes the place of the shared limits while Redis does not decide.
+	Instead string `json:"instead,omitempty"`
+	// Since is when that began, if it is known.
+	Since time.Time `json:"since,omitzero"`
+	// Cause and Why tell what is wrong, and Runbook where to read what to do.
+	Cause   failure.Cause `json:"cause,omitzero"`
+	Why     string        `json:"why,omitempty"`
+	Runbook string        `json:"runbook,omitempty"`
+	// DeniesOnlyLargeCalls marks an overload that one client can cause without harm to the others.
+	DeniesOnlyLargeCalls bool `json:"-"`
+}
+
+// The sentences about one Redis server.
+const (
+	enforced = "limits are enforced"
+	away     = "Redis is unavailable: each policy follows its fail mode"
+)
+
+// Enforced judges by the Redis servers, of which there are none if the limits are in memory, and by what was decided in
+// the last seconds.
+func Enforced(servers []cluster.ShardStats, recent Recent) Enforcement {
+	e := Enforcement{Enforced: "yes", Text: enforced}
+	down, healthySince := 0, time.Time{}
+	for _, s := range servers {
+		if s.Breaker.State == failure.Closed && s.Store.Connected > 0 {
+			if s.Breaker.Since.After(healthySince) {
+				healthySince = s.Breaker.Since
+			}
+			continue
+		}
+		down++
+		if since := s.Breaker.DownSince; e.Since.IsZero() || !since.IsZero() && since.Before(e.Since) {
+			e.Since = since
+		}
+		cause := s.Breaker.LastCause
+		if last := s.Store.LastError; last.At.After(s.Breaker.LastFailure) {
+			cause = last.Cause
+		}
+		if e.Cause != failure.CauseClusterDown { // A lost master makes the others refuse, and they say more than its silence.
+			e.Cause = cause
+		}
+	}
+	switch total, without, cause := recent.Checks(1); {
+	case down > 0 && down == len(servers):
+		e.Enforced, e.Text = "no", away
+	case down > 0:
+		e.Enforced, e.Text = "partly", fmt.Sprintf("unavailable masters: %d of %d. "+
+			"For their buckets, each policy follows its fail mode", down, len(servers))
+	case recent.began.Before(healthySince), without*100 <= total && cause != failure.CauseWrongType:
+		e.Since = healthySince // What was decided without Redis were single requests, or it was before Redis came back.
+		return e
+	default:
+		e.Enforced, e.Cause = "partly", cause
+		if without == total {
+			e.Enforced = "no"
+		}
+		e.Text = fmt.Sprintf("%d of the last %d requests were decided without Redis", without, total)
+		if isOverload(cause) {
+			e.Text = fmt.Sprintf("%s: %d of the last %d requests followed their fail mode", overloaded, without, total)
+			e.Why, e.Runbook = cause.Meaning(), overloadRunbook
+			return e
+		}
+	}
+	e.Why, e.Runbook = e.Cause.Meaning(), Runbook
+	return e
+}
+
+// Considering also judges by the proxies. What is wrong with Redis comes first.
+func (e Enforcement) Considering(status proxies.Status) Enforcement {
+	count := status.MissingLimits()
+	if count == 0 || e.Enforced != "yes" {
+		return e
+	}
+	text := "1 proxy cannot enforce all policies"
+	if count > 1 {
+		text = fmt.Sprintf("%d proxies cannot enforce all policies", count)
+	}
+	return Enforcement{Enforced: "partly", Text: text, Why: "The configuration of Envoy was generated for other policies."}
+}
+
+// ConsideringProblems also judges by the worst problem that casts doubt on the limits. A warning is no certain harm, so
+// it changes only the text.
+func (e Enforcement) ConsideringProblems(all []summary.Problem) Enforcement {
+	i := slices.IndexFunc(all, summary.Problem.CastsDoubt)
+	switch {
+	case i < 0 || e.Enforced != "yes":
+		return e
+	case all[i].Severity == summary.Warning:
+		return Enforcement{Enforced: "yes", Text: "limits may not be enforced: " + all[i].Title, Why: all[i].Why}
+	default:
+		return Enforcement{Enforced: "partly", Text: all[i].Title, Why: all[i].Why, Since: all[i].Since}
+	}
+}
+
+// ConsideringFailModes tells whether each replica enforces the limits while Redis does not. The set can be nil.
+func (e Enforcement) ConsideringFailModes(set *policy.Set) Enforcement {
+	if e.Runbook != Runbook || set == nil {
+		return e
+	}
+	has := func(mode limit.FailMode) bool {
+		return slices.ContainsFunc(set.Domains(), func(name string) bool {
+			return slices.ContainsFunc(set.Domain(name).Policies(), func(p *policy.Policy) bool {
+				return p.Kind() == policy.Counting && !p.Shadow && p.Endpoint.FailMode == mode
+			})
+		})
+	}
+	switch open, closed := has(limit.FailOpen), has(limit.FailClosed); {
+	case open && closed:
+		e.Instead = "by each replica, or with 503"
+	case open:
+		e.Instead = "by each replica"
+	case closed:
+		e.Instead = "with 503"
+	}
+	return e
+}

@@ -1,0 +1,62 @@
+package fingerprint_test
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/honestlimit/ratelimit/internal/observe/proxies"
+	"github.com/honestlimit/ratelimit/internal/policy/fingerprint"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// If one of these values changes, every deployed proxy looks stale after the upgrade.
+func TestHashes_AreThoseThatDeployedProxiesCarry(t *testing.T) {
+	text, err := os.ReadFile("testdata/policies.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	// Up to 0.6.0, the outage rule of chat ignored that login also replaces it for a path with a final slash. Those
+	// proxies must look stale. With another replacer, the rules and all values are those of 0.6.0.
+	otherReplacer := strings.NewReplacer("    replaces: [chat]\n", "", "always: admit}", "always: admit, replaces: [chat]}")
+	for policies, want := range map[string][3]string{
+		string(text):                        {"837c89aa2a", "0e2c46d600", "f34e9ca35ba0"}, // The version is that of 0.3.0.
+		otherReplacer.Replace(string(text)): {"dc04823199", "a8fd8adf05", "af68658e22db"},
+	} {
+		set, err := policy.Parse("policies.yaml", []byte(policies))
+		if err != nil {
+			t.Fatal(err)
+		}
+		d := set.Domain("shop")
+		if got := [...]string{proxies.Hash(d), proxies.OutageHash(d), d.Version()}; got != want {
+			t.Errorf("hash, outage hash and version are %q, want %q", got, want)
+		}
+	}
+}
+
+func TestOf_EncodesANewFieldOnlyWhereItIsSet(t *testing.T) {
+	var before, unused, used string
+	{
+		type options struct{ Old int }
+		before = fingerprint.Of([]options{{Old: 1}})
+	}
+	{
+		type options struct {
+			New []string
+			Old int
+		}
+		unused, used = fingerprint.Of([]options{{Old: 1}}), fingerprint.Of([]options{{Old: 1, New: []string{"x"}}})
+	}
+	if unused != before || used == before {
+		t.Errorf("%s became %s with an unused field, and %s with a used one", before, unused, used)
+	}
+}
+
+// Each load of a domain encodes all of its policies, so a text for each field would double the time that it takes.
+func TestOf_AllocatesNoTextsForParts(t *testing.T) {
+	limits := make([]limit.Limit, 100)
+	if got := testing.AllocsPerRun(10, func() { fingerprint.Of(limits) }); got >= float64(len(limits)) {
+		t.Errorf("%v allocations for %d limits, want less than one for each", got, len(limits))
+	}
+}

@@ -1,0 +1,59 @@
+package labtest
+
+import (
+	"context"
+	"testing"
+
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
+)
+
+// NewService is lab.StartService for a test.
+func NewService(t testing.TB, cfg lab.ServiceConfig) *lab.Service {
+	t.Helper()
+	if cfg.Dir == "" {
+		cfg.Dir = t.TempDir()
+	}
+	if cfg.Program == "" {
+		var err error
+		if cfg.Program, err = lab.BuildService(); err != nil { // which may take longer than a start
+			t.Fatal(err)
+		}
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
+	defer cancel()
+	s, err := lab.StartService(ctx, cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { stop(t, s.Process) })
+	return s
+}
+
+// stop ends the process, and shows the end of its log if the test has failed.
+func stop(t testing.TB, p *lab.Process) {
+	t.Helper()
+	if err := p.Stop(); err != nil {
+		t.Error(err)
+	}
+	if t.Failed() {
+		t.Logf("the log of %s ends with:\n%s", p.Name(), p.Tail())
+	}
+}
+
+// NewEnvoy is lab.StartEnvoy for a test, which finds Program itself.
+func NewEnvoy(t testing.TB, cfg lab.EnvoyConfig) *lab.Process {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
+	defer cancel()
+	path, err := lab.EnvoyProgram(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	cfg.Program = path
+	p, err := lab.StartEnvoy(ctx, cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { stop(t, p) })
+	return p
+}

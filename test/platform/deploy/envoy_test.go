@@ -1,0 +1,132 @@
+//go:build slow
+
+package deploy_test
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
+)
+
+const envoyPolicies = `domain: mesh
+policies:
+  - {endpoint_id: generated, per: {tenant: {header: x-tenant}}, sliding_window: {limit: 1000, window: 1h}, fail_mode: fail_open}
+  - {endpoint_id: written, descriptor: [{key: tenant}], sliding_window: {limit: 1000, window: 1h}, fail_mode: fail_closed}
+`
+
+// The alerts get what a real Envoy counts while clients are served or hang up, and after the service has died.
+func TestEnvoyAlerts_ReadARealEnvoy(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"generated", "istio", "hand-written"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			service := labtest.NewService(t, lab.ServiceConfig{Policies: envoyPolicies})
+			admin, edge := kit.Address(t), kit.Address(t)
+			kit.Envoy(t, admin, envoyConfig(t, kind, admin, edge, service.GRPC))
+			client := kit.Client{URL: "http://" + edge}
+			const cluster = `cluster\.ratelimit(_generated)?\.`
+			awaitStat := func(name string, want int) {
+				t.Helper()
+				labtest.Eventually(t, fmt.Sprint(name, " is ", want), func() bool { return kit.Stat(t, admin, name) == want })
+			}
+			wantAlerts := func(input map[string]string, alerts ...string) {
+				t.Helper()
+				wantFromRules(t, "../../../deploy/prometheus/envoy.rules.yaml", input,
+					`count by (alertname) (ALERTS{alertstate="firing"})`, "1m", alerts...)
+			}
+			awaitStat(cluster+"membership_healthy", 1)
+
+			start := envoySamples(t, admin)
+			if got := client.Send(t, "/", "x-tenant: acme").Status; got != http.StatusOK {
+				t.Fatalf("the first request gets %d", got)
+			}
+			kit.Check(t, service.Freeze())
+			ctx, hangUp := context.WithCancel(t.Context())
+			done := make(chan struct{})
+			go func() { _, _ = client.Try(ctx, "/", "x-tenant: acme"); close(done) }()
+			awaitStat(cluster+"upstream_rq_active", 1)
+			hangUp()
+			<-done
+			awaitStat(cluster+"upstream_rq_active", 0)
+			served := envoySamples(t, admin)
+			wantAlerts(continuing(start, served))
+
+			kit.Check(t, service.Kill())
+			awaitStat(cluster+"membership_healthy", 0)
+			client.Send(t, "/", "x-tenant: acme")
+			failed := envoySamples(t, admin)
+			wantAlerts(continuing(served, failed), `{alertname="RatelimitEnvoyGetsNoAnswer"}`,
+				`{alertname="RatelimitEnvoyLosesCalls"}`, `{alertname="RatelimitEnvoyHasNoReplica"}`)
+
+			// One call was answered and one has failed.
+			wantFromRules(t, "../../../deploy/prometheus/envoy.rules.yaml", continuing(start, failed),
+				`2 * ratelimit:envoy_errors:ratio`, "1m", "{}")
+		})
+	}
+}
+
+func envoyConfig(t *testing.T, kind, admin, edge, service string) string {
+	t.Helper()
+	backend := kit.Backend(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	base := kit.Bootstrap(admin, edge, backend)
+	var config string
+	switch kind {
+	case "hand-written": // A stat_prefix and a dot in a cluster's name change the names of the metrics.
+		firstLine, _, _ := strings.Cut(base, "\n")
+		config = firstLine + "\n" + strings.NewReplacer(
+			"{address: 0.0.0.0, port_value: 10000}", kit.SocketAddress(edge),
+			"{address: ratelimit.ratelimit.svc.cluster.local, port_value: 8081}", kit.SocketAddress(service),
+			"{address: backend, port_value: 8080}", kit.SocketAddress(backend),
+			": backend", ": api.example.com", "STRICT_DNS", "STATIC",
+			"timeout: 0.25s", "stat_prefix: mine\n              timeout: 30s", "timeout: 0.5s", "timeout: 30s", "timeout: 2s", "timeout: 30s",
+		).Replace(kit.Read(t, "../../../deploy/envoy/envoy.yaml"))
+	case "istio": // Istio has no default tags, and ends the names of its own clusters with a semicolon.
+		config = `stats_config:
+  use_all_default_tags: false
+  stats_tags: [{tag_name: cluster_name, regex: '^cluster(\.(.+);)'}]
+  stats_matcher:
+    inclusion_list:
+      patterns:
+      - prefix: server
+`
+		for _, line := range regexp.MustCompile(`(?m)^ +- ('cluster.+')$`).FindAllStringSubmatch(kit.Read(t, "../../../docs/install/istio.md"), -1) {
+			config += "      - safe_regex: {regex: " + line[1] + "}\n"
+		}
+		base = strings.Replace(base, "- name: backend\n", "- name: backend\n    alt_stat_name: outbound|80||shop.default.svc.cluster.local;\n", 1)
+		fallthrough
+	default:
+		config += kit.Generate(t, kit.Binary(t), kit.TempFile(t, "policies.yaml", envoyPolicies), service, base)
+	}
+	return config
+}
+
+// envoySamples returns the counters and gauges of an Envoy that have to do with rate limits.
+func envoySamples(t *testing.T, admin string) map[string]int {
+	t.Helper()
+	samples := map[string]int{}
+	for line := range strings.Lines(kit.Page(t, admin, "/stats/prometheus?filter=ratelimit")) {
+		series, text, _ := strings.Cut(strings.TrimSpace(line), " ")
+		if value, err := strconv.Atoi(text); err == nil && !strings.Contains(series, "_bucket{") {
+			samples[series] = value
+		}
+	}
+	return samples
+}
+
+// continuing returns series in which the counters rise every 10 s as they did between two scrapes.
+func continuing(before, after map[string]int) map[string]string {
+	input := map[string]string{}
+	for series, value := range after {
+		step := max(value-before[series], 0)
+		input[series] = fmt.Sprintf("%d+%dx9", value, step)
+	}
+	return input
+}

@@ -1,0 +1,231 @@
+//go:build slow
+
+package deploy_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
+)
+
+// The pods of the chart find each other, and `ratelimit preflight` has nothing to say about them. That is so again after
+// the pod of the master was lost, and came back with another address.
+func TestChart_SurvivesTheLossOfAPod(t *testing.T) {
+	program := kit.Binary(t)
+	t.Setenv("TMPDIR", "/dev/shm") // a Sentinel that has to wait for a busy disk stops watching
+	all := render(t, "")
+	set := get[*appsv1.StatefulSet](all, "ratelimit-redis")
+	spec := set.Spec.Template.Spec
+	for _, claim := range set.Spec.VolumeClaimTemplates {
+		spec.Volumes = append(spec.Volumes, corev1.Volume{Name: claim.Name})
+	}
+	pods := []*pod{newPod(t, all, program, "ratelimit", get[*appsv1.Deployment](all, "ratelimit").Spec.Template.Spec)}
+	for i := range int(*set.Spec.Replicas) {
+		pods = append(pods, newPod(t, all, program, fmt.Sprint(set.Name, "-", i), spec))
+	}
+	publish(t, pods)
+	for _, p := range pods[1:] {
+		p.start("redis", "--bind", p.ip)
+	}
+	service, first, last := pods[0], pods[1], pods[3]
+	process := service.start("ratelimit", "--grpc", service.ip+":8081", "--admin", service.ip+":9090", "--drain-delay", "0s")
+	// A replica waits for the Sentinels to know it, but not for ever.
+	last.awaitReadyRedis(time.Minute)
+	if last.probeRedis(0) == nil {
+		t.Error("a new replica is ready although no Sentinel knows it")
+	}
+	for _, p := range pods[1:] {
+		p.start("sentinel", "--bind", p.ip)
+	}
+	for _, p := range pods[1:] {
+		p.awaitReadyRedis(0)
+	}
+	startup := get[*appsv1.Deployment](all, "ratelimit").Spec.Template.Spec.Containers[0].StartupProbe.HTTPGet.Path
+	kit.Await(t, time.Minute, "the startup probe", lab.HTTPOK("http://"+service.ip+":9090"+startup))
+	password := "RATELIMIT_ADMIN_PASSWORD=" + string(get[*corev1.Secret](all, "ratelimit-redis").Data["OPERATOR_PASSWORD"])
+	service.awaitPreflight(password)
+
+	for _, p := range first.processes {
+		if err := p.Kill(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	publish(t, slices.Concat(pods[:1], pods[2:]))
+	// On a busy machine, the replicas answer the Sentinels too late for their first attempt. The next is a minute later.
+	kit.Await(t, 2*time.Minute, "the next master", func(context.Context) error {
+		if process.Lines(map[string]any{"message": "another master decides"}) == nil {
+			return errors.New("no other master decides")
+		}
+		return nil
+	})
+	first.ip = newAddress()
+	publish(t, pods)
+	first.start("redis", "--bind", first.ip)
+	first.start("sentinel", "--bind", first.ip)
+	first.awaitReadyRedis(0)
+	service.awaitPreflight(password)
+}
+
+// pod runs its containers as processes of this machine, whose root directory is root.
+type pod struct {
+	t              *testing.T
+	program        string // the service, which is /ratelimit in the pod
+	name, ip, root string
+	spec           corev1.PodSpec
+	processes      []*lab.Process
+}
+
+// newAddress is a loopback address that nobody else is likely to use.
+func newAddress() string {
+	return fmt.Sprintf("127.%d.%d.%d", 64+rand.N(64), rand.N(256), 1+rand.N(254))
+}
+
+func newPod(t *testing.T, all []runtime.Object, program, name string, spec corev1.PodSpec) *pod {
+	t.Helper()
+	p := &pod{t: t, program: program, name: name, ip: newAddress(), root: t.TempDir(), spec: spec}
+	volumes := map[string]map[string]string{}
+	for _, v := range spec.Volumes {
+		files := map[string]string{}
+		switch {
+		case v.ConfigMap != nil:
+			files = get[*corev1.ConfigMap](all, v.ConfigMap.Name).Data
+		case v.Secret != nil:
+			secret := get[*corev1.Secret](all, v.Secret.SecretName).Data
+			for _, item := range v.Secret.Items {
+				files[item.Path] = string(secret[item.Key])
+			}
+			for key, value := range secret {
+				if v.Secret.Items == nil {
+					files[key] = string(value)
+				}
+			}
+		}
+		volumes[v.Name] = files
+	}
+	for _, c := range spec.Containers {
+		for _, m := range c.VolumeMounts {
+			p.write(m.MountPath, volumes[m.Name])
+		}
+	}
+	return p
+}
+
+func (p *pod) write(dir string, files map[string]string) {
+	p.t.Helper()
+	if err := os.MkdirAll(filepath.Join(p.root, dir), 0o755); err != nil {
+		p.t.Fatal(err)
+	}
+	for name, text := range files {
+		if err := os.WriteFile(filepath.Join(p.root, dir, name), []byte(text), 0o755); err != nil {
+			p.t.Fatal(err)
+		}
+	}
+}
+
+// publish tells the pods each other's names, and that no others exist.
+func publish(t *testing.T, pods []*pod) {
+	t.Helper()
+	var names string
+	for _, p := range pods {
+		names += fmt.Sprintf("%s %s.ratelimit-redis.ratelimit.svc.cluster.local\n", p.ip, p.name)
+	}
+	for _, p := range pods {
+		p.write("/etc", map[string]string{"hosts": names})
+	}
+}
+
+// start runs a container, with more arguments than the pod has for it.
+func (p *pod) start(name string, more ...string) *lab.Process {
+	p.t.Helper()
+	c := p.spec.Containers[slices.IndexFunc(p.spec.Containers, func(c corev1.Container) bool { return c.Name == name })]
+	command := []string{"POD=" + p.name}
+	for _, v := range c.Env {
+		if v.Value != "" {
+			command = append(command, v.Name+"="+strings.ReplaceAll(v.Value, "$(POD)", p.name))
+		}
+	}
+	if c.Command == nil {
+		c.Command = []string{"/ratelimit"} // in place of the entrypoint of the image
+	}
+	return p.run(slices.Concat(command, c.Command, c.Args, more)...)
+}
+
+// run runs a command that may begin with variables. It finds the programs of this machine, but none of its files.
+func (p *pod) run(command ...string) *lab.Process {
+	p.t.Helper()
+	const script = `set -e
+cd "$1" && : >ratelimit && mount --bind "$2" ratelimit && shift 2
+for dir in bin dev etc/alternatives lib lib64 proc usr; do
+	[ ! -e "/$dir" ] || { mkdir -p "$dir" && mount --rbind "/$dir" "$dir"; }
+done
+exec chroot . env -i PATH=/usr/bin:/bin "$@"`
+	process := kit.Start(p.t, lab.Command{
+		Name: p.name, Path: "unshare",
+		Args: slices.Concat([]string{"--map-root-user", "--mount", "sh", "-c", script, "sh", p.root, p.program}, command),
+	})
+	p.processes = append(p.processes, process)
+	return process
+}
+
+// probeRedis runs the readiness probe of the pod's Redis, which claims to have this uptime.
+func (p *pod) probeRedis(uptime time.Duration) error {
+	p.t.Helper()
+	// The servers of this pod listen at its address, and not at 127.0.0.1.
+	p.write("/probe", map[string]string{"redis-cli": fmt.Sprintf(`#!/bin/sh
+/usr/bin/redis-cli -h %[1]s $(echo "$@" | sed s/127.0.0.1/%[1]s/) | sed 's/^uptime_in_seconds:[0-9]*/uptime_in_seconds:%.0[2]f/'
+`, p.ip, uptime.Seconds())})
+	probe := p.run(append([]string{"PATH=/probe:/usr/bin:/bin"}, p.spec.Containers[0].ReadinessProbe.Exec.Command...)...)
+	<-probe.Done()
+	if err := probe.Exited(); !strings.Contains(err.Error(), "(exit status 0)") {
+		return err
+	}
+	return nil
+}
+
+func (p *pod) awaitReadyRedis(uptime time.Duration) {
+	p.t.Helper()
+	kit.Await(p.t, time.Minute, "the readiness of "+p.name, func(context.Context) error { return p.probeRedis(uptime) })
+}
+
+// awaitPreflight runs preflight with the flags of the service until every check passes.
+func (p *pod) awaitPreflight(password string) {
+	p.t.Helper()
+	command := []string{password, "/ratelimit", "preflight", "--json", "--budget=1s", "--admin-username=operator"}
+	for _, flag := range p.spec.Containers[0].Args {
+		if strings.HasPrefix(flag, "--redis") || strings.HasPrefix(flag, "--sentinel") {
+			command = append(command, flag)
+		}
+	}
+	kit.Await(p.t, time.Minute, "preflight", func(context.Context) error {
+		process := p.run(command...)
+		<-process.Done()
+		var report struct {
+			Results []struct{ Check, Status, Reason string }
+		}
+		if err := json.NewDecoder(strings.NewReader(process.Log())).Decode(&report); err != nil {
+			return fmt.Errorf("%w in %s", err, process.Log())
+		}
+		for _, r := range report.Results {
+			// Here, the pods share a machine.
+			if r.Status != "pass" && r.Check != "hosts" && r.Check != "replica-hosts" {
+				return fmt.Errorf("%+v", r)
+			}
+		}
+		return nil
+	})
+}
