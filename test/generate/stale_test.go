@@ -126,7 +126,8 @@ func TestAStaleProxyIsVisibleWithoutTraffic(t *testing.T) {
 	}
 	s.awaitLine(map[string]any{"level": "info", "state": "cannot_enforce"})
 
-	s.reload(strings.Replace(file(ocr+daily(2)), "mesh", "renamed", 1))
+	// With match, the new domain would be reported as unused, at about the time when the proxy is forgotten.
+	s.reload(strings.Replace(file("endpoint_id: ocr, descriptor: [{key: a}], "+daily(2)), "mesh", "renamed", 1))
 	s.shows("1 proxy cannot enforce all policies", "uses a domain that is not configured")
 	s.awaitProxies("other", "unknown_domain", 1)
 	if err := proxy.Stop(); err != nil {
