@@ -86,6 +86,21 @@ func TestOverview_SaysWhatIsWrongWithAReplica(t *testing.T) {
 	}
 }
 
+func TestOverview_TellsTheTimeToDecide(t *testing.T) {
+	t.Parallel()
+	for latency, want := range map[string]string{
+		`{}`:                         "–<small>No checks</small>",
+		`{"50000": 99, "100000": 1}`: "50<span>ms</span><small>or less, for 99%</small>",
+		`{"50000": 98, "100000": 2}`: "&gt;50<span>ms</span><small>for over 1%</small>",
+	} {
+		page := show(replica(t, map[string]string{"/summary": `{"replica": {"id": "a"}, "latency": ` + latency + `}`}))
+		_, got, _ := strings.Cut(page, "Time to decide</dt><dd>")
+		if got, _, _ = strings.Cut(got, "</dd>"); got != want {
+			t.Errorf("%s: got %q, want %q", latency, got, want)
+		}
+	}
+}
+
 func TestOverview_WeighsTheEvidenceOfAllReplicas(t *testing.T) {
 	problem := func(kind, severity string) string {
 		return fmt.Sprintf(`"problems": [{"kind": %q, "severity": %q, "title": "%[1]s as %[2]s"}]`, kind, severity)

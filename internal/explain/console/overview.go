@@ -23,10 +23,12 @@ type overview struct {
 	Requests, Denied int64
 	// Slowest is the time in milliseconds that 99 % of the checks took at most, and empty if there were none.
 	Slowest string
-	Plot    plot
-	Tables  []table
-	Clients []client
-	Causes  []summary.Denial
+	// IsOffScale is true if more than 1 % took longer than the time in Slowest.
+	IsOffScale bool
+	Plot       plot
+	Tables     []table
+	Clients    []client
+	Causes     []summary.Denial
 	// IsWithoutRedis is true while policies follow their fail mode.
 	IsWithoutRedis bool
 	// IsInDoubt is true unless the limits hold in spite of the problems.
@@ -62,7 +64,8 @@ func (h *handler) showOverview(w http.ResponseWriter, r *http.Request) {
 	o.IsInDoubt = slices.ContainsFunc(o.Problems, summary.Problem.CastsDoubt)
 	o.Requests = summary.Sum(o.Trend.Requests, summary.MinuteSteps)
 	o.Denied = summary.Sum(o.Trend.Denied, summary.MinuteSteps)
-	o.Slowest, o.Plot = slowest(o.Latency), newPlot(o.Trend, o.Steps, o.Now)
+	o.Slowest, o.IsOffScale = slowest(o.Latency)
+	o.Plot = newPlot(o.Trend, o.Steps, o.Now)
 	o.Causes, o.IsWithoutRedis = o.Denials[:min(len(o.Denials), 2*listRows)], o.Store.Severity == summary.Failure
 	for _, d := range o.Domains {
 		d.Policies = slices.SortedStableFunc(slices.Values(d.Policies), byAttention)
@@ -93,7 +96,7 @@ func byAttention(a, b summary.Policy) int {
 	return cmp.Or(cmp.Compare(denied(b), denied(a)), cmp.Compare(b.Counts.Requests, a.Counts.Requests))
 }
 
-func slowest(latency map[int64]int64) string {
+func slowest(latency map[int64]int64) (millis string, isOffScale bool) {
 	var all, faster int64
 	for _, n := range latency {
 		all += n
@@ -103,11 +106,11 @@ func slowest(latency map[int64]int64) string {
 			continue
 		}
 		if micros > 50_000 {
-			return ">50"
+			return ">50", true
 		}
-		return rounded(float64(micros) / 1000)
+		return rounded(float64(micros) / 1000), false
 	}
-	return ""
+	return "", false
 }
 
 // clients returns the largest buckets of the lists of one kind. The report can be nil.
