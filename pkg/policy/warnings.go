@@ -121,7 +121,7 @@ func (d *Domain) literalPatterns() (found Faults) {
 }
 
 func literalsIn(a *match.Alternative) (texts []string) {
-	switch path := a.Path.Text; {
+	switch path := a.Path.Shown(); {
 	case routeParameter.MatchString(path):
 		texts = append(texts, fmt.Sprintf("%s is compared as text. For a parameter, write %q",
 			path, routeParameter.ReplaceAllString(path, "/{$1}")))

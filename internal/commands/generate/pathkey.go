@@ -119,7 +119,7 @@ func rivalsOf(spec *match.Spec, i int, name string) (rivals []*match.Path) {
 			index := slices.IndexFunc(segments, hasName)
 			return fmt.Sprint(index, segments[index])
 		}
-		return p.String()
+		return fmt.Sprint(p.Text, p.IsPrefix)
 	}
 	for j := i + 1; j < len(spec.Alternatives); j++ {
 		if other := &spec.Alternatives[j].Path; a.Path.MayOverlap(other) && place(&a.Path) != place(other) {

@@ -47,6 +47,9 @@ var (
 	// meaningless parts tell where and how a policy is written, or are computed from other parts.
 	meaningless = []string{
 		"File", "Line", "id", "descriptor", "replaces", "notes", "warnings", "hasCounts", "bucket", "Route",
+		// These can differ for one path in words, if a team's match has confined a span.
+		"Spec.Alternatives.Path.Text", "Spec.Alternatives.Path.span.segment.parameter",
+		"Spec.Alternatives.Path.writtenSpan",
 	}
 	// onlyIfCounting are the parts that come and go with the limits.
 	onlyIfCounting = []string{"Spec.Cost", "Charging", "MinCost", "MaxCost", "Endpoint.FailMode", "Endpoint.Fallback"}

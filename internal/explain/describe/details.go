@@ -183,9 +183,9 @@ func alternativesOf(alternatives []match.Alternative) (all []alternativeDetails)
 	for _, a := range alternatives {
 		d := alternativeDetails{Methods: a.Methods, Hosts: a.Hosts, Cost: a.Cost}
 		if a.Path.IsPrefix {
-			d.PathPrefix = a.Path.Text
+			d.PathPrefix = a.Path.Shown()
 		} else {
-			d.Path = a.Path.Text
+			d.Path = a.Path.Shown()
 		}
 		for _, c := range a.Conditions {
 			d.Conditions = append(d.Conditions, conditionOf(c))

@@ -19,7 +19,9 @@ func (s *Spec) MayOverlap(other *Spec) bool {
 }
 
 func (s *Spec) excepts(a *Alternative) bool {
-	return slices.ContainsFunc(s.Except, func(e Alternative) bool { return e.String() == a.String() })
+	return slices.ContainsFunc(s.Except, func(e Alternative) bool {
+		return e.Path.Text == a.Path.Text && e.String() == a.String()
+	})
 }
 
 // PricedAhead returns the alternatives ahead of one that have another cost, and that may cover some of its requests.

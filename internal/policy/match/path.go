@@ -9,13 +9,16 @@ import (
 // Path is the path or path_prefix of an alternative. The zero value covers every path.
 // Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Path struct {
-	// Text is as the policy file has it, without a final slash unless it is "/".
+	// Text is as the policy file has it, without a final slash unless it is "/". Within can rename its span, so
+	// messages use Shown.
 	Text     string
 	IsPrefix bool
 
 	// segments end before the span, if there is one.
 	segments []segment
 	span     *span
+	// writtenSpan is the name that the policy file gives to a span that Within has renamed.
+	writtenSpan string `fingerprint:"-"`
 }
 
 // segment is text, or a parameter with text before and after it. The text is decoded.
@@ -58,12 +61,20 @@ func (p *Path) Parameters() (names []string) {
 // IsSet tells whether p restricts the path.
 func (p *Path) IsSet() bool { return p.Text != "" }
 
+// Shown returns Text with only the names that the policy file has.
+func (p *Path) Shown() string {
+	if p.writtenSpan == "" {
+		return p.Text
+	}
+	return strings.Replace(p.Text, "{"+p.span.parameter+SpanEnd, "{"+p.writtenSpan+SpanEnd, 1)
+}
+
 // String shows a prefix as in /ocr/**.
 func (p *Path) String() string {
 	if p.IsPrefix {
-		return p.Text + "/**"
+		return p.Shown() + "/**"
 	}
-	return p.Text
+	return p.Shown()
 }
 
 // Literal returns a path or prefix in lower case that covers all that p covers, and that a proxy can compare as plain

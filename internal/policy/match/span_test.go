@@ -50,8 +50,8 @@ func TestSpan_MayMatchAPathThatIsTooLongToSearch(t *testing.T) {
 func TestSpan_IsConfinedToAScope(t *testing.T) {
 	scope := &match.Alternative{Path: match.NewPath("/v2", true)}
 	for text, want := range map[string][]string{
-		"/v2/{f...}.css": {"/v2/{f...}.css"}, "/{f...}.css": {"/v2/{f_rest...}.css"},
-		"/{f...}/tags": {"/v2/tags", "/v2/{f_rest...}/tags"}, "/v3/{f...}": nil, "/x{f...}": nil,
+		"/v2/{f...}.css": {"/v2/{f...}.css"}, "/{f...}.css": {"/v2/{f...}.css"},
+		"/{f...}/tags": {"/v2/tags", "/v2/{f...}/tags"}, "/v3/{f...}": nil, "/x{f...}": nil,
 	} {
 		var got []string
 		for _, part := range (match.Alternative{Path: match.NewPath(text, false)}).Within(scope) {

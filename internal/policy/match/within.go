@@ -1,6 +1,7 @@
 package match
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 )
@@ -14,6 +15,7 @@ func (a Alternative) Within(scope *Alternative) (parts []Alternative) {
 	both.Methods, hasMethods = common(a.Methods, scope.Methods, equalFold)
 	for _, p := range a.Path.unrolled(len(scope.Path.segments)) {
 		if path, ok := p.within(&scope.Path); ok && hasHosts && hasMethods {
+			path.writtenSpan = p.writtenSpan
 			both.Path = path
 			parts = append(parts, both)
 		}
@@ -29,6 +31,7 @@ func (p Path) unrolled(segments int) []Path {
 	}
 	ends := NewPath(strings.Replace(p.Text, SpanEnd, "}", 1), p.IsPrefix)
 	continues := NewPath(strings.Replace(p.Text, SpanEnd, "}/{"+p.span.parameter+"_rest"+SpanEnd, 1), p.IsPrefix)
+	continues.writtenSpan = cmp.Or(p.writtenSpan, p.span.parameter)
 	return append([]Path{ends}, continues.unrolled(segments)...)
 }
 
