@@ -12,7 +12,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/honestlimit/ratelimit/internal/bucket/refund"
-	"github.com/honestlimit/ratelimit/internal/bucket/slidinglog"
+	"github.com/honestlimit/ratelimit/internal/bucket/stored"
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/scripts"
@@ -332,7 +332,7 @@ func randomClock(random *rand.Rand, now int64, l limit.Limit) int64 {
 func nearACharge(random *rand.Rand, steps []step, s step) int64 {
 	at := steps[len(steps)-1-random.IntN(min(len(steps), 4))].now
 	start, end := s.limit.Around(s.now)
-	joined := at - s.limit.Period/slidinglog.WindowParts
+	joined := at - s.limit.Period/stored.WindowParts
 	edges := []int64{at, start, end, s.now - s.limit.Period, joined, joined - aheadMicros}
 	if random.IntN(2) == 0 {
 		at = edges[random.IntN(len(edges))] + random.Int64N(3) - 1

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/bucket/refund"
-	"github.com/honestlimit/ratelimit/internal/bucket/slidinglog"
+	"github.com/honestlimit/ratelimit/internal/bucket/stored"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -41,10 +41,10 @@ var luaNumbers = map[string]float64{
 	"MICRO":            limit.Micro,
 	"MAX_DEBT":         limit.MaxTokens,
 	"MAX_DEBT_FACTOR":  10, // A limit owes at most so many times its capacity.
-	"WINDOW_PARTS":     slidinglog.WindowParts,
-	"LIMIT_PARTS":      slidinglog.LimitParts,
-	"CROWDED_LOG_SIZE": slidinglog.LongLog * admissionSize,
-	"FULL_LOG_SIZE":    slidinglog.MaxAdmissions * admissionSize,
+	"WINDOW_PARTS":     stored.WindowParts,
+	"LIMIT_PARTS":      stored.LimitParts,
+	"CROWDED_LOG_SIZE": stored.LongLog * admissionSize,
+	"FULL_LOG_SIZE":    stored.MaxAdmissions * admissionSize,
 	"TERM_BASE":        limit.MaxTerm + 1,
 
 	// Prefetching.
@@ -97,7 +97,7 @@ var luaNumbers = map[string]float64{
 	"NUMBERS_STATE_SIZE":      numbersStateSize,
 	"TIME_SIZE":               timeSize,
 	"ADMISSION_SIZE":          admissionSize,
-	"MAX_SLIDING_WINDOW_SIZE": algorithmSize + slidinglog.MaxAdmissions*admissionSize,
+	"MAX_SLIDING_WINDOW_SIZE": algorithmSize + stored.MaxAdmissions*admissionSize,
 	"MAX_RUNNING_SIZE":        algorithmSize + limit.MaxRunning*admissionSize,
 	"LABEL_SIZE":              labelSize,
 	"LENGTH_OF_LABELS":        0xffff, // what labelsPrefix has where a state has its length

@@ -395,8 +395,8 @@ func smallCost(n int, l limit.Limit) int64 {
 	}
 }
 
-// stored returns the state of a bucket with one limit.
-func stored(t *testing.T, client *redis.Client, key string) (limit.State, limit.Algorithm) {
+// storedState returns the state of a bucket with one limit.
+func storedState(t *testing.T, client *redis.Client, key string) (limit.State, limit.Algorithm) {
 	t.Helper()
 	all := storedAll(t, client, key)
 	if len(all) != 1 {
@@ -521,7 +521,7 @@ func TestDecide_OneSetWithLifetimePerChargedBucket(t *testing.T) {
 		t.Errorf("commands that wrote: %s, want %s", got, want)
 	}
 	for _, c := range charges[:3] {
-		s, _ := stored(t, client, c.Key)
+		s, _ := storedState(t, client, c.Key)
 		at, err := client.Do(t.Context(), "pexpiretime", c.Key).Int64()
 		if err != nil {
 			t.Fatal(err)
@@ -543,7 +543,7 @@ func TestDecide_StateOfAnotherAlgorithmStartsAnew(t *testing.T) {
 	if got := decide(t, client, charge("k", windowed, 4)); !got[0].Allowed || got[0].Remaining != 6 {
 		t.Errorf("first charge after the switch: %+v; want it allowed, 6 remaining", got[0])
 	}
-	if _, algorithm := stored(t, client, "k"); algorithm != limit.SlidingWindow {
+	if _, algorithm := storedState(t, client, "k"); algorithm != limit.SlidingWindow {
 		t.Errorf("stored state is of %v", algorithm)
 	}
 }
@@ -625,7 +625,7 @@ func TestDecide_OrdinaryTrafficFollowsTheModel(t *testing.T) {
 func TestDecide_HugeNumbersSurviveStorage(t *testing.T) {
 	client := labtest.NewServer(t, lab.Config{}).Client()
 	reply := decide(t, client, charge("k", yearly, 1))
-	s, _ := stored(t, client, "k")
+	s, _ := storedState(t, client, "k")
 	if want := int64(limit.MaxTokens-1) * limit.Micro; s.Level != want {
 		t.Errorf("level is %d, want %d", s.Level, want)
 	}
@@ -658,7 +658,7 @@ func TestDecide_ABatchReadsAndWritesABucketOnce(t *testing.T) {
 	if got, want := writes(t, client), "cmdstat_set:calls=1"; got != want {
 		t.Errorf("commands that wrote: %s, want %s", got, want)
 	}
-	if s, _ := stored(t, client, "hot"); s.Level != 0 {
+	if s, _ := storedState(t, client, "hot"); s.Level != 0 {
 		t.Errorf("level is %d, want 0", s.Level)
 	}
 }
@@ -697,7 +697,7 @@ func TestDecide_AnUnreadableKeyFailsOnlyItsOwnRequest(t *testing.T) {
 	if n := client.Exists(t.Context(), "b").Val(); n != 0 {
 		t.Error("a request that could not be decided was charged")
 	}
-	if s, _ := stored(t, client, "a"); s.Level != 8*limit.Micro {
+	if s, _ := storedState(t, client, "a"); s.Level != 8*limit.Micro {
 		t.Errorf("the neighbours left %d microtokens, want 8 tokens", s.Level)
 	}
 }

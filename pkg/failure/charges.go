@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/suffix"
+	"github.com/honestlimit/ratelimit/internal/bucket/stored"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -79,7 +79,7 @@ func (op *Operation) asCharge() limit.Charge {
 	case op.isUnsent() && op.Endpoint.FailMode == limit.FailClosed:
 		c.Limits, c.MaxCost = []limit.Limit{limit.None}, 0
 	case op.Fixed == CauseBlocked && len(op.Limits) == 0: // a denylist
-		c.Key, c.Limits = c.Key+suffix.Denied, []limit.Limit{limit.None} // The keys of a call must be distinct.
+		c.Key, c.Limits = c.Key+stored.DeniedSuffix, []limit.Limit{limit.None} // The keys of a call must be distinct.
 	}
 	return c
 }

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/suffix"
+	"github.com/honestlimit/ratelimit/internal/bucket/stored"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -97,9 +97,9 @@ func (g *Guard) limitsBelow(b limit.Bucket, tokens int64) (n int) {
 func (g *Guard) freePlace(op *Operation) {
 	g.replica.counting.Lock()
 	defer g.replica.counting.Unlock()
-	running, tokens := g.places(op, suffix.Estimates), op.Reservation.Tokens
+	running, tokens := g.places(op, stored.EstimatesSuffix), op.Reservation.Tokens
 	if g.replica.hasPeers() && g.limitsBelow(running, 1) == len(running.Limits) {
-		g.tellFallback(g.places(op, suffix.Credits).Spend(0, tokens, limit.IfAdmitted))
+		g.tellFallback(g.places(op, stored.CreditsSuffix).Spend(0, tokens, limit.IfAdmitted))
 	} else {
 		g.tellFallback(running.Refund(tokens))
 	}
@@ -112,8 +112,8 @@ func (g *Guard) useCredit(op *Operation) {
 	}
 	g.replica.counting.Lock()
 	defer g.replica.counting.Unlock()
-	if credits, tokens := g.places(op, suffix.Credits), op.Reservation.Tokens; g.limitsBelow(credits, tokens) == 0 {
-		g.emergency.Take([]limit.Charge{credits.Refund(tokens), g.places(op, suffix.Estimates).Refund(tokens)})
+	if credits, tokens := g.places(op, stored.CreditsSuffix), op.Reservation.Tokens; g.limitsBelow(credits, tokens) == 0 {
+		g.emergency.Take([]limit.Charge{credits.Refund(tokens), g.places(op, stored.EstimatesSuffix).Refund(tokens)})
 	}
 }
 
@@ -147,7 +147,7 @@ func (g *Guard) newFallbackBatch(b *batch) fallbackBatch {
 		if !op.isCountedAsRunning() {
 			continue
 		}
-		place := g.places(op, suffix.Estimates).Spend(0, op.Reservation.Tokens, limit.IfAdmitted)
+		place := g.places(op, stored.EstimatesSuffix).Spend(0, op.Reservation.Tokens, limit.IfAdmitted)
 		if op.Quota { // A quota without a free place is exhausted, and another one can still allow the request.
 			place.Quota, place.QuotaGroup = true, cmp.Or(op.QuotaGroup, op.Key)
 			b.charges[i].QuotaGroup = place.QuotaGroup

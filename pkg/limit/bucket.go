@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/slidinglog"
+	"github.com/honestlimit/ratelimit/internal/bucket/stored"
 )
 
 // State is what a store keeps of a bucket for one of its limits. The zero value was never charged: it is full.
@@ -269,9 +269,9 @@ func (slidingWindow) joinsNewest(l Limit, log []Admission, now int64) bool {
 	if n < 2 {
 		return false
 	}
-	isSoon := (now-log[n-2].At)*slidinglog.WindowParts < l.Period
-	isSmall := log[n-1].Tokens*slidinglog.LimitParts <= l.Capacity
-	return isSoon && (isSmall || n >= slidinglog.LongLog) || n >= slidinglog.MaxAdmissions
+	isSoon := (now-log[n-2].At)*stored.WindowParts < l.Period
+	isSmall := log[n-1].Tokens*stored.LimitParts <= l.Capacity
+	return isSoon && (isSmall || n >= stored.LongLog) || n >= stored.MaxAdmissions
 }
 
 // giveBack takes cost off the latest admissions, for that is where a cost is that is given back soon.

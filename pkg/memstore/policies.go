@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/suffix"
+	"github.com/honestlimit/ratelimit/internal/bucket/stored"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -111,9 +111,9 @@ func (s *Store) groupOf(c *limit.Charge) *group {
 	p := s.policyOf(c.Endpoint)
 	g := &p.tokens
 	switch { // Only the key tells: a block is a sliding window, and in the fallback limiter so are slots.
-	case strings.HasSuffix(c.Key, suffix.Block):
+	case strings.HasSuffix(c.Key, stored.BlockSuffix):
 		g = &p.blocks
-	case strings.HasSuffix(c.Key, suffix.Slots):
+	case strings.HasSuffix(c.Key, stored.SlotsSuffix):
 		g = &p.slots
 	}
 	if *g == nil {

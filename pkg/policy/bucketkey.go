@@ -9,7 +9,7 @@ import (
 	"strconv"
 
 	"github.com/honestlimit/ratelimit/internal/base/yamlfile"
-	"github.com/honestlimit/ratelimit/internal/bucket/suffix"
+	"github.com/honestlimit/ratelimit/internal/bucket/stored"
 )
 
 const (
@@ -58,7 +58,7 @@ func newBucketKey(p *Policy, shardBy []string) bucketKey {
 		suffix: ":" + p.Endpoint.ID + ":" + strconv.FormatUint(uint64(p.Version), 10),
 	}
 	if p.IsRunning() {
-		k.suffix += suffix.Slots
+		k.suffix += stored.SlotsSuffix
 	}
 	k.slot, k.ownSlot = p.Pattern.shard(shardBy)
 	sharded, several := len(k.slot) > 0, false

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/api/quota"
-	"github.com/honestlimit/ratelimit/internal/bucket/suffix"
+	"github.com/honestlimit/ratelimit/internal/bucket/stored"
 	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -182,7 +182,7 @@ func (b *bucket) mayCountAlone() bool {
 func (b *bucket) exchange(demand float64) bool {
 	const whole, least = 1000, 10 // Demand is counted in thousandths of the rate.
 	own := int64(min(least+whole*demand/b.pace.Rate, limit.MaxTerm))
-	sum := limit.Bucket{Key: b.stored.Key + suffix.Demand, Limits: demands, Endpoint: b.stored.Endpoint}
+	sum := limit.Bucket{Key: b.stored.Key + stored.DemandSuffix, Limits: demands, Endpoint: b.stored.Endpoint}
 	r, ok := b.ask(sum.Publish(b.term, own))
 	if !ok {
 		return false

@@ -7,7 +7,7 @@ package refund
 import (
 	"cmp"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/slidinglog"
+	"github.com/honestlimit/ratelimit/internal/bucket/stored"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -58,7 +58,7 @@ func fromSlidingWindow(l limit.Limit, s limit.State, now, tokens, chargedAt int6
 	}
 	kept := make([]limit.Admission, 0, len(s.Admitted))
 	for _, a := range s.Admitted {
-		if canHold := a.At >= chargedAt && (a.At-latestAdmitted)*slidinglog.WindowParts < l.Period; canHold {
+		if canHold := a.At >= chargedAt && (a.At-latestAdmitted)*stored.WindowParts < l.Period; canHold {
 			returned := min(tokens, a.Tokens)
 			a.Tokens, tokens = a.Tokens-returned, tokens-returned
 		}

@@ -11,14 +11,14 @@ import (
 	"strings"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/suffix"
+	"github.com/honestlimit/ratelimit/internal/bucket/stored"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
 // Spend returns the charge that reserves tokens of b for at most the lifetime. Its Inverse ends the reservation.
 func Spend(b limit.Bucket, tokens int64, lifetime time.Duration) limit.Charge {
 	window := limit.NewSlidingWindow(limit.MaxCapacity, min(lifetime, refundableFor(b.Limits)))
-	b.Key, b.MirrorKey, b.Limits = b.Key+suffix.Reserved, "", []limit.Limit{window}
+	b.Key, b.MirrorKey, b.Limits = b.Key+stored.ReservedSuffix, "", []limit.Limit{window}
 	c := b.Spend(0, tokens, limit.IfAdmitted)
 	c.Shadow, c.IsEstimate = true, true // Like any shadow charge, it cannot deny the request.
 	return c
@@ -41,12 +41,12 @@ func refundableFor(limits []limit.Limit) time.Duration {
 
 // Is tells whether c makes or ends a reservation.
 func Is(c *limit.Charge) bool {
-	return strings.HasSuffix(c.Key, suffix.Reserved) && len(c.Limits) == 1 && c.Limits[0].Capacity == limit.MaxCapacity
+	return strings.HasSuffix(c.Key, stored.ReservedSuffix) && len(c.Limits) == 1 && c.Limits[0].Capacity == limit.MaxCapacity
 }
 
 // IsFor tells whether c makes or ends a reservation in the bucket of another charge.
 func IsFor(c, other *limit.Charge) bool {
-	return Is(c) && strings.TrimSuffix(c.Key, suffix.Reserved) == other.Key
+	return Is(c) && strings.TrimSuffix(c.Key, stored.ReservedSuffix) == other.Key
 }
 
 // Tokens returns how many are reserved, from the result of such a charge.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/suffix"
+	"github.com/honestlimit/ratelimit/internal/bucket/stored"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -135,7 +135,7 @@ func widest(slots limit.Bucket) limit.Bucket {
 // the proxy makes no call that would release a slot.
 func perSecond(slots limit.Bucket) limit.Bucket {
 	rate := limit.NewSlidingWindow(slots.Limits[0].Tokens(), time.Second)
-	return limit.Bucket{Key: slots.Key + suffix.Rate, Limits: []limit.Limit{rate}, Endpoint: slots.Endpoint}
+	return limit.Bucket{Key: slots.Key + stored.RateSuffix, Limits: []limit.Limit{rate}, Endpoint: slots.Endpoint}
 }
 
 func (p *plan) addSlots(tx *transaction, charge limit.Charge) *failure.Operation {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/suffix"
+	"github.com/honestlimit/ratelimit/internal/bucket/stored"
 	"github.com/honestlimit/ratelimit/internal/engine/mirror"
 	"github.com/honestlimit/ratelimit/internal/policy/denial"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
@@ -115,7 +115,7 @@ func (r *Rule) Block() limit.Bucket {
 	if block.Limits == nil || !r.hasTokens() {
 		return limit.Bucket{}
 	}
-	block.Key = r.Tokens.Key + suffix.Block
+	block.Key = r.Tokens.Key + stored.BlockSuffix
 	return block
 }
 

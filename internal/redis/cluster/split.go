@@ -4,7 +4,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/suffix"
+	"github.com/honestlimit/ratelimit/internal/bucket/stored"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
@@ -128,7 +128,7 @@ func (f *splitCall) canStartFalseBlock(p *part) bool {
 	return slices.ContainsFunc(p.Charges, func(c limit.Charge) bool {
 		_, isConditional := c.Conditional()
 		isPlain := isConditional && (!c.IsEstimate || limit.CountsRequests(c.Limits))
-		isItsBlock := func(other limit.Charge) bool { return other.Key == c.Key+suffix.Block }
+		isItsBlock := func(other limit.Charge) bool { return other.Key == c.Key+stored.BlockSuffix }
 		return isPlain && slices.ContainsFunc(f.call.Charges, isItsBlock)
 	})
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/bucket/reserve"
-	"github.com/honestlimit/ratelimit/internal/bucket/suffix"
+	"github.com/honestlimit/ratelimit/internal/bucket/stored"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -157,7 +157,7 @@ func (c *bucketCache) mayStartBlock(ch *limit.Charge, charges []limit.Charge) bo
 // block have the same hash slot, and so the same cache.
 func (c *bucketCache) block(ch *limit.Charge, charges []limit.Charge) (exists, hasBegun bool) {
 	i := slices.IndexFunc(charges, func(other limit.Charge) bool {
-		key, isBlock := strings.CutSuffix(other.Key, suffix.Block)
+		key, isBlock := strings.CutSuffix(other.Key, stored.BlockSuffix)
 		return isBlock && key == ch.Key
 	})
 	return i >= 0, i >= 0 && c.repeatDenial(&charges[i], new(limit.Result))

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/suffix"
+	"github.com/honestlimit/ratelimit/internal/bucket/stored"
 	"github.com/honestlimit/ratelimit/pkg/emergency"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -40,7 +40,7 @@ func cacheWithoutCollisions(keys ...string) *bucketCache {
 	for {
 		c, taken := newBucketCache(1024, func([]*failure.Call) {}), map[any]bool{}
 		for _, key := range keys {
-			for _, key := range []string{key, key + suffix.Block} {
+			for _, key := range []string{key, key + stored.BlockSuffix} {
 				s, _ := c.sighting(key)
 				taken[s], taken[c.place(key)] = true, true
 			}
@@ -80,7 +80,7 @@ func vetoOperation(p *failure.Plan, word string) {
 		op.IsEstimate, op.Reservation = true, failure.Reservation{Tokens: 1, Lifetime: time.Minute}
 	case "blocks":
 		op.Block = limit.Bucket{
-			Key: key + suffix.Block, Limits: []limit.Limit{limit.NewSlidingWindow(1, 24*time.Hour)}, Endpoint: b.Endpoint,
+			Key: key + stored.BlockSuffix, Limits: []limit.Limit{limit.NewSlidingWindow(1, 24*time.Hour)}, Endpoint: b.Endpoint,
 		}
 	}
 }
@@ -167,7 +167,7 @@ func TestVeto_BlockAnswersAnyCost(t *testing.T) {
 				send := func(cost int64) failure.Decision {
 					var p failure.Plan
 					p.Add(b.Spend(1, cost, limit.IfAdmitted)).Block = limit.Bucket{
-						Key: b.Key + suffix.Block, Limits: []limit.Limit{limit.NewSlidingWindow(1, blockFor)}, Endpoint: b.Endpoint,
+						Key: b.Key + stored.BlockSuffix, Limits: []limit.Limit{limit.NewSlidingWindow(1, blockFor)}, Endpoint: b.Endpoint,
 					}
 					return guard.Execute(t.Context(), &p)
 				}

@@ -1,6 +1,7 @@
-// Package slidinglog has the numbers that decide which admissions a sliding window stores. They are part of the format
-// in Redis, so the Go algorithm, its refunds and the Lua script all take them from here.
-package slidinglog
+// This file has the numbers that decide which admissions a sliding window stores. They are part of the format in Redis,
+// so the Go algorithm, its refunds and the Lua script all take them from here.
+
+package stored
 
 // A charge is joined with the newest admission, so that the log stays short. Its tokens then return later.
 const (
