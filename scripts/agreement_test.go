@@ -11,7 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/redis/go-redis/v9"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/refund"
+	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/internal/bucket/stored"
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -94,8 +94,8 @@ func (s step) inGo() (limit.State, outcome) {
 	charge := s.charge()
 	state := s.limit.Advance(s.state, s.now)
 	ready := s.limit.Wait(state, s.now, charge.Need())
-	if refund.IsTimed(charge) {
-		state = refund.Timed(s.limit, state, s.now, -s.cost, s.chargedAt)
+	if charging.IsTimedRefund(charge) {
+		state = charging.TimedRefund(s.limit, state, s.now, -s.cost, s.chargedAt)
 	} else if ready == 0 {
 		state = s.limit.Charge(state, s.now, charge.Amount())
 	}

@@ -5,7 +5,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/refund"
+	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -47,7 +47,7 @@ const (
 	actionNone             = 1 + iota
 	actionSpend            // Spend tokens, take a slot, or publish a term.
 	actionRefund           // Take tokens off the latest usage, or release a slot.
-	actionTimedRefund      // Take tokens off the charge at charged_at: see internal/bucket/refund.
+	actionTimedRefund      // Take tokens off the charge at charged_at: see internal/bucket/charging.
 	actionReturnPrefetched // Return the unused tokens of the prefetch at charged_at.
 	actionClear            // Release all slots.
 )
@@ -151,9 +151,9 @@ func actionOf(c *limit.Charge, l *limit.Limit, signed int64) (action byte, amoun
 		return actionSpend, signed
 	case !countsTokens && signed < -limit.MaxTokens:
 		return actionClear, 0
-	case countsTokens && refund.IsTimed(c):
+	case countsTokens && charging.IsTimedRefund(c):
 		return actionTimedRefund, -signed
-	case countsTokens && refund.ReturnsPrefetched(c):
+	case countsTokens && charging.ReturnsPrefetched(c):
 		return actionReturnPrefetched, -signed
 	default:
 		return actionRefund, -signed

@@ -3,7 +3,7 @@ package scripts
 import (
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/refund"
+	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/internal/bucket/stored"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
@@ -51,7 +51,7 @@ var luaNumbers = map[string]float64{
 	"PREFETCH_TIME":           float64(limit.AheadTime / time.Microsecond),
 	"PREFETCH_RESERVE":        16, // So many times the prefetched tokens must be left.
 	"PREFETCH_TIMES_PER_FILL": 8,  // A token bucket must take so many times PREFETCH_TIME to fill.
-	"MIN_PREFETCH_WINDOW":     float64(refund.MinPrefetchWindow / time.Microsecond),
+	"MIN_PREFETCH_WINDOW":     float64(charging.MinPrefetchWindow / time.Microsecond),
 
 	// The argument: see argument.go.
 	"ROLE_ADVISES":             roleAdvises,

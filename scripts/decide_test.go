@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/redis/go-redis/v9"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/refund"
+	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/scripts"
@@ -108,7 +108,7 @@ func (m model) decide(charges []limit.Charge, now int64) (results []limit.Result
 			s, mustStore := c.Advance(at, s, now)
 			changed = changed || mustStore && fits[i]
 			if charged && c.ChargedAt > 0 && c.Ahead == 0 {
-				s = refund.Timed(l, s, now, -d.Amount, c.ChargedAt)
+				s = charging.TimedRefund(l, s, now, -d.Amount, c.ChargedAt)
 			} else if charged && c.ChargedAt > 0 {
 				s = giveBack(l, s, now, limit.Charge{Cost: d.Amount, ChargedAt: c.ChargedAt})
 			} else if charged {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/queue"
+	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -172,7 +172,7 @@ func (g *Guard) askFailMode(p *Plan, cause Cause, chosen func(*Operation) bool) 
 // addForFallback adds a charge of op. The fallback limiter has the same queue for max_delay as the store.
 func (b *batch) addForFallback(op *Operation, c limit.Charge) {
 	if hasOwnFallback(op.Endpoint) {
-		c = queue.Extend(c, op.MaxDelay, op.CanWait)
+		c = charging.WithQueue(c, op.MaxDelay, op.CanWait)
 	}
 	b.add(op, c)
 }

@@ -8,8 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/queue"
-	"github.com/honestlimit/ratelimit/internal/bucket/reserve"
+	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -96,18 +95,18 @@ func (e *exhausted) shard(key string) (s *exhaustedShard, hash uint64) {
 
 // note remembers the buckets that these results show to be empty, and forgets what they disprove.
 func (e *exhausted) note(charges []limit.Charge, results []limit.Result) {
-	anyReserved := reserve.Any(charges, results)
+	anyReserved := charging.AnyReserved(charges, results)
 	for i := range charges {
 		c, r := &charges[i], results[i]
 		if !isRemembered(c) || c.Operation() == limit.Read || r.Skipped {
 			continue
 		}
 		if c.Queue > 0 && !hasOwnFallback(c.Endpoint) { // A fallback rate has no queue.
-			r, _ = queue.Result(c, r)
-			c = new(queue.Original(*c))
+			r, _ = charging.QueueResult(c, r)
+			c = new(charging.WithoutQueue(*c))
 		}
 		s, hash := e.shard(c.Key)
-		s.note(hash, c, &r, !anyReserved || !reserve.AnyIn(c, charges, results))
+		s.note(hash, c, &r, !anyReserved || !charging.AnyReservedIn(c, charges, results))
 	}
 }
 

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/reserve"
+	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -88,7 +88,7 @@ func (c *Call) Split(s Splitter, charges []limit.Charge, done func(*Call)) *Call
 	c.handOver(part)
 	// During a slot migration, a bucket and its reservations are read at different times, so a denial must not start a
 	// block.
-	isReservation := func(other limit.Charge) bool { return reserve.IsFor(&other, &charges[0]) }
+	isReservation := func(other limit.Charge) bool { return charging.IsReservationFor(&other, &charges[0]) }
 	if len(charges) == 1 && slices.ContainsFunc(c.Charges, isReservation) {
 		c.owner.expectRefunds(charges[0].Key)
 	}
@@ -253,7 +253,7 @@ func (o *owner) giveBack(c *Call, v verdict) {
 func buckets(charges []limit.Charge) iter.Seq2[int, int] {
 	return func(yield func(start, end int) bool) {
 		for start, end := 0, 0; start < len(charges); start = end {
-			if end++; end < len(charges) && reserve.IsFor(&charges[end], &charges[start]) {
+			if end++; end < len(charges) && charging.IsReservationFor(&charges[end], &charges[start]) {
 				end++
 			}
 			if !yield(start, end) {

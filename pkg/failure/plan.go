@@ -4,8 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/queue"
-	"github.com/honestlimit/ratelimit/internal/bucket/reserve"
+	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -138,8 +137,8 @@ func (b *batch) keepResults(chosen func(*Operation) bool) {
 		switch {
 		case !chosen(op):
 		case b.charges[i].Queue > 0:
-			op.Result, op.Delay = queue.Result(&b.charges[i], b.results[i])
-		case op.Reservation.Tokens == 0 || !reserve.Is(&b.charges[i]):
+			op.Result, op.Delay = charging.QueueResult(&b.charges[i], b.results[i])
+		case op.Reservation.Tokens == 0 || !charging.IsReservation(&b.charges[i]):
 			op.setResult(b.results[i])
 		case op.reserves():
 			op.setReserved(b.results[i], !Vetoed(b.charges, b.results))

@@ -5,8 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/queue"
-	"github.com/honestlimit/ratelimit/internal/bucket/reserve"
+	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -37,23 +36,23 @@ func (op *Operation) endsReservation() bool {
 
 // addForStore adds a charge of op, and the one that makes or ends its reservation.
 func (b *batch) addForStore(op *Operation, c limit.Charge) {
-	b.add(op, queue.Extend(c, op.MaxDelay, op.CanWait))
+	b.add(op, charging.WithQueue(c, op.MaxDelay, op.CanWait))
 	switch {
 	case op.reserves():
-		b.add(op, reserve.Spend(op.Bucket(), op.Reservation.Tokens, op.Reservation.Lifetime))
+		b.add(op, charging.Reserve(op.Bucket(), op.Reservation.Tokens, op.Reservation.Lifetime))
 	case op.Reservation.At != 0:
 		b.add(op, op.unreserve())
 	case op.endsReservation():
 		// This request has no reservation in the store, so this only reads those of others. Without them, a bucket that is
 		// full of estimates would be remembered as used up.
-		b.add(op, reserve.Spend(op.Bucket(), 0, op.Reservation.Lifetime).Inverse())
+		b.add(op, charging.Reserve(op.Bucket(), 0, op.Reservation.Lifetime).Inverse())
 	}
 }
 
 // unreserve returns the charge that ends the reservation of op in the store.
 func (op *Operation) unreserve() limit.Charge {
 	r := &op.Reservation
-	return refundOf(reserve.Spend(op.Bucket(), r.Tokens, r.Lifetime), r.At)
+	return refundOf(charging.Reserve(op.Bucket(), r.Tokens, r.Lifetime), r.At)
 }
 
 // refundOf returns the charge that takes back a Spend that the store has made at this time.
@@ -65,7 +64,7 @@ func refundOf(c limit.Charge, chargedAt int64) limit.Charge {
 
 // setReserved takes the result of the charge that makes the reservation of op.
 func (op *Operation) setReserved(r limit.Result, isCharged bool) {
-	op.reservedByOthers = reserve.Tokens(r)
+	op.reservedByOthers = charging.ReservedTokens(r)
 	if isCharged && r.Allowed {
 		op.Reservation.At = r.ChargedAt
 		op.reservedByOthers -= op.Reservation.Tokens

@@ -174,7 +174,7 @@ type Charge struct {
 	// them a Refund returns. Only internal/redis/redisstore sets it.
 	Ahead int64
 	// Queue is how many tokens of the capacity are for requests that wait, by max_delay. What is left tells a request
-	// how long to wait, so a store must not prefetch such a bucket. Only internal/bucket/queue sets it.
+	// how long to wait, so a store must not prefetch such a bucket. Only internal/bucket/charging sets it.
 	Queue int64
 	// ChargedAt is the Result.ChargedAt of the tokens that a Refund returns, 0 if that is not known.
 	ChargedAt int64

@@ -16,7 +16,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/refund"
+	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
@@ -188,8 +188,8 @@ func (s *Store) decide(now int64, charges []limit.Charge, results []limit.Result
 
 // charge returns the state of limit i of c after it was charged an amount, which is negative for a refund.
 func charge(c *limit.Charge, i int, s limit.State, now, amount int64) limit.State {
-	if amount < 0 && refund.IsTimed(c) {
-		return refund.Timed(c.Limits[i], s, now, -amount, c.ChargedAt)
+	if amount < 0 && charging.IsTimedRefund(c) {
+		return charging.TimedRefund(c.Limits[i], s, now, -amount, c.ChargedAt)
 	}
 	return c.Apply(i, s, now)
 }

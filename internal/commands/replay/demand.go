@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/refund"
+	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -89,8 +89,8 @@ func (b *bucket) charge(c *limit.Charge, now int64) {
 			used := l.Tokens() - l.Report(level.state, now, 0).Remaining
 			level.peak = max(level.peak, used+asked.Need)
 		}
-		if asked.Amount < 0 && refund.IsTimed(c) {
-			level.state = refund.Timed(l, level.state, now, -asked.Amount, c.ChargedAt)
+		if asked.Amount < 0 && charging.IsTimedRefund(c) {
+			level.state = charging.TimedRefund(l, level.state, now, -asked.Amount, c.ChargedAt)
 		} else {
 			level.state = l.Charge(level.state, now, asked.Amount)
 		}

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/queue"
+	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -75,7 +75,7 @@ func (r Reader) Read(ctx context.Context, descriptors ...[]evaluator.Rule) ([]De
 		for _, m := range matches {
 			for _, b := range m.Buckets() {
 				for i := range b.Limits {
-					reads = append(reads, queue.Extend(b.Read(i), m.Policy.MaxDelay(), true))
+					reads = append(reads, charging.WithQueue(b.Read(i), m.Policy.MaxDelay(), true))
 				}
 			}
 			if block := m.Block(); block.Key != "" {
@@ -92,7 +92,7 @@ func (r Reader) Read(ctx context.Context, descriptors ...[]evaluator.Rule) ([]De
 		return nil, cause
 	}
 	for i := range reads {
-		results[i], _ = queue.Result(&reads[i], results[i])
+		results[i], _ = charging.QueueResult(&reads[i], results[i])
 	}
 	all := make([]Descriptor, len(descriptors))
 	for i, matches := range descriptors {

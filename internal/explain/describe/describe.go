@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/queue"
+	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -203,7 +203,7 @@ func Limit(l limit.Limit) (text string) {
 
 // describeWait says what max_delay means under l.
 func describeWait(l limit.Limit, delay time.Duration) string {
-	switch size, longest := queue.Size(l, delay), duration(delay.Microseconds()); size {
+	switch size, longest := charging.QueueSize(l, delay), duration(delay.Microseconds()); size {
 	case 0:
 		return "never, because the rate gives no token in " + longest
 	case 1:

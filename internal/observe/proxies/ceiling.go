@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/queue"
+	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -116,7 +116,8 @@ func ceilingsOf(p *policy.Policy, limits []limit.Limit) (all []Ceiling) {
 	for _, l := range limits {
 		if l.CountsRequests || !mayBeFree {
 			c := ceilingOf(l)
-			c.Burst += queue.Size(l, p.MaxDelay()) // A proxy cannot tell a request its turn, so the queue passes at once.
+			// A proxy cannot tell a request its turn, so the queue passes at once.
+			c.Burst += charging.QueueSize(l, p.MaxDelay())
 			all = append(all, c)
 		}
 	}

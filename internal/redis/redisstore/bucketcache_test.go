@@ -11,7 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/refund"
+	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
@@ -559,7 +559,7 @@ func TestBucketCache_UnusedTokensAreNotReturnedLikeARefund(t *testing.T) {
 		redisstore.Learn(cache, charges, results, failure.Route{}, redisstore.Question(cache))
 		charges[0] = <-returned
 		redisstore.Ahead(cache, charges) // Every call passes this on its way to Redis.
-		if c := &charges[0]; !refund.ReturnsPrefetched(c) || c.Cost != -10 || c.ChargedAt != 12345 {
+		if c := &charges[0]; !charging.ReturnsPrefetched(c) || c.Cost != -10 || c.ChargedAt != 12345 {
 			t.Errorf("the unused tokens are returned by %+v", c)
 		}
 	})

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/reserve"
+	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/internal/bucket/stored"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
@@ -61,8 +61,8 @@ func veto(charges []limit.Charge, results []limit.Result, cacheOf func(key strin
 		if c == nil || !isFreeIfDenied(ch) {
 			return false
 		}
-		if reserve.Is(ch) {
-			*r = reserve.Nothing() // A denial beside reserved tokens is not cached.
+		if charging.IsReservation(ch) {
+			*r = charging.NothingReserved() // A denial beside reserved tokens is not cached.
 			continue
 		}
 		lacksRoom := c.repeatDenial(ch, r)
@@ -205,7 +205,7 @@ func (c *bucketCache) noteEmpty(ch *limit.Charge, r *limit.Result, asked time.Du
 
 // noteRoom remembers the numbers of a bucket that had room for a denied request, and was not charged.
 func (c *bucketCache) noteRoom(ch *limit.Charge, r limit.Result, asked time.Duration) {
-	if !r.Allowed || !isFreeIfDenied(ch) || reserve.Is(ch) {
+	if !r.Allowed || !isFreeIfDenied(ch) || charging.IsReservation(ch) {
 		return
 	}
 	r.Skipped, r.Ahead = true, 0

@@ -1,10 +1,11 @@
-// Package queue lets requests wait for the tokens of a token bucket, for max_delay.
+// This file lets requests wait for the tokens of a token bucket, for max_delay.
 //
 // A request that finds too few tokens may take the bucket into debt, and then waits until that debt is repaid. The
 // queue is the largest such debt: what the bucket regains in max_delay. No store knows of it. A store gets a bucket
 // whose capacity is larger by the queue, and keeps what was spent when a capacity changes. So the stored format is that
 // of any token bucket, and the service holds nothing for a request that waits.
-package queue
+
+package charging
 
 import (
 	"math/bits"
@@ -13,8 +14,8 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
-// Size returns the whole tokens that l regains in maxDelay, and 0 if l is no token bucket.
-func Size(l limit.Limit, maxDelay time.Duration) int64 {
+// QueueSize returns the whole tokens that l regains in maxDelay, and 0 if l is no token bucket.
+func QueueSize(l limit.Limit, maxDelay time.Duration) int64 {
 	if maxDelay == 0 || l.Algorithm != limit.TokenBucket {
 		return 0
 	}
@@ -23,14 +24,14 @@ func Size(l limit.Limit, maxDelay time.Duration) int64 {
 	return min(int64(micro/limit.Micro), limit.MaxCapacity-l.Tokens())
 }
 
-// Extend returns c, which has one limit, as a store must get it. A request that cannot wait needs the tokens of the
+// WithQueue returns c, which has one limit, as a store must get it. A request that cannot wait needs the tokens of the
 // whole queue to be left, so it neither exceeds the rate nor overtakes a request that waits.
-func Extend(c limit.Charge, maxDelay time.Duration, canWait bool) limit.Charge {
+func WithQueue(c limit.Charge, maxDelay time.Duration, canWait bool) limit.Charge {
 	if maxDelay == 0 {
 		return c
 	}
 	l := c.Limits[0]
-	c.Queue = Size(l, maxDelay)
+	c.Queue = QueueSize(l, maxDelay)
 	l.Capacity += c.Queue * limit.Micro
 	if c.Limits = []limit.Limit{l}; !canWait {
 		c = c.WithNeed(c.Need() + c.Queue)
@@ -38,17 +39,17 @@ func Extend(c limit.Charge, maxDelay time.Duration, canWait bool) limit.Charge {
 	return c
 }
 
-// Original is the inverse of Extend.
-func Original(c limit.Charge) limit.Charge {
+// WithoutQueue is the inverse of WithQueue.
+func WithoutQueue(c limit.Charge) limit.Charge {
 	l := c.Limits[0]
 	l.Capacity -= c.Queue * limit.Micro
 	c.Limits, c.Queue = []limit.Limit{l}, 0
 	return c.WithNeed(max(1, c.Cost))
 }
 
-// Result turns the result of an extended charge into that of the original one, in which the queue is debt. Delay is the
-// time until that debt is repaid.
-func Result(extended *limit.Charge, r limit.Result) (_ limit.Result, delay time.Duration) {
+// QueueResult turns the result of an extended charge into that of the original one, in which the queue is debt. Delay
+// is the time until that debt is repaid.
+func QueueResult(extended *limit.Charge, r limit.Result) (_ limit.Result, delay time.Duration) {
 	missing := extended.Queue - max(r.Remaining, 0)
 	r.Remaining -= extended.Queue
 	if isDenial := !r.Allowed && extended.Operation() != limit.Read; isDenial || missing <= 0 {

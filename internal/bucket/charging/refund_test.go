@@ -1,4 +1,4 @@
-package refund_test
+package charging_test
 
 import (
 	"math/rand/v2"
@@ -8,11 +8,11 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/refund"
+	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
-func TestTimed_AFixedWindowTakesOnlyWhatWasChargedInIt(t *testing.T) {
+func TestTimedRefund_AFixedWindowTakesOnlyWhatWasChargedInIt(t *testing.T) {
 	at := func(month time.Month, day, hour int) int64 {
 		return time.Date(2027, month, day, hour, 0, 0, 0, time.UTC).UnixMicro()
 	}
@@ -29,14 +29,14 @@ func TestTimed_AFixedWindowTakesOnlyWhatWasChargedInIt(t *testing.T) {
 	} {
 		used, _ := c.limit.Take(limit.State{}, now, 7)
 		for chargedAt, want := range map[int64]int64{c.start - 1: 7, c.start: 5, c.end - 1: 5, c.end: 7} {
-			if got := refund.Timed(c.limit, used, now, 2, chargedAt).Level; got != want {
+			if got := charging.TimedRefund(c.limit, used, now, 2, chargedAt).Level; got != want {
 				t.Errorf("%v, charged at %v: %d are used, want %d", c.limit, time.UnixMicro(chargedAt).UTC(), got, want)
 			}
 		}
 	}
 }
 
-func TestTimed_ASlidingWindowTakesItOffTheAdmissionOfTheCharge(t *testing.T) {
+func TestTimedRefund_ASlidingWindowTakesItOffTheAdmissionOfTheCharge(t *testing.T) {
 	const second = limit.Micro
 	l := limit.NewSlidingWindow(100, 100*time.Second)
 	times := []int64{1010 * second, 1040 * second, 1090 * second}
@@ -60,7 +60,7 @@ func TestTimed_ASlidingWindowTakesItOffTheAdmissionOfTheCharge(t *testing.T) {
 		{"a charge that is about to leave the window", 1008*second + 1, 2, [3]int64{3, 5, 5}},
 		{"a charge that has left the window", 1008 * second, 2, [3]int64{5, 5, 5}},
 	} {
-		got := refund.Timed(l, state([3]int64{5, 5, 5}), 1108*second, c.tokens, c.chargedAt)
+		got := charging.TimedRefund(l, state([3]int64{5, 5, 5}), 1108*second, c.tokens, c.chargedAt)
 		if diff := cmp.Diff(state(c.want), got, cmpopts.EquateEmpty()); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", c.name, diff)
 		}
@@ -68,7 +68,7 @@ func TestTimed_ASlidingWindowTakesItOffTheAdmissionOfTheCharge(t *testing.T) {
 }
 
 // Whatever was charged and not refunded counts for a whole period, and the refund of a recent charge is never lost.
-func TestTimed_ASlidingWindowFollowsAnExactLog(t *testing.T) {
+func TestTimedRefund_ASlidingWindowFollowsAnExactLog(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
 		l := limit.NewSlidingWindow(limit.MaxTokens, time.Duration(1+random.IntN(2000))*time.Millisecond)
@@ -84,7 +84,7 @@ func TestTimed_ASlidingWindowFollowsAnExactLog(t *testing.T) {
 			} else {
 				request := &log[random.IntN(len(log))]
 				tokens, before := random.Int64N(request.Tokens+1), l.Report(s, now, 0).Remaining
-				request.Tokens, s = request.Tokens-tokens, refund.Timed(l, s, now, tokens, request.At)
+				request.Tokens, s = request.Tokens-tokens, charging.TimedRefund(l, s, now, tokens, request.At)
 				isRecent := now-request.At < l.Period*9/10
 				if got := l.Report(s, now, 0).Remaining - before; isRecent && got != tokens {
 					t.Fatalf("%v took %d of a refund of %d", l, got, tokens)

@@ -1,8 +1,9 @@
-// Package refund says what the refund of a request does to a limit if it is known when that request was charged.
+// This file says what the refund of a request does to a limit if it is known when that request was charged.
 //
 // Such a refund is called timed. It is a limit.Refund with the limit.Result.ChargedAt of its request as
 // limit.Charge.ChargedAt. The Lua files of the algorithms in scripts do the same in Redis.
-package refund
+
+package charging
 
 import (
 	"cmp"
@@ -11,8 +12,8 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
-// IsTimed tells whether c is a timed refund.
-func IsTimed(c *limit.Charge) bool {
+// IsTimedRefund tells whether c is a timed refund.
+func IsTimedRefund(c *limit.Charge) bool {
 	return c.ChargedAt != 0 && c.Ahead == 0 && c.Operation() == limit.Refund
 }
 
@@ -21,13 +22,13 @@ func ReturnsPrefetched(c *limit.Charge) bool {
 	return c.ChargedAt != 0 && c.Ahead > 0 && c.Operation() == limit.Refund
 }
 
-// Timed returns s after the refund of tokens that were charged at chargedAt. The state is one that l.Advance returned
-// for now. Times are in microseconds since the epoch.
+// TimedRefund returns s after the refund of tokens that were charged at chargedAt. The state is one that l.Advance
+// returned for now. Times are in microseconds since the epoch.
 //
 //   - A token bucket takes the refund in full, up to its capacity.
 //   - A fixed window takes it only if chargedAt lies in the current window.
 //   - A sliding window takes it off the admission that holds the charge, unless the charge has left the window.
-func Timed(l limit.Limit, s limit.State, now, tokens, chargedAt int64) limit.State {
+func TimedRefund(l limit.Limit, s limit.State, now, tokens, chargedAt int64) limit.State {
 	switch l.Algorithm {
 	case limit.FixedWindow:
 		current := l.Advance(limit.State{}, now)
