@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/honestlimit/ratelimit/internal/api/quota"
+	"github.com/honestlimit/ratelimit/internal/api/rlqs"
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/internal/commands/load"
 	"github.com/honestlimit/ratelimit/test/lib/kit"
@@ -49,7 +49,7 @@ func threeEnvoys(b *testing.B, edits ...string) (envoys []envoy, service *lab.Se
 	policies, filter := example(b, edits...)
 	redis = kit.Redis(b)
 	service = serve(b, policies, redis)
-	for tick := time.Tick(quota.Interval / 3); len(envoys) < 3; <-tick {
+	for tick := time.Tick(rlqs.Interval / 3); len(envoys) < 3; <-tick {
 		envoys = append(envoys, startEnvoy(b, filter, service.GRPC))
 		envoys[len(envoys)-1].send("acme", 1)
 	}
@@ -115,17 +115,17 @@ func BenchmarkManyEnvoys(b *testing.B) {
 			var clients sync.WaitGroup
 			b.Cleanup(clients.Wait)
 			for _, envoys := range []int{200, 300} {
-				for tick := time.Tick(quota.Interval / 100); running < envoys; running++ {
+				for tick := time.Tick(rlqs.Interval / 100); running < envoys; running++ {
 					clients.Go(func() { pretend(b, service.GRPC, 1000) })
 					<-tick
 				}
-				time.Sleep(2 * quota.Interval)
+				time.Sleep(2 * rlqs.Interval)
 				_, before, _ := load.ProcessTime(service.PID())
 				reported := kit.Metrics(b, service.Admin).Sum("ratelimit_quota_requests_total", `result="admitted"`)
-				time.Sleep(3 * quota.Interval)
+				time.Sleep(3 * rlqs.Interval)
 				_, after, _ := load.ProcessTime(service.PID())
 				reported = kit.Metrics(b, service.Admin).Sum("ratelimit_quota_requests_total", `result="admitted"`) - reported
-				b.ReportMetric(float64(after-before)/float64(3*quota.Interval), fmt.Sprint("cores/", envoys))
+				b.ReportMetric(float64(after-before)/float64(3*rlqs.Interval), fmt.Sprint("cores/", envoys))
 				b.ReportMetric(kit.Metrics(b, service.Admin).Sum("process_resident_memory_bytes")/1e6, fmt.Sprint("MB/", envoys))
 				b.ReportMetric(100*reported/float64(envoys*1000*3*4), fmt.Sprint("%read/", envoys))
 			}
@@ -143,12 +143,12 @@ func BenchmarkMostStreams(b *testing.B) {
 	var clients sync.WaitGroup
 	b.Cleanup(clients.Wait)
 	for _, envoys := range []int{2500, 5000} {
-		tick := time.Tick(quota.Interval / 2500)
+		tick := time.Tick(rlqs.Interval / 2500)
 		for range 2500 {
 			clients.Go(func() { pretend(b, service.GRPC, 1) })
 			<-tick
 		}
-		time.Sleep(4 * quota.Interval)
+		time.Sleep(4 * rlqs.Interval)
 		b.ReportMetric(kit.Metrics(b, service.Admin).Sum("process_resident_memory_bytes")/(1<<20), fmt.Sprint("MiB/", envoys))
 	}
 	b.ReportMetric(float64(stats(b, service).Envoys), "streams")
@@ -172,7 +172,7 @@ func pretend(b *testing.B, service string, buckets int) {
 			err = stream.RecvMsg(&emptypb.Empty{})
 		}
 	}()
-	for tick, elapsed := time.Tick(quota.Interval), time.Duration(0); ; elapsed = quota.Interval {
+	for tick, elapsed := time.Tick(rlqs.Interval), time.Duration(0); ; elapsed = rlqs.Interval {
 		reports := &rlqsv3.RateLimitQuotaUsageReports{Domain: "mesh"}
 		for i := range buckets {
 			reports.BucketQuotaUsages = append(reports.BucketQuotaUsages, &rlqsv3.RateLimitQuotaUsageReports_BucketQuotaUsage{

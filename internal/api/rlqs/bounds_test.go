@@ -6,7 +6,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/internal/api/quota"
+	"github.com/honestlimit/ratelimit/internal/api/rlqs"
 )
 
 var seeds = flag.Uint64("seeds", 24, "number of meshes in TestServer_HoldsBothBounds")
@@ -52,8 +52,8 @@ func TestServer_HoldsBothBounds(t *testing.T) {
 				}
 			}
 			l := m.policy().Limits
-			pace, paced := quota.PaceOf(l)
-			rate, capacity, used := quota.LongTermRate(l), int(l[0].Tokens()), envoys
+			pace, paced := rlqs.PaceOf(l)
+			rate, capacity, used := rlqs.LongTermRate(l), int(l[0].Tokens()), envoys
 			if !paced {
 				used = min(envoys, capacity/4)
 			}

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/api/quota"
 	"github.com/honestlimit/ratelimit/internal/bucket/stored"
 	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
 	"github.com/honestlimit/ratelimit/pkg/failure"
@@ -18,7 +17,7 @@ import (
 // demands is the sum by which replicas tell each other what their Envoys need of a bucket. That of a replica that has
 // died counts until its Envoys have found another.
 var demands = []limit.Limit{
-	{Algorithm: limit.Sum, Capacity: limit.MaxTokens, Period: (quota.Handover + quota.Exchange).Microseconds()},
+	{Algorithm: limit.Sum, Capacity: limit.MaxTokens, Period: (Handover + Exchange).Microseconds()},
 }
 
 // bucket is a bucket of the store, as far as the Envoys of this replica use it.
@@ -28,7 +27,7 @@ type bucket struct {
 	stored limit.Bucket
 	policy *policy.Policy
 	shadow bool
-	pace   quota.Pace
+	pace   Pace
 	paced  bool
 	longer []int        // indexes of the limits that are not paced
 	term   int64        // names this replica among the demands
@@ -39,9 +38,9 @@ type bucket struct {
 	cause   failure.Cause // of the last call to the store
 	free    int64         // what the store last said is left
 	freeAt  time.Time
-	shares  *quota.Shares // nil while Envoys get leases
-	part    float64       // of this replica
-	used    int64         // with shares, and not charged yet
+	shares  *Shares // nil while Envoys get leases
+	part    float64 // of this replica
+	used    int64   // with shares, and not charged yet
 
 	regained    float64 // tokens that forgive has not used yet
 	regainedAt  time.Time
@@ -55,9 +54,9 @@ func newBucket(s *Server, name string, m evaluator.Rule) *bucket {
 		server: s, name: name, stored: m.Tokens, policy: p, shadow: p.Shadow || s.cfg.Shadow,
 		holders: map[*holder]bool{}, term: 1 + rand.Int64N(limit.MaxTerm), part: 1, free: math.MaxInt64,
 	}
-	b.pace, b.paced = quota.PaceOf(b.stored.Limits)
+	b.pace, b.paced = PaceOf(b.stored.Limits)
 	for i, l := range b.stored.Limits {
-		if !quota.IsPaced(l) {
+		if !IsPaced(l) {
 			b.longer = append(b.longer, i)
 		}
 	}
@@ -100,14 +99,14 @@ func (b *bucket) report(h *holder, u usage) {
 }
 
 // pretend returns what an Envoy in shadow mode would have reported if it had been given its quota.
-func (b *bucket) pretend(h *holder, r quota.Report) quota.Report {
+func (b *bucket) pretend(h *holder, r Report) Report {
 	allowance := h.tokens
 	if h.share != nil {
 		allowance = int64(h.share.Allowance(time.Now()))
 	}
 	over := max(0, r.Allowed-allowance)
 	b.server.add(countOf(h.endpoint, ShadowRefused, failure.RateLimited), over)
-	return quota.Report{Allowed: r.Allowed - over, Denied: r.Denied + over}
+	return Report{Allowed: r.Allowed - over, Denied: r.Denied + over}
 }
 
 // leave refunds the rest of a lease. If the stream has ended, the Envoy cannot be told, so the lease is deposited.
@@ -163,11 +162,11 @@ func (b *bucket) charge(cost int64, charging limit.Charging) bool {
 func (b *bucket) beginShares(u usage) {
 	demand := b.pace.Rate
 	if u.elapsed > 0 {
-		demand = float64(u.Asked()) / quota.Interval.Seconds()
+		demand = float64(u.Asked()) / Interval.Seconds()
 	}
 	if b.exchange(demand) || b.mayCountAlone() {
 		now := time.Now()
-		b.shares = quota.NewShares(b.pace, b.part, u.Report, u.elapsed, now)
+		b.shares = NewShares(b.pace, b.part, u.Report, u.elapsed, now)
 		b.shares.Set(b.part, float64(b.free), now)
 	}
 }

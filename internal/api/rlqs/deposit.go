@@ -10,7 +10,6 @@ import (
 
 	"google.golang.org/grpc/metadata"
 
-	"github.com/honestlimit/ratelimit/internal/api/quota"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -21,7 +20,7 @@ import (
 const (
 	// depositSlot is the resolution of that time. It covers Envoy's rounding, and clocks that differ by half a second.
 	depositSlot  = 2 * time.Second
-	withdrawTime = 3 * quota.Interval
+	withdrawTime = 3 * Interval
 	// depositLife is how long the store keeps a deposit.
 	depositLife = time.Minute
 )

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/api/quota"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
@@ -13,18 +12,18 @@ import (
 func (b *bucket) lease(h *holder, u usage, isNew bool) {
 	has, now, e := max(0, h.tokens-u.Allowed), time.Now(), &b.policy.Endpoint
 	h.tokens, h.charged = has, h.charged-u.Allowed
-	d := quota.Demand{Asked: u.Asked(), Idle: now.Sub(h.asked), Envoys: len(b.holders)}
+	d := Demand{Asked: u.Asked(), Idle: now.Sub(h.asked), Envoys: len(b.holders)}
 	if isNew && u.elapsed > 0 && !b.paced {
 		own, shared := b.withdrawFor(h.stream.envoy, now.Add(-u.elapsed))
 		h.charged, d.Previous = h.charged+own+shared, own
 	}
-	d.Takeover = isNew && now.Sub(b.withdrawnAt) < quota.Handover
+	d.Takeover = isNew && now.Sub(b.withdrawnAt) < Handover
 	if !b.paced && b.settle(h, d) {
 		h.tokens, h.reason, h.saved, h.toSave = max(0, h.charged), 0, 0, 0
 	} else {
 		b.leaseWithoutStore(h, d)
 	}
-	if u.Denied > 0 && !b.paced && quota.IsTooSmall(b.stored.Limits, d.Envoys) {
+	if u.Denied > 0 && !b.paced && IsTooSmall(b.stored.Limits, d.Envoys) {
 		b.server.problem(fmt.Sprintf("Policy %s of domain %s has too few tokens for the number of Envoys, so clients below "+
 			"the limit can be denied. Raise its burst or limit, or use the ratelimit filter (RLS).", e.ID, e.Domain))
 	}
@@ -39,16 +38,16 @@ func (b *bucket) lease(h *holder, u usage, isNew bool) {
 }
 
 // settle makes h.charged what the Envoy should hold. It returns false if the store is away.
-func (b *bucket) settle(h *holder, d quota.Demand) bool {
+func (b *bucket) settle(h *holder, d Demand) bool {
 	debt := max(0, -h.charged) // requests that have passed without a lease
-	if debt > 0 || b.cause != failure.CauseNone || time.Since(b.freeAt) > quota.Exchange {
+	if debt > 0 || b.cause != failure.CauseNone || time.Since(b.freeAt) > Exchange {
 		if !b.charge(debt, limit.Always) {
 			return false
 		}
 		h.charged += debt
 	}
 	for range 3 { // Others may have taken tokens since the store said what is free.
-		more := quota.Lease(b.stored.Limits, b.free, h.charged, d) - h.charged
+		more := Lease(b.stored.Limits, b.free, h.charged, d) - h.charged
 		// What is given back is gone even without an answer, because it must never be given back twice.
 		if more == 0 || b.charge(more, limit.IfAdmitted) || more < 0 && b.cause.MayBeCharged() {
 			h.charged += more
@@ -62,14 +61,14 @@ func (b *bucket) settle(h *holder, d quota.Demand) bool {
 }
 
 // leaseWithoutStore leaves an Envoy what it has. If the endpoint fails open, the fallback limiter adds to that.
-func (b *bucket) leaseWithoutStore(h *holder, d quota.Demand) {
+func (b *bucket) leaseWithoutStore(h *holder, d Demand) {
 	mode := b.policy.Endpoint.FailMode
 	if h.reason = failure.ReasonWithoutStore(b.cause, mode); mode != limit.FailOpen {
 		return
 	}
 	h.charged += b.forgive(-h.charged)
 	d.Idle = idleTime // The fallback limiter takes no refunds, so keep the lease small.
-	want := quota.Lease(b.stored.Limits, limit.MaxTokens, 0, d)
+	want := Lease(b.stored.Limits, limit.MaxTokens, 0, d)
 	h.tokens += h.saved
 	h.tokens += b.takeFallback(want - h.tokens)
 	h.saved, h.toSave = 0, want-max(0, h.tokens-d.Asked)
@@ -102,8 +101,8 @@ func (b *bucket) takeFallback(n int64) (taken int64) {
 // forgive returns how much of the uncharged usage of an outage the limit has regained meanwhile. Charging that part
 // after the outage would deny a client that never exceeded its limit.
 func (b *bucket) forgive(debt int64) int64 {
-	rate, now := quota.LongTermRate(b.stored.Limits), time.Now()
-	b.regained = min(b.regained+rate*now.Sub(b.regainedAt).Seconds(), 1+rate*quota.Handover.Seconds())
+	rate, now := LongTermRate(b.stored.Limits), time.Now()
+	b.regained = min(b.regained+rate*now.Sub(b.regainedAt).Seconds(), 1+rate*Handover.Seconds())
 	n := max(0, min(debt, int64(b.regained)))
 	b.regained, b.regainedAt = b.regained-float64(n), now
 	return n

@@ -3,7 +3,9 @@
 //
 //	server.go   the server, and its way to the store
 //	stream.go   one Envoy: its buckets, their bounds, and what it has to be told
-//	bucket.go   one bucket of a policy, for all Envoys of this replica; package quota divides it
+//	bucket.go   one bucket of a policy, for all Envoys of this replica
+//	divide.go   how a limit is divided into leases
+//	shares.go   how a limit is divided into rates
 //	lease.go    leases: from the store, and from the fallback limiter
 //	deposit.go  how a lease passes from one stream to the next
 //	wire.go     the messages, in the forms that Envoy follows
@@ -24,7 +26,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/api/quota"
 	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -81,7 +82,7 @@ func New(cfg Config) *Server {
 
 // Run looks after all buckets until ctx ends.
 func (s *Server) Run(ctx context.Context) {
-	for tick := time.Tick(quota.Exchange); ; {
+	for tick := time.Tick(Exchange); ; {
 		select {
 		case <-ctx.Done():
 			return

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/api/quota"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -92,7 +91,7 @@ func (st *stream) assigned() map[string]Assigned {
 
 // count counts a report by the reasons of the decision table. WithoutStore is that of the assignment, 0 if the store
 // had a part in it. The endpoint is nil for a bucket without a policy.
-func (s *Server) count(e *limit.Endpoint, r quota.Report, withoutStore failure.Reason) {
+func (s *Server) count(e *limit.Endpoint, r Report, withoutStore failure.Reason) {
 	admitted, refused := failure.Allowed, cmp.Or(withoutStore, failure.RateLimited)
 	if withoutStore != 0 && e.FailMode == limit.FailOpen {
 		admitted, refused = withoutStore, failure.EmergencyLocalLimit

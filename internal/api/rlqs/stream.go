@@ -17,7 +17,6 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/honestlimit/ratelimit/internal/api/quota"
 	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -80,7 +79,7 @@ type holder struct {
 	asked    time.Time // when it last reported a request
 
 	// These are under the lock of the bucket.
-	share   *quota.Share
+	share   *Share
 	tokens  int64          // that are left of its lease
 	charged int64          // in the store and not yet used; negative if more was used
 	saved   int64          // from the fallback limiter, for its next lease
@@ -257,7 +256,7 @@ func (st *stream) holder(u usage, now time.Time) *holder {
 // sweep gives up idle buckets, and all without requests if there is little room. It keeps those that refuse for as long
 // as there is room, because the first request of a bucket passes.
 func (st *stream) sweep(now time.Time) {
-	if now.Sub(st.swept) < quota.Interval/2 {
+	if now.Sub(st.swept) < Interval/2 {
 		return
 	}
 	st.swept = now

@@ -15,7 +15,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/honestlimit/ratelimit/internal/api/quota"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -27,7 +26,7 @@ import (
 type usage struct {
 	// id is the encoded BucketId with its entries in order. It is empty if Envoy could not read an answer that has it.
 	id string
-	quota.Report
+	Report
 	elapsed time.Duration // in whole seconds; 0 if the bucket is new
 }
 

@@ -1,8 +1,10 @@
-// Package quota divides a limit among Envoys that decide by themselves and report every five seconds what they did.
+// This file and shares.go divide a limit among Envoys that decide by themselves and report every five seconds what they
+// did.
 //
-// A limit that fills quickly is divided into rates (shares.go), and any other into numbers of tokens (lease.go). The
-// package reads no clock and knows no store and no protocol. docs/reference/rlqs.md has what it promises.
-package quota
+// A limit that fills quickly is divided into rates (shares.go), and any other into numbers of tokens (here). The two
+// files read no clock and know no store and no protocol. docs/reference/rlqs.md has what they promise.
+
+package rlqs
 
 import (
 	"time"

@@ -1,21 +1,19 @@
-package quota_test
+package rlqs_test
 
 import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/api/quota"
+	"github.com/honestlimit/ratelimit/internal/api/rlqs"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
-
-// The tests of internal/api/rlqs simulate whole meshes with this package.
 
 func TestPaceOf_IsAsDocumented(t *testing.T) {
 	bucket := func(burst, perMinute int64) limit.Limit {
 		return limit.NewTokenBucket(burst*limit.Micro, limit.Rate{Micro: perMinute * limit.Micro, Period: 60 * limit.Micro})
 	}
-	leased := quota.Pace{}
-	for l, want := range map[limit.Limit]quota.Pace{
+	leased := rlqs.Pace{}
+	for l, want := range map[limit.Limit]rlqs.Pace{
 		bucket(10, 300):   {Rate: 5, Burst: 10},
 		bucket(3000, 600): {Rate: 10, Burst: 3000},
 		bucket(10, 10):    leased,
@@ -24,7 +22,7 @@ func TestPaceOf_IsAsDocumented(t *testing.T) {
 		limit.NewSlidingWindow(500, time.Minute):        leased,
 		limit.NewFixedWindow(100_000_000, 24*time.Hour): leased,
 	} {
-		if got, paced := quota.PaceOf([]limit.Limit{l}); paced != (want != leased) || paced && got != want {
+		if got, paced := rlqs.PaceOf([]limit.Limit{l}); paced != (want != leased) || paced && got != want {
 			t.Errorf("%v: %+v, paced: %t, want %+v", l, got, paced, want)
 		}
 	}
