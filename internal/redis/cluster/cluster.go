@@ -7,7 +7,7 @@
 // If one shard has a cached denial for the call, no shard is asked.
 //
 // When a node answers that it does not own a slot any more, the call is sent on to the node that it names. A call that
-// may have been executed is never sent again, except for releases (package releases). The topology is found out in the
+// may have been executed is never sent again, except for releases (see releases.go). The topology is found out in the
 // background; no request waits for it.
 package cluster
 
@@ -25,7 +25,6 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
-	"github.com/honestlimit/ratelimit/internal/redis/releases"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
@@ -102,7 +101,7 @@ type Store struct {
 	migrating slotSet                // slots that have lately been seen to move from one node to another
 	refunding atomic.Int64           // refunds under way
 	proofKeys sync.Map               // string by slot
-	releases  *releases.Repeater     // in front of route
+	releases  *Repeater              // in front of route
 	counts    counts
 	doubt     chan struct{} // has a token if the topology must be reloaded soon
 
@@ -126,7 +125,7 @@ func New(cfg Config) (*Store, error) {
 		cfg.OnTopology = func(TopologyReport) {}
 	}
 	s := &Store{cfg: cfg, timing: defaultTiming, doubt: make(chan struct{}, 1), topology: &topology{}}
-	s.releases = releases.New(s.route)
+	s.releases = newRepeater(s.route)
 	s.cfg.Store.MayHaveLostWrites = s.releases.Repeat
 	s.refusal.Store(uint32(failure.CauseNotConnected))
 	return s, nil

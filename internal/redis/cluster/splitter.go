@@ -6,7 +6,6 @@ import (
 	"sync"
 
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
-	"github.com/honestlimit/ratelimit/internal/redis/releases"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
@@ -33,7 +32,7 @@ func NewSplitter(server *redisstore.Store, sharded func()) *Splitter {
 	}
 	slots.routes.Store(all)
 	s := &Splitter{server: server, slots: slots, sharded: sync.OnceFunc(sharded)}
-	slots.releases = releases.New(s.route)
+	slots.releases = newRepeater(s.route)
 	return s
 }
 

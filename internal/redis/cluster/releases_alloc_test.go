@@ -1,6 +1,6 @@
 //go:build !race
 
-package releases
+package cluster
 
 import (
 	"testing"
@@ -11,8 +11,8 @@ import (
 )
 
 func TestRepeater_AllocatesNothingWithoutARelease(t *testing.T) {
-	r := New(func(*failure.Call) {})
-	for _, charge := range []limit.Charge{{Key: "tokens", Cost: 1}, slots.Acquire(1)} {
+	r := newRepeater(func(*failure.Call) {})
+	for _, charge := range []limit.Charge{{Key: "tokens", Cost: 1}, threeSlots.Acquire(1)} {
 		call := failure.NewCall([]limit.Charge{charge}, time.Time{})
 		if n := testing.AllocsPerRun(100, func() { r.Submit(call) }); n != 0 {
 			t.Errorf("%v: %v allocations, want 0", charge.Operation(), n)

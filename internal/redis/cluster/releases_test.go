@@ -1,4 +1,4 @@
-package releases
+package cluster
 
 import (
 	"context"
@@ -16,10 +16,10 @@ import (
 
 const slotTTL = 6 * time.Minute
 
-var slots = limit.Bucket{Key: "slots", Limits: []limit.Limit{{Algorithm: limit.Running, Capacity: 3, Period: slotTTL.Microseconds()}}}
+var threeSlots = limit.Bucket{Key: "slots", Limits: []limit.Limit{{Algorithm: limit.Running, Capacity: 3, Period: slotTTL.Microseconds()}}}
 
-// rig is a running Repeater and the store behind it.
-type rig struct {
+// repeaterRig is a running Repeater and the store behind it.
+type repeaterRig struct {
 	*Repeater
 	t *testing.T
 
@@ -30,10 +30,10 @@ type rig struct {
 	executed []int64 // the amount of each charge: a slot ID, which is negative for a release
 }
 
-func play(t *testing.T, f func(*rig)) {
+func play(t *testing.T, f func(*repeaterRig)) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &rig{t: t, latency: time.Millisecond}
-		r.Repeater = New(r.execute)
+		r := &repeaterRig{t: t, latency: time.Millisecond}
+		r.Repeater = newRepeater(r.execute)
 		ctx, stop := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		running.Go(func() { r.Run(ctx) })
@@ -43,7 +43,7 @@ func play(t *testing.T, f func(*rig)) {
 	})
 }
 
-func (r *rig) execute(c *failure.Call) {
+func (r *repeaterRig) execute(c *failure.Call) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	cause := r.failure
@@ -61,26 +61,26 @@ func (r *rig) execute(c *failure.Call) {
 }
 
 // set says how the store answers the calls that come from now on.
-func (r *rig) set(latency time.Duration, cause failure.Cause) {
+func (r *repeaterRig) set(latency time.Duration, cause failure.Cause) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.latency, r.failure = latency, cause
 }
 
-func (r *rig) call(c limit.Charge) {
+func (r *repeaterRig) call(c limit.Charge) {
 	call := failure.NewCall([]limit.Charge{c}, time.Now().Add(time.Second))
 	r.Submit(call)
 	<-call.Done()
 }
 
-func (r *rig) releaseAll(first, last int64) {
+func (r *repeaterRig) releaseAll(first, last int64) {
 	for id := first; id <= last; id++ {
-		r.call(slots.Release(id))
+		r.call(threeSlots.Release(id))
 	}
 }
 
 // after lets time pass, and returns what was executed since its last call.
-func (r *rig) after(d time.Duration) (executed []int64) {
+func (r *repeaterRig) after(d time.Duration) (executed []int64) {
 	time.Sleep(d)
 	synctest.Wait()
 	r.mu.Lock()
@@ -90,7 +90,7 @@ func (r *rig) after(d time.Duration) (executed []int64) {
 }
 
 // expect checks what is executed until all is quiet, in any order.
-func (r *rig) expect(want ...int64) {
+func (r *repeaterRig) expect(want ...int64) {
 	r.t.Helper()
 	if diff := cmp.Diff(want, slices.Sorted(slices.Values(r.after(time.Minute)))); diff != "" {
 		r.t.Errorf("executed (-want +got):\n%s", diff)
@@ -98,10 +98,10 @@ func (r *rig) expect(want ...int64) {
 }
 
 func TestRepeater_RepeatsOnlyReleasesAndOnlyWhenTold(t *testing.T) {
-	play(t, func(r *rig) {
-		r.call(slots.Acquire(1))
-		r.call(slots.Release(2))
-		r.call(slots.Release(2))
+	play(t, func(r *repeaterRig) {
+		r.call(threeSlots.Acquire(1))
+		r.call(threeSlots.Release(2))
+		r.call(threeSlots.Release(2))
 		r.call(limit.Bucket{Key: "tokens"}.Refund(7))
 		r.expect(-7, -2, -2, 1)
 		for range 2 { // The second master can be lost as well.
@@ -113,12 +113,12 @@ func TestRepeater_RepeatsOnlyReleasesAndOnlyWhenTold(t *testing.T) {
 
 func TestRepeater_TriesAgainUntilTheSlotHasExpired(t *testing.T) {
 	for outage, want := range map[time.Duration][]int64{slotTTL - time.Minute: {-2, -1}, slotTTL + time.Minute: nil} {
-		play(t, func(r *rig) {
-			r.call(slots.Release(1))
+		play(t, func(r *repeaterRig) {
+			r.call(threeSlots.Release(1))
 			r.expect(-1)
 			r.set(time.Millisecond, failure.CauseDial)
 			r.Repeat()
-			r.Release(new(slots.Acquire(2)))
+			r.Release(new(threeSlots.Acquire(2)))
 			time.Sleep(outage - time.Minute)
 			r.set(time.Millisecond, failure.CauseNone)
 			r.expect(want...)
@@ -128,21 +128,21 @@ func TestRepeater_TriesAgainUntilTheSlotHasExpired(t *testing.T) {
 
 // The release in flight may reach the old master, or arrive before the acquisition that it is to undo.
 func TestRepeater_RepeatsAReleaseThatWasInFlight(t *testing.T) {
-	play(t, func(r *rig) {
-		r.Release(new(slots.Acquire(1)))
+	play(t, func(r *repeaterRig) {
+		r.Release(new(threeSlots.Acquire(1)))
 		r.Repeat()
 		r.expect(-1, -1)
-		r.Release(new(slots.Acquire(2)))
-		r.Release(new(slots.Acquire(2)))
+		r.Release(new(threeSlots.Acquire(2)))
+		r.Release(new(threeSlots.Acquire(2)))
 		r.expect(-2, -2)
 	})
 }
 
 func TestRepeater_ForgetsOldReleases(t *testing.T) {
-	play(t, func(r *rig) {
+	play(t, func(r *repeaterRig) {
 		r.releaseAll(1, 2)
 		time.Sleep(maxAge / 2)
-		r.call(slots.Release(1))
+		r.call(threeSlots.Release(1))
 		r.after(maxAge/2 + time.Second)
 		r.Repeat()
 		r.expect(-1)
@@ -158,11 +158,11 @@ func TestRepeater_DoesNotReleaseASlotThatIsAcquiredAgain(t *testing.T) {
 		"the release fails":   {failure.CauseReset, []int64{1}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			play(t, func(r *rig) {
+			play(t, func(r *repeaterRig) {
 				r.set(10*time.Millisecond, c.cause)
-				r.Release(new(slots.Acquire(1)))
+				r.Release(new(threeSlots.Acquire(1)))
 				r.set(time.Millisecond, failure.CauseNone)
-				r.call(slots.Acquire(1))
+				r.call(threeSlots.Acquire(1))
 				r.Repeat()
 				if diff := cmp.Diff(c.want, r.after(time.Minute)); diff != "" {
 					t.Errorf("executed (-want +got):\n%s", diff)
@@ -174,12 +174,12 @@ func TestRepeater_DoesNotReleaseASlotThatIsAcquiredAgain(t *testing.T) {
 
 func TestRepeater_ReleasesTheSlotIfTheSecondAttemptDoesNotGetIt(t *testing.T) {
 	for cause, want := range map[failure.Cause][]int64{failure.CauseDial: {-1}, failure.CauseNone: {-1, 1}} {
-		play(t, func(r *rig) {
+		play(t, func(r *repeaterRig) {
 			r.denies = true
 			r.set(time.Millisecond, failure.CauseDial)
-			r.Release(new(slots.Acquire(1)))
+			r.Release(new(threeSlots.Acquire(1)))
 			r.set(time.Millisecond, cause)
-			r.call(slots.Acquire(1))
+			r.call(threeSlots.Acquire(1))
 			r.set(time.Millisecond, failure.CauseNone)
 			r.expect(want...)
 		})
@@ -187,7 +187,7 @@ func TestRepeater_ReleasesTheSlotIfTheSecondAttemptDoesNotGetIt(t *testing.T) {
 }
 
 func TestRepeater_BeginsWithTheLatestAndLeavesTimeForRequests(t *testing.T) {
-	play(t, func(r *rig) {
+	play(t, func(r *repeaterRig) {
 		const n = 10 * batchSize
 		r.releaseAll(1, n)
 		r.after(0)
@@ -204,12 +204,12 @@ func TestRepeater_BeginsWithTheLatestAndLeavesTimeForRequests(t *testing.T) {
 
 // Releases that wait for one master of a Cluster must outlast the traffic of the others.
 func TestRepeater_KeepsWhatIsDueWithinItsBounds(t *testing.T) {
-	play(t, func(r *rig) {
+	play(t, func(r *repeaterRig) {
 		r.set(time.Microsecond, failure.CauseDial)
-		r.Release(new(slots.Acquire(1)))
+		r.Release(new(threeSlots.Acquire(1)))
 		for round := range int64(4) {
 			for id := range int64(maxRecent + 100) {
-				r.Submit(failure.NewCall([]limit.Charge{slots.Release(2 + round<<20 + id)}, time.Time{}))
+				r.Submit(failure.NewCall([]limit.Charge{threeSlots.Release(2 + round<<20 + id)}, time.Time{}))
 			}
 			r.Repeat()
 			r.Repeater.mu.Lock()

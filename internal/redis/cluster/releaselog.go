@@ -1,4 +1,4 @@
-package releases
+package cluster
 
 import (
 	"container/list"
@@ -20,13 +20,13 @@ const (
 
 // releaseLog has the releases that are remembered. Each is in one of three lists. It is not safe for concurrent use.
 type releaseLog struct {
-	known    map[slot]*release
+	known    map[slotKey]*release
 	recent   list.List // were sent; the latest is at the back
 	due      list.List // must be sent; the next is at the back
 	inFlight list.List // were sent by the Repeater itself, which waits for the answer
 }
 
-type slot struct {
+type slotKey struct {
 	key string
 	id  int64
 }
@@ -57,24 +57,24 @@ func (l *releaseLog) isInFlight(e *release) bool { return e.list == &l.inFlight 
 
 // find returns the release of the slot of c. If it is new, the caller must move it to a list.
 func (l *releaseLog) find(c *limit.Charge) *release {
-	e := l.known[slot{c.Key, c.Request}]
+	e := l.known[slotKey{c.Key, c.Request}]
 	if e == nil {
 		e = &release{bucket: c.Bucket(), id: c.Request, expires: time.Now().Add(c.Limits[0].Window())}
-		l.known[slot{c.Key, c.Request}] = e
+		l.known[slotKey{c.Key, c.Request}] = e
 	}
 	return e
 }
 
 func (l *releaseLog) forget(e *release) {
 	e.list.Remove(e.element)
-	delete(l.known, slot{e.bucket.Key, e.id})
+	delete(l.known, slotKey{e.bucket.Key, e.id})
 }
 
 // undoing returns the releases that would undo an Acquire among the charges.
 func (l *releaseLog) undoing(charges []limit.Charge) (found []*release) {
 	for i := range charges {
 		c := &charges[i]
-		if e := l.known[slot{c.Key, c.Request}]; e != nil && c.Operation() == limit.Acquire {
+		if e := l.known[slotKey{c.Key, c.Request}]; e != nil && c.Operation() == limit.Acquire {
 			found = append(found, e)
 		}
 	}

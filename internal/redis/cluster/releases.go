@@ -1,9 +1,10 @@
-// Package releases makes sure that a concurrency slot stays released when Redis forgets its latest writes.
+// This file makes sure that a concurrency slot stays released when Redis forgets its latest writes.
 //
 // Replication is asynchronous, so a new master may have the acquisition of a slot without its release. So may a master
 // that restarts from a file. The slot would stay taken until it expires. A release is idempotent, so a Repeater
 // remembers the recent ones, and sends them again whenever it may be talking to another server.
-package releases
+
+package cluster
 
 import (
 	"context"
@@ -35,9 +36,9 @@ type Repeater struct {
 	log releaseLog
 }
 
-// New returns a Repeater that passes calls to submit, which is the Submit of a failure.Store.
-func New(submit func(*failure.Call)) *Repeater {
-	return &Repeater{submit: submit, wake: make(chan struct{}, 1), log: releaseLog{known: map[slot]*release{}}}
+// newRepeater returns a Repeater that passes calls to submit, which is the Submit of a failure.Store.
+func newRepeater(submit func(*failure.Call)) *Repeater {
+	return &Repeater{submit: submit, wake: make(chan struct{}, 1), log: releaseLog{known: map[slotKey]*release{}}}
 }
 
 // Submit passes c on, and remembers its releases. If c fails, it is still up to the caller to try them again.
