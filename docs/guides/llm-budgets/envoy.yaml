@@ -213,7 +213,7 @@ static_resources:
                     local status = tonumber(headers:get(":status"))
                     return status >= 400 and not LOST[status] and headers:get("x-envoy-upstream-service-time") ~= nil
                   end
-                  
+
                   function envoy_on_response(response)
                     if is_free_error(response:headers()) then -- A usage in the body replaces this.
                       for key, value in pairs {input = 0, output = 0, done = 1} do response:streamInfo():dynamicMetadata():set("llm", key, value) end
