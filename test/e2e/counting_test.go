@@ -50,7 +50,7 @@ func countingCases() []countingCase {
 		twoLimits   = "charge: after_response, limits: [{sliding_window: {limit: 1000, window: 1d}}, {" + twoPerHour
 		withRate    = twoLimits + ", counts: requests}]"
 		exempt      = "token_bucket: {rate: 100/s}, replaces: [a]"
-		shortWindow = "fixed_window: {limit: 1, window: 500ms}"
+		shortWindow = "fixed_window: {limit: 1, window: 2s}"
 	)
 	type list = []string
 	a, b, free := onRequest("a", ""), onRequest("b", ""), onRequest("a", "number: 0")
@@ -198,7 +198,7 @@ func followsRedirects(t *testing.T, e *running) {
 // acrossWindows ends a request that used nothing after another one has used up the next window, and checks the status
 // of a third. It begins again if the machine was too slow to do that within the window.
 func acrossWindows(usedNothing, usedAll string, want int) func(*testing.T, *running) {
-	window := func() int64 { return time.Now().UnixMilli() / 500 }
+	window := func() int64 { return time.Now().UnixMilli() / 2000 }
 	return func(t *testing.T, e *running) {
 		nextWindow := func() int64 {
 			now := window()

@@ -11,6 +11,8 @@ import (
 	"os"
 	"regexp"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"go.yaml.in/yaml/v3"
@@ -66,17 +68,27 @@ func TestDeploy(t *testing.T) {
 	}
 }
 
-// awaitStatus sends requests, for a tenant if there is one, until an answer has this status. It sends many without a
-// pause, because a limit may have to be reached first.
+// awaitStatus sends requests, for a tenant if there is one, until an answer has this status. It sends many at once,
+// because a limit may have to be reached first, and a busy machine sends too few one after the other.
 func (r *running) awaitStatus(t *testing.T, tenant string, status int) {
 	t.Helper()
 	labtest.Eventually(t, fmt.Sprintf("%d for the tenant %q", status, tenant), func() bool {
-		for range 100 {
-			if r.status(t, tenant) == status {
-				return true
-			}
+		var found atomic.Bool
+		var senders sync.WaitGroup
+		for range 20 {
+			senders.Go(func() {
+				for i := 0; i < 10 && !found.Load(); i++ {
+					reply, err := kit.Client{URL: r.url}.Try(t.Context(), "/", tenantHeader(tenant)...)
+					if err != nil {
+						t.Error(err)
+					} else if reply.Status == status {
+						found.Store(true)
+					}
+				}
+			})
 		}
-		return false
+		senders.Wait()
+		return found.Load()
 	})
 }
 
@@ -91,22 +103,19 @@ func (r *running) awaitGuideOutput(t *testing.T, want string) {
 	})
 }
 
-// status is that of one request.
-func (r *running) status(t *testing.T, tenant string) int {
-	t.Helper()
-	return r.response(t, tenant).StatusCode
-}
-
 // response is that of one request, without its body.
 func (r *running) response(t *testing.T, tenant string) *http.Response {
 	t.Helper()
-	var headers []string
-	if tenant != "" {
-		headers = append(headers, "x-tenant: "+tenant)
-	}
-	resp := kit.Client{URL: r.url}.Open(t, "/", headers...)
+	resp := kit.Client{URL: r.url}.Open(t, "/", tenantHeader(tenant)...)
 	resp.Body.Close()
 	return resp
+}
+
+func tenantHeader(tenant string) []string {
+	if tenant == "" {
+		return nil
+	}
+	return []string{"x-tenant: " + tenant}
 }
 
 func readYAML(t *testing.T, name string, into any) {
