@@ -25,10 +25,10 @@ MODULES := . tools test/platform/deploy
 #   controlplane   it needs a control plane that takes ten minutes to build, and has a target of its own
 # test/arch checks that the targets reach every test.
 TAGS := slow,alone,controlplane
-# This is `go test`, with a line for each package as soon as that is done.
-TEST := $(abspath $(BIN))/gotestsum --format pkgname --format-hide-empty-pkg --hide-summary skipped --
+# This is `go test`, with a line for each package as soon as that is done. Vetting is left to `make vet`.
+TEST := $(abspath $(BIN))/gotestsum --format pkgname --format-hide-empty-pkg --hide-summary skipped -- -vet=off
 # Tests under a control plane take minutes, so they show their progress.
-SCENES := $(abspath $(BIN))/gotestsum --format standard-verbose -- -tags controlplane -count 1
+SCENES := $(abspath $(BIN))/gotestsum --format standard-verbose -- -vet=off -tags controlplane -count 1
 # Most tests wait for Redis or Envoy, so more of them run at a time than a small machine has cores.
 WAITING := -shuffle=on -p 4 -parallel 4
 RACE    := GORACE=atexit_sleep_ms=0 $(TEST) -race -shuffle=on
