@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/honestlimit/ratelimit/test/simulation/world"
@@ -31,7 +32,10 @@ func (s scenario) isEdited(p policy, q world.Request, isOfKind func(edit) bool) 
 }
 
 func (s scenario) covers(p policy, q world.Request) bool {
-	isReplaced := slices.ContainsFunc(s.Policies, func(o policy) bool { return o.Replaces == p.ID && s.matches(o, q) })
+	isReplaced := slices.ContainsFunc(s.Policies, func(o policy) bool {
+		repeatsKey := o.PricesFrom != "" && strings.Contains(q.Model, ",") // Such a request lifts no limit.
+		return o.Replaces == p.ID && s.matches(o, q) && !repeatsKey
+	})
 	isAllowlisted := s.isEdited(p, q, func(e edit) bool { return e.Always == "admit" })
 	return s.matches(p, q) && q.Path != exemptPath && !isReplaced && !isAllowlisted
 }
