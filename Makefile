@@ -34,10 +34,10 @@ WAITING := -shuffle=on -p 4 -parallel 4
 RACE    := GORACE=atexit_sleep_ms=0 $(TEST) -race -shuffle=on
 # The race detector runs the product's own tests a second time. The gate has the packages in which the goroutines of
 # requests meet. SEQUENTIAL are those with one goroutine, which it would only slow down.
-CONCURRENT := ./internal/api/intake ./internal/observe/proxies ./internal/redis/... ./internal/api/rlqs ./internal/server ./internal/observe/telemetry \
-              ./internal/observe/top ./pkg/emergency ./pkg/failure ./pkg/memstore ./pkg/rls
-SEQUENTIAL := ./internal/observe/chart ./internal/policy/match ./internal/commands/generate ./internal/commands/lint ./internal/commands/yamledit \
-              ./internal/base/yamlfile ./pkg/limit ./pkg/policy
+CONCURRENT := ./internal/api/intake ./internal/api/rlqs ./internal/observe/proxies ./internal/observe/telemetry \
+              ./internal/observe/top ./internal/redis/... ./internal/server ./pkg/emergency ./pkg/failure ./pkg/memstore ./pkg/rls
+SEQUENTIAL := ./internal/base/yamlfile ./internal/policy/match ./internal/observe/chart ./pkg/limit ./pkg/policy \
+              $(addprefix ./internal/commands/,generate lint policytest preview replay yamledit)
 OTHERS      = $(filter-out $(shell $(GO) list $(CONCURRENT) $(SEQUENTIAL)),$(shell $(GO) list ./cmd/... ./internal/... ./pkg/...))
 
 # Each step is a target that also runs alone. scripts/steps.sh goes on after a failure, and sums up at the end.
