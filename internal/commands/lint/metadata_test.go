@@ -115,7 +115,7 @@ func TestRun_FindsATypoInThePoliciesOfTheLLMGuide(t *testing.T) {
 		}
 		return string(text)
 	}
-	for typo, right := range map[string]string{"llm:input": "llm:input", "llm:outptu": "llm:output", "llm:modle": "llm:model"} {
+	for typo, right := range map[string]string{"llm:input": "llm:input", "llm:outcome": "llm:output", "llm:variant": "llm:model"} {
 		set := load(t, strings.ReplaceAll(read("policies.yaml"), right, typo))
 		g, err := generate.New(set.Domain("shop"), generate.Config{Host: "ratelimit", Port: 8081, Envoy: 40})
 		if err != nil {
