@@ -98,7 +98,7 @@ func warningsOfPolicies(documents []document) (found Faults) {
 }
 
 // warnOfSmallBursts warns of each override that leaves a token bucket with a burst that is too small for reported
-// usage: one below an estimate, or one that nobody has chosen.
+// usage. That is a burst below an estimate, or a small default because the override has no burst of its own.
 func (l *linker) warnOfSmallBursts() {
 	for i := range l.linked {
 		o := &l.linked[i]
