@@ -63,7 +63,7 @@ func (c *bucketCmd) Run(s *streams, env environment) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprint(s.err, warningLines(s.err, set.Warnings()))
+	fmt.Fprint(s.err, loadingLines(s.err, set))
 	domain, err := c.choose(set)
 	if err != nil {
 		return err

@@ -211,6 +211,11 @@ func appendFaults(list []diagnostic, faults policy.Faults) []diagnostic {
 	return list
 }
 
+// loadingLines returns what a command other than check says about the policies that it has loaded.
+func loadingLines(to io.Writer, set *policy.Set) string {
+	return warningLines(to, set.Warnings()) + labelledLines(to, "note:", set.NotesOnUsage())
+}
+
 func warningLines(to io.Writer, warnings policy.Faults) string {
 	return labelledLines(to, "warning:", warnings)
 }

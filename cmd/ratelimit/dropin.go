@@ -58,8 +58,6 @@ func loadLimits(s *streams, format policy.Format, paths []string) (*policy.Set, 
 	if err != nil {
 		return nil, err
 	}
-	for _, w := range set.Warnings() {
-		fmt.Fprintln(s.err, "warning:", w)
-	}
+	fmt.Fprint(s.err, loadingLines(s.err, set))
 	return set, nil
 }

@@ -95,7 +95,7 @@ func (c *explainCmd) print(s *streams, e *describe.Explanation, set *policy.Set,
 		return printJSON(s.out, explainReport{e.IsMatched(), e, newDiagnostics(set, failure)})
 	}
 	if set != nil {
-		fmt.Fprint(s.err, warningLines(s.err, set.Warnings()))
+		fmt.Fprint(s.err, loadingLines(s.err, set))
 	}
 	_, err := fmt.Fprint(s.out, e)
 	s.printUnchecked(e.Unchecked...)

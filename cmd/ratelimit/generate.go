@@ -51,9 +51,7 @@ func (c *sourceFlags) load(s *streams) (*policy.Domain, error) {
 	if invalid != nil {
 		return nil, fmt.Errorf("%w\n%s", err, generate.SkipAdvice(invalid))
 	}
-	for _, w := range set.Warnings() {
-		fmt.Fprintln(s.err, "warning:", w)
-	}
+	fmt.Fprint(s.err, loadingLines(s.err, set))
 	return c.choose(set)
 }
 

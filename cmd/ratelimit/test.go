@@ -68,7 +68,7 @@ func (c *testCmd) Run(s *streams) error {
 		return errors.Join(err, printJSON(s.out, testReport{err == nil, results, newDiagnostics(set, invalid)}))
 	}
 	if set != nil {
-		fmt.Fprint(s.err, warningLines(s.err, set.Warnings()))
+		fmt.Fprint(s.err, loadingLines(s.err, set))
 	}
 	text := results.String()
 	if err == nil {

@@ -143,10 +143,10 @@ func (s *Server) statePage(recent telemetry.Recent) statePage {
 	return page
 }
 
-// warningsOf returns what check would warn of in the active files.
+// warningsOf returns what check would warn of in the active files, and its notes on usage that is forgiven.
 func warningsOf(set *policy.Set) []string {
 	const most = 100
-	all, texts := set.Warnings(), []string{}
+	all, texts := slices.Concat(set.Warnings(), set.NotesOnUsage()), []string{}
 	for _, name := range set.Domains() {
 		all = slices.Concat(all, set.Domain(name).Warnings())
 	}

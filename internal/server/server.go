@@ -229,7 +229,7 @@ func (s *Server) Current() *policy.Set {
 
 // loadPolicies loads the policies for the first time.
 func (s *Server) loadPolicies(parts []configurable) error {
-	var warned policy.Faults
+	var warned, noted policy.Faults
 	active := &policy.Set{}
 	configure := func() {
 		set := s.policies.Current()
@@ -238,7 +238,13 @@ func (s *Server) loadPolicies(parts []configurable) error {
 				s.log.Warn().Str("warning", w.Error()).Msg("part of the configuration has no effect")
 			}
 		}
-		warned, active = set.Warnings(), set
+		notes := set.NotesOnUsage()
+		for _, n := range notes {
+			if !slices.Contains(noted, n) {
+				s.log.Warn().Str("warning", n.Error()).Msg("a small burst forgives reported usage")
+			}
+		}
+		warned, noted, active = set.Warnings(), notes, set
 		s.warnings.Store(new(warningsOf(set)))
 		s.configureParts(set, parts)
 	}

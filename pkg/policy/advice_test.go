@@ -23,7 +23,7 @@ func TestAdvice_NotesAValidRuleThatCannotMatch(t *testing.T) {
 		{"cost: {response_metadata: 'a.llm:usage.total'}", `write "a.llm:usage:total"`},
 		{"match: {metadata: {'a.mcp:params:name': x}}", ""},
 	} {
-		set, err := parseOne(c[0]+", token_bucket: {rate: 1/s}", "")
+		set, err := parseOne(c[0]+", token_bucket: {rate: 1/s, burst: 60}", "")
 		must(t, err)
 		notes, want := set.Domain("d").Notes(), c[1]
 		if want == "" && notes != nil || want != "" && (len(notes) != 1 || !strings.Contains(notes[0].Text, want)) {

@@ -22,7 +22,7 @@ type defaultBurst struct {
 	countsRequests bool
 }
 
-// explainDefaultBursts gives p a warning or a note for each of its token buckets without a burst that needs one.
+// explainDefaultBursts gives p a note for each of its token buckets without a burst that needs one.
 func (m *mapping) explainDefaultBursts(p *Policy) {
 	for _, b := range m.defaultBursts {
 		burst := oneSecondOf(b.rate)
@@ -30,10 +30,10 @@ func (m *mapping) explainDefaultBursts(p *Policy) {
 			m.noteDefaultBurst(b)
 			continue
 		}
-		p.warnings = append(p.warnings, b.at.fault(m.File, "%s: without burst, %s has a burst of %d, so usage beyond "+
-			"a debt of %d is forgiven and a client can exceed the rate. Write burst: %d, or what your largest response "+
-			"costs if that is more", p.Endpoint.ID, cmp.Or(b.rateText, "this rate"), burst, maxDebtOf(burst),
-			p.burstForUsage(b.rate)))
+		p.usageNotes = append(p.usageNotes, b.at.fault(m.File, "%s: without burst, %s has a burst of %d, so usage "+
+			"beyond a debt of %d is forgiven and a client can exceed the rate. Write burst: %d, or what your largest "+
+			"response costs if that is more", p.Endpoint.ID, cmp.Or(b.rateText, "this rate"), burst,
+			maxDebtOf(burst), p.burstForUsage(b.rate)))
 	}
 	m.defaultBursts = nil
 }
@@ -87,24 +87,53 @@ func (p *Policy) burstHint() string {
 	return fmt.Sprintf(". For the token bucket, write burst: %d", burst)
 }
 
-// warningsOfPolicies returns the warnings from reading the policies of some documents.
-func warningsOfPolicies(documents []document) (found Faults) {
-	for _, doc := range documents {
-		for _, p := range doc.policies {
-			found = append(found, p.warnings...)
-		}
+// NotesOnUsage returns those Notes of the domains that name a default burst which forgives reported usage. A client can
+// then exceed its limit, so the service shows these beside the Warnings.
+//
+// It is exported for the packages of this module, and a program that embeds the service does not need it.
+func (s *Set) NotesOnUsage() (found Faults) {
+	for _, name := range s.Domains() {
+		found = append(found, s.Domain(name).notesOnUsage()...)
 	}
 	return found
 }
 
-// warnOfSmallBursts warns of each override that leaves a token bucket with a burst that is too small for reported
-// usage. That is a burst below an estimate, or a small default because the override has no burst of its own.
+func (d *Domain) notesOnUsage() (found Faults) {
+	for _, p := range d.policies {
+		found = append(found, p.usageNotes...)
+	}
+	const text = "without burst, this override of %s has a burst of %d, so usage beyond a debt of %d is forgiven and " +
+		"a client can exceed the rate. Write burst: %d beside its rate, or what your largest response costs if that " +
+		"is more"
+	count := 0
+	for i := range d.overrides.all {
+		o := &d.overrides.all[i]
+		for _, p := range o.patches {
+			if !o.policy.getsSmallDefaultBurst(p) {
+				continue
+			}
+			if count++; count <= maxWarningsOfAKind {
+				found = append(found, o.position().fault(o.form.file, text,
+					o.policy.Endpoint.ID, p.size, maxDebtOf(p.size), o.policy.burstForPatch(p)))
+			}
+		}
+	}
+	if more := count - maxWarningsOfAKind; more > 0 {
+		found[len(found)-1].Text += fmt.Sprintf(" (also in %d later overrides)", more)
+	}
+	return found
+}
+
+// warnOfSmallBursts warns of each override that leaves a token bucket for reported usage with a burst below an
+// estimate.
 func (l *linker) warnOfSmallBursts() {
 	for i := range l.linked {
 		o := &l.linked[i]
 		for _, p := range o.patches {
-			if o.policy.isBurstOfUsage(p) {
-				l.warnOfSmallBurst(o, p)
+			if estimate := o.policy.highestEstimate(); o.policy.isBurstOfUsage(p) && p.size < estimate {
+				l.warnAt(o, "this override allows at most %d, so a request with the estimate of %d in %s is always "+
+					"denied: write burst: %d in the override, or lower the estimate",
+					p.size, estimate, o.policy.Endpoint.ID, o.policy.burstForPatch(p))
 			}
 		}
 	}
@@ -119,18 +148,19 @@ func (p *Policy) isBurstOfUsage(change patch) bool {
 	return l.Algorithm == limit.TokenBucket && !l.CountsRequests
 }
 
-func (l *linker) warnOfSmallBurst(o *linkedOverride, p patch) {
-	written, id := o.policy.Limits[p.index], o.policy.Endpoint.ID
-	advised := o.policy.burstForUsage(cmp.Or(p.rate, limit.Rate{Micro: written.Refill, Period: written.Period}))
-	// The author has accepted the burst of the policy, and so any that is scaled up from it.
-	isUnchosen := !p.hasBurst && (p.size < written.Tokens() || p.size == oneSecondOf(p.rate))
-	switch estimate := o.policy.highestEstimate(); {
-	case p.size < estimate:
-		l.warnAt(o, "this override allows at most %d, so a request with the estimate of %d in %s is always denied: "+
-			"write burst: %d in the override, or lower the estimate", p.size, estimate, id, advised)
-	case isUnchosen && p.size < advised:
-		l.warnAt(o, "without burst, this override of %s has a burst of %d, so usage beyond a debt of %d is forgiven and "+
-			"a client can exceed the rate. Write burst: %d beside its rate, or what your largest response costs if that "+
-			"is more", id, p.size, maxDebtOf(p.size), advised)
+// getsSmallDefaultBurst tells whether a patch without a burst leaves p with one that forgives reported usage. A burst
+// below an estimate is left to warnOfSmallBursts.
+func (p *Policy) getsSmallDefaultBurst(change patch) bool {
+	if change.hasBurst || !p.isBurstOfUsage(change) || change.size < p.highestEstimate() {
+		return false
 	}
+	// The author has accepted the burst of the policy, and so any that is scaled up from it.
+	isUnchosen := change.size < p.Limits[change.index].Tokens() || change.size == oneSecondOf(change.rate)
+	return isUnchosen && change.size < p.burstForPatch(change)
+}
+
+// burstForPatch is burstForUsage for the rate that a token bucket of p has with a patch.
+func (p *Policy) burstForPatch(change patch) int64 {
+	written := p.Limits[change.index]
+	return p.burstForUsage(cmp.Or(change.rate, limit.Rate{Micro: written.Refill, Period: written.Period}))
 }

@@ -2,6 +2,7 @@ package policy_test
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -13,8 +14,8 @@ const reportedCost = "cost: {response_header: x-tokens}, "
 
 var advisedBurst = regexp.MustCompile(`(?i)write (burst: \d+)`)
 
-// The advised burst is written in place of each @, in the order of the warnings.
-func TestWarnings_AdviseABurstForReportedUsage(t *testing.T) {
+// The advised burst is written in place of each @, in the order of the messages.
+func TestParse_AdvisesABurstForReportedUsage(t *testing.T) {
 	t.Parallel()
 	const (
 		minute   = "token_bucket: {rate: 10000/min@}"
@@ -49,10 +50,16 @@ func TestWarnings_AdviseABurstForReportedUsage(t *testing.T) {
 			if err != nil {
 				return err.Error()
 			}
-			if notes := set.Domain("d").Notes(); set.Warnings() != nil && strings.Contains(notes.Error(), "burst") {
-				t.Errorf("%s: a note contradicts the warning: %v", fields, notes)
+			advice := slices.Concat(set.Warnings(), set.NotesOnUsage())
+			notes := set.Domain("d").Notes().Error()
+			others, isNoted := strings.CutSuffix(notes, set.NotesOnUsage().Error())
+			if !isNoted || advice != nil && strings.Contains(others, "burst") {
+				t.Errorf("%s: the notes lack or contradict the advice: %v", fields, notes)
 			}
-			return set.Warnings().Error()
+			if set.Warnings() != nil && !strings.Contains(set.Warnings().Error(), "always denied") {
+				t.Errorf("%s: want only a note, got the warning %v", fields, set.Warnings())
+			}
+			return advice.Error()
 		}
 		text := c.fields + "|" + c.overrides
 		got := said(text)
@@ -68,12 +75,12 @@ func TestWarnings_AdviseABurstForReportedUsage(t *testing.T) {
 	}
 }
 
-func TestWarnings_TheAdvisedBurstForgivesNoUsage(t *testing.T) {
+func TestNotesOnUsage_TheAdvisedBurstForgivesNoUsage(t *testing.T) {
 	t.Parallel()
 	const text = "{domain: d, policies: [{endpoint_id: a, descriptor: [{key: k}], charge: after_response, " +
 		"fail_mode: fail_closed, token_bucket: {rate: 10000/min@}}]}"
 	// inAMinute returns what a client uses whose responses have 10,000 tokens.
-	inAMinute := func(burst string) (used int64, warnings policy.Faults) {
+	inAMinute := func(burst string) (used int64, notes policy.Faults) {
 		set, err := policy.Parse("p.yaml", []byte(strings.Replace(text, "@", burst, 1)))
 		must(t, err)
 		l := set.Domain("d").Policy("a").Limits[0]
@@ -83,14 +90,14 @@ func TestWarnings_TheAdvisedBurstForgivesNoUsage(t *testing.T) {
 				state, used = l.Charge(state, now*limit.Micro, 10000), used+10000
 			}
 		}
-		return used, set.Warnings()
+		return used, set.NotesOnUsage()
 	}
-	used, warnings := inAMinute("")
-	advice := advisedBurst.FindStringSubmatch(warnings.Error())
+	used, notes := inAMinute("")
+	advice := advisedBurst.FindStringSubmatch(notes.Error())
 	if used != 60000 || advice == nil {
-		t.Fatalf("the default burst allows %d, with the warnings %v", used, warnings)
+		t.Fatalf("the default burst allows %d, with the notes %v", used, notes)
 	}
-	if used, warnings = inAMinute(", " + advice[1]); used != 20000 || warnings != nil {
-		t.Errorf("%s allows %d, want the burst and one more response. The warnings are %v", advice[1], used, warnings)
+	if used, notes = inAMinute(", " + advice[1]); used != 20000 || notes != nil {
+		t.Errorf("%s allows %d, want the burst and one more response. The notes are %v", advice[1], used, notes)
 	}
 }

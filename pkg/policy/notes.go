@@ -36,7 +36,8 @@ func (d *Domain) Notes() (found Faults) {
 			found = append(found, f)
 		}
 	}
-	return slices.Concat(found, d.notesOnOverrideBodies(), d.notesOnOtherVariables(), d.notesOnCapitals())
+	return slices.Concat(found, d.notesOnUsage(), d.notesOnOverrideBodies(),
+		d.notesOnOtherVariables(), d.notesOnCapitals())
 }
 
 // noteDriftingWindow notes a fixed window of days that is about as long as some months.

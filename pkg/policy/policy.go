@@ -114,8 +114,8 @@ type Policy struct {
 	hasCounts      bool       // some limit says what it counts
 	bucket         bucketKey  // how the buckets are named
 
-	notes    Faults `fingerprint:"-"` // see Domain.Notes
-	warnings Faults `fingerprint:"-"` // see Set.Warnings
+	notes      Faults `fingerprint:"-"` // see Domain.Notes
+	usageNotes Faults `fingerprint:"-"` // see Set.NotesOnUsage
 }
 
 // Kind says whether a policy counts requests.
@@ -389,7 +389,7 @@ func (s *Set) Domain(name string) *Domain { return s.domains[name] }
 // Domains returns the names of all domains in order.
 func (s *Set) Domains() []string { return slices.Sorted(maps.Keys(s.domains)) }
 
-// Warnings name the input that has no effect, such as files that were skipped, or less effect than it seems.
+// Warnings name the input that has no effect, such as files that were skipped.
 func (s *Set) Warnings() Faults { return s.warnings }
 
 // Version is a hash of what all policies say.

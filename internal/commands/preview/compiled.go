@@ -46,7 +46,7 @@ var explainedBy = map[string][]string{
 var (
 	// meaningless parts tell where and how a policy is written, or are computed from other parts.
 	meaningless = []string{
-		"File", "Line", "id", "descriptor", "replaces", "notes", "warnings", "hasCounts", "bucket", "Route",
+		"File", "Line", "id", "descriptor", "replaces", "notes", "usageNotes", "hasCounts", "bucket", "Route",
 		// These can differ for one path in words, if a team's match has confined a span.
 		"Spec.Alternatives.Path.Text", "Spec.Alternatives.Path.span.segment.parameter",
 		"Spec.Alternatives.Path.writtenSpan",
