@@ -398,7 +398,7 @@ func (a *account) reportExpiry(r record) (soonest, latest time.Duration) {
 		case a.Algorithm == tokenBucket:
 			wait = time.Duration(limit/a.redis.tokens.refill*float64(time.Second)) / 100
 		default:
-			wait = a.Window / 100
+			wait = a.Window / 16
 		}
 		return reported + max(10*time.Second, min(longestLateWait, wait))
 	}

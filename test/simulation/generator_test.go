@@ -429,7 +429,7 @@ func (g *generator) lateReports() {
 	g.faults, g.failsOpen = []world.FaultKind{world.Restart, world.RefuseWrites}, []bool{true}
 	g.traffic, g.lengths = time.Minute, []time.Duration{time.Minute}
 	g.policies, g.costs = []int{1, 1, 2}, []cost{login, reported, reported}
-	g.windows, g.counts = []time.Duration{20 * time.Second, 30 * time.Minute}, []int{0, 10, 30}
+	g.windows, g.counts = []time.Duration{20 * time.Second, 5 * time.Minute, 30 * time.Minute}, []int{0, 10, 30}
 }
 
 func (g *generator) addLongLimit() {

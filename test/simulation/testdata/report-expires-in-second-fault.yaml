@@ -5,7 +5,7 @@ redis: standalone
 cache: false
 ends_go_back: true
 policies:
-  - {id: first, cost: reported, tokens: 0, algorithm: sliding_window, limit: 1000, window: 10m0s, fails_open: true}
+  - {id: first, cost: reported, tokens: 0, algorithm: sliding_window, limit: 1000, window: 2m0s, fails_open: true}
 faults:
   - {kind: partition, at: 5.303s, for: 13.2069s}
   - {kind: loading, at: 2.0025s, for: 4s}
