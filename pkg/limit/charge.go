@@ -167,6 +167,9 @@ type Charge struct {
 	// Unsure marks a Release whose ID may never have held a slot. The fallback limiter cannot check IDs, and ignores it.
 	// No store reads it.
 	Unsure bool
+	// NeedsResult marks a charge whose Result the caller passes on even if another bucket denies the request. A store must
+	// not skip such a bucket: see Result.Skipped.
+	NeedsResult bool
 	// QuotaGroup joins buckets with a quota: if one of a group denies, the whole group does. A bucket without a group is
 	// one by itself.
 	QuotaGroup string

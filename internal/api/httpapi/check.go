@@ -60,7 +60,7 @@ func (h *Handler) check(ctx context.Context, set *policy.Set, body []byte) (resp
 	if err := r.decode(body, "check"); err != nil {
 		return response{}, err
 	}
-	e := new(evaluator.Evaluation)
+	e := &evaluator.Evaluation{NeedsAllResults: true}
 	if r.CanWait {
 		e.Request.Set(match.KeyCanWait, "")
 	}

@@ -52,6 +52,9 @@ type Evaluation struct {
 	Verdict
 	// Request is the HTTP request that the call describes. Its Stage is empty if there is none.
 	Request match.Request
+	// NeedsAllResults is set by a caller whose answer must describe every bucket, also when one of them denies the
+	// request. Such a denial costs a call to Redis, unless the denials of all its buckets are cached.
+	NeedsAllResults bool
 	// HasDerived is true if the caller has sent the descriptor of a policy with match or per, instead of describing the
 	// request. An edit of match does not reach such a caller.
 	HasDerived bool
@@ -103,7 +106,7 @@ func (e *Evaluation) Reset() {
 	e.SentKeys = emptied(e.SentKeys)
 	e.transactions.reset()
 	e.plan.reset()
-	e.governing, e.NeedsRepeat, e.hasReceipt = nil, false, false
+	e.governing, e.NeedsAllResults, e.NeedsRepeat, e.hasReceipt = nil, false, false, false
 }
 
 // Item is a descriptor, and what the caller wants of its policies.
@@ -167,6 +170,9 @@ func (ev *Evaluator) decide(ctx context.Context, set *policy.Set, domain string,
 		strongest = Shadow
 	}
 	e.plan.build(e.transactions.all, strongest, e.Request.CanWait())
+	for _, op := range e.plan.Operations {
+		op.NeedsResult = e.NeedsAllResults
+	}
 	e.Decision = failure.Decision{Reason: failure.Allowed, Cause: failure.CauseUnmatched, Allowed: true}
 	if len(e.plan.Operations) > 0 {
 		e.Decision = ev.Executor.Execute(ctx, &e.plan.Plan)

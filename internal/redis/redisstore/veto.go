@@ -19,6 +19,8 @@ import (
 // Redis is asked all the same if a bucket charges denied requests, or if its answer is likely to matter: a bucket that
 // was last seen without room may call for a longer wait than the veto, or may have to start its block. The exception is
 // a blocked key that has just been denied another cost: a client could otherwise reach Redis by varying its cost.
+//
+// A request with limit.Charge.NeedsResult gets no veto. The cache answers it only if all of its buckets have a denial.
 
 // sighting is what a place remembers for the case that a bucket is skipped. It never decides a request, and it is kept
 // apart from the denials so that it evicts none.
@@ -58,7 +60,7 @@ func veto(charges []limit.Charge, results []limit.Result, cacheOf func(key strin
 	for i := range charges {
 		ch, r := &charges[i], &results[i]
 		c := cacheOf(ch.Key)
-		if c == nil || !isFreeIfDenied(ch) {
+		if c == nil || ch.NeedsResult || !isFreeIfDenied(ch) {
 			return false
 		}
 		if charging.IsReservation(ch) {
