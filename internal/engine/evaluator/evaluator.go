@@ -164,6 +164,7 @@ func (ev *Evaluator) decide(ctx context.Context, set *policy.Set, domain string,
 	if mayRepeat && ev.Repeats.has(end) { // Its releases are waiting for Redis already.
 		e.NeedsRepeat = true
 		e.transactions.reset()
+		e.Ends, e.settled = emptied(e.Ends), emptied(e.settled) // The metrics have counted the first attempt.
 	}
 	strongest := Enforced
 	if ev.Shadow {

@@ -1,11 +1,13 @@
 package evaluator
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 func TestRepeat_IsAskedOnlyForReleasesThatLackRedis(t *testing.T) {
@@ -30,6 +32,45 @@ func TestRepeat_IsAskedOnlyForReleasesThatLackRedis(t *testing.T) {
 			if mustEvaluate(t, healthy.ev, healthy.set, end).NeedsRepeat {
 				t.Error("a replica that has Redis asks for a repeat")
 			}
+		})
+	}
+}
+
+func TestRepeat_IsCountedOnceInAReplica(t *testing.T) {
+	const slots = "match: {}, running: {limit: 2, for_at_most: 1h}"
+	for name, c := range map[string]struct {
+		fields  string
+		ends    int
+		settled int64
+	}{
+		"without usage": {fields: slots + ", cost: {response_header: x}, " + hourly, ends: 1},
+		"with nothing to refund in a second policy": {
+			fields: slots + "}, {endpoint_id: pages, match: {}, cost: {header: x-pages, refund_header: x}, " +
+				"fail_mode: fail_open, " + hourly,
+			settled: 8,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r, healthy := newReplica(t, answering(t, "down"), c.fields), newReplica(t, nil, c.fields)
+				end := call("ratelimit.receipt=" + mustEvaluate(t, healthy.ev, healthy.set, described).Receipt + " status=200")
+				ends, settled := 0, int64(0)
+				r.ev.Repeats = new(Repeats)
+				r.ev.Observe = func(_ context.Context, _ *policy.Domain, e *Evaluation) {
+					ends += len(e.Ends)
+					for s := range e.Settled {
+						settled += s.Tokens
+					}
+				}
+				for range 11 {
+					if !mustEvaluate(t, r.ev, r.set, end).NeedsRepeat {
+						t.Fatal("the end is not passed on")
+					}
+				}
+				if ends != c.ends || settled != c.settled {
+					t.Errorf("counted %d ends and %d tokens, want %d and %d", ends, settled, c.ends, c.settled)
+				}
+			})
 		})
 	}
 }
