@@ -19,6 +19,15 @@ var competingFields = []string{
 	"protocol_selection", "http_protocol_options", "http2_protocol_options", "common_http_protocol_options",
 }
 
+// oldStreamLimit is the max_concurrent_streams that 0.4.0 has generated.
+const oldStreamLimit = "128"
+
+// laterFields are those that the output of 0.6.0, or of an earlier release, lacks.
+var laterFields = []string{
+	"alt_stat_name", "policy", "circuit_breakers", "update_merge_window",
+	"max_concurrent_streams", "max_outbound_frames", "max_outbound_control_frames",
+}
+
 // keepSettings copies what a user may set in the generated cluster: the name in statistics, the IP versions, the stream
 // limit, the circuit breakers, and the fields that are not generated, such as those for TLS.
 func keepSettings(cluster, old *yaml.Node) {
@@ -29,7 +38,7 @@ func keepSettings(cluster, old *yaml.Node) {
 		set(cluster, "dns_lookup_family", family)
 	}
 	for _, limit := range findAll(old, "max_concurrent_streams") {
-		if limit.Value != "128" { // Release 0.4.0 has generated that value.
+		if limit.Value != oldStreamLimit {
 			set(findAll(cluster, "http2_protocol_options")[0], "max_concurrent_streams", limit)
 		}
 	}
@@ -63,12 +72,46 @@ func completeThresholds(thresholds, generated *yaml.Node) {
 // from a run with other flags.
 func (c *chain) warnOfReplacedSettings(cluster, old *yaml.Node) {
 	before, after := settingsOf(old), settingsOf(cluster)
+	if isOfOldRelease(old) {
+		ignoreReleaseChanges(before, after)
+	}
 	if get(old, "load_assignment") == nil { // The user has written only some fields, for generate to add the others.
 		after = without(after, filtered(fieldNames(after), func(name string) bool { return get(before, name) == nil }))
 	}
 	if fields := differences("", before, after); fields != nil {
 		c.warn("the cluster %s had other settings, which are replaced: %s. Unless they come from an earlier --service, "+
 			"--timeout or release, set them again in the output", Name, strings.Join(fields, ", "))
+	}
+}
+
+// isOfOldRelease tells by its health check whether 0.6.0 or an earlier release has generated a cluster.
+func isOfOldRelease(cluster *yaml.Node) bool {
+	return findAll(cluster, "grpc_health_check") != nil ||
+		slices.ContainsFunc(healthHeaders(cluster).Content, func(header *yaml.Node) bool {
+			return getText(header, "header", "key") == proxies.DegradedHeader && getText(header, "header", "value") == "true"
+		})
+}
+
+// ignoreReleaseChanges removes from the settings of such a cluster, and from the new ones, what only differs because
+// the generator has changed.
+func ignoreReleaseChanges(before, after *yaml.Node) {
+	remove := func(settings *yaml.Node, name string) {
+		envoyconf.Walk(settings, func(n *yaml.Node) { unset(n, name) })
+	}
+	if limits := findAll(before, "max_concurrent_streams"); len(limits) == 1 && limits[0].Value == oldStreamLimit {
+		remove(before, "max_concurrent_streams")
+	}
+	for _, name := range laterFields {
+		if findAll(before, name) == nil {
+			remove(after, name)
+		}
+	}
+	for _, headers := range []string{"", `{header: {key: ` + proxies.NameHeader + `, value: "%HOSTNAME%"}}`} {
+		generated := parseGenerated("{authority: ratelimit, initial_metadata: [" + headers + "]}")
+		if checks := findAll(before, "grpc_health_check"); len(checks) == 1 && differences("", checks[0], generated) == nil {
+			remove(before, "grpc_health_check")
+			remove(after, "http_health_check")
+		}
 	}
 }
 
@@ -80,9 +123,6 @@ func settingsOf(cluster *yaml.Node) *yaml.Node {
 		if name := balancer.Content[0].Value; differences("", get(settings, name), get(balancer, name)) == nil {
 			unset(settings, name)
 		}
-	}
-	if getText(settings, "common_lb_config", "update_merge_window") == "0s" { // The output of 0.6.0 lacks it.
-		unset(get(settings, "common_lb_config"), "update_merge_window")
 	}
 	headers := healthHeaders(settings)
 	headers.Content = slices.DeleteFunc(headers.Content, func(header *yaml.Node) bool {
