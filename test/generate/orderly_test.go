@@ -198,6 +198,16 @@ func TestOutageRulesReplaceAPolicyWhenTheServiceDoes(t *testing.T) {
 		{"match: {$H}, per: {k: {query: key, if_missing: skip}}", []string{"/?key=a%2Fb"}, []string{"/", "/?key=", "/?%61=1", "/?key=a&key=b"}},
 		{"match: {$H}, except: {path: /a}", []string{"/a/", "/A"}, []string{"/a", "/%61"}},
 		{"match: {$H}, per: {k: {header: x-a, if_missing: share}}", []string{"/", "/\nx-a: 1", preflight + "\nx-a: 1"}, []string{preflight, "/\nx-a: 1\nx-a: 2"}},
+		{
+			"match: {$H}, per: {k: {header: x-a, if_missing: skip}}",
+			[]string{"/\nx-a: CN=a,O=shop", "/\nx-a: CN=é,O=shop"},
+			[]string{"/", "/\nx-a: CN=a,O=shop\nx-a: b", "/\nx-a: \nx-a: b\nx-a: c"},
+		},
+		{
+			"match: {$H}, per: {k: {header: authorization, if_missing: skip}}",
+			[]string{"/\nauthorization: Digest username=a, nonce=b", "/\nauthorization: a\nauthorization: b"}, // Envoy joins them.
+			[]string{"/"},
+		},
 		{"match: {$H}, per: {k: {query: a, if_missing: share}}", []string{"/", "/?a=", "/?a=1"}, []string{preflight, "/?a=1&a=2"}},
 		{"match: {$H}, per: {k: {metadata: 'auth:user:id', if_missing: share}}", []string{"/", preflight + "\nx-user: ann"}, []string{preflight}},
 		{"match: {$H}, per: {k: {jwt_claim: a.b, if_missing: share}, m: {mtls_identity: true, if_missing: share}}", []string{"/"}, []string{preflight}},

@@ -11,7 +11,7 @@ import (
 )
 
 // A policy replaces no other if the request has several values for one of its keys, or is a CORS preflight that lacks
-// one. These conditions use no facts, so they cost nothing while the service answers.
+// one. Only the test for a repeated header uses facts. The others cost nothing while the service answers.
 
 // hasOneBucket accepts the requests for which a rule can replace others. repeatedKeyDenial covers repeated headers.
 func (s *stage) hasOneBucket(r *policy.Policy) (c condition) {
@@ -68,10 +68,11 @@ func metadataHas(path []string, value string) condition {
 		quote(path[0]), strings.Join(steps, ", "), value)}
 }
 
-// keyHeadersOf returns the keys of a rule that are headers, and that a client can repeat.
+// keyHeadersOf returns the keys of a rule that are headers, and that can have several values. Envoy makes one value of
+// a repeated user-agent or authorization, also for the service and the backend.
 func keyHeadersOf(r *policy.Policy) (names []string) {
 	for _, k := range r.Spec.Keys {
-		if k.Source == match.Header && k.Attribute != match.UserAgent {
+		if k.Source == match.Header && k.Attribute != match.UserAgent && k.Field != "authorization" {
 			names = append(names, k.Field)
 		}
 	}
@@ -79,7 +80,8 @@ func keyHeadersOf(r *policy.Policy) (names []string) {
 }
 
 // repeatedKeyDenial returns the rbac policy that ignores the replacers with a header as a key, if such a header has
-// several values. Newer Envoys show a principal only one value at a time, so the policy's condition has to test that.
+// several values. One value can have commas too, as a certificate's subject does, so the condition compares the first
+// value with all of them. It is in the policy because a principal cannot compare two notes.
 func (s *stage) repeatedKeyDenial(closed []*policy.Policy, w *rbacWriter) string {
 	all := s.replacers
 	defer func() { s.replacers = all }()
@@ -105,12 +107,13 @@ func (s *stage) repeatedKeyDenial(closed []*policy.Policy, w *rbacWriter) string
 	call := func(function string, args ...string) string {
 		return fmt.Sprintf("{call_expr: {function: %q, args: [%s]}}", function, strings.Join(args, ", "))
 	}
-	text := func(value string) string { return "{const_expr: {string_value: " + quote(value) + "}}" }
+	valueOf := func(note subject) string {
+		return call("_[_]", "{ident_expr: {name: filter_state}}", "{const_expr: {string_value: "+quote(note.name)+"}}")
+	}
 	isRepeated := "{const_expr: {bool_value: false}}"
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(headers))) {
-		value := call("_[_]", "{select_expr: {operand: {ident_expr: {name: request}}, field: headers}}", text(name))
-		isRepeated = call("_||_", isRepeated,
-			fmt.Sprintf("{call_expr: {target: %s, function: contains, args: [%s]}}", value, text(",")))
+		first, joined := s.formatted("%REQ("+name+")%"), s.fact(headerValue(name, "''"))
+		isRepeated = call("_||_", isRepeated, call("_!=_", valueOf(first), valueOf(joined)))
 	}
 	return fmt.Sprintf(`
 %s.repeated_key: # A policy with several values for a key replaces none that fails closed.
