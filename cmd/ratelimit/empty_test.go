@@ -1,19 +1,27 @@
 package main
 
 import (
+	"fmt"
 	"io"
+	"net"
+	"net/http"
+	"os"
 	"reflect"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/alecthomas/kong"
+
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // valueOf parses a command line, and returns the value of one flag.
 func valueOf(t *testing.T, name string, env environment, args ...string) (any, error) {
 	t.Helper()
-	ctx, err := parse(lenientParser(t), args, env)
+	ctx, _, err := parse(lenientParser(t), args, env)
 	if err != nil {
 		return nil, err
 	}
@@ -91,7 +99,66 @@ func TestFlags_AColonIsAnEmptyAddress(t *testing.T) {
 		if got, err := valueOf(t, name, nil, command, "--"+name, ":"); got != want {
 			t.Errorf("%s is %q, %v, want %q", flag, got, err, want)
 		}
+		t.Setenv("RATELIMIT_"+strings.ToUpper(name), ":")
+		if got, err := valueOf(t, name, nil, command); got != want {
+			t.Errorf("the variable of %s is %q, %v, want %q", flag, got, err, want)
+		}
 	}
+}
+
+// takenAddress returns an address at which the test listens.
+func takenAddress(t *testing.T) string {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	kit.Check(t, err)
+	t.Cleanup(func() { l.Close() })
+	return l.Addr().String()
+}
+
+// The variables stand in for the default ports, which another test may have.
+func TestServe_AnEmptyAddressMovesToLoopbackIfItsPortIsTaken(t *testing.T) {
+	t.Parallel()
+	taken := takenAddress(t)
+	p, err := lab.Start(lab.Command{
+		Name: "ratelimit", Path: os.Args[0], Env: append(program(), "RATELIMIT_GRPC="+taken, "RATELIMIT_ADMIN="+taken),
+		Args: []string{"serve", "--policies", policyFile(t, mesh), "--grpc=", "--admin=", "--http=:", "--http-token-file=x"},
+	})
+	kit.Check(t, err)
+	t.Cleanup(func() { kit.Check(t, p.Kill()) })
+	s := &service{&lab.Service{Process: p}}
+	serving := s.awaitLog(t, map[string]any{"message": "serving"})
+	for _, name := range []string{"grpc", "admin"} {
+		address := fmt.Sprint(serving[name])
+		warning := fmt.Sprint(s.awaitLog(t, map[string]any{"level": "warn", "flag": "--" + name})["message"])
+		if !strings.HasPrefix(address, "127.0.0.1:") || !strings.Contains(warning, address) {
+			t.Errorf("--%s is at %s, and the warning is %q", name, address, warning)
+		}
+	}
+	if code, _ := fetch(t, http.MethodGet, fmt.Sprint("http://", serving["admin"], "/readyz"), ""); code != http.StatusOK {
+		t.Errorf("/readyz answers %d", code)
+	}
+}
+
+func TestServe_AnExplicitAddressThatIsTakenIsAnError(t *testing.T) {
+	t.Parallel()
+	for _, flag := range []string{"--grpc", "--admin"} {
+		got := ratelimit(t, "serve", "--policies", policyFile(t, mesh), "--grpc", "127.0.0.1:0", "--admin", "127.0.0.1:0",
+			flag, takenAddress(t))
+		if got.code != exitFault || !strings.Contains(got.errOut, flag+": listen") {
+			t.Errorf("%s: exit code %d, stderr %q", flag, got.code, got.errOut)
+		}
+	}
+}
+
+func TestConsole_AnEmptyAddressMovesToLoopbackIfItsPortIsTaken(t *testing.T) {
+	t.Parallel()
+	p, err := lab.Start(lab.Command{
+		Name: "console", Path: os.Args[0], Env: append(program(), "RATELIMIT_LISTEN="+takenAddress(t)),
+		Args: []string{"console", "--listen=", kit.Address(t)},
+	})
+	kit.Check(t, err)
+	t.Cleanup(func() { kit.Check(t, p.Kill()) })
+	labtest.Eventually(t, "the start", func() bool { return strings.Contains(p.Log(), "is at http://127.0.0.1:") })
 }
 
 func TestServe_RejectsAUnixSocketWithoutAPath(t *testing.T) {

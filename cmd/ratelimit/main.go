@@ -21,19 +21,24 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"reflect"
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/alecthomas/kong"
 	kongcompletion "github.com/jotaen/kong-completion"
 	_ "golang.org/x/crypto/x509roots/fallback" // the image has no certificates of public authorities
+
+	"github.com/honestlimit/ratelimit/internal/server"
 )
 
 func main() {
@@ -121,14 +126,17 @@ func run(args []string, stdout, stderr io.Writer) int {
 	} else if len(args) == 0 {
 		args = []string{"--help"}
 	}
-	ctx, err := parse(parser, args, env)
+	ctx, empty, err := parse(parser, args, env)
 	if helped {
 		return exitOK
 	}
 	if err != nil {
 		return fail(stderr, exitUsage, explainUsage(err, command))
 	}
-	err = ctx.Run(env)
+	if empty["listen"] {
+		c.Console.moveIfTaken(&streams{out: stdout, err: stderr})
+	}
+	err = ctx.Run(env, empty)
 	var usage *usageError
 	switch {
 	case err == nil:
@@ -144,30 +152,51 @@ func run(args []string, stdout, stderr io.Writer) int {
 // Otherwise an empty address would mean a random port on all interfaces.
 //
 // The parser has already rejected an empty number, time, name or choice. An empty map of labels selects all pods.
-func parse(parser *kong.Kong, args []string, env environment) (*kong.Context, error) {
+func parse(parser *kong.Kong, args []string, env environment) (*kong.Context, emptyFlags, error) {
 	ctx, err := parser.Parse(args)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
+	empty := emptyFlags{}
 	for _, flag := range ctx.Flags() {
 		kind := flag.Target.Kind()
 		isAddress := slices.Contains([]string{"grpc", "admin", "http", "pprof", "listen"}, flag.Name)
-		if isAddress && flag.Target.String() == ":" { // That is $HOST:$PORT without either.
+		if isAddress && flag.Target.String() == emptyAddress {
 			flag.Target.SetString("")
+			empty[flag.Name] = true
 		}
 		isEmpty := (kind == reflect.String || kind == reflect.Slice) && flag.Target.Len() == 0
 		if !isEmpty || !flag.HasDefault {
 			continue
 		}
+		empty[flag.Name] = true
 		value := kong.Token{Type: kong.FlagValueToken, Value: flag.Default}
-		if len(flag.Envs) > 0 {
+		if len(flag.Envs) > 0 && env.get(flag.Envs[0]) != emptyAddress {
 			value.Value = cmp.Or(env.get(flag.Envs[0]), flag.Default)
 		}
 		if err := flag.Parse(kong.ScanFromTokens(value), flag.Target); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 	}
-	return ctx, nil
+	return ctx, empty, nil
+}
+
+// emptyAddress is $HOST:$PORT without either.
+const emptyAddress = ":"
+
+// emptyFlags has the names of the flags that count as unset because they were empty. Such an address says that the user
+// does not care about the port, so a program that has the default one must not prevent the start.
+type emptyFlags map[string]bool
+
+// moveIfTaken does for the console what internal/server does for the service. The console prints where it listens.
+func (c *consoleCmd) moveIfTaken(s *streams) {
+	l, err := new(net.ListenConfig).Listen(context.Background(), "tcp", c.Listen)
+	if err == nil {
+		l.Close()
+	} else if errors.Is(err, syscall.EADDRINUSE) {
+		fmt.Fprintf(s.err, "warning: --listen is empty and %s is taken, so the console uses a free port\n", c.Listen)
+		c.Listen = server.FreeLoopbackPort
+	}
 }
 
 // acceptHabits turns "help COMMAND" and "--version" into what the parser knows. As a flag, the parser would also read

@@ -65,7 +65,8 @@ type serveCmd struct {
 
 	oldServeFlags
 
-	peer *dropin.Settings // nil unless the service runs in place of envoyproxy/ratelimit
+	peer  *dropin.Settings // nil unless the service runs in place of envoyproxy/ratelimit
+	empty emptyFlags
 }
 
 // Help implements kong.HelpProvider.
@@ -88,7 +89,8 @@ SIGHUP reloads the policies. SIGTERM and SIGINT start a graceful shutdown; a sec
 }
 
 // Run serves until a signal stops it.
-func (c *serveCmd) Run(env environment) error {
+func (c *serveCmd) Run(env environment, empty emptyFlags) error {
+	c.empty = empty
 	redis, err := c.deployment(env)
 	if err := errors.Join(err, c.validate()); err != nil {
 		return &usageError{command: "serve", err: err}
@@ -161,6 +163,7 @@ func (c *serveCmd) config(redis server.Deployment, logger zerolog.Logger, out *t
 			},
 		},
 		GRPC: c.GRPC, Admin: c.Admin, AdminNames: c.AdminName, Pprof: c.Pprof, Top: c.Top,
+		GRPCMayMove: c.empty["grpc"], AdminMayMove: c.empty["admin"],
 		HTTP: c.HTTP, HTTPTokenFile: c.HTTPTokenFile,
 		GRPCCert: c.GRPCCert, GRPCKey: c.GRPCKey, GRPCClientCA: c.GRPCClientCA,
 		MaxInFlight: c.MaxInFlight, CallBytes: callBytes(), DrainDelay: c.DrainDelay, ShutdownTimeout: c.ShutdownTimeout,
@@ -206,7 +209,7 @@ func (c *serveCmd) validate() error {
 		between("--drain-delay", c.DrainDelay, 0, longest),
 		between("--shutdown-timeout", c.ShutdownTimeout, time.Millisecond, longest),
 		refuse((c.GRPCCert == "") != (c.GRPCKey == ""), "--grpc-cert, --grpc-key: one of them is missing"),
-		refuse(c.HTTPTokenFile != "" && c.HTTP == "", "--http-token-file: needs --http"),
+		refuse(c.HTTPTokenFile != "" && c.HTTP == "" && !c.empty["http"], "--http-token-file: needs --http"),
 		refuse(c.GRPCClientCA != "" && c.GRPCCert+c.GRPCKey == "", "--grpc-client-ca: needs --grpc-cert and --grpc-key"),
 	)
 }

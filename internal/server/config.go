@@ -43,6 +43,9 @@ type Config struct {
 	// GRPC and Admin are the addresses for Envoy and for operators, host:port or unix:PATH. As with net.Listen, the
 	// default is a free port on all interfaces.
 	GRPC, Admin string
+	// GRPCMayMove and AdminMayMove say that the user has left that address empty. If it is taken, the server then listens
+	// on FreeLoopbackPort, and logs a warning. Default: it does not start.
+	GRPCMayMove, AdminMayMove bool
 	// HTTP is the address of the HTTP API, host:port or unix:PATH. It has the TLS settings of GRPC. Default: off.
 	HTTP string
 	// HTTPTokenFile has the bearer tokens that the HTTP API accepts. Default: it needs none.
@@ -57,6 +60,7 @@ type Config struct {
 	GRPCCert, GRPCKey, GRPCClientCA string
 
 	// DrainDelay is how long a stopping server keeps answering while its health checks fail. Default 0.
+	// While Redis is down, a delay below 3 s can grow to that: see awaitProxies.
 	DrainDelay time.Duration
 	// ShutdownTimeout is how long requests may take to finish after that. Default 10 s.
 	ShutdownTimeout time.Duration

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
 
 	"github.com/honestlimit/ratelimit/internal/api/intake"
 	"github.com/honestlimit/ratelimit/internal/observe/proxies"
@@ -17,6 +18,10 @@ import (
 
 // reachTTL is how long health checks share what the store has said. A large mesh sends thousands per second.
 const reachTTL = 100 * time.Millisecond
+
+// leaveTime is how long a proxy needs to give up a replica that drops its health checks: two intervals for two checks,
+// and a second until its workers know, which is Envoy's default update_merge_window.
+const leaveTime = 2*proxies.CheckInterval + time.Second
 
 // proxyHealth is the health service. It tells the tracker what generated clusters send with their checks, and answers
 // them "degraded" if another replica would serve them better. Envoy calls a degraded replica only if it has no healthy
@@ -54,6 +59,9 @@ func (h *proxyHealth) Check(
 	}
 	var reason telemetry.Degradation
 	switch now := time.Now(); {
+	case h.mustDrop(ctx, now):
+		h.drop(ctx)
+		return &grpc_health_v1.HealthCheckResponse{Status: grpc_health_v1.HealthCheckResponse_NOT_SERVING}, nil
 	case h.server.isDraining.Load():
 		reason = telemetry.Draining
 	case out.GetStatus() != grpc_health_v1.HealthCheckResponse_SERVING:
@@ -69,6 +77,28 @@ func (h *proxyHealth) Check(
 	h.degraded.Count(reason)
 	out = &grpc_health_v1.HealthCheckResponse{Status: grpc_health_v1.HealthCheckResponse_SERVING}
 	return out, grpc.SetHeader(ctx, metadata.Pairs("x-envoy-degraded", string(reason)))
+}
+
+// mustDrop tells whether "degraded" may not move a proxy away before the port closes. If this replica lacks Redis, the
+// others may be degraded too. That is harmless for a proxy that sends its timeout, because it also repeats a call that
+// cannot connect.
+func (h *proxyHealth) mustDrop(ctx context.Context, now time.Time) bool {
+	if !h.server.isLeaving.Load() {
+		return false
+	}
+	_, err := time.ParseDuration(firstValue(ctx, proxies.DegradedHeader))
+	return err != nil && !h.canDecide(now)
+}
+
+// drop closes the connection of a health check. Envoy gives up an address after one NOT_SERVING, even if other replicas
+// share it, but only after two lost connections in a row. The second check reaches another replica if there is one.
+//
+// A sidecar of the service, which adds x-forwarded-proto, has calls on the same connection. So that one stays open.
+func (h *proxyHealth) drop(ctx context.Context) {
+	h.server.hasDroppedCheck.Store(true)
+	if p, ok := peer.FromContext(ctx); ok && firstValue(ctx, "x-forwarded-proto") == "" {
+		h.server.port.disconnect(p.Addr)
+	}
 }
 
 func (h *proxyHealth) canDecide(now time.Time) bool {

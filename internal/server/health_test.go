@@ -10,8 +10,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
@@ -79,6 +81,83 @@ func TestHealth_AReplicaWithoutRedisIsDegradedOnlyForGeneratedClusters(t *testin
 		time.Sleep(proxies.CheckInterval)
 		h.want(t, "SERVING []", proxies.DegradedHeader, "true")
 	})
+}
+
+func TestHealth_ADrainWithoutRedisEndsByFailingTheChecksOfProxiesThatDoNotRetry(t *testing.T) {
+	const second = time.Second
+	for name, c := range map[string]struct {
+		delay     time.Duration
+		header    string
+		canDecide bool
+		want      string // a letter for each second of the drain: d if degraded, x if the check fails
+	}{
+		"0.6.0":          {5 * second, "true", false, "ddxxx"},
+		"with Redis":     {5 * second, "true", true, "ddddd"},
+		"retries":        {5 * second, "0.25s", false, "ddddd"},
+		"short":          {second, "true", false, "xxx"},
+		"short, Redis":   {second, "true", true, "d"},
+		"short, retries": {second, "0.25s", false, "d"},
+		"no delay":       {0, "true", false, ""},
+	} {
+		h := newHealth(t)
+		h.server.cfg.DrainDelay = c.delay
+		h.server.store.canDecide = func() bool { return c.canDecide }
+		h.server.isDraining.Store(true)
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				began, took := time.Now(), make(chan time.Duration)
+				go func() {
+					h.server.awaitProxies(t.Context())
+					took <- time.Since(began)
+				}()
+				for _, letter := range c.want {
+					time.Sleep(second / 2)
+					h.want(t, map[rune]string{'d': "SERVING [draining]", 'x': "NOT_SERVING []"}[letter],
+						proxies.DegradedHeader, c.header)
+					time.Sleep(second / 2)
+				}
+				if got, want := <-took, time.Duration(len(c.want))*second; got != want {
+					t.Errorf("the drain takes %v, want %v", got, want)
+				}
+			})
+		})
+	}
+}
+
+func TestHealth_ADroppedCheckLosesItsConnectionUnlessASidecarSharesIt(t *testing.T) {
+	s := newHealth(t).server
+	s.cfg.GRPC, s.cfg.Admin = "127.0.0.1:0", "127.0.0.1:0"
+	s.store.canDecide = func() bool { return false }
+	port, admin, err := s.listen()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer admin[0].Close()
+	s.port = port
+	s.isDraining.Store(true)
+	s.isLeaving.Store(true)
+	go func() { _ = s.grpc.Serve(port) }()
+	defer s.grpc.Stop()
+	for _, c := range []struct {
+		headers []string
+		want    string
+	}{
+		{[]string{proxies.DegradedHeader, "true"}, "UNKNOWN Unavailable"},
+		{[]string{proxies.DegradedHeader, "true", "x-forwarded-proto", "http"}, "NOT_SERVING OK"},
+		{[]string{proxies.DegradedHeader, "0.25s"}, "SERVING OK"},
+		{nil, "NOT_SERVING OK"},
+	} {
+		conn, err := grpc.NewClient(port.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx := metadata.AppendToOutgoingContext(t.Context(), c.headers...)
+		out, err := grpc_health_v1.NewHealthClient(conn).Check(ctx, &grpc_health_v1.HealthCheckRequest{})
+		if got := fmt.Sprint(out.GetStatus(), " ", status.Code(err)); got != c.want {
+			t.Errorf("%q: got %s, want %s", c.headers, got, c.want)
+		}
+		conn.Close()
+	}
 }
 
 func TestHealth_ASlowReplicaIsDegradedUnlessItIsOverloaded(t *testing.T) {

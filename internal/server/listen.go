@@ -4,10 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"net"
 	"os"
-	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -17,7 +18,7 @@ import (
 
 // listen opens all listeners, or none. The first for HTTP is that of --admin.
 func (s *Server) listen() (_ *cappedListener, http []net.Listener, _ error) {
-	grpc, err := s.cfg.listen("--grpc", s.cfg.GRPC)
+	grpc, err := s.cfg.listenOrMove("--grpc", s.cfg.GRPC, s.cfg.GRPCMayMove)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -25,8 +26,8 @@ func (s *Server) listen() (_ *cappedListener, http []net.Listener, _ error) {
 	if s.cfg.DropIn != nil {
 		ports = append(ports, s.cfg.DropIn.Ports...)
 	}
-	for _, p := range ports {
-		l, err := s.cfg.listen(p.Variable, p.Address)
+	for i, p := range ports {
+		l, err := s.cfg.listenOrMove(p.Variable, p.Address, i == 0 && s.cfg.AdminMayMove)
 		if err != nil {
 			for _, open := range append(http, grpc) {
 				open.Close()
@@ -42,7 +43,25 @@ func (s *Server) listen() (_ *cappedListener, http []net.Listener, _ error) {
 		http = append(http, l)
 	}
 	// The rest is kept for HTTP, Redis and policy files, also while a client opens connections without end.
-	return &cappedListener{Listener: grpc, limit: maxFiles()/4*3 - s.cfg.apiConnections()}, http, nil
+	limit := maxFiles()/4*3 - s.cfg.apiConnections()
+	return &cappedListener{Listener: grpc, limit: limit, accepted: map[net.Addr]acceptedConn{}}, http, nil
+}
+
+// FreeLoopbackPort takes the place of an address that the user has left empty, if its default is taken.
+const FreeLoopbackPort = "127.0.0.1:0"
+
+// listenOrMove is listen for an address that may give way to another program.
+func (c *Config) listenOrMove(flag, address string, mayMove bool) (net.Listener, error) {
+	l, err := c.listen(flag, address)
+	if !mayMove || !errors.Is(err, syscall.EADDRINUSE) {
+		return l, err
+	}
+	if l, err = c.listen(flag, FreeLoopbackPort); err != nil {
+		return nil, err
+	}
+	c.Log.Warn().Str("flag", flag).
+		Msgf("is empty and %s is taken, so this port is at %s until the next start: set an address", address, l.Addr())
+	return l, nil
 }
 
 // UnixPrefix marks an address that is the path of a unix socket.
@@ -112,8 +131,17 @@ type cappedListener struct {
 	// wasFull is set whenever Accept finds no room. Its reader resets it.
 	wasFull atomic.Bool
 
-	accepted []syscall.RawConn // may include closed connections
-	sweepAt  int               // length of accepted at which those are removed
+	// mu guards accepted. Only Accept changes it, and so reads it without the lock.
+	mu sync.Mutex
+	// accepted may include closed connections. A key is the pointer that RemoteAddr returns, which gRPC passes on.
+	accepted map[net.Addr]acceptedConn
+	sweepAt  int // length of accepted at which closed connections are removed
+}
+
+// acceptedConn is a connection and its file descriptor.
+type acceptedConn struct {
+	conn net.Conn
+	raw  syscall.RawConn
 }
 
 // capPoll is how often a cappedListener at its limit looks for closed connections.
@@ -125,9 +153,11 @@ func (l *cappedListener) Accept() (net.Conn, error) {
 		if len(l.accepted) >= l.limit {
 			time.Sleep(capPoll)
 		}
-		l.accepted = slices.DeleteFunc(l.accepted, func(c syscall.RawConn) bool {
-			return c.Control(func(uintptr) {}) != nil
+		l.mu.Lock()
+		maps.DeleteFunc(l.accepted, func(_ net.Addr, c acceptedConn) bool {
+			return c.raw.Control(func(uintptr) {}) != nil
 		})
+		l.mu.Unlock()
 		if len(l.accepted) >= l.limit {
 			l.wasFull.Store(true)
 		}
@@ -146,8 +176,20 @@ func (l *cappedListener) Accept() (net.Conn, error) {
 		conn.Close()
 		return nil, err
 	}
-	l.accepted = append(l.accepted, raw)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.accepted[conn.RemoteAddr()] = acceptedConn{conn, raw}
 	return conn, nil
+}
+
+// disconnect closes the connection of a gRPC peer.
+func (l *cappedListener) disconnect(peer net.Addr) {
+	l.mu.Lock()
+	c, ok := l.accepted[peer]
+	l.mu.Unlock()
+	if ok {
+		c.conn.Close()
+	}
 }
 
 // Close implements net.Listener.

@@ -91,6 +91,7 @@ type Server struct {
 	certificates *certificates         // nil without TLS
 	rejections   *telemetry.Rejections // nil unless the HTTP API is on
 
+	port   *cappedListener // of grpc, nil until it is open
 	grpc   *grpc.Server
 	health *health.Server
 	drain  context.CancelFunc // ends the streams that would otherwise delay a stop
@@ -99,7 +100,9 @@ type Server struct {
 	ready  atomic.Bool
 	// isDraining is true once a replica that was ready has begun to stop.
 	isDraining atomic.Bool
-	startup    startup
+	// isLeaving is true in the last leaveTime of the drain, and hasDroppedCheck once that has cost a proxy a check.
+	isLeaving, hasDroppedCheck atomic.Bool
+	startup                    startup
 
 	expectsEnds atomic.Bool              // see intake.Config
 	warnings    atomic.Pointer[[]string] // about the active files
@@ -356,6 +359,7 @@ func (s *Server) serve(ctx context.Context, apiFailed <-chan error) error {
 	if err != nil {
 		return err
 	}
+	s.port = grpcListener
 	background, cancel := context.WithCancel(context.WithoutCancel(ctx)) // The store must work during the drain.
 	defer cancel()
 	if !s.cfg.followsControlPlane() {
@@ -462,10 +466,7 @@ func (s *Server) stop() {
 	s.isDraining.Store(s.ready.Load())
 	s.setReady(false)
 	s.log.Info().Stringer("delay", s.cfg.DrainDelay).Msg("draining")
-	select {
-	case <-time.After(s.cfg.DrainDelay):
-	case <-hurry.Done():
-	}
+	s.awaitProxies(hurry)
 	limit, cancelLimit := context.WithTimeout(hurry, s.cfg.ShutdownTimeout)
 	defer cancelLimit()
 	cutOff := context.AfterFunc(limit, func() {
@@ -485,6 +486,24 @@ func (s *Server) stop() {
 		s.log.Warn().Int("lost", waiting).Msg("releases, usage reports and refunds still wait for Redis, and are lost")
 	}
 	s.log.Info().Msg("stopped")
+}
+
+// awaitProxies waits for the drain delay. One that is shorter than leaveTime grows to that if a health check has been
+// dropped, because that proxy goes on calling until a second check has failed.
+func (s *Server) awaitProxies(ctx context.Context) {
+	wait := func(d time.Duration) {
+		select {
+		case <-time.After(d):
+		case <-ctx.Done():
+		}
+	}
+	last := min(s.cfg.DrainDelay, leaveTime)
+	wait(s.cfg.DrainDelay - last)
+	s.isLeaving.Store(last > 0)
+	wait(last)
+	if s.hasDroppedCheck.Load() {
+		wait(leaveTime - last)
+	}
 }
 
 // announcedPolicies is how many policies the log lists at the start. /policies shows all.

@@ -47,11 +47,9 @@ func (o setup) proxyFor(t *testing.T, policies string, replicas ...string) (c cl
 	return client{t: t, addr: at[1]}, at[0]
 }
 
-func TestCluster_ReplicaThatDrainsBehindOneAddressCausesNo503(t *testing.T) {
-	policies, redis := kit.TempFile(t, "policies.yaml", file("endpoint_id: all, match: {}, "+daily(100_000))), kit.Redis(t)
-	first := kit.Service(t, kit.Address(t), policies, redis, "--drain-delay", "1h")
-	second := kit.Service(t, kit.Address(t), policies, redis)
-	var target atomic.Pointer[lab.Service]
+// sharedAddress is like a ClusterIP. It passes each new connection to the target.
+func sharedAddress(t *testing.T, first *lab.Service) (address string, target *atomic.Pointer[lab.Service]) {
+	target = new(atomic.Pointer[lab.Service])
 	target.Store(first)
 	balancer := must(net.Listen("tcp", "127.0.0.1:0"))
 	t.Cleanup(func() { balancer.Close() })
@@ -63,7 +61,15 @@ func TestCluster_ReplicaThatDrainsBehindOneAddressCausesNo503(t *testing.T) {
 			}
 		}
 	}()
-	c, admin := proxyFor(t, policies, balancer.Addr().String())
+	return balancer.Addr().String(), target
+}
+
+func TestCluster_ReplicaThatDrainsBehindOneAddressCausesNo503(t *testing.T) {
+	policies, redis := kit.TempFile(t, "policies.yaml", file("endpoint_id: all, match: {}, "+daily(100_000))), kit.Redis(t)
+	first := kit.Service(t, kit.Address(t), policies, redis, "--drain-delay", "1h")
+	second := kit.Service(t, kit.Address(t), policies, redis)
+	address, target := sharedAddress(t, first)
+	c, admin := proxyFor(t, policies, address)
 	c.want("200 99999", "/")
 
 	target.Store(second)
@@ -75,6 +81,29 @@ func TestCluster_ReplicaThatDrainsBehindOneAddressCausesNo503(t *testing.T) {
 	kit.AwaitPage(t, admin, "/stats", clusterStats+"membership_healthy: 1")
 	c.want("200 99996", "/")
 	kit.AwaitPage(t, admin, "/stats/prometheus", `envoy_cluster_membership_healthy{envoy_cluster_name="ratelimit_generated"} 1`)
+}
+
+// The health check is that of 0.6.0, which a replica without Redis fails at the end of its drain.
+func TestCluster_ReplicaThatDrainsWithoutRedisLeavesASharedAddressInUse(t *testing.T) {
+	t.Parallel()
+	policies, redis := kit.TempFile(t, "policies.yaml", file(everyRequest+daily(0)+failOpen)), kit.Redis(t)
+	first := kit.Service(t, kit.Address(t), policies, redis, "--drain-delay", "3s")
+	second := kit.Service(t, kit.Address(t), policies, redis)
+	address, target := sharedAddress(t, first)
+	old := setup{edit: strings.NewReplacer("accept-degraded, value: ", `accept-degraded, value: "true"} #`)}
+	c, admin := old.proxyFor(t, policies, address)
+	redis.Kill()
+	kit.AwaitPage(t, admin, "/stats", clusterStats+"membership_degraded: 1")
+
+	target.Store(second)
+	kit.Check(t, first.Signal(syscall.SIGTERM))
+	labtest.Eventually(t, "the end of the drain", func() bool {
+		c.want("429", "/")
+		return first.Exited() != nil
+	})
+	if n := kit.Stat(t, admin, clusterStats+"upstream_cx_none_healthy"); n > 0 {
+		t.Errorf("%d calls have found no replica", n)
+	}
 }
 
 // notServing answers like a replica that is starting, or one of an earlier release that drains. It fails every call.
