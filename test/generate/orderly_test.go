@@ -205,7 +205,7 @@ func TestOutageRulesReplaceAPolicyWhenTheServiceDoes(t *testing.T) {
 		},
 		{
 			"match: {$H}, per: {k: {header: authorization, if_missing: skip}}",
-			[]string{"/\nauthorization: Digest username=a, nonce=b", "/\nauthorization: a\nauthorization: b"}, // Envoy joins them.
+			[]string{"/\nauthorization: Digest username=a, nonce=b", "/\nauthorization: a\nauthorization: b"},
 			[]string{"/"},
 		},
 		{"match: {$H}, per: {k: {query: a, if_missing: share}}", []string{"/", "/?a=", "/?a=1"}, []string{preflight, "/?a=1&a=2"}},
