@@ -13,7 +13,7 @@ import (
 )
 
 // A request without its key gets the status of a used-up limit, from the same policy. So a step can get what it expects
-// and show nothing about the limit. Some steps leave the key out on purpose, so only a misspelt header is a failure.
+// and show nothing about the limit. Some steps leave the key out on purpose, so it gets a note, and passes.
 
 // lacksKeyUnasked tells whether the request is denied for a missing key, although the step has no denied_for.
 func (x *expectation) lacksKeyUnasked(got *reply) bool {
@@ -21,10 +21,13 @@ func (x *expectation) lacksKeyUnasked(got *reply) bool {
 	return got.denial.For == denial.MissingKey && !namesCause
 }
 
-// missingKeyNote is the message about such a step.
-func missingKeyNote(r *request, got *reply) string {
-	return fmt.Sprintf("%s is denied only because a key is missing (%s). "+
-		"If the step is meant to show that, add denied_for: missing_key to its expect", r.text, got.denial.Detail)
+// missingKeyNote is the message about such a step. The hint is the result of misspeltKey.
+func missingKeyNote(r *request, got *reply, hint string) string {
+	text := fmt.Sprintf("%s is denied only because a key is missing (%s)", r.text, got.denial.Detail)
+	if hint != "" {
+		return text + ", and " + hint + " If not, add denied_for: missing_key to its expect"
+	}
+	return text + ". If the step is meant to show that, add denied_for: missing_key to its expect"
 }
 
 // misspeltKey explains a header that no policy reads, and that is one typo away from a key that the request lacks. It
@@ -41,8 +44,7 @@ func misspeltKey(domain *policy.Domain, r *request, got *reply) string {
 			}
 			for _, name := range slices.Sorted(maps.Keys(r.Header)) {
 				if name = strings.ToLower(name); yamlfile.IsTypo(name, key.Field) && !readsHeader(domain, name) {
-					return fmt.Sprintf("no policy reads the header %s: did you mean %s? "+
-						"If not, add denied_for: missing_key to expect", name, key.Field)
+					return fmt.Sprintf("no policy reads the header %s: did you mean %s?", name, key.Field)
 				}
 			}
 		}

@@ -105,11 +105,11 @@ func (t *Test) send(ctx context.Context, p *proxymodel.Proxy, s *step, reached m
 		}
 		differences, hints := s.expect.compare(got), []string(nil)
 		if !isNoted && s.expect.lacksKeyUnasked(got) {
-			if hint := misspeltKey(t.domain, s.request, got); hint != "" {
-				differences = append(differences, Difference{"denied_for", "no missing key", string(got.denial.For)})
+			hint := misspeltKey(t.domain, s.request, got)
+			if len(differences) == 0 {
+				to.Notes, isNoted = append(to.Notes, Note{position, missingKeyNote(s.request, got, hint)}), true
+			} else if hint != "" {
 				hints = append(hints, hint)
-			} else if len(differences) == 0 {
-				to.Notes, isNoted = append(to.Notes, Note{position, missingKeyNote(s.request, got)}), true
 			}
 		}
 		if len(differences) > 0 {

@@ -133,9 +133,10 @@ func TestRun_TellsOfADenialForAMissingKey(t *testing.T) {
 		"headers: {accept: a}, expect: 429":                          {0, 1, "x-tenant"},
 		"headers: {x-tenants: a}, expect: 429":                       {0, 1, "denied_for: missing_key"},
 		"expect: 200":                                                {1, 0, "denied for missing_key"},
-		"headers: {x-tennant: a}, expect: 429":                       {1, 0, "no policy reads the header x-tennant: did you mean x-tenant?"},
-		"headers: {X-Tenatn: a}, expect: 429":                        {1, 0, "denied_for: expected no missing key, got missing_key"},
-		"headers: {x_tenant: a}, expect: 429":                        {1, 0, "did you mean x-tenant?"},
+		"headers: {x-tennant: a}, expect: 429":                       {0, 1, "no policy reads the header x-tennant: did you mean x-tenant?"},
+		"headers: {X-Tenatn: a}, expect: 429":                        {0, 1, "the header x-tenatn: did you mean x-tenant? If not, add denied_for"},
+		"headers: {x_tenant: a}, expect: 429":                        {0, 1, "did you mean x-tenant?"},
+		"headers: {x-tennant: a}, expect: 200":                       {1, 0, "did you mean x-tenant?"},
 		"headers: {x-tennant: a}, expect: {denied_for: missing_key}": {},
 		"headers: {x-tennant: a, x-tenant: a}, expect: 200":          {},
 	} {
