@@ -7,7 +7,7 @@
 //	manifest.go  what a proxy was generated for, and how that compares with the policies
 //	domain.go    the policies that a proxy is generated for
 //	ceiling.go   the buckets by which it stops floods while the service is down
-//	revised.go   the policies whose outage rules differ from those of earlier releases
+//	revised.go   the policies whose outage rules differ from those of 0.6.0. It is frozen
 //	plain.go     the same for a proxy that sends the plain form of the request descriptor, and has no manifest
 //	timeout.go   the timeouts of a proxy that end the wait of max_delay
 //	tracker.go   records the health checks and calls of running proxies
@@ -85,7 +85,7 @@ type Selection struct {
 func NewManifest(d Domain, now time.Time) *Manifest {
 	limits := OutageLimits(d, now)
 	m := &Manifest{
-		Domain: d.Name(), Hash: Hash(d), Outage: OutageHash(d), Rules: rulesHash(Matched(d), limits, outageCost),
+		Domain: d.Name(), Hash: Hash(d), Outage: OutageHash(d), Rules: rulesHash(Matched(d), limits, outageCost, marked),
 		MapsStatuses: true, EndsStray: !NeedsEndsBack(d),
 	}
 	for _, p := range d.Policies() {
@@ -141,9 +141,14 @@ func Matched(d Domain) []*policy.Policy {
 
 // Hash returns a hash of all that the configuration of a proxy depends on in the policies. A proxy that sends it is
 // current. One that sends another may be so too, which only its Manifest tells.
-func Hash(d Domain) string {
+func Hash(d Domain) string { return hashOf(d, marked) }
+
+// UnmarkedHash returns the Hash that releases up to 0.6.0 have given to the same policies.
+func UnmarkedHash(d Domain) string { return hashOf(d, unmarked) }
+
+func hashOf(d Domain, marks marking) string {
 	hash := sha256.New()
-	fmt.Fprintln(hash, OutageHash(d))
+	fmt.Fprintln(hash, outageHash(d, marks))
 	for _, p := range Matched(d) {
 		s := p.Spec
 		fmt.Fprintf(hash, "%s %v %v %v\n", fingerprint.Of(s.Alternatives), s.Attributes(), s.BeforeAuth, NeedsCall(p))
@@ -152,8 +157,10 @@ func Hash(d Domain) string {
 }
 
 // OutageHash returns a hash of the policies as they concern an outage of the service, without their overrides.
-func OutageHash(d Domain) string {
-	return hashOutageRules(Matched(d), func(p *policy.Policy) string {
+func OutageHash(d Domain) string { return outageHash(d, marked) }
+
+func outageHash(d Domain, marks marking) string {
+	return hashOutageRules(Matched(d), marks, func(p *policy.Policy) string {
 		return fingerprint.Of(p.Limits, p.Endpoint.Fallback, outageCost(p.Spec.Cost), p.MinCost, p.MaxCost)
 	})
 }
@@ -175,7 +182,9 @@ func earlierOutageCost(c match.Cost) match.Cost {
 }
 
 // rulesHash returns Manifest.Rules.
-func rulesHash(matched []*policy.Policy, limits []OutageLimit, hashed func(match.Cost) match.Cost) string {
+func rulesHash(
+	matched []*policy.Policy, limits []OutageLimit, hashed func(match.Cost) match.Cost, marks marking,
+) string {
 	byPolicy := map[*policy.Policy]OutageLimit{}
 	for _, l := range limits {
 		if len(limits) <= maxCeilings {
@@ -183,13 +192,13 @@ func rulesHash(matched []*policy.Policy, limits []OutageLimit, hashed func(match
 		}
 		byPolicy[l.Policy] = l
 	}
-	return hashOutageRules(matched, func(p *policy.Policy) string {
+	return hashOutageRules(matched, marks, func(p *policy.Policy) string {
 		return fingerprint.Of(byPolicy[p].Ceiling, byPolicy[p].IsForAllKeys, hashed(p.Spec.Cost), p.MinCost, p.MaxCost)
 	})
 }
 
 // hashOutageRules hashes which requests each policy covers in an outage, and the text for how it fails open.
-func hashOutageRules(matched []*policy.Policy, failOpen func(*policy.Policy) string) string {
+func hashOutageRules(matched []*policy.Policy, marks marking, failOpen func(*policy.Policy) string) string {
 	hash, replacers := sha256.New(), Replacers(matched)
 	for _, p := range matched {
 		if p.Shadow || p.Kind() == policy.Admitting && len(p.Replaces) == 0 {
@@ -203,7 +212,11 @@ func hashOutageRules(matched []*policy.Policy, failOpen func(*policy.Policy) str
 		if p.Endpoint.FailMode == limit.FailOpen {
 			fmt.Fprintln(hash, failOpen(p))
 		}
-		if hasJSONWildcard(s) { // The rules of releases up to 0.6.0 miss numbers and booleans, so those proxies are stale.
+		if marks == unmarked {
+			continue
+		}
+		// These two marks are all that there will be: see revised.go.
+		if hasJSONWildcard(s) { // The rules of releases up to 0.6.0 miss numbers and booleans.
 			fmt.Fprintln(hash, "wildcards for every JSON type")
 		}
 		if hasRevisedRules(p, replacers[s.ID]) {
@@ -246,8 +259,11 @@ type Gap struct {
 // Report compares a proxy with the current policies. The zero value means that it is current.
 type Report struct {
 	Gaps []Gap
-	// HasOldOutageRules is true if the proxy would follow older policies while the service is down.
+	// HasOldOutageRules is true if generating the proxy again would change what it does while the service is down.
 	HasOldOutageRules bool
+	// IsOnlyOlderRelease is true if that is only because an older release has generated it. Otherwise the proxy would
+	// follow older policies.
+	IsOnlyOlderRelease bool
 	// IgnoresStatuses is true if it answers 429 where a policy or an override has chosen another status.
 	IgnoresStatuses bool
 }
@@ -255,8 +271,12 @@ type Report struct {
 // Compare holds the manifest against the policies of its domain. Its outage rules may fit the overrides of now or of
 // the time when they were generated, so that no expiry makes a proxy stale.
 func (m *Manifest) Compare(d *policy.Domain, now time.Time) (r Report) {
-	r.HasOldOutageRules = m.hasOldOutageRules(d, now) && m.hasOldOutageRules(d, m.AsOf) ||
-		m.EndsStray && NeedsEndsBack(d)
+	differs := func(marks marking) bool {
+		return m.hasOldOutageRules(d, now, marks) && m.hasOldOutageRules(d, m.AsOf, marks) ||
+			m.EndsStray && NeedsEndsBack(d)
+	}
+	r.HasOldOutageRules = differs(marked)
+	r.IsOnlyOlderRelease = r.HasOldOutageRules && !differs(unmarked)
 	r.IgnoresStatuses = !m.MapsStatuses && HasOwnStatus(d, now)
 	for _, p := range Matched(d) {
 		if why := m.gap(p); why != "" {
@@ -266,15 +286,16 @@ func (m *Manifest) Compare(d *policy.Domain, now time.Time) (r Report) {
 	return r
 }
 
-func (m *Manifest) hasOldOutageRules(d *policy.Domain, at time.Time) bool {
+func (m *Manifest) hasOldOutageRules(d *policy.Domain, at time.Time, marks marking) bool {
 	limits := OutageLimits(d, at)
 	if isReleased := m.Rules == ""; isReleased { // It has the policies' own numbers, and denies larger plans.
-		return m.Outage != OutageHash(d) || slices.ContainsFunc(limits, func(l OutageLimit) bool {
+		return m.Outage != outageHash(d, marks) || slices.ContainsFunc(limits, func(l OutageLimit) bool {
 			return !l.IsForAllKeys && !slices.Equal(d.SummarizeOverridesAt(at, l.Policy).Highest, l.Policy.Limits)
 		})
 	}
 	matched := Matched(d)
-	if m.Rules != rulesHash(matched, limits, outageCost) && m.Rules != rulesHash(matched, limits, earlierOutageCost) {
+	if m.Rules != rulesHash(matched, limits, outageCost, marks) &&
+		m.Rules != rulesHash(matched, limits, earlierOutageCost, marks) {
 		return true
 	}
 	isMet := func(l OutageLimit, has Ceiling) bool { return l.isMetBy(has) }

@@ -12,6 +12,18 @@ import (
 
 // Releases up to 0.6.0 have written wrong outage rules for some policies. The hashes mark only those policies, so that
 // an upgrade makes a proxy stale only if generating it again changes its rules.
+//
+// This file is frozen. Deployed proxies carry its marks in their hashes, so its conditions must not change, even where
+// those of the generator do. A later repair of the generator adds no mark: the changelog says who should generate
+// again.
+
+// marking says whether a hash has the marks of this file.
+type marking uint8
+
+const (
+	marked   marking = 1 + iota
+	unmarked         // as in releases up to 0.6.0
+)
 
 // Replacers returns the policies by the IDs of those that they replace.
 func Replacers(policies []*policy.Policy) map[string][]*policy.Policy {

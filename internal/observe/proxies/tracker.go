@@ -64,6 +64,8 @@ func NewTracker(policies func() *policy.Set) *Tracker {
 type view struct {
 	set    *policy.Set
 	hashes map[*policy.Domain]string
+	// unmarkedHashes has the UnmarkedHash of each domain.
+	unmarkedHashes map[*policy.Domain]string
 	// failsClosed has the domains with a policy that fails closed.
 	failsClosed map[*policy.Domain]bool
 	uses        map[string]*use // by domain
@@ -216,13 +218,15 @@ func (t *Tracker) refresh() *view {
 	}
 	v := &view{
 		set: set, hashes: map[*policy.Domain]string{}, failsClosed: map[*policy.Domain]bool{}, uses: map[string]*use{},
+		unmarkedHashes: map[*policy.Domain]string{},
 	}
 	changed := map[string]bool{}
 	for _, name := range set.Domains() {
 		d := set.Domain(name)
 		hash, isSame := old.hashes[d]
+		v.unmarkedHashes[d] = old.unmarkedHashes[d]
 		if !isSame {
-			hash = Hash(d)
+			hash, v.unmarkedHashes[d] = Hash(d), UnmarkedHash(d)
 		}
 		v.hashes[d], v.failsClosed[d] = hash, FirstFailing(d, limit.FailClosed) != nil
 		v.uses[name] = old.useOf(name)
