@@ -155,7 +155,7 @@ type linter struct {
 	// These keep work that would be the same for many routes or listeners.
 	compared map[generation]map[limit.FailMode]string
 	matchers map[*hcmv3.HttpFilter]bool // the composite filters whose matcher has been checked
-	hashes   map[*policy.Domain]string
+	hashes   map[*policy.Domain][]string
 	reports  map[*proxies.Manifest]proxies.Report
 	escapes  map[*policy.Domain][]escape
 
@@ -166,6 +166,10 @@ type linter struct {
 func (l *linter) warn(check, where, reason string) { l.add(report.Warn, check, where, reason) }
 
 func (l *linter) fail(check, where, reason string) { l.add(report.Fail, check, where, reason) }
+
+// note gives advice, which changes no exit code. A new finding on a configuration that a release has accepted is a
+// note, unless a limit is certainly not enforced.
+func (l *linter) note(check, where, reason string) { l.add(report.Pass, check, where, reason) }
 
 func (l *linter) add(s report.Status, check, where, reason string) {
 	name, _, _ := strings.Cut(check, "/")
@@ -304,6 +308,9 @@ func (l *linter) dropped(r *route, q question, d descriptor) {
 	if d.unwritten != "" {
 		l.fail("metadata", r.name, "no filter in front of "+q.filter+" writes the metadata "+d.unwritten+
 			": all requests count as default_value, or are not counted if there is none")
+	} else if d.doubtful != "" {
+		l.note("metadata", r.name, "no filter in front of "+q.filter+" seems to write the metadata "+d.doubtful+
+			": all requests then count as default_value, or are not counted if there is none")
 	}
 	if d.late {
 		return // The question before the request has the same fault.
@@ -580,7 +587,7 @@ func (l *linter) circuitBreakers(name string) {
 		}
 	}
 	if limits.GetMaxRequests() == nil || limits.GetMaxPendingRequests() == nil {
-		l.add(report.Pass, "circuit-breakers", "cluster "+name, "it has Envoy's default limit of 1,024 concurrent calls: "+
+		l.note("circuit-breakers", "cluster "+name, "it has Envoy's default limit of 1,024 concurrent calls: "+
 			"in a larger burst, requests pass uncounted, or are denied with failure_mode_deny")
 	}
 }

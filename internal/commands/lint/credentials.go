@@ -22,7 +22,7 @@ func (l *linter) lostExemptions(s stage, where string) {
 		for _, header := range slices.DeleteFunc(removedCredentials(f), s.sendsAsSent) {
 			for _, p := range d.Policies() {
 				if p.Spec != nil && proxies.IsMatchedLate(d, p) && p.Spec.ExemptsBy(header, len(p.Replaces) > 0) {
-					l.warn("removed-credential", where, "policy "+p.Endpoint.ID+" exempts no request with a valid "+header+
+					l.note("removed-credential", where, "policy "+p.Endpoint.ID+" exempts no request with a valid "+header+
 						", because "+f.GetName()+" removes that header")
 				}
 			}

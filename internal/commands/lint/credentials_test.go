@@ -37,7 +37,7 @@ func TestGenerateAndLint_FindAnExemptionByARemovedCredential(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			finds(t, c.policies+other+c.filter, set, file, want)
+			notes(t, c.policies+other+c.filter, set, file, want)
 			if warnings := strings.Join(g.Warnings, "\n"); strings.Contains(warnings, "a exempts no request") != (want != "") {
 				t.Errorf("%s behind %s%s: generate says %s", c.policies, other, c.filter, warnings)
 			}

@@ -21,6 +21,8 @@ type descriptor struct {
 	lacks []string
 	// unwritten names metadata that no filter writes.
 	unwritten string
+	// doubtful names metadata that a filter mentions, but does not seem to write.
+	doubtful string
 	// conditional: it is sent only for requests that match something.
 	conditional bool
 	// late: it is sent after the response.
@@ -209,25 +211,46 @@ func (r *route) fromMetadata(
 	if r.listener.partial {
 		return
 	}
-	i := r.writerOf(namespace, filters)
-	switch {
-	case i < 0:
+	writer, namer := r.writerOf(namespace, filters), r.namerOf(namespace, filters)
+	if writer == nil && namer == nil {
 		d.unwritten = namespace
-	case a.GetDefaultValue() != "":
-	case allowsMissingJWT(filters[i]) || strings.Contains(typeOf(filters[i]), "header_to_metadata"):
+		return
+	}
+	if writer == nil {
+		d.doubtful = namespace
+	}
+	mayOmit := func(f *hcmv3.HttpFilter) bool {
+		return allowsMissingJWT(f) || strings.Contains(typeOf(f), "header_to_metadata")
+	}
+	if a.GetDefaultValue() == "" && mayOmit(cmp.Or(writer, namer)) && mayOmit(cmp.Or(namer, writer)) {
 		d.needs(e, "metadata of "+namespace, a.GetSkipIfAbsent())
 	}
 }
 
-// writerOf returns the index of the first filter that may write a namespace of dynamic metadata, or -1.
-func (r *route) writerOf(namespace string, filters []*hcmv3.HttpFilter) int {
-	return slices.IndexFunc(filters, func(f *hcmv3.HttpFilter) bool {
-		if isOurs(f) {
-			kind := strings.TrimPrefix(namespace, "envoy.filters.http.")
-			return strings.Contains(typeOf(f), ".http."+kind+".") || r.handled([]*hcmv3.HttpFilter{f}, namespace)
+// writerOf returns the first filter that may write a namespace of dynamic metadata, or nil.
+func (r *route) writerOf(namespace string, filters []*hcmv3.HttpFilter) *hcmv3.HttpFilter {
+	for _, f := range filters {
+		if !isOurs(f) && r.mayWrite(f, wanted{namespace: namespace, atEnd: true}) {
+			return f
 		}
-		return r.mayWrite(f, wanted{namespace: namespace, atEnd: true})
-	})
+		kind := strings.TrimPrefix(namespace, "envoy.filters.http.")
+		if isOurs(f) && (strings.Contains(typeOf(f), ".http."+kind+".") || r.handled([]*hcmv3.HttpFilter{f}, namespace)) {
+			return f
+		}
+	}
+	return nil
+}
+
+// namerOf returns the first filter that has a namespace in its type or its configuration, or that runs hidden code. It
+// returns nil if there is none. Missing metadata is more than a note only if there is neither a writer nor a namer.
+func (r *route) namerOf(namespace string, filters []*hcmv3.HttpFilter) *hcmv3.HttpFilter {
+	kind := namespace[strings.LastIndexByte(namespace, '.')+1:]
+	for _, f := range filters {
+		if strings.Contains(typeOf(f), "."+kind+".") || r.handled([]*hcmv3.HttpFilter{f}, namespace) {
+			return f
+		}
+	}
+	return nil
 }
 
 // isEdge tells whether clients connect to the listener themselves. Then they choose the headers of a request.

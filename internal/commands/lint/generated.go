@@ -149,7 +149,7 @@ func (l *linter) denylists(s stage, where string) {
 		return
 	}
 	if l.set.Domain(s.domain).SummarizeOverridesAt(time.Now(), nil).HasDenylist {
-		l.add(report.Pass, "denylist", where, "an address on a denylist still reaches "+s.ahead[i].GetName()+
+		l.note("denylist", where, "an address on a denylist still reaches "+s.ahead[i].GetName()+
 			", and can go on guessing keys or passwords")
 	}
 }
@@ -198,7 +198,7 @@ func (l *linter) redirectedSlots(r *route, s stage) {
 	}
 	for _, p := range l.set.Domain(s.domain).Policies() {
 		if (p.IsRunning() || p.Running != nil) && p.Spec != nil && p.Spec.HasKey(match.ClientAddress) {
-			l.warn("redirect/slot", r.name, "after an internal redirect, Envoy forgets a client address from a header, "+
+			l.note("redirect/slot", r.name, "after an internal redirect, Envoy forgets a client address from a header, "+
 				"so the request no longer counts for running in "+p.Endpoint.ID)
 		}
 	}

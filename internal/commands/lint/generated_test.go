@@ -195,7 +195,7 @@ func TestRun_FindsSlotsThatAnInternalRedirectLoses(t *testing.T) {
 		const edge, behindProxy = "use_remote_address: true", "xff_num_trusted_hops: 1, use_remote_address: true"
 		finds(t, key+" at the edge", set, redirecting, "")
 		finds(t, key+" behind a proxy", set, edited(t, direct, edge, behindProxy), "")
-		finds(t, key+" redirected behind a proxy", set, edited(t, redirecting, edge, behindProxy), want)
+		notes(t, key+" redirected behind a proxy", set, edited(t, redirecting, edge, behindProxy), want)
 	}
 }
 

@@ -79,7 +79,7 @@ func Run(cfg Config) (Report, error) {
 		config: newConfig(),
 		set:    cfg.Policies, budget: cmp.Or(cfg.Budget, failure.DefaultBudget), sent: map[*policy.Policy]bool{},
 		matchers: map[*hcmv3.HttpFilter]bool{},
-		compared: map[generation]map[limit.FailMode]string{}, hashes: map[*policy.Domain]string{},
+		compared: map[generation]map[limit.FailMode]string{}, hashes: map[*policy.Domain][]string{},
 		reports: map[*proxies.Manifest]proxies.Report{}, escapes: map[*policy.Domain][]escape{},
 	}
 	for _, file := range cfg.Files {

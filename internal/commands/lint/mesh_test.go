@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/honestlimit/ratelimit/internal/commands/report"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -51,6 +52,15 @@ func finds(t *testing.T, name string, policies *policy.Set, file, want string) {
 	got, err := run(t, policies, file)
 	if checks := strings.Join(slices.Sorted(maps.Keys(found(got))), " "); err != nil || checks != want {
 		t.Errorf("%s: found %q, want %q: %v %+v", name, checks, want, err, got.Results)
+	}
+}
+
+// notes is finds for findings that change no exit code.
+func notes(t *testing.T, name string, policies *policy.Set, file, want string) {
+	t.Helper()
+	finds(t, name, policies, file, want)
+	if got, err := run(t, policies, file); err != nil || got.Worst != report.Pass {
+		t.Errorf("%s: want only notes: %v %+v", name, err, got.Results)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
+	"github.com/honestlimit/ratelimit/internal/commands/report"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 )
 
@@ -44,7 +45,7 @@ var (
 	computedNamespace = regexp.MustCompile(`:set\s*\(\s*([^"'\s]|["'][^"']*["']\s*\.\.)`)
 )
 
-// unlessComputed ends a warning, because the keys that a script puts together do not show in its text.
+// unlessComputed ends a finding, because the keys that a script puts together do not show in its text.
 const unlessComputed = ", unless a script computes that key"
 
 // wanted is dynamic metadata that a ratelimit filter sends.
@@ -85,12 +86,24 @@ func (l *linter) unwrittenMetadata(listener *listener, routes []*route) {
 					isWritten = isWritten || l.hasUpstreamFilters(listener)
 					l.usages = append(l.usages, usage{listener.name, a.Field, isWritten})
 				case !isWritten:
-					l.warn("metadata/unwritten", listener.name, "no enabled filter in front of "+s.filter+
-						" seems to write the metadata "+a.Field+", so every request lacks it"+unlessComputed)
+					l.add(r.statusOfUnwritten(a, s), "metadata/unwritten", listener.name, "no enabled filter in front of "+
+						s.filter+" seems to write the metadata "+a.Field+", so every request lacks it"+unlessComputed)
 				}
 			}
 		}
 	}
+}
+
+// statusOfUnwritten is a warning for a condition on a namespace that no filter of the user's ahead of the stage names,
+// not even a disabled one. Any other metadata that seems to be missing is only advice.
+func (r *route) statusOfUnwritten(a match.Attribute, s stage) report.Status {
+	all := r.listener.manager.GetHttpFilters()
+	ahead := slices.Clone(all[:slices.Index(all, r.filters[s.position])])
+	namespace, _, _ := strings.Cut(a.Field, ":")
+	if a.Source == match.MetadataValues && r.namerOf(namespace, slices.DeleteFunc(ahead, isOurs)) == nil {
+		return report.Warn
+	}
+	return report.Pass
 }
 
 // usage is metadata that a listener reports for a cost at the end of a request.
@@ -108,7 +121,7 @@ func (l *linter) unwrittenUsage() {
 	}
 	for _, u := range l.usages {
 		if !isWritten[u.field] {
-			l.warn("metadata/unwritten", u.listener, "no enabled filter seems to write the metadata "+u.field+
+			l.note("metadata/unwritten", u.listener, "no enabled filter seems to write the metadata "+u.field+
 				", so it is missing from the cost of every response"+unlessComputed)
 		}
 	}

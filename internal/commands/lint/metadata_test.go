@@ -37,9 +37,10 @@ func TestRun_FindsMetadataThatNoEnabledFilterWrites(t *testing.T) {
 		policy, filter string
 		before, edits  []string // of the file, before and after generate
 		isFound        bool
+		isWarning      bool // and not only a note
 	}{
 		"an enabled filter":    {policy: method, filter: mcp},
-		"another filter":       {policy: method, filter: "typed_config: {" + httpType + "cors.v3.Cors}", isFound: true},
+		"another filter":       {policy: method, filter: "typed_config: {" + httpType + "cors.v3.Cors}", isFound: true, isWarning: true},
 		"a disabled filter":    {policy: method, filter: off + mcp, isFound: true},
 		"enabled by a host":    {policy: method, filter: off + mcp, edits: []string{"routes: [", enable + ", routes: ["}},
 		"enabled by one route": {policy: method, filter: off + mcp, edits: []string{"routes: [", "routes: [{match: {path: /mcp}, route: {cluster: app}, " + enable + "}, "}},
@@ -99,10 +100,28 @@ func TestRun_FindsMetadataThatNoEnabledFilterWrites(t *testing.T) {
 			isFound := slices.ContainsFunc(got.Results, func(r report.Result) bool {
 				return r.Check == "metadata" && strings.Contains(r.Reason, "no enabled filter")
 			})
+			isWarning := slices.ContainsFunc(got.Results, func(r report.Result) bool {
+				return r.Check == "metadata" && r.Status >= report.Warn
+			})
+			if isWarning != c.isWarning {
+				t.Errorf("a warning: %t, want %t: %+v", isWarning, c.isWarning, got.Results)
+			}
 			if err != nil || isFound != c.isFound {
 				t.Errorf("found it: %t, want %t: %v %+v", isFound, c.isFound, err, got.Results)
 			}
 		})
+	}
+}
+
+func TestRun_FailsAHandWrittenDescriptorOnlyIfNoFilterNamesItsMetadata(t *testing.T) {
+	const action = "{metadata: {descriptor_key: k, metadata_key: {key: mcp, path: [{key: method}]}}}"
+	behind := func(filter string) string {
+		return edited(t, sound, byAddress, byAddress+", "+action,
+			"http_filters: [", "http_filters: [{name: own, typed_config: {"+httpType+filter+"}}, ")
+	}
+	notes(t, "the kind of a filter as the namespace", nil, behind("mcp.v3.Mcp"), "metadata")
+	if got, err := run(t, nil, behind("cors.v3.Cors")); err != nil || got.Worst != report.Fail {
+		t.Errorf("no filter names it: %v %+v", err, got.Results)
 	}
 }
 

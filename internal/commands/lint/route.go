@@ -170,6 +170,9 @@ func (r *route) ask() {
 			if d.late && d.unwritten == q.answers() {
 				d.unwritten = "" // The filter has written it before the response.
 			}
+			if d.late && d.doubtful == q.answers() {
+				d.doubtful = ""
+			}
 			d.failsClosed = !d.late && r.refusesWithout(q.answers(), r.filters[i+1:], matchedHeaders(limit)...)
 			q.add(d)
 		}

@@ -134,7 +134,7 @@ func (l *linter) compare(of *listener, s stage, all []stage) map[limit.FailMode]
 		return nil
 	}
 	l.sendsAll(d)
-	isCurrent := shown.Hash == l.hashOf(d)
+	isCurrent := slices.Contains(l.hashesOf(d), shown.Hash)
 	if s.name != match.Early { // The late stage has all attributes.
 		if m != nil {
 			l.outdated(of, l.reportOn(m, d))
@@ -146,16 +146,17 @@ func (l *linter) compare(of *listener, s stage, all []stage) map[limit.FailMode]
 				"its outage rules and the requests that it asks about are not checked")
 		}
 	}
-	if isCurrent || m != nil && !l.reportOn(m, d).HasOldOutageRules {
+	if isCurrent || m != nil && (!l.reportOn(m, d).HasOldOutageRules || l.reportOn(m, d).IsOnlyOlderRelease) {
 		return failModes(d, s.name, shown.Part)
 	}
 	return nil
 }
 
-// hashOf and reportOn compute once what all listeners of a mesh share.
-func (l *linter) hashOf(d *policy.Domain) string {
-	if l.hashes[d] == "" {
-		l.hashes[d] = proxies.Hash(d)
+// hashesOf returns the hashes that this release and older ones give to the policies. Like reportOn, it computes once
+// what all listeners of a mesh share.
+func (l *linter) hashesOf(d *policy.Domain) []string {
+	if l.hashes[d] == nil {
+		l.hashes[d] = []string{proxies.Hash(d), proxies.UnmarkedHash(d)}
 	}
 	return l.hashes[d]
 }
@@ -181,6 +182,8 @@ func (l *linter) outdated(of *listener, r proxies.Report) {
 	switch {
 	case len(r.Gaps) > most:
 		l.fail("stale", of.name, fmt.Sprintf("%d more policies are not enforced", len(r.Gaps)-most))
+	case len(r.Gaps) == 0 && r.IsOnlyOlderRelease:
+		l.note("stale", of.name, "the proxy "+proxies.OlderRelease)
 	case len(r.Gaps) == 0 && r.HasOldOutageRules:
 		l.warn("stale", of.name, "while the service is down, the proxy follows older policies")
 	}
