@@ -69,7 +69,7 @@ func TestGuard_ChargesLateReports(t *testing.T) {
 
 func TestGuard_JudgesALateReportForEachLimit(t *testing.T) {
 	limits := []limit.Limit{
-		limit.NewTokenBucket(2000*limit.Micro, limit.Rate{Micro: 1, Period: 1}), // It refills in 2000 s.
+		limit.NewTokenBucket(320*limit.Micro, limit.Rate{Micro: 1, Period: 1}), // It refills in 320 s.
 		limit.NewFixedWindow(900, time.Minute),
 		limit.NewSlidingWindow(900, 24*time.Hour),
 	}

@@ -396,7 +396,7 @@ func (a *account) reportExpiry(r record) (soonest, latest time.Duration) {
 		case a.Algorithm == fixedWindow:
 			wait = a.redis.tokens.expiry(reported, reported).to - reported
 		case a.Algorithm == tokenBucket:
-			wait = time.Duration(limit/a.redis.tokens.refill*float64(time.Second)) / 100
+			wait = time.Duration(limit/a.redis.tokens.refill*float64(time.Second)) / 16
 		default:
 			wait = a.Window / 16
 		}
