@@ -3,6 +3,8 @@ package kit
 import (
 	"encoding/json"
 	"fmt"
+	"io"
+	"net"
 	"net/url"
 	"os/exec"
 	"regexp"
@@ -10,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"go.yaml.in/yaml/v3"
 
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
@@ -110,6 +114,40 @@ func Lint(t testing.TB, policyFile string, generated ...string) {
 			t.Errorf("lint fails fresh output of generate: %s: %s", r.Check, r.Reason)
 		}
 	}
+}
+
+// MergeListeners returns JSON with the listeners of several bootstraps, and with everything else of the last one.
+// Envoy reads JSON much faster than YAML.
+func MergeListeners(t testing.TB, bootstraps []string) string {
+	t.Helper()
+	var (
+		listeners []any
+		merged    map[string]any
+	)
+	for _, text := range bootstraps {
+		Check(t, yaml.Unmarshal([]byte(text), &merged))
+		resources := merged["static_resources"].(map[string]any)
+		listeners = append(listeners, resources["listeners"].([]any)...)
+		resources["listeners"] = listeners
+	}
+	text, err := json.Marshal(merged)
+	Check(t, err)
+	return string(text)
+}
+
+// AwaitEnds waits until the service has answered the calls at the end of the requests whose replies have arrived. The
+// Envoy must have one worker, and generated filters. The listener is the host:port of any that it has.
+func AwaitEnds(t testing.TB, admin, listener string) {
+	t.Helper()
+	// The worker has made those calls before it closes a later connection.
+	conn, err := net.Dial("tcp", listener)
+	Check(t, err)
+	defer conn.Close()
+	Check(t, conn.(*net.TCPConn).CloseWrite())
+	_, _ = io.Copy(io.Discard, conn)
+	labtest.Eventually(t, "the ends of requests", func() bool {
+		return Stat(t, admin, `cluster\.ratelimit_generated\.upstream_rq_(pending_)?active`) == 0
+	})
 }
 
 // Issuer returns an issuer of JWTs. Its public keys, for Envoy, are in the file standin.KeySetFile in dir.
