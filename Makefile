@@ -21,7 +21,7 @@ MODULES := . tools test/platform/deploy
 
 # `make test` runs every test without a build tag. A test that must stay out of it has one of these:
 #   slow           it takes long, or needs more than Redis and Envoy. `make gate` runs it
-#   alone          it measures times, which other tests would lengthen. It needs a step of its own in `make test-all`
+#   alone          it measures times, or waits through long outages. It needs a step of its own in `make test-all`
 #   controlplane   it needs a control plane that takes ten minutes to build, and has a target of its own
 # test/arch checks that the targets reach every test.
 TAGS := slow,alone,controlplane
@@ -44,7 +44,8 @@ OTHERS      = $(filter-out $(shell $(GO) list $(CONCURRENT) $(SEQUENTIAL)),$(she
 CHECKS     := pages gofmt vet lint tidy api cross workflows
 GATE_TESTS := test-slow test-tools test-deploy test-race test-race-reload
 ALONE      := test-drill test-trial
-MORE_TESTS := test-race-others test-fuzz test-model test-model-embedded test-simulation test-agree test-old-envoy $(ALONE)
+MORE_TESTS := test-race-others test-fuzz test-model test-model-embedded test-simulation test-agree test-old-envoy \
+              test-upgrade-faults $(ALONE)
 
 .DEFAULT_GOAL := help
 .PHONY: help run try build quick test check gate test-all ci $(CHECKS) $(GATE_TESTS) $(MORE_TESTS) vulnerabilities fmt docs \
@@ -82,13 +83,13 @@ check: ## Check the docs, formatting, vet, lint, go.mod, the exported Go API on 
 gate: ## Before a push: the checks, the main and the slow tests, and the race detector; needs Docker, Prometheus and namespaces
 	@scripts/steps.sh $(CHECKS) test $(GATE_TESTS)
 
-test-all: ## Run the tests of the gate, and also fuzzing, long random runs, the oldest Envoy and the drills; needs Chromium too
+test-all: ## Run the tests of the gate, and also fuzzing, long random runs, the oldest Envoy, upgrades in outages and the drills; needs Chromium too
 	@scripts/steps.sh test $(GATE_TESTS) $(MORE_TESTS)
 
 # .ci/run makes this after `make test`. The steps that only compute run beside those that mostly wait. The steps that need
 # a quiet machine come last, when all builds have ended.
 COMPUTING := test-model test-model-embedded test-simulation test-fuzz $(CHECKS)
-IDLING    := test-tools test-deploy test-old-envoy gateway
+IDLING    := test-tools test-deploy test-old-envoy test-upgrade-faults gateway
 ci:
 	@scripts/steps.sh $(filter-out $(COMPUTING) $(IDLING) $(ALONE),$(GATE_TESTS) $(MORE_TESTS)) \
 	  "$(COMPUTING)" $(IDLING) wait kubernetes $(ALONE)
@@ -102,7 +103,7 @@ programs:
 # With cold caches, test/upgrade spends ten minutes on building the releases.
 test-slow:
 	scripts/needs.sh dockerd docker-compose promtool
-	@$(TEST) -tags slow $(WAITING) -timeout 25m $(shell scripts/slow.sh .)
+	@$(TEST) -tags slow $(WAITING) -timeout 35m $(shell scripts/slow.sh .)
 
 test-tools:
 	@cd tools && $(TEST) -tags slow $(WAITING) $(shell scripts/slow.sh tools)
@@ -141,6 +142,10 @@ test-old-envoy:
 	ENVOY=$$(scripts/envoy.sh 1.36.4) $(TEST) -tags slow -count 1 -parallel 4 ./test/generate
 	ENVOY=$$(scripts/envoy.sh 1.36.4) $(TEST) -tags slow -count 1 ./test/upgrade -run LifeCycle_Fails -seed 2
 	ENVOY=$$(scripts/envoy.sh 1.36.4) $(TEST) -count 1 ./test/agree -seed 117 -seeds 30
+
+# The rest of the comparison with the last two releases is in test-slow.
+test-upgrade-faults:
+	$(TEST) -tags alone -count 1 -timeout 25m ./test/upgrade
 
 test-drill:
 	$(RACE) -tags alone -timeout 15m -parallel 1 ./test/drill

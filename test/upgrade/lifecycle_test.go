@@ -4,7 +4,6 @@ package upgrade_test
 
 import (
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -27,8 +26,6 @@ import (
 	"github.com/honestlimit/ratelimit/test/lib/kit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
-
-var lifeCycleSeed = flag.Uint64("seed", 1, "of the edits in the life cycle of a proxy")
 
 // files are what an Envoy reads by CDS and LDS.
 type files struct{ clusters, listeners string }
@@ -131,7 +128,7 @@ func TestLifeCycle_RollsBackWithoutAFailedRequest(t *testing.T) {
 }
 
 func newLifeCycle(t *testing.T, stream uint64) *lifeCycle {
-	c := &lifeCycle{t: t, random: rand.New(rand.NewPCG(*lifeCycleSeed, stream)), dir: t.TempDir(), admin: kit.Address(t)}
+	c := &lifeCycle{t: t, random: rand.New(rand.NewPCG(*firstSeed, stream)), dir: t.TempDir(), admin: kit.Address(t)}
 	kit.Write(t, c.path("policies.yaml"), "domain: shop\npolicies:\n- "+kit.TrafficPolicy+"\n")
 	c.redis = kit.Redis(t)
 	c.service = kit.Service(t, kit.Address(t), c.path("policies.yaml"), c.redis)

@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"io/fs"
-	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -81,44 +80,16 @@ func (r replica) get(t *testing.T, path string) []byte {
 // compareJSON checks that the new answer has each field of the old one.
 func (r release) compareJSON(t *testing.T, what string, before, now []byte) {
 	t.Helper()
-	has := fields(t, what, now)
-	gone := slices.Sorted(maps.Keys(fields(t, what, before)))
-	gone = slices.DeleteFunc(gone, func(field string) bool {
+	if !json.Valid(before) || !json.Valid(now) {
+		t.Fatalf("%s is not JSON. With %s it was:\n%s\nand now it is:\n%s", what, r.name, before, now)
+	}
+	gone := slices.DeleteFunc(shapeOf(before).lostIn(shapeOf(now)), func(field string) bool {
 		// An error is shown only after there was one, and on a busy machine that can be so for one replica alone.
-		return has[field] || strings.Contains(field, ".last_error")
+		return strings.Contains(field, ".last_error")
 	})
 	if len(gone) > 0 {
 		t.Errorf("%s lacks fields that %s has: %s", what, r.name, strings.Join(gone, ", "))
 	}
-}
-
-// fields are the paths of all fields, such as .domains[].name.
-func fields(t *testing.T, what string, text []byte) map[string]bool {
-	t.Helper()
-	var page any
-	if err := json.Unmarshal(text, &page); err != nil {
-		t.Fatalf("%s: %v\n%s", what, err, text)
-	}
-	found := map[string]bool{}
-	var visit func(path string, value any)
-	visit = func(path string, value any) {
-		switch value := value.(type) {
-		case map[string]any:
-			for name, v := range value {
-				if strings.HasSuffix(path, ".reasons") {
-					name = "*" // The keys are data: which reasons occur in a drill depends on timing.
-				}
-				found[path+"."+name] = true
-				visit(path+"."+name, v)
-			}
-		case []any:
-			for _, v := range value {
-				visit(path+"[]", v)
-			}
-		}
-	}
-	visit("", page)
-	return found
 }
 
 var (

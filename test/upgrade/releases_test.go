@@ -1,4 +1,4 @@
-//go:build slow
+//go:build slow || alone
 
 package upgrade_test
 
@@ -20,6 +20,8 @@ import (
 
 //go:embed released.txt
 var released string
+
+var firstSeed = flag.Uint64("seed", 1, "of the edits in the life cycle of a proxy, and of the compared traffic")
 
 // release is a version that users may run. Its files are as they were then.
 type release struct {
