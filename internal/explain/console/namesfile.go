@@ -43,8 +43,9 @@ func parseNames(content []byte, isCSV bool, isKey map[string]bool) ([]Client, er
 		return parseLines(text), nil
 	}
 	rows, err := readRows(text, separator)
+	hasColumns := separator != '\t' && strings.ContainsRune(text, separator)
 	switch {
-	case err != nil && (isCSV || isUTF16) && separator != '\t':
+	case err != nil && (isCSV || isUTF16) && hasColumns:
 		return nil, fmt.Errorf("%w: put the cell between quotes, and double each quote in it", err)
 	case err != nil:
 		return parseLines(text), nil
@@ -125,9 +126,17 @@ func readRows(text string, separator rune) ([][]string, error) {
 	if !utf8.ValidString(text) { // Excel saves plain CSV in the code page of Windows.
 		text, _ = charmap.Windows1252.NewDecoder().String(text) // It accepts every byte.
 	}
-	reader := csv.NewReader(strings.NewReader(text))
-	reader.Comma, reader.Comment, reader.FieldsPerRecord, reader.TrimLeadingSpace = separator, '#', -1, separator != '\t'
-	rows, err := reader.ReadAll()
+	newReader := func() *csv.Reader {
+		r := csv.NewReader(strings.NewReader(text))
+		r.Comma, r.Comment, r.FieldsPerRecord, r.TrimLeadingSpace = separator, '#', -1, separator != '\t'
+		return r
+	}
+	rows, err := newReader().ReadAll()
+	if errors.Is(err, csv.ErrBareQuote) { // A quote within a cell, as in 12" pipe, is a part of it.
+		reader := newReader()
+		reader.LazyQuotes = true
+		rows, err = reader.ReadAll()
+	}
 	for _, row := range rows {
 		for i, cell := range row {
 			row[i] = strings.TrimSpace(strings.ReplaceAll(cell, "\n", " "))
