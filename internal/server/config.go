@@ -60,7 +60,7 @@ type Config struct {
 	GRPCCert, GRPCKey, GRPCClientCA string
 
 	// DrainDelay is how long a stopping server keeps answering while its health checks fail. Default 0.
-	// While Redis is down, a delay below 3 s can grow to that: see awaitProxies.
+	// While Redis is down, the drain can take 3 s longer: see awaitProxies.
 	DrainDelay time.Duration
 	// ShutdownTimeout is how long requests may take to finish after that. Default 10 s.
 	ShutdownTimeout time.Duration

@@ -59,10 +59,13 @@ func (h *proxyHealth) Check(
 	}
 	var reason telemetry.Degradation
 	switch now := time.Now(); {
-	case h.mustDrop(ctx, now):
+	case h.server.isLeaving.Load() && h.mayStay(ctx, now):
 		h.drop(ctx)
 		return &grpc_health_v1.HealthCheckResponse{Status: grpc_health_v1.HealthCheckResponse_NOT_SERVING}, nil
 	case h.server.isDraining.Load():
+		if h.mayStay(ctx, now) {
+			h.server.mustLeave.Store(true)
+		}
 		reason = telemetry.Draining
 	case out.GetStatus() != grpc_health_v1.HealthCheckResponse_SERVING:
 		return out, nil
@@ -79,24 +82,19 @@ func (h *proxyHealth) Check(
 	return out, grpc.SetHeader(ctx, metadata.Pairs("x-envoy-degraded", string(reason)))
 }
 
-// mustDrop tells whether "degraded" may not move a proxy away before the port closes. If this replica lacks Redis, the
-// others may be degraded too. That is harmless for a proxy that sends its timeout, because it also repeats a call that
-// cannot connect.
-func (h *proxyHealth) mustDrop(ctx context.Context, now time.Time) bool {
-	if !h.server.isLeaving.Load() {
-		return false
-	}
+// mayStay tells whether a proxy may go on calling a draining replica, and then fail calls. If this replica lacks Redis,
+// the others may be degraded too. That is harmless for a proxy that sends its timeout, because it also repeats a call
+// that cannot connect. A check with x-forwarded-proto has come through a sidecar or a load balancer. Nothing helps that
+// proxy, because it would give up all replicas behind the address.
+func (h *proxyHealth) mayStay(ctx context.Context, now time.Time) bool {
 	_, err := time.ParseDuration(firstValue(ctx, proxies.DegradedHeader))
-	return err != nil && !h.canDecide(now)
+	return err != nil && firstValue(ctx, "x-forwarded-proto") == "" && !h.canDecide(now)
 }
 
 // drop closes the connection of a health check. Envoy gives up an address after one NOT_SERVING, even if other replicas
 // share it, but only after two lost connections in a row. The second check reaches another replica if there is one.
-//
-// A sidecar of the service, which adds x-forwarded-proto, has calls on the same connection. So that one stays open.
 func (h *proxyHealth) drop(ctx context.Context) {
-	h.server.hasDroppedCheck.Store(true)
-	if p, ok := peer.FromContext(ctx); ok && firstValue(ctx, "x-forwarded-proto") == "" {
+	if p, ok := peer.FromContext(ctx); ok {
 		h.server.port.disconnect(p.Addr)
 	}
 }

@@ -91,10 +91,10 @@ func TestHealth_ADrainWithoutRedisEndsByFailingTheChecksOfProxiesThatDoNotRetry(
 		canDecide bool
 		want      string // a letter for each second of the drain: d if degraded, x if the check fails
 	}{
-		"0.6.0":          {5 * second, "true", false, "ddxxx"},
+		"0.6.0":          {5 * second, "true", false, "dddddxxx"},
 		"with Redis":     {5 * second, "true", true, "ddddd"},
 		"retries":        {5 * second, "0.25s", false, "ddddd"},
-		"short":          {second, "true", false, "xxx"},
+		"short":          {second, "true", false, "dxxx"},
 		"short, Redis":   {second, "true", true, "d"},
 		"short, retries": {second, "0.25s", false, "d"},
 		"no delay":       {0, "true", false, ""},
@@ -124,7 +124,7 @@ func TestHealth_ADrainWithoutRedisEndsByFailingTheChecksOfProxiesThatDoNotRetry(
 	}
 }
 
-func TestHealth_ADroppedCheckLosesItsConnectionUnlessASidecarSharesIt(t *testing.T) {
+func TestHealth_ALeavingReplicaClosesOnlyTheDirectChecksOfProxiesThatDoNotRetry(t *testing.T) {
 	s := newHealth(t).server
 	s.cfg.GRPC, s.cfg.Admin = "127.0.0.1:0", "127.0.0.1:0"
 	s.store.canDecide = func() bool { return false }
@@ -143,7 +143,7 @@ func TestHealth_ADroppedCheckLosesItsConnectionUnlessASidecarSharesIt(t *testing
 		want    string
 	}{
 		{[]string{proxies.DegradedHeader, "true"}, "UNKNOWN Unavailable"},
-		{[]string{proxies.DegradedHeader, "true", "x-forwarded-proto", "http"}, "NOT_SERVING OK"},
+		{[]string{proxies.DegradedHeader, "true", "x-forwarded-proto", "http"}, "SERVING OK"},
 		{[]string{proxies.DegradedHeader, "0.25s"}, "SERVING OK"},
 		{nil, "NOT_SERVING OK"},
 	} {

@@ -100,9 +100,9 @@ type Server struct {
 	ready  atomic.Bool
 	// isDraining is true once a replica that was ready has begun to stop.
 	isDraining atomic.Bool
-	// isLeaving is true in the last leaveTime of the drain, and hasDroppedCheck once that has cost a proxy a check.
-	isLeaving, hasDroppedCheck atomic.Bool
-	startup                    startup
+	// mustLeave is true if "degraded" may not move a proxy away, and isLeaving while that proxy's checks are dropped.
+	mustLeave, isLeaving atomic.Bool
+	startup              startup
 
 	expectsEnds atomic.Bool              // see intake.Config
 	warnings    atomic.Pointer[[]string] // about the active files
@@ -488,8 +488,7 @@ func (s *Server) stop() {
 	s.log.Info().Msg("stopped")
 }
 
-// awaitProxies waits for the drain delay. One that is shorter than leaveTime grows to that if a health check has been
-// dropped, because that proxy goes on calling until a second check has failed.
+// awaitProxies waits for the drain delay, and then until the proxies that have stayed give this replica up.
 func (s *Server) awaitProxies(ctx context.Context) {
 	wait := func(d time.Duration) {
 		select {
@@ -497,12 +496,10 @@ func (s *Server) awaitProxies(ctx context.Context) {
 		case <-ctx.Done():
 		}
 	}
-	last := min(s.cfg.DrainDelay, leaveTime)
-	wait(s.cfg.DrainDelay - last)
-	s.isLeaving.Store(last > 0)
-	wait(last)
-	if s.hasDroppedCheck.Load() {
-		wait(leaveTime - last)
+	wait(s.cfg.DrainDelay)
+	if s.mustLeave.Load() {
+		s.isLeaving.Store(true)
+		wait(leaveTime)
 	}
 }
 
