@@ -44,11 +44,12 @@ func lenientParser(t *testing.T) *kong.Kong {
 	return parser
 }
 
+// The two exceptions are lists, for which empty means all gateways and no account.
 func TestFlags_EmptyValueReplacesNoDefault(t *testing.T) {
 	for _, command := range lenientParser(t).Model.Leaves(false) {
 		path := strings.Fields(command.Path())
 		for _, flag := range slices.Concat(command.AllFlags(false)...) {
-			if !flag.HasDefault || flag.Name == "gateway-labels" { // Without labels, that selects all gateways.
+			if !flag.HasDefault || flag.Name == "gateway-labels" || flag.Name == "gateway-service-account" {
 				continue
 			}
 			t.Run(command.Path()+" --"+flag.Name, func(t *testing.T) {
@@ -70,6 +71,18 @@ func TestFlags_EmptyValueReplacesNoDefault(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+func TestGenerateIstio_AnEmptyServiceAccountExemptsNobody(t *testing.T) {
+	t.Parallel()
+	args := []string{"generate", "istio", "--policies", "../../docs/guides/per-user.yaml", "--proxies", "both"}
+	if got := ratelimit(t, args...); !strings.Contains(got.out, "/sa/istio-ingressgateway-service-account") {
+		t.Errorf("the default account is not exempt: %s", got.errOut)
+	}
+	got := ratelimit(t, append(args, "--gateway-service-account", "")...)
+	if got.code != exitOK || strings.Contains(got.out, "/sa/") {
+		t.Errorf("exit code %d, or an account is exempt: %s", got.code, got.errOut)
 	}
 }
 

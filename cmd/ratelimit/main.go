@@ -151,7 +151,8 @@ func run(args []string, stdout, stderr io.Writer) int {
 // parse reads the flags. One that has a default counts as unset if it is empty, as from a template's unset variable.
 // Otherwise an empty address would mean a random port on all interfaces.
 //
-// The parser has already rejected an empty number, time, name or choice. An empty map of labels selects all pods.
+// The parser has already rejected an empty number, time, name or choice. An empty list keeps its meaning: no labels
+// select all pods, and no service account exempts nobody.
 func parse(parser *kong.Kong, args []string, env environment) (*kong.Context, emptyFlags, error) {
 	ctx, err := parser.Parse(args)
 	if err != nil {
@@ -159,13 +160,12 @@ func parse(parser *kong.Kong, args []string, env environment) (*kong.Context, em
 	}
 	empty := emptyFlags{}
 	for _, flag := range ctx.Flags() {
-		kind := flag.Target.Kind()
 		isAddress := slices.Contains([]string{"grpc", "admin", "http", "pprof", "listen"}, flag.Name)
 		if isAddress && flag.Target.String() == emptyAddress {
 			flag.Target.SetString("")
 			empty[flag.Name] = true
 		}
-		isEmpty := (kind == reflect.String || kind == reflect.Slice) && flag.Target.Len() == 0
+		isEmpty := flag.Target.Kind() == reflect.String && flag.Target.Len() == 0
 		if !isEmpty || !flag.HasDefault {
 			continue
 		}
