@@ -2,6 +2,7 @@ package generate_test
 
 import (
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 )
@@ -186,9 +187,54 @@ func TestOutageRulesExemptARepeatedHeaderOnlyIfBothValuesAreExempt(t *testing.T)
 	check("503")
 }
 
+func TestOutageRulesReplaceNoPolicyForACookieThatTheServiceDoesNotRead(t *testing.T) {
+	t.Parallel()
+	s := start(t, file("endpoint_id: guest, match: {}, "+daily(99),
+		"endpoint_id: user, match: {}, per: {k: {cookie: sid, if_missing: skip}}, replaces: [guest], "+daily(99)+failOpen))
+	s.killService()
+	s.statuses("200", "/", "cookie: sid=[1"+strings.Repeat(",1", 1000)+"]")
+	s.statuses("503", "/", "cookie: sid=a"+strings.Repeat(",", 4096))
+	s.statuses("503", "/", "cookie: sid=a"+strings.Repeat(",a", 4096))
+}
+
+// Envoy accepts a query that is not ASCII only over HTTP/2.
+func TestOutageRulesReplaceAPolicyForOneParameterWithAnyCharacters(t *testing.T) {
+	t.Parallel()
+	s := start(t, file("endpoint_id: guest, match: {}, "+daily(0),
+		"endpoint_id: user, match: {}, per: {k: {query: key, if_missing: skip}}, replaces: [guest], "+daily(99)+failOpen))
+	transport := &http.Transport{Protocols: new(http.Protocols)}
+	transport.Protocols.SetUnencryptedHTTP2(true)
+	defer transport.CloseIdleConnections()
+	check := func(denied int) {
+		for query, want := range map[string]int{
+			"key=René": http.StatusOK, `key={"id":1,"v":2}`: http.StatusOK, "key=é&key=b": denied, "key=é&%6Bey=b": denied,
+		} {
+			request := must(http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+s.addr+"/?"+query, nil))
+			response := must(transport.RoundTrip(request))
+			response.Body.Close()
+			if response.StatusCode != want {
+				t.Errorf("%s: got %d, want %d", query, response.StatusCode, want)
+			}
+		}
+	}
+	check(http.StatusTooManyRequests)
+	s.killService()
+	check(http.StatusServiceUnavailable)
+}
+
 func TestOutageRulesReplaceAPolicyWhenTheServiceDoes(t *testing.T) {
 	t.Parallel()
-	const preflight = "OPTIONS /\naccess-control-request-method: GET"
+	const preflight, cookie = "OPTIONS /\naccess-control-request-method: GET", "/\ncookie: "
+	longName := strings.Repeat("session", 8)
+	oneCookie := []string{
+		cookie + `sid={"id":1,"v":2}`, cookie + `sid={"user":"0123456789abcdef","key":"dGVzdA=="}; a=b`,
+		cookie + `sid=j:{"id":1}`, cookie + "sid=%5B0123456789abcdef,2%5D", cookie + "sid=Ann Lee", cookie + "sid=René",
+		cookie + `sid="Lee, Ann"`, cookie + "sid=a=1,,b=2", cookie + "a=b\ncookie: sid=c",
+	}
+	severalCookies := []string{
+		cookie + "sid=Ann Lee; sid=René", cookie + `sid={"id":1, sid =b}`, cookie + "sid=a,\u00a0sid=b",
+		cookie + `sid=j:{"id":"0123456789","v":2}`, cookie + "sid=éééééééé,a",
+	}
 	cases := []struct {
 		fields        string
 		replaces, not []string
@@ -200,8 +246,11 @@ func TestOutageRulesReplaceAPolicyWhenTheServiceDoes(t *testing.T) {
 		{"match: {$H}, per: {k: {header: x-a, if_missing: share}}", []string{"/", "/\nx-a: 1", preflight + "\nx-a: 1"}, []string{preflight, "/\nx-a: 1\nx-a: 2"}},
 		{
 			"match: {$H}, per: {k: {header: x-a, if_missing: skip}}",
-			[]string{"/\nx-a: CN=a,O=shop", "/\nx-a: CN=é,O=shop"},
-			[]string{"/", "/\nx-a: CN=a,O=shop\nx-a: b", "/\nx-a: \nx-a: b\nx-a: c"},
+			[]string{"/\nx-a: CN=a,O=shop", "/\nx-a: CN=é,O=shop", "/\nx-a: b\nx-a: b"},
+			[]string{
+				"/", "/\nx-a: CN=a,O=shop\nx-a: b", "/\nx-a: \nx-a: b\nx-a: c", "/\nx-a: a,b\nx-a: a,b", "/\nx-a: \nx-a: ",
+				"/\nx-a: b\nx-a: b\nx-a: c",
+			},
 		},
 		{
 			"match: {$H}, per: {k: {header: authorization, if_missing: skip}}",
@@ -215,6 +264,18 @@ func TestOutageRulesReplaceAPolicyWhenTheServiceDoes(t *testing.T) {
 			"match: {$H}, per: {k: {cookie: sid, if_missing: skip}}",
 			[]string{"/\ncookie: sid=a", "/\ncookie: b=c; sid=\"a\"", "/\ncookie: sid=v2,ann"},
 			[]string{"/\ncookie: sid=0123456789abcdef,ann", "/\ncookie: sid=a,sid=b", "/\ncookie: sid=", "/\ncookie: sid=\"\""},
+		},
+		{"match: {$H}, per: {k: {cookie: sid, if_missing: skip}}", oneCookie, severalCookies},
+		{"match: {$H}, per: {k: {cookie: sid, if_missing: share}}", oneCookie, severalCookies},
+		{
+			"match: {$H}, per: {k: {cookie: sid, if_missing: share}}",
+			[]string{cookie + `sid=""`},
+			[]string{preflight + "\ncookie: sid=\"\""},
+		},
+		{
+			"match: {$H}, per: {k: {cookie: " + longName + ", if_missing: skip}}",
+			[]string{cookie + longName + `={"id":1,"v":2}`},
+			[]string{cookie + longName + "=a," + longName + "=b"},
 		},
 	}
 	var policies []string

@@ -11,7 +11,7 @@ import (
 )
 
 // A policy replaces no other if the request has several values for one of its keys, or is a CORS preflight that lacks
-// one. Only the test for a repeated header uses facts. The others cost nothing while the service answers.
+// one. Only the test for a repeated header uses a fact. The others cost nothing while the service answers.
 
 // hasOneBucket accepts the requests for which a rule can replace others. repeatedKeyDenial covers repeated headers.
 func (s *stage) hasOneBucket(r *policy.Policy) (c condition) {
@@ -21,7 +21,11 @@ func (s *stage) hasOneBucket(r *policy.Policy) (c condition) {
 		case a.IsAlwaysSent() || proxies.SkipsWithout(r, k): // hasKeys tests these.
 		case a.Source == match.Query || a.Source == match.Cookie:
 			picked := subject{name: a.Key(), isPicked: true}
-			c = allOf(c, anyOf(hasOnce(picked, a), allOf(not(isPreflight), not(picked.matches(`\C*=\C+`)))))
+			isMissing := not(picked.matches(`\C*=\C+`))
+			if a.Source == match.Cookie {
+				isMissing = anyOf(isMissing, picked.matches(cookieStart))
+			}
+			c = allOf(c, anyOf(hasOnce(picked, a), allOf(not(isPreflight), isMissing)))
 		default:
 			c = allOf(c, anyOf(not(isPreflight), s.surelyHas(a)))
 		}
@@ -80,8 +84,7 @@ func keyHeadersOf(r *policy.Policy) (names []string) {
 }
 
 // repeatedKeyDenial returns the rbac policy that ignores the replacers with a header as a key, if such a header has
-// several values. One value can have commas too, as a certificate's subject does, so the condition compares the first
-// value with all of them. It is in the policy because a principal cannot compare two notes.
+// several values. Newer Envoys show a principal only one value at a time, so the policy's condition has to test that.
 func (s *stage) repeatedKeyDenial(closed []*policy.Policy, w *rbacWriter) string {
 	all := s.replacers
 	defer func() { s.replacers = all }()
@@ -104,21 +107,36 @@ func (s *stage) repeatedKeyDenial(closed []*policy.Policy, w *rbacWriter) string
 	if replaced == nil {
 		return ""
 	}
-	call := func(function string, args ...string) string {
-		return fmt.Sprintf("{call_expr: {function: %q, args: [%s]}}", function, strings.Join(args, ", "))
-	}
-	valueOf := func(note subject) string {
-		return call("_[_]", "{ident_expr: {name: filter_state}}", "{const_expr: {string_value: "+quote(note.name)+"}}")
-	}
 	isRepeated := "{const_expr: {bool_value: false}}"
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(headers))) {
-		first, joined := s.formatted("%REQ("+name+")%"), s.fact(headerValue(name, "''"))
-		isRepeated = call("_||_", isRepeated, call("_!=_", valueOf(first), valueOf(joined)))
+		isRepeated = parsedCall("_||_", isRepeated, s.hasSeveralValues(name))
 	}
 	return fmt.Sprintf(`
 %s.repeated_key: # A policy with several values for a key replaces none that fails closed.
   permissions: %s
   condition: %s
-  principals:%s`, Name, s.undecided(w), call("_&&_", hasCluster, isRepeated),
+  principals:%s`, Name, s.undecided(w), parsedCall("_&&_", hasCluster, isRepeated),
 		indent(w.principals(s.covers(s.coverages(replaced)))))
+}
+
+// hasSeveralValues returns the parsed expression for a repeated header, unless it has one plain value twice. One value
+// can have commas too, as a certificate's subject does. CEL sees only the joined values and cannot join texts itself,
+// so a note has the first value twice. That note is all that a request pays for while the service answers.
+func (s *stage) hasSeveralValues(header string) string {
+	text := func(value string) string { return "{const_expr: {string_value: " + quote(value) + "}}" }
+	firstTwice := s.formatted(fmt.Sprintf("%%REQ(%s)%%,%%REQ(%[1]s)%%", header))
+	twice := parsedCall("_[_]", "{ident_expr: {name: filter_state}}", text(firstTwice.name))
+	joined := parsedCall("_[_]", "{select_expr: {operand: {ident_expr: {name: request}}, field: headers}}", text(header))
+	joinedBytes := parsedCall("bytes", joined)
+
+	firstSize := parsedCall("_/_", parsedCall("size", twice), "{const_expr: {int64_value: 2}}")
+	isRepeated := parsedCall("_!=_", firstSize, parsedCall("size", joinedBytes))
+	isSameTwice := parsedCall("_&&_", parsedCall("_==_", twice, joinedBytes),
+		parsedCall("matches", joined, text(`^[ -+\--~]+,[ -+\--~]+$`)))
+	return parsedCall("_&&_", isRepeated, parsedCall("!_", isSameTwice))
+}
+
+// parsedCall returns the parsed CEL expression for a function or an operator.
+func parsedCall(function string, args ...string) string {
+	return fmt.Sprintf("{call_expr: {function: %q, args: [%s]}}", function, strings.Join(args, ", "))
 }

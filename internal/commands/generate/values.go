@@ -192,18 +192,38 @@ func hasLongValue(picked subject, name, value string) condition {
 
 // hasOnce accepts what was picked of a parameter or a cookie if that is one value, which is not empty.
 func hasOnce(picked subject, a match.Attribute) condition {
-	isNamed := func(separator, name string) condition { return picked.is(prefix, separator+name+"=") }
 	if a.Source == match.Cookie {
-		// The part before a comma is a second value only from 16 bytes on.
-		hasEarlyComma := allOf(picked.matches(`(?:; ?)?[!-<>-~]*=[!#-:<>-~]+`), picked.matches(`[ -<>-~]*=\C{0,15},\C*`))
-		return allOf(anyOf(isNamed("", a.Field), isNamed(";", a.Field), isNamed("; ", a.Field)),
-			anyOf(picked.matches(`(?:; ?)?[!-<>-~]*="?[!#-+\--:<-~]+"?`), hasEarlyComma))
+		return hasOneCookie(picked, a.Field)
 	}
+	isNamed := func(separator, name string) condition { return picked.is(prefix, separator+name+"=") }
 	isThatName := packed(picked, "[?&]", []string{parameterName(a.Field)}, `=\C*`, func(int) condition {
 		escaped := url.QueryEscape(a.Field)
 		return anyOf(isNamed("?", a.Field), isNamed("&", a.Field), isNamed("?", escaped), isNamed("&", escaped))
 	})
-	return allOf(isThatName, picked.matches(`[?&][!-%'-<>-~]*=[!-%'-~]+`))
+	return allOf(isThatName, picked.matches(`[?&][!-%'-<>-~]*=[^&]+`))
+}
+
+// cookieStart matches a picked cookie up to its value, from which the service trims quotes and blanks.
+const cookieStart = `[ -<>-~]*=[" \t]*`
+
+// hasOneCookie is hasOnce for a cookie. It follows appendCookies in package match.
+func hasOneCookie(picked subject, name string) condition {
+	const spaces = `[^!-~]*` // The service trims those of Unicode from a name.
+	var isNamed []condition
+	for _, separator := range []string{"", ";", "; ", ",", ", "} {
+		isNamed = append(isNamed, picked.is(prefix, separator+name+"="))
+	}
+	isRepeated := anyOf(picked.matches(`\C+;\C*`),
+		packed(picked, `\C+,`+spaces, []string{regexp.QuoteMeta(name)}, spaces+`=\C*`, func(int) condition {
+			return picked.matches(`\C+,\C*=\C*`)
+		}))
+	// The part before a comma is a second value from 16 bytes on, unless it begins JSON.
+	isWhole := anyOf(not(picked.matches(`\C+,\C*`)), picked.matches(cookieStart+`\C{0,15},\C*`),
+		picked.matches(cookieStart+`(?:[{\[]|%[57][Bb])\C*`))
+	// The service reads no cookie with 4,096 commas. So many fit into what Envoy picks only if some are adjacent.
+	mayHaveTooManyCommas := allOf(picked.is(contains, ",,"), picked.matches(`(?:\C*,){20}\C*`))
+	isEmpty := picked.matches(cookieStart)
+	return allOf(anyOf(isNamed...), not(isEmpty), not(isRepeated), isWhole, not(mayHaveTooManyCommas))
 }
 
 // withAnyEscape returns the regular expression for every spelling of a text in a query.
