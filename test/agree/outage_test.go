@@ -18,20 +18,23 @@ import (
 const (
 	outageSets    = "outage: sets"
 	announcedSets = "outage: sets with an announcement"
+
+	ambiguousKey = "an ambiguous key"
 )
 
 // checkOutage sends the requests again while the service is down. A request is orderly if the service has allowed it.
 // The service's evaluator says which policies cover a request, and checkExplain compares that with Envoy.
 //
 // The orderly requests go first, and without those that have an excuse, which could take the tokens of the others.
-// Then follow the other requests that a fail-closed policy covers.
+// Then follow those whose only excuse is the spelling of a key. They are counted by address, but must not fail closed.
+// The last are the requests that a fail-closed policy covers.
 func checkOutage(t *testing.T, tr *trial) *finding {
 	tr.stopService()
 	tr.tally[outageSets]++
 	if tr.isAnnounced(limit.FailOpen) || tr.isAnnounced(limit.FailClosed) || tr.losesExemptions() {
 		tr.tally[announcedSets]++
 	}
-	var mustFail []int
+	var mustFail, mustNotFail []int
 	for i, x := range tr.exchanges {
 		covering := tr.cover(x)
 		failsClosed := slices.ContainsFunc(covering, func(c evaluator.Coverage) bool {
@@ -45,6 +48,9 @@ func checkOutage(t *testing.T, tr *trial) *finding {
 		}
 		if why := tr.excuse(x, covering); why != "" {
 			tr.tally["outage: orderly requests excused by "+why]++
+			if why == ambiguousKey && !repeatsKeyOfReplacer(x, covering) {
+				mustNotFail = append(mustNotFail, i)
+			}
 			continue
 		}
 		reply := tr.send(t, x)
@@ -58,6 +64,16 @@ func checkOutage(t *testing.T, tr *trial) *finding {
 		default:
 			return &finding{fmt.Sprintf("an orderly request gets %d in an outage", reply.StatusCode), x.String(), i}
 		}
+	}
+	for _, i := range mustNotFail {
+		x := tr.exchanges[i]
+		if tr.isAnnounced(limit.FailClosed) || tr.losesExemptions() && len(x.Claims) > 0 {
+			continue
+		}
+		if reply := tr.send(t, x); reply.StatusCode == http.StatusServiceUnavailable && !hasPassed(reply) {
+			return &finding{"an orderly request with an ambiguous key gets 503 in an outage", x.String(), i}
+		}
+		tr.tally["outage: requests with an ambiguous key that do not fail closed"]++
 	}
 	for _, i := range mustFail {
 		if x := tr.exchanges[i]; hasPassed(tr.send(t, x)) {
@@ -111,7 +127,7 @@ func (tr *trial) excuse(x *exchange, covering []evaluator.Coverage) string {
 	if tr.isPreflightWithoutKey(x) {
 		return "a missing key for which the service skips the policy"
 	}
-	covers, quotas := map[*policy.Policy]bool{}, 0
+	covers, quotas, weakest := map[*policy.Policy]bool{}, 0, ""
 	isAllowlisted := slices.ContainsFunc(covering, func(c evaluator.Coverage) bool { return c.Listed() == policy.Admit })
 	for _, c := range covering {
 		if !fails(c.Policy, limit.FailOpen) && !fails(c.Policy, limit.FailClosed) {
@@ -129,7 +145,7 @@ func (tr *trial) excuse(x *exchange, covering []evaluator.Coverage) string {
 		case quotas > 1: // The client may be beyond one of them, and Envoy's bucket has only the highest numbers.
 			return "several quotas"
 		case hasAmbiguousKey(x, c):
-			return "an ambiguous key"
+			weakest = ambiguousKey
 		}
 	}
 	for _, p := range tr.domain.Policies() {
@@ -149,7 +165,28 @@ func (tr *trial) excuse(x *exchange, covering []evaluator.Coverage) string {
 			}
 		}
 	}
-	return ""
+	return weakest
+}
+
+// repeatsKeyOfReplacer tells whether a request may repeat a key of a policy that replaces another. A parameter with an
+// escape in its name may be any.
+func repeatsKeyOfReplacer(x *exchange, covering []evaluator.Coverage) bool {
+	isRepeated := func(key match.Key) bool {
+		switch key.Source {
+		case match.Header:
+			return len(x.Header(key.Field)) > 1
+		case match.Query:
+			query := "&" + strings.Join(x.Query, "&")
+			return strings.Count(query, "&"+key.Field+"=") > 1 || escapedName.MatchString(query)
+		case match.Cookie:
+			return strings.Count(strings.Join(x.Header("cookie"), ";"), key.Field+"=") > 1
+		default:
+			return false
+		}
+	}
+	return slices.ContainsFunc(covering, func(c evaluator.Coverage) bool {
+		return len(c.Policy.Replaces) > 0 && slices.ContainsFunc(c.Policy.Spec.Keys, isRepeated)
+	})
 }
 
 // isPreflightWithoutKey tells whether the service skips a policy for that reason. Cover leaves such a policy out.
@@ -197,6 +234,8 @@ func hasAmbiguousKey(x *exchange, c evaluator.Coverage) bool {
 var (
 	// ambiguity finds the first segment of a path that backends read in different ways.
 	ambiguity = regexp.MustCompile(`(?i)//|/\.\.?(/|$)|/[^/]*(;|%2f|%25|%[46][1-9a-f])`)
+	// escapedName finds a query parameter with an escape in its name.
+	escapedName = regexp.MustCompile(`&[^&=]*%`)
 	// unreadableList is JSON that Envoy cannot search for an element.
 	unreadableList = regexp.MustCompile(`^\[.*[\[{\\]`)
 )
