@@ -108,7 +108,9 @@ func play(t *testing.T, cases []*draw.Case, counts tally) []*trial {
 			}
 		}
 		sending.Wait()
-		s.awaitEnds(t, trials[0].address)
+		kit.AwaitEnds(t, s.admin, trials[0].address)
+		// The log rounds starts and durations to milliseconds, which must not reorder them.
+		time.Sleep(3 * time.Millisecond)
 	}
 	s.readLog(t, trials)
 	return all
@@ -227,17 +229,10 @@ func (s *stack) logFile() string { return filepath.Join(s.dir, "access.log") }
 
 // start runs the service, and an Envoy with the listeners of all trials and the clusters of the last.
 func (s *stack) start(t *testing.T, trials []*trial) {
-	var (
-		flags     []string
-		listeners []any
-		config    map[string]any
-	)
+	var flags, configs []string
 	for _, tr := range trials {
 		flags = append(flags, "--policies", filepath.Join(s.dir, tr.domain.Name()))
-		kit.Check(t, yaml.Unmarshal([]byte(tr.config), &config))
-		resources := config["static_resources"].(map[string]any)
-		listeners = append(listeners, resources["listeners"].([]any)...)
-		resources["listeners"] = listeners
+		configs = append(configs, tr.config)
 		t.Cleanup(func() {
 			for _, conn := range tr.conns {
 				conn.Close()
@@ -251,7 +246,7 @@ func (s *stack) start(t *testing.T, trials []*trial) {
 		Flags: append(flags, "--redis", redis.URL(), kit.Budget(kit.RedisTimeout), "--no-bucket-cache"),
 	}))
 	t.Cleanup(func() { _ = service.Kill() })
-	path := kit.TempFile(t, "envoy.json", string(must(json.Marshal(config)))) // Envoy reads JSON much faster than YAML.
+	path := kit.TempFile(t, "envoy.json", kit.MergeListeners(t, configs))
 	envoy, err := lab.StartEnvoy(t.Context(), lab.EnvoyConfig{Program: kit.EnvoyBinary(t), Config: path, Admin: s.admin})
 	kit.Check(t, err)
 	t.Cleanup(func() { _ = envoy.Kill() })
@@ -289,19 +284,6 @@ func (tr *trial) send(t *testing.T, x *exchange) *http.Response {
 		delete(tr.conns, x.Identity)
 	}
 	return reply
-}
-
-// awaitEnds waits until the service has answered the calls at the end of the requests whose replies have arrived.
-func (s *stack) awaitEnds(t *testing.T, listener string) {
-	// Envoy's only worker has made those calls before it closes a later connection.
-	conn := must(net.Dial("tcp", listener)).(*net.TCPConn)
-	defer conn.Close()
-	kit.Check(t, conn.CloseWrite())
-	_, _ = io.Copy(io.Discard, conn)
-	time.Sleep(3 * time.Millisecond) // The log rounds starts and durations to milliseconds, which must not reorder them.
-	labtest.Eventually(t, "the ends of requests", func() bool {
-		return kit.Stat(t, s.admin, `cluster\.ratelimit_generated\.upstream_rq_(pending_)?active`) == 0
-	})
 }
 
 // readLog gives each exchange its line.
