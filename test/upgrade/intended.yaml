@@ -21,10 +21,32 @@
   reason: Redis counts a late report as new usage, so older ones denied and blocked clients that were within their limits.
 
 - release: ee01219
+  difference: With its configuration, calls fail if a replica with an Envoy sidecar stops while Redis is down for all.
+  reason: The replica cannot tell its sidecar from a load balancer, behind which a failed check would remove all replicas.
+
+- release: ee01219
+  difference: With new configuration, calls wait for up to --timeout in the two seconds after the last replica is killed.
+  reason: They wait for the retries that save the calls when one of several replicas is killed.
+
+- release: ee01219
+  difference: With new configuration, a cookie or parameter that is sent twice replaces no policy while the service is down.
+  reason: Different values must not pass a fail-closed policy, and comparing them would cost every request.
+
+- release: ee01219
+  difference: >-
+    Behind a proxy, the target of an internal redirect takes a slot of the proxy's address, if running is per
+    client_address. The proxy's own requests, such as health checks, can then get 429 unless they are under except.
+  reason: Envoy forgets the forwarded address at a redirect. Without a slot, any redirect would escape the limit.
+
+- release: ee01219
+  difference: An empty admin address takes 127.0.0.1:9090 if that is free, and "unix:" without a path is an error.
+  reason: They opened a random port on all interfaces, and a socket that no client could name.
+
+- release: ee01219
   difference: lint fails generated filters whose filter_enabled or filter_enforced was lowered.
   reason: The limits are then certainly not enforced.
 
 - release: 1e1f5bf
-  difference: In the JSON of check and the other commands, the advice on a small burst has moved from warnings to notes.
+  difference: The advice on a small burst is no longer under warnings in JSON. check has it under notes.
   reason: A warning fails --strict, which these files passed in ee01219.
   pattern: ^extra/budget/policies.yaml.* lacks (\.warnings\[\]\.\w+,? ?)+$
