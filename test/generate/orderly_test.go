@@ -197,6 +197,20 @@ func TestOutageRulesReplaceNoPolicyForACookieThatTheServiceDoesNotRead(t *testin
 	s.statuses("503", "/", "cookie: sid=a"+strings.Repeat(",a", 4096))
 }
 
+func TestOutageRulesFindARepeatedKeyBesideAnotherThatIsMissing(t *testing.T) {
+	t.Parallel()
+	replacer := func(name string) string {
+		return fmt.Sprintf("endpoint_id: %s, match: {path: /%[1]s}, per: {k: {header: x-%[1]s, if_missing: skip}}, replaces: [guest], ", name) +
+			daily(99) + failOpen
+	}
+	s := start(t, file("endpoint_id: guest, match: {}, "+daily(99), replacer("a"), replacer("b")))
+	s.killService()
+	for _, name := range []string{"a", "b"} {
+		s.statuses("200", "/"+name, "x-"+name+": ann")
+		s.statuses("503", "/"+name, "x-"+name+": ann", "x-"+name+": bob")
+	}
+}
+
 // Envoy accepts a query that is not ASCII only over HTTP/2.
 func TestOutageRulesReplaceAPolicyForOneParameterWithAnyCharacters(t *testing.T) {
 	t.Parallel()

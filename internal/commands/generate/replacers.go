@@ -126,14 +126,16 @@ func (s *stage) hasSeveralValues(header string) string {
 	text := func(value string) string { return "{const_expr: {string_value: " + quote(value) + "}}" }
 	firstTwice := s.formatted(fmt.Sprintf("%%REQ(%s)%%,%%REQ(%[1]s)%%", header))
 	twice := parsedCall("_[_]", "{ident_expr: {name: filter_state}}", text(firstTwice.name))
-	joined := parsedCall("_[_]", "{select_expr: {operand: {ident_expr: {name: request}}, field: headers}}", text(header))
+	const headers = "{select_expr: {operand: {ident_expr: {name: request}}, field: headers}}"
+	joined := parsedCall("_[_]", headers, text(header))
 	joinedBytes := parsedCall("bytes", joined)
 
 	firstSize := parsedCall("_/_", parsedCall("size", twice), "{const_expr: {int64_value: 2}}")
 	isRepeated := parsedCall("_!=_", firstSize, parsedCall("size", joinedBytes))
 	isSameTwice := parsedCall("_&&_", parsedCall("_==_", twice, joinedBytes),
 		parsedCall("matches", joined, text(`^[ -+\--~]+,[ -+\--~]+$`)))
-	return parsedCall("_&&_", isRepeated, parsedCall("!_", isSameTwice))
+	isSent := parsedCall("@in", text(header), headers) // A missing header would end the tests of the others too.
+	return parsedCall("_&&_", isSent, parsedCall("_&&_", isRepeated, parsedCall("!_", isSameTwice)))
 }
 
 // parsedCall returns the parsed CEL expression for a function or an operator.
