@@ -15,7 +15,7 @@ import (
 // the protocol. Beside the generated fields, Envoy would reject or ignore them, or they would take their place.
 var competingFields = []string{
 	"cluster_type", "eds_cluster_config", "lb_policy", "load_balancing_policy", "ring_hash_lb_config", "maglev_lb_config",
-	"original_dst_lb_config", "least_request_lb_config", "round_robin_lb_config",
+	"original_dst_lb_config", "least_request_lb_config", "round_robin_lb_config", "lb_subset_config",
 	"protocol_selection", "http_protocol_options", "http2_protocol_options", "common_http_protocol_options",
 }
 
@@ -84,12 +84,12 @@ func (c *chain) warnOfReplacedSettings(cluster, old *yaml.Node) {
 	}
 }
 
-// isOfOldRelease tells by its health check whether 0.6.0 or an earlier release has generated a cluster.
+// isOfOldRelease tells whether 0.6.0 or an earlier release may have generated a cluster. The health checks of later
+// ones send a timeout. A step of the upgrade from 0.6.0 deletes that header.
 func isOfOldRelease(cluster *yaml.Node) bool {
-	return findAll(cluster, "grpc_health_check") != nil ||
-		slices.ContainsFunc(healthHeaders(cluster).Content, func(header *yaml.Node) bool {
-			return getText(header, "header", "key") == proxies.DegradedHeader && getText(header, "header", "value") == "true"
-		})
+	return !slices.ContainsFunc(healthHeaders(cluster).Content, func(header *yaml.Node) bool {
+		return getText(header, "header", "key") == proxies.DegradedHeader && getText(header, "header", "value") != "true"
+	})
 }
 
 // ignoreReleaseChanges removes from the settings of such a cluster, and from the new ones, what only differs because

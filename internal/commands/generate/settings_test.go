@@ -3,6 +3,7 @@ package generate_test
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -45,6 +46,7 @@ func TestInto_NamesTheSettingsThatItReplaces(t *testing.T) {
 		{"host: ratelimit", "host: ratelimit\n            expected_statuses: []", "health_checks[0].http_health_check.expected_statuses"},
 		{"- header: {key: content-type", "- header: {key: a, value: b}\n              - header: {key: content-type", "health_checks[0].http_health_check.request_headers_to_add"},
 		{"- lb_endpoints:", "- {}\n          - lb_endpoints:", "load_assignment.endpoints"},
+		{"lb_policy: RANDOM", "lb_policy: RANDOM\n      lb_subset_config: {}", "lb_subset_config"},
 		{"lb_policy: RANDOM", "lb_policy: LEAST_REQUEST\n      least_request_lb_config: {}", "lb_policy, least_request_lb_config"},
 		{"type: STRICT_DNS", "clusterType: {name: dns}", "type, clusterType"},
 		{"common_lb_config: {healthy_panic_threshold: {value: 0}, update_merge_window: 0s}", "", "common_lb_config"},
@@ -69,8 +71,11 @@ func TestInto_NamesOnlyTheUsersSettingsInTheOutputOfOldReleases(t *testing.T) {
 		}
 		cluster := "    - " + strings.ReplaceAll(strings.TrimSpace(string(text)), "\n", "\n      ") + "\n"
 		file := strings.Replace(usersFile, "    # Ours.\n", cluster, 1)
-		if _, warnings := (intoRun{fields: quietly}).on(t, file); strings.Contains(warnings, "replaced") {
-			t.Errorf("%s causes the warnings %q", path, warnings)
+		withoutDegraded := regexp.MustCompile(`.*x-ratelimit-accept-degraded.*\n`).ReplaceAllString(file, "")
+		for _, input := range []string{file, withoutDegraded} {
+			if _, warnings := (intoRun{fields: quietly}).on(t, input); strings.Contains(warnings, "replaced") {
+				t.Errorf("%s causes the warnings %q", path, warnings)
+			}
 		}
 		for _, c := range []struct{ generated, edited, want string }{
 			{"connect_timeout: 1s", "connect_timeout: 5s", "are replaced: connect_timeout. "},
