@@ -83,12 +83,10 @@ func (h *proxyHealth) Check(
 }
 
 // mayStay tells whether a proxy may go on calling a draining replica, and then fail calls. If this replica lacks Redis,
-// the others may be degraded too. That is harmless for a proxy that sends its timeout, because it also repeats a call
-// that cannot connect. A check with x-forwarded-proto has come through a sidecar or a load balancer. Nothing helps that
-// proxy, because it would give up all replicas behind the address.
+// the others may be degraded too. A check with x-forwarded-proto has come through a sidecar or a load balancer. Nothing
+// helps that proxy, because it would give up all replicas behind the address.
 func (h *proxyHealth) mayStay(ctx context.Context, now time.Time) bool {
-	_, err := time.ParseDuration(firstValue(ctx, proxies.DegradedHeader))
-	return err != nil && firstValue(ctx, "x-forwarded-proto") == "" && !h.canDecide(now)
+	return firstValue(ctx, "x-forwarded-proto") == "" && !h.canDecide(now)
 }
 
 // drop closes the connection of a health check. Envoy gives up an address after one NOT_SERVING, even if other replicas

@@ -83,7 +83,7 @@ func TestHealth_AReplicaWithoutRedisIsDegradedOnlyForGeneratedClusters(t *testin
 	})
 }
 
-func TestHealth_ADrainWithoutRedisEndsByFailingTheChecksOfProxiesThatDoNotRetry(t *testing.T) {
+func TestHealth_ADrainWithoutRedisEndsByFailingTheChecksOfProxies(t *testing.T) {
 	const second = time.Second
 	for name, c := range map[string]struct {
 		delay     time.Duration
@@ -93,10 +93,10 @@ func TestHealth_ADrainWithoutRedisEndsByFailingTheChecksOfProxiesThatDoNotRetry(
 	}{
 		"0.6.0":          {5 * second, "true", false, "dddddxxx"},
 		"with Redis":     {5 * second, "true", true, "ddddd"},
-		"retries":        {5 * second, "0.25s", false, "ddddd"},
+		"retries":        {5 * second, "0.25s", false, "dddddxxx"},
 		"short":          {second, "true", false, "dxxx"},
 		"short, Redis":   {second, "true", true, "d"},
-		"short, retries": {second, "0.25s", false, "d"},
+		"short, retries": {second, "0.25s", false, "dxxx"},
 		"no delay":       {0, "true", false, ""},
 	} {
 		h := newHealth(t)
@@ -124,7 +124,7 @@ func TestHealth_ADrainWithoutRedisEndsByFailingTheChecksOfProxiesThatDoNotRetry(
 	}
 }
 
-func TestHealth_ALeavingReplicaClosesOnlyTheDirectChecksOfProxiesThatDoNotRetry(t *testing.T) {
+func TestHealth_ALeavingReplicaClosesOnlyTheDirectChecksOfProxies(t *testing.T) {
 	s := newHealth(t).server
 	s.cfg.GRPC, s.cfg.Admin = "127.0.0.1:0", "127.0.0.1:0"
 	s.store.canDecide = func() bool { return false }
@@ -144,7 +144,7 @@ func TestHealth_ALeavingReplicaClosesOnlyTheDirectChecksOfProxiesThatDoNotRetry(
 	}{
 		{[]string{proxies.DegradedHeader, "true"}, "UNKNOWN Unavailable"},
 		{[]string{proxies.DegradedHeader, "true", "x-forwarded-proto", "http"}, "SERVING OK"},
-		{[]string{proxies.DegradedHeader, "0.25s"}, "SERVING OK"},
+		{[]string{proxies.DegradedHeader, "0.25s"}, "UNKNOWN Unavailable"},
 		{nil, "NOT_SERVING OK"},
 	} {
 		conn, err := grpc.NewClient(port.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))

@@ -11,7 +11,7 @@
 - release: ee01219
   difference: >-
     For up to a second, a denial through Envoy ignores the other policies of the request. It can be a 429 in place of a
-    quota's 402. With hand-written filters, its x-ratelimit headers lack those policies.
+    quota's 402. With hand-written filters, its x-ratelimit headers lack those policies. Their metrics can miss the denial.
   reason: Reading them would let one client's flood reach Redis.
 
 - release: ee01219
@@ -21,8 +21,10 @@
   reason: Redis counts a late report as new usage, so older ones denied and blocked clients that were within their limits.
 
 - release: ee01219
-  difference: With its configuration, calls fail if a replica with an Envoy sidecar stops while Redis is down for all.
-  reason: The replica cannot tell its sidecar from a load balancer, behind which a failed check would remove all replicas.
+  difference: A few calls fail if a replica stops while the others lack Redis, and it has either Redis or an Envoy sidecar.
+  reason: >-
+    All are then degraded alike. A replica cannot know that of the others, nor tell its sidecar from a load balancer,
+    behind which a failed health check would remove all replicas.
 
 - release: ee01219
   difference: With new configuration, calls wait for up to --timeout in the two seconds after the last replica is killed.
@@ -45,6 +47,12 @@
 - release: ee01219
   difference: lint fails generated filters whose filter_enabled or filter_enforced was lowered.
   reason: The limits are then certainly not enforced.
+
+- release: 1e1f5bf
+  difference: >-
+    While Redis is down, a drain takes 3 s longer. If a single replica restarts then, Envoy is without it for about two
+    seconds.
+  reason: Envoy must give the replica up before its port closes, or calls fail although other replicas are there.
 
 - release: 1e1f5bf
   difference: The advice on a small burst is no longer under warnings in JSON. check has it under notes.
