@@ -94,8 +94,9 @@ func (r release) compareRounds(t *testing.T, through string, play func(programs 
 	}
 	for replicas, first := range map[string]string{"mixed": r.program, "new": thisBuild(t)} {
 		now := play([2]string{first, thisBuild(t)})
+		isOfThisBuild := func(step int) bool { return first != r.program || replicaFor(step) == 1 }
 		for w := range before.responses {
-			if difference := firstDifference(w, before, now); difference != "" {
+			if difference := firstDifference(w, before, now, isOfThisBuild); difference != "" {
 				r.differs(t, "%s, through %s with %s replicas: %s\n%s", w.name, through, replicas, difference, kit.Output(t, "grep", "-rh", "", w.dir))
 			}
 		}
@@ -103,13 +104,14 @@ func (r release) compareRounds(t *testing.T, through string, play func(programs 
 }
 
 // firstDifference returns "" if a workload has got the same in two rounds. Later differences may follow from the first.
-func firstDifference(w *workload, before, now round) string {
+// Only this build must have all fields, because which of them a release has can depend on timing.
+func firstDifference(w *workload, before, now round, isOfThisBuild func(step int) bool) string {
 	for step, was := range before.responses[w] {
 		is := now.responses[w][step]
 		if is.status != was.status {
 			return fmt.Sprintf("%d instead of %d\nin step %d: %v", is.status, was.status, step, w.checkBody(step))
 		}
-		if lost := was.shape.lostIn(is.shape); len(lost) > 0 {
+		if lost := was.shape.lostIn(is.shape); len(lost) > 0 && isOfThisBuild(step) {
 			return fmt.Sprintf("a %d lacks %s\nin step %d: %v", is.status, strings.Join(lost, ", "), step, w.checkBody(step))
 		}
 	}
