@@ -45,14 +45,23 @@
   reason: They opened a random port on all interfaces, and a socket that no client could name.
 
 - release: ee01219
+  difference: A replica needs one more connection to each Redis master, and a new script, which it must be able to load.
+  reason: The connection shows that all replicas use the same Redis, and that it keeps its data.
+
+- release: ee01219
   difference: lint fails generated filters whose filter_enabled or filter_enforced was lowered.
   reason: The limits are then certainly not enforced.
 
 - release: 1e1f5bf
   difference: >-
-    While Redis is down, a drain takes 3 s longer. If a single replica restarts then, Envoy is without it for about two
-    seconds.
+    While Redis is down, a drain takes 3 s longer. Envoy is then without the service for about two seconds if a single
+    replica restarts, and sometimes if a TCP load balancer in front of the replicas ignores /readyz.
   reason: Envoy must give the replica up before its port closes, or calls fail although other replicas are there.
+
+- release: 1e1f5bf
+  difference: >-
+    Denied calls of /v1/check reach Redis. After an outage, late reports can deny a client that uses over 15/16 of a limit.
+  reason: Both are the price of answers and usage that ee01219 had.
 
 - release: 1e1f5bf
   difference: The advice on a small burst is no longer under warnings in JSON. check has it under notes.
