@@ -19,7 +19,11 @@ BIN  := .cache/bin
 # What only tests and developers need has modules of its own, so that it stays out of the builds of embedders.
 MODULES := . tools test/platform/deploy
 
-# `make test` runs every test without a build tag. A test that must stay out of it has one of these:
+# These packages and the module tools cost the most CPU time, so `make gate` runs their tests.
+LONG     := ./internal/api/rlqs ./internal/commands/lint ./internal/redis/cluster ./test/agree ./test/model
+PACKAGES  = $(patsubst github.com/honestlimit/ratelimit/%,./%,$(shell $(GO) list -find ./...))
+
+# `make test` runs every other test without a build tag. A test that must stay out of it has one of these:
 #   slow           it takes long, or needs more than Redis and Envoy. `make gate` runs it
 #   alone          it measures times, or waits through long outages. It needs a step of its own in `make test-all`
 #   controlplane   it needs a control plane that takes ten minutes to build, and has a target of its own
@@ -42,30 +46,38 @@ OTHERS      = $(filter-out $(shell $(GO) list $(CONCURRENT) $(SEQUENTIAL)),$(she
 
 # Each step is a target that also runs alone. scripts/steps.sh goes on after a failure, and sums up at the end.
 CHECKS     := pages gofmt vet lint tidy api cross workflows
-GATE_TESTS := test-slow test-tools test-deploy test-race test-race-reload
+GATE_TESTS := test-long test-slow test-tools test-deploy test-race test-race-reload
 ALONE      := test-drill test-trial
 MORE_TESTS := test-race-others test-fuzz test-model test-model-embedded test-simulation test-agree test-old-envoy \
               test-upgrade-faults $(ALONE)
 
 .DEFAULT_GOAL := help
-.PHONY: help run try build quick test check gate test-all ci $(CHECKS) $(GATE_TESTS) $(MORE_TESTS) vulnerabilities fmt docs \
+.PHONY: help run try dev build quick test check gate test-all ci $(CHECKS) $(GATE_TESTS) $(MORE_TESTS) vulnerabilities fmt docs \
         screenshot contour gateway istio kubernetes bench matrix microbench fuzz simulate image compose release clean
 
 help: ## Show this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | awk -F'\t' '{printf "  make %-15s %s\n", $$1, $$2}'
 
-run: build ## Try it: service, Envoy and backends on this machine; REDIS=1 adds Redis, SENTINEL=1 Redis with Sentinels, QUOTAS=1 shows quotas
+run: dev $(BIN)/trial ## Try it: service, Envoy and backends on this machine; REDIS=1 adds Redis, SENTINEL=1 Redis with Sentinels, QUOTAS=1 shows quotas
 	@scripts/envoy.sh >/dev/null
-	@$(GO) -C tools build -o $(abspath $(BIN))/trial ./trial
 	@exec $(BIN)/trial run --ratelimit $(BIN)/ratelimit $(if $(SENTINEL),--sentinel,$(if $(REDIS),--redis)) \
 	  $(if $(QUOTAS),--quotas deploy/envoy/quotas.yaml)
 
-try: build ## Run Envoy, the service and a backend with POLICIES=file-or-directory, as the guides do; REDIS=1 adds Redis
+try: dev $(BIN)/trial ## Run Envoy, the service and a backend with POLICIES=file-or-directory, as the guides do; REDIS=1 adds Redis
 	@scripts/envoy.sh >/dev/null
-	@$(GO) -C tools build -o $(abspath $(BIN))/trial ./trial
 	@exec $(BIN)/trial try --ratelimit $(BIN)/ratelimit --policies "$(POLICIES)" $(if $(REDIS),--redis)
 
-build: ## Build the service into .cache/bin
+# The demo and the tests have Go's default flags too, so all three share the compiled dependencies.
+dev: ## Build the service into .cache/bin, for use on this machine
+	@echo 'Building the service. The first time, that takes a few minutes.'
+	@$(GO) build -ldflags '-s -w -X main.version=$(VERSION)' -o $(BIN)/ratelimit ./cmd/ratelimit
+
+.PHONY: $(BIN)/trial
+$(BIN)/trial: | dev
+	@echo 'Building the demo.'
+	@$(GO) -C tools build -ldflags '-s -w' -o $(abspath $@) ./trial
+
+build: ## Build the service into .cache/bin as for a release: static, and without the paths of this machine
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w -X main.version=$(VERSION)' -o $(BIN)/ratelimit ./cmd/ratelimit
 
 quick: $(BIN)/gotestsum ## Run the tests for daily work, in about a minute; those that need Redis only if it is installed
@@ -73,9 +85,9 @@ quick: $(BIN)/gotestsum ## Run the tests for daily work, in about a minute; thos
 
 test: $(BIN)/gotestsum ## Run the main tests, on real Redis and Envoy; needs Go, Python, Redis and curl, and no root
 	scripts/needs.sh redis-server redis-cli curl
-	scripts/envoy.sh
-	$(TEST) $(WAITING) ./...
-	cd tools && $(TEST) $(WAITING) ./...
+	@scripts/envoy.sh >/dev/null
+	@echo 'Compiling and running the tests. Each package gets a line when it is done, the first after a few minutes.'
+	@$(TEST) $(WAITING) $(filter-out $(LONG),$(PACKAGES))
 
 check: ## Check the docs, formatting, vet, lint, go.mod, the exported Go API on other systems too, GitHub workflows
 	@scripts/steps.sh $(CHECKS)
@@ -99,6 +111,10 @@ $(GATE_TESTS) $(MORE_TESTS): $(BIN)/gotestsum programs
 programs:
 	@scripts/needs.sh redis-server redis-cli curl gcc jq ip
 	@scripts/envoy.sh >/dev/null
+
+test-long:
+	$(TEST) $(WAITING) $(LONG)
+	cd tools && $(TEST) $(WAITING) ./...
 
 # With cold caches, test/upgrade spends ten minutes on building the releases.
 test-slow:
@@ -208,7 +224,8 @@ $(BIN)/golangci-lint: Makefile
 	@touch $@
 
 $(BIN)/gotestsum: Makefile
-	GOBIN=$(abspath $(BIN)) $(GO) install $(GOTESTSUM)
+	@echo 'Building gotestsum, which shows the progress of the tests.'
+	@GOBIN=$(abspath $(BIN)) $(GO) install $(GOTESTSUM)
 	@touch $@
 
 $(BIN)/actionlint: Makefile

@@ -37,7 +37,7 @@ func TestMakefile_ReachesEveryTest(t *testing.T) {
 }
 
 func TestMakefile_RunsNoMainTestAgainAsASlowOne(t *testing.T) {
-	main := testFilesOf(t, "test")
+	main := slices.Concat(testFilesOf(t, "test"), testFilesOf(t, "test-long"))
 	for _, file := range slices.Concat(testFilesOf(t, "test-slow"), testFilesOf(t, "test-tools")) {
 		if slices.Contains(main, file) && testFunction.MatchString(read(t, root+file)) {
 			t.Errorf("the gate runs the tests in %s twice", file)
