@@ -320,8 +320,8 @@ func (t *trial) examples() ([]example, error) {
 		return fmt.Sprintf("curl -i %s/pdftalk/ingest -H @%s -H 'x-pages: 8'", url, who)
 	}
 	const status = "curl -s -o /dev/null -w '%{http_code} '"
-	tailor := func(n int) string {
-		return fmt.Sprintf("for i in $(seq %d); do %s %s/resumint/tailor -H @%s; done; echo", n, status, url, acme)
+	tailor := func(n int) string { // On a slow machine, a loop of several curls stays within the rate.
+		return fmt.Sprintf("%s '%s/resumint/tailor?[1-%d]' -H @%s; echo", status, url, n, acme)
 	}
 	// Stop the process that keeps the limits.
 	store, pid := "The service", t.service.PID()
