@@ -24,15 +24,16 @@ type generateCmd struct {
 	Contour generateContourCmd `cmd:"" help:"Print the settings with which Contour describes each request to the service."`
 }
 
-// sourceFlags name the policies that any target is generated for.
+// sourceFlags name the policies that any target is generated for, and where the result goes.
 type sourceFlags struct {
 	domainFlags
 
 	SkipTeam []string `env:"-" placeholder:"NAME" help:"Generate nothing for this team, whose files or policies keep you from generating for the others. Its policies then do not apply while the service is down. Repeatable."`
+	Output   string   `env:"-" placeholder:"FILE" help:"Write to this file instead of standard output. It is replaced atomically, and only if the command succeeds."`
 }
 
-// load returns the domain. It accepts errors in the files of the skipped teams.
-func (c *sourceFlags) load(s *streams) (*policy.Domain, error) {
+// load returns the policies. It accepts errors in the files of the skipped teams.
+func (c *sourceFlags) load(s *streams) (*policy.Set, error) {
 	set, err := policy.LoadAs(limitFiles(), c.Policies...)
 	faults, _ := errors.AsType[policy.Faults](err)
 	if set == nil {
@@ -52,7 +53,7 @@ func (c *sourceFlags) load(s *streams) (*policy.Domain, error) {
 		return nil, fmt.Errorf("%w\n%s", err, generate.SkipAdvice(invalid))
 	}
 	fmt.Fprint(s.err, loadingLines(s.err, set))
-	return c.choose(set)
+	return set, nil
 }
 
 // generateFlags are common to the targets with filters.
@@ -90,7 +91,11 @@ func (f *generateFlags) run(
 
 // generate prints what write makes of the policies, and then the notes and warnings.
 func (c *sourceFlags) generate(s *streams, cfg generate.Config, write func(*generate.Generator) (string, error)) error {
-	domain, err := c.load(s)
+	set, err := c.load(s)
+	if err != nil {
+		return err
+	}
+	domain, err := c.choose(set)
 	if err != nil {
 		return err
 	}
@@ -108,14 +113,31 @@ func (c *sourceFlags) generate(s *streams, cfg generate.Config, write func(*gene
 	if err != nil {
 		return err
 	}
-	_, err = fmt.Fprint(s.out, text)
+	if err := c.writeOutput(s, text); err != nil {
+		return err
+	}
+	noteOtherDomains(s, set, domain.Name())
 	for _, note := range g.Notes {
 		fmt.Fprintln(s.err, "note:", note)
 	}
 	for _, w := range g.Warnings {
 		fmt.Fprintln(s.err, "warning:", w)
 	}
-	return err
+	return nil
+}
+
+// noteOtherDomains names the domains that are left out. It is no warning, because other listeners may enforce them.
+func noteOtherDomains(s *streams, set *policy.Set, chosen string) {
+	others := slices.DeleteFunc(slices.Clone(set.Domains()), func(name string) bool { return name == chosen })
+	if len(others) == 0 {
+		return
+	}
+	subject := "the domain " + others[0] + " is"
+	if len(others) > 1 {
+		subject = "the domains " + strings.Join(others, ", ") + " are"
+	}
+	fmt.Fprintf(s.err, "note: %s left out, so the generated configuration does not enforce those policies. "+
+		"Change their files to \"domain: %s\", or generate for another listener or proxy with --domain\n", subject, chosen)
 }
 
 type envoyVersionFlag struct {

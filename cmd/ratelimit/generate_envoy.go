@@ -17,7 +17,7 @@ type generateEnvoyCmd struct {
 	envoyVersionFlag
 
 	Service  string     `env:"-" required:"" placeholder:"HOST:PORT" help:"Where Envoy reaches the gRPC port of the service."`
-	Into     string     `env:"-" placeholder:"FILE" help:"Print this bootstrap, LDS or CDS file with the generated parts inserted. The file is not changed."`
+	Into     string     `env:"-" placeholder:"FILE" help:"Print this bootstrap, LDS or CDS file with the generated parts inserted. The file is not changed, unless --output names it too."`
 	Listener []string   `env:"-" placeholder:"NAME" help:"With --into, edit only the listeners with these names or ports."`
 	Remove   removeFlag `env:"-" help:"With --into, print the file without the generated parts. Needs neither --policies nor --service."`
 }
@@ -39,10 +39,10 @@ func (removeFlag) BeforeApply(ctx *kong.Context, given *kong.Path) error {
 func (generateEnvoyCmd) Help() string {
 	return `Generates the filters and the cluster for policies with match, per and cost. The service matches the
 requests, so most edits of the policies need only a hot reload. The status page says when a proxy needs generating
-again. Redirect the output to another file than that of --into.
+again. --output may name the file of --into.
 
-  ratelimit generate envoy --policies policies/ --service ratelimit:8081 --into envoy.yaml > envoy.limited.yaml
-  ratelimit generate envoy --remove --into envoy.limited.yaml > envoy.yaml`
+  ratelimit generate envoy --policies policies/ --service ratelimit:8081 --into envoy.yaml --output envoy.limited.yaml
+  ratelimit generate envoy --remove --into envoy.limited.yaml --output envoy.yaml`
 }
 
 // Run prints the configuration.
@@ -83,11 +83,13 @@ func (c *generateEnvoyCmd) remove(s *streams) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", c.Into, err)
 	}
-	_, err = fmt.Fprint(s.out, text)
+	if err := c.writeOutput(s, text); err != nil {
+		return err
+	}
 	for _, w := range warnings {
 		fmt.Fprintln(s.err, "warning:", w)
 	}
-	return err
+	return nil
 }
 
 // read returns the file of --into. As for Envoy, its name says whether it is JSON with more than the standard allows.

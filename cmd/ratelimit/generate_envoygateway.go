@@ -28,7 +28,7 @@ config dump.
     -A -o yaml > gateways.yaml
   kubectl get backendtrafficpolicies,envoypatchpolicies,httproutefilters -A -o yaml > filters.yaml
   kubectl get configmap envoy-gateway-config -n envoy-gateway-system -o yaml > config.yaml
-  ratelimit generate envoy-gateway --policies policies/ gateways.yaml filters.yaml config.yaml > patch.yaml`
+  ratelimit generate envoy-gateway --policies policies/ gateways.yaml filters.yaml config.yaml --output patch.yaml`
 }
 
 // Run prints the resources.

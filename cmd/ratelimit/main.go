@@ -14,9 +14,9 @@
 //
 // The other commands are in the files of their names: bucket.go, check.go, drill.go, explain.go, generate.go,
 // health.go, import.go, lint.go, load.go, preflight.go, replay.go, test.go, top.go and version.go. The targets of
-// generate are in generate_contour.go, generate_envoy.go, generate_envoygateway.go and generate_istio.go. request.go
-// has the flags that describe an HTTP request to bucket and explain, and check_team.go notices a team that checks only
-// its own files.
+// generate are in generate_contour.go, generate_envoy.go, generate_envoygateway.go and generate_istio.go, and
+// generate_output.go writes their result, with owner_unix.go and owner_other.go. request.go has the flags that describe
+// an HTTP request to bucket and explain, and check_team.go notices a team that checks only its own files.
 package main
 
 import (

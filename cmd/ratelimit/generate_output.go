@@ -1,0 +1,95 @@
+package main
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// writeOutput writes the result of generate to where --output says.
+func (c *sourceFlags) writeOutput(s *streams, text string) error {
+	if c.Output == "" || c.Output == "-" || c.Output == "/dev/stdout" {
+		_, err := io.WriteString(s.out, text)
+		return err
+	}
+	if err := writeToPath(c.Output, text); err != nil {
+		return fmt.Errorf("--output: %w", err)
+	}
+	return nil
+}
+
+// writeToPath replaces a regular file or creates one. It writes directly to a pipe, a device or a file descriptor.
+func writeToPath(path, text string) error {
+	isDescriptor := path == "/dev/stderr" || strings.HasPrefix(path, "/dev/fd/") ||
+		strings.HasPrefix(path, "/proc/self/fd/")
+	old, err := os.Stat(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return replaceFile(path, text, nil)
+	case err != nil:
+		return err
+	case old.IsDir():
+		return fmt.Errorf("%s is a directory: name a file", path)
+	case old.Mode().IsRegular() && !isDescriptor:
+		return replaceFile(path, text, old)
+	}
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND, 0)
+	if err != nil {
+		return err
+	}
+	_, err = file.WriteString(text)
+	return errors.Join(err, file.Close())
+}
+
+// replaceFile renames a complete file to path, so that a reader sees either the old text or the new one. Old is nil if
+// there is no file yet.
+func replaceFile(path, text string, old fs.FileInfo) error {
+	path = followLinks(path)
+	dir, _ := filepath.Split(path)
+	mode := fs.FileMode(0o666) // The umask applies, as for a redirection.
+	if old != nil {
+		mode = 0o600 // The old file may be private.
+	}
+	file, err := os.OpenFile(dir+".ratelimit-"+rand.Text(), os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
+	if errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("the directory %s does not exist: create it first", filepath.Dir(path))
+	}
+	if err != nil {
+		return fmt.Errorf("cannot create a file in the directory of %s: %w", path, errors.Unwrap(err))
+	}
+	defer os.Remove(file.Name())
+	_, err = file.WriteString(text)
+	if err == nil && old != nil {
+		copyOwner(file, old)
+		err = file.Chmod(old.Mode().Perm())
+	}
+	if err = errors.Join(err, file.Sync(), file.Close()); err == nil {
+		err = os.Rename(file.Name(), path)
+	}
+	if err != nil {
+		return fmt.Errorf("%s is unchanged: %w", path, err)
+	}
+	return nil
+}
+
+// followLinks returns the file that a symbolic link names, even if that does not exist yet. It does not clean the
+// path, because ".." after a link to a directory is the parent of the link's target.
+func followLinks(path string) string {
+	const maxLinks = 40 // as in Linux
+	for range maxLinks {
+		target, err := os.Readlink(path)
+		if err != nil {
+			break
+		}
+		if dir, _ := filepath.Split(path); !filepath.IsAbs(target) {
+			target = dir + target
+		}
+		path = target
+	}
+	return path
+}
