@@ -28,7 +28,7 @@ const (
 // keys reads per. The alternatives of s must have been read.
 func (m *mapping) keys(s *match.Spec) {
 	per, ok := m.child("per", "{tenant: {header: x-tenant}}")
-	if !ok {
+	if !ok || per.rejectUnnamedKey() {
 		return
 	}
 	for i, name := range per.names() {
@@ -53,6 +53,36 @@ func (m *mapping) keys(s *match.Spec) {
 		}
 		s.Keys = append(s.Keys, k)
 	}
+}
+
+// keyExamples has a whole per for each source.
+var keyExamples = map[match.Source]string{
+	match.Header:        "{tenant: {header: x-tenant}}",
+	match.Claim:         "{user: {jwt_claim: sub}}",
+	match.Query:         "{key: {query: api_key}}",
+	match.Cookie:        "{session: {cookie: session}}",
+	match.PathParam:     "{item: {path_param: id}}",
+	match.Metadata:      `{user: {metadata: "namespace:key"}}`,
+	match.ClientAddress: "{client: client_address}",
+	match.MTLSIdentity:  "{caller: mtls_identity}",
+	match.Host:          "{site: host}",
+}
+
+// rejectUnnamedKey reports a source that stands directly in per, as in {header: x-tenant}, and tells whether there is
+// one. A valid key may have the name of a source, as in {host: host}.
+func (m *mapping) rejectUnnamedKey() (found bool) {
+	for _, name := range keySources {
+		f, exists := m.Fields[name]
+		if !exists || f.Value.Kind == yaml.MappingNode {
+			continue
+		}
+		if !slices.Contains(plainSources, match.Source(yamlfile.Keyword(f.Value.Value))) {
+			m.Fault(f.Key, "a key of per needs a name in front of its source %s, as in per: %s",
+				name, keyExamples[match.Source(name)])
+			found = true
+		}
+	}
+	return found
 }
 
 // key reads one key, except for its name.
