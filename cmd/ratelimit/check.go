@@ -93,12 +93,23 @@ func (c *checkCmd) Run(s *streams) error {
 		err = printPolicies(s, set)
 	}
 	if err == nil && !c.JSON {
-		s.printUnchecked(report.Unchecked...)
+		s.printUnchecked(c.worthPrinting(report.Unchecked)...)
 	}
 	if err == nil && c.Strict && len(report.Warnings) > 0 {
 		return fmt.Errorf("--strict: %s", counted(len(report.Warnings), "warning", "warnings"))
 	}
 	return err
+}
+
+// uncheckedEnforcement is true of all policies with match or per.
+const uncheckedEnforcement = "whether your proxies enforce these policies. ratelimit lint checks that"
+
+// worthPrinting leaves out the sentence that says nothing about these files, unless an edit is about to be deployed.
+func (c *checkCmd) worthPrinting(unchecked []string) []string {
+	if len(c.Against) > 0 {
+		return unchecked
+	}
+	return slices.DeleteFunc(unchecked, func(sentence string) bool { return sentence == uncheckedEnforcement })
 }
 
 func printChanges(s *streams, set *policy.Set, changes *preview.Report) error {
@@ -173,7 +184,7 @@ func newCheckReport(set *policy.Set, err error) checkReport {
 		report.Unchecked = append(report.Unchecked, lookup.UncheckedProxies(d.Policies())...)
 	}
 	if slices.ContainsFunc(report.Domains, checkedDomain.hasMatch) {
-		report.Unchecked = append(report.Unchecked, "whether your proxies enforce these policies. ratelimit lint checks that")
+		report.Unchecked = append(report.Unchecked, uncheckedEnforcement)
 	}
 	return report
 }

@@ -264,3 +264,22 @@ func TestCheck_ComparesTheOtherTeamsIfOneHasAnError(t *testing.T) {
 		t.Errorf("got %+v", got)
 	}
 }
+
+func TestCheck_SaysWhatIsNotCheckedOnlyIfThatIsNews(t *testing.T) {
+	plain := policyFile(t, shopPolicy)
+	byHeader := policyFile(t, strings.Replace(shopPolicy, "match:", "per: {tenant: {header: x-tenant}}, match:", 1))
+	byAddress := policyFile(t, strings.Replace(shopPolicy, "match:", "per: {client: client_address}, match:", 1))
+	for _, file := range []string{plain, byAddress} {
+		if got := ratelimit(t, "check", file); got.code != 0 || got.errOut != "" {
+			t.Errorf("a policy that every generated proxy enforces: %+v", got)
+		}
+	}
+	got := ratelimit(t, "check", byHeader)
+	if strings.Count(got.errOut, "not checked:") != 1 || !strings.Contains(got.errOut, "does not send header x-tenant") {
+		t.Errorf("a policy that needs a header: %+v", got)
+	}
+	got = ratelimit(t, "check", "--against", plain, byHeader)
+	if !strings.Contains(got.errOut, "ratelimit lint checks") {
+		t.Errorf("an edit: %+v", got)
+	}
+}

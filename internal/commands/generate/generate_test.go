@@ -175,3 +175,25 @@ func TestNotAllPairsOfPoliciesAreCompared(t *testing.T) {
 		t.Errorf("%.0f allocations for 440 policies, and %.0f for three times as many", few, many)
 	}
 }
+
+func TestEnvoy_NotesDenylistsOnlyIfThereIsOne(t *testing.T) {
+	for overrides, want := range map[string]bool{
+		"": false,
+		"{when: {client_address: 192.0.2.1}, always: admit}": false,
+		"{when: {client_address: 192.0.2.1}, always: deny}":  true,
+	} {
+		set, err := policy.Parse("p.yaml", []byte("{domain: d, overrides: ["+overrides+"], policies: [{"+hourly+
+			"endpoint_id: a, per: {user: {jwt_claim: sub}}}]}"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		g, err := generate.New(set.Domain("d"), generate.Config{Host: "ratelimit", Port: 8081})
+		if err != nil {
+			t.Fatal(err)
+		}
+		g.Envoy()
+		if got := strings.Contains(fmt.Sprint(g.Notes), "denylist"); got != want {
+			t.Errorf("with the overrides [%s], the notes are %q", overrides, g.Notes)
+		}
+	}
+}

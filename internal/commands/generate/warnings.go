@@ -111,9 +111,10 @@ func (g *Generator) warnOfChosenHeaders(verified []string) {
 	}
 }
 
-// noteDenylists tells of --deny-before-auth, if a request meets a filter that authenticates before any stage.
+// noteDenylists tells of --deny-before-auth, if a request on a denylist meets a filter that authenticates before any
+// stage.
 func (g *Generator) noteDenylists(filter string) {
-	if len(g.newChain().stages()) == 1 {
+	if g.domain.SummarizeOverridesAt(g.now, nil).HasDenylist && len(g.newChain().stages()) == 1 {
 		g.note("an address on a denylist still reaches %s, and can go on guessing keys or passwords. "+
 			"--deny-before-auth prevents that, for a second call in each request", filter)
 	}
