@@ -180,6 +180,27 @@ func TestLookup_ShowsRecentDenialsOfAClientThatHasRoomAgain(t *testing.T) {
 	}
 }
 
+func TestLookup_ShowsRecentDenialsUnderThePolicy(t *testing.T) {
+	t.Parallel()
+	f := newDesk(t, `{domain: shop, overrides: [{policy: api, when: {plan: pro}, limits: {monthly: 1000}}], policies: [
+		{endpoint_id: api, per: {plan: {header: x-plan, shared: true}, tenant: {header: x-tenant}},
+			fail_mode: fail_closed, limits: [{name: rate, token_bucket: {rate: 100/s}},
+				{name: monthly, sliding_window: {limit: 3, window: 24h}}]}]}`,
+		labtest.NewServer(t, lab.Config{}).URL())
+	f.mustPass(3, 10, "/", acme+`, "x-plan": "free"`)
+	const denials = "7 denied in the last 5 minutes"
+	page := f.looksUp("tenant=acme plan=free", "is denied by api", "Policy api: "+denials)
+	for row := range strings.SplitSeq(page, "<tr") {
+		if strings.Contains(row, denials) && strings.Contains(row, "per second") {
+			t.Errorf("the denials stand beside a limit that denied nothing:\n%s", row)
+		}
+	}
+	f.looksUp("acme", "cannot be judged without plan", "It was denied recently. In api: "+denials)
+	if page := f.looksUp("globex", "cannot be judged without plan"); strings.Contains(page, denials) {
+		t.Errorf("a client has the denials of another:\n%s", page)
+	}
+}
+
 func TestLookup_AsksForAKeyThatSelectsTheLimits(t *testing.T) {
 	t.Parallel()
 	f := newDesk(t, `{domain: shop, overrides: [{policy: api, when: {plan: pro}, limits: {api: 1000}}], policies: [

@@ -102,6 +102,9 @@ func clientInquiry(domain *policy.Domain, given keys) inquiry {
 		if !b.isGiven && p.Kind() != policy.Counting {
 			continue
 		}
+		if b.unjudged != nil {
+			in.unjudged = append(in.unjudged, b.unjudged)
+		}
 		if in.undecided = append(in.undecided, b.undecided...); b.entries == nil {
 			continue
 		}
@@ -129,7 +132,7 @@ func clientInquiry(domain *policy.Domain, given keys) inquiry {
 		in.calls = append(in.calls, quotas)
 	}
 	if !fits { // The shared limits alone would look like an answer to a misspelt key.
-		in.calls, in.undecided = nil, nil
+		in.calls, in.undecided, in.unjudged = nil, nil, nil
 	}
 	lists := evaluator.Lookup(domain, listed)
 	if len(lists) > 0 && lists[0].Listed() == policy.Deny && !seen[fmt.Sprintf("%q", listed)] {
@@ -234,6 +237,8 @@ func countedKeys(domain *policy.Domain) map[string]bool {
 type binding struct {
 	// entries is the descriptor, and nil if it would take a value that is not given.
 	entries []policy.Entry
+	// unjudged takes the place of entries if the client's own bucket is known, but its limits are not.
+	unjudged []policy.Entry
 	// isGiven is true if the policy has one of the client's keys.
 	isGiven bool
 	// lacking has the keys that are not given. Undecided has those on which the limits of a known bucket depend.
@@ -291,6 +296,8 @@ func (k keys) bind(domain *policy.Domain, p *policy.Policy, counted map[string]b
 	}
 	if hasBucket && b.undecided == nil {
 		b.entries = entries
+	} else if hasBucket && len(open) > 0 {
+		b.unjudged = entries
 	}
 	return b
 }

@@ -97,7 +97,7 @@ func (h *handler) answer(ctx context.Context, p *lookupPage, set *policy.Set, wh
 		in.calls = in.calls[:maxCovered]
 	}
 	f := h.find(ctx, d, in.calls, p.Store.Keyspace)
-	f.undecided = in.undecided
+	f.undecided, f.unjudged = in.undecided, call{descriptors: in.unjudged}.cover(domain)
 	p.showRows(domain, f, h.recentDenials(ctx, p, f))
 	if len(p.Rows) == 0 && !slices.ContainsFunc(f.trials, func(t trial) bool { return !t.Decision.Allowed }) {
 		p.Verdict = "No policy applies to what you have given"
@@ -166,6 +166,8 @@ type findings struct {
 	decider   decider
 	trials    []trial
 	undecided []dependency
+	// unjudged has the client's buckets in the undecided policies. Only their recent denials can be shown.
+	unjudged []evaluator.Coverage
 	// used has the usage of the first maxCovered rules, by their keys.
 	used map[string]*usage.Policy
 	// whyUnknown is set if Redis was not read. The calls were then decided as those of a new client.
@@ -293,6 +295,10 @@ func (p *lookupPage) showNoDenial(who Client, f findings) {
 		}
 		p.Verdict = who.Name + " cannot be judged without " + d.key
 		p.Reason = fmt.Sprintf("The limits of %s depend on it. %s", d.policy.Endpoint.ID, how)
+		if recent >= 0 {
+			row := p.Rows[recent]
+			p.Reason = fmt.Sprintf("It was denied recently. In %s: %s. %s", row.Policy, row.Recent, p.Reason)
+		}
 	case f.whyUnknown != "":
 		p.Verdict, p.Reason = "The usage is not known", "These limits apply, and none of them always denies."
 	case recent >= 0:

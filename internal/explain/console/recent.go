@@ -20,33 +20,36 @@ const maxExtraReads = 3
 func (h *handler) recentDenials(ctx context.Context, p *lookupPage, f findings) map[string]string {
 	recent, lists, extraReads := map[string]string{}, map[top.Name]top.List{}, 0
 	var unknown []string
+	var covered []evaluator.Coverage
 	for _, t := range f.trials {
-		for i := range t.covered {
-			c := &t.covered[i]
-			if len(c.Buckets()) == 0 {
-				continue
-			}
-			name := top.Name{Domain: f.decider.domain, EndpointID: c.Policy.Endpoint.ID, Kind: top.Denied}
-			hasDenied := slices.ContainsFunc(p.Denials, func(d summary.Denial) bool {
-				return d.Domain == name.Domain && d.EndpointID == name.EndpointID
-			})
-			list, isListed := lists[name]
-			if !isListed {
-				list, isListed = listOf(p.Top, name)
-			}
-			if !isListed && hasDenied && p.Top != nil && extraReads < maxExtraReads {
-				extraReads++
-				list, isListed = listOf(h.Read(ctx, summary.Query{Domain: name.Domain, Policy: name.EndpointID}).Top, name)
-			}
-			if isListed {
-				lists[name] = list
-			}
-			if recent[c.Key()] = denialsOf(c, list); recent[c.Key()] != "" {
-				continue
-			}
-			if (hasDenied && !isListed || list.OthersAtMost > 0) && !slices.Contains(unknown, name.EndpointID) {
-				unknown = append(unknown, name.EndpointID)
-			}
+		covered = append(covered, t.covered...)
+	}
+	covered = append(covered, f.unjudged...)
+	for i := range covered {
+		c := &covered[i]
+		if len(c.Buckets()) == 0 {
+			continue
+		}
+		name := top.Name{Domain: f.decider.domain, EndpointID: c.Policy.Endpoint.ID, Kind: top.Denied}
+		hasDenied := slices.ContainsFunc(p.Denials, func(d summary.Denial) bool {
+			return d.Domain == name.Domain && d.EndpointID == name.EndpointID
+		})
+		list, isListed := lists[name]
+		if !isListed {
+			list, isListed = listOf(p.Top, name)
+		}
+		if !isListed && hasDenied && p.Top != nil && extraReads < maxExtraReads {
+			extraReads++
+			list, isListed = listOf(h.Read(ctx, summary.Query{Domain: name.Domain, Policy: name.EndpointID}).Top, name)
+		}
+		if isListed {
+			lists[name] = list
+		}
+		if recent[c.Key()] = denialsOf(c, list); recent[c.Key()] != "" {
+			continue
+		}
+		if (hasDenied && !isListed || list.OthersAtMost > 0) && !slices.Contains(unknown, name.EndpointID) {
+			unknown = append(unknown, name.EndpointID)
 		}
 	}
 	if unknown != nil {

@@ -24,7 +24,7 @@ type limitRow struct {
 	Used, Size        int64 // Size is 0 if the usage is not known.
 	// Denies is true if the row has denied a call.
 	Denies bool
-	// Recent tells of the earlier denials by the bucket, in its first row.
+	// Recent tells of the earlier denials by any limit of the policy. It is set in the last row, and shown below that.
 	Recent string
 
 	key       string // of the rule
@@ -50,7 +50,8 @@ func (p *lookupPage) showRows(domain *policy.Domain, f findings, recent map[stri
 			seen[c.Key()] = true
 			rows := t.rowsOf(domain, c, f.used[c.Key()], f.decider.isShadow)
 			if text := recent[c.Key()]; text != "" {
-				rows[0].Recent, rows[0].wasDenied = text, t.isOwn(c) || !t.isOfClient
+				last := &rows[len(rows)-1]
+				last.Recent, last.wasDenied = text, t.isOwn(c) || !t.isOfClient
 			}
 			if slices.ContainsFunc(rows, func(r limitRow) bool { return r.Denies }) {
 				denying = append(denying, rows...)
@@ -60,10 +61,16 @@ func (p *lookupPage) showRows(domain *policy.Domain, f findings, recent map[stri
 		}
 	}
 	for _, d := range f.undecided[:min(len(f.undecided), maxCovered)] {
-		others = append(others, limitRow{
+		row := limitRow{
 			Domain: domain.Name(), Policy: d.policy.Endpoint.ID, IsFirst: true, IsShadow: d.policy.Shadow,
 			Limit: "Depends on " + d.key, Now: "Not known",
-		})
+		}
+		for _, c := range f.unjudged {
+			if c.Policy == d.policy && !seen[c.Key()] && recent[c.Key()] != "" {
+				row.Recent, row.wasDenied, seen[c.Key()] = recent[c.Key()], true, true
+			}
+		}
+		others = append(others, row)
 	}
 	p.Rows = append(denying, others...)
 }

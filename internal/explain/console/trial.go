@@ -16,6 +16,8 @@ type inquiry struct {
 	calls []call
 	// undecided has the policies whose limits depend on a key that is not given.
 	undecided []dependency
+	// unjudged has the descriptors of the client's own buckets in those policies.
+	unjudged [][]policy.Entry
 	// unchecked has sentences about what else the question leaves open.
 	unchecked []string
 }
