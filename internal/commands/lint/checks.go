@@ -129,6 +129,8 @@ var remedies = map[string]string{
 	"position/behind":     "move that filter ahead of any cache, signer or credential injector, and generate again",
 	"position/shedding":   "move that filter to the upstream http_filters of the backend's cluster",
 	"position/error-page": "add the page's path to except in the policies that cover it, or use a local response",
+	"position/buffer": "run ratelimit generate again, with the buffer filter ahead of any cache, signer or " +
+		"credential injector, and without before_auth: true in that policy",
 
 	"request-descriptor": "use ratelimit generate, or correct the entries as in " + report.Docs +
 		"reference/request-descriptor.md",

@@ -20,6 +20,7 @@
 //	generated.go     those of the filters of ratelimit generate
 //	composite.go     takes the outage filters out of the composite filter that newer Envoys get
 //	position.go      finds filters of the user's that defeat the generated ones, or that these disturb
+//	buffer.go        finds a buffer filter behind a limit that counts content-length
 //	metadata.go      finds dynamic metadata that no enabled filter writes
 //	delay.go         finds what keeps a request from waiting for max_delay
 //	madeup.go        finds values that a client can make up to get out of a limit
