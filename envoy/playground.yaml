@@ -17,10 +17,6 @@ static_resources:
           xff_num_trusted_hops: 1
           proxy_100_continue: true
           access_log: &log
-          - name: envoy.access_loggers.stdout
-            typed_config:
-              "@type": type.googleapis.com/envoy.extensions.access_loggers.stream.v3.StdoutAccessLog
-              log_format: {text_format_source: {inline_string: "%REQ(:method)% %REQ(:path)% %RESPONSE_CODE% %RESPONSE_CODE_DETAILS%\n"}}
           - name: envoy.access_loggers.file
             typed_config:
               "@type": type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog
@@ -36,6 +32,10 @@ static_resources:
                   denied_for: "%DYNAMIC_METADATA(envoy.filters.http.ratelimit:denied_for)%"
                   endpoint_id: "%DYNAMIC_METADATA(envoy.filters.http.ratelimit:endpoint_id)%"
                   delay_ms: "%DYNAMIC_METADATA(envoy.filters.http.ratelimit:delay_ms)%"
+          - name: envoy.access_loggers.stdout
+            typed_config:
+              "@type": type.googleapis.com/envoy.extensions.access_loggers.stream.v3.StdoutAccessLog
+              log_format: {text_format_source: {inline_string: "%REQ(:method)% %REQ(:path)% %RESPONSE_CODE% %RESPONSE_CODE_DETAILS%\n"}}
           local_reply_config:
             mappers:
             # The next three turn a denial for the MCP server into a JSON-RPC error.

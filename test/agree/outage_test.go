@@ -122,7 +122,7 @@ func (tr *trial) isAnnounced(mode limit.FailMode) bool {
 	})
 }
 
-// excuse names the approximation in docs/operate/service-down.md for which Envoy may deny an orderly request, if any.
+// excuse names the approximation in docs/reference/outages.md for which Envoy may deny an orderly request, if any.
 func (tr *trial) excuse(x *exchange, covering []evaluator.Coverage) string {
 	if tr.isPreflightWithoutKey(x) {
 		return "a missing key for which the service skips the policy"

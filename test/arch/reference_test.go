@@ -12,7 +12,8 @@ import (
 func TestReference_ExamplesAreValidPolicyFiles(t *testing.T) {
 	block := regexp.MustCompile("(?s)```yaml\n(.*?)```")
 	for _, page := range []string{
-		"reference/policy.md", "reference/clients.md", "reference/overrides.md", "reference/accuracy.md", "operate/stale-proxies.md",
+		"reference/policy.md", "reference/cost.md", "reference/clients.md", "reference/overrides.md", "reference/accuracy.md",
+		"reference/outages.md", "operate/change-a-policy.md",
 	} {
 		examples := block.FindAllStringSubmatch(read(t, root+"docs/"+page), -1)
 		if len(examples) == 0 {

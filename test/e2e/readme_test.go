@@ -33,22 +33,50 @@ func readExample(t *testing.T, name string) string {
 	return kit.Read(t, "../../envoy/examples/"+name+".yaml")
 }
 
-// The commands of README and "Getting started" print what the guide shows. Only ports and timeouts differ.
+// The commands of README, pasted into one shell, print what it shows. Only ports and timeouts differ.
+func TestReadme_QuickStartEndsInA429(t *testing.T) {
+	const page, files = "README.md", "docs/quick-start/"
+	if diff := cmp.Diff(kit.Read(t, "../../"+files+"policy.yaml"), codeBlocks(t, page, "yaml")[0]); diff != "" {
+		t.Errorf("the policy (-file +README):\n%s", diff)
+	}
+	sh := newGuideShell(t)
+	sh.env = append(sh.env, "RATELIMIT_DRAIN_DELAY=0s")
+	sh.run(t, "mkdir -p .cache "+files)
+	for _, name := range []string{files + "policy.yaml", files + "envoy.yaml"} {
+		kit.Write(t, filepath.Join(sh.dir, name), sh.ports.Replace(kit.Read(t, "../../"+name)))
+	}
+	commands := strings.Replace(codeBlocks(t, page, "sh")[0], "generate envoy", "generate envoy --timeout "+kit.EnvoyTimeout.String(), 1)
+	// Envoy's outage rules would give the same statuses, so the script also saves what the service has counted.
+	kit.Write(t, filepath.Join(sh.dir, "readme.sh"), sh.ports.Replace(
+		"trap 'kill %envoy %ratelimit; wait' EXIT\n"+commands+"curl -fsS -o metrics http://127.0.0.1:9090/metrics\n"))
+
+	got := sh.run(t, "bash -e readme.sh 2>log || { cat log; exit 1; }")
+	if diff := cmp.Diff(codeBlocks(t, page, "text")[0], got); diff != "" {
+		t.Errorf("output (-documented +got):\n%s", diff)
+	}
+	metrics := kit.Read(t, filepath.Join(sh.dir, "metrics"))
+	if !strings.Contains(metrics, `ratelimit_policy_denied_total{domain="shop",endpoint_id="ocr"} 1`+"\n") {
+		t.Errorf("the service has not denied one request:\n%s", metrics)
+	}
+}
+
+// The commands of "Getting started" print what it shows, also with README's policy and Redis. Only ports and timeouts differ.
 func TestReadme_FirstLimit(t *testing.T) {
 	const page = "docs/getting-started.md"
-	readme, guide := codeBlocks(t, "README.md", "sh"), codeBlocks(t, page, "sh")
+	guide := codeBlocks(t, page, "sh")
 	servers := strings.Split(guide[1], "\n")
-	readmeGenerate, readmeServe, _ := strings.Cut(readme[0], "\n")
+	serve, comment, _ := strings.Cut(servers[1], "#")
+	_, redisFlag, _ := strings.Cut(comment, ": ")
 	for name, c := range map[string]struct{ policy, serve, withoutService string }{
 		"GettingStarted": {codeBlocks(t, page, "yaml")[0], servers[1], strings.Repeat("503\n", 6)},
-		"README":         {codeBlocks(t, "README.md", "yaml")[0], readmeServe, codeBlocks(t, page, "text")[0]},
+		"README":         {codeBlocks(t, "README.md", "yaml")[0], serve + redisFlag, codeBlocks(t, page, "text")[0]},
 	} {
 		t.Run(name, func(t *testing.T) {
 			sh := newGuideShell(t)
 			sh.run(t, "mkdir policies")
 			kit.Write(t, filepath.Join(sh.dir, "policies/first.yaml"), c.policy)
 			kit.Write(t, filepath.Join(sh.dir, "envoy.yaml"), sh.ports.Replace(codeBlocks(t, page, "yaml")[1]))
-			sh.run(t, readmeGenerate+"\n"+guide[0])
+			sh.run(t, guide[0])
 			limited := filepath.Join(sh.dir, "envoy.limited.yaml")
 			kit.Write(t, limited, patient(kit.Read(t, limited)))
 			sh.env = append(sh.env, "RATELIMIT_BUDGET="+kit.RedisTimeout.String())

@@ -48,7 +48,7 @@ type price struct{ bare, estimated int64 }
 
 func exactly(tokens int64) price { return price{tokens, tokens} }
 
-// bill is a row of the table "Requests that fail or are cancelled" in docs/reference/policy.md.
+// bill is a row of the table "Requests that fail or are cancelled" in docs/reference/cost.md.
 type bill struct {
 	usage, metadata, status price
 	pages                   int64

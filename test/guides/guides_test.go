@@ -27,6 +27,7 @@ var runElsewhere = map[string]string{
 	"http-api.md":                  "test/e2e/readme_test.go",
 	"overrides-from-a-database.md": "cmd/ratelimit/overrides_test.go",
 	"pdftalk-and-resumint.md":      "tools/trial/faults_test.go",
+	"service-down.md":              "test/generate/runbook_test.go",
 }
 
 var (

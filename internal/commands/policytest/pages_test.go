@@ -23,7 +23,7 @@ func TestPages_CaseTablesHold(t *testing.T) {
 	for _, path := range append(glob(t, docs+"*.md"), glob(t, docs+"*/*.md")...) {
 		page := read(t, path)
 		tables := caseTable.FindAllStringSubmatchIndex(page, -1)
-		if len(tables) == 0 && filepath.Base(path) == "policy.md" {
+		if len(tables) == 0 && (filepath.Base(path) == "policy.md" || filepath.Base(path) == "cost.md") {
 			t.Errorf("found no table of cases in %s", path)
 		}
 		for _, table := range tables {

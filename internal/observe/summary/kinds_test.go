@@ -13,11 +13,11 @@ import (
 
 // A kind that is not listed would be on the page, but neither in Prometheus nor in the manual.
 func TestKinds_ListEveryProblem(t *testing.T) {
-	page := kit.Read(t, "../../../docs/operate/problems.md")
+	page := kit.Read(t, "../../../docs/alerts.md")
 	var listed []string
 	for _, k := range slices.Concat(summary.ReplicaKinds, summary.ConsoleKinds) {
-		if listed = append(listed, k.Name); !strings.Contains(page, "`"+k.Name+"`") {
-			t.Errorf("problems.md lacks %s", k.Name)
+		if listed = append(listed, k.Name); !strings.Contains(page, "\n| `"+k.Name+"` |") {
+			t.Errorf("alerts.md has no row for %s", k.Name)
 		}
 	}
 	onlyNotices := []string{"not_serving", "warnings", "untracked_proxies", "older_proxies", "unchecked", "restarted"}

@@ -17,6 +17,7 @@ const (
 	kubernetes = "docs/install/kubernetes.md"
 	gateway    = "docs/install/envoy-gateway.md"
 	istio      = "docs/install/istio.md"
+	mtls       = "docs/install/mtls.md"
 
 	// GatewayChart is how the commands name the Helm chart of Envoy Gateway.
 	GatewayChart = "oci://docker.io/envoyproxy/gateway-helm"
@@ -33,27 +34,29 @@ var (
 	ValuesForTeams     = block(kubernetes, "yaml", "teams:")
 	KubernetesAnswer   = phrase(kubernetes, "HTTP/1.1 200 OK\nx-ratelimit-remaining: 19\n")
 
+	awaitProxies = block(kubernetes, "sh", "PROXIES", "localhost:9090", "-n ratelimit")
+
 	EnvoyAwaitClusters = block(envoy, "sh", "healthy", "localhost:9901")
 	EnvoyAwaitDrain    = block(envoy, "sh", "draining", "localhost:9901", "ENVOY_ADMIN")
-	EnvoyServeMTLS     = block(envoy, "sh", "--grpc-client-ca", "/etc/ratelimit/tls")
-	EnvoyMTLSCluster   = block(envoy, "yaml", "transport_socket", "/etc/envoy")
-	EnvoyMTLSClient    = block(envoy, "yaml", "# /etc/envoy/ratelimit-client.yaml", "/etc/envoy/tls")
-	EnvoyMTLSCA        = block(envoy, "yaml", "# /etc/envoy/ratelimit-ca.yaml", "/etc/envoy/tls", "ratelimit.internal")
-	EnvoyNode          = phrase(envoy, "node: {id: edge, cluster: edge}")
+	EnvoyServeMTLS     = block(mtls, "sh", "--grpc-client-ca", "/etc/ratelimit/tls")
+	EnvoyMTLSCluster   = block(mtls, "yaml", "transport_socket:", "/etc/envoy")
+	EnvoyMTLSClient    = block(mtls, "yaml", "# /etc/envoy/ratelimit-client.yaml", "/etc/envoy/tls")
+	EnvoyMTLSCA        = block(mtls, "yaml", "# /etc/envoy/ratelimit-ca.yaml", "/etc/envoy/tls", "ratelimit.internal")
+	EnvoyNode          = phrase(mtls, "node: {id: edge, cluster: edge}")
 
 	RollbackGenerate = block("docs/operate/upgrades.md", "sh",
 		"${OLD:?}", "--service ratelimit:8081", "cds.old.yaml", "lds.old.yaml")
 	RollbackAwaitDrain = block("docs/operate/upgrades.md", "sh", "draining", "localhost:9901")
 
 	IstioAnswer    = phrase(istio, "HTTP/1.1 200 OK\nx-ratelimit-remaining: 19\n")
-	IstioClusters  = block(istio, "sh", "--only-clusters", "localhost:9090", "deploy/istio/policies.yaml")
+	IstioClusters  = block(istio, "sh", "--only-clusters", "deploy/istio/policies.yaml").then(awaitProxies)
 	IstioFilters   = block(istio, "sh", "1.28 | kubectl apply", "deploy/istio/policies.yaml")
 	IstioUninstall = block(istio, "sh", "ENVOY_ADMIN=localhost:15000", "deploy/istio/policies.yaml").
 			then(EnvoyAwaitDrain, block(istio, "sh", "kubectl delete", "deploy/istio/policies.yaml"))
 
 	GatewayEnablePatches = block(gateway, "sh", "enableEnvoyPatchPolicy", GatewayChart, installedVersion)
 	GatewayObjects       = block(gateway, "sh", "kubectl get gatewayclasses")
-	GatewayClusters      = block(gateway, "sh", "--only-clusters", "localhost:9090", "-n ratelimit")
+	GatewayClusters      = block(gateway, "sh", "--only-clusters").then(awaitProxies)
 	GatewayGenerate      = block(gateway, "sh", "generate envoy-gateway --policies")
 	GatewayLint          = block(gateway, "sh", "config_dump")
 	GatewayRequests      = block(gateway, "sh", "seq 10")
@@ -65,9 +68,9 @@ var (
 	GatewayDropInLimit  = block(gateway, "sh", "limit.yaml")
 	GatewayDropInAnswer = phrase(gateway, "`200 OK` with `x-ratelimit-remaining: 9`")
 
-	GatewayMTLSValues = block(gateway, "yaml", "--grpc-client-ca", "secrets: [ratelimit-tls]")
-	GatewayMTLSMount  = block(gateway, "yaml", "volumeMounts")
-	GatewayMTLSPolicy = block(gateway, "yaml", "transport_socket", "ratelimit.ratelimit.svc.cluster.local")
+	GatewayMTLSValues = block(mtls, "yaml", "--grpc-client-ca", "secrets: [ratelimit-tls]")
+	GatewayMTLSMount  = block(mtls, "yaml", "volumeMounts")
+	GatewayMTLSPolicy = block(mtls, "yaml", "transport_socket", "ratelimit.ratelimit.svc.cluster.local")
 
 	MCPFilter     = block("docs/guides/mcp.md", "yaml", "traffic_mode")
 	MCPHost       = block("docs/guides/mcp.md", "yaml", "domains:")

@@ -2,6 +2,7 @@ domain: shop
 policies:
   - endpoint_id: ocr
     match: {path_prefix: /ocr}
-    per: {tenant: {header: x-tenant}}
+    per: {client: client_address}
+    before_auth: false   # requests that authentication rejects do not count
     sliding_window: {limit: 100, window: 1h}
     fail_mode: fail_closed

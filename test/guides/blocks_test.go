@@ -1,0 +1,115 @@
+package guides_test
+
+import (
+	"io"
+	"net/http"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/honestlimit/ratelimit/test/lib/kit"
+	"github.com/honestlimit/ratelimit/test/lib/playground"
+)
+
+const blocksPage = root + "docs/reference/envoy-blocks.md"
+
+// The guides and runbooks run in the playground, so they test what the blocks do.
+func TestEnvoyBlocks_ArePartsOfThePlayground(t *testing.T) {
+	// The anchor only shares the log among the playground's listeners.
+	envoy := strings.Replace(kit.Read(t, root+playground.EnvoyFile), "access_log: &log", "access_log:", 1)
+	for _, block := range blocks(kit.Read(t, blocksPage), "yaml") {
+		if !containsIndented(envoy, block) {
+			t.Errorf("%s does not have:\n%s", playground.EnvoyFile, block)
+		}
+	}
+}
+
+func TestEnvoyBlocks_WorkInTheEnvoyOfGettingStarted(t *testing.T) {
+	t.Parallel()
+	dir, addrs := t.TempDir(), kit.Addresses(t, 2)
+	admin, edge := addrs[0], addrs[1]
+	jwt := kit.Output(t, "sh", "-ec", `cd "$0"; `+blocks(kit.Read(t, blocksPage), "sh")[0]+`printf %s "$jwt"`, dir)
+	backend := kit.Backend(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	port := func(address string) string { return "port_value: " + strings.TrimPrefix(address, "127.0.0.1:") }
+	config := strings.NewReplacer(
+		"port_value: 10000", port(edge), "port_value: 8080", port(backend),
+		"jwks.json", filepath.Join(dir, "jwks.json"), "access.log", filepath.Join(dir, "access.log"),
+	).Replace(envoyWithBlocks(t))
+	kit.Envoy(t, admin, "admin: {address: {socket_address: {address: 127.0.0.1, "+port(admin)+"}}}\n"+config)
+
+	for token, want := range map[string]int{jwt: http.StatusOK, jwt + "AAAA": http.StatusUnauthorized} {
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+edge, nil)
+		kit.Check(t, err)
+		req.Header.Set("Authorization", "Bearer "+token)
+		resp, err := http.DefaultClient.Do(req)
+		kit.Check(t, err)
+		body, err := io.ReadAll(resp.Body)
+		resp.Body.Close()
+		kit.Check(t, err)
+		if resp.StatusCode != want {
+			t.Errorf("got %d %s, want %d", resp.StatusCode, body, want)
+		}
+	}
+}
+
+// explainedWarnings are the warnings that a guide is about. Its page must quote them.
+var explainedWarnings = map[string]string{
+	"allow-and-block": "Envoy knows no allowlist",
+	"ingress-nginx":   "Envoy knows no allowlist",
+	"api-keys":        "a client can choose the header x-customer",
+	"login":           "a client can choose the header x-account",
+}
+
+func TestExamples_CauseNoUnexplainedWarning(t *testing.T) {
+	t.Parallel()
+	examples, _ := filepath.Glob(root + "docs/guides/*.yaml") // Only a malformed pattern is an error.
+	for _, path := range []string{"guides/ci/policies", "guides/teams", "guides/llm-budgets/policies.yaml", "runbooks/policies"} {
+		examples = append(examples, root+"docs/"+path)
+	}
+	envoy := kit.TempFile(t, "envoy.yaml", envoyWithBlocks(t))
+	for _, path := range examples {
+		name := strings.TrimSuffix(filepath.Base(path), ".yaml")
+		found := warnings(t, "check", path)
+		if name != "rlqs" { // RLQS has no generated filters.
+			found = append(found, warnings(t, "generate", "envoy", "--policies", path, "--service", "127.0.0.1:8081", "--into", envoy)...)
+		}
+		if explained, ok := explainedWarnings[name]; ok {
+			isExplained := func(warning string) bool { return strings.Contains(warning, explained) }
+			if !slices.ContainsFunc(found, isExplained) || !isExplained(kit.Read(t, root+"docs/guides/"+name+".md")) {
+				t.Errorf("%s must cause the warning %q, and its guide must quote it", path, explained)
+			}
+			found = slices.DeleteFunc(found, isExplained)
+		}
+		if len(found) > 0 {
+			t.Errorf("%s causes:\n%s", path, strings.Join(found, "\n"))
+		}
+	}
+}
+
+// warnings runs ratelimit, which must succeed, and returns its warnings.
+func warnings(t *testing.T, args ...string) []string {
+	out, err := exec.CommandContext(t.Context(), kit.Binary(t), args...).CombinedOutput()
+	if err != nil {
+		t.Errorf("ratelimit %q: %v\n%s", args, err, out)
+	}
+	return regexp.MustCompile(`(?m)^warning: .*`).FindAllString(string(out), -1)
+}
+
+// envoyWithBlocks returns the Envoy configuration of Getting started, with both blocks pasted where their page says.
+func envoyWithBlocks(t *testing.T) string {
+	shown := blocks(kit.Read(t, blocksPage), "yaml")
+	jwtAuthn, accessLog := shown[0], shown[1]
+	envoy := blocks(kit.Read(t, root+"docs/getting-started.md"), "yaml")[1]
+	filters := regexp.MustCompile(`(?m)^( +)http_filters:\n`).FindStringSubmatch(envoy)
+	if filters == nil {
+		t.Fatalf("the Envoy of Getting started has no http_filters:\n%s", envoy)
+	}
+	var pasted strings.Builder
+	for line := range strings.Lines(accessLog + "http_filters:\n" + jwtAuthn) {
+		pasted.WriteString(filters[1] + line)
+	}
+	return strings.Replace(envoy, filters[0], pasted.String(), 1)
+}
