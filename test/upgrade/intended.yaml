@@ -64,6 +64,10 @@
   reason: Both are the price of answers and usage that ee01219 had.
 
 - release: 1e1f5bf
+  difference: lint --strict fails a buffer filter behind a limit on content-length, if chunked uploads certainly escape.
+  reason: The limit is then not enforced for them.
+
+- release: 1e1f5bf
   difference: The advice on a small burst is no longer under warnings in JSON. check has it under notes.
   reason: A warning fails --strict, which these files passed in ee01219.
   pattern: ^extra/budget/policies.yaml.* lacks (\.warnings\[\]\.\w+,? ?)+$
