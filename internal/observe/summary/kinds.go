@@ -2,7 +2,7 @@ package summary
 
 import "slices"
 
-// Kind describes the problems of one cause. docs/operate/problems.md has a row for each.
+// Kind describes the problems of one cause. docs/alerts.md has a row for each.
 type Kind struct {
 	Name string
 	// Severities are those that such a problem can have, apart from Notice.
