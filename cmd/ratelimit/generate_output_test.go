@@ -32,7 +32,9 @@ func TestGenerate_OutputIsReplacedOnlyOnSuccess(t *testing.T) {
 		"metadata: {name: eg, namespace: shop}, "+
 		"spec: {gatewayClassName: eg, listeners: [{name: http, protocol: HTTP, port: 80}]}}")
 	for _, target := range [][]string{
-		{"envoy", "--service", "127.0.0.1:8081"}, {"istio"}, {"contour"},
+		{"envoy", "--service", "127.0.0.1:8081"},
+		{"istio"},
+		{"contour"},
 		{"envoy-gateway", "--name-scheme", "v1", gateway},
 	} {
 		path := kit.TempFile(t, "out.yaml", "old")
