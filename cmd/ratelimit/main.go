@@ -151,8 +151,8 @@ func run(args []string, stdout, stderr io.Writer) int {
 // parse reads the flags. One that has a default counts as unset if it is empty, as from a template's unset variable.
 // Otherwise an empty address would mean a random port on all interfaces.
 //
-// The parser has already rejected an empty number, time, name or choice. An empty list keeps its meaning: no labels
-// select all pods, and no service account exempts nobody.
+// The parser has already rejected an empty number, time, name or choice. An empty list keeps its meaning: without
+// labels, all pods are selected, and without service accounts, no caller is exempt.
 func parse(parser *kong.Kong, args []string, env environment) (*kong.Context, emptyFlags, error) {
 	ctx, err := parser.Parse(args)
 	if err != nil {
