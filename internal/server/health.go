@@ -47,7 +47,11 @@ type reach struct {
 func (h *proxyHealth) Check(
 	ctx context.Context, in *grpc_health_v1.HealthCheckRequest,
 ) (*grpc_health_v1.HealthCheckResponse, error) {
-	h.server.proxies.Checked(peerAddress(ctx), metadata.ValueFromIncomingContext(ctx, proxies.NameHeader),
+	var conn proxies.Connection
+	if ending := intake.EndingOf(ctx); ending != nil {
+		conn = ending
+	}
+	h.server.proxies.Checked(conn, peerAddress(ctx), metadata.ValueFromIncomingContext(ctx, proxies.NameHeader),
 		metadata.ValueFromIncomingContext(ctx, proxies.ManifestHeader))
 	if strings.HasPrefix(firstValue(ctx, "user-agent"), "Envoy/") { // The probes of Kubernetes are no callers.
 		h.last.Store(new(time.Now().UTC()))
@@ -92,6 +96,9 @@ func (h *proxyHealth) mayStay(ctx context.Context, now time.Time) bool {
 // drop closes the connection of a health check. Envoy gives up an address after one NOT_SERVING, even if other replicas
 // share it, but only after two lost connections in a row. The second check reaches another replica if there is one.
 func (h *proxyHealth) drop(ctx context.Context) {
+	if ending := intake.EndingOf(ctx); ending != nil {
+		ending.EndByService()
+	}
 	if p, ok := peer.FromContext(ctx); ok {
 		h.server.port.disconnect(p.Addr)
 	}

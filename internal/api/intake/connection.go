@@ -54,6 +54,7 @@ type connection struct {
 	held   atomic.Int64
 	large  *semaphore.Weighted
 	resets resets
+	ending Ending
 	// others has the Done channels of the calls of other methods. Only the goroutine that reads the connection uses it.
 	others []<-chan struct{}
 

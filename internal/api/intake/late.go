@@ -57,6 +57,7 @@ func WatchCheck(ctx context.Context, timeout time.Duration) {
 // Close implements net.Conn. When an HTTP health check times out, Envoy closes its connection in place of a reset. It
 // closes connections for other reasons too, but hardly after their first check.
 func (c *scanningConn) Close() error {
+	c.of.ending.noteClose()
 	if c.of.checks.Load() == 1 {
 		c.of.watched.noteReset(wholeConnection)
 	}

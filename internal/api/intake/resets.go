@@ -1,7 +1,6 @@
 package intake
 
 import (
-	"encoding/binary"
 	"errors"
 	"io"
 	"net"
@@ -76,19 +75,18 @@ func (r *resets) endGeneration() {
 	}
 }
 
-// scanningConn is a connection that follows the frames which gRPC reads from it.
+// scanningConn is a connection that follows the frames which gRPC reads and writes.
 type scanningConn struct {
 	net.Conn
-	of     *connection
-	header []byte // of the next frame, as far as it is read
-	skip   int    // bytes before that
+	of             *connection
+	received, sent frames
 
 	hasBegun bool
 }
 
 // scanning wraps a connection from which nothing has been read.
 func scanning(conn net.Conn, of *connection) net.Conn {
-	scanner := &scanningConn{Conn: conn, of: of, skip: len(http2.ClientPreface)}
+	scanner := &scanningConn{Conn: conn, of: of, received: frames{skip: len(http2.ClientPreface)}}
 	raw := rawio.SocketOf(conn)
 	if raw == nil {
 		return scanner
@@ -112,21 +110,12 @@ func (c *scanningConn) scan(b []byte) {
 			c.of.intake.cfg.OnFailedHandshake(c.RemoteAddr(), errUnexpectedTLS)
 		}
 	}
-	for len(b) > c.skip {
-		b, c.skip = b[c.skip:], 0
-		n := min(frameHeader-len(c.header), len(b))
-		if c.header, b = append(c.header, b[:n]...), b[n:]; len(c.header) < frameHeader {
-			return
-		}
-		length, kind := binary.BigEndian.Uint32(c.header)>>8, http2.FrameType(c.header[3])
+	c.received.scan(b, func(kind http2.FrameType, stream uint32) {
 		if kind == http2.FrameRSTStream {
-			stream := binary.BigEndian.Uint32(c.header[5:]) & (1<<31 - 1)
 			c.of.resets.pair(stream, nil)
 			c.of.watched.noteReset(stream)
 		}
-		c.header, c.skip = c.header[:0], int(length)
-	}
-	c.skip -= len(b)
+	})
 }
 
 // scanningSocket is a scanningConn that holds no read buffer while it is idle, like a socket that is not wrapped.
@@ -165,7 +154,10 @@ func (s *scanningSocket) ReadOnReady(size int, pool mem.BufferPool) (*[]byte, in
 }
 
 // Write implements net.Conn. Only one goroutine of gRPC writes at a time.
-func (s *scanningSocket) Write(b []byte) (int, error) { return s.writer.Write(b) }
+func (s *scanningSocket) Write(b []byte) (int, error) {
+	s.scanSent(b)
+	return s.writer.Write(b)
+}
 
 // tryRead returns false if there is nothing to read yet.
 func (s *scanningSocket) tryRead(fd uintptr) bool {

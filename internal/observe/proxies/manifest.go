@@ -13,6 +13,7 @@
 //	tracker.go   records the health checks and calls of running proxies
 //	latency.go   tells from the health checks which proxies get their answers too late
 //	status.go    tells from those which proxies are stale
+//	left.go      tells when a proxy has gone away
 //	unused.go    tells which domains have no proxy and no other client
 package proxies
 

@@ -110,6 +110,18 @@ type Status struct {
 	Undescribed []string `json:"undescribed_domains,omitempty"`
 	// Counts has the states that the proxies of each configured domain can have, and of policy.OtherDomain.
 	Counts map[Count]int `json:"-"`
+	// Generated has the configured domains for which a generated proxy has ever checked or called this replica.
+	Generated map[string]bool `json:"-"`
+	// Left has, for each configured domain, the latest time at which one of its generated proxies went away. The time is
+	// by this replica's clock, is never in the future, and is not before the last call of a proxy that has died:
+	//
+	//   - If the proxy has closed the connection of its health checks, it is one second after that.
+	//   - If its checks have stopped on an open connection, it is when that was noticed, about 10 s after the last one.
+	//
+	// A connection that this replica ends, as at its maximum age, does not count. But a living proxy also closes the
+	// connection if a check times out, or if its cluster is replaced. So the time is a suspicion and no proof. Only a
+	// replica that gets the proxy's health checks has it.
+	Left map[string]time.Time `json:"-"`
 }
 
 // Count names a number of proxies.
@@ -247,6 +259,8 @@ func (t *Tracker) Status() Status {
 	status := s.status()
 	status.Unused = t.unused(s)
 	status.Gone, status.Undescribed = s.unserved()
+	t.endSessions(s.view, s.now)
+	status.Generated, status.Left = s.history()
 	return status
 }
 

@@ -27,7 +27,7 @@ const (
 
 // Bounds of what proxies can make the tracker keep.
 const (
-	maxProxies           = 20_000 // for health checks, and again for calls
+	maxProxies           = 20_000 // for health checks, and again for their sessions and for calls
 	maxManifests         = 256
 	maxManifestsPerCheck = 32
 	maxText              = 100 // bytes of a name or a hash
@@ -44,8 +44,9 @@ type Tracker struct {
 	hasSeenProxy atomic.Bool
 
 	mu         sync.Mutex
-	manifests  map[string]*manifest // by their text
-	checks     map[check]time.Time  // when each was last seen
+	manifests  map[string]*manifest  // by their text
+	checks     map[check]time.Time   // when each was last seen
+	sessions   map[session]time.Time // the same
 	calls      map[origin]calls
 	overflowAt time.Time // when a bound was last exceeded
 }
@@ -55,6 +56,7 @@ type Tracker struct {
 func NewTracker(policies func() *policy.Set) *Tracker {
 	t := &Tracker{
 		policies: policies, manifests: map[string]*manifest{}, checks: map[check]time.Time{}, calls: map[origin]calls{},
+		sessions: map[session]time.Time{},
 	}
 	t.view.Store(&view{})
 	return t
@@ -110,8 +112,8 @@ type calls struct {
 	unsentAt time.Time
 }
 
-// Checked records a health check with the values of its NameHeader and ManifestHeader.
-func (t *Tracker) Checked(address netip.Addr, names, manifests []string) {
+// Checked records a health check with the values of its NameHeader and ManifestHeader. The connection can be nil.
+func (t *Tracker) Checked(conn Connection, address netip.Addr, names, manifests []string) {
 	c := check{address: address}
 	if len(names) > 0 {
 		c.name = printable(names[0])
@@ -122,12 +124,12 @@ func (t *Tracker) Checked(address netip.Addr, names, manifests []string) {
 			if count++; count > maxManifestsPerCheck {
 				return
 			}
-			t.record(c, strings.TrimSpace(text))
+			t.record(conn, c, strings.TrimSpace(text))
 		}
 	}
 }
 
-func (t *Tracker) record(c check, text string) {
+func (t *Tracker) record(conn Connection, c check, text string) {
 	if len(text) > maxManifestBytes {
 		text = "" // It cannot be read either, and takes no memory.
 	}
@@ -150,6 +152,10 @@ func (t *Tracker) record(c check, text string) {
 		return
 	}
 	t.checks[c] = now
+	s := session{conn, c.name, c.manifest.Domain}
+	if _, isKnown := t.sessions[s]; isKnown || len(t.sessions) < maxProxies {
+		t.sessions[s] = now
+	}
 }
 
 // Called records a decided call, whose domain is nil if it is not configured. The call of a current proxy takes no lock
@@ -171,6 +177,9 @@ func (t *Tracker) Called(address netip.Addr, domain *policy.Domain, e *evaluator
 	current, isKnown := v.hashes[domain]
 	if !isKnown { // The policies are being reloaded.
 		return
+	}
+	if sent != "" {
+		setOnce(&v.uses[domain.Name()].hasGeneratedProxy)
 	}
 	if e.HasDerived {
 		t.recordCall(origin{address: address, domain: domain.Name(), isDerived: true}, nil)

@@ -85,7 +85,7 @@ func address(proxy int) netip.Addr {
 }
 
 func (s *service) check(proxy int, m *Manifest) {
-	s.Checked(address(proxy), []string{fmt.Sprint("p", proxy)}, []string{m.String()})
+	s.Checked(nil, address(proxy), []string{fmt.Sprint("p", proxy)}, []string{m.String()})
 }
 
 // call is one with a hash. It lacks the header x-tenant for these policies.
@@ -148,8 +148,8 @@ func TestTracker_ReadsRepeatedAndJoinedManifests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newService(t, ocr)
 		a, b := &Manifest{Domain: "a"}, &Manifest{Domain: "b"}
-		s.Checked(netip.Addr{}, nil, []string{a.String() + ", " + gateway(s.set).String(), b.String(), "?"})
-		s.Checked(address(1), nil, nil) // a probe of Kubernetes
+		s.Checked(nil, netip.Addr{}, nil, []string{a.String() + ", " + gateway(s.set).String(), b.String(), "?"})
+		s.Checked(nil, address(1), nil, nil) // a probe of Kubernetes
 		s.want(1, "a unknown_domain [local] []", "b unknown_domain [local] []", " unverified [local] []")
 	})
 }
@@ -258,7 +258,7 @@ func TestTracker_ComparesOnceForEachManifestAndVersion(t *testing.T) {
 func TestTracker_BoundsWhatProxiesSend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, long := newService(t, ocr), "\x1b[2J\n\xff"+strings.Repeat("x", 5000)
-		s.Checked(address(0), []string{long}, []string{(&Manifest{Domain: long}).String()})
+		s.Checked(nil, address(0), []string{long}, []string{(&Manifest{Domain: long}).String()})
 		g := s.Status().Stale[0]
 		for _, text := range []string{g.Domain, g.Proxies[0].Name} {
 			if !strings.HasPrefix(text, "?[2J?\ufffdx") || len(text) > 2*maxText {
@@ -276,13 +276,13 @@ func TestTracker_BoundsWhatProxiesSend(t *testing.T) {
 			many = append(many, (&Manifest{Domain: fmt.Sprint("d", i)}).String())
 		}
 		before := len(s.manifests)
-		s.Checked(address(3), nil, many)
+		s.Checked(nil, address(3), nil, many)
 		if added := len(s.manifests) - before; added != maxManifestsPerCheck || s.Status().Incomplete {
 			t.Errorf("one health check has added %d manifests", added)
 		}
 		for i := range maxProxies + 100 {
-			s.Checked(address(i), nil, many[i%len(many):][:1])
-			s.Checked(address(i), nil, many[:1])
+			s.Checked(nil, address(i), nil, many[i%len(many):][:1])
+			s.Checked(nil, address(i), nil, many[:1])
 			s.call(0, fmt.Sprint(i, long))
 		}
 		status := s.Status()

@@ -39,7 +39,10 @@ type use struct {
 	isDescribed, hasDescriptors atomic.Bool
 	// isCalledByProxy is set by each RLS call that describes a request, and cleared while health checks arrive.
 	isCalledByProxy atomic.Bool
+	// hasGeneratedProxy is set by the first health check with a manifest, and by the first call with a hash.
+	hasGeneratedProxy atomic.Bool
 	// Tracker.judging protects these.
+	leftAt           time.Time
 	hadChecks        bool
 	undescribedSince time.Time
 }

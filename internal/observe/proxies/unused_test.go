@@ -54,7 +54,7 @@ func TestTracker_ReportsADomainThatNothingUses(t *testing.T) {
 		add("mseh", "match: {}")
 		after(graceAfterReload-time.Second, "idle")
 		after(time.Second, "idle", "mseh")
-		s.Checked(address(3), nil, []string{(&Manifest{Domain: "idle"}).String()})
+		s.Checked(nil, address(3), nil, []string{(&Manifest{Domain: "idle"}).String()})
 		after(0, "mseh")
 	})
 }

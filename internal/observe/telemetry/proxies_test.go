@@ -43,7 +43,7 @@ func TestProxyLog_LogsEachChangeOnce(t *testing.T) {
 			log.Update()
 			tracker.Called(netip.Addr{}, set.Domain("mesh"), &evaluator.Evaluation{HasDerived: true})
 			for i := range byte(20) {
-				tracker.Checked(netip.AddrFrom4([4]byte{10, 0, 0, i}), nil, []string{manifest})
+				tracker.Checked(nil, netip.AddrFrom4([4]byte{10, 0, 0, i}), nil, []string{manifest})
 				log.Update()
 			}
 			time.Sleep(time.Hour)
