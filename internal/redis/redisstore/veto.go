@@ -53,8 +53,8 @@ func Veto(charges []limit.Charge, results []limit.Result, storeOf func(key strin
 
 // veto is Veto for the caches of the stores.
 func veto(charges []limit.Charge, results []limit.Result, cacheOf func(key string) *bucketCache) bool {
-	vetoing, wait := longestVeto(charges, cacheOf)
-	if vetoing == nil {
+	longest := longestVeto(charges, cacheOf)
+	if longest.cache == nil {
 		return false
 	}
 	for i := range charges {
@@ -67,13 +67,16 @@ func veto(charges []limit.Charge, results []limit.Result, cacheOf func(key strin
 			*r = charging.NothingReserved() // A denial beside reserved tokens is not cached.
 			continue
 		}
-		lacksRoom := c.repeatDenial(ch, r)
-		if !lacksRoom {
+		lacksRoom := true
+		if i == longest.index {
+			// The cache may have lost this denial by now. Without it, the request would be allowed and not charged.
+			*r = longest.result
+		} else if !c.repeatDenial(ch, r) {
 			if c.answerBlocked(ch, charges, r) {
 				continue
 			}
 			emptyFor := c.emptyFor(ch.Key)
-			if emptyFor > wait && !ch.Shadow {
+			if emptyFor > longest.result.RetryAfter && !ch.Shadow {
 				return false
 			}
 			*r, lacksRoom = c.skip(ch), emptyFor > 0
@@ -82,26 +85,30 @@ func veto(charges []limit.Charge, results []limit.Result, cacheOf func(key strin
 			return false
 		}
 	}
-	vetoing.denied.Add(1)
+	longest.cache.denied.Add(1)
 	return true
 }
 
-// longestVeto returns the cache with the veto that has the longest wait, and that wait. The cache is nil if there is no
-// veto.
-func longestVeto(
-	charges []limit.Charge, cacheOf func(key string) *bucketCache,
-) (vetoing *bucketCache, wait time.Duration) {
+// foundVeto is a cached denial of one bucket of a request.
+type foundVeto struct {
+	cache  *bucketCache
+	index  int // of the bucket's charge
+	result limit.Result
+}
+
+// longestVeto returns the veto that has the longest wait. Its cache is nil if there is no veto.
+func longestVeto(charges []limit.Charge, cacheOf func(key string) *bucketCache) (longest foundVeto) {
 	for i := range charges {
 		ch := &charges[i]
 		if !ch.Votes() {
 			continue
 		}
 		var r limit.Result
-		if c := cacheOf(ch.Key); c != nil && c.repeatDenial(ch, &r) && r.RetryAfter > wait {
-			vetoing, wait = c, r.RetryAfter
+		if c := cacheOf(ch.Key); c != nil && c.repeatDenial(ch, &r) && r.RetryAfter > longest.result.RetryAfter {
+			longest = foundVeto{cache: c, index: i, result: r}
 		}
 	}
-	return vetoing, wait
+	return longest
 }
 
 // isFreeIfDenied tells whether ch is the check of a request, and charges nothing if the request is denied.

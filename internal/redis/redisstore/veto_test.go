@@ -248,3 +248,44 @@ func TestVeto_AllocatesNothingForAnAllowedRequestOrAFlood(t *testing.T) {
 		}
 	})
 }
+
+// A denial can leave the cache at any moment, also while it answers a request. The answer must then be that denial or
+// none: the other buckets are skipped, so a request that is allowed would not be charged.
+func TestVeto_DenialThatEndsMeanwhileAllowsNothing(t *testing.T) {
+	for name, end := range map[string]func(c *bucketCache, denied limit.Charge){
+		"it expires":  func(*bucketCache, limit.Charge) { time.Sleep(denialLife) },
+		"Redis fails": func(c *bucketCache, _ limit.Charge) { c.forgetAll() },
+		"it is evicted": func(c *bucketCache, denied limit.Charge) {
+			c.place(denied.Key).bucket.Store(&knownBucket{key: "other"})
+		},
+		"a refund arrives": func(c *bucketCache, denied limit.Charge) {
+			room := limit.Result{Allowed: true, Remaining: 1}
+			c.learn([]limit.Charge{denied.Inverse()}, []limit.Result{room}, failure.Route{}, c.now())
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var p failure.Plan
+				vetoOperation(&p, "wide")
+				vetoOperation(&p, "minute")
+				charges := []limit.Charge{p.Operations[0].Charge, p.Operations[1].Charge}
+				denial := limit.Result{RetryAfter: time.Minute, ResetAfter: time.Minute}
+				// Each bucket is looked up twice. The denial ends before any of those, or not at all.
+				for endsAt := range 2*len(charges) + 1 {
+					c, results := cacheWithoutCollisions("minute", "wide"), make([]limit.Result, len(charges))
+					c.learn(charges[1:], []limit.Result{denial}, failure.Route{}, c.now())
+					lookups := 0
+					isAnswered := veto(charges, results, func(string) *bucketCache {
+						if lookups++; lookups == endsAt {
+							end(c, charges[1])
+						}
+						return c
+					})
+					if (isAnswered || endsAt == 0) && results[1] != denial {
+						t.Errorf("ended before lookup %d: the answer is %+v, want %+v", endsAt, results[1], denial)
+					}
+				}
+			})
+		})
+	}
+}
