@@ -18,6 +18,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/engine/usage"
 	"github.com/honestlimit/ratelimit/internal/explain/console"
+	"github.com/honestlimit/ratelimit/internal/observe/problems"
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
 	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
 	"github.com/honestlimit/ratelimit/internal/server"
@@ -112,7 +113,7 @@ func (c *consoleCmd) reportProblems(
 			return nil, fmt.Errorf("--metrics: %w", err)
 		}
 		mux := http.NewServeMux()
-		mux.Handle("GET /metrics", telemetry.ConsoleMetrics(find))
+		mux.Handle("GET /metrics", telemetry.ConsoleMetrics(problems.ConsoleSeries(), find))
 		workers.Go(func() { _ = serveHTTP(ctx, l, mux) }) // Prometheus notices if that fails.
 	}
 	out := telemetry.NewLogWriter(separateStderr())

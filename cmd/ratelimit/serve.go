@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/grpclog"
 
 	"github.com/honestlimit/ratelimit/internal/api/dropin"
+	"github.com/honestlimit/ratelimit/internal/observe/problems"
 	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
 	"github.com/honestlimit/ratelimit/internal/server"
 	"github.com/honestlimit/ratelimit/pkg/failure"
@@ -235,7 +236,7 @@ func (c *serveCmd) warnings() (list []server.Warning) {
 			list = append(list, server.Warning{Flag: flag, Text: text})
 		}
 	}
-	warn(c.Shadow, "--shadow", server.DeniesNothing)
+	warn(c.Shadow, "--shadow", problems.DeniesNothing)
 	warn(c.Redis == "", "--redis",
 		"limits are kept in this process: every replica has its own, and a restart forgets them")
 	// Configuration generated up to 0.3.0 waits 50 ms, which fits only the default budget.

@@ -13,6 +13,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/api/rlqs"
 	"github.com/honestlimit/ratelimit/internal/explain/console"
 	"github.com/honestlimit/ratelimit/internal/explain/describe"
+	"github.com/honestlimit/ratelimit/internal/observe/problems"
 	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
 	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
@@ -87,24 +88,22 @@ func (s *Server) onlyOwnNames(next http.HandlerFunc) http.Handler {
 
 // statePage is what /state shows. Only one of Redis, Cluster and Memory is there.
 type statePage struct {
-	Limits    telemetry.Enforcement `json:"limits"`
-	Problems  []summary.Problem     `json:"problems"`
-	Notices   []summary.Problem     `json:"notices"`
-	Replica   summary.Replica       `json:"replica"`
-	Serving   bool                  `json:"serving"`
-	Store     string                `json:"store"`
-	InFlight  int                   `json:"decisions_in_flight"`
-	Requests  rls.Stats             `json:"requests"`
-	Proxies   proxies.Status        `json:"proxies"`
-	Callers   callers               `json:"callers"`
-	Resources resources             `json:"resources"`
-	Late      failure.LateStats     `json:"late_charges"`
-	Quotas    rlqs.Stats            `json:"quotas"`
-	Redis     *redisstore.Stats     `json:"redis,omitempty"`
-	Breaker   *failure.Snapshot     `json:"breaker,omitempty"`
-	Sentinels *sentinel.Stats       `json:"sentinels,omitempty"`
-	Cluster   *cluster.Stats        `json:"cluster,omitempty"`
-	Memory    *memstore.Stats       `json:"memory,omitempty"`
+	problems.Report
+	Replica   summary.Replica    `json:"replica"`
+	Serving   bool               `json:"serving"`
+	Store     string             `json:"store"`
+	InFlight  int                `json:"decisions_in_flight"`
+	Requests  rls.Stats          `json:"requests"`
+	Proxies   proxies.Status     `json:"proxies"`
+	Callers   problems.Callers   `json:"callers"`
+	Resources problems.Resources `json:"resources"`
+	Late      failure.LateStats  `json:"late_charges"`
+	Quotas    rlqs.Stats         `json:"quotas"`
+	Redis     *redisstore.Stats  `json:"redis,omitempty"`
+	Breaker   *failure.Snapshot  `json:"breaker,omitempty"`
+	Sentinels *sentinel.Stats    `json:"sentinels,omitempty"`
+	Cluster   *cluster.Stats     `json:"cluster,omitempty"`
+	Memory    *memstore.Stats    `json:"memory,omitempty"`
 
 	Uncharged []telemetry.UnchargedBudget         `json:"uncharged_budgets"`
 	Keys      []telemetry.MissingKey              `json:"missing_keys"`
@@ -119,27 +118,12 @@ func (s *Server) statePage(recent telemetry.Recent) statePage {
 	page := statePage{
 		Serving: s.ready.Load(), Store: s.store.Name, InFlight: s.guard.InFlight(), Requests: s.server.Stats(),
 		Late: s.guard.Late(), Quotas: s.quotas.Stats(), Proxies: s.proxies.Status(), Uncharged: s.budgets.Uncharged(),
-		Callers: s.callers(), Keys: s.keys.Missing(), Resources: *cmp.Or(s.resources.Load(), &resources{}),
+		Callers: s.callers(), Keys: s.keys.Missing(), Resources: *cmp.Or(s.resources.Load(), &problems.Resources{}),
+		Replica: s.replica, Teams: telemetry.Teams(s.policies.Status()), Evictions: s.evictions.List(),
+		Overrides: s.overrides.Counts(), Denials: s.denials.List(), Warnings: *cmp.Or(s.warnings.Load(), &[]string{}),
 	}
 	s.store.state(&page)
-	counting := s.shedding.Judge(telemetry.Enforced(page.Servers(), recent))
-	page.Replica, page.Limits = s.replica, counting.Considering(page.Proxies)
-	page.Teams, page.Evictions = telemetry.Teams(s.policies.Status()), s.evictions.List()
-	page.Limits = page.Limits.ConsideringTeams(page.Teams).ConsideringEvictions(page.Evictions, time.Now())
-	switch {
-	case s.Current() == nil:
-		page.Limits = telemetry.Enforcement{
-			Enforced: "no", Text: "no policies are loaded yet: every request gets an error",
-			Why: "The control plane has not sent any.",
-		}
-	case s.cfg.Shadow:
-		page.Limits = telemetry.Enforcement{Enforced: "no", Text: DeniesNothing, Why: "The service runs with --shadow."}
-	}
-	page.Overrides, page.Denials = s.overrides.Counts(), s.denials.List()
-	page.Warnings = *cmp.Or(s.warnings.Load(), &[]string{})
-	page.Limits = page.Limits.ConsideringFailModes(s.Current())
-	s.findProblems(&page, counting.ConsideringFailModes(s.Current()), recent)
-	page.Limits = page.Limits.ConsideringProblems(page.Problems)
+	page.Report = problems.OfReplica(s.snapshot(&page, recent))
 	return page
 }
 

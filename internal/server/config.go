@@ -82,9 +82,6 @@ type Config struct {
 // Warning is a setting that works, but perhaps not as intended.
 type Warning struct{ Flag, Text string }
 
-// DeniesNothing is what Config.Shadow means.
-const DeniesNothing = "no request is denied"
-
 // StoreConfig says where the buckets are kept, and how Redis is used.
 type StoreConfig struct {
 	// Redis is the deployment to use. Default: none, the buckets are kept in this process.

@@ -8,10 +8,8 @@
 //	health.go    when a health check gets the answer "degraded"
 //	proxies.go   what health checks and calls tell of the proxies
 //	admin.go     the port for operators
-//	problems.go  what needs a person, for that port
-//	evidence.go  the problems that show only as missing evidence
-//	traffic.go   those that show in the traffic of a policy
-//	resources.go those of memory and open files
+//	snapshot.go  what the package problems needs to know
+//	resources.go samples of memory and open files
 //	summary.go   the state and the traffic, for the pages of the console
 //	httpapi.go   the optional port for applications
 //	pprof.go     the optional port for profiles
@@ -45,6 +43,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/api/rlqs"
 	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
 	"github.com/honestlimit/ratelimit/internal/explain/describe"
+	"github.com/honestlimit/ratelimit/internal/observe/problems"
 	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
 	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
@@ -109,10 +108,10 @@ type Server struct {
 	// rejectedSince is nil unless the newest files have errors.
 	rejectedSince atomic.Pointer[time.Time]
 	// removal is nil unless an edit has removed policies that were in use.
-	removal atomic.Pointer[removal]
-	drops   drops
+	removal atomic.Pointer[problems.Removal]
+	drops   problems.Drops
 	// resources is nil until the ports are open.
-	resources atomic.Pointer[resources]
+	resources atomic.Pointer[problems.Resources]
 
 	reload, skipDrain chan struct{} // each holds at most one pending request
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/explain/console"
 	"github.com/honestlimit/ratelimit/internal/explain/describe"
 	"github.com/honestlimit/ratelimit/internal/observe/chart"
+	"github.com/honestlimit/ratelimit/internal/observe/problems"
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
 	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
 	"github.com/honestlimit/ratelimit/internal/observe/top"
@@ -36,7 +37,7 @@ func (s *Server) newPages() http.Handler {
 	return console.New(console.Config{
 		IsReplica: true, Policies: s.Current,
 		Read: func(_ context.Context, q summary.Query) *summary.Service {
-			return summary.Merge([]summary.Answer[*summary.Summary]{{Value: s.summary(q)}})
+			return problems.OfService([]summary.Answer[*summary.Summary]{{Value: s.summary(q)}})
 		},
 	})
 }
@@ -157,7 +158,7 @@ func describeStore(page *statePage) summary.Store {
 		store.Servers = append(store.Servers, server)
 		store.ID = cmp.Or(store.ID, shard.Store.Inspection.SettledID(time.Now()))
 		maps.Copy(store.Marks, shard.Store.Inspection.Marks)
-		hasLosses = hasLosses || shard.Store.Inspection.HasLostSince(time.Now().Add(-lossShownFor))
+		hasLosses = hasLosses || shard.Store.Inspection.HasLostSince(time.Now().Add(-problems.LossShownFor))
 	}
 	if hasLosses { // A replica may have read a mark that is gone, and another one its successor.
 		store.Marks = nil
@@ -169,7 +170,7 @@ func describeStore(page *statePage) summary.Store {
 		store.State, store.Severity = "Unavailable", summary.Failure
 	case down > 0:
 		store.State, store.Severity = fmt.Sprintf("%d of %d masters down", down, len(store.Servers)), summary.Failure
-	case s != nil && !canFailOver(s):
+	case s != nil && !s.CanFailOver():
 		store.State, store.Severity = "Cannot fail over", summary.Warning
 	case s != nil && s.Promotable != nil:
 		store.State = "Can fail over"

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/honestlimit/ratelimit/internal/observe/problems"
 	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
 )
 
@@ -43,15 +44,7 @@ type certificates struct {
 	mu       sync.Mutex
 	modified [3]time.Time
 	config   *tls.Config
-	inUse    certificateState
-}
-
-// certificateState has the time in which the certificate of the service is valid.
-type certificateState struct {
-	NotBefore time.Time `json:"not_before"`
-	NotAfter  time.Time `json:"not_after"`
-	// Rejected says why newer files cannot be used.
-	Rejected string `json:"rejected,omitempty"`
+	inUse    problems.Certificate
 }
 
 // current returns the newest certificates that can be used.
@@ -62,7 +55,7 @@ func (c *certificates) current() *tls.Config {
 	return c.config
 }
 
-func (c *certificates) state() certificateState {
+func (c *certificates) state() problems.Certificate {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.refresh()
@@ -104,7 +97,8 @@ func (c *certificates) load() error {
 		}
 		config.ClientAuth = tls.RequireAndVerifyClientCert
 	}
-	c.config, c.inUse = config, certificateState{NotBefore: pair.Leaf.NotBefore.UTC(), NotAfter: pair.Leaf.NotAfter.UTC()}
+	c.config = config
+	c.inUse = problems.Certificate{NotBefore: pair.Leaf.NotBefore.UTC(), NotAfter: pair.Leaf.NotAfter.UTC()}
 	return nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/observe/problems"
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
 )
 
@@ -34,7 +35,7 @@ func Replicas(addresses []string) func(context.Context, summary.Query) *summary.
 			c.read = sync.OnceValue(func() *summary.Service {
 				ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience) // Others wait for it too.
 				defer cancel()
-				s := summary.Fetch(ctx, addresses, q)
+				s := problems.OfService(summary.Fetch(ctx, addresses, q))
 				mu.Lock()
 				defer mu.Unlock()
 				c.until = time.Now().Add(freshFor)

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/honestlimit/ratelimit/internal/observe/chart"
+	"github.com/honestlimit/ratelimit/internal/observe/problems"
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
 	"github.com/honestlimit/ratelimit/internal/observe/top"
 )
@@ -61,7 +62,7 @@ func (h *handler) showOverview(w http.ResponseWriter, r *http.Request) {
 			o.Title += fmt.Sprintf(", on %d of %d replicas", some, len(o.Members))
 		}
 	}
-	o.IsInDoubt = slices.ContainsFunc(o.Problems, summary.Problem.CastsDoubt)
+	o.IsInDoubt = slices.ContainsFunc(o.Problems, problems.CastsDoubt)
 	o.Requests = summary.Sum(o.Trend.Requests, summary.MinuteSteps)
 	o.Denied = summary.Sum(o.Trend.Denied, summary.MinuteSteps)
 	o.Slowest, o.IsOffScale = slowest(o.Latency)

@@ -209,10 +209,10 @@ func expand(ctx context.Context, address string) (families [][]Port, err error) 
 	return slices.DeleteFunc(families, func(ports []Port) bool { return ports == nil }), nil
 }
 
-// Fetch reads the summaries of replicas, and adds them up.
-func Fetch(ctx context.Context, addresses []string, q Query) *Service {
+// Fetch reads the summaries of replicas.
+func Fetch(ctx context.Context, addresses []string, q Query) []Answer[*Summary] {
 	path := "/summary?" + url.Values{"domain": {q.Domain}, "policy": {q.Policy}}.Encode()
-	return Merge(Ask(ctx, addresses, func(ctx context.Context, p Port) (*Summary, error) {
+	return Ask(ctx, addresses, func(ctx context.Context, p Port) (*Summary, error) {
 		s := new(Summary)
 		switch err := p.Get(ctx, path, s); {
 		case errors.Is(err, errNoPage):
@@ -222,7 +222,7 @@ func Fetch(ctx context.Context, addresses []string, q Query) *Service {
 		default:
 			return s, err
 		}
-	}))
+	})
 }
 
 // fetchOld reads what a release without /summary tells in /state. Its summary has no ID.

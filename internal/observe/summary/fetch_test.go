@@ -82,9 +82,9 @@ func TestFetch_SendsTheLoginAndNeverShowsIt(t *testing.T) {
 	host := proxy.Listener.Addr().String()
 	named := strings.Replace(host, "127.0.0.1", "proxy.test", 1)
 	for address, want := range map[string]string{
-		"http://oper:sesame%2F%40@" + host:        "Enforcing",
-		"oper:sesame%2F@@" + host:                 "Enforcing",
-		"http://oper:sesame%2F%40@" + named + "/": "Enforcing",
+		"http://oper:sesame%2F%40@" + host:        "Counted:1",
+		"oper:sesame%2F@@" + host:                 "Counted:1",
+		"http://oper:sesame%2F%40@" + named + "/": "Counted:1",
 		"http://oper:sesame@" + host:              "HTTP 401",
 		"http://sesame@" + host:                   "HTTP 401",
 		"http://oper:sesame/@@" + host:            "Percent-encode",
@@ -93,7 +93,7 @@ func TestFetch_SendsTheLoginAndNeverShowsIt(t *testing.T) {
 		"oper:sesame://x@" + host:                 "Percent-encode",
 		"http://oper:sesame@" + host + "x":        "invalid port",
 	} {
-		got := fmt.Sprintf("%+v", *Fetch(t.Context(), []string{address}, Query{}))
+		got := fmt.Sprintf("%+v", *Merge(Fetch(t.Context(), []string{address}, Query{})))
 		if !strings.Contains(got, want) || strings.Contains(got, "sesame") || strings.Contains(got, "oper:") {
 			t.Errorf("%s: want %q and no login in %s", address, want, got)
 		}
@@ -111,8 +111,8 @@ func TestFetch_GivesTheAddressToAReplicaThatRefusesItsName(t *testing.T) {
 			fmt.Fprint(w, `{"replica": {"id": "a"}}`)
 		}))
 		address := strings.Replace(server.Listener.Addr().String(), "127.0.0.1", "ratelimit.prod", 1)
-		if s := Fetch(t.Context(), []string{address}, Query{}); s.Counted != 1 {
-			t.Errorf("a server that accepts the host %s is not read: %+v", accepted, s.Problems)
+		if s := Merge(Fetch(t.Context(), []string{address}, Query{})); s.Counted != 1 {
+			t.Errorf("a server that accepts the host %s is not read: %+v", accepted, s.Members)
 		}
 		server.Close()
 	}

@@ -1,8 +1,7 @@
 // Package summary is what a replica tells about itself for the pages of the console, and the sum of several replicas.
 //
 //	summary.go  the JSON of /summary on the admin port
-//	kinds.go    the kinds of problems
-//	merge.go    adds up replicas, and finds where they disagree
+//	merge.go    adds up replicas
 //	fetch.go    reads the admin ports of replicas
 package summary
 

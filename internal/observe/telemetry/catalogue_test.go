@@ -23,6 +23,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/api/rlqs"
 	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
 	"github.com/honestlimit/ratelimit/internal/engine/mirror"
+	"github.com/honestlimit/ratelimit/internal/observe/problems"
 	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
 	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
@@ -134,7 +135,7 @@ func everything(t *testing.T) *prometheus.Registry {
 	telemetry.NewDegradedChecks(reg)
 	telemetry.NewHandshakes(reg)
 	telemetry.WatchCertificate(reg, time.Now)
-	telemetry.WatchProblems(reg, summary.ReplicaKinds, func() []summary.Problem { return nil })
+	telemetry.WatchProblems(reg, problems.ReplicaSeries(), func() []summary.Problem { return nil })
 	telemetry.WatchProcess(reg, telemetry.Build{Version: "v", Revision: "r", GoVersion: "g"})
 	return reg
 }

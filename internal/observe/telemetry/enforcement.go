@@ -18,8 +18,8 @@ const Runbook = summary.Docs + "redis-down.md"
 
 // Enforcement answers whether limits are enforced now. The admin page, /state and the log say it in the same words.
 type Enforcement struct {
-	// Enforced is "yes", "partly" or "no", and Text says it in a sentence.
-	Enforced string `json:"enforced"`
+	// Enforced is the answer, and Text says it in a sentence.
+	Enforced Degree `json:"enforced"`
 	Text     string `json:"text"`
 	// Instead says what takes the place of the shared limits while Redis does not decide.
 	Instead string `json:"instead,omitempty"`
@@ -29,9 +29,29 @@ type Enforcement struct {
 	Cause   failure.Cause `json:"cause,omitzero"`
 	Why     string        `json:"why,omitempty"`
 	Runbook string        `json:"runbook,omitempty"`
-	// DeniesOnlyLargeCalls marks an overload that one client can cause without harm to the others.
-	DeniesOnlyLargeCalls bool `json:"-"`
+	// Trouble is zero unless decisions fail.
+	Trouble Trouble `json:"-"`
 }
+
+// Degree says how far limits are enforced.
+type Degree string
+
+// The degrees.
+const (
+	Fully    Degree = "yes"
+	Partly   Degree = "partly"
+	NotAtAll Degree = "no"
+)
+
+// Trouble says why decisions fail.
+type Trouble string
+
+// The troubles. One client can cause LargeCallsDenied, an overload without harm to the others.
+const (
+	RedisFails       Trouble = "Redis fails"
+	Overloaded       Trouble = "overloaded"
+	LargeCallsDenied Trouble = "large calls are denied"
+)
 
 // The sentences about one Redis server.
 const (
@@ -42,7 +62,7 @@ const (
 // Enforced judges by the Redis servers, of which there are none if the limits are in memory, and by what was decided in
 // the last seconds.
 func Enforced(servers []cluster.ShardStats, recent Recent) Enforcement {
-	e := Enforcement{Enforced: "yes", Text: enforced}
+	e := Enforcement{Enforced: Fully, Text: enforced}
 	down, healthySince := 0, time.Time{}
 	for _, s := range servers {
 		if s.Breaker.State == failure.Closed && s.Store.Connected > 0 {
@@ -65,59 +85,58 @@ func Enforced(servers []cluster.ShardStats, recent Recent) Enforcement {
 	}
 	switch total, without, cause := recent.Checks(1); {
 	case down > 0 && down == len(servers):
-		e.Enforced, e.Text = "no", away
+		e.Enforced, e.Text = NotAtAll, away
 	case down > 0:
-		e.Enforced, e.Text = "partly", fmt.Sprintf("unavailable masters: %d of %d. "+
+		e.Enforced, e.Text = Partly, fmt.Sprintf("unavailable masters: %d of %d. "+
 			"For their buckets, each policy follows its fail mode", down, len(servers))
 	case recent.began.Before(healthySince), without*100 <= total && cause != failure.CauseWrongType:
 		e.Since = healthySince // What was decided without Redis were single requests, or it was before Redis came back.
 		return e
 	default:
-		e.Enforced, e.Cause = "partly", cause
+		e.Enforced, e.Cause = Partly, cause
 		if without == total {
-			e.Enforced = "no"
+			e.Enforced = NotAtAll
 		}
 		e.Text = fmt.Sprintf("%d of the last %d requests were decided without Redis", without, total)
 		if isOverload(cause) {
 			e.Text = fmt.Sprintf("%s: %d of the last %d requests followed their fail mode", overloaded, without, total)
-			e.Why, e.Runbook = cause.Meaning(), overloadRunbook
+			e.Why, e.Runbook, e.Trouble = cause.Meaning(), overloadRunbook, Overloaded
 			return e
 		}
 	}
-	e.Why, e.Runbook = e.Cause.Meaning(), Runbook
+	e.Why, e.Runbook, e.Trouble = e.Cause.Meaning(), Runbook, RedisFails
 	return e
 }
 
 // Considering also judges by the proxies. What is wrong with Redis comes first.
 func (e Enforcement) Considering(status proxies.Status) Enforcement {
 	count := status.MissingLimits()
-	if count == 0 || e.Enforced != "yes" {
+	if count == 0 || e.Enforced != Fully {
 		return e
 	}
 	text := "1 proxy cannot enforce all policies"
 	if count > 1 {
 		text = fmt.Sprintf("%d proxies cannot enforce all policies", count)
 	}
-	return Enforcement{Enforced: "partly", Text: text, Why: "The configuration of Envoy was generated for other policies."}
+	return Enforcement{Enforced: Partly, Text: text, Why: "The configuration of Envoy was generated for other policies."}
 }
 
-// ConsideringProblems also judges by the worst problem that casts doubt on the limits. A warning is no certain harm, so
-// it changes only the text.
-func (e Enforcement) ConsideringProblems(all []summary.Problem) Enforcement {
-	i := slices.IndexFunc(all, summary.Problem.CastsDoubt)
+// ConsideringProblem also judges by a problem that casts doubt on the limits. A warning is no certain harm, so it
+// changes only the text.
+func (e Enforcement) ConsideringProblem(p summary.Problem) Enforcement {
 	switch {
-	case i < 0 || e.Enforced != "yes":
+	case e.Enforced != Fully:
 		return e
-	case all[i].Severity == summary.Warning:
-		return Enforcement{Enforced: "yes", Text: "limits may not be enforced: " + all[i].Title, Why: all[i].Why}
+	case p.Severity == summary.Warning:
+		return Enforcement{Enforced: Fully, Text: "limits may not be enforced: " + p.Title, Why: p.Why}
 	default:
-		return Enforcement{Enforced: "partly", Text: all[i].Title, Why: all[i].Why, Since: all[i].Since}
+		return Enforcement{Enforced: Partly, Text: p.Title, Why: p.Why, Since: p.Since}
 	}
 }
 
 // ConsideringFailModes tells whether each replica enforces the limits while Redis does not. The set can be nil.
 func (e Enforcement) ConsideringFailModes(set *policy.Set) Enforcement {
-	if e.Runbook != Runbook || set == nil {
+	if e.Trouble != RedisFails || set == nil {
 		return e
 	}
 	has := func(mode limit.FailMode) bool {

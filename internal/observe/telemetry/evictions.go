@@ -60,12 +60,12 @@ func (e *Evictions) List() []Eviction {
 
 // ConsideringEvictions also judges by what Evictions.List returns. Every other problem comes first.
 func (e Enforcement) ConsideringEvictions(list []Eviction, now time.Time) Enforcement {
-	if e.Enforced != "yes" || len(list) == 0 || now.Sub(list[0].Last) >= evictionShownFor {
+	if e.Enforced != Fully || len(list) == 0 || now.Sub(list[0].Last) >= evictionShownFor {
 		return e
 	}
 	latest := list[0]
 	return Enforcement{
-		Enforced: "partly",
+		Enforced: Partly,
 		Text: fmt.Sprintf("buckets are evicted: clients of policy %s in domain %s can exceed its limit",
 			latest.EndpointID, latest.Domain),
 		Why: "The buckets do not fit in memory, and this policy has used the most. " + latest.Remedy,

@@ -127,18 +127,22 @@ func TestEnforced_TellsWhatRedisDoes(t *testing.T) {
 		"no Redis": {[]cluster.ShardStats{bad}, telemetry.Enforcement{
 			Enforced: "no", Text: "Redis is unavailable: each policy follows its fail mode", Since: at,
 			Cause: failure.CauseReset, Why: failure.CauseReset.Meaning(), Runbook: telemetry.Runbook,
+			Trouble: telemetry.RedisFails,
 		}},
 		"a newer error": {[]cluster.ShardStats{loading}, telemetry.Enforcement{
 			Enforced: "no", Text: "Redis is unavailable: each policy follows its fail mode", Since: at,
 			Cause: failure.CauseLoading, Why: failure.CauseLoading.Meaning(), Runbook: telemetry.Runbook,
+			Trouble: telemetry.RedisFails,
 		}},
 		"a Cluster without one of its masters": {[]cluster.ShardStats{refusing, refusing, bad}, telemetry.Enforcement{
 			Enforced: "no", Text: "Redis is unavailable: each policy follows its fail mode", Since: at,
 			Cause: failure.CauseClusterDown, Why: failure.CauseClusterDown.Meaning(), Runbook: telemetry.Runbook,
+			Trouble: telemetry.RedisFails,
 		}},
 		"a part of a Cluster": {[]cluster.ShardStats{good, bad, good}, telemetry.Enforcement{
 			Enforced: "partly", Since: at, Cause: failure.CauseReset, Why: failure.CauseReset.Meaning(), Runbook: telemetry.Runbook,
-			Text: "unavailable masters: 1 of 3. For their buckets, each policy follows its fail mode",
+			Trouble: telemetry.RedisFails,
+			Text:    "unavailable masters: 1 of 3. For their buckets, each policy follows its fail mode",
 		}},
 	} {
 		if diff := cmp.Diff(c.want, telemetry.Enforced(c.servers, telemetry.Recent{})); diff != "" {

@@ -134,7 +134,7 @@ func Teams(s policy.Status) []Team {
 // ConsideringTeams also judges by the teams that have no valid version. Problems that e already has come first.
 func (e Enforcement) ConsideringTeams(teams []Team) Enforcement {
 	lacking := slices.DeleteFunc(slices.Clone(teams), Team.IsEnforced)
-	if e.Enforced != "yes" || len(lacking) == 0 {
+	if e.Enforced != Fully || len(lacking) == 0 {
 		return e
 	}
 	var reasons []string
@@ -145,5 +145,5 @@ func (e Enforcement) ConsideringTeams(teams []Team) Enforcement {
 	if len(lacking) > 1 {
 		text = fmt.Sprintf("%d teams have no valid policies", len(lacking))
 	}
-	return Enforcement{Enforced: "partly", Text: text, Why: strings.Join(reasons, " ")}
+	return Enforcement{Enforced: Partly, Text: text, Why: strings.Join(reasons, " ")}
 }

@@ -13,22 +13,21 @@ import (
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
 )
 
-// WatchProblems exports the problems of some kinds, as the pages show them. Every series is there from the start.
-func WatchProblems(reg prometheus.Registerer, kinds []summary.Kind, find func() []summary.Problem) {
+// WatchProblems exports the problems as the pages show them. Series has the kind and the severity of each that is
+// exported, from the start.
+func WatchProblems(reg prometheus.Registerer, series []summary.Problem, find func() []summary.Problem) {
 	reg.MustRegister(collector(func(emit emit) {
 		found := find()
-		for _, k := range kinds {
-			for _, severity := range k.Severities {
-				emit(problems, oneIf(has(found, k.Name, severity)), k.Name, string(severity))
-			}
+		for _, s := range series {
+			emit(problems, oneIf(has(found, s.Kind, s.Severity)), s.Kind, string(s.Severity))
 		}
 	}))
 }
 
 // ConsoleMetrics returns /metrics of `ratelimit console`. The replicas export their own problems.
-func ConsoleMetrics(find func() []summary.Problem) http.Handler {
+func ConsoleMetrics(series []summary.Problem, find func() []summary.Problem) http.Handler {
 	reg := prometheus.NewRegistry()
-	WatchProblems(reg, summary.ConsoleKinds, find)
+	WatchProblems(reg, series, find)
 	return promhttp.HandlerFor(reg, promhttp.HandlerOpts{})
 }
 

@@ -26,9 +26,10 @@ type Shedding struct {
 
 // shortage is the lack of one resource.
 type shortage struct {
-	calls  prometheus.Counter
-	why    string
-	logged atomic.Pointer[time.Time] // when a call was last shed, to a second
+	calls   prometheus.Counter
+	why     string
+	trouble Trouble
+	logged  atomic.Pointer[time.Time] // when a call was last shed, to a second
 }
 
 // NewShedding returns a Shedding that counts in reg and writes to log.
@@ -37,12 +38,12 @@ func NewShedding(reg prometheus.Registerer, log zerolog.Logger) *Shedding {
 	return &Shedding{
 		log: log,
 		cpu: shortage{
-			calls: calls.WithLabelValues(string(intake.CPU)),
-			why:   "It lacks the CPU to answer all calls, and leaves some to Envoy's fail mode. Add replicas or CPU.",
+			calls: calls.WithLabelValues(string(intake.CPU)), trouble: Overloaded,
+			why: "It lacks the CPU to answer all calls, and leaves some to Envoy's fail mode. Add replicas or CPU.",
 		},
 		memory: shortage{
-			calls: calls.WithLabelValues(string(intake.Memory)),
-			why:   "It lacks the memory to read all calls, and denies some large ones. Add replicas, or raise its memory limit.",
+			calls: calls.WithLabelValues(string(intake.Memory)), trouble: LargeCallsDenied,
+			why: "It lacks the memory to read all calls, and denies some large ones. Add replicas, or raise its memory limit.",
 		},
 	}
 }
@@ -64,7 +65,7 @@ func (s *Shedding) Count(lacking intake.Resource) {
 // Judge returns the status if calls were shed in the last seconds, and otherwise e. What is wrong with Redis comes
 // first.
 func (s *Shedding) Judge(e Enforcement) Enforcement {
-	if e.Runbook == Runbook && e.Cause != failure.CauseNone {
+	if e.Trouble == RedisFails && e.Cause != failure.CauseNone {
 		return e
 	}
 	for _, short := range [...]*shortage{&s.cpu, &s.memory} {
@@ -73,8 +74,8 @@ func (s *Shedding) Judge(e Enforcement) Enforcement {
 		}
 		if last := short.logged.Load(); last != nil && time.Since(*last) < summary.Step {
 			return Enforcement{
-				Enforced: "partly", Text: overloaded + ": it sheds calls", Cause: failure.CauseOverload, Why: short.why,
-				Runbook: overloadRunbook, DeniesOnlyLargeCalls: short == &s.memory,
+				Enforced: Partly, Text: overloaded + ": it sheds calls", Cause: failure.CauseOverload, Why: short.why,
+				Runbook: overloadRunbook, Trouble: short.trouble,
 			}
 		}
 	}
@@ -82,7 +83,9 @@ func (s *Shedding) Judge(e Enforcement) Enforcement {
 }
 
 // IsOverload tells whether the status is that of an overloaded service.
-func (e Enforcement) IsOverload() bool { return e.Runbook == overloadRunbook }
+func (e Enforcement) IsOverload() bool {
+	return e.Trouble == Overloaded || e.Trouble == LargeCallsDenied
+}
 
 // isOverload tells whether a cause lies with this service, and not with Redis.
 func isOverload(c failure.Cause) bool {

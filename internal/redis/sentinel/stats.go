@@ -176,5 +176,8 @@ func (w *Watcher) Stats() Stats {
 	return s
 }
 
+// CanFailOver tells whether the Sentinels have a quorum, and may find a replica to promote.
+func (s Stats) CanFailOver() bool { return s.Quorum.OK && !s.HasNoCandidate() }
+
 // HasNoCandidate tells whether a failover would certainly find no replica to promote.
 func (s Stats) HasNoCandidate() bool { return s.Promotable != nil && *s.Promotable == 0 }

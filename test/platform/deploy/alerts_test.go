@@ -16,6 +16,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/internal/observe/problems"
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
 	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
 	"github.com/honestlimit/ratelimit/test/lib/kit"
@@ -116,7 +117,7 @@ func TestAlerts_UseMetricsAndLabelsThatExist(t *testing.T) {
 		}
 	}
 	for _, name := range regexp.MustCompile("`(redis_[a-z0-9_]+)`").FindAllStringSubmatch(kit.Read(t, "../../../docs/alerts.md"), -1) {
-		isKind := slices.ContainsFunc(summary.ReplicaKinds, func(k summary.Kind) bool { return k.Name == name[1] })
+		isKind := slices.ContainsFunc(problems.Kinds, func(k problems.Kind) bool { return k.Name == name[1] })
 		if _, ok := labels[name[1]]; !ok && !isKind {
 			t.Errorf("docs/alerts.md names %s, which redis_exporter does not export", name[1])
 		}
@@ -127,15 +128,10 @@ func TestAlerts_UseMetricsAndLabelsThatExist(t *testing.T) {
 func TestAlerts_CoverEachKindOfProblemOnce(t *testing.T) {
 	t.Parallel()
 	input, want := map[string]string{}, []string{}
-	for _, kind := range slices.Concat(summary.ReplicaKinds, summary.ConsoleKinds) {
-		for _, severity := range kind.Severities {
-			label, alert := "warning", "ticket"
-			if severity == summary.Failure {
-				label, alert = "failure", "page"
-			}
-			input[fmt.Sprintf(`ratelimit_problems{kind=%q,severity=%q}`, kind.Name, label)] = "1x2"
-			want = append(want, fmt.Sprintf(`{kind=%q,severity=%q}`, kind.Name, alert))
-		}
+	for _, p := range slices.Concat(problems.ReplicaSeries(), problems.ConsoleSeries()) {
+		alert := map[summary.Severity]string{summary.Failure: "page", summary.Warning: "ticket"}[p.Severity]
+		input[fmt.Sprintf(`ratelimit_problems{kind=%q,severity=%q}`, p.Kind, p.Severity)] = "1x2"
+		want = append(want, fmt.Sprintf(`{kind=%q,severity=%q}`, p.Kind, alert))
 	}
 	wantFromRules(t, "../../../deploy/prometheus/ratelimit.rules.yaml", input,
 		`count by (kind, severity) (ALERTS{alertname="RatelimitProblem"})`, "10s", want...)

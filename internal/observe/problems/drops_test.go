@@ -1,4 +1,4 @@
-package server
+package problems
 
 import (
 	"slices"
@@ -27,14 +27,14 @@ func TestDrops_AreDenialsInPlaceOfAllowedRequests(t *testing.T) {
 		"a replica that has just started":  {halved, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			var d drops
+			var d Drops
 			var trend summary.Trend
 			var got bool
 			for _, p := range c.periods {
 				time.Sleep(time.Duration(recentSteps) * summary.Step)
 				trend.Requests = append(trend.Requests, slices.Repeat([]int64{p.allowed + p.denied}, recentSteps)...)
 				trend.Denied = append(trend.Denied, slices.Repeat([]int64{p.denied}, recentSteps)...)
-				got = d.allowsFewer(summary.Query{}, trend, min(len(trend.Requests), summary.TrendSteps))
+				got = d.allowsFewer(summary.Query{}, trend, min(len(trend.Requests), summary.TrendSteps), time.Now())
 			}
 			if got != c.want {
 				t.Errorf("%s: got %t", name, got)
@@ -48,7 +48,7 @@ func TestDrops_TheEndOfAnOutageIsNone(t *testing.T) {
 		return slices.Concat(slices.Repeat([]int64{during}, recentSteps), slices.Repeat([]int64{after}, recentSteps))
 	}
 	trend := summary.Trend{Requests: steps(100, 100), Denied: steps(100, 50), Failed: steps(100, 0)}
-	if new(drops).allowsFewer(summary.Query{}, trend, 2*recentSteps) {
+	if new(Drops).allowsFewer(summary.Query{}, trend, 2*recentSteps, time.Now()) {
 		t.Error("requests that failed closed count as allowed")
 	}
 }

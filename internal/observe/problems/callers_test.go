@@ -1,7 +1,6 @@
-package server
+package problems
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -24,24 +23,9 @@ func TestFindings_WarnOfACertificateByItsLifetime(t *testing.T) {
 	} {
 		var f findings
 		end := time.Now().Add(c.left)
-		f.addCertificate(certificateState{NotBefore: end.Add(-c.lifetime), NotAfter: end, Rejected: c.rejected})
+		f.addCertificate(Certificate{NotBefore: end.Add(-c.lifetime), NotAfter: end, Rejected: c.rejected}, time.Now())
 		if got := append(f.problems, summary.Problem{})[0]; got.Severity != c.want {
 			t.Errorf("a certificate %s: got %+v, want the severity %q", name, got, c.want)
-		}
-	}
-}
-
-func TestHasGoneQuiet_OnlyAfterSteadyTraffic(t *testing.T) {
-	for history, want := range map[string]bool{
-		"xxxxxx........": true, "xxxxxx.......": false, "xxxxx........": false, ".xxxx.xxxxx..........": true,
-		"..........xxxxxx........": false, "xxx...xxx...xxx........": false,
-	} {
-		var trend []int64
-		for _, step := range strings.TrimLeft(history, ".") { // A trend has no zeros at its start.
-			trend = append(trend, int64(strings.Count(string(step), "x")))
-		}
-		if got := hasGoneQuiet(trend, len(history)); got != want {
-			t.Errorf("%s: got %v, want %v", history, got, want)
 		}
 	}
 }

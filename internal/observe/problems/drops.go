@@ -1,4 +1,4 @@
-package server
+package problems
 
 import (
 	"cmp"
@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
+	"github.com/honestlimit/ratelimit/internal/policy/denial"
 )
 
 const (
@@ -17,8 +18,8 @@ const (
 	leastLost = 40
 )
 
-// drops notices that denials replace the allowed requests of a policy. Its zero value is usable.
-type drops struct {
+// Drops notices that denials replace the allowed requests of a policy. Its zero value is usable.
+type Drops struct {
 	mu    sync.Mutex
 	found map[summary.Query]drop
 }
@@ -29,21 +30,27 @@ type drop struct {
 	began time.Time
 }
 
+// Update takes the traffic and the denials of a snapshot, and returns the policies that allow fewer requests.
+func (d *Drops) Update(s *Snapshot) []summary.Query {
+	return slices.DeleteFunc(s.denying(denial.ConcurrencyLimit, denial.RateLimit, denial.BlockFor),
+		func(q summary.Query) bool { return !d.allowsFewer(q, s.Traffic.ByPolicy[q], s.Traffic.Steps, s.Now) })
+}
+
 // allowsFewer judges the trend of a policy, from a history of so many steps.
-func (d *drops) allowsFewer(q summary.Query, t summary.Trend, steps int) bool {
+func (d *Drops) allowsFewer(q summary.Query, t summary.Trend, steps int, now time.Time) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	maps.DeleteFunc(d.found, func(_ summary.Query, old drop) bool { return time.Since(old.began) > dropShownFor })
+	maps.DeleteFunc(d.found, func(_ summary.Query, old drop) bool { return now.Sub(old.began) > dropShownFor })
 	found, isKnown := d.found[q]
 	if !isKnown {
-		found = drop{usualPeriod(t, steps), time.Now()}
+		found = drop{usualPeriod(t, steps), now}
 	}
-	now := periodOf(t, 0)
-	lost := found.usual.allowed - now.allowed
+	last := periodOf(t, 0)
+	lost := found.usual.allowed - last.allowed
 	if 6*lost <= found.usual.allowed { // A smaller recovery may be chance.
 		delete(d.found, q)
 	}
-	if lost < leastLost || 3*lost <= found.usual.allowed || 2*(now.denied-found.usual.denied) <= lost {
+	if lost < leastLost || 3*lost <= found.usual.allowed || 2*(last.denied-found.usual.denied) <= lost {
 		return false
 	}
 	if d.found == nil {

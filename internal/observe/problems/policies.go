@@ -1,0 +1,93 @@
+package problems
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/observe/chart"
+	"github.com/honestlimit/ratelimit/internal/observe/summary"
+	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+func (f *findings) addFiles(s *Snapshot) {
+	const remedy = "Correct the files. The service loads them again on its own."
+	rejected := summary.Problem{
+		Kind: "rejected_edit", Severity: summary.Warning, Title: "an edit of the policies was rejected",
+		Why: "The last valid version stays active.", Details: telemetry.PlatformFaults(s.Files), Remedy: remedy,
+		Page: "reference/policy-files.md#hot-reload", Since: s.RejectedSince,
+	}
+	if i := slices.IndexFunc(s.Files.Domains, func(d policy.DomainStatus) bool { return d.Version == "" }); i >= 0 {
+		rejected.Severity = summary.Failure
+		rejected.Why = fmt.Sprintf("Domain %s has no policies: all its requests are allowed.", s.Files.Domains[i].Name)
+	}
+	f.addListed(rejected)
+
+	teams := summary.Problem{
+		Kind: "invalid_teams", Severity: summary.Warning, Title: "the files of a team have errors", Remedy: remedy,
+		Page: "guides/teams.md#errors-in-a-teams-files",
+	}
+	if e := allIsWell.ConsideringTeams(s.Teams); e.Enforced != telemetry.Fully {
+		teams.Severity, teams.Title = summary.Failure, e.Text
+	}
+	var faults []string
+	for _, t := range s.Teams {
+		if !t.IsValid() {
+			teams.Details = append(teams.Details, fmt.Sprintf("Team %s in domain %s: %s.", t.Name, t.Domain, t.Text))
+			faults = append(faults, strings.Split(strings.TrimSpace(t.LastError), "\n")...)
+		}
+	}
+	teams.Details = append(teams.Details, faults...)
+	f.addListed(teams)
+}
+
+// addLosses adds what makes a policy count too little.
+func (f *findings) addLosses(s *Snapshot) {
+	evictions := summary.Problem{
+		Kind: "evictions", Severity: summary.Notice, Title: "buckets were evicted earlier",
+		Why: "An evicted bucket starts full, so its client can exceed the limit.", Page: "operate/sizing.md#eviction",
+	}
+	if e := allIsWell.ConsideringEvictions(s.Evictions, s.Now); e.Enforced != telemetry.Fully {
+		evictions.Severity, evictions.Title = summary.Failure, e.Text
+	}
+	for _, e := range s.Evictions {
+		evictions.Remedy = cmp.Or(evictions.Remedy, e.Remedy)
+		evictions.Details = append(evictions.Details, fmt.Sprintf("%s in %s: %s buckets of the %s store, the last at %s UTC",
+			e.EndpointID, e.Domain, chart.Grouped(int(e.Buckets)), e.Store, e.Last.Format(time.DateTime)))
+	}
+	f.addListed(evictions)
+	budgets := summary.Problem{
+		Kind: "uncharged_budgets", Severity: summary.Warning, Title: "some token budgets are not charged",
+		Remedy: "Check that responses have this number, also streams and those of every API, and that cost spells its " +
+			"name correctly.",
+		Page: "guides/llm-budgets.md",
+	}
+	for _, b := range s.Uncharged {
+		budgets.Details = append(budgets.Details, b.String())
+	}
+	f.addListed(budgets)
+	f.addListed(summary.Problem{
+		Kind: "quotas", Severity: summary.Warning, Title: "some RLQS assignments have failed", Details: s.Quotas.Problems,
+		Remedy: "Change the policy as the message says, or use RLS for it.", Page: "reference/rlqs.md",
+	})
+}
+
+func (f *findings) addRemoved(s *Snapshot) {
+	if s.Policies == nil || s.since(s.Removal.At) >= LossShownFor {
+		return
+	}
+	removed := summary.Problem{
+		Kind: "removed_policies", Severity: summary.Warning, Title: "an edit has removed policies that were in use",
+		Why:    "They no longer limit their requests.",
+		Remedy: "If that was not intended, restore the files.", Page: problemsPage,
+	}
+	for _, q := range s.Removal.Policies {
+		if s.Policies.Domain(q.Domain).Policy(q.Policy) == nil {
+			removed.Details = append(removed.Details, policyName(q))
+		}
+	}
+	f.addListed(removed)
+}

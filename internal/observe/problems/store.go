@@ -1,0 +1,140 @@
+package problems
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/observe/chart"
+	"github.com/honestlimit/ratelimit/internal/observe/summary"
+	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
+	"github.com/honestlimit/ratelimit/internal/redis/sentinel"
+	"github.com/honestlimit/ratelimit/pkg/failure"
+)
+
+func (f *findings) addStore(s *Snapshot) {
+	counting := s.Counting
+	if counting.Enforced == telemetry.Fully {
+		f.addFailover(s)
+		return
+	}
+	p := summary.Problem{
+		Kind: "without_redis", Severity: summary.Failure, Title: counting.Text, Why: counting.Why, Since: counting.Since,
+		Page: strings.TrimPrefix(counting.Runbook, summary.Docs),
+	}
+	if counting.Instead != "" {
+		p.Why = strings.TrimSpace(p.Why + " Limits are enforced " + counting.Instead + ".")
+	}
+	switch {
+	case counting.IsOverload():
+		p.Kind, p.Remedy = "overload", "Redis itself works. Add replicas or CPU."
+		if counting.Trouble == telemetry.LargeCallsDenied {
+			p.Severity, p.Remedy = summary.Warning, "If those calls are wanted, add replicas or memory."
+		}
+	case counting.Cause == failure.CauseWrongType:
+		p.Remedy, p.Page = "Redis itself works. Delete that key.", p.Page+"#if-redis-itself-works"
+	default:
+		p.Remedy = storeRemedy(s.Sentinels)
+	}
+	for _, server := range s.Servers {
+		if text := server.Store.LastError.Text; text != "" && !counting.IsOverload() {
+			p.Details = append(p.Details, text)
+		}
+	}
+	f.add(p)
+}
+
+// addFlapping lasts while a Redis keeps failing briefly. One outage, however long, is partly in only two steps.
+func (f *findings) addFlapping(steps []Checks) {
+	var partly int
+	var checks, failed int64
+	for _, step := range steps {
+		if 100*step.WithoutRedis > step.All && step.WithoutRedis < step.All {
+			partly++
+		}
+		checks, failed = checks+step.All, failed+step.WithoutRedis
+	}
+	if partly > 2 {
+		f.add(summary.Problem{
+			Kind: "flapping_redis", Severity: summary.Warning, Title: "Redis keeps failing for some requests",
+			Why:    fmt.Sprintf("%d of the last %d requests were decided without Redis.", failed, checks),
+			Remedy: "Look for slow commands, forks and a lack of CPU in Redis, and for packet loss.", Page: "redis-down.md",
+		})
+	}
+}
+
+func (f *findings) addFailover(s *Snapshot) {
+	sentinels := s.Sentinels
+	if sentinels == nil || sentinels.CanFailOver() {
+		return
+	}
+	p := summary.Problem{
+		Kind: "no_failover", Severity: summary.Warning, Title: "Redis cannot fail over", Why: sentinels.Quorum.Text,
+		Remedy: storeRemedy(s.Sentinels), Page: "operate/sentinel.md",
+	}
+	if sentinels.Quorum.OK && !sentinels.NoReplacement {
+		p.Why = "No Redis replica is up, connected to the master, and has a replica-priority above 0."
+		p.Remedy = "Start a Redis replica, or correct its settings."
+	}
+	f.add(p)
+}
+
+func storeRemedy(s *sentinel.Stats) string {
+	switch {
+	case s == nil:
+		return "Repair Redis. The service reconnects on its own: do not restart it."
+	case s.Master == "":
+		return "No Sentinel names a master. The error says why."
+	case !s.Quorum.OK:
+		return "The Sentinels cannot replace the master. Start those that are missing."
+	case s.NoReplacement:
+		return "The Sentinels reach no replica that could replace the master. Start the master or a replica. If they " +
+			"run with new addresses, send each Sentinel SENTINEL REMOVE, and then SENTINEL MONITOR with the new address."
+	default:
+		return "Wait a few seconds: if the master does not answer, the Sentinels replace it."
+	}
+}
+
+// addInspections adds what Redis has lost without an error, and what cannot be checked.
+func (f *findings) addInspections(s *Snapshot) {
+	evictions := summary.Problem{
+		Kind: "redis_evictions", Severity: summary.Notice, Title: "Redis has evicted keys earlier",
+		Why:    "An evicted bucket starts full, so its client can exceed the limit. The keys may be of other applications.",
+		Remedy: "Raise maxmemory, or give the policies fewer keys or shorter windows.", Page: "operate/sizing.md#eviction",
+	}
+	lost := summary.Problem{
+		Kind: "redis_lost_data", Severity: summary.Notice, Title: "Redis has lost its data earlier",
+		Why:    "It was flushed, replaced, or restarted without its data. Buckets start full, and blocks have ended.",
+		Remedy: "If that was not intended, find the cause, and give Redis persistence or a replica.", Page: problemsPage,
+	}
+	unchecked := summary.Problem{
+		Kind: "unchecked", Severity: summary.Notice, Title: "some things cannot be checked in Redis",
+		Remedy: "If the error is about permissions, give the ACL user +info, +get and +set.", Page: problemsPage,
+	}
+	for _, server := range s.Servers {
+		in, name := server.Store.Inspection, server.Address+": "
+		if !in.EvictedAt.IsZero() {
+			evictions.Details = append(evictions.Details, fmt.Sprintf("%s%s keys, the last at %s UTC",
+				name, chart.Grouped(int(in.EvictedKeys)), in.EvictedAt.Format(time.DateTime)))
+		}
+		if s.since(in.EvictedAt) < LossShownFor {
+			evictions.Severity, evictions.Title = summary.Warning, "Redis is full, and evicts keys"
+		}
+		if !in.LostAt.IsZero() {
+			lost.Details = append(lost.Details, name+"noticed at "+in.LostAt.Format(time.DateTime)+" UTC")
+		}
+		if s.since(in.LostAt) < LossShownFor {
+			lost.Severity, lost.Title = summary.Warning, "Redis has lost its data"
+		}
+		if in.NoInfo != "" {
+			unchecked.Details = append(unchecked.Details, name+"whether it evicts keys: "+in.NoInfo)
+		}
+		if in.NoID != "" && server.Store.Connected > 0 {
+			unchecked.Details = append(unchecked.Details,
+				name+"whether it loses data, and is the same for all replicas: "+in.NoID)
+		}
+	}
+	f.addListed(evictions)
+	f.addListed(lost)
+	f.addListed(unchecked)
+}

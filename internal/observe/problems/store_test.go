@@ -1,0 +1,26 @@
+package problems
+
+import (
+	"testing"
+)
+
+func TestFindings_TellAFlappingRedisFromOneOutage(t *testing.T) {
+	for name, c := range map[string]struct {
+		failedOf1000 []int64 // in each step
+		want         bool
+	}{
+		"stalls":          {[]int64{200, 0, 150, 300, 0, 0}, true},
+		"one outage":      {[]int64{0, 400, 1000, 1000, 600, 0}, false},
+		"single requests": {[]int64{10, 10, 10, 10, 10, 10}, false},
+	} {
+		var f findings
+		var steps []Checks
+		for _, failed := range c.failedOf1000 {
+			steps = append(steps, Checks{All: 1000, WithoutRedis: failed})
+		}
+		f.addFlapping(steps)
+		if got := len(f.problems) == 1; got != c.want {
+			t.Errorf("%s: got %v", name, f.problems)
+		}
+	}
+}

@@ -1,0 +1,73 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/observe/problems"
+	"github.com/honestlimit/ratelimit/internal/observe/summary"
+	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// reportProblems gives Prometheus and the log the same problems as the pages and /state.
+func (s *Server) reportProblems() {
+	find := func() []summary.Problem { return s.statePage(s.history.Recent()).Problems }
+	telemetry.WatchProblems(s.registry, problems.ReplicaSeries(), find)
+	s.background = append(s.background, func(ctx context.Context) { telemetry.LogProblems(ctx, s.log, find) })
+}
+
+// snapshot has the numbers of a page, so that its problems agree with them.
+func (s *Server) snapshot(page *statePage, recent telemetry.Recent) *problems.Snapshot {
+	set := s.Current()
+	snapshot := &problems.Snapshot{
+		Now: time.Now(), Started: s.replica.Started, Serving: page.Serving, IsShadow: s.cfg.Shadow,
+
+		Policies: set, Files: s.policies.Status(), Warnings: page.Warnings, Teams: page.Teams, Overrides: page.Overrides,
+		RejectedSince: *cmp.Or(s.rejectedSince.Load(), &time.Time{}), Removal: *cmp.Or(s.removal.Load(), &problems.Removal{}),
+
+		Counting: s.shedding.Judge(telemetry.Enforced(page.Servers(), recent)).ConsideringFailModes(set),
+		Servers:  page.Servers(), Sentinels: page.Sentinels, Memory: page.Memory, Evictions: page.Evictions,
+
+		Callers: page.Callers, Proxies: page.Proxies, Quotas: page.Quotas, Resources: page.Resources, InFlight: page.InFlight,
+
+		Traffic: problems.TrafficOf(recent, set), Requests: page.Requests, Denials: page.Denials,
+		MissingKeys: page.Keys, Uncharged: page.Uncharged,
+		DenyingPrivate: s.keys.DenyingPrivate(), DenyingTheOnlyClient: s.keys.DenyingTheOnlyClient(),
+	}
+	snapshot.AllowingFewer = s.drops.Update(snapshot)
+	return snapshot
+}
+
+func (s *Server) callers() problems.Callers {
+	c := problems.Callers{
+		LastCheck:     *cmp.Or(s.checks.last.Load(), &time.Time{}),
+		LastSlowCheck: *cmp.Or(s.checks.lastSlow.Load(), &time.Time{}),
+		Calls:         s.calls.LateCalls(), Checks: s.calls.LateChecks(), Handshakes: s.handshakes.Failing(),
+		HasRequests: s.requests.Any(),
+	}
+	if s.rejections != nil {
+		c.Rejections = s.rejections.Lasting()
+	}
+	if s.certificates != nil {
+		c.Certificate = new(s.certificates.state())
+	}
+	return c
+}
+
+// noteRemoval is called after each reload, with the policies before it.
+func (s *Server) noteRemoval(before *policy.Set) {
+	r, recent, now := &problems.Removal{At: time.Now()}, s.history.Recent(), s.policies.Current()
+	for _, name := range before.Domains() {
+		for _, p := range before.Domain(name).Policies() {
+			id := p.Endpoint.ID
+			if now.Domain(name).Policy(id) == nil && !p.Shadow && recent.LastMinute(name, id).Requests > 0 {
+				r.Policies = append(r.Policies, summary.Query{Domain: name, Policy: id})
+			}
+		}
+	}
+	if r.Policies != nil {
+		s.removal.Store(r)
+	}
+}
