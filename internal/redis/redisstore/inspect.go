@@ -19,9 +19,15 @@ const (
 	// The ID expires when no replica renews it any more. With its long TTL, volatile-ttl evicts most buckets first.
 	idTTL, renewIDAfter = 30 * 24 * time.Hour, 24 * time.Hour
 
-	// A copy of a server has the same ID. So each period of markEvery also gets a key with a random mark.
-	markEvery, markTTL = 10 * time.Second, time.Minute
+	// A copy of a server has the same ID, and so has an old snapshot. So each period of markEvery also gets a key with a
+	// random mark. Its TTL bounds the outage after which an old snapshot is noticed.
+	markEvery, markTTL = 10 * time.Second, 10 * time.Minute
 	marksKept          = 3
+	// A failover, or a restart with AOF, can lose the writes of the last moment. It does not lose a mark that the server
+	// has held for markSettlesIn.
+	markSettlesIn = 10 * time.Second
+	// expiryMargin allows for a new master whose clock is ahead, so that marks expire early.
+	expiryMargin = 15 * time.Second
 
 	inspectEvery = 5 * time.Second
 	// retryInfoAfter spares a server that refuses INFO.
@@ -37,7 +43,8 @@ type Inspection struct {
 	ReadAt  time.Time `json:"read_at,omitzero"`
 	// Marks has the marks of the last periods, by their numbers. It is replaced, and never changed.
 	Marks map[int64]string `json:"-"`
-	// LostAt is when the ID was found to be gone, and EvictedAt when evicted_keys was last found to have grown.
+	// LostAt is when the ID or a settled mark was found to be gone, and EvictedAt when evicted_keys was last found to
+	// have grown.
 	LostAt    time.Time `json:"lost_at,omitzero"`
 	EvictedAt time.Time `json:"evicted_at,omitzero"`
 	// EvictedKeys counts those that this process has noticed.
@@ -69,6 +76,17 @@ type inspector struct {
 	renewedAt time.Time
 	infoAfter time.Time
 	evicted   *int64 // evicted_keys of this master, as last read
+
+	// fresh has the marks that have not settled yet, the oldest first. settled is the last one that has, or zero.
+	fresh   []mark
+	settled mark
+}
+
+// mark is the key of one period, as this replica has read it.
+type mark struct {
+	key, value string
+	// From expiresAt on, the key may have expired.
+	readAt, expiresAt time.Time
 }
 
 // inspect looks at the master regularly while the store is connected, until ctx ends.
@@ -80,8 +98,13 @@ func (s *Store) inspect(ctx context.Context) {
 			continue
 		}
 		if in.readID(ctx) {
+			isMarkGone := in.checkMarks(ctx)
 			in.readMark(ctx)
 			in.readInfo(ctx)
+			// A full server evicts marks too, which is reported as an eviction.
+			if isMarkGone && time.Since(in.found.EvictedAt) > 2*inspectEvery {
+				in.found.LostAt = time.Now().UTC()
+			}
 		}
 		s.mu.Lock()
 		s.inspection = in.found
@@ -156,17 +179,54 @@ func (in *inspector) create(ctx context.Context, key string, ttl time.Duration) 
 // readMark leaves it to readID to report errors. In a Cluster, only one master has the key of a period.
 func (in *inspector) readMark(ctx context.Context) {
 	period, marks := time.Now().Unix()/int64(markEvery.Seconds()), map[int64]string{}
-	for p, mark := range in.found.Marks {
+	for p, value := range in.found.Marks {
 		if p > period-marksKept {
-			marks[p] = mark
+			marks[p] = value
 		}
 	}
 	if in.found.Marks = marks; marks[period] != "" {
 		return
 	}
-	if mark, err := in.create(ctx, fmt.Sprint(in.store.cfg.KeyPrefix, idKey, ":", period), markTTL); err == nil {
-		marks[period] = mark
+	key := fmt.Sprint(in.store.cfg.KeyPrefix, idKey, ":", period)
+	value, err := in.create(ctx, key, markTTL)
+	if err != nil {
+		return
 	}
+	marks[period] = value
+	now := time.Now()
+	// Another replica may have written the mark, at another time and with another TTL.
+	if ttl, err := in.client.PTTL(ctx, key).Result(); err == nil {
+		in.fresh = append(in.fresh, mark{key: key, value: value, readAt: now, expiresAt: now.Add(ttl - expiryMargin)})
+	}
+}
+
+// checkMarks tells whether the settled mark is gone before its time. It also lets newer marks settle.
+func (in *inspector) checkMarks(ctx context.Context) (isGone bool) {
+	if in.settled.key != "" {
+		exists, err := in.hasMark(ctx, in.settled)
+		switch {
+		case in.store.sendsElsewhere(err): // Its slot has moved to another master.
+			in.settled = mark{}
+		case err == nil && !exists:
+			isGone, in.settled = time.Now().Before(in.settled.expiresAt), mark{}
+		}
+	}
+	for len(in.fresh) > 0 && time.Since(in.fresh[0].readAt) >= markSettlesIn {
+		if exists, err := in.hasMark(ctx, in.fresh[0]); err == nil && exists {
+			in.settled = in.fresh[0]
+		}
+		in.fresh = in.fresh[1:]
+	}
+	return isGone
+}
+
+// hasMark compares the value, because another replica may have written a lost mark anew.
+func (in *inspector) hasMark(ctx context.Context, m mark) (bool, error) {
+	value, err := in.client.Get(ctx, m.key).Result()
+	if errors.Is(err, redis.Nil) {
+		return false, nil
+	}
+	return value == m.value, err
 }
 
 func (in *inspector) readInfo(ctx context.Context) {

@@ -2,6 +2,7 @@ package redisstore_test
 
 import (
 	"fmt"
+	"maps"
 	"strings"
 	"sync"
 	"testing"
@@ -104,5 +105,79 @@ func TestInspection_SaysWhatItCannotCheck(t *testing.T) {
 				t.Errorf("INFO gives %q: got %+v, want an ID, working calls, and %q", info, r.Stats(), want)
 			}
 		})
+	}
+}
+
+// keyspace is a server whose keys expire, and which can lose its latest writes.
+type keyspace struct {
+	inspected
+
+	keys map[string]written
+	// longestTTL shortens each TTL, as if a replica of another version had been faster.
+	longestTTL time.Duration
+}
+
+type written struct {
+	value     string
+	at, until time.Time
+}
+
+func (s *keyspace) answer(args []string) string {
+	if len(args) < 2 || !strings.HasPrefix(args[1], "rl:store-id:") {
+		return s.inspected.answer(args)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	w := s.keys[args[1]]
+	switch exists := time.Now().Before(w.until); {
+	case args[0] == "set" && !exists:
+		ttl, _ := time.ParseDuration(args[5] + "ms")
+		s.keys[args[1]] = written{args[2], time.Now(), time.Now().Add(min(ttl, s.longestTTL))}
+		return "+OK\r\n"
+	case args[0] == "get" && exists:
+		return fmt.Sprintf("$%d\r\n%s\r\n", len(w.value), w.value)
+	case args[0] == "pttl":
+		return fmt.Sprintf(":%d\r\n", time.Until(w.until).Milliseconds())
+	default:
+		return "$-1\r\n"
+	}
+}
+
+func TestInspection_NoticesAnOldSnapshot(t *testing.T) {
+	const s = time.Second
+	for name, c := range map[string]struct {
+		loses, downFor, ttl time.Duration
+		evicts              int
+		isLost              bool
+	}{
+		"an old snapshot":                {loses: 30 * s, downFor: s, ttl: time.Hour, isLost: true},
+		"an old snapshot, minutes later": {loses: 30 * s, downFor: 9 * time.Minute, ttl: time.Hour, isLost: true},
+		"a failover":                     {loses: 9 * s, downFor: 6 * s, ttl: time.Hour},
+		"a long outage":                  {downFor: 11 * time.Minute, ttl: time.Hour},
+		"an outage, with shorter TTLs":   {downFor: 70 * s, ttl: time.Minute},
+		"evicted marks":                  {loses: 30 * s, ttl: time.Hour, evicts: 3},
+	} {
+		for phase := time.Duration(0); phase < 10*s; phase += 2400 * time.Millisecond {
+			t.Run(fmt.Sprint(name, " at ", phase), func(t *testing.T) {
+				onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+					data := &keyspace{inspected: inspected{info: evicted(0)}, keys: map[string]written{}, longestTTL: c.ttl}
+					server.Say(data.answer)
+					r := startInspecting(t, server)
+					time.Sleep(time.Minute + phase)
+					server.Kill()
+					data.change(func() {
+						data.info = evicted(c.evicts)
+						maps.DeleteFunc(data.keys, func(_ string, w written) bool { return time.Since(w.at) < c.loses })
+					})
+					time.Sleep(c.downFor)
+					server.Accept()
+					time.Sleep(30 * s)
+					got := r.Stats().Inspection
+					if got.SettledID(time.Now()) == "" || got.LostAt.IsZero() == c.isLost {
+						t.Errorf("got %+v, want an ID, and a loss: %v", got, c.isLost)
+					}
+				})
+			})
+		}
 	}
 }
