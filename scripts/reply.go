@@ -55,6 +55,9 @@ func ReadResults(reply string, charges []limit.Charge, results []limit.Result) (
 			switch code {
 			case resultDenied:
 				r.RetryAfter = r.ResetAfter
+				if l := &charges[i].Limits[at]; l.Algorithm == limit.Running {
+					r.SlotAge = l.Window() - r.RetryAfter // The wait ends when that slot expires.
+				}
 			case resultAllowed:
 				r.Allowed = true
 			case resultPrefetched:

@@ -51,6 +51,9 @@ type Result struct {
 	// Charge.ChargedAt comes off this charge, and not off later usage. For a request that was allowed from prefetched
 	// tokens, it is the last moment at which those can be used.
 	ChargedAt int64
+	// SlotAge is how long the oldest slot of a Running limit has been taken, if that limit denies the charge, and
+	// otherwise 0. If more slots are taken than the limit has, it is the age of the one whose expiry makes room.
+	SlotAge time.Duration
 }
 
 // Tighter tells whether r means more to a request than o: a denial means more than an admission, and so does the longer
@@ -139,6 +142,9 @@ func (l Limit) Report(s State, now, wait int64) Result {
 	if wait > 0 {
 		r.RetryAfter = micros(wait)
 		r.ResetAfter = r.RetryAfter
+		if l.Algorithm == Running {
+			r.SlotAge = l.Window() - r.RetryAfter // The wait ends when that slot expires.
+		}
 		return r
 	}
 	if wait < 0 {
