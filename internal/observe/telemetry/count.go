@@ -46,7 +46,9 @@ func isOfSameRequest(op, other *failure.Operation) bool {
 // countOperation counts the tokens of operation i and, if that is the first of its policy, the request.
 func (d *Decisions) countOperation(now time.Time, ops []*failure.Operation, i int, decided failure.Decision) {
 	op, c := ops[i], d.countersOf(ops[i].Endpoint)
-	if !op.IsSlot() {
+	if op.IsSlot() {
+		d.full.count(now, op, decided)
+	} else {
 		d.countTokens(c, op, decided)
 	}
 	if !isRequest(op) {

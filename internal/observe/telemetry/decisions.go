@@ -41,6 +41,8 @@ type Decisions struct {
 	checks atomic.Int64
 	causes [failure.NumCauses]atomic.Int64 // of decisions without the store
 
+	full fullBuckets
+
 	samples [len(failure.Reasons) + 1][len(denial.Kinds) + 1]sampler // A flood of one cause must not hide another.
 }
 
