@@ -24,6 +24,7 @@ type Names struct {
 
 	mu       sync.Mutex
 	modified time.Time
+	rejected error // why the file of that time cannot be used
 	content  []byte
 	clients  []Client
 	set      *policy.Set
@@ -82,20 +83,24 @@ func OpenNames(path string) (*Names, error) {
 	return n, n.load()
 }
 
+// load reads the file if it has changed. After an error, the last valid version holds.
 func (n *Names) load() error {
 	info, err := os.Stat(n.path)
-	if err != nil || info.ModTime().Equal(n.modified) || n.clients != nil && !info.Mode().IsRegular() {
+	if err != nil {
 		return err
+	}
+	if info.ModTime().Equal(n.modified) || n.clients != nil && !info.Mode().IsRegular() {
+		return n.rejected
 	}
 	text, err := os.ReadFile(n.path)
 	if err != nil {
 		return err
 	}
+	n.modified, n.rejected = info.ModTime(), nil
 	if err := n.parse(text); err != nil {
-		return fmt.Errorf("%s: %w", n.path, err)
+		n.rejected = fmt.Errorf("%s: %w", n.path, err)
 	}
-	n.modified = info.ModTime()
-	return nil
+	return n.rejected
 }
 
 func (n *Names) parse(content []byte) error {
@@ -140,14 +145,17 @@ func keyNames(set *policy.Set) map[string]bool {
 	return names
 }
 
-// Warning returns a sentence if the file has no client, or none of those that the report lists. Otherwise it returns
-// "". The set and the report can be nil.
+// Warning returns a sentence if the file cannot be read, has no client, or none of those that the report lists.
+// Otherwise it returns "". The set and the report can be nil.
 func (n *Names) Warning(set *policy.Set, r *top.Report) string {
 	const format = "A line is a value, or a value and its label with a tab, a comma or a semicolon between them."
 	n.mu.Lock()
-	_ = n.load() // as in Find
+	err := n.load()
 	isEmpty := len(n.clients) == 0
 	n.mu.Unlock()
+	if err != nil {
+		return fmt.Sprintf("The file of --names cannot be used, so its last valid version holds: %v.", err)
+	}
 	if isEmpty {
 		return "The file of --names has no client. " + format
 	}
@@ -175,7 +183,7 @@ func (n *Names) Find(set *policy.Set, q summary.Query, hash string) (Client, boo
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.followLocked(set)
-	_ = n.load() // While the file is being replaced, its last version holds.
+	_ = n.load() // Warning shows the error.
 	if n.hashes == nil {
 		n.hashes = map[summary.Query]map[string]Client{}
 	}
