@@ -199,7 +199,7 @@ func TestStatusPage_ShowsANormalDay(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, want := range []string{">1,250 in all<", "<b>20%</b><small>250 of 1,250<", `</code></td><td>pdftalk.ingest</td><td class="n">250<`} {
+	for _, want := range []string{">1,250 in all<", "<b>20%</b><small>250 of 1,250<", `</code></td><td class="name">pdftalk.ingest</td><td class="n">250<`} {
 		labtest.Eventually(t, "the page shows "+want, func() bool {
 			_, page := s.get(t, "/")
 			return strings.Contains(page, want)

@@ -84,7 +84,7 @@ func TestEveryDenialCanBeFound(t *testing.T) {
 		s.want(c.replies, c.request, c.headers...)
 		s.awaitMetric(regexp.QuoteMeta(fmt.Sprintf(`ratelimit_denials_total{denied_for="%s",domain="mesh",endpoint_id="%s"} %d`,
 			kind, c.policy, max(1, strings.Count(c.replies, "429")))))
-		rows = append(rows, fmt.Sprintf("<code>%s</code><small>%s[^<]*</small></td><td>%s</td>",
+		rows = append(rows, fmt.Sprintf(`<code>%s</code><small>%s[^<]*</small></td><td class="name">%s</td>`,
 			kind, regexp.QuoteMeta(html.EscapeString(kind.Meaning())), regexp.QuoteMeta(c.policy)))
 		labtest.Eventually(t, fmt.Sprintf("%s in the log", kind), func() bool {
 			return len(s.service.Lines(map[string]any{"endpoint_id": c.policy, "denied_for": string(kind)})) > 0

@@ -2,12 +2,17 @@ package console_test
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/honestlimit/ratelimit/internal/explain/console"
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
@@ -115,6 +120,8 @@ func TestOverview_WeighsTheEvidenceOfAllReplicas(t *testing.T) {
 		"both are idle":      {idle, idle, "Limits may not be enforced"},
 		"a harmless warning": {problem("no_failover", "warning"), none, "Limits are still enforced"},
 		"amber and then red": {problem("late_answers", "warning"), problem("late_answers", "failure"), "<h1>Late_answers as failure"},
+		"one has no proxies": {problem("proxies_gone", "warning"), none, "Nothing needs you"},
+		"stuck slots":        {problem("stuck_slots", "warning"), none, "Clients may be denied wrongly"},
 		"the same Redis":     {store("A"), store("A"), "Nothing needs you"},
 		"a lost mark":        {marks(`"1": "a", "2": "b"`), marks(`"2": "x", "3": "c"`), "Nothing needs you"},
 		"a copy":             {marks(`"1": "a", "2": "b"`), marks(`"1": "x", "2": "y"`), "use copies of one Redis"},
@@ -127,6 +134,60 @@ func TestOverview_WeighsTheEvidenceOfAllReplicas(t *testing.T) {
 		if page := show(with("a", c.first), with("b", c.second)); !strings.Contains(page, c.want) {
 			t.Errorf("%s: the page lacks %q:\n%s", name, c.want, page[strings.Index(page, "<body")+1:])
 		}
+	}
+}
+
+func TestOverview_TilesShowWhereTheFaultIs(t *testing.T) {
+	const cutOff = `"problems": [{"kind": "without_redis", "severity": "failure"}], "trend": {"requests": []},
+		"store": {"name": "Redis", "state": "Unavailable", "severity": "failure", "servers": [{}], "keyspace": "0"}`
+	const stale = `"problems": [{"kind": "stale_proxies", "severity": "failure"}], "proxies": {"stale": 1}`
+	const gone = `"problems": [{"kind": "proxies_gone", "severity": "warning"}]`
+	for _, c := range []struct{ first, second, want string }{
+		{cutOff, `"steps": 12`, "Service warn, Redis good"},
+		{cutOff, cutOff, "Service good, Redis bad, Now"},
+		{stale, stale, "Service good, Redis good, Proxies bad"},
+		{gone, gone, "Service good, Redis good, Proxies warn"},
+	} {
+		with := func(id, fields string) string {
+			text := strings.TrimSuffix(healthy(id, "v1")["/summary"], "}") + `, "domains": [{}], ` + fields + "}"
+			return replica(t, map[string]string{"/summary": text})
+		}
+		page := show(with("a", c.first), with("b", c.second))
+		var got []string
+		for _, tile := range regexp.MustCompile(`<dt>(\w+)</dt><dd><svg class="icon (\w+)"`).FindAllStringSubmatch(page, -1) {
+			got = append(got, tile[1]+" "+tile[2])
+		}
+		if strings.Contains(page, "Now, without Redis") {
+			got = append(got, "Now")
+		}
+		if strings.Join(got, ", ") != c.want {
+			t.Errorf("with %s and %s: got %q, want %s", c.first, c.second, got, c.want)
+		}
+	}
+}
+
+func TestNames_ShowTheErrorOfAnEdit(t *testing.T) {
+	path, edited := filepath.Join(t.TempDir(), "names.csv"), time.Now()
+	edit := func(text string) {
+		edited = edited.Add(time.Second)
+		if err := errors.Join(os.WriteFile(path, []byte(text), 0o600), os.Chtimes(path, edited, edited)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	edit("acme,Acme\n")
+	names, err := console.OpenNames(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	edit("acme,\"Acme\nglobex,Globex\n")
+	for range 2 {
+		if got := names.Warning(nil, nil); !strings.Contains(got, "names.csv: ") || !strings.Contains(got, "line") {
+			t.Errorf("after a broken edit, the warning is %q", got)
+		}
+	}
+	edit("acme,Acme\nglobex,Globex\n")
+	if got := names.Warning(nil, nil); got != "" {
+		t.Errorf("after the repair, the warning is %q", got)
 	}
 }
 

@@ -32,8 +32,10 @@ type overview struct {
 	Causes     []summary.Denial
 	// IsWithoutRedis is true while policies follow their fail mode.
 	IsWithoutRedis bool
-	// IsInDoubt is true unless the limits hold in spite of the problems.
-	IsInDoubt bool
+	// Outlook says what amber problems may mean for clients.
+	Outlook string
+	// ServiceTone and ProxiesTone are the classes of these tiles.
+	ServiceTone, ProxiesTone string
 }
 
 // table has the policies of a domain, of which More are left out.
@@ -62,7 +64,7 @@ func (h *handler) showOverview(w http.ResponseWriter, r *http.Request) {
 			o.Title += fmt.Sprintf(", on %d of %d replicas", some, len(o.Members))
 		}
 	}
-	o.IsInDoubt = slices.ContainsFunc(o.Problems, problems.CastsDoubt)
+	o.judge()
 	o.Requests = summary.Sum(o.Trend.Requests, summary.MinuteSteps)
 	o.Denied = summary.Sum(o.Trend.Denied, summary.MinuteSteps)
 	o.Slowest, o.IsOffScale = slowest(o.Latency)
@@ -76,6 +78,27 @@ func (h *handler) showOverview(w http.ResponseWriter, r *http.Request) {
 	}
 	o.Clients = h.clients(o.Top, top.Denied)
 	render(w, http.StatusOK, "overview.gohtml", o.Nonce, o)
+}
+
+// judge sets the outlook and the tones of the tiles.
+func (o *overview) judge() {
+	risk, ofService, ofProxies := problems.LimitsHold, summary.Severity(""), summary.Severity("")
+	if o.Counted < len(o.Members) {
+		ofService = summary.Warning
+	}
+	for _, p := range o.Problems {
+		risk = max(risk, problems.RiskOf(p))
+		switch isOfSomeReplicas := len(p.Replicas) > 0; {
+		case problems.IsOfProxies(p):
+			ofProxies = cmp.Or(ofProxies, p.Severity) // The worst is first.
+		case isOfSomeReplicas && p.Severity.Rank() > ofService.Rank():
+			ofService = p.Severity
+		}
+	}
+	o.Outlook, o.ServiceTone, o.ProxiesTone = chart.Capital(risk.String()), tone(ofService), tone(ofProxies)
+	if risk == problems.LimitsHold && o.Counted < len(o.Members) {
+		o.Outlook += ", as far as is known"
+	}
 }
 
 // showProblems answers with the lists of the overview, for scripts.

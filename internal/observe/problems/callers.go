@@ -16,6 +16,11 @@ const (
 	checksMissedAfter = 10 * time.Second
 )
 
+const (
+	someHandshakesFail = "some TLS handshakes fail"
+	handshakesMayHarm  = "If those callers are proxies, their requests follow the fail mode. They can also be probes."
+)
+
 // Callers is what a replica knows of its callers, apart from their requests.
 type Callers struct {
 	// LastCheck is the time of Envoy's last health check, and LastSlowCheck of the last that found this replica slow.
@@ -49,8 +54,8 @@ func (f *findings) addCallers(s *Snapshot) {
 	c, isSilent := s.Callers, hasNoCallers(s)
 	if h := c.Handshakes; h != nil {
 		p := summary.Problem{
-			Kind: "failed_handshakes", Severity: summary.Warning, Title: "some TLS handshakes fail", Since: h.Since,
-			Why: "If those callers are proxies, their requests follow the fail mode.", Details: []string{h.Error},
+			Kind: "failed_handshakes", Severity: summary.Warning, Title: someHandshakesFail, Since: h.Since,
+			Why: handshakesMayHarm, Details: []string{h.Error},
 			Remedy: "Check the certificates and the CAs of both sides, and that both use TLS.", Page: problemsPage,
 		}
 		// After a quiet night, silence proves nothing about callers that send no health checks.

@@ -1,6 +1,7 @@
 package problems
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -15,8 +16,28 @@ type Kind struct {
 	Page, Ticket Rule
 	// OfConsole is true if only the comparison of replicas finds it.
 	OfConsole bool
-	// limitsHold is true if a warning of this kind gives no reason to doubt that limits are enforced.
-	limitsHold bool
+	// risk is that of an amber problem. Without one, it is NotEnforced.
+	risk Risk
+	// ofProxies is true if the fault lies with the proxies, or on their way to the service.
+	ofProxies bool
+}
+
+// Risk is what a problem may mean for clients. A greater one is worse.
+type Risk int
+
+// The risks.
+const (
+	LimitsHold Risk = 1 + iota
+	DeniesTooMuch
+	NotEnforced
+)
+
+// String returns the words of the console.
+func (r Risk) String() string {
+	return [...]string{
+		LimitsHold: "limits are still enforced", DeniesTooMuch: "clients may be denied wrongly",
+		NotEnforced: "limits may not be enforced",
+	}[r]
 }
 
 // Rule says when the problems of replicas raise an alert. The zero value never does.
@@ -34,11 +55,17 @@ type Quorum int
 const (
 	AnyReplica Quorum = 1 + iota
 	AllReplicas
+	// AllOrCalled is met if all replicas have the problem, or one that has had requests in the last CalledWithin. It is
+	// not met once Envoy avoids a sick replica.
+	AllOrCalled
 )
+
+// CalledWithin is how long a replica counts as called after a request.
+const CalledWithin = 15 * time.Second
 
 // String returns the words of the manual.
 func (q Quorum) String() string {
-	return [...]string{"", "any replica", "all replicas"}[q]
+	return [...]string{"", "any replica", "all replicas", "all replicas, or one that gets requests"}[q]
 }
 
 var (
@@ -50,60 +77,64 @@ var (
 	ticketAfterRollout = Rule{AnyReplica, 10 * time.Minute}
 	// A loss is shown only briefly, and one is enough.
 	ticketImmediately = Rule{AnyReplica, 0}
-	// Behind one shared address, a replica can be idle.
+	// Proxies cannot use a replica with some problems, and take another.
+	pageIfAll    = Rule{AllReplicas, page.For}
+	pageIfCalled = Rule{AllOrCalled, page.For}
+	// Behind one shared address, a replica can be idle, or see only some of the proxies.
 	ticketIfAll = Rule{AllReplicas, ticket.For}
 )
 
 // Kinds has every kind of problem.
 var Kinds = []Kind{
-	{Name: "no_policies", Page: page},
+	{Name: "no_policies", Page: pageIfAll, Ticket: ticket, risk: LimitsHold},
 	{Name: "shadow_mode", Ticket: ticket},
-	{Name: "rejected_edit", Page: page, Ticket: ticket, limitsHold: true},
-	{Name: "invalid_teams", Page: page, Ticket: ticket, limitsHold: true},
+	{Name: "rejected_edit", Page: page, Ticket: ticket, risk: LimitsHold},
+	{Name: "invalid_teams", Page: page, Ticket: ticket, risk: LimitsHold},
 	{Name: "overload", Page: page, Ticket: ticket},
 	{Name: "evictions", Page: page},
-	{Name: "memory", Ticket: ticket, limitsHold: true},
-	{Name: "open_files", Page: page, Ticket: ticket, limitsHold: true},
+	{Name: "memory", Ticket: ticket, risk: LimitsHold},
+	{Name: "open_files", Page: pageIfCalled, Ticket: ticket, risk: LimitsHold},
 	{Name: "not_serving"},
 	{Name: "warnings"},
 
-	{Name: "without_redis", Page: page},
+	{Name: "without_redis", Page: pageIfCalled, Ticket: ticket, risk: LimitsHold},
 	{Name: "flapping_redis", Ticket: ticket},
-	{Name: "no_failover", Ticket: ticket, limitsHold: true},
+	{Name: "no_failover", Ticket: ticket, risk: LimitsHold},
 	{Name: "redis_evictions", Ticket: ticketImmediately},
 	{Name: "redis_lost_data", Ticket: ticketImmediately},
 	{Name: "unchecked"},
 
 	{Name: "no_callers", Ticket: ticketIfAll},
-	{Name: "proxies_gone", Ticket: ticket},
-	{Name: "late_answers", Page: page, Ticket: ticket},
+	{Name: "proxies_gone", Ticket: ticketIfAll, ofProxies: true},
+	{Name: "late_answers", Page: page, Ticket: ticket, ofProxies: true},
 	{Name: "avoided", Ticket: ticket},
-	{Name: "failed_handshakes", Page: page, Ticket: ticket},
+	{Name: "failed_handshakes", Page: pageIfAll, Ticket: ticket, ofProxies: true},
 	{Name: "rejected_calls", Ticket: ticket},
-	{Name: "certificate", Page: page, Ticket: ticket, limitsHold: true},
+	{Name: "certificate", Page: pageIfAll, Ticket: ticket, risk: LimitsHold},
 
-	{Name: "stale_proxies", Page: pageAfterRollout},
+	{Name: "stale_proxies", Page: pageAfterRollout, Ticket: ticketAfterRollout, ofProxies: true},
 	{Name: "older_proxies"},
 	{Name: "untracked_proxies"},
-	{Name: "unused_domains", Ticket: ticket},
+	{Name: "unused_domains", Ticket: ticketIfAll},
 	{Name: "undescribed_requests", Ticket: ticket},
 	{Name: "missing_keys", Ticket: ticket},
-	{Name: "private_addresses", Ticket: ticket},
-	{Name: "same_key", Ticket: ticket},
-	{Name: "stuck_slots", Ticket: ticket},
-	{Name: "fewer_allowed", Ticket: ticket},
+	{Name: "private_addresses", Ticket: ticket, risk: DeniesTooMuch},
+	{Name: "same_key", Ticket: ticket, risk: DeniesTooMuch},
+	{Name: "stuck_slots", Ticket: ticket, risk: DeniesTooMuch},
+	{Name: "fewer_allowed", Ticket: ticket, risk: DeniesTooMuch},
+	{Name: "all_exempt", Ticket: ticket},
 	{Name: "quiet_policies", Ticket: ticket},
 	{Name: "removed_policies", Ticket: ticket},
 	{Name: "unmatched", Ticket: ticket},
-	{Name: "invalid_requests", Ticket: ticket},
+	{Name: "invalid_requests", Ticket: ticket, risk: DeniesTooMuch},
 	{Name: "uncharged_budgets", Ticket: ticket},
 	{Name: "quotas", Ticket: ticket},
 
 	{Name: "other_stores", OfConsole: true, Page: page},
 	{Name: "no_shared_store", OfConsole: true, Ticket: ticketAfterRollout},
-	{Name: "other_policies", OfConsole: true, Ticket: ticketAfterRollout, limitsHold: true},
-	{Name: "silent_replicas", OfConsole: true, Page: pageAfterRollout, Ticket: ticketAfterRollout, limitsHold: true},
-	{Name: "old_replicas", OfConsole: true, Ticket: ticketAfterRollout, limitsHold: true},
+	{Name: "other_policies", OfConsole: true, Ticket: ticketAfterRollout, risk: LimitsHold},
+	{Name: "silent_replicas", OfConsole: true, Page: pageAfterRollout, Ticket: ticketAfterRollout, risk: LimitsHold},
+	{Name: "old_replicas", OfConsole: true, Ticket: ticketAfterRollout, risk: LimitsHold},
 	{Name: "restarted", OfConsole: true},
 }
 
@@ -133,7 +164,13 @@ func series(ofConsole bool) (all []summary.Problem) {
 	return all
 }
 
-// CastsDoubt tells whether limits are, or may be, not enforced because of p.
-func CastsDoubt(p summary.Problem) bool {
-	return p.Severity != summary.Warning || !kindNamed(p.Kind).limitsHold
+// RiskOf returns what p may mean for clients.
+func RiskOf(p summary.Problem) Risk {
+	if p.Severity != summary.Warning {
+		return NotEnforced
+	}
+	return cmp.Or(kindNamed(p.Kind).risk, NotEnforced)
 }
+
+// IsOfProxies tells whether the fault lies with the proxies, or on their way to the service.
+func IsOfProxies(p summary.Problem) bool { return kindNamed(p.Kind).ofProxies }

@@ -61,7 +61,8 @@ func OfReplica(s *Snapshot) Report {
 	f.addLosses(s)
 	f.addNotices(s)
 	sortByRank(f.problems)
-	if i := slices.IndexFunc(f.problems, CastsDoubt); i >= 0 {
+	castsDoubt := func(p summary.Problem) bool { return RiskOf(p) == NotEnforced }
+	if i := slices.IndexFunc(f.problems, castsDoubt); i >= 0 {
 		limits = limits.ConsideringProblem(f.problems[i])
 	}
 	return Report{Limits: limits, Problems: f.problems, Notices: f.notices}

@@ -30,6 +30,9 @@ func OfService(answers []summary.Answer[*summary.Summary]) *summary.Service {
 			m.State = "Enforcing"
 		}
 	}
+	if i := slices.IndexFunc(answering, reachesRedis); i >= 0 && s.Store.Severity == summary.Failure {
+		s.Store = answering[i].Summary.Store // The fault lies with the replicas that cannot use it.
+	}
 	addDisagreements(s)
 	for _, list := range [][]summary.Problem{s.Problems, s.Notices} {
 		for i := range list {
@@ -42,21 +45,60 @@ func OfService(answers []summary.Answer[*summary.Summary]) *summary.Service {
 	return s
 }
 
-// problemsOf returns the problems of a replica that are also problems of the service, the worst first.
-func problemsOf(replica *summary.Summary, all []summary.Member) []summary.Problem {
-	return slices.DeleteFunc(slices.Clone(replica.Problems), func(p summary.Problem) bool {
-		return p.Severity == summary.Warning && !kindNamed(p.Kind).Ticket.Needs.isMet(p, all)
-	})
+// problemsOf returns the problems of a replica as the service has them, the worst first.
+func problemsOf(replica *summary.Summary, all []summary.Member) (own []summary.Problem) {
+	for _, p := range replica.Problems[:min(len(replica.Problems), maxProblems)] {
+		if p.Kind == "without_redis" && replica.Store.Severity == summary.Failure && slices.ContainsFunc(all, reachesRedis) {
+			p.Title, p.Page = "a replica cannot use Redis, though others can", "reference/outages.md#when-one-replica-fails"
+			p.Remedy = "Check the network, the DNS and the Redis password of that replica. Do not restart it if you can " +
+				"repair that: it keeps the releases and the usage that it could not write."
+		}
+		switch kind := kindNamed(p.Kind); {
+		case p.Severity == summary.Failure && !kind.Page.Needs.isMet(p, all):
+			own = append(own, asWarning(p))
+		case p.Severity != summary.Warning || kind.Ticket.Needs.isMet(p, all):
+			own = append(own, p)
+		}
+	}
+	sortByRank(own)
+	return own
+}
+
+// reachesRedis tells whether a replica can use all its Redis servers.
+func reachesRedis(m summary.Member) bool {
+	return len(m.Summary.Store.Servers) > 0 && m.Summary.Store.Severity != summary.Failure
+}
+
+// asWarning rewords a failure of one replica that does not harm the service.
+func asWarning(p summary.Problem) summary.Problem {
+	p.Severity, p.Why = summary.Warning, "The other replicas get the requests, so the service has less in reserve."
+	if p.Kind == "failed_handshakes" {
+		p.Title, p.Why = someHandshakesFail, handshakesMayHarm
+	}
+	return p
 }
 
 // isMet tells whether enough replicas have a problem like p. One of them has it.
 func (q Quorum) isMet(p summary.Problem, all []summary.Member) bool {
-	lacksIt := func(m summary.Member) bool {
-		return !slices.ContainsFunc(m.Summary.Problems, func(own summary.Problem) bool {
-			return own.Kind == p.Kind && own.Severity == p.Severity
-		})
+	var having, called int
+	for _, m := range all {
+		isLike := func(own summary.Problem) bool { return own.Kind == p.Kind && own.Severity == p.Severity }
+		if !slices.ContainsFunc(m.Summary.Problems, isLike) {
+			continue
+		}
+		having++
+		if summary.Sum(m.Summary.Trend.Requests, int(CalledWithin/summary.Step)) > 0 {
+			called++
+		}
 	}
-	return q != AllReplicas || !slices.ContainsFunc(all, lacksIt)
+	switch q {
+	case AllReplicas:
+		return having == len(all)
+	case AllOrCalled:
+		return having == len(all) || called > 0
+	default:
+		return true
+	}
 }
 
 // joined adds the problems of a replica. It keeps one of each kind, with the details of all replicas.
