@@ -320,8 +320,8 @@ func (t *trial) examples() ([]example, error) {
 		return fmt.Sprintf("curl -i %s/pdftalk/ingest -H @%s -H 'x-pages: 8'", url, who)
 	}
 	const status = "curl -s -o /dev/null -w '%{http_code} '"
-	tailor := func(n int) string { // On a slow machine, a loop of several curls stays within the rate.
-		return fmt.Sprintf("%s '%s/resumint/tailor?[1-%d]' -H @%s; echo", status, url, n, acme)
+	tailor := func(who string, n int) string { // On a slow machine, a loop of several curls stays within the rate.
+		return fmt.Sprintf("%s '%s/resumint/tailor?[1-%d]' -H @%s; echo", status, url, n, who)
 	}
 	// Stop the process that keeps the limits.
 	store, pid := "The service", t.service.PID()
@@ -329,24 +329,33 @@ func (t *trial) examples() ([]example, error) {
 		store, pid = "Redis", t.redis.Data().PID()
 	}
 	if t.Quotas != "" {
+		// Envoy does not limit a tenant until its share has arrived, and forgets a share that is idle for five minutes.
+		fetchShare := tailor(acme, 1) + "; sleep 1"
 		return []example{
 			{"PDFTalk uses RLS, one call per request: 200 with x-ratelimit headers", pages(acme)},
-			{"Resumint uses RLQS: about ten times 200, and then mostly 429. The console shows the share", tailor(20)},
-			{store + " stops answering. PDFTalk fails closed: 503", fmt.Sprintf("kill -STOP %d; %s", pid, pages(globex))},
-			{"Envoy keeps limiting Resumint as before", "sleep 2; " + tailor(20)},
+			{
+				"Resumint uses RLQS. One request fetches a share: 200. Then about ten times 200, and mostly 429",
+				fetchShare + "; " + tailor(acme, 20),
+			},
+			{
+				store + " stops answering after one more request. Envoy keeps limiting Resumint as before",
+				fmt.Sprintf("%s; kill -STOP %d; sleep 2; %s", fetchShare, pid, tailor(acme, 20)),
+			},
+			{"PDFTalk fails closed: 503", pages(globex)},
 			{store + " answers again: 200", fmt.Sprintf("kill -CONT %d; sleep 3; %s", pid, pages(globex))},
 		}, nil
 	}
 	return []example{
-		{"The tenant acme may read 20 pages per minute: 200, 200, and the third time 429 with retry-after", pages(acme)},
+		{"acme may read 20 pages per minute. Run this 3 times in a minute: 200, 200, 429 with retry-after", pages(acme)},
 		{"globex has a limit of its own: 200", pages(globex)},
 		{
 			"PDFTalk allows 3 concurrent requests per tenant, and denies the fourth: 429, and after 3 seconds 200 200 200",
 			fmt.Sprintf("(for i in 1 2 3 4; do %s '%s/pdftalk/ingest?takes=3s' -H @%s & done; wait; echo)", status, url, globex),
 		},
-		{"Resumint allows acme a burst of 10 requests: ten times 200, and then mostly 429", tailor(20)},
+		{"Resumint allows acme a burst of 10 requests: ten times 200, and then mostly 429", tailor(acme, 20)},
 		{store + " stops answering. PDFTalk fails closed: 503", fmt.Sprintf("kill -STOP %d; %s", pid, pages(globex))},
-		{"Resumint fails open, at a lower rate: a few 200, then 429", tailor(12)},
+		// Without Redis, acme stays denied for as long as its bucket was last seen to be empty.
+		{"Resumint fails open, at a lower rate: a few 200, then 429", tailor(globex, 12)},
 		{
 			store + " answers again: 200 with x-ratelimit headers",
 			fmt.Sprintf("kill -CONT %d; sleep 2; curl -i %s/resumint/tailor -H @%s", pid, url, acme),

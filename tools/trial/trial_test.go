@@ -35,7 +35,7 @@ func TestTrial_Examples(t *testing.T) {
 			shows(t, examples[2], `^429 200 200 200 \n$`)
 			shows(t, examples[3], `^(200 ){10}`, `429`)
 			shows(t, examples[4], `HTTP/1.1 503 `, `\{"detail": "rate limiter unavailable"\}`)
-			shows(t, examples[5], `200`, `429`)
+			shows(t, examples[5], `^200 `, `429`)
 			shows(t, examples[6], `HTTP/1.1 200 `, `x-ratelimit-remaining`)
 			decisions.await(t, "RATE_LIMITED", "/pdftalk/ingest 503", "/resumint/tailor 200")
 		})
@@ -51,9 +51,9 @@ func TestTrial_ExamplesWithQuotas(t *testing.T) {
 		t.Fatal(err)
 	}
 	shows(t, examples[0], `HTTP/1.1 200 `, `x-ratelimit-remaining: 12`)
-	shows(t, examples[1], `^(200 ){10}`, `429`)
-	shows(t, examples[2], `HTTP/1.1 503 `)
-	shows(t, examples[3], `^(200 ){5}`, `429`)
+	shows(t, examples[1], `^200 \n(200 ){10}`, `429`)
+	shows(t, examples[2], `\n(200 ){5}.*429`)
+	shows(t, examples[3], `HTTP/1.1 503 `)
 	shows(t, examples[4], `HTTP/1.1 200 `)
 	nobody, err := s.headerFile("")
 	if err != nil {
