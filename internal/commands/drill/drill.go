@@ -146,7 +146,7 @@ func Run(ctx context.Context, cfg Config, d Drill) (*Report, error) {
 		return nil, err
 	}
 	redisconn.Silence() // of nodes that are down on purpose there would be a line for each attempt
-	dir, err := os.MkdirTemp("", "drill-")
+	dir, err := makeWorkDir()
 	if err != nil {
 		return nil, fmt.Errorf("drill: %w", err)
 	}
@@ -160,6 +160,21 @@ func Run(ctx context.Context, cfg Config, d Drill) (*Report, error) {
 		err = errors.Join(err, r.set.Close())
 	}
 	return report, err
+}
+
+// inMemory is the directory that Linux keeps in memory.
+const inMemory = "/dev/shm"
+
+// makeWorkDir makes the directory for the servers' files, in memory unless TMPDIR names another place. Sentinels and
+// the nodes of a Cluster sync their configuration when it changes, and answer nobody meanwhile. So a busy disk would
+// add an outage to the drill's own fault.
+func makeWorkDir() (string, error) {
+	if os.Getenv("TMPDIR") == "" {
+		if dir, err := os.MkdirTemp(inMemory, "drill-"); err == nil {
+			return dir, nil
+		}
+	}
+	return os.MkdirTemp("", "drill-")
 }
 
 // play starts everything, offers the load, takes the steps of the fault, and judges what was seen.

@@ -3,6 +3,8 @@ package drill
 import (
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +15,23 @@ import (
 	"github.com/honestlimit/ratelimit/internal/commands/load"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
+
+func TestMakeWorkDir_IsInMemoryUnlessTMPDIRIsSet(t *testing.T) {
+	if _, err := os.Stat(inMemory); err != nil {
+		t.Skip(err)
+	}
+	chosen := t.TempDir()
+	for tmpdir, want := range map[string]string{"": inMemory, chosen: chosen} {
+		t.Setenv("TMPDIR", tmpdir)
+		dir, err := makeWorkDir()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := os.Remove(dir); err != nil || filepath.Dir(dir) != want {
+			t.Errorf("with TMPDIR=%s, the directory is %s (%v), want one in %s", tmpdir, dir, err, want)
+		}
+	}
+}
 
 func TestConfig_ValidateNamesEveryFault(t *testing.T) {
 	err := Config{Rate: 7, Margin: -1, DownAfter: time.Millisecond}.WithDefaults().Validate()
