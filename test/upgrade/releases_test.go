@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
@@ -48,18 +49,30 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// findReleases builds the releases that no earlier run has built, which takes a minute or two.
+// findReleases builds the releases that no earlier run has built, which takes some minutes.
 func findReleases() error {
 	root, err := lab.Root()
 	if err != nil {
 		return err
+	}
+	cache := filepath.Join(root, ".cache", "released")
+	if err := os.MkdirAll(cache, 0o755); err != nil {
+		return err
+	}
+	lock, err := os.Open(cache)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
+		return fmt.Errorf("wait for another build of the releases: %w", err)
 	}
 	for line := range strings.Lines(released) {
 		commit := strings.TrimSpace(line)
 		if commit == "" || strings.HasPrefix(commit, "#") {
 			continue
 		}
-		r := release{name: commit[:7], dir: filepath.Join(root, ".cache", "released", commit)}
+		r := release{name: commit[:7], dir: filepath.Join(cache, commit)}
 		r.program = filepath.Join(r.dir, "ratelimit")
 		if _, err := os.Stat(r.program); errors.Is(err, fs.ErrNotExist) {
 			err = build(root, commit, r.dir)
@@ -81,16 +94,11 @@ func build(root, commit, dir string) error {
 		}
 		return fmt.Errorf("the released commit %s of test/upgrade/released.txt is not in the history: %w", commit, err)
 	}
-	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
-		return err
-	}
-	unfinished, err := os.MkdirTemp(filepath.Dir(dir), "unfinished-")
-	if err != nil {
-		return err
-	}
+	// Go's build cache knows a package by its directory too, so every release is built in the same one.
+	unfinished := filepath.Join(filepath.Dir(dir), "unfinished")
 	defer os.RemoveAll(unfinished)
 	// The files are inside another repository, whose version is not theirs. They compile much sooner unoptimized.
-	const script = `git -C "$1" archive "$2" | tar -x -C "$3" && cd "$3" &&
+	const script = `rm -rf "$3" && mkdir "$3" && git -C "$1" archive "$2" | tar -x -C "$3" && cd "$3" &&
 		go build -buildvcs=false -gcflags './...=-N -l -dwarf=false' -ldflags '-s -w' -o ratelimit ./cmd/ratelimit`
 	if out, err := exec.Command("sh", "-c", script, "sh", root, commit, unfinished).CombinedOutput(); err != nil {
 		return fmt.Errorf("build the released commit %s: %w\n%s", commit, err, out)
