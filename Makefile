@@ -16,6 +16,8 @@ FOR           ?= 10m
 POLICIES      ?= docs/guides/per-user.yaml
 
 BIN  := .cache/bin
+# Nobody debugs the tools, and they link sooner without debug information.
+INSTALL := install -ldflags=-w
 # What only tests and developers need has modules of its own, so that it stays out of the builds of embedders.
 MODULES := . tools test/platform/deploy
 
@@ -42,11 +44,13 @@ CONCURRENT := ./internal/api/intake ./internal/api/rlqs ./internal/observe/proxi
               ./internal/observe/top ./internal/redis/... ./internal/server ./pkg/emergency ./pkg/failure ./pkg/memstore ./pkg/rls
 SEQUENTIAL := ./internal/base/yamlfile ./internal/policy/match ./internal/observe/chart ./pkg/limit ./pkg/policy \
               $(addprefix ./internal/commands/,generate lint policytest preview replay yamledit)
+# The same holds for these tests of cmd/ratelimit. The last one runs a binary that is built without the race detector.
+SEQUENTIAL_TESTS := Fit100Columns|^TestGenerate|^TestHelp_|^TestFlags_EmptyValueReplacesNoDefault|^TestVersion_IsTheOneThatTheImage
 OTHERS      = $(filter-out $(shell $(GO) list $(CONCURRENT) $(SEQUENTIAL)),$(shell $(GO) list ./cmd/... ./internal/... ./pkg/...))
 
 # Each step is a target that also runs alone. scripts/steps.sh goes on after a failure, and sums up at the end.
 CHECKS     := pages gofmt vet lint tidy api cross workflows
-GATE_TESTS := test-long test-slow test-tools test-deploy test-race test-race-reload
+GATE_TESTS := test-long test-slow test-upgrade-timed test-tools test-deploy test-race test-race-reload
 ALONE      := test-drill test-trial
 MORE_TESTS := test-race-others test-fuzz test-model test-model-embedded test-simulation test-agree test-old-envoy \
               test-upgrade-faults $(ALONE)
@@ -98,13 +102,16 @@ gate: ## Before a push: the checks, the main and the slow tests, and the race de
 test-all: ## Run the tests of the gate, and also fuzzing, long random runs, the oldest Envoy, upgrades in outages and the drills; needs Chromium too
 	@scripts/steps.sh test $(GATE_TESTS) $(MORE_TESTS)
 
-# .ci/run makes this after `make test`. The steps that only compute run beside those that mostly wait. The steps that need
-# a quiet machine come last, when all builds have ended.
-COMPUTING := test-model test-model-embedded test-simulation test-fuzz $(CHECKS)
-IDLING    := test-tools test-deploy test-old-envoy test-upgrade-faults gateway
+# .ci/run makes this after `make test`. BUILDING and COMPUTING run in the background, beside tests that mostly wait. LINTING
+# gets the time that the BUSY steps leave. The steps that need a quiet machine come last, when all builds have ended.
+BUILDING  := old-releases vet cross
+LINTING   := gofmt lint tidy workflows
+COMPUTING := test-model test-model-embedded test-simulation test-fuzz test-agree pages api
+EARLY     := test-tools test-deploy
+IDLING    := test-old-envoy test-upgrade-timed test-upgrade-faults gateway
+BUSY       = $(filter-out $(BUILDING) $(LINTING) $(COMPUTING) $(EARLY) $(IDLING) $(ALONE),$(GATE_TESTS) $(MORE_TESTS) $(CHECKS))
 ci:
-	@scripts/steps.sh $(filter-out $(COMPUTING) $(IDLING) $(ALONE),$(GATE_TESTS) $(MORE_TESTS)) \
-	  "$(COMPUTING)" $(IDLING) wait kubernetes $(ALONE)
+	@scripts/steps.sh "$(BUILDING)" $(EARLY) wait "$(LINTING)" $(BUSY) "$(COMPUTING)" $(IDLING) wait kubernetes $(ALONE)
 
 .PHONY: programs
 $(GATE_TESTS) $(MORE_TESTS): $(BIN)/gotestsum programs
@@ -116,10 +123,17 @@ test-long:
 	$(TEST) $(WAITING) $(LONG)
 	cd tools && $(TEST) $(WAITING) ./...
 
-# With cold caches, test/upgrade spends ten minutes on building the releases.
+# test/upgrade builds the releases when it starts. With cold caches, that takes ten minutes.
+.PHONY: old-releases
+old-releases:
+	$(GO) test -vet=off -tags slow -count 1 -timeout 35m -run '^$$' ./test/upgrade
+
 test-slow:
 	scripts/needs.sh dockerd docker-compose promtool
 	@$(TEST) -tags slow $(WAITING) -timeout 35m $(shell scripts/slow.sh .)
+
+test-upgrade-timed:
+	@$(TEST) -tags slow $(WAITING) -timeout 35m $(shell scripts/slow.sh . timed)
 
 test-tools:
 	@cd tools && $(TEST) -tags slow $(WAITING) $(shell scripts/slow.sh tools)
@@ -135,7 +149,7 @@ test-race-reload:
 	$(RACE) -run 'TestSource|TestLoad' ./pkg/policy
 
 test-race-others:
-	@$(RACE) -tags slow -timeout 15m -skip Fit100Columns $(OTHERS)
+	@$(RACE) -tags slow -timeout 15m -skip '$(SEQUENTIAL_TESTS)' $(OTHERS)
 
 # A count: at the end of a duration, Go sometimes reports its own deadline as a failure.
 test-fuzz:
@@ -163,7 +177,9 @@ test-old-envoy:
 test-upgrade-faults:
 	$(TEST) -tags alone -count 1 -timeout 25m ./test/upgrade
 
+# Until the files of earlier steps are on the disk, writing them takes time from the drills.
 test-drill:
+	sync
 	$(RACE) -tags alone -timeout 15m -parallel 1 ./test/drill
 
 test-trial:
@@ -174,7 +190,7 @@ test-trial:
 each = status=0; for module in $(MODULES); do (cd $$module && $(1)) || status=1; done; exit $$status
 
 pages:
-	$(GO) test ./test/arch ./test/lib/excerpt -run 'Documents|Reference|Excerpts'
+	$(GO) test -vet=off ./test/arch ./test/lib/excerpt -run 'Documents|Reference|Excerpts'
 
 # The linter's gofumpt has the printer of another Go version, which aligns some tables differently. If the two disagree,
 # an empty line in the table ends that.
@@ -192,7 +208,7 @@ tidy:
 	$(GO) mod verify
 
 api:
-	$(GO) test ./test/arch -run PublicAPI
+	$(GO) test -vet=off ./test/arch -run PublicAPI
 
 # Programs that embed the public packages run on other systems too. The result is not used, so it is not optimized.
 cross:
@@ -220,21 +236,21 @@ screenshot: ## Take docs/console.png and docs/status-page.png, of two minutes of
 
 # Rebuilt when the Makefile, and so perhaps the pinned version, changes. It takes a minute or two, once.
 $(BIN)/golangci-lint: Makefile
-	GOBIN=$(abspath $(BIN)) $(GO) install $(GOLANGCI_LINT)
+	GOBIN=$(abspath $(BIN)) $(GO) $(INSTALL) $(GOLANGCI_LINT)
 	@touch $@
 
 $(BIN)/gotestsum: Makefile
 	@echo 'Building gotestsum, which shows the progress of the tests.'
-	@GOBIN=$(abspath $(BIN)) $(GO) install $(GOTESTSUM)
+	@GOBIN=$(abspath $(BIN)) $(GO) $(INSTALL) $(GOTESTSUM)
 	@touch $@
 
 $(BIN)/actionlint: Makefile
-	GOBIN=$(abspath $(BIN)) $(GO) install $(ACTIONLINT)
+	GOBIN=$(abspath $(BIN)) $(GO) $(INSTALL) $(ACTIONLINT)
 	@touch $@
 
 # For the tests of the Helm chart, and for releases.
 $(BIN)/helm: Makefile
-	GOBIN=$(abspath $(BIN)) $(GO) install helm.sh/helm/v4/cmd/helm@v4.3.2
+	GOBIN=$(abspath $(BIN)) $(GO) $(INSTALL) helm.sh/helm/v4/cmd/helm@v4.3.2
 	@touch $@
 
 # PEER=/path/to/ratelimit runs them with envoyproxy/ratelimit, GATEWAY_FLAGS='-run Gateway/Redis' only some.
@@ -244,7 +260,7 @@ gateway: $(BIN)/gotestsum $(BIN)/envoy-gateway ## Run the tests under a real Env
 
 # Not rebuilt when the Makefile changes: remove it after a change of its version. The lock waits for .ci/run's build.
 $(BIN)/envoy-gateway:
-	GOBIN=$(abspath $(BIN)) flock Makefile $(GO) install $(ENVOY_GATEWAY)
+	GOBIN=$(abspath $(BIN)) flock Makefile $(GO) $(INSTALL) $(ENVOY_GATEWAY)
 
 # ISTIO_FLAGS='-run Istio/Both' runs only some.
 istio: $(BIN)/gotestsum $(BIN)/pilot-discovery ## Run the generated resources under a real istiod, which is built once, in ten minutes
@@ -253,7 +269,7 @@ istio: $(BIN)/gotestsum $(BIN)/pilot-discovery ## Run the generated resources un
 
 # Istio 1.31. Not rebuilt when the Makefile changes: remove it after a change of its version.
 $(BIN)/pilot-discovery:
-	CGO_ENABLED=0 GOBIN=$(abspath $(BIN)) $(GO) install -tags vtprotobuf,disable_pgv $(ISTIOD)
+	CGO_ENABLED=0 GOBIN=$(abspath $(BIN)) $(GO) $(INSTALL) -tags vtprotobuf,disable_pgv $(ISTIOD)
 
 # CONTOUR_FLAGS='-run Contour/Limits' runs only some. Contour 1.33 comes with Envoy 1.38.
 contour: $(BIN)/gotestsum $(BIN)/contour .cache/contour/crds.yaml ## Run the generated settings under a real Contour, which is built once; needs micromamba
@@ -262,7 +278,7 @@ contour: $(BIN)/gotestsum $(BIN)/contour .cache/contour/crds.yaml ## Run the gen
 
 # These two are not rebuilt when the Makefile changes: remove them after a change of a version.
 $(BIN)/contour:
-	CGO_ENABLED=0 GOBIN=$(abspath $(BIN)) $(GO) install $(subst @,/cmd/contour@,$(CONTOUR))
+	CGO_ENABLED=0 GOBIN=$(abspath $(BIN)) $(GO) $(INSTALL) $(subst @,/cmd/contour@,$(CONTOUR))
 
 .cache/contour/crds.yaml: | $(BIN)/contour
 	micromamba create --yes --quiet --prefix $(abspath $(@D)) --channel conda-forge kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16
@@ -274,7 +290,7 @@ kubernetes: build $(BIN)/gotestsum $(BIN)/helm $(BIN)/envoy-gateway $(BIN)/kube-
 	$(SCENES) -parallel 4 -timeout 20m -exec $(abspath test/platform/kubernetes/cluster.sh) $(KUBERNETES_FLAGS) ./test/platform/kubernetes
 
 $(BIN)/kube-router:
-	GOBIN=$(abspath $(BIN)) flock Makefile $(GO) install $(KUBE_ROUTER)
+	GOBIN=$(abspath $(BIN)) flock Makefile $(GO) $(INSTALL) $(KUBE_ROUTER)
 
 # PEER=/path/to/ratelimit measures envoyproxy/ratelimit in the same rounds, and RELEASE=/path/to/ratelimit an earlier release in the floods.
 # BENCH_FLAGS='-only headline' measures less. '-only flood' is bursts, overload and bystander; '-subject this' floods one service.

@@ -17,7 +17,7 @@ while read -r package target; do
 	echo "fuzz.sh: $package $target"
 	if [ "$mode" = blind ]; then
 		program=$work/$(basename "$package")
-		[ -x "$program" ] || go test -c -o "$program" "$package"
+		[ -x "$program" ] || go test -vet=off -ldflags=-w -c -o "$program" "$package"
 		(cd "$package" && "$program" -test.run '^$' -test.fuzz "^$target\$" -test.fuzztime "$duration" \
 			-test.fuzzcachedir "$work/cache" </dev/null)
 	else

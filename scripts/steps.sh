@@ -38,12 +38,15 @@ run() {
 	printf '%5d s  %-6s  make %s\n' $((SECONDS - began)) $result "$1" >>"$results"
 }
 
+# niceness STEP: builds and checks can wait, so in the background they get only the time that tests leave.
+niceness() { [[ $1 == test-* ]] && echo 10 || echo 19; }
+
 for steps in "$@"; do
 	case $steps in
 	wait) wait ;;
 	*' '*)
 		set -m # They get a process group, so that an interrupt can end all of them.
-		for step in $steps; do run "$step" nice; done </dev/null >/dev/null &
+		for step in $steps; do run "$step" nice -n "$(niceness "$step")"; done </dev/null >/dev/null &
 		set +m
 		;;
 	*) run "$steps" ;;
