@@ -13,6 +13,7 @@
 //	tracker.go   records the health checks and calls of running proxies
 //	latency.go   tells from the health checks which proxies get their answers too late
 //	status.go    tells from those which proxies are stale
+//	harm.go      tells which of those harm requests
 //	left.go      tells when a proxy has gone away
 //	unused.go    tells which domains have no proxy and no other client
 package proxies
@@ -343,7 +344,12 @@ func (m *Manifest) gap(p *policy.Policy) (why string) {
 			return doesNotSend(a)
 		}
 	}
-	switch {
+	return m.callGap(p)
+}
+
+// callGap is the gap of a policy whose requests do not all cause the call that it needs.
+func (m *Manifest) callGap(p *policy.Policy) (why string) {
+	switch s := p.Spec; {
 	case !NeedsCall(p):
 		return ""
 	case s.BeforeAuth && m.Early == nil:

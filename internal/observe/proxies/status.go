@@ -56,7 +56,7 @@ func (s State) String() string {
 // MarshalText makes JSON show the word.
 func (s State) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// MissesLimits tells whether some policy is not enforced now. The other states are notices.
+// MissesLimits tells whether some policy would not be enforced for a request. The other states are notices.
 func (s State) MissesLimits() bool { return s == CannotEnforce || s == UnknownDomain }
 
 // Regenerate is the remedy for a stale proxy.
@@ -110,6 +110,9 @@ type Status struct {
 	Undescribed []string `json:"undescribed_domains,omitempty"`
 	// Counts has the states that the proxies of each configured domain can have, and of policy.OtherDomain.
 	Counts map[Count]int `json:"-"`
+	// Harmful counts those of MissingLimits that have served a request which they could not enforce, or that skip the
+	// calls which would show that. Policies in shadow mode do not count.
+	Harmful int `json:"-"`
 	// Generated has the configured domains for which a generated proxy has ever checked or called this replica.
 	Generated map[string]bool `json:"-"`
 	// Left has, for each configured domain, the latest time at which one of its generated proxies went away. The time is
@@ -130,7 +133,7 @@ type Count struct {
 	State  State
 }
 
-// MissingLimits counts the proxies that do not enforce some policy.
+// MissingLimits counts the proxies that cannot enforce some policy, whether or not that has harmed a request.
 func (s Status) MissingLimits() (count int) {
 	for c, n := range s.Counts {
 		if c.State.MissesLimits() {
@@ -154,8 +157,11 @@ type Group struct {
 	// Count is the number of proxies, of which Proxies has the first.
 	Count   int     `json:"count"`
 	Proxies []Proxy `json:"proxies"`
+	// IsHarmful is true if one of them counts in Status.Harmful.
+	IsHarmful bool `json:"-"`
 
-	key string
+	key  string
+	risk risk // only of a verdict
 }
 
 // Key is the same for groups that differ only in their proxies.
@@ -216,6 +222,9 @@ func (m *manifest) judge(set *policy.Set, now time.Time) *verdict {
 	default:
 		m.judged = m.Compare(d, now).verdict(m.Domain)
 	}
+	if m.judged.State.MissesLimits() {
+		m.judged.risk = m.risk(d)
+	}
 	m.judgedFor, m.judgedAt = d, now
 	return m.judged
 }
@@ -248,6 +257,7 @@ func (t *Tracker) Status() Status {
 	s := &survey{
 		view: t.refresh(), now: time.Now(), worst: map[member]*verdict{}, lastChecks: map[origin]check{},
 		names: map[host]string{}, plain: map[Count]*verdict{},
+		harmful: map[member]bool{}, earlierEvidence: t.evidence, evidence: map[origin]evidence{},
 	}
 	s.seen = t.expire(s.now)
 	for c, last := range s.checks {
@@ -256,6 +266,7 @@ func (t *Tracker) Status() Status {
 	for o, c := range s.calls {
 		s.addCalls(o, c)
 	}
+	t.evidence = s.evidence
 	status := s.status()
 	status.Unused = t.unused(s)
 	status.Gone, status.Undescribed = s.unserved()
@@ -270,7 +281,10 @@ type survey struct {
 	seen
 	now time.Time
 
-	worst map[member]*verdict
+	worst   map[member]*verdict
+	harmful map[member]bool
+	// earlierEvidence is Tracker.evidence before this run, and evidence after it.
+	earlierEvidence, evidence map[origin]evidence
 	// lastChecks has the newest health check with each hash, also of a cluster that has another one now.
 	lastChecks map[origin]check
 	// names has the name of the proxy at each address, "" if there are several.
@@ -291,8 +305,11 @@ type member struct {
 	domain string
 }
 
-func (s *survey) add(p Proxy, v *verdict) {
+func (s *survey) add(p Proxy, v *verdict, isHarmful bool) {
 	m := member{p, v.Domain}
+	if isHarmful {
+		s.harmful[m] = true
+	}
 	// The key breaks ties, so that the result does not depend on the order of a map.
 	if old := s.worst[m]; old == nil || cmp.Or(cmp.Compare(v.State, old.State), cmp.Compare(v.key, old.key)) > 0 {
 		s.worst[m] = v
@@ -308,7 +325,8 @@ func (s *survey) addCheck(c check, last time.Time) {
 	if s.now.Sub(last) > checkTTL {
 		return
 	}
-	s.add(Proxy{c.name, c.address}, c.manifest.judge(s.set, s.now))
+	v := c.manifest.judge(s.set, s.now)
+	s.add(Proxy{c.name, c.address}, v, s.judgeCheck(o, v))
 	h := host{c.address, o.domain}
 	if name, hasOne := s.names[h]; hasOne && name != c.name {
 		s.names[h] = ""
@@ -355,7 +373,8 @@ func (s *survey) addCalls(o origin, c calls) {
 		}
 	}
 	if v != nil {
-		s.add(p, v)
+		hasMissed := c.missed != "" && s.now.Sub(c.missedAt) <= callTTL
+		s.add(p, v, v.State.MissesLimits() && (d == nil || hasMissed || v.risk.isMetBy(c.evidence)))
 	}
 }
 
@@ -369,8 +388,8 @@ func (s *survey) plainVerdict(domain string, state State) *verdict {
 
 // status groups the proxies by their verdicts.
 func (s *survey) status() Status {
-	status := Status{Stale: []Group{}, Incomplete: s.isIncomplete, Counts: s.zeroCounts()}
-	members := map[string][]Proxy{}
+	status := Status{Stale: []Group{}, Incomplete: s.isIncomplete, Counts: s.zeroCounts(), Harmful: len(s.harmful)}
+	members, isHarmful := map[string][]Proxy{}, map[string]bool{}
 	for m, v := range s.worst {
 		count := Count{v.Domain, v.State}
 		if _, isConfigured := status.Counts[count]; !isConfigured {
@@ -385,6 +404,7 @@ func (s *survey) status() Status {
 			status.Stale = append(status.Stale, Group(*v))
 		}
 		members[v.key] = append(members[v.key], m.Proxy)
+		isHarmful[v.key] = isHarmful[v.key] || s.harmful[m]
 	}
 	slices.SortFunc(status.Stale, func(a, b Group) int {
 		return cmp.Or(cmp.Compare(b.State, a.State), cmp.Compare(a.key, b.key))
@@ -396,6 +416,7 @@ func (s *survey) status() Status {
 			return cmp.Or(cmp.Compare(a.Name, b.Name), a.Address.Compare(b.Address))
 		})
 		g.Count, g.Proxies = len(all), all[:min(len(all), maxProxiesShown)]
+		g.IsHarmful = isHarmful[g.key]
 		if i >= maxGroupsShown {
 			status.MoreStale += g.Count
 		}

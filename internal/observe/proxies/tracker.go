@@ -38,8 +38,10 @@ type Tracker struct {
 	policies func() *policy.Set
 	// view is read by every call. Only Status replaces it.
 	view atomic.Pointer[view]
-	// judging serializes Status, and protects manifest.judged. No call and no health check waits for it.
+	// judging serializes Status, and protects evidence and manifest.judged. No call and no health check waits for it.
 	judging sync.Mutex
+	// evidence is that against the harmful proxies whose health checks go on.
+	evidence map[origin]evidence
 	// hasSeenProxy is set by the first proxy that describes itself or its requests.
 	hasSeenProxy atomic.Bool
 
@@ -110,6 +112,9 @@ type calls struct {
 	// unsent has the policies that they could not count, the last of them at unsentAt. Its elements never change.
 	unsent   []Gap
 	unsentAt time.Time
+	evidence
+	// missedAt is when evidence.missed was last set.
+	missedAt time.Time
 }
 
 // Checked records a health check with the values of its NameHeader and ManifestHeader. The connection can be nil.
@@ -204,13 +209,16 @@ func (t *Tracker) recordCall(o origin, unsent []evaluator.Unsent) {
 		t.overflowAt = now
 		return
 	}
-	c.last = now
+	c.last, c.hasCalled = now, true
 	if now.Sub(c.unsentAt) > callTTL {
 		c.unsent = nil
 	}
 	for _, u := range unsent {
 		c.unsentAt = now
 		id := u.Policy.Endpoint.ID
+		if !u.Policy.Shadow {
+			c.missed, c.missedAt = id, now
+		}
 		if len(c.unsent) < maxGapsShown && !slices.ContainsFunc(c.unsent, func(g Gap) bool { return g.Policy == id }) {
 			c.unsent = append(c.unsent, Gap{Policy: id, Why: doesNotSend(u.Attribute)})
 		}
