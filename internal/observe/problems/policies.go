@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/observe/chart"
+	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
 	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
-	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 func (f *findings) addFiles(s *Snapshot) {
@@ -20,9 +20,10 @@ func (f *findings) addFiles(s *Snapshot) {
 		Why: "The last valid version stays active.", Details: telemetry.PlatformFaults(s.Files), Remedy: remedy,
 		Page: "reference/policy-files.md#hot-reload", Since: s.RejectedSince,
 	}
-	if i := slices.IndexFunc(s.Files.Domains, func(d policy.DomainStatus) bool { return d.Version == "" }); i >= 0 {
-		rejected.Severity = summary.Failure
-		rejected.Why = fmt.Sprintf("Domain %s has no policies: all its requests are allowed.", s.Files.Domains[i].Name)
+	if why, isHarmful := s.rejectedDomain(); isHarmful {
+		rejected.Severity, rejected.Why = summary.Failure, why
+	} else if why != "" {
+		rejected.Why = why
 	}
 	f.addListed(rejected)
 
@@ -42,6 +43,43 @@ func (f *findings) addFiles(s *Snapshot) {
 	}
 	teams.Details = append(teams.Details, faults...)
 	f.addListed(teams)
+}
+
+// rejectedDomain says what it means that a domain has no valid version, and is empty if all have one. That harms
+// nothing until somebody uses the domain.
+func (s *Snapshot) rejectedDomain() (why string, isHarmful bool) {
+	const allowed = "Domain %s has no policies: all its requests are allowed."
+	called, checked := s.unknownDomains()
+	for _, d := range s.Files.Domains {
+		switch {
+		case d.Version != "":
+		case slices.Contains(called, d.Name) || slices.Contains(checked, d.Name):
+			return fmt.Sprintf(allowed, d.Name), true
+		case why == "":
+			why = fmt.Sprintf("Domain %s has no policies, and no caller or proxy has named it yet.", d.Name)
+		}
+	}
+	if why != "" && len(called) > 0 { // The name in the rejected file may be misspelt too.
+		return fmt.Sprintf(allowed, called[0]) + " The rejected files may be meant for it.", true
+	}
+	return why, false
+}
+
+// unknownDomains returns the domains without policies that calls have named since the files were rejected, and those
+// that health checks name.
+func (s *Snapshot) unknownDomains() (called, checked []string) {
+	for _, u := range s.Requests.LastUnmatched {
+		if s.Policies != nil && s.Policies.Domain(u.Domain) == nil && !u.Last.Before(s.RejectedSince) {
+			called = append(called, u.Domain)
+		}
+	}
+	for _, g := range s.Proxies.Stale {
+		if g.State == proxies.UnknownDomain {
+			checked = append(checked, g.Domain)
+		}
+	}
+	slices.Sort(called)
+	return called, checked
 }
 
 // addLosses adds what makes a policy count too little.

@@ -16,8 +16,19 @@ const trial = "endpoint_id: trial, shadow: true, match: {path_prefix: /trial}" +
 func (s *service) request(proxy int, m *Manifest, id string) {
 	d := s.set.Domain("mesh")
 	e := &evaluator.Evaluation{Request: match.Request{Generated: m.Hash}}
-	e.Unsent = []evaluator.Unsent{{Policy: d.Policy(id), Attribute: match.Attribute{Source: match.Header, Field: "x-tenant"}}}
+	tenant := match.Attribute{Source: match.Header, Field: "x-tenant"}
+	e.Unsent = []evaluator.Unsent{{Policy: d.Policy(id), Attribute: tenant}}
 	s.Called(address(proxy), d, e)
+}
+
+// missingLimits counts the proxies that cannot enforce some policy, whether or not that has harmed a request.
+func missingLimits(s Status) (count int) {
+	for c, n := range s.Counts {
+		if c.State.MissesLimits() {
+			count += n
+		}
+	}
+	return count
 }
 
 // wantHarm lets proxy 1 send only health checks, for longer than calls are remembered.
@@ -25,8 +36,8 @@ func (s *service) wantHarm(m *Manifest, stale, harmful int) {
 	s.t.Helper()
 	for range 2 * callTTL / time.Second {
 		s.check(1, m)
-		if status := s.Status(); status.MissingLimits() != stale || status.Harmful != harmful {
-			s.t.Fatalf("%d are stale and %d harmful, want %d and %d", status.MissingLimits(), status.Harmful, stale, harmful)
+		if status := s.Status(); missingLimits(status) != stale || status.Harmful != harmful {
+			s.t.Fatalf("%d are stale and %d harmful, want %d and %d", missingLimits(status), status.Harmful, stale, harmful)
 		}
 		time.Sleep(time.Second)
 	}
@@ -98,8 +109,8 @@ func TestTracker_JudgesHarmWithoutHealthChecks(t *testing.T) {
 		s := newService(t, ocr+perTenant, trial)
 		s.request(1, &Manifest{}, "trial")
 		s.request(2, &Manifest{}, "ocr")
-		if status := s.Status(); status.MissingLimits() != 2 || status.Harmful != 1 {
-			t.Errorf("%d are stale and %d harmful, want 2 and 1", status.MissingLimits(), status.Harmful)
+		if status := s.Status(); missingLimits(status) != 2 || status.Harmful != 1 {
+			t.Errorf("%d are stale and %d harmful, want 2 and 1", missingLimits(status), status.Harmful)
 		}
 		time.Sleep(callTTL + time.Second)
 		s.request(2, &Manifest{}, "trial")

@@ -110,7 +110,7 @@ type Status struct {
 	Undescribed []string `json:"undescribed_domains,omitempty"`
 	// Counts has the states that the proxies of each configured domain can have, and of policy.OtherDomain.
 	Counts map[Count]int `json:"-"`
-	// Harmful counts those of MissingLimits that have served a request which they could not enforce, or that skip the
+	// Harmful counts the proxies that have served a request which they could not enforce, or that skip the
 	// calls which would show that. Policies in shadow mode do not count.
 	Harmful int `json:"-"`
 	// Generated has the configured domains for which a generated proxy has ever checked or called this replica.
@@ -131,16 +131,6 @@ type Status struct {
 type Count struct {
 	Domain string
 	State  State
-}
-
-// MissingLimits counts the proxies that cannot enforce some policy, whether or not that has harmed a request.
-func (s Status) MissingLimits() (count int) {
-	for c, n := range s.Counts {
-		if c.State.MissesLimits() {
-			count += n
-		}
-	}
-	return count
 }
 
 // Group is the proxies that are stale in the same way.

@@ -131,7 +131,7 @@ func TestTracker_JudgesHealthChecksByTheCurrentPolicies(t *testing.T) {
 		s.set = load(t, moved)
 		s.want(0, "mesh cannot_enforce [p2 (10.0.0.2) p3 (10.0.0.3)] [{ocr does not call the service for /v2/ocr/**}]",
 			"mesh old_outage_rules [p1 (10.0.0.1)] []")
-		if n := s.Status().MissingLimits(); n != 2 {
+		if n := missingLimits(s.Status()); n != 2 {
 			t.Errorf("%d proxies miss limits, want 2", n)
 		}
 		s.set = load(t, ocr, "endpoint_id: trial, match: {path: /ocr/new}, shadow: true")

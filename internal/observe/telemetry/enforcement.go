@@ -108,9 +108,9 @@ func Enforced(servers []cluster.ShardStats, recent Recent) Enforcement {
 	return e
 }
 
-// Considering also judges by the proxies. What is wrong with Redis comes first.
+// Considering also judges by the proxies that harm requests. What is wrong with Redis comes first.
 func (e Enforcement) Considering(status proxies.Status) Enforcement {
-	count := status.MissingLimits()
+	count := status.Harmful
 	if count == 0 || e.Enforced != Fully {
 		return e
 	}

@@ -60,7 +60,7 @@ func TestProxyLog_LogsEachChangeOnce(t *testing.T) {
 }
 
 func TestEnforcement_BlamesRedisBeforeTheProxies(t *testing.T) {
-	stale := proxies.Status{Counts: map[proxies.Count]int{{State: proxies.CannotEnforce}: 2, {State: proxies.OldOutageRules}: 5}}
+	stale := proxies.Status{Counts: map[proxies.Count]int{{State: proxies.CannotEnforce}: 3}, Harmful: 2}
 	if got := telemetry.Enforced(nil, telemetry.Recent{}).Considering(stale); got.Enforced != "partly" || !strings.HasPrefix(got.Text, "2 proxies") {
 		t.Errorf("with Redis: %+v", got)
 	}
