@@ -29,11 +29,12 @@ func (s *Server) snapshot(page *statePage, recent telemetry.Recent) *problems.Sn
 
 		Counting: s.shedding.Judge(telemetry.Enforced(page.Servers(), recent)).ConsideringFailModes(set),
 		Servers:  page.Servers(), Sentinels: page.Sentinels, Memory: page.Memory, Evictions: page.Evictions,
+		KeyPrefix: s.cfg.Store.Redis.KeyPrefix,
 
 		Callers: page.Callers, Proxies: page.Proxies, Quotas: page.Quotas, Resources: page.Resources, InFlight: page.InFlight,
 
 		Traffic: problems.TrafficOf(recent, set), Requests: page.Requests, Denials: page.Denials,
-		MissingKeys: page.Keys, Uncharged: page.Uncharged,
+		MissingKeys: page.Keys, Uncharged: page.Uncharged, FullBuckets: s.denials.FullBuckets(),
 		DenyingPrivate: s.keys.DenyingPrivate(), DenyingTheOnlyClient: s.keys.DenyingTheOnlyClient(),
 	}
 	snapshot.AllowingFewer = s.drops.Update(snapshot)

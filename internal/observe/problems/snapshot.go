@@ -39,6 +39,8 @@ type Snapshot struct {
 	Sentinels *sentinel.Stats
 	Memory    *memstore.Stats
 	Evictions []telemetry.Eviction
+	// KeyPrefix is what Redis has before the key of each bucket.
+	KeyPrefix string
 
 	Callers   Callers
 	Proxies   proxies.Status
@@ -49,6 +51,7 @@ type Snapshot struct {
 	Traffic     Traffic
 	Requests    rls.Stats
 	Denials     []telemetry.DenialCount
+	FullBuckets []telemetry.FullBucket
 	MissingKeys []telemetry.MissingKey
 	Uncharged   []telemetry.UnchargedBudget
 	// These are the policies that telemetry.Keys and Drops have found.
