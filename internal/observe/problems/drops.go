@@ -32,7 +32,7 @@ type drop struct {
 
 // Update takes the traffic and the denials of a snapshot, and returns the policies that allow fewer requests.
 func (d *Drops) Update(s *Snapshot) []summary.Query {
-	return slices.DeleteFunc(s.denying(denial.ConcurrencyLimit, denial.RateLimit, denial.BlockFor),
+	return slices.DeleteFunc(s.denying(denial.ConcurrencyLimit, denial.RateLimit, denial.BlockFor, denial.MissingKey),
 		func(q summary.Query) bool { return !d.allowsFewer(q, s.Traffic.ByPolicy[q], s.Traffic.Steps, s.Now) })
 }
 

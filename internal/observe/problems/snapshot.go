@@ -8,6 +8,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
 	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
+	"github.com/honestlimit/ratelimit/internal/policy/denial"
 	"github.com/honestlimit/ratelimit/internal/redis/cluster"
 	"github.com/honestlimit/ratelimit/internal/redis/sentinel"
 	"github.com/honestlimit/ratelimit/pkg/memstore"
@@ -55,7 +56,8 @@ type Snapshot struct {
 	MissingKeys []telemetry.MissingKey
 	Uncharged   []telemetry.UnchargedBudget
 	// These are the policies that telemetry.Keys and Drops have found.
-	DenyingPrivate, DenyingTheOnlyClient, AllowingFewer []summary.Query
+	DenyingPrivate, DenyingTheOnlyClient []telemetry.Suspect
+	AllowingFewer                        []summary.Query
 }
 
 func (s *Snapshot) since(t time.Time) time.Duration { return s.Now.Sub(t) }
@@ -73,6 +75,9 @@ type Traffic struct {
 	Total summary.Trend
 	// ByPolicy lacks the policies without requests.
 	ByPolicy map[summary.Query]summary.Trend
+	// DeniedForKey counts the denials for a missing key in the last recentSteps.
+	DeniedForKey map[summary.Query]int64
+	Exemptions   []telemetry.Exemption
 	// Checks has the last recentSteps, the newest first.
 	Checks []Checks
 }
@@ -83,6 +88,7 @@ type Checks struct{ All, WithoutRedis int64 }
 // TrafficOf reads the history of a set of policies, which can be nil.
 func TrafficOf(recent telemetry.Recent, set *policy.Set) Traffic {
 	t := Traffic{Steps: recent.Steps, Total: recent.Trend("", ""), ByPolicy: map[summary.Query]summary.Trend{}}
+	t.DeniedForKey, t.Exemptions = map[summary.Query]int64{}, recent.Exemptions()
 	var newer Checks
 	for steps := 1; steps <= recentSteps; steps++ {
 		all, without, _ := recent.Checks(steps)
@@ -92,6 +98,7 @@ func TrafficOf(recent telemetry.Recent, set *policy.Set) Traffic {
 	for _, q := range policiesOf(set) {
 		if trend := recent.Trend(q.Domain, q.Policy); len(trend.Requests) > 0 {
 			t.ByPolicy[q] = trend
+			t.DeniedForKey[q] = recent.DeniedFor(q.Domain, q.Policy, denial.MissingKey, recentSteps)
 		}
 	}
 	return t

@@ -3,6 +3,12 @@ package problems
 import (
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/observe/summary"
+	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
+	"github.com/honestlimit/ratelimit/internal/policy/denial"
+	"github.com/honestlimit/ratelimit/pkg/rls"
 )
 
 func TestHasGoneQuiet_OnlyAfterSteadyTraffic(t *testing.T) {
@@ -16,6 +22,27 @@ func TestHasGoneQuiet_OnlyAfterSteadyTraffic(t *testing.T) {
 		}
 		if got := hasGoneQuiet(trend, len(history)); got != want {
 			t.Errorf("%s: got %v, want %v", history, got, want)
+		}
+	}
+}
+
+func TestFindings_WarnOfUndecidedRequestsWhileTheyGoOn(t *testing.T) {
+	for name, c := range map[string]struct {
+		trend   []int64
+		silence time.Duration
+		want    int
+	}{
+		"a scanner":               {[]int64{50, 50, 50, 50}, time.Second, 2},
+		"a scanner that has left": {[]int64{50, 50, 0, 0}, 10 * time.Second, 0},
+		"a client that pauses":    {[]int64{5, 0, 0, 0, 5, 0, 0, 0}, 19 * time.Second, 2},
+	} {
+		s := &Snapshot{Now: time.Now(), Traffic: Traffic{Total: summary.Trend{Requests: c.trend, Denied: c.trend}}}
+		last := s.Now.Add(-c.silence)
+		s.Requests.LastUnmatched = []rls.UnmatchedDescriptor{{Domain: "shop", Last: last}}
+		s.Denials = []telemetry.DenialCount{{For: denial.InvalidRequest, Last: last}}
+		var f findings
+		if f.addUndecided(s); len(f.problems) != c.want || len(f.notices) != 2-c.want {
+			t.Errorf("%s: problems are %v, and notices %v", name, f.problems, f.notices)
 		}
 	}
 }

@@ -61,6 +61,9 @@ func (d *Decisions) countOperation(now time.Time, ops []*failure.Operation, i in
 	}
 	o := outcomeOf(ops, i, decided)
 	c.recent.total.Add(1)
+	if decided.Cause == failure.CauseExempt {
+		c.recent.exempt.Add(1)
+	}
 	if decided.Degraded() {
 		c.recent.withoutRedis.Add(1)
 		if !isOverload(decided.Cause) {

@@ -61,6 +61,8 @@ type recentCounters struct {
 	total, denied, failed, withoutRedis, delayed, waited atomic.Int64
 	// degraded is the part of withoutRedis that is the fault of Redis.
 	degraded atomic.Int64
+	// exempt is the part of total that no policy has counted.
+	exempt atomic.Int64
 }
 
 // NewDecisions returns a Decisions that asks next, counts in reg and writes a sample of the denials to log.

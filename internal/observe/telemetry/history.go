@@ -10,6 +10,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
+	"github.com/honestlimit/ratelimit/internal/policy/denial"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
@@ -29,6 +30,7 @@ type Recent struct {
 
 	began, ended time.Time // of the last step
 	counters     map[counterName]growth
+	exemptions   map[summary.Query]exemption
 }
 
 // counterName names a counter of a policy or, without an endpoint, of the whole replica.
@@ -51,6 +53,8 @@ const (
 	delayed
 	waited
 	checks
+	exempt
+	listed       // of allowlists
 	causes       // by failure.Cause
 	limitDenials // by the name of the limit
 	deniedFor    // by denial.Kind
@@ -111,6 +115,7 @@ func (h *History) next(before *Recent) *Recent {
 	}
 	h.readReplica(record)
 	h.readPolicies(record)
+	r.exemptions = r.followExemptions(before.exemptions)
 	return r
 }
 
@@ -151,6 +156,7 @@ func (h *History) readPolicies(record recorder) {
 		record(of(denied), c.recent.denied.Load(), summary.TrendSteps)
 		record(of(withoutRedis), c.recent.withoutRedis.Load(), summary.MinuteSteps)
 		record(of(nearLimit), int64(c.nearLimit.Load()), summary.MinuteSteps)
+		record(of(exempt), c.recent.exempt.Load(), exemptSteps)
 		record(of(requests), c.recent.total.Load(), summary.TrendSteps)
 		record(of(refunded), int64(c.refunded.Load()), summary.MinuteSteps)
 		record(of(charged), int64(c.tokens.Load()), summary.MinuteSteps)
@@ -159,6 +165,9 @@ func (h *History) readPolicies(record recorder) {
 		for _, s := range h.decisions.limitDenials.of(name) {
 			record(counterName{name, limitDenials, s.values[0]}, int64(s.Load()), summary.DenialSteps)
 		}
+	}
+	for name, n := range h.requests.allowlists.counts.Range {
+		record(counterName{endpointName: name.(endpointName), counts: listed}, n.(*atomic.Int64).Load(), exemptSteps)
 	}
 	for _, d := range h.denials.List() {
 		record(counterName{endpointName{d.Domain, d.EndpointID}, deniedFor, string(d.For)}, d.Count, summary.DenialSteps)
@@ -197,6 +206,11 @@ func (r Recent) LimitDenials(domain, endpointID string) map[string]int64 {
 		}
 	}
 	return byName
+}
+
+// DeniedFor counts the requests that a policy has denied for one cause in the last steps.
+func (r Recent) DeniedFor(domain, endpointID string, cause denial.Kind, steps int) int64 {
+	return r.sum(counterName{endpointName{domain, endpointID}, deniedFor, string(cause)}, steps)
 }
 
 // Denials returns how many of these denials were recent. It leaves out the causes that had none.

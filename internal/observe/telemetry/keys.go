@@ -18,6 +18,8 @@ const (
 	goneRequests, goneFor   = 20, 30 * time.Second
 	// missingShownFor is how long that is shown after the last such request.
 	missingShownFor = 5 * time.Minute
+	// Such requests have ended after PaceFactor times their longest pause, and LeastSilence at the earliest.
+	PaceFactor, LeastSilence = 3, 10 * time.Second
 )
 
 // Keys notices a key of per that requests do not have, whatever its if_missing says, or that does not tell their
@@ -38,11 +40,14 @@ type arrivals struct {
 	hasArrived atomic.Bool
 	// lacking counts the requests in a row without the key. The first and the last came at these Unix seconds.
 	lacking, first, last atomic.Int64
+	// recent counts those since a pause of missingShownFor, and pause is the longest between them, in seconds.
+	recent, pause atomic.Int64
 	// deniedPrivate is when a private address was last denied, in Unix seconds. It is 0 if a public one has come since.
 	deniedPrivate atomic.Int64
 	// denied is the hash of a value that was denied at the Unix second deniedSince. It is 0 if another has come since.
 	denied      atomic.Uint64
 	deniedSince atomic.Int64
+	samples     samples
 }
 
 // MissingKey is a key that the recent requests of a policy have lacked.
@@ -55,6 +60,8 @@ type MissingKey struct {
 	Requests   int64           `json:"requests_without"`
 	// HasArrived tells whether an earlier request has had it.
 	HasArrived bool `json:"has_arrived"`
+	// HasEnded is true if such requests have stopped, judging by their own pace.
+	HasEnded bool `json:"-"`
 }
 
 // Configure tells which policies there are, at the start and after every reload. It must not be called from two
@@ -70,7 +77,7 @@ func (k *Keys) Configure(set *policy.Set) {
 			for i := 0; p.Spec != nil && i < len(p.Spec.Keys); i++ {
 				key := &p.Spec.Keys[i]
 				name := keyName{endpointName{domain, p.Endpoint.ID}, key.Name, key.String()}
-				now[key] = cmp.Or(before[name], &arrivals{keyName: name})
+				now[key] = cmp.Or(before[name], &arrivals{keyName: name, samples: samples{since: time.Now()}})
 			}
 		}
 	}
@@ -90,11 +97,7 @@ func (k *Keys) Count(keys []evaluator.SentKey) {
 		switch a := k.all()[sent.Key]; {
 		case a == nil: // The policies are being reloaded.
 		case sent.Value == "":
-			now := time.Now().Unix()
-			if a.last.Store(now); a.lacking.Load() == 0 {
-				a.first.Store(now)
-			}
-			a.lacking.Add(1)
+			a.countLacking(time.Now().Unix())
 		case a.lacking.Load() > 0 || !a.hasArrived.Load():
 			a.hasArrived.Store(true)
 			a.lacking.Store(0)
@@ -102,11 +105,39 @@ func (k *Keys) Count(keys []evaluator.SentKey) {
 	}
 }
 
+func (a *arrivals) countLacking(now int64) {
+	pause, isFirst := now-a.last.Swap(now), a.lacking.Load() == 0
+	if isFirst {
+		a.first.Store(now)
+	}
+	switch {
+	case isFirst || pause >= int64(missingShownFor/time.Second):
+		a.recent.Store(0)
+		a.pause.Store(0)
+	case pause > a.pause.Load():
+		a.pause.Store(pause)
+	}
+	a.recent.Add(1)
+	a.lacking.Add(1)
+}
+
+// hasEnded tells whether the requests without the key have stopped. That cannot be said of rare ones.
+func (a *arrivals) hasEnded() bool {
+	last := time.Unix(a.last.Load(), 0)
+	areRare := last.Sub(time.Unix(a.first.Load(), 0))/time.Minute > time.Duration(a.lacking.Load())
+	if areRare && a.recent.Load() < neverRequests {
+		return false
+	}
+	return time.Since(last) >= max(LeastSilence, PaceFactor*time.Duration(a.pause.Load())*time.Second)
+}
+
 // Missing returns the keys that do not arrive, by name.
 func (k *Keys) Missing() []MissingKey {
 	all := []MissingKey{}
 	for key, a := range k.all() {
-		m := MissingKey{a.domain, a.id, a.name, a.source, key.IfMissing, a.lacking.Load(), a.hasArrived.Load()}
+		m := MissingKey{
+			a.domain, a.id, a.name, a.source, key.IfMissing, a.lacking.Load(), a.hasArrived.Load(), a.hasEnded(),
+		}
 		lasts := time.Since(time.Unix(a.first.Load(), 0))
 		isMissing := m.Requests >= neverRequests && lasts >= neverFor
 		if m.HasArrived { // A shared key only selects overrides, so most requests may lack it.

@@ -20,6 +20,7 @@ type Requests struct {
 	top            *top.Tracker
 	byDomain       sync.Map // an *atomic.Int64 by name
 	denied, failed atomic.Int64
+	allowlists     allowlists
 }
 
 // NewRequests returns a Requests with a metric in reg. The tracker can be nil.
@@ -35,9 +36,12 @@ func NewRequests(reg prometheus.Registerer, tracker *top.Tracker) *Requests {
 
 // Configure creates the series of each domain, so that its first request is visible.
 func (r *Requests) Configure(endpoints []*limit.Endpoint) {
+	exists := map[endpointName]bool{}
 	for _, e := range endpoints {
 		r.of(e.Domain)
+		exists[endpointName{e.Domain, e.ID}], exists[endpointName{e.Domain, policy.OverrideID}] = true, true
 	}
+	r.allowlists.keepOnly(exists)
 }
 
 func (r *Requests) of(domain string) *atomic.Int64 {
@@ -67,6 +71,7 @@ func (r *Requests) Count(domain *policy.Domain, e *evaluator.Evaluation) {
 		}
 		r.of(name).Add(1)
 	}
+	r.allowlists.count(domain, e)
 	if e.Denial.For != "" {
 		r.denied.Add(1)
 		if e.Decision.Answer() == failure.Unavailable {
