@@ -56,6 +56,23 @@ groups:
         expr: |
           sum by (namespace, job, instance, pod) ({__name__="envoy_http_downstream_rq_xx", envoy_response_code_class=~"4|5", envoy_http_conn_manager_prefix!="admin"})
 
+      # The requests that have passed all filters. Envoy's own calls, such as those to the service, are async-client's.
+      - record: ratelimit:envoy_routed:sum
+        expr: |
+          sum by (namespace, job, instance, pod) ({__name__="envoy_http_rq_total", envoy_http_conn_manager_prefix!~"admin|async-client"})
+
+      # The routed requests that were meant for a backend.
+      - record: ratelimit:envoy_forwarded:sum
+        expr: |
+          ratelimit:envoy_routed:sum
+          - sum by (namespace, job, instance, pod) ({__name__=~"envoy_http_(rq_direct_response|rq_redirect|no_route)", envoy_http_conn_manager_prefix!~"admin|async-client"})
+
+      # The requests that a filter has answered, with any status, except the health_check filter.
+      - record: ratelimit:envoy_stopped:sum
+        expr: |
+          ratelimit:envoy_requests:sum - ratelimit:envoy_routed:sum
+          - sum by (namespace, job, instance, pod) ({__name__="envoy_http_tracing_health_check", envoy_http_conn_manager_prefix!="admin"})
+
       # Errors that a later scrape has found to be over, as after a failover of Redis, page no one. The last line is for a
       # proxy that is cut off and has few requests.
       - alert: RatelimitEnvoyGetsNoAnswer
@@ -76,17 +93,29 @@ groups:
           summary: "The proxy {{ $labels.instance }} got no decision for {{ $value | humanizePercentage }} of its recent calls"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#envoy
 
+      # Requests that Envoy answers itself, such as health checks, need no call.
       - alert: RatelimitEnvoyStoppedCalling
-        expr: ratelimit:envoy_calls:ratio == 0 and max_over_time(ratelimit:envoy_calls:ratio[1h]) > 0.5
+        expr: |
+          ratelimit:envoy_calls:ratio == 0 and max_over_time(ratelimit:envoy_calls:ratio[1h]) > 0.5
+          unless ratelimit:envoy_forwarded:sum - min_over_time(ratelimit:envoy_forwarded:sum[40s]) < 20
         labels: {severity: ticket}
         annotations:
           summary: "The proxy {{ $labels.instance }} serves requests, but no longer asks the rate limit service about any"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#envoy
 
+      # The most denials that a proxy can have enforced lately. It is the greater of two counts, because a denied gRPC call
+      # has the status 200, and an internal redirect routes a request twice. Either count may be missing.
+      - record: ratelimit:envoy_enforced:increase40s
+        expr: |
+          ratelimit:envoy_refusals:sum - min_over_time(ratelimit:envoy_refusals:sum[40s])
+          > ratelimit:envoy_stopped:sum - min_over_time(ratelimit:envoy_stopped:sum[40s])
+          or ratelimit:envoy_stopped:sum - min_over_time(ratelimit:envoy_stopped:sum[40s])
+          or ratelimit:envoy_refusals:sum - min_over_time(ratelimit:envoy_refusals:sum[40s])
+
       - alert: RatelimitEnvoyIgnoresDenials
         expr: |
           ratelimit:envoy_denials:sum - min_over_time(ratelimit:envoy_denials:sum[40s])
-          > 10 + 1.1 * (ratelimit:envoy_refusals:sum - min_over_time(ratelimit:envoy_refusals:sum[40s]))
+          > 10 + 1.1 * ratelimit:envoy_enforced:increase40s
         for: 10s
         labels: {severity: ticket}
         annotations:

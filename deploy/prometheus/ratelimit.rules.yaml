@@ -4,14 +4,41 @@
 # The labels namespace and job tell installations apart, so give all replicas of one the same values. The Helm chart
 # narrows each metric in these expressions to its release.
 groups:
-  # What the console shows in red pages, and what it shows in amber is a ticket. The label "after" keeps the
-  # rules apart, because promtool rejects two with the same name and labels.
+  # What the console shows in red pages, and what it shows in amber is a ticket. These rules are tested against the table
+  # in internal/observe/problems/kinds.go. The label "after" keeps them apart, because promtool rejects two with the
+  # same name and labels.
   - name: ratelimit-problems
     interval: 5s
     rules:
+      # The problems that all replicas have. Versions up to 0.6.0 export none, and count as healthy.
+      - record: ratelimit:problems:all
+        expr: |
+          min by (namespace, job, kind, severity) (ratelimit_problems) == 1
+          unless on (namespace, job) (ratelimit_build_info unless on (namespace, job, instance) ratelimit_problems)
+
+      # The failures of replicas that get requests. irate stands in if there are no two scrapes within 15 s. If scrapes
+      # are rare, the first two that show a failure also show the requests from before Envoy avoided the replica.
+      - record: ratelimit:problems:called
+        expr: |
+          max by (namespace, job, kind) (
+            ratelimit_problems{severity="failure"} == 1
+            and on (namespace, job, instance) (rate(ratelimit_checks_total[15s]) or irate(ratelimit_checks_total[3m])) > 0
+            and (
+              count_over_time(ratelimit_problems{severity="failure"}[50s]) >= 3
+              or sum_over_time(ratelimit_problems{severity="failure"}[4m]) >= 3
+            )
+          )
+
       # A timeout or a failover is over before the delay is.
       - alert: RatelimitProblem
-        expr: max by (namespace, job, kind) (ratelimit_problems{severity="failure", kind!~"stale_proxies|silent_replicas"}) == 1
+        expr: |
+          max by (namespace, job, kind) (
+            ratelimit_problems{
+              severity="failure", kind!~"stale_proxies|silent_replicas|no_policies|failed_handshakes|certificate|open_files|without_redis"
+            }
+            or ratelimit:problems:all{severity="failure", kind=~"no_policies|failed_handshakes|certificate|open_files|without_redis"}
+            or ratelimit:problems:called{kind=~"open_files|without_redis"}
+          ) == 1
         for: 40s
         labels: {severity: page, after: 40s}
         annotations:
@@ -27,17 +54,33 @@ groups:
           summary: "The rate limit service reports the failure {{ $labels.kind }}"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/problems.md
 
-      # One replica without callers is normal.
+      # A failure that does not page is a ticket that names its replica. no_callers waits for the morning if the last
+      # request came at least 20 minutes before it began, as when replicas restart at night.
       - alert: RatelimitProblem
         expr: |
           max by (namespace, job, kind) (ratelimit_problems{
-            severity="warning", kind!~"no_callers|redis_evictions|redis_lost_data|silent_replicas|old_replicas|other_policies|no_shared_store"
+            severity="warning", kind!~"no_callers|proxies_gone|unused_domains|redis_evictions|redis_lost_data",
+            kind!~"stale_proxies|silent_replicas|old_replicas|other_policies|no_shared_store"
           }) == 1
-          or min by (namespace, job, kind) (ratelimit_problems{severity="warning", kind="no_callers"}) == 1
+          or max by (namespace, job, kind) (ratelimit:problems:all{severity="warning", kind=~"proxies_gone|unused_domains"})
+          or (
+            max by (namespace, job, kind) (ratelimit:problems:all{severity="warning", kind="no_callers"})
+            unless on (namespace, job) (
+              increase(ratelimit_checks_total[16h]) > 0
+              unless on (namespace, job) increase(ratelimit_checks_total[20m]) > 0
+              unless on (namespace, job) ALERTS{alertname="RatelimitProblem", kind="no_callers"}
+            )
+          )
+          or (
+            max by (namespace, job, kind, instance) (ratelimit_problems{
+              severity="failure", kind=~"no_policies|failed_handshakes|certificate|open_files|without_redis"
+            }) == 1
+            unless on (namespace, job, kind) ALERTS{alertname="RatelimitProblem", severity="page", alertstate="firing"}
+          )
         for: 1m
         labels: {severity: ticket, after: 1m}
         annotations:
-          summary: "The rate limit service reports the warning {{ $labels.kind }}"
+          summary: "The rate limit service reports the warning {{ $labels.kind }}{{ with $labels.instance }} at {{ . }}{{ end }}"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/problems.md
 
       # A loss is shown for only 90 s, and one is enough.
@@ -52,7 +95,7 @@ groups:
       - alert: RatelimitProblem
         expr: |
           max by (namespace, job, kind) (ratelimit_problems{
-            severity="warning", kind=~"silent_replicas|old_replicas|other_policies|no_shared_store"
+            severity="warning", kind=~"stale_proxies|silent_replicas|old_replicas|other_policies|no_shared_store"
           }) == 1
         for: 10m
         labels: {severity: ticket, after: 10m}
@@ -152,6 +195,19 @@ groups:
           sum by (namespace, job, domain, endpoint_id) (rate(ratelimit_decisions_total{reason!~"ALLOWED|RATE_LIMITED", cause!~"overload|queue_full|dropped|stalled|canceled", endpoint_id!~".+[(]invalid[)]"}[2m]))
           / sum by (namespace, job, domain, endpoint_id) (rate(ratelimit_decisions_total[2m]))
 
+      # The replicas that do not keep deciding requests without Redis, and have no RLQS clients. With rare scrapes, the
+      # seconds until Envoy avoids a replica seem to last, but they change the counter in at most two scrapes.
+      - record: ratelimit:harmless:group
+        expr: |
+          group by (namespace, job, instance) (
+            ratelimit_checks_without_redis_total{why="redis"}
+            unless (
+              (rate(ratelimit_checks_without_redis_total[25s]) or irate(ratelimit_checks_without_redis_total[3m])) > 0
+              and changes(ratelimit_checks_without_redis_total[5m]) >= 3
+            )
+            unless on (namespace, job, instance) ratelimit_quota_envoys > 0
+          )
+
       - alert: RatelimitDegraded
         expr: ratelimit:degraded:ratio_rate2m > 0.01
         for: 1m
@@ -160,21 +216,39 @@ groups:
           summary: "{{ $labels.endpoint_id }}: {{ $value | humanizePercentage }} of the requests are decided without Redis"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/redis-down.md
 
-      # An outage that is over pages no one, however large its share of a quiet night is.
+      # An outage that is over pages no one, however large its share of a quiet night is. The last part is for an
+      # outage of some replicas, which Envoy now avoids.
       - alert: RatelimitDegraded
         expr: |
           ratelimit:degraded:ratio_rate2m > 0.1
           unless sum by (namespace, job, domain, endpoint_id) (
             rate(ratelimit_policy_degraded_total[30s]) or irate(ratelimit_policy_degraded_total[2m])
           ) == 0
+          unless on (namespace, job) (
+            ratelimit_problems{severity="failure", kind="without_redis"} == 0
+            unless on (namespace, job) (ratelimit_build_info unless on (namespace, job, instance) ratelimit:harmless:group)
+          )
         for: 1m
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.endpoint_id }}: {{ $value | humanizePercentage }} of the requests are decided without Redis"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/redis-down.md
 
+      # The next three alerts are a ticket while another replica is healthy. They page if none is, or if requests suffer.
       - alert: RatelimitBreakerOpen
-        expr: sum by (namespace, job, instance) (ratelimit_breaker_state{state!="closed"}) > 0
+        expr: |
+          sum by (namespace, job, instance) (ratelimit_breaker_state{state!="closed"}) > 0
+          and on (namespace, job) ratelimit_breaker_state{state="closed"} == 1
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use Redis, but other replicas can. Check the network of that replica"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/sick-replica.md
+
+      - alert: RatelimitBreakerOpen
+        expr: |
+          sum by (namespace, job, instance) (ratelimit_breaker_state{state!="closed"}) > 0
+          unless (ratelimit:harmless:group and on (namespace, job) ratelimit_breaker_state{state="closed"} == 1)
         for: 30s
         labels: {severity: page}
         annotations:
@@ -182,7 +256,22 @@ groups:
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/redis-down.md
 
       - alert: RatelimitShardDown
-        expr: sum by (namespace, job, instance) (ratelimit_cluster_shards{state!="closed"}) > 0
+        expr: |
+          sum by (namespace, job, instance) (ratelimit_cluster_shards{state!="closed"}) > 0
+          and on (namespace, job) sum by (namespace, job, instance) (ratelimit_cluster_shards{state!="closed"}) == 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use {{ $value }} masters of the Cluster, but other replicas report no failure. Check the network of that replica"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/sick-replica.md
+
+      - alert: RatelimitShardDown
+        expr: |
+          sum by (namespace, job, instance) (ratelimit_cluster_shards{state!="closed"}) > 0
+          unless (
+            ratelimit:harmless:group
+            and on (namespace, job) sum by (namespace, job, instance) (ratelimit_cluster_shards{state!="closed"}) == 0
+          )
         for: 30s
         labels: {severity: page}
         annotations:
@@ -190,7 +279,19 @@ groups:
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#requests-are-decided-without-redis
 
       - alert: RatelimitSlotsUnserved
-        expr: min by (namespace, job, instance) (ratelimit_cluster_slots) < 16384
+        expr: |
+          min by (namespace, job, instance) (ratelimit_cluster_slots) < 16384
+          and on (namespace, job) ratelimit_cluster_slots == 16384
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} knows the owners of only {{ $value }} slots, but other replicas know all. Check the network of that replica"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/sick-replica.md
+
+      - alert: RatelimitSlotsUnserved
+        expr: |
+          min by (namespace, job, instance) (ratelimit_cluster_slots) < 16384
+          unless (ratelimit:harmless:group and on (namespace, job) ratelimit_cluster_slots == 16384)
         for: 30s
         labels: {severity: page}
         annotations:
@@ -315,6 +416,35 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.endpoint_id }} had requests in the last hour, but no replica has that policy any more"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
+
+      - record: ratelimit:allowed:rate2m
+        expr: |
+          sum by (namespace, job, domain, endpoint_id) (rate(ratelimit_policy_applied_total[2m]) - rate(ratelimit_policy_denied_total[2m]))
+
+      # Shadow mode and outages cause none of these denials.
+      - record: ratelimit:limited:rate2m
+        expr: |
+          sum by (namespace, job, domain, endpoint_id) (rate(ratelimit_denials_total{denied_for=~"rate_limit|concurrency_limit|block_for"}[2m]))
+          or 0 * ratelimit:allowed:rate2m
+
+      # New replicas have no history, so they cannot show fewer_allowed. A policy has lost half of its allowed requests,
+      # denials have replaced most of those, its domain has a new version, and a replica has restarted or left.
+      - alert: RatelimitRolloutDenies
+        expr: |
+          avg_over_time(ratelimit:allowed:rate2m[30m]) - ratelimit:allowed:rate2m > clamp_min(ratelimit:allowed:rate2m, 0.5)
+          and 2 * (ratelimit:limited:rate2m - avg_over_time(ratelimit:limited:rate2m[30m]))
+          > avg_over_time(ratelimit:allowed:rate2m[30m]) - ratelimit:allowed:rate2m
+          and on (namespace, job, domain) count by (namespace, job, domain) (
+            group by (namespace, job, domain, version) (last_over_time(ratelimit_policy_info[30m]))
+          ) > 1
+          and on (namespace, job) (
+            resets(ratelimit_checks_total[30m]) > 0 or (last_over_time(ratelimit_build_info[30m]) unless ratelimit_build_info)
+          )
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.endpoint_id }}: since a rollout with new policies, it denies most of the requests that it allowed"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
 
       - alert: RatelimitPoliciesStale

@@ -1113,3 +1113,213 @@ tests:
       - eval_time: 5m
         expr: group by (alertname) (last_over_time(ALERTS{alertstate="firing", instance!=""}[1h]))
         exp_samples: []
+  - name: a mistyped limit arrives with new replicas
+    interval: 1m
+    input_series:
+      - series: 'ratelimit_policy_applied_total{namespace="typo",domain="shop",endpoint_id="api",instance="old"}'
+        values: '0+600x10 stale'
+      - series: 'ratelimit_policy_denied_total{namespace="typo",domain="shop",endpoint_id="api",instance="old"}'
+        values: '0x10 stale'
+      - series: 'ratelimit_policy_info{namespace="typo",domain="shop",version="1",instance="old"}'
+        values: '1x10 stale'
+      - series: 'ratelimit_build_info{namespace="typo",instance="old"}'
+        values: '1x10 stale'
+      - series: 'ratelimit_policy_applied_total{namespace="typo",domain="shop",endpoint_id="api",instance="new"}'
+        values: '_x11 0+600x9'
+      - series: 'ratelimit_policy_denied_total{namespace="typo",domain="shop",endpoint_id="api",instance="new"}'
+        values: '_x11 0+590x9'
+      - series: 'ratelimit_denials_total{namespace="typo",domain="shop",endpoint_id="api",instance="new",denied_for="rate_limit"}'
+        values: '_x11 0+590x9'
+      - series: 'ratelimit_policy_info{namespace="typo",domain="shop",version="2",instance="new"}'
+        values: '_x11 1x9'
+    alert_rule_test:
+      - {eval_time: 11m, alertname: RatelimitRolloutDenies, exp_alerts: []}
+      - eval_time: 14m
+        alertname: RatelimitRolloutDenies
+        exp_alerts:
+          - exp_labels: {severity: ticket, namespace: typo, domain: shop, endpoint_id: api}
+            exp_annotations:
+              summary: "api: since a rollout with new policies, it denies most of the requests that it allowed"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
+  - name: of several restarts in place, only the one with a mistyped limit is blamed for denials
+    interval: 1m
+    input_series:
+      - series: 'ratelimit_policy_applied_total{namespace="typo",domain="shop",endpoint_id="api"}'
+        values: '0+600x10 0+600x9'
+      - series: 'ratelimit_policy_denied_total{namespace="typo",domain="shop",endpoint_id="api"}'
+        values: '0+0x10 0+600x9'
+      - series: 'ratelimit_denials_total{namespace="typo",domain="shop",endpoint_id="api",denied_for="rate_limit"}'
+        values: '0+0x10 0+600x9'
+      - series: 'ratelimit_checks_total{namespace="typo"}'
+        values: '1x10 0x9'
+      - series: 'ratelimit_policy_info{namespace="typo",domain="shop",version="1"}'
+        values: '1x10 stale'
+      - series: 'ratelimit_policy_info{namespace="typo",domain="shop",version="2"}'
+        values: '_x11 1x9'
+      - series: 'ratelimit_policy_applied_total{namespace="flood",domain="shop",endpoint_id="api"}'
+        values: '0+600x10 0+9600x9'
+      - series: 'ratelimit_policy_denied_total{namespace="flood",domain="shop",endpoint_id="api"}'
+        values: '0+0x10 0+9000x9'
+      - series: 'ratelimit_denials_total{namespace="flood",domain="shop",endpoint_id="api",denied_for="rate_limit"}'
+        values: '0+0x10 0+9000x9'
+      - series: 'ratelimit_checks_total{namespace="flood"}'
+        values: '1x10 0x9'
+      - series: 'ratelimit_policy_info{namespace="flood",domain="shop",version="1"}'
+        values: '1x10 stale'
+      - series: 'ratelimit_policy_info{namespace="flood",domain="shop",version="2"}'
+        values: '_x11 1x9'
+      - series: 'ratelimit_policy_applied_total{namespace="closing",domain="shop",endpoint_id="api"}'
+        values: '0+600x10 0+0x9'
+      - series: 'ratelimit_policy_denied_total{namespace="closing",domain="shop",endpoint_id="api"}'
+        values: '0+0x10 0+0x9'
+      - series: 'ratelimit_denials_total{namespace="closing",domain="shop",endpoint_id="api",denied_for="rate_limit"}'
+        values: '0+0x10 0+0x9'
+      - series: 'ratelimit_checks_total{namespace="closing"}'
+        values: '1x10 0x9'
+      - series: 'ratelimit_policy_info{namespace="closing",domain="shop",version="1"}'
+        values: '1x10 stale'
+      - series: 'ratelimit_policy_info{namespace="closing",domain="shop",version="2"}'
+        values: '_x11 1x9'
+      - series: 'ratelimit_policy_applied_total{namespace="batch",domain="shop",endpoint_id="api"}'
+        values: '0+1500x10 0+910x9'
+      - series: 'ratelimit_policy_denied_total{namespace="batch",domain="shop",endpoint_id="api"}'
+        values: '0+900x10 0+900x9'
+      - series: 'ratelimit_denials_total{namespace="batch",domain="shop",endpoint_id="api",denied_for="rate_limit"}'
+        values: '0+900x10 0+900x9'
+      - series: 'ratelimit_checks_total{namespace="batch"}'
+        values: '1x10 0x9'
+      - series: 'ratelimit_policy_info{namespace="batch",domain="shop",version="1"}'
+        values: '1x10 stale'
+      - series: 'ratelimit_policy_info{namespace="batch",domain="shop",version="2"}'
+        values: '_x11 1x9'
+      - series: 'ratelimit_policy_applied_total{namespace="used-up-quota",domain="shop",endpoint_id="api"}'
+        values: '0+600x10 0+600x9'
+      - series: 'ratelimit_policy_denied_total{namespace="used-up-quota",domain="shop",endpoint_id="api"}'
+        values: '0+0x10 0+600x9'
+      - series: 'ratelimit_denials_total{namespace="used-up-quota",domain="shop",endpoint_id="api",denied_for="rate_limit"}'
+        values: '0+0x10 0+600x9'
+      - series: 'ratelimit_checks_total{namespace="used-up-quota"}'
+        values: '1x10 0x9'
+      - series: 'ratelimit_policy_info{namespace="used-up-quota",domain="shop",version="1"}'
+        values: '1x20'
+      - series: 'ratelimit_policy_applied_total{namespace="hot-reload",domain="shop",endpoint_id="api"}'
+        values: '0+600x20'
+      - series: 'ratelimit_policy_denied_total{namespace="hot-reload",domain="shop",endpoint_id="api"}'
+        values: '0x10 600+600x9'
+      - series: 'ratelimit_denials_total{namespace="hot-reload",domain="shop",endpoint_id="api",denied_for="rate_limit"}'
+        values: '0x10 600+600x9'
+      - series: 'ratelimit_policy_info{namespace="hot-reload",domain="shop",version="1"}'
+        values: '1x10 stale'
+      - series: 'ratelimit_policy_info{namespace="hot-reload",domain="shop",version="2"}'
+        values: '_x11 1x9'
+    promql_expr_test:
+      - eval_time: 18m
+        expr: group by (namespace) (last_over_time(ALERTS{alertstate="firing", alertname="RatelimitRolloutDenies"}[1h]))
+        exp_samples:
+          - {labels: '{namespace="typo"}', value: 1}
+  - name: replicas have no callers after a restart at night, after one amid traffic, and from their first day
+    interval: 1m
+    input_series:
+      - series: 'ratelimit_checks_total{namespace="night"}'
+        values: '0+60x5 300x24 0x30'
+      - series: 'ratelimit_problems{namespace="night",kind="no_callers",severity="warning"}'
+        values: '0x30 1x29'
+      - series: 'ratelimit_checks_total{namespace="day"}'
+        values: '0+60x30 0x29'
+      - series: 'ratelimit_problems{namespace="day",kind="no_callers",severity="warning"}'
+        values: '0x30 1x29'
+      - series: 'ratelimit_checks_total{namespace="new"}'
+        values: '_x31 0x29'
+      - series: 'ratelimit_problems{namespace="new",kind="no_callers",severity="warning"}'
+        values: '_x31 1x29'
+    promql_expr_test:
+      - eval_time: 55m
+        expr: group by (namespace) (ALERTS{alertstate="firing", kind="no_callers"})
+        exp_samples:
+          - {labels: '{namespace="day"}', value: 1}
+          - {labels: '{namespace="new"}', value: 1}
+  - name: the only replica that exports problems lacks Redis, beside one of 0.6.0
+    interval: 10s
+    input_series:
+      - series: 'ratelimit_build_info{instance="old"}'
+        values: '1x12'
+      - series: 'ratelimit_build_info{instance="new"}'
+        values: '1x12'
+      - series: 'ratelimit_problems{instance="new",kind="without_redis",severity="failure"}'
+        values: '1x12'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: RatelimitProblem
+        exp_alerts:
+          - exp_labels: {severity: ticket, after: 1m, kind: without_redis, instance: new}
+            exp_annotations:
+              summary: The rate limit service reports the warning without_redis at new
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/problems.md
+  - name: denials have the status 200, are served beside health checks, or meet internal redirects
+    interval: 10s
+    input_series:
+      - series: 'envoy_cluster_ratelimit_over_limit{instance="grpc"}'
+        values: '0+100x9'
+      - series: 'envoy_http_downstream_rq_total{instance="grpc",envoy_http_conn_manager_prefix="edge"}'
+        values: '0+100x9'
+      - series: 'envoy_http_rq_total{instance="grpc",envoy_http_conn_manager_prefix="edge"}'
+        values: '0x9'
+      - series: 'envoy_http_tracing_health_check{instance="grpc",envoy_http_conn_manager_prefix="edge"}'
+        values: '0x9'
+      - series: 'envoy_cluster_ratelimit_over_limit{instance="served"}'
+        values: '0+100x9'
+      - series: 'envoy_http_downstream_rq_total{instance="served",envoy_http_conn_manager_prefix="edge"}'
+        values: '0+300x9'
+      - series: 'envoy_http_rq_total{instance="served",envoy_http_conn_manager_prefix="edge"}'
+        values: '0+100x9'
+      - series: 'envoy_http_tracing_health_check{instance="served",envoy_http_conn_manager_prefix="edge"}'
+        values: '0+200x9'
+      - series: 'envoy_cluster_ratelimit_over_limit{instance="redirects"}'
+        values: '0+100x9'
+      - series: 'envoy_http_downstream_rq_total{instance="redirects",envoy_http_conn_manager_prefix="edge"}'
+        values: '0+200x9'
+      - series: 'envoy_http_rq_total{instance="redirects",envoy_http_conn_manager_prefix="edge"}'
+        values: '0+200x9'
+      - series: 'envoy_http_tracing_health_check{instance="redirects",envoy_http_conn_manager_prefix="edge"}'
+        values: '0x9'
+      - series: 'envoy_http_downstream_rq_xx{instance="grpc",envoy_response_code_class="4"}'
+        values: '0x9'
+      - series: 'envoy_http_downstream_rq_xx{instance="redirects",envoy_response_code_class="4"}'
+        values: '0+100x9'
+    promql_expr_test:
+      - eval_time: 1m
+        expr: group by (instance) (ALERTS{alertstate="firing", alertname="RatelimitEnvoyIgnoresDenials"})
+        exp_samples:
+          - {labels: '{instance="served"}', value: 1}
+  - name: calls end while Envoy answers health checks in a route or a filter, or while it forwards requests
+    interval: 10s
+    input_series:
+      - series: 'envoy_cluster_ratelimit_ok{instance="route"}'
+        values: '0+100x9 900x10'
+      - series: 'envoy_http_downstream_rq_total{instance="route",envoy_http_conn_manager_prefix="edge"}'
+        values: '0+110x9 1000+10x10'
+      - series: 'envoy_http_rq_total{instance="route",envoy_http_conn_manager_prefix="edge"}'
+        values: '0+110x9 1000+10x10'
+      - series: 'envoy_http_rq_direct_response{instance="route",envoy_http_conn_manager_prefix="edge"}'
+        values: '0+10x20'
+      - series: 'envoy_cluster_ratelimit_ok{instance="filter"}'
+        values: '0+100x9 900x10'
+      - series: 'envoy_http_downstream_rq_total{instance="filter",envoy_http_conn_manager_prefix="edge"}'
+        values: '0+110x9 1000+10x10'
+      - series: 'envoy_http_rq_total{instance="filter",envoy_http_conn_manager_prefix="edge"}'
+        values: '0+100x9 900x10'
+      - series: 'envoy_http_rq_direct_response{instance="filter",envoy_http_conn_manager_prefix="edge"}'
+        values: '0x20'
+      - series: 'envoy_cluster_ratelimit_ok{instance="forwards"}'
+        values: '0+100x9 900x10'
+      - series: 'envoy_http_downstream_rq_total{instance="forwards",envoy_http_conn_manager_prefix="edge"}'
+        values: '0+110x20'
+      - series: 'envoy_http_rq_total{instance="forwards",envoy_http_conn_manager_prefix="edge"}'
+        values: '0+110x20'
+      - series: 'envoy_http_rq_direct_response{instance="forwards",envoy_http_conn_manager_prefix="edge"}'
+        values: '0+10x20'
+    promql_expr_test:
+      - eval_time: 3m
+        expr: group by (instance) (last_over_time(ALERTS{alertstate="firing", alertname="RatelimitEnvoyStoppedCalling"}[1h]))
+        exp_samples:
+          - {labels: '{instance="forwards"}', value: 1}

@@ -3,7 +3,6 @@
 package deploy_test
 
 import (
-	"fmt"
 	"maps"
 	"os"
 	"os/exec"
@@ -12,12 +11,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"go.yaml.in/yaml/v3"
 
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/internal/observe/problems"
-	"github.com/honestlimit/ratelimit/internal/observe/summary"
 	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
 	"github.com/honestlimit/ratelimit/test/lib/kit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
@@ -76,7 +75,7 @@ func TestAlerts_PassPromtool(t *testing.T) {
 }
 
 var (
-	metricName = regexp.MustCompile(`\b(ratelimit|redis)[_:][a-z0-9_:]+`)
+	metricName = regexp.MustCompile(`\b((ratelimit|redis)[_:][a-z0-9_:]+|ALERTS)`)
 	labelValue = regexp.MustCompile(`"[^"]*"`)
 	// grouping finds the labels of by (a, b), and labelUse those of {a="b"} and of {{ $labels.a }}.
 	grouping = regexp.MustCompile(`\bby \(([a-z_, ]+)\)`)
@@ -87,6 +86,7 @@ var (
 func TestAlerts_UseMetricsAndLabelsThatExist(t *testing.T) {
 	labels := serviceMetrics()
 	maps.Copy(labels, exporterMetrics(t))
+	labels["ALERTS"] = []string{"alertname", "alertstate"}
 	for _, r := range readRules(t, "ratelimit.rules.yaml", "redis.rules.yaml") {
 		known := []string{"namespace", "job", "instance"} // Prometheus adds them to every metric.
 		names := metricName.FindAllString(labelValue.ReplaceAllString(r.Expr, ""), -1)
@@ -124,37 +124,45 @@ func TestAlerts_UseMetricsAndLabelsThatExist(t *testing.T) {
 	}
 }
 
-// The rules name kinds in their selectors, so a new kind or severity could fall between them.
-func TestAlerts_CoverEachKindOfProblemOnce(t *testing.T) {
-	t.Parallel()
-	input, want := map[string]string{}, []string{}
-	for _, p := range slices.Concat(problems.ReplicaSeries(), problems.ConsoleSeries()) {
-		alert := map[summary.Severity]string{summary.Failure: "page", summary.Warning: "ticket"}[p.Severity]
-		input[fmt.Sprintf(`ratelimit_problems{kind=%q,severity=%q}`, p.Kind, p.Severity)] = "1x2"
-		want = append(want, fmt.Sprintf(`{kind=%q,severity=%q}`, p.Kind, alert))
-	}
-	wantFromRules(t, "../../../deploy/prometheus/ratelimit.rules.yaml", input,
-		`count by (kind, severity) (ALERTS{alertname="RatelimitProblem"})`, "10s", want...)
+// ruleCase has series with a value at each interval. At each time of want, the query must return exactly those series,
+// each with the value 1.
+type ruleCase struct {
+	name     string
+	interval time.Duration
+	input    map[string]string
+	query    string
+	want     map[string][]string
 }
 
-// wantFromRules has promtool evaluate a rule file on series with a value every 10 s. At the given time, the query must
-// return exactly the wanted series, each with the value 1.
+// wantFromRules checks one case, whose series have a value every 10 s.
 func wantFromRules(t *testing.T, file string, input map[string]string, query, at string, want ...string) {
 	t.Helper()
+	testRules(t, file, 10*time.Second, ruleCase{"", 10 * time.Second, input, query, map[string][]string{at: want}})
+}
+
+// testRules has one run of promtool evaluate a rule file at each step, for all cases.
+func testRules(t *testing.T, file string, step time.Duration, cases ...ruleCase) {
+	t.Helper()
 	type object = map[string]any
-	var series, samples []object
-	for name, values := range input {
-		series = append(series, object{"series": name, "values": values})
-	}
-	for _, labels := range want {
-		samples = append(samples, object{"labels": labels, "value": 1})
+	var tests []object
+	for _, c := range cases {
+		var series, checks []object
+		for name, values := range c.input {
+			series = append(series, object{"series": name, "values": values})
+		}
+		for at, want := range c.want {
+			var samples []object
+			for _, labels := range want {
+				samples = append(samples, object{"labels": labels, "value": 1})
+			}
+			// promtool shows the query of a case that fails, but not its name.
+			checks = append(checks, object{"expr": c.query + " # " + c.name, "eval_time": at, "exp_samples": samples})
+		}
+		tests = append(tests, object{"interval": c.interval.String(), "input_series": series, "promql_expr_test": checks})
 	}
 	path, err := filepath.Abs(file)
 	kit.Check(t, err)
-	text, err := yaml.Marshal(object{"rule_files": []string{path}, "evaluation_interval": "10s", "tests": []object{{
-		"interval": "10s", "input_series": series,
-		"promql_expr_test": []object{{"expr": query, "eval_time": at, "exp_samples": samples}},
-	}}})
+	text, err := yaml.Marshal(object{"rule_files": []string{path}, "evaluation_interval": step.String(), "tests": tests})
 	kit.Check(t, err)
 	run(t, ".", nil, "scripts/needs.sh", "promtool")
 	run(t, ".", nil, "promtool", "test", "rules", kit.TempFile(t, "test.yaml", string(text)))

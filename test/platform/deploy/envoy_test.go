@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/test/lib/kit"
@@ -30,7 +31,7 @@ func TestEnvoyAlerts_ReadARealEnvoy(t *testing.T) {
 			t.Parallel()
 			service := labtest.NewService(t, lab.ServiceConfig{Policies: envoyPolicies})
 			admin, edge := kit.Address(t), kit.Address(t)
-			kit.Envoy(t, admin, envoyConfig(t, kind, admin, edge, service.GRPC))
+			kit.Envoy(t, admin, envoyConfig(t, kind, envoyPolicies, admin, edge, service.GRPC))
 			client := kit.Client{URL: "http://" + edge}
 			const cluster = `cluster\.ratelimit(_generated)?\.`
 			awaitStat := func(name string, want int) {
@@ -73,10 +74,65 @@ func TestEnvoyAlerts_ReadARealEnvoy(t *testing.T) {
 	}
 }
 
-func envoyConfig(t *testing.T, kind, admin, edge, service string) string {
+// A gRPC call that is denied has the status 200. The policy is in the early stage, whose counters have other names.
+func TestEnvoyAlerts_CountWhatARealEnvoyStopsAndForwards(t *testing.T) {
+	t.Parallel()
+	const policies = `domain: mesh
+policies:
+  - {endpoint_id: login, match: {path: /login}, before_auth: true,
+     sliding_window: {limit: 1, window: 1h}, fail_mode: fail_closed}
+`
+	for _, kind := range []string{"generated", "istio"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			service := labtest.NewService(t, lab.ServiceConfig{Policies: policies})
+			admin, edge := kit.Address(t), kit.Address(t)
+			kit.Envoy(t, admin, envoyConfig(t, kind, policies, admin, edge, service.GRPC))
+			client := kit.Client{URL: "http://" + edge}
+			labtest.Eventually(t, "a denial", func() bool {
+				return client.Send(t, "/login").Status == http.StatusTooManyRequests
+			})
+
+			start := envoySamples(t, admin)
+			for range 10 {
+				if got := client.Send(t, "POST /login", "content-type: application/grpc").Status; got != http.StatusOK {
+					t.Fatalf("a denied gRPC call gets %d", got)
+				}
+			}
+			for _, path := range []string{"/", "/direct", "/healthz"} {
+				client.Send(t, path)
+			}
+			labtest.Eventually(t, "the health check is counted", func() bool {
+				return kit.Stat(t, admin, `.*tracing\.health_check`) == 1
+			})
+			input := continuing(start, envoySamples(t, admin))
+			var cases []ruleCase
+			for query, want := range map[string][]string{
+				`count(ALERTS)`: nil,
+				`count(idelta(ratelimit:envoy_denials:sum[1m]) == 10)`:  {"{}"},
+				`count(idelta(ratelimit:envoy_stopped:sum[1m]) == 10)`:  {"{}"},
+				`count(idelta(ratelimit:envoy_forwarded:sum[1m]) == 1)`: {"{}"},
+			} {
+				cases = append(cases, ruleCase{kind, 10 * time.Second, input, query, map[string][]string{"1m": want}})
+			}
+			testRules(t, "../../../deploy/prometheus/envoy.rules.yaml", 10*time.Second, cases...)
+		})
+	}
+}
+
+// withHealthChecks has Envoy answer /healthz in a filter, and /direct in a route.
+var withHealthChecks = strings.NewReplacer(
+	"routes: [", "routes: [{match: {path: /direct}, direct_response: {status: 200}}, ",
+	"http_filters:\n", `http_filters:
+          - {name: health, typed_config: {
+              "@type": type.googleapis.com/envoy.extensions.filters.http.health_check.v3.HealthCheck,
+              pass_through_mode: false, headers: [{name: ":path", string_match: {exact: /healthz}}]}}
+`)
+
+func envoyConfig(t *testing.T, kind, policies, admin, edge, service string) string {
 	t.Helper()
 	backend := kit.Backend(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
-	base := kit.Bootstrap(admin, edge, backend)
+	base := withHealthChecks.Replace(kit.Bootstrap(admin, edge, backend))
 	var config string
 	switch kind {
 	case "hand-written": // A stat_prefix and a dot in a cluster's name change the names of the metrics.
@@ -91,28 +147,32 @@ func envoyConfig(t *testing.T, kind, admin, edge, service string) string {
 	case "istio": // Istio has no default tags, and ends the names of its own clusters with a semicolon.
 		config = `stats_config:
   use_all_default_tags: false
-  stats_tags: [{tag_name: cluster_name, regex: '^cluster(\.(.+);)'}]
+  stats_tags:
+  - {tag_name: cluster_name, regex: '^cluster(\.(.+);)'}
+  - {tag_name: http_conn_manager_prefix, regex: '^http\.((.+);\.)'}
   stats_matcher:
     inclusion_list:
       patterns:
       - prefix: server
 `
-		for _, line := range regexp.MustCompile(`(?m)^ +- ('cluster.+')$`).FindAllStringSubmatch(kit.Read(t, "../../../docs/install/istio.md"), -1) {
+		patterns := regexp.MustCompile(`(?m)^ +- ('(?:cluster|http)\[.+')$`)
+		for _, line := range patterns.FindAllStringSubmatch(kit.Read(t, "../../../docs/install/istio.md"), -1) {
 			config += "      - safe_regex: {regex: " + line[1] + "}\n"
 		}
 		base = strings.Replace(base, "- name: backend\n", "- name: backend\n    alt_stat_name: outbound|80||shop.default.svc.cluster.local;\n", 1)
+		base = strings.Replace(base, "stat_prefix: edge", "stat_prefix: inbound_0.0.0.0_80;", 1)
 		fallthrough
 	default:
-		config += kit.Generate(t, kit.Binary(t), kit.TempFile(t, "policies.yaml", envoyPolicies), service, base)
+		config += kit.Generate(t, kit.Binary(t), kit.TempFile(t, "policies.yaml", policies), service, base)
 	}
 	return config
 }
 
-// envoySamples returns the counters and gauges of an Envoy that have to do with rate limits.
+// envoySamples returns the counters and gauges of an Envoy that have to do with rate limits or requests.
 func envoySamples(t *testing.T, admin string) map[string]int {
 	t.Helper()
 	samples := map[string]int{}
-	for line := range strings.Lines(kit.Page(t, admin, "/stats/prometheus?filter=ratelimit")) {
+	for line := range strings.Lines(kit.Page(t, admin, "/stats/prometheus?filter=ratelimit|^http")) {
 		series, text, _ := strings.Cut(strings.TrimSpace(line), " ")
 		if value, err := strconv.Atoi(text); err == nil && !strings.Contains(series, "_bucket{") {
 			samples[series] = value
