@@ -147,7 +147,8 @@ func (p *project) standIn(t *testing.T) {
 	}
 	p.engine.importImage(t, "redis:8-alpine", programs...)
 	for program, source := range map[string]string{"ratelimit": "./cmd/ratelimit", "trial": "./tools/trial"} {
-		build := exec.CommandContext(t.Context(), "go", "build", "-o", filepath.Join(p.root, ".cache", "bin", program))
+		// These are the flags of `make build`, so the two share their compiled dependencies.
+		build := exec.CommandContext(t.Context(), "go", "build", "-trimpath", "-o", filepath.Join(p.root, ".cache", "bin", program))
 		build.Dir = filepath.Join(p.root, source)
 		build.Env = append(os.Environ(), "CGO_ENABLED=0")
 		if out, err := build.CombinedOutput(); err != nil {
