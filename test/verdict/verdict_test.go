@@ -211,6 +211,10 @@ var faults = map[string]fault{
 		},
 		repair: regenerate,
 	},
+	"an allowlist covers the load balancer": {
+		begin:  editing("policies:", "overrides: [{when: {client_address: [127.0.0.0/8]}, always: admit}]\npolicies:"),
+		repair: regenerate, kind: "all_exempt", severity: amber, cause: "shop",
+	},
 	"a limit is lowered by mistake": {
 		repair: replacing("1/h", "1000/s"), kind: "fewer_allowed", severity: amber, cause: "search in shop", isLatent: true,
 		begin: func(d *deployment) {
@@ -314,7 +318,8 @@ type event struct {
 	isQuiet bool
 	// disturbs is true if the page may show a problem for a while. Otherwise it must never be red.
 	disturbs bool
-	notice   string
+	// warning is the kind of an amber problem that lasts.
+	warning, notice string
 }
 
 var events = map[string]event{
@@ -326,6 +331,14 @@ var events = map[string]event{
 		}
 		regenerate(d)
 	}},
+	"Envoy avoids a replica without Redis": {disturbs: true, warning: "without_redis", begin: func(d *deployment) {
+		d.redis.SetUser("second", "secret", "~*", "+@all")
+		d.restartReplica(1, "--redis", strings.Replace(d.redisURL, "://", "://second:secret@", 1))
+		d.await("the replicas to know the ID of Redis", patience, d.knowsStore)
+		kit.Check(d, d.redis.Client().Do(d.Context(), "acl", "deluser", "second").Err())
+	}},
+	"a shadow policy reads a new header": {warning: "stale_proxies", begin: replacing("policies:", `policies:
+  - {endpoint_id: new, shadow: true, per: {org: {header: x-org}}, token_bucket: {rate: 9/s}, fail_mode: fail_open}`)},
 	"scaling down": {begin: func(d *deployment) {
 		d.restartProxy(1, nil)
 		kit.AwaitPage(d, d.replicas[0].admin, "/state", `"current": `)
@@ -452,8 +465,16 @@ func (e event) play(d *deployment) {
 		if v.pages() || !e.disturbs && slices.ContainsFunc(v.Problems, isCertainHarm) {
 			d.Fatalf("a false alarm: %v", v)
 		}
-		return time.Since(began) > calmFor && (e.isQuiet || v.isGreen())
+		return time.Since(began) > calmFor && (e.isQuiet || v.isGreen() || v.has(e.warning, amber))
 	})
+	if e.warning != "" {
+		d.await("an alert for the ticket", patience, func() bool {
+			return d.harm() == "" && slices.ContainsFunc(d.verdict().Alerts, func(a alert) bool {
+				return a.Labels.Kind == e.warning && a.Labels.Severity == "ticket"
+			})
+		})
+		return
+	}
 	d.await("green with orderly clients", patience, d.isWell)
 	if v := d.verdict(); e.notice != "" && !v.has(e.notice, summary.Notice) {
 		d.Errorf("no notice %s: %v", e.notice, v)
