@@ -229,7 +229,7 @@ rule_files: [%q]
 scrape_configs:
   - {job_name: ratelimit, static_configs: [{targets: [%q, %q]}]}
   - {job_name: console, static_configs: [{targets: [%q]}]}
-  - {job_name: envoy, metrics_path: /stats/prometheus, params: {filter: [ratelimit|downstream_rq_(total|.xx)]}, static_configs: [{targets: [%q, %q]}]}
+  - {job_name: envoy, metrics_path: /stats/prometheus, params: {filter: ["ratelimit|downstream_rq_(total|.xx)|http.*(rq_total|rq_direct_response|rq_redirect|no_route|health_check)"]}, static_configs: [{targets: [%q, %q]}]}
 `, filepath.Join(kit.Root(d), "deploy/prometheus/*.rules.yaml"), d.replicas[0].admin, d.replicas[1].admin, metrics,
 		d.proxies[0].admin, d.proxies[1].admin)
 	prometheus := kit.Start(d, lab.Command{Path: "prometheus", Args: []string{

@@ -104,7 +104,7 @@ func (f *findings) addInspections(s *Snapshot) {
 	}
 	lost := summary.Problem{
 		Kind: "redis_lost_data", Severity: summary.Notice, Title: "Redis has lost its data earlier",
-		Why:    "It was flushed, replaced, or restarted without its data. Buckets start full, and blocks have ended.",
+		Why:    "It was flushed, replaced, or restarted without its data or from an old snapshot. Usage and blocks are lost.",
 		Remedy: "If that was not intended, find the cause, and give Redis persistence or a replica.", Page: problemsPage,
 	}
 	unchecked := summary.Problem{
