@@ -143,9 +143,9 @@ func (d *deployment) restartProxy(i int, edit func(cluster object)) {
 	}
 	kit.Check(d, yaml.Unmarshal([]byte(d.generate(i)), &config))
 	cluster := config.Static.Clusters[slices.IndexFunc(config.Static.Clusters, func(c object) bool { return c["name"] == "ratelimit.generated" })]
-	cluster["load_assignment"] = d.parse(`{cluster_name: ratelimit.generated, endpoints: [{lb_endpoints: [
+	cluster["load_assignment"].(object)["endpoints"] = d.parse(`{endpoints: [{lb_endpoints: [
 		{endpoint: {address: {socket_address: %s}}}, {endpoint: {address: {socket_address: %s}}}]}]}`,
-		kit.SocketAddress(p.links[0].Addr()), kit.SocketAddress(p.links[1].Addr()))
+		kit.SocketAddress(p.links[0].Addr()), kit.SocketAddress(p.links[1].Addr()))["endpoints"]
 	if d.certificates != nil {
 		d.presenting(d.certificates)(cluster)
 	}

@@ -333,7 +333,8 @@ var events = map[string]event{
 	}},
 	"Envoy avoids a replica without Redis": {disturbs: true, warning: "without_redis", begin: func(d *deployment) {
 		d.redis.SetUser("second", "secret", "~*", "+@all")
-		d.restartReplica(1, "--redis", strings.Replace(d.redisURL, "://", "://second:secret@", 1))
+		d.redisURL = strings.Replace(d.redisURL, "://", "://second:secret@", 1)
+		d.restartReplica(1)
 		d.await("the replicas to know the ID of Redis", patience, d.knowsStore)
 		kit.Check(d, d.redis.Client().Do(d.Context(), "acl", "deluser", "second").Err())
 	}},

@@ -28,7 +28,7 @@ func (f *findings) addProxies(status proxies.Status) {
 		if g.State.MissesLimits() {
 			p = &lacking
 		} else if !g.IsOnlyOlderRelease() {
-			older.Title = "some proxies were generated for older policies"
+			older.Title = "some proxies were generated for other policies"
 		}
 		p.Remedy, p.Details = cmp.Or(p.Remedy, chart.Capital(g.Remedy)+"."), append(p.Details, describeGroup(&g)...)
 	}

@@ -27,7 +27,8 @@ func addDisagreements(s *summary.Service) {
 		Remedy: "Check that they run, and that the console can reach their admin port.",
 	}
 	if len(silent) == len(s.Members) {
-		mute.Severity, mute.Title, mute.Why = summary.Failure, "no replica answers", "It is not known whether limits are enforced."
+		mute.Severity, mute.Title = summary.Failure, "no replica answers"
+		mute.Why = "It is not known whether limits are enforced."
 	}
 	add(silent != nil, mute)
 	add(old != nil, summary.Problem{

@@ -18,8 +18,12 @@ const (
 	goneRequests, goneFor   = 20, 30 * time.Second
 	// missingShownFor is how long that is shown after the last such request.
 	missingShownFor = 5 * time.Minute
-	// Such requests have ended after PaceFactor times their longest pause, and LeastSilence at the earliest.
-	PaceFactor, LeastSilence = 3, 10 * time.Second
+)
+
+// Requests have ended after PaceFactor times their longest pause, and after LeastSilence at the earliest.
+const (
+	PaceFactor   = 3
+	LeastSilence = 10 * time.Second
 )
 
 // Keys notices a key of per that requests do not have, whatever its if_missing says, or that does not tell their
