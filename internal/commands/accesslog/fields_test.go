@@ -83,7 +83,9 @@ func TestFormats_AreRecognizedBehindAnyPrefix(t *testing.T) {
 			if diff := cmp.Diff([]*Request{&c.want}, got); diff != "" {
 				t.Errorf("%s%s:\n%s", prefix, c.line, diff)
 			}
-			want := InputSummary{"log0", []string{c.format}, c.clientField, c.want.Start == start}
+			want := InputSummary{
+				Name: "log0", Formats: []string{c.format}, ClientField: c.clientField, WholeSeconds: c.want.Start == start,
+			}
 			if diff := cmp.Diff([]InputSummary{want}, summary.Inputs); diff != "" {
 				t.Errorf("%s%s:\n%s", prefix, c.line, diff)
 			}
@@ -341,7 +343,7 @@ func TestOutboundLines_AreLeftOutForASidecarOnly(t *testing.T) {
 func TestJSON_GuessesNoUnitAndDropsNoQuery(t *testing.T) {
 	for fields, want := range map[string]string{
 		`"request_time":30.000,"duration":30.000,"request_query":"k=1"`: "09:59:30 30s /?k=1 []",
-		`"request_time":"2","args":""`:                                  "09:59:58 2s / []",
+		`"request_time":"2.000","args":""`:                              "09:59:58 2s / []",
 		`"request_time":2,"duration":7.5,"response_flags":"-"`:          "10:00:00 7.5ms / []",
 		`"duration":30.000,"args":"-"`:                                  "10:00:00 30ms / [duration]",
 		`"duration_ms":1.5`:                                             "10:00:00 1.5ms / [query]",

@@ -50,6 +50,8 @@ type InputSummary struct {
 	ClientField string
 	// WholeSeconds is true if no time has a fraction of a second.
 	WholeSeconds bool
+	// HasSeconds and HasMilliseconds tell in which units request_time was read.
+	HasSeconds, HasMilliseconds bool
 }
 
 // Reader merges logs and sorts their requests. It parses on a goroutine of its own.
@@ -179,6 +181,8 @@ type entry struct {
 	fateWithoutUpstream Fate
 	// hasFraction is about the time as it was logged, and hasUnknownUnit about the duration.
 	hasFraction, hasUnknownUnit bool
+	// unit is that of request_time.
+	unit timeUnit
 }
 
 // buffer sorts requests within a bounded amount of memory.

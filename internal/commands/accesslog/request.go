@@ -8,6 +8,7 @@
 //	text.go     the text formats
 //	json.go     the JSON formats
 //	values.go   the meaning of each field
+//	unit.go     whether request_time has seconds or milliseconds
 //	fate.go     how far a request has got
 package accesslog
 

@@ -37,6 +37,7 @@ type source struct {
 	layouts        []*layout
 	clientFields   []string
 	hasFractions   bool
+	units          units
 
 	// These are as in Summary.
 	outbound, addressLists, forwarded int64
@@ -79,7 +80,7 @@ func (s *source) explain(err error) error {
 func (s *source) readAhead() error {
 	clear(s.ahead)
 	s.ahead, s.earliest = s.ahead[:0], math.MaxInt64
-	for !s.ended && len(s.ahead) < aheadRequests {
+	for !s.ended && len(s.ahead) < s.units.requestsAhead() {
 		line, err := s.readLine()
 		if s.ended = errors.Is(err, io.EOF); err != nil && !s.ended {
 			return s.explain(err)
@@ -99,6 +100,10 @@ func (s *source) readAhead() error {
 		if overlong || !s.add(line) {
 			s.skipped++
 		}
+	}
+	for i := range s.ahead {
+		s.units.settle(&s.ahead[i])
+		s.earliest = min(s.earliest, s.ahead[i].start)
 	}
 	return nil
 }
@@ -148,7 +153,7 @@ func (s *source) add(line []byte) bool {
 		s.clientFields = append(s.clientFields, clientField)
 	}
 	s.hasFractions = s.hasFractions || e.hasFraction
-	s.earliest = min(s.earliest, e.start)
+	s.units.learn(e.unit)
 	s.ahead = append(s.ahead, e)
 	return true
 }
@@ -177,7 +182,10 @@ func (s *source) isOutbound(f []field) bool {
 }
 
 func (s *source) summary() InputSummary {
-	summary := InputSummary{Name: s.name, ClientField: strings.Join(s.clientFields, " or "), WholeSeconds: !s.hasFractions}
+	summary := InputSummary{
+		Name: s.name, ClientField: strings.Join(s.clientFields, " or "), WholeSeconds: !s.hasFractions,
+		HasSeconds: s.units.hasSeconds, HasMilliseconds: s.units.assumesMilliseconds,
+	}
 	for _, l := range s.layouts {
 		summary.Formats = append(summary.Formats, l.name)
 	}

@@ -81,15 +81,13 @@ func (p *parser) withQuery(path []byte, mayBeNginx bool) []byte {
 	return path
 }
 
-// correctTimes is for JSON that is not Envoy's. nginx logs when a request has ended, and its request_time in seconds.
-// Without that field, a duration with decimals can be in seconds or in milliseconds.
+// correctTimes is for JSON that may not be Envoy's. Without request_time, a duration with decimals can be in seconds or
+// in milliseconds.
 func (p *parser) correctTimes(e *entry) {
 	duration, requestTime := &p.fields[atDuration], p.fields[atRequestTime]
 	if beginsWithDigit(requestTime.text) {
 		*duration = requestTime
-		e.request.Duration = parseDuration(requestTime.text, time.Second)
-		e.start -= e.request.Duration.Microseconds()
-		e.request.Start = e.start
+		e.setRequestTime(requestTime.text)
 		return
 	}
 	_, decimals, _ := bytes.Cut(duration.text, []byte("."))

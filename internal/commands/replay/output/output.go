@@ -42,7 +42,8 @@ func (r Result) WriteJSON(out io.Writer) error {
 		ClientAddress []string `json:"client_address_from"`
 		Outbound      int64    `json:"outbound"`
 		Warnings      []string `json:"warnings"`
-	}{r.Report, r.Logs.Skipped, r.Logs.TooLate, r.clientFields(), r.Logs.Outbound, r.Warnings()}, "", "  ")
+		Units         []string `json:"request_time_units,omitempty"`
+	}{r.Report, r.Logs.Skipped, r.Logs.TooLate, r.clientFields(), r.Logs.Outbound, r.Warnings(), r.units()}, "", "  ")
 	if err != nil {
 		return fmt.Errorf("encode the report: %w", err)
 	}
@@ -189,6 +190,9 @@ func (r Result) Notes() (notes []string) {
 	if fields := r.clientFields(); len(fields) > 0 {
 		notes = append(notes, "Client address: "+strings.Join(fields, "; ")+". --trusted-hops chooses another.")
 	}
+	for _, unit := range r.units() {
+		notes = append(notes, unitNotes[unit])
+	}
 	note(int(r.Logs.Skipped), "line", "Skipped: %s without a request.")
 	note(int(r.Logs.TooLate), "line", "Left out, because they came too late to be sorted: %s.")
 	note(int(r.Logs.Outbound), "outbound request", "Left out, because a sidecar limits only inbound requests: %s.")
@@ -206,6 +210,23 @@ func (r Result) Notes() (notes []string) {
 	}
 	return append(notes, "A replay starts with full buckets, and cannot know how clients would react to a 429.",
 		"If the log is sampled or lacks a proxy, the real peaks are higher.")
+}
+
+var unitNotes = map[string]string{
+	"s": "Durations: request_time is taken for seconds where a file has decimals, as nginx logs it.",
+	"ms": "Durations: request_time is taken for milliseconds where a file has only whole numbers, as Envoy logs it. " +
+		`If those are seconds, write them as 2.000 or "2s".`,
+}
+
+// units returns those in which request_time was read.
+func (r Result) units() (units []string) {
+	if slices.ContainsFunc(r.Logs.Inputs, func(in accesslog.InputSummary) bool { return in.HasSeconds }) {
+		units = append(units, "s")
+	}
+	if slices.ContainsFunc(r.Logs.Inputs, func(in accesslog.InputSummary) bool { return in.HasMilliseconds }) {
+		units = append(units, "ms")
+	}
+	return units
 }
 
 func (r Result) formats() (names []string) {
