@@ -138,6 +138,7 @@ func (l *linter) compare(of *listener, s stage, all []stage) map[limit.FailMode]
 	if s.name != match.Early { // The late stage has all attributes.
 		if m != nil {
 			l.outdated(of, l.reportOn(m, d))
+			l.partialDenylists(of, m, d)
 		} else {
 			l.outdated(of, proxies.Report{Gaps: shown.Compare(d, time.Now()).Gaps})
 		}
@@ -186,6 +187,16 @@ func (l *linter) outdated(of *listener, r proxies.Report) {
 		l.note("stale", of.name, "the proxy "+proxies.OlderRelease)
 	case len(r.Gaps) == 0 && r.HasOldOutageRules:
 		l.warn("stale", of.name, "while the service is down, the proxy follows older policies")
+	}
+}
+
+// partialDenylists notes a denylist that misses the requests without a call. That is a choice, so the check passes.
+func (l *linter) partialDenylists(of *listener, m *proxies.Manifest, d *policy.Domain) {
+	if m.MissesDenylists(d, time.Now()) {
+		l.results.Add(report.Result{
+			Check: "denylist", Status: report.Pass, Where: []string{of.name},
+			Reason: "the proxy " + proxies.PartialDenylists, Remedy: proxies.SendAll,
+		})
 	}
 }
 

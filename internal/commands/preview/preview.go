@@ -147,6 +147,19 @@ func (r *Report) compareProxies(old, next *policy.Domain, running Proxies) {
 		r.note("until they are generated again, the proxies of domain %s follow the old policies while the service is down",
 			next.Name())
 	}
+	if r.addsDenylist(next.Name()) && generate.Manifest(next, generate.SendMatching).MissesDenylists(next, time.Now()) {
+		r.note("in sidecars and other proxies with --send matching, a denylist of domain %s holds only for requests "+
+			"that some policy covers: %s", next.Name(), proxies.SendAll)
+	}
+}
+
+// addsDenylist tells whether the edit adds or changes a denylist that names no policy.
+func (r *Report) addsDenylist(domain string) bool {
+	return slices.ContainsFunc(r.Domains, func(c DomainChange) bool {
+		return c.Name == domain && slices.ContainsFunc(c.OverrideGroups, func(g OverrideGroup) bool {
+			return g.Kind == "deny" && g.EndpointID == "" && g.Change != "removed"
+		})
+	})
 }
 
 // warnOfNewDomain warns of policies that limit nothing until a proxy uses their domain, which may be misspelt.

@@ -225,3 +225,25 @@ func TestPairUp_GrowsLinearly(t *testing.T) {
 		t.Errorf("%v allocations for 100 renamed policies, and %v for 400", few, many)
 	}
 }
+
+func TestAgainst_NotesThatANewDenylistMissesUncoveredPaths(t *testing.T) {
+	const first, second = "- {when: {tenant: a}, always: deny}\n", "- {when: {tenant: b}, always: deny}\n"
+	lists, everyPath := shop+"overrides:\n", edit("{path_prefix: /api}", "{}")
+	for name, c := range map[string]struct {
+		old, next string
+		isNoted   bool
+	}{
+		"the first":   {shop, lists + first, true},
+		"another":     {lists + first, lists + first + second, true},
+		"unchanged":   {lists + first, lists + first, false},
+		"removed":     {lists + first + second, lists + first, false},
+		"of a policy": {lists + first, lists + first + "- {policy: api, when: {tenant: b}, always: deny}", false},
+		"every path":  {everyPath, everyPath + "overrides:\n" + first, false},
+	} {
+		r := against(t, c.next, generate.SendMatching, write(t, c.old))
+		isNoted := strings.Contains(strings.Join(r.Notes, "\n"), "--send all")
+		if isNoted != c.isNoted || len(r.Warnings) > 0 {
+			t.Errorf("%s: got the notes %q and the warnings %v", name, r.Notes, r.Warnings)
+		}
+	}
+}

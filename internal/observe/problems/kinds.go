@@ -115,6 +115,7 @@ var Kinds = []Kind{
 	{Name: "stale_proxies", Page: pageAfterRollout, Ticket: ticketAfterRollout, ofProxies: true},
 	{Name: "older_proxies"},
 	{Name: "untracked_proxies"},
+	{Name: "partial_denylists"},
 	{Name: "unused_domains", Ticket: ticketIfAll},
 	{Name: "undescribed_requests", Ticket: ticket},
 	{Name: "missing_keys", Ticket: ticket},

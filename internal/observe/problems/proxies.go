@@ -34,6 +34,12 @@ func (f *findings) addProxies(status proxies.Status) {
 	}
 	f.addListed(lacking)
 	f.addListed(older)
+	f.addListed(summary.Problem{
+		Kind: "partial_denylists", Severity: summary.Notice, Title: "the denylists of a domain do not reach every path",
+		Why:     "A proxy " + proxies.PartialDenylists + ".",
+		Details: status.PartialDenylists, Page: "runbooks/under-attack.md#3-check-the-result",
+		Remedy: chart.Capital(proxies.SendAll) + ".",
+	})
 	unused := summary.Problem{
 		Kind: "unused_domains", Severity: summary.Warning, Title: "some domains are used by no proxy",
 		Why: "Their policies have limited nothing yet.", Page: page + "#domains-without-a-proxy",

@@ -14,6 +14,7 @@
 //	latency.go   tells from the health checks which proxies get their answers too late
 //	status.go    tells from those which proxies are stale
 //	harm.go      tells which of those harm requests
+//	denylist.go  tells which proxies skip calls that a denylist needs
 //	left.go      tells when a proxy has gone away
 //	unused.go    tells which domains have no proxy and no other client
 package proxies

@@ -108,6 +108,8 @@ type Status struct {
 	Gone []string `json:"domains_without_proxies,omitempty"`
 	// Undescribed has the domains with policies with match or per, whose callers have only sent descriptors.
 	Undescribed []string `json:"undescribed_domains,omitempty"`
+	// PartialDenylists has the domains with a denylist that some proxies apply only to the requests of policies.
+	PartialDenylists []string `json:"-"`
 	// Counts has the states that the proxies of each configured domain can have, and of policy.OtherDomain.
 	Counts map[Count]int `json:"-"`
 	// Harmful counts the proxies that have served a request which they could not enforce, or that skip the
@@ -260,6 +262,7 @@ func (t *Tracker) Status() Status {
 	status := s.status()
 	status.Unused = t.unused(s)
 	status.Gone, status.Undescribed = s.unserved()
+	status.PartialDenylists = s.partialDenylists()
 	t.endSessions(s.view, s.now)
 	status.Generated, status.Left = s.history()
 	return status
