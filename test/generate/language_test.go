@@ -137,11 +137,11 @@ func TestKeysGiveTheSameBucketsInEveryState(t *testing.T) {
 		first, second string   // two clients
 		spellings     []string // of the first
 	}{
-		{"{path_param: id}", "[{path: '/0/users/{id}/export'}, {path_prefix: '/0/v2/u-{id}:get'}]", "/0/users/ab7/export", "/0/users/8/export", []string{"/0/users/AB7/export", "/0/users/%61b7/export/", "/0/users/ab7;x/export", "/0/v2/u-ab7:get/x", "/0/users/x/../ab7/export"}},
+		{"{path_param: id}", "[{path: '/0/users/{id}/export'}, {path_prefix: '/0/v2/u-{id}:get'}]", "/0/users/ab7/export", "/0/users/8/export", []string{"/0/users/%41B7/export", "/0/users/%61b7/export/", "/0/users/ab7;x/export", "/0/v2/u-ab7:get/x", "/0/users/x/../ab7/export"}},
 		{"{path_param: id}", "{path: '/1/{id}'}", "/1/7", "/1/70", []string{"/1/007", "/1/+7"}},
 		{"{query: api_key}", "{path: /2}", "/2?api_key=k1", "/2?api_key=k2", []string{"/2?a=1&api_key=k1&b", "/2?api_key=%6b1", "/2?api_key=new&api%5Fkey=k1", "/2?api_key=k1&api_key=new"}},
 		{"{cookie: sid}", "{path: /3}", "/3\ncookie: sid=s1", "/3\ncookie: a=b; sid=s2", []string{"/3\ncookie: xsid=1; sid=s1; c=d", "/3\ncookie: sid=\"s1\"", "/3\ncookie: sid=%731", "/3\ncookie: sid=new\ncookie: sid=s1"}},
-		{"{path_param: id}", "{path: '/8/{id...}/manifests/{ref}'}", "/8/a/b/manifests/1", "/8/a/c/manifests/1", []string{"/8/a/b/manifests/2?/manifests/3", "/8/A/b/manifests/1", "/8/a//b/manifests/1", "/8/a/./b/manifests/1", "/8/a%2Fb/manifests/1"}},
+		{"{path_param: id}", "{path: '/8/{id...}/manifests/{ref}'}", "/8/a/b/manifests/1", "/8/a/c/manifests/1", []string{"/8/a/b/manifests/2?/manifests/3", "/8/%41/b/manifests/1", "/8/a//b/manifests/1", "/8/a/./b/manifests/1", "/8/a%2Fb/manifests/1"}},
 		{"{path_param: id}", "{path_prefix: '/9/{all...}/-/{id}'}", "/9/a/b/-/c", "/9/a/b/-/d", []string{"/9/e/-/c/-/f", "/9/e/-/c/-/g"}},
 		{"{path_param: id}", "{path: '/10/{id...}/" + long + "'}", "/10/a/b/" + long, "/10/a/c/" + long, nil},
 		{"{client_address: true, ipv4_prefix: 24}", "{path: /11}", "/11\n" + from + "10.0.1.1", "/11\n" + from + "10.0.2.1", []string{"/11\n" + from + "10.0.1.2", "/11\n" + from + "10.0.1.3", "/11\n" + from + "64:ff9b::10.0.1.4"}},

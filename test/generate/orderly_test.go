@@ -69,6 +69,10 @@ func TestOutageRulesGiveEachOrdinaryKeyItsBucket(t *testing.T) {
 			{"/docs/0"},
 			{"/docs/0.5"},
 			{"/docs/_a"},
+			{"/docs/cus_Qrs1"},
+			{"/docs/cus_Qrs2"},
+			{"/docs/" + strings.ToUpper(uuid) + "3"},
+			{"/docs/E%40b.test"},
 			{"/docs/.env"},
 			{"/docs/a@b.test"},
 			{"/docs/c%40b.test"},
@@ -113,6 +117,20 @@ func TestOutageRulesGiveEachOrdinaryKeyItsBucket(t *testing.T) {
 					s.onHost(i, "429", request)
 				}
 			}
+		}
+	})
+}
+
+func TestOutageRulesGiveEachChoiceOfCapitalsItsBucket(t *testing.T) {
+	t.Parallel()
+	s := start(t, file(onHostOnly(0, "match: {$H, path: '/docs/{id}'}, per: {k: {path_param: id}}, "+daily(1)+failOpen)))
+	inEveryState(s, func(hasService bool) {
+		s.onHost(0, "200", "/docs/ann")
+		for _, path := range []string{"/docs/Ann", "/docs/ANN"} {
+			if !hasService {
+				s.onHost(0, "200", path)
+			}
+			s.onHost(0, "429", path)
 		}
 	})
 }

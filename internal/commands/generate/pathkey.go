@@ -15,8 +15,9 @@ import (
 // for that filter's regular expression, CEL cuts the value out of the current path, by its position.
 
 const (
-	// plainParameter matches two spellings of a value in lower case: without escapes, or with all punctuation escaped.
-	plainParameter = `^(?:[0-9a-z._~/,:@|-]+|(?:[0-9a-z._~/-]|%(?:2[0C]|3A|40|7C))+)$`
+	// plainParameter matches two spellings of a value: without escapes, or with all punctuation escaped. CEL cannot fold
+	// case here, so each choice of capitals has its own bucket. By address, a client's IDs would all share one.
+	plainParameter = `^(?:[0-9A-Za-z._~/,:@|-]+|(?:[0-9A-Za-z._~/-]|%(?:2[0C]|3A|40|7C))+)$`
 	// pathSegment ends before the query. A value with other than these characters is ambiguous, and not worth picking.
 	pathSegment, valueCharacters = `[!-.0->@-~]+`, `[!$-.0-;=@-Z_a-|~]+`
 	// oddParameter matches those of them that the service may read as another value.
