@@ -12,7 +12,9 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/honestlimit/ratelimit/internal/commands/report"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
+	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -192,6 +194,11 @@ func (g *Generator) warnOfMesh(m Mesh) {
 	if m.Sidecars != nil && g.servicePods(m) == nil {
 		g.warn("%s is not NAME.NAMESPACE.svc.cluster.local: if the service has sidecars, they must not get these filters",
 			g.cfg.Host)
+	}
+	failsClosed := slices.ContainsFunc(g.rules, func(r *policy.Policy) bool { return fails(r, limit.FailClosed) })
+	if m.Sidecars != nil && failsClosed {
+		g.note("callers with outlierDetection eject a pod for the 503 of fail_closed. To prevent that, see %s",
+			report.Docs+"install/istio.md#outlier-detection")
 	}
 }
 

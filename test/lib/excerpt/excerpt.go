@@ -44,6 +44,9 @@ var (
 	EnvoyMTLSCA        = block(mtls, "yaml", "# /etc/envoy/ratelimit-ca.yaml", "/etc/envoy/tls", "ratelimit.internal")
 	EnvoyNode          = phrase(mtls, "node: {id: edge, cluster: edge}")
 
+	EnvoyOutlierDetection = block(envoy, "yaml", "outlier_detection:")
+	IstioOutlierDetection = block(istio, "yaml", "outlierDetection:")
+
 	RollbackGenerate = block("docs/operate/upgrades.md", "sh",
 		"${OLD:?}", "--service ratelimit:8081", "cds.old.yaml", "lds.old.yaml")
 	RollbackAwaitDrain = block("docs/operate/upgrades.md", "sh", "draining", "localhost:9901")

@@ -42,6 +42,7 @@ func TestIstio(t *testing.T) {
 	t.Run("MaxDelay", maxDelay)
 	t.Run("SickReplica", func(t *testing.T) { sickReplica(t, false) })
 	t.Run("SickReplicaWithSidecar", func(t *testing.T) { sickReplica(t, true) })
+	t.Run("OutlierDetection", outlierDetection)
 	t.Run("AllWaypoints", everyWaypoint)
 	t.Run("OneWaypoint", oneWaypoint)
 	t.Run("SidecarWithTunnels", sidecarWithTunnels)
