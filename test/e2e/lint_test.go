@@ -381,7 +381,7 @@ func TestLint_FindingsAreTrue(t *testing.T) {
 		// These need generated filters: test/generate tries them.
 		tried["position"], tried["delay"], tried["removed-credential"] = true, true, true
 		// These say what a file does not show: the tests of internal/commands/lint try them.
-		tried["routes"], tried["version"] = true, true
+		tried["routes"], tried["version"], tried["network"] = true, true, true
 		for _, row := range regexp.MustCompile(`(?m)^\t"([a-z0-9-]+)(/[a-z0-9-]+)?":`).FindAllStringSubmatch(remedies, -1) {
 			if !strings.HasPrefix(row[1], "quota-") { // test/quotas tries those
 				known[row[1]] = true

@@ -39,8 +39,9 @@ func (g *Generator) warnOfOtherProtocols(t *topology, l *listener) {
 }
 
 // warnOfRoutes warns of direct responses, which are not counted, and of internal redirects, which can lose usage
-// and slots.
+// and slots. It also notes covered probes.
 func (g *Generator) warnOfRoutes(l *listener) {
+	g.noteProbes(l)
 	const uncounted = "Envoy never calls the service for a direct_response: route to a backend to limit such requests"
 	if l.proxiesNoRequests() && findAll(l.node, "direct_response") != nil {
 		g.warn("%v limits nothing. %s", l, uncounted)

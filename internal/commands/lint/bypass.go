@@ -3,7 +3,6 @@ package lint
 import (
 	"cmp"
 	"regexp"
-	"regexp/syntax"
 	"slices"
 	"strings"
 	"sync"
@@ -13,6 +12,7 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -245,48 +245,15 @@ func compile(expression string) *regexp.Regexp {
 	cached, _ := expressions.Load(expression)
 	compiled, ok := cached.(*regexp.Regexp)
 	if !ok {
-		compiled, _ = regexp.Compile("^(?:" + fromRE2.Replace(expression) + ")$")
+		compiled = envoyconf.CompileRegex(expression)
 		expressions.Store(expression, compiled)
 	}
 	return compiled
 }
-
-// fromRE2 translates an expression for package regexp, which has no \C for any byte.
-var fromRE2 = strings.NewReplacer(`\\`, `\\`, `\C`, `(?s:.)`)
 
 // sample returns a short value that a matcher accepts.
 func sample(m *matcherv3.StringMatcher) string {
 	return cmp.Or(m.GetExact(), m.GetPrefix(), m.GetSuffix(), m.GetContains(), regexSample(m.GetSafeRegex()))
 }
 
-func regexSample(m *matcherv3.RegexMatcher) string {
-	if m == nil {
-		return ""
-	}
-	parsed, err := syntax.Parse(fromRE2.Replace(m.GetRegex()), syntax.Perl)
-	if err != nil {
-		return ""
-	}
-	return shortMatch(parsed.Simplify())
-}
-
-func shortMatch(e *syntax.Regexp) (text string) {
-	switch op := e.Op; {
-	case op == syntax.OpLiteral && e.Flags&syntax.FoldCase != 0:
-		return strings.ToLower(string(e.Rune))
-	case op == syntax.OpLiteral:
-		return string(e.Rune)
-	case op == syntax.OpCharClass && len(e.Rune) > 0 && e.Rune[0] > ' ':
-		return string(e.Rune[0])
-	case op == syntax.OpCharClass || op == syntax.OpAnyChar || op == syntax.OpAnyCharNotNL:
-		return "x"
-	case op == syntax.OpAlternate:
-		return shortMatch(e.Sub[0])
-	case op == syntax.OpStar || op == syntax.OpQuest:
-		return ""
-	}
-	for _, part := range e.Sub {
-		text += shortMatch(part)
-	}
-	return text
-}
+func regexSample(m *matcherv3.RegexMatcher) string { return envoyconf.RegexSample(m.GetRegex()) }

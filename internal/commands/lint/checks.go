@@ -120,6 +120,10 @@ var remedies = map[string]string{
 	"quota-buckets": "use what a client cannot choose, such as a claim of a validated token, or use the ratelimit filter",
 	"quota-policy":  "remove that from the policy, or use the ratelimit filter for this route",
 
+	"network":           "compare its domain and descriptors with the policies yourself, with ratelimit explain",
+	"running/network":   "limit the rate of new connections, or use Envoy's connection_limit filter",
+	"fail-mode/network": "set failure_mode_deny: true",
+
 	"delay/timeout": proxies.TimeoutRemedy,
 	"delay/window":  proxies.WindowRemedy + ". For a listener of Envoy Gateway, " + proxies.GatewayWindowRemedy,
 	"delay/runtime": "remove that key",
@@ -154,6 +158,9 @@ type linter struct {
 	checked int                     // routes
 	results report.Results
 
+	// mayBeSent has the policies that a filter for TCP or Thrift uses, or may use.
+	mayBeSent map[*policy.Policy]bool
+
 	// These keep work that would be the same for many routes or listeners.
 	compared map[generation]map[limit.FailMode]string
 	matchers map[*hcmv3.HttpFilter]bool // the composite filters whose matcher has been checked
@@ -185,12 +192,13 @@ func (l *linter) run() (found bool) {
 	for _, listener := range l.listeners {
 		found = l.listener(listener) || found
 	}
+	l.network(found)
 	l.unusedPolicies()
 	l.unwrittenUsage()
 	if l.set != nil && l.checked == 0 && l.withoutBackend != "" {
 		l.warn("no-limit/backend", l.withoutBackend, "no route leads to a backend, so no policy limits a request")
 	}
-	return found
+	return found || l.networkLimits != nil
 }
 
 // listener checks the routes of a listener. It returns false if that has no ratelimit filter.
@@ -216,6 +224,7 @@ func (l *linter) listener(listener *listener) bool {
 			anyRoute.ask()
 			l.route(anyRoute)
 			l.unwrittenMetadata(listener, []*route{anyRoute})
+			l.probes(listener, []*route{anyRoute})
 		}
 	}
 	l.checked += len(routes)
@@ -234,6 +243,7 @@ func (l *linter) listener(listener *listener) bool {
 		l.unproxied(r)
 	}
 	l.unwrittenMetadata(listener, routes)
+	l.probes(listener, routes)
 	l.catchAll(routes)
 	l.upgrades(listener, routes)
 	return true
@@ -447,7 +457,7 @@ func (l *linter) unusedPolicies() {
 			continue // The domain is for another Envoy.
 		}
 		for _, p := range all {
-			if !l.sent[p] && (!partial || p.Spec != nil) {
+			if !l.sent[p] && !l.mayBeSent[p] && (!partial || p.Spec != nil) {
 				l.warn("unused-policy", fmt.Sprintf("%s (%s:%d)", p.Endpoint.ID, p.File, p.Line),
 					"no route sends the descriptor of this policy, so it limits nothing")
 			}
@@ -455,9 +465,8 @@ func (l *linter) unusedPolicies() {
 	}
 }
 
-// withoutAnswer looks at what happens to requests when the service answers late, refuses or is gone.
-func (l *linter) withoutAnswer(r *route, q question) {
-	filter := "filter " + q.filter + " of " + r.listener.name
+// timeout finds a filter that gives up before the service does.
+func (l *linter) timeout(filter string, q question) {
 	timeout := 20 * time.Millisecond // Envoy's default
 	if t := q.config.GetTimeout(); t != nil {
 		timeout = t.AsDuration()
@@ -466,6 +475,12 @@ func (l *linter) withoutAnswer(r *route, q question) {
 		l.fail("timeout", filter, fmt.Sprintf("Envoy waits %v for an answer, but the service may take %v: "+
 			"its decisions are lost when Redis is slow", timeout, l.budget))
 	}
+}
+
+// withoutAnswer looks at what happens to requests when the service answers late, refuses or is gone.
+func (l *linter) withoutAnswer(r *route, q question) {
+	filter := "filter " + q.filter + " of " + r.listener.name
+	l.timeout(filter, q)
 	if q.denies() {
 		return
 	}

@@ -128,6 +128,11 @@ func (c *config) addPatches(resource map[string]any) error {
 			c.addManifests(cmp.Or(value.GetName(), p.Match.Cluster.Name), value)
 		case *corev3.TypedExtensionConfig:
 			c.extensions[value.GetName()] = value.GetTypedConfig()
+		case *listenerv3.Filter:
+			if p.inserts() {
+				c.addNetworkLimits(&listener{name: p.scope.String(), partial: true}, value)
+			}
+			c.patches = append(c.patches, p)
 		default:
 			c.patches = append(c.patches, p)
 		}

@@ -24,6 +24,8 @@
 //	metadata.go      finds dynamic metadata that no enabled filter writes
 //	delay.go         finds what keeps a request from waiting for max_delay
 //	madeup.go        finds values that a client can make up to get out of a limit
+//	probes.go        notes routes without authentication and health checks that a policy covers
+//	network.go       checks the ratelimit filters for TCP and Thrift
 //	notes.go         follows the notes of the generated filters from filter to filter
 //	private.go       follows the headers that 0.3.0 has in place of notes
 //	stale.go         compares the generated filters with the policies
@@ -79,7 +81,7 @@ func Run(cfg Config) (Report, error) {
 	l := &linter{
 		config: newConfig(),
 		set:    cfg.Policies, budget: cmp.Or(cfg.Budget, failure.DefaultBudget), sent: map[*policy.Policy]bool{},
-		matchers: map[*hcmv3.HttpFilter]bool{},
+		matchers: map[*hcmv3.HttpFilter]bool{}, mayBeSent: map[*policy.Policy]bool{},
 		compared: map[generation]map[limit.FailMode]string{}, hashes: map[*policy.Domain][]string{},
 		reports: map[*proxies.Manifest]proxies.Report{}, escapes: map[*policy.Domain][]escape{},
 	}
@@ -99,8 +101,8 @@ func Run(cfg Config) (Report, error) {
 	isEmpty := !l.run() && len(l.results) == 0 // An unknown field can be why there is no filter.
 	l.unchecked()
 	if isEmpty {
-		text := "lint: there is no HTTP listener with a ratelimit filter, so nothing is limited. " +
-			"If the filter is in another file, check the files together"
+		text := "lint: there is no HTTP listener with a ratelimit filter, and no such filter for TCP or Thrift, " +
+			"so nothing calls the service. If the filter is in another file, check the files together"
 		for _, r := range l.results {
 			text += "\n" + strings.Join(r.Where, ", ") + ": " + r.Reason
 		}

@@ -38,6 +38,8 @@ type config struct {
 	private    map[*anypb.Any]private
 	lds        discovered
 	waitKeys   []string // see envoyconf.WaitKeys
+	// networkLimits are the ratelimit filters for TCP and Thrift.
+	networkLimits []networkLimit
 	// partial: there are clusters that the files do not show, because a control plane sends them.
 	partial bool
 	// minor is the number after "1." of the oldest Envoy whose dump was read, 0 if there was none.
@@ -202,16 +204,17 @@ func (c *config) addListener(v any) error {
 	}
 	// Istio gives its listener for HBONE tunnels no direction.
 	isInbound := l.GetTrafficDirection() == corev3.TrafficDirection_INBOUND || l.GetName() == "connect_terminate"
+	a := l.GetAddress().GetSocketAddress()
+	name := "listener " + cmp.Or(l.GetName(), fmt.Sprintf("%s:%d", a.GetAddress(), a.GetPortValue()))
 	for _, chain := range append(l.GetFilterChains(), l.GetDefaultFilterChain()) {
 		for _, f := range chain.GetFilters() {
 			m := &hcmv3.HttpConnectionManager{}
 			if f.GetTypedConfig().UnmarshalTo(m) != nil {
-				continue // another filter
+				c.addNetworkLimits(&listener{name: name}, f)
+				continue
 			}
-			a := l.GetAddress().GetSocketAddress()
 			c.listeners = append(c.listeners, &listener{
-				name:    "listener " + cmp.Or(l.GetName(), fmt.Sprintf("%s:%d", a.GetAddress(), a.GetPortValue())),
-				manager: m, mesh: l.GetTrafficDirection() != corev3.TrafficDirection_UNSPECIFIED,
+				name: name, manager: m, mesh: l.GetTrafficDirection() != corev3.TrafficDirection_UNSPECIFIED,
 				inbound: isInbound, ipv6: strings.Contains(addresses, ":"),
 			})
 		}

@@ -1,0 +1,256 @@
+package envoyconf
+
+import (
+	"cmp"
+	"regexp"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/policy/match"
+)
+
+// matcher selects requests: those of a route, of a rule of jwt_authn, or of a health_check filter.
+type matcher struct {
+	name string
+	// node is the route or the rule.
+	node *yaml.Node
+	// path is a prefix, a whole path, or a path that regex matches.
+	path     string
+	isPrefix bool
+	regex    *regexp.Regexp
+	methods  []string
+	// isConditional tells whether it also tests something else, such as a header.
+	isConditional bool
+}
+
+// newMatcher reads the match of a route or a rule.
+func newMatcher(n *yaml.Node) *matcher {
+	fields := get(n, "match")
+	m := &matcher{node: n, path: getText(fields, "path")}
+	switch {
+	case m.path != "":
+	case get(fields, "safe_regex") != nil:
+		m.setRegex(getText(fields, "safe_regex", "regex"))
+	case get(fields, "path_separated_prefix") != nil:
+		m.path, m.isPrefix = getText(fields, "path_separated_prefix"), true
+		m.regex, _ = regexp.Compile("^" + regexp.QuoteMeta(m.path) + "(/|$)")
+	default:
+		m.path, m.isPrefix = cmp.Or(getText(fields, "prefix"), "/"), true
+		m.isConditional = get(fields, "prefix") == nil
+	}
+	for _, name := range []string{"query_parameters", "runtime_fraction", "grpc", "tls_context", "dynamic_metadata"} {
+		m.isConditional = m.isConditional || get(fields, name) != nil
+	}
+	m.addHeaders(Items(get(fields, "headers")))
+	return m
+}
+
+func (m *matcher) setRegex(expression string) {
+	m.path, m.isPrefix, m.regex = RegexSample(expression), false, CompileRegex(expression)
+}
+
+// addHeaders reads header matchers.
+func (m *matcher) addHeaders(headers []*yaml.Node) {
+	for _, h := range headers {
+		name := getText(h, "name")
+		exact := cmp.Or(getText(h, "string_match", "exact"), getText(h, "exact_match"))
+		prefix := cmp.Or(getText(h, "string_match", "prefix"), getText(h, "prefix_match"))
+		regex := cmp.Or(getText(h, "string_match", "safe_regex", "regex"), getText(h, "safe_regex_match", "regex"))
+		switch {
+		case isTrue(h, "invert_match"):
+			m.isConditional = true
+		case name == ":method" && exact != "":
+			m.methods = []string{exact}
+		case name == ":path" && m.node == nil && exact+prefix != "":
+			m.path, _, _ = strings.Cut(exact+prefix, "?")
+			m.isPrefix = prefix != ""
+		case name == ":path" && m.node == nil && regex != "":
+			m.setRegex(regex)
+		default:
+			m.isConditional = true
+		}
+	}
+}
+
+// request is a sample of what a client sends.
+type request struct{ method, host, path string }
+
+func (m *matcher) matches(r request) bool {
+	switch {
+	case m.methods != nil && !slices.Contains(m.methods, r.method):
+		return false
+	case m.regex != nil:
+		return m.regex.MatchString(r.path)
+	default:
+		return r.path == m.path || m.isPrefix && strings.HasPrefix(r.path, m.path)
+	}
+}
+
+// firstMatch returns the matcher that takes a request, or nil. The request meets only the conditions of one of them.
+func firstMatch(all []*matcher, r request, meets *matcher) *matcher {
+	for _, m := range all {
+		if (!m.isConditional || m == meets) && m.matches(r) {
+			return m
+		}
+	}
+	return nil
+}
+
+// asAlternative returns what a policy would write for the requests.
+func (m *matcher) asAlternative(hosts []string) *match.Alternative {
+	path := match.NewPath("/"+strings.Trim(m.path, "/"), m.isPrefix)
+	return &match.Alternative{Hosts: hosts, Path: path, Methods: m.methods}
+}
+
+var plainPath = regexp.MustCompile(`^/$|^(/\.?[\w~-][\w.~-]*)+$`)
+
+// asMapping returns the same as YAML, or "" if a policy cannot name just these requests.
+func (m *matcher) asMapping(hosts []string) string {
+	var fields []string
+	if hosts != nil {
+		fields = append(fields, `hosts: ["`+strings.Join(hosts, `", "`)+`"]`)
+	}
+	switch prefix := strings.TrimSuffix(m.path, "/"); {
+	case m.isPrefix && prefix == "":
+	case m.isPrefix && plainPath.MatchString(prefix):
+		fields = append(fields, "path_prefix: "+prefix)
+	case m.regex == nil && plainPath.MatchString(m.path):
+		fields = append(fields, "path: "+m.path)
+	default:
+		return ""
+	}
+	if fields == nil {
+		return ""
+	}
+	if m.methods != nil {
+		fields = append(fields, "methods: ["+m.methods[0]+"]")
+	}
+	return "{" + strings.Join(fields, ", ") + "}"
+}
+
+// virtualHost has routes, and the route configuration that it belongs to.
+type virtualHost struct {
+	node, table *yaml.Node
+	// hosts are its domains without ports and final dots. They are nil if a policy cannot name them all.
+	hosts  []string
+	routes []*matcher
+}
+
+var plainHost = regexp.MustCompile(`^(\*\.)?[\w.-]+$`)
+
+// virtualHostsBelow returns those at any depth.
+func virtualHostsBelow(routes *yaml.Node) (all []*virtualHost) {
+	Walk(routes, func(table *yaml.Node) {
+		nodes := Items(get(table, "virtual_hosts"))
+		for _, n := range nodes {
+			v := &virtualHost{node: n, table: table, hosts: hostsOf(n)}
+			for _, route := range Items(get(n, "routes")) {
+				m := newMatcher(route)
+				written := cmp.Or(getText(route, "match", "safe_regex", "regex"), m.path)
+				if len(nodes) > 1 {
+					written += " of " + getText(n, "name")
+				}
+				m.name = "route " + cmp.Or(getText(route, "name"), written)
+				v.routes = append(v.routes, m)
+			}
+			all = append(all, v)
+		}
+	})
+	return all
+}
+
+func hostsOf(host *yaml.Node) (hosts []string) {
+	for _, domain := range Items(get(host, "domains")) {
+		name, _, _ := strings.Cut(strings.ToLower(domain.Value), ":")
+		if name = strings.TrimSuffix(name, "."); !plainHost.MatchString(name) {
+			return nil
+		}
+		hosts = append(hosts, name)
+	}
+	slices.Sort(hosts)
+	return slices.Compact(hosts)
+}
+
+// takesFrom tells whether v gets requests for a host that the domains of another one match too.
+func (v *virtualHost) takesFrom(other *virtualHost, host string) bool {
+	return v != other && v.table == other.table && slices.ContainsFunc(v.hosts, func(pattern string) bool {
+		return match.CoversHost(pattern, host) && !slices.Contains(other.hosts, host)
+	})
+}
+
+// settings returns the most specific configuration that a route has for a filter, and whether the filter runs.
+func (v *virtualHost) settings(route *matcher, f *httpFilter) (own *yaml.Node, isOn bool) {
+	for _, level := range []*yaml.Node{route.node, v.node, v.table} {
+		if _, fields := unpack(get(level, "typed_per_filter_config", f.name)); fields != nil {
+			if _, wrapped := unpack(get(fields, "config")); wrapped != nil && !isTrue(fields, "disabled") {
+				fields = wrapped
+			}
+			return fields, !isTrue(fields, "disabled")
+		}
+	}
+	return nil, !f.isOffByDefault
+}
+
+// httpFilter is an element of http_filters.
+type httpFilter struct {
+	name, kind     string
+	config         *yaml.Node
+	isOffByDefault bool
+	// rules are those of jwt_authn.
+	rules []*matcher
+}
+
+func newHTTPFilter(element *yaml.Node) *httpFilter {
+	f := &httpFilter{name: getText(element, "name"), isOffByDefault: isTrue(element, "disabled")}
+	if f.kind, f.config = unpack(get(element, "typed_config")); f.kind == "jwt_authn" {
+		for _, rule := range Items(get(f.config, "rules")) {
+			m := newMatcher(rule)
+			m.name = "rule " + m.path + " of " + f.name
+			f.rules = append(f.rules, m)
+		}
+	}
+	return f
+}
+
+// mayProvide tells whether the filter may set an attribute, or demand it as a credential.
+func (f *httpFilter) mayProvide(a match.Attribute) bool {
+	switch {
+	case a.Source == match.Claim:
+		return f.kind == "jwt_authn"
+	case strings.HasPrefix(f.name, Generated) || a == match.UserAgent:
+		return false
+	case a.Source == match.Metadata:
+		return slices.Contains(Authenticating, f.kind) && strings.HasPrefix(a.Field, "envoy.filters.http."+f.kind+":")
+	case a.Source != match.Header:
+		return false
+	case f.kind == "lua" || f.kind == "header_mutation":
+		return hasText(f.config, func(text string) bool { return strings.Contains(text, a.Field) })
+	case !slices.Contains(Authenticating, f.kind):
+		return false
+	}
+	allowed := Items(get(f.config, "http_service", "authorization_response", "allowed_upstream_headers", "patterns"))
+	mayBeAllowed := func(pattern *yaml.Node) bool {
+		return get(pattern, "exact") == nil && strings.HasPrefix(a.Field, strings.ToLower(getText(pattern, "prefix")))
+	}
+	setsAny := get(f.config, "grpc_service") != nil
+	return setsAny || a.Field == "authorization" && f.kind != "api_key_auth" ||
+		slices.ContainsFunc(allowed, mayBeAllowed) || hasText(f.config, func(text string) bool { return text == a.Field })
+}
+
+// acts tells whether a filter does its work for a request of a route. The request meets the conditions of one matcher.
+func (v *virtualHost) acts(f *httpFilter, route *matcher, r request, meets *matcher) bool {
+	own, isOn := v.settings(route, f)
+	ignoresRules := get(own, "requirement_name") != nil || get(f.config, "filter_state_rules") != nil
+	if !isOn || f.kind != "jwt_authn" || ignoresRules {
+		return isOn
+	}
+	for _, rule := range f.rules {
+		requires := get(rule.node, "requires") != nil || get(rule.node, "requirement_name") != nil
+		if rule.matches(r) && (requires || !rule.isConditional || rule == meets) {
+			return requires
+		}
+	}
+	return route.node == nil // A route that is not in the files may name a requirement.
+}
