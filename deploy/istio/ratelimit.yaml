@@ -258,6 +258,7 @@ spec:
                   text: "'x-tenant' in request.headers ? request.headers['x-tenant'] : ''"
             - request_headers: {descriptor_key: first.x-tenant, header_name: "x-tenant", skip_if_absent: true}
           - apply_on_stream_done: true # Only if the service has returned a receipt.
+            hits_addend: {format: "%UPSTREAM_HEADER_BYTES_SENT%"} # Not a cost. 0 means unsent.
             actions:
             - metadata: {descriptor_key: "ratelimit.receipt", metadata_key: {key: "envoy.filters.http.ratelimit", path: [{key: "late"}]}}
             - extension:
@@ -278,7 +279,7 @@ spec:
                 typed_config:
                   "@type": type.googleapis.com/envoy.extensions.rate_limit_descriptors.expr.v3.Descriptor
                   descriptor_key: "reached"
-                  text: "has(upstream.local_address) ? 'true' : has(upstream.request_attempt_count) && upstream.request_attempt_count > 1u ? 'true' : has(upstream.cx_pool_ready_duration) && !has(upstream.port) ? 'tried' : 'false'"
+                  text: "has(upstream.local_address) ? 'true' : has(upstream.request_attempt_count) && upstream.request_attempt_count > 1u ? 'retried' : has(upstream.cx_pool_ready_duration) && !has(upstream.port) ? 'tried' : 'false'"
   - applyTo: HTTP_FILTER
     match:
       context: GATEWAY

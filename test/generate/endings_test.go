@@ -202,17 +202,47 @@ func allEndings() []ending {
 			statuses: []int{200}, bill: redirected,
 		},
 		{name: "internal_redirect_and_hang-up", backend: does{redirectWith(303), stall}, hangsUp: true, bill: leftWaiting},
-		{name: "retry", path: "retry", backend: does{answerWith(500), reportUsage}, statuses: []int{200}, bill: served},
-		{
-			name: "retry_without_a_connection", path: "retry", endpoints: "up down",
-			backend: does{answerWith(500)}, statuses: []int{503}, bill: unreported,
-		},
 
 		{name: "hang-up_in_a_filter", path: "guarded", auth: stall, hangsUp: true, bill: leftEarly},
 		{name: "hang-up_while_connecting", endpoints: "mute", hangsUp: true, bill: leftEarly},
 		{name: "hang-up_in_the_upload", backend: does{stall}, body: never, hangsUp: true, bill: leftWaiting},
 		{name: "hang-up_before_the_status", backend: does{stall}, hangsUp: true, bill: leftWaiting},
 		{name: "hang-up_in_the_body", backend: does{inOrder(reportUsage, stall)}, statuses: []int{200}, hangsUp: true, bill: cutOff},
+	}
+}
+
+// retriedEndings have two attempts. The second goes to the second endpoint, if there is one.
+func retriedEndings() []ending {
+	type does = []http.HandlerFunc
+	return []ending{
+		{name: "retry", path: "retry", backend: does{answerWith(500), reportUsage}, statuses: []int{200}, bill: served},
+		{
+			name: "retry_without_a_connection", path: "retry", endpoints: "up down",
+			backend: does{answerWith(500)}, statuses: []int{503}, bill: unreported,
+		},
+		{
+			name: "reset_and_refused", path: "retry", endpoints: "up down",
+			backend: does{abort}, statuses: []int{503}, bill: unreported,
+		},
+		{
+			name: "refused_and_reset", path: "retry", endpoints: "down up",
+			backend: does{abort}, statuses: []int{503}, bill: unreported,
+		},
+		{
+			name: "refused_and_hang-up_before_the_status", path: "retry", endpoints: "down up",
+			backend: does{stall}, hangsUp: true, bill: leftWaiting,
+		},
+		{
+			name: "hedge_refused", path: "hedge", endpoints: "up down",
+			backend: does{stall}, body: afterArrival, statuses: []int{504}, bill: unreported,
+		},
+
+		{name: "refused_twice", path: "retry", endpoints: "down", statuses: []int{503}, bill: unreached},
+		{
+			name: "two_connect_timeouts", path: "retry", endpoints: "mute", cluster: "connect_timeout: 0.05s",
+			statuses: []int{503}, bill: unreached,
+		},
+		{name: "refused_and_hang-up_while_connecting", path: "retry", endpoints: "down mute", hangsUp: true, bill: leftEarly},
 	}
 }
 
@@ -307,7 +337,7 @@ func (r *row) clusterYAML(at places, bridge string) string {
 		addresses = append(addresses, at[kind])
 	}
 	fields := []string{cmp.Or(r.cluster, "connect_timeout: 60s")}
-	if r.transport == "tls" || r.endpoints == "mute" {
+	if r.transport == "tls" || strings.Contains(r.endpoints, "mute") {
 		fields = append(fields, `transport_socket: {name: tls, typed_config: {"@type": $TYPE.transport_sockets.tls.v3.UpstreamTlsContext}}`)
 	}
 	if r.transport == "http2" {
@@ -420,7 +450,9 @@ func (s endingsStack) play(t *testing.T, r *row) {
 		s.awaitSlots(t, r, 1)
 	case r.hangsUp:
 		labtest.Eventually(t, "Envoy to connect", func() bool {
-			return kit.Stat(t, s.admin, `cluster\.`+r.id+`\.upstream_rq_pending_active`) == 1
+			pending := `cluster\.` + r.id + `\.upstream_rq_pending_`
+			isLastAttempt := int(kit.Stat(t, s.admin, pending+"total")) == len(strings.Fields(r.endpoints))
+			return isLastAttempt && kit.Stat(t, s.admin, pending+"active") == 1
 		})
 		s.awaitSlots(t, r, 1)
 	}
@@ -451,7 +483,7 @@ func TestEveryEnding_IsChargedForWhatTheBackendHasReceived(t *testing.T) {
 	all := rows{}
 	transports := serveTransports(t, all, kit.Address(t))
 	for transport := range transports {
-		for _, e := range allEndings() {
+		for _, e := range append(allEndings(), retriedEndings()...) {
 			r := &row{
 				ending: e, transport: transport, id: transport + "_" + e.name,
 				arrived: make(chan struct{}), proceed: make(chan struct{}), hasRead: make(chan struct{}),

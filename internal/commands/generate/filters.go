@@ -230,8 +230,7 @@ func (s *stage) rateLimit() string {
 	}
 	entries := []string{
 		"actions:" + list(s.requestActions()),
-		"apply_on_stream_done: true # Only if the service has returned a receipt.\nactions:" +
-			list(s.endActions(string(s.name))),
+		"apply_on_stream_done: true # Only if the service has returned a receipt.\n" + s.endEntry(string(s.name)),
 	}
 	return filter(s.suffix(), "Describes the request to the service.", "ratelimit.v3.RateLimit", fmt.Sprintf(`domain: %s%s
 timeout: %s
@@ -267,8 +266,8 @@ rate_limit_service:
     - {key: %s, value: "%%DYNAMIC_METADATA(%s:%s)%%"}
 rate_limits:
 - apply_on_stream_done: true
-  actions:%s`, quote(s.domain.Name()), seconds(s.cfg.Timeout), Name, retryHeaders(ifUnread), match.ReplicaHeader,
-			answers, s.name.ReplicaKey(), indent(list(s.endActions(s.name.ReplicaReceiptKey())))))}
+  %s`, quote(s.domain.Name()), seconds(s.cfg.Timeout), Name, retryHeaders(ifUnread), match.ReplicaHeader,
+			answers, s.name.ReplicaKey(), indent(s.endEntry(s.name.ReplicaReceiptKey()))))}
 }
 
 // requestActions returns the actions that make the request descriptor.
@@ -376,22 +375,26 @@ func fromShadowRules(key, statPrefix string) string {
 	return fromMetadata(key, envoyconf.ShadowResults, []string{statPrefix + envoyconf.ShadowPolicyKey}, "")
 }
 
-// endActions returns the actions for the call at the end of the stream. Envoy makes none if the first has no value.
-func (s *stage) endActions(receiptKey string) []string {
+// headerBytesSent is a sum over all attempts, which no expression can read. It leaves out the body, because Envoy drops
+// a descriptor with more than a billion hits.
+const headerBytesSent = `hits_addend: {format: "%UPSTREAM_HEADER_BYTES_SENT%"} # Not a cost. 0 means unsent.`
+
+// endEntry returns the fields for the call at the end of the stream. Envoy makes none if the first action has no value.
+func (s *stage) endEntry(receiptKey string) string {
 	actions := []string{
 		fromMetadata(match.KeyReceipt, answers, []string{receiptKey}, ""),
 		expression(match.KeyStatus, "has(response.code) ? response.code : 0"),
 		expression(match.KeyDetails, "response.code_details") + "\n    skip_if_error: true",
-		// Envoy describes only the last attempt. After a retry, an earlier one may have reached the backend. A Unix socket
-		// has no local address and no port. The pool's duration is known once the attempt to connect has ended.
+		// These attributes describe only the last attempt. A Unix socket has no local address and no port. The pool's
+		// duration is known once the attempt to connect has ended.
 		expression(match.KeyReached, "has(upstream.local_address) ? 'true' : "+
-			"has(upstream.request_attempt_count) && upstream.request_attempt_count > 1u ? 'true' : "+
+			"has(upstream.request_attempt_count) && upstream.request_attempt_count > 1u ? '"+match.ReachedRetried+"' : "+
 			"has(upstream.cx_pool_ready_duration) && !has(upstream.port) ? '"+match.ReachedTried+"' : 'false'"),
 	}
 	for _, a := range filtered(attributesOf(s.rules), match.Attribute.IsOfResponse) {
 		actions = append(actions, s.actionsFor(a)...)
 	}
-	return actions
+	return headerBytesSent + "\nactions:" + list(actions)
 }
 
 // manifest tells the service what the filters were generated for.

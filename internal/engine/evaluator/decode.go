@@ -88,6 +88,7 @@ func (ev *Evaluator) addHits(e *Evaluation, set *policy.Set, domain string, hits
 		e.subjects = append(e.subjects, statusSubject{})
 		e.ending.Reset()
 		describe(&e.ending, hits.Entries[1:])
+		e.ending.HasZeroHits = hits.Addend == 0
 		r, err := receipt.Parse(first.Value)
 		if err != nil {
 			return err

@@ -71,6 +71,32 @@ func TestEnds_GiveTheseOperations(t *testing.T) {
 	}
 }
 
+func TestEnds_RefundARetriedRequestOnlyIfEnvoyHasSentNothing(t *testing.T) {
+	const (
+		refused = " details=upstream_reset_before_response_started{remote_connection_failure}"
+		reset   = " details=upstream_reset_before_response_started{connection_termination}"
+		free    = "refund 20 p of 100"
+		charged = "refund 0 p of 100"
+	)
+	set := parse(t, "cost: {response_header: x, estimate: 20}, "+hourly)
+	for end, want := range map[string]string{ // A number is the hits_addend.
+		"reached=retried 0" + refused:          free,
+		"reached=retried 202" + refused:        charged,
+		"reached=retried 4000000000" + refused: charged,
+		"reached=retried" + refused:            charged,
+		"reached=retried 0" + reset:            charged,
+		"reached=true 0" + refused:             charged,
+		"0" + refused:                          charged,
+	} {
+		store, _ := memstore.New(memstore.Config{})
+		receipt := mustEvaluate(t, newEvaluator(t, store), set, described).Receipt
+		e := mustEvaluate(t, &Evaluator{Executor: planOnly{}}, set, call("ratelimit.receipt="+receipt+" status=503 "+end))
+		if got := e.plan.describe(); got != want {
+			t.Errorf("%s: got %q, want %q", end, got, want)
+		}
+	}
+}
+
 // played returns whether each request is allowed, and what it leaves. "end N ..." is the call with the receipt of the Nth request.
 func played(t *testing.T, steps ...string) (answers []string) {
 	synctest.Test(t, func(t *testing.T) {

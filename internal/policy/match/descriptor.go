@@ -49,6 +49,9 @@ const (
 	// ReachedTried is the value of KeyReached if Envoy has either got a connection or failed to, and only KeyDetails tells
 	// which. A connection to a Unix socket leaves no other trace.
 	ReachedTried = "tried"
+	// ReachedRetried is its value if the last of several attempts shows no connection. The descriptor's hits_addend then
+	// has the header bytes that all attempts have sent. Releases up to 0.7.0 take this value for "true".
+	ReachedRetried = "retried"
 )
 
 // The values of GRPCStatus for a call that has ended without a status.

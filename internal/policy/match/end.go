@@ -204,6 +204,8 @@ func (r *Request) isUnreached() bool {
 	switch text, _ := r.Lookup(Attribute{Source: KeyReached}); text {
 	case ReachedTried:
 		return r.hadNoConnection()
+	case ReachedRetried: // A tunnel to a Unix socket sends no headers either.
+		return r.HasZeroHits && !r.showsBackend()
 	case "false": // Filters of 0.6.0 also say this of every backend on a Unix socket.
 		return !r.showsBackend()
 	default:

@@ -27,6 +27,8 @@ type Request struct {
 	// IsComplete is true if the caller has given all attributes that the request has, so that any other is absent. A
 	// proxy gives only those that it was generated for.
 	IsComplete bool
+	// HasZeroHits is true if the call at the end has a hits_addend, and that is 0. See ReachedRetried.
+	HasZeroHits bool
 
 	asksForMethod bool
 	contentType   string

@@ -29,9 +29,15 @@ static_resources:
                   timeout: 0s
                   retry_policy:
                     retry_on: 5xx
-                    retry_priority: # The retry goes to the cluster's second endpoint, if it has one.
+                    retry_priority: &next # The retry goes to the cluster's second endpoint, if it has one.
                       name: next
                       typed_config: {"@type": $TYPE.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig, update_frequency: 1}
+              - match: {prefix: /hedge}
+                route:
+                  cluster_header: x-row
+                  timeout: 0.2s
+                  hedge_policy: {hedge_on_per_try_timeout: true}
+                  retry_policy: {retry_on: 5xx, per_try_timeout: 0.01s, retry_priority: *next}
               - match: {prefix: /}
                 route: {cluster_header: x-row, timeout: 0s, internal_redirect_policy: {redirect_response_codes: [303], max_internal_redirects: 2}}
           http_filters: &filters
