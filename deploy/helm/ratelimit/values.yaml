@@ -57,7 +57,7 @@ http:
   clients: []                              # empty: the same as "clients"
 
 # One more pod, whose pages show all replicas (docs/operate/console.md). It has their policies, Redis, volumes, extra
-# containers and pod settings. Open it with: kubectl port-forward deployment/RELEASE-console 9091
+# containers and pod settings. Open it with: kubectl port-forward deployment/NAME-console 9091
 console:
   enabled: false
 
@@ -66,6 +66,13 @@ console:
 image: ""
 imagePullPolicy: ""
 imagePullSecrets: []                       # such as [{name: my-registry}]; also used for Redis
+
+# The objects are called NAME, NAME-redis and NAME-console, where NAME is this value or else the release's name. A subchart
+# needs it. Setting it later makes new objects, and a Redis with new volumes and passwords.
+# A parent chart may also set "enabled". Only the "condition" of its dependency reads that.
+fullnameOverride: ""                       # up to 46 characters, which Kubernetes's limit for Redis's StatefulSet leaves
+# The cluster's DNS domain. Redis keeps host names on its volumes, so delete those if you change it.
+clusterDomain: cluster.local
 
 replicas: 2                                # ignored with autoscaling
 # Needs the Metrics Server. While Redis is down, each replica allows its own fallback_rate_per_process.
@@ -82,6 +89,8 @@ nodeSelector: {}
 tolerations: []
 affinity: {}
 priorityClassName: ""
+# Replaces the whole default, and must have runAsNonRoot. Empty: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}.
+podSecurityContext: {}
 # Enough for 2,000 sidecars. Each proxy connects to every replica, so more proxies need larger replicas, and not more of
 # them (docs/operate/sizing.md).
 resources:
@@ -113,6 +122,7 @@ redis:
   tolerations: []
   affinity: {}
   priorityClassName: ""
+  podSecurityContext: {}                   # as above, but the default also has 65532 as runAsUser, runAsGroup and fsGroup
 
 # More flags of the service (docs/reference/flags.md), and Secrets whose files they need. Each is in /secrets/NAME:
 #   secrets: [my-redis]

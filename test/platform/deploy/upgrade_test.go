@@ -21,16 +21,16 @@ import (
 // withoutPTTL is a release whose ACL users lack PTTL, and the commands for Sentinels of Valkey 9.
 const withoutPTTL = "3f47e423584fee34ff33b8f22079de168a720f8b"
 
-// releasedDeploy returns a copy of deploy/ as that release has it.
-func releasedDeploy(t *testing.T) string {
+// releasedDeploy returns a copy of deploy/ as a release has it.
+func releasedDeploy(t *testing.T, commit string) string {
 	t.Helper()
 	dir := t.TempDir()
-	kit.Output(t, "sh", "-c", `git -C ../../.. archive "$1" deploy | tar -x -C "$2"`, "sh", withoutPTTL, dir)
+	kit.Output(t, "sh", "-c", `git -C ../../.. archive "$1" deploy | tar -x -C "$2"`, "sh", commit, dir)
 	return filepath.Join(dir, "deploy")
 }
 
 func TestUpgrade_GrantsNewCommandsAndKeepsTheState(t *testing.T) {
-	program, released, all := kit.Binary(t), releasedDeploy(t), render(t, "")
+	program, released, all := kit.Binary(t), releasedDeploy(t, withoutPTTL), render(t, "")
 	spec := get[*appsv1.StatefulSet](all, "ratelimit-redis").Spec.Template.Spec
 	password := redisconn.Secret(string(get[*corev1.Secret](all, "ratelimit-redis").Data["OPERATOR_PASSWORD"]))
 	rotate := []string{"acl setuser ratelimit resetpass >rotated ~mine:*", "acl setuser exporter on >mine +info", "acl save"}

@@ -136,6 +136,8 @@ func TestValues_SchemaRejectsInvalidOnes(t *testing.T) {
 		"policyConfigMaps[0].name=team", "imagePullSecrets={registry}", "extraPolicyPaths={overrides}",
 		"extraContainers[0].name=export", "extraVolumeMounts[0].name=overrides", "teamConfigMaps.a/b=limits",
 		"teamConfigMaps.search=Limits", "console.enable=true", "monitoring.envoySelector.a/b=c", "env[0].value=1",
+		"enabled=no", "fullnameOverride=Limits", "fullnameOverride=" + strings.Repeat("a", 47), "clusterDomain=.corp",
+		"podSecurityContext.runAsUser=1000", "redis.podSecurityContext.fsGroup=1000",
 	} {
 		cmd := exec.CommandContext(t.Context(), "../../../.cache/bin/helm", "template", chart, "--set", value)
 		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "schema") {

@@ -1,3 +1,16 @@
+{{- /*
+The name of the service's objects and the value of their label "app". All other names begin with it.
+A parent chart's templates replace those of the same name, and "helm create ratelimit" defines ratelimit.fullname.
+*/}}
+{{- define "ratelimit.objectName" }}
+{{- .Values.fullnameOverride | default .Release.Name }}
+{{- end }}
+
+{{- /* The DNS domain of the Services in the release's namespace. */}}
+{{- define "ratelimit.serviceDomain" }}
+{{- .Release.Namespace }}.svc.{{ .Values.clusterDomain | default "cluster.local" }}
+{{- end }}
+
 {{- /* The scheduling fields of a pod, from .Values or .Values.redis. */}}
 {{- define "ratelimit.scheduling" }}
       {{- range $field, $value := pick . "nodeSelector" "tolerations" "affinity" "priorityClassName" }}
@@ -30,7 +43,11 @@ The label is not set by default, because an existing installation may need the m
       {{- include "ratelimit.scheduling" .Values }}
       automountServiceAccountToken: false
       enableServiceLinks: false            # variables RATELIMIT_... are flags of the service
+      {{- with .Values.podSecurityContext }}
+      securityContext: {{ toJson . }}
+      {{- else }}
       securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
+      {{- end }}
 {{- end }}
 
 {{- /* The image of the container. */}}
@@ -54,11 +71,11 @@ The label is not set by default, because an existing installation may need the m
 
 {{- /* The arguments that name Redis and its accounts. */}}
 {{- define "ratelimit.redisArgs" }}
-{{- $redis := printf "%s-redis" .Release.Name }}
+{{- $redis := printf "%s-redis" (include "ratelimit.objectName" .) }}
         {{- if .Values.redis.url }}
         - --redis={{ .Values.redis.url }}
         {{- else }}
-        {{- $host := printf "%s-%%d.%s.%s.svc.cluster.local" $redis $redis .Release.Namespace }}
+        {{- $host := printf "%s-%%d.%s.%s" $redis $redis (include "ratelimit.serviceDomain" .) }}
         - --redis=sentinel://{{ printf $host 0 }},{{ printf $host 1 }},{{ printf $host 2 }}/mymaster
         - --redis-username=ratelimit
         - --redis-password-file=/passwords/redis
@@ -122,8 +139,8 @@ extraVolumeMounts and extraContainers may use, unless that is no valid name for 
 
 {{- /* The volumes of the pod. */}}
 {{- define "ratelimit.volumes" }}
-{{- $name := .Release.Name }}
-{{- $redis := printf "%s-redis" .Release.Name }}
+{{- $name := include "ratelimit.objectName" . }}
+{{- $redis := printf "%s-redis" (include "ratelimit.objectName" .) }}
 {{- $teams := .Values.teamConfigMaps | default dict }}
       volumes:
       {{- if .Values.policyConfigMaps }}

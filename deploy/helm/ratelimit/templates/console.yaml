@@ -1,5 +1,6 @@
 {{- if (.Values.console | default dict).enabled }}
-{{- $name := printf "%s-console" .Release.Name }}
+{{- $service := include "ratelimit.objectName" . }}
+{{- $name := printf "%s-console" $service }}
 # The console has no login. Its pages are on loopback, so only "kubectl port-forward" reaches them.
 # The kubelet cannot reach them either, so it has no probes.
 apiVersion: apps/v1
@@ -24,7 +25,7 @@ spec:
         {{- include "ratelimit.image" . }}
         args:
         - console
-        - {{ .Release.Name }}.{{ .Release.Namespace }}.svc.cluster.local:9090
+        - {{ $service }}.{{ include "ratelimit.serviceDomain" . }}:9090
         - --listen=127.0.0.1:9091
         {{- include "ratelimit.policyArgs" . }}
         {{- include "ratelimit.redisArgs" . }}

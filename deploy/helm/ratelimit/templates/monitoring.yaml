@@ -1,5 +1,5 @@
 {{- if .Values.monitoring.enabled }}
-{{- $name := .Release.Name }}
+{{- $name := include "ratelimit.objectName" . }}
 {{- $console := printf "%s-console" $name }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor

@@ -1,4 +1,4 @@
-{{- $name := .Release.Name }}
+{{- $name := include "ratelimit.objectName" . }}
 {{- /* With "helm upgrade --reuse-values", values that the installed chart lacks have no defaults. */}}
 {{- $http := .Values.http | default dict }}
 {{- $httpPort := $http.port | default 8082 }}

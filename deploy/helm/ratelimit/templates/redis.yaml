@@ -1,6 +1,10 @@
 {{- if not .Values.redis.url }}
-{{- $name := printf "%s-redis" .Release.Name }}
-{{- $domain := printf "%s.%s.svc.cluster.local" $name .Release.Namespace }}
+{{- if not (.Files.Get "files/redis/node.sh") }}
+{{- fail "This copy of the chart has lost the symbolic links in files/. Install the result of \"helm package\" instead." }}
+{{- end }}
+{{- $service := include "ratelimit.objectName" . }}
+{{- $name := printf "%s-redis" $service }}
+{{- $domain := printf "%s.%s" $name (include "ratelimit.serviceDomain" .) }}
 {{- $passwords := .Values.redis.passwords | default $name }}
 # Three pods, each with a Redis and a Sentinel. The first pod has the first master, and after a failover any of them.
 apiVersion: apps/v1
@@ -28,12 +32,16 @@ spec:
       {{- end }}
       {{- include "ratelimit.scheduling" .Values.redis }}
       automountServiceAccountToken: false
+      {{- with .Values.redis.podSecurityContext }}
+      securityContext: {{ toJson . }}
+      {{- else }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532
         seccompProfile: {type: RuntimeDefault}
+      {{- end }}
       topologySpreadConstraints:
       - topologyKey: topology.kubernetes.io/zone
         maxSkew: 1
@@ -122,10 +130,10 @@ spec:
   podSelector: {matchLabels: {app: {{ $name }}}}
   ingress:
   - from:
-    - podSelector: {matchLabels: {app: {{ .Release.Name }}}}
+    - podSelector: {matchLabels: {app: {{ $service }}}}
     - podSelector: {matchLabels: {app: {{ $name }}}}
     {{- if (.Values.console | default dict).enabled }}
-    - podSelector: {matchLabels: {app: {{ .Release.Name }}-console}}
+    - podSelector: {matchLabels: {app: {{ $service }}-console}}
     {{- end }}
 {{- if not .Values.redis.passwords }}
 ---
