@@ -57,7 +57,7 @@ MORE_TESTS := test-race-others test-fuzz test-model test-model-embedded test-sim
 
 .DEFAULT_GOAL := help
 .PHONY: help run try dev build quick test check gate test-all ci $(CHECKS) $(GATE_TESTS) $(MORE_TESTS) vulnerabilities fmt docs \
-        screenshot contour gateway istio kubernetes bench matrix microbench fuzz simulate image compose release clean
+        screenshot contour gateway istio kubernetes subchart bench matrix microbench fuzz simulate image compose release clean
 
 help: ## Show this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | awk -F'\t' '{printf "  make %-15s %s\n", $$1, $$2}'
@@ -288,6 +288,10 @@ $(BIN)/contour:
 kubernetes: build $(BIN)/gotestsum $(BIN)/helm $(BIN)/envoy-gateway $(BIN)/kube-router ## Try the chart and Envoy Gateway in a real Kubernetes; needs root
 	test/platform/kubernetes/prepare.sh
 	$(SCENES) -parallel 4 -timeout 20m -exec $(abspath test/platform/kubernetes/cluster.sh) $(KUBERNETES_FLAGS) ./test/platform/kubernetes
+
+subchart: build $(BIN)/gotestsum $(BIN)/helm $(BIN)/envoy-gateway $(BIN)/kube-router ## Try the chart as a subchart, in a Kubernetes with another DNS domain; needs root
+	test/platform/kubernetes/prepare.sh
+	CLUSTER_DOMAIN=corp.example $(SCENES) -timeout 20m -exec $(abspath test/platform/kubernetes/cluster.sh) -run Subchart ./test/platform/kubernetes
 
 $(BIN)/kube-router:
 	GOBIN=$(abspath $(BIN)) flock Makefile $(GO) $(INSTALL) $(KUBE_ROUTER)

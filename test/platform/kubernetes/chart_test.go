@@ -138,7 +138,8 @@ const (
 func (s *site) startEnvoy(t *testing.T) {
 	t.Helper()
 	s.await(t, `k get serviceaccount default`)
-	s.run(t, `sed -E "s/ratelimit.svc/$NS.svc/; s/address: backend/address: $CONTROL_PLANE/; s/timeout: (0.25|0.5|2)s/timeout: 5s/" deploy/envoy/envoy.yaml |
+	s.run(t, `sed -E "s/ratelimit.svc.cluster.local/$NS.svc.$CLUSTER_DOMAIN/; s/address: backend/address: $CONTROL_PLANE/
+			s/timeout: (0.25|0.5|2)s/timeout: 5s/" deploy/envoy/envoy.yaml |
 			k create configmap envoy --from-file envoy.yaml=/dev/stdin
 		k create -f test/platform/kubernetes/testdata/envoy.yaml
 		k wait pod/envoy pod/stranger --for condition=Ready --timeout 3m`)

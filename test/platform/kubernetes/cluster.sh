@@ -9,6 +9,7 @@ cache=${self%/test/*}/.cache/kubernetes
 . "$cache/env.sh"
 export KUBECONFIG=/run/cluster/kubeconfig
 export IMAGE=test.invalid/ratelimit:checkout # prepare.sh builds it, and the documented commands install it
+export CLUSTER_DOMAIN=${CLUSTER_DOMAIN:-cluster.local}
 control=10.77.0.100
 
 # start PROGRAM...: runs it in the background, with a log of its own.
@@ -68,7 +69,7 @@ control_plane() {
 	start kube-controller-manager "${options[@]}" --flex-volume-plugin-dir /run/cluster/plugins \
 		--root-ca-file $certificate --service-account-private-key-file $key
 	start kube-scheduler "${options[@]}"
-	printf '%s\n' 'cluster.local {' 'kubernetes {' "kubeconfig $KUBECONFIG test" 'ttl 30' '}' '}' \
+	printf '%s\n' "$CLUSTER_DOMAIN {" 'kubernetes {' "kubeconfig $KUBECONFIG test" 'ttl 30' '}' '}' \
 		'. {' 'template ANY ANY {' 'rcode NXDOMAIN' '}' '}' >/run/cluster/Corefile
 	start coredns -conf /run/cluster/Corefile
 
@@ -125,7 +126,7 @@ node() {
 	for image in "$cache"/images/*.tar; do ctr --namespace k8s.io images import "$image" >/dev/null; done
 	await kubectl get --raw /readyz
 	start kubelet --kubeconfig $KUBECONFIG --node-ip "10.77.0.$n" --node-labels "topology.kubernetes.io/zone=zone-$n" \
-		--cgroup-root "/$CGROUP-$n" --cluster-dns $control --cluster-domain cluster.local --resolv-conf '' \
+		--cgroup-root "/$CGROUP-$n" --cluster-dns $control --cluster-domain "$CLUSTER_DOMAIN" --resolv-conf '' \
 		--fail-swap-on=false --eviction-hard '' --local-storage-capacity-isolation=false --volume-plugin-dir "$dir/plugins"
 	await kubectl get node "$HOSTNAME"
 	start kube-proxy --kubeconfig $KUBECONFIG --proxy-mode nftables --cluster-cidr 10.244.0.0/16 --conntrack-max-per-core 0

@@ -28,7 +28,11 @@ func (s *site) console(t *testing.T) {
 			t.Errorf("%s succeeds: %s", script, out)
 		}
 	}
+	s.consolePages(t)
+}
 
+// consolePages checks that the console reaches the replicas and Redis.
+func (s *site) consolePages(t *testing.T) {
 	addr := kit.Address(t)
 	kit.Start(t, lab.Command{Path: "kubectl", Args: []string{
 		"port-forward", "--namespace", s.namespace, "deployment/ratelimit-console", kit.Port(addr) + ":9091",
