@@ -1,13 +1,10 @@
 package accesslog
 
-import (
-	"bytes"
-	"time"
-)
+import "time"
 
 // nginx logs request_time in seconds with three decimals, and the time at which the request has ended. Envoy logs whole
 // milliseconds under any name, and the time at which the request began. A program that rewrites JSON can turn nginx's
-// 2.000 into 2 or 2.0, so a whole number has the unit that the other lines of its input show.
+// 2.000 into 2, so a whole number has the unit that the other lines of its input show.
 
 // unitRequests is how many requests are read ahead to find a request_time with decimals.
 const unitRequests = 1000
@@ -25,7 +22,7 @@ const (
 func (e *entry) setRequestTime(text []byte) {
 	e.request.Duration = parseDuration(text, time.Second)
 	switch {
-	case !isNumber(bytes.TrimSuffix(text, []byte(".0"))):
+	case !isNumber(text):
 		e.moveStartBack()
 		if isNumber(text[len(text)-1:]) { // A text such as 12ms says nothing about other lines.
 			e.unit = inSeconds
