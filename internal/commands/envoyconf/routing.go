@@ -239,6 +239,17 @@ func (f *httpFilter) mayProvide(a match.Attribute) bool {
 		slices.ContainsFunc(allowed, mayBeAllowed) || hasText(f.config, func(text string) bool { return text == a.Field })
 }
 
+// opensPath tells whether a rule of jwt_authn makes the token optional for single paths, as is usual for probes. If it
+// is optional below a prefix, anonymous clients are probably intended.
+func (m *matcher) opensPath() bool {
+	requires := get(m.node, "requires")
+	isOptional := slices.ContainsFunc(append(Items(get(requires, "requires_any", "requirements")), requires),
+		func(n *yaml.Node) bool {
+			return get(n, "allow_missing") != nil || get(n, "allow_missing_or_failed") != nil
+		})
+	return isOptional && !m.isPrefix
+}
+
 // acts tells whether a filter does its work for a request of a route. The request meets the conditions of one matcher.
 func (v *virtualHost) acts(f *httpFilter, route *matcher, r request, meets *matcher) bool {
 	own, isOn := v.settings(route, f)
@@ -249,7 +260,7 @@ func (v *virtualHost) acts(f *httpFilter, route *matcher, r request, meets *matc
 	for _, rule := range f.rules {
 		requires := get(rule.node, "requires") != nil || get(rule.node, "requirement_name") != nil
 		if rule.matches(r) && (requires || !rule.isConditional || rule == meets) {
-			return requires
+			return requires && !rule.opensPath()
 		}
 	}
 	return route.node == nil // A route that is not in the files may name a requirement.
