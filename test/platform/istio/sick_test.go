@@ -64,6 +64,10 @@ func sickReplica(t *testing.T, serviceSidecars bool) {
 		kit.Check(t, m.services[0].Kill())
 		if serviceSidecars { // The sidecar still accepts calls, so only the health checks help.
 			m.awaitHealthy(t, 1)
+		} else { // Until Envoy has seen its connections close, a call on one of them is in flight, and is not repeated.
+			for _, p := range m.enforcing {
+				kit.AwaitPage(t, p.ip+":15000", "/clusters", "ratelimit.generated::"+replicas[0].ip+":8081::cx_active::0")
+			}
 		}
 		wantCountedOnce(t)
 	})
