@@ -141,7 +141,7 @@ static_resources:
               traffic_mode: REJECT_NO_MCP
               max_request_body_size: 1048576
 
-          # make try puts llm.buffer and llm.usage of docs/guides/llm-budgets/envoy.yaml here.
+          # make try puts llm.usage and llm.buffer of docs/guides/llm-budgets/envoy.yaml here.
 
           - &router
             name: envoy.filters.http.router
@@ -158,7 +158,7 @@ static_resources:
                   expose_headers: retry-after,x-ratelimit-remaining
               routes:
               - match: {safe_regex: {regex: "/v1/(chat/completions|responses)"}}
-                route: {cluster: backend, timeout: 0s}
+                route: {cluster: backend, timeout: 0s, idle_timeout: 3600s}
                 typed_per_filter_config:
                   llm.buffer: {"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, config: {}}
                   llm.usage: {"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, config: {}}

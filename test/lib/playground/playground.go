@@ -29,10 +29,10 @@ const EnvoyFile = "envoy/playground.yaml"
 // llmFile has the filters of the LLM guide. They replace the comment llmPlace in EnvoyFile, so that they exist once.
 const (
 	llmFile  = "docs/guides/llm-budgets/envoy.yaml"
-	llmPlace = "# make try puts llm.buffer and llm.usage of " + llmFile + " here."
+	llmPlace = "# make try puts llm.usage and llm.buffer of " + llmFile + " here."
 )
 
-var llmFilters = regexp.MustCompile(`(?s)(- name: llm\.buffer\n.*)- name: envoy\.filters\.http\.router\n`)
+var llmFilters = regexp.MustCompile(`(?s)(- name: llm\.usage\n.*)- name: envoy\.filters\.http\.router\n`)
 
 // Port is a port as EnvoyFile and the guides name it.
 type Port int
@@ -195,7 +195,7 @@ func (p *Playground) copyEnvoyFile(path string) error {
 	}
 	filters := llmFilters.FindSubmatch(guide)
 	if filters == nil {
-		return fmt.Errorf("%s has no filter llm.buffer before the router", llmFile)
+		return fmt.Errorf("%s has no filter llm.usage before the router", llmFile)
 	}
 	pairs := []string{llmPlace, string(filters[1])}
 	for _, name := range []string{standin.KeySetFile, accessLog} {
