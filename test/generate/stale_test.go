@@ -210,4 +210,7 @@ func TestABudgetThatGetsNoUsageIsVisible(t *testing.T) {
 	if page, state := s.admin("/"), s.admin("/state"); !strings.Contains(page, notice) || !strings.Contains(state, `"misspelt"`) || strings.Contains(state, `"right"`) {
 		t.Errorf("the budget is not shown:\n%s\n%s", page, state)
 	}
+	if page := s.admin("/"); !strings.Contains(page, "stream_options.include_usage") {
+		t.Errorf("the page does not name the likely cause:\n%s", page)
+	}
 }

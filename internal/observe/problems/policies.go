@@ -99,9 +99,7 @@ func (f *findings) addLosses(s *Snapshot) {
 	f.addListed(evictions)
 	budgets := summary.Problem{
 		Kind: "uncharged_budgets", Severity: summary.Warning, Title: "some token budgets are not charged",
-		Remedy: "Check that responses have this number, also streams and those of every API, and that cost spells its " +
-			"name correctly.",
-		Page: "guides/llm-budgets.md",
+		Remedy: telemetry.UnchargedRemedy(s.Uncharged...), Page: "guides/llm-budgets.md",
 	}
 	for _, b := range s.Uncharged {
 		budgets.Details = append(budgets.Details, b.String())

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -37,12 +38,19 @@ type budget struct {
 
 	mu sync.Mutex
 	// source is where the usage is read, and what follows is about that source.
-	source      match.Attribute
+	source      usageSource
 	lastUsage   time.Time
 	endsSince   int
 	hasNoUsage  bool
 	share       usageShare
 	isUncharged bool
+}
+
+// usageSource is where a policy reads its usage. The zero value is nowhere.
+type usageSource struct {
+	// name has every number of a sum, because a response lacks usage only if it has none of them.
+	name       string
+	isMetadata bool
 }
 
 // UnchargedBudget is a policy whose requests end without usage.
@@ -56,6 +64,8 @@ type UnchargedBudget struct {
 	// Both are 0 unless that share is large.
 	Responses int `json:"responses,omitempty"`
 	Missing   int `json:"responses_without_usage,omitempty"`
+	// IsMetadata is true if Source is metadata. Only that can have the usage of a stream, whose headers are sent first.
+	IsMetadata bool `json:"-"`
 }
 
 // String says what is wrong.
@@ -65,6 +75,15 @@ func (b UnchargedBudget) String() string {
 	}
 	return fmt.Sprintf("%s in %s: %d%% of the recent successful responses (%d of %d) have ended without %s",
 		b.EndpointID, b.Domain, 100*b.Missing/b.Responses, b.Missing, b.Responses, b.Source)
+}
+
+// UnchargedRemedy says what to check for these budgets.
+func UnchargedRemedy(budgets ...UnchargedBudget) string {
+	const check = "Check that the responses of every API report usage, and that cost spells each name correctly."
+	if slices.ContainsFunc(budgets, func(b UnchargedBudget) bool { return b.IsMetadata }) {
+		return "An OpenAI chat stream has usage only if the client sets stream_options.include_usage. " + check
+	}
+	return check
 }
 
 // NewBudgets returns a Budgets that counts in reg and writes to log.
@@ -87,7 +106,7 @@ func (b *Budgets) Configure(set *policy.Set) {
 	for _, domain := range set.Domains() {
 		d := set.Domain(domain)
 		for _, p := range d.Policies() {
-			if source := usageSource(d, p); source.IsSet() {
+			if source := usageSourceOf(d, p); source.name != "" {
 				name := endpointName{domain, p.Endpoint.ID}
 				now[name] = cmp.Or(before[name], new(budget))
 				now[name].readFrom(source)
@@ -97,23 +116,29 @@ func (b *Budgets) Configure(set *policy.Set) {
 	b.budgets.Store(&now)
 }
 
-// usageSource returns where a proxy finds the usage for a policy, if it does. A policy with a descriptor can refine one
-// with cost, for example for a single tenant.
-func usageSource(d *policy.Domain, p *policy.Policy) match.Attribute {
+// usageSourceOf returns where a proxy finds the usage for a policy, if it does. A policy with a descriptor can refine
+// one with cost, for example for a single tenant.
+func usageSourceOf(d *policy.Domain, p *policy.Policy) usageSource {
 	if p.Charging != limit.AfterResponse {
-		return match.Attribute{}
+		return usageSource{}
 	}
 	descriptor := make([]policy.Entry, len(p.Pattern))
 	for i, m := range p.Pattern {
 		descriptor[i] = policy.Entry{Key: m.Key(), Value: m.Value()}
 	}
-	if routed := d.Routed(descriptor); routed != nil {
-		return routed.Spec.Cost.Usage.Attribute
+	routed := d.Routed(descriptor)
+	if routed == nil {
+		return usageSource{}
 	}
-	return match.Attribute{}
+	usage := &routed.Spec.Cost.Usage
+	names := []string{usage.Attribute.String()}
+	for _, term := range usage.Plus {
+		names = append(names, term.Field)
+	}
+	return usageSource{name: strings.Join(names, " or "), isMetadata: usage.Source == match.ResponseMetadata}
 }
 
-func (b *budget) readFrom(source match.Attribute) {
+func (b *budget) readFrom(source usageSource) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if source != b.source {
@@ -155,24 +180,23 @@ func (b *budget) count(now time.Time, end evaluator.End) {
 func (b *Budgets) judge(name endpointName, one *budget) (state UnchargedBudget, isUncharged bool) {
 	one.mu.Lock()
 	one.share.advance(time.Now())
-	source, was := one.source, one.isUncharged
+	was := one.isUncharged
 	isUncharged = one.hasNoUsage || one.share.isLarge
 	one.isUncharged = isUncharged
-	state = UnchargedBudget{Domain: name.domain, EndpointID: name.id, Ends: one.endsSince}
+	state = UnchargedBudget{
+		Domain: name.domain, EndpointID: name.id, Ends: one.endsSince,
+		Source: one.source.name, IsMetadata: one.source.isMetadata,
+	}
 	if one.share.isLarge {
 		state.Responses, state.Missing = one.share.total.all, one.share.total.missing
 	}
 	one.mu.Unlock()
 	switch {
 	case isUncharged && !was:
-		b.log.Warn().Str("domain", name.domain).Str("endpoint_id", name.id).Stringer("source", source).
-			Str("remedy", "check that responses have this number, and that cost spells its name correctly").
-			Msg("a budget is not charged: its requests end without usage")
+		b.log.Warn().Str("domain", name.domain).Str("endpoint_id", name.id).Str("source", state.Source).
+			Str("remedy", UnchargedRemedy(state)).Msg("a budget is not charged: its requests end without usage")
 	case was && !isUncharged:
 		b.log.Info().Str("domain", name.domain).Str("endpoint_id", name.id).Msg("a budget is charged again")
-	}
-	if isUncharged {
-		state.Source = source.String()
 	}
 	return state, isUncharged
 }

@@ -58,6 +58,32 @@ func TestBudgets_NoticesOnlyALastingLackOfUsage(t *testing.T) {
 	})
 }
 
+func TestBudgets_NamesEveryNumberOfASumAndTheLikelyCause(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		cost, source string
+		namesStreams bool
+	}{
+		{"response_metadata: {'llm:in': 3, 'llm:cached': 0}", "response_metadata llm:cached or llm:in", true},
+		{"response_metadata: 'llm:tokens'", "response_metadata llm:tokens", true},
+		{"response_header: {x-in: 1, x-out: 5}", "response_header x-in or x-out", false},
+	} {
+		var log strings.Builder
+		b := telemetry.NewBudgets(prometheus.NewRegistry(), zerolog.New(&log))
+		set := loadMesh(t, "endpoint_id: chat, cost: {"+c.cost+"}")
+		b.Configure(set)
+		for range 20 {
+			b.Count([]evaluator.End{{Policy: set.Domain("mesh").Policies()[0]}})
+		}
+		uncharged := b.Uncharged()
+		for _, text := range []string{log.String(), fmt.Sprint(uncharged, telemetry.UnchargedRemedy(uncharged...))} {
+			if !strings.Contains(text, c.source) || strings.Contains(text, "stream_options.include_usage") != c.namesStreams {
+				t.Errorf("got %s, want %q, and include_usage: %t", text, c.source, c.namesStreams)
+			}
+		}
+	}
+}
+
 func TestBudgets_NoticesALargeShareOfResponsesWithoutUsage(t *testing.T) {
 	t.Parallel()
 	// A phase has one end per second. Those for which missing is true have no usage.
