@@ -55,6 +55,22 @@ func TestEnvoyBlocks_WorkInTheEnvoyOfGettingStarted(t *testing.T) {
 	}
 }
 
+func TestAIGatewayPrices_AreValidAndReadWhatTheRouteReports(t *testing.T) {
+	t.Parallel()
+	shown := blocks(kit.Read(t, root+"docs/install/envoy-gateway.md"), "yaml")
+	at := slices.IndexFunc(shown, func(block string) bool { return strings.HasPrefix(block, "llmRequestCosts:") })
+	if at < 0 || at+1 == len(shown) {
+		t.Fatal("the page has no block with llmRequestCosts that a policy follows")
+	}
+	route, policy := shown[at], shown[at+1]
+	kit.Output(t, kit.Binary(t), "check", "--strict", kit.TempFile(t, "shop.yaml", "domain: shop\npolicies:\n"+policy))
+	for _, key := range regexp.MustCompile(`ai_gateway:(\w+)`).FindAllStringSubmatch(policy, -1) {
+		if !strings.Contains(route, "metadataKey: "+key[1]+",") {
+			t.Errorf("the route does not report %s", key[1])
+		}
+	}
+}
+
 // explainedWarnings are the warnings that a guide is about. Its page must quote them.
 var explainedWarnings = map[string]string{
 	"allow-and-block": "Envoy knows no allowlist",
