@@ -34,6 +34,13 @@ const (
 	answerStatus = "x-answer-status"
 	// errorAfter is a number of events. The stream then ends with an error.
 	errorAfter = "x-error-after"
+	// retryAfter is the retry-after of an error. The error then also has x-should-retry: true, as Anthropic's do.
+	retryAfter = "x-retry-after"
+	// reasoningApart is a number of tokens that an OpenAI answer counts only in total_tokens.
+	reasoningApart = "x-reasoning-apart"
+	// withIteration is the type of an iteration that Anthropic's totals leave out. It has 5,000 input tokens, 300 more
+	// that are read from the cache, 100 more that are written to it for an hour, and 700 output tokens.
+	withIteration = "x-iteration"
 )
 
 // llmText is every answer's text. A filter that only searched for words would take it for the usage and the end.
@@ -46,7 +53,27 @@ const llmDecoy = `{"type":"message_stop","finishReason":"STOP","maximum":1844674
 const llmError = `{"type":"error","error":{"type":"overloaded_error","message":"Overloaded"}}`
 
 // llmUsage is what an answer has used. Input includes the cache's tokens, and written includes writtenLong.
-type llmUsage struct{ input, cached, written, writtenLong, output int }
+type llmUsage struct {
+	input, cached, written, writtenLong, output int
+	// reasoning is in the total, and in none of the other numbers.
+	reasoning int
+	iteration string
+}
+
+func usageFor(r *http.Request) llmUsage {
+	output, _ := strconv.Atoi(r.Header.Get(outputTokens))
+	reasoning, _ := strconv.Atoi(r.Header.Get(reasoningApart))
+	u := llmUsage{input: 1000, output: max(200, output), reasoning: reasoning, iteration: r.Header.Get(withIteration)}
+	switch r.Header.Get(withCache) {
+	case "read":
+		u.cached = 400
+	case "write":
+		u.cached, u.written, u.writtenLong = 400, 120, 40
+	}
+	return u
+}
+
+func (u llmUsage) total() int { return u.input + u.output + u.reasoning }
 
 // llmProvider answers for all APIs, with the fields that the SDKs declare. An answer uses 1,000 input and 200 output tokens.
 func llmProvider(w http.ResponseWriter, r *http.Request) {
@@ -70,17 +97,15 @@ func llmProvider(w http.ResponseWriter, r *http.Request) {
 		<-r.Context().Done()
 		return
 	default:
+		if wait := r.Header.Get(retryAfter); wait != "" {
+			w.Header().Set("retry-after", wait)
+			w.Header().Set("x-should-retry", "true")
+		}
 		w.WriteHeader(number(failWith))
 		fmt.Fprint(w, llmError)
 		return
 	}
-	u := llmUsage{input: 1000, output: max(200, number(outputTokens))}
-	switch r.Header.Get(withCache) {
-	case "read":
-		u.cached = 400
-	case "write":
-		u.cached, u.written, u.writtenLong = 400, 120, 40
-	}
+	u := usageFor(r)
 	text, _ := json.Marshal(llmText + strings.Repeat("y", number(answerBytes)))
 
 	var whole string
@@ -149,7 +174,8 @@ func sendEvents(w http.ResponseWriter, r *http.Request, events []string, hold in
 
 func chatAnswer(text []byte, u llmUsage, includeUsage, isRunning bool) (whole string, events []string) {
 	usage := fmt.Sprintf(`{"prompt_tokens":%d,"completion_tokens":%d,"prompt_tokens_details":{"cached_tokens":%d,"cache_write_tokens":%d},`+
-		`"completion_tokens_details":{"reasoning_tokens":50}}`, u.input, u.output, u.cached, u.written)
+		`"completion_tokens_details":{"reasoning_tokens":50},"total_tokens":%d}`,
+		u.input, u.output, u.cached, u.written, u.total())
 	soFar := "null"
 	if isRunning {
 		soFar = fmt.Sprintf(`{"prompt_tokens":%d,"completion_tokens":1}`, u.input)
@@ -168,8 +194,9 @@ func chatAnswer(text []byte, u llmUsage, includeUsage, isRunning bool) (whole st
 func responsesAnswer(text []byte, u llmUsage) (whole string, events []string) {
 	whole = fmt.Sprintf(`{"status":"completed","output":[{"type":"message","content":[{"type":"output_text","text":%s}]}],`+
 		`"usage":{"input_tokens":%d,"input_tokens_details":{"cached_tokens":%d,"cache_write_tokens":%d,`+
-		`"cache_write_tokens_details":{"ttl_12h_tokens":%d}},"output_tokens":%d,"output_tokens_details":{"reasoning_tokens":50}},"metadata":%s}`,
-		text, u.input, u.cached, u.written, u.writtenLong, u.output, llmDecoy)
+		`"cache_write_tokens_details":{"ttl_12h_tokens":%d}},"output_tokens":%d,"output_tokens_details":{"reasoning_tokens":50},`+
+		`"total_tokens":%d},"metadata":%s}`,
+		text, u.input, u.cached, u.written, u.writtenLong, u.output, u.total(), llmDecoy)
 	return whole, []string{
 		`{"type":"response.created","response":{"status":"in_progress","output":[],"usage":null,"metadata":` + llmDecoy + `}}`,
 		fmt.Sprintf(`{"type":"response.output_text.delta","delta":%s}`, text),
@@ -178,17 +205,27 @@ func responsesAnswer(text []byte, u llmUsage) (whole string, events []string) {
 }
 
 func anthropicAnswer(text []byte, u llmUsage) (whole string, events []string) {
+	iterations := func(output int) string {
+		if u.iteration == "" {
+			return "null"
+		}
+		return fmt.Sprintf(`[{"type":%q,"input_tokens":5000,"cache_read_input_tokens":300,"cache_creation_input_tokens":100,`+
+			`"cache_creation":{"ephemeral_1h_input_tokens":100},"output_tokens":700},`+
+			`{"type":"message","input_tokens":%d,"cache_creation":null,"output_tokens":%d}]`, u.iteration, u.input, output)
+	}
 	usage := func(output int) string {
 		return fmt.Sprintf(`{"input_tokens":%d,"cache_read_input_tokens":%d,"cache_creation_input_tokens":%d,`+
-			`"cache_creation":{"ephemeral_5m_input_tokens":%d,"ephemeral_1h_input_tokens":%d},"output_tokens":%d}`,
-			u.input-u.cached-u.written, u.cached, u.written, u.written-u.writtenLong, u.writtenLong, output)
+			`"cache_creation":{"ephemeral_5m_input_tokens":%d,"ephemeral_1h_input_tokens":%d},`+
+			`"iterations":%s,"output_tokens":%d}`,
+			u.input-u.cached-u.written, u.cached, u.written, u.written-u.writtenLong, u.writtenLong, iterations(output), output)
 	}
 	whole = fmt.Sprintf(`{"type":"message","usage":%s,"content":[{"type":"text","text":%s},{"type":"tool_use","input":%s}]}`,
 		usage(u.output), text, llmDecoy)
 	return whole, []string{
 		`{"type":"message_start","message":{"type":"message","content":[],"usage":` + usage(1) + `}}`,
 		fmt.Sprintf(`{"type":"content_block_delta","index":0,"delta":{"type":"text_delta","text":%s}}`, text),
-		fmt.Sprintf(`{"type":"message_delta","delta":{"stop_reason":"end_turn"},"usage":{"input_tokens":null,"output_tokens":%d}}`, u.output),
+		fmt.Sprintf(`{"type":"message_delta","delta":{"stop_reason":"end_turn"},`+
+			`"usage":{"input_tokens":null,"output_tokens":%d,"iterations":%s}}`, u.output, iterations(u.output)),
 		`{"type":"message_stop"}`,
 	}
 }

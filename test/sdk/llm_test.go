@@ -74,6 +74,16 @@ func TestLLMGuide_ChargesWhatTheSDKsUse(t *testing.T) {
 			pays("closed after the last event", closed, smallCost)
 		}
 	}
+	for _, stream := range []bool{false, true} {
+		for _, api := range []string{"chat", "responses"} {
+			call := llmCall{API: api, Model: "small", Stream: stream, Headers: llmHeaders{reasoningApart: "4000"}}
+			pays("reasoning only in the total", call, smallCost+4000*5)
+		}
+		call := llmCall{API: "messages", Model: "small", Stream: stream, Headers: llmHeaders{withIteration: "compaction"}}
+		pays("compaction", call, smallCost+5000*1+300*0.1+100*2+700*5)
+		call.Advisor, call.Headers = "large", llmHeaders{withIteration: "advisor_message"}
+		pays("advisor", call, highestCost+5000*5+300*0.5+100*10+700*25)
+	}
 	pays("small", llmCall{API: "embeddings", Model: "small"}, 1000)
 	pays("answer of 5 MiB", llmCall{API: "chat", Model: "small", Headers: llmHeaders{answerBytes: "5242880"}}, smallCost)
 	pays("event of 2 MiB", llmCall{API: "responses", Model: "small", Stream: true, Headers: llmHeaders{answerBytes: "2097152"}}, smallCost)
@@ -91,6 +101,8 @@ func TestLLMGuide_ChargesWhatTheSDKsUse(t *testing.T) {
 			}
 		}
 	})
+	t.Run("parallel calls of one user", func(t *testing.T) { testParallelCalls(t, sdk) })
+	t.Run("an answer after the idle timeout", func(t *testing.T) { testSlowAnswers(t, sdk) })
 	t.Run("the policy of the page", func(t *testing.T) {
 		page := startLLMGateway(t, llmPagePolicies, kit.Read(t, llmEnvoyFile))
 		page.wantCall(t, sdk, llmCall{API: "chat", Model: "small", Stream: true, Headers: llmHeaders{holdAfter: "4"}}, 1000*1+200*5)
@@ -110,6 +122,8 @@ func TestLLMGuide_UnclearModelPaysTheHighestPrices(t *testing.T) {
 	g := startLLMGateway(t, llmPolicies, strings.Replace(kit.Read(t, llmEnvoyFile), " routes:", " routes:"+ownRoutes, 1))
 
 	const chat, gemini, small = "/v1/chat/completions", "/v1beta/models/small:generateContent", `{"model":"small"}`
+	const tool = `{"name":"a","description":"b","input_schema":{"properties":{"model":{"type":"string"}}}}`
+	const advisor, inline = "advisor-tool-2026-03-01", "inline-tools-2026-09-15"
 	var packed bytes.Buffer
 	packer, _ := gzip.NewWriterLevel(&packed, gzip.NoCompression) // The JSON stays visible.
 	fmt.Fprint(packer, small)
@@ -150,7 +164,15 @@ func TestLLMGuide_UnclearModelPaysTheHighestPrices(t *testing.T) {
 		{"unfinished", chat, `{"model":"small",`, nil, highestCost},
 		{"not JSON", chat, "model=large&a=" + small, nil, highestCost},
 		{"no body", chat, "", nil, highestCost},
-		{"very many fields", chat, "{" + strings.Repeat(`"a":1,`, 2000) + `"model":"small"}`, nil, highestCost},
+		{"very many fields", chat, "{" + strings.Repeat(`"a":1,`, 20000) + `"model":"small"}`, nil, highestCost},
+		{"very many fields after the model", chat, `{"model":"small"` + strings.Repeat(`,"a":1`, 50000) + "}", nil, highestCost},
+		{"after 1 MiB", chat, `{"a":"` + strings.Repeat(`x\"\\`, 1<<20/5) + `","model":"small"}`, nil, smallCost},
+		{"500 tools", chat, `{"tools":[` + strings.Repeat(tool+",", 499) + tool + `],"model":"small"}`, nil, smallCost},
+		{"a tool's model", "/v1/messages", `{"model":"small","tools":[` + tool + `,{"model":"large"}]}`, nil, highestCost},
+		{"an advisor may be in a message", "/v1/messages", small, llmHeaders{"anthropic-beta": advisor + "," + inline}, highestCost},
+		{"an advisor may only be in the tools", "/v1/messages", small, llmHeaders{"anthropic-beta": advisor}, smallCost},
+		{"only a tool's model", "/v1/messages", `{"tools":[{"model":"small"}]}`, nil, highestCost},
+		{"an escape in a tool", "/v1/messages", `{"model":"small","tools":[{"mod\u0065l":"large"}]}`, nil, highestCost},
 		{"a form", chat, `{"model":"small","a":"&model=large&"}`, llmHeaders{"content-type": "application/x-www-form-urlencoded"}, highestCost},
 		{"UTF-7", chat, small, llmHeaders{"content-type": "application/json; charset=utf-7"}, highestCost},
 		{"compressed", chat, packed.String(), llmHeaders{"content-encoding": "gzip"}, highestCost},
@@ -182,10 +204,11 @@ func TestLLMGuide_UnclearModelPaysTheHighestPrices(t *testing.T) {
 
 func TestLLMGuide_ErrorsAndComments(t *testing.T) {
 	t.Parallel()
+	const on = `{"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, config: {}}`
 	const impatientRoute = `
               - match: {prefix: /, headers: [{name: ` + failWith + `, string_match: {exact: silence}}]}
                 route: {cluster: backend, timeout: 1s}
-                typed_per_filter_config: {llm.usage: {"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, config: {}}}`
+                typed_per_filter_config: {llm.usage: ` + on + `, llm.buffer: ` + on + `}`
 	g := startLLMGateway(t, llmPolicies, strings.Replace(kit.Read(t, llmEnvoyFile), " routes:", " routes:"+impatientRoute, 1))
 	const chat, messages, plain = "/v1/chat/completions", "/v1/messages", `{"model":"small"}`
 	const stream = `{"model":"small","stream":true,"stream_options":{"include_usage":true}}`
@@ -209,6 +232,21 @@ func TestLLMGuide_ErrorsAndComments(t *testing.T) {
 	pays(messages, plain, llmHeaders{answerStatus: "500"}, 500, smallCost)
 	pays(chat, stream, llmHeaders{errorAfter: "1"}, 200, smallEstimate)
 	pays(messages, stream, llmHeaders{errorAfter: "2"}, 200, 1000*1+1*5)
+
+	for wait, want := range map[string]string{"60": "true", "61": "false"} {
+		g.wantCharge(t, 0, func() {
+			header := g.send(t, chat, plain, llmHeaders{failWith: "429", retryAfter: wait}).header
+			if got := header.Values("x-should-retry"); len(got) != 1 || got[0] != want {
+				t.Errorf("the provider's 429 with retry-after: %s has x-should-retry: %q, want %s", wait, got, want)
+			}
+		})
+	}
+	for _, tool := range []string{`{"type":"image_generation"}`, `{"type":"advisor","model":"large"}`} {
+		got := g.send(t, "/v1/responses", `{"model":"small","tools":[`+tool+`]}`, nil)
+		if got.status != http.StatusBadRequest || !json.Valid(got.body) || !bytes.Contains(got.body, []byte("another model")) {
+			t.Errorf("the tool %s gets %d %s, want 400 with the reason", tool, got.status, got.body)
+		}
+	}
 
 	for _, comment := range []string{": keep-alive {", `:{"`, ": }", `: {"usage":{"prompt_tokens":1}}`} {
 		pays(chat, stream, llmHeaders{withComment: comment}, 200, smallCost)
@@ -251,17 +289,28 @@ type llmGateway struct {
 	issuer       *standin.Issuer
 }
 
+// startLLMGateway gives Envoy the kit's long timeout: on a busy machine, a check that timed out would change the charges.
 func startLLMGateway(t *testing.T, policies, config string) *llmGateway {
+	return startLLMGatewayWith(t, policies, config, llmProvider, "--timeout", kit.EnvoyTimeout.String())
+}
+
+// startLLMGatewayWith takes the provider, and the flags of `ratelimit generate`.
+func startLLMGatewayWith(t *testing.T, policies, config string, provider http.HandlerFunc, flags ...string) *llmGateway {
 	dir, admin, edge := t.TempDir(), kit.Address(t), kit.Address(t)
 	issuer := kit.Issuer(t, dir)
 	service := kit.Service(t, kit.Address(t), policies, kit.Redis(t))
 	config = strings.NewReplacer(
 		"port_value: 9901", "port_value: "+kit.Port(admin),
 		"port_value: 10000", "port_value: "+kit.Port(edge),
-		"port_value: 7001", "port_value: "+kit.Port(kit.Backend(t, http.HandlerFunc(llmProvider))),
+		"port_value: 7001", "port_value: "+kit.Port(kit.Backend(t, provider)),
 		standin.KeySetFile, strconv.Quote(filepath.Join(dir, standin.KeySetFile)),
 	).Replace(config)
-	kit.Envoy(t, admin, kit.Generate(t, kit.Binary(t), policies, service.GRPC, config))
+	config = kit.Output(t, kit.Binary(t), append([]string{
+		"generate", "envoy", "--policies", policies, "--service", service.GRPC,
+		"--into", kit.TempFile(t, "base.yaml", config), "--envoy-version", kit.EnvoyVersion(t),
+	}, flags...)...)
+	kit.Lint(t, policies, config)
+	kit.Envoy(t, admin, config)
 	t.Cleanup(func() {
 		if n := kit.Stat(t, admin, `.*lua\..*errors`); n != 0 {
 			t.Errorf("the Lua filter has failed %d times", n)
@@ -318,6 +367,17 @@ func (g *llmGateway) wantPost(t *testing.T, path, body string, headers llmHeader
 
 func (g *llmGateway) post(t *testing.T, path, body string, headers llmHeaders) (status int) {
 	t.Helper()
+	return g.send(t, path, body, headers).status
+}
+
+type llmResponse struct {
+	status int
+	header http.Header
+	body   []byte
+}
+
+func (g *llmGateway) send(t *testing.T, path, body string, headers llmHeaders) llmResponse {
+	t.Helper()
 	request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, g.url+path, strings.NewReader(body))
 	kit.Check(t, err)
 	request.Header.Set("authorization", "Bearer "+g.jwt(t, ""))
@@ -328,9 +388,9 @@ func (g *llmGateway) post(t *testing.T, path, body string, headers llmHeaders) (
 	response, err := http.DefaultClient.Do(request)
 	kit.Check(t, err)
 	defer response.Body.Close()
-	_, err = io.Copy(io.Discard, response.Body)
+	answer, err := io.ReadAll(response.Body)
 	kit.Check(t, err)
-	return response.StatusCode
+	return llmResponse{response.StatusCode, response.Header, answer}
 }
 
 // llmCall is the class Call of llm_client.py.
@@ -344,6 +404,7 @@ type llmCall struct {
 	NoUsage     bool       `json:"no_usage"`
 	StopAfter   int        `json:"stop_after"`
 	Headers     llmHeaders `json:"headers"`
+	Advisor     string     `json:"advisor"`
 
 	user string
 }
@@ -381,7 +442,7 @@ func startLLMClient(t *testing.T) *llmClient {
 
 func (c *llmClient) call(t *testing.T, g *llmGateway, call llmCall) (result llmResult) {
 	t.Helper()
-	call.URL, call.Key, call.PromptBytes = g.url, g.jwt(t, call.user), max(call.PromptBytes, 1)
+	call.URL, call.Key = g.url, g.jwt(t, call.user)
 	kit.Check(t, c.calls.Encode(call))
 	kit.Check(t, c.results.Decode(&result))
 	return result
