@@ -18,14 +18,14 @@ import (
 	"github.com/honestlimit/ratelimit/test/lib/standin"
 )
 
-// withoutFilters is the header that selects a route on which llm.usage and llm.buffer are off.
+// withoutFilters is the header that selects a route on which the filters of the guide are off.
 const withoutFilters = "x-without-filters"
 
 // BenchmarkLLMGuide_DelayBesideUploads measures how long one user's short requests take while another user uploads
 // five conversations of 5 MiB to the same worker of Envoy. Each iteration does so with the guide's filters and without.
 // It fails if any request does.
 //
-//	go test -tags slow -run '^$' -bench DelayBesideUploads -benchtime 20x ./test/sdk
+//	go test -tags slow -run '^$' -bench DelayBesideUploads -benchtime 10x ./test/sdk
 func BenchmarkLLMGuide_DelayBesideUploads(b *testing.B) {
 	bench := startUploadBench(b)
 	// What LuaJIT compiles depends on a worker's first requests. Simple ones would flatter the filter.
