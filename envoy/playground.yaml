@@ -141,7 +141,7 @@ static_resources:
               traffic_mode: REJECT_NO_MCP
               max_request_body_size: 1048576
 
-          # make try puts llm.usage and llm.buffer of docs/guides/llm-budgets/envoy.yaml here.
+          # make try puts the llm filters of docs/guides/llm-budgets/envoy.yaml here.
 
           - &router
             name: envoy.filters.http.router
@@ -162,6 +162,7 @@ static_resources:
                 typed_per_filter_config:
                   llm.buffer: {"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, config: {}}
                   llm.usage: {"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, config: {}}
+                  llm.refuse: {"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, config: {}}
               - match: {path: /admin/login}
                 route: {cluster: backend}
                 typed_per_filter_config:

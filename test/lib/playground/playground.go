@@ -29,7 +29,7 @@ const EnvoyFile = "envoy/playground.yaml"
 // llmFile has the filters of the LLM guide. They replace the comment llmPlace in EnvoyFile, so that they exist once.
 const (
 	llmFile  = "docs/guides/llm-budgets/envoy.yaml"
-	llmPlace = "# make try puts llm.usage and llm.buffer of " + llmFile + " here."
+	llmPlace = "# make try puts the llm filters of " + llmFile + " here."
 )
 
 var llmFilters = regexp.MustCompile(`(?s)(- name: llm\.usage\n.*)- name: envoy\.filters\.http\.router\n`)
