@@ -412,7 +412,15 @@ func replicationStream(t *testing.T, set *lab.Sentinel, cfg preflight.Config) {
 		cfg.Calls, cfg.Pace = 1000, time.Microsecond
 		// The hellos of the Sentinels are in the stream too, and there are more of them the longer the test takes.
 		const helloBytes = 130
-		written := func() int64 { return offset(t, master) - helloBytes*int64(callsOf(t, master, "publish")) }
+		// So is a DEL whenever the bucket has expired between two calls, which happens more often on a busy machine.
+		const expiryBytes = 73 // with MULTI and EXEC around it
+		written := func() int64 {
+			expired, err := strconv.ParseInt(master.Client().InfoMap(t.Context(), "stats").Item("Stats", "expired_keys"), 10, 64)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return offset(t, master) - helloBytes*int64(callsOf(t, master, "publish")) - expiryBytes*expired
+		}
 		bytesBefore, callsBefore := written(), callsOf(t, master, "evalsha")
 		// A measurement ends after some seconds, so on a busy machine it makes fewer calls than it was asked to.
 		calls := 0
