@@ -186,6 +186,12 @@ func TestLLMGuide_UnclearModelPaysTheHighestPrices(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) { g.wantPost(t, c.path, c.body, c.headers, c.want) })
 	}
+	t.Run("GET, which would pay the estimate", func(t *testing.T) {
+		reply, err := kit.Client{URL: g.url}.Try(t.Context(), chat, "authorization: Bearer "+g.jwt(t, ""))
+		if err != nil || reply.Status != http.StatusNotFound {
+			t.Errorf("the guide's route answers %d (%v), want 404", reply.Status, err)
+		}
+	})
 	for path, body := range map[string]string{
 		"//v1/chat/completions": small, "/V1/chat/completions/": small, "/v1/x/../chat/%63ompletions": small, chat + "?model=large": small,
 		"/v1beta/models/large%3AgenerateContent": small, gemini + "/../large:generateContent": `{}`, gemini + "?model=large": `{}`,
