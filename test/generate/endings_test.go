@@ -451,7 +451,7 @@ func (s endingsStack) play(t *testing.T, r *row) {
 	case r.hangsUp:
 		labtest.Eventually(t, "Envoy to connect", func() bool {
 			pending := `cluster\.` + r.id + `\.upstream_rq_pending_`
-			isLastAttempt := int(kit.Stat(t, s.admin, pending+"total")) == len(strings.Fields(r.endpoints))
+			isLastAttempt := kit.Stat(t, s.admin, pending+"total") == len(strings.Fields(r.endpoints))
 			return isLastAttempt && kit.Stat(t, s.admin, pending+"active") == 1
 		})
 		s.awaitSlots(t, r, 1)

@@ -131,7 +131,7 @@ func usageSourceOf(d *policy.Domain, p *policy.Policy) usageSource {
 		return usageSource{}
 	}
 	usage := &routed.Spec.Cost.Usage
-	names := []string{usage.Attribute.String()}
+	names := []string{usage.String()}
 	for _, term := range usage.Plus {
 		names = append(names, term.Field)
 	}
