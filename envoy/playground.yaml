@@ -157,7 +157,7 @@ static_resources:
                   allow_headers: authorization
                   expose_headers: retry-after,x-ratelimit-remaining
               routes:
-              - match: {safe_regex: {regex: "/v1/(chat/completions|responses)"}}
+              - match: {safe_regex: {regex: "/v1/(chat/completions|responses)"}, headers: [{name: ":method", string_match: {exact: POST}}]}
                 route: {cluster: backend, timeout: 0s, idle_timeout: 3600s}
                 typed_per_filter_config:
                   llm.buffer: {"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, config: {}}
