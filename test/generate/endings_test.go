@@ -408,12 +408,16 @@ func (s endingsStack) charges(t *testing.T, r *row) map[string]int64 {
 }
 
 // awaitSlots returns the charges of a row, once it has been counted and holds so many slots. One script call releases
-// a slot and settles the costs.
+// a slot and settles the costs. But /v1/usage reads the buckets one by one, so only a later read is sure to show both.
 func (s endingsStack) awaitSlots(t *testing.T, r *row, slots int64) (charges map[string]int64) {
 	t.Helper()
 	labtest.Eventually(t, fmt.Sprintf("the request to hold %d slots", slots), func() bool {
-		charges = s.charges(t, r)
-		return charges["plain"] > 0 && charges["running"] == slots
+		for range 2 {
+			if charges = s.charges(t, r); charges["plain"] == 0 || charges["running"] != slots {
+				return false
+			}
+		}
+		return true
 	})
 	return charges
 }
