@@ -3,6 +3,7 @@
 package upgrade_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -308,11 +309,17 @@ func (c *lifeCycle) follow(e excerpt.Excerpt) {
 	kit.Output(c.t, "timeout", "120", "bash", "-c", strings.ReplaceAll(e.Text(c.t), "localhost:9901", c.admin))
 }
 
+// awaitCurrent outlasts the two minutes for which the service remembers calls. On a busy machine, a draining listener
+// can make some with its old filters for longer than a proxy that stops.
 func (c *lifeCycle) awaitCurrent() {
 	c.t.Helper()
-	labtest.Eventually(c.t, "the proxy to be current", func() bool {
+	kit.Await(c.t, 3*time.Minute, "the proxy to be current", func(context.Context) error {
 		proxies := kit.Metrics(c.t, c.service.Admin)
-		return proxies.Sum("ratelimit_proxies", `state="current"`) == 1 && proxies.Sum("ratelimit_proxies") == 1
+		current, all := proxies.Sum("ratelimit_proxies", `state="current"`), proxies.Sum("ratelimit_proxies")
+		if current != 1 || all != 1 {
+			return fmt.Errorf("%v of %v proxies are current", current, all)
+		}
+		return nil
 	})
 }
 
