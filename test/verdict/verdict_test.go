@@ -212,8 +212,13 @@ var faults = map[string]fault{
 		repair: regenerate,
 	},
 	"an allowlist covers the load balancer": {
-		begin:  editing("policies:", "overrides: [{when: {client_address: [127.0.0.0/8]}, always: admit}]\npolicies:"),
 		repair: regenerate, kind: "all_exempt", severity: amber, cause: "shop",
+		begin: func(d *deployment) { // The list is there from the start, and the traffic is more than a monitor's.
+			editing("policies:", "overrides: [{when: {client_address: [127.0.0.0/8]}, always: admit}]\npolicies:")(d)
+			d.restartReplica(0)
+			d.restartReplica(1)
+			d.repeat(100*time.Millisecond, func(ctx context.Context) { d.visit(ctx, "/") })
+		},
 	},
 	"a limit is lowered by mistake": {
 		repair: replacing("1/h", "1000/s"), kind: "fewer_allowed", severity: amber, cause: "search in shop", isLatent: true,
