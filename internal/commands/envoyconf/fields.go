@@ -8,34 +8,50 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// get follows fields, which may be in camel case. It returns nil if one is missing or null.
-func get(n *yaml.Node, path ...string) *yaml.Node {
+// IndexOf returns the index of a field's value in the content of a mapping. Envoy also accepts names in camel case.
+func IndexOf(mapping *yaml.Node, name string) (i int, found bool) {
+	if mapping == nil || mapping.Kind != yaml.MappingNode {
+		return 0, false
+	}
+	camelCase := strings.ReplaceAll(name, "_", "")
+	for i := 0; i < len(mapping.Content); i += 2 {
+		key := mapping.Content[i]
+		if key.Tag != IgnoreTag && (key.Value == name || strings.EqualFold(key.Value, camelCase)) {
+			return i + 1, true
+		}
+	}
+	return 0, false
+}
+
+// Get follows fields. It returns nil if one is missing or null.
+func Get(n *yaml.Node, path ...string) *yaml.Node {
+	for _, name := range path {
+		i, found := IndexOf(n, name)
+		if !found {
+			return nil
+		}
+		n = n.Content[i]
+	}
 	if IsNull(n) {
 		return nil
 	}
-	if len(path) == 0 {
-		return n
-	}
-	camelCase := strings.ReplaceAll(path[0], "_", "")
-	for i := 0; n.Kind == yaml.MappingNode && i+1 < len(n.Content); i += 2 {
-		if key := n.Content[i]; key.Tag != IgnoreTag && (key.Value == path[0] || strings.EqualFold(key.Value, camelCase)) {
-			return get(n.Content[i+1], path[1:]...)
-		}
-	}
-	return nil
+	return n
 }
 
-func getText(n *yaml.Node, path ...string) string {
-	if n = get(n, path...); n == nil {
+// GetText returns the value of a scalar field, and "" if it is missing.
+func GetText(n *yaml.Node, path ...string) string {
+	if n = Get(n, path...); n == nil {
 		return ""
 	}
 	return n.Value
 }
 
-// isTrue reads a boolean, which may be in a wrapper.
-func isTrue(n *yaml.Node, path ...string) bool {
-	text := getText(n, path...) + getText(get(n, path...), "value")
-	return slices.Contains([]string{"true", "yes", "y", "on"}, strings.ToLower(text))
+// IsTrue reads a boolean as Envoy does.
+func IsTrue(n *yaml.Node, path ...string) bool {
+	if wrapped := Get(Get(n, path...), "value"); wrapped != nil {
+		return IsTrue(wrapped)
+	}
+	return slices.Contains([]string{"true", "yes", "y", "on"}, strings.ToLower(GetText(n, path...)))
 }
 
 // hasText tells whether a scalar at any depth passes a test, in lower case.
@@ -48,12 +64,12 @@ var httpFilterType = regexp.MustCompile(`envoy\.extensions\.filters\.http\.(\w+)
 
 // unpack returns the kind of filter and the fields of a typed_config, which may be in a TypedStruct or a Struct.
 func unpack(config *yaml.Node) (kind string, fields *yaml.Node) {
-	typeURL := getText(config, "@type")
+	typeURL := GetText(config, "@type")
 	switch {
 	case strings.HasSuffix(typeURL, "google.protobuf.Struct"):
-		return unpack(get(config, "value"))
+		return unpack(Get(config, "value"))
 	case strings.HasSuffix(typeURL, ".TypedStruct"):
-		typeURL, config = getText(config, "type_url"), get(config, "value")
+		typeURL, config = GetText(config, "type_url"), Get(config, "value")
 	}
 	if parts := httpFilterType.FindStringSubmatch(typeURL); parts != nil {
 		kind = parts[1]

@@ -82,7 +82,7 @@ func (c *probeCheck) reachesStage(v *virtualHost, route *matcher) bool {
 		return false
 	}
 	_, isOn := v.settings(route, c.filters[c.position])
-	return isOn && (route.node == nil || get(route.node, "route") != nil)
+	return isOn && (route.node == nil || Get(route.node, "route") != nil)
 }
 
 // source is a key with the filters that may provide it.
@@ -273,12 +273,12 @@ func (c *probeCheck) healthChecks(d *policy.Domain, p *policy.Policy) (notes []P
 		return k.IsAlwaysSent() || k.Attribute == match.UserAgent
 	}))
 	for i, f := range c.filters {
-		passes := i > c.position || isTrue(f.config, "pass_through_mode")
+		passes := i > c.position || IsTrue(f.config, "pass_through_mode")
 		if f.kind != "health_check" || !passes || k.IfMissing == match.MissingSkip {
 			continue
 		}
 		probes := &matcher{path: "/"}
-		probes.addHeaders(Items(get(f.config, "headers")))
+		probes.addHeaders(Items(Get(f.config, "headers")))
 		if !c.coversProbes(f, probes, newCoverage(d, p, true)) {
 			continue
 		}

@@ -27,23 +27,23 @@ type matcher struct {
 
 // newMatcher reads the match of a route or a rule.
 func newMatcher(n *yaml.Node) *matcher {
-	fields := get(n, "match")
-	m := &matcher{node: n, path: getText(fields, "path")}
+	fields := Get(n, "match")
+	m := &matcher{node: n, path: GetText(fields, "path")}
 	switch {
 	case m.path != "":
-	case get(fields, "safe_regex") != nil:
-		m.setRegex(getText(fields, "safe_regex", "regex"))
-	case get(fields, "path_separated_prefix") != nil:
-		m.path, m.isPrefix = getText(fields, "path_separated_prefix"), true
+	case Get(fields, "safe_regex") != nil:
+		m.setRegex(GetText(fields, "safe_regex", "regex"))
+	case Get(fields, "path_separated_prefix") != nil:
+		m.path, m.isPrefix = GetText(fields, "path_separated_prefix"), true
 		m.regex, _ = regexp.Compile("^" + regexp.QuoteMeta(m.path) + "(/|$)")
 	default:
-		m.path, m.isPrefix = cmp.Or(getText(fields, "prefix"), "/"), true
-		m.isConditional = get(fields, "prefix") == nil
+		m.path, m.isPrefix = cmp.Or(GetText(fields, "prefix"), "/"), true
+		m.isConditional = Get(fields, "prefix") == nil
 	}
 	for _, name := range []string{"query_parameters", "runtime_fraction", "grpc", "tls_context", "dynamic_metadata"} {
-		m.isConditional = m.isConditional || get(fields, name) != nil
+		m.isConditional = m.isConditional || Get(fields, name) != nil
 	}
-	m.addHeaders(Items(get(fields, "headers")))
+	m.addHeaders(Items(Get(fields, "headers")))
 	return m
 }
 
@@ -54,12 +54,12 @@ func (m *matcher) setRegex(expression string) {
 // addHeaders reads header matchers.
 func (m *matcher) addHeaders(headers []*yaml.Node) {
 	for _, h := range headers {
-		name := getText(h, "name")
-		exact := cmp.Or(getText(h, "string_match", "exact"), getText(h, "exact_match"))
-		prefix := cmp.Or(getText(h, "string_match", "prefix"), getText(h, "prefix_match"))
-		regex := cmp.Or(getText(h, "string_match", "safe_regex", "regex"), getText(h, "safe_regex_match", "regex"))
+		name := GetText(h, "name")
+		exact := cmp.Or(GetText(h, "string_match", "exact"), GetText(h, "exact_match"))
+		prefix := cmp.Or(GetText(h, "string_match", "prefix"), GetText(h, "prefix_match"))
+		regex := cmp.Or(GetText(h, "string_match", "safe_regex", "regex"), GetText(h, "safe_regex_match", "regex"))
 		switch {
-		case isTrue(h, "invert_match"):
+		case IsTrue(h, "invert_match"):
 			m.isConditional = true
 		case name == ":method" && exact != "":
 			m.methods = []string{exact}
@@ -143,16 +143,16 @@ var plainHost = regexp.MustCompile(`^(\*\.)?[\w.-]+$`)
 // virtualHostsBelow returns those at any depth.
 func virtualHostsBelow(routes *yaml.Node) (all []*virtualHost) {
 	Walk(routes, func(table *yaml.Node) {
-		nodes := Items(get(table, "virtual_hosts"))
+		nodes := Items(Get(table, "virtual_hosts"))
 		for _, n := range nodes {
 			v := &virtualHost{node: n, table: table, hosts: hostsOf(n)}
-			for _, route := range Items(get(n, "routes")) {
+			for _, route := range Items(Get(n, "routes")) {
 				m := newMatcher(route)
-				written := cmp.Or(getText(route, "match", "safe_regex", "regex"), m.path)
+				written := cmp.Or(GetText(route, "match", "safe_regex", "regex"), m.path)
 				if len(nodes) > 1 {
-					written += " of " + getText(n, "name")
+					written += " of " + GetText(n, "name")
 				}
-				m.name = "route " + cmp.Or(getText(route, "name"), written)
+				m.name = "route " + cmp.Or(GetText(route, "name"), written)
 				v.routes = append(v.routes, m)
 			}
 			all = append(all, v)
@@ -162,7 +162,7 @@ func virtualHostsBelow(routes *yaml.Node) (all []*virtualHost) {
 }
 
 func hostsOf(host *yaml.Node) (hosts []string) {
-	for _, domain := range Items(get(host, "domains")) {
+	for _, domain := range Items(Get(host, "domains")) {
 		name, _, _ := strings.Cut(strings.ToLower(domain.Value), ":")
 		if name = strings.TrimSuffix(name, "."); !plainHost.MatchString(name) {
 			return nil
@@ -183,11 +183,11 @@ func (v *virtualHost) takesFrom(other *virtualHost, host string) bool {
 // settings returns the most specific configuration that a route has for a filter, and whether the filter runs.
 func (v *virtualHost) settings(route *matcher, f *httpFilter) (own *yaml.Node, isOn bool) {
 	for _, level := range []*yaml.Node{route.node, v.node, v.table} {
-		if _, fields := unpack(get(level, "typed_per_filter_config", f.name)); fields != nil {
-			if _, wrapped := unpack(get(fields, "config")); wrapped != nil && !isTrue(fields, "disabled") {
+		if _, fields := unpack(Get(level, "typed_per_filter_config", f.name)); fields != nil {
+			if _, wrapped := unpack(Get(fields, "config")); wrapped != nil && !IsTrue(fields, "disabled") {
 				fields = wrapped
 			}
-			return fields, !isTrue(fields, "disabled")
+			return fields, !IsTrue(fields, "disabled")
 		}
 	}
 	return nil, !f.isOffByDefault
@@ -203,9 +203,9 @@ type httpFilter struct {
 }
 
 func newHTTPFilter(element *yaml.Node) *httpFilter {
-	f := &httpFilter{name: getText(element, "name"), isOffByDefault: isTrue(element, "disabled")}
-	if f.kind, f.config = unpack(get(element, "typed_config")); f.kind == "jwt_authn" {
-		for _, rule := range Items(get(f.config, "rules")) {
+	f := &httpFilter{name: GetText(element, "name"), isOffByDefault: IsTrue(element, "disabled")}
+	if f.kind, f.config = unpack(Get(element, "typed_config")); f.kind == "jwt_authn" {
+		for _, rule := range Items(Get(f.config, "rules")) {
 			m := newMatcher(rule)
 			m.name = "rule " + m.path + " of " + f.name
 			f.rules = append(f.rules, m)
@@ -230,11 +230,11 @@ func (f *httpFilter) mayProvide(a match.Attribute) bool {
 	case !slices.Contains(Authenticating, f.kind):
 		return false
 	}
-	allowed := Items(get(f.config, "http_service", "authorization_response", "allowed_upstream_headers", "patterns"))
+	allowed := Items(Get(f.config, "http_service", "authorization_response", "allowed_upstream_headers", "patterns"))
 	mayBeAllowed := func(pattern *yaml.Node) bool {
-		return get(pattern, "exact") == nil && strings.HasPrefix(a.Field, strings.ToLower(getText(pattern, "prefix")))
+		return Get(pattern, "exact") == nil && strings.HasPrefix(a.Field, strings.ToLower(GetText(pattern, "prefix")))
 	}
-	setsAny := get(f.config, "grpc_service") != nil
+	setsAny := Get(f.config, "grpc_service") != nil
 	return setsAny || a.Field == "authorization" && f.kind != "api_key_auth" ||
 		slices.ContainsFunc(allowed, mayBeAllowed) || hasText(f.config, func(text string) bool { return text == a.Field })
 }
@@ -242,10 +242,10 @@ func (f *httpFilter) mayProvide(a match.Attribute) bool {
 // opensPath tells whether a rule of jwt_authn makes the token optional for single paths, as is usual for probes. If it
 // is optional below a prefix, anonymous clients are probably intended.
 func (m *matcher) opensPath() bool {
-	requires := get(m.node, "requires")
-	isOptional := slices.ContainsFunc(append(Items(get(requires, "requires_any", "requirements")), requires),
+	requires := Get(m.node, "requires")
+	isOptional := slices.ContainsFunc(append(Items(Get(requires, "requires_any", "requirements")), requires),
 		func(n *yaml.Node) bool {
-			return get(n, "allow_missing") != nil || get(n, "allow_missing_or_failed") != nil
+			return Get(n, "allow_missing") != nil || Get(n, "allow_missing_or_failed") != nil
 		})
 	return isOptional && !m.isPrefix
 }
@@ -253,12 +253,12 @@ func (m *matcher) opensPath() bool {
 // acts tells whether a filter does its work for a request of a route. The request meets the conditions of one matcher.
 func (v *virtualHost) acts(f *httpFilter, route *matcher, r request, meets *matcher) bool {
 	own, isOn := v.settings(route, f)
-	ignoresRules := get(own, "requirement_name") != nil || get(f.config, "filter_state_rules") != nil
+	ignoresRules := Get(own, "requirement_name") != nil || Get(f.config, "filter_state_rules") != nil
 	if !isOn || f.kind != "jwt_authn" || ignoresRules {
 		return isOn
 	}
 	for _, rule := range f.rules {
-		requires := get(rule.node, "requires") != nil || get(rule.node, "requirement_name") != nil
+		requires := Get(rule.node, "requires") != nil || Get(rule.node, "requirement_name") != nil
 		if rule.matches(r) && (requires || !rule.isConditional || rule == meets) {
 			return requires && !rule.opensPath()
 		}

@@ -23,50 +23,13 @@ func isOurs(name string) bool { return name == Name || strings.HasPrefix(name, N
 
 func hasOurName(n *yaml.Node) bool { return isOurs(getText(n, "name")) }
 
-// indexOf returns the index of a field's value in the content of a mapping. Envoy also accepts names in camel case.
-func indexOf(mapping *yaml.Node, name string) (i int, found bool) {
-	if mapping == nil || mapping.Kind != yaml.MappingNode {
-		return 0, false
-	}
-	camelCase := strings.ReplaceAll(name, "_", "")
-	for i := 0; i < len(mapping.Content); i += 2 {
-		key := mapping.Content[i]
-		if key.Tag != envoyconf.IgnoreTag && (key.Value == name || strings.EqualFold(key.Value, camelCase)) {
-			return i + 1, true
-		}
-	}
-	return 0, false
-}
-
-// get follows fields. It returns nil if one is missing or null.
-func get(n *yaml.Node, path ...string) *yaml.Node {
-	for _, name := range path {
-		i, found := indexOf(n, name)
-		if !found {
-			return nil
-		}
-		n = n.Content[i]
-	}
-	if envoyconf.IsNull(n) {
-		return nil
-	}
-	return n
-}
-
-func getText(n *yaml.Node, path ...string) string {
-	if n = get(n, path...); n == nil {
-		return ""
-	}
-	return n.Value
-}
-
-// isTrue reads a boolean as Envoy does.
-func isTrue(n *yaml.Node, path ...string) bool {
-	if wrapped := get(get(n, path...), "value"); wrapped != nil {
-		return isTrue(wrapped)
-	}
-	return slices.Contains([]string{"true", "yes", "y", "on"}, strings.ToLower(getText(n, path...)))
-}
+// These are short names for what nearly every file of this package uses.
+var (
+	indexOf = envoyconf.IndexOf
+	get     = envoyconf.Get
+	getText = envoyconf.GetText
+	isTrue  = envoyconf.IsTrue
+)
 
 // set gives a field of a mapping a value.
 func set(mapping *yaml.Node, name string, value *yaml.Node) {
