@@ -55,13 +55,13 @@ type Quorum int
 const (
 	AnyReplica Quorum = 1 + iota
 	AllReplicas
-	// AllOrCalled is met if all replicas have the problem, or one that has had requests in the last CalledWithin. It is
+	// AllOrCalled is met if all replicas have the problem, or one that has had requests in the last calledWithin. It is
 	// not met once Envoy avoids a sick replica.
 	AllOrCalled
 )
 
-// CalledWithin is how long a replica counts as called after a request.
-const CalledWithin = 15 * time.Second
+// calledWithin is how long a replica counts as called after a request.
+const calledWithin = 15 * time.Second
 
 // String returns the words of the manual.
 func (q Quorum) String() string {

@@ -87,7 +87,7 @@ func (q Quorum) isMet(p summary.Problem, all []summary.Member) bool {
 			continue
 		}
 		having++
-		if summary.Sum(m.Summary.Trend.Requests, int(CalledWithin/summary.Step)) > 0 {
+		if summary.Sum(m.Summary.Trend.Requests, int(calledWithin/summary.Step)) > 0 {
 			called++
 		}
 	}

@@ -104,7 +104,7 @@ func goesOn(trend []int64, silence time.Duration) bool {
 		}
 		last = i
 	}
-	return silence < max(telemetry.LeastSilence, telemetry.PaceFactor*time.Duration(pause)*summary.Step)
+	return !telemetry.HaveStopped(silence, time.Duration(pause)*summary.Step)
 }
 
 // addExempt adds the domains and policies that count nothing because of an allowlist. It returns those with a warning.

@@ -166,7 +166,7 @@ type exemption struct {
 	replaced int64
 	// last is when nearly all requests were last exempt, and heavy the time in which they were as many as by day.
 	last  time.Time
-	heavy spell
+	heavy streak
 }
 
 func (x exemption) next(t exemptTraffic, now time.Time) exemption {

@@ -20,11 +20,10 @@ const (
 	missingShownFor = 5 * time.Minute
 )
 
-// Requests have ended after PaceFactor times their longest pause, and after LeastSilence at the earliest.
-const (
-	PaceFactor   = 3
-	LeastSilence = 10 * time.Second
-)
+// HaveStopped tells whether requests have stopped, from the time since the last one and the longest pause before it.
+func HaveStopped(silence, longestPause time.Duration) bool {
+	return silence >= max(10*time.Second, 3*longestPause)
+}
 
 // Keys notices a key of per that requests do not have, whatever its if_missing says, or that does not tell their
 // clients apart. It is safe for concurrent use, and its zero value is usable.
@@ -132,7 +131,7 @@ func (a *arrivals) hasEnded() bool {
 	if areRare && a.recent.Load() < neverRequests {
 		return false
 	}
-	return time.Since(last) >= max(LeastSilence, PaceFactor*time.Duration(a.pause.Load())*time.Second)
+	return HaveStopped(time.Since(last), time.Duration(a.pause.Load())*time.Second)
 }
 
 // Missing returns the keys that do not arrive, by name.

@@ -36,17 +36,17 @@ type Suspect struct {
 	IsInnocent bool
 }
 
-// spell is a time in which something has happened without a longPause.
-type spell struct{ first, last time.Time }
+// streak has the first and the last of a series of events. A longPause starts a new series.
+type streak struct{ first, last time.Time }
 
-func (s *spell) extend(now time.Time) {
+func (s *streak) extend(now time.Time) {
 	if now.Sub(s.last) >= longPause {
 		s.first = now
 	}
 	s.last = now
 }
 
-func (s *spell) isTooLong() bool { return s.last.Sub(s.first) >= innocentFor }
+func (s *streak) isTooLong() bool { return s.last.Sub(s.first) >= innocentFor }
 
 // run is a sequence of sampled requests that look alike.
 type run struct {
@@ -54,7 +54,7 @@ type run struct {
 	value   uint64
 	changes [busyChanges]time.Time
 
-	requests, denials spell
+	requests, denials streak
 	// followsPause is true if the replica has seen a pause of the other clients before the run.
 	followsPause bool
 }
@@ -64,14 +64,14 @@ func (r *run) see(value uint64, now time.Time) {
 	if value != r.value {
 		copy(r.changes[:], r.changes[1:])
 		r.changes[busyChanges-1] = now
-		r.value, r.requests, r.denials = value, spell{}, spell{}
+		r.value, r.requests, r.denials = value, streak{}, streak{}
 	}
 }
 
 // extend adds a request. The replica knows the traffic since a time.
 func (r *run) extend(now, since time.Time, isDenied bool) {
 	if r.requests.extend(now); r.requests.first.Equal(now) {
-		r.followsPause, r.denials = now.Sub(since) > shortPause && now.Sub(r.changes[0]) > shortPause, spell{}
+		r.followsPause, r.denials = now.Sub(since) > shortPause && now.Sub(r.changes[0]) > shortPause, streak{}
 	}
 	if isDenied {
 		r.denials.extend(now)
