@@ -166,8 +166,8 @@ func Run(ctx context.Context, cfg Config, d Drill) (*Report, error) {
 const inMemory = "/dev/shm"
 
 // makeWorkDir makes the directory for the servers' files, in memory unless TMPDIR names another place. Sentinels and
-// the nodes of a Cluster sync their configuration when it changes, and answer nobody meanwhile. So a busy disk would
-// add an outage to the drill's own fault.
+// the nodes of a Cluster fsync their configuration when it changes, and block until that is done. On a busy disk,
+// that would look like a second outage.
 func makeWorkDir() (string, error) {
 	if os.Getenv("TMPDIR") == "" {
 		if dir, err := os.MkdirTemp(inMemory, "drill-"); err == nil {
