@@ -177,7 +177,10 @@ func (ev *Evaluator) decide(ctx context.Context, set *policy.Set, domain string,
 	e.Decision = failure.Decision{Reason: failure.Allowed, Cause: failure.CauseUnmatched, Allowed: true}
 	if len(e.plan.Operations) > 0 {
 		e.Decision = ev.Executor.Execute(ctx, &e.plan.Plan)
-		e.NeedsRepeat = mayRepeat && lacksRedis(e.Decision.Cause) && ev.Repeats.add(end)
+		e.NeedsRepeat = mayRepeat && lacksRedis(e.Decision.Cause)
+		if e.NeedsRepeat {
+			ev.Repeats.add(end)
+		}
 	}
 	e.issueReceipt(domain) // This needs the cause as the store has given it, which conclude can change.
 	e.conclude(ev.ShowShadow)

@@ -16,7 +16,9 @@ import (
 const (
 	// repeatsFor is longer than Envoy repeats a call.
 	repeatsFor = 10 * time.Second
-	maxRepeats = 10_000
+	// repeatsPerGeneration bounds the memory. An end is remembered until at least that many others have followed it.
+	// Within Envoy's default timeout of 250 ms, which covers all attempts, that takes 40,000 ends per second.
+	repeatsPerGeneration = 10_000
 )
 
 // releaseID names the end of a request by its slot in the first bucket.
@@ -52,24 +54,20 @@ func lacksRedis(c failure.Cause) bool {
 type Repeats struct {
 	isUsed atomic.Bool
 
-	mu   sync.Mutex
-	ends map[releaseID]bool
-	last time.Time // when one was added
+	mu             sync.Mutex
+	current, older map[releaseID]bool // two generations
+	last           time.Time          // when an end was added
 }
 
-// add returns false if there is no room.
-func (r *Repeats) add(id releaseID) bool {
+// add forgets the older generation if the current one is full.
+func (r *Repeats) add(id releaseID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.ends) == maxRepeats {
-		return false
+	if r.current == nil || len(r.current) == repeatsPerGeneration {
+		r.current, r.older = map[releaseID]bool{}, r.current
 	}
-	if r.ends == nil {
-		r.ends = map[releaseID]bool{}
-	}
-	r.ends[id], r.last = true, time.Now()
+	r.current[id], r.last = true, time.Now()
 	r.isUsed.Store(true)
-	return true
 }
 
 func (r *Repeats) has(id releaseID) bool {
@@ -79,8 +77,8 @@ func (r *Repeats) has(id releaseID) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if time.Since(r.last) > repeatsFor {
-		r.ends = nil
+		r.current, r.older = nil, nil
 		r.isUsed.Store(false)
 	}
-	return r.ends[id]
+	return r.current[id] || r.older[id]
 }

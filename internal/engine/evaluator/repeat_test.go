@@ -91,3 +91,28 @@ func TestRepeat_FreesOneSlotOfTheFallbackLimiter(t *testing.T) {
 		r.denies(0)
 	})
 }
+
+func TestRepeats_TakeEveryEndOfALongOutageInBoundedMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r Repeats
+		const ends = 3*repeatsPerGeneration + 1
+		for slot := range int64(ends) {
+			time.Sleep(time.Millisecond)
+			end := releaseID{"key", slot}
+			r.add(end)
+			if !r.has(end) {
+				t.Fatalf("end %d is not taken", slot)
+			}
+			if earlier := max(slot-repeatsPerGeneration, 0); !r.has(releaseID{"key", earlier}) {
+				t.Fatalf("end %d is forgotten at end %d", earlier, slot)
+			}
+		}
+		if r.has(releaseID{"key", ends - 2*repeatsPerGeneration - 1}) {
+			t.Error("more than two generations are kept")
+		}
+		time.Sleep(repeatsFor + time.Millisecond)
+		if r.has(releaseID{"key", ends - 1}) || r.has(releaseID{"key", ends - 2}) {
+			t.Error("ends are kept after the outage")
+		}
+	})
+}
