@@ -32,18 +32,6 @@ const (
 	unknown
 )
 
-// outcome returns the outcome of a call that is complete.
-func (c *Call) outcome() outcome {
-	switch {
-	case c.cause == CauseNone:
-		return ran
-	case c.fate == unsent || !c.cause.MayBeCharged():
-		return notRun
-	default:
-		return unknown
-	}
-}
-
 // MayBeCharged tells whether the store may have made the charges of a call that ended so. This process closes
 // a connection with calls in flight when it leaves a master, so that includes CauseClosed.
 func (c Cause) MayBeCharged() bool {
@@ -72,55 +60,6 @@ type Splitter interface {
 	Release(c *limit.Charge)
 	// CountRefunds adds to the numbers of those refunds. Waiting is negative when some are made or lost.
 	CountRefunds(change LateStats)
-}
-
-// Split is Part for a part that a server runs by itself, so that it has an outcome of its own. The store must put each
-// charge of c into one such part, and complete them all. It must not refund or repeat any.
-func (c *Call) Split(s Splitter, charges []limit.Charge, done func(*Call)) *Call {
-	if c.owner == nil {
-		c.owner = &owner{deferred: new(deferred), isAlone: true}
-	}
-	part := c.Part(charges, func(part *Call) {
-		part.owner.report(part)
-		done(part)
-	})
-	part.splitter = s
-	c.handOver(part)
-	// During a slot migration, a bucket and its reservations are read at different times, so a denial must not start a
-	// block.
-	isReservation := func(other limit.Charge) bool { return charging.IsReservationFor(&other, &charges[0]) }
-	if len(charges) == 1 && slices.ContainsFunc(c.Charges, isReservation) {
-		c.owner.expectRefunds(charges[0].Key)
-	}
-	return part
-}
-
-// Unanswered is for a store that is about to fail c, although its server may still run it. It returns a copy of c, or
-// nil if the answer would change nothing. The store must finish the copy if it gets the answer after all, and fail it
-// when it stops waiting. A store that completes each call only when its outcome is known does not need this.
-func (c *Call) Unanswered() *Call {
-	hasEnds := slices.ContainsFunc(c.Charges, isEnd)
-	hasChecks := !c.Route.Denied && slices.ContainsFunc(c.Charges, isConditional)
-	// If c has only some charges of its call, that call is judged as a whole, and its ends must not be repeated twice.
-	if c.owner == nil || hasEnds && c.whole == nil || !hasEnds && !hasChecks {
-		return nil
-	}
-	overdue := NewPart(slices.Clone(c.Charges), c.Deadline, c.owner.report)
-	overdue.owner, overdue.splitter, overdue.Route, overdue.isOverdue = c.owner, c.splitter, c.Route, true
-	c.handOver(overdue)
-	return overdue
-}
-
-// handOver makes part report an outcome in place of c.
-func (c *Call) handOver(part *Call) {
-	if c.whole != nil {
-		c.whole.fate = handedOver
-	}
-	part.whole = part
-	c.owner.hasParts.Store(true)
-	c.owner.mu.Lock()
-	defer c.owner.mu.Unlock()
-	c.owner.open++
 }
 
 // isEnd tells whether c settles a request that was allowed earlier.

@@ -5,8 +5,6 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
 // maxWait is the longest that a call waits for its turn at a server that answers in time.
@@ -75,22 +73,6 @@ func (c *Call) WaitsUntil() time.Time {
 	default:
 		return w.budgetEnd
 	}
-}
-
-// Part is NewPart for a part without which c cannot be completed. The part has the Deadline and Context of c, and
-// WaitFor and WaitsUntil apply to both.
-func (c *Call) Part(charges []limit.Charge, done func(*Call)) *Call {
-	part := NewPart(charges, c.Deadline, done)
-	part.Context, part.wait, part.owner, part.splitter = c.Context, c.wait, c.owner, c.splitter
-	if len(charges) == len(c.Charges) {
-		part.whole = c.whole
-	}
-	if w := c.wait; w != nil {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.hasParts = true
-	}
-	return part
 }
 
 // areInTime tells whether the call is queued for servers, and none of them has been slow since. The caller holds w.mu.
