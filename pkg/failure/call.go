@@ -37,18 +37,18 @@ type Call struct {
 
 	// These are for owner.go.
 	owner     *owner   // nil if neither a guard nor Split has made the call
-	whole     *Call    // reports the outcome of just these charges, and is often this call; nil if none does
-	fate      fate     // of the charges
+	reporter  *Call    // reports the outcome of just these charges, and is often this call; nil if none does
+	delivery  delivery // of the charges
 	splitter  Splitter // has made the call as a part of a larger one; nil otherwise
 	isOverdue bool     // The call is a copy from Unanswered, so no request gets its results.
 }
 
-// fate is what a store knows about the charges of a call, beyond the cause with which it completes.
-type fate uint8
+// delivery is what a store knows about the charges of a call, beyond the cause with which it completes.
+type delivery uint8
 
 const (
 	// unsent charges have not left this process.
-	unsent fate = 1 + iota
+	unsent delivery = 1 + iota
 	// handedOver charges get their outcome from other calls: see Call.Split and Call.Unanswered.
 	handedOver
 )
@@ -79,7 +79,7 @@ func (c *Call) Part(charges []limit.Charge, done func(*Call)) *Call {
 	part := NewPart(charges, c.Deadline, done)
 	part.Context, part.wait, part.owner, part.splitter = c.Context, c.wait, c.owner, c.splitter
 	if len(charges) == len(c.Charges) {
-		part.whole = c.whole
+		part.reporter = c.reporter
 	}
 	if w := c.wait; w != nil {
 		w.mu.Lock()
@@ -117,7 +117,7 @@ func (c *Call) Unanswered() *Call {
 	hasEnds := slices.ContainsFunc(c.Charges, isEnd)
 	hasChecks := !c.Route.Denied && slices.ContainsFunc(c.Charges, isConditional)
 	// If c has only some charges of its call, that call is judged as a whole, and its ends must not be repeated twice.
-	if c.owner == nil || hasEnds && c.whole == nil || !hasEnds && !hasChecks {
+	if c.owner == nil || hasEnds && c.reporter == nil || !hasEnds && !hasChecks {
 		return nil
 	}
 	overdue := NewPart(slices.Clone(c.Charges), c.Deadline, c.owner.report)
@@ -128,10 +128,10 @@ func (c *Call) Unanswered() *Call {
 
 // handOver makes part report an outcome in place of c.
 func (c *Call) handOver(part *Call) {
-	if c.whole != nil {
-		c.whole.fate = handedOver
+	if c.reporter != nil {
+		c.reporter.delivery = handedOver
 	}
-	part.whole = part
+	part.reporter = part
 	c.owner.hasParts.Store(true)
 	c.owner.mu.Lock()
 	defer c.owner.mu.Unlock()
@@ -146,8 +146,8 @@ func (c *Call) Fail(cause Cause) { c.complete(cause) }
 
 // Refuse is Fail for a call that has not been sent, so that nothing was charged, whatever the cause is.
 func (c *Call) Refuse(cause Cause) {
-	if c.whole != nil && c.whole.fate != handedOver {
-		c.whole.fate = unsent
+	if c.reporter != nil && c.reporter.delivery != handedOver {
+		c.reporter.delivery = unsent
 	}
 	c.complete(cause)
 }
@@ -188,7 +188,7 @@ func (c *Call) outcome() outcome {
 	switch {
 	case c.cause == CauseNone:
 		return ran
-	case c.fate == unsent || !c.cause.MayBeCharged():
+	case c.delivery == unsent || !c.cause.MayBeCharged():
 		return notRun
 	default:
 		return unknown

@@ -99,7 +99,7 @@ func NewGuard(store Store, breaker *Breaker, emergency Emergency, cfg GuardConfi
 			wait: new(wait),
 		}
 		c.timer.Stop()
-		c.whole = c
+		c.reporter = c
 		return c
 	}
 	return g, nil
@@ -139,7 +139,7 @@ func (g *Guard) askIfPermitted(ctx context.Context, p *Plan, charges []limit.Cha
 // refuse settles charges that do not reach the store, and returns the cause.
 func (g *Guard) refuse(charges []limit.Charge, cause Cause) Cause {
 	if slices.ContainsFunc(charges, isEnd) {
-		g.deferred.settleEnds(&Call{Charges: charges, cause: cause, fate: unsent}, nil)
+		g.deferred.settleEnds(&Call{Charges: charges, cause: cause, delivery: unsent}, nil)
 	}
 	return cause
 }
@@ -262,7 +262,7 @@ func (g *Guard) release(c *Call) {
 		c.owner = g.newOwner()
 	}
 	clear(c.Charges) // drop the keys
-	c.cause, c.fate, c.panicked, c.Context, c.wait = CauseNone, 0, nil, nil, c.wait.recycled()
+	c.cause, c.delivery, c.panicked, c.Context, c.wait = CauseNone, 0, nil, nil, c.wait.recycled()
 	c.state.Store(callPending)
 	g.calls.Put(c)
 }

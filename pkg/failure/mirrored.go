@@ -30,7 +30,7 @@ func (m Mirrored) Submit(c *Call) {
 		c.panicked = both.panicked
 		c.complete(both.cause)
 	})
-	both.Route, both.whole = c.Route, c.whole
+	both.Route, both.reporter = c.Route, c.reporter
 	m.Store.Submit(both)
 }
 

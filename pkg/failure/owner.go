@@ -38,12 +38,12 @@ func (c Cause) MayBeCharged() bool {
 	return c == CauseNone || c == CauseIOTimeout || c == CauseReset || c == CauseClosed || c == CauseProtocol
 }
 
-// verdict says what has become of the request that made a call. It is 0 until that is known.
-type verdict uint8
+// requestOutcome says what has become of the request that made a call. It is 0 until that is known.
+type requestOutcome uint8
 
 const (
 	// decidedByStore means that the request has got the results of the call.
-	decidedByStore verdict = 1 + iota
+	decidedByStore requestOutcome = 1 + iota
 	// mayBeServed means that the request was allowed without those results, or that its caller has gone. It may reach its
 	// backend, but no end will settle what the call has taken.
 	mayBeServed
@@ -84,15 +84,15 @@ type owner struct {
 	deferred *deferred
 	// followUp is the refund, release or report that the call tries to deliver. It is nil if a request has made the call.
 	followUp *followUp
-	// isAlone is true if no guard has made the call. Nothing is repeated then, and a part that fails gives the verdict.
+	// isAlone is true if no guard has made the call. Nothing is repeated then, and the request fails if a part does.
 	isAlone  bool
 	hasParts atomic.Bool
 
 	mu sync.Mutex
 	// open counts the call and those of its parts that have not reported an outcome yet.
 	open    int
-	verdict verdict
-	// waiting has copies of the parts that cannot be settled before the verdict is known.
+	request requestOutcome
+	// waiting has copies of the parts that cannot be settled before the outcome of the request is known.
 	waiting []*Call
 	// pending has the keys that expectRefunds has registered.
 	pending []string
@@ -100,7 +100,7 @@ type owner struct {
 
 // report takes the outcome of a call or a part that is complete. It does not keep c.
 func (o *owner) report(c *Call) {
-	if c.fate != handedOver {
+	if c.delivery != handedOver {
 		o.deferred.settleEnds(c, o.followUp)
 		o.settleChecks(c)
 	}
@@ -112,27 +112,27 @@ func (o *owner) report(c *Call) {
 	}
 }
 
-// settleChecks gives back what c has taken, as soon as the verdict calls for that.
+// settleChecks gives back what c has taken, as soon as the outcome of its request calls for that.
 func (o *owner) settleChecks(c *Call) {
-	isVetoed := c.outcome() == ran && Vetoed(c.Charges, c.Results)
+	isDenied := c.outcome() == ran && Vetoed(c.Charges, c.Results)
 	hasFailedAlone := o.isAlone && c.outcome() != ran && slices.ContainsFunc(c.Charges, isEnforcedCharge)
-	if isVetoed && !c.isOverdue || hasFailedAlone {
+	if isDenied && !c.isOverdue || hasFailedAlone {
 		o.conclude(notServed)
 	}
-	if isVetoed || c.Route.Denied || c.outcome() == notRun || !slices.ContainsFunc(c.Charges, isConditional) {
+	if isDenied || c.Route.Denied || c.outcome() == notRun || !slices.ContainsFunc(c.Charges, isConditional) {
 		return
 	}
 	o.mu.Lock()
-	v := o.verdict
-	if v == 0 {
+	request := o.request
+	if request == 0 {
 		o.waiting = append(o.waiting, &Call{
 			Charges: slices.Clone(c.Charges), Results: slices.Clone(c.Results),
 			cause: c.cause, splitter: c.splitter, isOverdue: c.isOverdue,
 		})
 	}
 	o.mu.Unlock()
-	if v != 0 {
-		o.giveBack(c, v)
+	if request != 0 {
+		o.giveBack(c, request)
 	}
 }
 
@@ -148,23 +148,23 @@ func (o *owner) expectRefunds(keys ...string) {
 	}
 }
 
-// conclude takes the verdict, unless there is one already.
-func (o *owner) conclude(v verdict) {
+// conclude takes the outcome of the request, unless there is one already.
+func (o *owner) conclude(request requestOutcome) {
 	o.mu.Lock()
-	if o.verdict == 0 {
-		o.verdict = v
+	if o.request == 0 {
+		o.request = request
 	}
-	v, waiting := o.verdict, o.waiting
+	request, waiting := o.request, o.waiting
 	o.waiting = nil
 	o.mu.Unlock()
 	for _, c := range waiting {
-		o.giveBack(c, v)
+		o.giveBack(c, request)
 	}
 }
 
 // giveBack releases and refunds what a part has taken, or may have, unless its request goes on with it.
-func (o *owner) giveBack(c *Call, v verdict) {
-	if v == decidedByStore && c.outcome() == ran && !c.isOverdue {
+func (o *owner) giveBack(c *Call, request requestOutcome) {
+	if request == decidedByStore && c.outcome() == ran && !c.isOverdue {
 		return
 	}
 	for start, end := range buckets(c.Charges) {
@@ -177,7 +177,7 @@ func (o *owner) giveBack(c *Call, v verdict) {
 			case charge.IsSlot():
 				o.deferred.release(charge, c.splitter)
 			case c.outcome() == unknown:
-			case v == notServed:
+			case request == notServed:
 				refunds.charges = append(refunds.charges, refundOf(taken, result.ChargedAt))
 			case charge.IsEstimate:
 				taken.Requests = 0
@@ -202,21 +202,21 @@ func buckets(charges []limit.Charge) iter.Seq2[int, int] {
 	}
 }
 
-// conclude gives the verdict to the owners of the calls whose results the request has not got.
-func (p *Plan) conclude(v verdict) {
+// conclude gives the outcome of the request to the owners of the calls whose results it has not got.
+func (p *Plan) conclude(request requestOutcome) {
 	if len(p.failed) == 0 {
 		return
 	}
 	var keys []string
 	for _, op := range p.Operations {
 		// A reservation already tells an estimate from usage.
-		if v == notServed && op.Operation() == limit.Spend && !op.reserves() && isConditional(op.Charge) {
+		if request == notServed && op.Operation() == limit.Spend && !op.reserves() && isConditional(op.Charge) {
 			keys = append(keys, op.Key)
 		}
 	}
 	for _, o := range p.failed {
 		o.expectRefunds(keys...)
-		o.conclude(v)
+		o.conclude(request)
 	}
 	p.failed = emptied(p.failed)
 }
