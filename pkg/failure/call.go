@@ -194,3 +194,11 @@ func (c *Call) outcome() outcome {
 		return unknown
 	}
 }
+
+// result returns the result of a call that is complete. It shares the slices of c.
+func (c *Call) result() callResult {
+	return callResult{
+		charges: c.Charges, results: c.Results, outcome: c.outcome(), splitter: c.splitter,
+		isOverdue: c.isOverdue, deadline: c.Deadline,
+	}
+}

@@ -139,7 +139,7 @@ func (g *Guard) askIfPermitted(ctx context.Context, p *Plan, charges []limit.Cha
 // refuse settles charges that do not reach the store, and returns the cause.
 func (g *Guard) refuse(charges []limit.Charge, cause Cause) Cause {
 	if slices.ContainsFunc(charges, isEnd) {
-		g.deferred.settleEnds(&Call{Charges: charges, cause: cause, delivery: unsent}, nil)
+		g.deferred.settleEnds(callResult{charges: charges, outcome: notRun}, nil)
 	}
 	return cause
 }

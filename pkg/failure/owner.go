@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -31,6 +32,16 @@ const (
 	ran
 	unknown
 )
+
+// callResult is what an owner needs to know about a call that is complete, or that was never made.
+type callResult struct {
+	charges   []limit.Charge
+	results   []limit.Result
+	outcome   outcome
+	splitter  Splitter // nil unless the call is a part of a split call
+	isOverdue bool     // No request gets the results.
+	deadline  time.Time
+}
 
 // MayBeCharged tells whether the store may have made the charges of a call that ended so. This process closes
 // a connection with calls in flight when it leaves a master, so that includes CauseClosed.
@@ -92,8 +103,8 @@ type owner struct {
 	// open counts the call and those of its parts that have not reported an outcome yet.
 	open    int
 	request requestOutcome
-	// waiting has copies of the parts that cannot be settled before the outcome of the request is known.
-	waiting []*Call
+	// waiting has the results of the parts that cannot be settled before the outcome of the request is known.
+	waiting []callResult
 	// pending has the keys that expectRefunds has registered.
 	pending []string
 }
@@ -101,8 +112,9 @@ type owner struct {
 // report takes the outcome of a call or a part that is complete. It does not keep c.
 func (o *owner) report(c *Call) {
 	if c.delivery != handedOver {
-		o.deferred.settleEnds(c, o.followUp)
-		o.settleChecks(c)
+		r := c.result()
+		o.deferred.settleEnds(r, o.followUp)
+		o.settleChecks(r, c.Route.Denied)
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -112,27 +124,26 @@ func (o *owner) report(c *Call) {
 	}
 }
 
-// settleChecks gives back what c has taken, as soon as the outcome of its request calls for that.
-func (o *owner) settleChecks(c *Call) {
-	isDenied := c.outcome() == ran && Vetoed(c.Charges, c.Results)
-	hasFailedAlone := o.isAlone && c.outcome() != ran && slices.ContainsFunc(c.Charges, isEnforcedCharge)
-	if isDenied && !c.isOverdue || hasFailedAlone {
+// settleChecks gives back what a part has taken, as soon as the outcome of its request calls for that.
+// isDeniedElsewhere is the Route.Denied of the part.
+func (o *owner) settleChecks(r callResult, isDeniedElsewhere bool) {
+	isDenied := r.outcome == ran && Vetoed(r.charges, r.results)
+	hasFailedAlone := o.isAlone && r.outcome != ran && slices.ContainsFunc(r.charges, isEnforcedCharge)
+	if isDenied && !r.isOverdue || hasFailedAlone {
 		o.conclude(notServed)
 	}
-	if isDenied || c.Route.Denied || c.outcome() == notRun || !slices.ContainsFunc(c.Charges, isConditional) {
+	if isDenied || isDeniedElsewhere || r.outcome == notRun || !slices.ContainsFunc(r.charges, isConditional) {
 		return
 	}
 	o.mu.Lock()
 	request := o.request
 	if request == 0 {
-		o.waiting = append(o.waiting, &Call{
-			Charges: slices.Clone(c.Charges), Results: slices.Clone(c.Results),
-			cause: c.cause, splitter: c.splitter, isOverdue: c.isOverdue,
-		})
+		r.charges, r.results = slices.Clone(r.charges), slices.Clone(r.results) // The call can be reused.
+		o.waiting = append(o.waiting, r)
 	}
 	o.mu.Unlock()
 	if request != 0 {
-		o.giveBack(c, request)
+		o.giveBack(r, request)
 	}
 }
 
@@ -157,26 +168,26 @@ func (o *owner) conclude(request requestOutcome) {
 	request, waiting := o.request, o.waiting
 	o.waiting = nil
 	o.mu.Unlock()
-	for _, c := range waiting {
-		o.giveBack(c, request)
+	for _, r := range waiting {
+		o.giveBack(r, request)
 	}
 }
 
 // giveBack releases and refunds what a part has taken, or may have, unless its request goes on with it.
-func (o *owner) giveBack(c *Call, request requestOutcome) {
-	if request == decidedByStore && c.outcome() == ran && !c.isOverdue {
+func (o *owner) giveBack(r callResult, request requestOutcome) {
+	if request == decidedByStore && r.outcome == ran && !r.isOverdue {
 		return
 	}
-	for start, end := range buckets(c.Charges) {
-		refunds := followUp{splitter: c.splitter, isPlain: !c.Charges[start].IsEstimate}
+	for start, end := range buckets(r.charges) {
+		refunds := followUp{splitter: r.splitter, isPlain: !r.charges[start].IsEstimate}
 		for i := start; i < end; i++ {
-			charge, result := &c.Charges[i], &c.Results[i]
+			charge, result := &r.charges[i], &r.results[i]
 			taken, ok := charge.Conditional()
 			switch {
-			case !ok || c.outcome() == ran && !result.Allowed:
+			case !ok || r.outcome == ran && !result.Allowed:
 			case charge.IsSlot():
-				o.deferred.release(charge, c.splitter)
-			case c.outcome() == unknown:
+				o.deferred.release(charge, r.splitter)
+			case r.outcome == unknown:
 			case request == notServed:
 				refunds.charges = append(refunds.charges, refundOf(taken, result.ChargedAt))
 			case charge.IsEstimate:
