@@ -13,6 +13,7 @@
 //	plan.go         the operations of a request (charges.go makes them from plain charges)
 //	execute.go      which of them go to the store, or to the decision table (retry.go waits for running requests)
 //	guard.go        the timeout of one call (wait.go lets it wait for its turn)
+//	call.go         the forms of a Call, its states and their transitions
 //	breaker.go      the circuit breaker
 //	store.go        what a store must do (mirrored.go adds second keys)
 //	cause.go        what has gone wrong
@@ -93,15 +94,7 @@ func NewGuard(store Store, breaker *Breaker, emergency Emergency, cfg GuardConfi
 	g.executor = unwrapped{g}
 	g.deferred = deferred{room: maxDeferred, wake: make(chan struct{}, 1), exhausted: &g.exhausted}
 	g.exhausted.seed, g.replica.id = maphash.MakeSeed(), newReplicaID()
-	g.calls.New = func() any {
-		c := &Call{
-			done: make(chan struct{}, 1), release: g.release, owner: g.newOwner(), timer: time.NewTimer(time.Hour),
-			wait: new(wait),
-		}
-		c.timer.Stop()
-		c.reporter = c
-		return c
-	}
+	g.calls.New = func() any { return g.newCall() }
 	return g, nil
 }
 
@@ -155,10 +148,7 @@ func (g *Guard) call(ctx context.Context, p *Plan, charges []limit.Charge, resul
 		return g.refuse(charges, CauseDropped)
 	}
 	c := g.calls.Get().(*Call)
-	c.Charges = append(c.Charges[:0], charges...)
-	c.Results = append(c.Results[:0], results...)
-	c.Deadline, c.Context = p.began.Add(budget), ctx
-	c.wait.budgetEnd, c.wait.latest = c.Deadline, p.began.Add(longest)
+	c.start(ctx, charges, results, p.began.Add(budget), p.began.Add(longest))
 	owner := c.owner // The store can release c as soon as it is abandoned.
 	g.store.Submit(c)
 	cause := g.await(ctx, c, p.began)
@@ -238,7 +228,7 @@ func (g *Guard) finish(ctx context.Context, c *Call, began time.Time, results []
 	case cause == CauseDropped || cause == CauseQueueFull:
 		cause = c.wait.timeoutCause(cause, time.Since(began))
 	case cause == CauseNone && hasGone && slices.ContainsFunc(c.Charges, needsEnd) && !Vetoed(c.Charges, c.Results):
-		c.state.Store(callAbandoned) // The end of the request will not be reported.
+		c.discard() // The end of the request will not be reported.
 		cause = CauseCanceled
 	}
 	g.release(c)
@@ -250,7 +240,7 @@ func (g *Guard) finish(ctx context.Context, c *Call, began time.Time, results []
 
 // release records the results of a finished call, resets it, and returns it to the pool.
 func (g *Guard) release(c *Call) {
-	isDecided := c.cause == CauseNone && c.state.Load() == callCompleted
+	isDecided := c.cause == CauseNone && c.is(callCompleted)
 	if isDecided {
 		g.exhausted.note(c.Charges, c.Results)
 	}
@@ -261,9 +251,7 @@ func (g *Guard) release(c *Call) {
 		c.owner.report(c)
 		c.owner = g.newOwner()
 	}
-	clear(c.Charges) // drop the keys
-	c.cause, c.delivery, c.panicked, c.Context, c.wait = CauseNone, 0, nil, nil, c.wait.recycled()
-	c.state.Store(callPending)
+	c.recycle()
 	g.calls.Put(c)
 }
 

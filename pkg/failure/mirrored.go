@@ -24,13 +24,12 @@ func (m Mirrored) Submit(c *Call) {
 			charges = append(charges, charge)
 		}
 	}
-	both := c.Part(charges, func(both *Call) {
+	both := c.standIn(charges, func(both *Call) {
 		mergeMirrored(c.Charges, both.Results)
 		copy(c.Results, both.Results)
 		c.panicked = both.panicked
 		c.complete(both.cause)
 	})
-	both.Route, both.reporter = c.Route, c.reporter
 	m.Store.Submit(both)
 }
 

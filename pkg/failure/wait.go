@@ -75,6 +75,13 @@ func (c *Call) WaitsUntil() time.Time {
 	}
 }
 
+// share notes that a part uses w too, so that w cannot be recycled.
+func (w *wait) share() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.hasParts = true
+}
+
 // areInTime tells whether the call is queued for servers, and none of them has been slow since. The caller holds w.mu.
 func (w *wait) areInTime() bool {
 	isSlow := func(a awaited) bool { return a.inTime.Err() != nil }
