@@ -263,10 +263,10 @@ func (b *Breaker) Done(p Permit, c Cause) {
 		if p.generation != b.generation() {
 			return nil
 		}
-		switch c {
-		case CauseNone:
+		switch {
+		case c == CauseNone:
 			return b.succeed(now)
-		case CauseCanceled, CauseQueueFull, CauseDropped, CauseOverload, CauseStalled, CauseWrongType:
+		case c.IsOverload(), c == CauseCanceled, c == CauseWrongType:
 			b.probeUntil = time.Time{}
 			return nil
 		default:

@@ -40,13 +40,7 @@ func (e *Evaluation) onlyReleases() (releaseID, bool) {
 
 // lacksRedis tells whether another replica may do better. It would not under overload.
 func lacksRedis(c failure.Cause) bool {
-	switch c {
-	case failure.CauseNone, failure.CauseCanceled,
-		failure.CauseOverload, failure.CauseQueueFull, failure.CauseDropped, failure.CauseStalled:
-		return false
-	default:
-		return true
-	}
+	return c != failure.CauseNone && c != failure.CauseCanceled && !c.IsOverload()
 }
 
 // Repeats has the ends that this replica has asked to be repeated. A proxy can send one here again, where it must not

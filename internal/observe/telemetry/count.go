@@ -66,7 +66,7 @@ func (d *Decisions) countOperation(now time.Time, ops []*failure.Operation, i in
 	}
 	if decided.Degraded() {
 		c.recent.withoutRedis.Add(1)
-		if !isOverload(decided.Cause) {
+		if !decided.Cause.IsOverload() {
 			c.recent.degraded.Add(1)
 		}
 	}

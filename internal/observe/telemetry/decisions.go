@@ -115,7 +115,7 @@ func (d *Decisions) Execute(ctx context.Context, plan *failure.Plan) failure.Dec
 		inShadow := decided
 		inShadow.Reason = decided.ShadowReason
 		d.logDecision(c, inShadow, "request would have been denied without shadow mode")
-	case decided.Cause == failure.CauseWrongType, isOverload(decided.Cause): // No breaker logs these.
+	case decided.Cause == failure.CauseWrongType, decided.Cause.IsOverload(): // No breaker logs these.
 		d.logDecision(ops[decided.Governing], decided, "request allowed without Redis")
 	}
 	return decided

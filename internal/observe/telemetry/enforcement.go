@@ -98,7 +98,7 @@ func Enforced(servers []cluster.ShardStats, recent Recent) Enforcement {
 			e.Enforced = NotAtAll
 		}
 		e.Text = fmt.Sprintf("%d of the last %d requests were decided without Redis", without, total)
-		if isOverload(cause) {
+		if cause.IsOverload() {
 			e.Text = fmt.Sprintf("%s: %d of the last %d requests followed their fail mode", overloaded, without, total)
 			e.Why, e.Runbook, e.Trouble = cause.Meaning(), overloadRunbook, Overloaded
 			return e

@@ -86,9 +86,3 @@ func (s *Shedding) Judge(e Enforcement) Enforcement {
 func (e Enforcement) IsOverload() bool {
 	return e.Trouble == Overloaded || e.Trouble == LargeCallsDenied
 }
-
-// isOverload tells whether a cause lies with this service, and not with Redis.
-func isOverload(c failure.Cause) bool {
-	return c == failure.CauseOverload || c == failure.CauseQueueFull || c == failure.CauseDropped ||
-		c == failure.CauseStalled
-}

@@ -24,7 +24,7 @@ func (t totals) Collect(out chan<- prometheus.Metric) {
 	}
 	var byRedis, byOverload int64
 	for _, cause := range failure.Causes() {
-		if n := t.decisions.causes[cause].Load(); isOverload(cause) {
+		if n := t.decisions.causes[cause].Load(); cause.IsOverload() {
 			byOverload += n
 		} else {
 			byRedis += n
