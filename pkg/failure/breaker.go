@@ -148,8 +148,8 @@ type Snapshot struct {
 //	                                           +----------+
 //
 // It counts round trips, not requests: one round trip is one success or one failure, however many requests it carried.
-// A failure is an error reply, a broken connection, a late answer, or silence, which is when answers are missing and no
-// connection gets any. A late answer does not count if the silence before it did.
+// A failure is an error reply, a broken connection, a slow answer, or silence, which is when answers are missing and no
+// connection gets any. A slow answer does not count if the silence before it did.
 //
 // A proof is a charge that the store made for a connection of ours, without a request. It closes the breaker, so that
 // the next burst of requests is served.
@@ -275,7 +275,7 @@ func (b *Breaker) Done(p Permit, c Cause) {
 	})
 }
 
-// Watch has the breaker ask s before it counts silence or a late answer. Its own clock also runs while the goroutine of
+// Watch has the breaker ask s before it counts silence or a slow answer. Its own clock also runs while the goroutine of
 // a round trip waits for a CPU, so overload of this process would open it.
 func (b *Breaker) Watch(s Server) {
 	b.mu.Lock()
@@ -303,8 +303,8 @@ func (b *Breaker) Sent() RoundTrip {
 	return t
 }
 
-// isLate tells whether the store has taken longer than the budget for a round trip that ends now.
-func (b *Breaker) isLate(t RoundTrip, now time.Time) bool {
+// isSlow tells whether the store has taken longer than the budget for a round trip that ends now.
+func (b *Breaker) isSlow(t RoundTrip, now time.Time) bool {
 	return now.Sub(t.sent) > b.cfg.Budget && (t.inTime == nil || t.inTime.Err() != nil)
 }
 
@@ -314,10 +314,10 @@ func (b *Breaker) Answered(t RoundTrip, c Cause) {
 		switch {
 		case !b.end(t, now):
 			return nil
-		case c == CauseNone && !b.isLate(t, now):
+		case c == CauseNone && !b.isSlow(t, now):
 			return b.succeed(now)
 		case c == CauseNone:
-			return b.failLate(t, now)
+			return b.failSlow(t, now)
 		case c == CauseIOTimeout && b.stalled.After(t.sent):
 			return nil
 		default:
@@ -330,10 +330,10 @@ func (b *Breaker) Answered(t RoundTrip, c Cause) {
 // store that answers pings may still fail every decision.
 func (b *Breaker) Alive(t RoundTrip) {
 	b.update(func(now time.Time) *Transition {
-		if !b.end(t, now) || !b.isLate(t, now) {
+		if !b.end(t, now) || !b.isSlow(t, now) {
 			return nil
 		}
-		return b.failLate(t, now)
+		return b.failSlow(t, now)
 	})
 }
 
@@ -440,9 +440,9 @@ func (b *Breaker) fail(now time.Time, c Cause) *Transition {
 	}
 }
 
-// failLate counts an answer that took longer than the budget, unless the silence before it was counted, or the answer
+// failSlow counts an answer that took longer than the budget, unless the silence before it was counted, or the answer
 // may have waited for this process.
-func (b *Breaker) failLate(t RoundTrip, now time.Time) *Transition {
+func (b *Breaker) failSlow(t RoundTrip, now time.Time) *Transition {
 	if b.silences != t.silences || b.stalled.After(t.sent) {
 		return nil
 	}
@@ -525,16 +525,16 @@ func (b *Breaker) Run(ctx context.Context) {
 	}
 }
 
-// check ends a quarantine that is over, and counts silence. However late it comes, it counts one failure at most. It
-// counts none if this process has stood still since the silence began, because the answer may be there and only be
-// unread. The next check finds out.
+// check ends a quarantine that is over, and counts silence. However long it was delayed, it counts one failure at
+// most. It counts none if this process has stood still since the silence began, because the answer may be there and
+// only be unread. The next check finds out.
 func (b *Breaker) check(now time.Time) *Transition {
 	switch {
 	case b.State() == Open && !now.Before(b.openUntil):
 		return b.setState(now, HalfOpen, TriggerQuarantineOver)
 	case b.State() == Open, b.pending == 0, now.Before(b.silenceDue()):
 		return nil
-	case b.server != nil && b.server.Silence() < b.cfg.Budget/2: // The answer is unread, or the round trip began late.
+	case b.server != nil && b.server.Silence() < b.cfg.Budget/2: // The answer is unread, or the send was delayed.
 		b.silentSince, b.silenceCounted = now, time.Time{}
 		return nil
 	case b.silenceCounted.IsZero() && b.stalled.After(b.silentSince):

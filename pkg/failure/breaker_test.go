@@ -189,15 +189,15 @@ func TestBreaker_AStoreThatAlwaysTakes30msOpensIt(t *testing.T) {
 			r.want(failure.Closed)
 			r.trip(30*ms, failure.CauseNone)
 			if got := r.Snapshot().Failures; i < 4 && got != i+1 {
-				t.Errorf("%d failures after %d late answers", got, i+1)
+				t.Errorf("%d failures after %d slow answers", got, i+1)
 			}
 		}
 		r.want(failure.Open)
 	})
 }
 
-// Two connections take turns, so there is never silence; each late answer counts by itself.
-func TestBreaker_LateAnswersCountWithoutSilence(t *testing.T) {
+// Two connections take turns, so there is never silence; each slow answer counts by itself.
+func TestBreaker_SlowAnswersCountWithoutSilence(t *testing.T) {
 	breakerTest(t, failure.BreakerConfig{}, func(r *rig) {
 		var wg sync.WaitGroup
 		for connection := range 2 {
@@ -551,8 +551,8 @@ func TestBreaker_HalfOpenReopensOnFailureAndOnSilence(t *testing.T) {
 		"an error reply":  func(r *rig) { r.trip(ms, failure.CauseOOM) },
 		"a lost dial":     func(r *rig) { r.Failed(failure.CauseDial) },
 		"silence":         func(r *rig) { r.Sent(); time.Sleep(20 * ms); synctest.Wait() },
-		"a late answer":   func(r *rig) { r.trip(30*ms, failure.CauseNone) },
-		"a late ping too": func(r *rig) { t := r.Sent(); time.Sleep(21 * ms); r.Alive(t) },
+		"a slow answer":   func(r *rig) { r.trip(30*ms, failure.CauseNone) },
+		"a slow ping too": func(r *rig) { t := r.Sent(); time.Sleep(21 * ms); r.Alive(t) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			breakerTest(t, failure.BreakerConfig{}, func(r *rig) {
@@ -708,7 +708,7 @@ func TestBreaker_RemembersSinceWhenItIsNotClosed(t *testing.T) {
 	})
 }
 
-// A process that does not get the CPU reads every answer late, whenever it came. The watch of the breaker runs late, too,
+// A process that does not get the CPU reads every answer with a delay. The watch of the breaker is delayed too,
 // and does not run at all here until the store is silent.
 func TestBreaker_AProcessThatStandsStillDoesNotBlameTheStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -724,7 +724,7 @@ func TestBreaker_AProcessThatStandsStillDoesNotBlameTheStore(t *testing.T) {
 			}
 		}
 		if s := b.Snapshot(); s.State != failure.Closed || s.Failures != 0 {
-			t.Errorf("after late answers: %+v", s)
+			t.Errorf("after slow answers: %+v", s)
 		}
 		b.Sent() // and never an answer
 		time.Sleep(95 * ms)

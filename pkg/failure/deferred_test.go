@@ -14,7 +14,7 @@ import (
 
 // What is reported while the store is away is charged when it is back, once, and given up when it is too old for its
 // limit. Some calls fail at once, and the answer to others comes long after the guard has stopped waiting.
-func TestGuard_ChargesLateReports(t *testing.T) {
+func TestGuard_ChargesDeferredReports(t *testing.T) {
 	for name, c := range map[string]struct {
 		away    time.Duration
 		limit   limit.Limit
@@ -67,7 +67,7 @@ func TestGuard_ChargesLateReports(t *testing.T) {
 	}
 }
 
-func TestGuard_JudgesALateReportForEachLimit(t *testing.T) {
+func TestGuard_JudgesADeferredReportForEachLimit(t *testing.T) {
 	limits := []limit.Limit{
 		limit.NewTokenBucket(320*limit.Micro, limit.Rate{Micro: 1, Period: 1}), // It refills in 320 s.
 		limit.NewFixedWindow(900, time.Minute),

@@ -44,7 +44,7 @@ func (g *Guard) executeWithBlocks(ctx context.Context, p *Plan) Decision {
 			d := g.failMode(charges, CauseNone)
 			return limit.Result{Allowed: d.Allowed, RetryAfter: d.RetryAfter}, true
 		}
-		// The block must also start if the client does not wait for its denial. But it must not make the denial late.
+		// The block must also start if the client does not wait for its denial. But it must not delay the denial.
 		detached := context.WithoutCancel(ctx)
 		if deadline, ok := ctx.Deadline(); ok {
 			var cancel context.CancelFunc
@@ -52,7 +52,7 @@ func (g *Guard) executeWithBlocks(ctx context.Context, p *Plan) Decision {
 			defer cancel()
 		}
 		cause := g.askStore(detached, p, charges, results)
-		p.conclude(mayBeServed) // A block that starts late stays.
+		p.conclude(mayBeServed) // A block that starts after the timeout stays.
 		return results[0], cause == CauseNone
 	})
 }

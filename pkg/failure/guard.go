@@ -2,7 +2,7 @@
 //
 // It has three jobs. It bounds the wait for a store, and applies the fail modes. It gives quotas, shadow mode,
 // block_for and reservations their meaning, because they need the store's results and share its timeout. And it settles
-// the calls that have failed or were answered too late.
+// the calls that have failed or were answered after their timeout.
 //
 // A Guard asks a Store, as long as its Breaker allows that. What goes wrong has a Cause, and the decision Table says
 // what becomes of the request then. A Redis timeout, for example, is CauseDeadline: if the endpoint fails closed, the
@@ -21,7 +21,7 @@
 //	reservation.go  an estimate is told from usage (estimates.go counts estimates in the fallback limiter)
 //	combine.go      the results give one decision
 //	block.go        the first denial starts the block of block_for
-//	owner.go        what is repeated or given back if a call fails, is late, or is denied in part
+//	owner.go        what is repeated or given back if a call fails, times out, or is denied in part
 //	deferred.go     sends that, and keeps it while the store is down (pending.go has the refunds that are still open)
 //
 // The package reads no policy files and speaks no protocol. But the causes name the failures of Redis, and Route has
@@ -196,7 +196,7 @@ func (g *Guard) await(ctx context.Context, c *Call, began time.Time) Cause {
 		}
 	}
 	if time.Since(due) > g.cfg.Budget {
-		return CauseStalled // The timer has fired so late that this process cannot have been running.
+		return CauseStalled // The timer was delayed for so long that this process cannot have been running.
 	}
 	return c.wait.timeoutCause(cause, time.Since(began))
 }

@@ -287,7 +287,7 @@ func TestGuard_CancellationCountsForNothing(t *testing.T) {
 }
 
 // An answer that comes after its caller left must not show up in the next request, whose call is the same memory.
-func TestGuard_LateAnswersReachNobody(t *testing.T) {
+func TestGuard_AnswersToOverdueCallsReachNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var owed []*failure.Call
 		g, _ := newGuard(t, storeFunc(func(c *failure.Call) { owed = append(owed, c) }), nil, 0, failure.GuardConfig{})
@@ -295,12 +295,12 @@ func TestGuard_LateAnswersReachNobody(t *testing.T) {
 			if d := decide(t.Context(), g, charges(closed)); d.Cause != failure.CauseDeadline {
 				t.Fatalf("decision = %+v, want a timeout", d)
 			}
-			late := owed[len(owed)-1]
-			if late.Charges[0].Endpoint != closed {
+			overdue := owed[len(owed)-1]
+			if overdue.Charges[0].Endpoint != closed {
 				t.Fatal("the charges of an abandoned call were taken from the store")
 			}
-			late.Results[0] = limit.Result{Allowed: true, Remaining: 99}
-			late.Finish()
+			overdue.Results[0] = limit.Result{Allowed: true, Remaining: 99}
+			overdue.Finish()
 		}
 	})
 }
@@ -603,7 +603,8 @@ func TestGuard_AHiccupWith500InFlightIsOneFailure(t *testing.T) {
 	})
 }
 
-// No timer is that late unless the process did not run. Here it stands still while it hands the request to the store.
+// No timer is delayed that long unless the process did not run. Here it stands still while it hands the request
+// to the store.
 func TestGuard_TellsThatTheProcessStoodStill(t *testing.T) {
 	for stall, want := range map[time.Duration]failure.Cause{
 		0: failure.CauseDeadline, 15 * ms: failure.CauseDeadline, 80 * ms: failure.CauseStalled,

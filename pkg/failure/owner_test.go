@@ -20,7 +20,7 @@ type mishap string
 
 const (
 	refuses        mishap = "refuses"
-	answersLate    mishap = "answers late"
+	answersSlowly  mishap = "answers after the timeout"
 	runsOverdue    mishap = "runs it after its connection was replaced"
 	dropsOverdue   mishap = "refuses it after its connection was replaced"
 	breaksBefore   mishap = "breaks before it runs"
@@ -77,7 +77,7 @@ func (s *servers) run(c *failure.Call) {
 	switch m {
 	case refuses:
 		c.Fail(failure.CauseNoReplicas)
-	case answersLate:
+	case answersSlowly:
 		s.memory.Decide(c.Charges, c.Results)
 		time.AfterFunc(mishapDuration, c.Finish)
 	case runsOverdue, dropsOverdue:
@@ -145,7 +145,7 @@ func (s settling) state(b limit.Bucket) string {
 // eachMishap calls play with each mishap of the server a: alone, and as the first and the second of two parts. The
 // server b always answers. Want has the state for a call that has run, has not, and may have: it has, and it has not.
 func eachMishap(t *testing.T, e *limit.Endpoint, want [4]string, play func(s settling, buckets []limit.Bucket, arm func())) {
-	rows := map[mishap]int{answersLate: 0, runsOverdue: 0, refuses: 1, dropsOverdue: 1, breaksAfter: 2, breaksBefore: 3}
+	rows := map[mishap]int{answersSlowly: 0, runsOverdue: 0, refuses: 1, dropsOverdue: 1, breaksAfter: 2, breaksBefore: 3}
 	for m, row := range rows {
 		for _, order := range []string{"a", "a b", "b a"} {
 			synctest.Test(t, func(t *testing.T) {
@@ -243,7 +243,7 @@ func (s settling) spend(ctx context.Context, b limit.Bucket, cost int64) failure
 func TestOwner_KeepsThePlainCostOfACallerThatHasGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, b := newSettling(t), budgetAt("a", closed)
-		s.next = map[byte]mishap{'a': answersLate}
+		s.next = map[byte]mishap{'a': answersSlowly}
 		ctx, hangUp := context.WithCancel(t.Context())
 		time.AfterFunc(time.Millisecond, hangUp)
 		s.spend(ctx, b, 100)
@@ -257,7 +257,7 @@ func TestOwner_KeepsThePlainCostOfACallerThatHasGone(t *testing.T) {
 func TestPendingRefund_StartsNoBlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, b := newSettling(t), budgetAt("a", closed)
-		s.next = map[byte]mishap{'a': answersLate}
+		s.next = map[byte]mishap{'a': answersSlowly}
 		s.spend(t.Context(), b, 1000)
 		if d := s.spend(t.Context(), b, 1000); d.Allowed || d.RetryAfter != time.Second {
 			t.Errorf("beside a request that has got a 503: %+v, want a denial for a second", d)

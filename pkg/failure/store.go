@@ -6,7 +6,7 @@ import "github.com/honestlimit/ratelimit/pkg/limit"
 //
 // Submit must not block: it must never wait for a socket, a full queue, or a lock that is held while something waits
 // for a socket. The store must complete the call exactly once, by Finish, Fail, Refuse or Panic, from any goroutine and
-// as late as it likes, and must not touch it afterwards.
+// at any time, and must not touch it afterwards.
 type Store interface {
 	Submit(c *Call)
 }

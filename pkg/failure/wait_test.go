@@ -13,14 +13,14 @@ import (
 
 const never = time.Hour
 
-// server is late from a moment on, and silent from another.
+// server is slow from a moment on, and silent from another.
 type server struct {
 	inTime     context.Context
 	silentFrom time.Time
 }
 
-func newServer(t *testing.T, lateAfter, silentAfter time.Duration) *server {
-	ctx, cancel := context.WithTimeout(t.Context(), lateAfter)
+func newServer(t *testing.T, slowAfter, silentAfter time.Duration) *server {
+	ctx, cancel := context.WithTimeout(t.Context(), slowAfter)
 	t.Cleanup(cancel)
 	return &server{ctx, time.Now().Add(silentAfter)}
 }
@@ -37,7 +37,7 @@ func allow(c *failure.Call) {
 
 func TestGuard_ACallWaitsForItsTurnWhileRedisIsInTime(t *testing.T) {
 	for name, c := range map[string]struct {
-		deadline, turn, late, silent time.Duration
+		deadline, turn, slow, silent time.Duration
 		took                         time.Duration
 		cause                        failure.Cause
 	}{
@@ -45,14 +45,14 @@ func TestGuard_ACallWaitsForItsTurnWhileRedisIsInTime(t *testing.T) {
 		"the caller's deadline is near": {240 * ms, never, never, never, 210 * ms, failure.CauseOverload},
 		"a second has passed":           {never, never, never, never, time.Second, failure.CauseOverload},
 		"Redis stops later":             {never, never, 118 * ms, 100 * ms, 118 * ms, failure.CauseDeadline},
-		"Redis was late before":         {never, never, 0, 0, 19 * ms, failure.CauseDeadline},
+		"Redis was slow before":         {never, never, 0, 0, 19 * ms, failure.CauseDeadline},
 		"Redis is back within 20 ms":    {never, 15 * ms, 0, never, 15 * ms, failure.CauseNone},
 		"a short deadline, Redis hangs": {10 * ms, never, 18 * ms, 0, 8 * ms, failure.CauseDeadline},
 		"a short deadline, a queue":     {10 * ms, never, never, never, 8 * ms, failure.CauseOverload},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				redis, start := newServer(t, c.late, c.silent), time.Now()
+				redis, start := newServer(t, c.slow, c.silent), time.Now()
 				g, _ := newGuard(t, storeFunc(func(call *failure.Call) {
 					call.WaitFor(redis)
 					time.AfterFunc(c.turn, func() { allow(call) })
@@ -183,10 +183,10 @@ func TestGuard_AShedCallFindsABucketEmptyThatRedisHasFoundEmpty(t *testing.T) {
 }
 
 // The worker finds each answer 300 ms after it has sent the batch.
-func TestBreaker_OpensOnlyIfTheServerIsLateAndNotThisProcess(t *testing.T) {
-	for late, want := range map[time.Duration]failure.State{never: failure.Closed, 0: failure.Open} {
+func TestBreaker_OpensOnlyIfTheServerIsSlowAndNotThisProcess(t *testing.T) {
+	for slow, want := range map[time.Duration]failure.State{never: failure.Closed, 0: failure.Open} {
 		breakerTest(t, failure.BreakerConfig{}, func(r *rig) {
-			r.Watch(newServer(r.t, late, late))
+			r.Watch(newServer(r.t, slow, slow))
 			for range 10 {
 				r.trip(300*ms, failure.CauseNone)
 			}

@@ -129,7 +129,7 @@ func TestShortHistories(t *testing.T) {
 		{"reset names the longer of two exhausted limits", "+-", []history{
 			load(policy{limits: []limit{window(1, time.Second), window(1, day)}}), repeat(2, start(one)),
 		}},
-		{"a late refund is taken off the next window up to max_cost", "++++-", []history{
+		{"a delayed refund is taken off the next window up to max_cost", "++++-", []history{
 			load(policy{limits: daily(100), maxCost: 50}), start(do(request, 50)), pause(day), repeat(2, start(do(request, 50))),
 			end(do(refund, 100)), start(do(request, 50)), start(one),
 		}},
@@ -205,7 +205,7 @@ func TestRequest_WaitsForAReleaseThatItOvertook(t *testing.T) {
 				time.Sleep(time.Second)
 			})
 			if second.allowed != want {
-				t.Errorf("with a release that is %v late: got %+v, want allowed: %v", delay, second, want)
+				t.Errorf("with a release that is delayed by %v: got %+v, want allowed: %v", delay, second, want)
 			}
 		}
 	})

@@ -353,7 +353,7 @@ func TestRequest_WaitsForARefundThatItOvertook(t *testing.T) {
 				}
 			})
 			if second.retryAfter != retryAfter || !cmp.Or(second.allowed, third.allowed) {
-				t.Errorf("with a refund that is %v late: got %+v and then %+v, want retry-after: %d", delay, second, third, retryAfter)
+				t.Errorf("with a refund that is delayed by %v: got %+v and then %+v, want retry-after: %d", delay, second, third, retryAfter)
 			}
 		}
 	})

@@ -28,8 +28,8 @@ type usage struct {
 	spent  *big.Rat // of a token bucket
 	held   holder   // of a fixed window
 
-	// mayBeLate is how many tokens a sliding window can count at one time although their window is over.
-	mayBeLate int64
+	// mayBeDelayed is how many tokens a sliding window can count at one time although their window is over.
+	mayBeDelayed int64
 
 	isForgiven bool // The bucket had more debt than a request finds.
 }
@@ -119,15 +119,15 @@ func (u usage) under(l limit, now time.Time, isEnd, most bool) usage {
 		}
 	default:
 		next.events = slices.DeleteFunc(slices.Clone(u.events), func(e event) bool { return now.Sub(e.from) >= l.period })
-		next.mayBeLate = u.mayBeLate
-		next.dropLateTokens()
+		next.mayBeDelayed = u.mayBeDelayed
+		next.dropDelayedTokens()
 	}
 	return next
 }
 
-// dropLateTokens keeps only the latest of the tokens whose window is over. It changes the events in place.
-func (u usage) dropLateTokens() {
-	room := u.mayBeLate
+// dropDelayedTokens keeps only the latest of the tokens whose window is over. It changes the events in place.
+func (u usage) dropDelayedTokens() {
+	room := u.mayBeDelayed
 	for i := len(u.events) - 1; i >= 0; i-- {
 		if e := &u.events[i]; u.now.Sub(e.at) >= u.period {
 			e.tokens = min(e.tokens, room)
@@ -238,9 +238,9 @@ func (u usage) postpone(to time.Time) usage {
 			to = e.from // Tokens were prefetched a moment ago.
 		}
 	}
-	u.mayBeLate = max(u.mayBeLate, u.size/16)
+	u.mayBeDelayed = max(u.mayBeDelayed, u.size/16)
 	if to.After(u.now) || len(u.events) > 57 {
-		u.mayBeLate = 1 << 60
+		u.mayBeDelayed = 1 << 60
 	}
 	for i, e := range u.events {
 		if u.now.Sub(e.at) <= u.period/20+to.Sub(u.now) && e.from.Before(to) {

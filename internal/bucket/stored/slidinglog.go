@@ -5,9 +5,9 @@ package stored
 
 // A charge is joined with the newest admission, so that the log stays short. Its tokens then return later.
 const (
-	// WindowParts bounds how late a token returns: by at most 1/WindowParts of the period.
+	// WindowParts bounds how long the return of a token is delayed: by at most 1/WindowParts of the period.
 	WindowParts = 20
-	// LimitParts bounds how many tokens are late at one time: at most 1/LimitParts of the capacity.
+	// LimitParts bounds how many tokens are delayed at one time: at most 1/LimitParts of the capacity.
 	LimitParts = 16
 	// LongLog is the number of admissions from which only WindowParts counts. The two bounds alone open at most 42 and
 	// 15 admissions, so a log gets there only by refunds, debt or an edit.

@@ -15,7 +15,7 @@ const refundTimeout = 250 * time.Millisecond
 
 // ClusterStore is a failure.Store in front of a Redis Cluster, where a second key is usually on another master than
 // the own key. It sends the own keys in one call and each second key in another, in parallel. Only the own keys are
-// required: a second key that fails or is late is left out, so a lost master fails no more requests than it would
+// required: a second key that fails or is slow is left out, so a lost master fails no more requests than it would
 // without second keys.
 //
 // Like the Cluster's store, it refunds what one call has charged if another one denies the request.
@@ -83,9 +83,9 @@ type request struct {
 	seconds []second
 	timer   *time.Timer
 
-	mu        sync.Mutex
-	isOverdue bool    // second keys are no longer waited for
-	outcome   outcome // is set once
+	mu                sync.Mutex
+	hasStoppedWaiting bool    // for the second keys
+	outcome           outcome // is set once
 }
 
 // part is one call to the Cluster.
@@ -123,12 +123,12 @@ func (r *request) hasFailed() bool {
 // completed is called for each part, on any goroutine.
 func (r *request) completed(p *part) {
 	r.mu.Lock()
-	isLate := r.outcome != undecided
-	if !isLate {
+	isDecided := r.outcome != undecided
+	if !isDecided {
 		p.isInTime = true
 	}
 	r.mu.Unlock()
-	if isLate {
+	if isDecided {
 		r.refund(p)
 		return
 	}
@@ -137,7 +137,7 @@ func (r *request) completed(p *part) {
 
 func (r *request) stopWaiting() {
 	r.mu.Lock()
-	r.isOverdue = true
+	r.hasStoppedWaiting = true
 	r.mu.Unlock()
 	r.finishIfReady()
 }
@@ -150,7 +150,7 @@ func (r *request) decide() outcome {
 		return undecided
 	case !r.own.hasResults():
 		return failed
-	case !r.isOverdue && slices.ContainsFunc(r.seconds, isPending):
+	case !r.hasStoppedWaiting && slices.ContainsFunc(r.seconds, isPending):
 		return undecided
 	case r.own.denies() || slices.ContainsFunc(r.seconds, second.denies):
 		return denied

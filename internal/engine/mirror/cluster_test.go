@@ -133,7 +133,7 @@ func TestClusterStore_DecidesLikeOneCall(t *testing.T) {
 
 // Before the request of 10, the second key has counted 50 under an earlier rule.
 func TestClusterStore_NeedsOnlyTheOwnKey(t *testing.T) {
-	const late = 10 * budget
+	const tooLong = 10 * budget
 	type seen struct {
 		Cause                 failure.Cause
 		Took                  time.Duration
@@ -146,15 +146,15 @@ func TestClusterStore_NeedsOnlyTheOwnKey(t *testing.T) {
 		own, second fault
 		want        seen
 	}{
-		"both answer":     {want: seen{Remaining: 40, OwnUsage: 10, SecondUsage: 60}},
-		"second is slow":  {second: fault{delay: budget / 2}, want: seen{Took: budget / 2, Remaining: 40, OwnUsage: 10, SecondUsage: 60}},
-		"second is down":  {second: fault{cause: failure.CauseDial}, want: seen{Remaining: 90, OwnUsage: 10, SecondUsage: 50, Stats: skipped}},
-		"second is late":  {second: fault{delay: late}, want: seen{Took: budget * 3 / 4, Remaining: 90, OwnUsage: 10, SecondUsage: 60, Stats: skipped}},
-		"second hangs":    {second: fault{delay: late, cause: failure.CauseIOTimeout}, want: seen{Took: budget * 3 / 4, Remaining: 90, OwnUsage: 10, SecondUsage: 50, Stats: skipped}},
-		"own is slow":     {own: fault{delay: budget * 9 / 10}, want: seen{Took: budget * 9 / 10, Remaining: 40, OwnUsage: 10, SecondUsage: 60}},
-		"own is down":     {own: fault{cause: failure.CauseDial}, want: seen{Cause: failure.CauseDial, SecondUsage: 50}},
-		"own hangs":       {own: fault{delay: late, cause: failure.CauseIOTimeout}, want: seen{Cause: failure.CauseIOTimeout, Took: late, SecondUsage: 50}},
-		"own fails first": {fault{delay: 1, cause: failure.CauseReset}, fault{delay: late}, seen{Cause: failure.CauseReset, Took: 1, SecondUsage: 50}},
+		"both answer":      {want: seen{Remaining: 40, OwnUsage: 10, SecondUsage: 60}},
+		"second is slow":   {second: fault{delay: budget / 2}, want: seen{Took: budget / 2, Remaining: 40, OwnUsage: 10, SecondUsage: 60}},
+		"second is down":   {second: fault{cause: failure.CauseDial}, want: seen{Remaining: 90, OwnUsage: 10, SecondUsage: 50, Stats: skipped}},
+		"second times out": {second: fault{delay: tooLong}, want: seen{Took: budget * 3 / 4, Remaining: 90, OwnUsage: 10, SecondUsage: 60, Stats: skipped}},
+		"second hangs":     {second: fault{delay: tooLong, cause: failure.CauseIOTimeout}, want: seen{Took: budget * 3 / 4, Remaining: 90, OwnUsage: 10, SecondUsage: 50, Stats: skipped}},
+		"own is slow":      {own: fault{delay: budget * 9 / 10}, want: seen{Took: budget * 9 / 10, Remaining: 40, OwnUsage: 10, SecondUsage: 60}},
+		"own is down":      {own: fault{cause: failure.CauseDial}, want: seen{Cause: failure.CauseDial, SecondUsage: 50}},
+		"own hangs":        {own: fault{delay: tooLong, cause: failure.CauseIOTimeout}, want: seen{Cause: failure.CauseIOTimeout, Took: tooLong, SecondUsage: 50}},
+		"own fails first":  {fault{delay: 1, cause: failure.CauseReset}, fault{delay: tooLong}, seen{Cause: failure.CauseReset, Took: 1, SecondUsage: 50}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -168,7 +168,7 @@ func TestClusterStore_NeedsOnlyTheOwnKey(t *testing.T) {
 				if got.Cause == failure.CauseNone {
 					got.Remaining = call.Results[0].Remaining
 				}
-				time.Sleep(3 * late)
+				time.Sleep(3 * tooLong)
 				got.OwnUsage, got.SecondUsage, got.Stats = redis.used("own"), redis.used("second"), store.Stats()
 				if diff := cmp.Diff(c.want, got); diff != "" {
 					t.Errorf("(-want +got):\n%s", diff)

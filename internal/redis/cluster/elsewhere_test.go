@@ -102,16 +102,16 @@ func TestStore_AClusterWithoutFullCoverage(t *testing.T) {
 // TestStore_AShardGoesAway: who was told that it fails hears that this is over.
 func TestStore_AShardGoesAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const late = "127.0.0.1:1"
+		const added = "127.0.0.1:1"
 		f := startFakes(t, 1)
-		f.promote(late)
+		f.promote(added)
 		cfg := f.config()
 		var mu sync.Mutex
 		last := failure.Closed
 		cfg.Breaker.OnTransition = func(t failure.Transition) {
 			mu.Lock()
 			defer mu.Unlock()
-			if t.Address == late {
+			if t.Address == added {
 				last = t.To
 			}
 		}
@@ -123,9 +123,9 @@ func TestStore_AShardGoesAway(t *testing.T) {
 			}
 		}
 		run(t, cfg)
-		labtest.Eventually(t, "the late node fails", is(failure.Open))
+		labtest.Eventually(t, "the added node fails", is(failure.Open))
 		f.mu.Lock()
-		f.late, f.promoted = "", false
+		f.added, f.promoted = "", false
 		f.mu.Unlock()
 		labtest.Eventually(t, "the all-clear is given", is(failure.Closed))
 	})

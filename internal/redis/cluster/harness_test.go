@@ -236,7 +236,7 @@ type fakes struct {
 	mu       sync.Mutex
 	answers  map[int]func(keys []string) string // of some nodes, to the script; the others admit everything
 	asked    []string                           // "node: command keys", in order
-	late     string                             // the address of one more node, without slots; empty: there is none
+	added    string                             // the address of one more node, without slots; empty: there is none
 	promoted bool                               // that one took over from the first node
 }
 
@@ -269,7 +269,7 @@ func (f *fakes) config() config {
 func (f *fakes) promote(address string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.late, f.promoted = address, true
+	f.added, f.promoted = address, true
 }
 
 // answer changes what a node says to the script; nil admits everything.
@@ -339,9 +339,9 @@ func (f *fakes) topology(self int) string {
 	}
 	switch {
 	case f.promoted:
-		fmt.Fprintf(&b, "late %s@1 %s - 0 0 99 connected 0-%d\n", f.late, flags, Slots/len(f.nodes)-1)
-	case f.late != "":
-		fmt.Fprintf(&b, "late %s@1 %s - 0 0 50 connected\n", f.late, flags)
+		fmt.Fprintf(&b, "added %s@1 %s - 0 0 99 connected 0-%d\n", f.added, flags, Slots/len(f.nodes)-1)
+	case f.added != "":
+		fmt.Fprintf(&b, "added %s@1 %s - 0 0 50 connected\n", f.added, flags)
 	}
 	return b.String()
 }

@@ -136,12 +136,12 @@ func TestSplit_RepeatsAShadowReleaseThatWasSkipped(t *testing.T) {
 func TestStore_RepeatsReleasesAtTheNewOwnerOfAHashSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := startFakes(t, 2)
-		f.late = f.network.NewServer(f.as(2)).Addr()
+		f.added = f.network.NewServer(f.as(2)).Addr()
 		cfg := f.config()
 		cfg.poll = 20 * time.Millisecond
 		r, key := run(t, cfg).serving(), f.key(0, 1)
 		r.take(oneSlot(key).Release(slotID))
-		f.promote(f.late)
+		f.promote(f.added)
 		labtest.Eventually(t, "the new owner gets the release", func() bool { return slices.Contains(f.log(), "2: "+key) })
 	})
 }

@@ -42,7 +42,7 @@ func (f *fakes) awaitLog(t *testing.T, n int) (all []string) {
 // TestStore_OneSlotFails: the call fails at once, and the other slot gives back what it was charged, whenever it
 // answers.
 func TestStore_OneSlotFails(t *testing.T) {
-	for name, late := range map[string]bool{"after the other has admitted": false, "before the other has answered": true} {
+	for name, failsFirst := range map[string]bool{"after the other has admitted": false, "before the other has answered": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := startFakes(t, 2)
@@ -56,11 +56,11 @@ func TestStore_OneSlotFails(t *testing.T) {
 				call := r.submit(one(failing), one(admitting))
 				f.awaitLog(t, 2)
 				order := []chan struct{}{admit, fail}
-				if late {
+				if failsFirst {
 					slices.Reverse(order)
 				}
 				close(order[0])
-				if late {
+				if failsFirst {
 					if got := r.cause(call); got != failure.CauseOOM {
 						t.Errorf("the call ended with %v", got)
 					}
@@ -69,7 +69,7 @@ func TestStore_OneSlotFails(t *testing.T) {
 				}
 				f.answer(1, nil)
 				close(order[1])
-				if !late {
+				if !failsFirst {
 					if got := r.cause(call); got != failure.CauseOOM {
 						t.Errorf("the call ended with %v", got)
 					}
@@ -128,13 +128,13 @@ func TestStore_ARefundThatFails(t *testing.T) {
 func TestStore_APromotedReplicaStartsAnew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := startFakes(t, 2)
-		late := f.network.NewServer(func(args []string) string {
+		added := f.network.NewServer(func(args []string) string {
 			if args[0] == "role" {
 				return "*5\r\n$5\r\nslave\r\n$1\r\nh\r\n:1\r\n$9\r\nconnected\r\n:0\r\n"
 			}
 			return labtest.Healthy(func([]string) string { return "-ERR no\r\n" })(args)
 		})
-		f.late = late.Addr()
+		f.added = added.Addr()
 		cfg := f.config()
 		cfg.poll = 20 * time.Millisecond
 		// Nothing but a new start brings decisions back in the time of a test.
@@ -143,7 +143,7 @@ func TestStore_APromotedReplicaStartsAnew(t *testing.T) {
 		r := run(t, cfg)
 		promoted := func() (ShardStats, bool) {
 			for _, sh := range r.Stats().Shards {
-				if sh.Address == late.Addr() {
+				if sh.Address == added.Addr() {
 					return sh, true
 				}
 			}
@@ -153,8 +153,8 @@ func TestStore_APromotedReplicaStartsAnew(t *testing.T) {
 			sh, found := promoted()
 			return found && sh.Breaker.State == failure.Open
 		})
-		late.Say(f.as(2))
-		f.promote(late.Addr())
+		added.Say(f.as(2))
+		f.promote(added.Addr())
 		labtest.Eventually(t, "the promoted node decides", func() bool {
 			sh, _ := promoted()
 			return sh.Slots > 0 && r.cause(r.submit(one(f.key(0, 1)))) == failure.CauseNone

@@ -579,7 +579,7 @@ func (s *suite) noTimeLeft() {
 	s.await(c)
 	charged := c.Cause() == failure.CauseNone
 	if got := s.take(s.charge("k", l, 1))[0].Allowed; got == charged {
-		s.Errorf("the late call reported %v, then the bucket admitted: %v", c.Cause(), got)
+		s.Errorf("the expired call reported %v, then the bucket admitted: %v", c.Cause(), got)
 	}
 }
 
