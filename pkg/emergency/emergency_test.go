@@ -390,7 +390,7 @@ func TestTake_FloodEvictsOnlyItsOwnEndpoint(t *testing.T) {
 		take(daily, fmt.Sprint(i), 24*time.Hour)
 	}
 	if take(login, "ann", time.Hour) {
-		t.Error("the flood has lifted the limit of another endpoint")
+		t.Error("the flood has removed the limit of another endpoint")
 	}
 	if list := l.Evictions(); len(list) != 1 || list[0].EndpointID != "daily" {
 		t.Errorf("Evictions() = %v, want only daily", list)

@@ -68,7 +68,7 @@ func (g *Guard) execute(ctx context.Context, p *Plan) Decision {
 		}
 	}
 
-	if i := slices.IndexFunc(ops, (*Operation).isFixedVeto); i >= 0 {
+	if i := slices.IndexFunc(ops, (*Operation).alwaysDenies); i >= 0 {
 		g.ask(ctx, p, (*Operation).settles)
 		return Decision{Reason: RateLimited, Cause: ops[i].Fixed, Governing: i}
 	}
@@ -94,8 +94,8 @@ func (op *Operation) isUnsent() bool { return op.Fixed == CauseInvalid }
 // neverFits tells whether op is denied whatever its bucket holds.
 func (op *Operation) neverFits() bool { return !op.needsStore() && !op.Result.Allowed }
 
-// isFixedVeto tells whether op denies the request, whatever any bucket holds.
-func (op *Operation) isFixedVeto() bool { return op.neverFits() && op.Votes() }
+// alwaysDenies tells whether op denies the request, whatever any bucket holds.
+func (op *Operation) alwaysDenies() bool { return op.neverFits() && op.Votes() }
 
 // settles tells whether op concerns a request that was allowed earlier, and so must be made even if the call is denied.
 func (op *Operation) settles() bool {

@@ -34,7 +34,7 @@ func (g *Guard) resolveHeld(ctx context.Context, p *Plan) {
 		defer g.waiters.leave(waiting)
 		g.retry(ctx, p)
 	}
-	if !slices.ContainsFunc(p.all, (*Operation).vetoes) {
+	if !slices.ContainsFunc(p.all, (*Operation).isEnforcedDenial) {
 		g.giveBackUnused(ctx, p, tally(p.all, isEnforced).Allowed)
 	}
 }
@@ -63,10 +63,12 @@ func (g *Guard) giveBackUnused(ctx context.Context, p *Plan, isAllowed bool) {
 	}
 }
 
-func (op *Operation) vetoes() bool { return op.Votes() && !op.Result.Allowed }
+func (op *Operation) isEnforcedDenial() bool { return op.Votes() && !op.Result.Allowed }
 
 // isHeldUp tells whether op denies its request only for what running requests hold.
-func (op *Operation) isHeldUp() bool { return op.vetoes() && (op.acquires() || op.awaitsRefund) }
+func (op *Operation) isHeldUp() bool {
+	return op.isEnforcedDenial() && (op.acquires() || op.awaitsRefund)
+}
 
 // waitsForOthers returns an operation that is held up, if the request lacks nothing else.
 func waitsForOthers(ops []*Operation) *Operation {

@@ -154,9 +154,9 @@ func (h *cache) repeatedIf(k call, c claim, applies func(old *claim) bool) []cla
 	return filter([]claim{c}, func(c claim) bool { return c.cached })
 }
 
-// vetoes returns the outcomes in which a repeated denial answers a call, and some of its buckets are skipped or
+// cachedDenials returns the outcomes in which a repeated denial answers a call, and some of its buckets are skipped or
 // blocked. There are none if the denial would charge a bucket.
-func (h *cache) vetoes(k call, claims []claim) [][]claim {
+func (h *cache) cachedDenials(k call, claims []claim) [][]claim {
 	isCharged := func(c claim) bool {
 		return c.isEnd() || c.charge != ifAdmitted && (c.charge != afterResponse || c.cost != 0)
 	}
@@ -206,7 +206,7 @@ func (h *cache) skipped(k call, c claim) claim {
 		for j, old := range l.claim.readings {
 			if r := &c.readings[j]; l.claim.retried {
 				r.left = r.left.with(span[int64]{1, r.size})
-			} else if l.claim.fits && l.claim.vetoed {
+			} else if l.claim.fits && l.claim.isCallDenied {
 				r.left = r.left.with(old.left)
 			}
 		}

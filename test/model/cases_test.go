@@ -170,7 +170,7 @@ func TestShortHistories(t *testing.T) {
 			load(policy{limits: daily(9), route: &route{keys: []key{{source: headerA, name: "tenant"}}}, descriptor: []entry{{key: "endpoint_id", value: "p"}, {key: "tenant", shared: true}}}),
 			start(routed("ab"), routed("")),
 		}},
-		{"Envoy does not lift an override to 0 requests a second", "-", []history{
+		{"Envoy does not replace an override to 0 requests a second", "-", []history{
 			overridden(policy{list: true, limits: []limit{{name: "p", algorithm: fixedWindow, size: 1, period: time.Second, counts: "requests"}}}, limit{}),
 			start(item{action: request, entries: tenant, amount: 1, override: window(5, time.Second)}),
 		}},

@@ -46,8 +46,8 @@ const (
 	report  action = "report"
 	refund  action = "refund"
 	release action = "release"
-	// lift is for a policy that the early stage has decided. Only its replaces, allowlists and metadata still apply.
-	lift action = "lift"
+	// replaceOnly is for a policy that the early stage has decided. Only its replaces, allowlists and metadata apply.
+	replaceOnly action = "replace only"
 )
 
 // item is one descriptor of a call.
@@ -59,7 +59,7 @@ type item struct {
 
 	// These are set in the descriptors that the model derives from a described request.
 	route          *route
-	isUnsure       bool // It holds only for some readings of the request, so it lifts no other limit.
+	isUnsure       bool // It holds only for some readings of the request, so it replaces no other limit.
 	isWholeRequest bool // It is only for the overrides that name no policy.
 }
 
@@ -137,7 +137,7 @@ type claim struct {
 	prefetched    int64 // at most
 	cached        bool  // The readings are those of an earlier denial.
 	skipped       bool  // The cached denial of another claim has answered the call. The readings are old, or left out.
-	vetoed        bool  // Some claim of the call has denied it alone.
+	isCallDenied  bool  // Some claim of the call has denied it alone.
 	retried       bool  // The call was sent again, so the bucket was also read before and after the readings.
 }
 
@@ -304,7 +304,7 @@ func (p policy) chargeFor(described *route) string {
 	return cmp.Or(p.charge, ifAdmitted)
 }
 
-// isFinal tells whether l is the same as "always: deny", which no override lifts.
+// isFinal tells whether l is the same as "always: deny", which no override removes.
 func (l limit) isFinal() bool {
 	return l.size == 0 &&
 		(l.algorithm == tokenBucket || l.algorithm == fixedWindow && l.period == time.Second)
@@ -314,7 +314,7 @@ func (l limit) isFinal() bool {
 func (c claim) split(it item, isReport, hasSlotID bool) (claims []claim) {
 	c.asks, c.cost = it.action == request || it.action == report, min(it.amount, cmp.Or(c.maxCost, it.amount))
 	switch {
-	case it.action == lift:
+	case it.action == replaceOnly:
 		return nil
 	case it.action == release:
 		c.requests = -1
@@ -414,7 +414,7 @@ func (m *model) lacksKey(items []item) bool {
 	}
 	for i, matched := range m.policies(unreplaced) {
 		_, ifMissing := m.file.normalize(items[i].entries)
-		counts := len(matched) > 0 && !matched[0].shadow && items[i].action != lift
+		counts := len(matched) > 0 && !matched[0].shadow && items[i].action != replaceOnly
 		if counts && ifMissing == "deny" && m.listed(matched[0], items[i], items) != "admit" {
 			return true
 		}
@@ -465,7 +465,7 @@ func (m *model) decide(k call, claims []*claim, agrees func([]claim) error) (set
 	}
 	exact = len(outcomes) == 1
 	var agreeing [][]claim
-	for _, o := range append(outcomes, m.cache.vetoes(k, values(claims))...) {
+	for _, o := range append(outcomes, m.cache.cachedDenials(k, values(claims))...) {
 		m.settle(k, o)
 		m.startBlocks(k, o)
 		if e := agrees(o); e != nil {
@@ -563,7 +563,8 @@ func (m *model) settle(k call, claims []claim) {
 	for i := range claims {
 		c := &claims[i]
 		isFixedWindow := len(c.held) == 1 && c.held[0].algorithm == fixedWindow
-		if c.vetoed = !passes; c.impossible() || c.skipped || c.cached && isFixedWindow && c.charge != afterResponse {
+		c.isCallDenied = !passes
+		if c.impossible() || c.skipped || c.cached && isFixedWindow && c.charge != afterResponse {
 			continue
 		}
 		s := c.before.clone()

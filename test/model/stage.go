@@ -55,7 +55,7 @@ func (m *model) derive(k call) (items []item, ok bool) {
 			}
 		}
 		if k.stage == late && isBeforeAuth && wasEarly {
-			it.action = lift
+			it.action = replaceOnly
 		}
 		for _, it.entries = range descriptors {
 			if !r.isPreflight() || !slices.ContainsFunc(it.entries, func(e entry) bool { return e.value == "" }) {

@@ -91,7 +91,7 @@ func (tx *transaction) needsSlot() bool {
 	return tx.hasSlots() && tx.isRequest() && !hasEnded && !tx.isDenylisted()
 }
 
-// planDenial denies what is on a denylist. Neither replaces nor another quota lifts that.
+// planDenial denies what is on a denylist. Neither replaces nor another quota changes that.
 func (p *plan) planDenial(tx *transaction) {
 	if !tx.isDenylisted() || !tx.spends() {
 		return

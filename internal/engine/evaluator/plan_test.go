@@ -44,10 +44,10 @@ func TestCalls_GiveTheseOperations(t *testing.T) {
 		{"a replaced policy still releases", "ocr=a -900000002, probe=a", "release 900000002 ocr of 3"},
 		{"an allowlist", "rate=vip, open=a", "spend 1 open of 10"},
 		{"an allowlist for the call", "rate=a, ocr=a, open=office", "exempt open"},
-		{"an allowlist lifts no limit of 0", "banned=a, open=office", "blocked banned"},
+		{"an allowlist exempts from no limit of 0", "banned=a, open=office", "blocked banned"},
 		{"an allowlist exempts no other value in its bucket", "all=vip, all=a", "spend 2 all of 10"},
 		{"a denylist", "rate=abuser", "blocked rate"},
-		{"replaces lifts no denylist", "rate=abuser, probe=a", "blocked rate"},
+		{"replaces removes no denylist", "rate=abuser, probe=a", "blocked rate"},
 		{"a denylist is no quota", "own=abuser model=m, pool=a model=m", "blocked own, spend 1 pool of 50 (quota)"},
 		{"a denylisted request still settles", "chat=abuser 40, chat=abuser -900000002", "blocked chat, release 900000002 chat of 3, report 40 chat of 1000"},
 

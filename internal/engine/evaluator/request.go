@@ -34,7 +34,7 @@ func (e *Evaluation) matchRequest(domain *policy.Domain) error {
 		return err
 	}
 	for _, gap := range e.Request.Gaps() {
-		if duty := dutyFor(gap.Spec, &e.Request); duty == count || duty == follow {
+		if role := roleFor(gap.Spec, &e.Request); role == count || role == follow {
 			e.noteUnsent(domain.Policy(gap.Spec.ID), gap.Attribute)
 		}
 	}
@@ -46,29 +46,29 @@ func (e *Evaluation) matchRequest(domain *policy.Domain) error {
 	return e.addLists(domain)
 }
 
-// duty is what a call has to do for a policy that covers its request. A request can cause several calls: in two stages,
+// role is what a call has to do for a policy that covers its request. A request can cause several calls: in two stages,
 // at a gateway and a sidecar, and again after an internal redirect. Only one of them counts it.
-type duty uint8
+type role uint8
 
 const (
 	// count decides the request.
-	count duty = 1 + iota
+	count role = 1 + iota
 	// follow charges nothing now and denies nothing, but holds a slot and settles the request at its end.
 	follow
-	// lift only applies the policy's replaces, and its allowlists.
-	lift
+	// replaceOnly only applies the policy's replaces, and its allowlists.
+	replaceOnly
 	// ignore does nothing.
 	ignore
 )
 
-func dutyFor(s *match.Spec, r *match.Request) duty {
+func roleFor(s *match.Spec, r *match.Request) role {
 	switch {
 	case r.Stage == match.Early && !s.BeforeAuth:
 		return ignore
 	case !r.Part.Has(s) && r.Part == match.AtEdge: // The edge does not see the identity that the policy limits.
 		return ignore
 	case !r.Part.Has(s), s.BeforeAuth && r.WasDecidedEarly():
-		return lift
+		return replaceOnly
 	case r.IsRedirected:
 		return follow
 	default:
@@ -78,8 +78,8 @@ func dutyFor(s *match.Spec, r *match.Request) duty {
 
 // addMatch adds a transaction for each combination of the keys.
 func (e *Evaluation) addMatch(domain *policy.Domain, m *match.Match) error {
-	duty := dutyFor(m.Spec, &e.Request)
-	if duty == ignore || e.skipped[m.ID] {
+	role := roleFor(m.Spec, &e.Request)
+	if role == ignore || e.skipped[m.ID] {
 		return nil
 	}
 	if isDoubtfulExemption := m.IsExemption && !m.IsSure; isDoubtfulExemption {
@@ -103,7 +103,7 @@ func (e *Evaluation) addMatch(domain *policy.Domain, m *match.Match) error {
 		if lacksKey && e.Request.IsPreflight() {
 			continue
 		}
-		if i == 0 && duty == count {
+		if i == 0 && role == count {
 			e.noteKeys(m.Spec)
 		}
 		if e.explains {
@@ -111,8 +111,8 @@ func (e *Evaluation) addMatch(domain *policy.Domain, m *match.Match) error {
 		}
 		rules, _ := e.resolver.resolve(domain, domain.Name(), Descriptor{Entries: e.derived}) // Only an Override can fail.
 		for j := range rules {
-			rules[j].liftsNothing, rules[j].exemptsCall = !isSure, rules[j].exemptsCall && isSure
-			e.addDerived(&rules[j], m, duty)
+			rules[j].mayNotApply, rules[j].exemptsCall = !isSure, rules[j].exemptsCall && isSure
+			e.addDerived(&rules[j], m, role)
 		}
 	}
 	return nil
@@ -121,39 +121,39 @@ func (e *Evaluation) addMatch(domain *policy.Domain, m *match.Match) error {
 // addDerived adds the transaction of a rule that a match has led to. The rule is "unsent" if the proxy does not send a
 // key, or does not make a call, that is needed to count the request:
 //
-//	duty           now                                  at the end of the request
+//	role           now                                  at the end of the request
 //	count          charged                              settled by the receipt, if the proxy sends the cost
 //	count, unsent  decided by its fail mode             its usage is not charged
 //	follow         takes a slot, even beyond the limit  settled by the receipt
-//	lift           only replaces and allowlists apply   nothing
-func (e *Evaluation) addDerived(r *Rule, m *match.Match, duty duty) {
+//	replaceOnly    only replaces and allowlists apply   nothing
+func (e *Evaluation) addDerived(r *Rule, m *match.Match, role role) {
 	r.derivedFrom = nil // The receipt takes the place of the descriptor at the end of the stream.
-	if duty != count {
+	if role != count {
 		r.Missing = nil
 	}
 	call, key := MissingCall(&e.Request, m.Spec, r.Policy), MissingKey(&e.Request, m.Spec, r.Policy)
-	if call.IsSet() && duty != lift {
+	if call.IsSet() && role != replaceOnly {
 		e.noteUnsent(r.Policy, call)
 	}
-	if duty == count && MissingWait(&e.Request, r.Policy).IsSet() {
+	if role == count && MissingWait(&e.Request, r.Policy).IsSet() {
 		e.noteUnsent(r.Policy, match.CanWait)
 	}
-	isUnsent := cmp.Or(call, key).IsSet() && duty != lift
+	isUnsent := cmp.Or(call, key).IsSet() && role != replaceOnly
 	if isUnsent {
 		hasOneBucket := key.IsSet() && e.Request.Client == "" // One client could exhaust it for all others.
 		if !hasFailMode(r.Policy) || hasOneBucket && r.failsOpen() {
 			return
 		}
-		r.liftsNothing = true
+		r.mayNotApply = true
 		r.Tokens.Endpoint = withoutFallbackRate(r.Tokens.Endpoint)
 		r.Slots.Endpoint = withoutFallbackRate(r.Slots.Endpoint)
 	}
 	isSettled := !isUnsent && !m.Cost.Unsent(&e.Request).IsSet()
 	var intent Intent
 	switch {
-	case duty == count && isUnsent: // Its usage cannot be charged later, so the request costs at least 1.
+	case role == count && isUnsent: // Its usage cannot be charged later, so the request costs at least 1.
 		intent = Request(max(1, m.Price(&e.Request)))
-	case duty == count:
+	case role == count:
 		intent = Request(m.Price(&e.Request))
 	}
 	intent.price = m.ChosenCost()
@@ -162,9 +162,9 @@ func (e *Evaluation) addDerived(r *Rule, m *match.Match, duty duty) {
 	}
 	tx := e.transactions.add(r, intent, e.derived)
 	tx.isUnsent, tx.isDescribed, tx.neverEnds = isUnsent || m.IsUnavailable, true, e.Request.IsPlain()
-	tx.isBeforeAuth, tx.isFollowed = m.BeforeAuth, duty == follow && !tx.isUnsent
+	tx.isBeforeAuth, tx.isFollowed = m.BeforeAuth, role == follow && !tx.isUnsent
 	e.keepValues(tx)
-	if duty != lift && isSettled {
+	if role != replaceOnly && isSettled {
 		tx.cost = m.ChosenCost()
 	}
 }
@@ -226,7 +226,7 @@ type Explanation struct {
 	Replaced []string
 	// List is the allowlist or the denylist for the whole request, if it is on one.
 	List *policy.Override
-	// Allowlisted has the endpoint ids of the policies that an allowlist lifts, for all the values of their keys.
+	// Allowlisted has the endpoint ids of the policies from which an allowlist exempts, for all their key values.
 	Allowlisted []string
 	// CostTooHigh has the cost of the request, by endpoint id, in each policy that never allows that much.
 	CostTooHigh map[string]int64

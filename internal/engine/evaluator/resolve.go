@@ -47,8 +47,8 @@ type Rule struct {
 	response    *denial.Response // of the last override that has one; on a denylist, only of that
 	exemptsCall bool             // The descriptor is on an allowlist that names no policy.
 	derivedFrom *match.Spec      // nil unless the descriptor is derived from match and per
-	// liftsNothing is true if the policy may not cover the request after all, so that it must not replace others.
-	liftsNothing bool
+	// mayNotApply is true if the policy may not cover the request after all. It then replaces and resets nothing.
+	mayNotApply bool
 	// isResettable is true for the rule of a receipt whose policy has reset_status, or had it when the request began.
 	isResettable bool
 }

@@ -17,7 +17,7 @@ func TestDescriptors_GiveTheseRules(t *testing.T) {
 		"rate=vip":                     "exempt rate [10/1h] by admit",
 		"rate=abuser":                  "deny rate [10/1h] by deny",
 		"rate=both":                    "deny rate [10/1h] by deny",
-		"rate=zero":                    "deny rate [0/1h]", // The allowlist does not lift it.
+		"rate=zero":                    "deny rate [0/1h]", // The allowlist does not exempt from it.
 		"probe=a":                      "exempt probe",
 		"banned=a 3/min":               "deny banned [0/1s]",
 		"chat=a":                       "enforce chat [1000/1d] [3 running at once]",

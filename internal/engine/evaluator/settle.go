@@ -53,7 +53,7 @@ func (e *Evaluation) receiptLine(tx *transaction) (line receipt.Line) {
 		if e.paysForUsage(tx) {
 			line.Usage = tx.cost.Usage
 		}
-		if tx.liftsNothing { // A login to one's own account must not clear another one that the request also names.
+		if tx.mayNotApply { // A login to one's own account must not clear another one that the request also names.
 			line.Usage.Resets = nil
 		}
 		if line.ChargedAt != 0 {

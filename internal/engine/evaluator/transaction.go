@@ -141,7 +141,7 @@ func (tx *transaction) addRule(r *Rule, intent Intent) {
 	}
 	tx.Missing = cmp.Or(tx.Missing, r.Missing)
 	tx.exemptsCall = tx.exemptsCall || r.exemptsCall
-	tx.liftsNothing = tx.liftsNothing || r.liftsNothing
+	tx.mayNotApply = tx.mayNotApply || r.mayNotApply
 	tx.replacesAs = max(tx.replacesAs, min(r.Mode, cmp.Or(intent.askedBy, Enforced)))
 
 	switch {
@@ -222,7 +222,7 @@ func (txs *transactions) markReplaced() {
 	}
 	replacedBy := map[string]Mode{} // by endpoint id
 	for _, tx := range txs.all {
-		if tx.liftsNothing {
+		if tx.mayNotApply {
 			continue
 		}
 		for _, id := range tx.Policy.Replaces {
@@ -250,7 +250,7 @@ func (txs *transactions) extendAllowlist() {
 	}
 }
 
-// counts tells whether the policy counts this call. It does not if it is replaced, or lifted by an allowlist.
+// counts tells whether the policy counts this call. It does not if it is replaced, or an allowlist exempts the call.
 func (tx *transaction) counts() bool { return !tx.isReplaced && tx.Listed() != policy.Admit }
 
 // exemption returns the last transaction that allows the request without counting it, nil if there is none. It is a

@@ -62,7 +62,7 @@ func MissingKey(r *match.Request, s *match.Spec, p *policy.Policy) match.Attribu
 }
 
 // guessesKey tells whether the proxy does not send a key that names the bucket, or without which the policy would not
-// apply. Such a policy lifts no other.
+// apply. Such a policy replaces no other.
 func guessesKey(r *match.Request, s *match.Spec) bool {
 	for _, k := range s.Keys {
 		if r.Sends(k.Attribute) {
