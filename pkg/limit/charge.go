@@ -159,7 +159,8 @@ type Charge struct {
 	// Quota: the request is denied by its buckets with a quota only if all of them deny.
 	Quota bool
 	// IsEstimate marks a Spend whose cost is corrected when the request ends. It is refunded if the caller does not get
-	// the decision, and so will not report the end. No store reads it.
+	// the decision, and so will not report the end. A store charges it like any Spend. The Redis store reads it
+	// for its cache, which prefetches no estimates, and a Cluster to choose the order of the parts of a call.
 	IsEstimate bool
 	// IsResettable marks a Report whose usage the end of a later request can clear, as reset_status does. No store reads
 	// it.
