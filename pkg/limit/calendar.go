@@ -13,8 +13,6 @@ import (
 
 // Calendar says when fixed windows begin. With the zero value, periods are counted from the Unix epoch, so that
 // a day begins at midnight UTC, and those of whole weeks begin on a Monday.
-//
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Calendar struct {
 	// Months is the length of the window in months, or 0 if Limit.Period is its length.
 	Months uint8

@@ -80,8 +80,6 @@ func (a Algorithm) String() string {
 }
 
 // Limit is a limit to which buckets are held. The zero value is invalid.
-//
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Limit struct {
 	Algorithm Algorithm
 	// Capacity is the most that a bucket admits at once: microtokens for a token bucket, tokens for a window. A window of
@@ -197,8 +195,6 @@ func within(what string, v, low, high int64, unit string) error {
 
 // Rate is a number of microtokens per period. It is a fraction, so that "1 a year" and "3 a minute" are exact.
 // The zero value is invalid.
-//
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Rate struct {
 	// Micro is the number of microtokens, at least 1.
 	Micro int64
@@ -333,8 +329,6 @@ func (m FailMode) String() string {
 }
 
 // Endpoint is what a decision needs to know about the endpoint whose policy made a charge.
-//
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Endpoint struct {
 	// Domain and ID name the endpoint. Both come from the configuration and never from a request.
 	Domain, ID string

@@ -42,7 +42,6 @@ func (p *Policy) BucketKey(descriptor []Entry) string {
 func (p *Policy) OwnSlot() string { return p.bucket.ownSlot }
 
 // bucketKey is how a policy names its buckets.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type bucketKey struct {
 	slot    []int  // the places of the entries that are hashed between the braces
 	rest    []int  // of those behind them

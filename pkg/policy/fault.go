@@ -77,7 +77,6 @@ func faultsOf(reported []yamlfile.Fault) (faults Faults) {
 func CheckYAML(name string, content []byte) Faults { return faultsOf(yamlfile.Check(name, content)) }
 
 // position is a place in a file.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type position struct{ line, column int }
 
 func positionOf(n *yaml.Node) position {

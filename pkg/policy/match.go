@@ -53,7 +53,6 @@ func (t *tree) Override(descriptor []Entry) *Policy {
 }
 
 // Pattern is the descriptor of a policy, one Matcher for each entry.
-// Its name is hashed, so it must not change: see internal/policy/fingerprint.
 type Pattern []Matcher
 
 // String shows the entries in order, as in "endpoint_id=resumint.tailor, tenant=*".
@@ -78,7 +77,6 @@ func (p Pattern) identity() string {
 }
 
 // Matcher is one entry of a policy's descriptor: a key, and which values it accepts.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Matcher struct {
 	key    string
 	kind   matchKind
@@ -169,7 +167,6 @@ func (m Matcher) compare(o Matcher) int {
 }
 
 // glob is a text with stars, each of which stands for any characters, slashes and none at all included.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type glob struct {
 	prefix, suffix string   // the text before the first star and after the last
 	middle         []string // the texts between stars

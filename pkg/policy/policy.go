@@ -25,6 +25,7 @@
 //	source.go     Source activates what was loaded. watch.go reloads changed files; copies.go keeps the last valid ones
 //	team.go       loads each team apart. team_file.go reads teams and confines their policies; team_join.go makes
 //	              one domain of them; team_bounds.go bounds what a team can cost the others; team_list.go lists them
+//	labels.go     how the hashes spell types and fields
 //	held.go       which domains a load with errors must not change
 //
 // docs/reference/policy.md describes the files for those who write them.
@@ -49,11 +50,9 @@ import (
 )
 
 // Entry is one entry of a request's descriptor.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Entry struct{ Key, Value string }
 
 // Policy is one policy. It is shared by all requests, so it must not be changed.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Policy struct {
 	// Endpoint is the endpoint that the policy protects, and what happens to its requests while the store is away.
 	Endpoint limit.Endpoint
@@ -114,8 +113,8 @@ type Policy struct {
 	hasCounts      bool       // some limit says what it counts
 	bucket         bucketKey  // how the buckets are named
 
-	notes      Faults `fingerprint:"-"` // see Domain.Notes
-	usageNotes Faults `fingerprint:"-"` // see Set.NotesOnUsage
+	notes      Faults // see Domain.Notes
+	usageNotes Faults // see Set.NotesOnUsage
 }
 
 // Kind says whether a policy counts requests.
@@ -317,13 +316,8 @@ func compileDomain(name string, shardBy []string, policies []*Policy, salt []str
 // fingerprint encodes what p says, wherever and however it is written. Release 0.3.0 had its match and its denial
 // options apart, so they follow the rest.
 func (p *Policy) fingerprint() string {
-	rest := *p
-	rest.File, rest.Line, rest.id, rest.descriptor, rest.replaces = "", 0, position{}, position{}, nil
-	rest.bucket, rest.Running, rest.Mirror, rest.hasCounts = bucketKey{}, nil, nil, false
-	rest.Spec, rest.Route, rest.Block = nil, nil, limit.Bucket{}
-	rest.Body, rest.ContentType, rest.HidesNumbers = "", "", false
 	return fmt.Sprintf("%s &denial.Options{Block:%s, BlockEndpoint:%s, Body:%q, ContentType:%q, HidesNumbers:%t}",
-		fingerprint.Of(rest, p.Route, p.Spec), fingerprint.Of(p.Block.Limits),
+		fingerprint.Of(*p, p.Route, p.Spec), fingerprint.Of(p.Block.Limits),
 		fingerprint.Of(*cmp.Or(p.Block.Endpoint, &limit.Endpoint{})), p.Body, p.ContentType, p.HidesNumbers)
 }
 

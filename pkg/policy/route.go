@@ -21,7 +21,6 @@ const MissingValue = match.MissingValue
 //
 // Its fields have what is written in their form. They lack lists of alternatives, except, and conditions and costs
 // that they have no place for, so they are not enough to tell whether the policy covers a request.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Route struct {
 	// Hosts are in lower case, and may begin with "*.". No host matches two of them. None means all.
 	Hosts []string
@@ -99,7 +98,6 @@ const (
 )
 
 // Key is one entry of per. Each of its values has a bucket.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Key struct {
 	Name   string
 	Source KeySource
@@ -118,7 +116,6 @@ type Key struct {
 func (k Key) String() string { return strings.TrimSpace(string(k.Source) + " " + k.Field) }
 
 // Cost says where Envoy finds the cost of a request. With the zero value each costs 1.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Cost struct {
 	// Header is a request header, and RefundHeader a response header with what was not used.
 	Header, RefundHeader string

@@ -7,6 +7,7 @@
 //	manifest.go  what a proxy was generated for, and how that compares with the policies
 //	domain.go    the policies that a proxy is generated for
 //	ceiling.go   the buckets by which it stops floods while the service is down
+//	labels.go    how the hashes spell those buckets
 //	revised.go   the policies whose outage rules differ from those of 0.6.0. It is frozen
 //	plain.go     the same for a proxy that sends the plain form of the request descriptor, and has no manifest
 //	timeout.go   the timeouts of a proxy that end the wait of max_delay

@@ -18,8 +18,6 @@ var Statuses = []int{http.StatusUnauthorized, http.StatusPaymentRequired, http.S
 const MetadataStatus = "denial_status"
 
 // Response is the field response of a policy or an override. What it does not set is zero.
-//
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Response struct {
 	Status            int
 	Body, ContentType string

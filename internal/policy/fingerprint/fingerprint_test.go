@@ -39,6 +39,7 @@ func TestOf_EncodesANewFieldOnlyWhereItIsSet(t *testing.T) {
 	var before, unused, used string
 	{
 		type options struct{ Old int }
+		fingerprint.Struct("test.options", func(o *options, f *fingerprint.Fields) { f.Always("Old", &o.Old) })
 		before = fingerprint.Of([]options{{Old: 1}})
 	}
 	{
@@ -46,6 +47,10 @@ func TestOf_EncodesANewFieldOnlyWhereItIsSet(t *testing.T) {
 			New []string
 			Old int
 		}
+		fingerprint.Struct("test.options", func(o *options, f *fingerprint.Fields) {
+			f.Always("Old", &o.Old)
+			f.IfSet("New", &o.New)
+		})
 		unused, used = fingerprint.Of([]options{{Old: 1}}), fingerprint.Of([]options{{Old: 1, New: []string{"x"}}})
 	}
 	if unused != before || used == before {

@@ -22,7 +22,6 @@ const (
 )
 
 // Prefixes says how many leading bits of an address tell one client from another. A length of 0 is the default.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Prefixes struct{ IPv4, IPv6 int }
 
 // IsSet tells whether a length differs from its default.

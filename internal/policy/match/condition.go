@@ -8,7 +8,6 @@ import (
 )
 
 // Condition holds if an attribute has one of the values, fits one of the wildcards, or lies in one of the ranges.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Condition struct {
 	Attribute
 	Values    []string
@@ -19,7 +18,6 @@ type Condition struct {
 }
 
 // Wildcard has the texts between the stars of a pattern. Any can be empty. Only in AnyCase can there be just one.
-// Its name is hashed, so it must not change: see internal/policy/fingerprint.
 type Wildcard []string
 
 // Pattern is a wildcard of either kind.
@@ -89,7 +87,6 @@ func (c *Condition) AcceptsRepeats() bool {
 func (c *Condition) HasPatterns() bool { return c.Wildcards != nil || c.AnyCase != nil }
 
 // Range is a range of IP addresses.
-// Its name is hashed, so it must not change: see internal/policy/fingerprint.
 type Range struct{ netip.Prefix }
 
 // GoString is the same in every process, unlike the fields of a netip.Prefix. Hashes of policies rely on that.

@@ -9,7 +9,6 @@ import (
 )
 
 // Cost says what a request costs. With the zero value, that is 1.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Cost struct {
 	// Fixed is the cost of every request, and Header the request header that has it.
 	Fixed  int64
@@ -27,7 +26,6 @@ type Cost struct {
 func (c *Cost) IsReported() bool { return c.Usage.IsSet() }
 
 // Usage says how a response tells what its request has used.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Usage struct {
 	Attribute
 	// Times scales the number in the attribute. It is in millionths, and 0 if the policy has none.
@@ -46,14 +44,12 @@ type Usage struct {
 }
 
 // Inclusion says that one number is a part of another. Both are indexes of Usage.Terms.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Inclusion struct{ Part, Whole int }
 
 // CountsDenials tells whether a 429 of a rate limit costs a token. A policy sees only those of a later stage.
 func (u *Usage) CountsDenials() bool { return slices.Contains(u.Statuses, http.StatusTooManyRequests) }
 
 // Term is a number that a response reports, with its price in millionths.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Term struct {
 	Attribute
 	Times int64

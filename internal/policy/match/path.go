@@ -7,7 +7,6 @@ import (
 )
 
 // Path is the path or path_prefix of an alternative. The zero value covers every path.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Path struct {
 	// Text is as the policy file has it, without a final slash unless it is "/". Within can rename its span, so
 	// messages use Shown.
@@ -18,11 +17,10 @@ type Path struct {
 	segments []segment
 	span     *span
 	// writtenSpan is the name that the policy file gives to a span that Within has renamed.
-	writtenSpan string `fingerprint:"-"`
+	writtenSpan string
 }
 
 // segment is text, or a parameter with text before and after it. The text is decoded.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type segment struct{ before, parameter, after string }
 
 // NewPath returns the pattern for a clean path that begins with a slash. Each segment can have one {parameter},

@@ -10,17 +10,15 @@ import (
 const MaxPrices = 1000
 
 // PriceList is the field prices of a cost. It is immutable.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type PriceList struct {
 	// Entries are in the order of the file. The first that fits applies.
 	Entries []Price
 
-	columns         []column `fingerprint:"-"`
-	highestEstimate int64    `fingerprint:"-"`
+	columns         []column
+	highestEstimate int64
 }
 
 // Price is one entry of prices.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Price struct {
 	When []Choice
 	// Cost is that of the policy, with the prices and the estimate of the entry. It has no Prices.
@@ -28,7 +26,6 @@ type Price struct {
 }
 
 // Choice is one key of when.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Choice struct {
 	// Key is an index of Spec.Keys.
 	Key int

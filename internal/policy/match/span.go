@@ -9,7 +9,6 @@ import (
 const SpanEnd = "...}"
 
 // span is the part of a Path from its {name...} on.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type span struct {
 	segment
 	following []segment

@@ -19,6 +19,7 @@
 //	budget.go      how much work one request can cause
 //	overlap.go     whether two specs can cover one request
 //	bounds.go      the memory of some specs, and how many of them can cover one request
+//	labels.go      how the hashes spell types and fields
 //
 // A client chooses how it spells a request, and backends read spellings differently. So a limit applies if it covers
 // any reading of the request, and lifts other limits only if it covers all of them.
@@ -35,7 +36,6 @@ import (
 )
 
 // Spec is what one policy says about HTTP requests. It is immutable.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Spec struct {
 	// ID is the endpoint_id.
 	ID string
@@ -60,7 +60,6 @@ type Spec struct {
 }
 
 // Alternative is one mapping of match. All of its fields must hold, and the zero value covers every request.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Alternative struct {
 	// Hosts are in lower case, and may begin with "*.".
 	Hosts []string
@@ -73,22 +72,19 @@ type Alternative struct {
 }
 
 // Key is one entry of per.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Key struct {
 	Name string
 	Attribute
 	// Prefixes is for the source ClientAddress.
 	Prefixes Prefixes
 
-	// The hashes take the remaining fields from policy.Route, where release 0.3.0 had them.
-
 	// ClaimName is a claim as the policy file names it, with dots between nested names. It is empty for other sources.
-	ClaimName string    `fingerprint:"-"`
-	IfMissing IfMissing `fingerprint:"-"`
+	ClaimName string
+	IfMissing IfMissing
 	// Shared keeps the key out of the bucket's name. It is then only for overrides and prices.
-	Shared bool `fingerprint:"-"`
+	Shared bool
 	// IgnoreCase makes one value of all that have the same result of Fold.
-	IgnoreCase bool `fingerprint:"-"`
+	IgnoreCase bool
 }
 
 // InvalidTeamSuffix ends the ID of the Spec that stands in for a team without valid files. No policy can have
@@ -143,7 +139,6 @@ const (
 )
 
 // Attribute is something that a proxy can tell about a request or its response. The zero value is none.
-// Its name and field names are hashed, so they must not change: see internal/policy/fingerprint.
 type Attribute struct {
 	Source Source
 	// Field is the name of the header, claim, parameter or cookie. It is empty for a source that has only one value.
