@@ -1,6 +1,8 @@
 package match_test
 
 import (
+	"crypto/sha256"
+	"fmt"
 	"testing"
 	"unicode"
 
@@ -63,4 +65,54 @@ func TestFold_AllocatesNothingForAFoldedValue(t *testing.T) {
 			t.Errorf("%q takes %v allocations", value, n)
 		}
 	}
+}
+
+// Fold reads the Unicode tables of Go and of golang.org/x/text, which change with their versions.
+func TestFold_IsTheSameInEveryRelease(t *testing.T) {
+	t.Parallel()
+	const rangeSize = 0x400
+	// The keys are the first runes of the ranges in which Fold changes anything. These are the results of Unicode 15.0.
+	want := map[rune]string{
+		0x0000:  "27eb5a67debf",
+		0x0400:  "3154bc4fa2ab",
+		0x1000:  "b84124449f71",
+		0x1C00:  "6edaffb6f5b6",
+		0x2000:  "d5361c9615ee",
+		0x2400:  "a80ee5a5a9f5",
+		0x2C00:  "5d5a1f853428",
+		0xA400:  "69873741c091",
+		0xF800:  "3828d7f7fb37",
+		0xFC00:  "5c6834a3259b",
+		0x10400: "40d6ccd1418c",
+		0x10C00: "9ac4b68d7864",
+		0x11800: "f897bc64cf76",
+		0x16C00: "2acb392c1bbd",
+		0x1E800: "de6e27e53200",
+	}
+	for first := rune(0); first <= unicode.MaxRune; first += rangeSize {
+		if got := foldDigest(first, first+rangeSize); got != want[first] {
+			t.Errorf("%U to %U have the digest %q, want %q", first, first+rangeSize-1, got, want[first])
+		}
+	}
+	if t.Failed() {
+		t.Logf("Fold has changed (Go has Unicode %s, x/text has %s). Under ignore_case, values with those letters would "+
+			"get new buckets, and old and new replicas would count them apart. Do not update the digests: "+
+			"make fold.go return the earlier results for those letters.", unicode.Version, cases.UnicodeVersion)
+	}
+}
+
+// foldDigest returns a digest of what Fold changes in a range of runes, or "" if it changes nothing. It folds each rune
+// alone, and between an i and a dot above, because that dot is all that depends on the rune before it.
+func foldDigest(first, end rune) string {
+	var changes []byte
+	for r := first; r < end; r++ {
+		text := "i" + string(r) + "\u0307"
+		if folded := match.Fold(text); folded != text {
+			changes = fmt.Appendf(changes, "%x %x %x\n", r, match.Fold(string(r)), folded)
+		}
+	}
+	if changes == nil {
+		return ""
+	}
+	return fmt.Sprintf("%.6x", sha256.Sum256(changes))
 }
