@@ -129,7 +129,7 @@ func (b *storeBuilder) openRedis(name string, resolver redisstore.Resolver, wher
 	b.background = append(b.background, breaker.Run, redis.Run, splitter.Run)
 	return Store{
 		Store: splitter, Name: name, breaker: breaker,
-		canDecide: func() bool { return breaker.State() == failure.Closed && redis.Stats().Connected > 0 },
+		canDecide: func() bool { return cluster.Works(breaker.State(), redis.Stats()) },
 		state: func(page *statePage) {
 			page.Redis, page.Breaker = new(redis.Stats()), new(breaker.Snapshot())
 		},

@@ -19,7 +19,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
 	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
 	"github.com/honestlimit/ratelimit/internal/observe/top"
-	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/internal/redis/cluster"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -150,7 +150,8 @@ func describeStore(page *statePage) summary.Store {
 	down, hasLosses := 0, false
 	for _, shard := range page.Servers() {
 		server := summary.Server{Address: cmp.Or(shard.Address, "unknown"), Role: "Master", State: "Unavailable"}
-		if server.IsHealthy = shard.Breaker.State == failure.Closed && shard.Store.Connected > 0; server.IsHealthy {
+		server.IsHealthy = cluster.Works(shard.Breaker.State, shard.Store)
+		if server.IsHealthy {
 			server.State = "Available"
 		} else {
 			down++

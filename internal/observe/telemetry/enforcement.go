@@ -65,7 +65,7 @@ func Enforced(servers []cluster.ShardStats, recent Recent) Enforcement {
 	e := Enforcement{Enforced: Fully, Text: enforced}
 	down, healthySince := 0, time.Time{}
 	for _, s := range servers {
-		if s.Breaker.State == failure.Closed && s.Store.Connected > 0 {
+		if cluster.Works(s.Breaker.State, s.Store) {
 			if s.Breaker.Since.After(healthySince) {
 				healthySince = s.Breaker.Since
 			}

@@ -1,10 +1,6 @@
 package cluster
 
-import (
-	"slices"
-
-	"github.com/honestlimit/ratelimit/pkg/failure"
-)
+import "slices"
 
 // ReachesMasters tells whether this process can use every master that others can use. A master that the Cluster has
 // marked as failed does not count, unless there is no other.
@@ -17,7 +13,7 @@ func (s *Store) ReachesMasters() bool {
 	for i, sh := range r.shards {
 		switch {
 		case r.counts[i] == 0:
-		case sh.breaker.State() == failure.Closed && sh.store.Stats().Connected > 0:
+		case sh.works():
 			reachesAny = true
 		case !s.hasFailedOwner(slices.Index(r.owners[:], uint16(i+1))):
 			return false

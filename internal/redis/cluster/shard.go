@@ -109,10 +109,12 @@ func (s *Store) proofKey(sh *shard) string {
 	}
 }
 
-// works tells whether the shard decides calls.
-func (sh *shard) works() bool {
-	return sh.breaker.State() == failure.Closed && sh.store.Stats().Connected > 0
+// Works tells whether this process can have calls decided by a Redis master, in a Cluster or not.
+func Works(breaker failure.State, store redisstore.Stats) bool {
+	return breaker == failure.Closed && store.Connected > 0
 }
+
+func (sh *shard) works() bool { return Works(sh.breaker.State(), sh.store.Stats()) }
 
 // submit has the shard decide c if its breaker permits it.
 func (sh *shard) submit(c *failure.Call) {
