@@ -2,26 +2,18 @@ package main
 
 import (
 	"context"
-	"math"
 	"runtime/debug"
 	"runtime/metrics"
 	"time"
+
+	"github.com/honestlimit/ratelimit/internal/server"
 )
 
 // The parts of Go's memory limit that buckets and calls in flight may use. The rest is for policies, connections and
 // garbage. Both are rarely full together: calls pile up only in front of a Redis that works, and then the fallback
 // limiter has few buckets.
-func bucketBytes() int64 { return memoryLimit() / 3 }
-func callBytes() int64   { return memoryLimit() / 8 * 5 }
-
-// memoryLimit returns Go's memory limit, or 0 without one.
-func memoryLimit() int64 {
-	limit := debug.SetMemoryLimit(-1)
-	if limit == math.MaxInt64 {
-		return 0
-	}
-	return limit
-}
+func bucketBytes() int64 { return server.MemoryLimit() / 3 }
+func callBytes() int64   { return server.MemoryLimit() / 8 * 5 }
 
 // paceCollector lets garbage grow to four times the live heap, which saves a sixth of all CPU and mostly costs some ten
 // megabytes. With many quotas or buckets in memory it would cost hundreds, so it goes down to Go's default then.

@@ -25,6 +25,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/commands/preview"
 	"github.com/honestlimit/ratelimit/internal/commands/replay"
 	"github.com/honestlimit/ratelimit/internal/commands/replay/output"
+	"github.com/honestlimit/ratelimit/internal/server"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -94,7 +95,7 @@ func limitReplayMemory() int64 {
 	if most := usableData(limits); most > 0 && most < debug.SetMemoryLimit(-1) {
 		debug.SetMemoryLimit(most)
 	}
-	return memoryLimit()
+	return server.MemoryLimit()
 }
 
 // usableData returns how many bytes Go may use under the data size in /proc/self/limits, or 0 if that is unlimited.

@@ -21,7 +21,7 @@ func (s *Server) watchResources(ctx context.Context, port *cappedListener) {
 	for tick := time.Tick(summary.Step); ; {
 		now, files, most := time.Now(), openFiles(), maxFiles()
 		r.SampledAt, r.MaxFiles = now, most
-		r.Memory.Record(now, memoryInUse(), memoryLimit())
+		r.Memory.Record(now, memoryInUse(), MemoryLimit())
 		r.Files.Record(now, int64(files), int64(min(port.limit, most)))
 		if port.wasFull.Swap(false) || files >= most {
 			r.LastFull = now
@@ -55,8 +55,8 @@ func memoryInUse() int64 {
 	return int64(used)
 }
 
-// memoryLimit returns Go's memory limit, or 0 without one.
-func memoryLimit() int64 {
+// MemoryLimit returns Go's memory limit in bytes, or 0 without one.
+func MemoryLimit() int64 {
 	if limit := debug.SetMemoryLimit(-1); limit < math.MaxInt64 {
 		return limit
 	}

@@ -166,7 +166,7 @@ func New(cfg Config) (*Server, error) {
 	s.server.Observe(s.observe)
 	telemetry.WatchRequests(s.registry, s.server.Stats)
 	s.quotas = rlqs.New(rlqs.Config{
-		MemoryLimit: debug.SetMemoryLimit(-1),
+		MemoryLimit: MemoryLimit(),
 		Policies:    s.Current, Store: s.store.Store, Breaker: s.store.breaker, Emergency: limiter, Shadow: cfg.Shadow,
 		Unmatched: s.server.CountUnmatched, Warn: s.events.QuotaProblem, Panicked: s.events.Panicked,
 		Used: s.proxies.Used,
