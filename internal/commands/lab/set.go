@@ -81,9 +81,6 @@ func (s *Set) login(user string, password func(*Secrets) string) Login {
 	return Login{Username: user, Password: password(s.cfg.Secrets)}
 }
 
-// ClientTLS is what clients of the nodes need; nil without Config.TLS.
-func (s *Set) ClientTLS() *tls.Config { return s.tls.Clone() }
-
 // Close ends every process and every proxy, and returns when they are gone. The files stay. A second call does nothing
 // and returns the same.
 func (s *Set) Close() error {
