@@ -199,7 +199,7 @@ func (l *cappedListener) Close() error {
 }
 
 // newestListener keeps only the newest connections open: each new one closes the oldest. So a probe is answered however
-// many others connect and say nothing.
+// many others connect and say nothing. Behind an httpLimiter, it would wait until those before it have expired.
 type newestListener struct {
 	net.Listener
 	open []net.Conn
