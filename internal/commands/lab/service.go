@@ -14,7 +14,7 @@ import (
 
 // ServiceConfig says how to run `ratelimit serve`.
 type ServiceConfig struct {
-	// Program is the path of ratelimit; the default is what BuildService makes. Args come before "serve".
+	// Program is the path of ratelimit, and is required. Args come before "serve".
 	Program string
 	Args    []string
 	// GRPC and Admin are the host:port where it listens; the default is free ports of 127.0.0.1.
@@ -41,11 +41,6 @@ func StartService(ctx context.Context, cfg ServiceConfig) (*Service, error) {
 	addrs, err := FreeAddresses(2)
 	if err != nil {
 		return nil, err
-	}
-	if cfg.Program == "" {
-		if cfg.Program, err = BuildService(); err != nil {
-			return nil, err
-		}
 	}
 	s := &Service{GRPC: cmp.Or(cfg.GRPC, addrs[0]), Admin: cmp.Or(cfg.Admin, addrs[1])}
 	// Nobody has to be told first that this replica is going.

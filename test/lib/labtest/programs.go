@@ -7,7 +7,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
 )
 
-// NewService is lab.StartService for a test.
+// NewService is lab.StartService for a test. The default of Program is what BuildService makes.
 func NewService(t testing.TB, cfg lab.ServiceConfig) *lab.Service {
 	t.Helper()
 	if cfg.Dir == "" {
