@@ -247,7 +247,7 @@ func (s *stack) start(t *testing.T, trials []*trial) {
 	}))
 	t.Cleanup(func() { _ = service.Kill() })
 	path := kit.TempFile(t, "envoy.json", kit.MergeListeners(t, configs))
-	envoy, err := lab.StartEnvoy(t.Context(), lab.EnvoyConfig{Program: kit.EnvoyBinary(t), Config: path, Admin: s.admin})
+	envoy, err := labtest.StartEnvoy(t.Context(), labtest.EnvoyConfig{Program: kit.EnvoyBinary(t), Config: path, Admin: s.admin})
 	kit.Check(t, err)
 	t.Cleanup(func() { _ = envoy.Kill() })
 	awaitHealthy := func(replicas int) {

@@ -130,7 +130,7 @@ func TestCounting(t *testing.T) {
 	}})
 	file := filepath.Join(t.TempDir(), "envoy.yaml")
 	trial.write(t, file, admin)
-	labtest.NewEnvoy(t, lab.EnvoyConfig{Config: file, Admin: admin})
+	labtest.NewEnvoy(t, labtest.EnvoyConfig{Config: file, Admin: admin})
 	e := &running{service: service, tellsEnd: true, tellsDenied: true}
 	for i, c := range cases {
 		e.url = "http://" + edges[i]

@@ -335,7 +335,7 @@ func TestLint_FindingsAreTrue(t *testing.T) {
 	labtest.NewService(t, lab.ServiceConfig{GRPC: noRedis, Flags: []string{"--policies", trial.policies, "--redis", "redis://" + addrs[3]}})
 	file := filepath.Join(t.TempDir(), "envoy.yaml")
 	trial.write(t, file, admin)
-	labtest.NewEnvoy(t, lab.EnvoyConfig{Config: file, Admin: admin})
+	labtest.NewEnvoy(t, labtest.EnvoyConfig{Config: file, Admin: admin})
 
 	for i, m := range all {
 		t.Run(m.check+", "+m.name, func(t *testing.T) {
@@ -435,7 +435,7 @@ policies:
 			}
 			kit.Write(t, file, config)
 			service := labtest.NewService(t, lab.ServiceConfig{GRPC: grpc, Flags: []string{"--policies", policyFile}})
-			labtest.NewEnvoy(t, lab.EnvoyConfig{Config: file, Admin: admin})
+			labtest.NewEnvoy(t, labtest.EnvoyConfig{Config: file, Admin: admin})
 
 			found := findings(t, policyFile, file)
 			if c.check == "" && len(found) > 0 || c.check != "" && (len(found) == 0 || found[0].Check != c.check) {
@@ -489,7 +489,7 @@ overrides: [{when: {client_address: 203.0.113.9}, always: deny}]
 			base := edit{inFront, behindProxy + inFront + checksKeys}.apply(t, kit.Bootstrap(admin, edge, backend), "")
 			file := kit.TempFile(t, "envoy.yaml", kit.Generate(t, kit.Binary(t), policyFile, grpc, base, c.flags...))
 			labtest.NewService(t, lab.ServiceConfig{GRPC: grpc, Flags: []string{"--policies", policyFile}})
-			labtest.NewEnvoy(t, lab.EnvoyConfig{Config: file, Admin: admin})
+			labtest.NewEnvoy(t, labtest.EnvoyConfig{Config: file, Admin: admin})
 
 			found := findings(t, policyFile, file)
 			var checks []string

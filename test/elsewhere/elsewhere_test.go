@@ -47,7 +47,7 @@ func TestMain(m *testing.M) {
 
 // runInside runs this test program in new namespaces. All processes there end with it.
 func runInside() error {
-	if _, err := lab.BuildService(); err != nil { // there is no network inside
+	if _, err := labtest.BuildService(); err != nil { // there is no network inside
 		return err
 	}
 	dir, err := os.MkdirTemp("", "elsewhere")

@@ -91,7 +91,7 @@ func (s *site) again(name string, flags ...string) string {
 func (s *site) boot(name string) *lab.Process {
 	s.t.Helper()
 	kit.Lint(s.t, s.policies, slices.Collect(maps.Values(s.generated))...)
-	return labtest.NewEnvoy(s.t, lab.EnvoyConfig{Config: filepath.Join(s.dir, name), Admin: s.envoyAdmin})
+	return labtest.NewEnvoy(s.t, labtest.EnvoyConfig{Config: filepath.Join(s.dir, name), Admin: s.envoyAdmin})
 }
 
 // serve runs a bootstrap with the generated parts.

@@ -9,7 +9,6 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/test/lib/kit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
@@ -51,7 +50,7 @@ func (s *stack) contour(flags ...string) (c client, config string) {
 		"$RATE_LIMITS", "["+strings.Join(limits, ", ")+"]", "$HEADERS", "["+strings.Join(headers, ", ")+"]",
 		"$DENY", fmt.Sprint(!settings.Service.FailOpen), "$TYPE", "type.googleapis.com/envoy.extensions",
 	).Replace(policyFile("plain.yaml")))
-	labtest.NewEnvoy(s.t, lab.EnvoyConfig{Config: config, Admin: addrs[1]})
+	labtest.NewEnvoy(s.t, labtest.EnvoyConfig{Config: config, Admin: addrs[1]})
 	return client{t: s.t, addr: addrs[0]}, config
 }
 

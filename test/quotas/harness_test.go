@@ -72,7 +72,7 @@ func startEnvoy(t testing.TB, filter, service string) envoy {
 		"EDGE", kit.Port(addrs[0]), "ADMIN", kit.Port(addrs[1]), "BACKEND", kit.Port(addrs[2]), "SERVICE", kit.Port(service),
 		"# filter", strings.ReplaceAll(filter, "\n", "\n          "),
 	).Replace(kit.Read(t, "envoy.yaml")))
-	return envoy{labtest.NewEnvoy(t, lab.EnvoyConfig{Config: config, Admin: addrs[1]}), "http://" + addrs[0], config}
+	return envoy{labtest.NewEnvoy(t, labtest.EnvoyConfig{Config: config, Admin: addrs[1]}), "http://" + addrs[0], config}
 }
 
 var client = &http.Client{Transport: &http.Transport{}}

@@ -77,7 +77,7 @@ func startGateway(t *testing.T, program string, workloads []*workload) *gateway 
 			g.listeners[w], configs = edge, append(configs, string(generated.stdout))
 		}
 	}
-	labtest.NewEnvoy(t, lab.EnvoyConfig{Config: kit.TempFile(t, "envoy.json", kit.MergeListeners(t, configs)), Admin: g.admin})
+	labtest.NewEnvoy(t, labtest.EnvoyConfig{Config: kit.TempFile(t, "envoy.json", kit.MergeListeners(t, configs)), Admin: g.admin})
 	return g
 }
 

@@ -16,7 +16,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 //go:embed released.txt
@@ -51,7 +51,7 @@ func TestMain(m *testing.M) {
 
 // findReleases builds the releases that no earlier run has built, which takes some minutes.
 func findReleases() error {
-	root, err := lab.Root()
+	root, err := labtest.Root()
 	if err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 //go:embed edge.yaml
@@ -111,10 +112,10 @@ func (b *bench) startEnvoy(ctx context.Context, s *subject, timeout string) erro
 	if err := os.WriteFile(path, []byte(config), 0o600); err != nil {
 		return err
 	}
-	program, err := lab.EnvoyProgram(ctx)
+	program, err := labtest.EnvoyProgram(ctx)
 	if err != nil {
 		return err
 	}
-	s.envoy, err = lab.StartEnvoy(ctx, lab.EnvoyConfig{Program: program, Config: path, Admin: at.admin})
+	s.envoy, err = labtest.StartEnvoy(ctx, labtest.EnvoyConfig{Program: program, Config: path, Admin: at.admin})
 	return err
 }

@@ -23,7 +23,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // bench is one run of this program.
@@ -98,7 +98,7 @@ func run(ctx context.Context, args []string) error {
 // measure runs the sections and puts their texts into the page.
 func (b *bench) measure(ctx context.Context, asked []string) (err error) {
 	if b.root == "" {
-		if b.root, err = lab.Root(); err != nil {
+		if b.root, err = labtest.Root(); err != nil {
 			return err
 		}
 	}

@@ -124,7 +124,7 @@ func measureSidecars(b *testing.B, program string, certificates *lab.Certificate
 
 // generatedCheckHeaders returns the headers that the generated cluster adds to its health checks.
 func generatedCheckHeaders(b *testing.B, program string) (headers []hpack.HeaderField) {
-	root, err := lab.Root()
+	root, err := labtest.Root()
 	kit.Check(b, err)
 	config := kit.Output(b, program, "generate", "istio", "--proxies", "sidecars",
 		"--policies", filepath.Join(root, "deploy", "istio", "policies.yaml"))

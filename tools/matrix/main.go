@@ -25,7 +25,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/commands/drill"
-	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 	"github.com/honestlimit/ratelimit/tools/pages"
 )
 
@@ -49,7 +49,7 @@ func main() {
 }
 
 func run(ctx context.Context, args []string) error {
-	root, err := lab.Root()
+	root, err := labtest.Root()
 	if err != nil {
 		return err
 	}

@@ -81,7 +81,7 @@ func startConsoleOfThree(t *testing.T) string {
 	policies, names := filepath.Join(dir, "mesh.yaml"), filepath.Join(dir, "tenants.txt")
 	kit.Write(t, policies, consolePolicies)
 	kit.Write(t, names, "acme\nglobex\ninitech\nhooli\n")
-	program, err := lab.BuildService()
+	program, err := labtest.BuildService()
 	kit.Check(t, err)
 	args := []string{"console", "--listen", address, "--policies", policies, "--names", names, "--redis", redis}
 	var apis []string

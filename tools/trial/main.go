@@ -21,7 +21,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 	"github.com/honestlimit/ratelimit/test/lib/standin"
 )
 
@@ -61,7 +61,7 @@ func (c *runCmd) Run(ctx context.Context, stdout io.Writer) error {
 	if err != nil {
 		return err
 	}
-	envoy, err := lab.EnvoyProgram(ctx)
+	envoy, err := labtest.EnvoyProgram(ctx)
 	if err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/envoy"
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 	"github.com/honestlimit/ratelimit/test/lib/standin"
 )
 
@@ -234,7 +235,7 @@ func (t *trial) startEnvoy(ctx context.Context) error {
 	if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
 		return err
 	}
-	t.envoy, err = lab.StartEnvoy(ctx, lab.EnvoyConfig{
+	t.envoy, err = labtest.StartEnvoy(ctx, labtest.EnvoyConfig{
 		Program: t.Envoy, Config: file, Admin: t.Addresses.EnvoyAdmin, Concurrency: 2, AccessLog: t.Decisions,
 		LogFile: t.log("envoy"),
 	})

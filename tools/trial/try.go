@@ -8,7 +8,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 	"github.com/honestlimit/ratelimit/test/lib/playground"
 )
 
@@ -21,7 +21,7 @@ type tryCmd struct {
 
 // Run starts the playground and shows requests until ctx ends or a program dies.
 func (c *tryCmd) Run(ctx context.Context, stdout io.Writer) error {
-	envoy, err := lab.EnvoyProgram(ctx)
+	envoy, err := labtest.EnvoyProgram(ctx)
 	if err != nil {
 		return err
 	}

@@ -4,8 +4,7 @@
 //
 //	lab.go       free ports, and waiting until something is ready
 //	process.go   a child process and its log
-//	service.go   ratelimit serve, and building it from the checkout
-//	envoy.go     Envoy, and finding its program
+//	service.go   ratelimit serve
 //	config.go    the settings and accounts of a set of Redis nodes
 //	tls.go       the certificate files of a set
 //	node.go      one Redis or Sentinel process, and its configuration

@@ -6,10 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"sync"
-	"syscall"
 )
 
 // ServiceConfig says how to run `ratelimit serve`.
@@ -64,31 +61,3 @@ func StartService(ctx context.Context, cfg ServiceConfig) (*Service, error) {
 	}
 	return s, nil
 }
-
-// BuildService builds the service from this checkout, once for each process, and returns its path. Test programs that
-// run at the same time share the file, which the go command leaves alone while it is up to date.
-var BuildService = sync.OnceValues(func() (string, error) {
-	root, err := Root()
-	if err != nil {
-		return "", err
-	}
-	dir := filepath.Join(root, ".cache", "test")
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return "", fmt.Errorf("lab: %w", err)
-	}
-	lock, err := os.Create(filepath.Join(dir, "lock"))
-	if err != nil {
-		return "", fmt.Errorf("lab: %w", err)
-	}
-	defer lock.Close()
-	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
-		return "", fmt.Errorf("lab: wait for another build: %w", err)
-	}
-	path := filepath.Join(dir, "ratelimit")
-	cmd := exec.Command("go", "build", "-o", path, "./cmd/ratelimit")
-	cmd.Dir = root
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("lab: build the service: %w\n%s", err, out)
-	}
-	return path, nil
-})

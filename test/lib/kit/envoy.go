@@ -23,7 +23,7 @@ import (
 // EnvoyBinary returns the path of Envoy, which is fetched on first use.
 func EnvoyBinary(t testing.TB) string {
 	t.Helper()
-	path, err := lab.EnvoyProgram(t.Context())
+	path, err := labtest.EnvoyProgram(t.Context())
 	Check(t, err)
 	return path
 }
@@ -37,7 +37,7 @@ func EnvoyVersion(t testing.TB) string {
 // Envoy runs the text of a configuration whose admin port is at admin, and waits until Envoy is ready.
 func Envoy(t testing.TB, admin, config string) *lab.Process {
 	t.Helper()
-	return labtest.NewEnvoy(t, lab.EnvoyConfig{Config: TempFile(t, "envoy.yaml", config), Admin: admin})
+	return labtest.NewEnvoy(t, labtest.EnvoyConfig{Config: TempFile(t, "envoy.yaml", config), Admin: admin})
 }
 
 // SocketAddress returns host:port as the value of a socket_address, in the form that envoy.Render writes.

@@ -5,13 +5,13 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // Root returns the absolute path of the checkout.
 func Root(t testing.TB) string {
 	t.Helper()
-	root, err := lab.Root()
+	root, err := labtest.Root()
 	Check(t, err)
 	return root
 }

@@ -57,7 +57,7 @@ func Check(t testing.TB, err error) {
 // Binary returns the path of ratelimit, built from this checkout.
 func Binary(t testing.TB) string {
 	t.Helper()
-	path, err := lab.BuildService()
+	path, err := labtest.BuildService()
 	Check(t, err)
 	return path
 }

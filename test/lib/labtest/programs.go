@@ -15,7 +15,7 @@ func NewService(t testing.TB, cfg lab.ServiceConfig) *lab.Service {
 	}
 	if cfg.Program == "" {
 		var err error
-		if cfg.Program, err = lab.BuildService(); err != nil { // which may take longer than a start
+		if cfg.Program, err = BuildService(); err != nil { // which may take longer than a start
 			t.Fatal(err)
 		}
 	}
@@ -40,17 +40,17 @@ func stop(t testing.TB, p *lab.Process) {
 	}
 }
 
-// NewEnvoy is lab.StartEnvoy for a test, which finds Program itself.
-func NewEnvoy(t testing.TB, cfg lab.EnvoyConfig) *lab.Process {
+// NewEnvoy is StartEnvoy for a test, which finds Program itself.
+func NewEnvoy(t testing.TB, cfg EnvoyConfig) *lab.Process {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 	defer cancel()
-	path, err := lab.EnvoyProgram(t.Context())
+	path, err := EnvoyProgram(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	cfg.Program = path
-	p, err := lab.StartEnvoy(ctx, cfg)
+	p, err := StartEnvoy(ctx, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/pkg/policy"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 	"github.com/honestlimit/ratelimit/test/lib/standin"
 )
 
@@ -145,7 +146,7 @@ func (p *Playground) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p.envoy, err = lab.StartEnvoy(ctx, lab.EnvoyConfig{
+	p.envoy, err = labtest.StartEnvoy(ctx, labtest.EnvoyConfig{
 		Program: p.cfg.Envoy, Config: config, Admin: p.Addresses[EnvoyAdmin], AccessLog: p.cfg.AccessLog,
 		LogFile: filepath.Join(p.cfg.Dir, "envoy.log"),
 	})
@@ -181,7 +182,7 @@ func (p *Playground) writeEnvoyConfig(ctx context.Context) (string, error) {
 
 // copyEnvoyFile writes EnvoyFile with the LLM filters, and with the ports and the files of this playground.
 func (p *Playground) copyEnvoyFile(path string) error {
-	root, err := lab.Root()
+	root, err := labtest.Root()
 	if err != nil {
 		return err
 	}

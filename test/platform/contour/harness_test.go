@@ -135,7 +135,7 @@ func (s *stack) startProxy(config string) {
 	bootstrap["node"] = map[string]string{"id": "envoy", "cluster": "projectcontour"}
 	text, err := json.Marshal(bootstrap)
 	kit.Check(s.t, err)
-	labtest.NewEnvoy(s.t, lab.EnvoyConfig{Config: kit.TempFile(s.t, "envoy.json", string(text)), Admin: envoyAdmin})
+	labtest.NewEnvoy(s.t, labtest.EnvoyConfig{Config: kit.TempFile(s.t, "envoy.json", string(text)), Admin: envoyAdmin})
 	s.await("200", plainURL)
 	s.await("200", secureURL)
 }

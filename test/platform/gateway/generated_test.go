@@ -87,7 +87,7 @@ func startPatched(t *testing.T) *patched {
 	p.generate(t)
 	p.startController(t)
 	p.startEnvoys(t, 3)
-	labtest.NewEnvoy(t, lab.EnvoyConfig{Config: "testdata/generated/http3.yaml", Admin: "127.0.0.1:8445"})
+	labtest.NewEnvoy(t, labtest.EnvoyConfig{Config: "testdata/generated/http3.yaml", Admin: "127.0.0.1:8445"})
 	p.awaitLimits(t)
 	await(t, "the limits of the BackendTrafficPolicy", func() error {
 		if loaded := get(t, "http://127.0.0.1:6070/policies"); !strings.Contains(loaded, "default/edge/http") {

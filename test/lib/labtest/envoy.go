@@ -1,4 +1,4 @@
-package lab
+package labtest
 
 import (
 	"bytes"
@@ -6,11 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
 )
 
 // EnvoyConfig says how to run Envoy. Program, Config and Admin are required.
@@ -23,13 +23,13 @@ type EnvoyConfig struct {
 	Concurrency int
 	// AccessLog receives what it writes to standard output; nil for its log.
 	AccessLog io.Writer
-	// LogFile is as in Command.
+	// LogFile is as in lab.Command.
 	LogFile string
 }
 
 // StartEnvoy runs Envoy and waits until it is ready. The caller must Stop it.
-func StartEnvoy(ctx context.Context, cfg EnvoyConfig) (*Process, error) {
-	p, err := Start(Command{
+func StartEnvoy(ctx context.Context, cfg EnvoyConfig) (*lab.Process, error) {
+	p, err := lab.Start(lab.Command{
 		Name: "envoy", Path: cfg.Program, LogFile: cfg.LogFile, Stdout: cfg.AccessLog,
 		Args: []string{
 			// Hot restart would let two on one machine take each other for the same Envoy.
@@ -42,7 +42,7 @@ func StartEnvoy(ctx context.Context, cfg EnvoyConfig) (*Process, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := p.AwaitReady(ctx, HTTPOK("http://"+cfg.Admin+"/ready")); err != nil {
+	if err := p.AwaitReady(ctx, lab.HTTPOK("http://"+cfg.Admin+"/ready")); err != nil {
 		return nil, errors.Join(err, p.Stop())
 	}
 	return p, nil
@@ -59,29 +59,7 @@ func EnvoyProgram(ctx context.Context) (string, error) {
 	cmd.Stderr = &stderr
 	path, err := cmd.Output()
 	if err != nil {
-		return "", fmt.Errorf("lab: find Envoy: %w\n%s", err, stderr.String())
+		return "", fmt.Errorf("labtest: find Envoy: %w\n%s", err, stderr.String())
 	}
 	return strings.TrimSpace(string(path)), nil
-}
-
-// Root is the directory of the checkout: the nearest one upwards from the working directory that has cmd/ratelimit.
-func Root() (string, error) {
-	dir, err := os.Getwd()
-	if err != nil {
-		return "", fmt.Errorf("lab: %w", err)
-	}
-	for {
-		_, err := os.Stat(filepath.Join(dir, "cmd", "ratelimit"))
-		if err == nil {
-			return dir, nil
-		}
-		if !errors.Is(err, fs.ErrNotExist) {
-			return "", fmt.Errorf("lab: %w", err)
-		}
-		parent := filepath.Dir(dir)
-		if parent == dir {
-			return "", errors.New("lab: the working directory is not inside the checkout: no cmd/ratelimit above it")
-		}
-		dir = parent
-	}
 }
