@@ -258,7 +258,7 @@ func TestServe_DecidesInACluster(t *testing.T) {
 		return json.Unmarshal([]byte(text), &state) == nil && state.Cluster.Slots == 16384 && decided("first")
 	})
 	showsBucket(t, login, "first", "--redis", set.URL())
-	master, err := set.Owner(t.Context(), 0)
+	master, err := labtest.SlotOwner(t.Context(), set, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

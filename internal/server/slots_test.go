@@ -145,7 +145,7 @@ func clusterFailover(t *testing.T, begin func(t *testing.T, master, replica *lab
 		url: set.URL(),
 		fallBehind: func() {
 			labtest.Eventually(t, "a master and its replica are known", func() bool {
-				if master, _ = set.Owner(t.Context(), 0); master == nil {
+				if master, _ = labtest.SlotOwner(t.Context(), set, 0); master == nil {
 					return false
 				}
 				replicas, _ := set.Replicas(t.Context(), master)
@@ -159,7 +159,7 @@ func clusterFailover(t *testing.T, begin func(t *testing.T, master, replica *lab
 		replaceMaster: func() {
 			begin(t, master, replica)
 			labtest.Eventually(t, "the replica is promoted", func() bool {
-				now, _ := set.Owner(t.Context(), 0)
+				now, _ := labtest.SlotOwner(t.Context(), set, 0)
 				return now == replica
 			})
 		},

@@ -37,25 +37,6 @@ func (t *Cluster) URL() string { return "cluster://" + strings.Join(addrs(t.Data
 // Data are the nodes, whatever their roles.
 func (t *Cluster) Data() []*Node { return t.named("redis-") }
 
-// Owner is the node that serves the slot, in the eyes of most running nodes; an error if there is none.
-func (t *Cluster) Owner(ctx context.Context, slot int) (*Node, error) {
-	votes := map[string]int{}
-	nodes := running(t.Data())
-	for _, n := range nodes {
-		v, err := n.view(ctx)
-		if err != nil {
-			continue // it is frozen, or on its way down
-		}
-		votes[v.owners()[slot]]++
-	}
-	for _, n := range t.Data() {
-		if 2*votes[n.Addr()] > len(nodes) {
-			return n, nil
-		}
-	}
-	return nil, fmt.Errorf("lab: no majority of nodes knows who serves slot %d", slot)
-}
-
 // Replicas are the nodes that follow the master, in the eyes of that master.
 func (t *Cluster) Replicas(ctx context.Context, master *Node) ([]*Node, error) {
 	v, err := master.view(ctx)

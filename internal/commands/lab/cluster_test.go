@@ -150,7 +150,7 @@ func keyOf(slot int) string { return map[int]string{0: "rl:{3560}:"}[slot] }
 
 func owner(t *testing.T, s *lab.Cluster, slot int) *lab.Node {
 	t.Helper()
-	n, err := s.Owner(within(t), slot)
+	n, err := labtest.SlotOwner(within(t), s, slot)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -161,7 +161,7 @@ func owner(t *testing.T, s *lab.Cluster, slot int) *lab.Node {
 func awaitOwner(t *testing.T, s *lab.Cluster, slot int, old *lab.Node) (promoted *lab.Node) {
 	t.Helper()
 	await(t, "a failover", func(ctx context.Context) (err error) {
-		if promoted, err = s.Owner(ctx, slot); err != nil {
+		if promoted, err = labtest.SlotOwner(ctx, s, slot); err != nil {
 			return err
 		}
 		if promoted == old {

@@ -23,7 +23,7 @@ import (
 // nodeOf returns the node that owns the slot of key.
 func nodeOf(t testing.TB, set *lab.Cluster, slot uint16) *lab.Node {
 	t.Helper()
-	n, err := set.Owner(t.Context(), int(slot))
+	n, err := labtest.SlotOwner(t.Context(), set, int(slot))
 	if err != nil {
 		t.Fatal(err)
 	}

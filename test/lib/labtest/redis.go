@@ -2,6 +2,7 @@ package labtest
 
 import (
 	"context"
+	"fmt"
 	"os/exec"
 	"strconv"
 	"testing"
@@ -10,6 +11,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 )
 
 // Server is one Redis for a test. Its methods end the test where those of a Node return an error.
@@ -120,6 +122,43 @@ func NewCluster(t testing.TB, cfg lab.Config) *lab.Cluster {
 		t.Skip("left out by -short")
 	}
 	return launch(t, cfg, lab.StartCluster)
+}
+
+// SlotOwner returns the node that most running nodes name as the master of a slot, or an error if there is none.
+func SlotOwner(ctx context.Context, cluster *lab.Cluster, slot int) (*lab.Node, error) {
+	votes, voters := map[string]int{}, 0
+	for _, n := range cluster.Data() {
+		if n.Running() {
+			votes[ownerKnownTo(ctx, n, slot)]++
+			voters++
+		}
+	}
+	for _, n := range cluster.Data() {
+		if 2*votes[n.Addr()] > voters {
+			return n, nil
+		}
+	}
+	return nil, fmt.Errorf("labtest: no majority of nodes knows who serves slot %d", slot)
+}
+
+// ownerKnownTo returns the address that n has for the master of a slot. It is empty if n has none or does not answer.
+func ownerKnownTo(ctx context.Context, n *lab.Node, slot int) string {
+	text, err := n.Observer().ClusterNodes(ctx).Result()
+	if err != nil {
+		return ""
+	}
+	nodes, err := redisconn.ParseClusterNodes(text)
+	if err != nil {
+		return ""
+	}
+	for _, node := range nodes {
+		for _, r := range node.Slots {
+			if int(r.First) <= slot && slot <= int(r.Last) {
+				return node.Address
+			}
+		}
+	}
+	return ""
 }
 
 // started is what sets have in common.
