@@ -229,9 +229,9 @@ func (l *layout) complete(e entry) *Request {
 		r.Format = l.withoutClient
 	}
 	if l.has[atUpstream] {
-		r.Fate = e.fateWithoutUpstream
-	} else if r.IsFateAssumed && l.has[atFlags] { // Envoy has omitted the flags of this line, because it has none.
-		r.Fate, r.IsFateAssumed = Served, false
+		r.Result = e.resultWithoutUpstream
+	} else if r.IsResultAssumed && l.has[atFlags] { // Envoy has omitted the flags of this line, because it has none.
+		r.Result, r.IsResultAssumed = Served, false
 	}
 	return r
 }

@@ -46,7 +46,7 @@ func TestFormats_AreRecognizedBehindAnyPrefix(t *testing.T) {
 	start := time.Date(2026, 3, 1, 10, 0, 0, 0, time.UTC).UnixMicro()
 	proxy := Request{
 		Start: start + 250_000, Duration: 7 * time.Millisecond, Method: "GET", Host: "api.example", Path: "/a?b=c",
-		Client: "203.0.113.9", Status: 200, Fate: Served, Values: []string{"curl/8"}, Format: &Format{},
+		Client: "203.0.113.9", Status: 200, Result: Served, Values: []string{"curl/8"}, Format: &Format{},
 	}
 	detailed, combined := proxy, proxy
 	detailed.Details = "via_upstream"
@@ -172,8 +172,8 @@ func TestTrustedHops_CountFromThePeer(t *testing.T) {
 	}
 }
 
-func TestFate_FollowsFlagsDetailsAndUpstream(t *testing.T) {
-	for fields, want := range map[string]Fate{
+func TestResult_FollowsFlagsDetailsAndUpstream(t *testing.T) {
+	for fields, want := range map[string]Result{
 		`"status":429`:                                                    Limited,
 		`"status":200,"response_flags":"DC,RL"`:                           Limited,
 		`"status":500,"response_flags":"RLSE"`:                            Unreached,
@@ -189,33 +189,33 @@ func TestFate_FollowsFlagsDetailsAndUpstream(t *testing.T) {
 		`"status":200,"response_code_details":"rbac_access_denied_other"`: Rejected,
 		`"status":503,"response_flags":"UF","upstream_host":"a:1"`:        Unreached,
 	} {
-		if got, _ := readAll(t, Config{}, jsonLine(fields)+istioJSON); got[0].Fate != want {
-			t.Errorf("%s: got %d, want %d", fields, got[0].Fate, want)
+		if got, _ := readAll(t, Config{}, jsonLine(fields)+istioJSON); got[0].Result != want {
+			t.Errorf("%s: got %d, want %d", fields, got[0].Result, want)
 		}
 	}
-	if got, _ := readAll(t, Config{}, jsonLine(`"status":401`)); got[0].Fate != Served {
-		t.Errorf("a log without upstream hosts: got %d, want Served", got[0].Fate)
+	if got, _ := readAll(t, Config{}, jsonLine(`"status":401`)); got[0].Result != Served {
+		t.Errorf("a log without upstream hosts: got %d, want Served", got[0].Result)
 	}
 }
 
-func TestFate_TellsWhoHasSentA429(t *testing.T) {
+func TestResult_TellsWhoHasSentA429(t *testing.T) {
 	with := func(fields string) string { return jsonLine(`"status":429` + fields) }
 	for log, want := range map[string]Request{
-		with(`,"response_flags":"RL"`):                        {Fate: Limited},
-		with(`,"response_flags":"RateLimited"`):               {Fate: Limited},
-		with(`,"response_code_details":"local_rate_limited"`): {Fate: Limited},
-		with(`,"response_flags":"-"`):                         {Fate: Served},
-		with(`,"response_flags":"URX"`):                       {Fate: Served},
-		with(`,"response_code_details":"via_upstream"`):       {Fate: Served},
-		with(`,"upstream_host":"a:1"`):                        {Fate: Served},
-		with(``) + jsonLine(`"response_flags":"RL"`):          {Fate: Served},
-		with(`,"response_flags":"UAEX"`):                      {Fate: Rejected},
-		with(`,"response_flags":"-","upstream_host":null`):    {Fate: Rejected},
-		with(`,"response_code_details":"direct_response"`):    {Fate: Unrouted},
-		with(``): {Fate: Limited, IsFateAssumed: true},
-		strings.Replace(combinedLine, `1" 200 `, `1" 429 `, 1): {Fate: Limited, IsFateAssumed: true},
+		with(`,"response_flags":"RL"`):                        {Result: Limited},
+		with(`,"response_flags":"RateLimited"`):               {Result: Limited},
+		with(`,"response_code_details":"local_rate_limited"`): {Result: Limited},
+		with(`,"response_flags":"-"`):                         {Result: Served},
+		with(`,"response_flags":"URX"`):                       {Result: Served},
+		with(`,"response_code_details":"via_upstream"`):       {Result: Served},
+		with(`,"upstream_host":"a:1"`):                        {Result: Served},
+		with(``) + jsonLine(`"response_flags":"RL"`):          {Result: Served},
+		with(`,"response_flags":"UAEX"`):                      {Result: Rejected},
+		with(`,"response_flags":"-","upstream_host":null`):    {Result: Rejected},
+		with(`,"response_code_details":"direct_response"`):    {Result: Unrouted},
+		with(``): {Result: Limited, IsResultAssumed: true},
+		strings.Replace(combinedLine, `1" 200 `, `1" 429 `, 1): {Result: Limited, IsResultAssumed: true},
 	} {
-		if got, _ := readAll(t, Config{}, log); got[0].Fate != want.Fate || got[0].IsFateAssumed != want.IsFateAssumed {
+		if got, _ := readAll(t, Config{}, log); got[0].Result != want.Result || got[0].IsResultAssumed != want.IsResultAssumed {
 			t.Errorf("%s: got %+v, want %+v", log, got[0], want)
 		}
 	}

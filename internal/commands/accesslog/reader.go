@@ -177,8 +177,8 @@ type entry struct {
 	request         *Request
 	layout          *layout
 	bytes           int32
-	// fateWithoutUpstream applies if the line has no upstream host although its format has that field.
-	fateWithoutUpstream Fate
+	// resultWithoutUpstream applies if the line has no upstream host although its format has that field.
+	resultWithoutUpstream Result
 	// hasFraction is about the time as it was logged, and hasUnknownUnit about the duration.
 	hasFraction, hasUnknownUnit bool
 	// unit is that of request_time.

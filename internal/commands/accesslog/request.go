@@ -9,7 +9,7 @@
 //	json.go     the JSON formats
 //	values.go   the meaning of each field
 //	unit.go     whether request_time has seconds or milliseconds
-//	fate.go     how far a request has got
+//	result.go   how far a request has got
 package accesslog
 
 import "time"
@@ -25,9 +25,9 @@ type Request struct {
 	// are empty if the line has none.
 	Status              int
 	GRPCStatus, Details string
-	Fate                Fate
-	// IsFateAssumed is true if the request counts as Limited by its status alone.
-	IsFateAssumed bool
+	Result              Result
+	// IsResultAssumed is true if the request counts as Limited by its status alone.
+	IsResultAssumed bool
 	// Values has the text of each of Config.Attributes, which is empty if the request has none.
 	Values []string
 	// IsJSON tells which Values are JSON of another type than a string. It is nil if none is.
@@ -35,13 +35,13 @@ type Request struct {
 	Format *Format
 }
 
-// Fate says how far a request has got.
-type Fate uint8
+// Result says how far a request has got.
+type Result uint8
 
-// The fates.
+// The results.
 const (
 	// Served requests have reached a backend, or the log does not tell.
-	Served Fate = 1 + iota
+	Served Result = 1 + iota
 	// Unreached requests have passed all filters, but found no backend.
 	Unreached
 	// Limited requests were denied by a rate limit.

@@ -63,7 +63,7 @@ func (p *parser) entry(format string) (e entry, clientField string, ok bool) {
 	if mayBeNginx {
 		p.correctTimes(&e)
 	}
-	p.setFate(&e)
+	p.setResult(&e)
 	return e, clientField, true
 }
 

@@ -154,7 +154,7 @@ func newPlayer(ctx context.Context, set *policy.Set, cfg *Config, note func(eval
 // play tells whether a request is allowed.
 func (p *player) play(ctx context.Context, logged *accesslog.Request) bool {
 	p.logged = logged
-	return logged.Fate == accesslog.Unrouted || p.proxy.Send(ctx, time.UnixMicro(logged.Start), p)
+	return logged.Result == accesslog.Unrouted || p.proxy.Send(ctx, time.UnixMicro(logged.Start), p)
 }
 
 func (p *player) Describe(r *match.Request) (skipped map[string]bool) {
@@ -162,20 +162,20 @@ func (p *player) Describe(r *match.Request) (skipped map[string]bool) {
 	return p.skipped(r, p.logged.Format)
 }
 
-func (p *player) IsRejected() bool                { return p.logged.Fate == accesslog.Rejected }
+func (p *player) IsRejected() bool                { return p.logged.Result == accesslog.Rejected }
 func (p *player) NoteOutcome(o evaluator.Outcome) { p.note(o) }
 func (p *player) NoteVerdict(*evaluator.Verdict)  {}
 
 func (p *player) Response() proxymodel.Response {
 	logged := p.logged
-	if logged.Fate == accesslog.Limited {
+	if logged.Result == accesslog.Limited {
 		// The log has the denial of other policies in place of a response. With these values, no status and no usage count.
 		return proxymodel.Response{Status: http.StatusOK, Details: proxymodel.ByLimit}
 	}
 	r := proxymodel.Response{
 		Status: logged.Status, Details: logged.Details, Duration: logged.Duration, Entries: p.responseEntries(logged),
 	}
-	if logged.Fate == accesslog.Served {
+	if logged.Result == accesslog.Served {
 		r.IsReached, r.Details = true, cmp.Or(r.Details, proxymodel.ByBackend)
 	}
 	return r

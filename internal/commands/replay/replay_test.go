@@ -21,7 +21,7 @@ type line struct {
 	at, takes  time.Duration
 	client     string
 	status     int
-	fate       accesslog.Fate
+	result     accesslog.Result
 	attributes map[string]string
 }
 
@@ -59,7 +59,7 @@ func run(t *testing.T, cfg Config, lines ...line) (*Report, error) {
 	for _, l := range lines {
 		r := &accesslog.Request{
 			Start: monday.Add(l.at).UnixMicro(), Duration: l.takes, Method: "POST", Path: "/", Client: "10.0.0.1", Status: max(l.status, 200),
-			Fate: max(l.fate, accesslog.Served), Format: format,
+			Result: max(l.result, accesslog.Served), Format: format,
 		}
 		if l.client != "" {
 			r.Client = l.client
@@ -114,8 +114,8 @@ func TestRun_DecidesOnTheClockOfTheLog(t *testing.T) {
 			[]line{{attributes: map[string]string{"jwt_claim.roles": "free"}}, {attributes: map[string]string{"jwt_claim.roles": `["a","free"]`}}, {}},
 			1,
 		},
-		"after authentication":  {byClient(hourly), []line{{fate: accesslog.Rejected}, {fate: accesslog.Unrouted}, {}}, 0},
-		"before authentication": {byClient("before_auth: true, " + hourly), []line{{fate: accesslog.Rejected}, {fate: accesslog.Unrouted}, {}}, 1},
+		"after authentication":  {byClient(hourly), []line{{result: accesslog.Rejected}, {result: accesslog.Unrouted}, {}}, 0},
+		"before authentication": {byClient("before_auth: true, " + hourly), []line{{result: accesslog.Rejected}, {result: accesslog.Unrouted}, {}}, 1},
 	} {
 		if r := mustRun(t, c.policies, c.lines...); r.Denied != c.denied || r.Policies[0].Denied != c.denied || len(r.Policies[0].Missing) > 0 {
 			t.Errorf("%s: got %+v, want %d denied", name, r, c.denied)
@@ -241,9 +241,9 @@ func TestRun_ARequestHoldsItsSlotWhileItWaits(t *testing.T) {
 
 func TestRun_AnEarlierDenialIsNoResponseOfTheBackend(t *testing.T) {
 	policies := byClient("cost: {response_status: [429, 2xx]}, sliding_window: {limit: 1, window: 1h}")
-	for fate, want := range map[accesslog.Fate]int{accesslog.Served: 1, accesslog.Limited: 0} {
-		if got := mustRun(t, policies, line{status: 429, fate: fate}, line{at: time.Second}); got.Denied != want {
-			t.Errorf("%d denied after a 429 with the fate %v, want %d", got.Denied, fate, want)
+	for result, want := range map[accesslog.Result]int{accesslog.Served: 1, accesslog.Limited: 0} {
+		if got := mustRun(t, policies, line{status: 429, result: result}, line{at: time.Second}); got.Denied != want {
+			t.Errorf("%d denied after a 429 with the result %v, want %d", got.Denied, result, want)
 		}
 	}
 }

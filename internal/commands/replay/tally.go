@@ -84,10 +84,10 @@ func (t *tally) begin(logged *accesslog.Request) {
 	if logged.Client != "" {
 		t.clients.vote(logged.Client)
 	}
-	switch logged.Fate {
+	switch logged.Result {
 	case accesslog.Limited:
 		r.AlreadyLimited++
-		if logged.IsFateAssumed {
+		if logged.IsResultAssumed {
 			r.AssumedLimited++
 		}
 	case accesslog.Unrouted:

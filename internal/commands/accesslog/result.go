@@ -6,26 +6,26 @@ import (
 	"strings"
 )
 
-// setFate goes by Envoy's response flags and response code details. If the line has neither, a 429 without an upstream
-// host is assumed to come from a rate limit.
-func (p *parser) setFate(e *entry) {
+// setResult goes by Envoy's response flags and response code details. If the line has neither, a 429 without an
+// upstream host is assumed to come from a rate limit.
+func (p *parser) setResult(e *entry) {
 	r, flags := e.request, p.fields[atFlags]
 	if r.Details == "" && hasFlag(flags.text, "RLSE", "RateLimitServiceError") {
 		r.Details = "rate_limiter_error" // The details keep an outage from counting as a failure of the client.
 	}
-	r.Fate = fate(r.Details, flags.text)
-	e.fateWithoutUpstream = r.Fate
-	if r.Fate != Served || len(p.fields[atUpstream].text) > 0 || r.Details == "via_upstream" {
+	r.Result = resultOf(r.Details, flags.text)
+	e.resultWithoutUpstream = r.Result
+	if r.Result != Served || len(p.fields[atUpstream].text) > 0 || r.Details == "via_upstream" {
 		return
 	}
 	showsLimits := flags.logged || r.Details != ""
-	e.fateWithoutUpstream = localFate(r.Status, showsLimits)
+	e.resultWithoutUpstream = localResult(r.Status, showsLimits)
 	if r.Status == 429 && !showsLimits {
-		r.Fate, r.IsFateAssumed = Limited, true
+		r.Result, r.IsResultAssumed = Limited, true
 	}
 }
 
-func fate(details string, flags []byte) Fate {
+func resultOf(details string, flags []byte) Result {
 	detailed := func(prefixes ...string) bool {
 		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(details, prefix) })
 	}
@@ -53,9 +53,9 @@ func hasFlag(flags []byte, names ...string) bool {
 	return false
 }
 
-// localFate goes by the status of a request for which Envoy has selected no upstream host. ShowsLimits is true if the
+// localResult goes by the status of a request for which Envoy has selected no upstream host. ShowsLimits is true if the
 // line would have named a rate limit as the cause.
-func localFate(status int, showsLimits bool) Fate {
+func localResult(status int, showsLimits bool) Result {
 	switch {
 	case (status == 402 || status == 429) && !showsLimits:
 		return Limited
