@@ -24,7 +24,7 @@ const (
 )
 
 // httpLimiter bounds the open connections of an HTTP/1 port. While a new connection waits for room, answers have
-// "Connection: close", and the connection that is most overdue is closed. A connection is overdue when its client has
+// "Connection: close", and the connection that has expired first is closed. A connection expires when its client has
 // been idle, silent or slow for longer than patience. Below the limit, only the timeouts of the server apply.
 type httpLimiter struct {
 	net.Listener
@@ -33,8 +33,8 @@ type httpLimiter struct {
 	crowded  atomic.Bool // A new connection waits for room.
 	closed   atomic.Bool
 
-	mu  sync.Mutex
-	due map[net.Conn]time.Time // when each open connection becomes overdue
+	mu       sync.Mutex
+	expiries map[net.Conn]time.Time // when each open connection expires
 }
 
 // limitedConnKey is the context key of a request's connection, if that is one of an httpLimiter.
@@ -43,7 +43,7 @@ type limitedConnKey struct{}
 // limitHTTP returns the listener that server must serve in place of port. It adds to the handler and the hooks of
 // server, which must not run yet. The server's other listeners are not affected.
 func limitHTTP(server *http.Server, port net.Listener, limit int, patience time.Duration) net.Listener {
-	l := &httpLimiter{Listener: port, limit: limit, patience: patience, due: map[net.Conn]time.Time{}}
+	l := &httpLimiter{Listener: port, limit: limit, patience: patience, expiries: map[net.Conn]time.Time{}}
 	connContext, connState := server.ConnContext, server.ConnState
 	server.Handler = l.track(server.Handler)
 	server.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
@@ -62,7 +62,7 @@ func limitHTTP(server *http.Server, port net.Listener, limit int, patience time.
 		if state == http.StateClosed {
 			l.mu.Lock()
 			defer l.mu.Unlock()
-			delete(l.due, withoutTLS(c))
+			delete(l.expiries, withoutTLS(c))
 		}
 	}
 	return l
@@ -99,36 +99,36 @@ func (l *httpLimiter) Close() error {
 	return l.Listener.Close()
 }
 
-// add counts conn as open if there is room for it, or an overdue connection to close.
+// add counts conn as open if there is room for it, or an expired connection to close.
 func (l *httpLimiter) add(conn net.Conn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
-	if len(l.due) >= l.limit {
-		var overdue net.Conn
+	if len(l.expiries) >= l.limit {
+		var expired net.Conn
 		earliest := now
-		for c, due := range l.due {
-			if due.Before(earliest) {
-				overdue, earliest = c, due
+		for c, expiry := range l.expiries {
+			if expiry.Before(earliest) {
+				expired, earliest = c, expiry
 			}
 		}
-		if overdue == nil {
+		if expired == nil {
 			return false
 		}
-		delete(l.due, overdue)
-		overdue.Close()
+		delete(l.expiries, expired)
+		expired.Close()
 	}
-	l.due[conn] = now.Add(l.patience)
+	l.expiries[conn] = now.Add(l.patience)
 	return true
 }
 
-// extend makes conn overdue after d from now. It returns false if conn is closed, or belongs to another listener.
+// extend lets conn expire after d from now. It returns false if conn is closed, or belongs to another listener.
 func (l *httpLimiter) extend(conn net.Conn, d time.Duration) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	_, isOpen := l.due[conn]
+	_, isOpen := l.expiries[conn]
 	if isOpen {
-		l.due[conn] = time.Now().Add(d)
+		l.expiries[conn] = time.Now().Add(d)
 	}
 	return isOpen
 }

@@ -62,7 +62,7 @@ func mustAnswer(t *testing.T, conn net.Conn, within time.Duration) *http.Respons
 	return response
 }
 
-func TestLimitHTTP_ClosesTheMostOverdueConnection(t *testing.T) {
+func TestLimitHTTP_ClosesTheConnectionThatExpiredFirst(t *testing.T) {
 	for name, sent := range map[string]string{
 		"idle": wholeRequest, "silent": "", "slow headers": wholeRequest[:20], "slow body": wholeRequest[:len(wholeRequest)-1],
 	} {

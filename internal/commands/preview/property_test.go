@@ -32,11 +32,11 @@ overrides: [$overrides]
 `
 
 const (
-	group   = "{policy: $id, when: {tenant: [a, b]}, limits: {main: 2}}"
-	own     = "{policy: $id, when: {tenant: a}, limits: {main: 9}}"
-	byUser  = "{policy: $id, when: {user: u}, limits: {main: 6}}"
-	listed  = "{policy: $id, when: {tenant: b}, always: deny, response: {status: 403}}"
-	overdue = "{policy: $id, when: {user: u}, always: deny, response: {status: 402}}"
+	group  = "{policy: $id, when: {tenant: [a, b]}, limits: {main: 2}}"
+	own    = "{policy: $id, when: {tenant: a}, limits: {main: 9}}"
+	byUser = "{policy: $id, when: {user: u}, limits: {main: 6}}"
+	listed = "{policy: $id, when: {tenant: b}, always: deny, response: {status: 403}}"
+	unpaid = "{policy: $id, when: {user: u}, always: deny, response: {status: 402}}"
 )
 
 // choices has what an edit can put in each place of the template, and the text by which the preview names that place.
@@ -65,7 +65,7 @@ var choices = map[string]struct {
 		"response: {status: 403},", "response: {body: wait},", "response: {headers: false},",
 	}, false},
 	"overrides": {" changed, ", []string{
-		"", group + ";" + own, own + ";" + byUser, group + ";" + byUser, listed + ";" + overdue,
+		"", group + ";" + own, own + ";" + byUser, group + ";" + byUser, listed + ";" + unpaid,
 	}, false},
 	"order of match":     {"policy api", []string{"", "reversed"}, false},
 	"order of overrides": {" changed, ", []string{"", "reversed"}, false},
