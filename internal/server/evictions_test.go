@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-func TestServer_FloodOfKeysLiftsNoOtherLimitAndShowsInTheStatus(t *testing.T) {
+func TestServer_FloodOfKeysResetsNoOtherLimitAndShowsInTheStatus(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "site.yaml")
 	const policies = `
 domain: site
@@ -42,10 +42,10 @@ policies:
 			isAllowed("address", i)
 		}
 		if isAllowed("user", "ann") {
-			t.Error("the flood has lifted the limit of another policy")
+			t.Error("the flood has reset the limit of another policy")
 		}
 		if isAllowed("address", "blocked") {
-			t.Error("the flood has lifted a block")
+			t.Error("the flood has removed a block")
 		}
 		const text, remedy = "clients of policy daily in domain site can exceed its limit", "Raise the memory limit"
 		for path, wanted := range map[string][]string{

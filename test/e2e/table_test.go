@@ -176,7 +176,7 @@ var rows = []row{
 }
 
 // Each row is asked for both endpoints while the breaker stays closed, so that the row itself is seen, and then again
-// until the breaker opens. Each time the service recovers by itself once the fault is lifted.
+// until the breaker opens. Each time the service recovers by itself once the fault is removed.
 func TestTable(t *testing.T) {
 	m := newMesh(t, meshConfig{})
 	for _, r := range rows {

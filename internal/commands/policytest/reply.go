@@ -32,7 +32,7 @@ type reply struct {
 	shown, tightest evaluator.Usage
 	tightestPolicy  string
 
-	// These are sorted endpoint ids. A policy that is replaced, or lifted by an allowlist, has not applied.
+	// These are sorted endpoint ids. A policy that is replaced, or whose allowlist exempts the request, has not applied.
 	applied, deniedBy, shadowDeniedBy []string
 
 	lists       []*policy.Override

@@ -148,7 +148,7 @@ func (d *describer) skipped(r *match.Request, format *accesslog.Format) map[stri
 	return skipped
 }
 
-// skip adds a policy that lacks something, and those that it may or may not lift.
+// skip adds a policy that lacks something, and those that it may or may not replace.
 func (d *describer) skip(skipped map[string]bool, p *policy.Policy, lacking []string) {
 	ids := []string{p.Endpoint.ID}
 	if !p.Shadow {
