@@ -26,11 +26,11 @@ type lookupPage struct {
 	page
 	Question    question
 	DomainNames []string
-	// Verdict is empty before a question. Tone is its class.
-	Verdict, Tone, Reason string
-	Rows                  []limitRow
-	Unchecked             []string
-	Remedies              []remedy
+	// Headline is empty before a question. Tone is its class.
+	Headline, Tone, Reason string
+	Rows                   []limitRow
+	Unchecked              []string
+	Remedies               []remedy
 	// Explanation is what ratelimit explain prints.
 	Explanation string
 }
@@ -60,16 +60,16 @@ func (h *handler) showLookup(w http.ResponseWriter, r *http.Request) {
 	}
 	switch {
 	case set == nil && !h.IsReplica:
-		p.Verdict, p.Reason = "A look-up needs the policies", "Start the console with --policies."
+		p.Headline, p.Reason = "A look-up needs the policies", "Start the console with --policies."
 	case q.Client+q.Request+q.Descriptor == "":
 	case set == nil:
-		p.Verdict = "No policies are loaded yet: every request gets an error"
+		p.Headline = "No policies are loaded yet: every request gets an error"
 	case q.Request+q.Descriptor == "" && !who.HasLabel && h.Names.isMixed(q.Client):
-		p.Verdict = "This cannot be looked up"
+		p.Headline = "This cannot be looked up"
 		p.Reason = "Type one value or label alone, or else only pairs between spaces, like tenant=acme plan=pro. " +
 			`Put a value with a space between quotes, like tenant="Acme Inc".`
 	case set.Domain(q.Domain) == nil:
-		p.Verdict = "This domain is not configured: all its requests are allowed."
+		p.Headline = "This domain is not configured: all its requests are allowed."
 	default:
 		h.answer(r.Context(), &p, set, who)
 	}
@@ -87,7 +87,7 @@ func (h *handler) answer(ctx context.Context, p *lookupPage, set *policy.Set, wh
 		var err error
 		who, p.Explanation = Client{Name: "This request"}, q.explain(domain)
 		if in, err = q.inquiry(domain); err != nil {
-			p.Verdict, p.Reason = "This cannot be looked up", err.Error()
+			p.Headline, p.Reason = "This cannot be looked up", err.Error()
 			return
 		}
 	}
@@ -100,7 +100,7 @@ func (h *handler) answer(ctx context.Context, p *lookupPage, set *policy.Set, wh
 	f.undecided, f.unjudged = in.undecided, call{descriptors: in.unjudged}.cover(domain)
 	p.showRows(domain, f, h.recentDenials(ctx, p, f))
 	if len(p.Rows) == 0 && !slices.ContainsFunc(f.trials, func(t trial) bool { return !t.Decision.Allowed }) {
-		p.Verdict = "No policy applies to what you have given"
+		p.Headline = "No policy applies to what you have given"
 		return
 	}
 	if f.whyUnknown != "" {
@@ -251,14 +251,14 @@ func (f findings) denials() (denied []trial) {
 	return denied
 }
 
-// showDenial sets the verdict from a denied call. The rows must be there.
+// showDenial sets the headline from a denied call. The rows must be there.
 func (p *lookupPage) showDenial(domain *policy.Domain, who Client, t trial) {
-	p.Verdict, p.Tone, p.Reason = who.Name+" is denied", "denied", t.Denial.Detail
+	p.Headline, p.Tone, p.Reason = who.Name+" is denied", "denied", t.Denial.Detail
 	c := t.denier()
 	if c == nil {
 		return
 	}
-	p.Verdict += " by " + nameOf(c.Policy)
+	p.Headline += " by " + nameOf(c.Policy)
 	if i := slices.IndexFunc(p.Rows, func(r limitRow) bool { return r.Denies && r.key == c.Key() }); i >= 0 {
 		p.Reason = p.Rows[i].reason
 	}
@@ -276,7 +276,7 @@ func (p *lookupPage) showDenial(domain *policy.Domain, who Client, t trial) {
 	}
 }
 
-// showNoDenial sets the verdict if no call is certainly denied. The rows must be there.
+// showNoDenial sets the headline if no call is certainly denied. The rows must be there.
 func (p *lookupPage) showNoDenial(who Client, f findings) {
 	lacking, delay := slices.Clone(f.undecided), time.Duration(0)
 	for _, t := range f.trials {
@@ -293,19 +293,19 @@ func (p *lookupPage) showNoDenial(who Client, f findings) {
 		} else if who.HasLabel {
 			how = fmt.Sprintf("Add %s to the client's line in the file of names, or type its keys.", d.key)
 		}
-		p.Verdict = who.Name + " cannot be judged without " + d.key
+		p.Headline = who.Name + " cannot be judged without " + d.key
 		p.Reason = fmt.Sprintf("The limits of %s depend on it. %s", d.policy.Endpoint.ID, how)
 		if recent >= 0 {
 			row := p.Rows[recent]
 			p.Reason = fmt.Sprintf("It was denied recently. In %s: %s. %s", row.Policy, row.Recent, p.Reason)
 		}
 	case f.whyUnknown != "":
-		p.Verdict, p.Reason = "The usage is not known", "These limits apply, and none of them always denies."
+		p.Headline, p.Reason = "The usage is not known", "These limits apply, and none of them always denies."
 	case recent >= 0:
-		p.Verdict = who.Name + " is within its limits now, but was denied recently"
+		p.Headline = who.Name + " is within its limits now, but was denied recently"
 		p.Reason = fmt.Sprintf("Its next request would pass. In %s: %s.", p.Rows[recent].Policy, p.Rows[recent].Recent)
 	default:
-		p.Verdict, p.Tone = who.Name+" is within its limits", "good"
+		p.Headline, p.Tone = who.Name+" is within its limits", "good"
 		p.Reason = "Its next request would pass"
 		if delay > 0 {
 			p.Reason += ", after waiting " + wait(delay) + " for its turn"

@@ -19,7 +19,7 @@ const maxRows, listRows = 100, 8
 
 type overview struct {
 	page
-	// Tone is the class of the verdict, which is the Title.
+	// Tone is the class of the headline, which is the Title.
 	Tone             string
 	Requests, Denied int64
 	// Slowest is the time in milliseconds that 99 % of the checks took at most, and empty if there were none.

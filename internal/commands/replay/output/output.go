@@ -164,8 +164,8 @@ func (r Result) Period() string {
 		r.To.UTC().Format(time.DateTime))
 }
 
-// Verdict says how many requests would be denied.
-func (r Result) Verdict() string {
+// Headline says how many requests would be denied.
+func (r Result) Headline() string {
 	if !r.HasNumbers() {
 		return "No policy could be judged."
 	}

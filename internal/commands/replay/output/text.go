@@ -12,7 +12,7 @@ import (
 // WriteText writes the result for a terminal.
 func (r Result) WriteText(out io.Writer) error {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s\n%s\n", r.Period(), r.Verdict())
+	fmt.Fprintf(&b, "%s\n%s\n", r.Period(), r.Headline())
 	for _, sentence := range r.Warnings() {
 		fmt.Fprintf(&b, "Warning: %s.\n", sentence)
 	}
