@@ -1,8 +1,8 @@
 //go:build slow
 
-// Package verdict breaks each link and each setting of a real deployment, and compares what clients get with what the
+// Package diagnosis breaks each link and each setting of a real deployment, and compares what clients get with what the
 // console and the alerts say.
-package verdict
+package diagnosis
 
 import (
 	"context"

@@ -1,6 +1,6 @@
 //go:build slow
 
-package verdict
+package diagnosis
 
 import (
 	"context"
