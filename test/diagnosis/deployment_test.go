@@ -258,8 +258,8 @@ func (d *deployment) harm() string {
 	return fmt.Sprint(got)
 }
 
-// verdict is what an operator sees.
-type verdict struct {
+// diagnosis is what an operator sees.
+type diagnosis struct {
 	Headline          string
 	Problems, Notices []summary.Problem
 	Alerts            []alert
@@ -272,35 +272,37 @@ type alert struct {
 
 var headline = regexp.MustCompile(`<h1>(.*?)</h1>`)
 
-func (d *deployment) verdict() (v verdict) {
-	v.Headline = headline.FindStringSubmatch(kit.Page(d, d.console, "/"))[1]
-	kit.Check(d, json.Unmarshal([]byte(kit.Page(d, d.console, "/state")), &v))
+func (d *deployment) diagnosis() (seen diagnosis) {
+	seen.Headline = headline.FindStringSubmatch(kit.Page(d, d.console, "/"))[1]
+	kit.Check(d, json.Unmarshal([]byte(kit.Page(d, d.console, "/state")), &seen))
 	var answer struct{ Data struct{ Alerts []alert } }
 	kit.Check(d, json.Unmarshal([]byte(kit.Page(d, d.prometheus, "/api/v1/alerts")), &answer))
-	v.Alerts = answer.Data.Alerts
-	return v
+	seen.Alerts = answer.Data.Alerts
+	return seen
 }
 
-func (v verdict) isGreen() bool { return len(v.Problems) == 0 && v.Headline == "Limits are enforced" }
+func (seen diagnosis) isGreen() bool {
+	return len(seen.Problems) == 0 && seen.Headline == "Limits are enforced"
+}
 
-func (v verdict) has(kind string, severity summary.Severity) bool {
-	return slices.ContainsFunc(slices.Concat(v.Problems, v.Notices), func(p summary.Problem) bool {
+func (seen diagnosis) has(kind string, severity summary.Severity) bool {
+	return slices.ContainsFunc(slices.Concat(seen.Problems, seen.Notices), func(p summary.Problem) bool {
 		return p.Kind == kind && p.Severity == severity
 	})
 }
 
 // fires tells whether an alert with some property is firing.
-func (v verdict) fires(is func(alert) bool) bool {
-	return slices.ContainsFunc(v.Alerts, func(a alert) bool { return a.State == "firing" && is(a) })
+func (seen diagnosis) fires(is func(alert) bool) bool {
+	return slices.ContainsFunc(seen.Alerts, func(a alert) bool { return a.State == "firing" && is(a) })
 }
 
-func (v verdict) pages() bool {
-	return v.fires(func(a alert) bool { return a.Labels.Severity == "page" })
+func (seen diagnosis) pages() bool {
+	return seen.fires(func(a alert) bool { return a.Labels.Severity == "page" })
 }
 
-func (v verdict) String() string {
-	text := fmt.Sprintf("%q, alerts %v", v.Headline, v.Alerts)
-	for _, p := range slices.Concat(v.Problems, v.Notices) {
+func (seen diagnosis) String() string {
+	text := fmt.Sprintf("%q, alerts %v", seen.Headline, seen.Alerts)
+	for _, p := range slices.Concat(seen.Problems, seen.Notices) {
 		text += fmt.Sprintf("\n  %s %s: %s %q", p.Severity, p.Kind, p.Title, p.Details)
 	}
 	return text

@@ -82,7 +82,8 @@ func (d *deployment) addPolicy(name, limits string) {
 
 // visit sends a request of a new tenant.
 func (d *deployment) visit(ctx context.Context, path string) {
-	_, _ = kit.Client{URL: "http://" + d.proxies[0].edge}.Try(ctx, path, "x-tenant: "+rand.Text()) // The verdict tells.
+	// A failure shows in the diagnosis.
+	_, _ = kit.Client{URL: "http://" + d.proxies[0].edge}.Try(ctx, path, "x-tenant: "+rand.Text())
 }
 
 // editingProxy changes the generated configuration by hand.
@@ -392,7 +393,7 @@ var events = map[string]event{
 }
 
 // All rows run at once, whatever -parallel says, because they wait nearly all the time.
-func TestVerdict(t *testing.T) {
+func TestDiagnosis(t *testing.T) {
 	kit.Binary(t)
 	var rows sync.WaitGroup
 	starting := make(chan struct{}, 2)
@@ -426,19 +427,19 @@ func (f fault) play(d *deployment) {
 	d.await("the harm to be named", namedWithin, func() bool {
 		d.harm()
 		if f.kind == "" {
-			return d.verdict().fires(f.isEnvoyAlert)
+			return d.diagnosis().fires(f.isEnvoyAlert)
 		}
-		v := d.verdict()
-		return v.has(f.kind, f.severity) && strings.Contains(fmt.Sprint(v.Problems), f.cause) && !v.isGreen()
+		seen := d.diagnosis()
+		return seen.has(f.kind, f.severity) && strings.Contains(fmt.Sprint(seen.Problems), f.cause) && !seen.isGreen()
 	})
 	d.Logf("named after %v", time.Since(began).Round(time.Second))
 	d.await("the alerts and the log to say the same", patience, func() bool {
 		d.harm()
-		v := d.verdict()
-		return (f.kind == "" || f.isAlerted(v) && f.isLogged(d)) && (f.envoyAlert == "" || v.fires(f.isEnvoyAlert))
+		seen := d.diagnosis()
+		return (f.kind == "" || f.isAlerted(seen) && f.isLogged(d)) && (f.envoyAlert == "" || seen.fires(f.isEnvoyAlert))
 	})
 	f.repair(d)
-	d.await("green to return", patience, func() bool { return d.isWell() && !d.verdict().pages() })
+	d.await("green to return", patience, func() bool { return d.isWell() && !d.diagnosis().pages() })
 }
 
 func (f fault) isEnvoyAlert(a alert) bool {
@@ -446,9 +447,9 @@ func (f fault) isEnvoyAlert(a alert) bool {
 }
 
 // isAlerted accepts a pending alert for stale proxies, which get minutes to catch up with an edit.
-func (f fault) isAlerted(v verdict) bool {
+func (f fault) isAlerted(seen diagnosis) bool {
 	severity := map[summary.Severity]string{red: "page", amber: "ticket"}[f.severity]
-	return slices.ContainsFunc(v.Alerts, func(a alert) bool {
+	return slices.ContainsFunc(seen.Alerts, func(a alert) bool {
 		return a.Labels.Kind == f.kind && a.Labels.Severity == severity && (a.State == "firing" || f.kind == "stale_proxies")
 	})
 }
@@ -467,30 +468,30 @@ func (e event) play(d *deployment) {
 				d.Fatalf("clients get %s", harm)
 			}
 		}
-		v := d.verdict()
-		if v.pages() || !e.disturbs && slices.ContainsFunc(v.Problems, isCertainHarm) {
-			d.Fatalf("a false alarm: %v", v)
+		seen := d.diagnosis()
+		if seen.pages() || !e.disturbs && slices.ContainsFunc(seen.Problems, isCertainHarm) {
+			d.Fatalf("a false alarm: %v", seen)
 		}
-		return time.Since(began) > calmFor && (e.isQuiet || v.isGreen() || v.has(e.warning, amber))
+		return time.Since(began) > calmFor && (e.isQuiet || seen.isGreen() || seen.has(e.warning, amber))
 	})
 	if e.warning != "" {
 		d.await("an alert for the ticket", patience, func() bool {
-			return d.harm() == "" && slices.ContainsFunc(d.verdict().Alerts, func(a alert) bool {
+			return d.harm() == "" && slices.ContainsFunc(d.diagnosis().Alerts, func(a alert) bool {
 				return a.Labels.Kind == e.warning && a.Labels.Severity == "ticket"
 			})
 		})
 		return
 	}
 	d.await("green with orderly clients", patience, d.isWell)
-	if v := d.verdict(); e.notice != "" && !v.has(e.notice, summary.Notice) {
-		d.Errorf("no notice %s: %v", e.notice, v)
+	if seen := d.diagnosis(); e.notice != "" && !seen.has(e.notice, summary.Notice) {
+		d.Errorf("no notice %s: %v", e.notice, seen)
 	}
 }
 
 // isCertainHarm leaves out that no replica answers the console in time, which a busy machine can cause.
 func isCertainHarm(p summary.Problem) bool { return p.Severity == red && p.Kind != "silent_replicas" }
 
-func (d *deployment) isWell() bool { return d.harm() == "" && d.verdict().isGreen() }
+func (d *deployment) isWell() bool { return d.harm() == "" && d.diagnosis().isGreen() }
 
 func (d *deployment) knowsStore() bool {
 	return !slices.ContainsFunc(d.replicas[:], func(r *replica) bool { return !strings.Contains(kit.Page(d, r.admin, "/state"), "read_at") })
@@ -514,7 +515,7 @@ func (d *deployment) await(what string, timeout time.Duration, condition func() 
 	d.Helper()
 	for deadline := time.Now().Add(timeout); !condition(); time.Sleep(time.Second) {
 		if time.Now().After(deadline) {
-			d.Fatalf("waited %v for %s. Harm: %q. The verdict is %v", timeout, what, d.harm(), d.verdict())
+			d.Fatalf("waited %v for %s. Harm: %q. The diagnosis is %v", timeout, what, d.harm(), d.diagnosis())
 		}
 	}
 }
