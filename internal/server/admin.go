@@ -97,7 +97,7 @@ type statePage struct {
 	Proxies   proxies.Status     `json:"proxies"`
 	Callers   problems.Callers   `json:"callers"`
 	Resources problems.Resources `json:"resources"`
-	Late      failure.LateStats  `json:"late_charges"`
+	Deferred  failure.LateStats  `json:"late_charges"`
 	Quotas    rlqs.Stats         `json:"quotas"`
 	Redis     *redisstore.Stats  `json:"redis,omitempty"`
 	Breaker   *failure.Snapshot  `json:"breaker,omitempty"`
@@ -117,7 +117,7 @@ type statePage struct {
 func (s *Server) statePage(recent telemetry.Recent) statePage {
 	page := statePage{
 		Serving: s.ready.Load(), Store: s.store.Name, InFlight: s.guard.InFlight(), Requests: s.server.Stats(),
-		Late: s.guard.Late(), Quotas: s.quotas.Stats(), Proxies: s.proxies.Status(), Uncharged: s.budgets.Uncharged(),
+		Deferred: s.guard.Late(), Quotas: s.quotas.Stats(), Proxies: s.proxies.Status(), Uncharged: s.budgets.Uncharged(),
 		Callers: s.callers(), Keys: s.keys.Missing(), Resources: *cmp.Or(s.resources.Load(), &problems.Resources{}),
 		Replica: s.replica, Teams: telemetry.Teams(s.policies.Status()), Evictions: s.evictions.List(),
 		Overrides: s.overrides.Counts(), Denials: s.denials.List(), Warnings: *cmp.Or(s.warnings.Load(), &[]string{}),

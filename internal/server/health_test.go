@@ -172,7 +172,7 @@ func TestHealth_ASlowReplicaIsDegradedUnlessItIsOverloaded(t *testing.T) {
 		"overloaded":                    {"0.25s", true, []time.Duration{330 * ms, 330 * ms, 330 * ms}, "..."},
 		"within the timeout":            {"0.25s", false, []time.Duration{240 * ms, 240 * ms, 240 * ms}, "..."},
 		"single stalls":                 {"0.25s", false, []time.Duration{330 * ms, 0, 330 * ms, 0}, "...."},
-		"late timers":                   {"0.02s", false, []time.Duration{50 * ms, 50 * ms, 50 * ms}, "..."},
+		"delayed timers":                {"0.02s", false, []time.Duration{50 * ms, 50 * ms, 50 * ms}, "..."},
 		"every other check":             {"0.25s", false, []time.Duration{time.Second, time.Second, time.Second}, "..."},
 		"a proxy that sends no timeout": {"true", false, []time.Duration{330 * ms, 330 * ms, 330 * ms}, "..."},
 	} {

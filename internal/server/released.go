@@ -41,7 +41,7 @@ type oldCluster struct {
 	Refunds oldRefunds `json:"refunds"`
 }
 
-// oldRefunds has those that were late, which are among those that are done today.
+// oldRefunds adds the field for deferred refunds, which count as done today.
 type oldRefunds struct {
 	cluster.RefundStats
 	Late uint64

@@ -192,7 +192,7 @@ func (s *Server) newGuard(limiter *emergency.Limiter) (parts []configurable, err
 	if err != nil {
 		return nil, err
 	}
-	telemetry.WatchLate(s.registry, s.guard.Late)
+	telemetry.WatchDeferred(s.registry, s.guard.Late)
 	s.overrides = telemetry.NewOverrides(s.registry, s.Current)
 	s.guard.Use(s.overrides.Counting)
 	var decisions *telemetry.Decisions

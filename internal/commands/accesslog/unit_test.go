@@ -23,17 +23,17 @@ func TestRequestTime_HasTheUnitThatItsFileShows(t *testing.T) {
 		values []string
 		want   string // the start and the duration of the first line, HasSeconds and HasMilliseconds
 	}{
-		"nginx":                {[]string{"2.000"}, seconds},
-		"Envoy":                {[]string{"2", "0", "15"}, milliseconds},
-		"Envoy, as text":       {[]string{`"2"`, `"-"`}, milliseconds},
-		"nginx, as a float":    {[]string{"2.0", "15.0"}, seconds},
-		"nginx, rewritten":     {[]string{"2", "0", "0.25"}, seconds},
-		"with an exponent":     {[]string{"2", "1e-3"}, seconds},
-		"late decimals":        {append(slices.Clone(whole[1:]), "0.25"), seconds},
-		"too late decimals":    {append(slices.Clone(whole), "0.25"), "10:00:00 2ms true true"},
-		"a unit of its own":    {[]string{`"2s"`}, "09:59:58 2s false false"},
-		"beside one with unit": {[]string{"2", `"1.5s"`}, milliseconds},
-		"zero":                 {[]string{"0"}, "10:00:00 0s false false"},
+		"nginx":                  {[]string{"2.000"}, seconds},
+		"Envoy":                  {[]string{"2", "0", "15"}, milliseconds},
+		"Envoy, as text":         {[]string{`"2"`, `"-"`}, milliseconds},
+		"nginx, as a float":      {[]string{"2.0", "15.0"}, seconds},
+		"nginx, rewritten":       {[]string{"2", "0", "0.25"}, seconds},
+		"with an exponent":       {[]string{"2", "1e-3"}, seconds},
+		"decimals come last":     {append(slices.Clone(whole[1:]), "0.25"), seconds},
+		"decimals come too late": {append(slices.Clone(whole), "0.25"), "10:00:00 2ms true true"},
+		"a unit of its own":      {[]string{`"2s"`}, "09:59:58 2s false false"},
+		"beside one with unit":   {[]string{"2", `"1.5s"`}, milliseconds},
+		"zero":                   {[]string{"0"}, "10:00:00 0s false false"},
 	} {
 		got, summary := readAll(t, Config{}, logOfRequestTimes(c.values...))
 		r, in := got[slices.IndexFunc(got, func(r *Request) bool { return r.Host == "0" })], summary.Inputs[0]

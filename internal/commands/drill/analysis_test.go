@@ -169,23 +169,23 @@ func TestAnalyse_FailsWhatIsNot(t *testing.T) {
 			r.answers[0].Result, r.answers[0].Reason = admitted, "FAIL_CLOSED"
 		}, []string{"answers outside the decision table"}},
 		{
-			"a late decision", func(r *recording) { r.answers[600].At = r.answers[600].Due + 53*ms },
+			"a slow decision", func(r *recording) { r.answers[600].At = r.answers[600].Due + 53*ms },
 			[]string{"no decision later"},
 		},
 		{
-			"a decision that is late while the machine stalls", func(r *recording) {
+			"a decision that is slow while the machine stalls", func(r *recording) {
 				r.answers[600].At = r.answers[600].Due + 53*ms
-				r.stalls = []stall{{At: 2020 * ms, Late: 4 * ms}}
+				r.stalls = []stall{{At: 2020 * ms, Delay: 4 * ms}}
 			}, nil,
 		},
 		{
 			"a decision that is later than the machine stalls", func(r *recording) {
 				r.answers[600].At = r.answers[600].Due + 53*ms
-				r.stalls = []stall{{At: 2020 * ms, Late: 2 * ms}, {At: 4 * second, Late: second}}
+				r.stalls = []stall{{At: 2020 * ms, Delay: 2 * ms}, {At: 4 * second, Delay: second}}
 			},
 			[]string{"no decision later"},
 		},
-		{"a late decision while it warms up is not counted", func(r *recording) { r.answers[0].At = 60 * ms }, nil},
+		{"a slow decision while it warms up is not counted", func(r *recording) { r.answers[0].At = 60 * ms }, nil},
 		{"too much in flight", func(r *recording) { r.service[7].InFlight = maxInFlight + 1 }, []string{"decisions in flight"}},
 		{"nobody looked at the service", func(r *recording) { r.service = nil }, []string{"decisions in flight"}},
 		{
@@ -211,7 +211,7 @@ func TestAnalyse_FailsWhatIsNot(t *testing.T) {
 			[]string{"the new master decides (T5 after mending)"},
 		},
 		{
-			"a service that follows late", func(r *recording) { r.cfg.DecideWithin = 50 * time.Millisecond },
+			"a service that follows slowly", func(r *recording) { r.cfg.DecideWithin = 50 * time.Millisecond },
 			[]string{"the new master decides"},
 		},
 		{"a new master without the script", func(r *recording) {
@@ -233,7 +233,7 @@ func TestAnalyse_FailsWhatIsNot(t *testing.T) {
 			for i := range r.answers[2000:2050] {
 				r.answers[2000+i].Reason, r.answers[2000+i].Result = "CIRCUIT_OPEN", denied
 			}
-			r.stalls = []stall{{At: 6700 * ms, Late: 11 * ms}}
+			r.stalls = []stall{{At: 6700 * ms, Delay: 11 * ms}}
 		}, nil},
 		{"a bucket that admits more than may be lost", func(r *recording) {
 			r.Streams[2].Limit = &Limit{Burst: 299}
@@ -339,9 +339,9 @@ func TestAnalyse_FollowingBeforeTheAnnouncementTakesNoTime(t *testing.T) {
 // The figure that a report shows and the one that it judges are the same.
 func TestAnalyse_TheSlowestDecisionIsTheOneThatIsJudged(t *testing.T) {
 	r := failoverRun()
-	late := &r.answers[600]
-	late.At = late.Due + 76*ms
-	r.stalls = []stall{{At: 2020 * ms, Late: 30 * ms}}
+	slow := &r.answers[600]
+	slow.At = slow.Due + 76*ms
+	r.stalls = []stall{{At: 2020 * ms, Delay: 30 * ms}}
 	report := r.analyse()
 	if report.Slowest != 46*ms || report.Worst != 76*ms || !report.Passed {
 		t.Errorf("slowest, worst, passed = %v, %v, %v, want 46 ms, 76 ms, true", report.Slowest, report.Worst, report.Passed)

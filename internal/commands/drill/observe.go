@@ -83,10 +83,10 @@ func (o *observers) stalls(ctx context.Context) {
 	const interval, least = Time(5 * time.Millisecond), Time(5 * time.Millisecond)
 	last := o.rec.now()
 	o.every(ctx, time.Duration(interval), func(_ context.Context, at Time) {
-		late := at - last - interval
+		delay := at - last - interval
 		last = at
-		if late >= least {
-			o.rec.locked(func() { o.rec.stalls = append(o.rec.stalls, stall{At: at, Late: late}) })
+		if delay >= least {
+			o.rec.locked(func() { o.rec.stalls = append(o.rec.stalls, stall{At: at, Delay: delay}) })
 		}
 	})
 }

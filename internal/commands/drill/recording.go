@@ -99,7 +99,7 @@ type nodeState struct {
 
 // stall is a time for which the drill did not get a processor that it had asked for. What a machine does to the drill
 // it does to the service as well.
-type stall struct{ At, Late Time }
+type stall struct{ At, Delay Time }
 
 // now returns the time since the start of the run.
 func (r *recording) now() Time { return Time(time.Since(r.Started)) }
@@ -141,7 +141,7 @@ func (r *recording) analyse() *Report {
 		r.MaxInFlight = max(r.MaxInFlight, s.InFlight)
 	}
 	for _, s := range r.stalls {
-		r.Stall = max(r.Stall, s.Late)
+		r.Stall = max(r.Stall, s.Delay)
 	}
 	r.Masters = spans(r.service, r.Length, func(s serviceState) (Time, string) { return s.At, s.Address })
 	r.Breakers = spans(r.service, r.Length, func(s serviceState) (Time, string) { return s.At, s.Breaker })
@@ -174,7 +174,7 @@ func (r *recording) stalled(a answer) (cost Time) {
 	const aftermath = Time(250 * time.Millisecond)
 	for _, s := range r.stalls {
 		if s.At > a.Due-aftermath && s.At <= a.At+aftermath {
-			cost += s.Late
+			cost += s.Delay
 		}
 	}
 	return cost

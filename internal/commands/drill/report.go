@@ -101,7 +101,7 @@ type Report struct {
 	// MaxInFlight is the most decisions that were seen to wait for Redis at once.
 	MaxInFlight int `json:"max_in_flight"`
 	// Worst is the longest latency of a decision. Slowest is the one that is held against the budget: the time that the
-	// drill itself had to wait for a processor is taken off answers that were late meanwhile.
+	// drill itself had to wait for a processor is taken off answers that were delayed meanwhile.
 	Worst   Time `json:"worst_seconds"`
 	Slowest Time `json:"slowest_seconds"`
 	// Stall is the longest time for which the drill itself had to wait for a processor.

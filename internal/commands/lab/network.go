@@ -15,8 +15,8 @@ const Clients = "clients"
 
 // Network is the network between the nodes of a set with Config.Proxied, and between them and their clients.
 //
-// What is sent during a partition arrives after Heal on connections that were there before, as TCP would deliver it
-// late. A connection that is opened during a partition is accepted, never answered, and closed by Heal.
+// What is sent during a partition arrives after Heal on connections that were there before, as TCP would retransmit
+// it. A connection that is opened during a partition is accepted, never answered, and closed by Heal.
 type Network struct {
 	mu      sync.Mutex
 	names   map[string]string // of nodes, by source address

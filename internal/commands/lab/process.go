@@ -174,7 +174,7 @@ func (p *Process) Signal(s os.Signal) error {
 }
 
 // Freeze stops the child where it is, as a machine in trouble would: its sockets stay open and say nothing. It returns
-// when every thread of the child has stopped, or the child has ended: a busy machine delivers the signal late.
+// when every thread of the child has stopped, or the child has ended: a busy machine delays the signal.
 func (p *Process) Freeze() error {
 	if err := p.Signal(syscall.SIGSTOP); err != nil {
 		return err

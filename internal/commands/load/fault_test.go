@@ -58,15 +58,15 @@ func TestRun_ReportsBeforeDuringAndAfterAFault(t *testing.T) {
 		if f == nil || f.Began != 1 || f.Ended != 3 || len(f.Phases) != 3 {
 			t.Fatalf("fault %+v, want it from 1 to 3 s", f)
 		}
-		early, broken, late := f.Phases[0], f.Phases[1], f.Phases[2]
-		if early.Name != "before" || early.Requests != 100 || early.Admitted != 100 || early.Seconds != 1 {
-			t.Errorf("before: %+v, want 100 admitted in 1 s", early)
+		before, broken, after := f.Phases[0], f.Phases[1], f.Phases[2]
+		if before.Name != "before" || before.Requests != 100 || before.Admitted != 100 || before.Seconds != 1 {
+			t.Errorf("before: %+v, want 100 admitted in 1 s", before)
 		}
 		if broken.Name != "during" || broken.Errors < 198 || broken.Errors > 200 || broken.Latency.P50 != 0.02 {
 			t.Errorf("during: %d errors, median %v s, want 200 and 0.02", broken.Errors, broken.Latency.P50)
 		}
-		if late.Name != "after" || late.Requests < 99 || late.Degraded < 28 || late.Degraded > 31 || late.Errors > 2 {
-			t.Errorf("after: %d requests, %d degraded, %d errors, want 100, 30, 0", late.Requests, late.Degraded, late.Errors)
+		if after.Name != "after" || after.Requests < 99 || after.Degraded < 28 || after.Degraded > 31 || after.Errors > 2 {
+			t.Errorf("after: %d requests, %d degraded, %d errors, want 100, 30, 0", after.Requests, after.Degraded, after.Errors)
 		}
 		if !f.Recovered || f.Recovery < 0.3 || f.Recovery > 0.312 {
 			t.Errorf("recovered %v after %v s, want after 0.3", f.Recovered, f.Recovery)

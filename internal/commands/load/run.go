@@ -100,7 +100,7 @@ func (r *runner) run(ctx context.Context) error {
 // supervise does what is to be done at certain moments, until done.
 func (r *runner) supervise(ctx context.Context, done <-chan struct{}, giveUp func()) error {
 	var timeUp, drained <-chan time.Time
-	if r.cfg.Duration > 0 && r.cfg.Rate == 0 { // an open loop ends with its schedule, however late that is kept
+	if r.cfg.Duration > 0 && r.cfg.Rate == 0 { // an open loop ends with its schedule, even if it falls behind
 		timeUp = time.After(r.total())
 	}
 	warm, ended, stopped, stop := time.After(r.cfg.Warmup), r.ended, ctx.Done(), r.cfg.Stop
@@ -238,7 +238,7 @@ func (r *runner) count(s *shard, o outcome, key int) {
 }
 
 // schedule is when the requests of an open loop are due. Each moment follows from the number of the request alone, so
-// neither rounding nor a late start of one shifts those that follow.
+// neither rounding nor a delayed start of one shifts those that follow.
 type schedule struct {
 	perSecond float64
 	ramp      time.Duration

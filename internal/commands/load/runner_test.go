@@ -8,8 +8,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// In a bubble nothing is ever late, so the lateness is made: the run began a second ago.
-func TestRunner_DispatchThatIsLateKeepsTheDueTimes(t *testing.T) {
+// Nothing is ever delayed in a bubble, so the test pretends that the run began a second ago.
+func TestRunner_DelayedDispatchKeepsTheDueTimes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRunner(Config{Rate: 100, Duration: time.Second}.withDefaults(), nil, nil, nil)
 		r.started = time.Now().Add(-time.Second)

@@ -281,10 +281,10 @@ var faults = []fault{
 		"a full copy", healthySentinel, func(d *deployment) { d.nodes[2].info["master_sync_in_progress"] = "1" },
 		"replication-link", report.Warn, "copying", nil,
 	},
-	{"late reports", healthySentinel, func(d *deployment) {
+	{"delayed reports", healthySentinel, func(d *deployment) {
 		d.nodes[0].info["slave1"] = "ip=10.0.0.3,port=6379,state=online,offset=1000,lag=4"
 	}, "replication-lag", report.Warn, "4s ago", nil},
-	{"very late reports", healthySentinel, func(d *deployment) {
+	{"long delayed reports", healthySentinel, func(d *deployment) {
 		d.nodes[0].info["slave1"] = "ip=10.0.0.3,port=6379,state=online,offset=1000,lag=11"
 	}, "replication-lag", report.Fail, "11s ago", nil},
 	{
@@ -471,9 +471,9 @@ var faults = []fault{
 		"down-after", report.Warn, "a call took 400ms",
 		[]string{"latency"},
 	},
-	{"late retries", healthySentinel, setMaster("failover-timeout", "120000"), "failover-timeout", report.Warn, "after 4m", nil},
+	{"slow retries", healthySentinel, setMaster("failover-timeout", "120000"), "failover-timeout", report.Warn, "after 4m", nil},
 	{
-		"very late retries",
+		"very slow retries",
 		healthySentinel, setMaster("failover-timeout", "400000"), "failover-timeout", report.Fail, "13m20s", nil,
 	},
 	{
@@ -578,7 +578,7 @@ func TestChecks_PassWhenNothingIsWrong(t *testing.T) {
 	}
 }
 
-// The other nodes of a Cluster hear late that a replica follows another master.
+// The other nodes of a Cluster hear with a delay that a replica follows another master.
 func TestChecks_BelieveAReplicaAboutItsMaster(t *testing.T) {
 	d := healthyCluster()
 	d.nodes[0].peers = nodes(strings.Replace(clusterNodes(0), "slave id1", "master -", 1))

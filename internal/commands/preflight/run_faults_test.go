@@ -44,7 +44,7 @@ var sentinelFaults = []fault{
 		"down-after", "12s", "3000",
 	},
 	{
-		"failovers are retried late", "sentinel-",
+		"failovers are retried slowly", "sentinel-",
 		"sentinel set mymaster failover-timeout 400000", "sentinel set mymaster failover-timeout 30000",
 		status{"failover-timeout": report.Fail},
 		"failover-timeout", "13m20s", "30000",

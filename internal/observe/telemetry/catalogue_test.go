@@ -124,7 +124,7 @@ func everything(t *testing.T) *prometheus.Registry {
 			Counts:   map[rlqs.Count]uint64{{What: rlqs.Leased}: 1, {What: rlqs.Admitted, Reason: failure.Allowed}: 1},
 		}
 	})
-	telemetry.WatchLate(reg, func() failure.LateStats { return failure.LateStats{} })
+	telemetry.WatchDeferred(reg, func() failure.LateStats { return failure.LateStats{} })
 	telemetry.WatchSecondKeys(reg, func() mirror.Stats { return mirror.Stats{} })
 	telemetry.WatchComparison(reg, func() map[compare.Result]uint64 { return map[compare.Result]uint64{compare.Same: 1} })
 	telemetry.WatchProxies(reg, proxies.NewTracker(func() *policy.Set { return &policy.Set{} }).Status)

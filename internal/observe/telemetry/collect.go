@@ -178,13 +178,13 @@ func WatchMemory(reg prometheus.Registerer, stats func() memstore.Stats) {
 	}))
 }
 
-// WatchLate shows what (*failure.Guard).Late returns.
-func WatchLate(reg prometheus.Registerer, stats func() failure.LateStats) {
+// WatchDeferred shows what (*failure.Guard).Late returns.
+func WatchDeferred(reg prometheus.Registerer, stats func() failure.LateStats) {
 	reg.MustRegister(collector(func(emit emit) {
 		now := stats()
-		emit(lateChargesTotal, float64(now.Made), "made")
-		emit(lateChargesTotal, float64(now.Lost), "lost")
-		emit(latePartialReportsTotal, float64(now.Partial))
+		emit(deferredChargesTotal, float64(now.Made), "made")
+		emit(deferredChargesTotal, float64(now.Lost), "lost")
+		emit(deferredPartialReportsTotal, float64(now.Partial))
 	}))
 }
 

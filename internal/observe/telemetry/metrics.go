@@ -112,11 +112,11 @@ var (
 	degradedChecksTotal = counter("ratelimit_degraded_health_checks_total",
 		"Health checks in which the replica asked a proxy to prefer other replicas: because it was draining, had "+
 			"no_redis, or was too slow for that proxy's timeout.", "why")
-	lateChargesTotal = counter("ratelimit_late_charges_total",
+	deferredChargesTotal = counter("ratelimit_late_charges_total",
 		"Releases, usage reports and refunds that Redis did not take in time: made later, or lost because that took too "+
 			"long or could have counted twice.",
 		"result")
-	latePartialReportsTotal = counter("ratelimit_late_partial_reports_total",
+	deferredPartialReportsTotal = counter("ratelimit_late_partial_reports_total",
 		"Usage reports that were made later, but were too old by then for some limits of their policy.")
 
 	quotaRequestsTotal = counter("ratelimit_quota_requests_total",

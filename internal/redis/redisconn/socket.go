@@ -12,8 +12,8 @@ import (
 	"github.com/honestlimit/ratelimit/internal/base/rawio"
 )
 
-// lateRead is the time to read a reply that has arrived, but was not read before the deadline.
-const lateRead = 100 * time.Millisecond
+// readGrace is the time to read a reply that has arrived, but was not read before the deadline.
+const readGrace = 100 * time.Millisecond
 
 // socket is a connection that knows whether it waits for the server. A goroutine that reads from it may also be waiting
 // for a CPU, long after the reply has arrived.
@@ -42,7 +42,7 @@ type memorySocket interface {
 
 func newSocket(conn net.Conn) *socket {
 	s := &socket{Conn: conn, opened: time.Now(), writer: conn, raw: rawio.SocketOf(conn)}
-	if s.raw != nil { // Without it, a late read counts as silence.
+	if s.raw != nil { // Without it, a delayed read counts as silence.
 		s.writer, s.read = rawio.NewWriter(s.raw), s.tryRead
 	}
 	return s
@@ -97,8 +97,8 @@ func (s *socket) Read(b []byte) (int, error) {
 		return s.n, nil
 	}
 	n, err := s.Conn.Read(b)
-	for errors.Is(err, os.ErrDeadlineExceeded) && s.hasUnread() { // This process is late, and not the server.
-		_ = s.Conn.SetReadDeadline(time.Now().Add(lateRead)) // The read reports what is wrong with the socket.
+	for errors.Is(err, os.ErrDeadlineExceeded) && s.hasUnread() { // This process is slow, and not the server.
+		_ = s.Conn.SetReadDeadline(time.Now().Add(readGrace)) // The read reports what is wrong with the socket.
 		n, err = s.Conn.Read(b)
 	}
 	return n, err

@@ -92,8 +92,8 @@ func parseEvent(channel, payload string) (e Event, master string) {
 }
 
 const (
-	// lateEvents is how long after the end of a failover slower Sentinels may still announce events of it.
-	lateEvents = 10 * time.Second
+	// maxEventDelay is how long after the end of a failover slower Sentinels may still announce events of it.
+	maxEventDelay = 10 * time.Second
 	// failoverSilence is how long a failover without any event is taken to go on. Sentinels try again after twice their
 	// failover-timeout, which is 3 minutes by default.
 	failoverSilence = 10 * time.Minute
@@ -133,5 +133,5 @@ func (f *failover) isOver(now time.Time) bool {
 	if f.began.IsZero() || now.Sub(f.heard) > failoverSilence {
 		return true
 	}
-	return !f.ended.Before(f.began) && now.Sub(f.ended) > lateEvents
+	return !f.ended.Before(f.began) && now.Sub(f.ended) > maxEventDelay
 }

@@ -12,7 +12,7 @@ type step struct {
 	who      string
 	says     string // "" lost, "A@3" an answer, "A@?" one without an epoch, "A>B" +switch-master
 	accepted string
-	late     time.Duration // how long before at the question was asked
+	delay    time.Duration // how long before at the question was asked
 }
 
 func TestMasterVote_Accepts(t *testing.T) {
@@ -219,7 +219,7 @@ func say(t *testing.T, v *masterVote, s step) {
 		v.announced(s.who, s.says[:1], s.says[2:], now)
 		return
 	}
-	v.answered(s.who, parseClaim(t, s.says), now.Add(-s.late), now)
+	v.answered(s.who, parseClaim(t, s.says), now.Add(-s.delay), now)
 }
 
 // parseClaim reads "A@3"; the empty string is nothing.

@@ -88,8 +88,8 @@ func TestWatcher_MovesOnAnAnnouncement(t *testing.T) {
 		defer timeout.Stop()
 		select {
 		case <-moved:
-			if late := time.Since(*announced.Load()); late != 0 {
-				t.Errorf("moved %v after the announcement, want at once", late)
+			if delay := time.Since(*announced.Load()); delay != 0 {
+				t.Errorf("moved %v after the announcement, want at once", delay)
 			}
 		case <-timeout.C:
 			t.Fatalf("not moved; stats: %+v", r.Stats())
