@@ -76,8 +76,8 @@ func countingCases() []countingCase {
 		{"an internal redirect", list{oneSlot}, list{a, endA}, "", followsRedirects},
 		{"a shadow policy replaces nothing", list{twoPerHour, exempt + ", shadow: true"}, list{a, b, refund}, "", each(0, 200, 200, 429)},
 
-		{"a late refund", list{shortWindow}, list{a, refund}, "refund-window", acrossWindows("x-n: 1", "x-n: 0", 200)},
-		{"a late report", list{shortWindow + ", charge: after_response"}, list{free, report}, "", acrossWindows("x-n: 0", "x-n: 1", 429)},
+		{"a delayed refund", list{shortWindow}, list{a, refund}, "refund-window", acrossWindows("x-n: 1", "x-n: 0", 200)},
+		{"a delayed report", list{shortWindow + ", charge: after_response"}, list{free, report}, "", acrossWindows("x-n: 0", "x-n: 1", 429)},
 
 		{"a refund beside running", list{perHour + ", " + oneSlot}, list{a, refund, endA}, "refund-ignored", each(1, 200, 429)},
 		{"a refund apart from running", list{perHour, oneSlot}, list{a, b, refund, endB}, "", each(1, 200, 200)},

@@ -80,7 +80,7 @@ func (m *mesh) awaitCause(t *testing.T, cause string) {
 }
 
 // A service that starts without its store is ready, applies its table, and finds the store when it comes.
-func TestRedisArrivesLate(t *testing.T) {
+func TestRedisStartsAfterTheService(t *testing.T) {
 	for _, c := range []struct {
 		name          string
 		flags         []string

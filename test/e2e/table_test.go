@@ -41,8 +41,8 @@ const (
 // shortBudget is the Redis timeout of the tests that wait for it to pass. Sockets time out after twice as long.
 var shortBudget = kit.Budget(150 * time.Millisecond)
 
-// tooLate is a delay between those two timeouts.
-const tooLate = 230 * time.Millisecond
+// slowReply is a delay between those two timeouts.
+const slowReply = 230 * time.Millisecond
 
 // anyTimeout is the cause that a test expects if Redis does not answer. It stands for each cause of that row.
 const anyTimeout = "deadline"
@@ -95,7 +95,7 @@ var rows = []row{
 	// Timeouts: the budget cannot be met.
 	{"frozen Redis", frozen, timeout, failClosed, anyTimeout, nil},
 	{
-		"always too late", networkFault(func(p *lab.Proxy) { p.Delay(tooLate) }),
+		"always too late", networkFault(func(p *lab.Proxy) { p.Delay(slowReply) }),
 		timeout, failClosed, anyTimeout, nil,
 	},
 	{
@@ -302,7 +302,7 @@ func TestBreaker_HalfOpenLetsOneThrough(t *testing.T) {
 		shortBudget, "--breaker-quarantine", "100ms", "--no-breaker-early-end")...)
 	m.awaitHealthy(t)
 	// A store so slow keeps each probe waiting for the whole budget, and its connections.
-	network.Delay(tooLate)
+	network.Delay(slowReply)
 	for e, want := range map[endpoint]string{
 		pdftalk:  decided(pdftalk.id, circuit, "probing", "unavailable"),
 		resumint: decided(resumint.id, circuit, "probing", "ok"),

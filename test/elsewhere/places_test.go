@@ -114,7 +114,7 @@ func TestRedis_IsFarAway(t *testing.T) {
 func TestProxy_ClosesIdleConnections(t *testing.T) {
 	t.Parallel()
 	server := kit.Redis(t)
-	// A busy machine delays some of the attempts, while a service that waits for its checks is late in all of them. Each
+	// A busy machine delays some of the attempts, while a service that waits for its checks is slow in all of them. Each
 	// attempt has a new service, because one that keeps losing its connections backs off.
 	labtest.Eventually(t, "half of the connections to be replaced within 250ms", func() bool {
 		proxy := labtest.NewProxy(t, server.Network(), server.Addr())

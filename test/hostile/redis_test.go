@@ -70,7 +70,7 @@ func TestCluster_DescribesItselfBadly(t *testing.T) {
 }
 
 // Every answer comes, but later than anybody waits for it.
-func TestRedis_AnswersLate(t *testing.T) {
+func TestRedis_AnswersAfterTheTimeout(t *testing.T) {
 	t.Parallel()
 	server := kit.Redis(t)
 	proxy := labtest.NewProxy(t, server.Network(), server.Addr())

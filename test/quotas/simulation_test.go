@@ -97,11 +97,11 @@ func TestSimulatedEnvoy_AllowsWhatEnvoyAllows(t *testing.T) {
 	}
 
 	// Envoy starts to refill between two known times, so its count lies between those of two simulations.
-	var early, late labtest.QuotaBucket
+	var earliest, latest labtest.QuotaBucket
 	empty := assign(bucket(500, 1, 86400))
 	before := time.Now()
 	refilling := assign(bucket(500, 5*3600, 3600))
-	for b, at := range map[*labtest.QuotaBucket]time.Time{&early: before, &late: time.Now()} {
+	for b, at := range map[*labtest.QuotaBucket]time.Time{&earliest: before, &latest: time.Now()} {
 		b.Assign(empty, at)
 		b.Take(500, at)
 		b.Assign(refilling, at)
@@ -113,7 +113,7 @@ func TestSimulatedEnvoy_AllowsWhatEnvoyAllows(t *testing.T) {
 		}
 		return allowed >= 10
 	})
-	if low, high := late.Take(500, denied), early.Take(500, time.Now()); allowed < low || allowed > high {
+	if low, high := latest.Take(500, denied), earliest.Take(500, time.Now()); allowed < low || allowed > high {
 		t.Errorf("Envoy allows %d requests, and the simulation %d to %d", allowed, low, high)
 	}
 }

@@ -18,7 +18,7 @@
   difference: >-
     After an outage of Redis, a limit lacks the usage that was reported more than a sixteenth of its period ago. A policy
     with reset_status lacks what is older than ten seconds.
-  reason: Redis counts a late report as new usage, so older ones denied and blocked clients that were within their limits.
+  reason: Redis counts a deferred report as new usage, so older ones denied and blocked clients that were within their limits.
 
 - release: ee01219
   difference: A few calls fail if a replica stops while the others lack Redis, and it has either Redis or an Envoy sidecar.
@@ -60,7 +60,7 @@
 
 - release: 1e1f5bf
   difference: >-
-    Denied calls of /v1/check reach Redis. After an outage, late reports can deny a client that uses over 15/16 of a limit.
+    Denied calls of /v1/check reach Redis. After an outage, deferred reports can deny a client that uses over 15/16 of a limit.
   reason: Both are the price of answers and usage that ee01219 had.
 
 - release: 1e1f5bf

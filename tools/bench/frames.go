@@ -113,7 +113,7 @@ func (c *frameClient) note(err error) { c.err = cmp.Or(c.err, err) }
 func (c *frameClient) connOf(call int) *frameConn { return c.conns[call/callsPerWrite%len(c.conns)] }
 
 // offer asks pace every millisecond how many calls are due so far, and whether more will follow. It returns when all
-// have ended. A call counts as due from the previous time that pace was asked, so a late generator flatters no service.
+// have ended. A call counts as due from the previous time that pace was asked, so a slow generator flatters no service.
 func (c *frameClient) offer(
 	ctx context.Context, deadline time.Duration, pace func(progress) (due int, more bool),
 ) (progress, error) {

@@ -25,7 +25,7 @@ func TestFrameClient_CountsOnlyCallsThatAreAllowedInTime(t *testing.T) {
 			return &rls.RateLimitResponse{OverallCode: code}, err
 		}
 	}
-	late := func(ctx context.Context) (*rls.RateLimitResponse, error) {
+	slow := func(ctx context.Context) (*rls.RateLimitResponse, error) {
 		<-ctx.Done()
 		return &rls.RateLimitResponse{OverallCode: rls.RateLimitResponse_OK}, nil
 	}
@@ -37,7 +37,7 @@ func TestFrameClient_CountsOnlyCallsThatAreAllowedInTime(t *testing.T) {
 		"allowed": {answer(rls.RateLimitResponse_OK, nil), time.Minute, calls},
 		"denied":  {answer(rls.RateLimitResponse_OVER_LIMIT, nil), time.Minute, 0},
 		"failed":  {answer(rls.RateLimitResponse_OK, net.ErrClosed), time.Minute, 0},
-		"late":    {late, 10 * time.Millisecond, 0},
+		"slow":    {slow, 10 * time.Millisecond, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			listener, err := net.Listen("tcp", "127.0.0.1:0")

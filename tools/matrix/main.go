@@ -161,7 +161,7 @@ func choose(only string) ([]drill.Drill, error) {
 }
 
 // busy is for how long the load generator may have waited for a processor in a run that counts. The checks of a drill
-// excuse what was answered late or without Redis meanwhile, but a table would show it as if the fault had caused it.
+// excuse what was answered slowly or without Redis meanwhile, but a table would show it as if the fault had caused it.
 const busy = drill.Time(50 * time.Millisecond)
 
 // once plays a drill, and again, at most twice, if this machine was busy with something else.

@@ -95,7 +95,7 @@ func TestConn_CanReadAfterCloseWrite(t *testing.T) {
 func TestConn_DeadlineEndsAWaitingReadAndLosesNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T, l *link) {
 		l.latency = time.Minute
-		write(t, l.server, "late")
+		write(t, l.server, "held")
 		l.server.Close()
 		time.AfterFunc(time.Second, func() { _ = l.client.SetDeadline(time.Now().Add(time.Second)) })
 		_, err := l.client.Read(make([]byte, 1))
@@ -103,7 +103,7 @@ func TestConn_DeadlineEndsAWaitingReadAndLosesNothing(t *testing.T) {
 		_, err = l.client.Write([]byte("x"))
 		checkError(t, "Write", err, os.ErrDeadlineExceeded)
 		checkError(t, "SetDeadline", l.client.SetDeadline(time.Time{}), nil)
-		checkReadAll(t, l.client, "late", 58*time.Second)
+		checkReadAll(t, l.client, "held", 58*time.Second)
 	})
 }
 
