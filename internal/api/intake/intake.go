@@ -18,7 +18,7 @@
 //	backlog.go     sheds calls if there is too little CPU
 //	resets.go      finds the answers that a client has not read
 //	ending.go      tells which side has ended a connection
-//	late.go        finds out whether answers reach their callers in time
+//	timeouts.go    finds out whether answers reach their callers in time
 //	private.go     what all this needs beyond gRPC's public API, and the check of that at the start
 package intake
 
