@@ -45,7 +45,7 @@ func (s *Server) callers() problems.Callers {
 	c := problems.Callers{
 		LastCheck:     *cmp.Or(s.checks.last.Load(), &time.Time{}),
 		LastSlowCheck: *cmp.Or(s.checks.lastSlow.Load(), &time.Time{}),
-		Calls:         s.calls.LateCalls(), Checks: s.calls.LateChecks(), Handshakes: s.handshakes.Failing(),
+		Calls:         s.calls.CallTimeouts(), Checks: s.calls.CheckTimeouts(), Handshakes: s.handshakes.Failing(),
 		HasRequests: s.requests.Any(),
 	}
 	if s.rejections != nil {

@@ -39,10 +39,10 @@ func inDirectory(t *testing.T, dir string, files fileSet) []string {
 
 // inTwoPaths has the files whose names sort last in the first path.
 func inTwoPaths(t *testing.T, dir string, files fileSet) (paths []string) {
-	for _, isLate := range []bool{true, false} {
-		some, path := fileSet{}, filepath.Join(dir, fmt.Sprint(!isLate))
+	for _, sortsLast := range []bool{true, false} {
+		some, path := fileSet{}, filepath.Join(dir, fmt.Sprint(!sortsLast))
 		for name, text := range files {
-			if name > "m" == isLate {
+			if name > "m" == sortsLast {
 				some[name] = text
 			}
 		}

@@ -78,7 +78,7 @@ func (l *linker) addWarningsOf(documents []document) {
 
 // warn returns all warnings about the linked overrides.
 func (l *linker) warn() Faults {
-	l.warnOfLatePlans()
+	l.warnOfPlansOutOfOrder()
 	l.warnOfRepeats()
 	l.warnOfSmallLimits()
 	l.warnOfSmallBursts()

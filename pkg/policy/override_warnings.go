@@ -101,8 +101,8 @@ func (p patch) overlaps(o patch) bool {
 			p.startDay > 0 && o.startDay > 0)
 }
 
-// warnOfLatePlans warns of each override for a plan that replaces a number of an earlier one for a customer.
-func (l *linker) warnOfLatePlans() {
+// warnOfPlansOutOfOrder warns of each override for a plan that replaces a number of an earlier one for a customer.
+func (l *linker) warnOfPlansOutOfOrder() {
 	// Customers differ in few ways that matter here, so one of each kind stands for all.
 	const mostKinds = 64
 	customers := map[*Policy][]*linkedOverride{}

@@ -32,11 +32,11 @@ type backlog struct {
 	ended, missed, shed atomic.Int64              // in this interval
 	perSecond           atomic.Int64              // how many calls end while the backlog stands; 0 if it does not
 	began               atomic.Pointer[time.Time] // of this interval
-	lastFailure         atomic.Pointer[time.Time] // the end of the last interval in which any call was shed or late
+	lastFailure         atomic.Pointer[time.Time] // the end of the last interval in which any call was shed or expired
 
-	mu       sync.Mutex
-	late     int       // intervals in a row in which many calls missed their deadline
-	lastShed time.Time // the end of the last interval in which calls were shed or late
+	mu           sync.Mutex
+	missedInARow int       // intervals in a row in which many calls missed their deadline
+	lastShed     time.Time // the end of the last interval in which calls were shed or expired
 }
 
 // willMissDeadline tells whether a call that arrives now should be shed.
@@ -73,11 +73,11 @@ func (b *backlog) begin() {
 
 // end notes that the handler of a call has ended, with an answer unless the call was shed.
 // Only a missed deadline is a sign of overload: a client can cancel its call at any time.
-func (b *backlog) end(now time.Time, wasShed, isLate bool) {
+func (b *backlog) end(now time.Time, wasShed, isExpired bool) {
 	b.running.Add(-1)
 	if !wasShed {
 		b.ended.Add(1)
-		if isLate {
+		if isExpired {
 			b.missed.Add(1)
 		}
 	}
@@ -99,18 +99,18 @@ func (b *backlog) endInterval(now time.Time, length time.Duration) {
 	if missed+shed > 0 {
 		b.lastFailure.Store(new(now))
 	}
-	b.late++
+	b.missedInARow++
 	if length > standingFor { // No call has ended for so long, so these counts are those of an overload that is over.
 		missed, shed = 0, 0
 	}
 	if missed < minCalls || 4*missed < ended {
-		b.late = 0
+		b.missedInARow = 0
 	}
 	switch {
-	case b.late >= standingAfter || shed > 0:
+	case b.missedInARow >= standingAfter || shed > 0:
 		b.perSecond.Store(1 + int64(float64(ended)/length.Seconds()))
 		b.lastShed = now
-	case b.late == 0 && now.Sub(b.lastShed) > standingFor:
+	case b.missedInARow == 0 && now.Sub(b.lastShed) > standingFor:
 		b.perSecond.Store(0)
 		b.arrived.Store(0) // gRPC itself rejects some malformed calls after they have arrived.
 	}

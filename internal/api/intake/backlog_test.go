@@ -9,9 +9,9 @@ import (
 func TestIsOverloaded_HoldsForAWhileAfterAMissedDeadlineAndWithManyCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		in := New(Config{})
-		call := func(isLate bool) {
+		call := func(isExpired bool) {
 			in.backlog.begin()
-			in.backlog.end(time.Now(), false, isLate)
+			in.backlog.end(time.Now(), false, isExpired)
 		}
 		for _, step := range []struct {
 			what string
@@ -19,7 +19,7 @@ func TestIsOverloaded_HoldsForAWhileAfterAMissedDeadlineAndWithManyCalls(t *test
 			want bool
 		}{
 			{"a call in time", func() { call(false) }, false},
-			{"a late call", func() { call(true) }, true},
+			{"an expired call", func() { call(true) }, true},
 			{"a pause", func() { time.Sleep(overloadedFor / 2) }, true},
 			{"a longer pause", func() { time.Sleep(overloadedFor) }, false},
 			{"many calls in flight", func() { in.backlog.running.Add(minCalls + 1) }, true},

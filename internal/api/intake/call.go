@@ -205,21 +205,21 @@ func (c *Call) Shed(ctx context.Context, mayEnd func() bool) error {
 // IfUnheard starts undo on a goroutine of its own if the client cancels the call before it has read the answer.
 func (c *Call) IfUnheard(undo func()) {
 	// At the deadline gRPC has reset the stream itself, and a client that reads that first sends no reset.
-	if c.isLate(time.Now()) {
+	if c.isExpired(time.Now()) {
 		go undo()
 		return
 	}
 	c.conn.resets.pair(uint32(idOf(c.stream).Uint()), undo)
 }
 
-func (c *Call) isLate(now time.Time) bool { return !c.deadline.IsZero() && !now.Before(c.deadline) }
+func (c *Call) isExpired(now time.Time) bool { return !c.deadline.IsZero() && !now.Before(c.deadline) }
 
 // Done releases the memory of the call.
 func (c *Call) Done() {
 	now := time.Now()
-	c.conn.intake.backlog.end(now, c.isShed, c.isLate(now))
+	c.conn.intake.backlog.end(now, c.isShed, c.isExpired(now))
 	if !c.isShed {
-		c.conn.watched.offer(now, c.deadline, c.stream, &c.conn.intake.lateCalls)
+		c.conn.watched.offer(now, c.deadline, c.stream, &c.conn.intake.callTimeouts)
 	}
 	c.conn.intake.held.Add(-c.held)
 	c.conn.held.Add(-c.held)

@@ -100,7 +100,7 @@ type Intake struct {
 	large   *semaphore.Weighted
 	backlog backlog
 
-	lateCalls, lateChecks recentLateness
+	callTimeouts, checkTimeouts recentTimeouts
 }
 
 // New returns an Intake. It takes effect through ServerOptions.

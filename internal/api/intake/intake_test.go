@@ -398,7 +398,7 @@ func TestIntake_KeepsDecidingUnderOverload(t *testing.T) {
 			offer("after", 5, 50)
 			got := r.ended()
 			if got["standing decided"] < 1800 || got["standing DeadlineExceeded"] > 0 || got["after decided"] != 250 {
-				t.Errorf("results %v, want about 2,000 decided while it stands, none late, and all afterwards", got)
+				t.Errorf("results %v, want about 2,000 decided while it stands, none expired, and all afterwards", got)
 			}
 			if expectsEnds && got["end decided"] != 20 {
 				t.Errorf("results %v, want the end of every request decided", got)

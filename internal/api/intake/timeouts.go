@@ -16,28 +16,30 @@ import (
 const (
 	// resetSlack is how long after the deadline of a call its reset is expected at most.
 	resetSlack = 100 * time.Millisecond
-	// Lateness covers the last lateSteps of lateStep each.
-	lateStep  = 5 * time.Second
-	lateSteps = 4
+	// Timeouts covers the last timeoutSteps of timeoutStep each.
+	timeoutStep  = 5 * time.Second
+	timeoutSteps = 4
 )
 
 // wholeConnection is the stream ID that HTTP/2 reserves for the connection.
 const wholeConnection = 0
 
-// Lateness counts the watched calls of the last 15 to 20 s, and those of them whose answer has come too late.
-type Lateness struct {
-	Watched int `json:"watched"`
-	Late    int `json:"late"`
+// Timeouts counts the watched calls of the last 15 to 20 s, and those of them that the caller has timed out.
+type Timeouts struct {
+	Watched  int `json:"watched"`
+	TimedOut int `json:"late"`
 }
 
-// Exceeds tells whether more than some percent were late. A single late answer is no evidence.
-func (l Lateness) Exceeds(percent int) bool { return l.Late > 1 && 100*l.Late > percent*l.Watched }
+// Exceeds tells whether more than some percent have timed out. A single timeout is no evidence.
+func (t Timeouts) Exceeds(percent int) bool {
+	return t.TimedOut > 1 && 100*t.TimedOut > percent*t.Watched
+}
 
-// LateCalls returns the Lateness of the calls that Begin was called for.
-func (in *Intake) LateCalls() Lateness { return in.lateCalls.sum(time.Now()) }
+// CallTimeouts returns the Timeouts of the calls that Begin was called for.
+func (in *Intake) CallTimeouts() Timeouts { return in.callTimeouts.sum(time.Now()) }
 
-// LateChecks returns the Lateness of the calls that WatchCheck was called for.
-func (in *Intake) LateChecks() Lateness { return in.lateChecks.sum(time.Now()) }
+// CheckTimeouts returns the Timeouts of the calls that WatchCheck was called for.
+func (in *Intake) CheckTimeouts() Timeouts { return in.checkTimeouts.sum(time.Now()) }
 
 // WatchCheck is for a health check of Envoy that is about to be answered. An HTTP health check has no deadline, so the
 // caller tells its shortest timeout.
@@ -51,7 +53,7 @@ func WatchCheck(ctx context.Context, timeout time.Duration) {
 		deadline = now.Add(timeout)
 	}
 	conn.checks.Add(1)
-	conn.watched.offer(now, deadline, grpc.ServerTransportStreamFromContext(ctx), &conn.intake.lateChecks)
+	conn.watched.offer(now, deadline, grpc.ServerTransportStreamFromContext(ctx), &conn.intake.checkTimeouts)
 }
 
 // Close implements net.Conn. When an HTTP health check times out, Envoy closes its connection in place of a reset. It
@@ -68,14 +70,14 @@ func (c *scanningConn) Close() error {
 type watchedCall struct {
 	freeAt atomic.Pointer[time.Time] // when the next call can take its place
 
-	mu       sync.Mutex
-	stream   uint32
-	lateFrom time.Time
-	counts   *recentLateness // nil if no call is watched
+	mu          sync.Mutex
+	stream      uint32
+	timeoutFrom time.Time
+	counts      *recentTimeouts // nil if no call is watched
 }
 
 // offer watches a call that is answered now, unless another one is still watched. A zero deadline is none.
-func (w *watchedCall) offer(now, deadline time.Time, stream any, counts *recentLateness) {
+func (w *watchedCall) offer(now, deadline time.Time, stream any, counts *recentTimeouts) {
 	freeAt := w.freeAt.Load()
 	if freeAt != nil && now.Before(*freeAt) || deadline.IsZero() {
 		return
@@ -85,14 +87,14 @@ func (w *watchedCall) offer(now, deadline time.Time, stream any, counts *recentL
 		return
 	}
 	if left <= 0 { // gRPC has reset the stream itself.
-		counts.add(now, Lateness{Watched: 1, Late: 1})
+		counts.add(now, Timeouts{Watched: 1, TimedOut: 1})
 		return
 	}
-	counts.add(now, Lateness{Watched: 1})
+	counts.add(now, Timeouts{Watched: 1})
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	// The reset can be a little faster on its way than the call was.
-	w.stream, w.lateFrom, w.counts = uint32(idOf(stream).Uint()), deadline.Add(-left/8), counts
+	w.stream, w.timeoutFrom, w.counts = uint32(idOf(stream).Uint()), deadline.Add(-left/8), counts
 }
 
 // noteReset is for each RST_STREAM frame of the connection.
@@ -102,38 +104,38 @@ func (w *watchedCall) noteReset(stream uint32) {
 	if w.counts == nil || stream != w.stream && stream != wholeConnection {
 		return
 	}
-	if now := time.Now(); !now.Before(w.lateFrom) {
-		w.counts.add(now, Lateness{Late: 1})
+	if now := time.Now(); !now.Before(w.timeoutFrom) {
+		w.counts.add(now, Timeouts{TimedOut: 1})
 	}
 	w.counts = nil
 }
 
-// recentLateness has a Lateness for each of the last steps.
-type recentLateness struct {
+// recentTimeouts has the Timeouts of each of the last steps.
+type recentTimeouts struct {
 	mu    sync.Mutex
-	steps [lateSteps]struct {
-		Lateness
+	steps [timeoutSteps]struct {
+		Timeouts
 		began time.Time
 	}
 }
 
-func (r *recentLateness) add(now time.Time, more Lateness) {
+func (r *recentTimeouts) add(now time.Time, more Timeouts) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	began := now.Truncate(lateStep)
-	step := &r.steps[began.UnixNano()/int64(lateStep)%lateSteps]
+	began := now.Truncate(timeoutStep)
+	step := &r.steps[began.UnixNano()/int64(timeoutStep)%timeoutSteps]
 	if !step.began.Equal(began) {
-		step.began, step.Lateness = began, Lateness{}
+		step.began, step.Timeouts = began, Timeouts{}
 	}
-	step.Watched, step.Late = step.Watched+more.Watched, step.Late+more.Late
+	step.Watched, step.TimedOut = step.Watched+more.Watched, step.TimedOut+more.TimedOut
 }
 
-func (r *recentLateness) sum(now time.Time) (all Lateness) {
+func (r *recentTimeouts) sum(now time.Time) (all Timeouts) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, step := range r.steps {
-		if now.Sub(step.began) < lateSteps*lateStep {
-			all.Watched, all.Late = all.Watched+step.Watched, all.Late+step.Late
+		if now.Sub(step.began) < timeoutSteps*timeoutStep {
+			all.Watched, all.TimedOut = all.Watched+step.Watched, all.TimedOut+step.TimedOut
 		}
 	}
 	return all

@@ -53,11 +53,11 @@ func TestIntake_TellsATimeoutFromAHangUp(t *testing.T) {
 	const timeout, ms = 250 * time.Millisecond, time.Millisecond
 	for name, c := range map[string]struct {
 		work, delay, hangsUp time.Duration
-		wantLate             int
+		wantTimedOut         int
 	}{
 		"in time":            {delay: 200 * ms, hangsUp: time.Second},
-		"a slow network":     {delay: 300 * ms, hangsUp: time.Second, wantLate: 5},
-		"a slow handler":     {work: 300 * ms, hangsUp: time.Second, wantLate: 5},
+		"a slow network":     {delay: 300 * ms, hangsUp: time.Second, wantTimedOut: 5},
+		"a slow handler":     {work: 300 * ms, hangsUp: time.Second, wantTimedOut: 5},
 		"a hang-up":          {delay: 200 * ms, hangsUp: 190 * ms},
 		"a hang-up mid-call": {work: 200 * ms, hangsUp: 100 * ms},
 	} {
@@ -84,11 +84,11 @@ func TestIntake_TellsATimeoutFromAHangUp(t *testing.T) {
 					_ = conn.Invoke(ctx, method, wrapperspb.String("x"), &wrapperspb.StringValue{}) // The service must know without that.
 				}
 				time.Sleep(time.Second)
-				if got, want := r.LateCalls(), (Lateness{Watched: 5, Late: c.wantLate}); got != want {
+				if got, want := r.CallTimeouts(), (Timeouts{Watched: 5, TimedOut: c.wantTimedOut}); got != want {
 					t.Errorf("got %+v, want %+v", got, want)
 				}
-				if r.ended(); r.LateCalls() != (Lateness{}) {
-					t.Errorf("a minute later, it still has %+v", r.LateCalls())
+				if r.ended(); r.CallTimeouts() != (Timeouts{}) {
+					t.Errorf("a minute later, it still has %+v", r.CallTimeouts())
 				}
 			})
 		})

@@ -130,7 +130,7 @@ func NewShares(pace Pace, part float64, r Report, elapsed time.Duration, now tim
 	return s
 }
 
-// rate slows down before a long limit is used up, because reports tell of that late.
+// rate slows down before a long limit is used up, because reports show that only after a delay.
 func (s *Shares) rate() float64 { return s.part * min(s.pace.Rate, s.left/(2*Interval).Seconds()) }
 
 // most is how many tokens the reserve and all Envoys may have together. A replica with little demand needs as many

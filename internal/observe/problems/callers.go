@@ -26,8 +26,8 @@ type Callers struct {
 	// LastCheck is the time of Envoy's last health check, and LastSlowCheck of the last that found this replica slow.
 	LastCheck     time.Time                   `json:"last_health_check,omitzero"`
 	LastSlowCheck time.Time                   `json:"last_slow_health_check,omitzero"`
-	Calls         intake.Lateness             `json:"calls"`
-	Checks        intake.Lateness             `json:"health_checks"`
+	Calls         intake.Timeouts             `json:"calls"`
+	Checks        intake.Timeouts             `json:"health_checks"`
 	Handshakes    *telemetry.FailedHandshakes `json:"failed_handshakes,omitempty"`
 	Certificate   *Certificate                `json:"certificate,omitempty"`
 	// HasRequests tells whether any has come since the start. Rejections are the reasons of the HTTP API that keep rising.
@@ -77,7 +77,7 @@ func (f *findings) addCallers(s *Snapshot) {
 		p := summary.Problem{
 			Kind: "late_answers", Severity: summary.Warning, Title: "answers reach the proxies after their timeout",
 			Why: fmt.Sprintf("That was so for %d of %d sampled calls. Envoy applies the fail modes to them, and no denylist.",
-				c.Calls.Late, max(c.Calls.Late, c.Calls.Watched)),
+				c.Calls.TimedOut, max(c.Calls.TimedOut, c.Calls.Watched)),
 			Remedy: "Check the network and the CPU of both sides, or raise Envoy's timeout.", Page: problemsPage,
 		}
 		if c.Calls.Exceeds(10) {

@@ -17,7 +17,7 @@ const (
 )
 
 const (
-	// minLatency is the shortest round trip that can count as slow. Envoy's timers can be late by less than that.
+	// minLatency is the shortest round trip that can count as slow. Envoy's timers can be delayed by less than that.
 	minLatency = 100 * time.Millisecond
 	// slowAfter is how many slow round trips in a row make a replica slow, and slowFor how long it then stays so.
 	slowAfter = 2
