@@ -27,7 +27,7 @@ var beyondSchema = regexp.MustCompile(`no descriptor of this domain|no policy of
 
 var wantOneOf = regexp.MustCompile(`(?m)(?:zzzzzz|unknown key in an override).*want one of ([a-z0-9_, ]+?)(?: or (\d+) more)?$`)
 
-// schemaCheck changes one value of a valid file at a time, and compares the verdicts of the schema and the parser.
+// schemaCheck changes one value of a valid file at a time, and compares the results of the schema and the parser.
 type schemaCheck struct {
 	*testing.T
 	schema *jsonschema.Schema

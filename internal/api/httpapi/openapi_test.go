@@ -167,7 +167,7 @@ var probes = []any{
 	"2001:DB8::1", "::ffff:192.0.2.1", "[::1]", "[::1]:80", "fe80::1%eth0", "1::2::3",
 }
 
-// agree sends a body, and compares the verdicts of the schema and the handler. It returns whether that accepts it.
+// agree sends a body, and compares the results of the schema and the handler. It returns whether that accepts it.
 func (f *fixture) agree(operation string, body any) bool {
 	sent := string(must(json.Marshal(body)))
 	got := f.send(operation, sent)

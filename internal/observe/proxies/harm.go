@@ -58,13 +58,13 @@ func (m *Manifest) risk(d *policy.Domain) risk {
 
 // judgeCheck tells whether the proxy of a recent health check does harm. Its evidence is kept for as long as its checks
 // go on and the risk remains, so that the answer does not change between the requests of a proxy with little traffic.
-func (s *survey) judgeCheck(o origin, v *verdict) (isHarmful bool) {
+func (s *survey) judgeCheck(o origin, a *assessment) (isHarmful bool) {
 	earlier, recent := s.earlierEvidence[o], s.calls[o].evidence
-	if v.State == UnknownDomain {
+	if a.State == UnknownDomain {
 		recent = s.calls[origin{address: o.address, hash: o.hash}].evidence // Its calls do not tell the domain.
 	}
 	e := evidence{hasCalled: recent.hasCalled || earlier.hasCalled, missed: cmp.Or(recent.missed, earlier.missed)}
-	if !v.risk.isMetBy(e) {
+	if !a.risk.isMetBy(e) {
 		return false
 	}
 	s.evidence[o] = e

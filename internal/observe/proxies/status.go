@@ -153,7 +153,7 @@ type Group struct {
 	IsHarmful bool `json:"-"`
 
 	key  string
-	risk risk // only of a verdict
+	risk risk // only of an assessment
 }
 
 // Key is the same for groups that differ only in their proxies.
@@ -182,37 +182,37 @@ func (p Proxy) String() string {
 	}
 }
 
-// verdict is a Group without its proxies.
-type verdict Group
+// assessment is a Group without its proxies.
+type assessment Group
 
-func newVerdict(domain string, state State, gaps []Gap) *verdict {
+func newAssessment(domain string, state State, gaps []Gap) *assessment {
 	shown := min(len(gaps), maxGapsShown)
-	v := &verdict{Domain: domain, State: state, Gaps: slices.Clone(gaps[:shown]), MoreGaps: len(gaps) - shown}
-	v.Text, v.Remedy = state.explain()
-	v.key = fmt.Sprintf("%q %v %q %d", v.Domain, v.State, v.Gaps, v.MoreGaps)
-	return v
+	a := &assessment{Domain: domain, State: state, Gaps: slices.Clone(gaps[:shown]), MoreGaps: len(gaps) - shown}
+	a.Text, a.Remedy = state.explain()
+	a.key = fmt.Sprintf("%q %v %q %d", a.Domain, a.State, a.Gaps, a.MoreGaps)
+	return a
 }
 
-func olderReleaseVerdict(domain string) *verdict {
-	v := newVerdict(domain, OldOutageRules, nil)
-	v.Text, v.key = OlderRelease, v.key+" older release"
-	return v
+func olderReleaseAssessment(domain string) *assessment {
+	a := newAssessment(domain, OldOutageRules, nil)
+	a.Text, a.key = OlderRelease, a.key+" older release"
+	return a
 }
 
 // judge compares a manifest with the policies, once for each version of its domain. An expiry can make a stale proxy
 // current, so that is compared again every minute.
-func (m *manifest) judge(set *policy.Set, now time.Time) *verdict {
+func (m *manifest) judge(set *policy.Set, now time.Time) *assessment {
 	d := set.Domain(m.Domain)
 	if m.judged != nil && m.judgedFor == d && (m.judged.State == Current || now.Sub(m.judgedAt) < time.Minute) {
 		return m.judged
 	}
 	switch {
 	case m.Domain == "":
-		m.judged = newVerdict("", Unverified, nil)
+		m.judged = newAssessment("", Unverified, nil)
 	case d == nil:
-		m.judged = newVerdict(printable(m.Domain), UnknownDomain, nil)
+		m.judged = newAssessment(printable(m.Domain), UnknownDomain, nil)
 	default:
-		m.judged = m.Compare(d, now).verdict(m.Domain)
+		m.judged = m.Compare(d, now).assessment(m.Domain)
 	}
 	if m.judged.State.MissesLimits() {
 		m.judged.risk = m.risk(d)
@@ -221,11 +221,11 @@ func (m *manifest) judge(set *policy.Set, now time.Time) *verdict {
 	return m.judged
 }
 
-func (r Report) verdict(domain string) *verdict {
+func (r Report) assessment(domain string) *assessment {
 	if r.state() == OldOutageRules && r.IsOnlyOlderRelease {
-		return olderReleaseVerdict(domain)
+		return olderReleaseAssessment(domain)
 	}
-	return newVerdict(domain, r.state(), r.Gaps)
+	return newAssessment(domain, r.state(), r.Gaps)
 }
 
 func (r Report) state() State {
@@ -247,8 +247,8 @@ func (t *Tracker) Status() Status {
 	t.judging.Lock()
 	defer t.judging.Unlock()
 	s := &survey{
-		view: t.refresh(), now: time.Now(), worst: map[member]*verdict{}, lastChecks: map[origin]check{},
-		names: map[host]string{}, plain: map[Count]*verdict{},
+		view: t.refresh(), now: time.Now(), worst: map[member]*assessment{}, lastChecks: map[origin]check{},
+		names: map[host]string{}, plain: map[Count]*assessment{},
 		harmful: map[member]bool{}, earlierEvidence: t.evidence, evidence: map[origin]evidence{},
 	}
 	s.seen = t.expire(s.now)
@@ -274,7 +274,7 @@ type survey struct {
 	seen
 	now time.Time
 
-	worst   map[member]*verdict
+	worst   map[member]*assessment
 	harmful map[member]bool
 	// earlierEvidence is Tracker.evidence before this run, and evidence after it.
 	earlierEvidence, evidence map[origin]evidence
@@ -282,8 +282,8 @@ type survey struct {
 	lastChecks map[origin]check
 	// names has the name of the proxy at each address, "" if there are several.
 	names map[host]string
-	// plain has the verdicts without gaps, which many proxies share.
-	plain map[Count]*verdict
+	// plain has the assessments without gaps, which many proxies share.
+	plain map[Count]*assessment
 }
 
 // host is an address that has proxies of a domain.
@@ -298,14 +298,14 @@ type member struct {
 	domain string
 }
 
-func (s *survey) add(p Proxy, v *verdict, isHarmful bool) {
-	m := member{p, v.Domain}
+func (s *survey) add(p Proxy, a *assessment, isHarmful bool) {
+	m := member{p, a.Domain}
 	if isHarmful {
 		s.harmful[m] = true
 	}
 	// The key breaks ties, so that the result does not depend on the order of a map.
-	if old := s.worst[m]; old == nil || cmp.Or(cmp.Compare(v.State, old.State), cmp.Compare(v.key, old.key)) > 0 {
-		s.worst[m] = v
+	if old := s.worst[m]; old == nil || cmp.Or(cmp.Compare(a.State, old.State), cmp.Compare(a.key, old.key)) > 0 {
+		s.worst[m] = a
 	}
 }
 
@@ -318,8 +318,8 @@ func (s *survey) addCheck(c check, last time.Time) {
 	if s.now.Sub(last) > checkTTL {
 		return
 	}
-	v := c.manifest.judge(s.set, s.now)
-	s.add(Proxy{c.name, c.address}, v, s.judgeCheck(o, v))
+	a := c.manifest.judge(s.set, s.now)
+	s.add(Proxy{c.name, c.address}, a, s.judgeCheck(o, a))
 	h := host{c.address, o.domain}
 	if name, hasOne := s.names[h]; hasOne && name != c.name {
 		s.names[h] = ""
@@ -337,67 +337,67 @@ func (s *survey) noteCheck(o origin, c check) {
 // addCalls adds what calls show beyond the health checks.
 func (s *survey) addCalls(o origin, c calls) {
 	p, d := Proxy{s.names[host{o.address, o.domain}], o.address}, s.set.Domain(o.domain)
-	var v *verdict
+	var a *assessment
 	switch last, hasManifest := s.lastChecks[o]; {
 	case hasManifest:
 		checkedAt := s.checks[last]
 		if s.now.Sub(checkedAt) > checkTTL && c.last.Sub(checkedAt) <= lastCalls {
 			return // The proxy has stopped, or has got another configuration.
 		}
-		p.Name, v = last.name, last.manifest.judge(s.set, s.now)
+		p.Name, a = last.name, last.manifest.judge(s.set, s.now)
 	case d == nil:
-		v = s.plainVerdict(o.domain, UnknownDomain)
+		a = s.plainAssessment(o.domain, UnknownDomain)
 	case o.isDerived:
-		v = s.plainVerdict(o.domain, DerivedDescriptors)
+		a = s.plainAssessment(o.domain, DerivedDescriptors)
 	case o.allowsOnError && s.failsClosed[d]:
-		v = s.plainVerdict(o.domain, OldOutageRules)
+		a = s.plainAssessment(o.domain, OldOutageRules)
 	case o.hash == "" || o.hash == s.hashes[d]:
 	case o.hash == s.unmarkedHashes[d]:
-		v = olderReleaseVerdict(o.domain)
+		a = olderReleaseAssessment(o.domain)
 	default:
-		v = s.plainVerdict(o.domain, Unverified)
+		a = s.plainAssessment(o.domain, Unverified)
 	}
 	hasUnsent := d != nil && len(c.unsent) > 0 && s.now.Sub(c.unsentAt) <= callTTL
-	if hasUnsent && (v == nil || !v.State.MissesLimits()) {
+	if hasUnsent && (a == nil || !a.State.MissesLimits()) {
 		gaps := slices.SortedFunc(slices.Values(c.unsent), func(a, b Gap) int { return cmp.Compare(a.Policy, b.Policy) })
-		v = newVerdict(o.domain, CannotEnforce, gaps)
+		a = newAssessment(o.domain, CannotEnforce, gaps)
 		if o.isPlain {
-			v.Remedy, v.key = PlainRemedy, v.key+" plain"
+			a.Remedy, a.key = PlainRemedy, a.key+" plain"
 		}
 	}
-	if v != nil {
+	if a != nil {
 		hasMissed := c.missed != "" && s.now.Sub(c.missedAt) <= callTTL
-		s.add(p, v, v.State.MissesLimits() && (d == nil || hasMissed || v.risk.isMetBy(c.evidence)))
+		s.add(p, a, a.State.MissesLimits() && (d == nil || hasMissed || a.risk.isMetBy(c.evidence)))
 	}
 }
 
-func (s *survey) plainVerdict(domain string, state State) *verdict {
+func (s *survey) plainAssessment(domain string, state State) *assessment {
 	key := Count{domain, state}
 	if s.plain[key] == nil {
-		s.plain[key] = newVerdict(domain, state, nil)
+		s.plain[key] = newAssessment(domain, state, nil)
 	}
 	return s.plain[key]
 }
 
-// status groups the proxies by their verdicts.
+// status groups the proxies by their assessments.
 func (s *survey) status() Status {
 	status := Status{Stale: []Group{}, Incomplete: s.isIncomplete, Counts: s.zeroCounts(), Harmful: len(s.harmful)}
 	members, isHarmful := map[string][]Proxy{}, map[string]bool{}
-	for m, v := range s.worst {
-		count := Count{v.Domain, v.State}
+	for m, a := range s.worst {
+		count := Count{a.Domain, a.State}
 		if _, isConfigured := status.Counts[count]; !isConfigured {
 			count.Domain = policy.OtherDomain
 		}
 		status.Counts[count]++
-		if v.State == Current {
+		if a.State == Current {
 			status.Current++
 			continue
 		}
-		if members[v.key] == nil {
-			status.Stale = append(status.Stale, Group(*v))
+		if members[a.key] == nil {
+			status.Stale = append(status.Stale, Group(*a))
 		}
-		members[v.key] = append(members[v.key], m.Proxy)
-		isHarmful[v.key] = isHarmful[v.key] || s.harmful[m]
+		members[a.key] = append(members[a.key], m.Proxy)
+		isHarmful[a.key] = isHarmful[a.key] || s.harmful[m]
 	}
 	slices.SortFunc(status.Stale, func(a, b Group) int {
 		return cmp.Or(cmp.Compare(b.State, a.State), cmp.Compare(a.key, b.key))

@@ -79,8 +79,8 @@ type view struct {
 type manifest struct {
 	Manifest // empty if it cannot be read
 
-	// judged is the verdict for the domain judgedFor.
-	judged    *verdict
+	// judged is the assessment for the domain judgedFor.
+	judged    *assessment
 	judgedFor *policy.Domain
 	judgedAt  time.Time
 }

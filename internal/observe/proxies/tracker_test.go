@@ -237,7 +237,7 @@ func TestTracker_ComparesOnceForEachManifestAndVersion(t *testing.T) {
 			policies[i] = fmt.Sprintf("endpoint_id: p%d, match: {path: /%[1]d}", i)
 		}
 		s.reload(policies...)
-		var first *verdict
+		var first *assessment
 		for range 2 {
 			for proxy := range 5000 {
 				s.check(proxy, old)
