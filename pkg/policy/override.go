@@ -74,7 +74,7 @@ func (o *Override) Apply(limits []limit.Limit) {
 		case l.Algorithm == limit.TokenBucket:
 			l.Capacity = p.size * limit.Micro
 		case *l == limit.None && o.Policy.Limits[p.index].Algorithm == limit.TokenBucket:
-			// A burst does not lift a rate of 0.
+			// A rate of 0 denies every request, whatever the burst is.
 		case p.hasSize:
 			l.Capacity = p.size
 		}

@@ -88,7 +88,7 @@ func (d *Domain) idleReplaces(platform *Domain) (warnings Faults) {
 }
 
 // confineAllowlist makes an allowlist for the whole call one for a single policy, if the descriptor is of a team's
-// policy. The team chooses where the values of its keys come from, so they must lift no limit of others.
+// policy. The team chooses where the values of its keys come from, so they must remove no limit of others.
 func (d *Domain) confineAllowlist(o *Override, descriptor []Entry) *Override {
 	if d.teams != nil && o.Policy == nil && o.Always == Admit {
 		if p := d.Routed(descriptor); p != nil && p.Spec.Team != "" {

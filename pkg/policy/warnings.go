@@ -172,7 +172,7 @@ func (d *Domain) weakDenials() (found Faults) {
 		if p.Spec != nil {
 			rivals = rivalsOfSpecs
 		}
-		if i := slices.IndexFunc(rivals, func(other *Policy) bool { return other.lifts(p) }); i >= 0 {
+		if i := slices.IndexFunc(rivals, func(other *Policy) bool { return other.bypasses(p) }); i >= 0 {
 			winner = cmp.Or(winner, rivals[i])
 		}
 		if winner != nil {
@@ -183,8 +183,8 @@ func (d *Domain) weakDenials() (found Faults) {
 	return found
 }
 
-// lifts tells whether p can allow a request that a deny policy matches, without replacing that policy.
-func (p *Policy) lifts(deny *Policy) bool {
+// bypasses tells whether p can allow a request that a deny policy matches, without replacing that policy.
+func (p *Policy) bypasses(deny *Policy) bool {
 	return p.Quota && deny.Quota ||
 		slices.EqualFunc(p.Pattern, deny.Pattern, Matcher.overlaps) && p.Pattern.compare(deny.Pattern) < 0
 }

@@ -60,8 +60,10 @@ func hasRevisedRules(p *policy.Policy, replacers []*policy.Policy) bool {
 		return false
 	}
 	failsOpen := p.Endpoint.FailMode == limit.FailOpen
-	anyLift := func(all []match.Alternative, asWritten bool) bool {
-		return slices.ContainsFunc(all, func(a match.Alternative) bool { return isRevisedLift(&a, asWritten, failsOpen) })
+	anyRemoval := func(all []match.Alternative, asWritten bool) bool {
+		return slices.ContainsFunc(all, func(a match.Alternative) bool {
+			return isRevisedRemoval(&a, asWritten, failsOpen)
+		})
 	}
 	isRevisedReplacer := func(by *policy.Policy) bool {
 		isRevisedKey := func(k match.Key) bool {
@@ -74,9 +76,9 @@ func hasRevisedRules(p *policy.Policy, replacers []*policy.Policy) bool {
 			return a.Path.IsSet() && !by.Spec.IsExemption || isRevisedCoverage(a)
 		}
 		return !by.Shadow && (slices.ContainsFunc(by.Spec.Keys, isRevisedKey) ||
-			anyLift(by.Spec.Alternatives, by.Spec.IsExemption) || slices.ContainsFunc(by.Spec.Except, isRevisedException))
+			anyRemoval(by.Spec.Alternatives, by.Spec.IsExemption) || slices.ContainsFunc(by.Spec.Except, isRevisedException))
 	}
-	return slices.ContainsFunc(p.Spec.Alternatives, isRevisedCoverage) || anyLift(p.Spec.Except, true) ||
+	return slices.ContainsFunc(p.Spec.Alternatives, isRevisedCoverage) || anyRemoval(p.Spec.Except, true) ||
 		slices.ContainsFunc(replacers, isRevisedReplacer) || failsOpen && hasRevisedBucket(p)
 }
 
@@ -109,21 +111,21 @@ func isRevisedCoverage(a match.Alternative) bool {
 		})
 }
 
-// isRevisedLift is the same for one that lifts a rule. It also finds a path that may have a final slash, and a
+// isRevisedRemoval is the same for one that removes a rule. It also finds a path that may have a final slash, and a
 // header that may be repeated.
-func isRevisedLift(a *match.Alternative, asWritten, failsOpen bool) bool {
+func isRevisedRemoval(a *match.Alternative, asWritten, failsOpen bool) bool {
 	isTooLong := func(p match.Pattern) bool {
 		expression := []string{envoyregex.Wildcard(p, `\C*`)}
 		return failsOpen && !p.IsOneComparison() && !envoyregex.IsSmall(envoyregex.OneOf("", expression, ""))
 	}
-	return isRevisedLiftingPath(&a.Path, asWritten, failsOpen) ||
+	return isRevisedRemovalPath(&a.Path, asWritten, failsOpen) ||
 		slices.ContainsFunc(a.Conditions, func(c match.Condition) bool {
 			return c.Source == match.Query || c.AcceptsRepeats() ||
 				c.Source == match.Header && slices.ContainsFunc(c.Patterns(), isTooLong)
 		})
 }
 
-func isRevisedLiftingPath(p *match.Path, asWritten, failsOpen bool) bool {
+func isRevisedRemovalPath(p *match.Path, asWritten, failsOpen bool) bool {
 	if p.Parameters() == nil {
 		return !asWritten && !p.IsPrefix && len(p.Text) > 1
 	}

@@ -156,7 +156,7 @@ type Match struct {
 	// Alternatives has the alternatives that may cover the request, up to the first that certainly does. There is nearly
 	// always just one.
 	Alternatives []*Alternative
-	// IsSure is false if the spec covers only some readings of the request. It must not lift another limit then.
+	// IsSure is false if the spec covers only some readings of the request. It must not replace another limit then.
 	IsSure bool
 
 	isShadow bool
@@ -269,7 +269,7 @@ func (s *Spec) match(r *Request, isShadow bool) (m Match, ok bool) {
 	return m, true
 }
 
-// isExcepted tells how sure it is that except covers the request. An exception to a limit lifts it, so the request must
+// isExcepted tells how sure it is that except covers the request. An exception removes a limit, so the request must
 // spell the path exactly as the policy does.
 func (s *Spec) isExcepted(r *Request, b *budget) (holds certainty) {
 	for i := range s.Except {

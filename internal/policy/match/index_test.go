@@ -107,7 +107,7 @@ func TestWildcards(t *testing.T) {
 	})
 }
 
-func TestExcept_LiftsOnlyWhatItSurelyCovers(t *testing.T) {
+func TestExcept_ExemptsOnlyWhatItSurelyCovers(t *testing.T) {
 	wantMatches(t, "match: {path_prefix: /api}, except: [{path_prefix: /api/public}, {query: {a: b}}]", map[string]string{
 		"/api/x": "surely", "/api/PUBLIC": "surely", "/api/public/a": "never", "/api?a=b": "never",
 		"/api/public/../x": "possibly", "/api?a=b&a=c": "possibly",

@@ -22,7 +22,7 @@
 //	labels.go      how the hashes spell types and fields
 //
 // A client chooses how it spells a request, and backends read spellings differently. So a limit applies if it covers
-// any reading of the request, and lifts other limits only if it covers all of them.
+// any reading of the request, and replaces other limits only if it covers all of them.
 //
 // The package knows no limits and no files. pkg/policy makes the specs.
 package match
