@@ -159,7 +159,7 @@ func (s *Store) route(c *failure.Call) {
 	slot, common := commonSlot(c.Charges)
 	if !common {
 		s.counts.crossSlot.Add(1)
-		if redisstore.Veto(c.Charges, c.Results, r.storeOf) {
+		if redisstore.DenyFromCache(c.Charges, c.Results, r.storeOf) {
 			c.Finish()
 			return
 		}

@@ -369,9 +369,9 @@ func TestBucketCache_ConcurrentUse(t *testing.T) {
 			r := rand.New(rand.NewPCG(connection, 1))
 			for i := range rounds {
 				n := 1 + r.Int64N(keys)
-				verdict := said(n)
-				verdict.Allowed = i%5 == 0
-				redisstore.Learn(cache, charges(n), []limit.Result{verdict}, failure.Route{}, redisstore.Question(cache))
+				result := said(n)
+				result.Allowed = i%5 == 0
+				redisstore.Learn(cache, charges(n), []limit.Result{result}, failure.Route{}, redisstore.Question(cache))
 				if i%50 == 0 {
 					redisstore.ForgetAll(cache)
 				}
@@ -391,7 +391,7 @@ func TestBucketCache_ConcurrentUse(t *testing.T) {
 				}
 				answers.Add(1)
 				want, got := said(n), results[0]
-				if late := want.RetryAfter - got.RetryAfter; late < 0 || late > redisstore.DenialLife {
+				if age := want.RetryAfter - got.RetryAfter; age < 0 || age > redisstore.DenialLife {
 					t.Errorf("of bucket %d: %+v", n, got)
 				}
 			}

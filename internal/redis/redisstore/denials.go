@@ -12,19 +12,18 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
-// One cached denial of an enforced limit is a veto: it answers a request whatever the other buckets hold, because Redis
-// would charge none of them. Those buckets are skipped. They show the numbers that they had in a denial of the last
-// second, or none.
+// One cached denial of an enforced limit answers a request whatever the other buckets hold, because Redis would charge
+// none of them. Those buckets are skipped. They show the numbers that they had in a denial of the last second, or none.
 //
 // Redis is asked all the same if a bucket charges denied requests, or if its answer is likely to matter: a bucket that
-// was last seen without room may call for a longer wait than the veto, or may have to start its block. The exception is
-// a blocked key that has just been denied another cost: a client could otherwise reach Redis by varying its cost.
+// was last seen without room may call for a longer wait, or may have to start its block. The exception is a blocked key
+// that has just been denied another cost: a client could otherwise reach Redis by varying its cost.
 //
-// A request with limit.Charge.NeedsResult gets no veto. The cache answers it only if all of its buckets have a denial.
+// A request with limit.Charge.NeedsResult is answered from the cache only if all of its buckets have a denial.
 
-// sighting is what a place remembers for the case that a bucket is skipped. It never decides a request, and it is kept
+// lastSeen is what a place remembers for the case that a bucket is skipped. It never decides a request, and it is kept
 // apart from the denials so that it evicts none.
-type sighting struct {
+type lastSeen struct {
 	// room is the result of a bucket that had room for a denied request.
 	room atomic.Pointer[knownBucket]
 	// emptyKey is the hash of a bucket that has no room before emptyUntil. These are plain numbers because allowed
@@ -33,17 +32,18 @@ type sighting struct {
 	emptyUntil atomic.Int64
 }
 
-// sighting returns where a bucket is remembered, and its hash. That is another place than for its denial, so two
+// lastSeen returns where a bucket is remembered, and its hash. That is another place than for its denial, so two
 // buckets of a request hardly ever share both.
-func (c *bucketCache) sighting(key string) (_ *sighting, hash uint64) {
+func (c *bucketCache) lastSeen(key string) (_ *lastSeen, hash uint64) {
 	hash = maphash.String(c.seed, key)
-	return &c.placeAt(hash >> 32).sighting, hash
+	return &c.placeAt(hash >> 32).lastSeen, hash
 }
 
-// Veto fills results and returns true if a cached denial answers a request whose buckets are in several stores. StoreOf
-// returns the store of a bucket, or nil if it has none. If any of the stores has failed, the fail mode must decide.
-func Veto(charges []limit.Charge, results []limit.Result, storeOf func(key string) *Store) bool {
-	return veto(charges, results, func(key string) *bucketCache {
+// DenyFromCache fills results and returns true if cached denials answer a request whose buckets are in several stores.
+// StoreOf returns the store of a bucket, or nil if it has none. If any of the stores has failed, the fail mode must
+// decide.
+func DenyFromCache(charges []limit.Charge, results []limit.Result, storeOf func(key string) *Store) bool {
+	return denyFromCache(charges, results, func(key string) *bucketCache {
 		if s := storeOf(key); s != nil && s.isCacheInUse() {
 			return s.cache
 		}
@@ -51,9 +51,9 @@ func Veto(charges []limit.Charge, results []limit.Result, storeOf func(key strin
 	})
 }
 
-// veto is Veto for the caches of the stores.
-func veto(charges []limit.Charge, results []limit.Result, cacheOf func(key string) *bucketCache) bool {
-	longest := longestVeto(charges, cacheOf)
+// denyFromCache is DenyFromCache for the caches of the stores.
+func denyFromCache(charges []limit.Charge, results []limit.Result, cacheOf func(key string) *bucketCache) bool {
+	longest := longestDenial(charges, cacheOf)
 	if longest.cache == nil {
 		return false
 	}
@@ -89,15 +89,15 @@ func veto(charges []limit.Charge, results []limit.Result, cacheOf func(key strin
 	return true
 }
 
-// foundVeto is a cached denial of one bucket of a request.
-type foundVeto struct {
+// foundDenial is a cached denial of one bucket of a request.
+type foundDenial struct {
 	cache  *bucketCache
 	index  int // of the bucket's charge
 	result limit.Result
 }
 
-// longestVeto returns the veto that has the longest wait. Its cache is nil if there is no veto.
-func longestVeto(charges []limit.Charge, cacheOf func(key string) *bucketCache) (longest foundVeto) {
+// longestDenial returns the denial that has the longest wait. Its cache is nil if there is none.
+func longestDenial(charges []limit.Charge, cacheOf func(key string) *bucketCache) (longest foundDenial) {
 	for i := range charges {
 		ch := &charges[i]
 		if !ch.Votes() {
@@ -105,7 +105,7 @@ func longestVeto(charges []limit.Charge, cacheOf func(key string) *bucketCache) 
 		}
 		var r limit.Result
 		if c := cacheOf(ch.Key); c != nil && c.repeatDenial(ch, &r) && r.RetryAfter > longest.result.RetryAfter {
-			longest = foundVeto{cache: c, index: i, result: r}
+			longest = foundDenial{cache: c, index: i, result: r}
 		}
 	}
 	return longest
@@ -175,7 +175,7 @@ func (c *bucketCache) block(ch *limit.Charge, charges []limit.Charge) (exists, h
 // emptyFor returns how long a bucket has no room according to the last reply of Redis, however old that is. The time is
 // not positive if the bucket may have room.
 func (c *bucketCache) emptyFor(key string) time.Duration {
-	s, hash := c.sighting(key)
+	s, hash := c.lastSeen(key)
 	if s.emptyKey.Load() != hash {
 		return 0
 	}
@@ -184,7 +184,7 @@ func (c *bucketCache) emptyFor(key string) time.Duration {
 
 // skip returns the result of a bucket that is not asked.
 func (c *bucketCache) skip(ch *limit.Charge) limit.Result {
-	s, _ := c.sighting(ch.Key)
+	s, _ := c.lastSeen(ch.Key)
 	k := s.room.Load()
 	isRecent := k != nil && k.key == ch.Key && c.counts(k.asked) && c.now() < k.until
 	if isRecent && k.hasLimitsOf(ch) && fits(ch, &k.result) {
@@ -203,7 +203,7 @@ func (c *bucketCache) noteEmpty(ch *limit.Charge, r *limit.Result, asked time.Du
 	if ch.IsSlot() { // A request can end at any moment.
 		return
 	}
-	switch s, hash := c.sighting(ch.Key); {
+	switch s, hash := c.lastSeen(ch.Key); {
 	case !r.Allowed || !fits(ch, r):
 		s.emptyUntil.Store(int64(asked + r.ResetAfter))
 		s.emptyKey.Store(hash)
@@ -218,7 +218,7 @@ func (c *bucketCache) noteRoom(ch *limit.Charge, r limit.Result, asked time.Dura
 		return
 	}
 	r.Skipped, r.Ahead = true, 0
-	s, _ := c.sighting(ch.Key)
+	s, _ := c.lastSeen(ch.Key)
 	s.room.Store(&knownBucket{
 		key: ch.Key, limits: ch.Limits, endpoint: ch.Endpoint, asked: asked, until: asked + denialLife, result: r,
 	})

@@ -41,7 +41,7 @@ func cacheWithoutCollisions(keys ...string) *bucketCache {
 		c, taken := newBucketCache(1024, func([]*failure.Call) {}), map[any]bool{}
 		for _, key := range keys {
 			for _, key := range []string{key, key + stored.BlockSuffix} {
-				s, _ := c.sighting(key)
+				s, _ := c.lastSeen(key)
 				taken[s], taken[c.place(key)] = true, true
 			}
 		}
@@ -51,8 +51,8 @@ func cacheWithoutCollisions(keys ...string) *bucketCache {
 	}
 }
 
-// vetoOperation returns the operation that a word stands for: a key, or a key and a variant after a slash.
-func vetoOperation(p *failure.Plan, word string) {
+// addOperation adds the operation that a word stands for: a key, or a key and a variant after a slash.
+func addOperation(p *failure.Plan, word string) {
 	key, variant, _ := strings.Cut(word, "/")
 	l := map[string]limit.Limit{
 		"minute": limit.NewSlidingWindow(1, time.Minute), "hour": limit.NewSlidingWindow(1, time.Hour),
@@ -85,7 +85,7 @@ func vetoOperation(p *failure.Plan, word string) {
 	}
 }
 
-func TestVeto(t *testing.T) {
+func TestCachedDenial_AnswersForOtherBuckets(t *testing.T) {
 	// A history has requests and pauses. The answer to its last request has the wait, what each bucket has left, and who
 	// has answered.
 	for name, c := range map[string]struct{ history, want string }{
@@ -93,12 +93,12 @@ func TestVeto(t *testing.T) {
 		"an unread bucket has none":           {"minute, minute, wide minute", "1m0s [unread denied] cache"},
 		"numbers last for a second":           {"minute, minute wide, 1s, minute, minute wide", "59s [denied unread] cache"},
 		"numbers of other limits are dropped": {"minute, minute wide, minute wide/raised", "1m0s [denied unread] cache"},
-		"a veto lasts for a second":           {"minute, minute, 1s, minute wide", "59s [denied 9] store"},
-		"a veto ends with its wait":           {"brief, brief, 100ms, brief wide", "0s [0 8] store"},
+		"a denial lasts for a second":         {"minute, minute, 1s, minute wide", "59s [denied 9] store"},
+		"a denial ends with its wait":         {"brief, brief, 100ms, brief wide", "0s [0 8] store"},
 		"a raised limit ends it":              {"minute, minute, minute/raised wide", "0s [9 8] store"},
 		"a refund ends it":                    {"minute, minute, minute/refund, minute wide", "0s [0 8] store"},
-		"a shadow policy vetoes nothing":      {"minute/shadow, minute/shadow, minute/shadow wide", "0s [denied 8] store"},
-		"a quota vetoes nothing":              {"minute/quota, minute/quota, minute/quota wide", "1m0s [denied 8] store"},
+		"a shadow policy denies no other":     {"minute/shadow, minute/shadow, minute/shadow wide", "0s [denied 8] store"},
+		"a quota denies no other":             {"minute/quota, minute/quota, minute/quota wide", "1m0s [denied 8] store"},
 		"charge: always is charged":           {"minute, minute, minute wide/always", "1m0s [denied 8] store"},
 		"where_denied may be charged":         {"minute, minute, minute wide/where_denied", "1m0s [denied 9] store"},
 		"a refund is made":                    {"minute wide, minute, minute wide/refund", "1m0s [denied 9] store"},
@@ -111,9 +111,9 @@ func TestVeto(t *testing.T) {
 		"a used up bucket starts its block":   {"hour, hour, brief, hour brief/blocks", "24h0m0s [denied denied] store"},
 		"so does a cached denial":             {"minute, minute, minute/blocks", "24h0m0s [denied] store"},
 		"a new block is read":                 {"minute brief, minute brief/blocks, 200ms, minute brief/blocks", "23h59m59.8s [denied denied] store"},
-		"a block vetoes":                      {"brief, brief/blocks, 2s, brief/blocks, brief/blocks wide", "23h59m58s [denied unread] cache"},
+		"a block denies the others":           {"brief, brief/blocks, 2s, brief/blocks, brief/blocks wide", "23h59m58s [denied unread] cache"},
 		"estimates elsewhere do not matter":   {"minute wide/estimate, minute wide/estimate, minute wide/estimate", "1m0s [denied 8] cache"},
-		"a denial for estimates is no veto":   {"hour/estimate, hour/estimate, hour/estimate wide", "1s [denied 9] store"},
+		"estimates deny no other":             {"hour/estimate, hour/estimate, hour/estimate wide", "1s [denied 9] store"},
 		"old numbers refill no bucket":        {"hour two, hour two, two, 1ms, hour two, timeout, two", "59.999s [] cache"},
 		"an unread bucket is not empty":       {"minute, minute, minute wide, timeout, wide", "0s [] cache"},
 	} {
@@ -143,7 +143,7 @@ func TestVeto(t *testing.T) {
 	}
 }
 
-func TestVeto_BlockAnswersAnyCost(t *testing.T) {
+func TestCachedDenial_BlockAnswersAnyCost(t *testing.T) {
 	const blockFor = 15 * time.Minute
 	sliding, fixed := limit.NewSlidingWindow(1000, time.Hour), limit.NewFixedWindow(1000, time.Hour)
 	for name, c := range map[string]struct {
@@ -202,7 +202,7 @@ func TestVeto_BlockAnswersAnyCost(t *testing.T) {
 func (m *cachedMemory) play(t *testing.T, guard *failure.Guard, request string) string {
 	var p failure.Plan
 	for word := range strings.FieldsSeq(request) {
-		vetoOperation(&p, word)
+		addOperation(&p, word)
 	}
 	calls, by := m.calls, "cache"
 	d := guard.Execute(t.Context(), &p)
@@ -224,12 +224,12 @@ func (m *cachedMemory) play(t *testing.T, guard *failure.Guard, request string) 
 	return fmt.Sprint(d.RetryAfter, " ", left, " ", by)
 }
 
-func TestVeto_AllocatesNothingForAnAllowedRequestOrAFlood(t *testing.T) {
+func TestCachedDenial_AllocatesNothingForAnAllowedRequestOrAFlood(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &Store{cache: cacheWithoutCollisions("minute", "wide")}
 		var p failure.Plan
-		vetoOperation(&p, "minute")
-		vetoOperation(&p, "wide")
+		addOperation(&p, "minute")
+		addOperation(&p, "wide")
 		c := failure.NewCall([]limit.Charge{p.Operations[0].Charge, p.Operations[1].Charge}, time.Now())
 		allowed := []limit.Result{{Allowed: true, ResetAfter: time.Minute}, {Allowed: true, Remaining: 8}}
 		if n := testing.AllocsPerRun(100, func() {
@@ -244,14 +244,14 @@ func TestVeto_AllocatesNothingForAnAllowedRequestOrAFlood(t *testing.T) {
 				t.Error("the denial is not cached")
 			}
 		}); n != 0 {
-			t.Errorf("a veto makes %v allocations", n)
+			t.Errorf("a cached denial makes %v allocations", n)
 		}
 	})
 }
 
 // A denial can leave the cache at any moment, also while it answers a request. The answer must then be that denial or
 // none: the other buckets are skipped, so a request that is allowed would not be charged.
-func TestVeto_DenialThatEndsMeanwhileAllowsNothing(t *testing.T) {
+func TestCachedDenial_ThatEndsMeanwhileAllowsNothing(t *testing.T) {
 	for name, end := range map[string]func(c *bucketCache, denied limit.Charge){
 		"it expires":  func(*bucketCache, limit.Charge) { time.Sleep(denialLife) },
 		"Redis fails": func(c *bucketCache, _ limit.Charge) { c.forgetAll() },
@@ -266,8 +266,8 @@ func TestVeto_DenialThatEndsMeanwhileAllowsNothing(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var p failure.Plan
-				vetoOperation(&p, "wide")
-				vetoOperation(&p, "minute")
+				addOperation(&p, "wide")
+				addOperation(&p, "minute")
 				charges := []limit.Charge{p.Operations[0].Charge, p.Operations[1].Charge}
 				denial := limit.Result{RetryAfter: time.Minute, ResetAfter: time.Minute}
 				// Each bucket is looked up twice. The denial ends before any of those, or not at all.
@@ -275,7 +275,7 @@ func TestVeto_DenialThatEndsMeanwhileAllowsNothing(t *testing.T) {
 					c, results := cacheWithoutCollisions("minute", "wide"), make([]limit.Result, len(charges))
 					c.learn(charges[1:], []limit.Result{denial}, failure.Route{}, c.now())
 					lookups := 0
-					isAnswered := veto(charges, results, func(string) *bucketCache {
+					isAnswered := denyFromCache(charges, results, func(string) *bucketCache {
 						if lookups++; lookups == endsAt {
 							end(c, charges[1])
 						}

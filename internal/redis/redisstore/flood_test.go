@@ -189,7 +189,7 @@ func TestStore_FailureEmptiesTheCache(t *testing.T) {
 	})
 }
 
-// TestStore_CountsFromTheQuestion: the wait that a late reply names began before it was sent.
+// TestStore_CountsFromTheQuestion: the wait that a slow reply names began before it was sent.
 func TestStore_CountsFromTheQuestion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDenying(t, quick())

@@ -85,12 +85,12 @@ func TestStore_LateCallsAreNotSent(t *testing.T) {
 	t.Parallel()
 	server := labtest.NewServer(t, lab.Config{})
 	r := run(t, at(t, server.URL()), quick()).serving()
-	late := failure.NewCall([]limit.Charge{charge("late", 1)}, time.Now())
-	r.Submit(late)
-	if got := r.cause(late); got != failure.CauseDropped {
-		t.Errorf("a late call ended with %v, want dropped", got)
+	expired := failure.NewCall([]limit.Charge{charge("expired", 1)}, time.Now())
+	r.Submit(expired)
+	if got := r.cause(expired); got != failure.CauseDropped {
+		t.Errorf("an expired call ended with %v, want dropped", got)
 	}
-	if n := server.Client().Exists(t.Context(), charge("late", 1).Key).Val(); n != 0 {
+	if n := server.Client().Exists(t.Context(), charge("expired", 1).Key).Val(); n != 0 {
 		t.Error("a dropped call was charged")
 	}
 	labtest.Eventually(t, "the hook, which runs after the call has ended", func() bool { return r.hooks.count("dropped dropped") > 0 })

@@ -39,7 +39,7 @@ func newHTTPAPI(t *testing.T, set *policy.Set, store failure.Store) func(check s
 	}
 }
 
-func TestVeto_ChangesNoAnswerOfTheHTTPAPI(t *testing.T) {
+func TestCachedDenial_ChangesNoAnswerOfTheHTTPAPI(t *testing.T) {
 	const (
 		address = "sliding_window: {limit: 1, window: 1min}, fail_mode: fail_closed"
 		user    = "sliding_window: {limit: 2, window: 1h}, response: {status: 402, body: Pay.}, fail_mode: fail_closed"

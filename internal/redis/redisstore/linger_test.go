@@ -126,7 +126,7 @@ func TestStore_KeepsTheConnectionOfARefundOpenDuringClientPause(t *testing.T) {
 	if err := server.Client().Do(t.Context(), "client", "unpause").Err(); err != nil {
 		t.Fatal(err)
 	}
-	labtest.Eventually(t, "the end is settled", func() bool { late := guard.Late(); return late.Made+late.Lost == 2 })
+	labtest.Eventually(t, "the end is settled", func() bool { stats := guard.Late(); return stats.Made+stats.Lost == 2 })
 	r.heals()
 	if got := r.take(running.Bucket().Read())[0].Remaining; got != 900 || guard.Late().Lost > 0 {
 		t.Errorf("%d are left after %+v, want 900", got, guard.Late())

@@ -209,9 +209,9 @@ func TestStore_LateChecksAreNoEvidence(t *testing.T) {
 		r.health.reset()
 		server.Delay(2 * cfg.Budget)
 		before := checks.Load()
-		labtest.Eventually(t, "many checks were late", func() bool { return checks.Load() >= before+10 })
+		labtest.Eventually(t, "many checks were slow", func() bool { return checks.Load() >= before+10 })
 		if got := r.health.all(); len(got) != 0 || r.health.owes(0) != 0 {
-			t.Errorf("evidence of late checks: %v", got)
+			t.Errorf("evidence of slow checks: %v", got)
 		}
 	})
 }

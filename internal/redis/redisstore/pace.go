@@ -120,7 +120,7 @@ func (w *watch) check() {
 	if !w.isUnderWay {
 		return
 	}
-	// A timer is up to a millisecond late, so one that is nearly due is not set again.
+	// A timer is delayed by up to a millisecond, so one that is nearly due is not set again.
 	silence := w.conn.Silence()
 	w.isSlow = silence > w.patience()-w.patience()/20
 	if !w.isSlow {

@@ -20,9 +20,9 @@ const (
 	plain
 	// costly calls have more than plainLimits limits.
 	costly
-	// overdue calls have spent half of their time in another line. They get only the room that those leave, the newest
+	// aged calls have spent half of their time in another line. They get only the room that those leave, the newest
 	// first: if the queue stands, it is better to decide some calls in time than all of them too late.
-	overdue
+	aged
 )
 
 const (
@@ -99,7 +99,7 @@ type queue struct {
 	refusing atomic.Uint32 // the failure.Cause of every push, CauseNone while the queue is open; written under mu
 
 	mu     sync.Mutex
-	lines  [overdue + 1]line
+	lines  [aged + 1]line
 	count  int
 	closed bool
 }
@@ -124,22 +124,22 @@ func (q *queue) push(c *failure.Call) failure.Cause {
 }
 
 // take appends the calls of one round trip to into, up to n, and wakes another worker if any are left. In addition, it
-// appends overdue calls whose callers have stopped waiting, so that the worker can drop them.
+// appends aged calls whose callers have stopped waiting, so that the worker can drop them.
 func (q *queue) take(into []*failure.Call, n int) []*failure.Call {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	before, now := len(into), time.Now()
-	q.noteOverdue(&q.lines[plain], now)
-	q.noteOverdue(&q.lines[costly], now)
-	old := &q.lines[overdue]
+	q.noteAged(&q.lines[plain], now)
+	q.noteAged(&q.lines[costly], now)
+	old := &q.lines[aged]
 	for !old.isEmpty() && old.oldest().call.WaitsUntil().Before(now) {
 		into = append(into, old.takeOldest().call)
 	}
 
-	var taken [overdue]int // limits, by class
+	var taken [aged]int // limits, by class
 	for limits := 0; n > 0 && limits < maxBatchLimits; n-- {
 		var next queued
-		if class := q.leastServed(taken); class != overdue {
+		if class := q.leastServed(taken); class != aged {
 			next = q.lines[class].takeOldest()
 			taken[class] += next.limits
 		} else if !old.isEmpty() {
@@ -155,18 +155,18 @@ func (q *queue) take(into []*failure.Call, n int) []*failure.Call {
 	return into
 }
 
-// noteOverdue moves the calls that have spent half of their time.
-func (q *queue) noteOverdue(l *line, now time.Time) {
+// noteAged moves the calls that have spent half of their time.
+func (q *queue) noteAged(l *line, now time.Time) {
 	for !l.isEmpty() && now.Sub(l.oldest().since) > l.oldest().call.WaitsUntil().Sub(now) {
-		q.lines[overdue].add(l.takeOldest())
+		q.lines[aged].add(l.takeOldest())
 	}
 }
 
-// leastServed returns the class that has taken the least of a round trip. It is overdue if no other has a call.
-func (q *queue) leastServed(taken [overdue]int) class {
-	least := overdue
-	for c := range overdue {
-		if !q.lines[c].isEmpty() && (least == overdue || taken[c] < taken[least]) {
+// leastServed returns the class that has taken the least of a round trip. It is aged if no other has a call.
+func (q *queue) leastServed(taken [aged]int) class {
+	least := aged
+	for c := range aged {
+		if !q.lines[c].isEmpty() && (least == aged || taken[c] < taken[least]) {
 			least = c
 		}
 	}

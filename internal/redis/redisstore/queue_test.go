@@ -66,7 +66,7 @@ func TestQueue_AFloodOfOneKindOfCallHoldsUpNoOther(t *testing.T) {
 	}
 }
 
-func TestQueue_OverdueCallsGiveWayToThoseThatCanBeInTime(t *testing.T) {
+func TestQueue_AgedCallsGiveWayToThoseThatCanBeInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newQueue(queueSize)
 		q.push(call("gone", 1, 50*time.Millisecond))

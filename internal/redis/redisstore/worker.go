@@ -218,7 +218,7 @@ func (w *connWorker) trusted() bool { return w.master.proved.Load() && w.store.b
 // request meets it. After any failure the server must prove itself by a charge; otherwise a ping now and then is
 // enough.
 //
-// An answer that is merely late does not count against the store. An idle service would otherwise open its breaker on a
+// An answer that is merely slow does not count against the store. An idle service would otherwise open its breaker on a
 // busy machine, where every process waits for the CPU now and then.
 func (w *connWorker) check(ctx context.Context) (lost failure.Cause) {
 	s := w.store
