@@ -247,12 +247,12 @@ func TestBucketCache_IsBoundInTime(t *testing.T) {
 	})
 }
 
-// TestBucketCache_SeveralCharges: a request is answered only if each of its results is known.
+// TestBucketCache_SeveralCharges: a request that needs all results is answered only if each of them is known.
 func TestBucketCache_SeveralCharges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCached(redisstore.BucketCacheSize) // so that hardly ever two of three share a place
 		a, b, full := limit.Charge{Key: "a", Limits: []limit.Limit{second(1)}, Cost: 1}, limit.Charge{Key: "b", Limits: []limit.Limit{second(2)}, Cost: 2},
-			limit.Charge{Key: "full", Limits: []limit.Limit{second(3)}, Cost: 1}
+			limit.Charge{Key: "full", Limits: []limit.Limit{second(3)}, Cost: 1, NeedsResult: true}
 		c.ask(a, b)
 		time.Sleep(100 * time.Millisecond)
 		c.ask(a, b)

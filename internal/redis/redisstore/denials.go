@@ -53,8 +53,58 @@ func DenyFromCache(charges []limit.Charge, results []limit.Result, storeOf func(
 
 // denyFromCache is DenyFromCache for the caches of the stores.
 func denyFromCache(charges []limit.Charge, results []limit.Result, cacheOf func(key string) *bucketCache) bool {
-	longest := longestDenial(charges, cacheOf)
-	if longest.cache == nil {
+	found := repeatDenials(charges, results, cacheOf)
+	if found.cache == nil {
+		return false
+	}
+	if !found.isComplete && !skipOthers(charges, results, found.wait, cacheOf) {
+		return false
+	}
+	found.cache.denied.Add(1)
+	return true
+}
+
+// foundDenials is what the caches have for the buckets of a request.
+type foundDenials struct {
+	// cache is one that has a denial, or nil if none has.
+	cache *bucketCache
+	// wait is the longest among the denials that decide a request by themselves, and 0 if there is no such denial.
+	wait time.Duration
+	// isComplete is true if no bucket lacks a denial.
+	isComplete bool
+}
+
+// repeatDenials copies the cached denials into results, and marks the other buckets as skipped. A denial can leave the
+// cache at any moment, so all further steps read it from results.
+func repeatDenials(charges []limit.Charge, results []limit.Result, cacheOf func(string) *bucketCache) foundDenials {
+	found := foundDenials{isComplete: true}
+	for i := range charges {
+		ch, r := &charges[i], &results[i]
+		switch c := cacheOf(ch.Key); {
+		case c == nil:
+			return foundDenials{}
+		case ch.IsEstimate && charging.IsReservation(ch):
+			*r = charging.NothingReserved() // A denial beside reserved tokens is not cached.
+		case c.repeatDenial(ch, r):
+			found.cache = c
+			if ch.Votes() {
+				found.wait = max(found.wait, r.RetryAfter)
+			}
+		default:
+			*r, found.isComplete = unread, false
+		}
+	}
+	return found
+}
+
+// unread is the result of a skipped bucket of which no numbers are known.
+var unread = limit.Result{Allowed: true, Skipped: true, Unread: true}
+
+// skipOthers fills in the results that repeatDenials has marked as skipped. It returns false if Redis must be asked.
+func skipOthers(
+	charges []limit.Charge, results []limit.Result, wait time.Duration, cacheOf func(string) *bucketCache,
+) bool {
+	if wait == 0 {
 		return false
 	}
 	for i := range charges {
@@ -63,52 +113,33 @@ func denyFromCache(charges []limit.Charge, results []limit.Result, cacheOf func(
 		if c == nil || ch.NeedsResult || !isFreeIfDenied(ch) {
 			return false
 		}
-		if charging.IsReservation(ch) {
-			*r = charging.NothingReserved() // A denial beside reserved tokens is not cached.
-			continue
-		}
-		lacksRoom := true
-		if i == longest.index {
-			// The cache may have lost this denial by now. Without it, the request would be allowed and not charged.
-			*r = longest.result
-		} else if !c.repeatDenial(ch, r) {
-			if c.answerBlocked(ch, charges, r) {
+		block := blockOf(ch, charges)
+		isBlocked := block >= 0 && !results[block].Allowed
+		lacksRoom := !r.Allowed
+		if r.Skipped {
+			if isBlocked && c.repeatOtherCost(ch, r) {
 				continue
 			}
 			emptyFor := c.emptyFor(ch.Key)
-			if emptyFor > longest.result.RetryAfter && !ch.Shadow {
+			if emptyFor > wait && !ch.Shadow {
 				return false
 			}
 			*r, lacksRoom = c.skip(ch), emptyFor > 0
 		}
-		if lacksRoom && c.mayStartBlock(ch, charges) {
+		if mayStartBlock := lacksRoom && block >= 0 && !isBlocked; mayStartBlock {
 			return false
 		}
 	}
-	longest.cache.denied.Add(1)
 	return true
 }
 
-// foundDenial is a cached denial of one bucket of a request.
-type foundDenial struct {
-	cache  *bucketCache
-	index  int // of the bucket's charge
-	result limit.Result
-}
-
-// longestDenial returns the denial that has the longest wait. Its cache is nil if there is none.
-func longestDenial(charges []limit.Charge, cacheOf func(key string) *bucketCache) (longest foundDenial) {
-	for i := range charges {
-		ch := &charges[i]
-		if !ch.Votes() {
-			continue
-		}
-		var r limit.Result
-		if c := cacheOf(ch.Key); c != nil && c.repeatDenial(ch, &r) && r.RetryAfter > longest.result.RetryAfter {
-			longest = foundDenial{cache: c, index: i, result: r}
-		}
-	}
-	return longest
+// blockOf returns the index of the charge that checks the block of ch, or -1 if its policy has no block_for. A bucket
+// and its block have the same hash slot, and so the same cache.
+func blockOf(ch *limit.Charge, charges []limit.Charge) int {
+	return slices.IndexFunc(charges, func(other limit.Charge) bool {
+		key, isBlock := strings.CutSuffix(other.Key, stored.BlockSuffix)
+		return isBlock && key == ch.Key
+	})
 }
 
 // isFreeIfDenied tells whether ch is the check of a request, and charges nothing if the request is denied.
@@ -117,59 +148,53 @@ func isFreeIfDenied(ch *limit.Charge) bool {
 	return isCheck && (ch.Charging == limit.IfAdmitted || ch.Charging == limit.AfterResponse && ch.Cost == 0)
 }
 
-// repeatDenial fills r and returns true if the bucket of ch has a cached denial for it.
-func (c *bucketCache) repeatDenial(ch *limit.Charge, r *limit.Result) bool {
+// findDenial returns the cached denial of the bucket of ch, for whatever cost, or nil if there is none.
+func (c *bucketCache) findDenial(ch *limit.Charge) *knownBucket {
 	if c.places.Load() == nil {
-		return false
+		return nil
 	}
 	k := c.find(ch.Key)
-	if k == nil || k.result.Allowed {
+	if k == nil || k.result.Allowed || c.now() >= k.until || !isCacheable(ch) || !k.hasLimitsOf(ch) {
+		return nil
+	}
+	return k
+}
+
+// repeatDenial fills r and returns true if Redis would deny ch as it has before, and would change nothing that matters.
+func (c *bucketCache) repeatDenial(ch *limit.Charge, r *limit.Result) bool {
+	k := c.findDenial(ch)
+	if k == nil || k.need != ch.Need() || k.mustCharge(ch) {
 		return false
 	}
-	now := c.now()
-	if now >= k.until || !k.answer(ch, r) {
-		return false
-	}
-	k.countDown(r, now)
+	*r = k.resultAt(c.now())
 	return true
 }
 
-// answerBlocked fills r and returns true if the key of ch is blocked, and its bucket has a cached denial of another
+// mustCharge tells whether Redis has to count ch although it denies it as k says.
+func (k *knownBucket) mustCharge(ch *limit.Charge) bool {
+	if ch.Charging == limit.AfterResponse {
+		return ch.Always() && ch.Cost != 0
+	}
+	// A fixed window with nothing left stays shut until it ends.
+	isShut := len(k.limits) == 1 && k.limits[0].Algorithm == limit.FixedWindow && k.result.Remaining <= 0
+	return ch.Always() && (ch.Cost != 0 || limit.CountsRequests(ch.Limits)) && !isShut
+}
+
+// repeatOtherCost fills r and returns true if the bucket of ch, whose key is blocked, has a cached denial of another
 // cost. That denial is repeated if ch has to wait at least as long. Otherwise the bucket is skipped, which leaves the
 // wait of the block.
-func (c *bucketCache) answerBlocked(ch *limit.Charge, charges []limit.Charge, r *limit.Result) bool {
-	if _, hasBegun := c.block(ch, charges); !hasBegun || ch.Shadow || !isCacheable(ch) {
-		return false
-	}
-	k := c.find(ch.Key)
-	now := c.now()
-	if k == nil || k.result.Allowed || now >= k.until || !k.hasLimitsOf(ch) {
+func (c *bucketCache) repeatOtherCost(ch *limit.Charge, r *limit.Result) bool {
+	k := c.findDenial(ch)
+	if k == nil || ch.Shadow {
 		return false
 	}
 	l := k.limits[k.result.Limit]
 	if k.need <= ch.Need() || l.CountsRequests || l.Algorithm == limit.FixedWindow && k.result.Remaining < ch.Need() {
-		*r = k.result
-		k.countDown(r, now)
+		*r = k.resultAt(c.now())
 	} else {
 		*r = c.skip(ch)
 	}
 	return true
-}
-
-// mayStartBlock tells whether the bucket of ch has block_for, and its block is not known to have begun.
-func (c *bucketCache) mayStartBlock(ch *limit.Charge, charges []limit.Charge) bool {
-	exists, hasBegun := c.block(ch, charges)
-	return exists && !hasBegun
-}
-
-// block tells whether the bucket of ch has block_for, and whether its block is known to have begun. A bucket and its
-// block have the same hash slot, and so the same cache.
-func (c *bucketCache) block(ch *limit.Charge, charges []limit.Charge) (exists, hasBegun bool) {
-	i := slices.IndexFunc(charges, func(other limit.Charge) bool {
-		key, isBlock := strings.CutSuffix(other.Key, stored.BlockSuffix)
-		return isBlock && key == ch.Key
-	})
-	return i >= 0, i >= 0 && c.repeatDenial(&charges[i], new(limit.Result))
 }
 
 // emptyFor returns how long a bucket has no room according to the last reply of Redis, however old that is. The time is
@@ -190,7 +215,7 @@ func (c *bucketCache) skip(ch *limit.Charge) limit.Result {
 	if isRecent && k.hasLimitsOf(ch) && fits(ch, &k.result) {
 		return k.result
 	}
-	return limit.Result{Allowed: true, Skipped: true, Unread: true}
+	return unread
 }
 
 // fits tells whether r leaves room for a request like that of ch.
