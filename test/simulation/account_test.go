@@ -101,7 +101,7 @@ func (a *account) newBook() book {
 	tokens.refundsErased = a.grants(refundAfterReset)
 	for _, e := range a.edits {
 		if e.Window > 0 {
-			tokens.editedWindow, tokens.edited = e.Window, span{e.At, a.reload(e).to + lateWork}
+			tokens.editedWindow, tokens.edited = e.Window, span{e.At, a.reload(e).to + deferredWork}
 		}
 	}
 	switch {
@@ -257,7 +257,7 @@ func (a *account) addAllowed(r record) {
 	returned := taken
 	if r.hasEnd() {
 		end, isSure := a.ending(r)
-		if returned.refunded = end; !isSure || end.to-end.from > longestLateWait && a.grants(expiredRefund) {
+		if returned.refunded = end; !isSure || end.to-end.from > longestDeferral && a.grants(expiredRefund) {
 			returned.refunded.to = never
 		}
 	}
@@ -280,28 +280,28 @@ func (a *account) addAllowed(r record) {
 
 // addUnserved adds what Redis may have taken for a request that it has not allowed, or whose answer has not been used.
 func (a *account) addUnserved(r record) {
-	late := span{r.At, a.caughtUp(r.Replica, r.Answered)}
-	taken := charge{request: r.index, tokens: 1, made: late, refunded: late, isUnserved: true}
-	if a.dies(r.Replica, late) && a.grants(lostWithReplica) {
+	pending := span{r.At, a.caughtUp(r.Replica, r.Answered)}
+	taken := charge{request: r.index, tokens: 1, made: pending, refunded: pending, isUnserved: true}
+	if a.dies(r.Replica, pending) && a.grants(lostWithReplica) {
 		taken.refunded.to = never
 	}
 	isDeniedByRedis := r.Answer == world.Denied && !r.Degraded
 	isDeniedByQuotas := isDeniedByRedis && !a.Quota && len(a.covering(r, func(p policy) bool { return p.Quota })) > 0 &&
 		a.grants(quotaDenial)
 	// If a retry fails, the denial of the attempt before it is the answer.
-	mayHaveFailed := r.Answered-r.At > firstRetry && a.isTroubled(r.Replica, r.check()) && a.grants(lateGiveBack)
+	mayHaveFailed := r.Answered-r.At > firstRetry && a.isTroubled(r.Replica, r.check()) && a.grants(pendingRefund)
 	switch {
 	case isDeniedByQuotas, mayHaveFailed:
 	case isDeniedByRedis && !a.mayBeSplit(r):
 		return
-	case !isDeniedByRedis && !a.grants(lateGiveBack):
+	case !isDeniedByRedis && !a.grants(pendingRefund):
 		return
 	}
 	a.redis.slots.add(taken)
 
 	taken.tokens, taken.reservedUntil = a.price(r.Request), r.At+a.reservationTime()
 	mayHavePassed := (r.Answer == world.Allowed || r.isAbandoned()) && a.grants(keptPlainCost)
-	if wait := late.to - late.from; (a.Cost == plain && wait > 10*time.Second || wait > longestLateWait) && a.grants(expiredRefund) {
+	if wait := pending.to - pending.from; (a.Cost == plain && wait > 10*time.Second || wait > longestDeferral) && a.grants(expiredRefund) {
 		taken.refunded.to = never
 	}
 	switch {
@@ -378,7 +378,7 @@ func (a *account) addReport(r record) {
 	if end.to > soonest && a.grants(expiredReport) {
 		isSure = false
 	}
-	if waits := (span{r.Ended, latest + lateWork}); end.to > waits.to && !a.mayHangInRedis(r, waits) {
+	if waits := (span{r.Ended, latest + deferredWork}); end.to > waits.to && !a.mayHangInRedis(r, waits) {
 		if a.isDownThroughout(waits) {
 			return
 		}
@@ -400,7 +400,7 @@ func (a *account) reportExpiry(r record) (soonest, latest time.Duration) {
 		default:
 			wait = a.Window / 16
 		}
-		return reported + max(10*time.Second, min(longestLateWait, wait))
+		return reported + max(10*time.Second, min(longestDeferral, wait))
 	}
 	lowest, highest := a.limits(span{0, r.Settled})
 	return expiry(r.Ended, lowest), expiry(r.Settled, highest)
@@ -583,7 +583,7 @@ func (a *account) addToFallback(b *book, r record) {
 		if !a.isTroubled(r.Replica, r.check()) {
 			return
 		}
-		taken.made.to, held.made.to = r.Answered+lateWork, r.Answered+lateWork
+		taken.made.to, held.made.to = r.Answered+deferredWork, r.Answered+deferredWork
 		held.refunded = held.made
 	case r.LosesEnd:
 	case r.EndReplica != r.Replica && a.grants(releaseElsewhere):
@@ -614,7 +614,7 @@ func (a *account) findBlocks() {
 		}
 		s := r.check()
 		if r.isAbandoned() {
-			s.to += lateWork
+			s.to += deferredWork
 		}
 		block := span{r.At, a.caughtUp(r.Replica, r.Answered) + a.BlockFor}
 		usage := a.redis.tokens.without(func(ch charge) bool { return ch.reservedUntil > s.to || a.isKnownAsUnserved(ch, r) })

@@ -33,7 +33,7 @@ func (s scenario) isEdited(p policy, q world.Request, isOfKind func(edit) bool) 
 
 func (s scenario) covers(p policy, q world.Request) bool {
 	isReplaced := slices.ContainsFunc(s.Policies, func(o policy) bool {
-		repeatsKey := o.PricesFrom != "" && strings.Contains(q.Model, ",") // Such a request lifts no limit.
+		repeatsKey := o.PricesFrom != "" && strings.Contains(q.Model, ",") // Such a request replaces no limit.
 		return o.Replaces == p.ID && s.matches(o, q) && !repeatsKey
 	})
 	isAllowlisted := s.isEdited(p, q, func(e edit) bool { return e.Always == "admit" })

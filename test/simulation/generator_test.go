@@ -92,7 +92,7 @@ var themes = []theme{
 	{weight: 1, narrow: (*generator).failovers, adjust: (*generator).addSlots},
 	{weight: 1, narrow: (*generator).brokenConnections},
 	{weight: 1, narrow: (*generator).deniedBeforeAnEdit, adjust: (*generator).raiseLimit},
-	{weight: 2, narrow: (*generator).lateReports, adjust: (*generator).addLongLimit},
+	{weight: 2, narrow: (*generator).deferredReports, adjust: (*generator).addLongLimit},
 	{weight: 5, narrow: (*generator).idleGaps, vary: []variation{(*generator).separateRates}},
 	{weight: 1, narrow: (*generator).plainInOutage, vary: []variation{(*generator).separateRates}},
 	{weight: 4, narrow: (*generator).idleGaps, vary: []variation{(*generator).useCalendar}},
@@ -423,8 +423,8 @@ func (g *generator) raiseLimit() {
 	g.Edits = []edit{{At: g.traffic / 2, Policy: g.Policies[0].ID, Limit: 100, IsOverride: g.oneIn(2)}}
 }
 
-// lateReports lets users go on through an outage that outlasts the ten seconds in which a report goes to every limit.
-func (g *generator) lateReports() {
+// deferredReports lets users go on through an outage that outlasts the ten seconds in which a report goes to every limit.
+func (g *generator) deferredReports() {
 	g.topologies = []world.Topology{world.Standalone, world.Standalone, world.Cluster}
 	g.faults, g.failsOpen = []world.FaultKind{world.Restart, world.RefuseWrites}, []bool{true}
 	g.traffic, g.lengths = time.Minute, []time.Duration{time.Minute}

@@ -20,14 +20,14 @@ const (
 	// firstRetry and secondRetry are when a request that running ones hold up is sent again.
 	firstRetry  = 2 * ms
 	secondRetry = 8 * ms
-	// lateWork is how long a replica takes to give something back if Redis is healthy.
-	lateWork = 150 * ms
+	// deferredWork is how long a replica takes to give something back if Redis is healthy.
+	deferredWork = 150 * ms
 	// roundTrip is the longest that a call to a healthy Redis takes.
 	roundTrip = 2 * ms
 	// recovery is how long after a fault a replica may still do without Redis. It doubles with each fault in a row.
 	recovery = 1500 * ms
-	// longestLateWait is how long a report or a refund waits for Redis at most.
-	longestLateWait = 10 * time.Minute
+	// longestDeferral is how long a report or a refund waits for Redis at most.
+	longestDeferral = 10 * time.Minute
 	// startUp is how long a new process gets no requests.
 	startUp = 100 * ms
 	// rounding is less than any token, and more than the error of a float64.
@@ -39,11 +39,11 @@ type ledger struct {
 	result world.Result
 	// withheld names a tolerance that the ledger does not grant.
 	withheld string
-	verdict
+	judgement
 }
 
-// verdict is what the ledger has made of a history.
-type verdict struct {
+// judgement is what the ledger has made of a history.
+type judgement struct {
 	// findings has the first for each rule and user.
 	findings []finding
 	// decided counts the requests that were allowed or denied, and exact those for which no other answer would do.
@@ -77,7 +77,7 @@ func (r record) isAbandoned() bool { return r.Answer == world.HungUp || r.Answer
 
 func (r record) owns(ch charge) bool { return ch.request == r.index }
 
-func judge(s scenario, result world.Result, withheld string) verdict {
+func judge(s scenario, result world.Result, withheld string) judgement {
 	l := &ledger{scenario: s, result: result, withheld: withheld}
 	for user := range users {
 		var accounts []*account
@@ -98,7 +98,7 @@ func judge(s scenario, result world.Result, withheld string) verdict {
 		}
 	}
 	l.checkMetrics()
-	return l.verdict
+	return l.judgement
 }
 
 func (l *ledger) grants(t tolerance) bool { return t.name != l.withheld }
@@ -157,7 +157,7 @@ func (l *ledger) isTroubled(replica int, s span) bool {
 
 // caughtUp returns when Redis has run all that a replica had to send at t.
 func (l *ledger) caughtUp(replica int, t time.Duration) time.Duration {
-	work := span{t, t + lateWork}
+	work := span{t, t + deferredWork}
 	for _, trouble := range l.troubles(replica) {
 		if trouble.overlaps(work) {
 			work.to = max(work.to, trouble.to)

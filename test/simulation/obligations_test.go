@@ -12,7 +12,7 @@ import (
 // isUsedUp tells whether usage that was settled before r leaves no room for it at a later time.
 func (a *account) isUsedUp(r record, later time.Duration) bool {
 	usage := a.bookFor(r).tokens.without(func(ch charge) bool {
-		return (ch.made.to >= r.At || ch.reservedUntil > r.At-lateWork) && ch.refunded.from > later
+		return (ch.made.to >= r.At || ch.reservedUntil > r.At-deferredWork) && ch.refunded.from > later
 	})
 	_, limit := a.limitsOf(usage, r.check())
 	return usage.least(span{later, later})+a.need(r) > limit+a.overdraft(r)+rounding
@@ -40,7 +40,7 @@ func (a *account) checkObligations() {
 			a.checkStaysEmpty(r)
 		}
 		if a.hasSpentLastToken(r) && a.failsOpen(a.whole, r.Request) {
-			r.At, r.Answered = r.Answered+lateWork, r.Answered+lateWork // Its own charge counts as settled by then.
+			r.At, r.Answered = r.Answered+deferredWork, r.Answered+deferredWork // Its own charge counts as settled by then.
 			a.checkStaysEmpty(r)
 		}
 		if a.isClearDenial(r) && r.Policy == a.ID && r.RetryAfter == 0 {
@@ -107,7 +107,7 @@ func (l *ledger) checkQuotaWait(r record, enforced []*account) {
 // checkWait checks that a client who waits as it was told finds room.
 func (a *account) checkWait(r record) {
 	reserved, until := a.reservedBeside(r), r.Answered+r.RetryAfter
-	if a.isBrief(r) && a.mayBeSplit(r) || a.mayDenyBriefly(r) || a.mayBeSkippedByVeto(r) {
+	if a.isBrief(r) && a.mayBeSplit(r) || a.mayDenyBriefly(r) || a.mayBeSkippedByCache(r) {
 		return
 	}
 	// A token bucket has refilled for the reserved tokens too, and the wait assumes that they come back.
@@ -143,10 +143,10 @@ func (a *account) cachedSince(r record) time.Duration {
 	return since
 }
 
-// mayBeSkippedByVeto tells whether the cached denial of another policy can have answered r without this one.
-func (a *account) mayBeSkippedByVeto(r record) bool {
+// mayBeSkippedByCache tells whether the cached denial of another policy can have answered r without this one.
+func (a *account) mayBeSkippedByCache(r record) bool {
 	chargesDenials := len(a.covering(r, func(p policy) bool { return p.Charge != "" })) > 0
-	if !a.Cache || r.Degraded || r.Policy == a.ID || chargesDenials || !a.grants(skippedByVeto) {
+	if !a.Cache || r.Degraded || r.Policy == a.ID || chargesDenials || !a.grants(skippedByCache) {
 		return false
 	}
 	lastSecond := span{r.At - time.Second, r.Answered}
@@ -207,7 +207,7 @@ type sureBlock struct {
 func (a *account) sureBlocks() (all []sureBlock) {
 	for _, r := range a.records {
 		if a.BlockFor == 0 || !a.isClearDenial(r) || a.mayBeSplit(r) || a.mayDenyBriefly(r) || !a.isUsedUp(r, r.Answered) ||
-			a.mayBeSkippedByVeto(r) {
+			a.mayBeSkippedByCache(r) {
 			continue
 		}
 		began := a.earliestBlock(&a.redis, r)
@@ -234,7 +234,7 @@ func (a *account) checkSureBlocks() {
 			case !isLater && r.index != b.denial.index, r.Answered > b.to:
 			case r.Answer == world.Allowed:
 				a.reportAnswer("passed-block", r, "was allowed, although %s has blocked the user at %v", a.ID, b.denial.At)
-			case a.isClearDenial(r) && !a.mayBeSplit(r) && !a.mayBeSkippedByVeto(r) && r.Answered+r.RetryAfter < b.to:
+			case a.isClearDenial(r) && !a.mayBeSplit(r) && !a.mayBeSkippedByCache(r) && r.Answered+r.RetryAfter < b.to:
 				a.reportAnswer("no-block", r, "was told to wait %v, and %s must block until %v", r.RetryAfter, a.ID, b.to)
 			}
 		}
@@ -244,7 +244,7 @@ func (a *account) checkSureBlocks() {
 // checkStaysEmpty checks that a timeout does not refill a bucket that the same replica has just seen to be empty.
 func (a *account) checkStaysEmpty(denial record) {
 	for _, r := range a.records {
-		since := span{denial.At - lateWork, r.Answered}
+		since := span{denial.At - deferredWork, r.Answered}
 		isAfterTimeout := r.Answer == world.Allowed && r.Degraded && r.hasTimedOut() && r.Replica == denial.Replica
 		if !isAfterTimeout || r.At <= denial.Answered || r.At > denial.At+time.Minute || r.CannotWait != denial.CannotWait ||
 			a.need(r) < a.need(denial) {

@@ -128,7 +128,7 @@ type search struct {
 	mu       sync.Mutex
 	played   uint64
 	requests int
-	// decided and exact add up those of the verdicts.
+	// decided and exact add up those of the judgements.
 	decided, exact int
 	broken         map[string][]uint64 // the seeds, by rule
 }
@@ -144,7 +144,7 @@ func (s *search) next() (seed uint64, ok bool) {
 }
 
 // note counts a history, and returns one finding for each rule that it breaks.
-func (s *search) note(seed uint64, requests int, v verdict) (toShrink, others []finding) {
+func (s *search) note(seed uint64, requests int, v judgement) (toShrink, others []finding) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.requests, s.decided, s.exact = s.requests+requests, s.decided+v.decided, s.exact+v.exact

@@ -20,13 +20,13 @@ func tolerate(name, sentence string) tolerance {
 var (
 	cachedDenial = tolerate("cached-denial",
 		"A replica repeats a denial and its `retry-after` for up to a second, even after a report, refund or reset elsewhere.")
-	skippedByVeto = tolerate("skipped-by-veto",
+	skippedByCache = tolerate("skipped-by-cache",
 		"If one of those policies is used up and the replica has not seen that, `retry-after` can be too short, and the request does not start that policy's block.")
 	prefetch = tolerate("prefetch",
 		"A replica prefetches at most a sixteenth of the tokens that are left. Other replicas cannot use those for up to 75 ms. "+
 			"The count of a hot key, and its `x-ratelimit-remaining`, can be off by that much. "+
 			"If the replica is killed or Redis fails meanwhile, the prefetched tokens count as used.")
-	lateGiveBack = tolerate("late-give-back",
+	pendingRefund = tolerate("pending-refund",
 		"The charge counts until it is given back.")
 	keptPlainCost = tolerate("kept-plain-cost",
 		"it stays charged, because Envoy may have let the request pass")

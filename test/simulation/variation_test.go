@@ -269,7 +269,7 @@ func (g *generator) editAlgorithm() {
 	if g.isSimple(p) && g.isHealthy() && !p.Refunds && p.Second.Limit == 0 && next.Algorithm != p.Algorithm {
 		next.From, next.Running, next.BlockFor = g.addEdit(edit{}), 0, 0
 		p.Until, p.Running, p.BlockFor, g.Edits[0].Stagger = next.From, 0, 0, 0
-		g.Policies, g.quietBeforeEdits = append(g.Policies, next), lateWork
+		g.Policies, g.quietBeforeEdits = append(g.Policies, next), deferredWork
 	}
 }
 

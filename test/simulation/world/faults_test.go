@@ -121,7 +121,7 @@ func TestPlay_CountsLostLateCharges(t *testing.T) {
 	h.Faults = []Fault{{Kind: Restart, At: 100 * ms, For: 20 * time.Minute}}
 	result := play(t, New(t), h)
 	if r := result.Records[0]; result.Lost == 0 || !r.EndDegraded || r.EndCause == "" {
-		t.Errorf("%d late charges are lost after %+v", result.Lost, r)
+		t.Errorf("%d deferred charges are lost after %+v", result.Lost, r)
 	}
 }
 

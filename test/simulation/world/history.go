@@ -98,7 +98,7 @@ const (
 	// MoveSlots migrates the slots that have keys from Master to the other one, key by key: ASK, TRYAGAIN, then MOVED.
 	MoveSlots FaultKind = "move-slots"
 	// ReplicaDeath is SIGKILL for a service replica. A new process starts when the fault ends, and gets requests
-	// 100 ms later. The late charges that wait in the killed process are lost, and are not in Result.Lost.
+	// 100 ms later. The deferred charges that wait in the killed process are lost, and are not in Result.Lost.
 	ReplicaDeath FaultKind = "replica-death"
 	// ReplicaStop is the same with SIGTERM, and no drain delay.
 	ReplicaStop FaultKind = "replica-stop"
@@ -151,7 +151,7 @@ type Result struct {
 	// Doubts are the script calls whose outcome the service cannot know.
 	Doubts []Doubt
 	// Usage is what the service reports at ReadAt, for each user and for each policy that covers a path of the history.
-	// ReadAt is at least five seconds after the last event, and no late charge waits then.
+	// ReadAt is at least five seconds after the last event, and no deferred charge waits then.
 	Usage  []Usage
 	ReadAt time.Duration
 	// Lost is the sum of ratelimit_late_charges_total{result="lost"} over all processes.

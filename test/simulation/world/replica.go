@@ -40,7 +40,7 @@ type replica struct {
 	mu      sync.Mutex
 	process *process        // nil while the replica is dead
 	deaths  []time.Duration // when its processes were killed
-	lost    int             // the late charges that those had given up
+	lost    int             // the deferred charges that those had given up
 }
 
 // process is one `ratelimit serve`, and Envoy's connection to it.
@@ -113,7 +113,7 @@ func (r *replica) end(kind FaultKind) {
 		return
 	}
 	r.run.trace.add(r.run.now(), "fault %s of replica %d", kind, r.index)
-	late := r.lateCharges()
+	deferred := r.deferredCharges()
 	if kind == ReplicaStop {
 		p.isDead.Store(true)
 		p.cancel()
@@ -122,7 +122,7 @@ func (r *replica) end(kind FaultKind) {
 	r.stop()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.deaths, r.lost = append(r.deaths, r.run.now()), r.lost+int(late.Lost)
+	r.deaths, r.lost = append(r.deaths, r.run.now()), r.lost+int(deferred.Lost)
 }
 
 // stop closes the sockets of the process first, so that nothing of its graceful shutdown has an effect.
@@ -183,26 +183,26 @@ func (r *replica) writeFiles(files map[string]string) {
 	}
 }
 
-// awaitLateCharges waits until the replica has made or given up all late charges. It returns how many its processes
-// have given up.
-func (r *replica) awaitLateCharges() (lost int) {
+// awaitDeferredCharges waits until the replica has made or given up all deferred charges. It returns how many its
+// processes have given up.
+func (r *replica) awaitDeferredCharges() (lost int) {
 	const patience = 10 * time.Minute
 	for began := r.run.now(); r.run.now()-began < patience; time.Sleep(time.Second) {
-		if late := r.lateCharges(); late.Waiting == 0 {
-			return r.lost + int(late.Lost)
+		if deferred := r.deferredCharges(); deferred.Waiting == 0 {
+			return r.lost + int(deferred.Lost)
 		}
 	}
-	r.run.t.Errorf("replica %d still has late charges %v after the last fault", r.index, patience)
+	r.run.t.Errorf("replica %d still has deferred charges %v after the last fault", r.index, patience)
 	return 0
 }
 
-// lateCharges reads /state, which takes no time.
-func (r *replica) lateCharges() failure.LateStats {
+// deferredCharges reads /state, which takes no time.
+func (r *replica) deferredCharges() failure.LateStats {
 	var state struct {
-		Late failure.LateStats `json:"late_charges"`
+		Deferred failure.LateStats `json:"late_charges"`
 	}
 	r.run.must(json.Unmarshal(r.page("/state"), &state))
-	return state.Late
+	return state.Deferred
 }
 
 // addMetrics adds the samples of /metrics to sums, by their name and labels.

@@ -60,7 +60,7 @@ func (t *trace) addCall(c *call, owners bucketOwners) {
 		}
 		if buckets != nil {
 			t.add(c.at, "master %d, from replica %d: %s%s",
-				c.session.master.index, c.session.replica, strings.Join(buckets, "; "), c.describeFate())
+				c.session.master.index, c.session.replica, strings.Join(buckets, "; "), c.describeOutcome())
 		}
 	}
 }
@@ -96,8 +96,8 @@ func describeResult(result string) string {
 	return fmt.Sprintf(" (%s, %d left)", resultNames[result[0]], remaining)
 }
 
-// describeFate is empty for a call that was decided and answered.
-func (c *call) describeFate() (text string) {
+// describeOutcome is empty for a call that was decided and answered.
+func (c *call) describeOutcome() (text string) {
 	switch reply := c.reply.(type) {
 	case nil:
 		text = " NOT RUN"

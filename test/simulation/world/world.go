@@ -113,7 +113,7 @@ func (r *run) play() Result {
 	r.events.Wait()
 	time.Sleep(quietTime)
 	for _, replica := range r.replicas {
-		result.Lost += replica.awaitLateCharges()
+		result.Lost += replica.awaitDeferredCharges()
 		replica.addMetrics(result.Metrics)
 	}
 	result.Usage, result.ReadAt = r.readUsage()

@@ -1,4 +1,4 @@
-# A late report finds the bucket full of estimates. The next request lacks only those, so it must not be told to wait a
+# A deferred report finds the bucket full of estimates. The next request lacks only those, so it must not be told to wait a
 # day.
 replicas: 1
 redis: standalone
