@@ -107,7 +107,7 @@ func (l *ledger) checkQuotaWait(r record, enforced []*account) {
 // checkWait checks that a client who waits as it was told finds room.
 func (a *account) checkWait(r record) {
 	reserved, until := a.reservedBeside(r), r.Answered+r.RetryAfter
-	if a.isBrief(r) && a.mayBeSplit(r) || a.mayDenyBriefly(r) || a.mayBeSkippedByCache(r) {
+	if a.isBrief(r) && a.mayBeSplit(r) || a.mayDenyBriefly(r) || a.mayBeSkippedByCache(r) || a.mayBeInBlockedFlood(r) {
 		return
 	}
 	// A token bucket has refilled for the reserved tokens too, and the wait assumes that they come back.
@@ -119,6 +119,18 @@ func (a *account) checkWait(r record) {
 	if a.isUsedUp(read, until) && !a.isEditedIn(span{0, until}) {
 		a.reportAnswer("short-wait", r, "was told by %s to wait %v, and %s has no room then", r.Policy, r.RetryAfter, a.ID)
 	}
+}
+
+// mayBeInBlockedFlood tells whether a cached block can have answered r, whose cost varies, without its bucket.
+func (a *account) mayBeInBlockedFlood(r record) bool {
+	const floodGap = 100 * ms
+	costVaries := a.whole.ByPages || a.whole.PricesFrom != ""
+	if !a.Cache || r.Degraded || !costVaries || !a.grants(blockedFlood) || !slices.ContainsFunc(a.redis.blocks, a.seen(r).overlaps) {
+		return false
+	}
+	return slices.ContainsFunc(a.records, func(o record) bool {
+		return o.index != r.index && o.Replica == r.Replica && (span{o.At, o.Answered + floodGap}).overlaps(r.check())
+	})
 }
 
 func (a *account) isBrief(r record) bool { return r.RetryAfter <= time.Second+a.Jitter }

@@ -22,6 +22,9 @@ var (
 		"A replica repeats a denial and its `retry-after` for up to a second, even after a report, refund or reset elsewhere.")
 	skippedByCache = tolerate("skipped-by-cache",
 		"If one of those policies is used up and the replica has not seen that, `retry-after` can be too short, and the request does not start that policy's block.")
+	blockedFlood = tolerate("blocked-flood",
+		"A request is part of a flood if it follows another one of its key at that replica within 100 ms. "+
+			"Its `retry-after` is at least the rest of the block, but can be too short for the limit.")
 	prefetch = tolerate("prefetch",
 		"A replica prefetches at most a sixteenth of the tokens that are left. Other replicas cannot use those for up to 75 ms. "+
 			"The count of a hot key, and its `x-ratelimit-remaining`, can be off by that much. "+

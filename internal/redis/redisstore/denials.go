@@ -16,10 +16,14 @@ import (
 // none of them. Those buckets are skipped. They show the numbers that they had in a denial of the last second, or none.
 //
 // Redis is asked all the same if a bucket charges denied requests, or if its answer is likely to matter: a bucket that
-// was last seen without room may call for a longer wait, or may have to start its block. The exception is a blocked key
-// that has just been denied another cost: a client could otherwise reach Redis by varying its cost.
+// was last seen without room may call for a longer wait, or may have to start its block. So may a blocked key with
+// another cost than before. That one is asked only outside a flood, or a client could reach Redis by varying its cost.
 //
 // A request with limit.Charge.NeedsResult is answered from the cache only if all of its buckets have a denial.
+
+// floodGap is the longest pause within a flood. So a blocked key that varies its cost reaches Redis at most ten times
+// per second, and once if it does so without a pause.
+const floodGap = 100 * time.Millisecond
 
 // lastSeen is what a place remembers for the case that a bucket is skipped. It never decides a request, and it is kept
 // apart from the denials so that it evicts none.
@@ -117,6 +121,9 @@ func skipOthers(
 		isBlocked := block >= 0 && !results[block].Allowed
 		lacksRoom := !r.Allowed
 		if r.Skipped {
+			if isBlocked && !ch.Shadow && !c.hasRoomFor(ch) && !c.continuesFlood(&charges[block]) {
+				return false
+			}
 			if isBlocked && c.repeatOtherCost(ch, r) {
 				continue
 			}
@@ -180,6 +187,18 @@ func (k *knownBucket) mustCharge(ch *limit.Charge) bool {
 	return ch.Always() && (ch.Cost != 0 || limit.CountsRequests(ch.Limits)) && !isShut
 }
 
+// continuesFlood tells whether a request of a blocked key closely follows the call to Redis that has shown the block,
+// or the last request for which this was true.
+func (c *bucketCache) continuesFlood(block *limit.Charge) bool {
+	k := c.findDenial(block)
+	now := c.now()
+	if k == nil || now-max(k.asked, time.Duration(k.flooded.Load())) > floodGap {
+		return false
+	}
+	k.flooded.Store(int64(now))
+	return true
+}
+
 // repeatOtherCost fills r and returns true if the bucket of ch, whose key is blocked, has a cached denial of another
 // cost. That denial is repeated if ch has to wait at least as long. Otherwise the bucket is skipped, which leaves the
 // wait of the block.
@@ -209,13 +228,26 @@ func (c *bucketCache) emptyFor(key string) time.Duration {
 
 // skip returns the result of a bucket that is not asked.
 func (c *bucketCache) skip(ch *limit.Charge) limit.Result {
-	s, _ := c.lastSeen(ch.Key)
-	k := s.room.Load()
-	isRecent := k != nil && k.key == ch.Key && c.counts(k.asked) && c.now() < k.until
-	if isRecent && k.hasLimitsOf(ch) && fits(ch, &k.result) {
+	if k := c.findRoom(ch); k != nil && fits(ch, &k.result) {
 		return k.result
 	}
 	return unread
+}
+
+// hasRoomFor tells whether the bucket of ch has had room for at least its cost in the last second.
+func (c *bucketCache) hasRoomFor(ch *limit.Charge) bool {
+	k := c.findRoom(ch)
+	return k != nil && k.need >= ch.Need()
+}
+
+// findRoom returns what noteRoom has remembered of the bucket of ch in the last second, or nil.
+func (c *bucketCache) findRoom(ch *limit.Charge) *knownBucket {
+	s, _ := c.lastSeen(ch.Key)
+	k := s.room.Load()
+	if k == nil || k.key != ch.Key || !c.counts(k.asked) || c.now() >= k.until || !k.hasLimitsOf(ch) {
+		return nil
+	}
+	return k
 }
 
 // fits tells whether r leaves room for a request like that of ch.
@@ -245,7 +277,8 @@ func (c *bucketCache) noteRoom(ch *limit.Charge, r limit.Result, asked time.Dura
 	r.Skipped, r.Ahead = true, 0
 	s, _ := c.lastSeen(ch.Key)
 	s.room.Store(&knownBucket{
-		key: ch.Key, limits: ch.Limits, endpoint: ch.Endpoint, asked: asked, until: asked + denialLife, result: r,
+		key: ch.Key, limits: ch.Limits, endpoint: ch.Endpoint, asked: asked, until: asked + denialLife,
+		need: ch.Need(), result: r,
 	})
 }
 

@@ -157,20 +157,7 @@ func TestCachedDenial_BlockAnswersAnyCost(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				store := &cachedMemory{Store: Store{cache: cacheWithoutCollisions("key")}}
-				store.memory, _ = memstore.New(memstore.Config{})
-				guard, err := failure.NewGuard(store, nil, emergency.New(), failure.GuardConfig{})
-				if err != nil {
-					t.Fatal(err)
-				}
-				b := limit.Bucket{Key: "key", Limits: []limit.Limit{c.limit}, Endpoint: &limit.Endpoint{}}
-				send := func(cost int64) failure.Decision {
-					var p failure.Plan
-					p.Add(b.Spend(1, cost, limit.IfAdmitted)).Block = limit.Bucket{
-						Key: b.Key + stored.BlockSuffix, Limits: []limit.Limit{limit.NewSlidingWindow(1, blockFor)}, Endpoint: b.Endpoint,
-					}
-					return guard.Execute(t.Context(), &p)
-				}
+				store, send := newBlockingKey(t, c.limit, blockFor)
 				for range 3 {
 					send(500)
 				}
@@ -196,6 +183,61 @@ func TestCachedDenial_BlockAnswersAnyCost(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestCachedDenial_BlockedKeyGetsTheWaitOfItsCostOutsideAFlood(t *testing.T) {
+	const blockFor = 15 * time.Minute
+	for name, c := range map[string]struct {
+		gap       time.Duration
+		costs     []int64
+		wantCalls int
+		isExact   bool
+	}{
+		"a pause before each cost":   {floodGap + time.Millisecond, []int64{2, 5, 4, 1, 5}, 20, true},
+		"costs that have had room":   {floodGap + time.Millisecond, []int64{3, 1, 2}, 4, true},
+		"a flood with varying costs": {floodGap / 3, []int64{2, 5, 4, 1, 5}, 1, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				store, send := newBlockingKey(t, limit.NewSlidingWindow(5, time.Hour), blockFor)
+				began := time.Now()
+				send(2)
+				send(5)
+				before := store.calls
+				for i := range 20 {
+					time.Sleep(c.gap)
+					cost, want := c.costs[i%len(c.costs)], blockFor-time.Since(began)
+					if cost > 3 {
+						want = time.Hour - time.Since(began)
+					}
+					if d := send(cost); d.Allowed || c.isExact && d.RetryAfter != want {
+						t.Errorf("request %d of cost %d: got %+v, want a wait of %v", i, cost, d, want)
+					}
+				}
+				if calls := store.calls - before; calls > c.wantCalls {
+					t.Errorf("20 requests made %d calls, want at most %d", calls, c.wantCalls)
+				}
+			})
+		})
+	}
+}
+
+// newBlockingKey returns a store, and a function that sends it a request for a key with block_for.
+func newBlockingKey(t *testing.T, l limit.Limit, blockFor time.Duration) (*cachedMemory, func(cost int64) failure.Decision) {
+	store := &cachedMemory{Store: Store{cache: cacheWithoutCollisions("key")}}
+	store.memory, _ = memstore.New(memstore.Config{})
+	guard, err := failure.NewGuard(store, nil, emergency.New(), failure.GuardConfig{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := limit.Bucket{Key: "key", Limits: []limit.Limit{l}, Endpoint: &limit.Endpoint{}}
+	return store, func(cost int64) failure.Decision {
+		var p failure.Plan
+		p.Add(b.Spend(1, cost, limit.IfAdmitted)).Block = limit.Bucket{
+			Key: b.Key + stored.BlockSuffix, Limits: []limit.Limit{limit.NewSlidingWindow(1, blockFor)}, Endpoint: b.Endpoint,
+		}
+		return guard.Execute(t.Context(), &p)
 	}
 }
 
