@@ -265,6 +265,11 @@ func (a *account) addAllowed(r record) {
 	if slot.tokens = 1; r.LosesEnd && !a.grants(lostRelease) {
 		slot.refunded = span{r.Ended, r.Ended}
 	}
+	for _, repeat := range r.Repeats {
+		if repeat.HasRedis && !a.isLostInFailover(span{r.Ended, repeat.Answered}) {
+			slot.refunded.to = min(slot.refunded.to, repeat.Answered)
+		}
+	}
 	a.redis.slots.add(slot)
 
 	taken.tokens = min(a.price(r.Request), a.used(r))

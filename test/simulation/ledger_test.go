@@ -186,6 +186,7 @@ func (l *ledger) checkAnswer(r record, accounts []*account) {
 		l.report("needless-outage", r.User, "the end at %v has not reached a healthy Redis: %s", r.Ended, r.EndCause)
 	}
 	l.checkDelay(r, enforced)
+	l.checkRepeat(r, enforced)
 	switch {
 	case l.isRefused(r.Request):
 		if !r.isAbandoned() && (r.Answer != world.Denied || r.RetryAfter != 0) {
@@ -272,10 +273,26 @@ func (a *account) checkRunning(r record) {
 				slots.charges = append(slots.charges, ch)
 			}
 		}
+		slots.charges = append(slots.charges, a.freedByRepeats()...)
 	}
 	if running := 1 + slots.without(r.owns).least(r.check()); most > 0 && running > float64(most) {
 		a.reportAnswer("too-many-running", r, "is one of %.0f that run, and %s allows %d", running, a.ID, most)
 	}
+}
+
+// freedByRepeats has a refund for each other replica that a repeated end has reached. In one replica, an end frees
+// one slot however often it arrives.
+func (a *account) freedByRepeats() (all []charge) {
+	for _, r := range a.records {
+		reached := []int{r.EndReplica}
+		for _, repeat := range r.Repeats {
+			if !slices.Contains(reached, repeat.Replica) && a.grants(anyEndFreesSlot) {
+				reached = append(reached, repeat.Replica)
+				all = append(all, charge{request: r.index, tokens: 1, made: r.check(), refunded: span{repeat.At, repeat.Answered}})
+			}
+		}
+	}
+	return all
 }
 
 // ofAllFallbacks adds up what runs on the word of the fallback limiters. An end frees a place in the replica that gets

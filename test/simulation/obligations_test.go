@@ -52,6 +52,17 @@ func (a *account) checkObligations() {
 	}
 }
 
+// checkRepeat checks that a replica without Redis asks Envoy to repeat an end that only releases slots.
+func (l *ledger) checkRepeat(r record, enforced []*account) {
+	isOverloaded := slices.Contains([]string{"overload", "queue_full", "dropped", "stalled"}, r.EndCause)
+	lacksRedis := r.hasEnd() && r.EndDegraded && !isOverloaded && !l.dies(r.EndReplica, span{r.Ended, r.Settled})
+	hasSlot := slices.ContainsFunc(enforced, func(a *account) bool { return a.Running > 0 && l.hasPolicy(a.whole, r.EndReplica, r.Settled) })
+	mayChargeEnd := len(l.covering(r, func(p policy) bool { return p.Cost != plain || p.Refunds })) > 0
+	if lacksRedis && hasSlot && !mayChargeEnd && !l.HandWritten && !r.NeedsRepeat && r.EndCause != world.CauseDead {
+		l.report("no-repeat", r.User, "the end at %v has not reached Redis, and Envoy was not asked to repeat it", r.Ended)
+	}
+}
+
 // checkSlotWasAwaited checks that a request that lacks only a slot is checked again, unless others wait for that.
 func (a *account) checkSlotWasAwaited(r record) {
 	isAlone := !slices.ContainsFunc(a.records, func(o record) bool {

@@ -244,6 +244,9 @@ func describe(result world.Result) string {
 		if r.EndDegraded {
 			fmt.Fprintf(&b, " without Redis (%s)", r.EndCause)
 		}
+		for _, repeat := range r.Repeats {
+			fmt.Fprintf(&b, "; %.4f again at replica %d", repeat.At.Seconds(), repeat.Replica)
+		}
 		b.WriteString("\n")
 	}
 	for _, d := range result.Doubts {

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
+	grpcmetadata "google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
@@ -29,6 +30,9 @@ import (
 // envoyTimeout is the timeout of those filters.
 const envoyTimeout = 250 * time.Millisecond
 
+// repeatHeader is in an answer that asks Envoy to repeat the call.
+const repeatHeader = "x-envoy-ratelimited"
+
 // addressOf returns one of the addresses of a user. An even user has a /24, also through NAT64, and an odd one a /48.
 func addressOf(user int, at time.Duration) string {
 	host := 1 + at.Microseconds()%251
@@ -38,8 +42,8 @@ func addressOf(user int, at time.Duration) string {
 	return fmt.Sprintf("%s10.0.%d.%d", [...]string{"", "::ffff:", "64:ff9b::"}[host%3], user, host)
 }
 
-// causeDead is the cause of a call at the end of a request that no live replica has answered.
-const causeDead = "replica-death"
+// CauseDead is the cause of a call at the end of a request that no live replica has answered.
+const CauseDead = "replica-death"
 
 func userName(user int) string { return "u" + strconv.Itoa(user) }
 
@@ -75,10 +79,15 @@ func (r *run) proxy(request Request) Record {
 			record.EndReplica = i
 		}
 	}
-	if end := r.endDescriptors(&record, metadata); end != nil && !request.LosesEnd {
+	end := r.endDescriptors(&record, metadata)
+	if end != nil && !request.LosesEnd {
 		r.reportEnd(&record, end)
 	}
 	record.Settled = r.now()
+	// Neither a hand-written filter repeats, nor the one that returns an end to its replica.
+	if record.NeedsRepeat && metadata["late"].GetStringValue() != "" {
+		r.repeatEnd(&record, end)
+	}
 	return record
 }
 
@@ -242,11 +251,13 @@ func (r *run) retryAfter(headers map[string]string) time.Duration {
 func (r *run) reportEnd(record *Record, end []*commonv3.RateLimitDescriptor) {
 	p := r.choose(record.EndReplica)
 	if p == nil {
-		record.EndDegraded, record.EndCause = true, causeDead
+		record.EndDegraded, record.EndCause = true, CauseDead
 		return
 	}
 	record.EndReplica = p.index
-	response, err := p.call(context.Background(), end)
+	var header grpcmetadata.MD
+	response, err := p.call(context.Background(), end, grpc.Header(&header))
+	record.NeedsRepeat = header[repeatHeader] != nil
 	switch status.Code(err) {
 	case codes.OK:
 		metadata := response.GetDynamicMetadata().GetFields()
@@ -254,8 +265,34 @@ func (r *run) reportEnd(record *Record, end []*commonv3.RateLimitDescriptor) {
 	case codes.FailedPrecondition:
 		record.EndDegraded, record.EndCause = true, causeOf(err)
 	default:
-		record.EndDegraded, record.EndCause = true, causeDead
+		record.EndDegraded, record.EndCause = true, CauseDead
 		p.mustBeDead(err)
+	}
+}
+
+// repeatEnd sends the call at the end of a request again, with Envoy's default back-off, each time to a random replica.
+// It stops if an answer does not ask for that, and when the call times out.
+func (r *run) repeatEnd(record *Record, end []*commonv3.RateLimitDescriptor) {
+	const maxRetries, baseInterval = 10, 25 * time.Millisecond
+	for retry := range maxRetries {
+		time.Sleep(r.noise(min(baseInterval<<retry, 10*baseInterval)))
+		p := r.choose(int(r.noise(time.Duration(len(r.replicas)))))
+		if p == nil || r.now() > record.Ended+envoyTimeout {
+			return
+		}
+		repeat := Repeat{Replica: p.index, At: r.now()}
+		var header grpcmetadata.MD
+		response, err := p.call(context.Background(), end, grpc.Header(&header))
+		if err != nil && status.Code(err) != codes.FailedPrecondition {
+			p.mustBeDead(err)
+		}
+		isAsked := header[repeatHeader] != nil
+		isDegraded := err != nil || response.GetDynamicMetadata().GetFields()["degraded"].GetBoolValue()
+		repeat.Answered, repeat.HasRedis = r.now(), !isAsked && !isDegraded
+		record.Repeats = append(record.Repeats, repeat)
+		if !isAsked {
+			return
+		}
 	}
 }
 
@@ -270,12 +307,12 @@ func (r *run) choose(preferred int) *process {
 }
 
 func (p *process) call(
-	ctx context.Context, descriptors []*commonv3.RateLimitDescriptor,
+	ctx context.Context, descriptors []*commonv3.RateLimitDescriptor, options ...grpc.CallOption,
 ) (*ratelimitv3.RateLimitResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, envoyTimeout)
 	defer cancel()
 	return ratelimitv3.NewRateLimitServiceClient(p.envoy).ShouldRateLimit(ctx,
-		&ratelimitv3.RateLimitRequest{Domain: domain, Descriptors: descriptors})
+		&ratelimitv3.RateLimitRequest{Domain: domain, Descriptors: descriptors}, options...)
 }
 
 // mustBeDead fails the test if a call has failed although the process lives.

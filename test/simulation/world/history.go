@@ -194,6 +194,18 @@ type Record struct {
 	// Degraded is true if the request was decided without Redis, and EndDegraded if the call at its end was or has failed.
 	Degraded, EndDegraded bool
 	Cause, EndCause       string
+	// NeedsRepeat is true if the answer to the call at the end has asked Envoy to repeat it.
+	NeedsRepeat bool
+	// Repeats are the further attempts of that call.
+	Repeats []Repeat
+}
+
+// Repeat is an attempt of the call at the end of a request after the first. It is sent at At.
+type Repeat struct {
+	Replica      int
+	At, Answered time.Duration
+	// HasRedis is true if the replica has passed the end on to Redis.
+	HasRedis bool
 }
 
 // Doubt is what one request, refund or report has asked of one policy in a script call whose reply a fault has kept

@@ -175,11 +175,15 @@ func ipOf(r role, index, server int) netip.Addr {
 
 func roleOf(ip netip.Addr) (r role, index int) { return role(ip.As4()[1]), int(ip.As4()[2]) }
 
+// noise returns a time below d that looks random, and depends only on the clock.
+func (r *run) noise(d time.Duration) time.Duration {
+	return time.Duration(uint64(r.now())*0x9e3779b97f4a7c15>>32) % d // This is Fibonacci hashing.
+}
+
 // latency differs for each pair of hosts, and a little for each packet, so that few things happen in the same instant.
 // It depends on nothing but the history and the time.
 func (r *run) latency(from, to netip.Addr) time.Duration {
-	noise := uint64(r.now()) * 0x9e3779b97f4a7c15 >> 32 // This is Fibonacci hashing.
-	latency := 150*time.Microsecond + time.Duration(noise)%(20*time.Microsecond)
+	latency := 150*time.Microsecond + r.noise(20*time.Microsecond)
 	for _, ip := range [...]netip.Addr{from, to} {
 		switch role, index := roleOf(ip); role {
 		case operatorRole:
@@ -189,7 +193,7 @@ func (r *run) latency(from, to netip.Addr) time.Duration {
 		default:
 			latency += time.Duration(index) * 37 * time.Microsecond
 			if role == redisRole && r.isDelayed(index) {
-				latency += 6*time.Millisecond + time.Duration(noise)%(8*time.Millisecond)
+				latency += 6*time.Millisecond + r.noise(8*time.Millisecond)
 			}
 		}
 	}
