@@ -21,6 +21,8 @@ type account struct {
 	edits   []edit
 	records []record
 	doubts  []world.Doubt
+	// hotSpells are the times in which a replica may prefetch tokens.
+	hotSpells []hotSpell
 	// redis is what Redis may count, and fallbacks what the fallback limiter of each replica may.
 	redis     book
 	fallbacks []book
@@ -78,6 +80,7 @@ func (l *ledger) newAccount(user int, p policy, position int) *account {
 			a.doubts = append(a.doubts, d)
 		}
 	}
+	a.hotSpells = a.findHotSpells()
 	a.redis = a.newBook()
 	a.fillRedis()
 	for replica := range l.Replicas {
@@ -110,9 +113,6 @@ func (a *account) newBook() book {
 	case a.Algorithm == slidingWindow && a.grants(busyWindow):
 		_, limit := a.limits(span{0, never})
 		tokens.overstay, tokens.overstayTokens = max(a.Window, tokens.editedWindow)/20, int64(limit)/16
-		if (a.mayPrefetch() || len(a.records) > 56/2) && a.grants(crowdedWindow) && limit >= 16 {
-			tokens.overstayTokens = math.MaxInt32
-		}
 	}
 	placeFor := min(a.reservationTime(), a.Window)
 	if a.Algorithm == tokenBucket { // Its window is the time in which it fills.
@@ -203,6 +203,7 @@ func (a *account) fillRedis() {
 		a.addReport(r)
 	}
 	a.addPenalties(&a.redis.tokens, func(r record) bool { return !r.Degraded })
+	a.allowCrowding(&a.redis.tokens, a.mayPrefetch())
 	a.addPrefetches()
 	a.addDoubts()
 	a.dropPenaltiesBesideRoom(&a.redis.tokens)
@@ -225,6 +226,16 @@ func (a *account) fillRedis() {
 	a.forgiveDebt(&a.redis.tokens)
 	if a.isOptional() {
 		a.dropWhereFull()
+	}
+}
+
+// allowCrowding removes the bound on the tokens that a sliding window returns after their time, if the key is hot or
+// the bucket can remember 57 separate charges.
+func (a *account) allowCrowding(c *counter, isHot bool) {
+	const longLog = 57
+	isUneven := len(a.edits) > 0 || slices.ContainsFunc(c.charges, func(ch charge) bool { return ch.isReport || ch.refunded != notAtAll })
+	if c.overstayTokens > 0 && (isHot || isUneven && len(c.charges) >= longLog) && a.grants(crowdedWindow) {
+		c.overstayTokens = math.MaxInt32
 	}
 }
 
@@ -428,42 +439,6 @@ func (a *account) isDownThroughout(s span) bool {
 	})
 }
 
-// heldFor is how long a replica keeps prefetched tokens.
-const heldFor = 75 * ms
-
-func (a *account) mayPrefetch() bool {
-	return a.Cache && a.Cost == plain && a.MaxDelay == 0 && a.grants(prefetch)
-}
-
-// addPrefetches adds the tokens that a replica can hold while requests follow each other closely.
-func (a *account) addPrefetches() {
-	if !a.mayPrefetch() {
-		return
-	}
-	used := a.redis.tokens
-	for replica := range a.Replicas {
-		var runs []span
-		for _, r := range a.records {
-			switch last := len(runs) - 1; {
-			case r.Replica != replica:
-			case last >= 0 && r.At <= runs[last].to+heldFor:
-				runs[last].to = max(runs[last].to, r.Answered)
-			default:
-				runs = append(runs, r.check())
-			}
-		}
-		for _, run := range runs {
-			_, limit := a.limits(run)
-			left := limit - used.least(span{run.from, run.from})
-			held := charge{request: -1, tokens: int64(left) / 16, made: run, refunded: span{run.from, run.to + heldFor + roundTrip}}
-			if a.isTroubled(replica, held.refunded) {
-				held.refunded.to = never
-			}
-			a.redis.tokens.add(held)
-		}
-	}
-}
-
 // addDoubts lets each call whose outcome the service cannot know spoil one charge: the largest that it may have carried.
 func (a *account) addDoubts() {
 	charges := slices.Clone(a.redis.tokens.charges)
@@ -575,6 +550,7 @@ func (a *account) newFallback(replica int) book {
 			}
 		}
 	}
+	a.allowCrowding(&b.tokens, false)
 	a.forgiveDebt(&b.tokens)
 	return b
 }

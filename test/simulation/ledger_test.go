@@ -24,7 +24,7 @@ const (
 	deferredWork = 150 * ms
 	// roundTrip is the longest that a call to a healthy Redis takes.
 	roundTrip = 2 * ms
-	// recovery is how long after a fault a replica may still do without Redis. It doubles with each fault in a row.
+	// recovery is how long after a fault a replica may still do without Redis. It doubles with each outage in a row.
 	recovery = 1500 * ms
 	// longestDeferral is how long a report or a refund waits for Redis at most.
 	longestDeferral = 10 * time.Minute
@@ -39,6 +39,8 @@ type ledger struct {
 	result world.Result
 	// withheld names a tolerance that the ledger does not grant.
 	withheld string
+	// troubles has the result of findTroubles for each replica.
+	troubles [][]span
 	judgement
 }
 
@@ -79,6 +81,9 @@ func (r record) owns(ch charge) bool { return ch.request == r.index }
 
 func judge(s scenario, result world.Result, withheld string) judgement {
 	l := &ledger{scenario: s, result: result, withheld: withheld}
+	for replica := range s.Replicas {
+		l.troubles = append(l.troubles, l.findTroubles(replica))
+	}
 	for user := range users {
 		var accounts []*account
 		for _, p := range s.Policies {
@@ -124,16 +129,18 @@ func (l *ledger) covering(r record, isOfKind func(policy) bool) []policy {
 
 func (l *ledger) reload(e edit) span { return span{e.At, e.At + time.Duration(l.Replicas-1)*e.Stagger} }
 
-// troubles returns the times in which a replica may be unable to use Redis, or to rely on its writes, the earliest first.
-func (l *ledger) troubles(replica int) (troubles []span) {
-	for _, f := range l.Faults {
+// findTroubles returns the times in which a replica may be unable to use Redis, or to rely on its writes, the earliest
+// first.
+func (l *ledger) findTroubles(replica int) (troubles []span) {
+	faults := slices.DeleteFunc(slices.Clone(l.Faults), func(f world.Fault) bool {
 		isLocal := f.Kind == world.Partition || f.Kind == world.ReplicaDeath
-		if f.Kind == world.ReplicaStop || isLocal && f.Replica != replica {
-			continue
-		}
-		trouble := span{f.At - f.Lag, f.At + f.For}
-		if l.grants(slowRecovery) {
-			trouble.to += recovery << l.faultsBefore(f)
+		return f.Kind == world.ReplicaStop || isLocal && f.Replica != replica
+	})
+	slices.SortFunc(faults, func(a, b world.Fault) int { return cmp.Compare(a.At, b.At) })
+	for _, f := range faults {
+		trouble := span{f.At - f.Lag, f.At + f.For + recovery}
+		if l.grants(slowRecovery) && mayOpenBreaker(f) {
+			trouble.to = f.At + f.For + recoveryFrom(f, faults)
 		}
 		troubles = append(troubles, trouble)
 	}
@@ -141,24 +148,39 @@ func (l *ledger) troubles(replica int) (troubles []span) {
 	return troubles
 }
 
-// faultsBefore counts the other faults that can have opened a breaker in the minutes before f ends.
-func (l *ledger) faultsBefore(f world.Fault) (n int) {
-	for _, o := range l.Faults {
-		if o != f && o.Kind != world.ReplicaStop && o.At <= f.At+f.For && o.At+o.For > f.At-2*time.Minute {
-			n++
+// recoveryFrom returns how long after the end of f a replica may still do without its master. The faults are those
+// that the replica meets, the earliest first.
+func recoveryFrom(f world.Fault, faults []world.Fault) time.Duration {
+	wait, lastEnd := recovery, -never
+	for _, o := range faults {
+		if o.Master != f.Master || !mayOpenBreaker(o) || o.At > f.At+f.For {
+			continue
 		}
+		switch pause := o.At - lastEnd; {
+		case pause < 3*wait:
+			wait *= 2
+		case pause > wait+30*time.Second:
+			wait = recovery
+		}
+		lastEnd = max(lastEnd, o.At+o.For)
 	}
-	return n
+	return wait
+}
+
+// mayOpenBreaker tells whether a fault is an outage. The breaker survives a stall of 100 ms.
+func mayOpenBreaker(f world.Fault) bool {
+	isBriefStall := (f.Kind == world.Freeze || f.Kind == world.ClientPause) && f.For <= 100*ms
+	return !isBriefStall && f.Kind != world.MoveSlots && !f.Kind.EndsProcess()
 }
 
 func (l *ledger) isTroubled(replica int, s span) bool {
-	return slices.ContainsFunc(l.troubles(replica), s.overlaps)
+	return slices.ContainsFunc(l.troubles[replica], s.overlaps)
 }
 
 // caughtUp returns when Redis has run all that a replica had to send at t.
 func (l *ledger) caughtUp(replica int, t time.Duration) time.Duration {
 	work := span{t, t + deferredWork}
-	for _, trouble := range l.troubles(replica) {
+	for _, trouble := range l.troubles[replica] {
 		if trouble.overlaps(work) {
 			work.to = max(work.to, trouble.to)
 		}
