@@ -48,6 +48,9 @@ func (l *ledger) newAccounts(user int, p policy) []*account {
 	shareBlocks(&first.redis, &second.redis)
 	for replica := range first.fallbacks {
 		shareBlocks(&first.fallbacks[replica], &second.fallbacks[replica])
+		if p.FallbackRate > 0 {
+			second.fallbacks[replica].tokens = first.fallbacks[replica].tokens
+		}
 	}
 	return []*account{first, second}
 }
@@ -135,6 +138,22 @@ func (a *account) bookFor(r record) *book {
 // need is the room that a request must find.
 func (a *account) need(r record) float64 { return float64(max(1, a.price(r.Request))) }
 
+// mostBeside returns the bounds of what one of the counters can hold in s, and still have room for r.
+func (a *account) mostBeside(c counter, r record, s span) (lowest, highest float64) {
+	if c.capacity > 0 {
+		room := c.capacity - float64(a.takesFromRate(r))
+		return room, room
+	}
+	lowest, highest = a.limits(s)
+	room := a.overdraft(r) - a.need(r)
+	return lowest + room, highest + room
+}
+
+// takesFromRate is what a request takes from fallback_rate_per_process.
+func (a *account) takesFromRate(r record) int64 {
+	return min(max(1, a.whole.price(r.Request)), a.FallbackRate)
+}
+
 // used is what an allowed request costs in the end.
 func (a *account) used(r record) int64 {
 	switch {
@@ -182,14 +201,6 @@ func (a *account) limits(s span) (lowest, highest float64) {
 		}
 	}
 	return float64(slices.Min(limits)), float64(slices.Max(limits))
-}
-
-// limitsOf is limits for one of the counters.
-func (a *account) limitsOf(c counter, s span) (lowest, highest float64) {
-	if c.capacity > 0 {
-		return c.capacity, c.capacity
-	}
-	return a.limits(s)
 }
 
 func (a *account) fillRedis() {
@@ -521,12 +532,8 @@ func (a *account) forgiveDebt(c *counter) {
 // newFallback returns what the fallback limiter of a replica counts: the requests that it has allowed, and the usage of
 // the ends that have not reached Redis.
 func (a *account) newFallback(replica int) book {
-	b, records := a.newBook(), a.records
-	if a.FallbackRate > 0 {
-		b.tokens = counter{algorithm: tokenBucket, refill: float64(a.FallbackRate), capacity: float64(a.FallbackRate)}
-		records = a.recordsOf(a.whole, func(int) bool { return true })
-	}
-	for _, r := range records {
+	b := a.newBook()
+	for _, r := range a.records {
 		if r.Replica == replica && (r.Degraded && r.Answer == world.Allowed || r.isAbandoned()) {
 			a.addToFallback(&b, r)
 		}
@@ -543,6 +550,9 @@ func (a *account) newFallback(replica int) book {
 			b.tokens.erase(span{r.Ended, r.Settled}, r.EndDegraded && !a.isOptional())
 		}
 	}
+	if a.FallbackRate > 0 { // Only the slots are still counted for each key.
+		b.tokens, b.places = a.newFallbackRate(replica), a.newBook().places
+	}
 	for _, f := range a.Faults {
 		if f.Kind.EndsProcess() && f.Replica == replica {
 			for _, c := range []*counter{&b.tokens, &b.slots, &b.places} {
@@ -550,9 +560,32 @@ func (a *account) newFallback(replica int) book {
 			}
 		}
 	}
-	a.allowCrowding(&b.tokens, false)
-	a.forgiveDebt(&b.tokens)
+	if a.FallbackRate == 0 {
+		a.allowCrowding(&b.tokens, false)
+		a.forgiveDebt(&b.tokens)
+	}
 	return b
+}
+
+// newFallbackRate returns what the requests and usage reports of all users take from fallback_rate_per_process.
+func (a *account) newFallbackRate(replica int) counter {
+	c := counter{algorithm: tokenBucket, refill: float64(a.FallbackRate), capacity: float64(a.FallbackRate)}
+	for _, r := range a.recordsOf(a.whole, func(int) bool { return true }) {
+		taken := charge{request: r.index, tokens: a.takesFromRate(r), made: r.check(), refunded: notAtAll}
+		switch {
+		case r.Replica != replica:
+		case r.Degraded && r.Answer == world.Allowed:
+			taken.isSure = !a.isOptional()
+			c.add(taken)
+		case r.isAbandoned() && a.isTroubled(replica, r.check()):
+			taken.made.to += deferredWork
+			c.add(taken)
+		}
+		if a.whole.Cost != plain && r.hasEnd() && r.EndReplica == replica && r.EndDegraded { // It takes none if none is left.
+			c.add(charge{request: -1, tokens: 1, made: span{r.Ended, r.Settled}, refunded: notAtAll, isReport: true})
+		}
+	}
+	return c
 }
 
 func (a *account) addToFallback(b *book, r record) {
@@ -583,8 +616,8 @@ func (a *account) addToFallback(b *book, r record) {
 
 // mayBeFull tells whether the others can have left no room for r at some time in s, and still none at a later time.
 func (a *account) mayBeFull(c counter, r record, s span, later time.Duration) bool {
-	limit, _ := a.limitsOf(c, span{r.At, max(r.Answered, s.to)})
-	return c.without(r.owns).most(s, later)+a.need(r) > limit+a.overdraft(r)
+	most, _ := a.mostBeside(c, r, span{r.At, max(r.Answered, s.to)})
+	return c.without(r.owns).most(s, later) > most
 }
 
 // findBlocks notes each request that may have started a block.
@@ -605,7 +638,7 @@ func (a *account) findBlocks() {
 		own := &a.fallbacks[r.Replica]
 		mayHaveTimedOut := r.hasTimedOut() || r.isAbandoned() && a.isTroubled(r.Replica, s)
 		isSeenEmpty := mayHaveTimedOut && a.grants(seenEmpty) && a.mayBeFull(usage, r, a.seen(r), a.seen(r).from)
-		if isSeenEmpty || (r.Degraded || r.isAbandoned()) && a.mayBeFull(own.tokens, r, s, s.from) {
+		if a.FallbackRate == 0 && (isSeenEmpty || (r.Degraded || r.isAbandoned()) && a.mayBeFull(own.tokens, r, s, s.from)) {
 			own.blocks = append(own.blocks, block)
 		}
 	}

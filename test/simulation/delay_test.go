@@ -16,7 +16,7 @@ const delayStep = 5 * ms
 
 // overdraft is the debt into which a limiter may let a request take the bucket.
 func (a *account) overdraft(r record) float64 {
-	if r.isAbandoned() || r.CannotWait && !a.Shadow {
+	if r.isAbandoned() || r.CannotWait && !a.Shadow || r.Degraded && a.FallbackRate > 0 {
 		return 0
 	}
 	return math.Floor(a.redis.tokens.refill * a.MaxDelay.Seconds())
@@ -46,7 +46,7 @@ func (a *account) checkPaces() {
 	}
 	a.checkPace(func(r record) bool { return !r.Degraded })
 	for replica := range a.Replicas {
-		if !a.dies(replica, span{0, never}) {
+		if a.FallbackRate == 0 && !a.dies(replica, span{0, never}) {
 			a.checkPace(func(r record) bool { return r.Degraded && r.Replica == replica })
 		}
 	}

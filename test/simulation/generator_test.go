@@ -40,6 +40,7 @@ type generator struct {
 	counts      []int           // the requests of a user
 	statuses    [][]int         // those of a user's requests
 	bursts      []int           // the most requests that a user sends together
+	spreads     []time.Duration // the time in which they arrive
 	runs        []time.Duration // the longest that a request runs
 	lostEnds    []float64       // the share of a user's requests
 	tokens      []int64
@@ -112,8 +113,20 @@ var themes = []theme{
 	{weight: 3, vary: []variation{(*generator).editAnyhow}},
 	{weight: 2, narrow: (*generator).overlappingFaults},
 	{weight: 1, narrow: (*generator).timeouts, adjust: (*generator).addFallbackBelowLimit},
-	{weight: 2, narrow: (*generator).outageOfMinutes},
+	{weight: 1, narrow: (*generator).outageOfMinutes},
+	{weight: 1, narrow: (*generator).longestOutage},
 	{weight: 2, narrow: (*generator).longOutage, adjust: (*generator).addEndingBlock},
+	{weight: 5, narrow: (*generator).denialRuns, adjust: (*generator).mixLimits},
+	{weight: 2, narrow: (*generator).denialRuns, adjust: (*generator).mixOptionalLimits},
+	{weight: 2, narrow: (*generator).denialRuns, adjust: (*generator).mixLimits, vary: []variation{(*generator).chargeDenials}},
+	{weight: 2, narrow: (*generator).denialRuns, adjust: (*generator).mixLimits, vary: []variation{(*generator).costByPages}},
+	{weight: 2, narrow: (*generator).denialRuns, adjust: (*generator).addShortBlock, vary: []variation{(*generator).costByPages}},
+	{weight: 2, narrow: (*generator).denialsBesideRefunds, adjust: (*generator).addRefunds},
+	{weight: 2, narrow: (*generator).rateInOutage, adjust: (*generator).addFallbackRates},
+	{weight: 2, narrow: (*generator).plainRateInOutage, adjust: (*generator).addFallbackRates},
+	{weight: 1, narrow: (*generator).plainRateInOutage, vary: []variation{(*generator).costByPages, (*generator).addFallbackRates}},
+	{weight: 1, narrow: (*generator).timeouts, adjust: (*generator).addFallbackRates},
+	{weight: 3, narrow: (*generator).slotsInOutage, adjust: (*generator).addSlotsOnly},
 }
 
 // longOutage lets the fallback limiters decide nearly all requests.
@@ -481,13 +494,108 @@ func (g *generator) overlappingFaults() {
 	g.faults, g.overlaps, g.lengths = allFaults, []int{2, 3}, []time.Duration{time.Second, 4 * time.Second}
 }
 
-// outageOfMinutes can outlast all that waits for Redis. Those minutes are slow to simulate, so it has one replica.
+// outageOfMinutes outlasts some of what waits for Redis. Those minutes are slow to simulate, so it has one replica.
 func (g *generator) outageOfMinutes() {
 	g.topologies, g.Replicas, g.policies, g.overlaps = []world.Topology{world.Standalone}, 1, []int{1}, []int{0}
 	g.faults, g.failsOpen = []world.FaultKind{world.Restart, world.Restart, world.RefuseWrites, world.Freeze}, []bool{true, true, false}
-	g.shortest = pick(g, 40*time.Second, 90*time.Second, 4*time.Minute, 11*time.Minute)
+	g.shortest = pick(g, 40*time.Second, 90*time.Second, 4*time.Minute)
 	g.traffic, g.counts, g.costs = g.shortest*8/5, []int{10, 20, 30}, []cost{plain, login, reported, reported}
 	g.windows, g.nearEdges = []time.Duration{time.Minute, time.Hour, day, day}, 0.15
+}
+
+// longestOutage outlasts all that waits for Redis.
+func (g *generator) longestOutage() {
+	g.outageOfMinutes()
+	g.shortest, g.traffic = 11*time.Minute, 17*time.Minute
+}
+
+// denialRuns lets users go on after a denial, quickly or slowly, so that the cache of denials answers most requests.
+func (g *generator) denialRuns() {
+	g.calm()
+	g.Cache, g.policies, g.costs = true, []int{2, 2, 3}, []cost{plain, plain, plain, plain, plain, login, reported}
+	g.faults, g.lostEnds = append(g.faults, "", "", "", "", "", "", ""), []float64{0}
+	g.counts, g.bursts, g.spreads = []int{0, 30, 50}, []int{12, 25}, []time.Duration{200 * ms, 2 * time.Second, 5 * time.Second}
+	g.windows = []time.Duration{time.Second, 3 * time.Second, 7 * time.Second, time.Minute, time.Hour}
+	g.runs = []time.Duration{5 * ms, 5 * ms, 500 * ms}
+}
+
+// mixLimits lets the policies run out one after the other.
+func (g *generator) mixLimits() {
+	for i := range g.Policies {
+		if p := &g.Policies[i]; p.Cost == plain {
+			p.Limit, p.Running, p.ForAtMost = pick[int64](g, 5, 5, 6, 8, 12, 40), 0, 0
+		}
+	}
+}
+
+func (g *generator) mixOptionalLimits() {
+	g.mixLimits()
+	pick(g, g.makeShadow, g.makeQuotas)()
+}
+
+// addShortBlock lets a limit call for a longer wait than its block, or for none.
+func (g *generator) addShortBlock() {
+	g.Policies = g.Policies[:1+g.IntN(2)]
+	p := &g.Policies[0]
+	p.Cost, p.Tokens, p.Limit, p.Resets, p.Running, p.ForAtMost = plain, 1, 5, false, 0, 0
+	p.Window, p.BlockFor = pick(g, time.Minute, time.Hour), pick(g, 3*time.Second, 20*time.Second)
+}
+
+// denialsBesideRefunds lets a bucket regain room while a replica has cached its denial.
+func (g *generator) denialsBesideRefunds() {
+	g.denialRuns()
+	g.policies, g.costs, g.faults, g.windows = []int{1, 1, 2}, []cost{plain}, []world.FaultKind{""}, []time.Duration{time.Hour}
+	g.runs, g.tokens, g.pages = []time.Duration{500 * ms, 3 * time.Second}, []int64{0, 2, 30, 30}, pick(g, []int64{2}, []int64{1, 2, 3})
+}
+
+func (g *generator) addRefunds() {
+	g.mixLimits()
+	p := &g.Policies[0]
+	p.ByPages, p.Refunds, p.Tokens, p.Limit, p.BlockFor = true, true, 1, 6, 0
+}
+
+// rateInOutage sends about as much as a fallback rate allows, for all kinds of cost.
+func (g *generator) rateInOutage() {
+	g.longOutage()
+	g.policies, g.costs, g.counts = []int{1, 1, 2}, []cost{plain, login, reported}, []int{0, 20, 40}
+	g.shortest, g.bursts, g.Replicas = g.traffic, []int{1, 2, 8}, pick(g, 1, 1, 2)
+}
+
+func (g *generator) plainRateInOutage() {
+	g.rateInOutage()
+	g.policies, g.costs = []int{1, 2, 2}, []cost{plain}
+}
+
+// addFallbackRates gives the first policy a fallback rate, and often a block. The second keeps its own limits, or gets one too.
+func (g *generator) addFallbackRates() {
+	for i := range g.Policies {
+		if p := &g.Policies[i]; i == 0 || g.oneIn(2) {
+			p.FailsOpen, p.FallbackRate = true, pick[int64](g, 1, 2, 3, 5, 8)
+		} else if p.Cost == plain {
+			p.Limit *= 2
+		}
+	}
+	if g.oneIn(2) {
+		g.Policies[0].BlockFor = time.Hour
+	}
+	if g.oneIn(3) {
+		g.Policies[0].Status, g.Policies[0].Jitter = 402, 2*time.Second
+	}
+}
+
+// slotsInOutage lets requests end in a replica that lacks Redis, which asks Envoy to repeat their ends.
+func (g *generator) slotsInOutage() {
+	g.topologies, g.policies, g.costs = []world.Topology{world.Standalone}, []int{1, 1, 2}, []cost{plain}
+	g.faults, g.lengths = []world.FaultKind{world.Partition, world.Partition, world.Restart}, []time.Duration{8 * time.Second}
+	g.counts, g.bursts, g.runs, g.lostEnds = []int{0, 30, 50}, []int{1, 4}, []time.Duration{500 * ms, 2 * time.Second}, []float64{0}
+	g.failsOpen, g.EndsGoBack = []bool{true, true, false}, g.oneIn(2)
+}
+
+func (g *generator) addSlotsOnly() {
+	for i := range g.Policies {
+		p := &g.Policies[i]
+		p.Limit, p.Running, p.ForAtMost, p.BlockFor = 200, pick[int64](g, 1, 2, 3), 10*time.Minute, 0
+	}
 }
 
 // draw returns the scenario of a seed.
@@ -509,6 +617,7 @@ func draw(seed uint64) scenario {
 		counts:     []int{3, 5, 6, 10, 20, 40},
 		statuses:   [][]int{{200}, {200, 401}, {401, 401, 401, 200}, {401, 400, 400}},
 		bursts:     []int{1, 1, 2, 8},
+		spreads:    []time.Duration{ms, ms, 30 * ms, 150 * ms},
 		runs:       []time.Duration{5 * ms, 500 * ms, 8 * time.Second},
 		lostEnds:   []float64{0, 0, 0, 0, 0, 0.2},
 		tokens:     []int64{0, 30, 130, 200, 350, 610},
@@ -564,7 +673,7 @@ func (g *generator) upTo(d time.Duration) time.Duration {
 	return step * time.Duration(1+g.Int64N(max(1, int64(d/step))))
 }
 
-// themeOf takes the themes in turn, so that any 100 consecutive seeds have all of them.
+// themeOf takes the themes in turn, so that any 130 consecutive seeds have all of them.
 func themeOf(seed uint64) theme {
 	var weighted []theme
 	for _, t := range themes {
@@ -674,7 +783,7 @@ func isPossible(kind world.FaultKind, redis world.Topology) bool {
 
 // drawRequests gives a user habits, and then requests in bursts.
 func (g *generator) drawRequests(user int) {
-	burst, spread := pick(g, g.bursts...), pick(g, ms, ms, 30*ms, 150*ms)
+	burst, spread := pick(g, g.bursts...), pick(g, g.spreads...)
 	statuses := pick(g, g.statuses...)
 	hangUps, lostEnds := pick(g, 0, 0, 0.3), pick(g, g.lostEnds...)
 	runs := map[int]time.Duration{200: pick(g, g.runs...), 400: min(pick(g, g.runs...), pick(g, g.runs...))}

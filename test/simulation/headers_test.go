@@ -81,10 +81,14 @@ func (l *ledger) checkDenialHeaders(r record) {
 	if p.Status != 0 {
 		own = p.ID
 	}
+	header := own
+	if p.mayDenyByRate(r) {
+		header = ""
+	}
 	switch {
 	case r.Headers["x-ratelimit-decision"] != reason:
 		l.reportAnswer("wrong-reason", r, "was denied with the reason %q", r.Headers["x-ratelimit-decision"])
-	case r.Body != own || r.Headers["x-denied-by"] != own:
+	case r.Body != own || r.Headers["x-denied-by"] != header:
 		l.reportAnswer("wrong-response", r, "was denied by %s with the body %q and the headers %v", p.ID, r.Body, r.Headers)
 	case r.RetryAfter == 0 && (p.Running == 0 || p.Jitter > 0):
 		l.reportAnswer("no-wait", r, "was denied by %s without retry-after", p.ID)

@@ -48,9 +48,16 @@ type ledger struct {
 type judgement struct {
 	// findings has the first for each rule and user.
 	findings []finding
-	// decided counts the requests that were allowed or denied, and exact those for which no other answer would do.
-	decided, exact int
+	// all has every request that was allowed or denied, and inOutage those that were decided without Redis.
+	all, inOutage exactness
 }
+
+// exactness counts answers, and those for which no other answer would do.
+type exactness struct{ answers, exact int }
+
+func (e *exactness) add(o exactness) { e.answers, e.exact = e.answers+o.answers, e.exact+o.exact }
+
+func (e exactness) share() float64 { return float64(e.exact) / float64(e.answers) }
 
 // finding is a broken promise.
 type finding struct {
@@ -219,18 +226,23 @@ func (l *ledger) checkAnswer(r record, accounts []*account) {
 	case r.Answer == world.Allowed:
 		l.checkAllowed(r, enforced)
 		l.checkHeaders(r, enforced)
-		l.count(!denies(enforced, func(a *account) bool { return a.mayDeny(r) }))
+		l.count(r, !denies(enforced, func(a *account) bool { return a.mayDeny(r) }))
 	case r.Answer == world.Denied:
 		l.checkDenied(r, enforced)
 		l.checkQuotaWait(r, enforced)
 		l.checkHeaders(r, enforced)
-		l.count(denies(enforced, func(a *account) bool { return a.isFull(r) }))
+		l.count(r, denies(enforced, func(a *account) bool { return a.isFull(r) }))
 	}
 }
 
-func (l *ledger) count(isExact bool) {
-	if l.decided++; isExact {
-		l.exact++
+func (l *ledger) count(r record, isExact bool) {
+	one := exactness{answers: 1}
+	if isExact {
+		one.exact = 1
+	}
+	l.all.add(one)
+	if r.Degraded {
+		l.inOutage.add(one)
 	}
 }
 
@@ -263,7 +275,7 @@ func (l *ledger) checkAllowed(r record, enforced []*account) {
 	}
 	for _, a := range enforced {
 		a.checkRunning(r)
-		if r.Degraded && a.Cost != plain && a.Tokens > 0 {
+		if r.Degraded && a.Cost != plain && a.Tokens > 0 && a.FallbackRate == 0 {
 			a.checkEstimates(r)
 		}
 	}
@@ -271,8 +283,8 @@ func (l *ledger) checkAllowed(r record, enforced []*account) {
 
 // isFull tells whether the other requests have certainly left no room for r.
 func (a *account) isFull(r record) bool {
-	_, limit := a.limitsOf(a.bookFor(r).tokens, r.check())
-	return a.leastBeside(r)+a.need(r) > limit+a.overdraft(r)+rounding
+	_, most := a.mostBeside(a.bookFor(r).tokens, r, r.check())
+	return a.leastBeside(r) > most+rounding
 }
 
 // leastBeside returns what a limit must have counted for the other requests when it has allowed r.
@@ -383,7 +395,7 @@ func (l *ledger) checkDenied(r record, enforced []*account) {
 	denier := l.denier(r)
 	r.RetryAfter -= denier.Jitter
 	switch {
-	case r.DeniedWith != denier.Status:
+	case r.DeniedWith != denier.Status && !denier.mayDenyByRate(r), r.DeniedWith != 0 && denier.mustDenyByRate(r):
 		l.reportAnswer("wrong-status", r, "was denied by %s with the status %d", r.Policy, r.DeniedWith)
 	case !denies(enforced, func(a *account) bool { return a.mayDeny(r) }):
 		l.reportAnswer("denied-within-limit", r, "was denied by %s, although there is room beside all that may run", r.Policy)
@@ -392,6 +404,16 @@ func (l *ledger) checkDenied(r record, enforced []*account) {
 	case r.RetryAfter > time.Second && !denies(enforced, func(a *account) bool { return a.mayAskToWait(r) }):
 		l.reportAnswer("long-wait", r, "was told by %s to wait %v, which the usage does not explain", r.Policy, r.RetryAfter)
 	}
+}
+
+// mayDenyByRate tells whether r can be a denial by fallback_rate_per_process, which is a plain 429.
+func (p policy) mayDenyByRate(r record) bool {
+	return r.Degraded && p.FallbackRate > 0 && r.DeniedWith == 0
+}
+
+// mustDenyByRate tells whether neither a slot nor a block that Redis has shown can have denied r.
+func (p policy) mustDenyByRate(r record) bool {
+	return r.Degraded && p.FallbackRate > 0 && p.Running == 0 && (p.BlockFor == 0 || !r.hasTimedOut())
 }
 
 // denier returns the policy that a denial names, or the zero value if that does not cover the request.

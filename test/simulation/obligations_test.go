@@ -14,8 +14,8 @@ func (a *account) isUsedUp(r record, later time.Duration) bool {
 	usage := a.bookFor(r).tokens.without(func(ch charge) bool {
 		return (ch.made.to >= r.At || ch.reservedUntil > r.At-deferredWork) && ch.refunded.from > later
 	})
-	_, limit := a.limitsOf(usage, r.check())
-	return usage.least(span{later, later})+a.need(r) > limit+a.overdraft(r)+rounding
+	_, most := a.mostBeside(usage, r, r.check())
+	return usage.least(span{later, later}) > most+rounding
 }
 
 // isClearDenial tells whether a Redis that has been healthy for a second has denied r.

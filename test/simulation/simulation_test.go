@@ -29,8 +29,9 @@ import (
 
 const (
 	defaultSeeds = 300
-	// leastExactShare keeps a wider tolerance from passing unnoticed.
-	leastExactShare = 0.70
+	// These shares keep a wider tolerance from passing unnoticed.
+	leastExactShare         = 0.70
+	leastExactShareInOutage = 0.50
 )
 
 var (
@@ -88,10 +89,12 @@ func TestSeeds(t *testing.T) {
 		}
 	})
 	fmt.Printf("%d histories from seed %d on, with %d requests, in %v\n", s.played, s.first, s.requests, time.Since(s.began).Round(time.Second))
-	share := float64(s.exact) / float64(s.decided)
-	fmt.Printf("%.1f %% of the answers were judged exactly\n", 100*share)
-	if (s.first == 1 || s.played >= 500) && s.played >= defaultSeeds && *without == "" && share < leastExactShare {
-		t.Errorf("the ledger would accept the opposite of too many answers: want at least %.0f %% judged exactly", 100*leastExactShare)
+	fmt.Printf("%.1f %% of the answers were judged exactly, and %.1f %% of the %d in outages\n",
+		100*s.all.share(), 100*s.inOutage.share(), s.inOutage.answers)
+	isLargeSample := (s.first == 1 || s.played >= 500) && s.played >= defaultSeeds
+	if isLargeSample && *without == "" && (s.all.share() < leastExactShare || s.inOutage.share() < leastExactShareInOutage) {
+		t.Errorf("the ledger would accept the opposite of too many answers: want at least %.0f %% judged exactly, and %.0f %% in outages",
+			100*leastExactShare, 100*leastExactShareInOutage)
 	}
 	for _, rule := range slices.Sorted(maps.Keys(s.broken)) {
 		seeds := s.broken[rule]
@@ -128,9 +131,9 @@ type search struct {
 	mu       sync.Mutex
 	played   uint64
 	requests int
-	// decided and exact add up those of the judgements.
-	decided, exact int
-	broken         map[string][]uint64 // the seeds, by rule
+	// all and inOutage add up those of the judgements.
+	all, inOutage exactness
+	broken        map[string][]uint64 // the seeds, by rule
 }
 
 func (s *search) next() (seed uint64, ok bool) {
@@ -147,7 +150,9 @@ func (s *search) next() (seed uint64, ok bool) {
 func (s *search) note(seed uint64, requests int, v judgement) (toShrink, others []finding) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.requests, s.decided, s.exact = s.requests+requests, s.decided+v.decided, s.exact+v.exact
+	s.requests += requests
+	s.all.add(v.all)
+	s.inOutage.add(v.inOutage)
 	for _, f := range v.findings {
 		if slices.Contains(s.broken[f.rule], seed) {
 			continue
