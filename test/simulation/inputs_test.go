@@ -118,15 +118,20 @@ func TestDefaultSeeds_HaveEveryKindOfInput(t *testing.T) {
 		return func(s scenario) bool { return slices.ContainsFunc(s.Faults, is) }
 	}
 	missing := map[string]func(scenario) bool{
-		"the end of a local day":    ends(func(p policy) bool { return p.Window == day && p.Zone != "" }),
-		"the end of a week":         ends(func(p policy) bool { return p.Window == week && p.Starts > 0 }),
-		"the end of a month in UTC": ends(func(p policy) bool { return p.Months > 0 && p.Zone == "" && p.StartDay == 0 }),
-		"the end of a local month":  ends(func(p policy) bool { return p.Months > 0 && p.Zone != "" && p.StartDay > 0 }),
-		"a limit in the millions":   hasPolicy(func(p policy) bool { return p.Limit >= 1e6 }),
-		"charge: always":            hasPolicy(func(p policy) bool { return p.Charge == always }),
-		"charge: where_denied":      hasPolicy(func(p policy) bool { return p.Charge == whereDenied }),
-		"an added policy":           hasPolicy(func(p policy) bool { return p.From > 0 }),
-		"a removed policy":          hasPolicy(func(p policy) bool { return p.Until > 0 }),
+		"the end of a local day":            ends(func(p policy) bool { return p.Window == day && p.Zone != "" }),
+		"the end of a week":                 ends(func(p policy) bool { return p.Window == week && p.Starts > 0 }),
+		"the end of a month in UTC":         ends(func(p policy) bool { return p.Months > 0 && p.Zone == "" && p.StartDay == 0 }),
+		"the end of a local month":          ends(func(p policy) bool { return p.Months > 0 && p.Zone != "" && p.StartDay > 0 }),
+		"a limit in the millions":           hasPolicy(func(p policy) bool { return p.Limit >= 1e6 }),
+		"charge: always":                    hasPolicy(func(p policy) bool { return p.Charge == always }),
+		"charge: where_denied":              hasPolicy(func(p policy) bool { return p.Charge == whereDenied }),
+		"a fallback rate and a block":       hasPolicy(func(p policy) bool { return p.FallbackRate > 0 && p.BlockFor > 0 }),
+		"a fallback rate and an estimate":   hasPolicy(func(p policy) bool { return p.FallbackRate > 0 && p.Cost == reported && p.Tokens > 0 }),
+		"a fallback rate and logins":        hasPolicy(func(p policy) bool { return p.FallbackRate > 0 && p.Cost == login }),
+		"a fallback rate and varying costs": hasPolicy(func(p policy) bool { return p.FallbackRate > 0 && p.ByPages }),
+		"a block and varying costs":         hasPolicy(func(p policy) bool { return p.BlockFor > 0 && p.ByPages }),
+		"an added policy":                   hasPolicy(func(p policy) bool { return p.From > 0 }),
+		"a removed policy":                  hasPolicy(func(p policy) bool { return p.Until > 0 }),
 		"a new algorithm": func(s scenario) bool {
 			first, last := s.Policies[0], s.Policies[len(s.Policies)-1]
 			return first.ID == last.ID && first.Algorithm != last.Algorithm

@@ -118,7 +118,7 @@ func (l *ledger) checkQuotaWait(r record, enforced []*account) {
 // checkWait checks that a client who waits as it was told finds room.
 func (a *account) checkWait(r record) {
 	reserved, until := a.reservedBeside(r), r.Answered+r.RetryAfter
-	if a.isBrief(r) && a.mayBeSplit(r) || a.mayDenyBriefly(r) || a.mayBeSkippedByCache(r) || a.mayBeInBlockedFlood(r) {
+	if a.isBrief(r) && a.mayBeSplit(r) || a.mayDenyBriefly(r) || a.mayBeSkippedByCache(r, until) || a.mayBeInBlockedFlood(r) {
 		return
 	}
 	// A token bucket has refilled for the reserved tokens too, and the wait assumes that they come back.
@@ -166,10 +166,11 @@ func (a *account) cachedSince(r record) time.Duration {
 	return since
 }
 
-// mayBeSkippedByCache tells whether the cached denial of another policy can have answered r without this one.
-func (a *account) mayBeSkippedByCache(r record) bool {
+// mayBeSkippedByCache tells whether the cached denial of another policy can have answered r without this one,
+// although this one has no room at a later time.
+func (a *account) mayBeSkippedByCache(r record, later time.Duration) bool {
 	chargesDenials := len(a.covering(r, func(p policy) bool { return p.Charge != "" })) > 0
-	if !a.Cache || r.Degraded || r.Policy == a.ID || chargesDenials || !a.grants(skippedByCache) {
+	if !a.Cache || r.Degraded || r.Policy == a.ID || chargesDenials || !a.grants(skippedByCache) || a.hasSeenEmpty(r, later) {
 		return false
 	}
 	lastSecond := span{r.At - time.Second, r.Answered}
@@ -185,6 +186,28 @@ func (a *account) mayBeSkippedByCache(r record) bool {
 		}
 	}
 	return false
+}
+
+// hasSeenEmpty tells whether Redis has certainly shown the replica of r that this limit has no room until a later time.
+func (a *account) hasSeenEmpty(r record, later time.Duration) bool {
+	if a.mayEvict || a.whole.Cost != plain || a.whole.ByPages || a.MaxDelay > 0 || a.isEditedIn(span{0, later}) {
+		return false
+	}
+	return slices.ContainsFunc(a.records, func(o record) bool {
+		since := span{o.At - time.Second, r.Answered}
+		if o.Replica != r.Replica || o.Answered >= r.At || a.isTroubled(r.Replica, since) || a.dies(r.Replica, since) {
+			return false
+		}
+		switch {
+		case a.hasSpentLastToken(o) && a.need(o) == 1:
+			o.At = o.Answered + 1 // What it has seen includes its own charge.
+		case a.isClearDenial(o) && o.Policy == a.ID && o.RetryAfter > a.Jitter:
+			o.At = a.cachedSince(o)
+		default:
+			return false
+		}
+		return a.isUsedUp(o, later+roundTrip)
+	})
 }
 
 // reservedBeside returns the most tokens that other requests can have reserved when Redis decides r.
@@ -230,7 +253,7 @@ type sureBlock struct {
 func (a *account) sureBlocks() (all []sureBlock) {
 	for _, r := range a.records {
 		if a.BlockFor == 0 || !a.isClearDenial(r) || a.mayBeSplit(r) || a.mayDenyBriefly(r) || !a.isUsedUp(r, r.Answered) ||
-			a.mayBeSkippedByCache(r) {
+			a.mayBeSkippedByCache(r, r.Answered) {
 			continue
 		}
 		began := a.earliestBlock(&a.redis, r)
@@ -257,7 +280,7 @@ func (a *account) checkSureBlocks() {
 			case !isLater && r.index != b.denial.index, r.Answered > b.to:
 			case r.Answer == world.Allowed:
 				a.reportAnswer("passed-block", r, "was allowed, although %s has blocked the user at %v", a.ID, b.denial.At)
-			case a.isClearDenial(r) && !a.mayBeSplit(r) && !a.mayBeSkippedByCache(r) && r.Answered+r.RetryAfter < b.to:
+			case a.isClearDenial(r) && !a.mayBeSplit(r) && !a.mayBeSkippedByCache(r, r.Answered) && r.Answered+r.RetryAfter < b.to:
 				a.reportAnswer("no-block", r, "was told to wait %v, and %s must block until %v", r.RetryAfter, a.ID, b.to)
 			}
 		}

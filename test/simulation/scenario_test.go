@@ -31,6 +31,9 @@ type scenario struct {
 	Edits    []edit          `yaml:"edits,omitempty"`
 	Faults   []world.Fault   `yaml:"faults,omitempty"`
 	Requests []world.Request `yaml:"requests"`
+
+	// mayEvict tells the ledger that two keys may have shared a place in the cache of a replica.
+	mayEvict bool
 }
 
 // policy has one or two rate limits for each user. A new field needs a line in text, in the generator and in

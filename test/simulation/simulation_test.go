@@ -28,10 +28,10 @@ import (
 )
 
 const (
-	defaultSeeds = 300
+	defaultSeeds = 375
 	// These shares keep a wider tolerance from passing unnoticed.
 	leastExactShare         = 0.70
-	leastExactShareInOutage = 0.50
+	leastExactShareInOutage = 0.66
 )
 
 var (
@@ -41,12 +41,18 @@ var (
 	shrinks   = flag.Int("shrink", 2, "how many findings of each rule to shrink")
 	findings  = flag.String("findings", "../../.cache/findings", "the directory to which histories with findings are saved")
 	histories = flag.String("history", "testdata/*.yaml", "the saved histories to play, as a pattern")
+	needed    = flag.Bool("needed", false, "fail unless each tolerance is needed by one of the histories that are played")
 	without   = flag.String("without", "", "withhold the tolerance with this name, to see whether it is still needed")
 )
 
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(800) // The heap is small, and each history starts its replicas anew.
-	os.Exit(m.Run())
+	status := m.Run()
+	if unneeded := needs.missing(); *needed && len(unneeded) > 0 {
+		fmt.Printf("No history needs the tolerances %s. README.md says what to do.\n", strings.Join(unneeded, ", "))
+		status = 1
+	}
+	os.Exit(status)
 }
 
 func TestSaved(t *testing.T) {
@@ -61,8 +67,8 @@ func TestSaved(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			result := w.Play(t, s.history(), true)
-			for _, f := range judge(s, result, *without).findings {
+			result, judged := playAndJudge(t, w, s, true)
+			for _, f := range judged.findings {
 				t.Error(f)
 			}
 			if t.Failed() || len(paths) == 1 {
@@ -123,6 +129,23 @@ func TestHistories_Repeat(t *testing.T) {
 	}
 }
 
+// playAndJudge plays a scenario. The cache of a replica places its keys at random, and two hardly ever share a place.
+// If that can explain the findings, a second run decides.
+func playAndJudge(t *testing.T, w *world.World, s scenario, withTrace bool) (world.Result, judgement) {
+	result := w.Play(t, s.history(), withTrace)
+	judged := judge(s, result, *without)
+	evicting := s
+	evicting.mayEvict = true
+	if len(judged.findings) > 0 && len(judge(evicting, result, *without).findings) == 0 {
+		result = w.Play(t, s.history(), withTrace)
+		judged = judge(s, result, *without)
+	}
+	if *needed && len(judged.findings) == 0 {
+		needs.note(s, result)
+	}
+	return result, judged
+}
+
 // search hands out seeds to the workers, and collects what they find.
 type search struct {
 	first uint64
@@ -147,13 +170,13 @@ func (s *search) next() (seed uint64, ok bool) {
 }
 
 // note counts a history, and returns one finding for each rule that it breaks.
-func (s *search) note(seed uint64, requests int, v judgement) (toShrink, others []finding) {
+func (s *search) note(seed uint64, requests int, j judgement) (toShrink, others []finding) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.requests += requests
-	s.all.add(v.all)
-	s.inOutage.add(v.inOutage)
-	for _, f := range v.findings {
+	s.all.add(j.all)
+	s.inOutage.add(j.inOutage)
+	for _, f := range j.findings {
 		if slices.Contains(s.broken[f.rule], seed) {
 			continue
 		}
@@ -168,8 +191,8 @@ func (s *search) note(seed uint64, requests int, v judgement) (toShrink, others 
 
 func (s *search) play(t *testing.T, w *world.World, seed uint64) {
 	drawn := draw(seed)
-	result := w.Play(t, drawn.history(), false)
-	toShrink, others := s.note(seed, len(drawn.Requests), judge(drawn, result, *without))
+	result, judged := playAndJudge(t, w, drawn, false)
+	toShrink, others := s.note(seed, len(drawn.Requests), judged)
 	for _, f := range others {
 		t.Errorf("%v\n%s", f, save(t, seed, evidence{drawn, result, f}))
 	}

@@ -2,9 +2,11 @@ package simulation
 
 import (
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/honestlimit/ratelimit/test/lib/kit"
+	"github.com/honestlimit/ratelimit/test/simulation/world"
 )
 
 // tolerance is an exception to the promises. The ledger grants only those that the docs tell.
@@ -21,7 +23,7 @@ var (
 	cachedDenial = tolerate("cached-denial",
 		"A replica repeats a denial and its `retry-after` for up to a second, even after a report, refund or reset elsewhere.")
 	skippedByCache = tolerate("skipped-by-cache",
-		"If one of those policies is used up and the replica has not seen that, `retry-after` can be too short, and the request does not start that policy's block.")
+		"If one of those policies is used up and the replica has not seen that, or has dropped it for another key, `retry-after` can be too short, and the request does not start that policy's block.")
 	blockedFlood = tolerate("blocked-flood",
 		"A request is part of a flood if it follows another one of its key at that replica within 100 ms. "+
 			"Its `retry-after` is at least the rest of the block, but can be too short for the limit.")
@@ -105,6 +107,29 @@ var (
 	lostWithReplica = tolerate("lost-with-replica",
 		"A service replica that dies or stops loses what waits in it, and gives back nothing for checks that Redis has not answered.")
 )
+
+// needs has the tolerances without which some history would have a finding.
+var needs neededTolerances
+
+type neededTolerances struct{ names sync.Map }
+
+// note judges a history that has no finding again, without each tolerance that none has needed so far.
+func (n *neededTolerances) note(s scenario, result world.Result) {
+	for _, name := range n.missing() {
+		if len(judge(s, result, name).findings) > 0 {
+			n.names.Store(name, true)
+		}
+	}
+}
+
+func (n *neededTolerances) missing() (names []string) {
+	for _, t := range tolerances {
+		if _, isNeeded := n.names.Load(t.name); !isNeeded {
+			names = append(names, t.name)
+		}
+	}
+	return names
+}
 
 func TestTolerances_AreDocumented(t *testing.T) {
 	pages := kit.Read(t, "../../docs/reference/accuracy.md") + kit.Read(t, "../../docs/internals/rare-cases.md")
