@@ -57,7 +57,7 @@ MORE_TESTS := test-race-others test-fuzz test-model test-model-embedded test-sim
 
 .DEFAULT_GOAL := help
 .PHONY: help run try dev build quick test check gate test-all ci $(CHECKS) $(GATE_TESTS) $(MORE_TESTS) vulnerabilities fmt docs \
-        screenshot contour gateway istio kubernetes subchart bench matrix microbench fuzz simulate image compose release clean
+        screenshot contour gateway istio kubernetes subchart bench matrix microbench fuzz simulate planted tolerances image compose release clean
 
 help: ## Show this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | awk -F'\t' '{printf "  make %-15s %s\n", $$1, $$2}'
@@ -162,7 +162,7 @@ test-model-embedded:
 	$(TEST) ./test/model -run TestGeneratedHistories/embedded -steps 30000
 
 test-simulation:
-	$(TEST) ./test/simulation -run TestSeeds -seed 100 -seeds 500
+	$(TEST) ./test/simulation -run TestSeeds -seed 376 -seeds 500
 
 test-agree:
 	$(TEST) -count 1 ./test/agree -seed 17 -seeds 100
@@ -319,6 +319,14 @@ fuzz: ## Run every fuzz target for FUZZTIME (20s) each
 simulate: ## Play new random histories of failures for FOR (10m), or SEEDS of them; findings are saved in .cache/findings
 	scripts/needs.sh redis-server
 	$(GO) -C test/simulation test -run TestSeeds -timeout 0 -seed 0 $(if $(SEEDS),-seeds $(SEEDS),-for $(FOR))
+
+planted: ## Put faults into the service, or only FAULTS='name ...', and fail unless the default seeds find each (15 minutes)
+	scripts/needs.sh redis-server
+	@$(GO) -C tools build -o $(abspath $(BIN))/planted ./planted && exec $(BIN)/planted $(FAULTS)
+
+tolerances: ## Fail if the simulation's ledger has a tolerance that neither a default seed nor a saved history needs
+	scripts/needs.sh redis-server
+	$(GO) -C test/simulation test -run 'TestSaved|TestSeeds' -timeout 30m -needed
 
 image: ## Build the container image, with the newest patch of Go
 	docker build --pull --target ratelimit --build-arg VERSION=$(VERSION) -t $(IMAGE) .
