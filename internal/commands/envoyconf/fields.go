@@ -54,6 +54,20 @@ func IsTrue(n *yaml.Node, path ...string) bool {
 	return slices.Contains([]string{"true", "yes", "y", "on"}, strings.ToLower(GetText(n, path...)))
 }
 
+// FindAll returns the items of all fields with a name, at any depth.
+func FindAll(n *yaml.Node, name string) (found []*yaml.Node) {
+	Walk(n, func(n *yaml.Node) { found = append(found, Items(Get(n, name))...) })
+	return found
+}
+
+// Unpack returns the type URL and the fields of a typed_config, which may be a TypedStruct.
+func Unpack(config *yaml.Node) (typeURL string, fields *yaml.Node) {
+	if typeURL = GetText(config, "@type"); strings.HasSuffix(typeURL, ".TypedStruct") {
+		return GetText(config, "type_url"), Get(config, "value")
+	}
+	return typeURL, config
+}
+
 // hasText tells whether a scalar at any depth passes a test, in lower case.
 func hasText(n *yaml.Node, test func(string) bool) (found bool) {
 	Walk(n, func(n *yaml.Node) { found = found || n.Value != "" && test(strings.ToLower(n.Value)) })

@@ -1,5 +1,12 @@
 package envoyconf
 
+import (
+	"cmp"
+	"regexp"
+
+	"go.yaml.in/yaml/v3"
+)
+
 // The kinds of HTTP filters that reject a request for who has sent it. A kind is the package of a filter's type.
 // The stage for before_auth belongs in front of all of them.
 var (
@@ -16,3 +23,49 @@ var (
 	// Signing are the kinds that put a signature or a credential for the backend into a header.
 	Signing = []string{"aws_lambda", "aws_request_signing", "credential_injector"}
 )
+
+// Config is one configuration of an HTTP filter of the user's.
+type Config struct {
+	// Kind is the filter's package, such as "jwt_authn", or Unknown.
+	Kind string
+	// Fields is nil if the file does not have it.
+	Fields *yaml.Node
+}
+
+// Unknown is the kind of a type that is none of Envoy's HTTP filters.
+const Unknown = "unknown"
+
+var filterKind = regexp.MustCompile(`^(?:.*/)?envoy\.(?:extensions\.)?filters\.http\.(\w+)`)
+
+// KindOf returns the kind in the type or the usual name of a filter.
+func KindOf(typeURL string) string {
+	if parts := filterKind.FindStringSubmatch(typeURL); parts != nil {
+		return parts[1]
+	}
+	return Unknown
+}
+
+// configsBelow returns the configurations of filters at any depth: a composite filter or a route can have several.
+func configsBelow(n *yaml.Node) (found []Config) {
+	Walk(n, func(n *yaml.Node) {
+		typeURL, config := Unpack(n)
+		if kind := KindOf(typeURL); kind != Unknown && kind != "composite" {
+			found = append(found, Config{kind, cmp.Or(config, n)})
+		}
+		for _, typeURL := range Items(Get(n, "config_discovery", "type_urls")) {
+			found = append(found, Config{Kind: KindOf(typeURL.Value)})
+		}
+	})
+	return found
+}
+
+// ConfigsOf returns what an element of http_filters runs.
+func ConfigsOf(element *yaml.Node) []Config {
+	if found := configsBelow(element); found != nil {
+		return found
+	}
+	if Get(element, "typed_config") == nil {
+		return []Config{{Kind: KindOf(GetText(element, "name"))}}
+	}
+	return []Config{{Kind: Unknown}}
+}

@@ -19,16 +19,16 @@ import (
 func (c *chain) trustCredentials(ahead []*yaml.Node, m *manager) {
 	c.asSent = nil
 	isVerifier := func(element *yaml.Node) bool {
-		return !slices.ContainsFunc(filtersOf(element), func(f userFilter) bool {
-			return f.config == nil || f.kind != "jwt_authn" && f.kind != "api_key_auth"
+		return !slices.ContainsFunc(envoyconf.ConfigsOf(element), func(f envoyconf.Config) bool {
+			return f.Fields == nil || f.Kind != "jwt_authn" && f.Kind != "api_key_auth"
 		})
 	}
 	all, others := effectsOf(ahead, m), effectsOf(slices.DeleteFunc(slices.Clone(ahead), isVerifier), m)
 	for _, element := range ahead {
-		for _, f := range filtersOf(element) {
-			headers, keep := removedCredentials(f)
+		for _, f := range envoyconf.ConfigsOf(element) {
+			headers, keep := envoyconf.RemovedCredentials(f)
 			for _, header := range headers {
-				isTouched := others.removesAny || all.setsAny || slices.Contains(slices.Concat(others.removed, all.set), header)
+				isTouched := others.RemovesAny || all.SetsAny || slices.Contains(slices.Concat(others.Removed, all.Set), header)
 				if isTouched {
 					c.warnOfLostExemptions(header, "the filter "+getText(element, "name"), keep)
 				} else if slices.ContainsFunc(c.rules, func(r *policy.Policy) bool { return exemptsBy(r, header) }) {
@@ -38,27 +38,6 @@ func (c *chain) trustCredentials(ahead []*yaml.Node, m *manager) {
 		}
 	}
 }
-
-// removedCredentials returns the headers that a filter removes once it has verified them, and how to keep them.
-func removedCredentials(f userFilter) (headers []string, keep string) {
-	if f.kind == "api_key_auth" && isTrue(f.config, "forwarding", "hide_credentials") {
-		return headerNames(findAll(f.config, "key_sources"), "header"), "remove hide_credentials"
-	}
-	providers := get(f.config, "providers")
-	for i := 1; f.kind == "jwt_authn" && providers != nil && i < len(providers.Content); i += 2 {
-		p := providers.Content[i]
-		named := headerNames(envoyconf.Items(get(p, "from_headers")), "name")
-		if named == nil && get(p, "from_params") == nil && get(p, "from_cookies") == nil {
-			named = []string{"authorization"}
-		}
-		if !isTrue(p, "forward") {
-			headers = append(headers, named...)
-		}
-	}
-	return headers, forwardToken
-}
-
-const forwardToken = "set forward: true in its provider"
 
 func exemptsBy(r *policy.Policy, header string) bool {
 	return r.Spec.ExemptsBy(header, len(r.Replaces) > 0)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 )
 
@@ -16,7 +17,7 @@ func (g *Generator) Envoy() string {
 	}
 	c.warnOfChosenHeaders(nil)
 	g.noteDenylistsOfUnknownProxy()
-	g.warnOfLostExemptions("authorization", "a jwt_authn filter by default", forwardToken)
+	g.warnOfLostExemptions("authorization", "a jwt_authn filter by default", envoyconf.ForwardToken)
 	if c.uses(match.Claim) {
 		g.warn("jwt_claim needs a jwt_authn filter, whose providers have payload_in_metadata: payload")
 	}

@@ -53,10 +53,10 @@ func (g *Generator) gatewayChain(m *Manifests) *chain {
 	for _, p := range m.ofKind("SecurityPolicy") {
 		if filter, effects := p.Spec.authentication(); filter != "" {
 			c.warnOfAuthentication(p, filter, effects)
-			for _, header := range effects.removed {
+			for _, header := range effects.Removed {
 				c.warnOfLostExemptions(header, p.String(), "remove sanitize")
 			}
-			removed, set = append(removed, effects.removed...), append(set, effects.set...)
+			removed, set = append(removed, effects.Removed...), append(set, effects.Set...)
 			hasExtAuth = hasExtAuth || p.Spec.ExtAuth != nil
 		}
 	}

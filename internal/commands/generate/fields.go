@@ -29,6 +29,7 @@ var (
 	get     = envoyconf.Get
 	getText = envoyconf.GetText
 	isTrue  = envoyconf.IsTrue
+	findAll = envoyconf.FindAll
 )
 
 // set gives a field of a mapping a value.
@@ -76,23 +77,9 @@ func ensureList(mapping *yaml.Node, name string) *yaml.Node {
 	return n
 }
 
-// findAll returns the items of all fields with a name, at any depth.
-func findAll(n *yaml.Node, name string) (found []*yaml.Node) {
-	envoyconf.Walk(n, func(n *yaml.Node) { found = append(found, envoyconf.Items(get(n, name))...) })
-	return found
-}
-
-// unpack returns the type URL and the fields of a typed_config, which may be a TypedStruct.
-func unpack(config *yaml.Node) (typeURL string, fields *yaml.Node) {
-	if typeURL = getText(config, "@type"); strings.HasSuffix(typeURL, ".TypedStruct") {
-		return getText(config, "type_url"), get(config, "value")
-	}
-	return typeURL, config
-}
-
 // configOf returns the fields of an extension if its type has this name, and otherwise nil.
 func configOf(extension *yaml.Node, typeName string) *yaml.Node {
-	typeURL, fields := unpack(get(extension, "typed_config"))
+	typeURL, fields := envoyconf.Unpack(get(extension, "typed_config"))
 	if !strings.HasSuffix(typeURL, "."+typeName) {
 		return nil
 	}

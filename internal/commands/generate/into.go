@@ -198,14 +198,14 @@ func parseAll(texts []string) (nodes []*yaml.Node) {
 func (c *chain) adaptTo(own []*yaml.Node) error {
 	c.payloads, c.hasOtherLimits = nil, false
 	for _, element := range own {
-		for _, f := range filtersOf(element) {
-			if f.kind == "ratelimit" && getText(f.config, "domain") == c.domain.Name() {
+		for _, f := range envoyconf.ConfigsOf(element) {
+			if f.Kind == "ratelimit" && getText(f.Fields, "domain") == c.domain.Name() {
 				return fmt.Errorf("the filter %s uses the domain %q already: remove it, or requests may count twice",
 					getText(element, "name"), c.domain.Name())
 			}
-			c.hasOtherLimits = c.hasOtherLimits || f.kind == "ratelimit"
-			if f.kind == "jwt_authn" && c.uses(match.Claim) {
-				c.notePayloads(get(f.config, "providers"))
+			c.hasOtherLimits = c.hasOtherLimits || f.Kind == "ratelimit"
+			if f.Kind == "jwt_authn" && c.uses(match.Claim) {
+				c.notePayloads(get(f.Fields, "providers"))
 			}
 		}
 	}
@@ -232,7 +232,7 @@ func (c *chain) notePayloads(providers *yaml.Node) {
 
 // checkResponseHeaders finds a route that removes a header before Envoy reads a cost from it.
 func (c *chain) checkResponseHeaders(m *manager) error {
-	for _, name := range headerNames(findAll(m.config, "response_headers_to_remove")) {
+	for _, name := range envoyconf.HeaderNames(findAll(m.config, "response_headers_to_remove")) {
 		for _, r := range c.rules {
 			if slices.Contains(r.Spec.Attributes(), match.Attribute{Source: match.ResponseHeader, Field: name}) {
 				return fmt.Errorf("response_headers_to_remove has %s, which %s needs at the end of the stream: "+

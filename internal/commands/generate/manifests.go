@@ -249,21 +249,21 @@ type security struct {
 }
 
 // authentication returns the first filter that authenticates for the policy, "" if none does, and the effects of all.
-func (s *security) authentication() (filter string, e *headerEffects) {
-	e = &headerEffects{}
+func (s *security) authentication() (filter string, e *envoyconf.HeaderEffects) {
+	e = &envoyconf.HeaderEffects{}
 	if s.ExtAuth != nil {
-		filter, e.set = "ext_authz", slices.Clone(s.ExtAuth.HTTP.Forwarded)
+		filter, e.Set = "ext_authz", slices.Clone(s.ExtAuth.HTTP.Forwarded)
 	}
 	if s.APIKeyAuth != nil {
-		filter, e.set = cmp.Or(filter, "api_key_auth"), append(e.set, s.APIKeyAuth.Forwarded)
+		filter, e.Set = cmp.Or(filter, "api_key_auth"), append(e.Set, s.APIKeyAuth.Forwarded)
 		for _, source := range s.APIKeyAuth.ExtractFrom {
 			if s.APIKeyAuth.Sanitize {
-				e.removed = append(e.removed, source.Headers...)
+				e.Removed = append(e.Removed, source.Headers...)
 			}
 		}
 	}
 	if s.BasicAuth != nil {
-		filter, e.set = cmp.Or(filter, "basic_auth"), append(e.set, s.BasicAuth.Forwarded)
+		filter, e.Set = cmp.Or(filter, "basic_auth"), append(e.Set, s.BasicAuth.Forwarded)
 	}
 	if s.OIDC != nil {
 		filter = cmp.Or(filter, "oauth2")
@@ -272,11 +272,11 @@ func (s *security) authentication() (filter string, e *headerEffects) {
 		filter = cmp.Or(filter, "jwt_authn")
 		for _, provider := range s.JWT.Providers {
 			for _, claim := range provider.ClaimToHeaders {
-				e.set = append(e.set, claim.Header)
+				e.Set = append(e.Set, claim.Header)
 			}
 		}
 	}
-	for _, names := range [][]string{e.set, e.removed} {
+	for _, names := range [][]string{e.Set, e.Removed} {
 		for i, name := range names {
 			names[i] = strings.ToLower(name)
 		}

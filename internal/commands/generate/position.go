@@ -63,7 +63,7 @@ func (c *chain) checkBehind(l *listener, m *manager, behind []*yaml.Node) error 
 
 // effectOfBeingBehind says what goes wrong if a filter runs after the late stage, and is "" if nothing does.
 func (c *chain) effectOfBeingBehind(element *yaml.Node, m *manager) string {
-	sets := effectsOf([]*yaml.Node{element}, m).set
+	sets := effectsOf([]*yaml.Node{element}, m).Set
 	switch i := slices.IndexFunc(sets, c.readsHeader); {
 	case i >= 0:
 		return "They read what the client has sent in " + sets[i] + ", and not what that filter sets"
@@ -85,9 +85,9 @@ func (c *chain) readsHeader(name string) bool {
 // warnOfSigners tells if a filter ahead of the late stage replaces a header that the policies read.
 func (c *chain) warnOfSigners(l *listener, ahead []*yaml.Node) {
 	for _, element := range ahead {
-		for _, f := range filtersOf(element) {
-			header := cmp.Or(getText(f.config, "credential", "typed_config", "header"), "authorization")
-			if slices.Contains(envoyconf.Signing, f.kind) && c.readsHeader(strings.ToLower(header)) {
+		for _, f := range envoyconf.ConfigsOf(element) {
+			header := cmp.Or(getText(f.Fields, "credential", "typed_config", "header"), "authorization")
+			if slices.Contains(envoyconf.Signing, f.Kind) && c.readsHeader(strings.ToLower(header)) {
 				c.warn("the filter %s of %v replaces the header %s before the policies read it: "+
 					"move it behind the filters that authenticate", getText(element, "name"), l, header)
 			}
@@ -113,7 +113,7 @@ func (c *chain) warnOfSideEffects(l *listener, m *manager, own []*yaml.Node) {
 
 func hasRedirectPolicy(n *yaml.Node) bool {
 	return slices.ContainsFunc(findAll(n, "typed_config"), func(config *yaml.Node) bool {
-		typeURL, _ := unpack(config)
+		typeURL, _ := envoyconf.Unpack(config)
 		return strings.Contains(typeURL, ".custom_response.redirect_policy.")
 	})
 }

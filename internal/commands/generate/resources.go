@@ -149,7 +149,7 @@ func (l *listener) String() string {
 // readsPROXY tells whether connections begin with the PROXY protocol.
 func (l *listener) readsPROXY() bool {
 	return slices.ContainsFunc(envoyconf.Items(get(l.node, "listener_filters")), func(f *yaml.Node) bool {
-		typeURL, _ := unpack(get(f, "typed_config"))
+		typeURL, _ := envoyconf.Unpack(get(f, "typed_config"))
 		return strings.Contains(cmp.Or(typeURL, getText(f, "name")), "listener.proxy_protocol")
 	})
 }

@@ -130,7 +130,7 @@ func (g *Generator) noteDenylistsOfUnknownProxy() {
 
 // warnOfAuthentication names the policies that stand on the wrong side of the first filter that may authenticate.
 // Effects are those of that filter and the later ones.
-func (c *chain) warnOfAuthentication(l fmt.Stringer, name string, effects *headerEffects) {
+func (c *chain) warnOfAuthentication(l fmt.Stringer, name string, effects *envoyconf.HeaderEffects) {
 	c.noteDenylists("the filter " + name)
 	replacers := proxies.Replacers(c.rules)
 	for _, r := range c.rules {
@@ -140,7 +140,7 @@ func (c *chain) warnOfAuthentication(l fmt.Stringer, name string, effects *heade
 				"write before_auth: true to count them, or before_auth: false", r.File, r.Line, r.Endpoint.ID, name)
 		}
 		for _, a := range r.Spec.Attributes() {
-			if r.Spec.BeforeAuth && a.Source == match.Header && slices.Contains(effects.set, a.Field) {
+			if r.Spec.BeforeAuth && a.Source == match.Header && slices.Contains(effects.Set, a.Field) {
 				c.warn("%s:%d: %s is decided before the filter %s of %v, so it reads what the client has sent in %s: "+
 					"remove before_auth", r.File, r.Line, r.Endpoint.ID, name, l, a.Field)
 			}
@@ -166,7 +166,7 @@ func (c *chain) warnOfCompression(l *listener, m *manager, own []*yaml.Node) {
 	if slices.ContainsFunc(own[i:], compresses) { // A response passes the filters in reverse order.
 		c.warn(problem+"put it after the compressor", name, l)
 	}
-	removed := append(headerNames(findAll(m.config, "request_headers_to_remove")), effectsOf(own, m).removed...)
+	removed := append(envoyconf.HeaderNames(findAll(m.config, "request_headers_to_remove")), effectsOf(own, m).Removed...)
 	if !slices.Contains(removed, "accept-encoding") {
 		c.warn(problem+"add accept-encoding to request_headers_to_remove of its routes", name, l)
 	}
