@@ -1,7 +1,6 @@
 package envoyconf
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
@@ -72,21 +71,4 @@ func Unpack(config *yaml.Node) (typeURL string, fields *yaml.Node) {
 func hasText(n *yaml.Node, test func(string) bool) (found bool) {
 	Walk(n, func(n *yaml.Node) { found = found || n.Value != "" && test(strings.ToLower(n.Value)) })
 	return found
-}
-
-var httpFilterType = regexp.MustCompile(`envoy\.extensions\.filters\.http\.(\w+)`)
-
-// unpack returns the kind of filter and the fields of a typed_config, which may be in a TypedStruct or a Struct.
-func unpack(config *yaml.Node) (kind string, fields *yaml.Node) {
-	typeURL := GetText(config, "@type")
-	switch {
-	case strings.HasSuffix(typeURL, "google.protobuf.Struct"):
-		return unpack(Get(config, "value"))
-	case strings.HasSuffix(typeURL, ".TypedStruct"):
-		typeURL, config = GetText(config, "type_url"), Get(config, "value")
-	}
-	if parts := httpFilterType.FindStringSubmatch(typeURL); parts != nil {
-		kind = parts[1]
-	}
-	return kind, config
 }

@@ -21,19 +21,19 @@ type HeaderEffects struct {
 	RemovesAny, SetsAny bool
 }
 
-// EffectsOf returns the effects of some elements of a manager's http_filters, with their settings on its routes.
-func EffectsOf(elements []*yaml.Node, routes *yaml.Node, hasAllRoutes bool) *HeaderEffects {
+// EffectsOf returns the effects of some filters, with their settings on the routes.
+func EffectsOf(filters []*Filter, routes *yaml.Node, hasAllRoutes bool) *HeaderEffects {
 	var e HeaderEffects
 	onRoutes := configsBelow(routes)
-	for _, element := range elements {
-		for _, f := range ConfigsOf(element) {
-			e.add(f)
+	for _, f := range filters {
+		for _, c := range f.Configs {
+			e.add(c)
 			for _, onRoute := range onRoutes {
-				if onRoute.Kind == f.Kind {
+				if onRoute.Kind == c.Kind {
 					e.add(onRoute)
 				}
 			}
-			if isScriptedByRoutes := f.Kind == "lua" || f.Kind == "header_mutation"; isScriptedByRoutes && !hasAllRoutes {
+			if isScriptedByRoutes := c.Kind == "lua" || c.Kind == "header_mutation"; isScriptedByRoutes && !hasAllRoutes {
 				e.addUnknown()
 			}
 		}
@@ -43,48 +43,46 @@ func EffectsOf(elements []*yaml.Node, routes *yaml.Node, hasAllRoutes bool) *Hea
 
 func (e *HeaderEffects) addUnknown() { e.RemovesAny, e.SetsAny = true, true }
 
-func (e *HeaderEffects) add(f Config) {
+func (e *HeaderEffects) add(c Config) {
 	switch {
-	case slices.Contains(headerKeeping, f.Kind):
-	case f.Fields == nil:
+	case slices.Contains(headerKeeping, c.Kind):
+	case c.Fields == nil, slices.Contains(hidingCode, c.Kind):
 		e.addUnknown()
 	default:
-		e.addConfigured(f)
+		e.addConfigured(c)
 	}
 }
 
-func (e *HeaderEffects) addConfigured(f Config) {
-	switch f.Kind {
+func (e *HeaderEffects) addConfigured(c Config) {
+	switch c.Kind {
 	case "jwt_authn":
 		e.Removed = append(e.Removed, "authorization")
-		e.Removed = append(e.Removed, HeaderNames(FindAll(f.Fields, "from_headers"), "name")...)
-		e.Set = slices.Concat(e.Set, HeaderNames(FindAll(f.Fields, "claim_to_headers"), "header_name"),
-			HeaderNames(FindAll(f.Fields, "forward_payload_header")))
+		e.Removed = append(e.Removed, HeaderNames(FindAll(c.Fields, "from_headers"), "name")...)
+		e.Set = slices.Concat(e.Set, HeaderNames(FindAll(c.Fields, "claim_to_headers"), "header_name"),
+			HeaderNames(FindAll(c.Fields, "forward_payload_header")))
 	case "basic_auth":
 		e.Removed = append(e.Removed, "authorization")
-		e.Removed = append(e.Removed, HeaderNames(FindAll(f.Fields, "authentication_header"))...)
-		e.Set = append(e.Set, HeaderNames(FindAll(f.Fields, "forward_username_header"))...)
+		e.Removed = append(e.Removed, HeaderNames(FindAll(c.Fields, "authentication_header"))...)
+		e.Set = append(e.Set, HeaderNames(FindAll(c.Fields, "forward_username_header"))...)
 	case "api_key_auth": // A route can name other sources of the key.
-		e.RemovesAny, e.Set = true, append(e.Set, HeaderNames(FindAll(f.Fields, "forwarding"), "header")...)
+		e.RemovesAny, e.Set = true, append(e.Set, HeaderNames(FindAll(c.Fields, "forwarding"), "header")...)
 	case "oauth2":
 		e.RemovesAny = true
-		if IsTrue(f.Fields, "config", "forward_bearer_token") {
+		if IsTrue(c.Fields, "config", "forward_bearer_token") {
 			e.Set = append(e.Set, "authorization")
 		}
 	case "header_mutation":
-		mutations := FindAll(f.Fields, "request_mutations")
+		mutations := FindAll(c.Fields, "request_mutations")
 		e.Removed = append(e.Removed, HeaderNames(mutations, "remove")...)
 		e.Set = append(e.Set, HeaderNames(mutations, "append", "header", "key")...)
-		e.RemovesAny = e.RemovesAny || FindAll(f.Fields, "remove_on_match") != nil
+		e.RemovesAny = e.RemovesAny || FindAll(c.Fields, "remove_on_match") != nil
 	case "header_to_metadata":
-		removing := slices.DeleteFunc(FindAll(f.Fields, "request_rules"), func(rule *yaml.Node) bool {
+		removing := slices.DeleteFunc(FindAll(c.Fields, "request_rules"), func(rule *yaml.Node) bool {
 			return !IsTrue(rule, "remove")
 		})
 		e.Removed = append(e.Removed, HeaderNames(removing, "header")...)
 	case "lua":
-		e.addLua(f.Fields)
-	case "ext_authz", "ext_proc", "wasm", "golang", "dynamic_modules":
-		e.addUnknown()
+		e.addLua(c.Fields)
 	default:
 		e.RemovesAny = true
 	}
@@ -127,13 +125,13 @@ func (e *HeaderEffects) addLua(config *yaml.Node) {
 	}
 }
 
-// RemovedCredentials returns the headers that a filter removes once it has verified them, and how to keep them.
-func RemovedCredentials(f Config) (headers []string, keep string) {
-	if f.Kind == "api_key_auth" && IsTrue(f.Fields, "forwarding", "hide_credentials") {
-		return HeaderNames(FindAll(f.Fields, "key_sources"), "header"), "remove hide_credentials"
-	}
-	providers := Get(f.Fields, "providers")
-	for i := 1; f.Kind == "jwt_authn" && providers != nil && i < len(providers.Content); i += 2 {
+// ForwardToken says how to keep the token that jwt_authn removes.
+const ForwardToken = "set forward: true in its provider"
+
+// removedTokens returns the headers that a jwt_authn filter removes once it has verified them.
+func removedTokens(config *yaml.Node) (headers []string) {
+	providers := Get(config, "providers")
+	for i := 1; providers != nil && i < len(providers.Content); i += 2 {
 		p := providers.Content[i]
 		named := HeaderNames(Items(Get(p, "from_headers")), "name")
 		if named == nil && Get(p, "from_params") == nil && Get(p, "from_cookies") == nil {
@@ -143,8 +141,5 @@ func RemovedCredentials(f Config) (headers []string, keep string) {
 			headers = append(headers, named...)
 		}
 	}
-	return headers, ForwardToken
+	return headers
 }
-
-// ForwardToken says how to keep the token that jwt_authn removes.
-const ForwardToken = "set forward: true in its provider"

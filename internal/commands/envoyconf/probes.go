@@ -23,7 +23,7 @@ type ProbeNote struct {
 // Stage is a generated ratelimit filter in its place.
 type Stage struct {
 	// Filters are the elements of http_filters, and Position is the index of the stage among them.
-	Filters  []*yaml.Node
+	Filters  []*Filter
 	Position int
 	// Routes has the route configurations at any depth. It is nil if they are not in the files.
 	Routes *yaml.Node
@@ -35,12 +35,9 @@ type Stage struct {
 // ProbeNotes finds the routes that switch off the authentication which a key of a policy needs, and the health checks
 // that a policy covers. It follows sample requests through the routes and the policies.
 func (s Stage) ProbeNotes() (notes []ProbeNote) {
-	c := &probeCheck{position: s.Position, hosts: virtualHostsBelow(s.Routes)}
+	c := &probeCheck{filters: s.Filters, position: s.Position, hosts: virtualHostsBelow(s.Routes)}
 	if c.hosts == nil {
 		c.hosts = []*virtualHost{{routes: []*matcher{{path: "/", isPrefix: true}}}}
-	}
-	for _, element := range s.Filters {
-		c.filters = append(c.filters, newHTTPFilter(element))
 	}
 	var order []ProbeNote
 	ids := map[ProbeNote][]string{} // Policies with the same finding share a note.
@@ -71,7 +68,7 @@ func shortened(all []string, most int) string {
 }
 
 type probeCheck struct {
-	filters  []*httpFilter
+	filters  []*Filter
 	position int
 	hosts    []*virtualHost
 }
@@ -88,7 +85,7 @@ func (c *probeCheck) reachesStage(v *virtualHost, route *matcher) bool {
 // source is a key with the filters that may provide it.
 type source struct {
 	key     match.Key
-	filters []*httpFilter
+	filters []*Filter
 }
 
 func (c *probeCheck) sourcesOf(p *policy.Policy) (sources []source) {
@@ -109,7 +106,7 @@ func (c *probeCheck) sourcesOf(p *policy.Policy) (sources []source) {
 // lacking returns the keys that no filter provides for a request.
 func (v *virtualHost) lacking(sources []source, route *matcher, r request, meets *matcher) (keys []match.Key) {
 	for _, s := range sources {
-		if !slices.ContainsFunc(s.filters, func(f *httpFilter) bool { return v.acts(f, route, r, meets) }) {
+		if !slices.ContainsFunc(s.filters, func(f *Filter) bool { return v.acts(f, route, r, meets) }) {
 			keys = append(keys, s.key)
 		}
 	}
@@ -273,16 +270,16 @@ func (c *probeCheck) healthChecks(d *policy.Domain, p *policy.Policy) (notes []P
 		return k.IsAlwaysSent() || k.Attribute == match.UserAgent
 	}))
 	for i, f := range c.filters {
-		passes := i > c.position || IsTrue(f.config, "pass_through_mode")
-		if f.kind != "health_check" || !passes || k.IfMissing == match.MissingSkip {
+		passes := i > c.position || IsTrue(f.own.Fields, "pass_through_mode")
+		if f.own.Kind != "health_check" || !passes || k.IfMissing == match.MissingSkip {
 			continue
 		}
 		probes := &matcher{path: "/"}
-		probes.addHeaders(Items(Get(f.config, "headers")))
+		probes.addHeaders(Items(Get(f.own.Fields, "headers")))
 		if !c.coversProbes(f, probes, newCoverage(d, p, true)) {
 			continue
 		}
-		n := ProbeNote{Where: "health check " + f.name, Reason: "so probes count, and are denied over the limit"}
+		n := ProbeNote{Where: "health check " + f.Name, Reason: "so probes count, and are denied over the limit"}
 		switch {
 		case k.IfMissing == match.MissingDeny:
 			n.Reason = fmt.Sprintf("so every probe without the %v is denied", k)
@@ -303,7 +300,7 @@ func (c *probeCheck) healthChecks(d *policy.Domain, p *policy.Policy) (notes []P
 	return notes
 }
 
-func (c *probeCheck) coversProbes(f *httpFilter, probes *matcher, covered coverage) bool {
+func (c *probeCheck) coversProbes(f *Filter, probes *matcher, covered coverage) bool {
 	for _, v := range c.hosts {
 		for _, r := range covered.samples(probes, v.hosts) {
 			route := firstMatch(v.routes, r, nil)

@@ -181,62 +181,54 @@ func (v *virtualHost) takesFrom(other *virtualHost, host string) bool {
 }
 
 // settings returns the most specific configuration that a route has for a filter, and whether the filter runs.
-func (v *virtualHost) settings(route *matcher, f *httpFilter) (own *yaml.Node, isOn bool) {
+func (v *virtualHost) settings(route *matcher, f *Filter) (own *yaml.Node, isOn bool) {
 	for _, level := range []*yaml.Node{route.node, v.node, v.table} {
-		if _, fields := unpack(Get(level, "typed_per_filter_config", f.name)); fields != nil {
-			if _, wrapped := unpack(Get(fields, "config")); wrapped != nil && !IsTrue(fields, "disabled") {
+		if fields := unwrap(Get(level, "typed_per_filter_config", f.Name)).Fields; fields != nil {
+			if wrapped := unwrap(Get(fields, "config")).Fields; wrapped != nil && !IsTrue(fields, "disabled") {
 				fields = wrapped
 			}
 			return fields, !IsTrue(fields, "disabled")
 		}
 	}
-	return nil, !f.isOffByDefault
+	return nil, !IsTrue(f.Node, "disabled")
 }
 
-// httpFilter is an element of http_filters.
-type httpFilter struct {
-	name, kind     string
-	config         *yaml.Node
-	isOffByDefault bool
-	// rules are those of jwt_authn.
-	rules []*matcher
-}
-
-func newHTTPFilter(element *yaml.Node) *httpFilter {
-	f := &httpFilter{name: GetText(element, "name"), isOffByDefault: IsTrue(element, "disabled")}
-	if f.kind, f.config = unpack(Get(element, "typed_config")); f.kind == "jwt_authn" {
-		for _, rule := range Items(Get(f.config, "rules")) {
-			m := newMatcher(rule)
-			m.name = "rule " + m.path + " of " + f.name
-			f.rules = append(f.rules, m)
-		}
+// jwtRules returns the rules of a jwt_authn filter.
+func (f *Filter) jwtRules() (rules []*matcher) {
+	if f.own.Kind != "jwt_authn" {
+		return nil
 	}
-	return f
+	for _, rule := range Items(Get(f.own.Fields, "rules")) {
+		m := newMatcher(rule)
+		m.name = "rule " + m.path + " of " + f.Name
+		rules = append(rules, m)
+	}
+	return rules
 }
 
 // mayProvide tells whether the filter may set an attribute, or demand it as a credential.
-func (f *httpFilter) mayProvide(a match.Attribute) bool {
+func (f *Filter) mayProvide(a match.Attribute) bool {
 	switch {
 	case a.Source == match.Claim:
-		return f.kind == "jwt_authn"
-	case strings.HasPrefix(f.name, Generated) || a == match.UserAgent:
+		return f.own.Kind == "jwt_authn"
+	case strings.HasPrefix(f.Name, Generated) || a == match.UserAgent:
 		return false
 	case a.Source == match.Metadata:
-		return slices.Contains(Authenticating, f.kind) && strings.HasPrefix(a.Field, "envoy.filters.http."+f.kind+":")
+		return slices.Contains(authenticating, f.own.Kind) && strings.HasPrefix(a.Field, "envoy.filters.http."+f.own.Kind+":")
 	case a.Source != match.Header:
 		return false
-	case f.kind == "lua" || f.kind == "header_mutation":
-		return hasText(f.config, func(text string) bool { return strings.Contains(text, a.Field) })
-	case !slices.Contains(Authenticating, f.kind):
+	case f.own.Kind == "lua" || f.own.Kind == "header_mutation":
+		return hasText(f.own.Fields, func(text string) bool { return strings.Contains(text, a.Field) })
+	case !slices.Contains(authenticating, f.own.Kind):
 		return false
 	}
-	allowed := Items(Get(f.config, "http_service", "authorization_response", "allowed_upstream_headers", "patterns"))
+	allowed := Items(Get(f.own.Fields, "http_service", "authorization_response", "allowed_upstream_headers", "patterns"))
 	mayBeAllowed := func(pattern *yaml.Node) bool {
 		return Get(pattern, "exact") == nil && strings.HasPrefix(a.Field, strings.ToLower(GetText(pattern, "prefix")))
 	}
-	setsAny := Get(f.config, "grpc_service") != nil
-	return setsAny || a.Field == "authorization" && f.kind != "api_key_auth" ||
-		slices.ContainsFunc(allowed, mayBeAllowed) || hasText(f.config, func(text string) bool { return text == a.Field })
+	setsAny := Get(f.own.Fields, "grpc_service") != nil
+	return setsAny || a.Field == "authorization" && f.own.Kind != "api_key_auth" ||
+		slices.ContainsFunc(allowed, mayBeAllowed) || hasText(f.own.Fields, func(text string) bool { return text == a.Field })
 }
 
 // opensPath tells whether a rule of jwt_authn makes the token optional for single paths, as is usual for probes. If it
@@ -251,10 +243,10 @@ func (m *matcher) opensPath() bool {
 }
 
 // acts tells whether a filter does its work for a request of a route. The request meets the conditions of one matcher.
-func (v *virtualHost) acts(f *httpFilter, route *matcher, r request, meets *matcher) bool {
+func (v *virtualHost) acts(f *Filter, route *matcher, r request, meets *matcher) bool {
 	own, isOn := v.settings(route, f)
-	ignoresRules := Get(own, "requirement_name") != nil || Get(f.config, "filter_state_rules") != nil
-	if !isOn || f.kind != "jwt_authn" || ignoresRules {
+	ignoresRules := Get(own, "requirement_name") != nil || Get(f.own.Fields, "filter_state_rules") != nil
+	if !isOn || f.own.Kind != "jwt_authn" || ignoresRules {
 		return isOn
 	}
 	for _, rule := range f.rules {

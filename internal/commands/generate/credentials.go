@@ -4,8 +4,6 @@ import (
 	"slices"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
-
 	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
 	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -15,25 +13,23 @@ import (
 // credential just when it is valid.
 
 // trustCredentials lets the policies see such a credential as if it were still there, unless another filter may change
-// it too. Ahead are the elements of a manager's http_filters in front of the late stage.
-func (c *chain) trustCredentials(ahead []*yaml.Node, m *manager) {
+// it too. Ahead are the filters in front of the late stage.
+func (c *chain) trustCredentials(ahead []*userFilter, m *manager) {
 	c.asSent = nil
-	isVerifier := func(element *yaml.Node) bool {
-		return !slices.ContainsFunc(envoyconf.ConfigsOf(element), func(f envoyconf.Config) bool {
-			return f.Fields == nil || f.Kind != "jwt_authn" && f.Kind != "api_key_auth"
+	doesMoreThanVerify := func(f *userFilter) bool {
+		return slices.ContainsFunc(f.Configs, func(c envoyconf.Config) bool {
+			return c.Fields == nil || c.Kind != "jwt_authn" && c.Kind != "api_key_auth"
 		})
 	}
-	all, others := effectsOf(ahead, m), effectsOf(slices.DeleteFunc(slices.Clone(ahead), isVerifier), m)
-	for _, element := range ahead {
-		for _, f := range envoyconf.ConfigsOf(element) {
-			headers, keep := envoyconf.RemovedCredentials(f)
-			for _, header := range headers {
-				isTouched := others.RemovesAny || all.SetsAny || slices.Contains(slices.Concat(others.Removed, all.Set), header)
-				if isTouched {
-					c.warnOfLostExemptions(header, "the filter "+getText(element, "name"), keep)
-				} else if slices.ContainsFunc(c.rules, func(r *policy.Policy) bool { return exemptsBy(r, header) }) {
-					c.asSent = append(c.asSent, header)
-				}
+	all, others := m.effectsOf(ahead...), m.effectsOf(filtered(ahead, doesMoreThanVerify)...)
+	for _, f := range ahead {
+		for _, removed := range f.RemovedCredentials {
+			header := removed.Header
+			isTouched := others.RemovesAny || all.SetsAny || slices.Contains(slices.Concat(others.Removed, all.Set), header)
+			if isTouched {
+				c.warnOfLostExemptions(header, "the filter "+f.Name, removed.Remedy)
+			} else if slices.ContainsFunc(c.rules, func(r *policy.Policy) bool { return exemptsBy(r, header) }) {
+				c.asSent = append(c.asSent, header)
 			}
 		}
 	}

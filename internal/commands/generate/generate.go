@@ -49,7 +49,7 @@
 //	settings.go     which settings of the user's in that cluster stay, and the warning for the others
 //	resources.go    the listeners and clusters of a bootstrap, LDS or CDS file
 //	topology.go     which listeners pass requests to which others
-//	userfilters.go  which filters of the user's authenticate, and what they do to headers
+//	userfilters.go  what only generate asks about the user's filters, which package envoyconf describes
 //	position.go     which filters of the user's must follow the limits, or get in their way
 //	mappers.go      the reply mappers, beside those of the user
 //	warnings.go     what the user has to know of the result

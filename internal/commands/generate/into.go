@@ -158,32 +158,33 @@ func (c *chain) intoFilters(filters *yaml.Node, l *listener, m *manager) error {
 		return errors.New("http_filters is empty, want at least the router")
 	}
 	last := len(filters.Content) - 1
-	own, router := filters.Content[:last], filters.Content[last:]
+	nodes, router := filters.Content[:last], filters.Content[last:]
+	own := describeFilters(nodes)
 	if err := c.adaptTo(own); err != nil {
 		return err
 	}
 	c.warnOfCompression(l, m, own)
 	c.warnOfSideEffects(l, m, own)
 	late := c.latePosition(own)
-	ahead, behind := own[:late], own[late:]
-	if err := c.checkBehind(l, m, behind); err != nil {
+	ahead := own[:late]
+	if err := c.checkBehind(l, m, own[late:]); err != nil {
 		return err
 	}
 	c.warnOfSigners(l, ahead)
 	c.trustCredentials(ahead, m)
-	c.warnOfChosenHeaders(verifiedBy(ahead, m))
-	c.isConsumed = c.consumedBy(effectsOf(ahead, m))
+	c.warnOfChosenHeaders(m.verifiedBy(ahead))
+	c.isConsumed = c.consumedBy(m.effectsOf(ahead...))
 	c.keepsContentType = !slices.ContainsFunc(ahead, mayTranslateToGRPC)
 	c.keepsOutageFiltersApart = m.namesOutageFilter()
 	// The early stage goes as late as it can. So it sees the headers that other filters set, and the cors filter sees it.
-	before, after := ahead, []*yaml.Node(nil)
+	early := late
 	if i := slices.IndexFunc(ahead, mayAuthenticate); i >= 0 {
-		before, after = ahead[:i], ahead[i:]
-		c.warnOfAuthentication(l, getText(own[i], "name"), effectsOf(after, m))
+		early = i
+		c.warnOfAuthentication(l, ahead[i].Name, m.effectsOf(ahead[i:]...))
 	}
 	f := c.filters()
-	filters.Content = slices.Concat(parseAll(f.first), before, parseAll(f.early), after,
-		withResponseReaders(parseAll(f.last), behind), router)
+	filters.Content = slices.Concat(parseAll(f.first), nodes[:early], parseAll(f.early), nodes[early:late],
+		withResponseReaders(parseAll(f.last), nodes[late:]), router)
 	return nil
 }
 
@@ -195,17 +196,17 @@ func parseAll(texts []string) (nodes []*yaml.Node) {
 }
 
 // adaptTo checks the user's filters, and finds the claims that they verify.
-func (c *chain) adaptTo(own []*yaml.Node) error {
+func (c *chain) adaptTo(own []*userFilter) error {
 	c.payloads, c.hasOtherLimits = nil, false
-	for _, element := range own {
-		for _, f := range envoyconf.ConfigsOf(element) {
-			if f.Kind == "ratelimit" && getText(f.Fields, "domain") == c.domain.Name() {
+	for _, f := range own {
+		for _, config := range f.Configs {
+			if config.Kind == "ratelimit" && getText(config.Fields, "domain") == c.domain.Name() {
 				return fmt.Errorf("the filter %s uses the domain %q already: remove it, or requests may count twice",
-					getText(element, "name"), c.domain.Name())
+					f.Name, c.domain.Name())
 			}
-			c.hasOtherLimits = c.hasOtherLimits || f.Kind == "ratelimit"
-			if f.Kind == "jwt_authn" && c.uses(match.Claim) {
-				c.notePayloads(get(f.Fields, "providers"))
+			c.hasOtherLimits = c.hasOtherLimits || config.Kind == "ratelimit"
+			if config.Kind == "jwt_authn" && c.uses(match.Claim) {
+				c.notePayloads(get(config.Fields, "providers"))
 			}
 		}
 	}

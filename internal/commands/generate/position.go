@@ -1,7 +1,6 @@
 package generate
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -16,11 +15,11 @@ import (
 
 // latePosition returns how many of the user's filters go ahead of the late stage: all up to the first cache or signer.
 // The stage stays behind a signer if the policies need what a later filter finds out about the client.
-func (c *chain) latePosition(own []*yaml.Node) int {
+func (c *chain) latePosition(own []*userFilter) int {
 	needsAuth := slices.ContainsFunc(attributesOf(c.rules), match.Attribute.NeedsAuth)
-	for i, element := range own {
+	for i, f := range own {
 		mustWait := needsAuth && slices.ContainsFunc(own[i+1:], mayAuthenticate)
-		if runs(element, envoyconf.Caching...) || runs(element, envoyconf.Signing...) && !mustWait {
+		if f.Caches || f.Signs && !mustWait {
 			return i
 		}
 	}
@@ -35,7 +34,7 @@ func withResponseReaders(late, behind []*yaml.Node) []*yaml.Node {
 		name := getText(f, "name")
 		return name == Name+".response" || name == Name+".grpc"
 	}
-	i := slices.IndexFunc(behind, func(f *yaml.Node) bool { return runs(f, "aws_lambda") })
+	i := slices.IndexFunc(behind, func(f *yaml.Node) bool { return envoyconf.FilterForGenerate(f).Is("aws_lambda") })
 	switch {
 	case len(behind) == 0:
 		return late
@@ -46,14 +45,14 @@ func withResponseReaders(late, behind []*yaml.Node) []*yaml.Node {
 }
 
 // checkBehind looks for filters behind the late stage that belong ahead of it. The first one is a cache or a signer.
-func (c *chain) checkBehind(l *listener, m *manager, behind []*yaml.Node) error {
-	for _, element := range behind[min(1, len(behind)):] {
-		name, first := getText(element, "name"), getText(behind[0], "name")
-		if runs(element, "jwt_authn") && c.uses(match.Claim) {
+func (c *chain) checkBehind(l *listener, m *manager, behind []*userFilter) error {
+	for _, f := range behind[min(1, len(behind)):] {
+		name, first := f.Name, behind[0].Name
+		if f.Is("jwt_authn") && c.uses(match.Claim) {
 			return fmt.Errorf("the limits must go ahead of the cache %s, where they would lack the claims of the filter %s: "+
 				"move %[2]s ahead of %[1]s%[3]s", first, name, c.blameClaims())
 		}
-		if effect := c.effectOfBeingBehind(element, m); effect != "" {
+		if effect := c.effectOfBeingBehind(f, m); effect != "" {
 			c.warn("the limits of %v must go ahead of the filter %s, and so of %s. %s: move %[3]s ahead of %[2]s",
 				l, first, name, effect)
 		}
@@ -62,16 +61,16 @@ func (c *chain) checkBehind(l *listener, m *manager, behind []*yaml.Node) error 
 }
 
 // effectOfBeingBehind says what goes wrong if a filter runs after the late stage, and is "" if nothing does.
-func (c *chain) effectOfBeingBehind(element *yaml.Node, m *manager) string {
-	sets := effectsOf([]*yaml.Node{element}, m).Set
+func (c *chain) effectOfBeingBehind(f *userFilter, m *manager) string {
+	sets := m.effectsOf(f).Set
 	switch i := slices.IndexFunc(sets, c.readsHeader); {
 	case i >= 0:
 		return "They read what the client has sent in " + sets[i] + ", and not what that filter sets"
-	case mayAuthenticate(element):
+	case f.MayAuthenticate:
 		return "They count the requests that it rejects, and do not see the headers or metadata that it sets"
-	case runs(element, "cors"):
+	case f.AddsCORS:
 		return "Their 429 and 503 have no CORS headers"
-	case runs(element, "grpc_json_transcoder"):
+	case f.Transcodes:
 		return "A request that has a route only after transcoding is not limited"
 	default:
 		return ""
@@ -83,29 +82,28 @@ func (c *chain) readsHeader(name string) bool {
 }
 
 // warnOfSigners tells if a filter ahead of the late stage replaces a header that the policies read.
-func (c *chain) warnOfSigners(l *listener, ahead []*yaml.Node) {
-	for _, element := range ahead {
-		for _, f := range envoyconf.ConfigsOf(element) {
-			header := cmp.Or(getText(f.Fields, "credential", "typed_config", "header"), "authorization")
-			if slices.Contains(envoyconf.Signing, f.Kind) && c.readsHeader(strings.ToLower(header)) {
+func (c *chain) warnOfSigners(l *listener, ahead []*userFilter) {
+	for _, f := range ahead {
+		for _, header := range f.SignedHeaders {
+			if c.readsHeader(strings.ToLower(header)) {
 				c.warn("the filter %s of %v replaces the header %s before the policies read it: "+
-					"move it behind the filters that authenticate", getText(element, "name"), l, header)
+					"move it behind the filters that authenticate", f.Name, l, header)
 			}
 		}
 	}
 }
 
 // warnOfSideEffects names the filters that get in the way of the limits on either side of them.
-func (c *chain) warnOfSideEffects(l *listener, m *manager, own []*yaml.Node) {
+func (c *chain) warnOfSideEffects(l *listener, m *manager, own []*userFilter) {
 	failsClosed := slices.ContainsFunc(c.rules, func(r *policy.Policy) bool { return fails(r, limit.FailClosed) })
 	routes, _ := m.routes()
-	for _, element := range own {
-		name := fmt.Sprintf("the filter %s of %v", getText(element, "name"), l)
-		if failsClosed && runs(element, "admission_control") {
-			c.warn("in an outage, %s takes the 503s of fail_closed for failures of the backend, and rejects other requests "+
-				"too: move it to the upstream http_filters of the backend's cluster", name)
+	for _, f := range own {
+		name := fmt.Sprintf("the filter %s of %v", f.Name, l)
+		if failsClosed && f.Sheds {
+			c.warn("in an outage, %s %s: move it to the upstream http_filters of the backend's cluster",
+				name, envoyconf.SheddingProblem)
 		}
-		if runs(element, "custom_response") && (hasRedirectPolicy(element) || hasRedirectPolicy(routes)) {
+		if f.Is("custom_response") && (hasRedirectPolicy(f.Node) || hasRedirectPolicy(routes)) {
 			c.warnOfErrorPage(name)
 		}
 	}
@@ -119,8 +117,7 @@ func hasRedirectPolicy(n *yaml.Node) bool {
 }
 
 func (g *Generator) warnOfErrorPage(source string) {
-	g.warn("%s fetches an error page as a second request, which counts too: "+
-		"add the page's path to except in the policies that cover it, or use a local response", source)
+	g.warn("%s %s: %s", source, envoyconf.ErrorPageProblem, envoyconf.ErrorPageRemedy)
 }
 
 // warnOfGatewayFilters looks for such filters in the objects of Envoy Gateway, where the late stage always goes last.
@@ -133,7 +130,7 @@ func (c *chain) warnOfGatewayFilters(m *Manifests) {
 		}
 	}
 	for _, p := range m.ofKind("EnvoyPatchPolicy") {
-		if runs(&p.Spec.Patches, envoyconf.Caching...) {
+		if envoyconf.FilterForGenerate(&p.Spec.Patches).Caches {
 			c.warn("%v adds a cache, behind which no policy limits a request: "+
 				"write before_auth: true in the policies, or remove the cache", p)
 		}

@@ -7,10 +7,10 @@ import (
 // noteProbes tells of the covered routes without authentication and health checks of an edited listener.
 func (g *Generator) noteProbes(l *listener) {
 	for _, m := range l.managers {
-		s := envoyconf.Stage{Filters: envoyconf.Items(get(m.config, "http_filters")), Domain: g.domain}
+		s := envoyconf.Stage{Filters: describeFilters(envoyconf.Items(get(m.config, "http_filters"))), Domain: g.domain}
 		s.Routes, _ = m.routes()
 		for s.Position = len(s.Filters) - 1; s.Position >= 0; s.Position-- {
-			if getText(configOf(s.Filters[s.Position], "ratelimit.v3.RateLimit"), "domain") != g.domain.Name() {
+			if getText(configOf(s.Filters[s.Position].Node, "ratelimit.v3.RateLimit"), "domain") != g.domain.Name() {
 				continue
 			}
 			for _, n := range s.ProbeNotes() {

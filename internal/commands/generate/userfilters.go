@@ -8,46 +8,48 @@ import (
 	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
 )
 
-// authenticating are the kinds that may reject a request for who has sent it.
-var authenticating = slices.Concat(envoyconf.Authenticating, envoyconf.MaybeAuthenticating, []string{envoyconf.Unknown})
+// userFilter is an HTTP filter of the user's.
+type userFilter = envoyconf.Filter
 
-// runs tells whether an element of http_filters runs a filter of one of these kinds.
-func runs(element *yaml.Node, kinds ...string) bool {
-	return slices.ContainsFunc(envoyconf.ConfigsOf(element), func(f envoyconf.Config) bool { return slices.Contains(kinds, f.Kind) })
+func describeFilters(elements []*yaml.Node) (all []*userFilter) {
+	for _, element := range elements {
+		all = append(all, envoyconf.FilterForGenerate(element))
+	}
+	return all
 }
 
-func mayAuthenticate(element *yaml.Node) bool { return runs(element, authenticating...) }
+func mayAuthenticate(f *userFilter) bool { return f.MayAuthenticate }
 
-// mayTranslateToGRPC tells whether an element of http_filters can make a gRPC call of another request.
-func mayTranslateToGRPC(element *yaml.Node) bool {
-	return runs(element, "grpc_web", "grpc_json_transcoder", "grpc_http1_bridge", "connect_grpc_bridge", envoyconf.Unknown)
+// mayTranslateToGRPC tells whether a filter can make a gRPC call of another request.
+func mayTranslateToGRPC(f *userFilter) bool {
+	return f.Transcodes || f.Is("grpc_web", "grpc_http1_bridge", "connect_grpc_bridge", envoyconf.Unknown)
 }
 
-// verifiedBy returns the headers into which some elements of a manager's http_filters write who the client is. It
-// leaves out a filter that can be switched off, because the client's own value passes then.
-func verifiedBy(elements []*yaml.Node, m *manager) []string {
+// verifiedBy returns the headers into which some filters write who the client is. It leaves out a filter that can be
+// switched off, because the client's own value passes then.
+func (m *manager) verifiedBy(filters []*userFilter) []string {
 	routes, _ := m.routes()
-	return effectsOf(filtered(elements, func(element *yaml.Node) bool {
-		isOff := func(onRoute *yaml.Node) bool { return isTrue(onRoute, "disabled") }
-		mayBeOff := isOff(element) || slices.ContainsFunc(findAll(routes, getText(element, "name")), isOff)
-		typeURL, _ := envoyconf.Unpack(get(element, "typed_config"))
-		return slices.Contains([]string{"api_key_auth", "basic_auth", "jwt_authn"}, envoyconf.KindOf(typeURL)) && !mayBeOff
-	}), m).Set
+	return m.effectsOf(filtered(filters, func(f *userFilter) bool {
+		isOff := func(n *yaml.Node) bool { return isTrue(n, "disabled") }
+		mayBeOff := isOff(f.Node) || slices.ContainsFunc(findAll(routes, f.Name), isOff)
+		kind := envoyconf.ConfigOf(get(f.Node, "typed_config")).Kind
+		return slices.Contains([]string{"api_key_auth", "basic_auth", "jwt_authn"}, kind) && !mayBeOff
+	})...).Set
 }
 
-// readsResponseBody tells whether an element of http_filters copies a value from a response's body to metadata.
-func readsResponseBody(element *yaml.Node) bool {
-	return slices.ContainsFunc(envoyconf.ConfigsOf(element), func(f envoyconf.Config) bool {
-		return f.Kind == "sse_to_metadata" || f.Kind == "json_to_metadata" && get(f.Fields, "response_rules") != nil
+// readsResponseBody tells whether a filter copies a value from a response's body to metadata.
+func readsResponseBody(f *userFilter) bool {
+	return slices.ContainsFunc(f.Configs, func(c envoyconf.Config) bool {
+		return c.Kind == "sse_to_metadata" || c.Kind == "json_to_metadata" && get(c.Fields, "response_rules") != nil
 	})
 }
 
-func compresses(element *yaml.Node) bool { return runs(element, "compressor") }
+func compresses(f *userFilter) bool { return f.Is("compressor") }
 
-// effectsOf returns the effects of some elements of a manager's http_filters, with their settings on its routes.
-func effectsOf(elements []*yaml.Node, m *manager) *envoyconf.HeaderEffects {
+// effectsOf returns the effects of some filters, with their settings on the manager's routes.
+func (m *manager) effectsOf(filters ...*userFilter) *envoyconf.HeaderEffects {
 	routes, hasAllRoutes := m.routes()
-	return envoyconf.EffectsOf(elements, routes, hasAllRoutes)
+	return envoyconf.EffectsOf(filters, routes, hasAllRoutes)
 }
 
 // consumedBy returns chain.isConsumed for filters with these effects. A filter that sets a header removes what the

@@ -156,18 +156,18 @@ func mustFollowAuth(r *policy.Policy, replacers []*policy.Policy) bool {
 
 // warnOfCompression tells if a filter that reads usage from a response can get a compressed body. It finds no usage
 // there, so a client could choose to pay only the estimate.
-func (c *chain) warnOfCompression(l *listener, m *manager, own []*yaml.Node) {
+func (c *chain) warnOfCompression(l *listener, m *manager, own []*userFilter) {
 	i := slices.IndexFunc(own, readsResponseBody)
 	if i < 0 || !c.uses(match.ResponseMetadata) {
 		return
 	}
 	const problem = "the filter %s of %v finds no usage in a compressed response, which any client can ask for: "
-	name := getText(own[i], "name")
+	name := own[i].Name
 	if slices.ContainsFunc(own[i:], compresses) { // A response passes the filters in reverse order.
 		c.warn(problem+"put it after the compressor", name, l)
 	}
-	removed := append(envoyconf.HeaderNames(findAll(m.config, "request_headers_to_remove")), effectsOf(own, m).Removed...)
-	if !slices.Contains(removed, "accept-encoding") {
+	removed := envoyconf.HeaderNames(findAll(m.config, "request_headers_to_remove"))
+	if !slices.Contains(append(removed, m.effectsOf(own...).Removed...), "accept-encoding") {
 		c.warn(problem+"add accept-encoding to request_headers_to_remove of its routes", name, l)
 	}
 }

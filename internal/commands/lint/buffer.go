@@ -6,16 +6,12 @@ import (
 	"strings"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
-	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
-	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/honestlimit/ratelimit/internal/commands/report"
 	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
-
-var buffering = ofKinds([]string{"buffer"})
 
 // lateBuffer finds a buffer filter that sets content-length only after a stage has read that header as a cost. It
 // warns if chunked uploads certainly escape the limit, and otherwise notes that they may.
@@ -40,13 +36,8 @@ func (l *linter) lateBuffer(r *route, s stage, where string) {
 }
 
 // buffers tells whether f is a buffer filter that no BufferPerRoute disables.
-func (r *route) buffers(f *hcmv3.HttpFilter) bool {
-	if !buffering.MatchString(typeOf(f)) {
-		return false
-	}
-	fields := &structpb.Struct{}
-	_ = r.inForce(f).UnmarshalTo(fields) // It stays empty if the configuration is elsewhere.
-	return !fields.GetFields()["disabled"].GetBoolValue()
+func (r *route) buffers(f *httpFilter) bool {
+	return f.Buffers && !setting(r.inForce(f), "disabled").GetBoolValue()
 }
 
 // isUnconditional tells whether a policy is enforced without exceptions. Its author has not chosen before_auth either,
@@ -57,8 +48,8 @@ func isUnconditional(p *policy.Policy) bool {
 
 // mayGetLengthEarlier tells whether a proxy or a filter in front of a stage may set or require content-length.
 func (r *route) mayGetLengthEarlier(s stage) bool {
-	mayHandle := func(f *hcmv3.HttpFilter) bool {
-		return !isOurs(f) && (rewriting.MatchString(typeOf(f)) || strings.Contains(typeOf(f), "content-length"))
+	mayHandle := func(f *httpFilter) bool {
+		return !isOurs(f) && (mayRewrite(f) || strings.Contains(f.text, "content-length"))
 	}
 	l := r.listener
 	return l.manager.GetXffNumTrustedHops() > 0 || l.partial || l.inbound || slices.ContainsFunc(s.ahead, mayHandle)

@@ -132,7 +132,7 @@ var remedies = map[string]string{
 		"or in Istio give its EnvoyFilter a priority above 1000. In Envoy Gateway, write before_auth: true in the policies",
 	"position/behind":     "move that filter ahead of any cache, signer or credential injector, and generate again",
 	"position/shedding":   "move that filter to the upstream http_filters of the backend's cluster",
-	"position/error-page": "add the page's path to except in the policies that cover it, or use a local response",
+	"position/error-page": envoyconf.ErrorPageRemedy,
 	"position/buffer": "run ratelimit generate again, with the buffer filter ahead of any cache, signer or " +
 		"credential injector, and without before_auth: true in that policy",
 
@@ -163,7 +163,7 @@ type linter struct {
 
 	// These keep work that would be the same for many routes or listeners.
 	compared map[generation]map[limit.FailMode]string
-	matchers map[*hcmv3.HttpFilter]bool // the composite filters whose matcher has been checked
+	matchers map[*httpFilter]bool // the composite filters whose matcher has been checked
 	hashes   map[*policy.Domain][]string
 	reports  map[*proxies.Manifest]proxies.Report
 	escapes  map[*policy.Domain][]escape
@@ -205,7 +205,7 @@ func (l *linter) run() (found bool) {
 func (l *linter) listener(listener *listener) bool {
 	l.discover(listener.manager.GetHttpFilters())
 	filters := unwrapOutageFilters(listener.manager.GetHttpFilters())
-	listener.manager.HttpFilters = filters
+	listener.manager.HttpFilters, listener.filters = filters, l.describe(filters)
 	if slices.ContainsFunc(filters, awaitsRateLimit) {
 		l.add(report.Skip, "routes", listener.name, "its ratelimit filter comes by ECDS, and is not in these files")
 		l.partial = true
@@ -263,7 +263,8 @@ func isRateLimit(f *hcmv3.HttpFilter) bool {
 
 // isLimited tells whether something limits the requests of a route, or the ratelimit filters are off on purpose.
 func (r *route) isLimited() bool {
-	return len(r.questions) == 0 || r.metered() || slices.ContainsFunc(r.filters, isQuota) ||
+	return len(r.questions) == 0 || r.metered() ||
+		slices.ContainsFunc(r.filters, func(f *httpFilter) bool { return isQuota(f.HttpFilter) }) ||
 		slices.ContainsFunc(r.questions, func(q question) bool { return q.asks() || q.refusesUndecided })
 }
 

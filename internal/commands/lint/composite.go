@@ -43,7 +43,7 @@ func (l *linter) wrappedSettings(r *route) {
 	for _, f := range r.filters {
 		stage, isWrapper := strings.CutSuffix(f.GetName(), ".fail_closed")
 		config, isDisabled := r.own(stage + ".fail_open")
-		if isWrapper && (config != nil || isDisabled) && wrapsOutageFilters(f) {
+		if isWrapper && (config != nil || isDisabled) && wrapsOutageFilters(f.HttpFilter) {
 			l.warn("filter-name/composite", r.name, "Envoy ignores its typed_per_filter_config for "+stage+
 				".fail_open, because that filter is inside "+f.GetName())
 		}
@@ -54,11 +54,11 @@ func (l *linter) wrappedSettings(r *route) {
 // outage filters inside it.
 func (l *linter) compositeMatcher(of *listener, s stage) {
 	for _, f := range s.behind {
-		if l.matchers[f] || !wrapsOutageFilters(f) {
+		if l.matchers[f] || !wrapsOutageFilters(f.HttpFilter) {
 			continue
 		}
 		l.matchers[f] = true
-		text := protojson.MarshalOptions{UseProtoNames: true}.Format(f)
+		text := protojson.MarshalOptions{UseProtoNames: true}.Format(f.HttpFilter)
 		has := func(word string) bool { return strings.Contains(text, `"`+word+`"`) }
 		isNegated := has("not_matcher") || has("notMatcher")
 		testsMetadata := isNegated && has(s.name.MarkKey()) && has(match.Decided)

@@ -15,10 +15,10 @@ func (l *linter) delays(r *route, s stage, where string) {
 		return
 	}
 	for _, d := range match.DelayDigits {
-		users := slices.DeleteFunc(slices.Clone(s.behind), func(f *hcmv3.HttpFilter) bool {
+		users := slices.DeleteFunc(slices.Clone(s.behind), func(f *httpFilter) bool {
 			return !r.mentions(f, match.NotePrefix+d.Key)
 		})
-		if isNotedAndRead := len(users) > 1 && noting.MatchString(typeOf(users[0])); !isNotedAndRead {
+		if isNotedAndRead := len(users) > 1 && canNote(users[0]); !isNotedAndRead {
 			l.fail("generated", where, "a filter that makes requests wait behind "+s.filter+
 				" was removed, moved or disabled, so requests exceed the rate of a policy with max_delay")
 		}

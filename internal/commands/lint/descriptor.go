@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
-	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	exprv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/rate_limit_descriptors/expr/v3"
 	jwtclaimv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/rate_limit_descriptors/jwt_claim/v3"
 
@@ -60,7 +59,7 @@ const unknown = "*"
 var requestHeader = regexp.MustCompile(`%REQ\(([^:?)]+)`)
 
 // descriptor reads the actions of a rate limit. filters are those in front of the one that sends it.
-func (r *route) descriptor(l *routev3.RateLimit, filters []*hcmv3.HttpFilter) descriptor {
+func (r *route) descriptor(l *routev3.RateLimit, filters []*httpFilter) descriptor {
 	d := descriptor{late: l.GetApplyOnStreamDone(), limited: l.GetLimit().GetRateLimit() != nil, source: l}
 	for _, a := range l.GetActions() {
 		d.entries = append(d.entries, r.entry(&d, a, filters))
@@ -73,7 +72,7 @@ func (r *route) descriptor(l *routev3.RateLimit, filters []*hcmv3.HttpFilter) de
 	return d
 }
 
-func (r *route) entry(d *descriptor, a *routev3.RateLimit_Action, filters []*hcmv3.HttpFilter) entry {
+func (r *route) entry(d *descriptor, a *routev3.RateLimit_Action, filters []*httpFilter) entry {
 	e := entry{value: unknown}
 	switch a := a.GetActionSpecifier().(type) {
 	case *routev3.RateLimit_Action_GenericKey_:
@@ -130,12 +129,9 @@ func (r *route) entry(d *descriptor, a *routev3.RateLimit_Action, filters []*hcm
 	return e
 }
 
-// verifying are filters that can refuse a request for its token.
-var verifying = regexp.MustCompile(`filters\.http\.jwt_authn\.|` + programs.String())
-
 // fromClaim reads a claim of a token. Envoy does not verify the token for this, so a filter has to.
-func (r *route) fromClaim(d *descriptor, e *entry, a *jwtclaimv3.Descriptor, filters []*hcmv3.HttpFilter) {
-	verified := slices.ContainsFunc(filters, func(f *hcmv3.HttpFilter) bool { return verifying.MatchString(typeOf(f)) })
+func (r *route) fromClaim(d *descriptor, e *entry, a *jwtclaimv3.Descriptor, filters []*httpFilter) {
+	verified := slices.ContainsFunc(filters, func(f *httpFilter) bool { return f.Is("jwt_authn") || f.HidesCode })
 	if verified || r.listener.mesh || r.listener.manager.GetXffNumTrustedHops() > 0 {
 		return
 	}
@@ -167,7 +163,7 @@ var alwaysThere = regexp.MustCompile(`^(:.*|host|x-forwarded-(for|proto)|x-reque
 // namingNoClient has those among them that say what is requested and how.
 var namingNoClient = regexp.MustCompile(`^(:.*|host|x-forwarded-proto|x-request-id|x-envoy-original-.*)$`)
 
-func (r *route) fromHeader(d *descriptor, e *entry, name string, skip bool, filters []*hcmv3.HttpFilter) {
+func (r *route) fromHeader(d *descriptor, e *entry, name string, skip bool, filters []*httpFilter) {
 	name = strings.ToLower(name)
 	e.header, e.isNoClient = name, namingNoClient.MatchString(name)
 	switch {
@@ -189,7 +185,7 @@ func (r *route) fromHeader(d *descriptor, e *entry, name string, skip bool, filt
 }
 
 func (r *route) fromMetadata(
-	d *descriptor, e *entry, a *routev3.RateLimit_Action_MetaData, filters []*hcmv3.HttpFilter,
+	d *descriptor, e *entry, a *routev3.RateLimit_Action_MetaData, filters []*httpFilter,
 ) {
 	if a.GetSource() != routev3.RateLimit_Action_MetaData_DYNAMIC {
 		e.isNoClient = true // It is that of the route.
@@ -219,8 +215,8 @@ func (r *route) fromMetadata(
 	if writer == nil {
 		d.doubtful = namespace
 	}
-	mayOmit := func(f *hcmv3.HttpFilter) bool {
-		return allowsMissingJWT(f) || strings.Contains(typeOf(f), "header_to_metadata")
+	mayOmit := func(f *httpFilter) bool {
+		return allowsMissingJWT(f) || strings.Contains(f.text, "header_to_metadata")
 	}
 	if a.GetDefaultValue() == "" && mayOmit(cmp.Or(writer, namer)) && mayOmit(cmp.Or(namer, writer)) {
 		d.needs(e, "metadata of "+namespace, a.GetSkipIfAbsent())
@@ -228,13 +224,13 @@ func (r *route) fromMetadata(
 }
 
 // writerOf returns the first filter that may write a namespace of dynamic metadata, or nil.
-func (r *route) writerOf(namespace string, filters []*hcmv3.HttpFilter) *hcmv3.HttpFilter {
+func (r *route) writerOf(namespace string, filters []*httpFilter) *httpFilter {
 	for _, f := range filters {
 		if !isOurs(f) && r.mayWrite(f, wanted{namespace: namespace, atEnd: true}) {
 			return f
 		}
 		kind := strings.TrimPrefix(namespace, "envoy.filters.http.")
-		if isOurs(f) && (strings.Contains(typeOf(f), ".http."+kind+".") || r.handled([]*hcmv3.HttpFilter{f}, namespace)) {
+		if isOurs(f) && (strings.Contains(f.text, ".http."+kind+".") || r.handled([]*httpFilter{f}, namespace)) {
 			return f
 		}
 	}
@@ -243,10 +239,10 @@ func (r *route) writerOf(namespace string, filters []*hcmv3.HttpFilter) *hcmv3.H
 
 // namerOf returns the first filter that has a namespace in its type or its configuration, or that runs hidden code. It
 // returns nil if there is none. Missing metadata is more than a note only if there is neither a writer nor a namer.
-func (r *route) namerOf(namespace string, filters []*hcmv3.HttpFilter) *hcmv3.HttpFilter {
+func (r *route) namerOf(namespace string, filters []*httpFilter) *httpFilter {
 	kind := namespace[strings.LastIndexByte(namespace, '.')+1:]
 	for _, f := range filters {
-		if strings.Contains(typeOf(f), "."+kind+".") || r.handled([]*hcmv3.HttpFilter{f}, namespace) {
+		if strings.Contains(f.text, "."+kind+".") || r.handled([]*httpFilter{f}, namespace) {
 			return f
 		}
 	}

@@ -95,7 +95,7 @@ func (l *linter) expectsGenerated() bool {
 // aheadOfAIGateway finds a late stage in front of the filter that chooses the route by the model in the request's body.
 func (l *linter) aheadOfAIGateway(r *route, s stage, where string) {
 	const name = "envoy.filters.http.ext_proc/aigateway"
-	isRouting := func(f *hcmv3.HttpFilter) bool { return f.GetName() == name }
+	isRouting := func(f *httpFilter) bool { return f.GetName() == name }
 	if s.name == match.Late && slices.ContainsFunc(r.filters[s.position:], isRouting) {
 		l.fail("generated/order", where, s.filter+" is in front of "+name+
 			", so requests to models have no route yet, and are not counted")

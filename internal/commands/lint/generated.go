@@ -10,7 +10,6 @@ import (
 	rbacconfigv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	localv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/local_ratelimit/v3"
-	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 
 	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
 	"github.com/honestlimit/ratelimit/internal/commands/report"
@@ -25,7 +24,7 @@ type stage struct {
 	question
 	name match.Stage
 	// behind are the filters up to the next stage, among which its outage filters are. Ahead are all in front of it.
-	behind, ahead []*hcmv3.HttpFilter
+	behind, ahead []*httpFilter
 }
 
 // stages returns those of a route, in their order.
@@ -56,7 +55,7 @@ func (d *descriptor) valueOf(key string) string {
 // generated checks the generated filters of a route.
 func (l *linter) generated(r *route) {
 	where := r.listener.name
-	if len(r.filters) < len(r.listener.manager.GetHttpFilters()) {
+	if len(r.filters) < len(r.listener.filters) {
 		where = r.name // It switches some filters off.
 	}
 	l.followNotes(r, where)
@@ -100,32 +99,9 @@ func (l *linter) generated(r *route) {
 	}
 }
 
-var (
-	mutating = regexp.MustCompile(`filters\.http\.header_mutation\.`)
-	limiting = regexp.MustCompile(`^type\.googleapis\.com/envoy\.extensions\.filters\.http\.(rbac|(local_)?ratelimit)\.`)
-	// rewriting are filters that can change the method, host or path of a request.
-	rewriting = regexp.MustCompile(`filters\.http\.(grpc_json_transcoder|lua)\.|` + programs.String())
-	// authenticating are filters that refuse a request for its credentials, or tell who has sent it.
-	authenticating      = ofKinds(envoyconf.Authenticating)
-	maybeAuthenticating = ofKinds(envoyconf.MaybeAuthenticating)
-)
-
-func ofKinds(kinds []string) *regexp.Regexp {
-	return regexp.MustCompile(`filters\.http\.(` + strings.Join(kinds, "|") + `)\.`)
-}
-
-func authenticates(f *hcmv3.HttpFilter) bool {
-	return f.GetName() == jwtFilter || authenticating.MatchString(typeOf(f))
-}
-
-// mayAuthenticate tells whether a filter of the user's has rules or a program that can reject a request.
-func mayAuthenticate(f *hcmv3.HttpFilter) bool {
-	return !isOurs(f) && maybeAuthenticating.MatchString(typeOf(f))
-}
-
-func isOurs(f *hcmv3.HttpFilter) bool {
-	return isGenerated(f) || strings.HasPrefix(f.GetName(), envoyconf.Generated)
-}
+// limiting matches the types of the generated filters that count or deny requests.
+var limiting = regexp.MustCompile(
+	`^type\.googleapis\.com/envoy\.extensions\.filters\.http\.(rbac|(local_)?ratelimit)\.`)
 
 // placement finds a stage on the wrong side of authentication.
 func (l *linter) placement(r *route, s stage, where string) {
@@ -160,9 +136,9 @@ func (l *linter) readers(r *route, s stage, where string) {
 	for _, e := range s.request.entries {
 		a := match.ParseKey(e.key)
 		needsReader := a.Source == match.Query || a.Source == match.Cookie || a.IsJSON()
-		isReader := func(f *hcmv3.HttpFilter) bool {
-			return r.mentions(f, strings.ToLower(e.key)) && !isGenerated(f) && !limiting.MatchString(typeOf(f)) &&
-				!mutating.MatchString(typeOf(f))
+		isReader := func(f *httpFilter) bool {
+			return r.mentions(f, strings.ToLower(e.key)) && !f.isGenerated && !limiting.MatchString(f.text) &&
+				!f.Is("header_mutation")
 		}
 		if needsReader && !slices.ContainsFunc(r.filters[:s.position], isReader) {
 			l.fail("generated", where, "no filter reads the "+a.String()+" for "+s.filter+", so every request lacks it")
@@ -180,7 +156,7 @@ func (l *linter) end(r *route, s stage, where string) {
 		return
 	}
 	for _, e := range s.receipt.entries {
-		keeps := func(f *hcmv3.HttpFilter) bool { return !isRateLimit(f) && r.mentions(f, e.key) }
+		keeps := func(f *httpFilter) bool { return !isRateLimit(f.HttpFilter) && r.mentions(f, e.key) }
 		if a := match.ParseKey(e.key); a.Source == match.ResponseHeader && !slices.ContainsFunc(r.filters, keeps) {
 			l.fail("generated", where, "no filter keeps the response header "+a.Field+" for "+s.filter+
 				", so its usage or refund is lost")
@@ -207,7 +183,7 @@ func (l *linter) redirectedSlots(r *route, s stage) {
 
 // replyHeaders finds that no filter tells the client what the service has returned.
 func (l *linter) replyHeaders(r *route, s stage, where string) {
-	sets := func(f *hcmv3.HttpFilter) bool { return r.mentions(f, match.MetadataRemaining) }
+	sets := func(f *httpFilter) bool { return r.mentions(f, match.MetadataRemaining) }
 	if !s.usesHeaders() && s.request.valueOf(match.KeyGenerated) != "" && !slices.ContainsFunc(r.filters, sets) {
 		l.warn("generated", where, "no filter sets the x-ratelimit headers of the response, and removes a forged mark")
 	}
@@ -325,15 +301,15 @@ func (l *linter) unproxiedOutageFilters(r *route) {
 // withoutStage checks a listener that has generated filters, but none that calls the service. In a mesh, the sidecars
 // of the service itself are like that.
 func (l *linter) withoutStage(listener *listener) {
-	filters := listener.manager.GetHttpFilters()
-	i := slices.IndexFunc(filters, func(f *hcmv3.HttpFilter) bool {
-		if !isGenerated(f) {
+	filters := listener.filters
+	i := slices.IndexFunc(filters, func(f *httpFilter) bool {
+		if !f.isGenerated {
 			return false
 		}
 		if onlyNotes(f) {
 			return !listener.inbound
 		}
-		return limiting.MatchString(typeOf(f))
+		return limiting.MatchString(f.text)
 	})
 	if i >= 0 {
 		l.fail("generated", listener.name, "it has "+cmp.Or(filters[i].GetName(), "a generated filter")+

@@ -6,13 +6,13 @@ import (
 	"strings"
 
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
-	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	exprv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/rate_limit_descriptors/expr/v3"
 
+	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-const jwtFilter = "envoy.filters.http.jwt_authn"
+const jwtFilter = envoyconf.JWTFilter
 
 var (
 	celHeader = regexp.MustCompile(`request\.headers\['([^']+)'\]`)
@@ -22,7 +22,7 @@ var (
 )
 
 // fromExpression reads a CEL expression, as far as it looks up headers, claims or the client address.
-func (r *route) fromExpression(d *descriptor, e *entry, a *exprv3.Descriptor, filters []*hcmv3.HttpFilter) {
+func (r *route) fromExpression(d *descriptor, e *entry, a *exprv3.Descriptor, filters []*httpFilter) {
 	text := strings.ReplaceAll(a.GetText(), `"`, "'")
 	e.key, e.cel = a.GetDescriptorKey(), text
 	header, claims := celHeader.FindStringSubmatch(text), celClaim.FindAllStringSubmatch(text, -1)
@@ -47,17 +47,17 @@ func (r *route) fromExpression(d *descriptor, e *entry, a *exprv3.Descriptor, fi
 }
 
 // writesPayload tells whether one of the filters may write a key of the metadata of jwt_authn.
-func (r *route) writesPayload(filters []*hcmv3.HttpFilter, key string) bool {
+func (r *route) writesPayload(filters []*httpFilter, key string) bool {
 	if r.listener.partial && !r.listener.mesh {
 		return true // A fragment does not show the filters in front.
 	}
-	return slices.ContainsFunc(filters, func(f *hcmv3.HttpFilter) bool {
+	return slices.ContainsFunc(filters, func(f *httpFilter) bool {
 		if r.listener.partial && f.GetName() == jwtFilter && (key == "payload" || strings.ContainsAny(key, ".:@/")) {
 			return true // Istio's key is "payload", or the issuer in older versions.
 		}
 		config := &jwtv3.JwtAuthentication{}
 		if f.GetTypedConfig().UnmarshalTo(config) != nil {
-			return r.handled([]*hcmv3.HttpFilter{f}, jwtFilter) && !strings.Contains(typeOf(f), "filters.http.rbac.")
+			return r.handled([]*httpFilter{f}, jwtFilter) && !f.Is("rbac")
 		}
 		for _, p := range config.GetProviders() {
 			if key == p.GetPayloadInMetadata() || key == p.GetHeaderInMetadata() || key == p.GetFailedStatusInMetadata() {
@@ -69,7 +69,7 @@ func (r *route) writesPayload(filters []*hcmv3.HttpFilter, key string) bool {
 }
 
 // allowsMissingJWT tells whether f is a jwt_authn filter that allows requests without a JWT.
-func allowsMissingJWT(f *hcmv3.HttpFilter) bool {
+func allowsMissingJWT(f *httpFilter) bool {
 	config := &jwtv3.JwtAuthentication{}
 	return f.GetTypedConfig().UnmarshalTo(config) == nil && strings.Contains(config.String(), "allow_missing")
 }

@@ -8,6 +8,7 @@
 //	lds.go           names the listeners from LDS that the files do not have
 //	istio.go         applies the patches of EnvoyFilters
 //	envoygateway.go  reads generated EnvoyPatchPolicies, and finds listeners that they have missed
+//	filter.go        gives each HTTP filter the description that generate uses too
 //	route.go         follows a route to the ratelimit filters that ask about its requests
 //	descriptor.go    what a filter sends about a request, and which policies govern that
 //	checks.go        the checks
@@ -46,8 +47,6 @@ import (
 	"strings"
 	"time"
 
-	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
-
 	"github.com/honestlimit/ratelimit/internal/commands/report"
 	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/pkg/failure"
@@ -81,7 +80,7 @@ func Run(cfg Config) (Report, error) {
 	l := &linter{
 		config: newConfig(),
 		set:    cfg.Policies, budget: cmp.Or(cfg.Budget, failure.DefaultBudget), sent: map[*policy.Policy]bool{},
-		matchers: map[*hcmv3.HttpFilter]bool{}, mayBeSent: map[*policy.Policy]bool{},
+		matchers: map[*httpFilter]bool{}, mayBeSent: map[*policy.Policy]bool{},
 		compared: map[generation]map[limit.FailMode]string{}, hashes: map[*policy.Domain][]string{},
 		reports: map[*proxies.Manifest]proxies.Report{}, escapes: map[*policy.Domain][]escape{},
 	}

@@ -4,8 +4,6 @@ import (
 	"slices"
 	"strings"
 
-	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
-
 	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
 	"github.com/honestlimit/ratelimit/internal/commands/report"
 	"github.com/honestlimit/ratelimit/internal/observe/proxies"
@@ -28,8 +26,8 @@ func (l *linter) madeUpValues(r *route, s stage) {
 	if _, isKnown := l.escapes[d]; !isKnown {
 		l.escapes[d] = escapesOf(d)
 	}
-	own := slices.DeleteFunc(slices.Clone(s.ahead), func(f *hcmv3.HttpFilter) bool {
-		return isGenerated(f) || strings.Contains(f.GetName(), envoyconf.Generated)
+	own := slices.DeleteFunc(slices.Clone(s.ahead), func(f *httpFilter) bool {
+		return f.isGenerated || strings.Contains(f.GetName(), envoyconf.Generated)
 	})
 	for _, e := range l.escapes[d] {
 		switch reason := "a client can make up its " + e.String() + ", " + e.effect; {
@@ -45,8 +43,8 @@ func (l *linter) madeUpValues(r *route, s stage) {
 // verifiesElsewhere tells whether a filter that some route switches on or off names a header. The routes that a policy
 // covers are not known here.
 func (l *listener) verifiesElsewhere(name string) bool {
-	return slices.ContainsFunc(l.manager.GetHttpFilters(), func(f *hcmv3.HttpFilter) bool {
-		return f.GetDisabled() && !isGenerated(f) && strings.Contains(strings.ToLower(typeOf(f)), strings.ToLower(name))
+	return slices.ContainsFunc(l.filters, func(f *httpFilter) bool {
+		return f.GetDisabled() && !f.isGenerated && strings.Contains(strings.ToLower(f.text), strings.ToLower(name))
 	})
 }
 

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
-	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
@@ -97,7 +96,7 @@ func (l *linter) unwrittenMetadata(listener *listener, routes []*route) {
 // statusOfUnwritten is a warning for a condition on a namespace that no filter of the user's ahead of the stage names,
 // not even a disabled one. Any other metadata that seems to be missing is only advice.
 func (r *route) statusOfUnwritten(a match.Attribute, s stage) report.Status {
-	all := r.listener.manager.GetHttpFilters()
+	all := r.listener.filters
 	ahead := slices.Clone(all[:slices.Index(all, r.filters[s.position])])
 	namespace, _, _ := strings.Cut(a.Field, ":")
 	if a.Source == match.MetadataValues && r.namerOf(namespace, slices.DeleteFunc(ahead, isOurs)) == nil {
@@ -148,14 +147,14 @@ func (c *config) hasUpstreamFilters(listener *listener) bool {
 			}
 		}
 	}
-	return slices.ContainsFunc(listener.manager.GetHttpFilters(), func(f *hcmv3.HttpFilter) bool {
+	return slices.ContainsFunc(listener.filters, func(f *httpFilter) bool {
 		return setting(f.GetTypedConfig(), "upstream_http_filters", "upstreamHttpFilters") != nil
 	})
 }
 
 // mayGet tells whether a request of the route may have the metadata by the time that a ratelimit filter sends it.
 func (r *route) mayGet(w wanted, reader string) bool {
-	for _, f := range r.listener.manager.GetHttpFilters() {
+	for _, f := range r.listener.filters {
 		if f.GetName() == reader && !w.atEnd {
 			break
 		}
@@ -167,7 +166,7 @@ func (r *route) mayGet(w wanted, reader string) bool {
 }
 
 // hidesConfigOf tells whether a filter may be enabled or configured in a place that route.own does not know.
-func (r *route) hidesConfigOf(f *hcmv3.HttpFilter) bool {
+func (r *route) hidesConfigOf(f *httpFilter) bool {
 	configures := func(c *routev3.WeightedCluster_ClusterWeight) bool {
 		return c.GetTypedPerFilterConfig()[f.GetName()] != nil
 	}
@@ -176,9 +175,9 @@ func (r *route) hidesConfigOf(f *hcmv3.HttpFilter) bool {
 }
 
 // mayWrite tells whether a filter may write the metadata, if it is enabled.
-func (r *route) mayWrite(f *hcmv3.HttpFilter, w wanted) bool {
+func (r *route) mayWrite(f *httpFilter, w wanted) bool {
 	if isOurs(f) { // These are long, so they are not decoded.
-		return w.namespace == envoyconf.Answers && isRateLimit(f)
+		return w.namespace == envoyconf.Answers && isRateLimit(f.HttpFilter)
 	}
 	kind := kindOf(f)
 	isOwn := w.namespace == "envoy.filters.http."+kind
@@ -204,9 +203,9 @@ func (r *route) mayWrite(f *hcmv3.HttpFilter, w wanted) bool {
 }
 
 // scriptMayWrite is mayWrite for a Lua filter. A script that has the namespace as a literal must name the key too.
-func (r *route) scriptMayWrite(f *hcmv3.HttpFilter, w wanted) bool {
+func (r *route) scriptMayWrite(f *httpFilter, w wanted) bool {
 	own, _ := r.own(f.GetName())
-	code := typeOf(f) + string(own.GetValue())
+	code := f.text + string(own.GetValue())
 	switch {
 	case externalLua.MatchString(code):
 		return true
@@ -224,7 +223,7 @@ func hasWord(text, word string) bool {
 }
 
 // kindOf returns a word like jwt_authn.
-func kindOf(f *hcmv3.HttpFilter) string {
+func kindOf(f *httpFilter) string {
 	url := cmp.Or(setting(f.GetTypedConfig(), "@type").GetStringValue(), f.GetTypedConfig().GetTypeUrl(),
 		strings.Join(f.GetConfigDiscovery().GetTypeUrls(), " "), f.GetName())
 	if found := filterKind.FindStringSubmatch(url); found != nil {

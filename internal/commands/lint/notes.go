@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/anypb"
 
@@ -34,15 +33,13 @@ func hasSign(config string) bool {
 	return slices.ContainsFunc(signs, func(sign string) bool { return strings.Contains(config, sign) })
 }
 
-// isGenerated tells whether a filter has to do with the notes.
-func isGenerated(f *hcmv3.HttpFilter) bool { return hasSign(typeOf(f)) }
-
-var noting = ofKinds([]string{"header_mutation", "set_filter_state"})
+// canNote tells whether a filter is of a kind that generate writes notes with.
+func canNote(f *httpFilter) bool { return f.Is("header_mutation", "set_filter_state") }
 
 // onlyNotes tells whether a generated filter neither counts nor denies a request.
-func onlyNotes(f *hcmv3.HttpFilter) bool {
+func onlyNotes(f *httpFilter) bool {
 	config := rbacOf(f.GetTypedConfig())
-	return noting.MatchString(typeOf(f)) || config.GetShadowRules() != nil && config.GetRules() == nil
+	return canNote(f) || config.GetShadowRules() != nil && config.GetRules() == nil
 }
 
 // notes are those that the configuration of a filter writes and reads.
@@ -116,8 +113,8 @@ func (l *linter) followNotes(r *route, where string) {
 }
 
 // notedLate finds a filter that can change a request before it is noted.
-func (l *linter) notedLate(ahead []*hcmv3.HttpFilter, note *hcmv3.HttpFilter, where string) {
-	if i := slices.IndexFunc(ahead, func(f *hcmv3.HttpFilter) bool { return rewriting.MatchString(typeOf(f)) }); i >= 0 {
+func (l *linter) notedLate(ahead []*httpFilter, note *httpFilter, where string) {
+	if i := slices.IndexFunc(ahead, mayRewrite); i >= 0 {
 		l.warn("generated/order", where, ahead[i].GetName()+" is in front of "+note.GetName()+
 			": if it changes the path or host of a request, that misses its policies")
 	}

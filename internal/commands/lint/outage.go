@@ -10,7 +10,6 @@ import (
 	localv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/local_ratelimit/v3"
 	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ratelimit/v3"
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
-	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 )
@@ -103,20 +102,20 @@ func rbacOf(typed *anypb.Any) *rbacv3.RBAC {
 }
 
 // refusesWithout tells whether one of the filters can deny requests that match the headers and lack this metadata.
-func (r *route) refusesWithout(metadata string, filters []*hcmv3.HttpFilter, headers ...*routev3.HeaderMatcher) bool {
-	return slices.ContainsFunc(filters, func(f *hcmv3.HttpFilter) bool {
-		if !strings.Contains(string(r.inForce(f).GetValue()), metadata) || isGenerated(f) {
+func (r *route) refusesWithout(metadata string, filters []*httpFilter, headers ...*routev3.HeaderMatcher) bool {
+	return slices.ContainsFunc(filters, func(f *httpFilter) bool {
+		if !strings.Contains(string(r.inForce(f).GetValue()), metadata) || f.isGenerated {
 			return false // Generated filters act only on the decisions of their own stage.
 		}
 		if config := r.rbac[f]; config != nil && config.GetMatcher() == nil {
 			return r.requests(headers).deniedWithout(metadata, config.GetRules())
 		}
-		return r.action != nil && refusing.MatchString(typeOf(f))
+		return r.action != nil && (f.Is("rbac", "lua") || f.HidesCode)
 	})
 }
 
 // localLimits returns the enforced local_ratelimit filters, which are those with filter_enabled and filter_enforced.
-func (r *route) localLimits(filters []*hcmv3.HttpFilter) (all []*localv3.LocalRateLimit) {
+func (r *route) localLimits(filters []*httpFilter) (all []*localv3.LocalRateLimit) {
 	for _, f := range filters {
 		if local := new(localv3.LocalRateLimit); r.inForce(f).UnmarshalTo(local) == nil &&
 			local.GetFilterEnabled().GetDefaultValue().GetNumerator() > 0 &&

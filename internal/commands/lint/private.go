@@ -40,9 +40,6 @@ func isNoMark(header string) bool {
 	return header != match.Early.MarkHeader() && header != match.Late.MarkHeader()
 }
 
-// disturbed are filters that sign all headers of a request, or send them to another service.
-var disturbed = ofKinds([]string{"aws_lambda", "aws_request_signing", "ext_authz"})
-
 // privateHeaders follows those through the filters of a route. A generated filter that was removed or moved shows as
 // one that reads a header which is not there.
 func (l *linter) privateHeaders(r *route, where string) {
@@ -51,13 +48,13 @@ func (l *linter) privateHeaders(r *route, where string) {
 	for i, f := range r.filters {
 		p := l.privateIn(r.inForce(f))
 		switch {
-		case len(set) > 0 && !hasWarned && disturbed.MatchString(typeOf(f)):
+		case len(set) > 0 && !hasWarned && f.Is("aws_lambda", "aws_request_signing", "ext_authz"):
 			hasWarned = true
 			l.warn("generated/private", where, "the generated filters pass their notes in "+match.PrivateHeader+
 				"* request headers, which "+f.GetName()+" signs or sends on")
 		case len(p.names) == 0 && !p.hasPrefix:
 		case len(l.notesIn(r.inForce(f)).read) > 0: // It names a header only for replicas of 0.3.0.
-		case mutating.MatchString(typeOf(f)) && !p.hasPrefix && !slices.ContainsFunc(p.names, isNoMark): // It removes those.
+		case f.Is("header_mutation") && !p.hasPrefix && !slices.ContainsFunc(p.names, isNoMark): // It removes those.
 		case limiting.MatchString(f.GetTypedConfig().GetTypeUrl()):
 			if lacks := slices.IndexFunc(p.names, func(name string) bool { return !set[name] }); lacks >= 0 {
 				l.fail("generated", where, f.GetName()+" reads the header "+p.names[lacks]+", which no filter in front of it "+
@@ -66,7 +63,7 @@ func (l *linter) privateHeaders(r *route, where string) {
 				l.fail("generated", where, "no filter removes a client's "+match.PrivateHeader+"* headers, "+
 					"so the client chooses what is counted")
 			}
-		case mutating.MatchString(typeOf(f)):
+		case f.Is("header_mutation"):
 			if p.hasPrefix {
 				clear(set)
 			}

@@ -26,7 +26,7 @@ type quotaFilter struct {
 	route  *route
 	where  string
 	domain string
-	before []*hcmv3.HttpFilter
+	before []*httpFilter
 	// failsClosed: a filter behind refuses requests that have no bucket.
 	failsClosed bool
 }

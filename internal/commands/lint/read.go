@@ -36,6 +36,7 @@ type config struct {
 	manifests  map[string][]*proxies.Manifest // by the name of their cluster
 	notes      map[*anypb.Any]notes
 	private    map[*anypb.Any]private
+	described  map[string]*envoyconf.Filter // by the encoded filter
 	lds        discovered
 	waitKeys   []string // see envoyconf.WaitKeys
 	// networkLimits are the ratelimit filters for TCP and Thrift.
@@ -50,7 +51,7 @@ func newConfig() config {
 	return config{
 		routes: map[string]*routev3.RouteConfiguration{}, clusters: map[string]*clusterv3.Cluster{},
 		extensions: map[string]*anypb.Any{}, manifests: map[string][]*proxies.Manifest{}, private: map[*anypb.Any]private{},
-		notes: map[*anypb.Any]notes{},
+		notes: map[*anypb.Any]notes{}, described: map[string]*envoyconf.Filter{},
 	}
 }
 
@@ -58,6 +59,8 @@ func newConfig() config {
 type listener struct {
 	name    string
 	manager *hcmv3.HttpConnectionManager
+	// filters are those of the manager. They are set when the checks of the listener begin.
+	filters []*httpFilter
 	// mesh: a service mesh made the listener, and decides whose headers it trusts.
 	mesh bool
 	// inbound: it is that of a sidecar, whose callers are other workloads.

@@ -2,7 +2,6 @@ package lint
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -10,7 +9,6 @@ import (
 	localv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/local_ratelimit/v3"
 	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ratelimit/v3"
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
-	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
@@ -27,9 +25,9 @@ type route struct {
 	action   *routev3.RouteAction // nil for a redirect or a direct response
 	// levels are the configurations of filters of the route, its virtual host and its route configuration.
 	levels  [3]map[string]*anypb.Any
-	filters []*hcmv3.HttpFilter // those that are switched on
+	filters []*httpFilter // those that are switched on
 	// rbac and local are the configurations of those among them that can be outage filters. Local has no generated one.
-	rbac  map[*hcmv3.HttpFilter]*rbacv3.RBAC
+	rbac  map[*httpFilter]*rbacv3.RBAC
 	local []*localv3.LocalRateLimit
 	// questions has one element for each ratelimit filter.
 	questions []question
@@ -146,13 +144,15 @@ func (r *route) own(filter string) (config *anypb.Any, disabled bool) {
 
 // ask finds the filters that are switched on, and what the ratelimit filters among them ask.
 func (r *route) ask() {
-	r.rbac = map[*hcmv3.HttpFilter]*rbacv3.RBAC{}
-	for _, f := range r.listener.manager.GetHttpFilters() {
+	r.rbac = map[*httpFilter]*rbacv3.RBAC{}
+	for _, f := range r.listener.filters {
 		if own, disabled := r.own(f.GetName()); !disabled && (own != nil || !f.GetDisabled()) {
 			r.filters, r.rbac[f] = append(r.filters, f), rbacOf(r.inForce(f))
 		}
 	}
-	r.local = r.localLimits(slices.DeleteFunc(slices.Clone(r.filters), isGenerated))
+	r.local = r.localLimits(slices.DeleteFunc(slices.Clone(r.filters), func(f *httpFilter) bool {
+		return f.isGenerated
+	}))
 	for i, f := range r.filters {
 		q := question{filter: f.GetName(), config: &ratelimitv3.RateLimit{}, position: i}
 		if f.GetTypedConfig().UnmarshalTo(q.config) != nil {
@@ -195,7 +195,7 @@ func (q *question) add(d descriptor) {
 }
 
 // inForce returns the configuration of a filter: that of the route if it has one.
-func (r *route) inForce(f *hcmv3.HttpFilter) *anypb.Any {
+func (r *route) inForce(f *httpFilter) *anypb.Any {
 	own, _ := r.own(f.GetName())
 	if own.GetTypeUrl() == "" { // An empty one only switches the filter on.
 		return f.GetTypedConfig()
@@ -227,33 +227,18 @@ func (r *route) rateLimits(f *ratelimitv3.RateLimit, own *ratelimitv3.RateLimitP
 }
 
 // mentions tells whether a text is in the configuration of a filter, or in that of the route for it.
-func (r *route) mentions(f *hcmv3.HttpFilter, text string) bool {
+func (r *route) mentions(f *httpFilter, text string) bool {
 	own, _ := r.own(f.GetName())
 	return strings.Contains(strings.ToLower(string(f.GetTypedConfig().GetValue())+string(own.GetValue())), text)
 }
 
-// programs are filters that can do anything to a request, and do not show what.
-var programs = regexp.MustCompile(`filters\.http\.(dynamic_modules|ext_authz|ext_proc|golang|wasm)\.`)
-
-// refusing are filters that can refuse a request.
-var refusing = regexp.MustCompile(`filters\.http\.(rbac|lua)\.|` + programs.String())
-
-// unrelated are filters that neither set nor demand what their configuration names.
-var unrelated = regexp.MustCompile(`filters\.http\.(cors|local_ratelimit|ratelimit)\.`)
-
 // handled tells whether one of the filters may set or demand what name stands for, such as a header.
-func (r *route) handled(filters []*hcmv3.HttpFilter, name string) bool {
-	return slices.ContainsFunc(filters, func(f *hcmv3.HttpFilter) bool {
-		kind := typeOf(f)
+func (r *route) handled(filters []*httpFilter, name string) bool {
+	return slices.ContainsFunc(filters, func(f *httpFilter) bool {
 		// The code of a Lua filter shows, unless it is in a file. Contour adds such a filter, with nothing in it.
-		inFile := strings.Contains(kind, "filters.http.lua.") && strings.Contains(kind, "filename")
-		return inFile || programs.MatchString(kind) || r.mentions(f, strings.ToLower(name)) && !unrelated.MatchString(kind)
+		inFile := f.Is("lua") && strings.Contains(f.text, "filename")
+		// These neither set nor demand what their configuration names.
+		isUnrelated := f.Is("cors", "local_ratelimit", "ratelimit")
+		return inFile || f.HidesCode || r.mentions(f, strings.ToLower(name)) && !isUnrelated
 	})
-}
-
-// typeOf returns the type of a filter. If this package does not know it, that is the type and all the rest: see
-// dialect.typed.
-func typeOf(f *hcmv3.HttpFilter) string {
-	return f.GetTypedConfig().GetTypeUrl() + string(f.GetTypedConfig().GetValue()) +
-		strings.Join(f.GetConfigDiscovery().GetTypeUrls(), " ")
 }

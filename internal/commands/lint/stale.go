@@ -8,7 +8,6 @@ import (
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
-	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 
 	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
 	"github.com/honestlimit/ratelimit/internal/commands/report"
@@ -63,7 +62,7 @@ func (s stage) selects() bool {
 		})
 	}
 	// In a sidecar, the shadow rules may only leave out what a gateway has decided.
-	return s.request.valueOf(match.KeySelected) != "" && slices.ContainsFunc(s.ahead, func(f *hcmv3.HttpFilter) bool {
+	return s.request.valueOf(match.KeySelected) != "" && slices.ContainsFunc(s.ahead, func(f *httpFilter) bool {
 		config := rbacOf(f.GetTypedConfig())
 		return strings.HasPrefix(config.GetShadowRulesStatPrefix(), envoyconf.ShadowPrefix(s.name, envoyconf.Selected)) &&
 			(mentionedIn(config, pathNote) || mentionedIn(config, hostNote))

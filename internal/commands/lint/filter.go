@@ -1,0 +1,65 @@
+package lint
+
+import (
+	"strings"
+
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	"go.yaml.in/yaml/v3"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
+)
+
+// httpFilter is an element of http_filters with its description.
+type httpFilter struct {
+	*hcmv3.HttpFilter
+	*envoyconf.Filter
+	text        string // see typeOf
+	isGenerated bool
+}
+
+// describe reads equal filters once, because most listeners of a mesh have the same.
+func (c *config) describe(messages []*hcmv3.HttpFilter) (all []*httpFilter) {
+	for _, m := range messages {
+		f := &httpFilter{HttpFilter: m, text: typeOf(m), isGenerated: isGenerated(m)}
+		key, _ := proto.Marshal(m) // It has just been decoded.
+		if c.described[string(key)] == nil {
+			c.described[string(key)] = envoyconf.FilterForLint(nodeOf(m), isOurs(f))
+		}
+		f.Filter = c.described[string(key)]
+		all = append(all, f)
+	}
+	return all
+}
+
+// nodeOf returns a message in the form that package envoyconf reads.
+func nodeOf(m proto.Message) *yaml.Node {
+	text, _ := protojson.Marshal(m) // Types that are not linked in have become Structs.
+	all, _ := envoyconf.Read(text)
+	if len(all) == 0 {
+		return nil
+	}
+	return all[0].Content[0]
+}
+
+// typeOf returns the type of a filter. If this package does not know it, that is the type and all the rest: see
+// dialect.typed.
+func typeOf(f *hcmv3.HttpFilter) string {
+	return f.GetTypedConfig().GetTypeUrl() + string(f.GetTypedConfig().GetValue()) +
+		strings.Join(f.GetConfigDiscovery().GetTypeUrls(), " ")
+}
+
+// isGenerated tells whether a filter has to do with the notes.
+func isGenerated(f *hcmv3.HttpFilter) bool { return hasSign(typeOf(f)) }
+
+func isOurs(f *httpFilter) bool {
+	return f.isGenerated || strings.HasPrefix(f.GetName(), envoyconf.Generated)
+}
+
+func authenticates(f *httpFilter) bool { return f.Authenticates }
+
+func mayAuthenticate(f *httpFilter) bool { return f.MayAuthenticate }
+
+// mayRewrite tells whether a filter can change the method, host or path of a request.
+func mayRewrite(f *httpFilter) bool { return f.Transcodes || f.Is("lua") || f.HidesCode }
