@@ -181,7 +181,7 @@ func TestKeysGiveTheSameBucketsInEveryState(t *testing.T) {
 	})
 }
 
-func TestACommaInACookieNeitherJoinsClientsNorLiftsALimit(t *testing.T) {
+func TestACommaInACookieNeitherJoinsClientsNorExemptsFromALimit(t *testing.T) {
 	t.Parallel()
 	s := start(t, file("endpoint_id: api, per: {k: {cookie: sid}}, "+daily(1)))
 	for _, value := range []string{"v2,ann", "v2,bob", `{"v":2,"id":"ann"}`, `{"v":2,"id":"bob"}`, "0123456789abcdef"} {

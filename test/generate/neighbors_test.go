@@ -95,7 +95,7 @@ func TestOrdinaryEscapesPassInAnOutage(t *testing.T) {
 }
 
 // Envoy 1.36 joins the values of a repeated header before it tests them, and later versions test each.
-func TestARepeatedHeaderOrAListLiftsNoPolicy(t *testing.T) {
+func TestARepeatedHeaderOrAListExemptsFromNoPolicy(t *testing.T) {
 	t.Parallel()
 	s := start(t, file(
 		"endpoint_id: except, match: {path: /except}, except: {headers: {x-plan: pro}}, "+daily(0)+failOpen,

@@ -141,7 +141,7 @@ func TestOutageRulesMatchLongAndEscapedValues(t *testing.T) {
 	cases := []struct {
 		match        string
 		covered, not []string
-		// isUnsure is true if the exception cannot be exact, so that it does not lift a policy that fails closed.
+		// isUnsure is true if the exception cannot be exact, so that it does not exempt from a policy that fails closed.
 		isUnsure bool
 	}{
 		{"headers: {user-agent: " + applebot + "}", []string{agent + safari + " (Applebot/0.1)"}, []string{agent + safari, agent + "x (Applebot/0.1) " + safari}, true},

@@ -45,7 +45,7 @@ func TestPosition_LimitsHoldBesideACache(t *testing.T) {
 	c.want("503", "/search?q=down")
 }
 
-func TestPosition_ACacheAheadOfTheLimitsLiftsThemAsLintSays(t *testing.T) {
+func TestPosition_ACacheAheadOfTheLimitsBypassesThemAsLintSays(t *testing.T) {
 	policies := kit.TempFile(t, "policies.yaml", file("endpoint_id: all, match: {}, "+daily(1)))
 	at, service := kit.Addresses(t, 2), kit.Service(t, kit.Address(t), policies, kit.Redis(t))
 	base := kit.Bootstrap(at[0], at[1], kit.Backend(t, http.HandlerFunc(backend)))

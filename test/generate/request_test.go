@@ -159,7 +159,7 @@ func TestListsHoldOnEveryRoute(t *testing.T) {
 		s.want("200, 200", path, acme, from+"198.51.100.9")
 	}
 	s.want("200, 200", "/api", "x-tenant: vip")
-	s.want("200 0, 429", "/login", "x-tenant: vip") // A header that this route does not verify lifts nothing.
+	s.want("200 0, 429", "/login", "x-tenant: vip") // A header that this route does not verify exempts no request.
 }
 
 func TestGRPCClientsGetResourceExhaustedOverALimit(t *testing.T) {
@@ -208,7 +208,7 @@ func TestAnEarlierFilterDefeatsNoPolicy(t *testing.T) {
 		"endpoint_id: key, match: {path: /key, methods: [GET]}, per: {tenant: {header: x-tenant, if_missing: skip}}, "+daily(2)+", fail_mode: fail_open",
 		"endpoint_id: plan, match: {path: /plan, headers: {x-plan: free}}, "+daily(1),
 		"endpoint_id: probes, match: {headers: {x-probe: a}}, always: admit, replaces: [key, plan]"))
-	s.want("200 1, 200 0, 429", "/key", acme, "x-probe: a") // A removed header lifts nothing.
+	s.want("200 1, 200 0, 429", "/key", acme, "x-probe: a") // A removed header exempts no request.
 	s.want("200 1", "/key", other)
 	s.want("200 0, 429", "/plan", "x-plan: free")
 	s.killService()

@@ -48,12 +48,12 @@ func (g *Generator) warnOfLostExemptions(header, by, keep string) {
 				"or write before_auth: true here and in any policy that it replaces",
 				r.File, r.Line, r.Endpoint.ID, header, by, keep)
 		case r.Kind() != policy.Denying: // The outage rules of the late stage apply it again.
-			lifted := r.Replaces
+			exemptFrom := r.Replaces
 			if r.Spec.ExemptsBy(header, false) {
-				lifted = append([]string{r.Endpoint.ID}, lifted...)
+				exemptFrom = append([]string{r.Endpoint.ID}, exemptFrom...)
 			}
 			g.warn("while the service is down, a valid %s exempts no request from %s (%s:%d), because %s removes that "+
-				"header: %s", header, strings.Join(lifted, ", "), r.File, r.Line, by, keep)
+				"header: %s", header, strings.Join(exemptFrom, ", "), r.File, r.Line, by, keep)
 		}
 	}
 }

@@ -61,12 +61,12 @@ func (s *stage) possiblyMeets(a *match.Alternative) condition {
 	return allOf(all...)
 }
 
-// surelyCovers accepts only requests that an alternative covers in every reading, so that it lifts a rule. There may
-// be none.
-func (s *stage) surelyCovers(lifted *policy.Policy, a *match.Alternative, asWritten bool) condition {
+// surelyCovers accepts only requests that an alternative covers in every reading, so that it exempts them from a
+// rule. There may be none.
+func (s *stage) surelyCovers(rule *policy.Policy, a *match.Alternative, asWritten bool) condition {
 	var all []condition
 	if a.Path.IsSet() {
-		all = append(all, s.surelyIs(lifted, &a.Path, asWritten))
+		all = append(all, s.surelyIs(rule, &a.Path, asWritten))
 	}
 	if a.Hosts != nil {
 		all = append(all, hostIn(a.Hosts))
@@ -75,13 +75,13 @@ func (s *stage) surelyCovers(lifted *policy.Policy, a *match.Alternative, asWrit
 		all = append(all, methodIn(a.Methods))
 	}
 	for i := range a.Conditions {
-		all = append(all, s.surelyHolds(lifted, &a.Conditions[i]))
+		all = append(all, s.surelyHolds(rule, &a.Conditions[i]))
 	}
 	return allOf(all...)
 }
 
 // surelyIs accepts only paths that p covers in every reading.
-func (s *stage) surelyIs(lifted *policy.Policy, p *match.Path, asWritten bool) condition {
+func (s *stage) surelyIs(rule *policy.Policy, p *match.Path, asWritten bool) condition {
 	is, isClear := pathNote.isInAnyCase, not(isAmbiguous)
 	if asWritten {
 		is = pathNote.is
@@ -94,7 +94,7 @@ func (s *stage) surelyIs(lifted *policy.Policy, p *match.Path, asWritten bool) c
 		if parts := (envoyregex.PathForm{IsPrefix: p.IsPrefix, AsWritten: asWritten}).Parts(p.Text); parts != nil {
 			return allOf(matchesAll(parts), isClear)
 		}
-		return allOf(s.liftsIfOpen(lifted, "path "+p.Text, pathPattern{p.Text, p.IsPrefix}.withWords(is)), isClear)
+		return allOf(s.exemptsIfOpen(rule, "path "+p.Text, pathPattern{p.Text, p.IsPrefix}.withWords(is)), isClear)
 	case p.IsPrefix:
 		return allOf(anyOf(is(exact, p.Text), is(prefix, p.Text+"/")), isClear)
 	case asWritten || p.Text == "/":

@@ -63,21 +63,21 @@ func (s *stage) possiblyHolds(c *match.Condition) condition {
 }
 
 // surelyHolds accepts only requests that meet a condition in every reading. There may be none.
-func (s *stage) surelyHolds(lifted *policy.Policy, c *match.Condition) condition {
+func (s *stage) surelyHolds(rule *policy.Policy, c *match.Condition) condition {
 	switch c.Source {
 	case match.ClientAddress:
 		return addressIn(c.Ranges, false)
 	case match.ClaimValues, match.MetadataValues:
 		return s.claimTest(c, false)
 	case match.Query:
-		return s.surelyInQuery(lifted, c)
+		return s.surelyInQuery(rule, c)
 	default: // Newer Envoys match each value of a repeated header by itself, so that one of them would be enough.
 		var tests []condition
 		for _, value := range c.Values {
 			tests = append(tests, s.joinedHeader(c.Attribute).is(exact, value))
 		}
 		if c.HasPatterns() {
-			tests = append(tests, s.fitsWhole(lifted, s.singleHeader(c.Attribute), c))
+			tests = append(tests, s.fitsWhole(rule, s.singleHeader(c.Attribute), c))
 		}
 		if c.AcceptsRepeats() {
 			tests = append(tests, s.fitsTwice(c))

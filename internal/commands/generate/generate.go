@@ -22,7 +22,7 @@
 //	facts.go       what a rule can test only after a filter has evaluated it into a note
 //	values.go      the values and wildcards of headers and query parameters
 //	claims.go      the conditions on claims and metadata, for values of every JSON type
-//	exceptions.go  what lifts a rule: a missing key, except, or a rule that replaces it
+//	exceptions.go  what exempts from a rule: a missing key, except, or a rule that replaces it
 //	replacers.go   the keys that keep a rule from replacing one that fails closed
 //	fallback.go    the buckets that limit what fails open
 //	pathkey.go     the key of such a bucket, if it is a part of the path

@@ -13,7 +13,7 @@ import (
 
 // The outage filters apply the fail modes to a request that the service has not marked. They test that mark first, so
 // they cost little while the service is up. They cover at least the requests that the service would, and an
-// exemption lifts at most what it would there.
+// exemption applies at most to the requests that it would there.
 
 // deniesOnError tells whether every request that the stage asks about fails closed, so that failure_mode_deny can make
 // the 503.

@@ -93,12 +93,12 @@ func (s subject) isLike(p match.Pattern) func(kind, text string) condition {
 	return s.is
 }
 
-// fitsWhole accepts the values of a header that fit a wildcard of a condition which lifts a rule.
-func (s *stage) fitsWhole(lifted *policy.Policy, of subject, c *match.Condition) condition {
+// fitsWhole accepts the values of a header that fit a wildcard of a condition which exempts from a rule.
+func (s *stage) fitsWhole(rule *policy.Policy, of subject, c *match.Condition) condition {
 	return wholeHeader.fitting(of, c.Patterns(), `\C*`, func(p match.Pattern) condition {
 		switch w, is := p.Wildcard, of.isLike(p); {
 		case !p.IsOneComparison():
-			return s.liftsIfOpen(lifted, c.Attribute, wholeHeader.nearly(of, p))
+			return s.exemptsIfOpen(rule, c.Attribute, wholeHeader.nearly(of, p))
 		case len(w) == 1:
 			return is(exact, w[0])
 		case len(w) == 3:
@@ -131,13 +131,13 @@ func (s *stage) fitsTwice(c *match.Condition) condition {
 	return allOf(isRepeated, fits("", ","+star), fits(star+",", ""))
 }
 
-// liftsIfOpen stands in for an exception whose value is too long to be tested exactly. No request may pass a rule that
-// fails closed, so only one that fails open is lifted by a test that accepts a little more.
-func (s *stage) liftsIfOpen(lifted *policy.Policy, what any, nearly condition) condition {
-	if fails(lifted, limit.FailOpen) {
+// exemptsIfOpen stands in for an exception whose value is too long to be tested exactly. No request may pass a rule
+// that fails closed, so a test that accepts a little more exempts only from one that fails open.
+func (s *stage) exemptsIfOpen(rule *policy.Policy, what any, nearly condition) condition {
+	if fails(rule, limit.FailOpen) {
 		return nearly
 	}
-	s.warnOfOutage(lifted, "also answers 503 to requests that are exempt by their %v, because that is too long for "+
+	s.warnOfOutage(rule, "also answers 503 to requests that are exempt by their %v, because that is too long for "+
 		"Envoy's regular expressions: shorten it, or use fail_open", what)
 	return never
 }
@@ -154,17 +154,17 @@ func (s *stage) possiblyInQuery(c *match.Condition) condition {
 }
 
 // surelyInQuery accepts the requests that have a parameter once, with a value that meets a condition.
-func (s *stage) surelyInQuery(lifted *policy.Policy, c *match.Condition) condition {
+func (s *stage) surelyInQuery(rule *policy.Policy, c *match.Condition) condition {
 	const star = `(?:[!-$'-~]|%[[:xdigit:]]{2})*` // It ends neither in an escape nor in another parameter.
 	picked := s.fact(s.valueOf(c.Attribute))
 	anyEscape := place{before: `[!-<>-~]*=`, spell: withAnyEscape, isEscaped: true}
 	usualEscapes := place{before: anyEscape.before, spell: withUsualEscapes}
 	fits := anyEscape.fitting(picked, c.AsPatterns(), star, func(p match.Pattern) condition {
 		return usualEscapes.fitting(picked, []match.Pattern{p}, star, func(match.Pattern) condition {
-			if len(p.Wildcard) == 1 && !p.IgnoresCase && !fails(lifted, limit.FailOpen) {
+			if len(p.Wildcard) == 1 && !p.IgnoresCase && !fails(rule, limit.FailOpen) {
 				return hasLongValue(picked, c.Field, p.Wildcard[0])
 			}
-			return s.liftsIfOpen(lifted, c.Attribute, anyEscape.nearly(picked, p))
+			return s.exemptsIfOpen(rule, c.Attribute, anyEscape.nearly(picked, p))
 		})
 	})
 	return allOf(hasOnce(picked, c.Attribute), fits)
