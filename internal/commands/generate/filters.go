@@ -98,7 +98,7 @@ func reads(r *policy.Policy, source match.Source) bool {
 type filters struct {
 	// first goes ahead of all other filters, and early ahead of those that authenticate. Early can be empty.
 	first, early []string
-	// last goes as late as it can.
+	// last goes as far back as it can.
 	last []string
 }
 

@@ -176,7 +176,8 @@ func (c *chain) intoFilters(filters *yaml.Node, l *listener, m *manager) error {
 	c.isConsumed = c.consumedBy(m.effectsOf(ahead...))
 	c.keepsContentType = !slices.ContainsFunc(ahead, mayTranslateToGRPC)
 	c.keepsOutageFiltersApart = m.namesOutageFilter()
-	// The early stage goes as late as it can. So it sees the headers that other filters set, and the cors filter sees it.
+	// The early stage goes as far back as it can. So it sees the headers that other filters set, and the cors filter
+	// sees it.
 	early := late
 	if i := slices.IndexFunc(ahead, mayAuthenticate); i >= 0 {
 		early = i

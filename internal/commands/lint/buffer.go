@@ -13,9 +13,9 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// lateBuffer finds a buffer filter that sets content-length only after a stage has read that header as a cost. It
+// bufferBehind finds a buffer filter that sets content-length only after a stage has read that header as a cost. It
 // warns if chunked uploads certainly escape the limit, and otherwise notes that they may.
-func (l *linter) lateBuffer(r *route, s stage, where string) {
+func (l *linter) bufferBehind(r *route, s stage, where string) {
 	d, i := l.domain(s.question), slices.IndexFunc(r.filters, r.buffers)
 	if d == nil || i < s.position {
 		return

@@ -24,7 +24,7 @@ const (
 // spellings finds header matchers that miss another spelling of their path or host.
 func (l *linter) spellings(r *route, q question, d descriptor) {
 	limits := func(p *policy.Policy) bool { return p.Kind() != policy.Admitting }
-	if found := l.policies(q, d); d.late || len(found) > 0 && !slices.ContainsFunc(found, limits) {
+	if found := l.policies(q, d); d.atEnd || len(found) > 0 && !slices.ContainsFunc(found, limits) {
 		return // An exemption is meant to be narrow.
 	}
 	l.hostKey(r, q, d)
@@ -84,7 +84,7 @@ func (q question) sends(d descriptor, header, value string) bool {
 		return h.GetName() == header && !h.GetInvertMatch() && !accepts(stringMatcher(h), value)
 	}
 	return slices.ContainsFunc(q.descriptors, func(o descriptor) bool {
-		return !o.late && slices.Equal(o.entries, d.entries) && !slices.ContainsFunc(matchedHeaders(o.source), rejects)
+		return !o.atEnd && slices.Equal(o.entries, d.entries) && !slices.ContainsFunc(matchedHeaders(o.source), rejects)
 	})
 }
 

@@ -325,7 +325,7 @@ func (l *linter) dropped(r *route, q question, d descriptor) {
 		l.note("metadata", r.name, "no filter in front of "+q.filter+" seems to write the metadata "+d.doubtful+
 			": all requests then count as default_value, or are not counted if there is none")
 	}
-	if d.late {
+	if d.atEnd {
 		return // The question before the request has the same fault.
 	}
 	counted, perClient := q.always()
@@ -412,7 +412,7 @@ func (l *linter) running(r *route, q question) {
 	for _, d := range q.descriptors {
 		for _, p := range governing(domain, d.entries) {
 			limits := cmp.Or(p.Running, p)
-			if d.late || !limits.IsRunning() || found[p] {
+			if d.atEnd || !limits.IsRunning() || found[p] {
 				continue
 			}
 			found[p] = true
@@ -430,7 +430,7 @@ func (q question) keepsRunning(domain *policy.Domain, p *policy.Policy) (why str
 	number := q.slotID()
 	why = "no slot is released at the end of a request"
 	for _, d := range q.descriptors {
-		if !d.late || !slices.Contains(governing(domain, d.entries), p) {
+		if !d.atEnd || !slices.Contains(governing(domain, d.entries), p) {
 			continue
 		}
 		switch hits := d.source.GetHitsAddend(); {
@@ -478,16 +478,16 @@ func (l *linter) timeout(filter string, q question) {
 	}
 }
 
-// withoutAnswer looks at what happens to requests when the service answers late, refuses or is gone.
+// withoutAnswer looks at what happens to requests when the service is slow, refuses or is gone.
 func (l *linter) withoutAnswer(r *route, q question) {
 	filter := "filter " + q.filter + " of " + r.listener.name
 	l.timeout(filter, q)
 	if q.denies() {
 		return
 	}
-	onlyLate := !slices.ContainsFunc(q.descriptors, func(d descriptor) bool { return !d.late })
+	onlyAtEnd := !slices.ContainsFunc(q.descriptors, func(d descriptor) bool { return !d.atEnd })
 	failingOpen := slices.DeleteFunc(slices.Clone(q.descriptors), func(d descriptor) bool {
-		return d.failsClosed || d.late && (!onlyLate || q.refusesUndecided)
+		return d.failsClosed || d.atEnd && (!onlyAtEnd || q.refusesUndecided)
 	})
 	for _, d := range failingOpen {
 		if id := l.failing(q, d, limit.FailClosed); id != "" {

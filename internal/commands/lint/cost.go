@@ -43,7 +43,7 @@ func (l *linter) routeCost(r *route, d descriptor) {
 
 // streamDone finds descriptors that are different when the stream ends, because Envoy builds them anew.
 func (l *linter) streamDone(r *route, q question, d descriptor) {
-	if !d.late {
+	if !d.atEnd {
 		return
 	}
 	const misses = ", so the release, refund or usage report misses its bucket"
@@ -95,7 +95,7 @@ func (l *linter) refund(r *route, m pairing) {
 	case m.isFree():
 	case p.Running != nil || p.IsRunning():
 		l.warn("refund-ignored", r.name, "policy "+p.Endpoint.ID+" has a concurrency limit (running), so it ignores refunds")
-	case m.late && p.MaxCost == 0 && slices.ContainsFunc(p.Limits, isFixedWindow):
+	case m.atEnd && p.MaxCost == 0 && slices.ContainsFunc(p.Limits, isFixedWindow):
 		l.warn("refund-window", r.name, "a refund that arrives after a fixed window of policy "+p.Endpoint.ID+
 			" has ended is credited to the next window, which then allows more than its limit")
 	}
@@ -109,10 +109,10 @@ func (l *linter) usage(r *route, q question, m pairing) {
 	}
 	switch cost, known := m.cost(); {
 	case !m.policy.NeedsEnd():
-	case !m.late && (!known || cost > 1):
+	case !m.atEnd && (!known || cost > 1):
 		l.warn("early-cost", r.name, "policy "+id+" takes a cost above 1 for a usage report, so such a request bypasses "+
 			"counts: requests and running")
-	case m.late && (!known || cost <= 1) && !slices.ContainsFunc(q.descriptors, q.isSlotID):
+	case m.atEnd && (!known || cost <= 1) && !slices.ContainsFunc(q.descriptors, q.isSlotID):
 		l.warn("unmarked-report", r.name, "usage reports are sent without the slot ID, so policy "+id+
 			" counts a report of 0 or 1 as one more request")
 	}
@@ -120,14 +120,14 @@ func (l *linter) usage(r *route, q question, m pairing) {
 
 // replaced finds refunds and usage reports for a policy that is replaced only in the call before the response.
 func (l *linter) replaced(r *route, m pairing, all []pairing) {
-	if !m.late || m.charged || m.isFree() || m.policy.Kind() == policy.Admitting {
+	if !m.atEnd || m.charged || m.isFree() || m.policy.Kind() == policy.Admitting {
 		return
 	}
 	for _, by := range all {
 		if !slices.Contains(by.policy.Replaces, m.policy.Endpoint.ID) || by.dryRun && !m.dryRun {
 			continue
 		}
-		if !slices.ContainsFunc(all, func(o pairing) bool { return o.late && o.policy == by.policy }) {
+		if !slices.ContainsFunc(all, func(o pairing) bool { return o.atEnd && o.policy == by.policy }) {
 			l.warn("replaces", r.name, "policy "+by.policy.Endpoint.ID+" replaces "+m.policy.Endpoint.ID+
 				" only before the response: refunds and usage reports still reach the replaced policy")
 		}
@@ -180,5 +180,5 @@ func (q question) slotID() string { return "%DYNAMIC_METADATA(" + q.answers() + 
 // isSlotID tells whether a descriptor sends the slot ID back when the request has ended.
 func (q question) isSlotID(d descriptor) bool {
 	hits := d.source.GetHitsAddend()
-	return d.late && hits.GetIsNegativeHits() && hits.GetFormat() == q.slotID()
+	return d.atEnd && hits.GetIsNegativeHits() && hits.GetFormat() == q.slotID()
 }

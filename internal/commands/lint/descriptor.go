@@ -24,8 +24,8 @@ type descriptor struct {
 	doubtful string
 	// conditional: it is sent only for requests that match something.
 	conditional bool
-	// late: it is sent after the response.
-	late bool
+	// atEnd: it is sent after the response.
+	atEnd bool
 	// limited: it always brings a limit of its own, and needs no policy. One from metadata can be missing.
 	limited bool
 	// failsClosed: a filter behind denies its requests if the service did not decide them.
@@ -60,11 +60,11 @@ var requestHeader = regexp.MustCompile(`%REQ\(([^:?)]+)`)
 
 // descriptor reads the actions of a rate limit. filters are those in front of the one that sends it.
 func (r *route) descriptor(l *routev3.RateLimit, filters []*httpFilter) descriptor {
-	d := descriptor{late: l.GetApplyOnStreamDone(), limited: l.GetLimit().GetRateLimit() != nil, source: l}
+	d := descriptor{atEnd: l.GetApplyOnStreamDone(), limited: l.GetLimit().GetRateLimit() != nil, source: l}
 	for _, a := range l.GetActions() {
 		d.entries = append(d.entries, r.entry(&d, a, filters))
 	}
-	if cost := requestHeader.FindStringSubmatch(l.GetHitsAddend().GetFormat()); cost != nil && !d.late {
+	if cost := requestHeader.FindStringSubmatch(l.GetHitsAddend().GetFormat()); cost != nil && !d.atEnd {
 		if name := strings.ToLower(cost[1]); !r.handled(filters, name) {
 			d.lacks = append(d.lacks, "a plain number in the header "+name)
 		}
@@ -193,7 +193,7 @@ func (r *route) fromMetadata(
 	}
 	namespace := a.GetMetadataKey().GetKey() // By default the name of a filter, such as envoy.filters.http.jwt_authn.
 	switch path := a.GetMetadataKey().GetPath(); {
-	case d.late && len(path) == 3 && path[0].GetKey() == "charged":
+	case d.atEnd && len(path) == 3 && path[0].GetKey() == "charged":
 		if d.charged = true; path[2].GetKey() == policy.RouteKey {
 			e.value = path[1].GetKey()
 		}

@@ -85,7 +85,7 @@ func (l *linter) generated(r *route) {
 			l.denylists(s, where)
 		}
 		l.position(r, s, where)
-		l.lateBuffer(r, s, where)
+		l.bufferBehind(r, s, where)
 		l.aheadOfAIGateway(r, s, where)
 		l.readers(r, s, where)
 		l.lostExemptions(s, where)

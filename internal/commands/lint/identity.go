@@ -87,7 +87,7 @@ func (l *linter) isDerived(q question, d descriptor) bool {
 
 // identities finds values that give one client many buckets, or many clients one.
 func (l *linter) identities(r *route, q question, d descriptor) {
-	if d.late || d.unwritten != "" {
+	if d.atEnd || d.unwritten != "" {
 		return
 	}
 	derived, found := l.isDerived(q, d), l.policies(q, d)

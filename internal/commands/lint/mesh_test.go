@@ -159,7 +159,7 @@ func TestRun_FindsBypasses(t *testing.T) {
 		"providers: {a: {payload_in_metadata: p, claim_to_headers: [{header_name: x-plan, claim_name: plan}]}}}}")
 	const strict = "{match: {prefix: /ocr}, route: {cluster: app}, typed_per_filter_config: {limits: {" + httpType +
 		"ratelimit.v3.RateLimitPerRoute, rate_limits: [{actions: [{generic_key: {descriptor_value: ocr}}]}]}}}"
-	host, late := add("virtual_hosts: [", "{name: a, domains: [a.example], routes: ["+strict+"]}"), add("rate_limits: [", "{apply_on_stream_done: true, actions: ["+byPlan+"]}")
+	host, atEnd := add("virtual_hosts: [", "{name: a, domains: [a.example], routes: ["+strict+"]}"), add("rate_limits: [", "{apply_on_stream_done: true, actions: ["+byPlan+"]}")
 	outage := append(add("routes: [", "{match: {path: /old}, redirect: {path_redirect: /}}"), "{name: router}", "{name: outage, typed_config: {"+httpType+
 		"rbac.v3.RBAC, rules: {policies: {a: {permissions: [{any: true}], principals: [{metadata: {filter: envoy.filters.http.ratelimit}}]}}}}}")
 	for name, c := range map[string]struct {
@@ -174,10 +174,10 @@ func TestRun_FindsBypasses(t *testing.T) {
 		"a numeric claim":         {"metadata", []edits{jwt, {byAddress, claim("p", "org_id", "")}}},
 		"an optional JWT":         {"dropped", []edits{jwt, {byAddress, byPlan}, add("JwtAuthentication, ", "rules: [{requires: {allow_missing: {}}}]")}},
 		"a cost on a route":       {"route-cost", []edits{{", rate_limits: [{actions: [" + byAddress + "]}]", ""}, add("route: {", "rate_limits: [{actions: ["+byAddress+"], hits_addend: {number: 2}}]")}},
-		"a kept header":           {"", []edits{late}},
-		"a removed header":        {"stream-done", []edits{late, add("name: all, ", "request_headers_to_remove: [X-Plan]")}},
-		"a rewritten host":        {"stream-done", []edits{late, {"x-plan", `":authority"`}, add("route: {", "host_rewrite_literal: b")}},
-		"a rewritten path":        {"stream-done", []edits{late, {"x-plan", `":path"`}, add("route: {", "prefix_rewrite: /b")}},
+		"a kept header":           {"", []edits{atEnd}},
+		"a removed header":        {"stream-done", []edits{atEnd, add("name: all, ", "request_headers_to_remove: [X-Plan]")}},
+		"a rewritten host":        {"stream-done", []edits{atEnd, {"x-plan", `":authority"`}, add("route: {", "host_rewrite_literal: b")}},
+		"a rewritten path":        {"stream-done", []edits{atEnd, {"x-plan", `":path"`}, add("route: {", "prefix_rewrite: /b")}},
 		"an exact path":           {"spelling", []edits{normalized, matching(":path", "exact: /login")}},
 		"a regex without a query": {"spelling", []edits{normalized, matching(":path", `safe_regex: {regex: '/a\C*/[0-9]+/b'}`)}},
 		"a regex with a query":    {"", []edits{normalized, matching(":path", `safe_regex: {regex: '/login([?]\C*)?'}`)}},

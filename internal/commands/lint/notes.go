@@ -99,7 +99,7 @@ func (l *linter) followNotes(r *route, where string) {
 				"writes: a generated filter was removed, moved or disabled")
 		}
 		if slices.Contains(n.written, pathNote) {
-			l.notedLate(r.filters[:i], f, where)
+			l.changedBeforeNote(r.filters[:i], f, where)
 		}
 		if config := r.rbac[f]; len(config.GetShadowRules().GetPolicies()) > 0 {
 			isWritten[config.GetShadowRulesStatPrefix()] = true
@@ -112,8 +112,8 @@ func (l *linter) followNotes(r *route, where string) {
 	}
 }
 
-// notedLate finds a filter that can change a request before it is noted.
-func (l *linter) notedLate(ahead []*httpFilter, note *httpFilter, where string) {
+// changedBeforeNote finds a filter that can change a request before it is noted.
+func (l *linter) changedBeforeNote(ahead []*httpFilter, note *httpFilter, where string) {
 	if i := slices.IndexFunc(ahead, mayRewrite); i >= 0 {
 		l.warn("generated/order", where, ahead[i].GetName()+" is in front of "+note.GetName()+
 			": if it changes the path or host of a request, that misses its policies")

@@ -69,7 +69,7 @@ const (
 // describe gives a request what the service is told about it, and returns the error that the service would.
 func (q question) describe(request *match.Request, has optionals) error {
 	for _, d := range q.plain {
-		if d.late || d.source.GetHitsAddend() != nil || d.source.GetLimit() != nil {
+		if d.atEnd || d.source.GetHitsAddend() != nil || d.source.GetLimit() != nil {
 			return errors.New(match.KeyRequest + " takes neither hits_addend nor a limit, and is sent only once")
 		}
 		if has == withoutOptional && (len(d.lacks) > 0 || d.conditional) {

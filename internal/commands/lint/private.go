@@ -68,7 +68,7 @@ func (l *linter) privateHeaders(r *route, where string) {
 				clear(set)
 			}
 			if !isClean && len(p.names) > 0 {
-				l.notedLate(r.filters[:i], f, where)
+				l.changedBeforeNote(r.filters[:i], f, where)
 			}
 			isClean = isClean || p.hasPrefix
 			for _, name := range p.names {

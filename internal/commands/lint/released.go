@@ -65,7 +65,7 @@ func (q question) compiled(p *policy.Policy) *compiled {
 	for _, d := range q.descriptors {
 		switch {
 		case !fits(p.Pattern, d.entries):
-		case d.late:
+		case d.atEnd:
 			c.atEnd = append(c.atEnd, d)
 		default:
 			c.before = append(c.before, d)

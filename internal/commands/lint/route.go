@@ -67,7 +67,7 @@ func (q question) answers() string {
 // that it cannot avoid.
 func (q question) always() (counted, perClient bool) {
 	for _, d := range q.descriptors {
-		if d.late || d.conditional || d.unwritten != "" || len(d.lacks) > 0 {
+		if d.atEnd || d.conditional || d.unwritten != "" || len(d.lacks) > 0 {
 			continue
 		}
 		counted = true
@@ -167,13 +167,13 @@ func (r *route) ask() {
 		q.domain = cmp.Or(perRoute.GetDomain(), q.config.GetDomain())
 		for _, limit := range limits {
 			d := r.descriptor(limit, r.filters[:i])
-			if d.late && d.unwritten == q.answers() {
+			if d.atEnd && d.unwritten == q.answers() {
 				d.unwritten = "" // The filter has written it before the response.
 			}
-			if d.late && d.doubtful == q.answers() {
+			if d.atEnd && d.doubtful == q.answers() {
 				d.doubtful = ""
 			}
-			d.failsClosed = !d.late && r.refusesWithout(q.answers(), r.filters[i+1:], matchedHeaders(limit)...)
+			d.failsClosed = !d.atEnd && r.refusesWithout(q.answers(), r.filters[i+1:], matchedHeaders(limit)...)
 			q.add(d)
 		}
 		q.refusesUndecided = r.refusesWithout(q.answers(), r.filters[i+1:])
