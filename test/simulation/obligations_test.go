@@ -152,14 +152,14 @@ func (a *account) mayDenyBriefly(r record) bool {
 	return (a.isBrief(r) || r.Policy != a.ID) && a.reservedBeside(r) > 0
 }
 
-// cachedSince returns when the replica can first have learned the denial of r, from a request or from an end.
+// cachedSince returns when the replica can first have learned the denial of r, from a request or a usage report.
 func (a *account) cachedSince(r record) time.Duration {
 	if r.Degraded || !a.Cache || !a.grants(cachedDenial) {
 		return r.At
 	}
 	since := a.seen(r).from
 	for _, o := range a.records {
-		if o.hasEnd() && o.EndReplica == r.Replica && o.Settled >= r.At-time.Second {
+		if a.whole.Cost != plain && o.hasEnd() && o.EndReplica == r.Replica && o.Settled >= r.At-time.Second {
 			since = min(since, o.Ended)
 		}
 	}
