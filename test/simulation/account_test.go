@@ -336,10 +336,34 @@ func (a *account) addUnserved(r record) {
 		return
 	case a.Charge != "" && !isDeniedByRedis, a.Cost == plain && (isDeniedByQuotas && a.MaxDelay == 0 || mayHavePassed):
 		taken.refunded, taken.isUnserved = notAtAll, false
+		if at, hasRun := a.slowCheckOf(r); hasRun && r.Answer == world.Allowed && !a.isOptional() {
+			taken.made, taken.isSure = span{at, at}, true
+		}
 	case isDeniedByRedis && !isDeniedByQuotas && !mayHaveFailed && a.isSentLast(r):
 		return
 	}
 	a.redis.tokens.add(taken)
+}
+
+// slowCheckOf returns when Redis has charged a request that had timed out, and false if it may not have.
+func (a *account) slowCheckOf(r record) (time.Duration, bool) {
+	for _, c := range a.result.SlowChecks {
+		if c.User != r.User || c.Policy != a.ID || c.Replica != r.Replica || !r.check().contains(c.Arrived) {
+			continue
+		}
+		// The call could also be of another request, or give back what one has taken.
+		isAmbiguous := slices.ContainsFunc(a.records, func(o record) bool {
+			mayHaveSent := func(replica int, s span) bool {
+				return replica == r.Replica && (span{s.from, a.caughtUp(replica, s.to)}).contains(c.Arrived)
+			}
+			isOther := o.index != r.index && o.At <= c.Arrived
+			return isOther && (mayHaveSent(o.Replica, o.check()) || a.whole.endsWithCall() && o.hasEnd() && mayHaveSent(o.EndReplica, span{o.Ended, o.Settled}))
+		})
+		if !isAmbiguous {
+			return c.At, true
+		}
+	}
+	return 0, false
 }
 
 // addPenalties adds the costs of the requests that a limiter has denied, and charges all the same.

@@ -67,6 +67,9 @@ func (p policy) price(q world.Request) int64 {
 	return p.Tokens
 }
 
+// endsWithCall tells whether Envoy reports the end of a request that the policy covers.
+func (p policy) endsWithCall() bool { return p.Cost != plain || p.Refunds || p.Running > 0 }
+
 // halfOf rounds up.
 func halfOf(n int64) int64 { return (n + 1) / 2 }
 

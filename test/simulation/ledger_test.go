@@ -298,35 +298,47 @@ func (a *account) leastBeside(r record) float64 {
 }
 
 func (a *account) checkRunning(r record) {
-	slots, most := a.redis.slots, a.Running
+	running := 1 + a.redis.slots.without(r.owns).least(r.check())
 	if r.Degraded && a.grants(ownFallback) {
-		slots, most = a.ofAllFallbacks(func(b book) counter { return b.slots }), a.Running*int64(a.Replicas)
-		for _, ch := range a.redis.slots.charges {
-			if !ch.isUnserved && a.grants(anyEndFreesSlot) {
-				ch.erased.from = 0
-				slots.charges = append(slots.charges, ch)
-			}
-		}
-		slots.charges = append(slots.charges, a.freedByRepeats()...)
+		running = a.leastInFallback(r)
 	}
-	if running := 1 + slots.without(r.owns).least(r.check()); most > 0 && running > float64(most) {
-		a.reportAnswer("too-many-running", r, "is one of %.0f that run, and %s allows %d", running, a.ID, most)
+	if a.Running > 0 && running > float64(a.Running) {
+		a.reportAnswer("too-many-running", r, "is one of %.0f that run, and %s allows %d", running, a.ID, a.Running)
 	}
 }
 
-// freedByRepeats has a refund for each other replica that a repeated end has reached. In one replica, an end frees
-// one slot however often it arrives.
-func (a *account) freedByRepeats() (all []charge) {
-	for _, r := range a.records {
-		reached := []int{r.EndReplica}
-		for _, repeat := range r.Repeats {
-			if !slices.Contains(reached, repeat.Replica) && a.grants(anyEndFreesSlot) {
-				reached = append(reached, repeat.Replica)
-				all = append(all, charge{request: r.index, tokens: 1, made: r.check(), refunded: span{repeat.At, repeat.Answered}})
+// leastInFallback returns the slots that the fallback limiter must count when it has allowed r. For any earlier moment,
+// that is at least the requests that it has allowed since then, less the ends that have reached its replica.
+func (a *account) leastInFallback(r record) (least float64) {
+	isAllowedHere := func(o record) bool { return o.Answer == world.Allowed && o.Degraded && o.Replica == r.Replica }
+	for _, first := range a.records {
+		since := span{first.At, r.Answered}
+		if !isAllowedHere(first) || first.Answered > r.Answered || since.to-since.from >= a.ForAtMost || a.dies(r.Replica, since) {
+			continue
+		}
+		var running float64
+		for _, o := range a.records {
+			if isAllowedHere(o) && since.contains(o.At) && since.contains(o.Answered) {
+				running++
+			}
+			if o.mayEndAt(r.Replica, since) && (isAllowedHere(o) || a.grants(anyEndFreesSlot)) {
+				running--
 			}
 		}
+		least = max(least, running)
 	}
-	return all
+	return least
+}
+
+// mayEndAt tells whether the end of r can have reached a replica in s. It frees one slot there, however often it does.
+func (r record) mayEndAt(replica int, s span) bool {
+	if r.isAbandoned() { // The service itself releases what it may have taken.
+		return r.Replica == replica && s.overlaps(span{r.At, r.Answered + deferredWork})
+	}
+	return r.hasEnd() && r.EndReplica == replica && s.overlaps(span{r.Ended, r.Settled}) ||
+		slices.ContainsFunc(r.Repeats, func(again world.Repeat) bool {
+			return again.Replica == replica && s.overlaps(span{again.At, again.Answered})
+		})
 }
 
 // ofAllFallbacks adds up what runs on the word of the fallback limiters. An end frees a place in the replica that gets

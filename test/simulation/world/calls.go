@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -15,6 +16,7 @@ type call struct {
 	keys     []string
 	argument string
 
+	arrived      time.Duration // when the server read it
 	at           time.Duration // when the server ran it or dropped it
 	reply        any           // a string or an encoded error; nil if the server has not run it
 	replyArrives time.Duration
@@ -48,6 +50,35 @@ func (r *run) reviewCalls() (doubts []Doubt, trace []string) {
 	}
 	slices.SortStableFunc(doubts, func(a, b Doubt) int { return cmp.Compare(a.At, b.At) })
 	return doubts, r.trace.text()
+}
+
+// slowChecks returns those of the run, at its end.
+func (r *run) slowChecks() (all []SlowCheck) {
+	r.redis.mu.Lock()
+	defer r.redis.mu.Unlock()
+	owners := sync.OnceValue(r.bucketOwners)
+	for _, c := range r.redis.calls {
+		results, isDecided := c.reply.(string)
+		if !isDecided || c.at == c.arrived || c.isLost || !c.isOfRequests() {
+			continue
+		}
+		for _, request := range c.requests() {
+			var charged []SlowCheck
+			hasRoom := true
+			for _, b := range request {
+				for range b.limits {
+					hasRoom, results = hasRoom && results[0] == resultRoom && b.role != roleDenies, results[resultSize:]
+				}
+				for _, o := range owners().of(b.key) {
+					charged = append(charged, SlowCheck{c.arrived, c.at, c.session.replica, o.user, o.policy})
+				}
+			}
+			if hasRoom {
+				all = append(all, charged...)
+			}
+		}
+	}
+	return all
 }
 
 // diedBeforeReply tells whether the process that has made a call was killed before the reply reached it.
@@ -96,6 +127,7 @@ const (
 	placeLast      = 2
 	roleDenies     = 3
 	operationReset = 2
+	resultRoom     = 1
 )
 
 // requests decodes the argument of the script.

@@ -150,6 +150,8 @@ type Result struct {
 	Records []Record
 	// Doubts are the script calls whose outcome the service cannot know.
 	Doubts []Doubt
+	// SlowChecks are the charges that Redis has made when it continued after a hang.
+	SlowChecks []SlowCheck
 	// Usage is what the service reports at ReadAt, for each user and for each policy that covers a path of the history.
 	// ReadAt is at least five seconds after the last event, and no deferred charge waits then.
 	Usage  []Usage
@@ -217,6 +219,14 @@ type Doubt struct {
 	Policy string
 	// HasRun is true if the write has lasted. IsLostInFailover is true if it was answered, and then lost.
 	HasRun, IsLostInFailover bool
+}
+
+// SlowCheck says that Redis has found room in all buckets of a call for one user, and has charged those of a policy.
+type SlowCheck struct {
+	// Arrived is when the call reached Redis, and At when Redis ran it.
+	Arrived, At   time.Duration
+	Replica, User int
+	Policy        string
 }
 
 // Usage is the state of the buckets that one user has in one policy.

@@ -125,7 +125,7 @@ func (c *session) executeScript(command []string, isAsking bool) {
 	m := c.master
 	count, err := strconv.Atoi(command[2])
 	m.run.must(err)
-	call := &call{session: c, keys: command[3 : 3+count]}
+	call := &call{session: c, keys: command[3 : 3+count], arrived: m.run.now()}
 	if len(command) > 3+count {
 		call.argument = command[3+count]
 		m.calls = append(m.calls, call)

@@ -118,6 +118,7 @@ func (r *run) play() Result {
 	}
 	result.Usage, result.ReadAt = r.readUsage()
 	result.Doubts, result.Trace = r.reviewCalls()
+	result.SlowChecks = r.slowChecks()
 	return result
 }
 
