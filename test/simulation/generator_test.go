@@ -117,11 +117,14 @@ var themes = []theme{
 	{weight: 1, narrow: (*generator).longestOutage},
 	{weight: 2, narrow: (*generator).longOutage, adjust: (*generator).addEndingBlock},
 	{weight: 5, narrow: (*generator).denialRuns, adjust: (*generator).mixLimits},
-	{weight: 2, narrow: (*generator).denialRuns, adjust: (*generator).mixOptionalLimits},
-	{weight: 2, narrow: (*generator).denialRuns, adjust: (*generator).mixLimits, vary: []variation{(*generator).chargeDenials}},
-	{weight: 2, narrow: (*generator).denialRuns, adjust: (*generator).mixLimits, vary: []variation{(*generator).costByPages}},
+	{weight: 4, narrow: both((*generator).denialRuns, (*generator).plainCosts), adjust: both((*generator).mixLimits, (*generator).crossPaths)},
+	{weight: 1, narrow: (*generator).denialRuns, adjust: (*generator).mixLimits, vary: []variation{(*generator).chargeDenials}},
+	{weight: 1, narrow: (*generator).denialRuns, adjust: (*generator).mixLimits, vary: []variation{(*generator).costByPages}},
 	{weight: 2, narrow: (*generator).denialRuns, adjust: (*generator).addShortBlock, vary: []variation{(*generator).costByPages}},
 	{weight: 2, narrow: (*generator).denialsBesideRefunds, adjust: (*generator).addRefunds},
+	{weight: 2, narrow: (*generator).refundsAcrossWindows, adjust: (*generator).addRefunds},
+	{weight: 2, narrow: (*generator).hotKeysAtLimit, adjust: (*generator).raisePlainLimits},
+	{weight: 2, narrow: (*generator).usageInOutage, adjust: (*generator).addFallbackRates},
 	{weight: 2, narrow: (*generator).rateInOutage, adjust: (*generator).addFallbackRates},
 	{weight: 2, narrow: (*generator).plainRateInOutage, adjust: (*generator).addFallbackRates},
 	{weight: 1, narrow: (*generator).plainRateInOutage, vary: []variation{(*generator).costByPages, (*generator).addFallbackRates}},
@@ -528,11 +531,6 @@ func (g *generator) mixLimits() {
 	}
 }
 
-func (g *generator) mixOptionalLimits() {
-	g.mixLimits()
-	pick(g, g.makeShadow, g.makeQuotas)()
-}
-
 // addShortBlock lets a limit call for a longer wait than its block, or for none.
 func (g *generator) addShortBlock() {
 	g.Policies = g.Policies[:1+g.IntN(2)]
@@ -548,6 +546,11 @@ func (g *generator) denialsBesideRefunds() {
 	g.runs, g.tokens, g.pages = []time.Duration{500 * ms, 3 * time.Second}, []int64{0, 2, 30, 30}, pick(g, []int64{2}, []int64{1, 2, 3})
 }
 
+func (g *generator) refundsAcrossWindows() {
+	g.denialsBesideRefunds()
+	g.windows, g.spreads, g.bursts = []time.Duration{2 * time.Second, 3 * time.Second}, []time.Duration{30 * ms}, []int{1, 3}
+}
+
 func (g *generator) addRefunds() {
 	g.mixLimits()
 	p := &g.Policies[0]
@@ -561,6 +564,12 @@ func (g *generator) rateInOutage() {
 	g.shortest, g.bursts, g.Replicas = g.traffic, []int{1, 2, 8}, pick(g, 1, 1, 2)
 }
 
+func (g *generator) usageInOutage() {
+	g.rateInOutage()
+	g.policies, g.costs, g.counts, g.bursts = []int{1}, []cost{reported}, []int{0, 10, 20}, []int{2, 4}
+	g.runs = []time.Duration{5 * ms, 100 * ms}
+}
+
 func (g *generator) plainRateInOutage() {
 	g.rateInOutage()
 	g.policies, g.costs = []int{1, 2, 2}, []cost{plain}
@@ -568,18 +577,27 @@ func (g *generator) plainRateInOutage() {
 
 // addFallbackRates gives the first policy a fallback rate, and often a block. The second keeps its own limits, or gets one too.
 func (g *generator) addFallbackRates() {
+	// Such a rate needs fail_open, and its bucket outlasts a new policy_version, which the ledger does not know.
+	flips := slices.ContainsFunc(g.Edits, func(e edit) bool { return e.FlipsFailMode })
+	if flips || slices.ContainsFunc(g.Policies, func(p policy) bool { return p.From > 0 }) {
+		return
+	}
 	for i := range g.Policies {
-		if p := &g.Policies[i]; i == 0 || g.oneIn(2) {
+		if p := &g.Policies[i]; !p.Quota && (i == 0 || g.oneIn(2)) {
 			p.FailsOpen, p.FallbackRate = true, pick[int64](g, 1, 2, 3, 5, 8)
+			if p.Cost == reported { // A higher estimate takes the tokens of a whole second.
+				p.Tokens, p.FallbackRate = pick[int64](g, 0, 1, 2, p.Tokens), 3*p.FallbackRate
+			}
 		} else if p.Cost == plain {
 			p.Limit *= 2
 		}
 	}
-	if g.oneIn(2) {
-		g.Policies[0].BlockFor = time.Hour
+	first := &g.Policies[0]
+	if g.oneIn(2) && !first.Quota && !first.Shadow && first.Charge == "" {
+		first.BlockFor = time.Hour
 	}
 	if g.oneIn(3) {
-		g.Policies[0].Status, g.Policies[0].Jitter = 402, 2*time.Second
+		first.Status, first.Jitter = 402, 2*time.Second
 	}
 }
 
@@ -673,9 +691,9 @@ func (g *generator) upTo(d time.Duration) time.Duration {
 	return step * time.Duration(1+g.Int64N(max(1, int64(d/step))))
 }
 
-// themeOf takes the themes in turn, so that any 130 consecutive seeds have all of them.
+// themeOf takes the themes in turn, so that any 214 consecutive seeds have all of them.
 func themeOf(seed uint64) theme {
-	var weighted []theme
+	weighted := combinations()
 	for _, t := range themes {
 		weighted = append(weighted, slices.Repeat([]theme{t}, t.weight)...)
 	}
@@ -788,11 +806,14 @@ func (g *generator) drawRequests(user int) {
 	hangUps, lostEnds := pick(g, 0, 0, 0.3), pick(g, g.lostEnds...)
 	runs := map[int]time.Duration{200: pick(g, g.runs...), 400: min(pick(g, g.runs...), pick(g, g.runs...))}
 	runs[401] = max(pick(g, g.runs...), pick(g, g.runs...))
-	variation := pick[time.Duration](g, 1, 10)
+	variation, keepsPath := pick[time.Duration](g, 1, 10), g.oneIn(3)
 	for left := pick(g, g.counts...); left > 0; {
-		at := g.drawMoment()
+		at, path := g.drawMoment(), pick(g, g.paths...)
 		for range min(left, 1+g.IntN(burst)) {
-			q := world.Request{At: at + g.upTo(spread), User: user, Path: pick(g, g.paths...), Pages: pick(g, g.pages...)}
+			if !keepsPath {
+				path = pick(g, g.paths...)
+			}
+			q := world.Request{At: at + g.upTo(spread), User: user, Path: path, Pages: pick(g, g.pages...)}
 			q.LacksTokens = g.Float64() < g.lacksTokens
 			q.Replica, q.EndReplica = g.IntN(g.Replicas), g.IntN(g.Replicas)
 			q.Status, q.Tokens, q.LosesEnd = pick(g, statuses...), pick(g, g.tokens...), g.Float64() < lostEnds

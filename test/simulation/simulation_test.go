@@ -28,7 +28,7 @@ import (
 )
 
 const (
-	defaultSeeds = 375
+	defaultSeeds = 642
 	// These shares keep a wider tolerance from passing unnoticed.
 	leastExactShare         = 0.70
 	leastExactShareInOutage = 0.66
