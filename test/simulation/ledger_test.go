@@ -300,29 +300,30 @@ func (a *account) leastBeside(r record) float64 {
 func (a *account) checkRunning(r record) {
 	running := 1 + a.redis.slots.without(r.owns).least(r.check())
 	if r.Degraded && a.grants(ownFallback) {
-		running = a.leastInFallback(r)
+		running = a.leastInFallback(r, a.ForAtMost, func(record) float64 { return 1 }, a.grants(anyEndFreesSlot))
 	}
 	if a.Running > 0 && running > float64(a.Running) {
 		a.reportAnswer("too-many-running", r, "is one of %.0f that run, and %s allows %d", running, a.ID, a.Running)
 	}
 }
 
-// leastInFallback returns the slots that the fallback limiter must count when it has allowed r. For any earlier moment,
-// that is at least the requests that it has allowed since then, less the ends that have reached its replica.
-func (a *account) leastInFallback(r record) (least float64) {
+// leastInFallback returns what the fallback limiter must count for running requests when it has allowed r. For any
+// moment within their lifetime, that is at least the size of those that it has allowed since then, less the size of
+// those whose end has reached its replica.
+func (a *account) leastInFallback(r record, lifetime time.Duration, size func(record) float64, anyEndCounts bool) (least float64) {
 	isAllowedHere := func(o record) bool { return o.Answer == world.Allowed && o.Degraded && o.Replica == r.Replica }
 	for _, first := range a.records {
 		since := span{first.At, r.Answered}
-		if !isAllowedHere(first) || first.Answered > r.Answered || since.to-since.from >= a.ForAtMost || a.dies(r.Replica, since) {
+		if !isAllowedHere(first) || first.Answered > r.Answered || since.to-since.from >= lifetime || a.dies(r.Replica, since) {
 			continue
 		}
 		var running float64
 		for _, o := range a.records {
 			if isAllowedHere(o) && since.contains(o.At) && since.contains(o.Answered) {
-				running++
+				running += size(o)
 			}
-			if o.mayEndAt(r.Replica, since) && (isAllowedHere(o) || a.grants(anyEndFreesSlot)) {
-				running--
+			if o.mayEndAt(r.Replica, since) && (isAllowedHere(o) || o.isAbandoned() || anyEndCounts) {
+				running -= size(o)
 			}
 		}
 		least = max(least, running)
@@ -366,6 +367,9 @@ func (a *account) checkEstimates(r record) {
 		room = max(limit, places*a.need(r)) + (replicas-1)*max(limit, least*float64(a.Tokens))
 	}
 	running := a.need(r) + a.ofAllFallbacks(func(b book) counter { return b.places }).without(r.owns).least(r.check())
+	if getsOwnEnds := (a.Replicas == 1 || a.EndsGoBack) && !hasRestarted; getsOwnEnds {
+		running, room = a.leastInFallback(r, a.redis.places.window, a.need, false), limit
+	}
 	if running > room && !a.isOptional() {
 		a.reportAnswer("too-many-estimates", r, "makes %.0f tokens of running estimates, and %s allows %.0f", running, a.ID, room)
 	}
@@ -452,13 +456,22 @@ func (a *account) mayDeny(r record) bool {
 		limit, _ := a.limits(r.check())
 		lacksSlot := a.Running > 0 && b.slots.without(r.owns).most(s, s.from) >= float64(a.Running)
 		lacksPlace := b.places.most(s, s.from) >= math.Floor(limit/a.need(r))
-		// A bucket can be seen empty while it holds the charge of the very request that then times out.
-		isSeenEmpty := r.Degraded && b == &a.redis && b.tokens.most(s, s.from)+a.need(r) > limit+a.overdraft(r)
+		// Another call can show a bucket empty while it holds the charge of the very request that then times out.
+		isSeenEmpty := r.Degraded && b == &a.redis && a.hasConcurrentReply(r) && b.tokens.most(s, s.from)+a.need(r) > limit+a.overdraft(r)
 		if lacksSlot || lacksPlace || isSeenEmpty || a.mayBeFull(b.tokens, r, s, s.from) || slices.ContainsFunc(b.blocks, s.overlaps) {
 			return true
 		}
 	}
 	return false
+}
+
+// hasConcurrentReply tells whether Redis can have answered another call about this bucket while r waited.
+func (a *account) hasConcurrentReply(r record) bool {
+	return slices.ContainsFunc(a.records, func(o record) bool {
+		isCheck := o.Replica == r.Replica && !o.Degraded && o.check().overlaps(r.check())
+		isEnd := o.hasEnd() && o.EndReplica == r.Replica && !o.EndDegraded && (span{o.Ended, o.Settled}).overlaps(r.check())
+		return isCheck || isEnd
+	})
 }
 
 // mayAskToWait tells whether usage or a block can deny a request, and go on until the last second of its retry-after.
