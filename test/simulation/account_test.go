@@ -151,7 +151,7 @@ func (a *account) mostBeside(c counter, r record, s span) (lowest, highest float
 
 // takesFromRate is what a request takes from fallback_rate_per_process.
 func (a *account) takesFromRate(r record) int64 {
-	return min(max(1, a.whole.price(r.Request)), a.FallbackRate)
+	return min(max(1, a.whole.price(r.Request)), int64(max(1, a.FallbackRate)))
 }
 
 // used is what an allowed request costs in the end.
@@ -593,7 +593,7 @@ func (a *account) newFallback(replica int) book {
 
 // newFallbackRate returns what the requests and usage reports of all users take from fallback_rate_per_process.
 func (a *account) newFallbackRate(replica int) counter {
-	c := counter{algorithm: tokenBucket, refill: float64(a.FallbackRate), capacity: float64(a.FallbackRate)}
+	c := counter{algorithm: tokenBucket, refill: a.FallbackRate, capacity: max(1, a.FallbackRate)}
 	for _, r := range a.recordsOf(a.whole, func(int) bool { return true }) {
 		taken := charge{request: r.index, tokens: a.takesFromRate(r), made: r.check(), refunded: notAtAll}
 		switch {

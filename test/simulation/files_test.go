@@ -35,6 +35,7 @@ func (s scenario) files(edits []edit) map[string]string {
 				overrides = append(overrides, s.override(p, e))
 			default:
 				p.Limit, p.Window, p.FailsOpen = cmp.Or(e.Limit, p.Limit), cmp.Or(e.Window, p.Window), p.FailsOpen != e.FlipsFailMode
+				p.isReordered = p.isReordered || e.Reorders
 			}
 		}
 		if !slices.ContainsFunc(current, func(o policy) bool { return o.ID == p.Replaces }) {
@@ -103,9 +104,9 @@ func (s scenario) text(p policy) string {
 	m.add(p.MinCost > 0, "min_cost: %d", p.MinCost)
 	m.add(p.MaxCost > 0, "max_cost: %d", p.MaxCost)
 	m.add(p.Charge != "", "charge: %s", p.Charge)
-	m.add(p.Second.Limit == 0, "%s", p.limitText())
-	m.add(p.Second.Limit > 0, "limits: [{name: %s, %s}, {name: %s, %s}]", p.ID, p.limitText(), secondName, p.Second.limitText())
-	m.add(p.FallbackRate > 0, "fallback_rate_per_process: %d/s", p.FallbackRate)
+	m.add(true, "%s", p.limitsText())
+	m.add(p.FallbackRate >= 1, "fallback_rate_per_process: %.0f/s", p.FallbackRate)
+	m.add(p.FallbackRate > 0 && p.FallbackRate < 1, "fallback_rate_per_process: %.0f/min", 60*p.FallbackRate)
 	m.add(p.Running > 0, "running: {limit: %d, for_at_most: %s}", p.Running, seconds(p.ForAtMost))
 	m.add(p.BlockFor > 0, "block_for: %s", seconds(p.BlockFor))
 	m.add(p.MaxDelay > 0, "max_delay: %s", seconds(p.MaxDelay))
@@ -149,6 +150,21 @@ func (p policy) pricesText() string {
 
 // secondName is the name of a policy's second limit. The first has the ID of the policy.
 const secondName = "more"
+
+func (p policy) limitsText() string {
+	if p.Second.Limit == 0 && !p.isReordered {
+		return p.limitText()
+	}
+	limits := []string{fmt.Sprintf("{name: %s, %s}", p.ID, p.limitText())}
+	if p.Second.Limit > 0 {
+		limits = append(limits, fmt.Sprintf("{name: %s, %s}", secondName, p.Second.limitText()))
+	}
+	if p.isReordered {
+		limits = append(limits, fmt.Sprintf("{name: added, %s: {limit: 800000000, window: 1h}}", slidingWindow))
+		slices.Reverse(limits)
+	}
+	return "limits: [" + strings.Join(limits, ", ") + "]"
+}
 
 func (l rateLimit) limitText() string {
 	var m mapping

@@ -124,6 +124,8 @@ var themes = []theme{
 	{weight: 2, narrow: (*generator).denialsBesideRefunds, adjust: (*generator).addRefunds},
 	{weight: 2, narrow: (*generator).refundsAcrossWindows, adjust: (*generator).addRefunds},
 	{weight: 2, narrow: (*generator).hotKeysAtLimit, adjust: (*generator).raisePlainLimits},
+	{weight: 2, narrow: both((*generator).stalls, (*generator).plainCosts), adjust: (*generator).failOpen, vary: []variation{(*generator).costByPages}},
+	{weight: 1, narrow: both((*generator).endingWindows, (*generator).plainCosts), adjust: (*generator).addAnySecondLimit, vary: []variation{(*generator).reorderLimits}},
 	{weight: 2, narrow: (*generator).usageInOutage, adjust: (*generator).addFallbackRates},
 	{weight: 2, narrow: (*generator).rateInOutage, adjust: (*generator).addFallbackRates},
 	{weight: 2, narrow: (*generator).plainRateInOutage, adjust: (*generator).addFallbackRates},
@@ -291,7 +293,7 @@ func (g *generator) addSecondLimit() {
 func (g *generator) addFallbackRate() {
 	p := &g.Policies[0]
 	*p = policy{ID: p.ID, Cost: plain, Tokens: pick[int64](g, 1, 2), rateLimit: p.rateLimit}
-	p.Limit, p.FailsOpen, p.FallbackRate = 5, true, pick[int64](g, 2, 5)
+	p.Limit, p.FailsOpen, p.FallbackRate = 5, true, pick[float64](g, 2, 5)
 }
 
 // addFallbackBelowLimit lets the fallback limiter deny requests for which Redis has room.
@@ -307,7 +309,7 @@ func (g *generator) editFallbackRate() {
 	g.addFallbackRate()
 	g.Edits, g.counts, g.bursts = nil, []int{50}, []int{8}
 	next := g.Policies[0]
-	next.Version, next.From, next.FallbackRate = 2, g.addEdit(edit{}), pick[int64](g, 3, 10)
+	next.Version, next.From, next.FallbackRate = 2, g.addEdit(edit{}), pick[float64](g, 3, 10)
 	g.Policies[0].Until = next.From
 	g.Policies = append(g.Policies, next)
 }
@@ -564,6 +566,12 @@ func (g *generator) rateInOutage() {
 	g.shortest, g.bursts, g.Replicas = g.traffic, []int{1, 2, 8}, pick(g, 1, 1, 2)
 }
 
+func (g *generator) failOpen() {
+	g.Policies = g.Policies[:1]
+	p := &g.Policies[0]
+	p.FailsOpen, p.Window, p.BlockFor, g.counts = true, time.Hour, 0, []int{10, 20}
+}
+
 func (g *generator) usageInOutage() {
 	g.rateInOutage()
 	g.policies, g.costs, g.counts, g.bursts = []int{1}, []cost{reported}, []int{0, 10, 20}, []int{2, 4}
@@ -584,7 +592,7 @@ func (g *generator) addFallbackRates() {
 	}
 	for i := range g.Policies {
 		if p := &g.Policies[i]; !p.Quota && (i == 0 || g.oneIn(2)) {
-			p.FailsOpen, p.FallbackRate = true, pick[int64](g, 1, 2, 3, 5, 8)
+			p.FailsOpen, p.FallbackRate = true, pick(g, 0.25, 1, 2, 3, 5, 8)
 			if p.Cost == reported { // A higher estimate takes the tokens of a whole second.
 				p.Tokens, p.FallbackRate = pick[int64](g, 0, 1, 2, p.Tokens), 3*p.FallbackRate
 			}
@@ -691,7 +699,7 @@ func (g *generator) upTo(d time.Duration) time.Duration {
 	return step * time.Duration(1+g.Int64N(max(1, int64(d/step))))
 }
 
-// themeOf takes the themes in turn, so that any 214 consecutive seeds have all of them.
+// themeOf takes the themes in turn, so that any 217 consecutive seeds have all of them.
 func themeOf(seed uint64) theme {
 	weighted := combinations()
 	for _, t := range themes {

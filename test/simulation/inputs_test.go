@@ -137,6 +137,7 @@ func TestDefaultSeeds_HaveEveryKindOfInput(t *testing.T) {
 			return first.ID == last.ID && first.Algorithm != last.Algorithm
 		},
 		"a new window or rate": hasEdit(func(e edit) bool { return e.Window > 0 }),
+		"reordered limits":     hasEdit(func(e edit) bool { return e.Reorders }),
 		"a new fail mode":      hasEdit(func(e edit) bool { return e.FlipsFailMode }),
 		"an invalid edit":      hasEdit(func(e edit) bool { return e.IsInvalid }),
 		"an allowlist":         hasEdit(func(e edit) bool { return e.Always == "admit" }),

@@ -231,7 +231,7 @@ func (l *ledger) checkAnswer(r record, accounts []*account) {
 		l.checkDenied(r, enforced)
 		l.checkQuotaWait(r, enforced)
 		l.checkHeaders(r, enforced)
-		l.count(r, denies(enforced, func(a *account) bool { return a.isFull(r) }))
+		l.count(r, denies(enforced, func(a *account) bool { return a.isFull(r) || a.lacksSlot(r) || a.lacksPlace(r) }))
 	}
 }
 
@@ -275,7 +275,7 @@ func (l *ledger) checkAllowed(r record, enforced []*account) {
 	}
 	for _, a := range enforced {
 		a.checkRunning(r)
-		if r.Degraded && a.Cost != plain && a.Tokens > 0 && a.FallbackRate == 0 {
+		if a.countsEstimate(r) {
 			a.checkEstimates(r)
 		}
 	}
@@ -298,27 +298,54 @@ func (a *account) leastBeside(r record) float64 {
 }
 
 func (a *account) checkRunning(r record) {
-	running := 1 + a.redis.slots.without(r.owns).least(r.check())
-	if r.Degraded && a.grants(ownFallback) {
-		running = a.leastInFallback(r, a.ForAtMost, func(record) float64 { return 1 }, a.grants(anyEndFreesSlot))
-	}
-	if a.Running > 0 && running > float64(a.Running) {
-		a.reportAnswer("too-many-running", r, "is one of %.0f that run, and %s allows %d", running, a.ID, a.Running)
+	if a.lacksSlot(r) {
+		a.reportAnswer("too-many-running", r, "runs beside %.0f others, and %s allows %d", a.runningBeside(r), a.ID, a.Running)
 	}
 }
 
-// leastInFallback returns what the fallback limiter must count for running requests when it has allowed r. For any
+// lacksSlot tells whether the other requests have certainly taken all slots.
+func (a *account) lacksSlot(r record) bool {
+	return a.Running > 0 && a.runningBeside(r) >= float64(a.Running)
+}
+
+func (a *account) runningBeside(r record) float64 {
+	if r.Degraded && a.grants(ownFallback) {
+		return a.leastInFallback(r, a.ForAtMost, func(record) float64 { return 1 }, a.grants(anyEndFreesSlot))
+	}
+	return a.redis.slots.without(r.owns).least(r.check())
+}
+
+// lacksPlace tells whether the estimates that run in a replica without Redis certainly leave no room for that of r.
+// That is known only if each replica gets the ends of its own requests.
+func (a *account) lacksPlace(r record) bool {
+	hasRestarted := slices.ContainsFunc(a.Faults, func(f world.Fault) bool { return f.Kind.EndsProcess() })
+	if !a.countsEstimate(r) || a.isOptional() || a.Replicas > 1 && !a.EndsGoBack || hasRestarted {
+		return false
+	}
+	_, limit := a.limits(span{0, r.Answered})
+	return a.leastInFallback(r, a.redis.places.window, a.need, false)+a.need(r) > limit
+}
+
+// countsEstimate tells whether a fallback limiter counts r among the running estimates.
+func (a *account) countsEstimate(r record) bool {
+	return r.Degraded && a.Cost != plain && a.Tokens > 0 && a.FallbackRate == 0
+}
+
+// leastInFallback returns what the fallback limiter must count for the other running requests when it decides r. For any
 // moment within their lifetime, that is at least the size of those that it has allowed since then, less the size of
 // those whose end has reached its replica.
 func (a *account) leastInFallback(r record, lifetime time.Duration, size func(record) float64, anyEndCounts bool) (least float64) {
 	isAllowedHere := func(o record) bool { return o.Answer == world.Allowed && o.Degraded && o.Replica == r.Replica }
 	for _, first := range a.records {
 		since := span{first.At, r.Answered}
-		if !isAllowedHere(first) || first.Answered > r.Answered || since.to-since.from >= lifetime || a.dies(r.Replica, since) {
+		if first.index == r.index || !isAllowedHere(first) || first.Answered > r.Answered || since.to-since.from >= lifetime || a.dies(r.Replica, since) {
 			continue
 		}
 		var running float64
 		for _, o := range a.records {
+			if o.index == r.index {
+				continue
+			}
 			if isAllowedHere(o) && since.contains(o.At) && since.contains(o.Answered) {
 				running += size(o)
 			}
@@ -367,10 +394,9 @@ func (a *account) checkEstimates(r record) {
 		room = max(limit, places*a.need(r)) + (replicas-1)*max(limit, least*float64(a.Tokens))
 	}
 	running := a.need(r) + a.ofAllFallbacks(func(b book) counter { return b.places }).without(r.owns).least(r.check())
-	if getsOwnEnds := (a.Replicas == 1 || a.EndsGoBack) && !hasRestarted; getsOwnEnds {
-		running, room = a.leastInFallback(r, a.redis.places.window, a.need, false), limit
-	}
-	if running > room && !a.isOptional() {
+	if a.lacksPlace(r) {
+		a.reportAnswer("too-many-estimates", r, "does not fit beside the running estimates of its replica in %s", a.ID)
+	} else if running > room && !a.isOptional() {
 		a.reportAnswer("too-many-estimates", r, "makes %.0f tokens of running estimates, and %s allows %.0f", running, a.ID, room)
 	}
 	if a.Cost != login || a.Resets || a.isOptional() || hasRestarted || a.Window < day || a.redis.tokens.expiry(0, 0).to < r.Answered ||
@@ -552,12 +578,16 @@ func (a *account) checkStored(user int) {
 		return
 	}
 	stored, s := a.result.Usage[i], span{a.result.ReadAt - longestWait, a.result.ReadAt + longestWait}
-	_, refill := a.redis.tokens.refills(s)
-	if most := math.Ceil(a.redis.tokens.most(s, s.from) + refill*ms.Seconds()); float64(stored.Used[a.position]) > most {
-		a.report("counted-too-much", user, "%s counts %d, and at most %.0f were used", a.ID, stored.Used[a.position], most)
+	used := stored.Used[a.position]
+	if slices.ContainsFunc(a.Edits, func(e edit) bool { return e.Reorders && e.Policy == a.ID }) {
+		used = stored.Used[len(stored.Used)-1-a.position]
 	}
-	if least := math.Floor(a.redis.tokens.least(s)); float64(stored.Used[a.position]) < least {
-		a.report("counted-too-little", user, "%s counts %d, and at least %.0f were used", a.ID, stored.Used[a.position], least)
+	_, refill := a.redis.tokens.refills(s)
+	if most := math.Ceil(a.redis.tokens.most(s, s.from) + refill*ms.Seconds()); float64(used) > most {
+		a.report("counted-too-much", user, "%s counts %d, and at most %.0f were used", a.ID, used, most)
+	}
+	if least := math.Floor(a.redis.tokens.least(s)); float64(used) < least {
+		a.report("counted-too-little", user, "%s counts %d, and at least %.0f were used", a.ID, used, least)
 	}
 	if most := a.redis.slots.most(s, s.from); float64(stored.Running) > most {
 		a.report("slot-leaked", user, "%s has %d slots taken, and at most %.0f releases were lost", a.ID, stored.Running, most)

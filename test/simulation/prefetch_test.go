@@ -1,5 +1,7 @@
 package simulation
 
+import "math"
+
 // These rules are for the tokens that a replica prefetches for a hot key (docs/internals/decisions.md).
 
 const (
@@ -64,5 +66,9 @@ func (a *account) addPrefetches() {
 			held.refunded.to = never
 		}
 		a.redis.tokens.add(held)
+		if _, refill := used.refills(hot.span); a.grants(lostRefill) { // All prefetches together lose no more than this.
+			lost := int64(math.Ceil(refill * (hot.to - hot.from + 125*ms).Seconds()))
+			a.redis.tokens.add(charge{request: -1, tokens: lost, made: span{hot.from, hot.to + heldFor + roundTrip}, refunded: notAtAll})
+		}
 	}
 }

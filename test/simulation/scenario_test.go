@@ -81,8 +81,10 @@ type policy struct {
 	Shadow    bool          `yaml:"shadow,omitempty"`
 	// Second is another limit, which no edit changes. Its zero value is none.
 	Second rateLimit `yaml:"second,omitempty"`
-	// FallbackRate is fallback_rate_per_process, in tokens per second.
-	FallbackRate int64 `yaml:"fallback_rate,omitempty"`
+	// isReordered is true after an edit with Reorders.
+	isReordered bool
+	// FallbackRate is fallback_rate_per_process, in tokens per second. It is a whole number, or below 1.
+	FallbackRate float64 `yaml:"fallback_rate,omitempty"`
 	// HidesHeaders, Status and Jitter are those of response. A policy with a status has a body and a header of its own too.
 	HidesHeaders bool          `yaml:"hides_headers,omitempty"`
 	Status       int           `yaml:"status,omitempty"`
@@ -152,8 +154,10 @@ type edit struct {
 	Policy  string        `yaml:"policy,omitempty"`
 	Limit   int64         `yaml:"limit,omitempty"`
 	// Window is that of a sliding window, or changes the rate of a token bucket.
-	Window        time.Duration `yaml:"window,omitempty"`
-	FlipsFailMode bool          `yaml:"flips_fail_mode,omitempty"`
+	Window time.Duration `yaml:"window,omitempty"`
+	// Reorders reverses the limits of the policy, and puts one before them that no user reaches.
+	Reorders      bool `yaml:"reorders,omitempty"`
+	FlipsFailMode bool `yaml:"flips_fail_mode,omitempty"`
 	// IsInvalid adds an error to the file, so that the edit must have no effect.
 	IsInvalid bool `yaml:"invalid,omitempty"`
 	// IsOverride makes the edit an override for Users, or for all. It has a Limit or Always, and expires at Until, or never.

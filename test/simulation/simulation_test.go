@@ -28,10 +28,10 @@ import (
 )
 
 const (
-	defaultSeeds = 642
+	defaultSeeds = 651
 	// These shares keep a wider tolerance from passing unnoticed.
-	leastExactShare         = 0.70
-	leastExactShareInOutage = 0.66
+	leastExactShare         = 0.81
+	leastExactShareInOutage = 0.75
 )
 
 var (

@@ -31,6 +31,8 @@ var (
 		"A replica prefetches at most a sixteenth of the tokens that are left. Other replicas cannot use those for up to 75 ms. "+
 			"The count of a hot key, and its `x-ratelimit-remaining`, can be off by that much. "+
 			"If the replica is killed or Redis fails meanwhile, the prefetched tokens count as used.")
+	lostRefill = tolerate("lost-refill",
+		"With each prefetch, a token bucket can lose the refill of 125 ms")
 	pendingRefund = tolerate("pending-refund",
 		"The charge counts until it is given back.")
 	keptPlainCost = tolerate("kept-plain-cost",

@@ -21,6 +21,7 @@ var (
 	editVariations = []variation{
 		(*generator).editWindow, (*generator).editFailMode, (*generator).editInvalid, (*generator).overrideForOne,
 		(*generator).listUser, (*generator).renewPolicy, (*generator).addOrRemovePolicy, (*generator).editAlgorithm,
+		(*generator).reorderLimits,
 	}
 )
 
@@ -213,6 +214,15 @@ func (g *generator) addEdit(e edit) time.Duration {
 func (g *generator) editWindow() {
 	if p := &g.Policies[0]; g.isSimple(p) && g.isHealthy() && p.Algorithm != fixedWindow && !p.Refunds {
 		g.addEdit(edit{Policy: p.ID, Window: pick(g, max(time.Second, (p.Window/3).Truncate(time.Second)), 4*p.Window, 2*time.Second)})
+	}
+}
+
+// reorderLimits reloads all replicas together, because a limit can lose its usage while they differ.
+func (g *generator) reorderLimits() {
+	if p := &g.Policies[0]; g.isHealthy() && p.MaxDelay == 0 && p.Cost == plain && !p.Refunds {
+		g.Edits = nil
+		g.addEdit(edit{Policy: p.ID, Reorders: true})
+		g.Edits[0].Stagger, g.quietBeforeEdits = 0, deferredWork
 	}
 }
 
