@@ -341,13 +341,17 @@ var pathParameter = regexp.MustCompile(`\{[^}]*\}`)
 
 // samples returns requests of a matcher that the policy's match may cover.
 func (c coverage) samples(m *matcher, hosts []string) (all []request) {
+	scope := m.asAlternative(hosts)
 	for _, a := range c.spec.Alternatives {
-		for _, part := range a.Within(m.asAlternative(hosts)) {
+		for _, part := range a.Within(scope) {
 			r := request{method: slices.Concat(part.Methods, []string{"GET"})[0], host: "x.invalid"}
 			if part.Hosts != nil {
 				r.host = strings.Replace(part.Hosts[0], "*", "x", 1)
 			}
 			path := pathParameter.ReplaceAllString(part.Path.Text, "x")
+			if rest, ok := strings.CutPrefix(path, scope.Path.Text); ok && scope.Path.IsSet() {
+				path = m.cleanPath() + rest // Envoy compares braces as they are written.
+			}
 			for _, r.path = range []string{cmp.Or(path, "/"), path + "/", path + "/x"} {
 				if m.matches(r) && (r.path != path+"/" || !m.isPrefix) {
 					all = append(all, r)

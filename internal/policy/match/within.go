@@ -31,6 +31,9 @@ func (p Path) unrolled(segments int) []Path {
 	}
 	ends := NewPath(strings.Replace(p.Text, SpanEnd, "}", 1), p.IsPrefix)
 	continues := NewPath(strings.Replace(p.Text, SpanEnd, "}/{"+p.span.parameter+"_rest"+SpanEnd, 1), p.IsPrefix)
+	if len(continues.segments) <= len(p.segments) {
+		return nil // The span is malformed, as in /{name...
+	}
 	continues.writtenSpan = cmp.Or(p.writtenSpan, p.span.parameter)
 	return append([]Path{ends}, continues.unrolled(segments)...)
 }
@@ -59,6 +62,8 @@ func (p Path) within(scope *Path) (Path, bool) {
 		return p, true
 	case !p.IsSet():
 		return *scope, true
+	case scope.HasSpan():
+		return Path{}, false
 	}
 	own, scoped := strings.Split(p.Text[1:], "/"), strings.Split(scope.Text[1:], "/")
 	if len(own) < len(scoped) && !p.IsPrefix || len(scoped) < len(own) && !scope.IsPrefix {
@@ -67,6 +72,8 @@ func (p Path) within(scope *Path) (Path, bool) {
 	for i, text := range scoped {
 		if i == len(own) {
 			own = append(own, text)
+		} else if i >= len(p.segments) {
+			return Path{}, false // The span is malformed, so it was not unrolled.
 		} else if _, ok := p.segments[i].cut("/"+scope.segments[i].before, false); !ok {
 			return Path{}, false
 		} else if p.segments[i].parameter != "" {
