@@ -18,7 +18,7 @@ import (
 //	form      constructor      purpose                                         its completion goes to
 //	guarded   Guard.newCall    the charges of a request; it is reused          the guard, through Done
 //	direct    NewCall          a call without a guard, such as a look-up       whoever reads Done
-//	detached  NewPart          a store's own call, which no request needs      a function
+//	detached  NewPart          a store's own call, which the guard ignores     a function
 //	          newAttempt       one attempt at a followUp                       its owner
 //	part      Part, standIn    what a store needs to complete another call     a function
 //	split     Split            the charges of a call that go to one server     its owner, and then a function
@@ -106,7 +106,7 @@ const (
 // Call is one request on its way through a store. The Guard may stop waiting for it at any time. The store completes
 // the call all the same.
 type Call struct {
-	// Charges are what the store must decide, with distinct keys. Read-only.
+	// Charges are what the store must decide, with distinct keys. A store may set their Ahead, and nothing else.
 	Charges []limit.Charge
 	// Results has one entry for each charge. The store fills it before Finish.
 	Results []limit.Result
@@ -188,8 +188,8 @@ func NewCall(charges []limit.Charge, deadline time.Time) *Call {
 	return c.checked()
 }
 
-// NewPart returns a call that a store makes as a part of another one. When it is complete, done is called on the
-// goroutine that completed it, and must not block.
+// NewPart returns a call that a store makes by itself, or as a part of another one. When it is complete, done is called
+// on the goroutine that completed it, and must not block.
 func NewPart(charges []limit.Charge, deadline time.Time, done func(*Call)) *Call {
 	return uncheckedCall(formDetached, charges, deadline, done).checked()
 }

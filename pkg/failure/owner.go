@@ -21,6 +21,9 @@ import (
 //	reset                        refund its own estimate  done       lost
 //	other refund                 lost                     done       lost
 //	check that is not served     nothing                  give back  release slots; tokens stay
+//	check that may be served     nothing                  (1)        release slots; tokens stay
+//
+//	(1) Its request has failed open, or its caller has gone. Slots and the estimate go back, and a plain cost stays.
 //
 // So an end that ran is never undone, and a refund is never made twice. A report can be counted twice.
 

@@ -64,7 +64,7 @@ func (w *connWorker) roundTrip() (lost failure.Cause) {
 		clear(w.commands)
 		clear(w.args)
 	}()
-	w.dropLate()
+	w.dropExpired()
 	// A server that has lost the script is healthy. Its calls stay incomplete, and are sent again after loading it.
 	lost = w.exchange(failure.CauseNoScript)
 	w.complete(failure.CauseNoScript)
@@ -86,13 +86,13 @@ func (w *connWorker) loadAndRetry() (lost failure.Cause) {
 		s.breaker.Failed(cause)
 		return w.failed(cause, err)
 	}
-	w.dropLate()
+	w.dropExpired()
 	return w.exchange(failure.CauseNone)
 }
 
-// dropLate fails the calls that cannot be answered in time any more. Sending them would charge for requests that have
+// dropExpired fails the calls that cannot be answered in time any more. Sending them would charge for requests that have
 // already been answered.
-func (w *connWorker) dropLate() {
+func (w *connWorker) dropExpired() {
 	latest := time.Now().Add(MinRemaining)
 	dropped := 0
 	w.keep(func(e *entry) bool {

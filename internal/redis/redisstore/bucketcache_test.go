@@ -187,8 +187,8 @@ func TestBucketCache_AnswersOnlyWhatItWasTold(t *testing.T) {
 	}
 }
 
-// TestBucketCache_LateReplies: the store was asked before the cache forgot everything.
-func TestBucketCache_LateReplies(t *testing.T) {
+// TestBucketCache_SlowReplies: the store was asked before the cache forgot everything.
+func TestBucketCache_SlowReplies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for name, meanwhile := range map[string]func(*redisstore.BucketCache){
 			"all was forgotten":  redisstore.ForgetAll,

@@ -80,8 +80,8 @@ func TestStore_FullQueue(t *testing.T) {
 	}
 }
 
-// TestStore_LateCallsAreNotSent: what waited too long would charge for nobody.
-func TestStore_LateCallsAreNotSent(t *testing.T) {
+// TestStore_ExpiredCallsAreNotSent: what waited too long would charge for nobody.
+func TestStore_ExpiredCallsAreNotSent(t *testing.T) {
 	t.Parallel()
 	server := labtest.NewServer(t, lab.Config{})
 	r := run(t, at(t, server.URL()), quick()).serving()

@@ -178,8 +178,8 @@ func TestStore_ABrokenAttemptCostsNoOther(t *testing.T) {
 	})
 }
 
-// TestStore_LateRefusal: a server needs longer than Timing.Timeout to say why it refuses the login.
-func TestStore_LateRefusal(t *testing.T) {
+// TestStore_SlowRefusal: a server needs longer than Timing.Timeout to say why it refuses the login.
+func TestStore_SlowRefusal(t *testing.T) {
 	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
 		server.Say(func([]string) string {
 			time.Sleep(60 * time.Millisecond)

@@ -192,9 +192,9 @@ func TestStore_StuckConnectionIsAvoided(t *testing.T) {
 	}
 }
 
-// TestStore_LateChecksAreNoEvidence: on a busy machine every process waits for the CPU now and then, and a service that
+// TestStore_SlowChecksAreNoEvidence: on a busy machine every process waits for the CPU now and then, and a service that
 // nobody asks must not give up a store for that.
-func TestStore_LateChecksAreNoEvidence(t *testing.T) {
+func TestStore_SlowChecksAreNoEvidence(t *testing.T) {
 	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
 		var checks atomic.Int64
 		server.Say(func(args []string) string {

@@ -115,7 +115,7 @@ func TestReplicaDeath_LosesWhatTheProcessHolds(t *testing.T) {
 	checkUsed(t, play(t, w, h), 200)
 }
 
-func TestPlay_CountsLostLateCharges(t *testing.T) {
+func TestPlay_CountsLostDeferredCharges(t *testing.T) {
 	h := history(Standalone, tokens, 0)
 	h.Requests[0].Runs, h.Requests[0].Tokens = 200*ms, 500
 	h.Faults = []Fault{{Kind: Restart, At: 100 * ms, For: 20 * time.Minute}}
