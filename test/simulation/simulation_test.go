@@ -47,8 +47,13 @@ var (
 
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(800) // The heap is small, and each history starts its replicas anew.
+	flag.Parse()
+	if names := needs.missing(); *without != "" && !slices.Contains(names, *without) {
+		fmt.Printf("-without: there is no tolerance %q. Use one of %s.\n", *without, strings.Join(names, ", "))
+		os.Exit(2)
+	}
 	status := m.Run()
-	if unneeded := needs.missing(); *needed && len(unneeded) > 0 {
+	if unneeded := needs.missing(); *needed && status == 0 && len(unneeded) > 0 {
 		fmt.Printf("No history needs the tolerances %s. README.md says what to do.\n", strings.Join(unneeded, ", "))
 		status = 1
 	}

@@ -55,6 +55,9 @@ func run(ctx context.Context, list string, names []string) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
+	if evidence, err := play(ctx, dir); err != nil || evidence != "" {
+		return errors.Join(fmt.Errorf("the default seeds fail without a fault, so mend that first: %s", evidence), err)
+	}
 	found := 0
 	for _, f := range faults {
 		switch evidence, err := f.try(ctx, dir); {
@@ -91,24 +94,29 @@ func readFaults(list string, names []string) (faults []fault, err error) {
 	return slices.DeleteFunc(faults, func(f fault) bool { return len(names) > 0 && !slices.Contains(names, f.Name) }), nil
 }
 
-// try plays the default seeds with the fault, until the first finding. It returns that, or nothing if there is none.
+// try is play for the service with the fault.
 func (f fault) try(ctx context.Context, dir string) (evidence string, err error) {
 	overlay, err := f.writeOverlay(dir)
 	if err != nil {
 		return "", err
 	}
+	return play(ctx, dir, "-overlay", overlay)
+}
+
+// play plays the default seeds until the first finding. It returns that, or nothing if there is none.
+func play(ctx context.Context, dir string, buildFlags ...string) (evidence string, err error) {
 	binary := filepath.Join(dir, "simulation.test")
 	// Building takes longer than playing, so the project's own packages are not optimized.
-	build := exec.CommandContext(ctx, "go", "test", "-c", "-vet=off", "-overlay", overlay, "-o", binary,
-		"-gcflags=./...=-N -l -dwarf=false", "-ldflags=-s -w", "./"+simulation)
+	args := []string{"test", "-c", "-vet=off", "-o", binary, "-gcflags=./...=-N -l -dwarf=false", "-ldflags=-s -w"}
+	build := exec.CommandContext(ctx, "go", slices.Concat(args, buildFlags, []string{"./" + simulation})...)
 	build.Env = append(os.Environ(), "GOGC=800")
 	if output, err := build.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build the service with the fault: %w\n%s", err, output)
+		return "", fmt.Errorf("build the simulation: %w\n%s", err, output)
 	}
-	play := exec.CommandContext(ctx, binary, "-test.run=^TestSeeds$", "-test.failfast", "-test.timeout=20m",
+	seeds := exec.CommandContext(ctx, binary, "-test.run=^TestSeeds$", "-test.failfast", "-test.timeout=20m",
 		"-shrink=0", "-findings", dir)
-	play.Dir = simulation
-	output, err := play.CombinedOutput()
+	seeds.Dir = simulation
+	output, err := seeds.CombinedOutput()
 	if err == nil {
 		return "", nil
 	}
