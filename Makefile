@@ -162,7 +162,7 @@ test-model-embedded:
 	$(TEST) ./test/model -run TestGeneratedHistories/embedded -steps 30000
 
 test-simulation:
-	$(TEST) ./test/simulation -run TestSeeds -seed 652 -seeds 217
+	$(TEST) ./test/simulation -run TestSeeds -seed 697 -seeds 232
 
 test-agree:
 	$(TEST) -count 1 ./test/agree -seed 17 -seeds 100

@@ -219,7 +219,8 @@ func (a *account) fillRedis() {
 	a.addDoubts()
 	a.dropPenaltiesBesideRoom(&a.redis.tokens)
 	for _, r := range a.records {
-		if a.resets(r) {
+		isKeptFromRedis := a.isDownThroughout(span{r.Ended, r.Settled}) && a.grants(lostReset)
+		if a.resets(r) && !isKeptFromRedis {
 			end, isSure := a.ending(r)
 			isLost := r.EndDegraded && a.grants(lostReset) || a.isLostInFailover(end)
 			a.redis.tokens.erase(end, isSure && !isLost && !a.isOptional())

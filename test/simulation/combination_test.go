@@ -12,6 +12,7 @@ import (
 
 var situations = []theme{
 	{narrow: (*generator).denialRuns, adjust: (*generator).mixLimits},
+	{narrow: (*generator).deniedByAnother, adjust: (*generator).narrowLast},
 	{narrow: (*generator).stalls},
 	{narrow: (*generator).outageMidway},
 	{narrow: (*generator).outageMidway, vary: []variation{(*generator).addFallbackRates}},
@@ -56,6 +57,19 @@ func both(first, second func(*generator)) func(*generator) {
 			}
 		}
 	}
+}
+
+// deniedByAnother lets the cached denials of the last policy answer most requests, while the first one runs out slowly.
+func (g *generator) deniedByAnother() {
+	g.denialRuns()
+	g.policies, g.paths, g.counts = []int{2}, []string{"/a", "/a", "/a", "/b"}, []int{25, 40}
+	g.windows, g.spreads = []time.Duration{7 * time.Second, time.Minute}, []time.Duration{500 * ms, 2 * time.Second}
+}
+
+func (g *generator) narrowLast() {
+	last := &g.Policies[len(g.Policies)-1]
+	*last = policy{ID: last.ID, Path: "/a", Cost: plain, Tokens: 1, FailsOpen: last.FailsOpen}
+	last.rateLimit = rateLimit{Algorithm: g.drawAlgorithm(), Limit: 2, Window: 10 * time.Minute}
 }
 
 // stalls lets requests time out before and after their limits are used up. The breaker stays closed.

@@ -38,6 +38,14 @@ func (s scenario) files(edits []edit) map[string]string {
 				p.isReordered = p.isReordered || e.Reorders
 			}
 		}
+		if p.Written != "" {
+			overrides = append(overrides, s.override(p, edit{Policy: p.ID, Limit: p.Limit}))
+			if p.Written == higherRate && p.Algorithm == tokenBucket {
+				p.Rate *= 100
+			} else {
+				p.Limit *= 3
+			}
+		}
 		if !slices.ContainsFunc(current, func(o policy) bool { return o.ID == p.Replaces }) {
 			p.Replaces = ""
 		}

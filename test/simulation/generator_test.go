@@ -126,6 +126,9 @@ var themes = []theme{
 	{weight: 2, narrow: (*generator).hotKeysAtLimit, adjust: (*generator).raisePlainLimits},
 	{weight: 2, narrow: both((*generator).stalls, (*generator).plainCosts), adjust: (*generator).failOpen, vary: []variation{(*generator).costByPages}},
 	{weight: 1, narrow: both((*generator).endingWindows, (*generator).plainCosts), adjust: (*generator).addAnySecondLimit, vary: []variation{(*generator).reorderLimits}},
+	{weight: 1, narrow: both((*generator).deniedByAnother, (*generator).plainCosts), adjust: both((*generator).addBlock, (*generator).narrowLast)},
+	{weight: 1, narrow: both((*generator).stalls, (*generator).plainCosts), adjust: (*generator).leaveFewTokens},
+	{weight: 1, narrow: both((*generator).outageMidway, (*generator).logins), adjust: (*generator).addResets},
 	{weight: 2, narrow: (*generator).usageInOutage, adjust: (*generator).addFallbackRates},
 	{weight: 2, narrow: (*generator).rateInOutage, adjust: (*generator).addFallbackRates},
 	{weight: 2, narrow: (*generator).plainRateInOutage, adjust: (*generator).addFallbackRates},
@@ -228,7 +231,7 @@ func (g *generator) makeQuotas() {
 
 func (g *generator) makeShadow() {
 	p := &g.Policies[0]
-	p.Shadow, p.Running, p.ForAtMost, p.BlockFor = true, 0, 0, 0
+	p.Shadow, p.Running, p.ForAtMost, p.BlockFor = true, 0, 0, pick(g, 0, time.Hour)
 }
 
 // hotKeys makes the bucket cache prefetch tokens.
@@ -572,6 +575,20 @@ func (g *generator) failOpen() {
 	p.FailsOpen, p.Window, p.BlockFor, g.counts = true, time.Hour, 0, []int{10, 20}
 }
 
+// leaveFewTokens often lets the request after the last token be the one that times out.
+func (g *generator) leaveFewTokens() {
+	g.failOpen()
+	p := &g.Policies[0]
+	p.Tokens, p.Limit, p.Running, p.ForAtMost = 1, pick[int64](g, 1, 2), 0, 0
+	g.Replicas, g.counts, g.bursts, g.nearEdges = 1, []int{3, 4}, []int{1}, 0.9
+}
+
+func (g *generator) addResets() {
+	p := &g.Policies[0]
+	p.Resets, p.Window, p.BlockFor, p.Running, p.ForAtMost = true, time.Hour, 0, 0, 0
+	g.statuses, g.runs, g.counts = [][]int{{401, 401, 200}}, []time.Duration{3 * time.Second}, []int{6, 10}
+}
+
 func (g *generator) usageInOutage() {
 	g.rateInOutage()
 	g.policies, g.costs, g.counts, g.bursts = []int{1}, []cost{reported}, []int{0, 10, 20}, []int{2, 4}
@@ -684,6 +701,9 @@ func draw(seed uint64) scenario {
 		p := &g.Policies[i]
 		p.Selector, p.ByNetwork = pick[selector](g, "", "span", "agent", "metadata"), !g.HandWritten && !g.IsSharded && g.oneIn(4)
 		p.IgnoresCase = !p.ByNetwork && g.oneIn(3)
+		if !g.hasEdits(p) && p.MaxDelay == 0 && p.Limit <= 5000 && g.oneIn(5) {
+			p.Written = pick(g, higherLimit, higherRate)
+		}
 	}
 	g.addPrices()
 	return g.scenario
@@ -699,7 +719,7 @@ func (g *generator) upTo(d time.Duration) time.Duration {
 	return step * time.Duration(1+g.Int64N(max(1, int64(d/step))))
 }
 
-// themeOf takes the themes in turn, so that any 217 consecutive seeds have all of them.
+// themeOf takes the themes in turn, so that any 232 consecutive seeds have all of them.
 func themeOf(seed uint64) theme {
 	weighted := combinations()
 	for _, t := range themes {

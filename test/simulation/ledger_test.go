@@ -586,6 +586,9 @@ func (a *account) checkStored(user int) {
 	if most := math.Ceil(a.redis.tokens.most(s, s.from) + refill*ms.Seconds()); float64(used) > most {
 		a.report("counted-too-much", user, "%s counts %d, and at most %.0f were used", a.ID, used, most)
 	}
+	if a.Shadow && a.BlockFor > 0 { // No client sees when its block begins.
+		return
+	}
 	if least := math.Floor(a.redis.tokens.least(s)); float64(used) < least {
 		a.report("counted-too-little", user, "%s counts %d, and at least %.0f were used", a.ID, used, least)
 	}

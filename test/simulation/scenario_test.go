@@ -81,6 +81,8 @@ type policy struct {
 	Shadow    bool          `yaml:"shadow,omitempty"`
 	// Second is another limit, which no edit changes. Its zero value is none.
 	Second rateLimit `yaml:"second,omitempty"`
+	// Written says how the first limit differs in the policy. An override for all users then has the numbers above.
+	Written difference `yaml:"written,omitempty"`
 	// isReordered is true after an edit with Reorders.
 	isReordered bool
 	// FallbackRate is fallback_rate_per_process, in tokens per second. It is a whole number, or below 1.
@@ -102,6 +104,13 @@ type rateLimit struct {
 }
 
 func (l rateLimit) rate() int64 { return cmp.Or(l.Rate, l.Limit) }
+
+type difference string
+
+const (
+	higherLimit difference = "higher_limit"
+	higherRate  difference = "higher_rate" // Only a token bucket has one.
+)
 
 type charging string
 

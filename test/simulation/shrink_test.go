@@ -112,6 +112,7 @@ func (k *shrinker) simplifyPolicy(i int) {
 		func(p *policy) { p.Except, p.Replaces, p.HidesHeaders = "", "", false },
 		func(p *policy) { p.ByPages, p.Refunds, p.MinCost, p.MaxCost = false, false, 0, 0 },
 		func(p *policy) { p.Charge = "" },
+		func(p *policy) { p.Written = "" },
 		func(p *policy) { p.PricesFrom = "" },
 		func(p *policy) { p.Second = rateLimit{} },
 		func(p *policy) { p.FallbackRate = 0 },

@@ -28,7 +28,7 @@ import (
 )
 
 const (
-	defaultSeeds = 651
+	defaultSeeds = 696
 	// These shares keep a wider tolerance from passing unnoticed.
 	leastExactShare         = 0.81
 	leastExactShareInOutage = 0.75
