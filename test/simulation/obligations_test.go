@@ -139,9 +139,14 @@ func (a *account) mayBeInBlockedFlood(r record) bool {
 	if !a.Cache || r.Degraded || !costVaries || !a.grants(blockedFlood) || !slices.ContainsFunc(a.redis.blocks, a.seen(r).overlaps) {
 		return false
 	}
-	return slices.ContainsFunc(a.records, func(o record) bool {
-		return o.index != r.index && o.Replica == r.Replica && (span{o.At, o.Answered + floodGap}).overlaps(r.check())
-	})
+	for i, o := range a.result.Records {
+		isCheck := o.Replica == r.Replica && (span{o.At, o.Answered + floodGap}).overlaps(r.check())
+		isReport := a.whole.Cost != plain && o.EndReplica == r.Replica && (span{o.Ended, o.Settled + floodGap}).overlaps(r.check())
+		if i != r.index && o.User == r.User && (isCheck || isReport) {
+			return true
+		}
+	}
+	return false
 }
 
 func (a *account) isBrief(r record) bool { return r.RetryAfter <= time.Second+a.Jitter }

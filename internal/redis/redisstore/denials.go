@@ -16,13 +16,13 @@ import (
 // none of them. Those buckets are skipped. They show the numbers that they had in a denial of the last second, or none.
 //
 // Redis is asked all the same if a bucket charges denied requests, or if its answer is likely to matter: a bucket that
-// was last seen without room may call for a longer wait, or may have to start its block. So may a blocked key with
-// another cost than before. That one is asked only outside a flood, or a client could reach Redis by varying its cost.
+// was last seen without room may call for a longer wait, or may have to start its block. So may a bucket that was last
+// seen with another cost. That one is asked only outside a flood, or a client could reach Redis by varying its cost.
 //
 // A request with limit.Charge.NeedsResult is answered from the cache only if all of its buckets have a denial.
 
-// floodGap is the longest pause within a flood. So a blocked key that varies its cost reaches Redis at most ten times
-// per second, and once if it does so without a pause.
+// floodGap is the longest pause within a flood. So a denied client that varies its cost reaches Redis at most ten more
+// times per second, and not more often if it makes no pause.
 const floodGap = 100 * time.Millisecond
 
 // lastSeen is what a place remembers for the case that a bucket is skipped. It never decides a request, and it is kept
@@ -55,16 +55,14 @@ func DenyFromCache(charges []limit.Charge, results []limit.Result, storeOf func(
 	})
 }
 
-// denyFromCache is DenyFromCache for the caches of the stores.
+// denyFromCache is DenyFromCache for the caches of the stores. If it returns false, the stores look at the parts of the
+// request, and note it then.
 func denyFromCache(charges []limit.Charge, results []limit.Result, cacheOf func(key string) *bucketCache) bool {
 	found := repeatDenials(charges, results, cacheOf)
-	if found.cache == nil {
+	if !found.isComplete && !found.skipOthers(charges, results, cacheOf) {
 		return false
 	}
-	if !found.isComplete && !skipOthers(charges, results, found.wait, cacheOf) {
-		return false
-	}
-	found.cache.denied.Add(1)
+	found.noteRequest(true)
 	return true
 }
 
@@ -72,43 +70,67 @@ func denyFromCache(charges []limit.Charge, results []limit.Result, cacheOf func(
 type foundDenials struct {
 	// cache is one that has a denial, or nil if none has.
 	cache *bucketCache
-	// wait is the longest among the denials that decide a request by themselves, and 0 if there is no such denial.
-	wait time.Duration
-	// isComplete is true if no bucket lacks a denial.
+	// longest has the longest wait among the denials that decide a request by themselves. It is nil if there is none.
+	longest *knownBucket
+	wait    time.Duration
+	// isComplete is true if there is a denial, and no bucket lacks one.
 	isComplete bool
 }
 
 // repeatDenials copies the cached denials into results, and marks the other buckets as skipped. A denial can leave the
 // cache at any moment, so all further steps read it from results.
 func repeatDenials(charges []limit.Charge, results []limit.Result, cacheOf func(string) *bucketCache) foundDenials {
-	found := foundDenials{isComplete: true}
+	var found foundDenials
+	lacksDenial := false
 	for i := range charges {
 		ch, r := &charges[i], &results[i]
-		switch c := cacheOf(ch.Key); {
-		case c == nil:
+		c := cacheOf(ch.Key)
+		if c == nil {
 			return foundDenials{}
-		case ch.IsEstimate && charging.IsReservation(ch):
+		}
+		if ch.IsEstimate && charging.IsReservation(ch) {
 			*r = charging.NothingReserved() // A denial beside reserved tokens is not cached.
-		case c.repeatDenial(ch, r):
+			continue
+		}
+		k := c.findDenial(ch)
+		if k == nil || k.need != ch.Need() || k.mustCharge(ch) {
+			*r, lacksDenial = unread, true
+			continue
+		}
+		*r = k.resultAt(c.now())
+		if ch.Votes() && r.RetryAfter > found.wait {
+			found.cache, found.longest, found.wait = c, k, r.RetryAfter
+		} else if found.cache == nil {
 			found.cache = c
-			if ch.Votes() {
-				found.wait = max(found.wait, r.RetryAfter)
-			}
-		default:
-			*r, found.isComplete = unread, false
 		}
 	}
+	found.isComplete = found.cache != nil && !lacksDenial
 	return found
+}
+
+// noteRequest records that a request has met these denials, and whether they have answered it.
+func (f foundDenials) noteRequest(isAnswered bool) {
+	if f.longest != nil {
+		f.longest.lastUsed.Store(int64(f.cache.now()))
+	}
+	if isAnswered {
+		f.cache.denied.Add(1)
+	}
+}
+
+// isFlood tells whether the request closely follows another one that has met the longest denial, or Redis's reply.
+func (f foundDenials) isFlood() bool {
+	return f.cache.now()-time.Duration(f.longest.lastUsed.Load()) <= floodGap
 }
 
 // unread is the result of a skipped bucket of which no numbers are known.
 var unread = limit.Result{Allowed: true, Skipped: true, Unread: true}
 
 // skipOthers fills in the results that repeatDenials has marked as skipped. It returns false if Redis must be asked.
-func skipOthers(
-	charges []limit.Charge, results []limit.Result, wait time.Duration, cacheOf func(string) *bucketCache,
+func (f foundDenials) skipOthers(
+	charges []limit.Charge, results []limit.Result, cacheOf func(string) *bucketCache,
 ) bool {
-	if wait == 0 {
+	if f.longest == nil {
 		return false
 	}
 	for i := range charges {
@@ -121,14 +143,14 @@ func skipOthers(
 		isBlocked := block >= 0 && !results[block].Allowed
 		lacksRoom := !r.Allowed
 		if r.Skipped {
-			if isBlocked && !ch.Shadow && !c.hasRoomFor(ch) && !c.continuesFlood(&charges[block]) {
+			if !ch.Shadow && !f.isFlood() && c.mayLackRoom(ch, isBlocked) {
 				return false
 			}
 			if isBlocked && c.repeatOtherCost(ch, r) {
 				continue
 			}
 			emptyFor := c.emptyFor(ch.Key)
-			if emptyFor > wait && !ch.Shadow {
+			if emptyFor > f.wait && !ch.Shadow {
 				return false
 			}
 			*r, lacksRoom = c.skip(ch), emptyFor > 0
@@ -167,17 +189,7 @@ func (c *bucketCache) findDenial(ch *limit.Charge) *knownBucket {
 	return k
 }
 
-// repeatDenial fills r and returns true if Redis would deny ch as it has before, and would change nothing that matters.
-func (c *bucketCache) repeatDenial(ch *limit.Charge, r *limit.Result) bool {
-	k := c.findDenial(ch)
-	if k == nil || k.need != ch.Need() || k.mustCharge(ch) {
-		return false
-	}
-	*r = k.resultAt(c.now())
-	return true
-}
-
-// mustCharge tells whether Redis has to count ch although it denies it as k says.
+// mustCharge tells whether Redis has to count ch, although it would deny ch as it has before.
 func (k *knownBucket) mustCharge(ch *limit.Charge) bool {
 	if ch.Charging == limit.AfterResponse {
 		return ch.Always() && ch.Cost != 0
@@ -185,18 +197,6 @@ func (k *knownBucket) mustCharge(ch *limit.Charge) bool {
 	// A fixed window with nothing left stays shut until it ends.
 	isShut := len(k.limits) == 1 && k.limits[0].Algorithm == limit.FixedWindow && k.result.Remaining <= 0
 	return ch.Always() && (ch.Cost != 0 || limit.CountsRequests(ch.Limits)) && !isShut
-}
-
-// continuesFlood tells whether a request of a blocked key closely follows the call to Redis that has shown the block,
-// or the last request for which this was true.
-func (c *bucketCache) continuesFlood(block *limit.Charge) bool {
-	k := c.findDenial(block)
-	now := c.now()
-	if k == nil || now-max(k.asked, time.Duration(k.flooded.Load())) > floodGap {
-		return false
-	}
-	k.flooded.Store(int64(now))
-	return true
 }
 
 // repeatOtherCost fills r and returns true if the bucket of ch, whose key is blocked, has a cached denial of another
@@ -234,10 +234,13 @@ func (c *bucketCache) skip(ch *limit.Charge) limit.Result {
 	return unread
 }
 
-// hasRoomFor tells whether the bucket of ch has had room for at least its cost in the last second.
-func (c *bucketCache) hasRoomFor(ch *limit.Charge) bool {
-	k := c.findRoom(ch)
-	return k != nil && k.need >= ch.Need()
+// mayLackRoom tells whether the bucket of ch is blocked or was seen in the last second, and has not had room for so
+// high a cost.
+func (c *bucketCache) mayLackRoom(ch *limit.Charge, isBlocked bool) bool {
+	if k := c.findRoom(ch); k != nil {
+		return k.need < ch.Need()
+	}
+	return isBlocked || c.findDenial(ch) != nil
 }
 
 // findRoom returns what noteRoom has remembered of the bucket of ch in the last second, or nil.

@@ -20,6 +20,8 @@ type cachedMemory struct {
 	memory   *memstore.Store
 	calls    int
 	timesOut bool
+	// isSilent lets only the calls time out that the cache does not answer.
+	isSilent bool
 }
 
 func (m *cachedMemory) Submit(c *failure.Call) {
@@ -29,6 +31,10 @@ func (m *cachedMemory) Submit(c *failure.Call) {
 	}
 	if !m.answerFromCache(c) {
 		m.calls++
+		if m.isSilent {
+			c.Refuse(failure.CauseDeadline)
+			return
+		}
 		m.memory.Decide(c.Charges, c.Results)
 		m.cache.learn(c.Charges, c.Results, c.Route, m.cache.now())
 	}
@@ -106,6 +112,8 @@ func TestCachedDenial_AnswersForOtherBuckets(t *testing.T) {
 		"an old and longer wait is read":      {"minute hour, hour, 2s, minute, minute hour", "59m58s [denied denied] store"},
 		"a used up bucket is read":            {"minute, minute, hour, minute hour", "1h0m0s [denied denied] store"},
 		"also if less than its cost is left":  {"minute, minute, wide/costly, minute wide/costly", "1h0m0s [denied denied] store"},
+		"a higher cost is read after a pause": {"minute wide/costly, minute wide, 101ms, minute wide/costly", "59m59.899s [denied denied] store"},
+		"but not in a flood":                  {"minute wide/costly, minute wide, 60ms, minute, 60ms, minute wide/costly", "59.88s [denied unread] cache"},
 		"but not for a shorter wait":          {"hour, hour, minute, minute hour", "1h0m0s [unread denied] cache"},
 		"nor in shadow mode":                  {"minute, minute, hour/shadow, minute hour/shadow", "1m0s [denied unread] cache"},
 		"a used up bucket starts its block":   {"hour, hour, brief, hour brief/blocks", "24h0m0s [denied denied] store"},
@@ -221,6 +229,26 @@ func TestCachedDenial_BlockedKeyGetsTheWaitOfItsCostOutsideAFlood(t *testing.T) 
 			})
 		})
 	}
+}
+
+func TestCachedDenial_OnlyTheFirstRequestOfAWaveReachesRedis(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store, send := newBlockingKey(t, limit.NewSlidingWindow(100, time.Hour), time.Minute)
+		for range 3 {
+			send(90)
+		}
+		store.isSilent = true // No reply arrives, so only the requests themselves show that they are a flood.
+		for wave := range 3 {
+			time.Sleep(2 * floodGap)
+			before := store.calls
+			for cost := range int64(50) {
+				send(11 + cost)
+			}
+			if calls := store.calls - before; calls != 1 {
+				t.Errorf("wave %d has made %d calls, want 1", wave, calls)
+			}
+		}
+	})
 }
 
 // newBlockingKey returns a store, and a function that sends it a request for a key with block_for.
