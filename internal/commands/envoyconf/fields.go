@@ -12,10 +12,12 @@ func IndexOf(mapping *yaml.Node, name string) (i int, found bool) {
 	if mapping == nil || mapping.Kind != yaml.MappingNode {
 		return 0, false
 	}
-	camelCase := strings.ReplaceAll(name, "_", "")
+	camelLength := len(name) - strings.Count(name, "_")
 	for i := 0; i < len(mapping.Content); i += 2 {
 		key := mapping.Content[i]
-		if key.Tag != IgnoreTag && (key.Value == name || strings.EqualFold(key.Value, camelCase)) {
+		isNamed := key.Value == name ||
+			len(key.Value) == camelLength && strings.EqualFold(key.Value, strings.ReplaceAll(name, "_", ""))
+		if isNamed && key.Tag != IgnoreTag {
 			return i + 1, true
 		}
 	}

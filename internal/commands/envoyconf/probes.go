@@ -37,8 +37,10 @@ type Stage struct {
 func (s Stage) ProbeNotes() (notes []ProbeNote) {
 	c := &probeCheck{filters: s.Filters, position: s.Position, hosts: virtualHostsBelow(s.Routes)}
 	if c.hosts == nil {
-		c.hosts = []*virtualHost{{routes: []*matcher{{path: "/", isPrefix: true}}}}
+		c.hosts = []*virtualHost{{}}
+		c.hosts[0].routes.add(&matcher{path: "/", isPrefix: true})
 	}
+	c.byHost = indexHosts(c.hosts)
 	var order []ProbeNote
 	ids := map[ProbeNote][]string{} // Policies with the same finding share a note.
 	for _, p := range s.Domain.Policies() {
@@ -71,6 +73,7 @@ type probeCheck struct {
 	filters  []*Filter
 	position int
 	hosts    []*virtualHost
+	byHost   hostIndex
 }
 
 // reachesStage tells whether the service is asked about the requests of a route.
@@ -129,19 +132,32 @@ func decisive(missing []match.Key) match.Key {
 // finding has the places whose requests lack one key, and the mappings that except them.
 type finding struct {
 	key              match.Key
-	places, mappings []string
+	places, mappings textSet
 	hasOthers        bool // Some place has no mapping.
 }
 
+// textSet has distinct texts in the order in which they were added.
+type textSet struct {
+	all []string
+	has map[string]bool
+}
+
+func (s *textSet) add(text string) {
+	if s.has == nil {
+		s.has = map[string]bool{}
+	}
+	if !s.has[text] {
+		s.all, s.has[text] = append(s.all, text), true
+	}
+}
+
 func (f *finding) add(place, mapping string) {
-	if slices.Contains(f.mappings, mapping) && strings.HasPrefix(place, "rule ") {
+	if f.mappings.has[mapping] && strings.HasPrefix(place, "rule ") {
 		return // A route has the same requests.
 	}
-	if !slices.Contains(f.places, place) {
-		f.places = append(f.places, place)
-	}
-	if mapping != "" && !slices.Contains(f.mappings, mapping) {
-		f.mappings = append(f.mappings, mapping)
+	f.places.add(place)
+	if mapping != "" {
+		f.mappings.add(mapping)
 	}
 	f.hasOthers = f.hasOthers || mapping == ""
 }
@@ -152,21 +168,25 @@ func (c *probeCheck) openRoutes(d *policy.Domain, p *policy.Policy) (notes []Pro
 	if sources == nil {
 		return nil
 	}
-	var rules []*matcher
+	var rules matcherList
 	for _, f := range c.filters[:c.position] {
-		rules = append(rules, f.rules...)
+		for _, rule := range f.rules {
+			rules.add(rule)
+		}
 	}
 	covered, found := newCoverage(d, p, false), map[string]*finding{}
 	for _, v := range c.hosts {
-		places := slices.Concat(v.routes, rules)
+		places := slices.Concat(v.routes.all, rules.all)
+		byPath := slices.Clone(places)
+		slices.SortFunc(byPath, func(a, b *matcher) int { return strings.Compare(a.path, b.path) })
 		for i, place := range places {
-			among := v.routes
-			if i >= len(v.routes) {
-				among = rules
+			among := &v.routes
+			if i >= len(v.routes.all) {
+				among = &rules
 			}
 			if k := c.missingKey(v, place, among, covered, sources); k.IsSet() {
 				found[k.Name] = cmp.Or(found[k.Name], &finding{key: k})
-				found[k.Name].add(place.name, c.safeMapping(v, place, places, sources))
+				found[k.Name].add(place.name, c.safeMapping(v, place, byPath, sources))
 			}
 		}
 	}
@@ -181,19 +201,18 @@ func (c *probeCheck) openRoutes(d *policy.Domain, p *policy.Policy) (notes []Pro
 // missingKey returns the key for whose lack the requests of a place are denied or share a bucket. Among are the routes
 // or the rules, of which an earlier one may take a request.
 func (c *probeCheck) missingKey(
-	v *virtualHost, place *matcher, among []*matcher, covered coverage, sources []source,
+	v *virtualHost, place *matcher, among *matcherList, covered coverage, sources []source,
 ) match.Key {
 	for _, r := range covered.samples(place, v.hosts) {
-		route := firstMatch(v.routes, r, place)
+		route := v.routes.firstMatch(r, place)
 		if place.node == nil || !c.reachesStage(v, route) {
 			continue
 		}
 		k := decisive(v.lacking(sources, route, r, place))
-		if !k.IsSet() || k.IfMissing == match.MissingSkip || firstMatch(among, r, place) != place {
+		if !k.IsSet() || k.IfMissing == match.MissingSkip || among.firstMatch(r, place) != place {
 			continue
 		}
-		isElsewhere := slices.ContainsFunc(c.hosts, func(other *virtualHost) bool { return other.takesFrom(v, r.host) })
-		if !isElsewhere && covered.applies(r) {
+		if !c.byHost.isTakenFrom(v, r.host) && covered.applies(r) {
 			return k
 		}
 	}
@@ -201,29 +220,31 @@ func (c *probeCheck) missingKey(
 }
 
 // safeMapping returns the mapping that excepts a place. It returns "" if that would need a header, or would also except
-// authenticated requests of other places.
+// authenticated requests of other places, which must be sorted by path.
 func (c *probeCheck) safeMapping(v *virtualHost, place *matcher, places []*matcher, sources []source) string {
 	if place.isConditional {
 		return ""
 	}
-	for _, other := range places {
+	first, _ := slices.BinarySearchFunc(places, place.start(), func(m *matcher, start string) int {
+		return strings.Compare(m.path, start)
+	})
+	for _, other := range places[first:] {
+		if !strings.HasPrefix(other.path, place.start()) {
+			break
+		}
 		r := request{method: slices.Concat(other.methods, place.methods, []string{"GET"})[0], path: other.path}
 		if other == place || !place.matches(r) {
 			continue
 		}
-		if route := firstMatch(v.routes, r, other); c.reachesStage(v, route) && v.lacking(sources, route, r, other) == nil {
+		route := v.routes.firstMatch(r, other)
+		if c.reachesStage(v, route) && v.lacking(sources, route, r, other) == nil {
 			return ""
 		}
 	}
 	if len(c.hosts) == 1 {
 		return place.asMapping(nil)
 	}
-	sharesHosts := slices.ContainsFunc(c.hosts, func(other *virtualHost) bool {
-		return other != v && (v.hosts == nil || slices.ContainsFunc(other.hosts, func(host string) bool {
-			return slices.ContainsFunc(v.hosts, func(pattern string) bool { return match.CoversHost(pattern, host) })
-		}))
-	})
-	if sharesHosts && place.isPrefix {
+	if v.sharesHosts && place.isPrefix {
 		return ""
 	}
 	return place.asMapping(v.hosts)
@@ -235,15 +256,15 @@ func (f *finding) note(p *policy.Policy) ProbeNote {
 		effect = "they share one bucket, which any client can empty"
 	}
 	var remedies []string
-	if f.mappings != nil {
-		remedies = append(remedies, pasteRemedy(p, f.mappings))
+	if f.mappings.all != nil {
+		remedies = append(remedies, pasteRemedy(p, f.mappings.all))
 	}
-	if f.hasOthers || len(f.mappings) > mostMappings {
+	if f.hasOthers || len(f.mappings.all) > mostMappings {
 		remedies = append(remedies, "to leave out all requests without that key, write if_missing: skip in the key "+
 			f.key.Name+", or narrow match or except yourself, but not by a header that a client can send")
 	}
 	return ProbeNote{
-		Where:  shortened(f.places, 3),
+		Where:  shortened(f.places.all, 3),
 		Reason: fmt.Sprintf("but authentication is off there, so requests lack the %v and %s", f.key, effect),
 		Remedy: strings.Join(remedies, "; "),
 	}
@@ -303,7 +324,7 @@ func (c *probeCheck) healthChecks(d *policy.Domain, p *policy.Policy) (notes []P
 func (c *probeCheck) coversProbes(f *Filter, probes *matcher, covered coverage) bool {
 	for _, v := range c.hosts {
 		for _, r := range covered.samples(probes, v.hosts) {
-			route := firstMatch(v.routes, r, nil)
+			route := v.routes.firstMatch(r, nil)
 			if c.reachesStage(v, route) && v.acts(f, route, r, nil) && covered.applies(r) {
 				return true
 			}

@@ -43,7 +43,8 @@ func routes(matches ...string) string {
 }
 
 func TestProbeNotes_TakeBracesInARouteAsText(t *testing.T) {
-	for _, path := range []string{"/files/{name...}", "/files/{id}", "/files/{a...}/{b...}", "/files/{a...", "/files/%7B{"} {
+	paths := []string{"/files/{name...}", "/files/{id}", "/files/{a...}/{b...}", "/files/{a...", "/files/%7B{"}
+	for _, path := range paths {
 		for match, isCovered := range map[string]bool{
 			"{}": true, "{path: '/files/{name...}'}": true, "{path: /files/x}": false, "{path: '/other/{name...}'}": false,
 		} {
@@ -51,6 +52,36 @@ func TestProbeNotes_TakeBracesInARouteAsText(t *testing.T) {
 			if strings.HasPrefix(got, "route "+path+":") != isCovered {
 				t.Errorf("route %s, policy %s: got %q, want a note: %v", path, match, got, isCovered)
 			}
+		}
+	}
+}
+
+func TestProbeNotes_FollowTheOrderOfRoutesAndTheDomainsOfHosts(t *testing.T) {
+	const paste, skip = "add to the policy except: ", "to leave out all requests"
+	for _, c := range []struct{ match, hosts, want string }{
+		{
+			"{}", "[{" + routes("prefix: /pub", "path: /pub/a") + "}]",
+			"route /pub: " + paste + "[{path_prefix: /pub}]",
+		},
+		{
+			"{}", "[{" + routes("path: /pub/a", "path_separated_prefix: /pub") + "}]",
+			"route /pub/a, route /pub: " + paste + "[{path: /pub/a}, {path_prefix: /pub}]",
+		},
+		{"{}", "[{" + routes("safe_regex: {regex: '/a|/b.*'}", "path: /b/c") + "}]", "route /a|/b.*: " + skip},
+		{"{}", "[{" + routes("path: /z", "path: /api/x", "prefix: /ap") + "}]", "route /z, route /ap: " + paste +
+			"[{path: /z}]; " + skip},
+		{
+			"{}", "[{name: w, domains: ['*.a.test'], " + routes("prefix: /pub") + "}, {domains: [b.c.a.test]}]",
+			"route /pub of w: " + skip,
+		},
+		{
+			"{}", "[{name: w, domains: ['*.a.test', b.a.test], " + routes("prefix: /pub") + "}, {domains: [a.test]}]",
+			"route /pub of w: " + paste + `[{hosts: ["*.a.test", "b.a.test"], path_prefix: /pub}]`,
+		},
+		{"{hosts: [b.a.test]}", "[{domains: ['*'], " + routes("prefix: /pub") + "}, {domains: ['*.a.test']}]", ""},
+	} {
+		if got := probeNotes(t, c.match, c.hosts); !strings.HasPrefix(got, c.want) || c.want == "" && got != "" {
+			t.Errorf("%s: got %q, want %q", c.hosts, got, c.want)
 		}
 	}
 }

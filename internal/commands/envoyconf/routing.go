@@ -21,6 +21,8 @@ type matcher struct {
 	isPrefix bool
 	regex    *regexp.Regexp
 	methods  []string
+	// regexStart is the text with which all paths begin that regex matches.
+	regexStart string
 	// isConditional tells whether it also tests something else, such as a header.
 	isConditional bool
 }
@@ -36,6 +38,7 @@ func newMatcher(n *yaml.Node) *matcher {
 	case Get(fields, "path_separated_prefix") != nil:
 		m.path, m.isPrefix = GetText(fields, "path_separated_prefix"), true
 		m.regex, _ = regexp.Compile("^" + regexp.QuoteMeta(m.path) + "(/|$)")
+		m.regexStart = m.path
 	default:
 		m.path, m.isPrefix = cmp.Or(GetText(fields, "prefix"), "/"), true
 		m.isConditional = Get(fields, "prefix") == nil
@@ -49,6 +52,18 @@ func newMatcher(n *yaml.Node) *matcher {
 
 func (m *matcher) setRegex(expression string) {
 	m.path, m.isPrefix, m.regex = RegexSample(expression), false, CompileRegex(expression)
+	m.regexStart = ""
+	if unanchored, err := regexp.Compile(fromRE2.Replace(expression)); err == nil {
+		m.regexStart, _ = unanchored.LiteralPrefix()
+	}
+}
+
+// start returns the text with which the paths of all its requests begin.
+func (m *matcher) start() string {
+	if m.regex != nil {
+		return m.regexStart
+	}
+	return m.path
 }
 
 // addHeaders reads header matchers.
@@ -82,20 +97,41 @@ func (m *matcher) matches(r request) bool {
 	case m.methods != nil && !slices.Contains(m.methods, r.method):
 		return false
 	case m.regex != nil:
-		return m.regex.MatchString(r.path)
+		return strings.HasPrefix(r.path, m.regexStart) && m.regex.MatchString(r.path)
 	default:
 		return r.path == m.path || m.isPrefix && strings.HasPrefix(r.path, m.path)
 	}
 }
 
+// matcherList has routes or rules in their order. It finds the one for a request without trying them all.
+type matcherList struct {
+	all []*matcher
+	// byStart has the ascending positions in all for each result of start.
+	byStart map[string][]int
+}
+
+func (l *matcherList) add(m *matcher) {
+	if l.byStart == nil {
+		l.byStart = map[string][]int{}
+	}
+	l.byStart[m.start()] = append(l.byStart[m.start()], len(l.all))
+	l.all = append(l.all, m)
+}
+
 // firstMatch returns the matcher that takes a request, or nil. The request meets only the conditions of one of them.
-func firstMatch(all []*matcher, r request, meets *matcher) *matcher {
-	for _, m := range all {
-		if (!m.isConditional || m == meets) && m.matches(r) {
-			return m
+func (l *matcherList) firstMatch(r request, meets *matcher) (first *matcher) {
+	position := len(l.all)
+	for end := range len(r.path) + 1 {
+		for _, i := range l.byStart[r.path[:end]] {
+			if i > position {
+				break
+			}
+			if m := l.all[i]; (!m.isConditional || m == meets) && m.matches(r) {
+				first, position = m, i
+			}
 		}
 	}
-	return nil
+	return first
 }
 
 // escapeBraces keeps the text of a route from being read as the {parameter} of a policy.
@@ -141,7 +177,9 @@ type virtualHost struct {
 	node, table *yaml.Node
 	// hosts are its domains without ports and final dots. They are nil if a policy cannot name them all.
 	hosts  []string
-	routes []*matcher
+	routes matcherList
+	// sharesHosts tells whether a policy for its hosts would also cover requests of another virtual host.
+	sharesHosts bool
 }
 
 var plainHost = regexp.MustCompile(`^(\*\.)?[\w.-]+$`)
@@ -159,7 +197,7 @@ func virtualHostsBelow(routes *yaml.Node) (all []*virtualHost) {
 					written += " of " + GetText(n, "name")
 				}
 				m.name = "route " + cmp.Or(GetText(route, "name"), written)
-				v.routes = append(v.routes, m)
+				v.routes.add(m)
 			}
 			all = append(all, v)
 		}
@@ -179,10 +217,41 @@ func hostsOf(host *yaml.Node) (hosts []string) {
 	return slices.Compact(hosts)
 }
 
-// takesFrom tells whether v gets requests for a host that the domains of another one match too.
-func (v *virtualHost) takesFrom(other *virtualHost, host string) bool {
-	return v != other && v.table == other.table && slices.ContainsFunc(v.hosts, func(pattern string) bool {
-		return match.CoversHost(pattern, host) && !slices.Contains(other.hosts, host)
+// hostIndex has the virtual hosts for each of their hosts.
+type hostIndex map[string][]*virtualHost
+
+// indexHosts also sets sharesHosts.
+func indexHosts(all []*virtualHost) hostIndex {
+	x := hostIndex{}
+	for _, v := range all {
+		v.sharesHosts = v.hosts == nil && len(all) > 1
+		for _, host := range v.hosts {
+			x[host] = append(x[host], v)
+		}
+	}
+	for host, owners := range x {
+		for _, v := range x.covering(host) {
+			v.sharesHosts = v.sharesHosts || len(owners) > 1 || owners[0] != v
+		}
+	}
+	return x
+}
+
+// covering returns the virtual hosts that have a host, or a wildcard for it.
+func (x hostIndex) covering(host string) []*virtualHost {
+	found := slices.Clip(x[host])
+	for i := range len(host) {
+		if host[i] == '.' {
+			found = append(found, x["*"+host[i:]]...)
+		}
+	}
+	return found
+}
+
+// isTakenFrom tells whether another virtual host gets the requests for a host that the domains of v match too.
+func (x hostIndex) isTakenFrom(v *virtualHost, host string) bool {
+	return !slices.Contains(v.hosts, host) && slices.ContainsFunc(x.covering(host), func(other *virtualHost) bool {
+		return other != v && other.table == v.table
 	})
 }
 
@@ -256,8 +325,11 @@ func (v *virtualHost) acts(f *Filter, route *matcher, r request, meets *matcher)
 		return isOn
 	}
 	for _, rule := range f.rules {
+		if !rule.matches(r) {
+			continue
+		}
 		requires := Get(rule.node, "requires") != nil || Get(rule.node, "requirement_name") != nil
-		if rule.matches(r) && (requires || !rule.isConditional || rule == meets) {
+		if requires || !rule.isConditional || rule == meets {
 			return requires && !rule.opensPath()
 		}
 	}
