@@ -123,8 +123,8 @@ var themes = []theme{
 	{weight: 2, narrow: (*generator).denialRuns, adjust: (*generator).addShortBlock, vary: []variation{(*generator).costByPages}},
 	{weight: 2, narrow: (*generator).denialsBesideRefunds, adjust: (*generator).addRefunds},
 	{weight: 2, narrow: (*generator).refundsAcrossWindows, adjust: (*generator).addRefunds},
-	{weight: 2, narrow: (*generator).hotKeysAtLimit, adjust: (*generator).raisePlainLimits},
-	{weight: 2, narrow: both((*generator).stalls, (*generator).plainCosts), adjust: (*generator).failOpen, vary: []variation{(*generator).costByPages}},
+	{weight: 2, narrow: (*generator).hotBesideCold, adjust: (*generator).addColdPolicy},
+	{weight: 2, narrow: both((*generator).stalls, (*generator).plainCosts), adjust: (*generator).leaveRoomForSmallCosts},
 	{weight: 1, narrow: both((*generator).endingWindows, (*generator).plainCosts), adjust: (*generator).addAnySecondLimit, vary: []variation{(*generator).reorderLimits}},
 	{weight: 1, narrow: both((*generator).deniedByAnother, (*generator).plainCosts), adjust: both((*generator).addBlock, (*generator).narrowLast)},
 	{weight: 1, narrow: both((*generator).stalls, (*generator).plainCosts), adjust: (*generator).leaveFewTokens},
@@ -575,6 +575,14 @@ func (g *generator) failOpen() {
 	p.FailsOpen, p.Window, p.BlockFor, g.counts = true, time.Hour, 0, []int{10, 20}
 }
 
+// leaveRoomForSmallCosts lets Redis deny high costs before a low one times out.
+func (g *generator) leaveRoomForSmallCosts() {
+	g.failOpen()
+	p := &g.Policies[0]
+	p.ByPages, p.Tokens, p.Limit, p.Running, p.ForAtMost = true, 1, 9, 0, 0
+	g.Replicas, g.pages = 1, []int64{5, 5, 5, 5, 1, 2}
+}
+
 // leaveFewTokens often lets the request after the last token be the one that times out.
 func (g *generator) leaveFewTokens() {
 	g.failOpen()
@@ -587,6 +595,19 @@ func (g *generator) addResets() {
 	p := &g.Policies[0]
 	p.Resets, p.Window, p.BlockFor, p.Running, p.ForAtMost = true, time.Hour, 0, 0, 0
 	g.statuses, g.runs, g.counts = [][]int{{401, 401, 200}}, []time.Duration{3 * time.Second}, []int{6, 10}
+}
+
+// hotBesideCold sends a few requests of a hot key to a second policy too, which has prefetched nothing.
+func (g *generator) hotBesideCold() {
+	g.hotKeysAtLimit()
+	g.policies, g.faults, g.windows = []int{2}, []world.FaultKind{""}, []time.Duration{time.Hour}
+	g.Replicas, g.counts, g.spreads = 1, []int{0, 60}, []time.Duration{200 * ms}
+}
+
+func (g *generator) addColdPolicy() {
+	g.raisePlainLimits()
+	first := &g.Policies[0]
+	first.Tokens, first.Limit, g.Policies[1].Path = pick[int64](g, 2, 3), 2000, "/a"
 }
 
 func (g *generator) usageInOutage() {

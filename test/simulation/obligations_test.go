@@ -12,7 +12,8 @@ import (
 // isUsedUp tells whether usage that was settled before r leaves no room for it at a later time.
 func (a *account) isUsedUp(r record, later time.Duration) bool {
 	usage := a.bookFor(r).tokens.without(func(ch charge) bool {
-		return (ch.made.to >= r.At || ch.reservedUntil > r.At-deferredWork) && ch.refunded.from > later
+		mayBeReserved := a.whole.Cost != plain && ch.reservedUntil > r.At-deferredWork
+		return (ch.made.to >= r.At || mayBeReserved) && ch.refunded.from > later
 	})
 	_, most := a.mostBeside(usage, r, r.check())
 	return usage.least(span{later, later}) > most+rounding
