@@ -149,6 +149,10 @@ func TestScenario_IsReadAsItWasWritten(t *testing.T) {
 
 func TestShrink_KeepsOnlyWhatTheFindingNeeds(t *testing.T) {
 	s := draw(1)
+	// It needs something to remove, and the shrinker keeps an edit that replaces a policy.
+	for seed := uint64(2); len(s.Faults) == 0 || len(s.Policies) < 2 || s.Policies[0].Until > 0; seed++ {
+		s = draw(seed)
+	}
 	needed := s.Requests[len(s.Requests)/2]
 	got := shrink(s, needed.User, func(s scenario) bool {
 		return slices.ContainsFunc(s.Requests, func(q world.Request) bool { return q.At == needed.At })
