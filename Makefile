@@ -320,7 +320,7 @@ simulate: ## Play new random histories of failures for FOR (10m), or SEEDS of th
 	scripts/needs.sh redis-server
 	$(GO) -C test/simulation test -run TestSeeds -timeout 0 -seed 0 $(if $(SEEDS),-seeds $(SEEDS),-for $(FOR))
 
-planted: ## Put faults into the service, or only FAULTS='name ...', and fail unless the default seeds find each (15 minutes)
+planted: ## Put faults into the service, or only FAULTS='name ...', and fail unless the default seeds find each (20 minutes)
 	scripts/needs.sh redis-server
 	@$(GO) -C tools build -o $(abspath $(BIN))/planted ./planted && exec $(BIN)/planted $(FAULTS)
 

@@ -90,8 +90,8 @@ func (w *connWorker) loadAndRetry() (lost failure.Cause) {
 	return w.exchange(failure.CauseNone)
 }
 
-// dropExpired fails the calls that cannot be answered in time any more. Sending them would charge for requests that have
-// already been answered.
+// dropExpired fails the calls that cannot be answered in time any more. Sending them would charge for requests that
+// have already been answered.
 func (w *connWorker) dropExpired() {
 	latest := time.Now().Add(MinRemaining)
 	dropped := 0
