@@ -17,7 +17,7 @@ import (
 //
 //	form      constructor      purpose                                         its completion goes to
 //	guarded   Guard.newCall    the charges of a request; it is reused          the guard, through Done
-//	direct    NewCall          a call without a guard, such as a look-up       whoever reads Done
+//	direct    NewCall          a call without a guard, such as a look-up       its caller, through Done
 //	detached  NewPart          a store's own call, which the guard ignores     a function
 //	          newAttempt       one attempt at a followUp                       its owner
 //	part      Part, standIn    what a store needs to complete another call     a function
@@ -48,7 +48,7 @@ import (
 //	abandoned  discarded  complete  the store, as above; it then calls Guard.release
 //	completed  discarded  discard   the guard, if the caller has gone and so will not report the end of its request
 //	completed  idle       recycle   the guard, in Guard.release
-//	discarded  idle       recycle   whoever has discarded it, in Guard.release
+//	discarded  idle       recycle   the store or the guard, in Guard.release
 //
 // A direct call only goes from pending to completed. The other four forms stay pending, since no goroutine waits for
 // them: each completion calls notify.
@@ -78,7 +78,7 @@ type callState uint32
 const (
 	// callPending means that the store has the call. It is the zero value, so a new call is ready for Submit.
 	callPending callState = iota
-	// callCompleted means that the store is done, and that the results are for whoever waits.
+	// callCompleted means that the store is done, and that the caller can read the results.
 	callCompleted
 	// callAbandoned means that the store still has the call, but the request goes on without it.
 	callAbandoned
@@ -324,7 +324,7 @@ func (c *Call) start(ctx context.Context, charges []limit.Charge, results []limi
 	c.wait.budgetEnd, c.wait.latest = deadline, latest
 }
 
-// complete passes the call from the store to whoever is next.
+// complete calls notify, or signals Done. If the guard has stopped waiting, it releases the call instead.
 func (c *Call) complete(cause Cause) {
 	c.cause = cause
 	switch {

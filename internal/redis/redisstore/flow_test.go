@@ -80,7 +80,7 @@ func TestStore_FullQueue(t *testing.T) {
 	}
 }
 
-// TestStore_ExpiredCallsAreNotSent: what waited too long would charge for nobody.
+// TestStore_ExpiredCallsAreNotSent: Redis would charge for a request that has already been answered.
 func TestStore_ExpiredCallsAreNotSent(t *testing.T) {
 	t.Parallel()
 	server := labtest.NewServer(t, lab.Config{})
