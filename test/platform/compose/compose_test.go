@@ -22,6 +22,9 @@ import (
 // wait bounds everything awaited here: containers on a busy machine with two cores take many seconds.
 const wait = 2 * time.Minute
 
+// redisTimeout is less than kit.RedisTimeout, because several requests wait that long for a paused or killed Redis.
+const redisTimeout = 5 * time.Second
+
 // All set-ups share one engine, and everything but Redis: each one takes the place of the one before.
 func TestCompose_DecidesInContainers(t *testing.T) {
 	p := newProject(t)
@@ -90,6 +93,7 @@ func newProject(t *testing.T) *project {
 	p := &project{command: composeCommand(t), root: kit.Root(t), url: "http://" + addrs[0], console: "http://" + addrs[2]}
 	p.env = append(os.Environ(), "COMPOSE_PROJECT_NAME=ratelimit-test", "EDGE_PORT="+kit.Port(addrs[0]),
 		"ADMIN_PORT="+kit.Port(addrs[1]), "CONSOLE_PORT="+kit.Port(addrs[2]))
+	p.lengthenTimeouts(t)
 	p.engine = newEngine(t)
 	if p.engine.host != "" {
 		p.env = append(p.env, "DOCKER_HOST="+p.engine.host)
@@ -98,6 +102,28 @@ func newProject(t *testing.T) *project {
 		p.standIn(t)
 	}
 	return p
+}
+
+// lengthenTimeouts keeps a busy machine from changing an answer. With the 20 ms of docker-compose.yaml, any request
+// to PDFTalk could get 503.
+func (p *project) lengthenTimeouts(t *testing.T) {
+	t.Helper()
+	config := kit.Read(t, filepath.Join(p.root, "envoy", "envoy.yaml"))
+	for _, timeout := range []string{"&timeout 0.250s", "connect_timeout: 0.25s", "- timeout: 0.5s"} {
+		name, _, _ := strings.Cut(timeout, "0.")
+		if !strings.Contains(config, timeout) {
+			t.Fatalf("envoy.yaml has no %q", timeout)
+		}
+		config = strings.ReplaceAll(config, timeout, name+kit.EnvoyTimeout.String())
+	}
+	envoy := kit.TempFile(t, "envoy.yaml", config)
+	kit.Check(t, os.Chmod(envoy, 0o644)) // Envoy's image has a user of its own.
+	override := kit.TempFile(t, "timeouts.yaml", fmt.Sprintf(`version: "3.8"
+services:
+  envoy: {volumes: ["%s:/etc/envoy/envoy.yaml:ro"]}
+  ratelimit: {environment: {RATELIMIT_BUDGET: %v}}
+`, envoy, redisTimeout))
+	p.env = append(p.env, "COMPOSE_FILE=docker-compose.yaml:"+override)
 }
 
 // `make compose` works with either generation of Compose.
@@ -230,7 +256,7 @@ func (p *project) check(t *testing.T, r request, status int) {
 
 // wants sends r and compares the status of its answer.
 func (p *project) wants(ctx context.Context, r request, status int) error {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, kit.EnvoyTimeout)
 	defer cancel()
 	var headers []string
 	if r.token != "" {
