@@ -67,8 +67,10 @@ func (b *emptyBucket) correct(c *limit.Charge, r *limit.Result, now time.Time) {
 			s.until = hasRoom
 		}
 	}
+	// A denial tells what is left in the limit with the longest wait. Another limit can have less.
+	coversAllLimits := r.Allowed || len(c.Limits) == 1
 	b.shortages = slices.DeleteFunc(b.shortages, func(s shortage) bool {
-		return s.need <= r.Remaining || !s.until.After(now)
+		return coversAllLimits && s.need <= r.Remaining || !s.until.After(now)
 	})
 }
 
