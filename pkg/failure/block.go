@@ -1,6 +1,8 @@
 package failure
 
 import (
+	"cmp"
+	"slices"
 	"time"
 
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -68,8 +70,18 @@ func (check *blockCheck) apply(op *Operation, start starter) {
 	if wait > 0 {
 		wait = max(wait, op.Result.RetryAfter)
 		op.HadRoom = op.Result.Allowed
-		op.Result = limit.Result{Limit: op.Result.Limit, RetryAfter: wait, ResetAfter: wait, ChargedAt: op.Result.ChargedAt}
+		op.Result = limit.Result{Limit: blockedLimit(op), RetryAfter: wait, ResetAfter: wait, ChargedAt: op.Result.ChargedAt}
 	}
+}
+
+// blockedLimit returns the index of the limit that a blocked client is shown. If the store has not read the bucket,
+// that is the smallest one.
+func blockedLimit(op *Operation) int {
+	if !op.Result.Unread {
+		return op.Result.Limit
+	}
+	smallest := slices.MinFunc(op.Limits, func(a, b limit.Limit) int { return cmp.Compare(a.Capacity, b.Capacity) })
+	return slices.Index(op.Limits, smallest)
 }
 
 // start returns how long the key is blocked, which is less than block_for if another request was faster.
