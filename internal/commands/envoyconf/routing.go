@@ -134,15 +134,12 @@ func (l *matcherList) firstMatch(r request, meets *matcher) (first *matcher) {
 	return first
 }
 
-// escapeBraces keeps the text of a route from being read as the {parameter} of a policy.
-var escapeBraces = strings.NewReplacer("{", "%7B", "}", "%7D")
-
 // cleanPath returns the path with one slash at its beginning and none at its end.
 func (m *matcher) cleanPath() string { return "/" + strings.Trim(m.path, "/") }
 
 // asAlternative returns what a policy would write for the requests.
 func (m *matcher) asAlternative(hosts []string) *match.Alternative {
-	path := match.NewPath(escapeBraces.Replace(m.cleanPath()), m.isPrefix)
+	path := match.NewLiteralPath(m.cleanPath(), m.isPrefix)
 	return &match.Alternative{Hosts: hosts, Path: path, Methods: m.methods}
 }
 

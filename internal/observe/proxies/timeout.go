@@ -48,7 +48,7 @@ func (t Timeout) requests() *match.Spec {
 	}
 	// A prefix of Envoy can end inside a segment, but users rarely mean that.
 	if path := strings.TrimSuffix(cmp.Or(t.Path, t.Prefix), "/"); strings.HasPrefix(path, "/") {
-		a.Path = match.NewPath(path, t.Path == "")
+		a.Path = match.NewLiteralPath(path, t.Path == "")
 	}
 	return &match.Spec{Alternatives: []match.Alternative{a}}
 }

@@ -46,6 +46,13 @@ func NewPath(text string, isPrefix bool) Path {
 	return p
 }
 
+// NewLiteralPath is NewPath for the path of a route, in which braces are text.
+func NewLiteralPath(text string, isPrefix bool) Path {
+	return NewPath(escapeBraces.Replace(text), isPrefix)
+}
+
+var escapeBraces = strings.NewReplacer("{", "%7B", "}", "%7D")
+
 // Parameters returns the names of the parameters, in order.
 func (p *Path) Parameters() (names []string) {
 	for _, s := range p.allSegments() {
