@@ -436,7 +436,21 @@ func (a *account) addReport(r record) {
 		}
 		end.to = waits.to
 	}
-	a.redis.tokens.add(charge{request: r.index, tokens: a.excess(r), made: end, refunded: notAtAll, isSure: isSure, isReport: true})
+	a.addExcess(&a.redis.tokens, r, end, isSure)
+}
+
+// addExcess adds what the end of r charges. A request that has started under an override keeps the burst of that, so a
+// token bucket may count only a part.
+func (a *account) addExcess(c *counter, r record, end span, isSure bool) {
+	report := charge{request: r.index, tokens: a.excess(r), made: end, refunded: notAtAll, isSure: isSure, isReport: true}
+	hadOverride := slices.ContainsFunc(a.edits, func(e edit) bool { return e.IsOverride && e.At <= r.Answered })
+	if burst, _ := a.limits(r.check()); hadOverride && a.Algorithm == tokenBucket && a.grants(forgivenDebt) {
+		rest := report
+		report.tokens = min(report.tokens, 11*int64(burst))
+		rest.tokens, rest.isSure = rest.tokens-report.tokens, false
+		c.add(rest)
+	}
+	c.add(report)
 }
 
 // reportExpiry returns the bounds of the time from which the report of r no longer goes to this limit.
@@ -566,7 +580,7 @@ func (a *account) newFallback(replica int) book {
 			end := span{r.Ended, r.Settled}
 			isSure := a.failsOpen(a.whole, r.Request) && a.failsOpen(a.whole, world.Request{At: r.Ended, Replica: replica}) &&
 				a.hasPolicy(a.whole, replica, r.Settled) && !a.isOptional() && !a.dies(replica, end)
-			b.tokens.add(charge{request: r.index, tokens: a.excess(r), made: end, refunded: notAtAll, isSure: isSure, isReport: true})
+			a.addExcess(&b.tokens, r, end, isSure)
 		}
 	}
 	a.addPenalties(&b.tokens, func(r record) bool { return r.Degraded && r.Replica == replica })

@@ -94,7 +94,8 @@ var themes = []theme{
 	{weight: 1, narrow: (*generator).brokenConnections},
 	{weight: 1, narrow: (*generator).deniedBeforeAnEdit, adjust: (*generator).raiseLimit},
 	{weight: 2, narrow: (*generator).deferredReports, adjust: (*generator).addLongLimit},
-	{weight: 5, narrow: (*generator).idleGaps, vary: []variation{(*generator).separateRates}},
+	{weight: 3, narrow: (*generator).idleGaps, vary: []variation{(*generator).separateRates}},
+	{weight: 2, narrow: (*generator).usageAcrossPlans, adjust: (*generator).changePlans},
 	{weight: 1, narrow: (*generator).plainInOutage, vary: []variation{(*generator).separateRates}},
 	{weight: 4, narrow: (*generator).idleGaps, vary: []variation{(*generator).useCalendar}},
 	{weight: 1, narrow: (*generator).calmPair, adjust: (*generator).addRivalOverrides},
@@ -212,6 +213,24 @@ func (g *generator) addEdits() {
 	second := edit{At: first.At + 2*time.Second + g.upTo(g.traffic/3), Stagger: first.Stagger, Policy: p.ID}
 	first.Limit, second.Limit = pick(g, p.Limit/2, 2*p.Limit, 100*p.Limit), pick(g, p.Limit/2, p.Limit, 3*p.Limit)
 	g.Edits = []edit{first, second}
+}
+
+// usageAcrossPlans lets requests report much usage long after their limit has changed.
+func (g *generator) usageAcrossPlans() {
+	g.calm()
+	g.policies, g.costs, g.windows = []int{1}, []cost{reported}, []time.Duration{time.Hour, day}
+	g.tokens, g.counts, g.runs = []int64{610, 9000, 9000}, []int{20, 30}, []time.Duration{500 * ms, 8 * time.Second}
+	g.lostEnds = []float64{0}
+}
+
+// changePlans gives all users an override, and then a much higher one.
+func (g *generator) changePlans() {
+	p := &g.Policies[0]
+	p.Running, p.ForAtMost, p.BlockFor = 0, 0, 0
+	g.Edits = []edit{
+		{At: g.upTo(g.traffic / 20), Policy: p.ID, Limit: pick(g, p.Limit/2, 2*p.Limit), IsOverride: true},
+		{At: g.traffic/5 + g.upTo(g.traffic/5), Policy: p.ID, Limit: 100 * p.Limit, IsOverride: true},
+	}
 }
 
 func (g *generator) shortWindows() {

@@ -132,6 +132,13 @@
   right: 'applies = charged_at >= window_start and charged_at < window_end'
   wrong: 'applies = charged_at < window_end'
 
+# A request starts under an override with a burst of 500, which is then raised to 100,000. The customer uses 18,000, and
+# the old request reports 610. Redis must count that, but drops it as debt beyond ten times the old burst.
+- name: report-bounded-by-outdated-burst
+  file: scripts/token_bucket.lua
+  right: 'math.floor(level / MICRO), burst, operation)'
+  wrong: 'math.floor(level / MICRO), burst)'
+
 # Limits: sliding_window 5/min, and then fixed_window 100/h. One request at 10:10, five at 10:59:50. The key keeps its
 # expiry of 11:00, so five more pass at 11:00:01, which must get 429.
 - name: last-limit-alone-decides-keepttl

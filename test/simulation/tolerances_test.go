@@ -50,7 +50,8 @@ var (
 	releaseElsewhere = tolerate("release-elsewhere",
 		"Envoy sends the end of a request to a random replica. So `running` can deny below its limit.")
 	forgivenDebt = tolerate("forgiven-debt",
-		"A request finds a token bucket at most ten times its `burst` in debt. The rest of the debt is forgiven when a request next finds room in that bucket.")
+		"A token bucket counts one report only up to eleven times its `burst`. "+
+			"A request finds a token bucket at most ten times its `burst` in debt. The rest of the debt is forgiven when a request next finds room in that bucket.")
 	doubleReport = tolerate("double-report",
 		"A report is counted twice if the connection breaks before Redis's reply.")
 	expiredReport = tolerate("expired-report",
