@@ -70,7 +70,9 @@ func (check *blockCheck) apply(op *Operation, start starter) {
 	if wait > 0 {
 		wait = max(wait, op.Result.RetryAfter)
 		op.HadRoom = op.Result.Allowed
-		op.Result = limit.Result{Limit: blockedLimit(op), RetryAfter: wait, ResetAfter: wait, ChargedAt: op.Result.ChargedAt}
+		op.Result = limit.Result{
+			Limit: blockedLimit(op), RetryAfter: wait, ResetAfter: wait, ChargedAt: op.Result.ChargedAt,
+		}
 	}
 }
 
@@ -80,7 +82,7 @@ func blockedLimit(op *Operation) int {
 	if !op.Result.Unread {
 		return op.Result.Limit
 	}
-	smallest := slices.MinFunc(op.Limits, func(a, b limit.Limit) int { return cmp.Compare(a.Capacity, b.Capacity) })
+	smallest := slices.MinFunc(op.Limits, func(a, b limit.Limit) int { return cmp.Compare(a.Tokens(), b.Tokens()) })
 	return slices.Index(op.Limits, smallest)
 }
 

@@ -1,10 +1,10 @@
 # An edit puts a huge limit first, while the block is cached. The last request skips its bucket, and must not be shown
-# that limit.
+# that limit, although its number is less than the microtokens of the other.
 replicas: 1
 redis: standalone
 cache: true
 policies:
-  - {id: first, cost: plain, tokens: 1, algorithm: sliding_window, limit: 1, window: 1m0s, block_for: 1h0m0s}
+  - {id: first, cost: plain, tokens: 1000, algorithm: token_bucket, limit: 1000, window: 1m0s, block_for: 1h0m0s}
 edits:
   - {at: 2.5s, policy: first, reorders: true}
 requests:
