@@ -314,14 +314,19 @@ func (c *Call) Done() <-chan struct{} { return c.done }
 // Cause is why the call failed, CauseNone if it did not. It is valid once the call is complete.
 func (c *Call) Cause() Cause { return c.cause }
 
-// start fills an idle call with copies of the charges and results of a request. The guard waits for it until deadline,
-// or until latest while it waits for its turn.
-func (c *Call) start(ctx context.Context, charges []limit.Charge, results []limit.Result, deadline, latest time.Time) {
+// start fills an idle call with copies of the charges and results of a request.
+func (c *Call) start(ctx context.Context, charges []limit.Charge, results []limit.Result) {
 	c.mustMove(callIdle, callPending)
 	c.Charges = append(c.Charges[:0], charges...)
 	c.Results = append(c.Results[:0], results...)
-	c.Deadline, c.Context = deadline, ctx
-	c.wait.budgetEnd, c.wait.latest = deadline, latest
+	c.Context = ctx
+}
+
+// setWait lets the guard wait for the budget after the request has begun, or for longest while the call waits for its
+// turn.
+func (c *Call) setWait(began time.Time, budget, longest time.Duration) {
+	c.Deadline = began.Add(budget)
+	c.wait.began, c.wait.budgetEnd, c.wait.latest = began, c.Deadline, began.Add(longest)
 }
 
 // complete calls notify, or signals Done. If the guard has stopped waiting, it releases the call instead.

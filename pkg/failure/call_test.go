@@ -43,7 +43,7 @@ var completions = map[string]func(*Call){
 
 func callEvents(t *testing.T) map[string]func(*Call) {
 	events := map[string]func(*Call){
-		"start":   func(c *Call) { c.start(t.Context(), twoChecks, make([]limit.Result, 2), time.Time{}, time.Time{}) },
+		"start":   func(c *Call) { c.start(t.Context(), twoChecks, make([]limit.Result, 2)) },
 		"abandon": func(c *Call) { c.abandon() },
 		"discard": (*Call).discard,
 		"recycle": (*Call).recycle,

@@ -95,8 +95,9 @@ func (e *exhausted) shard(key string) (s *exhaustedShard, hash uint64) {
 	return &e.shards[hash%exhaustedShards], hash
 }
 
-// note remembers the buckets that these results show to be empty, and forgets what they disprove.
-func (e *exhausted) note(charges []limit.Charge, results []limit.Result) {
+// note remembers the buckets that these results show to be empty, and forgets what they disprove. Began is when their
+// request has begun.
+func (e *exhausted) note(charges []limit.Charge, results []limit.Result, began time.Time) {
 	anyReserved := charging.AnyReserved(charges, results)
 	for i := range charges {
 		c, r := &charges[i], results[i]
@@ -108,16 +109,21 @@ func (e *exhausted) note(charges []limit.Charge, results []limit.Result) {
 			c = new(charging.WithoutQueue(*c))
 		}
 		s, hash := e.shard(c.Key)
-		s.note(hash, c, &r, !anyReserved || !charging.AnyReservedIn(c, charges, results))
+		s.note(hash, c, &r, began, !anyReserved || !charging.AnyReservedIn(c, charges, results))
 	}
 }
 
-func (s *exhaustedShard) note(hash uint64, c *limit.Charge, r *limit.Result, isSettled bool) {
+func (s *exhaustedShard) note(hash uint64, c *limit.Charge, r *limit.Result, began time.Time, isSettled bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	b, isKnown := s.buckets[hash]
-	delete(s.buckets, hash)
 	need, wait := shownShortage(c, r)
+	// Concurrent requests get their results in any order, so this one can be from before the bucket ran out.
+	mayBeOutdated := began.Before(b.since) && !c.Returns()
+	if mayBeOutdated && (wait <= 0 || !isSettled) {
+		return
+	}
+	delete(s.buckets, hash)
 	if !isSettled || !isKnown && wait <= 0 {
 		return
 	}
@@ -128,7 +134,9 @@ func (s *exhaustedShard) note(hash uint64, c *limit.Charge, r *limit.Result, isS
 	if c.Returns() || !slices.Equal(c.Limits, b.limits) {
 		b.limits, b.shortages = c.Limits, b.shortages[:0]
 	}
-	b.correct(c, r, now)
+	if !mayBeOutdated {
+		b.correct(c, r, now)
+	}
 	if wait > 0 {
 		b.add(shortage{need, now.Add(min(wait, exhaustedFor))})
 	}

@@ -148,7 +148,8 @@ func (g *Guard) call(ctx context.Context, p *Plan, charges []limit.Charge, resul
 		return g.refuse(charges, CauseDropped)
 	}
 	c := g.calls.Get().(*Call)
-	c.start(ctx, charges, results, p.began.Add(budget), p.began.Add(longest))
+	c.start(ctx, charges, results)
+	c.setWait(p.began, budget, longest)
 	owner := c.owner // The store can release c as soon as it is abandoned.
 	g.store.Submit(c)
 	cause := g.await(ctx, c, p.began)
@@ -242,7 +243,7 @@ func (g *Guard) finish(ctx context.Context, c *Call, began time.Time, results []
 func (g *Guard) release(c *Call) {
 	isDecided := c.cause == CauseNone && c.is(callCompleted)
 	if isDecided {
-		g.exhausted.note(c.Charges, c.Results)
+		g.exhausted.note(c.Charges, c.Results, c.wait.began)
 	}
 	if !isDecided || c.owner.hasParts.Load() { // Otherwise nothing is left to settle, and the owner serves the next call.
 		if isDecided {

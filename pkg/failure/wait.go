@@ -23,6 +23,7 @@ type Server interface {
 
 // wait says how long the guard waits for a call. The parts of the call share it, and can outlive the call.
 type wait struct {
+	began     time.Time // is when the request has begun
 	budgetEnd time.Time
 	latest    time.Time // holds in place of budgetEnd while all servers are in time
 
