@@ -337,7 +337,8 @@ func (a *account) addUnserved(r record) {
 		return
 	case a.Charge != "" && !isDeniedByRedis, a.Cost == plain && (isDeniedByQuotas && a.MaxDelay == 0 || mayHavePassed):
 		taken.refunded, taken.isUnserved = notAtAll, false
-		if at, hasRun := a.slowCheckOf(r); hasRun && r.Answer == world.Allowed && !a.isOptional() {
+		// If another master has denied the request meanwhile, the charge is refunded.
+		if at, hasRun := a.slowCheckOf(r); hasRun && r.Answer == world.Allowed && !a.isOptional() && !a.mayBeSplit(r) {
 			taken.made, taken.isSure = span{at, at}, true
 		}
 	case isDeniedByRedis && !isDeniedByQuotas && !mayHaveFailed && a.isSentLast(r):

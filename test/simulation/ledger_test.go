@@ -546,7 +546,8 @@ func (a *account) checkBlocksHold() {
 		if !isBlock || denial.Degraded || a.isTroubled(denial.Replica, span{denial.At - time.Second, denial.Answered}) {
 			continue
 		}
-		block := span{denial.Answered, denial.At + a.BlockFor - time.Second}
+		// It can also hide the rest of an earlier block.
+		block := span{denial.Answered, a.earliestBlock(&a.redis, denial) + a.BlockFor - time.Second}
 		for _, r := range a.records {
 			if r.Answer == world.Allowed && !r.Degraded && block.contains(r.At) && !a.mayHavePrefetched(denial, r) &&
 				!a.losesData(span{denial.At, r.Answered}) {
