@@ -71,7 +71,8 @@ func (g *Generator) warnOfTimeouts(l *listener, m *manager) {
 			t.Domains = append(t.Domains, domain.Value)
 		}
 		for _, route := range envoyconf.Items(get(host, "routes")) {
-			t.Path, t.Prefix = getText(route, "match", "path"), getText(route, "match", "prefix")
+			t.Path = getText(route, "match", "path")
+			t.Prefix = cmp.Or(getText(route, "match", "prefix"), getText(route, "match", "path_separated_prefix"))
 			check(t, route, "route", "idle_timeout")
 			check(t, route, "route", "max_stream_duration", "max_stream_duration")
 		}

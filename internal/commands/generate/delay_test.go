@@ -29,6 +29,7 @@ func TestInto_WarnsOfWhatEndsOrSkipsAWait(t *testing.T) {
 		{inRoute("'mail.test:80'", "{path: /send/a}", "max_stream_duration: {max_stream_duration: 1s}"), "max_stream_duration of a route"},
 		{inRoute(`"*"`, "{prefix: /}", "timeout: 1s"), ""},
 		{inRoute(`"*"`, "{prefix: /other}", "idle_timeout: 1s"), ""},
+		{inRoute(`"*"`, "{path_separated_prefix: /other}", "idle_timeout: 1s"), ""},
 		{inRoute("other.test", "{prefix: /}", "idle_timeout: 1s"), ""},
 		{inManager(small + "1048576}"), "listener edge: the HTTP/2 connection window is 1 MiB, but 100 streams need 13 MiB"},
 		{inManager(small + "13107199}"), "raise initial_connection_window_size"},

@@ -1,6 +1,7 @@
 package lint
 
 import (
+	"cmp"
 	"slices"
 
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
@@ -37,7 +38,9 @@ func (l *linter) delays(r *route, s stage, where string) {
 func (l *linter) timeouts(r *route, s stage) {
 	m, policies := r.listener.manager, l.set.Domain(s.domain).Policies()
 	check := func(where string, t proxies.Timeout) {
-		t.Domains, t.Path, t.Prefix = r.host.GetDomains(), r.source.GetMatch().GetPath(), r.source.GetMatch().GetPrefix()
+		matched := r.source.GetMatch()
+		t.Domains, t.Path = r.host.GetDomains(), matched.GetPath()
+		t.Prefix = cmp.Or(matched.GetPrefix(), matched.GetPathSeparatedPrefix())
 		if problem := t.Problem(policies); problem != "" {
 			l.warn("delay/timeout", where, problem)
 		}
