@@ -33,6 +33,9 @@ config dump.
 
 // Run prints the resources.
 func (c *generateEnvoyGatewayCmd) Run(s *streams) error {
+	if err := c.checkOutputIsNot(c.Manifests); err != nil {
+		return err
+	}
 	return c.run(s, c.Service, int(c.EnvoyVersion), c.write)
 }
 

@@ -17,8 +17,31 @@ func (c *sourceFlags) writeOutput(s *streams, text string) error {
 		_, err := io.WriteString(s.out, text)
 		return err
 	}
+	if err := c.checkOutputIsNot(c.policyFiles()); err != nil {
+		return err
+	}
 	if err := writeToPath(c.Output, text); err != nil {
 		return fmt.Errorf("--output: %w", err)
+	}
+	return nil
+}
+
+// policyFiles returns the paths of --policies, and the files that are read from those that are directories.
+func (c *sourceFlags) policyFiles() (names []string) {
+	for _, path := range c.Policies {
+		inside, _ := limitFiles().Files(path) // That fails for a file.
+		names = append(append(names, path), inside...)
+	}
+	return names
+}
+
+// checkOutputIsNot returns an error if --output would replace one of these files, under whatever name.
+func (c *sourceFlags) checkOutputIsNot(inputs []string) error {
+	output, _ := os.Stat(c.Output) // It need not exist.
+	for _, name := range inputs {
+		if input, err := os.Stat(name); err == nil && input.Mode().IsRegular() && os.SameFile(input, output) {
+			return fmt.Errorf("--output: %s is an input, and would be lost: name another file", c.Output)
+		}
 	}
 	return nil
 }

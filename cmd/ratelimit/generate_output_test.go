@@ -102,6 +102,25 @@ func TestGenerate_OutputNamesAWrongDirectory(t *testing.T) {
 	}
 }
 
+func TestGenerate_OutputSparesAnInput(t *testing.T) {
+	policies, manifest := kit.TempFile(t, "shop.yaml", shopPolicy), kit.TempFile(t, "gateway.yaml", "kind: Gateway\n")
+	link := filepath.Join(t.TempDir(), "link.yaml")
+	kit.Check(t, os.Symlink(policies, link))
+	for _, args := range [][]string{
+		{"istio", "--policies", policies, "--output", policies},
+		{"contour", "--policies", filepath.Dir(policies), "--output", link},
+		{"envoy-gateway", "--policies", policies, manifest, "--output", manifest},
+	} {
+		got := ratelimit(t, append([]string{"generate"}, args...)...)
+		if got.code != exitFault || !strings.Contains(got.errOut, "is an input") {
+			t.Errorf("%v: %+v", args, got)
+		}
+	}
+	if textOfFile(t, policies) != shopPolicy {
+		t.Error("the policies were overwritten")
+	}
+}
+
 func TestGenerate_OutputCanBeAStream(t *testing.T) {
 	t.Setenv("RATELIMIT_OUTPUT", filepath.Join(t.TempDir(), "ignored"))
 	for _, flags := range [][]string{nil, {"--output", "-"}, {"--output", "/dev/stdout"}} {
