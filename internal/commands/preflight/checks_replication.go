@@ -16,7 +16,7 @@ const (
 	lagWarn, lagFail = 3 * time.Second, 10 * time.Second
 	behindWarn       = 1 << 20 // bytes of the replication stream
 
-	// Bounds for min-replicas-max-lag, in seconds. Below the lower one one delayed report stops a healthy master.
+	// Bounds for min-replicas-max-lag, in seconds. Below the lower one, a single delayed report stops a healthy master.
 	maxLagLow, maxLagHigh = 2, 10
 
 	// decisionBytes is the most that a decision adds to the replication stream, as measured.
