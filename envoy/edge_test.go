@@ -45,7 +45,8 @@ type edge struct {
 	bearer            string // of the tenant "acme"
 }
 
-func newEdge(t *testing.T) *edge {
+// newEdge starts an edge whose Envoy runs what edit makes of envoy.yaml.
+func newEdge(t *testing.T, edit func(config string) string) *edge {
 	t.Helper()
 	addrs := kit.Addresses(t, 3)
 	dir := t.TempDir()
@@ -66,7 +67,7 @@ func newEdge(t *testing.T) *edge {
 `, 1)
 	e.stopService = e.service.serve(t, addrs[2])
 	t.Cleanup(e.stopService)
-	kit.Envoy(t, addrs[1], text)
+	kit.Envoy(t, addrs[1], edit(text))
 	return e
 }
 
@@ -128,13 +129,23 @@ func (e *edge) backendCalls() int64 {
 // One Envoy serves all of these: it takes a second to start, and they leave nothing behind but an empty bucket for
 // undecided requests, which refills.
 func TestEdge(t *testing.T) {
-	e := newEdge(t)
+	e := newEdge(t, func(config string) string { return kit.LengthenTimeouts(config, kit.EnvoyTimeout) })
 	t.Run("pages", func(t *testing.T) { testPages(t, e) })
 	t.Run("identity", func(t *testing.T) { testIdentity(t, e) })
 	t.Run("paths", func(t *testing.T) { testPaths(t, e) })
 	t.Run("answers", func(t *testing.T) { testAnswers(t, e) })
 	t.Run("undecided requests are metered", func(t *testing.T) { testMetering(t, e) })
 	t.Run("service gone", func(t *testing.T) { testServiceGone(t, e) })
+}
+
+// The timeouts of envoy.yaml end a call that the service does not answer. This test can keep them, because it expects
+// no answer of the service.
+func TestEdge_SilentService(t *testing.T) {
+	e := newEdge(t, func(config string) string { return config })
+	e.checkRefused(t, "silence", hang, reply{503, bodyUnavailable, "1"})
+	e.service.from(hang)
+	e.awaitPass(t)
+	e.checkMetered(t)
 }
 
 // Whatever a client says of its pages, the request is charged, and PDFTalk hears of as many pages as were charged.
@@ -302,22 +313,10 @@ func testAnswers(t *testing.T, e *edge) {
 		{"failed precondition", refuse(codes.FailedPrecondition), reply{503, bodyUnavailable, "1"}},
 		{"unavailable", refuse(codes.Unavailable), reply{503, bodyUnavailable, "1"}},
 		{"internal", refuse(codes.Internal), reply{503, bodyUnavailable, "1"}},
-		{"silence", hang, reply{503, bodyUnavailable, "1"}},
 		{"an empty answer, which Envoy reads as yes", empty, reply{403, bodyNoIdentity, ""}},
 	}
 	for _, c := range cases {
-		for _, path := range []string{"/pdftalk/ingest", "/about"} {
-			t.Run(c.name+path, func(t *testing.T) {
-				e.service.from(c.say)
-				before := e.backendCalls()
-				if diff := cmp.Diff(c.want, e.get(t, path)); diff != "" {
-					t.Errorf("answer (-want +got):\n%s", diff)
-				}
-				if got := e.backendCalls() - before; got != 0 {
-					t.Errorf("%d calls reached a backend, want none", got)
-				}
-			})
-		}
+		e.checkRefused(t, c.name, c.say, c.want)
 	}
 	e.service.from(limited)
 	if diff := cmp.Diff(reply{429, bodyLimited, "7"}, e.get(t, "/resumint/tailor")); diff != "" {
@@ -325,11 +324,26 @@ func testAnswers(t *testing.T, e *edge) {
 	}
 }
 
+// checkRefused sends a request to each route that fails closed. None may reach a backend.
+func (e *edge) checkRefused(t *testing.T, name string, say answer, want reply) {
+	t.Helper()
+	for _, path := range []string{"/pdftalk/ingest", "/about"} {
+		t.Run(name+path, func(t *testing.T) {
+			e.service.from(say)
+			before := e.backendCalls()
+			if diff := cmp.Diff(want, e.get(t, path)); diff != "" {
+				t.Errorf("answer (-want +got):\n%s", diff)
+			}
+			if got := e.backendCalls() - before; got != 0 {
+				t.Errorf("%d calls reached a backend, want none", got)
+			}
+		})
+	}
+}
+
 // A fail_open route that nobody decides for is served, but only as fast as Envoy's own bucket of 2 a second.
 func testMetering(t *testing.T, e *edge) {
-	for name, say := range map[string]answer{
-		"unavailable": refuse(codes.Unavailable), "silence": hang, "an empty answer": empty,
-	} {
+	for name, say := range map[string]answer{"unavailable": refuse(codes.Unavailable), "an empty answer": empty} {
 		t.Run(name, func(t *testing.T) {
 			e.service.from(say)
 			e.awaitPass(t)

@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"go.yaml.in/yaml/v3"
 
@@ -39,6 +40,16 @@ func Envoy(t testing.TB, admin, config string) *lab.Process {
 	t.Helper()
 	return labtest.NewEnvoy(t, labtest.EnvoyConfig{Config: TempFile(t, "envoy.yaml", config), Admin: admin})
 }
+
+// LengthenTimeouts returns the text of a configuration with d in place of every timeout below a second. In envoy.yaml,
+// these are the timeouts of a call to the service, of a connection to it, and of a health check. With them, Envoy gives
+// up on a busy machine, and the answer is its own. Pass EnvoyTimeout, unless the test waits for one of them to pass.
+func LengthenTimeouts(config string, d time.Duration) string {
+	return shortTimeout.ReplaceAllString(config, fmt.Sprintf("${1}%gs", d.Seconds()))
+}
+
+// shortTimeout matches a timeout below a second, which may have a YAML anchor.
+var shortTimeout = regexp.MustCompile(`(timeout: (?:&\w+ )?)0\.\d+s`)
 
 // SocketAddress returns host:port as the value of a socket_address, in the form that envoy.Render writes.
 func SocketAddress(addr string) string {

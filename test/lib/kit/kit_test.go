@@ -33,6 +33,15 @@ func TestPackageComment_ShowsATestThatRuns(t *testing.T) {
 	}
 }
 
+func TestLengthenTimeouts_ChangesTheCallTheConnectionAndTheHealthCheck(t *testing.T) {
+	config := kit.LengthenTimeouts(kit.Read(t, kit.Root(t)+"/envoy/envoy.yaml"), kit.EnvoyTimeout)
+	for _, want := range []string{"&timeout 30s", "connect_timeout: 30s", "- timeout: 30s", "unhealthy_interval: 0.25s"} {
+		if !strings.Contains(config, want) {
+			t.Errorf("envoy.yaml with long timeouts has no %q", want)
+		}
+	}
+}
+
 func TestClient_SendsTheMethodAndEveryHeader(t *testing.T) {
 	backend := kit.Backend(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Write([]byte(strings.Join(append([]string{r.Method, r.Host, r.RequestURI}, r.Header["X-User"]...), " ")))

@@ -109,14 +109,7 @@ func newProject(t *testing.T) *project {
 func (p *project) lengthenTimeouts(t *testing.T) {
 	t.Helper()
 	config := kit.Read(t, filepath.Join(p.root, "envoy", "envoy.yaml"))
-	for _, timeout := range []string{"&timeout 0.250s", "connect_timeout: 0.25s", "- timeout: 0.5s"} {
-		name, _, _ := strings.Cut(timeout, "0.")
-		if !strings.Contains(config, timeout) {
-			t.Fatalf("envoy.yaml has no %q", timeout)
-		}
-		config = strings.ReplaceAll(config, timeout, name+kit.EnvoyTimeout.String())
-	}
-	envoy := kit.TempFile(t, "envoy.yaml", config)
+	envoy := kit.TempFile(t, "envoy.yaml", kit.LengthenTimeouts(config, kit.EnvoyTimeout))
 	kit.Check(t, os.Chmod(envoy, 0o644)) // Envoy's image has a user of its own.
 	override := kit.TempFile(t, "timeouts.yaml", fmt.Sprintf(`version: "3.8"
 services:
