@@ -47,7 +47,7 @@ func startService(t *testing.T, set *lab.Sentinel, passwords string) *service {
 	return &service{answers: map[answer]int{}, Service: labtest.NewService(t, lab.ServiceConfig{
 		Policies: rotationPolicies, Flags: []string{
 			// A test shares its machine: what a busy moment delays is no failure of a rotation.
-			"--budget", "200ms",
+			kit.Budget(kit.RedisTimeout),
 			"--redis", set.URL(), "--redis-username", "ratelimit", "--sentinel-username", "ratelimit",
 			"--redis-password-file", filepath.Join(passwords, "redis"),
 			"--sentinel-password-file", filepath.Join(passwords, "sentinel"),
