@@ -53,7 +53,8 @@ func start(t *testing.T, program, url string) replica {
 func startWith(t *testing.T, program, url, policies string) replica {
 	t.Helper()
 	r := replica{labtest.NewService(t, lab.ServiceConfig{
-		Program: program, Policies: policies, Flags: []string{"--redis", url, "--budget", "400ms", "--log-format", "json"},
+		Program: program, Policies: policies,
+		Flags: []string{"--redis", url, kit.Budget(kit.RedisTimeout), "--log-format", "json"},
 	})}
 	r.awaitDecision(t)
 	return r
@@ -218,7 +219,8 @@ func TestReplicas_ShareOneRedis(t *testing.T) {
 
 func TestReplicas_ShareACluster(t *testing.T) {
 	t.Parallel()
-	for _, r := range rollouts(t, labtest.NewCluster(t, lab.Config{Replicas: lab.None}).URL()) {
+	set := labtest.NewCluster(t, lab.Config{Replicas: lab.None, NodeTimeout: labtest.Timeout})
+	for _, r := range rollouts(t, set.URL()) {
 		r.useHalf(t)
 		r.useRest(t)
 		r.keepBusy(t)
