@@ -6,7 +6,6 @@ import (
 	"context"
 	"net/http"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -44,18 +43,12 @@ type mesh struct {
 	issuer     *standin.Issuer
 }
 
-// longerTimeout is the first release whose Envoy waits 250 ms for the service.
-const longerTimeout = "5582e66"
-
 func newMesh(t *testing.T, r release) *mesh {
 	t.Helper()
 	dir := t.TempDir()
 	issuer := kit.Issuer(t, dir)
 	addrs := kit.Addresses(t, 3)
-	text, timeout := r.read(t, "envoy/envoy.yaml"), "0.050s"
-	if slices.Contains(since(longerTimeout), r) {
-		timeout = "0.250s"
-	}
+	text := kit.LengthenTimeouts(r.read(t, "envoy/envoy.yaml"), kit.EnvoyTimeout)
 	for _, edit := range [][2]string{
 		{"{address: 0.0.0.0, port_value: 10000}", kit.SocketAddress(addrs[0])},
 		{"{address: 127.0.0.1, port_value: 9901}", kit.SocketAddress(addrs[1])},
@@ -63,7 +56,6 @@ func newMesh(t *testing.T, r release) *mesh {
 		{"{address: pdftalk, port_value: 8080}", kit.SocketAddress(kit.Backend(t, standin.NewBackend(standin.PDFTalk)))},
 		{"{address: resumint, port_value: 8080}", kit.SocketAddress(kit.Backend(t, standin.NewBackend(standin.Resumint)))},
 		{"/etc/envoy/keys/jwks.json", filepath.Join(dir, standin.KeySetFile)},
-		{timeout, "0.400s"}, // as with the budget
 	} {
 		if strings.Count(text, edit[0]) != 1 {
 			t.Fatalf("envoy.yaml of %s does not say %q once", r.name, edit[0])
@@ -89,7 +81,7 @@ func (m *mesh) answers(t *testing.T, program, redis string) []answer {
 	s, err := lab.StartService(ctx, lab.ServiceConfig{
 		Program: program, GRPC: m.grpc, Flags: append(m.release.commandLine(t),
 			"--policies", filepath.Join(m.release.dir, "envoy", "policies"), "--redis", redis,
-			"--budget", "300ms", "--drain-delay", "0s"), // this machine may be busy
+			kit.Budget(kit.RedisTimeout), "--drain-delay", "0s"),
 	})
 	if err != nil {
 		t.Fatal(err)
