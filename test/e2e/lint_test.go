@@ -55,6 +55,13 @@ const (
 	gone         = "gone"
 )
 
+const (
+	// awaitedTimeout is a timeout of Envoy that one step waits for, and within which the next step needs an answer.
+	awaitedTimeout = "2s"
+	// untilNextStep is a delay that exceeds every timeout. The next step ends it.
+	untilNextStep = time.Hour
+)
+
 // countedAreDenied shows by a 429 that a request was counted.
 const countedAreDenied = `domain: mesh
 policies:
@@ -90,6 +97,9 @@ const (
 func limitOf(n int, failMode string) edit {
 	return edit{"always: deny", fmt.Sprintf("sliding_window: {limit: %d, window: 1h}, fail_mode: %s", n, failMode)}
 }
+
+// timeoutOf sets how long Envoy waits for the service.
+func timeoutOf(d string) edit { return edit{"timeout: " + kit.EnvoyTimeout.String(), "timeout: " + d} }
 
 func morePolicies(text string) edit { return edit{"policies:\n", "policies:\n- " + text + "\n"} }
 
@@ -195,8 +205,8 @@ func mistakes(ratelimitFilter string) []mistake {
 			bad: []edit{atTheEnd(theNumber)},
 		},
 		{
-			check: "timeout", name: "the default", service: behindDelay, bad: []edit{{"timeout: " + lintTimeout, "timeout: 0.020s"}},
-			steps: []lintStep{{delay: 100 * time.Millisecond, bad: 503, good: 429}},
+			check: "timeout", name: "the default", service: behindDelay, bad: []edit{timeoutOf("0.020s")},
+			steps: []lintStep{{delay: time.Second, bad: 503, good: 429}},
 		},
 		{
 			check: "fail-mode", name: "the default", service: withoutRedis, both: []edit{limitOf(9, "fail_closed")}, bad: []edit{failsOpen},
@@ -210,21 +220,21 @@ func mistakes(ratelimitFilter string) []mistake {
 		{check: "cluster", name: "HTTP/1.1", bad: []edit{{"{http2_protocol_options: {max_concurrent_streams: 65536, max_outbound_frames: 262144, max_outbound_control_frames: 262144}}", "{http_protocol_options: {}}"}}, steps: []lintStep{{bad: 503, good: 429}}},
 		{
 			check: "health-check", name: "HTTP", steps: []lintStep{{bad: 503, good: 429}},
-			both: []edit{{cluster, cluster + "    common_lb_config: {healthy_panic_threshold: {value: 0}}\n    health_checks: [{timeout: 1s, interval: 1s, no_traffic_interval: 1s, unhealthy_threshold: 1, healthy_threshold: 1, CHECK}]\n"}},
+			both: []edit{{cluster, cluster + "    common_lb_config: {healthy_panic_threshold: {value: 0}}\n    health_checks: [{timeout: " + kit.EnvoyTimeout.String() + ", interval: 1s, no_traffic_interval: 1s, unhealthy_threshold: 1, healthy_threshold: 1, CHECK}]\n"}},
 			bad:  []edit{{"CHECK", "http_health_check: {path: /healthz}"}}, good: []edit{{"CHECK", "grpc_health_check: {}"}},
 		},
 		{
 			check: "outlier-detection", name: "a slow moment", service: behindDelay,
-			both:  []edit{{cluster, cluster + "    common_lb_config: {healthy_panic_threshold: {value: 0}}\n    outlier_detection: {consecutive_5xx: 2, max_ejection_percent: MOST}\n"}},
+			both:  []edit{{cluster, cluster + "    common_lb_config: {healthy_panic_threshold: {value: 0}}\n    outlier_detection: {consecutive_5xx: 1, max_ejection_percent: MOST}\n"}, timeoutOf(awaitedTimeout)},
 			bad:   []edit{{"MOST", "100"}},
 			good:  []edit{{"MOST", "50"}},
-			steps: []lintStep{{delay: time.Second, bad: 503, good: 503}, {delay: time.Second, bad: 503, good: 503}, {ejects: true, bad: 503, good: 429}},
+			steps: []lintStep{{delay: untilNextStep, bad: 503, good: 503}, {ejects: true, bad: 503, good: 429}},
 		},
 		{
 			check: "retries", name: "a slow moment", service: behindDelay,
-			both: []edit{limitOf(2, "fail_closed"), {"timeout: " + lintTimeout, "timeout: 2s"}, {"authority: ratelimit}", retry("RETRY_ON, num_retries: 1, retry_back_off: {base_interval: 0.001s, max_interval: 0.2s}}")}},
+			both: []edit{limitOf(2, "fail_closed"), {"authority: ratelimit}", retry("RETRY_ON, num_retries: 1, retry_back_off: {base_interval: 0.001s, max_interval: " + awaitedTimeout + "}}")}},
 			bad:  []edit{{"RETRY_ON", "5xx"}}, good: []edit{{"RETRY_ON", `"connect-failure,refused-stream"`}},
-			steps: []lintStep{{delay: time.Second, bad: 503, good: 503}, {bad: 429, good: 200}},
+			steps: []lintStep{{delay: untilNextStep, bad: 503, good: 503}, {bad: 429, good: 200}},
 		},
 	}
 }
@@ -307,23 +317,24 @@ func bypasses() []mistake {
 	}
 }
 
-// lintTimeout is how long Envoy waits for the service. Some findings are about that time, and delay answers beyond it.
-const lintTimeout = "0.400s"
-
 // Every finding of ratelimit lint is true: a real Envoy does what it says, and does well with the remedy. One Envoy has a
 // listener for each configuration.
 func TestLint_FindingsAreTrue(t *testing.T) {
 	trial := &lintTrial{
-		text:     countedAreDenied + strings.Replace(readExample(t, "minimal-envoy"), "timeout: 0.25s", "timeout: "+lintTimeout, 1),
+		text:     countedAreDenied + kit.LengthenTimeouts(readExample(t, "minimal-envoy"), kit.EnvoyTimeout),
 		policies: t.TempDir(), backend: kit.Backend(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})),
 	}
 	all := mistakes(regexp.MustCompile(`(?s)          - name: envoy\.filters\.http\.ratelimit\n.*?remote_address: {}\n`).FindString(trial.text))
 	all = append(all, bypasses()...)
 	addrs := kit.Addresses(t, 4+2*len(all))
 	admin, live, noRedis, edges := addrs[0], addrs[1], addrs[2], addrs[4:]
-	slow := labtest.NewProxy(t, "tcp", live)
-	trial.services = map[string]string{"": live, withoutRedis: noRedis, gone: addrs[3], behindDelay: slow.Addr()}
+	slow := map[int]*lab.Proxy{} // by the index of the mistake
+	trial.services = map[string]string{"": live, withoutRedis: noRedis, gone: addrs[3]}
 	for i, m := range all {
+		if m.service == behindDelay {
+			slow[i] = labtest.NewProxy(t, "tcp", live)
+			trial.services[behindDelay] = slow[i].Addr()
+		}
 		if found := trial.add(t, m, m.bad, edges[2*i]); !slices.ContainsFunc(found, func(r report.Result) bool { return r.Check == m.check && r.Remedy != "" }) {
 			t.Errorf("%s, %s: lint does not find it: %+v", m.check, m.name, found)
 		}
@@ -339,11 +350,16 @@ func TestLint_FindingsAreTrue(t *testing.T) {
 
 	for i, m := range all {
 		t.Run(m.check+", "+m.name, func(t *testing.T) {
+			if m.service == behindDelay {
+				t.Parallel() // These wait for seconds.
+			}
 			if m.steps == nil {
 				m.steps = []lintStep{{bad: http.StatusOK, good: http.StatusTooManyRequests}}
 			}
 			for n, s := range m.steps {
-				slow.Delay(s.delay)
+				if m.service == behindDelay {
+					slow[i].Delay(s.delay)
+				}
 				good := s.get(t, edges[2*i+1])
 				if s.ends && good != s.good {
 					labtest.Eventually(t, "the service learns that a request has ended", func() bool {
