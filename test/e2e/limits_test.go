@@ -147,10 +147,10 @@ func TestEmbeddedStore(t *testing.T) {
 	m.checkSteps(t, resumint, m.newTenant(t), resumintSteps)
 }
 
-// The policy file of the trial, as it stands, with envoy.yaml as it stands.
+// The policy file of the trial, as it stands, with envoy.yaml as it stands but for its timeouts.
 func TestProduct(t *testing.T) {
 	text := kit.Read(t, "../../envoy/policies/mesh.yaml")
-	m := newMesh(t, meshConfig{Policies: text, ProductTimes: true})
+	m := newMesh(t, meshConfig{Policies: text, ProductIntervals: true})
 	st := newStore(t, m.secrets)
 	m.serve(t, st.at(st.URL())...)
 	for _, e := range []endpoint{pdftalk, resumint, forgotten} {

@@ -3,9 +3,9 @@
 package e2e_test
 
 import (
+	"cmp"
 	"fmt"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -45,18 +45,16 @@ var often = []edit{
 
 // patient returns an Envoy configuration in which a call to the service, a connection to it and a health check may each
 // take kit.EnvoyTimeout. Otherwise Envoy gives up on a busy machine, and the answer is its own, not the one under test.
-func patient(config string) string {
-	return shortTimeouts.ReplaceAllString(config, "${1}"+kit.EnvoyTimeout.String())
-}
-
-var shortTimeouts = regexp.MustCompile(`(timeout: (?:&timeout )?)0\.\d+s`)
+func patient(config string) string { return kit.LengthenTimeouts(config, kit.EnvoyTimeout) }
 
 // meshConfig describes a trial. Every field is optional.
 type meshConfig struct {
 	// Policies is the text of the policy file; default neverLimits.
 	Policies string
-	// ProductTimes keeps the timeouts of envoy.yaml, and its intervals between health checks.
-	ProductTimes bool
+	// ProductIntervals keeps envoy.yaml's intervals between health checks.
+	ProductIntervals bool
+	// Timeout is Envoy's for a call, a connection and a health check; default kit.EnvoyTimeout.
+	Timeout time.Duration
 	// Edits change envoy.yaml, as somebody might who takes over only parts of it.
 	Edits []edit
 }
@@ -132,12 +130,12 @@ func (m *mesh) startEnvoy(t *testing.T, cfg meshConfig) {
 	for _, e := range cfg.Edits {
 		text = e.apply(t, text, addrs[2])
 	}
-	if !cfg.ProductTimes {
+	if !cfg.ProductIntervals {
 		for _, e := range often {
 			text = e.apply(t, text, addrs[2])
 		}
-		text = patient(text)
 	}
+	text = kit.LengthenTimeouts(text, cmp.Or(cfg.Timeout, kit.EnvoyTimeout))
 	m.edge, m.admin, m.grpc = "http://"+addrs[0], addrs[1], addrs[2]
 	m.envoy = kit.Envoy(t, m.admin, text)
 	t.Cleanup(func() { m.secrets.search(t, "Envoy's log", m.envoy.Log()) })

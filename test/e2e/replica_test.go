@@ -145,7 +145,7 @@ func atMostMetered(in time.Duration) int {
 // A killed service is noticed at once: fail_closed is refused, fail_open metered by Envoy alone. A new process goes on
 // from what the store remembers.
 func TestServiceKilled(t *testing.T) {
-	m := newMesh(t, meshConfig{Policies: complete, ProductTimes: true})
+	m := newMesh(t, meshConfig{Policies: complete, ProductIntervals: true})
 	st := newStore(t, m.secrets)
 	s := m.serveUntilStopped(t, st.at(st.URL())...)
 	for _, e := range endpoints {
@@ -190,7 +190,7 @@ func (m *mesh) checkDecidedFreely(t *testing.T) {
 // A frozen service keeps its connections and says nothing. Each request waits for Envoy's timeout, until
 // the health check has noticed; then none waits. Thawed, the service goes on.
 func TestServiceFrozen(t *testing.T) {
-	m := newMesh(t, meshConfig{Policies: complete, ProductTimes: true})
+	m := newMesh(t, meshConfig{Policies: complete, ProductIntervals: true, Timeout: 2 * time.Second})
 	s := m.serve(t)
 	tenant := m.newTenant(t)
 	m.checkLeft(t, pdftalk, tenant, "999")
