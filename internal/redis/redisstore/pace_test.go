@@ -12,44 +12,46 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/memredis"
 )
 
 // askSlowly asks through a guard whose budget has been spent by the time the worker goes on: the first call holds the
 // worker up until then. It returns the cause of the second call, which has waited in the queue.
-func askSlowly(t *testing.T, meanwhile func(*labtest.Server)) failure.Cause {
+func askSlowly(t *testing.T, server *memredis.Server, meanwhile func()) failure.Cause {
 	t.Helper()
 	const storeBudget, guardBudget = 300 * time.Millisecond, 10 * time.Millisecond
-	redis, cfg := labtest.NewServer(t, lab.Config{}), quick()
+	cfg := quick()
 	cfg.Connections, cfg.Budget, cfg.NoCache = 1, storeBudget, true
 	isHeld, goOn := make(chan struct{}), make(chan struct{})
 	hold := sync.OnceFunc(func() { close(isHeld); <-goOn })
 	cfg.Hooks.RoundTrip = func(time.Duration, int, failure.Cause) { hold() }
-	r := run(t, at(t, redis.URL()), cfg).serving()
+	r := run(t, inMemory(server), cfg).serving()
 	guard, err := failure.NewGuard(r.Store, nil, emergency.New(), failure.GuardConfig{Budget: guardBudget})
 	if err != nil {
 		t.Fatal(err)
 	}
 	r.submit(charge("first", 1))
 	<-isHeld
-	meanwhile(redis)
+	meanwhile()
 	time.AfterFunc(3*guardBudget, func() { close(goOn) })
 	return guard.Decide(t.Context(), []limit.Charge{charge("second", 1)}, make([]limit.Result, 1)).Cause
 }
 
 func TestStore_ACallWaitsBeyondTheBudgetForAWorkerThatIsBehind(t *testing.T) {
-	if got := askSlowly(t, func(*labtest.Server) {}); got != failure.CauseNone {
-		t.Errorf("the call failed of %v, although Redis answered each round trip", got)
-	}
+	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+		if got := askSlowly(t, server, func() {}); got != failure.CauseNone {
+			t.Errorf("the call failed of %v, although Redis answered each round trip", got)
+		}
+	})
 }
 
 func TestStore_AWaitingCallEndsWhenRedisStopsAnswering(t *testing.T) {
-	freeze := func(redis *labtest.Server) {
-		redis.Freeze()
-		t.Cleanup(redis.Thaw)
-	}
-	if got := askSlowly(t, freeze); got != failure.CauseDeadline {
-		t.Errorf("the call ended with %v, want deadline", got)
-	}
+	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+		defer server.Thaw()
+		if got := askSlowly(t, server, server.Freeze); got != failure.CauseDeadline {
+			t.Errorf("the call ended with %v, want deadline", got)
+		}
+	})
 }
 
 func TestStore_SendsNothingForACallerThatHasGone(t *testing.T) {
