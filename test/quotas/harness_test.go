@@ -48,7 +48,9 @@ const theLimit = `token_bucket: \{rate: 10/s\}`
 
 func serve(t testing.TB, policies string, redis *labtest.Server) *lab.Service {
 	t.Helper()
-	return labtest.NewService(t, lab.ServiceConfig{Policies: policies, Flags: []string{"--redis", redis.URL(), "--budget", "500ms"}})
+	return labtest.NewService(t, lab.ServiceConfig{
+		Policies: policies, Flags: []string{"--redis", redis.URL(), kit.Budget(kit.RedisTimeout)},
+	})
 }
 
 func stats(t testing.TB, s *lab.Service) rlqs.Stats {
