@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
@@ -20,8 +21,8 @@ func TestBucket_ShowsAndResets(t *testing.T) {
 	redis.SetUser("mine", "s3cret", "~mine:rl:*", "+evalsha", "+script|load", "+ping", "+role", "+time", "+get", "+set")
 	flags := []string{"--policies", policies, "--redis", redis.URL()}
 	mine := append(flags, "--redis-key-prefix", "mine:", "--redis-username", "mine", "--redis-password-file", passwordFile(t, "s3cret"))
-	conn := dial(t, startServe(t, nil, append(mine, "--budget", "2s")...).GRPC, nil)
-	other := dial(t, startServe(t, nil, append(flags, "--budget", "2s")...).GRPC, nil)
+	conn := dial(t, startServe(t, nil, append(mine, kit.Budget(kit.RedisTimeout))...).GRPC, nil)
+	other := dial(t, startServe(t, nil, append(flags, kit.Budget(kit.RedisTimeout))...).GRPC, nil)
 	for _, want := range []string{"ALLOWED", "ALLOWED", "RATE_LIMITED"} {
 		mustDecide(t, conn, "pdftalk.ingest", tenant, want)
 	}
@@ -49,7 +50,7 @@ func TestRunning_IsShown(t *testing.T) {
 	t.Parallel()
 	redis, policies := labtest.NewServer(t, lab.Config{}), policyFile(t, strings.Replace(mesh, "limit: 2, window: 1h}",
 		"limit: 20, window: 1h}\n    running: {limit: 3, for_at_most: 10min}", 1))
-	s := startServe(t, nil, "--policies", policies, "--redis", redis.URL(), "--budget", "2s")
+	s := startServe(t, nil, "--policies", policies, "--redis", redis.URL(), kit.Budget(kit.RedisTimeout))
 	conn := dial(t, s.GRPC, nil)
 	mustDecide(t, conn, "pdftalk.ingest", tenant, "ALLOWED")
 	mustDecide(t, conn, "pdftalk.ingest", tenant, "ALLOWED")
@@ -90,7 +91,8 @@ func TestShadow_IsShownBesideTheEnforcedPolicy(t *testing.T) {
     fail_mode: fail_closed
     shadow: true
 `)
-	conn := dial(t, startServe(t, nil, "--policies", policies, "--redis", redis.URL(), "--budget", "2s").GRPC, nil)
+	s := startServe(t, nil, "--policies", policies, "--redis", redis.URL(), kit.Budget(kit.RedisTimeout))
+	conn := dial(t, s.GRPC, nil)
 	for _, want := range []string{"ALLOWED", "ALLOWED", "RATE_LIMITED"} {
 		mustDecide(t, conn, "pdftalk.ingest", "acme", want)
 	}

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
@@ -384,7 +385,8 @@ func TestDropIn_CountersSurviveEditsOfTheRules(t *testing.T) {
 	root := t.TempDir()
 	base := []string{yearly("tenant", "", 100), yearly("path", "/export", 100), yearly("url", "/export/", 100)}
 	writeRules(t, root, base...)
-	s, _ := startPeer(t, "RUNTIME_ROOT="+root, "REDIS_URL="+labtest.NewServer(t, lab.Config{}).Addr(), "USE_PROMETHEUS=true", "RATELIMIT_BUDGET=2s")
+	s, _ := startPeer(t, "RUNTIME_ROOT="+root, "REDIS_URL="+labtest.NewServer(t, lab.Config{}).Addr(),
+		"USE_PROMETHEUS=true", "RATELIMIT_BUDGET="+kit.RedisTimeout.String())
 	type left struct {
 		key, value string
 		want       uint32 // after a cost of 10
@@ -510,7 +512,8 @@ func TestDropIn_EnforcesALimitAboveABillion(t *testing.T) {
 	t.Parallel()
 	root := t.TempDir()
 	writeRules(t, root, yearly("team", "", 4e9))
-	s, _ := startPeer(t, "RUNTIME_ROOT="+root, "REDIS_URL="+labtest.NewServer(t, lab.Config{}).Addr(), "RATELIMIT_BUDGET=2s")
+	s, _ := startPeer(t, "RUNTIME_ROOT="+root, "REDIS_URL="+labtest.NewServer(t, lab.Config{}).Addr(),
+		"RATELIMIT_BUDGET="+kit.RedisTimeout.String())
 	for _, c := range []struct {
 		cost, left uint32
 		code       string

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
@@ -33,7 +34,7 @@ func TestServe_RemembersDenials(t *testing.T) {
 		"against the flag": {[]string{"--no-bucket-cache"}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := startServe(t, nil, append(c.flags, "--policies", policyFile(t, mesh), "--budget", "2s",
+			s := startServe(t, nil, append(c.flags, "--policies", policyFile(t, mesh), kit.Budget(kit.RedisTimeout),
 				"--redis", "redis://"+redis.Addr())...)
 			s.awaitMetric(t, "ratelimit_store_connections_ready", 2)
 			conn := dial(t, s.GRPC, nil)
@@ -160,7 +161,7 @@ func TestServe_ReadsThePasswordFromItsFileAnew(t *testing.T) {
 		}
 		write(second)
 		s := startServe(t, nil, "--policies", policyFile(t, mesh), "--redis", "redis://"+redis.Addr(),
-			"--redis-username", "limiter", "--redis-password-file", file, "--budget", "2s",
+			"--redis-username", "limiter", "--redis-password-file", file, kit.Budget(kit.RedisTimeout),
 			"--breaker-failures", "1", "--breaker-early-end-after", "1ms", flag)
 		s.awaitLog(t, map[string]any{"to": "open", "cause": "auth"})
 		write(first)
@@ -178,7 +179,7 @@ func TestServe_KeepsThePasswordOfRedisToItself(t *testing.T) {
 	const password = "pa55word-Zx81"
 	redis := labtest.NewServer(t, lab.Config{Password: password})
 	s := startServe(t, []string{"RATELIMIT_REDIS_PASSWORD=" + password},
-		"--policies", policyFile(t, mesh), "--redis", "redis://"+redis.Addr(), "--budget", "2s")
+		"--policies", policyFile(t, mesh), "--redis", "redis://"+redis.Addr(), kit.Budget(kit.RedisTimeout))
 	conn := dial(t, s.GRPC, nil)
 	mustDecide(t, conn, "pdftalk.ingest", tenant, "ALLOWED")
 	wrong := startServe(t, []string{"RATELIMIT_REDIS_PASSWORD=wrong-" + password},
