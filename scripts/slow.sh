@@ -4,8 +4,8 @@
 set -eu
 cd "$1"
 
-# These tests run the two oldest releases, whose sockets to Redis time out after 250 ms with any --budget. A busy machine
-# can exceed that.
+# These tests run the two oldest releases, whose sockets to Redis time out after 250 ms with any --budget.
+# A busy machine can exceed that.
 timed='^\./test/upgrade/(envoy|limits)_test\.go$'
 # The longest suites start first, and the short packages fill the time in which they wait.
 longest='./test/upgrade ./test/platform/compose ./test/e2e ./test/sdk ./test/diagnosis ./test/generate'
