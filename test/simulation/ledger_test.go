@@ -580,8 +580,9 @@ func (a *account) checkStored(user int) {
 	}
 	stored, s := a.result.Usage[i], span{a.result.ReadAt - longestWait, a.result.ReadAt + longestWait}
 	used := stored.Used[a.position]
-	if slices.ContainsFunc(a.Edits, func(e edit) bool { return e.Reorders && e.Policy == a.ID }) {
+	if i := slices.IndexFunc(a.Edits, func(e edit) bool { return e.Reorders && e.Policy == a.ID }); i >= 0 {
 		used = stored.Used[len(stored.Used)-1-a.position]
+		a.checkAddedLimit(user, stored.Used[0], a.Edits[i].At)
 	}
 	_, refill := a.redis.tokens.refills(s)
 	if most := math.Ceil(a.redis.tokens.most(s, s.from) + refill*ms.Seconds()); float64(used) > most {
@@ -599,5 +600,18 @@ func (a *account) checkStored(user int) {
 	a.checkBlockStarts(stored)
 	if stored.Blocked && !slices.ContainsFunc(a.redis.blocks, s.overlaps) {
 		a.report("blocked-within-limit", user, "%s blocks, although its usage has denied no request", a.ID)
+	}
+}
+
+// checkAddedLimit checks that a limit which an edit has added counts nothing from before that edit.
+func (a *account) checkAddedLimit(user int, used int64, added time.Duration) {
+	var most int64
+	for _, ch := range a.redis.tokens.charges {
+		if ch.made.to >= added {
+			most += ch.tokens
+		}
+	}
+	if used > most && !a.CountsRequests {
+		a.report("counted-too-much", user, "the added limit of %s counts %d, and at most %d were used since", a.ID, used, most)
 	}
 }

@@ -145,3 +145,15 @@
   file: scripts/bucket.lua
   right: 'if not keeps_expiry then all_keep_expiry = false end'
   wrong: 'all_keep_expiry = keeps_expiry'
+
+# A policy has a sliding window with 3 used, and an edit adds another one. That must start unused, and starts with 3.
+- name: added-limit-copies-claimed-state
+  file: scripts/convert.lua
+  right: 'local is_free = not limit.state and not state.is_assigned'
+  wrong: 'local is_free = not limit.state'
+
+# With an estimate of 50 and max_cost: 500, a request reports 1,500. Redis must count 500, and counts 550.
+- name: report-exceeds-max-cost-by-its-estimate
+  file: internal/engine/evaluator/settle.go
+  right: 'used = min(used, uint64(cmp.Or(line.MaxCost, maxTokens)))'
+  wrong: 'used = min(used, uint64(maxTokens))'

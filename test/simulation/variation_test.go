@@ -169,7 +169,8 @@ func (g *generator) varyUsage() {
 	g.lacksTokens = 0.2
 	for i := range g.Policies {
 		if p := &g.Policies[i]; p.Cost == reported && p.Times == 0 && p.Second.Limit == 0 && !g.hasEdits(p) {
-			p.Tokens, p.MaxCost = pick[int64](g, 1, 50, 333, 500), pick[int64](g, 0, 500)
+			p.Tokens, p.MaxCost = pick[int64](g, 1, 50, 333, 500), pick[int64](g, 0, 500, 500)
+			g.tokens = append(g.tokens, 3*p.MaxCost, 3*p.MaxCost)
 		}
 	}
 }
