@@ -54,6 +54,7 @@ func must[T any](value T, err error) T {
 // setup is what a test changes about the stack.
 type setup struct {
 	flags   []string          // of generate
+	serve   []string          // the flags of the service
 	filters string            // HTTP filters that go first in the listener "proxied", as the items of a YAML list
 	log     string            // the access_log of both listeners, as YAML
 	trusted []tls.Certificate // by the listener "edge"
@@ -78,7 +79,7 @@ func (o setup) start(t *testing.T, policies string) *stack {
 		policies: kit.TempFile(t, "policies.yaml", policies), redis: kit.Redis(t),
 		issuer: kit.Issuer(t, dir),
 	}
-	s.service = kit.Service(t, kit.Address(t), s.policies, s.redis)
+	s.service = kit.Service(t, kit.Address(t), s.policies, s.redis, o.serve...)
 	cas := must(os.ReadFile(certificates.CAFile))
 	for _, c := range o.trusted {
 		cas = append(cas, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Certificate[0]})...)

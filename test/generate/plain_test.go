@@ -160,7 +160,8 @@ func TestOutagesInThePlainForm(t *testing.T) {
 		open   = "endpoint_id: search, match: {path: /search}, fail_mode: fail_open, sliding_window: {limit: 2, window: 1d}"
 		closed = "endpoint_id: ocr, match: {path: /ocr}, sliding_window: {limit: 2, window: 1d}"
 	)
-	s := start(t, file(open))
+	// Attempts to reconnect count as failures, so the breaker could open between two requests, and change the reason.
+	s := setup{serve: []string{"--breaker-failures=1000000"}}.start(t, file(open))
 	allowing, config := s.contour("--local-limit", "100")
 	if out, _, _ := s.run("lint", config); !strings.Contains(out, "no-fallback") {
 		t.Errorf("lint does not miss the local limit:\n%s", out)
