@@ -322,8 +322,8 @@ func (c *Call) start(ctx context.Context, charges []limit.Charge, results []limi
 	c.Context = ctx
 }
 
-// setWait lets the guard wait for the budget after the request has begun, or for longest while the call waits for its
-// turn.
+// setWait sets two deadlines, both counted from began. Budget is for a store that does not answer, and longest for a
+// call that is queued at one that does.
 func (c *Call) setWait(began time.Time, budget, longest time.Duration) {
 	c.Deadline = began.Add(budget)
 	c.wait.began, c.wait.budgetEnd, c.wait.latest = began, c.Deadline, began.Add(longest)

@@ -440,8 +440,8 @@ func (a *account) addReport(r record) {
 	a.addExcess(&a.redis.tokens, r, end, isSure)
 }
 
-// addExcess adds what the end of r charges. A request that has started under an override keeps the burst of that, so a
-// token bucket may count only a part.
+// addExcess adds what the end of r charges. A token bucket counts one report up to eleven times its burst. If r has
+// started under an override, that is the burst of the override.
 func (a *account) addExcess(c *counter, r record, end span, isSure bool) {
 	report := charge{request: r.index, tokens: a.excess(r), made: end, refunded: notAtAll, isSure: isSure, isReport: true}
 	hadOverride := slices.ContainsFunc(a.edits, func(e edit) bool { return e.IsOverride && e.At <= r.Answered })

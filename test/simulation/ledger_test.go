@@ -546,7 +546,7 @@ func (a *account) checkBlocksHold() {
 		if !isBlock || denial.Degraded || a.isTroubled(denial.Replica, span{denial.At - time.Second, denial.Answered}) {
 			continue
 		}
-		// It can also hide the rest of an earlier block.
+		// The block may have begun earlier, if the wait is that of the limit.
 		block := span{denial.Answered, a.earliestBlock(&a.redis, denial) + a.BlockFor - time.Second}
 		for _, r := range a.records {
 			if r.Answer == world.Allowed && !r.Degraded && block.contains(r.At) && !a.mayHavePrefetched(denial, r) &&

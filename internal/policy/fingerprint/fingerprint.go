@@ -2,8 +2,8 @@
 //
 // Deployed proxies carry such hashes, and the versions of policy sets are compared between replicas. So a policy must
 // keep its encoding from release to release. The encoding looks like Go syntax, because that is what release 0.3.0
-// hashed, but every name in it is a label. Packages list those in a file labels.go, and pkg/policy also has those of
-// the packages limit and denial.
+// hashed, but every name in it is a label. The labels of a type are in the file labels.go of its package. Those for
+// the packages limit and denial are in pkg/policy/labels.go.
 package fingerprint
 
 import (
