@@ -201,13 +201,14 @@ func TestSeveral_AllOrNothing(t *testing.T) {
 				want := answer{0, ok, "ALLOWED", "none", "narrow", []ratelimitv3.RateLimitResponse_Code{ok, ok, ok}, left}
 				p.check(t, []string{"the first", "the second"}[i], want, p.ask(t, a, b, c))
 			}
+			// Both requests have all buckets, because a cached denial has numbers only for those that Redis has read with it.
 			for range 3 { // what is not charged does not run out
 				p.check(t, "denied by the middle one", answer{
 					0, over, "RATE_LIMITED", "none", "narrow", []ratelimitv3.RateLimitResponse_Code{ok, over, ok}, []uint32{3, 0, 2},
 				}, p.ask(t, a, b, c))
 				p.check(t, "denied by the first one", answer{
-					0, over, "RATE_LIMITED", "none", "narrow", []ratelimitv3.RateLimitResponse_Code{over, ok}, []uint32{0, 3},
-				}, p.ask(t, b, a))
+					0, over, "RATE_LIMITED", "none", "narrow", []ratelimitv3.RateLimitResponse_Code{over, ok, ok}, []uint32{0, 3, 2},
+				}, p.ask(t, b, a, c))
 			}
 			p.check(t, "those with room", answer{
 				0, ok, "ALLOWED", "none", "strict", []ratelimitv3.RateLimitResponse_Code{ok, ok}, []uint32{2, 1},
