@@ -52,11 +52,11 @@ func (w *connWorker) connectAndServe(ctx context.Context) {
 		return
 	}
 	w.opener.stop()
+	s.cache.forgetAll() // the server may be another one, or empty
 	if !w.inUse {
 		w.inUse = true
 		s.addConnected(+1, failure.CauseNone)
 	}
-	s.cache.forgetAll() // the server may be another one, or empty
 	s.cfg.Hooks.Dialed(time.Since(w.conn.opened), failure.CauseNone)
 	s.cfg.MayHaveLostWrites()
 	lost := w.serve(ctx)
