@@ -115,6 +115,7 @@ func TestStore_FollowsTheMaster(t *testing.T) {
 	labtest.Eventually(t, "every connection has left the old master", func() bool {
 		return len(first.Client().ClientList(t.Context()).Val()) > 0 && r.Stats().Connected == 2 && connections(t, first) == 0
 	})
+	labtest.Eventually(t, "the new master is proved", func() bool { return r.health.count("moved") > 0 })
 	stop()
 	loading.Wait()
 	if len(failed) > 0 {

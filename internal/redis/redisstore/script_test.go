@@ -87,7 +87,9 @@ func TestStore_ScriptThatMayNotBeLoaded(t *testing.T) {
 		run(t, standalone(t, server.URL(), cfg), quick()).serving().take(charge("k", 1))
 	})
 	t.Run("lost while running", func(t *testing.T) {
-		r := run(t, standalone(t, server.URL(), cfg), quick()).serving()
+		unchecked := quick()
+		unchecked.Timing.CheckInterval = time.Hour // A check would fail too.
+		r := run(t, standalone(t, server.URL(), cfg), unchecked).serving()
 		r.take(charge("k", 1))
 		do(t, admin, "script", "flush")
 		r.health.reset()

@@ -89,7 +89,8 @@ func TestStore_ServerStates(t *testing.T) {
 			admin := server.Client()
 			r := run(t, at(t, server.URL()), quick()).serving()
 			r.take(charge("k", 1))
-			dials := r.hooks.count("dialed none")
+			dials := r.Stats().Connections
+			labtest.Eventually(t, "every dial is reported", func() bool { return r.hooks.count("dialed none") == dials })
 			c.breaks(t, admin)
 			r.fails(c.want)
 			c.heals(t, admin)
