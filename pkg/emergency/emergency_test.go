@@ -278,7 +278,7 @@ func TestLimiter_OwnQuotas(t *testing.T) {
 			t.Errorf("request %d: admitted %v, want %v", i, ok, want)
 		}
 	}
-	for i, want := range []bool{true, false} {
+	for i, want := range []bool{true, false, false} {
 		if _, _, ok := l.Take(quotas); ok != want {
 			t.Errorf("request %d after a denial: admitted %v, want %v", i, ok, want)
 		}
