@@ -95,6 +95,9 @@ func (c *sourceFlags) generate(s *streams, cfg generate.Config, write func(*gene
 	if err != nil {
 		return err
 	}
+	if err := c.checkOutputIsNoPolicyFile(set); err != nil {
+		return err
+	}
 	domain, err := c.choose(set)
 	if err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/honestlimit/ratelimit/internal/commands/generate"
+	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 type generateEnvoyCmd struct {
@@ -75,6 +76,10 @@ func (c *generateEnvoyCmd) write(g *generate.Generator) (string, error) {
 }
 
 func (c *generateEnvoyCmd) remove(s *streams) error {
+	set, _ := policy.LoadAs(limitFiles(), c.Policies...) // They need not be given, or valid.
+	if err := c.checkOutputIsNoPolicyFile(set); err != nil {
+		return err
+	}
 	content, err := c.read()
 	if err != nil {
 		return err

@@ -106,8 +106,13 @@ func TestGenerate_OutputSparesAnInput(t *testing.T) {
 	policies, manifest := kit.TempFile(t, "shop.yaml", shopPolicy), kit.TempFile(t, "gateway.yaml", "kind: Gateway\n")
 	link := filepath.Join(t.TempDir(), "link.yaml")
 	kit.Check(t, os.Symlink(policies, link))
+	teams := withTeams(t, "typo", hourly("b", 1, 5, "x-key"))
+	bootstrap := kit.TempFile(t, "envoy.yaml", kit.Bootstrap("127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"))
 	for _, args := range [][]string{
 		{"istio", "--policies", policies, "--output", policies},
+		{"istio", "--policies", teams, "--skip-team", "a", "--output", filepath.Join(teams, "a", "p.yaml")},
+		{"istio", "--policies", teams, "--skip-team", "a", "--output", filepath.Join(teams, "b", "p.yaml")},
+		{"envoy", "--policies", teams, "--remove", "--into", bootstrap, "--output", filepath.Join(teams, "b", "p.yaml")},
 		{"contour", "--policies", filepath.Dir(policies), "--output", link},
 		{"envoy-gateway", "--policies", policies, manifest, "--output", manifest},
 	} {
@@ -118,6 +123,22 @@ func TestGenerate_OutputSparesAnInput(t *testing.T) {
 	}
 	if textOfFile(t, policies) != shopPolicy {
 		t.Error("the policies were overwritten")
+	}
+}
+
+func TestGenerate_OutputAddsNoPolicyFile(t *testing.T) {
+	dir := withTeams(t, "", hourly("b", 1, 5, "x-key"))
+	link := filepath.Join(t.TempDir(), "link")
+	kit.Check(t, os.Symlink(filepath.Join(dir, "new.yaml"), link))
+	for path, isRejected := range map[string]bool{
+		dir + "/new.yaml": true, dir + "/a/new.yml": true, dir + "/a/../b/new.YAML": true, link: true,
+		dir + "/.new.yaml": false, dir + "/new.txt": false, t.TempDir() + "/new.yaml": false,
+	} {
+		got := ratelimit(t, "generate", "istio", "--policies", dir, "--output", path)
+		_, err := os.Stat(path)
+		if strings.Contains(got.errOut, "would be taken for a policy file") != isRejected || (err != nil) != isRejected {
+			t.Errorf("%s: %+v, and the file: %v, want rejected %t", path, got, err, isRejected)
+		}
 	}
 }
 
