@@ -21,6 +21,7 @@ func words(text string) command {
 type fault struct {
 	name string
 	// on names the nodes, by the beginning of their names, that do what plant says, and later what undo says.
+	// A semicolon separates commands.
 	on, plant, undo string
 	// want is what changes in the report, and nothing else may.
 	want map[string]report.Status
@@ -220,7 +221,7 @@ var sentinelFaults = []fault{
 	},
 	{
 		"a command took longer than the budget", "redis-0",
-		"eval " + busy + " 0", "slowlog reset",
+		"config set slowlog-log-slower-than 300000; eval " + busy + " 0; config set " + noSlowLog, "slowlog reset",
 		status{"slow": report.Warn},
 		"slow", "1 command took longer than 300ms", "SLOWLOG GET",
 	},

@@ -26,6 +26,9 @@ import (
 // testTimeout is how long something that was planted may take to show. Sentinels look every 100 ms here.
 const testTimeout = labtest.Timeout
 
+// noSlowLog is for a busy machine, on which one command that lacked CPU would be a warning in all later reports.
+const noSlowLog = "slowlog-log-slower-than -1"
+
 // quick examines in a fraction of a second. Its budget is generous: these tests are not about this machine's speed.
 func quick(url string) preflight.Config {
 	return preflight.Config{
@@ -159,7 +162,9 @@ func TestRun_FindsEachFaultUnderSentinels(t *testing.T) {
 
 func TestRun_FindsEachFaultInACluster(t *testing.T) {
 	t.Parallel()
-	set := labtest.NewCluster(t, lab.Config{Secrets: lab.NewSecrets(), NodeTimeout: 5 * time.Second})
+	set := labtest.NewCluster(t, lab.Config{
+		Secrets: lab.NewSecrets(), NodeTimeout: 5 * time.Second, RedisLines: []string{noSlowLog},
+	})
 	cfg := quick(set.URL())
 	cfg.Data, cfg.Admin = access(set.ServiceLogin()), access(set.OperatorLogin())
 	healthy := status{"master-hosts": report.Warn, "replica-hosts": report.Warn}
@@ -246,14 +251,15 @@ func findAll(t *testing.T, cfg preflight.Config, nodes []*lab.Node, all []fault,
 			if len(on) == 0 {
 				t.Fatalf("no node is called %s", p.on)
 			}
-			for _, n := range on {
-				send(t, n, words(p.plant))
-			}
-			defer func() {
+			sendAll := func(commands string) {
 				for _, n := range on {
-					send(t, n, words(p.undo))
+					for text := range strings.SplitSeq(commands, ";") {
+						send(t, n, words(text))
+					}
 				}
-			}()
+			}
+			sendAll(p.plant)
+			defer sendAll(p.undo)
 			p.want = with(healthy, p.want)
 			examine(t, cfg, p)
 		})
@@ -347,6 +353,7 @@ func sentinelSet(t *testing.T) *lab.Sentinel {
 	t.Helper()
 	return labtest.NewSentinel(t, lab.Config{
 		Secrets: lab.NewSecrets(), DownAfter: 5 * time.Second, FailoverTimeout: 30 * time.Second,
+		RedisLines: []string{noSlowLog},
 	})
 }
 
@@ -363,7 +370,6 @@ func losses(t *testing.T, set *lab.Sentinel, cfg preflight.Config) {
 		if err := replica.Thaw(); err != nil {
 			t.Fatal(err)
 		}
-		send(t, replica, words("slowlog reset")) // It can have been frozen in the middle of a command.
 		s := statuses(got)
 		if s["reachable"] != report.Fail || s["replicas"] != report.Warn || s["min-replicas"] != report.Warn {
 			t.Errorf("statuses %v", s)
@@ -481,7 +487,7 @@ func offset(t *testing.T, n *lab.Node) int64 {
 func TestRun_ChecksCertificates(t *testing.T) {
 	certificates := labtest.NewCertificates(t) // which are good for a day
 	server := labtest.NewServer(t, lab.Config{
-		TLS: certificates, RedisLines: []string{"maxmemory 0", "maxmemory-policy noeviction"},
+		TLS: certificates, RedisLines: []string{"maxmemory 0", "maxmemory-policy noeviction", noSlowLog},
 	})
 	cfg := quick(server.URL())
 	cfg.Data = redisconn.Access{
