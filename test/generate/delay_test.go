@@ -75,7 +75,7 @@ func TestMaxDelay_PacesABurst(t *testing.T) {
 	if b := s.burst(20, "/fast/daily", "x-tenant: b"); len(b.Arrivals) != 3 {
 		t.Errorf("beside a daily limit of 3: %v", b)
 	}
-	s.awaitMetric(`ratelimit_policy_tokens_total\{domain="shop",endpoint_id="fast"\} 203`)
+	s.awaitMetric(fmt.Sprintf(`ratelimit_policy_tokens_total\{domain="shop",endpoint_id="fast"\} %d`, sent+3))
 }
 
 func TestMaxDelay_ShowsTheBackendNoHeader(t *testing.T) {

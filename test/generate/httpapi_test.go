@@ -186,6 +186,7 @@ func TestTheHTTPAPISettlesAndDeniesLikeEnvoy(t *testing.T) {
 		t.Fatalf("finish answers %d", v.status)
 	}
 	s.want("200 9", "/")
+	kit.AwaitEnds(t, s.envoy, s.addr) // Until then its estimate is a reservation, which starts no block.
 
 	var denied verdict
 	labtest.Eventually(t, "the block starts", func() bool { denied = a.post("check", request); return denied.Response.Headers["retry-after"] != "" })

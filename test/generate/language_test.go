@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
@@ -254,6 +255,7 @@ func TestOf100ParallelWrongPasswords5AreChecked(t *testing.T) {
 		t.Errorf("%d wrong passwords are checked, want 5", checked.Load())
 	}
 
+	kit.AwaitEnds(t, s.envoy, s.addr) // Until then the five are reservations, which start no block.
 	r := s.want("429", "/login")
 	if wait := must(strconv.Atoi(r.header.Get("Retry-After"))); wait < 3000 || wait > 3600 || r.header.Get("X-Ratelimit-Remaining") != "" {
 		t.Errorf("got %v, want a retry-after of up to an hour and no numbers", r.header)
