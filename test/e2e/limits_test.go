@@ -233,7 +233,7 @@ func (s *service) awaitServing(t *testing.T, p *peer) {
 func TestSeveral_WithoutTheStore(t *testing.T) {
 	st := newStore(t, &secrets{})
 	p := newPeer(t, several, append(st.at(st.URL()), breakerStaysClosed)...)
-	p.service.awaitMetric(t, 2, "ratelimit_store_connections_ready")
+	p.service.awaitConnections(t)
 	st.Kill()
 	lost("dial")(t, p.service)
 	a, b, c := about("wide", "acme"), about("narrow", "acme"), about("strict", "acme")

@@ -43,10 +43,6 @@ var often = []edit{
 	{"unhealthy_interval: 0.25s", "unhealthy_interval: 0.05s"},
 }
 
-// patient returns an Envoy configuration in which a call to the service, a connection to it and a health check may each
-// take kit.EnvoyTimeout. Otherwise Envoy gives up on a busy machine, and the answer is its own, not the one under test.
-func patient(config string) string { return kit.LengthenTimeouts(config, kit.EnvoyTimeout) }
-
 // meshConfig describes a trial. Every field is optional.
 type meshConfig struct {
 	// Policies is the text of the policy file; default neverLimits.
@@ -165,7 +161,9 @@ func (m *mesh) serve(t *testing.T, flags ...string) *service {
 func (m *mesh) awaitDecided(t *testing.T) {
 	t.Helper()
 	labtest.Eventually(t, "Envoy to be answered by the service", func() bool {
-		return m.ask(t, forgotten).Metadata.Decision == "ALLOWED"
+		// A worker can still call the new process while Envoy is about to tell it that the old one has gone.
+		isFound := kit.Stat(t, m.admin, `cluster\.ratelimit\.membership_(healthy|degraded)`) > 0
+		return isFound && m.ask(t, forgotten).Metadata.Decision == "ALLOWED"
 	})
 }
 

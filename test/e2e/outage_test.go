@@ -114,6 +114,7 @@ func TestPasswordRotated(t *testing.T) {
 	st := newStore(t, m.secrets)
 	m.serve(t, append(st.at(st.URL()), breakerStaysClosed)...)
 	m.awaitHealthy(t)
+	m.service.awaitConnections(t)
 	next := m.secrets.keep("rotated-" + st.password)
 	st.doing(t, "ACL SETUSER "+user+" resetpass >"+next, "CLIENT KILL USER "+user)()
 	m.awaitCause(t, "auth")
@@ -129,6 +130,7 @@ func TestPasswordRotated_Unnoticed(t *testing.T) {
 	st := newStore(t, m.secrets)
 	s := m.serve(t, st.at(st.URL())...)
 	m.awaitHealthy(t)
+	m.service.awaitConnections(t)
 	next := m.secrets.keep("rotated-" + st.password)
 	st.do(t, "ACL", "SETUSER", user, ">"+next)
 	kit.Write(t, st.passwordFile, next)
@@ -177,12 +179,13 @@ func (m *mesh) sendMany(t *testing.T, e endpoint, n int) ([]seen, []time.Duratio
 	return answers, took
 }
 
-// 200 requests at once find a frozen Redis: all are answered as the table says of a timeout.
+// 200 requests at once find a frozen Redis: all are answered as the table says of a timeout. The cache is off, because
+// tokens that the first wave has prefetched would allow some.
 func TestCrowd_OnFrozenRedis(t *testing.T) {
 	const people = 200
 	m := newMesh(t, meshConfig{})
 	st := newStore(t, m.secrets)
-	s := m.serve(t, append(st.at(st.URL()), breakerStaysClosed, shortBudget)...)
+	s := m.serve(t, append(st.at(st.URL()), breakerStaysClosed, shortBudget, "--no-bucket-cache")...)
 	m.awaitHealthy(t)
 	for _, e := range endpoints {
 		m.sendMany(t, e, people) // opens the connections, to Envoy and from it

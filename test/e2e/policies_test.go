@@ -203,7 +203,7 @@ func runEnvoy(t *testing.T, policies, config string, flags ...string) *running {
 	service := labtest.NewService(t, lab.ServiceConfig{Policies: policies, Flags: withLongBudget(flags)})
 	addrs := kit.Addresses(t, 2)
 	lintExample(t, policies, config)
-	config = withAddresses(patient(config), addrs[0], service.GRPC, backend) +
+	config = withAddresses(kit.LengthenTimeouts(config, kit.EnvoyTimeout), addrs[0], service.GRPC, backend) +
 		"admin: {address: {socket_address: " + kit.SocketAddress(addrs[1]) + "}}\n"
 	kit.Envoy(t, addrs[1], config)
 	tellsEnd := strings.Contains(config, ":metadata:running)")

@@ -78,7 +78,7 @@ func TestReadme_FirstLimit(t *testing.T) {
 			kit.Write(t, filepath.Join(sh.dir, "envoy.yaml"), sh.ports.Replace(codeBlocks(t, page, "yaml")[1]))
 			sh.run(t, guide[0])
 			limited := filepath.Join(sh.dir, "envoy.limited.yaml")
-			kit.Write(t, limited, patient(kit.Read(t, limited)))
+			kit.Write(t, limited, kit.LengthenTimeouts(kit.Read(t, limited), kit.EnvoyTimeout))
 			sh.env = append(sh.env, "RATELIMIT_BUDGET="+kit.RedisTimeout.String())
 
 			prepare, backend, _ := strings.Cut(servers[0], " && ")

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/honestlimit/ratelimit/test/lib/kit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
@@ -341,19 +342,19 @@ func TestServiceTerminated(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.awaitLog(t, line{"message": "draining"})
-	drained := sumOf(f.decided)
 	labtest.Eventually(t, "Envoy to notice", func() bool { return kit.Stat(t, m.admin, healthyReplicas) == 0 })
 	f.await(t, "answers without the service", f.undecided, 20)
 	f.end()
-	if sumOf(f.decided) == drained {
-		t.Error("nothing was decided from the signal until Envoy noticed")
-	}
 	if made, heard := int(s.metrics(t).Sum(decisionsTotal)-before), sumOf(f.decided); made != heard {
 		t.Errorf("the service made %d decisions, clients heard of %d", made, heard)
 	}
 	// None of these was lost on a broken connection.
 	if got, want := sumOf(f.undecided), kit.Stat(t, m.admin, turnedAway)-turned; got != want {
 		t.Errorf("%d requests were not decided, Envoy knew of no healthy service for %d", got, want)
+	}
+	direct := &peer{conn: connect(t, m.grpc, insecure.NewCredentials())}
+	if got := direct.ask(t, ingest(m.tenant, nil)); got.Decision != "ALLOWED" {
+		t.Errorf("the draining service answers %+v, want a decision", got)
 	}
 	if err := s.Exited(); err != nil {
 		t.Errorf("the service did not wait: %v", err)

@@ -158,7 +158,7 @@ func (m *slowMesh) envoyConfig(t *testing.T, edge, admin, backend string) string
 	} {
 		text = e.apply(t, text, "")
 	}
-	text = patient(text)
+	text = kit.LengthenTimeouts(text, kit.EnvoyTimeout)
 	return withAddresses(text, edge, m.replicas[0].GRPC, backend) + "admin: {address: {socket_address: " + kit.SocketAddress(admin) + "}}\n"
 }
 

@@ -112,6 +112,13 @@ func (s *service) awaitMetric(t *testing.T, least float64, name string, labels .
 	})
 }
 
+// awaitConnections waits for both connections to the store. The service decides as soon as it has one, and the other
+// would escape a fault that comes while it logs in.
+func (s *service) awaitConnections(t *testing.T) {
+	t.Helper()
+	s.awaitMetric(t, 2, "ratelimit_store_connections_ready")
+}
+
 // connected is the number of connections to the store that serve.
 func (s *service) connected(t *testing.T) float64 {
 	t.Helper()

@@ -39,10 +39,11 @@ const (
 )
 
 // shortBudget is the Redis timeout of the tests that wait for it to pass. Sockets time out after twice as long.
-var shortBudget = kit.Budget(150 * time.Millisecond)
+var shortBudget = kit.Budget(300 * time.Millisecond)
 
-// slowReply is a delay between those two timeouts.
-const slowReply = 230 * time.Millisecond
+// slowReply is a delay between those two timeouts. It is far above the first, because a service that gets no CPU
+// until the reply has arrived still uses it.
+const slowReply = 520 * time.Millisecond
 
 // anyTimeout is the cause that a test expects if Redis does not answer. It stands for each cause of that row.
 const anyTimeout = "deadline"
@@ -99,7 +100,7 @@ var rows = []row{
 		timeout, failClosed, anyTimeout, nil,
 	},
 	{
-		"replies drip byte by byte", networkFault(func(p *lab.Proxy) { p.Drip(12 * time.Millisecond) }),
+		"replies drip byte by byte", networkFault(func(p *lab.Proxy) { p.Drip(100 * time.Millisecond) }),
 		timeout, failClosed, anyTimeout, nil,
 	},
 	{"half-open connection", networkFault((*lab.Proxy).Blackhole), timeout, failClosed, anyTimeout, nil},
@@ -236,6 +237,7 @@ func TestDenyOverLimit(t *testing.T) {
 func (m *mesh) testRow(t *testing.T, r row, st faultyStore, flags ...string) {
 	s := m.serve(t, r.flags(st, flags...)...)
 	m.awaitHealthy(t)
+	s.awaitConnections(t)
 	st.fail()
 	if r.noticed != nil {
 		r.noticed(t, s)
@@ -263,6 +265,7 @@ func (m *mesh) testRow(t *testing.T, r row, st faultyStore, flags ...string) {
 func (m *mesh) testOpening(t *testing.T, r row, st faultyStore) {
 	s := m.serve(t, r.flags(st, "--breaker-early-end-after", earlyEnd.String())...)
 	m.awaitHealthy(t)
+	s.awaitConnections(t)
 	st.fail()
 	m.askUntilOpen(t, r)
 	check(t, "fail_closed", unavailable(pdftalk, circuit, "breaker_open"), m.watch(t, pdftalk))
@@ -323,14 +326,13 @@ func TestBreaker_HalfOpenLetsOneThrough(t *testing.T) {
 func TestBreaker_QuarantineEnds(t *testing.T) {
 	m := newMesh(t, meshConfig{})
 	st := newStore(t, m.secrets)
-	s := m.serve(t, append(st.at(st.URL()), shortBudget, "--breaker-quarantine", "3s", "--no-breaker-early-end")...)
+	s := m.serve(t, append(st.at(st.URL()), "--breaker-quarantine", "3s", "--no-breaker-early-end")...)
 	m.awaitHealthy(t)
-	st.Freeze()
-	m.askUntilOpen(t, row{closed: failClosed, cause: anyTimeout})
-	st.Thaw()
-	// The store answers again long before the quarantine ends, which is at least 2.4 s: three tenths of a second are
-	// enough to see that nobody is told.
-	s.awaitMetric(t, 2, "ratelimit_store_connections_ready")
+	// This fault costs no connection, so the store is back at once. The quarantine lasts at least 2.4 s.
+	st.do(t, "CONFIG", "SET", "maxmemory", "1")
+	m.askUntilOpen(t, row{closed: failClosed, cause: "oom"})
+	st.do(t, "CONFIG", "SET", "maxmemory", "0")
+	s.awaitConnections(t)
 	check(t, "fail_closed", unavailable(pdftalk, circuit, "breaker_open"), m.watch(t, pdftalk))
 	check(t, "fail_open", admittedWithoutStore(resumint, circuit, "breaker_open"), m.watch(t, resumint))
 	m.awaitHealthy(t)
@@ -343,7 +345,7 @@ func TestBreaker_QuarantineEnds(t *testing.T) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("moves (-want +got):\n%s", diff)
 	}
-	s.awaitOpened(t, anyTimeout)
+	s.awaitOpened(t, "oom")
 	s.awaitLog(t, moved("open", "half_open", "quarantine_over", nil))
 	// Either a request or a connection of the service's own is the first to succeed.
 	s.awaitLog(t, line{"from": "half_open", "to": "closed"})
