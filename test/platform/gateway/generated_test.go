@@ -510,10 +510,19 @@ func (p *patched) awaitStat(t *testing.T, name string, want int) {
 	labtest.Eventually(t, fmt.Sprint(name, " to be ", want), func() bool { return p.stat(t, name) == want })
 }
 
+func tryCountedOnce() error {
+	for range 3 {
+		if _, err := edge.try("200 1, 200 0, 429 0", "/limited", newUser()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func wantCountedOnce(t *testing.T) {
 	t.Helper()
-	for range 3 {
-		edge.want(t, "200 1, 200 0, 429 0", "/limited", newUser())
+	if err := tryCountedOnce(); err != nil {
+		t.Error(err)
 	}
 }
 
@@ -534,7 +543,19 @@ func (p *patched) testReplicaWithoutRedis(t *testing.T) {
 
 func (p *patched) testReplicaDown(t *testing.T) {
 	kit.Check(t, p.replicas[0].Kill())
-	wantCountedOnce(t) // The health checks have not failed yet.
+	for _, file := range p.admins { // Until Envoy has seen its connections close, a call on one of them is not repeated.
+		kit.AwaitPage(t, strings.TrimSpace(kit.Read(t, file)), "/clusters", "::"+p.replicas[0].GRPC+"::cx_active::0")
+	}
+	const gaveUp = "upstream_rq_retry_limit_exceeded"
+	before := p.stat(t, gaveUp)
+	err := tryCountedOnce() // The health checks have not failed yet.
+	// Each of the 11 tries picks one of two replicas, so one call in 2,048 meets only the dead one.
+	if err != nil && p.stat(t, gaveUp) == before+1 {
+		err = tryCountedOnce()
+	}
+	if err != nil {
+		t.Error(err)
+	}
 	p.awaitLimits(t)
 }
 
