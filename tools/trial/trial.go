@@ -16,6 +16,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/envoy"
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 	"github.com/honestlimit/ratelimit/test/lib/standin"
 )
@@ -228,8 +229,8 @@ func (t *trial) startEnvoy(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if t.RedisTimeout > 0 { // These are the timeouts of a call and of a health check.
-		text = strings.NewReplacer("&timeout 0.250s", "&timeout 30s", "- timeout: 0.5s", "- timeout: 30s").Replace(text)
+	if t.RedisTimeout > 0 {
+		text = kit.LengthenTimeouts(text, kit.EnvoyTimeout)
 	}
 	file := filepath.Join(t.Dir, "envoy.yaml")
 	if err := os.WriteFile(file, []byte(text), 0o644); err != nil {

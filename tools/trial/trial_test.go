@@ -23,7 +23,11 @@ func TestTrial_Examples(t *testing.T) {
 	for name, redis := range map[string]bool{"embedded store": false, "redis": true} {
 		t.Run(name, func(t *testing.T) {
 			decisions := new(buffer)
-			s := newTrial(t, redis, decisions)
+			cfg := testConfig(t, redis, decisions)
+			if redis { // Without Redis the examples stop the service, and Envoy must not wait long for that.
+				cfg.RedisTimeout = 500 * time.Millisecond
+			}
+			s := startTrial(t, cfg)
 			examples, err := s.examples()
 			if err != nil {
 				t.Fatal(err)
