@@ -65,7 +65,8 @@ type terminal struct {
 	t         *testing.T
 	addresses map[playground.Port]string
 	input     io.Writer
-	output    *bufio.Reader
+	pipe      *os.File
+	output    *bufio.Reader // reads pipe
 	// background counts the commands that were started with & and not killed. Each holds one request open.
 	background int
 }
@@ -77,9 +78,6 @@ func newTerminal(t *testing.T, dir string, p *playground.Playground) *terminal {
 	}
 	defer writer.Close()
 	t.Cleanup(func() { output.Close() })
-	if err := output.SetReadDeadline(time.Now().Add(labtest.Timeout)); err != nil {
-		t.Fatal(err)
-	}
 	shell := exec.CommandContext(t.Context(), "sh")
 	shell.Dir, shell.Stdout, shell.Stderr = dir, writer, writer
 	path := filepath.Dir(kit.Binary(t)) + ":" + os.Getenv("PATH")
@@ -92,12 +90,13 @@ func newTerminal(t *testing.T, dir string, p *playground.Playground) *terminal {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = shell.Wait() }) // The end of the context has killed it.
-	return &terminal{t: t, addresses: p.Addresses, input: input, output: bufio.NewReader(output)}
+	return &terminal{t: t, addresses: p.Addresses, input: input, pipe: output, output: bufio.NewReader(output)}
 }
 
 // run returns what a command prints, without the carriage returns of HTTP headers.
 func (term *terminal) run(command string) string {
 	const endOfOutput = '\x04'
+	kit.Check(term.t, term.pipe.SetReadDeadline(time.Now().Add(labtest.Timeout)))
 	fmt.Fprintf(term.input, "%s\nprintf '%c'\n", term.withAddresses(command), endOfOutput)
 	text, err := term.output.ReadString(endOfOutput)
 	if err != nil {
