@@ -240,7 +240,7 @@ func TestServe_FollowsTheMasterOfSentinels(t *testing.T) {
 func TestServe_DecidesInACluster(t *testing.T) {
 	t.Parallel()
 	secrets := lab.NewSecrets()
-	set := labtest.NewCluster(t, lab.Config{Secrets: secrets})
+	set := labtest.NewCluster(t, lab.Config{Secrets: secrets, RedisLines: []string{"cluster-require-full-coverage no"}})
 	login := set.ServiceLogin()
 	s := startServe(t, []string{"RATELIMIT_REDIS_PASSWORD=" + login.Password}, "--policies", policyFile(t, mesh),
 		"--redis", "cluster://"+set.Nodes()[0].Addr(), "--redis-username", login.Username, "--budget", "2s")

@@ -58,10 +58,12 @@ func TestCauses(t *testing.T) {
 			server := kit.Redis(t)
 			s := serve(t, "--redis", server.URL())
 			s.mustDecide(t)
-			for _, key := range server.Client().Keys(t.Context(), "*").Val() {
-				do(t, server, "del "+key)
-				do(t, server, "hset "+key+" some thing")
-			}
+			// This is one step, because the service writes rl:store-id again if that is missing.
+			const toHashes = `for _, key in ipairs(redis.call("keys", "*")) do
+				redis.call("del", key)
+				redis.call("hset", key, "some", "thing")
+			end return 1`
+			kit.Check(t, server.Client().Eval(t.Context(), toHashes, nil).Err())
 			s.keepAsking(t)
 			return s
 		}},
