@@ -85,8 +85,7 @@ func (r release) compareJSON(t *testing.T, what string, before, now []byte) {
 	}
 	gone := slices.DeleteFunc(shapeOf(before).lostIn(shapeOf(now)), func(field string) bool {
 		// An error is shown only after there was one, and on a busy machine that can be so for one replica alone.
-		return strings.Contains(field, ".last_error") ||
-			strings.HasSuffix(field, ".breaker.last_failure") || strings.HasSuffix(field, ".breaker.last_cause")
+		return strings.Contains(field, ".last_error")
 	})
 	if len(gone) > 0 {
 		t.Errorf("%s lacks fields that %s has: %s", what, r.name, strings.Join(gone, ", "))
