@@ -201,7 +201,7 @@ func TestSeveral_AllOrNothing(t *testing.T) {
 				want := answer{0, ok, "ALLOWED", "none", "narrow", []ratelimitv3.RateLimitResponse_Code{ok, ok, ok}, left}
 				p.check(t, []string{"the first", "the second"}[i], want, p.ask(t, a, b, c))
 			}
-			// Both requests have all buckets, because a cached denial has numbers only for those that Redis has read with it.
+			// Both requests name all three buckets. A cached denial shows no numbers for a bucket that its request lacked.
 			for range 3 { // what is not charged does not run out
 				p.check(t, "denied by the middle one", answer{
 					0, over, "RATE_LIMITED", "none", "narrow", []ratelimitv3.RateLimitResponse_Code{ok, over, ok}, []uint32{3, 0, 2},

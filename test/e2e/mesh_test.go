@@ -161,7 +161,7 @@ func (m *mesh) serve(t *testing.T, flags ...string) *service {
 func (m *mesh) awaitDecided(t *testing.T) {
 	t.Helper()
 	labtest.Eventually(t, "Envoy to be answered by the service", func() bool {
-		// A worker can still call the new process while Envoy is about to tell it that the old one has gone.
+		// An answer alone is not enough: Envoy may still be about to act on a failed health check of the old process.
 		isFound := kit.Stat(t, m.admin, `cluster\.ratelimit\.membership_(healthy|degraded)`) > 0
 		return isFound && m.ask(t, forgotten).Metadata.Decision == "ALLOWED"
 	})

@@ -41,8 +41,8 @@ const (
 // shortBudget is the Redis timeout of the tests that wait for it to pass. Sockets time out after twice as long.
 var shortBudget = kit.Budget(300 * time.Millisecond)
 
-// slowReply is a delay between those two timeouts. It is far above the first, because a service that gets no CPU
-// until the reply has arrived still uses it.
+// slowReply is a delay between those two timeouts. It is close to the longer one, because a service that lacks CPU
+// until the reply arrives uses that reply, and reports no timeout.
 const slowReply = 520 * time.Millisecond
 
 // anyTimeout is the cause that a test expects if Redis does not answer. It stands for each cause of that row.

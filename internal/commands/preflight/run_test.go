@@ -26,7 +26,7 @@ import (
 // testTimeout is how long something that was planted may take to show. Sentinels look every 100 ms here.
 const testTimeout = labtest.Timeout
 
-// noSlowLog is for a busy machine, on which one command that lacked CPU would be a warning in all later reports.
+// noSlowLog turns SLOWLOG off. On a busy machine any command can be slow, and every later report would warn of it.
 const noSlowLog = "slowlog-log-slower-than -1"
 
 // quick examines in a fraction of a second. Its budget is generous: these tests are not about this machine's speed.

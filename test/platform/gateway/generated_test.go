@@ -519,13 +519,6 @@ func tryCountedOnce() error {
 	return nil
 }
 
-func wantCountedOnce(t *testing.T) {
-	t.Helper()
-	if err := tryCountedOnce(); err != nil {
-		t.Error(err)
-	}
-}
-
 func (p *patched) testReplicaWithoutRedis(t *testing.T) {
 	restartWith := func(redis *labtest.Server) {
 		kit.Check(t, p.replicas[0].Kill())
@@ -536,7 +529,9 @@ func (p *patched) testReplicaWithoutRedis(t *testing.T) {
 	gone.Kill()
 	restartWith(gone)
 	p.awaitStat(t, "membership_degraded", len(p.admins))
-	wantCountedOnce(t)
+	if err := tryCountedOnce(); err != nil {
+		t.Error(err)
+	}
 	restartWith(p.redis)
 	p.awaitStat(t, "membership_healthy", 2*len(p.admins))
 }
