@@ -19,11 +19,15 @@ import (
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
-const burstSize = 3000
+const (
+	burstSize = 3000
+	// burstTimeout is Envoy's. A burst takes seconds of CPU time, which a busy machine stretches beyond kit.EnvoyTimeout.
+	burstTimeout = "--timeout=5m"
+)
 
 func TestBurst_EveryRequestIsDecided(t *testing.T) {
 	s := newSite(t, file(everyRequest+daily(1)))
-	s.serve(bootstrapOf("", httpListener{}))
+	s.serve(bootstrapOf("", httpListener{}), burstTimeout)
 	s.await("200 0", "/")
 	if diff := cmp.Diff(map[int]int{http.StatusTooManyRequests: burstSize}, s.burst()); diff != "" {
 		t.Errorf("requests by status (-want +got):\n%s", diff)
@@ -37,7 +41,7 @@ func TestBurst_EveryRequestIsDecided(t *testing.T) {
 func TestBurst_ThatEnvoyReadsAtOnceIsDecided(t *testing.T) {
 	const size = 6000
 	s := newSite(t, file(everyRequest+daily(1)))
-	s.into("envoy.yaml", bootstrapOf("", httpListener{}))
+	s.into("envoy.yaml", bootstrapOf("", httpListener{}), burstTimeout)
 	envoy := s.boot("envoy.yaml")
 	s.await("200 0", "/")
 	var written atomic.Int64
@@ -53,7 +57,7 @@ func TestBurst_ThatEnvoyReadsAtOnceIsDecided(t *testing.T) {
 
 func TestBurst_ExceedsTheDefaultCircuitBreakersAsLintSays(t *testing.T) {
 	s := newSite(t, file(everyRequest+daily(1)))
-	s.into("envoy.yaml", bootstrapOf("", httpListener{}))
+	s.into("envoy.yaml", bootstrapOf("", httpListener{}), burstTimeout)
 	config := regexp.MustCompile(` *circuit_breakers: .*\n`).ReplaceAllString(kit.Read(t, filepath.Join(s.dir, "envoy.yaml")), "")
 	path := s.write("envoy.yaml", strings.ReplaceAll(config, "ratelimit.generated", "ratelimit.own"))
 	if out, _, _ := s.run("lint", path); !strings.Contains(out, "circuit-breakers") {
@@ -79,7 +83,7 @@ func (s *site) burst() map[int]int {
 	return wait()
 }
 
-// startBurst sends concurrent requests. Wait counts their statuses.
+// startBurst sends concurrent requests that have no timeout. Wait counts their statuses, with 0 for an error.
 func (s *site) startBurst(ctx context.Context, size int) (wait func() map[int]int) {
 	const streams = 100 // on each connection
 	statuses := make([]int, size)
@@ -88,11 +92,13 @@ func (s *site) startBurst(ctx context.Context, size int) (wait func() map[int]in
 		transport := &http.Transport{Protocols: new(http.Protocols), MaxConnsPerHost: 1}
 		transport.Protocols.SetUnencryptedHTTP2(true)
 		s.t.Cleanup(transport.CloseIdleConnections)
-		client := kit.Client{URL: "http://" + s.addr, HTTP: &http.Client{Transport: transport}}
 		for i := range streams {
 			clients.Go(func() {
-				reply, _ := client.Try(ctx, "/") // An error is the status 0.
-				statuses[first+i] = reply.Status
+				request := must(http.NewRequestWithContext(ctx, http.MethodGet, "http://"+s.addr, nil))
+				if response, err := transport.RoundTrip(request); err == nil {
+					response.Body.Close()
+					statuses[first+i] = response.StatusCode
+				}
 			})
 		}
 	}
