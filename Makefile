@@ -27,7 +27,7 @@ PACKAGES  = $(patsubst github.com/honestlimit/ratelimit/%,./%,$(shell $(GO) list
 
 # `make test` runs every other test without a build tag. A test that must stay out of it has one of these:
 #   slow           it takes long, or needs more than Redis and Envoy. `make gate` runs it
-#   alone          it measures times, or waits through long outages. It needs a step of its own in `make test-all`
+#   alone          it measures times, or waits through long outages. It needs a step of its own in `make gate` or `make test-all`
 #   controlplane   it needs a control plane that takes ten minutes to build, and has a target of its own
 # test/arch checks that the targets reach every test.
 TAGS := slow,alone,controlplane
@@ -50,7 +50,7 @@ OTHERS      = $(filter-out $(shell $(GO) list $(CONCURRENT) $(SEQUENTIAL)),$(she
 
 # Each step is a target that also runs alone. scripts/steps.sh goes on after a failure, and sums up at the end.
 CHECKS     := pages gofmt vet lint tidy api cross workflows
-GATE_TESTS := test-long test-slow test-upgrade-timed test-tools test-deploy test-race test-race-reload
+GATE_TESTS := test-long test-slow test-diagnosis test-upgrade-timed test-tools test-deploy test-race test-race-reload
 ALONE      := test-drill test-trial
 MORE_TESTS := test-race-others test-fuzz test-model test-model-embedded test-simulation test-agree test-old-envoy \
               test-upgrade-faults $(ALONE)
@@ -128,9 +128,15 @@ test-long:
 old-releases:
 	$(GO) test -vet=off -tags slow -count 1 -timeout 35m -run '^$$' ./test/upgrade
 
+# Three of these packages keep two cores busy. A fourth would only delay the programs in the others.
 test-slow:
-	scripts/needs.sh dockerd docker-compose promtool
-	@$(TEST) -tags slow $(WAITING) -timeout 35m $(shell scripts/slow.sh .)
+	scripts/needs.sh dockerd docker-compose
+	@$(TEST) -tags slow $(WAITING) -p 3 -timeout 35m $(shell scripts/slow.sh .)
+
+# It runs over a hundred processes at a time, which would starve the tests of other packages.
+test-diagnosis:
+	scripts/needs.sh promtool
+	$(TEST) -tags alone -timeout 15m ./test/diagnosis
 
 test-upgrade-timed:
 	@$(TEST) -tags slow $(WAITING) -timeout 35m $(shell scripts/slow.sh . timed)

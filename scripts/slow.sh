@@ -8,7 +8,7 @@ cd "$1"
 # A busy machine can exceed that.
 timed='^\./test/upgrade/(envoy|limits)_test\.go$'
 # The longest suites start first, and the short packages fill the time in which they wait.
-longest='./test/upgrade ./test/platform/compose ./test/e2e ./test/sdk ./test/diagnosis ./test/generate'
+longest='./test/upgrade ./test/platform/compose ./test/e2e ./test/sdk ./test/generate'
 
 format='{{range .TestGoFiles}}{{$.Dir}}/{{.}} {{end}}{{range .XTestGoFiles}}{{$.Dir}}/{{.}} {{end}}'
 files=$(go list -find -tags slow -f "$format" ./... | sed "s|$(pwd)/|./|g" | xargs grep -lx '//go:build slow')

@@ -1,4 +1,4 @@
-//go:build slow
+//go:build alone
 
 // Package diagnosis breaks each link and each setting of a real deployment, and compares what clients get with what the
 // console and the alerts say.
@@ -392,13 +392,15 @@ var events = map[string]event{
 	},
 }
 
-// All rows run at once, whatever -parallel says, because they wait nearly all the time.
+// The rows wait nearly all the time, so many run at once, whatever -parallel says. Thirty would keep two cores busy.
 func TestDiagnosis(t *testing.T) {
 	kit.Binary(t)
 	var rows sync.WaitGroup
-	starting := make(chan struct{}, 2)
+	running, starting := make(chan struct{}, 24), make(chan struct{}, 2)
 	run := func(name string, s setup, play func(*deployment)) {
 		rows.Go(func() {
+			running <- struct{}{}
+			defer func() { <-running }()
 			t.Run(name, func(t *testing.T) {
 				starting <- struct{}{}
 				started := sync.OnceFunc(func() { <-starting })
