@@ -96,12 +96,12 @@ func testSlowAnswers(t *testing.T, sdk *llmClient) {
 }
 
 // A worker that reads a whole prompt in one turn lets its rate limit check time out, at every attempt.
-// A busy machine does that to some attempts only, so the test repeats them.
+// A busy machine does that to some attempts only, so the test repeats them. Each takes seconds of CPU time.
 func TestLLMGuide_LargePromptPassesWithTheDefaultTimeout(t *testing.T) {
 	t.Parallel()
 	g := startLLMGatewayWith(t, llmPolicies, kit.Read(t, llmEnvoyFile), llmProvider)
 	answered := func(body string) {
-		kit.Await(t, labtest.Timeout, "an answer", func(context.Context) error {
+		kit.Await(t, 5*time.Minute, "an answer", func(context.Context) error {
 			if status := g.post(t, "/v1/chat/completions", body, nil); status != http.StatusOK {
 				return fmt.Errorf("a conversation of %d bytes gets %d", len(body), status)
 			}

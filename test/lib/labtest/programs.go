@@ -3,9 +3,13 @@ package labtest
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
 )
+
+// startTimeout is longer than Timeout, because thousands of policies take seconds of CPU time to load.
+const startTimeout = 5 * time.Minute
 
 // NewService is lab.StartService for a test. The default of Program is what BuildService makes.
 func NewService(t testing.TB, cfg lab.ServiceConfig) *lab.Service {
@@ -19,7 +23,7 @@ func NewService(t testing.TB, cfg lab.ServiceConfig) *lab.Service {
 			t.Fatal(err)
 		}
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
+	ctx, cancel := context.WithTimeout(t.Context(), startTimeout)
 	defer cancel()
 	s, err := lab.StartService(ctx, cfg)
 	if err != nil {
@@ -43,7 +47,7 @@ func stop(t testing.TB, p *lab.Process) {
 // NewEnvoy is StartEnvoy for a test, which finds Program itself.
 func NewEnvoy(t testing.TB, cfg EnvoyConfig) *lab.Process {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
+	ctx, cancel := context.WithTimeout(t.Context(), startTimeout)
 	defer cancel()
 	path, err := EnvoyProgram(t.Context())
 	if err != nil {
