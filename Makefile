@@ -50,7 +50,7 @@ OTHERS      = $(filter-out $(shell $(GO) list $(CONCURRENT) $(SEQUENTIAL)),$(she
 
 # Each step is a target that also runs alone. scripts/steps.sh goes on after a failure, and sums up at the end.
 CHECKS     := pages gofmt vet lint tidy api cross workflows
-GATE_TESTS := test-long test-slow test-diagnosis test-upgrade-timed test-tools test-deploy test-race test-race-reload
+GATE_TESTS := test-long test-slow test-diagnosis test-timed test-tools test-deploy test-race test-race-reload
 ALONE      := test-drill test-trial
 MORE_TESTS := test-race-others test-fuzz test-model test-model-embedded test-simulation test-agree test-old-envoy \
               test-upgrade-faults $(ALONE)
@@ -108,7 +108,7 @@ BUILDING  := old-releases vet cross
 LINTING   := gofmt lint tidy workflows
 COMPUTING := test-model test-model-embedded test-simulation test-fuzz test-agree pages api
 EARLY     := test-tools test-deploy
-IDLING    := test-old-envoy test-upgrade-timed test-upgrade-faults gateway
+IDLING    := test-old-envoy test-timed test-upgrade-faults gateway
 BUSY       = $(filter-out $(BUILDING) $(LINTING) $(COMPUTING) $(EARLY) $(IDLING) $(ALONE),$(GATE_TESTS) $(MORE_TESTS) $(CHECKS))
 ci:
 	@scripts/steps.sh "$(BUILDING)" $(EARLY) wait "$(LINTING)" $(BUSY) "$(COMPUTING)" $(IDLING) wait kubernetes $(ALONE)
@@ -138,8 +138,8 @@ test-diagnosis:
 	scripts/needs.sh promtool
 	$(TEST) -tags alone -timeout 15m ./test/diagnosis
 
-test-upgrade-timed:
-	@$(TEST) -tags slow $(WAITING) -timeout 35m $(shell scripts/slow.sh . timed)
+test-timed:
+	@$(TEST) -tags slow $(WAITING) -p 1 -timeout 35m $(shell scripts/slow.sh . timed)
 
 test-tools:
 	@cd tools && $(TEST) -tags slow $(WAITING) $(shell scripts/slow.sh tools)

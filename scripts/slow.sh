@@ -4,9 +4,9 @@
 set -eu
 cd "$1"
 
-# These tests run the two oldest releases, whose sockets to Redis time out after 250 ms with any --budget.
-# A busy machine can exceed that.
-timed='^\./test/upgrade/(envoy|limits)_test\.go$'
+# A busy machine can exceed the times in these tests. In test/upgrade, the sockets of the two oldest releases to Redis
+# time out after 250 ms with any --budget. In test/hostile, an honest client must get its answers within 50 ms.
+timed='^\./test/(upgrade/(envoy|limits)|hostile/.*)_test\.go$'
 # The longest suites start first, and the short packages fill the time in which they wait.
 longest='./test/upgrade ./test/platform/compose ./test/e2e ./test/sdk ./test/generate'
 
