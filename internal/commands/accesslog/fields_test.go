@@ -236,12 +236,15 @@ func TestGRPCStatus_IsANumber(t *testing.T) {
 }
 
 func FuzzLine(f *testing.F) {
-	for _, line := range []string{envoyLine, envoyLine + istioEnd, combinedLine + ` "\x22\""`, gatewayJSON, handJSON} {
+	outboundLine := envoyLine + ` outbound|80||api 10.0.0.2:4000 10.0.0.5:80 10.0.0.2:5000 - default`
+	for _, line := range []string{
+		envoyLine, envoyLine + istioEnd, outboundLine, combinedLine + ` "\x22\""`, gatewayJSON, handJSON,
+	} {
 		f.Add(line)
 	}
 	f.Fuzz(func(t *testing.T, line string) {
 		s := source{parser: newParser(Config{Attributes: []string{"usage"}, TrustedHops: new(1)})}
-		if s.add([]byte(line)) {
+		if s.add([]byte(line)) && s.outbound == 0 { // An outbound request is only counted.
 			r := s.ahead[0].request
 			_, err := netip.ParseAddr(r.Client)
 			if r.Start <= 0 || r.Duration < 0 || r.Path[0] != '/' || r.Client != "" && err != nil {
