@@ -123,6 +123,28 @@ func TestStore_ARefundThatFails(t *testing.T) {
 	})
 }
 
+// Without a guard nothing repeats a refund, so it must outlast a slow round trip that is ahead of it.
+func TestStore_ARefundWaitsForABusyNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := startFakes(t, 2)
+		cfg := f.config()
+		cfg.Store.Connections = 1
+		r := run(t, cfg).serving()
+		deny := make(chan struct{})
+		f.answer(1, held(f, deny, denies()))
+		r.submit(one(f.key(0, 1)), one(f.key(1, 1)))
+		synctest.Wait()
+		f.nodes[0].Delay(cfg.Store.Budget / 2)
+		r.submit(one(f.key(0, 2)))
+		synctest.Wait()
+		close(deny)
+		time.Sleep(2 * cfg.Store.Budget)
+		if got := r.Stats().Refunds; got != (RefundStats{Done: 1}) {
+			t.Errorf("refunds %+v", got)
+		}
+	})
+}
+
 // TestStore_APromotedReplicaStartsAnew: a node that was dialed while it was still a replica is tried at once when it
 // takes over, whatever its breaker and the back-off have learnt.
 func TestStore_APromotedReplicaStartsAnew(t *testing.T) {
