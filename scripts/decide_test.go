@@ -200,7 +200,7 @@ func giveBack(l limit.Limit, s limit.State, now int64, c limit.Charge) limit.Sta
 		}
 	case limit.SlidingWindow: // only the admission that has them, and older ones
 		n := slices.IndexFunc(s.Admitted, func(a limit.Admission) bool { return a.At >= c.ChargedAt+aheadMicros }) + 1
-		if n == 0 {
+		if hasExpired := c.ChargedAt+aheadMicros+l.Period <= now; n == 0 || hasExpired {
 			return s
 		}
 		for n < len(s.Admitted) && s.Admitted[n].At == s.Admitted[n-1].At {
@@ -789,6 +789,39 @@ func TestDecide_ASlidingWindowLoweredToZeroKeepsItsAdmissions(t *testing.T) {
 		if diff := cmp.Diff(want.decide(charges, now), got); diff != "" || got[0].Remaining != step.left {
 			t.Errorf("step %d leaves %d, want %d (-go +lua):\n%s", i, got[0].Remaining, step.left, diff)
 		}
+	}
+}
+
+// A replica that was stalled returns its prefetched tokens after they have left the shorter of two windows.
+func TestDecide_ExpiredPrefetchedTokensFreeNoOthers(t *testing.T) {
+	r := startReleases(t)
+	const start = int64(1 << 50)
+	b := limit.Bucket{Key: "k", Limits: []limit.Limit{
+		limit.NewSlidingWindow(1000, time.Second), limit.NewSlidingWindow(1000, time.Hour),
+	}}
+	prefetch, unused := b.Spend(1, 1, limit.IfAdmitted), b.Refund(10)
+	prefetch.Ahead, unused.Ahead, unused.ChargedAt = 10, 10, start
+	for _, step := range []struct {
+		after  time.Duration
+		charge limit.Charge
+	}{
+		{0, prefetch},
+		{900 * time.Millisecond, b.Spend(1, 30, limit.IfAdmitted)},
+		{time.Second + limit.AheadTime, unused},
+	} {
+		args := append(decideArgs(r.todaySHA, []limit.Charge{step.charge}), start+step.after.Microseconds())
+		if err := r.client.Do(t.Context(), args...).Err(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	got := make([]int64, len(b.Limits))
+	for i, s := range storedAll(t, r.client, b.Key) {
+		for _, a := range s.State.Admitted {
+			got[i] += a.Tokens
+		}
+	}
+	if want := []int64{30, 31}; !slices.Equal(got, want) {
+		t.Errorf("the windows count %v tokens, want %v", got, want)
 	}
 }
 

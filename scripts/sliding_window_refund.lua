@@ -21,9 +21,9 @@ if action == ACTION_REFUND then
     if amount == 0 then break end
   end
 
-elseif action == ACTION_RETURN_PREFETCHED then
-  -- They are in the oldest admission that is late enough, or in the newest of several with that time. What that one lacks comes
-  -- off older ones.
+elseif action == ACTION_RETURN_PREFETCHED and charged_at + PREFETCH_TIME + period > now then
+  -- They have not expired, so they are in the oldest admission that is late enough, or in the newest of several with that time.
+  -- What that one lacks comes off older ones.
   local holder, holder_at
   for i = newest, 1, -ADMISSION_SIZE do
     local at = unpack(TIME_FORMAT, log, i)
