@@ -32,8 +32,8 @@
 # back only 1, and pays 10 in Redis: Redis ends up with 19 for it in place of 10.
 - name: prefetch-rollback-returns-requests-not-cost
   file: internal/redis/redisstore/bucketcache.go
-  right: 'k.left.Add(charges[j].Cost)'
-  wrong: 'k.left.Add(charges[j].Requests)'
+  right: 'c.putBack(k, charges[j].Cost)'
+  wrong: 'c.putBack(k, charges[j].Requests)'
 
 # Five failed logins with estimate 1 and block_for; five attempts are in progress. The 6th and 7th must both get retry-
 # after 1 and start no block; the 7th is answered from the cache as if nothing were reserved, and starts the block.

@@ -38,10 +38,15 @@ func NewBucketCache(size int, giveBack func(unused limit.Charge)) *BucketCache {
 	})
 }
 
+// Cache returns the cache of a store.
+func (s *Store) Cache() *BucketCache { return s.cache }
+
 // What is done to a cache.
 var (
 	Question  = (*bucketCache).now
 	Answer    = (*bucketCache).answer
+	Pay       = (*bucketCache).pay
+	PutBack   = (*bucketCache).putBack
 	Ahead     = (*bucketCache).ahead
 	Learn     = (*bucketCache).learn
 	ForgetAll = (*bucketCache).forgetAll
