@@ -6,7 +6,6 @@ import (
 	"os"
 	"strconv"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/redis/go-redis/v9"
@@ -245,9 +244,9 @@ func count(seen map[string]int, s step, after limit.State, out outcome) {
 	}
 }
 
-// seeded returns a generator whose seed a failing test shows, and which RATELIMIT_TEST_SEED sets.
+// seeded returns a generator with a fixed seed. RATELIMIT_TEST_SEED sets another one.
 func seeded(t *testing.T) *rand.Rand {
-	seed := uint64(time.Now().UnixNano())
+	seed := uint64(1)
 	if s, err := strconv.ParseUint(os.Getenv("RATELIMIT_TEST_SEED"), 10, 64); err == nil {
 		seed = s
 	}

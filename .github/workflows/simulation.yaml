@@ -21,6 +21,8 @@ jobs:
         with: {go-version: "1.26", check-latest: true}
       - run: sudo scripts/needs.sh redis-server
       - run: make simulate FOR=40m
+      - name: Compare the Lua script with its model on a new seed
+        run: RATELIMIT_TEST_SEED=$GITHUB_RUN_ID go test ./scripts
       - if: failure()
         uses: actions/upload-artifact@v7
         with: {name: findings, path: .cache/findings, include-hidden-files: true}

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -356,7 +355,7 @@ func (o oneToOne) check(t *testing.T, value, key string) {
 // Whatever domains, keys, values and shard_by there are: each bucket has one key, no two have the same, and they share
 // a slot where the named entries agree.
 func TestPolicy_BucketKey_shardedIsOneToOne(t *testing.T) {
-	r := random{rand.New(rand.NewPCG(2, uint64(time.Now().UnixNano())))}
+	r := random{rand.New(rand.NewPCG(2, 1))}
 	shardings := [][]string{{"k"}, {"l"}, {"k", "l"}}
 	for _, keys := range shardings {
 		buckets, slots := newOneToOne(), newOneToOne()

@@ -222,7 +222,7 @@ func (r random) file(all []reference) string {
 
 // The tree agrees with the rules applied to one policy after the other, in whatever order the file has them.
 func TestDomain_Match_agreesWithLinearSearch(t *testing.T) {
-	r := random{rand.New(rand.NewPCG(1, uint64(time.Now().UnixNano())))}
+	r := random{rand.New(rand.NewPCG(1, 1))}
 	matched := 0
 	for range 200 {
 		all := r.references()

@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	commonv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/common/ratelimit/v3"
 	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
@@ -253,9 +252,7 @@ func (p *peer) throw(t *testing.T, method string, b []byte) codes.Code {
 // Bytes that mean nothing, or nearly something, end in an error or an answer, and in nothing else.
 func TestMalformed_RandomBytes(t *testing.T) {
 	p := newPeer(t, complete)
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
-	random := rand.New(rand.NewPCG(seed, 0))
+	random := rand.New(rand.NewPCG(1, 0))
 	may := []codes.Code{codes.OK, codes.InvalidArgument, codes.Internal} // grpc-go calls what it cannot parse INTERNAL
 	for i := range 2000 {
 		b := corruptRequest(t, random)

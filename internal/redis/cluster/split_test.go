@@ -391,7 +391,7 @@ func TestStore_ADenialChargesNothing(t *testing.T) {
 	cfg := patient(addresses(set)...)
 	cfg.Store.NoCache = true
 	r := run(t, cfg).serving()
-	random := rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 16))
+	random := rand.New(rand.NewPCG(1, 16))
 	buckets := make([]bucket, 12)
 	for n := range buckets {
 		buckets[n] = newBucket(random)

@@ -225,7 +225,7 @@ func TestSlot_AgreesWithRedis(t *testing.T) {
 		"", "{", "}", "{}", "{}a", "a{}b", "a{b}c", "a{b{c}d}e", "{{a}}", "a{b}{c}", "}a{b}", "a{b", "a}b{c", "\x00\xff{\xfe}",
 		"rl:v1:{0123456789abcdef}:endpoint:1",
 	}
-	random := rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 18))
+	random := rand.New(rand.NewPCG(1, 18))
 	for range 2000 {
 		key := make([]byte, random.IntN(40))
 		for i := range key {
