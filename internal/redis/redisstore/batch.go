@@ -36,6 +36,8 @@ type command struct {
 	asking  bool // ASKING goes ahead
 	reply   string
 	err     error
+	// hasAskingFailed is true if err is that of ASKING. A paused server answers ASKING, and holds back only the script.
+	hasAskingFailed bool
 }
 
 // roundTrip takes calls from the queue, has them decided and completes every one, whatever happens. A bug fails the
@@ -265,8 +267,8 @@ func (c *connection) send(commands []command) {
 		switch {
 		case cmd.Val() != "": // go-redis blames a connection that broke later on every command.
 			commands[i].err = nil
-		case asked[i] != nil && asked[i].Err() != nil: // This says why the script was sent away.
-			commands[i].err = asked[i].Err()
+		case asked[i] != nil && asked[i].Val() == nil: // Its error says why the script was sent away.
+			commands[i].err, commands[i].hasAskingFailed = asked[i].Err(), true
 		}
 	}
 }

@@ -236,6 +236,19 @@ func TestStore_AConnectionBreaksBetweenAnswers(t *testing.T) {
 	}
 }
 
+// The call has not run, although go-redis blames the broken connection on its ASKING.
+func TestStore_AConnectionBreaksAfterARedirectionWithAsking(t *testing.T) {
+	t.Parallel()
+	fake, _ := byKey(t, map[string]string{"one": "-MOVED 1 192.0.2.1:6379\r\n", "two": labtest.HangUp})
+	r, e, hold, release := node(t, fake.URL())
+	one := in(1, "one")
+	one.Route.Asking = true
+	together(r, hold, release, one, in(2, "two"))
+	if got := e.all()["one"]; got.Address != "192.0.2.1:6379" {
+		t.Errorf("the call ended with %v, and was sent to %+v", one.Cause(), got)
+	}
+}
+
 // TestStore_DeniedCallsChargeNothing: another part of the request has been denied.
 func TestStore_DeniedCallsChargeNothing(t *testing.T) {
 	t.Parallel()

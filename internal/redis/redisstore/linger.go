@@ -38,7 +38,7 @@ func (keptOpen) Close() error { return nil }
 
 // unanswered is a command whose reply is missing.
 type unanswered struct {
-	asking bool
+	asking bool            // the reply to its ASKING is missing too
 	calls  []*failure.Call // copies, because the store has failed the calls themselves
 	wanted []*failure.Call // those among them that must be completed
 }
@@ -49,7 +49,7 @@ func (c *connection) noteUnanswered(commands []command) {
 		if commands[i].err == nil || CauseOf(commands[i].err) != failure.CauseIOTimeout {
 			continue
 		}
-		u := unanswered{asking: commands[i].asking}
+		u := unanswered{asking: commands[i].hasAskingFailed}
 		for _, e := range commands[i].entries {
 			call := e.call.Unanswered()
 			if call != nil {
