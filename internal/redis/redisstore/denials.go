@@ -235,12 +235,16 @@ func (c *bucketCache) skip(ch *limit.Charge) limit.Result {
 }
 
 // mayLackRoom tells whether the bucket of ch is blocked or was seen in the last second, and has not had room for so
-// high a cost.
+// high a cost since it was last empty.
 func (c *bucketCache) mayLackRoom(ch *limit.Charge, isBlocked bool) bool {
-	if k := c.findRoom(ch); k != nil {
-		return k.need < ch.Need()
+	switch k := c.findRoom(ch); {
+	case k != nil && k.need < ch.Need():
+		return true
+	case k != nil && c.emptyFor(ch.Key) <= 0:
+		return false
+	default:
+		return isBlocked || c.findDenial(ch) != nil
 	}
-	return isBlocked || c.findDenial(ch) != nil
 }
 
 // findRoom returns what noteRoom has remembered of the bucket of ch in the last second, or nil.
