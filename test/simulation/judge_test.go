@@ -66,6 +66,9 @@ func TestJudge(t *testing.T) {
 	last, timedOut := shownWith(second, "0", "3599"), degraded(third)
 	timedOut.Cause = "deadline"
 	freeze := []world.Fault{{Kind: world.Freeze, At: third.At, For: time.Second}}
+	resetting, stale := logins, degraded(denied(9, time.Second))
+	resetting.BlockFor, resetting.Resets, stale.Cause = 0, true, "deadline"
+	laterFreeze := []world.Fault{{Kind: world.Freeze, At: stale.At, For: time.Second}}
 	type records = []world.Record
 
 	for name, c := range map[string]struct {
@@ -116,6 +119,7 @@ func TestJudge(t *testing.T) {
 		"a cost above the limit":        {policy: paged, records: records{huge}, want: "not-refused"},
 		"a denial that is not charged":  {policy: punishing, records: records{first, second, denied(3, time.Hour)}, used: 2, want: "counted-too-little"},
 		"a timeout refills the bucket":  {policy: two, faults: freeze, records: records{first, last, timedOut}, used: 2, want: "forgot-empty-in-outage"},
+		"a timeout forgets a reset":     {policy: resetting, faults: laterFreeze, records: records{allowed(1, 0, 401), allowed(2, 1, 200), stale}, want: "denied-within-limit-in-outage"},
 		"an answer after a second":      {policy: two, records: records{slow}, used: 1, want: "slow-answer"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -429,7 +429,28 @@ func (a *account) seen(r record) span {
 			s.from = min(s.from, earlier.At)
 		}
 	}
+	if r.hasTimedOut() && a.grants(seenEmpty) {
+		s.from = min(s.from, a.lastShown(r))
+	}
 	return s
+}
+
+// lastShown returns when Redis has last decided a request of the bucket for the replica of r. It is r.At if that was
+// over a minute before, or if an end has shown the bucket to that replica since.
+func (a *account) lastShown(r record) time.Duration {
+	shown, ended := -never, -never
+	for _, o := range a.records {
+		if o.Replica == r.Replica && !o.Degraded && (span{r.At - time.Minute, r.At}).contains(o.Answered) {
+			shown = max(shown, o.At)
+		}
+		if a.whole.endsWithCall() && o.hasEnd() && o.EndReplica == r.Replica && !o.EndDegraded && o.Settled < r.At {
+			ended = max(ended, o.Ended)
+		}
+	}
+	if ended >= shown {
+		return r.At
+	}
+	return shown
 }
 
 // checkDenied checks the second promise: no client within a limit is denied, except for a moment.
