@@ -136,7 +136,10 @@ func (a *account) checkWait(r record) {
 // mayBeInBlockedFlood tells whether a cached block can have answered r, whose cost varies, without its bucket.
 func (a *account) mayBeInBlockedFlood(r record) bool {
 	const floodGap = 100 * ms
-	costVaries := a.whole.ByPages || a.whole.PricesFrom != ""
+	differsInDelay := a.MaxDelay > 0 && slices.ContainsFunc(a.records, func(o record) bool {
+		return o.Replica == r.Replica && o.CannotWait != r.CannotWait && o.check().overlaps(span{r.At - time.Second, r.Answered})
+	})
+	costVaries := a.whole.ByPages || a.whole.PricesFrom != "" || differsInDelay
 	if !a.Cache || r.Degraded || !costVaries || !a.grants(blockedFlood) || !slices.ContainsFunc(a.redis.blocks, a.seen(r).overlaps) {
 		return false
 	}
