@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 const module = "github.com/honestlimit/ratelimit/"
@@ -56,6 +58,7 @@ type pkg struct {
 func product(t *testing.T) []pkg {
 	t.Helper()
 	cmd := exec.Command("go", "list", "-json=ImportPath,Imports", module+"...")
+	cmd.Dir = kit.Root(t)
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()

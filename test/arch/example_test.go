@@ -8,14 +8,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 // Users copy the example into a module of their own, where it has neither internal packages nor our test helpers.
 func TestExampleOfRLS_RunsInAnotherModule(t *testing.T) {
-	root, err := filepath.Abs("../..")
-	if err != nil {
-		t.Fatal(err)
-	}
+	root := kit.Root(t)
 	dir, ours := t.TempDir(), strings.TrimSuffix(module, "/")
 	for _, name := range []string{"go.mod", "go.sum", "pkg/rls/example_test.go"} {
 		content, err := os.ReadFile(filepath.Join(root, name))

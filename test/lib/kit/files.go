@@ -8,9 +8,10 @@ import (
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
-// Root returns the absolute path of the checkout.
+// Root returns the absolute path of the checkout. Any edit there then invalidates the cached result of the test.
 func Root(t testing.TB) string {
 	t.Helper()
+	Check(t, labtest.DependOnCheckout())
 	root, err := labtest.Root()
 	Check(t, err)
 	return root

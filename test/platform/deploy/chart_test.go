@@ -35,10 +35,15 @@ const chart = "../../../deploy/helm/ratelimit"
 
 var update = flag.Bool("update", false, "write deploy/kubernetes/ratelimit.yaml anew")
 
+func helmCommand(t *testing.T, args ...string) *exec.Cmd {
+	t.Helper()
+	return exec.CommandContext(t.Context(), filepath.Join(kit.Root(t), ".cache", "bin", "helm"), args...)
+}
+
 func helm(t *testing.T, args ...string) string {
 	t.Helper()
 	var stderr strings.Builder
-	cmd := exec.CommandContext(t.Context(), "../../../.cache/bin/helm", args...)
+	cmd := helmCommand(t, args...)
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {

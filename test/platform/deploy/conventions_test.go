@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -148,7 +147,7 @@ func TestChart_RejectsACopyWithoutItsLinks(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "ratelimit")
 	kit.Output(t, "cp", "-r", chart, dir)
 	kit.Check(t, os.RemoveAll(dir+"/files"))
-	out, err := exec.CommandContext(t.Context(), "../../../.cache/bin/helm", "template", dir).CombinedOutput()
+	out, err := helmCommand(t, "template", dir).CombinedOutput()
 	if err == nil || !strings.Contains(string(out), "helm package") {
 		t.Errorf("want an error with the remedy, got %v: %.200s", err, out)
 	}

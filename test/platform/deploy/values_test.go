@@ -4,7 +4,6 @@ package deploy_test
 
 import (
 	"fmt"
-	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -141,7 +140,7 @@ func TestValues_SchemaRejectsInvalidOnes(t *testing.T) {
 		"redis.passwords=S3cret!", "clusterDomain=svc.corp.example",
 		"podSecurityContext.runAsNonRoot=true,podSecurityContext.enabled=false",
 	} {
-		cmd := exec.CommandContext(t.Context(), "../../../.cache/bin/helm", "template", chart, "--set", value)
+		cmd := helmCommand(t, "template", chart, "--set", value)
 		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "schema") {
 			t.Errorf("%s: want a schema error, got %v: %.200s", value, err, out)
 		}
@@ -162,7 +161,7 @@ func TestValues_NoRequestExceedsItsLimit(t *testing.T) {
 			t.Errorf("with the limits %s, the requests are %s, want %s", limits, got, want)
 		}
 	}
-	cmd := exec.CommandContext(t.Context(), "../../../.cache/bin/helm", "template", chart, "--set", "resources.requests.memory=640Mi")
+	cmd := helmCommand(t, "template", chart, "--set", "resources.requests.memory=640Mi")
 	if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "raise resources.limits.memory") {
 		t.Errorf("a request that was raised above the limit: want an error with the remedy, got %v: %.200s", err, out)
 	}
