@@ -224,7 +224,7 @@ func TestConsole_RemediesWork(t *testing.T) {
 	kit.Write(t, filepath.Join(f.dir, "zz-incident.yaml"), html.UnescapeString(texts[0][1]))
 	f.shows("/lookup", form, "is within its limits", "20 of 40", "20 of 180", "0 of 6", "zz-incident.yaml:3, until")
 
-	shell := exec.CommandContext(t.Context(), "dash", "-c", `ratelimit() { "$program" "$@"; }; `+html.UnescapeString(texts[1][1]))
+	shell := exec.CommandContext(t.Context(), "sh", "-c", `ratelimit() { "$program" "$@"; }; `+html.UnescapeString(texts[1][1]))
 	shell.Env = append(program(), "program="+os.Args[0], "policies="+f.dir, "redis="+f.redis)
 	if out, err := shell.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)

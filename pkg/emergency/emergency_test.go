@@ -296,10 +296,11 @@ func TestLimiter_ConcurrentTakesNeverExceedCapacity(t *testing.T) {
 		l := limiter(a, b)
 		var got [2]atomic.Int64
 		var wg sync.WaitGroup
-		for range 8 {
+		for seed := range uint64(8) {
 			wg.Go(func() {
+				random := rand.New(rand.NewPCG(seed, 0))
 				for range 2000 {
-					n := rand.IntN(3)
+					n := random.IntN(3)
 					charges := [][]limit.Charge{
 						{charge(a, 1)}, {charge(b, 1)}, {charge(a, 1), charge(b, 1)},
 					}[n]

@@ -99,9 +99,10 @@ func TestConn_PassesRepliesOn(t *testing.T) {
 		"-" + strings.Repeat("x", 10_000) + "\r\n", fmt.Sprintf("$%d\r\n%s\r\n", len(nodes), nodes),
 	}, ""), 100) // more than the largest reply in total
 	server, client := net.Pipe()
+	writes, reads := rand.New(rand.NewPCG(1, 1)), rand.New(rand.NewPCG(1, 2))
 	go func() {
 		for rest := sent; len(rest) > 0; {
-			n := min(len(rest), 1+rand.N(5000))
+			n := min(len(rest), 1+writes.IntN(5000))
 			if _, err := io.WriteString(server, rest[:n]); err != nil {
 				t.Error(err)
 				return
@@ -113,7 +114,7 @@ func TestConn_PassesRepliesOn(t *testing.T) {
 	c := newConn(client, "")
 	var got strings.Builder
 	for piece := make([]byte, 20_000); ; {
-		n, err := c.Read(piece[:1+rand.N(len(piece))])
+		n, err := c.Read(piece[:1+reads.IntN(len(piece))])
 		got.Write(piece[:n])
 		if errors.Is(err, io.EOF) {
 			break
