@@ -826,6 +826,7 @@ func TestDecide_ExpiredPrefetchedTokensFreeNoOthers(t *testing.T) {
 }
 
 func TestDecide_AFixedWindowKeepsItsExpiryUntilItIsEdited(t *testing.T) {
+	labtest.AvoidMidnight(t, time.UTC)
 	const day, marked = 24 * time.Hour, 1000 * 24 * time.Hour
 	client := labtest.NewServer(t, lab.Config{}).Client()
 	request := []limit.Charge{charge("a", limit.NewFixedWindow(10, 300*day), 1)}

@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -75,7 +76,7 @@ func printed(page, word string) string {
 
 func (f *fleet) runReset(page string) {
 	f.t.Helper()
-	shell := exec.CommandContext(f.t.Context(), "dash", "-ec", `ratelimit() { "$program" "$@"; }; `+printed(page, "--reset"))
+	shell := exec.CommandContext(f.t.Context(), "sh", "-ec", `ratelimit() { "$program" "$@"; }; `+printed(page, "--reset"))
 	shell.Env = append(program(), "program="+os.Args[0], "policies="+f.dir, "redis="+f.redis)
 	if out, err := shell.CombinedOutput(); err != nil {
 		f.t.Fatalf("%v: %s", err, out)
@@ -288,6 +289,7 @@ func TestLookup_KnowsThatTheReplicasRunInShadowMode(t *testing.T) {
 // newDropInDesk is newDesk in drop-in mode. Web is the address of its /json.
 func newDropInDesk(t *testing.T, rules string) (f *fleet, web string) {
 	t.Helper()
+	labtest.AvoidMidnight(t, time.UTC)
 	f = &fleet{t: t, dir: filepath.Dir(policyFile(t, rules)), redis: labtest.NewServer(t, lab.Config{}).URL()}
 	web, admin := kit.Address(t), kit.Address(t)
 	port := func(address string) string { return address[strings.LastIndex(address, ":")+1:] }

@@ -60,6 +60,7 @@ func launchPeer(t *testing.T, env ...string) (s *service, http string) {
 
 func TestServe_TakesThePlaceOfThePeer(t *testing.T) {
 	t.Parallel()
+	labtest.AvoidMidnight(t, time.UTC)
 	dir := t.TempDir()
 	if err := os.Mkdir(filepath.Join(dir, "config"), 0o755); err != nil {
 		t.Fatal(err)
@@ -239,6 +240,7 @@ func startWithEveryKey(t *testing.T, env ...string) (*service, func(key, more st
 
 func TestServe_FollowsTheCalendarOfThePeer(t *testing.T) {
 	t.Parallel()
+	labtest.AvoidMidnight(t, time.UTC)
 	s, ask := startWithEveryKey(t, "USE_CALENDAR_MONTH_RATE_LIMIT=true", "USE_CALENDAR_YEAR_RATE_LIMIT=true",
 		"YEAR_RATE_LIMIT_START_MONTH=April", "WEEK_RATE_LIMIT_RESET_DAY=Sunday", "LIMIT_REQUEST_HEADERS_ENABLED=true",
 		"LIMIT_REQUEST_LIMIT_HEADER=x-most", "SANITIZE_DESCRIPTOR_METRIC_DOTS=true")
@@ -267,6 +269,7 @@ func TestServe_FollowsTheCalendarOfThePeer(t *testing.T) {
 
 func TestServe_HasOrNamesEverythingOfThePeer(t *testing.T) {
 	t.Parallel()
+	labtest.AvoidMidnight(t, time.UTC)
 	s, ask := startWithEveryKey(t, "LOG_LEVEL=warn")
 	for _, more := range []string{"", "", "", `, "hitsAddend": 1, "isNegativeHits": true`} {
 		ask("month", more)
@@ -382,6 +385,7 @@ func startOnCluster(t *testing.T, root string) (*service, *lab.Cluster) {
 
 func TestDropIn_CountersSurviveEditsOfTheRules(t *testing.T) {
 	t.Parallel()
+	labtest.AvoidMidnight(t, time.UTC)
 	root := t.TempDir()
 	base := []string{yearly("tenant", "", 100), yearly("path", "/export", 100), yearly("url", "/export/", 100)}
 	writeRules(t, root, base...)
@@ -418,6 +422,7 @@ func TestDropIn_CountersSurviveEditsOfTheRules(t *testing.T) {
 // Envoy Gateway writes rules whose value equals their key.
 func TestDropIn_CountersSurviveEditsAroundAValueThatEqualsItsKey(t *testing.T) {
 	t.Parallel()
+	labtest.AvoidMidnight(t, time.UTC)
 	root, everyTenant := t.TempDir(), yearly("tenant", "", 100)
 	writeRules(t, root, below("api", "api", everyTenant), yearly("route", "route", 100))
 	s, _ := startOnCluster(t, root)
@@ -484,6 +489,7 @@ func TestDropIn_SecondKeysFailNoRequestWhenAMasterIsLost(t *testing.T) {
 // After an edit, only the second key has the usage.
 func TestDropIn_BucketAndHTTPAPIUseTheSecondKey(t *testing.T) {
 	t.Parallel()
+	labtest.AvoidMidnight(t, time.UTC)
 	root, redis := t.TempDir(), labtest.NewServer(t, lab.Config{})
 	writeRules(t, root, yearly("tenant", "", 100))
 	s, _ := startPeer(t, "RUNTIME_ROOT="+root, "REDIS_URL="+redis.Addr(), "USE_PROMETHEUS=true", "RATELIMIT_BUDGET=5s",
@@ -510,6 +516,7 @@ func TestDropIn_BucketAndHTTPAPIUseTheSecondKey(t *testing.T) {
 
 func TestDropIn_EnforcesALimitAboveABillion(t *testing.T) {
 	t.Parallel()
+	labtest.AvoidMidnight(t, time.UTC)
 	root := t.TempDir()
 	writeRules(t, root, yearly("team", "", 4e9))
 	s, _ := startPeer(t, "RUNTIME_ROOT="+root, "REDIS_URL="+labtest.NewServer(t, lab.Config{}).Addr(),

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/honestlimit/ratelimit/test/lib/kit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
@@ -311,6 +312,7 @@ func TestAFailedGRPCLoginCounts(t *testing.T) {
 
 func TestAnEstimateIsSettled(t *testing.T) {
 	t.Parallel()
+	labtest.AvoidMidnight(t, time.UTC)
 	for _, source := range []string{"response_header: x-used", "response_metadata: 'llm:tokens'"} {
 		s := start(t, file("endpoint_id: chat, cost: {"+source+", times: 100, estimate: 20}, fixed_window: {limit: 200, window: 12mo}"+failOpen))
 		wantLeft := func(want int) {

@@ -63,6 +63,7 @@ const (
 
 func TestAReplayDeniesTheRequestsThatEnvoyHasDenied(t *testing.T) {
 	t.Parallel()
+	labtest.AvoidMidnight(t, time.UTC)
 	replay := func(policies, log string, flags ...string) string {
 		return kit.Output(t, kit.Binary(t), append([]string{
 			"replay", "--policies", kit.TempFile(t, "policies.yaml", policies), kit.TempFile(t, "access.log", log),

@@ -15,6 +15,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/pkg/policy"
 	"github.com/honestlimit/ratelimit/test/lib/kit"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 	"github.com/honestlimit/ratelimit/test/lib/playground"
 )
 
@@ -120,13 +121,8 @@ func checkConsole(t *testing.T, page string, cfg playground.Config) {
 	if !strings.HasPrefix(want, prompt) {
 		t.Fatal("the page has no console block that begins with a command")
 	}
-	began := time.Now()
+	labtest.AvoidMidnight(t, time.UTC)
 	got := transcript(t, want, cfg)
-	// Hours, days and months begin at a quarter of an hour in every time zone. If a fixed window may have ended during
-	// the run, the next run is far from such a moment.
-	if !time.Now().Truncate(15 * time.Minute).Before(began) {
-		got = transcript(t, want, cfg)
-	}
 	if diff := cmp.Diff(clock.ReplaceAllString(want, "TIME"), clock.ReplaceAllString(got, "TIME")); diff != "" {
 		t.Errorf("the commands print something else (-page +shell):\n%s", diff)
 	}

@@ -302,6 +302,7 @@ func startLLMGateway(t *testing.T, policies, config string) *llmGateway {
 
 // startLLMGatewayWith takes the provider, and the flags of `ratelimit generate`.
 func startLLMGatewayWith(t *testing.T, policies, config string, provider http.HandlerFunc, flags ...string) *llmGateway {
+	labtest.AvoidMidnight(t, time.UTC)
 	dir, admin, edge := t.TempDir(), kit.Address(t), kit.Address(t)
 	issuer := kit.Issuer(t, dir)
 	service := kit.Service(t, kit.Address(t), policies, kit.Redis(t))

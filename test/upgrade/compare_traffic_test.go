@@ -8,8 +8,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/honestlimit/ratelimit/test/lib/kit"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // drawnCases is the number of random policy sets beside those of a release.
@@ -81,6 +83,7 @@ func playRound(t *testing.T, programs, grpc [2]string, all []*workload, play fun
 
 // compareRounds plays the workloads with the release, in the middle of an upgrade, and after it.
 func (r release) compareRounds(t *testing.T, through string, play func(programs [2]string) round) {
+	labtest.AvoidMidnight(t, time.UTC)
 	before := play([2]string{r.program, r.program})
 	statuses := map[int]int{}
 	for _, responses := range before.responses {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -39,7 +40,7 @@ func TestNewLogger_Formats(t *testing.T) {
 			strings.Contains(text, "hidden") {
 			t.Errorf("%v: wrote %q", c.format, text)
 		}
-		if !strings.Contains(text, time.Now().UTC().Format("2006-")) && c.isJSON {
+		if !regexp.MustCompile(`"time":"2\d{3}-\d\d-\d\dT`).MatchString(text) && c.isJSON {
 			t.Errorf("%v: wrote %q, want the time in it", c.format, text)
 		}
 	}

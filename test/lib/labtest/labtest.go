@@ -2,7 +2,7 @@
 // internal/commands/lab.
 // Functions that begin with New end the test when something does not start, and the test's Cleanup stops it.
 //
-//	labtest.go       waiting for a condition
+//	labtest.go       waiting for a condition, or for a new day
 //	redis.go         a real Redis: alone, under Sentinels or as a Cluster
 //	programs.go      the service and Envoy, for a test
 //	envoy.go         finding and starting Envoy, also for the programs in tools
@@ -39,5 +39,19 @@ func Eventually(t testing.TB, what string, condition func() bool) {
 			t.Fatalf("waited %v in vain: %s", Timeout, what)
 		}
 		time.Sleep(lab.Pause(2*time.Millisecond, time.Since(asked)))
+	}
+}
+
+// longestCount is more than any test needs from its first request in a fixed window to its last one.
+const longestCount = 5 * time.Minute
+
+// AvoidMidnight waits for the next day if this one is about to end in the zone. A test calls it, after t.Parallel, if
+// it counts in a fixed window of a day or longer on the real clock.
+func AvoidMidnight(t testing.TB, zone *time.Location) {
+	t.Helper()
+	year, month, day := time.Now().In(zone).Date()
+	if left := time.Until(time.Date(year, month, day+1, 0, 0, 0, 0, zone)); left < longestCount {
+		t.Logf("waiting %v for midnight in %v", left, zone)
+		time.Sleep(left + time.Second)
 	}
 }

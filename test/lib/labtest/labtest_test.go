@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -110,5 +111,25 @@ func TestFake_Answers(t *testing.T) {
 	f.Say(func([]string) string { return labtest.HangUp })
 	if err := c.Ping(ctx).Err(); err == nil {
 		t.Error("Ping succeeded although the server hung up")
+	}
+}
+
+func TestAvoidMidnight_WaitsOnlyAtTheEndOfADay(t *testing.T) {
+	for _, c := range []struct {
+		at   time.Duration
+		zone *time.Location
+		want string
+	}{
+		{23*time.Hour + 58*time.Minute, time.UTC, "00:00:01"},
+		{22*time.Hour + 58*time.Minute, time.UTC, "22:58:00"},
+		{22*time.Hour + 58*time.Minute, time.FixedZone("CET", 3600), "23:00:01"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			time.Sleep(c.at)
+			labtest.AvoidMidnight(t, c.zone)
+			if got := time.Now().UTC().Format(time.TimeOnly); got != c.want {
+				t.Errorf("after %v of the day, a test for %v begins at %s, want %s", c.at, c.zone, got, c.want)
+			}
+		})
 	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // testTimeout is how long the suite waits for what a store does in microseconds; only a broken store reaches it.
@@ -28,6 +29,7 @@ const day = 24 * time.Hour
 // Run runs the suite. newStore is called once a test; the store it returns is ready, and may share its buckets with
 // the others, since every test uses keys of its own.
 func Run(t *testing.T, newStore func(t *testing.T) failure.Store) {
+	labtest.AvoidMidnight(t, time.UTC)
 	for _, c := range []struct {
 		name string
 		test func(*suite)

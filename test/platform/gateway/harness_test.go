@@ -119,6 +119,7 @@ type gateway struct {
 // prepare starts the backend and Redis, and writes what all tests have in common.
 func prepare(t *testing.T) *gateway {
 	t.Helper()
+	labtest.AvoidMidnight(t, time.UTC)
 	g := &gateway{t: t, dir: t.TempDir(), redis: kit.Redis(t)}
 	startBackend(t)
 	kit.Write(t, "/etc/hosts", kit.Read(t, "/etc/hosts")+names)
