@@ -2,7 +2,7 @@
 version: "2"
 
 run:
-  build-tags: [slow, alone, controlplane]
+  build-tags: [slow, timed, wide, controlplane]
 
 linters:
   default: standard           # errcheck, govet, ineffassign, staticcheck, unused

@@ -23,21 +23,30 @@ MODULES := . tools test/platform/deploy
 
 # These packages and the module tools cost the most CPU time, so `make gate` runs their tests.
 LONG     := ./internal/api/rlqs ./internal/commands/lint ./internal/redis/cluster ./test/agree ./test/model
-PACKAGES  = $(patsubst github.com/honestlimit/ratelimit/%,./%,$(shell $(GO) list -find ./...))
+# $(call packages,TAGS) lists those of the main module.
+packages  = $(patsubst github.com/honestlimit/ratelimit/%,./%,$(shell $(GO) list -find -tags '$(1)' ./...))
 
 # `make test` runs every other test without a build tag. A test that must stay out of it has one of these:
-#   slow           it takes long, or needs more than Redis and Envoy. `make gate` runs it
-#   alone          it measures times, or waits through long outages. It needs a step of its own in `make gate` or `make test-all`
-#   controlplane   it needs a control plane that takes ten minutes to build, and has a target of its own
-# test/arch checks that the targets reach every test.
-TAGS := slow,alone,controlplane
+#   slow           it takes long, or needs more than Redis and Envoy
+#   timed          it asserts a real duration or a ratio of two, or needs an answer within a short timeout
+#   wide           it is too costly for each change, and needs a step in WIDE
+#   controlplane   the same, and it needs a control plane that takes ten minutes to build
+TAGS := slow,timed,wide,controlplane
+# $(call tagged,TAG,PACKAGES) selects only the tests with that tag.
+tagged = $(shell scripts/tagged.sh $(1) $(2))
 # This is `go test`, with a line for each package as soon as that is done. Vetting is left to `make vet`.
 TEST := $(abspath $(BIN))/gotestsum --format pkgname --format-hide-empty-pkg --hide-summary skipped -- -vet=off
 # Tests under a control plane take minutes, so they show their progress.
 SCENES := $(abspath $(BIN))/gotestsum --format standard-verbose -- -vet=off -tags controlplane -count 1
+# The same commit gets the same order of tests, and the same inputs. With -shuffle, Go uses no cached result.
+SHUFFLE := 1
+# Only `make wide` draws new inputs. To repeat a step of it, pass the SEED that it has printed.
+SEED    := $(shell date +%s)
 # Most tests wait for Redis or Envoy, so more of them run at a time than a small machine has cores.
-WAITING := -shuffle=on -p 4 -parallel 4
-RACE    := GORACE=atexit_sleep_ms=0 $(TEST) -race -shuffle=on
+WAITING := -shuffle=$(SHUFFLE) -p 4 -parallel 4 -timeout 35m
+# Nothing runs or builds beside a timed test.
+ALONE   := -shuffle=$(SHUFFLE) -p 1 -parallel 1 -timeout 35m
+RACE    := GORACE=atexit_sleep_ms=0 $(TEST) -race -shuffle=$(SHUFFLE)
 # The race detector runs the product's own tests a second time. The gate has the packages in which the goroutines of
 # requests meet. SEQUENTIAL are those with one goroutine, which it would only slow down.
 CONCURRENT := ./internal/api/intake ./internal/api/rlqs ./internal/observe/proxies ./internal/observe/telemetry \
@@ -48,16 +57,20 @@ SEQUENTIAL := ./internal/base/yamlfile ./internal/policy/match ./internal/observ
 SEQUENTIAL_TESTS := Fit100Columns|^TestGenerate|^TestHelp_|^TestFlags_EmptyValueReplacesNoDefault|^TestVersion_IsTheOneThatTheImage
 OTHERS      = $(filter-out $(shell $(GO) list $(CONCURRENT) $(SEQUENTIAL)),$(shell $(GO) list ./cmd/... ./internal/... ./pkg/...))
 
-# Each step is a target that also runs alone. scripts/steps.sh goes on after a failure, and sums up at the end.
-CHECKS     := pages gofmt vet lint tidy api cross workflows
-GATE_TESTS := test-long test-slow test-diagnosis test-timed test-tools test-deploy test-race test-race-reload
-ALONE      := test-drill test-trial
-MORE_TESTS := test-race-others test-fuzz test-model test-model-embedded test-simulation test-agree test-old-envoy \
-              test-upgrade-faults $(ALONE)
+# The steps beside `make test` are in four groups. Each step is a target that also runs alone. scripts/steps.sh runs one at
+# a time, goes on after a failure, and sums up at the end. test/arch checks that they reach every test.
+CHECKS   := pages gofmt vet lint tidy api cross workflows
+COMPUTE  := $(CHECKS) test-long test-race test-race-reload
+PROGRAMS := test-slow test-tools test-deploy
+TIMED    := test-timed test-e2e
+WIDE     := test-race-others test-fuzz test-new-seeds test-model test-model-embedded test-simulation test-agree simulate planted \
+            tolerances test-releases test-upgrade-faults test-old-envoy test-compose test-drill test-trial \
+            gateway istio contour kubernetes subchart
+STEPS    := $(COMPUTE) $(PROGRAMS) $(TIMED) $(WIDE)
 
 .DEFAULT_GOAL := help
-.PHONY: help run try dev build quick test check gate test-all ci $(CHECKS) $(GATE_TESTS) $(MORE_TESTS) vulnerabilities fmt docs \
-        screenshot contour gateway istio kubernetes subchart bench matrix microbench fuzz simulate planted tolerances image compose release clean
+.PHONY: help run try dev build quick test gate wide check test-all ci compute programs timed list-wide needs $(STEPS) \
+        vulnerabilities fmt docs screenshot bench matrix microbench fuzz image compose release clean
 
 help: ## Show this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | awk -F'\t' '{printf "  make %-15s %s\n", $$1, $$2}'
@@ -91,31 +104,36 @@ test: $(BIN)/gotestsum ## Run the main tests, on real Redis and Envoy; needs Go,
 	scripts/needs.sh redis-server redis-cli curl
 	@scripts/envoy.sh >/dev/null
 	@echo 'Compiling and running the tests. Each package gets a line when it is done, the first after a few minutes.'
-	@$(TEST) $(WAITING) $(filter-out $(LONG),$(PACKAGES))
+	@$(TEST) $(WAITING) $(filter-out $(LONG),$(call packages))
+
+gate: ## Before a push: make test, the checks, the race detector, and the slow and the timed tests; needs Prometheus and namespaces
+	@scripts/steps.sh test $(COMPUTE) $(PROGRAMS) $(TIMED)
+
+wide: ## Before a release: all that the gate leaves out, such as new seeds, old releases, drills and control planes; needs root and hours
+	@scripts/steps.sh $(WIDE)
 
 check: ## Check the docs, formatting, vet, lint, go.mod, the exported Go API on other systems too, GitHub workflows
 	@scripts/steps.sh $(CHECKS)
 
-gate: ## Before a push: the checks, the main and the slow tests, and the race detector; needs Docker, Prometheus and namespaces
-	@scripts/steps.sh $(CHECKS) test $(GATE_TESTS)
+test-all: ## Run make test, and the steps of gate and wide whose names begin with test-; needs Docker and Chromium too
+	@scripts/steps.sh test $(filter test-%,$(STEPS))
 
-test-all: ## Run the tests of the gate, and also fuzzing, long random runs, the oldest Envoy, upgrades in outages and the drills; needs Chromium too
-	@scripts/steps.sh test $(GATE_TESTS) $(MORE_TESTS)
-
-# .ci/run makes this after `make test`. BUILDING and COMPUTING run in the background, beside tests that mostly wait. LINTING
-# gets the time that the BUSY steps leave. The steps that need a quiet machine come last, when all builds have ended.
-BUILDING  := old-releases vet cross
-LINTING   := gofmt lint tidy workflows
-COMPUTING := test-model test-model-embedded test-simulation test-fuzz test-agree pages api
-EARLY     := test-tools test-deploy
-IDLING    := test-old-envoy test-timed test-upgrade-faults gateway
-BUSY       = $(filter-out $(BUILDING) $(LINTING) $(COMPUTING) $(EARLY) $(IDLING) $(ALONE),$(GATE_TESTS) $(MORE_TESTS) $(CHECKS))
+# .ci/run makes this after `make test`.
 ci:
-	@scripts/steps.sh "$(BUILDING)" $(EARLY) wait "$(LINTING)" $(BUSY) "$(COMPUTING)" $(IDLING) wait kubernetes $(ALONE)
+	@scripts/steps.sh $(COMPUTE) $(PROGRAMS) $(TIMED)
 
-.PHONY: programs
-$(GATE_TESTS) $(MORE_TESTS): $(BIN)/gotestsum programs
+# The workflows have a job for each of these groups, and for each wide step.
+compute:
+	@scripts/steps.sh $(COMPUTE)
 programs:
+	@scripts/steps.sh $(PROGRAMS)
+timed:
+	@scripts/steps.sh $(TIMED)
+list-wide:
+	@echo $(WIDE)
+
+$(filter test-%,$(STEPS)): $(BIN)/gotestsum needs
+needs:
 	@scripts/needs.sh redis-server redis-cli curl gcc jq ip
 	@scripts/envoy.sh >/dev/null
 
@@ -123,26 +141,22 @@ test-long:
 	$(TEST) $(WAITING) $(LONG)
 	cd tools && $(TEST) $(WAITING) ./...
 
-# test/upgrade builds the releases when it starts. With cold caches, that takes ten minutes.
-.PHONY: old-releases
-old-releases:
-	$(GO) test -vet=off -tags slow -count 1 -timeout 35m -run '^$$' ./test/upgrade
-
-# Three of these packages keep two cores busy. A fourth would only delay the programs in the others.
+# Three of these packages keep two cores busy. The longest start first, and the others fill the time in which they wait.
 test-slow:
-	scripts/needs.sh dockerd docker-compose
-	@$(TEST) -tags slow $(WAITING) -p 3 -timeout 35m $(shell scripts/slow.sh .)
+	@$(TEST) -tags slow $(WAITING) -p 3 $(call tagged,slow,./test/upgrade ./test/sdk ./test/generate $(call packages,slow))
 
-# It runs over a hundred processes at a time, which would starve the tests of other packages.
-test-diagnosis:
-	scripts/needs.sh promtool
-	$(TEST) -tags alone -timeout 15m ./test/diagnosis
-
+# Until the files of earlier steps are on the disk, writing them takes time from a timed test.
 test-timed:
-	@$(TEST) -tags slow $(WAITING) -p 1 -timeout 35m $(shell scripts/slow.sh . timed)
+	scripts/needs.sh promtool
+	sync
+	@$(TEST) -tags slow,timed $(ALONE) $(call tagged,timed,$(filter-out ./test/e2e,$(call packages,timed)))
+
+# Only a run without -run checks that these tests have covered the whole decision table.
+test-e2e:
+	$(TEST) -tags timed $(ALONE) ./test/e2e
 
 test-tools:
-	@cd tools && $(TEST) -tags slow $(WAITING) $(shell scripts/slow.sh tools)
+	@cd tools && $(TEST) -tags slow $(WAITING) $(shell cd tools && ../scripts/tagged.sh slow ./*)
 
 test-deploy: $(BIN)/helm
 	scripts/needs.sh promtool
@@ -156,10 +170,17 @@ test-race-reload:
 
 test-race-others:
 	@$(RACE) -tags slow -timeout 15m -skip '$(SEQUENTIAL_TESTS)' $(OTHERS)
+	@$(RACE) -tags timed $(ALONE) $(call tagged,timed,./cmd/ratelimit ./internal/commands/preflight ./internal/observe/telemetry)
 
 # A count: at the end of a duration, Go sometimes reports its own deadline as a failure.
 test-fuzz:
 	scripts/fuzz.sh 2000x blind
+
+test-new-seeds:
+	@echo 'To repeat this run: make test-new-seeds SEED=$(SEED)'
+	RATELIMIT_TEST_SEED=$(SEED) $(TEST) $(WAITING) -shuffle=$(SEED) ./cmd/... ./internal/... ./pkg/... ./scripts/...
+	$(TEST) ./test/model -run TestGeneratedHistories -seed $(SEED)
+	$(TEST) ./test/agree -seed $(SEED)
 
 test-model:
 	$(TEST) ./test/model -skip TestGeneratedHistories/embedded -steps 20000
@@ -175,22 +196,33 @@ test-agree:
 
 # This is the oldest Envoy that generate supports.
 test-old-envoy:
-	ENVOY=$$(scripts/envoy.sh 1.36.4) $(TEST) -tags slow -count 1 -parallel 4 ./test/generate
-	ENVOY=$$(scripts/envoy.sh 1.36.4) $(TEST) -tags slow -count 1 ./test/upgrade -run LifeCycle_Fails -seed 2
+	ENVOY=$$(scripts/envoy.sh 1.36.4) $(TEST) -tags slow -count 1 -parallel 4 -timeout 35m ./test/generate
+	ENVOY=$$(scripts/envoy.sh 1.36.4) $(TEST) -tags timed $(ALONE) $(call tagged,timed,./test/generate)
+	ENVOY=$$(scripts/envoy.sh 1.36.4) $(TEST) -tags slow,wide -count 1 -timeout 35m ./test/upgrade -run LifeCycle_Fails -seed 2
 	ENVOY=$$(scripts/envoy.sh 1.36.4) $(TEST) -count 1 ./test/agree -seed 117 -seeds 30
 
-# The rest of the comparison with the last two releases is in test-slow.
-test-upgrade-faults:
-	$(TEST) -tags alone -count 1 -timeout 25m ./test/upgrade
+# test/upgrade builds the releases when it starts. With cold caches, that takes ten minutes.
+# The sockets of the two oldest time out after 250 ms with any --budget, so the tests with their traffic run apart.
+WITH_OLDEST := ^Test(Envoy|Replicas|TheLongestLogOfASlidingWindow)_
+FAULTS_OF_UPGRADES := ^TestComparison_(RedisIsDown|EnvoyAvoids|AReplicaDrains|TheServiceIsDown)
+test-releases:
+	@$(TEST) -tags slow,wide $(WAITING) -skip='$(WITH_OLDEST)|$(FAULTS_OF_UPGRADES)' $(call tagged,wide,./test/upgrade)
+	$(TEST) -tags slow,wide $(WAITING) -run='$(WITH_OLDEST)' ./test/upgrade
 
-# Until the files of earlier steps are on the disk, writing them takes time from the drills.
+test-upgrade-faults:
+	$(TEST) -tags slow,wide $(WAITING) -run='$(FAULTS_OF_UPGRADES)' ./test/upgrade
+
+test-compose:
+	scripts/needs.sh dockerd docker-compose
+	$(TEST) -tags wide $(ALONE) ./test/platform/compose
+
 test-drill:
 	sync
-	$(RACE) -tags alone -timeout 15m -parallel 1 ./test/drill
+	$(RACE) -tags wide $(ALONE) ./test/drill
 
 test-trial:
 	scripts/needs.sh chromium
-	cd tools && $(RACE) -tags alone -timeout 15m -parallel 1 ./trial
+	cd tools && $(RACE) -tags wide $(ALONE) ./trial
 
 # $(call each,COMMAND) runs a command in every module, and fails if it has failed in any.
 each = status=0; for module in $(MODULES); do (cd $$module && $(1)) || status=1; done; exit $$status
@@ -238,7 +270,7 @@ docs: $(BIN)/helm ## Write what is generated: tables in docs/, deploy/istio, and
 # The pictures show the time to decide, so use an idle machine. They need the font Inter (Debian: fonts-inter).
 screenshot: ## Take docs/console.png and docs/status-page.png, of two minutes of traffic through Envoy with a Redis outage
 	scripts/needs.sh redis-server chromium
-	$(GO) -C tools test -tags alone -count 1 ./trial -run Screenshots -update
+	$(GO) -C tools test -tags wide -count 1 ./trial -run Screenshots -update
 
 # Rebuilt when the Makefile, and so perhaps the pinned version, changes. It takes a minute or two, once.
 $(BIN)/golangci-lint: Makefile
@@ -264,9 +296,9 @@ gateway: $(BIN)/gotestsum $(BIN)/envoy-gateway ## Run the tests under a real Env
 	scripts/needs.sh redis-server ip
 	$(SCENES) $(GATEWAY_FLAGS) ./test/platform/gateway
 
-# Not rebuilt when the Makefile changes: remove it after a change of its version. The lock waits for .ci/run's build.
+# Not rebuilt when the Makefile changes: remove it after a change of its version.
 $(BIN)/envoy-gateway:
-	GOBIN=$(abspath $(BIN)) flock Makefile $(GO) $(INSTALL) $(ENVOY_GATEWAY)
+	GOBIN=$(abspath $(BIN)) $(GO) $(INSTALL) $(ENVOY_GATEWAY)
 
 # ISTIO_FLAGS='-run Istio/Both' runs only some.
 istio: $(BIN)/gotestsum $(BIN)/pilot-discovery ## Run the generated resources under a real istiod, which is built once, in ten minutes
@@ -293,14 +325,14 @@ $(BIN)/contour:
 # KUBERNETES_FLAGS='-run /SideBySide/EnvoyGateway' runs only some. CONTRIBUTING.md says how to get a shell in the cluster.
 kubernetes: build $(BIN)/gotestsum $(BIN)/helm $(BIN)/envoy-gateway $(BIN)/kube-router ## Try the chart and Envoy Gateway in a real Kubernetes; needs root
 	test/platform/kubernetes/prepare.sh
-	$(SCENES) -parallel 4 -timeout 20m -exec $(abspath test/platform/kubernetes/cluster.sh) $(KUBERNETES_FLAGS) ./test/platform/kubernetes
+	$(SCENES) -parallel 4 -timeout 20m -exec $(abspath test/platform/kubernetes/cluster.sh) -skip='Subchart' $(KUBERNETES_FLAGS) ./test/platform/kubernetes
 
 subchart: build $(BIN)/gotestsum $(BIN)/helm $(BIN)/envoy-gateway $(BIN)/kube-router ## Try the chart as a subchart, in a Kubernetes with another DNS domain; needs root
 	test/platform/kubernetes/prepare.sh
-	CLUSTER_DOMAIN=corp.example $(SCENES) -timeout 20m -exec $(abspath test/platform/kubernetes/cluster.sh) -run Subchart ./test/platform/kubernetes
+	CLUSTER_DOMAIN=corp.example $(SCENES) -timeout 20m -exec $(abspath test/platform/kubernetes/cluster.sh) -run='Subchart' ./test/platform/kubernetes
 
 $(BIN)/kube-router:
-	GOBIN=$(abspath $(BIN)) flock Makefile $(GO) $(INSTALL) $(KUBE_ROUTER)
+	GOBIN=$(abspath $(BIN)) $(GO) $(INSTALL) $(KUBE_ROUTER)
 
 # PEER=/path/to/ratelimit measures envoyproxy/ratelimit in the same rounds, and RELEASE=/path/to/ratelimit an earlier release in the floods.
 # BENCH_FLAGS='-only headline' measures less. '-only flood' is bursts, overload and bystander; '-subject this' floods one service.

@@ -1,7 +1,6 @@
 #!/bin/bash
-# steps.sh TARGET...: makes each target, also after one has failed. It ends with the reason of each failure and the time
-# of each step. The whole output of a step stays in .cache/steps.
-# An argument with several targets, "a b c", makes them in the background while the next steps run, up to a step `wait`.
+# steps.sh TARGET...: makes one target at a time, also after one has failed. It ends with the reason of each failure and
+# the time of each step. The whole output of a step stays in .cache/steps.
 set -uo pipefail
 
 logs=.cache/steps
@@ -28,31 +27,14 @@ reason() {
 
 results=$(mktemp)
 trap 'rm -f "$results"' EXIT
-trap 'kill -- $(jobs -p | sed "s/^/-/") 2>/dev/null; exit 130' INT
+trap 'exit 130' INT
 
-# run STEP [COMMAND...]: makes STEP, with COMMAND in front.
-run() {
-	local began=$SECONDS result=ok
-	echo "=== make $1"
-	"${@:2}" make --no-print-directory "$1" 2>&1 | tee "$logs/$1.log" || result=FAILED
-	printf '%5d s  %-6s  make %s\n' $((SECONDS - began)) $result "$1" >>"$results"
-}
-
-# niceness STEP: builds and checks can wait, so in the background they get only the time that tests leave.
-niceness() { [[ $1 == test-* ]] && echo 10 || echo 19; }
-
-for steps in "$@"; do
-	case $steps in
-	wait) wait ;;
-	*' '*)
-		set -m # They get a process group, so that an interrupt can end all of them.
-		for step in $steps; do run "$step" nice -n "$(niceness "$step")"; done </dev/null >/dev/null &
-		set +m
-		;;
-	*) run "$steps" ;;
-	esac
+for step in "$@"; do
+	began=$SECONDS result=ok
+	echo "=== make $step"
+	make --no-print-directory "$step" 2>&1 | tee "$logs/$step.log" || result=FAILED
+	printf '%5d s  %-6s  make %s\n' $((SECONDS - began)) $result "$step" >>"$results"
 done
-wait
 
 failed=($(awk '$3 == "FAILED" {print $5}' "$results"))
 for step in "${failed[@]}"; do

@@ -18,13 +18,16 @@ jobs:
   gate:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix: {group: [test, compute, programs, timed]}
     steps:
       - uses: actions/checkout@v7
         with: {fetch-depth: 0, persist-credentials: false} # The tests of upgrades build the released commits.
       - uses: actions/setup-go@v7
         with: {go-version: "1.26", check-latest: true, cache-dependency-path: "**/go.sum"}
-      # The slow tests install packages, and start a Docker engine and network namespaces.
-      - run: sudo --preserve-env env "PATH=$PATH" make gate
+      # The tests install packages, and make network namespaces.
+      - run: sudo --preserve-env env "PATH=$PATH" make ${{ matrix.group }}
       - if: failure()
         uses: actions/upload-artifact@v7
-        with: {name: steps, path: .cache/steps, include-hidden-files: true}
+        with: {name: "steps-${{ matrix.group }}", path: .cache/steps, include-hidden-files: true}

@@ -13,8 +13,13 @@ jobs:
   gate:
     uses: ./.github/workflows/gate.yaml
     permissions: {contents: read}
+  wide:
+    uses: ./.github/workflows/wide.yaml
+    permissions: {contents: read}
+    # These two build their nodes from Debian's packages, and a hosted runner has Ubuntu. Run them before you push the tag.
+    with: {without: kubernetes subchart}
   release:
-    needs: gate
+    needs: [gate, wide]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:

@@ -3,13 +3,11 @@ package main
 import (
 	"maps"
 	"net"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"golang.org/x/net/http2"
 	"google.golang.org/grpc/codes"
@@ -32,28 +30,6 @@ func connect(t *testing.T, address string, n int) {
 		}
 		t.Cleanup(func() { conn.Close() })
 	}
-}
-
-// Connections that say nothing must neither keep probes from the admin port nor, for longer than a few seconds, an
-// Envoy from the service.
-func TestServe_AnswersWhileSilentConnectionsUseUpItsFiles(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it waits for a timeout of 5 s")
-	}
-	t.Parallel()
-	s := startServe(t, []string{openFiles + "=200"}, "--policies", policyFile(t, mesh))
-	start := time.Now()
-	connect(t, s.GRPC, 210)
-	connect(t, s.Admin, 110)
-	for range 3 {
-		if code, _ := s.get(t, "/healthz"); code != http.StatusOK {
-			t.Errorf("GET /healthz = %d, want 200", code)
-		}
-	}
-	if took := time.Since(start); took >= 5*time.Second {
-		t.Errorf("probes wait %v, until the silent connections are closed", took)
-	}
-	mustDecide(t, dial(t, s.GRPC, nil), "pdftalk.ingest", tenant, "ALLOWED")
 }
 
 // A stream limit would make gRPC reset the streams that Envoy opens before it has read the settings.

@@ -19,36 +19,6 @@ import (
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
-// What a browser does with the page is tested in tools/trial.
-func TestStatusPage_SaysTheSameAsStateAndLog(t *testing.T) {
-	t.Parallel()
-	redis := labtest.NewServer(t, lab.Config{})
-	s := startServe(t, nil, "--policies", policyFile(t, mesh), "--redis", redis.URL(), "--budget", "2s")
-	s.awaitMetric(t, "ratelimit_store_connections_ready", 2)
-	if _, page := s.get(t, "/"); !strings.Contains(page, "Limits are enforced") {
-		t.Errorf("the page does not say that limits are enforced:\n%s", page)
-	}
-	redis.Kill()
-	const text = "Redis is unavailable: each policy follows its fail mode"
-	const why = "Redis cannot be reached. It is not running, its address is wrong, or a firewall is in between."
-	s.awaitLog(t, map[string]any{"level": "error", "message": text, "why": why})
-	_, state := s.get(t, "/state")
-	_, page := s.get(t, "/")
-	for _, want := range []string{text, why} {
-		if !strings.Contains(state, want) || !strings.Contains(page, want) {
-			t.Errorf("the page or /state does not say %q", want)
-		}
-	}
-	for _, want := range []string{"Now, without Redis", "Denies requests", "Allows 3 per hour in each replica"} {
-		if !strings.Contains(page, want) {
-			t.Errorf("the page does not say %q:\n%s", want, page)
-		}
-	}
-	if strings.Contains(page, "NaN") {
-		t.Error("a coordinate of the plot is not a number")
-	}
-}
-
 func TestStatusPage_ShowsWhyNoMasterIsKnown(t *testing.T) {
 	t.Parallel()
 	redis := labtest.NewServer(t, lab.Config{}).Addr()

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -187,105 +186,6 @@ func TestServe_KeepsThePasswordOfRedisToItself(t *testing.T) {
 	wrong.awaitLog(t, map[string]any{"to": "open", "cause": "auth"})
 	s.search(t, password, tenant)
 	wrong.search(t, password, tenant)
-}
-
-// The service knows one Sentinel at the start. It loses the master and a Sentinel, and must decide at the next master. The
-// accounts have only the permissions that the documentation asks for.
-func TestServe_FollowsTheMasterOfSentinels(t *testing.T) {
-	t.Parallel()
-	secrets := lab.NewSecrets()
-	set := labtest.NewSentinel(t, lab.Config{Secrets: secrets})
-	data, sentinels := set.ServiceLogin(), set.SentinelLogin()
-	s := startServe(t, []string{
-		"RATELIMIT_REDIS_PASSWORD=" + data.Password, "RATELIMIT_SENTINEL_PASSWORD=" + sentinels.Password,
-	}, "--policies", policyFile(t, mesh), "--redis", set.URL(),
-		"--redis-username", data.Username, "--sentinel-username", sentinels.Username, "--budget", "2s")
-	conn := dial(t, s.GRPC, nil)
-	s.awaitMetric(t, "ratelimit_store_connections_ready", 2)
-	mustDecide(t, conn, "pdftalk.ingest", tenant, "ALLOWED")
-	showsBucket(t, data, tenant, "--redis", set.URL(), "--sentinel-username", sentinels.Username,
-		"--sentinel-password-file", passwordFile(t, sentinels.Password))
-
-	old, err := set.Master(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, node := range []*lab.Node{old, set.Sentinels()[0]} {
-		if err := node.Freeze(); err != nil {
-			t.Fatal(err)
-		}
-	}
-	line := s.awaitLog(t, map[string]any{"message": "another master decides", "from": old.Addr()})
-	s.await(t, "a decision at the new master", func(ctx context.Context) error {
-		got, err := ask(ctx, conn, "pdftalk.ingest", "other")
-		if err == nil && decision(got) != "ALLOWED" && decision(got) != "RATE_LIMITED" {
-			t.Errorf("an answer outside the table: %v", got)
-		}
-		return err
-	})
-	var state struct {
-		Redis     struct{ Address string }
-		Sentinels struct{ Master string }
-	}
-	if _, text := s.get(t, "/state"); json.Unmarshal([]byte(text), &state) != nil ||
-		state.Redis.Address != line["to"] || state.Sentinels.Master != line["to"] {
-		t.Errorf("/state shows another master than %v:\n%s", line["to"], text)
-	}
-	s.awaitMetric(t, "ratelimit_store_master_changes_total", 1)
-	s.search(t, tenant, data.Password, sentinels.Password)
-}
-
-// The service knows one node at the start. When a master dies, the other slots must be decided all the time, and its own
-// at the next master.
-func TestServe_DecidesInACluster(t *testing.T) {
-	t.Parallel()
-	secrets := lab.NewSecrets()
-	set := labtest.NewCluster(t, lab.Config{Secrets: secrets, RedisLines: []string{"cluster-require-full-coverage no"}})
-	login := set.ServiceLogin()
-	s := startServe(t, []string{"RATELIMIT_REDIS_PASSWORD=" + login.Password}, "--policies", policyFile(t, mesh),
-		"--redis", "cluster://"+set.Nodes()[0].Addr(), "--redis-username", login.Username, "--budget", "2s")
-	conn := dial(t, s.GRPC, nil)
-	decided := func(tenant string) bool {
-		got, err := ask(t.Context(), conn, "pdftalk.ingest", tenant)
-		return err == nil && decision(got) == "ALLOWED"
-	}
-	labtest.Eventually(t, "every slot is served", func() bool {
-		var state struct {
-			Cluster struct {
-				Slots int `json:"slots_owned"`
-			}
-		}
-		_, text := s.get(t, "/state")
-		return json.Unmarshal([]byte(text), &state) == nil && state.Cluster.Slots == 16384 && decided("first")
-	})
-	showsBucket(t, login, "first", "--redis", set.URL())
-	master, err := labtest.SlotOwner(t.Context(), set, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := master.Kill(); err != nil {
-		t.Fatal(err)
-	}
-	allowed, refused := 0, 0
-	next := 0
-	s.await(t, "a hundred tenants in a row to be decided", func(ctx context.Context) error {
-		for row := range 100 {
-			next++
-			if !decided(fmt.Sprint("tenant-", next)) {
-				refused++
-				return fmt.Errorf("the %d. was refused", row)
-			}
-			allowed++
-		}
-		if refused == 0 {
-			return fmt.Errorf("nobody has noticed the dead master yet")
-		}
-		return ctx.Err()
-	})
-	if allowed == 100 {
-		t.Error("no tenant was decided while one of three masters was away")
-	}
-	s.search(t, login.Password)
 }
 
 // The log must say why no node of a Cluster can be used, here because of the password.

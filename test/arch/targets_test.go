@@ -1,12 +1,12 @@
 package arch_test
 
 import (
+	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/honestlimit/ratelimit/test/lib/kit"
@@ -14,78 +14,124 @@ import (
 
 // A build tag or a list of packages in the Makefile can drop tests without any failure.
 func TestMakefile_ReachesEveryTest(t *testing.T) {
-	var reached []string
-	for _, step := range strings.Fields(output(t, "make", "--no-print-directory", "--dry-run", "test-all"))[1:] {
-		reached = append(reached, testFilesOf(t, step)...)
-	}
-	for _, target := range []string{"contour", "gateway", "istio", "kubernetes"} {
-		for _, file := range testFilesOf(t, target) {
-			if filepath.Dir(file) == "test/platform/"+target {
-				reached = append(reached, file)
-			}
-		}
-	}
-	all := strings.Fields(output(t, "find", ".", "-name", ".?*", "-prune", "-o", "-name", "*_test.go", "-printf", "%P\n"))
-	if len(all) == 0 {
+	gate, wide := runsOf(t, stepsOf(t, "gate")), runsOf(t, stepsOf(t, "wide"))
+	files := strings.Fields(output(t, "find", ".", "-name", ".?*", "-prune", "-o", "-name", "*_test.go", "-printf", "%P\n"))
+	if len(files) == 0 {
 		t.Fatal("found no tests")
 	}
-	for _, file := range all {
-		if !slices.Contains(reached, file) {
-			t.Errorf("make test-all does not run the tests in %s: use the tag slow, or name the package in the Makefile", file)
-		}
-	}
-}
-
-func TestMakefile_RunsNoMainTestAgainAsASlowOne(t *testing.T) {
-	main := slices.Concat(testFilesOf(t, "test"), testFilesOf(t, "test-long"))
-	for _, file := range slices.Concat(testFilesOf(t, "test-slow"), testFilesOf(t, "test-tools")) {
-		if slices.Contains(main, file) && testFunction.MatchString(read(t, root+file)) {
-			t.Errorf("the gate runs the tests in %s twice", file)
-		}
-	}
-}
-
-var (
-	testFunction = regexp.MustCompile(`(?m)^func ((?:Test|Fuzz|Example)\w*)\((?:[tf] \*|\))`)
-	// slowTests matches the first argument from scripts/slow.sh.
-	slowTests = regexp.MustCompile(`-run='(\S+)'`)
-)
-
-// testFilesOf returns the files of which a target runs all tests.
-func testFilesOf(t *testing.T, target string) (files []string) {
-	const format = `{{range .TestGoFiles}}{{$.ImportPath}}/{{.}} {{end}}{{range .XTestGoFiles}}{{$.ImportPath}}/{{.}} {{end}}`
-	for line := range strings.Lines(output(t, "make", "--dry-run", target)) {
-		words := strings.Fields(line)
-		isTest := strings.Contains(line, "/gotestsum ")
-		if !isTest || slices.Contains(words, "-run") || slices.Contains(words, "-skip") {
-			continue
-		}
-		list := []string{"list", "-find", "-f", format}
-		if words[0] == "cd" {
-			list = append([]string{"-C", words[1]}, list...)
-		}
-		if i := slices.Index(words, "-tags"); i >= 0 {
-			list = append(list, words[i:i+2]...)
-		}
-		packages := slices.DeleteFunc(words, func(word string) bool { return !strings.HasPrefix(word, "./") })
-		for _, file := range strings.Fields(strings.ReplaceAll(output(t, "go", append(list, packages...)...), module, "")) {
-			if run := slowTests.FindStringSubmatch(line); run == nil || matchesAllTests(regexp.MustCompile(run[1]), read(t, root+file)) {
-				files = append(files, file)
+	for _, file := range files {
+		for _, test := range testsIn(t, file) {
+			isWide := test.tag == "wide" || test.tag == "controlplane"
+			inGate := slices.DeleteFunc(slices.Clone(gate[test]), func(r run) bool { return r.has("-race") })
+			switch {
+			case isWide && (len(wide[test]) == 0 || len(gate[test]) > 0):
+				t.Errorf("%v must run in make wide, and not in the gate: give its package a step in WIDE", test)
+			case !isWide && len(inGate) != 1:
+				t.Errorf("the gate runs %v in the steps %v, want exactly one: the Makefile lists the build tags", test, inGate)
+			}
+			for _, r := range slices.Concat(gate[test], wide[test]) {
+				if test.tag == "timed" && !r.has("-p 1 -parallel 1") {
+					t.Errorf("make %v runs %v beside other tests", r, test)
+				}
 			}
 		}
 	}
-	return files
 }
 
-func matchesAllTests(run *regexp.Regexp, source string) bool {
-	return !slices.ContainsFunc(testFunction.FindAllStringSubmatch(source, -1), func(m []string) bool { return !run.MatchString(m[1]) })
+func TestMakefile_HasGroupsThatDoNotOverlap(t *testing.T) {
+	groups := slices.Concat(stepsOf(t, "compute"), stepsOf(t, "programs"), stepsOf(t, "timed"))
+	if gate, ci := stepsOf(t, "gate"), stepsOf(t, "ci"); !slices.Equal(ci, groups) || !slices.Equal(gate, append([]string{"test"}, ci...)) {
+		t.Errorf("make gate has %v and make ci %v, but the workflow runs make test and %v", gate, ci, groups)
+	}
+	for _, step := range stepsOf(t, "wide") {
+		if slices.Contains(groups, step) {
+			t.Errorf("%s is in two groups", step)
+		}
+	}
+}
+
+func TestMakefile_GivesTheGateNoNewInputs(t *testing.T) {
+	const drawn = "987654321"
+	commands := output(t, "make", append([]string{"--dry-run", "SEED=" + drawn}, stepsOf(t, "gate")...)...)
+	if found := regexp.MustCompile(drawn + `|-shuffle[= ]on|-seed 0|fuzz\.sh|-fuzz\b`).FindString(commands); found != "" {
+		t.Errorf("a step of the gate has %q: move it to WIDE", found)
+	}
+}
+
+// stepsOf returns the arguments that a target gives to scripts/steps.sh.
+func stepsOf(t *testing.T, target string) []string {
+	return strings.Fields(output(t, "make", "--dry-run", target))[1:]
+}
+
+// testFunc is a test, a fuzz target or an example.
+type testFunc struct{ file, name, tag string }
+
+func (f testFunc) String() string { return f.name + " of " + f.file }
+
+var (
+	testFunction = regexp.MustCompile(`(?m)^func ((?:Test|Fuzz|Example)\w*)\((?:\w* ?\*testing\.[TF]|\))`)
+	selection    = regexp.MustCompile(` -(run|skip)='(\S+)'`)
+)
+
+func testsIn(t *testing.T, file string) (tests []testFunc) {
+	source, tag := read(t, root+file), ""
+	if rest, isTagged := strings.CutPrefix(source, "//go:build "); isTagged {
+		tag, _, _ = strings.Cut(rest, "\n")
+	}
+	for _, m := range testFunction.FindAllStringSubmatch(source, -1) {
+		tests = append(tests, testFunc{file, m[1], tag})
+	}
+	return tests
+}
+
+// run is a command of a step that runs tests.
+type run struct{ step, line string }
+
+func (r run) String() string { return r.step }
+
+func (r run) has(flags string) bool { return strings.Contains(r.line, " "+flags+" ") }
+
+// runsOf returns the commands that run each test whole. Those have no -run and -skip, or write them as -run='PATTERN'.
+func runsOf(t *testing.T, steps []string) map[testFunc][]run {
+	runs := map[testFunc][]run{}
+	for _, step := range steps {
+		for line := range strings.Lines(output(t, "make", "--dry-run", step)) {
+			if r := (run{step, line}); strings.Contains(line, "/gotestsum ") && !r.has("-run") && !r.has("-skip") {
+				for _, test := range r.tests(t) {
+					runs[test] = append(runs[test], r)
+				}
+			}
+		}
+	}
+	return runs
+}
+
+func (r run) tests(t *testing.T) (tests []testFunc) {
+	const format = `{{range .TestGoFiles}}{{$.ImportPath}}/{{.}} {{end}}{{range .XTestGoFiles}}{{$.ImportPath}}/{{.}} {{end}}`
+	words, list := strings.Fields(r.line), []string{"list", "-find", "-f", format}
+	if words[0] == "cd" {
+		list = append([]string{"-C", words[1]}, list...)
+	}
+	if i := slices.Index(words, "-tags"); i >= 0 {
+		list = append(list, words[i:i+2]...)
+	}
+	packages := slices.DeleteFunc(words, func(word string) bool { return !strings.HasPrefix(word, "./") })
+	for _, file := range strings.Fields(strings.ReplaceAll(output(t, "go", append(list, packages...)...), module, "")) {
+		tests = append(tests, testsIn(t, file)...)
+	}
+	for _, m := range selection.FindAllStringSubmatch(r.line, -1) {
+		pattern, skips := regexp.MustCompile(m[2]), m[1] == "skip"
+		tests = slices.DeleteFunc(tests, func(f testFunc) bool { return pattern.MatchString(f.name) == skips })
+	}
+	return tests
 }
 
 // output runs a program at the top of the repository.
 func output(t *testing.T, program string, args ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), program, args...)
-	cmd.Dir = root
+	cmd.Dir = kit.Root(t)
+	cmd.Env = append(os.Environ(), "MAKEFLAGS=--no-print-directory") // in place of those of a make that runs this test
 	out, err := cmd.Output()
 	if err != nil {
 		t.Fatalf("%v: %v", cmd, err)
@@ -111,30 +157,6 @@ fine:
 		`s  FAILED  make compile\n.*s  FAILED  make tests\n.*s  ok +make fine\n`)
 	if err == nil || !want.MatchString(summary) || strings.Contains(summary, "1500") {
 		t.Errorf("want a failure and a short summary, got %v:\n%s", err, summary)
-	}
-}
-
-func TestSteps_RunSomeInTheBackgroundAndReportTheirFailure(t *testing.T) {
-	dir := t.TempDir()
-	kit.Write(t, filepath.Join(dir, "Makefile"), `
-read:
-	@cat pipe >received
-broken:
-	@echo 'broken behind'; false
-write:
-	@echo sent >pipe
-after:
-	@grep -q 'broken behind' .cache/steps/broken.log && grep sent received
-`)
-	if err := syscall.Mkfifo(filepath.Join(dir, "pipe"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	cmd := exec.CommandContext(t.Context(), filepath.Join(kit.Root(t), "scripts", "steps.sh"), "read broken", "write", "wait", "after")
-	cmd.Dir = dir
-	out, err := cmd.CombinedOutput()
-	want := regexp.MustCompile(`(?s)broken behind.*FAILED  make broken\n.*ok +make after\n.*1 of 4 steps`)
-	if err == nil || !want.Match(out) {
-		t.Errorf("want one failure and its reason, got %v:\n%s", err, out)
 	}
 }
 

@@ -1,4 +1,4 @@
-//go:build alone
+//go:build timed
 
 // Package diagnosis breaks each link and each setting of a real deployment, and compares what clients get with what the
 // console and the alerts say.

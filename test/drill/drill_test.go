@@ -1,4 +1,4 @@
-//go:build alone
+//go:build wide
 
 // Package drill_test plays the drills with real processes: redis-server, redis-sentinel and the service as users build
 // it. What a drill asserts is asserted here, with margins that a busy machine does not break.

@@ -1,4 +1,4 @@
-//go:build slow
+//go:build timed
 
 // Package e2e_test checks the decision table as HTTP answers, with a real Envoy that uses the repository's envoy.yaml, the
 // service as users build it, and a real Redis, or a fake one for states that are hard to bring about. A test causes a

@@ -1,4 +1,4 @@
-//go:build slow
+//go:build timed
 
 package e2e_test
 
@@ -282,15 +282,16 @@ func resumintWith(settings string) []edit {
 
 // A limit that Envoy sends takes the place of the policy's, also with 0 requests, and needs no policy.
 func TestOverride(t *testing.T) {
+	labtest.AvoidMidnight(t, time.UTC)
 	unknown := strings.ReplaceAll(complete, "value: resumint.tailor", "value: other")
 	for name, c := range map[string]struct {
 		policies, limit string
 		admitted        int
 		last            metadata
 	}{
-		"more than the policy": {complete, "{requests_per_unit: 5, unit: HOUR}", 5, metadata{"RATE_LIMITED", "none", resumint.id}},
-		"nothing":              {complete, "{requests_per_unit: 0, unit: HOUR}", 0, metadata{"RATE_LIMITED", "blocked", resumint.id}},
-		"without a policy":     {unknown, "{requests_per_unit: 2, unit: HOUR}", 2, metadata{"RATE_LIMITED", "none", "(override)"}},
+		"more than the policy": {complete, "{requests_per_unit: 5, unit: DAY}", 5, metadata{"RATE_LIMITED", "none", resumint.id}},
+		"nothing":              {complete, "{requests_per_unit: 0, unit: DAY}", 0, metadata{"RATE_LIMITED", "blocked", resumint.id}},
+		"without a policy":     {unknown, "{requests_per_unit: 2, unit: DAY}", 2, metadata{"RATE_LIMITED", "none", "(override)"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newMesh(t, meshConfig{Policies: c.policies, Edits: resumintWith("limit: {rate_limit: " + c.limit + "}")})

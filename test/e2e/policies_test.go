@@ -1,4 +1,4 @@
-//go:build slow
+//go:build timed
 
 package e2e_test
 
@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/test/lib/kit"
@@ -79,6 +80,7 @@ var examples = map[string]struct {
 
 // Every example with a policy and its rate_limits does what its comment says.
 func TestPolicies_Examples(t *testing.T) {
+	labtest.AvoidMidnight(t, time.UTC)
 	files, err := filepath.Glob("../../envoy/examples/*.yaml")
 	if err != nil {
 		t.Fatal(err)

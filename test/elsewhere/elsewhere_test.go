@@ -1,4 +1,4 @@
-//go:build slow
+//go:build timed
 
 // Package elsewhere_test runs the service with Redis as other people have it: offered by a provider, behind a network with
 // faults of its own, or out of order. Where Redis works, it must decide every request. Where it does not, the log, the
@@ -66,7 +66,7 @@ mount --bind "$0/resolv.conf" /etc/resolv.conf
 exec "$@"`
 	cmd := exec.Command("unshare", slices.Concat([]string{
 		"--map-root-user", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-c", script, dir,
-	}, os.Args, []string{"-test.parallel=4"})...) // most of the time, the tests wait
+	}, os.Args)...)
 	cmd.Env = append(os.Environ(), inside+"=1")
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	return errors.Join(cmd.Run(), os.RemoveAll(dir))

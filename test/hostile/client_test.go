@@ -1,4 +1,4 @@
-//go:build slow
+//go:build timed
 
 package hostile_test
 

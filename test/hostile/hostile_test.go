@@ -1,4 +1,4 @@
-//go:build slow
+//go:build timed
 
 // Package hostile_test attacks the service: with a Redis and a Sentinel that answer what no Redis would, with gRPC
 // clients that take what they can get, with a log that nobody reads, and with signals. It runs the real binary. After

@@ -1,4 +1,4 @@
-//go:build slow || alone
+//go:build slow
 
 package upgrade_test
 
@@ -7,6 +7,7 @@ package upgrade_test
 //	comparison_test.go        what all parts share
 //	inputs_test.go            finds policies, tests and configurations in the tree of a release
 //	compare_commands_test.go  exit codes and JSON fields
+//	compare_script_test.go    a new script is announced
 //	workload_test.go          requests for those policies, and for random ones
 //	deployment_test.go        Envoy and the replicas that get those requests
 //	compare_traffic_test.go   answers and usage, while everything is healthy

@@ -1,4 +1,4 @@
-//go:build slow || alone
+//go:build slow
 
 package upgrade_test
 

@@ -1,4 +1,4 @@
-//go:build slow
+//go:build wide
 
 package upgrade_test
 
@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/test/lib/kit"
@@ -57,6 +58,7 @@ func (d dropIn) send(t *testing.T, path, tenant, fields string) int {
 
 func TestDropIn_SharesCountersWithReleases(t *testing.T) {
 	t.Parallel()
+	labtest.AvoidMidnight(t, time.UTC)
 	const (
 		spend   = `"hitsAddend": 10`
 		refund  = `"hitsAddend": 10, "isNegativeHits": true`

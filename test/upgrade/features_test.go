@@ -1,4 +1,4 @@
-//go:build slow
+//go:build wide
 
 package upgrade_test
 
@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -99,6 +100,9 @@ func (a api) remaining(t *testing.T, body string) map[string]int {
 // The two replicas have the limits in another order and with another burst, so each needs the labels of the other.
 func TestFormat4_LabelsAreReadInBothDirections(t *testing.T) {
 	t.Parallel()
+	berlin, err := time.LoadLocation("Europe/Berlin")
+	kit.Check(t, err)
+	labtest.AvoidMidnight(t, berlin)
 	const (
 		policy   = "policies: [{endpoint_id: api, descriptor: [{key: tenant}], fail_mode: fail_closed, limits: [%s, %s, %s, %s]}]"
 		sliding  = "{name: sliding, sliding_window: {limit: 200, window: 30d}}"
@@ -149,6 +153,7 @@ func TestSlots_AreReleasedByEitherVersion(t *testing.T) {
 // Overrides of the policy file, and those that Envoy sends, lead both versions to the same buckets and numbers.
 func TestOverrides_AreSharedByBothVersions(t *testing.T) {
 	t.Parallel()
+	labtest.AvoidMidnight(t, time.UTC)
 	const policies = `policies:
   - {endpoint_id: api, descriptor: [{key: tenant}], fixed_window: {limit: 30, window: 12mo}, fail_mode: fail_closed}
 overrides:

@@ -1,4 +1,4 @@
-//go:build slow
+//go:build wide
 
 // Package upgrade_test runs every released version beside the one of this checkout: as replicas that share their limits,
 // with the command lines, policies and configuration of Envoy that users have, and with the metrics and JSON that their

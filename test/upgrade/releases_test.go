@@ -1,4 +1,4 @@
-//go:build slow || alone
+//go:build slow
 
 package upgrade_test
 
@@ -11,6 +11,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"syscall"
@@ -49,6 +51,14 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
+// needsAllReleases tells whether this test program was built with the tag wide. The other tests need only the last two.
+func needsAllReleases() bool {
+	info, _ := debug.ReadBuildInfo() // Every program of a module has it.
+	return slices.ContainsFunc(info.Settings, func(s debug.BuildSetting) bool {
+		return s.Key == "-tags" && strings.Contains(s.Value, "wide")
+	})
+}
+
 // findReleases builds the releases that no earlier run has built, which takes some minutes.
 func findReleases() error {
 	root, err := labtest.Root()
@@ -67,11 +77,11 @@ func findReleases() error {
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		return fmt.Errorf("wait for another build of the releases: %w", err)
 	}
-	for line := range strings.Lines(released) {
-		commit := strings.TrimSpace(line)
-		if commit == "" || strings.HasPrefix(commit, "#") {
-			continue
-		}
+	commits := regexp.MustCompile(`(?m)^\w+`).FindAllString(released, -1)
+	if !needsAllReleases() {
+		commits = commits[len(commits)-2:]
+	}
+	for _, commit := range commits {
 		r := release{name: commit[:7], dir: filepath.Join(cache, commit)}
 		r.program = filepath.Join(r.dir, "ratelimit")
 		if _, err := os.Stat(r.program); errors.Is(err, fs.ErrNotExist) {

@@ -1,4 +1,4 @@
-//go:build slow
+//go:build wide
 
 package compose_test
 
@@ -165,15 +165,6 @@ func (p *project) standIn(t *testing.T) {
 		programs = append(programs, lookPath(t, program))
 	}
 	p.engine.importImage(t, "redis:8-alpine", programs...)
-	for program, source := range map[string]string{"ratelimit": "./cmd/ratelimit", "trial": "./tools/trial"} {
-		// These are the flags of `make build`, so the two share their compiled dependencies.
-		build := exec.CommandContext(t.Context(), "go", "build", "-trimpath", "-o", filepath.Join(p.root, ".cache", "bin", program))
-		build.Dir = filepath.Join(p.root, source)
-		build.Env = append(os.Environ(), "CGO_ENABLED=0")
-		if out, err := build.CombinedOutput(); err != nil {
-			t.Fatalf("build %s: %v\n%s", source, err, out)
-		}
-	}
 }
 
 func lookPath(t *testing.T, program string) string {

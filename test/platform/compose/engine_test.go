@@ -1,4 +1,4 @@
-//go:build slow
+//go:build wide
 
 package compose_test
 
@@ -49,6 +49,7 @@ func newEngine(t *testing.T) *engine {
 // startEngine starts a dockerd that shares nothing with another one: no data, no socket, no bridge, no firewall rule.
 func startEngine(t *testing.T) *engine {
 	t.Helper()
+	mustBeIsolated(t)
 	path, err := exec.LookPath("dockerd")
 	if err != nil {
 		path = "/usr/sbin/dockerd" // Where Debian puts it, and the PATH of an su shell does not look.

@@ -11,7 +11,7 @@ import (
 // The chart is a dependency of an application's chart, in a cluster with another domain, and with an assigned user.
 func TestSubchart(t *testing.T) {
 	if os.Getenv("CLUSTER_DOMAIN") == "cluster.local" {
-		t.Skip("this needs a cluster with another domain: run `make subchart`")
+		t.Fatal("this needs a cluster with another domain: run `make subchart`")
 	}
 	s := &site{namespace: "shop"}
 	s.scene(t, "Install", nil, func(t *testing.T) {
