@@ -61,10 +61,10 @@ OTHERS      = $(filter-out $(shell $(GO) list $(CONCURRENT) $(SEQUENTIAL)),$(she
 # a time, goes on after a failure, and sums up at the end. test/arch checks that they reach every test.
 CHECKS   := pages gofmt vet lint tidy api cross workflows
 COMPUTE  := $(CHECKS) test-long test-race test-race-reload
-PROGRAMS := test-slow test-tools test-deploy
+PROGRAMS := test-slow test-deploy
 TIMED    := test-timed test-e2e
 WIDE     := test-race-others test-fuzz test-new-seeds test-model test-model-embedded test-simulation test-agree simulate planted \
-            tolerances test-releases test-upgrade-faults test-old-envoy test-compose test-drill test-trial \
+            tolerances test-releases test-upgrade-faults test-old-envoy test-sdk test-tools test-compose test-drill test-trial \
             gateway istio contour kubernetes subchart
 STEPS    := $(COMPUTE) $(PROGRAMS) $(TIMED) $(WIDE)
 
@@ -143,7 +143,7 @@ test-long:
 
 # Three of these packages keep two cores busy. The longest start first, and the others fill the time in which they wait.
 test-slow:
-	@$(TEST) -tags slow $(WAITING) -p 3 $(call tagged,slow,./test/upgrade ./test/sdk ./test/generate $(call packages,slow))
+	@$(TEST) -tags slow $(WAITING) -p 3 $(call tagged,slow,./test/upgrade ./test/generate $(call packages,slow))
 
 # Until the files of earlier steps are on the disk, writing them takes time from a timed test.
 test-timed:
@@ -154,9 +154,6 @@ test-timed:
 # Only a run without -run checks that these tests have covered the whole decision table.
 test-e2e:
 	$(TEST) -tags timed $(ALONE) ./test/e2e
-
-test-tools:
-	@cd tools && $(TEST) -tags slow $(WAITING) $(shell cd tools && ../scripts/tagged.sh slow ./*)
 
 test-deploy: $(BIN)/helm
 	scripts/needs.sh promtool
@@ -211,6 +208,12 @@ test-releases:
 
 test-upgrade-faults:
 	$(TEST) -tags slow,wide $(WAITING) -run='$(FAULTS_OF_UPGRADES)' ./test/upgrade
+
+test-sdk:
+	$(TEST) -tags wide $(WAITING) ./test/sdk
+
+test-tools:
+	@cd tools && $(TEST) -tags wide $(WAITING) $(shell cd tools && ../scripts/tagged.sh wide ./bench ./matrix)
 
 test-compose:
 	scripts/needs.sh dockerd docker-compose

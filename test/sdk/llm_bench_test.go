@@ -1,4 +1,4 @@
-//go:build slow
+//go:build wide
 
 package sdk_test
 
@@ -25,7 +25,7 @@ const withoutFilters = "x-without-filters"
 // five conversations of 5 MiB to the same worker of Envoy. Each iteration does so with the guide's filters and without.
 // It fails if any request does.
 //
-//	go test -tags slow -run '^$' -bench DelayBesideUploads -benchtime 10x ./test/sdk
+//	go test -tags wide -run '^$' -bench DelayBesideUploads -benchtime 10x ./test/sdk
 func BenchmarkLLMGuide_DelayBesideUploads(b *testing.B) {
 	bench := startUploadBench(b)
 	// What LuaJIT compiles depends on a worker's first requests. Simple ones would flatter the filter.

@@ -1,4 +1,4 @@
-//go:build slow
+//go:build wide
 
 package sdk_test
 
@@ -93,4 +93,24 @@ func testSlowAnswers(t *testing.T, sdk *llmClient) {
 	for _, api := range []string{"chat", "gemini"} {
 		g.wantCall(t, sdk, llmCall{API: api, Model: "small"}, smallCost)
 	}
+}
+
+// A worker that reads a whole prompt in one turn lets its rate limit check time out, at every attempt.
+// A busy machine does that to some attempts only, so the test repeats them. Each takes seconds of CPU time.
+// It is not parallel, so that no other test runs beside it.
+func TestLLMGuide_LargePromptPassesWithTheDefaultTimeout(t *testing.T) {
+	g := startLLMGatewayWith(t, llmPolicies, kit.Read(t, llmEnvoyFile), llmProvider)
+	answered := func(body string) {
+		kit.Await(t, 5*time.Minute, "an answer", func(context.Context) error {
+			if status := g.post(t, "/v1/chat/completions", body, nil); status != http.StatusOK {
+				return fmt.Errorf("a conversation of %d bytes gets %d", len(body), status)
+			}
+			return nil
+		})
+	}
+	// A worker that begins with such conversations runs the filter several times slower from then on.
+	for range 10 {
+		answered(agentHistory(5000))
+	}
+	answered(agentHistory(16 << 20))
 }
