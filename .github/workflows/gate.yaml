@@ -26,6 +26,8 @@ jobs:
         with: {fetch-depth: 0, persist-credentials: false} # The tests of upgrades build the released commits.
       - uses: actions/setup-go@v7
         with: {go-version: "1.26", check-latest: true, cache-dependency-path: "**/go.sum"}
+      # In a user namespace of a test, root has no privilege over the files of the runner.
+      - run: mkdir -p ~/.cache ~/go && chmod a+rx ~ && chmod -R a+rwX . ~/.cache ~/go
       # The tests install packages, and make network namespaces.
       - run: sudo --preserve-env env "PATH=$PATH" make ${{ matrix.group }}
       - if: failure()

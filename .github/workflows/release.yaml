@@ -16,7 +16,8 @@ jobs:
   wide:
     uses: ./.github/workflows/wide.yaml
     permissions: {contents: read}
-    # These two build their nodes from Debian's packages, and a hosted runner has Ubuntu. Run them before you push the tag.
+    # These two start kubelets, which is known to work only on Debian. Run them there before you push the tag, and
+    # require them here once they pass in the nightly run.
     with: {without: kubernetes subchart}
   release:
     needs: [gate, wide]

@@ -39,6 +39,8 @@ jobs:
         with: {go-version: "1.26", check-latest: true, cache-dependency-path: "**/go.sum"}
       - if: contains(fromJSON('["contour", "kubernetes", "subchart"]'), matrix.step)
         uses: mamba-org/setup-micromamba@v2
+      # In a user namespace of a test, root has no privilege over the files of the runner.
+      - run: mkdir -p ~/.cache ~/go && chmod a+rx ~ && chmod -R a+rwX . ~/.cache ~/go
       # The tests install packages, and start a Docker engine and network namespaces. FOR is the time of `make simulate`.
       - run: sudo --preserve-env env "PATH=$PATH" FOR=40m scripts/steps.sh ${{ matrix.step }}
       - if: failure()

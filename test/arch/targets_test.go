@@ -26,8 +26,10 @@ func TestMakefile_ReachesEveryTest(t *testing.T) {
 			switch {
 			case isWide && (len(wide[test]) == 0 || len(gate[test]) > 0):
 				t.Errorf("%v must run in make wide, and not in the gate: give its package a step in WIDE", test)
-			case !isWide && len(inGate) != 1:
-				t.Errorf("the gate runs %v in the steps %v, want exactly one: the Makefile lists the build tags", test, inGate)
+			case !isWide && len(inGate) == 0:
+				t.Errorf("no step of the gate runs %v: give its file exactly one of the tags in CONTRIBUTING.md, or none", test)
+			case len(inGate) > 1:
+				t.Errorf("the steps %v all run %v: give its file the tag of the other tests in its folder", inGate, test)
 			}
 			for _, r := range slices.Concat(gate[test], wide[test]) {
 				if test.tag == "timed" && !r.has("-p 1 -parallel 1") {

@@ -28,7 +28,7 @@ func TestComparison_ANewScriptIsAnnounced(t *testing.T) {
 		to, changes string
 	}{{older, last.program, ofLast}, {last, thisBuild(t), sinceLast}} {
 		if haveOtherScripts(t, c.from.program, c.to) && !strings.Contains(upgrading.FindString(c.changes), announcement) {
-			t.Errorf(`the hash of the script has changed after %s: say %q under "Upgrading" in CHANGELOG.md`, c.from.name, announcement)
+			t.Errorf(`the hash of the script has changed after %s: in CHANGELOG.md, say %q under "### Upgrading" of the next version, or of [Unreleased]`, c.from.name, announcement)
 		}
 	}
 }
