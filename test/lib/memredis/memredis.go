@@ -7,12 +7,12 @@ package memredis
 import (
 	"bufio"
 	"context"
-	"fmt"
 	"io"
 	"maps"
 	"net"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -276,13 +276,14 @@ func (s *Server) awaitThaw() func(args []string) string {
 }
 
 func readCommand(r *bufio.Reader) ([]string, error) {
-	var words, size int
-	if _, err := fmt.Fscanf(r, "*%d\n", &words); err != nil {
+	words, err := readLength(r, "*")
+	if err != nil {
 		return nil, err
 	}
 	args := make([]string, words)
 	for i := range args {
-		if _, err := fmt.Fscanf(r, "$%d\n", &size); err != nil {
+		size, err := readLength(r, "$")
+		if err != nil {
 			return nil, err
 		}
 		word := make([]byte, size+len("\r\n"))
@@ -293,4 +294,13 @@ func readCommand(r *bufio.Reader) ([]string, error) {
 	}
 	args[0] = strings.ToLower(args[0])
 	return args, nil
+}
+
+// readLength reads the line that begins an array or a string.
+func readLength(r *bufio.Reader, kind string) (int, error) {
+	line, err := r.ReadString('\n')
+	if err != nil {
+		return 0, err
+	}
+	return strconv.Atoi(strings.TrimPrefix(strings.TrimSpace(line), kind))
 }
