@@ -92,6 +92,7 @@ func sum(a, b redisstore.Stats) redisstore.Stats {
 	a.Connected += b.Connected
 	a.Queued += b.Queued
 	a.InFlight += b.InFlight
+	a.Saturated = a.Saturated || b.Saturated
 	a.Cache.Denied += b.Cache.Denied
 	a.Cache.Admitted += b.Cache.Admitted
 	if b.LastError.At.After(a.LastError.At) {

@@ -14,6 +14,8 @@ import (
 
 // batch is the calls of one round trip, and the memory for it that the next one uses again.
 type batch struct {
+	flight   flight
+	sample   sample
 	calls    []*failure.Call
 	entries  []entry
 	commands []command
@@ -45,12 +47,13 @@ type command struct {
 func (w *connWorker) roundTrip() (lost failure.Cause) {
 	s := w.store
 	runtime.Gosched() // Let the requests that are ready to run join this batch.
-	w.calls = s.queue.take(w.calls[:0], s.cfg.maxBatch)
-	w.entries = w.entries[:0]
+	w.calls, w.flight = s.queue.take(w.calls[:0], s.cfg.maxBatch)
+	w.entries, w.sample = w.entries[:0], sample{}
 	for _, call := range w.calls {
 		w.entries = append(w.entries, entry{call: call})
 	}
 	defer func() {
+		s.queue.done(w.flight, w.sample)
 		if v := recover(); v != nil {
 			s.panicked(v)
 			for _, e := range w.entries {
@@ -157,6 +160,7 @@ func (w *connWorker) exchange(forgiven failure.Cause) (lost failure.Cause) {
 			lost = cmp.Or(lost, w.failed(cause, c.err))
 		}
 	}
+	w.sample = w.conn.watch.sample(clockOf(w.entries))
 	if worst != failure.CauseNone {
 		s.cache.forgetAll() // From here on fail modes decide.
 	}
@@ -174,6 +178,16 @@ func (w *connWorker) exchange(forgiven failure.Cause) (lost failure.Cause) {
 		}
 	}
 	return lost
+}
+
+// clockOf returns the time of Redis at which it has decided the entries, or else the time of this process.
+func clockOf(entries []entry) time.Time {
+	for _, e := range entries {
+		if results := e.call.Results; e.cause == failure.CauseNone && len(results) > 0 && results[0].ChargedAt != 0 {
+			return time.UnixMicro(results[0].ChargedAt)
+		}
+	}
+	return time.Now()
 }
 
 // prefetch makes the calls of hot keys charge tokens for later requests too. Unused tokens of an earlier prefetch are

@@ -76,6 +76,13 @@ func (p *pace) remove(c *connection) {
 	p.endPeriod()
 }
 
+const (
+	// checkInterval is how often a watch looks at a round trip that takes longer than the shortest one.
+	checkInterval = 2500 * time.Microsecond
+	// timerDelay is how late a timer can be in a process that has enough CPU.
+	timerDelay = time.Millisecond
+)
+
 // watch finds out whether the round trips of one connection are slow because of the server. The time that the worker
 // sees does not tell: in a burst, it waits for a CPU behind thousands of requests.
 type watch struct {
@@ -88,10 +95,13 @@ type watch struct {
 	isUnderWay bool
 	began      time.Time
 	isSlow     bool
+	silence    time.Duration // the longest that a check has seen in this round trip
+	took       time.Duration // as the worker has seen it
+	shortest   time.Duration // of all round trips; never so long that it counts as slow
 }
 
 func (w *watch) init(s *Store, conn *redisconn.Conn) {
-	w.store, w.conn = s, conn
+	w.store, w.conn, w.shortest = s, conn, s.cfg.Budget*4/5
 	w.timer = time.AfterFunc(time.Hour, w.check)
 	w.timer.Stop()
 }
@@ -103,14 +113,29 @@ func (w *watch) serve() {
 }
 
 // patience is the silence after which a round trip is slow. Calls learn of it in time to end within the budget.
-func (w *watch) patience() time.Duration { return w.store.cfg.Budget - w.store.cfg.Budget/10 }
+func patience(budget time.Duration) time.Duration { return budget - budget/10 }
+
+func (w *watch) patience() time.Duration { return patience(w.store.cfg.Budget) }
 
 // begin watches a round trip until end or the next begin.
 func (w *watch) begin() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.isUnderWay, w.began, w.isSlow = true, time.Now(), false
-	w.timer.Reset(w.patience())
+	w.isUnderWay, w.began, w.isSlow, w.silence = true, time.Now(), false, 0
+	w.timer.Reset(w.nextCheck())
+}
+
+// slowAfter is a little less than patience. A timer is delayed by up to timerDelay, so one that is nearly due is not
+// set again.
+func (w *watch) slowAfter() time.Duration { return w.patience() - w.patience()/20 }
+
+// nextCheck returns the silence at which the round trip is looked at next. The checks become rarer as it goes on.
+func (w *watch) nextCheck() time.Duration {
+	known := max(w.silence, w.shortest)
+	if next := known + max(checkInterval, (known-w.shortest)/4); next < w.slowAfter()-timerDelay {
+		return next
+	}
+	return w.patience()
 }
 
 // check looks at a round trip that has lasted long.
@@ -120,14 +145,14 @@ func (w *watch) check() {
 	if !w.isUnderWay {
 		return
 	}
-	// A timer is delayed by up to a millisecond, so one that is nearly due is not set again.
 	silence := w.conn.Silence()
-	w.isSlow = silence > w.patience()-w.patience()/20
+	w.silence, w.isSlow = max(w.silence, silence), silence > w.slowAfter()
 	if !w.isSlow {
-		w.timer.Reset(min(w.patience()-silence, w.patience()/2))
+		w.timer.Reset(min(w.nextCheck()-silence, w.patience()/2))
 	}
 	if w.isServing && w.isSlow {
 		w.store.pace.endPeriod()
+		w.store.queue.signal() // The window no longer waits for this round trip.
 	}
 }
 
@@ -135,10 +160,26 @@ func (w *watch) end() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.timer.Stop()
-	w.isUnderWay = false
+	w.isUnderWay, w.took = false, time.Since(w.began)
+	w.shortest = min(w.shortest, w.took)
 	if w.isServing {
 		w.store.pace.resume()
 	}
+}
+
+// sample returns the server's part of the last round trip. If the worker has got the reply long after the last check
+// that found silence, this process has lacked CPU, and only that silence counts.
+func (w *watch) sample(clock time.Time) sample {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	s := sample{took: w.took, clock: clock}
+	if !w.isSlow && w.took > w.nextCheck()+timerDelay {
+		s.took = max(w.silence, w.shortest)
+	}
+	if w.silence > w.shortest {
+		s.queued = s.took - w.shortest
+	}
+	return s
 }
 
 // wasSlow tells whether the server took longer than the budget for the last round trip.

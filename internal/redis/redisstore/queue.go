@@ -1,6 +1,7 @@
 package redisstore
 
 import (
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -10,8 +11,7 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
-// class says in which line a call waits. The lines share each round trip, so a flood of one class does not hold up the
-// others.
+// class says in which line a call waits. The lines take turns, so a flood of one class does not hold up the others.
 type class uint8
 
 const (
@@ -20,6 +20,8 @@ const (
 	plain
 	// costly calls have more than plainLimits limits.
 	costly
+	// backlog calls are deferred usage reports. After an outage, all replicas have thousands, just when Redis comes back.
+	backlog
 	// aged calls have spent half of their time in another line. They get only the room that those leave, the newest
 	// first: if the queue stands, it is better to decide some calls in time than all of them too late.
 	aged
@@ -29,7 +31,16 @@ const (
 	plainLimits = 16
 	// slotsPerLimit is how many taken slots of a concurrency limit cost Redis as much time as one more limit.
 	slotsPerLimit = 50
+	// backlogWeight is how many limits another class gets for each one of the backlog.
+	backlogWeight = 8
 )
+
+func (c class) weight() int {
+	if c == backlog {
+		return backlogWeight
+	}
+	return 1
+}
 
 // queued is a call in the queue.
 type queued struct {
@@ -39,7 +50,7 @@ type queued struct {
 }
 
 func newQueued(c *failure.Call) (queued, class) {
-	q, isRequest := queued{call: c, since: time.Now()}, false
+	q, isRequest, isReport := queued{call: c, since: time.Now()}, false, false
 	for i := range c.Charges {
 		q.limits += len(c.Charges[i].Limits)
 		if c.Charges[i].IsSlot() {
@@ -47,8 +58,11 @@ func newQueued(c *failure.Call) (queued, class) {
 		}
 		op := c.Charges[i].Operation()
 		isRequest = isRequest || op == limit.Spend || op == limit.Acquire
+		isReport = isReport || op == limit.Report
 	}
 	switch {
+	case isReport && c.Context == nil:
+		return q, backlog
 	case q.limits > plainLimits:
 		return q, costly
 	case isRequest && c.Context != nil:
@@ -90,7 +104,8 @@ func (l *line) takeNewest() queued {
 	return q
 }
 
-// queue holds the calls that wait for a connection. Its lock is never held while anything waits.
+// queue holds the calls that wait for a connection, or for room in the window. Its lock is never held while anything
+// waits.
 type queue struct {
 	// wake has a token if a worker should look for calls.
 	wake chan struct{}
@@ -100,11 +115,17 @@ type queue struct {
 
 	mu     sync.Mutex
 	lines  [aged + 1]line
+	served [aged]int // how many limits each class is ahead of the least served one
 	count  int
 	closed bool
+
+	window     window
+	saturation saturation
 }
 
-func newQueue(size int) *queue { return &queue{wake: make(chan struct{}, 1), size: size} }
+func newQueue(size int, w window) *queue {
+	return &queue{wake: make(chan struct{}, 1), size: size, window: w}
+}
 
 // push queues c, or returns why it does not.
 func (q *queue) push(c *failure.Call) failure.Cause {
@@ -119,58 +140,99 @@ func (q *queue) push(c *failure.Call) failure.Cause {
 	}
 	q.lines[class].add(entry)
 	q.count++
-	q.signal()
+	q.signalIfReady(entry.since)
 	return failure.CauseNone
 }
 
-// take appends the calls of one round trip to into, up to n, and wakes another worker if any are left. In addition, it
-// appends aged calls whose callers have stopped waiting, so that the worker can drop them.
-func (q *queue) take(into []*failure.Call, n int) []*failure.Call {
+// take appends the calls of one round trip to into: up to n, and as many as the window allows. It wakes another worker
+// if there is room for more. In addition, it appends calls whose callers have stopped waiting, so that the worker can
+// drop them. The worker must pass the flight to done.
+func (q *queue) take(into []*failure.Call, n int) ([]*failure.Call, flight) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	before, now := len(into), time.Now()
 	q.noteAged(&q.lines[plain], now)
 	q.noteAged(&q.lines[costly], now)
-	old := &q.lines[aged]
-	for !old.isEmpty() && old.oldest().call.WaitsUntil().Before(now) {
-		into = append(into, old.takeOldest().call)
+	for _, l := range [...]*line{&q.lines[aged], &q.lines[settling], &q.lines[backlog]} {
+		for !l.isEmpty() && l.oldest().call.WaitsUntil().Before(now) {
+			into = append(into, l.takeOldest().call)
+		}
 	}
 
-	var taken [aged]int // limits, by class
-	for limits := 0; n > 0 && limits < maxBatchLimits; n-- {
+	q.window.decay(now)
+	f := flight{sent: now}
+	for room := q.window.room(now); n > 0 && f.limits < room; n-- {
 		var next queued
-		if class := q.leastServed(taken); class != aged {
+		if class := q.leastServed(); class != aged {
 			next = q.lines[class].takeOldest()
-			taken[class] += next.limits
-		} else if !old.isEmpty() {
-			next = old.takeNewest()
+			q.served[class] += next.limits * class.weight()
+		} else if !q.lines[aged].isEmpty() {
+			next = q.lines[aged].takeNewest()
 		} else {
 			break
 		}
-		into, limits = append(into, next.call), limits+next.limits
+		into, f.limits = append(into, next.call), f.limits+next.limits
 	}
-	if q.count -= len(into) - before; q.count > 0 {
-		q.signal()
-	}
-	return into
+	q.carryOver()
+	q.count -= len(into) - before
+	f.isFull = q.count > 0
+	q.window.add(f)
+	q.signalIfReady(now)
+	return into, f
 }
 
-// noteAged moves the calls that have spent half of their time.
+// done frees the room of a flight.
+func (q *queue) done(f flight, s sample) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	now := time.Now()
+	q.saturation.note(&q.window, f, s, now)
+	q.window.remove(f, s, now)
+	q.signalIfReady(now)
+}
+
+// noteConnection takes the shortest round trip with which a new connection was checked.
+func (q *queue) noteConnection(shortest time.Duration) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.window.guessBase(shortest)
+}
+
+func (q *queue) isSaturated() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.saturation.isSaturated(time.Now())
+}
+
+// noteAged moves the calls that have spent half of the time that a round trip leaves them.
 func (q *queue) noteAged(l *line, now time.Time) {
-	for !l.isEmpty() && now.Sub(l.oldest().since) > l.oldest().call.WaitsUntil().Sub(now) {
+	reply := now.Add(q.window.latest)
+	for !l.isEmpty() && now.Sub(l.oldest().since) > l.oldest().call.WaitsUntil().Sub(reply) {
 		q.lines[aged].add(l.takeOldest())
 	}
 }
 
-// leastServed returns the class that has taken the least of a round trip. It is aged if no other has a call.
-func (q *queue) leastServed(taken [aged]int) class {
+// leastServed returns the class whose turn it is. That is aged if no other has a call.
+func (q *queue) leastServed() class {
 	least := aged
 	for c := range aged {
-		if !q.lines[c].isEmpty() && (least == aged || taken[c] < taken[least]) {
+		if !q.lines[c].isEmpty() && (least == aged || q.served[c] < q.served[least]) {
 			least = c
 		}
 	}
 	return least
+}
+
+// carryOver lets the next round trip continue the turns of this one, which may have had room for only one call. A class
+// earns no turns while it has no calls.
+func (q *queue) carryOver() {
+	least := math.MaxInt
+	if c := q.leastServed(); c != aged {
+		least = q.served[c]
+	}
+	for c := range aged {
+		q.served[c] = max(q.served[c]-least, 0)
+	}
 }
 
 // takeAll empties the queue.
@@ -221,6 +283,13 @@ func (q *queue) len() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.count
+}
+
+// signalIfReady wakes a worker if that could send something. The caller holds q.mu.
+func (q *queue) signalIfReady(now time.Time) {
+	if q.count > 0 && q.window.room(now) > 0 {
+		q.signal()
+	}
 }
 
 func (q *queue) signal() {

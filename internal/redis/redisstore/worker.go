@@ -160,6 +160,7 @@ func (w *connWorker) notConnected(c failure.Cause) {
 // CauseNone if another master took over.
 func (w *connWorker) serve(ctx context.Context) failure.Cause {
 	conn, budget := w.conn, w.store.cfg.Budget
+	w.store.queue.noteConnection(conn.watch.shortest)
 	w.store.pace.add(conn)
 	defer w.store.pace.remove(conn)
 	// What waits on a master that was left has the budget to come back. It may wait for ever if that master hangs.
