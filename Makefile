@@ -22,7 +22,7 @@ INSTALL := install -ldflags=-w
 MODULES := . tools test/platform/deploy
 
 # These packages and the module tools cost the most CPU time, so `make gate` runs their tests.
-LONG     := ./internal/api/rlqs ./internal/commands/lint ./internal/redis/cluster ./test/agree ./test/model
+LONG     := ./internal/api/rlqs ./internal/commands/lint ./internal/redis/cluster ./test/agree ./test/ceiling ./test/model
 # $(call packages,TAGS) lists those of the main module.
 packages  = $(patsubst github.com/honestlimit/ratelimit/%,./%,$(shell $(GO) list -find -tags '$(1)' ./...))
 
@@ -63,9 +63,9 @@ CHECKS   := pages gofmt vet lint tidy api cross workflows
 COMPUTE  := $(CHECKS) test-long test-race test-race-reload
 PROGRAMS := test-slow test-deploy
 TIMED    := test-timed test-e2e
-WIDE     := test-race-others test-fuzz test-new-seeds test-model test-model-embedded test-simulation test-agree simulate planted \
-            tolerances test-releases test-upgrade-faults test-old-envoy test-sdk test-tools test-compose test-drill test-trial \
-            gateway istio contour kubernetes subchart
+WIDE     := test-race-others test-fuzz test-new-seeds test-model test-model-embedded test-simulation test-agree test-ceiling \
+            simulate planted tolerances test-releases test-upgrade-faults test-old-envoy test-sdk test-tools test-compose \
+            test-drill test-trial gateway istio contour kubernetes subchart
 STEPS    := $(COMPUTE) $(PROGRAMS) $(TIMED) $(WIDE)
 
 .DEFAULT_GOAL := help
@@ -187,6 +187,9 @@ test-model-embedded:
 
 test-simulation:
 	$(TEST) ./test/simulation -run TestSeeds -seed 697 -seeds 232
+
+test-ceiling:
+	@GOGC=400 $(TEST) -tags wide -count 1 -timeout 35m $(call tagged,wide,./test/ceiling)
 
 test-agree:
 	$(TEST) -count 1 ./test/agree -seed 17 -seeds 100
@@ -312,8 +315,9 @@ istio: $(BIN)/gotestsum $(BIN)/pilot-discovery ## Run the generated resources un
 $(BIN)/pilot-discovery:
 	CGO_ENABLED=0 GOBIN=$(abspath $(BIN)) $(GO) $(INSTALL) -tags vtprotobuf,disable_pgv $(ISTIOD)
 
-# CONTOUR_FLAGS='-run Contour/Limits' runs only some. Contour 1.33 comes with Envoy 1.38.
-contour: $(BIN)/gotestsum $(BIN)/contour .cache/contour/crds.yaml ## Run the generated settings under a real Contour, which is built once; needs micromamba
+# CONTOUR_FLAGS='-run Contour/Limits' runs only some. Contour 1.33 comes with Envoy 1.38. The test has no network, so dev
+# downloads the modules of the service.
+contour: dev $(BIN)/gotestsum $(BIN)/contour .cache/contour/crds.yaml ## Run the generated settings under a real Contour, which is built once; needs micromamba
 	scripts/needs.sh redis-server ip
 	ENVOY=$$(scripts/envoy.sh 1.38.3) $(SCENES) -exec $(abspath test/platform/contour/network.sh) $(CONTOUR_FLAGS) ./test/platform/contour
 

@@ -1,0 +1,81 @@
+package ceiling_test
+
+import (
+	"testing"
+	"time"
+)
+
+// A replica without a window has two connections, and its full batches have 37 requests with seven policies.
+const (
+	connections = 2
+	fullBatch   = 37
+	batchCost   = callCost + 7*fullBatch*bucketCost
+)
+
+func (f *fleet) fullRoundTrip() time.Duration { return f.distance + batchCost + f.readsLate }
+
+// wantFullBatches overloads the connections of one replica.
+func (f *fleet) wantFullBatches() {
+	most := connections * batchCost.Seconds() / f.fullRoundTrip().Seconds()
+	f.offer(1.5*most, time.Second)
+	o := f.offer(1.5*most, 4*time.Second)
+	f.awaitAnswers()
+	// Each connection spends about one round trip per second on a ping.
+	if o.decided < 0.95*most*(1-f.fullRoundTrip().Seconds()) || o.asInAnOutage() > 0 {
+		f.Errorf("%v, want %.2f decided", o, most)
+	}
+}
+
+func TestOneReplica_TakesNeitherDistanceNorItsOwnDelayForAQueue(t *testing.T) {
+	t.Parallel()
+	for _, s := range []setup{
+		{replicas: 1, distance: farAway},
+		{replicas: 1, readsLate: 12 * time.Millisecond},
+		{replicas: 1, readsLate: 30 * time.Millisecond},
+		{replicas: 1, distance: farAway, readsLate: 12 * time.Millisecond},
+	} {
+		play(t, s, func(f *fleet) {
+			f.wantFullBatches()
+			if f.saturated() > 0 {
+				f.Error("the replica blames Redis")
+			}
+		})
+	}
+}
+
+// A route can change, and a proxy can move to another server, while the connections stay open.
+func TestOneReplica_LearnsANewDistanceWithinASecond(t *testing.T) {
+	t.Parallel()
+	play(t, setup{replicas: 1}, func(f *fleet) {
+		f.offer(0.2, time.Second)
+		f.distance = farAway
+		f.redis.Delay(f.distance)
+		f.wantFullBatches()
+	})
+}
+
+func TestOneReplica_NeedsAtMostThreeMoreRoundTripsForABurst(t *testing.T) {
+	t.Parallel()
+	play(t, setup{replicas: 1, distance: farAway}, func(f *fleet) {
+		for _, roundTrips := range []int{1, 2, 5, 10} {
+			o := f.burst(roundTrips * connections * fullBatch)
+			f.awaitAnswers()
+			if most := time.Duration(roundTrips+3)*f.fullRoundTrip() + batchCost; o.failed() > 0 || o.wait(1) > most {
+				f.Errorf("a burst of %d round trips ends after %v, want %v: %v", roundTrips, o.wait(1), most, o)
+			}
+			time.Sleep(10 * time.Second)
+		}
+	})
+}
+
+func TestBurstOf5000_LosesNothing(t *testing.T) {
+	t.Parallel()
+	for _, replicas := range []int{1, 2, 12} {
+		play(t, setup{replicas: replicas, policies: 3}, func(f *fleet) {
+			o := f.burst(5000)
+			if f.awaitAnswers(); o.failed() > 0 {
+				f.Error(o)
+			}
+		})
+	}
+}

@@ -1,0 +1,201 @@
+// Package ceiling_test runs many replicas at the capacity of one Redis, in virtual time.
+//
+// A replica is the service from its guard down to the socket, with the default timeout, breaker and bucket cache. It
+// needs no time for its own work.
+//
+//	redis_test.go    a Redis whose commands take time
+//	fleet_test.go    the replicas, and how Envoy chooses among them
+//	traffic_test.go  requests, and what became of them
+//	scenes_test.go   floods and faults, and their targets; wide_test.go plays them in all sizes
+//	alone_test.go    what a replica must not pay for that while Redis has room
+package ceiling_test
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/honestlimit/ratelimit/internal/observe/proxies"
+	"github.com/honestlimit/ratelimit/internal/redis/cluster"
+	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
+	"github.com/honestlimit/ratelimit/pkg/emergency"
+	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
+	"github.com/honestlimit/ratelimit/test/lib/memnet"
+	"github.com/honestlimit/ratelimit/test/lib/memredis"
+)
+
+// setup describes a fleet. Zero values mean the defaults.
+type setup struct {
+	replicas int
+	// mode is that of all policies. Default fail_closed.
+	mode limit.FailMode
+	// policies is how many cover each request. Default 7.
+	policies int
+	// distance is the round trip to an idle Redis. Default 200 µs.
+	distance time.Duration
+	// timeout is Envoy's. Default 250 ms, as in generated filters.
+	timeout time.Duration
+	// holdsReplies is passed to Redis.
+	holdsReplies bool
+	// readsLate is how long each reply waits until its replica gets a CPU.
+	readsLate time.Duration
+}
+
+func (s setup) withDefaults() setup {
+	s.mode, s.policies = cmp.Or(s.mode, limit.FailClosed), cmp.Or(s.policies, 7)
+	s.distance, s.timeout = cmp.Or(s.distance, 200*time.Microsecond), cmp.Or(s.timeout, 250*time.Millisecond)
+	return s
+}
+
+func (s setup) String() string {
+	name := fmt.Sprintf("%d_replicas,%v,%d_policies,%v_away,timeout_%v", s.replicas, s.mode, s.policies, s.distance, s.timeout)
+	if s.holdsReplies {
+		name += ",held_replies"
+	}
+	if s.readsLate > 0 {
+		name += fmt.Sprint(",late_by_", s.readsLate)
+	}
+	return name
+}
+
+type fleet struct {
+	*testing.T
+	setup
+	redis     *redis // the first master
+	sentinels *sentinels
+	endpoint  *limit.Endpoint
+	random    *rand.Rand
+	all       []*replica
+	running   sync.WaitGroup
+	traffic
+}
+
+type replica struct {
+	guard   *failure.Guard
+	breaker *failure.Breaker
+	store   *redisstore.Store
+	// isHealthy is what Envoy's last health check has found.
+	isHealthy   atomic.Bool
+	wasDegraded atomic.Bool
+}
+
+// play runs a scene as a subtest, with a fleet that is connected and idle.
+func play(t *testing.T, s setup, scene func(*fleet)) {
+	s = s.withDefaults()
+	t.Run(s.String(), func(t *testing.T) {
+		t.Parallel()
+		synctest.Test(t, func(t *testing.T) {
+			f := &fleet{
+				T: t, setup: s, redis: newRedis(memredis.New(t), s.distance, s.holdsReplies), random: rand.New(rand.NewPCG(*seed, 0)),
+				endpoint: &limit.Endpoint{Domain: "shop", ID: "api", FailMode: s.mode},
+			}
+			f.sentinels = &sentinels{master: f.redis, moved: make(chan struct{}), dialer: lateDialer{f.redis.Network, s.readsLate}}
+			t.Cleanup(f.running.Wait)
+			f.add(s.replicas)
+			time.Sleep(2 * proxies.CheckInterval)
+			scene(f)
+		})
+	})
+}
+
+// add starts replicas within a second, and returns immediately.
+func (f *fleet) add(replicas int) {
+	for range replicas {
+		breaker, err := failure.NewBreaker(failure.BreakerConfig{})
+		kit.Check(f, err)
+		r := &replica{breaker: breaker, store: redisstore.New(f.sentinels, breaker, redisstore.Config{})}
+		fallback := emergency.New()
+		fallback.Configure([]*limit.Endpoint{f.endpoint})
+		r.guard, err = failure.NewGuard(r.store, breaker, fallback, failure.GuardConfig{})
+		kit.Check(f, err)
+		f.all = append(f.all, r)
+		delay := time.Duration(f.random.Int64N(int64(time.Second)))
+		for _, run := range []func(context.Context){breaker.Run, r.store.Run, r.guard.Run, r.answerHealthChecks} {
+			f.running.Go(func() {
+				time.Sleep(delay)
+				run(f.Context())
+			})
+		}
+	}
+}
+
+func (r *replica) answerHealthChecks(ctx context.Context) {
+	for redisconn.Sleep(ctx, proxies.CheckInterval) {
+		works := cluster.Works(r.breaker.State(), r.store.Stats())
+		r.isHealthy.Store(works)
+		if !works {
+			r.wasDegraded.Store(true)
+		}
+	}
+}
+
+// pick chooses a replica as the generated cluster does: at random, and a degraded one only if none is healthy.
+func (f *fleet) pick() *replica {
+	hasHealthy := slices.ContainsFunc(f.all, func(r *replica) bool { return r.isHealthy.Load() })
+	for {
+		if r := f.all[f.random.IntN(len(f.all))]; r.isHealthy.Load() || !hasHealthy {
+			return r
+		}
+	}
+}
+
+// count returns for how many replicas something holds.
+func (f *fleet) count(holds func(*replica) bool) (n int) {
+	for _, r := range f.all {
+		if holds(r) {
+			n++
+		}
+	}
+	return n
+}
+
+// openedMoreThan returns how many breakers have opened more often than that.
+func (f *fleet) openedMoreThan(times uint64) int {
+	return f.count(func(r *replica) bool { return r.breaker.Snapshot().Opened > times })
+}
+
+// saturated returns how many replicas say that Redis is the bottleneck.
+func (f *fleet) saturated() int {
+	return f.count(func(r *replica) bool { return r.store.Stats().Saturated })
+}
+
+// lateDialer opens connections whose replies stay unread for a while.
+type lateDialer struct {
+	network *memredis.Network
+	delay   time.Duration
+}
+
+func (d lateDialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
+	conn, err := d.network.DialContext(ctx, network, address)
+	if err != nil || d.delay == 0 {
+		return conn, err
+	}
+	return &lateConn{Conn: conn.(*memnet.Conn), delay: d.delay}, nil
+}
+
+type lateConn struct {
+	*memnet.Conn
+	delay    time.Duration
+	isUnread atomic.Bool
+}
+
+func (c *lateConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	c.isUnread.Store(true)
+	defer c.isUnread.Store(false)
+	time.Sleep(c.delay)
+	return n, err
+}
+
+func (c *lateConn) HasUnread() bool { return c.isUnread.Load() || c.Conn.HasUnread() }

@@ -1,0 +1,50 @@
+//go:build wide
+
+package ceiling_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// inAllSizes plays a scene in both fail modes, and once with a Redis that holds its replies.
+func inAllSizes(t *testing.T, scene func(*fleet)) {
+	for _, replicas := range []int{2, 6, 12, 24, 60} {
+		play(t, setup{replicas: replicas, mode: limit.FailClosed}, scene)
+		play(t, setup{replicas: replicas, mode: limit.FailOpen}, scene)
+		play(t, setup{replicas: replicas, holdsReplies: true}, scene)
+	}
+}
+
+func TestAllSizes_SuddenFlood(t *testing.T) { inAllSizes(t, suddenFlood) }
+func TestAllSizes_Ramp(t *testing.T)        { inAllSizes(t, slowRamp) }
+func TestAllSizes_Pause(t *testing.T)       { inAllSizes(t, pauseFor(15*time.Second)) }
+func TestAllSizes_Failover(t *testing.T)    { inAllSizes(t, failover) }
+
+func TestAllSizes_ReplicasJoin(t *testing.T) {
+	for _, replicas := range []int{24, 60} {
+		play(t, setup{replicas: replicas / 12, mode: limit.FailClosed}, joinUntil(replicas))
+		play(t, setup{replicas: replicas / 3, mode: limit.FailOpen}, joinUntil(replicas))
+	}
+}
+
+func TestSuddenFlood_InOtherSetUps(t *testing.T) {
+	play(t, setup{replicas: 24, policies: 1}, suddenFlood)
+	play(t, setup{replicas: 24, policies: 20}, suddenFlood)
+	play(t, setup{replicas: 12, distance: farAway / 2}, suddenFlood)
+	play(t, setup{replicas: 24, distance: farAway}, suddenFlood)
+}
+
+// A hand-written filter waits only 20 ms by default, of which a round trip in a flood takes half.
+func TestSuddenFlood_WithEnvoysDefaultTimeout(t *testing.T) {
+	play(t, setup{replicas: 12, timeout: 20 * time.Millisecond}, func(f *fleet) {
+		f.offer(flood, time.Second)
+		during := f.offer(flood, 2*time.Second)
+		f.awaitAnswers()
+		if f.Log(during); during.decided < leastDecided[f.replicas] || f.openedMoreThan(0) > 0 {
+			f.Errorf("want %v decided, and closed breakers", leastDecided[f.replicas])
+		}
+	})
+}
