@@ -157,7 +157,10 @@ groups:
         for: 1m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} is overloaded, and sheds {{ $value | humanizePercentage }} of its calls"
+          summary: >-
+            {{ if printf "max_over_time(ratelimit_store_saturated{namespace=%q, job=%q, instance=%q}[2m]) > 0" $labels.namespace $labels.job $labels.instance | query -}}
+            Redis is the bottleneck, so more replicas do not help: {{ $labels.instance }}
+            {{- else }}{{ $labels.instance }} is overloaded, and{{ end }} sheds {{ $value | humanizePercentage }} of its calls
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/overload.md
 
       # An overload that is over pages no one. irate stands in if there are no two scrapes within 30 s.
@@ -172,7 +175,10 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} is overloaded, and sheds {{ $value | humanizePercentage }} of its calls"
+          summary: >-
+            {{ if printf "max_over_time(ratelimit_store_saturated{namespace=%q, job=%q, instance=%q}[2m]) > 0" $labels.namespace $labels.job $labels.instance | query -}}
+            Redis is the bottleneck, so more replicas do not help: {{ $labels.instance }}
+            {{- else }}{{ $labels.instance }} is overloaded, and{{ end }} sheds {{ $value | humanizePercentage }} of its calls
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/overload.md
 
       # The series of a policy appears with its first eviction.

@@ -38,6 +38,29 @@ tests:
               runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/redis-down.md
           - exp_labels: {severity: page, domain: mesh, endpoint_id: e}
             exp_annotations: *fifth
+  - name: an overload names Redis only for a replica that finds it saturated
+    interval: 10s
+    input_series:
+      - {series: 'ratelimit_decisions_total{job="j",instance="a",cause="overload"}', values: '0+20x30'}
+      - {series: 'ratelimit_shed_calls_total{job="j",instance="a"}', values: '0x30'}
+      - {series: 'ratelimit_store_saturated{job="j",instance="a"}', values: '1x30'}
+      - {series: 'ratelimit_decisions_total{job="j",instance="b",cause="overload"}', values: '0+20x30'}
+      - {series: 'ratelimit_shed_calls_total{job="j",instance="b"}', values: '0x30'}
+      - {series: 'ratelimit_store_saturated{job="j",instance="b"}', values: '0x30'}
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: RatelimitOverloaded
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: j, instance: a}
+            exp_annotations: &saturated
+              summary: "Redis is the bottleneck, so more replicas do not help: a sheds 100% of its calls"
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/overload.md
+          - {exp_labels: {severity: page, job: j, instance: a}, exp_annotations: *saturated}
+          - exp_labels: {severity: ticket, job: j, instance: b}
+            exp_annotations: &starved
+              summary: b is overloaded, and sheds 100% of its calls
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/overload.md
+          - {exp_labels: {severity: page, job: j, instance: b}, exp_annotations: *starved}
   - name: one replica sheds by fail modes, another with errors, and Redis is not blamed
     interval: 10s
     input_series:

@@ -141,8 +141,8 @@ func (c Cause) String() string {
 	return causeNames[c]
 }
 
-// IsOverload tells whether the cause lies with this process and not with the store: it gets more requests than it can
-// decide in time, or too little CPU.
+// IsOverload tells whether the store works, but this process gets more requests than the two can decide in time, or too
+// little CPU.
 func (c Cause) IsOverload() bool {
 	return c == CauseQueueFull || c == CauseDropped || c == CauseOverload || c == CauseStalled
 }
@@ -153,7 +153,7 @@ func (c Cause) Meaning() string {
 	case CauseDeadline, CauseIOTimeout:
 		return "Redis does not answer in time. It hangs, or is blocked by a slow command, a full disk or swapping."
 	case CauseQueueFull, CauseDropped, CauseOverload: // CauseStalled is an overload too, but has another remedy.
-		return "The service gets more requests than it can decide in time. Add replicas or CPU, or raise Envoy's timeout."
+		return "More requests arrive than can be decided in time."
 	case CauseNotConnected, CauseDial, CauseReset, CauseClosed:
 		return "Redis cannot be reached. It is not running, its address is wrong, or a firewall is in between."
 	case CauseReadOnly, CauseMasterDown:

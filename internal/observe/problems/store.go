@@ -26,8 +26,11 @@ func (f *findings) addStore(s *Snapshot) {
 		p.Why = strings.TrimSpace(p.Why + " Limits are enforced " + counting.Instead + ".")
 	}
 	switch {
+	case counting.Trouble == telemetry.RedisSaturated:
+		p.Kind = "overload"
+		p.Remedy = "Give Redis a faster core or more masters, or stop the flood in Envoy. More service replicas do not help."
 	case counting.IsOverload():
-		p.Kind, p.Remedy = "overload", "Redis itself works. Add replicas or CPU."
+		p.Kind, p.Remedy = "overload", "Redis itself works. Add replicas or CPU, or raise Envoy's timeout."
 		if counting.Trouble == telemetry.LargeCallsDenied {
 			p.Severity, p.Remedy = summary.Warning, "If those calls are wanted, add replicas or memory."
 		}

@@ -1,7 +1,10 @@
 package problems
 
 import (
+	"strings"
 	"testing"
+
+	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
 )
 
 func TestFindings_TellAFlappingRedisFromOneOutage(t *testing.T) {
@@ -21,6 +24,16 @@ func TestFindings_TellAFlappingRedisFromOneOutage(t *testing.T) {
 		f.addFlapping(steps)
 		if got := len(f.problems) == 1; got != c.want {
 			t.Errorf("%s: got %v", name, f.problems)
+		}
+	}
+}
+
+func TestFindings_AdviseMoreReplicasOnlyIfRedisHasRoom(t *testing.T) {
+	for trouble, want := range map[telemetry.Trouble]bool{telemetry.Overloaded: true, telemetry.RedisSaturated: false} {
+		var f findings
+		f.addStore(&Snapshot{Counting: telemetry.Enforcement{Enforced: telemetry.Partly, Trouble: trouble}})
+		if p := f.problems[0]; p.Kind != "overload" || strings.Contains(p.Remedy, "Add replicas") != want {
+			t.Errorf("%s: got %+v", trouble, p)
 		}
 	}
 }

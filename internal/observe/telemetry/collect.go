@@ -107,6 +107,7 @@ func WatchStore(reg prometheus.Registerer, stats func() redisstore.Stats) {
 		emit(storeConnectionsReady, float64(now.Connected))
 		emit(storeQueueDepth, float64(now.Queued))
 		emit(storeInFlight, float64(now.InFlight))
+		emit(storeSaturated, oneIf(now.Saturated))
 		emit(bucketCacheTotal, float64(now.Cache.Admitted), "admitted")
 		emit(bucketCacheTotal, float64(now.Cache.Denied), "denied")
 		emit.releasedStore(now)

@@ -49,6 +49,7 @@ type Trouble string
 // The troubles. One client can cause LargeCallsDenied, an overload without harm to the others.
 const (
 	RedisFails       Trouble = "Redis fails"
+	RedisSaturated   Trouble = "Redis is saturated"
 	Overloaded       Trouble = "overloaded"
 	LargeCallsDenied Trouble = "large calls are denied"
 )
@@ -98,13 +99,28 @@ func Enforced(servers []cluster.ShardStats, recent Recent) Enforcement {
 			e.Enforced = NotAtAll
 		}
 		e.Text = fmt.Sprintf("%d of the last %d requests were decided without Redis", without, total)
-		if cause.IsOverload() {
-			e.Text = fmt.Sprintf("%s: %d of the last %d requests followed their fail mode", overloaded, without, total)
-			e.Why, e.Runbook, e.Trouble = cause.Meaning(), overloadRunbook, Overloaded
-			return e
+		// In the queue of Redis, calls with a short timeout end before their round trip does.
+		if cause.IsOverload() || cause == failure.CauseDeadline && isSaturated(servers) {
+			return e.asOverload(servers, fmt.Sprintf("%d of the last %d requests followed their fail mode", without, total))
 		}
 	}
 	e.Why, e.Runbook, e.Trouble = e.Cause.Meaning(), Runbook, RedisFails
+	return e
+}
+
+func isSaturated(servers []cluster.ShardStats) bool {
+	return slices.ContainsFunc(servers, func(s cluster.ShardStats) bool { return s.Store.Saturated })
+}
+
+// asOverload says whether Redis or this replica is the bottleneck.
+func (e Enforcement) asOverload(servers []cluster.ShardStats, harm string) Enforcement {
+	e.Runbook = overloadRunbook
+	if isSaturated(servers) {
+		e.Text, e.Trouble = "Redis is overloaded: "+harm, RedisSaturated
+		e.Why = "Redis is the bottleneck: it gets more requests than it can decide, and round trips wait in its queue."
+		return e
+	}
+	e.Text, e.Why, e.Trouble = overloaded+": "+harm, e.Cause.Meaning(), Overloaded
 	return e
 }
 

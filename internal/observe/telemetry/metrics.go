@@ -166,6 +166,9 @@ var (
 	storeQueueDepth       = gauge("ratelimit_store_queue_depth", "Decisions that wait for a connection.")
 	storeInFlight         = gauge("ratelimit_store_in_flight", "Decisions that were sent to Redis and have no answer yet.")
 
+	storeSaturated = gauge("ratelimit_store_saturated",
+		"1 if, in the last 10 s, the queueing delay of a Redis master has kept decisions waiting in this replica.")
+
 	bucketCacheTotal = counter("ratelimit_bucket_cache_total",
 		"Requests that were answered without calling Redis: admitted with prefetched tokens, or denied "+
 			"because it had just denied the bucket.",

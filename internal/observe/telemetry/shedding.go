@@ -65,7 +65,7 @@ func (s *Shedding) Count(lacking intake.Resource) {
 // Judge returns the status if calls were shed in the last seconds, and otherwise e. What is wrong with Redis comes
 // first.
 func (s *Shedding) Judge(e Enforcement) Enforcement {
-	if e.Trouble == RedisFails && e.Cause != failure.CauseNone {
+	if e.Trouble == RedisFails && e.Cause != failure.CauseNone || e.Trouble == RedisSaturated {
 		return e
 	}
 	for _, short := range [...]*shortage{&s.cpu, &s.memory} {
@@ -82,7 +82,7 @@ func (s *Shedding) Judge(e Enforcement) Enforcement {
 	return e
 }
 
-// IsOverload tells whether the status is that of an overloaded service.
+// IsOverload tells whether the status is that of an overloaded service or Redis.
 func (e Enforcement) IsOverload() bool {
-	return e.Trouble == Overloaded || e.Trouble == LargeCallsDenied
+	return e.Trouble == Overloaded || e.Trouble == RedisSaturated || e.Trouble == LargeCallsDenied
 }

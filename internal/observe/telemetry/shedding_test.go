@@ -17,6 +17,29 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
+func TestEnforced_BlamesASaturatedRedisOnlyIfRequestsAreShed(t *testing.T) {
+	historyTest(t, func(h *telemetry.History, decide func(int, failure.Decision)) {
+		masters := make([]cluster.ShardStats, 2)
+		for i := range masters {
+			masters[i].Store.Connected, masters[i].Breaker.State = 1, failure.Closed
+		}
+		masters[1].Store.Saturated = true
+		decide(18, admitted)
+		time.Sleep(summary.Step)
+		if got := telemetry.Enforced(masters, h.Recent()); got.IsOverload() {
+			t.Errorf("while Redis decides everything, the status is %+v", got)
+		}
+		for _, cause := range []failure.Cause{failure.CauseOverload, failure.CauseDeadline} {
+			decide(2, failure.Decision{Reason: failure.FailClosed, Cause: cause})
+			time.Sleep(summary.Step)
+			got := telemetry.Enforced(masters, h.Recent())
+			if !strings.HasPrefix(got.Text, "Redis is overloaded: 2 of the last") || got.Trouble != telemetry.RedisSaturated {
+				t.Errorf("the status is %+v", got)
+			}
+		}
+	})
+}
+
 func TestEnforced_DoesNotBlameRedisForOverload(t *testing.T) {
 	historyTest(t, func(h *telemetry.History, decide func(int, failure.Decision)) {
 		decide(18, admitted)
