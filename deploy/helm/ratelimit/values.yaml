@@ -76,6 +76,7 @@ clusterDomain: cluster.local
 
 replicas: 2                                # ignored with autoscaling
 # Needs the Metrics Server. While Redis is down, each replica allows its own fallback_rate_per_process.
+# More replicas do not help if Redis is the bottleneck (docs/operate/sizing.md).
 autoscaling:
   enabled: false
   minReplicas: 2
