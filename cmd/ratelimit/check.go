@@ -19,7 +19,7 @@ import (
 )
 
 type checkCmd struct {
-	Against     []string      `placeholder:"OLD" sep:"none" env:"-" help:"Show what changes from this old file or directory. Repeatable."`
+	Against     []string      `placeholder:"OLD" sep:"none" env:"-" help:"Show what changes from this old file or directory, and in which order to deploy that. Repeatable."`
 	Send        generate.Send `enum:"all,matching" default:"all" env:"-" help:"With --against: the --send of your proxies, all or matching."`
 	Regenerated bool          `env:"-" help:"With --against: the proxies are generated again before the edit is deployed, so that is no warning."`
 	Strict      bool          `env:"-" help:"Exit with code 1 if there is a warning."`

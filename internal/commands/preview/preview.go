@@ -1,12 +1,13 @@
 // Package preview tells what an edit of the policies changes, and what to do before it is applied.
 //
-//	preview.go   loads the old version, and compares the proxies
+//	preview.go   loads the old version
 //	pair.go      finds the old version of each policy, also if it was renamed or moved
 //	policy.go    compares two versions of a policy in words
 //	compiled.go  finds what differs in the compiled policy beyond those words
 //	usage.go     tells whether stored usage survives
 //	override.go  compares overrides
 //	domain.go    compares teams and the rest of a domain
+//	order.go     compares the proxies, and tells in which order to deploy the edit
 //	text.go      the report as text
 package preview
 
@@ -17,10 +18,8 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/honestlimit/ratelimit/internal/commands/generate"
-	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -30,6 +29,8 @@ type Report struct {
 	IsCompared bool           `json:"compared"`
 	Policies   []PolicyChange `json:"policies"`
 	Domains    []DomainChange `json:"domains"`
+	// Orders has the changed domains that have or had policies with match or per.
+	Orders []DomainOrder `json:"orders"`
 	// Notes need no action before the edit is applied, and Warnings do.
 	Notes    []string      `json:"notes"`
 	Warnings policy.Faults `json:"-"`
@@ -48,7 +49,7 @@ type Proxies struct {
 // Against compares policies with their old version in some files and directories. It leaves out the teams that
 // have errors in loadErr, which came with next and can be nil.
 func Against(format policy.Format, oldPaths []string, next *policy.Set, loadErr error, running Proxies) *Report {
-	r := &Report{Policies: []PolicyChange{}, Domains: []DomainChange{}, Notes: []string{}}
+	r := &Report{Policies: []PolicyChange{}, Domains: []DomainChange{}, Orders: []DomainOrder{}, Notes: []string{}}
 	old := r.load(format, oldPaths)
 	if r.IsCompared = old != nil; !r.IsCompared {
 		return r
@@ -71,7 +72,9 @@ func Against(format policy.Format, oldPaths []string, next *policy.Set, loadErr 
 		case len(old.Domains()) > 0:
 			r.warnOfNewDomain(after, pairs)
 		}
+		r.addOrder(name, before, after, running)
 	}
+	r.splitRenames(old, next)
 	return r
 }
 
@@ -123,48 +126,9 @@ func IsEmpty(path string) bool {
 	return path == os.DevNull || err == nil && info.Mode().IsRegular() && info.Size() == 0
 }
 
-// compareProxies judges a proxy that was generated for the old version, as the service will.
-func (r *Report) compareProxies(old, next *policy.Domain, running Proxies) {
-	rules, warn := proxies.Matched(next), r.warn
-	if running.AreRegenerated {
-		warn = func(_ *policy.Policy, format string, args ...any) { r.note(format, args...) }
-	}
-	if len(proxies.Matched(old)) == 0 {
-		if len(rules) > 0 {
-			warn(rules[0], "generate the proxies first: domain %s had no policy with match or per", next.Name())
-		}
-		return
-	}
-	proxy, sidecar := generate.Manifest(old, running.Send), generate.Manifest(old, generate.SendMatching)
-	for _, p := range rules {
-		if gaps := proxy.Gaps(p); len(gaps) > 0 {
-			warn(p, "generate the proxies again first: for %s, a proxy %s", p.Endpoint.ID, strings.Join(gaps, ", and "))
-		} else if gaps := sidecar.Gaps(p); len(gaps) > 0 {
-			r.note("generate sidecars again first: for %s, a proxy with --send matching %s", p.Endpoint.ID, gaps[0])
-		}
-	}
-	if proxy.Compare(next, time.Now()).HasOldOutageRules {
-		r.note("until they are generated again, the proxies of domain %s follow the old policies while the service is down",
-			next.Name())
-	}
-	if r.addsDenylist(next.Name()) && generate.Manifest(next, generate.SendMatching).MissesDenylists(next, time.Now()) {
-		r.note("in sidecars and other proxies with --send matching, a denylist of domain %s holds only for requests "+
-			"that some policy covers: %s", next.Name(), proxies.SendAll)
-	}
-}
-
-// addsDenylist tells whether the edit adds or changes a denylist that names no policy.
-func (r *Report) addsDenylist(domain string) bool {
-	return slices.ContainsFunc(r.Domains, func(c DomainChange) bool {
-		return c.Name == domain && slices.ContainsFunc(c.OverrideGroups, func(g OverrideGroup) bool {
-			return g.Kind == "deny" && g.EndpointID == "" && g.Change != "removed"
-		})
-	})
-}
-
 // warnOfNewDomain warns of policies that limit nothing until a proxy uses their domain, which may be misspelt.
 func (r *Report) warnOfNewDomain(d *policy.Domain, pairs []pair) {
-	const remedy = "correct its name, or configure the proxies for it first"
+	const remedy = "correct its name, or configure the proxies for it"
 	hasMoved := false
 	for _, p := range pairs {
 		if p.old != nil && p.next != nil && p.next.Endpoint.Domain == d.Name() {

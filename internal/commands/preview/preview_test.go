@@ -59,6 +59,7 @@ func check(t *testing.T, r *Report, text string, warnings ...string) {
 }
 
 func TestAgainst_TellsWhatAnEditDoes(t *testing.T) {
+	const proxiesFirst = "order for domain shop: proxies first, then the service"
 	const (
 		a, b      = "{name: a, " + hourly + "}", "{name: b, token_bucket: {rate: 5/s}}"
 		costly    = "{path_prefix: /api, cost: 10}"
@@ -91,10 +92,10 @@ func TestAgainst_TellsWhatAnEditDoes(t *testing.T) {
 		"concurrency":      {shop, with("running: {limit: 3, for_at_most: 1min}"), "tightened policy api", nil},
 		"wider":            {shop, edit("{path_prefix: /api}", "{}"), "/api/** -> all requests (wider)", nil},
 		"narrower":         {shop, edit("/api", "/api/v1"), "(narrower)", nil},
-		"elsewhere":        {shop, edit("/api", "/apis"), "/api/** -> /apis/** note: generate sidecars again", nil},
+		"elsewhere":        {shop, edit("/api", "/apis"), "/api/** -> /apis/** " + proxiesFirst + " with sidecars or --send matching: split this edit", nil},
 		"except":           {shop, with("except: {path: /api/free}"), "except not set -> /api/free (wider)", nil},
 		"shadow":           {with("shadow: true"), shop, "shadow true -> not set (enforced)", nil},
-		"fail mode":        {shop, edit("closed", "open"), "fail_closed -> fail_open note: until they are generated", nil},
+		"fail mode":        {shop, edit("closed", "open"), "fail_closed -> fail_open " + proxiesFirst + " note: until they are generated", nil},
 		"cost":             {shop, with("cost: 5"), "cost not set -> 5", nil},
 		"exemption":        {shop, shop + exemption, "added exemption health", nil},
 		"removed":          {shop + exemption, shop, "removed exemption health", nil},

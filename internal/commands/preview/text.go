@@ -10,7 +10,7 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// String shows the changes and the notes, but not the warnings.
+// String shows the changes, the order and the notes, but not the warnings.
 func (r *Report) String() string {
 	var blocks []string
 	for i := range r.Policies {
@@ -18,6 +18,9 @@ func (r *Report) String() string {
 	}
 	for i := range r.Domains {
 		blocks = append(blocks, r.Domains[i].String())
+	}
+	for _, o := range r.Orders {
+		blocks = append(blocks, o.String())
 	}
 	if len(r.Notes) > 0 {
 		blocks = append(blocks, "note: "+strings.Join(r.Notes, "\nnote: ")+"\n")
