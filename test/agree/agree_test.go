@@ -6,6 +6,7 @@
 //	tools_test.go    the checks of lint, test, explain and replay
 //	outage_test.go   the check with the service stopped, and its excuses
 //	shrink_test.go   makes a case that fails small
+//	edits_test.go    the order that check --against prints for an edit
 //
 // This runs one check on 200 cases:
 //

@@ -90,7 +90,11 @@ func play(t *testing.T, cases []*draw.Case, counts tally) []*trial {
 	s := newStack(t, counts)
 	all := make([]*trial, len(cases))
 	for i, c := range cases {
-		all[i] = s.prepare(t, c, fmt.Sprint("case", i))
+		name, send := fmt.Sprint("case", i), generate.SendAll
+		if c.Proxy.SendsMatching && !slices.ContainsFunc(c.Overrides, deniesOnAllRoutes) {
+			send = generate.SendMatching
+		}
+		all[i] = s.prepare(t, c, name, name, send)
 	}
 	trials := slices.DeleteFunc(slices.Clone(all), func(tr *trial) bool { return tr == nil })
 	if len(trials) == 0 {
@@ -165,13 +169,14 @@ func backend(w http.ResponseWriter, r *http.Request) {
 
 var bootstrap = template.Must(template.ParseFiles("testdata/envoy.yaml"))
 
-// prepare writes the policy files of a case, and generates its proxy.
-func (s *stack) prepare(t *testing.T, c *draw.Case, name string) *trial {
-	set, err := c.Load(filepath.Join(s.dir, name), name)
+// prepare writes the policy files of a case, and generates its proxy. The name is that of its directory and its
+// listener. The service loads only the directory that is named after the domain.
+func (s *stack) prepare(t *testing.T, c *draw.Case, name, domain string, send generate.Send) *trial {
+	set, err := c.Load(filepath.Join(s.dir, name), domain)
 	if err != nil || len(c.Policies) == 0 {
 		return nil
 	}
-	tr := &trial{stack: s, Case: c, set: set, domain: set.Domain(name), address: kit.Address(t), conns: map[string]net.Conn{}}
+	tr := &trial{stack: s, Case: c, set: set, domain: set.Domain(domain), address: kit.Address(t), conns: map[string]net.Conn{}}
 	tokens := map[string]string{} // A client keeps its JWT, and each signature differs.
 	for _, r := range c.Requests {
 		r = r.WithDefaults()
@@ -200,12 +205,9 @@ func (s *stack) prepare(t *testing.T, c *draw.Case, name string) *trial {
 		c.Proxy, name, s.dir, s.logFile(), kit.SocketAddress(s.admin), kit.SocketAddress(tr.address),
 		kit.SocketAddress(s.backend), tr.logFields(t), tr.hasTLS, s.server,
 	}))
-	cfg := generate.Config{Host: "127.0.0.1", Port: must(strconv.Atoi(kit.Port(s.grpc))), Timeout: kit.EnvoyTimeout}
+	cfg := generate.Config{Host: "127.0.0.1", Port: must(strconv.Atoi(kit.Port(s.grpc))), Timeout: kit.EnvoyTimeout, Send: send}
 	if c.Proxy.Composite {
 		cfg.Envoy = s.version
-	}
-	if c.Proxy.SendsMatching && !slices.ContainsFunc(c.Overrides, deniesOnAllRoutes) {
-		cfg.Send = generate.SendMatching
 	}
 	g, err := generate.New(tr.domain, cfg)
 	if err == nil {
@@ -231,7 +233,9 @@ func (s *stack) logFile() string { return filepath.Join(s.dir, "access.log") }
 func (s *stack) start(t *testing.T, trials []*trial) {
 	var flags, configs []string
 	for _, tr := range trials {
-		flags = append(flags, "--policies", filepath.Join(s.dir, tr.domain.Name()))
+		if dir := filepath.Join(s.dir, tr.domain.Name()); !slices.Contains(flags, dir) {
+			flags = append(flags, "--policies", dir)
+		}
 		configs = append(configs, tr.config)
 		t.Cleanup(func() {
 			for _, conn := range tr.conns {

@@ -5,6 +5,7 @@
 //	vocabulary.go  what policies can read, with conditions and with the values that clients send
 //	policies.go    policies, overrides and teams
 //	requests.go    traffic
+//	edit.go        two versions of a case
 //
 // No limit refills while a test runs, so the speed of the machine changes no decision.
 package draw
