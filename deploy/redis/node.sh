@@ -72,6 +72,12 @@ grant() (
 	fi
 )
 
+# From 8.12 on, Redis opens a Cluster bus without TLS only if it is told to, and older servers reject that option. The bus has
+# no password, so run a Cluster only on a private network, as docker-compose.yaml does.
+protects_bus() {
+	redis-server --version | awk -F '[=.]' '{ exit !($1 == "Redis server v" && $2 * 1000 + $3 >= 8012) }'
+}
+
 # Redis and Sentinel write into their files, so these are made only once. A master that restarts is empty, and its replicas
 # would copy that: wait until one of them has been promoted.
 if [ ! -e "/state/configured-$kind" ]; then
@@ -86,6 +92,9 @@ cluster) grant cluster-users.acl ;;
 esac
 case $kind in
 sentinel) exec redis-server /state/sentinel.conf --sentinel "$@" ;;
-cluster) exec redis-server /state/cluster.conf "$@" ;;
+cluster)
+	if protects_bus; then set -- --cluster-bus-port-protected-mode no "$@"; fi
+	exec redis-server /state/cluster.conf "$@"
+	;;
 *) exec redis-server /state/redis.conf "$@" ;;
 esac

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os/exec"
 	"slices"
 	"strings"
 
@@ -163,7 +164,19 @@ func (t *Cluster) lines(spec nodeSpec) []string {
 	if t.cfg.TLS != nil {
 		lines = append(lines, "tls-cluster yes")
 	}
-	return append(lines, t.dataLines(spec)...)
+	return slices.Concat(lines, openBusLines(spec.program), t.dataLines(spec))
+}
+
+// openBusLines let a server open its Cluster bus without TLS, here on loopback. Redis needs them from 8.12 on. Older
+// versions reject them, and so does Valkey.
+func openBusLines(program string) []string {
+	version, _ := exec.Command(program, "--version").Output() // The start reports a program that does not run.
+	var major, minor int
+	_, _ = fmt.Sscanf(string(version), "Redis server v=%d.%d", &major, &minor) // They stay 0 for another server.
+	if major > 8 || major == 8 && minor >= 12 {
+		return []string{"cluster-bus-port-protected-mode no"}
+	}
+	return nil
 }
 
 // meet introduces other to the node, and through it to all.

@@ -369,6 +369,7 @@ func (s *Set) dataLines(spec nodeSpec) []string {
 	if slices.Contains(s.cfg.RedisLines, "cluster-enabled yes") { // The default port of its bus may be in use.
 		_, bus, _ := net.SplitHostPort(spec.directBus)
 		lines = append(lines, "cluster-port "+bus)
+		lines = append(lines, openBusLines(spec.program)...)
 	}
 	return append(lines, s.cfg.RedisLines...)
 }
