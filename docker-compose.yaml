@@ -12,7 +12,7 @@
 version: "3.8"
 
 x-node: &node
-  image: redis:8-alpine
+  image: docker.io/library/redis:8.12-alpine
   volumes: [/state, "./deploy:/deploy:ro", "service-passwords:/passwords/service:ro", "server-passwords:/passwords/servers:ro"]
   environment: {REDIS_MASTER_HOST: "${STORE_NET:-172.31.213}.101"}
   depends_on:
@@ -83,7 +83,7 @@ services:
     restart: unless-stopped
 
   redis:
-    image: redis:8-alpine
+    image: docker.io/library/redis:8.12-alpine
     deploy: {replicas: "${STANDALONE:-1}"}
     command:
       - redis-server
@@ -123,7 +123,7 @@ services:
 
   # Makes the passwords of the profiles below, once, and ends.
   passwords:
-    image: redis:8-alpine
+    image: docker.io/library/redis:8.12-alpine
     profiles: [ha, cluster]
     entrypoint: [sh, /deploy/compose/passwords.sh]
     user: "0:0"

@@ -39,6 +39,7 @@ static_resources:
     type: STRICT_DNS
     load_assignment:
       cluster_name: ratelimit
+      policy: {overprovisioning_factor: 100000} # A degraded replica gets calls only if no other is healthy.
       endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: ratelimit.ratelimit.svc.cluster.local, port_value: 8081}}}}]}]
     typed_extension_protocol_options:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
@@ -50,7 +51,21 @@ static_resources:
     circuit_breakers: {thresholds: [{max_requests: 65536, max_pending_requests: 65536, max_retries: 65536}]}
     # Ask no replica that is down, and if all are, do not wait for one.
     health_checks:
-    - {timeout: 0.5s, interval: 1s, no_traffic_interval: 1s, unhealthy_threshold: 2, healthy_threshold: 1, grpc_health_check: {}}
+    - timeout: 0.5s
+      interval: 1s
+      no_traffic_interval: 1s
+      unhealthy_threshold: 2
+      healthy_threshold: 1
+      # A gRPC health check, sent as HTTP. A draining replica can then answer "degraded", and serves until DNS has new ones.
+      http_health_check:
+        method: POST
+        path: /grpc.health.v1.Health/Check
+        codec_client_type: HTTP2
+        send: {text: "0000000000"} # An empty request.
+        receive: [{text: "00000000020801"}] # SERVING
+        request_headers_to_add:
+        - header: {key: content-type, value: application/grpc}
+        - header: {key: x-ratelimit-accept-degraded, value: "true"}
     common_lb_config: {healthy_panic_threshold: {value: 0}}
 
   - name: backend

@@ -164,6 +164,12 @@ data:
     	fi
     )
     
+    # From 8.12 on, Redis opens a Cluster bus without TLS only if it is told to, and older servers reject that option. The bus has
+    # no password, so run a Cluster only on a private network, as docker-compose.yaml does.
+    protects_bus() {
+    	redis-server --version | awk -F '[=.]' '{ exit !($1 == "Redis server v" && $2 * 1000 + $3 >= 8012) }'
+    }
+    
     # Redis and Sentinel write into their files, so these are made only once. A master that restarts is empty, and its replicas
     # would copy that: wait until one of them has been promoted.
     if [ ! -e "/state/configured-$kind" ]; then
@@ -178,7 +184,10 @@ data:
     esac
     case $kind in
     sentinel) exec redis-server /state/sentinel.conf --sentinel "$@" ;;
-    cluster) exec redis-server /state/cluster.conf "$@" ;;
+    cluster)
+    	if protects_bus; then set -- --cluster-bus-port-protected-mode no "$@"; fi
+    	exec redis-server /state/cluster.conf "$@"
+    	;;
     *) exec redis-server /state/redis.conf "$@" ;;
     esac
     
@@ -539,6 +548,7 @@ spec:
       automountServiceAccountToken: false
       enableServiceLinks: false            # variables RATELIMIT_... are flags of the service
       securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
+      terminationGracePeriodSeconds: 70 # for preStop, the drain delay and the requests in flight
       topologySpreadConstraints:
       - topologyKey: topology.kubernetes.io/zone
         maxSkew: 1
@@ -565,6 +575,8 @@ spec:
         env:
         # An older image ignores this variable, but would reject the flag --policy-cache.
         - {name: RATELIMIT_POLICY_CACHE, value: /var/cache/ratelimit/policies}
+        # DNS can cache the old pods for 30 s. Envoy calls a draining pod only while it knows no healthy one.
+        - {name: RATELIMIT_DRAIN_DELAY, value: 40s}
         ports:
         - {name: grpc, containerPort: 8081}
         - {name: admin, containerPort: 9090}
@@ -631,7 +643,7 @@ spec:
         labelSelector: {matchLabels: {app: ratelimit-redis}}
       containers:
       - name: redis
-        image: redis:8-alpine
+        image: docker.io/library/redis:8.12-alpine
         command: [sh, /deploy/redis/node.sh, redis]
         env:
         - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
@@ -647,7 +659,7 @@ spec:
         - {name: passwords, mountPath: /passwords/all}
         - {name: state, mountPath: /state}
       - name: sentinel
-        image: redis:8-alpine
+        image: docker.io/library/redis:8.12-alpine
         command: [sh, /deploy/redis/node.sh, sentinel]
         env:
         - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}

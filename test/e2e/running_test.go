@@ -148,7 +148,7 @@ func (m *slowMesh) envoyConfig(t *testing.T, edge, admin, backend string) string
 	second := strings.Replace(filter, "http.ratelimit\n", "http.ratelimit.second\n", 1) + strings.Replace(once, "HEADER", "later", 1)
 	text = text[:from] + first + second + text[to:]
 	for _, e := range []edit{
-		{"interval: 1s, no_traffic_interval: 1s", "interval: 0.05s, no_traffic_interval: 0.05s"},
+		{"interval: 1s\n      no_traffic_interval: 1s", "interval: 0.05s\n      no_traffic_interval: 0.05s"},
 		{"domains: [\"*\"]", "domains: [\"*\"], include_request_attempt_count: true, retry_policy: {retry_on: 5xx, num_retries: 2}"},
 		{
 			"endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: 127.0.0.1, port_value: 8081}}}}",

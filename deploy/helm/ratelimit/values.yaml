@@ -74,6 +74,7 @@ fullnameOverride: ""                       # up to 46 characters, which Kubernet
 # The cluster's DNS domain. Redis keeps host names on its volumes, so delete those if you change it.
 clusterDomain: cluster.local
 
+minReadySeconds: 10                        # how long new pods run before the old ones begin to drain
 replicas: 2                                # ignored with autoscaling
 # Needs the Metrics Server. While Redis is down, each replica allows its own fallback_rate_per_process.
 # More replicas do not help if Redis is the bottleneck (docs/operate/sizing.md).
@@ -104,8 +105,8 @@ redis:
   url: ""
   # For the Redis of the chart: its image, and a Secret with its passwords (docs/install/kubernetes.md). Without a
   # Secret, the chart makes one. That needs "helm install": tools that use "helm template", such as Argo CD, would change
-  # the passwords each time.
-  image: redis:8-alpine
+  # the passwords each time. Name a minor version, and never lower it: an older Redis cannot read the data of a newer one.
+  image: docker.io/library/redis:8.12-alpine
   passwords: ""
   # The volume of each Redis pod. Kubernetes does not allow changing these two after the installation.
   storageClass: ""                         # empty: the cluster's default

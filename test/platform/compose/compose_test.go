@@ -164,7 +164,7 @@ func (p *project) standIn(t *testing.T) {
 	for _, program := range []string{"redis-server", "redis-cli", "sh", "awk", "cat", "mv", "sleep"} {
 		programs = append(programs, lookPath(t, program))
 	}
-	p.engine.importImage(t, "redis:8-alpine", programs...)
+	p.engine.importImage(t, "docker.io/library/redis:8.12-alpine", programs...)
 }
 
 func lookPath(t *testing.T, program string) string {

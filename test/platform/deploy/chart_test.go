@@ -110,7 +110,7 @@ monitoring: {enabled: true, labels: {release: kube-prometheus-stack}}
 		t.Error("the chart installs a Redis although there is one")
 	}
 	container := get[*appsv1.Deployment](all, "ratelimit").Spec.Template.Spec.Containers[0]
-	if len(container.Env) != 2 || container.Env[1].Value != "otlp" {
+	if len(container.Env) != 3 || container.Env[2].Value != "otlp" {
 		t.Errorf("the variables are %v", container.Env)
 	}
 	mounts := container.VolumeMounts

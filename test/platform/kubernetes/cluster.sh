@@ -69,7 +69,7 @@ control_plane() {
 	start kube-controller-manager "${options[@]}" --flex-volume-plugin-dir /run/cluster/plugins \
 		--root-ca-file $certificate --service-account-private-key-file $key
 	start kube-scheduler "${options[@]}"
-	printf '%s\n' "$CLUSTER_DOMAIN {" 'kubernetes {' "kubeconfig $KUBECONFIG test" 'ttl 30' '}' '}' \
+	printf '%s\n' "$CLUSTER_DOMAIN {" 'kubernetes {' "kubeconfig $KUBECONFIG test" 'ttl 30' '}' 'cache 30' '}' \
 		'. {' 'template ANY ANY {' 'rcode NXDOMAIN' '}' '}' >/run/cluster/Corefile
 	start coredns -conf /run/cluster/Corefile
 

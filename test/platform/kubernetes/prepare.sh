@@ -65,7 +65,9 @@ standin() {
 }
 
 standin pause test.invalid/pause:1 '["sleep", "1000000"]'
-standin redis docker.io/library/redis:8-alpine '[]' "$cache"/conda/bin/redis-{server,cli}
+for tag in 8-alpine 8.12-alpine; do # The first is that of the charts up to 0.8.0.
+	standin redis-$tag docker.io/library/redis:$tag '[]' "$cache"/conda/bin/redis-{server,cli}
+done
 standin envoy test.invalid/envoy:1 '["envoy-gateway"]' "$envoy" .cache/bin/envoy-gateway
 
 # The guide's commands build the service's image. Here buildah stands in for Docker, and the nodes import the image instead of

@@ -15,7 +15,13 @@ spec:
   {{- end }}
   selector: {matchLabels: {app: {{ $name }}}}
   # Envoy looks the replicas up every five seconds. It must know the new ones before the old ones go.
-  minReadySeconds: 10
+  {{- /* The pods of charts up to 0.8.0 drain too briefly for a DNS cache, so they are replaced later. */}}
+  {{- $running := lookup "apps/v1" "Deployment" .Release.Namespace $name }}
+  {{- $minReady := .Values.minReadySeconds | default 10 }}
+  {{- if and $running (not (contains "RATELIMIT_DRAIN_DELAY" (toJson $running.spec))) }}
+  {{- $minReady = max $minReady 40 }}
+  {{- end }}
+  minReadySeconds: {{ $minReady }}
   strategy: {rollingUpdate: {maxUnavailable: 0, maxSurge: 100%}}
   template:
     metadata:
@@ -23,6 +29,7 @@ spec:
       {{- include "ratelimit.podAnnotations" . }}
     spec:
       {{- include "ratelimit.podSettings" . }}
+      terminationGracePeriodSeconds: 70 # for preStop, the drain delay and the requests in flight
       topologySpreadConstraints:
       {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
       - topologyKey: {{ . }}
@@ -51,6 +58,10 @@ spec:
         env:
         # An older image ignores this variable, but would reject the flag --policy-cache.
         - {name: RATELIMIT_POLICY_CACHE, value: /var/cache/ratelimit/policies}
+        {{- if not (contains `"name":"RATELIMIT_DRAIN_DELAY"` (toJson .Values.env)) }}
+        # DNS can cache the old pods for 30 s. Envoy calls a draining pod only while it knows no healthy one.
+        - {name: RATELIMIT_DRAIN_DELAY, value: 40s}
+        {{- end }}
         {{- if $console.enabled }}
         - {name: RATELIMIT_TOP, value: "true"} # for the console's lists of clients
         {{- end }}

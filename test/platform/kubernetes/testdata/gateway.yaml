@@ -59,7 +59,7 @@ spec:
   selector: {matchLabels: {app: redis}}
   template:
     metadata: {labels: {app: redis}}
-    spec: {containers: [{name: redis, image: "redis:8-alpine", command: [redis-server, --protected-mode, "no"]}]}
+    spec: {containers: [{name: redis, image: "docker.io/library/redis:8.12-alpine", command: [redis-server, --protected-mode, "no"]}]}
 ---
 apiVersion: v1
 kind: Service
