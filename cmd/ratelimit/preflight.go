@@ -64,7 +64,7 @@ with the reason and the remedy. For what it cannot see, read
 ` + report.Docs + `preflight.md
 
 Exit code 0 if nothing failed, 1 if something did, 2 if a flag is invalid. Nothing is changed except by SENTINEL
-FLUSHCONFIG, SCRIPT LOAD, and a bucket rl:preflight:... that expires within a second.
+FLUSHCONFIG, SCRIPT LOAD, and some buckets rl:preflight:... that expire within a minute.
 
   ratelimit preflight --redis sentinel://s1,s2,s3/mymaster --redis-username ratelimit --redis-password-file redis.pw \
       --sentinel-username ratelimit --sentinel-password-file sentinel.pw \

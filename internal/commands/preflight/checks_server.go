@@ -222,6 +222,10 @@ func checkSetup(d *deployment, f *findings) {
 		case d.setup == redisconn.Cluster:
 			r := f.fail(n.address, "is no node of a Cluster")
 			r.Remedy = "write redis:// in place of cluster://, or rediss:// for --redis-tls"
+		case n.isShardingProxy:
+			r := f.fail(n.address, "is a sharding proxy that sends a script to the server of its first key, "+
+				"so a client gets its limit on each server")
+			r.Remedy = "connect to one Redis server, to Sentinels or to a Cluster, without this proxy"
 		case n.redirects:
 			f.fail(n.address, "is a node of a Cluster, and rejects the buckets of other nodes (MOVED)")
 		case n.crossSlot && isNode:

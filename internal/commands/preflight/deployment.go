@@ -51,7 +51,9 @@ type server struct {
 	// crossSlot is set if the server refuses a script whose keys are in several slots, redirects if it sends clients to
 	// other nodes for some slots.
 	crossSlot, redirects bool
-	slow                 slowCommands
+	// isShardingProxy is set if it runs such a script on one of several servers.
+	isShardingProxy bool
+	slow            slowCommands
 	// users are the accounts of connected "replica" and "sentinel" clients.
 	users map[string][]string
 	// latency holds the measured calls of a master, sorted, and written the bytes a second that it sends to a replica.

@@ -5,9 +5,11 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -248,6 +250,8 @@ func (c *conn) ping(ctx context.Context, as *session) string {
 	case strings.Contains(reply, "AUTH"), strings.HasPrefix(reply, "WRONGPASS"):
 		code, _, _ := strings.Cut(reply, " ")
 		return "does not let " + as.account + " in: " + code
+	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET):
+		return err.Error() + ": it hangs up, as does a server that wants TLS, or twemproxy, which is not supported"
 	default:
 		return err.Error()
 	}

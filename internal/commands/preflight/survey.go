@@ -299,6 +299,9 @@ func (s *survey) askNode(ctx context.Context, n *server) {
 	}
 	c.askClock(ctx)
 	s.tryScript(ctx, c)
+	if s.url.Topology == redisconn.Standalone && !n.crossSlot && !n.redirects {
+		n.isShardingProxy = s.findsShards(ctx, c.service)
+	}
 	s.askRole(ctx, c)
 	c.askPermissions(ctx, cmp.Or(s.cfg.Data.Username, "default"), s.nodeCommands())
 	s.askSlowCommands(ctx, c)
@@ -387,7 +390,8 @@ func (c *conn) askClock(ctx context.Context) {
 			return
 		}
 		if roundTrip < c.server.clock.roundTrip {
-			theirs := time.Unix(seconds, micros*int64(time.Microsecond))
+			// Envoy's Redis proxy answers with all microseconds since 1970.
+			theirs := time.Unix(seconds, micros%1e6*int64(time.Microsecond))
 			c.server.clock = clock{ahead: theirs.Sub(start.Add(roundTrip / 2)), roundTrip: roundTrip}
 		}
 	}
