@@ -199,6 +199,16 @@ func olderReleaseAssessment(domain string) *assessment {
 	return a
 }
 
+// ofOldCluster returns a copy for a proxy whose listeners are newer than its cluster. The state stays, because another
+// listener or proxy at that address may still have the old filters.
+func (a *assessment) ofOldCluster() *assessment {
+	old := *a
+	old.Text = "has new filters, but an old cluster ratelimit.generated, whose health checks say this"
+	old.Remedy = "generate the cluster again too. If it is in the bootstrap, restart Envoy, or move the cluster to CDS"
+	old.key += " old cluster"
+	return &old
+}
+
 // judge compares a manifest with the policies, once for each version of its domain. An expiry can make a stale proxy
 // current, so that is compared again every minute.
 func (m *manifest) judge(set *policy.Set, now time.Time) *assessment {
@@ -248,10 +258,17 @@ func (t *Tracker) Status() Status {
 	defer t.judging.Unlock()
 	s := &survey{
 		view: t.refresh(), now: time.Now(), worst: map[member]*assessment{}, lastChecks: map[origin]check{},
-		names: map[host]string{}, plain: map[Count]*assessment{},
+		names: map[host]string{}, plain: map[Count]*assessment{}, lacking: map[host]bool{},
 		harmful: map[member]bool{}, earlierEvidence: t.evidence, evidence: map[origin]evidence{},
 	}
 	s.seen = t.expire(s.now)
+	for c := range s.checks {
+		o := c.origin()
+		if s.set.Domain(o.domain) == nil {
+			s.noteCheck(origin{address: o.address, hash: o.hash}, c) // Its calls do not tell the domain.
+		}
+		s.noteCheck(o, c)
+	}
 	for c, last := range s.checks {
 		s.addCheck(c, last)
 	}
@@ -259,6 +276,7 @@ func (t *Tracker) Status() Status {
 		s.addCalls(o, c)
 	}
 	t.evidence = s.evidence
+	t.lacking.Store(new(s.lacking))
 	status := s.status()
 	status.Unused = t.unused(s)
 	status.Gone, status.Undescribed = s.unserved()
@@ -282,6 +300,8 @@ type survey struct {
 	lastChecks map[origin]check
 	// names has the name of the proxy at each address, "" if there are several.
 	names map[host]string
+	// lacking is the next Tracker.lacking.
+	lacking map[host]bool
 	// plain has the assessments without gaps, which many proxies share.
 	plain map[Count]*assessment
 }
@@ -311,21 +331,33 @@ func (s *survey) add(p Proxy, a *assessment, isHarmful bool) {
 
 func (s *survey) addCheck(c check, last time.Time) {
 	o := c.origin()
-	if s.set.Domain(o.domain) == nil {
-		s.noteCheck(origin{address: o.address, hash: o.hash}, c) // Its calls do not tell the domain.
-	}
-	s.noteCheck(o, c)
 	if s.now.Sub(last) > checkTTL {
 		return
 	}
 	a := c.manifest.judge(s.set, s.now)
-	s.add(Proxy{c.name, c.address}, a, s.judgeCheck(o, a))
+	isHarmful := s.judgeCheck(o, a)
 	h := host{c.address, o.domain}
+	if a.State == CannotEnforce {
+		s.lacking[h] = true
+		if s.hasCurrentFilters(o) {
+			a = a.ofOldCluster()
+		}
+	}
+	s.add(Proxy{c.name, c.address}, a, isHarmful)
 	if name, hasOne := s.names[h]; hasOne && name != c.name {
 		s.names[h] = ""
 	} else {
 		s.names[h] = c.name
 	}
+}
+
+// hasCurrentFilters tells whether calls from the address of a health check are those of current filters, while no
+// health check from there is current.
+func (s *survey) hasCurrentFilters(checked origin) bool {
+	current := origin{address: checked.address, domain: checked.domain, hash: s.hashes[s.set.Domain(checked.domain)]}
+	_, hasCalled := s.calls[current]
+	_, hasChecked := s.lastChecks[current]
+	return hasCalled && !hasChecked
 }
 
 func (s *survey) noteCheck(o origin, c check) {

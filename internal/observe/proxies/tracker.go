@@ -38,6 +38,8 @@ type Tracker struct {
 	policies func() *policy.Set
 	// view is read by every call. Only Status replaces it.
 	view atomic.Pointer[view]
+	// lacking has the hosts whose health checks show a gap. Their calls are recorded even if they are current.
+	lacking atomic.Pointer[map[host]bool]
 	// judging serializes Status, and protects evidence and manifest.judged. No call and no health check waits for it.
 	judging sync.Mutex
 	// evidence is that against the harmful proxies whose health checks go on.
@@ -194,7 +196,9 @@ func (t *Tracker) Called(address netip.Addr, domain *policy.Domain, e *evaluator
 		isPlain: e.Request.IsPlain(), allowsOnError: e.Request.AllowsOnError,
 	}
 	isOutdated := sent != "" && sent != current || o.allowsOnError && v.failsClosed[domain]
-	if isOutdated || len(e.Unsent) > 0 {
+	lacking := t.lacking.Load()
+	mayHaveOldCluster := lacking != nil && (*lacking)[host{address, o.domain}]
+	if isOutdated || mayHaveOldCluster || len(e.Unsent) > 0 {
 		t.recordCall(o, e.Unsent)
 	}
 }

@@ -344,3 +344,27 @@ func TestTracker_TellsAnOlderReleaseFromOlderPolicies(t *testing.T) {
 		says("follows older policies")
 	})
 }
+
+func TestTracker_NamesAClusterThatIsOlderThanTheFilters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t, ocr)
+		old := gateway(s.set)
+		s.reload(ocr + ", before_auth: true")
+		for proxy, hash := range map[int]string{1: Hash(s.set.Domain("mesh")), 2: old.Hash} {
+			s.check(proxy, old)
+			s.call(proxy, old.Hash)
+			s.Status()
+			s.call(proxy, hash)
+		}
+		status := s.Status()
+		if len(status.Stale) != 2 || status.Harmful != 2 {
+			t.Fatalf("want two harmful groups: %+v", status)
+		}
+		for _, g := range status.Stale {
+			namesCluster := strings.Contains(g.Text, "old cluster") && strings.Contains(g.Remedy, "restart Envoy")
+			if namesCluster != (g.Proxies[0].Name == "p1") {
+				t.Errorf("%v %s: %s", g.Proxies, g.Text, g.Remedy)
+			}
+		}
+	})
+}
