@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/alecthomas/kong"
+
 	"github.com/honestlimit/ratelimit/internal/commands/generate"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -67,10 +69,23 @@ type generateFlags struct {
 	DenyBeforeAuth bool `env:"-" help:"Apply denylists of addresses before authentication, so that a denied address cannot go on guessing keys. It costs a second call for each request."`
 }
 
+func timesGiven(line *kong.Context, flag string) (n int) {
+	for _, p := range line.Path {
+		if p.Flag != nil && p.Flag.Name == flag {
+			n++
+		}
+	}
+	return n
+}
+
 // run is generate for a target with filters. The service is HOST:PORT, and envoy a minor version.
 func (f *generateFlags) run(
-	s *streams, service string, envoy int, write func(*generate.Generator) (string, error),
+	s *streams, line *kong.Context, service string, cfg generate.Config, write func(*generate.Generator) (string, error),
 ) error {
+	if timesGiven(line, "service") > 1 {
+		fmt.Fprintf(s.err, "warning: only the last --service counts, %q. For several replicas, give one name that "+
+			"resolves to all their addresses, in DNS or in the hosts file of the proxy\n", service)
+	}
 	host, portText, _ := net.SplitHostPort(service)
 	port, err := strconv.ParseUint(portText, 10, 16)
 	switch {
@@ -79,10 +94,8 @@ func (f *generateFlags) run(
 	case f.Timeout < time.Millisecond:
 		return &usageError{command: "generate", err: errors.New("--timeout: must be at least 1ms")}
 	}
-	cfg := generate.Config{
-		Host: host, Port: int(port), Envoy: envoy, Timeout: f.Timeout,
-		OnlyClusters: f.OnlyClusters, DeniesBeforeAuth: f.DenyBeforeAuth,
-	}
+	cfg.Host, cfg.Port, cfg.Timeout = host, int(port), f.Timeout
+	cfg.OnlyClusters, cfg.DeniesBeforeAuth = f.OnlyClusters, f.DenyBeforeAuth
 	if f.Send != nil {
 		cfg.Send = generate.Send(*f.Send)
 	}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
 
 	"github.com/alecthomas/kong"
 
@@ -17,11 +18,14 @@ type generateEnvoyCmd struct {
 	generateFlags
 	envoyVersionFlag
 
-	Service  string     `env:"-" required:"" placeholder:"HOST:PORT" help:"Where Envoy reaches the gRPC port of the service."`
-	Into     string     `env:"-" placeholder:"FILE" help:"Print this bootstrap, LDS or CDS file with the generated parts inserted. The file is not changed, unless --output names it too."`
-	Listener []string   `env:"-" placeholder:"NAME" help:"With --into, edit only the listeners with these names or ports."`
-	Remove   removeFlag `env:"-" help:"With --into, print the file without the generated parts. Needs neither --policies nor --service."`
+	Service   string     `env:"-" required:"" placeholder:"HOST:PORT" help:"Where Envoy reaches the gRPC port of the service."`
+	Authority string     `env:"-" placeholder:"HOST" help:"The :authority of the calls and health checks, for a gateway in front of the service that routes by host. Default: ratelimit."`
+	Into      string     `env:"-" placeholder:"FILE" help:"Print this bootstrap, LDS or CDS file with the generated parts inserted. The file is not changed, unless --output names it too."`
+	Listener  []string   `env:"-" placeholder:"NAME" help:"With --into, edit only the listeners with these names or ports."`
+	Remove    removeFlag `env:"-" help:"With --into, print the file without the generated parts. Needs neither --policies nor --service."`
 }
+
+var authorityPattern = regexp.MustCompile(`^([\w.-]+|\[[[:xdigit:]:.]+\])(:\d+)?$`)
 
 // removeFlag is --remove.
 type removeFlag bool
@@ -47,16 +51,19 @@ again. --output may name the file of --into.
 }
 
 // Run prints the configuration.
-func (c *generateEnvoyCmd) Run(s *streams) error {
+func (c *generateEnvoyCmd) Run(s *streams, line *kong.Context) error {
 	switch {
 	case c.Into == "" && len(c.Listener) > 0:
 		return &usageError{command: "generate envoy", err: errors.New("--listener: needs --into")}
 	case c.Into == "" && bool(c.Remove):
 		return &usageError{command: "generate envoy", err: errors.New("--remove: needs --into")}
+	case c.Authority != "" && !authorityPattern.MatchString(c.Authority):
+		err := fmt.Errorf("--authority: %q must be HOST or HOST:PORT", c.Authority)
+		return &usageError{command: "generate envoy", err: err}
 	case bool(c.Remove):
 		return c.remove(s)
 	default:
-		return c.run(s, c.Service, int(c.EnvoyVersion), c.write)
+		return c.run(s, line, c.Service, generate.Config{Envoy: int(c.EnvoyVersion), Authority: c.Authority}, c.write)
 	}
 }
 

@@ -5,6 +5,8 @@ import (
 	"io"
 	"os"
 
+	"github.com/alecthomas/kong"
+
 	"github.com/honestlimit/ratelimit/internal/commands/generate"
 )
 
@@ -32,11 +34,11 @@ config dump.
 }
 
 // Run prints the resources.
-func (c *generateEnvoyGatewayCmd) Run(s *streams) error {
+func (c *generateEnvoyGatewayCmd) Run(s *streams, line *kong.Context) error {
 	if err := c.checkOutputIsNot(c.Manifests); err != nil {
 		return err
 	}
-	return c.run(s, c.Service, int(c.EnvoyVersion), c.write)
+	return c.run(s, line, c.Service, generate.Config{Envoy: int(c.EnvoyVersion)}, c.write)
 }
 
 func (c *generateEnvoyGatewayCmd) write(g *generate.Generator) (string, error) {

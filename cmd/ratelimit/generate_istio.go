@@ -62,7 +62,8 @@ func (c *generateIstioCmd) Run(s *streams, line *kong.Context) error {
 		m.GatewayAccounts = append(m.GatewayAccounts, string(account))
 	}
 	envoy := int(c.IstioVersion) + generate.IstioBehind
-	return c.run(s, c.Service, envoy, func(g *generate.Generator) (string, error) { return g.Istio(m) })
+	write := func(g *generate.Generator) (string, error) { return g.Istio(m) }
+	return c.run(s, line, c.Service, generate.Config{Envoy: envoy}, write)
 }
 
 // checkSelectors rejects flags that would leave the user with other proxies than they have selected.

@@ -58,7 +58,7 @@ health_checks:
   unhealthy_threshold: 2
   healthy_threshold: 1
   http_health_check: # A gRPC health check, sent as HTTP so that a replica can answer "degraded".
-    host: ratelimit
+    host: %[18]s
     method: POST
     path: /grpc.health.v1.Health/Check
     codec_client_type: HTTP2
@@ -73,7 +73,16 @@ common_lb_config: {healthy_panic_threshold: {value: 0}, update_merge_window: 0s}
 		Name, c.discovery(), quote(c.cfg.Host), c.cfg.Port, extensions,
 		seconds(max(c.cfg.Timeout, proxies.MinCheckTimeout)), seconds(max(c.cfg.Timeout, time.Second)),
 		seconds(max(c.cfg.Timeout, 2*time.Second)), proxies.NameHeader, proxies.ManifestHeader, c.manifest(), maxCalls,
-		proxies.DegradedHeader, c.balancer(), seconds(proxies.CheckInterval), seconds(c.cfg.Timeout), maxFrames)
+		proxies.DegradedHeader, c.balancer(), seconds(proxies.CheckInterval), seconds(c.cfg.Timeout), maxFrames,
+		c.authority())
+}
+
+// authority returns Config.Authority as YAML.
+func (c *chain) authority() string {
+	if c.cfg.Authority == "" {
+		return "ratelimit"
+	}
+	return quote(c.cfg.Authority)
 }
 
 // balancer returns the field that chooses a replica for each call: the one that a header names, if the policies need

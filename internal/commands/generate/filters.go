@@ -241,10 +241,10 @@ rate_limited_as_resource_exhausted: true
 rate_limit_service:
   transport_api_version: V3
   grpc_service:
-    envoy_grpc: {cluster_name: %s, authority: ratelimit, skip_envoy_headers: true}
+    envoy_grpc: {cluster_name: %s, authority: %s, skip_envoy_headers: true}
     initial_metadata:%s
 rate_limits:%s`, quote(s.domain.Name()), statPrefix, seconds(s.cfg.Timeout), onError, envoyconf.Calls,
-		retryHeaders(ifUnread, ifAsked), list(entries)))
+		s.authority(), retryHeaders(ifUnread, ifAsked), list(entries)))
 }
 
 // endFilters returns the filter for the end of a request that a replica has allowed without Redis, if the policies need
@@ -261,12 +261,12 @@ filter_enabled: {default_value: {numerator: 100}}
 rate_limit_service:
   transport_api_version: V3
   grpc_service:
-    envoy_grpc: {cluster_name: %s, authority: ratelimit, skip_envoy_headers: true}
+    envoy_grpc: {cluster_name: %s, authority: %s, skip_envoy_headers: true}
     initial_metadata:%s
     - {key: %s, value: "%%DYNAMIC_METADATA(%s:%s)%%"}
 rate_limits:
 - apply_on_stream_done: true
-  %s`, quote(s.domain.Name()), seconds(s.cfg.Timeout), Name, retryHeaders(ifUnread), match.ReplicaHeader,
+  %s`, quote(s.domain.Name()), seconds(s.cfg.Timeout), Name, s.authority(), retryHeaders(ifUnread), match.ReplicaHeader,
 			answers, s.name.ReplicaKey(), indent(s.endEntry(s.name.ReplicaReceiptKey()))))}
 }
 

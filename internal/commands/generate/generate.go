@@ -99,6 +99,8 @@ type Config struct {
 	// Host and Port are where the proxy reaches the gRPC port of the service.
 	Host string
 	Port int
+	// Authority is the :authority of the calls and of the health checks. Default "ratelimit".
+	Authority string
 	// Envoy is the minor version of the oldest Envoy that gets the configuration. Default: the oldest supported.
 	Envoy int
 	// Timeout is how long Envoy waits for the service. Default 250 ms.

@@ -80,7 +80,7 @@ func (c *chain) warnOfReplacedSettings(cluster, old *yaml.Node) {
 	}
 	if fields := differences("", before, after); fields != nil {
 		c.warn("the cluster %s had other settings, which are replaced: %s. Unless they come from an earlier --service, "+
-			"--timeout or release, set them again in the output", Name, strings.Join(fields, ", "))
+			"--authority, --timeout or release, set them again in the output", Name, strings.Join(fields, ", "))
 	}
 }
 
