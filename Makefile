@@ -65,7 +65,7 @@ PROGRAMS := test-slow test-deploy
 TIMED    := test-timed test-e2e
 WIDE     := test-race-others test-fuzz test-new-seeds test-model test-model-embedded test-simulation test-agree test-ceiling \
             simulate planted tolerances test-releases test-upgrade-faults test-old-envoy test-sdk test-tools test-compose \
-            test-drill test-trial gateway istio contour kubernetes subchart
+            test-drill test-trial macos gateway istio contour kubernetes subchart
 STEPS    := $(COMPUTE) $(PROGRAMS) $(TIMED) $(WIDE)
 
 .DEFAULT_GOAL := help
@@ -75,14 +75,23 @@ STEPS    := $(COMPUTE) $(PROGRAMS) $(TIMED) $(WIDE)
 help: ## Show this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | awk -F'\t' '{printf "  make %-15s %s\n", $$1, $$2}'
 
-run: dev $(BIN)/trial ## Try it: service, Envoy and backends on this machine; REDIS=1 adds Redis, SENTINEL=1 Redis with Sentinels, QUOTAS=1 shows quotas
-	@scripts/envoy.sh >/dev/null
+run: needs-demo dev $(BIN)/trial ## Try it: service, Envoy and backends on this machine; REDIS=1 adds Redis, SENTINEL=1 Redis with Sentinels, QUOTAS=1 shows quotas
 	@exec $(BIN)/trial run --ratelimit $(BIN)/ratelimit $(if $(SENTINEL),--sentinel,$(if $(REDIS),--redis)) \
 	  $(if $(QUOTAS),--quotas deploy/envoy/quotas.yaml)
 
-try: dev $(BIN)/trial ## Run Envoy, the service and a backend with POLICIES=file-or-directory, as the guides do; REDIS=1 adds Redis
-	@scripts/envoy.sh >/dev/null
+try: needs-demo dev $(BIN)/trial ## Run Envoy, the service and a backend with POLICIES=file-or-directory, as the guides do; REDIS=1 adds Redis
 	@exec $(BIN)/trial try --ratelimit $(BIN)/ratelimit --policies "$(POLICIES)" $(if $(REDIS),--redis)
+
+# These come first among the prerequisites, so that nobody learns of a missing program after minutes of compiling.
+.PHONY: needs-go needs-demo needs-test
+needs-go:
+	@command -v $(GO) >/dev/null || { echo 'Go is missing: install Go 1.26 or later from https://go.dev/dl/' >&2; exit 1; }
+needs-demo: needs-go
+	@scripts/needs.sh $(if $(REDIS)$(SENTINEL),redis-server)
+	@scripts/envoy.sh >/dev/null
+needs-test: needs-go
+	@scripts/needs.sh redis-server redis-cli curl
+	@scripts/envoy.sh >/dev/null
 
 # The demo and the tests have Go's default flags too, so all three share the compiled dependencies.
 dev: ## Build the service into .cache/bin, for use on this machine
@@ -100,9 +109,7 @@ build: ## Build the service into .cache/bin as for a release: static, and withou
 quick: $(BIN)/gotestsum ## Run the tests for daily work, in about a minute; those that need Redis only if it is installed
 	$(TEST) -short ./cmd/... ./internal/... ./pkg/... ./scripts/...
 
-test: $(BIN)/gotestsum ## Run the main tests, on real Redis and Envoy; needs Go, Python, Redis and curl, and no root
-	scripts/needs.sh redis-server redis-cli curl
-	@scripts/envoy.sh >/dev/null
+test: needs-test $(BIN)/gotestsum ## Run the main tests, on real Redis and Envoy; needs Go, Python, Redis and curl, and no root
 	@echo 'Compiling and running the tests. Each package gets a line when it is done, the first after a few minutes.'
 	@$(TEST) $(WAITING) $(filter-out $(LONG),$(call packages))
 
@@ -259,6 +266,12 @@ cross:
 	for system in windows/amd64 darwin/arm64; do \
 	  GOOS=$${system%/*} GOARCH=$${system#*/} $(GO) build -gcflags 'all=-N -l' ./pkg/... ./envoy ./scripts ./deploy/redis || exit; \
 	done
+
+# This compiles the service, the demo and the packages of `make test` with their tests, and links nothing.
+MACOS := GOOS=darwin GOARCH=arm64 $(GO) list -export -gcflags 'all=-N -l'
+macos:
+	$(MACOS) -test ./... >/dev/null
+	cd tools && $(MACOS) ./trial >/dev/null
 
 workflows: $(BIN)/actionlint
 	$(BIN)/actionlint .github/workflows/*.yaml

@@ -30,6 +30,7 @@ done
 
 if ! command -v apt-get >/dev/null; then
 	echo "needs.sh: missing:$missing (on Debian these are the packages:$packages)" >&2
+	case $(uname)$missing in Darwin*redis-*) echo "needs.sh: get Redis with: brew install redis" >&2 ;; esac
 	exit 1
 fi
 if [ "$(id -u)" -ne 0 ]; then
