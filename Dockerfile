@@ -23,7 +23,9 @@ ENTRYPOINT ["/bin/ratelimit"]
 HEALTHCHECK --interval=5s --timeout=2s --start-period=5s CMD ["/bin/ratelimit", "health"]
 
 FROM ratelimit-base AS ratelimit-prebuilt
-COPY .cache/bin/ratelimit /bin/ratelimit
+# With .cache/image, a build for Linux leaves the program in .cache/bin alone.
+ARG BIN=.cache/bin
+COPY ${BIN}/ratelimit /bin/ratelimit
 
 FROM scratch AS trial-prebuilt
 COPY .cache/bin/trial /trial
