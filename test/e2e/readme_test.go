@@ -65,11 +65,10 @@ func TestReadme_FirstLimit(t *testing.T) {
 	const page = "docs/getting-started.md"
 	guide := codeBlocks(t, page, "sh")
 	servers := strings.Split(guide[1], "\n")
-	serve, comment, _ := strings.Cut(servers[1], "#")
-	_, redisFlag, _ := strings.Cut(comment, ": ")
+	redisFlag := regexp.MustCompile("`(--redis [^`]+)`").FindStringSubmatch(kit.Read(t, "../../"+page))[1]
 	for name, c := range map[string]struct{ policy, serve, withoutService string }{
 		"GettingStarted": {codeBlocks(t, page, "yaml")[0], servers[1], strings.Repeat("503\n", 6)},
-		"README":         {codeBlocks(t, "README.md", "yaml")[0], serve + redisFlag, codeBlocks(t, page, "text")[0]},
+		"README":         {codeBlocks(t, "README.md", "yaml")[0], servers[1] + " " + redisFlag, codeBlocks(t, page, "text")[0]},
 	} {
 		t.Run(name, func(t *testing.T) {
 			sh := newGuideShell(t)
