@@ -163,7 +163,7 @@ test-e2e:
 	$(TEST) -tags timed $(ALONE) ./test/e2e
 
 test-deploy: $(BIN)/helm
-	scripts/needs.sh promtool
+	scripts/needs.sh promtool systemd-analyze
 	cd test/platform/deploy && $(TEST) -tags slow $(WAITING) ./...
 
 test-race:

@@ -10,6 +10,7 @@ package() {
 	h2load) echo nghttp2-client ;;
 	redis-cli) echo redis-tools ;;
 	ip) echo iproute2 ;;
+	systemd-analyze) echo systemd ;;
 	promtool) echo prometheus ;;
 	dockerd) echo "docker.io iptables" ;;
 	*) echo "$1" ;;
