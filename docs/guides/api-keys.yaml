@@ -11,4 +11,8 @@ policies:
     before_auth: true
     cost: {response_status: [401], estimate: 1}
     sliding_window: {limit: 3, window: 1h}
+    response: {headers: false}    # Customers read their own limit in x-ratelimit-remaining, and not this one.
     fail_mode: fail_open
+overrides:
+  - {policy: customer, when: {customer: [globex, initech]}, limits: {customer: 100000}}    # a plan
+  - {policy: customer, when: {customer: initech}, limits: {customer: 250000}}              # one customer
