@@ -49,8 +49,11 @@ var (
 	escapedMarks = strings.NewReplacer(`\.`, ".", `\/`, "/", `\-`, "-")
 )
 
-// noteExpression notes a value or a wildcard that looks like a regular expression.
+// noteExpression notes a value or a wildcard that looks like a regular expression, or has curly quotes.
 func (r *reader) noteExpression(n *yaml.Node) {
+	if hasCurlyQuotes(n.Value) {
+		r.noteAt(n, curlyQuotesNote)
+	}
 	if len(r.notes) < maxNotes && strings.ContainsAny(n.Value, "*+^$|?{") && valueExpression.MatchString(n.Value) &&
 		noteOnVariable(n.Value) == "" {
 		r.noteAt(n, "%s is not read as a regular expression. If it is meant as one, %s",

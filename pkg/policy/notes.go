@@ -37,7 +37,7 @@ func (d *Domain) Notes() (found Faults) {
 		}
 	}
 	return slices.Concat(found, d.notesOnUsage(), d.notesOnOverrideBodies(),
-		d.notesOnOtherVariables(), d.notesOnCapitals())
+		d.notesOnOtherVariables(), d.notesOnCapitals(), d.notesOnLaterLists(), d.notesOnCurlyQuotes())
 }
 
 // noteDriftingWindow notes a fixed window of days that is about as long as some months.
