@@ -71,6 +71,37 @@ func TestAIGatewayPrices_AreValidAndReadWhatTheRouteReports(t *testing.T) {
 	}
 }
 
+func TestAIGatewayBudgets_DenyEveryPathThatCostsAndStopRetries(t *testing.T) {
+	t.Parallel()
+	shown := blocks(kit.Read(t, root+"docs/install/envoy-gateway.md"), "yaml")
+	budgets := slices.DeleteFunc(shown, func(block string) bool { return !strings.Contains(block, "io.envoy.ai_gateway:") })
+	if len(budgets) != 2 {
+		t.Fatalf("the page has %d budgets, want 2", len(budgets))
+	}
+	backend := kit.Backend(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	for _, budget := range budgets {
+		spent := regexp.MustCompile(`limit: \d+`).ReplaceAllString(budget, "limit: 60000")
+		spent = regexp.MustCompile(`estimate: \d+`).ReplaceAllString(spent, "estimate: 60000")
+		spent = strings.NewReplacer("jwt_claim: sub", "header: x-user", "fixed_window", "sliding_window", "1mo", "1d").Replace(spent)
+		file, admin, edge := kit.TempFile(t, "shop.yaml", "domain: shop\npolicies:\n"+spent), kit.Address(t), kit.Address(t)
+		service := kit.Service(t, kit.Address(t), file, kit.Redis(t))
+		kit.Envoy(t, admin, kit.Generate(t, kit.Binary(t), file, service.GRPC, kit.Bootstrap(admin, edge, backend)))
+		for _, c := range [][2]string{
+			{"/v1/chat/completions", "200 "}, // It spends the budget.
+			{"/v1/chat/completions", "429 false"},
+			{"/anthropic/v1/messages", "429 false"},
+			{"/cohere/v2/rerank", "429 false"},
+			{"/anthropic/v1/messages/count_tokens?beta=true", "200 "},
+			{"/v1/responses/input_tokens", "200 "},
+		} {
+			got := kit.Output(t, "curl", "-so", "/dev/null", "-w", "%{http_code} %header{x-should-retry}", "-H", "x-user: ann", "-d", "{}", edge+c[0])
+			if got != c[1] {
+				t.Errorf("%s gets %q, want %q, with:\n%s", c[0], got, c[1], budget)
+			}
+		}
+	}
+}
+
 // explainedWarnings are the warnings that a guide is about. Its page must quote them.
 var explainedWarnings = map[string]string{
 	"allow-and-block": "Envoy knows no allowlist",

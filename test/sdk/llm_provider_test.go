@@ -38,6 +38,8 @@ const (
 	retryAfter = "x-retry-after"
 	// reasoningApart is a number of tokens that an OpenAI answer counts only in total_tokens.
 	reasoningApart = "x-reasoning-apart"
+	// besideTotal has more fields for the usage of an OpenAI answer, which say what those tokens are.
+	besideTotal = "x-beside-total"
 	// withIteration is the type of an iteration that Anthropic's totals leave out. It has 5,000 input tokens, 300 more
 	// that are read from the cache, 100 more that are written to it for an hour, and 700 output tokens.
 	withIteration = "x-iteration"
@@ -56,14 +58,16 @@ const llmError = `{"type":"error","error":{"type":"overloaded_error","message":"
 type llmUsage struct {
 	input, cached, written, writtenLong, output int
 	// reasoning is in the total, and in none of the other numbers.
-	reasoning int
-	iteration string
+	reasoning   int
+	iteration   string
+	besideTotal string
 }
 
 func usageFor(r *http.Request) llmUsage {
 	output, _ := strconv.Atoi(r.Header.Get(outputTokens))
 	reasoning, _ := strconv.Atoi(r.Header.Get(reasoningApart))
 	u := llmUsage{input: 1000, output: max(200, output), reasoning: reasoning, iteration: r.Header.Get(withIteration)}
+	u.besideTotal = r.Header.Get(besideTotal)
 	switch r.Header.Get(withCache) {
 	case "read":
 		u.cached = 400
@@ -73,7 +77,7 @@ func usageFor(r *http.Request) llmUsage {
 	return u
 }
 
-func (u llmUsage) total() int { return u.input + u.output + u.reasoning }
+func (u llmUsage) total() string { return strconv.Itoa(u.input+u.output+u.reasoning) + u.besideTotal }
 
 // llmProvider answers for all APIs, with the fields that the SDKs declare. An answer uses 1,000 input and 200 output tokens.
 func llmProvider(w http.ResponseWriter, r *http.Request) {
@@ -174,7 +178,7 @@ func sendEvents(w http.ResponseWriter, r *http.Request, events []string, hold in
 
 func chatAnswer(text []byte, u llmUsage, includeUsage, isRunning bool) (whole string, events []string) {
 	usage := fmt.Sprintf(`{"prompt_tokens":%d,"completion_tokens":%d,"prompt_tokens_details":{"cached_tokens":%d,"cache_write_tokens":%d},`+
-		`"completion_tokens_details":{"reasoning_tokens":50},"total_tokens":%d}`,
+		`"completion_tokens_details":{"reasoning_tokens":50},"total_tokens":%s}`,
 		u.input, u.output, u.cached, u.written, u.total())
 	soFar := "null"
 	if isRunning {
@@ -195,7 +199,7 @@ func responsesAnswer(text []byte, u llmUsage) (whole string, events []string) {
 	whole = fmt.Sprintf(`{"status":"completed","output":[{"type":"message","content":[{"type":"output_text","text":%s}]}],`+
 		`"usage":{"input_tokens":%d,"input_tokens_details":{"cached_tokens":%d,"cache_write_tokens":%d,`+
 		`"cache_write_tokens_details":{"ttl_12h_tokens":%d}},"output_tokens":%d,"output_tokens_details":{"reasoning_tokens":50},`+
-		`"total_tokens":%d},"metadata":%s}`,
+		`"total_tokens":%s},"metadata":%s}`,
 		text, u.input, u.cached, u.written, u.writtenLong, u.output, u.total(), llmDecoy)
 	return whole, []string{
 		`{"type":"response.created","response":{"status":"in_progress","output":[],"usage":null,"metadata":` + llmDecoy + `}}`,

@@ -78,6 +78,12 @@ func TestLLMGuide_ChargesWhatTheSDKsUse(t *testing.T) {
 		for _, api := range []string{"chat", "responses"} {
 			call := llmCall{API: api, Model: "small", Stream: stream, Headers: llmHeaders{reasoningApart: "4000"}}
 			pays("reasoning only in the total", call, smallCost+4000*5)
+			call.Headers = llmHeaders{reasoningApart: "20000", besideTotal: `,"cache_read_input_tokens":20000`}
+			pays("cache reads only in the total", call, smallCost+20000*0.1)
+			call.Headers = llmHeaders{reasoningApart: "4300", besideTotal: `,"cache_creation_input_tokens":300`}
+			pays("cache writes and reasoning only in the total", call, smallCost+300*1+4000*5)
+			call.Headers = llmHeaders{withCache: "read", besideTotal: `,"cache_read_input_tokens":400`}
+			pays("cache reads under both names", call, smallCost-400*0.9)
 		}
 		call := llmCall{API: "messages", Model: "small", Stream: stream, Headers: llmHeaders{withIteration: "compaction"}}
 		pays("compaction", call, smallCost+5000*1+300*0.1+100*2+700*5)
