@@ -74,15 +74,15 @@ func TestTraffic_OpensATicketOnlyWithoutAnInnocentReading(t *testing.T) {
 		tickets, notice, text string
 	}{
 		"a nightly batch":               {phases: []phase{day, night, batch}, notice: "same_key"},
-		"a batch each night":            {phases: []phase{night, batch, during(4 * hour), batch}, notice: "same_key"},
+		"a batch each night":            {phases: []phase{day, night, batch, during(4 * hour), batch}, notice: "same_key"},
 		"a batch after gradual closing": {phases: []phase{day, during(20*minute, stragglers), batch}, notice: "same_key"},
-		"a batch beside a monitor":      {phases: []phase{night, during(9*minute, monitor, oneKey)}, notice: "same_key"},
-		"a batch after an edit":         {phases: []phase{night, edit, batch}, tickets: "fewer_allowed"},
+		"a batch beside a monitor":      {phases: []phase{day, night, during(9*minute, monitor, oneKey)}, notice: "same_key"},
+		"a batch after an edit":         {phases: []phase{day, night, edit, batch}, tickets: "fewer_allowed"},
 		"one key by day":                {phases: []phase{day, batch}, tickets: "same_key"},
 		"one key from the start":        {phases: []phase{batch}, tickets: "same_key"},
-		"one key since the night":       {phases: []phase{night, during(4*hour+20*minute, clients{"/api", public, "a", 1, 2})}, tickets: "same_key"},
+		"one key since the night":       {phases: []phase{day, night, during(4*hour+20*minute, clients{"/api", public, "a", 1, 2})}, tickets: "same_key"},
 
-		"an internal batch":     {phases: []phase{webDay, night, during(5*minute, private)}, notice: "private_addresses"},
+		"a balancer by night":   {phases: []phase{webDay, night, during(5*minute, private)}, tickets: "private_addresses"},
 		"a balancer by day":     {phases: []phase{webDay, during(5*minute, private)}, tickets: "private_addresses"},
 		"a balancer from start": {phases: []phase{during(5*minute, private)}, tickets: "private_addresses"},
 
@@ -130,7 +130,7 @@ func TestTraffic_OpensATicketOnlyWithoutAnInnocentReading(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newShopReplica(t)
+				r := newShop(t)
 				for _, p := range c.phases {
 					r.play(p)
 				}
@@ -148,9 +148,53 @@ func TestTraffic_OpensATicketOnlyWithoutAnInnocentReading(t *testing.T) {
 	}
 }
 
+// These are the faults of test/diagnosis that a replica judges by what it has seen before.
+func TestTraffic_FaultsOpenTheirTicketWhateverTheAgeOfTheReplicas(t *testing.T) {
+	const minute, public = time.Minute, "203.0.113.*"
+	from := func(path, address, key string) []clients { return []clients{{path, address, key, 8, 1}} }
+	users := from("/api", public, "k*")
+	for name, c := range map[string]struct {
+		// before is the traffic that a fault needs to show. The others are there from the first request on.
+		before, fault []clients
+		ticket        string
+	}{
+		"a private balancer":      {nil, from("/web", "192.168.0.1", ""), "private_addresses"},
+		"a public balancer":       {nil, from("/web", "198.51.100.1", ""), "same_key"},
+		"a listed balancer":       {nil, from("/web", "10.0.0.2", ""), "all_exempt"},
+		"one key for all":         {nil, from("/api", public, "a"), "same_key"},
+		"a misspelt header":       {nil, from("/api", public, ""), "missing_keys"},
+		"a misspelt path":         {users, from("/ipa", public, "k*"), "quiet_policies"},
+		"most requests lose keys": {users, append(from("/api", public, ""), clients{"/api", public, "k*", 2, 1}), "fewer_allowed"},
+	} {
+		for _, idle := range []time.Duration{3 * minute, 20 * minute} {
+			// A second replica starts before one of the phases, or never.
+			for joinsAt, age := range []string{"as old", "as old as the traffic", "as old as the fault", "younger", "absent"} {
+				t.Run(fmt.Sprintf("%s, after %v, the second replica is %s", name, idle, age), func(t *testing.T) {
+					phases := []phase{during(idle), during(time.Second), during(150*time.Second, c.fault...), during(minute, c.fault...)}
+					if c.before != nil {
+						phases[1] = during(15*minute, c.before...)
+					}
+					synctest.Test(t, func(t *testing.T) {
+						s := newShop(t)
+						for i, p := range phases {
+							if i == joinsAt {
+								s.addReplica()
+							}
+							s.play(p)
+						}
+						if began, isAmber := s.amberSince[c.ticket]; !isAmber || time.Since(began) < minute {
+							t.Errorf("at the end, the problems are %v, want %s for a minute", s.amberSince, c.ticket)
+						}
+					})
+				})
+			}
+		}
+	}
+}
+
 func TestTraffic_IsCountedWithoutAllocations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newShopReplica(t)
+		r := newShop(t).replicas[0]
 		for _, address := range []string{"203.0.113.1", "10.0.0.1", "172.16.0.1"} {
 			var e evaluator.Evaluation
 			e.Request.Describe(&match.Description{Method: "GET", URL: "/login", ClientAddress: address})
@@ -164,14 +208,20 @@ func TestTraffic_IsCountedWithoutAllocations(t *testing.T) {
 
 // shopReplica has the parts of a replica that judge its traffic.
 type shopReplica struct {
-	t       *testing.T
 	set     *policy.Set
-	files   policy.Status
 	ev      evaluator.Evaluator
 	keys    telemetry.Keys
 	denials *telemetry.Denials
 	history *telemetry.History
 	drops   Drops
+}
+
+// shop has replicas that share a store and take the requests in turn, and what the console has shown of them.
+type shop struct {
+	t        *testing.T
+	store    *memstore.Store
+	files    policy.Status
+	replicas []*shopReplica
 
 	seconds, sent int
 	amberSince    map[string]time.Time
@@ -179,20 +229,28 @@ type shopReplica struct {
 	notices       map[string]bool
 }
 
-func newShopReplica(t *testing.T) *shopReplica {
+func newShop(t *testing.T) *shop {
+	store, err := memstore.New(memstore.Config{})
+	kit.Check(t, err)
+	s := &shop{t: t, store: store, tickets: map[string]summary.Problem{}, notices: map[string]bool{}}
+	s.addReplica()
+	return s
+}
+
+func (s *shop) addReplica() {
+	s.replicas = append(s.replicas, newShopReplica(s.t, s.store))
+	time.Sleep(time.Second / 4) // No request comes at the end of a step.
+}
+
+func newShopReplica(t *testing.T, store *memstore.Store) *shopReplica {
 	const limits = "fixed_window: {limit: 400, window: 24h}, fail_mode: fail_closed"
 	set, err := policy.Parse("shop.yaml", []byte(strings.ReplaceAll(shopPolicies, "LIMIT", limits)))
-	kit.Check(t, err)
-	store, err := memstore.New(memstore.Config{})
 	kit.Check(t, err)
 	guard, err := failure.NewGuard(store, nil, emergency.New(), failure.GuardConfig{Budget: time.Hour})
 	kit.Check(t, err)
 	reg := prometheus.NewRegistry()
 	decisions, requests := telemetry.NewDecisions(reg, zerolog.Nop(), guard), telemetry.NewRequests(reg, nil)
-	r := &shopReplica{
-		t: t, set: set, denials: telemetry.NewDenials(reg, decisions),
-		tickets: map[string]summary.Problem{}, notices: map[string]bool{},
-	}
+	r := &shopReplica{set: set, denials: telemetry.NewDenials(reg, decisions)}
 	var endpoints []*limit.Endpoint
 	for _, p := range set.Domain("shop").Policies() {
 		endpoints = append(endpoints, &p.Endpoint)
@@ -208,45 +266,45 @@ func newShopReplica(t *testing.T) *shopReplica {
 	}
 	r.history = telemetry.NewHistory(decisions, r.denials, requests)
 	go r.history.Run(t.Context())
-	time.Sleep(time.Second / 2) // No request comes at the end of a step.
 	return r
 }
 
-func (r *shopReplica) play(p phase) {
+func (s *shop) play(p phase) {
 	if p.lasts == 0 {
 		loads := map[policy.Outcome]uint64{policy.Installed: 2}
-		r.files.Domains = []policy.DomainStatus{{Name: "shop", LoadedAt: time.Now(), Loads: loads}}
+		s.files.Domains = []policy.DomainStatus{{Name: "shop", LoadedAt: time.Now(), Loads: loads}}
 	}
 	for range p.lasts / time.Second {
 		for _, c := range p.clients {
-			for i := 0; r.seconds%c.every == 0 && i < c.requests; i++ {
-				r.send(c)
+			for i := 0; s.seconds%c.every == 0 && i < c.requests; i++ {
+				s.send(c)
 			}
 		}
 		time.Sleep(time.Second)
-		if r.seconds++; r.seconds%5 == 0 {
-			r.judge()
+		if s.seconds++; s.seconds%5 == 0 {
+			s.judge()
 		}
 	}
 }
 
-func (r *shopReplica) send(c clients) {
-	r.sent++
-	vary := func(text string) string { return strings.Replace(text, "*", fmt.Sprint(r.sent%251), 1) }
+func (s *shop) send(c clients) {
+	s.sent++
+	r := s.replicas[s.sent%len(s.replicas)]
+	vary := func(text string) string { return strings.Replace(text, "*", fmt.Sprint(s.sent%251), 1) }
 	d := match.Description{Method: "GET", URL: c.path, ClientAddress: vary(c.address), Header: http.Header{}}
 	if c.key != "" {
 		d.Header.Set("x-key", vary(c.key))
 	}
 	var e evaluator.Evaluation
 	e.Request.Describe(&d)
-	if err := r.ev.EvaluateRequest(r.t.Context(), r.set, "shop", &e); err != nil {
-		r.ev.Reject(r.t.Context(), r.set.Domain("shop"), &e, err)
+	if err := r.ev.EvaluateRequest(s.t.Context(), r.set, "shop", &e); err != nil {
+		r.ev.Reject(s.t.Context(), r.set.Domain("shop"), &e, err)
 	}
 }
 
-func (r *shopReplica) judge() {
+func (r *shopReplica) summary(files policy.Status) *summary.Summary {
 	s := &Snapshot{
-		Now: time.Now(), Policies: r.set, Files: r.files, Traffic: TrafficOf(r.history.Recent(), r.set),
+		Now: time.Now(), Policies: r.set, Files: files, Traffic: TrafficOf(r.history.Recent(), r.set),
 		Denials: r.denials.List(), DenyingPrivate: r.keys.DenyingPrivate(), DenyingTheOnlyClient: r.keys.DenyingTheOnlyClient(),
 	}
 	s.AllowingFewer = r.drops.Update(s)
@@ -254,18 +312,26 @@ func (r *shopReplica) judge() {
 	f.addMissingKeys(r.keys.Missing())
 	f.addQuiet(s)
 	f.addSuspectDenials(s)
-	since := map[string]time.Time{}
-	for _, p := range f.problems {
-		since[p.Kind] = s.Now
-		if began, ok := r.amberSince[p.Kind]; ok {
+	return &summary.Summary{Replica: summary.Replica{ID: fmt.Sprintf("%p", r)}, Problems: f.problems, Notices: f.notices}
+}
+
+func (s *shop) judge() {
+	var answers []summary.Answer[*summary.Summary]
+	for _, r := range s.replicas {
+		answers = append(answers, summary.Answer[*summary.Summary]{Value: r.summary(s.files)})
+	}
+	service, since := OfService(answers), map[string]time.Time{}
+	for _, p := range service.Problems {
+		since[p.Kind] = time.Now()
+		if began, ok := s.amberSince[p.Kind]; ok {
 			since[p.Kind] = began
 		}
-		if s.since(since[p.Kind]) >= time.Minute {
-			r.tickets[p.Kind] = p
+		if time.Since(since[p.Kind]) >= time.Minute {
+			s.tickets[p.Kind] = p
 		}
 	}
-	r.amberSince = since
-	for _, p := range f.notices {
-		r.notices[p.Kind] = true
+	s.amberSince = since
+	for _, p := range service.Notices {
+		s.notices[p.Kind] = true
 	}
 }

@@ -92,8 +92,7 @@ func (s *Snapshot) denyingMost(suspects []telemetry.Suspect, isInnocent bool) (p
 // isBatchOverLimit tells whether a policy allows fewer requests only because a batch, which is alone, has used up its
 // limit.
 func (s *Snapshot) isBatchOverLimit(q summary.Query) bool {
-	innocent := telemetry.Suspect{Query: q, IsInnocent: true}
-	isAlone := slices.Contains(s.DenyingTheOnlyClient, innocent) || slices.Contains(s.DenyingPrivate, innocent)
+	isAlone := slices.Contains(s.DenyingTheOnlyClient, telemetry.Suspect{Query: q, IsInnocent: true})
 	return isAlone && !s.deniesForKey(q) && s.since(s.editedAt(q.Domain)) > dropShownFor
 }
 

@@ -80,7 +80,7 @@ func (k *Keys) Configure(set *policy.Set) {
 			for i := 0; p.Spec != nil && i < len(p.Spec.Keys); i++ {
 				key := &p.Spec.Keys[i]
 				name := keyName{endpointName{domain, p.Endpoint.ID}, key.Name, key.String()}
-				now[key] = cmp.Or(before[name], &arrivals{keyName: name, samples: samples{since: time.Now()}})
+				now[key] = cmp.Or(before[name], &arrivals{keyName: name})
 			}
 		}
 	}

@@ -29,7 +29,7 @@ const (
 
 var valueSeed = maphash.MakeSeed()
 
-// Suspect is a policy that denies one client, or one kind of them, and sees no others.
+// Suspect is a policy that denies one client, and sees no others.
 type Suspect struct {
 	summary.Query
 	// IsInnocent is true if these requests came after a pause of the others, and have not been denied for hours.
@@ -48,14 +48,14 @@ func (s *streak) extend(now time.Time) {
 
 func (s *streak) isTooLong() bool { return s.last.Sub(s.first) >= innocentFor }
 
-// run is a sequence of sampled requests that look alike.
+// run is a sequence of sampled requests with the same value.
 type run struct {
 	// value is the hash of the last other client, and changes has the times of the last ones, the oldest first.
 	value   uint64
 	changes [busyChanges]time.Time
 
 	requests, denials streak
-	// followsPause is true if the replica has seen a pause of the other clients before the run.
+	// followsPause is true if the replica has seen other clients, and then their pause, before the run.
 	followsPause bool
 }
 
@@ -68,10 +68,13 @@ func (r *run) see(value uint64, now time.Time) {
 	}
 }
 
-// extend adds a request. The replica knows the traffic since a time.
-func (r *run) extend(now, since time.Time, isDenied bool) {
+// hasVaried tells whether the key has ever told clients apart. An idle start says nothing about that.
+func (r *run) hasVaried() bool { return !r.changes[0].IsZero() }
+
+// extend adds a request.
+func (r *run) extend(now time.Time, isDenied bool) {
 	if r.requests.extend(now); r.requests.first.Equal(now) {
-		r.followsPause, r.denials = now.Sub(since) > shortPause && now.Sub(r.changes[0]) > shortPause, streak{}
+		r.followsPause, r.denials = r.hasVaried() && now.Sub(r.changes[0]) > shortPause, streak{}
 	}
 	if isDenied {
 		r.denials.extend(now)
@@ -80,14 +83,13 @@ func (r *run) extend(now, since time.Time, isDenied bool) {
 
 func (r *run) isInnocent() bool { return r.followsPause && !r.denials.isTooLong() }
 
-// samples has the current runs of a key: of one value, and of private addresses.
+// samples has the current run of a key.
 type samples struct {
-	since time.Time
 	// second is the Unix second of the last sample.
 	second atomic.Int64
 
-	mu            sync.Mutex
-	same, private run
+	mu   sync.Mutex
+	same run
 }
 
 // isDue is true once each second.
@@ -96,28 +98,17 @@ func (s *samples) isDue(now time.Time) bool {
 	return last != now.Unix() && s.second.CompareAndSwap(last, now.Unix())
 }
 
-func (s *samples) add(now time.Time, sent evaluator.SentKey, client string, isDenied bool) {
+func (s *samples) add(now time.Time, value string, isDenied bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	hash := maphash.String(valueSeed, sent.Value)
-	s.same.see(hash, now)
-	s.same.extend(now, s.since, isDenied)
-	if sent.Key.Source != match.ClientAddress {
-		return
-	}
-	switch address, err := netip.ParseAddr(client); {
-	case err != nil:
-	case isPublic(address):
-		s.private.see(hash, now)
-	default:
-		s.private.extend(now, s.since, isDenied)
-	}
+	s.same.see(maphash.String(valueSeed, value), now)
+	s.same.extend(now, isDenied)
 }
 
-func (s *samples) runs() (same, private run) {
+func (s *samples) current() run {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.same, s.private
+	return s.same
 }
 
 func isPublic(address netip.Addr) bool { return address.IsGlobalUnicast() && !address.IsPrivate() }
@@ -135,7 +126,7 @@ func (k *Keys) CountDenied(e *evaluator.Evaluation) {
 		}
 		isDenied := e.Denial.For != "" && e.Policy != nil && e.Policy.Endpoint.ID == a.id
 		if sent.Value != "" && a.samples.isDue(now) {
-			a.samples.add(now, sent, e.Request.Client, isDenied)
+			a.samples.add(now, sent.Value, isDenied)
 		}
 		if isDenied || a.denied.Load() != 0 {
 			a.countValue(sent.Value, isDenied)
@@ -167,12 +158,12 @@ func (a *arrivals) countAddress(client string, isDenied bool) {
 	}
 }
 
-// DenyingPrivate returns the policies that have just denied a private address, and seen no public one since.
+// DenyingPrivate returns the policies that have just denied a private address, and seen no public one since. None is
+// innocent, because a load balancer that arrives at night looks like an internal batch.
 func (k *Keys) DenyingPrivate() (policies []Suspect) {
 	for _, a := range k.all() {
 		if time.Since(time.Unix(a.deniedPrivate.Load(), 0)) < failingAfter {
-			_, private := a.samples.runs()
-			policies = append(policies, Suspect{summary.Query{Domain: a.domain, Policy: a.id}, private.isInnocent()})
+			policies = append(policies, Suspect{Query: summary.Query{Domain: a.domain, Policy: a.id}})
 		}
 	}
 	return policies
@@ -188,9 +179,9 @@ func (k *Keys) DenyingTheOnlyClient() (policies []Suspect) {
 		isSame := a.denied.Load() != 0 && time.Since(time.Unix(a.deniedSince.Load(), 0)) >= sameValueFor
 		hasOthers[a.endpointName] = hasOthers[a.endpointName] || !isSame
 		// Of several keys, the last one to change has told the clients apart.
-		same, _ := a.samples.runs()
+		same := a.samples.current()
 		began, known := same.requests.first, newest[a.endpointName].requests.first
-		if began.After(known) || began.Equal(known) && !same.isInnocent() {
+		if same.hasVaried() && (began.After(known) || began.Equal(known) && !same.isInnocent()) {
 			newest[a.endpointName] = same
 		}
 	}
