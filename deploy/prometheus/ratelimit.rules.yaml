@@ -16,6 +16,17 @@ groups:
           min by (namespace, job, kind, severity) (ratelimit_problems) == 1
           unless on (namespace, job) (ratelimit_build_info unless on (namespace, job, instance) ratelimit_problems)
 
+      # The replicas that have proxies for all their domains. One that has started after the proxies were cut off reports
+      # unused_domains, and needs up to two minutes for that. Until then, it closes no ticket.
+      - record: ratelimit:has_proxies:group
+        expr: |
+          group by (namespace, job, instance) (ratelimit_build_info or ratelimit_problems{kind="proxies_gone"})
+          unless on (namespace, job, instance) ratelimit_problems{kind=~"proxies_gone|unused_domains", severity="warning"} == 1
+          unless on (namespace, job, instance) (
+            time() - process_start_time_seconds < 120
+            and on (namespace, job) ALERTS{alertname="RatelimitProblem", kind="proxies_gone", alertstate="firing"}
+          )
+
       # The failures of replicas that get requests. irate stands in if there are no two scrapes within 15 s. If scrapes
       # are rare, the first two that show a failure also show the requests from before Envoy avoided the replica.
       - record: ratelimit:problems:called
@@ -62,7 +73,11 @@ groups:
             severity="warning", kind!~"no_callers|proxies_gone|unused_domains|redis_evictions|redis_lost_data",
             kind!~"stale_proxies|silent_replicas|old_replicas|other_policies|no_shared_store"
           }) == 1
-          or max by (namespace, job, kind) (ratelimit:problems:all{severity="warning", kind=~"proxies_gone|unused_domains"})
+          or max by (namespace, job, kind) (ratelimit:problems:all{severity="warning", kind="unused_domains"})
+          or (
+            max by (namespace, job, kind) (ratelimit_problems{severity="warning", kind="proxies_gone"}) == 1
+            unless on (namespace, job) ratelimit:has_proxies:group
+          )
           or (
             max by (namespace, job, kind) (ratelimit:problems:all{severity="warning", kind="no_callers"})
             unless on (namespace, job) (
@@ -214,8 +229,11 @@ groups:
             unless on (namespace, job, instance) ratelimit_quota_envoys > 0
           )
 
+      # In a planned failover, a single request can be over 1 % of a quiet policy.
       - alert: RatelimitDegraded
-        expr: ratelimit:degraded:ratio_rate2m > 0.01
+        expr: |
+          ratelimit:degraded:ratio_rate2m > 0.01
+          unless sum by (namespace, job, domain, endpoint_id) (increase(ratelimit_policy_degraded_total[10m])) < 5
         for: 1m
         labels: {severity: ticket}
         annotations:
@@ -435,12 +453,16 @@ groups:
           or 0 * ratelimit:allowed:rate2m
 
       # New replicas have no history, so they cannot show fewer_allowed. A policy has lost half of its allowed requests,
-      # denials have replaced most of those, its domain has a new version, and a replica has restarted or left.
+      # its domain has a new version, and a replica has restarted or left. Either denials have replaced most of those
+      # requests, as after a mistyped limit, or none is left, as after a mistyped path.
       - alert: RatelimitRolloutDenies
         expr: |
           avg_over_time(ratelimit:allowed:rate2m[30m]) - ratelimit:allowed:rate2m > clamp_min(ratelimit:allowed:rate2m, 0.5)
-          and 2 * (ratelimit:limited:rate2m - avg_over_time(ratelimit:limited:rate2m[30m]))
-          > avg_over_time(ratelimit:allowed:rate2m[30m]) - ratelimit:allowed:rate2m
+          and (
+            2 * (ratelimit:limited:rate2m - avg_over_time(ratelimit:limited:rate2m[30m]))
+            > avg_over_time(ratelimit:allowed:rate2m[30m]) - ratelimit:allowed:rate2m
+            or ratelimit:allowed:rate2m == 0
+          )
           and on (namespace, job, domain) count by (namespace, job, domain) (
             group by (namespace, job, domain, version) (last_over_time(ratelimit_policy_info[30m]))
           ) > 1
@@ -450,7 +472,7 @@ groups:
         for: 1m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.endpoint_id }}: since a rollout with new policies, it denies most of the requests that it allowed"
+          summary: "{{ $labels.endpoint_id }}: since a rollout with new policies, it denies or no longer matches most of the requests that it allowed"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
 
       - alert: RatelimitPoliciesStale
@@ -505,8 +527,14 @@ groups:
           summary: "{{ $labels.endpoint_id }}: its requests end without usage, so its budget is not charged"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
 
+      # With the rules of envoyproxy/ratelimit, it is ordinary that most paths have none. So in drop-in mode, which has the
+      # last metric, only an unknown domain counts.
       - alert: RatelimitUnmatched
-        expr: sum by (namespace, job, domain) (rate(ratelimit_unmatched_total[5m])) > 0
+        expr: |
+          sum by (namespace, job, domain) (rate(ratelimit_unmatched_total[5m])) > 0
+          unless on (namespace, job, domain) (
+            ratelimit_unmatched_total{domain!="other"} and on (namespace, job) ratelimit_service_rate_limit_total_hits
+          )
         for: 5m
         labels: {severity: ticket}
         annotations:

@@ -826,9 +826,9 @@ tests:
       - series: 'ratelimit_build_info{instance="a"}'
         values: '1x32'
       - series: 'ratelimit_policy_applied_total{domain="mesh",endpoint_id="e",instance="a"}'
-        values: '0x8 2 4x24'
+        values: '0x8 6 12x24'
       - series: 'ratelimit_policy_degraded_total{domain="mesh",endpoint_id="e",instance="a"}'
-        values: '0x8 1 2x24'
+        values: '0x8 3 6x24'
       - series: 'ratelimit_decisions_total{domain="mesh",endpoint_id="e",instance="a",reason="ALLOWED",cause="none"}'
         values: '0x8 1x24'
       - series: 'ratelimit_decisions_total{domain="mesh",endpoint_id="e",instance="a",reason="FAIL_CLOSED",cause="stalled"}'
@@ -853,9 +853,9 @@ tests:
       - series: 'ratelimit_build_info{instance="a"}'
         values: '1x16'
       - series: 'ratelimit_policy_applied_total{domain="mesh",endpoint_id="e",instance="a"}'
-        values: '0x4 2 4x12'
+        values: '0x4 6 12x12'
       - series: 'ratelimit_policy_degraded_total{domain="mesh",endpoint_id="e",instance="a"}'
-        values: '0x4 1 2x12'
+        values: '0x4 3 6x12'
       - series: 'ratelimit_decisions_total{domain="mesh",endpoint_id="e",instance="a",reason="ALLOWED",cause="none"}'
         values: '0x4 1x12'
       - series: 'ratelimit_decisions_total{domain="mesh",endpoint_id="e",instance="a",reason="FAIL_CLOSED",cause="stalled"}'
@@ -1162,9 +1162,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, namespace: typo, domain: shop, endpoint_id: api}
             exp_annotations:
-              summary: "api: since a rollout with new policies, it denies most of the requests that it allowed"
+              summary: "api: since a rollout with new policies, it denies or no longer matches most of the requests that it allowed"
               runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
-  - name: of several restarts in place, only the one with a mistyped limit is blamed for denials
+  - name: of several restarts in place, only those with a mistyped limit or path are blamed
     interval: 1m
     input_series:
       - series: 'ratelimit_policy_applied_total{namespace="typo",domain="shop",endpoint_id="api"}'
@@ -1191,8 +1191,20 @@ tests:
         values: '1x10 stale'
       - series: 'ratelimit_policy_info{namespace="flood",domain="shop",version="2"}'
         values: '_x11 1x9'
-      - series: 'ratelimit_policy_applied_total{namespace="closing",domain="shop",endpoint_id="api"}'
+      - series: 'ratelimit_policy_applied_total{namespace="path-typo",domain="shop",endpoint_id="api"}'
         values: '0+600x10 0+0x9'
+      - series: 'ratelimit_policy_denied_total{namespace="path-typo",domain="shop",endpoint_id="api"}'
+        values: '0+0x10 0+0x9'
+      - series: 'ratelimit_denials_total{namespace="path-typo",domain="shop",endpoint_id="api",denied_for="rate_limit"}'
+        values: '0+0x10 0+0x9'
+      - series: 'ratelimit_checks_total{namespace="path-typo"}'
+        values: '1x10 0x9'
+      - series: 'ratelimit_policy_info{namespace="path-typo",domain="shop",version="1"}'
+        values: '1x10 stale'
+      - series: 'ratelimit_policy_info{namespace="path-typo",domain="shop",version="2"}'
+        values: '_x11 1x9'
+      - series: 'ratelimit_policy_applied_total{namespace="closing",domain="shop",endpoint_id="api"}'
+        values: '0+600x10 0+30x9'
       - series: 'ratelimit_policy_denied_total{namespace="closing",domain="shop",endpoint_id="api"}'
         values: '0+0x10 0+0x9'
       - series: 'ratelimit_denials_total{namespace="closing",domain="shop",endpoint_id="api",denied_for="rate_limit"}'
@@ -1240,6 +1252,7 @@ tests:
         expr: group by (namespace) (last_over_time(ALERTS{alertstate="firing", alertname="RatelimitRolloutDenies"}[1h]))
         exp_samples:
           - {labels: '{namespace="typo"}', value: 1}
+          - {labels: '{namespace="path-typo"}', value: 1}
   - name: replicas have no callers after a restart at night, after one amid traffic, and from their first day
     interval: 1m
     input_series:

@@ -80,9 +80,13 @@ func asWarning(p summary.Problem) summary.Problem {
 
 // isMet tells whether enough replicas have a problem like p. One of them has it.
 func (q Quorum) isMet(p summary.Problem, all []summary.Member) bool {
+	isLike := func(own summary.Problem) bool {
+		// A replica that has started after the proxies were cut off has never seen them.
+		isSameFault := own.Kind == p.Kind || p.Kind == "proxies_gone" && own.Kind == "unused_domains"
+		return isSameFault && own.Severity == p.Severity
+	}
 	var having, called int
 	for _, m := range all {
-		isLike := func(own summary.Problem) bool { return own.Kind == p.Kind && own.Severity == p.Severity }
 		if !slices.ContainsFunc(m.Summary.Problems, isLike) {
 			continue
 		}

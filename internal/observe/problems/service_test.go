@@ -58,3 +58,15 @@ func TestOfService_NamesAReplicaThatLacksAHealthyRedis(t *testing.T) {
 		t.Errorf("got %+v", got)
 	}
 }
+
+func TestOfService_ANewReplicaDoesNotHideLostProxies(t *testing.T) {
+	var answers []summary.Answer[*summary.Summary]
+	for _, kind := range []string{"unused_domains", "proxies_gone"} {
+		s := &summary.Summary{Problems: []summary.Problem{{Kind: kind, Severity: summary.Warning}}}
+		s.Replica.ID, s.Store.Servers = kind, []summary.Server{{}}
+		answers = append(answers, summary.Answer[*summary.Summary]{Value: s})
+	}
+	if got := OfService(answers).Problems; len(got) != 1 || got[0].Kind != "proxies_gone" {
+		t.Errorf("got %+v, want only proxies_gone", got)
+	}
+}

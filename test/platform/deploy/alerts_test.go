@@ -87,6 +87,7 @@ func TestAlerts_UseMetricsAndLabelsThatExist(t *testing.T) {
 	labels := serviceMetrics()
 	maps.Copy(labels, exporterMetrics(t))
 	labels["ALERTS"] = []string{"alertname", "alertstate"}
+	labels["ratelimit_service_rate_limit_total_hits"] = nil // Only drop-in mode has it.
 	for _, r := range readRules(t, "ratelimit.rules.yaml", "redis.rules.yaml") {
 		known := []string{"namespace", "job", "instance"} // Prometheus adds them to every metric.
 		names := metricName.FindAllString(labelValue.ReplaceAllString(r.Expr, ""), -1)

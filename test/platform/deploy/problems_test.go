@@ -81,6 +81,49 @@ func TestProblemAlert_FollowsTheTableOfKinds(t *testing.T) {
 	})
 }
 
+func TestProblemAlert_ForLostProxiesOutlastsTheRestartOfAReplica(t *testing.T) {
+	t.Parallel()
+	input := map[string]string{}
+	// The second replica restarts after 200 s. A minute later, it reports the domain as unused, unless the proxies are back.
+	for job, unused := range map[string]string{"lost": "0x25 1x40", "back": "0x66"} {
+		for series, values := range map[string]string{
+			`ratelimit_problems{kind="proxies_gone",severity="warning",instance="a"`:   "1x66",
+			`ratelimit_problems{kind="proxies_gone",severity="warning",instance="b"`:   "1x19 0x46",
+			`ratelimit_problems{kind="unused_domains",severity="warning",instance="a"`: "0x66",
+			`ratelimit_problems{kind="unused_domains",severity="warning",instance="b"`: unused,
+			`process_start_time_seconds{instance="b"`:                                  "0x19 200x46",
+		} {
+			input[fmt.Sprintf("%s,job=%q}", series, job)] = values
+		}
+	}
+	const lost, back = `{job="lost",kind="proxies_gone"}`, `{job="back",kind="proxies_gone"}`
+	testRules(t, serviceRules, 10*time.Second, ruleCase{
+		interval: 10 * time.Second, input: input,
+		query: `count by (job, kind) (ALERTS{alertname="RatelimitProblem", alertstate="firing"})`,
+		want:  map[string][]string{"3m": {lost, back}, "4m": {lost, back}, "5m": {lost, back}, "6m": {lost}, "10m": {lost}},
+	})
+}
+
+func TestDegradedAlert_NeedsFiveRequests(t *testing.T) {
+	t.Parallel()
+	wantFromRules(t, serviceRules, map[string]string{
+		`ratelimit_policy_applied_total{job="four"}`: "0+5x40", `ratelimit_policy_degraded_total{job="four"}`: "0x15 4x25",
+		`ratelimit_policy_applied_total{job="five"}`: "0+5x40", `ratelimit_policy_degraded_total{job="five"}`: "0x15 5x25",
+		`ratelimit_policy_applied_total{job="trickle"}`: "0+5x40", `ratelimit_policy_degraded_total{job="trickle"}`: "0+0.35x40",
+	}, `count by (job) (ALERTS{alertname="RatelimitDegraded", alertstate="firing"})`, "4m", `{job="five"}`, `{job="trickle"}`)
+}
+
+func TestUnmatchedAlert_InDropInModeIsOnlyForAnUnknownDomain(t *testing.T) {
+	t.Parallel()
+	wantFromRules(t, serviceRules, map[string]string{
+		`ratelimit_unmatched_total{job="native",domain="shop"}`:   "0+5x40",
+		`ratelimit_unmatched_total{job="drop-in",domain="shop"}`:  "0+5x40",
+		`ratelimit_unmatched_total{job="drop-in",domain="other"}`: "0+5x40",
+		`ratelimit_service_rate_limit_total_hits{job="drop-in"}`:  "0x40",
+	}, `count by (job, domain) (ALERTS{alertname="RatelimitUnmatched", alertstate="firing"})`, "6m",
+		`{job="native",domain="shop"}`, `{job="drop-in",domain="other"}`)
+}
+
 func TestProblemAlert_IsDescribedAsInTheTableOfKinds(t *testing.T) {
 	manual := kit.Read(t, "../../../docs/alerts.md")
 	usual := regexp.MustCompile(`when (any replica) has had (?:a red problem|an amber one) for (\d+ \w+)`).
