@@ -90,8 +90,8 @@ func (c *commands) comparePolicies(p input) {
 		c.compareRegenerated(p, envoy, file)
 	}
 	c.compareGenerated(p, "generate", "istio", "--policies", p.path, "--proxies", "both")
-	c.compareExitCode(p.name, "generate", "envoy-gateway", "--policies", p.path, "testdata/gateway.yaml")
-	c.compareExitCode(p.name, "generate", "contour", "--policies", p.path)
+	c.compare(p.name, "generate", "envoy-gateway", "--policies", p.path, "testdata/gateway.yaml")
+	c.compare(p.name, "generate", "contour", "--policies", p.path)
 }
 
 // compareGenerated also lints the release's output. It returns the file with that, or "" if the release fails.
@@ -118,14 +118,6 @@ func (c *commands) compareRegenerated(p input, generateInto []string, file strin
 	}
 }
 
-// compareExitCode is compare for a command without JSON. It saves running the release while this build succeeds.
-func (c *commands) compareExitCode(what string, args ...string) {
-	c.t.Helper()
-	if runCommand(c.t, thisBuild(c.t), args...).code != 0 {
-		c.compare(what, args...)
-	}
-}
-
 // compareStrictly compares a command with --strict too. It returns the outcome of the release without that flag.
 func (c *commands) compareStrictly(what string, args ...string) outcome {
 	if strict := c.compare(what, slices.Insert(slices.Clone(args), 1, "--strict")...); strict.code == 0 {
@@ -134,7 +126,7 @@ func (c *commands) compareStrictly(what string, args ...string) outcome {
 	return c.compare(what, args...)
 }
 
-// compare checks that a command line still succeeds if it did, and that its JSON has lost no field. It returns the
+// compare checks that a command line has the same exit code, and that its JSON has lost no field. It returns the
 // outcome of the release.
 func (c *commands) compare(what string, args ...string) outcome {
 	c.t.Helper()
@@ -142,15 +134,12 @@ func (c *commands) compare(what string, args ...string) outcome {
 	fields := shapeOf(before.stdout)
 	if before.code == 0 {
 		c.successes[args[0]]++
-	} else if len(fields) == 0 {
-		return before
 	}
 	now, command := runCommand(c.t, thisBuild(c.t), args...), strings.Join(args[:2], " ")
 	lost := fields.lostIn(shapeOf(now.stdout))
 	switch {
-	case now.code > before.code:
+	case now.code != before.code: // A lower code can be a lost finding, on which a pipeline has stopped.
 		c.release.differs(c.t, "%s: %s exits with %d instead of %d\n%q\n%.600s%.600s", what, command, now.code, before.code, args, now.stderr, now.stdout)
-	case now.code < before.code: // The fields that described the failure are gone with it.
 	case len(lost) > 0:
 		c.release.differs(c.t, "%s: %s lacks %s\n%q", what, command, strings.Join(lost, ", "), args)
 	}

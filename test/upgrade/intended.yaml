@@ -20,3 +20,15 @@
   difference: The advice on a small burst is no longer under warnings in JSON. check has it under notes.
   reason: A warning fails --strict, which these files passed in ee01219.
   pattern: ^extra/budget/policies.yaml.* lacks (\.warnings\[\]\.\w+,? ?)+$
+
+- release: 1e1f5bf
+  difference: check --strict passes that small burst, and test passes a header that resembles a missing key.
+  reason: Both files passed in ee01219, so these findings are notes.
+  pattern: '^extra/(budget/policies.yaml: check --strict|similar-header/tests.yaml: test --json) exits with 0 instead of 1$'
+
+- release: 1e1f5bf
+  difference: lint --strict passes policies that read metadata which no filter seems to write.
+  reason: A script can compute the key, and ee01219 passed them, so this is a note.
+  pattern: >-
+    ^(docs/guides/llm-budgets(/policies.yaml|.md:6)|docs/install/envoy-gateway.md:195|docs/reference/policy.md:(460|478)|internal/commands/policytest/testdata/policies.yaml:1),
+    as generated for envoy: lint --strict exits with 0 instead of 1$

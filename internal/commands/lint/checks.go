@@ -144,6 +144,7 @@ var remedies = map[string]string{
 	"no-fallback/plain": "add a local_ratelimit filter, or in Contour rateLimitPolicy.local to the HTTPProxy",
 	"forgeable/made-up": "verify it in a filter, such as api_key_auth or ext_authz, or keep the other limit: see " +
 		report.Docs + "guides/api-keys.md",
+	"no-limit/http":      "add the filters with ratelimit generate, unless those policies are for another Envoy",
 	"no-limit/backend":   "route to a cluster: Envoy does not limit a direct_response or a redirect",
 	"forgeable/repeated": "have the route overwrite the header with %REQ(NAME)%, as ratelimit generate contour does",
 }
@@ -193,6 +194,9 @@ func (l *linter) run() (found bool) {
 		found = l.listener(listener) || found
 	}
 	l.network(found)
+	if !found {
+		l.unlimitedBesideNetwork()
+	}
 	l.unusedPolicies()
 	l.unwrittenUsage()
 	if l.set != nil && l.checked == 0 && l.withoutBackend != "" {

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/honestlimit/ratelimit/internal/commands/report"
+	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -131,5 +132,20 @@ func (l *linter) connectionLimit(where string, q question, entries []entry, hasO
 			l.fail("fail-mode/network", where, "policy "+p.Endpoint.ID+" fails closed, but Envoy accepts its connections "+
 				"while Redis or the service is down")
 		}
+	}
+}
+
+// unlimitedBesideNetwork is for files in which no HTTP listener has a ratelimit filter. That would be an error, if
+// there were none for TCP or Thrift either.
+func (l *linter) unlimitedBesideNetwork() {
+	if l.set == nil || l.networkLimits == nil {
+		return
+	}
+	isForHTTP := func(domain string) bool { return len(proxies.Matched(l.set.Domain(domain))) > 0 }
+	if !slices.ContainsFunc(l.set.Domains(), isForHTTP) {
+		return
+	}
+	for _, listener := range l.listeners {
+		l.note("no-limit/http", listener.name, "it has no ratelimit filter, so the policies with match or per limit nothing")
 	}
 }

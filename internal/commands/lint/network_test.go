@@ -1,6 +1,11 @@
 package lint_test
 
-import "testing"
+import (
+	"slices"
+	"testing"
+
+	"github.com/honestlimit/ratelimit/internal/commands/report"
+)
 
 func TestRun_ChecksFiltersForTCPAndThrift(t *testing.T) {
 	const (
@@ -28,4 +33,16 @@ func TestRun_ChecksFiltersForTCPAndThrift(t *testing.T) {
 	}
 	finds(t, "fail_closed", load(t, edited(t, policies, "fail_open", "fail_closed")), tcp, "fail-mode")
 	notes(t, "beside HTTP", nil, sound+"\n---\n"+edited(t, tcp, "1s", "0.001s"), "timeout")
+
+	both := edited(t, tcp, "listeners: [", "listeners: [{name: web, filter_chains: [{filters: [{typed_config: {"+network+
+		"http_connection_manager.v3.HttpConnectionManager}}]}]}, ")
+	finds(t, "an HTTP listener that no policy is for", set, both, "")
+	forHTTP := load(t, edited(t, policies, "policies: [", "policies: [{endpoint_id: web, match: {path: /}, always: deny}, "))
+	got, err := run(t, forHTTP, both)
+	isNote := func(r report.Result) bool {
+		return r.Check == "no-limit" && r.Status == report.Pass && r.Where[0] == "listener web"
+	}
+	if err != nil || !slices.ContainsFunc(got.Results, isNote) {
+		t.Errorf("an HTTP listener without filters gets no note: %v %+v", err, got.Results)
+	}
 }
