@@ -108,7 +108,7 @@ func TestLookup_FindsTheBucketsOfWhatIsTyped(t *testing.T) {
 	f.looksUp("visitor=198.18.0.1", "is denied by cf")
 
 	f.says("198.18.0.1", "is denied by cf")
-	f.says("198.18.0.2", "is within its limits", "what depends on visitor")
+	f.says("198.18.0.2", "is within its limits", "the key visitor is missing")
 	f.says("z=z", "requests that cost more in two", "unless something that is not checked denies it")
 	f.says("id=007", "is denied by report", "Raise its limits")
 	f.says("id=ABC", "It is on a denylist")

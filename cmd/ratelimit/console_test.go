@@ -182,9 +182,9 @@ func TestConsole_LooksUpAClient(t *testing.T) {
 	}{
 		{url.Values{"client": {"acme"}}, []string{
 			"acme is denied by ocr", "20 of 20", "20 of 90", "0 of 3", "70 of 200,000", "By the override at", "mesh.yaml:17",
-			"Not checked: what depends on client in login",
+			"Not checked: login, because the key client is missing",
 		}},
-		{url.Values{"client": {"plan=pro tenant=globex"}}, []string{"is within its limits", "0 of 20"}},
+		{url.Values{"client": {"plan=pro tenant=globex"}}, []string{"is within its limits", "0 of 20", "no usage under this exact spelling"}},
 		{url.Values{"client": {"2001:db8::99"}}, []string{"is denied by login", "is blocked for another 60 min", "endpoint_id=login client=2001:db8::99"}},
 		{url.Values{"client": {"2001:db8::99/128"}}, []string{"is denied by login"}},
 		{url.Values{"client": {"2001:db8::/48"}}, []string{"login", "Not checked: the buckets of the addresses in 2001:db8::/48"}},

@@ -54,7 +54,7 @@ groups:
         labels: {severity: page, after: 40s}
         annotations:
           summary: "The rate limit service reports the failure {{ $labels.kind }}"
-          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/problems.md
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md
 
       # A rollout passes through these. If no replica answers Prometheus either, RatelimitGone pages earlier.
       - alert: RatelimitProblem
@@ -63,7 +63,7 @@ groups:
         labels: {severity: page, after: 5m}
         annotations:
           summary: "The rate limit service reports the failure {{ $labels.kind }}"
-          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/problems.md
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md
 
       # A failure that does not page is a ticket that names its replica. no_callers waits for the morning if the last
       # request came at least 20 minutes before it began, as when replicas restart at night.
@@ -96,7 +96,7 @@ groups:
         labels: {severity: ticket, after: 1m}
         annotations:
           summary: "The rate limit service reports the warning {{ $labels.kind }}{{ with $labels.instance }} at {{ . }}{{ end }}"
-          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/problems.md
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md
 
       # A loss is shown for only 90 s, and one is enough.
       - alert: RatelimitProblem
@@ -104,7 +104,7 @@ groups:
         labels: {severity: ticket, after: 0s}
         annotations:
           summary: "The rate limit service reports the warning {{ $labels.kind }}"
-          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/problems.md
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md
 
       # A rollout passes through these.
       - alert: RatelimitProblem
@@ -116,7 +116,7 @@ groups:
         labels: {severity: ticket, after: 10m}
         annotations:
           summary: "The rate limit service reports the warning {{ $labels.kind }}"
-          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/problems.md
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md
 
   - name: ratelimit
     rules:
@@ -267,7 +267,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} cannot use Redis, but other replicas can. Check the network of that replica"
-          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/sick-replica.md
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/reference/outages.md#when-one-replica-fails
 
       - alert: RatelimitBreakerOpen
         expr: |
@@ -287,7 +287,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} cannot use {{ $value }} masters of the Cluster, but other replicas report no failure. Check the network of that replica"
-          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/sick-replica.md
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/reference/outages.md#when-one-replica-fails
 
       - alert: RatelimitShardDown
         expr: |
@@ -310,7 +310,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} knows the owners of only {{ $value }} slots, but other replicas know all. Check the network of that replica"
-          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/sick-replica.md
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/reference/outages.md#when-one-replica-fails
 
       - alert: RatelimitSlotsUnserved
         expr: |
@@ -514,7 +514,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.domain }}: {{ $value }} proxies cannot enforce all policies. Run ratelimit generate again"
-          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/stale-proxies.md
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/change-a-policy.md
 
       # Canceled streams and errors have no usage either, so one request with usage in an hour is enough.
       - alert: RatelimitBudgetNotCharged

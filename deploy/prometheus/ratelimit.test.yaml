@@ -609,11 +609,11 @@ tests:
           - exp_labels: {severity: ticket, domain: mesh}
             exp_annotations:
               summary: "mesh: 3 proxies cannot enforce all policies. Run ratelimit generate again"
-              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/stale-proxies.md
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/change-a-policy.md
           - exp_labels: {severity: ticket, domain: other}
             exp_annotations:
               summary: "other: 2 proxies cannot enforce all policies. Run ratelimit generate again"
-              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/stale-proxies.md
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/change-a-policy.md
   - name: clients that hang up are no fault of Redis
     interval: 1m
     input_series:
@@ -669,18 +669,18 @@ tests:
           - exp_labels: {severity: page, after: 40s, kind: late_answers}
             exp_annotations:
               summary: "The rate limit service reports the failure late_answers"
-              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/problems.md
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md
       - eval_time: 2m
         alertname: RatelimitProblem
         exp_alerts:
           - exp_labels: {severity: page, after: 40s, kind: late_answers}
             exp_annotations:
               summary: "The rate limit service reports the failure late_answers"
-              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/problems.md
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md
           - exp_labels: {severity: ticket, after: 1m, kind: certificate}
             exp_annotations:
               summary: "The rate limit service reports the warning certificate"
-              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/problems.md
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md
       - {eval_time: 3m, alertname: RatelimitProblem, exp_alerts: []}
   - name: a timeout, a failover, a rollout and one replica without callers are no alarm
     interval: 10s
@@ -753,11 +753,11 @@ tests:
           - exp_labels: {severity: ticket, after: 0s, kind: redis_evictions}
             exp_annotations:
               summary: "The rate limit service reports the warning redis_evictions"
-              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/problems.md
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md
           - exp_labels: {severity: ticket, after: 0s, kind: redis_lost_data}
             exp_annotations:
               summary: "The rate limit service reports the warning redis_lost_data"
-              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/problems.md
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md
   - name: the console dies
     interval: 1m
     input_series:
@@ -1290,7 +1290,7 @@ tests:
           - exp_labels: {severity: ticket, after: 1m, kind: without_redis, instance: new}
             exp_annotations:
               summary: The rate limit service reports the warning without_redis at new
-              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/operate/problems.md
+              runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md
   - name: denials have the status 200, are served beside health checks, or meet internal redirects
     interval: 10s
     input_series:

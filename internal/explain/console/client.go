@@ -196,6 +196,8 @@ func (k keys) listEntries(domain *policy.Domain) (listed, allowlisted []policy.E
 	return listed, allowlisted, lacking
 }
 
+const nameEachKey = "and name each key, as in client=192.0.2.9 account=ann"
+
 // askFor returns a sentence for each key. A dependency without a policy is that of a list.
 func askFor(lacking []dependency) (sentences []string) {
 	var order []string
@@ -215,8 +217,8 @@ func askFor(lacking []dependency) (sentences []string) {
 		if more := len(names) - listRows; more > 0 {
 			names = append(names[:listRows], fmt.Sprintf("%d more", more))
 		}
-		sentences = append(sentences,
-			fmt.Sprintf("what depends on %s in %s. Add %[1]s=VALUE, and write every key so", key, strings.Join(names, ", ")))
+		sentences = append(sentences, fmt.Sprintf("%s, because the key %s is missing. Add %[2]s=VALUE, %s",
+			strings.Join(names, ", "), key, nameEachKey))
 	}
 	return sentences
 }

@@ -287,7 +287,7 @@ func (p *lookupPage) showNoDenial(who Client, f findings) {
 	switch {
 	case len(lacking) > 0:
 		d := lacking[0]
-		how := fmt.Sprintf("Add %s=VALUE, and write every key so. For a client that sends none, add %[1]s= alone.", d.key)
+		how := fmt.Sprintf("Add %s=VALUE, %s. For a client that sends none, add %[1]s= alone.", d.key, nameEachKey)
 		if d.key == addressField {
 			how = "Add it to the request."
 		} else if who.HasLabel {
@@ -314,5 +314,13 @@ func (p *lookupPage) showNoDenial(who Client, f findings) {
 			p.Reason += ", unless something that is not checked denies it"
 		}
 		p.Reason += "."
+		if p.hasOnlyUnusedBuckets() {
+			p.Reason += " There is no usage under this exact spelling."
+		}
 	}
+}
+
+func (p *lookupPage) hasOnlyUnusedBuckets() bool {
+	return slices.ContainsFunc(p.Rows, func(r limitRow) bool { return r.Size > 0 }) &&
+		!slices.ContainsFunc(p.Rows, func(r limitRow) bool { return r.Used > 0 })
 }

@@ -89,7 +89,7 @@ func (f *findings) addCallers(s *Snapshot) {
 		f.add(summary.Problem{
 			Kind: "avoided", Severity: summary.Warning, Title: "health checks are answered too late",
 			Why:    "Those proxies prefer other replicas. If all are so slow, requests follow their fail mode.",
-			Remedy: "Check the network and the CPU of both sides.", Page: "operate/sick-replica.md",
+			Remedy: "Check the network and the CPU of both sides.", Page: "reference/outages.md#when-one-replica-fails",
 		})
 	}
 	if c.Certificate != nil {
@@ -115,7 +115,7 @@ func (f *findings) addNoCallers(s *Snapshot, isSilent bool) {
 func (f *findings) addCertificate(c Certificate, now time.Time) {
 	const longestNotice = 30 * 24 * time.Hour
 	p := summary.Problem{
-		Kind: "certificate", Severity: summary.Warning, Page: "install/envoy.md#mtls",
+		Kind: "certificate", Severity: summary.Warning, Page: "install/mtls.md",
 		Why:    fmt.Sprintf("The certificate in use is valid until %s UTC.", c.NotAfter.Format(time.DateTime)),
 		Remedy: "Renew --grpc-cert and --grpc-key. The service loads them again on its own.",
 	}

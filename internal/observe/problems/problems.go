@@ -27,7 +27,7 @@ const (
 	// LossShownFor is long enough for an alert that Prometheus evaluates twice a minute.
 	LossShownFor = 90 * time.Second
 
-	problemsPage = "operate/problems.md"
+	problemsPage = "alerts.md"
 )
 
 // DeniesNothing is what --shadow means.

@@ -11,7 +11,7 @@ import (
 )
 
 func (f *findings) addProxies(status proxies.Status) {
-	const page = "operate/stale-proxies.md"
+	const page = "reference/outages.md#stale-proxies"
 	lacking := summary.Problem{
 		Kind: "stale_proxies", Severity: summary.Warning, Page: page, Title: "some proxies lack what a policy needs",
 		Why: "No request has been harmed yet, or only policies in shadow mode are affected.",
@@ -42,7 +42,7 @@ func (f *findings) addProxies(status proxies.Status) {
 	})
 	unused := summary.Problem{
 		Kind: "unused_domains", Severity: summary.Warning, Title: "some domains are used by no proxy",
-		Why: "Their policies have limited nothing yet.", Page: page + "#domains-without-a-proxy",
+		Why: "Their policies have limited nothing yet.", Page: "reference/outages.md#domains-without-a-proxy",
 		Remedy: "Correct the name of the domain, or run ratelimit generate for it and apply the output.",
 	}
 	for _, u := range status.Unused {
