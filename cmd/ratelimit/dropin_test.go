@@ -274,7 +274,7 @@ func TestServe_HasOrNamesEverythingOfThePeer(t *testing.T) {
 	for _, more := range []string{"", "", "", `, "hitsAddend": 1, "isNegativeHits": true`} {
 		ask("month", more)
 	}
-	named := s.awaitLog(t, map[string]any{"message": "metrics and pages of envoyproxy/ratelimit that are others here"})
+	named := s.awaitLog(t, map[string]any{"message": "metrics and pages of envoyproxy/ratelimit have other names here"})
 	_, metrics := s.get(t, "/metrics")
 	has := map[string]func(name string) bool{
 		"#":      func(string) bool { return true },

@@ -20,7 +20,7 @@ func (s *Server) announceDifferences() {
 	for _, u := range s.cfg.DropIn.Unused {
 		s.log.Warn().Strs("variables", u.Variables).Str("instead", u.Instead).Msg("variables without effect")
 	}
-	s.log.Warn().Any("instead", dropin.Replaced).Msg("metrics and pages of envoyproxy/ratelimit that are others here")
+	s.log.Warn().Any("instead", dropin.Replaced).Msg("metrics and pages of envoyproxy/ratelimit have other names here")
 }
 
 // followsControlPlane tells whether the policies come from a control plane, and not from files.

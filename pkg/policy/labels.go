@@ -33,6 +33,7 @@ func labelPolicy() {
 		f.Always("MaxCost", &p.MaxCost)
 		f.Always("Pattern", &p.Pattern)
 		f.Constant(`Route:(*policy.Route)(nil), File:"", Line:0`)
+		// Frozen: deployed proxies carry hashes of this text. Keep the module path, even if the module is renamed.
 		f.Constant("spec:match.Attached[github.com/honestlimit/ratelimit/internal/match.Spec]{value:(*match.Spec)(nil)}")
 		f.Constant("onDenial:denial.Attached{options:(*denial.Options)(nil)}")
 		f.Constant("id:policy.position{line:0, column:0}, descriptor:policy.position{line:0, column:0}")

@@ -19,8 +19,8 @@ const MissingValue = match.MissingValue
 // their keys and costs. The derived descriptor of the policy has RouteKey, and then the Keys. The service itself
 // decides by Policy.Spec, and keeps Route for programs that use it and for the hashes that deployed proxies carry.
 //
-// Its fields have what is written in their form. They lack lists of alternatives, except, and conditions and costs
-// that they have no place for, so they are not enough to tell whether the policy covers a request.
+// A Route is incomplete: it cannot express a list of matches, except, or every kind of condition and cost. So it is not
+// enough to tell whether the policy covers a request.
 type Route struct {
 	// Hosts are in lower case, and may begin with "*.". No host matches two of them. None means all.
 	Hosts []string

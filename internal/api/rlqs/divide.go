@@ -28,6 +28,16 @@ const few = 10
 // client has used half of them.
 const tokensPerEnvoy = 4
 
+// These divide the capacity of a limit.
+const (
+	// All active Envoys together hold a twentieth beyond their demand, for bursts.
+	spareDivisor = 20
+	// In a takeover, the number of Envoys is not known yet, so each holds only a fiftieth.
+	takeoverDivisor = 50
+	// The last eighth is kept for the Envoys that have requests.
+	reserveDivisor = 8
+)
+
 // Demand is what the size of a lease depends on.
 type Demand struct {
 	Asked    int64         // requests in the Envoy's last report
@@ -68,15 +78,16 @@ func Lease(limits []limit.Limit, free, held int64, d Demand) int64 {
 	capacity, envoys := capacityOf(limits), int64(d.Envoys)
 	spare := int64(few)
 	if d.Idle < time.Minute {
-		spare = max(few, capacity/20/envoys)
+		spare = max(few, capacity/spareDivisor/envoys)
 	}
+	// A single Envoy may hold half of the limit, and many together about a quarter.
 	spare = max(1, min(spare, capacity/(tokensPerEnvoy*envoys-2)))
 	if d.Takeover {
-		spare = min(spare, max(2, capacity/50, d.Previous))
+		spare = min(spare, max(2, capacity/takeoverDivisor, d.Previous))
 	}
 	free += held
 	fair := free / max(2, envoys/2)
-	if free >= max(2, capacity/8) {
+	if free >= max(2, capacity/reserveDivisor) {
 		fair = max(1, fair)
 	}
 	if envoys == 1 || free >= capacity {

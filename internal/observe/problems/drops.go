@@ -16,6 +16,9 @@ const (
 	dropShownFor = 15 * time.Minute
 	// leastLost is the smallest drop that counts. One client at a request per second cannot cause it.
 	leastLost = 40
+	// A drop begins when a third of the allowed requests is lost. It ends at a sixth, because a smaller recovery may be
+	// chance.
+	beginsAtOneIn, endsAtOneIn = 3, 6
 )
 
 // Drops notices that denials replace the allowed requests of a policy. Its zero value is usable.
@@ -47,10 +50,12 @@ func (d *Drops) allowsFewer(q summary.Query, t summary.Trend, steps int, now tim
 	}
 	last := periodOf(t, 0)
 	lost := found.usual.allowed - last.allowed
-	if 6*lost <= found.usual.allowed { // A smaller recovery may be chance.
+	if endsAtOneIn*lost <= found.usual.allowed {
 		delete(d.found, q)
 	}
-	if lost < leastLost || 3*lost <= found.usual.allowed || 2*(last.denied-found.usual.denied) <= lost {
+	isLarge := lost >= leastLost && beginsAtOneIn*lost > found.usual.allowed
+	isMostlyDenied := 2*(last.denied-found.usual.denied) > lost
+	if !isLarge || !isMostlyDenied {
 		return false
 	}
 	if d.found == nil {
@@ -72,7 +77,7 @@ func usualPeriod(t summary.Trend, steps int) period {
 		return period{}
 	}
 	slices.SortFunc(earlier, func(a, b period) int { return cmp.Compare(a.allowed, b.allowed) })
-	return earlier[len(earlier)/4]
+	return earlier[len(earlier)/4] // the lower quartile
 }
 
 // period is the traffic of a policy in recentSteps. Requests that failed closed are neither allowed nor denied.

@@ -21,6 +21,8 @@ const (
 	exemptSteps = 3 * periodSteps
 	// fewRequests prove nothing, and busyExempt are more in a period than a monitor sends.
 	fewRequests, busyExempt = 5, 20
+	// Nearly all requests are exempt if there are so many for each that is counted.
+	exemptPerCounted = 20
 )
 
 // allowlists counts the requests that the decisions of a policy do not show as exempt.
@@ -172,21 +174,24 @@ type exemption struct {
 func (x exemption) next(t exemptTraffic, now time.Time) exemption {
 	counted, exempt := t.counted[0], t.exempt[0]
 	x.peak = max(x.peak, counted)
-	if 2*counted >= x.replaced || now.Sub(x.last) >= longPause {
+	isHalfBack := 2*counted >= x.replaced
+	if isHalfBack || now.Sub(x.last) >= longPause {
 		x.replaced = 0
 	}
-	x.isAll = exempt+t.exempt[1] >= fewRequests && 20*counted <= exempt
+	x.isAll = exempt+t.exempt[1] >= fewRequests && exemptPerCounted*counted <= exempt
 	if !x.isAll {
 		return x
 	}
 	x.last = now
 	lost, risen := max(t.counted[1], t.counted[2])-counted, exempt-min(t.exempt[1], t.exempt[2])
-	// A batch that is much larger than what was lost has not taken its place.
-	if lost >= 2*fewRequests && lost >= 3*counted && 2*risen >= lost && risen <= 4*lost {
+	hasLostThreeQuarters := lost >= 2*fewRequests && lost >= 3*counted
+	// The same clients may send half as much by chance, or four times as much without a limit. More is a batch.
+	hasRisenAlike := 2*risen >= lost && risen <= 4*lost
+	if hasLostThreeQuarters && hasRisenAlike {
 		x.replaced = lost
 	}
 	isBusy := exempt >= busyExempt
-	isHeavy := isBusy && counted == 0 && 4*exempt >= x.peak
+	isHeavy := isBusy && counted == 0 && 4*exempt >= x.peak // A quarter of the peak is the traffic of a day.
 	if isHeavy {
 		x.heavy.extend(now)
 	}
