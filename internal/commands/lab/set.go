@@ -34,6 +34,9 @@ func newSet(cfg Config, replicas int) (*Set, error) {
 	if err != nil {
 		return nil, err
 	}
+	if cfg.Dir, err = filepath.Abs(cfg.Dir); err != nil { // Redis changes its directory before it reads its users.
+		return nil, fmt.Errorf("lab: %w", err)
+	}
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("lab: %w", err)
 	}

@@ -180,3 +180,10 @@ func processesOf(t *testing.T, dir string) []string {
 	}
 	return found
 }
+
+func TestStandalone_StartsInARelativeDirectory(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if err := labtest.NewServer(t, lab.Config{Dir: "redis"}).Client().Ping(t.Context()).Err(); err != nil {
+		t.Error(err)
+	}
+}
