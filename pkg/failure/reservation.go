@@ -81,7 +81,7 @@ func (g *Guard) discountReserved(ctx context.Context, p *Plan) {
 			reads.add(op, op.readWithoutOthers())
 		}
 	}
-	if len(reads.charges) > 0 && g.askStore(ctx, p, reads.charges, reads.results) == CauseNone {
+	if len(reads.charges) > 0 && g.readBesideReserved(ctx, p, &reads) {
 		for i, op := range reads.operations {
 			if op.awaitsRefund = reads.results[i].Allowed; !op.awaitsRefund {
 				g.denyForUsage(ctx, p, op, reads.results[i])
@@ -103,6 +103,31 @@ func (g *Guard) discountReserved(ctx context.Context, p *Plan) {
 			g.denyForUsage(ctx, p, op, read)
 		}
 	}
+}
+
+// readBesideReserved fills in the results of reads, and tells whether the store has answered. The same call reads the
+// reserved tokens again, because those that were reserved since the denial would otherwise pass for usage.
+func (g *Guard) readBesideReserved(ctx context.Context, p *Plan, reads *batch) bool {
+	charges := slices.Clone(reads.charges)
+	for _, op := range reads.operations {
+		reservation := charging.Reserve(op.Bucket(), 0, op.Reservation.Lifetime)
+		read := reservation.Bucket().Read()
+		read.NeedsResult = true
+		charges = append(charges, read)
+	}
+	results := make([]limit.Result, len(charges))
+	if g.askStore(ctx, p, charges, results) != CauseNone {
+		return false
+	}
+	ofReservations := results[copy(reads.results, results):]
+	for i, op := range reads.operations {
+		reserved := charging.ReservedTokens(ofReservations[i])
+		if op.Reservation.At != 0 {
+			reserved -= op.Reservation.Tokens
+		}
+		op.reservedByOthers = max(op.reservedByOthers, reserved)
+	}
+	return true
 }
 
 // denyForUsage gives op the result of a read without the reserved tokens. In a sliding window, that read has taken them
@@ -141,19 +166,21 @@ func (op *Operation) readWithoutOthers(limits ...int) limit.Charge {
 // findUsedUpLimit returns the result of a limit that would deny op even if nothing were reserved. A limit in debt
 // denies any read, and its result can hide that of another limit, so the others are read again without it.
 func (g *Guard) findUsedUpLimit(ctx context.Context, p *Plan, op *Operation) (_ limit.Result, found bool) {
-	unread, results := make([]int, len(op.Limits)), []limit.Result{op.Result}
+	unread, result := make([]int, len(op.Limits)), op.Result
 	for i := range unread {
 		unread[i] = i
 	}
-	for op.fitsWithoutOthers(results[0]) {
-		unread = slices.DeleteFunc(unread, func(i int) bool { return i == results[0].Limit })
+	for op.fitsWithoutOthers(result) {
+		unread = slices.DeleteFunc(unread, func(i int) bool { return i == result.Limit })
 		if len(unread) == 0 {
 			return limit.Result{}, false
 		}
-		cause := g.askStore(ctx, p, []limit.Charge{op.readWithoutOthers(unread...)}, results)
-		if cause != CauseNone || results[0].Allowed {
+		var read batch
+		read.add(op, op.readWithoutOthers(unread...))
+		if !g.readBesideReserved(ctx, p, &read) || read.results[0].Allowed {
 			return limit.Result{}, false
 		}
+		result = read.results[0]
 	}
-	return results[0], true
+	return result, true
 }
