@@ -78,7 +78,7 @@ func timesGiven(line *kong.Context, flag string) (n int) {
 	return n
 }
 
-// run is generate for a target with filters. The service is HOST:PORT, and envoy a minor version.
+// run is generate for a target with filters. The service is HOST:PORT, and cfg has the settings of that target.
 func (f *generateFlags) run(
 	s *streams, line *kong.Context, service string, cfg generate.Config, write func(*generate.Generator) (string, error),
 ) error {

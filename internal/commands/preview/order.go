@@ -52,7 +52,7 @@ func (o DomainOrder) String() string {
 	return text
 }
 
-// addOrder takes nil for the version in which the domain does not exist.
+// addOrder adds the order for a domain that has changed. Old is nil for a new domain, and next for a removed one.
 func (r *Report) addOrder(name string, old, next *policy.Domain, running Proxies) {
 	isChanged := old == nil || next == nil || old.Version() != next.Version()
 	if !isChanged || !hasFilters(old) && !hasFilters(next) || len(r.Policies)+len(r.Domains) == 0 {
@@ -120,12 +120,12 @@ func safeOrder(old, next *policy.Domain, send generate.Send) Order {
 	return ProxiesFirst
 }
 
-// orderByGaps considers only the policies that count, and no outage rules.
-func orderByGaps(old, next *policy.Domain, send generate.Send, counts func(*policy.Policy) bool) Order {
+// orderByGaps considers only the included policies, and no outage rules.
+func orderByGaps(old, next *policy.Domain, send generate.Send, isIncluded func(*policy.Policy) bool) Order {
 	hasGap := func(ofProxy, ofService *policy.Domain) bool {
 		proxy := generate.Manifest(ofProxy, send)
 		return slices.ContainsFunc(proxies.Matched(ofService), func(p *policy.Policy) bool {
-			return counts(p) && len(proxy.Gaps(p)) > 0
+			return isIncluded(p) && len(proxy.Gaps(p)) > 0
 		})
 	}
 	switch adds, removes := hasGap(old, next), hasGap(next, old); {
@@ -146,7 +146,7 @@ func (r *Report) compareProxies(old, next *policy.Domain, running Proxies) {
 	if running.AreRegenerated {
 		warn = func(_ *policy.Policy, format string, args ...any) { r.note(format, args...) }
 	}
-	if len(proxies.Matched(old)) == 0 {
+	if !hasFilters(old) {
 		if len(rules) > 0 {
 			warn(rules[0], "generate the proxies first: domain %s had no policy with match or per", next.Name())
 		}
