@@ -2,7 +2,10 @@ package ceiling_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 )
 
 // A replica without a window has two connections, and its full batches have 37 requests with seven policies.
@@ -54,10 +57,13 @@ func TestOneReplica_LearnsANewDistanceWithinASecond(t *testing.T) {
 	})
 }
 
+// The bound compares with full batches from the start. With or without a window, a connection loses a round trip to a
+// ping, and to the first request of a burst if it takes that alone. Both happen by chance, so the scene has neither.
 func TestOneReplica_NeedsAtMostThreeMoreRoundTripsForABurst(t *testing.T) {
 	t.Parallel()
-	play(t, setup{replicas: 1, distance: farAway}, func(f *fleet) {
+	play(t, setup{replicas: 1, distance: farAway, timing: redisstore.Timing{CheckInterval: time.Hour}}, func(f *fleet) {
 		for _, roundTrips := range []int{1, 2, 5, 10} {
+			f.occupyConnections()
 			o := f.burst(roundTrips * connections * fullBatch)
 			f.awaitAnswers()
 			if most := time.Duration(roundTrips+3)*f.fullRoundTrip() + batchCost; o.failed() > 0 || o.wait(1) > most {
@@ -66,6 +72,15 @@ func TestOneReplica_NeedsAtMostThreeMoreRoundTripsForABurst(t *testing.T) {
 			time.Sleep(10 * time.Second)
 		}
 	})
+}
+
+// occupyConnections sends a request on each, and returns just before the first reply.
+func (f *fleet) occupyConnections() {
+	for range connections {
+		f.burst(1)
+		synctest.Wait()
+	}
+	time.Sleep(f.distance)
 }
 
 func TestBurstOf5000_LosesNothing(t *testing.T) {

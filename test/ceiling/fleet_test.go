@@ -50,6 +50,8 @@ type setup struct {
 	holdsReplies bool
 	// readsLate is how long each reply waits until its replica gets a CPU.
 	readsLate time.Duration
+	// timing is that of each store.
+	timing redisstore.Timing
 }
 
 func (s setup) withDefaults() setup {
@@ -114,7 +116,7 @@ func (f *fleet) add(replicas int) {
 	for range replicas {
 		breaker, err := failure.NewBreaker(failure.BreakerConfig{})
 		kit.Check(f, err)
-		r := &replica{breaker: breaker, store: redisstore.New(f.sentinels, breaker, redisstore.Config{})}
+		r := &replica{breaker: breaker, store: redisstore.New(f.sentinels, breaker, redisstore.Config{Timing: f.timing})}
 		fallback := emergency.New()
 		fallback.Configure([]*limit.Endpoint{f.endpoint})
 		r.guard, err = failure.NewGuard(r.store, breaker, fallback, failure.GuardConfig{})
