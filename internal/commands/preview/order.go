@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/commands/generate"
+	"github.com/honestlimit/ratelimit/internal/commands/report"
 	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -47,7 +48,7 @@ func (o DomainOrder) String() string {
 		text += fmt.Sprintf("  with sidecars or --send matching: %v\n", o.OfSidecars)
 	}
 	if o.OfSidecars == Split {
-		text += "  see docs/operate/change-a-policy.md#split-an-edit\n"
+		text += "  see " + report.Docs + "operate/change-a-policy.md#split-an-edit\n"
 	}
 	return text
 }

@@ -203,7 +203,7 @@ func olderReleaseAssessment(domain string) *assessment {
 // listener or proxy at that address may still have the old filters.
 func (a *assessment) ofOldCluster() *assessment {
 	old := *a
-	old.Text = "has new filters, but an old cluster ratelimit.generated, whose health checks say this"
+	old.Text = "has new filters, but an old cluster ratelimit.generated, which still reports the old filters"
 	old.Remedy = "generate the cluster again too. If it is in the bootstrap, restart Envoy, or move the cluster to CDS"
 	old.key += " old cluster"
 	return &old
