@@ -110,10 +110,7 @@ func (g *Guard) discountReserved(ctx context.Context, p *Plan) {
 func (g *Guard) readBesideReserved(ctx context.Context, p *Plan, reads *batch) bool {
 	charges := slices.Clone(reads.charges)
 	for _, op := range reads.operations {
-		reservation := charging.Reserve(op.Bucket(), 0, op.Reservation.Lifetime)
-		read := reservation.Bucket().Read()
-		read.NeedsResult = true
-		charges = append(charges, read)
+		charges = append(charges, op.readReserved())
 	}
 	results := make([]limit.Result, len(charges))
 	if g.askStore(ctx, p, charges, results) != CauseNone {
@@ -130,9 +127,20 @@ func (g *Guard) readBesideReserved(ctx context.Context, p *Plan, reads *batch) b
 	return true
 }
 
+func (op *Operation) readReserved() limit.Charge {
+	reservation := charging.Reserve(op.Bucket(), 0, op.Reservation.Lifetime)
+	read := reservation.Bucket().Read()
+	read.NeedsResult = true
+	return read
+}
+
 // denyForUsage gives op the result of a read without the reserved tokens. In a sliding window, that read has taken them
 // off twice if they expire before the usage does. So the wait there is that of the limit with all its tokens.
 func (g *Guard) denyForUsage(ctx context.Context, p *Plan, op *Operation, read limit.Result) {
+	if read.Limit != op.Result.Limit && op.Result.Tighter(read) && g.isBeyondRefunds(ctx, p, op) {
+		op.reservedByOthers = 0 // The denial stands as it is.
+		return
+	}
 	whole := []limit.Result{op.Result}
 	op.Result = read
 	if op.Limits[read.Limit].Algorithm != limit.SlidingWindow || op.Limits[read.Limit].CountsRequests {
@@ -143,6 +151,29 @@ func (g *Guard) denyForUsage(ctx context.Context, p *Plan, op *Operation, read l
 	if isKnown && !whole[0].Allowed {
 		op.Result.RetryAfter = max(read.RetryAfter, whole[0].RetryAfter)
 	}
+}
+
+// isBeyondRefunds tells whether a fixed window denies op, and would do so after all refunds, because too many of the
+// reservations are from an earlier window. It can miss that, because the store joins a reservation with later ones.
+func (g *Guard) isBeyondRefunds(ctx context.Context, p *Plan, op *Operation) bool {
+	denial, reserved := op.Result, op.readReserved()
+	window, lifetime := op.Limits[denial.Limit], reserved.Limits[0].Period
+	if window.Algorithm != limit.FixedWindow || !op.fitsWithoutOthers(denial) {
+		return false
+	}
+	start, _ := window.Around(denial.ChargedAt)
+	if start+lifetime <= denial.ChargedAt {
+		return false
+	}
+	// The second read has to wait until fewer tokens are reserved than op lacks.
+	lacking := op.Cost - denial.Remaining
+	reads := []limit.Charge{op.Bucket().Read(denial.Limit), reserved.WithNeed(limit.MaxCapacity - lacking + 1)}
+	results := make([]limit.Result, len(reads))
+	if g.askStore(ctx, p, reads, results) != CauseNone || results[0].Remaining > denial.Remaining {
+		return false
+	}
+	oldestNeeded := results[1].ChargedAt + results[1].RetryAfter.Microseconds() - lifetime
+	return oldestNeeded < start
 }
 
 // denyBriefly is for an operation that is denied only for tokens that can come back at any moment.

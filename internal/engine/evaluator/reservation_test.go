@@ -2,6 +2,7 @@ package evaluator
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"sync"
 	"testing"
@@ -127,6 +128,32 @@ func TestReservation_HidesNoUsageOfAnotherLimit(t *testing.T) {
 		r.end("response_header.x=700", r.start(2)[0])
 		r.denies(time.Minute)
 	})
+}
+
+func TestReservation_HidesOnlyTokensOfItsOwnWindow(t *testing.T) {
+	for name, c := range map[string]struct {
+		// Reservations are open from before the hour, and from within it.
+		before, within int
+		used           string
+		want           time.Duration
+	}{
+		"from before":       {1, 0, "1200", 59 * time.Minute},
+		"from within":       {0, 1, "700", 30 * time.Second},
+		"enough of both":    {1, 1, "1000", 30 * time.Second},
+		"too few of within": {1, 1, "1001", 59 * time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newReplica(t, nil, budgetPolicy+fmt.Sprintf("limits: [{name: hour, fixed_window: {limit: 1500, window: 1h}}, "+
+					"{name: calls, counts: requests, sliding_window: {limit: %d, window: 30s}}]", c.within+1))
+				time.Sleep(59 * time.Minute)
+				r.start(c.before)
+				time.Sleep(2 * time.Minute)
+				r.end("response_header.x="+c.used, r.start(c.within + 1)[0])
+				r.denies(c.want)
+			})
+		})
+	}
 }
 
 func TestReservation_IsNotKeptForARequestWithoutAnEnd(t *testing.T) {
