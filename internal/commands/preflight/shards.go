@@ -31,21 +31,25 @@ func (s *survey) findsShards(ctx context.Context, service *session) bool {
 		}
 	}
 	lacksScript := func(err error) bool { return strings.HasPrefix(errorReply(err), "NOSCRIPT") }
-	began := time.Now()
-	_, err := s.charge(ctx, service, charges)
+	_, err := s.decide(ctx, service, charges...)
 	// A proxy can have loaded the script into only one of its servers, so try other first keys.
 	for i := 1; i < len(charges) && lacksScript(err); i++ {
 		charges[0], charges[i] = charges[i], charges[0]
-		_, err = s.charge(ctx, service, charges)
+		_, err = s.decide(ctx, service, charges...)
 	}
-	return err == nil && slices.ContainsFunc(charges, func(c limit.Charge) bool {
-		hasRoom, err := s.charge(ctx, service, []limit.Charge{c})
-		return lacksScript(err) || hasRoom && time.Since(began) < probeLife
+	return err == nil && slices.ContainsFunc(charges[1:], func(c limit.Charge) bool {
+		read := c.Bucket().Read().WithNeed(1)
+		if alone, err := s.decide(ctx, service, read); alone == nil || !alone[0].Allowed {
+			return lacksScript(err)
+		}
+		// A bucket that was evicted, or has expired, is missing beside the first one too.
+		together, _ := s.decide(ctx, service, charges[0].Bucket().Read(), read)
+		return together != nil && !together[1].Allowed
 	})
 }
 
-// charge decides one request, and tells whether its first bucket had room.
-func (s *survey) charge(ctx context.Context, service *session, charges []limit.Charge) (hasRoom bool, err error) {
+// decide sends one request. The results are nil if the script has not decided it.
+func (s *survey) decide(ctx context.Context, service *session, charges ...limit.Charge) ([]limit.Result, error) {
 	args := []any{s.sha, len(charges)}
 	for _, c := range charges {
 		args = append(args, c.Key)
@@ -53,6 +57,8 @@ func (s *survey) charge(ctx context.Context, service *session, charges []limit.C
 	reply, err := service.do(ctx, "EVALSHA", append(args, scripts.AppendRequest(nil, charges, false))...)
 	text, _ := reply.(string)
 	results := make([]limit.Result, len(charges))
-	_, reading := scripts.ReadResults(text, charges, results)
-	return reading == scripts.Decided && results[0].Allowed, err
+	if _, reading := scripts.ReadResults(text, charges, results); reading != scripts.Decided {
+		return nil, err
+	}
+	return results, nil
 }

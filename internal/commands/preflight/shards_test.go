@@ -2,6 +2,7 @@ package preflight_test
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -71,5 +72,21 @@ func TestRun_FailsOnlyAProxyThatDividesTheKeysSilently(t *testing.T) {
 		if got := run(t, patient(url)); got.Worst == report.Fail {
 			t.Errorf("a proxy in front of %s:\n%s", name, printed(t, got))
 		}
+	}
+}
+
+// A full Redis under load evicts the keys that expire first, which are those of preflight.
+func TestRun_DoesNotTakeEvictionForSharding(t *testing.T) {
+	t.Parallel()
+	keepsNothing := labtest.NewFake(t, labtest.Healthy(func(args []string) string {
+		if args[0] != "evalsha" {
+			return "-ERR unknown command\r\n"
+		}
+		keys, _ := strconv.Atoi(args[2])
+		_, hasRoom, _ := strings.Cut(strings.TrimSuffix(labtest.Decided(1, 0, 0), "\r\n"), "\r\n")
+		return fmt.Sprintf("$%d\r\n%s\r\n", keys*len(hasRoom), strings.Repeat(hasRoom, keys))
+	}))
+	if got := printed(t, run(t, patient(keepsNothing.URL()))); !strings.Contains(got, "one master has all keys") {
+		t.Error(got)
 	}
 }
