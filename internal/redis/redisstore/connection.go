@@ -83,7 +83,7 @@ func open(
 		err = c.load()
 	}
 	if err == nil {
-		err = c.answersInTime(ctx)
+		err = c.answersInTime(ctx.Err)
 	}
 	if !stop() {
 		err = cmp.Or(err, ctx.Err()) // The connection was severed in the same instant.
@@ -193,19 +193,20 @@ func (c *connection) acceptsWrites() error {
 }
 
 // answersInTime runs the script on no bucket until it has answered in time, and then asks for the role. It finds a
-// missing script or permission, and writes nothing.
-func (c *connection) answersInTime(ctx context.Context) error {
+// missing script or permission, and writes nothing. It calls between after each script, and stops if that fails.
+func (c *connection) answersInTime(between func() error) error {
 	inTime := 0
 	for range 3 * answersInTime {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
 		if err := c.decideNothing(); err != nil {
 			return err
 		}
-		if c.watch.wasSlow() {
+		if inTime++; c.watch.wasSlow() {
 			inTime = 0
-		} else if inTime++; inTime == answersInTime {
+		}
+		if err := between(); err != nil {
+			return err
+		}
+		if inTime == answersInTime {
 			return c.ping()
 		}
 	}
@@ -214,12 +215,16 @@ func (c *connection) answersInTime(ctx context.Context) error {
 
 // prove asks for all that a decision needs, a charge that is written included: without enough replicas or memory a
 // server does everything else. If the script is missing it is loaded, which no request does while the breaker is open.
-func (c *connection) prove(ctx context.Context) error {
-	err := c.answersInTime(ctx)
+// That takes five round trips or more, so between may use the connection meanwhile.
+func (c *connection) prove(between func() error) error {
+	err := c.answersInTime(between)
 	if CauseOf(err) == failure.CauseNoScript {
 		if err = c.reload(); err == nil {
-			err = c.answersInTime(ctx)
+			err = c.answersInTime(between)
 		}
+	}
+	if err == nil {
+		err = between()
 	}
 	if err != nil {
 		return err

@@ -231,18 +231,40 @@ func (w *connWorker) check(ctx context.Context) (lost failure.Cause) {
 	var err error
 	if w.trusted() {
 		err = w.conn.ping()
-	} else if err = w.conn.prove(ctx); err == nil {
-		w.master.noteWrite()
-		w.tellProved()
+	} else {
+		lost, err = w.prove(ctx)
 	}
-	if err == nil {
-		return failure.CauseNone
+	if err == nil || lost != failure.CauseNone {
+		return lost
 	}
 	left := w.master.left.Err() != nil // A master that was left says nothing about the current one.
 	if !errors.Is(err, errSlow) && !left {
 		s.breaker.Failed(s.classify(err))
 	}
 	return w.failed(s.classify(err), err)
+}
+
+// prove has the master prove itself. All connections can do that at the same time, so calls are sent between its round
+// trips. Lost is set if those have cost the connection.
+func (w *connWorker) prove(ctx context.Context) (lost failure.Cause, err error) {
+	err = w.conn.prove(func() error {
+		if ctx.Err() != nil || w.master.left.Err() != nil {
+			return ctx.Err() // The calls are for another master, if any.
+		}
+		select {
+		case <-w.store.queue.wake:
+			if lost = w.roundTrip(); lost != failure.CauseNone {
+				return errUsed
+			}
+		default:
+		}
+		return nil
+	})
+	if err == nil {
+		w.master.noteWrite()
+		w.tellProved()
+	}
+	return lost, err
 }
 
 // tellProved tells the breaker that the master works, and, the first time, that it is a new one.
