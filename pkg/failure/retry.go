@@ -92,8 +92,8 @@ func (g *Guard) retry(ctx context.Context, p *Plan) {
 	for i := range p.checks { // A block may start meanwhile, and a Cluster finds by the check which bucket to ask last.
 		again.add(&p.checks[i].Operation, p.checks[i].Charge)
 	}
-	for _, pause := range retryPauses {
-		if !g.pause(ctx, p, pause) || g.askStore(ctx, p, again.charges, again.results) != CauseNone {
+	for attempt := range retryPauses {
+		if !g.pause(ctx, p, attempt) || g.askStore(ctx, p, again.charges, again.results) != CauseNone {
 			return
 		}
 		// If this attempt is denied, the first results stay: a bucket that the first attempt has charged can now deny for
@@ -140,8 +140,8 @@ func (g *Guard) retryWithoutStore(ctx context.Context, p *Plan, d Decision) Deci
 		return d
 	}
 	defer g.waiters.leave(p.all[d.Governing])
-	for _, pause := range retryPauses {
-		if !isHeldUp() || !g.pause(ctx, p, pause) {
+	for attempt := range retryPauses {
+		if !isHeldUp() || !g.pause(ctx, p, attempt) {
 			break
 		}
 		d = g.byFailMode(p, d.Cause, isEnforced)
@@ -150,12 +150,17 @@ func (g *Guard) retryWithoutStore(ctx context.Context, p *Plan, d Decision) Deci
 }
 
 // pause waits before a retry. It returns false if there is no time for that, or the caller has gone.
-func (g *Guard) pause(ctx context.Context, p *Plan, pause time.Duration) bool {
+func (g *Guard) pause(ctx context.Context, p *Plan, attempt int) bool {
+	var allPauses time.Duration
+	for _, pause := range retryPauses[:attempt+1] {
+		allPauses += pause
+	}
 	until, deadline := p.began.Add(g.cfg.Budget/2), p.began.Add(g.cfg.Budget)
 	if callers, ok := ctx.Deadline(); ok && callers.Before(deadline) {
 		deadline = callers
 	}
-	if time.Until(until) < pause || time.Until(deadline) < pause+2*callerMargin {
+	pause := min(retryPauses[attempt], time.Until(until)) // Round trips have used some of the time.
+	if allPauses > g.cfg.Budget/2 || pause <= 0 || time.Until(deadline) < pause+2*callerMargin {
 		return false
 	}
 	g.sleep(pause)

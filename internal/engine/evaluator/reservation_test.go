@@ -102,6 +102,21 @@ func TestReservation_RetryMeetsTheEndThatItHasOvertaken(t *testing.T) {
 	}
 }
 
+func TestReservation_RetriesLastAsLongWithADistantStore(t *testing.T) {
+	for _, distance := range []time.Duration{0, 1100 * time.Microsecond, 3 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			memory, _ := memstore.New(memstore.Config{})
+			r := newReplica(t, storeFunc(func(c *failure.Call) {
+				memory.Submit(c)
+				time.Sleep(distance)
+			}), loginPolicy)
+			running := r.start(5)
+			time.AfterFunc(7*time.Millisecond, func() { r.end("status=200", running[0]) })
+			r.start(1)
+		})
+	}
+}
+
 func TestReservation_BecomesUsageIfItsEndIsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newReplica(t, nil, loginPolicy)
