@@ -15,6 +15,10 @@ const (
 	batchCost   = callCost + 7*fullBatch*bucketCost
 )
 
+// noPings keeps chance out of a comparison with full batches. Pings come at random times, and each costs its connection
+// a round trip, with or without a window.
+var noPings = redisstore.Timing{CheckInterval: time.Hour}
+
 func (f *fleet) fullRoundTrip() time.Duration { return f.distance + batchCost + f.readsLate }
 
 // wantFullBatches overloads the connections of one replica.
@@ -23,8 +27,7 @@ func (f *fleet) wantFullBatches() {
 	f.offer(1.5*most, time.Second)
 	o := f.offer(1.5*most, 4*time.Second)
 	f.awaitAnswers()
-	// Each connection spends about one round trip per second on a ping.
-	if o.decided < 0.95*most*(1-f.fullRoundTrip().Seconds()) || o.asInAnOutage() > 0 {
+	if o.decided < 0.95*most || o.asInAnOutage() > 0 {
 		f.Errorf("%v, want %.2f decided", o, most)
 	}
 }
@@ -37,6 +40,7 @@ func TestOneReplica_TakesNeitherDistanceNorItsOwnDelayForAQueue(t *testing.T) {
 		{replicas: 1, readsLate: 30 * time.Millisecond},
 		{replicas: 1, distance: farAway, readsLate: 12 * time.Millisecond},
 	} {
+		s.timing = noPings
 		play(t, s, func(f *fleet) {
 			f.wantFullBatches()
 			if f.saturated() > 0 {
@@ -49,7 +53,7 @@ func TestOneReplica_TakesNeitherDistanceNorItsOwnDelayForAQueue(t *testing.T) {
 // A route can change, and a proxy can move to another server, while the connections stay open.
 func TestOneReplica_LearnsANewDistanceWithinASecond(t *testing.T) {
 	t.Parallel()
-	play(t, setup{replicas: 1}, func(f *fleet) {
+	play(t, setup{replicas: 1, timing: noPings}, func(f *fleet) {
 		f.offer(0.2, time.Second)
 		f.distance = farAway
 		f.redis.Delay(f.distance)
@@ -57,11 +61,11 @@ func TestOneReplica_LearnsANewDistanceWithinASecond(t *testing.T) {
 	})
 }
 
-// The bound compares with full batches from the start. With or without a window, a connection loses a round trip to a
-// ping, and to the first request of a burst if it takes that alone. Both happen by chance, so the scene has neither.
+// The bound compares with full batches from the start. An idle connection can take the first request of a burst alone,
+// with or without a window, so the burst arrives while they are busy.
 func TestOneReplica_NeedsAtMostThreeMoreRoundTripsForABurst(t *testing.T) {
 	t.Parallel()
-	play(t, setup{replicas: 1, distance: farAway, timing: redisstore.Timing{CheckInterval: time.Hour}}, func(f *fleet) {
+	play(t, setup{replicas: 1, distance: farAway, timing: noPings}, func(f *fleet) {
 		for _, roundTrips := range []int{1, 2, 5, 10} {
 			f.occupyConnections()
 			o := f.burst(roundTrips * connections * fullBatch)
