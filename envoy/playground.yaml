@@ -79,7 +79,8 @@ static_resources:
                   - header_filter: {header: {name: ":authority", string_match: {safe_regex: {regex: '(?i)legacy\.example\.?(:.*)?'}}}}
               status_code: 503
           http_filters: &filters
-          # It stops a flood from one address before the service is called.
+          # It stops a flood from one address before the service is called. It is disabled here, because it would deny
+          # a reader who tries a large limit.
           - name: ceiling
             typed_config:
               "@type": type.googleapis.com/envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit
@@ -93,6 +94,7 @@ static_resources:
               descriptors:
               - entries: [{key: remote_address}]
                 token_bucket: {max_tokens: 1000, tokens_per_fill: 200, fill_interval: 1s}
+            disabled: true
 
           - name: envoy.filters.http.cors
             typed_config: {"@type": type.googleapis.com/envoy.extensions.filters.http.cors.v3.Cors}

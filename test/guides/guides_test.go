@@ -61,6 +61,18 @@ func TestGuides(t *testing.T) {
 	}
 }
 
+func TestPlayground_DeniesOnlyByTheReadersLimit(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	kit.Write(t, filepath.Join(dir, "shop.yaml"), `domain: shop
+policies: [{endpoint_id: all, match: {}, sliding_window: {limit: 2500, window: 1d}, fail_mode: fail_closed}]`)
+	p := startPlayground(t, dir, playground.Config{Policies: "shop.yaml"})
+	statuses := kit.Output(t, "curl", "-so", "/dev/null", "-w", "%{http_code} ", p.Addresses[playground.Main]+"/?[1-2501]")
+	if allowed, denied := strings.Count(statuses, "200"), strings.Count(statuses, "429"); allowed != 2500 || denied != 1 {
+		t.Errorf("%d requests are allowed and %d denied, want 2500 and 1", allowed, denied)
+	}
+}
+
 func TestDemo_HasTheLimitsOfItsGuide(t *testing.T) {
 	limits := func(path string) (all []string) {
 		set, err := policy.Load(root + path)
