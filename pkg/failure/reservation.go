@@ -165,7 +165,8 @@ func (g *Guard) isBeyondRefunds(ctx context.Context, p *Plan, op *Operation) boo
 	if start+lifetime <= denial.ChargedAt {
 		return false
 	}
-	// The second read has to wait until fewer tokens are reserved than op lacks.
+	// The RetryAfter of the second read ends when fewer tokens are reserved than op lacks. That is when the oldest
+	// reservation expires whose refund op needs, so it also tells when that one was made.
 	lacking := op.Cost - denial.Remaining
 	reads := []limit.Charge{op.Bucket().Read(denial.Limit), reserved.WithNeed(limit.MaxCapacity - lacking + 1)}
 	results := make([]limit.Result, len(reads))

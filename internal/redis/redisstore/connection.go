@@ -193,17 +193,19 @@ func (c *connection) acceptsWrites() error {
 }
 
 // answersInTime runs the script on no bucket until it has answered in time, and then asks for the role. It finds a
-// missing script or permission, and writes nothing. It calls between after each script, and stops if that fails.
-func (c *connection) answersInTime(between func() error) error {
+// missing script or permission, and writes nothing. It calls yield after each script, and stops if that fails.
+func (c *connection) answersInTime(yield func() error) error {
 	inTime := 0
 	for range 3 * answersInTime {
 		if err := c.decideNothing(); err != nil {
 			return err
 		}
-		if inTime++; c.watch.wasSlow() {
+		if c.watch.wasSlow() {
 			inTime = 0
+		} else {
+			inTime++
 		}
-		if err := between(); err != nil {
+		if err := yield(); err != nil {
 			return err
 		}
 		if inTime == answersInTime {
@@ -215,16 +217,16 @@ func (c *connection) answersInTime(between func() error) error {
 
 // prove asks for all that a decision needs, a charge that is written included: without enough replicas or memory a
 // server does everything else. If the script is missing it is loaded, which no request does while the breaker is open.
-// That takes five round trips or more, so between may use the connection meanwhile.
-func (c *connection) prove(between func() error) error {
-	err := c.answersInTime(between)
+// That takes five round trips or more, so yield may use the connection meanwhile.
+func (c *connection) prove(yield func() error) error {
+	err := c.answersInTime(yield)
 	if CauseOf(err) == failure.CauseNoScript {
 		if err = c.reload(); err == nil {
-			err = c.answersInTime(between)
+			err = c.answersInTime(yield)
 		}
 	}
 	if err == nil {
-		err = between()
+		err = yield()
 	}
 	if err != nil {
 		return err

@@ -244,12 +244,12 @@ func (w *connWorker) check(ctx context.Context) (lost failure.Cause) {
 	return w.failed(s.classify(err), err)
 }
 
-// prove has the master prove itself. All connections can do that at the same time, so calls are sent between its round
-// trips. Lost is set if those have cost the connection.
+// prove runs the full check of the master. All connections can be in that check at once, so it sends waiting calls
+// between its round trips. If such a call breaks the connection, lost is the cause.
 func (w *connWorker) prove(ctx context.Context) (lost failure.Cause, err error) {
 	err = w.conn.prove(func() error {
 		if ctx.Err() != nil || w.master.left.Err() != nil {
-			return ctx.Err() // The calls are for another master, if any.
+			return ctx.Err() // Send no calls while stopping, or to a former master.
 		}
 		select {
 		case <-w.store.queue.wake:
