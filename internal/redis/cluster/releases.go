@@ -169,13 +169,15 @@ func (r *Repeater) send(e *release, done func()) {
 		e.again, e.waiting = false, nil
 		if isDue {
 			r.log.retry(e)
-			r.wakeUp()
 		} else {
 			r.log.addRecent(e)
 		}
 		r.mu.Unlock()
 		for _, call := range waiting {
 			r.submitWithSlots(call)
+		}
+		if isDue { // Any earlier, the release could be in flight again before those calls have canceled it.
+			r.wakeUp()
 		}
 	}))
 }
