@@ -216,6 +216,7 @@ func (r *rig) serving() *rig {
 		s := r.Stats()
 		return s.Connected == s.Connections
 	})
+	time.Sleep(time.Nanosecond) // A fake clock must move on: the cache ignores what is asked in the instant of a connection.
 	return r
 }
 
