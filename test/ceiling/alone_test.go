@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 )
 
@@ -48,6 +49,23 @@ func TestOneReplica_TakesNeitherDistanceNorItsOwnDelayForAQueue(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestOneReplica_TakesNoSingleLateRepliesForAQueue(t *testing.T) {
+	t.Parallel()
+	play(t, setup{replicas: 1, distance: farAway, timing: noPings}, func(f *fleet) {
+		f.running.Go(func() {
+			for redisconn.Sleep(f.Context(), 80*time.Millisecond) {
+				f.redis.Delay(f.distance + 3*time.Millisecond)
+				time.Sleep(f.fullRoundTrip())
+				f.redis.Delay(f.distance)
+			}
+		})
+		f.offer(busy, 4*time.Second)
+		if f.awaitAnswers(); f.saturated() > 0 {
+			f.Error("the replica blames Redis")
+		}
+	})
 }
 
 // A route can change, and a proxy can move to another server, while the connections stay open.

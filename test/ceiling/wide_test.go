@@ -37,6 +37,21 @@ func TestSuddenFlood_InOtherSetUps(t *testing.T) {
 	play(t, setup{replicas: 24, distance: farAway}, suddenFlood)
 }
 
+// Replicas that get their replies together would also send together, in a convoy that grows until it times out.
+// Convoys form by chance, so this scene is long.
+func TestDistantRedis_GetsNoConvoys(t *testing.T) {
+	for _, replicas := range []int{6, 12} {
+		play(t, setup{replicas: replicas, distance: farAway, holdsReplies: true}, func(f *fleet) {
+			f.offer(busy, time.Second)
+			o := f.offer(busy, 15*time.Second)
+			f.wantNormal("below the capacity", o)
+			if most := 3 * f.distance; o.wait(0.99) > most {
+				f.Errorf("want 99 %% of the answers within %v", most)
+			}
+		})
+	}
+}
+
 // A hand-written filter waits only 20 ms by default, of which a round trip in a flood takes half.
 func TestSuddenFlood_WithEnvoysDefaultTimeout(t *testing.T) {
 	play(t, setup{replicas: 12, timeout: 20 * time.Millisecond}, func(f *fleet) {

@@ -176,7 +176,9 @@ func (q *queue) take(into []*failure.Call, n int) ([]*failure.Call, flight) {
 	q.carryOver()
 	q.count -= len(into) - before
 	f.isFull = q.count > 0
-	q.window.add(f)
+	if pause := q.window.add(f); pause > 0 {
+		time.AfterFunc(pause, q.signal)
+	}
 	q.signalIfReady(now)
 	return into, f
 }

@@ -16,6 +16,8 @@ import (
 //   - The target lies above the base delay, which is the distance to the server. A standing queue would pass for
 //     distance, so the replicas drain it now and then, as in BBR's ProbeRTT. The clock in the replies of Redis makes
 //     them do that together.
+//   - Round trips to a distant server are paced. Redis replies to all commands that it has read together, so the
+//     replicas would fall into step, and all that should be spread over the way would wait in Redis.
 //
 // Sizes are in limits, like queued.limits. Times are multiples of the budget. test/ceiling has the scenes.
 const (
@@ -30,6 +32,10 @@ const (
 	drainShare = 0.25
 	// budgetsAfterCongestion is how long the server counts as congested after a round trip has exceeded the target.
 	budgetsAfterCongestion = 5
+	// nearlyOpen is the share of its largest size that a window keeps if only single round trips exceed the target.
+	nearlyOpen = 0.875
+	// maxSpread is over how many base delays the round trips are paced at most. More would hide a queue from the window.
+	maxSpread = 1.25
 )
 
 // window bounds what a store has in flight. It is not safe for concurrent use.
@@ -47,6 +53,7 @@ type window struct {
 	drainsUntil   time.Time
 	lastUsed      time.Time // when a round trip last had half of its room filled
 	lastTooLong   time.Time // when a round trip last exceeded the target
+	pausesUntil   time.Time // No second round trip begins before it.
 }
 
 // flight is a round trip that is under way.
@@ -74,6 +81,8 @@ func newWindow(connections int, budget time.Duration) window {
 
 func (w *window) initialSize() float64 { return float64(w.connections * initialBatch) }
 
+func (w *window) maxSize() float64 { return float64(w.connections * maxBatchLimits) }
+
 // target is the longest round trip that does not shrink the window. With the default budget, that is 10 ms for a
 // server nearby, 14 ms for one that is 10 ms away, and always less than the time after which calls give up.
 func (w *window) target() time.Duration {
@@ -86,7 +95,14 @@ func (w *window) epochLength() time.Duration { return budgetsPerEpoch * w.budget
 func (w *window) isSlowStart(now time.Time) bool { return now.Sub(w.lastTooLong) > w.epochLength() }
 
 func (w *window) isCongested(now time.Time) bool {
-	return now.Sub(w.lastTooLong) < budgetsAfterCongestion*w.budget
+	return now.Sub(w.lastTooLong) < budgetsAfterCongestion*w.budget && w.size < nearlyOpen*w.maxSize()
+}
+
+func (w *window) isDistant() bool { return w.base > w.budget/4 }
+
+// seesNoQueue is true in slow start, if the last round trip was nearer to the base delay than to the target.
+func (w *window) seesNoQueue(now time.Time) bool {
+	return w.isSlowStart(now) && w.latest < (w.base+w.target())/2
 }
 
 // roundTrips returns how many share a window of this size.
@@ -107,7 +123,7 @@ func (w *window) room(now time.Time) int {
 		size = max(size*drainShare, 1)
 	}
 	switch share := int(size) / w.roundTrips(size); {
-	case roundTrips >= w.roundTrips(size):
+	case roundTrips >= w.roundTrips(size), roundTrips > 0 && now.Before(w.pausesUntil):
 		return 0
 	case w.isSlowStart(now): // Without any sign of a queue, one large call must not hold up the others.
 		return share
@@ -126,7 +142,17 @@ func (w *window) decay(now time.Time) {
 // guessBase takes the base delay from a new connection, which may lead to a more distant server.
 func (w *window) guessBase(shortest time.Duration) { w.base, w.isBaseGuessed = shortest, true }
 
-func (w *window) add(f flight) { w.flights = append(w.flights, f) }
+// add begins a round trip. It returns how long the next one must wait, so that they are evenly spread.
+func (w *window) add(f flight) (pause time.Duration) {
+	w.flights = append(w.flights, f)
+	spread := min(w.latest, time.Duration(maxSpread*float64(w.base)))
+	pause = spread / time.Duration(w.roundTrips(w.size))
+	if f.limits == 0 || !w.isDistant() || w.seesNoQueue(f.sent) || pause <= timerDelay {
+		return 0
+	}
+	w.pausesUntil = f.sent.Add(pause)
+	return pause
+}
 
 // remove ends a round trip.
 func (w *window) remove(f flight, s sample, now time.Time) {
@@ -152,7 +178,7 @@ func (w *window) measureBase(f flight, s sample, now time.Time) {
 		w.base = min(w.base, s.took)
 		return
 	}
-	mayHaveJoinedAFlood := w.isBaseGuessed && w.base > w.budget/4
+	mayHaveJoinedAFlood := w.isBaseGuessed && w.isDistant()
 	if w.isCongested(now) && f.isFull || mayHaveJoinedAFlood {
 		w.drainsUntil = now.Add(left)
 	}
@@ -173,7 +199,7 @@ func (w *window) resize(f flight, took time.Duration, now time.Time) {
 		w.lastTooLong, next = now, used/2
 	case took > target:
 		w.lastTooLong, next = now, (share+used)/2*ratio(target, took)
-	case w.isSlowStart(now) && took < w.base+(target-w.base)/2:
+	case w.seesNoQueue(now):
 		next = max(share, 2*used)
 	default:
 		next = max(share, used*(1+ratio(target-took, target)))
@@ -181,7 +207,7 @@ func (w *window) resize(f flight, took time.Duration, now time.Time) {
 	if f.isFull || w.size < w.initialSize() {
 		next += increase * share / w.size
 	}
-	w.size = min(max(w.size+next-share, 1), float64(w.connections*maxBatchLimits))
+	w.size = min(max(w.size+next-share, 1), w.maxSize())
 }
 
 func ratio(a, b time.Duration) float64 { return float64(a) / float64(max(b, 1)) }
