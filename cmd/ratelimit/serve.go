@@ -169,6 +169,7 @@ func (c *serveCmd) config(redis server.Deployment, logger zerolog.Logger, out *t
 		GRPCCert: c.GRPCCert, GRPCKey: c.GRPCKey, GRPCClientCA: c.GRPCClientCA,
 		MaxInFlight: c.MaxInFlight, CallBytes: callBytes(), DrainDelay: c.DrainDelay, ShutdownTimeout: c.ShutdownTimeout,
 		Log: logger, LogWriter: out, Warnings: c.warnings(), Traces: c.traces(), Build: build(),
+		IsInPod: os.Getenv("KUBERNETES_SERVICE_HOST") != "",
 	}
 }
 

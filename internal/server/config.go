@@ -60,8 +60,10 @@ type Config struct {
 	GRPCCert, GRPCKey, GRPCClientCA string
 
 	// DrainDelay is how long a stopping server keeps answering while its health checks fail. Default 0.
-	// While Redis is down, the drain can take 3 s longer: see awaitProxies.
+	// While Redis is down, or in a pod, the drain can take 3 s longer: see awaitProxies.
 	DrainDelay time.Duration
+	// IsInPod is true in Kubernetes, where the address of a stopped server is silent and refuses no connection.
+	IsInPod bool
 	// ShutdownTimeout is how long requests may take to finish after that. Default 10 s.
 	ShutdownTimeout time.Duration
 

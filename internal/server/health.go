@@ -87,10 +87,13 @@ func (h *proxyHealth) Check(
 }
 
 // mayStay tells whether a proxy may go on calling a draining replica, and then fail calls. If this replica lacks Redis,
-// the others may be degraded too. A check with x-forwarded-proto has come through a sidecar or a load balancer. Nothing
-// helps that proxy, because it would give up all replicas behind the address.
+// the others may be degraded too. They can also become so just after a pod has gone, which a proxy takes for degraded
+// until two checks have timed out.
+//
+// A check with x-forwarded-proto has come through a sidecar or a load balancer. Nothing helps that proxy, because it
+// would give up all replicas behind the address.
 func (h *proxyHealth) mayStay(ctx context.Context, now time.Time) bool {
-	return firstValue(ctx, "x-forwarded-proto") == "" && !h.canDecide(now)
+	return firstValue(ctx, "x-forwarded-proto") == "" && (h.server.cfg.IsInPod || !h.canDecide(now))
 }
 
 // drop closes the connection of a health check. Envoy gives up an address after one NOT_SERVING, even if other replicas
