@@ -250,7 +250,7 @@ func TestBucketCache_IsBoundInTime(t *testing.T) {
 // TestBucketCache_SeveralCharges: a request that needs all results is answered only if each of them is known.
 func TestBucketCache_SeveralCharges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCached(redisstore.BucketCacheSize) // so that hardly ever two of three share a place
+		c := &cached{BucketCache: redisstore.CacheWithoutCollisions("a", "b", "full"), model: model{}}
 		a, b, full := limit.Charge{Key: "a", Limits: []limit.Limit{second(1)}, Cost: 1}, limit.Charge{Key: "b", Limits: []limit.Limit{second(2)}, Cost: 2},
 			limit.Charge{Key: "full", Limits: []limit.Limit{second(3)}, Cost: 1, NeedsResult: true}
 		c.ask(a, b)
@@ -317,7 +317,11 @@ func TestBucketCache_IsBoundInSize(t *testing.T) {
 // known of its other buckets.
 func TestBucketCache_AheadOnlyIfAllAreBusy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cache := newCache(redisstore.BucketCacheSize)
+		var others []string
+		for i := range 10 {
+			others = append(others, fmt.Sprint("tenant ", i))
+		}
+		cache := redisstore.CacheWithoutCollisions(append(others, "all", "tenant")...)
 		inAdvance := func(keys ...string) (tokens []int64) {
 			var charges []limit.Charge
 			for _, key := range keys {
@@ -332,8 +336,8 @@ func TestBucketCache_AheadOnlyIfAllAreBusy(t *testing.T) {
 			}
 			return tokens
 		}
-		for i := range 10 {
-			if got := inAdvance("all", fmt.Sprint("tenant ", i)); got[0] != 0 || got[1] != 0 {
+		for i, other := range others {
+			if got := inAdvance("all", other); got[0] != 0 || got[1] != 0 {
 				t.Fatalf("request %d of another tenant each time: %v tokens are charged in advance", i, got)
 			}
 		}

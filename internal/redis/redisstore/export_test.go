@@ -38,6 +38,9 @@ func NewBucketCache(size int, giveBack func(unused limit.Charge)) *BucketCache {
 	})
 }
 
+// CacheWithoutCollisions is for tests of several keys, which otherwise share a place now and then.
+var CacheWithoutCollisions = cacheWithoutCollisions
+
 // Cache returns the cache of a store.
 func (s *Store) Cache() *BucketCache { return s.cache }
 
