@@ -92,6 +92,10 @@ func (g *Guard) discountReserved(ctx context.Context, p *Plan) {
 		if !op.isDeniedBesideOthers() {
 			continue
 		}
+		if p.wouldHide(op) && g.isBeyondRefunds(ctx, p, op) {
+			op.awaitsRefund, op.reservedByOthers = false, 0 // The denial stands as it is.
+			continue
+		}
 		if op.awaitsRefund {
 			op.denyBriefly()
 			continue
@@ -103,6 +107,15 @@ func (g *Guard) discountReserved(ctx context.Context, p *Plan) {
 			g.denyForUsage(ctx, p, op, read)
 		}
 	}
+}
+
+// wouldHide tells whether the client would get the shorter wait of a block or another policy, if op denied it briefly.
+func (p *Plan) wouldHide(op *Operation) bool {
+	return slices.ContainsFunc(p.all, func(other *Operation) bool {
+		wait := other.Result.RetryAfter
+		isFinal := other.isEnforcedDenial() && other.reservedByOthers == 0
+		return isFinal && briefRetry < wait && wait < op.Result.RetryAfter
+	})
 }
 
 // readBesideReserved fills in the results of reads, and tells whether the store has answered. The same call reads the
