@@ -62,10 +62,10 @@ type Config struct {
 	// DrainDelay is how long a stopping server keeps answering while its health checks fail. Default 0.
 	// While Redis is down, or in a pod, the drain can take 3 s longer: see awaitProxies.
 	DrainDelay time.Duration
-	// IsInPod is true in Kubernetes, where the address of a stopped server is silent and refuses no connection.
-	IsInPod bool
 	// ShutdownTimeout is how long requests may take to finish after that. Default 10 s.
 	ShutdownTimeout time.Duration
+	// IsInPod is true in Kubernetes, where connections to a stopped server time out and are not refused.
+	IsInPod bool
 
 	// Log receives the log. Default: nothing is logged.
 	Log zerolog.Logger

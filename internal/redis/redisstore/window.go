@@ -17,7 +17,7 @@ import (
 //     distance, so the replicas drain it now and then, as in BBR's ProbeRTT. The clock in the replies of Redis makes
 //     them do that together.
 //   - Round trips to a distant server are paced. Redis replies to all commands that it has read together, so the
-//     replicas would fall into step, and all that should be spread over the way would wait in Redis.
+//     replicas would otherwise send together too, and those bursts would queue in Redis until they time out.
 //
 // Sizes are in limits, like queued.limits. Times are multiples of the budget. test/ceiling has the scenes.
 const (
@@ -32,9 +32,9 @@ const (
 	drainShare = 0.25
 	// budgetsAfterCongestion is how long the server counts as congested after a round trip has exceeded the target.
 	budgetsAfterCongestion = 5
-	// nearlyOpen is the share of its largest size that a window keeps if only single round trips exceed the target.
+	// nearlyOpen is the share of maxSize above which a late reply counts as jitter, and not as congestion.
 	nearlyOpen = 0.875
-	// maxSpread is over how many base delays the round trips are paced at most. More would hide a queue from the window.
+	// maxSpread caps the time over which one window is paced, as a multiple of the base delay.
 	maxSpread = 1.25
 )
 
