@@ -48,21 +48,44 @@ func TestClients_SendHalfMessages(t *testing.T) {
 func TestClients_OpenStreamsWithoutEnd(t *testing.T) {
 	t.Parallel()
 	v := start(t, "")
-	v.flood(t, 5000, func(ctx context.Context) io.Reader { return silence{ctx} })
-	health := grpc_health_v1.NewHealthClient(v.dial(t, nil))
+	conn := v.dial(t, nil)
 	for range 1000 { // a stream of answers that has no end by design
-		go func() { _, _ = health.Watch(t.Context(), &grpc_health_v1.HealthCheckRequest{}) }()
+		_, err := grpc_health_v1.NewHealthClient(conn).Watch(t.Context(), &grpc_health_v1.HealthCheckRequest{})
+		kit.Check(t, err)
 	}
+	openSilentCalls(t, conn, 1000)
 	v.attack(t, 2*time.Second)
 	v.mustHold(t)
 }
 
-// flood sends requests at once on one connection, each with a body of its own, until the test ends.
+// These calls would take 200 MB if the service held them all.
+func TestClients_OpenStreamsBeyondTheMemoryLimit(t *testing.T) {
+	t.Parallel()
+	v := start(t, `GOMEMLIMIT=48MiB exec "$0" "$@"`)
+	// With a large window, as Envoy has, the answers to the excess can leave at once.
+	openSilentCalls(t, v.dial(t, nil, grpc.WithStaticConnWindowSize(16<<20)), 20000)
+	v.attack(t, 2*time.Second)
+	v.mustHold(t)
+}
+
+// openSilentCalls returns when the service has got all streams of the connection, which it reads in order.
+func openSilentCalls(t *testing.T, conn *grpc.ClientConn, calls int) {
+	t.Helper()
+	for range calls {
+		_, err := conn.NewStream(t.Context(), &grpc.StreamDesc{ClientStreams: true}, shouldRateLimit)
+		kit.Check(t, err)
+	}
+	_, err := ratelimitv3.NewRateLimitServiceClient(conn).ShouldRateLimit(t.Context(), honest)
+	kit.Check(t, err)
+}
+
+// flood sends up to 1,000 requests at once on one connection, each with a body of its own, until the test ends.
 func (v *victim) flood(t *testing.T, requests int, body func(context.Context) io.Reader) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	transport := &http.Transport{
 		Protocols: new(http.Protocols), HTTP2: &http.HTTP2Config{StrictMaxConcurrentRequests: true},
+		MaxConnsPerHost: 1, // Otherwise each request dials, until the first connection is ready.
 	}
 	transport.Protocols.SetUnencryptedHTTP2(true)
 	var sending sync.WaitGroup
@@ -131,9 +154,9 @@ func TestClients_StallAndCancel(t *testing.T) {
 	v.mustHold(t)
 }
 
-func (v *victim) dial(t *testing.T, wrap func(net.Conn) net.Conn) *grpc.ClientConn {
+func (v *victim) dial(t *testing.T, wrap func(net.Conn) net.Conn, options ...grpc.DialOption) *grpc.ClientConn {
 	t.Helper()
-	conn, err := grpc.NewClient(v.GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()),
+	options = append(options, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
 			c, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 			if err == nil && wrap != nil {
@@ -141,6 +164,7 @@ func (v *victim) dial(t *testing.T, wrap func(net.Conn) net.Conn) *grpc.ClientCo
 			}
 			return c, err
 		}))
+	conn, err := grpc.NewClient(v.GRPC, options...)
 	if err != nil {
 		t.Fatal(err)
 	}
