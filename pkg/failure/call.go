@@ -232,10 +232,10 @@ func (c *Call) Split(s Splitter, charges []limit.Charge, done func(*Call)) *Call
 	part.splitter = s
 	c.handOver(part)
 	// During a slot migration, a bucket and its reservations are read at different times, so a denial must not start a
-	// block.
+	// block. Any number of its tokens may be reserved.
 	isReservation := func(other limit.Charge) bool { return charging.IsReservationFor(&other, &charges[0]) }
 	if len(charges) == 1 && slices.ContainsFunc(c.Charges, isReservation) {
-		c.owner.expectRefunds(charges[0].Key)
+		c.owner.expectRefund(charges[0].Key, limit.MaxCapacity)
 	}
 	return part.checked()
 }

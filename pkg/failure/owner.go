@@ -108,7 +108,7 @@ type owner struct {
 	request requestOutcome
 	// waiting has the results of the parts that cannot be settled before the outcome of the request is known.
 	waiting []callResult
-	// pending has the keys that expectRefunds has registered.
+	// pending has the keys that expectRefund has registered.
 	pending []string
 }
 
@@ -152,13 +152,13 @@ func (o *owner) settleChecks(r callResult, isDeniedElsewhere bool) {
 
 func isEnforcedCharge(c limit.Charge) bool { return !c.Shadow }
 
-// expectRefunds counts a refund of each key as pending, until all parts have reported.
-func (o *owner) expectRefunds(keys ...string) {
+// expectRefund counts a refund of up to so many tokens as pending, until all parts have reported.
+func (o *owner) expectRefund(key string, tokens int64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.open > 0 {
-		o.pending = append(o.pending, keys...)
-		o.deferred.refunds.add(keys...)
+		o.pending = append(o.pending, key)
+		o.deferred.refunds.add(key, tokens)
 	}
 }
 
@@ -221,15 +221,13 @@ func (p *Plan) conclude(request requestOutcome) {
 	if len(p.failed) == 0 {
 		return
 	}
-	var keys []string
-	for _, op := range p.Operations {
-		// A reservation already tells an estimate from usage.
-		if request == notServed && op.Operation() == limit.Spend && !op.reserves() && isConditional(op.Charge) {
-			keys = append(keys, op.Key)
-		}
-	}
 	for _, o := range p.failed {
-		o.expectRefunds(keys...)
+		for _, op := range p.Operations {
+			// A reservation already tells an estimate from usage.
+			if request == notServed && op.Operation() == limit.Spend && !op.reserves() && isConditional(op.Charge) {
+				o.expectRefund(op.Key, op.Cost)
+			}
+		}
 		o.conclude(request)
 	}
 	p.failed = emptied(p.failed)

@@ -271,3 +271,25 @@ func TestPendingRefund_StartsNoBlock(t *testing.T) {
 		}
 	})
 }
+
+func TestPendingRefund_HidesNoLongerWait(t *testing.T) {
+	// The hourly budget has 100 left once the refund has been made.
+	for cost, want := range map[int64]time.Duration{100: time.Minute, 101: time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			s, hourly, other := newSettling(t), budgetAt("a", closed), budgetAt("b", closed)
+			other.Limits = []limit.Limit{limit.NewSlidingWindow(1, time.Minute)}
+			s.spend(t.Context(), other, 1)
+			s.spend(t.Context(), hourly, 900)
+			s.next = map[byte]mishap{'a': answersSlowly}
+			s.spend(t.Context(), hourly, 100)
+
+			var p failure.Plan
+			p.Add(hourly.Spend(1, cost, limit.IfAdmitted))
+			p.Add(other.Spend(1, 1, limit.IfAdmitted))
+			if d := s.Execute(t.Context(), &p); d.Allowed || d.RetryAfter.Round(time.Second) != want {
+				t.Errorf("a cost of %d: %+v, want a denial for %v", cost, d, want)
+			}
+			time.Sleep(mishapDuration)
+		})
+	}
+}

@@ -19,21 +19,21 @@ type pendingRefunds struct {
 
 type pendingRefund struct {
 	open    int
+	tokens  int64     // of all refunds since the key was last forgotten, up to limit.MaxCapacity
 	endedAt time.Time // when the last one was made or given up
 }
 
-func (p *pendingRefunds) add(keys ...string) {
+func (p *pendingRefunds) add(key string, tokens int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, key := range keys {
-		if p.byKey == nil {
-			p.byKey = map[string]*pendingRefund{}
-		}
-		if p.byKey[key] == nil {
-			p.byKey[key] = new(pendingRefund)
-		}
-		p.byKey[key].open++
+	if p.byKey == nil {
+		p.byKey = map[string]*pendingRefund{}
 	}
+	if p.byKey[key] == nil {
+		p.byKey[key] = new(pendingRefund)
+	}
+	r := p.byKey[key]
+	r.open, r.tokens = r.open+1, min(r.tokens+tokens, limit.MaxCapacity)
 	p.size.Store(int64(len(p.byKey)))
 }
 
@@ -65,6 +65,16 @@ func (p *pendingRefunds) wasOpenSince(key string, then time.Time) bool {
 	return r != nil && (r.open > 0 || r.endedAt.After(then))
 }
 
+// tokensOf returns the most that the recent refunds of the key give back.
+func (p *pendingRefunds) tokensOf(key string) int64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if r := p.byKey[key]; r != nil {
+		return r.tokens
+	}
+	return limit.MaxCapacity // The key has just been forgotten.
+}
+
 // discountRefunds makes the denial by a bucket with a pending refund a brief one, which starts no block.
 func (g *Guard) discountRefunds(p *Plan) {
 	refunds := &g.deferred.refunds
@@ -80,7 +90,7 @@ func (g *Guard) discountRefunds(p *Plan) {
 			g.exhausted.forget(op.Key)
 		}
 		if !op.Result.Allowed && op.Result.RetryAfter != limit.Never {
-			op.denyBriefly()
+			p.denyBesideRefund(op, refunds.tokensOf(op.Key))
 		}
 	}
 }

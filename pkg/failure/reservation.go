@@ -96,8 +96,8 @@ func (g *Guard) discountReserved(ctx context.Context, p *Plan) {
 			op.awaitsRefund, op.reservedByOthers = false, 0 // The denial stands as it is.
 			continue
 		}
-		if op.awaitsRefund {
-			op.denyBriefly()
+		if op.awaitsRefund { // The read has found room, but it takes a reservation off twice if that has just ended.
+			p.denyBesideRefund(op, op.reservedByOthers)
 			continue
 		}
 		switch read, isUsedUp := g.findUsedUpLimit(ctx, p, op); {
@@ -107,6 +107,17 @@ func (g *Guard) discountReserved(ctx context.Context, p *Plan) {
 			g.denyForUsage(ctx, p, op, read)
 		}
 	}
+}
+
+// denyBesideRefund is for a denied operation whose bucket can get up to so many tokens back. It starts no block. The
+// denial is brief, unless the tokens are too few and the client would then wait in vain for another policy.
+func (p *Plan) denyBesideRefund(op *Operation, tokens int64) {
+	areTooFew := !op.Limits[op.Result.Limit].CountsRequests && max(op.Result.Remaining, 0)+tokens < op.Cost
+	if areTooFew && p.wouldHide(op) {
+		op.awaitsRefund = true
+		return
+	}
+	op.denyBriefly()
 }
 
 // wouldHide tells whether the client would get the shorter wait of a block or another policy, if op denied it briefly.
