@@ -32,7 +32,9 @@ func TestSystemdUnit_IsValid(t *testing.T) {
 
 func TestSystemdUnit_RunsTheReplicasOfItsPage(t *testing.T) {
 	t.Parallel()
-	text := systemdUnit(t) + kit.Read(t, "../../../docs/install/vm.md")
+	// `make test-manual` has the optional section too.
+	optional := regexp.MustCompile(`(?s)## Passwords and certificates.*?\n## `)
+	text := systemdUnit(t) + optional.ReplaceAllString(kit.Read(t, "../../../docs/install/vm.md"), "")
 	etc, redis, admins, console := t.TempDir(), kit.Redis(t), kit.Addresses(t, 2), kit.Address(t)
 	policies := kit.Read(t, "../../../docs/quick-start/policy.yaml")
 	kit.Check(t, os.CopyFS(etc, fstest.MapFS{"policies/shop.yaml": {Data: []byte(policies)}}))
@@ -66,8 +68,8 @@ func TestSystemdUnit_RunsTheReplicasOfItsPage(t *testing.T) {
 		serve = lab.Command{Path: line[0], Args: line[1:], Env: append(env, "RATELIMIT_DRAIN_DELAY=0s")}
 		replica = start(serve, admin, "/metrics", "\nratelimit_store_connections_ready 2\n")
 	}
-	args := words("ratelimit (console .+)", "10.0.0.1:9090", admins[0], "10.0.0.2:9090", admins[1], "policies/", etc+"/policies")
-	start(lab.Command{Path: kit.Binary(t), Args: append(args, "--listen", console)}, console, "/", "2 replicas")
+	args := words(" +ratelimit (console .+)", "10.0.0.1:9090", admins[0], "10.0.0.2:9090", admins[1])
+	start(lab.Command{Path: kit.Binary(t), Args: append(args, "--listen", console), Env: serve.Env}, console, "/", "2 replicas")
 
 	kit.Check(t, replica.Stop())
 	kit.Write(t, etc+"/policies/shop.yaml", policies+"polices: []\n")
