@@ -6,14 +6,12 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/commands/drill"
-	"github.com/honestlimit/ratelimit/internal/commands/drill/page"
 )
 
 type drillCmd struct {
@@ -60,87 +58,46 @@ every promise was kept. Needs redis-server. Exit code 0 if all promises were kep
   ratelimit drill all --json drills.json --html drills.html
 
 --attach watches your own deployment through its Sentinels. Break it yourself or with --inject, and make it a real
-fault: SENTINEL FAILOVER skips the detection, the vote and the lost connections.
+fault: SENTINEL FAILOVER skips the detection, the vote and the lost connections. The drill fails if Redis does not
+decide at its end or was emptied, if the requests match no policy, or if --inject fails.
+
+Before you kill a master, delay its restart for longer than a failover takes (RestartSec under systemd). Otherwise it
+returns empty, and its replicas copy that.
 
   ratelimit drill --attach --redis sentinel://s1,s2,s3/mymaster --service ratelimit:8081 --domain mesh \
-      --ask endpoint_id=resumint.tailor --ask tenant=drill --inject 'ssh redis-0 systemctl kill -s KILL redis'`
+      --ask endpoint_id=resumint.tailor --ask tenant=drill --inject 'ssh redis-0 systemctl kill -s KILL redis-server'`
 }
 
 // Run runs the drills one after the other and prints a report of each.
 func (c *drillCmd) Run(s *streams, env environment) error {
-	// SIGPIPE: stop the servers also when the reader of the output has exited.
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGPIPE)
-	defer stop()
 	if c.List {
+		var list strings.Builder
 		for _, d := range drill.Commands() {
-			fmt.Fprintf(s.out, "%-14s %-9s %s\n", d.Category, d.Variant, d.Does)
+			fmt.Fprintf(&list, "%-14s %-9s %s\n", d.Category, d.Variant, d.Does)
 		}
-		return nil
-	}
-	text := s.out
-	if c.JSON == "-" {
-		text = s.err
-	}
-	var reports []*drill.Report
-	var err error
-	if c.Attach {
-		reports, err = c.attach(ctx, env, s.err, text)
-	} else {
-		reports, err = c.run(ctx, env, s.err, text)
-	}
-	if len(reports) == 0 {
+		_, err := io.WriteString(s.out, list.String())
 		return err
 	}
-	failed := 0
-	for _, r := range reports {
-		if !r.Passed {
-			failed++
+	ctx, stop := untilInterrupted()
+	defer stop()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	progress := func(line string) {
+		if _, err := fmt.Fprintln(s.err, line); errors.Is(err, syscall.EPIPE) {
+			cancel(err)
 		}
 	}
-	err = errors.Join(err, c.write(s.out, reports, failed == 0))
-	if failed > 0 {
-		err = errors.Join(err, fmt.Errorf("drill: %d of %d failed", failed, len(reports)))
+	if c.Attach {
+		return c.attach(ctx, s, env, progress)
 	}
-	return err
-}
-
-// write puts the reports where the flags say.
-func (c *drillCmd) write(out io.Writer, reports []*drill.Report, passed bool) (err error) {
-	if c.JSON != "" {
-		// Fields are added under the same schema, never renamed.
-		err = writeFile(out, c.JSON, func(w io.Writer) error {
-			return printJSON(w, struct {
-				Schema  int             `json:"schema"`
-				Passed  bool            `json:"passed"`
-				Reports []*drill.Report `json:"reports"`
-			}{drill.Schema, passed, reports})
-		})
-	}
-	if c.HTML != "" {
-		err = errors.Join(err, writeFile(out, c.HTML, func(w io.Writer) error { return page.HTML(w, reports) }))
-	}
-	return err
-}
-
-// writeFile writes to a file, or to out for "-".
-func writeFile(out io.Writer, path string, write func(io.Writer) error) error {
-	if path == "-" {
-		return write(out)
-	}
-	f, err := os.Create(path)
-	if err != nil {
-		return fmt.Errorf("drill: %w", err)
-	}
-	return errors.Join(write(f), f.Close())
+	return c.run(ctx, s, env, progress)
 }
 
 // run breaks servers that it starts itself.
-func (c *drillCmd) run(
-	ctx context.Context, env environment, progress, text io.Writer,
-) (reports []*drill.Report, err error) {
+func (c *drillCmd) run(ctx context.Context, s *streams, env environment, progress func(string)) error {
 	program, err := os.Executable()
 	if err != nil {
-		return nil, fmt.Errorf("drill: %w", err)
+		return fmt.Errorf("drill: %w", err)
 	}
 	drills, err := c.drills(env)
 	cfg := drill.Config{
@@ -149,26 +106,26 @@ func (c *drillCmd) run(
 		DownAfter: c.DownAfter, FailoverTimeout: c.FailoverTimeout, Before: c.Before, Outage: c.Outage,
 		FastSentinels: c.FastSentinels,
 		Evidence:      c.Evidence, Keep: c.Keep,
-		OnProgress: func(line string) { fmt.Fprintln(progress, "  "+line) },
+		OnProgress: func(line string) { progress("  " + line) },
 	}.WithDefaults()
 	if err := errors.Join(err, cfg.Validate()); err != nil {
-		return nil, &usageError{command: "drill", err: err}
+		return &usageError{command: "drill", err: err}
+	}
+	output, err := c.openOutput(s)
+	if err != nil {
+		return err
 	}
 	for _, d := range drills {
-		fmt.Fprintf(progress, "drill %s / %s\n", d.Category, d.Variant)
-		report, runErr := drill.Run(ctx, cfg, d)
-		err = errors.Join(err, runErr)
-		if report == nil {
+		progress(fmt.Sprintf("drill %s / %s", d.Category, d.Variant))
+		report, err := drill.Run(ctx, cfg, d)
+		if isPrinted := output.add(d, report, err); report == nil || !isPrinted {
 			break
 		}
-		reports = append(reports, report)
-		err = errors.Join(err, page.Text(text, report))
-		fmt.Fprintln(text)
 	}
-	if len(drills) > 1 && len(reports) > 0 {
-		err = errors.Join(err, page.Summary(text, reports))
+	if len(drills) > 1 {
+		output.addSummary()
 	}
-	return reports, err
+	return output.finish()
 }
 
 // drills returns those that CATEGORY, --variant and --every name.
@@ -216,23 +173,25 @@ func (c *drillCmd) drills(env environment) ([]drill.Drill, error) {
 }
 
 // attach watches a deployment that is there already.
-func (c *drillCmd) attach(ctx context.Context, env environment, progress, text io.Writer) ([]*drill.Report, error) {
+func (c *drillCmd) attach(ctx context.Context, s *streams, env environment, progress func(string)) error {
 	cfg, err := c.attachConfig(env, progress)
 	if err != nil {
-		return nil, &usageError{command: "drill", err: err}
+		return &usageError{command: "drill", err: err}
 	}
 	if drill.SkipsDetection(c.Inject) {
-		fmt.Fprintln(progress, "warning: SENTINEL FAILOVER skips the detection, the vote and the lost connections: it tests "+
+		progress("warning: SENTINEL FAILOVER skips the detection, the vote and the lost connections: it tests " +
 			"only the switch to the new master")
 	}
-	report, err := drill.Attach(ctx, cfg)
-	if report == nil {
-		return nil, err
+	output, err := c.openOutput(s)
+	if err != nil {
+		return err
 	}
-	return []*drill.Report{report}, errors.Join(err, page.Text(text, report))
+	report, err := drill.Attach(ctx, cfg)
+	output.add(drill.Drill{}, report, err)
+	return output.finish()
 }
 
-func (c *drillCmd) attachConfig(env environment, progress io.Writer) (drill.AttachConfig, error) {
+func (c *drillCmd) attachConfig(env environment, progress func(string)) (drill.AttachConfig, error) {
 	err := errors.Join(
 		refuse(c.Category != "" || c.Variant != "" || c.Every,
 			"--attach: breaks nothing, and takes no category or variant; use --inject"),
@@ -245,10 +204,10 @@ func (c *drillCmd) attachConfig(env environment, progress io.Writer) (drill.Atta
 	redis, redisErr := c.deployment(env)
 	cfg := drill.AttachConfig{
 		Master: redis.URL.Master, Addresses: redis.URL.Addresses,
-		Data: redis.Data, Sentinels: redis.Sentinels, NAT: redis.NAT,
+		Data: redis.Data, Sentinels: redis.Sentinels, NAT: redis.NAT, KeyPrefix: redis.KeyPrefix,
 		Service: c.Service, Admin: c.Admin, Domain: c.Domain, Descriptors: asked, Rate: float64(c.Rate),
 		Budget: c.Budget, Margin: c.Margin, Before: c.Before, Duration: c.Duration,
-		OnProgress: func(line string) { fmt.Fprintln(progress, "  "+line) },
+		OnProgress: func(line string) { progress("  " + line) },
 	}
 	if c.Inject != "" {
 		cfg.Inject = func(ctx context.Context) error { return shell(ctx, "--inject", c.Inject) }

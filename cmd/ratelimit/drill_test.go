@@ -1,8 +1,11 @@
 package main
 
 import (
+	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 func TestDrill_ListShowsEveryVariant(t *testing.T) {
@@ -74,5 +77,33 @@ func TestDrill_WarnsOfAnOrderedFailover(t *testing.T) {
 	}
 	if r.code != exitFault || !strings.Contains(r.errOut, "127.0.0.1:1") {
 		t.Errorf("exit code %d and %q, want %d and the Sentinel that does not answer", r.code, r.errOut, exitFault)
+	}
+}
+
+func TestDrill_ReplacesAnEarlierVerdictIfItCannotBegin(t *testing.T) {
+	t.Parallel()
+	for _, args := range [][]string{
+		{"--attach", "--redis", "sentinel://" + kit.Address(t) + "/m"},
+		{"all", "--redis-server", filepath.Join(t.TempDir(), "missing")},
+	} {
+		json, html := kit.TempFile(t, "drill.json", `{"passed": true}`), kit.TempFile(t, "drill.html", "PASS")
+		r := ratelimit(t, append([]string{"drill", "--json", json, "--html", html}, args...)...)
+		if r.code != exitFault || !strings.HasPrefix(r.out, "FAIL") {
+			t.Errorf("%q: exit code %d, and:\n%s", args, r.code, r.out)
+		}
+		if text := kit.Read(t, json); strings.Contains(text, `"passed": true`) || !strings.Contains(text, `"passed": false`) {
+			t.Errorf("%q: the JSON is:\n%s", args, text)
+		}
+		if text := kit.Read(t, html); strings.Contains(text, "PASS") || !strings.Contains(text, "FAIL") || strings.Contains(text, "NaN") {
+			t.Errorf("%q: the HTML is:\n%s", args, text)
+		}
+	}
+}
+
+func TestDrill_BreaksNothingIfItCannotWriteItsReport(t *testing.T) {
+	t.Parallel()
+	r := ratelimit(t, "drill", "master-exit", "--json", filepath.Join(t.TempDir(), "missing", "drill.json"))
+	if r.code != exitFault || !strings.Contains(r.errOut, "--json: ") || strings.Contains(r.errOut, "offering") {
+		t.Errorf("exit code %d, and:\n%s", r.code, r.errOut)
 	}
 }

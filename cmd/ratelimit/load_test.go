@@ -130,6 +130,16 @@ func TestLoad_FailsWithTheFaultCommand(t *testing.T) {
 	}
 }
 
+// A write to the socket of a replica that has died raises this signal.
+func TestLoad_ContinuesAfterSIGPIPE(t *testing.T) {
+	t.Parallel()
+	got := ratelimit(t, "load", "--target", silent(t, "tcp", "127.0.0.1:0"), "--domain", "mesh", "--rate", "100/s",
+		"--duration", "1s", "--fault-at", "10ms", "--fault", "kill -PIPE $PPID", "tenant=acme")
+	if got.code != exitOK {
+		t.Errorf("exit code %d: %s", got.code, got.errOut)
+	}
+}
+
 func TestRateFlag_ReadsRates(t *testing.T) {
 	for text, want := range map[string]float64{
 		"10000/s": 10_000, "0.5/s": 0.5, "600/min": 10, "600/m": 10, "36/h": 0.01, "100/10s": 10, "1/250ms": 4,

@@ -7,43 +7,58 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
-	"strconv"
+	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/commands/drill"
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
-	"github.com/honestlimit/ratelimit/internal/commands/load"
-	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/test/lib/kit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
-// testTimeout is how long a condition may take to come true that needs seconds.
-const testTimeout = time.Minute
-
-const somebodysPolicies = `domain: somebody
+const policies = `domain: shop
 policies:
-  - endpoint_id: theirs
-    descriptor: [{key: endpoint_id, value: theirs}]
-    token_bucket: {rate: 100000/s, burst: 100000}
-    fail_mode: fail_closed
-    policy_version: 1
+  - {endpoint_id: closed, descriptor: [{key: closed}], token_bucket: {rate: 100000/s}, fail_mode: fail_closed}
+  - {endpoint_id: open, descriptor: [{key: open}], token_bucket: {rate: 100000/s}, fail_mode: fail_open}
+  - {endpoint_id: shadow, descriptor: [{key: shadow}], token_bucket: {rate: 100000/s}, fail_mode: fail_closed, shadow: true}
+  - {endpoint_id: exempt, descriptor: [{key: exempt}], always: admit}
 `
 
-// Attached to somebody's own deployment, a drill sees the same moments. Their service answers 503s as gRPC errors, which
-// carry no reason.
-func TestAttach_SeesAFailoverOfSomebodyElse(t *testing.T) {
-	t.Parallel()
-	set := labtest.NewSentinel(t, lab.Config{
-		DownAfter: 1500 * time.Millisecond, FailoverTimeout: 3 * time.Second, Secrets: lab.NewSecrets(),
-	})
-	service := labtest.NewService(t, lab.ServiceConfig{
-		Policies: somebodysPolicies, Flags: []string{
-			"--redis", set.URL(), "--redis-username", set.ServiceLogin().Username,
+// The names of the checks.
+const (
+	injected  = "the fault is injected"
+	matches   = "a policy counts the requests"
+	decides   = "Redis decides at the end"
+	hasMaster = "there is a master at the end"
+	keepsData = "Redis keeps its data"
+)
+
+// deployment is a service and its Redis, with Sentinels. Several drills can watch one fault, each with its own flags.
+type deployment struct {
+	*lab.Sentinel
+	t       *testing.T
+	service *lab.Service
+	master  *lab.Node
+}
+
+// The ACL users of drills. The second has what the manual requires, and the third can read nothing on data nodes.
+var users = []string{"user all on >pw ~* &* +@all", "user info on >pw +info", "user none on >pw +ping"}
+
+func deploy(t *testing.T, cfg lab.Config) deployment {
+	t.Helper()
+	cfg.Secrets, cfg.Users, cfg.FailoverTimeout = lab.NewSecrets(), users, 3*time.Second
+	set := labtest.NewSentinel(t, cfg)
+	for _, n := range set.Data() {
+		kit.Check(t, n.Client().Do(t.Context(), "acl", "setuser", "info", "+script|exists").Err())
+	}
+	d := deployment{Sentinel: set, t: t, master: set.Node("redis-0")}
+	d.service = labtest.NewService(t, lab.ServiceConfig{
+		Policies: policies,
+		Flags: []string{
+			"--redis", set.URL(), "--redis-username", set.ServiceLogin().Username, "--budget=500ms",
 			"--sentinel-username", set.SentinelLogin().Username,
 		},
 		Env: []string{
@@ -51,103 +66,195 @@ func TestAttach_SeesAFailoverOfSomebodyElse(t *testing.T) {
 			"RATELIMIT_SENTINEL_PASSWORD=" + set.SentinelLogin().Password,
 		},
 	})
-	url, err := redisconn.ParseURL(set.URL())
-	if err != nil {
-		t.Fatal(err)
-	}
-	operator := set.OperatorLogin()
-	access := redisconn.Access{Username: operator.Username, Password: redisconn.Secret(operator.Password)}
-	ctx, cancel := context.WithTimeout(t.Context(), 9*time.Second)
-	defer cancel() // the end of a look is no error
-	report, err := drill.Attach(ctx, drill.AttachConfig{
-		Master: url.Master, Addresses: url.Addresses, Data: access, Sentinels: access, Before: 2 * time.Second,
-		Service: service.GRPC, Admin: service.Admin, Domain: "somebody", Rate: 200, Margin: margin,
-		Descriptors: [][]load.Entry{{{Key: "endpoint_id", Value: "theirs"}}},
-		Inject:      func(context.Context) error { return set.Node("redis-0").Kill() },
+	kit.AwaitPage(t, d.service.Admin, "/state", `"id_since"`)
+	return d
+}
+
+// attach starts a drill, and returns after T0. Unless the flags have another --inject, the caller causes the fault.
+func (d deployment) attach(user string, flags ...string) command {
+	d.t.Helper()
+	password := kit.TempFile(d.t, "password", "pw")
+	c := start(d.t, nil, append([]string{
+		"--attach", "--redis", d.URL(), "--redis-username", user, "--redis-password-file", password,
+		"--sentinel-username=all", "--sentinel-password-file", password, "--before=1s", "--inject=true",
+	}, flags...)...)
+	c.await("\n", 2)
+	return c
+}
+
+// asking returns the flags for requests to a policy.
+func (d deployment) asking(policy string, flags ...string) []string {
+	return append([]string{
+		"--service", d.service.GRPC, "--domain=shop", "--ask", policy + "=drill", "--rate=50/s", "--budget=500ms",
+		"--margin", margin.String(),
+	}, flags...)
+}
+
+// awaitAnswers waits for two more seconds' worth of the answers of one drill.
+func (d deployment) awaitAnswers(labels ...string) {
+	d.t.Helper()
+	count := func() float64 { return kit.Metrics(d.t, d.service.Admin).Sum("ratelimit_decisions_total", labels...) }
+	want := count() + 100
+	labtest.Eventually(d.t, fmt.Sprint("answers with ", labels), func() bool { return count() >= want })
+}
+
+func (d deployment) awaitRedis() { d.awaitAnswers(`endpoint_id="closed"`, `reason="ALLOWED"`) }
+
+func (d deployment) awaitFailover() {
+	kit.Await(d.t, testTimeout, "another master", func(ctx context.Context) error {
+		now, err := d.Master(ctx)
+		if err == nil && now == d.master {
+			return errors.New("still the old one")
+		}
+		return err
 	})
-	if err != nil {
-		t.Fatal(err)
+}
+
+func (d deployment) restartMaster() {
+	kit.Check(d.t, d.master.Kill())
+	kit.Check(d.t, d.master.Restart(d.t.Context()))
+	d.awaitRedis()
+}
+
+// wantFailed ends an attached drill with Ctrl-C, and wants exactly these checks to have failed.
+func (c command) wantFailed(names ...string) drill.Report {
+	c.t.Helper()
+	kit.Check(c.t, c.Signal(os.Interrupt))
+	passed, reports := c.result()
+	var failed []string
+	for _, check := range reports[0].Checks {
+		if !check.Passed {
+			failed = append(failed, check.Name)
+		}
 	}
-	m := report.Marks
-	for name, moment := range map[string]drill.Time{
-		"T0": m.Fault, "T1": m.SDown, "T2": m.ODown, "T3": m.Leader, "T4": m.Promoted, "SW": m.Switch, "T5": m.Decided,
-	} {
-		if moment == drill.Never {
-			t.Errorf("%s was never seen", name)
+	if !slices.Equal(failed, names) || passed != (len(names) == 0) {
+		c.t.Errorf("passed: %v, and %q failed, want %q", passed, failed, names)
+	}
+	return reports[0]
+}
+
+// The old master stays down. The service answers 503s as gRPC errors, which carry no reason.
+func TestAttach_PassesAFailoverThatLosesTheLastWrites(t *testing.T) {
+	t.Parallel()
+	d := deploy(t, lab.Config{MinReplicas: lab.None})
+	info, none := d.attach("info"), d.attach("none")
+	all := d.attach("all", d.asking("closed", "--admin", d.service.Admin)...)
+	for _, words := range [][]any{{"acl", "setuser", "replication", "off"}, {"client", "kill", "type", "replica"}} {
+		kit.Check(t, d.master.Client().Do(t.Context(), words...).Err())
+	}
+	d.awaitRedis()
+	kit.Check(t, d.master.Kill())
+	d.awaitFailover()
+	d.awaitRedis()
+
+	report := all.wantFailed()
+	for _, m := range report.Marks.List() {
+		if isExpected := m.Short != "MD" && m.Short != "T6"; (m.At != drill.Never) != isExpected {
+			t.Errorf("%s is at %v", m.Short, m.At)
 		}
 	}
 	if report.Phases[1].Reasons[drill.DeniedWithoutReason] == 0 {
 		t.Errorf("reasons of the outage = %v, want some %s", report.Phases[1].Reasons, drill.DeniedWithoutReason)
 	}
-	if !report.Passed || len(report.Votes) == 0 || !strings.HasPrefix(report.Topology, "3 data nodes") {
-		t.Errorf("passed %v (%+v), %d votes, %s: want true, some, and 3 data nodes", report.Passed, report.Checks,
-			len(report.Votes), report.Topology)
+	if len(report.Unchecked) > 0 || len(report.Votes) == 0 || !strings.HasPrefix(report.Topology, "3 data nodes") {
+		t.Errorf("unchecked %q, %d votes, %s: want none, some, and 3 data nodes", report.Unchecked, len(report.Votes), report.Topology)
+	}
+	info.wantFailed()
+	info.await("continues the replication history", 1)
+	none.wantFailed()
+	none.await("not checked: whether Redis has kept its data", 1)
+	if !strings.Contains(kit.Read(t, none.dir+"/html"), "Not checked: whether Redis has kept its data") {
+		t.Error("the HTML does not name what was not checked")
 	}
 }
 
-// Ctrl-C in the middle of a drill ends everything that the drill has started, and is told in the exit code.
-func TestCommand_LeavesNothingRunningWhenInterrupted(t *testing.T) {
+func TestAttach_FailsIfNoReplicaCanBePromoted(t *testing.T) {
 	t.Parallel()
-	p, err := lab.Start(lab.Command{
-		Path: kit.Binary(t), Args: []string{"drill", "master-exit", "--evidence", t.TempDir()}, Grace: testTimeout,
-	})
-	if err != nil {
-		t.Fatal(err)
+	d := deploy(t, lab.Config{RedisLines: []string{"replica-priority 0"}})
+	watching := []command{d.attach("all"), d.attach("none")}
+	var asking []command
+	for _, policy := range []string{"open", "shadow", "closed"} {
+		asking = append(asking, d.attach("all", d.asking(policy)...))
 	}
-	t.Cleanup(func() {
-		if err := p.Kill(); err != nil {
-			t.Error(err)
-		}
-	})
-	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
-	defer cancel()
-	if err := p.AwaitReady(ctx, func(context.Context) error {
-		if !strings.Contains(p.Tail(), "offering") {
-			return errors.New("no load yet")
-		}
-		return nil
-	}); err != nil {
-		t.Fatal(err)
+	kit.Check(t, d.master.Kill())
+	d.awaitAnswers(`endpoint_id="closed"`, `answer="unavailable"`)
+	for _, c := range asking {
+		c.wantFailed(decides, hasMaster)
 	}
-	started := children(t, p.PID())
-	if len(started) != 7 {
-		t.Fatalf("%d processes run, want 3 data nodes, 3 Sentinels and the service", len(started))
-	}
-	if err := p.Signal(os.Interrupt); err != nil {
-		t.Fatal(err)
-	}
-	select {
-	case <-p.Done():
-	case <-ctx.Done():
-		t.Fatal("the drill does not end")
-	}
-	if !strings.Contains(p.Tail(), "stopped early") || !strings.Contains(p.Exited().Error(), "exit status 1") {
-		t.Errorf("it ended with %v", p.Exited())
-	}
-	for _, pid := range started {
-		if err := syscall.Kill(pid, 0); !errors.Is(err, syscall.ESRCH) {
-			t.Errorf("process %d still runs (%v)", pid, err)
-		}
+	for _, c := range watching {
+		c.wantFailed(hasMaster)
 	}
 }
 
-// children are the processes that one has started and that have not ended.
-func children(t *testing.T, parent int) []int {
-	t.Helper()
-	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", parent))
-	if err != nil {
-		t.Fatal(err)
-	}
-	var all []int
-	for _, f := range files {
-		text := kit.Read(t, f)
-		for _, word := range strings.Fields(text) {
-			pid, err := strconv.Atoi(word)
-			if err != nil {
-				t.Fatal(err)
+func TestAttach_FailsIfTheNewMasterRefusesWrites(t *testing.T) {
+	t.Parallel()
+	d := deploy(t, lab.Config{Replicas: 1, MinReplicas: 1})
+	c := d.attach("info")
+	kit.Check(t, d.master.Kill())
+	d.awaitFailover()
+	c.wantFailed(hasMaster)
+	c.await("min-replicas-to-write", 1)
+}
+
+func TestAttach_FailsIfItHasTestedNothing(t *testing.T) {
+	t.Parallel()
+	d := deploy(t, lab.Config{})
+	d.attach("all", d.asking("closed", "--domain=typo")...).wantFailed(matches, decides)
+	d.attach("all", d.asking("typo")...).wantFailed(matches, decides)
+	d.attach("all", d.asking("exempt")...).wantFailed(matches, decides)
+	d.attach("all", "--inject=exit 3").wantFailed(injected)
+	d.attach("all", "--inject=echo begun; sleep 600").wantFailed(injected)
+}
+
+// With this down-after-milliseconds, a restart comes before any failover.
+const patient = 10 * time.Minute
+
+func TestAttach_FailsIfRedisWasEmptied(t *testing.T) {
+	t.Parallel()
+	for name, empty := range map[string]func(deployment){
+		"restart":  deployment.restartMaster,
+		"FLUSHALL": func(d deployment) { kit.Check(d.t, d.master.Client().FlushAll(d.t.Context()).Err()) },
+		"FLUSHDB":  func(d deployment) { kit.Check(d.t, d.master.Client().FlushDB(d.t.Context()).Err()) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d := deploy(t, lab.Config{DownAfter: patient})
+			drills := []command{d.attach("info"), d.attach("none", "--admin", d.service.Admin), d.attach("all", d.asking("closed")...)}
+			empty(d)
+			kit.AwaitPage(t, d.service.Admin, "/state", `"lost_at"`)
+			d.awaitRedis()
+			for _, c := range drills {
+				c.wantFailed(keepsData)
 			}
-			all = append(all, pid)
-		}
+			// A loss before T0 does not count.
+			d.attach("all").wantFailed()
+			d.attach("info", "--admin", d.service.Admin).wantFailed()
+		})
 	}
-	return all
+}
+
+// A former replica has such a snapshot even without persistence: that of its last full copy.
+func TestAttach_FailsARestartFromAnOldSnapshot(t *testing.T) {
+	t.Parallel()
+	d := deploy(t, lab.Config{DownAfter: patient})
+	kit.Check(t, d.master.Client().Save(t.Context()).Err())
+	saved := d.master.Client().Keys(t.Context(), "*").Val()
+	labtest.Eventually(t, "a newer mark to settle", func() bool {
+		_, mark := redisstore.InspectionKeys("", time.Now())
+		return !slices.Contains(saved, mark) && d.master.Client().Exists(t.Context(), mark).Val() == 1
+	})
+	c := d.attach("all", d.asking("closed")...)
+	d.restartMaster()
+	c.wantFailed(keepsData)
+	c.await("old snapshot", 1)
+}
+
+func TestAttach_PassesARestartWithItsData(t *testing.T) {
+	t.Parallel()
+	d := deploy(t, lab.Config{DownAfter: patient, RedisLines: []string{"appendonly yes"}})
+	info, all := d.attach("info"), d.attach("all", d.asking("closed")...)
+	d.restartMaster()
+	all.wantFailed()
+	all.await("not checked: a failover", 1)
+	info.wantFailed()
 }

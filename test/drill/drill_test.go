@@ -1,18 +1,16 @@
 //go:build wide
 
-// Package drill_test plays the drills with real processes: redis-server, redis-sentinel and the service as users build
+// Package drill_test plays the drills with real processes: redis-server, redis-sentinel and the binary as users build
 // it. What a drill asserts is asserted here, with margins that a busy machine does not break.
 package drill_test
 
 import (
-	"bytes"
 	"slices"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/commands/drill"
-	"github.com/honestlimit/ratelimit/internal/commands/drill/page"
 	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
@@ -22,6 +20,14 @@ const (
 	decideWithin = 1500 * time.Millisecond
 	budget       = 40 * time.Millisecond
 )
+
+// lenient returns the flags for these bounds, and for a short drill.
+func lenient() []string {
+	return []string{
+		"--rate=300/s", kit.Budget(budget), "--margin", margin.String(), "--decide-within", decideWithin.String(),
+		"--down-after=1500ms", "--before=2s", "--outage=1500ms", "--fast-sentinels",
+	}
+}
 
 // played are the drills whose marks must all be seen, and those that have not all of them: a Cluster elects no leader.
 var played = map[string]bool{
@@ -43,22 +49,11 @@ func TestDrills(t *testing.T) {
 		}
 		t.Run(d.Command, func(t *testing.T) {
 			t.Parallel()
-			report, err := drill.Run(t.Context(), drill.Config{
-				Program: kit.Binary(t), Rate: 300, Budget: budget, Margin: margin, DownAfter: 1500 * time.Millisecond,
-				Before: 2 * time.Second, Outage: 1500 * time.Millisecond, FastSentinels: true, DecideWithin: decideWithin,
-				Evidence: t.ArtifactDir(),
-			}, d)
-			if err != nil {
-				t.Fatal(err)
-			}
-			var text bytes.Buffer
-			if err := page.Text(&text, report); err != nil {
-				t.Fatal(err)
-			}
-			t.Log("\n" + text.String())
-			if !report.Passed {
+			passed, reports := start(t, nil, append(lenient(), d.Category, "--variant", d.Variant)...).result()
+			if !passed {
 				t.Error("a check failed")
 			}
+			report := reports[0]
 			if report.AfterSwitch != drill.Never {
 				mu.Lock()
 				afterSwitch = append(afterSwitch, report.AfterSwitch)

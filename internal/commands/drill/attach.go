@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/internal/commands/load"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
@@ -22,6 +24,8 @@ type AttachConfig struct {
 	// Data and Sentinels are how the servers let us in; NAT maps announced addresses to those that reach them.
 	Data, Sentinels redisconn.Access
 	NAT             map[string]string
+	// KeyPrefix is that of the service.
+	KeyPrefix string
 
 	// Service is the gRPC address to offer load to, of requests with Domain and Descriptors; empty offers none.
 	Service     string
@@ -40,6 +44,8 @@ type AttachConfig struct {
 	// Duration is how long to look; the default is until the context ends, which is no error.
 	Duration time.Duration
 }
+
+const attached, attachedTitle = "attached", "An existing deployment is watched."
 
 // failover finds the command that orders one.
 var failover = regexp.MustCompile(`(?i)\b(sentinel|cluster)['"]?\s+['"]?failover\b`)
@@ -74,7 +80,7 @@ func Attach(ctx context.Context, cfg AttachConfig) (*Report, error) {
 		o.descriptors, o.keys = [][][]load.Entry{cfg.Descriptors}, []int{1}
 	}
 	rec := &recording{cfg: common, Report: Report{
-		Category: "attached", Title: "Somebody's own deployment, looked at.", Started: time.Now(),
+		Category: attached, Title: attachedTitle, Started: time.Now(),
 		Topology: fmt.Sprintf("%d data nodes and %d Sentinels", len(data), len(sentinels)),
 		Budget:   Time(common.Budget), Streams: o.streams,
 	}}
@@ -87,18 +93,25 @@ func Attach(ctx context.Context, cfg AttachConfig) (*Report, error) {
 	if cfg.Admin != "" {
 		observers.service(watching, service{&lab.Service{Admin: cfg.Admin}})
 	}
+	before := cfg.snapshot(steady, sentinels, addresses, rec.Started)
 	common.OnProgress("looking at " + cfg.Master + ", now at " + addresses[0])
-	err = cfg.look(ctx, common, rec, o)
+	err = cfg.look(ctx, rec, o, func() { before = cfg.snapshot(steady, sentinels, addresses, rec.Started) })
 	rec.Length = rec.now()
 	observers.stop()
-	if err != nil && cfg.Service != "" && len(rec.answers) == 0 {
+	if err != nil && len(rec.answers) == 0 {
 		return nil, err // the load could not begin
 	}
-	return rec.analyse(), err
+	report := rec.analyse()
+	rec.checkAttached(before, cfg.snapshot(steady, sentinels, addresses, rec.Started))
+	if cfg.Admin != "" && len(rec.service) == 0 {
+		report.Unchecked = append(report.Unchecked, "the service's state, because --admin does not answer")
+	}
+	return report, err
 }
 
-// look offers the load and injects the fault, and returns when it is time.
-func (c AttachConfig) look(ctx context.Context, common Config, rec *recording, o *offer) error {
+// look offers the load and injects the fault, and returns when it is time. It calls beforeFault just before the
+// injection.
+func (c AttachConfig) look(ctx context.Context, rec *recording, o *offer, beforeFault func()) error {
 	if c.Duration > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, c.Duration)
@@ -114,34 +127,56 @@ func (c AttachConfig) look(ctx context.Context, common Config, rec *recording, o
 		}
 		loaded <- err
 	}()
-	var err error
 	if c.Inject != nil {
-		redisconn.Sleep(ctx, common.Before)
-		if ctx.Err() != nil {
-			err = errors.New("drill: it ended before the fault was to be injected")
-		} else {
-			rec.act(Injected, "the fault that was named")
-			err = c.Inject(ctx)
-			common.OnProgress("the fault's command has ended")
+		if redisconn.Sleep(ctx, rec.cfg.Before) {
+			beforeFault()
 		}
+		injection := c.inject(ctx, rec)
+		rec.check(injection)
+		rec.cfg.OnProgress(injection.Got)
 	}
 	<-ctx.Done()
 	close(stop)
-	return errors.Join(err, <-loaded)
+	return <-loaded
+}
+
+func (c AttachConfig) inject(ctx context.Context, rec *recording) Check {
+	check := Check{Name: "the fault is injected", Want: "exit status 0"}
+	if ctx.Err() != nil {
+		check.Got = "the drill ended before the fault was to be injected"
+		return check
+	}
+	rec.act(Injected, "the fault that was named")
+	switch err := c.Inject(ctx); {
+	case err == nil:
+		check.Got, check.Passed = "the fault's command has ended", true
+	case ctx.Err() != nil:
+		check.Got = "--inject: still ran when the drill ended, and was killed"
+	default:
+		check.Got = err.Error()
+	}
+	return check
 }
 
 // connect makes clients for announced addresses.
 func (c AttachConfig) connect(addresses []string, access redisconn.Access) ([]server, error) {
 	var list []server
 	for _, address := range addresses {
-		target, err := access.Target(cmp.Or(c.NAT[address], address))
+		client, err := c.client(address, access, 500*time.Millisecond)
 		if err != nil {
 			return list, err
 		}
-		client := redisconn.NewClient(target, 500*time.Millisecond)
 		list = append(list, server{name: address, address: address, client: client})
 	}
 	return list, nil
+}
+
+func (c AttachConfig) client(address string, access redisconn.Access, timeout time.Duration) (*redis.Client, error) {
+	target, err := access.Target(cmp.Or(c.NAT[address], address))
+	if err != nil {
+		return nil, err
+	}
+	return redisconn.NewClient(target, timeout), nil
 }
 
 func closeAll(servers []server) {
@@ -169,7 +204,7 @@ func (c AttachConfig) discover(ctx context.Context, sentinels []server) ([]strin
 		}
 		addresses := []string{net.JoinHostPort(words[0], words[1])}
 		for _, r := range replicas {
-			addresses = append(addresses, net.JoinHostPort(r["ip"], r["port"]))
+			addresses = append(addresses, addressOf(r))
 		}
 		return addresses, nil
 	}

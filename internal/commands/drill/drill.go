@@ -4,7 +4,7 @@
 //
 // A drill plays one fault (faults.go, made of steps.go) on one topology. Run starts everything itself, on loopback;
 // Attach only watches an existing deployment. Observers (observe.go) write down what they see in a recording, whose
-// analysis (recording.go, marks.go, checks.go) is the Report.
+// analysis (recording.go, marks.go, checks*.go) is the Report.
 package drill
 
 import (
@@ -204,7 +204,7 @@ func (r *run) play(ctx context.Context) (*Report, error) {
 		return nil, fmt.Errorf("drill: stopped early: %w", context.Cause(ctx))
 	}
 	if err := errors.Join(stepsErr, loadErr, r.service.Exited()); err != nil {
-		r.rec.check(Check{Name: "the drill was played", Want: "to its end", Got: err.Error()})
+		r.rec.check(unplayed(err))
 	}
 	report := r.rec.analyse()
 	if report.Passed && !r.cfg.Keep {

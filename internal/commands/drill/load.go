@@ -128,6 +128,7 @@ func (r *recording) answer(stream int, seen load.Observation) {
 	at := func(t time.Time) Time { return Time(t.Sub(r.Started)) }
 	a := answer{
 		Stream: stream, Due: at(seen.Due), Sent: at(seen.Sent), At: at(seen.Answered), Result: failed, Reason: seen.Reason,
+		Cause: seen.Cause,
 	}
 	switch {
 	case seen.Answer == "OK":

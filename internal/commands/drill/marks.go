@@ -84,7 +84,7 @@ func (r *recording) decided(m Marks) Time {
 		sent, answered = 0, m.Mended
 	}
 	for _, a := range r.answers {
-		if a.Sent >= sent && a.At > answered && r.Streams[a.Stream].Steady && a.Reason == failure.Allowed.String() {
+		if a.Sent >= sent && a.At > answered && r.Streams[a.Stream].Steady && a.isAllowedByRedis() {
 			return a.At
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 )
 
 const (
@@ -110,10 +111,13 @@ type breakerState struct{ State string }
 // state looks at the service. A Cluster has no single master; its breaker is the worst of those that slots depend on.
 func (s service) state(ctx context.Context) (serviceState, error) {
 	var page struct {
-		InFlight int                      `json:"decisions_in_flight"`
-		Redis    struct{ Address string } `json:"redis"`
-		Breaker  breakerState             `json:"breaker"`
-		Cluster  struct {
+		InFlight int `json:"decisions_in_flight"`
+		Redis    struct {
+			Address    string
+			Inspection redisstore.Inspection
+		} `json:"redis"`
+		Breaker breakerState `json:"breaker"`
+		Cluster struct {
 			Shards []struct {
 				Slots   int
 				Breaker breakerState
@@ -125,7 +129,10 @@ func (s service) state(ctx context.Context) (serviceState, error) {
 		return serviceState{}, err
 	}
 	err = json.Unmarshal(text, &page)
-	now := serviceState{Address: page.Redis.Address, InFlight: page.InFlight, Breaker: page.Breaker.State}
+	now := serviceState{
+		Address: page.Redis.Address, InFlight: page.InFlight, Breaker: page.Breaker.State,
+		LostAt: page.Redis.Inspection.LostAt,
+	}
 	severity := func(state string) int { return slices.Index([]string{"closed", "half_open", "open"}, state) }
 	for _, shard := range page.Cluster.Shards {
 		if shard.Slots > 0 && severity(shard.Breaker.State) > severity(now.Breaker) {

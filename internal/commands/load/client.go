@@ -215,8 +215,8 @@ type reply struct {
 	decision []byte
 	// degraded is true if the dynamic metadata say that the store did not decide.
 	degraded bool
-	// unmatched is true if they say that no policy governs the request.
-	unmatched bool
+	// cause is the cause that they name, or empty.
+	cause []byte
 }
 
 // codec sends requests that are already encoded and reads only the fields of reply. The generated code would take a
@@ -241,7 +241,7 @@ func (codec) Unmarshal(data mem.BufferSlice, v any) error {
 	if !ok {
 		return fmt.Errorf("load: cannot decode a %T", v)
 	}
-	c.reply = reply{decision: c.reply.decision[:0]}
+	c.reply = reply{decision: c.reply.decision[:0], cause: c.reply.cause[:0]}
 	if len(data) == 1 {
 		return c.reply.read(data[0].ReadOnlyData())
 	}
@@ -302,7 +302,7 @@ func (r *reply) readMetadata(entry field) error {
 		case f.number == fieldValueString && string(key) == metadataDecision:
 			r.decision = append(r.decision[:0], f.bytes...)
 		case f.number == fieldValueString && string(key) == metadataCause:
-			r.unmatched = string(f.bytes) == causeUnmatched
+			r.cause = append(r.cause[:0], f.bytes...)
 		case f.number == fieldValueBool && string(key) == metadataDegraded:
 			r.degraded = f.varint != 0
 		}

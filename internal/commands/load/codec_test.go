@@ -67,7 +67,7 @@ func FuzzCodec_ReadsWhatTheGeneratedCodeReads(f *testing.F) {
 		if got.reply.code != want.GetOverallCode() ||
 			string(got.reply.decision) != fields[metadataDecision].GetStringValue() ||
 			got.reply.degraded != fields[metadataDegraded].GetBoolValue() ||
-			got.reply.unmatched != (fields[metadataCause].GetStringValue() == causeUnmatched) {
+			string(got.reply.cause) != fields[metadataCause].GetStringValue() {
 			t.Errorf("read %+v of %v", got.reply, &want)
 		}
 	})

@@ -46,8 +46,8 @@ type outcome struct {
 	reason []byte
 	// ordinary is an answer that the service gives while nothing is broken: no error, and not degraded.
 	ordinary bool
-	// unmatched is an answer to a request that no policy governs.
-	unmatched bool
+	// cause is the cause in the answer, and is valid as long as reason.
+	cause []byte
 	// due is when the request should have been sent, sent when it was, and answered when it ended, since the start.
 	due, sent, answered time.Duration
 }
@@ -185,7 +185,7 @@ func (t *tally) add(o outcome) {
 	if !o.ordinary && o.result <= overLimit {
 		t.degraded++
 	}
-	if o.unmatched {
+	if string(o.cause) == causeUnmatched {
 		t.unmatched++
 	}
 	*t.counter(o.result, o.reason)++
@@ -254,13 +254,15 @@ type Observation struct {
 	Due, Sent, Answered time.Time
 	// Answer and Reason are those that an Answer of the report counts it under.
 	Answer, Reason string
+	// Cause is that of the answer's dynamic metadata, or empty.
+	Cause string
 }
 
 // observation turns an outcome into what the observer is told.
 func (r *runner) observation(o outcome) Observation {
 	return Observation{
 		Due: r.started.Add(o.due), Sent: r.started.Add(o.sent), Answered: r.started.Add(o.answered),
-		Answer: o.result.String(), Reason: string(o.reason),
+		Answer: o.result.String(), Reason: string(o.reason), Cause: string(o.cause),
 	}
 }
 

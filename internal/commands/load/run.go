@@ -325,7 +325,7 @@ func (w *worker) outcome(ctx context.Context, err error) outcome {
 		return outcome{result: failed, reason: w.word(status.Code(err).String())}
 	}
 	r := &w.call.reply
-	o := outcome{result: overLimit, ordinary: !r.degraded, unmatched: r.unmatched, reason: r.decision}
+	o := outcome{result: overLimit, ordinary: !r.degraded, cause: r.cause, reason: r.decision}
 	if r.code != ratelimitv3.RateLimitResponse_OVER_LIMIT {
 		o.result = admitted // Envoy lets pass what is not OVER_LIMIT, UNKNOWN too
 	}

@@ -55,6 +55,9 @@ func Text(w io.Writer, r *drill.Report) error {
 	for _, c := range r.Checks {
 		t.linef("  %s\t%s\t%s\twant %s", passFail(c.Passed), c.Name, c.Got, c.Want)
 	}
+	for _, what := range r.Unchecked {
+		t.linef("  not checked: %s", what)
+	}
 	if r.Evidence != "" {
 		t.linef("\nlogs and states are in %s", r.Evidence)
 	}
