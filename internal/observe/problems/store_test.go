@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
+	"github.com/honestlimit/ratelimit/internal/redis/sentinel"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 func TestFindings_TellAFlappingRedisFromOneOutage(t *testing.T) {
@@ -34,6 +36,21 @@ func TestFindings_AdviseMoreReplicasOnlyIfRedisHasRoom(t *testing.T) {
 		f.addStore(&Snapshot{Counting: telemetry.Enforcement{Enforced: telemetry.Partly, Trouble: trouble}})
 		if p := f.problems[0]; p.Kind != "overload" || strings.Contains(p.Remedy, "Add replicas") != want {
 			t.Errorf("%s: got %+v", trouble, p)
+		}
+	}
+}
+
+func TestFindings_AdviseWaitingOnlyIfAFailoverCanHelp(t *testing.T) {
+	for cause, want := range map[failure.Cause]bool{
+		failure.CauseDial: true, failure.CauseNoReplicas: false, failure.CauseOOM: false, failure.CauseAuth: false,
+	} {
+		var f findings
+		f.addStore(&Snapshot{
+			Counting:  telemetry.Enforcement{Enforced: telemetry.Partly, Trouble: telemetry.RedisFails, Cause: cause},
+			Sentinels: &sentinel.Stats{Master: "10.0.0.1:6379", Reachable: 3, Quorum: sentinel.Quorum{OK: true}},
+		})
+		if got := f.problems[0].Remedy; strings.HasPrefix(got, "Wait") != want {
+			t.Errorf("%v: the remedy is %q", cause, got)
 		}
 	}
 }

@@ -37,6 +37,9 @@ func (f *findings) addMissingKeys(keys []telemetry.MissingKey) {
 		result := map[match.IfMissing]string{
 			match.MissingShare: "they share one bucket", match.MissingSkip: "the policy does not apply to them",
 		}[k.IfMissing]
+		if k.IsShared && k.IfMissing == match.MissingShare {
+			result = "they get the default limits"
+		}
 		which := "all"
 		if k.HasArrived {
 			which = "the last"

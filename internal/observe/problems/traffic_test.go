@@ -8,6 +8,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
 	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
 	"github.com/honestlimit/ratelimit/internal/policy/denial"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/pkg/rls"
 )
 
@@ -43,6 +44,16 @@ func TestFindings_WarnOfUndecidedRequestsWhileTheyGoOn(t *testing.T) {
 		var f findings
 		if f.addUndecided(s); len(f.problems) != c.want || len(f.notices) != 2-c.want {
 			t.Errorf("%s: problems are %v, and notices %v", name, f.problems, f.notices)
+		}
+	}
+}
+
+func TestFindings_SayWhatRequestsWithoutAKeyGet(t *testing.T) {
+	for isShared, want := range map[bool]string{false: "they share one bucket", true: "they get the default limits"} {
+		var f findings
+		f.addMissingKeys([]telemetry.MissingKey{{IfMissing: match.MissingShare, IsShared: isShared}})
+		if got := f.problems[0].Details[0]; !strings.HasSuffix(got, want) {
+			t.Errorf("shared: %v: got %q, want %q", isShared, got, want)
 		}
 	}
 }

@@ -65,6 +65,8 @@ type MissingKey struct {
 	HasArrived bool `json:"has_arrived"`
 	// HasEnded is true if such requests have stopped, judging by their own pace.
 	HasEnded bool `json:"-"`
+	// IsShared is true for a key that selects overrides, and no bucket.
+	IsShared bool `json:"-"`
 }
 
 // Configure tells which policies there are, at the start and after every reload. It must not be called from two
@@ -139,7 +141,7 @@ func (k *Keys) Missing() []MissingKey {
 	all := []MissingKey{}
 	for key, a := range k.all() {
 		m := MissingKey{
-			a.domain, a.id, a.name, a.source, key.IfMissing, a.lacking.Load(), a.hasArrived.Load(), a.hasEnded(),
+			a.domain, a.id, a.name, a.source, key.IfMissing, a.lacking.Load(), a.hasArrived.Load(), a.hasEnded(), key.Shared,
 		}
 		lasts := time.Since(time.Unix(a.first.Load(), 0))
 		isMissing := m.Requests >= neverRequests && lasts >= neverFor
