@@ -88,7 +88,7 @@ func (c *consoleCmd) Run(s *streams, env environment) error {
 			return fmt.Errorf("--redis: %w", err)
 		}
 		defer closeStore()
-		cfg.Keyspace = redis.Keyspace()
+		cfg.Keyspace, cfg.KeyPrefix = redis.Keyspace(), redis.KeyPrefix
 		cfg.Usage = &usage.Reader{Store: store, Timeout: time.Second, Throttle: usage.NewThrottle(maxLookups)}
 	}
 	stopReports, err := c.reportProblems(ctx, cfg.Read)

@@ -50,13 +50,14 @@ type fleet struct {
 	sent     int
 }
 
-func newFleet(t *testing.T, replicas int, names string) *fleet {
+func newFleet(t *testing.T, replicas int, names string, redisFlags ...string) *fleet {
 	t.Helper()
 	f := &fleet{t: t, dir: filepath.Dir(policyFile(t, consolePolicies)), redis: labtest.NewServer(t, lab.Config{}).URL()}
 	address := kit.Address(t)
 	args := []string{"console", "--listen", address, "--policies", f.dir, "--redis", f.redis, "--names", namesFile(t, names)}
+	args = append(args, redisFlags...)
 	for range replicas {
-		s, api := startAPI(t, "--policies", f.dir, "--redis", f.redis, "--top", "--no-bucket-cache")
+		s, api := startAPI(t, append(redisFlags, "--policies", f.dir, "--redis", f.redis, "--top", "--no-bucket-cache")...)
 		s.awaitMetric(t, "ratelimit_store_connections_ready", 2)
 		f.replicas, f.apis, args = append(f.replicas, s), append(f.apis, api), append(args, s.Admin)
 	}
@@ -213,11 +214,27 @@ func TestConsole_ReadsNoUsageFromAnotherKeyspace(t *testing.T) {
 	f.shows("/lookup", url.Values{"client": {"acme"}}, "The usage is not known", "The replicas use database 0")
 }
 
+func TestConsole_SaysInItsVerdictThatItHasOtherPolicies(t *testing.T) {
+	t.Parallel()
+	f, address, own := newFleet(t, 1, ""), kit.Address(t), filepath.Dir(policyFile(t, consolePolicies))
+	raise, form := filepath.Join(own, "zz.yaml"), url.Values{"client": {"acme"}}
+	kit.Write(t, raise, "overrides: [{policy: ocr, when: {tenant: acme}, limits: {hourly: 50}}]")
+	args := []string{"console", "--listen", address, "--policies", own, "--redis", f.redis, f.replicas[0].Admin}
+	f.url = "http://" + address
+	kit.AwaitReady(t, kit.Start(t, lab.Command{Path: os.Args[0], Args: args, Env: program()}), lab.HTTPOK(f.url+"/healthz"))
+	f.send(21, "/ocr", "acme", 0)
+	f.shows("/lookup", form, "By the console's policies: acme is within its limits", "The replicas have other policies")
+	kit.Check(t, os.Remove(raise))
+	if page := f.shows("/lookup", form, "acme is denied by ocr"); strings.Contains(page, "other policies") {
+		t.Errorf("the policies are equal, but the page is:\n%s", page)
+	}
+}
+
 // The remedies are copied as they stand, for a name that YAML, a shell and HTML would each misread.
 func TestConsole_RemediesWork(t *testing.T) {
 	t.Parallel()
 	const tenant = `o'brien:{"$(false)"}#<i>*`
-	f := newFleet(t, 1, "")
+	f := newFleet(t, 1, "", "--redis-key-prefix=it's:")
 	f.send(21, "/ocr", tenant, 0)
 	form := url.Values{"client": {tenant}}
 	texts := regexp.MustCompile(`(?s)<pre tabindex="0">(.*?)</pre>`).FindAllStringSubmatch(f.shows("/lookup", form, "is denied by ocr"), -1)

@@ -71,7 +71,7 @@ func (c *topCmd) Run(s *streams) error {
 	if c.JSON {
 		return errors.Join(unreachable, json.NewEncoder(s.out).Encode(result))
 	}
-	return errors.Join(unreachable, result.write(s.out))
+	return errors.Join(unreachable, result.write(s.out, c.Policy))
 }
 
 // collect merges the replicas that answer. The error names the others.
@@ -99,14 +99,18 @@ func (c *topCmd) collect() (topResult, error) {
 	return result, errors.Join(errs...)
 }
 
-func (r *topResult) write(out io.Writer) error {
+// write prints the lists. policy is that of --policy.
+func (r *topResult) write(out io.Writer, policy string) error {
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(table, "Since %s UTC, from %d of %d replicas.\n",
 		r.Since.UTC().Format(time.TimeOnly), len(r.Replicas), len(r.Replicas)+len(r.Unreachable))
 	if r.Incomplete {
 		fmt.Fprintln(table, "Too many policies are active: the quieter ones are missing or undercounted.")
 	}
-	if len(r.Lists) == 0 {
+	switch {
+	case len(r.Lists) == 0 && policy != "":
+		fmt.Fprintf(table, "No policy named %q has charged or denied anything. Leave out --policy to see all.\n", policy)
+	case len(r.Lists) == 0:
 		fmt.Fprintln(table, "Nothing was charged or denied.")
 	}
 	for _, l := range r.Lists {

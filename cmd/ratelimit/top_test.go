@@ -82,6 +82,9 @@ policies:
 			t.Errorf("%s: want %q: %+v", id, want, got)
 		}
 	}
+	if got := ratelimit(t, "top", "--timeout=1m", "--policy", "typo", s.Admin); !strings.Contains(got.out, `No policy named "typo"`) {
+		t.Errorf("the filter is not named: %+v", got)
+	}
 }
 
 func TestTop_ResolvesPairsAndOddValues(t *testing.T) {

@@ -50,6 +50,8 @@ type Config struct {
 	Names *Names
 	// Keyspace is the one that Usage reads, in the words of summary.Store.
 	Keyspace string
+	// KeyPrefix is the key prefix of that keyspace.
+	KeyPrefix string
 }
 
 //go:embed *.gohtml style.css refresh.js
