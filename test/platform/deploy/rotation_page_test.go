@@ -54,12 +54,12 @@ func commands(text string) []string {
 	return blocks
 }
 
-// run executes the commands of a section, in a shell that stops at the first one that fails.
+// run executes the commands of a section, which must print nothing. Like a reader's, the shell continues after an error.
 func (p page) run(t *testing.T, s section, machines map[string]string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), wait)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "sh", "-euc", p.helpers+s.commands)
+	cmd := exec.CommandContext(ctx, "sh", "-uc", p.helpers+s.commands)
 	cmd.WaitDelay = time.Second // for what the shell was waiting for
 	cmd.Env = os.Environ()
 	for name, value := range machines {
