@@ -40,16 +40,16 @@ type command struct {
 
 // nodeCommands returns those for data nodes, the ones inside the script included.
 func (s *survey) nodeCommands() []command {
-	key := s.bucket + "acl"
+	key, keys := s.bucket+"acl", s.cfg.KeyPrefix+"rl:*"
 	commands := []command{
 		{needed, "PING", "", nil},
 		{useful, "ROLE", "", nil},
 		{needed, "SCRIPT LOAD", "", []any{s.script}},
-		{needed, "EVALSHA", " on rl:*", s.decision(key)},
+		{needed, "EVALSHA", " on " + keys, s.decision(key)},
 		{needed, "TIME", "", nil},
-		{needed, "GET", " of rl:*", []any{key}},
-		{needed, "SET", " of rl:*", []any{key, "", "px", 1000}},
-		{useful, "PTTL", " of rl:*", []any{key}},
+		{needed, "GET", " of " + keys, []any{key}},
+		{needed, "SET", " of " + keys, []any{key, "", "px", 1000}},
+		{useful, "PTTL", " of " + keys, []any{key}},
 		{excess, "FLUSHALL", "", nil},
 		{excess, "KEYS", "", []any{"*"}},
 		{excess, "GET", " of any key", []any{"preflight:of:somebody:else"}},

@@ -137,6 +137,14 @@ func TestRun_FindsEachFaultUnderSentinels(t *testing.T) {
 			t.Errorf("(-want +got):\n%s", diff)
 		}
 	})
+	t.Run("keys that are forbidden are named with their prefix", func(t *testing.T) {
+		cfg := cfg
+		cfg.KeyPrefix = "shop:"
+		got := printed(t, run(t, cfg))
+		if !strings.Contains(got, "may not send GET of shop:rl:*") || strings.Contains(got, " rl:*") {
+			t.Error(got)
+		}
+	})
 	t.Run("a server behind another address", func(t *testing.T) {
 		cfg := cfg
 		cfg.URL = "sentinel://192.0.2.1:26379/mymaster"
