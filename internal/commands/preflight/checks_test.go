@@ -358,6 +358,11 @@ var faults = []fault{
 	{"the Sentinels know no replica yet", healthySentinel, func(d *deployment) {
 		everySentinel(d, func(w *server) { w.replicas = nil })
 	}, "priorities", report.Warn, "knows 0 of 2 replicas", nil},
+	{"the first Sentinel reaches no replica", healthySentinel, func(d *deployment) {
+		for _, r := range d.sentinels[0].replicas {
+			r["flags"] = "s_down,slave"
+		}
+	}, "priorities", report.Fail, "no replica could be promoted", nil},
 
 	// Sentinel
 	{"two Sentinels", healthySentinel, func(d *deployment) {
