@@ -68,6 +68,14 @@ func (f *findings) fail(address, format string, args ...any) *report.Result {
 	return f.add(report.Fail, address, f.check.remedy, fmt.Sprintf(format, args...))
 }
 
+// outage reports a problem that stops decisions after a failover. It fails if that is certain, and warns otherwise.
+func (f *findings) outage(certain bool, address, format string, args ...any) *report.Result {
+	if certain {
+		return f.fail(address, format, args...)
+	}
+	return f.warn(address, format, args...)
+}
+
 // skip reports what could not be found out, and why.
 func (f *findings) skip(address, reason string) { f.add(report.Skip, address, "", reason) }
 

@@ -73,10 +73,7 @@ var clusterChecks = []check{
 		remedy: "redis-cli --cluster add-node NEW HOST:PORT --cluster-slave --cluster-master-id ID",
 		run: func(d *deployment, f *findings) {
 			for _, g := range d.groups() {
-				willing := slices.DeleteFunc(slices.Clone(g.replicas), func(r *server) bool {
-					return r.config["cluster-replica-no-failover"] == "yes"
-				})
-				healthy, unknown := d.healthy(willing)
+				healthy, unknown := d.healthy(d.successors(g))
 				switch {
 				case healthy > 0:
 					f.pass("every master has one that can take over")

@@ -295,7 +295,7 @@ var faults = []fault{
 		"0"), "min-replicas", report.Warn, "a second time", nil},
 	{
 		"no replica may be lost",
-		healthySentinel, setConfig("min-replicas-to-write", "2"), "min-replicas", report.Warn, "the loss of one", nil,
+		healthySentinel, setConfig("min-replicas-to-write", "2"), "min-replicas", report.Fail, "after a failover", nil,
 	},
 	{"more than there are", healthySentinel, setConfig("min-replicas-to-write",
 		"3"), "min-replicas", report.Fail, "rejects every", nil},
@@ -363,6 +363,22 @@ var faults = []fault{
 			r["flags"] = "s_down,slave"
 		}
 	}, "priorities", report.Fail, "no replica could be promoted", nil},
+	{
+		"the only replica would need another one", healthySentinel, func(d *deployment) { d.nodes = d.nodes[:2] },
+		"min-replicas", report.Fail, "after a failover",
+		[]string{"replicas"},
+	},
+	{"one of two replicas is copying", healthySentinel, func(d *deployment) {
+		d.nodes[2].info["master_link_status"], d.nodes[2].info["master_sync_in_progress"] = "down", "1"
+	}, "min-replicas", report.Warn, "so may a failover", []string{"replicas", "replication-link"}},
+	{"the preferred replica would lack a replica", healthySentinel, func(d *deployment) {
+		d.nodes[1].config["min-replicas-to-write"] = "2"
+		everySentinel(d, func(w *server) { w.replicas[0]["slave-priority"] = "1" })
+	}, "min-replicas", report.Fail, "after a failover", nil},
+	{"a spare replica would move to the next master", healthyCluster, func(d *deployment) {
+		view("slave id2", "slave id1")(d)
+		d.nodes[3].config["min-replicas-to-write"] = "1"
+	}, "min-replicas", report.Warn, "so may a failover", []string{"cluster-replicas"}},
 
 	// Sentinel
 	{"two Sentinels", healthySentinel, func(d *deployment) {

@@ -113,6 +113,12 @@ var sentinelFaults = []fault{
 	{
 		"no replica may be lost", "redis-",
 		"config set min-replicas-to-write 2", "config set min-replicas-to-write 1",
+		status{"min-replicas": report.Fail},
+		"min-replicas", "after a failover", "min-replicas-to-write 1",
+	},
+	{
+		"one of two successors would lack a replica", "redis-1",
+		"config set min-replicas-to-write 2", "config set min-replicas-to-write 1",
 		status{"min-replicas": report.Warn},
 		"min-replicas", "loss of one", "min-replicas-to-write 1",
 	},
@@ -249,6 +255,12 @@ var clusterFaults = []fault{
 		"config set cluster-replica-no-failover yes", "config set cluster-replica-no-failover no",
 		status{"cluster-replicas": report.Fail},
 		"cluster-replicas", "can take over", "add-node",
+	},
+	{
+		"the next master would lack a replica", "redis-3",
+		"config set min-replicas-to-write 1", "config set min-replicas-to-write 0",
+		status{"min-replicas": report.Fail},
+		"min-replicas", "after a failover", "min-replicas-to-write 0 with one",
 	},
 	{
 		"a node whose account misses a command", "redis-4",
