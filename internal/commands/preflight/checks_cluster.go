@@ -6,9 +6,13 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 )
+
+// busSilenceWarn is how long a ping on the Cluster bus may go unanswered. A healthy node answers in one round trip.
+const busSilenceWarn = 3 * time.Second
 
 var clusterChecks = []check{
 	{
@@ -71,22 +75,7 @@ var clusterChecks = []check{
 	{
 		id: "cluster-replicas", setups: clusterOnly,
 		remedy: "redis-cli --cluster add-node NEW HOST:PORT --cluster-slave --cluster-master-id ID",
-		run: func(d *deployment, f *findings) {
-			for _, g := range d.groups() {
-				healthy, unknown := d.healthy(d.successors(g))
-				switch {
-				case healthy > 0:
-					f.pass("every master has one that can take over")
-				case unknown > 0:
-					f.skip(g.address, "not permitted: the health of "+count(unknown, "replica")+" is not known")
-				case d.managed():
-					r := f.warn(g.address, "has no healthy replica that can take over, of %d", len(g.replicas))
-					r.Remedy = byProvider
-				default:
-					f.fail(g.address, "has no healthy replica that can take over, of %d: its slots are lost with it", len(g.replicas))
-				}
-			}
-		},
+		run:    checkClusterReplicas,
 	},
 	{
 		id: "node-timeout", setups: clusterOnly,
@@ -152,6 +141,53 @@ var clusterChecks = []check{
 			}
 		},
 	},
+}
+
+func checkClusterReplicas(d *deployment, f *findings) {
+	found := "every master has one that can take over"
+	for _, g := range d.groups() {
+		if len(f.answered(g.replicas, "CONFIG GET")) < len(up(g.replicas)) { // cluster-replica-no-failover is unknown.
+			found = "every master has a connected replica"
+		}
+		healthy, unknown := d.healthy(d.successors(g))
+		switch {
+		case healthy > 0:
+			f.pass("%s", found)
+		case unknown > 0:
+			f.skip(g.address, "not permitted: the health of "+count(unknown, "replica")+" is not known")
+		case d.managed():
+			r := f.warn(g.address, "has no healthy replica that can take over, of %d", len(g.replicas))
+			r.Remedy = byProvider
+		default:
+			f.fail(g.address, "has no healthy replica that can take over, of %d: its slots are lost with it", len(g.replicas))
+		}
+	}
+	checkBus(d, f)
+}
+
+// checkBus finds replicas that a master cannot reach on the Cluster bus, where it sends its vote. The state of the link
+// does not show that: it is "connected" while a firewall drops the packets.
+func checkBus(d *deployment, f *findings) {
+	for _, m := range d.masters() {
+		// The newest pong stands for the present, so that all times are of the master's clock.
+		var newest time.Time
+		for _, p := range m.peers {
+			if p.PongReceived.After(newest) {
+				newest = p.PongReceived
+			}
+		}
+		for _, p := range m.peers {
+			silent := !p.PingSent.IsZero() && newest.Sub(p.PingSent) > busSilenceWarn
+			if !silent || p.Master == "" {
+				continue
+			}
+			if replica := d.peer(p); replica != nil && replica.err == "" {
+				r := f.warn(replica.address, "does not answer a master on the Cluster bus, and may not get the votes to take over")
+				r.Remedy = "open its bus port to all other nodes, and check cluster-announce-bus-port. CLUSTER NODES " +
+					"shows that port after the @"
+			}
+		}
+	}
 }
 
 // byProvider is what to do where failovers do not depend on the nodes, or may not.

@@ -101,6 +101,7 @@ var faults = []fault{
 		"master-hosts", report.Skip, "unless a provider replaces it",
 		[]string{
 			"coverage", "output-buffer", "node-timeout", "persistence", "min-replicas", "replica-read-only",
+			"cluster-replicas",
 		},
 	},
 	{
@@ -541,6 +542,12 @@ var faults = []fault{
 
 		"cluster-replicas", report.Fail, "no healthy replica that can take over", nil,
 	},
+	{"a ping is on its way", healthyCluster, func(d *deployment) {
+		d.nodes[0].peers[1].PongReceived, d.nodes[0].peers[3].PingSent = now, now.Add(-time.Second)
+	}, "cluster-replicas", report.Pass, "can take over", nil},
+	{"a ping is unanswered on a link that looks connected", healthyCluster, func(d *deployment) {
+		d.nodes[0].peers[1].PongReceived, d.nodes[0].peers[3].PingSent = now, now.Add(-4*time.Second)
+	}, "cluster-replicas", report.Warn, "Cluster bus", nil},
 	{
 		"slow detection in a Cluster",
 		healthyCluster, setConfig("cluster-node-timeout", "15000"), "node-timeout", report.Warn, "15s", nil,

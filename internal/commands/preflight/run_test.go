@@ -19,6 +19,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/commands/preflight"
 	"github.com/honestlimit/ratelimit/internal/commands/report"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
@@ -205,6 +206,16 @@ func TestRun_FindsEachFaultInACluster(t *testing.T) {
 			t.Error(err)
 		}
 	})
+	t.Run("without an admin it does not say that a replica can take over", func(t *testing.T) {
+		cfg := cfg
+		cfg.Admin = redisconn.Access{}
+		awaitResult(t, cfg, report.Result{
+			Check: "cluster-replicas", Status: report.Skip, Where: addresses(set.Data()[3:]...), Reason: "CONFIG GET",
+		})
+		if got := printed(t, run(t, cfg)); strings.Contains(got, "has one that can take over") {
+			t.Error(got)
+		}
+	})
 	t.Run("one seed is enough", func(t *testing.T) {
 		cfg := cfg
 		cfg.URL = "cluster://" + set.Node("redis-4").Addr()
@@ -240,6 +251,15 @@ func TestRun_FindsEachFaultInACluster(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
+	})
+	t.Run("a replica announces a bus port at which nothing listens", func(t *testing.T) {
+		replica := set.Node("redis-3")
+		_, port, _ := strings.Cut(kit.Address(t), ":")
+		send(t, replica, words("config set cluster-announce-bus-port "+port))
+		awaitResult(t, cfg, report.Result{
+			Check: "cluster-replicas", Status: report.Warn, Where: addresses(replica),
+			Reason: "Cluster bus", Remedy: "cluster-announce-bus-port",
+		})
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // Fields are the names and values in which a server describes itself or another one.
@@ -101,6 +102,9 @@ type ClusterNode struct {
 	Epoch  uint64
 	// Linked tells whether the node that was asked is connected to it.
 	Linked bool
+	// PingSent is when the node that was asked sent it a ping that is still unanswered, PongReceived when it last
+	// answered one. Each is zero if there is none.
+	PingSent, PongReceived time.Time
 	// Slots are those that it owns, Migrating those on their way to or from another node, as the server writes them:
 	// [93->-id] and [77-<-id].
 	Slots     []SlotRange
@@ -145,7 +149,7 @@ func parseClusterNode(words []string) (ClusterNode, error) {
 	}
 	node := ClusterNode{
 		ID: words[0], Flags: strings.Split(words[2], ","), Master: strings.TrimPrefix(words[3], "-"),
-		Linked: words[7] == "connected",
+		PingSent: parseUnixMilli(words[4]), PongReceived: parseUnixMilli(words[5]), Linked: words[7] == "connected",
 	}
 	node.Address, node.Hostname = parseClusterAddress(words[1])
 	if node.Is("noaddr") || node.Is("handshake") {
@@ -167,6 +171,15 @@ func parseClusterNode(words []string) (ClusterNode, error) {
 		node.Slots = append(node.Slots, slots)
 	}
 	return node, nil
+}
+
+// parseUnixMilli returns the zero time for 0, and for anything that is no number.
+func parseUnixMilli(word string) time.Time {
+	millis, err := strconv.ParseInt(word, 10, 64)
+	if err != nil || millis == 0 {
+		return time.Time{}
+	}
+	return time.UnixMilli(millis)
 }
 
 // parseClusterAddress reads ip:port@bus[,hostname[,name=value...]]. The IP may be of version 6, without brackets.

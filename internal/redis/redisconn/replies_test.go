@@ -3,6 +3,7 @@ package redisconn_test
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -55,7 +56,7 @@ func TestParseRole(t *testing.T) {
 func TestParseClusterNodes(t *testing.T) {
 	got, err := redisconn.ParseClusterNodes(strings.Join([]string{
 		"aaa 10.0.0.1:7000@17000,a.example,tls-port=0 myself,master - 0 0 3 connected 0-5460 7 [93->-bbb] [77-<-ccc]",
-		"bbb fd00::1:7001@17001 slave,fail? aaa 0 0 3 disconnected",
+		"bbb fd00::1:7001@17001 slave,fail? aaa 1700000002000 1700000001000 3 disconnected",
 		"ccc 10.0.0.3:7000@17000,,shard-id=1 master - 0 0 0 connected",
 		"ddd :7000@17000 master - 0 0 0 connected",
 		"eee :0@0 master,noaddr - 0 0 0 disconnected",
@@ -69,7 +70,10 @@ func TestParseClusterNodes(t *testing.T) {
 			ID: "aaa", Address: "10.0.0.1:7000", Hostname: "a.example", Flags: []string{"myself", "master"}, Epoch: 3, Linked: true,
 			Slots: []redisconn.SlotRange{{First: 0, Last: 5460}, {First: 7, Last: 7}}, Migrating: []string{"[93->-bbb]", "[77-<-ccc]"},
 		},
-		{ID: "bbb", Address: "[fd00::1]:7001", Flags: []string{"slave", "fail?"}, Master: "aaa", Epoch: 3},
+		{
+			ID: "bbb", Address: "[fd00::1]:7001", Flags: []string{"slave", "fail?"}, Master: "aaa", Epoch: 3,
+			PingSent: time.Unix(1700000002, 0), PongReceived: time.Unix(1700000001, 0),
+		},
 		{ID: "ccc", Address: "10.0.0.3:7000", Flags: []string{"master"}, Linked: true},
 		{ID: "ddd", Address: ":7000", Flags: []string{"master"}, Linked: true},
 		{ID: "eee", Flags: []string{"master", "noaddr"}},
