@@ -30,7 +30,7 @@ const (
 	excess need = "excess" // The service never sends it.
 )
 
-// command is one that the service's account is checked for.
+// command is one that an ACL user is checked for.
 type command struct {
 	need  need
 	name  string
@@ -99,17 +99,16 @@ func (s *survey) sentinelCommands() []command {
 // service sends anyway, and never another one. A command that the server does not have needs no permission.
 func (c *conn) askPermissions(ctx context.Context, user string, commands []command) {
 	_, noDryRun := c.admin.do(ctx, "ACL DRYRUN", user, "PING")
+	if noDryRun != nil {
+		c.server.unknown["ACL DRYRUN"] = noDryRun.Error()
+	}
 	for _, cmd := range commands {
 		p := permission{command: cmd.name + cmd.about, need: cmd.need}
 		var err error
 		switch {
 		case noDryRun == nil:
 			var reply any
-			args := []any{user}
-			for word := range strings.FieldsSeq(cmd.name) {
-				args = append(args, word)
-			}
-			reply, err = c.admin.do(ctx, "ACL DRYRUN", append(args, cmd.args...)...)
+			reply, err = c.dryRun(ctx, user, cmd)
 			p.allowed = reply == "OK" || errorReply(err) != "" && cmd.need != excess
 		case cmd.need != excess:
 			_, err = c.service.do(ctx, cmd.name, cmd.args...)

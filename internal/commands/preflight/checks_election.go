@@ -42,9 +42,9 @@ func checkElection(d *deployment, f *findings) {
 
 // checkCandidates judges the choice that one Sentinel has.
 func checkCandidates(f *findings, s *server, failIfNone bool) {
-	able, refused := s.candidates()
+	able, unable := s.candidates()
 	refusals, remedy := "", f.check.remedy
-	for _, c := range refused {
+	for _, c := range unable {
 		refusals += "; " + c.address + " " + c.refusal
 		if c.unreachable {
 			remedy = reachNodes
@@ -56,7 +56,7 @@ func checkCandidates(f *findings, s *server, failIfNone bool) {
 	case len(able) == 0:
 		f.add(report.Warn, s.address, remedy,
 			"could promote no replica, so a failover waits until another Sentinel is elected, which can take minutes"+refusals)
-	case len(able) == 1 && len(refused) > 0:
+	case len(able) == 1 && len(unable) > 0:
 		f.add(report.Warn, s.address, remedy, "only "+able[0].address+" could be promoted"+refusals)
 	default:
 		f.pass("%s would be chosen now (priority %d)%s", able[0].address, able[0].priority, refusals)
@@ -64,17 +64,17 @@ func checkCandidates(f *findings, s *server, failIfNone bool) {
 }
 
 // candidates returns the replicas that a Sentinel could promote, the best one first, and the others by address.
-func (s *server) candidates() (able, refused []candidate) {
+func (s *server) candidates() (able, unable []candidate) {
 	for _, r := range s.replicas {
 		if c := newCandidate(r, milliseconds(s.master, "down-after-milliseconds")); c.refusal == "" {
 			able = append(able, c)
 		} else {
-			refused = append(refused, c)
+			unable = append(unable, c)
 		}
 	}
 	slices.SortFunc(able, compareCandidates)
-	slices.SortFunc(refused, func(a, b candidate) int { return cmp.Compare(a.address, b.address) })
-	return able, refused
+	slices.SortFunc(unable, func(a, b candidate) int { return cmp.Compare(a.address, b.address) })
+	return able, unable
 }
 
 // candidate is a replica in an election.

@@ -380,6 +380,15 @@ var faults = []fault{
 		view("slave id2", "slave id1")(d)
 		d.nodes[3].config["min-replicas-to-write"] = "1"
 	}, "min-replicas", report.Warn, "so may a failover", []string{"cluster-replicas"}},
+	{"two of three Sentinels do not give their vote", healthySentinel, func(d *deployment) {
+		for _, w := range d.sentinels[1:] {
+			w.grants = map[attempt]grant{{"sentinel", voteCommand}: refused}
+		}
+	}, "ckquorum", report.Warn, "no vote", nil},
+	{
+		"the Sentinels' ACL user is unknown", healthySentinel, func(d *deployment) { d.nodes[1].users = nil },
+		"priorities", report.Skip, "shows no Sentinel", nil,
+	},
 
 	// Sentinel
 	{"two Sentinels", healthySentinel, func(d *deployment) {

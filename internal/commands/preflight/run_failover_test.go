@@ -71,3 +71,21 @@ func TestRun_JudgesWhatEachSentinelSees(t *testing.T) {
 	send(t, sentinels[0], words("sentinel set mymaster auth-pass outdated"))
 	expect(report.Fail, "no replica could be promoted", sentinels)
 }
+
+func TestRun_WarnsOfCommandsThatSentinelsMiss(t *testing.T) {
+	t.Parallel()
+	set := labtest.NewSentinel(t, lab.Config{
+		Secrets: lab.NewSecrets(), Replicas: 1, Sentinels: 1, DownAfter: testTimeout,
+		RedisLines: []string{`rename-command CONFIG ""`, "rename-command SLAVEOF FOLLOW"},
+	})
+	cfg := patient(set.URL())
+	cfg.Data, cfg.Sentinels = access(set.ServiceLogin()), access(set.SentinelLogin())
+	want := report.Result{
+		Check: "priorities", Status: report.Warn, Where: addresses(set.Data()...),
+		Reason: "has no CONFIG", Remedy: "sentinel rename-command",
+	}
+	awaitResult(t, cfg, want)
+
+	cfg.Admin, want.Reason = access(set.OperatorLogin()), "has no SLAVEOF"
+	awaitResult(t, cfg, want)
+}
