@@ -82,6 +82,41 @@ func checkVotes(d *deployment, f *findings) {
 	}
 }
 
+// checkReplicationUsers judges whether the nodes of a group could follow each other once their roles have changed.
+func checkReplicationUsers(d *deployment, f *findings, g group) {
+	if g.master == nil || len(g.replicas) == 0 {
+		return
+	}
+	members := f.answered(g.members(), "CONFIG GET")
+	if users := tally(members, (*server).masterUser); len(users) > 1 {
+		r := f.warn(g.address, "masteruser differs among this master and its replicas: %s", strings.Join(users, ", "))
+		r.Remedy = "set the same masteruser and masterauth on every data node. The master needs them too, because it " +
+			"returns as a replica"
+	}
+	members = f.answered(members, "ACL DRYRUN")
+	if len(members) == 0 || len(f.answered([]*server{g.master}, "CLIENT LIST")) == 0 {
+		return
+	}
+	// The setting can mislead: Redis ignores it without masterauth, and a provider may hide it.
+	confirmed := func(n *server) bool { return slices.Contains(g.master.users["replica"], n.masterUser()) }
+	if !slices.ContainsFunc(members, confirmed) {
+		f.skip(g.address, "CLIENT LIST shows no replica that has logged in as masteruser, so that user is not checked")
+		return
+	}
+	certain := d.everySuccessor(g, func(next *server) bool {
+		return d.losesReplicas(g, next, func(r *server) bool { return !confirmed(r) || !next.refuses(r.masterUser(), "PSYNC") })
+	})
+	for _, n := range members {
+		for _, user := range g.followerUsers(n) {
+			if n.refuses(user, "PSYNC") {
+				r := f.outage(certain, n.address, "as a master, it refuses replicas that log in as %q: that ACL user is "+
+					"missing, or may not send PSYNC", user)
+				r.Remedy = "check masteruser, and create that user with +psync +replconf +ping on every data node. See " + aclDocs
+			}
+		}
+	}
+}
+
 // sentinelUsers returns the ACL users of the Sentinels at a server. It reports a skip if their grants are unknown.
 func sentinelUsers(f *findings, s *server) []string {
 	if len(f.answered([]*server{s}, "ACL DRYRUN", "CLIENT LIST")) == 0 {

@@ -101,7 +101,7 @@ var faults = []fault{
 		"master-hosts", report.Skip, "unless a provider replaces it",
 		[]string{
 			"coverage", "output-buffer", "node-timeout", "persistence", "min-replicas", "replica-read-only",
-			"cluster-replicas",
+			"cluster-replicas", "replication-link",
 		},
 	},
 	{
@@ -207,7 +207,8 @@ var faults = []fault{
 	},
 	{
 		"replicas use our account",
-		healthySentinel, setConfig("masteruser", "ratelimit"), "accounts", report.Warn, "replicas log in", nil,
+		healthySentinel, setConfig("masteruser", "ratelimit"), "accounts", report.Warn, "replicas log in",
+		[]string{"replication-link"},
 	},
 	{
 		"one password for all",

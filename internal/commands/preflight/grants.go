@@ -1,7 +1,9 @@
 package preflight
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"strings"
 )
 
@@ -49,6 +51,49 @@ func (c *conn) askSentinelGrants(ctx context.Context) {
 		}
 		c.askGrant(ctx, user, command{name: "REPLICAOF", args: []any{"no", "one"}})
 	}
+}
+
+// askReplicationGrants asks each node whether the others of its group may replicate from it. Their users are known only
+// after all nodes have answered.
+func (s *survey) askReplicationGrants(ctx context.Context, d *deployment) {
+	users := map[*server][]string{}
+	for _, g := range d.groups() {
+		for _, n := range g.members() {
+			users[n] = g.followerUsers(n)
+		}
+	}
+	each(d.nodes, func(n *server) {
+		if len(users[n]) == 0 || n.unknown["ACL DRYRUN"] != "" {
+			return
+		}
+		c := s.connect(ctx, n)
+		if c == nil {
+			return
+		}
+		defer c.close()
+		for _, user := range users[n] {
+			c.askGrant(ctx, user, command{name: "PSYNC", args: []any{"?", -1}})
+		}
+	})
+}
+
+// followerUsers returns the ACL users with which the other members would log in at n, as far as they are known.
+func (g group) followerUsers(n *server) []string {
+	var users []string
+	for _, other := range g.members() {
+		if user := other.masterUser(); other != n && user != "" && !slices.Contains(users, user) {
+			users = append(users, user)
+		}
+	}
+	return users
+}
+
+// masterUser returns the ACL user with which a node logs in at its master. It is empty if that is unknown.
+func (s *server) masterUser() string {
+	if s.err != "" || s.unknown["CONFIG GET"] != "" {
+		return ""
+	}
+	return cmp.Or(s.config["masteruser"], "default")
 }
 
 func (c *conn) askGrant(ctx context.Context, user string, cmd command) {

@@ -222,7 +222,7 @@ var sentinelFaults = []fault{
 	{
 		"replicas log in as the service", "redis-1",
 		"config set masteruser ratelimit", "config set masteruser replication",
-		status{"accounts": report.Warn},
+		status{"accounts": report.Warn, "replication-link": report.Warn},
 		"accounts", `"ratelimit"`, "masteruser",
 	},
 	{
@@ -289,6 +289,31 @@ var sentinelFaults = []fault{
 		"ckquorum", "no vote", "+sentinel|is-master-down-by-addr",
 	},
 	{
+		"no next master could be followed", "redis-",
+		"acl setuser replication -psync", "acl setuser replication +psync",
+		status{"replication-link": report.Fail},
+		"replication-link", "may not send PSYNC", "+psync",
+	},
+	{
+		"the next master would write without replicas", "redis-",
+		"acl setuser replication -psync; config set min-replicas-to-write 0",
+		"acl setuser replication +psync; config set min-replicas-to-write 1",
+		status{"replication-link": report.Warn, "min-replicas": report.Warn},
+		"replication-link", "may not send PSYNC", "+psync",
+	},
+	{
+		"one of two successors could not be followed", "redis-1",
+		"acl setuser replication -psync", "acl setuser replication +psync",
+		status{"replication-link": report.Warn},
+		"replication-link", "may not send PSYNC", "+psync",
+	},
+	{
+		"the master has no login for its return", "redis-0",
+		`config set masteruser ""`, "config set masteruser replication",
+		status{"replication-link": report.Warn},
+		"replication-link", "default (1), replication (2)", "The master needs them too",
+	},
+	{
 		"a command took longer than the budget", "redis-0",
 		"config set slowlog-log-slower-than 300000; eval " + busy + " 0; config set " + noSlowLog, "slowlog reset",
 		status{"slow": report.Warn},
@@ -324,6 +349,12 @@ var clusterFaults = []fault{
 		"config set min-replicas-to-write 1", "config set min-replicas-to-write 0",
 		status{"min-replicas": report.Fail},
 		"min-replicas", "after a failover", "min-replicas-to-write 0 with one",
+	},
+	{
+		"the master would return as a user that does not exist", "redis-0",
+		"config set masteruser nobody", "config set masteruser replication",
+		status{"replication-link": report.Warn},
+		"replication-link", `refuses replicas that log in as "nobody"`, "create that user",
 	},
 	{
 		"a node whose account misses a command", "redis-4",

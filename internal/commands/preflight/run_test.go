@@ -107,7 +107,7 @@ func TestRun_FindsEachFaultUnderSentinels(t *testing.T) {
 		want := with(onThisMachine, nil)
 		for _, check := range []string{
 			"admin", "version", "slow", "acl-excess", "accounts", "persistence", "min-replicas", "replica-read-only",
-			"output-buffer", "sentinel-config", "names", "priorities", "ckquorum",
+			"output-buffer", "sentinel-config", "names", "priorities", "ckquorum", "replication-link",
 		} {
 			want[check] = report.Skip
 		}
