@@ -10,8 +10,8 @@ import (
 )
 
 // reachNodes is what to do if a Sentinel gets no answer from a data node.
-const reachNodes = "if the data node is running, open the network path from the Sentinel to it, and check that it has " +
-	"the Sentinels' ACL user, with the password in sentinel auth-pass"
+const reachNodes = "if the data node is running, open the network path from the Sentinel to it, and check that " +
+	"it has the Sentinels' ACL user, with the password in sentinel auth-pass"
 
 // checkElection says which replica would be promoted if the master died now. Any Sentinel may lead the failover, and
 // chooses by what it sees itself.

@@ -104,7 +104,9 @@ func checkReplicationUsers(d *deployment, f *findings, g group) {
 		return
 	}
 	certain := d.everySuccessor(g, func(next *server) bool {
-		return d.losesReplicas(g, next, func(r *server) bool { return !confirmed(r) || !next.refuses(r.masterUser(), "PSYNC") })
+		return d.losesReplicas(g, next, func(r *server) bool {
+			return !confirmed(r) || !next.refuses(r.masterUser(), "PSYNC")
+		})
 	})
 	for _, n := range members {
 		for _, user := range g.followerUsers(n) {
