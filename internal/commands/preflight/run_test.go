@@ -252,10 +252,11 @@ func TestRun_FindsEachFaultInACluster(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	t.Run("a replica announces a bus port at which nothing listens", func(t *testing.T) {
+	t.Run("a replica announces a bus port that drops all packets", func(t *testing.T) {
 		replica := set.Node("redis-3")
-		_, port, _ := strings.Cut(kit.Address(t), ":")
-		send(t, replica, words("config set cluster-announce-bus-port "+port))
+		bus := kit.Address(t)
+		labtest.NewDead(t, bus)
+		send(t, replica, words("config set cluster-announce-bus-port "+kit.Port(bus)))
 		awaitResult(t, cfg, report.Result{
 			Check: "cluster-replicas", Status: report.Warn, Where: addresses(replica),
 			Reason: "Cluster bus", Remedy: "cluster-announce-bus-port",
