@@ -14,7 +14,6 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/commands/drill"
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
-	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/test/lib/kit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
@@ -162,6 +161,7 @@ func TestAttach_PassesAFailoverThatLosesTheLastWrites(t *testing.T) {
 	info.wantFailed()
 	info.await("continues the replication history", 1)
 	none.wantFailed()
+	none.await("says about itself: NOPERM", 1)
 	none.await("not checked: whether Redis has kept its data", 1)
 	if !strings.Contains(kit.Read(t, none.dir+"/html"), "Not checked: whether Redis has kept its data") {
 		t.Error("the HTML does not name what was not checked")
@@ -194,6 +194,14 @@ func TestAttach_FailsIfTheNewMasterRefusesWrites(t *testing.T) {
 	d.awaitFailover()
 	c.wantFailed(hasMaster)
 	c.await("min-replicas-to-write", 1)
+}
+
+func TestAttach_FailsIfTheMasterIsFull(t *testing.T) {
+	t.Parallel()
+	d := deploy(t, lab.Config{RedisLines: []string{"maxmemory-policy noeviction"}})
+	c := d.attach("info")
+	kit.Check(t, d.master.Client().ConfigSet(t.Context(), "maxmemory", "1").Err())
+	c.wantFailed(hasMaster)
 }
 
 func TestAttach_FailsIfItHasTestedNothing(t *testing.T) {
@@ -238,15 +246,13 @@ func TestAttach_FailsARestartFromAnOldSnapshot(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, lab.Config{DownAfter: patient})
 	kit.Check(t, d.master.Client().Save(t.Context()).Err())
-	saved := d.master.Client().Keys(t.Context(), "*").Val()
-	labtest.Eventually(t, "a newer mark to settle", func() bool {
-		_, mark := redisstore.InspectionKeys("", time.Now())
-		return !slices.Contains(saved, mark) && d.master.Client().Exists(t.Context(), mark).Val() == 1
-	})
-	c := d.attach("all", d.asking("closed")...)
+	time.Sleep(30 * time.Second) // A younger snapshot lacks only the last writes.
+	drills := []command{d.attach("info"), d.attach("all", d.asking("closed")...)}
 	d.restartMaster()
-	c.wantFailed(keepsData)
-	c.await("old snapshot", 1)
+	for _, c := range drills {
+		c.wantFailed(keepsData)
+		c.await("old snapshot", 1)
+	}
 }
 
 func TestAttach_PassesARestartWithItsData(t *testing.T) {

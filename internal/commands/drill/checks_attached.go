@@ -23,6 +23,9 @@ func (r *recording) checkAttached(before, end snapshot) {
 	} else {
 		r.Unchecked = append(r.Unchecked, "whether there is a master, which needs INFO or SENTINEL MASTER")
 	}
+	if m := before.master(); m.err != nil {
+		r.Unchecked = append(r.Unchecked, fmt.Sprintf("what the master %s says about itself: %v", m.address, m.err))
+	}
 	if c, isKnown := r.checkData(before, end); isKnown {
 		r.addCheck(c)
 	} else {
@@ -98,6 +101,8 @@ func checkMaster(before, end snapshot) (c Check, isKnown bool) {
 		c.Got = m.address + " is a replica"
 	case m.info["min_slaves_good_slaves"] == "0":
 		c.Got = m.address + " refuses writes without a replica (min-replicas-to-write)"
+	case m.isFull():
+		c.Got = m.address + " refuses writes because its memory is full (maxmemory)"
 	case m.info != nil:
 		c.Got, c.Passed = m.address, true
 	case !m.hasAnswered && before.node(m.address).hasAnswered:
@@ -106,8 +111,14 @@ func checkMaster(before, end snapshot) (c Check, isKnown bool) {
 		c.Got = m.address + " is down, according to a Sentinel"
 	default:
 		c.Got, c.Passed = m.address+", according to a Sentinel", true
+		c.Want = "one"
 	}
 	return c, true
+}
+
+func (n nodeSnapshot) isFull() bool {
+	most, used := n.info.Int("maxmemory"), n.info.Int("used_memory")-n.info.Int("mem_not_counted_for_evict")
+	return n.info["maxmemory_policy"] == "noeviction" && most > 0 && used > most
 }
 
 // checkData looks for evidence that Redis was emptied. The service's keys are the best evidence. Without them, INFO
@@ -123,7 +134,8 @@ func (r *recording) checkData(before, end snapshot) (c Check, isKnown bool) {
 	switch {
 	case hasRestarted && now.hasStartedEmpty():
 		c.Got = "the master has restarted empty" + delayRestart
-	case hasKeys && hasRestarted && now.lacksMark(*old.keys, elapsed):
+	case hasKeys && hasRestarted && now.lacksMark(*old.keys, elapsed),
+		!hasKeys && hasRestarted && now.hasLoadedOldSnapshot(earlier):
 		c.Got = "the master has restarted from an old snapshot" + delayRestart
 	case hasKeys && old.keys.id != now.keys.id:
 		c.Got = "it was emptied: the store's ID is gone"
@@ -145,6 +157,15 @@ func (r *recording) checkData(before, end snapshot) (c Check, isKnown bool) {
 func (n nodeSnapshot) hasStartedEmpty() bool {
 	wasReplica := strings.Trim(n.info["master_replid2"], "0") != ""
 	return n.info["rdb_last_load_keys_loaded"] == "0" && n.info["aof_enabled"] == "0" && !wasReplica
+}
+
+// hasLoadedOldSnapshot tells whether a restarted master has resumed from before its earlier replication offset, and
+// had not saved for longer than the last writes reach back. Only Redis 7 and newer restore that offset.
+func (n nodeSnapshot) hasLoadedOldSnapshot(earlier nodeSnapshot) bool {
+	const lastWrites = 30 * time.Second
+	hasLoaded := n.info.Int("rdb_last_load_keys_loaded") > 0 && n.info["aof_enabled"] == "0"
+	age := time.UnixMicro(earlier.info.Int("server_time_usec")).Sub(time.Unix(earlier.info.Int("rdb_last_save_time"), 0))
+	return hasLoaded && age > lastWrites && n.info.Int("second_repl_offset") < earlier.info.Int("master_repl_offset")
 }
 
 // lacksMark tells whether the old mark is gone, although it has neither expired nor been evicted.

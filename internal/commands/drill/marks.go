@@ -120,6 +120,13 @@ func (r *recording) healthy(m Marks) Time {
 			from = max(from, t)
 		}
 	}
+	if r.drill.outcome() == 0 { // The fault of an attached drill can take effect long after its command has begun.
+		for _, nodes := range r.nodes {
+			if !r.whole(nodes) {
+				from = max(from, nodes[0].At)
+			}
+		}
+	}
 	run := 0
 	for i, nodes := range r.nodes {
 		if nodes[0].At < from || !r.whole(nodes) {

@@ -31,9 +31,11 @@ type snapshot struct {
 // nodeSnapshot is what one data node has answered.
 type nodeSnapshot struct {
 	address string
-	// hasAnswered is also true if the answer was an error. info is nil then.
+	// hasAnswered is also true if the answer was an error.
 	hasAnswered bool
-	info        redisconn.Fields
+	// If info is nil, err says why.
+	info redisconn.Fields
+	err  error
 	// keys is nil if they could not be read.
 	keys *storeKeys
 }
@@ -67,13 +69,13 @@ func (c AttachConfig) snapshot(ctx context.Context, sentinels []server, known []
 }
 
 func (c AttachConfig) readNode(ctx context.Context, address string, settledAt time.Time) nodeSnapshot {
-	n := nodeSnapshot{address: address}
 	client, err := c.client(address, c.Data, snapshotTimeout)
 	if err != nil {
-		return n
+		return nodeSnapshot{address: address, err: err}
 	}
 	defer client.Close()
 	text, err := client.Info(ctx, "all").Result()
+	n := nodeSnapshot{address: address, err: err}
 	if err == nil {
 		n.info = redisconn.ParseInfo(text)
 	} else if _, isReply := errors.AsType[redis.Error](err); !isReply {
