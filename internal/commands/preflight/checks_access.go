@@ -208,7 +208,8 @@ var accessChecks = []check{
 	},
 	{
 		id: "script", setups: everySetup,
-		remedy: "allow +script|load +evalsha +time, or have another user load the script after every start of a server",
+		remedy: "if a permission is missing, allow +script|load +evalsha +time, or have another user " +
+			"load the script after every start of a server",
 		run: func(d *deployment, f *findings) {
 			for _, n := range up(d.nodes) {
 				switch {
