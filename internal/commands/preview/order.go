@@ -91,6 +91,21 @@ func (r *Report) splitRenames(old, next *policy.Set) {
 	}
 }
 
+// splitMoves is for policies that change their domain. Both domains need such a policy until the proxies have moved.
+func (r *Report) splitMoves(pairs []pair) {
+	hasMove := map[string]bool{}
+	for _, p := range pairs {
+		if p.old != nil && p.next != nil && p.old.Endpoint.Domain != p.next.Endpoint.Domain {
+			hasMove[p.old.Endpoint.Domain], hasMove[p.next.Endpoint.Domain] = true, true
+		}
+	}
+	for i, o := range r.Orders {
+		if hasMove[o.Domain] {
+			r.Orders[i] = DomainOrder{o.Domain, Split, Split}
+		}
+	}
+}
+
 func hasFilters(d *policy.Domain) bool { return d != nil && len(proxies.Matched(d)) > 0 }
 
 func isEnforced(p *policy.Policy) bool { return !p.Shadow }

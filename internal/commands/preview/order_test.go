@@ -82,3 +82,25 @@ func TestAgainst_OnlyNotesThatARemovalNeedsTheServiceFirst(t *testing.T) {
 	r := Against(policy.Own, []string{write(t, shop+account)}, next, nil, Proxies{Send: generate.SendAll, AreRegenerated: true})
 	check(t, r, "the old account needs the old filters: a new proxy does not send header x-account note: --regenerated does not fit")
 }
+
+// In either order, there would be a time in which the proxies call a domain that lacks the policy.
+func TestAgainst_SplitsAnEditThatMovesAPolicyToAnotherDomain(t *testing.T) {
+	const login = "---\ndomain: login\npolicies:\n"
+	other := strings.NewReplacer("account", "other", "/api/login", "/other").Replace(account)
+	want := []DomainOrder{{"login", Split, Split}, {"shop", Split, Split}}
+	for name, c := range map[string]struct{ old, next string }{
+		"to a new domain":       {shop + account, shop + login + account},
+		"from a removed domain": {shop + login + account, shop + account},
+		"both domains stay":     {shop + account + login + other, shop + login + other + account},
+	} {
+		if r := against(t, c.next, generate.SendAll, write(t, c.old)); !slices.Equal(r.Orders, want) {
+			t.Errorf("%s: want %v:\n%v", name, want, r)
+		}
+	}
+	inBoth := shop + account + login + account
+	for old, next := range map[string]string{shop + account: inBoth, inBoth: shop + login + account} {
+		if r := against(t, next, generate.SendAll, write(t, old)); len(r.Orders) != 1 || r.Orders[0].Order != ServiceFirst {
+			t.Errorf("for one half of the edit, want the service first:\n%v", r)
+		}
+	}
+}
