@@ -137,6 +137,7 @@ func TestValues_SchemaRejectsInvalidOnes(t *testing.T) {
 		"teamConfigMaps.search=Limits", "console.enable=true", "monitoring.envoySelector.a/b=c", "env[0].value=1",
 		"enabled=no", "fullnameOverride=Limits", "fullnameOverride=" + strings.Repeat("a", 47), "clusterDomain=.corp",
 		"podSecurityContext.runAsUser=1000", "redis.podSecurityContext.fsGroup=1000",
+		"incidentFiles.zz-attack.yaml=text", "incidentFiles.a/b=text",
 		"redis.passwords=S3cret!", "clusterDomain=svc.corp.example",
 		"podSecurityContext.runAsNonRoot=true,podSecurityContext.enabled=false",
 	} {
