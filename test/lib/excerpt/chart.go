@@ -1,0 +1,16 @@
+package excerpt
+
+const upgrades = "docs/operate/upgrades.md"
+
+// The commands that change an installed chart.
+var (
+	IncidentPreview = block(kubernetes, "sh", "name=zz-incident").
+			then(block(kubernetes, "sh", "ratelimit explain", "overrides/"))
+	IncidentAdd      = block(kubernetes, "sh", `--set-file "incidentFiles.${name:?}`, "--namespace ratelimit")
+	IncidentRemove   = block(kubernetes, "sh", `--set "incidentFiles.${name:?}`, "--namespace ratelimit")
+	EditWithoutRedis = block(kubernetes, "sh", "kubectl annotate", "policies.yaml")
+
+	HelmGoBack      = block(upgrades, "sh", "helm get values", "del(.incidentFiles)", "--namespace ratelimit")
+	HelmGoBackTo080 = phrase(upgrades, "del(.incidentFiles, .minReadySeconds)")
+	NewRedisVersion = block(upgrades, "sh", "replica-priority", "redis:8.12-alpine", "--namespace ratelimit")
+)
