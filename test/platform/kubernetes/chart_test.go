@@ -55,6 +55,7 @@ func chart(t *testing.T) {
 	})
 	s.scene(t, "NetworkPolicies", both(0), s.networkPolicies)
 	s.scene(t, "Console", both(0), s.console)
+	s.scene(t, "IncidentFiles", both(0), s.incidentFiles)
 	s.scene(t, "ChangePolicy", both(0), func(t *testing.T) {
 		s.run(t, `sed s/blocked-before/blocked-now/ test/platform/kubernetes/testdata/values.yaml |
 			helm upgrade ratelimit deploy/helm/ratelimit --namespace $NS --set image=$IMAGE --values -`+leaveAmbient)
@@ -62,12 +63,18 @@ func chart(t *testing.T) {
 		s.awaitStatus(t, named("blocked-now"), http.StatusTooManyRequests)
 		t.Logf("in force after %v", time.Since(start).Round(time.Second))
 		s.awaitPods(t)
+		if got := s.get("zz-attack"); got != http.StatusOK {
+			t.Errorf("status %d: a deployment without --reuse-values has kept an incident file", got)
+		}
 		if got := s.run(t, outsideAmbient); got != "5" {
 			t.Errorf("%s pods stay out of ambient mode, want 5", got)
 		}
 	})
 	s.scene(t, "DeleteMaster", both(handover), s.keepingCounts(`k delete pod `+master))
 	s.scene(t, "DeleteAllOfRedis", both(failover), s.keepingCounts(`k delete pods --selector app=ratelimit-redis`))
+	s.scene(t, "EditWithoutRedis", nil, s.editWithoutRedis)
+	s.scene(t, "GoBack", both(0), s.keepingCounts(addIncident(t, "zz-attack")+
+		inCheckout(t, ".cache/kubernetes/released")+"IMAGE=test.invalid/ratelimit:released\n"+excerpt.HelmGoBack.Text(t)))
 	// Helm's own --wait can return or fail while a workload is still being deleted.
 	const uninstall = "helm uninstall ratelimit --namespace $NS\n" +
 		"while [[ $(k get pods --output name) == *ratelimit* ]]; do sleep 1; done\n"
@@ -94,11 +101,10 @@ func (s *site) upgrade(t *testing.T) {
 		// The volumes of an older installation lack a permission.
 		s.run(t, `sed -i 's/ +pttl//' .cache/kubernetes/released/deploy/redis/users.acl`)
 		s.run(t, `helm install ratelimit .cache/kubernetes/released/deploy/helm/ratelimit --namespace $NS --create-namespace \
-			--set image=test.invalid/ratelimit:released`+values)
+			--set image=test.invalid/ratelimit:released,redis.image=docker.io/library/redis:8.6-alpine`+values)
 		s.startEnvoy(t)
 	})
-	s.scene(t, "Upgrade", both(failover), s.failingOver(
-		strings.Replace(excerpt.HelmUpgrade.Text(t), "--namespace ratelimit", "--namespace $NS", 1)))
+	s.scene(t, "Upgrade", both(failover), s.failingOver(inNamespace(t, excerpt.HelmUpgrade)))
 	s.scene(t, "AfterUpgrade", nil, func(t *testing.T) {
 		for _, pod := range []string{"0", "1", "2"} {
 			if got := s.run(t, "k exec ratelimit-redis-"+pod+" -c redis -- sh -c '"+redisCLI+" acl dryrun ratelimit pttl rl:a'"); got != "OK" {
@@ -107,6 +113,13 @@ func (s *site) upgrade(t *testing.T) {
 		}
 		if got := s.run(t, outsideAmbient); got != "0" {
 			t.Errorf("the upgrade has taken %s pods out of ambient mode", got)
+		}
+	})
+	// The master hands over to pod 0, and that to a new pod.
+	s.scene(t, "NewRedisVersion", both(2*handover), func(t *testing.T) {
+		s.keepingCounts(inNamespace(t, excerpt.NewRedisVersion))(t)
+		if got := s.run(t, `k exec ratelimit-redis-0 -c redis -- cat /state/redis.conf | grep replica-priority`); got != "replica-priority 100" {
+			t.Errorf("pod 0 has saved %s", got)
 		}
 	})
 	s.scene(t, "RollService", both(0), s.keepingCounts(`k rollout restart deployment/ratelimit`))

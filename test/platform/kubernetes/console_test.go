@@ -33,11 +33,24 @@ func (s *site) console(t *testing.T) {
 
 // consolePages checks that the console reaches the replicas and Redis.
 func (s *site) consolePages(t *testing.T) {
+	awaitPage := s.openConsole(t)
+	awaitPage("/", "Limits are enforced", "Nothing needs you", "2 of 2 replicas")
+
+	// Only Redis knows that this tenant has used its one request, because it has not been denied yet.
+	tenant := "once-" + newTenant()
+	if got := s.get(tenant); got != http.StatusOK {
+		t.Fatalf("the first request of a tenant gets %d", got)
+	}
+	awaitPage("/lookup?descriptor=tenant%3D"+tenant, "is denied by once")
+}
+
+// openConsole forwards a port to the console, and returns a function that waits until a page has some texts.
+func (s *site) openConsole(t *testing.T) func(path string, texts ...string) {
 	addr := kit.Address(t)
 	kit.Start(t, lab.Command{Path: "kubectl", Args: []string{
 		"port-forward", "--namespace", s.namespace, "deployment/ratelimit-console", kit.Port(addr) + ":9091",
 	}})
-	awaitPage := func(path string, texts ...string) {
+	return func(path string, texts ...string) {
 		t.Helper()
 		kit.Await(t, 2*time.Minute, "the console's page "+path, func(ctx context.Context) error {
 			reply, err := kit.Client{URL: "http://" + addr, HTTP: client}.Try(ctx, path)
@@ -50,12 +63,4 @@ func (s *site) consolePages(t *testing.T) {
 			return err
 		})
 	}
-	awaitPage("/", "Limits are enforced", "Nothing needs you", "2 of 2 replicas")
-
-	// Only Redis knows that this tenant has used its one request, because it has not been denied yet.
-	tenant := "once-" + newTenant()
-	if got := s.get(tenant); got != http.StatusOK {
-		t.Fatalf("the first request of a tenant gets %d", got)
-	}
-	awaitPage("/lookup?descriptor=tenant%3D"+tenant, "is denied by once")
 }
