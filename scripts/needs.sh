@@ -9,6 +9,8 @@ package() {
 	gcc) echo "gcc libc6-dev" ;; # go test -race links with it
 	h2load) echo nghttp2-client ;;
 	redis-cli) echo redis-tools ;;
+	dropbear) echo dropbear-bin ;; # without a service that would listen on this machine
+	ssh) echo openssh-client ;;
 	ip) echo iproute2 ;;
 	systemd-analyze) echo systemd ;;
 	promtool) echo prometheus ;;

@@ -60,48 +60,58 @@ func startPlayground(t *testing.T, checkout string, cfg playground.Config) *play
 	return p
 }
 
-// terminal is one shell, so that variables and aliases last from one command to the next.
+// shell is one process, so that variables and aliases last from one command to the next.
+type shell struct {
+	t      *testing.T
+	input  io.Writer
+	pipe   *os.File
+	output *bufio.Reader // reads pipe
+}
+
+// newShell starts a command that has the context of the test.
+func newShell(t *testing.T, cmd *exec.Cmd) *shell {
+	output, writer, err := os.Pipe()
+	kit.Check(t, err)
+	defer writer.Close()
+	t.Cleanup(func() { output.Close() })
+	cmd.Stdout, cmd.Stderr = writer, writer
+	input, err := cmd.StdinPipe()
+	kit.Check(t, err)
+	kit.Check(t, cmd.Start())
+	t.Cleanup(func() { _ = cmd.Wait() }) // The end of the context has killed it.
+	return &shell{t: t, input: input, pipe: output, output: bufio.NewReader(output)}
+}
+
+// run returns what commands print, without the carriage returns of HTTP headers. They cannot read the shell's input.
+func (s *shell) run(commands string) string {
+	const endOfOutput = '\x04'
+	kit.Check(s.t, s.pipe.SetReadDeadline(time.Now().Add(2*labtest.Timeout)))
+	fmt.Fprintf(s.input, "{ %s\n} </dev/null\nprintf '%c'\n", commands, endOfOutput)
+	text, err := s.output.ReadString(endOfOutput)
+	if err != nil {
+		s.t.Fatalf("%s: %v\n%s", commands, err, text)
+	}
+	return strings.ReplaceAll(strings.TrimSuffix(text, string(endOfOutput)), "\r", "")
+}
+
+// terminal is a shell beside a playground.
 type terminal struct {
-	t         *testing.T
+	*shell
 	addresses map[playground.Port]string
-	input     io.Writer
-	pipe      *os.File
-	output    *bufio.Reader // reads pipe
 	// background counts the commands that were started with & and not killed. Each holds one request open.
 	background int
 }
 
 func newTerminal(t *testing.T, dir string, p *playground.Playground) *terminal {
-	output, writer, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer writer.Close()
-	t.Cleanup(func() { output.Close() })
-	shell := exec.CommandContext(t.Context(), "sh")
-	shell.Dir, shell.Stdout, shell.Stderr = dir, writer, writer
+	cmd := exec.CommandContext(t.Context(), "sh")
 	path := filepath.Dir(kit.Binary(t)) + ":" + os.Getenv("PATH")
-	shell.Env = []string{"PATH=" + path, "HOME=" + shell.Dir} // no proxy and no .curlrc
-	input, err := shell.StdinPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := shell.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = shell.Wait() }) // The end of the context has killed it.
-	return &terminal{t: t, addresses: p.Addresses, input: input, pipe: output, output: bufio.NewReader(output)}
+	cmd.Dir, cmd.Env = dir, []string{"PATH=" + path, "HOME=" + dir} // no proxy and no .curlrc
+	return &terminal{shell: newShell(t, cmd), addresses: p.Addresses}
 }
 
-// run returns what a command prints, without the carriage returns of HTTP headers.
+// run returns what a command prints, once the service has answered its calls.
 func (term *terminal) run(command string) string {
-	const endOfOutput = '\x04'
-	kit.Check(term.t, term.pipe.SetReadDeadline(time.Now().Add(labtest.Timeout)))
-	fmt.Fprintf(term.input, "%s\nprintf '%c'\n", term.withAddresses(command), endOfOutput)
-	text, err := term.output.ReadString(endOfOutput)
-	if err != nil {
-		term.t.Fatalf("%s: %v\n%s", command, err, text)
-	}
+	text := term.shell.run(term.withAddresses(command))
 	switch {
 	case strings.HasSuffix(command, "&"):
 		term.background++
@@ -109,7 +119,7 @@ func (term *terminal) run(command string) string {
 		term.background--
 	}
 	term.settle()
-	return strings.ReplaceAll(strings.TrimSuffix(text, string(endOfOutput)), "\r", "")
+	return text
 }
 
 var localhost = regexp.MustCompile(`(?:localhost|127\.0\.0\.1):(\d+)`)

@@ -16,8 +16,8 @@ import (
 // Every LLM response reports this usage. The cached tokens are a part of the input.
 const inputTokens, cachedTokens, outputTokens = 100, 40, 200
 
-// newBackend returns the server behind Envoy. It speaks HTTP/2 without TLS too, as gRPC needs.
-func newBackend(issuer *standin.Issuer) *http.Server {
+// NewBackend returns the server behind Envoy. It speaks HTTP/2 without TLS too, as gRPC needs.
+func NewBackend(issuer *standin.Issuer) *http.Server {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	mux.HandleFunc("/slow", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })

@@ -128,7 +128,7 @@ func (p *Playground) start(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("backend: %w", err)
 	}
-	p.backend = newBackend(issuer)
+	p.backend = NewBackend(issuer)
 	go func() { _ = p.backend.Serve(listener) }() // It returns when Stop closes the server.
 
 	flags := []string{"--policies", p.cfg.Policies, "--log-format", "console", "--top", "--budget", "10s"}
