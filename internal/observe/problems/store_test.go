@@ -34,7 +34,8 @@ func TestFindings_AdviseMoreReplicasOnlyIfRedisHasRoom(t *testing.T) {
 	for trouble, want := range map[telemetry.Trouble]bool{telemetry.Overloaded: true, telemetry.RedisSaturated: false} {
 		var f findings
 		f.addStore(&Snapshot{Counting: telemetry.Enforcement{Enforced: telemetry.Partly, Trouble: trouble}})
-		if p := f.problems[0]; p.Kind != "overload" || strings.Contains(p.Remedy, "Add replicas") != want {
+		p := f.problems[0]
+		if p.Kind != "overload" || strings.Contains(p.Remedy, "Add replicas") != want || !strings.Contains(p.Remedy, "--budget") {
 			t.Errorf("%s: got %+v", trouble, p)
 		}
 	}
@@ -51,6 +52,16 @@ func TestFindings_AdviseWaitingOnlyIfAFailoverCanHelp(t *testing.T) {
 		})
 		if got := f.problems[0].Remedy; strings.HasPrefix(got, "Wait") != want {
 			t.Errorf("%v: the remedy is %q", cause, got)
+		}
+	}
+}
+
+func TestAddStore_NamesTheBudgetOnlyAfterTimeouts(t *testing.T) {
+	for cause, want := range map[failure.Cause]bool{failure.CauseDeadline: true, failure.CauseOOM: false} {
+		var f findings
+		f.addStore(&Snapshot{Counting: telemetry.Enforcement{Enforced: telemetry.Partly, Cause: cause}})
+		if p := f.problems[0]; strings.Contains(p.Remedy, "--budget") != want {
+			t.Errorf("%s: got %+v", cause, p)
 		}
 	}
 }
