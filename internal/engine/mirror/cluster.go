@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
@@ -44,7 +45,7 @@ func (s *ClusterStore) Submit(c *failure.Call) {
 		s.Next.Submit(c)
 		return
 	}
-	r := &request{store: s, call: c}
+	r := &request{store: s, call: c, flow: charging.Flow(c.Charges)}
 	r.own = &part{}
 	r.own.Call = c.Part(slices.Clone(c.Charges), func(*failure.Call) { r.completed(r.own) })
 	for i, charge := range c.Charges {
@@ -79,6 +80,7 @@ const (
 type request struct {
 	store   *ClusterStore
 	call    *failure.Call // must not be touched once it is completed
+	flow    uint64
 	own     *part
 	seconds []second
 	timer   *time.Timer
@@ -105,7 +107,7 @@ type second struct {
 func (r *request) newSecondPart(c limit.Charge) *part {
 	p := &part{}
 	p.Call = failure.NewPart([]limit.Charge{onSecondKey(c)}, r.call.Deadline, func(*failure.Call) { r.completed(p) })
-	p.Context = r.call.Context
+	p.Context, p.Route.Flow = r.call.Context, r.flow
 	return p
 }
 

@@ -167,7 +167,7 @@ func (s *Store) route(c *failure.Call) {
 		s.split(c, bySlot(c.Charges))
 		return
 	}
-	c.Route = failure.Route{Slot: slot, Alone: s.migrating.has(slot)}
+	c.Route = failure.Route{Slot: slot, Alone: s.migrating.has(slot), Flow: c.Route.Flow}
 	if sh := r.owner(slot); sh != nil {
 		sh.submit(c)
 	} else {
