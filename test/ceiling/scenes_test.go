@@ -118,7 +118,7 @@ func failover(f *fleet) {
 	f.redis.Kill()
 	f.offer(busy, time.Second)
 	f.distance = farAway
-	f.sentinels.promote(newRedis(f.redis.Network, f.distance, f.holdsReplies))
+	f.sentinels.promote(newRedis(f.redis.Network, f.setup))
 	f.wantToRecover(busy)
 }
 

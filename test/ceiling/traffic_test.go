@@ -31,6 +31,7 @@ type traffic struct {
 	hasUsedUpClient bool
 	requests        sync.WaitGroup
 	decisions       atomic.Int64 // by Redis, and in time
+	decidedBuckets  atomic.Int64 // the same for streams
 }
 
 // outcome is what became of the requests that were sent in some time. It is complete after fleet.awaitAnswers.
@@ -77,10 +78,7 @@ func (f *fleet) send(o *outcome) {
 		if d.Cause == failure.CauseNone {
 			f.decisions.Add(1)
 		}
-		o.mu.Lock()
-		defer o.mu.Unlock()
-		o.causes[d.Cause]++
-		o.waits = append(o.waits, time.Since(began))
+		o.note(d, time.Since(began))
 	})
 	if f.reportsUsage {
 		r := f.pick()
@@ -125,6 +123,13 @@ func (f *fleet) decide(r *replica, charges ...limit.Charge) failure.Decision {
 	ctx, cancel := context.WithTimeout(context.Background(), f.timeout)
 	defer cancel()
 	return r.guard.Decide(ctx, charges, make([]limit.Result, len(charges)))
+}
+
+func (o *outcome) note(d failure.Decision, wait time.Duration) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.causes[d.Cause]++
+	o.waits = append(o.waits, wait)
 }
 
 // failed returns the share of the requests that have followed their fail mode.

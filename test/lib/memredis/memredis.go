@@ -97,15 +97,16 @@ type Server struct {
 	host    *memnet.Host
 	running sync.WaitGroup
 
-	mu       sync.Mutex
-	answer   func(args []string) string
-	listener net.Listener // nil while connections are refused
-	conns    map[net.Conn]bool
-	dials    []time.Time
-	delay    time.Duration
-	drip     time.Duration
-	isFrozen bool
-	thawed   *sync.Cond
+	mu         sync.Mutex
+	answer     func(args []string) string
+	onPipeline func(commands [][]string)
+	listener   net.Listener // nil while connections are refused
+	conns      map[net.Conn]bool
+	dials      []time.Time
+	delay      time.Duration
+	drip       time.Duration
+	isFrozen   bool
+	thawed     *sync.Cond
 }
 
 // Addr returns the host:port to connect to.
@@ -129,6 +130,13 @@ func (s *Server) Say(answer func(args []string) string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.answer = answer
+}
+
+// OnPipeline makes the server read all commands that have arrived on a connection, and call f before it answers them.
+func (s *Server) OnPipeline(f func(commands [][]string)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.onPipeline = f
 }
 
 // Delay makes all that the server sends from now on arrive after d, so that a dial and a round trip take exactly d.
@@ -236,13 +244,38 @@ func (s *Server) serve(c net.Conn) {
 			return
 		}
 		answer := s.awaitThaw()
-		args, err := readCommand(r)
+		commands, err := s.read(c.(*memnet.Conn), r)
 		if err != nil {
 			return
 		}
-		reply := answer(args)
-		if reply == labtest.HangUp || s.write(c, reply) != nil {
+		var replies strings.Builder
+		for _, args := range commands {
+			reply := answer(args)
+			if reply == labtest.HangUp {
+				return
+			}
+			replies.WriteString(reply)
+		}
+		if s.write(c, replies.String()) != nil {
 			return
+		}
+	}
+}
+
+// read returns one command, or after OnPipeline all that have arrived.
+func (s *Server) read(c *memnet.Conn, r *bufio.Reader) (commands [][]string, _ error) {
+	s.mu.Lock()
+	onPipeline := s.onPipeline
+	s.mu.Unlock()
+	for {
+		args, err := readCommand(r)
+		commands = append(commands, args)
+		if err != nil || onPipeline == nil {
+			return commands, err
+		}
+		if r.Buffered() == 0 && !c.HasUnread() {
+			onPipeline(commands)
+			return commands, nil
 		}
 	}
 }
