@@ -32,8 +32,8 @@ func connect(t *testing.T, address string, n int) {
 	}
 }
 
-// A stream limit would make gRPC reset the streams that Envoy opens before it has read the settings.
-func TestServe_BoundsBytesAndNotStreams(t *testing.T) {
+// A lower stream limit would make gRPC reset the streams that Envoy opens before it has read the settings.
+func TestServe_BoundsBytesAndAllowsTheStreamsOfAGeneratedCluster(t *testing.T) {
 	t.Parallel()
 	s := startServe(t, nil, "--policies", policyFile(t, mesh))
 	conn, err := net.Dial("tcp", s.GRPC)
@@ -61,6 +61,7 @@ func TestServe_BoundsBytesAndNotStreams(t *testing.T) {
 	}
 	want := map[http2.SettingID]uint32{
 		http2.SettingInitialWindowSize: 16 << 10, http2.SettingMaxFrameSize: 16 << 10, http2.SettingMaxHeaderListSize: 128 << 10,
+		http2.SettingMaxConcurrentStreams: 65536,
 	}
 	if !maps.Equal(got, want) {
 		t.Errorf("the settings are %v, want %v", got, want)

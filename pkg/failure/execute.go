@@ -148,8 +148,14 @@ func (g *Guard) byFailMode(p *Plan, cause Cause, counts func(*Operation) bool) D
 	})
 }
 
+// maxInFailMode bounds the requests in askFailMode. The fallback limiter decides one at a time, and the way to its lock
+// doubles a goroutine's stack. So thousands that time out together wait here, where each needs 8 KiB less.
+const maxInFailMode = 64
+
 // askFailMode decides the chosen operations by their fail modes.
 func (g *Guard) askFailMode(p *Plan, cause Cause, chosen func(*Operation) bool) Decision {
+	g.inFailMode <- struct{}{}
+	defer func() { <-g.inFailMode }()
 	b := g.newFallbackBatch(p.choose(chosen, (*batch).addForFallback))
 	d := g.takeTurns(b, cause)
 	if d.Allowed {

@@ -663,3 +663,42 @@ func ExampleGuard() {
 	// ok REDIS_CONNECTION_ERROR dial
 	// over_limit EMERGENCY_LOCAL_LIMIT dial
 }
+
+// lockedLimiter admits requests once it is unlocked.
+type lockedLimiter struct {
+	entered  atomic.Int64
+	unlocked chan struct{}
+}
+
+func (l *lockedLimiter) Take([]limit.Charge) (time.Duration, int, bool) {
+	l.entered.Add(1)
+	<-l.unlocked
+	return 0, 0, true
+}
+
+type refusingStore struct{}
+
+func (refusingStore) Submit(c *failure.Call) { c.Refuse(failure.CauseQueueFull) }
+
+func TestGuard_FewRequestsWaitWithinTheFallbackLimiter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		limiter := &lockedLimiter{unlocked: make(chan struct{})}
+		g, err := failure.NewGuard(refusingStore{}, nil, limiter, failure.GuardConfig{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for range 1000 {
+			go func() {
+				var p failure.Plan
+				p.Add(budgetAt("a", &limit.Endpoint{FailMode: limit.FailOpen}).Spend(1, 1, limit.IfAdmitted))
+				g.Execute(t.Context(), &p)
+			}()
+		}
+		synctest.Wait()
+		atOnce := limiter.entered.Load()
+		close(limiter.unlocked)
+		if synctest.Wait(); atOnce != 64 || limiter.entered.Load() != 1000 {
+			t.Errorf("%d requests have entered at once, and %d in all; want 64 and 1000", atOnce, limiter.entered.Load())
+		}
+	})
+}

@@ -25,6 +25,7 @@ type Call struct {
 	prefix   [prefix]byte
 
 	isShed       bool
+	isRead       bool
 	isOverMemory bool // The calls in flight held more than their memory when this one was read.
 	held         int64
 	large        int64 // bytes taken from the memory for large messages
@@ -54,6 +55,8 @@ func (c *Call) Read(ctx context.Context) (string, context.Context, error) {
 		decideIn = grace.withClientCancel(ctx)
 	}
 	message, err := c.read(ctx)
+	c.isRead = true
+	c.conn.intake.deciding.Add(1)
 	if errors.Is(err, ErrNoRoom) {
 		c.conn.intake.cfg.OnShed(Memory)
 	}
@@ -220,6 +223,9 @@ func (c *Call) Done() {
 	c.conn.intake.backlog.end(now, c.isShed, c.isExpired(now))
 	if !c.isShed {
 		c.conn.watched.offer(now, c.deadline, c.stream, &c.conn.intake.callTimeouts)
+	}
+	if c.isRead {
+		c.conn.intake.deciding.Add(-1)
 	}
 	c.conn.intake.held.Add(-c.held)
 	c.conn.held.Add(-c.held)

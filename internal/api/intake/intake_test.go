@@ -164,6 +164,31 @@ func TestIntake_BeyondItsMemoryNoCallGetsAnError(t *testing.T) {
 	})
 }
 
+func TestIntake_PausesReadingWhileCallsQueueForTheirFailMode(t *testing.T) {
+	const calls, brief = 300, 9500 * time.Microsecond
+	const tight = calls * callBytes * 3 / 2
+	for name, c := range map[string]struct {
+		cfg         Config
+		takes, want time.Duration
+	}{
+		"little memory":       {Config{MaxBytes: tight, MaxWaiting: 10}, brief, 10 * time.Millisecond},
+		"plenty of memory":    {Config{MaxWaiting: 10}, brief, 0},
+		"they wait for Redis": {Config{MaxBytes: tight}, brief, 0},
+		"a standing queue":    {Config{MaxBytes: tight, MaxWaiting: 10}, time.Second, 100 * time.Millisecond},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r, began := start(t, c.cfg, sleep(c.takes)), time.Now()
+			r.send(r.dial(), "all", calls, "x", time.Minute)
+			if r.pace(); time.Since(began) != c.want {
+				t.Errorf("%s: reading pauses for %v, want %v", name, time.Since(began), c.want)
+			}
+			if got := r.ended(); got["all decided"] != calls {
+				t.Errorf("%s: got %v", name, got)
+			}
+		})
+	}
+}
+
 func TestIntake_CountsLongHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := start(t, Config{MaxBytes: 100 * (callBytes + 60_000)}, sleep(time.Second))
