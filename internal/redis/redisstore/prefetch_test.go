@@ -61,6 +61,18 @@ func TestBucketCache_ReturnsATokenThatAStalledRequestPutsBack(t *testing.T) {
 	})
 }
 
+func TestBucketCache_ReturnsAnExpiredPrefetchAheadOfTheNextRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cache := redisstore.NewBucketCache(8, func(limit.Charge) { t.Error("the timer has returned the tokens") })
+		charges, results := []limit.Charge{charge("cooled", 1)}, []limit.Result{{Allowed: true, Remaining: 999, Ahead: 10}}
+		redisstore.Learn(cache, charges, results, failure.Route{}, redisstore.Question(cache))
+		time.Sleep(limit.AheadTime)
+		if refunds := redisstore.Ahead(cache, charges); len(refunds) != 1 || refunds[0].Charges[0].Cost != -10 {
+			t.Errorf("%d refunds go ahead, want one of 10 tokens", len(refunds))
+		}
+	})
+}
+
 // countRequests counts the requests with this one charge that the server gets from now on.
 func countRequests(server *memredis.Server, c limit.Charge) *atomic.Int64 {
 	var count atomic.Int64
