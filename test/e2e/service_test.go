@@ -271,7 +271,7 @@ func checkLabels(t *testing.T, page string) {
 		"answer": regexp.MustCompile(`^(ok|over_limit|unavailable)$`), "result": regexp.MustCompile(`^(admitted|charged|denied|hit|kept|evicted|made|lost)$`),
 		"kind": word, "severity": word, "from": word, "to": word, "state": word, "why": word, "outcome": word, "le": number, "quantile": number,
 		"code": regexp.MustCompile(`^[A-Za-z]+$`), "version": regexp.MustCompile(`^(go[0-9.]+|[0-9a-f]{12}|\(devel\)|v[0-9].*)$`),
-		"revision": regexp.MustCompile(`^[0-9a-z]*$`), "go_version": regexp.MustCompile(`^go[0-9.]+`),
+		"revision": regexp.MustCompile(`^[0-9a-z]*(\+dirty)?$`), "go_version": regexp.MustCompile(`^go[0-9.]+`),
 		"lacking": regexp.MustCompile(`^(cpu|memory)$`), "denied_for": regexp.MustCompile(`^(cost_too_high|fail_closed|fallback_limiter|rate_limit)$`),
 	}
 	seen := 0
