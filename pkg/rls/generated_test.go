@@ -217,7 +217,7 @@ func generated(v *evaluator.Verdict) *ratelimitv3.RateLimitResponse {
 		OverallCode: ratelimitv3.RateLimitResponse_OK, DynamicMetadata: metadata,
 	}
 	for _, in := range v.Statuses {
-		out.Statuses = append(out.Statuses, generatedStatus(in))
+		out.Statuses = append(out.Statuses, generatedStatus(in, v.Decision))
 	}
 	if d.Answer() == failure.OK {
 		return out
@@ -232,7 +232,7 @@ func generated(v *evaluator.Verdict) *ratelimitv3.RateLimitResponse {
 	return out
 }
 
-func generatedStatus(s evaluator.Status) *ratelimitv3.RateLimitResponse_DescriptorStatus {
+func generatedStatus(s evaluator.Status, d failure.Decision) *ratelimitv3.RateLimitResponse_DescriptorStatus {
 	st := &ratelimitv3.RateLimitResponse_DescriptorStatus{Code: ratelimitv3.RateLimitResponse_OK}
 	if s.Denied {
 		st.Code = ratelimitv3.RateLimitResponse_OVER_LIMIT
@@ -241,6 +241,8 @@ func generatedStatus(s evaluator.Status) *ratelimitv3.RateLimitResponse_Descript
 		st.CurrentLimit = generatedLimit(s.Usage.Limit, s.Usage.Name)
 		st.LimitRemaining = uint32(min(s.Usage.Remaining, math.MaxUint32))
 		st.DurationUntilReset = &durationpb.Duration{Seconds: ceilSeconds(s.Usage.Reset)}
+	} else if s.Denied && d.Reason == failure.EmergencyLocalLimit && d.RetryAfter > 0 {
+		st.DurationUntilReset = &durationpb.Duration{Seconds: ceilSeconds(d.RetryAfter)}
 	}
 	return st
 }

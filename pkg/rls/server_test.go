@@ -89,6 +89,34 @@ func TestServer_TellsOfTheLimitInHeaders(t *testing.T) {
 	}
 }
 
+func TestServer_ADenialHasOneRetryAfterAndAReset(t *testing.T) {
+	const wait = 2500 * time.Millisecond
+	for reason, cause := range map[failure.Reason]failure.Cause{
+		failure.RateLimited: failure.CauseNone, failure.EmergencyLocalLimit: failure.CauseDeadline,
+	} {
+		d := &decider{decide: func(_ []limit.Charge, results []limit.Result) failure.Decision {
+			results[0] = limit.Result{RetryAfter: wait, ResetAfter: wait}
+			return failure.Decision{Reason: reason, Cause: cause, RetryAfter: wait}
+		}}
+		s := newServer(t, d, rls.Config{LimitHeaders: [...]string{"Limit", "Remaining", "Retry-After"}})
+		got, err := s.ShouldRateLimit(t.Context(), ask(tailor("acme")))
+		if err != nil {
+			t.Fatal(err)
+		}
+		want := map[string]string{"retry-after": "3", "x-ratelimit-decision": reason.String()}
+		if cause == failure.CauseNone {
+			want["Limit"], want["Remaining"] = "200", "0"
+		}
+		if diff := cmp.Diff(want, headersOf(got)); diff != "" {
+			t.Errorf("%s (-want +got):\n%s", reason, diff)
+		}
+		denied := got.GetStatuses()[0]
+		if denied.GetDurationUntilReset().GetSeconds() != 3 || (denied.GetCurrentLimit() != nil) != (cause == failure.CauseNone) {
+			t.Errorf("%s: the status is %v", reason, denied)
+		}
+	}
+}
+
 func TestServer_PassesOnTheMetadataOfPoliciesThatAdmit(t *testing.T) {
 	file := "domain: mesh\npolicies:\n"
 	for name, metadata := range map[string]string{

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/testing/protocmp"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -118,7 +119,7 @@ func (r row) closed(reason string, descriptors ...*commonv3.RateLimitDescriptor)
 	}
 }
 
-// compare checks an answer, which must have no numbers. The status of the last descriptor has the overall code.
+// compare checks an answer, which must have no limit. The status of the last descriptor has the overall code.
 func (r row) compare(
 	got *ratelimitv3.RateLimitResponse, code ratelimitv3.RateLimitResponse_Code, reason, endpoint string,
 	wantHeaders map[string]string,
@@ -132,6 +133,9 @@ func (r row) compare(
 		want[i] = &ratelimitv3.RateLimitResponse_DescriptorStatus{Code: ratelimitv3.RateLimitResponse_OK}
 	}
 	want[len(want)-1].Code = code
+	if reason == "EMERGENCY_LOCAL_LIMIT" {
+		want[len(want)-1].DurationUntilReset = durationpb.New(2 * time.Second)
+	}
 	if diff := cmp.Diff(want, got.GetStatuses(), protocmp.Transform()); diff != "" {
 		r.Errorf("statuses (-want +got):\n%s", diff)
 	}
