@@ -6,7 +6,6 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 
 	"go.yaml.in/yaml/v3"
 
@@ -95,14 +94,15 @@ func forUnavailable(filter *yaml.Node) (rest *yaml.Node, canMatch bool) {
 		return anyForUnavailable(envoyconf.Items(get(or, "filters")))
 	}
 	if comparison := get(filter, "status_code_filter", "comparison"); comparison != nil {
-		return nil, accepts503(comparison)
+		return nil, envoyconf.AcceptsStatus(comparison, http.StatusServiceUnavailable)
 	}
 	if flags := get(filter, "response_flag_filter"); flags != nil {
 		listed := envoyconf.Items(get(flags, "flags"))
-		return nil, len(listed) == 0 || hasValue(listed, "RLSE")
+		return nil, len(listed) == 0 || envoyconf.HasValue(listed, "RLSE")
 	}
 	if statuses := get(filter, "grpc_status_filter"); statuses != nil {
-		return nil, hasValue(envoyconf.Items(get(statuses, "statuses")), "UNAVAILABLE", "14") != isTrue(statuses, "exclude")
+		listed := envoyconf.Items(get(statuses, "statuses"))
+		return nil, envoyconf.HasValue(listed, "UNAVAILABLE", "14") != isTrue(statuses, "exclude")
 	}
 	if expression := get(configOf(get(filter, "extension_filter"), "ExpressionFilter"), "expression"); expression != nil {
 		expression.Value = celForUnavailable(expression.Value)
@@ -138,25 +138,6 @@ func anyForUnavailable(filters []*yaml.Node) (rest *yaml.Node, canMatch bool) {
 		return nil, false
 	}
 	return combined("or_filter", open), true
-}
-
-func hasValue(nodes []*yaml.Node, values ...string) bool {
-	return slices.ContainsFunc(nodes, func(n *yaml.Node) bool { return slices.Contains(values, strings.ToUpper(n.Value)) })
-}
-
-// accepts503 evaluates a ComparisonFilter with its default value. An operator is a name or its number.
-func accepts503(comparison *yaml.Node) bool {
-	value, _ := strconv.ParseFloat(getText(comparison, "value", "default_value"), 64)
-	switch strings.ToUpper(getText(comparison, "op")) {
-	case "GE", "1":
-		return http.StatusServiceUnavailable >= value
-	case "LE", "2":
-		return http.StatusServiceUnavailable <= value
-	case "NE", "3":
-		return http.StatusServiceUnavailable != value
-	default:
-		return http.StatusServiceUnavailable == value
-	}
 }
 
 // celReplyFields matches a field of the response, a test for its presence, or a string, in which nothing is replaced.
