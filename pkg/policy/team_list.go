@@ -2,7 +2,8 @@ package policy
 
 import "github.com/honestlimit/ratelimit/internal/policy/match"
 
-// Team is one entry of teams. It is exported for the packages of this module, and can change in any release.
+// Team is one entry of teams. It is exported for the packages of this module. The type of Match is internal,
+// so the members of that can change in any release.
 type Team struct {
 	Name, Directory string
 	Match           []match.Alternative
