@@ -7,9 +7,11 @@ import (
 	"math"
 	"os"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/alecthomas/kong"
 	"github.com/google/go-cmp/cmp"
 	"github.com/rs/zerolog"
 
@@ -163,36 +165,54 @@ func flagsOfServe(t *testing.T) string {
 	return text + "\n"
 }
 
-// flagsOfGenerate has a table for each target. Its flags have no environment variables.
+// flagsOfGenerate has a table of the flags that several targets share, and one for the rest of each target. These
+// flags have no environment variables.
 func flagsOfGenerate(t *testing.T) string {
 	t.Helper()
 	parser, err := newParser(&cli{}, &streams{out: io.Discard, err: io.Discard}, func(int) {})
 	if err != nil {
 		t.Fatal(err)
 	}
-	var text strings.Builder
-	for _, command := range parser.Model.Leaves(true) {
-		if command.Parent.Name != "generate" {
-			continue
+	targets := slices.DeleteFunc(parser.Model.Leaves(true), func(c *kong.Node) bool { return c.Parent.Name != "generate" })
+	users := map[string][]string{} // by row
+	for _, target := range targets {
+		for _, row := range flagRows(target) {
+			users[row] = append(users[row], code(target.Name))
 		}
-		fmt.Fprintf(&text, "## `ratelimit generate %s`\n\n%s\n\n", command.Name, command.Help)
-		text.WriteString("| flag | default | meaning |\n|---|---|---|\n")
-		for _, argument := range command.Positional {
-			fmt.Fprintf(&text, "| `%s` |  | %s |\n", argument.Summary(), argument.Help)
-		}
-		for _, f := range command.Flags {
-			if f.Hidden {
-				continue
-			}
-			help := f.Help
-			if f.Required {
-				help += " Required."
-			}
-			fmt.Fprintf(&text, "| `--%s` | %s | %s |\n", f.Name, code(f.Default), help)
-		}
-		text.WriteString("\n")
 	}
-	return text.String()
+	var shared, own strings.Builder
+	shared.WriteString("## `ratelimit generate`\n\nSeveral targets have these flags.\n\n| flag | default | meaning | targets |\n|---|---|---|---|\n")
+	for _, target := range targets {
+		fmt.Fprintf(&own, "\n## `ratelimit generate %s`\n\n%s\n\n| flag | default | meaning |\n|---|---|---|\n", target.Name, target.Help)
+		for _, row := range flagRows(target) {
+			switch names := users[row]; {
+			case len(names) == 1:
+				fmt.Fprintln(&own, row)
+			case names[0] != code(target.Name): // It is already listed.
+			case len(names) == len(targets):
+				fmt.Fprintln(&shared, row, "all |")
+			default:
+				fmt.Fprintln(&shared, row, strings.Join(names, ", "), "|")
+			}
+		}
+	}
+	return shared.String() + own.String() + "\n"
+}
+
+func flagRows(command *kong.Node) (rows []string) {
+	for _, argument := range command.Positional {
+		rows = append(rows, fmt.Sprintf("| `%s` |  | %s |", argument.Summary(), argument.Help))
+	}
+	for _, f := range command.Flags {
+		help := f.Help
+		if f.Required {
+			help += " Required."
+		}
+		if !f.Hidden {
+			rows = append(rows, fmt.Sprintf("| `--%s` | %s | %s |", f.Name, code(f.Default), help))
+		}
+	}
+	return rows
 }
 
 func code(s string) string {

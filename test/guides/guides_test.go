@@ -90,6 +90,22 @@ func TestDemo_HasTheLimitsOfItsGuide(t *testing.T) {
 	}
 }
 
+func TestDemo_ItsPolicyFileWorksWithGeneratedFilters(t *testing.T) {
+	t.Parallel()
+	const session = `
+$ alias req='curl -so /dev/null -w "%{http_code} remaining=%header{x-ratelimit-remaining}\n"'
+$ acme=$(curl -s localhost:7001/jwt -d '{"sub":"acme"}')
+$ req 'localhost:10000/pdftalk/ingest?[1-2]' -H 'x-pages: 19' --oauth2-bearer $acme
+200 remaining=1
+429 remaining=1
+$ req localhost:10000/resumint/tailor --oauth2-bearer $acme
+200 remaining=9
+$ req localhost:10000/about
+200 remaining=19
+`
+	checkConsole(t, "\n```console"+session+"```\n", playground.Config{Policies: "docs/guides/pdftalk-and-resumint.yaml"})
+}
+
 // checkYAML wants the first YAML blocks to be the policy files, and each of the others a part of Envoy's configuration.
 func checkYAML(t *testing.T, page, policies string) {
 	var files []string
