@@ -68,10 +68,12 @@ func (t *Cluster) AddNode(ctx context.Context) (*Node, error) {
 }
 
 // Healthy checks that every running node, frozen ones among them, finds the Cluster whole, that all name the same
-// owners of the slots, and that every running replica is online. Nodes that were killed are no fault.
+// owners of the slots and the same replicas, and that every running replica is online. Nodes that were killed are no
+// fault.
 func (t *Cluster) Healthy(ctx context.Context) error {
-	var owners *[redisconn.Slots]string
-	for _, n := range running(t.Data()) {
+	var first view
+	nodes := running(t.Data())
+	for _, n := range nodes {
 		if err := n.whole(ctx); err != nil {
 			return err
 		}
@@ -79,12 +81,16 @@ func (t *Cluster) Healthy(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		mine := v.owners()
-		if owners == nil {
-			owners = mine
+		if first == nil {
+			first = v
 		}
-		if *owners != *mine {
+		if *v.owners() != *first.owners() {
 			return fmt.Errorf("lab: %s knows other owners of the slots than the rest", n.name)
+		}
+		for _, other := range nodes {
+			if v.at(other.Addr()).Master != first.at(other.Addr()).Master {
+				return fmt.Errorf("lab: %s and %s disagree on the master of %s", n.name, nodes[0].name, other.name)
+			}
 		}
 	}
 	return nil

@@ -7,10 +7,23 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
+
+// With a long node timeout, gossip about a new replica arrives seconds after its link is up.
+func TestCluster_StartsWithReplicasThatAllNodesKnow(t *testing.T) {
+	t.Parallel()
+	s := labtest.NewCluster(t, lab.Config{NodeTimeout: 5 * time.Second})
+	for _, n := range s.Data() {
+		nodes, err := n.Client().ClusterNodes(within(t)).Result()
+		if err != nil || strings.Count(nodes, "slave") != 3 {
+			t.Errorf("%s knows %q, %v, want three replicas", n.Name(), nodes, err)
+		}
+	}
+}
 
 func TestCluster_KilledMasterComesBackAsReplica(t *testing.T) {
 	t.Parallel()
