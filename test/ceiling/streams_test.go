@@ -28,7 +28,7 @@ func (f *fleet) cost(s stream) int {
 
 // mix sends streams together, and returns the outcome of the first. Its share of decided requests is that of all.
 func (f *fleet) mix(length time.Duration, streams ...stream) *outcome {
-	first, before := &outcome{causes: map[failure.Cause]int{}}, f.decidedBuckets.Load()
+	first, before := newOutcome(), f.decidedBuckets.Load()
 	rateOf := func(s stream) float64 { return s.load * f.bucketsPerSecond() / float64(f.cost(s)) }
 	var rate float64
 	for _, s := range streams {
@@ -39,20 +39,29 @@ func (f *fleet) mix(length time.Duration, streams ...stream) *outcome {
 		for rest := f.random.Float64() * rate; i < len(streams)-1 && rest > rateOf(streams[i]); i++ {
 			rest -= rateOf(streams[i])
 		}
-		r, charges, sent := f.pick(), f.chargesOf(streams[i]), time.Now()
-		f.requests.Go(func() {
-			d := f.decide(r, charges...)
-			if d.Cause == failure.CauseNone {
-				f.decidedBuckets.Add(int64(f.cost(streams[i])))
-			}
-			if i == 0 {
-				first.note(d, time.Since(sent))
-			}
-		})
+		if i == 0 {
+			f.sendOf(streams[i], first)
+		} else {
+			f.sendOf(streams[i], nil)
+		}
 		time.Sleep(time.Duration(f.random.ExpFloat64() / rate * float64(time.Second)))
 	}
 	first.decided = float64(f.decidedBuckets.Load()-before) / length.Seconds() / f.bucketsPerSecond()
 	return first
+}
+
+// sendOf sends one request of a stream. The outcome can be nil.
+func (f *fleet) sendOf(s stream, o *outcome) {
+	r, charges, sent := f.pick(), f.chargesOf(s), time.Now()
+	f.requests.Go(func() {
+		d := f.decide(r, charges...)
+		if d.Cause == failure.CauseNone {
+			f.decidedBuckets.Add(int64(f.cost(s)))
+		}
+		if o != nil {
+			o.note(d, time.Since(sent))
+		}
+	})
 }
 
 // chargesOf gives each request its own copies of the endpoints, as rules with detailed_metric do.

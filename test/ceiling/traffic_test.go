@@ -46,12 +46,14 @@ type outcome struct {
 	secondLimits int
 }
 
+func newOutcome() *outcome { return &outcome{causes: map[failure.Cause]int{}} }
+
 // offer sends requests at random times for so long. The load is a multiple of the capacity of Redis.
 func (f *fleet) offer(load float64, length time.Duration) *outcome { return f.ramp(load, load, length) }
 
 // ramp is offer with a load that changes steadily.
 func (f *fleet) ramp(from, to float64, length time.Duration) *outcome {
-	o, before := &outcome{causes: map[failure.Cause]int{}}, f.decisions.Load()
+	o, before := newOutcome(), f.decisions.Load()
 	for began := time.Now(); time.Since(began) < length; {
 		f.send(o)
 		load := from + (to-from)*float64(time.Since(began))/float64(length)
@@ -63,7 +65,7 @@ func (f *fleet) ramp(from, to float64, length time.Duration) *outcome {
 
 // burst sends requests in one instant.
 func (f *fleet) burst(requests int) *outcome {
-	o := &outcome{causes: map[failure.Cause]int{}}
+	o := newOutcome()
 	for range requests {
 		f.send(o)
 	}
