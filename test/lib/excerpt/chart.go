@@ -10,7 +10,7 @@ var (
 	IncidentRemove   = block(kubernetes, "sh", `--set "incidentFiles.${name:?}`, "--namespace ratelimit")
 	EditWithoutRedis = block(kubernetes, "sh", "kubectl annotate", "policies.yaml")
 
-	HelmGoBack      = block(upgrades, "sh", "helm get values", "del(.incidentFiles)", "--namespace ratelimit")
-	HelmGoBackTo080 = phrase(upgrades, "del(.incidentFiles, .minReadySeconds)")
-	NewRedisVersion = block(upgrades, "sh", "replica-priority", "redis:8.12-alpine", "--namespace ratelimit")
+	HelmGoBack          = block(upgrades, "sh", "helm get values", "jq 'del(.incidentFiles)'", "--namespace ratelimit")
+	HelmGoBackWithFiles = phrase(upgrades, "jq '.'")
+	NewRedisVersion     = block(upgrades, "sh", "replica-priority", "redis:8.12-alpine", "--namespace ratelimit")
 )

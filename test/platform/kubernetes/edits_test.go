@@ -93,10 +93,9 @@ func TestGoBack_KeepsTheValuesInTheLastTwoCharts(t *testing.T) {
 	inCurrent, inLast := inCheckout(t, "."), inCheckout(t, checkouts+"/"+commits[1])
 	for _, commit := range commits {
 		inOld, goBack := inCheckout(t, checkouts+"/"+commit), inNamespace(t, excerpt.HelmGoBack)
-		minReadySeconds := "10"
-		if strings.HasPrefix(commit, "b44ced6e") { // 0.8.0
-			goBack = strings.Replace(goBack, "del(.incidentFiles)", excerpt.HelmGoBackTo080.Text(t), 1)
-			minReadySeconds = "40" // Its pods drain too briefly for a DNS cache.
+		hasIncidentFiles := !strings.HasPrefix(commit, "06fd9173") // 0.9.0
+		if hasIncidentFiles {
+			goBack = strings.Replace(goBack, "jq 'del(.incidentFiles)'", excerpt.HelmGoBackWithFiles.Text(t), 1)
 		}
 		for name, history := range map[string]string{
 			"upgraded":         inOld + install + inCurrent + upgrade,
@@ -114,8 +113,9 @@ func TestGoBack_KeepsTheValuesInTheLastTwoCharts(t *testing.T) {
 				// A value that is left behind would fail the next edit, or return with the next upgrade.
 				s.run(t, inOld+upgrade+"\n"+inCurrent+upgrade)
 				got := s.run(t, `k get deployment/ratelimit --output 'jsonpath={.spec.minReadySeconds} {..image} {..args}'`)
-				if !strings.HasPrefix(got, minReadySeconds+" older ") || strings.Contains(got, "incident-files") {
-					t.Errorf("want minReadySeconds of %s, the older image and no incident files, got %s", minReadySeconds, got)
+				wantFiles := hasIncidentFiles && name == "incident-left"
+				if !strings.HasPrefix(got, "10 older ") || strings.Contains(got, "incident-files") != wantFiles {
+					t.Errorf("want minReadySeconds of 10, the older image, and incident files: %v, got %s", wantFiles, got)
 				}
 				s.run(t, "kubectl delete namespace $NS --wait=false")
 			})
