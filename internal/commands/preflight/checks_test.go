@@ -1,6 +1,7 @@
 package preflight
 
 import (
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -33,6 +34,22 @@ func everySentinel(d *deployment, change func(*server)) {
 	for _, w := range d.sentinels {
 		change(w)
 	}
+}
+
+// copying has a replica report a copy in progress, and the master count so many replicas.
+func copying(connected string) func(*deployment) {
+	return func(d *deployment) {
+		d.nodes[0].info["connected_slaves"] = connected
+		maps.Copy(d.nodes[2].info, map[string]string{
+			"master_link_status": "down", "master_sync_in_progress": "1", "master_link_down_since_seconds": "-1",
+		})
+	}
+}
+
+// hideReplica gives the last one replica-announced no.
+func hideReplica(d *deployment) {
+	d.nodes = d.nodes[:2]
+	everySentinel(d, func(w *server) { w.master["num-slaves"], w.replicas = "2", w.replicas[:1] })
 }
 
 func setMaster(name, value string) func(*deployment) {
@@ -279,10 +296,12 @@ var faults = []fault{
 	{"a link is down", healthySentinel, func(d *deployment) {
 		d.nodes[2].info["master_link_status"], d.nodes[2].info["master_link_down_since_seconds"] = "down", "90"
 	}, "replication-link", report.Fail, "no connection to its master for 1m30s", []string{"replicas", "min-replicas"}},
-	{
-		"a full copy", healthySentinel, func(d *deployment) { d.nodes[2].info["master_sync_in_progress"] = "1" },
-		"replication-link", report.Warn, "copying", nil,
-	},
+	{"a full copy", healthySentinel, copying("2"), "replication-link", report.Warn, "copying", []string{"replicas", "min-replicas"}},
+	{"a rejected login", healthySentinel, copying("1"), "replication-link", report.Fail, "never been connected", []string{"replicas", "min-replicas"}},
+	{"a rejected login in a Cluster", healthyCluster, func(d *deployment) {
+		d.nodes[0].info["connected_slaves"] = "0"
+		d.nodes[3].info["master_link_status"], d.nodes[3].info["master_sync_in_progress"] = "down", "1"
+	}, "replication-link", report.Fail, "no connection", []string{"cluster-replicas"}},
 	{"delayed reports", healthySentinel, func(d *deployment) {
 		d.nodes[0].info["slave1"] = "ip=10.0.0.3,port=6379,state=online,offset=1000,lag=4"
 	}, "replication-lag", report.Warn, "4s ago", nil},
@@ -370,6 +389,11 @@ var faults = []fault{
 		"min-replicas", report.Fail, "after a failover",
 		[]string{"replicas"},
 	},
+	{"one of two replicas is hidden", healthySentinel, hideReplica, "replicas", report.Warn, "one healthy replica", nil},
+	{"a hidden replica is down", healthySentinel, func(d *deployment) {
+		hideReplica(d)
+		d.nodes[0].info["connected_slaves"] = "1"
+	}, "min-replicas", report.Warn, "so may a failover", []string{"replicas"}},
 	{"one of two replicas is copying", healthySentinel, func(d *deployment) {
 		d.nodes[2].info["master_link_status"], d.nodes[2].info["master_sync_in_progress"] = "down", "1"
 	}, "min-replicas", report.Warn, "so may a failover", []string{"replicas", "replication-link"}},
@@ -486,6 +510,21 @@ var faults = []fault{
 	{"names that are not resolved", healthySentinel, func(d *deployment) {
 		everySentinel(d, func(w *server) { w.master["ip"] = "redis-0.example" })
 	}, "names", report.Fail, "redis-0.example", nil},
+	{"a master that announces no name", namedSentinel, func(d *deployment) {
+		delete(d.nodes[0].config, "replica-announce-ip")
+	}, "names", report.Warn, "return from a failover as its IP address", nil},
+	{"a master that announces another name", namedSentinel, func(d *deployment) {
+		d.nodes[0].config["replica-announce-ip"] = "redis-0.example"
+	}, "names", report.Warn, "return from a failover as redis-0.example", nil},
+	{"a master that is monitored by its address", namedSentinel, func(d *deployment) {
+		d.master, d.nodes[0].address = "10.0.0.1:6379", "10.0.0.1:6379"
+		setMaster("ip", "10.0.0.1")(d)
+	}, "names", report.Warn, "return from a failover as redis-0", nil},
+	{"a replica with two names", namedSentinel, func(d *deployment) {
+		twin := maps.Clone(d.sentinels[1].replicas[0])
+		twin["ip"] = "redis-1.example"
+		d.sentinels[1].replicas = append(d.sentinels[1].replicas, twin)
+	}, "names", report.Warn, "both redis-1.example:6379 and redis-1:6379", nil},
 	{"names that are not announced", healthySentinel, func(d *deployment) {
 		everySentinel(d, func(w *server) { w.hostnames["resolve-hostnames"] = "yes" })
 	}, "names", report.Warn, "announces IP addresses", nil},
@@ -603,7 +642,7 @@ func healthyStandalone() *deployment {
 	return d
 }
 
-var healthySetups = []func() *deployment{healthySentinel, healthyCluster, healthyStandalone}
+var healthySetups = []func() *deployment{healthySentinel, namedSentinel, healthyCluster, healthyStandalone}
 
 func TestChecks_PassWhenNothingIsWrong(t *testing.T) {
 	for _, setup := range healthySetups {

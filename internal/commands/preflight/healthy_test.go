@@ -33,6 +33,23 @@ func healthySentinel() *deployment {
 	return d
 }
 
+// namedSentinel is healthySentinel with host names, as in the chart.
+func namedSentinel() *deployment {
+	d := healthySentinel()
+	for i, n := range d.nodes {
+		n.config["replica-announce-ip"] = fmt.Sprint("redis-", i)
+		n.address = n.config["replica-announce-ip"] + ":6379"
+	}
+	d.master = d.nodes[0].address
+	for _, w := range d.sentinels {
+		w.hostnames = redisconn.Fields{"resolve-hostnames": "yes", "announce-hostnames": "yes"}
+		for i, m := range w.watched() {
+			m["ip"] = fmt.Sprint("redis-", i)
+		}
+	}
+	return d
+}
+
 // healthyCluster is three masters on three machines, each with a replica on the next one.
 func healthyCluster() *deployment {
 	d := &deployment{setup: redisconn.Cluster, now: now, cfg: Config{Decisions: 3000}.withDefaults(), account: "ratelimit"}
@@ -50,6 +67,7 @@ func healthyCluster() *deployment {
 		} else {
 			lead(n)
 			delete(n.info, "slave1")
+			n.info["connected_slaves"] = "1"
 		}
 		n.clusterInfo = redisconn.Fields{"cluster_state": "ok", "cluster_current_epoch": "6", "cluster_known_nodes": "6"}
 		n.peers = nodes(clusterNodes(i))
@@ -113,7 +131,7 @@ func newNode(host string) *server {
 
 func lead(n *server) {
 	n.role, n.info["role"] = "master", "master"
-	n.info["master_repl_offset"] = "1000"
+	n.info["master_repl_offset"], n.info["connected_slaves"] = "1000", "2"
 	n.info["slave0"] = "ip=10.0.0.2,port=6379,state=online,offset=1000,lag=1"
 	n.info["slave1"] = "ip=10.0.0.3,port=6379,state=online,offset=1000,lag=0"
 	n.latency = []time.Duration{time.Millisecond, time.Millisecond, 2 * time.Millisecond}

@@ -26,7 +26,7 @@ func awaitResult(t *testing.T, cfg preflight.Config, want report.Result) {
 	}
 	kit.Await(t, testTimeout, want.Reason, func(context.Context) error {
 		got := run(t, cfg)
-		if statuses(got)[want.Check] != want.Status || !slices.ContainsFunc(got.Results, matches) {
+		if max(statuses(got)[want.Check], report.Pass) != want.Status || !slices.ContainsFunc(got.Results, matches) {
 			return errors.New(printed(t, got))
 		}
 		return nil
@@ -88,4 +88,83 @@ func TestRun_WarnsOfCommandsThatSentinelsMiss(t *testing.T) {
 
 	cfg.Admin, want.Reason = access(set.OperatorLogin()), "has no SLAVEOF"
 	awaitResult(t, cfg, want)
+}
+
+// A Service in Kubernetes is such an address.
+func TestRun_CountsASentinelBehindAnotherAddressOnce(t *testing.T) {
+	t.Parallel()
+	for sentinels, want := range map[int]report.Status{2: report.Fail, 3: report.Pass} {
+		set := labtest.NewSentinel(t, lab.Config{Secrets: lab.NewSecrets(), Sentinels: sentinels, DownAfter: testTimeout})
+		cfg := patient("sentinel://" + labtest.NewProxy(t, "tcp", set.Sentinels()[1].Addr()).Addr() + "/mymaster")
+		cfg.Data, cfg.Sentinels = access(set.ServiceLogin()), access(set.SentinelLogin())
+		got := run(t, cfg)
+		if max(statuses(got)["sentinels"], report.Pass) != want || len(got.Servers) != len(set.Nodes()) {
+			t.Errorf("want %v for %d Sentinels:\n%s", want, sentinels, printed(t, got))
+		}
+	}
+}
+
+func TestRun_FailsSentinelsWithOneID(t *testing.T) {
+	t.Parallel()
+	cloned := []string{"sentinel myid " + strings.Repeat("a", 40)}
+	for _, clones := range []map[string][]string{
+		{"sentinel-0": cloned, "sentinel-1": cloned, "sentinel-2": cloned},
+		{"sentinel-0": cloned, "sentinel-1": cloned},
+	} {
+		set := labtest.NewSentinel(t, lab.Config{Secrets: lab.NewSecrets(), NodeLines: clones, Unchecked: true})
+		cfg := patient(set.URL())
+		cfg.Data, cfg.Sentinels = access(set.ServiceLogin()), access(set.SentinelLogin())
+		want := report.Result{Check: "sentinels", Status: report.Fail, Reason: "2 Sentinels", Remedy: "myid"}
+		if len(clones) == 3 {
+			want = report.Result{Check: "ckquorum", Status: report.Fail, Where: addresses(set.Sentinels()...), Reason: "NOQUORUM"}
+		}
+		awaitResult(t, cfg, want)
+	}
+}
+
+func TestRun_TellsARejectedReplicaFromOneThatCopies(t *testing.T) {
+	t.Parallel()
+	secrets := lab.NewSecrets()
+	set := labtest.NewSentinel(t, lab.Config{Secrets: secrets, DownAfter: testTimeout})
+	cfg := patient(set.URL())
+	cfg.Data, cfg.Sentinels = access(set.ServiceLogin()), access(set.SentinelLogin())
+	master, replica := set.Node("redis-0"), set.Node("redis-2")
+
+	send(t, replica, words(`config set masterauth ""`))
+	send(t, replica, words("client kill type master"))
+	for range 10 { // Redis 7.0 reports a copy during only some of them.
+		if got := run(t, cfg); statuses(got)["replication-link"] != report.Fail {
+			t.Fatal(printed(t, got))
+		}
+	}
+
+	// The replica needs a snapshot now, which takes a second for each key.
+	send(t, master, words("config set rdb-key-save-delay 1000000 repl-diskless-sync no"))
+	for key := range int(testTimeout.Seconds()) {
+		send(t, master, command{"set", key, 1})
+	}
+	send(t, replica, words("replicaof no one"))
+	send(t, replica, words("config set masterauth "+secrets.Replication))
+	send(t, replica, words("replicaof 127.0.0.1 "+kit.Port(master.Addr())))
+	awaitResult(t, cfg, report.Result{Check: "replication-link", Status: report.Warn, Where: addresses(replica), Reason: "is copying"})
+	send(t, master, words("flushall")) // This ends the child process that writes the snapshot.
+	kit.Check(t, replica.Kill())
+}
+
+func TestRun_CountsAReplicaThatIsNotAnnounced(t *testing.T) {
+	t.Parallel()
+	set := sentinelSet(t)
+	cfg := patient(set.URL())
+	cfg.Data, cfg.Sentinels, cfg.Admin = access(set.ServiceLogin()), access(set.SentinelLogin()), access(set.OperatorLogin())
+	send(t, set.Node("redis-2"), words("config set replica-announced no replica-priority 0"))
+	for _, n := range set.Sentinels() {
+		send(t, n, words("sentinel debug info-period 100"))
+	}
+	kit.Await(t, testTimeout, "a report without that replica", func(context.Context) error {
+		got := run(t, cfg)
+		if slices.Contains(got.Servers, set.Node("redis-2").Addr()) || got.Worst == report.Fail || statuses(got)["min-replicas"] != 0 {
+			return errors.New(printed(t, got))
+		}
+		return nil
+	})
 }

@@ -51,6 +51,9 @@ var (
 		"${OLD:?}", "--service ratelimit:8081", "cds.old.yaml", "lds.old.yaml")
 	RollbackAwaitDrain = block("docs/operate/upgrades.md", "sh", "draining", "localhost:9901")
 
+	HostNamesAnnounce = block(sentinel, "text", "replica-announce-ip redis-1.example.com")
+	HostNamesReset    = block(sentinel, "text", "SENTINEL RESET")
+
 	IstioAnswer    = phrase(istio, "HTTP/1.1 200 OK\nx-ratelimit-remaining: 19\n")
 	IstioClusters  = block(istio, "sh", "--only-clusters", "deploy/istio/policies.yaml").then(awaitProxies)
 	IstioFilters   = block(istio, "sh", "1.28 | kubectl apply", "deploy/istio/policies.yaml")
