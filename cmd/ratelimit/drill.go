@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/commands/drill"
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
 )
 
 type drillCmd struct {
@@ -78,7 +79,7 @@ func (c *drillCmd) Run(s *streams, env environment) error {
 		_, err := io.WriteString(s.out, list.String())
 		return err
 	}
-	ctx, stop := untilInterrupted()
+	ctx, stop := lab.UntilInterrupted()
 	defer stop()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -210,7 +211,7 @@ func (c *drillCmd) attachConfig(env environment, progress func(string)) (drill.A
 		OnProgress: func(line string) { progress("  " + line) },
 	}
 	if c.Inject != "" {
-		cfg.Inject = func(ctx context.Context) error { return shell(ctx, "--inject", c.Inject) }
+		cfg.Inject = func(ctx context.Context) error { return shell(ctx, "--inject", c.Inject, os.Stderr) }
 	}
 	return cfg, errors.Join(err, askErr, redisErr)
 }

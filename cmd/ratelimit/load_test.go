@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"fmt"
 	"net"
 	"os"
 	"path/filepath"
@@ -13,7 +14,10 @@ import (
 	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 	"google.golang.org/grpc"
 
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/internal/commands/load"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // silent starts a service that answers every request with UNIMPLEMENTED, which is enough to test the command.
@@ -137,6 +141,44 @@ func TestLoad_ContinuesAfterSIGPIPE(t *testing.T) {
 		"--duration", "1s", "--fault-at", "10ms", "--fault", "kill -PIPE $PPID", "tenant=acme")
 	if got.code != exitOK {
 		t.Errorf("exit code %d: %s", got.code, got.errOut)
+	}
+}
+
+// frozenByLoad starts load in a terminal, and returns when that has frozen a process. The line has a place for the command.
+func frozenByLoad(t *testing.T, line, flags string) (term *kit.Terminal, pid int) {
+	pid = kit.Start(t, lab.Command{Path: "sleep", Args: []string{"600"}}).PID()
+	term = kit.NewTerminal(t, fmt.Sprintf(line, fmt.Sprintf("ratelimit load --target %s --domain mesh --rate 10/s tenant=acme --fault-at 10ms "+
+		"--freeze %d --fault 'touch begun' --fault-end 'echo repairing && touch ended' %s", silent(t, "tcp", "127.0.0.1:0"), pid, flags)))
+	labtest.Eventually(t, "the fault", func() bool { return exists(term.Dir+"/begun") && lab.Frozen(pid) == nil })
+	return term, pid
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+func TestLoad_RepairsTheFaultWhenItsTerminalCloses(t *testing.T) {
+	t.Parallel()
+	for _, line := range []string{"%s", "%s 2>&1 | cat"} {
+		term, pid := frozenByLoad(t, line, "--duration 1h --fault-for 50m")
+		term.Close()
+		term.AwaitEnd()
+		if isFrozen, hasEnded := lab.Frozen(pid) == nil, exists(term.Dir+"/ended"); isFrozen || !hasEnded {
+			t.Errorf("%s: the process is frozen: %v, and --fault-end has run to its end: %v", line, isFrozen, hasEnded)
+		}
+	}
+}
+
+func TestLoad_ContinuesUnderNohup(t *testing.T) {
+	t.Parallel()
+	term, pid := frozenByLoad(t, "nohup %s", "--duration 3s --fault-for 1s --json")
+	term.Close()
+	term.AwaitEnd()
+	var report load.Report
+	_, text, hasRepaired := strings.Cut(kit.Read(t, term.Dir+"/nohup.out"), "repairing\n")
+	if err := json.Unmarshal([]byte(text), &report); err != nil || !hasRepaired || report.All.Requests != 30 || lab.Frozen(pid) == nil {
+		t.Errorf("want a repair, and all 30 requests (%v):\n%s", err, kit.Read(t, term.Dir+"/nohup.out"))
 	}
 }
 

@@ -15,6 +15,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // everyKeyFiles returns files that together have every key of a policy file.
@@ -49,7 +51,7 @@ func everyKeyFiles(t *testing.T) (paths []string) {
 // onTerminal runs a command in this process on a pseudo-terminal, and returns both of its streams as out.
 func onTerminal(t *testing.T, args ...string) result {
 	t.Helper()
-	screen, tty := openTerminal(t)
+	screen, tty := labtest.OpenTerminal(t)
 	defer screen.Close()
 	exited := make(chan int)
 	go func() {

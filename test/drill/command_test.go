@@ -125,6 +125,19 @@ func TestCommand_StopsAndLeavesNothingRunningWhenItsReaderExits(t *testing.T) {
 	wantGone(t, started)
 }
 
+func TestCommand_LeavesNothingRunningWhenItsTerminalCloses(t *testing.T) {
+	t.Parallel()
+	for _, output := range []string{"", " 2>&1 | cat"} {
+		term := kit.NewTerminal(t, "ratelimit drill master-crash --before 1h --json report.json"+output)
+		term.Await("offering")
+		term.Close()
+		term.AwaitEnd()
+		if report := kit.Read(t, term.Dir+"/report.json"); !strings.Contains(report, `"passed": false`) {
+			t.Errorf("want a drill that has failed:\n%s", report)
+		}
+	}
+}
+
 func wantGone(t *testing.T, pids []int) {
 	t.Helper()
 	for _, pid := range pids {

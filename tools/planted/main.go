@@ -12,14 +12,14 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"os/signal"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
 )
 
 const simulation = "test/simulation"
@@ -35,7 +35,7 @@ type fault struct {
 func main() {
 	list := flag.String("faults", simulation+"/planted.yaml", "the file with the faults")
 	flag.Parse()
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	ctx, stop := lab.UntilInterrupted()
 	err := run(ctx, *list, flag.Args())
 	stop()
 	if err != nil {

@@ -81,6 +81,24 @@ func TestTrial_StopLeavesNothing(t *testing.T) {
 	}
 }
 
+func TestTrial_LeavesNothingRunningWhenItsTerminalCloses(t *testing.T) {
+	program, cfg := filepath.Join(t.TempDir(), "trial"), testConfig(t, true, nil)
+	kit.Output(t, "go", "build", "-o", program, ".")
+	for _, command := range []string{"run --redis", "run --sentinel", "try --redis"} {
+		for _, output := range []string{"", " 2>&1 | cat"} {
+			policies := cfg.Policies
+			if strings.HasPrefix(command, "try") {
+				policies = filepath.Join(kit.Root(t), "docs/guides/per-user.yaml")
+			}
+			term := kit.NewTerminal(t, fmt.Sprintf("cd %q && %q %s --ratelimit %q --policies %q --dir %q%s",
+				kit.Root(t), program, command, cfg.RateLimit, policies, t.TempDir(), output))
+			term.Await("Ctrl-C")
+			term.Close()
+			term.AwaitEnd()
+		}
+	}
+}
+
 // A trial that cannot start says why, in the words of the program that failed, and leaves nothing behind.
 func TestStart_TellsWhatFailed(t *testing.T) {
 	cfg := testConfig(t, false, new(buffer))

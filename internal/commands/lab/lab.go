@@ -3,7 +3,7 @@
 // that only tests need belong in test/lib/labtest.
 //
 //	lab.go       free ports, and waiting until something is ready
-//	process.go   a child process and its log
+//	process.go   a child process and its log, and the signals at which its parent cleans up
 //	service.go   ratelimit serve
 //	config.go    the settings and accounts of a set of Redis nodes
 //	tls.go       the certificate files of a set

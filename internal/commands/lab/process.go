@@ -11,6 +11,7 @@ import (
 	"math"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -83,6 +84,20 @@ func Start(c Command) (*Process, error) {
 		close(p.done)
 	}()
 	return p, nil
+}
+
+// UntilInterrupted returns the context of a command that must clean up before it exits. It ends at Ctrl-C, at SIGTERM,
+// and when the terminal closes, except under nohup.
+//
+// A closed standard output then gives a write error instead of ending the process. SIGPIPE cannot end the context,
+// because a write to any closed socket raises it too. It is not ignored, because child processes would inherit that.
+func UntilInterrupted() (context.Context, context.CancelFunc) {
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
+	if !signal.Ignored(syscall.SIGHUP) {
+		signals = append(signals, syscall.SIGHUP)
+	}
+	return signal.NotifyContext(context.Background(), signals...)
 }
 
 // openLog opens the file, and returns how long it is already.

@@ -12,6 +12,7 @@
 //	managed.go       a Redis that refuses what a provider refuses
 //	names.go         name servers that answer slowly
 //	certificates.go  a CA, and certificates for a server and a client
+//	terminal_*.go    a pseudo-terminal
 //	quota.go         a model of a bucket of Envoy's rate_limit_quota filter
 package labtest
 
