@@ -60,13 +60,20 @@ every promise was kept. Needs redis-server. Exit code 0 if all promises were kep
 
 --attach watches your own deployment through its Sentinels. Break it yourself or with --inject, and make it a real
 fault: SENTINEL FAILOVER skips the detection, the vote and the lost connections. The drill fails if Redis does not
-decide at its end or was emptied, if the requests match no policy, or if --inject fails.
+decide at its end or was emptied, if the Sentinels lack a quorum for the failover, if the requests match no policy, or
+if --inject fails.
 
-Before you kill a master, delay its restart for longer than a failover takes (RestartSec under systemd). Otherwise it
-returns empty, and its replicas copy that.
+Drill only after preflight has passed. Freeze the master, because a killed one can return empty. The timer resumes it
+if your connection is lost. Without a failover, Redis decides nothing until the drill ends.
 
-  ratelimit drill --attach --redis sentinel://s1,s2,s3/mymaster --service ratelimit:8081 --domain mesh \
-      --ask endpoint_id=resumint.tailor --ask tenant=drill --inject 'ssh redis-0 systemctl kill -s KILL redis-server'`
+  redis=sentinel://s1,s2,s3/mymaster
+  ratelimit preflight --redis $redis &&
+    ssh redis-0 systemd-run --on-active=60 --timer-property=AccuracySec=1 systemctl kill -s CONT redis-server &&
+    ratelimit drill --attach --redis $redis --service ratelimit:8081 --domain shop --ask endpoint_id=drill \
+      --ask tenant=drill --inject 'ssh redis-0 systemctl kill -s STOP redis-server' --duration 30s
+  ssh redis-0 systemctl kill -s CONT redis-server
+
+docs/operate/drills.md has the logins, and the policy for these requests.`
 }
 
 // Run runs the drills one after the other and prints a report of each.

@@ -33,6 +33,7 @@ const (
 	decides   = "Redis decides at the end"
 	hasMaster = "there is a master at the end"
 	keepsData = "Redis keeps its data"
+	hasQuorum = "a failover is possible"
 )
 
 // deployment is a service and its Redis, with Sentinels. Several drills can watch one fault, each with its own flags.
@@ -43,8 +44,9 @@ type deployment struct {
 	master  *lab.Node
 }
 
-// The ACL users of drills. The second has what the manual requires, and the third can read nothing on data nodes.
-var users = []string{"user all on >pw ~* &* +@all", "user info on >pw +info", "user none on >pw +ping"}
+// The ACL users of drills. The second has what the manual requires, and the third can read nothing on data nodes. The
+// last sees the store's ID, but cannot judge a mark, as if there were none.
+var users = []string{"user all on >pw ~* &* +@all", "user info on >pw +info", "user none on >pw +ping", "user get on >pw +info"}
 
 func deploy(t *testing.T, cfg lab.Config) deployment {
 	t.Helper()
@@ -52,6 +54,8 @@ func deploy(t *testing.T, cfg lab.Config) deployment {
 	set := labtest.NewSentinel(t, cfg)
 	for _, n := range set.Data() {
 		kit.Check(t, n.Client().Do(t.Context(), "acl", "setuser", "info", "+script|exists").Err())
+		kit.Check(t, n.Client().Do(t.Context(), "acl", "setuser", "get", "~*", "+get").Err())
+		kit.Check(t, n.Client().Do(t.Context(), "acl", "save").Err())
 	}
 	d := deployment{Sentinel: set, t: t, master: set.Node("redis-0")}
 	d.service = labtest.NewService(t, lab.ServiceConfig{
@@ -248,11 +252,30 @@ func TestAttach_FailsARestartFromAnOldSnapshot(t *testing.T) {
 	kit.Check(t, d.master.Client().Save(t.Context()).Err())
 	time.Sleep(30 * time.Second) // A younger snapshot lacks only the last writes.
 	drills := []command{d.attach("info"), d.attach("all", d.asking("closed")...)}
+	withoutMark := d.attach("get", "--admin", d.service.Admin)
 	d.restartMaster()
 	for _, c := range drills {
 		c.wantFailed(keepsData)
 		c.await("old snapshot", 1)
 	}
+	kit.AwaitPage(t, d.service.Admin, "/state", `"lost_at"`)
+	withoutMark.wantFailed(keepsData)
+	withoutMark.await("the service reports redis_lost_data", 1)
+}
+
+func TestAttach_FailsWithoutAQuorumEvenIfTheMasterReturnsWithItsData(t *testing.T) {
+	t.Parallel()
+	d := deploy(t, lab.Config{RedisLines: []string{"appendonly yes"}})
+	kit.Check(t, errors.Join(d.Node("sentinel-1").Kill(), d.Node("sentinel-2").Kill()))
+	c := d.attach("all", d.asking("closed")...)
+	kit.Check(t, d.master.Kill())
+	last := d.Node("sentinel-0").Client()
+	labtest.Eventually(t, "a master that is down, and no quorum", func() bool {
+		return strings.Contains(last.Info(t.Context(), "sentinel").Val(), "status=sdown") &&
+			last.Do(t.Context(), "sentinel", "ckquorum", lab.MasterName).Err() != nil
+	})
+	d.restartMaster()
+	c.wantFailed(hasQuorum)
 }
 
 func TestAttach_PassesARestartWithItsData(t *testing.T) {

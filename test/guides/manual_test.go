@@ -29,6 +29,7 @@ func TestManual_WorksAsPasted(t *testing.T) {
 	d := newDeployment(t, map[string]string{
 		"limits.yaml": kit.Read(t, root+"docs/runbooks/policies/limits.yaml"),
 		"drill.yaml":  excerpt.DrillPolicy.Text(t),
+		"mesh.yaml":   `{domain: mesh, policies: [{endpoint_id: other, descriptor: [{key: other}], always: admit}]}`,
 		"ocr.yaml": `{domain: shop, policies: [{endpoint_id: ocr, match: {path: /ocr}, per: {customer: {header: x-customer}},
 			sliding_window: {limit: 4, window: 30d}, fail_mode: fail_closed}]}`,
 		"old.yaml": `{domain: shop, policies: [{endpoint_id: old, match: {path: /old}, per: {team: {header: x-team}},
@@ -41,6 +42,10 @@ func TestManual_WorksAsPasted(t *testing.T) {
 	d.wantLimits("preflight")
 	d.wantDrillToPass()
 	d.wantLimits("the drill")
+	d.drillWithoutQuorum()
+	d.wantLimits("drills without a quorum")
+	d.loseConnectionInDrill()
+	d.wantLimits("a drill that was cut off")
 	d.followRunbook("under-attack.md", "curl -so /dev/null -w '%{http_code} ' 'localhost:10000/[1-4]' -H 'x-forwarded-for: 203.0.113.9'", "429", "200")
 	d.operator.paste("ratelimit bucket --policies policies --domain shop endpoint_id=api tenant=acme --reset")
 	d.followRunbook("wrong-429.md", "curl -so /dev/null -w '%{http_code} ' 'localhost:10000/api/[1-4]' --oauth2-bearer $acme", "200", "429")
@@ -99,17 +104,6 @@ func (d *deployment) preflight() {
 		if out := d.operator.paste(command); !strings.Contains(out, " 0 fail, 0 skip") {
 			d.t.Fatalf("want all checks:\n%s", out)
 		}
-	}
-}
-
-func (d *deployment) wantDrillToPass() {
-	old := d.awaitRedis()
-	for _, s := range d.shells {
-		s.pasteQuietly("rm -r /etc/systemd/system/redis-server.service.d\n" + excerpt.DrillDelay.Text(d.t))
-	}
-	out := d.operator.paste(strings.Replace(d.with(excerpt.DrillAttached, keyPrefix+" --budget 2s --margin 5s"), "ssh 10.0.0.1", "ssh "+old, 1))
-	if !strings.Contains(out, "\nPASS") || strings.Contains(out, "not checked") || d.awaitRedis() == old {
-		d.t.Fatalf("want a failover, and all checks:\n%s", out)
 	}
 }
 
@@ -278,5 +272,5 @@ func (d *deployment) enableMTLS() {
 	s.appendTo("/etc/hosts", "10.0.0.2 ratelimit.internal\n")
 	s.pasteQuietly("systemctl restart ratelimit")
 	s.await("ratelimit load --target ratelimit.internal:8081 --tls-ca ca.crt --tls-cert tls.crt --tls-key tls.key "+
-		"--requests 1 --domain mesh endpoint_id=drill tenant=drill", "ALLOWED")
+		"--requests 1 --domain shop endpoint_id=drill tenant=drill", "ALLOWED")
 }

@@ -102,7 +102,7 @@ func Attach(ctx context.Context, cfg AttachConfig) (*Report, error) {
 		return nil, err // the load could not begin
 	}
 	report := rec.analyse()
-	rec.checkAttached(before, cfg.snapshot(steady, sentinels, addresses, rec.Started))
+	rec.checkAttached(cfg.Master, before, cfg.snapshot(steady, sentinels, addresses, rec.Started))
 	if cfg.Admin != "" && len(rec.service) == 0 {
 		report.Unchecked = append(report.Unchecked, "the service's state, because --admin does not answer")
 	}

@@ -11,7 +11,7 @@ import (
 
 // checkAttached judges how an attached deployment has come out of the drill. It requires no failover and no return of
 // the old master, because the drill does not know the fault.
-func (r *recording) checkAttached(before, end snapshot) {
+func (r *recording) checkAttached(master string, before, end snapshot) {
 	if len(r.Streams) > 0 {
 		r.addCheck(r.checkPolicyMatches())
 		r.addCheck(r.checkRedisDecidesAtTheEnd())
@@ -32,9 +32,40 @@ func (r *recording) checkAttached(before, end snapshot) {
 		r.Unchecked = append(r.Unchecked, "whether Redis has kept its data, which needs a master at the end, "+
 			"GET for the service's keys, and the service's --redis-key-prefix")
 	}
-	if r.Marks.Switch == Never && before.master().address == end.master().address {
+	if r.Marks.Switch != Never || before.master().address != end.master().address {
+		return
+	}
+	if sentinel := r.sentinelWithoutQuorum(master); sentinel != "" && r.Marks.Promoted == Never {
+		r.addCheck(Check{
+			Name: "a failover is possible", Want: "a quorum of Sentinels",
+			Got: sentinel + " marked the master as down and reported NOQUORUM: run preflight",
+		})
+	} else {
 		r.Unchecked = append(r.Unchecked, "a failover, because none was seen")
 	}
+}
+
+// sentinelWithoutQuorum returns one that has marked the master as down and has reported NOQUORUM. That does not count
+// if another one has always had a quorum and the master, because then only the first was cut off.
+func (r *recording) sentinelWithoutQuorum(master string) (sentinel string) {
+	missedMaster, missedQuorum := map[string]bool{}, map[string]bool{}
+	for _, e := range r.Events {
+		if e.Name == eventSDown && e.Kind == "master" && strings.HasPrefix(e.Text, master+" ") {
+			missedMaster[e.Source] = true
+		}
+	}
+	for _, v := range r.Votes {
+		missedQuorum[v.Sentinel] = missedQuorum[v.Sentinel] || !v.OK
+		if missedMaster[v.Sentinel] && strings.Contains(v.Text, "NOQUORUM") {
+			sentinel = v.Sentinel
+		}
+	}
+	for other := range missedQuorum {
+		if !missedQuorum[other] && !missedMaster[other] {
+			return ""
+		}
+	}
+	return sentinel
 }
 
 // skipsRedis tells whether the service has answered without needing Redis, as for a request that matches no policy.
@@ -137,6 +168,8 @@ func (r *recording) checkData(before, end snapshot) (c Check, isKnown bool) {
 	case hasKeys && hasRestarted && now.lacksMark(*old.keys, elapsed),
 		!hasKeys && hasRestarted && now.hasLoadedOldSnapshot(earlier):
 		c.Got = "the master has restarted from an old snapshot" + delayRestart
+	case hasRestarted && r.hasServiceSeenLoss(): // The ID can come from a snapshot that is older than the last mark.
+		c.Got = "the master has restarted, and the service reports redis_lost_data" + delayRestart
 	case hasKeys && old.keys.id != now.keys.id:
 		c.Got = "it was emptied: the store's ID is gone"
 	case hasKeys:

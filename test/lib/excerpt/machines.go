@@ -32,9 +32,9 @@ var (
 	EnvoyInstall   = block(envoy, "sh", "ratelimit generate envoy", "\nenvoy -c")
 	Certificates   = block(mtls, "sh", "-keyout ca.key").then(block(mtls, "sh", "-CAkey"))
 
-	DrillDelay    = block(drills, "sh", "redis-restart-delay.conf")
+	DrillMaster   = block(drills, "sh", "master=10.0.0.1")
 	DrillPolicy   = block(drills, "yaml", "endpoint_id: drill")
-	DrillAttached = block(drills, "sh", "--attach", "ssh 10.0.0.1")
+	DrillAttached = block(drills, "sh", "ratelimit preflight ", "ratelimit drill ")
 
 	EditCopy      = block(change, "sh", "mkdir edited")
 	EditPreview   = block(change, "sh", "--against")

@@ -1,0 +1,62 @@
+//go:build wide
+
+package guides_test
+
+import (
+	"strings"
+
+	"github.com/honestlimit/ratelimit/test/lib/excerpt"
+)
+
+// drill returns the commands of drills.md, with the reader's own settings.
+func (d *deployment) drill(master string) string {
+	return strings.Replace(excerpt.DrillMaster.Text(d.t), machines[0], master, 1) + strings.NewReplacer(
+		"ratelimit preflight ", "ratelimit preflight"+keyPrefix+" --budget 2s ",
+		"ratelimit drill ", "ratelimit drill"+keyPrefix+" --budget 2s --margin 5s ",
+	).Replace(excerpt.DrillAttached.Text(d.t))
+}
+
+func (d *deployment) wantDrillToPass() {
+	old := d.awaitRedis()
+	out := d.operator.paste(d.drill(old))
+	if !strings.Contains(out, "\nPASS") || strings.Contains(out, "not checked") || d.awaitRedis() == old {
+		d.t.Fatalf("want a failover, and all checks:\n%s", out)
+	}
+	d.wantNoTimer(old)
+}
+
+func (d *deployment) wantNoTimer(machine string) {
+	d.operator.pasteQuietly("ssh " + machine + " systemctl list-timers --all --no-legend")
+}
+
+// drillWithoutQuorum loses two Sentinels before preflight, and then just after it.
+func (d *deployment) drillWithoutQuorum() {
+	const stop = "for machine in 10.0.0.2 10.0.0.3; do ssh $machine systemctl stop redis-sentinel; done\n"
+	const stopAfterPreflight = `ratelimit() { command ratelimit "$@" || return; [ $1 != preflight ] || ` + stop + "}\n"
+	for _, c := range []struct{ fault, want, unwanted string }{
+		{stop, "FAIL  majority", "looking at"},
+		{stopAfterPreflight, "reported NOQUORUM", "\nPASS"},
+	} {
+		master := d.awaitRedis()
+		out := d.operator.run(c.fault + d.drill(master) + "unset -f ratelimit")
+		if !strings.Contains(out, c.want) || strings.Contains(out, c.unwanted) {
+			d.t.Fatalf("want %q, and no %q:\n%s", c.want, c.unwanted, out)
+		}
+		d.wantNoTimer(master)
+		d.operator.paste("timeout 10 sh -c '" + redisCLI(master, 6379) + "PING'")
+		d.operator.pasteQuietly(strings.Replace(stop, "stop", "start", 1))
+	}
+	d.awaitRedis()
+}
+
+// loseConnectionInDrill kills the operator's commands while the master is frozen.
+func (d *deployment) loseConnectionInDrill() {
+	old := d.awaitRedis()
+	d.operator.appendTo("drill.sh", d.drill(old))
+	d.operator.paste("systemd-run --unit operator --same-dir bash drill.sh")
+	d.operator.await("ssh "+old+" 'cat /proc/$(systemctl show --value -p MainPID redis-server)/stat'", `\) T `)
+	d.operator.pasteQuietly("systemctl kill -s KILL operator")
+	d.operator.await(redisCLI(machines[0], 26379)+"SENTINEL GET-MASTER-ADDR-BY-NAME mymaster | grep -cxF "+old, "^0\n")
+	d.awaitRedis() // The old master must have become a Redis replica.
+	d.wantNoTimer(old)
+}
