@@ -231,6 +231,42 @@ func TestLookup_AsksForAKeyThatSelectsTheLimits(t *testing.T) {
 	f.looksUp("tenant=globex plan=free", "{api: 6}", "as zz-incident_002.yaml")
 }
 
+func TestLookup_ASecondRemedyLeavesTheFirstInForce(t *testing.T) {
+	t.Parallel()
+	const policies = `{domain: shop, policies: [{endpoint_id: api, sliding_window: {limit: 2, window: 24h}, ` + perTenant + `}]}`
+	const earlier = "{domain: shop, overrides: [{policy: api, when: {tenant: acme}, limits: {api: 3}}]}"
+	for name, c := range map[string]struct{ prefix, earlier, want string }{
+		"a directory":             {"", "zz-incident.yaml", "zz-incident_002.yaml zz-incident_003.yaml zz-incident_004.yaml"},
+		"a deleted first file":    {"", "zz-incident_002.yaml", "zz-incident_003.yaml zz-incident_004.yaml zz-incident_005.yaml"},
+		"the chart":               {"~", "zz-attack.yaml", "zz-incident.yaml zz-incident_002.yaml zz-incident_003.yaml"},
+		"the runbook's file, too": {"~", "zz-incident_20270101120000.yaml", "zz-incident_20270101120001.yaml zz-incident_20270101120002.yaml zz-incident_20270101120003.yaml"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			incidents := t.TempDir()
+			kit.Write(t, filepath.Join(incidents, c.prefix+c.earlier), earlier)
+			f := &fleet{t: t, dir: filepath.Dir(policyFile(t, policies)), redis: labtest.NewServer(t, lab.Config{}).URL()}
+			s, api := startAPI(t, "--policies", f.dir, "--policies", incidents, "--redis", f.redis, "--no-bucket-cache")
+			f.replicas, f.apis = []*service{s}, []string{api}
+			f.startConsole(s.Admin, "--policies", incidents)
+			var names []string
+			for _, tenant := range []string{"acme", "globex", "acme"} {
+				header := fmt.Sprintf(`"x-tenant": %q`, tenant)
+				f.passes(10, "/", header)
+				page := f.looksUp("tenant="+tenant, "is denied by api", "Raise its limits")
+				names = append(names, regexp.MustCompile(` as (\S+\.yaml)`).FindStringSubmatch(page)[1])
+				kit.Write(t, filepath.Join(incidents, c.prefix+names[len(names)-1]), printed(page, "overrides:"))
+				labtest.Eventually(t, "the remedy helps", func() bool { return f.passes(1, "/", header) == 1 })
+				f.looksUp("tenant="+tenant, "is within its limits")
+			}
+			f.mustPass(1, 1, "/", `"x-tenant": "globex"`)
+			if got := strings.Join(names, " "); got != c.want {
+				t.Errorf("the names are %s, want %s", got, c.want)
+			}
+		})
+	}
+}
+
 func TestLookup_OffersOnlyRemediesThatHelp(t *testing.T) {
 	t.Parallel()
 	const one = `sliding_window: {limit: 1, window: 24h}, `

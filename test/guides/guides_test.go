@@ -33,8 +33,8 @@ var runElsewhere = map[string]string{
 
 var (
 	makeTry = regexp.MustCompile("`make try POLICIES=([^` ]+)( REDIS=1)?`")
-	// clock matches what differs from run to run: a time of day, or a wait that ratelimit bucket or a JSON-RPC error shows.
-	clock = regexp.MustCompile(`\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d(\.\d+)?|(\d+h)?\d+m[\d.]+s\b|"retry_after":"3\d{3}"`)
+	// clock matches what differs from run to run: a time of day, also in a file's name, or a wait that ratelimit bucket or a JSON-RPC error shows.
+	clock = regexp.MustCompile(`\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d(\.\d+)?|_\d{14}\b|(\d+h)?\d+m[\d.]+s\b|"retry_after":"3\d{3}"`)
 )
 
 func TestGuides(t *testing.T) {

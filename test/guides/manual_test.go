@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -22,6 +23,12 @@ const (
 	keyPrefix   = " --redis-key-prefix prod:"
 	environment = "RATELIMIT_REDIS_KEY_PREFIX=prod:\nRATELIMIT_BUDGET=2s\n"
 	envoyFlags  = " --domain shop --timeout 10s"
+)
+
+// Each of these sends four requests, and prints their statuses.
+const (
+	fromAttacker = "curl -so /dev/null -w '%{http_code} ' 'localhost:10000/[1-4]' -H 'x-forwarded-for: 203.0.113.9'"
+	fromCustomer = `curl -so /dev/null -w '%{http_code} ' 'localhost:10000/api/[1-4]' --oauth2-bearer $(curl -s localhost:7001/jwt -d '{"org":"acme"}')`
 )
 
 // An operator follows the manual on three machines with systemd. The shells continue after an error, as a reader's do.
@@ -46,9 +53,11 @@ func TestManual_WorksAsPasted(t *testing.T) {
 	d.wantLimits("drills without a quorum")
 	d.loseConnectionInDrill()
 	d.wantLimits("a drill that was cut off")
-	d.followRunbook("under-attack.md", "curl -so /dev/null -w '%{http_code} ' 'localhost:10000/[1-4]' -H 'x-forwarded-for: 203.0.113.9'", "429", "200")
+	d.followRunbook("under-attack.md", fromAttacker, "429", "200")
 	d.operator.paste("ratelimit bucket --policies policies --domain shop endpoint_id=api tenant=acme --reset")
-	d.followRunbook("wrong-429.md", "curl -so /dev/null -w '%{http_code} ' 'localhost:10000/api/[1-4]' --oauth2-bearer $acme", "200", "429")
+	d.followRunbook("wrong-429.md", fromCustomer, "200", "429")
+	d.haveTwoIncidents("under-attack.md", fromAttacker, "429", strings.NewReplacer("203.0.113.", "198.51.100."))
+	d.haveTwoIncidents("wrong-429.md", fromCustomer, "200", strings.NewReplacer("acme", "globex"))
 	d.removePolicy()
 	d.rotateWithASentinelDown()
 	d.wantLimits("a rotation with a Sentinel down")
@@ -107,38 +116,67 @@ func (d *deployment) preflight() {
 	}
 }
 
-var incidentFile = regexp.MustCompile(`zz-\w+\.yaml`)
+var incidentFile = regexp.MustCompile(`\$policies/(\$\w+)\.yaml`)
+
+// runbookSteps returns each command of a runbook with its output.
+func (d *deployment) runbookSteps(name string) []string {
+	return strings.Split("\n"+strings.Join(blocks(kit.Read(d.t, root+"docs/runbooks/"+name), "console"), ""), "\n"+prompt)[1:]
+}
+
+func (d *deployment) wantStatus(probe, status string) func() {
+	return func() {
+		if got := d.operator.paste(probe); got != strings.Repeat(status+" ", 4) {
+			d.t.Errorf("%s gets %s, want %s", probe, got, status)
+		}
+	}
+}
+
+// haveTwoIncidents deploys the first file of a runbook, and then one for another client. Each comes from a checkout
+// that lacks the other, as that of a colleague does. Both probes must then get the status.
+func (d *deployment) haveTwoIncidents(name, probe, status string, second *strings.Replacer) {
+	steps := d.runbookSteps(name)
+	first := slices.IndexFunc(steps, func(step string) bool { return strings.Contains(step, "=zz-") })
+	last := slices.IndexFunc(steps, func(step string) bool { return strings.HasPrefix(step, "mv ") })
+	var files []string
+	for _, client := range []*strings.Replacer{strings.NewReplacer(), second} {
+		began := time.Now().Unix()
+		labtest.Eventually(d.t, "another second for the file's name", func() bool { return time.Now().Unix() > began })
+		for _, step := range steps[first : last+1] {
+			command, _, _ := strings.Cut(step, "\n")
+			d.operator.paste(client.Replace(command))
+		}
+		d.reload(excerpt.VMDeploy.Text(d.t))
+		files = append(files, strings.TrimSpace(d.operator.paste("basename policies/zz-* .yaml && rm policies/zz-*")))
+	}
+	d.wantLimits("two incidents of "+name, d.wantStatus(probe, status), d.wantStatus(second.Replace(probe), status))
+	for _, file := range files {
+		d.removeFile(file)
+	}
+}
 
 // followRunbook wants the output that the page shows. The four requests of the probe get the status during while the
 // incident files are deployed, and after without them.
 func (d *deployment) followRunbook(name, probe, during, after string) {
 	t, s := d.t, d.operator
-	wantProbe := func(status string) func() {
-		return func() {
-			if got := s.paste(probe); got != strings.Repeat(status+" ", 4) {
-				t.Errorf("%s gets %s, want %s", probe, got, status)
-			}
-		}
-	}
 	s.pasteQuietly(excerpt.VMVariables.Text(t) + ": >access.log")
-	steps := strings.Split("\n"+strings.Join(blocks(kit.Read(t, root+"docs/runbooks/"+name), "console"), ""), "\n"+prompt)[1:]
+	steps := d.runbookSteps(name)
 	s.pasteQuietly(steps[0] + "\npolicies=policies redis=$RATELIMIT_REDIS log=access.log")
 	for _, step := range steps[1:] {
 		command, want, _ := strings.Cut(step, "\n")
 		if strings.HasPrefix(command, "rm ") {
-			d.wantLimits("the remedy of "+name, wantProbe(during))
+			d.wantLimits("the remedy of "+name, d.wantStatus(probe, during))
 		}
 		d.followStep(command, want)
 		switch {
 		case strings.HasPrefix(command, "mv "):
 			s.pasteQuietly(excerpt.VMDeploy.Text(t))
 		case strings.HasPrefix(command, "rm "):
-			for _, file := range incidentFile.FindAllString(command, -1) {
-				d.removeFile(file)
+			for _, file := range incidentFile.FindAllStringSubmatch(command, -1) {
+				d.removeFile(file[1])
 			}
 		}
 	}
-	d.wantLimits(name, wantProbe(after))
+	d.wantLimits(name, d.wantStatus(probe, after))
 }
 
 // followStep runs a command of a runbook. One that asks a replica runs for both.
@@ -176,8 +214,9 @@ func (d *deployment) reload(edit string) {
 	})
 }
 
+// removeFile takes a name without its extension.
 func (d *deployment) removeFile(name string) {
-	d.reload(incidentFile.ReplaceAllString(excerpt.VMRemove.Text(d.t), name))
+	d.reload("incident=" + name + "\n" + excerpt.VMRemove.Text(d.t))
 }
 
 // removePolicy meets an incident file that is only on the machines, and names that policy.
@@ -192,11 +231,11 @@ func (d *deployment) removePolicy() {
 		t.Fatalf("the preview is:\n%s", out)
 	}
 	s.pasteQuietly(excerpt.EditDeploy.Text(t) + "rm policies/old.yaml\n" + excerpt.VMDeploy.Text(t) +
-		incidentFile.ReplaceAllString(excerpt.VMRemove.Text(t), "old.yaml"))
+		"incident=old\n" + excerpt.VMRemove.Text(t))
 	s.await(excerpt.ConfirmReload.Text(t), `(?s)(last_error[^\n]*zz-incident.yaml.*){2}`)
 	d.wantLimits("a rejected removal", func() { edge.Want(t, "429, 429", "/old", "x-team: a") })
 
-	d.removeFile("zz-incident.yaml")
+	d.removeFile("zz-incident")
 	edge.Want(t, "200, 200", "/old", "x-team: a")
 	s.paste(d.with(excerpt.EditGenerate, envoyFlags) + " && systemctl restart envoy")
 	d.wantLimits("the removal", func() { edge.Want(t, "200, 200", "/old", "x-team: a") })

@@ -4,7 +4,7 @@ const upgrades = "docs/operate/upgrades.md"
 
 // The commands that change an installed chart.
 var (
-	IncidentPreview = block(kubernetes, "sh", "name=zz-incident").
+	IncidentPreview = block(kubernetes, "sh", "name=$incident").
 			then(block(kubernetes, "sh", "ratelimit explain", "overrides/"))
 	IncidentAdd      = block(kubernetes, "sh", `--set-file "incidentFiles.${name:?}`, "--namespace ratelimit")
 	IncidentRemove   = block(kubernetes, "sh", `--set "incidentFiles.${name:?}`, "--namespace ratelimit")

@@ -54,8 +54,8 @@ incidentFiles: {zz-incident: %q, zz-attack: %q, zz-removed: ""}
 	dir := t.TempDir()
 	kit.Write(t, dir+"/policies.yaml", policies)
 	kit.Write(t, dir+"/overrides/zzz.yaml", override(6))
-	kit.Write(t, dir+"/zz-incident.yaml", override(1000))
-	preview := fmt.Sprintf("cd %q; export TMPDIR=$PWD PATH=%q:$PATH\n%s", dir, filepath.Dir(program), excerpt.IncidentPreview.Text(t))
+	kit.Write(t, dir+"/mine/zz-incident.yaml", override(1000))
+	preview := fmt.Sprintf("cd %q; policies=mine incident=zz-incident; export TMPDIR=$PWD PATH=%q:$PATH\n%s", dir, filepath.Dir(program), excerpt.IncidentPreview.Text(t))
 	if got := kit.Output(t, "sh", "-c", preview); !strings.Contains(got, want) {
 		t.Errorf("the preview: want %s:\n%s", want, got)
 	}

@@ -31,7 +31,8 @@ func inCheckout(t *testing.T, checkout string) string {
 // addIncident returns commands that deploy an incident file. It denies the tenant that has the file's name.
 func addIncident(t *testing.T, name string) string {
 	return inCheckout(t, ".") + "name=" + name + `
-		echo "{domain: mesh, overrides: [{when: {tenant: $name}, always: deny}]}" >$name.yaml
+		policies=$(mktemp -d -p .)
+		echo "{domain: mesh, overrides: [{when: {tenant: $name}, always: deny}]}" >$policies/$name.yaml
 		` + inNamespace(t, excerpt.IncidentAdd)
 }
 
