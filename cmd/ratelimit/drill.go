@@ -63,8 +63,8 @@ fault: SENTINEL FAILOVER skips the detection, the vote and the lost connections.
 decide at its end or was emptied, if the Sentinels lack a quorum for the failover, if the requests match no policy, or
 if --inject fails.
 
-Drill only after preflight has passed. Freeze the master, because a killed one can return empty. The timer resumes it
-if your connection is lost. Without a failover, Redis decides nothing until the drill ends.
+Drill only after preflight has passed. Freeze the current master, here redis-0, because a killed one can return empty.
+The timer resumes it if your connection is lost. Without a failover, Redis decides nothing until the drill ends.
 
   redis=sentinel://s1,s2,s3/mymaster
   ratelimit preflight --redis $redis &&

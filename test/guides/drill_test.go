@@ -9,8 +9,8 @@ import (
 )
 
 // drill returns the commands of drills.md, with the reader's own settings.
-func (d *deployment) drill(master string) string {
-	return strings.Replace(excerpt.DrillMaster.Text(d.t), machines[0], master, 1) + strings.NewReplacer(
+func (d *deployment) drill() string {
+	return strings.NewReplacer(
 		"ratelimit preflight ", "ratelimit preflight"+keyPrefix+" --budget 2s ",
 		"ratelimit drill ", "ratelimit drill"+keyPrefix+" --budget 2s --margin 5s ",
 	).Replace(excerpt.DrillAttached.Text(d.t))
@@ -18,7 +18,7 @@ func (d *deployment) drill(master string) string {
 
 func (d *deployment) wantDrillToPass() {
 	old := d.awaitRedis()
-	out := d.operator.paste(d.drill(old))
+	out := d.operator.paste(d.drill())
 	if !strings.Contains(out, "\nPASS") || strings.Contains(out, "not checked") || d.awaitRedis() == old {
 		d.t.Fatalf("want a failover, and all checks:\n%s", out)
 	}
@@ -38,9 +38,9 @@ func (d *deployment) drillWithoutQuorum() {
 		{stopAfterPreflight, "reported NOQUORUM", "\nPASS"},
 	} {
 		master := d.awaitRedis()
-		out := d.operator.run(c.fault + d.drill(master) + "unset -f ratelimit")
-		if !strings.Contains(out, c.want) || strings.Contains(out, c.unwanted) {
-			d.t.Fatalf("want %q, and no %q:\n%s", c.want, c.unwanted, out)
+		out := d.operator.run(c.fault + d.drill() + "echo status $?; unset -f ratelimit")
+		if !strings.Contains(out, c.want) || strings.Contains(out, c.unwanted) || !strings.HasSuffix(out, "status 1\n") {
+			d.t.Fatalf("want a failure with %q, and no %q:\n%s", c.want, c.unwanted, out)
 		}
 		d.wantNoTimer(master)
 		d.operator.paste("timeout 10 sh -c '" + redisCLI(master, 6379) + "PING'")
@@ -52,7 +52,7 @@ func (d *deployment) drillWithoutQuorum() {
 // loseConnectionInDrill kills the operator's commands while the master is frozen.
 func (d *deployment) loseConnectionInDrill() {
 	old := d.awaitRedis()
-	d.operator.appendTo("drill.sh", d.drill(old))
+	d.operator.appendTo("drill.sh", d.drill())
 	d.operator.paste("systemd-run --unit operator --same-dir bash drill.sh")
 	d.operator.await("ssh "+old+" 'cat /proc/$(systemctl show --value -p MainPID redis-server)/stat'", `\) T `)
 	d.operator.pasteQuietly("systemctl kill -s KILL operator")

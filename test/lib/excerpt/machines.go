@@ -32,7 +32,6 @@ var (
 	EnvoyInstall   = block(envoy, "sh", "ratelimit generate envoy", "\nenvoy -c")
 	Certificates   = block(mtls, "sh", "-keyout ca.key").then(block(mtls, "sh", "-CAkey"))
 
-	DrillMaster   = block(drills, "sh", "master=10.0.0.1")
 	DrillPolicy   = block(drills, "yaml", "endpoint_id: drill")
 	DrillAttached = block(drills, "sh", "ratelimit preflight ", "ratelimit drill ")
 
