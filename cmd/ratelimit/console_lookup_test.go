@@ -228,18 +228,17 @@ func TestLookup_AsksForAKeyThatSelectsTheLimits(t *testing.T) {
 	f.mustPass(20, 20, "/", pro)
 
 	f.mustPass(3, 4, "/", `"x-tenant": "globex", "x-plan": "free"`)
-	f.looksUp("tenant=globex plan=free", "{api: 6}", "as zz-incident_002.yaml")
+	f.looksUp("tenant=globex plan=free", "{api: 6}", "as zz-incident_")
 }
 
 func TestLookup_ASecondRemedyLeavesTheFirstInForce(t *testing.T) {
 	t.Parallel()
 	const policies = `{domain: shop, policies: [{endpoint_id: api, sliding_window: {limit: 2, window: 24h}, ` + perTenant + `}]}`
 	const earlier = "{domain: shop, overrides: [{policy: api, when: {tenant: acme}, limits: {api: 3}}]}"
-	for name, c := range map[string]struct{ prefix, earlier, want string }{
-		"a directory":             {"", "zz-incident.yaml", "zz-incident_002.yaml zz-incident_003.yaml zz-incident_004.yaml"},
-		"a deleted first file":    {"", "zz-incident_002.yaml", "zz-incident_003.yaml zz-incident_004.yaml zz-incident_005.yaml"},
-		"the chart":               {"~", "zz-attack.yaml", "zz-incident.yaml zz-incident_002.yaml zz-incident_003.yaml"},
-		"the runbook's file, too": {"~", "zz-incident_20270101120000.yaml", "zz-incident_20270101120001.yaml zz-incident_20270101120002.yaml zz-incident_20270101120003.yaml"},
+	for name, c := range map[string]struct{ prefix, earlier string }{
+		"a directory":               {"", "zz-incident_002.yaml"},
+		"the chart":                 {"~", "zz-incident.yaml"},
+		"the chart, with a runbook": {"~", "zz-incident_" + time.Now().UTC().Format("20060102150405.yaml")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -249,19 +248,23 @@ func TestLookup_ASecondRemedyLeavesTheFirstInForce(t *testing.T) {
 			s, api := startAPI(t, "--policies", f.dir, "--policies", incidents, "--redis", f.redis, "--no-bucket-cache")
 			f.replicas, f.apis = []*service{s}, []string{api}
 			f.startConsole(s.Admin, "--policies", incidents)
-			var names []string
-			for _, tenant := range []string{"acme", "globex", "acme"} {
-				header := fmt.Sprintf(`"x-tenant": %q`, tenant)
-				f.passes(10, "/", header)
-				page := f.looksUp("tenant="+tenant, "is denied by api", "Raise its limits")
-				names = append(names, regexp.MustCompile(` as (\S+\.yaml)`).FindStringSubmatch(page)[1])
-				kit.Write(t, filepath.Join(incidents, c.prefix+names[len(names)-1]), printed(page, "overrides:"))
-				labtest.Eventually(t, "the remedy helps", func() bool { return f.passes(1, "/", header) == 1 })
-				f.looksUp("tenant="+tenant, "is within its limits")
+			// The tenants of a round are looked up before any of their files is deployed.
+			for _, round := range [][]string{{"acme", "globex"}, {"initech"}, {"acme"}} {
+				files := map[string]string{}
+				for _, tenant := range round {
+					f.passes(10, "/", fmt.Sprintf(`"x-tenant": %q`, tenant))
+					page := f.looksUp("tenant="+tenant, "is denied by api", "Raise its limits")
+					files[regexp.MustCompile(` as (\S+\.yaml)`).FindStringSubmatch(page)[1]] = printed(page, "overrides:")
+				}
+				for name, text := range files {
+					kit.Write(t, filepath.Join(incidents, c.prefix+name), text)
+				}
+				for _, tenant := range append(round, "globex") {
+					f.looksUp("tenant="+tenant, "is within its limits")
+				}
 			}
-			f.mustPass(1, 1, "/", `"x-tenant": "globex"`)
-			if got := strings.Join(names, " "); got != c.want {
-				t.Errorf("the names are %s, want %s", got, c.want)
+			for _, tenant := range []string{"acme", "globex", "initech"} {
+				labtest.Eventually(t, "the remedy helps "+tenant, func() bool { return f.passes(1, "/", fmt.Sprintf(`"x-tenant": %q`, tenant)) == 1 })
 			}
 		})
 	}

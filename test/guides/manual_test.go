@@ -216,7 +216,7 @@ func (d *deployment) reload(edit string) {
 
 // removeFile takes a name without its extension.
 func (d *deployment) removeFile(name string) {
-	d.reload("incident=" + name + "\n" + excerpt.VMRemove.Text(d.t))
+	d.reload("name=" + name + "\n" + excerpt.VMRemove.Text(d.t))
 }
 
 // removePolicy meets an incident file that is only on the machines, and names that policy.
@@ -231,7 +231,7 @@ func (d *deployment) removePolicy() {
 		t.Fatalf("the preview is:\n%s", out)
 	}
 	s.pasteQuietly(excerpt.EditDeploy.Text(t) + "rm policies/old.yaml\n" + excerpt.VMDeploy.Text(t) +
-		"incident=old\n" + excerpt.VMRemove.Text(t))
+		"name=old\n" + excerpt.VMRemove.Text(t))
 	s.await(excerpt.ConfirmReload.Text(t), `(?s)(last_error[^\n]*zz-incident.yaml.*){2}`)
 	d.wantLimits("a rejected removal", func() { edge.Want(t, "429, 429", "/old", "x-team: a") })
 

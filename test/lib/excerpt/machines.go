@@ -28,7 +28,7 @@ var (
 	VMConsole      = block(vm, "sh", "ratelimit console")
 	VMVariables    = block(vm, "sh", "set -a")
 	VMDeploy       = block(vm, "sh", "rsync")
-	VMRemove       = block(vm, "sh", "sudo rm", "${incident:?}")
+	VMRemove       = block(vm, "sh", "sudo rm", "${name:?}")
 	EnvoyInstall   = block(envoy, "sh", "ratelimit generate envoy", "\nenvoy -c")
 	Certificates   = block(mtls, "sh", "-keyout ca.key").then(block(mtls, "sh", "-CAkey"))
 
