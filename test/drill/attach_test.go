@@ -254,11 +254,12 @@ func TestAttach_FailsARestartFromAnOldSnapshot(t *testing.T) {
 	drills := []command{d.attach("info"), d.attach("all", d.asking("closed")...)}
 	withoutMark := d.attach("get", "--admin", d.service.Admin)
 	d.restartMaster()
+	kit.AwaitPage(t, d.service.Admin, "/state", `"lost_at"`)
+	d.awaitRedis()
 	for _, c := range drills {
 		c.wantFailed(keepsData)
 		c.await("old snapshot", 1)
 	}
-	kit.AwaitPage(t, d.service.Admin, "/state", `"lost_at"`)
 	withoutMark.wantFailed(keepsData)
 	withoutMark.await("the service reports redis_lost_data", 1)
 }
