@@ -4,10 +4,14 @@ import (
 	"cmp"
 	"fmt"
 	"os"
+	"slices"
+	"strings"
 
 	"github.com/alecthomas/kong"
 
 	"github.com/honestlimit/ratelimit/internal/api/dropin"
+	"github.com/honestlimit/ratelimit/internal/base/variables"
+	"github.com/honestlimit/ratelimit/internal/server"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -43,6 +47,42 @@ func (c *serveCmd) readPeer(parser *kong.Kong, command string) (environment, err
 	}
 	env := environment(peer.Env)
 	return env, kong.Resolvers(kong.ResolverFunc(env.resolve)).Apply(parser)
+}
+
+// variables returns nil unless the service runs in drop-in mode.
+func (c *serveCmd) variables() variables.Names {
+	if c.peer == nil {
+		return nil
+	}
+	return c.peer.Variables
+}
+
+// ignoredFlags returns a warning if the arguments of drop-in mode have flags. Obeying them would switch on one that an
+// earlier release has ignored, and rejecting them would stop a deployment. It names only flags of serve, because any
+// other word may be a secret.
+func ignoredFlags(parser *kong.Kong, args []string, names variables.Names) []server.Warning {
+	if !slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "-") }) {
+		return nil
+	}
+	var flags []string
+	text := "flags have no effect in drop-in mode, which takes its settings from variables"
+	serve := slices.IndexFunc(parser.Model.Children, func(n *kong.Node) bool { return n.Name == "serve" })
+	for _, known := range parser.Model.Children[serve].Flags {
+		flag := "--" + known.Name
+		isGiven := slices.ContainsFunc(args, func(arg string) bool {
+			name, _, _ := strings.Cut(arg, "=")
+			return slices.Contains([]string{flag, "-" + known.Name, "--no-" + known.Name}, name)
+		})
+		if !isGiven {
+			continue
+		}
+		flags = append(flags, flag)
+		if flag != "--policy-cache" { // Drop-in mode ignores its variable too.
+			variable, _, _ := strings.Cut(names.Of(flag), "=")
+			text += fmt.Sprintf(". For %s, set %s", flag, variable)
+		}
+	}
+	return []server.Warning{{Flag: strings.Join(flags, ", "), Text: text}}
 }
 
 // limitFiles is how tools read limits: policy files, or those of envoyproxy/ratelimit as its variables want them read.

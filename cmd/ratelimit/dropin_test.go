@@ -35,6 +35,11 @@ func startPeer(t *testing.T, env ...string) (s *service, http string) {
 // launchPeer is startPeer without waiting until the service is ready.
 func launchPeer(t *testing.T, env ...string) (s *service, http string) {
 	t.Helper()
+	return launchPeerWith(t, []string{"--quotaRateLimitServiceHost=x"}, env...)
+}
+
+func launchPeerWith(t *testing.T, args []string, env ...string) (s *service, http string) {
+	t.Helper()
 	addrs, err := lab.FreeAddresses(4)
 	if err != nil {
 		t.Fatal(err)
@@ -44,7 +49,7 @@ func launchPeer(t *testing.T, env ...string) (s *service, http string) {
 		env = append(env, name+"="+port)
 	}
 	p, err := lab.Start(lab.Command{
-		Name: "ratelimit", Path: os.Args[0], Args: []string{"--quotaRateLimitServiceHost=x"}, Drop: "RATELIMIT_",
+		Name: "ratelimit", Path: os.Args[0], Args: args, Drop: "RATELIMIT_",
 		Env: append(append(env, "PROMETHEUS_ADDR="+addrs[3], "LOG_FORMAT=json"), program()...),
 	})
 	if err != nil {

@@ -122,7 +122,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 		return fail(stderr, exitUsage, fmt.Sprintf("The environment is that of envoyproxy/ratelimit, but:\n%v", err))
 	}
 	if command == "" && (c.Serve.peer != nil || len(args) == 0 && os.Getenv("RATELIMIT_POLICIES") != "") {
-		args = []string{"serve"}
+		c.Serve.ignored, args = ignoredFlags(parser, args, c.Serve.variables()), []string{"serve"}
 	} else if len(args) == 0 {
 		args = []string{"--help"}
 	}
@@ -136,16 +136,14 @@ func run(args []string, stdout, stderr io.Writer) int {
 	if empty["listen"] {
 		c.Console.moveIfTaken(&streams{out: stdout, err: stderr})
 	}
-	err = ctx.Run(env, empty)
-	var usage *usageError
-	switch {
-	case err == nil:
+	if err = ctx.Run(env, empty); err == nil {
 		return exitOK
-	case errors.As(err, &usage):
-		return fail(stderr, exitUsage, fmt.Sprintf("%v\nTry: ratelimit %s --help", err, usage.command))
-	default:
-		return fail(stderr, exitFault, err.Error())
 	}
+	text := c.Serve.variables().Translate(err.Error())
+	if usage, ok := errors.AsType[*usageError](err); ok {
+		return fail(stderr, exitUsage, fmt.Sprintf("%s\nTry: ratelimit %s --help", text, usage.command))
+	}
+	return fail(stderr, exitFault, text)
 }
 
 // parse reads the flags. One that has a default counts as unset if it is empty, as from a template's unset variable.

@@ -68,6 +68,8 @@ type serveCmd struct {
 
 	peer  *dropin.Settings // nil unless the service runs in place of envoyproxy/ratelimit
 	empty emptyFlags
+	// ignored has a warning if drop-in mode has got flags.
+	ignored []server.Warning
 }
 
 // Help implements kong.HelpProvider.
@@ -231,10 +233,11 @@ func between[T cmp.Ordered](flag string, value, low, high T) error {
 	return nil
 }
 
-func (c *serveCmd) warnings() (list []server.Warning) {
+func (c *serveCmd) warnings() []server.Warning {
+	list := c.ignored
 	warn := func(applies bool, flag, text string) {
 		if applies {
-			list = append(list, server.Warning{Flag: flag, Text: text})
+			list = append(list, server.Warning{Flag: flag, Text: c.variables().Translate(text)})
 		}
 	}
 	warn(c.Shadow, "--shadow", problems.DeniesNothing)

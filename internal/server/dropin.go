@@ -7,7 +7,10 @@ import (
 	"net/http"
 
 	"github.com/honestlimit/ratelimit/internal/api/dropin"
+	"github.com/honestlimit/ratelimit/internal/base/variables"
 	"github.com/honestlimit/ratelimit/internal/engine/mirror"
+	"github.com/honestlimit/ratelimit/internal/observe/problems"
+	"github.com/honestlimit/ratelimit/internal/observe/summary"
 	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/pkg/failure"
@@ -21,6 +24,27 @@ func (s *Server) announceDifferences() {
 		s.log.Warn().Strs("variables", u.Variables).Str("instead", u.Instead).Msg("variables without effect")
 	}
 	s.log.Warn().Any("instead", dropin.Replaced).Msg("metrics and pages of envoyproxy/ratelimit have other names here")
+}
+
+// variables returns nil outside drop-in mode.
+func (c *Config) variables() variables.Names {
+	if c.DropIn == nil {
+		return nil
+	}
+	return c.DropIn.Variables
+}
+
+// translate replaces the flags in a report, because they have no effect in drop-in mode.
+func translate(r *problems.Report, v variables.Names) {
+	r.Limits.Why = v.Translate(r.Limits.Why)
+	for _, list := range [][]summary.Problem{r.Problems, r.Notices} {
+		for i, p := range list {
+			list[i].Why, list[i].Remedy, list[i].Details = v.Translate(p.Why), v.Translate(p.Remedy), nil
+			for _, line := range p.Details {
+				list[i].Details = append(list[i].Details, v.Translate(line))
+			}
+		}
+	}
 }
 
 // followsControlPlane tells whether the policies come from a control plane, and not from files.

@@ -49,7 +49,8 @@ func (s *Server) showSummary(w http.ResponseWriter, r *http.Request) {
 // showTop answers with the top lists of this replica.
 func (s *Server) showTop(w http.ResponseWriter, _ *http.Request) {
 	if s.top == nil {
-		answer(w, http.StatusNotFound, "Top consumers are not tracked. Start the service with --top.")
+		answer(w, http.StatusNotFound,
+			s.cfg.variables().Translate("Top consumers are not tracked. Start the service with --top."))
 		return
 	}
 	answerJSON(w, s.top.Report(time.Now(), top.MaxBuckets))

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/base/variables"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
@@ -20,6 +21,8 @@ import (
 type Settings struct {
 	// Env says the same in the variables of this service, as far as it has flags for it.
 	Env map[string]string
+	// Variables name the settings in the words of this environment.
+	Variables variables.Names
 	// Ports are further addresses for HTTP. The first is PORT, for probes and /json.
 	Ports []Port
 	// MetricsPath is where Prometheus reads the metrics.
@@ -140,6 +143,7 @@ func ReadEnvironment(environ []string) (*Settings, error) {
 	e.refuse()
 	s.Unused = e.unused()
 	maps.DeleteFunc(s.Env, func(_, value string) bool { return value == "" })
+	s.Variables = variables.In(e.values, s.Env)
 	return s, errors.Join(e.errs...)
 }
 

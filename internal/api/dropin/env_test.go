@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"go.yaml.in/yaml/v3"
 
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
@@ -51,8 +52,13 @@ func TestReadEnvironment_OfEnvoyGateway(t *testing.T) {
 			{[]string{"PROMETHEUS_MAPPER_YAML"}, "metrics have the names and labels that envoyproxy/ratelimit gives them by default"},
 		},
 	}
-	if diff := cmp.Diff(want, got); diff != "" {
+	if diff := cmp.Diff(want, got, cmpopts.IgnoreFields(Settings{}, "Variables")); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
+	}
+	const flags = "--policies, --grpc-cert, --redis, --budget and --names"
+	const variables = "CONFIG_GRPC_XDS_SERVER_URL, GRPC_SERVER_TLS_CERT, REDIS_URL, RATELIMIT_BUDGET and --names"
+	if text := got.Variables.Translate(flags); text != variables {
+		t.Errorf("%s are translated as %s", flags, text)
 	}
 }
 

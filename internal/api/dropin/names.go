@@ -125,5 +125,5 @@ var Replaced = map[string]string{
 	"cx_total":                    "ratelimit_store_dials_total",
 	"cx_local_close":              "ratelimit_store_dials_total",
 	"/stats":                      "/metrics",
-	"/debug/pprof/":               "the same path on the address of --pprof",
+	"/debug/pprof/":               "the same path on the address of RATELIMIT_PPROF",
 }

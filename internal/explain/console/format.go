@@ -9,13 +9,15 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/observe/chart"
+	"github.com/honestlimit/ratelimit/internal/observe/problems"
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
 )
 
 var functions = template.FuncMap{
 	"capital": chart.Capital, "number": number, "share": share, "percent": percent, "rate": rate, "join": strings.Join,
 	"docs": func() string { return summary.Docs }, "spark": spark, "tone": tone,
-	"short": func(hash string) string { return fmt.Sprintf("%.8s", hash) },
+	"forBothModes": problems.ForBothModes,
+	"short":        func(hash string) string { return fmt.Sprintf("%.8s", hash) },
 	"mean": func(sum time.Duration, n int64) time.Duration {
 		return (sum / time.Duration(max(n, 1))).Round(time.Millisecond)
 	},

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
+	"github.com/honestlimit/ratelimit/internal/observe/problems"
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
 	"github.com/honestlimit/ratelimit/internal/observe/top"
 )
@@ -55,7 +56,7 @@ func (h *handler) recentDenials(ctx context.Context, p *lookupPage, f findings) 
 	if unknown != nil {
 		why := "The replicas list only the most denied clients"
 		if p.Top == nil {
-			why = "Start the replicas with --top"
+			why = "Start the replicas with " + problems.ForBothModes("--top")
 		}
 		p.Unchecked = append(p.Unchecked, fmt.Sprintf("whether it is among the clients that %s denied recently. %s",
 			strings.Join(unknown[:min(len(unknown), listRows)], ", "), why))

@@ -124,7 +124,7 @@ func (f *findings) addMode(s *Snapshot, limits telemetry.Enforcement) {
 	case s.IsShadow:
 		f.add(summary.Problem{
 			Kind: "shadow_mode", Severity: summary.Warning, Title: limits.Text, Why: limits.Why,
-			Remedy: "Start it without that flag when the shadow denials are as you want them.",
+			Remedy: "Start it without --shadow when the shadow denials are as you want them.",
 		})
 	}
 }

@@ -9,8 +9,14 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/honestlimit/ratelimit/internal/base/variables"
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
 )
+
+// ForBothModes names flags of the replicas, and what sets those in drop-in mode. A console does not know their mode.
+func ForBothModes(flags string) string {
+	return fmt.Sprintf("%s (in drop-in mode: %s)", flags, variables.Usual.Translate(flags))
+}
 
 // addDisagreements adds the problems that no single replica can see.
 func addDisagreements(s *summary.Service) {
@@ -54,7 +60,8 @@ func addDisagreements(s *summary.Service) {
 	}
 	add(stores != nil, summary.Problem{
 		Kind: "other_stores", Severity: summary.Failure, Title: "the replicas do not share their counts", Details: stores,
-		Why: "A client gets its limit more than once.", Remedy: "Give them the same --redis and --redis-key-prefix.",
+		Why:    "A client gets its limit more than once.",
+		Remedy: "Give them the same " + ForBothModes("--redis and --redis-key-prefix") + ".",
 	})
 	add(stores == nil && len(counted) > 1 && len(s.Store.Servers) == 0, summary.Problem{
 		Kind: "no_shared_store", Title: "each replica counts on its own",

@@ -1,0 +1,111 @@
+// Package variables names the settings of drop-in mode, in which flags have no effect. It is the inverse of
+// dropin.ReadEnvironment.
+package variables
+
+import (
+	"cmp"
+	"regexp"
+	"strconv"
+	"strings"
+)
+
+// Names says for flags of `ratelimit serve` what sets them. It has all that a page names. Nil translates nothing.
+type Names map[string]string
+
+// Usual are the names in an environment that has only the variables of envoyproxy/ratelimit.
+var Usual = In(nil, nil)
+
+// Of returns what sets a flag, which must exist.
+func (v Names) Of(flag string) string { return cmp.Or(v[flag], ownVariable(flag)) }
+
+func ownVariable(flag string) string {
+	return "RATELIMIT_" + strings.ToUpper(strings.ReplaceAll(strings.TrimPrefix(flag, "--"), "-", "_"))
+}
+
+// setting matches a flag, or the variable of a password, which has no flag.
+var setting = regexp.MustCompile(`\B--[a-z][a-z-]*\b|\bRATELIMIT_[A-Z]+_PASSWORD\b`)
+
+// Translate replaces the flags in a text. It leaves those of other commands.
+func (v Names) Translate(text string) string {
+	text = setting.ReplaceAllStringFunc(text, func(name string) string { return cmp.Or(v[name], name) })
+	return strings.ReplaceAll(text, "REDIS_SENTINEL_AUTH or REDIS_SENTINEL_AUTH", "REDIS_SENTINEL_AUTH")
+}
+
+// environment has the variables of the process, and those that dropin.ReadEnvironment has made of them.
+type environment struct{ values, translated map[string]string }
+
+// In returns the names that take effect in an environment.
+func In(values, translated map[string]string) Names {
+	e := environment{values, translated}
+	v := Names{
+		"--grpc": "GRPC_HOST and GRPC_PORT", "--admin": "DEBUG_HOST and DEBUG_PORT",
+		"--policies": "RUNTIME_ROOT and RUNTIME_SUBDIRECTORY", "--shadow": "SHADOW_MODE=true",
+		"--top": "RATELIMIT_TOP=true",
+	}
+	for _, flag := range []string{"--budget", "--admin-name", "--pprof", "--http", "--http-token-file"} {
+		v[flag] = ownVariable(flag)
+	}
+	if e.values["GRPC_UDS"] != "" {
+		v["--grpc"] = "GRPC_UDS"
+	}
+	if e.values["CONFIG_TYPE"] == "GRPC_XDS_SOTW" {
+		v["--policies"] = "CONFIG_GRPC_XDS_SERVER_URL"
+	}
+	if e.isTrue("RATELIMIT_SHADOW") && !e.isTrue("SHADOW_MODE") {
+		v["--shadow"] = "RATELIMIT_SHADOW=true"
+	}
+	// choose takes the variables of envoyproxy/ratelimit if they are read, except where one of ours is in force.
+	choose := func(areRead bool, theirs Names) {
+		for name, variable := range theirs {
+			own := ownVariable(strings.TrimPrefix(name, "RATELIMIT_"))
+			if !areRead || (e.values[own] != "" && translated[own] == "") {
+				variable = own
+			}
+			v[name] = variable
+		}
+	}
+	hasURL := e.values["REDIS_URL"] != "" || e.values["RATELIMIT_REDIS"] == ""
+	choose(true, Names{
+		"--redis-key-prefix": "CACHE_KEY_PREFIX", "--log-level": "LOG_LEVEL", "--log-format": "LOG_FORMAT",
+	})
+	choose(hasURL, Names{"--redis": "REDIS_URL", "--redis-tls": "REDIS_TLS", "--sentinel-tls": "REDIS_TLS"})
+	choose(e.isTrue("GRPC_SERVER_USE_TLS"), Names{
+		"--grpc-cert": "GRPC_SERVER_TLS_CERT", "--grpc-key": "GRPC_SERVER_TLS_KEY",
+		"--grpc-client-ca": "GRPC_CLIENT_TLS_CACERT",
+	})
+	for _, server := range []string{"--redis", "--sentinel"} {
+		choose(hasURL && e.isTrue("REDIS_TLS"), Names{
+			server + "-ca": "REDIS_TLS_CACERT", server + "-any-name": "REDIS_TLS_SKIP_HOSTNAME_VERIFICATION",
+			server + "-cert": "REDIS_TLS_CLIENT_CERT", server + "-key": "REDIS_TLS_CLIENT_KEY",
+		})
+		choose(hasURL && !e.usesOwnPassword(ownVariable(server)), e.loginVariables(server))
+	}
+	return v
+}
+
+func (e environment) isTrue(name string) bool {
+	isTrue, _ := strconv.ParseBool(e.values[name]) // dropin.ReadEnvironment reports a wrong value.
+	return isTrue
+}
+
+// usesOwnPassword tells whether the password of a server comes only from the variables of this service.
+func (e environment) usesOwnPassword(server string) bool {
+	password, file := server+"_PASSWORD", server+"_PASSWORD_FILE"
+	return e.values[password]+e.values[file] != "" && e.translated[password]+e.translated[file] == ""
+}
+
+// loginVariables are those of envoyproxy/ratelimit. Each holds user:password, or a password alone.
+func (e environment) loginVariables(server string) Names {
+	password, file := "REDIS_AUTH", "REDIS_AUTH_FILE"
+	if server == "--sentinel" {
+		password, file = "REDIS_SENTINEL_AUTH", "REDIS_SENTINEL_AUTH"
+	}
+	inUse := password
+	if e.values[file] != "" {
+		inUse = file
+	}
+	return Names{
+		server + "-username": "the user in " + inUse + " (user:password)", server + "-password-file": file,
+		ownVariable(server + "-password"): password,
+	}
+}
