@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 func TestLint_ExitsByTheWorst(t *testing.T) {
@@ -74,5 +76,25 @@ func TestLint_PrintsJSON(t *testing.T) {
 	}
 	if r := report.Results[1]; r.Check != "policies" || r.Status != "skip" || !strings.Contains(r.Remedy, "--policies") {
 		t.Errorf("without --policies: %+v", r)
+	}
+}
+
+func TestLint_NotesAListenerThatLeadsAroundTheLimits(t *testing.T) {
+	bootstrap := kit.Bootstrap("127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3")
+	limited := generateEnvoy(t, shopPolicy, "--into", kit.TempFile(t, "envoy.yaml", bootstrap)).out
+	for action, isNoted := range map[string]bool{
+		"route: {cluster: backend}": true,
+		"route: {weighted_clusters: {clusters: [{name: other, weight: 9}, {name: backend, weight: 1}]}}": true,
+		"route: {cluster: other}":          false,
+		"redirect: {https_redirect: true}": false,
+	} {
+		second := strings.NewReplacer("name: edge", "name: second", "route: {cluster: backend}", action).Replace(bootstrap)
+		files := []string{kit.TempFile(t, "second.yaml", second), kit.TempFile(t, "limited.yaml", limited)}
+		got := ratelimit(t, append([]string{"lint", "--strict", "--policies", policyFile(t, shopPolicy)}, files...)...)
+		words := strings.Join(strings.Fields(got.out), " ")
+		if got.code != 0 || !strings.Contains(words, "0 warn, 0 fail; routes checked: 1") ||
+			strings.Contains(words, "reach the cluster backend without the limits of") != isNoted {
+			t.Errorf("%s: want a note %t, got %+v", action, isNoted, got)
+		}
 	}
 }

@@ -14,6 +14,7 @@
 //	checks.go        the checks
 //	identity.go      those of JWT claims and client addresses
 //	bypass.go        those of other spellings of a path or host, and of upgrades
+//	unfiltered.go    finds listeners without the filters that lead to a limited cluster
 //	outage.go        those of the filters that act on requests without a decision
 //	cost.go          those of costs, usage reports and refunds, which test/e2e/counting_test.go proves
 //	plain.go         those of the plain form of the request descriptor
@@ -80,7 +81,7 @@ func Run(cfg Config) (Report, error) {
 	l := &linter{
 		config: newConfig(),
 		set:    cfg.Policies, budget: cmp.Or(cfg.Budget, failure.DefaultBudget), sent: map[*policy.Policy]bool{},
-		matchers: map[*httpFilter]bool{}, mayBeSent: map[*policy.Policy]bool{},
+		matchers: map[*httpFilter]bool{}, mayBeSent: map[*policy.Policy]bool{}, limitedBy: map[string]string{},
 		compared: map[generation]map[limit.FailMode]string{}, hashes: map[*policy.Domain][]string{},
 		reports: map[*proxies.Manifest]proxies.Report{}, escapes: map[*policy.Domain][]escape{},
 	}
