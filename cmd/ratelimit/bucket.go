@@ -78,7 +78,7 @@ func (c *bucketCmd) Run(s *streams, env environment) error {
 	if err != nil {
 		return err
 	}
-	found, err := c.read(redis, covered)
+	found, err := c.read(s, redis, covered)
 	if err != nil {
 		return err
 	}
@@ -153,41 +153,65 @@ func missingKeys(covered []evaluator.Coverage) error {
 }
 
 // read returns the usage, after the reset if one is wanted. It waits until the store is connected.
-func (c *bucketCmd) read(redis server.Deployment, covered []evaluator.Coverage) (usage.Descriptor, error) {
+func (c *bucketCmd) read(
+	s *streams, redis server.Deployment, covered []evaluator.Coverage,
+) (found usage.Descriptor, err error) {
 	store, stop, err := server.OpenStore(server.StoreConfig{
 		Redis: redis, Connections: 1, Budget: time.Second, NoCache: true, Breaker: failure.BreakerConfig{NoEarlyEnd: true},
 	})
 	if err != nil {
-		return usage.Descriptor{}, fmt.Errorf("--redis: %w", err)
+		return found, fmt.Errorf("--redis: %w", err)
 	}
 	defer stop()
-	var resets []limit.Charge
-	if c.Reset {
-		for _, m := range covered {
-			for _, bucket := range m.Buckets() {
-				resets = append(resets, bucket.Reset())
-			}
-			if block := m.Block(); block.Key != "" {
-				resets = append(resets, block.Reset())
-			}
-		}
-	}
 	const timeout, pause = 5 * time.Second, 20 * time.Millisecond
-	reader := usage.Reader{Store: store, Timeout: timeout}
-	for start := time.Now(); ; time.Sleep(pause) {
-		var found usage.Descriptor
-		_, cause := reader.Submit(context.Background(), resets)
-		if cause == failure.CauseNone {
-			resets = nil
-			found, cause = reader.ReadCovered(context.Background(), covered)
-		}
-		switch {
-		case cause == failure.CauseNone:
-			return found, nil
-		case time.Since(start) > timeout:
-			return usage.Descriptor{}, fmt.Errorf("%s cannot be queried: %s", store.Name, store.LastError(cause))
+	reader, deadline := usage.Reader{Store: store, Timeout: timeout}, time.Now().Add(timeout)
+	retry := func(try func() failure.Cause) failure.Cause {
+		for ; ; time.Sleep(pause) {
+			if cause := try(); cause == failure.CauseNone || cause == failure.CauseWrongType || time.Now().After(deadline) {
+				return cause
+			}
 		}
 	}
+	read := func() (cause failure.Cause) {
+		found, cause = reader.ReadCovered(context.Background(), covered)
+		return cause
+	}
+	cause := retry(read)
+	if c.Reset { // also if the bucket cannot be read, because a reset repairs it
+		wasUnused := cause == failure.CauseNone && !slices.ContainsFunc(found.Policies, isUsed)
+		cause = retry(func() failure.Cause {
+			_, cause := reader.Submit(context.Background(), resetsOf(covered))
+			return cause
+		})
+		if cause == failure.CauseNone {
+			cause = retry(read)
+		}
+		if cause == failure.CauseNone && wasUnused {
+			fmt.Fprint(s.err, wrapFor(s.err, "warning: there was no usage to reset: check the values of the keys, "+
+				"the database in --redis, and --redis-key-prefix\n"))
+		}
+	}
+	if cause != failure.CauseNone {
+		return found, fmt.Errorf("%s cannot be queried: %s", store.Name, store.LastError(cause))
+	}
+	return found, nil
+}
+
+func resetsOf(covered []evaluator.Coverage) (resets []limit.Charge) {
+	for _, m := range covered {
+		for _, bucket := range m.Buckets() {
+			resets = append(resets, bucket.Reset())
+		}
+		if block := m.Block(); block.Key != "" {
+			resets = append(resets, block.Reset())
+		}
+	}
+	return resets
+}
+
+func isUsed(p usage.Policy) bool {
+	isSpent := func(l usage.Limit) bool { return l.Remaining < l.Limit || l.Debt > 0 }
+	return p.BlockedSeconds > 0 || slices.ContainsFunc(p.Limits, isSpent)
 }
 
 // writeUsage prints each policy. If withKeys is true, it adds the arguments that name each bucket.

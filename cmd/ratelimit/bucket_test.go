@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/json"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -183,12 +184,41 @@ func TestBucket_FindsACustomerOrNamesWhatIsMissing(t *testing.T) {
 		{request, 0, "2 of 2.*7 of 9"},
 		{"endpoint_id=pool tenant=acme --reset", 0, "9 of 9.*warning: all values of tenant share"},
 		{"endpoint_id=guests user= --reset", 0, "9 of 9.*warning: user is empty, and all requests without it share"},
-		{"endpoint_id=pool tenant=acme --reset --shared", 0, "9 of 9[ 0s]*\n$"},
+		{"endpoint_id=pool tenant=acme --reset --shared", 0, "9 of 9[ 0s]*\nwarning: there was no usage[^\n]*\n$"},
 	} {
 		got := ratelimit(t, slices.Concat([]string{"bucket"}, flags, strings.Fields(c.args))...)
 		text := got.out + got.errOut
 		if got.code != c.code || !regexp.MustCompile("(?s)"+c.want).MatchString(text) || saysAllowed.MatchString(text) {
 			t.Errorf("%s: want exit code %d and %q, got %d:\n%s", c.args, c.code, c.want, got.code, text)
+		}
+	}
+}
+
+// The steps run in order. The last but one shows that the others have missed the bucket.
+func TestBucket_WarnsIfAResetFindsNothing(t *testing.T) {
+	t.Parallel()
+	redis, policies := labtest.NewServer(t, lab.Config{}).URL(), policyFile(t, mesh)
+	s := startServe(t, nil, "--redis", redis, "--policies", policies, "--budget", "5s")
+	kit.AwaitPage(t, s.Admin, "/state", `"id_since"`)
+	_, err := ask(t.Context(), dial(t, s.GRPC, nil), "pdftalk.ingest", "acme")
+	kit.Check(t, err)
+	for _, c := range []struct {
+		args  string
+		warns bool
+	}{
+		{"tenant=Acme", false},
+		{"tenant=Acme --reset", true},
+		{"tenant=Acme --reset --json", true},
+		{"tenant=acme --reset --redis " + redis + "/1", true},
+		{"tenant=acme --reset --redis-key-prefix other", true},
+		{"tenant=acme --reset", false},
+		{"tenant=acme --reset", true},
+	} {
+		got := ratelimit(t, append([]string{"bucket", "--policies", policies, "--redis", redis, "endpoint_id=pdftalk.ingest"},
+			strings.Fields(c.args)...)...)
+		if got.code != exitOK || strings.Contains(got.errOut, "warning: there was no usage to reset") != c.warns ||
+			json.Valid([]byte(got.out)) != strings.Contains(c.args, "--json") {
+			t.Errorf("%s: want a warning %t, got %+v", c.args, c.warns, got)
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 // writeOutput writes the result of generate to where --output says.
 func (c *sourceFlags) writeOutput(s *streams, text string) error {
-	if c.Output == "" || c.Output == "-" || c.Output == "/dev/stdout" {
+	if isStandardOutput(c.Output) {
 		_, err := io.WriteString(s.out, text)
 		return err
 	}
@@ -23,20 +23,26 @@ func (c *sourceFlags) writeOutput(s *streams, text string) error {
 	return nil
 }
 
+func isStandardOutput(path string) bool { return path == "" || path == "-" || path == "/dev/stdout" }
+
+// isStream tells whether a path names a file descriptor, which can be that of a regular file.
+func isStream(path string) bool {
+	return isStandardOutput(path) || path == "/dev/stderr" || strings.HasPrefix(path, "/dev/fd/") ||
+		strings.HasPrefix(path, "/proc/self/fd/")
+}
+
 // writeToPath replaces a regular file or creates one. It writes directly to a pipe, a device or a file descriptor.
 func writeToPath(path, text string) error {
-	isDescriptor := path == "/dev/stderr" || strings.HasPrefix(path, "/dev/fd/") ||
-		strings.HasPrefix(path, "/proc/self/fd/")
 	old, err := os.Stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return replaceFile(path, text, nil)
+		return replaceFile(followLinks(path), text, nil)
 	case err != nil:
 		return err
 	case old.IsDir():
 		return fmt.Errorf("%s is a directory: name a file", path)
-	case old.Mode().IsRegular() && !isDescriptor:
-		return replaceFile(path, text, old)
+	case old.Mode().IsRegular() && !isStream(path):
+		return replaceFile(followLinks(path), text, old)
 	}
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND, 0)
 	if err != nil {
@@ -46,10 +52,9 @@ func writeToPath(path, text string) error {
 	return errors.Join(err, file.Close())
 }
 
-// replaceFile renames a complete file to path, so that a reader sees either the old text or the new one. Old is nil if
-// there is no file yet.
+// replaceFile renames a complete file to path, so that a reader sees either the old text or the new one. It gets the
+// owner and the permissions of old, which is nil if there is no file yet.
 func replaceFile(path, text string, old fs.FileInfo) error {
-	path = followLinks(path)
 	dir, _ := filepath.Split(path)
 	mode := fs.FileMode(0o666) // The umask applies, as for a redirection.
 	if old != nil {

@@ -179,3 +179,64 @@ func TestGenerate_NamesTheDomainsThatItLeavesOut(t *testing.T) {
 		}
 	}
 }
+
+func TestGenerate_OutputWithoutIntoKeepsACopyOfListeners(t *testing.T) {
+	bootstrap := kit.Bootstrap("127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3")
+	for name, original := range map[string]string{
+		"a bootstrap": bootstrap,
+		"a template":  "{{ if .tls }}\n" + bootstrap,
+		"JSON":        `{"static_resources":{"listeners":[{"name":"edge"}]}}`,
+		"LDS":         "resources:\n- '@type': type.googleapis.com/envoy.config.listener.v3.Listener\n  name: edge\n",
+	} {
+		path := kit.TempFile(t, "envoy.yaml", original)
+		backup := path + ".ratelimit-backup"
+		kit.Check(t, os.Chmod(path, 0o640))
+		got := generateEnvoy(t, shopPolicy, "--output", path, "--into", "")
+		if got.code != 0 || !strings.Contains(got.errOut, "A copy is in "+backup+". ") || !strings.Contains(got.errOut, "--into") ||
+			textOfFile(t, path) != generateEnvoy(t, shopPolicy).out {
+			t.Fatalf("%s: %+v", name, got)
+		}
+		if got = generateEnvoy(t, shopPolicy, "--output", path); got.code != 0 || strings.Contains(got.errOut, backup) {
+			t.Errorf("%s, the second time: %+v", name, got)
+		}
+		if info, err := os.Stat(backup); err != nil || info.Mode() != 0o640 || textOfFile(t, backup) != original {
+			t.Errorf("%s: the copy is %v: %v", name, info, err)
+		}
+
+		kit.Check(t, os.WriteFile(path, []byte(original+"\n"), 0o640))
+		got = generateEnvoy(t, shopPolicy, "--output", path)
+		if !strings.Contains(got.errOut, "in place of an earlier one") || textOfFile(t, backup) != original+"\n" {
+			t.Errorf("%s, after an edit: %+v", name, got)
+		}
+	}
+}
+
+func TestGenerate_OutputIsNotReplacedIfTheCopyFails(t *testing.T) {
+	original := kit.Bootstrap("127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3")
+	path := kit.TempFile(t, "envoy.yaml", original)
+	kit.Check(t, os.Mkdir(path+".ratelimit-backup", 0o755))
+	got := generateEnvoy(t, shopPolicy, "--output", path)
+	if got.code != exitFault || !strings.Contains(got.errOut, "is not replaced") || textOfFile(t, path) != original {
+		t.Errorf("%+v", got)
+	}
+	if files, _ := os.ReadDir(filepath.Dir(path)); len(files) != 2 {
+		t.Errorf("it leaves %v", files)
+	}
+}
+
+func TestGenerate_RemoveWarnsIfItFindsNothing(t *testing.T) {
+	path := kit.TempFile(t, "envoy.yaml", kit.Bootstrap("127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"))
+	generateEnvoy(t, shopPolicy, "--into", path, "--output", path)
+	for _, c := range []struct {
+		domain string
+		warns  bool
+	}{{"typo", true}, {"shop", false}, {"shop", true}} {
+		got := ratelimit(t, "generate", "envoy", "--remove", "--domain", c.domain, "--into", path, "--output", path)
+		if got.code != 0 || strings.Contains(got.errOut, "warning: nothing was removed from "+path) != c.warns {
+			t.Errorf("--domain %s: want a warning %t, got %+v", c.domain, c.warns, got)
+		}
+	}
+	if files, _ := os.ReadDir(filepath.Dir(path)); len(files) != 1 {
+		t.Errorf("editing in place leaves %v", files)
+	}
+}
