@@ -1,15 +1,8 @@
-# Envoy, the service, Redis and two example backends, to try on one machine:
+# Envoy, the service, Redis and two example backends, to try on one machine. The commands are in
+# docs/guides/pdftalk-and-resumint.md, under "In containers".
 #
-#   docker compose up --build
-#   docker compose run --rm keys token --dir /keys --tenant acme                # prints a token of the tenant acme
-#   curl -i http://127.0.0.1:10000/pdftalk/ingest -H "authorization: Bearer $TOKEN"
-#   docker compose pause redis                                                  # see http://127.0.0.1:9091/ meanwhile
-#
-# With deploy/compose/ha.env, there are a master, replicas and Sentinels instead, and with cluster.env a Redis Cluster:
-#
-#   docker compose --env-file deploy/compose/ha.env up --build
-#   docker compose --env-file deploy/compose/ha.env kill redis-1                # the master
-version: "3.8"
+# With --env-file deploy/compose/ha.env, there are a master, replicas and Sentinels in place of the one Redis. With
+# cluster.env, there is a Redis Cluster.
 
 x-node: &node
   image: docker.io/library/redis:8.12-alpine

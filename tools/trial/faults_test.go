@@ -22,6 +22,8 @@ import (
 var (
 	// pagePart matches a fenced block, or a sentence that quotes the console.
 	pagePart = regexp.MustCompile("(?s)```(\\w+)\n(.*?)```|[Tt]he console says \"(.*?)\"(?: and \"(.*?)\")?")
+	// inContainers matches the section that test/platform/compose follows.
+	inContainers = regexp.MustCompile(`(?s)## In containers\n.*?\n## `)
 	// logLine matches the part of a line of the access log that the page shows.
 	logLine = regexp.MustCompile(`/\S+ \d{3} decision=\S+ `)
 	status  = regexp.MustCompile(`\b\d{3}\b`)
@@ -31,8 +33,8 @@ var (
 // and the console with what the page shows.
 func TestFaultsPage_ShowsWhatHappens(t *testing.T) {
 	r := newReader(t)
-	parts := pagePart.FindAllStringSubmatch(kit.Read(t, filepath.Join(kit.Root(t), faultsPage)), -1)
-	for _, part := range parts {
+	page := kit.Read(t, filepath.Join(kit.Root(t), faultsPage))
+	for _, part := range pagePart.FindAllStringSubmatch(inContainers.ReplaceAllString(page, ""), -1) {
 		switch language, block := part[1], part[2]; language {
 		case "sh":
 			r.functions += block

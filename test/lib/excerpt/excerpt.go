@@ -18,6 +18,7 @@ const (
 	gateway    = "docs/install/envoy-gateway.md"
 	istio      = "docs/install/istio.md"
 	mtls       = "docs/install/mtls.md"
+	demo       = "docs/guides/pdftalk-and-resumint.md"
 
 	// GatewayChart is how the commands name the Helm chart of Envoy Gateway.
 	GatewayChart = "oci://docker.io/envoyproxy/gateway-helm"
@@ -90,6 +91,12 @@ var (
 	QuotaPolicies      = block("docs/guides/rlqs.md", "yaml", "policies:")
 	QuotaFilter        = block("docs/guides/rlqs.md", "yaml", "envoy.filters.http.rate_limit_quota")
 	ValuesForOverrides = block("docs/guides/overrides-from-a-database.md", "yaml", "extraPolicyPaths")
+
+	ComposeUp        = block(demo, "sh", "docker compose up", "localhost:10000")
+	ComposePause     = block(demo, "console", "docker compose pause")
+	ComposeSentinels = block(demo, "sh", "docker compose --env-file deploy/compose/ha.env")
+	ComposeFailover  = block(demo, "console", "kill redis-1")
+	ComposeDown      = block(demo, "sh", "down --volumes")
 )
 
 // Excerpt is the first block of code in a page that has some phrases. Without a language, it is one phrase.

@@ -25,33 +25,30 @@ const wait = 2 * time.Minute
 // redisTimeout is less than kit.RedisTimeout, because several requests wait that long for a paused or killed Redis.
 const redisTimeout = 5 * time.Second
 
-// All set-ups share one engine, and everything but Redis: each one takes the place of the one before.
+const projectName = "ratelimit-test"
+
+// All set-ups share one engine and its images.
 func TestCompose_DecidesInContainers(t *testing.T) {
 	p := newProject(t)
-	p.up(t)
-	p.acme, p.globex = p.token(t, "acme"), p.token(t, "globex")
-	t.Run("one Redis", p.decidesAloneAndWithout)
-	t.Run("ha", p.failsOver)
+	p.removeAtEnd(t)
+	t.Run("one Redis, then Sentinels", p.followsThePage)
 	t.Run("cluster", p.decidesInCluster)
 }
 
-func (p *project) decidesAloneAndWithout(t *testing.T) {
+func (p *project) decidesInCluster(t *testing.T) {
+	p.options = []string{"--env-file", filepath.Join("deploy", "compose", "cluster.env")}
+	p.compose(t, "up", "--detach", "--build")
+	p.awaitDecisions(t, p.token(t, "acme"))
+	p.awaitDecisions(t, p.token(t, "globex"))
+	p.awaitHealthAndConsole(t)
+}
+
+func (p *project) awaitHealthAndConsole(t *testing.T) {
 	kit.Await(t, wait, "the service to report itself healthy", func(ctx context.Context) error {
 		return p.engine.healthy(ctx, "ratelimit")
 	})
-	p.awaitDecisions(t, p.acme)
-	p.check(t, request{path: "/pdftalk/ingest", token: p.globex, pages: 1}, http.StatusOK)
 	kit.Await(t, wait, "the console to show that limits are enforced", func(ctx context.Context) error {
 		return p.consoleShows(ctx, "/", "Limits are enforced")
-	})
-
-	p.compose(t, "pause", "redis")
-	p.check(t, request{path: "/pdftalk/ingest", token: p.globex, pages: 1}, http.StatusServiceUnavailable)
-	p.check(t, request{path: "/resumint/tailor", token: p.globex}, http.StatusOK)
-
-	p.compose(t, "unpause", "redis")
-	kit.Await(t, wait, "the service to find Redis again", func(ctx context.Context) error {
-		return p.wants(ctx, request{path: "/pdftalk/ingest", token: p.globex, pages: 1}, http.StatusOK)
 	})
 }
 
@@ -82,18 +79,20 @@ type project struct {
 	env     []string
 	url     string   // of Envoy
 	console string   // its URL
+	admin   string   // the address of the service's pages
 	options []string // of every compose command
-	// Tokens of tenants.
-	acme, globex string
 }
 
 func newProject(t *testing.T) *project {
 	t.Helper()
 	addrs := kit.Addresses(t, 3)
-	p := &project{command: composeCommand(t), root: kit.Root(t), url: "http://" + addrs[0], console: "http://" + addrs[2]}
-	p.env = append(os.Environ(), "COMPOSE_PROJECT_NAME=ratelimit-test", "EDGE_PORT="+kit.Port(addrs[0]),
+	p := &project{
+		command: composeCommand(t), root: kit.Root(t),
+		url: "http://" + addrs[0], admin: addrs[1], console: "http://" + addrs[2],
+	}
+	p.env = append(os.Environ(), "COMPOSE_PROJECT_NAME="+projectName, "EDGE_PORT="+kit.Port(addrs[0]),
 		"ADMIN_PORT="+kit.Port(addrs[1]), "CONSOLE_PORT="+kit.Port(addrs[2]))
-	p.lengthenTimeouts(t)
+	p.lengthenTimes(t)
 	p.engine = newEngine(t)
 	if p.engine.host != "" {
 		p.env = append(p.env, "DOCKER_HOST="+p.engine.host)
@@ -104,18 +103,22 @@ func newProject(t *testing.T) *project {
 	return p
 }
 
-// lengthenTimeouts keeps a busy machine from changing an answer. With the 20 ms of docker-compose.yaml, any request
-// to PDFTalk could get 503.
-func (p *project) lengthenTimeouts(t *testing.T) {
+// lengthenTimes keeps a busy machine from changing an answer. With the 20 ms of docker-compose.yaml, any request to
+// PDFTalk could get 503, and its window could end during the failover.
+func (p *project) lengthenTimes(t *testing.T) {
 	t.Helper()
 	config := kit.Read(t, filepath.Join(p.root, "envoy", "envoy.yaml"))
 	envoy := kit.TempFile(t, "envoy.yaml", kit.LengthenTimeouts(config, kit.EnvoyTimeout))
-	kit.Check(t, os.Chmod(envoy, 0o644)) // Envoy's image has a user of its own.
-	override := kit.TempFile(t, "timeouts.yaml", fmt.Sprintf(`version: "3.8"
-services:
+	demo := kit.Read(t, filepath.Join(p.root, "envoy", "policies", "mesh.yaml"))
+	policies := kit.TempFile(t, "mesh.yaml", strings.Replace(demo, "window: 60s", "window: 1h", 1))
+	for _, path := range []string{envoy, policies, filepath.Dir(policies)} {
+		kit.Check(t, os.Chmod(path, 0o755)) // The images have users of their own.
+	}
+	override := kit.TempFile(t, "times.yaml", fmt.Sprintf(`services:
   envoy: {volumes: ["%s:/etc/envoy/envoy.yaml:ro"]}
-  ratelimit: {environment: {RATELIMIT_BUDGET: %v}}
-`, envoy, redisTimeout))
+  ratelimit: {volumes: &policies ["%s:/etc/ratelimit:ro"], environment: {RATELIMIT_BUDGET: %v}}
+  console: {volumes: *policies}
+`, envoy, filepath.Dir(policies), redisTimeout))
 	p.env = append(p.env, "COMPOSE_FILE=docker-compose.yaml:"+override)
 }
 
@@ -176,7 +179,7 @@ func lookPath(t *testing.T, program string) string {
 	return path
 }
 
-func (p *project) up(t *testing.T) {
+func (p *project) removeAtEnd(t *testing.T) {
 	t.Helper()
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -187,7 +190,6 @@ func (p *project) up(t *testing.T) {
 			t.Errorf("compose down: %v\n%s", err, out)
 		}
 	})
-	p.compose(t, "up", "--detach", "--build")
 }
 
 // compose runs one compose command, which must succeed, and returns what it printed.
@@ -213,7 +215,6 @@ func (p *project) run(ctx context.Context, args ...string) (string, error) {
 	return string(out), err
 }
 
-// token asks the file's own key maker, as its comment tells a person to.
 func (p *project) token(t *testing.T, tenant string) string {
 	t.Helper()
 	out := p.compose(t, "run", "--rm", "-T", "keys", "token", "--dir", "/keys", "--tenant", tenant)

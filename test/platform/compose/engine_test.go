@@ -125,6 +125,16 @@ func (e *engine) healthy(ctx context.Context, service string) error {
 	return fmt.Errorf("containers of %s: %+v", service, containers)
 }
 
+// list returns the JSON of the objects that have a label. The path ends where a further parameter can begin.
+func (e *engine) list(t *testing.T, path, label string) string {
+	t.Helper()
+	answer, err := e.call(t.Context(), http.MethodGet, path+"filters="+url.QueryEscape(`{"label": ["`+label+`"]}`), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return answer
+}
+
 // call speaks the engine's HTTP API.
 func (e *engine) call(ctx context.Context, method, path string, body io.Reader) (string, error) {
 	socket := strings.TrimPrefix(e.host, "unix://")
