@@ -183,7 +183,8 @@ func flagsOfGenerate(t *testing.T) string {
 	var shared, own strings.Builder
 	shared.WriteString("## `ratelimit generate`\n\nSeveral targets have these flags.\n\n| flag | default | meaning | targets |\n|---|---|---|---|\n")
 	for _, target := range targets {
-		fmt.Fprintf(&own, "\n## `ratelimit generate %s`\n\n%s\n\n| flag | default | meaning |\n|---|---|---|\n", target.Name, target.Help)
+		fmt.Fprintf(&own, "\n## `ratelimit generate %s`\n\n%s It also has [the shared flags](#ratelimit-generate).\n\n"+
+			"| flag | default | meaning |\n|---|---|---|\n", target.Name, target.Help)
 		for _, row := range flagRows(target) {
 			switch names := users[row]; {
 			case len(names) == 1:
