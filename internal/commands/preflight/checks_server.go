@@ -25,8 +25,9 @@ const (
 var networkChecks = []check{
 	{
 		id: "reachable", setups: everySetup,
-		remedy: "start the server, open the network path, or create the service's ACL user. If the server has another " +
-			"address from here: --redis-nat. If it is gone for good: SENTINEL RESET NAME or CLUSTER FORGET",
+		remedy: "start the server, open the network path, correct the password, or create the service's ACL user. If the " +
+			"server has another address from here: --redis-nat. If it is gone for good: SENTINEL RESET NAME or " +
+			"CLUSTER FORGET",
 		run: func(d *deployment, f *findings) {
 			for _, s := range d.servers() {
 				if s.err != "" {

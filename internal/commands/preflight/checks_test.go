@@ -393,7 +393,7 @@ var faults = []fault{
 	{"a hidden replica is down", healthySentinel, func(d *deployment) {
 		hideReplica(d)
 		d.nodes[0].info["connected_slaves"] = "1"
-	}, "min-replicas", report.Warn, "so may a failover", []string{"replicas"}},
+	}, "min-replicas", report.Fail, "rejects every decision", []string{"replicas"}},
 	{"one of two replicas is copying", healthySentinel, func(d *deployment) {
 		d.nodes[2].info["master_link_status"], d.nodes[2].info["master_sync_in_progress"] = "down", "1"
 	}, "min-replicas", report.Warn, "so may a failover", []string{"replicas", "replication-link"}},

@@ -95,11 +95,18 @@ func TestRun_CountsASentinelBehindAnotherAddressOnce(t *testing.T) {
 	t.Parallel()
 	for sentinels, want := range map[int]report.Status{2: report.Fail, 3: report.Pass} {
 		set := labtest.NewSentinel(t, lab.Config{Secrets: lab.NewSecrets(), Sentinels: sentinels, DownAfter: testTimeout})
-		cfg := patient("sentinel://" + labtest.NewProxy(t, "tcp", set.Sentinels()[1].Addr()).Addr() + "/mymaster")
+		alias := labtest.NewProxy(t, "tcp", set.Sentinels()[1].Addr()).Addr()
+		cfg := patient("sentinel://" + alias + "/mymaster")
 		cfg.Data, cfg.Sentinels = access(set.ServiceLogin()), access(set.SentinelLogin())
 		got := run(t, cfg)
-		if max(statuses(got)["sentinels"], report.Pass) != want || len(got.Servers) != len(set.Nodes()) {
+		if max(statuses(got)["sentinels"], report.Pass) != want || len(got.Servers) != len(set.Nodes())+1 {
 			t.Errorf("want %v for %d Sentinels:\n%s", want, sentinels, printed(t, got))
+		}
+		// The checks of each address apply to that one too.
+		send(t, set.Sentinels()[1], words("acl setuser default on nopass +@all"))
+		isOpen := func(r report.Result) bool { return r.Check == "default-user" && slices.Contains(r.Where, alias) }
+		if got := run(t, cfg); !slices.ContainsFunc(got.Results, isOpen) {
+			t.Errorf("want a finding for %s:\n%s", alias, printed(t, got))
 		}
 	}
 }
