@@ -134,6 +134,16 @@ func TestLoad_FailsWithTheFaultCommand(t *testing.T) {
 	}
 }
 
+func TestLoad_ShowsWhatTheRepairPrintsInTheBackground(t *testing.T) {
+	t.Parallel()
+	got := ratelimit(t, "load", "--target", silent(t, "tcp", "127.0.0.1:0"), "--domain", "mesh", "--rate", "10/s", "a=b",
+		"--duration", "500ms", "--fault-at", "10ms", "--fault-for", "10ms", "--fault", "true",
+		"--fault-end", "(sleep 0.1; echo later) &")
+	if !strings.Contains(got.errOut, "later") {
+		t.Errorf("%+v", got)
+	}
+}
+
 // A write to the socket of a replica that has died raises this signal.
 func TestLoad_ContinuesAfterSIGPIPE(t *testing.T) {
 	t.Parallel()
