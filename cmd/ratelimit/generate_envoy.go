@@ -85,7 +85,7 @@ func (c *generateEnvoyCmd) write(s *streams, g *generate.Generator) (string, err
 }
 
 // listeners matches the text of a bootstrap or an LDS file. It needs no valid YAML, so it also matches a template.
-var listeners = regexp.MustCompile(`(?m)(^|[{,])\s*["']?listeners["']?\s*:|\.listener\.v3\.Listener\b`)
+var listeners = regexp.MustCompile(`(?m)(^|[{,])\s*["']?(listeners|lds_config)["']?\s*:|\.listener\.v3\.Listener\b`)
 
 // backUpListeners copies the file that --output will replace, if that has listeners. The user has probably forgotten
 // --into, but a script may also use one name for both kinds of output, so this is no error.
@@ -95,17 +95,17 @@ func (c *generateEnvoyCmd) backUpListeners(s *streams) error {
 		return nil // Nothing is replaced, and writeOutput reports any error.
 	}
 	content, err := os.ReadFile(c.Output)
-	if err == nil && !listeners.Match(content) {
+	if err != nil {
+		return fmt.Errorf("--output: %w. It may have listeners, so it is not replaced: remove it, or name another file", err)
+	}
+	if !listeners.Match(content) {
 		return nil
 	}
 	backup, replaces := c.Output+".ratelimit-backup", ""
 	if _, err := os.Lstat(backup); err == nil {
 		replaces = ", in place of an earlier one"
 	}
-	if err == nil {
-		err = replaceFile(backup, string(content), old)
-	}
-	if err != nil {
+	if err := replaceFile(backup, string(content), old); err != nil {
 		return fmt.Errorf("--output: %s is not replaced, because it cannot be copied to %s: %w. "+
 			"Add --into, or name another file", c.Output, backup, err)
 	}

@@ -186,6 +186,7 @@ func TestGenerate_OutputWithoutIntoKeepsACopyOfListeners(t *testing.T) {
 		"a bootstrap": bootstrap,
 		"a template":  "{{ if .tls }}\n" + bootstrap,
 		"JSON":        `{"static_resources":{"listeners":[{"name":"edge"}]}}`,
+		"only LDS":    "dynamic_resources:\n  lds_config: {path_config_source: {path: lds.yaml}}\n",
 		"LDS":         "resources:\n- '@type': type.googleapis.com/envoy.config.listener.v3.Listener\n  name: edge\n",
 	} {
 		path := kit.TempFile(t, "envoy.yaml", original)
