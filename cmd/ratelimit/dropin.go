@@ -44,6 +44,9 @@ func (c *serveCmd) readPeer(parser *kong.Kong, command string) (environment, err
 			return nil, err
 		}
 		c.peer = peer
+		for _, flag := range serveFlags(parser) {
+			peer.Variables[flag] = peer.Variables.Of(flag)
+		}
 	}
 	env := environment(peer.Env)
 	return env, kong.Resolvers(kong.ResolverFunc(env.resolve)).Apply(parser)
@@ -57,6 +60,15 @@ func (c *serveCmd) variables() variables.Names {
 	return c.peer.Variables
 }
 
+// serveFlags returns the names of the flags of serve, with their dashes.
+func serveFlags(parser *kong.Kong) (names []string) {
+	serve := slices.IndexFunc(parser.Model.Children, func(n *kong.Node) bool { return n.Name == "serve" })
+	for _, flag := range parser.Model.Children[serve].Flags {
+		names = append(names, "--"+flag.Name)
+	}
+	return names
+}
+
 // ignoredFlags returns a warning if the arguments of drop-in mode have flags. Obeying them would switch on one that an
 // earlier release has ignored, and rejecting them would stop a deployment. It names only flags of serve, because any
 // other word may be a secret.
@@ -66,12 +78,10 @@ func ignoredFlags(parser *kong.Kong, args []string, names variables.Names) []ser
 	}
 	var flags []string
 	text := "flags have no effect in drop-in mode, which takes its settings from variables"
-	serve := slices.IndexFunc(parser.Model.Children, func(n *kong.Node) bool { return n.Name == "serve" })
-	for _, known := range parser.Model.Children[serve].Flags {
-		flag := "--" + known.Name
+	for _, flag := range serveFlags(parser) {
 		isGiven := slices.ContainsFunc(args, func(arg string) bool {
 			name, _, _ := strings.Cut(arg, "=")
-			return slices.Contains([]string{flag, "-" + known.Name, "--no-" + known.Name}, name)
+			return slices.Contains([]string{flag, flag[1:], "--no" + flag[1:]}, name)
 		})
 		if !isGiven {
 			continue
@@ -82,7 +92,7 @@ func ignoredFlags(parser *kong.Kong, args []string, names variables.Names) []ser
 			text += fmt.Sprintf(". For %s, set %s", flag, variable)
 		}
 	}
-	return []server.Warning{{Flag: strings.Join(flags, ", "), Text: text}}
+	return []server.Warning{{Flag: cmp.Or(strings.Join(flags, ", "), "unknown"), Text: text}}
 }
 
 // limitFiles is how tools read limits: policy files, or those of envoyproxy/ratelimit as its variables want them read.

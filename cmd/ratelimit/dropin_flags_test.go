@@ -61,6 +61,24 @@ func TestDropIn_WarnsOnceThatFlagsHaveNoEffect(t *testing.T) {
 	}
 }
 
+func TestDropIn_ErrorsNameVariablesAndKeepPaths(t *testing.T) {
+	for setting, want := range map[string]string{
+		"RATELIMIT_MAX_IN_FLIGHT=-1":                        "RATELIMIT_MAX_IN_FLIGHT: is -1",
+		"REDIS_AUTH_FILE=/nowhere/RATELIMIT_REDIS_PASSWORD": "open /nowhere/RATELIMIT_REDIS_PASSWORD:",
+		"RUNTIME_ROOT=/nowhere/--redis":                     "/nowhere/--redis/",
+	} {
+		t.Run(setting, func(t *testing.T) {
+			for _, pair := range onePerYear(t, "REDIS_URL="+kit.Address(t), setting) {
+				name, value, _ := strings.Cut(pair, "=")
+				t.Setenv(name, value)
+			}
+			if got := ratelimit(t); got.code == exitOK || !strings.Contains(got.errOut, want) {
+				t.Errorf("want %q, got %+v", want, got)
+			}
+		})
+	}
+}
+
 var flagOfServe = regexp.MustCompile(`--(redis|sentinel|budget|shadow)\S*`)
 
 // Each case sets what the remedy names, and the problem must then be gone.

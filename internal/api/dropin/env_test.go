@@ -55,8 +55,8 @@ func TestReadEnvironment_OfEnvoyGateway(t *testing.T) {
 	if diff := cmp.Diff(want, got, cmpopts.IgnoreFields(Settings{}, "Variables")); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
-	const flags = "--policies, --grpc-cert, --redis, --budget and --names"
-	const variables = "CONFIG_GRPC_XDS_SERVER_URL, GRPC_SERVER_TLS_CERT, REDIS_URL, RATELIMIT_BUDGET and --names"
+	const flags = "--policies, --grpc-cert, --redis-ca, --names, --redis-password-file or RATELIMIT_REDIS_PASSWORD"
+	const variables = "CONFIG_GRPC_XDS_SERVER_URL, GRPC_SERVER_TLS_CERT, REDIS_TLS_CACERT (with REDIS_TLS), --names, REDIS_AUTH"
 	if text := got.Variables.Translate(flags); text != variables {
 		t.Errorf("%s are translated as %s", flags, text)
 	}

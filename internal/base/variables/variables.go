@@ -22,13 +22,21 @@ func ownVariable(flag string) string {
 	return "RATELIMIT_" + strings.ToUpper(strings.ReplaceAll(strings.TrimPrefix(flag, "--"), "-", "_"))
 }
 
-// setting matches a flag, or the variable of a password, which has no flag.
-var setting = regexp.MustCompile(`\B--[a-z][a-z-]*\b|\bRATELIMIT_[A-Z]+_PASSWORD\b`)
+// setting matches a flag or the variable of a password, and what is before it. One in a path is the user's text.
+var setting = regexp.MustCompile(`(^|[\s(])(--[a-z][a-z-]*|RATELIMIT_[A-Z]+_PASSWORD)\b`)
+
+// fileOrVariable matches the first of two ways to give a password. In drop-in mode, a text names only the one in use.
+var fileOrVariable = regexp.MustCompile(`--[a-z]+-password-file or (RATELIMIT_)`)
 
 // Translate replaces the flags in a text. It leaves those of other commands.
 func (v Names) Translate(text string) string {
-	text = setting.ReplaceAllStringFunc(text, func(name string) string { return cmp.Or(v[name], name) })
-	return strings.ReplaceAll(text, "REDIS_SENTINEL_AUTH or REDIS_SENTINEL_AUTH", "REDIS_SENTINEL_AUTH")
+	if v == nil {
+		return text
+	}
+	return setting.ReplaceAllStringFunc(fileOrVariable.ReplaceAllString(text, "$1"), func(found string) string {
+		match := setting.FindStringSubmatch(found)
+		return match[1] + cmp.Or(v[match[2]], match[2])
+	})
 }
 
 // environment has the variables of the process, and those that dropin.ReadEnvironment has made of them.
@@ -73,12 +81,19 @@ func In(values, translated map[string]string) Names {
 		"--grpc-cert": "GRPC_SERVER_TLS_CERT", "--grpc-key": "GRPC_SERVER_TLS_KEY",
 		"--grpc-client-ca": "GRPC_CLIENT_TLS_CACERT",
 	})
+	needs := ""
+	if !e.isTrue("REDIS_TLS") {
+		needs = " (with REDIS_TLS)"
+	}
 	for _, server := range []string{"--redis", "--sentinel"} {
-		choose(hasURL && e.isTrue("REDIS_TLS"), Names{
-			server + "-ca": "REDIS_TLS_CACERT", server + "-any-name": "REDIS_TLS_SKIP_HOSTNAME_VERIFICATION",
-			server + "-cert": "REDIS_TLS_CLIENT_CERT", server + "-key": "REDIS_TLS_CLIENT_KEY",
+		choose(hasURL, Names{
+			server + "-ca": "REDIS_TLS_CACERT" + needs, server + "-any-name": "REDIS_TLS_SKIP_HOSTNAME_VERIFICATION" + needs,
+			server + "-cert": "REDIS_TLS_CLIENT_CERT" + needs, server + "-key": "REDIS_TLS_CLIENT_KEY" + needs,
 		})
 		choose(hasURL && !e.usesOwnPassword(ownVariable(server)), e.loginVariables(server))
+		if password := ownVariable(server + "-password"); v[password] == password && e.values[password+"_FILE"] != "" {
+			v[password] = password + "_FILE"
+		}
 	}
 	return v
 }
@@ -96,16 +111,14 @@ func (e environment) usesOwnPassword(server string) bool {
 
 // loginVariables are those of envoyproxy/ratelimit. Each holds user:password, or a password alone.
 func (e environment) loginVariables(server string) Names {
-	password, file := "REDIS_AUTH", "REDIS_AUTH_FILE"
+	inUse, file := "REDIS_AUTH", "REDIS_AUTH_FILE"
 	if server == "--sentinel" {
-		password, file = "REDIS_SENTINEL_AUTH", "REDIS_SENTINEL_AUTH"
-	}
-	inUse := password
-	if e.values[file] != "" {
+		inUse, file = "REDIS_SENTINEL_AUTH", "REDIS_SENTINEL_AUTH (which takes no file)"
+	} else if e.values[file] != "" {
 		inUse = file
 	}
 	return Names{
 		server + "-username": "the user in " + inUse + " (user:password)", server + "-password-file": file,
-		ownVariable(server + "-password"): password,
+		ownVariable(server + "-password"): inUse,
 	}
 }

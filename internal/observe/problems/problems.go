@@ -74,7 +74,7 @@ func limitsOf(s *Snapshot) telemetry.Enforcement {
 	case s.Policies == nil:
 		return telemetry.Enforcement{
 			Enforced: telemetry.NotAtAll, Text: "no policies are loaded yet: every request gets an error",
-			Why: "The control plane has not sent any.",
+			Why: "The control plane has not sent any, or the directory of the rules is empty.",
 		}
 	case s.IsShadow:
 		return telemetry.Enforcement{
@@ -119,7 +119,7 @@ func (f *findings) addMode(s *Snapshot, limits telemetry.Enforcement) {
 	case s.Policies == nil:
 		f.add(summary.Problem{
 			Kind: "no_policies", Severity: summary.Failure, Title: limits.Text, Why: limits.Why,
-			Remedy: "Check the connection to the source of the policies.",
+			Remedy: "Check the connection to the control plane, or add a rule file.",
 		})
 	case s.IsShadow:
 		f.add(summary.Problem{
