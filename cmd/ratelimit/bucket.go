@@ -177,7 +177,7 @@ func (c *bucketCmd) read(
 		return cause
 	}
 	cause := retry(read)
-	if c.Reset { // also if the bucket cannot be read, because a reset repairs it
+	if c.Reset { // also if that read has failed, because only the warning depends on it
 		wasUnused := cause == failure.CauseNone && !slices.ContainsFunc(found.Policies, isUsed)
 		cause = retry(func() failure.Cause {
 			_, cause := reader.Submit(context.Background(), resetsOf(covered))
