@@ -62,9 +62,11 @@ func (s *site) incidentFiles(t *testing.T) {
 // editWithoutRedis makes a policy fail open. The old pods get calls for another minute, so they need the edit too.
 func (s *site) editWithoutRedis(t *testing.T) {
 	// Helm would undo a change of the StatefulSet, so the servers stay, and refuse writes for lack of replicas.
+	// A Sentinel can make a server save its settings at any time, so the file must be restored too.
 	requireReplicas := func(n string) {
 		s.run(t, `for pod in 0 1 2; do
 			k exec ratelimit-redis-$pod -c redis -- sh -c '`+redisCLI+` config set min-replicas-to-write `+n+`'
+			k exec ratelimit-redis-$pod -c redis -- sh -c '`+redisCLI+` config rewrite' | grep -x OK
 		done`)
 	}
 	requireReplicas("3")

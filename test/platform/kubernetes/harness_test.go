@@ -137,7 +137,7 @@ func (s *site) scene(t *testing.T, name string, visitors []visitor, play func(t 
 	}) {
 		return
 	}
-	logs, _ := s.try(t.Context(), `k get pods -o wide; for p in $(k get pods -o name); do k logs $p --all-containers --prefix --tail 40 || true; done`)
+	logs, _ := s.try(t.Context(), `k get pods -o wide; for p in $(k get pods -o name); do k logs $p --all-containers --prefix || true; done`)
 	// In the test's output, these would hide the reason of the failure.
 	file := ".cache/kubernetes/log/pods-of-" + s.namespace
 	kit.Write(t, file, logs)
