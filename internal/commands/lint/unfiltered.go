@@ -20,8 +20,7 @@ func (r *route) clusters() (names []string) {
 
 // noteLimitedClusters remembers the clusters of a route, if the service limits its requests.
 func (l *linter) noteLimitedClusters(r *route) {
-	hasQuota := slices.ContainsFunc(r.filters, func(f *httpFilter) bool { return isQuota(f.HttpFilter) })
-	if !hasQuota && !slices.ContainsFunc(r.questions, question.asks) {
+	if !r.hasQuota() && !slices.ContainsFunc(r.questions, question.asks) {
 		return
 	}
 	for _, name := range r.clusters() {
