@@ -44,9 +44,7 @@ func (c *serveCmd) readPeer(parser *kong.Kong, command string) (environment, err
 			return nil, err
 		}
 		c.peer = peer
-		for _, flag := range serveFlags(parser) {
-			peer.Variables[flag] = peer.Variables.Of(flag)
-		}
+		peer.Variables.AddMissing(serveFlags(parser))
 	}
 	env := environment(peer.Env)
 	return env, kong.Resolvers(kong.ResolverFunc(env.resolve)).Apply(parser)
@@ -88,7 +86,7 @@ func ignoredFlags(parser *kong.Kong, args []string, names variables.Names) []ser
 		}
 		flags = append(flags, flag)
 		if flag != "--policy-cache" { // Drop-in mode ignores its variable too.
-			variable, _, _ := strings.Cut(names.Of(flag), "=")
+			variable, _, _ := strings.Cut(names[flag], "=")
 			text += fmt.Sprintf(". For %s, set %s", flag, variable)
 		}
 	}

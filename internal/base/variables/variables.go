@@ -9,14 +9,18 @@ import (
 	"strings"
 )
 
-// Names says for flags of `ratelimit serve` what sets them. It has all that a page names. Nil translates nothing.
+// Names maps flags of `ratelimit serve` to the variables that set them. Nil translates nothing.
 type Names map[string]string
 
 // Usual are the names in an environment that has only the variables of envoyproxy/ratelimit.
 var Usual = In(nil, nil)
 
-// Of returns what sets a flag, which must exist.
-func (v Names) Of(flag string) string { return cmp.Or(v[flag], ownVariable(flag)) }
+// AddMissing gives its RATELIMIT_ variable to each of these flags that has no entry.
+func (v Names) AddMissing(flags []string) {
+	for _, flag := range flags {
+		v[flag] = cmp.Or(v[flag], ownVariable(flag))
+	}
+}
 
 func ownVariable(flag string) string {
 	return "RATELIMIT_" + strings.ToUpper(strings.ReplaceAll(strings.TrimPrefix(flag, "--"), "-", "_"))
@@ -50,9 +54,6 @@ func In(values, translated map[string]string) Names {
 		"--policies": "RUNTIME_ROOT and RUNTIME_SUBDIRECTORY", "--shadow": "SHADOW_MODE=true",
 		"--top": "RATELIMIT_TOP=true",
 	}
-	for _, flag := range []string{"--budget", "--admin-name", "--pprof", "--http", "--http-token-file"} {
-		v[flag] = ownVariable(flag)
-	}
 	if e.values["GRPC_UDS"] != "" {
 		v["--grpc"] = "GRPC_UDS"
 	}
@@ -62,7 +63,8 @@ func In(values, translated map[string]string) Names {
 	if e.isTrue("RATELIMIT_SHADOW") && !e.isTrue("SHADOW_MODE") {
 		v["--shadow"] = "RATELIMIT_SHADOW=true"
 	}
-	// choose takes the variables of envoyproxy/ratelimit if they are read, except where one of ours is in force.
+	// choose names the variables of envoyproxy/ratelimit. It names our RATELIMIT_ variable instead if theirs are not
+	// read, or if ours is set and none of theirs overrides it.
 	choose := func(areRead bool, theirs Names) {
 		for name, variable := range theirs {
 			own := ownVariable(strings.TrimPrefix(name, "RATELIMIT_"))
