@@ -96,10 +96,7 @@ func TestGoBack_KeepsTheValuesInTheLastTwoCharts(t *testing.T) {
 	inCurrent, inLast := inCheckout(t, "."), inCheckout(t, checkouts+"/"+commits[1])
 	for _, commit := range commits {
 		inOld, goBack := inCheckout(t, checkouts+"/"+commit), inNamespace(t, excerpt.HelmGoBack)
-		hasIncidentFiles := !strings.HasPrefix(commit, "06fd9173") // 0.9.0
-		if hasIncidentFiles {
-			goBack = strings.Replace(goBack, "jq 'del(.incidentFiles)'", excerpt.HelmGoBackWithFiles.Text(t), 1)
-		}
+		goBack = strings.Replace(goBack, "jq 'del(.incidentFiles)'", excerpt.HelmGoBackWithFiles.Text(t), 1)
 		for name, history := range map[string]string{
 			"upgraded":         inOld + install + inCurrent + upgrade,
 			"incident-removed": inLast + install + addIncident(t, "zz-bot") + removeIncident(t, "zz-bot"),
@@ -116,7 +113,7 @@ func TestGoBack_KeepsTheValuesInTheLastTwoCharts(t *testing.T) {
 				// A value that is left behind would fail the next edit, or return with the next upgrade.
 				s.run(t, inOld+upgrade+"\n"+inCurrent+upgrade)
 				got := s.run(t, `k get deployment/ratelimit --output 'jsonpath={.spec.minReadySeconds} {..image} {..args}'`)
-				wantFiles := hasIncidentFiles && name == "incident-left"
+				wantFiles := name == "incident-left"
 				if !strings.HasPrefix(got, "10 older ") || strings.Contains(got, "incident-files") != wantFiles {
 					t.Errorf("want minReadySeconds of 10, the older image, and incident files: %v, got %s", wantFiles, got)
 				}
