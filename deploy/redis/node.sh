@@ -91,7 +91,10 @@ cluster) grant cluster-users.acl ;;
 *) grant users.acl ;;
 esac
 case $kind in
-sentinel) exec redis-server /state/sentinel.conf --sentinel "$@" ;;
+sentinel)
+	if [ -e /pod/hosts.sh ]; then sh /pod/hosts.sh & fi
+	exec redis-server /state/sentinel.conf --sentinel "$@"
+	;;
 cluster)
 	if protects_bus; then set -- --cluster-bus-port-protected-mode no "$@"; fi
 	exec redis-server /state/cluster.conf "$@"

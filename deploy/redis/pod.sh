@@ -1,6 +1,6 @@
 #!/bin/sh
 # pod.sh probe-KIND|stop-KIND: the readiness probes and the hooks of a Kubernetes pod in which node.sh runs a redis and a
-# sentinel.
+# sentinel. It also runs in the pods of older charts, which have no /pod.
 set -u
 
 REDISCLI_AUTH=$(cat /passwords/all/OPERATOR_PASSWORD)
@@ -48,6 +48,8 @@ probe-redis)
 	esac
 	;;
 probe-sentinel)
+	# If hosts.sh has been killed, the addresses in /etc/hosts would go stale.
+	if [ -e /pod/hosts.sh ]; then sh /pod/hosts.sh >/dev/null 2>&1 & fi
 	# If a network policy rejects a connection at first, as it can while a pod is new, Sentinel tries the same socket again
 	# and then polls its old error with a whole core. Setting an account, even to what it is, makes it open new ones.
 	before=$(cpu) && sleep 1

@@ -165,9 +165,11 @@ func lasting(object runtime.Object) any {
 		return slices.Sorted(maps.Keys(o.Data))
 	case *appsv1.StatefulSet:
 		pod := o.Spec.Template.Spec
+		// An emptyDir ends with its pod.
+		volumes := slices.DeleteFunc(slices.Clone(pod.Volumes), func(v corev1.Volume) bool { return v.EmptyDir != nil })
 		return []any{
 			o.Spec.Selector, o.Spec.ServiceName, o.Spec.PodManagementPolicy, o.Spec.VolumeClaimTemplates,
-			pod.SecurityContext, pod.Volumes, pod.Containers[0].Env, pod.Containers[1].Env,
+			pod.SecurityContext, volumes, pod.Containers[0].Env, pod.Containers[1].Env,
 		}
 	default:
 		return object != nil

@@ -5,6 +5,7 @@ package deploy_test
 import (
 	"context"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -27,6 +28,12 @@ func releasedDeploy(t *testing.T, commit string) string {
 	dir := t.TempDir()
 	kit.Output(t, "sh", "-c", `git -C ../../.. archive "$1" deploy | tar -x -C "$2"`, "sh", commit, dir)
 	return filepath.Join(dir, "deploy")
+}
+
+// rollBackScripts gives the pod the ConfigMap of chart 0.11.0, the last one without hosts.sh and without snapshots.
+func (p *pod) rollBackScripts() {
+	kit.Check(p.t, os.RemoveAll(p.root+"/deploy/redis"))
+	kit.Output(p.t, "cp", "-r", releasedDeploy(p.t, "d496d259")+"/redis", p.root+"/deploy")
 }
 
 func TestUpgrade_GrantsNewCommandsAndKeepsTheState(t *testing.T) {

@@ -7,6 +7,7 @@
 {{- $domain := printf "%s.%s" $name (include "ratelimit.serviceDomain" .) }}
 {{- $passwords := .Values.redis.passwords | default $name }}
 # Three pods, each with a Redis and a Sentinel. The first pod has the first master, and after a failover any of them.
+# Never scale it: the Sentinels go on counting those that are gone, and then lack a majority for a failover.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -24,8 +25,9 @@ spec:
       labels: {{ merge (dict "app" $name) (.Values.redis.podLabels | default dict) (include "ratelimit.meshLabels" . | fromYaml) | toJson }}
       {{- $users := print (.Files.Get "files/redis/users.acl") (.Files.Get "files/redis/sentinel-users.acl") }}
       {{- $checksum := regexReplaceAll `#.*|\s` $users "" | sha256sum }}
+      {{- $evictable := dict "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes" "pod" }}
       # node.sh grants new commands when it starts, so new ACL rules need new pods.
-      annotations: {{ merge (dict "checksum/acl" $checksum) (.Values.redis.podAnnotations | default dict) | toJson }}
+      annotations: {{ merge (dict "checksum/acl" $checksum) (.Values.redis.podAnnotations | default dict) $evictable | toJson }}
     spec:
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{ toJson . }}
@@ -53,6 +55,16 @@ spec:
         whenUnsatisfiable: DoNotSchedule
         nodeTaintsPolicy: Honor
         labelSelector: {matchLabels: {app: {{ $name }}}}
+      # Copies the hosts file, so that hosts.sh can write it. Copies the scripts for the probes and the hooks too, because a
+      # rollback replaces the ConfigMap while this pod still needs them.
+      initContainers:
+      - name: copy-files
+        image: {{ .Values.redis.image }}
+        command: [sh, -c, cat /etc/hosts >/pod/hosts && cp /deploy/redis/*.sh /pod]
+        {{- include "ratelimit.redisContainerSettings" .Values.redis.sentinelResources }}
+        volumeMounts:
+        - {name: configuration, mountPath: /deploy/redis}
+        - {name: pod, mountPath: /pod}
       containers:
       {{- range $kind, $port := dict "redis" 6379 "sentinel" 26379 }}
       - name: {{ $kind }}
@@ -63,22 +75,20 @@ spec:
         - {name: ANNOUNCE_HOST, value: $(POD).{{ $domain }}}
         - {name: REDIS_MASTER_HOST, value: {{ $name }}-0.{{ $domain }}}
         ports: [{name: {{ $kind }}, containerPort: {{ $port }}}]
-        readinessProbe: {exec: {command: [sh, /deploy/redis/pod.sh, probe-{{ $kind }}]}, periodSeconds: 5, timeoutSeconds: 5}
-        lifecycle: {preStop: {exec: {command: [sh, /deploy/redis/pod.sh, stop-{{ $kind }}]}}}
-        {{- with get $.Values.redis (eq $kind "redis" | ternary "resources" "sentinelResources") }}
-        resources: {{ toJson . }}
-        {{- else }}
-        resources: {requests: {cpu: 100m, memory: 64Mi}, limits: {memory: 1Gi}}
-        {{- end }}
-        securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+        readinessProbe: {exec: {command: [sh, /pod/pod.sh, probe-{{ $kind }}]}, periodSeconds: 5, timeoutSeconds: 5}
+        lifecycle: {preStop: {exec: {command: [sh, /pod/pod.sh, stop-{{ $kind }}]}}}
+        {{- include "ratelimit.redisContainerSettings" (get $.Values.redis (eq $kind "redis" | ternary "resources" "sentinelResources")) }}
         volumeMounts:
         - {name: configuration, mountPath: /deploy/redis}
         - {name: passwords, mountPath: /passwords/all}
         - {name: state, mountPath: /state}
+        - {name: pod, mountPath: /pod}
+        - {name: pod, mountPath: /etc/hosts, subPath: hosts}
       {{- end }}
       volumes:
       - {name: configuration, configMap: {name: {{ $name }}}}
       - {name: passwords, secret: {secretName: {{ $passwords }}}}
+      - {name: pod, emptyDir: {medium: Memory}}
   # Redis and Sentinel rewrite their configuration at every failover, and must find it again. Buckets are saved
   # here when a pod is stopped.
   volumeClaimTemplates:
