@@ -92,7 +92,7 @@ cluster) grant cluster-users.acl ;;
 esac
 case $kind in
 sentinel)
-	if [ -e /pod/hosts.sh ]; then sh /pod/hosts.sh & fi
+	[ ! -e /pod/hosts.sh ] || sh /pod/hosts.sh || true
 	exec redis-server /state/sentinel.conf --sentinel "$@"
 	;;
 cluster)

@@ -35,6 +35,18 @@ is_known() {
 	done
 }
 
+# has_wrong_link: Sentinel is connected to the old address of a replica, which another pod has inherited. It would keep that
+# connection, and promote the wrong server. A redis-cli before 7.4 has no connection timeout (-t), and finds nothing.
+has_wrong_link() {
+	sentinel replicas mymaster | awk '
+		name == "ip" {host = $0}
+		name == "runid" {id = $0}
+		name == "flags" && $0 == "slave" {print host, id}
+		{name = $0}' | while read -r host id; do
+		redis -t 1 -h "$host" info server | grep ^run_id: | grep -v "^run_id:$id"
+	done | grep -q .
+}
+
 case $1 in
 probe-redis)
 	# The disruption budget must not let the next pod go before this one has a copy of the buckets. A password that is
@@ -53,7 +65,7 @@ probe-sentinel)
 	# If a network policy rejects a connection at first, as it can while a pod is new, Sentinel tries the same socket again
 	# and then polls its old error with a whole core. Setting an account, even to what it is, makes it open new ones.
 	before=$(cpu) && sleep 1
-	if [ $(($(cpu) - before)) -gt 10 ]; then
+	if [ $(($(cpu) - before)) -gt 10 ] || has_wrong_link; then
 		sentinel set mymaster auth-user "$(awk '$2 == "auth-user" {print $4}' /state/sentinel.conf)"
 		sentinel config set sentinel-user "$(awk '$2 == "sentinel-user" {print $3}' /state/sentinel.conf)"
 	fi

@@ -25,7 +25,8 @@ const (
 func startRefresher(t *testing.T) *pod {
 	p := newRedisPod(t, render(t, ""), 0)
 	p.write("/etc", map[string]string{"hosts": kubeletLines})
-	p.start("sentinel", "--bind", p.ip)
+	sentinel := p.start("sentinel", "--bind", p.ip)
+	labtest.Eventually(t, "the Sentinel", func() bool { return strings.Contains(sentinel.Log(), "+monitor") })
 	return p
 }
 
@@ -56,17 +57,19 @@ func (p *pod) awaitHosts(want ...string) {
 
 func TestHosts_KeepsTheLastAnswerUnlessAnotherPodHasTheAddress(t *testing.T) {
 	t.Parallel()
-	const long = "fd00:1111:2222:3333:4444:5555:6666:7777"
+	const long, unreachable = "fd00:1111:2222:3333:4444:5555:6666:7777", "233.252.0.1"
 	p := startRefresher(t)
 	for _, step := range []struct {
 		name      string
 		dns, want []string
 	}{
-		{"the first answers", []string{"10.0.0.2", long}, []string{"10.0.0.2", long}},
+		{"the first answer", []string{"10.0.0.2", ""}, []string{"10.0.0.2", ""}},
+		{"an IPv6 address", []string{"10.0.0.2", long}, []string{"10.0.0.2", long}},
 		{"no answer, and a shorter address", []string{"", "10.0.0.3"}, []string{"10.0.0.2", "10.0.0.3"}},
-		{"pod 2 inherits from pod 1", []string{"", "10.0.0.2"}, []string{"", "10.0.0.2"}},
+		{"pod 2 inherits from pod 1", []string{"", "10.0.0.2"}, []string{unreachable, "10.0.0.2"}},
+		{"a DNS cache still has pod 1", []string{"10.0.0.2", "10.0.0.2"}, []string{"10.0.0.2", "10.0.0.2"}},
 		{"pod 1 returns", []string{"10.0.0.4", ""}, []string{"10.0.0.4", "10.0.0.2"}},
-		{"a DNS cache has the address of this pod", []string{ownAddress, ""}, []string{"", "10.0.0.2"}},
+		{"a DNS cache has the address of this pod", []string{ownAddress, ""}, []string{unreachable, "10.0.0.2"}},
 	} {
 		t.Log(step.name)
 		p.setDNS(step.dns[0], step.dns[1])
