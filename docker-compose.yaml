@@ -7,7 +7,7 @@
 x-node: &node
   image: docker.io/library/redis:8.12-alpine
   volumes: [/state, "./deploy:/deploy:ro", "service-passwords:/passwords/service:ro", "server-passwords:/passwords/servers:ro"]
-  environment: {REDIS_MASTER_HOST: "${STORE_NET:-172.31.213}.101"}
+  environment: {REDIS_MASTER_HOST: "${STORE_NET:-172.31.213}.101", REDIS_SNAPSHOTS: "${REDIS_SNAPSHOTS:-true}"}
   depends_on:
     passwords: {condition: service_completed_successfully}
   # Root, because a new volume belongs to root, but without privileges.
@@ -15,6 +15,8 @@ x-node: &node
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
+  # For the last snapshot. While Redis cannot write that, it refuses to stop, and is killed after this time.
+  stop_grace_period: 60s
   restart: unless-stopped
 
 x-master: &master {<<: *node, profiles: [ha], entrypoint: [sh, /deploy/redis/node.sh, master]}
@@ -80,11 +82,13 @@ services:
     deploy: {replicas: "${STANDALONE:-1}"}
     command:
       - redis-server
-      # Save nothing: limits may be lost in a restart, and a fork for a snapshot would delay decisions.
+      # Snapshots, as in deploy/redis/redis.conf. To turn them off, write "" for "60 1".
       - --save
-      - ""
-      - --appendonly
+      - "60 1"
+      - --stop-writes-on-bgsave-error
       - "no"
+      - --dir
+      - /data
       # If memory is full, remove the bucket that would be full again soonest.
       - --maxmemory
       - 256mb
@@ -93,8 +97,10 @@ services:
       # There is no password, because only the service and the console are on the network "store".
       - --protected-mode
       - "no"
+    volumes: ["snapshots:/data"]
     networks: [store]
     healthcheck: {test: [CMD, redis-cli, ping], interval: 5s, timeout: 2s}
+    stop_grace_period: 60s
     restart: unless-stopped
 
   pdftalk: &backend
@@ -165,5 +171,6 @@ networks:
 
 volumes:
   keys: {}
+  snapshots: {}
   service-passwords: {}
   server-passwords: {}

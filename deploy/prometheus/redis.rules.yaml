@@ -28,6 +28,15 @@ groups:
           summary: "{{ $labels.instance }} is out of memory and drops buckets, which start full again"
           runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#limits-are-not-what-you-want
 
+      # Decisions go on, so nothing else shows this. Redis tries again every few seconds.
+      - alert: RatelimitSnapshotsFail
+        expr: redis_rdb_last_bgsave_status == 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write snapshots, so a restart can undo all charges since its last one"
+          runbook_url: https://github.com/honestlimit/ratelimit/blob/main/docs/alerts.md#the-next-failure-would-hurt
+
       - alert: RatelimitReplicaSilent
         expr: max by (namespace, job, instance, slave_ip, slave_port) (redis_connected_slave_lag_seconds) > 5
         for: 1m

@@ -2,6 +2,7 @@
 # node.sh KIND [OPTION...]: runs a master, replica, sentinel or cluster node in a container, with the configuration beside
 # this file and the passwords in /passwords/*/. Options go to the server. /state must survive a restart.
 # REDIS_MASTER_HOST is the address of the first master. ANNOUNCE_HOST is the name of this node, if its address can change.
+# REDIS_SNAPSHOTS=false turns snapshots off.
 set -eu
 
 kind=$1
@@ -14,6 +15,8 @@ for file in /passwords/*/*; do
 done
 
 render() { sh "${0%/*}/render.sh" "${0%/*}/$1"; }
+# snapshots.sh turns snapshots on, for new volumes as for old ones.
+render_data_node() { render redis.conf && echo 'save ""'; }
 
 configure() {
 	umask 077
@@ -28,13 +31,13 @@ configure() {
 		;;
 	cluster)
 		render cluster-users.acl >/state/cluster-users.acl
-		render redis.conf >/state/redis.conf
+		render_data_node >/state/redis.conf
 		render cluster.conf >/state/cluster.conf
 		;;
 	*)
 		render users.acl >/state/users.acl
 		{
-			render redis.conf
+			render_data_node
 			[ -z "$host" ] || echo "replica-announce-ip $host"
 			# In Kubernetes, all nodes are started alike, the first master too.
 			[ "$kind" = master ] || [ "$host" = "$REDIS_MASTER_HOST" ] ||
@@ -78,12 +81,17 @@ protects_bus() {
 	redis-server --version | awk -F '[=.]' '{ exit !($1 == "Redis server v" && $2 * 1000 + $3 >= 8012) }'
 }
 
-# Redis and Sentinel write into their files, so these are made only once. A master that restarts is empty, and its replicas
-# would copy that: wait until one of them has been promoted.
+# Redis and Sentinel write into their files, so these are made only once. A crashed master restarts from its last snapshot,
+# and its replicas would copy that: wait until one of them has been promoted.
 if [ ! -e "/state/configured-$kind" ]; then
 	configure
 elif [ "$kind" != sentinel ]; then
 	sleep 10
+fi
+if [ "$kind" != sentinel ]; then
+	. "${0%/*}/snapshots.sh"
+	# Redis must start even if the volume is full.
+	save=$(set +e && set_up_snapshots) || set -- --save "$save" --stop-writes-on-bgsave-error no "$@"
 fi
 case $kind in
 sentinel) grant sentinel-users.acl ;;

@@ -73,6 +73,9 @@ probe-sentinel)
 	sentinel replicas mymaster | grep -q -e role-reported -e NOAUTH
 	;;
 stop-redis)
+	# The next pod can be of an older chart, which has less memory and does not check that. A newer one restores the snapshots.
+	. "${0%/*}/snapshots.sh"
+	if has_our_snapshots && [ "$(redis config set save '')" = OK ]; then store without_snapshots; fi
 	# A master hands over, which is much faster than to be found dead. With one replica, the next master could not write.
 	# If all pods are being stopped, the replicas are gone after the pause.
 	if has_both_replicas && sleep 3; then
@@ -84,7 +87,8 @@ stop-redis)
 		*".${ANNOUNCE_HOST#*.}") redis replicaof "$master" 6379 && redis config rewrite ;;
 		esac
 	fi
-	redis save # for when no other pod has the buckets
+	# Redis then saves once, after its last write, and stops even if the volume is full. Before 7.0, it lacks this setting.
+	[ "$(redis config set shutdown-on-sigterm 'save force')" = OK ] || redis save
 	;;
 stop-sentinel)
 	during 25 answers # It leads the handover.

@@ -185,7 +185,7 @@ func failedSnapshot(t *testing.T, s *secrets) faultyStore {
 			if err := os.Mkdir(filepath.Join(dir["dir"], "dump.rdb"), 0o700); err != nil {
 				t.Fatal(err)
 			}
-			st.do(t, "CONFIG", "SET", "save", "3600 1")
+			st.do(t, "CONFIG", "SET", "save", "3600 1", "stop-writes-on-bgsave-error", "yes")
 			st.do(t, "BGSAVE")
 			labtest.Eventually(t, "the snapshot to fail", func() bool {
 				info, err := st.admin.Info(context.Background(), "persistence").Result()

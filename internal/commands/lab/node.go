@@ -364,6 +364,7 @@ func sentinelSource(i int) string { return fmt.Sprintf("127.2.0.%d", i+1) }
 func (s *Set) dataLines(spec nodeSpec) []string {
 	lines := []string{
 		"repl-diskless-sync-delay 0", // nobody waits for a second replica here
+		`save ""`,                    // A drill's node comes back empty, and no fork disturbs its measurements.
 		fmt.Sprintf("min-replicas-to-write %d", s.cfg.MinReplicas),
 	}
 	if slices.Contains(s.cfg.RedisLines, "cluster-enabled yes") { // The default port of its bus may be in use.

@@ -70,7 +70,7 @@ func TestStore_ServerStates(t *testing.T) {
 			want:   failure.CauseNoReplicas,
 		},
 		"writes stopped after a failed snapshot": {
-			lines: []string{"save 3600 1"},
+			lines: []string{"save 3600 1", "stop-writes-on-bgsave-error yes"},
 			breaks: func(t *testing.T, admin *redis.Client) {
 				obstruct(t, admin)
 				do(t, admin, "bgsave")

@@ -36,6 +36,10 @@ func (p *pod) rollBackScripts() {
 	kit.Output(p.t, "cp", "-r", releasedDeploy(p.t, "d496d259")+"/redis", p.root+"/deploy")
 }
 
+func (p *pod) upgradeScripts() {
+	kit.Output(p.t, "cp", "-r", "../../../deploy/redis", p.root+"/deploy")
+}
+
 func TestUpgrade_GrantsNewCommandsAndKeepsTheState(t *testing.T) {
 	program, released, all := kit.Binary(t), releasedDeploy(t, withoutPTTL), render(t, "")
 	spec := get[*appsv1.StatefulSet](all, "ratelimit-redis").Spec.Template.Spec

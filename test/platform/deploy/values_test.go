@@ -47,7 +47,7 @@ policyConfigMaps: [{name: team, keys: [policies.yaml]}]
 redis:
   storageClass: fast
   storageSize: 5Gi
-  resources: {limits: {memory: 2Gi}}
+  resources: {limits: {memory: 3Gi}}
   sentinelResources: {limits: {memory: 128Mi}}
 `)
 	service := get[*appsv1.Deployment](all, "ratelimit").Spec
@@ -71,7 +71,7 @@ redis:
 		{"further policies", sources[1].ConfigMap.Items[0].Path, "team_policies.yaml"},
 		{"storage class", *claim.StorageClassName, "fast"},
 		{"storage size", claim.Resources.Requests.Storage(), "5Gi"},
-		{"Redis memory", servers[0].Resources.Limits.Memory(), "2Gi"},
+		{"Redis memory", servers[0].Resources.Limits.Memory(), "3Gi"},
 		{"Sentinel memory", servers[1].Resources.Limits.Memory(), "128Mi"},
 	} {
 		if fmt.Sprint(c.got) != fmt.Sprint(c.want) {

@@ -6,6 +6,8 @@
 {{- $name := printf "%s-redis" $service }}
 {{- $domain := printf "%s.%s" $name (include "ratelimit.serviceDomain" .) }}
 {{- $passwords := .Values.redis.passwords | default $name }}
+{{- $forRedis := dict "resources" .Values.redis.resources "limit" "2Gi" }}
+{{- $forSentinel := dict "resources" .Values.redis.sentinelResources "limit" "1Gi" }}
 # Three pods, each with a Redis and a Sentinel. The first pod has the first master, and after a failover any of them.
 # Never scale it: the Sentinels go on counting those that are gone, and then lack a majority for a failover.
 apiVersion: apps/v1
@@ -34,6 +36,7 @@ spec:
       {{- end }}
       {{- include "ratelimit.scheduling" .Values.redis }}
       automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 80 # 20 for the handover, 10 for the replicas to catch up, and the last snapshot
       {{- with .Values.redis.podSecurityContext }}
       securityContext: {{ toJson . }}
       {{- else }}
@@ -61,7 +64,7 @@ spec:
       - name: copy-files
         image: {{ .Values.redis.image }}
         command: [sh, -c, cat /etc/hosts >/pod/hosts && cp /deploy/redis/*.sh /pod]
-        {{- include "ratelimit.redisContainerSettings" .Values.redis.sentinelResources }}
+        {{- include "ratelimit.redisContainerSettings" $forSentinel }}
         volumeMounts:
         - {name: configuration, mountPath: /deploy/redis}
         - {name: pod, mountPath: /pod}
@@ -74,10 +77,13 @@ spec:
         - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
         - {name: ANNOUNCE_HOST, value: $(POD).{{ $domain }}}
         - {name: REDIS_MASTER_HOST, value: {{ $name }}-0.{{ $domain }}}
+        {{- if and (eq $kind "redis") (eq (toString $.Values.redis.snapshots) "false") }}
+        - {name: REDIS_SNAPSHOTS, value: "false"}
+        {{- end }}
         ports: [{name: {{ $kind }}, containerPort: {{ $port }}}]
         readinessProbe: {exec: {command: [sh, /pod/pod.sh, probe-{{ $kind }}]}, periodSeconds: 5, timeoutSeconds: 5}
         lifecycle: {preStop: {exec: {command: [sh, /pod/pod.sh, stop-{{ $kind }}]}}}
-        {{- include "ratelimit.redisContainerSettings" (get $.Values.redis (eq $kind "redis" | ternary "resources" "sentinelResources")) }}
+        {{- include "ratelimit.redisContainerSettings" (eq $kind "redis" | ternary $forRedis $forSentinel) }}
         volumeMounts:
         - {name: configuration, mountPath: /deploy/redis}
         - {name: passwords, mountPath: /passwords/all}
@@ -89,8 +95,8 @@ spec:
       - {name: configuration, configMap: {name: {{ $name }}}}
       - {name: passwords, secret: {secretName: {{ $passwords }}}}
       - {name: pod, emptyDir: {medium: Memory}}
-  # Redis and Sentinel rewrite their configuration at every failover, and must find it again. Buckets are saved
-  # here when a pod is stopped.
+  # Redis and Sentinel rewrite their configuration at every failover, and must find it again. The snapshots are
+  # here too.
   volumeClaimTemplates:
   - metadata: {name: state}
     spec:
