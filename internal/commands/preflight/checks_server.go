@@ -190,8 +190,8 @@ var networkChecks = []check{
 	},
 	{
 		id: "slow", setups: everySetup,
-		remedy: "find the cause with SLOWLOG GET and LATENCY DOCTOR. Commands over all keys, the deletion of large keys " +
-			"and forks do not belong on the Redis of a rate limiter",
+		remedy: "find the cause with SLOWLOG GET and LATENCY DOCTOR. Commands over all keys and the deletion of large " +
+			"keys do not belong on the Redis of a rate limiter",
 		run: func(d *deployment, f *findings) {
 			for _, n := range f.answered(d.nodes, "SLOWLOG GET") {
 				if n.slow.count > 0 {
@@ -295,9 +295,7 @@ var memoryChecks = []check{
 	},
 	{
 		id: "persistence", setups: everySetup,
-		remedy: `CONFIG SET save "" and CONFIG SET appendonly no,
-			and the same in redis.conf: buckets are worth seconds, and a ` +
-			"fork stalls all decisions",
+		remedy: "free or repair the disk. The log of Redis says what has failed",
 		run: func(d *deployment, f *findings) {
 			for _, n := range f.answered(d.nodes, "INFO", "CONFIG GET") {
 				saves, appends := n.config["save"] != "", n.config["appendonly"] == "yes"
@@ -306,27 +304,24 @@ var memoryChecks = []check{
 					f.fail(n.address, "the last snapshot failed")
 				case saves && n.config["stop-writes-on-bgsave-error"] == "yes":
 					r := f.warn(n.address, "takes snapshots, and rejects every decision (MISCONF) after one has failed")
-					r.Remedy = `CONFIG SET save "", or stop-writes-on-bgsave-error no, and the same in redis.conf`
+					r.Remedy = "CONFIG SET stop-writes-on-bgsave-error no, and the same in redis.conf"
 				}
 				switch {
 				case appends && n.info["aof_last_write_status"] == "err":
 					f.fail(n.address, "the last write to the append-only file failed")
 				case appends && n.config["appendfsync"] == "always":
 					r := f.warn(n.address, "appendfsync always: every decision waits for the disk")
-					r.Remedy = "CONFIG SET appendfsync everysec, or appendonly no"
+					r.Remedy = "CONFIG SET appendfsync everysec, and the same in redis.conf"
 				}
 				fork := time.Duration(n.info.Int("latest_fork_usec")) * time.Microsecond
 				if fork > d.cfg.Budget {
-					f.warn(n.address, "the last fork stalled it for %s, with a budget of %s", short(fork), short(d.cfg.Budget))
+					r := f.warn(n.address, "the last fork stalled it for %s, with a budget of %s", short(fork), short(d.cfg.Budget))
+					r.Remedy = "raise --budget, or spread the buckets over a Cluster: a fork takes longer with more of them"
 				}
-				switch {
-				case saves || appends:
+				if saves || appends {
 					f.pass("buckets survive a restart, and the last fork took less than the budget")
-				case d.setup == redisconn.Standalone:
-					f.pass("none: no fork stalls decisions, and buckets start full after a restart")
-				default:
-					f.pass("none, so no fork stalls decisions. Do not let a dead master restart before a replica is promoted: it " +
-						"would come back empty, and its replicas copy that")
+				} else {
+					f.pass("none, so a restart can reset all buckets. Daily and monthly quotas need snapshots")
 				}
 			}
 		},

@@ -97,6 +97,8 @@ var (
 	ComposeSentinels = block(demo, "sh", "docker compose --env-file deploy/compose/ha.env")
 	ComposeFailover  = block(demo, "console", "kill redis-1")
 	ComposeDown      = block(demo, "sh", "down --volumes")
+
+	ComposeSaveAtStop = block(upgrades, "sh", "docker compose", "1 2 3")
 )
 
 // Excerpt is the first block of code in a page that has some phrases. Without a language, it is one phrase.

@@ -41,6 +41,9 @@ var (
 	EditDeploy    = block(change, "sh", "cp -r edited/.")
 	ConfirmReload = block(change, "sh", "changed_at", "last_error")
 
+	StuckFailoverBegin = block(redisDown, "text", "down-after-milliseconds 3600000")
+	StuckFailoverEnd   = block(redisDown, "text", "down-after-milliseconds 3000\n")
+
 	NewAddressSentinels = block(redisDown, "text", "SENTINEL MONITOR", "10.0.0.7", "PASSWORD")
 	NewAddressReplicas  = block(redisDown, "text", "REPLICAOF 10.0.0.7")
 )

@@ -39,6 +39,7 @@ func TestKubernetes(t *testing.T) {
 		}
 	}) {
 		upgraded.drain(t)
+		upgraded.run(t, "kubectl delete namespace $NS --wait=false")
 	}
 }
 
@@ -73,7 +74,8 @@ func chart(t *testing.T) {
 	s.scene(t, "DeleteMaster", both(handover), s.keepingCounts(`k delete pod `+master))
 	s.scene(t, "DeleteAllOfRedis", both(failover), s.keepingCounts(`k delete pods --selector app=ratelimit-redis`))
 	s.scene(t, "EditWithoutRedis", nil, s.editWithoutRedis)
-	s.scene(t, "GoBack", both(0), s.keepingCounts(addIncident(t, "zz-attack")+
+	// The released chart has other Redis pods.
+	s.scene(t, "GoBack", both(3*handover), s.keepingCounts(addIncident(t, "zz-attack")+
 		inCheckout(t, ".cache/kubernetes/released")+"IMAGE=test.invalid/ratelimit:released\n"+excerpt.HelmGoBack.Text(t)))
 	// Helm's own --wait can return or fail while a workload is still being deleted.
 	const uninstall = "helm uninstall ratelimit --namespace $NS\n" +
@@ -104,13 +106,31 @@ func (s *site) upgrade(t *testing.T) {
 			--set image=test.invalid/ratelimit:released,redis.image=docker.io/library/redis:8.6-alpine`+values)
 		s.startEnvoy(t)
 	})
-	s.scene(t, "Upgrade", both(failover), s.failingOver(inNamespace(t, excerpt.HelmUpgrade)))
+	s.scene(t, "OldPodsWithNewScripts", both(handover), s.keepingCounts(`chart=`+t.TempDir()+`
+		cp -rL .cache/kubernetes/released/deploy/helm/ratelimit/. $chart
+		cp deploy/redis/*.sh $chart/files/redis
+		helm upgrade ratelimit $chart --namespace $NS --reuse-values
+		k annotate pods --all touched=yes # The kubelet then updates their files immediately.
+		until k exec ratelimit-redis-0 -c redis -- test -e /deploy/redis/hosts.sh; do sleep 1; done
+		k delete pod ratelimit-redis-0`))
+	for _, step := range []struct{ name, script, save string }{
+		{"Upgrade", inNamespace(t, excerpt.HelmUpgradeForSnapshots), "60 1"},
+		{"Rollback", `helm rollback ratelimit 1 --namespace $NS`, ""},
+		{"UpgradeWithTheOldMemoryLimit", inNamespace(t, excerpt.HelmUpgrade), ""},
+	} {
+		s.scene(t, step.name, both(3*handover), func(t *testing.T) {
+			s.keepingCounts(step.script)(t)
+			s.wantSave(t, step.save)
+		})
+	}
 	s.scene(t, "AfterUpgrade", nil, func(t *testing.T) {
 		for _, pod := range []string{"0", "1", "2"} {
 			if got := s.run(t, "k exec ratelimit-redis-"+pod+" -c redis -- sh -c '"+redisCLI+" acl dryrun ratelimit pttl rl:a'"); got != "OK" {
 				t.Errorf("Redis %s: %s", pod, got)
 			}
 		}
+		s.run(t, `k logs ratelimit-redis-0 -c sentinel | grep 'this image has no getent'`)
+		s.run(t, `k logs ratelimit-redis-0 -c redis | grep 'takes no snapshots.*limit of 1024Mi'`)
 		if got := s.run(t, outsideAmbient); got != "0" {
 			t.Errorf("the upgrade has taken %s pods out of ambient mode", got)
 		}
@@ -124,9 +144,9 @@ func (s *site) upgrade(t *testing.T) {
 	})
 	s.scene(t, "RollService", both(0), s.keepingCounts(`k rollout restart deployment/ratelimit`))
 	// The next master can be the next pod that is replaced.
-	s.scene(t, "RollRedis", both(3*handover), s.keepingCounts(`k rollout restart statefulset/ratelimit-redis`))
-	s.scene(t, "KillMaster", both(failover), s.failingOver(`pod=`+master+`
-		k exec $pod -c redis -- sh -c '`+redisCLI+` shutdown nosave now' || true
+	s.scene(t, "RollRedis", both(3*handover), s.keepingCounts(inNamespace(t, excerpt.HelmUpgradeForSnapshots)))
+	// If the Sentinels find no leader before it is back, it stays the master, with its snapshot.
+	s.scene(t, "KillMaster", both(failover), s.keepingCounts(awaitSnapshot+`redis $pod shutdown nosave now || true
 		k wait pod/$pod --timeout 2m --for 'jsonpath={.status.containerStatuses[0].restartCount}=1'`))
 }
 
@@ -187,17 +207,6 @@ func (s *site) keepingCounts(script string) func(*testing.T) {
 	return func(t *testing.T) {
 		if !s.keepsCounts(t, script) {
 			t.Error("the counts are lost")
-		}
-	}
-}
-
-// failingOver plays a script that ends the master without a handover. If the Sentinels find no leader before it is back, it
-// stays the master, and has lost its counts.
-func (s *site) failingOver(script string) func(*testing.T) {
-	return func(t *testing.T) {
-		before := s.run(t, "echo "+master)
-		if !s.keepsCounts(t, script) && s.run(t, "echo "+master) != before {
-			t.Error("the next master has lost the counts")
 		}
 	}
 }

@@ -34,7 +34,7 @@ outside() {
 control_plane() {
 	HOSTNAME=control
 	mount -t tmpfs tmpfs /run
-	mkdir -p /run/cluster/disks/{1..15}
+	for disk in /run/cluster/disks/{1..15}; do mount --mkdir -t tmpfs -o size=1g,mode=755 tmpfs $disk; done
 	export HOME=/run/cluster # for the caches of kubectl and helm
 	ip link set lo up
 	ip link add switch up type bridge
@@ -112,7 +112,8 @@ node() {
 	done
 
 	echo '{"cniVersion": "1.0.0", "name": "pods", "type": "ptp",
-		"ipam": {"type": "host-local", "subnet": "10.244.'"$n"'.0/24", "routes": [{"dst": "0.0.0.0/0"}]}}' >cni/pods.conf
+		"ipam": {"type": "host-local", "dataDir": "'"$dir"'/addresses",
+			"subnet": "10.244.'"$n"'.0/24", "routes": [{"dst": "0.0.0.0/0"}]}}' >cni/pods.conf
 	cat >containerd.toml <<-END
 		version = 2
 		disabled_plugins = ["io.containerd.internal.v1.opt"]

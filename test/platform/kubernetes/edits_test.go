@@ -74,7 +74,7 @@ func (s *site) editWithoutRedis(t *testing.T) {
 	s.run(t, inCheckout(t, ".")+`k get configmap/ratelimit --output 'jsonpath={.data.policies\.yaml}' |
 			sed '/endpoint_id: closed/s/fail_closed/fail_open/' >policies.yaml
 		`+excerpt.EditWithoutRedis.Text(t))
-	defer s.visit(t, visitor{"after the edit", newTenant, 10 * time.Second})()
+	defer s.visit(t, "after the edit", newTenant)(10 * time.Second)
 	s.awaitPods(t)
 	requireReplicas("1")
 }
@@ -96,9 +96,9 @@ func TestGoBack_KeepsTheValuesInTheLastTwoCharts(t *testing.T) {
 	inCurrent, inLast := inCheckout(t, "."), inCheckout(t, checkouts+"/"+commits[1])
 	for _, commit := range commits {
 		inOld, goBack := inCheckout(t, checkouts+"/"+commit), inNamespace(t, excerpt.HelmGoBack)
-		goBack = strings.Replace(goBack, "jq 'del(.incidentFiles)'", excerpt.HelmGoBackWithFiles.Text(t), 1)
 		for name, history := range map[string]string{
 			"upgraded":         inOld + install + inCurrent + upgrade,
+			"no-snapshots":     inOld + install + inCurrent + upgrade + " --set redis.snapshots=false",
 			"incident-removed": inLast + install + addIncident(t, "zz-bot") + removeIncident(t, "zz-bot"),
 			"incident-left":    install + upgrade + " --set minReadySeconds=10\n" + addIncident(t, "zz-bot"),
 		} {

@@ -36,8 +36,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// site is a namespace, and the Envoy in it.
-type site struct{ namespace, envoy string }
+// site is a namespace, and the Envoy in it. If it has the address of a replica, requests go to its HTTP API instead.
+type site struct{ namespace, envoy, replica string }
 
 // try runs a script at the root of the repository. There, $NS is the namespace, and k is kubectl for it.
 func (s *site) try(ctx context.Context, script string) (string, error) {
@@ -75,12 +75,29 @@ func (s *site) get(tenant string) int {
 
 // send is like get, but also returns why there is no answer.
 func (s *site) send(tenant string) (int, error) {
+	if s.replica != "" {
+		return s.check(tenant)
+	}
 	var headers []string
 	if tenant != "" {
 		headers = append(headers, "x-tenant: "+tenant)
 	}
 	reply, err := kit.Client{URL: "http://" + s.envoy + ":10000", HTTP: client}.Try(context.Background(), "/", headers...)
 	return reply.Status, err
+}
+
+// check asks the HTTP API about the descriptor that Envoy would send.
+func (s *site) check(tenant string) (int, error) {
+	key, value := "tenant", tenant
+	if tenant == "" {
+		key, value = "remote_address", "192.0.2.1"
+	}
+	body := fmt.Sprintf(`{"domain": "mesh", "descriptors": [{"entries": [{"key": %q, "value": %q}]}]}`, key, value)
+	response, err := client.Post("http://"+s.replica+":8082/v1/check", "application/json", strings.NewReader(body))
+	if err != nil {
+		return 0, err
+	}
+	return response.StatusCode, response.Body.Close()
 }
 
 // awaitStatus waits until so many requests in a row get a status that they have been at all replicas.
@@ -128,7 +145,7 @@ func (s *site) scene(t *testing.T, name string, visitors []visitor, play func(t 
 	t.Helper()
 	if t.Run(name, func(t *testing.T) {
 		for _, v := range visitors {
-			defer s.visit(t, v)()
+			defer s.visit(t, v.name, v.tenant)(v.unavailable)
 		}
 		play(t)
 		for _, v := range visitors {
@@ -145,7 +162,7 @@ func (s *site) scene(t *testing.T, name string, visitors []visitor, play func(t 
 }
 
 // visit sends requests at a steady rate, however long they take. The function that it returns stops and judges them.
-func (s *site) visit(t *testing.T, v visitor) (stop func()) {
+func (s *site) visit(t *testing.T, name string, tenant func() string) (stop func(unavailable time.Duration)) {
 	var requests sync.WaitGroup
 	var mu sync.Mutex
 	var firstError sync.Once
@@ -160,9 +177,9 @@ func (s *site) visit(t *testing.T, v visitor) (stop func()) {
 			}
 			requests.Go(func() {
 				sent := time.Now()
-				status, err := s.send(v.tenant())
+				status, err := s.send(tenant())
 				if err != nil {
-					firstError.Do(func() { t.Logf("%s: the first error: %v", v.name, err) })
+					firstError.Do(func() { t.Logf("%s: the first error: %v", name, err) })
 				}
 				mu.Lock()
 				defer mu.Unlock()
@@ -171,15 +188,15 @@ func (s *site) visit(t *testing.T, v visitor) (stop func()) {
 			})
 		}
 	})
-	return func() {
+	return func(unavailable time.Duration) {
 		close(done)
 		requests.Wait()
 		lost := time.Duration(statuses[http.StatusServiceUnavailable]) * interval
-		t.Logf("%s: 503 for %v; the slowest took %v; requests by status: %v", v.name, lost, slowest, statuses)
+		t.Logf("%s: 503 for %v; the slowest took %v; requests by status: %v", name, lost, slowest, statuses)
 		delete(statuses, http.StatusOK)
 		delete(statuses, http.StatusServiceUnavailable)
-		if lost > v.unavailable || len(statuses) > 0 {
-			t.Errorf("%s: want only 200, and 503 for %v at most", v.name, v.unavailable)
+		if lost > unavailable || len(statuses) > 0 {
+			t.Errorf("%s: want only 200, and 503 for %v at most", name, unavailable)
 		}
 	}
 }
