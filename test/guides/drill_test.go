@@ -56,7 +56,7 @@ func (d *deployment) loseConnectionInDrill() {
 	d.operator.paste("systemd-run --unit operator --same-dir bash drill.sh")
 	d.operator.await("ssh "+old+" 'cat /proc/$(systemctl show --value -p MainPID redis-server)/stat'", `\) T `)
 	d.operator.pasteQuietly("systemctl kill -s KILL operator")
-	d.operator.await(redisCLI(machines[0], 26379)+"SENTINEL GET-MASTER-ADDR-BY-NAME mymaster | grep -cxF "+old, "^0\n")
+	d.awaitOtherMaster(old)
 	d.awaitRedis() // The old master must have become a Redis replica.
 	d.wantNoTimer(old)
 }

@@ -164,7 +164,7 @@ func (p *project) standIn(t *testing.T) {
 	p.env = append(p.env, "TARGET_SUFFIX=-prebuilt", "DOCKER_BUILDKIT=0", "COMPOSE_DOCKER_CLI_BUILD=0")
 	p.engine.importImage(t, "envoyproxy/envoy:v1.40.0", kit.EnvoyBinary(t))
 	var programs []string
-	for _, program := range []string{"redis-server", "redis-cli", "sh", "awk", "cat", "mv", "sleep"} {
+	for _, program := range []string{"redis-server", "redis-cli", "sh", "awk", "cat", "grep", "mv", "rm", "sleep", "sync"} {
 		programs = append(programs, lookPath(t, program))
 	}
 	p.engine.importImage(t, "docker.io/library/redis:8.12-alpine", programs...)

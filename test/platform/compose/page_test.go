@@ -25,6 +25,9 @@ func (p *project) followsThePage(t *testing.T) {
 	shell.paste(excerpt.ComposeUp.Text(t))
 	shell.wantOutput(excerpt.ComposePause.Text(t))
 	p.awaitHealthAndConsole(t)
+	// The pages that are used up must outlast new containers.
+	shell.paste("docker compose up --detach --force-recreate --no-deps redis </dev/null\n")
+	shell.wantOutput("$ ready; pdftalk 15\n429\n")
 
 	shell.paste(excerpt.ComposeSentinels.Text(t))
 	began := time.Now()
@@ -32,6 +35,14 @@ func (p *project) followsThePage(t *testing.T) {
 	t.Logf("the block with the failover took %v", time.Since(began).Round(time.Millisecond))
 	if switches := kit.Metrics(t, p.admin).Sum("ratelimit_sentinel_master_switches_total"); switches == 0 {
 		t.Error("there was no failover")
+	}
+
+	// The nodes are like those of a release without snapshots.
+	shell.paste(`for n in 2 3; do ha exec -T redis-$n sh -c "${info%-p*} config set save ''"; done` + "\n")
+	shell.paste(strings.Replace(excerpt.ComposeSaveAtStop.Text(t), "1 2 3", "2 3", 1))
+	for _, command := range []string{"up --detach --force-recreate --no-deps", "restart"} {
+		shell.paste("ha " + command + " redis-2 redis-3\n")
+		shell.wantOutput("$ ready; pdftalk 1\n429\n")
 	}
 
 	shell.paste(excerpt.ComposeDown.Text(t))

@@ -1,0 +1,86 @@
+//go:build wide
+
+package guides_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/honestlimit/ratelimit/test/lib/excerpt"
+)
+
+// keepingQuota checks that a quota which was used up just before an event stays so.
+func (d *deployment) keepingQuota(name string, event func()) {
+	d.customers++
+	customer := fmt.Sprint("x-customer: ", d.customers)
+	edge.Want(d.t, "200 3, 200 2, 200 1, 200 0", "/ocr", customer)
+	event()
+	d.awaitRedis()
+	d.wantLimits(name, func() { edge.Want(d.t, "429, 429", "/ocr", customer) })
+}
+
+func (d *deployment) shellOf(machine string) *shell { return d.shells[slices.Index(machines, machine)] }
+
+func (d *deployment) onAll(command string) {
+	for _, s := range d.shells {
+		s.pasteQuietly(command)
+	}
+}
+
+// restartRedis does what an update of a library does, and then what a reboot of all machines does.
+func (d *deployment) restartRedis() {
+	d.keepingQuota("a restart of the master", func() {
+		d.shellOf(d.awaitRedis()).pasteQuietly("systemctl restart redis-server")
+	})
+	d.keepingQuota("a restart of all servers", func() {
+		d.onAll("systemctl stop redis-sentinel")
+		d.onAll("systemctl stop redis-server")
+		d.onAll("systemctl start redis-server redis-sentinel")
+	})
+}
+
+// fillDisk leaves the master no room for a snapshot. The root directory of a machine is a tmpfs of its own.
+func (d *deployment) fillDisk() {
+	master := d.awaitRedis()
+	s := d.shellOf(master)
+	s.paste("mount -o remount,size=$(($(df --output=used / | tail -n 1) + 1024))k / && ! cat /dev/zero >/filler")
+	d.operator.await(redisCLI(master, 6379)+"BGSAVE; "+redisCLI(master, 6379)+"INFO persistence", "rdb_last_bgsave_status:err")
+	d.keepingQuota("a full disk", func() {
+		s.pasteQuietly("systemctl stop --no-block redis-server")
+		s.await("systemctl show -p MainPID redis-server", "=0\n")
+		d.awaitOtherMaster(master)
+		s.pasteQuietly("rm /filler && mount -o remount,size=50% / && systemctl start redis-server")
+	})
+}
+
+func (d *deployment) awaitOtherMaster(old string) {
+	d.operator.await(redisCLI(machines[0], 26379)+"SENTINEL GET-MASTER-ADDR-BY-NAME mymaster | grep -cxF "+old, "^0\n")
+}
+
+// endStuckFailover stalls the Sentinels while the master dies, as lost DNS answers do, and then follows the runbook.
+func (d *deployment) endStuckFailover() {
+	master := d.awaitRedis()
+	replica := machines[(slices.Index(machines, master)+1)%len(machines)]
+	s, sentinel := d.operator, redisCLI(replica, 26379)
+	send := func(e excerpt.Excerpt) {
+		if out := s.paste(sentinel + "<<'END'\n" + e.Text(d.t) + "END"); strings.ReplaceAll(out, "OK\n", "") != "" {
+			d.t.Fatalf("%s%s", e.Text(d.t), out)
+		}
+	}
+	d.keepingQuota("a stuck failover", func() {
+		d.onAll("systemctl kill -s STOP redis-sentinel")
+		d.shellOf(master).pasteQuietly("systemctl stop redis-server")
+		s.await(redisCLI(replica, 6379)+"INFO replication", `master_link_down_since_seconds:\d\d`)
+		d.onAll("systemctl kill -s CONT redis-sentinel")
+		s.await("for n in 1 2 3; do ssh -n 10.0.0.$n journalctl -n 30 -u redis-sentinel; done", "-failover-abort-no-good-slave")
+		s.await(sentinel+"SENTINEL FAILOVER mymaster", "NOGOODSLAVE")
+		s.await("curl -s "+admins[0], "If this lasts")
+
+		send(excerpt.StuckFailoverBegin)
+		d.awaitOtherMaster(master)
+		s.await("curl -so /dev/null -w '%{http_code}' localhost:10000/ocr -H x-customer:$RANDOM$RANDOM", "200")
+		send(excerpt.StuckFailoverEnd)
+		d.shellOf(master).pasteQuietly("systemctl start redis-server")
+	})
+}
