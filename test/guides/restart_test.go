@@ -28,8 +28,13 @@ func (d *deployment) onAll(command string) {
 	}
 }
 
-// restartRedis does what an update of a library does, and then what a reboot of all machines does.
+// restartRedis fails over as advised. Then it restarts without that, as an update of a library and a reboot do.
 func (d *deployment) restartRedis() {
+	d.keepingQuota("a planned failover", func() {
+		master := d.awaitRedis()
+		d.shellOf(master).paste("(" + excerpt.PlannedFailover.Text(d.t) + ")")
+		d.awaitOtherMaster(master)
+	})
 	d.keepingQuota("a restart of the master", func() {
 		d.shellOf(d.awaitRedis()).pasteQuietly("systemctl restart redis-server")
 	})

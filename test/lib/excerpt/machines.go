@@ -16,6 +16,7 @@ var (
 	SentinelStart     = block(sentinel, "sh", "systemctl enable")
 	SentinelPasswords = block(sentinel, "sh", ">operator.pw")
 	SentinelPreflight = block(sentinel, "sh", "ratelimit preflight")
+	PlannedFailover   = block(sentinel, "sh", "CLIENT PAUSE")
 	Preflight         = block("docs/preflight.md", "sh", "ratelimit preflight", "s1,s2,s3")
 
 	VMEnvironment  = block(vm, "ini", "RATELIMIT_GRPC=10.0.0.1")

@@ -39,7 +39,6 @@ func (s *site) snapshots(t *testing.T) {
 		s.run(t, "cat /dev/zero >"+disk+"/filler || true")
 		s.run(t, defineRedis+"until redis "+pod+" info persistence | grep rdb_last_bgsave_status:err; do sleep 2; done")
 	})
-	// Its Redis cannot store a copy of the next master until there is room again.
 	s.scene(t, "DeleteThePodWithTheFullVolume", both(handover), func(t *testing.T) {
 		s.keepingCounts(defineRedis + `k delete pod ` + pod + ` --timeout 70s
 			until redis ` + pod + ` ping | grep PONG && redis ` + pod + ` -p 26379 ping | grep PONG; do sleep 2; done
