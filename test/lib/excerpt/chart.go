@@ -10,7 +10,8 @@ var (
 	IncidentRemove   = block(kubernetes, "sh", `--set "incidentFiles.${name:?}`, "--namespace ratelimit")
 	EditWithoutRedis = block(kubernetes, "sh", "kubectl annotate", "policies.yaml")
 
-	HelmGoBack              = block(upgrades, "sh", "helm get values", "jq 'del(.redis.snapshots)'", "--namespace ratelimit")
+	HelmGoBack = block(upgrades, "sh", "helm get values", "jq 'del(.redis.snapshots)'", "--namespace ratelimit")
+
 	HelmUpgradeForSnapshots = block(upgrades, "sh", "redis.resources.limits.memory", "--namespace ratelimit")
 	NewRedisVersion         = block(upgrades, "sh", "replica-priority", "redis:8.12-alpine", "--namespace ratelimit")
 )
