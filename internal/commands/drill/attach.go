@@ -172,10 +172,11 @@ func (c AttachConfig) connect(addresses []string, access redisconn.Access) ([]se
 }
 
 func (c AttachConfig) client(address string, access redisconn.Access, timeout time.Duration) (*redis.Client, error) {
-	target, err := access.Target(cmp.Or(c.NAT[address], address))
+	target, err := access.Target(address) // As in the service, the certificate must be for the announced host.
 	if err != nil {
 		return nil, err
 	}
+	target.Address = cmp.Or(c.NAT[address], address)
 	return redisconn.NewClient(target, timeout), nil
 }
 
