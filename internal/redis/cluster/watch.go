@@ -238,7 +238,12 @@ func (s *Store) nodesToAsk(clients map[string]*nodeClient) []string {
 	s.mu.Lock()
 	nodes := s.topology.nodes
 	s.mu.Unlock()
-	seeds := s.cfg.Addresses
+	seeds := slices.Clone(s.cfg.Addresses)
+	for _, address := range s.cfg.Addresses { // These can be announced addresses too.
+		if reached := s.cfg.reachedAt(address); !slices.Contains(seeds, reached) {
+			seeds = append(seeds, reached)
+		}
+	}
 	isKnown := map[string]bool{}
 	for _, address := range seeds {
 		isKnown[address] = true
