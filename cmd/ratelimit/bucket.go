@@ -51,10 +51,7 @@ notices within a second.
 
 // Run shows the buckets, or resets one.
 func (c *bucketCmd) Run(s *streams, env environment) error {
-	redis, err := c.deployment(env)
-	if c.Redis == "" {
-		err = errors.New("--redis: is missing")
-	}
+	redis, err := c.requiredDeployment(env)
 	request, descriptor, argsErr := c.arguments()
 	if err := errors.Join(err, argsErr); err != nil {
 		return &usageError{command: "bucket", err: err}

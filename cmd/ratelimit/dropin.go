@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -56,6 +57,24 @@ func (c *serveCmd) variables() variables.Names {
 		return nil
 	}
 	return c.peer.Variables
+}
+
+// namesRedis tells whether the variables of drop-in mode say where Redis is, and not the flag --redis with this URL.
+func (e environment) namesRedis(url string) bool { return e != nil && url == e["RATELIMIT_REDIS"] }
+
+// checkRedisVariables returns the errors in those variables, if they are in use. The service would not start with them.
+func (e environment) checkRedisVariables(url string) error {
+	if !e.namesRedis(url) {
+		return nil
+	}
+	_, err := dropin.ReadEnvironment(os.Environ())
+	joined, ok := err.(interface{ Unwrap() []error })
+	if !ok {
+		return err
+	}
+	return errors.Join(slices.DeleteFunc(joined.Unwrap(), func(err error) bool {
+		return !strings.HasPrefix(err.Error(), "REDIS_")
+	})...)
 }
 
 // serveFlags returns the names of the flags of serve, with their dashes.

@@ -10,6 +10,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/alecthomas/kong"
+
+	"github.com/honestlimit/ratelimit/internal/api/dropin"
 	"github.com/honestlimit/ratelimit/internal/commands/preflight"
 	"github.com/honestlimit/ratelimit/internal/commands/report"
 )
@@ -72,7 +75,7 @@ FLUSHCONFIG, SCRIPT LOAD, and some buckets rl:preflight:... that expire within a
 }
 
 // Run prints the report. It fails if the report does.
-func (c *preflightCmd) Run(s *streams, env environment) error {
+func (c *preflightCmd) Run(s *streams, line *kong.Context, env environment) error {
 	cfg, err := c.config(env)
 	if err != nil {
 		return &usageError{command: "preflight", err: err}
@@ -83,13 +86,17 @@ func (c *preflightCmd) Run(s *streams, env environment) error {
 	if err != nil {
 		return err
 	}
+	if env.namesRedis(c.Redis) { // A flag would cure this command, but not the service.
+		peer, _ := dropin.ReadEnvironment(os.Environ()) // config has checked the variables for Redis.
+		peer.Variables.AddMissing(serveFlags(line.Kong))
+		for i, result := range found.Results {
+			found.Results[i].Remedy = peer.Variables.Translate(result.Remedy)
+		}
+	}
 	return c.print(s.out, found, found.Results)
 }
 
 func (c *preflightCmd) config(env environment) (preflight.Config, error) {
-	if c.Redis == "" {
-		return preflight.Config{}, errors.New("--redis: is missing")
-	}
 	const longest = 24 * time.Hour
 	err := errors.Join(
 		between("--budget", c.Budget, time.Millisecond, longest),
@@ -98,7 +105,7 @@ func (c *preflightCmd) config(env environment) (preflight.Config, error) {
 		between("--calls", c.Calls, 1, 1_000_000),
 		between("--decisions", c.Decisions, 0, 1e9),
 	)
-	redis, redisErr := c.deployment(env)
+	redis, redisErr := c.requiredDeployment(env)
 	admin, adminErr := loginFlags{Username: c.AdminUsername, PasswordFile: c.AdminPasswordFile}.access(env, "admin")
 	return preflight.Config{
 		URL: c.Redis, Data: redis.Data, Sentinels: redis.Sentinels, Admin: admin, NAT: redis.NAT, KeyPrefix: redis.KeyPrefix,

@@ -29,7 +29,7 @@ type loginFlags struct {
 	UserInFile   bool   `hidden:"" help:"The password file can hold user:password."`
 	TLS          bool   `name:"tls" help:"Use TLS."`
 	CA           string `name:"ca" placeholder:"FILE" help:"PEM CA certificates to trust, instead of the system's."`
-	AnyName      bool   `help:"Accept a certificate for another host name, as long as a trusted CA signed it."`
+	AnyName      bool   `help:"Accept a certificate for another host name, as long as a trusted CA signed it. Any server with such a certificate can then get the password."`
 	Cert         string `placeholder:"FILE" help:"PEM client certificate for mTLS."`
 	Key          string `placeholder:"FILE" help:"PEM key of the client certificate."`
 }
@@ -55,6 +55,17 @@ func fromEnvironment(env environment, url string) bool {
 }
 
 const maxKeyPrefix = 100
+
+// requiredDeployment is deployment for a command that cannot work without Redis.
+func (f *redisFlags) requiredDeployment(env environment) (server.Deployment, error) {
+	if err := env.checkRedisVariables(f.Redis); err != nil {
+		return server.Deployment{}, err
+	}
+	if f.Redis == "" {
+		return server.Deployment{}, errors.New("--redis: is missing")
+	}
+	return f.deployment(env)
+}
 
 // deployment reads the flags, and reports every one that makes no sense by its name.
 func (f *redisFlags) deployment(env environment) (server.Deployment, error) {

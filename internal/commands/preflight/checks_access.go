@@ -39,7 +39,7 @@ type command struct {
 }
 
 // nodeCommands returns those for data nodes, the ones inside the script included.
-func (s *survey) nodeCommands() []command {
+func (s *survey) nodeCommands(n *server) []command {
 	key, keys := s.bucket+"acl", s.cfg.KeyPrefix+"rl:*"
 	commands := []command{
 		{needed, "PING", "", nil},
@@ -63,7 +63,7 @@ func (s *survey) nodeCommands() []command {
 	if s.url.DB != 0 {
 		commands = append(commands, command{needed, "SELECT", "", []any{s.url.DB}})
 	}
-	if s.url.Topology == redisconn.Cluster {
+	if s.url.Topology == redisconn.Cluster && !n.isOutsideCluster() {
 		commands = append(
 			commands,
 			command{needed, "CLUSTER NODES", "", nil},
@@ -141,6 +141,9 @@ var accessChecks = []check{
 						f.pass("the service's ACL user may send everything that it needs")
 					case p.need == useful:
 						f.warn(s.address, "the service's ACL user may not send %s, which the service can do without", p.command)
+					case strings.HasSuffix(p.command, "rl:*"):
+						r := f.fail(s.address, "the service's ACL user may not send %s", p.command)
+						r.Remedy = "correct --redis-key-prefix, or " + r.Remedy
 					default:
 						f.fail(s.address, "the service's ACL user may not send %s", p.command)
 					}
@@ -213,6 +216,10 @@ var accessChecks = []check{
 		run: func(d *deployment, f *findings) {
 			for _, n := range up(d.nodes) {
 				switch {
+				case strings.Contains(n.script.run, noSuchCommand):
+					r := f.fail(n.address, "%s", n.script.run)
+					r.Remedy = "enable scripts, as by removing rename-command for EVALSHA and SCRIPT, or point --redis at a " +
+						"server that runs them"
 				case n.script.run != "":
 					f.fail(n.address, "%s", n.script.run)
 				case n.script.load != "":

@@ -17,7 +17,8 @@ const busSilenceWarn = 3 * time.Second
 var clusterChecks = []check{
 	{
 		id: "slots", setups: clusterOnly,
-		remedy: "redis-cli --cluster check HOST:PORT, then redis-cli --cluster fix HOST:PORT",
+		remedy: "redis-cli --cluster check HOST:PORT, then redis-cli --cluster fix HOST:PORT. A new Cluster needs " +
+			"redis-cli --cluster create",
 		run: func(d *deployment, f *findings) {
 			var served int
 			for _, p := range d.peers() {

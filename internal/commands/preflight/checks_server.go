@@ -25,13 +25,11 @@ const (
 var networkChecks = []check{
 	{
 		id: "reachable", setups: everySetup,
-		remedy: "start the server, open the network path, correct the password, or create the service's ACL user. If the " +
-			"server has another address from here: --redis-nat. If it is gone for good: SENTINEL RESET NAME or " +
-			"CLUSTER FORGET",
 		run: func(d *deployment, f *findings) {
-			for _, s := range d.servers() {
+			for _, s := range d.endpoints() {
 				if s.err != "" {
-					f.fail(s.address, "%s", s.err)
+					r := f.fail(s.address, "%s", s.err)
+					r.Remedy = d.connectionRemedy(s)
 				}
 				f.pass("%s, and all answer", count(len(d.servers()), "server"))
 			}
@@ -39,7 +37,7 @@ var networkChecks = []check{
 	},
 	{
 		id: "setup", setups: everySetup,
-		remedy: "write cluster:// in place of redis://, and --redis-tls if it was rediss://",
+		remedy: asCluster,
 		run:    checkSetup,
 	},
 	{
@@ -92,20 +90,21 @@ var networkChecks = []check{
 	},
 	{
 		id: "tls", setups: everySetup,
-		remedy: "issue a new certificate for the address that Sentinels or the Cluster announce",
+		remedy: "issue a new certificate",
 		run: func(d *deployment, f *findings) {
 			expires := time.Duration(-1)
-			for _, s := range d.servers() {
+			for _, s := range d.endpoints() {
 				c := s.certificate
 				switch {
+				case c == nil && s.err != "":
 				case c == nil && s.machine == thisMachine:
 					f.pass("no TLS, but nothing leaves this machine")
-				case c == nil && s.err == "":
+				case c == nil:
 					r := f.warn(s.address, "passwords and decisions cross the network in plain text")
 					r.Remedy = "give the server a tls-port, and use rediss://, or --redis-tls and --sentinel-tls"
-				case c == nil:
 				case c.err != "":
-					f.fail(s.address, "%s", c.err)
+					r := f.fail(s.address, "%s", c.err)
+					r.Remedy = d.certificateRemedy(s)
 				default:
 					left := c.expires.Sub(d.now)
 					if left < certificateWarn {
@@ -215,14 +214,15 @@ var networkChecks = []check{
 func checkSetup(d *deployment, f *findings) {
 	for _, n := range up(d.nodes) {
 		isNode := len(n.peers) > 0
+		isUnknown := strings.HasPrefix(n.unknown["CLUSTER NODES"], "not permitted") && !n.isOutsideCluster()
 		switch {
 		case d.setup == redisconn.Cluster && isNode:
 			f.pass("a Cluster")
-		case d.setup == redisconn.Cluster && strings.HasPrefix(n.unknown["CLUSTER NODES"], "not permitted"):
+		case d.setup == redisconn.Cluster && isUnknown:
 			f.skip(n.address, n.unknown["CLUSTER NODES"])
 		case d.setup == redisconn.Cluster:
 			r := f.fail(n.address, "is no node of a Cluster")
-			r.Remedy = "write redis:// in place of cluster://, or rediss:// for --redis-tls"
+			r.Remedy = asOneServer
 		case n.isShardingProxy:
 			r := f.fail(n.address, "is a sharding proxy that sends a script to the server of its first key, "+
 				"so a client gets its limit on each server")

@@ -1,0 +1,91 @@
+package preflight
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/honestlimit/ratelimit/internal/redis/cluster"
+	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+)
+
+// announcedAddress returns where the service looks for a node of a Cluster, or "". As there, the other nodes know
+// that better than the node itself.
+func (d *deployment) announcedAddress(n *server) string {
+	id := n.self().ID
+	for _, other := range up(d.nodes) {
+		for _, p := range other.peers {
+			if other != n && p.ID == id {
+				return p.Address
+			}
+		}
+	}
+	return n.ownAddress
+}
+
+// tryAnnounced connects to each master of a Cluster that has answered at another address than it announces. The
+// service uses the addresses in --redis only to find the masters.
+func (s *survey) tryAnnounced(ctx context.Context, d *deployment) {
+	each(d.masters(), func(n *server) {
+		address, slots := d.announcedAddress(n), n.self().Slots
+		if address == "" || address == n.address || len(slots) == 0 {
+			return
+		}
+		n.announced = s.locate(ctx, address)
+		c := s.connect(ctx, n.announced)
+		if c == nil {
+			return
+		}
+		defer c.close()
+		if _, err := c.service.do(ctx, "EVALSHA", s.sha, 1, s.keyIn(slots[0])); isMoved(err) {
+			n.announced.err = "leads to another node than the master that announces it"
+		}
+	})
+}
+
+// keyIn returns a key with one of these slots.
+func (s *survey) keyIn(slots redisconn.SlotRange) string {
+	for i := 0; ; i++ {
+		key := fmt.Sprint(s.bucket, i)
+		if slot := cluster.Slot(key); slots.First <= slot && slot <= slots.Last {
+			return key
+		}
+	}
+}
+
+// endpoints returns all servers, and the announced addresses at which a master has failed.
+func (d *deployment) endpoints() []*server {
+	all := d.servers()
+	for _, n := range d.nodes {
+		if n.announced != nil && n.announced.err != "" {
+			all = append(all, n.announced)
+		}
+	}
+	return all
+}
+
+// plainAddress matches what is safe in a command. A server can announce any text.
+var plainAddress = regexp.MustCompile(`^[\w.:\[\]-]+$`)
+
+// natPairs returns the value of --redis-nat that leads to the nodes of a Cluster where they have answered. It is empty
+// unless that cures s.
+func (d *deployment) natPairs(s *server) string {
+	if !slices.ContainsFunc(d.nodes, func(n *server) bool { return n.announced == s }) {
+		return ""
+	}
+	var pairs []string
+	seen := map[string]bool{}
+	for _, n := range up(d.nodes) {
+		address := d.announcedAddress(n)
+		if seen[address] {
+			return "" // One address cannot lead to two nodes.
+		}
+		seen[address] = true
+		if address != n.dialed && plainAddress.MatchString(address) && plainAddress.MatchString(n.dialed) {
+			pairs = append(pairs, address+"="+n.dialed)
+		}
+	}
+	return strings.Join(pairs, ",")
+}
