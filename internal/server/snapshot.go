@@ -3,11 +3,14 @@ package server
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/observe/problems"
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
 	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
+	"github.com/honestlimit/ratelimit/internal/redis/cluster"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -27,9 +30,9 @@ func (s *Server) snapshot(page *statePage, recent telemetry.Recent) *problems.Sn
 		Policies: set, Files: s.policies.Status(), Warnings: page.Warnings, Teams: page.Teams, Overrides: page.Overrides,
 		RejectedSince: *cmp.Or(s.rejectedSince.Load(), &time.Time{}), Removal: *cmp.Or(s.removal.Load(), &problems.Removal{}),
 
-		Counting: s.shedding.Judge(telemetry.Enforced(page.Servers(), recent)).ConsideringFailModes(set),
+		Counting: s.shedding.Judge(page.enforced(recent)).ConsideringFailModes(set),
 		Servers:  page.Servers(), Sentinels: page.Sentinels, Memory: page.Memory, Evictions: page.Evictions,
-		KeyPrefix: s.cfg.Store.Redis.KeyPrefix,
+		KeyPrefix: s.cfg.Store.Redis.KeyPrefix, NeverConnected: s.store.hasConnected != nil && !s.store.hasConnected.Load(),
 
 		Callers: page.Callers, Proxies: page.Proxies, Quotas: page.Quotas, Resources: page.Resources, InFlight: page.InFlight,
 
@@ -39,6 +42,33 @@ func (s *Server) snapshot(page *statePage, recent telemetry.Recent) *problems.Sn
 	}
 	snapshot.AllowingFewer = s.drops.Update(snapshot)
 	return snapshot
+}
+
+// enforced judges by the store. The nodes of a Cluster can all work although some slots have no master.
+func (p statePage) enforced(recent telemetry.Recent) telemetry.Enforcement {
+	e, unowned := telemetry.Enforced(p.Servers(), recent), p.unownedSlots()
+	hasOtherCause := e.Enforced != telemetry.Fully && e.Cause != failure.CauseClusterDown
+	if unowned == 0 || hasOtherCause {
+		return e
+	}
+	e = telemetry.Enforcement{
+		Enforced: telemetry.Partly, Trouble: telemetry.RedisFails, Cause: failure.CauseClusterDown,
+		Text: fmt.Sprintf("slots without a master: %d of %d. For their buckets, each policy follows its fail mode",
+			unowned, cluster.Slots),
+		Why: failure.CauseClusterDown.Meaning(), Runbook: telemetry.Runbook,
+	}
+	if unowned == cluster.Slots {
+		e.Enforced, e.Why = telemetry.NotAtAll, "A new Cluster gets its slots from redis-cli --cluster create."
+	}
+	return e
+}
+
+// unownedSlots is 0 unless a Cluster has told its topology.
+func (p statePage) unownedSlots() int {
+	if p.Cluster == nil || p.Cluster.Seen.IsZero() {
+		return 0
+	}
+	return cluster.Slots - p.Cluster.Slots
 }
 
 func (s *Server) callers() problems.Callers {

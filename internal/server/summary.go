@@ -172,6 +172,8 @@ func describeStore(page *statePage) summary.Store {
 		store.State, store.Severity = "Unavailable", summary.Failure
 	case down > 0:
 		store.State, store.Severity = fmt.Sprintf("%d of %d masters down", down, len(store.Servers)), summary.Failure
+	case page.unownedSlots() > 0:
+		store.State, store.Severity = "Slots without a master", summary.Failure
 	case s != nil && !s.CanFailOver():
 		store.State, store.Severity = "Cannot fail over", summary.Warning
 	case s != nil && s.Promotable != nil:
