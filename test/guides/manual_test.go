@@ -121,11 +121,6 @@ func (d *deployment) preflight() {
 
 var incidentFile = regexp.MustCompile(`\$policies/(\$\w+)\.yaml`)
 
-// runbookSteps returns each command of a runbook with its output.
-func (d *deployment) runbookSteps(name string) []string {
-	return strings.Split("\n"+strings.Join(blocks(kit.Read(d.t, root+"docs/runbooks/"+name), "console"), ""), "\n"+prompt)[1:]
-}
-
 func (d *deployment) wantStatus(probe, status string) func() {
 	return func() {
 		if got := d.operator.paste(probe); got != strings.Repeat(status+" ", 4) {
@@ -137,13 +132,14 @@ func (d *deployment) wantStatus(probe, status string) func() {
 // haveTwoIncidents deploys the first file of a runbook, and then one for another client. Each comes from a checkout
 // that lacks the other, as that of a colleague does. Both probes must then get the status.
 func (d *deployment) haveTwoIncidents(name, probe, status string, second *strings.Replacer) {
-	steps := d.runbookSteps(name)
-	first := slices.IndexFunc(steps, func(step string) bool { return strings.Contains(step, "=zz-") })
+	steps := runbookSteps(d.t, name)
+	first := slices.IndexFunc(steps, func(step string) bool { return strings.Contains(step, ":-zz-") })
 	last := slices.IndexFunc(steps, func(step string) bool { return strings.HasPrefix(step, "mv ") })
 	var files []string
 	for _, client := range []*strings.Replacer{strings.NewReplacer(), second} {
 		began := time.Now().Unix()
 		labtest.Eventually(d.t, "another second for the file's name", func() bool { return time.Now().Unix() > began })
+		d.operator.pasteQuietly(steps[0] + "\npolicies=policies")
 		for _, step := range steps[first : last+1] {
 			command, _, _ := strings.Cut(step, "\n")
 			d.operator.paste(client.Replace(command))
@@ -162,7 +158,7 @@ func (d *deployment) haveTwoIncidents(name, probe, status string, second *string
 func (d *deployment) followRunbook(name, probe, during, after string) {
 	t, s := d.t, d.operator
 	s.pasteQuietly(excerpt.VMVariables.Text(t) + ": >access.log")
-	steps := d.runbookSteps(name)
+	steps := runbookSteps(d.t, name)
 	s.pasteQuietly(steps[0] + "\npolicies=policies redis=$RATELIMIT_REDIS log=access.log")
 	for _, step := range steps[1:] {
 		command, want, _ := strings.Cut(step, "\n")

@@ -1,0 +1,53 @@
+package guides_test
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/honestlimit/ratelimit/test/lib/kit"
+)
+
+// runbookSteps returns each command of a runbook with its output.
+func runbookSteps(t testing.TB, name string) []string {
+	return strings.Split("\n"+strings.Join(blocks(kit.Read(t, root+"docs/runbooks/"+name), "console"), ""), "\n"+prompt)[1:]
+}
+
+func TestRunbooks_ACorrectionReplacesTheFileAndANewIncidentDoesNot(t *testing.T) {
+	t.Parallel()
+	for variable, c := range map[string]struct{ page, right, wrong string }{
+		"attack":   {"under-attack.md", "203.0.113.0/24", "203.0.0.0/8"},
+		"bot":      {"under-attack.md", "tenant: evil", "tenant: globex"},
+		"incident": {"wrong-429.md", "limits: {api: 1000}", "always: admit"},
+	} {
+		t.Run(variable, func(t *testing.T) {
+			t.Parallel()
+			steps, dir := runbookSteps(t, c.page), t.TempDir()
+			kit.Write(t, dir+"/docs/runbooks/policies/limits.yaml", kit.Read(t, root+"docs/runbooks/policies/limits.yaml"))
+			index := func(prefix string) int {
+				return slices.IndexFunc(steps, func(step string) bool { return strings.HasPrefix(step, prefix) })
+			}
+			// The names of the files have the time.
+			write := "began=$(date +%s); while [ $(date +%s) = $began ]; do sleep 0.1; done\n"
+			var want string
+			for _, step := range steps[index(variable+"=") : index("mv -i $"+variable)+1] {
+				command, output, _ := strings.Cut(step, "\n")
+				write += strings.Replace(command, "mv -i", "echo y | 2>/dev/null mv -i", 1) + "\n"
+				want += output
+			}
+			script := fmt.Sprintf("%[1]s\n{ %[2]s } >/dev/null 2>&1\n{ %[3]s } 2>&1\n%[1]s\n{ %[3]s } >/dev/null 2>&1",
+				steps[0], strings.Replace(write, c.right, c.wrong, 1), write)
+			got := kit.Output(t, "sh", "-ec", `cd "$0"; export TMPDIR="$0" PATH="$1:$PATH"; `+script, dir, filepath.Dir(kit.Binary(t)))
+			if clock.ReplaceAllString(got, "") != clock.ReplaceAllString(want, "")+"\n" {
+				t.Errorf("the correction prints:\n%s\nbut the page shows:\n%s", got, want)
+			}
+			files, err := filepath.Glob(dir + "/docs/runbooks/policies/zz-*")
+			kit.Check(t, err)
+			if len(files) != 2 || !strings.Contains(kit.Read(t, files[0]), c.right) {
+				t.Errorf("the files are %v, want the corrected one and that of the second incident", files)
+			}
+		})
+	}
+}
