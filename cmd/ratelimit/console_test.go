@@ -161,7 +161,7 @@ func TestConsole_IsNotGreenAfterARejectedEdit(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1, "")
 	kit.Write(t, filepath.Join(f.dir, "broken.yaml"), "domain: shop\npolicies: [{endpoint_id: x, <b>: 1}]\n")
-	if page := f.shows("/", nil, "An edit of the policies was rejected since", "broken.yaml:2", "Correct the files."); strings.Contains(page, "Nothing needs you") {
+	if page := f.shows("/", nil, "An edit of the policies was rejected since", "broken.yaml:2", "Correct the files.", "rejected_edit"); strings.Contains(page, "Nothing needs you") {
 		t.Errorf("the page is green:\n%s", page)
 	}
 	if _, state := f.replicas[0].get(t, "/state"); !strings.Contains(state, `"kind": "rejected_edit"`) {
