@@ -18,8 +18,8 @@ const blocksPage = root + "docs/reference/envoy-blocks.md"
 
 // The guides and runbooks run in the playground, so they test what the blocks do.
 func TestEnvoyBlocks_ArePartsOfThePlayground(t *testing.T) {
-	// The anchor only shares the log among the playground's listeners.
-	envoy := strings.Replace(kit.Read(t, root+playground.EnvoyFile), "access_log: &log", "access_log:", 1)
+	// The anchors only share the log among the playground's listeners.
+	envoy := strings.NewReplacer(" &log", "", " &mutations", "").Replace(kit.Read(t, root+playground.EnvoyFile))
 	for _, block := range blocks(kit.Read(t, blocksPage), "yaml") {
 		if !containsIndented(envoy, block) {
 			t.Errorf("%s does not have:\n%s", playground.EnvoyFile, block)
@@ -51,6 +51,34 @@ func TestEnvoyBlocks_WorkInTheEnvoyOfGettingStarted(t *testing.T) {
 		kit.Check(t, err)
 		if resp.StatusCode != want {
 			t.Errorf("got %d %s, want %d", resp.StatusCode, body, want)
+		}
+	}
+}
+
+func TestEnvoyBlocks_LogThePathThatTheClientHasSent(t *testing.T) {
+	t.Parallel()
+	backend := kit.Backend(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.Header().Set("X-Path", r.URL.Path) }))
+	for _, usesRemoteAddress := range []string{"true", "false"} {
+		admin, edge, log := kit.Address(t), kit.Address(t), filepath.Join(t.TempDir(), "access.log")
+		block := strings.Replace(blocks(kit.Read(t, blocksPage), "yaml")[1], "access.log", log, 1)
+		envoy := kit.Envoy(t, admin, strings.NewReplacer(
+			"http_filters:", strings.ReplaceAll(block+"use_remote_address: "+usesRemoteAddress+"\nhttp_filters:", "\n", "\n          "),
+			"routes: [", "routes: [{match: {prefix: /old}, route: {cluster: backend, prefix_rewrite: /new}}, "+
+				"{match: {prefix: /denied}, direct_response: {status: 429}}, ",
+		).Replace(kit.Bootstrap(admin, edge, backend)))
+		forwarded := map[string]string{"/old?a=1": "/new", "/plain": "/plain", "/denied": ""}
+		for path, want := range forwarded {
+			for _, header := range []string{"x-other: 1", "x-envoy-original-path: /forged"} {
+				if got := (kit.Client{URL: "http://" + edge}).Send(t, path, header).Header.Get("X-Path"); got != want {
+					t.Fatalf("the backend gets %q for %s, want %q", got, path, want)
+				}
+			}
+		}
+		kit.Check(t, envoy.Stop()) // It then writes the log.
+		for path := range forwarded {
+			if got := kit.Read(t, log); strings.Count(got, `"path":"`+path+`"`) != 2 {
+				t.Errorf("with use_remote_address: %s, want two lines for %s:\n%s", usesRemoteAddress, path, got)
+			}
 		}
 	}
 }
