@@ -84,7 +84,7 @@ func (f *generateFlags) run(
 ) error {
 	if timesGiven(line, "service") > 1 {
 		fmt.Fprintf(s.err, "warning: only the last --service counts, %q. For several replicas, give one name that "+
-			"resolves to all their addresses, in DNS or in the hosts file of the proxy\n", service)
+			"resolves to all their addresses, in DNS or in the hosts file of the proxy, as in docs/install/vm.md\n", service)
 	}
 	host, portText, _ := net.SplitHostPort(service)
 	port, err := strconv.ParseUint(portText, 10, 16)

@@ -102,11 +102,15 @@ func (d *deployment) installService() {
 		s.paste(excerpt.VMStart.Text(t))
 		s.await("stat -c %U /proc/$(systemctl show --value -p MainPID ratelimit)", "^ratelimit\n")
 	}
-	d.operator.appendTo("/etc/hosts", excerpt.VMHosts.Text(t))
+	d.operator.appendTo("/etc/hosts", "10.0.0.1 first\n10.0.0.2 second\n"+excerpt.VMHosts.Text(t))
+	d.operator.appendTo("envoy.yaml", excerpt.VMResolver.Text(t))
 	generate, envoy, _ := strings.Cut(excerpt.EnvoyInstall.Text(t), "\n")
 	d.operator.paste(generate + envoyFlags)
 	d.operator.paste("systemd-run --unit envoy --same-dir ./" + strings.TrimSpace(envoy) +
 		" --concurrency 1 --disable-hot-restart --file-flush-interval-msec 10")
+	for _, machine := range machines[:2] {
+		d.operator.await("curl -s localhost:9901/clusters", machine+":8081::health_flags")
+	}
 	d.operator.paste(excerpt.VMConsole.Text(t))
 }
 

@@ -26,6 +26,7 @@ var (
 	VMMTLS         = block(vm, "ini", "tls.key")
 	VMStart        = block(vm, "sh", "systemctl enable")
 	VMHosts        = block(vm, "text", "10.0.0.1 ratelimit")
+	VMResolver     = block(vm, "yaml", "getaddrinfo")
 	VMConsole      = block(vm, "sh", "ratelimit console")
 	VMVariables    = block(vm, "sh", "set -a")
 	VMDeploy       = block(vm, "sh", "rsync")
