@@ -49,6 +49,18 @@ func (d *deployment) drillWithoutQuorum() {
 	d.awaitRedis()
 }
 
+// drillWithWrongMasterauth wants nothing frozen. Open connections hide that fault from preflight.
+func (d *deployment) drillWithWrongMasterauth() {
+	master, cli := d.awaitRedis(), redisCLI(machines[2], 6379)
+	d.operator.paste("right=$(" + cli + "CONFIG GET masterauth | tail -n 1) && " + cli + "CONFIG SET masterauth wrong")
+	out := d.operator.run(d.drill() + "echo status $?")
+	if !strings.Contains(out, "Stop: "+machines[2]+" cannot log in") || !strings.HasSuffix(out, "masterauth.\nstatus 1\n") {
+		d.t.Fatalf("want the commands to stop at the login:\n%s", out)
+	}
+	d.wantNoTimer(master)
+	d.operator.paste(cli + "CONFIG SET masterauth $right")
+}
+
 // loseConnectionInDrill kills the operator's commands while the master is frozen.
 func (d *deployment) loseConnectionInDrill() {
 	old := d.awaitRedis()

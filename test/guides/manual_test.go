@@ -49,6 +49,7 @@ func TestManual_WorksAsPasted(t *testing.T) {
 	d.wantLimits("preflight")
 	d.wantDrillToPass()
 	d.wantLimits("the drill")
+	d.drillWithWrongMasterauth()
 	d.drillWithoutQuorum()
 	d.wantLimits("drills without a quorum")
 	d.loseConnectionInDrill()
