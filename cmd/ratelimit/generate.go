@@ -32,6 +32,9 @@ type sourceFlags struct {
 
 	SkipTeam []string `env:"-" placeholder:"NAME" help:"Generate nothing for this team, whose files or policies keep you from generating for the others. Its policies then do not apply while the service is down. Repeatable."`
 	Output   string   `env:"-" placeholder:"FILE" help:"Write to this file instead of standard output. It is replaced atomically, and only if the command succeeds."`
+
+	// backsUpListeners is set if the result has only the parts to insert into a configuration of Envoy.
+	backsUpListeners bool
 }
 
 // load returns the policies. It accepts errors in the files of the skipped teams.
@@ -128,6 +131,11 @@ func (c *sourceFlags) generate(s *streams, cfg generate.Config, write func(*gene
 	text, err := write(g)
 	if err != nil {
 		return err
+	}
+	if c.backsUpListeners {
+		if err := c.backUpListeners(s); err != nil {
+			return err
+		}
 	}
 	if err := c.writeOutput(s, text); err != nil {
 		return err

@@ -65,13 +65,14 @@ func (c *generateEnvoyCmd) Run(s *streams, line *kong.Context) error {
 		return c.remove(s)
 	default:
 		cfg := generate.Config{Envoy: int(c.EnvoyVersion), Authority: c.Authority}
-		return c.run(s, line, c.Service, cfg, func(g *generate.Generator) (string, error) { return c.write(s, g) })
+		c.backsUpListeners = c.Into == ""
+		return c.run(s, line, c.Service, cfg, c.write)
 	}
 }
 
-func (c *generateEnvoyCmd) write(s *streams, g *generate.Generator) (string, error) {
+func (c *generateEnvoyCmd) write(g *generate.Generator) (string, error) {
 	if c.Into == "" {
-		return g.Envoy(), c.backUpListeners(s)
+		return g.Envoy(), nil
 	}
 	content, err := c.read()
 	if err != nil {
@@ -82,36 +83,6 @@ func (c *generateEnvoyCmd) write(s *streams, g *generate.Generator) (string, err
 		return "", fmt.Errorf("%s: %w", c.Into, err)
 	}
 	return text, nil
-}
-
-// listeners matches the text of a bootstrap or an LDS file. It needs no valid YAML, so it also matches a template.
-var listeners = regexp.MustCompile(`(?m)(^|[{,])\s*["']?(listeners|lds_config)["']?\s*:|\.listener\.v3\.Listener\b`)
-
-// backUpListeners copies the file that --output will replace, if that has listeners. The user has probably forgotten
-// --into, but a script may also use one name for both kinds of output, so this is no error.
-func (c *generateEnvoyCmd) backUpListeners(s *streams) error {
-	old, err := os.Stat(c.Output)
-	if err != nil || !old.Mode().IsRegular() || isStream(c.Output) {
-		return nil // Nothing is replaced, and writeOutput reports any error.
-	}
-	content, err := os.ReadFile(c.Output)
-	if err != nil {
-		return fmt.Errorf("--output: %w. It may have listeners, so it is not replaced: remove it, or name another file", err)
-	}
-	if !listeners.Match(content) {
-		return nil
-	}
-	backup, replaces := c.Output+".ratelimit-backup", ""
-	if _, err := os.Lstat(backup); err == nil {
-		replaces = ", in place of an earlier one"
-	}
-	if err := replaceFile(backup, string(content), old); err != nil {
-		return fmt.Errorf("--output: %s is not replaced, because it cannot be copied to %s: %w. "+
-			"Add --into, or name another file", c.Output, backup, err)
-	}
-	fmt.Fprintf(s.err, "warning: %s had listeners, and gets only the generated parts. A copy is in %s%s. "+
-		"To insert the parts into your configuration, name that with --into\n", c.Output, backup, replaces)
-	return nil
 }
 
 func (c *generateEnvoyCmd) remove(s *streams) error {

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 )
 
@@ -20,6 +21,36 @@ func (c *sourceFlags) writeOutput(s *streams, text string) error {
 	if err := writeToPath(c.Output, text); err != nil {
 		return fmt.Errorf("--output: %w", err)
 	}
+	return nil
+}
+
+// listeners matches the text of a bootstrap or an LDS file. It needs no valid YAML, so it also matches a template.
+var listeners = regexp.MustCompile(`(?m)(^|[{,])\s*["']?(listeners|lds_config)["']?\s*:|\.listener\.v3\.Listener\b`)
+
+// backUpListeners copies the file that --output will replace, if that has listeners. The user has probably forgotten
+// --into, but a script may also use one name for both kinds of output, so this is no error.
+func (c *sourceFlags) backUpListeners(s *streams) error {
+	old, err := os.Stat(c.Output)
+	if err != nil || !old.Mode().IsRegular() || isStream(c.Output) {
+		return nil // Nothing is replaced, and writeOutput reports any error.
+	}
+	content, err := os.ReadFile(c.Output)
+	if err != nil {
+		return fmt.Errorf("--output: %w. It may have listeners, so it is not replaced: remove it, or name another file", err)
+	}
+	if !listeners.Match(content) {
+		return nil
+	}
+	backup, replaces := c.Output+".ratelimit-backup", ""
+	if _, err := os.Lstat(backup); err == nil {
+		replaces = ", in place of an earlier one"
+	}
+	if err := replaceFile(backup, string(content), old); err != nil {
+		return fmt.Errorf("--output: %s is not replaced, because it cannot be copied to %s: %w. "+
+			"Add --into, or name another file", c.Output, backup, err)
+	}
+	fmt.Fprintf(s.err, "warning: %s had listeners, and gets only the generated parts. A copy is in %s%s. "+
+		"To insert the parts into your configuration, run this again with --into %[2]s\n", c.Output, backup, replaces)
 	return nil
 }
 

@@ -193,7 +193,7 @@ func TestGenerate_OutputWithoutIntoKeepsACopyOfListeners(t *testing.T) {
 		backup := path + ".ratelimit-backup"
 		kit.Check(t, os.Chmod(path, 0o640))
 		got := generateEnvoy(t, shopPolicy, "--output", path, "--into", "")
-		if got.code != 0 || !strings.Contains(got.errOut, "A copy is in "+backup+". ") || !strings.Contains(got.errOut, "--into") ||
+		if got.code != 0 || !strings.Contains(got.errOut, "A copy is in "+backup+". ") || !strings.Contains(got.errOut, "--into "+backup) ||
 			textOfFile(t, path) != generateEnvoy(t, shopPolicy).out {
 			t.Fatalf("%s: %+v", name, got)
 		}
