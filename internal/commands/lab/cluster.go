@@ -50,18 +50,14 @@ func (t *Cluster) Replicas(ctx context.Context, master *Node) ([]*Node, error) {
 // AddNode starts a further node and joins it as a master without slots. It waits until every running node knows it, and
 // it finds the Cluster whole.
 func (t *Cluster) AddNode(ctx context.Context) (*Node, error) {
-	old := running(t.Data())
-	if len(old) == 0 {
+	if len(running(t.Data())) == 0 {
 		return nil, errors.New("lab: no node of the Cluster runs")
 	}
 	n, err := t.launch(ctx, len(t.Data()))
 	if err != nil {
 		return nil, err
 	}
-	if err := old[0].meet(ctx, n); err != nil {
-		return nil, err
-	}
-	if err := Await(ctx, "every node to know "+n.name, t.allKnown); err != nil {
+	if err := Await(ctx, "every node to know "+n.name, t.introduce); err != nil {
 		return nil, err
 	}
 	return n, Await(ctx, n.name+" to know the Cluster", n.whole)
@@ -134,13 +130,8 @@ func (t *Cluster) build(ctx context.Context) error {
 				return fmt.Errorf("lab: %s: %w", n.name, err)
 			}
 		}
-		if i > 0 {
-			if err := t.Data()[0].meet(ctx, n); err != nil {
-				return err
-			}
-		}
 	}
-	if err := Await(ctx, "the nodes to know each other", t.allKnown); err != nil {
+	if err := Await(ctx, "the nodes to know each other", t.introduce); err != nil {
 		return err
 	}
 	return t.follow(ctx)
@@ -185,7 +176,7 @@ func openBusLines(program string) []string {
 	return nil
 }
 
-// meet introduces other to the node, and through it to all.
+// meet has the node begin a handshake with other, unless one is in progress.
 func (n *Node) meet(ctx context.Context, other *Node) error {
 	host, port, _ := net.SplitHostPort(other.spec.addr)
 	_, bus, _ := net.SplitHostPort(other.spec.bus)
@@ -195,8 +186,10 @@ func (n *Node) meet(ctx context.Context, other *Node) error {
 	return nil
 }
 
-// allKnown checks that every running node knows all others by their announced addresses.
-func (t *Cluster) allKnown(ctx context.Context) error {
+// introduce has each running node meet those that it does not know, and fails until all know each other. One meeting is
+// not enough, because Redis drops a handshake that takes longer than the node timeout.
+func (t *Cluster) introduce(ctx context.Context) error {
+	var unknown error
 	nodes := running(t.Data())
 	for _, n := range nodes {
 		v, err := n.view(ctx)
@@ -204,12 +197,16 @@ func (t *Cluster) allKnown(ctx context.Context) error {
 			return err
 		}
 		for _, other := range nodes {
-			if entry := v.at(other.Addr()); entry.ID == "" {
-				return fmt.Errorf("lab: %s does not know %s", n.name, other.name)
+			if v.at(other.Addr()).ID != "" {
+				continue
+			}
+			unknown = fmt.Errorf("lab: %s does not know %s", n.name, other.name)
+			if err := n.meet(ctx, other); err != nil {
+				return err
 			}
 		}
 	}
-	return nil
+	return unknown
 }
 
 // follow makes the nodes after the masters their replicas.
