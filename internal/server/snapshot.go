@@ -32,7 +32,7 @@ func (s *Server) snapshot(page *statePage, recent telemetry.Recent) *problems.Sn
 
 		Counting: s.shedding.Judge(page.enforced(recent)).ConsideringFailModes(set),
 		Servers:  page.Servers(), Sentinels: page.Sentinels, Memory: page.Memory, Evictions: page.Evictions,
-		KeyPrefix: s.cfg.Store.Redis.KeyPrefix, NeverConnected: s.store.hasConnected != nil && !s.store.hasConnected.Load(),
+		KeyPrefix: s.cfg.Store.Redis.KeyPrefix,
 
 		Callers: page.Callers, Proxies: page.Proxies, Quotas: page.Quotas, Resources: page.Resources, InFlight: page.InFlight,
 

@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -28,8 +27,6 @@ type Store struct {
 	state   func(*statePage) // adds what /state shows of it
 	// canDecide is false while calls follow their fail mode because this process lacks Redis.
 	canDecide func() bool
-	// hasConnected is set by the first working connection to a master. It is nil in memory.
-	hasConnected *atomic.Bool
 }
 
 // OpenStore opens a store without a server, a log or metrics. It connects in the background, until stop is called.
@@ -78,9 +75,8 @@ type storeBuilder struct {
 	events   *telemetry.Events
 	traces   *telemetry.Traces // nil unless tracing is on
 
-	background   []func(context.Context) // what the caller of open must run while it uses the store
-	roundTrips   intake.RoundTrips
-	hasConnected atomic.Bool
+	background []func(context.Context) // what the caller of open must run while it uses the store
+	roundTrips intake.RoundTrips
 }
 
 // open makes the store. Nothing is connected before it runs.
@@ -132,7 +128,7 @@ func (b *storeBuilder) openRedis(name string, resolver redisstore.Resolver, wher
 	telemetry.WatchBreaker(b.registry, breaker)
 	b.background = append(b.background, breaker.Run, redis.Run, splitter.Run)
 	return Store{
-		Store: splitter, Name: name, breaker: breaker, hasConnected: &b.hasConnected,
+		Store: splitter, Name: name, breaker: breaker,
 		canDecide: func() bool { return cluster.Works(breaker.State(), redis.Stats()) },
 		state: func(page *statePage) {
 			page.Redis, page.Breaker = new(redis.Stats()), new(breaker.Snapshot())
@@ -173,8 +169,7 @@ func (b *storeBuilder) openCluster(redis Deployment) (Store, error) {
 	b.background = append(b.background, shards.Run)
 	return Store{
 		Store: shards, Name: "redis cluster of " + redis.URL.String(), canDecide: shards.ReachesMasters,
-		hasConnected: &b.hasConnected,
-		state:        func(page *statePage) { page.Cluster = new(shards.Stats()) },
+		state: func(page *statePage) { page.Cluster = new(shards.Stats()) },
 	}, nil
 }
 
@@ -190,13 +185,6 @@ func (b *storeBuilder) redisConfig(where Deployment) redisstore.Config {
 	hooks.RoundTrip = func(took time.Duration, calls int, cause failure.Cause) {
 		if count(took, calls, cause); cause == failure.CauseNone {
 			b.roundTrips.Note(took)
-		}
-	}
-	dialed := hooks.Dialed
-	hooks.Dialed = func(took time.Duration, cause failure.Cause) {
-		dialed(took, cause)
-		if cause == failure.CauseNone {
-			b.hasConnected.Store(true)
 		}
 	}
 	if b.traces != nil {

@@ -214,6 +214,11 @@ func mistakesWithACluster(t *testing.T) []mistake {
 	cfg.Replicas = lab.None
 	published := labtest.NewCluster(t, cfg)
 	announce(t, published, "cluster-announce-port", func() string { return kit.Port(kit.Address(t)) })
+	pair := func(from, to int) string {
+		port := published.Data()[from].Client().ConfigGet(t.Context(), "cluster-announce-port").Val()["cluster-announce-port"]
+		return "127.0.0.1:" + port + "=" + published.Data()[to].Addr()
+	}
+	onePair := "redis=" + published.URL() + " redis-nat=" + pair(0, 0)
 	empty := newEmptyCluster(t)
 	return []mistake{
 		{name: "TLS only in Redis", wrong: "redis=" + secure.URL(), cure: tls, preflight: "set --redis-tls", page: "--redis-tls", dropIn: "REDIS_TLS"},
@@ -233,6 +238,11 @@ func mistakesWithACluster(t *testing.T) []mistake {
 		{
 			name: "published ports", wrong: "redis=" + published.URL(), cure: "redis-nat=PAIRS", hasNoFailover: true,
 			preflight: "--redis-nat", page: "--redis-nat", dropIn: "RATELIMIT_REDIS_NAT",
+		},
+		{name: "too few pairs", wrong: onePair, cure: "redis-nat=PAIRS", hasNoFailover: true, preflight: "--redis-nat", page: "--redis-nat"},
+		{
+			name: "swapped pairs", wrong: onePair + "," + pair(1, 2) + "," + pair(2, 1), cure: "redis-nat=PAIRS", hasNoFailover: true,
+			preflight: "--redis-nat", page: "--redis-nat",
 		},
 		{name: "as one server", wrong: "redis=redis://" + first, cure: plain, preflight: "cluster://", page: "cluster://", dropIn: "REDIS_TYPE"},
 		{

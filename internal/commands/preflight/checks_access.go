@@ -220,6 +220,9 @@ var accessChecks = []check{
 					r := f.fail(n.address, "%s", n.script.run)
 					r.Remedy = "enable scripts, as by removing rename-command for EVALSHA and SCRIPT, or point --redis at a " +
 						"server that runs them"
+				case strings.Contains(n.script.run, "CLUSTERDOWN") && d.setup == redisconn.Cluster:
+					r := f.fail(n.address, "%s", n.script.run)
+					r.Remedy = "see the check slots"
 				case n.script.run != "":
 					f.fail(n.address, "%s", n.script.run)
 				case n.script.load != "":

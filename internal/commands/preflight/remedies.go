@@ -58,8 +58,8 @@ func (d *deployment) connectionRemedy(s *server) string {
 		return fmt.Sprintf("give %[1]s-cert and %[1]s-key a valid certificate that the server trusts", s.flags())
 	case d.natPairs(s) != "":
 		return "the service connects to the addresses that the nodes announce. Behind port forwards or published ports, " +
-			"set --redis-nat " + d.natPairs(s) + " for whatever runs there. Otherwise open the network path, or correct " +
-			"cluster-announce-ip and cluster-announce-port"
+			"set --redis-nat " + d.natPairs(s) + " for whatever runs there. Each node needs a pair, so list them all in " +
+			"--redis. Otherwise open the network path, or correct cluster-announce-ip and cluster-announce-port"
 	default:
 		return d.silenceRemedy(s)
 	}

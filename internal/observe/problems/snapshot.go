@@ -40,8 +40,6 @@ type Snapshot struct {
 	Sentinels *sentinel.Stats
 	Memory    *memstore.Stats
 	Evictions []telemetry.Eviction
-	// NeverConnected is true until a connection to a master has worked.
-	NeverConnected bool
 	// KeyPrefix is what Redis has before the key of each bucket.
 	KeyPrefix string
 

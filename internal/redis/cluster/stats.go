@@ -75,6 +75,7 @@ func (s *Store) Stats() Stats {
 	out.Store.LastError = s.noTopology
 	s.mu.Unlock()
 	r := cmp.Or(s.routes.Load(), &routes{})
+	out.Store.NeverConnected = len(r.shards) == 0
 	for i, sh := range r.shards {
 		one := ShardStats{
 			Address: sh.address, Slots: r.counts[i], Breaker: sh.breaker.Snapshot(), Store: sh.store.Stats(),
