@@ -207,8 +207,10 @@ func (c *drillCmd) attachConfig(env environment, progress func(string)) (drill.A
 			"--redis: must name the Sentinels to listen to: sentinel://s1,s2,s3/mymaster"),
 		refuse(c.Service != "" && (c.Domain == "" || len(c.Ask) == 0), "--service: needs --domain and --ask"),
 		refuse(c.Service == "" && (c.Domain != "" || len(c.Ask) > 0), "--domain, --ask: need --service"),
-		env.checkRedisVariables(c.Redis),
 	)
+	if c.Redis == "" {
+		err = errors.Join(err, env.checkRedisVariables(c.Redis))
+	}
 	asked, askErr := descriptors(c.Ask)
 	redis, redisErr := c.deployment(env)
 	cfg := drill.AttachConfig{

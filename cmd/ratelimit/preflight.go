@@ -97,6 +97,9 @@ func (c *preflightCmd) Run(s *streams, line *kong.Context, env environment) erro
 }
 
 func (c *preflightCmd) config(env environment) (preflight.Config, error) {
+	if err := env.checkRedisVariables(c.Redis); err != nil {
+		return preflight.Config{}, err
+	}
 	const longest = 24 * time.Hour
 	err := errors.Join(
 		between("--budget", c.Budget, time.Millisecond, longest),

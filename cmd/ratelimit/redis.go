@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -58,11 +59,8 @@ const maxKeyPrefix = 100
 
 // requiredDeployment is deployment for a command that cannot work without Redis.
 func (f *redisFlags) requiredDeployment(env environment) (server.Deployment, error) {
-	if err := env.checkRedisVariables(f.Redis); err != nil {
-		return server.Deployment{}, err
-	}
 	if f.Redis == "" {
-		return server.Deployment{}, errors.New("--redis: is missing")
+		return server.Deployment{}, cmp.Or(env.checkRedisVariables(f.Redis), errors.New("--redis: is missing"))
 	}
 	return f.deployment(env)
 }

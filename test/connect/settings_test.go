@@ -363,7 +363,7 @@ func TestCommands_NameAnInvalidRedisURLInDropInMode(t *testing.T) {
 	for _, command := range []string{"", "preflight", "bucket tenant=acme", "drill --attach"} {
 		cmd := exec.CommandContext(t.Context(), kit.Binary(t), strings.Fields(command)...)
 		cmd.Env = environment(t, "redis=redis://"+strings.Join(kit.Addresses(t, 2), ","), true)
-		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "REDIS_URL") || strings.Contains(string(out), "is missing") {
+		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "REDIS_TYPE=cluster") || strings.Contains(string(out), "is missing") {
 			t.Errorf("ratelimit %s: %v\n%s", command, err, out)
 		}
 	}

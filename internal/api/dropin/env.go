@@ -302,7 +302,8 @@ func (e *environment) readRedis(env map[string]string) {
 	}
 	u, err := redisconn.ParseURL(scheme + raw)
 	if err != nil {
-		e.wrong("REDIS_URL", err.Error())
+		e.wrong("REDIS_URL", strings.Replace(err.Error(), "need sentinel:// or cluster://",
+			"need REDIS_TYPE=sentinel or REDIS_TYPE=cluster", 1))
 		return
 	}
 	// The flag must not have the account, which has variables of its own.
