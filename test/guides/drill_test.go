@@ -54,7 +54,7 @@ func (d *deployment) drillWithWrongMasterauth() {
 	master, cli := d.awaitRedis(), redisCLI(machines[2], 6379)
 	d.operator.paste("right=$(" + cli + "CONFIG GET masterauth | tail -n 1) && " + cli + "CONFIG SET masterauth wrong")
 	out := d.operator.run(d.drill() + "echo status $?")
-	if !strings.Contains(out, "Stop: "+machines[2]+" cannot log in") || !strings.HasSuffix(out, "masterauth.\nstatus 1\n") {
+	if !strings.HasSuffix(out, "masterauth of "+machines[2]+".\nstatus 1\n") {
 		d.t.Fatalf("want the commands to stop at the login:\n%s", out)
 	}
 	d.wantNoTimer(master)
