@@ -59,10 +59,10 @@ func (c *serveCmd) variables() variables.Names {
 	return c.peer.Variables
 }
 
-// namesRedis tells whether the variables of drop-in mode say where Redis is, and not the flag --redis with this URL.
+// namesRedis tells whether url is the one from the variables of drop-in mode, which --redis can override.
 func (e environment) namesRedis(url string) bool { return e != nil && url == e["RATELIMIT_REDIS"] }
 
-// checkRedisVariables returns the errors in those variables, if they are in use. The service would not start with them.
+// checkRedisVariables returns the errors in the REDIS_ variables, unless --redis overrides their URL.
 func (e environment) checkRedisVariables(url string) error {
 	if !e.namesRedis(url) {
 		return nil

@@ -44,7 +44,7 @@ func (s *Server) snapshot(page *statePage, recent telemetry.Recent) *problems.Sn
 	return snapshot
 }
 
-// enforced judges by the store. The nodes of a Cluster can all work although some slots have no master.
+// enforced is telemetry.Enforced, but also reports slots without a master, which a Cluster of working nodes can have.
 func (p statePage) enforced(recent telemetry.Recent) telemetry.Enforcement {
 	e, unowned := telemetry.Enforced(p.Servers(), recent), p.unownedSlots()
 	hasOtherCause := e.Enforced != telemetry.Fully && e.Cause != failure.CauseClusterDown

@@ -27,8 +27,8 @@ type mistake struct {
 	wrong, cure string
 	// repair cures it in Redis instead.
 	repair func(*testing.T)
-	// preflight and page are in the remedies, and dropIn in both of them in that mode. It is empty if the variables of
-	// envoyproxy/ratelimit cannot express the mistake.
+	// preflight and page are texts that the remedies of preflight and of the status page must contain. In drop-in mode,
+	// both must contain dropIn. Without that text, the mistake is tested only in normal mode.
 	preflight, page, dropIn string
 	// isSilent is set if preflight must wait for its timeout.
 	isSilent bool

@@ -11,8 +11,8 @@ import (
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 )
 
-// announcedAddress returns where the service looks for a node of a Cluster, or "". As there, the other nodes know
-// that better than the node itself.
+// announcedAddress returns where the service looks for a node of a Cluster, or "". Like the service, it prefers what
+// the other nodes report, because a node may not know its own address.
 func (d *deployment) announcedAddress(n *server) string {
 	id := n.self().ID
 	for _, other := range up(d.nodes) {
@@ -69,8 +69,8 @@ func (d *deployment) endpoints() []*server {
 // plainAddress matches what is safe in a command. A server can announce any text.
 var plainAddress = regexp.MustCompile(`^[\w.:\[\]-]+$`)
 
-// natPairs returns the value of --redis-nat that leads to the nodes of a Cluster where they have answered. It is empty
-// unless that cures s.
+// natPairs returns the value of --redis-nat that maps each node's announced address to the one at which it has
+// answered. It is empty unless s is the announced address of a Cluster's master.
 func (d *deployment) natPairs(s *server) string {
 	if !slices.ContainsFunc(d.nodes, func(n *server) bool { return n.announced == s }) {
 		return ""

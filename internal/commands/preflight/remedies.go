@@ -12,7 +12,7 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
-// These are the remedies for a --redis that names the wrong kind of server.
+// These are the remedies for a --redis with the wrong kind of server, or the wrong master name.
 const (
 	asOneServer = "write redis:// as the scheme, or REDIS_TYPE=single in drop-in mode"
 	asCluster   = "write cluster:// as the scheme, or REDIS_TYPE=cluster in drop-in mode. If it was rediss://, set " +
@@ -28,8 +28,8 @@ var (
 	errNoSentinel = errors.New("is no Sentinel")
 )
 
-// flags returns what the flags for the login at a server begin with.
-func (s *server) flags() string {
+// flagPrefix returns the prefix of the login flags for this kind of server.
+func (s *server) flagPrefix() string {
 	if s.isSentinel {
 		return "--sentinel"
 	}
@@ -49,24 +49,24 @@ func (d *deployment) connectionRemedy(s *server) string {
 	case isWrongLogin(reply), strings.HasPrefix(reply, "DENIED"):
 		return fmt.Sprintf("correct %[1]s-username, and the password in %[1]s-password-file or RATELIMIT_%[2]s_PASSWORD, "+
 			"or create the service's ACL user. Sentinels and data nodes have different ones, so also check the port in "+
-			"--redis", s.flags(), strings.ToUpper(strings.TrimPrefix(s.flags(), "--")))
+			"--redis", s.flagPrefix(), strings.ToUpper(strings.TrimPrefix(s.flagPrefix(), "--")))
 	case refusesDatabase(reply) && isForbidden(s.cause):
 		return "give the ACL user +select, or remove the database from --redis"
 	case refusesDatabase(reply):
 		return "correct or remove the database in --redis. A Cluster has only database 0"
 	case redisstore.CauseOf(s.cause) == failure.CauseClientCertificate:
-		return fmt.Sprintf("give %[1]s-cert and %[1]s-key a valid certificate that the server trusts", s.flags())
+		return fmt.Sprintf("give %[1]s-cert and %[1]s-key a valid certificate that the server trusts", s.flagPrefix())
 	case d.natPairs(s) != "":
 		return "the service connects to the addresses that the nodes announce. Behind port forwards or published ports, " +
 			"set --redis-nat " + d.natPairs(s) + " for whatever runs there. Each node needs a pair, so list them all in " +
 			"--redis. Otherwise open the network path, or correct cluster-announce-ip and cluster-announce-port"
 	default:
-		return d.silenceRemedy(s)
+		return d.unreachableRemedy(s)
 	}
 }
 
-// silenceRemedy is for a server that does not answer as Redis does.
-func (d *deployment) silenceRemedy(s *server) string {
+// unreachableRemedy is for a server that does not answer as Redis does.
+func (d *deployment) unreachableRemedy(s *server) string {
 	remedy := "if the server runs, correct its host and port in --redis"
 	if !s.isListed || s.dialed != s.address {
 		remedy = "if the server has another address from here, set --redis-nat ANNOUNCED=DIALED"
@@ -79,11 +79,11 @@ func (d *deployment) silenceRemedy(s *server) string {
 	case s.cause == nil, errorReply(s.cause) != "", errors.Is(s.cause, syscall.ECONNREFUSED),
 		redisstore.CauseOf(s.cause) == failure.CauseUnknownHost: // TLS is not the reason.
 	case !access.TLS:
-		remedy += fmt.Sprintf(". If it wants TLS, set %s-tls", s.flags())
+		remedy += fmt.Sprintf(". If it wants TLS, set %s-tls", s.flagPrefix())
 	case d.setup == redisconn.Standalone:
 		remedy += ". If it has no TLS, write redis:// in place of rediss://, and remove --redis-tls"
 	default:
-		remedy += fmt.Sprintf(". If it has no TLS, remove %s-tls", s.flags())
+		remedy += fmt.Sprintf(". If it has no TLS, remove %s-tls", s.flagPrefix())
 	}
 	remedy += ". Otherwise start it, or open the network path"
 	if d.setup != redisconn.Standalone {
@@ -98,7 +98,7 @@ func (d *deployment) certificateRemedy(s *server) string {
 		return "renew the certificate, or correct the clock of this machine"
 	}
 	if _, isForOtherHost := errors.AsType[x509.HostnameError](s.cause); !isForOtherHost {
-		return fmt.Sprintf("give %s-ca the certificate of the CA that has signed it", s.flags())
+		return fmt.Sprintf("give %s-ca the certificate of the CA that has signed it", s.flagPrefix())
 	}
 	var remedy string
 	switch {
@@ -115,7 +115,7 @@ func (d *deployment) certificateRemedy(s *server) string {
 		remedy += ", or set --redis-nat " + pairs + " instead"
 	}
 	return fmt.Sprintf("%s. Or issue a certificate for this address. As a last resort, set %s-any-name: any server with "+
-		"a certificate of a trusted CA can then get the password", remedy, s.flags())
+		"a certificate of a trusted CA can then get the password", remedy, s.flagPrefix())
 }
 
 func isWrongLogin(reply string) bool {
