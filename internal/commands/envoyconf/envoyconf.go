@@ -1,12 +1,13 @@
 // Package envoyconf reads the YAML and JSON files of Envoy as leniently as Envoy does, for generate and lint.
 //
-//	json.go     JSON, and what Envoy accepts beyond the standard
-//	aliases.go  aliases, merge keys and repeated keys in YAML
-//	filters.go  the description of an HTTP filter, and where generate and lint read one differently
-//	headers.go  what filters do to the headers of a request
-//	probes.go   which routes without authentication and which health checks a policy covers
-//	routing.go  which route and which filters a request meets; regex.go has sample paths, and fields.go reads nodes
-//	runtime.go  which runtime keys change the wait of max_delay
+//	json.go       JSON, and what Envoy accepts beyond the standard
+//	aliases.go    aliases, merge keys and repeated keys in YAML
+//	filters.go    the description of an HTTP filter, and where generate and lint read one differently
+//	headers.go    what filters do to the headers of a request
+//	providers.go  the providers of jwt_authn, and what reads their claims
+//	probes.go     which routes without authentication and which health checks a policy covers
+//	routing.go    which route and which filters a request meets; regex.go has sample paths, and fields.go reads nodes
+//	runtime.go    which runtime keys change the wait of max_delay
 package envoyconf
 
 import (

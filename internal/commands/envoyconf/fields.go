@@ -74,3 +74,16 @@ func hasText(n *yaml.Node, test func(string) bool) (found bool) {
 	Walk(n, func(n *yaml.Node) { found = found || n.Value != "" && test(strings.ToLower(n.Value)) })
 	return found
 }
+
+// hasValue tells whether a value at any depth contains a text. Unlike hasText, it leaves out the names of fields.
+func hasValue(n *yaml.Node, text string) bool {
+	if n == nil {
+		return false
+	}
+	for i, child := range n.Content {
+		if isKey := n.Kind == yaml.MappingNode && i%2 == 0; !isKey && hasValue(child, text) {
+			return true
+		}
+	}
+	return strings.Contains(n.Value, text)
+}

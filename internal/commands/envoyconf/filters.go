@@ -137,6 +137,13 @@ func (f *Filter) Is(kinds ...string) bool {
 	return slices.ContainsFunc(f.Configs, func(c Config) bool { return slices.Contains(kinds, c.Kind) })
 }
 
+func (f *Filter) isGenerated() bool { return f.Name == Generated || strings.HasPrefix(f.Name, Generated+".") }
+
+// runsUnseenCode tells whether the element runs a program in Envoy that the configuration does not have.
+func (f *Filter) runsUnseenCode() bool {
+	return f.Is("dynamic_modules", "golang", "wasm") || f.Is("lua") && hasCodeElsewhere(f.Node)
+}
+
 // Config is one configuration of an HTTP filter.
 type Config struct {
 	// Kind is the package of the filter's type, such as "jwt_authn", or Unknown.

@@ -104,16 +104,24 @@ var (
 	luaImport = regexp.MustCompile(`\b(?:require|dofile|loadfile)\s*[("']`)
 )
 
+// scriptsOf returns the code that the configuration of a Lua filter shows.
+func scriptsOf(config *yaml.Node) []*yaml.Node {
+	return slices.Concat(FindAll(config, "inline_string"), FindAll(config, "inline_code"))
+}
+
+// hasCodeElsewhere tells whether a Lua filter has more code than that.
+func hasCodeElsewhere(config *yaml.Node) bool {
+	isSet := func(field string) bool { return FindAll(config, field) != nil }
+	imports := func(code *yaml.Node) bool { return luaImport.MatchString(code.Value) }
+	return slices.ContainsFunc([]string{"filename", "inline_bytes", "environment_variable"}, isSet) ||
+		slices.ContainsFunc(scriptsOf(config), imports)
+}
+
 func (e *HeaderEffects) addLua(config *yaml.Node) {
-	for _, elsewhere := range []string{"filename", "inline_bytes", "environment_variable"} {
-		if FindAll(config, elsewhere) != nil {
-			e.addUnknown()
-		}
+	if hasCodeElsewhere(config) {
+		e.addUnknown()
 	}
-	for _, code := range slices.Concat(FindAll(config, "inline_string"), FindAll(config, "inline_code")) {
-		if luaImport.MatchString(code.Value) {
-			e.addUnknown()
-		}
+	for _, code := range scriptsOf(config) {
 		e.RemovesAny = e.RemovesAny || strings.Contains(code.Value, "remove")
 		for _, call := range luaSetter.FindAllStringSubmatch(code.Value, -1) {
 			if name := call[1]; name != "" {

@@ -51,6 +51,7 @@
 //	topology.go     which listeners pass requests to which others
 //	userfilters.go  what only generate asks about the user's filters, which package envoyconf describes
 //	position.go     which filters of the user's must follow the limits, or get in their way
+//	payloads.go     the keys of the metadata to which JWT providers write their claims
 //	mappers.go      the reply mappers, beside those of the user
 //	warnings.go     what the user has to know of the result
 //	fields.go       gets and sets the fields of YAML nodes, under each name that Envoy accepts

@@ -72,6 +72,7 @@ func hasDomain(all []installation, domain string) bool {
 func (m *manager) uninstall() {
 	for _, filters := range append(m.editFilterLists(), ensureList(m.filterChain, "filters")) {
 		filters.Content = slices.DeleteFunc(filters.Content, hasOurName)
+		removeOurPayloads(filters)
 	}
 	replies := get(m.config, "local_reply_config")
 	if slices.ContainsFunc(envoyconf.Items(get(replies, "mappers")), isOurMapper) {

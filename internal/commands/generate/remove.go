@@ -21,6 +21,7 @@ func Remove(content []byte, domain string, listeners []string) (text string, war
 		return "", nil, err
 	}
 	for _, l := range chosen {
+		warnings = append(warnings, l.sharedPayloads()...)
 		l.uninstall(domain)
 	}
 	isSpared := func(m *proxies.Manifest) bool {

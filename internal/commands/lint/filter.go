@@ -33,6 +33,30 @@ func (c *config) describe(messages []*hcmv3.HttpFilter) (all []*httpFilter) {
 	return all
 }
 
+// filterLists returns the descriptions of a listener's http_filters, and of the filters of its upgrades.
+func (c *config) filterLists(l *listener) [][]*envoyconf.Filter {
+	lists := [][]*httpFilter{l.filters}
+	for _, upgrade := range l.manager.GetUpgradeConfigs() {
+		lists = append(lists, c.describe(upgrade.GetFilters()))
+	}
+	all := make([][]*envoyconf.Filter, len(lists))
+	for i, list := range lists {
+		for _, f := range list {
+			all[i] = append(all[i], f.Filter)
+		}
+	}
+	return all
+}
+
+// routesOf returns a listener's routes in the form that package envoyconf reads, nil if they are not in the files.
+func (c *config) routesOf(l *listener) *yaml.Node {
+	table := c.tableOf(l)
+	if table != nil && c.tables[table] == nil {
+		c.tables[table] = nodeOf(table)
+	}
+	return c.tables[table]
+}
+
 // nodeOf returns a message in the form that package envoyconf reads.
 func nodeOf(m proto.Message) *yaml.Node {
 	text, _ := protojson.Marshal(m) // Types that are not linked in have become Structs.

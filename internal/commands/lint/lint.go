@@ -24,6 +24,7 @@
 //	position.go      finds filters of the user's that defeat the generated ones, or that these disturb
 //	buffer.go        finds a buffer filter behind a limit that counts content-length
 //	metadata.go      finds dynamic metadata that no enabled filter writes
+//	payloads.go      notes JWT providers whose claims a rule cannot tell apart
 //	delay.go         finds what keeps a request from waiting for max_delay
 //	madeup.go        finds values that a client can make up to get out of a limit
 //	probes.go        notes routes without authentication and health checks that a policy covers
@@ -100,11 +101,15 @@ func Run(cfg Config) (Report, error) {
 	}
 	isEmpty := !l.run() && len(l.results) == 0 // An unknown field can be why there is no filter.
 	l.unchecked()
+	l.sharedPayloads()
 	if isEmpty {
 		text := "lint: there is no HTTP listener with a ratelimit filter, and no such filter for TCP or Thrift, " +
 			"so nothing calls the service. If the filter is in another file, check the files together"
 		for _, r := range l.results {
 			text += "\n" + strings.Join(r.Where, ", ") + ": " + r.Reason
+			if r.Status == report.Pass {
+				text += ": " + r.Remedy
+			}
 		}
 		return Report{}, errors.New(text)
 	}

@@ -23,7 +23,7 @@ func (l *linter) probes(of *listener, routes []*route) {
 			}
 			isChecked[s.filter] = true
 			if place.Filters == nil {
-				place.Routes = nodeOf(r.table)
+				place.Routes = l.routesOf(of)
 				for _, f := range of.filters {
 					place.Filters = append(place.Filters, f.Filter)
 				}

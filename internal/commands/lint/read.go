@@ -20,6 +20,7 @@ import (
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
+	"go.yaml.in/yaml/v3"
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
@@ -37,6 +38,7 @@ type config struct {
 	notes      map[*anypb.Any]notes
 	private    map[*anypb.Any]private
 	described  map[string]*envoyconf.Filter // by the encoded filter
+	tables     map[*routev3.RouteConfiguration]*yaml.Node
 	lds        discovered
 	waitKeys   []string // see envoyconf.WaitKeys
 	// networkLimits are the ratelimit filters for TCP and Thrift.
@@ -52,6 +54,7 @@ func newConfig() config {
 		routes: map[string]*routev3.RouteConfiguration{}, clusters: map[string]*clusterv3.Cluster{},
 		extensions: map[string]*anypb.Any{}, manifests: map[string][]*proxies.Manifest{}, private: map[*anypb.Any]private{},
 		notes: map[*anypb.Any]notes{}, described: map[string]*envoyconf.Filter{},
+		tables: map[*routev3.RouteConfiguration]*yaml.Node{},
 	}
 }
 

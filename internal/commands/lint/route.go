@@ -81,10 +81,7 @@ func (q question) always() (counted, perClient bool) {
 // follow returns the routes of a listener that lead to a backend, and its redirects and direct responses, which Envoy
 // does not limit. known is false if the routes are not in the files.
 func (c *config) follow(l *listener) (routes, unproxied []*route, known bool) {
-	found := l.manager.GetRouteConfig()
-	if found == nil {
-		found = c.routes[l.manager.GetRds().GetRouteConfigName()]
-	}
+	found := c.tableOf(l)
 	for _, host := range found.GetVirtualHosts() {
 		for _, r := range host.GetRoutes() {
 			followed := &route{
@@ -103,6 +100,10 @@ func (c *config) follow(l *listener) (routes, unproxied []*route, known bool) {
 		}
 	}
 	return routes, unproxied, found != nil
+}
+
+func (c *config) tableOf(l *listener) *routev3.RouteConfiguration {
+	return cmp.Or(l.manager.GetRouteConfig(), c.routes[l.manager.GetRds().GetRouteConfigName()])
 }
 
 // path returns a path that the route matches.
