@@ -3,8 +3,11 @@
 package generate_test
 
 import (
+	"context"
 	"fmt"
 	"net"
+	"os/exec"
+	"path/filepath"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -13,6 +16,7 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/excerpt"
 	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
@@ -89,4 +93,25 @@ func TestDNS_SidecarUsesTheSearchListOnlyIfTheNameMayNeedIt(t *testing.T) {
 			}
 		})
 	}
+}
+
+// In this network, no name server answers. Envoy's admin interface is on a Unix socket, which the test can still reach.
+func TestDNS_WithTheResolverForVMsEnvoyStartsWhileANameFails(t *testing.T) {
+	t.Parallel()
+	socket := filepath.Join(t.TempDir(), "s")
+	named := func(name string) string {
+		return staticCluster(name, "{socket_address: {address: "+name+", port_value: 80}}", "type: STRICT_DNS, dns_lookup_family: V4_ONLY,")
+	}
+	config := fmt.Sprintf("admin: {address: {pipe: {path: %s}}}\nstatic_resources: {clusters: [%s %s]}\n%s",
+		socket, named("ratelimit"), named("partner.test"), excerpt.VMResolver.Text(t))
+	envoy := kit.Start(t, lab.Command{Path: "unshare", Args: []string{
+		"--map-root-user", "--mount", "--net", "sh", "-c",
+		`ip link set lo up && mount --bind "$0" /etc/resolv.conf && mount --bind "$1" /etc/hosts && shift && exec "$@"`,
+		kit.TempFile(t, "resolv.conf", "nameserver 127.0.0.1\n"), kit.TempFile(t, "hosts", "127.0.0.2 ratelimit\n"),
+		kit.EnvoyBinary(t), "--config-yaml", config, "--disable-hot-restart", "--concurrency", "1",
+	}})
+	kit.AwaitReady(t, envoy, func(ctx context.Context) error {
+		return exec.CommandContext(ctx, "curl", "-f", "--unix-socket", socket, "http://envoy/ready").Run()
+	})
+	wantText(t, "/clusters", kit.Output(t, "curl", "-s", "--unix-socket", socket, "http://envoy/clusters"), "ratelimit::127.0.0.2:80")
 }

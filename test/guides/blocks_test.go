@@ -83,6 +83,30 @@ func TestEnvoyBlocks_LogThePathThatTheClientHasSent(t *testing.T) {
 	}
 }
 
+func TestEnvoyBlocks_AnInnerEnvoyKeepsTheOriginalPathForItsBackend(t *testing.T) {
+	t.Parallel()
+	page := kit.Read(t, blocksPage)
+	advice := regexp.MustCompile("those five lines.* leave them out, and write `(path: .*?)`").FindStringSubmatch(page)
+	if advice == nil {
+		t.Fatal("the page does not say what to paste into an inner Envoy")
+	}
+	backend := kit.Backend(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("X-Original", r.Header.Get("X-Envoy-Original-Path"))
+	}))
+	ofEdge := blocks(page, "yaml")[1]
+	ofInner := regexp.MustCompile(`path: "%REQ.*`).ReplaceAllLiteralString(strings.SplitN(ofEdge, "\n", 6)[5], advice[1])
+	for block, want := range map[string]string{ofEdge: "", ofInner: "/shop/cart"} {
+		admin, inner, log := kit.Address(t), kit.Address(t), filepath.Join(t.TempDir(), "access.log")
+		pasted := strings.ReplaceAll(strings.Replace(block, "access.log", log, 1)+"http_filters:", "\n", "\n          ")
+		envoy := kit.Envoy(t, admin, strings.Replace(kit.Bootstrap(admin, inner, backend), "http_filters:", pasted, 1))
+		reply := kit.Client{URL: "http://" + inner}.Send(t, "/cart", "x-envoy-original-path: /shop/cart")
+		kit.Check(t, envoy.Stop())
+		if got, logged := reply.Header.Get("X-Original"), kit.Read(t, log); got != want || !strings.Contains(logged, `"path":"/cart"`) {
+			t.Errorf("the backend gets %q, want %q, and the log has %s", got, want, logged)
+		}
+	}
+}
+
 func TestAIGatewayPrices_AreValidAndReadWhatTheRouteReports(t *testing.T) {
 	t.Parallel()
 	shown := blocks(kit.Read(t, root+"docs/install/envoy-gateway.md"), "yaml")
