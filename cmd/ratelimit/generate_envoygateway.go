@@ -28,7 +28,8 @@ config dump.
 
   kubectl get gatewayclasses,gateways,listenersets,envoyproxies,clienttrafficpolicies,securitypolicies \
     -A -o yaml > gateways.yaml
-  kubectl get backendtrafficpolicies,envoypatchpolicies,httproutefilters -A -o yaml > filters.yaml
+  kubectl get backendtrafficpolicies,envoyextensionpolicies,envoypatchpolicies,httproutefilters \
+    -A -o yaml > filters.yaml
   kubectl get configmap envoy-gateway-config -n envoy-gateway-system -o yaml > config.yaml
   ratelimit generate envoy-gateway --policies policies/ gateways.yaml filters.yaml config.yaml --output patch.yaml`
 }

@@ -5,6 +5,7 @@
 //	filters.go    the description of an HTTP filter, and where generate and lint read one differently
 //	headers.go    what filters do to the headers of a request
 //	providers.go  the providers of jwt_authn, and what reads their claims
+//	harms.go      what the generated filters change for the user's; bodies.go and clusterheader.go have two such harms
 //	probes.go     which routes without authentication and which health checks a policy covers
 //	routing.go    which route and which filters a request meets; regex.go has sample paths, and fields.go reads nodes
 //	runtime.go    which runtime keys change the wait of max_delay

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/policy/match"
 )
 
 // Filter describes an element of http_filters. Both generate and lint judge a user's filters by it.
@@ -35,6 +37,10 @@ type Filter struct {
 
 	// own is the typed_config of the element itself.
 	own Config
+	// configs are the same for both commands: those that the element has or awaits, with their own fields.
+	configs []Config
+	// isStage is true for a generated filter that describes requests to the service.
+	isGenerated, isStage bool
 	// rules are those of jwt_authn.
 	rules []*matcher
 }
@@ -100,7 +106,12 @@ func FilterForLint(element *yaml.Node, isGenerated bool) *Filter {
 // newFilter has the rules on which both commands agree.
 func newFilter(element *yaml.Node, configs []Config) *Filter {
 	f := &Filter{Name: GetText(element, "name"), Node: element, Configs: configs}
-	f.own = unwrap(Get(element, "typed_config"))
+	f.own, f.configs = unwrap(Get(element, "typed_config")), configsBelow(element)
+	// Only generated filters send receipts, so that finds them under any name.
+	sendsReceipts := f.own.Kind == "ratelimit" && hasValue(f.own.Fields, match.KeyReceipt)
+	f.isGenerated = sendsReceipts || f.Name == Generated || strings.HasPrefix(f.Name, Generated+".")
+	f.isStage = sendsReceipts && hasValue(f.own.Fields, match.KeyRequest) || f.Name == Generated ||
+		f.Name == Generated+".early"
 	f.rules = f.jwtRules()
 	f.Authenticates = f.Is(authenticating...)
 	f.MayAuthenticate = f.Authenticates || f.Is("dynamic_modules", "ext_proc", "golang", "lua", "rbac", "wasm")
@@ -137,7 +148,10 @@ func (f *Filter) Is(kinds ...string) bool {
 	return slices.ContainsFunc(f.Configs, func(c Config) bool { return slices.Contains(kinds, c.Kind) })
 }
 
-func (f *Filter) isGenerated() bool { return f.Name == Generated || strings.HasPrefix(f.Name, Generated+".") }
+// usersFilters returns those that are not generated.
+func usersFilters(all []*Filter) []*Filter {
+	return slices.DeleteFunc(slices.Clone(all), func(f *Filter) bool { return f.isGenerated })
+}
 
 // runsUnseenCode tells whether the element runs a program in Envoy that the configuration does not have.
 func (f *Filter) runsUnseenCode() bool {

@@ -35,11 +35,7 @@ type Stage struct {
 // ProbeNotes finds the routes that switch off the authentication which a key of a policy needs, and the health checks
 // that a policy covers. It follows sample requests through the routes and the policies.
 func (s Stage) ProbeNotes() (notes []ProbeNote) {
-	c := &probeCheck{filters: s.Filters, position: s.Position, hosts: virtualHostsBelow(s.Routes)}
-	if c.hosts == nil {
-		c.hosts = []*virtualHost{{}}
-		c.hosts[0].routes.add(&matcher{path: "/", isPrefix: true})
-	}
+	c := &probeCheck{filters: s.Filters, position: s.Position, hosts: hostsOrAny(s.Routes)}
 	c.byHost = indexHosts(c.hosts)
 	var order []ProbeNote
 	ids := map[ProbeNote][]string{} // Policies with the same finding share a note.

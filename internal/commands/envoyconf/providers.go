@@ -27,7 +27,7 @@ type Provider struct {
 // ProvidersOf returns the providers of some filters, in the order of the file.
 func ProvidersOf(filters []*Filter) (all []Provider) {
 	for position, f := range filters {
-		for _, c := range configsBelow(f.Node) {
+		for _, c := range f.configs {
 			providers := Get(c.Fields, "providers")
 			for i := 1; c.Kind == "jwt_authn" && providers != nil && i < len(providers.Content); i += 2 {
 				if node := providers.Content[i]; node.Kind == yaml.MappingNode {
@@ -41,6 +41,11 @@ func ProvidersOf(filters []*Filter) (all []Provider) {
 
 // Key returns where the provider writes its claims, "" if it does not.
 func (p Provider) Key() string { return GetText(p.Node, PayloadField) }
+
+// MayHaveOurKey tells whether generate can have written the key. Istio writes the usual one into providers of its own.
+func (p Provider) MayHaveOurKey() bool {
+	return p.Key() == Generated || p.Key() == UsualPayload && !strings.HasPrefix(p.Name, "origins-")
+}
 
 // Follows tells whether Envoy can verify a token of p after another token of the same request, which is from earlier.
 // If the two providers have one key, the claims of p replace the others.
@@ -94,7 +99,7 @@ func (p Provider) triesEveryToken() bool {
 // A filter whose code is elsewhere needs to name only the namespace.
 func PayloadReader(filters []*Filter, routes *yaml.Node) string {
 	for _, f := range filters {
-		isCandidate := !f.isGenerated() && f.own.Kind != "jwt_authn" && hasValue(f.Node, JWTFilter)
+		isCandidate := !f.isGenerated && f.own.Kind != "jwt_authn" && hasValue(f.Node, JWTFilter)
 		if isCandidate && (f.HidesCode || hasValue(f.Node, UsualPayload)) {
 			return "the filter " + f.Name
 		}
@@ -114,8 +119,7 @@ const SharedPayloadRemedy = "up to 0.12.0, generate added payload_in_metadata: p
 func SharedPayload(filters []*Filter, routes *yaml.Node) string {
 	var names []string
 	for _, p := range ProvidersOf(filters) {
-		// Istio gives its providers these names, and that key.
-		if p.Key() == UsualPayload && !strings.HasPrefix(p.Name, "origins-") {
+		if p.Key() == UsualPayload && p.MayHaveOurKey() {
 			names = append(names, p.Name)
 		}
 	}

@@ -202,6 +202,16 @@ func virtualHostsBelow(routes *yaml.Node) (all []*virtualHost) {
 	return all
 }
 
+// hostsOrAny is virtualHostsBelow, but returns one route without a node for routes that are not in the files.
+func hostsOrAny(routes *yaml.Node) []*virtualHost {
+	if all := virtualHostsBelow(routes); all != nil {
+		return all
+	}
+	unknown := &virtualHost{}
+	unknown.routes.add(&matcher{path: "/", isPrefix: true})
+	return []*virtualHost{unknown}
+}
+
 func hostsOf(host *yaml.Node) (hosts []string) {
 	for _, domain := range Items(Get(host, "domains")) {
 		name, _, _ := strings.Cut(strings.ToLower(domain.Value), ":")

@@ -16,6 +16,7 @@ func (g *Generator) Envoy() string {
 		return clusters
 	}
 	c.warnOfChosenHeaders(nil)
+	c.warnOfUnknownFilters()
 	g.noteDenylistsOfUnknownProxy()
 	g.warnOfLostExemptions("authorization", "a jwt_authn filter by default", envoyconf.ForwardToken)
 	if c.uses(match.Claim) {

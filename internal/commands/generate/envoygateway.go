@@ -75,23 +75,13 @@ func (g *Generator) gatewayChain(m *Manifests) *chain {
 	}
 	c.warnOfChosenHeaders(set)
 	c.warnOfGatewayFilters(m)
+	c.warnOfGatewayHarms(m)
 	g.warnOfGatewayTimeouts(m)
 	hasJWT := slices.ContainsFunc(m.ofKind("SecurityPolicy"), func(p *object) bool { return p.Spec.JWT != nil })
 	if c.uses(match.Claim) && !hasJWT {
 		g.warn("claims need a SecurityPolicy with jwt on each route that their policies cover")
 	}
 	return c
-}
-
-// unlessTighter returns the format of an x-ratelimit header that keeps the headers of a BackendTrafficPolicy's limit,
-// if that has less left.
-func unlessTighter(key string) string {
-	const theirs = "response.headers['x-ratelimit-remaining']"
-	ours, _ := metadataValue([]string{answers, match.MetadataRemaining})
-	value, exists := metadataValue([]string{answers, key})
-	isTighter := fmt.Sprintf("'x-ratelimit-remaining' in response.headers && %s.matches('^[0-9]{1,18}$') && "+
-		"int(%[1]s) < int(%s)", theirs, ours)
-	return fmt.Sprintf("%%CEL(%s && !(%s) ? %s : '')%%", exists, isTighter, value)
 }
 
 // patchPolicy has the lowest priority, so that the user's own patches can neither displace the filters nor replace the
@@ -143,6 +133,11 @@ const (
 	// earlyCORS gives the denials of the early stage the CORS headers of their route, which names the filter.
 	earlyCORS = `name: envoy.filters.http.cors # Applies the route's CORS policy ahead of the limits with before_auth.
 typed_config: {"@type": ` + extensions + `filters.http.cors.v3.Cors}`
+	// earlyBuffer keeps the size limit of a route's requestBuffer, which the early stage would lift. That route names
+	// the filter, and so enables it with its own limit.
+	earlyBuffer = `name: envoy.filters.http.buffer # Applies the route's requestBuffer ahead of those limits too.
+disabled: true
+typed_config: {"@type": ` + extensions + `filters.http.buffer.v3.Buffer, max_request_bytes: 1048576}`
 	// aiGatewayMark keeps the filter of Envoy AI Gateway ahead of the late stage. That filter chooses the route, without
 	// which Envoy makes no call. It is inserted after the patches, before the first filter with a name like this.
 	aiGatewayMark = `name: envoy.filters.http.rbac/` + Name + ` # Allows all. Envoy AI Gateway puts its filter ahead of it.
@@ -159,7 +154,7 @@ func (c *chain) insertions() []insertion {
 	}
 	f := c.filters()
 	if f.early != nil {
-		f.first = append(f.first, earlyCORS)
+		f.first = append(f.first, earlyCORS, earlyBuffer)
 	}
 	for _, text := range slices.Backward(slices.Concat(f.first, f.early)) {
 		all = append(all, insertion{asFirstFilter, text})

@@ -55,6 +55,8 @@ type chain struct {
 	keepsOutageFiltersApart bool
 	// payloads are the values of payload_in_metadata in the jwt_authn filter.
 	payloads []string
+	// addsClaims is true if one of them is not the user's.
+	addsClaims bool
 	// isConsumed tells whether a filter may remove a header that the client has to send, such as a credential. The
 	// client's value counts then. It must be false for a header that a filter removes because a client could forge it.
 	isConsumed func(header string) bool
@@ -72,8 +74,7 @@ type chain struct {
 func (g *Generator) newChain() *chain {
 	return &chain{
 		Generator: g, rules: g.rules, send: cmp.Or(g.cfg.Send, SendAll), address: remoteAddress,
-		payloads: []string{"payload"}, isConsumed: g.isConsumedByUnknownFilters,
-		replyHeader: func(key string) string { return "%DYNAMIC_METADATA(" + answers + ":" + key + ")%" },
+		payloads: []string{envoyconf.UsualPayload}, isConsumed: g.isConsumedByUnknownFilters, replyHeader: always,
 	}
 }
 
@@ -156,6 +157,10 @@ func (c *chain) stages() (all []*stage) {
 		all = append(all, c.newStage(match.Early, early, early))
 	}
 	return append(all, c.newStage(match.Late, c.rules, c.rules))
+}
+
+func (c *chain) hasEarlyStage() bool {
+	return c.cfg.DeniesBeforeAuth || slices.ContainsFunc(c.rules, func(r *policy.Policy) bool { return r.Spec.BeforeAuth })
 }
 
 func (c *chain) newStage(name match.Stage, decidable, selecting []*policy.Policy) *stage {

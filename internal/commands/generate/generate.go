@@ -6,6 +6,7 @@
 //	generate.go    which policies are enforced, and what they need of Envoy
 //	filters.go     the HTTP filters: the one description that all targets share
 //	replies.go     the reply mappers, which they share too
+//	headers.go     whose x-ratelimit headers a response keeps
 //	notes.go       the filter state in which the first filter notes the request
 //	attributes.go  how each attribute of a request gets out of Envoy
 //	pick.go        the same for query parameters and cookies
@@ -53,6 +54,7 @@
 //	position.go     which filters of the user's must follow the limits, or get in their way
 //	payloads.go     the keys of the metadata to which JWT providers write their claims
 //	mappers.go      the reply mappers, beside those of the user
+//	harms.go        what the generated filters change for the user's own, and how to prevent that
 //	warnings.go     what the user has to know of the result
 //	fields.go       gets and sets the fields of YAML nodes, under each name that Envoy accepts
 //

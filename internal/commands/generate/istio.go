@@ -182,6 +182,7 @@ func (g *Generator) meshChains(m Mesh) (gateway, sidecar *chain) {
 func (g *Generator) warnOfMesh(m Mesh) {
 	c := g.newChain()
 	c.warnOfChosenHeaders(nil)
+	c.warnOfUnknownFilters()
 	g.noteDenylistsOfUnknownProxy()
 	g.warnOfLostExemptions("authorization", "a RequestAuthentication by default", "set forwardOriginalToken: true")
 	if c.uses(match.Claim) {

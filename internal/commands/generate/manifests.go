@@ -25,6 +25,7 @@ var groupOf = map[string]string{
 	"GatewayClass": gatewayAPI, "Gateway": gatewayAPI, "ListenerSet": gatewayAPI, "EnvoyGateway": envoyGatewayAPI,
 	"EnvoyProxy": envoyGatewayAPI, "ClientTrafficPolicy": envoyGatewayAPI, "SecurityPolicy": envoyGatewayAPI,
 	"BackendTrafficPolicy": envoyGatewayAPI, "EnvoyPatchPolicy": envoyGatewayAPI, "HTTPRouteFilter": envoyGatewayAPI,
+	"EnvoyExtensionPolicy": envoyGatewayAPI,
 }
 
 // Manifests are the Kubernetes objects of an installation of Envoy Gateway. The zero value has none.
@@ -61,6 +62,7 @@ type spec struct {
 	Parameters *reference `yaml:"parametersRef"`
 	Merges     *bool      `yaml:"mergeGateways"`
 	Bootstrap  *struct{}
+	Telemetry  yaml.Node
 
 	// Gateway and ListenerSet
 	Class     string    `yaml:"gatewayClassName"`
@@ -93,6 +95,14 @@ type spec struct {
 	ResponseOverride []struct{ Redirect *struct{} } `yaml:"responseOverride"`
 	Patches          yaml.Node                      `yaml:"jsonPatches"`
 	Injection        *struct{ Header string }       `yaml:"credentialInjection"`
+	RequestBuffer    *struct{ Limit string }        `yaml:"requestBuffer"`
+
+	// EnvoyExtensionPolicy
+	Lua, Wasm []struct{}
+	Modules   []struct{} `yaml:"dynamicModule"`
+	ExtProc   []struct {
+		Mode struct{ Request struct{ Body string } } `yaml:"processingMode"`
+	} `yaml:"extProc"`
 
 	security `yaml:",inline"`
 }
@@ -103,6 +113,17 @@ func (s *spec) injectedHeader() string {
 		return ""
 	}
 	return strings.ToLower(cmp.Or(s.Injection.Header, "authorization"))
+}
+
+// heldBody tells whether the filters of a policy may hold the body of a request, and up to which size if it says that.
+func (s *spec) heldBody() (size uint32, holds bool) {
+	if s.ExtAuth != nil && s.ExtAuth.Body != nil {
+		return s.ExtAuth.Body.Size, true
+	}
+	for _, processor := range s.ExtProc {
+		holds = holds || processor.Mode.Request.Body == "Buffered"
+	}
+	return 0, holds || len(s.Lua)+len(s.Wasm)+len(s.Modules) > 0
 }
 
 type reference struct {
@@ -225,6 +246,15 @@ func (o *object) targets(target *object, section string) bool {
 		section == "" && slices.ContainsFunc(o.Spec.Selectors, func(s targetSelector) bool { return s.selects(o, target) })
 }
 
+// hasTargetsOf tells whether a policy names every object that another one is attached to.
+func (o *object) hasTargetsOf(other *object) bool {
+	named := func(p *object) []reference {
+		return filtered(append(p.Spec.TargetRefs, p.Spec.TargetRef), func(r reference) bool { return r.Name != "" })
+	}
+	isNamed := func(r reference) bool { return slices.Contains(named(o), r) }
+	return o.namespace() == other.namespace() && other.Spec.Selectors == nil && every(named(other), isNamed)
+}
+
 // security is the spec of a SecurityPolicy.
 type security struct {
 	JWT *struct {
@@ -244,6 +274,9 @@ type security struct {
 		HTTP struct {
 			Forwarded []string `yaml:"headersToBackend"`
 		}
+		Body *struct {
+			Size uint32 `yaml:"maxRequestBytes"`
+		} `yaml:"bodyToExtAuth"`
 	} `yaml:"extAuth"`
 	OIDC *struct{}
 }

@@ -17,6 +17,7 @@ func (c *chain) notePayloads(l *listener, m *manager, own []*userFilter) {
 	owners := withKey(providers, envoyconf.UsualPayload)
 	routes, _ := m.routes()
 	for _, p := range withKey(providers, "") {
+		c.addsClaims = true
 		if len(owners) > 0 {
 			set(p.Node, envoyconf.PayloadField, parseGenerated(Name))
 			c.warn("%v: the JWT provider %s writes its claims to the metadata %s, because payload is that of %s. "+

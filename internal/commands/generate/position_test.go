@@ -34,10 +34,10 @@ func TestInto_PutsTheLimitsAheadOfCachesAndSigners(t *testing.T) {
 	name := regexp.MustCompile(`\bname: (?:user\.(\w+)|ratelimit\.generated(\.early|\.response)?(?:,| #|\n))`)
 	for _, c := range []struct{ fields, kinds, order, warning string }{
 		{quietly, "cors jwt_authn buffer", "cors jwt_authn buffer late", ""},
-		{quietly, "cors jwt_authn cache buffer", "cors jwt_authn late cache buffer", ""},
+		{quietly, "cors jwt_authn cache buffer", "cors jwt_authn late cache buffer", "user.buffer holds the body"},
 		{byCredential, "credential_injector cache_v2", "late credential_injector cache_v2", ""},
-		{byUsage, "aws_request_signing buffer", "late aws_request_signing buffer .response", ""},
-		{byUsage, "cache aws_lambda", "late cache .response aws_lambda", ""},
+		{byUsage, "aws_request_signing buffer", "late aws_request_signing buffer .response", "user.aws_request_signing holds the body"},
+		{byUsage, "cache aws_lambda", "late cache .response aws_lambda", "user.aws_lambda holds the body"},
 		{quietly + ", before_auth: true", "cache jwt_authn", ".early late cache jwt_authn", "count the requests that it rejects"},
 		{quietly, "cache cors", "late cache cors", "no CORS headers: move user.cors ahead of user.cache"},
 		{quietly, "cache grpc_json_transcoder", "late cache grpc_json_transcoder", "only after transcoding"},

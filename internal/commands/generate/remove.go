@@ -39,6 +39,9 @@ func Remove(content []byte, domain string, listeners []string) (text string, war
 				"and this file "+afterDrain)
 		}
 	}
+	if f.cluster(Name) != nil && len(installationsOf(f.listeners...)) > 0 {
+		warnings = append(warnings, f.exposedClusters()...)
+	}
 	text, ofLayout, err := f.text()
 	return text, append(warnings, ofLayout...), err
 }

@@ -266,7 +266,7 @@ func TestRun_FindsAStageWithoutItsSelection(t *testing.T) {
 func TestRun_DoesNotCreditGeneratedOutageFiltersToAnotherFilter(t *testing.T) {
 	set := load(t, bothModes)
 	own := "- {name: limits, " + edited(t, limiter, "deny: true", "deny: false") + "}\n#"
-	finds(t, "a filter that fails open", nil, edited(t, generated(t, set)["fragment"], "# Your own filters", own), "no-fallback")
+	finds(t, "a filter that fails open", nil, edited(t, generated(t, set)["fragment"], "# Your own filters", own), "no-fallback side-effect")
 }
 
 // Gateways ask about all requests, and sidecars only about those of the policies. Their clusters have the same name.

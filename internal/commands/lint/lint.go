@@ -24,6 +24,7 @@
 //	position.go      finds filters of the user's that defeat the generated ones, or that these disturb
 //	buffer.go        finds a buffer filter behind a limit that counts content-length
 //	metadata.go      finds dynamic metadata that no enabled filter writes
+//	harms.go         finds what the generated filters change for the user's own filters, routes and logs
 //	payloads.go      notes JWT providers whose claims a rule cannot tell apart
 //	delay.go         finds what keeps a request from waiting for max_delay
 //	madeup.go        finds values that a client can make up to get out of a limit
@@ -102,6 +103,7 @@ func Run(cfg Config) (Report, error) {
 	isEmpty := !l.run() && len(l.results) == 0 // An unknown field can be why there is no filter.
 	l.unchecked()
 	l.sharedPayloads()
+	l.exposedClusters()
 	if isEmpty {
 		text := "lint: there is no HTTP listener with a ratelimit filter, and no such filter for TCP or Thrift, " +
 			"so nothing calls the service. If the filter is in another file, check the files together"

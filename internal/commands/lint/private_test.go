@@ -45,7 +45,7 @@ func TestRun_ChecksFiltersWithPrivateHeaders(t *testing.T) {
 func TestRun_WarnsOnceOfFiltersThatPrivateHeadersDisturb(t *testing.T) {
 	set, old := load(t, twoStages), withPrivateHeaders(t, "fragment")
 	filter := func(kind string) string { return "- {name: own, typed_config: {" + httpType + kind + "}}\n" }
-	signer, authz := filter("aws_request_signing.v3.AwsRequestSigning"), filter("ext_authz.v3.ExtAuthz")
+	signer, authz := filter("aws_request_signing.v3.AwsRequestSigning, use_unsigned_payload: true"), filter("ext_authz.v3.ExtAuthz")
 	const between, behind = "# Your own filters", "# The router"
 	for name, filters := range map[string]string{"signer": signer, "ext_authz": authz, "both": authz + signer} {
 		got, err := run(t, set, edited(t, old, between, filters+"#"))

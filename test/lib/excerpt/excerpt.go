@@ -79,6 +79,10 @@ var (
 	GatewayMTLSMount  = block(mtls, "yaml", "volumeMounts")
 	GatewayMTLSPolicy = block(mtls, "yaml", "transport_socket", "ratelimit.ratelimit.svc.cluster.local")
 
+	SizeLimit        = block("docs/reference/generate.md", "yaml", "max_request_bytes: 4096")
+	IstioSizeLimit   = block(istio, "yaml", "priority: 1001", "max_request_bytes: 4096")
+	GatewaySizeLimit = block(gateway, "yaml", "requestBuffer: {limit: 4Ki}", "name: orders")
+
 	MCPFilter     = block("docs/guides/mcp.md", "yaml", "traffic_mode")
 	MCPHost       = block("docs/guides/mcp.md", "yaml", "domains:")
 	MCPMappers    = block("docs/guides/mcp.md", "yaml", "body_format_override")

@@ -1,13 +1,16 @@
 package kit
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
@@ -122,4 +125,20 @@ func AwaitPage(t testing.TB, admin, path, text string) {
 		reply, err := Client{URL: "http://" + admin}.Try(t.Context(), path)
 		return err == nil && reply.Status == http.StatusOK && strings.Contains(reply.Body, text)
 	})
+}
+
+// Upload sends a POST with a body of some size, closes the connection, and returns the status. One write has the whole
+// request, so Envoy reads the body before it can have an answer from the service.
+func Upload(t testing.TB, conn net.Conn, path string, size int, headers ...string) int {
+	t.Helper()
+	defer conn.Close()
+	Check(t, conn.SetDeadline(time.Now().Add(labtest.Timeout)))
+	headers = append(headers, "host: localhost", fmt.Sprint("content-length: ", size))
+	body := strings.Repeat("a", size)
+	_, err := fmt.Fprintf(conn, "POST %s HTTP/1.1\r\n%s\r\n\r\n%s", path, strings.Join(headers, "\r\n"), body)
+	Check(t, err)
+	response, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	Check(t, err)
+	defer response.Body.Close()
+	return response.StatusCode
 }

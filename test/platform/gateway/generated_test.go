@@ -52,6 +52,7 @@ func TestGenerated(t *testing.T) {
 	t.Run("claims come from any provider", p.testClaims)
 	t.Run("a removed API key counts", testAPIKey)
 	t.Run("before_auth counts rejected requests", p.testBeforeAuth)
+	t.Run("before_auth lifts no size limit", testSizeLimit)
 	t.Run("running", testRunning)
 	t.Run("max_delay paces a burst through two Gateways", testMaxDelay)
 	t.Run("parameters, cookies and response headers", testExport)
@@ -76,6 +77,7 @@ func startPatched(t *testing.T) *patched {
 	for _, name := range []string{"edge.yaml", "jwt.yaml", "merged.yaml"} {
 		kit.Write(t, p.dir+"/resources/"+name, values.Replace(kit.Read(t, "testdata/generated/"+name)))
 	}
+	kit.Write(t, p.dir+"/resources/size-limit.yaml", excerpt.GatewaySizeLimit.Text(t))
 	p.policies = p.dir + "/policies.yaml"
 	kit.Write(t, p.policies, kit.Read(t, "testdata/generated/policies.yaml")+excerpt.GatewayBudget.Text(t))
 	kit.Write(t, "/etc/hosts", kit.Read(t, "/etc/hosts")+"127.0.0.11 ratelimit.test\n127.0.0.12 ratelimit.test\n")
@@ -363,6 +365,17 @@ func (p *patched) testBeforeAuth(t *testing.T) {
 	allowed := other.want(t, "200 1", "/login", p.bearer(t, "staff", org("acme")), "origin: "+origin)
 	if got := allowed.header.Values("access-control-allow-origin"); !slices.Equal(got, []string{origin}) {
 		t.Errorf("the 200 allows the origins %q", got)
+	}
+}
+
+// The route has bodyToExtAuth, and the requestBuffer of the page. Generate has seen neither.
+func testSizeLimit(t *testing.T) {
+	for size, want := range map[int]int{4096: http.StatusOK, 4097: http.StatusRequestEntityTooLarge, 30000: http.StatusRequestEntityTooLarge} {
+		conn, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", edge.port))
+		kit.Check(t, err)
+		if got := kit.Upload(t, conn, "/orders", size); got != want {
+			t.Errorf("a body of %d bytes gets %d, want %d", size, got, want)
+		}
 	}
 }
 

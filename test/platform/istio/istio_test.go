@@ -40,6 +40,7 @@ func TestIstio(t *testing.T) {
 	t.Run("Oldest", oldest)
 	t.Run("LoginAndExports", loginAndExports)
 	t.Run("MaxDelay", maxDelay)
+	t.Run("SideEffects", sideEffects)
 	t.Run("SickReplica", func(t *testing.T) { sickReplica(t, false) })
 	t.Run("SickReplicaWithSidecar", func(t *testing.T) { sickReplica(t, true) })
 	t.Run("OutlierDetection", outlierDetection)

@@ -15,3 +15,19 @@ spec:
     defaultAction: Allow
     rules:
     - {action: Deny, principal: {jwt: {provider: customers, claims: [{name: sub, values: [banned]}]}}}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: orders, namespace: default}
+spec:
+  parentRefs: [{name: edge, sectionName: http}]
+  rules: [{matches: [{path: {value: /orders}}], backendRefs: [{group: gateway.envoyproxy.io, kind: Backend, name: backend}]}]
+---
+apiVersion: gateway.envoyproxy.io/v1alpha1
+kind: SecurityPolicy
+metadata: {name: orders, namespace: default}
+spec:
+  targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: orders}]
+  extAuth:
+    http: {backendRefs: [{group: gateway.envoyproxy.io, kind: Backend, name: backend}]}
+    bodyToExtAuth: {maxRequestBytes: 4096}

@@ -1,0 +1,183 @@
+package envoyconf
+
+import (
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/commands/report"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
+	"github.com/honestlimit/ratelimit/pkg/policy"
+)
+
+// Harm is a way in which the generated configuration changes what the user's own does, or is defeated by it.
+type Harm struct {
+	Problem, Remedy string
+	// IsCertain is true if the file shows it. Otherwise it depends on code, routes or settings that are elsewhere.
+	IsCertain bool
+}
+
+// Chain is a list of HTTP filters that has the generated ones, with what belongs to it.
+type Chain struct {
+	Filters []*Filter
+	// IsForUpgrades is true for the filters of upgrade_configs.
+	IsForUpgrades bool
+	// Routes has the route configurations at any depth. It is nil if they are not in the files.
+	Routes *yaml.Node
+	// Logs are the elements of access_log.
+	Logs []*yaml.Node
+	// Domain has the policies. It is nil if they are not known.
+	Domain *policy.Domain
+	// AddsClaims is true if generate may have made a JWT provider write its claims to metadata.
+	AddsClaims bool
+}
+
+// Harms returns what the generated filters change for the user's filters and logs.
+func (c Chain) Harms() []Harm {
+	return slices.Concat(c.liftedBodyLimits(), c.sharedAnswers(), c.loggedSecrets(), c.replacedHeaders())
+}
+
+// behindFirstStage returns the user's filters that can find an answer of the service in the metadata.
+func (c Chain) behindFirstStage() []*Filter {
+	i := slices.IndexFunc(c.Filters, func(f *Filter) bool { return f.isStage })
+	if i < 0 {
+		return nil
+	}
+	return usersFilters(c.Filters[i:])
+}
+
+// mentions tells whether a text in lower case is in the configuration of a filter, or in the routes' settings for it.
+func (c Chain) mentions(f *Filter, text string) bool {
+	has := func(n *yaml.Node) bool {
+		return hasText(n, func(value string) bool { return strings.Contains(value, text) })
+	}
+	return has(Get(f.Node, "typed_config")) || slices.ContainsFunc(FindAll(c.Routes, f.Name), has)
+}
+
+// SharedAnswersRemedy separates the answers to a ratelimit filter of the user's from those to the generated filters.
+const SharedAnswersRemedy = "give that filter a metadata_namespace (Envoy 1.39 or newer), and read its answers " +
+	"there. Or move its limits into your policies, and remove it"
+
+// sharedAnswers finds the user's ratelimit filters that keep their answers in the same metadata as the generated ones.
+func (c Chain) sharedAnswers() (harms []Harm) {
+	for _, f := range c.Filters {
+		shares := func(own Config) bool {
+			namespace := GetText(own.Fields, "metadata_namespace")
+			return own.Kind == "ratelimit" && (namespace == "" || namespace == Answers)
+		}
+		if f.isGenerated || !slices.ContainsFunc(f.configs, shares) {
+			continue
+		}
+		harm := Harm{Remedy: SharedAnswersRemedy, IsCertain: true}
+		switch guard := c.decisionReader(); {
+		case guard != nil:
+			harm.Problem = "so the filter " + guard.Name + " takes their decision for its own, and passes uncounted requests"
+		case c.mentions(f, Answers+":metadata:running") && c.hasPolicyMetadata():
+			harm.Problem = "so the metadata of a policy erases its slot IDs, and its slots are not released"
+		default:
+			harm.Problem = "so if it calls this service too, a rule on its decision can pass uncounted requests, " +
+				"and its slots can leak"
+			harm.IsCertain = false
+		}
+		harm.Problem = "the filter " + f.Name + " shares the metadata " + Answers + " with the generated filters, " +
+			harm.Problem
+		harms = append(harms, harm)
+	}
+	return harms
+}
+
+// decisionReader returns an rbac filter of the user's that can see the decision of a stage, or nil.
+func (c Chain) decisionReader() *Filter {
+	for _, f := range c.behindFirstStage() {
+		if f.Is("rbac") && c.mentions(f, Answers) && c.mentions(f, "decision") {
+			return f
+		}
+	}
+	return nil
+}
+
+func (c Chain) hasPolicyMetadata() bool {
+	return c.Domain != nil && slices.ContainsFunc(c.Domain.Policies(), func(p *policy.Policy) bool {
+		return p.Spec != nil && p.Metadata != nil
+	})
+}
+
+// The words in which both commands report a gRPC access log.
+const (
+	LogProblem = "gets all dynamic metadata, which now has "
+	LogRemedy  = "use a file or OpenTelemetry access log, which has only the fields that you name"
+)
+
+// loggedSecrets finds the access logs that send all metadata, if the generated configuration adds secrets to that.
+func (c Chain) loggedSecrets() (harms []Harm) {
+	for _, log := range c.Logs {
+		if !hasValue(log, ".access_loggers.grpc.") {
+			continue
+		}
+		problem := "the gRPC access log " + GetText(log, "name") + " " + LogProblem
+		hasCookies := slices.Contains(HeaderNames(FindAll(log, "additional_request_headers_to_log")), "cookie")
+		if cookies := c.pickedCookies(); cookies != nil && !hasCookies {
+			harms = append(harms, Harm{problem + "the cookie " + shortened(cookies, 3), LogRemedy, true})
+		}
+		if c.AddsClaims {
+			isOurs := func(p Provider) bool { return p.Key() == Generated }
+			isCertain := slices.ContainsFunc(ProvidersOf(c.Filters), isOurs)
+			harms = append(harms, Harm{problem + "every claim of a JWT", LogRemedy, isCertain})
+		}
+	}
+	return harms
+}
+
+// pickedCookies returns the names of the cookies that a generated filter copies to metadata.
+func (c Chain) pickedCookies() (names []string) {
+	for _, f := range c.Filters {
+		if f.Name != Generated+".pick" {
+			continue
+		}
+		for _, key := range FindAll(f.Node, "key") {
+			if a := match.ParseKey(key.Value); a.Source == match.Cookie {
+				names = append(names, a.Field)
+			}
+		}
+	}
+	return names
+}
+
+// The words in which both commands report a denial that loses its headers.
+const (
+	ReplacedHeadersProblem = "gets our x-ratelimit headers in place of its own, and so says that requests remain"
+	ReplacedHeadersRemedy  = "write response: {headers: false} in the policies with before_auth, or generate again " +
+		"with --into"
+)
+
+// SendsNumbersEarly tells whether a policy gives the x-ratelimit headers their values before authentication.
+func SendsNumbersEarly(p *policy.Policy) bool {
+	return p.Spec != nil && p.Spec.BeforeAuth && !p.HidesNumbers
+}
+
+// replacedHeaders finds the filters whose denials lose their headers. Only --into sees them, and so can prevent that.
+func (c Chain) replacedHeaders() (harms []Harm) {
+	overwrites := func(f *Filter) bool { return f.Name == Generated+".headers" && !hasValue(f.Node, "response.headers") }
+	mayHaveNumbers := c.Domain == nil || slices.ContainsFunc(c.Domain.Policies(), SendsNumbersEarly)
+	if !mayHaveNumbers || !slices.ContainsFunc(c.Filters, overwrites) {
+		return nil
+	}
+	isEnabled := func(n *yaml.Node) bool { return HasValue(FindAll(n, "enable_x_ratelimit_headers"), "DRAFT_VERSION_03") }
+	for _, f := range c.behindFirstStage() {
+		if isEnabled(f.Node) || slices.ContainsFunc(FindAll(c.Routes, f.Name), isEnabled) {
+			problem := "a denial by the filter " + f.Name + " " + ReplacedHeadersProblem
+			harms = append(harms, Harm{problem, ReplacedHeadersRemedy, c.Domain != nil})
+		}
+	}
+	return harms
+}
+
+// MaySendLimitHeaders tells whether a filter can put x-ratelimit headers into a reply of its own.
+func (c Chain) MaySendLimitHeaders(f *Filter) bool {
+	return f.HidesCode || f.runsUnseenCode() || f.Is("local_ratelimit", "ratelimit", Unknown) ||
+		c.mentions(f, "x-ratelimit-")
+}
+
+// generateReference is the page that explains each harm.
+const generateReference = report.Docs + "reference/generate.md"

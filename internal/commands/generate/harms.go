@@ -1,0 +1,147 @@
+package generate
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
+)
+
+// warnOfHarms looks at a list of filters that has just got the generated ones.
+func (c *chain) warnOfHarms(l *listener, m *manager, filters *yaml.Node) {
+	edited := envoyconf.Chain{
+		Filters: describeFilters(filters.Content), IsForUpgrades: filters != get(m.config, "http_filters"),
+		Logs: envoyconf.Items(get(m.config, "access_log")), Domain: c.domain, AddsClaims: c.addsClaims,
+	}
+	edited.Routes, _ = m.routes()
+	for _, h := range edited.Harms() {
+		c.warn("%v: %s: %s", l, h.Problem, h.Remedy)
+	}
+}
+
+// mayGetOtherDenials tells whether a reply of a filter behind a stage can have x-ratelimit headers of its own.
+func (m *manager) mayGetOtherDenials(behind []*userFilter) bool {
+	var own envoyconf.Chain
+	own.Routes, _ = m.routes()
+	isLimitHeader := func(key *yaml.Node) bool { return strings.HasPrefix(strings.ToLower(key.Value), "x-ratelimit-") }
+	hasMapper := slices.ContainsFunc(findAll(get(m.config, "local_reply_config"), "key"), isLimitHeader)
+	return len(behind) > 0 && hasMapper || slices.ContainsFunc(behind, own.MaySendLimitHeaders)
+}
+
+// clusterGuard returns the filter that keeps clients from the generated clusters, if a route of the manager chooses its
+// cluster at run time. Our reply mapper makes a 503 of its denial, which is Envoy's status for an unknown cluster.
+func (m *manager) clusterGuard() []string {
+	routes, _ := m.routes()
+	var names []string
+	for _, route := range findAll(routes, "routes") {
+		if action := get(route, "route"); action != nil {
+			names = append(names, clustersOf(action)...)
+		}
+	}
+	if !slices.Contains(names, unknownCluster) || slices.ContainsFunc(names, isOurCluster) {
+		return nil
+	}
+	return []string{filter(strings.TrimPrefix(envoyconf.ClusterGuard, Name), "Keeps clients from choosing these clusters.",
+		"rbac.v3.RBAC", fmt.Sprintf(`rules_stat_prefix: ratelimit_clusters_
+rules:
+  action: DENY
+  policies:
+    %s:
+      permissions: [{any: true}]
+      principals: [{any: true}]
+      condition:
+        call_expr:
+          target: {select_expr: {operand: {ident_expr: {name: xds}}, field: cluster_name}}
+          function: startsWith
+          args: [{const_expr: {string_value: %s}}]`, envoyconf.ClusterGuard, Name))}
+}
+
+// exposedClusters returns the warnings about routes that let clients reach the service, in any listener.
+func (f *envoyFile) exposedClusters() (warnings []string) {
+	for _, l := range f.listeners {
+		for _, m := range l.managers {
+			routes, _ := m.routes()
+			filters := describeFilters(envoyconf.Items(get(m.config, "http_filters")))
+			for _, h := range envoyconf.ExposedClusters(filters, routes) {
+				warnings = append(warnings, fmt.Sprintf("%v: %s: %s", l, h.Problem, h.Remedy))
+			}
+		}
+	}
+	return warnings
+}
+
+// warnOfUnknownFilters names the harms that depend on filters and logs which generate does not see.
+func (c *chain) warnOfUnknownFilters() {
+	if c.hasEarlyStage() {
+		c.warn("if a filter such as buffer or ext_authz holds the body of a request behind the limits that run before "+
+			"authentication, %s: see %s", envoyconf.LiftedLimitProblem, envoyconf.BodyReference)
+	}
+	if slices.ContainsFunc(c.rules, envoyconf.SendsNumbersEarly) {
+		c.note("a denial by another filter behind the limits with before_auth %s: %s",
+			envoyconf.ReplacedHeadersProblem, envoyconf.ReplacedHeadersRemedy)
+	}
+	if cookies := c.cookies(); cookies != "" {
+		c.note("a gRPC access log %sthe cookie %s: %s", envoyconf.LogProblem, cookies, envoyconf.LogRemedy)
+	}
+}
+
+// cookies lists those that the policies read.
+func (c *chain) cookies() string {
+	var names []string
+	for _, a := range attributesOf(c.rules) {
+		if a.Source == match.Cookie {
+			names = append(names, a.Field)
+		}
+	}
+	return strings.Join(names, ", ")
+}
+
+// warnOfGatewayHarms looks for the same harms in the objects of Envoy Gateway.
+func (c *chain) warnOfGatewayHarms(m *Manifests) {
+	for _, p := range m.ofKind("EnvoyProxy") {
+		isALS := func(kind *yaml.Node) bool { return kind.Value == "ALS" }
+		if slices.ContainsFunc(findAll(get(&p.Spec.Telemetry, "accessLog"), "type"), isALS) && c.cookies() != "" {
+			c.warn("the ALS sink of %v %sthe cookie %s: %s", p, envoyconf.LogProblem, c.cookies(), envoyconf.LogRemedy)
+		}
+	}
+	if !c.hasEarlyStage() {
+		return
+	}
+	for _, p := range m.ofKind("EnvoyPatchPolicy") {
+		readsAnswers := func(namespace *yaml.Node) bool { return namespace.Value == answers }
+		isOurs := p.Metadata.Labels["app.kubernetes.io/managed-by"] == "ratelimit"
+		if !isOurs && slices.ContainsFunc(findAll(&p.Spec.Patches, "filter"), readsAnswers) {
+			c.warn("%v reads the metadata %s, to which the limits that run before authentication write too, so it can "+
+				"pass uncounted requests: move the limits that it guards into your policies, and remove it", p, answers)
+		}
+	}
+	c.warnOfGatewayBodies(m)
+}
+
+// warnOfGatewayBodies names what holds a body behind the early stage. Only a requestBuffer runs ahead of that.
+func (c *chain) warnOfGatewayBodies(m *Manifests) {
+	buffers := filtered(m.ofKind("BackendTrafficPolicy"), func(p *object) bool { return p.Spec.RequestBuffer != nil })
+	for _, p := range buffers {
+		c.warn("to keep its limit, the requestBuffer of %v now runs before authentication, so a larger body gets 413 "+
+			"even without credentials: see %s", p, envoyconf.BodyReference)
+	}
+	for _, p := range slices.Concat(m.ofKind("SecurityPolicy"), m.ofKind("EnvoyExtensionPolicy")) {
+		size, holds := p.Spec.heldBody()
+		isStrictEnough := func(b *object) bool {
+			return b.hasTargetsOf(p) && (size == 0 || quantity(b.Spec.RequestBuffer.Limit) <= size)
+		}
+		if !holds || slices.ContainsFunc(buffers, isStrictEnough) {
+			continue
+		}
+		limit := "the largest size that you accept"
+		if size > 0 {
+			limit = fmt.Sprint(size)
+		}
+		c.warn("%v may hold the body of a request after the limits have paused it, so %s: give its routes a "+
+			"BackendTrafficPolicy with a requestBuffer.limit of %s", p, envoyconf.LiftedLimitProblem, limit)
+	}
+}

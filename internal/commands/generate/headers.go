@@ -1,0 +1,34 @@
+package generate
+
+import (
+	"fmt"
+
+	"github.com/honestlimit/ratelimit/internal/policy/denial"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
+)
+
+// These are the values of chain.replyHeader. An empty result leaves the header of the response as it is.
+
+const hasLimitHeaders = "'x-ratelimit-remaining' in response.headers"
+
+// always returns the format of an x-ratelimit header that replaces any other. It costs Envoy least.
+func always(key string) string { return "%DYNAMIC_METADATA(" + answers + ":" + key + ")%" }
+
+// unlessOtherDenial keeps the headers of a reply that another filter has made. A backend's are replaced, also if they
+// come from a cache. A missing value is an error, whose result is empty too, and a test for it would double the cost.
+func unlessOtherDenial(key string) string {
+	const isOfBackend = "has(response.code_details) && " +
+		"(response.code_details == 'via_upstream' || response.code_details.startsWith('cache.'))"
+	_, isOurDenial := metadataValue([]string{answers, denial.MetadataKind})
+	value, _ := metadataValue([]string{answers, key})
+	return fmt.Sprintf("%%CEL(%s && !(%s) && !(%s) ? '' : %s)%%", hasLimitHeaders, isOfBackend, isOurDenial, value)
+}
+
+// unlessTighter keeps the headers of a BackendTrafficPolicy's limit, if that has less left.
+func unlessTighter(key string) string {
+	const theirs = "response.headers['x-ratelimit-remaining']"
+	ours, _ := metadataValue([]string{answers, match.MetadataRemaining})
+	value, exists := metadataValue([]string{answers, key})
+	isTighter := fmt.Sprintf("%s && %s.matches('^[0-9]{1,18}$') && int(%[2]s) < int(%s)", hasLimitHeaders, theirs, ours)
+	return fmt.Sprintf("%%CEL(%s && !(%s) ? %s : '')%%", exists, isTighter, value)
+}

@@ -1,0 +1,75 @@
+package lint
+
+import (
+	"slices"
+
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+
+	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
+	"github.com/honestlimit/ratelimit/internal/commands/report"
+	"github.com/honestlimit/ratelimit/internal/policy/match"
+)
+
+// harms finds what the generated filters of a listener change for the user's own filters and logs.
+func (l *linter) harms(of *listener, routes []*route) {
+	i := slices.IndexFunc(routes, func(r *route) bool { return len(r.stages()) > 0 })
+	if i < 0 {
+		return
+	}
+	stages := routes[i].stages()
+	late := stages[len(stages)-1]
+	chain := envoyconf.Chain{Routes: l.routesOf(of), Domain: l.domain(late.question)}
+	for _, log := range of.manager.GetAccessLog() {
+		chain.Logs = append(chain.Logs, nodeOf(log))
+	}
+	readsClaims := slices.ContainsFunc(late.attributes(), func(a match.Attribute) bool {
+		return a.AsText().Source == match.Claim
+	})
+	for n, filters := range l.filterLists(of) {
+		chain.Filters, chain.IsForUpgrades = filters, n > 0
+		providers := envoyconf.ProvidersOf(filters)
+		chain.AddsClaims = readsClaims && slices.ContainsFunc(providers, envoyconf.Provider.MayHaveOurKey)
+		l.addHarms("side-effect", of, chain.Harms())
+	}
+}
+
+func (l *linter) addHarms(check string, of *listener, harms []envoyconf.Harm) {
+	for _, h := range harms {
+		r := report.Result{Check: check, Status: report.Pass, Where: []string{of.name}, Reason: h.Problem, Remedy: h.Remedy}
+		if h.IsCertain {
+			r.Status = report.Warn
+		}
+		l.results.Add(r)
+	}
+}
+
+// exposedClusters finds the routes that let a client choose a generated cluster, in any listener.
+func (l *linter) exposedClusters() {
+	hasGenerated := func(of *listener) bool { return slices.ContainsFunc(of.filters, isOurs) }
+	if l.clusters[envoyconf.Generated] == nil && !slices.ContainsFunc(l.listeners, hasGenerated) {
+		return
+	}
+	for _, of := range l.listeners {
+		if hasClusterHeader(l.tableOf(of)) { // The routes of a whole mesh would take long to convert.
+			l.addHarms("side-effect", of, envoyconf.ExposedClusters(l.filterLists(of)[0], l.routesOf(of)))
+		}
+	}
+}
+
+func hasClusterHeader(table *routev3.RouteConfiguration) bool {
+	mirrors := table.GetRequestMirrorPolicies()
+	for _, host := range table.GetVirtualHosts() {
+		mirrors = slices.Concat(mirrors, host.GetRequestMirrorPolicies())
+		for _, r := range host.GetRoutes() {
+			mirrors = append(mirrors, r.GetRoute().GetRequestMirrorPolicies()...)
+			if r.GetRoute().GetClusterHeader() != "" || namesHeader(r.GetRoute().GetWeightedClusters().GetClusters()) {
+				return true
+			}
+		}
+	}
+	return namesHeader(mirrors)
+}
+
+func namesHeader[T interface{ GetClusterHeader() string }](targets []T) bool {
+	return slices.ContainsFunc(targets, func(t T) bool { return t.GetClusterHeader() != "" })
+}
