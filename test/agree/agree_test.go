@@ -8,6 +8,13 @@
 //	shrink_test.go   makes a case that fails small
 //	edits_test.go    the order that check --against prints for an edit
 //
+// These files check that the generated filters change nothing else:
+//
+//	neighbors_test.go     serves a listener with and without them, and compares
+//	neighborhood_test.go  draws that listener
+//	visits_test.go        draws and sends its requests
+//	witness_test.go       the servers behind it, which note what they get
+//
 // This runs one check on 200 cases:
 //
 //	go test ./test/agree -v -run Seeds//outage -seed 1000 -seeds 200
