@@ -26,6 +26,7 @@ import (
 	"github.com/honestlimit/ratelimit/test/lib/excerpt"
 	"github.com/honestlimit/ratelimit/test/lib/kit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/standin"
 )
 
 // files are what an Envoy reads by CDS and LDS.
@@ -128,6 +129,36 @@ func TestLifeCycle_RollsBackWithoutAFailedRequest(t *testing.T) {
 	}
 }
 
+// Since 0.12.0, a listener with these filters and this route gets another key for a JWT provider, other x-ratelimit
+// headers, and a guard for the clusters.
+func TestLifeCycle_MendsSideEffectsAndRollsBack(t *testing.T) {
+	t.Parallel()
+	c, keys := newLifeCycle(t, 200), t.TempDir()
+	token, err := kit.Issuer(t, keys).Sign(map[string]any{"iss": "customers", "sub": "ann"})
+	kit.Check(t, err)
+	kit.Write(t, c.path("policies.yaml"), "domain: shop\npolicies:\n- "+kit.TrafficPolicy+"\n- {endpoint_id: user, match: {path: /user}, "+
+		"per: {user: {jwt_claim: sub}}, sliding_window: {limit: 9, window: 1d}, fail_mode: fail_closed}\n")
+	kit.AwaitPage(t, c.service.Admin, "/policies", `"user"`)
+	c.plain.listeners = strings.NewReplacer("$KEYS", filepath.Join(keys, standin.KeySetFile), "$EDGE", kit.SocketAddress(kit.Address(t))).
+		Replace(kit.Read(t, "testdata/side-effects.yaml"))
+	old := c.generate(since("9629556")[0].program, c.plain, "--deny-before-auth")
+	mended := c.generate(kit.Binary(t), c.plain, "--deny-before-auth")
+	for _, change := range []string{"payload_in_metadata: ratelimit.generated", "via_upstream", envoyconf.ClusterGuard} {
+		if strings.Contains(old.listeners, change) || !strings.Contains(mended.listeners, change) {
+			t.Fatalf("only the new output should have %s", change)
+		}
+	}
+	c.start(old)
+	c.traffic.AwaitLimits(t)
+	for i, next := range []files{old, mended, old} {
+		c.deliver(next)
+		c.traffic.Await(t, 1000)
+		fresh := kit.Client{URL: c.url(), HTTP: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}}
+		fresh.Want(t, fmt.Sprint("200 ", 8-i), "/user", "authorization: Bearer "+token)
+	}
+	c.traffic.Stop(t)
+}
+
 func newLifeCycle(t *testing.T, stream uint64) *lifeCycle {
 	c := &lifeCycle{t: t, random: rand.New(rand.NewPCG(*firstSeed, stream)), dir: t.TempDir(), admin: kit.Address(t)}
 	kit.Write(t, c.path("policies.yaml"), "domain: shop\npolicies:\n- "+kit.TrafficPolicy+"\n")
@@ -179,9 +210,10 @@ func (c *lifeCycle) startEnvoy(f files) {
 	kit.AwaitReady(c.t, envoy, lab.HTTPOK("http://"+c.admin+"/ready"))
 }
 
-func (c *lifeCycle) startTraffic() {
-	port := regexp.MustCompile(`port_value: (\d+)`).FindStringSubmatch(c.plain.listeners)[1]
-	c.traffic = kit.StartTraffic(c.t, "http://127.0.0.1:"+port)
+func (c *lifeCycle) startTraffic() { c.traffic = kit.StartTraffic(c.t, c.url()) }
+
+func (c *lifeCycle) url() string {
+	return "http://127.0.0.1:" + regexp.MustCompile(`port_value: (\d+)`).FindStringSubmatch(c.plain.listeners)[1]
 }
 
 func (c *lifeCycle) generate(program string, into files, flags ...string) files {

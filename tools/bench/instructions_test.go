@@ -31,7 +31,7 @@ func BenchmarkEnvoy_Instructions(b *testing.B) {
 		{"ten_fail_open_rules", ruleSet{count: 10, failOpen: true, denies: true}, map[string]float64{"allowed": 465_000}},
 	} {
 		b.Run(c.name, func(b *testing.B) {
-			envoy := startCountedEnvoy(b, c.rules)
+			envoy := startCountedEnvoy(b, c.rules, edgeConfig)
 			measure := func(name string, send sender) {
 				b.Run(name, func(b *testing.B) {
 					var got float64
@@ -54,6 +54,31 @@ func BenchmarkEnvoy_Instructions(b *testing.B) {
 	}
 }
 
+// BenchmarkEnvoy_SideEffects counts what it costs to prevent side effects, beside the same listener without that.
+func BenchmarkEnvoy_SideEffects(b *testing.B) {
+	const (
+		types   = `"@type": type.googleapis.com/envoy.extensions.filters.http.`
+		rbac    = "- {name: rbac, typed_config: {" + types + "rbac.v3.RBAC}}\n          "
+		limiter = "- {name: own, typed_config: {" + types + "local_ratelimit.v3.LocalRateLimit, stat_prefix: own}}\n          "
+		chosen  = "{cluster: backend}}, {match: {path: /chosen}, route: {cluster_header: x}}"
+	)
+	rules := ruleSet{count: 1, denies: true}
+	for name, edit := range map[string][]string{
+		"neither":             {"# FILTER", limiter + rbac},
+		"keeps_other_headers": {"# FILTER", rbac + limiter},
+		"guards_the_clusters": {"# FILTER", limiter + rbac, "{cluster: backend}}", chosen},
+	} {
+		b.Run(name, func(b *testing.B) {
+			envoy := startCountedEnvoy(b, rules, strings.NewReplacer(edit...).Replace(edgeConfig), "--deny-before-auth")
+			for b.Loop() {
+				b.ReportMetric(envoy.count(b, rules.sendAllowed), "instructions/allowed")
+				b.ReportMetric(envoy.count(b, rules.sendDenied), "instructions/denied")
+			}
+			b.ReportMetric(0, "ns/op")
+		})
+	}
+}
+
 // countedEnvoy is an Envoy under callgrind. It is slow to start, so one serves several measurements.
 type countedEnvoy struct {
 	pid   int
@@ -62,15 +87,15 @@ type countedEnvoy struct {
 	dumps int
 }
 
-func startCountedEnvoy(b *testing.B, rules ruleSet) *countedEnvoy {
+func startCountedEnvoy(b *testing.B, rules ruleSet, base string, flags ...string) *countedEnvoy {
 	policyFile := kit.TempFile(b, "policies.yaml", rules.policies())
 	service := kit.Service(b, kit.Address(b), policyFile, kit.Redis(b), "--log-level=error")
 	at := addresses{
 		edge: kit.Address(b), admin: kit.Address(b),
 		backend: kit.Backend(b, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})),
 	}
-	base := strings.Replace(at.fill(edgeConfig), "{prefix: /}", "{prefix: /api}", 1)
-	config := kit.Generate(b, kit.Binary(b), policyFile, service.GRPC, base, "--envoy-version", "1.40")
+	base = strings.Replace(at.fill(base), "{prefix: /}", "{prefix: /api}", 1)
+	config := kit.Generate(b, kit.Binary(b), policyFile, service.GRPC, base, append(flags, "--envoy-version", "1.40")...)
 	out := filepath.Join(b.TempDir(), "out")
 	process := kit.Start(b, lab.Command{Name: "envoy", Path: "valgrind", Args: []string{
 		"--tool=callgrind", "--instr-atstart=no", "--separate-threads=yes", "--callgrind-out-file=" + out,
