@@ -21,7 +21,9 @@ type neighborhood struct {
 	seed    uint64
 	filters []neighbor
 	// keys have the payload_in_metadata of each JWT provider, "" for none.
-	keys                                map[string]string
+	keys map[string]string
+	// clearsRoutes is their clear_route_cache.
+	clearsRoutes                        bool
 	routes                              []string
 	replies                             string
 	hasGRPCLog, hasUpgradeFilters       bool
@@ -55,7 +57,7 @@ func drawNeighborhood(seed uint64) *neighborhood {
 	n := &neighborhood{
 		seed: seed, routes: append(slices.Clone(routes), oneOf(d, lastRoutes...)),
 		replies:    "{mappers: [" + strings.Join(some(d, 3, mappers...), ", ") + "]" + oneOf(d, "", "", replyFormat) + "}",
-		hasGRPCLog: d.oneIn(2), hasUpgradeFilters: d.oneIn(3),
+		hasGRPCLog: d.oneIn(2), hasUpgradeFilters: d.oneIn(3), clearsRoutes: d.oneIn(4),
 		isComposite: d.oneIn(2), sendsMatching: d.oneIn(4), isEarly: d.oneIn(6),
 	}
 	if !d.oneIn(4) {
@@ -212,6 +214,7 @@ var routes = []string{
 	`{name: old, match: {prefix: /old/}, route: {cluster: backend, prefix_rewrite: /, host_rewrite_literal: backend},
 		request_headers_to_add: [{header: {key: x-route, value: old}}], request_headers_to_remove: [cookie],
 		response_headers_to_add: [{header: {key: x-route, value: old}}]}`,
+	"{name: signed_in, match: {path: /orders, headers: [{name: authorization, present_match: true}]}, route: {cluster: backend}}",
 	"{name: away, match: {path: /away}, redirect: {path_redirect: /orders}}",
 	"{name: direct, match: {path: /direct}, direct_response: {status: 418, body: {inline_string: a teapot}}}",
 	"{name: moved, match: {path: /moved}, route: {cluster: backend, internal_redirect_policy: {}}}",
@@ -252,7 +255,7 @@ func (n *neighborhood) element(f neighbor, keySet string) string {
 		f.fields = "rules: [{match: {prefix: /}, requires: {requires_any: {requirements: " +
 			"[{provider_name: staff}, {provider_name: customers}, {allow_missing: {}}]}}}], providers: {"
 		for _, name := range []string{"staff", "customers"} {
-			f.fields += fmt.Sprintf("%s: {issuer: %[1]s, local_jwks: {filename: %s}", name, keySet)
+			f.fields += fmt.Sprintf("%s: {issuer: %[1]s, local_jwks: {filename: %s}, clear_route_cache: %t", name, keySet, n.clearsRoutes)
 			if n.keys[name] != "" {
 				f.fields += ", payload_in_metadata: " + n.keys[name]
 			}

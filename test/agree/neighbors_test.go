@@ -144,9 +144,10 @@ func (s *street) original(n *neighborhood) string {
 	for _, f := range append(slices.Clone(n.filters), neighbor{name: "router", kind: "router.v3.Router"}) {
 		element := n.element(f, filepath.Join(s.dir, standin.KeySetFile))
 		filters = append(filters, element)
-		if f.limit > 0 || f.name == "processor" {
+		switch blocksStreams := f.limit > 0 || f.name == "processor"; {
+		case blocksStreams && !n.hasUpgradeFilters:
 			notForStreams = append(notForStreams, f.name+": "+off)
-		} else if n.hasUpgradeFilters {
+		case !blocksStreams && n.hasUpgradeFilters:
 			ofUpgrades = append(ofUpgrades, element)
 		}
 	}
@@ -218,12 +219,15 @@ var remedies = []struct {
 	{"another key", regexp.MustCompile(`give (\w+) another payload_in_metadata`), func(_ *street, n *neighborhood, found []string) {
 		n.keys[found[1]] = "of_" + found[1]
 	}},
-	{"the decompressor first", regexp.MustCompile(`move the filter (\w+) ahead of (\w+),`), func(_ *street, n *neighborhood, found []string) {
+	{"the same route", regexp.MustCompile(`remove clear_route_cache from`), func(_ *street, n *neighborhood, _ []string) {
+		n.clearsRoutes = false
+	}},
+	{"the decompressor first", regexp.MustCompile(`move the filter (\w+) ahead of (\w+)\.`), func(_ *street, n *neighborhood, found []string) {
 		moved := n.filters[n.index(found[1])]
 		n.filters = slices.DeleteFunc(n.filters, func(f neighbor) bool { return f == moved })
 		n.filters = slices.Insert(n.filters, n.index(found[2]), moved)
 	}},
-	{"a buffer", regexp.MustCompile(`put a buffer filter with max_request_bytes of (\d*).* ahead of (\w+),`), func(_ *street, n *neighborhood, found []string) {
+	{"a buffer", regexp.MustCompile(`put a buffer filter with max_request_bytes of (\d*).* ahead of (\w+), but`), func(_ *street, n *neighborhood, found []string) {
 		size, err := strconv.Atoi(found[1])
 		if err != nil {
 			size = bufferSize

@@ -53,6 +53,23 @@ func TestHarms_ABufferAheadOfTheLimitsKeepsASizeLimit(t *testing.T) {
 	}
 }
 
+func TestHarms_ABufferKeepsTheSizeLimitOfAnUpstreamFilter(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, file("endpoint_id: all, match: {}, "+daily(1000)))
+	buffer := httpFilter("buffer.v3.Buffer", "max_request_bytes: 4096")
+	small := staticCluster("small", "$BACKEND", `typed_extension_protocol_options: {envoy.extensions.upstreams.http.v3.HttpProtocolOptions: {
+		"@type": $TYPE.upstreams.http.v3.HttpProtocolOptions, explicit_http_config: {http_protocol_options: {}},
+		http_filters: [`+buffer+httpFilter("upstream_codec.v3.UpstreamCodec", "")+"]}},")
+	s.wantHarm(s.into("envoy.yaml", bootstrapOf(small,
+		httpListener{fields: "name: harmed, address: $A,", route: "cluster: small"},
+		httpListener{fields: "name: mended, address: $B,", route: "cluster: small", filters: buffer},
+	)), "the filter buffer.v3.Buffer of the cluster small holds the body of a request, up to 4096 bytes")
+	s.boot("envoy.yaml")
+	if got := kit.Upload(t, must(net.Dial("tcp", s.b.addr)), "/", 30000); got != http.StatusRequestEntityTooLarge {
+		t.Errorf("with the remedy, a large body gets %d", got)
+	}
+}
+
 func TestHarms_AnotherNamespaceKeepsTheSlotsOfAnOwnFilter(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, file("endpoint_id: plan, match: {}, metadata: {plan: gold}, "+daily(1000))+`---
@@ -89,16 +106,16 @@ func TestHarms_NoClientReachesTheServiceByAClusterHeader(t *testing.T) {
 		return httpListener{fields: fields, route: "cluster_header: x-service"}
 	}
 	warnings := s.into("envoy.yaml", bootstrapOf("", chosen("name: edited, address: $A,"), chosen("name: harmed, address: $B,")), "--listener", "edited")
-	matcher := regexp.MustCompile(`headers: \[.*\]`).FindString(warnings)
-	mended := strings.Replace(chosen("name: mended, address: $C,").String(), "{prefix: /}", "{prefix: /, "+matcher+"}", 1)
+	route := regexp.MustCompile(`\{match: .*\}`).FindString(warnings)
+	mended := strings.Replace(chosen("name: mended, address: $C,").String(), "routes: [", "routes: ["+route+", ", 1)
 	warnings = s.into("envoy.yaml", bootstrapOf("", chosen("name: edited, address: $A,"), chosen("name: harmed, address: $B,"), mended), "--listener", "edited")
-	s.wantHarm(warnings, "route / has a cluster_header")
+	s.wantHarm(warnings, "a cluster_header applies to route /,")
 	if strings.Contains(warnings, "listener edited") {
 		t.Errorf("generate warns of the listener that it guards: %s", warnings)
 	}
 	s.boot("envoy.yaml")
 	const ours, theirs = "x-service: ratelimit.generated", "x-service: backend"
-	for c, want := range map[client]string{s.client: "503", s.b: "415", s.c: "404"} { // 415 is the answer of gRPC.
+	for c, want := range map[client]string{s.client: "503", s.b: "415", s.c: "503"} { // 415 is the answer of gRPC.
 		c.statuses("200", "/", theirs)
 		for _, headers := range [][]string{{ours}, {ours + ".calls"}, {ours, theirs}} {
 			c.statuses(want, "/", headers...)
@@ -108,13 +125,18 @@ func TestHarms_NoClientReachesTheServiceByAClusterHeader(t *testing.T) {
 
 func TestHarms_OnlyAnotherFiltersDenialKeepsItsHeaders(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, file(earlyPolicy, "endpoint_id: once, match: {path: /once}, "+daily(1)))
+	s := newSite(t, file(earlyPolicy, "endpoint_id: once, match: {path: /once}, "+daily(1))+
+		"---\n{domain: own, policies: [{endpoint_id: own, descriptor: [{key: generic_key}], "+daily(1)+", fail_mode: fail_closed}]}")
+	global := httpFilter("rbac.v3.RBAC", "") + httpFilter("ratelimit.v3.RateLimit", `domain: own, timeout: 30s, failure_mode_deny: true,
+		enable_x_ratelimit_headers: DRAFT_VERSION_03, rate_limit_service: {grpc_service: {envoy_grpc: {cluster_name: service}}},
+		rate_limits: [{actions: [{generic_key: {descriptor_value: all}}]}]`)
 	local := func(tokens int) string {
 		return httpFilter("rbac.v3.RBAC", "") + httpFilter("local_ratelimit.v3.LocalRateLimit", fmt.Sprintf(`stat_prefix: own,
 			enable_x_ratelimit_headers: DRAFT_VERSION_03, token_bucket: {max_tokens: %d, fill_interval: 36000s},
 			filter_enabled: {default_value: {numerator: 100}}, filter_enforced: {default_value: {numerator: 100}}`, tokens))
 	}
-	s.serve(bootstrapOf("", httpListener{filters: local(1)}, httpListener{fields: "address: $B,", filters: local(50)}))
+	s.serve(bootstrapOf(staticCluster("service", "$SERVICE", "http2_protocol_options: {},"), httpListener{filters: local(1)},
+		httpListener{fields: "address: $B,", filters: local(50)}, httpListener{fields: "address: $C,", filters: global}), "--domain", "mesh")
 	for _, c := range []struct {
 		what, want string
 		got        reply
@@ -127,5 +149,8 @@ func TestHarms_OnlyAnotherFiltersDenialKeepsItsHeaders(t *testing.T) {
 		if got := fmt.Sprint(c.got.status, c.got.header["X-Ratelimit-Remaining"], c.got.header["X-Ratelimit-Limit"]); got != c.want {
 			t.Errorf("%s: got %s, want %s", c.what, got, c.want)
 		}
+	}
+	if got := s.c.statuses("200 429", "/").header["X-Ratelimit-Remaining"]; fmt.Sprint(got) != "[0]" {
+		t.Errorf("the denial of a filter that calls the service too says that %s remain", got)
 	}
 }

@@ -149,3 +149,26 @@ func TestProviders_GenerateWarnsOfARuleThatStartsToSeeClaims(t *testing.T) {
 	s.want("403", "/", "authorization: Bearer "+s.adminToken("staff", "ann"))
 	s.b.want("200 1", "/", "authorization: Bearer "+s.adminToken("staff", "ann"))
 }
+
+func TestProviders_TheToolsNameAScriptThatTrustsEveryProvider(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, byUser)
+	listener := func(fields, payloads string) httpListener {
+		code := `function envoy_on_request(h) local all = h:streamInfo():dynamicMetadata():get("envoy.filters.http.jwt_authn") or {}
+			if not (` + payloads + `) then h:respond({[":status"] = "403"}, "") end end`
+		return httpListener{fields: fields, filters: jwtFilter("allow_missing: {}", provider("staff", "payload_in_metadata: staff,")+provider("customers", "")) +
+			httpFilter("lua.v3.Lua", fmt.Sprintf("default_source_code: {inline_string: %q}", code))}
+	}
+	warnings := s.into("envoy.yaml", bootstrapOf("",
+		listener("name: warned, address: $A,", "(function() for _ in pairs(all) do return true end end)()"),
+		listener("name: mended, address: $B,", "all.staff")))
+	wantText(t, "generate", warnings, "listener warned: the filter lua.v3.Lua reads all metadata of jwt_authn, which now has the claims of the JWT provider customers")
+	said, _ := s.lint("envoy.yaml")
+	wantText(t, "lint", said, "listener warned: the filter lua.v3.Lua reads payload and all other metadata")
+	if strings.Contains(warnings+said, "mended") {
+		t.Errorf("of a script that names its key, the tools say %s%s", warnings, said)
+	}
+	s.boot("envoy.yaml")
+	s.statuses("200", "/", "authorization: Bearer "+s.adminToken("customers", "bob"))
+	s.b.statuses("403", "/", "authorization: Bearer "+s.adminToken("customers", "bob"))
+}

@@ -107,31 +107,62 @@ func (c Chain) liftedBodyLimits() (harms []Harm) {
 	if c.IsForUpgrades {
 		return nil
 	}
+	upstream, routes, total := c.upstreamFilters(), map[Harm][]string{}, 0
 	for _, v := range hostsOrAny(c.Routes) {
 		for _, route := range v.routes.all {
-			if route.node != nil && Get(route.node, "route") == nil {
-				continue // Envoy makes no call for a redirect or a direct response.
+			if !route.isProxied() {
+				continue
 			}
-			for _, h := range c.liftedOn(v, route) {
-				if !slices.Contains(harms, h) {
+			total++
+			filters := c.Filters
+			for _, cluster := range route.clusters() {
+				filters = append(slices.Clip(filters), upstream[cluster]...)
+			}
+			for _, h := range liftedOn(v, route, filters) {
+				if routes[h] == nil {
 					harms = append(harms, h)
 				}
+				routes[h] = append(routes[h], route.name)
 			}
+		}
+	}
+	// With --send matching, a stage may never pause the requests of some routes.
+	isSelective := slices.ContainsFunc(c.Filters, func(f *Filter) bool {
+		return f.isGenerated && strings.HasSuffix(f.Name, ".select")
+	})
+	for i, h := range harms {
+		if len(routes[h]) < total {
+			harms[i].Problem = "on " + shortened(routes[h], 3) + ", " + h.Problem
+			harms[i].IsCertain = h.IsCertain && !isSelective
 		}
 	}
 	return harms
 }
 
-func (c Chain) liftedOn(v *virtualHost, route *matcher) (harms []Harm) {
+// upstreamFilters returns the HTTP filters of each cluster, which get a request after the router.
+func (c Chain) upstreamFilters() map[string][]*Filter {
+	byCluster := map[string][]*Filter{}
+	for _, cluster := range c.Clusters {
+		name := GetText(cluster, "name")
+		for _, element := range FindAll(Get(cluster, "typed_extension_protocol_options"), "http_filters") {
+			f := FilterForGenerate(element)
+			f.cluster, byCluster[name] = name, append(byCluster[name], f)
+		}
+	}
+	return byCluster
+}
+
+func liftedOn(v *virtualHost, route *matcher, filters []*Filter) (harms []Harm) {
 	var (
-		isBehind bool
+		// isPaused is true behind a call of the user's own, which has lifted the limits before any was generated.
+		isBehind, isPaused bool
 		// next is the first filter of the user's behind the stage, and decompressor one there that makes a body larger.
 		next, decompressor *Filter
 		// limitAhead is 0 if no filter ahead of the stage has one.
 		limitAhead uint64
 		anyHold    *hold
 	)
-	for _, f := range c.Filters {
+	for _, f := range filters {
 		onRoute, isOn := v.settings(route, f)
 		if f.isGenerated {
 			isBehind = isBehind || f.isStage && isOn
@@ -151,11 +182,14 @@ func (c Chain) liftedOn(v *virtualHost, route *matcher) (harms []Harm) {
 			case isBehind && limitAhead == 0 && config.Kind == "grpc_json_transcoder":
 				harms = append(harms, floodedTranscoder(f, cmp.Or(onRoute, config.Fields))...)
 			case h == nil:
+				isPaused = isPaused || f.Is("ext_authz", "ext_proc", "ratelimit")
 			case !isBehind && isAlwaysRun && h.limit > 0:
 				limitAhead = min(h.limit, cmp.Or(limitAhead, h.limit))
 			case isBehind && (limitAhead == 0 || 0 < h.limit && h.limit < limitAhead):
 				h.isCertain = h.isCertain && isAlwaysRun
-				harms = append(harms, h.harm(f, next))
+				harm := h.harm(f, next)
+				harm.IsCertain = harm.IsCertain && !isPaused
+				harms = append(harms, harm)
 			}
 		}
 	}
@@ -186,22 +220,26 @@ func decompressesRequests(c Config) bool {
 
 // harm describes a filter that holds the body behind a stage, which stands directly ahead of next.
 func (h hold) harm(f, next *Filter) Harm {
-	problem, size := "the filter "+f.Name+" holds the body of a request", "the largest size that you accept"
+	name, size := "the filter "+f.Name, "the largest size that you accept"
+	if f.cluster != "" {
+		name += " of the cluster " + f.cluster
+	}
+	problem := name + " holds the body of a request"
 	if !h.isCertain {
-		problem = "the filter " + f.Name + " may hold the body of a request"
+		problem = name + " may hold the body of a request"
 	}
 	if h.limit > 0 {
 		problem, size = fmt.Sprintf("%s, up to %d bytes,", problem, h.limit), fmt.Sprint(h.limit)
 	}
-	return h.lifted(problem,
-		"on the routes concerned, put a buffer filter with max_request_bytes of "+size+" ahead of "+next.Name)
+	return h.lifted(problem, "put a buffer filter with max_request_bytes of "+size+" ahead of "+next.Name+
+		", but keep it from routes that allow more, from streams and from WebSockets")
 }
 
 // lifted completes a harm. Without a limit in the file, it only concerns bodies that would have failed anyway.
 func (h hold) lifted(problem, remedy string) Harm {
 	return Harm{
 		Problem:   problem + " after the limits have paused it, so " + LiftedLimitProblem,
-		Remedy:    remedy + ", and generate again. See " + BodyReference + ", also for Istio and Envoy Gateway",
+		Remedy:    remedy + ". Then generate again. See " + BodyReference + ", also for Istio and Envoy Gateway",
 		IsCertain: h.isCertain && h.limit > 0,
 	}
 }

@@ -12,30 +12,41 @@ import (
 const ClusterGuard = Generated + ".clusters"
 
 // ExposedClusters finds the routes on which a client can name a generated cluster in a header, and so reach the gRPC
-// port of the service. The filters need not have generated ones, because all listeners share the clusters.
-func ExposedClusters(filters []*Filter, routes *yaml.Node) (harms []Harm) {
-	isGuarded := slices.ContainsFunc(filters, func(f *Filter) bool { return f.Name == ClusterGuard })
-	for _, v := range virtualHostsBelow(routes) {
+// port of the service. The chain need not have generated filters, because all listeners share the clusters.
+func (c Chain) ExposedClusters() (harms []Harm) {
+	isGuarded := slices.ContainsFunc(c.Filters, func(f *Filter) bool { return f.Name == ClusterGuard })
+	for _, v := range virtualHostsBelow(c.Routes) {
+		var rejected []string // the headers in which an earlier route does not accept our name
 		for _, route := range v.routes.all {
-			tested := HeaderNames(Items(Get(route.node, "match", "headers")), "name")
+			tests := Items(Get(route.node, "match", "headers"))
+			if len(tests) == 1 && route.path == "/" && Get(route.node, "route") == nil && hasValue(tests[0], Generated) {
+				rejected = append(rejected, HeaderNames(tests, "name")...)
+			}
 			for _, header := range v.clusterHeaders(route, isGuarded) {
-				if slices.Contains(tested, header) {
-					continue
+				if !slices.Contains(rejected, header) && !slices.Contains(HeaderNames(tests, "name"), header) {
+					harms = append(harms, c.exposure(v, route, header))
 				}
-				e := EffectsOf(usersFilters(filters), routes, true)
-				mayBeTrusted := e.SetsAny || slices.Contains(slices.Concat(e.Set, e.Removed), header) ||
-					strings.HasPrefix(header, ":") && v.hosts != nil
-				harms = append(harms, Harm{
-					Problem: fmt.Sprintf("%s has a cluster_header, so a client that names the cluster %s in %s reaches "+
-						"the gRPC port of the service", route.name, Generated, header),
-					Remedy: fmt.Sprintf("add to the route's match headers: [{name: %q, string_match: {contains: %s}, "+
-						"invert_match: true, treat_missing_header_as_empty: true}]", header, Generated),
-					IsCertain: !mayBeTrusted,
-				})
 			}
 		}
 	}
 	return harms
+}
+
+// exposure describes one such route. Its remedy is another route, because a request that merely failed to match would
+// go on to later ones, which may authorize less.
+func (c Chain) exposure(v *virtualHost, route *matcher, header string) Harm {
+	e := EffectsOf(usersFilters(c.Filters), c.Routes, true)
+	isNamed := func(n *yaml.Node) bool { return hasText(n, func(text string) bool { return text == header }) }
+	mayBeTrusted := e.SetsAny || slices.Contains(slices.Concat(e.Set, e.Removed), header) ||
+		slices.ContainsFunc(Items(Get(c.Manager, "early_header_mutation_extensions")), isNamed) ||
+		strings.HasPrefix(header, ":") && v.hosts != nil
+	return Harm{
+		Problem: fmt.Sprintf("a cluster_header applies to %s, so a client that names the cluster %s in %s reaches the "+
+			"gRPC port of the service", route.name, Generated, header),
+		Remedy: fmt.Sprintf("put this route first in its virtual host: {match: {prefix: /, headers: [{name: %q, "+
+			"string_match: {contains: %s}}]}, direct_response: {status: 503}}", header, Generated),
+		IsCertain: !mayBeTrusted,
+	}
 }
 
 // clusterHeaders returns the headers that choose a cluster for a route. The guard does not stop a mirrored request.

@@ -41,6 +41,8 @@ type Filter struct {
 	configs []Config
 	// isStage is true for a generated filter that describes requests to the service.
 	isGenerated, isStage bool
+	// cluster is that of an upstream filter.
+	cluster string
 	// rules are those of jwt_authn.
 	rules []*matcher
 }

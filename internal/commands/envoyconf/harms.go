@@ -18,15 +18,17 @@ type Harm struct {
 	IsCertain bool
 }
 
-// Chain is a list of HTTP filters that has the generated ones, with what belongs to it.
+// Chain is a list of HTTP filters, with what belongs to it.
 type Chain struct {
 	Filters []*Filter
 	// IsForUpgrades is true for the filters of upgrade_configs.
 	IsForUpgrades bool
 	// Routes has the route configurations at any depth. It is nil if they are not in the files.
 	Routes *yaml.Node
-	// Logs are the elements of access_log.
-	Logs []*yaml.Node
+	// Manager has at least the access logs, the early header mutations and the reply mappers of the connection manager.
+	Manager *yaml.Node
+	// Clusters has at least those with upstream HTTP filters.
+	Clusters []*yaml.Node
 	// Domain has the policies. It is nil if they are not known.
 	Domain *policy.Domain
 	// AddsClaims is true if generate may have made a JWT provider write its claims to metadata.
@@ -55,10 +57,6 @@ func (c Chain) mentions(f *Filter, text string) bool {
 	return has(Get(f.Node, "typed_config")) || slices.ContainsFunc(FindAll(c.Routes, f.Name), has)
 }
 
-// SharedAnswersRemedy separates the answers to a ratelimit filter of the user's from those to the generated filters.
-const SharedAnswersRemedy = "give that filter a metadata_namespace (Envoy 1.39 or newer), and read its answers " +
-	"there. Or move its limits into your policies, and remove it"
-
 // sharedAnswers finds the user's ratelimit filters that keep their answers in the same metadata as the generated ones.
 func (c Chain) sharedAnswers() (harms []Harm) {
 	for _, f := range c.Filters {
@@ -69,7 +67,8 @@ func (c Chain) sharedAnswers() (harms []Harm) {
 		if f.isGenerated || !slices.ContainsFunc(f.configs, shares) {
 			continue
 		}
-		harm := Harm{Remedy: SharedAnswersRemedy, IsCertain: true}
+		harm := Harm{IsCertain: true, Remedy: "give " + f.Name + " a metadata_namespace (Envoy 1.39 or newer), and read " +
+			"its answers there. Or move its limits into your policies, and remove it"}
 		switch guard := c.decisionReader(); {
 		case guard != nil:
 			harm.Problem = "so the filter " + guard.Name + " takes their decision for its own, and passes uncounted requests"
@@ -111,7 +110,7 @@ const (
 
 // loggedSecrets finds the access logs that send all metadata, if the generated configuration adds secrets to that.
 func (c Chain) loggedSecrets() (harms []Harm) {
-	for _, log := range c.Logs {
+	for _, log := range Items(Get(c.Manager, "access_log")) {
 		if !hasValue(log, ".access_loggers.grpc.") {
 			continue
 		}
@@ -147,8 +146,7 @@ func (c Chain) pickedCookies() (names []string) {
 // The words in which both commands report a denial that loses its headers.
 const (
 	ReplacedHeadersProblem = "gets our x-ratelimit headers in place of its own, and so says that requests remain"
-	ReplacedHeadersRemedy  = "write response: {headers: false} in the policies with before_auth, or generate again " +
-		"with --into"
+	ReplacedHeadersRemedy  = "write response: {headers: false} in the policies with before_auth"
 )
 
 // SendsNumbersEarly tells whether a policy gives the x-ratelimit headers their values before authentication.
@@ -167,16 +165,22 @@ func (c Chain) replacedHeaders() (harms []Harm) {
 	for _, f := range c.behindFirstStage() {
 		if isEnabled(f.Node) || slices.ContainsFunc(FindAll(c.Routes, f.Name), isEnabled) {
 			problem := "a denial by the filter " + f.Name + " " + ReplacedHeadersProblem
-			harms = append(harms, Harm{problem, ReplacedHeadersRemedy, c.Domain != nil})
+			remedy := ReplacedHeadersRemedy + ". For a plain Envoy, it is enough to generate again with --into"
+			harms = append(harms, Harm{problem, remedy, c.Domain != nil})
 		}
 	}
 	return harms
 }
 
-// MaySendLimitHeaders tells whether a filter can put x-ratelimit headers into a reply of its own.
-func (c Chain) MaySendLimitHeaders(f *Filter) bool {
-	return f.HidesCode || f.runsUnseenCode() || f.Is("local_ratelimit", "ratelimit", Unknown) ||
-		c.mentions(f, "x-ratelimit-")
+// MaySendLimitHeaders tells whether a reply of one of some filters can have x-ratelimit headers that are not ours.
+func (c Chain) MaySendLimitHeaders(filters []*Filter) bool {
+	const prefix = "x-ratelimit-"
+	isLimitHeader := func(text string) bool { return strings.HasPrefix(text, prefix) }
+	hasMapper := hasText(Get(c.Manager, "local_reply_config"), isLimitHeader)
+	return slices.ContainsFunc(filters, func(f *Filter) bool {
+		return hasMapper || f.HidesCode || f.runsUnseenCode() || f.Is("local_ratelimit", "ratelimit", Unknown) ||
+			c.mentions(f, prefix)
+	})
 }
 
 // generateReference is the page that explains each harm.

@@ -78,7 +78,7 @@ func (c *probeCheck) reachesStage(v *virtualHost, route *matcher) bool {
 		return false
 	}
 	_, isOn := v.settings(route, c.filters[c.position])
-	return isOn && (route.node == nil || Get(route.node, "route") != nil)
+	return isOn && route.isProxied()
 }
 
 // source is a key with the filters that may provide it.

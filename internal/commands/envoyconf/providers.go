@@ -96,15 +96,29 @@ func (p Provider) triesEveryToken() bool {
 }
 
 // PayloadReader names a filter or a route that reads the claims in UsualPayload, and is "" if the file shows none.
-// A filter whose code is elsewhere needs to name only the namespace.
 func PayloadReader(filters []*Filter, routes *yaml.Node) string {
-	for _, f := range filters {
-		isCandidate := !f.isGenerated && f.own.Kind != "jwt_authn" && hasValue(f.Node, JWTFilter)
-		if isCandidate && (f.HidesCode || hasValue(f.Node, UsualPayload)) {
+	return claimsReader(filters, routes, func(n *yaml.Node) bool { return hasValue(n, UsualPayload) })
+}
+
+// NamespaceReader is the same for one that gets the claims under every key: an external service, a script with a loop,
+// or a format string.
+func NamespaceReader(filters []*Filter, routes *yaml.Node) string {
+	return claimsReader(filters, routes, func(n *yaml.Node) bool {
+		isListed := func(field string) bool {
+			return slices.ContainsFunc(FindAll(n, field), func(list *yaml.Node) bool { return hasValue(list, JWTFilter) })
+		}
+		return isListed("metadata_context_namespaces") || isListed("forwarding_namespaces") ||
+			hasValue(n, "pairs(") || hasValue(n, "("+JWTFilter+")")
+	})
+}
+
+func claimsReader(filters []*Filter, routes *yaml.Node, reads func(*yaml.Node) bool) string {
+	for _, f := range usersFilters(filters) {
+		if f.own.Kind != "jwt_authn" && hasValue(f.Node, JWTFilter) && reads(f.Node) {
 			return "the filter " + f.Name
 		}
 	}
-	if hasValue(routes, JWTFilter) && hasValue(routes, UsualPayload) {
+	if hasValue(routes, JWTFilter) && reads(routes) {
 		return "a route"
 	}
 	return ""
@@ -117,22 +131,32 @@ const SharedPayloadRemedy = "up to 0.12.0, generate added payload_in_metadata: p
 // SharedPayload describes what cannot tell the claims of several providers apart, and is "" if nothing does. A file
 // does not show whether its author or an earlier release has given them one key.
 func SharedPayload(filters []*Filter, routes *yaml.Node) string {
-	var names []string
+	var names, sharing []string
 	for _, p := range ProvidersOf(filters) {
-		if p.Key() == UsualPayload && p.MayHaveOurKey() {
+		if p.Key() != "" {
 			names = append(names, p.Name)
 		}
+		if p.Key() == UsualPayload && p.MayHaveOurKey() {
+			sharing = append(sharing, p.Name)
+		}
 	}
-	if len(names) < 2 {
+	if len(names) < 2 || sharing == nil {
 		return ""
 	}
-	slices.Sort(names)
-	shared := "the metadata payload, which has the claims of any of the JWT providers " + strings.Join(names, ", ")
+	ofAny := func(names []string) string {
+		return ", which has the claims of any of the JWT providers " + strings.Join(slices.Sorted(slices.Values(names)), ", ")
+	}
+	if reader := NamespaceReader(filters, routes); reader != "" {
+		return reader + " reads payload and all other metadata of jwt_authn" + ofAny(names)
+	}
+	if len(sharing) < 2 {
+		return ""
+	}
 	if reader := PayloadReader(filters, routes); reader != "" {
-		return reader + " reads " + shared
+		return reader + " reads the metadata payload" + ofAny(sharing)
 	}
 	if i := slices.IndexFunc(filters, (*Filter).runsUnseenCode); i >= 0 {
-		return "the filter " + filters[i].Name + " may read " + shared
+		return "the filter " + filters[i].Name + " may read the metadata payload" + ofAny(sharing)
 	}
 	return ""
 }

@@ -58,6 +58,17 @@ func (m *matcher) setRegex(expression string) {
 	}
 }
 
+// isProxied tells whether a route may lead to a backend. Envoy makes no call for a redirect or a direct response.
+func (m *matcher) isProxied() bool { return m.node == nil || Get(m.node, "route") != nil }
+
+// clusters returns those that a route names.
+func (m *matcher) clusters() (names []string) {
+	for _, weighted := range Items(Get(m.node, "route", "weighted_clusters", "clusters")) {
+		names = append(names, GetText(weighted, "name"))
+	}
+	return append(names, GetText(m.node, "route", "cluster"))
+}
+
 // start returns the text with which the paths of all its requests begin.
 func (m *matcher) start() string {
 	if m.regex != nil {

@@ -11,25 +11,22 @@ import (
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 )
 
-// warnOfHarms looks at a list of filters that has just got the generated ones.
-func (c *chain) warnOfHarms(l *listener, m *manager, filters *yaml.Node) {
-	edited := envoyconf.Chain{
-		Filters: describeFilters(filters.Content), IsForUpgrades: filters != get(m.config, "http_filters"),
-		Logs: envoyconf.Items(get(m.config, "access_log")), Domain: c.domain, AddsClaims: c.addsClaims,
-	}
-	edited.Routes, _ = m.routes()
-	for _, h := range edited.Harms() {
-		c.warn("%v: %s: %s", l, h.Problem, h.Remedy)
+// described returns one of the manager's lists of filters as package envoyconf judges it.
+func (m *manager) described(filters *yaml.Node) envoyconf.Chain {
+	routes, _ := m.routes()
+	return envoyconf.Chain{
+		Filters: describeFilters(envoyconf.Items(filters)), IsForUpgrades: filters != get(m.config, "http_filters"),
+		Routes: routes, Manager: m.config,
 	}
 }
 
-// mayGetOtherDenials tells whether a reply of a filter behind a stage can have x-ratelimit headers of its own.
-func (m *manager) mayGetOtherDenials(behind []*userFilter) bool {
-	var own envoyconf.Chain
-	own.Routes, _ = m.routes()
-	isLimitHeader := func(key *yaml.Node) bool { return strings.HasPrefix(strings.ToLower(key.Value), "x-ratelimit-") }
-	hasMapper := slices.ContainsFunc(findAll(get(m.config, "local_reply_config"), "key"), isLimitHeader)
-	return len(behind) > 0 && hasMapper || slices.ContainsFunc(behind, own.MaySendLimitHeaders)
+// warnOfHarms looks at a list of filters that has just got the generated ones.
+func (c *chain) warnOfHarms(l *listener, m *manager, filters *yaml.Node) {
+	edited := m.described(filters)
+	edited.Clusters, edited.Domain, edited.AddsClaims = l.clusters, c.domain, c.addsClaims
+	for _, h := range edited.Harms() {
+		c.warn("%v: %s: %s", l, h.Problem, h.Remedy)
+	}
 }
 
 // clusterGuard returns the filter that keeps clients from the generated clusters, if a route of the manager chooses its
@@ -64,9 +61,7 @@ rules:
 func (f *envoyFile) exposedClusters() (warnings []string) {
 	for _, l := range f.listeners {
 		for _, m := range l.managers {
-			routes, _ := m.routes()
-			filters := describeFilters(envoyconf.Items(get(m.config, "http_filters")))
-			for _, h := range envoyconf.ExposedClusters(filters, routes) {
+			for _, h := range m.described(get(m.config, "http_filters")).ExposedClusters() {
 				warnings = append(warnings, fmt.Sprintf("%v: %s: %s", l, h.Problem, h.Remedy))
 			}
 		}
@@ -132,7 +127,7 @@ func (c *chain) warnOfGatewayBodies(m *Manifests) {
 	for _, p := range slices.Concat(m.ofKind("SecurityPolicy"), m.ofKind("EnvoyExtensionPolicy")) {
 		size, holds := p.Spec.heldBody()
 		isStrictEnough := func(b *object) bool {
-			return b.hasTargetsOf(p) && (size == 0 || quantity(b.Spec.RequestBuffer.Limit) <= size)
+			return m.appliesToTargetsOf(b, p) && (size == 0 || quantity(b.Spec.RequestBuffer.Limit) <= size)
 		}
 		if !holds || slices.ContainsFunc(buffers, isStrictEnough) {
 			continue

@@ -37,8 +37,8 @@ func TestInto_GuardsTheClustersOnlyIfARouteChoosesOneAtRunTime(t *testing.T) {
 		"cluster_header: x":           {true, ""},
 		"cluster_specifier_plugin: x": {true, ""},
 		"weighted_clusters: {clusters: [{cluster_header: x}]}":         {true, ""},
-		"cluster: app, request_mirror_policies: [{cluster_header: x}]": {false, "has a cluster_header"},
-		"cluster_header: x}}, {route: {cluster: ratelimit.generated":   {false, "has a cluster_header"},
+		"cluster: app, request_mirror_policies: [{cluster_header: x}]": {false, "a cluster_header applies"},
+		"cluster_header: x}}, {route: {cluster: ratelimit.generated":   {false, "a cluster_header applies"},
 	} {
 		out, warnings := intoRun{fields: quietly}.on(t, strings.Replace(withKinds(""), "cluster: app", route, 1))
 		if got := strings.Contains(out, "ratelimit.generated.clusters"); got != want.isGuarded {
@@ -82,6 +82,7 @@ func TestEnvoyGateway_WarnsOfSideEffects(t *testing.T) {
 		{beforeAuth, judges + buffer(orders+"requestBuffer: {limit: 4Ki}"), moved, lifted},
 		{beforeAuth, judges + buffer(orders+"requestBuffer: {limit: 5000}"), lifted + "4096", ""},
 		{beforeAuth, judges + buffer("targetRefs: [{kind: HTTPRoute, name: other}], requestBuffer: {limit: 4Ki}"), lifted, ""},
+		{beforeAuth, judges + buffer("targetRefs: [{kind: Gateway, name: a}], requestBuffer: {limit: 4Ki}"), moved, lifted},
 		{beforeAuth, ownPolicy("EnvoyExtensionPolicy", "e", "lua: [{type: Inline}]"), lifted + "the largest", ""},
 		{beforeAuth, ownPolicy("EnvoyExtensionPolicy", "e", "extProc: [{processingMode: {request: {body: Buffered}}}]"), lifted, ""},
 		{beforeAuth, ownPolicy("EnvoyExtensionPolicy", "e", "extProc: [{processingMode: {request: {body: Streamed}}}]"), "", ""},

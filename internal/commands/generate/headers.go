@@ -9,7 +9,10 @@ import (
 
 // These are the values of chain.replyHeader. An empty result leaves the header of the response as it is.
 
-const hasLimitHeaders = "'x-ratelimit-remaining' in response.headers"
+const (
+	hasLimitHeaders = "'x-ratelimit-remaining' in response.headers"
+	theirRemaining  = "response.headers['x-ratelimit-remaining']"
+)
 
 // always returns the format of an x-ratelimit header that replaces any other. It costs Envoy least.
 func always(key string) string { return "%DYNAMIC_METADATA(" + answers + ":" + key + ")%" }
@@ -19,16 +22,19 @@ func always(key string) string { return "%DYNAMIC_METADATA(" + answers + ":" + k
 func unlessOtherDenial(key string) string {
 	const isOfBackend = "has(response.code_details) && " +
 		"(response.code_details == 'via_upstream' || response.code_details.startsWith('cache.'))"
-	_, isOurDenial := metadataValue([]string{answers, denial.MetadataKind})
+	// A denial by a filter of the user's that calls the service too has the same metadata, but nothing left.
+	_, isDenial := metadataValue([]string{answers, denial.MetadataKind})
+	remaining, _ := metadataValue([]string{answers, match.MetadataRemaining})
+	isOurDenial := fmt.Sprintf("%s && (%s == '0' || %s != '0')", isDenial, remaining, theirRemaining)
 	value, _ := metadataValue([]string{answers, key})
 	return fmt.Sprintf("%%CEL(%s && !(%s) && !(%s) ? '' : %s)%%", hasLimitHeaders, isOfBackend, isOurDenial, value)
 }
 
 // unlessTighter keeps the headers of a BackendTrafficPolicy's limit, if that has less left.
 func unlessTighter(key string) string {
-	const theirs = "response.headers['x-ratelimit-remaining']"
 	ours, _ := metadataValue([]string{answers, match.MetadataRemaining})
 	value, exists := metadataValue([]string{answers, key})
-	isTighter := fmt.Sprintf("%s && %s.matches('^[0-9]{1,18}$') && int(%[2]s) < int(%s)", hasLimitHeaders, theirs, ours)
+	isTighter := fmt.Sprintf("%s && %s.matches('^[0-9]{1,18}$') && int(%[2]s) < int(%s)",
+		hasLimitHeaders, theirRemaining, ours)
 	return fmt.Sprintf("%%CEL(%s && !(%s) ? %s : '')%%", exists, isTighter, value)
 }

@@ -246,13 +246,18 @@ func (o *object) targets(target *object, section string) bool {
 		section == "" && slices.ContainsFunc(o.Spec.Selectors, func(s targetSelector) bool { return s.selects(o, target) })
 }
 
-// hasTargetsOf tells whether a policy names every object that another one is attached to.
-func (o *object) hasTargetsOf(other *object) bool {
+// appliesToTargetsOf tells whether a BackendTrafficPolicy holds wherever another policy does. It names the same
+// objects, or a Gateway, unless those objects have a BackendTrafficPolicy of their own.
+func (m *Manifests) appliesToTargetsOf(traffic, other *object) bool {
 	named := func(p *object) []reference {
 		return filtered(append(p.Spec.TargetRefs, p.Spec.TargetRef), func(r reference) bool { return r.Name != "" })
 	}
-	isNamed := func(r reference) bool { return slices.Contains(named(o), r) }
-	return o.namespace() == other.namespace() && other.Spec.Selectors == nil && every(named(other), isNamed)
+	isGateway := func(r reference) bool { return r.Kind == "Gateway" && r.Section == "" }
+	return other.Spec.Selectors == nil && every(named(other), func(r reference) bool {
+		hasIt := func(p *object) bool { return p.namespace() == other.namespace() && slices.Contains(named(p), r) }
+		return hasIt(traffic) ||
+			slices.ContainsFunc(named(traffic), isGateway) && !slices.ContainsFunc(m.ofKind(traffic.Kind), hasIt)
+	})
 }
 
 // security is the spec of a SecurityPolicy.

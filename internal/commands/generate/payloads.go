@@ -15,21 +15,17 @@ import (
 func (c *chain) notePayloads(l *listener, m *manager, own []*userFilter) {
 	providers := envoyconf.ProvidersOf(own)
 	owners := withKey(providers, envoyconf.UsualPayload)
-	routes, _ := m.routes()
 	for _, p := range withKey(providers, "") {
-		c.addsClaims = true
+		key := envoyconf.UsualPayload
 		if len(owners) > 0 {
-			set(p.Node, envoyconf.PayloadField, parseGenerated(Name))
+			key = Name
 			c.warn("%v: the JWT provider %s writes its claims to the metadata %s, because payload is that of %s. "+
 				"If rules or logs on payload should see both, write payload_in_metadata: payload in %[2]s",
 				l, p.Name, Name, owners[0].Name)
-			continue
 		}
-		set(p.Node, envoyconf.PayloadField, parseGenerated(envoyconf.UsualPayload))
-		if reader := envoyconf.PayloadReader(own, routes); reader != "" {
-			c.warn("%v: %s reads the metadata payload, which the JWT provider %s now writes. "+
-				"If it must not see those claims, give %[3]s another payload_in_metadata", l, reader, p.Name)
-		}
+		set(p.Node, envoyconf.PayloadField, parseGenerated(key))
+		c.addsClaims = true
+		c.warnOfAddedKey(l, m, own, p)
 	}
 	c.payloads = keysInOrder(providers)
 	for _, p := range providers {
@@ -37,6 +33,23 @@ func (c *chain) notePayloads(l *listener, m *manager, own []*userFilter) {
 			c.warn("%v: in a request with two tokens, the claims of the JWT provider %s replace those of %s, so no "+
 				"policy sees these: give each its own payload_in_metadata", l, p.Name, withKey(providers, p.Key())[i].Name)
 		}
+	}
+}
+
+// warnOfAddedKey tells what else changes when a provider starts to write its claims.
+func (c *chain) warnOfAddedKey(l *listener, m *manager, own []*userFilter, p envoyconf.Provider) {
+	routes, _ := m.routes()
+	if reader := envoyconf.NamespaceReader(own, routes); reader != "" {
+		c.warn("%v: %s reads all metadata of jwt_authn, which now has the claims of the JWT provider %s. If it must not "+
+			"see or trust those, let it read only the keys of other providers, or count by a header from claim_to_headers "+
+			"in place of jwt_claim", l, reader, p.Name)
+	} else if reader := envoyconf.PayloadReader(own, routes); reader != "" && p.Key() != Name {
+		c.warn("%v: %s reads the metadata payload, which the JWT provider %s now writes. "+
+			"If it must not see those claims, give %[3]s another payload_in_metadata", l, reader, p.Name)
+	}
+	if isTrue(p.Node, "clear_route_cache") && get(p.Node, "claim_to_headers") == nil {
+		c.warn("%v: now that the JWT provider %s writes metadata, its clear_route_cache takes effect, so a request can "+
+			"get another route: remove clear_route_cache from %[2]s", l, p.Name)
 	}
 }
 

@@ -54,7 +54,7 @@ func readEnvoyFile(content []byte) (*envoyFile, error) {
 		}
 	}
 	for _, n := range listeners {
-		f.listeners = append(f.listeners, newListener(n))
+		f.listeners = append(f.listeners, newListener(n, f.clusters))
 	}
 	return f, nil
 }
@@ -114,13 +114,15 @@ type listener struct {
 	managers []*manager
 	// otherChains are the filter chains without an HttpConnectionManager.
 	otherChains []*yaml.Node
+	// clusters are all that its file has.
+	clusters []*yaml.Node
 }
 
 // manager is an HttpConnectionManager, and the filter chain that has it.
 type manager struct{ config, filterChain *yaml.Node }
 
-func newListener(n *yaml.Node) *listener {
-	l := &listener{node: n}
+func newListener(n *yaml.Node, clusters []*yaml.Node) *listener {
+	l := &listener{node: n, clusters: clusters}
 	chains := append(envoyconf.Items(get(n, "filter_chains")), envoyconf.Items(get(n, "default_filter_chain"))...)
 	for _, filterChain := range chains {
 		var config *yaml.Node

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 
 	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
 	"github.com/honestlimit/ratelimit/internal/commands/report"
@@ -18,10 +19,8 @@ func (l *linter) harms(of *listener, routes []*route) {
 	}
 	stages := routes[i].stages()
 	late := stages[len(stages)-1]
-	chain := envoyconf.Chain{Routes: l.routesOf(of), Domain: l.domain(late.question)}
-	for _, log := range of.manager.GetAccessLog() {
-		chain.Logs = append(chain.Logs, nodeOf(log))
-	}
+	chain := l.chainOf(of)
+	chain.Domain = l.domain(late.question)
 	readsClaims := slices.ContainsFunc(late.attributes(), func(a match.Attribute) bool {
 		return a.AsText().Source == match.Claim
 	})
@@ -30,6 +29,17 @@ func (l *linter) harms(of *listener, routes []*route) {
 		providers := envoyconf.ProvidersOf(filters)
 		chain.AddsClaims = readsClaims && slices.ContainsFunc(providers, envoyconf.Provider.MayHaveOurKey)
 		l.addHarms("side-effect", of, chain.Harms())
+	}
+}
+
+// chainOf returns a listener with its http_filters as package envoyconf judges it.
+func (c *config) chainOf(of *listener) envoyconf.Chain {
+	m := of.manager // A whole one would take long to convert.
+	parts := &hcmv3.HttpConnectionManager{
+		AccessLog: m.GetAccessLog(), EarlyHeaderMutationExtensions: m.GetEarlyHeaderMutationExtensions(),
+	}
+	return envoyconf.Chain{
+		Filters: c.filterLists(of)[0], Routes: c.routesOf(of), Manager: nodeOf(parts), Clusters: c.withFilters,
 	}
 }
 
@@ -51,7 +61,7 @@ func (l *linter) exposedClusters() {
 	}
 	for _, of := range l.listeners {
 		if hasClusterHeader(l.tableOf(of)) { // The routes of a whole mesh would take long to convert.
-			l.addHarms("side-effect", of, envoyconf.ExposedClusters(l.filterLists(of)[0], l.routesOf(of)))
+			l.addHarms("side-effect", of, l.chainOf(of).ExposedClusters())
 		}
 	}
 }

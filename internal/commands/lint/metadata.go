@@ -140,14 +140,7 @@ func (s stage) attributes() (all []match.Attribute) {
 
 // hasUpstreamFilters tells whether the router or a cluster has HTTP filters, which see the response too.
 func (c *config) hasUpstreamFilters(listener *listener) bool {
-	for _, cluster := range c.clusters {
-		for _, options := range cluster.GetTypedExtensionProtocolOptions() {
-			if bytes.Contains(options.GetValue(), []byte(".filters.http.")) {
-				return true
-			}
-		}
-	}
-	return slices.ContainsFunc(listener.filters, func(f *httpFilter) bool {
+	return c.withFilters != nil || slices.ContainsFunc(listener.filters, func(f *httpFilter) bool {
 		return setting(f.GetTypedConfig(), "upstream_http_filters", "upstreamHttpFilters") != nil
 	})
 }

@@ -39,8 +39,10 @@ type config struct {
 	private    map[*anypb.Any]private
 	described  map[string]*envoyconf.Filter // by the encoded filter
 	tables     map[*routev3.RouteConfiguration]*yaml.Node
-	lds        discovered
-	waitKeys   []string // see envoyconf.WaitKeys
+	// withFilters are the clusters that have upstream HTTP filters.
+	withFilters []*yaml.Node
+	lds         discovered
+	waitKeys    []string // see envoyconf.WaitKeys
 	// networkLimits are the ratelimit filters for TCP and Thrift.
 	networkLimits []networkLimit
 	// partial: there are clusters that the files do not show, because a control plane sends them.
@@ -233,6 +235,11 @@ func (c *config) addCluster(v any) error {
 	err := envoyDialect.decode(v, cluster)
 	unwrapGRPCChecks(cluster)
 	c.clusters[cluster.GetName()] = cluster
+	for _, options := range cluster.GetTypedExtensionProtocolOptions() {
+		if bytes.Contains(options.GetValue(), []byte(".filters.http.")) {
+			c.withFilters = append(c.withFilters, nodeOf(cluster))
+		}
+	}
 	c.addManifests(cluster.GetName(), cluster)
 	return err
 }
