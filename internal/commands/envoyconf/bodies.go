@@ -76,26 +76,20 @@ func sizeOf(config *yaml.Node) uint64 {
 	return uint64(size)
 }
 
-var (
-	luaComment = regexp.MustCompile(`(?s:--\[\[.*?\]\])|--.*`)
-	luaHandler = regexp.MustCompile(`function\s+envoy_on_`)
-	luaBody    = regexp.MustCompile(`:\s*body\s*\(`)
-)
+var luaBody = regexp.MustCompile(`:\s*body\s*\(`)
 
 // holdOfLua looks for the call that waits for the whole body. Outside envoy_on_request, it may be for a response.
 func holdOfLua(config, onRoute *yaml.Node) (h *hold) {
-	config = cmp.Or(Get(onRoute, "source_code"), Get(config, "source_codes", GetText(onRoute, "name")), config)
+	config = luaConfig(config, onRoute)
 	if config == nil || hasCodeElsewhere(config) {
 		h = &hold{}
 	}
 	for _, script := range scriptsOf(config) {
-		parts := luaHandler.Split(luaComment.ReplaceAllString(script.Value, ""), -1)
-		i := slices.IndexFunc(parts, func(part string) bool { return strings.HasPrefix(part, "request") })
-		switch {
-		case i < 0:
-		case luaBody.MatchString(parts[i]) && Get(config, "source_codes") == nil:
+		switch shared, handler := luaParts(script, "request"); {
+		case handler == "":
+		case luaBody.MatchString(handler) && Get(config, "source_codes") == nil:
 			return &hold{isCertain: true}
-		case luaBody.MatchString(parts[0] + parts[i]):
+		case luaBody.MatchString(shared + handler):
 			h = &hold{}
 		}
 	}

@@ -98,24 +98,8 @@ func HeaderNames(nodes []*yaml.Node, path ...string) (names []string) {
 	return names
 }
 
-var (
-	// luaSetter matches a call that sets a header. Its group has the name, if that is a literal.
-	luaSetter = regexp.MustCompile(`[:.]\s*(?:add|replace)\s*\(\s*(?:["']([^"'\\]+)["']\s*,)?`)
-	luaImport = regexp.MustCompile(`\b(?:require|dofile|loadfile)\s*[("']`)
-)
-
-// scriptsOf returns the code that the configuration of a Lua filter shows.
-func scriptsOf(config *yaml.Node) []*yaml.Node {
-	return slices.Concat(FindAll(config, "inline_string"), FindAll(config, "inline_code"))
-}
-
-// hasCodeElsewhere tells whether a Lua filter has more code than that.
-func hasCodeElsewhere(config *yaml.Node) bool {
-	isSet := func(field string) bool { return FindAll(config, field) != nil }
-	imports := func(code *yaml.Node) bool { return luaImport.MatchString(code.Value) }
-	return slices.ContainsFunc([]string{"filename", "inline_bytes", "environment_variable"}, isSet) ||
-		slices.ContainsFunc(scriptsOf(config), imports)
-}
+// luaSetter matches a call that sets a header. Its group has the name, if that is a literal.
+var luaSetter = regexp.MustCompile(`[:.]\s*(?:add|replace)\s*\(\s*(?:["']([^"'\\]+)["']\s*,)?`)
 
 func (e *HeaderEffects) addLua(config *yaml.Node) {
 	if hasCodeElsewhere(config) {

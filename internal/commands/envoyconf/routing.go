@@ -276,14 +276,20 @@ func (x hostIndex) isTakenFrom(v *virtualHost, host string) bool {
 // settings returns the most specific configuration that a route has for a filter, and whether the filter runs.
 func (v *virtualHost) settings(route *matcher, f *Filter) (own *yaml.Node, isOn bool) {
 	for _, level := range []*yaml.Node{route.node, v.node, v.table} {
-		if fields := unwrap(Get(level, "typed_per_filter_config", f.Name)).Fields; fields != nil {
-			if wrapped := unwrap(Get(fields, "config")).Fields; wrapped != nil && !IsTrue(fields, "disabled") {
-				fields = wrapped
-			}
+		if fields := settingsAt(level, f); fields != nil {
 			return fields, !IsTrue(fields, "disabled")
 		}
 	}
 	return nil, !IsTrue(f.Node, "disabled")
+}
+
+// settingsAt returns the configuration that one level of the routes has for a filter, or nil.
+func settingsAt(level *yaml.Node, f *Filter) *yaml.Node {
+	fields := unwrap(Get(level, "typed_per_filter_config", f.Name)).Fields
+	if wrapped := unwrap(Get(fields, "config")).Fields; wrapped != nil && !IsTrue(fields, "disabled") {
+		return wrapped
+	}
+	return fields
 }
 
 // jwtRules returns the rules of a jwt_authn filter.

@@ -52,7 +52,8 @@ func (g *Generator) gatewayChain(m *Manifests) *chain {
 	hasExtAuth := false
 	for _, p := range m.ofKind("SecurityPolicy") {
 		if filter, effects := p.Spec.authentication(); filter != "" {
-			c.warnOfAuthentication(p, filter, effects)
+			c.warnOfAuthentication(filter)
+			c.warnOfEarlyHeaders(p, filter, effects.Set)
 			for _, header := range effects.Removed {
 				c.warnOfLostExemptions(header, p.String(), "remove sanitize")
 			}

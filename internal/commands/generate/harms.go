@@ -21,11 +21,16 @@ func (m *manager) described(filters *yaml.Node) envoyconf.Chain {
 }
 
 // warnOfHarms looks at a list of filters that has just got the generated ones.
-func (c *chain) warnOfHarms(l *listener, m *manager, filters *yaml.Node) {
-	edited := m.described(filters)
-	edited.Clusters, edited.Domain, edited.AddsClaims = l.clusters, c.domain, c.addsClaims
+func (c *chain) warnOfHarms(l *listener, edited envoyconf.Chain) {
 	for _, h := range edited.Harms() {
 		c.warn("%v: %s: %s", l, h.Problem, h.Remedy)
+	}
+	for _, h := range edited.MissedHeaders() {
+		tell := c.note
+		if h.IsCertain {
+			tell = c.warn
+		}
+		tell("%v: %s: %s", l, h.Problem, h.Remedy)
 	}
 }
 

@@ -407,7 +407,7 @@ func TestInto_WarnsOfPoliciesOnTheWrongSideOfAuthentication(t *testing.T) {
 		{byPath + ", before_auth: true", jwt, ""},
 		{"per: {ip: client_address, org: {jwt_claim: org}}, fail_mode: fail_closed", jwt, ""},
 		{"per: {org: {header: x-org}}, fail_mode: fail_closed", jwt, ""},
-		{"per: {org: {header: x-org}}, fail_mode: fail_closed, before_auth: true", jwt, "reads what the client has sent in x-org"},
+		{"per: {org: {header: x-org}}, fail_mode: fail_closed, before_auth: true", jwt, "x-org is set by the filter jwt_authn only after"},
 	} {
 		file := strings.Replace(bootstrapWith("", httpAt("a", "80", "app", c.filter)), "http_filters", "use_remote_address: yes, http_filters", 1)
 		_, warnings := intoRun{fields: c.fields}.on(t, file)

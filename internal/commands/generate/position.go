@@ -45,14 +45,14 @@ func withResponseReaders(late, behind []*yaml.Node) []*yaml.Node {
 }
 
 // checkBehind looks for filters behind the late stage that belong ahead of it. The first one is a cache or a signer.
-func (c *chain) checkBehind(l *listener, m *manager, behind []*userFilter) error {
+func (c *chain) checkBehind(l *listener, behind []*userFilter) error {
 	for _, f := range behind[min(1, len(behind)):] {
 		name, first := f.Name, behind[0].Name
 		if f.Is("jwt_authn") && c.uses(match.Claim) {
 			return fmt.Errorf("the limits must go ahead of the cache %s, where they would lack the claims of the filter %s: "+
 				"move %[2]s ahead of %[1]s%[3]s", first, name, c.blameClaims())
 		}
-		if effect := c.effectOfBeingBehind(f, m); effect != "" {
+		if effect := effectOfBeingBehind(f); effect != "" {
 			c.warn("the limits of %v must go ahead of the filter %s, and so of %s. %s: move %[3]s ahead of %[2]s",
 				l, first, name, effect)
 		}
@@ -61,11 +61,8 @@ func (c *chain) checkBehind(l *listener, m *manager, behind []*userFilter) error
 }
 
 // effectOfBeingBehind says what goes wrong if a filter runs after the late stage, and is "" if nothing does.
-func (c *chain) effectOfBeingBehind(f *userFilter, m *manager) string {
-	sets := m.effectsOf(f).Set
-	switch i := slices.IndexFunc(sets, c.readsHeader); {
-	case i >= 0:
-		return "They read what the client has sent in " + sets[i] + ", and not what that filter sets"
+func effectOfBeingBehind(f *userFilter) string {
+	switch {
 	case f.MayAuthenticate:
 		return "They count the requests that it rejects, and do not see the headers or metadata that it sets"
 	case f.AddsCORS:

@@ -41,7 +41,7 @@ func TestInto_PutsTheLimitsAheadOfCachesAndSigners(t *testing.T) {
 		{quietly + ", before_auth: true", "cache jwt_authn", ".early late cache jwt_authn", "count the requests that it rejects"},
 		{quietly, "cache cors", "late cache cors", "no CORS headers: move user.cors ahead of user.cache"},
 		{quietly, "cache grpc_json_transcoder", "late cache grpc_json_transcoder", "only after transcoding"},
-		{byTenant, "cache header_mutation", "late cache header_mutation", "what the client has sent in x-tenant"},
+		{byTenant, "cache header_mutation", "late cache header_mutation", "x-tenant is set by the filter user.header_mutation only after"},
 		{byClaim, "credential_injector jwt_authn cache", "credential_injector jwt_authn late cache", ""},
 		{
 			"match: {claims: {a: b}}, " + byCredential, "credential_injector jwt_authn", "credential_injector jwt_authn late",

@@ -103,11 +103,12 @@ func (g *Generator) warnOfReplaced(l *listener) {
 	}
 }
 
-// warnOfChosenHeaders names the headers that are keys, except those which authentication overwrites.
+// warnOfChosenHeaders names the headers that are keys, except those which a filter overwrites.
 func (g *Generator) warnOfChosenHeaders(verified []string) {
 	for _, header := range slices.Sorted(maps.Keys(g.keyHeaders)) {
 		if !slices.Contains(verified, header) {
-			g.warn("a client can choose the header %s: set it in a trusted proxy or filter, or use jwt_claim", header)
+			g.warn("a client can choose the header %s: set it in a trusted proxy or filter (a route sets it too late), "+
+				"or use jwt_claim", header)
 		}
 	}
 }
@@ -128,9 +129,8 @@ func (g *Generator) noteDenylistsOfUnknownProxy() {
 	}
 }
 
-// warnOfAuthentication names the policies that stand on the wrong side of the first filter that may authenticate.
-// Effects are those of that filter and the later ones.
-func (c *chain) warnOfAuthentication(l fmt.Stringer, name string, effects *envoyconf.HeaderEffects) {
+// warnOfAuthentication names the policies that should probably go ahead of the first filter that may authenticate.
+func (c *chain) warnOfAuthentication(name string) {
 	c.noteDenylists("the filter " + name)
 	replacers := proxies.Replacers(c.rules)
 	for _, r := range c.rules {
@@ -139,10 +139,16 @@ func (c *chain) warnOfAuthentication(l fmt.Stringer, name string, effects *envoy
 			c.warn("%s:%d: %s does not count requests that the filter %s rejects, such as wrong passwords: "+
 				"write before_auth: true to count them, or before_auth: false", r.File, r.Line, r.Endpoint.ID, name)
 		}
+	}
+}
+
+// warnOfEarlyHeaders names the policies with before_auth that read a header which a SecurityPolicy sets.
+func (c *chain) warnOfEarlyHeaders(security *object, filter string, set []string) {
+	for _, r := range c.rules {
 		for _, a := range r.Spec.Attributes() {
-			if r.Spec.BeforeAuth && a.Source == match.Header && slices.Contains(effects.Set, a.Field) {
+			if r.Spec.BeforeAuth && a.Source == match.Header && slices.Contains(set, a.Field) {
 				c.warn("%s:%d: %s is decided before the filter %s of %v, so it reads what the client has sent in %s: "+
-					"remove before_auth", r.File, r.Line, r.Endpoint.ID, name, l, a.Field)
+					"remove before_auth", r.File, r.Line, r.Endpoint.ID, filter, security, a.Field)
 			}
 		}
 	}

@@ -72,6 +72,23 @@ func (r *route) descriptor(l *routev3.RateLimit, filters []*httpFilter) descript
 	return d
 }
 
+// headers returns those of the request that the descriptor reads before the router runs.
+func (d descriptor) headers() (names []string) {
+	if d.atEnd {
+		return nil
+	}
+	for _, e := range d.entries {
+		names = append(names, e.header)
+	}
+	for _, h := range matchedHeaders(d.source) {
+		names = append(names, strings.ToLower(h.GetName()))
+	}
+	if cost := requestHeader.FindStringSubmatch(d.source.GetHitsAddend().GetFormat()); cost != nil {
+		names = append(names, strings.ToLower(cost[1]))
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return name == "" || name[0] == ':' })
+}
+
 func (r *route) entry(d *descriptor, a *routev3.RateLimit_Action, filters []*httpFilter) entry {
 	e := entry{value: unknown}
 	switch a := a.GetActionSpecifier().(type) {

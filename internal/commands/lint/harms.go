@@ -29,6 +29,24 @@ func (l *linter) harms(of *listener, routes []*route) {
 		providers := envoyconf.ProvidersOf(filters)
 		chain.AddsClaims = readsClaims && slices.ContainsFunc(providers, envoyconf.Provider.MayHaveOurKey)
 		l.addHarms("side-effect", of, chain.Harms())
+		l.addHarms("header", of, chain.MissedHeaders())
+	}
+}
+
+// descriptorHeaders finds the headers that hand-written descriptors read before they are set, or after they are gone.
+func (l *linter) descriptorHeaders(of *listener, routes []*route) {
+	var read []envoyconf.DescriptorHeader
+	for _, r := range routes {
+		for _, q := range r.questions {
+			for _, d := range slices.Concat(q.descriptors, q.plain) {
+				for _, name := range d.headers() {
+					read = append(read, envoyconf.DescriptorHeader{Name: name, Filter: q.filter, Route: r.index})
+				}
+			}
+		}
+	}
+	if read != nil {
+		l.addHarms("header", of, l.chainOf(of).MissedDescriptorHeaders(read))
 	}
 }
 

@@ -22,6 +22,7 @@ type route struct {
 	host     *routev3.VirtualHost
 	table    *routev3.RouteConfiguration
 	source   *routev3.Route
+	index    envoyconf.RouteIndex
 	action   *routev3.RouteAction // nil for a redirect or a direct response
 	// levels are the configurations of filters of the route, its virtual host and its route configuration.
 	levels  [3]map[string]*anypb.Any
@@ -82,11 +83,11 @@ func (q question) always() (counted, perClient bool) {
 // does not limit. known is false if the routes are not in the files.
 func (c *config) follow(l *listener) (routes, unproxied []*route, known bool) {
 	found := c.tableOf(l)
-	for _, host := range found.GetVirtualHosts() {
-		for _, r := range host.GetRoutes() {
+	for i, host := range found.GetVirtualHosts() {
+		for j, r := range host.GetRoutes() {
 			followed := &route{
 				listener: l, name: nameOf(found, host, r) + " of " + l.name, host: host, action: r.GetRoute(),
-				table: found, source: r,
+				table: found, source: r, index: envoyconf.RouteIndex{Host: i, Route: j},
 				levels: [3]map[string]*anypb.Any{
 					r.GetTypedPerFilterConfig(), host.GetTypedPerFilterConfig(), found.GetTypedPerFilterConfig(),
 				},

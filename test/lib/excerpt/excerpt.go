@@ -80,6 +80,8 @@ var (
 	GatewayMTLSPolicy = block(mtls, "yaml", "transport_socket", "ratelimit.ratelimit.svc.cluster.local")
 
 	SizeLimit        = block("docs/reference/generate.md", "yaml", "max_request_bytes: 4096")
+	HeaderFilter     = block("docs/reference/generate.md", "yaml", "name: envoy.filters.http.header_mutation")
+	HeaderOnRoute    = block("docs/reference/generate.md", "yaml", "HeaderMutationPerRoute")
 	IstioSizeLimit   = block(istio, "yaml", "priority: 1001", "max_request_bytes: 4096")
 	GatewaySizeLimit = block(gateway, "yaml", "requestBuffer: {limit: 4Ki}", "name: orders")
 
