@@ -196,8 +196,8 @@ const shopAPI = `"endpoint_id": "api", "file": "mesh.yaml", "line": 3, "policy_v
 	"cost": {"charge": "after_response", "min": 0, "response_header": "x-tokens", "estimate": 5},
 	"fail_mode": "fail_open", "fallback_rate_per_second": 2, "block_for_seconds": 3600`
 
-const shopNeeds = `"whether the proxies were generated for api. A hot reload is not enough if a proxy does not send ` +
-	`header x-plan, header x-tenant, response_header x-tokens"`
+const shopNeeds = `"whether the proxies were generated for api. A hot reload is not enough if a proxy:` +
+	`\n- does not send header x-plan\n- does not send header x-tenant\n- does not send response_header x-tokens"`
 
 // hashes finds the version of a domain, and the hash in a bucket's key.
 var hashes = regexp.MustCompile(`\b[0-9a-f]{12}\b|\{[\w-]{22}\}`)

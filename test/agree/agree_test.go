@@ -6,6 +6,7 @@
 //	tools_test.go    the checks of lint, test, explain and replay
 //	outage_test.go   the check with the service stopped, and its excuses
 //	shrink_test.go   makes a case that fails small
+//	claims_test.go   a new condition on a claim, behind a proxy that sends the claim only as a key
 //	edits_test.go    the order that check --against prints for an edit
 //
 // These files check that the generated filters change nothing else:

@@ -174,7 +174,11 @@ func (l *linter) reportOn(m *proxies.Manifest, d *policy.Domain) proxies.Report 
 func (l *linter) outdated(of *listener, r proxies.Report) {
 	const most = 10
 	for _, gap := range r.Gaps[:min(len(r.Gaps), most)] {
-		l.fail("stale", of.name, "policy "+gap.Policy+" is not enforced: the proxy "+gap.Why)
+		result := " is not enforced"
+		if gap.IsPartial() {
+			result = " is enforced only in part"
+		}
+		l.fail("stale", of.name, "policy "+gap.Policy+result+": the proxy "+gap.Why)
 	}
 	if r.IgnoresStatuses {
 		l.warn("stale", of.name, "the proxy answers 429 where a policy has chosen another status")

@@ -15,7 +15,8 @@ func (e *Evaluation) noteUnsent(p *policy.Policy, a match.Attribute) {
 	if e.Request.IsPlain() {
 		a = a.InPlainForm()
 	}
-	e.Unsent = append(e.Unsent, Unsent{Policy: p, Attribute: a})
+	_, hasOtherForm := e.Request.Lookup(a.InOtherForm())
+	e.Unsent = append(e.Unsent, Unsent{Policy: p, Attribute: a, HasOtherForm: hasOtherForm})
 }
 
 // MissingCall returns the call that a policy needs for the requests of a spec, if the proxy that has described r makes

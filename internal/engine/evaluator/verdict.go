@@ -59,6 +59,8 @@ func (v *Verdict) DelayMillis() int64 { return denial.Millis(v.Delay) }
 type Unsent struct {
 	Policy    *policy.Policy
 	Attribute match.Attribute
+	// HasOtherForm is true if the proxy does send Attribute.InOtherForm.
+	HasOtherForm bool
 }
 
 // End is the end of a request in a policy that charges after the response.

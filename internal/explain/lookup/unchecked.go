@@ -67,14 +67,8 @@ func UncheckedProxies(policies []*policy.Policy) (sentences []string) {
 		return nil
 	}
 	slices.Sort(needs)
-	needs = slices.Compact(needs)
-	for i := len(needs) - 1; i > 0; i-- {
-		if value, ok := strings.CutPrefix(needs[i], "does not send "); ok && strings.HasPrefix(needs[i-1], "does not send ") {
-			needs[i] = value
-		}
-	}
-	return []string{fmt.Sprintf("whether the proxies were generated for %s. A hot reload is not enough if a proxy %s",
-		enumerated(slices.Compact(ids)), enumerated(needs))}
+	return []string{fmt.Sprintf("whether the proxies were generated for %s. A hot reload is not enough if a proxy:\n- %s",
+		enumerated(slices.Compact(ids)), strings.Join(slices.Compact(needs), "\n- "))}
 }
 
 // uncheckedAuthentication is for a request that is on a denylist.

@@ -45,7 +45,7 @@ func (m *Manifest) risk(d *policy.Domain) risk {
 		})
 	}
 	for _, p := range Matched(d) {
-		if m.gap(p) == "" || p.Shadow && refinements[p] == nil {
+		if m.Gaps(p) == nil || p.Shadow && refinements[p] == nil {
 			continue
 		}
 		r.policies[p.Endpoint.ID] = true

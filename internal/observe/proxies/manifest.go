@@ -260,6 +260,9 @@ type Gap struct {
 	Why string `json:"why"`
 }
 
+// IsPartial tells whether the proxy enforces the policy for most requests.
+func (g Gap) IsPartial() bool { return strings.HasSuffix(g.Why, onlyAsText) }
+
 // Report compares a proxy with the current policies. The zero value means that it is current.
 type Report struct {
 	Gaps []Gap
@@ -283,8 +286,8 @@ func (m *Manifest) Compare(d *policy.Domain, now time.Time) (r Report) {
 	r.IsOnlyOlderRelease = r.HasOldOutageRules && !differs(unmarked)
 	r.IgnoresStatuses = !m.MapsStatuses && HasOwnStatus(d, now)
 	for _, p := range Matched(d) {
-		if why := m.gap(p); why != "" {
-			r.Gaps = append(r.Gaps, Gap{Policy: p.Endpoint.ID, Why: why})
+		if reasons := m.Gaps(p); reasons != nil {
+			r.Gaps = append(r.Gaps, Gap{Policy: p.Endpoint.ID, Why: reasons[0]})
 		}
 	}
 	return r
@@ -319,34 +322,30 @@ func Needs(p *policy.Policy) (reasons []string) {
 	return (&Manifest{Attributes: []string{match.UserAgent.Key()}, Late: Selection{All: true}}).Gaps(p)
 }
 
-// Gaps returns every reason why the proxy cannot enforce a policy with a Spec. Compare has only the first.
+// Gaps returns every reason why the proxy cannot enforce a policy with a Spec. Compare has only the first, so those for
+// which it does enforce the policy in part come last.
 func (m *Manifest) Gaps(p *policy.Policy) (reasons []string) {
-	repaired := *m
-	repaired.Attributes = slices.Clone(m.Attributes)
+	if !m.Part.Has(p.Spec) {
+		return nil
+	}
+	var partial []string
 	for _, a := range p.Spec.Attributes() {
-		if !repaired.sends(a) {
-			reasons = append(reasons, repaired.gap(p))
-			repaired.Attributes = append(repaired.Attributes, a.Key())
+		switch why := whyUnsent(a, p.Spec, m.sends(a.InOtherForm())); {
+		case m.sends(a), slices.Contains(reasons, why):
+		case strings.HasSuffix(why, onlyAsText):
+			partial = append(partial, why)
+		default:
+			reasons = append(reasons, why)
 		}
 	}
-	return slices.DeleteFunc(slices.Compact(append(reasons, repaired.gap(p))), func(why string) bool { return why == "" })
+	if why := m.callGap(p); why != "" {
+		reasons = append(reasons, why)
+	}
+	return append(reasons, partial...)
 }
 
 func (m *Manifest) sends(a match.Attribute) bool {
 	return slices.Contains(m.Attributes, a.Key()) || a.Source == match.MetadataValues && m.sends(a.AsText())
-}
-
-func (m *Manifest) gap(p *policy.Policy) (why string) {
-	s := p.Spec
-	if !m.Part.Has(s) {
-		return ""
-	}
-	for _, a := range s.Attributes() {
-		if !m.sends(a) {
-			return doesNotSend(a)
-		}
-	}
-	return m.callGap(p)
 }
 
 // callGap is the gap of a policy whose requests do not all cause the call that it needs.
@@ -360,6 +359,22 @@ func (m *Manifest) callGap(p *policy.Policy) (why string) {
 		return m.Early.gap(s)
 	default:
 		return m.Late.gap(s)
+	}
+}
+
+const onlyAsText = " only as text, so a condition on it misses a list or a boolean, and a number exempts nobody"
+
+// whyUnsent names an attribute of a spec in the words of its policy file.
+func whyUnsent(a match.Attribute, s *match.Spec, hasOtherForm bool) string {
+	switch {
+	case hasOtherForm && a.IsJSON():
+		return "sends " + a.String() + onlyAsText
+	case hasOtherForm:
+		return "sends " + a.String() + " only for conditions, and not as a key"
+	case a == match.GRPCStatus && s.Cost.Usage.Statuses != nil:
+		return "does not send what response_status needs"
+	default:
+		return doesNotSend(a)
 	}
 }
 

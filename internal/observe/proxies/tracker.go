@@ -224,7 +224,7 @@ func (t *Tracker) recordCall(o origin, unsent []evaluator.Unsent) {
 			c.missed, c.missedAt = id, now
 		}
 		if len(c.unsent) < maxGapsShown && !slices.ContainsFunc(c.unsent, func(g Gap) bool { return g.Policy == id }) {
-			c.unsent = append(c.unsent, Gap{Policy: id, Why: doesNotSend(u.Attribute)})
+			c.unsent = append(c.unsent, Gap{Policy: id, Why: whyUnsent(u.Attribute, u.Policy.Spec, u.HasOtherForm)})
 		}
 	}
 	t.calls[o] = c

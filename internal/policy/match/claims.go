@@ -3,6 +3,7 @@ package match
 import (
 	"encoding/json"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -83,12 +84,43 @@ func scalarText(value any) string {
 	return ""
 }
 
+// claimText returns the claim of a condition if a generated proxy sends it only as a key, and otherwise "". That text
+// is empty for a list, for a boolean and for no claim alike. Such a request counts as one of a proxy that does not send
+// the claim, because a limit or a denial for one tenant must not hit all requests without a token.
+func (r *Request) claimText(a Attribute) string {
+	if a.Source != ClaimValues || r.claims != nil || r.IsComplete || r.IsPlain() {
+		return ""
+	}
+	if _, isJSON := r.Lookup(a); isJSON {
+		return ""
+	}
+	text, _ := r.Lookup(a.AsText())
+	return text
+}
+
+// holdsForClaimText tests the result of claimText. The proxy has cut off the fraction of a number, so digits exempt
+// nobody.
+func (c *Condition) holdsForClaimText(text string, isAccepted bool) certainty {
+	mayBeCut := text != "-" && isDigits(strings.TrimPrefix(text, "-"))
+	isFraction := func(value string) bool { return strings.HasPrefix(value, text+".") }
+	switch {
+	case mayBeCut && (isAccepted || slices.ContainsFunc(c.Values, isFraction)):
+		return possibly
+	case isAccepted:
+		return surely
+	default:
+		return never
+	}
+}
+
 // appendElements appends the elements of a claim or of metadata that is a list, or else its one value.
 func (r *Request) appendElements(values []string, a Attribute) []string {
 	var sent struct{ Value any }
 	switch encoded, isJSON := r.Lookup(a); {
 	case r.claims != nil && a.Source == ClaimValues:
 		sent.Value = r.claim(a.Field)
+	case r.claimText(a) != "":
+		return append(values, r.claimText(a))
 	case !isJSON: // The other entry has a list as JSON, and any other value as text.
 		text, _ := r.Lookup(a.AsText())
 		if !strings.HasPrefix(text, "[") || json.Unmarshal([]byte(text), &sent.Value) != nil {

@@ -156,7 +156,9 @@ func (c *Condition) holds(r *Request, b *budget) certainty {
 		}
 	}
 	holds := certaintyOf(accepted, len(a.values))
-	switch {
+	switch text := r.claimText(c.Attribute); {
+	case text != "":
+		return c.holdsForClaimText(text, accepted > 0)
 	case c.IsJSON() && accepted > 0: // A list has all of its elements.
 		return surely
 	case c.Source == Header:

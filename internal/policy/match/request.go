@@ -154,7 +154,7 @@ func (r *Request) Sends(a Attribute) bool {
 	}
 	if !a.IsOfResponse() {
 		_, found := r.Lookup(a)
-		return found || a.Source == MetadataValues && r.Sends(a.AsText())
+		return found || a.Source == MetadataValues && r.Sends(a.AsText()) || r.claimText(a) != ""
 	}
 	for key := range strings.FieldsSeq(r.atEnd) {
 		if ParseKey(key) == a {

@@ -126,7 +126,8 @@ const (
 	Query         Source = "query"
 	Cookie        Source = "cookie"
 	Metadata      Source = "metadata"
-	// ClaimValues is a claim as JSON, so that it can be a list. Conditions read it, and keys read Claim.
+	// ClaimValues is a claim as JSON, so that it can be a list. Conditions read it, and keys read Claim. If a proxy
+	// sends only Claim, conditions read that where it is not empty.
 	ClaimValues Source = "jwt_claims"
 	// MetadataValues is the same for Metadata. If a proxy sends only Metadata, conditions read that.
 	MetadataValues Source = "metadata_values"
@@ -172,6 +173,20 @@ func (a Attribute) AsText() Attribute {
 		return a.As(Metadata)
 	default:
 		return a
+	}
+}
+
+// InOtherForm returns a claim or metadata as JSON if a is its text, and the reverse. It is zero for other sources.
+func (a Attribute) InOtherForm() Attribute {
+	switch {
+	case a.IsJSON():
+		return a.AsText()
+	case a.Source == Claim:
+		return a.As(ClaimValues)
+	case a.Source == Metadata:
+		return a.As(MetadataValues)
+	default:
+		return Attribute{}
 	}
 }
 
