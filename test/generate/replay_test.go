@@ -61,6 +61,25 @@ const (
     request_rules: [{header: x-plan, on_header_present: {metadata_namespace: auth, key: plan}}]`
 )
 
+func TestAReplayCountsAStreamThatEnvoyLogsPeriodicallyOnce(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, file("endpoint_id: streams, match: {}, running: {limit: 1, for_at_most: 1h}"))
+	path := filepath.Join(s.dir, "access.log")
+	s.serve(bootstrapOf("", httpListener{manager: `access_log_options: {access_log_flush_interval: 0.2s, flush_access_log_on_new_request: true},
+		access_log: [{name: file, typed_config: {"@type": $TYPE.access_loggers.file.v3.FileAccessLog, path: ` + path + `}}],`}))
+	defer s.send("/events", "x-hold: 1").Close()
+	var log string
+	labtest.Eventually(t, "periodic lines", func() bool {
+		log = kit.Read(t, path)
+		return strings.Count(log, "\n") >= 4
+	})
+	out, errs, err := s.run("replay", "--json", kit.TempFile(t, "access.log", log[:strings.LastIndex(log, "\n")]))
+	var report struct{ Requests, Denied int }
+	if json.Unmarshal([]byte(out), &report) != nil || report.Requests != 1 || report.Denied != 0 {
+		t.Errorf("%v: %s%s for\n%s", err, out, errs, log)
+	}
+}
+
 func TestAReplayDeniesTheRequestsThatEnvoyHasDenied(t *testing.T) {
 	t.Parallel()
 	labtest.AvoidMidnight(t, time.UTC)

@@ -33,6 +33,9 @@ type Config struct {
 type Summary struct {
 	// Skipped lines are no requests. TooLate requests began before one that had been returned, and were left out.
 	Lines, Skipped, TooLate int64
+	// Continued lines belong to the request of an earlier line, which counts once. PerhapsContinued ones look so, but
+	// have no request ID, and count as requests.
+	Continued, PerhapsContinued int64
 	// Outbound requests left a pod through its sidecar, and were left out.
 	Outbound int64
 	// AddressLists counts the requests without a client because their line has a list of addresses in its place.
@@ -140,6 +143,7 @@ func (r *Reader) merge(inputs []Input, p *parser) error {
 	}
 	r.send(r.buffer.take(0))
 	r.summary.TooLate = r.buffer.tooLate
+	r.summary.Continued, r.summary.PerhapsContinued = r.buffer.continued, r.buffer.perhapsContinued
 	for _, s := range all {
 		r.summary.Lines += s.lines
 		r.summary.Skipped += s.skipped
@@ -183,6 +187,7 @@ type entry struct {
 	hasFraction, hasUnknownUnit bool
 	// unit is that of request_time.
 	unit timeUnit
+	progress
 }
 
 // buffer sorts requests within a bounded amount of memory.
@@ -194,6 +199,8 @@ type buffer struct {
 	// released is the start of the last request that has left.
 	released          int64
 	sequence, tooLate int64
+	// These are as in Summary.
+	continued, perhapsContinued int64
 }
 
 func (b *buffer) add(e entry) {
@@ -215,14 +222,20 @@ func (b *buffer) take(keep int) []*Request {
 		from := sort.Search(b.sorted, func(i int) bool { return b.entries[i].start > earliest })
 		slices.SortFunc(b.entries[from:], compareEntries)
 	}
-	var batch []*Request
-	for b.bytes > keep {
-		e := b.entries[len(batch)]
+	taken := 0
+	for _, e := range b.entries {
+		if mayContinue := taken > 0 && e.start == b.released && e.hasFraction; b.bytes <= keep && !mayContinue {
+			break
+		}
 		b.bytes -= int(e.bytes)
 		b.released = e.start
+		taken++
+	}
+	var batch []*Request
+	for _, e := range b.withoutEarlierLines(b.entries[:taken]) {
 		batch = append(batch, e.layout.complete(e))
 	}
-	b.entries = slices.Delete(b.entries, 0, len(batch))
+	b.entries = slices.Delete(b.entries, 0, taken)
 	b.sorted = len(b.entries)
 	return batch
 }

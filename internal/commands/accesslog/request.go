@@ -1,15 +1,16 @@
 // Package accesslog reads the requests in access logs, in the order in which they began.
 //
-//	request.go  what a line says about a request
-//	reader.go   merging and sorting the inputs
-//	source.go   the lines of one input
-//	decode.go   gzip, UTF-16 and line ends
-//	fields.go   the fields that all formats are split into, and which of them a log lacks
-//	text.go     the text formats
-//	json.go     the JSON formats
-//	values.go   the meaning of each field
-//	unit.go     whether request_time has seconds or milliseconds
-//	result.go   how far a request has got
+//	request.go   what a line says about a request
+//	reader.go    merging and sorting the inputs
+//	source.go    the lines of one input
+//	decode.go    gzip, UTF-16 and line ends
+//	fields.go    the fields that all formats are split into, and which of them a log lacks
+//	text.go      the text formats
+//	json.go      the JSON formats
+//	values.go    the meaning of each field
+//	unit.go      whether request_time has seconds or milliseconds
+//	result.go    how far a request has got
+//	periodic.go  the several lines that Envoy can write for one request
 package accesslog
 
 import "time"

@@ -31,6 +31,8 @@ type source struct {
 
 	ahead    []entry
 	earliest int64
+	// newest is the latest start of all lines so far.
+	newest int64
 
 	lines, skipped int64
 	firstLine      string
@@ -153,6 +155,8 @@ func (s *source) add(line []byte) bool {
 		s.clientFields = append(s.clientFields, clientField)
 	}
 	s.hasFractions = s.hasFractions || e.hasFraction
+	s.newest = max(s.newest, e.start)
+	e.progress = p.progressOf(e.request, s.newest)
 	s.units.learn(e.unit)
 	s.ahead = append(s.ahead, e)
 	return true

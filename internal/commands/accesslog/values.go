@@ -12,7 +12,7 @@ import (
 
 // The memory of a Request with its entry, and of each of its Values, without their text.
 const (
-	requestBytes = 248
+	requestBytes = 272
 	valueBytes   = 16
 )
 

@@ -65,6 +65,10 @@ func (r Result) WriteJSON(out io.Writer) error {
 // Warnings returns a sentence for each sign that the log does not show the requests as the rate limit filters see them.
 func (r Result) Warnings() []string {
 	sentences := append([]string{}, r.unmatched()...)
+	if r.Logs.PerhapsContinued > 0 {
+		sentences = append(sentences, counted(int(r.Logs.PerhapsContinued), "line")+" may repeat the request of an "+
+			`earlier line, as with access_log_flush_interval, and each counts: log "request_id": "%REQ(x-request-id)%"`)
+	}
 	const remedy = "set --trusted-hops to the number of proxies in front, such as --trusted-hops 1"
 	switch {
 	case !r.ReadsClient:
@@ -195,6 +199,7 @@ func (r Result) Notes() (notes []string) {
 	}
 	note(int(r.Logs.Skipped), "line", "Skipped: %s without a request.")
 	note(int(r.Logs.TooLate), "line", "Left out, because they came too late to be sorted: %s.")
+	note(int(r.Logs.Continued), "line", "Counted once: %s with the request of an earlier line.")
 	note(int(r.Logs.Outbound), "outbound request", "Left out, because a sidecar limits only inbound requests: %s.")
 	note(r.AlreadyLimited, "request", "Already limited in the log: %s, with an unknown duration, status and usage.")
 	note(r.AssumedLimited, "request", "Assumed to be limited, because the log has a 429 and no response_flags: %s. "+

@@ -1,0 +1,47 @@
+package accesslog
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func TestReader_CountsTheLinesOfOneRequestOnce(t *testing.T) {
+	const start = `"start_time": "2026-03-01T10:00:00.250Z", "method": "GET", "path": "/events", `
+	lines := func(common string, own ...string) (log string) {
+		for _, fields := range own {
+			log += "{" + start + common + fields + "}\n"
+		}
+		return log
+	}
+	const id, open = `"request_id": "a", `, `"status": 0, "duration": 0`
+	after := func(ms int) string { return fmt.Sprintf(`"status": 200, "duration": %d`, ms) }
+	const later = `{"start_time": "2026-03-01T10:00:05.001Z", "method": "GET", "path": "/"}` + "\n"
+	for name, c := range map[string]struct{ log, want string }{
+		"periodic":                     {lines(id, after(1000), after(2000), after(2030)), "[2.03s] 2 0"},
+		"on a new request":             {lines(id, open, after(3)), "[3ms] 1 0"},
+		"without a duration":           {lines(id, `"status": 200`, `"status": 200`), "[0s] 1 0"},
+		"among others":                 {lines("", id+after(1000), `"request_id": "b", `+after(1000), id+after(1500)), "[1.5s 1s] 1 0"},
+		"a burst with one ID":          {lines(id, after(3), after(5), after(5)), "[3ms 5ms 5ms] 0 0"},
+		"a slow burst with IDs":        {lines("", id+after(1000), `"request_id": "b", `+after(2000)), "[1s 2s] 0 0"},
+		"periodic without an ID":       {lines("", after(1000), after(2000), after(3000)), "[1s 2s 3s] 0 2"},
+		"a WebSocket without an ID":    {lines("", `"status": 101`, `"status": 101`), "[0s 0s] 0 1"},
+		"neither an ID nor a duration": {lines("", `"status": 200`) + later + lines("", `"status": 200`), "[0s 0s 0s] 0 1"},
+		"a slow burst without an ID":   {lines("", after(1000), after(1040)), "[1s 1.04s] 0 0"},
+		"whole seconds":                {strings.ReplaceAll(lines("", after(1), after(2000)), ".250Z", "Z"), "[1ms 2s] 0 0"},
+	} {
+		for _, capacity := range []int{bufferBytes, 2 * requestBytes} {
+			requests, summary := drain(t, newReader(inputsOf(c.log), Config{}, capacity))
+			var durations []string
+			for _, r := range requests {
+				durations = append(durations, r.Duration.String())
+			}
+			if got := fmt.Sprint(durations, summary.Continued, summary.PerhapsContinued); got != c.want {
+				t.Errorf("%s, with a buffer of %d: got %s, want %s", name, capacity, got, c.want)
+			}
+		}
+	}
+	if requests, _ := readAll(t, Config{}, lines(id, after(1000)), lines(id, after(1001))); len(requests) != 2 {
+		t.Errorf("the logs of two proxies have %d requests", len(requests))
+	}
+}
