@@ -734,3 +734,16 @@ func TestInto_WarnsOfAKeyHeaderUnlessAuthenticationOverwritesIt(t *testing.T) {
 		wantWarning(t, filter, warnings, want)
 	}
 }
+
+func TestInto_SaysToExtractTheBootstrapOfAConfigMap(t *testing.T) {
+	const configMap = "apiVersion: v1\nkind: ConfigMap\ndata:\n  envoy.yaml: |\n    static_resources: {}\n"
+	for _, file := range []string{
+		configMap, "{apiVersion: apps/v1, kind: Deployment}\n---\n" + configMap,
+		`{"apiVersion": "v1", "kind": "List", "items": [{"kind": "ConfigMap", "data": {"envoy.json": "{}"}}]}`,
+	} {
+		_, _, err := intoRun{fields: quietly}.try(t, file)
+		if err == nil || !strings.Contains(err.Error(), "extract Envoy's bootstrap") || strings.Contains(err.Error(), "xDS") {
+			t.Errorf("%s: got %v", file, err)
+		}
+	}
+}

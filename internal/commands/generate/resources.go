@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -30,8 +31,14 @@ type envoyFile struct {
 	clusters  []*yaml.Node
 }
 
+var configMapKind = regexp.MustCompile(`\bkind["']?\s*:\s*["']?ConfigMap\b`)
+
 func readEnvoyFile(content []byte) (*envoyFile, error) {
 	d, err := yamledit.Read(content, hasOurName)
+	if mayBeManifest := err != nil || get(d.Root, "apiVersion") != nil; mayBeManifest && configMapKind.Match(content) {
+		return nil, errors.New("the file has a Kubernetes ConfigMap: extract Envoy's bootstrap from its data into a file, " +
+			"run this command on that, and put the result back, as with kubectl create configmap --from-file")
+	}
 	if err != nil {
 		return nil, err
 	}

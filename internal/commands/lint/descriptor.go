@@ -89,6 +89,37 @@ func (d descriptor) headers() (names []string) {
 	return slices.DeleteFunc(names, func(name string) bool { return name == "" || name[0] == ':' })
 }
 
+// isSentWithout tells whether a request meets all conditions of the descriptor just because it lacks a header.
+func (d descriptor) isSentWithout(header string) bool {
+	isNamed := func(h *routev3.HeaderMatcher) bool {
+		return strings.EqualFold(h.GetName(), header) && !h.GetTreatMissingHeaderAsEmpty()
+	}
+	fails := func(h *routev3.HeaderMatcher) bool { return isNamed(h) && !matchesAbsent(h) }
+	mayFail := func(h *routev3.HeaderMatcher) bool { return !isNamed(h) || !matchesAbsent(h) }
+	hasOtherCondition := func(a *routev3.RateLimit_Action) bool {
+		switch m := a.GetHeaderValueMatch(); {
+		case m == nil:
+			return a.GetQueryParameterValueMatch() != nil || a.GetRemoteAddressMatch() != nil || a.GetExtension() != nil
+		case m.GetExpectMatch() == nil || m.GetExpectMatch().GetValue():
+			return slices.ContainsFunc(m.GetHeaders(), mayFail)
+		default:
+			return !slices.ContainsFunc(m.GetHeaders(), fails)
+		}
+	}
+	return !slices.ContainsFunc(d.source.GetActions(), hasOtherCondition)
+}
+
+// matchesAbsent tells whether a request without the header meets a matcher. Only a test of presence can be inverted
+// into one that does.
+func matchesAbsent(h *routev3.HeaderMatcher) bool {
+	_, isExplicit := h.GetHeaderMatchSpecifier().(*routev3.HeaderMatcher_PresentMatch)
+	if !isExplicit && h.GetHeaderMatchSpecifier() != nil {
+		return false
+	}
+	wantsHeader := !isExplicit || h.GetPresentMatch()
+	return wantsHeader == h.GetInvertMatch()
+}
+
 func (r *route) entry(d *descriptor, a *routev3.RateLimit_Action, filters []*httpFilter) entry {
 	e := entry{value: unknown}
 	switch a := a.GetActionSpecifier().(type) {

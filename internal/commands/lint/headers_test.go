@@ -144,3 +144,36 @@ func TestRun_FollowsTheHeaderOfAHandWrittenDescriptor(t *testing.T) {
 		}
 	}
 }
+
+func TestRun_SeesTheLimitForRequestsWithoutAHeader(t *testing.T) {
+	const byHeader = "{actions: [{request_headers: {header_name: x-visitor, descriptor_key: visitor}}]}"
+	other := func(fields, more string) string {
+		return ", {actions: [{header_value_match: {descriptor_value: direct, " + fields + "}}" + more + "]}"
+	}
+	const present, absent = "headers: [{name: X-Visitor, present_match: true}]", "headers: [{name: x-visitor, present_match: false}]"
+	for name, c := range map[string]struct{ other, want string }{
+		"no other descriptor":   {"", "fail"},
+		"expect_match":          {other("expect_match: false, "+present, ""), "warn"},
+		"for each address":      {other("expect_match: false, "+present, ", "+byAddress), ""},
+		"present_match":         {other(absent, ""), "warn"},
+		"invert_match":          {other("headers: [{name: x-visitor, invert_match: true}]", ""), "warn"},
+		"not a value":           {other("expect_match: false, headers: [{name: x-visitor, string_match: {prefix: a}}, {name: b}]", ""), "warn"},
+		"with the header":       {other(present, ""), "fail"},
+		"twice negated":         {other("expect_match: false, "+absent, ""), "fail"},
+		"an inverted value":     {other("headers: [{name: x-visitor, string_match: {exact: a}, invert_match: true}]", ""), "fail"},
+		"another header":        {other("expect_match: false, headers: [{name: x-other}]", ""), "fail"},
+		"and with another":      {other("headers: [{name: x-visitor, present_match: false}, {name: x-other}]", ""), "fail"},
+		"and another condition": {other(absent, ", {query_parameter_value_match: {descriptor_value: a, query_parameters: [{name: a}]}}"), "fail"},
+	} {
+		found, err := run(t, nil, edited(t, sound, "{actions: ["+byAddress+"]}", byHeader+c.other))
+		got := ""
+		for _, r := range found.Results {
+			if r.Check == "dropped" {
+				got += r.Status.String()
+			}
+		}
+		if err != nil || got != c.want {
+			t.Errorf("%s: got %q, want %q: %v", name, got, c.want, err)
+		}
+	}
+}

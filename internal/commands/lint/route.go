@@ -67,8 +67,18 @@ func (q question) answers() string {
 // always tells whether every request is counted, whatever it leaves out, and whether there is a limit for each client
 // that it cannot avoid.
 func (q question) always() (counted, perClient bool) {
+	return q.among(func(d descriptor) bool { return !d.conditional })
+}
+
+// without is always for the requests that lack something, as descriptor.lacks names it.
+func (q question) without(what string) (counted, perClient bool) {
+	header, isHeader := strings.CutPrefix(what, "the header ")
+	return q.among(func(d descriptor) bool { return isHeader && d.isSentWithout(header) })
+}
+
+func (q question) among(isSent func(descriptor) bool) (counted, perClient bool) {
 	for _, d := range q.descriptors {
-		if d.atEnd || d.conditional || d.unwritten != "" || len(d.lacks) > 0 {
+		if d.atEnd || !isSent(d) || d.unwritten != "" || len(d.lacks) > 0 {
 			continue
 		}
 		counted = true
