@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
 	"github.com/honestlimit/ratelimit/internal/explain/describe"
@@ -31,6 +32,9 @@ var (
 
 // splitWords splits a text at the spaces outside quotes, and removes those quotes.
 func splitWords(text string) (words []string) {
+	if !strings.ContainsAny(text, `'"`) { // The expression would take most of the time for a large file of names.
+		return strings.FieldsFunc(text, unicode.IsSpace)
+	}
 	for _, found := range wordForm.FindAllStringSubmatch(text, -1) {
 		word, key, quoted := found[0], found[1], found[2]
 		if quoted != "" {
@@ -42,6 +46,9 @@ func splitWords(text string) (words []string) {
 }
 
 func parseKeys(text string) keys {
+	if !strings.Contains(text, "=") && strings.TrimSpace(text) != "" {
+		return keys{value: text}
+	}
 	pairs, err := describe.ParseDescriptor(splitWords(text))
 	switch {
 	case err != nil:

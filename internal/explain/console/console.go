@@ -11,7 +11,7 @@
 //	lookup.go    the answer (recent.go adds earlier denials)
 //	rows.go      each limit with its usage
 //	remedies.go  the text to copy that lets a client through
-//	names.go     the names of clients (namesfile.go reads them)
+//	names.go     the names of clients (namesfile.go reads them, and nameslist.go holds them)
 //	cache.go     spares the replicas
 //	host.go      which host names the pages are served for
 package console

@@ -1,8 +1,12 @@
 package console
 
 import (
+	"bytes"
 	"cmp"
+	"errors"
 	"fmt"
+	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -10,8 +14,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
-	"github.com/honestlimit/ratelimit/internal/explain/lookup"
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
 	"github.com/honestlimit/ratelimit/internal/observe/top"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -26,10 +28,16 @@ type Names struct {
 	modified time.Time
 	rejected error // why the file of that time cannot be used
 	content  []byte
-	clients  []Client
+	clients  *nameList
 	set      *policy.Set
-	hashes   map[summary.Query]map[string]Client // of set, for the policies that were asked for
+	indexes  map[summary.Query]*bucketIndex // of set, for the policies that were asked for
 }
+
+// maxNamesBytes is the size limit of the file.
+const maxNamesBytes = 256 << 20
+
+var errTooLarge = fmt.Errorf("the file is larger than %d MiB: keep only the clients and the columns that you need",
+	maxNamesBytes>>20)
 
 // Client is a line of the file.
 type Client struct {
@@ -79,7 +87,7 @@ func (c Client) column(heading string) string {
 
 // OpenNames reads a file of clients: see namesfile.go.
 func OpenNames(path string) (*Names, error) {
-	n := &Names{path: path}
+	n := &Names{path: path, clients: &nameList{}}
 	return n, n.load()
 }
 
@@ -89,18 +97,37 @@ func (n *Names) load() error {
 	if err != nil {
 		return err
 	}
-	if info.ModTime().Equal(n.modified) || n.clients != nil && !info.Mode().IsRegular() {
+	if info.ModTime().Equal(n.modified) || n.content != nil && !info.Mode().IsRegular() {
 		return n.rejected
 	}
-	text, err := os.ReadFile(n.path)
-	if err != nil {
+	content, err := readNames(n.path, info.Size())
+	if err != nil && !errors.Is(err, errTooLarge) {
 		return err
 	}
-	n.modified, n.rejected = info.ModTime(), nil
-	if err := n.parse(text); err != nil {
+	if err == nil {
+		err = n.parse(content)
+	}
+	if n.modified, n.rejected = info.ModTime(), nil; err != nil {
 		n.rejected = fmt.Errorf("%s: %w", n.path, err)
 	}
 	return n.rejected
+}
+
+// readNames also bounds a pipe, whose size is not known.
+func readNames(path string, size int64) ([]byte, error) {
+	if size > maxNamesBytes {
+		return nil, errTooLarge
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	content := bytes.NewBuffer(make([]byte, 0, size+bytes.MinRead))
+	if _, err = content.ReadFrom(io.LimitReader(f, maxNamesBytes+1)); content.Len() > maxNamesBytes {
+		return nil, errTooLarge
+	}
+	return content.Bytes(), err
 }
 
 func (n *Names) parse(content []byte) error {
@@ -108,11 +135,11 @@ func (n *Names) parse(content []byte) error {
 	if err != nil {
 		return err
 	}
-	n.content, n.clients, n.hashes = content, clients, nil
+	n.content, n.clients, n.indexes = content, clients, nil
 	return nil
 }
 
-// follow parses the file again if the policies are new, because a header can name their keys. The set can be nil.
+// follow parses the file again if the policies have other keys, because a header can name them. The set can be nil.
 func (n *Names) follow(set *policy.Set) {
 	if n == nil || set == nil {
 		return
@@ -123,8 +150,11 @@ func (n *Names) follow(set *policy.Set) {
 }
 
 func (n *Names) followLocked(set *policy.Set) {
-	if n.set != set {
-		n.set, n.hashes = set, nil
+	if n.set == set {
+		return
+	}
+	hasOtherKeys := !maps.Equal(keyNames(n.set), keyNames(set))
+	if n.set, n.indexes = set, nil; hasOtherKeys {
 		_ = n.parse(n.content) // The policies have no part in its errors.
 	}
 }
@@ -151,7 +181,7 @@ func (n *Names) Warning(set *policy.Set, r *top.Report) string {
 	const format = "A line is a value, or a value and its label with a tab, a comma or a semicolon between them."
 	n.mu.Lock()
 	err := n.load()
-	isEmpty := len(n.clients) == 0
+	isEmpty := len(n.clients.ends) == 0
 	n.mu.Unlock()
 	if err != nil {
 		return fmt.Sprintf("The file of --names cannot be used, so its last valid version holds: %v.", err)
@@ -184,18 +214,19 @@ func (n *Names) Find(set *policy.Set, q summary.Query, hash string) (Client, boo
 	defer n.mu.Unlock()
 	n.followLocked(set)
 	_ = n.load() // Warning shows the error.
-	if n.hashes == nil {
-		n.hashes = map[summary.Query]map[string]Client{}
+	if n.indexes == nil {
+		n.indexes = map[summary.Query]*bucketIndex{}
 	}
-	if n.hashes[q] == nil {
-		for _, p := range set.Domain(q.Domain).Policies() {
-			if p.Endpoint.ID == q.Policy {
-				n.hashes[q] = bucketsOf(set.Domain(q.Domain), p, n.clients)
-			}
+	domain := set.Domain(q.Domain)
+	for _, p := range slices.Backward(domain.Policies()) {
+		if n.indexes[q] == nil && p.Endpoint.ID == q.Policy {
+			n.indexes[q] = newBucketIndex(domain, p, n.clients)
 		}
 	}
-	c, ok := n.hashes[q][hash]
-	return c, ok
+	if n.indexes[q] == nil {
+		return Client{}, false
+	}
+	return n.indexes[q].find(n.clients, hash)
 }
 
 // labelled returns the client with this label.
@@ -206,12 +237,7 @@ func (n *Names) labelled(label string) (Client, bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	_ = n.load() // as in Find
-	for _, c := range n.clients {
-		if c.HasLabel && strings.EqualFold(c.Name, label) {
-			return c, true
-		}
-	}
-	return Client{}, false
+	return n.clients.labelled(label)
 }
 
 // isMixed reports whether text mixes key=value pairs with a bare value, a comma or a label.
@@ -242,34 +268,4 @@ func entriesOf(p *policy.Policy) (entries []policy.Entry, open []int) {
 		}
 	}
 	return entries, open
-}
-
-// bucketsOf returns the clients by the hashes of their buckets in a policy.
-func bucketsOf(domain *policy.Domain, p *policy.Policy, clients []Client) map[string]Client {
-	entries, open := entriesOf(p)
-	if len(open) == 0 {
-		return map[string]Client{top.Hash(p.BucketKey(entries)): {Name: "All clients", Descriptor: p.Pattern.String()}}
-	}
-	byHash := map[string]Client{}
-	for _, c := range clients {
-		var pairs []string
-		for _, i := range open {
-			e := &entries[i]
-			e.Value = cmp.Or(policy.ValueOf(c.keys.pairs, e.Key), c.column(e.Key), c.text)
-			pairs = append(pairs, e.Key+"="+e.Value)
-		}
-		if c.Descriptor = strings.Join(pairs, " "); c.HasLabel {
-			c.Descriptor = c.Name
-		}
-		rules := evaluator.Lookup(domain, entries)
-		if ofClient := lookup.WithAddresses(p, entries); ofClient != nil {
-			rules = append(rules, evaluator.Lookup(domain, ofClient)...)
-		}
-		for _, m := range rules {
-			if m.Policy == p {
-				byHash[top.Hash(cmp.Or(m.Tokens.Key, m.Slots.Key))] = c
-			}
-		}
-	}
-	return byHash
 }

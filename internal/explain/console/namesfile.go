@@ -5,6 +5,8 @@ import (
 	"encoding/csv"
 	"errors"
 	"fmt"
+	"io"
+	"iter"
 	"regexp"
 	"slices"
 	"strings"
@@ -13,8 +15,6 @@ import (
 	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
-
-	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 // The file of names has a client in each line, and after a tab its label. Or it is a table, as a spreadsheet saves it.
@@ -31,47 +31,56 @@ const maxTitleRows = 5
 
 // parseNames reads the file. IsCSV is true if its name says that it is a table. IsKey has the keys of the
 // policies, in lower case.
-func parseNames(content []byte, isCSV bool, isKey map[string]bool) ([]Client, error) {
+func parseNames(content []byte, isCSV bool, isKey map[string]bool) (*nameList, error) {
 	decoded, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), content)
 	if err != nil || slices.Contains(decoded, 0) {
 		return nil, errors.New("this is no text in UTF-8, or in UTF-16 with a byte order mark: save it as CSV in UTF-8")
 	}
-	text := strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(decoded))
+	text := strings.ReplaceAll(strings.ReplaceAll(string(decoded), "\r\n", "\n"), "\r", "\n")
 	isUTF16 := slices.Contains(content, 0)
 	separator, isTable := separatorOf(text, isCSV || isUTF16)
 	if !isTable {
 		return parseLines(text), nil
 	}
-	rows, err := readRows(text, separator)
+	before := &nameList{}
+	if separator != '\t' { // Of two clients with the same bucket, the later one counts.
+		before = parseLines(text)
+	}
+	all, err := withTable(*before, text, separator, isKey)
 	hasColumns := separator != '\t' && strings.ContainsRune(text, separator)
 	switch {
 	case err != nil && (isCSV || isUTF16) && hasColumns:
 		return nil, fmt.Errorf("%w: put the cell between quotes, and double each quote in it", err)
 	case err != nil:
 		return parseLines(text), nil
-	case separator == '\t':
-		return parseTable(rows, isKey), nil
-	default: // Of two clients with the same bucket, the later one counts.
-		return append(parseLines(text), parseTable(rows, isKey)...), nil
+	default:
+		return all, nil
 	}
 }
 
-func isComment(line string) bool { return strings.HasPrefix(line, "#") }
-
-func parseLines(text string) (clients []Client) {
-	for _, line := range lines(text) {
-		if isComment(line) {
-			continue
+// dataLines yields the lines that are neither empty nor comments, without the spaces around them.
+func dataLines(text string) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for line := range strings.Lines(text) {
+			if line = strings.TrimSpace(line); line != "" && line[0] != '#' && !yield(line) {
+				return
+			}
 		}
-		given, label, _ := strings.Cut(line, "\t")
-		if strings.Contains(given, "=") && parseKeys(line).pairs != nil { // Tabs separate its pairs.
+	}
+}
+
+func parseLines(text string) *nameList {
+	clients := &nameList{records: make([]byte, 0, len(text))}
+	for line := range dataLines(text) {
+		given, label, hasTab := strings.Cut(line, "\t")
+		if hasTab && strings.Contains(given, "=") && parseKeys(line).pairs != nil { // Tabs separate its pairs.
 			given, label = line, ""
 		}
 		given, label = strings.TrimSpace(given), unquote(strings.TrimSpace(label))
 		if value := unquote(given); value != given && value != "" { // The quotes can also be part of the value.
-			clients = append(clients, newClient(value, label))
+			clients.add(value, label)
 		}
-		clients = append(clients, newClient(given, label))
+		clients.add(given, label)
 	}
 	return clients
 }
@@ -80,33 +89,22 @@ var quotedCell = regexp.MustCompile(`^"([^"]|"")*"$`)
 
 // unquote removes the quotes that a spreadsheet puts around a cell.
 func unquote(cell string) string {
-	if !quotedCell.MatchString(cell) {
+	if !strings.HasPrefix(cell, `"`) || !quotedCell.MatchString(cell) {
 		return cell
 	}
 	return strings.ReplaceAll(cell[1:len(cell)-1], `""`, `"`)
 }
 
-func newClient(text, label string) Client {
-	return Client{Name: cmp.Or(label, text), HasLabel: label != "", text: text, keys: parseKeys(text)}
-}
-
 // separatorOf returns the separator that most lines have outside quotes. Unless the text is known to come from a
 // spreadsheet, it is a table only if that holds for most lines, and a tab means plain lines.
 func separatorOf(text string, isOfSpreadsheet bool) (separator rune, isTable bool) {
-	all := slices.DeleteFunc(lines(text), isComment)
-	if len(all) > 0 && len(all[0]) == len("sep=;") && strings.HasPrefix(all[0], "sep=") { // Excel reads this line.
-		return rune(all[0][len("sep=")]), true
-	}
-	counts := map[rune]int{}
-	for _, line := range all {
-		var unquoted strings.Builder
-		for i, part := range strings.Split(line, `"`) {
-			if i%2 == 0 {
-				unquoted.WriteString(part)
-			}
+	counts, total := map[rune]int{}, 0
+	for line := range dataLines(text) {
+		if total++; total == 1 && len(line) == len("sep=;") && strings.HasPrefix(line, "sep=") { // Excel reads this line.
+			return rune(line[len("sep=")]), true
 		}
 		for _, candidate := range "\t;," {
-			if strings.ContainsRune(unquoted.String(), candidate) {
+			if hasUnquoted(line, candidate) {
 				counts[candidate]++
 			}
 		}
@@ -118,62 +116,101 @@ func separatorOf(text string, isOfSpreadsheet bool) (separator rune, isTable boo
 	if counts[';'] > 0 && counts[';'] >= counts[','] {
 		separator = ';'
 	}
-	return separator, isOfSpreadsheet || 2*counts[separator] > len(all)
+	return separator, isOfSpreadsheet || 2*counts[separator] > total
 }
 
-// readRows returns the rows that are not empty, without spaces around their cells.
-func readRows(text string, separator rune) ([][]string, error) {
+func hasUnquoted(line string, separator rune) bool {
+	isQuoted := false
+	for part := range strings.SplitSeq(line, `"`) {
+		if !isQuoted && strings.ContainsRune(part, separator) {
+			return true
+		}
+		isQuoted = !isQuoted
+	}
+	return false
+}
+
+// withTable returns a list with the rows of a table added.
+func withTable(before nameList, text string, separator rune, isKey map[string]bool) (*nameList, error) {
 	if !utf8.ValidString(text) { // Excel saves plain CSV in the code page of Windows.
 		text, _ = charmap.Windows1252.NewDecoder().String(text) // It accepts every byte.
 	}
-	newReader := func() *csv.Reader {
+	before.records = slices.Grow(before.records, len(text))
+	read := func(hasLazyQuotes bool) (*nameList, error) {
 		r := csv.NewReader(strings.NewReader(text))
 		r.Comma, r.Comment, r.FieldsPerRecord, r.TrimLeadingSpace = separator, '#', -1, separator != '\t'
-		return r
+		r.LazyQuotes = hasLazyQuotes
+		all := before
+		return &all, all.addTable(r, isKey)
 	}
-	rows, err := newReader().ReadAll()
+	all, err := read(false)
 	if errors.Is(err, csv.ErrBareQuote) { // A quote within a cell, as in 12" pipe, is a part of it.
-		reader := newReader()
-		reader.LazyQuotes = true
-		rows, err = reader.ReadAll()
+		return read(true)
 	}
-	for _, row := range rows {
+	return all, err
+}
+
+// readRows returns up to so many rows that are not empty, without spaces around their cells.
+func readRows(r *csv.Reader, most int) (rows [][]string, err error) {
+	for len(rows) < most {
+		row, err := r.Read()
+		if errors.Is(err, io.EOF) {
+			break
+		} else if err != nil {
+			return nil, err
+		}
 		for i, cell := range row {
 			row[i] = strings.TrimSpace(strings.ReplaceAll(cell, "\n", " "))
 		}
+		if cmp.Or(row...) != "" && row[0] != "sep=" {
+			rows = append(rows, row)
+		}
 	}
-	return slices.DeleteFunc(rows, func(row []string) bool { return cmp.Or(row...) == "" || row[0] == "sep=" }), err
+	return rows, nil
 }
 
-// parseTable takes the value from the first column and the label from the second, unless a header names the labels.
-func parseTable(rows [][]string, isKey map[string]bool) (clients []Client) {
+// addTable takes the value from the first column and the label from the second, unless a header names the labels.
+func (l *nameList) addTable(r *csv.Reader, isKey map[string]bool) error {
+	const rowsAtOnce = 1024
+	rows, err := readRows(r, rowsAtOnce)
 	header, labelAt, rows := cutHeader(rows, isKey)
-	for _, row := range rows {
-		if all := strings.Join(row, " "); header == nil && strings.Contains(row[0], "=") && parseKeys(all).value == "" {
-			clients = append(clients, newClient(strings.TrimSpace(all), "")) // Each cell is a pair.
-			continue
-		}
-		var label string
-		var columns []policy.Entry
-		for i, cell := range row {
-			switch {
-			case i == labelAt:
-				label = cell
-			case i < len(header) && header[i] != "":
-				columns = append(columns, policy.Entry{Key: header[i], Value: cell})
-			}
-		}
-		value := row[0]
-		if len(columns) > 0 {
-			value = columns[0].Value
-		}
-		if value != "" {
-			c := newClient(value, label)
-			c.columns = columns
-			clients = append(clients, c)
+	for i, heading := range header {
+		if i != labelAt && heading != "" {
+			l.headings = append(l.headings, heading)
 		}
 	}
-	return clients
+	for ; len(rows) > 0; rows, err = readRows(r, rowsAtOnce) {
+		for _, row := range rows {
+			l.addRow(row, header, labelAt)
+		}
+	}
+	return err
+}
+
+func (l *nameList) addRow(row, header []string, labelAt int) {
+	if header == nil && strings.Contains(row[0], "=") {
+		if all := strings.Join(row, " "); parseKeys(all).value == "" { // Each cell is a pair.
+			l.add(strings.TrimSpace(all), "")
+			return
+		}
+	}
+	var label string
+	var cells []string
+	for i, cell := range row {
+		switch {
+		case i == labelAt:
+			label = cell
+		case i < len(header) && header[i] != "":
+			cells = append(cells, cell)
+		}
+	}
+	value := row[0]
+	if len(cells) > 0 {
+		value = cells[0]
+	}
+	if value != "" {
+		l.add(value, label, cells...)
+	}
 }
 
 // cutHeader returns the header, the column of the labels and the rows below. A header has one of labelHeadings, or

@@ -1,10 +1,13 @@
 package console
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/text/encoding/unicode"
 
@@ -108,6 +111,48 @@ func TestNames_RejectWhatTheyWouldMisread(t *testing.T) {
 	} {
 		if _, err := openNames(t, "a.csv", content); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%q: got %v, want an error with %q", content, err, want)
+		}
+	}
+}
+
+func TestNames_RefuseAFileThatIsTooLargeAndKeepTheLastValidOne(t *testing.T) {
+	t.Parallel()
+	names, err := openNames(t, "a.csv", "t-1,Acme\n")
+	if err != nil {
+		t.Fatal(err)
+	}
+	// The file is sparse, and all its NULs would cause another error if they were read.
+	if err := errors.Join(os.Truncate(names.path, maxNamesBytes+1), os.Chtimes(names.path, time.Time{}, time.Unix(1, 0))); err != nil {
+		t.Fatal(err)
+	}
+	if warning := names.Warning(nil, nil); !strings.Contains(warning, "larger than 256 MiB") {
+		t.Errorf("the warning is %q", warning)
+	}
+	if _, isKept := names.labelled("acme"); !isKept {
+		t.Error("the last valid file is forgotten")
+	}
+	for _, path := range []string{names.path, "/dev/zero"} {
+		if _, err := OpenNames(path); !errors.Is(err, errTooLarge) {
+			t.Errorf("%s: got %v", path, err)
+		}
+	}
+}
+
+func TestNames_FindEachOfManyRowsAndNoOther(t *testing.T) {
+	t.Parallel()
+	set, content := tenantPolicies(t), "name,tenant\n"
+	for i := range 3000 {
+		content += fmt.Sprintf("Company %d,t-%[1]d\n", i)
+	}
+	names, err := openNames(t, "a.csv", content+"The \"Last\",t-0\n")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for tenant, want := range map[string]string{"t-0": `The "Last"`, "t-1023": "Company 1023", "t-2999": "Company 2999", "t-3000": ""} {
+		entries := []policy.Entry{{Key: policy.RouteKey, Value: "api"}, {Key: "plan", Value: "a"}, {Key: "tenant", Value: tenant}}
+		hash := top.Hash(evaluator.Lookup(set.Domain("shop"), entries)[0].Tokens.Key)
+		if c, _ := names.Find(set, summary.Query{Domain: "shop", Policy: "api"}, hash); c.Name != want {
+			t.Errorf("%s is %q, want %q", tenant, c.Name, want)
 		}
 	}
 }
