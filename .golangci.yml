@@ -26,7 +26,9 @@ linters:
         - (io.ReadCloser).Close
     exhaustive:
       # A default says on purpose what happens to the rest; without one, every case must be there.
+      # So a switch on match.Source has none. These sources only spell the entries of a descriptor.
       default-signifies-exhaustive: true
+      ignore-constants: 'match\.(FirstValue|SentHeader|SentFirstValue|Billionths|Present)$'
     funlen:
       lines: 60
       statements: -1

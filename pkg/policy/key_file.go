@@ -109,7 +109,8 @@ func (r *reader) key(n *yaml.Node) (k match.Key) {
 		k.Field = m.formed(m.Get(name), name, nameForm)
 	case match.Metadata:
 		k.Field = m.metadataField(m.Get(name), name)
-	default:
+	case "", match.ClientAddress, match.MTLSIdentity, match.Host, match.ClaimValues, match.MetadataValues,
+		match.ResponseHeader, match.ResponseMetadata:
 		if name != "" && !m.Flag(name) || !slices.ContainsFunc(keySources, m.Has) {
 			m.Fault(n, "a key of per needs a source, like %s", examples)
 		}

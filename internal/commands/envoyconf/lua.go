@@ -33,7 +33,7 @@ func hasCodeElsewhere(config *yaml.Node) bool {
 		slices.ContainsFunc(scriptsOf(config), imports)
 }
 
-// luaParts returns the code ahead of the handlers, and the handler for the "request" or the "response", if there is one.
+// luaParts returns the code ahead of the handlers, and the handler for the "request" or the "response", or "".
 func luaParts(script *yaml.Node, message string) (shared, handler string) {
 	parts := luaHandler.Split(luaComment.ReplaceAllString(script.Value, ""), -1)
 	if i := slices.IndexFunc(parts, func(part string) bool { return strings.HasPrefix(part, message) }); i >= 0 {

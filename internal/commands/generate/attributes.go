@@ -82,9 +82,10 @@ func (s *stage) actionsFor(a match.Attribute) []string {
 			}
 		}
 		return actions
-	default:
-		return []string{expression(a.Key(), s.valueOf(a))}
+	case match.ClientAddress, match.Claim, match.MTLSIdentity, match.Host, match.PathParam, match.Query,
+		match.Cookie, match.Metadata, match.ClaimValues, match.MetadataValues:
 	}
+	return []string{expression(a.Key(), s.valueOf(a))}
 }
 
 // notedHeaders returns the entries that note the headers which a filter may remove.
@@ -178,9 +179,11 @@ func (c *chain) valueOf(a match.Attribute) string {
 		return scalarIfExists(strings.Split(a.Field, ":")) + "''"
 	case match.ClaimValues, match.MetadataValues:
 		return fmt.Sprintf("%s in filter_state ? filter_state[%[1]s] : ''", celString(stateFor(a)))
-	default:
+	case match.Claim:
 		return c.claimValue(a.Field, scalarIfExists)
+	case match.PathParam, match.ResponseHeader, match.ResponseMetadata:
 	}
+	panic(unsupported("a value", a))
 }
 
 // headerValue has all values of a repeated header, between commas.

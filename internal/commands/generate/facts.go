@@ -53,13 +53,16 @@ func (s *stage) possiblyHolds(c *match.Condition) condition {
 		return s.claimTest(c, true)
 	case match.Query:
 		return s.possiblyInQuery(c)
-	default: // A value may be one of several, and a filter may have removed the header.
+	case match.Header: // A value may be one of several, and a filter may have removed the header.
 		tests := inHeader.possibly(subject{name: c.Field}, c)
 		if s.isConsumed(c.Field) {
 			return anyOf(tests, inHeader.possibly(noteFor(c.As(match.SentHeader)), c))
 		}
 		return tests
+	case match.Claim, match.MTLSIdentity, match.Host, match.PathParam, match.Cookie, match.Metadata,
+		match.ResponseHeader, match.ResponseMetadata:
 	}
+	panic(unsupported("a condition", c.Attribute))
 }
 
 // surelyHolds accepts only requests that meet a condition in every reading. There may be none.
@@ -71,7 +74,7 @@ func (s *stage) surelyHolds(rule *policy.Policy, c *match.Condition) condition {
 		return s.claimTest(c, false)
 	case match.Query:
 		return s.surelyInQuery(rule, c)
-	default: // Newer Envoys match each value of a repeated header by itself, so that one of them would be enough.
+	case match.Header: // Newer Envoys match each value of a repeated header by itself, so one of them would be enough.
 		var tests []condition
 		for _, value := range c.Values {
 			tests = append(tests, s.joinedHeader(c.Attribute).is(exact, value))
@@ -83,7 +86,16 @@ func (s *stage) surelyHolds(rule *policy.Policy, c *match.Condition) condition {
 			tests = append(tests, s.fitsTwice(c))
 		}
 		return anyOf(tests...)
+	case match.Claim, match.MTLSIdentity, match.Host, match.PathParam, match.Cookie, match.Metadata,
+		match.ResponseHeader, match.ResponseMetadata:
 	}
+	panic(unsupported("a condition", c.Attribute))
+}
+
+// unsupported is the text of a panic for a source that package policy accepts in a new place, and this one does not.
+// A guess would let requests pass a policy that fails closed.
+func unsupported(place string, a match.Attribute) string {
+	return fmt.Sprintf("generate has no case for %s with the source %s", place, a.Source)
 }
 
 // joinedHeader returns the note that has all values of a header, between commas.

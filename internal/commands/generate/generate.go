@@ -196,7 +196,8 @@ func New(domain *policy.Domain, cfg Config) (*Generator, error) {
 				g.keyHeaders[k.Field] = true
 			case match.Query, match.Cookie:
 				g.warn("a client can choose its %v: have the backend verify it, and also limit each client_address", k.Attribute)
-			default:
+			case match.ClientAddress, match.Claim, match.MTLSIdentity, match.Host, match.PathParam, match.Metadata,
+				match.ClaimValues, match.MetadataValues, match.ResponseHeader, match.ResponseMetadata:
 			}
 		}
 	}

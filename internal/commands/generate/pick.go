@@ -81,7 +81,8 @@ func (c *chain) pickers() []string {
 				for _, expression := range parameterExpressions(r, k.Field) {
 					add(pickRule(":path", expression, `\1`, expression))
 				}
-			default:
+			case match.ClientAddress, match.Header, match.Claim, match.MTLSIdentity, match.Host, match.Metadata,
+				match.ClaimValues, match.MetadataValues, match.ResponseHeader, match.ResponseMetadata:
 			}
 		}
 	}
@@ -103,7 +104,11 @@ const plainPair = `^[?&;]? ?(?:[\w.\[\]-]|%5[BD])+=(?:[\w.~=/+@:|-]+|(?:[\w.~-]|
 func (s *stage) fallbackValue(r *policy.Policy, a match.Attribute) string {
 	address := clientNote.inCEL()
 	ifPlain := func(value, isPlain string) string { return fmt.Sprintf("%s ? %s : ", isPlain, value) }
-	switch value := "(" + s.valueOf(a) + ")"; a.Source {
+	if a.Source == match.PathParam {
+		return s.parameterValue(r, a.Field)
+	}
+	value := "(" + s.valueOf(a) + ")"
+	switch a.Source {
 	case match.Header:
 		if a == match.UserAgent { // Envoy makes one value of several, so its commas separate nothing.
 			return value
@@ -121,9 +126,8 @@ func (s *stage) fallbackValue(r *policy.Policy, a match.Attribute) string {
 		bare, exists := metadataValue([]string{notes, bareKey(a)})
 		isPlain := value + ".matches(" + celString(plainPair) + ")"
 		return ifPlain("''", value+" == ''") + ifPlain(bare, exists+" && "+isPlain) + address
-	case match.PathParam:
-		return s.parameterValue(r, a.Field)
-	default:
-		return value
+	case match.ClientAddress, match.Claim, match.MTLSIdentity, match.PathParam, match.Metadata, match.ClaimValues,
+		match.MetadataValues, match.ResponseHeader, match.ResponseMetadata:
 	}
+	return value
 }

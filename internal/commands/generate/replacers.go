@@ -46,12 +46,15 @@ func (s *stage) surelyHas(a match.Attribute) condition {
 		return condition{test: "authenticated: {principal_name: {safe_regex: {regex: .+}}}"}
 	case match.Metadata:
 		paths = append(paths, strings.Split(a.Field, ":"))
-	default:
+	case match.Claim:
 		for _, payload := range s.payloads {
 			for _, path := range match.ClaimPaths(a.Field) {
 				paths = append(paths, append([]string{"envoy.filters.http.jwt_authn", payload}, path...))
 			}
 		}
+	case match.ClientAddress, match.Host, match.PathParam, match.Query, match.Cookie, match.ClaimValues,
+		match.MetadataValues, match.ResponseHeader, match.ResponseMetadata:
+		panic(unsupported("the key of a replacing policy", a))
 	}
 	has := never
 	for _, path := range slices.Backward(paths) { // The first that exists has the value.

@@ -147,9 +147,10 @@ func reads(e entry, a match.Attribute) bool {
 	case match.Claim:
 		claim := celClaim.FindStringSubmatch(e.cel)
 		return claim != nil && (claim[2] == a.Field || strings.Contains(claim[2], `\`))
-	default:
-		return false
+	case match.Host, match.PathParam, match.Query, match.Cookie, match.Metadata, match.ClaimValues,
+		match.MetadataValues, match.ResponseHeader, match.ResponseMetadata:
 	}
+	return false
 }
 
 // probe is a request, as its headers and pseudo-headers.

@@ -96,9 +96,9 @@ func howToGive(a match.Attribute) string {
 		return "add --metadata"
 	case match.MTLSIdentity:
 		return "add --mtls-identity"
-	default:
-		return "add it to the URL"
+	case match.Host, match.PathParam, match.Query, match.ResponseHeader, match.ResponseMetadata:
 	}
+	return "add it to the URL"
 }
 
 // UncheckedBeside returns what else can deny the requests of a client, of which a descriptor names only some keys.

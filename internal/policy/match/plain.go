@@ -153,9 +153,9 @@ func (a Attribute) InPlainForm() Attribute {
 		return a.AsText()
 	case ResponseHeader, ResponseMetadata, KeyDetails:
 		return CallAtEnd
-	default:
-		return a
+	case ClientAddress, Header, Claim, MTLSIdentity, Host, Metadata:
 	}
+	return a
 }
 
 // sendsPlainly is Sends for the plain form.

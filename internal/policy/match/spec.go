@@ -171,9 +171,10 @@ func (a Attribute) AsText() Attribute {
 		return a.As(Claim)
 	case MetadataValues:
 		return a.As(Metadata)
-	default:
-		return a
+	case ClientAddress, Header, Claim, MTLSIdentity, Host, PathParam, Query, Cookie, Metadata, ResponseHeader,
+		ResponseMetadata:
 	}
+	return a
 }
 
 // InOtherForm returns a claim or metadata as JSON if a is its text, and the reverse. It is zero for other sources.
@@ -205,9 +206,10 @@ func (a Attribute) IsAlwaysSent() bool {
 	switch a.Source {
 	case ClientAddress, Host, PathParam, KeyMethod, KeyPath:
 		return true
-	default:
-		return false
+	case Header, Claim, MTLSIdentity, Query, Cookie, Metadata, ClaimValues, MetadataValues, ResponseHeader,
+		ResponseMetadata:
 	}
+	return false
 }
 
 // Attributes returns what a proxy has to send for s, beyond what it always sends.

@@ -77,7 +77,7 @@ func (r *Request) addValues(a *attribute) {
 		r.values = r.cookies.appendCookies(r.values, a.Field)
 	case ClaimValues, MetadataValues:
 		r.values = r.appendElements(r.values, a.Attribute)
-	default:
+	case ClientAddress, Claim, MTLSIdentity, Host, PathParam, Metadata, ResponseHeader, ResponseMetadata:
 		r.values = append(r.values, text)
 	}
 }
