@@ -10,6 +10,7 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/honestlimit/ratelimit/test/lib/excerpt"
 	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
@@ -68,4 +69,20 @@ func TestAGRPCDenialHasOneStatusWithEveryFilter(t *testing.T) {
 			t.Errorf("%s while the service is down: got %q, want %q", contentType, got, want)
 		}
 	}
+}
+
+func TestThePastedMapperAnswersOnlyAGRPCWebDenialWith200(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, file("endpoint_id: rate, match: {path: /rate}, "+daily(1),
+		"endpoint_id: paid, match: {path: /paid}, response: {status: 402}, "+daily(1)))
+	mapper := inFlowStyle(t, excerpt.GRPCWebMapper.Text(t))
+	s.serve(bootstrapOf("", httpListener{filters: httpFilter("grpc_web.v3.GrpcWeb", ""), manager: mapper}))
+	web := []string{"content-type: application/grpc-web+proto", "x-grpc-web: 1"}
+	if got := s.statuses("200 200", "POST /rate", web...).header.Get("Grpc-Status"); got != "8" {
+		t.Errorf("the denial has the gRPC status %q", got)
+	}
+	s.statuses("429", "/rate")
+	s.statuses("200 402", "POST /paid", web...)
+	s.killService()
+	s.statuses("503", "POST /rate", web...)
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"os/exec"
 	"strings"
 	"testing"
 
@@ -213,4 +214,17 @@ func TestABudgetThatGetsNoUsageIsVisible(t *testing.T) {
 	if page := s.admin("/"); !strings.Contains(page, "stream_options.include_usage") {
 		t.Errorf("the page does not name the likely cause:\n%s", page)
 	}
+}
+
+func TestAProxyThatSendsAClaimAsAKeyIsNotSaidToLackIt(t *testing.T) {
+	t.Parallel()
+	const byOrg = "endpoint_id: all, match: {path: /a}, per: {org: {jwt_claim: org}}, "
+	s := setup{}.start(t, file(byOrg+daily(9)))
+	s.reload(file(byOrg+daily(9), "endpoint_id: noisy, match: {path: /b, claims: {org: noisy}}, always: deny"))
+	s.statuses("200", "/b")
+	const reason = "sends jwt_claim org only as text"
+	s.shows("1 proxy cannot enforce all policies", reason)
+	wantText(t, "the log", s.awaitLine(map[string]any{"level": "error", "state": "cannot_enforce"}), reason)
+	said, _ := exec.CommandContext(t.Context(), kit.Binary(t), "lint", "--policies", s.policies, kit.TempFile(t, "envoy.yaml", s.config)).Output()
+	wantText(t, "lint", strings.Join(strings.Fields(string(said)), " "), "policy noisy is enforced only in part: the proxy "+reason)
 }

@@ -86,3 +86,20 @@ func TestHasJSONWildcard_NamesThePoliciesWhoseReleasedOutageRulesMissNumbers(t *
 		}
 	}
 }
+
+func TestGaps_GiveTheTrueReasonInTheWordsOfThePolicy(t *testing.T) {
+	const key, condition = "per: {a: {jwt_claim: org}}", "match: {claims: {org: noisy}}"
+	for _, c := range []struct{ before, after, gaps string }{
+		{"match: {}", key + ", " + condition, "[does not send jwt_claim org]"},
+		{key, condition, "[sends jwt_claim org" + onlyAsText + "]"},
+		{key, condition + ", per: {a: {header: b}}", "[does not send header b sends jwt_claim org" + onlyAsText + "]"},
+		{condition, key, "[sends jwt_claim org only for conditions, and not as a key]"},
+		{"match: {metadata: {'a:b': c}}", "per: {a: {metadata: 'a:b'}}", "[sends metadata a:b only for conditions, and not as a key]"},
+		{"match: {}", "cost: {response_status: 401}", "[does not send what response_status needs]"},
+	} {
+		m := sidecar(load(t, "endpoint_id: a, "+c.before))
+		if got := fmt.Sprint(m.Gaps(load(t, "endpoint_id: a, "+c.after).Domain("mesh").Policy("a"))); got != c.gaps {
+			t.Errorf("%s: the gaps are %s, want %s", c.after, got, c.gaps)
+		}
+	}
+}
