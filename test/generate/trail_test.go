@@ -61,6 +61,8 @@ func TestHeaders_EachRemedyGivesAPolicyItsKey(t *testing.T) {
 	signer := httpFilter("credential_injector.v3.CredentialInjector", `allow_request_without_credential: true, credential: {name: a,
 		typed_config: {"@type": $TYPE.http.injected_credentials.generic.v3.Generic, credential: {name: none, sds_config: {path_config_source: {path: $DIR/none.yaml}}}}}`)
 	copies := mutation(`{append: {header: {key: x-tenant, value: "%REQ(x-org)%"}}}`)
+	writes := httpFilter("set_metadata.v3.Config", "metadata: [{metadata_namespace: envoy.filters.http.set_metadata, value: {org: acme}}]")
+	fromMetadata := mutation(`{append: {header: {key: x-tenant, value: "%DYNAMIC_METADATA(envoy.filters.http.set_metadata:org)%"}}}`)
 	onLevel := func(at, route string) [2]headerSetUp {
 		return [2]headerSetUp{{route: route, at: at, fields: adds}, {filters: filter, route: route, at: at, fields: settings}}
 	}
@@ -90,6 +92,14 @@ func TestHeaders_EachRemedyGivesAPolicyItsKey(t *testing.T) {
 		},
 		"removed on arrival": {
 			setUps: [2]headerSetUp{{manager: arrival}, {manager: arrival, filters: set}}, finding: gone + "early_header_mutation", remedy: "set it again",
+		},
+		"settings without their filter": {
+			setUps:  [2]headerSetUp{{at: "name: all", fields: settings}, {filters: filter, at: "name: all", fields: settings}},
+			finding: late + "typed_per_filter_config", remedy: "add a header_mutation filter",
+		},
+		"metadata copied too early": {
+			setUps:  [2]headerSetUp{{filters: fromMetadata + writes}, {filters: writes + fromMetadata}},
+			finding: "the metadata of set_metadata, which", remedy: "behind set_metadata",
 		},
 		"copied too early": {
 			setUps: [2]headerSetUp{
@@ -122,8 +132,10 @@ func TestHeaders_AKeyThatAFilterOverwritesIsNotTheClientsChoice(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, file("endpoint_id: tenant, per: {tenant: {header: x-tenant}}, "+daily(2)))
 	filter, settings := inFlowStyle(t, excerpt.HeaderFilter.Text(t)), inFlowStyle(t, excerpt.HeaderOnRoute.Text(t))
+	byAddress := strings.Replace(settings, "acme", `"%DOWNSTREAM_PEER_URI_SAN%"`, 1)
 	for fields, want := range map[string]bool{
-		settings: false, "": true,
+		settings: false, "": true, byAddress: true,
+		strings.Replace(byAddress, "[", "[{remove: x-tenant}, ", 1):                 false,
 		strings.Replace(settings, "OVERWRITE_IF_EXISTS_OR_ADD", "ADD_IF_ABSENT", 1): true,
 		strings.Replace(settings, "acme", `"%REQ(x-org)%"`, 1):                      true,
 	} {

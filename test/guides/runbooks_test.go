@@ -20,6 +20,7 @@ func TestRunbooks_ACorrectionReplacesTheFileAndANewIncidentDoesNot(t *testing.T)
 	for variable, c := range map[string]struct{ page, right, wrong string }{
 		"attack":   {"under-attack.md", "203.0.113.0/24", "203.0.0.0/8"},
 		"bot":      {"under-attack.md", "tenant: evil", "tenant: globex"},
+		"slow":     {"under-attack.md", "tenant: noisy", "tenant: acme"},
 		"incident": {"wrong-429.md", "limits: {api: 1000}", "always: admit"},
 	} {
 		t.Run(variable, func(t *testing.T) {
@@ -37,8 +38,9 @@ func TestRunbooks_ACorrectionReplacesTheFileAndANewIncidentDoesNot(t *testing.T)
 				write += strings.Replace(command, "mv -i", "echo y | 2>/dev/null mv -i", 1) + "\n"
 				want += output
 			}
-			script := fmt.Sprintf("%[1]s\n{ %[2]s } >/dev/null 2>&1\n{ %[3]s } 2>&1\n%[1]s\n{ %[3]s } >/dev/null 2>&1",
-				steps[0], strings.Replace(write, c.right, c.wrong, 1), write)
+			// Before the correction, the reader sets the variables again, as for another replica.
+			script := fmt.Sprintf("%[1]s\n%[2]s\n{ %[3]s } >/dev/null 2>&1\n%[1]s\n{ %[4]s } 2>&1\n%[2]s\n{ %[4]s } >/dev/null 2>&1",
+				steps[0], steps[1], strings.Replace(write, c.right, c.wrong, 1), write)
 			got := kit.Output(t, "sh", "-ec", `cd "$0"; export TMPDIR="$0" PATH="$1:$PATH"; `+script, dir, filepath.Dir(kit.Binary(t)))
 			if clock.ReplaceAllString(got, "") != clock.ReplaceAllString(want, "")+"\n" {
 				t.Errorf("the correction prints:\n%s\nbut the page shows:\n%s", got, want)

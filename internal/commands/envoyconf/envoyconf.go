@@ -5,7 +5,8 @@
 //	filters.go    the description of an HTTP filter, and where generate and lint read one differently
 //	headers.go    what filters may do to the headers of a request; lua.go reads their scripts
 //	trail.go      what happens to one header on one route, in Envoy's order
-//	missed.go     which headers are set only after the limits read them, or are removed before
+//	readings.go   which headers the policies read, and where
+//	missed.go     which of them are set only after the limits read them, or are removed before
 //	providers.go  the providers of jwt_authn, and what reads their claims
 //	harms.go      what the generated filters change for the user's; bodies.go and clusterheader.go have two such harms
 //	probes.go     which routes without authentication and which health checks a policy covers

@@ -2,6 +2,7 @@ package envoyconf
 
 import (
 	"cmp"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -17,21 +18,13 @@ type DescriptorHeader struct {
 	Route        RouteIndex
 }
 
-// reading is a header that a filter reads for the limits.
-type reading struct {
-	header   match.Attribute
-	position int
-	// hasCopy is true if the filter reads the client's value of a header that is gone.
-	hasCopy bool
-	isEarly bool
-}
-
-// miss is the reason why a reading does not get the value that the file gives its header.
+// miss is the reason why a reading does not get the value that the file gives its header. It reads as "the header x is
+// removed by SOMEBODY before the limits read it, so POLICIES lacks its value".
 type miss struct {
-	// subject is the header, and tells where its value is copied from.
-	subject              string
-	isRemoved, isCertain bool
-	sender, remedy       string
+	subject, action, when, result, remedy string
+	isCertain                             bool
+	// mayBeMeant is true if nothing sets the header, so that a condition on it may be for another listener.
+	mayBeMeant bool
 }
 
 // misses groups the findings of many routes and policies.
@@ -57,14 +50,10 @@ func (all *misses) harms() (harms []Harm) {
 		if m.isCertain {
 			verb = " is "
 		}
-		by, readers := shortened(all.by[m].all, 3), shortened(all.readers[m].all, 3)
-		problem := "set by " + by + " only after the limits have read it, so " + readers + " gets the value that " +
-			m.sender + " has sent, or none"
-		if m.isRemoved {
-			problem = "removed by " + by + " before the limits read it, so " + readers + " lacks its value"
-		}
+		problem := m.subject + verb + m.action + " by " + shortened(all.by[m].all, 3) + m.when + ", so " +
+			shortened(all.readers[m].all, 3) + " " + m.result
 		remedy := m.remedy + ". See " + generateReference + "#headers"
-		harms = append(harms, Harm{m.subject + verb + problem, remedy, m.isCertain})
+		harms = append(harms, Harm{problem, remedy, m.isCertain && !m.mayBeMeant})
 	}
 	return harms
 }
@@ -86,8 +75,9 @@ func (c Chain) MissedHeaders() []Harm {
 					found.add(m, by, "a policy")
 				}
 				for _, p := range r.policies {
-					if p.mayCover(v, route) {
-						found.add(m, by, "policy "+p.spec.ID)
+					if own := m; p.mayCover(v, route) {
+						own.mayBeMeant = m.mayBeMeant && !p.needsValue
+						found.add(own, by, "policy "+p.spec.ID)
 					}
 				}
 			}
@@ -111,7 +101,7 @@ func (c Chain) MissedDescriptorHeaders(headers []DescriptorHeader) []Harm {
 	return found.harms()
 }
 
-// OverwrittenHeaders returns those that the policies read, and that have a fixed value on each route that they cover.
+// OverwrittenHeaders returns those that the policies read, and in which no value of the client's reaches them.
 func (c Chain) OverwrittenHeaders() (names []string) {
 	isOpen := map[string]bool{}
 	hosts := hostsOrAny(c.Routes)
@@ -119,7 +109,7 @@ func (c Chain) OverwrittenHeaders() (names []string) {
 		names = append(names, r.header.Field)
 		for _, v := range hosts {
 			for _, route := range v.routes.all {
-				isCovered := func(p coverage) bool { return p.mayCover(v, route) }
+				isCovered := func(p reader) bool { return p.mayCover(v, route) }
 				if !isOpen[r.header.Field] && route.isProxied() && !c.overwrites(r.reading, v, route) {
 					isOpen[r.header.Field] = slices.ContainsFunc(r.policies, isCovered)
 				}
@@ -129,94 +119,32 @@ func (c Chain) OverwrittenHeaders() (names []string) {
 	return slices.DeleteFunc(names, func(name string) bool { return isOpen[name] })
 }
 
-// overwrites is false for a format, because Envoy keeps the client's value if that comes out empty.
 func (c Chain) overwrites(r reading, v *virtualHost, route *matcher) bool {
 	return !slices.ContainsFunc(v.ways(route, nil), func(w way) bool {
 		before, _ := c.trail(r.header, w, r.position)
-		last := lastOf(before)
-		return !last.isCertain || !last.overwrites || last.value == "" || strings.Contains(last.value, "%")
+		isClients := true
+		for _, made := range before {
+			switch {
+			case made.removes:
+				isClients = isClients && (!made.isCertain || r.hasCopy)
+			case formatOfRequest.MatchString(made.value) || made.value == "" && !made.isByAuthentication():
+				isClients = true
+			case made.isCertain && made.overwrites && !strings.Contains(made.value, "%"): // A format can be empty.
+				isClients = false
+			}
+		}
+		return isClients
 	})
 }
+
+// formatOfRequest matches the format strings that can have text of the client's.
+var formatOfRequest = regexp.MustCompile(`%(?:REQ|PATH|QUERY|CEL|TYPED_CEL|FILTER_STATE)|header_to_metadata`)
 
 func lastOf(changes []change) change {
 	if len(changes) == 0 {
 		return change{}
 	}
 	return changes[len(changes)-1]
-}
-
-// policyReading has no policies if they are not known.
-type policyReading struct {
-	reading
-	policies []coverage
-}
-
-func (c Chain) policyReadings() (all []policyReading) {
-	var stages []int
-	for i, f := range c.Filters {
-		if f.isStage {
-			stages = append(stages, i)
-		}
-	}
-	if stages == nil {
-		return nil
-	}
-	early, late := stages[0], stages[len(stages)-1]
-	if c.Domain == nil {
-		for _, name := range HeaderNames(FindAll(c.Filters[late].Node, "request_headers"), "header_name") {
-			all = append(all, policyReading{reading: c.readingAt(late, match.Attribute{Source: match.Header, Field: name})})
-		}
-		return all
-	}
-	responseReader := slices.IndexFunc(c.Filters, func(f *Filter) bool { return f.Name == Generated+".response" })
-	for _, p := range c.Domain.Policies() {
-		if p.Spec == nil {
-			continue
-		}
-		for _, a := range p.Spec.Attributes() {
-			var r reading
-			switch {
-			case a.Source == match.ResponseHeader && responseReader >= 0:
-				r = reading{header: a, position: responseReader}
-			case a.Source != match.Header:
-				continue
-			case p.Spec.BeforeAuth:
-				r = c.readingAt(early, a)
-				r.isEarly = early != late
-			default:
-				r = c.readingAt(late, a)
-			}
-			i := slices.IndexFunc(all, func(other policyReading) bool { return other.reading == r })
-			if i < 0 {
-				i, all = len(all), append(all, policyReading{reading: r})
-			}
-			all[i].policies = append(all[i].policies, routeCoverage(p.Spec))
-		}
-	}
-	return all
-}
-
-func (c Chain) readingAt(stage int, header match.Attribute) reading {
-	hasCopy := hasValue(c.Filters[stage].Node, header.As(match.SentFirstValue).Key())
-	return reading{header: header, position: stage, hasCopy: hasCopy}
-}
-
-// routeCoverage returns the coverage of a policy for requests that meet its conditions, and those of no exception.
-func routeCoverage(s *match.Spec) coverage {
-	spec := &match.Spec{ID: s.ID, Alternatives: slices.Clone(s.Alternatives)}
-	for i := range spec.Alternatives {
-		spec.Alternatives[i].Conditions = nil
-	}
-	spec.Except = slices.DeleteFunc(slices.Clone(s.Except), func(a match.Alternative) bool { return a.Conditions != nil })
-	return coverage{spec, match.NewIndex([]*match.Spec{spec}, nil)}
-}
-
-// mayCover tells whether a sample of the route's requests, or of the policy's, belongs to both.
-func (c coverage) mayCover(v *virtualHost, route *matcher) bool {
-	samples := slices.Concat(c.samples(route, v.hosts), c.samples(&matcher{path: "/", isPrefix: true}, v.hosts))
-	return slices.ContainsFunc(samples, func(r request) bool {
-		return v.routes.firstMatch(r, route) == route && c.applies(r)
-	})
 }
 
 // missOnRoute also returns who causes the miss, which is "" if there is none.
@@ -234,52 +162,107 @@ func (c Chain) missOnRoute(r reading, v *virtualHost, route *matcher, upstream m
 
 func (c Chain) missOn(r reading, w way) (m miss, by string) {
 	before, after := c.trail(r.header, w, r.position)
-	m = miss{subject: "the header " + r.header.Field, sender: "the client"}
-	if r.header.Source == match.ResponseHeader {
-		m.subject, m.sender = "the response header "+r.header.Field, "the backend"
-	}
-	setsByName := func(made change) bool { return made.sets() && !made.isGuessed }
-	setsLate := func(made change) bool { return setsByName(made) && made.source() != r.header.Field }
-	last, late := lastOf(before), slices.IndexFunc(after, setsLate)
-	switch mayBeSet := slices.ContainsFunc(before, change.sets); {
+	setsLate := func(made change) bool { return made.setsByName() && made.source() != r.header.Field }
+	last, late, named := lastOf(before), slices.IndexFunc(after, setsLate), slices.ContainsFunc(before, change.setsByName)
+	switch idle := c.idleMutation(r.header, w); {
 	case last.sets() && last.isCertain:
 		return c.missOfSource(r, w, last)
-	case late >= 0 && !slices.ContainsFunc(before, setsByName) && !c.isCredential(r):
-		m.isCertain = after[late].isCertain && !mayBeSet && !slices.Contains(usuallySent, r.header.Field)
-		m.remedy = r.remedyForLate(after[late])
-		return m, after[late].by
-	case !last.removes:
+	case last.isGuessed && named && last.filter.runsUnseenCode():
+		return r.missOfRemoval(last), last.by + ", whose code is not in the file,"
+	case last.removes && (named || late < 0 && idle == ""):
+		return c.missOfRemoved(r, w, before)
+	case named || c.isCredential(r):
 		return m, ""
-	case slices.ContainsFunc(before, setsByName):
-		m.isCertain = last.isCertain
-	case r.hasCopy && last.filter != nil:
-		if !mayBeSet || last.keep != "" {
-			return m, "" // The client's value is the one that the policy means.
-		}
-	case !mayBeSet && c.isSetOnOtherRoutes(r):
-		return m, "" // The filter that sets it is off here. ProbeNotes tells what that means.
+	case idle != "":
+		m = r.missOfLate(change{isCertain: true})
+		m.when, m.remedy = ", but no filter has that name", "add a header_mutation filter with that name to http_filters"
+		return m, "typed_per_filter_config for " + idle
+	case late >= 0:
+		m = r.missOfLate(after[late])
+		m.isCertain = m.isCertain && !slices.ContainsFunc(before, change.sets)
+		return m, after[late].by
 	default:
-		m.isCertain = last.isCertain
+		return m, ""
 	}
-	m.isRemoved, m.remedy = true, r.remedyForRemoval(last)
+}
+
+// missOfRemoved judges changes that end with a removal.
+func (c Chain) missOfRemoved(r reading, w way, before []change) (m miss, by string) {
+	last, mayBeSet := lastOf(before), slices.ContainsFunc(before, change.sets)
+	switch m = r.missOfRemoval(last); {
+	case slices.ContainsFunc(before, change.setsByName):
+	case !mayBeSet && c.isSetOnOtherRoutes(r, w):
+		return m, "" // ProbeNotes tells what it means that the filter which sets it is off here.
+	case !r.hasCopy || last.filter == nil:
+		m.mayBeMeant = !mayBeSet
+	case last.keep != "":
+		return m, "" // The policy gets the client's credential. Both commands report an exemption by it themselves.
+	case mayBeSet:
+		m.isCertain = false
+	case r.isExempting:
+		m.result, m.mayBeMeant = "exempts no request by it", true
+	default:
+		return m, "" // The policy gets the client's value, which is the only one.
+	}
 	return m, last.by
 }
 
-// missOfSource follows the header that a filter copies into the one that the limits read.
+var formatOfFilter = regexp.MustCompile(`%DYNAMIC_METADATA\(envoy\.filters\.http\.(\w+):`)
+
+// missOfSource follows the header or the metadata that a filter copies into the header that the limits read.
 func (c Chain) missOfSource(r reading, w way, copying change) (m miss, by string) {
-	source := copying.source()
-	if source == "" || source == r.header.Field || copying.filter == nil || r.header.Source != match.Header {
+	position := slices.Index(c.Filters, copying.filter)
+	if position < 0 || r.header.Source != match.Header {
 		return m, ""
 	}
-	position := slices.Index(c.Filters, copying.filter)
-	from := reading{header: match.Attribute{Source: match.Header, Field: source}, position: position}
-	setsSourceToo := slices.ContainsFunc(c.changesIn(c.Filters[position:position+1], from.header, w), change.sets)
-	if m, by = c.missOn(from, w); by == "" || setsSourceToo {
-		return miss{}, ""
+	copied := ", which " + copying.by + " copies to " + r.header.Field + ","
+	if parts := formatOfFilter.FindStringSubmatch(copying.value); parts != nil {
+		writer := slices.IndexFunc(c.Filters, func(f *Filter) bool { return !f.isGenerated && f.Is(parts[1]) })
+		if writer > position {
+			m = r.missOfLate(copying)
+			m.subject, m.when = "the metadata of "+parts[1]+copied, " only after that"
+			m.remedy = "move " + copying.by + " behind " + c.Filters[writer].Name
+			return m, "the filter " + c.Filters[writer].Name
+		}
 	}
-	m.subject += ", which " + copying.by + " copies to " + r.header.Field + ","
-	m.remedy = "let the policy read " + source + " itself, and run this command again. Or copy it while it has its value"
+	from := reading{header: match.Attribute{Source: match.Header, Field: copying.source()}, position: position}
+	setsSourceToo := slices.ContainsFunc(c.changesIn(c.Filters[position:position+1], from.header, w), change.sets)
+	if from.header.Field == "" || from.header == r.header || setsSourceToo {
+		return m, ""
+	}
+	m, by = c.missOn(from, w)
+	m.subject += copied
+	m.when = strings.NewReplacer("the limits have read it", "that", "the limits read it", "that").Replace(m.when)
+	m.remedy = "let the policy read " + from.header.Field + " itself, and run this command again. " +
+		"Or copy it while it has its value"
 	return m, by
+}
+
+func (r reading) subject() (header, sender string) {
+	if r.header.Source == match.ResponseHeader {
+		return "the response header " + r.header.Field, "the backend"
+	}
+	return "the header " + r.header.Field, "the client"
+}
+
+func (r reading) missOfLate(setter change) miss {
+	subject, sender := r.subject()
+	m := miss{
+		subject: subject, action: "set", when: " only after the limits have read it", isCertain: setter.isCertain,
+		result: "gets the value that " + sender + " has sent, or none", remedy: r.remedyForLate(setter),
+	}
+	if slices.Contains(usuallySent, r.header.Field) {
+		m.isCertain, m.remedy = false, "change nothing if that is the value to count. Otherwise "+m.remedy
+	}
+	return m
+}
+
+func (r reading) missOfRemoval(remover change) miss {
+	subject, _ := r.subject()
+	return miss{
+		subject: subject, action: "removed", when: " before the limits read it", isCertain: remover.isCertain,
+		result: "lacks its value", remedy: r.remedyForRemoval(remover),
+	}
 }
 
 // usuallySent are headers that clients or other proxies send, and that a route often replaces for its backend.
@@ -295,9 +278,14 @@ func (c Chain) isCredential(r reading) bool {
 	})
 }
 
-func (c Chain) isSetOnOtherRoutes(r reading) bool {
-	effects := EffectsOf(usersFilters(c.Filters[:r.position]), c.Routes, c.Routes != nil)
-	return r.header.Source == match.Header && (effects.SetsAny || slices.Contains(effects.Set, r.header.Field))
+func (c Chain) isSetOnOtherRoutes(r reading, w way) bool {
+	ahead := usersFilters(c.Filters[:r.position])
+	off := slices.DeleteFunc(slices.Clone(ahead), func(f *Filter) bool {
+		_, isOn := w.settings(f)
+		return isOn
+	})
+	return r.header.Source == match.Header &&
+		(EffectsOf(off, c.Routes, true).SetsAny || slices.Contains(EffectsOf(ahead, c.Routes, true).Set, r.header.Field))
 }
 
 func (r reading) remedyForLate(setter change) string {

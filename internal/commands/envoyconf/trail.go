@@ -35,6 +35,10 @@ type change struct {
 
 func (c change) sets() bool { return !c.removes }
 
+func (c change) setsByName() bool { return c.sets() && !c.isGuessed }
+
+func (c change) isByAuthentication() bool { return c.filter != nil && c.filter.Authenticates }
+
 var copiedHeader = regexp.MustCompile(`%(?:REQ|REQUEST_HEADER)\(([^?)]+)\)(?::\d+)?%`)
 
 // source returns the request header from which the change takes its value, or "".
@@ -136,6 +140,22 @@ func (w way) changesOnRoute(message, header string) (all []change) {
 		}
 	}
 	return all
+}
+
+// idleMutation returns the name under which a level configures a header_mutation filter that the chain lacks, if that
+// would set the header. Envoy ignores such a configuration.
+func (c Chain) idleMutation(header match.Attribute, w way) string {
+	for _, l := range w.levels {
+		configs := Get(l.node, "typed_per_filter_config")
+		for i := 0; configs != nil && i+1 < len(configs.Content); i += 2 {
+			name, changes := configs.Content[i].Value, mutated(FindAll(configs.Content[i+1], "request_mutations"), header.Field)
+			isMissing := !slices.ContainsFunc(c.Filters, func(f *Filter) bool { return f.Name == name })
+			if isMissing && header.Source == match.Header && slices.ContainsFunc(changes, change.sets) {
+				return name
+			}
+		}
+	}
+	return ""
 }
 
 // changesIn returns those that the user's filters in a list make.

@@ -17,15 +17,16 @@ func TestGenerateAndLint_FindAnExemptionByARemovedCredential(t *testing.T) {
 		stripping = "{name: strip, typed_config: {" + httpType + "header_mutation.v3.HeaderMutation, mutations: " +
 			"{request_mutations: [{remove: authorization}, {remove: x-key}]}}}, "
 	)
+	// The check header tells of the stripping filter itself, unless authentication removes the header after it.
 	for _, c := range []struct{ policies, filter, want string }{
 		{required, jwt + "}}", "removed-credential"},
-		{required, jwt + ", forward: true}}", ""},
-		{required, jwt + ", from_cookies: [token]}}", ""},
-		{required + ", before_auth: true", jwt + "}}", ""},
+		{required, jwt + ", forward: true}}", "header"},
+		{required, jwt + ", from_cookies: [token]}}", "header"},
+		{required + ", before_auth: true", jwt + "}}", "header"},
 		{partners, jwt + ", from_headers: [{name: X-Key}]}}", "removed-credential"},
 		{partners, apiKey + ", forwarding: {hide_credentials: true}", "removed-credential"},
-		{partners + ", before_auth: true", apiKey + ", forwarding: {hide_credentials: true}", "removed-credential"},
-		{partners, apiKey, ""},
+		{partners + ", before_auth: true", apiKey + ", forwarding: {hide_credentials: true}", "header removed-credential"},
+		{partners, apiKey, "header"},
 	} {
 		set := load(t, "domain: mesh\npolicies: ["+c.policies+"}]")
 		g, err := generate.New(set.Domain("mesh"), generate.Config{Host: "ratelimit", Port: 8081})
@@ -38,7 +39,7 @@ func TestGenerateAndLint_FindAnExemptionByARemovedCredential(t *testing.T) {
 				t.Fatal(err)
 			}
 			notes(t, c.policies+other+c.filter, set, file, want)
-			if warnings := strings.Join(g.Warnings, "\n"); strings.Contains(warnings, "a exempts no request") != (want != "") {
+			if warnings := strings.Join(g.Warnings, "\n"); strings.Contains(warnings, "a exempts no request") != strings.Contains(want, "removed-credential") {
 				t.Errorf("%s behind %s%s: generate says %s", c.policies, other, c.filter, warnings)
 			}
 			g.Warnings = nil

@@ -45,6 +45,8 @@ func TestRun_FollowsAHeaderThroughTheChainAsGenerateDoes(t *testing.T) {
 		"providers: {a: {claim_to_headers: [{header_name: x-tenant}]}}, rules: [{requires: {provider_name: a}}]")
 	strip, set, grpc := mutation("strip", "{remove: x-tenant}"), mutation("set", "{append: "+tenantOption+"}"), authz("grpc_service: {}")
 	copies := mutation("copy", `{append: {header: {key: x-tenant, value: "%REQ(x-org)%"}}}`)
+	verifies := userFilter("jwt", "jwt_authn.v3.JwtAuthentication", "providers: {a: {payload_in_metadata: payload}}")
+	claim := mutation("claim", `{append: {header: {key: x-tenant, value: "%DYNAMIC_METADATA(envoy.filters.http.jwt_authn:payload:org)%"}}}`)
 	for name, c := range map[string]struct{ policy, filters, old, new, want string }{
 		"a virtual host":            {key, "", "routes: [", onHost, "warn set by request_headers_to_add of virtual host all"},
 		"a route":                   {key, "", "routes: [", onAdmin, "warn of route /admin"},
@@ -58,7 +60,7 @@ func TestRun_FollowsAHeaderThroughTheChainAsGenerateDoes(t *testing.T) {
 		"a regular expression":      {key + ", match: {path: /v2/a}", "", "routes: [", strings.Replace(onAdmin, "prefix: /admin", `safe_regex: {regex: "/v[0-9]/.*"}`, 1), "warn of route"},
 		"a redirect":                {key, "", "routes: [", strings.Replace(onAdmin, "route: {cluster: app}", "redirect: {}", 1), ""},
 		"its own value":             {key, "", "routes: [", strings.Replace(onHost, "acme", `"%REQ(X-Tenant)%"`, 1), ""},
-		"a backend's credential":    {"per: {a: {header: x-api-key}}", "", "routes: [", strings.Replace(onHost, "X-Tenant", "x-api-key", 1), "pass x-api-key"},
+		"a backend's credential":    {"per: {a: {header: x-api-key}}", "", "routes: [", strings.Replace(onHost, "X-Tenant", "x-api-key", 1), "pass change nothing"},
 		"a verified credential":     {key, userFilter("keys", "api_key_auth.v3.ApiKeyAuth", "key_sources: [{header: x-tenant}]"), "routes: [", onHost, ""},
 		"set ahead too":             {key, jwt, "routes: [", onHost, ""},
 		"perhaps set ahead":         {key, grpc, "routes: [", onHost, "pass may be set"},
@@ -92,6 +94,14 @@ func TestRun_FollowsAHeaderThroughTheChainAsGenerateDoes(t *testing.T) {
 		"a copy":                    {key, copies, "", "", ""},
 		"a copy of a late header":   {key, copies, "routes: [", strings.Replace(onHost, "X-Tenant", "x-org", 1), "warn x-org, which the filter copy copies to x-tenant,"},
 		"a copy of a removed one":   {key, mutation("strip", "{remove: x-org}") + copies, "", "", "warn x-org, which"},
+		"a client's key, ext_authz": {key, passing("{exact: x-user}") + strip, "", "", "warn is removed"},
+		"a script in a file":        {key, jwt + userFilter("lua", "lua.v3.Lua", "default_source_code: {filename: a}"), "", "", "pass whose code is not in the file"},
+		"a claim that comes later":  {key, claim + verifies, "", "", "warn move the filter claim behind jwt"},
+		"a claim that is there":     {key, verifies + claim, "", "", ""},
+		"settings without a filter": {key, "", "routes: [", "typed_per_filter_config: {m: " + mutates + "mutations: {request_mutations: [{append: " + tenantOption + "}]}}}, routes: [", "warn no filter has that name"},
+		"through metadata":          {"per: {a: {metadata: 'own:tenant'}}", userFilter("meta", "header_to_metadata.v3.Config", "request_rules: [{header: x-tenant, on_header_present: {metadata_namespace: own, key: tenant}}]"), "routes: [", onHost, "warn x-tenant is set"},
+		"a removed exemption":       {"match: {}, except: {headers: {x-tenant: a}}", strip, "", "", "pass exempts no request"},
+		"for another listener":      {"match: {headers: {x-tenant: a}}", "", "route_config:", onArrive, "pass is removed"},
 		"a usage from the route":    {usage, "", "routes: [", "response_headers_to_add: [{header: {key: x-used, value: '1'}}], routes: [", ""},
 		"a usage that Lua computes": {usage, lua("function envoy_on_response(h) h:headers():add('x-used', n) end"), "", "", "warn response_metadata"},
 	} {

@@ -319,7 +319,13 @@ func HasOwnStatus(d *policy.Domain, now time.Time) bool {
 
 // Needs returns what a proxy lacks for a policy with a Spec, unless it was generated for one that needs the same.
 func Needs(p *policy.Policy) (reasons []string) {
-	return (&Manifest{Attributes: []string{match.UserAgent.Key()}, Late: Selection{All: true}}).Gaps(p)
+	reasons = (&Manifest{Attributes: []string{match.UserAgent.Key()}, Late: Selection{All: true}}).Gaps(p)
+	for _, a := range p.Spec.Attributes() {
+		if a.Source == match.ClaimValues {
+			reasons = append(reasons, whyUnsent(a, p.Spec, true))
+		}
+	}
+	return reasons
 }
 
 // Gaps returns every reason why the proxy cannot enforce a policy with a Spec. Compare has only the first, so those for

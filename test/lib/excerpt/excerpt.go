@@ -82,7 +82,7 @@ var (
 	SizeLimit        = block("docs/reference/generate.md", "yaml", "max_request_bytes: 4096")
 	HeaderFilter     = block("docs/reference/generate.md", "yaml", "name: envoy.filters.http.header_mutation")
 	HeaderOnRoute    = block("docs/reference/generate.md", "yaml", "HeaderMutationPerRoute")
-	GRPCWebMapper    = block("docs/reference/envoy-blocks.md", "yaml", "x-grpc-web")
+	GRPCWebMapper    = block("docs/reference/generate.md", "yaml", "x-grpc-web")
 	IstioSizeLimit   = block(istio, "yaml", "priority: 1001", "max_request_bytes: 4096")
 	GatewaySizeLimit = block(gateway, "yaml", "requestBuffer: {limit: 4Ki}", "name: orders")
 
