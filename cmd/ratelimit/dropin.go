@@ -16,17 +16,22 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// environment holds variables of this service that were translated from those of envoyproxy/ratelimit. They take
-// precedence over the variables of the process, and flags take precedence over both. It is nil outside drop-in mode.
-type environment map[string]string
+// environment is what the variables of envoyproxy/ratelimit say. It is zero outside drop-in mode.
+type environment struct {
+	// values are the variables of this service that were translated from them. They take precedence over the variables
+	// of the process, and flags take precedence over both.
+	values map[string]string
+	names  variables.Names
+	err    error
+}
 
 // get is os.Getenv with the translated variables.
-func (e environment) get(name string) string { return cmp.Or(e[name], os.Getenv(name)) }
+func (e environment) get(name string) string { return cmp.Or(e.values[name], os.Getenv(name)) }
 
 // resolve is a kong.ResolverFunc. Kong calls it for each flag that is not on the command line.
 func (e environment) resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any, error) {
 	for _, name := range flag.Envs {
-		if value, ok := e[name]; ok {
+		if value, ok := e.values[name]; ok {
 			return value, nil
 		}
 	}
@@ -37,17 +42,17 @@ func (e environment) resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (an
 // program, the service runs in its place. Other commands find Redis, the limits and the service where it would.
 func (c *serveCmd) readPeer(parser *kong.Kong, command string) (environment, error) {
 	if command == "serve" || !dropin.IsMeant(os.Environ()) {
-		return nil, nil
+		return environment{}, nil
 	}
 	peer, err := dropin.ReadEnvironment(os.Environ())
 	if command == "" {
 		if err != nil {
-			return nil, err
+			return environment{}, err
 		}
 		c.peer = peer
-		peer.Variables.AddMissing(serveFlags(parser))
 	}
-	env := environment(peer.Env)
+	peer.Variables.AddMissing(serveFlags(parser))
+	env := environment{values: peer.Env, names: peer.Variables, err: err}
 	return env, kong.Resolvers(kong.ResolverFunc(env.resolve)).Apply(parser)
 }
 
@@ -60,21 +65,16 @@ func (c *serveCmd) variables() variables.Names {
 }
 
 // namesRedis tells whether url is the one from the variables of drop-in mode, which --redis can override.
-func (e environment) namesRedis(url string) bool { return e != nil && url == e["RATELIMIT_REDIS"] }
+func (e environment) namesRedis(url string) bool {
+	return e.values != nil && url == e.values["RATELIMIT_REDIS"]
+}
 
 // checkRedisVariables returns the errors in the REDIS_ variables, unless --redis overrides their URL.
 func (e environment) checkRedisVariables(url string) error {
-	if !e.namesRedis(url) {
-		return nil
-	}
-	_, err := dropin.ReadEnvironment(os.Environ())
-	joined, ok := err.(interface{ Unwrap() []error })
-	if !ok {
+	if err, isOfRedis := errors.AsType[dropin.RedisError](e.err); isOfRedis && e.namesRedis(url) {
 		return err
 	}
-	return errors.Join(slices.DeleteFunc(joined.Unwrap(), func(err error) bool {
-		return !strings.HasPrefix(err.Error(), "REDIS_")
-	})...)
+	return nil
 }
 
 // serveFlags returns the names of the flags of serve, with their dashes.

@@ -325,6 +325,24 @@ func TestTools_PreferFlagsThenVariablesOfThePeer(t *testing.T) {
 	}
 }
 
+// A released bucket has ignored them, and only preflight checks a set-up.
+func TestTools_OnlyPreflightRejectsAnInvalidVariableBesideAUsableURL(t *testing.T) {
+	t.Setenv("RUNTIME_ROOT", t.TempDir())
+	t.Setenv("REDIS_URL", kit.Redis(t).Addr())
+	t.Setenv("NEAR_LIMIT_RATIO", "most")
+	for _, variable := range []string{"REDIS_TLS", "REDIS_AWS_IAM_AUTH"} {
+		t.Setenv(variable, "perhaps")
+		if got := ratelimit(t, "bucket", "--policies", policyFile(t, mesh), "endpoint_id=pdftalk.ingest", "tenant=a"); got.code != exitOK {
+			t.Errorf("bucket with %s: %+v", variable, got)
+		}
+		if got := ratelimit(t, "preflight"); got.code != exitUsage || !strings.Contains(got.errOut, variable+": is neither") ||
+			strings.Contains(got.errOut, "NEAR_LIMIT_RATIO") {
+			t.Errorf("preflight with %s: %+v", variable, got)
+		}
+		t.Setenv(variable, "")
+	}
+}
+
 // writeRules atomically replaces the rules of the domain shop below a RUNTIME_ROOT.
 func writeRules(t *testing.T, root string, rules ...string) {
 	t.Helper()

@@ -53,13 +53,13 @@ func TestFlags_EmptyValueReplacesNoDefault(t *testing.T) {
 				continue
 			}
 			t.Run(command.Path()+" --"+flag.Name, func(t *testing.T) {
-				want, err := valueOf(t, flag.Name, nil, path...)
+				want, err := valueOf(t, flag.Name, environment{}, path...)
 				if err != nil {
 					t.Fatal(err)
 				}
 				mayFail := flag.Target.Type() != reflect.TypeFor[string]() || flag.Enum != ""
 				check := func(how string, args ...string) {
-					got, err := valueOf(t, flag.Name, nil, slices.Concat(path, args)...)
+					got, err := valueOf(t, flag.Name, environment{}, slices.Concat(path, args)...)
 					if err != nil && !mayFail || err == nil && !reflect.DeepEqual(got, want) {
 						t.Errorf("with an empty %s, it is %#v, %v, want %#v", how, got, err, want)
 					}
@@ -94,9 +94,9 @@ func TestFlags_EmptyAddressYieldsToTheEnvironment(t *testing.T) {
 		env           environment
 		want          string
 	}{
-		{"serve", "grpc", nil, "unix:own"},
-		{"health", "grpc", environment{"RATELIMIT_GRPC": "unix:peer"}, "unix:peer"},
-		{"serve", "pprof", nil, ""}, // It has no default, and empty means off.
+		{"serve", "grpc", environment{}, "unix:own"},
+		{"health", "grpc", environment{values: map[string]string{"RATELIMIT_GRPC": "unix:peer"}}, "unix:peer"},
+		{"serve", "pprof", environment{}, ""}, // It has no default, and empty means off.
 	} {
 		if got, err := valueOf(t, c.flag, c.env, c.command, "--"+c.flag, ""); got != c.want {
 			t.Errorf("%s --%s is %q, %v, want %q", c.command, c.flag, got, err, c.want)
@@ -109,11 +109,11 @@ func TestFlags_AColonIsAnEmptyAddress(t *testing.T) {
 		"serve grpc": "127.0.0.1:8081", "serve admin": "127.0.0.1:9090", "serve http": "", "serve pprof": "", "console listen": "127.0.0.1:9091",
 	} {
 		command, name, _ := strings.Cut(flag, " ")
-		if got, err := valueOf(t, name, nil, command, "--"+name, ":"); got != want {
+		if got, err := valueOf(t, name, environment{}, command, "--"+name, ":"); got != want {
 			t.Errorf("%s is %q, %v, want %q", flag, got, err, want)
 		}
 		t.Setenv("RATELIMIT_"+strings.ToUpper(name), ":")
-		if got, err := valueOf(t, name, nil, command); got != want {
+		if got, err := valueOf(t, name, environment{}, command); got != want {
 			t.Errorf("the variable of %s is %q, %v, want %q", flag, got, err, want)
 		}
 	}

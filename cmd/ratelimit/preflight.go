@@ -10,9 +10,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/alecthomas/kong"
-
-	"github.com/honestlimit/ratelimit/internal/api/dropin"
 	"github.com/honestlimit/ratelimit/internal/commands/preflight"
 	"github.com/honestlimit/ratelimit/internal/commands/report"
 )
@@ -75,7 +72,7 @@ FLUSHCONFIG, SCRIPT LOAD, and some buckets rl:preflight:... that expire within a
 }
 
 // Run prints the report. It fails if the report does.
-func (c *preflightCmd) Run(s *streams, line *kong.Context, env environment) error {
+func (c *preflightCmd) Run(s *streams, env environment) error {
 	cfg, err := c.config(env)
 	if err != nil {
 		return &usageError{command: "preflight", err: err}
@@ -87,10 +84,8 @@ func (c *preflightCmd) Run(s *streams, line *kong.Context, env environment) erro
 		return err
 	}
 	if env.namesRedis(c.Redis) { // A flag would cure this command, but not the service.
-		peer, _ := dropin.ReadEnvironment(os.Environ()) // config has checked the variables for Redis.
-		peer.Variables.AddMissing(serveFlags(line.Kong))
 		for i, result := range found.Results {
-			found.Results[i].Remedy = peer.Variables.Translate(result.Remedy)
+			found.Results[i].Remedy = env.names.Translate(result.Remedy)
 		}
 	}
 	return c.print(s.out, found, found.Results)

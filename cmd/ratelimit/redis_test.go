@@ -26,7 +26,7 @@ func TestRedisFlags_PasswordSources(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			d, err := f.deployment(environment{"RATELIMIT_REDIS": c.url, "RATELIMIT_REDIS_PASSWORD": c.variable})
+			d, err := f.deployment(environment{values: map[string]string{"RATELIMIT_REDIS": c.url, "RATELIMIT_REDIS_PASSWORD": c.variable}})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -48,7 +48,7 @@ func TestRedisFlags_ErrorsHideThePassword(t *testing.T) {
 	os.Args = []string{args[0], "--redis=" + alsoAnArgument}
 	for _, url := range []string{alsoAnArgument, "redis://u:s3cret", "redis://u:s3cret%@h", "http://u:s3cret@h"} {
 		f := redisFlags{Redis: url}
-		_, err := f.deployment(environment{"RATELIMIT_REDIS": url})
+		_, err := f.deployment(environment{values: map[string]string{"RATELIMIT_REDIS": url}})
 		if err == nil || strings.Contains(err.Error(), "s3cret") {
 			t.Errorf("%s: got %v, want an error without the password", url, err)
 		}

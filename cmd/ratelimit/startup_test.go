@@ -3,7 +3,9 @@
 package main
 
 import (
+	"fmt"
 	"net/http"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -119,4 +121,47 @@ func TestStartup_PassesWithoutRedis(t *testing.T) {
 	for _, s := range all { // They wait for Redis side by side.
 		s.awaitStartup(t)
 	}
+}
+
+// Azure Cache for Redis puts ERR in front of Redis's own reply.
+func TestStartup_FailsForAzuresRejectionOfALogin(t *testing.T) {
+	t.Parallel()
+	azure := labtest.NewFake(t, func([]string) string { return "-ERR WRONGPASS invalid username-password pair\r\n" })
+	for _, scheme := range []string{"redis://", "cluster://"} {
+		login := []string{"--redis", scheme + azure.Addr(), "--redis-username", "id", "--redis-password-file", kit.TempFile(t, "token", "expired")}
+		s := startServe(t, nil, append(login, "--policies", policyFile(t, mesh), "--budget=1s")...)
+		s.awaitRejection(t, "authentication failed")
+		kit.AwaitPage(t, s.Admin, "/", "--redis-password-file")
+		if got := ratelimit(t, append([]string{"preflight"}, login...)...); got.code != exitFault || !strings.Contains(got.out, "password") {
+			t.Errorf("%s: preflight does not name the login: %+v", scheme, got)
+		}
+	}
+}
+
+func TestServe_LogsInWithATokenThatASidecarRewrites(t *testing.T) {
+	t.Parallel()
+	server := kit.Redis(t)
+	token := func(n int) string { return "eyJ" + strings.Repeat(fmt.Sprint(n, "a-_."), 410) }
+	server.SetUser("id", token(1), "~*", "+@all")
+	file := kit.TempFile(t, "token", token(1)+"\n")
+	s := startServe(t, nil, "--policies", policyFile(t, mesh), "--redis", server.URL(), "--redis-username", "id",
+		"--redis-password-file", file, kit.Budget(kit.RedisTimeout))
+	s.awaitStartup(t)
+	kit.AwaitPage(t, s.Admin, "/state", `"id_since"`)
+
+	// The token expires before the sidecar has written the next, and the provider closes the connections.
+	kit.Check(t, server.Client().ACLSetUser(t.Context(), "id", "resetpass", ">"+token(2)).Err())
+	kit.Check(t, server.Client().ClientKillByFilter(t.Context(), "USER", "id").Err())
+	s.awaitMetric(t, "ratelimit_store_connections_ready", 0)
+	kit.Write(t, file+".new", token(2)+"\n")
+	kit.Check(t, os.Rename(file+".new", file))
+	s.awaitMetric(t, "ratelimit_store_connections_ready", 2)
+	conn := dial(t, s.GRPC, nil)
+	labtest.Eventually(t, "a decision that fails closed otherwise", func() bool {
+		_, err := ask(t.Context(), conn, "pdftalk.ingest", "acme")
+		return err == nil
+	})
+	kit.Check(t, server.Client().FlushAll(t.Context()).Err())
+	kit.AwaitPage(t, s.Admin, "/state", `"lost_at"`)
+	s.search(t, token(1)[:100], token(2)[:100])
 }

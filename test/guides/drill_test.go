@@ -53,9 +53,15 @@ func (d *deployment) drillWithoutQuorum() {
 func (d *deployment) drillWithWrongMasterauth() {
 	master, cli := d.awaitRedis(), redisCLI(machines[2], 6379)
 	d.operator.paste("right=$(" + cli + "CONFIG GET masterauth | tail -n 1) && " + cli + "CONFIG SET masterauth wrong")
-	out := d.operator.run(d.drill() + "echo status $?")
-	if !strings.HasSuffix(out, "masterauth of "+machines[2]+".\nstatus 1\n") {
-		d.t.Fatalf("want the commands to stop at the login:\n%s", out)
+	// With an open default user, redis-cli answers PONG after a failed login.
+	for _, defaultUser := range []string{"on nopass +ping", "off resetpass -@all"} {
+		for _, machine := range machines {
+			d.operator.paste(redisCLI(machine, 6379) + "ACL SETUSER default " + defaultUser)
+		}
+		out := d.operator.run(d.drill() + "echo status $?")
+		if !strings.HasSuffix(out, "masterauth of "+machines[2]+".\nstatus 1\n") {
+			d.t.Fatalf("with the default user %s, want the commands to stop at the login:\n%s", defaultUser, out)
+		}
 	}
 	d.wantNoTimer(master)
 	d.operator.paste(cli + "CONFIG SET masterauth $right")

@@ -2,6 +2,7 @@ package guides_test
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -27,6 +28,8 @@ func TestRunbooks_ACorrectionReplacesTheFileAndANewIncidentDoesNot(t *testing.T)
 			t.Parallel()
 			steps, dir := runbookSteps(t, c.page), t.TempDir()
 			kit.Write(t, dir+"/docs/runbooks/policies/limits.yaml", kit.Read(t, root+"docs/runbooks/policies/limits.yaml"))
+			// Emacs locks a file with a link to nowhere, which cp -L cannot copy.
+			kit.Check(t, os.Symlink("user@host.1234", dir+"/docs/runbooks/policies/.#limits.yaml"))
 			index := func(prefix string) int {
 				return slices.IndexFunc(steps, func(step string) bool { return strings.HasPrefix(step, prefix) })
 			}

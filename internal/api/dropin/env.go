@@ -82,6 +82,9 @@ type environment struct {
 	errs   []error
 }
 
+// RedisError is the part of an error of ReadEnvironment that is about where Redis is, and how to log in.
+type RedisError struct{ error }
+
 // ReadEnvironment reads the variables of envoyproxy/ratelimit from environ, which is like os.Environ. The error names
 // every variable that makes no sense, or that would change which requests pass and cannot be followed. The others are
 // in the Settings even then.
@@ -138,7 +141,10 @@ func ReadEnvironment(environ []string) (*Settings, error) {
 	e.readLog(s.Env)
 	s.Tracing = e.tracing()
 	e.readTLS(s.Env)
-	e.readRedis(s.Env)
+	redis := &environment{values: e.values}
+	if redis.readRedis(s.Env); redis.errs != nil {
+		e.errs = append(e.errs, RedisError{errors.Join(redis.errs...)})
+	}
 	e.readSource(s)
 	e.refuse()
 	s.Unused = e.unused()
@@ -278,6 +284,10 @@ func (e *environment) readTLS(env map[string]string) {
 }
 
 func (e *environment) readRedis(env map[string]string) {
+	if e.bool("REDIS_AWS_IAM_AUTH", false) {
+		e.wrong("REDIS_AWS_IAM_AUTH", "this service makes no tokens for AWS: remove it, have another program keep "+
+			"user:token in a file, and name that in REDIS_AUTH_FILE")
+	}
 	if e.text("REDIS_URL", "") == "" && e.text("RATELIMIT_REDIS", "") != "" {
 		return // the flags say where Redis is
 	}
@@ -396,9 +406,5 @@ func (e *environment) refuse() {
 	if e.text("GRPC_CLIENT_TLS_SAN", "") != "" {
 		e.wrong("GRPC_CLIENT_TLS_SAN", "names in client certificates are not checked: remove it, "+
 			"and let GRPC_CLIENT_TLS_CACERT name an authority that signs for Envoy only")
-	}
-	if e.bool("REDIS_AWS_IAM_AUTH", false) {
-		e.wrong("REDIS_AWS_IAM_AUTH", "this service makes no tokens for AWS: remove it, have another program keep "+
-			"user:token in a file, and name that in REDIS_AUTH_FILE")
 	}
 }

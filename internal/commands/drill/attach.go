@@ -172,11 +172,10 @@ func (c AttachConfig) connect(addresses []string, access redisconn.Access) ([]se
 }
 
 func (c AttachConfig) client(address string, access redisconn.Access, timeout time.Duration) (*redis.Client, error) {
-	target, err := access.Target(address) // As in the service, the certificate must be for the announced host.
+	target, err := access.TargetAt(address, cmp.Or(c.NAT[address], address))
 	if err != nil {
 		return nil, err
 	}
-	target.Address = cmp.Or(c.NAT[address], address)
 	return redisconn.NewClient(target, timeout), nil
 }
 

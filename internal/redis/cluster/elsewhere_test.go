@@ -130,3 +130,21 @@ func TestStore_AShardGoesAway(t *testing.T) {
 		labtest.Eventually(t, "the all-clear is given", is(failure.Closed))
 	})
 }
+
+func TestStore_FindsTheClusterHoweverManyNodesAreListed(t *testing.T) {
+	for _, c := range []struct{ listed, down int }{{12, 0}, {12, 11}, {100, 0}, {100, 99}} {
+		synctest.Test(t, func(t *testing.T) {
+			f := startFakes(t, 2)
+			cfg := f.config()
+			cfg.Addresses, cfg.NAT = nil, map[string]string{}
+			for i := range c.listed {
+				announced := fmt.Sprint("192.0.2.1:", 7000+i)
+				cfg.Addresses, cfg.NAT[announced] = append(cfg.Addresses, announced), fmt.Sprint("192.0.2.2:", 7000+i)
+				if i >= c.down {
+					cfg.NAT[announced] = f.nodes[i%2].Addr()
+				}
+			}
+			run(t, cfg).serving()
+		})
+	}
+}

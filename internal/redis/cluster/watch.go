@@ -238,15 +238,14 @@ func (s *Store) nodesToAsk(clients map[string]*nodeClient) []string {
 	s.mu.Lock()
 	nodes := s.topology.nodes
 	s.mu.Unlock()
-	seeds := slices.Clone(s.cfg.Addresses)
-	for _, address := range s.cfg.Addresses { // These can be announced addresses too.
-		if reached := s.cfg.reachedAt(address); !slices.Contains(seeds, reached) {
-			seeds = append(seeds, reached)
-		}
-	}
+	var seeds []string
 	isKnown := map[string]bool{}
-	for _, address := range seeds {
-		isKnown[address] = true
+	for _, listed := range s.cfg.Addresses { // These can be announced addresses too.
+		for _, address := range []string{s.cfg.reachedAt(listed), listed} {
+			if !isKnown[address] {
+				seeds, isKnown[address] = append(seeds, address), true
+			}
+		}
 	}
 	var masters, others []string
 	for _, n := range nodes { // in random order
@@ -267,8 +266,13 @@ func (s *Store) nodesToAsk(clients map[string]*nodeClient) []string {
 		}
 	}
 	known := append(masters, others...)
-	if len(known) == 0 {
-		return seeds[:min(len(seeds), 2*maxAsked)]
+	switch {
+	case len(known) > 0:
+	case len(seeds) <= 2*maxAsked:
+		return seeds
+	default: // Each round begins elsewhere, so that any node which works is found.
+		first := jitter.Below(len(seeds))
+		return slices.Concat(seeds[first:], seeds[:first])[:2*maxAsked]
 	}
 	return append(known[:min(len(known), maxAsked-1)], seeds[jitter.Below(len(seeds))])
 }

@@ -118,6 +118,14 @@ func (a Access) Target(address string) (Target, error) {
 	return t, nil
 }
 
+// TargetAt is Target for a server that Sentinels announce at one address, and that is reached at another. Its
+// certificate must be for the announced host.
+func (a Access) TargetAt(announced, reached string) (Target, error) {
+	t, err := a.Target(announced)
+	t.Address = reached
+	return t, err
+}
+
 // Authenticate logs in with AUTH, which send must execute on a new connection. It sends nothing without a password.
 func (t Target) Authenticate(send func(command []string) error) error {
 	if t.Password == "" {

@@ -75,6 +75,9 @@ func TestClassify_Replies(t *testing.T) {
 		"BUSYGROUP is another word":                                                                      failure.CauseOther,
 		"ERR unknown command":                                                                            failure.CauseOther,
 		"lower case nonsense":                                                                            failure.CauseOther,
+
+		// Azure Cache for Redis
+		"ERR WRONGPASS invalid username-password pair": failure.CauseAuth,
 	}
 	var texts []string
 	for text := range want {

@@ -166,11 +166,10 @@ func (serverError) RedisError() {}
 
 // connect opens a connection and logs in, with the password and certificates as they are now.
 func (c *sentinelConn) connect(ctx context.Context) (*connection, error) {
-	target, err := c.w.cfg.Sentinels.Target(c.address)
+	target, err := c.w.cfg.Sentinels.TargetAt(c.address, c.w.cfg.reachedAt(c.address))
 	if err != nil {
 		return nil, err
 	}
-	target.Address = c.w.cfg.reachedAt(c.address)
 	dialing, cancel := context.WithTimeout(ctx, c.w.timing.connect)
 	defer cancel()
 	dialed, err := redisconn.Dial(dialing, target)

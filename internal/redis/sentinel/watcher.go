@@ -207,11 +207,10 @@ func (w *Watcher) Replicas() []redisconn.Target {
 }
 
 func (w *Watcher) target(announced string) (redisconn.Target, error) {
-	t, err := w.cfg.Data.Target(announced)
+	t, err := w.cfg.Data.TargetAt(announced, w.cfg.reachedAt(announced))
 	if err != nil {
 		return redisconn.Target{}, fmt.Errorf("sentinel: master %q: %w", w.cfg.Master, err)
 	}
-	t.Address = w.cfg.reachedAt(announced)
 	return t, nil
 }
 
