@@ -70,6 +70,8 @@ func TestManual_WorksAsPasted(t *testing.T) {
 	d.preflight()
 	d.wantDrillToPass()
 	d.wantLimits("a failover with the new passwords")
+	d.promoteTheSurvivor()
+	d.loseQuotaWithoutThatStep()
 	d.moveMaster()
 	d.wantLimits("a change of the master's address")
 	d.enableMTLS()

@@ -89,3 +89,61 @@ func (d *deployment) endStuckFailover() {
 		d.shellOf(master).pasteQuietly("systemctl start redis-server")
 	})
 }
+
+// leaveOneReplica stops a Redis replica's machine, uses up a quota, and then stops the master's. It returns when the
+// Sentinels of the others would take the data of the survivor for too old.
+func (d *deployment) leaveOneReplica() (first, master, survivor, customer string) {
+	const both = " redis-sentinel redis-server"
+	master = d.awaitRedis()
+	at := slices.Index(machines, master)
+	first, survivor = machines[(at+1)%len(machines)], machines[(at+2)%len(machines)]
+	d.shellOf(first).pasteQuietly("systemctl stop" + both)
+	d.customers++
+	customer = fmt.Sprint("x-customer: ", d.customers)
+	edge.Want(d.t, "200 3, 200 2, 200 1, 200 0", "/ocr", customer)
+	// The service notices a loss by a mark that Redis has held for 10 s, and it writes one every 10 s.
+	marks := redisCLI(master, 6379) + "--scan --pattern '*rl:store-id:*' | sort | tail -n 1 | sed 's/.*://'"
+	d.operator.paste("mark=$(" + marks + ")")
+	d.operator.await("echo $(($("+marks+") - mark))", `^[3-9]\n`)
+	d.shellOf(master).pasteQuietly("systemctl stop" + both)
+	d.operator.await(redisCLI(survivor, 6379)+"INFO replication", `master_link_down_since_seconds:[4-9]\d`)
+	return first, master, survivor, customer
+}
+
+// promoteTheSurvivor follows the runbook, to which the status page and preflight must point.
+func (d *deployment) promoteTheSurvivor() {
+	first, master, survivor, customer := d.leaveOneReplica()
+	s := d.operator
+	s.await("curl -s "+admins[0], "If only a Redis replica is left")
+	preflight := strings.Join(strings.Fields(s.run(d.with(excerpt.SentinelPreflight, keyPrefix+" --budget 2s"))), " ")
+	if step := strings.Index(preflight, "#if-only-a-redis-replica-is-left"); step < 0 || step > strings.Index(preflight, "start it") {
+		d.t.Errorf("preflight does not name the step before it advises a start: %s", preflight)
+	}
+	ask := redisCLI(survivor, 6379) + "<<'END'\n" + excerpt.AskSurvivor.Text(d.t) + "END"
+	s.await(ask, `master_link_down_since_seconds:\d`)
+	s.await(redisCLI(survivor, 26379)+"<<'END'\n"+excerpt.PromoteSurvivor.Text(d.t)+"END", "^OK\n")
+	s.await(ask, "role:master")
+	d.shellOf(first).pasteQuietly("systemctl start redis-sentinel redis-server")
+	s.await("curl -so /dev/null -w '%{http_code}' localhost:10000/ocr -H x-customer:$RANDOM$RANDOM", "200")
+	d.shellOf(master).pasteQuietly("systemctl start redis-sentinel redis-server")
+	d.awaitRedis()
+	d.wantLimits("a promotion by hand", func() { edge.Want(d.t, "429, 429", "/ocr", customer) })
+}
+
+// loseQuotaWithoutThatStep shows the loss that sentinel.md states. If the survivor's Sentinel happens to lead the
+// failover, nothing is lost, and the scene is repeated.
+func (d *deployment) loseQuotaWithoutThatStep() {
+	for range 3 {
+		first, master, _, customer := d.leaveOneReplica()
+		d.shellOf(first).pasteQuietly("systemctl start redis-server redis-sentinel")
+		named := redisCLI(first, 26379) + "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster | head -n 1"
+		d.operator.await(named+" | grep -cxF "+master, "^0\n")
+		d.shellOf(master).pasteQuietly("systemctl start redis-server redis-sentinel")
+		if d.awaitRedis() == first {
+			d.operator.await("curl -s "+admins[0], "Redis has lost its data")
+			d.wantLimits("the return of old data", func() { edge.Want(d.t, "200", "/ocr", customer) })
+			return
+		}
+	}
+	d.t.Error("the server with old data never becomes the master: correct sentinel.md and the runbook")
+}

@@ -2,6 +2,7 @@ package preflight
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -45,7 +46,24 @@ func runChecks(d *deployment) report.Results {
 			results = append(results, f.conclude()...)
 		}
 	}
+	for i, r := range results {
+		if advisesAStart.MatchString(r.Remedy) && d.hasOnlyAReplica() {
+			results[i].Remedy = promoteFirst + r.Remedy
+		}
+	}
 	return results
+}
+
+var advisesAStart = regexp.MustCompile(`\bstart (it|the|them)\b`)
+
+const promoteFirst = "before you start any server, follow " + report.Docs +
+	"redis-down.md#if-only-a-redis-replica-is-left, or it can erase newer counts. Then: "
+
+// hasOnlyAReplica tells whether the master is down, a Redis replica runs, and too few Sentinels are left to promote it.
+func (d *deployment) hasOnlyAReplica() bool {
+	sentinels, nodes := d.monitoringSentinels(), up(d.nodes)
+	return len(sentinels) > 0 && len(up(d.sentinels)) < d.failoverNeeds(sentinels[0]) &&
+		len(nodes) > 0 && !slices.ContainsFunc(nodes, (*server).isMaster)
 }
 
 // findings collects what one check finds.

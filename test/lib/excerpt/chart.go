@@ -10,8 +10,12 @@ var (
 	IncidentRemove   = block(kubernetes, "sh", `--set "incidentFiles.${name:?}`, "--namespace ratelimit")
 	EditWithoutRedis = block(kubernetes, "sh", "kubectl annotate", "policies.yaml")
 
+	NewVolume     = block(kubernetes, "sh", `"pvc/state-${pod:?}"`, "--namespace ratelimit")
+	DeleteDump    = block(redisDown, "sh", "rm /state/dump.rdb", "--namespace ratelimit")
+	RedisFunction = block(kubernetes, "sh", "redis() {", "--namespace ratelimit")
+
 	HelmGoBack = block(upgrades, "sh", "helm get values", "jq 'del(.redis.snapshots)'", "--namespace ratelimit")
 
-	HelmUpgradeForSnapshots = block(upgrades, "sh", "redis.resources.limits.memory", "--namespace ratelimit")
+	HelmUpgradeForSnapshots = block(upgrades, "sh", "redis.resources.limits.memory", "sentinelResources", "--namespace ratelimit")
 	NewRedisVersion         = block(upgrades, "sh", "replica-priority", "redis:8.12-alpine", "--namespace ratelimit")
 )

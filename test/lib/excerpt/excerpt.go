@@ -105,6 +105,7 @@ var (
 	ComposeFailover  = block(demo, "console", "kill redis-1")
 	ComposeDown      = block(demo, "sh", "down --volumes")
 
+	ComposeDeleteDump = block(redisDown, "sh", "docker compose run", "/data/dump.rdb")
 	ComposeSaveAtStop = block(upgrades, "sh", "docker compose", "1 2 3")
 )
 
@@ -120,6 +121,11 @@ var all []Excerpt
 func block(page, language string, phrases ...string) Excerpt {
 	all = append(all, Excerpt{page: page, language: language, phrases: phrases})
 	return all[len(all)-1]
+}
+
+// whole is a block with just this text, which other blocks can have as a part.
+func whole(page, language, text string) Excerpt {
+	return block(page, language, "```"+language+"\n"+text+"```")
 }
 
 func phrase(page, text string) Excerpt { return block(page, "", text) }
@@ -146,7 +152,7 @@ func (e Excerpt) find(t testing.TB) string {
 		return e.phrases[0]
 	}
 	for _, found := range regexp.MustCompile("(?s)```(\\w*)\n(.*?)```").FindAllStringSubmatch(page, -1) {
-		isMissing := func(phrase string) bool { return !strings.Contains(found[2], phrase) }
+		isMissing := func(phrase string) bool { return !strings.Contains(found[0], phrase) }
 		if found[1] == e.language && !slices.ContainsFunc(e.phrases, isMissing) {
 			return found[2]
 		}

@@ -46,6 +46,9 @@ var (
 	StuckFailoverBegin = block(redisDown, "text", "down-after-milliseconds 3600000")
 	StuckFailoverEnd   = block(redisDown, "text", "down-after-milliseconds 3000\n")
 
+	AskSurvivor     = block(redisDown, "text", "INFO replication")
+	PromoteSurvivor = whole(redisDown, "text", "SENTINEL FAILOVER mymaster\n")
+
 	NewAddressSentinels = block(redisDown, "text", "SENTINEL MONITOR", "10.0.0.7", "PASSWORD")
 	NewAddressReplicas  = block(redisDown, "text", "REPLICAOF 10.0.0.7")
 )

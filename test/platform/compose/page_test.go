@@ -28,6 +28,11 @@ func (p *project) followsThePage(t *testing.T) {
 	// The pages that are used up must outlast new containers.
 	shell.paste("docker compose up --detach --force-recreate --no-deps redis </dev/null\n")
 	shell.wantOutput("$ ready; pdftalk 15\n429\n")
+	// A damaged snapshot keeps Redis from starting, and its deletion resets the quota.
+	shell.paste("docker compose stop redis && docker compose run --rm --no-deps --entrypoint sh redis -c 'echo damaged >/data/dump.rdb' </dev/null\n")
+	shell.paste("! docker compose run --rm --no-deps redis </dev/null\n")
+	shell.paste("{ " + excerpt.ComposeDeleteDump.Text(t) + "} </dev/null && docker compose start redis\n")
+	shell.wantOutput("$ ready; pdftalk 15\n200\n")
 
 	shell.paste(excerpt.ComposeSentinels.Text(t))
 	began := time.Now()

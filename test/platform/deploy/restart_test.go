@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -129,4 +130,17 @@ func TestRestart_AfterACrashKeepsTheSnapshotAndReportsTheRollback(t *testing.T) 
 		r.want("after", http.StatusOK)
 		kit.AwaitPage(t, r.admin, "/", "Redis has lost its data")
 	}
+}
+
+// A container's first process gets only the signals for which it has a handler.
+func TestRestart_EndsAtSIGTERMDuringItsDelay(t *testing.T) {
+	t.Parallel()
+	n := newDataNode(newRedisPod(t, render(t, ""), 0), "redis")
+	n.restart()
+	kit.Check(t, n.server.Kill())
+	n.write("/standins", map[string]string{"sleep": "#!/bin/sh\necho delayed\nexec /bin/sleep 600\n"})
+	container := n.run(slices.Concat(n.environment("redis"), []string{"unshare", "--pid", "--kill-child"}, n.container("redis").Command)...)
+	labtest.Eventually(t, "the delay", func() bool { return strings.Contains(container.Log(), "delayed") })
+	kit.Output(t, "sh", "-c", fmt.Sprintf("kill -TERM $(cat /proc/%d/task/%[1]d/children)", container.PID()))
+	labtest.Eventually(t, "the end of the container", func() bool { return container.Exited() != nil })
 }

@@ -145,3 +145,20 @@ func TestUpgrade_ReplacesRedisPodsOnlyForNewACLRules(t *testing.T) {
 		t.Error("a new command does not replace the pods")
 	}
 }
+
+func TestUpgrade_StartsAlthoughTheVolumeHasNoRoomForNewCommands(t *testing.T) {
+	t.Parallel()
+	n := newDataNode(newRedisPod(t, render(t, ""), 0), "redis")
+	n.rollBackScripts()
+	n.restart()
+	before, full := kit.Read(t, n.root+"/state/users.acl"), n.root+"/state/users.acl.new"
+	kit.Check(t, os.Symlink("/dev/full", full))
+	n.upgradeScripts()
+	n.restart()
+	if log := n.server.Log(); !strings.Contains(log, "lack the commands of this release") || kit.Read(t, n.root+"/state/users.acl") != before {
+		t.Errorf("want a warning, and the same users:\n%s", log)
+	}
+	kit.Check(t, os.Remove(full))
+	n.restart()
+	n.await("acl dryrun ratelimit select 1", "OK")
+}

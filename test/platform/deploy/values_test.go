@@ -167,3 +167,18 @@ func TestValues_NoRequestExceedsItsLimit(t *testing.T) {
 		t.Errorf("a request that was raised above the limit: want an error with the remedy, got %v: %.200s", err, out)
 	}
 }
+
+func TestValues_SentinelsLimitIsSmallButNeverBelowItsRequest(t *testing.T) {
+	t.Parallel()
+	for resources, want := range map[string]string{
+		"{}": "128Mi", "null": "128Mi", "{requests: null}": "128Mi", "{limits: null}": "0", "{limits: {memory: 1Gi}}": "1Gi",
+		"{requests: {memory: 100M}}": "128Mi", "{requests: {memory: 256Mi}}": "256Mi", "{requests: {memory: 200000000}}": "200M",
+	} {
+		pod := get[*appsv1.StatefulSet](render(t, "redis: {sentinelResources: "+resources+"}"), "ratelimit-redis").Spec.Template.Spec
+		for _, c := range []corev1.Container{pod.InitContainers[0], pod.Containers[1]} {
+			if got := c.Resources.Limits.Memory().String(); got != want {
+				t.Errorf("with %s, %s has the limit %s, want %s", resources, c.Name, got, want)
+			}
+		}
+	}
+}

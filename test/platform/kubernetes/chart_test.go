@@ -105,6 +105,7 @@ func (s *site) upgrade(t *testing.T) {
 		s.run(t, `helm install ratelimit .cache/kubernetes/released/deploy/helm/ratelimit --namespace $NS --create-namespace \
 			--set image=test.invalid/ratelimit:released,redis.image=docker.io/library/redis:8.6-alpine`+values)
 		s.startEnvoy(t)
+		s.run(t, `k create quota memory --hard limits.memory=8Gi`) // The released chart fits it, and so must each upgrade.
 	})
 	s.scene(t, "OldPodsWithNewScripts", both(handover), s.keepingCounts(`chart=`+t.TempDir()+`
 		cp -rL .cache/kubernetes/released/deploy/helm/ratelimit/. $chart

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/honestlimit/ratelimit/test/lib/excerpt"
 )
 
 // nodeLoss is how long a surviving replica may answer 503 after the master's node and a DNS server have died.
@@ -50,7 +52,47 @@ func TestNodes(t *testing.T) {
 			t.Error("three votes in a row have split")
 		})
 	}
+	s.repairs(t)
 	s.snapshots(t)
+}
+
+// repairs follows the manual's steps for Redis pods.
+func (s *site) repairs(t *testing.T) {
+	const replicas = `pods=($(printf 'ratelimit-redis-%s\n' 0 1 2 | grep -v ` + master + `)); pod=${pods[0]}
+		`
+	s.scene(t, "DeleteAStartingPod", both(0), s.keepingCounts(replicas+`k delete pod $pod
+		k wait pod/$pod --for create
+		k wait pod/$pod --timeout 2m --for 'jsonpath={.status.containerStatuses[0].started}=true'
+		k delete pod $pod --timeout 15s`))
+	s.scene(t, "DeleteADamagedDump", both(0), s.keepingCounts(defineRedis+replicas+`
+		k exec $pod -c sentinel -- sh -c 'echo damaged >/state/dump.rdb'
+		redis $pod shutdown nosave now || true
+		k wait pod/$pod --timeout 2m --for 'jsonpath={.status.containerStatuses[0].lastState.terminated.exitCode}=1'
+		`+inNamespace(t, excerpt.DeleteDump)))
+	// The node of the pod's volume is gone.
+	s.scene(t, "GiveAPendingPodANewVolume", both(0), s.keepingCounts(replicas+`
+		volume=$(k get pvc state-$pod -o 'jsonpath={.spec.volumeName}')
+		kubectl label pv $volume topology.kubernetes.io/zone=gone
+		kubectl label nodes --all topology.kubernetes.io/zone=here
+		k delete pod $pod
+		k wait pod/$pod --for create
+		k wait pod/$pod --timeout 1m --for 'jsonpath={.status.conditions[0].reason}=Unschedulable'
+		`+inNamespace(t, excerpt.NewVolume)+`kubectl label nodes --all topology.kubernetes.io/zone-`))
+	s.scene(t, "PromoteTheSurvivor", nil, func(t *testing.T) {
+		s.awaitSentinels(t)
+		last := s.run(t, "echo "+master)
+		first, survivor, _ := strings.Cut(s.run(t, replicas+"echo ${pods[@]##*-}"), " ")
+		s.run(t, "kubectl cordon node-{1,2,3}; k delete pod ratelimit-redis-"+first)
+		function, _, _ := strings.Cut(inNamespace(t, excerpt.RedisFunction), "\n}\n")
+		redis := function + "\n}\nredis " + survivor + " "
+		ask := "(" + redis + strings.TrimSpace(excerpt.AskSurvivor.Text(t)) + ") | grep "
+		s.keepingCounts("k delete pod " + last + `
+			until ` + ask + `'master_link_down_since_seconds:[4-9][0-9]'; do sleep 2; done
+			` + redis + "-p 26379 " + excerpt.PromoteSurvivor.Text(t) + `
+			until ` + ask + `role:master; do sleep 1; done
+			kubectl uncordon node-{1,2,3}`)(t)
+		s.awaitSentinels(t)
+	})
 }
 
 // swapAddresses replaces both Redis replicas. Each gets the node and the address of the other, and the second is missing

@@ -7,7 +7,7 @@
 {{- $domain := printf "%s.%s" $name (include "ratelimit.serviceDomain" .) }}
 {{- $passwords := .Values.redis.passwords | default $name }}
 {{- $forRedis := dict "resources" .Values.redis.resources "limit" "2Gi" }}
-{{- $forSentinel := dict "resources" .Values.redis.sentinelResources "limit" "1Gi" }}
+{{- $forSentinel := dict "resources" (include "ratelimit.sentinelResources" . | fromJson) "limit" "128Mi" }}
 # Three pods, each with a Redis and a Sentinel. The first pod has the first master, and after a failover any of them.
 # Never scale it: the Sentinels go on counting those that are gone, and then lack a majority for a failover.
 apiVersion: apps/v1
