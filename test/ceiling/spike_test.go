@@ -58,7 +58,7 @@ func TestSixtyReplicas_FitOneServerWithALongerBudgetAndOneConnection(t *testing.
 		}
 	})
 	play(t, flagged, func(f *fleet) {
-		if spike(f).failed() > 0 || spike(f).failed() > 0 {
+		if first, second := spike(f), spike(f); first.failed()+second.failed() > 0 {
 			f.Error("want no call of a spike to fail")
 		}
 		f.mix(2*time.Second, honest(0.1), stream{"flood", 1.5, 3, 1})

@@ -54,13 +54,16 @@ func (d *deployment) drillWithWrongMasterauth() {
 	master, cli := d.awaitRedis(), redisCLI(machines[2], 6379)
 	d.operator.paste("right=$(" + cli + "CONFIG GET masterauth | tail -n 1) && " + cli + "CONFIG SET masterauth wrong")
 	// With an open default user, redis-cli answers PONG after a failed login.
-	for _, defaultUser := range []string{"on nopass +ping", "off resetpass -@all"} {
+	for _, defaultUser := range []string{
+		"CONFIG SET protected-mode no\nACL SETUSER default on nopass +ping",
+		"ACL SETUSER default off resetpass -@all\nCONFIG SET protected-mode yes",
+	} {
 		for _, machine := range machines {
-			d.operator.paste(redisCLI(machine, 6379) + "ACL SETUSER default " + defaultUser)
+			d.operator.paste(redisCLI(machine, 6379) + "<<'END'\n" + defaultUser + "\nEND")
 		}
 		out := d.operator.run(d.drill() + "echo status $?")
 		if !strings.HasSuffix(out, "masterauth of "+machines[2]+".\nstatus 1\n") {
-			d.t.Fatalf("with the default user %s, want the commands to stop at the login:\n%s", defaultUser, out)
+			d.t.Fatalf("after %q, want the commands to stop at the login:\n%s", defaultUser, out)
 		}
 	}
 	d.wantNoTimer(master)

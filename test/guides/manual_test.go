@@ -146,7 +146,7 @@ func (d *deployment) haveTwoIncidents(name, probe, status string, second *string
 	for _, client := range []*strings.Replacer{strings.NewReplacer(), second} {
 		began := time.Now().Unix()
 		labtest.Eventually(d.t, "another second for the file's name", func() bool { return time.Now().Unix() > began })
-		d.operator.pasteQuietly(steps[0] + "\npolicies=policies")
+		d.operator.pasteQuietly(steps[0] + "\n" + steps[1] + "\npolicies=policies")
 		for _, step := range steps[first : last+1] {
 			command, _, _ := strings.Cut(step, "\n")
 			d.operator.paste(client.Replace(command))

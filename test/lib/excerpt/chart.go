@@ -16,6 +16,6 @@ var (
 
 	HelmGoBack = block(upgrades, "sh", "helm get values", "jq 'del(.redis.snapshots)'", "--namespace ratelimit")
 
-	HelmUpgradeForSnapshots = block(upgrades, "sh", "redis.resources.limits.memory", "sentinelResources", "--namespace ratelimit")
+	HelmUpgradeForSnapshots = block(upgrades, "sh", "redis.resources", "redis.sentinelResources", "--namespace ratelimit")
 	NewRedisVersion         = block(upgrades, "sh", "replica-priority", "redis:8.12-alpine", "--namespace ratelimit")
 )
