@@ -133,6 +133,8 @@ func (d *deployment) promoteTheSurvivor() {
 // loseQuotaWithoutThatStep shows the loss that sentinel.md states. If the survivor's Sentinel happens to lead the
 // failover, nothing is lost, and the scene is repeated.
 func (d *deployment) loseQuotaWithoutThatStep() {
+	isReported := "curl -s " + admins[0] + " | grep -c 'Redis has lost its data'"
+	d.operator.await(isReported, "^0\n")
 	for range 3 {
 		first, master, _, customer := d.leaveOneReplica()
 		d.shellOf(first).pasteQuietly("systemctl start redis-server redis-sentinel")
@@ -140,8 +142,9 @@ func (d *deployment) loseQuotaWithoutThatStep() {
 		d.operator.await(named+" | grep -cxF "+master, "^0\n")
 		d.shellOf(master).pasteQuietly("systemctl start redis-server redis-sentinel")
 		if d.awaitRedis() == first {
-			d.operator.await("curl -s "+admins[0], "Redis has lost its data")
-			d.wantLimits("the return of old data", func() { edge.Want(d.t, "200", "/ocr", customer) })
+			d.operator.await(isReported, `^[1-9]`)
+			d.wantLimits("the return of old data")
+			edge.Want(d.t, "200 3", "/ocr", customer)
 			return
 		}
 	}
