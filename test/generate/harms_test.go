@@ -130,8 +130,9 @@ func TestHarms_OnlyAnotherFiltersDenialKeepsItsHeaders(t *testing.T) {
 	global := httpFilter("rbac.v3.RBAC", "") + httpFilter("ratelimit.v3.RateLimit", `domain: own, timeout: 30s, failure_mode_deny: true,
 		enable_x_ratelimit_headers: DRAFT_VERSION_03, rate_limit_service: {grpc_service: {envoy_grpc: {cluster_name: service}}},
 		rate_limits: [{actions: [{generic_key: {descriptor_value: all}}]}]`)
+	const closed = "rules: {action: DENY, policies: {a: {permissions: [{url_path: {path: {exact: /closed}}}], principals: [{any: true}]}}}"
 	local := func(tokens int) string {
-		return httpFilter("rbac.v3.RBAC", "") + httpFilter("local_ratelimit.v3.LocalRateLimit", fmt.Sprintf(`stat_prefix: own,
+		return httpFilter("rbac.v3.RBAC", closed) + httpFilter("local_ratelimit.v3.LocalRateLimit", fmt.Sprintf(`stat_prefix: own,
 			enable_x_ratelimit_headers: DRAFT_VERSION_03, token_bucket: {max_tokens: %d, fill_interval: 36000s},
 			filter_enabled: {default_value: {numerator: 100}}, filter_enforced: {default_value: {numerator: 100}}`, tokens))
 	}
@@ -149,6 +150,10 @@ func TestHarms_OnlyAnotherFiltersDenialKeepsItsHeaders(t *testing.T) {
 		if got := fmt.Sprint(c.got.status, c.got.header["X-Ratelimit-Remaining"], c.got.header["X-Ratelimit-Limit"]); got != c.want {
 			t.Errorf("%s: got %s, want %s", c.what, got, c.want)
 		}
+	}
+	if got := s.b.statuses("403", "/closed").header; got["X-Ratelimit-Limit"] == nil || got["X-Ratelimit-Remaining"] == nil ||
+		got["X-Ratelimit-Reset"] == nil {
+		t.Errorf("a reply of Envoy's without such headers lacks one of ours: %v", got)
 	}
 	if got := s.c.statuses("200 429", "/").header["X-Ratelimit-Remaining"]; fmt.Sprint(got) != "[0]" {
 		t.Errorf("the denial of a filter that calls the service too says that %s remain", got)

@@ -65,6 +65,8 @@ type chain struct {
 	asSent []string
 	// replyHeader returns the format of the x-ratelimit header whose value the service has put under a key of answers.
 	replyHeader func(key string) string
+	// setsRemainingLast is for a replyHeader that would take our own x-ratelimit-remaining for another filter's.
+	setsRemainingLast bool
 	// part is match.AtEdge if sidecars behind this proxy enforce the rest.
 	part match.Part
 	// gateways are the mTLS identities of callers that have enforced match.AtEdge.
@@ -124,10 +126,14 @@ func filter(name, comment, kind, config string) string {
 // replyHeaders returns the filter that sets the x-ratelimit headers. It must be among the last to see the response.
 // Envoy's own headers would be added to those of the backend and of the other stage.
 func (c *chain) replyHeaders() string {
-	var mutations []string
-	for _, h := range [...]struct{ name, key string }{
+	headers := [...]struct{ name, key string }{
 		{"limit", match.MetadataLimit}, {"remaining", match.MetadataRemaining}, {"reset", match.MetadataReset},
-	} {
+	}
+	if c.setsRemainingLast {
+		headers[1], headers[2] = headers[2], headers[1]
+	}
+	var mutations []string
+	for _, h := range headers {
 		mutations = append(mutations, fmt.Sprintf("append: {append_action: OVERWRITE_IF_EXISTS_OR_ADD, "+
 			"header: {key: x-ratelimit-%s, value: %s}}", h.name, quote(c.replyHeader(h.key))))
 	}
