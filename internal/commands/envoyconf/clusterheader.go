@@ -2,8 +2,10 @@ package envoyconf
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
+	"sync"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -15,8 +17,10 @@ const ClusterGuard = Generated + ".clusters"
 // port of the service. The chain need not have generated filters, because all listeners share the clusters.
 func (c Chain) ExposedClusters() (harms []Harm) {
 	isGuarded := slices.ContainsFunc(c.Filters, func(f *Filter) bool { return f.Name == ClusterGuard })
+	effects := sync.OnceValue(func() *HeaderEffects { return EffectsOf(usersFilters(c.Filters), c.Routes, true) })
 	for _, v := range virtualHostsBelow(c.Routes) {
 		var rejected []string // the headers in which an earlier route does not accept our name
+		exposed := map[string][]string{}
 		for _, route := range v.routes.all {
 			tests := Items(Get(route.node, "match", "headers"))
 			if len(tests) == 1 && route.path == "/" && Get(route.node, "route") == nil && hasValue(tests[0], Generated) {
@@ -24,25 +28,27 @@ func (c Chain) ExposedClusters() (harms []Harm) {
 			}
 			for _, header := range v.clusterHeaders(route, isGuarded) {
 				if !slices.Contains(rejected, header) && !slices.Contains(HeaderNames(tests, "name"), header) {
-					harms = append(harms, c.exposure(v, route, header))
+					exposed[header] = append(exposed[header], route.name)
 				}
 			}
+		}
+		for _, header := range slices.Sorted(maps.Keys(exposed)) {
+			harms = append(harms, c.exposure(v, exposed[header], header, effects()))
 		}
 	}
 	return harms
 }
 
-// exposure describes one such route. Its remedy is another route, because a request that merely failed to match would
-// go on to later ones, which may authorize less.
-func (c Chain) exposure(v *virtualHost, route *matcher, header string) Harm {
-	e := EffectsOf(usersFilters(c.Filters), c.Routes, true)
+// exposure describes such routes of one virtual host. Its remedy is another route, because a request that merely failed
+// to match would go on to later ones, which may authorize less.
+func (c Chain) exposure(v *virtualHost, routes []string, header string, e *HeaderEffects) Harm {
 	isNamed := func(n *yaml.Node) bool { return hasText(n, func(text string) bool { return text == header }) }
 	mayBeTrusted := e.SetsAny || slices.Contains(slices.Concat(e.Set, e.Removed), header) ||
 		slices.ContainsFunc(Items(Get(c.Manager, "early_header_mutation_extensions")), isNamed) ||
 		strings.HasPrefix(header, ":") && v.hosts != nil
 	return Harm{
 		Problem: fmt.Sprintf("a cluster_header applies to %s, so a client that names the cluster %s in %s reaches the "+
-			"gRPC port of the service", route.name, Generated, header),
+			"gRPC port of the service", shortened(routes, 3), Generated, header),
 		Remedy: fmt.Sprintf("put this route first in its virtual host: {match: {prefix: /, headers: [{name: %q, "+
 			"string_match: {contains: %s}}]}, direct_response: {status: 503}}", header, Generated),
 		IsCertain: !mayBeTrusted,

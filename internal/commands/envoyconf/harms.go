@@ -33,6 +33,9 @@ type Chain struct {
 	Domain *policy.Domain
 	// AddsClaims is true if generate may have made a JWT provider write its claims to metadata.
 	AddsClaims bool
+
+	// effects remembers what each filter does to headers on any route, while the routes are visited.
+	effects map[*Filter]*HeaderEffects
 }
 
 // Harms returns what the generated filters change for the user's filters and logs.

@@ -33,23 +33,27 @@ func hasCodeElsewhere(config *yaml.Node) bool {
 		slices.ContainsFunc(scriptsOf(config), imports)
 }
 
-// luaParts returns the code ahead of the handlers, and the handler for the "request" or the "response", or "".
+// luaParts returns the code that may belong to helpers, and the handler for the "request" or the "response", or "".
 func luaParts(script *yaml.Node, message string) (shared, handler string) {
 	parts := luaHandler.Split(luaComment.ReplaceAllString(script.Value, ""), -1)
-	if i := slices.IndexFunc(parts, func(part string) bool { return strings.HasPrefix(part, message) }); i >= 0 {
-		handler = parts[i]
+	shared = parts[0]
+	for _, part := range parts[1:] {
+		if strings.HasPrefix(part, message) {
+			handler = part
+		} else if _, helpers, has := strings.Cut(part, "function "); has {
+			shared += "\n" + helpers
+		}
 	}
-	return parts[0], handler
+	return shared, handler
 }
 
 var (
-	// luaChange matches a call that changes a header. Its groups have the method, and the name if that is a literal.
-	luaChange = regexp.MustCompile(`:\s*(add|replace|remove)\s*\(\s*(?:["']([^"'\\]+)["']\s*[,)])?`)
-	luaBranch = regexp.MustCompile(`\b(?:if|for|while)\b`)
+	// luaCall matches a call about a header. Its groups have the method, and the name if that is a literal.
+	luaCall   = regexp.MustCompile(`:\s*(add|replace|remove|get)\s*\(\s*(?:["']([^"'\\]+)["']\s*[,)])?`)
+	luaBranch = regexp.MustCompile(`\b(?:if|for|while|function)\b`)
 )
 
-// scripted reads the code of a Lua filter for the "request" or the "response". A removal is certain only in a handler
-// without branches.
+// scripted reads the code of a Lua filter for the "request" or the "response".
 func scripted(config *yaml.Node, message, header string) (all []change) {
 	if hasCodeElsewhere(config) {
 		all = append(all, change{isGuessed: true})
@@ -59,18 +63,35 @@ func scripted(config *yaml.Node, message, header string) (all []change) {
 		if handler == "" {
 			continue
 		}
-		isStraight := !luaBranch.MatchString(handler)
-		for i, code := range []string{shared, handler} {
-			for _, call := range luaChange.FindAllStringSubmatch(code, -1) {
-				removes, isInHandler := call[1] == "remove", i == 1
-				isAlternative := removes && !isStraight && all != nil // As in "if user then replace else remove".
-				switch {
-				case call[2] == "" && !removes:
-					all = append(all, change{isGuessed: true})
-				case strings.EqualFold(call[2], header) && !isAlternative:
-					all = append(all, change{removes: removes, isCertain: isInHandler && (isStraight || !removes)})
-				}
+		// It is not known when a helper runs. Usually a header is removed first, and then set.
+		changes := luaChanges(handler, header)
+		for _, made := range luaChanges(shared, header) {
+			if made.isCertain = false; made.removes {
+				changes = slices.Insert(changes, 0, made)
+			} else {
+				changes = append(changes, made)
 			}
+		}
+		all = append(all, changes...)
+	}
+	return all
+}
+
+// luaChanges reads a part of a script. A removal is certain only if that has no branches.
+func luaChanges(code, header string) (all []change) {
+	isStraight, calls := !luaBranch.MatchString(code), luaCall.FindAllStringSubmatch(code, -1)
+	isRead := slices.ContainsFunc(calls, func(call []string) bool {
+		return call[1] == "get" && strings.EqualFold(call[2], header)
+	})
+	for _, call := range calls {
+		removes := call[1] == "remove"
+		isAlternative := removes && !isStraight && all != nil // As in "if user then replace else remove".
+		switch {
+		case call[1] == "get":
+		case call[2] == "" && !removes:
+			all = append(all, change{isGuessed: true})
+		case strings.EqualFold(call[2], header) && !isAlternative:
+			all = append(all, change{removes: removes, isCertain: isStraight || !removes, expectsValue: isRead})
 		}
 	}
 	return all

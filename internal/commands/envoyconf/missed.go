@@ -62,6 +62,7 @@ func (all *misses) harms() (harms []Harm) {
 // or are removed before.
 func (c Chain) MissedHeaders() []Harm {
 	var found misses
+	c.effects = map[*Filter]*HeaderEffects{}
 	hosts, upstream := hostsOrAny(c.Routes), c.upstreamFilters()
 	for _, r := range c.policyReadings() {
 		for _, v := range hosts {
@@ -89,6 +90,7 @@ func (c Chain) MissedHeaders() []Harm {
 // MissedDescriptorHeaders is MissedHeaders for hand-written ratelimit filters.
 func (c Chain) MissedDescriptorHeaders(headers []DescriptorHeader) []Harm {
 	var found misses
+	c.effects = map[*Filter]*HeaderEffects{}
 	hosts, upstream := virtualHostsBelow(c.Routes), c.upstreamFilters()
 	for _, h := range headers {
 		r := reading{header: match.Attribute{Source: match.Header, Field: h.Name}}
@@ -179,7 +181,8 @@ func (c Chain) missOn(r reading, w way) (m miss, by string) {
 		return m, "typed_per_filter_config for " + idle
 	case late >= 0:
 		m = r.missOfLate(after[late])
-		m.isCertain = m.isCertain && !slices.ContainsFunc(before, change.sets)
+		mayHaveValue := slices.ContainsFunc(before, change.sets) || after[late].expectsValue && !last.removes
+		m.isCertain = m.isCertain && !mayHaveValue
 		return m, after[late].by
 	default:
 		return m, ""
@@ -280,12 +283,13 @@ func (c Chain) isCredential(r reading) bool {
 
 func (c Chain) isSetOnOtherRoutes(r reading, w way) bool {
 	ahead := usersFilters(c.Filters[:r.position])
-	off := slices.DeleteFunc(slices.Clone(ahead), func(f *Filter) bool {
+	return r.header.Source == match.Header && slices.ContainsFunc(ahead, func(f *Filter) bool {
+		if c.effects[f] == nil {
+			c.effects[f] = EffectsOf([]*Filter{f}, c.Routes, true)
+		}
 		_, isOn := w.settings(f)
-		return isOn
+		return !isOn && c.effects[f].SetsAny || slices.Contains(c.effects[f].Set, r.header.Field)
 	})
-	return r.header.Source == match.Header &&
-		(EffectsOf(off, c.Routes, true).SetsAny || slices.Contains(EffectsOf(ahead, c.Routes, true).Set, r.header.Field))
 }
 
 func (r reading) remedyForLate(setter change) string {

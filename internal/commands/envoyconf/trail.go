@@ -29,6 +29,8 @@ type change struct {
 	// value is the format that it sets, if the file has that. overwrites is true if no other value is left then.
 	value      string
 	overwrites bool
+	// expectsValue is true if it depends on the value so far, as a default does. So senders probably have one.
+	expectsValue bool
 	// keep says how to keep a credential that a filter removes once it has verified it.
 	keep string
 }
@@ -262,7 +264,9 @@ func mutated(mutations []*yaml.Node, header string) (all []change) {
 // appended reads a HeaderValueOption.
 func appended(option *yaml.Node, header string) (made change, isNamed bool) {
 	made = change{isCertain: true, value: GetText(option, "header", "value")}
-	made.overwrites = HasValue(Items(Get(option, "append_action")), "OVERWRITE_IF_EXISTS_OR_ADD", "2") ||
+	action := Items(Get(option, "append_action"))
+	made.expectsValue = HasValue(action, "ADD_IF_ABSENT", "1", "OVERWRITE_IF_EXISTS", "3")
+	made.overwrites = HasValue(action, "OVERWRITE_IF_EXISTS_OR_ADD", "2") ||
 		Get(option, "append") != nil && !IsTrue(option, "append")
 	return made, strings.EqualFold(GetText(option, "header", "key"), header)
 }

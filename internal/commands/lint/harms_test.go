@@ -53,6 +53,7 @@ func TestRun_WarnsOfASideEffectOnlyIfTheFileShowsIt(t *testing.T) {
 		"one that has all cookies":           {"per: {a: {cookie: sid}}", "", "", strings.Replace(grpcLog, "Config}", "Config, additional_request_headers_to_log: [cookie]}", 1), ""},
 		"a gRPC log and a claim":             {"per: {a: {jwt_claim: sub}}", jwt, "", grpcLog, "pass"},
 		"a mirror by a header":               {late, "", "request_mirror_policies: [{cluster_header: x}],", "", "warn"},
+		"one finding for many routes":        {late, "", "request_mirror_policies: [{cluster_header: x}], routes: [{match: {path: /a}, route: {cluster: app}}, {match: {path: /b}, route: {cluster: app}}]}, {name: b, domains: [b],", "", "warn"},
 		"a header that a filter sets":        {late, lua("function envoy_on_request(h) h:headers():replace('x', 'a') end"), "request_mirror_policies: [{cluster_header: x}],", "", "pass"},
 	} {
 		set := load(t, "{domain: mesh, policies: [{endpoint_id: a, token_bucket: {rate: 1/s}, fail_mode: fail_closed, "+c.policy+"}]}")

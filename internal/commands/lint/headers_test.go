@@ -38,9 +38,11 @@ func TestRun_FollowsAHeaderThroughTheChainAsGenerateDoes(t *testing.T) {
 		onAdmin  = "routes: [{match: {prefix: /admin}, " + addsTenant + "route: {cluster: app}}, "
 		onHost   = addsTenant + "routes: ["
 		remove   = "h:headers():remove('x-tenant')"
+		helper   = "function set(h) h:headers():add('x-tenant', 'a') end"
 		mutates  = `{"@type": type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutationPerRoute, `
 		onArrive = `early_header_mutation_extensions: [{typed_config: {"@type": a.B, mutations: [{remove: x-tenant}]}}], route_config:`
 	)
+	aDefault := strings.Replace(onHost, "OVERWRITE_IF_EXISTS_OR_ADD", "ADD_IF_ABSENT", 1)
 	jwt := userFilter("jwt", "jwt_authn.v3.JwtAuthentication",
 		"providers: {a: {claim_to_headers: [{header_name: x-tenant}]}}, rules: [{requires: {provider_name: a}}]")
 	strip, set, grpc := mutation("strip", "{remove: x-tenant}"), mutation("set", "{append: "+tenantOption+"}"), authz("grpc_service: {}")
@@ -86,6 +88,14 @@ func TestRun_FollowsAHeaderThroughTheChainAsGenerateDoes(t *testing.T) {
 		"by Lua":                    {key, jwt + onRequest(remove), "", "", "warn the filter lua"},
 		"by Lua, sometimes":         {key, jwt + onRequest("if a then "+remove+" end"), "", "", "pass the filter lua"},
 		"Lua sets or removes":       {key, onRequest("if a then h:headers():replace('x-tenant', a) else " + remove + " end"), "", "", ""},
+		"a helper sets it again":    {key, jwt + lua(helper+" function envoy_on_request(h) "+remove+" set(h) end"), "", "", ""},
+		"a helper at the end":       {key, jwt + onRequest(remove+" set(h) end function envoy_on_response(h) end "+helper+" do"), "", "", ""},
+		"a helper removes it":       {key, lua("function strip(h) " + remove + " end function envoy_on_request(h) strip(h) h:headers():add('x-tenant', a) end"), "", "", ""},
+		"Lua normalizes it":         {early, grpc + onRequest("h:headers():replace('x-tenant', h:headers():get('x-tenant'):lower())"), "", "", "pass may be set"},
+		"Lua sets it late":          {early, grpc + onRequest("h:headers():replace('x-tenant', h:headers():get('x-org'))"), "", "", "warn is set"},
+		"a default":                 {key, "", "routes: [", aDefault, "pass may be set"},
+		"a default after a removal": {key, strip, "routes: [", aDefault, "warn is set"},
+		"redacted for the backend":  {key, "", "routes: [", strings.Replace(onHost, "_OR_ADD", "", 1), "pass may be set"},
 		"by the router":             {key, jwt, "routes: [", "request_headers_to_remove: [x-tenant], routes: [", ""},
 		"on arrival":                {key, "", "route_config:", onArrive, "warn early_header_mutation_extensions"},
 		"on arrival, then set":      {key, jwt, "route_config:", onArrive, ""},
