@@ -3,6 +3,7 @@ package accesslog
 import (
 	"hash/maphash"
 	"net/http"
+	"sync"
 	"time"
 )
 
@@ -27,6 +28,8 @@ type progress struct {
 	// isOpen is true if the line shows no response yet, or a tunnel.
 	isOpen bool
 }
+
+func (p progress) mayGoOn() bool { return p.isOpen || p.age >= shortestFlush || !p.hasDuration }
 
 var identitySeed = maphash.MakeSeed()
 
@@ -60,27 +63,42 @@ type line struct {
 func (b *buffer) withoutEarlierLines(entries []entry) []entry {
 	kept := entries[:0]
 	var positions map[line]int // in kept, for the current start
+	// The first call comes before any entry is overwritten.
+	reused := sync.OnceValue(func() map[line]bool { return withSeveralStarts(entries) })
 	for i, e := range entries {
 		if len(kept) > 0 && kept[len(kept)-1].start != e.start {
 			positions = nil
 		}
-		at, isRepeated := positions[line{e.layout, e.identity}]
-		switch {
-		case !isRepeated:
-		case e.hasID && (kept[at].isOpen || kept[at].age >= shortestFlush || !kept[at].hasDuration):
+		own := line{e.layout, e.identity}
+		switch at, isRepeated := positions[own]; {
+		case !isRepeated || !kept[at].mayGoOn():
+		case e.hasID && !reused()[own]:
 			kept[at] = e
 			b.continued++
 			continue
-		case !e.hasID && e.hasFraction && (kept[at].isOpen || e.age-kept[at].age >= suspiciousGap):
+		case e.hasFraction && (kept[at].isOpen || e.age-kept[at].age >= suspiciousGap):
 			b.perhapsContinued++
 		}
 		if mayContinue := i+1 < len(entries) && entries[i+1].start == e.start; mayContinue {
 			if positions == nil {
 				positions = map[line]int{}
 			}
-			positions[line{e.layout, e.identity}] = len(kept)
+			positions[own] = len(kept)
 		}
 		kept = append(kept, e)
 	}
 	return kept
+}
+
+// withSeveralStarts finds the lines whose ID is not that of one request, as when a client always sends the same.
+func withSeveralStarts(entries []entry) map[line]bool {
+	starts, found := map[line]int64{}, map[line]bool{}
+	for _, e := range entries {
+		own := line{e.layout, e.identity}
+		if start, isKnown := starts[own]; isKnown && start != e.start {
+			found[own] = true
+		}
+		starts[own] = e.start
+	}
+	return found
 }

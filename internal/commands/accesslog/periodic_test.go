@@ -28,6 +28,7 @@ func TestReader_CountsTheLinesOfOneRequestOnce(t *testing.T) {
 		"a WebSocket without an ID":    {lines("", `"status": 101`, `"status": 101`), "[0s 0s] 0 1"},
 		"neither an ID nor a duration": {lines("", `"status": 200`) + later + lines("", `"status": 200`), "[0s 0s 0s] 0 1"},
 		"a slow burst without an ID":   {lines("", after(1000), after(1040)), "[1s 1.04s] 0 0"},
+		"a quick and a slow one":       {lines("", after(20), after(900)), "[20ms 900ms] 0 0"},
 		"whole seconds":                {strings.ReplaceAll(lines("", after(1), after(2000)), ".250Z", "Z"), "[1ms 2s] 0 0"},
 	} {
 		for _, capacity := range []int{bufferBytes, 2 * requestBytes} {
@@ -40,6 +41,10 @@ func TestReader_CountsTheLinesOfOneRequestOnce(t *testing.T) {
 				t.Errorf("%s, with a buffer of %d: got %s, want %s", name, capacity, got, c.want)
 			}
 		}
+	}
+	burst := lines(id, after(150), after(151), after(152))
+	if requests, _ := readAll(t, Config{}, burst+strings.ReplaceAll(burst, ".250Z", ".251Z")); len(requests) != 6 {
+		t.Errorf("a client that always sends one ID has %d requests", len(requests))
 	}
 	if requests, _ := readAll(t, Config{}, lines(id, after(1000)), lines(id, after(1001))); len(requests) != 2 {
 		t.Errorf("the logs of two proxies have %d requests", len(requests))

@@ -34,7 +34,7 @@ type Summary struct {
 	// Skipped lines are no requests. TooLate requests began before one that had been returned, and were left out.
 	Lines, Skipped, TooLate int64
 	// Continued lines belong to the request of an earlier line, which counts once. PerhapsContinued ones look so, but
-	// have no request ID, and count as requests.
+	// have no request ID of their own, and count as requests.
 	Continued, PerhapsContinued int64
 	// Outbound requests left a pod through its sidecar, and were left out.
 	Outbound int64
